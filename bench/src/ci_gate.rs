@@ -68,9 +68,21 @@ enum RequestKind {
 const PAGE_CACHE: &[(&str, &str)] = &[("log.durability", "pagecache")];
 
 const PROFILED_CODE_PATHS: &[ProfiledCodePath] = &[
-    ProfiledCodePath { name: "produce, page cache", settings: PAGE_CACHE, request_kind: RequestKind::Produce(1) },
-    ProfiledCodePath { name: "fetch of 64 KiB", settings: PAGE_CACHE, request_kind: RequestKind::Fetch },
-    ProfiledCodePath { name: "produce, on disk", settings: &[], request_kind: RequestKind::Produce(-1) },
+    ProfiledCodePath {
+        name: "produce, page cache",
+        settings: PAGE_CACHE,
+        request_kind: RequestKind::Produce(1),
+    },
+    ProfiledCodePath {
+        name: "fetch of 64 KiB",
+        settings: PAGE_CACHE,
+        request_kind: RequestKind::Fetch,
+    },
+    ProfiledCodePath {
+        name: "produce, on disk",
+        settings: &[],
+        request_kind: RequestKind::Produce(-1),
+    },
 ];
 
 /// Measures the system calls and instructions per request, and compares them with the baseline. If `record` is set,
@@ -90,18 +102,36 @@ pub fn run(record: bool) -> Result<(), TestError> {
     drop(std::fs::remove_dir_all(&context.dir));
     rig.close();
     for (unit, reason) in &skipped {
-        println!("test bench::gate::{} ... ignored, {reason}", unit.replace(' ', "_"));
+        println!(
+            "test bench::gate::{} ... ignored, {reason}",
+            unit.replace(' ', "_")
+        );
     }
     let ci = std::env::var("CI").is_ok_and(|ci| ci == "true");
-    ensure(skipped.is_empty() || !(ci || record), || format!("{} counting tools are not available", skipped.len()))?;
-    if record { write_baseline(found) } else { check_against_baseline(&read_baseline()?, &found, ci) }
+    ensure(skipped.is_empty() || !(ci || record), || {
+        format!("{} counting tools are not available", skipped.len())
+    })?;
+    if record {
+        write_baseline(found)
+    } else {
+        check_against_baseline(&read_baseline()?, &found, ci)
+    }
 }
 
 /// Measures every code path with one tool.
-fn profile_all_code_paths(context: &ScenarioContext<'_>, tool: Profiler) -> Result<BTreeMap<String, f64>, TestError> {
+fn profile_all_code_paths(
+    context: &ScenarioContext<'_>,
+    tool: Profiler,
+) -> Result<BTreeMap<String, f64>, TestError> {
     let mut found = BTreeMap::new();
     for route in PROFILED_CODE_PATHS {
-        let (busy, elapsed) = measure_once(context, tool, route, tool.requests_to_send(), Duration::ZERO)?;
+        let (busy, elapsed) = measure_once(
+            context,
+            tool,
+            route,
+            tool.requests_to_send(),
+            Duration::ZERO,
+        )?;
         let (idle, _) = measure_once(context, tool, route, 0, elapsed)?;
         let each = busy.per_request(&idle, tool.requests_to_send());
         let name = format!("{} per request: {}", tool.unit(), route.name);
@@ -120,7 +150,9 @@ fn measure_once(
     requests: usize,
     at_least: Duration,
 ) -> Result<(ProfileCounts, Duration), TestError> {
-    let node = tool.start_node(context, route.settings).context(route.name)?;
+    let node = tool
+        .start_node(context, route.settings)
+        .context(route.name)?;
     let started = now();
     generate_load(node.address(), route.request_kind, requests).context(route.name)?;
     pause(at_least.saturating_sub(now() - started));
@@ -133,36 +165,53 @@ fn generate_load(address: &str, work: RequestKind, requests: usize) -> Result<()
     client.create_topic()?;
     // Write the records for the Fetch requests even in the run that sends no measured requests. The cost of writing
     // them then cancels out when one run's counts are subtracted from the other's.
-    let (large, small) = (encode_batch(LARGE_BATCH_RECORDS), encode_batch(SMALL_BATCH_RECORDS));
+    let (large, small) = (
+        encode_batch(LARGE_BATCH_RECORDS),
+        encode_batch(SMALL_BATCH_RECORDS),
+    );
     for _ in 0..LOG_BATCHES {
         client.produce(-1, &large)?;
     }
     for request in 0..requests {
-        pause(if matches!(work, RequestKind::Produce(-1)) { ACKS_ALL_PAUSE } else { REQUEST_PAUSE });
+        pause(if matches!(work, RequestKind::Produce(-1)) {
+            ACKS_ALL_PAUSE
+        } else {
+            REQUEST_PAUSE
+        });
         match work {
             RequestKind::Produce(acks) => client.produce(acks, &small)?,
             // Offset 0 is the record that `create_topic` wrote.
-            RequestKind::Fetch => {
-                client.fetch(1 + (request % LOG_BATCHES) as i64 * LARGE_BATCH_RECORDS, large.len())?
-            }
+            RequestKind::Fetch => client.fetch(
+                1 + (request % LOG_BATCHES) as i64 * LARGE_BATCH_RECORDS,
+                large.len(),
+            )?,
         }
     }
     Ok(())
 }
 
-#[expect(clippy::disallowed_methods, reason = "the node is measured in real time during the sleep")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the node is measured in real time during the sleep"
+)]
 fn pause(time: Duration) {
     std::thread::sleep(time);
 }
 
 fn read_baseline() -> Result<Baseline, TestError> {
-    let text = std::fs::read_to_string(workspace_root().join(BASELINE_PATH)).context(BASELINE_PATH)?;
-    serde_json::from_str(&text).map_err(|error| TestError::Failed(format!("{BASELINE_PATH}: {error}")))
+    let text =
+        std::fs::read_to_string(workspace_root().join(BASELINE_PATH)).context(BASELINE_PATH)?;
+    serde_json::from_str(&text)
+        .map_err(|error| TestError::Failed(format!("{BASELINE_PATH}: {error}")))
 }
 
 fn write_baseline(counts: BTreeMap<String, f64>) -> Result<(), TestError> {
-    let baseline = Baseline { architecture: std::env::consts::ARCH.to_owned(), counts };
-    let text = serde_json::to_string_pretty(&baseline).map_err(|error| TestError::Failed(error.to_string()))?;
+    let baseline = Baseline {
+        architecture: std::env::consts::ARCH.to_owned(),
+        counts,
+    };
+    let text = serde_json::to_string_pretty(&baseline)
+        .map_err(|error| TestError::Failed(error.to_string()))?;
     std::fs::write(workspace_root().join(BASELINE_PATH), text + "\n").context(BASELINE_PATH)
 }
 
@@ -170,35 +219,51 @@ fn write_baseline(counts: BTreeMap<String, f64>) -> Result<(), TestError> {
 /// tolerance. If a count is lower by more than the tolerance, prints a suggestion to update the baseline.
 /// If the baseline was recorded on another CPU architecture, the check is reported as a skipped test, or fails when
 /// `ci` is set.
-fn check_against_baseline(baseline: &Baseline, found: &BTreeMap<String, f64>, ci: bool) -> Result<(), TestError> {
+fn check_against_baseline(
+    baseline: &Baseline,
+    found: &BTreeMap<String, f64>,
+    ci: bool,
+) -> Result<(), TestError> {
     let other = &baseline.architecture;
     if *other != std::env::consts::ARCH {
         println!("test bench::gate ... ignored, {BASELINE_PATH} was recorded on {other}");
         return ensure(!ci, || {
-            format!("{BASELINE_PATH} was recorded on {other}, and tests cannot be skipped with CI=true")
+            format!(
+                "{BASELINE_PATH} was recorded on {other}, and tests cannot be skipped with CI=true"
+            )
         });
     }
     let mut risen = Vec::new();
     for (name, count) in found {
         let Some(before) = baseline.counts.get(name) else {
-            return fail(format!("{BASELINE_PATH} has no `{name}`: run `cargo xtask bench --gate --record`"));
+            return fail(format!(
+                "{BASELINE_PATH} has no `{name}`: run `cargo xtask bench --gate --record`"
+            ));
         };
         let tolerance = tolerance(name, *before);
         if *count > before + tolerance {
-            risen.push(format!("{name}: {count} now, {before} in {BASELINE_PATH} (tolerance {tolerance:.2})"));
+            risen.push(format!(
+                "{name}: {count} now, {before} in {BASELINE_PATH} (tolerance {tolerance:.2})"
+            ));
         } else if *count < before - tolerance {
             println!(
                 "{name}: {count} now, {before} in {BASELINE_PATH}: improved; update the baseline with `cargo xtask bench --gate --record`"
             );
         }
     }
-    ensure(risen.is_empty(), || format!("above the baseline:\n  {}", risen.join("\n  ")))
+    ensure(risen.is_empty(), || {
+        format!("above the baseline:\n  {}", risen.join("\n  "))
+    })
 }
 
 /// Returns how much a measured count may differ from its baseline value `before`.
 fn tolerance(name: &str, before: f64) -> f64 {
     let part = before * TOLERANCE;
-    if name.starts_with(Profiler::Strace.unit()) { part.min(MAX_EXTRA_SYSCALLS) } else { part }
+    if name.starts_with(Profiler::Strace.unit()) {
+        part.min(MAX_EXTRA_SYSCALLS)
+    } else {
+        part
+    }
 }
 
 #[cfg(test)]
@@ -214,13 +279,18 @@ mod tests {
     }
 
     fn baseline_from_counts(counts: BTreeMap<String, f64>) -> Baseline {
-        Baseline { architecture: std::env::consts::ARCH.to_owned(), counts }
+        Baseline {
+            architecture: std::env::consts::ARCH.to_owned(),
+            counts,
+        }
     }
 
     #[test]
     fn gate_fails_only_when_count_exceeds_baseline_by_more_than_tolerance() {
         let before = baseline_from_counts(counts_with_entry(INSTRUCTIONS_KEY, 10_000.0));
-        let now = |value| check_against_baseline(&before, &counts_with_entry(INSTRUCTIONS_KEY, value), true);
+        let now = |value| {
+            check_against_baseline(&before, &counts_with_entry(INSTRUCTIONS_KEY, value), true)
+        };
         assert!(now(10_900.0).is_ok() && now(5_000.0).is_ok());
         assert!(now(11_100.0).is_err());
         assert!(
@@ -241,11 +311,21 @@ mod tests {
         for calls in [1.0, 4.06, 9.13, 25.0] {
             let before = baseline_from_counts(counts_with_entry(SYSCALLS_KEY, calls));
             assert!(
-                check_against_baseline(&before, &counts_with_entry(SYSCALLS_KEY, calls - 0.2 + 1.0), true).is_err(),
+                check_against_baseline(
+                    &before,
+                    &counts_with_entry(SYSCALLS_KEY, calls - 0.2 + 1.0),
+                    true
+                )
+                .is_err(),
                 "{calls}"
             );
             assert!(
-                check_against_baseline(&before, &counts_with_entry(SYSCALLS_KEY, calls * 1.01), true).is_ok(),
+                check_against_baseline(
+                    &before,
+                    &counts_with_entry(SYSCALLS_KEY, calls * 1.01),
+                    true
+                )
+                .is_ok(),
                 "{calls}"
             );
         }
@@ -253,8 +333,15 @@ mod tests {
 
     #[test]
     fn baseline_from_other_architecture_skips_check_locally_and_fails_it_in_ci() {
-        let other = Baseline { architecture: "abacus".to_owned(), counts: counts_with_entry(SYSCALLS_KEY, 1.0) };
-        assert!(check_against_baseline(&other, &counts_with_entry(SYSCALLS_KEY, 9.0), false).is_ok());
-        assert!(check_against_baseline(&other, &counts_with_entry(SYSCALLS_KEY, 1.0), true).is_err());
+        let other = Baseline {
+            architecture: "abacus".to_owned(),
+            counts: counts_with_entry(SYSCALLS_KEY, 1.0),
+        };
+        assert!(
+            check_against_baseline(&other, &counts_with_entry(SYSCALLS_KEY, 9.0), false).is_ok()
+        );
+        assert!(
+            check_against_baseline(&other, &counts_with_entry(SYSCALLS_KEY, 1.0), true).is_err()
+        );
     }
 }

@@ -12,9 +12,12 @@ pub fn fuzz_coordinator_records(data: &[u8]) {
         let (tombstone, key) = (take.read_u8() & 1 != 0, take.read_prefixed());
         let value = (!tombstone).then(|| take.read_prefixed());
         let input = key.len() + value.map_or(0, <[u8]>::len);
-        let Ok(record) = with_heap_limit(input, 0, || Record::decode(key, value)) else { continue };
+        let Ok(record) = with_heap_limit(input, 0, || Record::decode(key, value)) else {
+            continue;
+        };
         let (key, value) = record.encode();
-        let again = Record::decode(&key, value.as_deref()).expect("an encoded record should decode");
+        let again =
+            Record::decode(&key, value.as_deref()).expect("an encoded record should decode");
         assert_eq!(again.encode(), (key, value));
     }
 }
@@ -30,18 +33,25 @@ pub fn fuzz_consumer_protocol(data: &[u8]) {
             drop(consumer_protocol::subscribed_topics(bytes));
             consumer_protocol::subscription(bytes)
         });
-        let (Ok(read), Ok(version)) = (read, consumer_protocol::version(bytes)) else { return };
-        let written =
-            consumer_protocol::subscription_bytes(&read, version).expect("a decoded subscription should encode");
-        assert_eq!(consumer_protocol::subscription(&written).as_ref(), Ok(&read));
+        let (Ok(read), Ok(version)) = (read, consumer_protocol::version(bytes)) else {
+            return;
+        };
+        let written = consumer_protocol::subscription_bytes(&read, version)
+            .expect("a decoded subscription should encode");
+        assert_eq!(
+            consumer_protocol::subscription(&written).as_ref(),
+            Ok(&read)
+        );
     } else {
         let read = with_heap_limit(bytes.len(), 48 * bytes.len(), || {
             drop(consumer_protocol::assigned_partitions(bytes));
             consumer_protocol::assignment(bytes)
         });
-        let (Ok(read), Ok(version)) = (read, consumer_protocol::version(bytes)) else { return };
-        let written =
-            consumer_protocol::assignment_bytes(&read, version).expect("a decoded subscription should encode");
+        let (Ok(read), Ok(version)) = (read, consumer_protocol::version(bytes)) else {
+            return;
+        };
+        let written = consumer_protocol::assignment_bytes(&read, version)
+            .expect("a decoded subscription should encode");
         assert_eq!(consumer_protocol::assignment(&written).as_ref(), Ok(&read));
     }
 }

@@ -74,9 +74,9 @@ unsafe impl GlobalAlloc for CountingAllocator {
 /// plus 1 MiB. `input` is the size of the fuzz input, and `allowed` is the extra memory that this target may use.
 pub fn with_heap_limit<T>(input: usize, allowed: usize, work: impl FnOnce() -> T) -> T {
     HEAP_LIMIT_BYTES.store(
-        LIVE_BYTES
-            .load(Relaxed)
-            .saturating_add(input * HEAP_ALLOWANCE_PER_INPUT_BYTE + BASE_HEAP_ALLOWANCE_BYTES + allowed),
+        LIVE_BYTES.load(Relaxed).saturating_add(
+            input * HEAP_ALLOWANCE_PER_INPUT_BYTE + BASE_HEAP_ALLOWANCE_BYTES + allowed,
+        ),
         Relaxed,
     );
     let result = work();

@@ -7,7 +7,9 @@ pub struct FuzzInput<'a>(pub &'a [u8]);
 impl<'a> FuzzInput<'a> {
     /// Reads one byte.
     pub fn read_u8(&mut self) -> u8 {
-        let Some((&first, rest)) = self.0.split_first() else { return 0 };
+        let Some((&first, rest)) = self.0.split_first() else {
+            return 0;
+        };
         self.0 = rest;
         first
     }

@@ -62,5 +62,8 @@ pub const TARGETS: &[(&str, Target)] = &[
 /// Returns the target with the given name.
 #[must_use]
 pub fn find_target(name: &str) -> Option<Target> {
-    TARGETS.iter().find(|(known, _)| *known == name).map(|(_, target)| *target)
+    TARGETS
+        .iter()
+        .find(|(known, _)| *known == name)
+        .map(|(_, target)| *target)
 }

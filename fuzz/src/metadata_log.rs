@@ -17,24 +17,36 @@ pub fn fuzz_metadata_records(data: &[u8]) {
     let (mut image, mut records) = (MetadataImage::default(), Vec::new());
     while !take.is_empty() {
         let frame = take.read_prefixed();
-        let Ok((record, version)) = with_heap_limit(frame.len(), 0, || MetadataRecord::decode_frame(frame)) else {
+        let Ok((record, version)) =
+            with_heap_limit(frame.len(), 0, || MetadataRecord::decode_frame(frame))
+        else {
             continue;
         };
-        let written = record.encode_frame(version).expect("a decoded record should encode");
-        let (again, _) = MetadataRecord::decode_frame(&written).expect("an encoded record should decode");
+        let written = record
+            .encode_frame(version)
+            .expect("a decoded record should encode");
+        let (again, _) =
+            MetadataRecord::decode_frame(&written).expect("an encoded record should decode");
         assert_eq!(again.encode_frame(version).as_ref(), Ok(&written));
         records.push(record);
     }
-    with_heap_limit(data.len(), IMAGE_HEAP_ALLOWANCE_BYTES + 64 * data.len(), || {
-        records.iter().for_each(|record| image.apply(record, &mut MetadataChanges::default()));
-    });
+    with_heap_limit(
+        data.len(),
+        IMAGE_HEAP_ALLOWANCE_BYTES + 64 * data.len(),
+        || {
+            records
+                .iter()
+                .for_each(|record| image.apply(record, &mut MetadataChanges::default()));
+        },
+    );
     if image.in_transaction() {
         return;
     }
     let frames = encode_image_frames(&image);
     let mut copy = MetadataImage::default();
     for frame in &frames {
-        let (record, _) = MetadataRecord::decode_frame(frame).expect("an encoded record should decode");
+        let (record, _) =
+            MetadataRecord::decode_frame(frame).expect("an encoded record should decode");
         copy.apply(&record, &mut MetadataChanges::default());
     }
     assert_eq!(
@@ -46,7 +58,10 @@ pub fn fuzz_metadata_records(data: &[u8]) {
 
 fn encode_image_frames(image: &MetadataImage) -> Vec<Vec<u8>> {
     let encode = |(record, version): (MetadataRecord<'static>, i16)| record.encode_frame(version);
-    image.to_records().map(|one| encode(one).expect("an image's records should encode in their versions")).collect()
+    image
+        .to_records()
+        .map(|one| encode(one).expect("an image's records should encode in their versions"))
+        .collect()
 }
 
 /// Fuzzes a snapshot file. The first byte selects whether batch lengths and checksums are fixed up.
@@ -57,8 +72,13 @@ pub fn fuzz_snapshot(data: &[u8]) {
     let mut at = 0;
     while fixups & 1 != 0 && bytes.len() - at > 12 {
         // Fix each batch in turn, using its declared length.
-        let length = i32::from_be_bytes([bytes[at + 8], bytes[at + 9], bytes[at + 10], bytes[at + 11]]);
-        at += fix_length_and_crc(&mut bytes[at..], usize::try_from(length).unwrap_or(0).saturating_add(12)).max(1);
+        let length =
+            i32::from_be_bytes([bytes[at + 8], bytes[at + 9], bytes[at + 10], bytes[at + 11]]);
+        at += fix_length_and_crc(
+            &mut bytes[at..],
+            usize::try_from(length).unwrap_or(0).saturating_add(12),
+        )
+        .max(1);
     }
     // A compressed snapshot is decompressed one batch at a time. The 256 MiB allowance is the maximum size of one
     // decompressed batch.

@@ -10,7 +10,17 @@ const MAX_INPUT_BYTES: usize = 16 * 1024;
 /// mutations.
 const MUTATION_LEVELS: u64 = 5;
 /// Boundary values for lengths, counts and offsets.
-const BOUNDARY_VALUES: [i64; 9] = [0, 1, -1, 127, 128, 32_767, i32::MAX as i64, i64::MAX, i64::MIN];
+const BOUNDARY_VALUES: [i64; 9] = [
+    0,
+    1,
+    -1,
+    127,
+    128,
+    32_767,
+    i32::MAX as i64,
+    i64::MAX,
+    i64::MIN,
+];
 
 /// Returns input `number` for a target with the given seeds.
 ///
@@ -35,8 +45,16 @@ pub fn generate_input(seeds: &[Vec<u8>], number: usize) -> Vec<u8> {
 fn apply_random_mutation(bytes: &mut Vec<u8>, other: &[u8], rng: &mut SeededRng) {
     let at = random_below(rng, bytes.len() + 1);
     match rng.below(10) {
-        0 | 1 => bytes.iter_mut().skip(at).take(1).for_each(|byte| *byte ^= 1 << rng.below(8)),
-        2 => bytes.iter_mut().skip(at).take(1).for_each(|byte| *byte = rng.next_u64() as u8),
+        0 | 1 => bytes
+            .iter_mut()
+            .skip(at)
+            .take(1)
+            .for_each(|byte| *byte ^= 1 << rng.below(8)),
+        2 => bytes
+            .iter_mut()
+            .skip(at)
+            .take(1)
+            .for_each(|byte| *byte = rng.next_u64() as u8),
         3 => {
             let left = (bytes.len() - at) as i64;
             let value = match random_below(rng, BOUNDARY_VALUES.len() + 1) {
@@ -58,7 +76,11 @@ fn apply_random_mutation(bytes: &mut Vec<u8>, other: &[u8], rng: &mut SeededRng)
             let copied = bytes[random_range(bytes.len(), rng)].to_vec();
             drop(bytes.splice(at..at, copied));
         }
-        8 => bytes.iter_mut().skip(at).zip(&other[random_range(other.len(), rng)]).for_each(|(byte, new)| *byte = *new),
+        8 => bytes
+            .iter_mut()
+            .skip(at)
+            .zip(&other[random_range(other.len(), rng)])
+            .for_each(|(byte, new)| *byte = *new),
         _ => {
             // Splice the start of one input with the end of another.
             bytes.truncate(at);
@@ -68,10 +90,19 @@ fn apply_random_mutation(bytes: &mut Vec<u8>, other: &[u8], rng: &mut SeededRng)
 }
 
 /// Mutates the big-endian integer of 1, 2, 4 or 8 bytes at `at`.
-fn mutate_integer(bytes: &mut [u8], at: usize, rng: &mut SeededRng, change: impl FnOnce(i64) -> i64) {
+fn mutate_integer(
+    bytes: &mut [u8],
+    at: usize,
+    rng: &mut SeededRng,
+    change: impl FnOnce(i64) -> i64,
+) {
     let width = 1 << rng.below(4);
-    let Some(field) = bytes.get_mut(at..at + width) else { return };
-    let old = field.iter().fold(0_i64, |value, byte| value << 8 | i64::from(*byte));
+    let Some(field) = bytes.get_mut(at..at + width) else {
+        return;
+    };
+    let old = field
+        .iter()
+        .fold(0_i64, |value, byte| value << 8 | i64::from(*byte));
     field.copy_from_slice(&change(old).to_be_bytes()[8 - width..]);
 }
 

@@ -7,7 +7,8 @@ use crate::heap::with_heap_limit;
 use crate::input::FuzzInput;
 use config::{NodeConfig, Properties};
 use network::{
-    ExitWatchGuard, PeerAddress, PeerError, PeerExitCallback, PeerRequest, PeerTransport, Reply, ResponseCallback,
+    ExitWatchGuard, PeerAddress, PeerError, PeerExitCallback, PeerRequest, PeerTransport, Reply,
+    ResponseCallback,
 };
 use partition_log::{FaultyMemDisk, MetaProperties};
 use protocol::metadata_record::MetadataRecord;
@@ -73,13 +74,21 @@ impl Clock for InputClock {
 /// Fuzzes a node with a sequence of requests. In the input, each request consists of a one-byte delay (in units of 128
 /// ms), a two-byte length, and the request frame without its usual size prefix.
 pub fn fuzz_node(data: &[u8]) {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .start_paused(true)
+        .build();
     let runtime = runtime.expect("the runtime should build");
     let _inside = runtime.enter();
-    with_heap_limit(data.len(), NODE_HEAP_ALLOWANCE_BYTES, || run_input_against_node(FuzzInput(data)));
+    with_heap_limit(data.len(), NODE_HEAP_ALLOWANCE_BYTES, || {
+        run_input_against_node(FuzzInput(data))
+    });
 }
 
-pub(crate) fn build_node_environment(disk: &FaultyMemDisk, clock: &Arc<InputClock>) -> NodeEnvironment {
+pub(crate) fn build_node_environment(
+    disk: &FaultyMemDisk,
+    clock: &Arc<InputClock>,
+) -> NodeEnvironment {
     NodeEnvironment {
         clock: Arc::clone(clock) as Arc<dyn Clock>,
         disk: Arc::new(disk.clone()),
@@ -114,25 +123,37 @@ pub(crate) async fn await_response(mut reply: Reply) -> Option<network::Outgoing
 
 fn run_input_against_node(mut take: FuzzInput<'_>) {
     let (disk, clock) = (FaultyMemDisk::new(1), Arc::default());
-    format_storage(&disk, &raft_runtime::initial_feature_records(metadata::MetadataVersion::LATEST));
-    let mut node =
-        SteppedNode::start(build_node_config(), &build_node_environment(&disk, &clock)).expect("the node should start");
+    format_storage(
+        &disk,
+        &raft_runtime::initial_feature_records(metadata::MetadataVersion::LATEST),
+    );
+    let mut node = SteppedNode::start(build_node_config(), &build_node_environment(&disk, &clock))
+        .expect("the node should start");
     let address = "127.0.0.1:4242".parse().expect("the address should parse");
     let mut connection = node.connect(address);
-    let mut waiting: Vec<Pin<Box<dyn Future<Output = Option<network::OutgoingResponse>>>>> = Vec::new();
+    let mut waiting: Vec<Pin<Box<dyn Future<Output = Option<network::OutgoingResponse>>>>> =
+        Vec::new();
     for _ in 0..FRAMES_MAX {
         if take.is_empty() {
             break;
         }
         clock.advance(u64::from(take.read_u8()) * 128);
         match connection.send_frame(take.read_prefixed()) {
-            reply @ (Reply::Deferred(_) | Reply::Blocking(_)) => waiting.push(Box::pin(await_response(reply))),
+            reply @ (Reply::Deferred(_) | Reply::Blocking(_)) => {
+                waiting.push(Box::pin(await_response(reply)))
+            }
             Reply::RespondAndClose(_, reason) | Reply::Close(reason) => {
-                assert!(!reason.is_empty(), "a closed connection should have a reason");
+                assert!(
+                    !reason.is_empty(),
+                    "a closed connection should have a reason"
+                );
                 connection = node.connect(address);
             }
             Reply::Ready(outgoing) => {
-                assert!(outgoing.bytes.len() >= 8, "a response should have a size and a correlation ID")
+                assert!(
+                    outgoing.bytes.len() >= 8,
+                    "a response should have a size and a correlation ID"
+                )
             }
             Reply::NoResponse => {}
         }
@@ -141,7 +162,11 @@ fn run_input_against_node(mut take: FuzzInput<'_>) {
             let mut cx = Context::from_waker(Waker::noop());
             waiting.retain_mut(|pending| pending.as_mut().poll(&mut cx).is_pending());
         }
-        assert_eq!(node.failure_reason(), None, "a client should not be able to make the node fail");
+        assert_eq!(
+            node.failure_reason(),
+            None,
+            "a client should not be able to make the node fail"
+        );
     }
 }
 
@@ -165,7 +190,10 @@ fn build_node_config() -> NodeConfig {
         ("process.roles", "broker,controller"),
         ("node.id", "1"),
         ("controller.quorum.bootstrap.servers", "127.0.0.1:1"),
-        ("listeners", "PLAINTEXT://127.0.0.1:9092,CONTROLLER://127.0.0.1:9093"),
+        (
+            "listeners",
+            "PLAINTEXT://127.0.0.1:9092,CONTROLLER://127.0.0.1:9093",
+        ),
         ("controller.listener.names", "CONTROLLER"),
         ("log.dirs", LOG_DIR),
         ("offsets.topic.replication.factor", "1"),
@@ -175,19 +203,37 @@ fn build_node_config() -> NodeConfig {
     ] {
         properties.set(name, value);
     }
-    NodeConfig::from_properties(&properties).expect("the configuration should be valid").config
+    NodeConfig::from_properties(&properties)
+        .expect("the configuration should be valid")
+        .config
 }
 
 /// Writes the files that `storage format` writes.
 pub(crate) fn format_storage(disk: &FaultyMemDisk, levels: &[(MetadataRecord<'static>, i16)]) {
     let directory_id = Uuid(DIRECTORY_ID);
-    let endpoint = VoterEndpoint { name: "CONTROLLER".into(), host: "127.0.0.1".into(), port: 9093 };
-    let voter =
-        Voter { node: NodeId(1), directory_id, endpoints: vec![endpoint], min_kraft_version: 0, max_kraft_version: 1 };
+    let endpoint = VoterEndpoint {
+        name: "CONTROLLER".into(),
+        host: "127.0.0.1".into(),
+        port: 9093,
+    };
+    let voter = Voter {
+        node: NodeId(1),
+        directory_id,
+        endpoints: vec![endpoint],
+        min_kraft_version: 0,
+        max_kraft_version: 1,
+    };
     let now = Timestamp(START_MS as i64);
-    let voters = Voters { voters: vec![voter] };
+    let voters = Voters {
+        voters: vec![voter],
+    };
     raft_runtime::write_bootstrap(disk, Path::new(LOG_DIR), now, levels, Some(&voters))
         .expect("the in-memory disk should not fail");
-    let meta = MetaProperties { cluster_id: CLUSTER_ID.into(), node_id: 1, directory_id: Some(directory_id) };
-    meta.store(disk, Path::new(LOG_DIR)).expect("the in-memory disk should not fail");
+    let meta = MetaProperties {
+        cluster_id: CLUSTER_ID.into(),
+        node_id: 1,
+        directory_id: Some(directory_id),
+    };
+    meta.store(disk, Path::new(LOG_DIR))
+        .expect("the in-memory disk should not fail");
 }

@@ -15,7 +15,10 @@ const MEMORY_PER_SCHEMA_BYTE: usize = 1024;
 
 fn parse(kind: u8, text: &str) -> Option<Schema> {
     let kind = SCHEMA_TYPES[usize::from(kind) % SCHEMA_TYPES.len()];
-    with_heap_limit(text.len(), MEMORY_PER_SCHEMA_BYTE * text.len(), || Schema::parse(kind, text, &[])).ok()
+    with_heap_limit(text.len(), MEMORY_PER_SCHEMA_BYTE * text.len(), || {
+        Schema::parse(kind, text, &[])
+    })
+    .ok()
 }
 
 /// Fuzzes schema parsing. The input is a byte that selects the format, followed by the schema text. If the schema
@@ -23,12 +26,21 @@ fn parse(kind: u8, text: &str) -> Option<Schema> {
 pub fn fuzz_schema(data: &[u8]) {
     let mut take = FuzzInput(data);
     let kind = take.read_u8();
-    let Ok(text) = std::str::from_utf8(take.0) else { return };
-    let Some(schema) = parse(kind, text) else { return };
+    let Ok(text) = std::str::from_utf8(take.0) else {
+        return;
+    };
+    let Some(schema) = parse(kind, text) else {
+        return;
+    };
     let stored = schema.text();
-    let again = parse(kind, &stored).unwrap_or_else(|| panic!("the stored schema does not parse: {stored}"));
+    let again = parse(kind, &stored)
+        .unwrap_or_else(|| panic!("the stored schema does not parse: {stored}"));
     assert_eq!(again.text(), stored);
-    assert_eq!(schema.find_incompatibilities(&again, ReaderWriterLabels::BACKWARD), Some(Vec::new()), "{stored}");
+    assert_eq!(
+        schema.find_incompatibilities(&again, ReaderWriterLabels::BACKWARD),
+        Some(Vec::new()),
+        "{stored}"
+    );
     drop(schema.normalized_text());
 }
 
@@ -65,8 +77,12 @@ pub fn fuzz_schema_data(data: &[u8]) {
     }) else {
         return;
     };
-    let Ok(written) = schema.encode(&json, JsonForm::HumanReadableTagged) else { return };
-    let again = schema.decode(&written, JsonForm::HumanReadableTagged).expect("an encoded value should decode");
+    let Ok(written) = schema.encode(&json, JsonForm::HumanReadableTagged) else {
+        return;
+    };
+    let again = schema
+        .decode(&written, JsonForm::HumanReadableTagged)
+        .expect("an encoded value should decode");
     assert_eq!(again.to_string(), json.to_string());
 }
 
@@ -78,16 +94,28 @@ pub fn fuzz_registry(data: &[u8]) {
     for _ in 0..take.read_u8() {
         let (key, value) = (take.read_prefixed(), take.read_prefixed());
         let input = key.len() + value.len();
-        with_heap_limit(input, 256 * input, || state.apply(key, (!value.is_empty()).then_some(value), Timestamp(1)));
+        with_heap_limit(input, 256 * input, || {
+            state.apply(key, (!value.is_empty()).then_some(value), Timestamp(1))
+        });
     }
     let method = ["GET", "POST", "PUT", "DELETE"][usize::from(take.read_u8()) % 4];
     let address = String::from_utf8_lossy(take.read_prefixed());
     let (path, query) = address.split_once('?').unwrap_or((&address, ""));
-    let request = Request { method, path, query, body: take.0, ..Request::default() };
+    let request = Request {
+        method,
+        path,
+        query,
+        body: take.0,
+        ..Request::default()
+    };
     if let RouteOutcome::Change(change, pending) = route_request(&state, "cluster", &request) {
         let decided = state.plan_change(&change);
         for record in decided.iter().flat_map(|decision| &decision.records) {
-            state.apply(record.key.as_bytes(), record.value.as_deref().map(str::as_bytes), Timestamp(2));
+            state.apply(
+                record.key.as_bytes(),
+                record.value.as_deref().map(str::as_bytes),
+                Timestamp(2),
+            );
         }
         let response = pending.finish(decided.map(|decision| decision.response));
         assert!((200..600).contains(&response.status));

@@ -2,7 +2,8 @@
 
 use crate::heap::with_heap_limit;
 use pgwire::{
-    Catalog, Column, Connection, Datum, FrontendRequest, Handshake, HandshakeStep, PgType, Query, Relation, Settings,
+    Catalog, Column, Connection, Datum, FrontendRequest, Handshake, HandshakeStep, PgType, Query,
+    Relation, Settings,
 };
 use sql_planner::StatementOutcome;
 use std::sync::LazyLock;
@@ -18,12 +19,16 @@ const STACK_BYTES: usize = 8 << 20;
 /// Fuzzes a script in the streaming SQL dialect. Also checks that the `CREATE` statement generated for each source in
 /// the script can be parsed again, because the catalog is restored from those statements.
 pub fn fuzz_sql(data: &[u8]) {
-    let Ok(script) = std::str::from_utf8(data) else { return };
+    let Ok(script) = std::str::from_utf8(data) else {
+        return;
+    };
     let mut catalog = sql_planner::Catalog::new(|| 0);
     with_heap_limit(data.len(), MEMORY_PER_INPUT_BYTE * data.len(), || {
         for (_, statement) in sql_planner::split_statements(script) {
             match catalog.execute(statement) {
-                Ok(StatementOutcome::StartPersistentQuery(query)) => drop(query.describe_state_layout()),
+                Ok(StatementOutcome::StartPersistentQuery(query)) => {
+                    drop(query.describe_state_layout())
+                }
                 Ok(_) => {}
                 Err(error) => drop(error.with_statement_text(statement).to_string()),
             }
@@ -36,13 +41,27 @@ pub fn fuzz_sql(data: &[u8]) {
 }
 
 static CATALOG: LazyLock<Catalog> = LazyLock::new(|| {
-    let columns = [("id", PgType::INT8), ("city", PgType::TEXT), ("at", PgType::TIMESTAMPTZ)];
+    let columns = [
+        ("id", PgType::INT8),
+        ("city", PgType::TEXT),
+        ("at", PgType::TIMESTAMPTZ),
+    ];
     let columns = columns.map(|(name, kind)| (name.to_owned(), kind)).into();
-    Catalog::new(vec![Relation { name: "rides".to_owned(), columns, keys: 1, view: None }], "thalweg", "15")
+    Catalog::new(
+        vec![Relation {
+            name: "rides".to_owned(),
+            columns,
+            keys: 1,
+            view: None,
+        }],
+        "thalweg",
+        "15",
+    )
 });
 
 fn ready_connection() -> Connection {
-    let progress = Handshake::new((1, 2), None, false).receive(&[0, 0, 0, 8, 0, 3, 0, 0], &mut Vec::new());
+    let progress =
+        Handshake::new((1, 2), None, false).receive(&[0, 0, 0, 8, 0, 3, 0, 0], &mut Vec::new());
     let Ok(HandshakeStep::Ready(connection)) = progress else {
         panic!("the handshake should not require authentication")
     };
@@ -51,15 +70,31 @@ fn ready_connection() -> Connection {
 
 /// Fuzzes a query on the system catalogs. It is compiled and run, and its rows are serialized as text and as binary.
 pub fn fuzz_postgres_sql(data: &[u8]) {
-    let Ok(text) = std::str::from_utf8(data) else { return };
+    let Ok(text) = std::str::from_utf8(data) else {
+        return;
+    };
     let run = || {
-        drop(Query::infer_parameter_types(text, &[PgType(0), PgType::INT4], &CATALOG));
-        let Ok(query) = Query::new(text, &CATALOG) else { return };
-        let Ok(rows) = query.run(&CATALOG, &mut Settings::default(), &AtomicBool::new(false)) else { return };
-        let columns: Vec<Column> = query.columns().into_iter().map(|(name, ty)| Column { name, ty }).collect();
+        drop(Query::infer_parameter_types(
+            text,
+            &[PgType(0), PgType::INT4],
+            &CATALOG,
+        ));
+        let Ok(query) = Query::new(text, &CATALOG) else {
+            return;
+        };
+        let Ok(rows) = query.run(&CATALOG, &mut Settings::default(), &AtomicBool::new(false))
+        else {
+            return;
+        };
+        let columns: Vec<Column> = query
+            .columns()
+            .into_iter()
+            .map(|(name, ty)| Column { name, ty })
+            .collect();
         for format in [pgwire::CopyFormat::Text, pgwire::CopyFormat::Binary] {
             let mut connection = ready_connection();
-            rows.iter().for_each(|row| connection.send_copy_row(row, &columns, format));
+            rows.iter()
+                .for_each(|row| connection.send_copy_row(row, &columns, format));
         }
     };
     LazyLock::force(&CATALOG);
@@ -73,15 +108,25 @@ pub fn fuzz_postgres_sql(data: &[u8]) {
 
 /// Fuzzes the messages of an authenticated Postgres client. Every statement returns the same two rows.
 pub fn fuzz_postgres_session(data: &[u8]) {
-    let (mut connection, columns) = (ready_connection(), [Column { name: "n".to_owned(), ty: PgType::INT4 }]);
+    let (mut connection, columns) = (
+        ready_connection(),
+        [Column {
+            name: "n".to_owned(),
+            ty: PgType::INT4,
+        }],
+    );
     with_heap_limit(data.len(), 64 << 20, || {
         connection.receive(data);
         while let Ok(Some(demand)) = connection.next_request() {
             match &demand {
-                FrontendRequest::DescribeParameters(_, kinds) => drop(connection.describe_parameters(kinds)),
+                FrontendRequest::DescribeParameters(_, kinds) => {
+                    drop(connection.describe_parameters(kinds))
+                }
                 FrontendRequest::Describe(_) => connection.send_row_description(&columns),
                 FrontendRequest::SimpleQuery(_) | FrontendRequest::Execute(_) => {
-                    (1..=2).for_each(|number| _ = connection.buffer_row(&[Datum::Int(number)], &columns));
+                    (1..=2).for_each(|number| {
+                        _ = connection.buffer_row(&[Datum::Int(number)], &columns)
+                    });
                     connection.send_command_complete("SELECT 2");
                 }
             }

@@ -10,14 +10,22 @@ use protocol::wire::Reader;
 /// Fuzzes a request frame without its size prefix: the header, then the body for that API.
 pub fn fuzz_frame(data: &[u8]) {
     let mut reader = Reader::new(data);
-    let Ok(header) = with_heap_limit(data.len(), 0, || decode_request_header(&mut reader)) else { return };
+    let Ok(header) = with_heap_limit(data.len(), 0, || decode_request_header(&mut reader)) else {
+        return;
+    };
     // The codec table has only Kafka's messages. The `requests` target covers Thalweg's own.
     if ApiKey::from_code(header.key).is_some_and(ApiKey::is_extension) {
         return;
     }
     let name = ApiKey::from_code(header.key).map_or("", ApiKey::name);
-    let codec = CODECS.iter().find(|codec| codec.name.strip_suffix("Request") == Some(name));
-    check_round_trip(codec.expect("every API should have a request codec"), header.version, reader.rest());
+    let codec = CODECS
+        .iter()
+        .find(|codec| codec.name.strip_suffix("Request") == Some(name));
+    check_round_trip(
+        codec.expect("every API should have a request codec"),
+        header.version,
+        reader.rest(),
+    );
 }
 
 /// Fuzzes any message in any version. The first two input bytes select the message type, the third selects the version
@@ -31,7 +39,9 @@ pub fn fuzz_message(data: &[u8]) {
     check_round_trip(codec, version, take.0);
     // Re-encoding in another version may fail because that version lacks a field. The failure must be an error, not a
     // panic.
-    if let Ok(Ok(written)) = with_heap_limit(take.0.len(), 0, || (codec.transcode)(take.0, version, other)) {
+    if let Ok(Ok(written)) = with_heap_limit(take.0.len(), 0, || {
+        (codec.transcode)(take.0, version, other)
+    }) {
         check_round_trip(codec, other, &written);
     }
 }
@@ -39,7 +49,9 @@ pub fn fuzz_message(data: &[u8]) {
 /// Checks that a body that decodes can also be encoded, and that decoding and encoding the result again gives the same
 /// bytes. `codec.round_trip` also asserts that the computed size matches the number of bytes written.
 fn check_round_trip(codec: &Codec, version: i16, body: &[u8]) {
-    let Ok(written) = with_heap_limit(body.len(), 0, || (codec.round_trip)(body, version)) else { return };
+    let Ok(written) = with_heap_limit(body.len(), 0, || (codec.round_trip)(body, version)) else {
+        return;
+    };
     let again = (codec.round_trip)(&written, version);
     assert_eq!(again.as_ref(), Ok(&written), "{} v{version}", codec.name);
 }

@@ -7,8 +7,8 @@ use crate::files::{as_dyn_disk, write_file};
 use crate::heap::with_heap_limit;
 use crate::input::FuzzInput;
 use partition_log::{
-    Disk, FaultyMemDisk, Log, LogConfig, LogOptions, PendingLogSync, STALE_WAL_FILE, WRITE_AHEAD_FILE, WriteAheadLog,
-    commit_pending_syncs, parse_file_name, replay,
+    Disk, FaultyMemDisk, Log, LogConfig, LogOptions, PendingLogSync, STALE_WAL_FILE,
+    WRITE_AHEAD_FILE, WriteAheadLog, commit_pending_syncs, parse_file_name, replay,
 };
 use record::{BatchBuilder, BatchOptions, NewRecord, ValidBatch, crc32c};
 use std::collections::BTreeMap;
@@ -49,10 +49,19 @@ fn cached_snapshots() -> &'static LogDirSnapshots {
 fn build_snapshots() -> LogDirSnapshots {
     let disk = FaultyMemDisk::new(1);
     let root = Path::new(LOG_DIR);
-    disk.create_dir(root).expect("the in-memory disk should not fail");
+    disk.create_dir(root)
+        .expect("the in-memory disk should not fail");
     let mut rng = SeededRng::new(7);
-    let write_ahead = Arc::new(WriteAheadLog::with_region_bytes(as_dyn_disk(&disk), root, &mut rng, WAL_REGION_BYTES));
-    let config = Arc::new(LogConfig { segment_bytes: 1_500, ..LogConfig::default() });
+    let write_ahead = Arc::new(WriteAheadLog::with_region_bytes(
+        as_dyn_disk(&disk),
+        root,
+        &mut rng,
+        WAL_REGION_BYTES,
+    ));
+    let config = Arc::new(LogConfig {
+        segment_bytes: 1_500,
+        ..LogConfig::default()
+    });
     let open = |at: usize| {
         let (partition_dir, id) = (root.join(format!("t-{at}")).into(), Uuid(at as u128 + 1));
         let (log_start, recovery_point) = (Offset::ZERO, Offset::ZERO);
@@ -65,8 +74,10 @@ fn build_snapshots() -> LogDirSnapshots {
             first_dirty_offset,
             had_clean_shutdown: false,
         };
-        let mut log = Log::create(as_dyn_disk(&disk), options).expect("the in-memory disk should not fail");
-        log.write_topic_id(id).expect("the in-memory disk should not fail");
+        let mut log =
+            Log::create(as_dyn_disk(&disk), options).expect("the in-memory disk should not fail");
+        log.write_topic_id(id)
+            .expect("the in-memory disk should not fail");
         log.attach_wal(Arc::clone(&write_ahead), id);
         log
     };
@@ -77,38 +88,68 @@ fn build_snapshots() -> LogDirSnapshots {
         if round == GROUP_COMMIT_COUNT - 2 {
             before_truncation = read_all_files(&disk);
             let truncate_at = Offset(logs[0].log_end().0 - 2);
-            logs[0].truncate_to(truncate_at).expect("the in-memory disk should not fail");
+            logs[0]
+                .truncate_to(truncate_at)
+                .expect("the in-memory disk should not fail");
         }
-        let tickets: Vec<PendingLogSync> =
-            logs.iter_mut().filter_map(|log| log.prepare_sync().expect("the in-memory disk should not fail")).collect();
-        commit_pending_syncs(&disk, root, Some(&write_ahead), &tickets).expect("the in-memory disk should not fail");
+        let tickets: Vec<PendingLogSync> = logs
+            .iter_mut()
+            .filter_map(|log| {
+                log.prepare_sync()
+                    .expect("the in-memory disk should not fail")
+            })
+            .collect();
+        commit_pending_syncs(&disk, root, Some(&write_ahead), &tickets)
+            .expect("the in-memory disk should not fail");
         if round % 4 == 3 {
-            write_ahead.sync_and_retire_region().expect("the in-memory disk should not fail");
+            write_ahead
+                .sync_and_retire_region()
+                .expect("the in-memory disk should not fail");
         }
     }
-    LogDirSnapshots { before_truncation, at_power_loss: read_all_files(&disk) }
+    LogDirSnapshots {
+        before_truncation,
+        at_power_loss: read_all_files(&disk),
+    }
 }
 
 fn append(log: &mut Log, round: usize) {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     let value = [round as u8; 150];
-    builder.append(&NewRecord { timestamp: Timestamp(1_000), value: Some(&value), ..NewRecord::default() });
+    builder.append(&NewRecord {
+        timestamp: Timestamp(1_000),
+        value: Some(&value),
+        ..NewRecord::default()
+    });
     let bytes = builder.build();
     let batch = ValidBatch::from_internal_batch(&bytes).expect("the built batch should be valid");
-    log.append(Timestamp(1_000), &batch, LeaderEpoch(0)).expect("the in-memory disk should not fail");
+    log.append(Timestamp(1_000), &batch, LeaderEpoch(0))
+        .expect("the in-memory disk should not fail");
 }
 
 /// Returns all files under the log directory.
 fn read_all_files(disk: &FaultyMemDisk) -> Files {
     let mut files = Files::new();
-    for (name, is_dir) in disk.list_names(Path::new(LOG_DIR)).expect("the in-memory disk should not fail") {
+    for (name, is_dir) in disk
+        .list_names(Path::new(LOG_DIR))
+        .expect("the in-memory disk should not fail")
+    {
         let path = Path::new(LOG_DIR).join(name);
-        let inner =
-            if is_dir { disk.list_names(&path).expect("the in-memory disk should not fail") } else { Vec::new() };
-        let paths = inner.into_iter().map(|(name, _)| path.join(name)).chain((!is_dir).then(|| path.clone()));
+        let inner = if is_dir {
+            disk.list_names(&path)
+                .expect("the in-memory disk should not fail")
+        } else {
+            Vec::new()
+        };
+        let paths = inner
+            .into_iter()
+            .map(|(name, _)| path.join(name))
+            .chain((!is_dir).then(|| path.clone()));
         for file in paths {
-            let bytes =
-                disk.read(&file).expect("the in-memory disk should not fail").expect("a listed file should exist");
+            let bytes = disk
+                .read(&file)
+                .expect("the in-memory disk should not fail")
+                .expect("a listed file should exist");
             files.insert(file, bytes);
         }
     }
@@ -132,7 +173,9 @@ pub fn fuzz_write_ahead(data: &[u8]) {
         crc_fixed |= apply_edit(&mut files, &mut take);
     }
     let disk = FaultyMemDisk::new(1);
-    files.iter().for_each(|(path, bytes)| write_file(&disk, path, bytes));
+    files
+        .iter()
+        .for_each(|(path, bytes)| write_file(&disk, path, bytes));
     let size: usize = files.values().map(Vec::len).sum();
     let replayed = with_heap_limit(size, 8 * size, || replay(&disk, Path::new(LOG_DIR)));
     let after = read_all_files(&disk);
@@ -144,7 +187,10 @@ pub fn fuzz_write_ahead(data: &[u8]) {
         );
         return;
     };
-    assert!(!after.contains_key(&wal_path()), "a replayed write-ahead file should be removed");
+    assert!(
+        !after.contains_key(&wal_path()),
+        "a replayed write-ahead file should be removed"
+    );
     let is_marked_stale = after.contains_key(&Path::new(LOG_DIR).join(STALE_WAL_FILE));
     assert_eq!(
         is_marked_stale,
@@ -152,16 +198,23 @@ pub fn fuzz_write_ahead(data: &[u8]) {
         "the write-ahead file should be kept if and only if replay skipped segments"
     );
     if !crc_fixed {
-        after.iter().filter(|(path, _)| is_segment(path)).for_each(|(path, bytes)| {
-            assert_only_written_bytes(path, bytes, &files);
-        });
+        after
+            .iter()
+            .filter(|(path, _)| is_segment(path))
+            .for_each(|(path, bytes)| {
+                assert_only_written_bytes(path, bytes, &files);
+            });
     }
     // Simulate a crash after replay but before the write-ahead file was removed. Its contents are already applied, so a
     // second replay must change nothing.
     if !is_marked_stale && let Some(bytes) = files.get(&wal_path()) {
         write_file(&disk, &wal_path(), bytes);
         replay(&disk, Path::new(LOG_DIR)).expect("a second replay should succeed");
-        assert_eq!(read_all_files(&disk), after, "the second replay changed the files");
+        assert_eq!(
+            read_all_files(&disk),
+            after,
+            "the second replay changed the files"
+        );
     }
 }
 
@@ -173,11 +226,19 @@ fn wal_path() -> PathBuf {
 /// earlier version of it. Zeros are also allowed past the segment's previous end, because an edit may have removed
 /// synced bytes and left a hole.
 fn assert_only_written_bytes(path: &Path, bytes: &[u8], found: &Files) {
-    let versions =
-        [found, &cached_snapshots().before_truncation, &cached_snapshots().at_power_loss].map(|files| files.get(path));
+    let versions = [
+        found,
+        &cached_snapshots().before_truncation,
+        &cached_snapshots().at_power_loss,
+    ]
+    .map(|files| files.get(path));
     for (at, byte) in bytes.iter().enumerate() {
         let is_hole = *byte == 0 && versions[0].is_none_or(|found| at >= found.len());
-        let is_known = is_hole || versions.iter().flatten().any(|version| version.get(at) == Some(byte));
+        let is_known = is_hole
+            || versions
+                .iter()
+                .flatten()
+                .any(|version| version.get(at) == Some(byte));
         assert!(is_known, "{}: byte {at} was never written", path.display());
     }
 }
@@ -203,18 +264,28 @@ fn apply_edit(files: &mut Files, take: &mut FuzzInput<'_>) -> bool {
         });
         return false;
     }
-    let Some(bytes) = files.get_mut(&wal_path()) else { return false };
+    let Some(bytes) = files.get_mut(&wal_path()) else {
+        return false;
+    };
     // Most of the write-ahead file is zeros, so place the edit near an aligned position, where a data block or a
     // control slot (file header) starts.
     let start = which % (bytes.len() / ALIGNMENT_BYTES).max(1) * ALIGNMENT_BYTES;
     let at = (start + at % ALIGNMENT_BYTES).min(bytes.len());
     match op % 8 {
         4 => bytes.truncate(at),
-        5 => bytes.iter_mut().skip(at).take(1).for_each(|byte| *byte ^= 1 << (op >> 5)),
+        5 => bytes
+            .iter_mut()
+            .skip(at)
+            .take(1)
+            .for_each(|byte| *byte ^= 1 << (op >> 5)),
         6 => {
             let count = MAX_OVERWRITTEN_BYTES.min(usize::from(take.read_u8()));
             let new = take.read_bytes(count);
-            bytes.iter_mut().skip(at).zip(new).for_each(|(byte, new)| *byte = *new);
+            bytes
+                .iter_mut()
+                .skip(at)
+                .zip(new)
+                .for_each(|(byte, new)| *byte = *new);
         }
         _ => return fix_checksum(&mut bytes[start..]),
     }
@@ -229,9 +300,20 @@ fn fix_checksum(bytes: &mut [u8]) -> bool {
         bytes[32..36].copy_from_slice(&sum.to_be_bytes());
         return true;
     }
-    let Some(header) = bytes.get(..32).filter(|header| header.starts_with(b"thalwal1")) else { return false };
-    let len = u32::from_be_bytes(header[24..28].try_into().expect("the slice should be four bytes long")) as usize;
-    let Some(block) = bytes.get_mut(..len).filter(|block| block.len() >= 32) else { return false };
+    let Some(header) = bytes
+        .get(..32)
+        .filter(|header| header.starts_with(b"thalwal1"))
+    else {
+        return false;
+    };
+    let len = u32::from_be_bytes(
+        header[24..28]
+            .try_into()
+            .expect("the slice should be four bytes long"),
+    ) as usize;
+    let Some(block) = bytes.get_mut(..len).filter(|block| block.len() >= 32) else {
+        return false;
+    };
     let sum = crc32c(&block[..28]).rotate_left(7) ^ crc32c(&block[32..]);
     block[28..32].copy_from_slice(&sum.to_be_bytes());
     true

@@ -49,14 +49,25 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let words: Vec<&String> = args.iter().filter(|arg| !arg.starts_with('-')).collect();
-    let is_chosen = |name: &&str| words.is_empty() || words.iter().any(|word| name.contains(word.as_str()));
+    let is_chosen =
+        |name: &&str| words.is_empty() || words.iter().any(|word| name.contains(word.as_str()));
     let slow = SLOW_TARGETS.map(|(name, _)| name);
-    let others = TARGETS.iter().map(|(name, _)| *name).filter(|name| !slow.contains(name));
+    let others = TARGETS
+        .iter()
+        .map(|(name, _)| *name)
+        .filter(|name| !slow.contains(name));
     let chosen: Vec<&str> = slow.into_iter().chain(others).filter(is_chosen).collect();
     let failed = run_in_parallel(&chosen);
     let word = if failed == 0 { "ok" } else { "FAILED" };
-    println!("test result: {word}. {} passed; {failed} failed; 0 ignored", chosen.len() - failed);
-    if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    println!(
+        "test result: {word}. {} passed; {failed} failed; 0 ignored",
+        chosen.len() - failed
+    );
+    if failed == 0 {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    }
 }
 
 /// Runs the targets, one per core at a time. Returns the number of failures.
@@ -83,11 +94,16 @@ fn run_in_parallel(names: &[&str]) -> usize {
 
 /// Runs a target in a process of its own.
 fn run_in_subprocess(name: &str) -> Result<(), String> {
-    let progress = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}-{}", std::process::id()));
+    let progress =
+        PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}-{}", std::process::id()));
     let script = format!("ulimit -s {STACK_KIB} && ulimit -t {CPU_SECONDS_MAX} && exec \"$@\"");
     let exe = std::env::current_exe().expect("the test binary should have a path");
     let mut command = Command::new("sh");
-    command.args(["-c", &script, "sh"]).arg(exe).args([RUN_FLAG, name]).arg(&progress);
+    command
+        .args(["-c", &script, "sh"])
+        .arg(exe)
+        .args([RUN_FLAG, name])
+        .arg(&progress);
     let output = command.output().expect("the shell should start");
     let number = std::fs::read(&progress).unwrap_or_default();
     drop(std::fs::remove_file(&progress));
@@ -96,9 +112,10 @@ fn run_in_subprocess(name: &str) -> Result<(), String> {
     }
     let stderr = String::from_utf8_lossy(&output.stderr);
     let input = match number.try_into().map(usize::from_le_bytes) {
-        Ok(number) => {
-            mutate::generate_input(&read_seeds(name), number).iter().map(|byte| format!("{byte:02x}")).collect()
-        }
+        Ok(number) => mutate::generate_input(&read_seeds(name), number)
+            .iter()
+            .map(|byte| format!("{byte:02x}"))
+            .collect(),
         Err(_) => "none was started".to_owned(),
     };
     Err(format!("{}\n{stderr}\ninput: {input}", output.status))
@@ -114,8 +131,9 @@ fn run_target(name: &str, progress: &Path) {
         .iter()
         .find(|(slow, _)| *slow == name)
         .map_or(DEFAULT_INPUT_COUNT, |(_, input_count)| *input_count);
-    let input_count = std::env::var(INPUT_COUNT_ENV)
-        .map_or(default, |count| count.parse().expect("the input count should be a number"));
+    let input_count = std::env::var(INPUT_COUNT_ENV).map_or(default, |count| {
+        count.parse().expect("the input count should be a number")
+    });
     // Abort on any panic, because tokio would catch a panic in a task.
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
@@ -123,7 +141,9 @@ fn run_target(name: &str, progress: &Path) {
         std::process::abort();
     }));
     for number in 0..seeds.len() + input_count {
-        progress.write_all_at(&number.to_le_bytes(), 0).expect("the progress file should be writable");
+        progress
+            .write_all_at(&number.to_le_bytes(), 0)
+            .expect("the progress file should be writable");
         target(&mutate::generate_input(&seeds, number));
     }
     let peak = peak_rss_kib();
@@ -133,10 +153,21 @@ fn run_target(name: &str, progress: &Path) {
 /// Reads a target's seed inputs.
 fn read_seeds(name: &str) -> Vec<Vec<u8>> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("seeds/{name}.txt"));
-    let text = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-    let pair = |line: &str, at: usize| u8::from_str_radix(&line[at..at + 2], 16).expect("seeds should be hex-encoded");
-    let bytes = |line: &str| (0..line.len()).step_by(2).map(|at| pair(line, at)).collect();
-    text.lines().filter(|line| !line.starts_with('#')).map(bytes).collect()
+    let text = std::fs::read_to_string(&path)
+        .unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    let pair = |line: &str, at: usize| {
+        u8::from_str_radix(&line[at..at + 2], 16).expect("seeds should be hex-encoded")
+    };
+    let bytes = |line: &str| {
+        (0..line.len())
+            .step_by(2)
+            .map(|at| pair(line, at))
+            .collect()
+    };
+    text.lines()
+        .filter(|line| !line.starts_with('#'))
+        .map(bytes)
+        .collect()
 }
 
 /// Returns the peak resident memory reported by the OS, in KiB.

@@ -27,7 +27,10 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
     if args.first() == Some(&"sql") {
         return process::run(root, &[&["sh", "bench/sql/run"][..], &args[1..]].concat());
     }
-    let has_option = |names: &[&str]| args.iter().any(|arg| names.iter().any(|name| arg.starts_with(*name)));
+    let has_option = |names: &[&str]| {
+        args.iter()
+            .any(|arg| names.iter().any(|name| arg.starts_with(*name)))
+    };
     if has_option(&["--gate"]) {
         test_suite::build(&StepRunner::new(root))?;
         let gate = gate_command(root);
@@ -35,13 +38,18 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
         command.extend_from_slice(&args);
         return process::run(root, &command);
     }
-    let python = external_tools::python_with_clients().map_err(error_message)?.display().to_string();
+    let python = external_tools::python_with_clients()
+        .map_err(error_message)?
+        .display()
+        .to_string();
     if !has_option(&["--page", "--list", "--help", "-h"]) {
         external_tools::kafka_jars().map_err(error_message)?;
         if args.first() == Some(&"mirror") {
             external_tools::engines::jars("mirror-maker").map_err(error_message)?;
         }
-        if !has_option(&["--binary", "--bootstrap-server"]) && std::env::var_os(BINARY_VARIABLE).is_none() {
+        if !has_option(&["--binary", "--bootstrap-server"])
+            && std::env::var_os(BINARY_VARIABLE).is_none()
+        {
             process::run(root, &["cargo", "build", "--profile", DIST_PROFILE])?;
         }
     }
@@ -58,19 +66,38 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
 /// baseline, and the tests of the benchmark report. The binaries must have been built with [`test_suite::build`] first.
 pub(crate) fn check_regressions(steps: &StepRunner<'_>) {
     let command = gate_command(steps.root);
-    steps.run_tests("gate", &command.iter().map(String::as_str).chain(["--gate"]).collect::<Vec<_>>());
-    steps.run_tests("benchmark report", &["python3", "-B", "-m", "unittest", "discover", "-s", SUITE_DIR]);
+    steps.run_tests(
+        "gate",
+        &command
+            .iter()
+            .map(String::as_str)
+            .chain(["--gate"])
+            .collect::<Vec<_>>(),
+    );
+    steps.run_tests(
+        "benchmark report",
+        &[
+            "python3", "-B", "-m", "unittest", "discover", "-s", SUITE_DIR,
+        ],
+    );
 }
 
 /// Returns the command that runs the gate against the test build.
 fn gate_command(root: &Path) -> [String; 3] {
-    let binary = binary_path(root, TEST_PROFILE, "bench").display().to_string();
-    ["env".to_owned(), format!("{BINARY_VARIABLE}={}", node_binary(root, TEST_PROFILE)), binary]
+    let binary = binary_path(root, TEST_PROFILE, "bench")
+        .display()
+        .to_string();
+    [
+        "env".to_owned(),
+        format!("{BINARY_VARIABLE}={}", node_binary(root, TEST_PROFILE)),
+        binary,
+    ]
 }
 
 /// Returns the node binary that [`BINARY_VARIABLE`] names, or else the one built with the Cargo profile `profile`.
 fn node_binary(root: &Path, profile: &str) -> String {
-    std::env::var(BINARY_VARIABLE).unwrap_or_else(|_| binary_path(root, profile, "thalweg").display().to_string())
+    std::env::var(BINARY_VARIABLE)
+        .unwrap_or_else(|_| binary_path(root, profile, "thalweg").display().to_string())
 }
 
 fn error_message(error: TestError) -> String {

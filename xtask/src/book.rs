@@ -17,8 +17,12 @@ const CLI_REFERENCE: &str = "docs/book/cli.md";
 /// Regenerates the configuration, metrics and CLI references, and then builds the guide.
 pub(crate) fn run(root: &Path) -> Result<(), String> {
     process::run(root, &["cargo", "run", "--quiet", "--package", "book"])?;
-    let reference = process::run_for_stdout(root, &["cargo", "run", "--quiet", "--", "man", "--markdown"])?;
-    std::fs::write(root.join(CLI_REFERENCE), reference).map_err(|error| format!("{CLI_REFERENCE}: {error}"))?;
+    let reference = process::run_for_stdout(
+        root,
+        &["cargo", "run", "--quiet", "--", "man", "--markdown"],
+    )?;
+    std::fs::write(root.join(CLI_REFERENCE), reference)
+        .map_err(|error| format!("{CLI_REFERENCE}: {error}"))?;
     build(&StepRunner::new(root))?;
     println!("open {OUT_DIR}/index.html to read the guide");
     Ok(())
@@ -28,7 +32,11 @@ pub(crate) fn run(root: &Path) -> Result<(), String> {
 pub(crate) fn build(steps: &StepRunner<'_>) -> Result<(), String> {
     steps.run("guide", &[&ensure_mdbook(steps)?, "build", "docs"])?;
     let broken = links::find_broken(&steps.root.join(OUT_DIR))?;
-    if broken.is_empty() { Ok(()) } else { Err(format!("broken links in the guide:\n{}", broken.join("\n"))) }
+    if broken.is_empty() {
+        Ok(())
+    } else {
+        Err(format!("broken links in the guide:\n{}", broken.join("\n")))
+    }
 }
 
 /// Returns the path of mdBook, installing it if needed. It is installed from conda-forge if micromamba is available,
@@ -40,10 +48,28 @@ fn ensure_mdbook(steps: &StepRunner<'_>) -> Result<String, String> {
         return Ok(binary);
     }
     let package = format!("mdbook={MDBOOK_VERSION}");
-    let prebuilt = ["micromamba", "create", "--yes", "--prefix", &dir, "--channel", "conda-forge", &package];
+    let prebuilt = [
+        "micromamba",
+        "create",
+        "--yes",
+        "--prefix",
+        &dir,
+        "--channel",
+        "conda-forge",
+        &package,
+    ];
     if !process::succeeds(steps.root, &prebuilt) {
-        let install = ["cargo", "install", "--quiet", "--locked", "--debug", "--root", &dir];
-        let mdbook = ["--no-default-features", "--features", "search", "--version", MDBOOK_VERSION, "mdbook"];
+        let install = [
+            "cargo", "install", "--quiet", "--locked", "--debug", "--root", &dir,
+        ];
+        let mdbook = [
+            "--no-default-features",
+            "--features",
+            "search",
+            "--version",
+            MDBOOK_VERSION,
+            "mdbook",
+        ];
         steps.run("building mdBook", &[&install[..], &mdbook].concat())?;
     }
     Ok(binary)

@@ -29,8 +29,11 @@ pub(crate) fn run(root: &Path, check: bool) -> Result<(), String> {
     let mut messages = Vec::new();
     for file in ["rpc.txt", "thalweg.txt", "metadata.txt", "log.txt"] {
         let path = root.join("wire-protocol").join(file);
-        let text = std::fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))?;
-        messages.extend(parse::parse(&text).map_err(|reason| format!("wire-protocol/{file}: {reason}"))?);
+        let text = std::fs::read_to_string(&path)
+            .map_err(|error| format!("{}: {error}", path.display()))?;
+        messages.extend(
+            parse::parse(&text).map_err(|reason| format!("wire-protocol/{file}: {reason}"))?,
+        );
     }
     let protocol = Path::new(PROTOCOL_SRC_DIR);
     let mut files: BTreeMap<PathBuf, String> = BTreeMap::new();
@@ -38,9 +41,15 @@ pub(crate) fn run(root: &Path, check: bool) -> Result<(), String> {
         let name = format!("messages/{}.rs", names::to_snake_case(&message.name));
         files.insert(protocol.join(name), emit::emit_message(message, &messages));
     }
-    files.insert(protocol.join("messages.rs"), tables::emit_module_list(&messages));
+    files.insert(
+        protocol.join("messages.rs"),
+        tables::emit_module_list(&messages),
+    );
     files.insert(protocol.join("api_key.rs"), tables::api_keys(&messages));
-    files.insert(protocol.join("metadata_record.rs"), tables::metadata_records(&messages));
+    files.insert(
+        protocol.join("metadata_record.rs"),
+        tables::metadata_records(&messages),
+    );
     files.insert(CODEC_TABLE_PATH.into(), tables::emit_codec_table(&messages));
     let mut stale = Vec::new();
     for (name, formatted) in rustfmt(root, &files)? {
@@ -54,11 +63,19 @@ pub(crate) fn run(root: &Path, check: bool) -> Result<(), String> {
             write(&path, &formatted)?;
         }
     }
-    stale.extend(remove_stale_files(root, &protocol.join("messages"), &files, check)?);
+    stale.extend(remove_stale_files(
+        root,
+        &protocol.join("messages"),
+        &files,
+        check,
+    )?);
     if stale.is_empty() {
         return Ok(());
     }
-    Err(format!("generated files are stale, run `cargo xtask codegen`: {}", stale.join(", ")))
+    Err(format!(
+        "generated files are stale, run `cargo xtask codegen`: {}",
+        stale.join(", ")
+    ))
 }
 
 /// Removes files in the generated directory that no schema produces. If `check` is set, returns their paths instead of
@@ -70,7 +87,9 @@ fn remove_stale_files(
     check: bool,
 ) -> Result<Vec<String>, String> {
     let mut found = Vec::new();
-    for entry in std::fs::read_dir(root.join(dir)).map_err(|error| format!("{}: {error}", dir.display()))? {
+    for entry in
+        std::fs::read_dir(root.join(dir)).map_err(|error| format!("{}: {error}", dir.display()))?
+    {
         let name = dir.join(entry.map_err(|error| error.to_string())?.file_name());
         if files.contains_key(&name) {
             continue;
@@ -85,13 +104,18 @@ fn remove_stale_files(
 }
 
 fn write(path: &Path, text: &str) -> Result<(), String> {
-    let dir = path.parent().ok_or("a generated file has no parent directory")?;
+    let dir = path
+        .parent()
+        .ok_or("a generated file has no parent directory")?;
     std::fs::create_dir_all(dir).map_err(|error| format!("{}: {error}", dir.display()))?;
     std::fs::write(path, text).map_err(|error| format!("{}: {error}", path.display()))
 }
 
 /// Formats the files with a single rustfmt process in a scratch directory.
-fn rustfmt(root: &Path, files: &BTreeMap<PathBuf, String>) -> Result<BTreeMap<PathBuf, String>, String> {
+fn rustfmt(
+    root: &Path,
+    files: &BTreeMap<PathBuf, String>,
+) -> Result<BTreeMap<PathBuf, String>, String> {
     let scratch = root.join(SCRATCH_DIR).join(std::process::id().to_string());
     for (name, text) in files {
         write(&scratch.join(name), text)?;
@@ -99,9 +123,14 @@ fn rustfmt(root: &Path, files: &BTreeMap<PathBuf, String>) -> Result<BTreeMap<Pa
     let mut command = Command::new("rustfmt");
     command.args(["--edition", "2024", "--config", RUSTFMT_CONFIG]);
     command.args(files.keys().map(|name| scratch.join(name)));
-    let output = command.output().map_err(|error| format!("rustfmt: {error}"))?;
+    let output = command
+        .output()
+        .map_err(|error| format!("rustfmt: {error}"))?;
     if !output.status.success() {
-        return Err(format!("rustfmt rejected the generated code:\n{}", String::from_utf8_lossy(&output.stderr)));
+        return Err(format!(
+            "rustfmt rejected the generated code:\n{}",
+            String::from_utf8_lossy(&output.stderr)
+        ));
     }
     let read = |name: &PathBuf| Ok((name.clone(), std::fs::read_to_string(scratch.join(name))?));
     let formatted: std::io::Result<_> = files.keys().map(read).collect();

@@ -8,6 +8,9 @@ const LIBRARIES_DIR: &str = "crates/services/console/libraries";
 
 pub(crate) fn run(root: &Path) -> Result<(), String> {
     let dir = root.join(LIBRARIES_DIR);
-    process::run(&dir, &["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund"])?;
+    process::run(
+        &dir,
+        &["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund"],
+    )?;
     process::run(&dir, &["node", "bundle.mjs"])
 }

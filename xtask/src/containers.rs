@@ -39,38 +39,67 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
         [flag, dir, names @ ..] if flag == "--images" => (Some(root.join(dir)), names),
         names => (None, names),
     };
-    let is_selected = |check: &&str| names.is_empty() || names.iter().any(|name| check.contains(name.as_str()));
+    let is_selected =
+        |check: &&str| names.is_empty() || names.iter().any(|name| check.contains(name.as_str()));
     let selected: Vec<&str> = CHECKS.into_iter().filter(is_selected).collect();
     if selected.is_empty() {
-        return Err(format!("no check matches {names:?}: the checks are {}", CHECKS.join(", ")));
+        return Err(format!(
+            "no check matches {names:?}: the checks are {}",
+            CHECKS.join(", ")
+        ));
     }
     let tools = install().map_err(|error| format!("{error:?}"))?;
     let images = images.map_or_else(|| build_images(root), Ok)?;
     let mut failed = Vec::new();
     for name in selected {
         let dir = root.join(WORK_DIR).join(name);
-        let engine = Engine::create(root, &dir, &images, &tools).map_err(|error| format!("{name}: {error}"))?;
+        let engine = Engine::create(root, &dir, &images, &tools)
+            .map_err(|error| format!("{name}: {error}"))?;
         let checks = scripts_dir().join("checks.sh").display().to_string();
-        match if name == GUIDE_CHECK { engine.run_guide() } else { engine.run(&[&checks, name]).map(drop) } {
+        match if name == GUIDE_CHECK {
+            engine.run_guide()
+        } else {
+            engine.run(&[&checks, name]).map(drop)
+        } {
             Ok(()) => {
                 println!("test {name} ... ok");
-                std::fs::remove_dir_all(&dir).map_err(|error| format!("{}: {error}", dir.display()))?;
+                std::fs::remove_dir_all(&dir)
+                    .map_err(|error| format!("{}: {error}", dir.display()))?;
             }
             Err(reason) => {
-                println!("test {name} ... FAILED; its files are in {}\n{reason}", dir.display());
+                println!(
+                    "test {name} ... FAILED; its files are in {}\n{reason}",
+                    dir.display()
+                );
                 failed.push(name);
             }
         }
     }
-    if failed.is_empty() { Ok(()) } else { Err(format!("these checks failed: {}", failed.join(", "))) }
+    if failed.is_empty() {
+        Ok(())
+    } else {
+        Err(format!("these checks failed: {}", failed.join(", ")))
+    }
 }
 
 fn build_images(root: &Path) -> Result<PathBuf, String> {
-    process::run(root, &["cargo", "build", "--package=thalweg", "--package=thalweg-sql"])?;
-    let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from);
+    process::run(
+        root,
+        &[
+            "cargo",
+            "build",
+            "--package=thalweg",
+            "--package=thalweg-sql",
+        ],
+    )?;
+    let target =
+        std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from);
     let images = root.join(WORK_DIR).join("images");
     let [from, to] = [&target.join("debug"), &images].map(|dir| dir.display().to_string());
-    package::run(root, &["--images-only", "--executables", &from, "--out", &to].map(str::to_owned))?;
+    package::run(
+        root,
+        &["--images-only", "--executables", &from, "--out", &to].map(str::to_owned),
+    )?;
     Ok(images)
 }
 
@@ -100,21 +129,45 @@ impl<'a> Engine<'a> {
     /// Runs a command and returns its standard output.
     fn run(&self, args: &[&str]) -> Result<String, String> {
         let mut command = Command::new("unshare");
-        command.args(["--net", "--mount", "--pid", "--fork", "--mount-proc", "--kill-child", "bash"]);
-        command.arg(scripts_dir().join("engine.sh")).args(["timeout", CHECK_TIMEOUT_SECONDS]).args(args);
-        let output = command.envs(self.tools.iter().cloned()).current_dir(self.dir).output();
+        command.args([
+            "--net",
+            "--mount",
+            "--pid",
+            "--fork",
+            "--mount-proc",
+            "--kill-child",
+            "bash",
+        ]);
+        command
+            .arg(scripts_dir().join("engine.sh"))
+            .args(["timeout", CHECK_TIMEOUT_SECONDS])
+            .args(args);
+        let output = command
+            .envs(self.tools.iter().cloned())
+            .current_dir(self.dir)
+            .output();
         let output = output.map_err(|error| format!("cannot run unshare: {error}"))?;
-        let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
-        if output.status.success() { Ok(stdout.into_owned()) } else { Err(format!("{stdout}{stderr}")) }
+        let [stdout, stderr] =
+            [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+        if output.status.success() {
+            Ok(stdout.into_owned())
+        } else {
+            Err(format!("{stdout}{stderr}"))
+        }
     }
 
     /// Runs the commands of the guide's page as one script, and checks the output that the page shows.
     fn run_guide(&self) -> Result<(), String> {
         let blocks = code_blocks(GUIDE_PAGE).map_err(|error| format!("{error:?}"))?;
         let text_of = |kind: &str| -> String {
-            blocks.iter().filter(|block| block.info_string == kind).map(|block| block.text.as_str()).collect()
+            blocks
+                .iter()
+                .filter(|block| block.info_string == kind)
+                .map(|block| block.text.as_str())
+                .collect()
         };
         let output = self.run(&["bash", "-euo", "pipefail", "-c", &text_of(GUIDE_BLOCK_TYPE)])?;
-        check_output(&text_of("text output"), &output, NumberMatching::Exact).map_err(|error| format!("{error:?}"))
+        check_output(&text_of("text output"), &output, NumberMatching::Exact)
+            .map_err(|error| format!("{error:?}"))
     }
 }

@@ -27,7 +27,9 @@ pub(crate) fn run() {
         for (manager, fetch) in PACKAGE_DOWNLOADERS {
             scope.spawn(move || match fetch() {
                 Ok(()) => println!("{manager}: all packages are available"),
-                Err(TestError::Failed(reason) | TestError::Skipped(reason)) => println!("{manager}: {reason}"),
+                Err(TestError::Failed(reason) | TestError::Skipped(reason)) => {
+                    println!("{manager}: {reason}")
+                }
             });
         }
     });

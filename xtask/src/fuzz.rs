@@ -50,27 +50,48 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
         }
     }
     let outcomes = run_targets(root, &names, seconds)?;
-    let broken = outcomes.iter().filter(|outcome| outcome.failure_output.is_some()).count();
-    if broken == 0 { Ok(()) } else { Err(format!("{broken} fuzz targets failed")) }
+    let broken = outcomes
+        .iter()
+        .filter(|outcome| outcome.failure_output.is_some())
+        .count();
+    if broken == 0 {
+        Ok(())
+    } else {
+        Err(format!("{broken} fuzz targets failed"))
+    }
 }
 
 /// Builds and runs the named targets, or all by default, and prints a line for each.
 fn run_targets(root: &Path, names: &[String], seconds: u32) -> Result<Vec<TargetResult>, String> {
     let all = list_targets(root)?;
     if let Some(unknown) = names.iter().find(|name| !all.contains(name)) {
-        return Err(format!("there is no fuzz target `{unknown}`: {}", all.join(", ")));
+        return Err(format!(
+            "there is no fuzz target `{unknown}`: {}",
+            all.join(", ")
+        ));
     }
-    let chosen: Vec<String> = all.into_iter().filter(|name| names.is_empty() || names.contains(name)).collect();
+    let chosen: Vec<String> = all
+        .into_iter()
+        .filter(|name| names.is_empty() || names.contains(name))
+        .collect();
     let binary = build(root)?;
     for target in &chosen {
         write_seed_corpus(root, target)?;
     }
     let mut outcomes = Vec::new();
     for pair in chosen.chunks(PARALLEL_TARGETS) {
-        let started: Vec<_> = pair.iter().map(|target| start_target(root, &binary, target, seconds)).collect();
+        let started: Vec<_> = pair
+            .iter()
+            .map(|target| start_target(root, &binary, target, seconds))
+            .collect();
         for (target, child) in pair.iter().zip(started) {
             let outcome = finish_target(target, child?)?;
-            println!("fuzz {}: {} executions{}", outcome.target, outcome.executions, outcome.failure_summary());
+            println!(
+                "fuzz {}: {} executions{}",
+                outcome.target,
+                outcome.executions,
+                outcome.failure_summary()
+            );
             outcomes.push(outcome);
         }
     }
@@ -79,7 +100,9 @@ fn run_targets(root: &Path, names: &[String], seconds: u32) -> Result<Vec<Target
 
 impl TargetResult {
     fn failure_summary(&self) -> String {
-        self.failure_output.as_ref().map_or_else(String::new, |output| format!(", BROKEN:\n{output}"))
+        self.failure_output
+            .as_ref()
+            .map_or_else(String::new, |output| format!(", BROKEN:\n{output}"))
     }
 }
 
@@ -98,17 +121,27 @@ const LOCK_FILE_PATH: &str = "fuzz/fuzz_targets/Cargo.lock";
 /// build.
 fn copy_lock_file(root: &Path) -> Result<(), String> {
     let copied = std::fs::copy(root.join("Cargo.lock"), root.join(LOCK_FILE_PATH));
-    copied.map(|_| ()).map_err(|error| format!("{LOCK_FILE_PATH}: {error}"))
+    copied
+        .map(|_| ())
+        .map_err(|error| format!("{LOCK_FILE_PATH}: {error}"))
 }
 
 /// Builds the libFuzzer binary and returns its path.
 fn build(root: &Path) -> Result<PathBuf, String> {
     copy_lock_file(root)?;
     let host = process::run_for_stdout(root, &["rustc", "--version", "--verbose"])?;
-    let host =
-        host.lines().find_map(|line| line.strip_prefix("host: ")).ok_or("rustc did not print its host triple")?;
+    let host = host
+        .lines()
+        .find_map(|line| line.strip_prefix("host: "))
+        .ok_or("rustc did not print its host triple")?;
     // Pass `--target` so that Cargo does not apply the coverage flags to build scripts, which do not link libFuzzer.
-    let manifest = ["cargo", "build", "--release", "--manifest-path", "fuzz/fuzz_targets/Cargo.toml"];
+    let manifest = [
+        "cargo",
+        "build",
+        "--release",
+        "--manifest-path",
+        "fuzz/fuzz_targets/Cargo.toml",
+    ];
     let command = [&manifest[..], &["--target-dir", FUZZ_DIR, "--target", host]].concat();
     process::run_with_env(root, &command, &[("RUSTFLAGS", COVERAGE_RUSTFLAGS)])?;
     Ok(root.join(FUZZ_DIR).join(host).join("release/guided"))
@@ -121,9 +154,15 @@ fn write_seed_corpus(root: &Path, target: &str) -> Result<(), String> {
     std::fs::create_dir_all(&corpus).map_err(failed)?;
     std::fs::create_dir_all(root.join(FUZZ_DIR).join("found")).map_err(failed)?;
     let path = root.join(format!("fuzz/seeds/{target}.txt"));
-    let text = std::fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))?;
-    for (number, line) in text.lines().filter(|line| !line.starts_with('#')).enumerate() {
-        let input = decode_hex(line).ok_or_else(|| format!("{}: line {number} is not hex", path.display()))?;
+    let text =
+        std::fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))?;
+    for (number, line) in text
+        .lines()
+        .filter(|line| !line.starts_with('#'))
+        .enumerate()
+    {
+        let input = decode_hex(line)
+            .ok_or_else(|| format!("{}: line {number} is not hex", path.display()))?;
         std::fs::write(corpus.join(format!("seed-{number}")), input).map_err(failed)?;
     }
     Ok(())
@@ -134,26 +173,58 @@ fn decode_hex(line: &str) -> Option<Vec<u8>> {
     (0..line.len()).step_by(2).map(pair).collect()
 }
 
-fn start_target(root: &Path, binary: &Path, target: &str, seconds: u32) -> Result<process::BackgroundCommand, String> {
-    let (corpus, found) = (root.join(FUZZ_DIR).join("corpus").join(target), root.join(FUZZ_DIR).join("found"));
+fn start_target(
+    root: &Path,
+    binary: &Path,
+    target: &str,
+    seconds: u32,
+) -> Result<process::BackgroundCommand, String> {
+    let (corpus, found) = (
+        root.join(FUZZ_DIR).join("corpus").join(target),
+        root.join(FUZZ_DIR).join("found"),
+    );
     // Use the shell to limit the stack of the main thread, on which libFuzzer runs the target.
     let script = format!("ulimit -S -s {STACK_KIB} && exec \"$@\"");
-    let (binary, chosen) = (binary.display().to_string(), format!("THALWEG_FUZZ_TARGET={target}"));
-    let [time, length] = [format!("-max_total_time={seconds}"), format!("-max_len={MAX_INPUT_BYTES}")];
+    let (binary, chosen) = (
+        binary.display().to_string(),
+        format!("THALWEG_FUZZ_TARGET={target}"),
+    );
+    let [time, length] = [
+        format!("-max_total_time={seconds}"),
+        format!("-max_len={MAX_INPUT_BYTES}"),
+    ];
     let found = format!("-artifact_prefix={}/{target}-", found.display());
     let corpus = corpus.display().to_string();
-    let command = ["env", &chosen, "sh", "-c", &script, "sh", &binary, &corpus, &time, &length, &found];
-    let limits = ["-rss_limit_mb=1024", "-timeout=20", "-print_final_stats=1", "-reload=0"];
+    let command = [
+        "env", &chosen, "sh", "-c", &script, "sh", &binary, &corpus, &time, &length, &found,
+    ];
+    let limits = [
+        "-rss_limit_mb=1024",
+        "-timeout=20",
+        "-print_final_stats=1",
+        "-reload=0",
+    ];
     process::start(root, &[&command[..], &limits[..]].concat())
 }
 
-fn finish_target(target: &str, started: process::BackgroundCommand) -> Result<TargetResult, String> {
+fn finish_target(
+    target: &str,
+    started: process::BackgroundCommand,
+) -> Result<TargetResult, String> {
     let (success, output) = started.finish()?;
-    let executions = output.lines().find_map(|line| line.strip_prefix("stat::number_of_executed_units:"));
-    let executions = executions.and_then(|count| count.trim().parse().ok()).unwrap_or(0);
+    let executions = output
+        .lines()
+        .find_map(|line| line.strip_prefix("stat::number_of_executed_units:"));
+    let executions = executions
+        .and_then(|count| count.trim().parse().ok())
+        .unwrap_or(0);
     let tail: Vec<&str> = output.lines().rev().take(60).collect();
     let failure_output = (!success).then(|| tail.into_iter().rev().collect::<Vec<_>>().join("\n"));
-    Ok(TargetResult { target: target.to_owned(), executions, failure_output })
+    Ok(TargetResult {
+        target: target.to_owned(),
+        executions,
+        failure_output,
+    })
 }
 
 #[cfg(test)]

@@ -35,9 +35,18 @@ pub(crate) fn run(root: &Path) -> Result<(), String> {
             test_suite::binary_path(root, test_suite::TEST_PROFILE, "thalweg")
         }
     };
-    if !process::succeeds(root, &[&["dpkg", "--status"], &DEBIAN_PACKAGES[..]].concat()) {
+    if !process::succeeds(
+        root,
+        &[&["dpkg", "--status"], &DEBIAN_PACKAGES[..]].concat(),
+    ) {
         process::run(root, &["apt-get", "update"])?;
-        let install = ["apt-get", "install", "-y", "--no-install-recommends", "--no-upgrade"];
+        let install = [
+            "apt-get",
+            "install",
+            "-y",
+            "--no-install-recommends",
+            "--no-upgrade",
+        ];
         process::run(root, &[&install[..], &DEBIAN_PACKAGES[..]].concat())?;
     }
     let mut path = std::env::var("PATH").unwrap_or_default();
@@ -46,8 +55,27 @@ pub(crate) fn run(root: &Path) -> Result<(), String> {
         let dir = dir.map_err(|(TestError::Failed(reason) | TestError::Skipped(reason))| reason)?;
         path = format!("{}:{path}", dir.display());
     }
-    let (binary, dir) = (binary.display().to_string(), root.join(WORK_DIR).display().to_string());
-    let isolated = ["unshare", "--net", "--mount", "--uts", "--pid", "--fork", "--mount-proc", "--kill-child"];
-    let test = ["python3", "-B", "-u", "tests/kubernetes/chart_test.py", &binary, &dir];
+    let (binary, dir) = (
+        binary.display().to_string(),
+        root.join(WORK_DIR).display().to_string(),
+    );
+    let isolated = [
+        "unshare",
+        "--net",
+        "--mount",
+        "--uts",
+        "--pid",
+        "--fork",
+        "--mount-proc",
+        "--kill-child",
+    ];
+    let test = [
+        "python3",
+        "-B",
+        "-u",
+        "tests/kubernetes/chart_test.py",
+        &binary,
+        &dir,
+    ];
     process::run_with_env(root, &[&isolated[..], &test].concat(), &[("PATH", &path)])
 }

@@ -54,7 +54,10 @@ fn main() -> ExitCode {
             Ok(())
         }
         "crash" => test_suite::run_crash(&workspace_root(), &rest),
-        "soak" => test_suite::run_crash(&workspace_root(), &[vec!["--soak".to_owned()], rest].concat()),
+        "soak" => test_suite::run_crash(
+            &workspace_root(),
+            &[vec!["--soak".to_owned()], rest].concat(),
+        ),
         "bench" => bench::run(&workspace_root(), &rest),
         "fuzz" => fuzz::run(&workspace_root(), &rest),
         "package" => package::run(&workspace_root(), &rest),
@@ -94,5 +97,7 @@ fn simulate(args: &[String]) -> Result<(), String> {
 /// Returns the workspace root.
 fn workspace_root() -> PathBuf {
     let manifest_dir = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
-    manifest_dir.parent().map_or(manifest_dir.clone(), PathBuf::from)
+    manifest_dir
+        .parent()
+        .map_or(manifest_dir.clone(), PathBuf::from)
 }

@@ -29,8 +29,10 @@ const TOOLCHAIN_DIR: &str = "target/tools/builder";
 
 /// The supported architectures, each as its Debian name and its Rust target triple. Container images use the Debian
 /// name too.
-const ARCHITECTURES: [(&str, &str); 2] =
-    [("amd64", "x86_64-unknown-linux-musl"), ("arm64", "aarch64-unknown-linux-musl")];
+const ARCHITECTURES: [(&str, &str); 2] = [
+    ("amd64", "x86_64-unknown-linux-musl"),
+    ("arm64", "aarch64-unknown-linux-musl"),
+];
 
 /// The executables that every package contains.
 const EXECUTABLES: [&str; 2] = ["thalweg", "thalweg-sql"];
@@ -71,7 +73,10 @@ impl<'a> Options<'a> {
         let mut args = args.iter().map(String::as_str);
         while let Some(arg) = args.next() {
             let mut dir = || {
-                let dir = Path::new(args.next().ok_or_else(|| format!("{arg} needs a directory"))?);
+                let dir = Path::new(
+                    args.next()
+                        .ok_or_else(|| format!("{arg} needs a directory"))?,
+                );
                 std::path::absolute(dir).map_err(path_error(dir))
             };
             match arg {
@@ -79,7 +84,9 @@ impl<'a> Options<'a> {
                 "--images-only" => options.images_only = true,
                 "--executables" => options.executables = Some(dir()?),
                 "--out" => options.out = Some(dir()?),
-                _ if ARCHITECTURES.iter().any(|(known, _)| *known == arg) => options.architectures.push(arg),
+                _ if ARCHITECTURES.iter().any(|(known, _)| *known == arg) => {
+                    options.architectures.push(arg)
+                }
                 _ => {
                     return Err(format!(
                         "unknown argument `{arg}`: use amd64, arm64, --executables DIR, --images-only, --out DIR or --try"
@@ -88,13 +95,19 @@ impl<'a> Options<'a> {
             }
         }
         if options.images_only && options.tests_install {
-            return Err("--try tests the Debian package, which --images-only does not build".to_owned());
+            return Err(
+                "--try tests the Debian package, which --images-only does not build".to_owned(),
+            );
         }
         if options.executables.is_some() {
-            let host = ARCHITECTURES.iter().find(|(_, target)| target.starts_with(std::env::consts::ARCH));
+            let host = ARCHITECTURES
+                .iter()
+                .find(|(_, target)| target.starts_with(std::env::consts::ARCH));
             let (host, _) = host.ok_or("this machine's architecture is not supported")?;
             if options.architectures.iter().any(|name| name != host) {
-                return Err(format!("--executables can package only this machine's architecture, {host}"));
+                return Err(format!(
+                    "--executables can package only this machine's architecture, {host}"
+                ));
             }
             options.architectures = vec![*host];
         }
@@ -105,9 +118,19 @@ impl<'a> Options<'a> {
 /// Creates an empty output directory. An existing one is replaced only if it is empty or holds an earlier run's output.
 fn create_out_dir(out: &Path) -> Result<(), String> {
     if out.exists() {
-        let is_output = ARCHITECTURES.iter().any(|(name, _)| out.join(format!("bin-{name}")).is_dir());
-        if !is_output && std::fs::read_dir(out).map_err(path_error(out))?.next().is_some() {
-            return Err(format!("{} contains other files: delete it, or choose another with --out", out.display()));
+        let is_output = ARCHITECTURES
+            .iter()
+            .any(|(name, _)| out.join(format!("bin-{name}")).is_dir());
+        if !is_output
+            && std::fs::read_dir(out)
+                .map_err(path_error(out))?
+                .next()
+                .is_some()
+        {
+            return Err(format!(
+                "{} contains other files: delete it, or choose another with --out",
+                out.display()
+            ));
         }
         std::fs::remove_dir_all(out).map_err(path_error(out))?;
     }
@@ -116,39 +139,63 @@ fn create_out_dir(out: &Path) -> Result<(), String> {
 
 pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
     let options = Options::parse(args)?;
-    let is_requested = |name: &str| options.architectures.is_empty() || options.architectures.contains(&name);
+    let is_requested =
+        |name: &str| options.architectures.is_empty() || options.architectures.contains(&name);
     let out = options.out.clone().unwrap_or_else(|| root.join(OUT_DIR));
     create_out_dir(&out)?;
     let release = Release {
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        time: process::run_for_stdout(root, &["git", "log", "-1", "--format=%ct"])?.trim().to_owned(),
+        time: process::run_for_stdout(root, &["git", "log", "-1", "--format=%ct"])?
+            .trim()
+            .to_owned(),
     };
     let mut all = Vec::new();
-    for (architecture, target) in ARCHITECTURES.into_iter().filter(|(name, _)| is_requested(name)) {
-        let built = BuiltExecutables { architecture, dir: out.join(format!("bin-{architecture}")) };
-        let compiled = options.executables.clone().map_or_else(|| compile(root, target), Ok)?;
+    for (architecture, target) in ARCHITECTURES
+        .into_iter()
+        .filter(|(name, _)| is_requested(name))
+    {
+        let built = BuiltExecutables {
+            architecture,
+            dir: out.join(format!("bin-{architecture}")),
+        };
+        let compiled = options
+            .executables
+            .clone()
+            .map_or_else(|| compile(root, target), Ok)?;
         std::fs::create_dir_all(&built.dir).map_err(path_error(&built.dir))?;
         for name in EXECUTABLES {
-            std::fs::copy(compiled.join(name), built.dir.join(name)).map_err(path_error(&compiled.join(name)))?;
+            std::fs::copy(compiled.join(name), built.dir.join(name))
+                .map_err(path_error(&compiled.join(name)))?;
         }
         let [license, third_party] = LICENSE_FILES;
-        std::fs::copy(root.join(license), built.dir.join(license)).map_err(path_error(&built.dir))?;
-        std::fs::write(built.dir.join(third_party), notices::render(root, target)?).map_err(path_error(&built.dir))?;
+        std::fs::copy(root.join(license), built.dir.join(license))
+            .map_err(path_error(&built.dir))?;
+        std::fs::write(built.dir.join(third_party), notices::render(root, target)?)
+            .map_err(path_error(&built.dir))?;
         if options.images_only {
             all.push(built);
             continue;
         }
-        let archive = out.join(format!("thalweg-{}-linux-{architecture}.tar", release.version));
+        let archive = out.join(format!(
+            "thalweg-{}-linux-{architecture}.tar",
+            release.version
+        ));
         create_tar_archive(root, &built.dir, &archive, &release, "0")?;
         process::run(root, &["gzip", "--no-name", &archive.display().to_string()])?;
         debian::build_deb(root, &out, &release, &built)?;
         test_broker::build_packages(root, &out, &release, &built)?;
         all.push(built);
     }
-    [Image::Minimal, Image::Kafka].into_iter().try_for_each(|image| image.build(root, &out, &release, &all))?;
+    [Image::Minimal, Image::Kafka]
+        .into_iter()
+        .try_for_each(|image| image.build(root, &out, &release, &all))?;
     helm_chart::build_chart(root, &out, &release)?;
     write_checksums(&out)?;
-    if options.tests_install { install_test::run(root, &out, &release) } else { Ok(()) }
+    if options.tests_install {
+        install_test::run(root, &out, &release)
+    } else {
+        Ok(())
+    }
 }
 
 /// Compiles the executables for a package, and returns their directory.
@@ -157,7 +204,15 @@ fn compile(root: &Path, target: &str) -> Result<PathBuf, String> {
     if !installed.lines().any(|known| known == target) {
         process::run(root, &["rustup", "target", "add", target])?;
     }
-    let mut build = vec!["cargo", "zigbuild", "--profile", "dist", "--locked", "--target", target];
+    let mut build = vec![
+        "cargo",
+        "zigbuild",
+        "--profile",
+        "dist",
+        "--locked",
+        "--target",
+        target,
+    ];
     build.extend(EXECUTABLES.iter().flat_map(|name| ["--package", *name]));
     if process::succeeds(root, &["cargo", "zigbuild", "--version"]) {
         process::run(root, &build)?;
@@ -165,7 +220,8 @@ fn compile(root: &Path, target: &str) -> Result<PathBuf, String> {
         let path = ensure_toolchain(root)?;
         process::run_with_env(root, &build, &[("PATH", &path)])?;
     }
-    let dir = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from);
+    let dir =
+        std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from);
     Ok(dir.join(target).join("dist"))
 }
 
@@ -177,20 +233,62 @@ fn ensure_toolchain(root: &Path) -> Result<String, String> {
         let toolchain_dir = toolchain_dir.display().to_string();
         process::run(root, &["python3", "-m", "venv", &toolchain_dir])?;
         let python = bin.join("python").display().to_string();
-        let install = ["-m", "pip", "install", "--quiet", "--no-deps", "--require-hashes", "--only-binary=:all:"];
-        let install = [&[&*python], &install[..], &["--requirement", "packaging/builder.txt"]].concat();
+        let install = [
+            "-m",
+            "pip",
+            "install",
+            "--quiet",
+            "--no-deps",
+            "--require-hashes",
+            "--only-binary=:all:",
+        ];
+        let install = [
+            &[&*python],
+            &install[..],
+            &["--requirement", "packaging/builder.txt"],
+        ]
+        .concat();
         process::run(root, &install)?;
     }
-    Ok(format!("{}:{}", bin.display(), std::env::var("PATH").unwrap_or_default()))
+    Ok(format!(
+        "{}:{}",
+        bin.display(),
+        std::env::var("PATH").unwrap_or_default()
+    ))
 }
 
 /// Creates a reproducible tar archive of a directory, with all files owned by `owner`.
-fn create_tar_archive(root: &Path, dir: &Path, archive: &Path, release: &Release, owner: &str) -> Result<(), String> {
-    let (dir, archive, time) =
-        (dir.display().to_string(), archive.display().to_string(), format!("--mtime=@{}", release.time));
+fn create_tar_archive(
+    root: &Path,
+    dir: &Path,
+    archive: &Path,
+    release: &Release,
+    owner: &str,
+) -> Result<(), String> {
+    let (dir, archive, time) = (
+        dir.display().to_string(),
+        archive.display().to_string(),
+        format!("--mtime=@{}", release.time),
+    );
     let (user, group) = (format!("--owner={owner}"), format!("--group={owner}"));
-    let options = ["--create", "--format=gnu", "--sort=name", "--numeric-owner", &time, &user, &group];
-    process::run(root, &[&["tar"], &options[..], &["--file", &archive, "--directory", &dir, "."]].concat())
+    let options = [
+        "--create",
+        "--format=gnu",
+        "--sort=name",
+        "--numeric-owner",
+        &time,
+        &user,
+        &group,
+    ];
+    process::run(
+        root,
+        &[
+            &["tar"],
+            &options[..],
+            &["--file", &archive, "--directory", &dir, "."],
+        ]
+        .concat(),
+    )
 }
 
 fn sha256(root: &Path, file: &Path) -> Result<String, String> {
@@ -200,15 +298,19 @@ fn sha256(root: &Path, file: &Path) -> Result<String, String> {
 
 /// Writes `SHA256SUMS` next to the files, and prints the checksums and sizes.
 fn write_checksums(out: &Path) -> Result<(), String> {
-    let mut files: Vec<PathBuf> =
-        std::fs::read_dir(out).map_err(path_error(out))?.flatten().map(|entry| entry.path()).collect();
+    let mut files: Vec<PathBuf> = std::fs::read_dir(out)
+        .map_err(path_error(out))?
+        .flatten()
+        .map(|entry| entry.path())
+        .collect();
     files.retain(|path| path.is_file());
     files.sort();
     let (mut sums, mut table) = (String::new(), String::new());
     for path in &files {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let sum = sha256(out, path)?;
-        let mib = std::fs::metadata(path).map_err(path_error(path))?.len() as f64 / f64::from(1 << 20);
+        let mib =
+            std::fs::metadata(path).map_err(path_error(path))?.len() as f64 / f64::from(1 << 20);
         sums.push_str(&format!("{sum}  {name}\n"));
         table.push_str(&format!("{mib:>6.1} MiB  {sum}  {name}\n"));
     }

@@ -20,28 +20,53 @@ pub(crate) fn command_without_cargo_env(binary: &str) -> Command {
 /// Runs `args[0]` with the remaining arguments, passing its output through. Fails if the command fails.
 pub(crate) fn run(root: &Path, args: &[&str]) -> Result<(), String> {
     let status = run_streaming(root, args, &mut |_| {})?;
-    if status.success() { Ok(()) } else { Err(format!("`{}` failed: {status}", args.join(" "))) }
+    if status.success() {
+        Ok(())
+    } else {
+        Err(format!("`{}` failed: {status}", args.join(" ")))
+    }
 }
 
 /// Like [`run`], with additional environment variables.
-pub(crate) fn run_with_env(root: &Path, args: &[&str], environment: &[(&str, &str)]) -> Result<(), String> {
+pub(crate) fn run_with_env(
+    root: &Path,
+    args: &[&str],
+    environment: &[(&str, &str)],
+) -> Result<(), String> {
     let command_line = args.join(" ");
     println!("$ {command_line}");
     let (binary, rest) = args.split_first().ok_or("an empty command")?;
     let mut command = command_without_cargo_env(binary);
-    command.args(rest).current_dir(root).envs(environment.iter().copied()).stdin(Stdio::null());
-    let status = command.status().map_err(|error| format!("`{command_line}`: {error}"))?;
-    if status.success() { Ok(()) } else { Err(format!("`{command_line}` failed: {status}")) }
+    command
+        .args(rest)
+        .current_dir(root)
+        .envs(environment.iter().copied())
+        .stdin(Stdio::null());
+    let status = command
+        .status()
+        .map_err(|error| format!("`{command_line}`: {error}"))?;
+    if status.success() {
+        Ok(())
+    } else {
+        Err(format!("`{command_line}` failed: {status}"))
+    }
 }
 
 /// Runs a command and returns its stdout.
 pub(crate) fn run_for_stdout(root: &Path, args: &[&str]) -> Result<String, String> {
     let command_line = args.join(" ");
     let (binary, rest) = args.split_first().ok_or("an empty command")?;
-    let output = command_without_cargo_env(binary).args(rest).current_dir(root).output();
+    let output = command_without_cargo_env(binary)
+        .args(rest)
+        .current_dir(root)
+        .output();
     let output = output.map_err(|error| format!("`{command_line}`: {error}"))?;
     if !output.status.success() {
-        return Err(format!("`{command_line}`: {}: {}", output.status, String::from_utf8_lossy(&output.stderr).trim()));
+        return Err(format!(
+            "`{command_line}`: {}: {}",
+            output.status,
+            String::from_utf8_lossy(&output.stderr).trim()
+        ));
     }
     String::from_utf8(output.stdout).map_err(|error| format!("`{command_line}`: {error}"))
 }
@@ -54,37 +79,64 @@ pub(crate) struct BackgroundCommand {
 }
 
 /// Starts a command, capturing its stderr and discarding its stdout.
-#[expect(clippy::disallowed_methods, reason = "a thread must drain the pipe, or the command would block")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "a thread must drain the pipe, or the command would block"
+)]
 pub(crate) fn start(root: &Path, args: &[&str]) -> Result<BackgroundCommand, String> {
     let command_line = args.join(" ");
     let (binary, rest) = args.split_first().ok_or("an empty command")?;
     let mut command = command_without_cargo_env(binary);
-    command.args(rest).current_dir(root).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
-    let mut child = command.spawn().map_err(|error| format!("`{command_line}`: {error}"))?;
-    let mut stderr = child.stderr.take().ok_or("the command has no stderr pipe")?;
+    command
+        .args(rest)
+        .current_dir(root)
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::piped());
+    let mut child = command
+        .spawn()
+        .map_err(|error| format!("`{command_line}`: {error}"))?;
+    let mut stderr = child
+        .stderr
+        .take()
+        .ok_or("the command has no stderr pipe")?;
     let stderr_reader = std::thread::spawn(move || {
         let mut bytes = Vec::new();
         stderr.read_to_end(&mut bytes)?;
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     });
-    Ok(BackgroundCommand { command_line, child, stderr_reader })
+    Ok(BackgroundCommand {
+        command_line,
+        child,
+        stderr_reader,
+    })
 }
 
 impl BackgroundCommand {
     /// Waits for the command to exit. Returns whether it succeeded, and its stderr.
     pub(crate) fn finish(mut self) -> Result<(bool, String), String> {
-        let status = self.child.wait().map_err(|error| format!("`{}`: {error}", self.command_line))?;
+        let status = self
+            .child
+            .wait()
+            .map_err(|error| format!("`{}`: {error}", self.command_line))?;
         let stderr = self
             .stderr_reader
             .join()
             .map_err(|_| format!("`{}`: the stderr reader thread panicked", self.command_line))?;
-        Ok((status.success(), stderr.map_err(|error| format!("`{}`: {error}", self.command_line))?))
+        Ok((
+            status.success(),
+            stderr.map_err(|error| format!("`{}`: {error}", self.command_line))?,
+        ))
     }
 }
 
 /// Like [`run`], but also passes each line of stdout to `line` after printing it, and returns the exit status
 /// unchecked.
-pub(crate) fn run_streaming(root: &Path, args: &[&str], line: &mut dyn FnMut(&str)) -> Result<ExitStatus, String> {
+pub(crate) fn run_streaming(
+    root: &Path,
+    args: &[&str],
+    line: &mut dyn FnMut(&str),
+) -> Result<ExitStatus, String> {
     let command_line = args.join(" ");
     println!("$ {command_line}");
     let failed = |error: std::io::Error| format!("`{command_line}`: {error}");
@@ -108,7 +160,9 @@ pub(crate) fn run_streaming(root: &Path, args: &[&str], line: &mut dyn FnMut(&st
 
 /// Returns whether a command runs successfully.
 pub(crate) fn succeeds(root: &Path, args: &[&str]) -> bool {
-    let Some((binary, rest)) = args.split_first() else { return false };
+    let Some((binary, rest)) = args.split_first() else {
+        return false;
+    };
     let result = command_without_cargo_env(binary)
         .args(rest)
         .current_dir(root)

@@ -7,7 +7,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-const USAGE: &str = "usage: cargo xtask test --repeat N [--under-load] [arguments of `cargo xtask test`]";
+const USAGE: &str =
+    "usage: cargo xtask test --repeat N [--under-load] [arguments of `cargo xtask test`]";
 
 /// The parsed arguments.
 #[derive(Debug, PartialEq, Eq)]
@@ -43,24 +44,45 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
             }
         })?;
         if !status.success() && !has_failed {
-            record_failure(&mut failures, &format!("the run exited with {status} without a failing test"), run);
+            record_failure(
+                &mut failures,
+                &format!("the run exited with {status} without a failing test"),
+                run,
+            );
         }
-        println!("run {run} of {}: {status}; {} new failures", plan.runs, failures.len() - known);
+        println!(
+            "run {run} of {}: {status}; {} new failures",
+            plan.runs,
+            failures.len() - known
+        );
     }
     report_failures(&failures, plan.runs)
 }
 
 fn parse_options(args: &[String]) -> Result<RepeatOptions<'_>, String> {
-    let mut plan = RepeatOptions { runs: 0, under_load: false, tests: Vec::new() };
+    let mut plan = RepeatOptions {
+        runs: 0,
+        under_load: false,
+        tests: Vec::new(),
+    };
     let mut args = args.iter().map(String::as_str);
     while let Some(arg) = args.next() {
         match arg {
-            "--repeat" => plan.runs = args.next().and_then(|count| count.parse().ok()).ok_or(USAGE)?,
+            "--repeat" => {
+                plan.runs = args
+                    .next()
+                    .and_then(|count| count.parse().ok())
+                    .ok_or(USAGE)?
+            }
             "--under-load" => plan.under_load = true,
             other => plan.tests.push(other),
         }
     }
-    if plan.runs == 0 { Err(USAGE.to_owned()) } else { Ok(plan) }
+    if plan.runs == 0 {
+        Err(USAGE.to_owned())
+    } else {
+        Ok(plan)
+    }
 }
 
 /// Parses a line of output that reports a failed test or a crashed test runner, and returns its name. Returns `None`
@@ -83,13 +105,20 @@ fn record_failure(failures: &mut Failures, name: &str, run: u32) {
 fn report_failures(failures: &Failures, runs: u32) -> Result<(), String> {
     for (name, failed) in failures {
         let numbers: Vec<String> = failed.iter().map(u32::to_string).collect();
-        println!("failed in {} of {runs} runs ({}): {name}", failed.len(), numbers.join(", "));
+        println!(
+            "failed in {} of {runs} runs ({}): {name}",
+            failed.len(),
+            numbers.join(", ")
+        );
     }
     if failures.is_empty() {
         println!("{runs} runs passed");
         return Ok(());
     }
-    Err(format!("{} tests failed in at least one run", failures.len()))
+    Err(format!(
+        "{} tests failed in at least one run",
+        failures.len()
+    ))
 }
 
 /// CPU load: one busy thread per core, until this is dropped.
@@ -119,7 +148,10 @@ impl Drop for CpuLoad {
 
 #[cfg(test)]
 mod tests {
-    use super::{Failures, RepeatOptions, parse_failed_test_name, parse_options, record_failure, report_failures};
+    use super::{
+        Failures, RepeatOptions, parse_failed_test_name, parse_options, record_failure,
+        report_failures,
+    };
 
     #[test]
     fn repeat_passes_its_remaining_arguments_to_each_test_run() {
@@ -127,7 +159,11 @@ mod tests {
         let line = args("conformance --repeat 3 kill_9 --under-load");
         assert_eq!(
             parse_options(&line),
-            Ok(RepeatOptions { runs: 3, under_load: true, tests: vec!["conformance", "kill_9"] })
+            Ok(RepeatOptions {
+                runs: 3,
+                under_load: true,
+                tests: vec!["conformance", "kill_9"]
+            })
         );
         assert!(parse_options(&args("--repeat")).is_err());
         assert!(parse_options(&args("--repeat all")).is_err());
@@ -138,17 +174,23 @@ mod tests {
     fn failures_are_parsed_from_every_runner_format() {
         assert_eq!(parse_failed_test_name("test a::b ... FAILED"), Some("a::b"));
         assert_eq!(
-            parse_failed_test_name("conformance: test kill_9 ... FAILED (3.2 s): 5 records are lost"),
+            parse_failed_test_name(
+                "conformance: test kill_9 ... FAILED (3.2 s): 5 records are lost"
+            ),
             Some("kill_9")
         );
         assert_eq!(
             parse_failed_test_name("test crates/a/src/lib.rs - b (line 3) ... FAILED"),
             Some("crates/a/src/lib.rs - b (line 3)")
         );
-        let died = "`cargo test` ended with exit status: 101 and no failing test: counted as one failure";
+        let died =
+            "`cargo test` ended with exit status: 101 and no failing test: counted as one failure";
         assert_eq!(parse_failed_test_name(died), Some(died));
         assert_eq!(parse_failed_test_name("test a::b ... ok"), None);
-        assert_eq!(parse_failed_test_name("test result: FAILED. 3 passed; 2 failed"), None);
+        assert_eq!(
+            parse_failed_test_name("test result: FAILED. 3 passed; 2 failed"),
+            None
+        );
     }
 
     #[test]

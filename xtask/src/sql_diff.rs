@@ -10,8 +10,16 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
     let steps = StepRunner::new(root);
     test_suite::build(&steps)?;
     test_suite::build_sql(&steps)?;
-    let mut command = external_tools::sql_diff_command(&test_suite::binary_path(root, TEST_PROFILE, "thalweg"))
-        .map_err(|(TestError::Failed(reason) | TestError::Skipped(reason))| reason)?;
-    let status = command.args(args).status().map_err(|error| format!("failed to start Python: {error}"))?;
-    if status.success() { Ok(()) } else { Err(format!("the comparison with PostgreSQL failed: {status}")) }
+    let mut command =
+        external_tools::sql_diff_command(&test_suite::binary_path(root, TEST_PROFILE, "thalweg"))
+            .map_err(|(TestError::Failed(reason) | TestError::Skipped(reason))| reason)?;
+    let status = command
+        .args(args)
+        .status()
+        .map_err(|error| format!("failed to start Python: {error}"))?;
+    if status.success() {
+        Ok(())
+    } else {
+        Err(format!("the comparison with PostgreSQL failed: {status}"))
+    }
 }

@@ -46,7 +46,11 @@ impl<'a> StepRunner<'a> {
     /// Runs a command, and fails if it does.
     pub(crate) fn run(&self, name: &str, command: &[&str]) -> Result<(), String> {
         let status = self.run_timed(name, command, &mut |_| {})?;
-        if status.success() { Ok(()) } else { Err(format!("{name} failed: `{}`: {status}", command.join(" "))) }
+        if status.success() {
+            Ok(())
+        } else {
+            Err(format!("{name} failed: `{}`: {status}", command.join(" ")))
+        }
     }
 
     /// Like [`StepRunner::run`], with a low priority.
@@ -66,12 +70,18 @@ impl<'a> StepRunner<'a> {
             )),
             Err(reason) => tally.record_runner_failure(&reason),
         }
-        self.test_counts.lock().unwrap_or_else(PoisonError::into_inner).add(tally);
+        self.test_counts
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .add(tally);
     }
 
     /// Counts a failure that no test reported.
     pub(crate) fn record_failure(&self, reason: &str) {
-        self.test_counts.lock().unwrap_or_else(PoisonError::into_inner).record_runner_failure(reason);
+        self.test_counts
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .record_runner_failure(reason);
     }
 
     /// Runs both closures concurrently.
@@ -97,7 +107,12 @@ impl<'a> StepRunner<'a> {
     pub(crate) fn print_timings(&self) {
         println!("\n{:<24} {:>8} {:>12}", "step", "seconds", "CPU-seconds");
         let costs = self.timings.lock().unwrap_or_else(PoisonError::into_inner);
-        for StepTiming { name, seconds, cpu_seconds } in costs.iter() {
+        for StepTiming {
+            name,
+            seconds,
+            cpu_seconds,
+        } in costs.iter()
+        {
             println!("{name:<24} {seconds:>8.1} {cpu_seconds:>12.1}");
         }
         let all: f64 = costs.iter().map(|cost| cost.cpu_seconds).sum();
@@ -107,18 +122,35 @@ impl<'a> StepRunner<'a> {
     /// Prints the failures, the skipped tests and the summary line. Fails unless the run succeeded.
     pub(crate) fn print_test_summary(&self) -> Result<(), String> {
         let ci = std::env::var("CI").is_ok_and(|ci| ci == "true");
-        self.test_counts.lock().unwrap_or_else(PoisonError::into_inner).print_summary(ci)
+        self.test_counts
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .print_summary(ci)
     }
 
-    #[expect(clippy::disallowed_methods, reason = "step durations are only reported, never asserted")]
-    fn run_timed(&self, name: &str, command: &[&str], line: &mut dyn FnMut(&str)) -> Result<ExitStatus, String> {
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "step durations are only reported, never asserted"
+    )]
+    fn run_timed(
+        &self,
+        name: &str,
+        command: &[&str],
+        line: &mut dyn FnMut(&str),
+    ) -> Result<ExitStatus, String> {
         let started = Instant::now();
         let command_line = command.join(" ");
         let failed = |error: std::io::Error| format!("`{command_line}`: {error}");
         let (lines, writer) = std::io::pipe().map_err(failed)?;
         let mut shell = process::command_without_cargo_env("sh");
-        shell.args(["-c", TIMING_SCRIPT, "sh"]).args(command).current_dir(self.root).stdin(Stdio::null());
-        shell.stdout(writer.try_clone().map_err(failed)?).stderr(writer);
+        shell
+            .args(["-c", TIMING_SCRIPT, "sh"])
+            .args(command)
+            .current_dir(self.root)
+            .stdin(Stdio::null());
+        shell
+            .stdout(writer.try_clone().map_err(failed)?)
+            .stderr(writer);
         self.print(name, &format!("$ {command_line}"));
         let mut child = shell.spawn().map_err(failed)?;
         // Close this process's write end of the pipe, or reading would never reach EOF.
@@ -134,8 +166,15 @@ impl<'a> StepRunner<'a> {
             line(&text);
         }
         let status = child.wait().map_err(failed)?;
-        let cost = StepTiming { name: name.to_owned(), seconds: started.elapsed().as_secs_f64(), cpu_seconds };
-        self.timings.lock().unwrap_or_else(PoisonError::into_inner).push(cost);
+        let cost = StepTiming {
+            name: name.to_owned(),
+            seconds: started.elapsed().as_secs_f64(),
+            cpu_seconds,
+        };
+        self.timings
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .push(cost);
         Ok(status)
     }
 
@@ -186,8 +225,16 @@ mod tests {
     fn parallel_steps_each_return_their_own_result_and_timing() {
         let steps = StepRunner::new(Path::new("."));
         let run = |name, command: &[&str]| steps.run(name, command);
-        let (one, other) = steps.run_in_parallel(|| run("one", &["true"]), || run("other", &["false"]));
+        let (one, other) =
+            steps.run_in_parallel(|| run("one", &["true"]), || run("other", &["false"]));
         assert!(one.is_ok() && other.is_err());
-        assert_eq!(steps.timings.lock().expect("the lock should not be poisoned").len(), 2);
+        assert_eq!(
+            steps
+                .timings
+                .lock()
+                .expect("the lock should not be poisoned")
+                .len(),
+            2
+        );
     }
 }

@@ -27,17 +27,27 @@ impl TestCounts {
     pub(crate) fn count_output_line(&mut self, line: &str) {
         self.capture_failure(line);
         if let Some((_, counts)) = line.split_once("test result: ") {
-            for part in counts.split_once(". ").map_or("", |(_, rest)| rest).split("; ") {
+            for part in counts
+                .split_once(". ")
+                .map_or("", |(_, rest)| rest)
+                .split("; ")
+            {
                 match part.split_once(' ') {
                     Some((count, "passed")) => self.passed += count.parse().unwrap_or(0),
                     Some((count, "failed")) => self.failed += count.parse().unwrap_or(0),
                     _ => {}
                 }
             }
-        } else if let Some((name, reason)) = line.strip_prefix("test ").and_then(|rest| rest.split_once(" ... ignored"))
+        } else if let Some((name, reason)) = line
+            .strip_prefix("test ")
+            .and_then(|rest| rest.split_once(" ... ignored"))
         {
             let reason = reason.trim_start_matches([',', ' ']);
-            let reason = if reason.is_empty() { "no reason given" } else { reason };
+            let reason = if reason.is_empty() {
+                "no reason given"
+            } else {
+                reason
+            };
             self.skipped_tests.push(format!("{name}: {reason}"));
         }
     }
@@ -45,9 +55,14 @@ impl TestCounts {
     /// Captures the output lines that explain a test failure. The conformance and crash test harnesses print these
     /// lines right after `FAILED`. Cargo prints them later, starting with the test thread's panic message.
     fn capture_failure(&mut self, line: &str) {
-        if line.contains(" ... FAILED") || (line.starts_with("thread '") && line.contains(" panicked at ")) {
+        if line.contains(" ... FAILED")
+            || (line.starts_with("thread '") && line.contains(" panicked at "))
+        {
             self.failure_lines_left = LINES_PER_FAILURE;
-        } else if line.is_empty() || line.starts_with("test ") || line.starts_with("stack backtrace") {
+        } else if line.is_empty()
+            || line.starts_with("test ")
+            || line.starts_with("stack backtrace")
+        {
             self.failure_lines_left = 0;
         }
         if self.failure_lines_left > 0 {
@@ -82,7 +97,12 @@ impl TestCounts {
         for skip in &self.skipped_tests {
             println!("skipped {skip}");
         }
-        println!("{} passed, {} failed, {} skipped", self.passed, self.failed, self.skipped_tests.len());
+        println!(
+            "{} passed, {} failed, {} skipped",
+            self.passed,
+            self.failed,
+            self.skipped_tests.len()
+        );
         if self.failed > 0 {
             return Err(format!("{} tests failed", self.failed));
         }
@@ -90,7 +110,10 @@ impl TestCounts {
             return Err("no test ran".to_owned());
         }
         if ci && !self.skipped_tests.is_empty() {
-            return Err(format!("{} tests were skipped, which is not allowed with CI=true", self.skipped_tests.len()));
+            return Err(format!(
+                "{} tests were skipped, which is not allowed with CI=true",
+                self.skipped_tests.len()
+            ));
         }
         Ok(())
     }
@@ -122,18 +145,40 @@ mod tests {
             "test result: ok. 1 passed; 0 failed; 1 ignored",
             "test kcat_round_trip ... ignored, kcat is not installed",
         ]);
-        assert_eq!(tally.skipped_tests, ["kcat_round_trip: kcat is not installed"]);
+        assert_eq!(
+            tally.skipped_tests,
+            ["kcat_round_trip: kcat is not installed"]
+        );
         assert_eq!(tally.print_summary(false), Ok(()));
         assert!(tally.print_summary(true).is_err());
     }
 
     #[test]
     fn failure_reasons_are_captured_from_harness_and_cargo_output() {
-        let rig = ["test kill_9 ... FAILED (3.2 s): 5 records are lost", "    its files: here"];
-        let cargo = ["test a::b ... FAILED", "thread 'a::b' (7) panicked at a.rs:1:1:", "1 is not 2"];
-        let lines =
-            [rig[0], rig[1], "test c ... ok", cargo[0], "", "failures:", cargo[1], cargo[2], "stack backtrace:"];
-        assert_eq!(counts_from_lines(&lines).failures, [&rig[..], &cargo].concat());
+        let rig = [
+            "test kill_9 ... FAILED (3.2 s): 5 records are lost",
+            "    its files: here",
+        ];
+        let cargo = [
+            "test a::b ... FAILED",
+            "thread 'a::b' (7) panicked at a.rs:1:1:",
+            "1 is not 2",
+        ];
+        let lines = [
+            rig[0],
+            rig[1],
+            "test c ... ok",
+            cargo[0],
+            "",
+            "failures:",
+            cargo[1],
+            cargo[2],
+            "stack backtrace:",
+        ];
+        assert_eq!(
+            counts_from_lines(&lines).failures,
+            [&rig[..], &cargo].concat()
+        );
     }
 
     #[test]
@@ -143,6 +188,9 @@ mod tests {
 
     #[test]
     fn output_lines_without_test_totals_do_not_change_counts() {
-        assert_eq!(counts_from_lines(&["running 3 tests", "test a::b ... ok", "12 passed"]), TestCounts::default());
+        assert_eq!(
+            counts_from_lines(&["running 3 tests", "test a::b ... ok", "12 passed"]),
+            TestCounts::default()
+        );
     }
 }

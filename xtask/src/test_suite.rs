@@ -32,10 +32,19 @@ const OPTIMIZED_BUILD_PACKAGES: [&str; 6] = [
 ];
 
 /// The executables from [`OPTIMIZED_BUILD_PACKAGES`] that the tests with real clients need.
-const EXECUTABLES: [&str; 4] = ["--bin=thalweg", "--bin=conformance", "--bin=crash", "--bin=bench"];
+const EXECUTABLES: [&str; 4] = [
+    "--bin=thalweg",
+    "--bin=conformance",
+    "--bin=crash",
+    "--bin=bench",
+];
 
 /// The packages whose tests run unoptimized.
-const WORKSPACE_TEST_PACKAGES: [&str; 3] = ["--workspace", "--exclude=thalweg-simulator", "--exclude=fuzz"];
+const WORKSPACE_TEST_PACKAGES: [&str; 3] = [
+    "--workspace",
+    "--exclude=thalweg-simulator",
+    "--exclude=fuzz",
+];
 
 /// Makes a Cargo command that builds no tests use the same features as one that does, so that they share their compiled
 /// dependencies. Cargo enables the features of dev-dependencies only if a test or an example is selected.
@@ -82,7 +91,10 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
             run_harness(&steps, rig, &names);
         }
         Some(_) => {
-            return Err("usage: cargo xtask test [workspace | {sim | fuzz | conformance | crash} [NAME..]]".to_owned());
+            return Err(
+                "usage: cargo xtask test [workspace | {sim | fuzz | conformance | crash} [NAME..]]"
+                    .to_owned(),
+            );
         }
     }
     steps.print_test_summary()
@@ -92,16 +104,25 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
 pub(crate) fn build(steps: &StepRunner<'_>) -> Result<(), String> {
     steps.run(
         "build",
-        &[&["cargo", "build", "--profile", TEST_PROFILE], &OPTIMIZED_BUILD_PACKAGES[..], &EXECUTABLES[..]].concat(),
+        &[
+            &["cargo", "build", "--profile", TEST_PROFILE],
+            &OPTIMIZED_BUILD_PACKAGES[..],
+            &EXECUTABLES[..],
+        ]
+        .concat(),
     )
 }
 
 /// Builds `thalweg-sql`, and links it into the directory of the node that [`build`] builds.
 pub(crate) fn build_sql(steps: &StepRunner<'_>) -> Result<(), String> {
     let command = ["cargo", "build", "--bin=thalweg-sql", WITH_TEST_FEATURES];
-    steps.run_low_priority("build of thalweg-sql", &[&command[..], &WORKSPACE_TEST_PACKAGES[..]].concat())?;
+    steps.run_low_priority(
+        "build of thalweg-sql",
+        &[&command[..], &WORKSPACE_TEST_PACKAGES[..]].concat(),
+    )?;
     let link = binary_path(steps.root, TEST_PROFILE, "thalweg-sql");
-    let failed = |error: std::io::Error| format!("failed to create the link {}: {error}", link.display());
+    let failed =
+        |error: std::io::Error| format!("failed to create the link {}: {error}", link.display());
     std::fs::create_dir_all(link.with_file_name("")).map_err(failed)?;
     match std::fs::remove_file(&link) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(failed(error)),
@@ -112,16 +133,34 @@ pub(crate) fn build_sql(steps: &StepRunner<'_>) -> Result<(), String> {
 /// Builds the executables needed by the scenarios that `args` select from a harness.
 fn build_for_scenarios(steps: &StepRunner<'_>, rig: &str, args: &[&str]) -> Result<(), String> {
     build(steps)?;
-    if args.iter().any(|arg| ["--list", "--object-stores", "--engines", "--mirroring", "--soak"].contains(arg)) {
+    if args.iter().any(|arg| {
+        [
+            "--list",
+            "--object-stores",
+            "--engines",
+            "--mirroring",
+            "--soak",
+        ]
+        .contains(arg)
+    }) {
         return Ok(());
     }
-    let binary = binary_path(steps.root, TEST_PROFILE, rig).display().to_string();
-    let selected = process::run_for_stdout(steps.root, &[&[binary.as_str(), "--list"], args].concat())?;
-    if selected.lines().any(needs_sql) { build_sql(steps) } else { Ok(()) }
+    let binary = binary_path(steps.root, TEST_PROFILE, rig)
+        .display()
+        .to_string();
+    let selected =
+        process::run_for_stdout(steps.root, &[&[binary.as_str(), "--list"], args].concat())?;
+    if selected.lines().any(needs_sql) {
+        build_sql(steps)
+    } else {
+        Ok(())
+    }
 }
 
 fn needs_sql(scenario: &str) -> bool {
-    SQL_SCENARIO_FILTERS.iter().any(|filter| scenario.contains(filter))
+    SQL_SCENARIO_FILTERS
+        .iter()
+        .any(|filter| scenario.contains(filter))
 }
 
 /// Builds the node and runs every test, in two parallel tracks:
@@ -135,16 +174,26 @@ pub(crate) fn run_all(
     late_checks: impl FnOnce(),
 ) -> Result<(), String> {
     let (sql_built_tx, sql_built_rx) = sync_channel(1);
-    let without_sql: Vec<&str> = SQL_SCENARIO_FILTERS.iter().flat_map(|filter| ["--skip", *filter]).collect();
+    let without_sql: Vec<&str> = SQL_SCENARIO_FILTERS
+        .iter()
+        .flat_map(|filter| ["--skip", *filter])
+        .collect();
     let harness_tests = move || -> Result<(), String> {
-        steps.run_in_parallel(|| build(steps), || fetch_external_tools(steps)).0?;
+        steps
+            .run_in_parallel(|| build(steps), || fetch_external_tools(steps))
+            .0?;
         run_conformance_sharded(steps, &without_sql);
         steps.run_in_parallel(
             || run_optimized_tests(steps, "sim and fuzz", "*", &[]),
             || run_harness(steps, "crash", &without_sql),
         );
         if sql_built_rx.recv().is_ok() {
-            run_harness_as_step(steps, "clients with SQL", "conformance", &SQL_SCENARIO_FILTERS);
+            run_harness_as_step(
+                steps,
+                "clients with SQL",
+                "conformance",
+                &SQL_SCENARIO_FILTERS,
+            );
             run_harness_as_step(steps, "crash with SQL", "crash", &SQL_SCENARIO_FILTERS);
         }
         Ok(())
@@ -159,7 +208,9 @@ pub(crate) fn run_all(
     };
     let (built, checked) = steps.run_in_parallel(harness_tests, workspace_tests);
     match built {
-        Ok(()) if checked.is_ok() => run_harness_as_step(steps, "clients 3", "conformance", &[SCENARIO_TO_RUN_LAST]),
+        Ok(()) if checked.is_ok() => {
+            run_harness_as_step(steps, "clients 3", "conformance", &[SCENARIO_TO_RUN_LAST])
+        }
         Ok(()) => {}
         Err(reason) => steps.record_failure(&reason),
     }
@@ -168,20 +219,26 @@ pub(crate) fn run_all(
 
 /// Downloads the clients before the harnesses need them. Tests report any that are unavailable.
 fn fetch_external_tools(steps: &StepRunner<'_>) -> Result<(), String> {
-    let this =
-        std::env::current_exe().map_err(|error| format!("failed to get the path of the xtask binary: {error}"))?;
+    let this = std::env::current_exe()
+        .map_err(|error| format!("failed to get the path of the xtask binary: {error}"))?;
     steps.run("peers", &[&this.display().to_string(), "peers"])
 }
 
 /// Runs the tests of all crates except the simulator and fuzz crates, which [`run_optimized_tests`] covers. Examples
 /// are left to Clippy, to save linking them. The tests leave a core idle, on which `meanwhile` runs.
 fn run_workspace_tests(steps: &StepRunner<'_>, meanwhile: impl FnOnce()) {
-    let command = [&["env", PROPTEST_SEED_ENV, "cargo", "test"], &WORKSPACE_TEST_PACKAGES[..]].concat();
+    let command = [
+        &["env", PROPTEST_SEED_ENV, "cargo", "test"],
+        &WORKSPACE_TEST_PACKAGES[..],
+    ]
+    .concat();
     let compile = [&command[..], &["--tests", "--no-run"]].concat();
     if let Err(reason) = steps.run_low_priority("workspace, compiling", &compile) {
         return steps.record_failure(&reason);
     }
-    let run = |name: &str, targets: &str| steps.run_tests(name, &[&command[..], &[targets, "--no-fail-fast"]].concat());
+    let run = |name: &str, targets: &str| {
+        steps.run_tests(name, &[&command[..], &[targets, "--no-fail-fast"]].concat())
+    };
     steps.run_in_parallel(|| run("workspace", "--tests"), meanwhile);
     run("doctests", "--doc");
 }
@@ -193,7 +250,12 @@ fn run_optimized_tests(steps: &StepRunner<'_>, step: &str, files: &str, names: &
     cargo_test(
         steps,
         step,
-        &[&["nice", "-n", "10", "cargo", "test"], &chosen[..], &OPTIMIZED_BUILD_PACKAGES].concat(),
+        &[
+            &["nice", "-n", "10", "cargo", "test"],
+            &chosen[..],
+            &OPTIMIZED_BUILD_PACKAGES,
+        ]
+        .concat(),
         names,
     );
 }
@@ -201,8 +263,14 @@ fn run_optimized_tests(steps: &StepRunner<'_>, step: &str, files: &str, names: &
 /// Compiles and then runs the tests of `command`, a `cargo test` invocation.
 fn cargo_test(steps: &StepRunner<'_>, name: &str, command: &[&str], names: &[&str]) {
     let command = [&["env", PROPTEST_SEED_ENV], command].concat();
-    match steps.run_low_priority(&format!("{name}, compiling"), &[&command[..], &["--no-run"]].concat()) {
-        Ok(()) => steps.run_tests(name, &[&command[..], &["--no-fail-fast", "--"], names].concat()),
+    match steps.run_low_priority(
+        &format!("{name}, compiling"),
+        &[&command[..], &["--no-run"]].concat(),
+    ) {
+        Ok(()) => steps.run_tests(
+            name,
+            &[&command[..], &["--no-fail-fast", "--"], names].concat(),
+        ),
         Err(reason) => steps.record_failure(&reason),
     }
 }
@@ -215,12 +283,18 @@ fn run_harness(steps: &StepRunner<'_>, rig: &str, args: &[&str]) {
 /// Runs the conformance harness as two processes that divide its scenarios between them. This is faster than one
 /// process, because a scenario's clients and nodes spend most of their time waiting for each other.
 fn run_conformance_sharded(steps: &StepRunner<'_>, filters: &[&str]) {
-    let dir = steps.root.join(format!("target/shared-{}", std::process::id()));
+    let dir = steps
+        .root
+        .join(format!("target/shared-{}", std::process::id()));
     if let Err(error) = std::fs::create_dir_all(&dir) {
         return steps.record_failure(&format!("{}: {error}", dir.display()));
     }
     let shared = dir.display().to_string();
-    let args = [&["--share", shared.as_str(), "--skip", SCENARIO_TO_RUN_LAST], filters].concat();
+    let args = [
+        &["--share", shared.as_str(), "--skip", SCENARIO_TO_RUN_LAST],
+        filters,
+    ]
+    .concat();
     let half = |name| run_harness_as_step(steps, name, "conformance", &args);
     steps.run_in_parallel(|| half("clients 1"), || half("clients 2"));
     if let Err(error) = std::fs::remove_dir_all(&dir) {
@@ -229,52 +303,84 @@ fn run_conformance_sharded(steps: &StepRunner<'_>, filters: &[&str]) {
 }
 
 fn run_harness_as_step(steps: &StepRunner<'_>, step: &str, rig: &str, args: &[&str]) {
-    let binary = binary_path(steps.root, TEST_PROFILE, rig).display().to_string();
+    let binary = binary_path(steps.root, TEST_PROFILE, rig)
+        .display()
+        .to_string();
     steps.run_tests(step, &[&[binary.as_str()], args].concat());
 }
 
 /// Returns the path of a built binary.
 pub(crate) fn binary_path(root: &Path, profile: &str, binary: &str) -> PathBuf {
-    let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from);
+    let target =
+        std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from);
     target.join(profile).join(binary)
 }
 
 /// The page that `cargo xtask diff` writes.
 const DIFFERENCES_PAGE: &str = "docs/book/differences.md";
 /// Name filters that select the migration scenarios, in which Thalweg starts from Kafka's files or vice versa.
-const MIGRATION_SCENARIO_FILTERS: [&str; 5] =
-    ["takes_over", "taken_over", "is_shared", "kafka_starts_on", "same_workload"];
+const MIGRATION_SCENARIO_FILTERS: [&str; 5] = [
+    "takes_over",
+    "taken_over",
+    "is_shared",
+    "kafka_starts_on",
+    "same_workload",
+];
 
 /// `cargo xtask diff [--only clients|requests]`: compares Thalweg with Apache Kafka and writes the differences page.
 /// Fails on an unexplained difference.
 pub(crate) fn run_diff(root: &Path, args: &[String]) -> Result<(), String> {
     build(&StepRunner::new(root))?;
-    let binary = binary_path(root, TEST_PROFILE, "conformance").display().to_string();
+    let binary = binary_path(root, TEST_PROFILE, "conformance")
+        .display()
+        .to_string();
     let args = args.iter().map(String::as_str);
-    process::run(root, &[binary.as_str(), "--diff", DIFFERENCES_PAGE].into_iter().chain(args).collect::<Vec<_>>())
+    process::run(
+        root,
+        &[binary.as_str(), "--diff", DIFFERENCES_PAGE]
+            .into_iter()
+            .chain(args)
+            .collect::<Vec<_>>(),
+    )
 }
 
 /// `cargo xtask migration`: migrates a data directory from Kafka to Thalweg and vice versa, and compares the files that
 /// each broker writes for the same workload.
 pub(crate) fn run_migration_tests(root: &Path) -> Result<(), String> {
-    let args: Vec<String> =
-        ["conformance"].iter().chain(&MIGRATION_SCENARIO_FILTERS).map(|word| (*word).to_owned()).collect();
+    let args: Vec<String> = ["conformance"]
+        .iter()
+        .chain(&MIGRATION_SCENARIO_FILTERS)
+        .map(|word| (*word).to_owned())
+        .collect();
     run(root, &args)
 }
 
 /// `cargo xtask object-stores [NAME..]`: tests tiered storage against real S3-compatible servers.
 pub(crate) fn run_object_store_tests(root: &Path, names: &[String]) -> Result<(), String> {
-    run(root, &[&["conformance".to_owned(), "--object-stores".to_owned()], names].concat())
+    run(
+        root,
+        &[
+            &["conformance".to_owned(), "--object-stores".to_owned()],
+            names,
+        ]
+        .concat(),
+    )
 }
 
 /// `cargo xtask engines [NAME..]`: runs the guide's examples for Spark, Flink, ClickHouse and Kafka Connect.
 pub(crate) fn run_engine_tests(root: &Path, names: &[String]) -> Result<(), String> {
-    run(root, &[&["conformance".to_owned(), "--engines".to_owned()], names].concat())
+    run(
+        root,
+        &[&["conformance".to_owned(), "--engines".to_owned()], names].concat(),
+    )
 }
 
 /// `cargo xtask mirroring [NAME..]`: mirrors real Apache Kafka clusters, and moves their applications.
 pub(crate) fn run_mirroring_tests(root: &Path, names: &[String]) -> Result<(), String> {
-    run(root, &[&["conformance".to_owned(), "--mirroring".to_owned()], names].concat())
+    run(
+        root,
+        &[&["conformance".to_owned(), "--mirroring".to_owned()], names].concat(),
+    )
 }
 
 /// `cargo xtask crash` and `cargo xtask soak`: runs only the crash harness, passing the arguments through.
@@ -283,5 +389,9 @@ pub(crate) fn run_crash(root: &Path, args: &[String]) -> Result<(), String> {
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     build_for_scenarios(&steps, "crash", &args)?;
     run_harness(&steps, "crash", &args);
-    if args.contains(&"--list") { Ok(()) } else { steps.print_test_summary() }
+    if args.contains(&"--list") {
+        Ok(())
+    } else {
+        steps.print_test_summary()
+    }
 }

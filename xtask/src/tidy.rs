@@ -27,7 +27,10 @@ pub(crate) struct Finding {
 
 impl Finding {
     fn new(at: impl Into<String>, message: impl Into<String>) -> Finding {
-        Finding { location: at.into(), message: message.into() }
+        Finding {
+            location: at.into(),
+            message: message.into(),
+        }
     }
 }
 
@@ -55,8 +58,10 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
     findings.extend(manifests::find_unreachable_tests(&files));
     findings.extend(docs::check(&files, &|path| root.join(path).exists()));
     if let Err(stale) = crate::codegen::run(root, true) {
-        findings
-            .push(Finding::new("crates/common/protocol/src/messages", format!("{stale}; run `cargo xtask codegen`")));
+        findings.push(Finding::new(
+            "crates/common/protocol/src/messages",
+            format!("{stale}; run `cargo xtask codegen`"),
+        ));
     }
     report_findings(&findings, files.len())
 }
@@ -67,18 +72,37 @@ fn report_findings(findings: &[Finding], files: usize) -> Result<(), String> {
     }
     println!("tidy: {files} files, {} violations", findings.len());
 
-    if findings.is_empty() { Ok(()) } else { Err(format!("{} rule violations (listed above)", findings.len())) }
+    if findings.is_empty() {
+        Ok(())
+    } else {
+        Err(format!("{} rule violations (listed above)", findings.len()))
+    }
 }
 
 /// Returns tracked files and new files that are not ignored, so that violations show up before a commit.
 fn repository_files(root: &Path) -> Result<Vec<SourceFile>, String> {
-    let listing = command_stdout(root, "git", &["ls-files", "-z", "--cached", "--others", "--exclude-standard"])?;
+    let listing = command_stdout(
+        root,
+        "git",
+        &[
+            "ls-files",
+            "-z",
+            "--cached",
+            "--others",
+            "--exclude-standard",
+        ],
+    )?;
     let mut files = Vec::new();
     for path in listing.split('\0').filter(|path| !path.is_empty()) {
         // Skip files that are tracked but deleted in the work tree.
-        let Ok(bytes) = std::fs::read(root.join(path)) else { continue };
+        let Ok(bytes) = std::fs::read(root.join(path)) else {
+            continue;
+        };
         if let Ok(text) = String::from_utf8(bytes) {
-            files.push(SourceFile { path: path.to_owned(), text });
+            files.push(SourceFile {
+                path: path.to_owned(),
+                text,
+            });
         }
     }
     Ok(files)
@@ -86,7 +110,17 @@ fn repository_files(root: &Path) -> Result<Vec<SourceFile>, String> {
 
 fn cargo_metadata(root: &Path) -> Result<serde_json::Value, String> {
     let cargo = std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned());
-    let text = command_stdout(root, &cargo, &["metadata", "--format-version", "1", "--no-deps", "--offline"])?;
+    let text = command_stdout(
+        root,
+        &cargo,
+        &[
+            "metadata",
+            "--format-version",
+            "1",
+            "--no-deps",
+            "--offline",
+        ],
+    )?;
     serde_json::from_str(&text).map_err(|error| format!("cargo metadata: {error}"))
 }
 
@@ -98,7 +132,11 @@ fn command_stdout(root: &Path, program: &str, args: &[&str]) -> Result<String, S
         .output()
         .map_err(|error| format!("{command_line}: {error}"))?;
     if !out.status.success() {
-        return Err(format!("{command_line}: {}: {}", out.status, String::from_utf8_lossy(&out.stderr).trim()));
+        return Err(format!(
+            "{command_line}: {}: {}",
+            out.status,
+            String::from_utf8_lossy(&out.stderr).trim()
+        ));
     }
     String::from_utf8(out.stdout).map_err(|error| format!("{command_line}: {error}"))
 }

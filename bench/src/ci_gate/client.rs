@@ -36,7 +36,8 @@ impl Client {
         let socket = rustix::net::socket(AddressFamily::INET, SocketType::STREAM, None)?;
         // BBR would pace a large request, and the node would read it in a varying number of system calls.
         rustix::net::sockopt::set_tcp_congestion(&socket, "reno")?;
-        rustix::net::connect(&socket, &socket_address).context(format!("connecting to {address}"))?;
+        rustix::net::connect(&socket, &socket_address)
+            .context(format!("connecting to {address}"))?;
         let stream = TcpStream::from(socket);
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(CLIENT_DEADLINE))?;
@@ -64,7 +65,17 @@ impl Client {
     pub fn produce(&mut self, acks: i16, batch: &[u8]) -> Result<(), TestError> {
         let (acks, length) = (acks.to_be_bytes(), (batch.len() as i32).to_be_bytes());
         // The first field is a null transactional ID.
-        let body: [&[u8]; 9] = [&[0xff, 0xff], &acks, TIMEOUT_MS, ONE, TOPIC, ONE, ZERO, &length, batch];
+        let body: [&[u8]; 9] = [
+            &[0xff, 0xff],
+            &acks,
+            TIMEOUT_MS,
+            ONE,
+            TOPIC,
+            ONE,
+            ZERO,
+            &length,
+            batch,
+        ];
         let response = self.call(PRODUCE, &body.concat())?;
         // The error code follows the correlation ID, topic count, topic name, partition count and partition index.
         check_error_code(&response, 16 + TOPIC.len()).context("Produce")
@@ -74,29 +85,60 @@ impl Client {
     pub fn fetch(&mut self, offset: i64, min_bytes: usize) -> Result<(), TestError> {
         let (max_wait_ms, offset_bytes) = (500_i32.to_be_bytes(), offset.to_be_bytes());
         // Replica ID, wait time, minimum and maximum bytes, isolation level, session ID and session epoch.
-        let header: [&[u8]; 7] = [MINUS_ONE, &max_wait_ms, ONE, FETCH_MAX_BYTES, &[0], ZERO, MINUS_ONE];
+        let header: [&[u8]; 7] = [
+            MINUS_ONE,
+            &max_wait_ms,
+            ONE,
+            FETCH_MAX_BYTES,
+            &[0],
+            ZERO,
+            MINUS_ONE,
+        ];
         // Partition 0 of one topic: leader epoch, fetch offset, log start offset and maximum bytes.
-        let topics: [&[u8]; 8] = [ONE, TOPIC, ONE, ZERO, MINUS_ONE, &offset_bytes, &[0xff; 8], FETCH_MAX_BYTES];
+        let topics: [&[u8]; 8] = [
+            ONE,
+            TOPIC,
+            ONE,
+            ZERO,
+            MINUS_ONE,
+            &offset_bytes,
+            &[0xff; 8],
+            FETCH_MAX_BYTES,
+        ];
         // The request ends with no forgotten topics and an empty rack.
-        let response = self.call(FETCH, &[header.concat(), topics.concat(), vec![0; 6]].concat())?;
+        let response = self.call(
+            FETCH,
+            &[header.concat(), topics.concat(), vec![0; 6]].concat(),
+        )?;
         // The partition's error code follows the correlation ID, throttle time, top-level error code, session ID, topic
         // count, topic name, partition count and partition index.
         check_error_code(&response, 26 + TOPIC.len()).context("Fetch")?;
-        ensure(response.len() >= min_bytes, || format!("Fetch at {offset} returned only {} bytes", response.len()))
+        ensure(response.len() >= min_bytes, || {
+            format!("Fetch at {offset} returned only {} bytes", response.len())
+        })
     }
 
     fn call(&mut self, (key, version): Api, body: &[u8]) -> Result<Vec<u8>, TestError> {
-        self.0.write_all(&request_frame(key, version, 0, body)).context("sending a request")?;
+        self.0
+            .write_all(&request_frame(key, version, 0, body))
+            .context("sending a request")?;
         read_frame(&mut self.0)
     }
 }
 
 /// Encodes a batch of `count` records with 100-byte values.
-#[expect(clippy::disallowed_methods, reason = "retention would delete batches with old timestamps")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "retention would delete batches with old timestamps"
+)]
 pub fn encode_batch(count: i64) -> Vec<u8> {
-    let time_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);
+    let time_ms = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .map_or(0, |since| since.as_millis() as i64);
     let value: &[u8] = &[b'x'; 100];
-    let records: Vec<Vec<u8>> = (0..count).map(|index| encode_record(index, None, Some(value))).collect();
+    let records: Vec<Vec<u8>> = (0..count)
+        .map(|index| encode_record(index, None, Some(value)))
+        .collect();
     HandcraftedBatch::new(time_ms, &records).encode()
 }
 

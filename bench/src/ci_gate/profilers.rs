@@ -93,17 +93,31 @@ impl Profiler {
             }
             Profiler::Callgrind => {
                 let mut command = Command::new("valgrind");
-                command.args(["--tool=callgrind", &format!("--callgrind-out-file={}", output.display())]);
+                command.args([
+                    "--tool=callgrind",
+                    &format!("--callgrind-out-file={}", output.display()),
+                ]);
                 command
             }
         };
-        command.arg(external_tools::thalweg_binary()?).args(["server", "--listen", "127.0.0.1:0", "--data"]).arg(&data);
+        command
+            .arg(external_tools::thalweg_binary()?)
+            .args(["server", "--listen", "127.0.0.1:0", "--data"])
+            .arg(&data);
         for (key, value) in settings {
             command.arg("--set").arg(format!("{key}={value}"));
         }
         let process = ChildProcess::start(&mut command, &context.path("node.log"))?;
-        let address = process.await_line(START_STOP_TIMEOUT, |line| line.strip_prefix("ready ").map(str::to_owned))?;
-        Ok(ProfiledNode { profiler: self, address, process, output, data })
+        let address = process.await_line(START_STOP_TIMEOUT, |line| {
+            line.strip_prefix("ready ").map(str::to_owned)
+        })?;
+        Ok(ProfiledNode {
+            profiler: self,
+            address,
+            process,
+            output,
+            data,
+        })
     }
 }
 
@@ -116,7 +130,9 @@ impl ProfiledNode {
     /// Stops the node and reads the counts.
     pub fn finish(self) -> Result<ProfileCounts, TestError> {
         let status = self.process.terminate(START_STOP_TIMEOUT)?;
-        ensure(status.success(), || format!("the node exited with {status} after SIGTERM"))?;
+        ensure(status.success(), || {
+            format!("the node exited with {status} after SIGTERM")
+        })?;
         let counts = await_counts(self.profiler, &self.output)?;
         std::fs::remove_dir_all(&self.data).context(self.data.display())?;
         Ok(counts)
@@ -148,7 +164,9 @@ fn parse_strace(text: &str) -> Option<ProfileCounts> {
     for line in text.lines() {
         let fields: Vec<&str> = line.split_whitespace().collect();
         let calls = fields.get(3).and_then(|calls| calls.parse::<u64>().ok());
-        let (Some(calls), Some(name)) = (calls, fields.last()) else { continue };
+        let (Some(calls), Some(name)) = (calls, fields.last()) else {
+            continue;
+        };
         if *name == "total" {
             return Some(counts);
         }
@@ -160,9 +178,15 @@ fn parse_strace(text: &str) -> Option<ProfileCounts> {
 
 /// Parses the line `totals: N` at the end of callgrind's output.
 fn parse_callgrind(text: &str) -> Option<ProfileCounts> {
-    let line = text.lines().rev().find_map(|line| line.strip_prefix("totals:"))?;
+    let line = text
+        .lines()
+        .rev()
+        .find_map(|line| line.strip_prefix("totals:"))?;
     let total = line.split_whitespace().next()?.parse().ok()?;
-    Some(ProfileCounts { total, by_name: BTreeMap::new() })
+    Some(ProfileCounts {
+        total,
+        by_name: BTreeMap::new(),
+    })
 }
 
 impl ProfileCounts {
@@ -173,9 +197,17 @@ impl ProfileCounts {
         let by_name = self
             .by_name
             .iter()
-            .map(|(name, busy)| (name.clone(), each(*busy, idle.by_name.get(name).copied().unwrap_or(0))))
+            .map(|(name, busy)| {
+                (
+                    name.clone(),
+                    each(*busy, idle.by_name.get(name).copied().unwrap_or(0)),
+                )
+            })
             .collect();
-        PerRequestCost { total: each(self.total, idle.total), by_name }
+        PerRequestCost {
+            total: each(self.total, idle.total),
+            by_name,
+        }
     }
 }
 
@@ -188,7 +220,11 @@ impl PerRequestCost {
             .filter(|(_, each)| *each >= 0.05)
             .map(|(name, each)| format!("{name} {each:.2}"))
             .collect();
-        if named.is_empty() { String::new() } else { format!(" ({})", named.join(", ")) }
+        if named.is_empty() {
+            String::new()
+        } else {
+            format!(" ({})", named.join(", "))
+        }
     }
 }
 
@@ -209,15 +245,22 @@ mod tests {
     fn strace_rows_are_parsed_with_and_without_errors() {
         let busy = parse_strace(SAMPLE_STRACE_TABLE).expect("the complete table should parse");
         assert_eq!((busy.total, busy.by_name["recvfrom"]), (350, 150));
-        let idle = parse_strace(&SAMPLE_STRACE_TABLE.replace("200", "100")).expect("the complete table should parse");
+        let idle = parse_strace(&SAMPLE_STRACE_TABLE.replace("200", "100"))
+            .expect("the complete table should parse");
         let each = busy.per_request(&idle, 100);
-        assert_eq!((each.total, each.format_breakdown().as_str()), (1.0, " (sendto 1.00)"));
+        assert_eq!(
+            (each.total, each.format_breakdown().as_str()),
+            (1.0, " (sendto 1.00)")
+        );
     }
 
     #[test]
     fn incomplete_output_is_not_parsed() {
         assert!(parse_strace(&SAMPLE_STRACE_TABLE[..SAMPLE_STRACE_TABLE.len() - 40]).is_none());
         assert!(parse_callgrind("events: Ir\nfn=x\n1 2\n").is_none());
-        assert_eq!(parse_callgrind("events: Ir\ntotals: 12345\n").map(|counts| counts.total), Some(12_345));
+        assert_eq!(
+            parse_callgrind("events: Ir\ntotals: 12345\n").map(|counts| counts.total),
+            Some(12_345)
+        );
     }
 }

@@ -36,9 +36,18 @@ impl City {
         let mut rng = SeededRng::new(seed);
         let drivers = (0..drivers.max(1)).map(|_| {
             let (lat, lon) = random_location_near(&mut rng, CENTER, RADIUS_DEGREES);
-            Driver { lat, lon, free: true }
+            Driver {
+                lat,
+                lon,
+                free: true,
+            }
         });
-        City { drivers: drivers.collect(), hotspot: CENTER, events: 0, rng }
+        City {
+            drivers: drivers.collect(),
+            hotspot: CENTER,
+            events: 0,
+            rng,
+        }
     }
 
     /// Returns the next event.
@@ -48,14 +57,21 @@ impl City {
         }
         self.events += 1;
         if self.rng.below(100) < RIDE_PERCENT {
-            let (center, radius) =
-                if self.rng.below(2) == 0 { (self.hotspot, HOTSPOT_RADIUS_DEGREES) } else { (CENTER, RADIUS_DEGREES) };
+            let (center, radius) = if self.rng.below(2) == 0 {
+                (self.hotspot, HOTSPOT_RADIUS_DEGREES)
+            } else {
+                (CENTER, RADIUS_DEGREES)
+            };
             let (lat, lon) = random_location_near(&mut self.rng, center, radius);
-            return Event::Ride(format!("passenger-{}", self.rng.below(100_000)), Ride { lat, lon });
+            return Event::Ride(
+                format!("passenger-{}", self.rng.below(100_000)),
+                Ride { lat, lon },
+            );
         }
         let number = self.rng.below(self.drivers.len() as u64) as usize;
         let driver = &mut self.drivers[number];
-        (driver.lat, driver.lon) = random_location_near(&mut self.rng, (driver.lat, driver.lon), 0.002);
+        (driver.lat, driver.lon) =
+            random_location_near(&mut self.rng, (driver.lat, driver.lon), 0.002);
         driver.free = self.rng.below(3) > 0;
         Event::Driver(format!("driver-{number}"), *driver)
     }

@@ -50,7 +50,11 @@ impl Price {
     #[must_use]
     pub fn from_demand(requests: i64, drivers: i64) -> Price {
         let surge = (requests as f64 / drivers.max(1) as f64).clamp(1.0, 5.0);
-        Price { requests, drivers, surge: (surge * 10.0).round() / 10.0 }
+        Price {
+            requests,
+            drivers,
+            surge: (surge * 10.0).round() / 10.0,
+        }
     }
 }
 
@@ -58,7 +62,11 @@ impl Price {
 /// corner.
 #[must_use]
 pub fn grid_cell(lat: f64, lon: f64) -> String {
-    format!("{:.2} {:.2}", (lat * 100.0).floor() / 100.0, (lon * 100.0).floor() / 100.0)
+    format!(
+        "{:.2} {:.2}",
+        (lat * 100.0).floor() / 100.0,
+        (lon * 100.0).floor() / 100.0
+    )
 }
 
 /// Adds the surge pricing topology to `builder`.
@@ -78,7 +86,9 @@ pub fn build_topology(builder: &StreamsBuilder) {
         .group_by(|_, driver| (grid_cell(driver.lat, driver.lon), 1_i64))
         .count("supply");
     demand
-        .left_join(&supply, |requests, drivers| Json(Price::from_demand(*requests, drivers.copied().unwrap_or(0))))
+        .left_join(&supply, |requests, drivers| {
+            Json(Price::from_demand(*requests, drivers.copied().unwrap_or(0)))
+        })
         .to_stream()
         .to("prices");
 }
@@ -91,29 +101,72 @@ mod tests {
     #[test]
     fn sql_in_guide_matches_surge_sql_file() {
         let page = include_str!("../../../docs/book/sql.md");
-        assert!(page.contains(super::TOPOLOGY_SQL.trim()), "the statements in docs/book/sql.md differ from surge.sql");
+        assert!(
+            page.contains(super::TOPOLOGY_SQL.trim()),
+            "the statements in docs/book/sql.md differ from surge.sql"
+        );
     }
 
     #[test]
     fn a_ride_costs_more_where_drivers_are_few() {
-        let mut driver = TestDriver::new(&Topology::build("surge", build_topology).expect("the topology should build"));
+        let mut driver = TestDriver::new(
+            &Topology::build("surge", build_topology).expect("the topology should build"),
+        );
         let (lat, lon) = (52.525, 13.369);
         for (name, free) in [("ada", true), ("bo", true), ("cy", false)] {
-            driver.pipe_input::<String, Json<Driver>>("driver-locations", name, Json(Driver { lat, lon, free }), 0);
+            driver.pipe_input::<String, Json<Driver>>(
+                "driver-locations",
+                name,
+                Json(Driver { lat, lon, free }),
+                0,
+            );
         }
         for second in 0..6 {
-            driver.pipe_input::<String, Json<Ride>>("ride-requests", "eve", Json(Ride { lat, lon }), second * 1_000);
+            driver.pipe_input::<String, Json<Ride>>(
+                "ride-requests",
+                "eve",
+                Json(Ride { lat, lon }),
+                second * 1_000,
+            );
         }
-        let mut price =
-            || driver.read::<String, Json<Price>>("prices").pop().expect("a price should have been written");
-        assert_eq!(price(), ("52.52 13.36".to_owned(), Json(Price { requests: 6, drivers: 2, surge: 3.0 })));
+        let mut price = || {
+            driver
+                .read::<String, Json<Price>>("prices")
+                .pop()
+                .expect("a price should have been written")
+        };
+        assert_eq!(
+            price(),
+            (
+                "52.52 13.36".to_owned(),
+                Json(Price {
+                    requests: 6,
+                    drivers: 2,
+                    surge: 3.0
+                })
+            )
+        );
         driver.pipe_input::<String, Json<Driver>>(
             "driver-locations",
             "cy",
-            Json(Driver { lat, lon, free: true }),
+            Json(Driver {
+                lat,
+                lon,
+                free: true,
+            }),
             7_000,
         );
-        let price = driver.read::<String, Json<Price>>("prices").pop().expect("a price should have been written");
-        assert_eq!(price.1, Json(Price { requests: 6, drivers: 3, surge: 2.0 }));
+        let price = driver
+            .read::<String, Json<Price>>("prices")
+            .pop()
+            .expect("a price should have been written");
+        assert_eq!(
+            price.1,
+            Json(Price {
+                requests: 6,
+                drivers: 3,
+                surge: 2.0
+            })
+        );
     }
 }

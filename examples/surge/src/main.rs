@@ -5,6 +5,14 @@ use streams::{App, Error, StreamsOptions};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Error> {
-    let bootstrap = std::env::args().nth(1).unwrap_or_else(|| "localhost:9092".to_owned());
-    App::new("surge", surge::build_topology, StreamsOptions::with_bootstrap(&bootstrap))?.run().await
+    let bootstrap = std::env::args()
+        .nth(1)
+        .unwrap_or_else(|| "localhost:9092".to_owned());
+    App::new(
+        "surge",
+        surge::build_topology,
+        StreamsOptions::with_bootstrap(&bootstrap),
+    )?
+    .run()
+    .await
 }

@@ -37,7 +37,10 @@ fn main() {
     let mut seeds = Seeds::new();
     let vectors = load_test_vectors();
     add_wire_seeds(&mut seeds, &vectors);
-    let served: Vec<_> = server::supported_apis().into_iter().map(|(key, _)| key.code()).collect();
+    let served: Vec<_> = server::supported_apis()
+        .into_iter()
+        .map(|(key, _)| key.code())
+        .collect();
     let is_served = |frame: &&Vec<u8>| served.contains(&i16::from_be_bytes([frame[0], frame[1]]));
     let frames: Vec<_> = seeds["frame"].iter().filter(is_served).cloned().collect();
     seeds.insert("node", node::request_sequences(&frames));
@@ -63,18 +66,24 @@ fn repo_root() -> PathBuf {
 }
 
 fn read_repo_file(path: &str) -> String {
-    std::fs::read_to_string(repo_root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
+    std::fs::read_to_string(repo_root().join(path))
+        .unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
 fn decode_hex(text: &str) -> Vec<u8> {
-    let digit = |at: usize| text.get(at..at + 2).and_then(|pair| u8::from_str_radix(pair, 16).ok());
+    let digit = |at: usize| {
+        text.get(at..at + 2)
+            .and_then(|pair| u8::from_str_radix(pair, 16).ok())
+    };
     (0..text.len()).step_by(2).map_while(digit).collect()
 }
 
 fn write_seed_file(target: &str, inputs: &[Vec<u8>]) {
     let path = repo_root().join(format!("fuzz/seeds/{target}.txt"));
     let old = std::fs::read_to_string(&path).unwrap_or_default();
-    let found = old.split_once(REGRESSION_MARKER).map_or("", |(_, found)| found);
+    let found = old
+        .split_once(REGRESSION_MARKER)
+        .map_or("", |(_, found)| found);
     let mut out = String::new();
     for input in inputs {
         out.extend(input.iter().map(|byte| format!("{byte:02x}")));
@@ -109,19 +118,38 @@ fn load_test_vectors() -> Vec<TestVector> {
 }
 
 fn add_wire_seeds(seeds: &mut Seeds, vectors: &[TestVector]) {
-    for vector in vectors.iter().filter(|vector| vector.kind == "filled" || vector.kind == "nulls") {
-        let Some(at) = CODECS.iter().position(|codec| codec.name == vector.message) else { continue };
+    for vector in vectors
+        .iter()
+        .filter(|vector| vector.kind == "filled" || vector.kind == "nulls")
+    {
+        let Some(at) = CODECS.iter().position(|codec| codec.name == vector.message) else {
+            continue;
+        };
         let codec = &CODECS[at];
         let newest = vector.versions.1 == codec.max_version;
         if newest || (vector.kind == "filled" && vector.versions.0 == codec.min_version) {
-            let version = if newest { vector.versions.1 } else { vector.versions.0 };
+            let version = if newest {
+                vector.versions.1
+            } else {
+                vector.versions.0
+            };
             let choice = (version - codec.min_version) as u8;
             let head = [&(at as u16).to_be_bytes()[..], &[choice, choice]].concat();
-            seeds.entry("message").or_default().push([&head[..], &vector.bytes].concat());
+            seeds
+                .entry("message")
+                .or_default()
+                .push([&head[..], &vector.bytes].concat());
         }
-        let Some(api) = vector.message.strip_suffix("Request") else { continue };
-        let key = (0..1_000).filter_map(ApiKey::from_code).find(|key| key.name() == api);
-        let stable = key.and_then(|key| key.stable_versions().filter(|stable| stable.contains(&vector.versions.1)));
+        let Some(api) = vector.message.strip_suffix("Request") else {
+            continue;
+        };
+        let key = (0..1_000)
+            .filter_map(ApiKey::from_code)
+            .find(|key| key.name() == api);
+        let stable = key.and_then(|key| {
+            key.stable_versions()
+                .filter(|stable| stable.contains(&vector.versions.1))
+        });
         if let (Some(key), Some(_)) = (key, stable) {
             let version = vector.versions.1;
             let mut frame = [key.code().to_be_bytes(), version.to_be_bytes()].concat();
@@ -158,30 +186,56 @@ fn decode_base64(text: &str) -> Vec<u8> {
 
 fn add_batch_seeds(seeds: &mut Seeds) {
     for line in read_repo_file("crates/common/record/testdata/kafka-batches.txt").lines() {
-        let Some((_, encoded)) = line.split_once(' ') else { continue };
+        let Some((_, encoded)) = line.split_once(' ') else {
+            continue;
+        };
         let bytes = decode_base64(encoded);
-        seeds.entry("batch").or_default().push([&[0, 0][..], &bytes].concat());
-        seeds.entry("batch").or_default().push([&[8, 1][..], &bytes].concat());
-        let Ok(header) = BatchHeader::parse(&bytes) else { continue };
+        seeds
+            .entry("batch")
+            .or_default()
+            .push([&[0, 0][..], &bytes].concat());
+        seeds
+            .entry("batch")
+            .or_default()
+            .push([&[8, 1][..], &bytes].concat());
+        let Ok(header) = BatchHeader::parse(&bytes) else {
+            continue;
+        };
         let (codec, payload) = (header.attributes as u8 & 7, &bytes[61..]);
         let count = (header.record_count as u16).to_be_bytes();
-        seeds.entry("payload").or_default().push([&[0, codec, count[0], count[1]][..], payload].concat());
-        seeds.entry("compression").or_default().push([&[codec, 255][..], payload].concat());
+        seeds
+            .entry("payload")
+            .or_default()
+            .push([&[0, codec, count[0], count[1]][..], payload].concat());
+        seeds
+            .entry("compression")
+            .or_default()
+            .push([&[codec, 255][..], payload].concat());
     }
     for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
         let mut packed = Vec::new();
-        record::compress(record::Compression { codec, level: None }, &[b'x'; 100_000], &mut packed);
-        seeds.entry("compression").or_default().push([&[codec as u8, 20][..], &packed].concat());
+        record::compress(
+            record::Compression { codec, level: None },
+            &[b'x'; 100_000],
+            &mut packed,
+        );
+        seeds
+            .entry("compression")
+            .or_default()
+            .push([&[codec as u8, 20][..], &packed].concat());
     }
 }
 
 fn add_metadata_seeds(seeds: &mut Seeds, vectors: &[TestVector]) {
     let mut frames = Vec::new();
     for vector in vectors {
-        let Some(name) = vector.message.strip_suffix("Record") else { continue };
+        let Some(name) = vector.message.strip_suffix("Record") else {
+            continue;
+        };
         // The test vectors do not include the API key of a metadata record. Try each key until the bytes decode to a
         // record type with the same name as the test vector.
-        let framed = (0..=127_u8).map(|key| [&[1, key, vector.versions.1 as u8][..], &vector.bytes].concat());
+        let framed = (0..=127_u8)
+            .map(|key| [&[1, key, vector.versions.1 as u8][..], &vector.bytes].concat());
         let found = framed.into_iter().find(|frame| {
             MetadataRecord::decode_frame(frame)
                 .is_ok_and(|(record, _)| format!("{record:?}").starts_with(&format!("{name}(")))
@@ -189,27 +243,47 @@ fn add_metadata_seeds(seeds: &mut Seeds, vectors: &[TestVector]) {
         frames.extend(found);
     }
     let sized = |frame: &Vec<u8>| [&(frame.len() as u16).to_be_bytes()[..], frame].concat();
-    seeds.entry("metadata").or_default().extend(frames.iter().map(sized));
+    seeds
+        .entry("metadata")
+        .or_default()
+        .extend(frames.iter().map(sized));
     for part in frames.chunks(9) {
-        seeds.entry("metadata").or_default().push(part.iter().flat_map(sized).collect());
-        let id = SnapshotId { end_offset: Offset(9), epoch: LeaderEpoch(2) };
+        seeds
+            .entry("metadata")
+            .or_default()
+            .push(part.iter().flat_map(sized).collect());
+        let id = SnapshotId {
+            end_offset: Offset(9),
+            epoch: LeaderEpoch(2),
+        };
         let mut writer = SnapshotWriter::new(id, Timestamp(8), Timestamp(9), None);
         part.iter().for_each(|frame| writer.append(frame));
-        seeds.entry("snapshot").or_default().push([&[1][..], &writer.finish()].concat());
+        seeds
+            .entry("snapshot")
+            .or_default()
+            .push([&[1][..], &writer.finish()].concat());
     }
 }
 
 fn add_coordinator_seeds(seeds: &mut Seeds, vectors: &[TestVector]) {
     for vector in vectors {
-        let Some(name) = vector.message.strip_suffix("Key") else { continue };
-        let values = vectors.iter().filter(|value| value.message == format!("{name}Value"));
+        let Some(name) = vector.message.strip_suffix("Key") else {
+            continue;
+        };
+        let values = vectors
+            .iter()
+            .filter(|value| value.message == format!("{name}Value"));
         for value in values.filter(|value| value.kind != "default") {
             for kind in 0..30_u8 {
                 let key = [&[0, kind][..], &vector.bytes].concat();
                 let value = [&value.versions.1.to_be_bytes()[..], &value.bytes].concat();
                 if Record::decode(&key, Some(&value)).is_ok() {
-                    let sized = |bytes: &[u8]| [&(bytes.len() as u16).to_be_bytes()[..], bytes].concat();
-                    seeds.entry("coordinator").or_default().push([vec![0], sized(&key), sized(&value)].concat());
+                    let sized =
+                        |bytes: &[u8]| [&(bytes.len() as u16).to_be_bytes()[..], bytes].concat();
+                    seeds
+                        .entry("coordinator")
+                        .or_default()
+                        .push([vec![0], sized(&key), sized(&value)].concat());
                 }
             }
         }
@@ -217,40 +291,66 @@ fn add_coordinator_seeds(seeds: &mut Seeds, vectors: &[TestVector]) {
     for line in read_repo_file("crates/common/protocol/testdata/kafka-embedded.txt").lines() {
         if let [kind, _, bytes, ..] = line.split_whitespace().collect::<Vec<_>>()[..] {
             let kind = u8::from(kind == "assignment");
-            seeds.entry("embedded").or_default().push([&[kind][..], &decode_hex(bytes)].concat());
+            seeds
+                .entry("embedded")
+                .or_default()
+                .push([&[kind][..], &decode_hex(bytes)].concat());
         }
     }
 }
 
 fn add_golden_seeds(seeds: &mut Seeds) {
     let data = repo_root().join("crates/storage/partition-log/tests/golden/data");
-    for (choice, partition) in
-        ["codecs-0", "compacted-0", "epochs-0", "rolled-0", "trimmed-0", "txn-0"].iter().enumerate()
+    for (choice, partition) in [
+        "codecs-0",
+        "compacted-0",
+        "epochs-0",
+        "rolled-0",
+        "trimmed-0",
+        "txn-0",
+    ]
+    .iter()
+    .enumerate()
     {
         for flags in 0..8 {
-            seeds.entry("recovery").or_default().push(vec![choice as u8, flags, 0, 20, 0, 10]);
+            seeds
+                .entry("recovery")
+                .or_default()
+                .push(vec![choice as u8, flags, 0, 20, 0, 10]);
         }
         for selector in 0..8 {
             let edit = [selector, 1, 0, 70, 0, 4, 1, 2, 3, 4, 7, 1, 0, 70];
-            seeds.entry("recovery").or_default().push([&[choice as u8, 0, 0, 0, 0, 0][..], &edit].concat());
+            seeds
+                .entry("recovery")
+                .or_default()
+                .push([&[choice as u8, 0, 0, 0, 0, 0][..], &edit].concat());
         }
-        let entries = std::fs::read_dir(data.join(partition)).expect("Kafka's partitions should be checked in");
+        let entries = std::fs::read_dir(data.join(partition))
+            .expect("Kafka's partitions should be checked in");
         for path in entries.map(|entry| entry.expect("the directory should be listable").path()) {
             let bytes = std::fs::read(&path).expect("the file should be readable");
             match path.extension().and_then(|suffix| suffix.to_str()) {
                 Some("index" | "timeindex" | "txnindex" | "snapshot") => {
                     seeds.entry("indexes").or_default().push(bytes)
                 }
-                None => seeds.entry("checkpoints").or_default().push([&[1][..], &bytes].concat()),
+                None => seeds
+                    .entry("checkpoints")
+                    .or_default()
+                    .push([&[1][..], &bytes].concat()),
                 _ => {}
             }
         }
     }
-    for (kind, file) in
-        [(0, "recovery-point-offset-checkpoint"), (0, "replication-offset-checkpoint"), (2, "meta.properties")]
-    {
+    for (kind, file) in [
+        (0, "recovery-point-offset-checkpoint"),
+        (0, "replication-offset-checkpoint"),
+        (2, "meta.properties"),
+    ] {
         let bytes = std::fs::read(data.join(file)).expect("Kafka's files should be checked in");
-        seeds.entry("checkpoints").or_default().push([&[kind][..], &bytes].concat());
+        seeds
+            .entry("checkpoints")
+            .or_default()
+            .push([&[kind][..], &bytes].concat());
     }
 }
 
@@ -278,12 +378,30 @@ fn add_write_ahead_seeds(seeds: &mut Seeds) {
 fn add_backup_seeds(seeds: &mut Seeds) {
     let id = "6rhYFzCBSuSLQh4KGWsYhQ";
     let manifest = read_repo_file("crates/storage/remote-log/testdata/plain/segment.rsm-manifest");
-    for (start, end, bytes) in [(0, 99, 1), (i64::MIN, i64::MAX, u64::MAX), (i64::MAX, 99, 1)] {
-        let chunk = backup::RecordChunk { bytes, end_offset: end, last_epoch: 2, ..Default::default() };
-        let copy = backup::LogCopy { full_copy_chunks: 1, chunks: vec![chunk; 3], ..Default::default() };
+    for (start, end, bytes) in [
+        (0, 99, 1),
+        (i64::MIN, i64::MAX, u64::MAX),
+        (i64::MAX, 99, 1),
+    ] {
+        let chunk = backup::RecordChunk {
+            bytes,
+            end_offset: end,
+            last_epoch: 2,
+            ..Default::default()
+        };
+        let copy = backup::LogCopy {
+            full_copy_chunks: 1,
+            chunks: vec![chunk; 3],
+            ..Default::default()
+        };
         let epochs = vec![(0, 0), (2, 86)];
-        let partition =
-            backup::PartitionBackup { log_start: start, high_watermark: end, epochs, copy, ..Default::default() };
+        let partition = backup::PartitionBackup {
+            log_start: start,
+            high_watermark: end,
+            epochs,
+            copy,
+            ..Default::default()
+        };
         let mut backup = serde_json::json!(backup::Backup::default());
         backup["topics"] = serde_json::json!([{
             "name": "t", "id": id, "replication_factor": 1, "leader_epoch": 2, "configs": {},
@@ -304,20 +422,34 @@ fn add_text_seeds(seeds: &mut Seeds) {
         r#"{"clusterId":"","leaderId":1,"leaderEpoch":2,"votedId":-1,"appliedOffset":0,"currentVoters":[{"voterId":1}],"data_version":0}"#,
         r#"{"leaderId":-1,"leaderEpoch":0,"votedId":1,"votedDirectoryId":"AAAAAAAAAAAAAAAAAAAAAQ","data_version":1}"#,
     ];
-    seeds.entry("checkpoints").or_default().extend(states.map(|state| [&[3][..], state.as_bytes()].concat()));
+    seeds
+        .entry("checkpoints")
+        .or_default()
+        .extend(states.map(|state| [&[3][..], state.as_bytes()].concat()));
     let names = [
         (4, "topic-with-dashes-12"),
         (4, "gone-0.f377ba25c6d44e2cb543b60e7a7f1fe8-delete"),
         (4, "00000000000000000012.log"),
     ];
-    let names = names.into_iter().chain([(5, "00000000000000000012-0000000003.checkpoint")]);
-    seeds.entry("checkpoints").or_default().extend(names.map(|(kind, name)| [&[kind][..], name.as_bytes()].concat()));
+    let names = names
+        .into_iter()
+        .chain([(5, "00000000000000000012-0000000003.checkpoint")]);
+    seeds
+        .entry("checkpoints")
+        .or_default()
+        .extend(names.map(|(kind, name)| [&[kind][..], name.as_bytes()].concat()));
     let properties = [
         "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0\ncontroller.listener.names=CONTROLLER\nlog.dirs=/a,/b\n",
         "# c\n! c\na = b\\\n   c\\u0041\\t\\n\nk\\:\\ x: v\nempty\nlast=1\nlast=2",
         "listener.security.protocol.map=A:PLAINTEXT,B:PLAINTEXT\nadvertised.listeners=A://h:1\ncontroller.quorum.voters=1@h:9,2@[::1]:8\n",
         "retention.ms=-1\ncleanup.policy=compact,delete\ncompression.type=zstd\nmin.cleanable.dirty.ratio=0.5\nmessage.timestamp.type=CreateTime\n",
     ];
-    seeds.entry("properties").or_default().extend(properties.map(|text| text.as_bytes().to_vec()));
-    seeds.entry("pushed").or_default().extend(PUSHED_METRICS.map(decode_hex));
+    seeds
+        .entry("properties")
+        .or_default()
+        .extend(properties.map(|text| text.as_bytes().to_vec()));
+    seeds
+        .entry("pushed")
+        .or_default()
+        .extend(PUSHED_METRICS.map(decode_hex));
 }

@@ -3,8 +3,12 @@
 use protocol::ApiKey;
 use protocol::frame::encode_request;
 use protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
-use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
-use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
+use protocol::messages::create_topics_request::{
+    CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
+};
+use protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
+};
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use protocol::messages::incremental_alter_configs_request::{
@@ -12,7 +16,9 @@ use protocol::messages::incremental_alter_configs_request::{
 };
 use protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use protocol::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};
-use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use protocol::messages::list_offsets_request::{
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+};
 use protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -24,7 +30,8 @@ use record::{BatchBuilder, BatchOptions, NewRecord};
 /// Encodes a request in the `node` fuzz target's input format: a one-byte delay, a two-byte length, and the frame
 /// without its size prefix.
 fn encode_fuzz_input(key: ApiKey, version: i16, body: &impl Encode) -> Vec<u8> {
-    let frame = encode_request(key, version, 7, Some("c"), body).expect("the request should encode");
+    let frame =
+        encode_request(key, version, 7, Some("c"), body).expect("the request should encode");
     with_time_prefix(&frame[4..])
 }
 
@@ -33,7 +40,11 @@ fn with_time_prefix(frame: &[u8]) -> Vec<u8> {
 }
 
 fn create_topics_request() -> Vec<u8> {
-    let config = CreatableTopicConfig { name: "retention.ms".into(), value: Some("1000".into()), ..Default::default() };
+    let config = CreatableTopicConfig {
+        name: "retention.ms".into(),
+        value: Some("1000".into()),
+        ..Default::default()
+    };
     let topic = CreatableTopic {
         name: "t".into(),
         num_partitions: 2,
@@ -41,7 +52,11 @@ fn create_topics_request() -> Vec<u8> {
         configs: vec![config],
         ..Default::default()
     };
-    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 1_000, ..Default::default() };
+    let request = CreateTopicsRequest {
+        topics: vec![topic],
+        timeout_ms: 1_000,
+        ..Default::default()
+    };
     encode_fuzz_input(ApiKey::CreateTopics, 7, &request)
 }
 
@@ -49,18 +64,45 @@ fn produce_request(acks: i16) -> Vec<u8> {
     let mut batch = BatchBuilder::new(BatchOptions::default());
     for value in [&b"a"[..], b"b"] {
         let timestamp = types::Timestamp(1_750_000_000_000);
-        batch.append(&NewRecord { timestamp, key: Some(b"k"), value: Some(value), headers: &[] });
+        batch.append(&NewRecord {
+            timestamp,
+            key: Some(b"k"),
+            value: Some(value),
+            headers: &[],
+        });
     }
     let records = Records::Bytes(batch.build().into());
-    let partition = PartitionProduceData { index: 0, records, ..Default::default() };
-    let topic = TopicProduceData { name: "t".into(), partition_data: vec![partition], ..Default::default() };
-    let request = ProduceRequest { acks, timeout_ms: 1_000, topic_data: vec![topic], ..Default::default() };
+    let partition = PartitionProduceData {
+        index: 0,
+        records,
+        ..Default::default()
+    };
+    let topic = TopicProduceData {
+        name: "t".into(),
+        partition_data: vec![partition],
+        ..Default::default()
+    };
+    let request = ProduceRequest {
+        acks,
+        timeout_ms: 1_000,
+        topic_data: vec![topic],
+        ..Default::default()
+    };
     encode_fuzz_input(ApiKey::Produce, 9, &request)
 }
 
 fn fetch_request(session_id: i32, session_epoch: i32) -> Vec<u8> {
-    let partition = FetchPartition { partition: 0, fetch_offset: 0, partition_max_bytes: 9_000, ..Default::default() };
-    let topic = FetchTopic { topic: "t".into(), partitions: vec![partition], ..Default::default() };
+    let partition = FetchPartition {
+        partition: 0,
+        fetch_offset: 0,
+        partition_max_bytes: 9_000,
+        ..Default::default()
+    };
+    let topic = FetchTopic {
+        topic: "t".into(),
+        partitions: vec![partition],
+        ..Default::default()
+    };
     let request = FetchRequest {
         max_wait_ms: 100,
         min_bytes: 1,
@@ -74,22 +116,46 @@ fn fetch_request(session_id: i32, session_epoch: i32) -> Vec<u8> {
 }
 
 fn list_offsets(timestamp: i64) -> Vec<u8> {
-    let partition = ListOffsetsPartition { partition_index: 0, timestamp, ..Default::default() };
-    let topic = ListOffsetsTopic { name: "t".into(), partitions: vec![partition], ..Default::default() };
+    let partition = ListOffsetsPartition {
+        partition_index: 0,
+        timestamp,
+        ..Default::default()
+    };
+    let topic = ListOffsetsTopic {
+        name: "t".into(),
+        partitions: vec![partition],
+        ..Default::default()
+    };
     encode_fuzz_input(
         ApiKey::ListOffsets,
         7,
-        &ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() },
+        &ListOffsetsRequest {
+            replica_id: -1,
+            topics: vec![topic],
+            ..Default::default()
+        },
     )
 }
 
 fn delete_records() -> Vec<u8> {
-    let partition = DeleteRecordsPartition { partition_index: 0, offset: 1, ..Default::default() };
-    let topic = DeleteRecordsTopic { name: "t".into(), partitions: vec![partition], ..Default::default() };
+    let partition = DeleteRecordsPartition {
+        partition_index: 0,
+        offset: 1,
+        ..Default::default()
+    };
+    let topic = DeleteRecordsTopic {
+        name: "t".into(),
+        partitions: vec![partition],
+        ..Default::default()
+    };
     encode_fuzz_input(
         ApiKey::DeleteRecords,
         2,
-        &DeleteRecordsRequest { topics: vec![topic], timeout_ms: 1_000, ..Default::default() },
+        &DeleteRecordsRequest {
+            topics: vec![topic],
+            timeout_ms: 1_000,
+            ..Default::default()
+        },
     )
 }
 
@@ -99,19 +165,29 @@ fn alter_configs_request(
     name: &'static str,
     value: &'static str,
 ) -> Vec<u8> {
-    let config = AlterableConfig { name: name.into(), value: Some(value.into()), ..Default::default() };
+    let config = AlterableConfig {
+        name: name.into(),
+        value: Some(value.into()),
+        ..Default::default()
+    };
     let resource = AlterConfigsResource {
         resource_type,
         resource_name: resource_name.into(),
         configs: vec![config],
         ..Default::default()
     };
-    let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+    let request = IncrementalAlterConfigsRequest {
+        resources: vec![resource],
+        ..Default::default()
+    };
     encode_fuzz_input(ApiKey::IncrementalAlterConfigs, 1, &request)
 }
 
 fn find_coordinator_request(group: &'static str) -> Vec<u8> {
-    let request = FindCoordinatorRequest { coordinator_keys: vec![group.into()], ..Default::default() };
+    let request = FindCoordinatorRequest {
+        coordinator_keys: vec![group.into()],
+        ..Default::default()
+    };
     encode_fuzz_input(ApiKey::FindCoordinator, 4, &request)
 }
 
@@ -146,8 +222,16 @@ fn consumer_heartbeat_request(group: &'static str, regex: Option<&'static str>) 
 }
 
 fn offset_commit_request(group: &'static str) -> Vec<u8> {
-    let partition = OffsetCommitRequestPartition { partition_index: 0, committed_offset: 1, ..Default::default() };
-    let topic = OffsetCommitRequestTopic { name: "t".into(), partitions: vec![partition], ..Default::default() };
+    let partition = OffsetCommitRequestPartition {
+        partition_index: 0,
+        committed_offset: 1,
+        ..Default::default()
+    };
+    let topic = OffsetCommitRequestTopic {
+        name: "t".into(),
+        partitions: vec![partition],
+        ..Default::default()
+    };
     let request = OffsetCommitRequest {
         group_id: group.into(),
         generation_id_or_member_epoch: -1,
@@ -158,8 +242,18 @@ fn offset_commit_request(group: &'static str) -> Vec<u8> {
 }
 
 fn offset_fetch_request(group: &'static str) -> Vec<u8> {
-    let group = OffsetFetchRequestGroup { group_id: group.into(), ..Default::default() };
-    encode_fuzz_input(ApiKey::OffsetFetch, 8, &OffsetFetchRequest { groups: vec![group], ..Default::default() })
+    let group = OffsetFetchRequestGroup {
+        group_id: group.into(),
+        ..Default::default()
+    };
+    encode_fuzz_input(
+        ApiKey::OffsetFetch,
+        8,
+        &OffsetFetchRequest {
+            groups: vec![group],
+            ..Default::default()
+        },
+    )
 }
 
 /// Returns the request sequences that seed the `node` fuzz target. Each frame in `frames` also becomes a single-request
@@ -168,7 +262,10 @@ pub(crate) fn request_sequences(frames: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let producer = encode_fuzz_input(
         ApiKey::InitProducerId,
         4,
-        &InitProducerIdRequest { transaction_timeout_ms: 1, ..Default::default() },
+        &InitProducerIdRequest {
+            transaction_timeout_ms: 1,
+            ..Default::default()
+        },
     );
     let log = [
         produce_request(-1),
@@ -206,8 +303,14 @@ pub(crate) fn request_sequences(frames: &[Vec<u8>]) -> Vec<Vec<u8>> {
         [create_topics_request(), log.concat()].concat(),
         [create_topics_request(), configs.concat()].concat(),
         [create_topics_request(), groups.concat()].concat(),
-        [create_topics_request(), produce_request(1), produce_request(0), fetch_request(0, 0), fetch_request(1, 1)]
-            .concat(),
+        [
+            create_topics_request(),
+            produce_request(1),
+            produce_request(0),
+            fetch_request(0, 0),
+            fetch_request(1, 1),
+        ]
+        .concat(),
     ];
     inputs.extend(expressions.map(|expression| [create_topics_request(), expression].concat()));
     inputs.extend(frames.iter().map(|frame| with_time_prefix(frame)));

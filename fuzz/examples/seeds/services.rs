@@ -24,65 +24,146 @@ const HTTP_REQUESTS: &[&str] = &[
 
 /// Concatenates `parts`, each prefixed with its length.
 fn length_prefixed(parts: &[&[u8]]) -> Vec<u8> {
-    parts.iter().flat_map(|part| [&(part.len() as u16).to_be_bytes()[..], part].concat()).collect()
+    parts
+        .iter()
+        .flat_map(|part| [&(part.len() as u16).to_be_bytes()[..], part].concat())
+        .collect()
 }
 
 fn postgres_message(kind: &str, body: &[u8]) -> Vec<u8> {
-    [kind.as_bytes(), &(body.len() as u32 + 4).to_be_bytes(), body].concat()
+    [
+        kind.as_bytes(),
+        &(body.len() as u32 + 4).to_be_bytes(),
+        body,
+    ]
+    .concat()
 }
 
 pub(super) fn add_service_seeds(seeds: &mut Seeds) {
-    let (first, last): (&[u8], &[u8]) =
-        (b"n,,n=ann,r=client", b"c=biws,r=clientserver,p=AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=");
+    let (first, last): (&[u8], &[u8]) = (
+        b"n,,n=ann,r=client",
+        b"c=biws,r=clientserver,p=AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=",
+    );
     let sasl: [(u8, &[&[u8]]); 4] = [
         (0, &[b"\0ann\0guess"]),
         (1, &[first, last]),
         (2, &[b"n,a=ann,n=a=2Cb,r=client,tokenauth=true", last]),
-        (3, &[b"n,a=ann,\x01auth=Bearer e30.e30.AAAA\x01key=value\x01\x01", b"\x01"]),
+        (
+            3,
+            &[
+                b"n,a=ann,\x01auth=Bearer e30.e30.AAAA\x01key=value\x01\x01",
+                b"\x01",
+            ],
+        ),
     ];
-    seeds
-        .insert("sasl", sasl.map(|(mechanism, messages)| [vec![mechanism], length_prefixed(messages)].concat()).into());
-    let claims = br#"{"sub":"ann","aud":["kafka"],"iss":"i","iat":1750000000,"nbf":1.7e9,"exp":1750000060}"#;
+    seeds.insert(
+        "sasl",
+        sasl.map(|(mechanism, messages)| [vec![mechanism], length_prefixed(messages)].concat())
+            .into(),
+    );
+    let claims =
+        br#"{"sub":"ann","aud":["kafka"],"iss":"i","iat":1750000000,"nbf":1.7e9,"exp":1750000060}"#;
     let keys = br#"{"keys":[{"kty":"RSA","kid":"one","use":"sig","n":"AQAB","e":"AQAB"},{"kty":"EC","crv":"P-256","x":"AA","y":"AA"}]}"#;
     let token = |algorithm| {
-        [length_prefixed(&[format!(r#"{{"alg":"{algorithm}","kid":"one"}}"#).as_bytes(), claims]), keys.into()].concat()
+        [
+            length_prefixed(&[
+                format!(r#"{{"alg":"{algorithm}","kid":"one"}}"#).as_bytes(),
+                claims,
+            ]),
+            keys.into(),
+        ]
+        .concat()
     };
     seeds.insert("jwt", ["ES256", "RS256"].map(token).into());
-    seeds.insert("http", HTTP_REQUESTS.iter().map(|request| request.as_bytes().to_vec()).collect());
+    seeds.insert(
+        "http",
+        HTTP_REQUESTS
+            .iter()
+            .map(|request| request.as_bytes().to_vec())
+            .collect(),
+    );
     add_postgres_seeds(seeds, (first, last));
-    let scripts =
-        ["queries.sql", "running.sql"].map(|name| read_repo_file(&format!("crates/sql/sql-planner/testdata/{name}")));
-    let statements = |case: &str| case.lines().filter(|line| line.starts_with(char::is_alphabetic)).collect::<String>();
-    let cases = scripts.iter().flat_map(|script| script.split("\n\n")).map(statements);
-    seeds.insert("sql", cases.filter(|case| (1..600).contains(&case.len())).map(String::into_bytes).collect());
+    let scripts = ["queries.sql", "running.sql"]
+        .map(|name| read_repo_file(&format!("crates/sql/sql-planner/testdata/{name}")));
+    let statements = |case: &str| {
+        case.lines()
+            .filter(|line| line.starts_with(char::is_alphabetic))
+            .collect::<String>()
+    };
+    let cases = scripts
+        .iter()
+        .flat_map(|script| script.split("\n\n"))
+        .map(statements);
+    seeds.insert(
+        "sql",
+        cases
+            .filter(|case| (1..600).contains(&case.len()))
+            .map(String::into_bytes)
+            .collect(),
+    );
     let mut rng = types::SeededRng::new(1);
     seeds.insert(
         "requests",
         (0..8)
-            .map(|_| (0..4 * (1 + fuzz::requests::REQUESTS_PER_INPUT)).map(|_| rng.next_u64() as u8 & 0xfe).collect())
+            .map(|_| {
+                (0..4 * (1 + fuzz::requests::REQUESTS_PER_INPUT))
+                    .map(|_| rng.next_u64() as u8 & 0xfe)
+                    .collect()
+            })
             .collect(),
     );
 }
 
 fn add_postgres_seeds(seeds: &mut Seeds, (first, last): (&[u8], &[u8])) {
     let startup = postgres_message("", b"\0\x03\0\0user\0ann\0database\0thalweg\0\0");
-    let initial = postgres_message("p", &[b"SCRAM-SHA-256\0", &(first.len() as u32).to_be_bytes()[..], first].concat());
-    let login =
-        length_prefixed(&[&postgres_message("", &[4, 210, 22, 47]), &startup, &initial, &postgres_message("p", last)]);
-    let cancel = length_prefixed(&[&postgres_message("", &[4, 210, 22, 46, 0, 0, 0, 1, 0, 0, 0, 2])]);
+    let initial = postgres_message(
+        "p",
+        &[
+            b"SCRAM-SHA-256\0",
+            &(first.len() as u32).to_be_bytes()[..],
+            first,
+        ]
+        .concat(),
+    );
+    let login = length_prefixed(&[
+        &postgres_message("", &[4, 210, 22, 47]),
+        &startup,
+        &initial,
+        &postgres_message("p", last),
+    ]);
+    let cancel = length_prefixed(&[&postgres_message(
+        "",
+        &[4, 210, 22, 46, 0, 0, 0, 1, 0, 0, 0, 2],
+    )]);
     seeds.insert("postgres_startup", vec![login, cancel]);
-    seeds.insert("postgres_sql", POSTGRES_QUERIES.iter().map(|query| query.as_bytes().to_vec()).collect());
+    seeds.insert(
+        "postgres_sql",
+        POSTGRES_QUERIES
+            .iter()
+            .map(|query| query.as_bytes().to_vec())
+            .collect(),
+    );
     // Each entry is the type OID of a parameter and a sample value in that type's binary format.
     let parameters: [(u32, &[u8]); 5] = [
         (25, b"it's"),
         (1082, &[0, 0, 0, 9]),
         (1184, &[0, 0, 0, 0, 0, 0, 0, 9]),
         (1700, &[0, 1, 0, 0, 0, 0, 0, 2, 0, 7]),
-        (1007, &[0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 23, 0, 0, 0, 1, 0, 0, 0, 1, 0, 0, 0, 4, 0, 0, 0, 9]),
+        (
+            1007,
+            &[
+                0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 23, 0, 0, 0, 1, 0, 0, 0, 1, 0, 0, 0, 4, 0, 0, 0, 9,
+            ],
+        ),
     ];
     let session = |(kind, value): (u32, &[u8])| {
-        let bind =
-            [&b"p\0s\0\0\x01\0\x01\0\x01"[..], &(value.len() as u32).to_be_bytes(), value, b"\0\x01\0\x01"].concat();
+        let bind = [
+            &b"p\0s\0\0\x01\0\x01\0\x01"[..],
+            &(value.len() as u32).to_be_bytes(),
+            value,
+            b"\0\x01\0\x01",
+        ]
+        .concat();
         let parse = [&b"s\0SELECT $1, '$2'\0\0\x01"[..], &kind.to_be_bytes()].concat();
         let messages: [(&str, &[u8]); 9] = [
             ("P", &parse),
@@ -95,7 +176,10 @@ fn add_postgres_seeds(seeds: &mut Seeds, (first, last): (&[u8], &[u8])) {
             ("S", b""),
             ("Q", b"SELECT 1\0"),
         ];
-        messages.iter().flat_map(|(kind, body)| postgres_message(kind, body)).collect()
+        messages
+            .iter()
+            .flat_map(|(kind, body)| postgres_message(kind, body))
+            .collect()
     };
     seeds.insert("postgres_session", parameters.map(session).into());
 }

@@ -7,8 +7,13 @@ use std::collections::BTreeMap;
 use types::{ErrorCode, ProducerEpoch, ProducerId, SeededRng, Timestamp};
 
 const TOPICS: [&str; 2] = ["a", "b"];
-const SPECIAL_TOPICS: [&str; 5] =
-    ["__consumer_offsets", "__transaction_state", "__share_group_state", "__cluster_metadata", "_schemas"];
+const SPECIAL_TOPICS: [&str; 5] = [
+    "__consumer_offsets",
+    "__transaction_state",
+    "__share_group_state",
+    "__cluster_metadata",
+    "_schemas",
+];
 const EDGE_CASE_STRINGS: [&str; 12] = [
     "",
     " ",
@@ -56,10 +61,17 @@ pub(super) struct LearnedValues {
 impl LearnedValues {
     /// Saves the values in a response for use in later requests.
     pub(super) fn record_response(&mut self, api: &str, response: Vec<(&'static str, Value)>) {
-        let error = response.iter().find(|(name, _)| *name == "ErrorCode").map(|(_, code)| code);
+        let error = response
+            .iter()
+            .find(|(name, _)| *name == "ErrorCode")
+            .map(|(_, code)| code);
         let is = |code: ErrorCode| error == Some(&Value::Number(i64::from(code.code())));
         if api == "ShareFetch" || api == "ShareAcknowledge" {
-            self.share_session_epoch = if is(ErrorCode::None) { self.share_session_epoch + 1 } else { 0 };
+            self.share_session_epoch = if is(ErrorCode::None) {
+                self.share_session_epoch + 1
+            } else {
+                0
+            };
         }
         if is(ErrorCode::UnknownMemberId) && api == "JoinGroup" {
             self.values.remove("MemberId");
@@ -68,18 +80,34 @@ impl LearnedValues {
         if !is_valid || api.contains("Describe") || api.contains("List") {
             return;
         }
-        let is_set = |value: &Value| *value != Value::Number(-1) && *value != Value::Bytes(Vec::new());
+        let is_set =
+            |value: &Value| *value != Value::Number(-1) && *value != Value::Bytes(Vec::new());
         for (name, value) in response.into_iter().filter(|(_, value)| is_set(value)) {
-            self.values.insert(if name == "GenerationId" { "MemberEpoch" } else { name }, value);
+            self.values.insert(
+                if name == "GenerationId" {
+                    "MemberEpoch"
+                } else {
+                    name
+                },
+                value,
+            );
         }
     }
 
     fn number(&self, name: &str) -> Option<i64> {
-        if let Value::Number(number) = self.values.get(name)? { Some(*number) } else { None }
+        if let Value::Number(number) = self.values.get(name)? {
+            Some(*number)
+        } else {
+            None
+        }
     }
 
     fn bytes(&self, name: &str) -> Option<Vec<u8>> {
-        if let Value::Bytes(bytes) = self.values.get(name)? { Some(bytes.clone()) } else { None }
+        if let Value::Bytes(bytes) = self.values.get(name)? {
+            Some(bytes.clone())
+        } else {
+            None
+        }
     }
 }
 
@@ -120,7 +148,8 @@ impl FieldValueGenerator<'_> {
     }
 
     fn should_use_extreme_value(&mut self) -> bool {
-        self.fields_per_extreme_value.is_some_and(|rarity| self.one_in(rarity))
+        self.fields_per_extreme_value
+            .is_some_and(|rarity| self.one_in(rarity))
     }
 
     /// Picks a random element of `all`. For setup requests, cycles through the elements in order instead.
@@ -141,10 +170,14 @@ impl FieldValueGenerator<'_> {
             "Records" | "ProtocolType" | "ProtocolName" | "Value" | "Name" | "TopicName" => false,
             "Topology" | "ProcessId" => !self.choices.is_joining,
             "ActiveTasks" | "StandbyTasks" | "WarmupTasks" => false,
-            "SubscribedTopicNames" | "TopicPartitions" => !self.choices.is_joining && self.one_in(2),
+            "SubscribedTopicNames" | "TopicPartitions" => {
+                !self.choices.is_joining && self.one_in(2)
+            }
             "TransactionalId" => self.fields_per_extreme_value.is_some() && self.one_in(8),
             "GroupId" | "MemberId" => false,
-            _ if field.default == Some("null") => self.fields_per_extreme_value.is_none() || !self.one_in(16),
+            _ if field.default == Some("null") => {
+                self.fields_per_extreme_value.is_none() || !self.one_in(16)
+            }
             _ => self.one_in(3),
         };
         is_plausible != self.should_use_extreme_value()
@@ -155,11 +188,17 @@ impl FieldValueGenerator<'_> {
             _ if self.should_use_extreme_value() => {
                 self.pick(&[0, 0, 2, 3, if field.fields.is_empty() { 300 } else { 5 }])
             }
-            "TopicPartitions" | "ActiveTasks" | "StandbyTasks" | "WarmupTasks" if self.choices.is_joining => 0,
+            "TopicPartitions" | "ActiveTasks" | "StandbyTasks" | "WarmupTasks"
+                if self.choices.is_joining =>
+            {
+                0
+            }
             "Assignments" if self.api.starts_with("Create") => {
                 usize::from(self.fields_per_extreme_value.is_some() && self.one_in(8))
             }
-            "Configs" if self.api == "CreateTopics" => usize::from(self.fields_per_extreme_value.is_some()),
+            "Configs" if self.api == "CreateTopics" => {
+                usize::from(self.fields_per_extreme_value.is_some())
+            }
             "SourceTopicRegex"
             | "CopartitionGroups"
             | "RepartitionSinkTopics"
@@ -179,26 +218,55 @@ impl FieldValueGenerator<'_> {
     pub(super) fn maybe_thalweg_tagged_field(&mut self) -> Option<(u32, Vec<u8>)> {
         let length = self.pick(&[0, 0, 0, 1, 17, 40]);
         let tag = protocol::custom_tagged_fields::REBALANCE_HISTORY_TAG + self.rng.below(3) as u32;
-        (self.fields_per_extreme_value.is_some() && self.one_in(8))
-            .then(|| (tag, (0..length).map(|_| self.pick(&[0, 1, 0x7f, 0xff])).collect()))
+        (self.fields_per_extreme_value.is_some() && self.one_in(8)).then(|| {
+            (
+                tag,
+                (0..length)
+                    .map(|_| self.pick(&[0, 1, 0x7f, 0xff]))
+                    .collect(),
+            )
+        })
     }
 
     /// Returns an integer of `width` bytes, or the bits of a float.
     pub(super) fn generate_number(&mut self, field: &Field, parent: &str, width: usize) -> i64 {
         let is_extreme = self.should_use_extreme_value();
         let number = match field.type_name {
-            "float64" if is_extreme => {
-                self.pick(&[0.0, -1.0, 1e-300, f64::MAX, f64::INFINITY, f64::NAN]).to_bits() as i64
-            }
+            "float64" if is_extreme => self
+                .pick(&[0.0, -1.0, 1e-300, f64::MAX, f64::INFINITY, f64::NAN])
+                .to_bits() as i64,
             "float64" => 1000_f64.to_bits() as i64,
-            "bool" if ["Enable2Pc", "KeepPreparedTxn", "IsMigratingZkBroker", "IsRenewAck"].contains(&field.name) => {
+            "bool"
+                if [
+                    "Enable2Pc",
+                    "KeepPreparedTxn",
+                    "IsMigratingZkBroker",
+                    "IsRenewAck",
+                ]
+                .contains(&field.name) =>
+            {
                 i64::from(is_extreme)
             }
-            "bool" => i64::from(is_extreme || (!field.name.eq_ignore_ascii_case("ValidateOnly") && self.one_in(3))),
+            "bool" => i64::from(
+                is_extreme || (!field.name.eq_ignore_ascii_case("ValidateOnly") && self.one_in(3)),
+            ),
             _ if is_extreme => {
                 let max = i64::MAX >> (64 - 8 * width);
-                let near = self.plausible_number(field, parent).wrapping_add(self.pick(&[-1, 1]));
-                self.pick(&[max, max, max - 1, max / 2 + 1, -max - 1, -max, -2, -1, 0, near])
+                let near = self
+                    .plausible_number(field, parent)
+                    .wrapping_add(self.pick(&[-1, 1]));
+                self.pick(&[
+                    max,
+                    max,
+                    max - 1,
+                    max / 2 + 1,
+                    -max - 1,
+                    -max,
+                    -2,
+                    -1,
+                    0,
+                    near,
+                ])
             }
             _ => self.plausible_number(field, parent),
         };
@@ -215,21 +283,32 @@ impl FieldValueGenerator<'_> {
         let name = field.name.trim_start_matches("V3AndBelow");
         let small = self.pick(&[0, 0, 0, 1, 1, 2, 3]);
         let or_small = |known: Option<i64>| known.unwrap_or(small);
-        let own_epoch = self.image.broker(types::NodeId(1)).map(|broker| broker.epoch().0);
+        let own_epoch = self
+            .image
+            .broker(types::NodeId(1))
+            .map(|broker| broker.epoch().0);
         match name {
-            "ProducerId" | "ProducerEpoch" if self.api == "InitProducerId" && !self.choices.uses_known_producer => -1,
+            "ProducerId" | "ProducerEpoch"
+                if self.api == "InitProducerId" && !self.choices.uses_known_producer =>
+            {
+                -1
+            }
             "ProducerId" | "ProducerEpoch" | "SubscriptionId" | "SessionId" => {
                 or_small(self.learned_values.number(name))
             }
             "MemberEpoch" if self.one_in(3) => self.pick(&[0, 0, 0, -1]),
-            "GenerationIdOrMemberEpoch" if self.learned_values.number("MemberEpoch").is_none() => -1,
+            "GenerationIdOrMemberEpoch" if self.learned_values.number("MemberEpoch").is_none() => {
+                -1
+            }
             "MemberEpoch" | "GenerationId" | "GenerationIdOrMemberEpoch" => {
                 or_small(self.learned_values.number("MemberEpoch"))
             }
             "BrokerEpoch" if self.one_in(2) => or_small(self.learned_values.number(name)),
             "BrokerEpoch" => or_small(own_epoch),
             "CurrentMetadataOffset" => self.image.provenance().offset.0,
-            "LeaderEpoch" | "ReplicaEpoch" | "CurrentLeaderEpoch" if self.is_quorum_api() => self.quorum_epoch + small,
+            "LeaderEpoch" | "ReplicaEpoch" | "CurrentLeaderEpoch" if self.is_quorum_api() => {
+                self.quorum_epoch + small
+            }
             "ReplicaId" if !self.is_quorum_api() && !self.one_in(4) => -1,
             _ if field.entity == "brokerId" || name.ends_with("erId") => self.pick(&[1, 1, 2]),
             "ShareSessionEpoch" => self.learned_values.share_session_epoch,
@@ -239,7 +318,9 @@ impl FieldValueGenerator<'_> {
             "NumPartitions" => 2,
             "Count" => 3 + small,
             "ReplicationFactor" => i64::from(parent == "Topics"),
-            "Partition" | "PartitionIndex" | "Index" | "Partitions" | "PartitionIndexes" => small / 2,
+            "Partition" | "PartitionIndex" | "Index" | "Partitions" | "PartitionIndexes" => {
+                small / 2
+            }
             "ResourceType" if self.api.contains("Config") => self.pick(&[
                 resource::RESOURCE_TYPE_TOPIC,
                 resource::RESOURCE_TYPE_TOPIC,
@@ -259,7 +340,11 @@ impl FieldValueGenerator<'_> {
             "MaxRecords" | "BatchSize" | "Port" | "ResponsePartitionLimit" => 100,
             _ if name.ends_with("MaxBytes") => 1 << 20,
             _ if name.ends_with("Ms") => 1000,
-            _ => field.default.and_then(|default| default.parse().ok()).filter(|_| !self.one_in(4)).unwrap_or(small),
+            _ => field
+                .default
+                .and_then(|default| default.parse().ok())
+                .filter(|_| !self.one_in(4))
+                .unwrap_or(small),
         }
     }
 
@@ -269,7 +354,10 @@ impl FieldValueGenerator<'_> {
             "TopicId" if self.is_quorum_api() => 1,
             "TopicId" => {
                 self.choices.topic = self.generate_topic_name();
-                self.image.topics().by_name(&self.choices.topic).map_or(0, |topic| topic.id().0)
+                self.image
+                    .topics()
+                    .by_name(&self.choices.topic)
+                    .map_or(0, |topic| topic.id().0)
             }
             "ClientInstanceId" => 77,
             _ => self.pick(&[super::DIRECTORY_ID, super::DIRECTORY_ID, 777]),
@@ -280,7 +368,9 @@ impl FieldValueGenerator<'_> {
     fn generate_topic_name(&mut self) -> String {
         match self.is_quorum_api() {
             true => "__cluster_metadata",
-            false if self.fields_per_extreme_value.is_some() && self.one_in(12) => self.pick(&SPECIAL_TOPICS),
+            false if self.fields_per_extreme_value.is_some() && self.one_in(12) => {
+                self.pick(&SPECIAL_TOPICS)
+            }
             false => self.pick_or_cycle(&TOPICS),
         }
         .to_owned()
@@ -294,7 +384,8 @@ impl FieldValueGenerator<'_> {
         };
         if field.name == "TransactionalId" {
             self.choices.is_transactional = true;
-            self.choices.uses_known_producer = self.fields_per_extreme_value.is_some() && self.one_in(4);
+            self.choices.uses_known_producer =
+                self.fields_per_extreme_value.is_some() && self.one_in(4);
         }
         if field.entity == "topicName" {
             self.choices.topic.clone_from(&text);
@@ -305,33 +396,49 @@ impl FieldValueGenerator<'_> {
     fn plausible_string(&mut self, field: &Field, parent: &str) -> String {
         let resource_type = self.choices.resource_type;
         let choices: &[&str] = match (field.name, parent) {
-            ("Name", "Configs") | ("ConfigurationKeys", _) | ("Key", "TopicConfigs") => return self.config_name(),
+            ("Name", "Configs") | ("ConfigurationKeys", _) | ("Key", "TopicConfigs") => {
+                return self.config_name();
+            }
             ("Value", "Configs" | "TopicConfigs") => return self.config_value(),
             ("Feature", _) => return self.pick(metadata::SUPPORTED_FEATURES).name.to_owned(),
             ("Name", "Features") => {
                 self.choices.features += 1;
-                return metadata::SUPPORTED_FEATURES[self.choices.features % metadata::SUPPORTED_FEATURES.len()]
-                    .name
-                    .to_owned();
+                return metadata::SUPPORTED_FEATURES
+                    [self.choices.features % metadata::SUPPORTED_FEATURES.len()]
+                .name
+                .to_owned();
             }
             ("MemberId", _)
-                if self.api == "JoinGroup" && (self.learned_values.bytes("MemberId").is_none() || self.one_in(10)) =>
+                if self.api == "JoinGroup"
+                    && (self.learned_values.bytes("MemberId").is_none() || self.one_in(10)) =>
             {
                 &[""]
             }
             ("MemberId", _) => {
-                let known = self.learned_values.bytes("MemberId").filter(|_| !self.one_in(8));
-                return known.and_then(|id| String::from_utf8(id).ok()).unwrap_or("AAAAAAAAAAAAAAAAAAAAAg".to_owned());
+                let known = self
+                    .learned_values
+                    .bytes("MemberId")
+                    .filter(|_| !self.one_in(8));
+                return known
+                    .and_then(|id| String::from_utf8(id).ok())
+                    .unwrap_or("AAAAAAAAAAAAAAAAAAAAAg".to_owned());
             }
             ("ResourceName", _) if resource_type == resource::RESOURCE_TYPE_BROKER => &["", "1"],
             ("ResourceName", _) if resource_type != resource::RESOURCE_TYPE_TOPIC => &["g"],
-            ("ResourceName" | "Topic" | "TopicName" | "TopicNames", _) => return self.generate_topic_name(),
+            ("ResourceName" | "Topic" | "TopicName" | "TopicNames", _) => {
+                return self.generate_topic_name();
+            }
             (_, "StateChangelogTopics") => &["g-changelog"],
             _ if field.entity == "topicName" => return self.generate_topic_name(),
-            ("Key" | "CoordinatorKeys", _) if self.api == "FindCoordinator" => &["g:AAAAAAAAAAAAAAAAAAAAAg:0"],
-            ("Key", "Ops") => {
-                &["producer_byte_rate", "consumer_byte_rate", "request_percentage", "controller_mutation_rate"]
+            ("Key" | "CoordinatorKeys", _) if self.api == "FindCoordinator" => {
+                &["g:AAAAAAAAAAAAAAAAAAAAAg:0"]
             }
+            ("Key", "Ops") => &[
+                "producer_byte_rate",
+                "consumer_byte_rate",
+                "request_percentage",
+                "controller_mutation_rate",
+            ],
             ("Name", "Listeners") => &["PLAINTEXT", "CONTROLLER"],
             ("ClusterId", _) => &[super::CLUSTER_ID],
             ("EntityType", _) => &["user", "client-id", "ip"],
@@ -357,8 +464,10 @@ impl FieldValueGenerator<'_> {
             _ => config::topic_rows(),
         };
         let is_broker = self.choices.resource_type == resource::RESOURCE_TYPE_BROKER;
-        let rows: Vec<_> =
-            rows.iter().filter(|row| !is_broker || row.update != config::DynamicUpdateMode::ReadOnly).collect();
+        let rows: Vec<_> = rows
+            .iter()
+            .filter(|row| !is_broker || row.update != config::DynamicUpdateMode::ReadOnly)
+            .collect();
         let row = self.pick(&rows);
         self.choices.config_default = row.default;
         row.name.to_owned()
@@ -366,7 +475,10 @@ impl FieldValueGenerator<'_> {
 
     fn config_value(&mut self) -> String {
         let common = self.pick(&["1", "2", "true", "false", "compact", "earliest", "1048576"]);
-        let (odd, default) = (self.pick(&EDGE_CASE_STRINGS), self.choices.config_default.unwrap_or("1"));
+        let (odd, default) = (
+            self.pick(&EDGE_CASE_STRINGS),
+            self.choices.config_default.unwrap_or("1"),
+        );
         self.pick(&[common, odd, odd, default]).to_owned()
     }
 
@@ -387,12 +499,23 @@ impl FieldValueGenerator<'_> {
 
     pub(super) fn generate_records(&mut self) -> Vec<u8> {
         let (count, mut options) = (self.pick(&[1, 1, 4]), BatchOptions::default());
-        let producer = self.learned_values.number("ProducerId").zip(self.learned_values.number("ProducerEpoch"));
-        if let Some((id, epoch)) = producer.filter(|_| self.choices.is_transactional || self.one_in(2)) {
-            let key = (id, epoch, self.choices.topic.clone(), self.choices.partition);
+        let producer = self
+            .learned_values
+            .number("ProducerId")
+            .zip(self.learned_values.number("ProducerEpoch"));
+        if let Some((id, epoch)) =
+            producer.filter(|_| self.choices.is_transactional || self.one_in(2))
+        {
+            let key = (
+                id,
+                epoch,
+                self.choices.topic.clone(),
+                self.choices.partition,
+            );
             let next = self.learned_values.sequences.entry(key).or_default();
             options.base_sequence = std::mem::replace(next, *next + count);
-            (options.producer_id, options.producer_epoch) = (ProducerId(id), ProducerEpoch(epoch as i16));
+            (options.producer_id, options.producer_epoch) =
+                (ProducerId(id), ProducerEpoch(epoch as i16));
             options.transactional = self.choices.is_transactional && self.one_in(2);
         }
         if self.should_use_extreme_value() {
@@ -400,11 +523,20 @@ impl FieldValueGenerator<'_> {
             options.producer_epoch = ProducerEpoch(self.pick(&[0, i16::MAX]));
             options.base_sequence = self.pick(&[0, i32::MAX]);
         }
-        let timestamp =
-            if self.should_use_extreme_value() { Timestamp(self.pick(&[-1, 0, i64::MAX, i64::MIN])) } else { self.now };
+        let timestamp = if self.should_use_extreme_value() {
+            Timestamp(self.pick(&[-1, 0, i64::MAX, i64::MIN]))
+        } else {
+            self.now
+        };
         let mut batch = BatchBuilder::new(options);
-        (0..count)
-            .for_each(|_| _ = batch.append(&NewRecord { timestamp, key: Some(b"k"), value: Some(b"v"), headers: &[] }));
+        (0..count).for_each(|_| {
+            _ = batch.append(&NewRecord {
+                timestamp,
+                key: Some(b"k"),
+                value: Some(b"v"),
+                headers: &[],
+            })
+        });
         batch.build()
     }
 }

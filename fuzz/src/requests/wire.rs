@@ -31,7 +31,11 @@ fn write_varint(out: &mut Vec<u8>, mut number: usize) {
 
 fn read_varint(take: &mut FuzzInput<'_>) -> usize {
     let byte = usize::from(take.read_u8());
-    if byte < 0x80 { byte } else { (byte & 0x7f) | read_varint(take) << 7 }
+    if byte < 0x80 {
+        byte
+    } else {
+        (byte & 0x7f) | read_varint(take) << 7
+    }
 }
 
 fn read_int(take: &mut FuzzInput<'_>, width: usize) -> i64 {
@@ -41,13 +45,25 @@ fn read_int(take: &mut FuzzInput<'_>, width: usize) -> i64 {
 
 impl MessageFormat {
     pub(super) fn new(message: &Message, version: i16) -> MessageFormat {
-        MessageFormat { version, is_flexible: message.flexible.contains(&version) }
+        MessageFormat {
+            version,
+            is_flexible: message.flexible.contains(&version),
+        }
     }
 
     /// Appends a structure whose values come from `values`. `parent` is the name of the field that holds it.
-    pub(super) fn write(self, out: &mut Vec<u8>, fields: &[Field], parent: &str, values: &mut FieldValueGenerator<'_>) {
+    pub(super) fn write(
+        self,
+        out: &mut Vec<u8>,
+        fields: &[Field],
+        parent: &str,
+        values: &mut FieldValueGenerator<'_>,
+    ) {
         let mut tagged = Vec::new();
-        for field in fields.iter().filter(|field| field.versions.contains(&self.version)) {
+        for field in fields
+            .iter()
+            .filter(|field| field.versions.contains(&self.version))
+        {
             match field.tag_for_version(self.version) {
                 None => self.write_field(out, field, parent, values),
                 Some(_) if values.one_in(2) => {}
@@ -70,7 +86,13 @@ impl MessageFormat {
         }
     }
 
-    fn write_field(self, out: &mut Vec<u8>, field: &Field, parent: &str, values: &mut FieldValueGenerator<'_>) {
+    fn write_field(
+        self,
+        out: &mut Vec<u8>,
+        field: &Field,
+        parent: &str,
+        values: &mut FieldValueGenerator<'_>,
+    ) {
         let is_nullable = field.nullable_versions.contains(&self.version);
         let is_null = is_nullable && values.is_null(field);
         if field.is_array {
@@ -83,15 +105,27 @@ impl MessageFormat {
                 self.write_value(out, field, parent, values);
             }
         } else if is_null {
-            self.write_length(out, field, if field.type_name == "string" { 2 } else { 4 }, None);
+            self.write_length(
+                out,
+                field,
+                if field.type_name == "string" { 2 } else { 4 },
+                None,
+            );
         } else {
             self.write_value(out, field, parent, values);
         }
     }
 
-    fn write_value(self, out: &mut Vec<u8>, field: &Field, parent: &str, values: &mut FieldValueGenerator<'_>) {
+    fn write_value(
+        self,
+        out: &mut Vec<u8>,
+        field: &Field,
+        parent: &str,
+        values: &mut FieldValueGenerator<'_>,
+    ) {
         if let Some(width) = fixed_width_bytes(field.type_name) {
-            return out.extend(&values.generate_number(field, parent, width).to_be_bytes()[8 - width..]);
+            return out
+                .extend(&values.generate_number(field, parent, width).to_be_bytes()[8 - width..]);
         }
         let (width, bytes) = match field.type_name {
             "uuid" => return out.extend(values.generate_uuid(field)),
@@ -120,10 +154,12 @@ impl MessageFormat {
         fields: &[Field],
         read: &mut Vec<(&'static str, Value)>,
     ) -> bool {
-        let present =
-            |field: &&Field| field.versions.contains(&self.version) && field.tag_for_version(self.version).is_none();
+        let present = |field: &&Field| {
+            field.versions.contains(&self.version) && field.tag_for_version(self.version).is_none()
+        };
         for field in fields.iter().filter(present) {
-            let is_optional = field.nullable_versions.contains(&self.version) && !field.fields.is_empty();
+            let is_optional =
+                field.nullable_versions.contains(&self.version) && !field.fields.is_empty();
             let count = match (field.is_array, is_optional) {
                 (true, _) => self.read_length(take, 4),
                 (false, true) => usize::from(take.read_u8() == 1),
@@ -133,19 +169,29 @@ impl MessageFormat {
                 return false;
             }
         }
-        for _ in 0..if self.is_flexible { read_varint(take) } else { 0 } {
+        for _ in 0..if self.is_flexible {
+            read_varint(take)
+        } else {
+            0
+        } {
             let (_tag, length) = (read_varint(take), read_varint(take));
             take.read_bytes(length);
         }
         true
     }
 
-    fn read_value(self, take: &mut FuzzInput<'_>, field: &Field, read: &mut Vec<(&'static str, Value)>) -> bool {
+    fn read_value(
+        self,
+        take: &mut FuzzInput<'_>,
+        field: &Field,
+        read: &mut Vec<(&'static str, Value)>,
+    ) -> bool {
         let value = match (fixed_width_bytes(field.type_name), field.type_name) {
             (Some(width), _) => Value::Number(read_int(take, width)),
             (_, "uuid") => Value::Bytes(take.read_bytes(16).to_vec()),
             (_, "string" | "bytes") => {
-                let length = self.read_length(take, if field.type_name == "string" { 2 } else { 4 });
+                let length =
+                    self.read_length(take, if field.type_name == "string" { 2 } else { 4 });
                 Value::Bytes(take.read_bytes(length).to_vec())
             }
             (_, "records") => {

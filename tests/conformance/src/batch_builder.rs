@@ -56,7 +56,11 @@ impl HandcraftedBatch {
         checked.extend(self.count.to_be_bytes());
         checked.extend(&self.payload);
         let mut bytes = self.base_offset.to_be_bytes().to_vec();
-        bytes.extend(i32::try_from(checked.len() + 9).unwrap_or(i32::MAX).to_be_bytes());
+        bytes.extend(
+            i32::try_from(checked.len() + 9)
+                .unwrap_or(i32::MAX)
+                .to_be_bytes(),
+        );
         bytes.extend([0, 0, 0, 0, self.magic]);
         bytes.extend(crc32c(&checked).to_be_bytes());
         bytes.extend(checked);
@@ -84,7 +88,10 @@ pub fn length_prefixed(body: &[u8]) -> Vec<u8> {
 }
 
 fn write_nullable_bytes(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
-    write_varint(out, bytes.map_or(-1, |bytes| i64::try_from(bytes.len()).unwrap_or(i64::MAX)));
+    write_varint(
+        out,
+        bytes.map_or(-1, |bytes| i64::try_from(bytes.len()).unwrap_or(i64::MAX)),
+    );
     out.extend(bytes.unwrap_or_default());
 }
 
@@ -104,7 +111,13 @@ mod tests {
 
     #[test]
     fn varints_are_zigzag() {
-        for (value, bytes) in [(0, &[0][..]), (-1, &[1]), (1, &[2]), (64, &[0x80, 1]), (i64::MIN, &[0xff; 9])] {
+        for (value, bytes) in [
+            (0, &[0][..]),
+            (-1, &[1]),
+            (1, &[2]),
+            (64, &[0x80, 1]),
+            (i64::MIN, &[0xff; 9]),
+        ] {
             let mut out = Vec::new();
             write_varint(&mut out, value);
             assert!(out.starts_with(bytes), "{value}: {out:?}");

@@ -40,7 +40,9 @@ fn valid_batch_len(bytes: &[u8]) -> Option<usize> {
         return None;
     }
     let len = LOG_OVERHEAD_BYTES + usize::try_from(read_i32(bytes, 8)).ok()?;
-    let batch = bytes.get(..len).filter(|batch| batch.len() >= BATCH_HEADER_BYTES)?;
+    let batch = bytes
+        .get(..len)
+        .filter(|batch| batch.len() >= BATCH_HEADER_BYTES)?;
     let matches = crc32c(&batch[ATTRIBUTES_POS..]) == read_i32(batch, CRC_POS) as u32;
     matches.then_some(len)
 }
@@ -149,7 +151,10 @@ fn without_headers(body: &[u8]) -> Vec<u8> {
 /// Decodes a zigzag varint. Returns its value and its length in bytes.
 fn decode_varint(bytes: &[u8]) -> Option<(i64, usize)> {
     let len = bytes.iter().position(|byte| byte & 0x80 == 0)? + 1;
-    let raw = bytes[..len].iter().rev().fold(0_u64, |number, byte| (number << 7) | u64::from(byte & 0x7F));
+    let raw = bytes[..len]
+        .iter()
+        .rev()
+        .fold(0_u64, |number, byte| (number << 7) | u64::from(byte & 0x7F));
     Some(((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed(), len))
 }
 
@@ -197,7 +202,8 @@ mod tests {
     #[test]
     fn batch_edits_preserve_other_fields_and_keep_crc_valid() {
         let header = [&[2_u8, b'h', 2, b'v'][..]].concat();
-        let record = |headers: &[u8]| length_prefixed(&[&[0, 0, 0, 2, b'k', 1][..], headers].concat());
+        let record =
+            |headers: &[u8]| length_prefixed(&[&[0, 0, 0, 2, b'k', 1][..], headers].concat());
         let build = |headers: &[u8]| {
             let mut build = HandcraftedBatch::new(5, &[record(headers), record(headers)]);
             build.producer = (7, 0, 3);
@@ -206,10 +212,23 @@ mod tests {
         let batch = Batch(build(&[&[2][..], &header].concat()).encode());
         assert!(batch.has_producer());
         assert_eq!(batch.clone().without_headers().0, build(&[0]).encode());
-        let later = HandcraftedBatch { base_timestamp: 6, max_timestamp: 6, ..build(&[0]) };
-        assert_eq!(Batch(build(&[0]).encode()).with_shifted_timestamps().0, later.encode());
-        let nobodys = HandcraftedBatch { producer: (-1, -1, -1), ..build(&[0]) };
-        assert_eq!(Batch(build(&[0]).encode()).without_producer().0, nobodys.encode());
+        let later = HandcraftedBatch {
+            base_timestamp: 6,
+            max_timestamp: 6,
+            ..build(&[0])
+        };
+        assert_eq!(
+            Batch(build(&[0]).encode()).with_shifted_timestamps().0,
+            later.encode()
+        );
+        let nobodys = HandcraftedBatch {
+            producer: (-1, -1, -1),
+            ..build(&[0])
+        };
+        assert_eq!(
+            Batch(build(&[0]).encode()).without_producer().0,
+            nobodys.encode()
+        );
         assert!(!Batch(nobodys.encode()).has_producer());
     }
 
@@ -218,8 +237,18 @@ mod tests {
         let (one, two) = (example_batch(5, b"one"), example_batch(6, b"two"));
         let bytes = [&one.0[..], &two.0, b"rest"].concat();
         let (found, rest) = split_batches(&bytes);
-        assert_eq!((found.as_slice(), rest), (&[one.clone(), two][..], &b"rest"[..]));
-        assert_eq!((found[0].base_offset(), found[0].offset_count(), found[0].codec()), (5, 1, 0));
+        assert_eq!(
+            (found.as_slice(), rest),
+            (&[one.clone(), two][..], &b"rest"[..])
+        );
+        assert_eq!(
+            (
+                found[0].base_offset(),
+                found[0].offset_count(),
+                found[0].codec()
+            ),
+            (5, 1, 0)
+        );
         assert_eq!(found[0].clone().with_base_offset(9).base_offset(), 9);
         assert_eq!(
             split_batches(&one.clone().with_base_offset(9).0).0.len(),

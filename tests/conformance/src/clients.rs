@@ -18,17 +18,25 @@ pub(crate) enum Client {
     /// Apache Kafka's console producer (idempotent, acks=all) and console consumer.
     JavaConsole,
     /// confluent-kafka or kafka-python.
-    Python { interpreter: PathBuf, client: &'static str },
+    Python {
+        interpreter: PathBuf,
+        client: &'static str,
+    },
     /// @platformatic/kafka.
     Node(PathBuf),
 }
 
 /// Returns the clients that are available on this machine. Each missing client is recorded as a skipped part of the
 /// scenario.
-pub(crate) fn available_clients(context: &ScenarioContext<'_>) -> Result<Vec<(&'static str, Client)>, TestError> {
+pub(crate) fn available_clients(
+    context: &ScenarioContext<'_>,
+) -> Result<Vec<(&'static str, Client)>, TestError> {
     let mut clients = Vec::new();
-    clients
-        .extend(context.tool_or_skip("kcat", external_tools::kcat_binary())?.map(|path| ("kcat", Client::Kcat(path))));
+    clients.extend(
+        context
+            .tool_or_skip("kcat", external_tools::kcat_binary())?
+            .map(|path| ("kcat", Client::Kcat(path))),
+    );
     clients.extend(
         context
             .tool_or_skip("java-console", external_tools::kafka_jars())?
@@ -36,7 +44,15 @@ pub(crate) fn available_clients(context: &ScenarioContext<'_>) -> Result<Vec<(&'
     );
     for (name, client) in [("confluent-kafka", "confluent"), ("kafka-python", "pure")] {
         let found = context.tool_or_skip(name, external_tools::python_with_clients())?;
-        clients.extend(found.map(|interpreter| (name, Client::Python { interpreter, client })));
+        clients.extend(found.map(|interpreter| {
+            (
+                name,
+                Client::Python {
+                    interpreter,
+                    client,
+                },
+            )
+        }));
     }
     clients.extend(
         context
@@ -58,17 +74,44 @@ impl Client {
     ) -> Result<(), TestError> {
         let mut command = match self {
             Client::JavaConsole => {
-                let args = ["--bootstrap-server", address, "--topic", topic, "--compression-codec", codec];
-                let output =
-                    context.with_shared_jvm(|java| java.run_tool_unchecked("ConsoleProducer", Some(file), &args))?;
-                return ensure(output.code == 0 && !output.stderr.contains("Error when sending"), || output.stderr);
+                let args = [
+                    "--bootstrap-server",
+                    address,
+                    "--topic",
+                    topic,
+                    "--compression-codec",
+                    codec,
+                ];
+                let output = context.with_shared_jvm(|java| {
+                    java.run_tool_unchecked("ConsoleProducer", Some(file), &args)
+                })?;
+                return ensure(
+                    output.code == 0 && !output.stderr.contains("Error when sending"),
+                    || output.stderr,
+                );
             }
             Client::Kcat(path) => {
                 let mut command = Command::new(path);
-                command.args(["-P", "-b", address, "-t", topic, "-p", "0", "-z", codec, "-X", "linger.ms=5", "-l"]);
+                command.args([
+                    "-P",
+                    "-b",
+                    address,
+                    "-t",
+                    topic,
+                    "-p",
+                    "0",
+                    "-z",
+                    codec,
+                    "-X",
+                    "linger.ms=5",
+                    "-l",
+                ]);
                 command
             }
-            Client::Python { interpreter, client } => {
+            Client::Python {
+                interpreter,
+                client,
+            } => {
                 let mut command = Command::new(interpreter);
                 command
                     .arg(external_tools::manifests_dir().join("python_peer.py"))
@@ -89,7 +132,9 @@ impl Client {
     /// The Node.js client can only read raw Snappy blocks, the format written by itself and by librdkafka. It cannot
     /// read the framed Snappy format of the Java client and kafka-python, even when the broker is Apache Kafka.
     pub(crate) fn can_read(&self, codec: &str, producer: &str) -> bool {
-        !(matches!(self, Client::Node(_)) && codec == "snappy" && matches!(producer, "java-console" | "kafka-python"))
+        !(matches!(self, Client::Node(_))
+            && codec == "snappy"
+            && matches!(producer, "java-console" | "kafka-python"))
     }
 
     /// Consumes partition 0 of each topic from start to end, one line per record. Uses a single process for clients
@@ -103,20 +148,41 @@ impl Client {
     ) -> Result<Vec<Vec<u8>>, TestError> {
         let mut command = match self {
             Client::JavaConsole => {
-                return topics.iter().map(|topic| consume_with_java_console(context, address, topic, count)).collect();
+                return topics
+                    .iter()
+                    .map(|topic| consume_with_java_console(context, address, topic, count))
+                    .collect();
             }
             Client::Kcat(path) => {
-                let from = ["-p", "0", "-o", "beginning", "-e", "-q", "-X", "check.crcs=true"];
+                let from = [
+                    "-p",
+                    "0",
+                    "-o",
+                    "beginning",
+                    "-e",
+                    "-q",
+                    "-X",
+                    "check.crcs=true",
+                ];
                 let one = |topic: &String| {
-                    let output =
-                        run(Command::new(path).args(["-C", "-b", address, "-t", topic]).args(from), CLIENT_DEADLINE)?;
+                    let output = run(
+                        Command::new(path)
+                            .args(["-C", "-b", address, "-t", topic])
+                            .args(from),
+                        CLIENT_DEADLINE,
+                    )?;
                     Ok(output.stdout)
                 };
                 return topics.iter().map(one).collect();
             }
-            Client::Python { interpreter, client } => {
+            Client::Python {
+                interpreter,
+                client,
+            } => {
                 let mut command = Command::new(interpreter);
-                command.arg(external_tools::manifests_dir().join("python_peer.py")).args([client, "consume", address]);
+                command
+                    .arg(external_tools::manifests_dir().join("python_peer.py"))
+                    .args([client, "consume", address]);
                 command
             }
             Client::Node(script) => {
@@ -128,7 +194,10 @@ impl Client {
         let dir = context.path("back");
         std::fs::create_dir_all(&dir).context(dir.display())?;
         run(command.arg(&dir).args(topics), CLIENT_DEADLINE)?;
-        topics.iter().map(|topic| std::fs::read(dir.join(topic)).context(topic)).collect()
+        topics
+            .iter()
+            .map(|topic| std::fs::read(dir.join(topic)).context(topic))
+            .collect()
     }
 }
 
@@ -140,8 +209,19 @@ pub(crate) fn consume_with_java_console(
     count: usize,
 ) -> Result<Vec<u8>, TestError> {
     let count = count.to_string();
-    let args = ["--bootstrap-server", address, "--topic", topic, "--partition", "0", "--offset", "earliest"];
+    let args = [
+        "--bootstrap-server",
+        address,
+        "--topic",
+        topic,
+        "--partition",
+        "0",
+        "--offset",
+        "earliest",
+    ];
     let limits = ["--max-messages", count.as_str(), "--timeout-ms", "30000"];
     let class = "org.apache.kafka.tools.consumer.ConsoleConsumer";
-    context.with_shared_jvm(|java| java.run_tool(class, &[&args[..], &limits].concat())).map(String::into_bytes)
+    context
+        .with_shared_jvm(|java| java.run_tool(class, &[&args[..], &limits].concat()))
+        .map(String::into_bytes)
 }

@@ -34,9 +34,14 @@ pub fn terminate_all(spared: Option<u32>, grace: Duration) -> Result<Vec<String>
     let poll = || {
         let all = list_processes()?;
         let left = descendants(std::process::id(), &all, spared);
-        for (process, pid) in left.iter().filter_map(|process| Some((process, pid(process.pid)?))) {
+        for (process, pid) in left
+            .iter()
+            .filter_map(|process| Some((process, pid(process.pid)?)))
+        {
             if !process.is_zombie && now() - start >= grace {
-                killed.entry(process.pid).or_insert_with(|| describe_process(process.pid));
+                killed
+                    .entry(process.pid)
+                    .or_insert_with(|| describe_process(process.pid));
                 // Ignore the error: the process may already have exited.
                 let _ = kill_process(pid, Signal::KILL);
             }
@@ -47,7 +52,11 @@ pub fn terminate_all(spared: Option<u32>, grace: Duration) -> Result<Vec<String>
         }
         Ok(left.is_empty().then_some(()))
     };
-    poll_until(grace + CLIENT_DEADLINE, || "a process survived SIGKILL".to_owned(), poll)?;
+    poll_until(
+        grace + CLIENT_DEADLINE,
+        || "a process survived SIGKILL".to_owned(),
+        poll,
+    )?;
     Ok(killed.into_values().collect())
 }
 
@@ -60,9 +69,13 @@ fn list_processes() -> Result<Vec<Process>, TestError> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir("/proc").context("/proc")? {
         let path = entry.context("/proc")?.path();
-        let pid = path.file_name().and_then(|name| name.to_string_lossy().parse().ok());
+        let pid = path
+            .file_name()
+            .and_then(|name| name.to_string_lossy().parse().ok());
         // A process that exits during the scan no longer has a `stat` file.
-        found.extend(pid.and_then(|pid| parse_proc_stat(pid, &std::fs::read_to_string(path.join("stat")).ok()?)));
+        found.extend(pid.and_then(|pid| {
+            parse_proc_stat(pid, &std::fs::read_to_string(path.join("stat")).ok()?)
+        }));
     }
     Ok(found)
 }
@@ -71,14 +84,20 @@ fn list_processes() -> Result<Vec<Process>, TestError> {
 fn parse_proc_stat(pid: u32, stat: &str) -> Option<Process> {
     let mut fields = stat.rsplit_once(") ")?.1.split(' ');
     let (state, parent_pid) = (fields.next()?, fields.next()?.parse().ok()?);
-    Some(Process { pid, parent_pid, is_zombie: state == "Z" })
+    Some(Process {
+        pid,
+        parent_pid,
+        is_zombie: state == "Z",
+    })
 }
 
 /// Returns the descendants of `root`, excluding `spared` and its descendants.
 fn descendants(root: u32, all: &[Process], spared: Option<u32>) -> Vec<&Process> {
     let (mut found, mut parents) = (Vec::new(), BTreeSet::from([root]));
     while !parents.is_empty() {
-        let children = all.iter().filter(|one| parents.contains(&one.parent_pid) && Some(one.pid) != spared);
+        let children = all
+            .iter()
+            .filter(|one| parents.contains(&one.parent_pid) && Some(one.pid) != spared);
         let children: Vec<&Process> = children.collect();
         parents = children.iter().map(|child| child.pid).collect();
         found.extend(children);
@@ -89,7 +108,8 @@ fn descendants(root: u32, all: &[Process], spared: Option<u32>) -> Vec<&Process>
 /// Formats a process's ID and command line.
 fn describe_process(pid: u32) -> String {
     let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-    let line = String::from_utf8_lossy(&line[..line.len().min(MAX_CMDLINE_BYTES)]).replace('\0', " ");
+    let line =
+        String::from_utf8_lossy(&line[..line.len().min(MAX_CMDLINE_BYTES)]).replace('\0', " ");
     format!("process {pid} `{}`", line.trim_end())
 }
 
@@ -98,7 +118,9 @@ pub fn thread_names_by_id() -> Result<BTreeMap<u32, String>, TestError> {
     let mut found = BTreeMap::new();
     for task in std::fs::read_dir(PROC_TASK_DIR).context(PROC_TASK_DIR)? {
         let path = task.context(PROC_TASK_DIR)?.path();
-        let id = path.file_name().and_then(|name| name.to_string_lossy().parse().ok());
+        let id = path
+            .file_name()
+            .and_then(|name| name.to_string_lossy().parse().ok());
         // A thread that exits during the scan no longer has a name.
         let name = std::fs::read_to_string(path.join("comm")).ok();
         found.extend(id.zip(name.map(|name| name.trim_end().to_owned())));
@@ -113,15 +135,27 @@ mod tests {
     #[test]
     fn process_name_may_contain_parentheses() {
         let process = parse_proc_stat(7, "7 (a (b) c) Z 3 7 7 0").expect("well-formed");
-        assert_eq!((process.pid, process.parent_pid, process.is_zombie), (7, 3, true));
+        assert_eq!(
+            (process.pid, process.parent_pid, process.is_zombie),
+            (7, 3, true)
+        );
         assert!(parse_proc_stat(7, "7 (a").is_none());
     }
 
     #[test]
     fn descendants_include_grandchildren_but_not_the_spared_subtree() {
         let all = [(2, 1), (3, 2), (4, 3), (5, 2), (6, 5), (7, 1)];
-        let all = all.map(|(pid, parent_pid)| Process { pid, parent_pid, is_zombie: false });
-        let pids = |spared| descendants(2, &all, spared).iter().map(|process| process.pid).collect::<Vec<_>>();
+        let all = all.map(|(pid, parent_pid)| Process {
+            pid,
+            parent_pid,
+            is_zombie: false,
+        });
+        let pids = |spared| {
+            descendants(2, &all, spared)
+                .iter()
+                .map(|process| process.pid)
+                .collect::<Vec<_>>()
+        };
         assert_eq!(pids(None), [3, 5, 4, 6]);
         assert_eq!(pids(Some(5)), [3, 4]);
     }

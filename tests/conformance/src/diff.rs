@@ -36,7 +36,10 @@ impl ReportSection {
 
 /// Compares Thalweg with Kafka and rewrites the given sections of the differences page. Returns whether every
 /// difference found has an explanation.
-pub(crate) fn compare_and_update_report(page: &Path, parts: &[ReportSection]) -> Result<bool, TestError> {
+pub(crate) fn compare_and_update_report(
+    page: &Path,
+    parts: &[ReportSection],
+) -> Result<bool, TestError> {
     let written = std::fs::read_to_string(page).context(page.display())?;
     let (mut clients, mut requests) = split_sections(&written)?;
     let rig = Harness::new()?;
@@ -60,9 +63,12 @@ pub(crate) fn compare_and_update_report(page: &Path, parts: &[ReportSection]) ->
 
 /// Splits the page of differences from Kafka into its two sections, on clients and on requests.
 fn split_sections(page: &str) -> Result<(String, String), TestError> {
-    let parts = page.split_once("\n## Clients\n").and_then(|(_, parts)| parts.split_once("\n\n## "));
-    let (clients, requests) =
-        parts.ok_or_else(|| TestError::Failed("the page is missing one of its two sections".to_owned()))?;
+    let parts = page
+        .split_once("\n## Clients\n")
+        .and_then(|(_, parts)| parts.split_once("\n\n## "));
+    let (clients, requests) = parts.ok_or_else(|| {
+        TestError::Failed("the page is missing one of its two sections".to_owned())
+    })?;
     Ok((format!("## Clients\n{clients}\n"), format!("## {requests}")))
 }
 
@@ -75,8 +81,10 @@ fn compare_requests(context: &ScenarioContext<'_>) -> Result<(String, bool), Tes
 }
 
 fn compare_clients(context: &ScenarioContext<'_>) -> Result<(String, bool), TestError> {
-    let (kafka, ours) =
-        (run_client_matrix(context, BrokerKind::Kafka)?, run_client_matrix(context, BrokerKind::Thalweg)?);
+    let (kafka, ours) = (
+        run_client_matrix(context, BrokerKind::Kafka)?,
+        run_client_matrix(context, BrokerKind::Thalweg)?,
+    );
     for (row, family, reason) in differences(&kafka).chain(differences(&ours)) {
         println!("{row} by {family}: {reason}");
     }
@@ -91,17 +99,26 @@ const PAGE_PATH: &str = "docs/book/differences.md";
 ///
 /// This check does not run Kafka; it assumes that Kafka produces each test case's expected output. Only
 /// `cargo xtask diff` detects a change in Kafka's behavior.
-pub(crate) fn check_page(rows: &[ScenarioRow], ours: &ScenarioRowOutcomes) -> Result<(), TestError> {
+pub(crate) fn check_page(
+    rows: &[ScenarioRow],
+    ours: &ScenarioRowOutcomes,
+) -> Result<(), TestError> {
     let page = std::fs::read_to_string(workspace_root().join(PAGE_PATH)).context(PAGE_PATH)?;
     let fresh = is_up_to_date(&page, rows, ours);
-    ensure(fresh, || format!("{PAGE_PATH} does not match the client results; regenerate it with `cargo xtask diff`"))
+    ensure(fresh, || {
+        format!(
+            "{PAGE_PATH} does not match the client results; regenerate it with `cargo xtask diff`"
+        )
+    })
 }
 
 fn is_up_to_date(page: &str, rows: &[ScenarioRow], ours: &ScenarioRowOutcomes) -> bool {
     let as_recorded = |(row, family, outcome): &(String, &'static str, ScenarioRowOutcome)| {
         let outcome = match (
             outcome,
-            rows.iter().find(|known_row| known_row.name == *row).and_then(|row| row.skip_reason(family)),
+            rows.iter()
+                .find(|known_row| known_row.name == *row)
+                .and_then(|row| row.skip_reason(family)),
         ) {
             (ScenarioRowOutcome::UnsupportedByClient(reason), _) => {
                 ScenarioRowOutcome::UnsupportedByClient(reason.clone())
@@ -115,19 +132,31 @@ fn is_up_to_date(page: &str, rows: &[ScenarioRow], ours: &ScenarioRowOutcomes) -
     page.contains(&(render_clients_section(rows, &kafka, ours).0 + "\n## "))
 }
 
-fn run_client_matrix(context: &ScenarioContext<'_>, kind: BrokerKind) -> Result<ScenarioRowOutcomes, TestError> {
+fn run_client_matrix(
+    context: &ScenarioContext<'_>,
+    kind: BrokerKind,
+) -> Result<ScenarioRowOutcomes, TestError> {
     let plan = table::with_table_configs(context.launch_config_for(kind)?);
     let node = plan.start(context)?;
-    let outcomes = table::collect_outcomes(context, kind, &node.address, &TargetNodes::single_node(&plan.data))?;
+    let outcomes = table::collect_outcomes(
+        context,
+        kind,
+        &node.address,
+        &TargetNodes::single_node(&plan.data),
+    )?;
     node.stop()?;
     Ok(outcomes)
 }
 
 fn differences(outcomes: &ScenarioRowOutcomes) -> impl Iterator<Item = (&str, &str, &str)> {
-    outcomes.iter().filter_map(|(row, family, outcome)| match outcome {
-        ScenarioRowOutcome::Mismatched(reason) => Some((row.as_str(), *family, reason.as_str())),
-        _ => None,
-    })
+    outcomes
+        .iter()
+        .filter_map(|(row, family, outcome)| match outcome {
+            ScenarioRowOutcome::Mismatched(reason) => {
+                Some((row.as_str(), *family, reason.as_str()))
+            }
+            _ => None,
+        })
 }
 
 /// Renders the "Clients" section of the differences page, with one column per client library. Also returns `true` if no
@@ -137,15 +166,19 @@ fn render_clients_section(
     kafka: &ScenarioRowOutcomes,
     ours: &ScenarioRowOutcomes,
 ) -> (String, bool) {
-    let to_map = |outcomes: &'_ ScenarioRowOutcomes| -> BTreeMap<(String, &'static str), &'static str> {
-        let symbol = |outcome: &ScenarioRowOutcome| match outcome {
-            ScenarioRowOutcome::Matched => "=",
-            ScenarioRowOutcome::UnsupportedByClient(_) => "client",
-            ScenarioRowOutcome::UnsupportedByBroker => "-",
-            ScenarioRowOutcome::Mismatched(_) => "≠",
+    let to_map =
+        |outcomes: &'_ ScenarioRowOutcomes| -> BTreeMap<(String, &'static str), &'static str> {
+            let symbol = |outcome: &ScenarioRowOutcome| match outcome {
+                ScenarioRowOutcome::Matched => "=",
+                ScenarioRowOutcome::UnsupportedByClient(_) => "client",
+                ScenarioRowOutcome::UnsupportedByBroker => "-",
+                ScenarioRowOutcome::Mismatched(_) => "≠",
+            };
+            outcomes
+                .iter()
+                .map(|(row, family, outcome)| ((row.clone(), *family), symbol(outcome)))
+                .collect()
         };
-        outcomes.iter().map(|(row, family, outcome)| ((row.clone(), *family), symbol(outcome))).collect()
-    };
     let (kafka, ours) = (to_map(kafka), to_map(ours));
     let mut is_same = true;
     let mut out = "## Clients\n\n\
@@ -177,7 +210,10 @@ fn render_clients_section(
         out.push('\n');
     }
     let shared = |outcomes: &BTreeMap<(String, &str), &str>, symbol: &str| {
-        outcomes.iter().filter(|((row, _), to_map)| row.contains(" written by ") && **to_map == symbol).count()
+        outcomes
+            .iter()
+            .filter(|((row, _), to_map)| row.contains(" written by ") && **to_map == symbol)
+            .count()
     };
     is_same &= shared(&kafka, "≠") + shared(&ours, "≠") == 0;
     out.push_str(&format!(
@@ -191,7 +227,9 @@ fn render_clients_section(
 
 #[cfg(test)]
 mod tests {
-    use super::{PAGE_HEADER, ReportSection, is_up_to_date, render_clients_section, split_sections};
+    use super::{
+        PAGE_HEADER, ReportSection, is_up_to_date, render_clients_section, split_sections,
+    };
     use crate::scenarios::table::ScenarioRowOutcome;
     use crate::table::parse;
 
@@ -199,14 +237,20 @@ mod tests {
     fn client_output_mismatch_is_reported_as_difference() {
         let rows = parse("## one\n> x\nx\n\n## two\n> x\nx\n").expect("the table should parse");
         let outcomes = |second: ScenarioRowOutcome| {
-            vec![("one".to_owned(), "java", ScenarioRowOutcome::Matched), ("two".to_owned(), "java", second)]
+            vec![
+                ("one".to_owned(), "java", ScenarioRowOutcome::Matched),
+                ("two".to_owned(), "java", second),
+            ]
         };
         let (page, is_same) = render_clients_section(
             &rows,
             &outcomes(ScenarioRowOutcome::Matched),
             &outcomes(ScenarioRowOutcome::UnsupportedByBroker),
         );
-        assert!(is_same && page.contains("| one | = | not run |") && page.contains("| two | - |"), "{page}");
+        assert!(
+            is_same && page.contains("| one | = | not run |") && page.contains("| two | - |"),
+            "{page}"
+        );
         let (page, is_same) = render_clients_section(
             &rows,
             &outcomes(ScenarioRowOutcome::Mismatched("x".into())),
@@ -217,32 +261,56 @@ mod tests {
 
     #[test]
     fn differences_page_keeps_section_that_is_not_regenerated() {
-        let page =
-            std::fs::read_to_string(super::workspace_root().join(super::PAGE_PATH)).expect("the page should exist");
-        let (clients, requests) = split_sections(&page).expect("the page should have both sections");
+        let page = std::fs::read_to_string(super::workspace_root().join(super::PAGE_PATH))
+            .expect("the page should exist");
+        let (clients, requests) =
+            split_sections(&page).expect("the page should have both sections");
         assert!(page == format!("{PAGE_HEADER}{clients}\n{requests}"));
         let chosen = |words: &[&str]| {
-            ReportSection::selected_sections(&words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>())
+            ReportSection::selected_sections(
+                &words
+                    .iter()
+                    .map(|word| (*word).to_owned())
+                    .collect::<Vec<_>>(),
+            )
         };
-        assert_eq!(chosen(&["--only", "clients"]).expect("the section name should be valid"), [ReportSection::Clients]);
+        assert_eq!(
+            chosen(&["--only", "clients"]).expect("the section name should be valid"),
+            [ReportSection::Clients]
+        );
         assert_eq!(chosen(&[]).expect("all").len(), 2);
         assert!(chosen(&["--only", "files"]).is_err());
     }
 
     #[test]
     fn differences_page_is_stale_when_client_results_change() {
-        let rows = parse("## one\n> x\nx\n\n## two\n- java: it cannot\n> x\nx\n").expect("the table should parse");
+        let rows = parse("## one\n> x\nx\n\n## two\n- java: it cannot\n> x\nx\n")
+            .expect("the table should parse");
         let one = |outcome| ("one".to_owned(), "java", outcome);
-        let two = || ("two".to_owned(), "java", ScenarioRowOutcome::UnsupportedByClient("it cannot".to_owned()));
+        let two = || {
+            (
+                "two".to_owned(),
+                "java",
+                ScenarioRowOutcome::UnsupportedByClient("it cannot".to_owned()),
+            )
+        };
         let ours = vec![one(ScenarioRowOutcome::Matched), two()];
         let page = render_clients_section(&rows, &ours, &ours).0 + "\n## Requests\n";
         assert!(is_up_to_date(&page, &rows, &ours));
         assert!(
-            !is_up_to_date(&page, &rows, &vec![one(ScenarioRowOutcome::UnsupportedByBroker), two()]),
+            !is_up_to_date(
+                &page,
+                &rows,
+                &vec![one(ScenarioRowOutcome::UnsupportedByBroker), two()]
+            ),
             "an API that is no longer supported should make the page stale"
         );
-        let more = parse("## one\n> x\nx\n\n## two\n> x\nx\n\n## three\n> x\nx\n").expect("the table should parse");
-        assert!(!is_up_to_date(&page, &more, &ours), "a new row should make the page stale");
+        let more = parse("## one\n> x\nx\n\n## two\n> x\nx\n\n## three\n> x\nx\n")
+            .expect("the table should parse");
+        assert!(
+            !is_up_to_date(&page, &more, &ours),
+            "a new row should make the page stale"
+        );
         assert!(
             !is_up_to_date(&page.replace("client", "="), &rows, &ours),
             "a changed client limitation should make the page stale"

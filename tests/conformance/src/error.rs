@@ -40,7 +40,11 @@ pub fn fail<T>(reason: impl Into<String>) -> Result<T, TestError> {
 
 /// Fails with the message from `otherwise` unless `condition` is true.
 pub fn ensure(condition: bool, otherwise: impl FnOnce() -> String) -> Result<(), TestError> {
-    if condition { Ok(()) } else { Err(TestError::Failed(otherwise())) }
+    if condition {
+        Ok(())
+    } else {
+        Err(TestError::Failed(otherwise()))
+    }
 }
 
 /// Adds context to errors.

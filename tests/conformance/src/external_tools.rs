@@ -28,8 +28,10 @@ pub fn manifests_dir() -> PathBuf {
 
 /// Returns the directory in which downloaded third-party clients and tools are cached.
 fn cache_dir() -> PathBuf {
-    std::env::var_os("THALWEG_PEERS")
-        .map_or_else(|| crate::harness::workspace_root().join("target/peers"), PathBuf::from)
+    std::env::var_os("THALWEG_PEERS").map_or_else(
+        || crate::harness::workspace_root().join("target/peers"),
+        PathBuf::from,
+    )
 }
 
 /// Returns Debian's kcat.
@@ -66,24 +68,42 @@ fn binary_from_package(name: &str, binary: &str, version: &str) -> Result<PathBu
 /// run, because the machine has no realm.
 pub fn ensure_kerberos_packages() -> Result<(), TestError> {
     let is_missing = |name: &&str| {
-        let status = run(Command::new("dpkg-query").args(["--status", name]), FETCH_DEADLINE);
+        let status = run(
+            Command::new("dpkg-query").args(["--status", name]),
+            FETCH_DEADLINE,
+        );
         !status.is_ok_and(|status| status.stdout_text().contains("ok installed"))
     };
-    let packages = ["krb5-admin-server", "krb5-kdc", "krb5-user", "libsasl2-modules-gssapi-mit"];
-    packages.into_iter().filter(is_missing).try_for_each(install_debian_package)
+    let packages = [
+        "krb5-admin-server",
+        "krb5-kdc",
+        "krb5-user",
+        "libsasl2-modules-gssapi-mit",
+    ];
+    packages
+        .into_iter()
+        .filter(is_missing)
+        .try_for_each(install_debian_package)
 }
 
 fn install_debian_package(name: &str) -> Result<(), TestError> {
     if !rustix::process::geteuid().is_root() {
-        return skip(format!("{name} is not installed, and installing it requires root (apt-get install {name})"));
+        return skip(format!(
+            "{name} is not installed, and installing it requires root (apt-get install {name})"
+        ));
     }
     let install = || {
         let mut command = Command::new("apt-get");
-        command.args(["install", "-y", "--no-install-recommends", name]).env("DEBIAN_FRONTEND", "noninteractive");
+        command
+            .args(["install", "-y", "--no-install-recommends", name])
+            .env("DEBIAN_FRONTEND", "noninteractive");
         run(&mut command, FETCH_DEADLINE)
     };
     if install().is_err() {
-        skip_on_error(run(Command::new("apt-get").arg("update"), FETCH_DEADLINE), name)?;
+        skip_on_error(
+            run(Command::new("apt-get").arg("update"), FETCH_DEADLINE),
+            name,
+        )?;
         skip_on_error(install(), name)?;
     }
     Ok(())
@@ -115,13 +135,28 @@ pub fn kafka_jars() -> Result<PathBuf, TestError> {
 /// Returns the directory with the compiled classes of the Java test program (`Peer.java`) and its helpers.
 pub fn java_peer(jars: &Path) -> Result<PathBuf, TestError> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("java");
-    let classes =
-        ["Peer", "Bystanders", "Command", "Members", "MirrorLoad", "GroupScript", "TablePeer", "SharePeer", "Soak"];
+    let classes = [
+        "Peer",
+        "Bystanders",
+        "Command",
+        "Members",
+        "MirrorLoad",
+        "GroupScript",
+        "TablePeer",
+        "SharePeer",
+        "Soak",
+    ];
     let sources = classes.map(|name| dir.join(format!("{name}.java")));
     get_or_fill_cache_dir("java", &sources, |dir| {
         require_binary("javac", &["-version"])?;
         let mut command = Command::new("javac");
-        command.arg(format!("-J{C1_ONLY_JIT_FLAG}")).arg("-cp").arg(jars.join("*")).arg("-d").arg(dir).args(&sources);
+        command
+            .arg(format!("-J{C1_ONLY_JIT_FLAG}"))
+            .arg("-cp")
+            .arg(jars.join("*"))
+            .arg("-d")
+            .arg(dir)
+            .args(&sources);
         run(&mut command, FETCH_DEADLINE).map(|_| ())
     })
 }
@@ -143,12 +178,22 @@ fn python_venv(name: &str, manifest: &str, description: &str) -> Result<PathBuf,
     let dir = get_or_fill_cache_dir(name, std::slice::from_ref(&manifest), |dir| {
         require_binary("python3", &["--version"])?;
         skip_on_error(
-            run(Command::new("python3").args(["-m", "venv"]).arg(dir), FETCH_DEADLINE),
+            run(
+                Command::new("python3").args(["-m", "venv"]).arg(dir),
+                FETCH_DEADLINE,
+            ),
             "a Python environment",
         )?;
         let mut command = Command::new(dir.join("bin/python"));
         // Skip byte-compiling, because few of the modules are ever imported.
-        command.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile"]);
+        command.args([
+            "-m",
+            "pip",
+            "install",
+            "--quiet",
+            "--disable-pip-version-check",
+            "--no-compile",
+        ]);
         command.arg("--requirement").arg(&manifest);
         skip_on_error(run(&mut command, FETCH_DEADLINE), description)
     })?;
@@ -160,24 +205,49 @@ pub fn pg8000_dir() -> Result<PathBuf, TestError> {
     let manifest = manifests_dir().join("postgres.txt");
     get_or_fill_cache_dir("pg8000", std::slice::from_ref(&manifest), |dir| {
         let mut command = Command::new(python_with_clients()?);
-        command.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--requirement"]);
-        skip_on_error(run(command.arg(&manifest).arg("--target").arg(dir), FETCH_DEADLINE), "pg8000")
+        command.args([
+            "-m",
+            "pip",
+            "install",
+            "--quiet",
+            "--disable-pip-version-check",
+            "--requirement",
+        ]);
+        skip_on_error(
+            run(
+                command.arg(&manifest).arg("--target").arg(dir),
+                FETCH_DEADLINE,
+            ),
+            "pg8000",
+        )
     })
 }
 
 /// Returns the directory with `initdb` and `postgres`: an installed PostgreSQL server, or else conda-forge's.
 pub fn postgres_server_dir() -> Result<PathBuf, TestError> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let debian = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
-    let mut candidates = std::env::split_paths(&path).chain(debian.map(|version| version.path().join("bin")));
-    candidates.find(|dir| dir.join("initdb").exists()).map_or_else(|| object_store_binaries("postgresql"), Ok)
+    let debian = std::fs::read_dir("/usr/lib/postgresql")
+        .into_iter()
+        .flatten()
+        .flatten();
+    let mut candidates =
+        std::env::split_paths(&path).chain(debian.map(|version| version.path().join("bin")));
+    candidates
+        .find(|dir| dir.join("initdb").exists())
+        .map_or_else(|| object_store_binaries("postgresql"), Ok)
 }
 
 /// Returns a command that compares the results of generated queries on the node `thalweg` and on PostgreSQL.
 pub fn sql_diff_command(thalweg: &Path) -> Result<Command, TestError> {
     let mut command = Command::new(python_with_clients()?);
-    command.arg(manifests_dir().join("sql_diff.py")).env("PYTHONPATH", pg8000_dir()?);
-    command.arg("--thalweg").arg(thalweg).arg("--postgres").arg(postgres_server_dir()?);
+    command
+        .arg(manifests_dir().join("sql_diff.py"))
+        .env("PYTHONPATH", pg8000_dir()?);
+    command
+        .arg("--thalweg")
+        .arg(thalweg)
+        .arg("--postgres")
+        .arg(postgres_server_dir()?);
     Ok(command)
 }
 
@@ -186,7 +256,11 @@ pub fn sql_diff_command(thalweg: &Path) -> Result<Command, TestError> {
 pub fn object_store_binaries(package: &str) -> Result<PathBuf, TestError> {
     let files = ["servers.txt", "install.py"].map(|name| manifests_dir().join("stores").join(name));
     let dir = get_or_fill_cache_dir(package, &files, |dir| {
-        let mut command = Command::new(python_venv("rattler", "stores/requirements.txt", "the conda client")?);
+        let mut command = Command::new(python_venv(
+            "rattler",
+            "stores/requirements.txt",
+            "the conda client",
+        )?);
         command.arg(&files[1]).arg(&files[0]).arg(package).arg(dir);
         skip_on_error(run(&mut command, FETCH_DEADLINE), package)
     })?;
@@ -202,7 +276,14 @@ pub fn azurite_script() -> Result<PathBuf, TestError> {
         std::fs::copy(&manifest, dir.join("package.json")).context("copying package.json")?;
         let mut command = Command::new("npm");
         command
-            .args(["install", "--no-audit", "--no-fund", "--no-package-lock", "--ignore-scripts", "--omit=optional"])
+            .args([
+                "install",
+                "--no-audit",
+                "--no-fund",
+                "--no-package-lock",
+                "--ignore-scripts",
+                "--omit=optional",
+            ])
             .current_dir(dir);
         skip_on_error(run(&mut command, FETCH_DEADLINE), "azurite")
     })?;
@@ -221,8 +302,19 @@ pub fn node_schemas() -> Result<PathBuf, TestError> {
             std::fs::copy(file, dir.join(name)).context(name)?;
         }
         let mut command = Command::new("npm");
-        command.args(["install", "--no-audit", "--no-fund", "--no-package-lock", "--ignore-scripts"]).current_dir(dir);
-        skip_on_error(run(&mut command, FETCH_DEADLINE), "Confluent's Schema Registry client for Node")
+        command
+            .args([
+                "install",
+                "--no-audit",
+                "--no-fund",
+                "--no-package-lock",
+                "--ignore-scripts",
+            ])
+            .current_dir(dir);
+        skip_on_error(
+            run(&mut command, FETCH_DEADLINE),
+            "Confluent's Schema Registry client for Node",
+        )
     })?;
     Ok(dir.join("schemas.mjs"))
 }
@@ -236,7 +328,15 @@ pub fn browser_script(name: &str) -> Result<PathBuf, TestError> {
         require_binary("npm", &["--version"])?;
         std::fs::copy(&files[0], dir.join("package.json")).context("copying package.json")?;
         let mut command = Command::new("npm");
-        command.args(["install", "--no-audit", "--no-fund", "--no-package-lock", "--ignore-scripts"]).current_dir(dir);
+        command
+            .args([
+                "install",
+                "--no-audit",
+                "--no-fund",
+                "--no-package-lock",
+                "--ignore-scripts",
+            ])
+            .current_dir(dir);
         skip_on_error(run(&mut command, FETCH_DEADLINE), "the browser driver")
     })?;
     // Replace the scripts atomically, because another test process may be loading them.
@@ -257,11 +357,19 @@ pub fn java_schemas() -> Result<Vec<PathBuf>, TestError> {
     let dir = get_or_fill_cache_dir("schemas-java", &files, |dir| {
         fetch_maven_jars(&files[0], dir, "Apache Flink's Schema Registry format")?;
         let mut command = Command::new("javac");
-        command.arg(format!("-J{C1_ONLY_JIT_FLAG}")).arg("-cp").arg(dir.join("*")).arg("-d").arg(dir).arg(&files[1]);
+        command
+            .arg(format!("-J{C1_ONLY_JIT_FLAG}"))
+            .arg("-cp")
+            .arg(dir.join("*"))
+            .arg("-d")
+            .arg(dir)
+            .arg(&files[1]);
         run(&mut command, FETCH_DEADLINE).map(|_| ())
     })?;
     let path = format!("{0}/*:{0}", dir.display());
-    Ok(["java", C1_ONLY_JIT_FLAG, "-cp", &path, "Schemas"].map(PathBuf::from).into())
+    Ok(["java", C1_ONLY_JIT_FLAG, "-cp", &path, "Schemas"]
+        .map(PathBuf::from)
+        .into())
 }
 
 /// Returns the binary that uses Rust's `schema_registry_converter`, built in a separate workspace.
@@ -270,9 +378,14 @@ pub fn rust_schema_client_binary() -> Result<PathBuf, TestError> {
     let files = ["Cargo.toml", "Cargo.lock", "src/main.rs"].map(|name| source.join(name));
     let dir = get_or_fill_cache_dir("schemas-rust", &files, |dir| {
         let mut command = Command::new("cargo");
-        command.args(["build", "--quiet", "--locked", "--manifest-path"]).arg(source.join("Cargo.toml"));
+        command
+            .args(["build", "--quiet", "--locked", "--manifest-path"])
+            .arg(source.join("Cargo.toml"));
         command.arg("--target-dir").arg(dir);
-        skip_on_error(run(&mut command, FETCH_DEADLINE), "the Rust Schema Registry client")
+        skip_on_error(
+            run(&mut command, FETCH_DEADLINE),
+            "the Rust Schema Registry client",
+        )
     })?;
     Ok(dir.join("debug/schemas-peer"))
 }
@@ -285,7 +398,15 @@ pub fn nodejs_client_script(name: &str) -> Result<PathBuf, TestError> {
         require_binary("npm", &["--version"])?;
         std::fs::copy(&manifest, dir.join("package.json")).context("copying package.json")?;
         let mut command = Command::new("npm");
-        command.args(["install", "--no-audit", "--no-fund", "--no-package-lock", "--ignore-scripts"]).current_dir(dir);
+        command
+            .args([
+                "install",
+                "--no-audit",
+                "--no-fund",
+                "--no-package-lock",
+                "--ignore-scripts",
+            ])
+            .current_dir(dir);
         skip_on_error(run(&mut command, FETCH_DEADLINE), "the Node clients")
     })?;
     for name in ["words.mjs", name] {
@@ -317,10 +438,20 @@ pub fn go_binary(name: &str) -> Result<PathBuf, TestError> {
     .map(|name| source.join(name));
     let dir = get_or_fill_cache_dir("go", &files, |dir| {
         let mut fetch = Command::new("go");
-        skip_on_error(run(fetch.args(["mod", "download"]).current_dir(&source), FETCH_DEADLINE), "the Go clients")?;
+        skip_on_error(
+            run(
+                fetch.args(["mod", "download"]).current_dir(&source),
+                FETCH_DEADLINE,
+            ),
+            "the Go clients",
+        )?;
         let mut build = Command::new("go");
         build.arg("build").args(GO_FLAGS);
-        build.args(["-mod=readonly", "-o"]).arg(dir).arg("./...").current_dir(&source);
+        build
+            .args(["-mod=readonly", "-o"])
+            .arg(dir)
+            .arg("./...")
+            .current_dir(&source);
         run(&mut build, FETCH_DEADLINE).map(|_| ())
     })?;
     Ok(dir.join(name))
@@ -361,7 +492,10 @@ fn fetch_maven_jars(pom: &Path, dir: &Path, description: &str) -> Result<(), Tes
     require_binary("mvn", &["-version"])?;
     let mut command = Command::new("mvn");
     let options = std::env::var("MAVEN_OPTS").unwrap_or_default();
-    command.env("MAVEN_OPTS", format!("{C1_ONLY_JIT_FLAG} {options}")).args(["-q", "-B", "-f"]).arg(pom);
+    command
+        .env("MAVEN_OPTS", format!("{C1_ONLY_JIT_FLAG} {options}"))
+        .args(["-q", "-B", "-f"])
+        .arg(pom);
     command.arg("org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies");
     command.arg(format!("-DoutputDirectory={}", dir.display()));
     skip_on_error(run(&mut command, FETCH_DEADLINE), description)
@@ -372,7 +506,11 @@ fn succeeds(command: &mut Command) -> bool {
 }
 
 fn require_binary(binary: &str, version: &[&str]) -> Result<(), TestError> {
-    if succeeds(Command::new(binary).args(version)) { Ok(()) } else { skip(format!("`{binary}` is not installed")) }
+    if succeeds(Command::new(binary).args(version)) {
+        Ok(())
+    } else {
+        skip(format!("`{binary}` is not installed"))
+    }
 }
 
 fn skip<T>(reason: impl Into<String>) -> Result<T, TestError> {
@@ -384,9 +522,10 @@ fn skip<T>(reason: impl Into<String>) -> Result<T, TestError> {
 fn skip_on_error<T>(done: Result<T, TestError>, description: &str) -> Result<(), TestError> {
     match done {
         Ok(_) => Ok(()),
-        Err(TestError::Failed(reason)) => {
-            skip(format!("could not fetch {description}: {}", last_lines(&reason).replace('\n', " ")))
-        }
+        Err(TestError::Failed(reason)) => skip(format!(
+            "could not fetch {description}: {}",
+            last_lines(&reason).replace('\n', " ")
+        )),
         Err(skipped) => Err(skipped),
     }
 }
@@ -396,11 +535,16 @@ pub fn thalweg_binary() -> Result<PathBuf, TestError> {
     if let Some(path) = std::env::var_os("THALWEG_CONFORMANCE_BINARY") {
         return Ok(PathBuf::from(path));
     }
-    let target = std::env::var_os("CARGO_TARGET_DIR")
-        .map_or_else(|| crate::harness::workspace_root().join("target"), PathBuf::from);
+    let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(
+        || crate::harness::workspace_root().join("target"),
+        PathBuf::from,
+    );
     let path = target.join("testing/thalweg");
     if path.exists() {
         return Ok(path);
     }
-    fail(format!("{} is not built; run `cargo xtask test conformance`", path.display()))
+    fail(format!(
+        "{} is not built; run `cargo xtask test conformance`",
+        path.display()
+    ))
 }

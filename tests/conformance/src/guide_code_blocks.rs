@@ -21,7 +21,10 @@ pub struct CodeBlock {
 /// Returns the blocks of a page in `docs/book`, in order.
 pub fn code_blocks(page: &str) -> Result<Vec<CodeBlock>, TestError> {
     let path = workspace_root().join("docs/book").join(page);
-    Ok(parse(page, &std::fs::read_to_string(&path).context(path.display())?))
+    Ok(parse(
+        page,
+        &std::fs::read_to_string(&path).context(path.display())?,
+    ))
 }
 
 fn parse(page: &str, text: &str) -> Vec<CodeBlock> {
@@ -32,8 +35,16 @@ fn parse(page: &str, text: &str) -> Vec<CodeBlock> {
         match (line.strip_prefix("```"), &mut open) {
             (Some(_), Some(_)) => blocks.extend(open.take()),
             (Some(info_string), None) => {
-                let (location, info_string) = (format!("{page}:{}", number + 1), info_string.trim().to_owned());
-                open = Some(CodeBlock { location, section: section.to_owned(), info_string, text: String::new() });
+                let (location, info_string) = (
+                    format!("{page}:{}", number + 1),
+                    info_string.trim().to_owned(),
+                );
+                open = Some(CodeBlock {
+                    location,
+                    section: section.to_owned(),
+                    info_string,
+                    text: String::new(),
+                });
             }
             (None, Some(block)) => block.text += &format!("{line}\n"),
             (None, None) => section = line.strip_prefix("## ").unwrap_or(section),
@@ -55,10 +66,15 @@ pub enum NumberMatching {
 /// The amount of whitespace does not matter, and `...` matches any text.
 pub fn check_output(shown: &str, actual: &str, numbers: NumberMatching) -> Result<(), TestError> {
     let mut actual_lines = actual.lines().map(|line| normalize(line, numbers));
-    for line in shown.lines().filter(|line| !matches!(line.trim(), "" | "...")) {
+    for line in shown
+        .lines()
+        .filter(|line| !matches!(line.trim(), "" | "..."))
+    {
         let pattern = normalize(line, numbers);
         let is_found = actual_lines.any(|actual| matches_pattern(&pattern, &actual));
-        ensure(is_found, || format!("the guide shows `{line}`, but the output is:\n{actual}"))?;
+        ensure(is_found, || {
+            format!("the guide shows `{line}`, but the output is:\n{actual}")
+        })?;
     }
     Ok(())
 }
@@ -66,7 +82,12 @@ pub fn check_output(shown: &str, actual: &str, numbers: NumberMatching) -> Resul
 /// Collapses whitespace and, for [`NumberMatching::Any`], replaces each number, such as `1,024.5`, with `0`.
 fn normalize(line: &str, numbers: NumberMatching) -> String {
     let mut out = String::new();
-    for character in line.split_whitespace().collect::<Vec<_>>().join(" ").chars() {
+    for character in line
+        .split_whitespace()
+        .collect::<Vec<_>>()
+        .join(" ")
+        .chars()
+    {
         if numbers == NumberMatching::Exact || !character.is_ascii_digit() {
             out.push(character);
         } else if out.ends_with("0.") || out.ends_with("0,") {
@@ -79,9 +100,15 @@ fn normalize(line: &str, numbers: NumberMatching) -> String {
 }
 
 fn matches_pattern(pattern: &str, line: &str) -> bool {
-    let Some((prefix, rest)) = pattern.split_once("...") else { return pattern == line };
-    let Some(line) = line.strip_prefix(prefix) else { return false };
-    (0..=line.len()).filter_map(|start| line.get(start..)).any(|suffix| matches_pattern(rest, suffix))
+    let Some((prefix, rest)) = pattern.split_once("...") else {
+        return pattern == line;
+    };
+    let Some(line) = line.strip_prefix(prefix) else {
+        return false;
+    };
+    (0..=line.len())
+        .filter_map(|start| line.get(start..))
+        .any(|suffix| matches_pattern(rest, suffix))
 }
 
 #[cfg(test)]
@@ -90,7 +117,9 @@ mod tests {
 
     #[test]
     fn output_shown_in_guide_must_appear_in_actual_output_in_order() {
-        let check = |shown, numbers| check_output(shown, "id  Xq7\nskipped\ntook 1,204.5 ms\n", numbers).is_ok();
+        let check = |shown, numbers| {
+            check_output(shown, "id  Xq7\nskipped\ntook 1,204.5 ms\n", numbers).is_ok()
+        };
         assert!(check("id ...\n...\ntook 1,204.5 ms", NumberMatching::Exact));
         assert!(check("took 3 ms", NumberMatching::Any));
         assert!(!check("took 3 ms", NumberMatching::Exact));
@@ -101,9 +130,27 @@ mod tests {
 
     #[test]
     fn code_blocks_are_parsed_with_info_string_and_location() {
-        let blocks = parse("a.md", "x\n```sh debian\none\ntwo\n```\n## y\n```\nplain\n```\n");
-        assert_eq!(blocks.iter().map(|block| &*block.section).collect::<Vec<_>>(), ["", "y"]);
-        let seen: Vec<_> = blocks.iter().map(|block| (&*block.location, &*block.info_string, &*block.text)).collect();
-        assert_eq!(seen, [("a.md:3", "sh debian", "one\ntwo\n"), ("a.md:8", "", "plain\n")]);
+        let blocks = parse(
+            "a.md",
+            "x\n```sh debian\none\ntwo\n```\n## y\n```\nplain\n```\n",
+        );
+        assert_eq!(
+            blocks
+                .iter()
+                .map(|block| &*block.section)
+                .collect::<Vec<_>>(),
+            ["", "y"]
+        );
+        let seen: Vec<_> = blocks
+            .iter()
+            .map(|block| (&*block.location, &*block.info_string, &*block.text))
+            .collect();
+        assert_eq!(
+            seen,
+            [
+                ("a.md:3", "sh debian", "one\ntwo\n"),
+                ("a.md:8", "", "plain\n")
+            ]
+        );
     }
 }

@@ -25,7 +25,11 @@ const JVM_READER_THREAD_NAME: &str = "java";
 /// Returns the repository root.
 pub fn workspace_root() -> PathBuf {
     let manifest_dir = Path::new(env!("CARGO_MANIFEST_DIR"));
-    manifest_dir.ancestors().nth(2).unwrap_or(manifest_dir).to_owned()
+    manifest_dir
+        .ancestors()
+        .nth(2)
+        .unwrap_or(manifest_dir)
+        .to_owned()
 }
 
 /// Creates a directory in `parent` that no earlier or concurrent run uses.
@@ -39,7 +43,10 @@ fn create_unique_dir(parent: &Path) -> Result<PathBuf, TestError> {
             Err(error) => return Err(TestError::from(error).context(dir.display())),
         }
     }
-    fail(format!("{} contains the files of {MAX_RETAINED_RUNS} failed runs; remove it", parent.display()))
+    fail(format!(
+        "{} contains the files of {MAX_RETAINED_RUNS} failed runs; remove it",
+        parent.display()
+    ))
 }
 
 /// State that all scenarios of a run share.
@@ -68,7 +75,12 @@ impl Harness {
         let run_dir = create_unique_dir(&workspace_root().join("target/conformance"))?;
         descendants::adopt_orphans()?;
         let threads = descendants::thread_names_by_id()?.into_keys().collect();
-        Ok(Harness { target, run_dir, java: RefCell::new(None), threads })
+        Ok(Harness {
+            target,
+            run_dir,
+            java: RefCell::new(None),
+            threads,
+        })
     }
 
     /// Creates the context and directory for a scenario.
@@ -90,7 +102,11 @@ impl Harness {
     pub fn end_scenario(&self, went: Result<(), TestError>) -> Result<(), TestError> {
         // A failed scenario stops midway, so leaks are expected and need no grace period.
         let is_failure = matches!(went, Err(TestError::Failed(_)));
-        let left = self.terminate_leaked_processes(if is_failure { Duration::ZERO } else { EXIT_GRACE_PERIOD });
+        let left = self.terminate_leaked_processes(if is_failure {
+            Duration::ZERO
+        } else {
+            EXIT_GRACE_PERIOD
+        });
         match left {
             _ if is_failure => went,
             Ok(left) if left.is_empty() => went,
@@ -104,14 +120,20 @@ impl Harness {
     /// and the next command starts a new one.
     pub fn terminate_leaked_processes(&self, grace: Duration) -> Result<Vec<String>, TestError> {
         let mut java = self.java.borrow_mut();
-        let mut left = match java.as_mut().and_then(|java| java.is_alive().then_some(java)) {
+        let mut left = match java
+            .as_mut()
+            .and_then(|java| java.is_alive().then_some(java))
+        {
             Some(java) => java.commands_with_leaked_threads(grace)?,
             None => Vec::new(),
         };
         if !left.is_empty() {
             *java = None;
         }
-        left.extend(descendants::terminate_all(java.as_ref().map(JvmProcess::pid), grace)?);
+        left.extend(descendants::terminate_all(
+            java.as_ref().map(JvmProcess::pid),
+            grace,
+        )?);
         // Harness threads need not be stopped explicitly: each exits when the process or connection that it serves
         // ends.
         let threads = || {
@@ -119,9 +141,15 @@ impl Harness {
             threads.retain(|id, name| !self.threads.contains(id) && name != JVM_READER_THREAD_NAME);
             Ok::<_, TestError>(threads)
         };
-        let ended = poll_until(CLIENT_DEADLINE, String::new, || Ok(threads()?.is_empty().then_some(())));
+        let ended = poll_until(CLIENT_DEADLINE, String::new, || {
+            Ok(threads()?.is_empty().then_some(()))
+        });
         if ended.is_err() {
-            left.extend(threads()?.into_values().map(|name| format!("harness thread `{name}`")));
+            left.extend(
+                threads()?
+                    .into_values()
+                    .map(|name| format!("harness thread `{name}`")),
+            );
         }
         Ok(left)
     }
@@ -129,8 +157,9 @@ impl Harness {
     /// Removes the run's files unless a scenario failed.
     pub fn close(self) {
         *self.java.borrow_mut() = None;
-        let failures = std::fs::read_dir(&self.run_dir)
-            .is_ok_and(|mut inside| inside.any(|entry| entry.is_ok_and(|entry| entry.path().is_dir())));
+        let failures = std::fs::read_dir(&self.run_dir).is_ok_and(|mut inside| {
+            inside.any(|entry| entry.is_ok_and(|entry| entry.path().is_dir()))
+        });
         if !failures {
             drop(std::fs::remove_file(self.run_dir.join("java.log")));
         }
@@ -162,7 +191,12 @@ impl ScenarioContext<'_> {
     /// Returns a launch configuration for the given broker implementation.
     pub fn launch_config_for(&self, kind: BrokerKind) -> Result<LaunchConfig, TestError> {
         self.nodes.set(self.nodes.get() + 1);
-        Ok(LaunchConfig::new(kind, &self.dir, self.nodes.get(), [self.reserve_port(), self.reserve_port()]))
+        Ok(LaunchConfig::new(
+            kind,
+            &self.dir,
+            self.nodes.get(),
+            [self.reserve_port(), self.reserve_port()],
+        ))
     }
 
     /// Reserves a port on 127.0.0.1 until the scenario ends.
@@ -191,7 +225,9 @@ impl ScenarioContext<'_> {
         }
         match slot.as_mut() {
             Some(java) => work(java),
-            None => Err(TestError::Failed("the JVM is missing after being started".to_owned())),
+            None => Err(TestError::Failed(
+                "the JVM is missing after being started".to_owned(),
+            )),
         }
     }
 
@@ -201,7 +237,9 @@ impl ScenarioContext<'_> {
         &self,
         work: impl FnOnce(&mut JvmProcess) -> Result<T, TestError>,
     ) -> Result<T, TestError> {
-        work(&mut JvmProcess::start(&self.harness.run_dir.join("java.log"))?)
+        work(&mut JvmProcess::start(
+            &self.harness.run_dir.join("java.log"),
+        )?)
     }
 
     /// Prints a measurement that does not affect the test result.
@@ -211,11 +249,17 @@ impl ScenarioContext<'_> {
 
     /// Unwraps `peer`, the result of looking up a third-party client or tool. If the tool is unavailable, returns
     /// `None` and records that the part of the scenario named `part` was skipped.
-    pub fn tool_or_skip<T>(&self, part: &str, peer: Result<T, TestError>) -> Result<Option<T>, TestError> {
+    pub fn tool_or_skip<T>(
+        &self,
+        part: &str,
+        peer: Result<T, TestError>,
+    ) -> Result<Option<T>, TestError> {
         match peer {
             Ok(peer) => Ok(Some(peer)),
             Err(TestError::Skipped(reason)) => {
-                self.skipped_parts.borrow_mut().push((part.to_owned(), reason));
+                self.skipped_parts
+                    .borrow_mut()
+                    .push((part.to_owned(), reason));
                 Ok(None)
             }
             Err(failed) => Err(failed),

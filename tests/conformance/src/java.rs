@@ -42,7 +42,11 @@ pub struct JvmProcess {
 }
 
 /// Flags for fast JVM startup. No scenario runs long enough to benefit from the C2 compiler.
-pub const FAST_STARTUP_FLAGS: &[&str] = &["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto"];
+pub const FAST_STARTUP_FLAGS: &[&str] = &[
+    "-XX:TieredStopAtLevel=1",
+    "-XX:+UseSerialGC",
+    "-Xshare:auto",
+];
 /// The flags that kafka-server-start.sh and kafka-run-class.sh of 4.4 give a broker.
 pub const KAFKA_FLAGS: &[&str] = &[
     "-Xms1G",
@@ -68,12 +72,22 @@ const COMMON_JVM_FLAGS: [&str; 6] = [
 
 /// Builds a `java` command that logs to stderr, with `classes` ahead of Kafka's jars on the class path.
 pub fn java_command(jars: &Path, classes: Option<&Path>, flags: &[&str]) -> Command {
-    let mut path = classes.map(|dir| format!("{}:", dir.display())).unwrap_or_default();
+    let mut path = classes
+        .map(|dir| format!("{}:", dir.display()))
+        .unwrap_or_default();
     path.push_str(&jars.join("*").display().to_string());
     let mut command = Command::new("java");
-    command.args(flags).args(COMMON_JVM_FLAGS).arg("-cp").arg(path);
     command
-        .arg(format!("-Dlog4j2.configurationFile={}", external_tools::manifests_dir().join("log4j2.yaml").display()));
+        .args(flags)
+        .args(COMMON_JVM_FLAGS)
+        .arg("-cp")
+        .arg(path);
+    command.arg(format!(
+        "-Dlog4j2.configurationFile={}",
+        external_tools::manifests_dir()
+            .join("log4j2.yaml")
+            .display()
+    ));
     command
 }
 
@@ -82,10 +96,22 @@ impl JvmProcess {
     pub fn start(log: &Path) -> Result<JvmProcess, TestError> {
         let jars = external_tools::kafka_jars()?;
         let classes = external_tools::java_peer(&jars)?;
-        let stderr = File::options().create(true).append(true).open(log).context(log.display())?;
+        let stderr = File::options()
+            .create(true)
+            .append(true)
+            .open(log)
+            .context(log.display())?;
         // The main class comes last, after the JVM flags.
-        let mut command = java_command(&jars, Some(&classes), &[FAST_STARTUP_FLAGS, &["-Xmx512m"]].concat());
-        command.arg("Peer").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(stderr);
+        let mut command = java_command(
+            &jars,
+            Some(&classes),
+            &[FAST_STARTUP_FLAGS, &["-Xmx512m"]].concat(),
+        );
+        command
+            .arg("Peer")
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(stderr);
         let mut child = command.spawn().context("starting java")?;
         let (Some(command_stdin), Some(stdout)) = (child.stdin.take(), child.stdout.take()) else {
             return fail("java was started without pipes");
@@ -103,37 +129,66 @@ impl JvmProcess {
                 }
             })
             .context("starting a thread")?;
-        Ok(JvmProcess { child, command_stdin, responses, last_command_id: 0, log: log.to_owned() })
+        Ok(JvmProcess {
+            child,
+            command_stdin,
+            responses,
+            last_command_id: 0,
+            log: log.to_owned(),
+        })
     }
 
     /// Runs a command and returns its response, regardless of exit code. Kills the JVM and fails if no matching
     /// response arrives within `deadline`.
-    pub fn run_command(&mut self, words: &[&str], deadline: Duration) -> Result<ToolOutput, TestError> {
-        let line = words.iter().map(|word| url_encode(word)).collect::<Vec<_>>().join("\t");
+    pub fn run_command(
+        &mut self,
+        words: &[&str],
+        deadline: Duration,
+    ) -> Result<ToolOutput, TestError> {
+        let line = words
+            .iter()
+            .map(|word| url_encode(word))
+            .collect::<Vec<_>>()
+            .join("\t");
         let describe = || format!("java `{}`", words.join(" "));
         self.last_command_id += 1;
-        let sent =
-            writeln!(self.command_stdin, "{}\t{line}", self.last_command_id).and_then(|()| self.command_stdin.flush());
+        let sent = writeln!(self.command_stdin, "{}\t{line}", self.last_command_id)
+            .and_then(|()| self.command_stdin.flush());
         let reason = match sent.map(|()| self.responses.recv_timeout(deadline)) {
-            Ok(Ok(Ok(response))) if response.command_id == self.last_command_id => return Ok(response),
+            Ok(Ok(Ok(response))) if response.command_id == self.last_command_id => {
+                return Ok(response);
+            }
             Ok(Ok(Ok(response))) => {
-                format!("received response {} for command {}", response.command_id, self.last_command_id)
+                format!(
+                    "received response {} for command {}",
+                    response.command_id, self.last_command_id
+                )
             }
             Err(error) | Ok(Ok(Err(error))) => error.to_string(),
             Ok(Err(RecvTimeoutError::Timeout)) => {
-                format!("no response within {deadline:?}; stack trace: {}", self.stack_trace(&words.join(" ")))
+                format!(
+                    "no response within {deadline:?}; stack trace: {}",
+                    self.stack_trace(&words.join(" "))
+                )
             }
             Ok(Err(RecvTimeoutError::Disconnected)) => "the JVM has exited".to_owned(),
         };
         // The JVM cannot be reused: a late response would be mistaken for that of the next command.
         self.kill();
         let logged = std::fs::read_to_string(&self.log).unwrap_or_default();
-        fail(format!("{}: {reason}; log: {}", describe(), last_lines(&logged)))
+        fail(format!(
+            "{}: {reason}; log: {}",
+            describe(),
+            last_lines(&logged)
+        ))
     }
 
     /// Waits up to `grace` for the threads started by earlier commands to exit, and returns a description of each
     /// command that still has running threads.
-    pub fn commands_with_leaked_threads(&mut self, grace: Duration) -> Result<Vec<String>, TestError> {
+    pub fn commands_with_leaked_threads(
+        &mut self,
+        grace: Duration,
+    ) -> Result<Vec<String>, TestError> {
         let left = self.run_java_client_command(&["left", &grace.as_millis().to_string()])?;
         Ok(left.lines().map(|line| format!("java {line}")).collect())
     }
@@ -145,16 +200,26 @@ impl JvmProcess {
 
     /// Returns the stack trace of the named thread, and writes a full thread dump next to the log.
     fn stack_trace(&self, name: &str) -> String {
-        let output = run(Command::new("jstack").arg(self.pid().to_string()), CLIENT_DEADLINE);
+        let output = run(
+            Command::new("jstack").arg(self.pid().to_string()),
+            CLIENT_DEADLINE,
+        );
         let threads = match output {
             Ok(output) => output.stdout_text(),
             Err(err) => return format!("unknown, {err:?}"),
         };
         let file = self.log.with_extension("stacks");
-        let saved =
-            std::fs::write(&file, &threads).map_or_else(|error| error.to_string(), |()| file.display().to_string());
-        let of_command = threads.split("\n\n").find(|thread| thread.starts_with(&format!("\"{name}\"")));
-        let frames = of_command.unwrap_or_default().lines().take(MAX_STACK_FRAMES).collect::<Vec<_>>().join("\n    ");
+        let saved = std::fs::write(&file, &threads)
+            .map_or_else(|error| error.to_string(), |()| file.display().to_string());
+        let of_command = threads
+            .split("\n\n")
+            .find(|thread| thread.starts_with(&format!("\"{name}\"")));
+        let frames = of_command
+            .unwrap_or_default()
+            .lines()
+            .take(MAX_STACK_FRAMES)
+            .collect::<Vec<_>>()
+            .join("\n    ");
         format!("{frames}\n    all threads: {saved}")
     }
 
@@ -172,7 +237,13 @@ impl JvmProcess {
     /// Runs a command of the Java test program (`Peer.java`) and returns its stdout. Fails if the command does.
     pub fn run_java_client_command(&mut self, words: &[&str]) -> Result<String, TestError> {
         let response = self.run_command(words, CLIENT_DEADLINE)?;
-        ensure(response.code == 0, || format!("java `{}`: {}", words.join(" "), last_lines(&response.stderr)))?;
+        ensure(response.code == 0, || {
+            format!(
+                "java `{}`: {}",
+                words.join(" "),
+                last_lines(&response.stderr)
+            )
+        })?;
         Ok(response.stdout)
     }
 
@@ -183,8 +254,14 @@ impl JvmProcess {
         stdin: Option<&Path>,
         args: &[&str],
     ) -> Result<ToolOutput, TestError> {
-        let stdin = stdin.map(|path| path.display().to_string()).unwrap_or_default();
-        let class = if class.contains('.') { class.to_owned() } else { format!("org.apache.kafka.tools.{class}") };
+        let stdin = stdin
+            .map(|path| path.display().to_string())
+            .unwrap_or_default();
+        let class = if class.contains('.') {
+            class.to_owned()
+        } else {
+            format!("org.apache.kafka.tools.{class}")
+        };
         let words = [&["tool", stdin.as_str(), class.as_str()], args].concat();
         self.run_command(&words, CLIENT_DEADLINE)
     }
@@ -221,21 +298,35 @@ fn read_response(from: &mut impl BufRead) -> std::io::Result<Option<ToolOutput>>
     }
     let line = String::from_utf8_lossy(&line);
     let words: Vec<&str> = line.trim_end_matches('\n').split(' ').collect();
-    let bytes = |word: &str| word.parse::<usize>().ok().filter(|&bytes| bytes <= MAX_RESPONSE_BYTES);
+    let bytes = |word: &str| {
+        word.parse::<usize>()
+            .ok()
+            .filter(|&bytes| bytes <= MAX_RESPONSE_BYTES)
+    };
     let header = match words[..] {
-        ["answer", command_id, code, out, stderr_len] => {
-            command_id.parse().ok().zip(code.parse().ok()).zip(bytes(out).zip(bytes(stderr_len)))
-        }
+        ["answer", command_id, code, out, stderr_len] => command_id
+            .parse()
+            .ok()
+            .zip(code.parse().ok())
+            .zip(bytes(out).zip(bytes(stderr_len))),
         _ => None,
     };
     let Some(((command_id, code), (out, stderr_len))) = header else {
-        return Err(std::io::Error::other(format!("expected a response header, got: {line}")));
+        return Err(std::io::Error::other(format!(
+            "expected a response header, got: {line}"
+        )));
     };
     let mut text = |len: usize| {
         let mut bytes = vec![0; len];
-        from.read_exact(&mut bytes).map(|()| String::from_utf8_lossy(&bytes).into_owned())
+        from.read_exact(&mut bytes)
+            .map(|()| String::from_utf8_lossy(&bytes).into_owned())
     };
-    Ok(Some(ToolOutput { command_id, code, stdout: text(out)?, stderr: text(stderr_len)? }))
+    Ok(Some(ToolOutput {
+        command_id,
+        code,
+        stdout: text(out)?,
+        stderr: text(stderr_len)?,
+    }))
 }
 
 /// URL-encodes a word, so that it can contain tabs and line breaks.
@@ -268,10 +359,19 @@ mod tests {
     #[test]
     fn jvm_response_is_split_into_stdout_and_stderr_by_declared_lengths() {
         let mut bytes: &[u8] = b"answer 7 1 5 2\nout\n!er";
-        let response = read_response(&mut bytes).expect("well-formed").expect("there should be a response");
+        let response = read_response(&mut bytes)
+            .expect("well-formed")
+            .expect("there should be a response");
         assert_eq!((response.command_id, response.code), (7, 1));
-        assert_eq!((response.stdout.as_str(), response.stderr.as_str()), ("out\n!", "er"));
-        assert!(read_response(&mut bytes).expect("the end of the stream should not be an error").is_none());
+        assert_eq!(
+            (response.stdout.as_str(), response.stderr.as_str()),
+            ("out\n!", "er")
+        );
+        assert!(
+            read_response(&mut bytes)
+                .expect("the end of the stream should not be an error")
+                .is_none()
+        );
     }
 
     #[test]

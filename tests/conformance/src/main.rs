@@ -24,19 +24,31 @@ use std::process::ExitCode;
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
     if words.iter().any(|word| word == "--list") {
-        let filters: Vec<String> = words.iter().filter(|word| *word != "--list").cloned().collect();
-        runner::select_scenarios(scenarios::ALL_SCENARIOS, &filters).iter().for_each(|(name, _)| println!("{name}"));
+        let filters: Vec<String> = words
+            .iter()
+            .filter(|word| *word != "--list")
+            .cloned()
+            .collect();
+        runner::select_scenarios(scenarios::ALL_SCENARIOS, &filters)
+            .iter()
+            .for_each(|(name, _)| println!("{name}"));
         return ExitCode::SUCCESS;
     }
     let done = match &words[..] {
         [flag, page, only @ ..] if flag == "--diff" => diff::ReportSection::selected_sections(only)
             .and_then(|parts| diff::compare_and_update_report(std::path::Path::new(page), &parts)),
-        [flag, words @ ..] if flag == "--object-stores" => run(scenarios::OBJECT_STORE_SCENARIOS, words, None),
-        [flag, words @ ..] if flag == "--engines" => run(scenarios::ENGINE_SCENARIOS, words, None),
-        [flag, words @ ..] if flag == "--mirroring" => run(scenarios::MIRRORING_SCENARIOS, words, None),
-        [flag, dir, words @ ..] if flag == "--share" => {
-            run(scenarios::ALL_SCENARIOS, words, Some(&ScenarioClaimDir::from_dir(dir)))
+        [flag, words @ ..] if flag == "--object-stores" => {
+            run(scenarios::OBJECT_STORE_SCENARIOS, words, None)
         }
+        [flag, words @ ..] if flag == "--engines" => run(scenarios::ENGINE_SCENARIOS, words, None),
+        [flag, words @ ..] if flag == "--mirroring" => {
+            run(scenarios::MIRRORING_SCENARIOS, words, None)
+        }
+        [flag, dir, words @ ..] if flag == "--share" => run(
+            scenarios::ALL_SCENARIOS,
+            words,
+            Some(&ScenarioClaimDir::from_dir(dir)),
+        ),
         words => run(scenarios::ALL_SCENARIOS, words, None),
     };
     match done {
@@ -55,5 +67,10 @@ fn run(
     share: Option<&ScenarioClaimDir>,
 ) -> Result<bool, TestError> {
     let selected = runner::select_scenarios(all, words);
-    runner::run(&selected, share, runner::SCENARIO_DEADLINE, |scenario, context| scenario(context))
+    runner::run(
+        &selected,
+        share,
+        runner::SCENARIO_DEADLINE,
+        |scenario, context| scenario(context),
+    )
 }

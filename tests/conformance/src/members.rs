@@ -27,7 +27,10 @@ enum MemberLauncher {
     /// Runs the member as a thread in the JVM that all tests share.
     Java,
     /// confluent-kafka or kafka-python.
-    Python { interpreter: PathBuf, client: &'static str },
+    Python {
+        interpreter: PathBuf,
+        client: &'static str,
+    },
     /// @platformatic/kafka.
     Node(PathBuf),
 }
@@ -44,7 +47,11 @@ pub(crate) struct ClientVariant {
     options: &'static [&'static str],
 }
 
-const JAVA_OPTIONS: &[&str] = &["heartbeat.interval.ms=200", "session.timeout.ms=6000", "fetch.max.wait.ms=50"];
+const JAVA_OPTIONS: &[&str] = &[
+    "heartbeat.interval.ms=200",
+    "session.timeout.ms=6000",
+    "fetch.max.wait.ms=50",
+];
 const JAVA_COOPERATIVE_OPTIONS: &[&str] = &[
     "heartbeat.interval.ms=200",
     "session.timeout.ms=6000",
@@ -64,7 +71,12 @@ pub(crate) fn java_variant(name: &'static str) -> ClientVariant {
         "java-consumer" => JAVA_CONSUMER,
         _ => JAVA_OPTIONS,
     };
-    ClientVariant { name, launcher: MemberLauncher::Java, options, commits_only_owned_partitions: true }
+    ClientVariant {
+        name,
+        launcher: MemberLauncher::Java,
+        options,
+        commits_only_owned_partitions: true,
+    }
 }
 
 /// Returns all available clients. KIP-848 clients are included only if the broker supports that protocol.
@@ -73,22 +85,38 @@ pub(crate) fn client_variants(
     serves_consumer_protocol: bool,
 ) -> Result<Vec<ClientVariant>, TestError> {
     let mut all = Vec::new();
-    if context.tool_or_skip("java", external_tools::kafka_jars())?.is_some() {
+    if context
+        .tool_or_skip("java", external_tools::kafka_jars())?
+        .is_some()
+    {
         all.extend([java_variant("java-range"), java_variant("java-cooperative")]);
         all.extend(serves_consumer_protocol.then(|| java_variant("java-consumer")));
     }
-    if let Some(interpreter) = context.tool_or_skip("python", external_tools::python_with_clients())? {
+    if let Some(interpreter) =
+        context.tool_or_skip("python", external_tools::python_with_clients())?
+    {
         let python = |name, client, options| {
-            let launcher = MemberLauncher::Python { interpreter: interpreter.clone(), client };
-            ClientVariant { name, launcher, options, commits_only_owned_partitions: true }
+            let launcher = MemberLauncher::Python {
+                interpreter: interpreter.clone(),
+                client,
+            };
+            ClientVariant {
+                name,
+                launcher,
+                options,
+                commits_only_owned_partitions: true,
+            }
         };
         all.push(python("confluent-kafka", "confluent", CONFLUENT_OPTIONS));
         all.extend(
-            serves_consumer_protocol.then(|| python("confluent-consumer", "confluent", CONFLUENT_KIP848_OPTIONS)),
+            serves_consumer_protocol
+                .then(|| python("confluent-consumer", "confluent", CONFLUENT_KIP848_OPTIONS)),
         );
         all.push(python("kafka-python", "pure", KAFKA_PYTHON_OPTIONS));
     }
-    if let Some(script) = context.tool_or_skip("node", external_tools::nodejs_client_script("member.mjs"))? {
+    if let Some(script) =
+        context.tool_or_skip("node", external_tools::nodejs_client_script("member.mjs"))?
+    {
         all.push(ClientVariant {
             name: "node",
             launcher: MemberLauncher::Node(script),
@@ -125,13 +153,26 @@ impl Member {
         let options = [flavour.options, further].concat();
         let mut command = match &flavour.launcher {
             MemberLauncher::Java => {
-                let words = [&["member-start", name.as_str(), address, group, topic], &options[..]].concat();
+                let words = [
+                    &["member-start", name.as_str(), address, group, topic],
+                    &options[..],
+                ]
+                .concat();
                 context.with_shared_jvm(|java| java.run_java_client_command(&words))?;
-                return Ok(Member { name, body: RefCell::new(Some(MemberRuntime::Java)), lines: RefCell::default() });
+                return Ok(Member {
+                    name,
+                    body: RefCell::new(Some(MemberRuntime::Java)),
+                    lines: RefCell::default(),
+                });
             }
-            MemberLauncher::Python { interpreter, client } => {
+            MemberLauncher::Python {
+                interpreter,
+                client,
+            } => {
                 let mut command = Command::new(interpreter);
-                command.arg(external_tools::manifests_dir().join("python_member.py")).arg(client);
+                command
+                    .arg(external_tools::manifests_dir().join("python_member.py"))
+                    .arg(client);
                 command
             }
             MemberLauncher::Node(script) => {
@@ -144,7 +185,11 @@ impl Member {
             command.args([address, group, topic]).args(options),
             &context.path(&format!("{name}.log")),
         )?;
-        Ok(Member { name, body: RefCell::new(Some(MemberRuntime::Process(running))), lines: RefCell::default() })
+        Ok(Member {
+            name,
+            body: RefCell::new(Some(MemberRuntime::Process(running))),
+            lines: RefCell::default(),
+        })
     }
 
     /// Returns the number of lines that the member has printed so far.
@@ -190,9 +235,16 @@ impl Member {
             }
             Some(MemberRuntime::Process(running)) => {
                 let more = running.lines_from(known, Duration::from_secs(seconds));
-                ensure(!more.is_empty() || seconds == 0 || !running.has_exited(), || {
-                    format!("{} ended: {}", self.name, last_lines(&running.output_text()))
-                })?;
+                ensure(
+                    !more.is_empty() || seconds == 0 || !running.has_exited(),
+                    || {
+                        format!(
+                            "{} ended: {}",
+                            self.name,
+                            last_lines(&running.output_text())
+                        )
+                    },
+                )?;
                 more
             }
             None => return fail(format!("cannot poll {}: it has already stopped", self.name)),
@@ -207,20 +259,27 @@ impl Member {
     /// Leaves the group gracefully.
     pub(crate) fn leave(&self, context: &ScenarioContext<'_>) -> Result<(), TestError> {
         match self.body.borrow().as_ref() {
-            Some(MemberRuntime::Java) => drop(
-                context.with_shared_jvm(|java| java.run_java_client_command(&["member-stop", &self.name, "leave"]))?,
-            ),
+            Some(MemberRuntime::Java) => drop(context.with_shared_jvm(|java| {
+                java.run_java_client_command(&["member-stop", &self.name, "leave"])
+            })?),
             Some(MemberRuntime::Process(running)) => running.send_sigterm()?,
             None => return fail(format!("{} has already stopped", self.name)),
         }
-        self.wait_until(context, "end", |lines| lines.iter().any(|line| line == "end").then_some(()))?;
+        self.wait_until(context, "end", |lines| {
+            lines.iter().any(|line| line == "end").then_some(())
+        })?;
         self.await_exit_and_clean_up(context)
     }
 
     /// Stops the member without leaving the group.
-    pub(crate) fn stop_without_leaving(&self, context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    pub(crate) fn stop_without_leaving(
+        &self,
+        context: &ScenarioContext<'_>,
+    ) -> Result<(), TestError> {
         if matches!(self.body.borrow().as_ref(), Some(MemberRuntime::Java)) {
-            context.with_shared_jvm(|java| java.run_java_client_command(&["member-stop", &self.name, "vanish"]))?;
+            context.with_shared_jvm(|java| {
+                java.run_java_client_command(&["member-stop", &self.name, "vanish"])
+            })?;
         }
         if let Some(MemberRuntime::Process(running)) = self.body.borrow().as_ref() {
             running.send_sigkill()?;
@@ -246,8 +305,10 @@ impl Member {
 
 /// Returns the number of distinct partitions that a member read from, according to its output `lines`.
 pub(crate) fn partitions_read(lines: &[String]) -> usize {
-    let mut partitions: Vec<&str> =
-        lines.iter().filter_map(|line| line.strip_prefix("read ")?.split(' ').next()).collect();
+    let mut partitions: Vec<&str> = lines
+        .iter()
+        .filter_map(|line| line.strip_prefix("read ")?.split(' ').next())
+        .collect();
     partitions.sort_unstable();
     partitions.dedup();
     partitions.len()
@@ -263,7 +324,8 @@ pub(crate) fn has_committed_to_end(lines: &[String], ends: &PartitionEndOffsets)
             _ => false,
         })
     };
-    ends.iter().all(|(partition, end)| reaches(*partition, *end))
+    ends.iter()
+        .all(|(partition, end)| reaches(*partition, *end))
 }
 
 enum MemberEvent {
@@ -302,8 +364,13 @@ struct OwnershipPeriod {
 
 impl OwnershipPeriod {
     fn describe(&self) -> String {
-        let committed = self.committed.map_or("nothing".to_owned(), |offset| offset.to_string());
-        format!("{} read {} to {} and committed {committed}", self.member, self.start_offset, self.end_offset)
+        let committed = self
+            .committed
+            .map_or("nothing".to_owned(), |offset| offset.to_string());
+        format!(
+            "{} read {} to {} and committed {committed}",
+            self.member, self.start_offset, self.end_offset
+        )
     }
 }
 
@@ -331,7 +398,10 @@ pub(crate) fn check_group(
     for (member, lines) in lines {
         collect_ownership_periods(member, lines, &mut sessions).context(group)?;
     }
-    let mut result = GroupCheckResult { committed: PartitionEndOffsets::new(), reread_count: 0 };
+    let mut result = GroupCheckResult {
+        committed: PartitionEndOffsets::new(),
+        reread_count: 0,
+    };
     for (partition, end) in ends {
         let periods = sessions.remove(partition).unwrap_or_default();
         let where_ = format!("group {group}, partition {partition}");
@@ -348,8 +418,9 @@ fn collect_ownership_periods(
     into: &mut BTreeMap<u32, Vec<OwnershipPeriod>>,
 ) -> Result<(), TestError> {
     let mut open: BTreeMap<u32, Option<OwnershipPeriod>> = BTreeMap::new();
-    let mut close =
-        |partition: u32, session: Option<OwnershipPeriod>| into.entry(partition).or_default().extend(session);
+    let mut close = |partition: u32, session: Option<OwnershipPeriod>| {
+        into.entry(partition).or_default().extend(session)
+    };
     for line in lines {
         match MemberEvent::parse(line) {
             Some(MemberEvent::Assigned(partition)) => {
@@ -363,7 +434,9 @@ fn collect_ownership_periods(
             Some(MemberEvent::Read(partition, start_offset, to)) => {
                 let session = open.get_mut(&partition);
                 let session = session.ok_or_else(|| {
-                    TestError::Failed(format!("{member} read a partition that it has not been assigned: {line}"))
+                    TestError::Failed(format!(
+                        "{member} read a partition that it has not been assigned: {line}"
+                    ))
                 })?;
                 let session = session.get_or_insert(OwnershipPeriod {
                     member: member.to_owned(),
@@ -372,21 +445,27 @@ fn collect_ownership_periods(
                     committed: None,
                 });
                 ensure(session.end_offset == start_offset, || {
-                    format!("{member} resumes at {start_offset} after {}", session.end_offset)
+                    format!(
+                        "{member} resumes at {start_offset} after {}",
+                        session.end_offset
+                    )
                 })?;
                 session.end_offset = to;
             }
             Some(MemberEvent::Committed(partition, offset)) => {
                 let session = open.get_mut(&partition).and_then(Option::as_mut);
                 let session = session.ok_or_else(|| {
-                    TestError::Failed(format!("{member} committed records that it has not read: {line}"))
+                    TestError::Failed(format!(
+                        "{member} committed records that it has not read: {line}"
+                    ))
                 })?;
                 session.committed = Some(offset);
             }
             None => {}
         }
     }
-    open.into_iter().for_each(|(partition, session)| close(partition, session));
+    open.into_iter()
+        .for_each(|(partition, session)| close(partition, session));
     Ok(())
 }
 
@@ -398,21 +477,48 @@ fn check_partition(
 ) -> Result<(u64, u64), TestError> {
     // If two members started reading the partition at the same offset, the one that committed nothing must have owned
     // the partition first. Had the first owner committed, the second would have started at a later offset.
-    sessions.sort_by_key(|session| (session.start_offset, session.committed.unwrap_or(session.start_offset)));
-    let all = || sessions.iter().map(OwnershipPeriod::describe).collect::<Vec<_>>().join("; ");
+    sessions.sort_by_key(|session| {
+        (
+            session.start_offset,
+            session.committed.unwrap_or(session.start_offset),
+        )
+    });
+    let all = || {
+        sessions
+            .iter()
+            .map(OwnershipPeriod::describe)
+            .collect::<Vec<_>>()
+            .join("; ")
+    };
     let (mut covered, mut committed, mut again) = (0, 0, 0);
     for session in &sessions {
         ensure(session.start_offset <= covered, || {
-            format!("records {covered} to {} were not read by any member: {}", session.start_offset, all())
+            format!(
+                "records {covered} to {} were not read by any member: {}",
+                session.start_offset,
+                all()
+            )
         })?;
-        ensure(session.start_offset >= committed || !commits_its_own, || {
-            format!("{} began at {}, but {committed} was committed: {}", session.member, session.start_offset, all())
-        })?;
-        again += covered.min(session.end_offset).saturating_sub(session.start_offset);
+        ensure(
+            session.start_offset >= committed || !commits_its_own,
+            || {
+                format!(
+                    "{} began at {}, but {committed} was committed: {}",
+                    session.member,
+                    session.start_offset,
+                    all()
+                )
+            },
+        )?;
+        again += covered
+            .min(session.end_offset)
+            .saturating_sub(session.start_offset);
         covered = covered.max(session.end_offset);
         committed = committed.max(session.committed.unwrap_or(0));
     }
-    ensure(covered == end, || format!("read up to {covered} of {end}: {}", all()))?;
+    ensure(covered == end, || {
+        format!("read up to {covered} of {end}: {}", all())
+    })?;
     Ok((again, committed))
 }
 
@@ -423,23 +529,47 @@ mod tests {
     fn member_logs(members: &[(&str, &str)]) -> Vec<(String, Vec<String>)> {
         members
             .iter()
-            .map(|(name, lines)| ((*name).to_owned(), lines.split("; ").map(str::to_owned).collect()))
+            .map(|(name, lines)| {
+                (
+                    (*name).to_owned(),
+                    lines.split("; ").map(str::to_owned).collect(),
+                )
+            })
             .collect()
     }
 
     fn reread_count(members: &[(&str, &str)]) -> Result<u64, String> {
-        let result = check_group("g", &member_logs(members), &PartitionEndOffsets::from([(0, 10)]), true);
-        result.map(|result| result.reread_count).map_err(|error| format!("{error:?}"))
+        let result = check_group(
+            "g",
+            &member_logs(members),
+            &PartitionEndOffsets::from([(0, 10)]),
+            true,
+        );
+        result
+            .map(|result| result.reread_count)
+            .map_err(|error| format!("{error:?}"))
     }
 
     const FIRST_MEMBER_LOG: &str = "assigned 0; read 0 0 4; committed 0 4; read 0 4 6";
 
     #[test]
     fn group_check_allows_rereading_records_after_last_commit() {
-        assert_eq!(reread_count(&[("a", FIRST_MEMBER_LOG), ("b", "assigned 0; read 0 4 10")]), Ok(2));
-        assert_eq!(reread_count(&[("b", "assigned 0; read 0 6 10; committed 0 10"), ("a", FIRST_MEMBER_LOG)]), Ok(0));
         assert_eq!(
-            reread_count(&[("a", "assigned 0; read 0 0 4"), ("b", "assigned 0; read 0 0 10; committed 0 10")]),
+            reread_count(&[("a", FIRST_MEMBER_LOG), ("b", "assigned 0; read 0 4 10")]),
+            Ok(2)
+        );
+        assert_eq!(
+            reread_count(&[
+                ("b", "assigned 0; read 0 6 10; committed 0 10"),
+                ("a", FIRST_MEMBER_LOG)
+            ]),
+            Ok(0)
+        );
+        assert_eq!(
+            reread_count(&[
+                ("a", "assigned 0; read 0 0 4"),
+                ("b", "assigned 0; read 0 0 10; committed 0 10")
+            ]),
             Ok(4)
         );
     }
@@ -456,11 +586,17 @@ mod tests {
         let reason = reread_count(&[("a", FIRST_MEMBER_LOG), ("b", "assigned 0; read 0 7 10")])
             .expect_err("skipping offset 6 should fail");
         assert!(reason.contains("records 6 to 7"), "{reason}");
-        assert!(reread_count(&[("a", FIRST_MEMBER_LOG)]).is_err_and(|reason| reason.contains("up to 6 of 10")));
+        assert!(
+            reread_count(&[("a", FIRST_MEMBER_LOG)])
+                .is_err_and(|reason| reason.contains("up to 6 of 10"))
+        );
         assert!(
             reread_count(&[("a", "assigned 0; read 0 0 3; read 0 4 10")])
                 .is_err_and(|reason| reason.contains("resumes at 4"))
         );
-        assert!(reread_count(&[("a", "read 0 0 10")]).is_err_and(|reason| reason.contains("not been assigned")));
+        assert!(
+            reread_count(&[("a", "read 0 0 10")])
+                .is_err_and(|reason| reason.contains("not been assigned"))
+        );
     }
 }

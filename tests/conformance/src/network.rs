@@ -48,10 +48,18 @@ impl Network {
     pub fn new(len: usize) -> Result<Network, TestError> {
         static NEXT_NETWORK_ID: AtomicU32 = AtomicU32::new(0);
         external_tools::ensure_network_tools()?;
-        let id = std::process::id().wrapping_mul(8) + NEXT_NETWORK_ID.fetch_add(1, Ordering::Relaxed);
-        let network = Network { name: format!("tw{}", id % 100_000), prefix: unused_prefix(id)?, len };
-        let no_right =
-            |error| TestError::Skipped(format!("cannot create network namespaces on this machine: {error:?}"));
+        let id =
+            std::process::id().wrapping_mul(8) + NEXT_NETWORK_ID.fetch_add(1, Ordering::Relaxed);
+        let network = Network {
+            name: format!("tw{}", id % 100_000),
+            prefix: unused_prefix(id)?,
+            len,
+        };
+        let no_right = |error| {
+            TestError::Skipped(format!(
+                "cannot create network namespaces on this machine: {error:?}"
+            ))
+        };
         network.create().map_err(no_right)?;
         Ok(network)
     }
@@ -64,9 +72,13 @@ impl Network {
         for at in 1..=self.len {
             let machine = self.namespace_name(at);
             run_ip(&format!("netns add {machine}"))?;
-            run_ip(&format!("link add {name}v{at} type veth peer name eth0 netns {machine}"))?;
+            run_ip(&format!(
+                "link add {name}v{at} type veth peer name eth0 netns {machine}"
+            ))?;
             run_ip(&format!("link set {name}v{at} master {name} up"))?;
-            run_ip(&format!("-n {machine} address add {prefix}.{at}/24 dev eth0"))?;
+            run_ip(&format!(
+                "-n {machine} address add {prefix}.{at}/24 dev eth0"
+            ))?;
             run_ip(&format!("-n {machine} link set eth0 up"))?;
             run_ip(&format!("-n {machine} link set lo up"))?;
         }
@@ -85,29 +97,51 @@ impl Network {
     /// Returns the command prefix that runs a process on a machine. `ip netns exec` would also copy all mounts, which
     /// keeps another machine's file system mounted after its power loss.
     pub fn command_prefix(&self, at: usize) -> [String; 2] {
-        ["nsenter".to_owned(), format!("--net=/run/netns/{}", self.namespace_name(at))]
+        [
+            "nsenter".to_owned(),
+            format!("--net=/run/netns/{}", self.namespace_name(at)),
+        ]
     }
 
     /// Limits a machine's link to the given rate in each direction, or removes the limit.
-    pub fn limit_bandwidth(&self, at: usize, kbit_per_second: Option<u32>) -> Result<(), TestError> {
-        let (inbound, outbound) = (format!("{}v{at}", self.name), format!("-n {}", self.namespace_name(at)));
+    pub fn limit_bandwidth(
+        &self,
+        at: usize,
+        kbit_per_second: Option<u32>,
+    ) -> Result<(), TestError> {
+        let (inbound, outbound) = (
+            format!("{}v{at}", self.name),
+            format!("-n {}", self.namespace_name(at)),
+        );
         for (namespace, device) in [("", inbound.as_str()), (&outbound, "eth0")] {
             let words = match kbit_per_second {
                 Some(rate) => {
-                    format!("{namespace} qdisc add dev {device} root tbf rate {rate}kbit burst 16k latency 200ms")
+                    format!(
+                        "{namespace} qdisc add dev {device} root tbf rate {rate}kbit burst 16k latency 200ms"
+                    )
                 }
                 None => format!("{namespace} qdisc delete dev {device} root"),
             };
-            run(Command::new("tc").args(words.split_whitespace()), CLIENT_DEADLINE)?;
+            run(
+                Command::new("tc").args(words.split_whitespace()),
+                CLIENT_DEADLINE,
+            )?;
         }
         Ok(())
     }
 
     /// Partitions a machine from the network.
-    pub fn isolate(&self, at: usize, direction: NetworkPartitionDirection) -> Result<(), TestError> {
-        direction.iptables_rules().iter().try_for_each(|[chain, not, interface]| {
-            self.run_iptables(at, &["-A", chain, not, interface, "lo", "-j", "DROP"])
-        })
+    pub fn isolate(
+        &self,
+        at: usize,
+        direction: NetworkPartitionDirection,
+    ) -> Result<(), TestError> {
+        direction
+            .iptables_rules()
+            .iter()
+            .try_for_each(|[chain, not, interface]| {
+                self.run_iptables(at, &["-A", chain, not, interface, "lo", "-j", "DROP"])
+            })
     }
 
     /// Heals a machine's network partition.
@@ -118,7 +152,11 @@ impl Network {
     fn run_iptables(&self, at: usize, words: &[&str]) -> Result<(), TestError> {
         let [binary, first @ ..] = self.command_prefix(at);
         let mut command = Command::new(binary);
-        run(command.args(first).arg("iptables").args(words), CLIENT_DEADLINE).map(drop)
+        run(
+            command.args(first).arg("iptables").args(words),
+            CLIENT_DEADLINE,
+        )
+        .map(drop)
     }
 }
 
@@ -140,7 +178,10 @@ fn unused_prefix(id: u32) -> Result<String, TestError> {
     // This range is reserved for benchmarking (RFC 2544), so no real host uses it.
     let mut prefixes = (0..256).map(|step| format!("198.18.{}", (id % 256 + step) % 256));
     let unused = prefixes.find(|prefix| !routes.contains(&format!("{prefix}.0/24")));
-    unused.map_or_else(|| fail("all subnets of 198.18.0.0/16 are in use".to_owned()), Ok)
+    unused.map_or_else(
+        || fail("all subnets of 198.18.0.0/16 are in use".to_owned()),
+        Ok,
+    )
 }
 
 fn run_ip(words: &str) -> Result<(), TestError> {

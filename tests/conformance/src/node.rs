@@ -75,7 +75,12 @@ pub struct Node {
 
 impl LaunchConfig {
     /// Creates a launch configuration with a new data directory under `dir`, and the given client and controller ports.
-    pub fn new(kind: BrokerKind, dir: &Path, number: u32, [port, controller_port]: [u16; 2]) -> LaunchConfig {
+    pub fn new(
+        kind: BrokerKind,
+        dir: &Path,
+        number: u32,
+        [port, controller_port]: [u16; 2],
+    ) -> LaunchConfig {
         let settings = if kind == BrokerKind::Thalweg {
             &[NO_RETENTION_LIMIT_CONFIG, NO_LAG_HISTORY_CONFIG][..]
         } else {
@@ -94,7 +99,10 @@ impl LaunchConfig {
             config: dir.join(format!("server{number}.properties")),
             uses_config_file: kind == BrokerKind::Kafka,
             uses_benchmark_flags: false,
-            settings: settings.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect(),
+            settings: settings
+                .iter()
+                .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
+                .collect(),
             extra_args: Vec::new(),
             log: dir.join(format!("node{number}.log")),
             member: None,
@@ -104,7 +112,9 @@ impl LaunchConfig {
     /// Turns the launch configurations in `plans` into those of one cluster with a static quorum. Node IDs start at 1.
     #[must_use]
     pub fn static_cluster(plans: Vec<LaunchConfig>) -> Vec<LaunchConfig> {
-        let voter = |(id, plan): (usize, &LaunchConfig)| format!("{id}@{}:{}", plan.host, plan.controller_port);
+        let voter = |(id, plan): (usize, &LaunchConfig)| {
+            format!("{id}@{}:{}", plan.host, plan.controller_port)
+        };
         let voters = (1..).zip(&plans).map(voter).collect::<Vec<_>>().join(",");
         Self::cluster_members(plans, &format!("controller.quorum.voters={voters}"))
     }
@@ -116,9 +126,17 @@ impl LaunchConfig {
         context: &ScenarioContext<'_>,
     ) -> Result<(Vec<LaunchConfig>, Vec<ChildProcess>), TestError> {
         let plans = LaunchConfig::static_cluster(plans);
-        plans.iter().try_for_each(|plan| plan.format_storage(context, &[]))?;
-        let running = plans.iter().map(|plan| plan.launch(context)).collect::<Result<Vec<_>, _>>()?;
-        plans.iter().zip(&running).try_for_each(|(plan, running)| plan.await_ready(running).map(drop))?;
+        plans
+            .iter()
+            .try_for_each(|plan| plan.format_storage(context, &[]))?;
+        let running = plans
+            .iter()
+            .map(|plan| plan.launch(context))
+            .collect::<Result<Vec<_>, _>>()?;
+        plans
+            .iter()
+            .zip(&running)
+            .try_for_each(|(plan, running)| plan.await_ready(running).map(drop))?;
         Ok((plans, running))
     }
 
@@ -128,7 +146,10 @@ impl LaunchConfig {
     pub fn dynamic_cluster(plans: Vec<LaunchConfig>) -> Vec<LaunchConfig> {
         let server = |plan: &LaunchConfig| format!("{}:{}", plan.host, plan.controller_port);
         let servers = plans.iter().map(server).collect::<Vec<_>>().join(",");
-        Self::cluster_members(plans, &format!("controller.quorum.bootstrap.servers={servers}"))
+        Self::cluster_members(
+            plans,
+            &format!("controller.quorum.bootstrap.servers={servers}"),
+        )
     }
 
     fn cluster_members(plans: Vec<LaunchConfig>, quorum: &str) -> Vec<LaunchConfig> {
@@ -144,7 +165,8 @@ impl LaunchConfig {
     #[must_use]
     pub fn on_machine(mut self, host: &str, through: &[String]) -> LaunchConfig {
         host.clone_into(&mut self.host);
-        self.with_wrapper(through).with_config("thalweg.insecure.listeners", "true")
+        self.with_wrapper(through)
+            .with_config("thalweg.insecure.listeners", "true")
     }
 
     /// Starts the broker through a wrapper command. The wrapper must `exec` the broker, so that the spawned process is
@@ -168,14 +190,16 @@ impl LaunchConfig {
 
     /// Adds command-line arguments.
     pub fn with_args(mut self, words: &[&str]) -> LaunchConfig {
-        self.extra_args.extend(words.iter().map(|word| (*word).to_owned()));
+        self.extra_args
+            .extend(words.iter().map(|word| (*word).to_owned()));
         self
     }
 
     /// Uses Kafka's default retention of one week, for tests of the defaults. Records with fixed timestamps are then
     /// deleted.
     pub fn with_default_retention(mut self) -> LaunchConfig {
-        self.settings.retain(|(key, _)| key != NO_RETENTION_LIMIT_CONFIG.0);
+        self.settings
+            .retain(|(key, _)| key != NO_RETENTION_LIMIT_CONFIG.0);
         self
     }
 
@@ -201,7 +225,8 @@ impl LaunchConfig {
     /// flags of its own start scripts instead of the flags for fast startup.
     pub fn with_benchmark_flags(mut self) -> LaunchConfig {
         self.uses_benchmark_flags = true;
-        self.settings.retain(|(key, _)| key != NO_LAG_HISTORY_CONFIG.0);
+        self.settings
+            .retain(|(key, _)| key != NO_LAG_HISTORY_CONFIG.0);
         self.with_default_retention()
     }
 
@@ -238,8 +263,11 @@ impl LaunchConfig {
     /// Writes the `server.properties` file that both broker implementations read.
     pub fn write_config(&self) -> Result<(), TestError> {
         let (host, port, controller) = (&self.host, self.port, self.controller_port);
-        let dirs: Vec<String> =
-            [&self.data].into_iter().chain(&self.second_log_dir).map(|dir| dir.display().to_string()).collect();
+        let dirs: Vec<String> = [&self.data]
+            .into_iter()
+            .chain(&self.second_log_dir)
+            .map(|dir| dir.display().to_string())
+            .collect();
         let mut lines = vec![
             "process.roles=broker,controller".to_owned(),
             format!("node.id={}", self.node_id()),
@@ -248,7 +276,10 @@ impl LaunchConfig {
                 None => format!("controller.quorum.bootstrap.servers={host}:{controller}"),
             },
             format!("listeners=PLAINTEXT://{host}:{port},CONTROLLER://{host}:{controller}"),
-            format!("advertised.listeners=PLAINTEXT://{host}:{}", self.advertised_port.unwrap_or(port)),
+            format!(
+                "advertised.listeners=PLAINTEXT://{host}:{}",
+                self.advertised_port.unwrap_or(port)
+            ),
             "controller.listener.names=CONTROLLER".to_owned(),
             format!("log.dirs={}", dirs.join(",")),
             "offsets.topic.replication.factor=1".to_owned(),
@@ -259,7 +290,11 @@ impl LaunchConfig {
             "share.coordinator.state.topic.replication.factor=1".to_owned(),
             "share.coordinator.state.topic.min.isr=1".to_owned(),
         ];
-        lines.extend(self.settings.iter().map(|(key, value)| format!("{key}={value}")));
+        lines.extend(
+            self.settings
+                .iter()
+                .map(|(key, value)| format!("{key}={value}")),
+        );
         std::fs::write(&self.config, lines.join("\n") + "\n").context(self.config.display())
     }
 
@@ -269,19 +304,41 @@ impl LaunchConfig {
             return id.to_string();
         }
         let meta = std::fs::read_to_string(self.data.join("meta.properties")).unwrap_or_default();
-        meta.lines().find_map(|line| line.strip_prefix("node.id=")).unwrap_or("1").to_owned()
+        meta.lines()
+            .find_map(|line| line.strip_prefix("node.id="))
+            .unwrap_or("1")
+            .to_owned()
     }
 
     /// Formats the data directory with the broker's own storage tool, passing `further` as additional arguments.
-    pub fn format_storage(&self, context: &ScenarioContext<'_>, further: &[&str]) -> Result<(), TestError> {
+    pub fn format_storage(
+        &self,
+        context: &ScenarioContext<'_>,
+        further: &[&str],
+    ) -> Result<(), TestError> {
         self.write_config()?;
         let config = self.config.display().to_string();
-        let quorum: &[&str] = if self.member.is_some() { &[] } else { &["--standalone"] };
-        let args = [&["format", "-t", "4L6g3nShT-eMCtK--X86sw", "-c", config.as_str()], quorum, further].concat();
+        let quorum: &[&str] = if self.member.is_some() {
+            &[]
+        } else {
+            &["--standalone"]
+        };
+        let args = [
+            &[
+                "format",
+                "-t",
+                "4L6g3nShT-eMCtK--X86sw",
+                "-c",
+                config.as_str(),
+            ],
+            quorum,
+            further,
+        ]
+        .concat();
         match self.kind {
-            BrokerKind::Kafka => {
-                context.with_shared_jvm(|java| java.run_tool("kafka.tools.StorageTool", &args)).map(|_| ())
-            }
+            BrokerKind::Kafka => context
+                .with_shared_jvm(|java| java.run_tool("kafka.tools.StorageTool", &args))
+                .map(|_| ()),
             BrokerKind::Thalweg => {
                 let mut command = Command::new(self.binary()?);
                 run(command.arg("storage").args(&args), CLIENT_DEADLINE).map(|_| ())
@@ -298,8 +355,15 @@ impl LaunchConfig {
                     self.format_storage(context, &[])?;
                 }
                 let quick = [FAST_STARTUP_FLAGS, &["-Xmx512m"]].concat();
-                let mut command =
-                    java_command(&jars_dir()?, None, if self.uses_benchmark_flags { KAFKA_FLAGS } else { &quick });
+                let mut command = java_command(
+                    &jars_dir()?,
+                    None,
+                    if self.uses_benchmark_flags {
+                        KAFKA_FLAGS
+                    } else {
+                        &quick
+                    },
+                );
                 command.arg("kafka.Kafka").arg(&self.config);
                 command
             }
@@ -310,9 +374,14 @@ impl LaunchConfig {
 
     /// Prepends the wrapper command, if any, to `command`.
     fn wrap_command(&self, command: Command) -> Command {
-        let Some((first, rest)) = self.wrapper_command.split_first() else { return command };
+        let Some((first, rest)) = self.wrapper_command.split_first() else {
+            return command;
+        };
         let mut outer = Command::new(first);
-        outer.args(rest).arg(command.get_program()).args(command.get_args());
+        outer
+            .args(rest)
+            .arg(command.get_program())
+            .args(command.get_args());
         outer
     }
 
@@ -320,12 +389,14 @@ impl LaunchConfig {
     pub fn await_ready(&self, running: &ChildProcess) -> Result<String, TestError> {
         match self.kind {
             BrokerKind::Kafka => {
-                running.await_line(CLIENT_DEADLINE, |line| line.contains("Kafka Server started").then_some(()))?;
+                running.await_line(CLIENT_DEADLINE, |line| {
+                    line.contains("Kafka Server started").then_some(())
+                })?;
                 Ok(self.address())
             }
-            BrokerKind::Thalweg => {
-                running.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))
-            }
+            BrokerKind::Thalweg => running.await_line(CLIENT_DEADLINE, |line| {
+                line.strip_prefix("ready ").map(str::to_owned)
+            }),
         }
     }
 
@@ -334,16 +405,30 @@ impl LaunchConfig {
         let started = now();
         let child = self.launch(context)?;
         let address = self.await_ready(&child)?;
-        wire::api_versions(&mut wire::connect(&address)?).context(format!("first request to {address}"))?;
+        wire::api_versions(&mut wire::connect(&address)?)
+            .context(format!("first request to {address}"))?;
         let time_to_first_response = now() - started;
-        ensure(self.port == 0 || address.ends_with(&format!(":{}", self.port)), || {
-            format!("the broker is ready at {address}, but port {} was requested", self.port)
-        })?;
-        Ok(Node { kind: self.kind, address, child, time_to_first_response })
+        ensure(
+            self.port == 0 || address.ends_with(&format!(":{}", self.port)),
+            || {
+                format!(
+                    "the broker is ready at {address}, but port {} was requested",
+                    self.port
+                )
+            },
+        )?;
+        Ok(Node {
+            kind: self.kind,
+            address,
+            child,
+            time_to_first_response,
+        })
     }
 
     fn binary(&self) -> Result<PathBuf, TestError> {
-        self.binary.clone().map_or_else(external_tools::thalweg_binary, Ok)
+        self.binary
+            .clone()
+            .map_or_else(external_tools::thalweg_binary, Ok)
     }
 
     fn thalweg_command(&self) -> Result<Command, TestError> {
@@ -353,7 +438,11 @@ impl LaunchConfig {
             self.write_config()?;
             command.arg("--config").arg(&self.config);
         } else {
-            command.arg("--data").arg(&self.data).arg("--listen").arg(format!("127.0.0.1:{}", self.port));
+            command
+                .arg("--data")
+                .arg(&self.data)
+                .arg("--listen")
+                .arg(format!("127.0.0.1:{}", self.port));
             for (key, value) in &self.settings {
                 command.arg("--set").arg(format!("{key}={value}"));
             }
@@ -369,7 +458,9 @@ impl Node {
         let kind = self.kind;
         let status: ExitStatus = self.child.terminate(CLIENT_DEADLINE)?;
         let clean = status.success() || (kind == BrokerKind::Kafka && status.code() == Some(143));
-        ensure(clean, || format!("the broker exited with {status} after SIGTERM"))
+        ensure(clean, || {
+            format!("the broker exited with {status} after SIGTERM")
+        })
     }
 
     /// Kills the broker with SIGKILL.

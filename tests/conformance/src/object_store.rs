@@ -2,7 +2,9 @@
 
 use crate::error::{ErrorContext, TestError, ensure};
 use crate::external_tools::object_store_binaries;
-use crate::process::{CLIENT_DEADLINE, ChildProcess, CommandOutput, poll_until, run, run_unchecked};
+use crate::process::{
+    CLIENT_DEADLINE, ChildProcess, CommandOutput, poll_until, run, run_unchecked,
+};
 use std::path::Path;
 use std::process::Command;
 use test_util::ReservedPort;
@@ -66,16 +68,29 @@ impl ObjectStore {
             S3Server::Garage => garage_server(&binaries, dir, &address, reserve_port())?,
             S3Server::Minio => minio_server(&binaries, &address),
             S3Server::Rclone => rclone_server(&binaries, &address),
-            S3Server::SeaweedFs => seaweedfs_server(&binaries, port.address().port(), &mut reserve_port),
+            S3Server::SeaweedFs => {
+                seaweedfs_server(&binaries, port.address().port(), &mut reserve_port)
+            }
         };
-        let process = ChildProcess::start(command.current_dir(dir).env("HOME", dir), &dir.join("server.log"))?;
-        let store = ObjectStore { process, port, _internal_ports: internal_ports };
+        let process = ChildProcess::start(
+            command.current_dir(dir).env("HOME", dir),
+            &dir.join("server.log"),
+        )?;
+        let store = ObjectStore {
+            process,
+            port,
+            _internal_ports: internal_ports,
+        };
         if server == S3Server::Garage {
             store.set_up_garage(&binaries, dir)?;
         }
         store.retry_until_success(&mut store.request("PUT", ""))?;
         // A server may accept buckets before it has storage for objects.
-        store.retry_until_success(store.request("PUT", "/ready").args(["--data-binary", &"x".repeat(4_096)]))?;
+        store.retry_until_success(
+            store
+                .request("PUT", "/ready")
+                .args(["--data-binary", &"x".repeat(4_096)]),
+        )?;
         run(&mut store.request("DELETE", "/ready"), CLIENT_DEADLINE)?;
         Ok(store)
     }
@@ -101,7 +116,9 @@ impl ObjectStore {
             ("aws.access.key.id", ACCESS_KEY_ID),
             ("aws.secret.access.key", SECRET_KEY),
         ];
-        configs.map(|(name, value)| format!("rsm.config.storage.{name}={value}")).into()
+        configs
+            .map(|(name, value)| format!("rsm.config.storage.{name}={value}"))
+            .into()
     }
 
     /// Returns the number of objects in the bucket, up to 1,000.
@@ -118,9 +135,20 @@ impl ObjectStore {
     /// Returns a command that sends a signed request. `path` follows the bucket's URL.
     fn request(&self, method: &str, path: &str) -> Command {
         let mut curl = Command::new("curl");
-        curl.args(["-sSf", "-X", method, "-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]);
+        curl.args([
+            "-sSf",
+            "-X",
+            method,
+            "-H",
+            "x-amz-content-sha256: UNSIGNED-PAYLOAD",
+        ]);
         curl.args(["-H", "content-type: application/octet-stream"]);
-        curl.args(["--aws-sigv4", &format!("aws:amz:{REGION}:s3"), "--user", &format!("{ACCESS_KEY_ID}:{SECRET_KEY}")]);
+        curl.args([
+            "--aws-sigv4",
+            &format!("aws:amz:{REGION}:s3"),
+            "--user",
+            &format!("{ACCESS_KEY_ID}:{SECRET_KEY}"),
+        ]);
         curl.arg(format!("http://{}/{BUCKET}{path}", self.port.address()));
         curl
     }
@@ -129,8 +157,11 @@ impl ObjectStore {
     fn retry_until_success(&self, command: &mut Command) -> Result<CommandOutput, TestError> {
         let description = format!("{command:?} has not succeeded");
         let attempt = || {
-            ensure(!self.process.has_exited(), || format!("the object store exited: {}", self.process.output_text()))?;
-            Ok(Some(run_unchecked(command, CLIENT_DEADLINE)?).filter(|output| output.status.success()))
+            ensure(!self.process.has_exited(), || {
+                format!("the object store exited: {}", self.process.output_text())
+            })?;
+            Ok(Some(run_unchecked(command, CLIENT_DEADLINE)?)
+                .filter(|output| output.status.success()))
         };
         poll_until(CLIENT_DEADLINE, || description, attempt)
     }
@@ -140,7 +171,15 @@ impl ObjectStore {
         let run_garage = |args: &[&str]| self.retry_until_success(garage(binaries, dir).args(args));
         let node = run_garage(&["node", "id", "--quiet"])?.stdout_text();
         let id = node.split('@').next().unwrap_or_default();
-        run_garage(&["layout", "assign", "--zone", "test", "--capacity", "100G", id])?;
+        run_garage(&[
+            "layout",
+            "assign",
+            "--zone",
+            "test",
+            "--capacity",
+            "100G",
+            id,
+        ])?;
         run_garage(&["layout", "apply", "--version", "1"])?;
         run_garage(&["key", "import", "--yes", ACCESS_KEY_ID, SECRET_KEY])?;
         run_garage(&["key", "allow", "--create-bucket", ACCESS_KEY_ID]).map(drop)
@@ -153,7 +192,12 @@ fn garage(binaries: &Path, dir: &Path) -> Command {
     command
 }
 
-fn garage_server(binaries: &Path, dir: &Path, address: &str, rpc_port: u16) -> Result<Command, TestError> {
+fn garage_server(
+    binaries: &Path,
+    dir: &Path,
+    address: &str,
+    rpc_port: u16,
+) -> Result<Command, TestError> {
     let config = format!(
         "metadata_dir = 'metadata'\ndata_dir = 'data'\ndb_engine = 'sqlite'\nreplication_factor = 1\n\
          rpc_bind_addr = '127.0.0.1:{rpc_port}'\nrpc_public_addr = '127.0.0.1:{rpc_port}'\nrpc_secret = '{SECRET_KEY}'\n\
@@ -169,25 +213,53 @@ fn garage_server(binaries: &Path, dir: &Path, address: &str, rpc_port: u16) -> R
 fn minio_server(binaries: &Path, address: &str) -> Command {
     let mut command = Command::new(binaries.join("minio"));
     command.args(["server", "--address", address, "data"]);
-    command.envs([("MINIO_ROOT_USER", ACCESS_KEY_ID), ("MINIO_ROOT_PASSWORD", SECRET_KEY)]);
+    command.envs([
+        ("MINIO_ROOT_USER", ACCESS_KEY_ID),
+        ("MINIO_ROOT_PASSWORD", SECRET_KEY),
+    ]);
     command.envs([("MINIO_BROWSER", "off"), ("MINIO_UPDATE", "off")]);
     command
 }
 
 fn rclone_server(binaries: &Path, address: &str) -> Command {
     let mut command = Command::new(binaries.join("rclone"));
-    command.args(["serve", "s3", "--addr", address, "--auth-key", &format!("{ACCESS_KEY_ID},{SECRET_KEY}"), "data"]);
+    command.args([
+        "serve",
+        "s3",
+        "--addr",
+        address,
+        "--auth-key",
+        &format!("{ACCESS_KEY_ID},{SECRET_KEY}"),
+        "data",
+    ]);
     command
 }
 
 fn seaweedfs_server(binaries: &Path, port: u16, reserve_port: &mut dyn FnMut() -> u16) -> Command {
     let mut command = Command::new(binaries.join("weed"));
-    command.args(["server", "-dir=data", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-s3", &format!("-s3.port={port}")]);
-    command.args(["-s3.port.iceberg=0", "-master.volumeSizeLimitMB=256", "-volume.max=100"]);
+    command.args([
+        "server",
+        "-dir=data",
+        "-ip=127.0.0.1",
+        "-ip.bind=127.0.0.1",
+        "-s3",
+        &format!("-s3.port={port}"),
+    ]);
+    command.args([
+        "-s3.port.iceberg=0",
+        "-master.volumeSizeLimitMB=256",
+        "-volume.max=100",
+    ]);
     for name in ["master.port", "volume.port", "filer.port"] {
-        command.args([format!("-{name}={}", reserve_port()), format!("-{name}.grpc={}", reserve_port())]);
+        command.args([
+            format!("-{name}={}", reserve_port()),
+            format!("-{name}.grpc={}", reserve_port()),
+        ]);
     }
     command.arg(format!("-s3.port.grpc={}", reserve_port()));
-    command.envs([("AWS_ACCESS_KEY_ID", ACCESS_KEY_ID), ("AWS_SECRET_ACCESS_KEY", SECRET_KEY)]);
+    command.envs([
+        ("AWS_ACCESS_KEY_ID", ACCESS_KEY_ID),
+        ("AWS_SECRET_ACCESS_KEY", SECRET_KEY),
+    ]);
     command
 }

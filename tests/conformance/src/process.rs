@@ -27,7 +27,10 @@ const MAX_BUFFERED_LINES: usize = 200_000;
 const LINES_DROPPED_MARKER: &str = "failed to keep more lines of this process: see its log file";
 
 /// Returns the current time from the real clock, because the harness times and waits for real processes.
-#[expect(clippy::disallowed_methods, reason = "deadlines and measurements of real processes need the real clock")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "deadlines and measurements of real processes need the real clock"
+)]
 pub fn now() -> Instant {
     Instant::now()
 }
@@ -57,7 +60,11 @@ pub fn poll_until<T>(
 
 /// Spawns a named thread. `work` must return when the process that it watches exits.
 fn spawn_watcher_thread(name: &str, work: impl FnOnce() + Send + 'static) -> Result<(), TestError> {
-    std::thread::Builder::new().name(name.to_owned()).spawn(work).map(|_| ()).context("starting a thread")
+    std::thread::Builder::new()
+        .name(name.to_owned())
+        .spawn(work)
+        .map(|_| ())
+        .context("starting a thread")
 }
 
 /// The output of a finished process.
@@ -94,16 +101,25 @@ pub fn run(command: &mut Command, deadline: Duration) -> Result<CommandOutput, T
 }
 
 /// Like [`run`], but accepts any exit status.
-pub fn run_unchecked(command: &mut Command, deadline: Duration) -> Result<CommandOutput, TestError> {
+pub fn run_unchecked(
+    command: &mut Command,
+    deadline: Duration,
+) -> Result<CommandOutput, TestError> {
     let command_line = format_command(command);
-    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().context(&command_line)?;
+    let mut child = command
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .context(&command_line)?;
     let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
     let pid = child.id();
     let (send, receive) = sync_channel(1);
     spawn_watcher_thread("run", move || {
         let errors = std::thread::Builder::new().spawn(move || read_all(stderr));
         let stdout = read_all(stdout);
-        let stderr = errors.map(|thread| thread.join().unwrap_or_default()).unwrap_or_default();
+        let stderr = errors
+            .map(|thread| thread.join().unwrap_or_default())
+            .unwrap_or_default();
         // The receiver may have timed out, in which case the result is not needed.
         drop(send.send((child.wait(), stdout, stderr)));
     })?;
@@ -116,13 +132,17 @@ pub fn run_unchecked(command: &mut Command, deadline: Duration) -> Result<Comman
         Err(RecvTimeoutError::Timeout) => {
             send_signal(pid, Signal::KILL)?;
             let output = receive.recv_timeout(OUTPUT_DRAIN_TIMEOUT);
-            let output = output.map(|(_, stdout, stderr)| [stderr, stdout].concat()).unwrap_or_default();
+            let output = output
+                .map(|(_, stdout, stderr)| [stderr, stdout].concat())
+                .unwrap_or_default();
             fail(format!(
                 "{command_line}: not done after {deadline:?}; output: {}",
                 last_lines(&String::from_utf8_lossy(&output))
             ))
         }
-        Err(RecvTimeoutError::Disconnected) => fail(format!("{command_line}: the watcher thread died")),
+        Err(RecvTimeoutError::Disconnected) => {
+            fail(format!("{command_line}: the watcher thread died"))
+        }
     }
 }
 
@@ -138,9 +158,17 @@ fn read_all(from: Option<impl Read>) -> Vec<u8> {
 /// Formats a command as it would be typed.
 fn format_command(command: &Command) -> String {
     let mut words = vec![command.get_program().to_string_lossy().into_owned()];
-    words.extend(command.get_args().map(|arg| arg.to_string_lossy().into_owned()));
+    words.extend(
+        command
+            .get_args()
+            .map(|arg| arg.to_string_lossy().into_owned()),
+    );
     let text = words.join(" ");
-    if text.len() > 400 { format!("{}...", text.chars().take(400).collect::<String>()) } else { text }
+    if text.len() > 400 {
+        format!("{}...", text.chars().take(400).collect::<String>())
+    } else {
+        text
+    }
 }
 
 /// Returns the last few lines, for error messages.
@@ -153,7 +181,8 @@ pub fn last_lines(text: &str) -> String {
 pub fn send_signal(pid: u32, signal: Signal) -> Result<(), TestError> {
     let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);
     let pid = pid.ok_or_else(|| TestError::Failed("invalid process ID".to_owned()))?;
-    kill_process(pid, signal).map_err(|error| TestError::Failed(format!("signalling {pid:?}: {error}")))
+    kill_process(pid, signal)
+        .map_err(|error| TestError::Failed(format!("signalling {pid:?}: {error}")))
 }
 
 /// Waits for the exit of a process that has been killed or has closed its outputs.
@@ -196,10 +225,26 @@ impl ChildProcess {
     /// Starts the process. Both output streams are also appended to `log`.
     pub fn start(command: &mut Command, log: &Path) -> Result<ChildProcess, TestError> {
         let name = format_command(command);
-        let mut child =
-            command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().context(&name)?;
-        let output = Arc::new((Mutex::new(CapturedOutput { lines: Vec::new(), open: 2 }), Condvar::new()));
-        let file = Arc::new(Mutex::new(File::options().create(true).append(true).open(log).context(log.display())?));
+        let mut child = command
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .context(&name)?;
+        let output = Arc::new((
+            Mutex::new(CapturedOutput {
+                lines: Vec::new(),
+                open: 2,
+            }),
+            Condvar::new(),
+        ));
+        let file = Arc::new(Mutex::new(
+            File::options()
+                .create(true)
+                .append(true)
+                .open(log)
+                .context(log.display())?,
+        ));
         if let Some(stdout) = child.stdout.take() {
             let (output, file) = (Arc::clone(&output), Arc::clone(&file));
             spawn_watcher_thread("stdout", move || collect_lines(stdout, &output, &file))?;
@@ -208,7 +253,11 @@ impl ChildProcess {
             let (output, file) = (Arc::clone(&output), file);
             spawn_watcher_thread("stderr", move || collect_lines(stderr, &output, &file))?;
         }
-        Ok(ChildProcess { child, name, output })
+        Ok(ChildProcess {
+            child,
+            name,
+            output,
+        })
     }
 
     /// Returns the process ID.
@@ -217,23 +266,41 @@ impl ChildProcess {
     }
 
     /// Waits for the first output line, past or future, for which `pick` returns a value.
-    pub fn await_line<T>(&self, deadline: Duration, pick: impl Fn(&str) -> Option<T>) -> Result<T, TestError> {
+    pub fn await_line<T>(
+        &self,
+        deadline: Duration,
+        pick: impl Fn(&str) -> Option<T>,
+    ) -> Result<T, TestError> {
         let until = now() + deadline;
         let (mutex, changed) = &*self.output;
         let mut output = mutex.lock().unwrap_or_else(PoisonError::into_inner);
         let mut seen = 0;
         loop {
-            if let Some(found) = output.lines[seen.min(output.lines.len())..].iter().find_map(|line| pick(line)) {
+            if let Some(found) = output.lines[seen.min(output.lines.len())..]
+                .iter()
+                .find_map(|line| pick(line))
+            {
                 return Ok(found);
             }
             seen = output.lines.len();
             let left = until.saturating_duration_since(now());
             if output.is_closed() || left.is_zero() {
-                let reason = if output.is_closed() { "ended" } else { "timed out waiting for the expected output" };
+                let reason = if output.is_closed() {
+                    "ended"
+                } else {
+                    "timed out waiting for the expected output"
+                };
                 let output_text = output.lines.join("\n");
-                return fail(format!("{}: {reason}; output: {}", self.name, last_lines(&output_text)));
+                return fail(format!(
+                    "{}: {reason}; output: {}",
+                    self.name,
+                    last_lines(&output_text)
+                ));
             }
-            output = changed.wait_timeout(output, left).unwrap_or_else(PoisonError::into_inner).0;
+            output = changed
+                .wait_timeout(output, left)
+                .unwrap_or_else(PoisonError::into_inner)
+                .0;
         }
     }
 
@@ -248,18 +315,30 @@ impl ChildProcess {
             if output.lines.len() > from || output.is_closed() || left.is_zero() {
                 return output.lines.get(from..).unwrap_or_default().to_vec();
             }
-            output = changed.wait_timeout(output, left).unwrap_or_else(PoisonError::into_inner).0;
+            output = changed
+                .wait_timeout(output, left)
+                .unwrap_or_else(PoisonError::into_inner)
+                .0;
         }
     }
 
     /// Returns all output so far.
     pub fn output_text(&self) -> String {
-        self.output.0.lock().unwrap_or_else(PoisonError::into_inner).lines.join("\n")
+        self.output
+            .0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .lines
+            .join("\n")
     }
 
     /// Returns whether both output streams have closed, as they do on exit.
     pub fn has_exited(&self) -> bool {
-        self.output.0.lock().unwrap_or_else(PoisonError::into_inner).is_closed()
+        self.output
+            .0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .is_closed()
     }
 
     /// Sends SIGTERM without waiting.
@@ -302,7 +381,10 @@ impl ChildProcess {
                     last_lines(&output_text)
                 ));
             }
-            output = changed.wait_timeout(output, left).unwrap_or_else(PoisonError::into_inner).0;
+            output = changed
+                .wait_timeout(output, left)
+                .unwrap_or_else(PoisonError::into_inner)
+                .0;
         }
         Ok(())
     }
@@ -318,7 +400,11 @@ impl ChildProcess {
     }
 
     /// Like [`ChildProcess::terminate`], with another signal.
-    pub fn terminate_with(mut self, which: Signal, deadline: Duration) -> Result<ExitStatus, TestError> {
+    pub fn terminate_with(
+        mut self,
+        which: Signal,
+        deadline: Duration,
+    ) -> Result<ExitStatus, TestError> {
         send_signal(self.child.id(), which)?;
         self.await_exit(deadline)?;
         reap(&mut self.child)
@@ -363,7 +449,9 @@ pub fn anon_rss_kib(pid: u32) -> Result<u64, TestError> {
     let path = format!("/proc/{pid}/status");
     let text = std::fs::read_to_string(&path).context(&path)?;
     let line = text.lines().find_map(|line| line.strip_prefix("RssAnon:"));
-    let value = line.and_then(|line| line.split_whitespace().next()).and_then(|value| value.parse().ok());
+    let value = line
+        .and_then(|line| line.split_whitespace().next())
+        .and_then(|value| value.parse().ok());
     value.ok_or_else(|| TestError::Failed(format!("{path} has no RssAnon")))
 }
 
@@ -374,9 +462,16 @@ pub fn cpu_seconds(pid: u32) -> Result<f64, TestError> {
     let path = format!("/proc/{pid}/stat");
     let text = std::fs::read_to_string(&path).context(&path)?;
     // The name is in parentheses and may contain any character.
-    let fields = text.rsplit_once(')').map_or("", |(_, fields)| fields).split_whitespace().skip(11).take(2);
+    let fields = text
+        .rsplit_once(')')
+        .map_or("", |(_, fields)| fields)
+        .split_whitespace()
+        .skip(11)
+        .take(2);
     let ticks: Option<f64> = fields.map(|field| field.parse::<f64>().ok()).sum();
-    ticks.map(|ticks| ticks / TICKS_PER_SECOND).ok_or_else(|| TestError::Failed(format!("{path} has no CPU times")))
+    ticks
+        .map(|ticks| ticks / TICKS_PER_SECOND)
+        .ok_or_else(|| TestError::Failed(format!("{path} has no CPU times")))
 }
 
 #[cfg(test)]
@@ -394,27 +489,35 @@ mod tests {
 
     #[test]
     fn failing_command_reports_its_output() {
-        let Err(TestError::Failed(reason)) =
-            run(&mut shell_command("echo said; echo why >&2; exit 3"), Duration::from_secs(20))
-        else {
+        let Err(TestError::Failed(reason)) = run(
+            &mut shell_command("echo said; echo why >&2; exit 3"),
+            Duration::from_secs(20),
+        ) else {
             panic!("exit status 3 should be a failure")
         };
-        assert!(reason.contains("why") && reason.contains("said"), "{reason}");
+        assert!(
+            reason.contains("why") && reason.contains("said"),
+            "{reason}"
+        );
     }
 
     #[test]
     fn large_output_on_both_pipes_does_not_block() {
         let script = "head -c 300000 /dev/zero >&2; head -c 300000 /dev/zero";
-        let output =
-            run_unchecked(&mut shell_command(script), Duration::from_secs(20)).expect("the command should finish");
-        assert_eq!((output.stdout.len(), output.stderr.len()), (300_000, 300_000));
+        let output = run_unchecked(&mut shell_command(script), Duration::from_secs(20))
+            .expect("the command should finish");
+        assert_eq!(
+            (output.stdout.len(), output.stderr.len()),
+            (300_000, 300_000)
+        );
     }
 
     #[test]
     fn missed_deadline_kills_process_and_fails() {
-        let Err(TestError::Failed(reason)) =
-            run(&mut shell_command("exec cat /dev/zero >/dev/null"), Duration::from_millis(50))
-        else {
+        let Err(TestError::Failed(reason)) = run(
+            &mut shell_command("exec cat /dev/zero >/dev/null"),
+            Duration::from_millis(50),
+        ) else {
             panic!("the command should time out")
         };
         assert!(reason.contains("not done"), "{reason}");
@@ -422,10 +525,16 @@ mod tests {
 
     #[test]
     fn output_beyond_line_limit_is_replaced_by_marker_line() {
-        let log = std::env::temp_dir().join(format!("conformance-lines-{}.log", std::process::id()));
-        let running = ChildProcess::start(&mut shell_command(&format!("seq {}", MAX_BUFFERED_LINES + 5)), &log)
-            .expect("the process should start");
-        running.await_exit(Duration::from_secs(120)).expect("the command should finish");
+        let log =
+            std::env::temp_dir().join(format!("conformance-lines-{}.log", std::process::id()));
+        let running = ChildProcess::start(
+            &mut shell_command(&format!("seq {}", MAX_BUFFERED_LINES + 5)),
+            &log,
+        )
+        .expect("the process should start");
+        running
+            .await_exit(Duration::from_secs(120))
+            .expect("the command should finish");
         assert_eq!(
             running.lines_from(MAX_BUFFERED_LINES - 1, Duration::ZERO),
             [&MAX_BUFFERED_LINES.to_string(), LINES_DROPPED_MARKER]
@@ -436,11 +545,25 @@ mod tests {
     #[test]
     fn await_line_fails_if_process_exits_without_printing_the_line() {
         let log = std::env::temp_dir().join(format!("conformance-{}.log", std::process::id()));
-        let running = ChildProcess::start(&mut shell_command("echo one; echo ready x:1; exec cat"), &log)
-            .expect("the process should start");
-        let found = running.await_line(Duration::from_secs(20), |line| line.strip_prefix("ready ").map(str::to_owned));
-        assert_eq!(found.expect("the process should print its ready line"), "x:1");
-        assert!(running.await_line(Duration::from_secs(20), |line| line.strip_prefix("never").map(str::len)).is_err());
+        let running = ChildProcess::start(
+            &mut shell_command("echo one; echo ready x:1; exec cat"),
+            &log,
+        )
+        .expect("the process should start");
+        let found = running.await_line(Duration::from_secs(20), |line| {
+            line.strip_prefix("ready ").map(str::to_owned)
+        });
+        assert_eq!(
+            found.expect("the process should print its ready line"),
+            "x:1"
+        );
+        assert!(
+            running
+                .await_line(Duration::from_secs(20), |line| line
+                    .strip_prefix("never")
+                    .map(str::len))
+                .is_err()
+        );
         std::fs::remove_file(log).expect("the log file should exist");
     }
 }

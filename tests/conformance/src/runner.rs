@@ -23,14 +23,24 @@ struct ScenarioTotals {
 
 /// Returns the scenarios whose names contain one of `words`, or all if there are none. Each leading `--skip WORD`
 /// excludes the scenarios whose names contain `WORD`.
-pub fn select_scenarios<S: Copy>(all: &[(&'static str, S)], words: &[String]) -> Vec<(&'static str, S)> {
+pub fn select_scenarios<S: Copy>(
+    all: &[(&'static str, S)],
+    words: &[String],
+) -> Vec<(&'static str, S)> {
     if let [flag, skipped, words @ ..] = words
         && flag == "--skip"
     {
-        return select_scenarios(all, words).into_iter().filter(|(name, _)| !name.contains(skipped.as_str())).collect();
+        return select_scenarios(all, words)
+            .into_iter()
+            .filter(|(name, _)| !name.contains(skipped.as_str()))
+            .collect();
     }
-    let is_chosen = |name: &str| words.is_empty() || words.iter().any(|word| name.contains(word.as_str()));
-    all.iter().filter(|(name, _)| is_chosen(name)).copied().collect()
+    let is_chosen =
+        |name: &str| words.is_empty() || words.iter().any(|word| name.contains(word.as_str()));
+    all.iter()
+        .filter(|(name, _)| is_chosen(name))
+        .copied()
+        .collect()
 }
 
 /// A directory through which parallel test processes divide the scenarios among themselves. A process claims a scenario
@@ -48,7 +58,10 @@ impl ScenarioClaimDir {
         match File::create_new(self.0.join(name)) {
             Ok(_) => Ok(true),
             Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(false),
-            Err(error) => Err(TestError::from(error).context(format!("claiming {name} in {}", self.0.display()))),
+            Err(error) => {
+                Err(TestError::from(error)
+                    .context(format!("claiming {name} in {}", self.0.display())))
+            }
         }
     }
 }
@@ -73,17 +86,37 @@ pub fn run<S: Copy>(
         tally.report_result(&context, &ended, (now() - started).as_secs_f64());
     }
     rig.close();
-    tally.failed.iter().for_each(|name| println!("failed: {name}"));
-    let word = if tally.failed.is_empty() { "ok" } else { "FAILED" };
-    println!("test result: {word}. {} passed; {} failed; {} ignored", tally.passed, tally.failed.len(), tally.skipped);
+    tally
+        .failed
+        .iter()
+        .for_each(|name| println!("failed: {name}"));
+    let word = if tally.failed.is_empty() {
+        "ok"
+    } else {
+        "FAILED"
+    };
+    println!(
+        "test result: {word}. {} passed; {} failed; {} ignored",
+        tally.passed,
+        tally.failed.len(),
+        tally.skipped
+    );
     Ok(tally.failed.is_empty())
 }
 
 impl ScenarioTotals {
-    fn report_result(&mut self, context: &ScenarioContext<'_>, ended: &Result<(), TestError>, seconds: f64) {
+    fn report_result(
+        &mut self,
+        context: &ScenarioContext<'_>,
+        ended: &Result<(), TestError>,
+        seconds: f64,
+    ) {
         let name = context.name;
         for (part, reason) in context.skipped_parts.borrow().iter() {
-            println!("test {name}::{part} ... ignored, {}", reason.replace('\n', " "));
+            println!(
+                "test {name}::{part} ... ignored, {}",
+                reason.replace('\n', " ")
+            );
             self.skipped += 1;
         }
         match ended {
@@ -96,7 +129,10 @@ impl ScenarioTotals {
                 self.skipped += 1;
             }
             Err(TestError::Failed(reason)) => {
-                println!("test {name} ... FAILED ({seconds:.1} s): {reason}\n    its files: {}", context.dir.display());
+                println!(
+                    "test {name} ... FAILED ({seconds:.1} s): {reason}\n    its files: {}",
+                    context.dir.display()
+                );
                 self.failed.push(name);
                 return;
             }
@@ -114,16 +150,33 @@ mod tests {
     fn scenario_is_claimed_by_only_one_process() {
         let dir = test_util::TempDir::new("shared-scenarios");
         let share = || ScenarioClaimDir::from_dir(&dir.display().to_string());
-        let take = |share: ScenarioClaimDir, name| share.try_claim(name).expect("the directory should exist");
+        let take = |share: ScenarioClaimDir, name| {
+            share.try_claim(name).expect("the directory should exist")
+        };
         assert!(take(share(), "a") && !take(share(), "a") && take(share(), "b"));
-        assert!(ScenarioClaimDir::from_dir("no such folder").try_claim("a").is_err());
+        assert!(
+            ScenarioClaimDir::from_dir("no such folder")
+                .try_claim("a")
+                .is_err()
+        );
     }
 
     #[test]
     fn scenarios_are_selected_by_substring() {
-        let all = [("kill_9_under_load", 1), ("codec_gzip", 2), ("codec_zstd", 3)];
-        let select =
-            |words: &[&str]| select_scenarios(&all, &words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>());
+        let all = [
+            ("kill_9_under_load", 1),
+            ("codec_gzip", 2),
+            ("codec_zstd", 3),
+        ];
+        let select = |words: &[&str]| {
+            select_scenarios(
+                &all,
+                &words
+                    .iter()
+                    .map(|word| (*word).to_owned())
+                    .collect::<Vec<_>>(),
+            )
+        };
         assert_eq!(select(&[]), all);
         assert_eq!(select(&["kill_9", "zstd"]), [all[0], all[2]]);
         assert_eq!(select(&["none"]), []);

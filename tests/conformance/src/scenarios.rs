@@ -90,8 +90,9 @@ pub(crate) const ENGINE_SCENARIOS: &[(&str, Scenario)] = &[
 ];
 
 /// The only scenario of `cargo xtask engines` that is cheap enough for [`ALL_SCENARIOS`].
-const CONNECT_FILE_SCENARIO: (&str, Scenario) =
-    ("the_guide_works_with_connect_files", |context| guide::engines::CONNECT_FILE.run(context));
+const CONNECT_FILE_SCENARIO: (&str, Scenario) = ("the_guide_works_with_connect_files", |context| {
+    guide::engines::CONNECT_FILE.run(context)
+});
 
 /// The scenarios of `cargo xtask mirroring`. They are not among [`ALL_SCENARIOS`], because they start many JVMs.
 #[rustfmt::skip]
@@ -113,7 +114,9 @@ pub(crate) const MIRRORING_SCENARIOS: &[(&str, Scenario)] = &[
 
 /// The only scenario of `cargo xtask mirroring` that is also in [`ALL_SCENARIOS`].
 const SINGLE_NODE_MIRROR_SCENARIO: (&str, Scenario) =
-    ("mirror_of_one_kafka_node_is_promoted", |context| mirroring::promotion(context, V4_4, 1));
+    ("mirror_of_one_kafka_node_is_promoted", |context| {
+        mirroring::promotion(context, V4_4, 1)
+    });
 
 /// All scenarios by name, in execution order.
 #[rustfmt::skip]

@@ -37,8 +37,14 @@ const STABLE_OUTPUT_COUNT: usize = 20;
 const CURRENT_RUN_MIN_TIMESTAMP_MS: u64 = 1_701_000_000_000;
 
 /// The files in `tests/conformance/table` that contain the test cases, in execution order.
-pub(crate) const TABLE_FILES: &[&str] =
-    &["topics.txt", "produce.txt", "consume.txt", "groups.txt", "transactions.txt", "shares.txt"];
+pub(crate) const TABLE_FILES: &[&str] = &[
+    "topics.txt",
+    "produce.txt",
+    "consume.txt",
+    "groups.txt",
+    "transactions.txt",
+    "shares.txt",
+];
 
 /// A command or check, with its expected output.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,7 +91,10 @@ pub(crate) struct TargetNodes {
 
 impl TargetNodes {
     pub(crate) fn single_node(data: &Path) -> TargetNodes {
-        TargetNodes { data: data.to_owned(), other_addresses: Vec::new() }
+        TargetNodes {
+            data: data.to_owned(),
+            other_addresses: Vec::new(),
+        }
     }
 
     /// Sets the replication factor of a `create` command in a multi-node cluster, so that the topic has a replica on
@@ -108,7 +117,9 @@ impl TargetNodes {
         let fully_replicated = format!(" replicas={0} isr={0}", 1 + self.other_addresses.len());
         match line.split_once(" leader=") {
             Some((partition, rest))
-                if !self.other_addresses.is_empty() && rest.ends_with(&fully_replicated) && !rest.starts_with('-') =>
+                if !self.other_addresses.is_empty()
+                    && rest.ends_with(&fully_replicated)
+                    && !rest.starts_with('-') =>
             {
                 format!("{partition} leader=1 replicas=1 isr=1")
             }
@@ -133,8 +144,14 @@ pub(crate) fn parse(text: &str) -> Result<Vec<ScenarioRow>, TestError> {
             });
             continue;
         }
-        let Some(row) = rows.last_mut() else { return fail(format!("`{line}` appears before the first row")) };
-        let step = |kind, command: &str| Step { kind, command: command.to_owned(), expected: Vec::new() };
+        let Some(row) = rows.last_mut() else {
+            return fail(format!("`{line}` appears before the first row"));
+        };
+        let step = |kind, command: &str| Step {
+            kind,
+            command: command.to_owned(),
+            expected: Vec::new(),
+        };
         if let Some(command) = line.strip_prefix(">? ") {
             row.steps.push(step(StepKind::RetryUntilMatch, command));
         } else if let Some(command) = line.strip_prefix("> ") {
@@ -149,7 +166,10 @@ pub(crate) fn parse(text: &str) -> Result<Vec<ScenarioRow>, TestError> {
             row.is_cross_client = true;
         } else if let Some(families) = line.strip_prefix("also ") {
             row.extra_clients = families.split(' ').map(str::to_owned).collect();
-        } else if let Some((client, reason)) = line.strip_prefix("- ").and_then(|limit| limit.split_once(": ")) {
+        } else if let Some((client, reason)) = line
+            .strip_prefix("- ")
+            .and_then(|limit| limit.split_once(": "))
+        {
             row.limits.push((client.to_owned(), reason.to_owned()));
         } else {
             return fail(format!("row {}: unrecognized line `{line}`", row.name));
@@ -169,7 +189,11 @@ pub(crate) fn serialize_rows(rows: &[ScenarioRow]) -> String {
         if !row.extra_clients.is_empty() {
             out.push_str(&format!("also {}\n", row.extra_clients.join(" ")));
         }
-        out.extend(row.limits.iter().map(|(client, reason)| format!("- {client}: {reason}\n")));
+        out.extend(
+            row.limits
+                .iter()
+                .map(|(client, reason)| format!("- {client}: {reason}\n")),
+        );
         for step in &row.steps {
             let prefix = match step.kind {
                 StepKind::Once => ">",
@@ -192,7 +216,10 @@ impl ScenarioRow {
     /// Returns why `client` skips this test case, if it does. `client` is a client library name or a `reader<writer`
     /// pair of names.
     pub(crate) fn skip_reason(&self, client: &str) -> Option<&str> {
-        self.limits.iter().find(|(limited, _)| limited == client).map(|(_, reason)| reason.as_str())
+        self.limits
+            .iter()
+            .find(|(limited, _)| limited == client)
+            .map(|(_, reason)| reason.as_str())
     }
 
     /// Returns the name of this test case's topic for the given client library. The name replaces `$t` in the commands.
@@ -211,7 +238,11 @@ impl ScenarioRow {
     }
 
     /// Like [`ScenarioRow::run`], but records the actual output as the expectation.
-    pub(crate) fn record_expectations(&mut self, peer: &mut TablePeer, site: &TargetNodes) -> Result<(), TestError> {
+    pub(crate) fn record_expectations(
+        &mut self,
+        peer: &mut TablePeer,
+        site: &TargetNodes,
+    ) -> Result<(), TestError> {
         let family = peer.client_library.to_owned();
         for at in 0..self.steps.len() {
             if self.steps[at].kind == StepKind::Check {
@@ -219,10 +250,23 @@ impl ScenarioRow {
             }
             // Treat the output of a retried step as final once it has been the same several times in a row.
             let mut same = 0;
-            while same < if self.steps[at].kind == StepKind::RetryUntilMatch { STABLE_OUTPUT_COUNT } else { 1 } {
-                let once = Step { kind: StepKind::Once, ..self.steps[at].clone() };
+            while same
+                < if self.steps[at].kind == StepKind::RetryUntilMatch {
+                    STABLE_OUTPUT_COUNT
+                } else {
+                    1
+                }
+            {
+                let once = Step {
+                    kind: StepKind::Once,
+                    ..self.steps[at].clone()
+                };
                 let actual = self.run_step(&once, peer, &family, site)?;
-                same = if actual == self.steps[at].expected { same + 1 } else { 1 };
+                same = if actual == self.steps[at].expected {
+                    same + 1
+                } else {
+                    1
+                };
                 self.steps[at].expected = actual;
             }
         }
@@ -237,7 +281,11 @@ impl ScenarioRow {
         writer: &str,
         site: &TargetNodes,
     ) -> Result<(), TestError> {
-        for step in self.steps.iter().filter(|step| step.command.starts_with("digest ")) {
+        for step in self
+            .steps
+            .iter()
+            .filter(|step| step.command.starts_with("digest "))
+        {
             let actual = self.run_step(step, reader, writer, site)?;
             ensure(actual == step.expected, || describe_mismatch(step, &actual))?;
         }
@@ -253,18 +301,28 @@ impl ScenarioRow {
     ) -> Result<Vec<String>, TestError> {
         let topic = self.topic(family);
         let group = format!("{topic}-group");
-        let command = site.with_replication_factor(step.command.replace("$t", &topic).replace("$g", &group));
+        let command =
+            site.with_replication_factor(step.command.replace("$t", &topic).replace("$g", &group));
         let until = now() + STEP_RETRY_TIMEOUT;
         loop {
             let actual = match step.kind {
-                StepKind::Check => check_stored_batches(&command, &site.data).map(|()| Vec::new())?,
+                StepKind::Check => {
+                    check_stored_batches(&command, &site.data).map(|()| Vec::new())?
+                }
                 _ => peer.run_command(&command)?,
             };
             if actual == ["created"] {
-                await_leaders(&command, [&peer.address].into_iter().chain(&site.other_addresses))?;
+                await_leaders(
+                    &command,
+                    [&peer.address].into_iter().chain(&site.other_addresses),
+                )?;
             }
-            let nameless = actual.iter().map(|line| line.replace(&group, "$g").replace(&topic, "$t"));
-            let actual: Vec<String> = nameless.map(|line| site.normalize_line(normalize_timestamps(&line))).collect();
+            let nameless = actual
+                .iter()
+                .map(|line| line.replace(&group, "$g").replace(&topic, "$t"));
+            let actual: Vec<String> = nameless
+                .map(|line| site.normalize_line(normalize_timestamps(&line)))
+                .collect();
             if step.kind != StepKind::RetryUntilMatch || actual == step.expected || now() > until {
                 return Ok(actual);
             }
@@ -275,32 +333,60 @@ impl ScenarioRow {
 /// Waits until all partitions of a new topic have a leader. Partitions become available one at a time. If an idempotent
 /// producer's first batch arrives before its partition is ready, Kafka may accept the second batch and then reject
 /// every retry of the first.
-pub(crate) fn await_leaders<'a>(create: &str, nodes: impl IntoIterator<Item = &'a String>) -> Result<(), TestError> {
+pub(crate) fn await_leaders<'a>(
+    create: &str,
+    nodes: impl IntoIterator<Item = &'a String>,
+) -> Result<(), TestError> {
     let until = now() + STEP_RETRY_TIMEOUT;
     let mut words = create.split(' ').skip(1);
-    let (topic, count) = (words.next().unwrap_or_default(), words.next().and_then(|count| count.parse().ok()));
-    let mut streams = nodes.into_iter().map(|node| wire::connect(node)).collect::<Result<Vec<_>, _>>()?;
+    let (topic, count) = (
+        words.next().unwrap_or_default(),
+        words.next().and_then(|count| count.parse().ok()),
+    );
+    let mut streams = nodes
+        .into_iter()
+        .map(|node| wire::connect(node))
+        .collect::<Result<Vec<_>, _>>()?;
     for partition in 0..count.unwrap_or(0) {
         for at in (0..streams.len()).cycle() {
             if wire::is_leader(&mut streams[at], topic, partition)? {
                 break;
             }
-            ensure(now() < until, || format!("{topic}-{partition} has no leader"))?;
+            ensure(now() < until, || {
+                format!("{topic}-{partition} has no leader")
+            })?;
         }
     }
     Ok(())
 }
 
 fn describe_mismatch(step: &Step, actual: &[String]) -> String {
-    let at = actual.iter().zip(&step.expected).position(|(one, other)| one != other);
+    let at = actual
+        .iter()
+        .zip(&step.expected)
+        .position(|(one, other)| one != other);
     let at = at.unwrap_or(actual.len().min(step.expected.len()));
-    let line = |lines: &[String]| lines.get(at).map_or("nothing".to_owned(), |line| format!("`{line}`"));
-    format!("`{}`, line {}: {} where {} is expected", step.command, at + 1, line(actual), line(&step.expected))
+    let line = |lines: &[String]| {
+        lines
+            .get(at)
+            .map_or("nothing".to_owned(), |line| format!("`{line}`"))
+    };
+    format!(
+        "`{}`, line {}: {} where {} is expected",
+        step.command,
+        at + 1,
+        line(actual),
+        line(&step.expected)
+    )
 }
 
 /// The errors for a producer that was fenced or timed out. Which one a client reports depends on the request that it
 /// sent first.
-const FENCING_ERRORS: [&str; 3] = ["error PRODUCER_FENCED", "error INVALID_PRODUCER_EPOCH", "error INVALID_TXN_STATE"];
+const FENCING_ERRORS: [&str; 3] = [
+    "error PRODUCER_FENCED",
+    "error INVALID_PRODUCER_EPOCH",
+    "error INVALID_TXN_STATE",
+];
 
 /// Normalizes the parts of an output line that vary between runs. A timestamp from the current run becomes `now`, and
 /// the equivalent producer fencing errors are all mapped to one of them.
@@ -308,7 +394,9 @@ fn normalize_timestamps(line: &str) -> String {
     if FENCING_ERRORS.contains(&line) {
         return FENCING_ERRORS[0].to_owned();
     }
-    let Some((before, rest)) = line.split_once(" ts=") else { return line.to_owned() };
+    let Some((before, rest)) = line.split_once(" ts=") else {
+        return line.to_owned();
+    };
     let end = rest.find(' ').unwrap_or(rest.len());
     match rest[..end].parse::<u64>() {
         Ok(ms) if ms >= CURRENT_RUN_MIN_TIMESTAMP_MS => format!("{before} ts=now{}", &rest[end..]),
@@ -329,18 +417,25 @@ fn check_stored_batches(command: &str, data: &Path) -> Result<(), TestError> {
             for partition in 0..partitions.parse::<u32>().unwrap_or(0) {
                 found.extend(read_batch_codecs(data, topic, partition)?);
             }
-            let matches = found.contains(&codec) && found.iter().all(|one| *one == codec || *one == "none");
-            ensure(matches, || format!("`{command}`: the batches are stored as {found:?}"))
+            let matches =
+                found.contains(&codec) && found.iter().all(|one| *one == codec || *one == "none");
+            ensure(matches, || {
+                format!("`{command}`: the batches are stored as {found:?}")
+            })
         }
         ["batches", topic, partition, max] => {
             let count = read_first_segment_batches(data, topic, partition)?.len();
             let matches = (1..=max.parse().unwrap_or(0)).contains(&count);
-            ensure(matches, || format!("`{command}`: there are {count} batches"))
+            ensure(matches, || {
+                format!("`{command}`: there are {count} batches")
+            })
         }
         ["idempotent", topic, partition, expected @ ("yes" | "no")] => {
             let batches = read_first_segment_batches(data, topic, partition)?;
-            let matches =
-                !batches.is_empty() && batches.iter().all(|batch| batch.has_producer() == (expected == "yes"));
+            let matches = !batches.is_empty()
+                && batches
+                    .iter()
+                    .all(|batch| batch.has_producer() == (expected == "yes"));
             ensure(matches, || format!("`{command}`: {batches:?}"))
         }
         _ => fail(format!("`{command}` is not a known check")),
@@ -348,16 +443,30 @@ fn check_stored_batches(command: &str, data: &Path) -> Result<(), TestError> {
 }
 
 /// Returns the codec of each batch in a partition's first segment.
-fn read_batch_codecs(data: &Path, topic: &str, partition: impl Display) -> Result<Vec<&'static str>, TestError> {
+fn read_batch_codecs(
+    data: &Path,
+    topic: &str,
+    partition: impl Display,
+) -> Result<Vec<&'static str>, TestError> {
     const CODEC_NAMES: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
     let batches = read_first_segment_batches(data, topic, partition)?;
-    Ok(batches.iter().map(|batch| CODEC_NAMES.get(batch.codec()).copied().unwrap_or("?")).collect())
+    Ok(batches
+        .iter()
+        .map(|batch| CODEC_NAMES.get(batch.codec()).copied().unwrap_or("?"))
+        .collect())
 }
 
 /// Returns the batches in a partition's first segment.
-fn read_first_segment_batches(data: &Path, topic: &str, partition: impl Display) -> Result<Vec<Batch>, TestError> {
-    let path = data.join(format!("{topic}-{partition}")).join("00000000000000000000.log");
-    let bytes = std::fs::read(&path).map_err(|error| TestError::Failed(format!("{}: {error}", path.display())))?;
+fn read_first_segment_batches(
+    data: &Path,
+    topic: &str,
+    partition: impl Display,
+) -> Result<Vec<Batch>, TestError> {
+    let path = data
+        .join(format!("{topic}-{partition}"))
+        .join("00000000000000000000.log");
+    let bytes = std::fs::read(&path)
+        .map_err(|error| TestError::Failed(format!("{}: {error}", path.display())))?;
     Ok(conformance::batches::split_batches(&bytes).0)
 }
 
@@ -370,12 +479,27 @@ mod tests {
     #[test]
     fn table_round_trips_through_parse_and_write() {
         let rows = parse(SAMPLE_TABLE).expect("well-formed");
-        assert_eq!((rows.len(), rows[0].required_api_key, rows[0].is_cross_client), (2, Some(68), true));
+        assert_eq!(
+            (
+                rows.len(),
+                rows[0].required_api_key,
+                rows[0].is_cross_client
+            ),
+            (2, Some(68), true)
+        );
         assert_eq!(rows[0].skip_reason("node"), Some("it cannot"));
-        assert!(rows[0].applies_to("sarama") && !rows[1].applies_to("sarama") && rows[1].applies_to("node"));
+        assert!(
+            rows[0].applies_to("sarama")
+                && !rows[1].applies_to("sarama")
+                && rows[1].applies_to("node")
+        );
         assert_eq!(rows[0].steps[0].expected, ["created"]);
         assert_eq!(
-            rows[0].steps.iter().map(|step| step.kind).collect::<Vec<_>>(),
+            rows[0]
+                .steps
+                .iter()
+                .map(|step| step.kind)
+                .collect::<Vec<_>>(),
             [StepKind::Once, StepKind::RetryUntilMatch, StepKind::Check]
         );
         assert_eq!(serialize_rows(&rows), SAMPLE_TABLE);
@@ -385,16 +509,28 @@ mod tests {
     #[test]
     fn every_step_of_the_table_has_an_expectation() {
         for file in TABLE_FILES {
-            let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("table").join(file);
-            let rows =
-                parse(&std::fs::read_to_string(&path).expect("the table file should exist")).expect("well-formed");
+            let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR"))
+                .join("table")
+                .join(file);
+            let rows = parse(&std::fs::read_to_string(&path).expect("the table file should exist"))
+                .expect("well-formed");
             for row in &rows {
                 let bare = |step: &&super::Step| {
-                    step.kind == StepKind::Once && step.expected.is_empty() && !step.command.starts_with("list ")
+                    step.kind == StepKind::Once
+                        && step.expected.is_empty()
+                        && !step.command.starts_with("list ")
                 };
                 assert_eq!(row.steps.iter().find(bare), None, "{file}, {}", row.name);
-                let failed = row.steps.iter().flat_map(|step| &step.expected).find(|line| line.starts_with("failed "));
-                assert_eq!(failed, None, "{file}, {}: a broker error should be recorded by its name", row.name);
+                let failed = row
+                    .steps
+                    .iter()
+                    .flat_map(|step| &step.expected)
+                    .find(|line| line.starts_with("failed "));
+                assert_eq!(
+                    failed, None,
+                    "{file}, {}: a broker error should be recorded by its name",
+                    row.name
+                );
             }
         }
     }

@@ -51,9 +51,17 @@ impl TablePeer {
         let mut command = peer_command(client_library)?;
         command.arg(address).args(further);
         let log = dir.join(format!("{client_library}.log"));
-        let stderr = File::options().create(true).append(true).open(&log).context(log.display())?;
-        let mut child =
-            command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(stderr).spawn().context(client_library)?;
+        let stderr = File::options()
+            .create(true)
+            .append(true)
+            .open(&log)
+            .context(log.display())?;
+        let mut child = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(stderr)
+            .spawn()
+            .context(client_library)?;
         let (Some(command_stdin), Some(stdout)) = (child.stdin.take(), child.stdout.take()) else {
             return fail(format!("{client_library} was started without pipes"));
         };
@@ -68,13 +76,26 @@ impl TablePeer {
                 }
             })
             .context("starting a thread")?;
-        Ok(TablePeer { client_library, address: address.to_owned(), child, command_stdin, lines, log })
+        Ok(TablePeer {
+            client_library,
+            address: address.to_owned(),
+            child,
+            command_stdin,
+            lines,
+            log,
+        })
     }
 
     /// Sends a command and returns its response lines.
     pub fn run_command(&mut self, command: &str) -> Result<Vec<String>, TestError> {
-        let description = format!("{} `{}`", self.client_library, command.chars().take(200).collect::<String>());
-        writeln!(self.command_stdin, "{command}").and_then(|()| self.command_stdin.flush()).context(&description)?;
+        let description = format!(
+            "{} `{}`",
+            self.client_library,
+            command.chars().take(200).collect::<String>()
+        );
+        writeln!(self.command_stdin, "{command}")
+            .and_then(|()| self.command_stdin.flush())
+            .context(&description)?;
         let mut output = Vec::new();
         loop {
             match self.lines.recv_timeout(RESPONSE_TIMEOUT) {
@@ -89,7 +110,10 @@ impl TablePeer {
                         RecvTimeoutError::Timeout => "timed out waiting for a response",
                         RecvTimeoutError::Disconnected => "the peer exited",
                     };
-                    return fail(format!("{description}: {reason}; output: {output:?}; log: {}", last_lines(&log)));
+                    return fail(format!(
+                        "{description}: {reason}; output: {output:?}; log: {}",
+                        last_lines(&log)
+                    ));
                 }
             }
         }
@@ -107,7 +131,9 @@ impl Drop for TablePeer {
 fn peer_command(family: &str) -> Result<Command, TestError> {
     let python = |client: &str| {
         let mut command = Command::new(external_tools::python_with_clients()?);
-        command.arg(external_tools::manifests_dir().join("python_table.py")).arg(client);
+        command
+            .arg(external_tools::manifests_dir().join("python_table.py"))
+            .arg(client);
         Ok(command)
     };
     let node = |script: &str| {
@@ -119,7 +145,11 @@ fn peer_command(family: &str) -> Result<Command, TestError> {
         "java" => {
             let jars = external_tools::kafka_jars()?;
             let classes = external_tools::java_peer(&jars)?;
-            let mut command = java_command(&jars, Some(&classes), &[FAST_STARTUP_FLAGS, &["-Xmx256m"]].concat());
+            let mut command = java_command(
+                &jars,
+                Some(&classes),
+                &[FAST_STARTUP_FLAGS, &["-Xmx256m"]].concat(),
+            );
             command.arg("TablePeer");
             Ok(command)
         }

@@ -23,7 +23,10 @@ impl Watchdog {
     pub fn start(timeout: Duration) -> Result<Watchdog, TestError> {
         let (events, received) = sync_channel(0);
         let watch = move || run_watchdog_loop(&received, timeout);
-        std::thread::Builder::new().name("watchdog".to_owned()).spawn(watch).context("starting a thread")?;
+        std::thread::Builder::new()
+            .name("watchdog".to_owned())
+            .spawn(watch)
+            .context("starting a thread")?;
         Ok(Watchdog { events })
     }
 
@@ -36,7 +39,9 @@ impl Watchdog {
     }
 
     fn notify(&self, event: Option<&'static str>) {
-        self.events.send(event).expect("the watchdog thread should still be running");
+        self.events
+            .send(event)
+            .expect("the watchdog thread should still be running");
     }
 }
 

@@ -12,11 +12,17 @@ pub type ApiVersionRange = (i16, i16, i16);
 
 /// Opens a connection with read and write timeouts.
 pub fn connect(address: &str) -> Result<TcpStream, TestError> {
-    let to =
-        address.parse().map_err(|error| TestError::Failed(format!("{address} is not a valid address: {error}")))?;
-    let stream = TcpStream::connect_timeout(&to, CLIENT_DEADLINE).context(format!("connecting to {address}"))?;
-    stream.set_read_timeout(Some(CLIENT_DEADLINE)).context("read timeout")?;
-    stream.set_write_timeout(Some(CLIENT_DEADLINE)).context("write timeout")?;
+    let to = address
+        .parse()
+        .map_err(|error| TestError::Failed(format!("{address} is not a valid address: {error}")))?;
+    let stream = TcpStream::connect_timeout(&to, CLIENT_DEADLINE)
+        .context(format!("connecting to {address}"))?;
+    stream
+        .set_read_timeout(Some(CLIENT_DEADLINE))
+        .context("read timeout")?;
+    stream
+        .set_write_timeout(Some(CLIENT_DEADLINE))
+        .context("write timeout")?;
     Ok(stream)
 }
 
@@ -29,7 +35,10 @@ pub fn request_frame(api_key: i16, version: i16, correlation_id: i32, body: &[u8
     inner.extend_from_slice(&[0, 3]);
     inner.extend_from_slice(b"rig");
     inner.extend_from_slice(body);
-    let mut out = i32::try_from(inner.len()).unwrap_or(i32::MAX).to_be_bytes().to_vec();
+    let mut out = i32::try_from(inner.len())
+        .unwrap_or(i32::MAX)
+        .to_be_bytes()
+        .to_vec();
     out.extend_from_slice(&inner);
     out
 }
@@ -37,17 +46,25 @@ pub fn request_frame(api_key: i16, version: i16, correlation_id: i32, body: &[u8
 /// Reads one response and returns its correlation ID and body, without the size prefix.
 pub fn read_frame(stream: &mut TcpStream) -> Result<Vec<u8>, TestError> {
     let mut size = [0; 4];
-    stream.read_exact(&mut size).context("reading the response size")?;
+    stream
+        .read_exact(&mut size)
+        .context("reading the response size")?;
     let size = u32::from_be_bytes(size) as usize;
-    ensure((4..=FRAME_BYTES_MAX).contains(&size), || format!("invalid response size: {size} bytes"))?;
+    ensure((4..=FRAME_BYTES_MAX).contains(&size), || {
+        format!("invalid response size: {size} bytes")
+    })?;
     let mut frame = vec![0; size];
-    stream.read_exact(&mut frame).context("reading a response")?;
+    stream
+        .read_exact(&mut frame)
+        .context("reading a response")?;
     Ok(frame)
 }
 
 /// Sends ApiVersions v0 and returns the key and version range of every API.
 pub fn api_versions(stream: &mut TcpStream) -> Result<Vec<ApiVersionRange>, TestError> {
-    stream.write_all(&request_frame(18, 0, 7, &[])).context("sending ApiVersions")?;
+    stream
+        .write_all(&request_frame(18, 0, 7, &[]))
+        .context("sending ApiVersions")?;
     let (error, rows) = parse_api_versions(&read_frame(stream)?, 7)?;
     ensure(error == 0, || format!("ApiVersions returned error {error}"))?;
     Ok(rows)
@@ -62,7 +79,9 @@ pub fn is_leader(stream: &mut TcpStream, topic: &str, partition: i32) -> Result<
     body.extend(1_i32.to_be_bytes());
     body.extend(partition.to_be_bytes());
     body.extend((-1_i64).to_be_bytes());
-    stream.write_all(&request_frame(2, 1, 9, &body)).context("sending ListOffsets")?;
+    stream
+        .write_all(&request_frame(2, 1, 9, &body))
+        .context("sending ListOffsets")?;
     let response = read_frame(stream)?;
     // The error code follows the correlation ID, one topic name and one partition index.
     let at = 4 + 4 + 2 + topic.len() + 4 + 4;
@@ -73,17 +92,39 @@ pub fn is_leader(stream: &mut TcpStream, topic: &str, partition: i32) -> Result<
 }
 
 /// Parses an ApiVersions v0 response into its error code and entries.
-pub fn parse_api_versions(frame: &[u8], correlation_id: i32) -> Result<(i16, Vec<ApiVersionRange>), TestError> {
-    let got = frame.get(..4).map(|bytes| i32::from_be_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]));
-    ensure(got == Some(correlation_id), || format!("correlation ID {got:?}, expected {correlation_id}"))?;
-    let short: Vec<i16> = frame[4..].chunks_exact(2).map(|pair| i16::from_be_bytes([pair[0], pair[1]])).collect();
-    let (Some(&error), Some(&count)) = (short.first(), short.get(2)) else {
-        return fail(format!("the ApiVersions response has only {} bytes", frame.len()));
-    };
-    let rows: Vec<_> = short[3..].chunks_exact(3).map(|row| (row[0], row[1], row[2])).collect();
-    ensure(rows.len() == usize::try_from(count).unwrap_or(usize::MAX), || {
-        format!("got {} entries, but the response declares {count}", rows.len())
+pub fn parse_api_versions(
+    frame: &[u8],
+    correlation_id: i32,
+) -> Result<(i16, Vec<ApiVersionRange>), TestError> {
+    let got = frame
+        .get(..4)
+        .map(|bytes| i32::from_be_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]));
+    ensure(got == Some(correlation_id), || {
+        format!("correlation ID {got:?}, expected {correlation_id}")
     })?;
+    let short: Vec<i16> = frame[4..]
+        .chunks_exact(2)
+        .map(|pair| i16::from_be_bytes([pair[0], pair[1]]))
+        .collect();
+    let (Some(&error), Some(&count)) = (short.first(), short.get(2)) else {
+        return fail(format!(
+            "the ApiVersions response has only {} bytes",
+            frame.len()
+        ));
+    };
+    let rows: Vec<_> = short[3..]
+        .chunks_exact(3)
+        .map(|row| (row[0], row[1], row[2]))
+        .collect();
+    ensure(
+        rows.len() == usize::try_from(count).unwrap_or(usize::MAX),
+        || {
+            format!(
+                "got {} entries, but the response declares {count}",
+                rows.len()
+            )
+        },
+    )?;
     Ok((error, rows))
 }
 
@@ -92,7 +133,14 @@ pub fn expect_close(stream: &mut TcpStream) -> Result<(), TestError> {
     let mut byte = [0; 1];
     match stream.read(&mut byte) {
         Ok(0) => Ok(()),
-        Err(error) if matches!(error.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe) => Ok(()),
+        Err(error)
+            if matches!(
+                error.kind(),
+                ErrorKind::ConnectionReset | ErrorKind::BrokenPipe
+            ) =>
+        {
+            Ok(())
+        }
         Ok(_) => fail("the broker responded instead of closing the connection"),
         Err(error) => fail(format!("the broker did not close the connection: {error}")),
     }

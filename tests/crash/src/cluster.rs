@@ -92,7 +92,10 @@ pub struct Cluster<'a> {
 
 impl<'a> Cluster<'a> {
     /// Starts three nodes, with every topic replicated to all of them.
-    pub fn start(context: &'a ScenarioContext<'a>, isolation: NodeIsolation) -> Result<Cluster<'a>, TestError> {
+    pub fn start(
+        context: &'a ScenarioContext<'a>,
+        isolation: NodeIsolation,
+    ) -> Result<Cluster<'a>, TestError> {
         Cluster::start_with_version(context, isolation, None)
     }
 
@@ -125,10 +128,15 @@ impl<'a> Cluster<'a> {
         adjust: impl Fn(LaunchConfig) -> LaunchConfig,
     ) -> Result<Cluster<'a>, TestError> {
         let count = count.unsigned_abs() as usize;
-        let has_namespaces = matches!(isolation, NodeIsolation::NetworkNamespace | NodeIsolation::Machine);
+        let has_namespaces = matches!(
+            isolation,
+            NodeIsolation::NetworkNamespace | NodeIsolation::Machine
+        );
         let network = has_namespaces.then(|| Network::new(count)).transpose()?;
         let plan = |at: usize| {
-            let plan = ctx.launch_config_for(BrokerKind::Thalweg)?.with_config("min.insync.replicas", "2");
+            let plan = ctx
+                .launch_config_for(BrokerKind::Thalweg)?
+                .with_config("min.insync.replicas", "2");
             let plan = plan
                 .with_config("offsets.topic.replication.factor", "3")
                 .with_config("transaction.state.log.min.isr", "2");
@@ -142,20 +150,38 @@ impl<'a> Cluster<'a> {
         let mut members = Vec::new();
         for (at, mut plan) in LaunchConfig::static_cluster(plans?).into_iter().enumerate() {
             let mount = || Volume::ext4(&ctx.path(""), &format!("volume-{at}"), VOLUME_MIB, "");
-            let volume = matches!(isolation, NodeIsolation::Volume | NodeIsolation::Machine).then(mount).transpose()?;
-            plan.data = volume.as_ref().map_or(plan.data, |volume| volume.mount_point.join("data"));
+            let volume = matches!(isolation, NodeIsolation::Volume | NodeIsolation::Machine)
+                .then(mount)
+                .transpose()?;
+            plan.data = volume
+                .as_ref()
+                .map_or(plan.data, |volume| volume.mount_point.join("data"));
             plan.binary = older.map(Path::to_owned);
             plan.format_storage(ctx, &[])?;
-            members.push(ClusterNode { plan, binary_after_restart: None, process: None, active_fault: None, volume });
+            members.push(ClusterNode {
+                plan,
+                binary_after_restart: None,
+                process: None,
+                active_fault: None,
+                volume,
+            });
         }
-        let mut cluster = Cluster { ctx, members, network };
+        let mut cluster = Cluster {
+            ctx,
+            members,
+            network,
+        };
         cluster.recover_all()?;
         Ok(cluster)
     }
 
     /// Returns the bootstrap servers.
     pub fn bootstrap_servers(&self) -> String {
-        self.members.iter().map(|member| member.plan.address()).collect::<Vec<_>>().join(",")
+        self.members
+            .iter()
+            .map(|member| member.plan.address())
+            .collect::<Vec<_>>()
+            .join(",")
     }
 
     /// Returns a node's address. IDs start at 1.
@@ -164,7 +190,9 @@ impl<'a> Cluster<'a> {
     }
 
     fn member(&self, id: i32) -> Result<&ClusterNode, TestError> {
-        let member = usize::try_from(id - 1).ok().and_then(|at| self.members.get(at));
+        let member = usize::try_from(id - 1)
+            .ok()
+            .and_then(|at| self.members.get(at));
         member.map_or_else(|| fail(format!("there is no node {id}")), Ok)
     }
 
@@ -175,24 +203,41 @@ impl<'a> Cluster<'a> {
 
     /// Returns the process ID of a running node.
     pub fn pid(&self, id: i32) -> Result<u32, TestError> {
-        self.member(id)?.process.as_ref().map_or_else(|| fail(format!("node {id} is not running")), |it| Ok(it.pid()))
+        self.member(id)?.process.as_ref().map_or_else(
+            || fail(format!("node {id} is not running")),
+            |it| Ok(it.pid()),
+        )
     }
 
     /// Fails if a node has exited without being stopped.
     pub fn ensure_no_node_exited(&self) -> Result<(), TestError> {
-        let mut running = (1..).zip(&self.members).filter_map(|(id, member)| Some((id, member.process.as_ref()?)));
+        let mut running = (1..)
+            .zip(&self.members)
+            .filter_map(|(id, member)| Some((id, member.process.as_ref()?)));
         match running.find(|(_, process)| process.has_exited()) {
-            Some((id, process)) => fail(format!("node {id} exited: {}", last_lines(&process.output_text()))),
+            Some((id, process)) => fail(format!(
+                "node {id} exited: {}",
+                last_lines(&process.output_text())
+            )),
             None => Ok(()),
         }
     }
 
     /// Creates a topic with three replicas.
-    pub fn create_topic(&self, topic: &str, partitions: i32, configs: &[(&str, &str)]) -> Result<(), TestError> {
+    pub fn create_topic(
+        &self,
+        topic: &str,
+        partitions: i32,
+        configs: &[(&str, &str)],
+    ) -> Result<(), TestError> {
         let request = messages::create_topic(topic, partitions, REPLICATION_FACTOR, configs);
-        let Some(body) = self.send_to_any_node(&request) else { return fail("no node responds") };
+        let Some(body) = self.send_to_any_node(&request) else {
+            return fail("no node responds");
+        };
         let results = messages::parse_topic_results(&body, true)?;
-        ensure(matches!(*results, [(_, 0)]), || format!("failed to create {topic}: {results:?}"))
+        ensure(matches!(*results, [(_, 0)]), || {
+            format!("failed to create {topic}: {results:?}")
+        })
     }
 
     /// Injects a fault into a node. IDs start at 1.
@@ -204,9 +249,13 @@ impl<'a> Cluster<'a> {
         let Some(member) = at.checked_sub(1).and_then(|at| self.members.get_mut(at)) else {
             return fail(format!("there is no node {id}"));
         };
-        let Some(running) = &member.process else { return fail(format!("node {id} is not running")) };
+        let Some(running) = &member.process else {
+            return fail(format!("node {id} is not running"));
+        };
         match (fault, &self.network) {
-            (NodeFault::Kill, _) => return member.process.take().map_or(Ok(()), ChildProcess::kill),
+            (NodeFault::Kill, _) => {
+                return member.process.take().map_or(Ok(()), ChildProcess::kill);
+            }
             (NodeFault::Terminate, _) => {
                 std::mem::swap(&mut member.plan.binary, &mut member.binary_after_restart);
                 return member.process.take().map_or(Ok(()), terminate);
@@ -217,7 +266,9 @@ impl<'a> Cluster<'a> {
             (NodeFault::DiskFailure, _) => member.volume()?.cut_power(JournalLost, &[])?,
             (NodeFault::Pause, _) => running.pause()?,
             (NodeFault::Isolate(mode), Some(network)) => network.isolate(at, mode)?,
-            (NodeFault::SlowLink, Some(network)) => network.limit_bandwidth(at, Some(SLOW_LINK_KBIT_PER_SECOND))?,
+            (NodeFault::SlowLink, Some(network)) => {
+                network.limit_bandwidth(at, Some(SLOW_LINK_KBIT_PER_SECOND))?
+            }
             (NodeFault::Isolate(_) | NodeFault::SlowLink, None) => {
                 return fail("a network fault requires a network namespace per node");
             }
@@ -233,7 +284,9 @@ impl<'a> Cluster<'a> {
         for (at, member) in (1..).zip(&mut self.members) {
             match (member.active_fault.take(), &member.process, &self.network) {
                 (Some(NodeFault::Isolate(_)), _, Some(network)) => network.heal(at)?,
-                (Some(NodeFault::SlowLink), _, Some(network)) => network.limit_bandwidth(at, None)?,
+                (Some(NodeFault::SlowLink), _, Some(network)) => {
+                    network.limit_bandwidth(at, None)?
+                }
                 (Some(NodeFault::Pause), Some(running), _) => running.resume()?,
                 (Some(NodeFault::DiskFailure), ..) => member.remount()?,
                 (Some(NodeFault::HungDisk), ..) => member.volume()?.thaw()?,
@@ -247,11 +300,18 @@ impl<'a> Cluster<'a> {
     /// Recovers all nodes that are down or unresponsive, and waits until every replica is in sync.
     pub fn recover_all(&mut self) -> Result<(), TestError> {
         self.lift_faults()?;
-        for member in self.members.iter_mut().filter(|member| member.process.is_none()) {
+        for member in self
+            .members
+            .iter_mut()
+            .filter(|member| member.process.is_none())
+        {
             member.process = Some(member.plan.launch(self.ctx)?);
         }
         for member in &self.members {
-            member.process.iter().try_for_each(|running| member.plan.await_ready(running).map(drop))?;
+            member
+                .process
+                .iter()
+                .try_for_each(|running| member.plan.await_ready(running).map(drop))?;
         }
         let replicas = usize::from(REPLICATION_FACTOR.unsigned_abs());
         let in_sync = || {
@@ -263,9 +323,20 @@ impl<'a> Cluster<'a> {
             let is_in_sync = |metadata: &messages::PartitionMetadata| {
                 metadata.leader > 0 && metadata.replicas == (replicas, replicas)
             };
-            Ok(topics.filter(|topics| topics.iter().flat_map(|(_, metadata)| metadata).all(is_in_sync)).map(drop))
+            Ok(topics
+                .filter(|topics| {
+                    topics
+                        .iter()
+                        .flat_map(|(_, metadata)| metadata)
+                        .all(is_in_sync)
+                })
+                .map(drop))
         };
-        poll_until(CLIENT_DEADLINE, || "a replica is not in sync".to_owned(), in_sync)
+        poll_until(
+            CLIENT_DEADLINE,
+            || "a replica is not in sync".to_owned(),
+            in_sync,
+        )
     }
 
     /// Waits for a partition to have a leader, and returns its ID.
@@ -278,9 +349,14 @@ impl<'a> Cluster<'a> {
     }
 
     fn current_leader(&self, topic: &str, partition: i32) -> Result<Option<i32>, TestError> {
-        let Some(body) = self.send_to_any_node(&messages::metadata_request()) else { return Ok(None) };
+        let Some(body) = self.send_to_any_node(&messages::metadata_request()) else {
+            return Ok(None);
+        };
         let topics = messages::parse_metadata_response(&body)?;
-        let mut metadata = topics.iter().filter(|(name, _)| name == topic).flat_map(|(_, metadata)| metadata);
+        let mut metadata = topics
+            .iter()
+            .filter(|(name, _)| name == topic)
+            .flat_map(|(_, metadata)| metadata);
         Ok(metadata
             .find(|metadata| metadata.partition == partition && metadata.leader > 0)
             .map(|metadata| metadata.leader))
@@ -289,17 +365,25 @@ impl<'a> Cluster<'a> {
     /// Repeats a FindCoordinator request until it succeeds, and returns the coordinator's ID.
     pub fn coordinator(&self, request: &Request) -> Result<i32, TestError> {
         let found = || {
-            let found =
-                self.send_to_any_node(request).map(|body| messages::parse_find_coordinator(&body)).transpose()?;
+            let found = self
+                .send_to_any_node(request)
+                .map(|body| messages::parse_find_coordinator(&body))
+                .transpose()?;
             Ok(found.filter(|(error, _)| *error == 0).map(|(_, node)| node))
         };
-        poll_until(CLIENT_DEADLINE, || "there is no coordinator".to_owned(), found)
+        poll_until(
+            CLIENT_DEADLINE,
+            || "there is no coordinator".to_owned(),
+            found,
+        )
     }
 
     /// Sends `request` to each node in turn and returns the first response. Trying several nodes is necessary because
     /// one may have just been killed.
     fn send_to_any_node(&self, request: &Request) -> Option<Vec<u8>> {
-        self.members.iter().find_map(|member| member.connect().and_then(|mut to| to.call(request).ok()))
+        self.members
+            .iter()
+            .find_map(|member| member.connect().and_then(|mut to| to.call(request).ok()))
     }
 
     fn connect(&self, id: i32) -> Option<Connection> {
@@ -308,27 +392,54 @@ impl<'a> Cluster<'a> {
 
     /// Returns the IDs of the nodes that have a directory for a partition.
     pub fn nodes_with_replica(&self, topic: &str, partition: i32) -> Vec<i32> {
-        let has_replica = |member: &ClusterNode| member.plan.data.join(format!("{topic}-{partition}")).is_dir();
-        (1..).zip(&self.members).filter(|(_, member)| has_replica(member)).map(|(id, _)| id).collect()
+        let has_replica = |member: &ClusterNode| {
+            member
+                .plan
+                .data
+                .join(format!("{topic}-{partition}"))
+                .is_dir()
+        };
+        (1..)
+            .zip(&self.members)
+            .filter(|(_, member)| has_replica(member))
+            .map(|(id, _)| id)
+            .collect()
     }
 
     /// Waits until a partition has no open transaction, and every replica has learned that.
     pub fn await_stable(&self, topic: &str, partition: i32) -> Result<(), TestError> {
-        let call = |id, request: &Request| self.connect(id).and_then(|mut node| node.call(request).ok());
+        let call = |id, request: &Request| {
+            self.connect(id)
+                .and_then(|mut node| node.call(request).ok())
+        };
         let is_stable = || {
-            let latest = call(self.leader(topic, partition)?, &messages::latest_offsets_request(topic, &[partition]));
-            let latest = latest.map(|body| messages::parse_list_offsets_response(&body)).transpose()?;
-            let Some(&[(_, (0, end))]) = latest.as_deref() else { return Ok(None) };
+            let latest = call(
+                self.leader(topic, partition)?,
+                &messages::latest_offsets_request(topic, &[partition]),
+            );
+            let latest = latest
+                .map(|body| messages::parse_list_offsets_response(&body))
+                .transpose()?;
+            let Some(&[(_, (0, end))]) = latest.as_deref() else {
+                return Ok(None);
+            };
             let fetch = messages::fetch_committed(topic, &[(partition, end)], 0, FETCH_BYTES_MAX);
             for id in self.nodes_with_replica(topic, partition) {
-                let fetched = call(id, &fetch).map(|body| messages::parse_fetch_response(&body)).transpose()?;
-                if !matches!(fetched.as_deref(), Some([(_, fetched)]) if fetched.error == 0 && fetched.stable == end) {
+                let fetched = call(id, &fetch)
+                    .map(|body| messages::parse_fetch_response(&body))
+                    .transpose()?;
+                if !matches!(fetched.as_deref(), Some([(_, fetched)]) if fetched.error == 0 && fetched.stable == end)
+                {
                     return Ok(None);
                 }
             }
             Ok(Some(()))
         };
-        poll_until(CLIENT_DEADLINE, || format!("{topic}-{partition} has an open transaction"), is_stable)
+        poll_until(
+            CLIENT_DEADLINE,
+            || format!("{topic}-{partition} has an open transaction"),
+            is_stable,
+        )
     }
 
     /// Waits until all replicas of a partition are byte-identical. Returns their size in bytes.
@@ -340,16 +451,29 @@ impl<'a> Cluster<'a> {
             if nodes.len() < usize::from(REPLICATION_FACTOR.unsigned_abs()) {
                 return Ok(None);
             }
-            let logs = nodes.into_iter().map(|id| read_segments(&self.log_dir(id)?.join(&dir)));
+            let logs = nodes
+                .into_iter()
+                .map(|id| read_segments(&self.log_dir(id)?.join(&dir)));
             let logs = logs.collect::<Result<Vec<_>, TestError>>()?;
-            Ok(logs.iter().all(|log| *log == logs[0]).then_some(logs[0].len()))
+            Ok(logs
+                .iter()
+                .all(|log| *log == logs[0])
+                .then_some(logs[0].len()))
         };
-        poll_until(CLIENT_DEADLINE, || format!("the replicas of {dir} have different logs"), equal)
+        poll_until(
+            CLIENT_DEADLINE,
+            || format!("the replicas of {dir} have different logs"),
+            equal,
+        )
     }
 
     /// Stops all nodes with SIGTERM.
     pub fn stop(mut self) -> Result<(), TestError> {
-        let running: Vec<ChildProcess> = self.members.iter_mut().filter_map(|member| member.process.take()).collect();
+        let running: Vec<ChildProcess> = self
+            .members
+            .iter_mut()
+            .filter_map(|member| member.process.take())
+            .collect();
         running.iter().try_for_each(ChildProcess::send_sigterm)?;
         running.into_iter().try_for_each(terminate)
     }
@@ -357,13 +481,18 @@ impl<'a> Cluster<'a> {
 
 fn terminate(node: ChildProcess) -> Result<(), TestError> {
     let status = node.terminate(CLIENT_DEADLINE)?;
-    ensure(status.success(), || format!("a node exited with {status} after SIGTERM"))
+    ensure(status.success(), || {
+        format!("a node exited with {status} after SIGTERM")
+    })
 }
 
 /// Cuts the power of `members`. Their processes are suspended first; otherwise they could report the disk failure,
 /// which a node that has really lost power cannot do.
 fn cut_power(members: &mut [ClusterNode], mode: volume::PowerLossMode) -> Result<(), TestError> {
-    members.iter().filter_map(|member| member.process.as_ref()).try_for_each(ChildProcess::pause)?;
+    members
+        .iter()
+        .filter_map(|member| member.process.as_ref())
+        .try_for_each(ChildProcess::pause)?;
     for member in members {
         member.volume()?.cut_power(mode, &[])?;
         member.remount()?;
@@ -373,15 +502,22 @@ fn cut_power(members: &mut [ClusterNode], mode: volume::PowerLossMode) -> Result
 
 /// Returns the paths of the segments in a partition directory, in offset order.
 pub fn segment_paths(dir: &Path) -> Result<Vec<PathBuf>, TestError> {
-    let files = std::fs::read_dir(dir).context(dir.display())?.flatten().map(|entry| entry.path());
-    let mut segments: Vec<PathBuf> = files.filter(|path| path.extension().is_some_and(|kind| kind == "log")).collect();
+    let files = std::fs::read_dir(dir)
+        .context(dir.display())?
+        .flatten()
+        .map(|entry| entry.path());
+    let mut segments: Vec<PathBuf> = files
+        .filter(|path| path.extension().is_some_and(|kind| kind == "log"))
+        .collect();
     segments.sort();
     Ok(segments)
 }
 
 /// Returns the concatenated bytes of a partition's segments.
 pub fn read_segments(dir: &Path) -> Result<Vec<u8>, TestError> {
-    let read = segment_paths(dir)?.into_iter().map(|path| std::fs::read(&path).context(path.display()));
+    let read = segment_paths(dir)?
+        .into_iter()
+        .map(|path| std::fs::read(&path).context(path.display()));
     Ok(read.collect::<Result<Vec<_>, TestError>>()?.concat())
 }
 
@@ -397,7 +533,9 @@ impl Drop for ClusterNode {
 
 impl ClusterNode {
     fn volume(&self) -> Result<&Volume, TestError> {
-        self.volume.as_ref().map_or_else(|| fail("this fault requires a volume"), Ok)
+        self.volume
+            .as_ref()
+            .map_or_else(|| fail("this fault requires a volume"), Ok)
     }
 
     /// Kills the process and remounts its file system.
@@ -409,7 +547,9 @@ impl ClusterNode {
     fn connect(&self) -> Option<Connection> {
         // Do not connect to an unresponsive node, which would block.
         let is_up = self.process.is_some() && self.active_fault.is_none();
-        is_up.then(|| Connection::open(&self.plan.address()).ok()).flatten()
+        is_up
+            .then(|| Connection::open(&self.plan.address()).ok())
+            .flatten()
     }
 }
 
@@ -459,13 +599,22 @@ impl ReadCommittedConsumer {
     /// transactions.
     pub fn read(&mut self, cluster: &Cluster<'_>) -> Result<bool, TestError> {
         if self.connection.is_none() {
-            let node = self.replica.or(cluster.current_leader(self.topic, self.partition)?);
+            let node = self
+                .replica
+                .or(cluster.current_leader(self.topic, self.partition)?);
             self.connection = node.and_then(|node| cluster.connect(node));
         }
-        let Some(connection) = &mut self.connection else { return Ok(false) };
+        let Some(connection) = &mut self.connection else {
+            return Ok(false);
+        };
         let from = [(self.partition, self.next)];
         // If the leader was killed or replaced, look it up again.
-        let Ok(body) = connection.call(&messages::fetch_committed(self.topic, &from, 0, FETCH_BYTES_MAX)) else {
+        let Ok(body) = connection.call(&messages::fetch_committed(
+            self.topic,
+            &from,
+            0,
+            FETCH_BYTES_MAX,
+        )) else {
             self.connection = None;
             return Ok(false);
         };
@@ -477,7 +626,11 @@ impl ReadCommittedConsumer {
         let seen = read_committed_records(
             &fetched.records,
             self.next,
-            if self.ignores_aborts { &[] } else { &fetched.aborted },
+            if self.ignores_aborts {
+                &[]
+            } else {
+                &fetched.aborted
+            },
         )?;
         self.next = seen.next;
         self.values.extend(seen.values);
@@ -491,8 +644,10 @@ impl ReadCommittedConsumer {
     /// needed because a leader that is cut off from the network keeps serving its shorter log until it learns that it
     /// was replaced.
     pub fn read_all(&mut self, cluster: &Cluster<'_>, at_least: usize) -> Result<(), TestError> {
-        let message =
-            format!("failed to read {}-{} to its end; expected at least {at_least} values", self.topic, self.partition);
+        let message = format!(
+            "failed to read {}-{} to its end; expected at least {at_least} values",
+            self.topic, self.partition
+        );
         poll_until(
             CLIENT_DEADLINE,
             || message,

@@ -25,13 +25,23 @@ pub struct CommittedRecords {
 
 /// Reads the complete batches in `bytes` from offset `from` on. `aborted` holds the producer ID and first offset of
 /// each aborted transaction in that range.
-pub fn read_committed_records(bytes: &[u8], from: i64, aborted: &[(i64, i64)]) -> Result<CommittedRecords, TestError> {
-    let mut seen = CommittedRecords { next: from, ..CommittedRecords::default() };
+pub fn read_committed_records(
+    bytes: &[u8],
+    from: i64,
+    aborted: &[(i64, i64)],
+) -> Result<CommittedRecords, TestError> {
+    let mut seen = CommittedRecords {
+        next: from,
+        ..CommittedRecords::default()
+    };
     let mut ended: BTreeSet<&(i64, i64)> = BTreeSet::new();
     for batch in split_batches(bytes) {
-        let (producer, attributes, records) = (producer_id(batch), batch[22], parse_records(batch)?);
+        let (producer, attributes, records) =
+            (producer_id(batch), batch[22], parse_records(batch)?);
         let last = last_offset(batch);
-        let txn = aborted.iter().find(|txn| txn.0 == producer && txn.1 <= last && !ended.contains(txn));
+        let txn = aborted
+            .iter()
+            .find(|txn| txn.0 == producer && txn.1 <= last && !ended.contains(txn));
         seen.next = last + 1;
         if attributes & CONTROL_FLAG != 0 {
             ended.extend(txn);
@@ -42,8 +52,12 @@ pub fn read_committed_records(bytes: &[u8], from: i64, aborted: &[(i64, i64)]) -
             seen.aborted += new.count();
         } else {
             seen.offsets.extend(new.clone().map(|record| record.offset));
-            seen.keys.extend(new.clone().map(|record| String::from_utf8_lossy(record.key).into_owned()));
-            seen.values.extend(new.map(|record| String::from_utf8_lossy(record.value).into_owned()));
+            seen.keys.extend(
+                new.clone()
+                    .map(|record| String::from_utf8_lossy(record.key).into_owned()),
+            );
+            seen.values
+                .extend(new.map(|record| String::from_utf8_lossy(record.value).into_owned()));
         }
     }
     Ok(seen)
@@ -63,9 +77,22 @@ mod tests {
 
     /// Builds a producer's batch at `offset`, with two records or one marker.
     fn build_batch(producer: i64, offset: u8, attributes: u8) -> Vec<u8> {
-        let first = RecordValueId { producer: 0, send_index: u64::from(offset) };
+        let first = RecordValueId {
+            producer: 0,
+            send_index: u64::from(offset),
+        };
         let count = if attributes & CONTROL_FLAG == 0 { 2 } else { 1 };
-        let mut bytes = build_record_batch(first, count, 0, 0, ProducerFields { id: producer, epoch: 0, sequence: 0 });
+        let mut bytes = build_record_batch(
+            first,
+            count,
+            0,
+            0,
+            ProducerFields {
+                id: producer,
+                epoch: 0,
+                sequence: 0,
+            },
+        );
         bytes[7] = offset;
         bytes[22] = attributes;
         write_crc(&mut bytes);
@@ -73,8 +100,20 @@ mod tests {
     }
 
     fn record_values(counters: &[u64]) -> Vec<String> {
-        let value = |counter: &u64| value_bytes(RecordValueId { producer: 0, send_index: *counter }, 0, 0);
-        counters.iter().map(|counter| String::from_utf8_lossy(&value(counter)).into_owned()).collect()
+        let value = |counter: &u64| {
+            value_bytes(
+                RecordValueId {
+                    producer: 0,
+                    send_index: *counter,
+                },
+                0,
+                0,
+            )
+        };
+        counters
+            .iter()
+            .map(|counter| String::from_utf8_lossy(&value(counter)).into_owned())
+            .collect()
     }
 
     #[test]
@@ -114,6 +153,9 @@ mod tests {
             },
             "from the middle of a batch"
         );
-        assert_eq!(read_committed_records(&log, 0, &[]).expect("sound").aborted, 0);
+        assert_eq!(
+            read_committed_records(&log, 0, &[]).expect("sound").aborted,
+            0
+        );
     }
 }

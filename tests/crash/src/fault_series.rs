@@ -104,7 +104,12 @@ impl FaultStats {
         self.duplicated_records += result.duplicated_records;
         self.lost_acks_one_records += result.lost_acks_one_records;
         self.acked_offset_commits += result.acked_commits;
-        self.anomalies.extend(result.anomalies.iter().map(|anomaly| format!("{label}: {anomaly}")));
+        self.anomalies.extend(
+            result
+                .anomalies
+                .iter()
+                .map(|anomaly| format!("{label}: {anomaly}")),
+        );
     }
 
     /// Formats a one-line summary.
@@ -134,7 +139,9 @@ impl FaultSeries<'_> {
         while stats.fault_count < self.fault_count && stats.anomalies.is_empty() {
             let seed = rng.next();
             let fault_count = (self.fault_count - stats.fault_count).min(FAULTS_PER_ROUND);
-            FaultRound::new(self, seed)?.run(fault_count, &mut stats).context(format!("round with seed {seed}"))?;
+            FaultRound::new(self, seed)?
+                .run(fault_count, &mut stats)
+                .context(format!("round with seed {seed}"))?;
         }
         stats.elapsed = now() - started;
         Ok(stats)
@@ -159,25 +166,39 @@ impl FaultRound {
         let mut rng = Rng::new(seed);
         // Sometimes mount ext4 with `data=writeback`. In that mode, a power loss can leave a file with its new size but
         // with blocks that were never written.
-        let options = if rng.one_in(3) { ",data=writeback,nodelalloc" } else { "" };
+        let options = if rng.one_in(3) {
+            ",data=writeback,nodelalloc"
+        } else {
+            ""
+        };
         let volume = match Volume::ext4(storm.dir, "volume", 1024, options) {
             // A kill preserves the page cache, so any file system will do.
             Err(TestError::Skipped(_)) if storm.kind == FaultKind::Kills => None,
             volume => Some(volume?),
         };
-        let data = volume.as_ref().map_or(storm.dir, |volume| &volume.mount_point).join("data");
+        let data = volume
+            .as_ref()
+            .map_or(storm.dir, |volume| &volume.mount_point)
+            .join("data");
         if data.exists() {
             std::fs::remove_dir_all(&data).context(data.display())?;
         }
         let mut plan = LaunchConfig::new(std::slice::from_ref(&data), &storm.dir.join("node.log"))
-            .with_config("log.flush.offset.checkpoint.interval.ms", if rng.one_in(2) { 300 } else { 60_000 })
+            .with_config(
+                "log.flush.offset.checkpoint.interval.ms",
+                if rng.one_in(2) { 300 } else { 60_000 },
+            )
             .with_config("replica.high.watermark.checkpoint.interval.ms", 500);
         let load = LoadGenerator::start(storm.cast, seed)?;
         let node = plan.start()?;
         // Use the index size to control the segment size: a full index rolls the segment, which gives segments smaller
         // than the minimum allowed for `segment.bytes`.
-        let index = [48, 240, 2_400, 10_485_760][usize::try_from(rng.below(4)).unwrap_or(0)].to_string();
-        load.create_topic(&node.address, &[("segment.index.bytes", &index), ("retention.ms", "-1")])?;
+        let index =
+            [48, 240, 2_400, 10_485_760][usize::try_from(rng.below(4)).unwrap_or(0)].to_string();
+        load.create_topic(
+            &node.address,
+            &[("segment.index.bytes", &index), ("retention.ms", "-1")],
+        )?;
         let node = if storm.wrapper_command.is_empty() {
             node
         } else {
@@ -187,13 +208,23 @@ impl FaultRound {
             plan.wrapper_command.clone_from(&storm.wrapper_command);
             plan.start()?
         };
-        Ok(FaultRound { seed, rng, kind: storm.kind, node: Some(node), load, plan, volume, data })
+        Ok(FaultRound {
+            seed,
+            rng,
+            kind: storm.kind,
+            node: Some(node),
+            load,
+            plan,
+            volume,
+            data,
+        })
     }
 
     fn run(mut self, fault_count: u32, stats: &mut FaultStats) -> Result<(), TestError> {
         for _ in 0..fault_count {
             let fault = self.random_fault();
-            self.inject_node_fault(fault).context(format!("{fault:?}"))?;
+            self.inject_node_fault(fault)
+                .context(format!("{fault:?}"))?;
             stats.fault_count += 1;
             let node = self.start()?;
             stats.slowest_start = stats.slowest_start.max(node.startup_time);
@@ -211,7 +242,10 @@ impl FaultRound {
         self.plan.verify_log_dirs()?;
         self.node = Some(self.start()?);
         self.read_logs()?;
-        stats.add(&check_single_node_history(self.load.history()), &format!("seed {}, at the end", self.seed));
+        stats.add(
+            &check_single_node_history(self.load.history()),
+            &format!("seed {}, at the end", self.seed),
+        );
         self.node.take().map_or(Ok(()), Node::stop)
     }
 
@@ -221,8 +255,16 @@ impl FaultRound {
             FaultKind::Kills => NodeFault::Kill { suspend_first },
             FaultKind::PowerLosses if self.rng.one_in(6) => NodeFault::KillThenPowerLoss,
             FaultKind::PowerLosses => {
-                let mode = if self.rng.one_in(2) { PowerLossMode::JournalKept } else { PowerLossMode::JournalLost };
-                NodeFault::LosePower { mode, suspend_first, partial_writeback: self.rng.one_in(2) }
+                let mode = if self.rng.one_in(2) {
+                    PowerLossMode::JournalKept
+                } else {
+                    PowerLossMode::JournalLost
+                };
+                NodeFault::LosePower {
+                    mode,
+                    suspend_first,
+                    partial_writeback: self.rng.one_in(2),
+                }
             }
         }
     }
@@ -240,8 +282,16 @@ impl FaultRound {
         self.load.await_acks(more, CLIENT_DEADLINE)?;
         match fault {
             NodeFault::Kill { suspend_first } => self.kill(suspend_first)?,
-            NodeFault::LosePower { mode, suspend_first, partial_writeback } => {
-                let ranges = if partial_writeback { self.random_file_ranges()? } else { Vec::new() };
+            NodeFault::LosePower {
+                mode,
+                suspend_first,
+                partial_writeback,
+            } => {
+                let ranges = if partial_writeback {
+                    self.random_file_ranges()?
+                } else {
+                    Vec::new()
+                };
                 if suspend_first && let Some(node) = &self.node {
                     node.process.pause()?;
                 }
@@ -263,15 +313,23 @@ impl FaultRound {
     }
 
     fn kill(&mut self, stopped: bool) -> Result<(), TestError> {
-        let Some(node) = self.node.take() else { return fail("no node to kill") };
+        let Some(node) = self.node.take() else {
+            return fail("no node to kill");
+        };
         if stopped {
             node.process.pause()?;
         }
         node.kill()
     }
 
-    fn cut_power(&mut self, mode: PowerLossMode, ranges: &[(PathBuf, u64, u64)]) -> Result<(), TestError> {
-        let Some(volume) = &self.volume else { return fail("a power loss requires a volume") };
+    fn cut_power(
+        &mut self,
+        mode: PowerLossMode,
+        ranges: &[(PathBuf, u64, u64)],
+    ) -> Result<(), TestError> {
+        let Some(volume) = &self.volume else {
+            return fail("a power loss requires a volume");
+        };
         self.load.discard_responses();
         let invoked_at = self.load.shared.next_logical_time();
         volume.cut_power(mode, ranges)?;
@@ -279,7 +337,10 @@ impl FaultRound {
         // Wait until the responses that were in flight at the power loss have been read.
         self.load.pause_clients()?;
         self.load.accept_responses();
-        let span = OperationInterval { invoked_at, completed_at: self.load.shared.next_logical_time() };
+        let span = OperationInterval {
+            invoked_at,
+            completed_at: self.load.shared.next_logical_time(),
+        };
         self.load.record_event(Event::PowerLoss(span));
         Ok(())
     }
@@ -292,13 +353,17 @@ impl FaultRound {
             let dir = dir.context(self.data.display())?.path();
             // Skip a directory that cannot be read, because the load creates and deletes directories and files
             // concurrently.
-            let Ok(inside) = std::fs::read_dir(&dir) else { continue };
+            let Ok(inside) = std::fs::read_dir(&dir) else {
+                continue;
+            };
             files.extend(inside.flatten().map(|entry| entry.path()));
         }
         files.sort();
         let mut ranges = Vec::new();
         for _ in 0..1 + self.rng.below(MAX_WRITEBACK_RANGES) {
-            let Some(path) = self.rng.choose(&files) else { continue };
+            let Some(path) = self.rng.choose(&files) else {
+                continue;
+            };
             let len = path.metadata().map_or(0, |meta| meta.len()).max(4096);
             let from = self.rng.below(len) / 4096 * 4096;
             ranges.push((path.clone(), from, 4096 * (1 + self.rng.below(4))));
@@ -311,7 +376,9 @@ impl FaultRound {
     }
 
     fn read_logs(&mut self) -> Result<(), TestError> {
-        let Some(node) = &self.node else { return fail("no node to read from") };
+        let Some(node) = &self.node else {
+            return fail("no node to read from");
+        };
         read_log(&mut self.load, &node.address, NodeState::Start)
     }
 }

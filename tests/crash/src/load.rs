@@ -101,7 +101,11 @@ impl SharedState {
     /// its sequence number, past data that was lost.
     fn receive_response(&self, connection: &mut Connection) -> Result<Vec<u8>, TestError> {
         let body = connection.receive()?;
-        if self.power_loss_active.load(Ordering::SeqCst) { fail("a power loss is in progress") } else { Ok(body) }
+        if self.power_loss_active.load(Ordering::SeqCst) {
+            fail("a power loss is in progress")
+        } else {
+            Ok(body)
+        }
     }
 
     /// Sends a request, and returns its time span and response.
@@ -113,11 +117,20 @@ impl SharedState {
         let invoked_at = self.next_logical_time();
         connection.send(request)?;
         let body = self.receive_response(connection)?;
-        Ok((OperationInterval { invoked_at, completed_at: self.next_logical_time() }, body))
+        Ok((
+            OperationInterval {
+                invoked_at,
+                completed_at: self.next_logical_time(),
+            },
+            body,
+        ))
     }
 
     fn record_events(&self, events: &mut Vec<Event>) {
-        self.events.lock().unwrap_or_else(PoisonError::into_inner).append(events);
+        self.events
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .append(events);
     }
 
     fn is_cluster(&self) -> bool {
@@ -163,11 +176,20 @@ impl LoadGenerator {
             number - 1
         };
         for _ in 0..cast.idempotent {
-            clients.push(Box::new(idempotent::IdempotentProducer::new(next(), &cast, seed)));
+            clients.push(Box::new(idempotent::IdempotentProducer::new(
+                next(),
+                &cast,
+                seed,
+            )));
         }
         for acks in [1, 0] {
             for _ in 0..cast.non_idempotent_producers {
-                clients.push(Box::new(non_idempotent::NonIdempotentProducer::new(next(), acks, &cast, seed)));
+                clients.push(Box::new(non_idempotent::NonIdempotentProducer::new(
+                    next(),
+                    acks,
+                    &cast,
+                    seed,
+                )));
             }
         }
         for _ in 0..cast.consumer_count {
@@ -191,16 +213,32 @@ impl LoadGenerator {
         for (number, client) in clients.into_iter().enumerate() {
             let shared = Arc::clone(&shared);
             let thread = std::thread::Builder::new().name("client".to_owned());
-            threads.push(thread.spawn(move || run_client(number, client, &shared)).context("starting a client")?);
+            threads.push(
+                thread
+                    .spawn(move || run_client(number, client, &shared))
+                    .context("starting a client")?,
+            );
         }
-        Ok(LoadGenerator { shared, threads, history: Vec::new() })
+        Ok(LoadGenerator {
+            shared,
+            threads,
+            history: Vec::new(),
+        })
     }
 
     /// Creates the topic. The node must be new.
     pub fn create_topic(&self, address: &str, configs: &[(&str, &str)]) -> Result<(), TestError> {
-        let request = messages::create_topic(TOPIC, self.shared.cast.partitions, self.shared.cast.replicas, configs);
-        let done = messages::parse_topic_results(&Connection::open(address)?.call(&request)?, true)?;
-        ensure(done.iter().all(|(_, error)| *error == 0), || format!("CreateTopics: {done:?}"))
+        let request = messages::create_topic(
+            TOPIC,
+            self.shared.cast.partitions,
+            self.shared.cast.replicas,
+            configs,
+        );
+        let done =
+            messages::parse_topic_results(&Connection::open(address)?.call(&request)?, true)?;
+        ensure(done.iter().all(|(_, error)| *error == 0), || {
+            format!("CreateTopics: {done:?}")
+        })
     }
 
     /// Lets the clients connect. For a cluster, `address` is a comma-separated list of all nodes in ID order.
@@ -231,11 +269,24 @@ impl LoadGenerator {
         let before = gate.acked_count();
         ensure(gate.await_acks(more, deadline), || {
             let mut lines = gate.describe_clients();
-            let events = self.shared.events.lock().unwrap_or_else(PoisonError::into_inner);
-            let rejected = events.iter().filter(|event| matches!(event, Event::Rejected { .. }));
-            lines.extend(rejected.take(MAX_REPORTED_ERRORS).map(|event| format!("{event:?}")));
+            let events = self
+                .shared
+                .events
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner);
+            let rejected = events
+                .iter()
+                .filter(|event| matches!(event, Event::Rejected { .. }));
+            lines.extend(
+                rejected
+                    .take(MAX_REPORTED_ERRORS)
+                    .map(|event| format!("{event:?}")),
+            );
             let acked = gate.acked_count() - before;
-            format!("{acked} of {more} more records were acked within {deadline:?}\n    {}", lines.join("\n    "))
+            format!(
+                "{acked} of {more} more records were acked within {deadline:?}\n    {}",
+                lines.join("\n    ")
+            )
         })
     }
 
@@ -244,7 +295,11 @@ impl LoadGenerator {
     pub fn pause_clients(&mut self) -> Result<(), TestError> {
         let rested = self.shared.gate.close(CLIENT_DEADLINE);
         self.collect_events();
-        if rested { Ok(()) } else { fail("a client is still waiting for a response") }
+        if rested {
+            Ok(())
+        } else {
+            fail("a client is still waiting for a response")
+        }
     }
 
     /// Waits until every batch started by an idempotent producer is acknowledged, then pauses the clients.
@@ -253,7 +308,11 @@ impl LoadGenerator {
         let drained = self.shared.gate.await_idle(CLIENT_DEADLINE);
         self.pause_clients()?;
         self.shared.draining.store(false, Ordering::SeqCst);
-        if drained { Ok(()) } else { fail("an idempotent producer still has unacknowledged batches") }
+        if drained {
+            Ok(())
+        } else {
+            fail("an idempotent producer still has unacknowledged batches")
+        }
     }
 
     /// Adds an event that the harness itself observed or caused.
@@ -272,7 +331,11 @@ impl LoadGenerator {
     }
 
     fn collect_events(&mut self) {
-        let mut events = self.shared.events.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut events = self
+            .shared
+            .events
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         self.history.append(&mut events);
     }
 }
@@ -294,8 +357,11 @@ fn run_client(number: usize, mut client: Box<dyn Client>, world: &SharedState) {
     let mut last = 0;
     while let Some((generation, address)) = world.gate.wait_until_reopened(number, last) {
         let mut events = Vec::new();
-        let connected =
-            if world.is_cluster() { leader::connect_to_leader(world, &address) } else { Connection::open(&address) };
+        let connected = if world.is_cluster() {
+            leader::connect_to_leader(world, &address)
+        } else {
+            Connection::open(&address)
+        };
         let is_reached = connected.is_ok();
         let ended = connected.and_then(|mut connection| {
             let ended = client.run(&mut connection, world, &mut events);
@@ -312,6 +378,8 @@ fn run_client(number: usize, mut client: Box<dyn Client>, world: &SharedState) {
             Ok(()) => "nothing to send".to_owned(),
             Err(TestError::Failed(reason) | TestError::Skipped(reason)) => reason,
         };
-        world.gate.mark_client_idle(number, client.is_done(), reason);
+        world
+            .gate
+            .mark_client_idle(number, client.is_done(), reason);
     }
 }

@@ -70,21 +70,33 @@ impl Options {
         while let Some(arg) = args.next() {
             let mut number = || {
                 let value = args.next().unwrap_or_default();
-                value.parse().map_err(|_| TestError::Failed(format!("{arg} expects a number, not `{value}`")))
+                value.parse().map_err(|_| {
+                    TestError::Failed(format!("{arg} expects a number, not `{value}`"))
+                })
             };
             match arg.as_str() {
-                "--power-losses" => options.power_loss_count = u32::try_from(number()?).unwrap_or(u32::MAX),
-                "--kills" => options.kill_count = Some(u32::try_from(number()?).unwrap_or(u32::MAX)),
+                "--power-losses" => {
+                    options.power_loss_count = u32::try_from(number()?).unwrap_or(u32::MAX)
+                }
+                "--kills" => {
+                    options.kill_count = Some(u32::try_from(number()?).unwrap_or(u32::MAX))
+                }
                 "--queries" => options.queries = u32::try_from(number()?).unwrap_or(u32::MAX),
                 "--seed" => options.seed = number()?,
-                "--partitions" => options.partitions = i32::try_from(number()?).unwrap_or(1).clamp(1, 10_000),
+                "--partitions" => {
+                    options.partitions = i32::try_from(number()?).unwrap_or(1).clamp(1, 10_000)
+                }
                 "--old-binary" => {
                     let binary = args.next().unwrap_or_default();
-                    options.older_binary =
-                        Some(std::fs::canonicalize(&binary).context(format!("--old-binary `{binary}`"))?);
+                    options.older_binary = Some(
+                        std::fs::canonicalize(&binary)
+                            .context(format!("--old-binary `{binary}`"))?,
+                    );
                 }
                 "--soak" => options.soak_minutes = Some(DEFAULT_SOAK_MINUTES),
-                "--minutes" if options.soak_minutes.is_some() => options.soak_minutes = Some(number()?),
+                "--minutes" if options.soak_minutes.is_some() => {
+                    options.soak_minutes = Some(number()?)
+                }
                 "--list" => options.list = true,
                 other if other.starts_with('-') && other != "--skip" => {
                     return fail(format!("unknown option `{other}`"));
@@ -97,7 +109,9 @@ impl Options {
 
     /// Returns the number of partitions per request of an idempotent producer, which grows with the partition count.
     fn partitions_per_request(&self) -> usize {
-        usize::try_from(self.partitions / 4).unwrap_or(1).clamp(2, 64)
+        usize::try_from(self.partitions / 4)
+            .unwrap_or(1)
+            .clamp(2, 64)
     }
 }
 
@@ -117,14 +131,21 @@ fn run(options: &Options) -> Result<bool, TestError> {
     if let Some(minutes) = options.soak_minutes {
         let duration = Duration::from_secs(minutes.saturating_mul(60));
         let timeout = duration.saturating_add(runner::SCENARIO_DEADLINE);
-        return runner::run(&[("soak", ())], None, timeout, |(), context| soak::run(context, duration, options.seed));
+        return runner::run(&[("soak", ())], None, timeout, |(), context| {
+            soak::run(context, duration, options.seed)
+        });
     }
     let chosen = runner::select_scenarios(scenarios::ALL_SCENARIOS, &options.name_filters);
     if options.list {
         chosen.iter().for_each(|(name, _)| println!("{name}"));
         return Ok(true);
     }
-    runner::run(&chosen, None, runner::SCENARIO_DEADLINE, |scenario, context| scenario(context, options))
+    runner::run(
+        &chosen,
+        None,
+        runner::SCENARIO_DEADLINE,
+        |scenario, context| scenario(context, options),
+    )
 }
 
 #[cfg(test)]
@@ -136,7 +157,12 @@ mod tests {
         let parse = |line: &str| Options::parse(line.split_whitespace().map(str::to_owned));
         let read = parse("--power-losses 100 --seed 7 kill").expect("sound");
         assert_eq!(
-            (read.power_loss_count, read.kill_count, read.seed, read.name_filters),
+            (
+                read.power_loss_count,
+                read.kill_count,
+                read.seed,
+                read.name_filters
+            ),
             (100, None, 7, vec!["kill".to_owned()])
         );
         assert!(parse("--power-losses many").is_err());

@@ -19,19 +19,28 @@ pub fn no_sync_wrapper() -> Result<PathBuf, TestError> {
 
 /// Compiles a program unless the binary is newer than its source.
 fn compile_if_stale(name: &str) -> Result<PathBuf, TestError> {
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("native").join(format!("{name}.c"));
+    let source = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("native")
+        .join(format!("{name}.c"));
     let dir = workspace_root().join("target/crash");
     std::fs::create_dir_all(&dir).context(dir.display())?;
     let binary = dir.join(name);
     let modified = |path: &Path| path.metadata().and_then(|meta| meta.modified()).ok();
-    if modified(&binary).is_some_and(|built| modified(&source).is_some_and(|written| written < built)) {
+    if modified(&binary)
+        .is_some_and(|built| modified(&source).is_some_and(|written| written < built))
+    {
         return Ok(binary);
     }
     let mut command = Command::new("cc");
-    command.args(["-O1", "-Wall", "-o"]).arg(&binary).arg(&source);
+    command
+        .args(["-O1", "-Wall", "-o"])
+        .arg(&binary)
+        .arg(&source);
     match run(&mut command, CLIENT_DEADLINE) {
         Ok(_) => Ok(binary),
-        Err(TestError::Failed(reason)) => Err(TestError::Skipped(format!("failed to compile {name}.c: {reason}"))),
+        Err(TestError::Failed(reason)) => Err(TestError::Skipped(format!(
+            "failed to compile {name}.c: {reason}"
+        ))),
         Err(skipped) => Err(skipped),
     }
 }

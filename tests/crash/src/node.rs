@@ -55,7 +55,10 @@ impl LaunchConfig {
 
     /// Enables the SQL server on `port`.
     pub fn with_sql_port(self, port: u16) -> LaunchConfig {
-        LaunchConfig { sql: Some(port), ..self }
+        LaunchConfig {
+            sql: Some(port),
+            ..self
+        }
     }
 
     /// Starts the node and waits until it is ready.
@@ -63,9 +66,18 @@ impl LaunchConfig {
         let thalweg = external_tools::thalweg_binary()?;
         let words = [&self.wrapper_command[..], &[thalweg]].concat();
         let mut command = Command::new(&words[0]);
-        command.args(&words[1..]).arg("server").args(["--listen", "127.0.0.1:0"]);
-        let dirs: Vec<String> = self.dirs.iter().map(|dir| dir.display().to_string()).collect();
-        command.arg("--set").arg(format!("log.dirs={}", dirs.join(",")));
+        command
+            .args(&words[1..])
+            .arg("server")
+            .args(["--listen", "127.0.0.1:0"]);
+        let dirs: Vec<String> = self
+            .dirs
+            .iter()
+            .map(|dir| dir.display().to_string())
+            .collect();
+        command
+            .arg("--set")
+            .arg(format!("log.dirs={}", dirs.join(",")));
         for (key, value) in &self.settings {
             command.arg("--set").arg(format!("{key}={value}"));
         }
@@ -74,26 +86,40 @@ impl LaunchConfig {
         }
         let started = now();
         let process = ChildProcess::start(&mut command, &self.log)?;
-        let address = process.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
-        Ok(Node { address, process, startup_time: now() - started })
+        let address = process.await_line(CLIENT_DEADLINE, |line| {
+            line.strip_prefix("ready ").map(str::to_owned)
+        })?;
+        Ok(Node {
+            address,
+            process,
+            startup_time: now() - started,
+        })
     }
 
     /// Runs `thalweg storage verify` on every log directory of a stopped node.
     pub fn verify_log_dirs(&self) -> Result<(), TestError> {
         for dir in &self.dirs {
             let output = run_unchecked(
-                Command::new(external_tools::thalweg_binary()?).args(["storage", "verify"]).arg(dir),
+                Command::new(external_tools::thalweg_binary()?)
+                    .args(["storage", "verify"])
+                    .arg(dir),
                 CLIENT_DEADLINE,
             )?;
             // Ignore errors in `-stray` and `-delete` directories. The node no longer treats them as logs, so it never
             // repairs crash damage in them.
-            let is_stray_or_deleted = |line: &str| line.contains("-stray/") || line.contains("-delete/");
+            let is_stray_or_deleted =
+                |line: &str| line.contains("-stray/") || line.contains("-delete/");
             let text = output.stdout_text();
-            let faults =
-                text.lines().any(|line| line.contains(": ") && line.starts_with('/') && !is_stray_or_deleted(line));
+            let faults = text.lines().any(|line| {
+                line.contains(": ") && line.starts_with('/') && !is_stray_or_deleted(line)
+            });
             let has_stray = text.lines().any(is_stray_or_deleted);
             ensure(output.status.success() || (has_stray && !faults), || {
-                format!("storage verify: {}{}", last_lines(&text), last_lines(&output.stderr))
+                format!(
+                    "storage verify: {}{}",
+                    last_lines(&text),
+                    last_lines(&output.stderr)
+                )
             })?;
         }
         Ok(())
@@ -103,15 +129,24 @@ impl LaunchConfig {
 impl Node {
     /// Sends SIGTERM. Fails unless the node exits in time with status 0.
     pub fn stop(self) -> Result<(), TestError> {
-        let status = self.process.terminate(CLIENT_DEADLINE).context("stopping the node")?;
-        ensure(status.success(), || format!("the node exited with {status} after SIGTERM"))
+        let status = self
+            .process
+            .terminate(CLIENT_DEADLINE)
+            .context("stopping the node")?;
+        ensure(status.success(), || {
+            format!("the node exited with {status} after SIGTERM")
+        })
     }
 
     /// Sends SIGQUIT to make the node log its state, and returns the end of its log. Used to diagnose a test whose
     /// clients have stopped making progress.
     pub fn stall_report(&self) -> String {
         let is_last = |line: &str| line.contains("threads: ").then_some(());
-        match self.process.send_signal(Signal::QUIT).and_then(|()| self.process.await_line(STATE_DEADLINE, is_last)) {
+        match self
+            .process
+            .send_signal(Signal::QUIT)
+            .and_then(|()| self.process.await_line(STATE_DEADLINE, is_last))
+        {
             Ok(()) => format!("node output: {}", last_lines(&self.process.output_text())),
             Err(TestError::Failed(reason) | TestError::Skipped(reason)) => reason,
         }

@@ -32,7 +32,11 @@ pub struct SentBatch {
 
 impl RecordingProducer {
     /// Creates the topic, which must not exist yet, and starts a session.
-    pub fn start(node: &Node, partitions: i32, configs: &[(&str, &str)]) -> Result<RecordingProducer, TestError> {
+    pub fn start(
+        node: &Node,
+        partitions: i32,
+        configs: &[(&str, &str)],
+    ) -> Result<RecordingProducer, TestError> {
         let no_clients = LoadProfile {
             partitions,
             idempotent: 0,
@@ -45,7 +49,11 @@ impl RecordingProducer {
         };
         let load = LoadGenerator::start(no_clients, 0)?;
         load.create_topic(&node.address, configs)?;
-        Ok(RecordingProducer { load, id: None, next: vec![0; usize::try_from(partitions).unwrap_or(1)] })
+        Ok(RecordingProducer {
+            load,
+            id: None,
+            next: vec![0; usize::try_from(partitions).unwrap_or(1)],
+        })
     }
 
     /// Sends the next `count` records with acks=all, and records the result: an offset or an error code.
@@ -56,35 +64,69 @@ impl RecordingProducer {
         count: u64,
     ) -> Result<(SentBatch, ProduceResult), TestError> {
         let next = &mut self.next[usize::try_from(partition).unwrap_or(0)];
-        let sent =
-            SentBatch { partition, first_send_index: *next, count, sent_at: self.load.shared.next_logical_time() };
+        let sent = SentBatch {
+            partition,
+            first_send_index: *next,
+            count,
+            sent_at: self.load.shared.next_logical_time(),
+        };
         *next += count;
         Ok((sent, self.resend(connection, sent)?))
     }
 
     /// Resends a batch, like a client that got no response.
-    pub fn resend(&mut self, connection: &mut Connection, sent: SentBatch) -> Result<ProduceResult, TestError> {
+    pub fn resend(
+        &mut self,
+        connection: &mut Connection,
+        sent: SentBatch,
+    ) -> Result<ProduceResult, TestError> {
         let id = self.ensure_producer_id(connection)?;
         let sequence = i32::try_from(sent.first_send_index).unwrap_or(i32::MAX);
-        let first_value = RecordValueId { producer: 0, send_index: sent.first_send_index };
-        let producer = ProducerFields { id: id.0, epoch: id.1, sequence };
-        let batch = build_record_batch(first_value, sent.count, sent.partition, MAX_PADDING_BYTES, producer);
+        let first_value = RecordValueId {
+            producer: 0,
+            send_index: sent.first_send_index,
+        };
+        let producer = ProducerFields {
+            id: id.0,
+            epoch: id.1,
+            sequence,
+        };
+        let batch = build_record_batch(
+            first_value,
+            sent.count,
+            sent.partition,
+            MAX_PADDING_BYTES,
+            producer,
+        );
         let event = |completed_at, outcome| Event::Produced {
-            span: OperationInterval { invoked_at: sent.sent_at, completed_at },
+            span: OperationInterval {
+                invoked_at: sent.sent_at,
+                completed_at,
+            },
             partition: sent.partition,
             first_value,
             count: sent.count,
             acks: Acks::All,
             outcome,
         };
-        self.load.record_event(event(Tick::MAX, ProduceOutcome::Unknown));
-        let body = connection.call(&messages::produce_request(TOPIC, -1, &[(sent.partition, batch)]))?;
+        self.load
+            .record_event(event(Tick::MAX, ProduceOutcome::Unknown));
+        let body = connection.call(&messages::produce_request(
+            TOPIC,
+            -1,
+            &[(sent.partition, batch)],
+        ))?;
         let results = messages::parse_produce_response(&body)?;
-        let Some((_, (error, base))) = results.first().copied() else { return fail("an empty Produce response") };
+        let Some((_, (error, base))) = results.first().copied() else {
+            return fail("an empty Produce response");
+        };
         if error != 0 {
             return Ok(ProduceResult::Rejected(error));
         }
-        self.load.record_event(event(self.load.shared.next_logical_time(), ProduceOutcome::Acked { base }));
+        self.load.record_event(event(
+            self.load.shared.next_logical_time(),
+            ProduceOutcome::Acked { base },
+        ));
         Ok(ProduceResult::Acked(base))
     }
 
@@ -92,7 +134,8 @@ impl RecordingProducer {
         if let Some(id) = self.id {
             return Ok(id);
         }
-        let (error, id, epoch) = messages::producer_id(&connection.call(&messages::init_producer_id())?)?;
+        let (error, id, epoch) =
+            messages::producer_id(&connection.call(&messages::init_producer_id())?)?;
         ensure(error == 0, || format!("InitProducerId: {error}"))?;
         Ok(*self.id.insert((id, epoch)))
     }
@@ -108,7 +151,9 @@ impl RecordingProducer {
         let mut last = None;
         for n in 0..batches {
             let (sent, response) = self.send(&mut connection, partition, 1 + n % 4)?;
-            ensure(matches!(response, ProduceResult::Acked(_)), || format!("batch {n}: {response:?}"))?;
+            ensure(matches!(response, ProduceResult::Acked(_)), || {
+                format!("batch {n}: {response:?}")
+            })?;
             last = Some(sent);
         }
         Ok(last)

@@ -31,7 +31,13 @@ const LONG_RUNNING_NODES: [i32; 2] = [4, 5];
 const EVENTS_PARTITIONS: i32 = 6;
 const PLAIN_PARTITIONS: i32 = 3;
 /// The topics whose replicas are damaged while their node is down.
-const DAMAGED_TOPICS: [&str; 5] = ["events", "table", "plain", "__consumer_offsets", "__transaction_state"];
+const DAMAGED_TOPICS: [&str; 5] = [
+    "events",
+    "table",
+    "plain",
+    "__consumer_offsets",
+    "__transaction_state",
+];
 /// The range of a fault's duration in seconds. Even the shortest exceeds `delete.retention.ms` of `table`.
 const FAULT_SECONDS: std::ops::Range<u64> = 8..40;
 /// How long a slow disk blocks between two moments in which it works.
@@ -71,7 +77,10 @@ enum Fault {
 }
 
 /// The first fault. It restarts every node, so it is not repeated.
-const OUTAGE: Fault = Fault::Damaged(NodeFault::ClusterPowerLoss(JournalLost), Damage::TruncatedTail);
+const OUTAGE: Fault = Fault::Damaged(
+    NodeFault::ClusterPowerLoss(JournalLost),
+    Damage::TruncatedTail,
+);
 /// The faults that are injected in turn.
 const FAULTS: [Fault; 14] = [
     Fault::Node(NodeFault::SlowLink),
@@ -94,26 +103,52 @@ impl Fault {
     fn stops_node(self) -> bool {
         matches!(
             self,
-            Fault::Damaged(..) | Fault::Node(NodeFault::Kill | NodeFault::Terminate | NodeFault::PowerLoss(_))
+            Fault::Damaged(..)
+                | Fault::Node(NodeFault::Kill | NodeFault::Terminate | NodeFault::PowerLoss(_))
         )
     }
 }
 
 /// Injects faults for `duration`, then checks the stored records and the nodes' resource usage.
-pub(crate) fn run(context: &ScenarioContext<'_>, duration: Duration, seed: u64) -> Result<(), TestError> {
+pub(crate) fn run(
+    context: &ScenarioContext<'_>,
+    duration: Duration,
+    seed: u64,
+) -> Result<(), TestError> {
     let mut soak = Soak::start(context, seed)?;
     let (started, mut fault_count) = (now(), 0);
     let mut usage = LONG_RUNNING_NODES.map(|id| (id, ResourceSamples::default()));
-    for fault in [OUTAGE].into_iter().chain(FAULTS.into_iter().cycle()).take_while(|_| now() - started < duration) {
-        let candidates = (1..=NODE_COUNT).filter(|id| !(fault.stops_node() && LONG_RUNNING_NODES.contains(id)));
-        let node = soak.rng.choose(&candidates.collect::<Vec<_>>()).copied().unwrap_or(1);
-        let what = format!("{} s: {fault:?} on node {node}", (now() - started).as_secs());
-        println!("{what}: {}", soak.inject_and_recover(node, fault).context(&what)?);
-        usage.iter_mut().try_for_each(|(id, samples)| samples.sample(soak.cluster.pid(*id)?))?;
+    for fault in [OUTAGE]
+        .into_iter()
+        .chain(FAULTS.into_iter().cycle())
+        .take_while(|_| now() - started < duration)
+    {
+        let candidates =
+            (1..=NODE_COUNT).filter(|id| !(fault.stops_node() && LONG_RUNNING_NODES.contains(id)));
+        let node = soak
+            .rng
+            .choose(&candidates.collect::<Vec<_>>())
+            .copied()
+            .unwrap_or(1);
+        let what = format!(
+            "{} s: {fault:?} on node {node}",
+            (now() - started).as_secs()
+        );
+        println!(
+            "{what}: {}",
+            soak.inject_and_recover(node, fault).context(&what)?
+        );
+        usage
+            .iter_mut()
+            .try_for_each(|(id, samples)| samples.sample(soak.cluster.pid(*id)?))?;
         fault_count += 1;
     }
     let stored = soak.stop_writers_and_read(context)?;
-    let journals: Vec<_> = soak.clients.iter().map(|client| (client.name, &client.journal)).collect();
+    let journals: Vec<_> = soak
+        .clients
+        .iter()
+        .map(|client| (client.name, &client.journal))
+        .collect();
     let anomalies = find_anomalies(&journals, &stored);
     ensure(anomalies.is_empty(), || anomalies.join("; "))?;
     context.report_measurement(&format!("{fault_count} faults, no anomalies; seed {seed}"));
@@ -126,7 +161,10 @@ pub(crate) fn run(context: &ScenarioContext<'_>, duration: Duration, seed: u64) 
         ));
     }
     for (id, samples) in usage {
-        context.report_measurement(&format!("node {id}: {}", samples.check().context(format!("node {id}"))?));
+        context.report_measurement(&format!(
+            "node {id}: {}",
+            samples.check().context(format!("node {id}"))?
+        ));
     }
     drop(soak.clients);
     soak.cluster.stop()
@@ -144,11 +182,17 @@ impl<'a> Soak<'a> {
         std::fs::create_dir(&store).context(store.display())?;
         let configure = |plan: LaunchConfig| {
             let plan = plan.with_config("rsm.config.storage.root", &store.display().to_string());
-            NODE_CONFIGS.iter().fold(plan, |plan, (name, value)| plan.with_config(name, value))
+            NODE_CONFIGS
+                .iter()
+                .fold(plan, |plan, (name, value)| plan.with_config(name, value))
         };
-        let cluster = Cluster::start_nodes(context, NODE_COUNT, NodeIsolation::Machine, None, configure)?;
-        let tiered =
-            [("remote.storage.enable", "true"), ("segment.bytes", "1048576"), ("local.retention.bytes", "2097152")];
+        let cluster =
+            Cluster::start_nodes(context, NODE_COUNT, NodeIsolation::Machine, None, configure)?;
+        let tiered = [
+            ("remote.storage.enable", "true"),
+            ("segment.bytes", "1048576"),
+            ("local.retention.bytes", "2097152"),
+        ];
         let compacted = [
             ("cleanup.policy", "compact"),
             ("segment.ms", "3000"),
@@ -159,19 +203,26 @@ impl<'a> Soak<'a> {
         cluster.create_topic("table", TABLE_PARTITIONS, &compacted)?;
         cluster.create_topic("plain", PLAIN_PARTITIONS, &[("segment.bytes", "1048576")])?;
         let clients = Client::start_all(&cluster.bootstrap_servers(), &context.dir)?;
-        let mut soak = Soak { clients, cluster, rng: Rng::new(seed) };
+        let mut soak = Soak {
+            clients,
+            cluster,
+            rng: Rng::new(seed),
+        };
         soak.await_progress()?;
         Ok(soak)
     }
 
     /// Injects a fault, lifts it after a random time, and waits for recovery. Returns a description of the impact.
     fn inject_and_recover(&mut self, node: i32, fault: Fault) -> Result<String, TestError> {
-        let duration =
-            Duration::from_secs(FAULT_SECONDS.start + self.rng.below(FAULT_SECONDS.end - FAULT_SECONDS.start));
+        let duration = Duration::from_secs(
+            FAULT_SECONDS.start + self.rng.below(FAULT_SECONDS.end - FAULT_SECONDS.start),
+        );
         let (injected_at, transactions_before) = (now(), self.transaction_count());
         let log_dir = self.cluster.log_dir(node)?.to_owned();
         match fault {
-            Fault::Node(fault) | Fault::Damaged(fault, _) => self.cluster.inject_fault(node, fault)?,
+            Fault::Node(fault) | Fault::Damaged(fault, _) => {
+                self.cluster.inject_fault(node, fault)?
+            }
             Fault::SlowDisk => {
                 while now() - injected_at < duration {
                     self.cluster.inject_fault(node, NodeFault::HungDisk)?;
@@ -205,7 +256,11 @@ impl<'a> Soak<'a> {
     }
 
     /// Reads the journals until `is_done` returns `true`. Fails if a node or a client exits.
-    fn run_until(&mut self, problem: &str, mut is_done: impl FnMut(&[Client]) -> bool) -> Result<(), TestError> {
+    fn run_until(
+        &mut self,
+        problem: &str,
+        mut is_done: impl FnMut(&[Client]) -> bool,
+    ) -> Result<(), TestError> {
         let waited = poll_until(
             CLIENT_DEADLINE,
             || problem.to_owned(),
@@ -215,8 +270,14 @@ impl<'a> Soak<'a> {
                 Ok(is_done(&self.clients).then_some(()))
             },
         );
-        let progress: Vec<_> = self.clients.iter().map(|client| (client.name, client.progress())).collect();
-        waited.context(format!("with transactions, records and reads at {progress:?}"))
+        let progress: Vec<_> = self
+            .clients
+            .iter()
+            .map(|client| (client.name, client.progress()))
+            .collect();
+        waited.context(format!(
+            "with transactions, records and reads at {progress:?}"
+        ))
     }
 
     fn run_for(&mut self, duration: Duration) -> Result<(), TestError> {
@@ -229,14 +290,23 @@ impl<'a> Soak<'a> {
         self.run_for(Duration::ZERO)?;
         let before: Vec<u64> = self.clients.iter().flat_map(Client::progress).collect();
         self.run_until("a client makes no progress", |clients| {
-            clients.iter().flat_map(Client::progress).zip(&before).all(|(now, then)| now >= then + REQUIRED_PROGRESS)
+            clients
+                .iter()
+                .flat_map(Client::progress)
+                .zip(&before)
+                .all(|(now, then)| now >= then + REQUIRED_PROGRESS)
         })
     }
 
     /// Stops the writers, reads every topic from the beginning, and waits until the consumers have reached the end.
-    fn stop_writers_and_read(&mut self, context: &ScenarioContext<'_>) -> Result<StoredRecords, TestError> {
+    fn stop_writers_and_read(
+        &mut self,
+        context: &ScenarioContext<'_>,
+    ) -> Result<StoredRecords, TestError> {
         std::fs::write(context.path("stop"), "").context("creating the stop file")?;
-        self.run_until("a writer does not stop", |all| all.iter().all(|client| client.journal.stopped_writers == 2))?;
+        self.run_until("a writer does not stop", |all| {
+            all.iter().all(|client| client.journal.stopped_writers == 2)
+        })?;
         // The coordinator writes a transaction's markers after it has acknowledged the outcome.
         for (topic, count) in [("events", EVENTS_PARTITIONS), ("table", TABLE_PARTITIONS)] {
             (0..count).try_for_each(|partition| self.cluster.await_stable(topic, partition))?;
@@ -251,24 +321,45 @@ impl<'a> Soak<'a> {
         }
         for partition in 0..TABLE_PARTITIONS {
             for node in self.cluster.nodes_with_replica("table", partition) {
-                stored.table.insert((partition, node), self.read_table(partition, node)?);
+                stored
+                    .table
+                    .insert((partition, node), self.read_table(partition, node)?);
             }
         }
-        let last = |partition| stored.events.range(..(partition + 1, 0)).next_back().map(|(at, _)| *at);
+        let last = |partition| {
+            stored
+                .events
+                .range(..(partition + 1, 0))
+                .next_back()
+                .map(|(at, _)| *at)
+        };
         let ends: Vec<(i32, i64)> = (0..EVENTS_PARTITIONS).filter_map(last).collect();
         self.run_until("a consumer does not reach the end", |clients| {
-            clients.iter().all(|client| ends.iter().all(|end| client.journal.reads.contains_key(end)))
+            clients.iter().all(|client| {
+                ends.iter()
+                    .all(|end| client.journal.reads.contains_key(end))
+            })
         })?;
         Ok(stored)
     }
 
     /// Returns the keys of a topic's committed records, by partition and offset.
-    fn read_keys(&self, topic: &'static str, partitions: i32) -> Result<BTreeMap<(i32, i64), String>, TestError> {
+    fn read_keys(
+        &self,
+        topic: &'static str,
+        partitions: i32,
+    ) -> Result<BTreeMap<(i32, i64), String>, TestError> {
         let mut keys = BTreeMap::new();
         for partition in 0..partitions {
             let mut consumer = ReadCommittedConsumer::new(topic, partition);
             consumer.read_all(&self.cluster, 1)?;
-            keys.extend(consumer.offsets.into_iter().map(|offset| (partition, offset)).zip(consumer.keys));
+            keys.extend(
+                consumer
+                    .offsets
+                    .into_iter()
+                    .map(|offset| (partition, offset))
+                    .zip(consumer.keys),
+            );
         }
         Ok(keys)
     }
@@ -278,7 +369,12 @@ impl<'a> Soak<'a> {
         let mut consumer = ReadCommittedConsumer::new("table", partition);
         consumer.replica = Some(node);
         consumer.read_all(&self.cluster, 1)?;
-        let latest: BTreeMap<String, String> = consumer.keys.into_iter().zip(consumer.values).collect();
-        Ok(latest.into_iter().filter(|(_, value)| !value.is_empty()).map(|(key, _)| key).collect())
+        let latest: BTreeMap<String, String> =
+            consumer.keys.into_iter().zip(consumer.values).collect();
+        Ok(latest
+            .into_iter()
+            .filter(|(_, value)| !value.is_empty())
+            .map(|(key, _)| key)
+            .collect())
     }
 }

@@ -18,7 +18,10 @@ pub fn find_thread_ids(pid: u32, name: &str) -> Result<Vec<u32>, TestError> {
         let path = task.context(&tasks)?.path();
         let comm = std::fs::read_to_string(path.join("comm")).unwrap_or_default();
         if comm.starts_with(name) {
-            found.extend(path.file_name().and_then(|id| id.to_string_lossy().parse::<u32>().ok()));
+            found.extend(
+                path.file_name()
+                    .and_then(|id| id.to_string_lossy().parse::<u32>().ok()),
+            );
         }
     }
     found.sort_unstable();
@@ -36,17 +39,29 @@ pub fn inject_syscall_error(
 ) -> Result<ChildProcess, TestError> {
     require_strace()?;
     let mut command = Command::new("strace");
-    command.args(["-y", "-e", "trace=fdatasync,fsync,syncfs,sync_file_range,pwritev,pwrite64,write,ftruncate"]);
-    command.arg("-e").arg(format!("inject={call}:error={error}:when={nth}"));
-    command.arg("-o").arg(trace).arg("-p").arg(thread.to_string());
+    command.args([
+        "-y",
+        "-e",
+        "trace=fdatasync,fsync,syncfs,sync_file_range,pwritev,pwrite64,write,ftruncate",
+    ]);
+    command
+        .arg("-e")
+        .arg(format!("inject={call}:error={error}:when={nth}"));
+    command
+        .arg("-o")
+        .arg(trace)
+        .arg("-p")
+        .arg(thread.to_string());
     let log = trace.with_extension("log");
     let running = ChildProcess::start(&mut command, &log)?;
-    let attached = running.await_line(CLIENT_DEADLINE, |line| line.contains("attached").then_some(()));
+    let attached = running.await_line(CLIENT_DEADLINE, |line| {
+        line.contains("attached").then_some(())
+    });
     match attached {
         Ok(()) => Ok(running),
-        Err(TestError::Failed(reason)) => {
-            Err(TestError::Skipped(format!("strace is not permitted on this machine: {reason}")))
-        }
+        Err(TestError::Failed(reason)) => Err(TestError::Skipped(format!(
+            "strace is not permitted on this machine: {reason}"
+        ))),
         Err(skipped) => Err(skipped),
     }
 }
@@ -70,7 +85,12 @@ pub fn await_injected(trace: &Path, deadline: Duration) -> Result<String, TestEr
 /// Returns the trace lines after the injected failure.
 pub fn lines_after_injection(trace: &Path) -> Result<Vec<String>, TestError> {
     let text = std::fs::read_to_string(trace).context(trace.display())?;
-    Ok(text.lines().skip_while(|line| !line.ends_with(INJECTED_MARKER)).skip(1).map(str::to_owned).collect())
+    Ok(text
+        .lines()
+        .skip_while(|line| !line.ends_with(INJECTED_MARKER))
+        .skip(1)
+        .map(str::to_owned)
+        .collect())
 }
 
 fn require_strace() -> Result<(), TestError> {
@@ -78,13 +98,18 @@ fn require_strace() -> Result<(), TestError> {
     if works() {
         return Ok(());
     }
-    for args in [&["update"][..], &["install", "-y", "--no-install-recommends", "strace"]] {
+    for args in [
+        &["update"][..],
+        &["install", "-y", "--no-install-recommends", "strace"],
+    ] {
         // Ignore the result of `apt-get`. The code below checks whether strace is now installed.
         drop(run(Command::new("apt-get").args(args), CLIENT_DEADLINE));
     }
     if works() {
         Ok(())
     } else {
-        Err(TestError::Skipped("strace is not installed and could not be fetched".to_owned()))
+        Err(TestError::Skipped(
+            "strace is not installed and could not be fetched".to_owned(),
+        ))
     }
 }

@@ -37,49 +37,94 @@ impl Volume {
 
     /// Like [`Volume::ext4`], but creates the disk image at the path `image`. The image may be larger than the file
     /// system that stores it.
-    pub fn from_image(image: PathBuf, dir: &Path, name: &str, mib: u64, options: &str) -> Result<Volume, TestError> {
+    pub fn from_image(
+        image: PathBuf,
+        dir: &Path,
+        name: &str,
+        mib: u64,
+        options: &str,
+    ) -> Result<Volume, TestError> {
         require_root()?;
         let file = std::fs::File::create(&image).context(image.display())?;
         file.set_len(mib << 20).context(image.display())?;
         let mut command = Command::new("mkfs.ext4");
-        command.args(["-q", "-F", "-m", "0", "-J", "size=4"]).arg(&image);
+        command
+            .args(["-q", "-F", "-m", "0", "-J", "size=4"])
+            .arg(&image);
         run(&mut command, CLIENT_DEADLINE).map_err(mount_failure_to_skip)?;
         let mount_point = dir.join(name);
         std::fs::create_dir_all(&mount_point).context(mount_point.display())?;
-        let volume = Volume { image, mount_options: format!("loop{options}"), mount_point };
+        let volume = Volume {
+            image,
+            mount_options: format!("loop{options}"),
+            mount_point,
+        };
         volume.mount().map_err(mount_failure_to_skip)?;
         Ok(volume)
     }
 
     fn mount(&self) -> Result<(), TestError> {
         let mut command = Command::new("mount");
-        command.args(["-o", &self.mount_options]).arg(&self.image).arg(&self.mount_point);
+        command
+            .args(["-o", &self.mount_options])
+            .arg(&self.image)
+            .arg(&self.mount_point);
         run(&mut command, CLIENT_DEADLINE).map(|_| ())
     }
 
     /// Writes back the given file ranges (path, offset, length), then simulates a power loss.
-    pub fn cut_power(&self, mode: PowerLossMode, written_back: &[(PathBuf, u64, u64)]) -> Result<(), TestError> {
+    pub fn cut_power(
+        &self,
+        mode: PowerLossMode,
+        written_back: &[(PathBuf, u64, u64)],
+    ) -> Result<(), TestError> {
         let mut command = Command::new(native_helpers::power_loss_binary()?);
-        command.arg(&self.mount_point).arg(if mode == PowerLossMode::JournalKept { "1" } else { "2" });
+        command
+            .arg(&self.mount_point)
+            .arg(if mode == PowerLossMode::JournalKept {
+                "1"
+            } else {
+                "2"
+            });
         for (path, offset, len) in written_back {
-            command.arg(path).arg(offset.to_string()).arg(len.to_string());
+            command
+                .arg(path)
+                .arg(offset.to_string())
+                .arg(len.to_string());
         }
         run(&mut command, CLIENT_DEADLINE).map(|_| ())
     }
 
     /// Returns the free space in bytes.
     pub fn free_bytes(&self) -> Result<u64, TestError> {
-        let output = run(Command::new("df").args(["--output=avail", "-B1"]).arg(&self.mount_point), CLIENT_DEADLINE)?
-            .stdout_text();
-        let free = output.lines().nth(1).and_then(|line| line.trim().parse().ok());
+        let output = run(
+            Command::new("df")
+                .args(["--output=avail", "-B1"])
+                .arg(&self.mount_point),
+            CLIENT_DEADLINE,
+        )?
+        .stdout_text();
+        let free = output
+            .lines()
+            .nth(1)
+            .and_then(|line| line.trim().parse().ok());
         free.ok_or_else(|| TestError::Failed(format!("unexpected df output: {output}")))
     }
 
     /// Creates a file that leaves only `free_mib` MiB free.
     pub fn fill(&self, free_mib: u64) -> Result<(), TestError> {
-        let bytes = self.free_bytes()?.saturating_sub(free_mib << 20).to_string();
+        let bytes = self
+            .free_bytes()?
+            .saturating_sub(free_mib << 20)
+            .to_string();
         let mut command = Command::new("fallocate");
-        run(command.args(["-l", &bytes]).arg(self.mount_point.join(FILLER_FILE)), CLIENT_DEADLINE).map(drop)
+        run(
+            command
+                .args(["-l", &bytes])
+                .arg(self.mount_point.join(FILLER_FILE)),
+            CLIENT_DEADLINE,
+        )
+        .map(drop)
     }
 
     /// Frees the space that [`Volume::fill`] took.
@@ -89,17 +134,32 @@ impl Volume {
 
     /// Blocks every write to the file system until [`Volume::thaw`] is called.
     pub fn freeze(&self) -> Result<(), TestError> {
-        run(Command::new("fsfreeze").arg("--freeze").arg(&self.mount_point), CLIENT_DEADLINE).map(drop)
+        run(
+            Command::new("fsfreeze")
+                .arg("--freeze")
+                .arg(&self.mount_point),
+            CLIENT_DEADLINE,
+        )
+        .map(drop)
     }
 
     /// Resumes the writes that [`Volume::freeze`] blocked.
     pub fn thaw(&self) -> Result<(), TestError> {
-        run(Command::new("fsfreeze").arg("--unfreeze").arg(&self.mount_point), CLIENT_DEADLINE).map(drop)
+        run(
+            Command::new("fsfreeze")
+                .arg("--unfreeze")
+                .arg(&self.mount_point),
+            CLIENT_DEADLINE,
+        )
+        .map(drop)
     }
 
     /// Remounts the file system. No file on it may be open.
     pub fn remount(&self) -> Result<(), TestError> {
-        run(Command::new("umount").arg(&self.mount_point), CLIENT_DEADLINE)?;
+        run(
+            Command::new("umount").arg(&self.mount_point),
+            CLIENT_DEADLINE,
+        )?;
         self.mount()
     }
 }
@@ -108,7 +168,9 @@ fn require_root() -> Result<(), TestError> {
     if rustix::process::geteuid().is_root() {
         return Ok(());
     }
-    Err(TestError::Skipped("mounting a file system requires root".to_owned()))
+    Err(TestError::Skipped(
+        "mounting a file system requires root".to_owned(),
+    ))
 }
 
 /// A size-limited tmpfs.
@@ -124,21 +186,35 @@ impl Tmpfs {
         let mount_point = dir.join(name);
         std::fs::create_dir_all(&mount_point).context(mount_point.display())?;
         let size = format!("size={mib}m");
-        run(Command::new("mount").args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(&mount_point), CLIENT_DEADLINE)
-            .map_err(mount_failure_to_skip)?;
+        run(
+            Command::new("mount")
+                .args(["-t", "tmpfs", "-o", &size, "tmpfs"])
+                .arg(&mount_point),
+            CLIENT_DEADLINE,
+        )
+        .map_err(mount_failure_to_skip)?;
         Ok(Tmpfs { mount_point })
     }
 
     /// Changes the size limit.
     pub fn resize(&self, mib: u64) -> Result<(), TestError> {
         let options = format!("remount,size={mib}m");
-        run(Command::new("mount").args(["-o", &options]).arg(&self.mount_point), CLIENT_DEADLINE).map(|_| ())
+        run(
+            Command::new("mount")
+                .args(["-o", &options])
+                .arg(&self.mount_point),
+            CLIENT_DEADLINE,
+        )
+        .map(|_| ())
     }
 }
 
 impl Drop for Tmpfs {
     fn drop(&mut self) {
-        drop(run(Command::new("umount").arg("-l").arg(&self.mount_point), CLIENT_DEADLINE));
+        drop(run(
+            Command::new("umount").arg("-l").arg(&self.mount_point),
+            CLIENT_DEADLINE,
+        ));
         drop(std::fs::remove_dir(&self.mount_point));
     }
 }
@@ -146,7 +222,10 @@ impl Drop for Tmpfs {
 impl Drop for Volume {
     fn drop(&mut self) {
         // Unmount lazily, because a process of a failed scenario may still have a file open.
-        drop(run(Command::new("umount").arg("-l").arg(&self.mount_point), CLIENT_DEADLINE));
+        drop(run(
+            Command::new("umount").arg("-l").arg(&self.mount_point),
+            CLIENT_DEADLINE,
+        ));
         drop(std::fs::remove_file(&self.image));
         drop(std::fs::remove_dir(&self.mount_point));
     }
@@ -168,9 +247,9 @@ fn disk_image_path(dir: &Path, name: &str) -> PathBuf {
 /// Turns a failure to mount into a skip, because it is not the node's fault.
 fn mount_failure_to_skip(error: TestError) -> TestError {
     match error {
-        TestError::Failed(reason) => {
-            TestError::Skipped(format!("cannot create and mount a file system on this machine: {reason}"))
-        }
+        TestError::Failed(reason) => TestError::Skipped(format!(
+            "cannot create and mount a file system on this machine: {reason}"
+        )),
         skipped @ TestError::Skipped(_) => skipped,
     }
 }

@@ -3,7 +3,8 @@
 //! Each page depends only on those tables, and a test checks that the checked-in page is up to date.
 
 use config::{
-    ConfigDef, ConfigSupport, DynamicUpdateMode, client_metrics_rows, documentation, group_rows, node_rows, topic_rows,
+    ConfigDef, ConfigSupport, DynamicUpdateMode, client_metrics_rows, documentation, group_rows,
+    node_rows, topic_rows,
 };
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -11,7 +12,10 @@ use std::process::ExitCode;
 /// A page's path and the function that generates it.
 type Page = (&'static str, fn() -> String);
 
-const PAGES: [Page; 2] = [("docs/book/configs.md", render_configs_page), ("docs/book/metrics.md", render_metrics_page)];
+const PAGES: [Page; 2] = [
+    ("docs/book/configs.md", render_configs_page),
+    ("docs/book/metrics.md", render_metrics_page),
+];
 
 fn main() -> ExitCode {
     for (page, text) in PAGES {
@@ -85,7 +89,13 @@ fn config_line(row: &ConfigDef, of_node: bool) -> String {
         ConfigSupport::NotApplicable(reason) => format!("not applicable: {reason}"),
         ConfigSupport::UnsafeToIgnore => "refused".to_owned(),
     };
-    let code = |text: &str| if text.is_empty() { String::new() } else { format!("`{text}`") };
+    let code = |text: &str| {
+        if text.is_empty() {
+            String::new()
+        } else {
+            format!("`{text}`")
+        }
+    };
     format!(
         "| `{}` | {} | {} | {} |{} {support} | {} |\n",
         row.name,
@@ -104,7 +114,8 @@ mod tests {
     #[test]
     fn generated_pages_are_up_to_date() {
         for (page, text) in PAGES {
-            let written = std::fs::read_to_string(workspace_root().join(page)).expect("the page should exist");
+            let written = std::fs::read_to_string(workspace_root().join(page))
+                .expect("the page should exist");
             assert!(written == text(), "{page} is stale: run `cargo xtask book`");
         }
     }
@@ -112,7 +123,12 @@ mod tests {
     #[test]
     fn configs_page_has_one_row_per_config() {
         let page = render_configs_page();
-        assert!(page.contains("| `node.id` | int | none | `[0,...]` | start | yes | The ID of this node"), "{page}");
+        assert!(
+            page.contains(
+                "| `node.id` | int | none | `[0,...]` | start | yes | The ID of this node"
+            ),
+            "{page}"
+        );
         assert!(page.contains("| `retention.ms` | long | `604800000` |"));
         assert!(page.lines().filter(|line| line.starts_with("| `")).count() > 400);
     }

@@ -37,7 +37,9 @@ pub(super) fn emit_message(message: &Message, all: &[Message]) -> String {
 }
 
 fn emit_imports(message: &Message) -> String {
-    let mut uses = vec!["crate::wire::{Decode, DecodeError, Encode, EncodeError, Message, Reader, Sink}".to_owned()];
+    let mut uses = vec![
+        "crate::wire::{Decode, DecodeError, Encode, EncodeError, Message, Reader, Sink}".to_owned(),
+    ];
     let any = |predicate: &dyn Fn(&Type) -> bool| {
         message.structs.iter().flat_map(|s| &s.fields).any(|field| {
             let mut kind = &field.kind;
@@ -58,7 +60,12 @@ fn emit_imports(message: &Message) -> String {
     }
     if !message.flexible.is_empty() {
         uses.push("crate::wire::UnknownTags".into());
-        if message.structs.iter().flat_map(|s| &s.fields).any(|field| field.tag.is_some()) {
+        if message
+            .structs
+            .iter()
+            .flat_map(|s| &s.fields)
+            .any(|field| field.tag.is_some())
+        {
             uses.push("crate::wire::LengthSink".into());
         }
     }
@@ -69,7 +76,9 @@ fn emit_imports(message: &Message) -> String {
         uses.push("crate::wire::Request".into());
         uses.push("crate::ApiKey".into());
     }
-    uses.into_iter().map(|path| format!("use {path};\n")).collect()
+    uses.into_iter()
+        .map(|path| format!("use {path};\n"))
+        .collect()
 }
 
 fn emit_consts(out: &mut String, message: &Message, all: &[Message]) {
@@ -95,9 +104,18 @@ fn emit_consts(out: &mut String, message: &Message, all: &[Message]) {
         let module = names::to_snake_case(&response);
         let response_message = all.iter().find(|other| other.name == response);
         let response_message = response_message.unwrap_or_else(|| panic!("{name} has no response"));
-        let borrowed = if response_message.struct_borrows_input(&response) { "<'r>" } else { "" };
-        let error_method = super::error_response::emit_error_response_method(message, response_message);
-        let into_owned = if borrowed.is_empty() { "" } else { ".into_owned()" };
+        let borrowed = if response_message.struct_borrows_input(&response) {
+            "<'r>"
+        } else {
+            ""
+        };
+        let error_method =
+            super::error_response::emit_error_response_method(message, response_message);
+        let into_owned = if borrowed.is_empty() {
+            ""
+        } else {
+            ".into_owned()"
+        };
         let _ = writeln!(
             out,
             "impl Request for {name}{lifetime} {{
@@ -115,7 +133,11 @@ fn emit_consts(out: &mut String, message: &Message, all: &[Message]) {
 /// Returns the lifetime parameter for a generated struct, such as `<'a>`, if the struct borrows from the decoded
 /// buffer. Otherwise returns an empty string.
 fn lifetime_param(message: &Message, name: &str, lifetime: &str) -> String {
-    if message.struct_borrows_input(name) { format!("<{lifetime}>") } else { String::new() }
+    if message.struct_borrows_input(name) {
+        format!("<{lifetime}>")
+    } else {
+        String::new()
+    }
 }
 
 fn rust_type(message: &Message, kind: &Type, lt: &str) -> String {
@@ -139,19 +161,34 @@ fn rust_type(message: &Message, kind: &Type, lt: &str) -> String {
 
 fn field_type(message: &Message, field: &Field) -> String {
     let inner = rust_type(message, &field.kind, "'a");
-    if field.is_option() { format!("Option<{inner}>") } else { inner }
+    if field.is_option() {
+        format!("Option<{inner}>")
+    } else {
+        inner
+    }
 }
 
 fn emit_struct(out: &mut String, message: &Message, s: &Struct) {
-    let derive = if default_values(s).is_some() { "" } else { ", Default" };
+    let derive = if default_values(s).is_some() {
+        ""
+    } else {
+        ", Default"
+    };
     let lifetime = lifetime_param(message, &s.name, "'a");
-    let _ = writeln!(out, "#[derive(Clone, Debug, PartialEq{derive})]\npub struct {}{lifetime} {{", s.name);
+    let _ = writeln!(
+        out,
+        "#[derive(Clone, Debug, PartialEq{derive})]\npub struct {}{lifetime} {{",
+        s.name
+    );
     for field in &s.fields {
         let present = s.versions.intersect(message.versions);
         let version_note = if field.versions.covers(present) {
             String::new()
         } else {
-            format!("/// Present in versions {}.\n", describe_versions(field.versions))
+            format!(
+                "/// Present in versions {}.\n",
+                describe_versions(field.versions)
+            )
         };
         let _ = writeln!(
             out,
@@ -168,7 +205,10 @@ fn emit_struct(out: &mut String, message: &Message, s: &Struct) {
 
 fn describe_versions(versions: Versions) -> String {
     match versions {
-        Versions { low, high: Versions::UNBOUNDED_MAX } => format!("{low} and newer"),
+        Versions {
+            low,
+            high: Versions::UNBOUNDED_MAX,
+        } => format!("{low} and newer"),
         Versions { low, high } if low == high => low.to_string(),
         Versions { low, high } => format!("{low} to {high}"),
     }
@@ -208,7 +248,9 @@ fn default_values(s: &Struct) -> Option<Vec<Option<String>>> {
 }
 
 fn emit_default_impl(out: &mut String, s: &Struct, message: &Message) {
-    let Some(values) = default_values(s) else { return };
+    let Some(values) = default_values(s) else {
+        return;
+    };
     let _ = writeln!(
         out,
         "impl Default for {}{} {{\nfn default() -> Self {{\nSelf {{",
@@ -236,12 +278,14 @@ pub(super) fn version_condition(versions: Versions, known: Versions) -> Option<S
     if versions.is_empty() {
         return Some("false".into());
     }
-    Some(match (versions.low > known.low, versions.high < known.high) {
-        (true, true) if versions.low == versions.high => format!("version == {}", versions.low),
-        (true, true) => format!("({}..={}).contains(&version)", versions.low, versions.high),
-        (true, false) => format!("version >= {}", versions.low),
-        _ => format!("version <= {}", versions.high),
-    })
+    Some(
+        match (versions.low > known.low, versions.high < known.high) {
+            (true, true) if versions.low == versions.high => format!("version == {}", versions.low),
+            (true, true) => format!("({}..={}).contains(&version)", versions.low, versions.high),
+            (true, false) => format!("version >= {}", versions.low),
+            _ => format!("version <= {}", versions.high),
+        },
+    )
 }
 
 fn compact_flag_expr(message: &Message, field: &Field) -> &'static str {
@@ -265,9 +309,16 @@ fn emit_flexible_binding(message: &Message, body: &str) -> String {
 /// Returns whether the generated code in `body` reads its `version` argument. A field whose name merely ends in
 /// `version` does not count.
 fn uses_version(body: &str) -> bool {
-    [", version)", " version >=", " version <=", " version ==", "&version)", ", version }"]
-        .iter()
-        .any(|token| body.contains(token))
+    [
+        ", version)",
+        " version >=",
+        " version <=",
+        " version ==",
+        "&version)",
+        ", version }",
+    ]
+    .iter()
+    .any(|token| body.contains(token))
 }
 
 /// Generates a struct's `Decode` implementation. The generated functions are `#[inline]`, so that each is only compiled
@@ -306,7 +357,11 @@ fn emit_decode_impl(out: &mut String, message: &Message, s: &Struct) {
     };
     let lifetime = lifetime_param(message, &s.name, "'a");
     let flexible = emit_flexible_binding(message, &body);
-    let version = if uses_version(&body) || !flexible.is_empty() || !check.is_empty() { "version" } else { "_version" };
+    let version = if uses_version(&body) || !flexible.is_empty() || !check.is_empty() {
+        "version"
+    } else {
+        "_version"
+    };
     let _ = writeln!(
         out,
         "impl<'a> Decode<'a> for {}{lifetime} {{
@@ -324,11 +379,17 @@ fn emit_decode_impl(out: &mut String, message: &Message, s: &Struct) {
 fn decode_tags(message: &Message, s: &Struct, known: Versions) -> String {
     let mut arms = String::new();
     for field in &s.fields {
-        let Some((tag, versions)) = field.tag else { continue };
+        let Some((tag, versions)) = field.tag else {
+            continue;
+        };
         let guard = version_condition(versions, known.intersect(message.flexible))
             .map_or(String::new(), |when| format!(" if {when}"));
         let read = read_value(message, field, known, FieldSection::Tagged);
-        let _ = writeln!(arms, "{tag}{guard} => value.{} = {read},", names::field_identifier(&field.name));
+        let _ = writeln!(
+            arms,
+            "{tag}{guard} => value.{} = {read},",
+            names::field_identifier(&field.name)
+        );
     }
     if arms.is_empty() {
         return "reader.tagged(&mut value.unknown_tags, |_, _| Ok(false))?;".into();
@@ -363,7 +424,9 @@ fn read_value(message: &Message, field: &Field, known: Versions, section: FieldS
             Type::Records if field.nullable_versions.is_empty() => {
                 format!("Records::Bytes({reader}.bytes({compact})?)")
             }
-            Type::Records => format!("{reader}.nullable_bytes({compact})?.map_or(Records::Null, Records::Bytes)"),
+            Type::Records => {
+                format!("{reader}.nullable_bytes({compact})?.map_or(Records::Null, Records::Bytes)")
+            }
             _ => strict,
         };
     }
@@ -371,11 +434,18 @@ fn read_value(message: &Message, field: &Field, known: Versions, section: FieldS
         Type::String => format!("{reader}.nullable_string({compact})?"),
         Type::Bytes => format!("{reader}.nullable_bytes({compact})?"),
         Type::Array(element) => {
-            format!("{reader}.nullable_array({compact}, |reader| {})?", element_read(message, element, compact))
+            format!(
+                "{reader}.nullable_array({compact}, |reader| {})?",
+                element_read(message, element, compact)
+            )
         }
         Type::Struct(_) => match section {
-            FieldSection::Regular => format!("if {reader}.i8()? < 0 {{ None }} else {{ Some({strict}) }}"),
-            FieldSection::Tagged => format!("if {reader}.uvarint()? == 0 {{ None }} else {{ Some({strict}) }}"),
+            FieldSection::Regular => {
+                format!("if {reader}.i8()? < 0 {{ None }} else {{ Some({strict}) }}")
+            }
+            FieldSection::Tagged => {
+                format!("if {reader}.uvarint()? == 0 {{ None }} else {{ Some({strict}) }}")
+            }
         },
         other => unreachable!("{}: {other:?} cannot be nullable", field.name),
     };
@@ -401,14 +471,18 @@ fn strict_read(message: &Message, kind: &Type, compact: &str, reader: &str) -> S
         Type::Records => format!("Records::Bytes({reader}.bytes({compact})?)"),
         Type::Struct(name) => format!("{name}::decode({reader}, version)?"),
         Type::Array(element) => {
-            format!("{reader}.array({compact}, |reader| {})?", element_read(message, element, compact))
+            format!(
+                "{reader}.array({compact}, |reader| {})?",
+                element_read(message, element, compact)
+            )
         }
     }
 }
 
 fn element_read(message: &Message, element: &Type, compact: &str) -> String {
     let read = strict_read(message, element, compact, "reader");
-    read.strip_suffix('?').map_or_else(|| format!("Ok({read})"), str::to_owned)
+    read.strip_suffix('?')
+        .map_or_else(|| format!("Ok({read})"), str::to_owned)
 }
 
 fn emit_encode_impl(out: &mut String, message: &Message, s: &Struct) {
@@ -452,8 +526,16 @@ fn emit_encode_impl(out: &mut String, message: &Message, s: &Struct) {
         ""
     };
     let flexible = emit_flexible_binding(message, &body);
-    let version = if uses_version(&body) || !flexible.is_empty() || !check.is_empty() { "version" } else { "_version" };
-    let sink = if body.contains("sink") { "sink" } else { "_sink" };
+    let version = if uses_version(&body) || !flexible.is_empty() || !check.is_empty() {
+        "version"
+    } else {
+        "_version"
+    };
+    let sink = if body.contains("sink") {
+        "sink"
+    } else {
+        "_sink"
+    };
     let _ = writeln!(
         out,
         "impl Encode for {}{} {{
@@ -469,7 +551,13 @@ fn emit_encode_impl(out: &mut String, message: &Message, s: &Struct) {
 
 /// Generates the code that handles a field when encoding a message version that lacks it. An ignorable field is
 /// silently omitted. For any other field, the generated code returns an error unless the field has its default value.
-fn emit_unsupported_field_check(message: &Message, s: &Struct, field: &Field, known: Versions, path: &str) -> String {
+fn emit_unsupported_field_check(
+    message: &Message,
+    s: &Struct,
+    field: &Field,
+    known: Versions,
+    path: &str,
+) -> String {
     if field.ignorable || version_condition(field.versions, known).is_none() {
         return String::new();
     }
@@ -503,17 +591,24 @@ fn non_default_condition(field: &Field, path: &str) -> String {
         (Type::Bool, Some(value)) if value.eq_ignore_ascii_case("true") => format!("!{path}"),
         (Type::Bool, _) => path.to_owned(),
         (Type::String, Some(value)) if !value.is_empty() => format!("{path} != \"{value}\""),
-        (Type::String | Type::Bytes | Type::Array(_) | Type::Records, _) => format!("!{path}.is_empty()"),
+        (Type::String | Type::Bytes | Type::Array(_) | Type::Records, _) => {
+            format!("!{path}.is_empty()")
+        }
         (Type::Struct(name), _) => format!("{path} != {name}::default()"),
         (Type::Uuid, _) => format!("{path} != Uuid::ZERO"),
-        (Type::Float64, value) => format!("{path} != {}", value.filter(|v| *v != "0").unwrap_or("0.0")),
+        (Type::Float64, value) => {
+            format!("{path} != {}", value.filter(|v| *v != "0").unwrap_or("0.0"))
+        }
         (_, value) => format!("{path} != {}", value.unwrap_or("0")),
     }
 }
 
 fn encode_tags(message: &Message, s: &Struct, known: Versions) -> String {
-    let mut fields: Vec<(u32, &Field, Versions)> =
-        s.fields.iter().filter_map(|field| field.tag.map(|(tag, versions)| (tag, field, versions))).collect();
+    let mut fields: Vec<(u32, &Field, Versions)> = s
+        .fields
+        .iter()
+        .filter_map(|field| field.tag.map(|(tag, versions)| (tag, field, versions)))
+        .collect();
     fields.sort_by_key(|(tag, ..)| *tag);
     if fields.is_empty() {
         return "sink.uvarint(self.unknown_tags.len() as u32);\nsink.unknown_tags(&self.unknown_tags)?;".into();
@@ -532,11 +627,15 @@ fn encode_tags(message: &Message, s: &Struct, known: Versions) -> String {
             })
         };
         if !(passed..*tag).all(is_known) {
-            let _ = writeln!(writes, "sink.unknown_tags_in(&self.unknown_tags, {passed}..{tag})?;");
+            let _ = writeln!(
+                writes,
+                "sink.unknown_tags_in(&self.unknown_tags, {passed}..{tag})?;"
+            );
             passed = *tag;
         }
         let path = format!("self.{}", names::field_identifier(&field.name));
-        let when = version_condition(*versions, served).map_or(String::new(), |when| format!("{when} && "));
+        let when = version_condition(*versions, served)
+            .map_or(String::new(), |when| format!("{when} && "));
         let is_set = non_default_condition(field, &path);
         let _ = writeln!(counts, "+ u32::from({when}{is_set})");
         let size = write_value(message, s, field, known, "size", FieldSection::Tagged);
@@ -618,8 +717,16 @@ fn write_value(
 }
 
 fn emit_write_value(kind: &Type, compact: &str, path: &str, sink: &str, by_ref: bool) -> String {
-    let copied = if by_ref { format!("*{path}") } else { path.to_owned() };
-    let borrowed = if by_ref { path.to_owned() } else { format!("&{path}") };
+    let copied = if by_ref {
+        format!("*{path}")
+    } else {
+        path.to_owned()
+    };
+    let borrowed = if by_ref {
+        path.to_owned()
+    } else {
+        format!("&{path}")
+    };
     match kind {
         Type::Bool => format!("{sink}.bool({copied});"),
         Type::Int8 => format!("{sink}.i8({copied});"),
@@ -650,7 +757,10 @@ fn into_owned(out: &mut String, message: &Message, s: &Struct) {
         let value = if !message.type_borrows_input(&field.kind) {
             path
         } else if field.is_option() {
-            format!("{path}.map(|value| {})", into_owned_expr(message, &field.kind, "value"))
+            format!(
+                "{path}.map(|value| {})",
+                into_owned_expr(message, &field.kind, "value")
+            )
         } else {
             into_owned_expr(message, &field.kind, &path)
         };
@@ -677,7 +787,10 @@ fn into_owned_expr(message: &Message, kind: &Type, path: &str) -> String {
     match kind {
         Type::String | Type::Bytes => format!("Cow::Owned({path}.into_owned())"),
         Type::Array(element) if message.type_borrows_input(element) => {
-            format!("{path}.into_iter().map(|element| {}).collect()", into_owned_expr(message, element, "element"))
+            format!(
+                "{path}.into_iter().map(|element| {}).collect()",
+                into_owned_expr(message, element, "element")
+            )
         }
         Type::Array(_) => path.to_owned(),
         _ => format!("{path}.into_owned()"),

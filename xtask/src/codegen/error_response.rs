@@ -11,7 +11,14 @@ use std::fmt::Write;
 /// The names of the fields that identify a resource, such as a topic or partition. Each row lists the names that
 /// different requests and responses use for the same identifier.
 const RESOURCE_ID_FIELD_NAMES: &[&[&str]] = &[
-    &["Partition", "Partitions", "PartitionIndex", "PartitionIndexes", "PartitionId", "Index"],
+    &[
+        "Partition",
+        "Partitions",
+        "PartitionIndex",
+        "PartitionIndexes",
+        "PartitionId",
+        "Index",
+    ],
     &["Name", "Topic", "TopicName", "TopicNames", "User"],
     &["TopicId"],
     &["GroupId", "GroupIds", "Groups", "GroupsNames"],
@@ -44,7 +51,11 @@ pub(super) fn emit_top_level_error_impl(out: &mut String, response: &Message) {
     if !has_top_level_error(response) {
         return;
     }
-    let lifetime = if response.struct_borrows_input(&top.name) { "<'_>" } else { "" };
+    let lifetime = if response.struct_borrows_input(&top.name) {
+        "<'_>"
+    } else {
+        ""
+    };
     let set = emit_field_assignments(error_field_values(top, response.versions));
     let _ = writeln!(
         out,
@@ -59,12 +70,19 @@ pub(super) fn emit_top_level_error_impl(out: &mut String, response: &Message) {
 }
 
 fn has_top_level_error(response: &Message) -> bool {
-    let code = response.find_struct(&response.name).fields.iter().find(|field| is_code(field));
+    let code = response
+        .find_struct(&response.name)
+        .fields
+        .iter()
+        .find(|field| is_code(field));
     code.is_some_and(|code| version_condition(code.versions, response.versions).is_none())
 }
 
 fn emit_field_assignments(fields: Vec<(String, String)>) -> String {
-    fields.into_iter().map(|(name, value)| format!("response.{name} = {value};\n")).collect()
+    fields
+        .into_iter()
+        .map(|(name, value)| format!("response.{name} = {value};\n"))
+        .collect()
 }
 
 /// Generates `Request::error_response` for one request.
@@ -74,19 +92,34 @@ pub(super) fn emit_error_response_method(request: &Message, response: &Message) 
     let body = if has_top_level_error(response) {
         "crate::wire::FromApiError::from_error(error)".to_owned()
     } else {
-        let emitter = ErrorResponseEmitter { request, response, module: &module };
-        let assignments =
-            emit_field_assignments(emitter.error_array_assignments(top, request.find_struct(&request.name), "self"));
+        let emitter = ErrorResponseEmitter {
+            request,
+            response,
+            module: &module,
+        };
+        let assignments = emit_field_assignments(emitter.error_array_assignments(
+            top,
+            request.find_struct(&request.name),
+            "self",
+        ));
         let set = emit_field_assignments(error_field_values(top, response.versions));
         let top_level = top.fields.iter().find(|field| is_code(field));
-        let top_level = match top_level.and_then(|code| version_condition(code.versions, response.versions)) {
-            None => String::new(),
-            Some(when) if assignments.is_empty() => format!("if {when} {{ {set} }}\n"),
-            Some(when) => format!("if {when} {{ {set} return response; }}\n"),
-        };
-        format!("let mut response = super::{module}::{}::default();\n{top_level}{assignments}response", response.name)
+        let top_level =
+            match top_level.and_then(|code| version_condition(code.versions, response.versions)) {
+                None => String::new(),
+                Some(when) if assignments.is_empty() => format!("if {when} {{ {set} }}\n"),
+                Some(when) => format!("if {when} {{ {set} return response; }}\n"),
+            };
+        format!(
+            "let mut response = super::{module}::{}::default();\n{top_level}{assignments}response",
+            response.name
+        )
     };
-    let version = if body.contains("version ") || body.contains("&version") { "version" } else { "_version" };
+    let version = if body.contains("version ") || body.contains("&version") {
+        "version"
+    } else {
+        "_version"
+    };
     format!(
         "fn error_response(&self, {version}: i16, error: &types::ApiError) -> Self::Response<'static> {{
             {body}
@@ -99,17 +132,25 @@ pub(super) fn emit_error_response_method(request: &Message, response: &Message) 
 fn error_field_values(s: &Struct, known: Versions) -> Vec<(String, String)> {
     let known = known.intersect(s.versions);
     let code = s.fields.iter().filter(|field| is_code(field));
-    let mut fields: Vec<_> =
-        code.map(|field| (names::field_identifier(&field.name), "error.code.code()".to_owned())).collect();
+    let mut fields: Vec<_> = code
+        .map(|field| {
+            (
+                names::field_identifier(&field.name),
+                "error.code.code()".to_owned(),
+            )
+        })
+        .collect();
     if fields.is_empty() {
         return fields;
     }
-    let nowhere =
-        s.fields.iter().filter(|field| FIELDS_MINUS_ONE_ON_ERROR.contains(&&*field.name) && field.default.is_none());
+    let nowhere = s.fields.iter().filter(|field| {
+        FIELDS_MINUS_ONE_ON_ERROR.contains(&&*field.name) && field.default.is_none()
+    });
     fields.extend(nowhere.map(|field| (names::field_identifier(&field.name), "-1".to_owned())));
     if let Some(message) = s.fields.iter().find(|field| field.name == "ErrorMessage") {
         let text = "error.message.clone()";
-        let value = match version_condition(message.versions, known).filter(|_| !message.ignorable) {
+        let value = match version_condition(message.versions, known).filter(|_| !message.ignorable)
+        {
             Some(when) => format!("({when}).then(|| {text})"),
             None if message.is_option() => format!("Some({text})"),
             None => text.to_owned(),
@@ -129,14 +170,24 @@ impl ErrorResponseEmitter<'_> {
     /// Generates the values of the array fields in the response struct `s` whose elements contain an error code. Each
     /// generated array has one element per resource (such as a topic or partition) named in the request struct
     /// `requested`. Returns each field's name together with its generated code.
-    fn error_array_assignments(&self, s: &Struct, requested: &Struct, path: &str) -> Vec<(String, String)> {
+    fn error_array_assignments(
+        &self,
+        s: &Struct,
+        requested: &Struct,
+        path: &str,
+    ) -> Vec<(String, String)> {
         let arrays = s.fields.iter().filter_map(|field| {
-            let element = inner_struct_name(&field.kind).filter(|_| matches!(field.kind, Type::Array(_)))?;
+            let element =
+                inner_struct_name(&field.kind).filter(|_| matches!(field.kind, Type::Array(_)))?;
             if !has_error_code(self.response, element) {
                 return None;
             }
             let value = self.array_expr(self.response.find_struct(element), requested, path)?;
-            let value = if field.is_option() { format!("Some({value})") } else { value };
+            let value = if field.is_option() {
+                format!("Some({value})")
+            } else {
+                value
+            };
             Some((names::field_identifier(&field.name), value))
         });
         arrays.collect()
@@ -146,15 +197,27 @@ impl ErrorResponseEmitter<'_> {
     /// per resource (such as a topic or partition) named in the request struct `requested`. Returns `None` if
     /// `requested` names no resources of that kind.
     fn array_expr(&self, element: &Struct, requested: &Struct, path: &str) -> Option<String> {
-        let arrays = || requested.fields.iter().filter(|field| field.name != FORGOTTEN_TOPICS_FIELD);
-        let mut sources: Vec<_> = arrays().filter_map(|source| self.items_iter_expr(element, source, path)).collect();
+        let arrays = || {
+            requested
+                .fields
+                .iter()
+                .filter(|field| field.name != FORGOTTEN_TOPICS_FIELD)
+        };
+        let mut sources: Vec<_> = arrays()
+            .filter_map(|source| self.items_iter_expr(element, source, path))
+            .collect();
         if sources.is_empty() {
             // No top-level array of the request names these resources, so search the nested arrays. For example, a
             // request may list topics inside each log directory.
-            sources = arrays().filter_map(|source| self.nested_items_iter_expr(element, source, path)).collect();
+            sources = arrays()
+                .filter_map(|source| self.nested_items_iter_expr(element, source, path))
+                .collect();
         }
         let (first, more) = sources.split_first()?;
-        let more: String = more.iter().map(|items| format!(".chain({items})")).collect();
+        let more: String = more
+            .iter()
+            .map(|items| format!(".chain({items})"))
+            .collect();
         Some(format!("{first}{more}.collect()"))
     }
 
@@ -162,31 +225,58 @@ impl ErrorResponseEmitter<'_> {
     /// of the response. Returns `None` if `source` and `element` describe different kinds of resources, such as topics
     /// and partitions.
     fn items_iter_expr(&self, element: &Struct, source: &Field, path: &str) -> Option<String> {
-        let Type::Array(kind) = &source.kind else { return None };
+        let Type::Array(kind) = &source.kind else {
+            return None;
+        };
         let value = match &**kind {
             Type::Struct(name) => self.element_expr(element, self.request.find_struct(name))?,
             _ => {
-                let named = element.fields.iter().find(|field| is_same_identifier(field, source))?;
+                let named = element
+                    .fields
+                    .iter()
+                    .find(|field| is_same_identifier(field, source))?;
                 self.struct_literal(
                     element,
-                    vec![(names::field_identifier(&named.name), conversion_expr(named, "asked", false))],
+                    vec![(
+                        names::field_identifier(&named.name),
+                        conversion_expr(named, "asked", false),
+                    )],
                 )
             }
         };
-        let binding = if value.contains("asked") { "asked" } else { "_" };
-        Some(format!("{}.map(|{binding}| {value})", iter_expr(source, path)))
+        let binding = if value.contains("asked") {
+            "asked"
+        } else {
+            "_"
+        };
+        Some(format!(
+            "{}.map(|{binding}| {value})",
+            iter_expr(source, path)
+        ))
     }
 
-    fn nested_items_iter_expr(&self, element: &Struct, source: &Field, path: &str) -> Option<String> {
-        let Type::Array(kind) = &source.kind else { return None };
-        let Type::Struct(name) = &**kind else { return None };
+    fn nested_items_iter_expr(
+        &self,
+        element: &Struct,
+        source: &Field,
+        path: &str,
+    ) -> Option<String> {
+        let Type::Array(kind) = &source.kind else {
+            return None;
+        };
+        let Type::Struct(name) = &**kind else {
+            return None;
+        };
         let below = self
             .request
             .find_struct(name)
             .fields
             .iter()
             .find_map(|field| self.items_iter_expr(element, field, "asked"))?;
-        Some(format!("{}.flat_map(|asked| {below})", iter_expr(source, path)))
+        Some(format!(
+            "{}.flat_map(|asked| {below})",
+            iter_expr(source, path)
+        ))
     }
 
     /// Generates the code that builds the response struct `element` from the request struct `requested`. Returns `None`
@@ -194,18 +284,32 @@ impl ErrorResponseEmitter<'_> {
     fn element_expr(&self, element: &Struct, requested: &Struct) -> Option<String> {
         let names_of = |field: &&Field| !is_code(field) && field.name != "ErrorMessage";
         let is_plain = |field: &&Field| !matches!(field.kind, Type::Array(_) | Type::Struct(_));
-        let pairs = element
-            .fields
-            .iter()
-            .filter_map(|field| Some((field, requested.fields.iter().find(|f| is_same_identifier(field, f))?)));
+        let pairs = element.fields.iter().filter_map(|field| {
+            Some((
+                field,
+                requested
+                    .fields
+                    .iter()
+                    .find(|f| is_same_identifier(field, f))?,
+            ))
+        });
         let mut fields: Vec<_> = pairs
             .filter(|(_, source)| !matches!(source.kind, Type::Array(_)))
             .map(|(field, source)| {
                 let path = format!("asked.{}", names::field_identifier(&source.name));
-                (names::field_identifier(&field.name), conversion_expr(field, &path, source.is_option()))
+                (
+                    names::field_identifier(&field.name),
+                    conversion_expr(field, &path, source.is_option()),
+                )
             })
             .collect();
-        if fields.is_empty() && element.fields.iter().filter(names_of).any(|field| is_plain(&field)) {
+        if fields.is_empty()
+            && element
+                .fields
+                .iter()
+                .filter(names_of)
+                .any(|field| is_plain(&field))
+        {
             return None;
         }
         fields.extend(self.copy_nested_identifiers(element, requested));
@@ -217,18 +321,31 @@ impl ErrorResponseEmitter<'_> {
 
     /// Returns the code that copies compound identifiers, such as the user and client of a quota entity, from the
     /// request to the response.
-    fn copy_nested_identifiers(&self, element: &Struct, requested: &Struct) -> Vec<(String, String)> {
+    fn copy_nested_identifiers(
+        &self,
+        element: &Struct,
+        requested: &Struct,
+    ) -> Vec<(String, String)> {
         let arrays = element.fields.iter().filter_map(|field| {
             let to = self.response.find_struct(inner_struct_name(&field.kind)?);
-            let source = requested.fields.iter().find(|source| source.name == field.name)?;
+            let source = requested
+                .fields
+                .iter()
+                .find(|source| source.name == field.name)?;
             let from = self.request.find_struct(inner_struct_name(&source.kind)?);
-            let all_named =
-                to.fields.iter().all(|field| from.fields.iter().any(|source| is_same_identifier(field, source)));
+            let all_named = to.fields.iter().all(|field| {
+                from.fields
+                    .iter()
+                    .any(|source| is_same_identifier(field, source))
+            });
             let value = self.element_expr(to, from).filter(|_| all_named)?;
             let name = names::field_identifier(&field.name);
             Some((
                 name,
-                format!("asked.{}.iter().map(|asked| {value}).collect()", names::field_identifier(&source.name)),
+                format!(
+                    "asked.{}.iter().map(|asked| {value}).collect()",
+                    names::field_identifier(&source.name)
+                ),
             ))
         });
         arrays.collect()
@@ -239,15 +356,25 @@ impl ErrorResponseEmitter<'_> {
     fn struct_literal(&self, s: &Struct, mut fields: Vec<(String, String)>) -> String {
         fields.extend(error_field_values(s, self.response.versions));
         let all = s.fields.len() + usize::from(!self.response.flexible.is_empty());
-        let rest = if fields.len() < all { "..Default::default()" } else { "" };
-        let fields: String = fields.into_iter().map(|(name, value)| format!("{name}: {value}, ")).collect();
+        let rest = if fields.len() < all {
+            "..Default::default()"
+        } else {
+            ""
+        };
+        let fields: String = fields
+            .into_iter()
+            .map(|(name, value)| format!("{name}: {value}, "))
+            .collect();
         format!("super::{}::{} {{ {fields}{rest} }}", self.module, s.name)
     }
 }
 
 fn iter_expr(source: &Field, path: &str) -> String {
     let flat = if source.is_option() { ".flatten()" } else { "" };
-    format!("{path}.{}.iter(){flat}", names::field_identifier(&source.name))
+    format!(
+        "{path}.{}.iter(){flat}",
+        names::field_identifier(&source.name)
+    )
 }
 
 /// Returns whether a response field identifies the same thing as a request field.
@@ -257,16 +384,20 @@ fn is_same_identifier(field: &Field, source: &Field) -> bool {
         other => other,
     };
     *plain == field.kind
-        && RESOURCE_ID_FIELD_NAMES
-            .iter()
-            .any(|names| [&field.name, &source.name].iter().all(|n| names.contains(&n.as_str())))
+        && RESOURCE_ID_FIELD_NAMES.iter().any(|names| {
+            [&field.name, &source.name]
+                .iter()
+                .all(|n| names.contains(&n.as_str()))
+        })
 }
 
 /// Returns an expression that converts the value at `path` to the type of `field`.
 fn conversion_expr(field: &Field, path: &str, is_option: bool) -> String {
     match (field.kind == Type::String, is_option, field.is_option()) {
         (true, true, true) => format!("{path}.as_ref().map(|name| Cow::Owned(name.to_string()))"),
-        (true, true, false) => format!("Cow::Owned({path}.as_deref().unwrap_or_default().to_owned())"),
+        (true, true, false) => {
+            format!("Cow::Owned({path}.as_deref().unwrap_or_default().to_owned())")
+        }
         (true, false, true) => format!("Some(Cow::Owned({path}.to_string()))"),
         (true, false, false) => format!("Cow::Owned({path}.to_string())"),
         (false, ..) if path == "asked" => "*asked".to_owned(),

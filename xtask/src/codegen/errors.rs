@@ -14,11 +14,26 @@ pub(super) fn emit_response_impl(out: &mut String, message: &Message, s: &Struct
     if !is_message && !has_error_code(message, &s.name) {
         return;
     }
-    let lifetime = if message.struct_borrows_input(&s.name) { "<'_>" } else { "" };
-    let terms: Vec<String> = s.fields.iter().filter_map(|field| error_check_expr(message, field)).collect();
-    let (body, is) = if terms.is_empty() { ("false".to_owned(), "_is") } else { (terms.join(" || "), "is") };
-    let (head, visible) =
-        if is_message { (format!("Response for {}", s.name), "") } else { (s.name.clone(), "pub(crate) ") };
+    let lifetime = if message.struct_borrows_input(&s.name) {
+        "<'_>"
+    } else {
+        ""
+    };
+    let terms: Vec<String> = s
+        .fields
+        .iter()
+        .filter_map(|field| error_check_expr(message, field))
+        .collect();
+    let (body, is) = if terms.is_empty() {
+        ("false".to_owned(), "_is")
+    } else {
+        (terms.join(" || "), "is")
+    };
+    let (head, visible) = if is_message {
+        (format!("Response for {}", s.name), "")
+    } else {
+        (s.name.clone(), "pub(crate) ")
+    };
     let _ = writeln!(
         out,
         "impl {head}{lifetime} {{
@@ -37,11 +52,10 @@ pub(super) fn is_code(field: &Field) -> bool {
 
 /// Returns whether a struct has an error code, directly or in a nested struct.
 pub(super) fn has_error_code(message: &Message, name: &str) -> bool {
-    message
-        .find_struct(name)
-        .fields
-        .iter()
-        .any(|field| is_code(field) || inner_struct_name(&field.kind).is_some_and(|name| has_error_code(message, name)))
+    message.find_struct(name).fields.iter().any(|field| {
+        is_code(field)
+            || inner_struct_name(&field.kind).is_some_and(|name| has_error_code(message, name))
+    })
 }
 
 /// Returns the struct name of a field's type or of its array elements.
@@ -61,8 +75,12 @@ fn error_check_expr(message: &Message, field: &Field) -> Option<String> {
     inner_struct_name(&field.kind).filter(|name| has_error_code(message, name))?;
     let is_array = matches!(field.kind, Type::Array(_));
     Some(match (is_array, field.is_option()) {
-        (true, true) => format!("self.{name}.iter().flatten().any(|value| value.has_error_matching(is))"),
-        (false, true) | (true, false) => format!("self.{name}.iter().any(|value| value.has_error_matching(is))"),
+        (true, true) => {
+            format!("self.{name}.iter().flatten().any(|value| value.has_error_matching(is))")
+        }
+        (false, true) | (true, false) => {
+            format!("self.{name}.iter().any(|value| value.has_error_matching(is))")
+        }
         (false, false) => format!("self.{name}.has_error_matching(is)"),
     })
 }

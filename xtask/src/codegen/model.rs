@@ -16,7 +16,10 @@ impl Versions {
     }
 
     pub(super) fn intersect(self, other: Versions) -> Versions {
-        Versions { low: self.low.max(other.low), high: self.high.min(other.high) }
+        Versions {
+            low: self.low.max(other.low),
+            high: self.high.min(other.high),
+        }
     }
 
     /// Returns whether this range contains every version of `other`.
@@ -107,16 +110,21 @@ impl Message {
     }
 
     pub(super) fn find_struct(&self, name: &str) -> &Struct {
-        self.structs.iter().find(|s| s.name == name).unwrap_or_else(|| panic!("{}: no structure {name}", self.name))
+        self.structs
+            .iter()
+            .find(|s| s.name == name)
+            .unwrap_or_else(|| panic!("{}: no structure {name}", self.name))
     }
 
     /// Returns whether a decoded value of this type borrows from the input buffer.
     pub(super) fn type_borrows_input(&self, kind: &Type) -> bool {
         match kind {
             Type::String | Type::Bytes | Type::Records => true,
-            Type::Struct(name) => {
-                self.find_struct(name).fields.iter().any(|field| self.type_borrows_input(&field.kind))
-            }
+            Type::Struct(name) => self
+                .find_struct(name)
+                .fields
+                .iter()
+                .any(|field| self.type_borrows_input(&field.kind)),
             Type::Array(element) => self.type_borrows_input(element),
             _ => false,
         }

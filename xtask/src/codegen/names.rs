@@ -22,7 +22,9 @@ pub(super) fn to_snake_case(name: &str) -> String {
 pub(super) fn field_identifier(name: &str) -> String {
     let snake = to_snake_case(name);
     match snake.as_str() {
-        "type" | "match" | "final" | "where" | "use" | "ref" | "in" | "loop" | "move" => format!("{snake}_"),
+        "type" | "match" | "final" | "where" | "use" | "ref" | "in" | "loop" | "move" => {
+            format!("{snake}_")
+        }
         _ => snake,
     }
 }

@@ -20,7 +20,9 @@ pub(super) fn parse(text: &str) -> Result<Vec<Message>, String> {
             open = vec![(0, 2)];
             continue;
         }
-        let message = messages.last_mut().ok_or_else(|| parse_error("a field appears before any message".into()))?;
+        let message = messages
+            .last_mut()
+            .ok_or_else(|| parse_error("a field appears before any message".into()))?;
         while open.last().is_some_and(|(_, level)| *level > indent) {
             open.pop();
         }
@@ -28,7 +30,9 @@ pub(super) fn parse(text: &str) -> Result<Vec<Message>, String> {
         let opened = if words[0] == "struct" {
             parse_shared_struct(message, &words)
         } else {
-            let (owner, _) = *open.last().ok_or_else(|| parse_error("bad indentation".into()))?;
+            let (owner, _) = *open
+                .last()
+                .ok_or_else(|| parse_error("bad indentation".into()))?;
             parse_field(message, owner, &words)
         };
         if let Some(index) = opened.map_err(parse_error)? {
@@ -75,47 +79,87 @@ fn parse_header(line: &str) -> Result<Message, String> {
             "cluster-action" => message.cluster_action = true,
             "on" => {
                 let listeners = words.next().unwrap_or_default();
-                message.served_by_broker = listeners.split(',').any(|listener| listener == "broker");
-                message.served_by_controller = listeners.split(',').any(|listener| listener == "controller");
+                message.served_by_broker =
+                    listeners.split(',').any(|listener| listener == "broker");
+                message.served_by_controller = listeners
+                    .split(',')
+                    .any(|listener| listener == "controller");
             }
             "fx-" => {}
             _ if word.starts_with("fx") => message.flexible = parse_versions(&word[2..])?,
             _ if word.starts_with('v') => message.versions = parse_versions(&word[1..])?,
-            _ => message.key = Some(word.parse().map_err(|_| format!("unrecognized word `{word}`"))?),
+            _ => {
+                message.key = Some(
+                    word.parse()
+                        .map_err(|_| format!("unrecognized word `{word}`"))?,
+                )
+            }
         }
     }
     if message.versions.is_empty() {
         return Err("a message needs versions".into());
     }
-    message.structs.push(Struct { name, versions: message.versions, fields: vec![] });
+    message.structs.push(Struct {
+        name,
+        versions: message.versions,
+        fields: vec![],
+    });
     Ok(message)
 }
 
 fn parse_versions(text: &str) -> Result<Versions, String> {
-    let number = |text: &str| text.parse::<i16>().map_err(|_| format!("`{text}` is not a version"));
+    let number = |text: &str| {
+        text.parse::<i16>()
+            .map_err(|_| format!("`{text}` is not a version"))
+    };
     if let Some(low) = text.strip_suffix('+') {
-        return Ok(Versions { low: number(low)?, high: Versions::UNBOUNDED_MAX });
+        return Ok(Versions {
+            low: number(low)?,
+            high: Versions::UNBOUNDED_MAX,
+        });
     }
     match text.split_once('-') {
-        Some((low, high)) => Ok(Versions { low: number(low)?, high: number(high)? }),
-        None => number(text).map(|only| Versions { low: only, high: only }),
+        Some((low, high)) => Ok(Versions {
+            low: number(low)?,
+            high: number(high)?,
+        }),
+        None => number(text).map(|only| Versions {
+            low: only,
+            high: only,
+        }),
     }
 }
 
 fn parse_shared_struct(message: &mut Message, words: &[&str]) -> Result<Option<usize>, String> {
-    let [_, name, range] = words else { return Err("a structure needs a name and versions".into()) };
+    let [_, name, range] = words else {
+        return Err("a structure needs a name and versions".into());
+    };
     // Reuse the existing entry if there is one, because a field may refer to a shared struct before that struct is
     // defined.
-    let index = message.structs.iter().position(|known| known.name == **name).unwrap_or_else(|| {
-        message.structs.push(Struct { name: (*name).to_owned(), versions: Versions::EMPTY, fields: vec![] });
-        message.structs.len() - 1
-    });
+    let index = message
+        .structs
+        .iter()
+        .position(|known| known.name == **name)
+        .unwrap_or_else(|| {
+            message.structs.push(Struct {
+                name: (*name).to_owned(),
+                versions: Versions::EMPTY,
+                fields: vec![],
+            });
+            message.structs.len() - 1
+        });
     message.structs[index].versions = parse_versions(range)?;
     Ok(Some(index))
 }
 
-fn parse_field(message: &mut Message, owner: usize, words: &[&str]) -> Result<Option<usize>, String> {
-    let [name, kind, range, flags @ ..] = words else { return Err("a field needs a name, a type and versions".into()) };
+fn parse_field(
+    message: &mut Message,
+    owner: usize,
+    words: &[&str],
+) -> Result<Option<usize>, String> {
+    let [name, kind, range, flags @ ..] = words else {
+        return Err("a field needs a name, a type and versions".into());
+    };
     let kind = parse_type(kind);
     let mut field = Field {
         name: (*name).to_owned(),
@@ -155,11 +199,17 @@ fn open_inline_struct(message: &mut Message, field: &Field) -> Option<usize> {
     while let Type::Array(element) = kind {
         kind = element;
     }
-    let Type::Struct(name) = kind else { return None };
+    let Type::Struct(name) = kind else {
+        return None;
+    };
     if message.structs.iter().any(|known| known.name == *name) {
         return None;
     }
-    message.structs.push(Struct { name: name.clone(), versions: field.versions, fields: vec![] });
+    message.structs.push(Struct {
+        name: name.clone(),
+        versions: field.versions,
+        fields: vec![],
+    });
     Some(message.structs.len() - 1)
 }
 
@@ -188,9 +238,13 @@ fn parse_type(text: &str) -> Type {
 fn drop_unused_fields(message: &mut Message) -> Result<(), String> {
     let all = message.versions;
     for s in &mut message.structs {
-        s.fields.retain(|field| !field.versions.intersect(all).is_empty());
+        s.fields
+            .retain(|field| !field.versions.intersect(all).is_empty());
         if s.fields.is_empty() && s.name != message.name {
-            return Err(format!("{}: structure {} has no fields", message.name, s.name));
+            return Err(format!(
+                "{}: structure {} has no fields",
+                message.name, s.name
+            ));
         }
     }
     Ok(())

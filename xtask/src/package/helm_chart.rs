@@ -13,12 +13,33 @@ pub(super) fn build_chart(root: &Path, out: &Path, release: &Release) -> Result<
     let text = std::fs::read_to_string(&manifest).map_err(path_error(&manifest))?;
     for expected in ["version", "appVersion"].map(|key| format!("{key}: {}", release.version)) {
         if !text.lines().any(|line| line == expected) {
-            return Err(format!("{} is out of date: set `{expected}`", manifest.display()));
+            return Err(format!(
+                "{} is out of date: set `{expected}`",
+                manifest.display()
+            ));
         }
     }
-    let archive = out.join(format!("{CHART_NAME}-{}.tgz", release.version)).display().to_string();
+    let archive = out
+        .join(format!("{CHART_NAME}-{}.tgz", release.version))
+        .display()
+        .to_string();
     let time = format!("--mtime=@{}", release.time);
-    let options = ["--create", "--format=gnu", "--sort=name", "--numeric-owner", "--owner=0", "--group=0", &time];
-    let files = ["--use-compress-program=gzip --no-name", "--file", &archive, "--directory", CHARTS_DIR, CHART_NAME];
+    let options = [
+        "--create",
+        "--format=gnu",
+        "--sort=name",
+        "--numeric-owner",
+        "--owner=0",
+        "--group=0",
+        &time,
+    ];
+    let files = [
+        "--use-compress-program=gzip --no-name",
+        "--file",
+        &archive,
+        "--directory",
+        CHARTS_DIR,
+        CHART_NAME,
+    ];
     process::run(root, &[&["tar"], &options[..], &files].concat())
 }

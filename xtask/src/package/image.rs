@@ -3,7 +3,10 @@
 //! Dockerfile.
 
 use super::kafka_image;
-use super::{BuiltExecutables, DOC_DIR, EXECUTABLES, LICENSE_FILES, Release, create_tar_archive, path_error, sha256};
+use super::{
+    BuiltExecutables, DOC_DIR, EXECUTABLES, LICENSE_FILES, Release, create_tar_archive, path_error,
+    sha256,
+};
 use crate::process;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
@@ -57,33 +60,48 @@ impl Image {
     ) -> Result<(), String> {
         let path = root.join(self.dockerfile());
         let dockerfile = std::fs::read_to_string(&path).map_err(path_error(&path))?;
-        let config = config_from_dockerfile(&dockerfile).map_err(|reason| format!("{}: {reason}", path.display()))?;
+        let config = config_from_dockerfile(&dockerfile)
+            .map_err(|reason| format!("{}: {reason}", path.display()))?;
         let owned = owned_dirs(&dockerfile);
-        let layout = OciLayout { root, dir: out.join(format!("oci-{}", self.name())), name: self.name() };
+        let layout = OciLayout {
+            root,
+            dir: out.join(format!("oci-{}", self.name())),
+            name: self.name(),
+        };
         std::fs::create_dir_all(layout.blobs_dir()).map_err(path_error(&layout.dir))?;
         let mut manifests = Vec::new();
         for built in all {
             let tree = out.join(self.context_dir()).join(built.architecture);
-            for dir in ["usr/bin", DOC_DIR].into_iter().chain(owned.iter().map(|dir| dir.path)) {
+            for dir in ["usr/bin", DOC_DIR]
+                .into_iter()
+                .chain(owned.iter().map(|dir| dir.path))
+            {
                 std::fs::create_dir_all(tree.join(dir)).map_err(path_error(&tree))?;
             }
             for (names, dir) in [(EXECUTABLES, "usr/bin"), (LICENSE_FILES, DOC_DIR)] {
                 for name in names {
-                    std::fs::copy(built.dir.join(name), tree.join(dir).join(name)).map_err(path_error(&tree))?;
+                    std::fs::copy(built.dir.join(name), tree.join(dir).join(name))
+                        .map_err(path_error(&tree))?;
                 }
             }
             let is_dynamic = is_dynamically_linked(&built.dir.join(EXECUTABLES[0]))?;
             match self {
-                Image::Minimal if is_dynamic => kafka_image::add_libraries(root, built.architecture, &tree)?,
+                Image::Minimal if is_dynamic => {
+                    kafka_image::add_libraries(root, built.architecture, &tree)?
+                }
                 Image::Minimal => {}
                 Image::Kafka => kafka_image::add_files(root, built.architecture, &tree)?,
             }
             // Only development builds are linked dynamically. They are large, and their images are not distributed.
-            let layer = layout.build_layer(&tree, &owned, release, if is_dynamic { "--fast" } else { "--best" })?;
+            let layer = layout.build_layer(
+                &tree,
+                &owned,
+                release,
+                if is_dynamic { "--fast" } else { "--best" },
+            )?;
             manifests.push(layout.write_manifest(built, &config, &layer, release)?);
         }
-        let index =
-            json!({"schemaVersion": 2, "mediaType": "application/vnd.oci.image.index.v1+json", "manifests": manifests});
+        let index = json!({"schemaVersion": 2, "mediaType": "application/vnd.oci.image.index.v1+json", "manifests": manifests});
         layout.write_json_file("index.json", &index)?;
         layout.write_json_file("oci-layout", &json!({"imageLayoutVersion": "1.0.0"}))?;
         let archive = out.join(format!("{}-{}-oci.tar", self.name(), release.version));
@@ -94,7 +112,9 @@ impl Image {
 /// Returns whether an executable names glibc's dynamic loader, which an ELF file does in its first page.
 fn is_dynamically_linked(executable: &Path) -> Result<bool, String> {
     let mut page = Vec::new();
-    File::open(executable).and_then(|file| file.take(4096).read_to_end(&mut page)).map_err(path_error(executable))?;
+    File::open(executable)
+        .and_then(|file| file.take(4096).read_to_end(&mut page))
+        .map_err(path_error(executable))?;
     Ok(String::from_utf8_lossy(&page).contains("/ld-linux"))
 }
 
@@ -109,10 +129,16 @@ struct OwnedDir<'a> {
 fn owned_dirs(dockerfile: &str) -> Vec<OwnedDir<'_>> {
     let mut dirs = Vec::new();
     for line in dockerfile.lines() {
-        let rest = line.strip_prefix("COPY --chown=").or_else(|| line.strip_prefix(RUN_CHOWN));
+        let rest = line
+            .strip_prefix("COPY --chown=")
+            .or_else(|| line.strip_prefix(RUN_CHOWN));
         let mut words = rest.unwrap_or_default().split(' ');
         if let Some((user, group)) = words.next().and_then(|owner| owner.split_once(':')) {
-            dirs.extend(words.filter_map(|word| word.strip_prefix('/')).map(|path| OwnedDir { path, user, group }));
+            dirs.extend(
+                words
+                    .filter_map(|word| word.strip_prefix('/'))
+                    .map(|path| OwnedDir { path, user, group }),
+            );
         }
     }
     dirs
@@ -150,9 +176,15 @@ impl OciLayout<'_> {
 
     /// Moves a file into the blob store under its digest.
     fn store_blob(&self, file: &Path) -> Result<Blob, String> {
-        let (sum, bytes) = (sha256(self.root, file)?, std::fs::metadata(file).map_err(path_error(file))?.len());
+        let (sum, bytes) = (
+            sha256(self.root, file)?,
+            std::fs::metadata(file).map_err(path_error(file))?.len(),
+        );
         std::fs::rename(file, self.blobs_dir().join(&sum)).map_err(path_error(file))?;
-        Ok(Blob { digest: format!("sha256:{sum}"), bytes })
+        Ok(Blob {
+            digest: format!("sha256:{sum}"),
+            bytes,
+        })
     }
 
     /// Builds the layer, in which root owns everything but the `owned` directories. `level` is an option of gzip.
@@ -168,22 +200,54 @@ impl OciLayout<'_> {
         let time = format!("--mtime=@{}", release.time);
         let append = |user: &str, group: &str, members: &[String]| {
             let (user, group) = (format!("--owner={user}"), format!("--group={group}"));
-            let mut tar = vec!["tar", "--append", "--format=gnu", "--sort=name", "--numeric-owner", "--anchored"];
-            tar.extend([&*time, &user, &group, "--file", &paths[1], "--directory", &paths[0]]);
+            let mut tar = vec![
+                "tar",
+                "--append",
+                "--format=gnu",
+                "--sort=name",
+                "--numeric-owner",
+                "--anchored",
+            ];
+            tar.extend([
+                &*time,
+                &user,
+                &group,
+                "--file",
+                &paths[1],
+                "--directory",
+                &paths[0],
+            ]);
             tar.extend(members.iter().map(String::as_str));
             process::run(self.root, &tar)
         };
         let entries = std::fs::read_dir(tree).map_err(path_error(tree))?.flatten();
-        let top: BTreeSet<String> = entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
-        append("0", "0", &owned.iter().map(|dir| format!("--exclude={}", dir.path)).chain(top).collect::<Vec<_>>())?;
-        owned.iter().try_for_each(|dir| append(dir.user, dir.group, &[dir.path.to_owned()]))?;
+        let top: BTreeSet<String> = entries
+            .map(|entry| entry.file_name().to_string_lossy().into_owned())
+            .collect();
+        append(
+            "0",
+            "0",
+            &owned
+                .iter()
+                .map(|dir| format!("--exclude={}", dir.path))
+                .chain(top)
+                .collect::<Vec<_>>(),
+        )?;
+        owned
+            .iter()
+            .try_for_each(|dir| append(dir.user, dir.group, &[dir.path.to_owned()]))?;
         let names = process::run_for_stdout(self.root, &["tar", "--list", "--file", &paths[1]])?;
         if let Some(twice) = first_duplicate(&names) {
-            return Err(format!("the image layer contains {twice} twice, which podman rejects"));
+            return Err(format!(
+                "the image layer contains {twice} twice, which podman rejects"
+            ));
         }
         let diff_id = format!("sha256:{}", sha256(self.root, &layer)?);
         process::run(self.root, &["gzip", "--no-name", level, &paths[1]])?;
-        Ok(Layer { blob: self.store_blob(&layer.with_extension("tar.gz"))?, diff_id })
+        Ok(Layer {
+            blob: self.store_blob(&layer.with_extension("tar.gz"))?,
+            diff_id,
+        })
     }
 
     /// Writes an image's configuration and manifest. Returns its entry for the index.
@@ -205,7 +269,8 @@ impl OciLayout<'_> {
         // Docker's classic image store reads only this file, which cannot tell architectures apart. It gets the first.
         if !self.dir.join("manifest.json").exists() {
             let path = |blob: &Blob| format!("blobs/{}", blob.digest.replace(':', "/"));
-            let entry = json!({"Config": path(&image), "RepoTags": [name], "Layers": [path(&layer.blob)]});
+            let entry =
+                json!({"Config": path(&image), "RepoTags": [name], "Layers": [path(&layer.blob)]});
             self.write_json_file("manifest.json", &json!([entry]))?;
         }
         let manifest = json!({
@@ -240,12 +305,23 @@ fn blob_descriptor(media_type: &str, blob: &Blob) -> Value {
 /// use.
 fn config_from_dockerfile(dockerfile: &str) -> Result<Value, String> {
     let (mut config, mut variables) = (Map::new(), Vec::new());
-    for line in dockerfile.replace("\\\n", " ").lines().filter(|line| !line.starts_with('#')) {
-        let Some((instruction, rest)) = line.split_once(' ') else { continue };
+    for line in dockerfile
+        .replace("\\\n", " ")
+        .lines()
+        .filter(|line| !line.starts_with('#'))
+    {
+        let Some((instruction, rest)) = line.split_once(' ') else {
+            continue;
+        };
         let rest = rest.trim();
-        let set =
-            |suffix: &str| rest.split(' ').map(|word| (format!("{word}{suffix}"), json!({}))).collect::<Map<_, _>>();
-        let list = || serde_json::from_str::<Vec<String>>(rest).map_err(|error| format!("{line}: {error}"));
+        let set = |suffix: &str| {
+            rest.split(' ')
+                .map(|word| (format!("{word}{suffix}"), json!({})))
+                .collect::<Map<_, _>>()
+        };
+        let list = || {
+            serde_json::from_str::<Vec<String>>(rest).map_err(|error| format!("{line}: {error}"))
+        };
         let (name, value) = match instruction {
             "FROM" | "ARG" | "COPY" => continue,
             "RUN" if line.starts_with(RUN_CHOWN) => continue,
@@ -259,7 +335,11 @@ fn config_from_dockerfile(dockerfile: &str) -> Result<Value, String> {
             "EXPOSE" => ("ExposedPorts", json!(set("/tcp"))),
             "ENTRYPOINT" => ("Entrypoint", json!(list()?)),
             "CMD" => ("Cmd", json!(list()?)),
-            other => return Err(format!("this image builder does not support the instruction {other}")),
+            other => {
+                return Err(format!(
+                    "this image builder does not support the instruction {other}"
+                ));
+            }
         };
         config.insert(name.to_owned(), value);
     }
@@ -272,7 +352,10 @@ mod tests {
 
     #[test]
     fn duplicate_layer_entry_is_detected() {
-        assert_eq!(first_duplicate("usr/\nvar/\nvar/lib/\nvar/\n"), Some("var/"));
+        assert_eq!(
+            first_duplicate("usr/\nvar/\nvar/lib/\nvar/\n"),
+            Some("var/")
+        );
         assert_eq!(first_duplicate("usr/\nvar/\nvar/lib/\n"), None);
     }
 
@@ -280,7 +363,10 @@ mod tests {
     fn image_config_is_derived_from_dockerfile() {
         let text = "# a\nFROM scratch\nUSER 1:1\nVOLUME /d\nEXPOSE 1 2\nCMD [\"a\", \\\n  \"b\"]\n";
         let config = config_from_dockerfile(text).expect("the Dockerfile should parse");
-        assert_eq!((config["User"].as_str(), config["Cmd"][1].as_str()), (Some("1:1"), Some("b")));
+        assert_eq!(
+            (config["User"].as_str(), config["Cmd"][1].as_str()),
+            (Some("1:1"), Some("b"))
+        );
         assert!(config["Volumes"]["/d"].is_object() && config["ExposedPorts"]["2/tcp"].is_object());
         assert!(super::config_from_dockerfile("RUN make\n").is_err());
     }

@@ -16,7 +16,13 @@ const BASE_PACKAGES_FLAG: &str = "--include=systemd,systemd-sysv,dbus,curl";
 const CONTAINER_DIR: &str = "target/fresh-debian";
 
 /// The guide pages that are run before the reboot.
-const PRE_REBOOT_GUIDE_PAGES: [&str; 5] = ["start.md", "quickstart.md", "service.md", "configure.md", "backup.md"];
+const PRE_REBOOT_GUIDE_PAGES: [&str; 5] = [
+    "start.md",
+    "quickstart.md",
+    "service.md",
+    "configure.md",
+    "backup.md",
+];
 /// The code block types in the guide that are run in the Debian container.
 const RUNNABLE_CODE_BLOCK_TYPES: [&str; 2] = ["sh", "sh debian"];
 
@@ -54,9 +60,10 @@ pub(super) fn run(root: &Path, out: &Path, release: &Release) -> Result<(), Stri
     bootstrap_debian(root, &work_dir, &machine)?;
     let files = machine.join("root");
     let next = format!("{}+next", release.version);
-    for name in
-        [format!("thalweg_{}_amd64.deb", release.version), format!("thalweg-{}-linux-amd64.tar.gz", release.version)]
-    {
+    for name in [
+        format!("thalweg_{}_amd64.deb", release.version),
+        format!("thalweg-{}-linux-amd64.tar.gz", release.version),
+    ] {
         std::fs::copy(out.join(&name), files.join(&name)).map_err(path_error(&out.join(&name)))?;
     }
     repackage_as_newer(root, &work_dir, &files, &release.version, &next)?;
@@ -64,11 +71,26 @@ pub(super) fn run(root: &Path, out: &Path, release: &Release) -> Result<(), Stri
     write(&unit, SYSTEMD_UNIT)?;
     let wants_dir = machine.join("etc/systemd/system/default.target.wants");
     std::fs::create_dir_all(&wants_dir).map_err(path_error(&wants_dir))?;
-    std::os::unix::fs::symlink("../try.service", wants_dir.join("try.service")).map_err(path_error(&wants_dir))?;
+    std::os::unix::fs::symlink("../try.service", wants_dir.join("try.service"))
+        .map_err(path_error(&wants_dir))?;
     write(&files.join("try.sh"), &container_script(&next)?)?;
     let at = format!("--directory={}", machine.display());
-    let command = ["systemd-nspawn", "--quiet", "--boot", "--register=no", "--keep-unit", "--private-network", &at];
-    let boot = || process::run_streaming(root, &[&command[..], &["--", "--show-status=no"]].concat(), &mut |_| {});
+    let command = [
+        "systemd-nspawn",
+        "--quiet",
+        "--boot",
+        "--register=no",
+        "--keep-unit",
+        "--private-network",
+        &at,
+    ];
+    let boot = || {
+        process::run_streaming(
+            root,
+            &[&command[..], &["--", "--show-status=no"]].concat(),
+            &mut |_| {},
+        )
+    };
     let ended = match boot()? {
         status if status.code() == Some(REBOOT_EXIT_CODE) => boot()?,
         status => status,
@@ -76,7 +98,10 @@ pub(super) fn run(root: &Path, out: &Path, release: &Release) -> Result<(), Stri
     let output = std::fs::read_to_string(files.join("output")).map_err(path_error(&files))?;
     println!("{output}");
     if !ended.success() || !files.join("done").exists() {
-        return Err(format!("the last command above failed; the container's files are in {}", machine.display()));
+        return Err(format!(
+            "the last command above failed; the container's files are in {}",
+            machine.display()
+        ));
     }
     std::fs::remove_dir_all(&machine).map_err(path_error(&machine))
 }
@@ -89,28 +114,66 @@ fn bootstrap_debian(root: &Path, work_dir: &Path, machine: &Path) -> Result<(), 
     if !base.join("etc/debian_version").exists() {
         process::run(
             root,
-            &["debootstrap", "--variant=minbase", BASE_PACKAGES_FLAG, DEBIAN_SUITE, &base.display().to_string()],
+            &[
+                "debootstrap",
+                "--variant=minbase",
+                BASE_PACKAGES_FLAG,
+                DEBIAN_SUITE,
+                &base.display().to_string(),
+            ],
         )?;
     }
     if machine.exists() {
         std::fs::remove_dir_all(machine).map_err(path_error(machine))?;
     }
-    process::run(root, &["cp", "--archive", &base.display().to_string(), &machine.display().to_string()])
+    process::run(
+        root,
+        &[
+            "cp",
+            "--archive",
+            &base.display().to_string(),
+            &machine.display().to_string(),
+        ],
+    )
 }
 
 /// Repackages the package with a newer version number.
-fn repackage_as_newer(root: &Path, work_dir: &Path, files: &Path, version: &str, next: &str) -> Result<(), String> {
+fn repackage_as_newer(
+    root: &Path,
+    work_dir: &Path,
+    files: &Path,
+    version: &str,
+    next: &str,
+) -> Result<(), String> {
     let tree = work_dir.join("next");
     if tree.exists() {
         std::fs::remove_dir_all(&tree).map_err(path_error(&tree))?;
     }
     let at = tree.display().to_string();
-    let package = |version: &str| files.join(format!("thalweg_{version}_amd64.deb")).display().to_string();
+    let package = |version: &str| {
+        files
+            .join(format!("thalweg_{version}_amd64.deb"))
+            .display()
+            .to_string()
+    };
     process::run(root, &["dpkg-deb", "--raw-extract", &package(version), &at])?;
     let control: PathBuf = tree.join("DEBIAN/control");
     let text = std::fs::read_to_string(&control).map_err(path_error(&control))?;
-    write(&control, &text.replace(&format!("Version: {version}"), &format!("Version: {next}")))?;
-    process::run(root, &["dpkg-deb", "--root-owner-group", "-Znone", "--build", &at, &package(next)])
+    write(
+        &control,
+        &text.replace(&format!("Version: {version}"), &format!("Version: {next}")),
+    )?;
+    process::run(
+        root,
+        &[
+            "dpkg-deb",
+            "--root-owner-group",
+            "-Znone",
+            "--build",
+            &at,
+            &package(next),
+        ],
+    )
 }
 
 fn write(path: &Path, text: &str) -> Result<(), String> {
@@ -119,22 +182,30 @@ fn write(path: &Path, text: &str) -> Result<(), String> {
 
 fn page_commands(page: &str, kinds: &[&str]) -> Result<String, String> {
     let blocks = code_blocks(page).map_err(|error| format!("{error:?}"))?;
-    let selected = blocks.into_iter().filter(|block| kinds.contains(&&*block.info_string));
+    let selected = blocks
+        .into_iter()
+        .filter(|block| kinds.contains(&&*block.info_string));
     // Answer apt's prompt with yes, as a reader would.
-    Ok(selected.map(|CodeBlock { text, .. }| text.replace("apt install", "apt install --yes")).collect())
+    Ok(selected
+        .map(|CodeBlock { text, .. }| text.replace("apt install", "apt install --yes"))
+        .collect())
 }
 
 /// Returns the script for the container, in two parts with a reboot between them.
 fn container_script(next: &str) -> Result<String, String> {
     let mut first = String::new();
     for page in PRE_REBOOT_GUIDE_PAGES {
-        first += &format!("echo '== {page}'\n{}", page_commands(page, &RUNNABLE_CODE_BLOCK_TYPES)?);
+        first += &format!(
+            "echo '== {page}'\n{}",
+            page_commands(page, &RUNNABLE_CODE_BLOCK_TYPES)?
+        );
         if page == QUICKSTART_PAGE {
             first += "echo \"== the first record was read after $(($(date +%s%N) / 1000000 - began)) ms\"\n";
         }
     }
-    let last =
-        POST_REBOOT_SCRIPT.replace("@UPGRADE@", &page_commands("upgrade.md", &["sh upgrade"])?).replace("@NEXT@", next);
+    let last = POST_REBOOT_SCRIPT
+        .replace("@UPGRADE@", &page_commands("upgrade.md", &["sh upgrade"])?)
+        .replace("@NEXT@", next);
     let check_fn = "check() { what=$1; shift; \"$@\" && echo \"== $what\"; }";
     // Any failure powers off the machine without creating `/root/done`.
     Ok(format!(

@@ -36,21 +36,46 @@ const KAFKA_TOOL_SCRIPT: &str = "/opt/kafka/libexec/kafka-tool";
 
 /// Adds the shell, the tools and the scripts to an image's root directory.
 pub(super) fn add_files(root: &Path, architecture: &str, tree: &Path) -> Result<(), String> {
-    for dir in ["opt/kafka/bin", "etc/kafka/secrets", "mnt/shared/config", "var/lib/kafka/data", "usr/bin", "tmp"] {
+    for dir in [
+        "opt/kafka/bin",
+        "etc/kafka/secrets",
+        "mnt/shared/config",
+        "var/lib/kafka/data",
+        "usr/bin",
+        "tmp",
+    ] {
         std::fs::create_dir_all(tree.join(dir)).map_err(path_error(tree))?;
     }
-    let link = |target: &str, name: &str| symlink(target, tree.join(name)).map_err(path_error(&tree.join(name)));
+    let link = |target: &str, name: &str| {
+        symlink(target, tree.join(name)).map_err(path_error(&tree.join(name)))
+    };
     link("usr/bin", "bin")?;
-    unpack(root, architecture, &[&LIBRARY_PACKAGES[..], &TOOL_PACKAGES].concat(), tree)?;
-    process::run(root, &["cp", "--recursive", &format!("{SCRIPTS_DIR}/."), &tree.display().to_string()])?;
+    unpack(
+        root,
+        architecture,
+        &[&LIBRARY_PACKAGES[..], &TOOL_PACKAGES].concat(),
+        tree,
+    )?;
+    process::run(
+        root,
+        &[
+            "cp",
+            "--recursive",
+            &format!("{SCRIPTS_DIR}/."),
+            &tree.display().to_string(),
+        ],
+    )?;
     link("bash", "usr/bin/sh")?;
     link("nc.traditional", "usr/bin/nc")?;
-    BUSYBOX_COMMANDS.split(' ').try_for_each(|name| link("busybox", &format!("usr/bin/{name}")))?;
+    BUSYBOX_COMMANDS
+        .split(' ')
+        .try_for_each(|name| link("busybox", &format!("usr/bin/{name}")))?;
     for name in KAFKA_TOOLS.split(' ') {
         link(KAFKA_TOOL_SCRIPT, &format!("opt/kafka/bin/{name}.sh"))?;
         link(KAFKA_TOOL_SCRIPT, &format!("usr/bin/{name}"))?;
     }
-    std::fs::set_permissions(tree.join("tmp"), PermissionsExt::from_mode(0o1777)).map_err(path_error(tree))
+    std::fs::set_permissions(tree.join("tmp"), PermissionsExt::from_mode(0o1777))
+        .map_err(path_error(tree))
 }
 
 /// Adds the C library to an image's root directory, for executables that are linked dynamically.
@@ -77,7 +102,15 @@ fn unpack(root: &Path, architecture: &str, packages: &[&str], tree: &Path) -> Re
     let licenses = find_package(&archives, LICENSES_PACKAGE)?;
     process::run_for_stdout(
         root,
-        &["bash", "-c", UNPACK, "bash", &licenses, &tree_path, "./usr/share/common-licenses"],
+        &[
+            "bash",
+            "-c",
+            UNPACK,
+            "bash",
+            &licenses,
+            &tree_path,
+            "./usr/share/common-licenses",
+        ],
     )?;
     std::fs::write(tree.join(PACKAGE_LIST), list).map_err(path_error(&tree.join(PACKAGE_LIST)))
 }
@@ -85,12 +118,22 @@ fn unpack(root: &Path, architecture: &str, packages: &[&str], tree: &Path) -> Re
 /// Downloads Debian's base packages unless they are cached, and returns their directory. debootstrap verifies them
 /// with Debian's archive key.
 fn download(root: &Path, architecture: &str) -> Result<PathBuf, String> {
-    let dir = root.join(PACKAGES_DIR).join(format!("{DEBIAN_SUITE}-{architecture}"));
+    let dir = root
+        .join(PACKAGES_DIR)
+        .join(format!("{DEBIAN_SUITE}-{architecture}"));
     let done = dir.join("complete");
     if !done.exists() {
         std::fs::create_dir_all(&dir).map_err(path_error(&dir))?;
-        let (arch, include) = (format!("--arch={architecture}"), format!("--include={}", TOOL_PACKAGES.join(",")));
-        let options = ["/usr/sbin/debootstrap", "--download-only", "--force-check-gpg", "--variant=minbase"];
+        let (arch, include) = (
+            format!("--arch={architecture}"),
+            format!("--include={}", TOOL_PACKAGES.join(",")),
+        );
+        let options = [
+            "/usr/sbin/debootstrap",
+            "--download-only",
+            "--force-check-gpg",
+            "--variant=minbase",
+        ];
         let target = dir.display().to_string();
         process::run(root, &[&options[..], &[&arch, &include, DEBIAN_SUITE, &target]].concat()).map_err(|reason| {
             format!("cannot download Debian's packages: {reason}. Install debootstrap and debian-archive-keyring")
@@ -102,8 +145,17 @@ fn download(root: &Path, architecture: &str) -> Result<PathBuf, String> {
 
 fn find_package(archives: &Path, name: &str) -> Result<String, String> {
     let prefix = format!("{name}_");
-    let mut entries = std::fs::read_dir(archives).map_err(path_error(archives))?.flatten();
+    let mut entries = std::fs::read_dir(archives)
+        .map_err(path_error(archives))?
+        .flatten();
     let found = entries.find(|entry| entry.file_name().to_string_lossy().starts_with(&prefix));
-    let missing = || format!("{} has no package {name}: delete {PACKAGES_DIR} and try again", archives.display());
-    found.map(|entry| entry.path().display().to_string()).ok_or_else(missing)
+    let missing = || {
+        format!(
+            "{} has no package {name}: delete {PACKAGES_DIR} and try again",
+            archives.display()
+        )
+    };
+    found
+        .map(|entry| entry.path().display().to_string())
+        .ok_or_else(missing)
 }

@@ -10,17 +10,36 @@ use std::path::Path;
 /// bundles.
 const LICENSE_PREFIXES: [&str; 5] = ["LICENSE", "LICENCE", "COPYING", "COPYRIGHT", "NOTICE"];
 /// Notices for the code that is linked in without being a Cargo dependency.
-const OTHER_NOTICES: [&str; 2] =
-    ["packaging/runtime-notices.txt", "crates/services/console/assets/vendor/LICENSES.txt"];
+const OTHER_NOTICES: [&str; 2] = [
+    "packaging/runtime-notices.txt",
+    "crates/services/console/assets/vendor/LICENSES.txt",
+];
 
 /// Returns the notices for `target`: a list of crates with their licenses, then each distinct license text once.
 pub(super) fn render(root: &Path, target: &str) -> Result<String, String> {
-    let mut tree = vec!["cargo", "tree", "--locked", "--target", target, "--edges=normal", "--prefix=none"];
+    let mut tree = vec![
+        "cargo",
+        "tree",
+        "--locked",
+        "--target",
+        target,
+        "--edges=normal",
+        "--prefix=none",
+    ];
     tree.extend(EXECUTABLES.iter().flat_map(|name| ["--package", name]));
     let tree = process::run_for_stdout(root, &tree)?;
-    let linked: BTreeSet<String> =
-        tree.lines().map(|line| line.split(' ').take(2).collect::<Vec<_>>().join(" ")).collect();
-    let metadata = ["cargo", "metadata", "--locked", "--format-version=1", "--filter-platform", target];
+    let linked: BTreeSet<String> = tree
+        .lines()
+        .map(|line| line.split(' ').take(2).collect::<Vec<_>>().join(" "))
+        .collect();
+    let metadata = [
+        "cargo",
+        "metadata",
+        "--locked",
+        "--format-version=1",
+        "--filter-platform",
+        target,
+    ];
     let metadata: Value = serde_json::from_str(&process::run_for_stdout(root, &metadata)?)
         .map_err(|error| format!("failed to parse the output of cargo metadata: {error}"))?;
 
@@ -40,10 +59,17 @@ pub(super) fn render(root: &Path, target: &str) -> Result<String, String> {
         }
     }
     for path in OTHER_NOTICES.map(|path| root.join(path)) {
-        out.push_str(&format!("\n{}", std::fs::read_to_string(&path).map_err(path_error(&path))?));
+        out.push_str(&format!(
+            "\n{}",
+            std::fs::read_to_string(&path).map_err(path_error(&path))?
+        ));
     }
     for (text, crates) in crates_by_text {
-        out.push_str(&format!("\n{}\nUsed by {}:\n\n{text}\n", "=".repeat(80), Vec::from_iter(crates).join(", ")));
+        out.push_str(&format!(
+            "\n{}\nUsed by {}:\n\n{text}\n",
+            "=".repeat(80),
+            Vec::from_iter(crates).join(", ")
+        ));
     }
     Ok(out)
 }
@@ -56,8 +82,16 @@ fn license_texts(dir: &Path) -> std::io::Result<Vec<String>> {
         let name = entry.file_name().to_string_lossy().to_uppercase();
         if entry.file_type()?.is_dir() {
             texts.extend(license_texts(&entry.path())?);
-        } else if LICENSE_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) && !name.ends_with(".RS") {
-            texts.push(String::from_utf8_lossy(&std::fs::read(entry.path())?).trim().to_owned());
+        } else if LICENSE_PREFIXES
+            .iter()
+            .any(|prefix| name.starts_with(prefix))
+            && !name.ends_with(".RS")
+        {
+            texts.push(
+                String::from_utf8_lossy(&std::fs::read(entry.path())?)
+                    .trim()
+                    .to_owned(),
+            );
         }
     }
     Ok(texts)

@@ -20,7 +20,11 @@ pub(super) fn build_packages(
         format!("--version={}", release.version),
         format!("--out={}", out.display()),
     ];
-    options.extend(LICENSE_FILES.map(|name| format!("--license={}", built.dir.join(name).display())));
-    let command: Vec<&str> = ["python3", BUILD_SCRIPT].into_iter().chain(options.iter().map(String::as_str)).collect();
+    options
+        .extend(LICENSE_FILES.map(|name| format!("--license={}", built.dir.join(name).display())));
+    let command: Vec<&str> = ["python3", BUILD_SCRIPT]
+        .into_iter()
+        .chain(options.iter().map(String::as_str))
+        .collect();
     process::run(root, &command)
 }

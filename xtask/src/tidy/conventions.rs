@@ -4,7 +4,13 @@ use super::length_limits::{is_generated, is_test};
 use super::{Finding, SourceFile, rust_scanner};
 
 /// Placeholders that are forbidden in any Rust file.
-const FORBIDDEN_PLACEHOLDERS: &[&str] = &["todo!(", "unimplemented!(", "#[ignore]", "#[ignore =", "dbg!("];
+const FORBIDDEN_PLACEHOLDERS: &[&str] = &[
+    "todo!(",
+    "unimplemented!(",
+    "#[ignore]",
+    "#[ignore =",
+    "dbg!(",
+];
 
 /// Calls that are forbidden in test code. A test must wait for a condition with a deadline, or advance the clock
 /// itself.
@@ -23,12 +29,24 @@ pub(super) fn check(file: &SourceFile) -> Vec<Finding> {
     for (index, line) in blanked.lines().enumerate() {
         let number = index + 1;
         let at = || format!("{}:{number}", file.path);
-        for placeholder in FORBIDDEN_PLACEHOLDERS.iter().filter(|placeholder| line.contains(**placeholder)) {
-            findings.push(Finding::new(at(), format!("`{placeholder}` is a placeholder: implement it or remove it")));
+        for placeholder in FORBIDDEN_PLACEHOLDERS
+            .iter()
+            .filter(|placeholder| line.contains(**placeholder))
+        {
+            findings.push(Finding::new(
+                at(),
+                format!("`{placeholder}` is a placeholder: implement it or remove it"),
+            ));
         }
-        let in_test = all_test || regions.iter().any(|&(from, to)| (from..=to).contains(&number));
+        let in_test = all_test
+            || regions
+                .iter()
+                .any(|&(from, to)| (from..=to).contains(&number));
         if in_test && SLEEP_CALLS.iter().any(|sleep| line.contains(sleep)) {
-            findings.push(Finding::new(at(), "tests must not sleep: wait for the condition with a deadline"));
+            findings.push(Finding::new(
+                at(),
+                "tests must not sleep: wait for the condition with a deadline",
+            ));
         }
     }
     if !all_test && !is_generated(file) && !file.text.trim_start().starts_with("//!") {
@@ -45,15 +63,28 @@ mod tests {
     use super::{SourceFile, check};
 
     fn count_findings(path: &str, text: &str) -> usize {
-        check(&SourceFile { path: path.to_owned(), text: text.to_owned() }).len()
+        check(&SourceFile {
+            path: path.to_owned(),
+            text: text.to_owned(),
+        })
+        .len()
     }
 
     #[test]
     fn todo_and_ignore_are_reported_in_code_but_not_in_comments_or_strings() {
-        assert_eq!(count_findings("crates/a/src/b.rs", "//! B.\nfn f() { todo!() }\n"), 1);
-        assert_eq!(count_findings("crates/a/src/b.rs", "//! B.\n#[ignore]\nfn f() {}\n"), 1);
         assert_eq!(
-            count_findings("crates/a/src/b.rs", "//! B.\n// no todo!() here\nconst A: &str = \"todo!()\";\n"),
+            count_findings("crates/a/src/b.rs", "//! B.\nfn f() { todo!() }\n"),
+            1
+        );
+        assert_eq!(
+            count_findings("crates/a/src/b.rs", "//! B.\n#[ignore]\nfn f() {}\n"),
+            1
+        );
+        assert_eq!(
+            count_findings(
+                "crates/a/src/b.rs",
+                "//! B.\n// no todo!() here\nconst A: &str = \"todo!()\";\n"
+            ),
             0
         );
     }

@@ -50,7 +50,9 @@ struct Crate<'a> {
 
 /// Checks every package of `cargo metadata --no-deps`.
 pub(super) fn check(metadata: &Value) -> Result<Vec<Finding>, String> {
-    let packages = metadata["packages"].as_array().ok_or("cargo metadata lists no packages")?;
+    let packages = metadata["packages"]
+        .as_array()
+        .ok_or("cargo metadata lists no packages")?;
     let mut findings = Vec::new();
     let mut crates = BTreeMap::new();
     for package in packages {
@@ -71,12 +73,20 @@ fn parse_crate(package: &Value) -> Result<Crate<'_>, Finding> {
     let name = package["name"].as_str().unwrap_or_default();
     let manifest = package["manifest_path"].as_str().unwrap_or_default();
     let stated = &package["metadata"]["thalweg"];
-    let missing =
-        |message: &str| Finding::new(format!("{name}/Cargo.toml"), format!("[package.metadata.thalweg] {message}"));
+    let missing = |message: &str| {
+        Finding::new(
+            format!("{name}/Cargo.toml"),
+            format!("[package.metadata.thalweg] {message}"),
+        )
+    };
     let in_crates = manifest.contains("/crates/");
     let kind = match stated["kind"].as_str() {
         Some(kind) if CRATE_KINDS.contains(&kind) => kind,
-        Some(kind) => return Err(missing(&format!("kind `{kind}` is not one of {CRATE_KINDS:?}"))),
+        Some(kind) => {
+            return Err(missing(&format!(
+                "kind `{kind}` is not one of {CRATE_KINDS:?}"
+            )));
+        }
         None if in_crates => return Err(missing("needs a `kind`")),
         None => DEV_CRATE_KIND,
     };
@@ -84,12 +94,25 @@ fn parse_crate(package: &Value) -> Result<Crate<'_>, Finding> {
     if layer.is_none() && kind != DEV_CRATE_KIND {
         return Err(missing("needs a `layer`, a non-negative integer"));
     }
-    let list = package["dependencies"].as_array().map(Vec::as_slice).unwrap_or_default();
+    let list = package["dependencies"]
+        .as_array()
+        .map(Vec::as_slice)
+        .unwrap_or_default();
     let dependencies = list
         .iter()
-        .map(|one| (one["name"].as_str().unwrap_or_default(), one["kind"].as_str() == Some("dev")))
+        .map(|one| {
+            (
+                one["name"].as_str().unwrap_or_default(),
+                one["kind"].as_str() == Some("dev"),
+            )
+        })
         .collect();
-    Ok(Crate { name, layer, kind, dependencies })
+    Ok(Crate {
+        name,
+        layer,
+        kind,
+        dependencies,
+    })
 }
 
 fn check_crate(from: &Crate<'_>, crates: &BTreeMap<&str, Crate<'_>>) -> Vec<Finding> {
@@ -99,7 +122,9 @@ fn check_crate(from: &Crate<'_>, crates: &BTreeMap<&str, Crate<'_>>) -> Vec<Find
         if from.kind == "pure" && !only_dev && NONDETERMINISTIC_CRATES.contains(&name) {
             findings.push(Finding::new(
                 &at,
-                format!("a pure crate must not depend on `{name}`: do I/O in the crate that calls it"),
+                format!(
+                    "a pure crate must not depend on `{name}`: do I/O in the crate that calls it"
+                ),
             ));
         }
         if includes_query_engine(name) && !QUERY_ENGINE_USERS.contains(&from.name) {
@@ -108,12 +133,16 @@ fn check_crate(from: &Crate<'_>, crates: &BTreeMap<&str, Crate<'_>>) -> Vec<Find
                 format!("`{name}` would add DataFusion to this crate's build: only {QUERY_ENGINE_USERS:?} may use it"),
             ));
         }
-        let (Some(to), Some(from_layer)) = (crates.get(name), from.layer) else { continue };
+        let (Some(to), Some(from_layer)) = (crates.get(name), from.layer) else {
+            continue;
+        };
         let Some(to_layer) = to.layer else {
             if !only_dev {
                 findings.push(Finding::new(
                     &at,
-                    format!("a crate in a layer must not depend on the development-only crate `{name}`"),
+                    format!(
+                        "a crate in a layer must not depend on the development-only crate `{name}`"
+                    ),
                 ));
             }
             continue;
@@ -126,14 +155,23 @@ fn check_crate(from: &Crate<'_>, crates: &BTreeMap<&str, Crate<'_>>) -> Vec<Find
             ));
         }
         if from.kind == "pure" && to.kind != "pure" && !only_dev {
-            findings.push(Finding::new(&at, format!("a pure crate must not import `{name}`, which is `{}`", to.kind)));
+            findings.push(Finding::new(
+                &at,
+                format!(
+                    "a pure crate must not import `{name}`, which is `{}`",
+                    to.kind
+                ),
+            ));
         }
     }
     findings
 }
 
 fn includes_query_engine(name: &str) -> bool {
-    QUERY_ENGINE_USERS.contains(&name) || QUERY_ENGINE_LIBRARIES.iter().any(|library| name.starts_with(library))
+    QUERY_ENGINE_USERS.contains(&name)
+        || QUERY_ENGINE_LIBRARIES
+            .iter()
+            .any(|library| name.starts_with(library))
 }
 
 #[cfg(test)]
@@ -141,14 +179,23 @@ mod tests {
     use super::check;
     use serde_json::{Value, json};
 
-    fn package_json(name: &str, layer: u64, kind: &str, dependencies: &[(&str, Option<&str>)]) -> Value {
-        let list: Vec<Value> = dependencies.iter().map(|(name, kind)| json!({"name": name, "kind": kind})).collect();
+    fn package_json(
+        name: &str,
+        layer: u64,
+        kind: &str,
+        dependencies: &[(&str, Option<&str>)],
+    ) -> Value {
+        let list: Vec<Value> = dependencies
+            .iter()
+            .map(|(name, kind)| json!({"name": name, "kind": kind}))
+            .collect();
         json!({"name": name, "manifest_path": format!("/r/crates/{name}/Cargo.toml"),
                "metadata": {"thalweg": {"layer": layer, "kind": kind}}, "dependencies": list})
     }
 
     fn finding_messages(packages: Vec<Value>) -> Vec<String> {
-        let found = check(&json!({ "packages": packages })).expect("the metadata should have packages");
+        let found =
+            check(&json!({ "packages": packages })).expect("the metadata should have packages");
         found.into_iter().map(|finding| finding.message).collect()
     }
 
@@ -170,29 +217,50 @@ mod tests {
         ];
         let found = finding_messages(packages);
         assert_eq!(found.len(), 2, "{found:?}");
-        assert!(found.iter().all(|message| message.contains("only strictly lower layers")), "{found:?}");
+        assert!(
+            found
+                .iter()
+                .all(|message| message.contains("only strictly lower layers")),
+            "{found:?}"
+        );
     }
 
     #[test]
     fn dev_dependency_may_be_in_same_layer_but_not_higher() {
-        let side =
-            vec![package_json("record", 1, "pure", &[("config", Some("dev"))]), package_json("config", 1, "pure", &[])];
+        let side = vec![
+            package_json("record", 1, "pure", &[("config", Some("dev"))]),
+            package_json("config", 1, "pure", &[]),
+        ];
         assert_eq!(finding_messages(side), Vec::<String>::new());
-        let up =
-            vec![package_json("record", 1, "pure", &[("raft", Some("dev"))]), package_json("raft", 2, "pure", &[])];
+        let up = vec![
+            package_json("record", 1, "pure", &[("raft", Some("dev"))]),
+            package_json("raft", 2, "pure", &[]),
+        ];
         assert_eq!(finding_messages(up).len(), 1);
     }
 
     #[test]
     fn pure_crate_may_use_runtime_only_in_tests() {
-        let found =
-            finding_messages(vec![package_json("raft", 2, "pure", &[("tokio", None), ("rustix", Some("build"))])]);
+        let found = finding_messages(vec![package_json(
+            "raft",
+            2,
+            "pure",
+            &[("tokio", None), ("rustix", Some("build"))],
+        )]);
         assert_eq!(found.len(), 2, "{found:?}");
         assert_eq!(
-            finding_messages(vec![package_json("raft", 2, "pure", &[("tokio", Some("dev"))])]),
+            finding_messages(vec![package_json(
+                "raft",
+                2,
+                "pure",
+                &[("tokio", Some("dev"))]
+            )]),
             Vec::<String>::new()
         );
-        assert_eq!(finding_messages(vec![package_json("net", 4, "edge", &[("tokio", None)])]), Vec::<String>::new());
+        assert_eq!(
+            finding_messages(vec![package_json("net", 4, "edge", &[("tokio", None)])]),
+            Vec::<String>::new()
+        );
     }
 
     #[test]
@@ -201,13 +269,22 @@ mod tests {
             package_json("telemetry", 1, "edge", &[]),
             package_json("raft", 2, "pure", &[("telemetry", None)]),
         ]);
-        assert_eq!(found, ["a pure crate must not import `telemetry`, which is `edge`"]);
+        assert_eq!(
+            found,
+            ["a pure crate must not import `telemetry`, which is `edge`"]
+        );
     }
 
     #[test]
     fn only_sql_crates_may_depend_on_datafusion() {
         let count = |name: &str, dependency: &str| {
-            finding_messages(vec![package_json(name, 9, "bin", &[(dependency, Some("dev"))])]).len()
+            finding_messages(vec![package_json(
+                name,
+                9,
+                "bin",
+                &[(dependency, Some("dev"))],
+            )])
+            .len()
         };
         assert_eq!(count("thalweg-sql-batch", "datafusion"), 0);
         assert_eq!(count("thalweg-sql", "thalweg-sql-server"), 0);
@@ -218,12 +295,13 @@ mod tests {
 
     #[test]
     fn missing_layer_or_unknown_kind_is_caught() {
-        let bare =
-            json!({"name": "x", "manifest_path": "/r/crates/x/Cargo.toml", "metadata": null, "dependencies": []});
+        let bare = json!({"name": "x", "manifest_path": "/r/crates/x/Cargo.toml", "metadata": null, "dependencies": []});
         assert_eq!(finding_messages(vec![bare]).len(), 1);
-        assert_eq!(finding_messages(vec![package_json("x", 1, "purish", &[])]).len(), 1);
-        let tool =
-            json!({"name": "xtask", "manifest_path": "/r/xtask/Cargo.toml", "metadata": null, "dependencies": []});
+        assert_eq!(
+            finding_messages(vec![package_json("x", 1, "purish", &[])]).len(),
+            1
+        );
+        let tool = json!({"name": "xtask", "manifest_path": "/r/xtask/Cargo.toml", "metadata": null, "dependencies": []});
         assert_eq!(finding_messages(vec![tool]), Vec::<String>::new());
     }
 }

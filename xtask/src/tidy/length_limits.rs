@@ -21,11 +21,17 @@ pub(super) fn is_generated(file: &SourceFile) -> bool {
 
 /// Returns whether a file contains only tests.
 pub(super) fn is_test(path: &str) -> bool {
-    path.ends_with("/tests.rs") || path.split('/').any(|part| part == "tests" || part == "benches")
+    path.ends_with("/tests.rs")
+        || path
+            .split('/')
+            .any(|part| part == "tests" || part == "benches")
 }
 
 fn has_marker(file: &SourceFile, mark: &str) -> bool {
-    file.text.lines().take(EXEMPTION_MARKER_SEARCH_LINES).any(|line| line.contains(mark))
+    file.text
+        .lines()
+        .take(EXEMPTION_MARKER_SEARCH_LINES)
+        .any(|line| line.contains(mark))
 }
 
 /// Checks one file. Non-Rust files always pass.
@@ -40,10 +46,15 @@ pub(super) fn check(file: &SourceFile) -> Vec<Finding> {
     let mut findings = Vec::new();
 
     let test_regions = rust_scanner::test_regions(&masked);
-    let test_lines: usize = test_regions.iter().map(|&(first, last)| count_code_lines(&lines, first..=last)).sum();
+    let test_lines: usize = test_regions
+        .iter()
+        .map(|&(first, last)| count_code_lines(&lines, first..=last))
+        .sum();
     let file_lines = count_code_lines(&lines, 1..=lines.len()).saturating_sub(test_lines);
     if !is_test(&file.path) && file_lines > MAX_FILE_LINES {
-        let message = format!("{file_lines} lines of code without tests, {MAX_FILE_LINES} at most: split the file");
+        let message = format!(
+            "{file_lines} lines of code without tests, {MAX_FILE_LINES} at most: split the file"
+        );
         findings.push(Finding::new(&file.path, message));
     }
 
@@ -52,8 +63,13 @@ pub(super) fn check(file: &SourceFile) -> Vec<Finding> {
         let function_lines = count_code_lines(&lines, function.start_line..=last_line);
         if function_lines > MAX_FUNCTION_LINES {
             let name = &function.name;
-            let message = format!("fn {name} has {function_lines} lines of code, {MAX_FUNCTION_LINES} at most");
-            findings.push(Finding::new(format!("{}:{}", file.path, function.start_line), message));
+            let message = format!(
+                "fn {name} has {function_lines} lines of code, {MAX_FUNCTION_LINES} at most"
+            );
+            findings.push(Finding::new(
+                format!("{}:{}", file.path, function.start_line),
+                message,
+            ));
         }
     }
 
@@ -71,8 +87,14 @@ mod tests {
     use super::{SourceFile, check};
 
     fn findings_for(path: &str, text: String) -> Vec<String> {
-        let findings = check(&SourceFile { path: path.to_owned(), text });
-        findings.into_iter().map(|finding| finding.message).collect()
+        let findings = check(&SourceFile {
+            path: path.to_owned(),
+            text,
+        });
+        findings
+            .into_iter()
+            .map(|finding| finding.message)
+            .collect()
     }
 
     fn function_with_lines(lines: usize) -> String {
@@ -83,7 +105,10 @@ mod tests {
     fn long_function_is_reported_in_code_and_in_tests() {
         for path in ["crates/a/src/b.rs", "crates/a/src/b/tests.rs"] {
             assert!(findings_for(path, function_with_lines(150)).is_empty());
-            assert_eq!(findings_for(path, function_with_lines(151)), ["fn long has 151 lines of code, 150 at most"]);
+            assert_eq!(
+                findings_for(path, function_with_lines(151)),
+                ["fn long has 151 lines of code, 150 at most"]
+            );
         }
     }
 
@@ -97,7 +122,8 @@ mod tests {
 
     #[test]
     fn blank_lines_and_comments_do_not_count() {
-        let spacious = function_with_lines(150).replace("step();\n", "step();\n\n\n\n    // Why.\n\n\n\n");
+        let spacious =
+            function_with_lines(150).replace("step();\n", "step();\n\n\n\n    // Why.\n\n\n\n");
 
         assert!(spacious.lines().count() > 1_000);
         assert!(findings_for("crates/a/src/b.rs", spacious).is_empty());

@@ -15,7 +15,11 @@ pub(super) fn mask_comments_and_literals(text: &str) -> String {
             out.push(bytes[at]);
             at += 1;
         } else {
-            out.extend(bytes[at..end].iter().map(|&byte| if byte == b'\n' { b'\n' } else { b' ' }));
+            out.extend(
+                bytes[at..end]
+                    .iter()
+                    .map(|&byte| if byte == b'\n' { b'\n' } else { b' ' }),
+            );
             at = end;
         }
     }
@@ -27,7 +31,11 @@ fn literal_end(bytes: &[u8], at: usize) -> usize {
     let rest = &bytes[at..];
     let in_word = at > 0 && (bytes[at - 1].is_ascii_alphanumeric() || bytes[at - 1] == b'_');
     if rest.starts_with(b"//") {
-        return at + rest.iter().position(|&byte| byte == b'\n').unwrap_or(rest.len());
+        return at
+            + rest
+                .iter()
+                .position(|&byte| byte == b'\n')
+                .unwrap_or(rest.len());
     }
     if rest.starts_with(b"/*") {
         return block_comment_end(bytes, at);
@@ -69,14 +77,19 @@ fn string_end(bytes: &[u8], mut at: usize) -> usize {
 
 fn raw_string_end(bytes: &[u8], start: usize) -> usize {
     let prefix_len = if bytes[start] == b'r' { 1 } else { 2 };
-    let hashes = bytes[start + prefix_len..].iter().take_while(|&&byte| byte == b'#').count();
+    let hashes = bytes[start + prefix_len..]
+        .iter()
+        .take_while(|&&byte| byte == b'#')
+        .count();
     let open = start + prefix_len + hashes;
     if bytes.get(open) != Some(&b'"') {
         return start;
     }
     let mut close = vec![b'"'];
     close.extend(std::iter::repeat_n(b'#', hashes));
-    let found = bytes[open + 1..].windows(close.len()).position(|window| window == close);
+    let found = bytes[open + 1..]
+        .windows(close.len())
+        .position(|window| window == close);
     found.map_or(bytes.len(), |position| open + 1 + position + close.len())
 }
 
@@ -93,7 +106,11 @@ fn char_literal_end(bytes: &[u8], start: usize) -> usize {
         0xe0..0xf0 => 3,
         _ => 4,
     });
-    if text.get(width) == Some(&b'\'') { start + width + 2 } else { start }
+    if text.get(width) == Some(&b'\'') {
+        start + width + 2
+    } else {
+        start
+    }
 }
 
 /// A function with a body.
@@ -115,10 +132,19 @@ pub(super) fn find_functions(blanked: &str) -> Vec<Function> {
         if at > 0 && (bytes[at - 1].is_ascii_alphanumeric() || bytes[at - 1] == b'_') {
             continue;
         }
-        let name: String = blanked[at + 3..].chars().take_while(|&c| c.is_alphanumeric() || c == '_').collect();
-        let Some(end) = (!name.is_empty()).then(|| body_end(bytes, at)).flatten() else { continue };
+        let name: String = blanked[at + 3..]
+            .chars()
+            .take_while(|&c| c.is_alphanumeric() || c == '_')
+            .collect();
+        let Some(end) = (!name.is_empty()).then(|| body_end(bytes, at)).flatten() else {
+            continue;
+        };
         let start_line = 1 + count_newlines(&bytes[..at]);
-        found.push(Function { name, start_line, line_count: 1 + count_newlines(&bytes[at..end]) });
+        found.push(Function {
+            name,
+            start_line,
+            line_count: 1 + count_newlines(&bytes[at..end]),
+        });
     }
     found
 }
@@ -157,7 +183,10 @@ pub(super) fn test_regions(blanked: &str) -> Vec<(usize, usize)> {
     starts
         .filter_map(|(at, mark)| {
             let end = body_end(bytes, at + mark.len())?;
-            Some((1 + count_newlines(&bytes[..at]), 1 + count_newlines(&bytes[..end])))
+            Some((
+                1 + count_newlines(&bytes[..at]),
+                1 + count_newlines(&bytes[..end]),
+            ))
         })
         .collect()
 }
@@ -171,7 +200,10 @@ mod tests {
         let text = "a /* x /* y */ z */ b // c\nlet s = \"fn \\\" {\"; let r = r#\"}\"\n\"#; let c = '{'; let q = '\\''; fn f<'a>() {}\n";
         let got = mask_comments_and_literals(text);
         assert_eq!(got.lines().count(), text.lines().count());
-        assert!(!got.contains('x') && !got.contains('z') && !got.contains("\\"), "{got}");
+        assert!(
+            !got.contains('x') && !got.contains('z') && !got.contains("\\"),
+            "{got}"
+        );
         assert_eq!(got.matches('{').count(), 1, "{got}");
         assert!(got.contains("fn f<'a>() {}"), "{got}");
     }
@@ -182,12 +214,22 @@ mod tests {
             "trait T { fn a(&self, x: [u8; 3]); }\nimpl X {\n  fn b(x: [u8; 3]) -> u8 {\n    1\n  }\n}\n",
         ));
         assert_eq!(found.len(), 1, "{found:?}");
-        assert_eq!((found[0].name.as_str(), found[0].start_line, found[0].line_count), ("b", 3, 3));
+        assert_eq!(
+            (
+                found[0].name.as_str(),
+                found[0].start_line,
+                found[0].line_count
+            ),
+            ("b", 3, 3)
+        );
     }
 
     #[test]
     fn test_regions_include_inline_test_modules_but_not_mod_declarations() {
-        assert_eq!(test_regions("fn a() {}\n#[cfg(test)]\nmod tests {\n  fn b() {}\n}\n"), [(2, 5)]);
+        assert_eq!(
+            test_regions("fn a() {}\n#[cfg(test)]\nmod tests {\n  fn b() {}\n}\n"),
+            [(2, 5)]
+        );
         assert_eq!(test_regions("#[cfg(test)]\nmod tests;\nfn a() {}\n"), []);
     }
 }

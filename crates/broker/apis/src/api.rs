@@ -22,20 +22,36 @@ pub(crate) fn check_item_count(limits: &LimitMetrics, named: usize) -> Result<()
         return Ok(());
     }
     limits.record(HardLimit::RequestItems, 1);
-    Err(format!("request contains {named} topics or partitions; the limit is {MAX_REQUEST_ITEMS}").into())
+    Err(
+        format!("request contains {named} topics or partitions; the limit is {MAX_REQUEST_ITEMS}")
+            .into(),
+    )
 }
 
 /// Sends a request to the controller and replies with its response.
-fn reply_via_controller<R>(context: &Arc<NodeContext>, caller: &Caller, timeout_ms: i32, request: R) -> Reply
+fn reply_via_controller<R>(
+    context: &Arc<NodeContext>,
+    caller: &Caller,
+    timeout_ms: i32,
+    request: R,
+) -> Reply
 where
     R: ControllerRequest + Encode + 'static,
     R::Response<'static>: Response,
 {
     let (context, caller) = (Arc::clone(context), caller.clone());
     Reply::Deferred(Box::pin(async move {
-        let outcome =
-            crate::api::forwarding::send_to_controller(&context, &caller, timeout_ms, caller.version(), &request).await;
-        caller.encode_delayed(&outcome.unwrap_or_else(|error| request.error_response(caller.version(), &error)))
+        let outcome = crate::api::forwarding::send_to_controller(
+            &context,
+            &caller,
+            timeout_ms,
+            caller.version(),
+            &request,
+        )
+        .await;
+        caller.encode_delayed(
+            &outcome.unwrap_or_else(|error| request.error_response(caller.version(), &error)),
+        )
     }))
 }
 
@@ -57,10 +73,16 @@ where
     Reply::Deferred(Box::pin(async move {
         let mut response = R::Response::default();
         if is_left {
-            let outcome =
-                crate::api::forwarding::send_to_controller(&context, &caller, timeout_ms, caller.version(), &request)
-                    .await;
-            response = outcome.unwrap_or_else(|error| request.error_response(caller.version(), &error));
+            let outcome = crate::api::forwarding::send_to_controller(
+                &context,
+                &caller,
+                timeout_ms,
+                caller.version(),
+                &request,
+            )
+            .await;
+            response =
+                outcome.unwrap_or_else(|error| request.error_response(caller.version(), &error));
         }
         finish(&caller, &mut response);
         caller.encode_delayed(&response)
@@ -96,6 +118,10 @@ mod tests {
         let metrics = telemetry::Metrics::default();
         assert_eq!(check_item_count(&metrics.limits, MAX_REQUEST_ITEMS), Ok(()));
         assert!(check_item_count(&metrics.limits, MAX_REQUEST_ITEMS + 1).is_err());
-        assert!(metrics.render(&|_| None).contains("{limit=\"request_items\"} 1\n"));
+        assert!(
+            metrics
+                .render(&|_| None)
+                .contains("{limit=\"request_items\"} 1\n")
+        );
     }
 }

@@ -9,8 +9,8 @@ mod tokens;
 
 use arc_swap::ArcSwap;
 use auth::{
-    AuthError, BearerToken, CredentialStore, MappingRules, Mechanism, ScramCredential, ScramHash, Secret, TokenKey,
-    certificate_subject, parse_login_module,
+    AuthError, BearerToken, CredentialStore, MappingRules, Mechanism, ScramCredential, ScramHash,
+    Secret, TokenKey, certificate_subject, parse_login_module,
 };
 use config::{Listener, NodeConfig, SecurityProtocol};
 use gssapi::GssapiConfig;
@@ -75,7 +75,10 @@ struct ListenerAuthConfig {
 
 impl ListenerAuthConfig {
     fn oauth_validator(&self) -> Option<&OauthTokenValidator> {
-        self.mechanisms.get(&Mechanism::OauthBearer)?.oauth_validator.as_ref()
+        self.mechanisms
+            .get(&Mechanism::OauthBearer)?
+            .oauth_validator
+            .as_ref()
     }
 }
 
@@ -100,9 +103,15 @@ impl Authentication {
     /// # Errors
     /// Returns an error that names the listener, the config and the problem.
     pub fn new(config: &Arc<NodeConfig>) -> Result<Arc<Authentication>, ConfigError> {
-        let LoadedSecurityConfig { listeners, inter_broker_security, controller_security } =
-            LoadedSecurityConfig::read(config)?;
-        let tls = listeners.iter().filter_map(|(name, login)| Some((name.clone(), login.tls.clone()?))).collect();
+        let LoadedSecurityConfig {
+            listeners,
+            inter_broker_security,
+            controller_security,
+        } = LoadedSecurityConfig::read(config)?;
+        let tls = listeners
+            .iter()
+            .filter_map(|(name, login)| Some((name.clone(), login.tls.clone()?)))
+            .collect();
         Ok(Arc::new(Authentication {
             listeners: ArcSwap::from_pointee(listeners),
             tls,
@@ -112,9 +121,14 @@ impl Authentication {
             inter_broker_security,
             controller_security,
             failure_delay: Duration::from_millis(
-                config.get_i64("connection.failed.authentication.delay.ms").unsigned_abs(),
+                config
+                    .get_i64("connection.failed.authentication.delay.ms")
+                    .unsigned_abs(),
             ),
-            max_unauthenticated_bytes: usize::try_from(config.get_i64("sasl.server.max.receive.size")).unwrap_or(0),
+            max_unauthenticated_bytes: usize::try_from(
+                config.get_i64("sasl.server.max.receive.size"),
+            )
+            .unwrap_or(0),
             token_key: token_key(config),
             fake_salt_secret: random_hex(),
         }))
@@ -133,11 +147,15 @@ impl Authentication {
         }
     }
 
-    fn apply_dynamic_config(&self, following: &mut DynamicSecurityConfig) -> Result<(), ConfigError> {
+    fn apply_dynamic_config(
+        &self,
+        following: &mut DynamicSecurityConfig,
+    ) -> Result<(), ConfigError> {
         let loaded = LoadedSecurityConfig::load_with_overrides(&self.config, &following.configs);
         following.is_applied = loaded.is_ok();
         following.was_ever_applied |= following.is_applied;
-        self.rejects_secured_connections.store(!following.was_ever_applied, Ordering::Release);
+        self.rejects_secured_connections
+            .store(!following.was_ever_applied, Ordering::Release);
         self.activate_security_config(loaded?);
         tracing::info!("applied the updated TLS and authentication settings to new connections");
         Ok(())
@@ -154,11 +172,19 @@ impl Authentication {
     ///
     /// # Errors
     /// Returns an error that names the invalid config and the problem.
-    pub fn validate_config_changes(&self, changed: &BTreeMap<String, String>) -> Result<(), ConfigError> {
+    pub fn validate_config_changes(
+        &self,
+        changed: &BTreeMap<String, String>,
+    ) -> Result<(), ConfigError> {
         let listeners = LoadedSecurityConfig::load_with_overrides(&self.config, changed)?.listeners;
-        let is_locked = |name: &&String| listeners[*name].mechanisms.is_empty() && !self.mechanisms(name).is_empty();
+        let is_locked = |name: &&String| {
+            listeners[*name].mechanisms.is_empty() && !self.mechanisms(name).is_empty()
+        };
         listeners.keys().find(is_locked).map_or(Ok(()), |name| {
-            Err(format!("sasl.enabled.mechanisms would leave listener {name} without a supported mechanism").into())
+            Err(format!(
+                "sasl.enabled.mechanisms would leave listener {name} without a supported mechanism"
+            )
+            .into())
         })
     }
 
@@ -166,18 +192,28 @@ impl Authentication {
     /// in place, because other components hold references to them.
     fn activate_security_config(&self, loaded: LoadedSecurityConfig) {
         for (name, tls) in &self.tls {
-            loaded.listeners.get(name).and_then(|login| login.tls.as_ref()).iter().for_each(|new| tls.update_from(new));
+            loaded
+                .listeners
+                .get(name)
+                .and_then(|login| login.tls.as_ref())
+                .iter()
+                .for_each(|new| tls.update_from(new));
         }
         for (current, new) in [
             (&self.inter_broker_security, &loaded.inter_broker_security),
             (&self.controller_security, &loaded.controller_security),
         ] {
-            current.as_ref().zip(new.as_ref()).iter().for_each(|(current, new)| current.update_from(new));
+            current
+                .as_ref()
+                .zip(new.as_ref())
+                .iter()
+                .for_each(|(current, new)| current.update_from(new));
         }
         let before = self.listeners.load();
         for (name, login) in &loaded.listeners {
-            if let Some((new, old)) =
-                login.oauth_validator().zip(before.get(name).and_then(|old| old.oauth_validator()))
+            if let Some((new, old)) = login
+                .oauth_validator()
+                .zip(before.get(name).and_then(|old| old.oauth_validator()))
             {
                 new.inherit_keys(old);
             }
@@ -207,7 +243,11 @@ impl Authentication {
     pub fn certificate_expiries(&self) -> Vec<(&str, &'static str, types::Timestamp)> {
         let mut expiries = Vec::new();
         for (listener, tls) in &self.tls {
-            expiries.extend(tls.certificate_expiries().into_iter().map(|(store, at)| (listener.as_str(), store, at)));
+            expiries.extend(
+                tls.certificate_expiries()
+                    .into_iter()
+                    .map(|(store, at)| (listener.as_str(), store, at)),
+            );
         }
         expiries
     }
@@ -242,21 +282,35 @@ impl Authentication {
     /// Returns a listener's SASL mechanisms; empty if it does not use SASL.
     pub(crate) fn mechanisms(&self, listener: &str) -> Vec<Mechanism> {
         let listeners = self.listeners.load();
-        listeners.get(listener).map(|login| login.mechanisms.keys().copied().collect()).unwrap_or_default()
+        listeners
+            .get(listener)
+            .map(|login| login.mechanisms.keys().copied().collect())
+            .unwrap_or_default()
     }
 
     /// Returns the user that a client's certificate maps to, or `None` if it presented no certificate.
     ///
     /// # Errors
     /// Fails if the listener's mapping rules yield no user for the certificate.
-    pub(crate) fn user_from_certificate(&self, peer: &ConnectionInfo) -> Result<Option<String>, AuthError> {
-        let Some(certificate) = &peer.certificate else { return Ok(None) };
+    pub(crate) fn user_from_certificate(
+        &self,
+        peer: &ConnectionInfo,
+    ) -> Result<Option<String>, AuthError> {
+        let Some(certificate) = &peer.certificate else {
+            return Ok(None);
+        };
         let listeners = self.listeners.load();
-        let Some(login) = listeners.get(&*peer.listener) else { return Ok(None) };
-        let name = certificate_subject(certificate).ok_or("the client certificate has no readable subject name")?;
+        let Some(login) = listeners.get(&*peer.listener) else {
+            return Ok(None);
+        };
+        let name = certificate_subject(certificate)
+            .ok_or("the client certificate has no readable subject name")?;
         let user = login.mapping_rules.apply(&name);
         user.map(Some).ok_or_else(|| {
-            format!("no rule in ssl.principal.mapping.rules matches the client certificate `{name}`").into()
+            format!(
+                "no rule in ssl.principal.mapping.rules matches the client certificate `{name}`"
+            )
+            .into()
         })
     }
 
@@ -268,13 +322,16 @@ impl Authentication {
         mechanism: Mechanism,
     ) -> Option<KnownUsers> {
         let auth_config = Arc::clone(self.listeners.load().get(listener)?);
-        auth_config.mechanisms.contains_key(&mechanism).then(|| KnownUsers {
-            auth_config,
-            mechanism,
-            image: context.image(),
-            authentication: Arc::clone(self),
-            now_ms: context.clock.wall_time().0,
-        })
+        auth_config
+            .mechanisms
+            .contains_key(&mechanism)
+            .then(|| KnownUsers {
+                auth_config,
+                mechanism,
+                image: context.image(),
+                authentication: Arc::clone(self),
+                now_ms: context.clock.wall_time().0,
+            })
     }
 }
 
@@ -290,39 +347,56 @@ impl LoadedSecurityConfig {
         let mut listeners = BTreeMap::new();
         for listener in &config.listeners {
             let name = &listener.name;
-            let login =
-                listener_auth_config(config, listener).map_err(|reason| format!("listener {name}: {reason}"))?;
+            let login = listener_auth_config(config, listener)
+                .map_err(|reason| format!("listener {name}: {reason}"))?;
             listeners.insert(name.clone(), Arc::new(login));
         }
         // A standalone node never connects to another node, so it needs no outbound credentials. It can therefore
         // enable a SASL mechanism for which it has no client credentials. Features that connect to the node itself
         // then get the error from `internal_client_security`.
-        let is_standalone = config.roles.broker && config.roles.controller && config.controller_listener().is_none();
+        let is_standalone = config.roles.broker
+            && config.roles.controller
+            && config.controller_listener().is_none();
         let inter_broker_security = match inter_broker_security(config) {
             Err(_) if is_standalone => None,
             loaded => loaded?,
         };
         let controller_security = match config.controller_listener() {
-            Some(listener) => outbound_security(config, (listener, "sasl.mechanism.controller.protocol"))?,
+            Some(listener) => {
+                outbound_security(config, (listener, "sasl.mechanism.controller.protocol"))?
+            }
             None => None,
         };
-        Ok(LoadedSecurityConfig { listeners, inter_broker_security, controller_security })
+        Ok(LoadedSecurityConfig {
+            listeners,
+            inter_broker_security,
+            controller_security,
+        })
     }
 
     fn load_with_overrides(
         config: &NodeConfig,
         dynamic: &BTreeMap<String, String>,
     ) -> Result<LoadedSecurityConfig, ConfigError> {
-        let dynamic = dynamic.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        LoadedSecurityConfig::read(&config.with_dynamic_configs(dynamic).map_err(|errors| errors.join("; "))?)
+        let dynamic = dynamic
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.as_str()));
+        LoadedSecurityConfig::read(
+            &config
+                .with_dynamic_configs(dynamic)
+                .map_err(|errors| errors.join("; "))?,
+        )
     }
 }
 
 /// Returns the dynamic TLS, SASL and listener configs that are set for this specific broker.
 pub fn dynamic_configs(config: &NodeConfig, image: &MetadataImage) -> BTreeMap<String, String> {
     let broker = config.node_id.to_string();
-    let set = image.configs(BROKER_CONFIGS, &broker).filter(|(name, _)| is_security_config(name));
-    set.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+    let set = image
+        .configs(BROKER_CONFIGS, &broker)
+        .filter(|(name, _)| is_security_config(name));
+    set.map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .collect()
 }
 
 /// Returns whether `name` is a TLS, SASL or per-listener config. Such configs are applied by [`Authentication`].
@@ -332,30 +406,42 @@ pub(crate) fn is_security_config(name: &str) -> bool {
 
 /// Returns the key for delegation tokens, if one is configured.
 pub fn token_key(config: &NodeConfig) -> Option<TokenKey> {
-    let key = config.value("delegation.token.secret.key").filter(|key| !key.is_empty())?;
+    let key = config
+        .value("delegation.token.secret.key")
+        .filter(|key| !key.is_empty())?;
     Some(TokenKey::new(&Secret::new(key)))
 }
 
-fn listener_auth_config(config: &NodeConfig, listener: &Listener) -> Result<ListenerAuthConfig, ConfigError> {
+fn listener_auth_config(
+    config: &NodeConfig,
+    listener: &Listener,
+) -> Result<ListenerAuthConfig, ConfigError> {
     let Listener { name, protocol, .. } = listener;
     let value = |config_name: &str| config.listener_value(name, config_name).map(str::to_owned);
     let tls = match protocol.has_tls() {
         true => Some(TlsServer::new(TlsSettings::from_configs(&value)?)?),
         false => None,
     };
-    let mapping_rules = MappingRules::parse(&value("ssl.principal.mapping.rules").unwrap_or_default());
-    let mapping_rules = mapping_rules.map_err(|reason| format!("ssl.principal.mapping.rules: {reason}"))?;
+    let mapping_rules =
+        MappingRules::parse(&value("ssl.principal.mapping.rules").unwrap_or_default());
+    let mapping_rules =
+        mapping_rules.map_err(|reason| format!("ssl.principal.mapping.rules: {reason}"))?;
     let mut mechanisms = BTreeMap::new();
     if protocol.has_sasl() {
         for word in config::list_items(&value("sasl.enabled.mechanisms").unwrap_or_default()) {
-            let mechanism = Mechanism::parse(word).map_err(|reason| format!("sasl.enabled.mechanisms: {reason}"))?;
+            let mechanism = Mechanism::parse(word)
+                .map_err(|reason| format!("sasl.enabled.mechanisms: {reason}"))?;
             mechanisms.insert(mechanism, load_mechanism_config(config, name, mechanism)?);
         }
         if mechanisms.is_empty() {
             return Err("sasl.enabled.mechanisms is empty, so no client could authenticate".into());
         }
     }
-    Ok(ListenerAuthConfig { tls, mapping_rules, mechanisms })
+    Ok(ListenerAuthConfig {
+        tls,
+        mapping_rules,
+        mechanisms,
+    })
 }
 
 fn load_mechanism_config(
@@ -363,12 +449,20 @@ fn load_mechanism_config(
     listener: &str,
     mechanism: Mechanism,
 ) -> Result<SaslMechanismConfig, ConfigError> {
-    let value = |name: &str| config.mechanism_value(listener, mechanism.name(), name).filter(|value| !value.is_empty());
+    let value = |name: &str| {
+        config
+            .mechanism_value(listener, mechanism.name(), name)
+            .filter(|value| !value.is_empty())
+    };
     let mut passwords = BTreeMap::new();
     // Without TLS, PLAIN would expose passwords that SCRAM never sends.
     let accepts_scram_users = config.security_protocol_for(listener).has_tls()
-        && config.value("thalweg.sasl.plain.scram.enable").is_some_and(|set| set.eq_ignore_ascii_case("true"));
-    if mechanism == Mechanism::Plain && (!accepts_scram_users || value("sasl.jaas.config").is_some()) {
+        && config
+            .value("thalweg.sasl.plain.scram.enable")
+            .is_some_and(|set| set.eq_ignore_ascii_case("true"));
+    if mechanism == Mechanism::Plain
+        && (!accepts_scram_users || value("sasl.jaas.config").is_some())
+    {
         let jaas = value("sasl.jaas.config").ok_or_else(|| {
             let listener = listener.to_ascii_lowercase();
             format!(
@@ -376,7 +470,8 @@ fn load_mechanism_config(
                  users on a SASL_SSL listener with thalweg.sasl.plain.scram.enable=true"
             )
         })?;
-        let module = parse_login_module(jaas).map_err(|reason| format!("sasl.jaas.config: {reason}"))?;
+        let module =
+            parse_login_module(jaas).map_err(|reason| format!("sasl.jaas.config: {reason}"))?;
         if module.simple_class_name() != "PlainLoginModule" {
             return Err(format!(
                 "sasl.jaas.config for PLAIN specifies {}, but PlainLoginModule is required",
@@ -384,18 +479,28 @@ fn load_mechanism_config(
             )
             .into());
         }
-        passwords = module.users().map(|(user, password)| (user.to_owned(), Secret::new(password))).collect();
+        passwords = module
+            .users()
+            .map(|(user, password)| (user.to_owned(), Secret::new(password)))
+            .collect();
         // Reject the reserved user names "", "*" and "ANONYMOUS", because such a user would be indistinguishable from
         // the wildcard or from unauthenticated clients (attack S37 in `docs/internals/attacks.md`).
-        if let Some(odd) = passwords.keys().find(|user| ["", "*", "ANONYMOUS"].contains(&user.as_str())) {
-            return Err(format!("sasl.jaas.config defines user `{odd}`, which is a reserved name").into());
+        if let Some(odd) = passwords
+            .keys()
+            .find(|user| ["", "*", "ANONYMOUS"].contains(&user.as_str()))
+        {
+            return Err(
+                format!("sasl.jaas.config defines user `{odd}`, which is a reserved name").into(),
+            );
         }
     }
     let oauth_validator = match mechanism {
         Mechanism::OauthBearer => Some(OauthTokenValidator::new(config, listener)?),
         Mechanism::Plain | Mechanism::Scram(_) | Mechanism::Gssapi => None,
     };
-    let gssapi = (mechanism == Mechanism::Gssapi).then(|| GssapiConfig::new(config, listener)).transpose()?;
+    let gssapi = (mechanism == Mechanism::Gssapi)
+        .then(|| GssapiConfig::new(config, listener))
+        .transpose()?;
     let session_ms = value("connections.max.reauth.ms").and_then(|millis| millis.parse().ok());
     Ok(SaslMechanismConfig {
         passwords,
@@ -408,7 +513,13 @@ fn load_mechanism_config(
 
 /// Returns the security settings for this node's connections to the inter-broker listener.
 fn inter_broker_security(config: &NodeConfig) -> Result<Option<Arc<ClientSecurity>>, ConfigError> {
-    outbound_security(config, (config.inter_broker_listener().to_owned(), "sasl.mechanism.inter.broker.protocol"))
+    outbound_security(
+        config,
+        (
+            config.inter_broker_listener().to_owned(),
+            "sasl.mechanism.inter.broker.protocol",
+        ),
+    )
 }
 
 /// Returns the security settings for this node's connections to a listener on other nodes.
@@ -420,7 +531,9 @@ fn outbound_security(
     if protocol == SecurityProtocol::Plaintext {
         return Ok(None);
     }
-    let used = config.listener_value(&listener, mechanism).unwrap_or_default();
+    let used = config
+        .listener_value(&listener, mechanism)
+        .unwrap_or_default();
     let value = |name: &str| {
         let found = match name {
             "security.protocol" => Some(protocol.name()),
@@ -431,11 +544,15 @@ fn outbound_security(
     };
     ClientSecurity::read(&value).map_err(|reason| {
         let has_login = value("sasl.jaas.config").is_some_and(|jaas| !jaas.trim().is_empty());
-        if protocol.has_sasl() && !has_login && !used.eq_ignore_ascii_case(Mechanism::OauthBearer.name()) {
+        if protocol.has_sasl()
+            && !has_login
+            && !used.eq_ignore_ascii_case(Mechanism::OauthBearer.name())
+        {
             return missing_login_error(config, &listener, mechanism);
         }
         let reason = reason.replace("sasl.mechanism:", &format!("{mechanism}:"));
-        format!("invalid settings for connecting to other nodes on listener {listener}: {reason}").into()
+        format!("invalid settings for connecting to other nodes on listener {listener}: {reason}")
+            .into()
     })
 }
 
@@ -444,9 +561,15 @@ fn outbound_security(
 fn missing_login_error(config: &NodeConfig, listener: &str, mechanism_config: &str) -> ConfigError {
     let value = |name| config.listener_value(listener, name).unwrap_or_default();
     let enabled: Vec<&str> = config::list_items(value("sasl.enabled.mechanisms")).collect();
-    let chosen = enabled.iter().find(|name| name.eq_ignore_ascii_case(value(mechanism_config)));
-    let mechanism = chosen.or(enabled.first()).copied().unwrap_or("SCRAM-SHA-512");
-    let jaas_config = format!("listener.name.{listener}.{mechanism}.sasl.jaas.config").to_ascii_lowercase();
+    let chosen = enabled
+        .iter()
+        .find(|name| name.eq_ignore_ascii_case(value(mechanism_config)));
+    let mechanism = chosen
+        .or(enabled.first())
+        .copied()
+        .unwrap_or("SCRAM-SHA-512");
+    let jaas_config =
+        format!("listener.name.{listener}.{mechanism}.sasl.jaas.config").to_ascii_lowercase();
     let details = match Mechanism::parse(mechanism) {
         Ok(Mechanism::Scram(_)) => {
             "=org.apache.kafka.common.security.scram.ScramLoginModule required username=\"NAME\" \
@@ -493,7 +616,13 @@ impl KnownUsers {
     /// fake ones, so that an unknown user takes as long as a user with the default iteration count.
     fn is_scram_password(&self, user: &str, password: &Secret) -> bool {
         let matches = [ScramHash::Sha256, ScramHash::Sha512].map(|hash| {
-            let fake = || ScramCredential::for_unknown_user(hash, user, self.authentication.fake_salt_secret());
+            let fake = || {
+                ScramCredential::for_unknown_user(
+                    hash,
+                    user,
+                    self.authentication.fake_salt_secret(),
+                )
+            };
             let credential = scram_credential(&self.image, hash, user).unwrap_or_else(fake);
             credential.matches_password(hash, password.expose_secret())
         });
@@ -502,7 +631,11 @@ impl KnownUsers {
 }
 
 /// Returns the SCRAM credential that the cluster stores for a user.
-pub fn scram_credential(image: &MetadataImage, hash: ScramHash, user: &str) -> Option<ScramCredential> {
+pub fn scram_credential(
+    image: &MetadataImage,
+    hash: ScramHash,
+    user: &str,
+) -> Option<ScramCredential> {
     let record = image.scram_credential(hash.code(), user)?;
     Some(ScramCredential {
         salt: record.salt.to_vec(),
@@ -519,7 +652,8 @@ impl CredentialStore for KnownUsers {
         // exist (attack S26 in `docs/internals/attacks.md`).
         let dummy_secret = Secret::new(&*self.authentication.fake_salt_secret);
         let is_same = known.unwrap_or(&dummy_secret) == password;
-        let is_scram_user = self.mechanism_config().accepts_scram_users && self.is_scram_password(user, password);
+        let is_scram_user =
+            self.mechanism_config().accepts_scram_users && self.is_scram_password(user, password);
         is_same && known.is_some() || is_scram_user
     }
 
@@ -527,10 +661,18 @@ impl CredentialStore for KnownUsers {
         scram_credential(&self.image, hash, user)
     }
 
-    fn delegation_token(&self, hash: ScramHash, token_id: &str) -> Option<(String, ScramCredential, i64)> {
+    fn delegation_token(
+        &self,
+        hash: ScramHash,
+        token_id: &str,
+    ) -> Option<(String, ScramCredential, i64)> {
         let token = self.image.delegation_token(token_id)?;
         let ends_ms = token.expiration_timestamp.min(token.max_timestamp);
-        let key = self.authentication.token_key.as_ref().filter(|_| ends_ms > self.now_ms)?;
+        let key = self
+            .authentication
+            .token_key
+            .as_ref()
+            .filter(|_| ends_ms > self.now_ms)?;
         // Tokens are issued only for principals of type User.
         let owner = token.owner.strip_prefix("User:")?;
         Some((owner.to_owned(), key.credential(hash, token_id), ends_ms))

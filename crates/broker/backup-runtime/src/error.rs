@@ -21,7 +21,13 @@ pub enum BackupError {
 impl BackupError {
     /// Returns whether an object is encrypted with a key pair that is not configured.
     pub(crate) fn lacks_key_pair(&self) -> bool {
-        matches!(self, BackupError::Store(RemoteStorageError::Corrupt { source: ObjectDecodeError::Encrypted(_), .. }))
+        matches!(
+            self,
+            BackupError::Store(RemoteStorageError::Corrupt {
+                source: ObjectDecodeError::Encrypted(_),
+                ..
+            })
+        )
     }
 
     /// Returns whether an object is missing or corrupt. An unreachable store or a missing key pair is not damage, and
@@ -47,9 +53,17 @@ impl From<client::ChannelError> for BackupError {
 }
 
 /// Converts the error code of a response.
-pub(crate) fn check_response(context: &str, code: i16, message: Option<&str>) -> Result<(), client::Error> {
+pub(crate) fn check_response(
+    context: &str,
+    code: i16,
+    message: Option<&str>,
+) -> Result<(), client::Error> {
     match ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError) {
         ErrorCode::None => Ok(()),
-        code => Err(client::Error::Broker { context: context.to_owned(), code, message: message.map(str::to_owned) }),
+        code => Err(client::Error::Broker {
+            context: context.to_owned(),
+            code,
+            message: message.map(str::to_owned),
+        }),
     }
 }

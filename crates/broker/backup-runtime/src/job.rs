@@ -8,7 +8,10 @@ pub use leaders::MAX_PARTITIONS_PER_REQUEST;
 
 use crate::error::BackupError;
 use crate::store::{BackupStore, to_json};
-use backup::{Backup, BackupName, Coverage, InstanceId, OwnershipStatus, PartitionBackup, SCHEMAS_TOPIC, TopicBackup};
+use backup::{
+    Backup, BackupName, Coverage, InstanceId, OwnershipStatus, PartitionBackup, SCHEMAS_TOPIC,
+    TopicBackup,
+};
 use client::Admin;
 use metadata::MetadataImage;
 use std::sync::Arc;
@@ -54,30 +57,47 @@ impl BackupJob<'_> {
     ///
     /// # Errors
     /// Fails if the backup object cannot be written, the cluster is being restored, or it has been taken over.
-    pub async fn run(&self, instance: InstanceId, id: Uuid) -> Result<(BackupName, Backup), BackupError> {
+    pub async fn run(
+        &self,
+        instance: InstanceId,
+        id: Uuid,
+    ) -> Result<(BackupName, Backup), BackupError> {
         let mut backup = self.capture_metadata(instance).await?;
         let names = self.store.list_backups(Some(instance)).await?;
-        let name =
-            BackupName { instance, sequence: names.last().map_or(1, |last| last.sequence.saturating_add(1)), id };
+        let name = BackupName {
+            instance,
+            sequence: names
+                .last()
+                .map_or(1, |last| last.sequence.saturating_add(1)),
+            id,
+        };
         // The new backup replaces an unreadable one, so the skipped backups need no report.
-        let (previous_name, previous) = match self.store.read_latest(&names, &mut Vec::new()).await {
+        let (previous_name, previous) = match self.store.read_latest(&names, &mut Vec::new()).await
+        {
             Err(error) if error.lacks_key_pair() => (None, None),
             read => read?.unzip(),
         };
-        backup.inherit(previous, &self.store.list(&backup::records_dir(instance)).await?);
+        backup.inherit(
+            previous,
+            &self.store.list(&backup::records_dir(instance)).await?,
+        );
         self.read_groups(&mut backup).await;
         // Compacted topics come first, because some hold the progress of what is written to other topics. The schemas
         // come last, so that they include the schema of every record.
         let (schemas, others): (Vec<_>, Vec<_>) =
             tasks(&mut backup.topics).partition(|task| task.topic == SCHEMAS_TOPIC);
-        let (copied, others): (Vec<_>, Vec<_>) = others.into_iter().partition(|task| task.coverage == Coverage::Copied);
+        let (copied, others): (Vec<_>, Vec<_>) = others
+            .into_iter()
+            .partition(|task| task.coverage == Coverage::Copied);
         let mut truncated = None;
         for mut stage in [copied, others, schemas] {
             self.prepare_partitions(&mut stage).await;
             self.copy_logs(name, &mut stage).await;
             let lost = stage.iter().find(|task| task.has_lost_records);
             truncated = truncated.or(lost.map(|task| format!("{}-{}", task.topic, task.index)));
-            let complete = stage.into_iter().filter(|task| task.backup.problem.is_none());
+            let complete = stage
+                .into_iter()
+                .filter(|task| task.backup.problem.is_none());
             complete.for_each(|task| task.backup.complete_at_ms = self.time_ms);
         }
         if let Some((partition, previous)) = truncated.zip(previous_name) {
@@ -85,14 +105,21 @@ impl BackupJob<'_> {
         }
         // Logs are read by name, so a topic that was deleted meanwhile may have the records of its successor.
         let image = (self.image)();
-        backup.topics.retain(|topic| image.topics().by_id(topic.id).is_some());
-        self.store.write(&name.key(), &to_json(&backup), self.bytes_per_second).await?;
+        backup
+            .topics
+            .retain(|topic| image.topics().by_id(topic.id).is_some());
+        self.store
+            .write(&name.key(), &to_json(&backup), self.bytes_per_second)
+            .await?;
         Ok((name, backup))
     }
 
     async fn capture_metadata(&self, instance: InstanceId) -> Result<Backup, BackupError> {
         let status = self.store.ownership_status(instance, self.time_ms).await?;
-        if let Some(problem) = status.problem().filter(|_| status == OwnershipStatus::Superseded) {
+        if let Some(problem) = status
+            .problem()
+            .filter(|_| status == OwnershipStatus::Superseded)
+        {
             return Err(BackupError::Rejected(problem.to_owned()));
         }
         // A restore creates its topics before it takes over. Reading in the opposite order ensures that only the backup
@@ -105,8 +132,17 @@ impl BackupJob<'_> {
         }
         let captured = Backup::from_image(&image, self.node_config, self.compacted_max_bytes > 0);
         Ok(Backup {
-            cluster_id: self.admin.client().metadata().cluster_id.clone().unwrap_or_default(),
-            predecessors: ownership.into_iter().flat_map(|ownership| ownership.former.into_keys()).collect(),
+            cluster_id: self
+                .admin
+                .client()
+                .metadata()
+                .cluster_id
+                .clone()
+                .unwrap_or_default(),
+            predecessors: ownership
+                .into_iter()
+                .flat_map(|ownership| ownership.former.into_keys())
+                .collect(),
             time_ms: self.time_ms,
             ..captured.map_err(|error| BackupError::Rejected(error.to_string()))?
         })
@@ -115,16 +151,26 @@ impl BackupJob<'_> {
 
 fn tasks(topics: &mut [TopicBackup]) -> impl Iterator<Item = PartitionTask<'_>> {
     topics.iter_mut().flat_map(|topic| {
-        let TopicBackup { ref name, id, coverage, delete_retention_ms, ref mut partitions, .. } = *topic;
-        partitions.iter_mut().zip(0..).map(move |(backup, index)| PartitionTask {
-            topic: name,
-            topic_id: id,
-            index,
+        let TopicBackup {
+            ref name,
+            id,
             coverage,
             delete_retention_ms,
-            local_bytes: None,
-            has_lost_records: false,
-            backup,
-        })
+            ref mut partitions,
+            ..
+        } = *topic;
+        partitions
+            .iter_mut()
+            .zip(0..)
+            .map(move |(backup, index)| PartitionTask {
+                topic: name,
+                topic_id: id,
+                index,
+                coverage,
+                delete_retention_ms,
+                local_bytes: None,
+                has_lost_records: false,
+                backup,
+            })
     })
 }

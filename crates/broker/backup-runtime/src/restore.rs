@@ -65,21 +65,48 @@ impl RestorePlan {
         progress: &dyn Fn(&str),
     ) -> Result<RestorePlan, BackupError> {
         // An empty request checks the user's permission.
-        let mut warnings = admin.restore_metadata(&RestoreMetadataRequest::default()).await?;
+        let mut warnings = admin
+            .restore_metadata(&RestoreMetadataRequest::default())
+            .await?;
         let store = open_store(&admin, &options).await?;
         let target = TargetTopics::describe(&admin).await?;
         let backup_id = target.backup_to_restore(options.backup_id)?;
-        let (name, backup) = source::select_backup(&store, backup_id, target.instance, &mut warnings).await?;
+        let (name, backup) =
+            source::select_backup(&store, backup_id, target.instance, &mut warnings).await?;
         let former_owners = match options.from_prefix {
             Some(_) => BTreeMap::new(),
-            None => source::stopped_owners(&store, name.instance, target.instance, options.time_ms, progress).await?,
+            None => {
+                source::stopped_owners(
+                    &store,
+                    name.instance,
+                    target.instance,
+                    options.time_ms,
+                    progress,
+                )
+                .await?
+            }
         };
-        warnings.extend(backup.problems().into_iter().map(|problem| format!("the backup is incomplete: {problem}")));
+        warnings.extend(
+            backup
+                .problems()
+                .into_iter()
+                .map(|problem| format!("the backup is incomplete: {problem}")),
+        );
         warnings.extend(backup.losses.iter().map(|DataLoss { partition, backup_id, .. }| {
             format!("the old cluster had lost records, including some of {partition}; --backup={backup_id} has them")
         }));
         let logs = BTreeMap::new();
-        let mut plan = RestorePlan { name, backup, logs, warnings, admin, store, options, target, former_owners };
+        let mut plan = RestorePlan {
+            name,
+            backup,
+            logs,
+            warnings,
+            admin,
+            store,
+            options,
+            target,
+            former_owners,
+        };
         plan.check_topics().await?;
         plan.check_acls().await?;
         plan.keep_retention_defaults().await?;
@@ -95,12 +122,16 @@ impl RestorePlan {
     pub async fn execute(&mut self, progress: &dyn Fn(&str)) -> Result<(), BackupError> {
         // Once a topic is open, clients may have changed offsets and ACLs, and only the last step remains.
         if !self.has_opened_topics() {
-            let metadata_topic = create_metadata_topic(self.admin.client(), &self.options.tiering).await?;
+            let metadata_topic =
+                create_metadata_topic(self.admin.client(), &self.options.tiering).await?;
             progress("creating the topics");
             self.restore_cluster_defaults().await?;
             let topic_ids = self.create_topics().await?;
             if !self.former_owners.is_empty() {
-                let ownership = Ownership { owner: InstanceId(metadata_topic.id), former: self.former_owners.clone() };
+                let ownership = Ownership {
+                    owner: InstanceId(metadata_topic.id),
+                    former: self.former_owners.clone(),
+                };
                 self.store.write_ownership(&ownership).await?;
             }
             progress("restoring the partitions");
@@ -112,7 +143,9 @@ impl RestorePlan {
         }
         self.open_topics().await?;
         if let Err(error) = self.start_first_backup().await {
-            self.warnings.push(format!("the restored cluster has no backup of its own yet: {error}"));
+            self.warnings.push(format!(
+                "the restored cluster has no backup of its own yet: {error}"
+            ));
         }
         Ok(())
     }
@@ -125,11 +158,14 @@ impl RestorePlan {
 
 /// Opens the store at the prefix of the backup, and checks that the brokers use the same store.
 async fn open_store(admin: &Admin, options: &RestoreOptions) -> Result<BackupStore, BackupError> {
-    let invalid = |error| BackupError::Rejected(format!("failed to open the object store: {error}"));
+    let invalid =
+        |error| BackupError::Rejected(format!("failed to open the object store: {error}"));
     let mut settings = StoreSettings::from_config(&options.tiering.store).map_err(invalid)?;
     let own_prefix = settings.prefix.clone();
     settings.prefix = options.from_prefix.clone().unwrap_or(settings.prefix);
-    let store = BackupStore::new(Arc::new(RemoteSegmentStore::open(settings).map_err(invalid)?));
+    let store = BackupStore::new(Arc::new(
+        RemoteSegmentStore::open(settings).map_err(invalid)?,
+    ));
     let (cluster, location) = (admin.cluster_backup(false).await?, store.objects.location());
     if cluster.store_location != location || cluster.key_prefix != own_prefix {
         return Err(BackupError::Rejected(format!(

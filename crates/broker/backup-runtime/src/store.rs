@@ -2,8 +2,8 @@
 
 use crate::error::BackupError;
 use backup::{
-    Backup, BackupName, CLUSTERS_DIR, DataLoss, FORMAT_VERSION, Heartbeat, InstanceId, Ownership, OwnershipStatus,
-    RETAINED_BACKUPS, cluster_dir, records_dir,
+    Backup, BackupName, CLUSTERS_DIR, DataLoss, FORMAT_VERSION, Heartbeat, InstanceId, Ownership,
+    OwnershipStatus, RETAINED_BACKUPS, cluster_dir, records_dir,
 };
 use remote_storage::{DataKey, RemoteSegmentStore, RemoteStorageError};
 use serde::de::DeserializeOwned;
@@ -30,9 +30,17 @@ impl BackupStore {
     ///
     /// # Errors
     /// Fails on an object store error.
-    pub async fn list_backups(&self, instance: Option<InstanceId>) -> Result<Vec<BackupName>, BackupError> {
-        let keys = self.list(&instance.map_or(CLUSTERS_DIR.to_owned(), cluster_dir)).await?;
-        Ok(keys.iter().filter_map(|key| BackupName::parse(key)).collect())
+    pub async fn list_backups(
+        &self,
+        instance: Option<InstanceId>,
+    ) -> Result<Vec<BackupName>, BackupError> {
+        let keys = self
+            .list(&instance.map_or(CLUSTERS_DIR.to_owned(), cluster_dir))
+            .await?;
+        Ok(keys
+            .iter()
+            .filter_map(|key| BackupName::parse(key))
+            .collect())
     }
 
     /// Reads the last of `names` that is intact, and adds a message to `skipped` for each one after it.
@@ -46,7 +54,9 @@ impl BackupStore {
     ) -> Result<Option<(BackupName, Backup)>, BackupError> {
         for name in names.iter().rev() {
             match self.read_backup(*name).await {
-                Err(error) if error.is_damage() => skipped.push(format!("skipped backup {}: {error}", name.id)),
+                Err(error) if error.is_damage() => {
+                    skipped.push(format!("skipped backup {}: {error}", name.id))
+                }
                 read => return Ok(Some((*name, read?))),
             }
         }
@@ -58,13 +68,20 @@ impl BackupStore {
     ///
     /// # Errors
     /// Fails on an object store error.
-    pub async fn delete_old_backups(&self, instance: InstanceId, losses: &[DataLoss]) -> Result<(), BackupError> {
+    pub async fn delete_old_backups(
+        &self,
+        instance: InstanceId,
+        losses: &[DataLoss],
+    ) -> Result<(), BackupError> {
         let names = self.list_backups(Some(instance)).await?;
         let (old, retained) = names.split_at(names.len().saturating_sub(RETAINED_BACKUPS));
-        let Some(oldest) = retained.first() else { return Ok(()) };
+        let Some(oldest) = retained.first() else {
+            return Ok(());
+        };
         let mut used = BTreeSet::new();
-        let (before_losses, old): (Vec<&BackupName>, Vec<_>) =
-            old.iter().partition(|name| losses.iter().any(|loss| loss.backup_id == name.id));
+        let (before_losses, old): (Vec<&BackupName>, Vec<_>) = old
+            .iter()
+            .partition(|name| losses.iter().any(|loss| loss.backup_id == name.id));
         for name in retained.iter().chain(before_losses) {
             match self.read_backup(*name).await {
                 // A damaged backup cannot be restored, so it needs no chunks.
@@ -72,9 +89,15 @@ impl BackupStore {
                 read => used.extend(read?.chunks().map(|chunk| chunk.key.clone())),
             }
         }
-        self.objects.delete_objects(old.iter().map(|name| self.full_key(&name.key()))).await?;
-        let unused = backup::unused_chunks(&self.list(&records_dir(instance)).await?, *oldest, &used);
-        Ok(self.objects.delete_objects(unused.iter().map(|key| self.full_key(key))).await?)
+        self.objects
+            .delete_objects(old.iter().map(|name| self.full_key(&name.key())))
+            .await?;
+        let unused =
+            backup::unused_chunks(&self.list(&records_dir(instance)).await?, *oldest, &used);
+        Ok(self
+            .objects
+            .delete_objects(unused.iter().map(|key| self.full_key(key)))
+            .await?)
     }
 
     /// Returns whether a cluster has a backup, a heartbeat or an ownership object.
@@ -89,39 +112,60 @@ impl BackupStore {
     ///
     /// # Errors
     /// Fails on an object store error.
-    pub async fn write_heartbeat(&self, instance: InstanceId, heartbeat: Heartbeat) -> Result<(), BackupError> {
-        self.write_unencrypted(instance, HEARTBEAT, &heartbeat).await
+    pub async fn write_heartbeat(
+        &self,
+        instance: InstanceId,
+        heartbeat: Heartbeat,
+    ) -> Result<(), BackupError> {
+        self.write_unencrypted(instance, HEARTBEAT, &heartbeat)
+            .await
     }
 
     /// Determines a cluster's rights to the objects under the prefix. `now_ms` is the time since the Unix epoch.
     ///
     /// # Errors
     /// Fails on an object store error, or if an ownership or heartbeat object is corrupt.
-    pub async fn ownership_status(&self, instance: InstanceId, now_ms: i64) -> Result<OwnershipStatus, BackupError> {
-        let Some(ownership) = self.read_ownership(instance).await? else { return Ok(OwnershipStatus::Exclusive) };
+    pub async fn ownership_status(
+        &self,
+        instance: InstanceId,
+        now_ms: i64,
+    ) -> Result<OwnershipStatus, BackupError> {
+        let Some(ownership) = self.read_ownership(instance).await? else {
+            return Ok(OwnershipStatus::Exclusive);
+        };
         if ownership.owner != instance {
             return Ok(OwnershipStatus::Superseded);
         }
         let mut status = OwnershipStatus::Exclusive;
         for former in ownership.former.keys().copied() {
-            let (copy, heartbeat) = (self.read_ownership(former).await?, self.read_heartbeat(former).await?);
+            let (copy, heartbeat) = (
+                self.read_ownership(former).await?,
+                self.read_heartbeat(former).await?,
+            );
             status = status.max(ownership.status(former, copy.as_ref(), heartbeat, now_ms));
         }
         Ok(status)
     }
 
-    pub(crate) async fn read_heartbeat(&self, instance: InstanceId) -> Result<Option<Heartbeat>, BackupError> {
+    pub(crate) async fn read_heartbeat(
+        &self,
+        instance: InstanceId,
+    ) -> Result<Option<Heartbeat>, BackupError> {
         self.read_optional(instance, HEARTBEAT).await
     }
 
-    pub(crate) async fn read_ownership(&self, instance: InstanceId) -> Result<Option<Ownership>, BackupError> {
+    pub(crate) async fn read_ownership(
+        &self,
+        instance: InstanceId,
+    ) -> Result<Option<Ownership>, BackupError> {
         self.read_optional(instance, OWNERSHIP).await
     }
 
     /// Writes the copies of the former owners and then that of the owner, whose presence thus implies the others.
     pub(crate) async fn write_ownership(&self, ownership: &Ownership) -> Result<(), BackupError> {
         for instance in ownership.former.keys().chain([&ownership.owner]) {
-            self.write_unencrypted(*instance, OWNERSHIP, ownership).await?;
+            self.write_unencrypted(*instance, OWNERSHIP, ownership)
+                .await?;
         }
         Ok(())
     }
@@ -134,7 +178,9 @@ impl BackupStore {
         let (key, json) = (name.key(), self.read(&name.key()).await?);
         match from_json::<Versioned>(&key, &json)?.version {
             FORMAT_VERSION => from_json(&key, &json),
-            other => Err(BackupError::Rejected(format!("{key} has format version {other}; use a later release"))),
+            other => Err(BackupError::Rejected(format!(
+                "{key} has format version {other}; use a later release"
+            ))),
         }
     }
 
@@ -149,19 +195,41 @@ impl BackupStore {
     }
 
     /// Writes an object with the store's encryption and upload rate limit, and reads it back.
-    pub(crate) async fn write(&self, key: &str, contents: &[u8], bytes_per_second: u64) -> Result<(), BackupError> {
-        let stored =
-            self.objects.put_document(&self.full_key(key), contents, &self.objects.generate_data_key()?).await?;
-        self.objects.throttle(stored, bytes_per_second.min(self.objects.settings().upload_bytes_per_second)).await;
+    pub(crate) async fn write(
+        &self,
+        key: &str,
+        contents: &[u8],
+        bytes_per_second: u64,
+    ) -> Result<(), BackupError> {
+        let stored = self
+            .objects
+            .put_document(
+                &self.full_key(key),
+                contents,
+                &self.objects.generate_data_key()?,
+            )
+            .await?;
+        self.objects
+            .throttle(
+                stored,
+                bytes_per_second.min(self.objects.settings().upload_bytes_per_second),
+            )
+            .await;
         match self.read(key).await? == contents {
             true => Ok(()),
-            false => Err(BackupError::Rejected(format!("the object store returned other data for {key}"))),
+            false => Err(BackupError::Rejected(format!(
+                "the object store returned other data for {key}"
+            ))),
         }
     }
 
     pub(crate) async fn list(&self, dir: &str) -> Result<BTreeSet<String>, BackupError> {
         let listed = self.objects.list_prefix(&self.full_key(dir)).await?;
-        Ok(listed.iter().filter_map(|(key, _)| key.strip_prefix(self.prefix())).map(str::to_owned).collect())
+        Ok(listed
+            .iter()
+            .filter_map(|(key, _)| key.strip_prefix(self.prefix()))
+            .map(str::to_owned)
+            .collect())
     }
 
     /// Returns the key prefix as it appears in listings.
@@ -173,7 +241,11 @@ impl BackupStore {
         format!("{}{key}", self.prefix())
     }
 
-    async fn read_optional<T: DeserializeOwned>(&self, of: InstanceId, file: &str) -> Result<Option<T>, BackupError> {
+    async fn read_optional<T: DeserializeOwned>(
+        &self,
+        of: InstanceId,
+        file: &str,
+    ) -> Result<Option<T>, BackupError> {
         let key = cluster_dir(of) + file;
         match self.read(&key).await {
             Err(BackupError::Store(RemoteStorageError::NotFound(_))) => Ok(None),
@@ -181,9 +253,16 @@ impl BackupStore {
         }
     }
 
-    async fn write_unencrypted(&self, of: InstanceId, file: &str, value: &impl Serialize) -> Result<(), BackupError> {
+    async fn write_unencrypted(
+        &self,
+        of: InstanceId,
+        file: &str,
+        value: &impl Serialize,
+    ) -> Result<(), BackupError> {
         let key = self.full_key(&(cluster_dir(of) + file));
-        self.objects.put_document(&key, &to_json(value), &DataKey::UNENCRYPTED).await?;
+        self.objects
+            .put_document(&key, &to_json(value), &DataKey::UNENCRYPTED)
+            .await?;
         Ok(())
     }
 }
@@ -193,7 +272,8 @@ pub(crate) fn to_json(value: &impl Serialize) -> Vec<u8> {
 }
 
 fn from_json<T: DeserializeOwned>(key: &str, json: &[u8]) -> Result<T, BackupError> {
-    serde_json::from_slice(json).map_err(|error| BackupError::Rejected(format!("failed to parse {key}: {error}")))
+    serde_json::from_slice(json)
+        .map_err(|error| BackupError::Rejected(format!("failed to parse {key}: {error}")))
 }
 
 #[cfg(test)]
@@ -205,13 +285,29 @@ mod tests {
 
     #[tokio::test]
     async fn rejected_read_counts_as_a_missing_object_only_if_the_listing_agrees() {
-        let (objects, settings) = (FaultyMemStore::new(1), StoreSettings::for_dir(Path::new("/unused")));
-        let segments = RemoteSegmentStore::with_object_store(Arc::new(objects.clone()), settings).unwrap();
+        let (objects, settings) = (
+            FaultyMemStore::new(1),
+            StoreSettings::for_dir(Path::new("/unused")),
+        );
+        let segments =
+            RemoteSegmentStore::with_object_store(Arc::new(objects.clone()), settings).unwrap();
         let store = BackupStore::new(Arc::new(segments));
         let [former, owner, unrelated] = [1, 2, 3].map(|id| InstanceId(Uuid(id)));
-        store.write_ownership(&Ownership { owner, former: [(former, None)].into() }).await.unwrap();
-        objects.set_faults(StoreFaults { reject_percent: 100, ..StoreFaults::default() });
-        assert_eq!(store.ownership_status(unrelated, 0).await.unwrap(), OwnershipStatus::Exclusive);
+        store
+            .write_ownership(&Ownership {
+                owner,
+                former: [(former, None)].into(),
+            })
+            .await
+            .unwrap();
+        objects.set_faults(StoreFaults {
+            reject_percent: 100,
+            ..StoreFaults::default()
+        });
+        assert_eq!(
+            store.ownership_status(unrelated, 0).await.unwrap(),
+            OwnershipStatus::Exclusive
+        );
         assert!(store.ownership_status(former, 0).await.is_err());
     }
 }

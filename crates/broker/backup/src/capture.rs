@@ -1,8 +1,8 @@
 //! Decides what a new backup contains, and reports what it lacks.
 
 use crate::format::{
-    AclBackup, Backup, Configs, Coverage, DataLoss, FORMAT_VERSION, LogCopy, PartitionBackup, QuotaBackup, RecordChunk,
-    TopicBackup, UserBackup,
+    AclBackup, Backup, Configs, Coverage, DataLoss, FORMAT_VERSION, LogCopy, PartitionBackup,
+    QuotaBackup, RecordChunk, TopicBackup, UserBackup,
 };
 use config::{RestoreSource, TopicConfig};
 use metadata::{MetadataImage, TopicImage};
@@ -30,8 +30,12 @@ const MAX_LOSSES: usize = 10;
 /// Returns whether backups include a topic. They omit the topics whose records only make sense in their own cluster.
 #[must_use]
 pub fn is_backed_up(topic: &str) -> bool {
-    const OMITTED: [&str; 4] =
-        [remote_log::METADATA_TOPIC, "__thalweg_group_lag", "__thalweg_mirrors", "_thalweg_sql_status"];
+    const OMITTED: [&str; 4] = [
+        remote_log::METADATA_TOPIC,
+        "__thalweg_group_lag",
+        "__thalweg_mirrors",
+        "_thalweg_sql_status",
+    ];
     !metadata::is_internal_topic(topic) && !OMITTED.contains(&topic)
 }
 
@@ -40,20 +44,37 @@ pub fn is_backed_up(topic: &str) -> bool {
 pub fn is_restore_in_progress(image: &MetadataImage) -> bool {
     let topics = image.config_resources(TOPIC_RESOURCE_TYPE);
     let mut configs = topics.flat_map(|topic| image.configs(TOPIC_RESOURCE_TYPE, topic));
-    configs.any(|(name, value)| name == RestoreSource::CONFIG_NAME && RestoreSource::backup_id(value).is_some())
+    configs.any(|(name, value)| {
+        name == RestoreSource::CONFIG_NAME && RestoreSource::backup_id(value).is_some()
+    })
 }
 
 /// Returns the effective values of the broker configs that determine which records a topic keeps by default.
 ///
 /// # Errors
 /// Fails if `node_config` returns an invalid value.
-pub fn retention_defaults(node_config: &dyn Fn(&str) -> Option<String>) -> Result<Configs, ConfigError> {
+pub fn retention_defaults(
+    node_config: &dyn Fn(&str) -> Option<String>,
+) -> Result<Configs, ConfigError> {
     let defaults = TopicConfig::resolve(node_config, &Configs::new())?;
-    let policies = defaults.is_compacted.then_some("compact").into_iter().chain(defaults.delete.then_some("delete"));
+    let policies = defaults
+        .is_compacted
+        .then_some("compact")
+        .into_iter()
+        .chain(defaults.delete.then_some("delete"));
     Ok(Configs::from([
-        ("log.cleanup.policy".to_owned(), policies.collect::<Vec<_>>().join(",")),
-        ("log.retention.bytes".to_owned(), defaults.retention_bytes.max(-1).to_string()),
-        ("log.retention.ms".to_owned(), defaults.retention_ms.max(-1).to_string()),
+        (
+            "log.cleanup.policy".to_owned(),
+            policies.collect::<Vec<_>>().join(","),
+        ),
+        (
+            "log.retention.bytes".to_owned(),
+            defaults.retention_bytes.max(-1).to_string(),
+        ),
+        (
+            "log.retention.ms".to_owned(),
+            defaults.retention_ms.max(-1).to_string(),
+        ),
     ]))
 }
 
@@ -68,9 +89,16 @@ impl Backup {
         node_config: &dyn Fn(&str) -> Option<String>,
         copies_compacted: bool,
     ) -> Result<Backup, ConfigError> {
-        let by_resource =
-            |kind| image.config_resources(kind).map(|name| (name.to_owned(), configs_of(image, kind, name))).collect();
-        let topics = image.topics().iter().filter(|topic| is_backed_up(topic.name()));
+        let by_resource = |kind| {
+            image
+                .config_resources(kind)
+                .map(|name| (name.to_owned(), configs_of(image, kind, name)))
+                .collect()
+        };
+        let topics = image
+            .topics()
+            .iter()
+            .filter(|topic| is_backed_up(topic.name()));
         let topics = topics.map(|topic| capture_topic(image, topic, node_config, copies_compacted));
         let mut topics = topics.collect::<Result<Vec<_>, _>>()?;
         topics.sort_by(|a, b| a.name.cmp(&b.name));
@@ -83,14 +111,22 @@ impl Backup {
             server_key: user.server_key.to_vec(),
         });
         let acls = image.acls().map(|acl| AclBackup {
-            codes: [acl.resource_type, acl.pattern_type, acl.operation, acl.permission_type],
+            codes: [
+                acl.resource_type,
+                acl.pattern_type,
+                acl.operation,
+                acl.permission_type,
+            ],
             resource: acl.resource_name.to_string(),
             principal: acl.principal.to_string(),
             host: acl.host.to_string(),
         });
         let quotas = image.quota_entities().map(|entity| QuotaBackup {
             entity: entity.clone(),
-            values: image.entity_quotas(entity).map(|(name, value)| (name.to_owned(), value.to_string())).collect(),
+            values: image
+                .entity_quotas(entity)
+                .map(|(name, value)| (name.to_owned(), value.to_string()))
+                .collect(),
         });
         Ok(Backup {
             version: FORMAT_VERSION,
@@ -110,18 +146,41 @@ impl Backup {
     /// Starts this backup with the partitions and groups of the previous one, so that whatever cannot be read now keeps
     /// its earlier state. Drops each log copy that has a chunk whose key is not in `stored_chunks`.
     pub fn inherit(&mut self, previous: Option<Backup>, stored_chunks: &BTreeSet<String>) {
-        let none = || Backup { time_ms: self.time_ms, groups_complete_at_ms: self.time_ms, ..Backup::default() };
-        let Backup { time_ms, topics, groups, groups_complete_at_ms, losses, .. } = previous.unwrap_or_else(none);
+        let none = || Backup {
+            time_ms: self.time_ms,
+            groups_complete_at_ms: self.time_ms,
+            ..Backup::default()
+        };
+        let Backup {
+            time_ms,
+            topics,
+            groups,
+            groups_complete_at_ms,
+            losses,
+            ..
+        } = previous.unwrap_or_else(none);
         self.losses = losses;
-        self.losses.retain(|loss| self.time_ms.abs_diff(loss.time_ms) < LOSS_RETENTION_MS);
+        self.losses
+            .retain(|loss| self.time_ms.abs_diff(loss.time_ms) < LOSS_RETENTION_MS);
         (self.groups, self.groups_complete_at_ms) = (groups, groups_complete_at_ms);
-        let mut earlier: BTreeMap<Uuid, TopicBackup> = topics.into_iter().map(|topic| (topic.id, topic)).collect();
+        let mut earlier: BTreeMap<Uuid, TopicBackup> =
+            topics.into_iter().map(|topic| (topic.id, topic)).collect();
         for topic in &mut self.topics {
-            let mut inherited = earlier.remove(&topic.id).into_iter().flat_map(|topic| topic.partitions);
+            let mut inherited = earlier
+                .remove(&topic.id)
+                .into_iter()
+                .flat_map(|topic| topic.partitions);
             for partition in &mut topic.partitions {
-                let new = PartitionBackup { complete_at_ms: time_ms, ..PartitionBackup::default() };
+                let new = PartitionBackup {
+                    complete_at_ms: time_ms,
+                    ..PartitionBackup::default()
+                };
                 *partition = inherited.next().unwrap_or(new);
-                let is_stored = partition.copy.chunks.iter().all(|chunk| stored_chunks.contains(&chunk.key));
+                let is_stored = partition
+                    .copy
+                    .chunks
+                    .iter()
+                    .all(|chunk| stored_chunks.contains(&chunk.key));
                 if topic.coverage != Coverage::Copied || !is_stored {
                     partition.copy = LogCopy::default();
                 }
@@ -131,7 +190,11 @@ impl Backup {
 
     /// Records that `partition` has lost records that the backup `backup_id` has.
     pub fn add_loss(&mut self, partition: String, backup_id: Uuid) {
-        self.losses.push(DataLoss { time_ms: self.time_ms, partition, backup_id });
+        self.losses.push(DataLoss {
+            time_ms: self.time_ms,
+            partition,
+            backup_id,
+        });
         self.losses.truncate(MAX_LOSSES);
     }
 
@@ -139,8 +202,13 @@ impl Backup {
     /// their configs exclude.
     #[must_use]
     pub fn complete_at_ms(&self) -> i64 {
-        let included = self.topics.iter().filter(|topic| topic.coverage.exclusion_reason().is_none());
-        let times = included.flat_map(|topic| &topic.partitions).map(|partition| partition.complete_at_ms);
+        let included = self
+            .topics
+            .iter()
+            .filter(|topic| topic.coverage.exclusion_reason().is_none());
+        let times = included
+            .flat_map(|topic| &topic.partitions)
+            .map(|partition| partition.complete_at_ms);
         times.fold(self.groups_complete_at_ms, i64::min)
     }
 
@@ -149,19 +217,27 @@ impl Backup {
     pub fn problems(&self) -> Vec<String> {
         let of_topics = self.topics.iter().filter_map(|topic| {
             let partitions = topic.partitions.iter().enumerate();
-            let mut failed = partitions.filter_map(|(index, partition)| Some((index, partition.problem.as_ref()?)));
+            let mut failed = partitions
+                .filter_map(|(index, partition)| Some((index, partition.problem.as_ref()?)));
             let (index, problem) = failed.next()?;
             Some(match failed.count() {
                 0 => format!("{}-{index}: {problem}", topic.name),
                 others => format!("{}-{index} and {others} more: {problem}", topic.name),
             })
         });
-        self.groups_problem.iter().map(|problem| format!("group offsets: {problem}")).chain(of_topics).collect()
+        self.groups_problem
+            .iter()
+            .map(|problem| format!("group offsets: {problem}"))
+            .chain(of_topics)
+            .collect()
     }
 
     /// Returns the chunks of all copied partitions.
     pub fn chunks(&self) -> impl Iterator<Item = &RecordChunk> {
-        self.topics.iter().flat_map(|topic| &topic.partitions).flat_map(|partition| &partition.copy.chunks)
+        self.topics
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .flat_map(|partition| &partition.copy.chunks)
     }
 }
 
@@ -171,11 +247,15 @@ impl Coverage {
     pub fn exclusion_reason(self) -> Option<&'static str> {
         match self {
             Coverage::Tiered | Coverage::Copied => None,
-            Coverage::TieredWithDelay => {
-                Some("recent records are not backed up: remote.copy.lag.ms or remote.log.copy.disable is set")
+            Coverage::TieredWithDelay => Some(
+                "recent records are not backed up: remote.copy.lag.ms or remote.log.copy.disable is set",
+            ),
+            Coverage::CopyDisabled => {
+                Some("records are not backed up: thalweg.backup.compacted.max.bytes is 0")
             }
-            Coverage::CopyDisabled => Some("records are not backed up: thalweg.backup.compacted.max.bytes is 0"),
-            Coverage::NotTiered => Some("records are not backed up: remote.storage.enable is false"),
+            Coverage::NotTiered => {
+                Some("records are not backed up: remote.storage.enable is false")
+            }
         }
     }
 }
@@ -188,21 +268,36 @@ impl PartitionBackup {
         let last = self.copy.chunks.last()?;
         let is_prefix = self.log_start < last.end_offset
             && last.end_offset <= self.high_watermark
-            && self.epoch_history().epoch_for_offset(Offset(last.end_offset - 1)) == Some(LeaderEpoch(last.last_epoch));
-        let (full, increments) = self.copy.chunks.split_at_checked(self.copy.full_copy_chunks)?;
+            && self
+                .epoch_history()
+                .epoch_for_offset(Offset(last.end_offset - 1))
+                == Some(LeaderEpoch(last.last_epoch));
+        let (full, increments) = self
+            .copy
+            .chunks
+            .split_at_checked(self.copy.full_copy_chunks)?;
         let is_unchanged = increments.is_empty() && last.end_offset == self.high_watermark;
         let age_ms = now_ms.saturating_sub(self.copy.started_at_ms);
         // After this time, compaction may have removed a tombstone that the copy has not seen.
         let is_recent = age_ms < delete_retention_ms;
-        let bytes = |chunks: &[RecordChunk]| chunks.iter().map(|chunk| chunk.bytes).fold(0, u64::saturating_add);
+        let bytes = |chunks: &[RecordChunk]| {
+            chunks
+                .iter()
+                .map(|chunk| chunk.bytes)
+                .fold(0, u64::saturating_add)
+        };
         let is_small = increments.len() < MAX_INCREMENTAL_CHUNKS
             && bytes(increments) <= bytes(full).saturating_add(INCREMENT_ALLOWANCE_BYTES);
-        (is_prefix && age_ms < MAX_COPY_AGE_MS && (is_unchanged || (is_recent && is_small))).then_some(last.end_offset)
+        (is_prefix && age_ms < MAX_COPY_AGE_MS && (is_unchanged || (is_recent && is_small)))
+            .then_some(last.end_offset)
     }
 }
 
 fn configs_of(image: &MetadataImage, kind: i8, resource: &str) -> Configs {
-    image.configs(kind, resource).map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+    image
+        .configs(kind, resource)
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .collect()
 }
 
 fn capture_topic(
@@ -218,23 +313,33 @@ fn capture_topic(
             && !key.starts_with("thalweg.mirror.")
             && !key.ends_with(".throttled.replicas")
     });
-    let config = TopicConfig::resolve(node_config, &configs).map_err(|error| format!("topic {name}: {error}"))?;
+    let config = TopicConfig::resolve(node_config, &configs)
+        .map_err(|error| format!("topic {name}: {error}"))?;
     let coverage = match config.remote_log {
-        Some(remote) if remote.copy_enabled && (remote.copy_lag_ms == 0 || remote.copy_lag_bytes == 0) => {
+        Some(remote)
+            if remote.copy_enabled && (remote.copy_lag_ms == 0 || remote.copy_lag_bytes == 0) =>
+        {
             Coverage::Tiered
         }
         Some(_) => Coverage::TieredWithDelay,
-        None if name == SCHEMAS_TOPIC || (config.is_compacted && copies_compacted) => Coverage::Copied,
+        None if name == SCHEMAS_TOPIC || (config.is_compacted && copies_compacted) => {
+            Coverage::Copied
+        }
         None if config.is_compacted => Coverage::CopyDisabled,
         None => Coverage::NotTiered,
     };
     let partitions = || topic.partitions_from(0).map(|(_, partition)| partition);
-    let replicas = partitions().map(|partition| partition.replicas.len() - partition.adding.len()).max();
+    let replicas = partitions()
+        .map(|partition| partition.replicas.len() - partition.adding.len())
+        .max();
     Ok(TopicBackup {
         name,
         id: topic.id(),
         replication_factor: i16::try_from(replicas.unwrap_or(1)).unwrap_or(i16::MAX),
-        leader_epoch: partitions().map(|partition| partition.leader_epoch.0).max().unwrap_or(0),
+        leader_epoch: partitions()
+            .map(|partition| partition.leader_epoch.0)
+            .max()
+            .unwrap_or(0),
         configs,
         delete_retention_ms: config.delete_retention_ms,
         coverage,

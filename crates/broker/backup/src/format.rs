@@ -129,7 +129,12 @@ impl PartitionBackup {
     /// Returns the leader epochs as a history.
     #[must_use]
     pub fn epoch_history(&self) -> LeaderEpochHistory {
-        LeaderEpochHistory::new(self.epochs.iter().map(|(epoch, at)| (LeaderEpoch(*epoch), Offset(*at))).collect())
+        LeaderEpochHistory::new(
+            self.epochs
+                .iter()
+                .map(|(epoch, at)| (LeaderEpoch(*epoch), Offset(*at)))
+                .collect(),
+        )
     }
 }
 

@@ -31,22 +31,39 @@ impl BackupName {
     /// Parses the key of a backup object. Returns `None` for any other key.
     #[must_use]
     pub fn parse(key: &str) -> Option<BackupName> {
-        let (instance, file) = key.strip_prefix(CLUSTERS_DIR)?.strip_suffix(".backup")?.split_once('/')?;
+        let (instance, file) = key
+            .strip_prefix(CLUSTERS_DIR)?
+            .strip_suffix(".backup")?
+            .split_once('/')?;
         let (sequence, id) = file.split_once('-')?;
         let instance = InstanceId(instance.parse().ok()?);
-        Some(BackupName { instance, sequence: sequence.parse().ok()?, id: id.parse().ok()? })
+        Some(BackupName {
+            instance,
+            sequence: sequence.parse().ok()?,
+            id: id.parse().ok()?,
+        })
     }
 
     /// Returns the key of the backup object.
     #[must_use]
     pub fn key(self) -> String {
-        format!("{}{:010}-{}.backup", cluster_dir(self.instance), self.sequence, self.id)
+        format!(
+            "{}{:010}-{}.backup",
+            cluster_dir(self.instance),
+            self.sequence,
+            self.id
+        )
     }
 
     /// Returns the key of a chunk that this backup writes.
     #[must_use]
     pub fn chunk_key(self, topic_id: Uuid, partition: i32, end_offset: i64) -> String {
-        format!("{}{:010}-{}/{topic_id}-{partition}-{end_offset}", records_dir(self.instance), self.sequence, self.id)
+        format!(
+            "{}{:010}-{}/{topic_id}-{partition}-{end_offset}",
+            records_dir(self.instance),
+            self.sequence,
+            self.id
+        )
     }
 }
 
@@ -65,8 +82,22 @@ pub fn records_dir(instance: InstanceId) -> String {
 /// Returns the keys in `stored` that can be deleted, given the oldest retained backup and the chunks that the retained
 /// backups use. Newer chunks stay even if they are unused, because another coordinator may be writing their backup.
 #[must_use]
-pub fn unused_chunks(stored: &BTreeSet<String>, oldest: BackupName, used: &BTreeSet<String>) -> Vec<String> {
+pub fn unused_chunks(
+    stored: &BTreeSet<String>,
+    oldest: BackupName,
+    used: &BTreeSet<String>,
+) -> Vec<String> {
     let dir = records_dir(oldest.instance);
-    let sequence = |key: &str| key.strip_prefix(&dir)?.split_once('-')?.0.parse::<u64>().ok();
-    stored.difference(used).filter(|key| sequence(key).is_some_and(|at| at < oldest.sequence)).cloned().collect()
+    let sequence = |key: &str| {
+        key.strip_prefix(&dir)?
+            .split_once('-')?
+            .0
+            .parse::<u64>()
+            .ok()
+    };
+    stored
+        .difference(used)
+        .filter(|key| sequence(key).is_some_and(|at| at < oldest.sequence))
+        .cloned()
+        .collect()
 }

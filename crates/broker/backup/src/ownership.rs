@@ -39,7 +39,11 @@ impl Heartbeat {
     /// Returns how long (ms) this heartbeat must stay unchanged before its cluster counts as stopped.
     #[must_use]
     pub fn observation_ms(self, now_ms: i64) -> u64 {
-        if self.is_recent(now_ms) { MISSED_HEARTBEATS * self.period_ms.min(MAX_HEARTBEAT_PERIOD_MS) } else { 0 }
+        if self.is_recent(now_ms) {
+            MISSED_HEARTBEATS * self.period_ms.min(MAX_HEARTBEAT_PERIOD_MS)
+        } else {
+            0
+        }
     }
 
     fn is_recent(self, now_ms: i64) -> bool {
@@ -115,7 +119,11 @@ pub(crate) mod uuid_text {
         serializer.collect_str(id)
     }
 
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Uuid, D::Error> {
-        String::deserialize(deserializer)?.parse().map_err(de::Error::custom)
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Uuid, D::Error> {
+        String::deserialize(deserializer)?
+            .parse()
+            .map_err(de::Error::custom)
     }
 }

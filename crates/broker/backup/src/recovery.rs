@@ -24,7 +24,9 @@ impl RecoveredLog {
     #[must_use]
     pub fn last_timestamp_ms(&self) -> Option<i64> {
         let of_segment = self.segments.last().map(|segment| segment.max_timestamp.0);
-        of_segment.or(self.chunks.last().map(|chunk| chunk.last_timestamp_ms)).filter(|time| *time >= 0)
+        of_segment
+            .or(self.chunks.last().map(|chunk| chunk.last_timestamp_ms))
+            .filter(|time| *time >= 0)
     }
 
     /// Returns the offset at which a group that had reached `offset` continues.
@@ -51,7 +53,9 @@ impl PartitionBackup {
         let last_known_epoch = self.epochs.last().map(|(epoch, _)| *epoch);
         for segment in stored {
             let is_newer = segment.epochs.last().map(|(epoch, _)| epoch.0) > last_known_epoch;
-            if segment.end_offset().0 > self.log_start && (is_newer || history.matches_segment(&segment)) {
+            if segment.end_offset().0 > self.log_start
+                && (is_newer || history.matches_segment(&segment))
+            {
                 candidates.apply(RemoteLogMetadataEvent::SegmentAdded(segment));
             }
         }
@@ -61,36 +65,76 @@ impl PartitionBackup {
     /// Recovers the gap-free run of `candidates` that ends with the latest one. `history` is the epoch checkpoint
     /// that is stored with that segment. Records before a gap count as deleted, because deletions finish out of order.
     #[must_use]
-    pub fn recover_segments(&self, candidates: &RemoteLog, history: &LeaderEpochHistory) -> RecoveredLog {
-        let Some(latest) = candidates.latest_segment() else { return self.recover_nothing() };
+    pub fn recover_segments(
+        &self,
+        candidates: &RemoteLog,
+        history: &LeaderEpochHistory,
+    ) -> RecoveredLog {
+        let Some(latest) = candidates.latest_segment() else {
+            return self.recover_nothing();
+        };
         // A log drops the epochs of deleted records, so its history can show a deletion that followed the backup.
-        let first_known = history.entries().first().map_or(Offset::ZERO, |(_, start)| *start);
+        let first_known = history
+            .entries()
+            .first()
+            .map_or(Offset::ZERO, |(_, start)| *start);
         let from = first_known.max(Offset(self.log_start));
         let start = candidates.contiguous_start_offset(from, latest.end_offset(), history);
-        let segments = candidates.covering_segments(start, history).into_iter().cloned().collect();
-        RecoveredLog { start: start.0, end: latest.end_offset().0, segments, chunks: Vec::new() }
+        let segments = candidates
+            .covering_segments(start, history)
+            .into_iter()
+            .cloned()
+            .collect();
+        RecoveredLog {
+            start: start.0,
+            end: latest.end_offset().0,
+            segments,
+            chunks: Vec::new(),
+        }
     }
 
     /// Recovers the first `intact` chunks of the log copy.
     #[must_use]
     pub fn recover_chunks(&self, intact: usize) -> RecoveredLog {
-        let chunks = self.copy.chunks.iter().take(intact).filter(|chunk| chunk.end_offset > self.log_start);
+        let chunks = self
+            .copy
+            .chunks
+            .iter()
+            .take(intact)
+            .filter(|chunk| chunk.end_offset > self.log_start);
         let chunks: Vec<RecordChunk> = chunks.cloned().collect();
-        let Some(end) = chunks.last().map(|last| last.end_offset) else { return self.recover_nothing() };
-        RecoveredLog { start: self.log_start, end, segments: Vec::new(), chunks }
+        let Some(end) = chunks.last().map(|last| last.end_offset) else {
+            return self.recover_nothing();
+        };
+        RecoveredLog {
+            start: self.log_start,
+            end,
+            segments: Vec::new(),
+            chunks,
+        }
     }
 
     /// Returns an empty log that continues after the offsets that are known to have been used.
     #[must_use]
     pub fn recover_nothing(&self) -> RecoveredLog {
-        RecoveredLog { start: self.high_watermark, end: self.high_watermark, ..RecoveredLog::default() }
+        RecoveredLog {
+            start: self.high_watermark,
+            end: self.high_watermark,
+            ..RecoveredLog::default()
+        }
     }
 
     /// Returns the number of offsets that existed at the time of the backup and are not in `log`.
     #[must_use]
     pub fn missing_offsets(&self, log: &RecoveredLog) -> i64 {
-        let restored = log.end.min(self.high_watermark).saturating_sub(log.start.max(self.log_start));
-        self.high_watermark.saturating_sub(self.log_start).saturating_sub(restored.max(0)).max(0)
+        let restored = log
+            .end
+            .min(self.high_watermark)
+            .saturating_sub(log.start.max(self.log_start));
+        self.high_watermark
+            .saturating_sub(self.log_start)
+            .saturating_sub(restored.max(0))
+            .max(0)
     }
 }
 
@@ -112,14 +156,22 @@ impl TopicBackup {
     /// producers too.
     #[must_use]
     pub fn restored_epoch(&self) -> LeaderEpoch {
-        LeaderEpoch(self.abort_marker_epoch().0.saturating_add(LeaderEpoch::CLUSTER_GAP))
+        LeaderEpoch(
+            self.abort_marker_epoch()
+                .0
+                .saturating_add(LeaderEpoch::CLUSTER_GAP),
+        )
     }
 }
 
 /// Given the latest backup of each cluster, returns those whose cluster no other one has replaced.
 #[must_use]
 pub fn current_backups(mut latest: Vec<(BackupName, Backup)>) -> Vec<(BackupName, Backup)> {
-    let replaced: BTreeSet<_> = latest.iter().flat_map(|(_, backup)| &backup.predecessors).copied().collect();
+    let replaced: BTreeSet<_> = latest
+        .iter()
+        .flat_map(|(_, backup)| &backup.predecessors)
+        .copied()
+        .collect();
     latest.retain(|(name, _)| !replaced.contains(&name.instance));
     latest
 }

@@ -54,7 +54,8 @@ pub trait CoordinatorStateMachine:
     fn encode(record: &Self::Record) -> (Vec<u8>, Option<Vec<u8>>);
 
     /// Decodes a key and value. Returns `None` for a record of another state machine that shares the topic.
-    fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Self::Record>, InternalTopicError>;
+    fn decode(key: &[u8], value: Option<&[u8]>)
+    -> Result<Option<Self::Record>, InternalTopicError>;
 
     /// Applies a metadata update in which `topics` were created, deleted, or got other partitions or replicas.
     fn on_metadata_update(
@@ -136,7 +137,10 @@ impl<M: CoordinatorStateMachine> Coordinator<M> {
     }
 
     fn now(&self) -> CurrentTime {
-        CurrentTime { monotonic: self.clock.monotonic(), wall: self.clock.wall_time() }
+        CurrentTime {
+            monotonic: self.clock.monotonic(),
+            wall: self.clock.wall_time(),
+        }
     }
 
     /// Submits a request to shard `index`.
@@ -172,20 +176,31 @@ impl<M: CoordinatorStateMachine> Coordinator<M> {
     ) -> Result<ReplyReceiver<M>, ApiError> {
         let host = self.shards.read().get(&index).cloned();
         let host = host.ok_or_else(|| {
-            ApiError::new(ErrorCode::NotCoordinator, format!("this node is not the leader of {}-{index}", M::TOPIC))
+            ApiError::new(
+                ErrorCode::NotCoordinator,
+                format!("this node is not the leader of {}-{index}", M::TOPIC),
+            )
         })?;
         let reply = host.submit(self.now(), check, decide, signal)?;
-        self.action_queue.waker().wake_no_later_than(host.next_deadline());
+        self.action_queue
+            .waker()
+            .wake_no_later_than(host.next_deadline());
         Ok(reply)
     }
 
     /// Runs an operation on coordinator shard `index` without producing a reply. Does nothing if this node no longer
     /// hosts the shard.
-    pub fn run_operation(&self, index: i32, decide: impl FnOnce(&mut M, CurrentTime, &mut Effects<M>)) {
+    pub fn run_operation(
+        &self,
+        index: i32,
+        decide: impl FnOnce(&mut M, CurrentTime, &mut Effects<M>),
+    ) {
         let host = self.shards.read().get(&index).cloned();
         if let Some(host) = host {
             host.run_operation(self.now(), decide);
-            self.action_queue.waker().wake_no_later_than(host.next_deadline());
+            self.action_queue
+                .waker()
+                .wake_no_later_than(host.next_deadline());
         }
     }
 
@@ -199,28 +214,45 @@ impl<M: CoordinatorStateMachine> Coordinator<M> {
     pub fn on_metadata_update(&self, image: &MetadataImage, changes: &MetadataChanges) {
         if affects_shards(changes) {
             let topics = changes.topic_layouts.iter().copied();
-            self.shards.read().values().for_each(|host| host.queue_metadata(image, topics.clone()));
+            self.shards
+                .read()
+                .values()
+                .for_each(|host| host.queue_metadata(image, topics.clone()));
         }
         match image.topics().by_name(M::TOPIC) {
             Some(topic) => {
                 for (index, registration) in changes.partitions_of(topic) {
                     // Check leadership on the partition instead of in the metadata image. After a restart, the image
                     // may still name this node as leader because of its previous registration.
-                    let partition = self.partitions.get(topic.id(), index).filter(|partition| partition.is_leader());
+                    let partition = self
+                        .partitions
+                        .get(topic.id(), index)
+                        .filter(|partition| partition.is_leader());
                     match partition {
-                        Some(partition) => self.open_shard(index, registration.leader_epoch, partition, image),
+                        Some(partition) => {
+                            self.open_shard(index, registration.leader_epoch, partition, image)
+                        }
                         None => self.close_shard(index),
                     }
                 }
             }
-            None => self.shard_indexes().into_iter().for_each(|index| self.close_shard(index)),
+            None => self
+                .shard_indexes()
+                .into_iter()
+                .for_each(|index| self.close_shard(index)),
         }
         if affects_shards(changes) {
             self.action_queue.waker().wake_now();
         }
     }
 
-    fn open_shard(&self, index: i32, epoch: LeaderEpoch, partition: Arc<Partition>, image: &MetadataImage) {
+    fn open_shard(
+        &self,
+        index: i32,
+        epoch: LeaderEpoch,
+        partition: Arc<Partition>,
+        image: &MetadataImage,
+    ) {
         let known = self.shards.read().get(&index).cloned();
         if known.is_some_and(|known| known.matches_partition(&partition, epoch)) {
             return;
@@ -235,7 +267,9 @@ impl<M: CoordinatorStateMachine> Coordinator<M> {
             Arc::clone(&self.action_queue),
             image.clone(),
         );
-        partition.set_listener(Arc::downgrade(&host) as Weak<dyn partition::partition::HighWatermarkListener>);
+        partition.set_listener(
+            Arc::downgrade(&host) as Weak<dyn partition::partition::HighWatermarkListener>
+        );
         // Load the shard right away if its partition is empty. There is nothing to replay, so requests can be served
         // immediately.
         if partition.is_empty() {
@@ -247,7 +281,10 @@ impl<M: CoordinatorStateMachine> Coordinator<M> {
 
     fn close_shard(&self, index: i32) {
         if let Some(host) = self.shards.write().remove(&index) {
-            host.close(&ApiError::new(ErrorCode::NotCoordinator, "the coordinator has moved"));
+            host.close(&ApiError::new(
+                ErrorCode::NotCoordinator,
+                "the coordinator has moved",
+            ));
         }
     }
 
@@ -272,7 +309,9 @@ impl<M: CoordinatorStateMachine> Coordinator<M> {
 
     /// Loads the shard that has been queued the longest. Returns false if none is queued.
     pub fn load_next_shard(&self) -> bool {
-        let Some(queued) = self.load_queue.lock().pop_front() else { return false };
+        let Some(queued) = self.load_queue.lock().pop_front() else {
+            return false;
+        };
         self.wake_loaders();
         if let Some(host) = queued.upgrade() {
             host.load(&self.factory, self.now());
@@ -291,9 +330,15 @@ impl<M: CoordinatorStateMachine> Coordinator<M> {
 
     /// Calls `see` with each loaded state machine and its index.
     pub(crate) fn for_each_shard(&self, mut see: impl FnMut(i32, &M)) {
-        let hosts: Vec<(i32, Arc<ShardRuntime<M>>)> =
-            self.shards.read().iter().map(|(index, host)| (*index, Arc::clone(host))).collect();
-        hosts.into_iter().for_each(|(index, host)| host.with_state_machine(|machine| see(index, machine)));
+        let hosts: Vec<(i32, Arc<ShardRuntime<M>>)> = self
+            .shards
+            .read()
+            .iter()
+            .map(|(index, host)| (*index, Arc::clone(host)))
+            .collect();
+        hosts
+            .into_iter()
+            .for_each(|(index, host)| host.with_state_machine(|machine| see(index, machine)));
     }
 
     /// Calls `see` with the state machine of shard `index`. Does nothing if that shard is not on this node or is still
@@ -313,16 +358,25 @@ impl<M: CoordinatorStateMachine> Coordinator<M> {
         for host in hosts {
             let (state, requests) = host.collect_metrics(&mut see);
             waiting += requests;
-            states.iter_mut().filter(|(name, _)| *name == state).for_each(|(_, count)| *count += 1);
+            states
+                .iter_mut()
+                .filter(|(name, _)| *name == state)
+                .for_each(|(_, count)| *count += 1);
         }
         let metrics = M::coordinator_metrics(&self.metrics);
-        states.into_iter().for_each(|(state, count)| metrics.partitions.set(state, count));
-        metrics.waiting_requests.set(i64::try_from(waiting).unwrap_or(i64::MAX));
+        states
+            .into_iter()
+            .for_each(|(state, count)| metrics.partitions.set(state, count));
+        metrics
+            .waiting_requests
+            .set(i64::try_from(waiting).unwrap_or(i64::MAX));
     }
 
     /// Closes all shards on shutdown, failing every pending request.
     pub fn shut_down(&self) {
-        self.shard_indexes().into_iter().for_each(|index| self.close_shard(index));
+        self.shard_indexes()
+            .into_iter()
+            .for_each(|index| self.close_shard(index));
     }
 }
 
@@ -347,7 +401,12 @@ pub fn is_transient_error(code: ErrorCode) -> bool {
 fn partition_for(image: &MetadataImage, topic: &str, key: &str) -> Result<i32, ApiError> {
     let found = image.topics().by_name(topic);
     let count = found.and_then(|topic| i32::try_from(topic.partition_count()).ok());
-    let count = count.ok_or_else(|| ApiError::new(ErrorCode::NotCoordinator, format!("{topic} does not exist yet")))?;
+    let count = count.ok_or_else(|| {
+        ApiError::new(
+            ErrorCode::NotCoordinator,
+            format!("{topic} does not exist yet"),
+        )
+    })?;
     // Take the absolute value of the hash. `i32::MIN` has no absolute value and maps to 0.
     let hash = java_hash(key).checked_abs().unwrap_or(0);
     Ok(hash % count)
@@ -355,7 +414,9 @@ fn partition_for(image: &MetadataImage, topic: &str, key: &str) -> Result<i32, A
 
 /// Computes Java's `String.hashCode`.
 fn java_hash(text: &str) -> i32 {
-    text.encode_utf16().fold(0, |hash: i32, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)))
+    text.encode_utf16().fold(0, |hash: i32, unit| {
+        hash.wrapping_mul(31).wrapping_add(i32::from(unit))
+    })
 }
 
 #[cfg(test)]

@@ -11,7 +11,8 @@ mod error;
 use authorizer::Action;
 use coordinators::markers::{self, PendingTxnMarkers};
 use coordinators::{
-    CoordinatorWaker, GroupCoordinator, ProducerIds, ShareCoordinator, ShareStatePruner, TransactionCoordinator,
+    CoordinatorWaker, GroupCoordinator, ProducerIds, ShareCoordinator, ShareStatePruner,
+    TransactionCoordinator,
 };
 use lag::GroupLagHistories;
 use node_context::NodeContext;
@@ -70,7 +71,11 @@ pub struct Coordinators {
 impl Coordinators {
     /// Runs one iteration of the coordinator thread, and returns the time at which the next iteration is due.
     pub fn run_once(self: &Arc<Self>) -> Option<MonotonicTime> {
-        let next = [self.groups.run_once(), self.transactions.run_once(), self.share_states.run_once()];
+        let next = [
+            self.groups.run_once(),
+            self.transactions.run_once(),
+            self.share_states.run_once(),
+        ];
         let next = next
             .into_iter()
             .flatten()
@@ -84,7 +89,8 @@ impl Coordinators {
     /// Returns an unassigned producer ID from this broker's block, or `None` if it needs a new block.
     pub fn cached_producer_id(&self) -> Option<ProducerId> {
         // A block from before a restore overlaps the IDs that the producers of the lost cluster may still be using.
-        let lowest = self.context.quorum.borrow_image().next_producer_id() - ProducerId::RESTORE_GAP / 2;
+        let lowest =
+            self.context.quorum.borrow_image().next_producer_id() - ProducerId::RESTORE_GAP / 2;
         self.producer_ids.next_cached().filter(|id| id.0 >= lowest)
     }
 
@@ -100,14 +106,25 @@ impl Coordinators {
             broker_epoch: self.context.epoch.load(Ordering::Acquire),
             ..AllocateProducerIdsRequest::default()
         };
-        let later = |reason: Cow<'static, str>| ApiError::new(ErrorCode::CoordinatorLoadInProgress, reason);
-        let block = self.context.controller.send_request(0, &request, CONTROLLER_TIMEOUT).await;
+        let later =
+            |reason: Cow<'static, str>| ApiError::new(ErrorCode::CoordinatorLoadInProgress, reason);
+        let block = self
+            .context
+            .controller
+            .send_request(0, &request, CONTROLLER_TIMEOUT)
+            .await;
         let block = block.map_err(|error| later(error.message))?;
-        if let Some(code) = ErrorCode::from_code(block.error_code).filter(|code| *code != ErrorCode::None) {
-            return Err(later(format!("the controller failed to allocate producer IDs: {code:?}").into()));
+        if let Some(code) =
+            ErrorCode::from_code(block.error_code).filter(|code| *code != ErrorCode::None)
+        {
+            return Err(later(
+                format!("the controller failed to allocate producer IDs: {code:?}").into(),
+            ));
         }
         let first = block.producer_id_start;
-        let id = self.producer_ids.refill(first..first + i64::from(block.producer_id_len));
+        let id = self
+            .producer_ids
+            .refill(first..first + i64::from(block.producer_id_len));
         id.ok_or_else(|| later("the controller allocated an empty block of producer IDs".into()))
     }
 }

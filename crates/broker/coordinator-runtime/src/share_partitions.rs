@@ -38,7 +38,8 @@ pub struct SharePartitionManager {
 impl SharePartitionManager {
     /// Creates a manager with no share partitions.
     pub fn new(config: &Arc<NodeConfig>) -> Arc<Self> {
-        let sessions_max = usize::try_from(config.get_i64("group.share.max.share.sessions")).unwrap_or(usize::MAX);
+        let sessions_max =
+            usize::try_from(config.get_i64("group.share.max.share.sessions")).unwrap_or(usize::MAX);
         Arc::new(Self {
             sessions: Mutex::new(Sessions::new(sessions_max)),
             partitions: Mutex::default(),
@@ -74,13 +75,18 @@ impl SharePartitionManager {
         coordinators: &Arc<Coordinators>,
         key: &SharePartitionKey,
     ) -> Result<Arc<HostedSharePartition>, ApiError> {
-        let partition = coordinators.replica_manager.partition_by_id(key.topic, key.partition)?;
+        let partition = coordinators
+            .replica_manager
+            .partition_by_id(key.topic, key.partition)?;
         let (leader, epoch) = partition.leader_and_epoch();
         if leader != coordinators.context.node_id {
             return Err(not_leader_error(leader));
         }
         let mut partitions = self.partitions.lock();
-        if let Some(known) = partitions.get(key).filter(|known| known.matches_partition(&partition, epoch)) {
+        if let Some(known) = partitions
+            .get(key)
+            .filter(|known| known.matches_partition(&partition, epoch))
+        {
             return Ok(Arc::clone(known));
         }
         let share_partition = Arc::new(HostedSharePartition::new(key.clone(), partition, epoch));
@@ -98,7 +104,10 @@ impl SharePartitionManager {
     /// Evicts a share partition, so that it is reloaded on next use.
     pub fn evict(&self, share_partition: &Arc<HostedSharePartition>, reason: &ApiError) {
         let mut partitions = self.partitions.lock();
-        if partitions.get(&share_partition.key).is_some_and(|known| Arc::ptr_eq(known, share_partition)) {
+        if partitions
+            .get(&share_partition.key)
+            .is_some_and(|known| Arc::ptr_eq(known, share_partition))
+        {
             partitions.remove(&share_partition.key);
         }
         drop(partitions);
@@ -126,7 +135,11 @@ impl SharePartitionManager {
         }
         let of_group: Vec<Arc<HostedSharePartition>> = {
             let partitions = self.partitions.lock();
-            let from = SharePartitionKey { group: Arc::clone(group), topic: types::Uuid::ZERO, partition: i32::MIN };
+            let from = SharePartitionKey {
+                group: Arc::clone(group),
+                topic: types::Uuid::ZERO,
+                partition: i32::MIN,
+            };
             partitions
                 .range(from..)
                 .take_while(|(key, _)| key.group == *group)
@@ -144,14 +157,26 @@ impl SharePartitionManager {
     /// Evicts a share partition if its group has no members on this node. The cached state could otherwise become
     /// stale, because an administrator can alter the start offset while the group is not consuming.
     /// A share partition with pending dead-letter records is kept until they are written.
-    fn evict_if_unused(&self, coordinators: &Coordinators, share_partition: &Arc<HostedSharePartition>) {
-        let limits = self.settings(&coordinators.context.image(), &share_partition.key.group).limits;
-        let is_dying =
-            share_partition.with_state(coordinators, |share| (!share.pending_dead_letters(&limits).is_empty(), false));
-        if !matches!(is_dying, Ok(Some(true))) && !self.sessions().has_group(&share_partition.key.group) {
+    fn evict_if_unused(
+        &self,
+        coordinators: &Coordinators,
+        share_partition: &Arc<HostedSharePartition>,
+    ) {
+        let limits = self
+            .settings(&coordinators.context.image(), &share_partition.key.group)
+            .limits;
+        let is_dying = share_partition.with_state(coordinators, |share| {
+            (!share.pending_dead_letters(&limits).is_empty(), false)
+        });
+        if !matches!(is_dying, Ok(Some(true)))
+            && !self.sessions().has_group(&share_partition.key.group)
+        {
             self.evict(
                 share_partition,
-                &ApiError::new(ErrorCode::UnknownTopicOrPartition, "the group has no members on this broker"),
+                &ApiError::new(
+                    ErrorCode::UnknownTopicOrPartition,
+                    "the group has no members on this broker",
+                ),
             );
         }
     }
@@ -159,9 +184,14 @@ impl SharePartitionManager {
     /// Applies a metadata change, evicting the share partitions that this node no longer leads. Call this after the
     /// change has been applied to this node's topic partitions.
     pub fn on_metadata_update(&self, image: &MetadataImage, changes: &MetadataChanges) {
-        for (_, group) in changes.configs.iter().filter(|(kind, _)| *kind == settings::GROUP_CONFIGS) {
+        for (_, group) in changes
+            .configs
+            .iter()
+            .filter(|(kind, _)| *kind == settings::GROUP_CONFIGS)
+        {
             if let Some(target) = self.settings(image, group).dead_letter_target
-                && let Some(reason) = dead_letters::topic_rejection_reason(&self.config, image, &target.topic)
+                && let Some(reason) =
+                    dead_letters::topic_rejection_reason(&self.config, image, &target.topic)
             {
                 tracing::warn!(%group, topic = %target.topic, "the group's dead-letter records will be lost: {reason}");
             }
@@ -170,9 +200,15 @@ impl SharePartitionManager {
         if changes.topics.is_empty() && !is_off {
             return;
         }
-        let is_affected = |key: &SharePartitionKey| is_off || changes.has_partition(key.topic, key.partition);
-        let affected: Vec<Arc<HostedSharePartition>> =
-            self.partitions.lock().values().filter(|one| is_affected(&one.key)).cloned().collect();
+        let is_affected =
+            |key: &SharePartitionKey| is_off || changes.has_partition(key.topic, key.partition);
+        let affected: Vec<Arc<HostedSharePartition>> = self
+            .partitions
+            .lock()
+            .values()
+            .filter(|one| is_affected(&one.key))
+            .cloned()
+            .collect();
         for share_partition in affected {
             if is_off || !share_partition.is_still_leader() {
                 self.evict(&share_partition, &not_leader_error(NodeId::NONE));
@@ -187,11 +223,16 @@ impl SharePartitionManager {
             let partitions = self.partitions.lock();
             partitions
                 .values()
-                .filter(|share_partition| share_partition.next_lock_expiry().is_some_and(|at| at <= now))
+                .filter(|share_partition| {
+                    share_partition
+                        .next_lock_expiry()
+                        .is_some_and(|at| at <= now)
+                })
                 .cloned()
                 .collect()
         };
-        due.iter().for_each(|share_partition| share_partition.release_expired_locks(coordinators, now));
+        due.iter()
+            .for_each(|share_partition| share_partition.release_expired_locks(coordinators, now));
         let dead_letters_due = self.dead_letter_queue.write_due(coordinators);
         self.partitions
             .lock()

@@ -3,7 +3,9 @@
 use client::{Channel, ChannelError, ChannelOptions, Client, ClientOptions, PoolId, ResponseFrame};
 use futures_util::future::join_all;
 use mirror_coordinator::PartitionName;
-use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use protocol::messages::list_offsets_request::{
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+};
 use protocol::wire::{Encode, Request};
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -52,7 +54,9 @@ pub(crate) async fn send<R: Request + Encode>(
     channel: &Channel,
     request: &R,
 ) -> Result<ResponseFrame<R>, ChannelError> {
-    channel.send(request, channel.negotiate_version::<R>(0..=i16::MAX)?).await
+    channel
+        .send(request, channel.negotiate_version::<R>(0..=i16::MAX)?)
+        .await
 }
 
 /// The offset that a ListOffsets request asks for.
@@ -66,7 +70,10 @@ pub(crate) enum OffsetKind {
 /// Partition indexes and their leader epochs, by topic.
 pub(crate) type PartitionsByTopic<'a> = BTreeMap<&'a str, Vec<(i32, i32)>>;
 
-pub(crate) fn list_offsets_request<'a>(topics: &PartitionsByTopic<'a>, kind: OffsetKind) -> ListOffsetsRequest<'a> {
+pub(crate) fn list_offsets_request<'a>(
+    topics: &PartitionsByTopic<'a>,
+    kind: OffsetKind,
+) -> ListOffsetsRequest<'a> {
     let timestamp = if kind == OffsetKind::LogStart { -2 } else { -1 };
     let partition = |&(partition_index, current_leader_epoch): &(i32, i32)| ListOffsetsPartition {
         partition_index,
@@ -103,9 +110,23 @@ impl Cluster {
         channel: ChannelOptions,
         expected_id: Option<&str>,
     ) -> Result<Cluster, MirrorError> {
-        let client = Client::connect(bootstrap, ClientOptions { channel, api_timeout: API_TIMEOUT }).await?;
-        let id = expected_id.map(str::to_owned).or_else(|| client.metadata().cluster_id.clone()).unwrap_or_default();
-        let cluster = Cluster { client, id, refreshed_from: Cell::new(-1) };
+        let client = Client::connect(
+            bootstrap,
+            ClientOptions {
+                channel,
+                api_timeout: API_TIMEOUT,
+            },
+        )
+        .await?;
+        let id = expected_id
+            .map(str::to_owned)
+            .or_else(|| client.metadata().cluster_id.clone())
+            .unwrap_or_default();
+        let cluster = Cluster {
+            client,
+            id,
+            refreshed_from: Cell::new(-1),
+        };
         cluster.check_id()?;
         Ok(cluster)
     }
@@ -116,21 +137,39 @@ impl Cluster {
 
     fn check_id(&self) -> Result<(), MirrorError> {
         let metadata = self.client.metadata();
-        let (found, address) = (metadata.cluster_id.as_deref().unwrap_or_default(), &metadata.source_address);
+        let (found, address) = (
+            metadata.cluster_id.as_deref().unwrap_or_default(),
+            &metadata.source_address,
+        );
         if found == self.id {
             return Ok(());
         }
-        Err(format!("{address} belongs to cluster {found}, but the mirror was created for cluster {}", self.id).into())
+        Err(format!(
+            "{address} belongs to cluster {found}, but the mirror was created for cluster {}",
+            self.id
+        )
+        .into())
     }
 
     /// Refreshes the metadata of `topics`, or of all topics, and returns those that have errors. Each call starts with
     /// another broker, so that one with stale metadata cannot hide a new leader.
-    pub(crate) async fn refresh(&self, topics: Option<&[&str]>) -> Result<Vec<(String, ErrorCode)>, MirrorError> {
+    pub(crate) async fn refresh(
+        &self,
+        topics: Option<&[&str]>,
+    ) -> Result<Vec<(String, ErrorCode)>, MirrorError> {
         let (brokers, mut result) = (self.brokers(), Err("the cluster lists no brokers".into()));
         for _ in &brokers {
-            let node = brokers.iter().copied().find(|node| *node > self.refreshed_from.get()).unwrap_or(brokers[0]);
+            let node = brokers
+                .iter()
+                .copied()
+                .find(|node| *node > self.refreshed_from.get())
+                .unwrap_or(brokers[0]);
             self.refreshed_from.set(node);
-            result = self.client.refresh_from_broker(node, topics).await.map_err(MirrorError::from);
+            result = self
+                .client
+                .refresh_from_broker(node, topics)
+                .await
+                .map_err(MirrorError::from);
             if result.is_ok() {
                 break;
             }
@@ -164,10 +203,21 @@ impl Cluster {
         &self,
         partitions: impl IntoIterator<Item = &'a PartitionName>,
     ) -> BTreeMap<i32, PartitionsByTopic<'a>> {
-        let (metadata, mut by_leader) = (self.client.metadata(), BTreeMap::<i32, PartitionsByTopic<'a>>::new());
+        let (metadata, mut by_leader) = (
+            self.client.metadata(),
+            BTreeMap::<i32, PartitionsByTopic<'a>>::new(),
+        );
         for (topic, index) in partitions {
-            if let Some(known) = metadata.partition(topic, *index).filter(|known| known.leader >= 0) {
-                by_leader.entry(known.leader).or_default().entry(topic).or_default().push((*index, known.leader_epoch));
+            if let Some(known) = metadata
+                .partition(topic, *index)
+                .filter(|known| known.leader >= 0)
+            {
+                by_leader
+                    .entry(known.leader)
+                    .or_default()
+                    .entry(topic)
+                    .or_default()
+                    .push((*index, known.leader_epoch));
             }
         }
         by_leader
@@ -181,17 +231,29 @@ impl Cluster {
         kind: OffsetKind,
     ) -> BTreeMap<PartitionName, i64> {
         let send = async |(node, topics): (&i32, &PartitionsByTopic<'_>)| {
-            let frame = self.send(*node, &list_offsets_request(topics, kind)).await?;
+            let frame = self
+                .send(*node, &list_offsets_request(topics, kind))
+                .await?;
             Ok::<_, MirrorError>(frame.decode()?.into_owned())
         };
-        let (mut responses, mut offsets) = (join_all(by_leader.iter().map(send)).await.into_iter(), BTreeMap::new());
+        let (mut responses, mut offsets) = (
+            join_all(by_leader.iter().map(send)).await.into_iter(),
+            BTreeMap::new(),
+        );
         by_leader.retain(|node, _| {
             let response = responses.next().expect("each leader has a response");
             for topic in response.iter().flat_map(|response| &response.topics) {
-                let found = topic.partitions.iter().filter(|one| one.error_code == 0 && one.offset >= 0);
-                offsets.extend(found.map(|one| ((topic.name.to_string(), one.partition_index), one.offset)));
+                let found = topic
+                    .partitions
+                    .iter()
+                    .filter(|one| one.error_code == 0 && one.offset >= 0);
+                offsets.extend(
+                    found.map(|one| ((topic.name.to_string(), one.partition_index), one.offset)),
+                );
             }
-            response.inspect_err(|error| tracing::debug!(node, %error, "failed to list offsets")).is_ok()
+            response
+                .inspect_err(|error| tracing::debug!(node, %error, "failed to list offsets"))
+                .is_ok()
         });
         offsets
     }

@@ -20,7 +20,9 @@ use config::MirrorConfig;
 use futures_util::future::join_all;
 use metadata::{MetadataImage, Mirror};
 use mirror_coordinator::{MirrorCoordinator, SourceSample, StoredMirror};
-use protocol::messages::alter_mirror_topics_request::{AlterMirrorTopicsRequest, MirrorTopicChange};
+use protocol::messages::alter_mirror_topics_request::{
+    AlterMirrorTopicsRequest, MirrorTopicChange,
+};
 use protocol::messages::describe_mirrors_response::MirrorProgress;
 use protocol::messages::sync_mirror_replicas_request::SyncMirrorReplicasRequest;
 use protocol::mirror::MirrorState;
@@ -53,9 +55,17 @@ pub(crate) struct PublishedProgress {
 
 impl PublishedProgress {
     pub(crate) fn at(&self, now: i64) -> MirrorProgress<'static> {
-        let mut progress = MirrorProgress { time: now, ..self.progress.clone() };
-        let partitions = progress.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
-        partitions.filter(|_| now > self.valid_until).for_each(|one| one.time_lag_ms += now - self.progress.time);
+        let mut progress = MirrorProgress {
+            time: now,
+            ..self.progress.clone()
+        };
+        let partitions = progress
+            .topics
+            .iter_mut()
+            .flat_map(|topic| &mut topic.partitions);
+        partitions
+            .filter(|_| now > self.valid_until)
+            .for_each(|one| one.time_lag_ms += now - self.progress.time);
         progress
     }
 }
@@ -64,8 +74,9 @@ pub(crate) async fn run(manager: Arc<MirrorManager>, bootstrap: String, options:
     loop {
         let result = coordinate(&manager, &bootstrap, &options).await;
         manager.progress.lock().clear();
-        let backoff =
-            result.inspect_err(|error| tracing::warn!(%error, "the mirror coordinator is unavailable; retrying"));
+        let backoff = result.inspect_err(
+            |error| tracing::warn!(%error, "the mirror coordinator is unavailable; retrying"),
+        );
         tokio::time::sleep(backoff.map_or(RETRY_BACKOFF, |()| TICK)).await;
     }
 }
@@ -76,22 +87,42 @@ async fn coordinate(
     bootstrap: &str,
     options: &ChannelOptions,
 ) -> Result<(), MirrorError> {
-    let Some(state_topic) = StateTopic::open(manager).await?.map(Rc::new) else { return Ok(()) };
+    let Some(state_topic) = StateTopic::open(manager).await?.map(Rc::new) else {
+        return Ok(());
+    };
     let local = Rc::new(Cluster::connect(bootstrap, options.clone(), None).await?);
     let (mut stored, mut tasks) = (state_topic.load().await?, BTreeMap::new());
     while state_topic.is_leader() {
-        let mirrors: BTreeMap<_, _> =
-            manager.replicas.context.image().mirrors().map(|mirror| (mirror.id, mirror)).collect();
-        let deleted: Vec<_> =
-            stored.keys().chain(tasks.keys()).filter(|id| !mirrors.contains_key(*id)).copied().collect();
+        let mirrors: BTreeMap<_, _> = manager
+            .replicas
+            .context
+            .image()
+            .mirrors()
+            .map(|mirror| (mirror.id, mirror))
+            .collect();
+        let deleted: Vec<_> = stored
+            .keys()
+            .chain(tasks.keys())
+            .filter(|id| !mirrors.contains_key(*id))
+            .copied()
+            .collect();
         for id in deleted {
-            drop((stored.remove(&id), tasks.remove(&id), manager.progress.lock().remove(&id)));
+            drop((
+                stored.remove(&id),
+                tasks.remove(&id),
+                manager.progress.lock().remove(&id),
+            ));
             state_topic.write(id, None).await?;
         }
         for (id, mirror) in mirrors {
             if let std::collections::btree_map::Entry::Vacant(entry) = tasks.entry(id) {
-                let task =
-                    MirrorTask::new(manager, &state_topic, &local, mirror, stored.remove(&id).unwrap_or_default())?;
+                let task = MirrorTask::new(
+                    manager,
+                    &state_topic,
+                    &local,
+                    mirror,
+                    stored.remove(&id).unwrap_or_default(),
+                )?;
                 entry.insert(TaskGuard(manager.spawn(task.run())));
             }
         }
@@ -157,7 +188,8 @@ impl MirrorTask {
     async fn run(mut self) {
         // Publish the stored progress first, because the source may take long to time out.
         if !self.mirror.state.is_finished() && self.store().await.is_ok() {
-            self.sync_replicas(&self.manager.replicas.context.image()).await;
+            self.sync_replicas(&self.manager.replicas.context.image())
+                .await;
         }
         self.publish(Duration::ZERO);
         while !self.mirror.state.is_finished() {
@@ -167,7 +199,8 @@ impl MirrorTask {
             }
             let pause = self.pause_after(started_at.elapsed());
             self.publish(pause + started_at.elapsed());
-            let _timed_out = tokio::time::timeout(pause, changed(&self.manager, &self.mirror)).await;
+            let _timed_out =
+                tokio::time::timeout(pause, changed(&self.manager, &self.mirror)).await;
         }
     }
 
@@ -179,20 +212,30 @@ impl MirrorTask {
             _ if self.topics.has_changed => TICK * 2,
             MirrorState::Promoting => interval.min(RETRY_BACKOFF) / 4,
             // A failover loses the transactions since the last cycle.
-            MirrorState::Mirroring if self.core.has_transactions() => (interval / 4).max(cycle.min(LOCAL_TIMEOUT)),
+            MirrorState::Mirroring if self.core.has_transactions() => {
+                (interval / 4).max(cycle.min(LOCAL_TIMEOUT))
+            }
             _ => interval.max(cycle.min(LOCAL_TIMEOUT)),
         }
     }
 
     async fn cycle(&mut self) -> Result<(), MirrorError> {
         let image = self.manager.replicas.context.image();
-        let mirror =
-            image.mirror(&self.mirror.name).filter(|now| now.id == self.mirror.id).ok_or("the mirror was deleted")?;
+        let mirror = image
+            .mirror(&self.mirror.name)
+            .filter(|now| now.id == self.mirror.id)
+            .ok_or("the mirror was deleted")?;
         if mirror.version != self.mirror.version {
-            tracing::info!(mirror = mirror.name, state = mirror.state.name(), "mirror changed");
+            tracing::info!(
+                mirror = mirror.name,
+                state = mirror.state.name(),
+                "mirror changed"
+            );
             self.last_stored = None;
-            self.source.take_if(|_| mirror.settings != self.mirror.settings);
-            (self.config, self.mirror, self.configs_due_at) = (parse_settings(&mirror)?, mirror, Instant::now());
+            self.source
+                .take_if(|_| mirror.settings != self.mirror.settings);
+            (self.config, self.mirror, self.configs_due_at) =
+                (parse_settings(&mirror)?, mirror, Instant::now());
         }
         let state = self.mirror.state;
         self.cycles = self.cycles.wrapping_add(1);
@@ -201,7 +244,9 @@ impl MirrorTask {
         }
         // Directives must depend only on stored progress, and the last cycle may have failed to store it.
         self.store().await?;
-        let topics = image.mirrored_topics(&self.mirror.name).map(|(topic, _)| topic);
+        let topics = image
+            .mirrored_topics(&self.mirror.name)
+            .map(|(topic, _)| topic);
         self.core.set_topics(self.manager.now(), state, topics);
         if state != MirrorState::Stopping {
             let (manager, mirror) = (Arc::clone(&self.manager), self.mirror.clone());
@@ -213,9 +258,17 @@ impl MirrorTask {
             };
             if let Err(error) = &sample {
                 self.source = None;
-                self.messages.problems.insert(0, format!("cannot read the source: {error}"));
+                self.messages
+                    .problems
+                    .insert(0, format!("cannot read the source: {error}"));
             } else {
-                self.core.stored.last_problems = self.messages.problems.iter().take(MAX_MESSAGES).cloned().collect();
+                self.core.stored.last_problems = self
+                    .messages
+                    .problems
+                    .iter()
+                    .take(MAX_MESSAGES)
+                    .cloned()
+                    .collect();
             }
             self.core.on_sample(state, sample.ok());
         }
@@ -225,12 +278,18 @@ impl MirrorTask {
         self.advance_cutover(&image, has_synced_groups).await
     }
 
-    async fn sync_with_source(&mut self, image: &MetadataImage) -> Result<SourceSample, MirrorError> {
+    async fn sync_with_source(
+        &mut self,
+        image: &MetadataImage,
+    ) -> Result<SourceSample, MirrorError> {
         self.topics.has_changed = false;
         let source = match self.source.clone() {
             Some(source) => source,
             None => {
-                let source = self.manager.connect_to_source(&self.config, Some(&self.mirror.source_cluster_id)).await?;
+                let source = self
+                    .manager
+                    .connect_to_source(&self.config, Some(&self.mirror.source_cluster_id))
+                    .await?;
                 source.refresh(None).await?;
                 Rc::clone(self.source.insert(Rc::new(source)))
             }
@@ -238,10 +297,12 @@ impl MirrorTask {
         let mut sample = self.sample(&source).await;
         let are_configs_due = self.mirror.state == MirrorState::Promoting
             || self.mirror.state.is_fetching() && Instant::now() >= self.configs_due_at;
-        self.sync_topics(&source, image, are_configs_due, &mut sample).await?;
+        self.sync_topics(&source, image, are_configs_due, &mut sample)
+            .await?;
         self.messages.problems.extend(self.acl_problem.clone());
         if are_configs_due {
-            self.configs_due_at = Instant::now() + self.config.sync_interval * CONFIG_SYNC_INTERVALS;
+            self.configs_due_at =
+                Instant::now() + self.config.sync_interval * CONFIG_SYNC_INTERVALS;
         }
         Ok(sample)
     }
@@ -250,27 +311,43 @@ impl MirrorTask {
         let mut requests: BTreeMap<i32, SyncMirrorReplicasRequest> = BTreeMap::new();
         let registration = |id, index| image.topics().by_id(id)?.partition(index);
         for directive in self.core.directives(&self.mirror) {
-            let replicas =
-                registration(directive.topic_id, directive.partition_index).into_iter().flat_map(|one| &one.replicas);
+            let replicas = registration(directive.topic_id, directive.partition_index)
+                .into_iter()
+                .flat_map(|one| &one.replicas);
             for node in replicas.filter(|node| image.is_alive(**node)) {
-                let new = || SyncMirrorReplicasRequest { mirror_id: self.mirror.id, ..Default::default() };
-                requests.entry(node.0).or_insert_with(new).replicas.push(directive.clone());
+                let new = || SyncMirrorReplicasRequest {
+                    mirror_id: self.mirror.id,
+                    ..Default::default()
+                };
+                requests
+                    .entry(node.0)
+                    .or_insert_with(new)
+                    .replicas
+                    .push(directive.clone());
             }
         }
         let send = async |(node, request): (&i32, &SyncMirrorReplicasRequest)| {
             if self.local.channel(*node).await.is_err() {
                 self.local.refresh(Some(&[])).await?;
             }
-            let response = self.local.send(*node, request).await?.decode()?.into_owned();
+            let response = self
+                .local
+                .send(*node, request)
+                .await?
+                .decode()?
+                .into_owned();
             check_code("SyncMirrorReplicas", response.error_code).map(|()| response.leaders)
         };
         let mut leaders = Vec::new();
-        for (node, result) in requests.keys().zip(join_all(requests.iter().map(send)).await) {
+        for (node, result) in requests
+            .keys()
+            .zip(join_all(requests.iter().map(send)).await)
+        {
             match result {
                 Ok(reported) => leaders.extend(reported),
-                Err(error) => {
-                    self.messages.notes.push(format!("broker {node} has not reported its partitions: {error}"))
-                }
+                Err(error) => self.messages.notes.push(format!(
+                    "broker {node} has not reported its partitions: {error}"
+                )),
             }
         }
         leaders.retain(|one| {
@@ -289,26 +366,41 @@ impl MirrorTask {
             .is_none_or(|(stored, at)| *stored != current || at.elapsed() >= IDLE_STORE_INTERVAL)
         {
             self.last_stored = None;
-            let written = self.state_topic.write(self.mirror.id, Some(&self.core.stored)).await;
+            let written = self
+                .state_topic
+                .write(self.mirror.id, Some(&self.core.stored))
+                .await;
             written.map_err(|error| format!("cannot store the mirror's progress: {error}"))?;
             self.last_stored = Some((current, Instant::now()));
         }
         Ok(())
     }
 
-    async fn advance_cutover(&mut self, image: &MetadataImage, has_synced_groups: bool) -> Result<(), MirrorError> {
+    async fn advance_cutover(
+        &mut self,
+        image: &MetadataImage,
+        has_synced_groups: bool,
+    ) -> Result<(), MirrorError> {
         self.messages.waiting_for = match self.mirror.state {
-            MirrorState::Promoting => [self.messages.problems.clone(), self.core.promotion_blockers()].concat(),
+            MirrorState::Promoting => [
+                self.messages.problems.clone(),
+                self.core.promotion_blockers(),
+            ]
+            .concat(),
             MirrorState::FailingOver => self.core.failover_blockers(self.mirror.cutover),
             MirrorState::Stopping if has_synced_groups => self.release_topics(image).await?,
             MirrorState::Stopping => self.messages.problems.clone(),
-            MirrorState::Mirroring | MirrorState::Paused | MirrorState::Promoted | MirrorState::FailedOver => {
+            MirrorState::Mirroring
+            | MirrorState::Paused
+            | MirrorState::Promoted
+            | MirrorState::FailedOver => {
                 return Ok(());
             }
         };
         if self.messages.waiting_for.is_empty() {
             self.send_to_controller(Vec::new()).await?;
-            let _timed_out = tokio::time::timeout(LOCAL_TIMEOUT, changed(&self.manager, &self.mirror)).await;
+            let _timed_out =
+                tokio::time::timeout(LOCAL_TIMEOUT, changed(&self.manager, &self.mirror)).await;
         }
         Ok(())
     }
@@ -317,12 +409,19 @@ impl MirrorTask {
     async fn release_topics(&self, image: &MetadataImage) -> Result<Vec<String>, MirrorError> {
         let (mut releases, mut waiting_for) = (Vec::new(), Vec::new());
         for (topic, _) in image.mirrored_topics(&self.mirror.name) {
-            self.core.release(topic).map_or_else(|reason| waiting_for.push(reason), |change| releases.push(change));
+            self.core.release(topic).map_or_else(
+                |reason| waiting_for.push(reason),
+                |change| releases.push(change),
+            );
         }
         let failures = self.change_topics(releases).await?;
         Ok(waiting_for
             .into_iter()
-            .chain(failures.iter().map(|(topic, reason)| format!("topic {topic}: {reason}")))
+            .chain(
+                failures
+                    .iter()
+                    .map(|(topic, reason)| format!("topic {topic}: {reason}")),
+            )
             .collect())
     }
 
@@ -332,10 +431,14 @@ impl MirrorTask {
         changes: Vec<MirrorTopicChange<'static>>,
     ) -> Result<BTreeMap<String, String>, MirrorError> {
         let (mut changes, mut failures) = (changes.into_iter().peekable(), BTreeMap::new());
-        let size = |change: &MirrorTopicChange<'_>| change.partitions.len() + change.partition_count.max(1) as usize;
+        let size = |change: &MirrorTopicChange<'_>| {
+            change.partitions.len() + change.partition_count.max(1) as usize
+        };
         while let Some(first) = changes.next() {
             let (mut total, mut batch) = (size(&first), vec![first]);
-            while let Some(next) = changes.next_if(|next| total + size(next) <= MAX_CHANGED_PARTITIONS) {
+            while let Some(next) =
+                changes.next_if(|next| total + size(next) <= MAX_CHANGED_PARTITIONS)
+            {
                 total += size(&next);
                 batch.push(next);
             }
@@ -358,44 +461,96 @@ impl MirrorTask {
             topics,
             ..AlterMirrorTopicsRequest::default()
         };
-        let response = self.manager.replicas.context.controller.send_request(0, &request, LOCAL_TIMEOUT).await?;
+        let response = self
+            .manager
+            .replicas
+            .context
+            .controller
+            .send_request(0, &request, LOCAL_TIMEOUT)
+            .await?;
         check_code("AlterMirrorTopics", response.error_code)?;
-        Ok(response.failures.into_iter().map(|one| (one.topic.into_owned(), one.reason.into_owned())).collect())
+        Ok(response
+            .failures
+            .into_iter()
+            .map(|one| (one.topic.into_owned(), one.reason.into_owned()))
+            .collect())
     }
 
     /// Publishes the progress, whose next update is expected after `period`.
     fn publish(&mut self, period: Duration) {
         let (image, now) = (self.manager.replicas.context.image(), self.manager.now());
-        let read_only = image.mirrored_topics(&self.mirror.name).map(|(topic, _)| &**topic.name()).collect();
+        let read_only = image
+            .mirrored_topics(&self.mirror.name)
+            .map(|(topic, _)| &**topic.name())
+            .collect();
         let mut progress = self.core.progress(now, &self.mirror, &read_only);
         progress.has_synced_topics = self.source.is_some() && !self.topics.has_changed;
-        let Messages { mut problems, notes, waiting_for } = std::mem::take(&mut self.messages);
+        let Messages {
+            mut problems,
+            notes,
+            waiting_for,
+        } = std::mem::take(&mut self.messages);
         if self.source.is_none() || self.mirror.state.is_finished() {
-            let earlier: Vec<_> =
-                self.core.stored.last_problems.iter().filter(|one| !problems.contains(one)).cloned().collect();
+            let earlier: Vec<_> = self
+                .core
+                .stored
+                .last_problems
+                .iter()
+                .filter(|one| !problems.contains(one))
+                .cloned()
+                .collect();
             problems.extend(earlier);
         }
-        progress.notes = limit(progress.notes.into_iter().map(Cow::into_owned).chain(notes).collect());
+        progress.notes = limit(
+            progress
+                .notes
+                .into_iter()
+                .map(Cow::into_owned)
+                .chain(notes)
+                .collect(),
+        );
         (progress.problems, progress.waiting_for) = (limit(problems), limit(waiting_for));
-        for problem in progress.problems.iter().filter(|problem| !self.logged_problems.contains(problem)) {
+        for problem in progress
+            .problems
+            .iter()
+            .filter(|problem| !self.logged_problems.contains(problem))
+        {
             tracing::warn!(mirror = self.mirror.name, %problem, "mirroring is incomplete");
         }
         self.logged_problems.clone_from(&progress.problems);
         let overdue_at = now + (period * 2 + RETRY_BACKOFF).as_millis() as i64;
-        let valid_until = if self.mirror.state.is_finished() { i64::MAX } else { overdue_at };
-        self.manager.progress.lock().insert(self.mirror.id, Arc::new(PublishedProgress { progress, valid_until }));
+        let valid_until = if self.mirror.state.is_finished() {
+            i64::MAX
+        } else {
+            overdue_at
+        };
+        self.manager.progress.lock().insert(
+            self.mirror.id,
+            Arc::new(PublishedProgress {
+                progress,
+                valid_until,
+            }),
+        );
     }
 }
 
 fn parse_settings(mirror: &Mirror) -> Result<MirrorConfig, MirrorError> {
-    MirrorConfig::parse(&mirror.settings).map_err(|error| format!("mirror {}: {error}", mirror.name).into())
+    MirrorConfig::parse(&mirror.settings)
+        .map_err(|error| format!("mirror {}: {error}", mirror.name).into())
 }
 
 /// Waits until the definition of a mirror changes.
 async fn changed(manager: &MirrorManager, mirror: &Mirror) {
     loop {
         tokio::time::sleep(TICK).await;
-        if manager.replicas.context.image().mirror(&mirror.name).as_ref() != Some(mirror) {
+        if manager
+            .replicas
+            .context
+            .image()
+            .mirror(&mirror.name)
+            .as_ref()
+            != Some(mirror)
+        {
             return;
         }
     }
@@ -409,6 +564,12 @@ fn limit(mut messages: Vec<String>) -> Vec<Cow<'static, str>> {
     }
     messages
         .iter()
-        .map(|message| message.chars().filter(|c| !c.is_control()).take(MAX_MESSAGE_CHARS).collect())
+        .map(|message| {
+            message
+                .chars()
+                .filter(|c| !c.is_control())
+                .take(MAX_MESSAGE_CHARS)
+                .collect()
+        })
         .collect()
 }

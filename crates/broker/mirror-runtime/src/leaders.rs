@@ -27,7 +27,10 @@ use types::{Offset, Uuid};
 /// The number of partitions in one request to raise leader epochs, whose records must fit in one metadata batch.
 const MAX_RAISED_PARTITIONS: usize = 5_000;
 
-pub(crate) type SyncRequest = (SyncMirrorReplicasRequest, oneshot::Sender<Vec<MirrorLeaderStatus<'static>>>);
+pub(crate) type SyncRequest = (
+    SyncMirrorReplicasRequest,
+    oneshot::Sender<Vec<MirrorLeaderStatus<'static>>>,
+);
 
 /// One mirror's partitions on this node.
 struct LocalMirror {
@@ -41,15 +44,21 @@ pub(crate) async fn run(manager: Arc<MirrorManager>, mut requests: mpsc::Receive
     let mut mirrors: BTreeMap<Uuid, LocalMirror> = BTreeMap::new();
     let mut applied = None;
     loop {
-        let request = tokio::time::timeout(TICK, requests.recv()).await.ok().flatten();
+        let request = tokio::time::timeout(TICK, requests.recv())
+            .await
+            .ok()
+            .flatten();
         let image = manager.replicas.context.image();
         // A request is also the occasion to pick up logs that were opened after the last metadata change.
         if manager.replicas.context.is_ready()
-            && (applied.replace(image.provenance()) != Some(image.provenance()) || request.is_some())
+            && (applied.replace(image.provenance()) != Some(image.provenance())
+                || request.is_some())
         {
             let mut before = std::mem::take(&mut mirrors);
             for definition in image.mirrors().filter(|mirror| !mirror.state.is_finished()) {
-                let mut mirror = before.remove(&definition.id).unwrap_or_else(|| LocalMirror::new(definition.clone()));
+                let mut mirror = before
+                    .remove(&definition.id)
+                    .unwrap_or_else(|| LocalMirror::new(definition.clone()));
                 mirror.apply(&manager, &image, definition);
                 mirrors.insert(mirror.definition.id, mirror);
             }
@@ -60,13 +69,20 @@ pub(crate) async fn run(manager: Arc<MirrorManager>, mut requests: mpsc::Receive
             // The coordinator may have stopped waiting.
             drop(response.send(mirror.sync(&manager, &request).await));
         }
-        mirrors.values_mut().for_each(|mirror| mirror.request_epochs(&manager));
+        mirrors
+            .values_mut()
+            .for_each(|mirror| mirror.request_epochs(&manager));
     }
 }
 
 impl LocalMirror {
     fn new(definition: Mirror) -> Self {
-        Self { definition, leaders: Leaders::default(), routing: None, epoch_request: None }
+        Self {
+            definition,
+            leaders: Leaders::default(),
+            routing: None,
+            epoch_request: None,
+        }
     }
 
     fn apply(&mut self, manager: &Arc<MirrorManager>, image: &MetadataImage, definition: Mirror) {
@@ -77,19 +93,37 @@ impl LocalMirror {
         }
         let (mut before, node) = (self.leaders.take(), manager.replicas.context.node_id);
         for (topic, link) in image.mirrored_topics(&definition.name) {
-            for (index, registration) in topic.partitions_from(0).filter(|(_, one)| one.leader == node) {
+            for (index, registration) in topic
+                .partitions_from(0)
+                .filter(|(_, one)| one.leader == node)
+            {
                 let (key, epoch) = ((topic.id(), index), registration.leader_epoch);
-                let Some(partition) = manager.replicas.partitions.get(key.0, index) else { continue };
+                let Some(partition) = manager.replicas.partitions.get(key.0, index) else {
+                    continue;
+                };
                 let leader = match before.remove(&key) {
-                    Some(known) if known.epoch == epoch && Arc::ptr_eq(&known.partition, &partition) => known,
-                    previous => Rc::new(MirrorLeader::new(partition, epoch, link.clone(), previous.as_deref())),
+                    Some(known)
+                        if known.epoch == epoch && Arc::ptr_eq(&known.partition, &partition) =>
+                    {
+                        known
+                    }
+                    previous => Rc::new(MirrorLeader::new(
+                        partition,
+                        epoch,
+                        link.clone(),
+                        previous.as_deref(),
+                    )),
                 };
                 self.leaders.borrow_mut().insert(key, leader);
             }
         }
         before.values().for_each(|leader| leader.unassign());
         if definition.state.is_fetching() && self.routing.is_none() {
-            let task = routing::run(Arc::clone(manager), definition.clone(), Rc::clone(&self.leaders));
+            let task = routing::run(
+                Arc::clone(manager),
+                definition.clone(),
+                Rc::clone(&self.leaders),
+            );
             self.routing = Some(TaskGuard(manager.spawn(task)));
         }
         self.definition = definition;
@@ -97,7 +131,10 @@ impl LocalMirror {
 
     fn stop_fetching(&mut self) {
         self.routing = None;
-        self.leaders.borrow().values().for_each(|leader| leader.unassign());
+        self.leaders
+            .borrow()
+            .values()
+            .for_each(|leader| leader.unassign());
     }
 
     async fn sync(
@@ -109,31 +146,61 @@ impl LocalMirror {
         for directive in &request.replicas {
             let key = (directive.topic_id, directive.partition_index);
             // In a cutover, the offset is above records that may be aborted, so compaction keeps its earlier limit.
-            if let Some(partition) =
-                manager.replicas.partitions.get(key.0, key.1).filter(|_| directive.cutover.is_none())
+            if let Some(partition) = manager
+                .replicas
+                .partitions
+                .get(key.0, key.1)
+                .filter(|_| directive.cutover.is_none())
             {
-                partition.set_rollback_offset(Offset(directive.rollback_offset), directive.has_transactions);
+                partition.set_rollback_offset(
+                    Offset(directive.rollback_offset),
+                    directive.has_transactions,
+                );
             }
-            led.extend(self.leaders.borrow().get(&key).map(|leader| (Rc::clone(leader), directive)));
+            led.extend(
+                self.leaders
+                    .borrow()
+                    .get(&key)
+                    .map(|leader| (Rc::clone(leader), directive)),
+            );
         }
         if self.definition.state == MirrorState::Stopping {
             cutover::advance(manager, &led).await;
         }
-        led.iter().filter_map(|(leader, directive)| leader.sync(self.definition.state, directive)).collect()
+        led.iter()
+            .filter_map(|(leader, directive)| leader.sync(self.definition.state, directive))
+            .collect()
     }
 
     /// Asks the controller for the new leader epochs that partitions are waiting for.
     fn request_epochs(&mut self, manager: &MirrorManager) {
-        if self.epoch_request.as_ref().is_some_and(|request| !request.0.is_finished()) {
+        if self
+            .epoch_request
+            .as_ref()
+            .is_some_and(|request| !request.0.is_finished())
+        {
             return;
         }
-        let (leaders, mut topics) = (self.leaders.borrow(), BTreeMap::<Uuid, MirrorTopicChange<'static>>::new());
-        let waiting = leaders.iter().filter_map(|(key, leader)| Some((*key, leader, leader.awaited_epoch()?)));
-        for ((topic_id, partition_index), leader, source_epoch) in waiting.take(MAX_RAISED_PARTITIONS) {
-            let (name, action) =
-                (leader.partition.tp.topic.to_string().into(), MirrorTopicAction::RaiseEpochs.name().into());
-            let topic =
-                topics.entry(topic_id).or_insert(MirrorTopicChange { name, action, topic_id, ..Default::default() });
+        let (leaders, mut topics) = (
+            self.leaders.borrow(),
+            BTreeMap::<Uuid, MirrorTopicChange<'static>>::new(),
+        );
+        let waiting = leaders
+            .iter()
+            .filter_map(|(key, leader)| Some((*key, leader, leader.awaited_epoch()?)));
+        for ((topic_id, partition_index), leader, source_epoch) in
+            waiting.take(MAX_RAISED_PARTITIONS)
+        {
+            let (name, action) = (
+                leader.partition.tp.topic.to_string().into(),
+                MirrorTopicAction::RaiseEpochs.name().into(),
+            );
+            let topic = topics.entry(topic_id).or_insert(MirrorTopicChange {
+                name,
+                action,
+                topic_id,
+                ..Default::default()
+            });
             topic.source_leader_epoch = topic.source_leader_epoch.max(source_epoch.0);
             topic.partitions.push(MirrorPartitionEpoch {
                 partition_index,

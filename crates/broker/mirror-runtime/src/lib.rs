@@ -49,10 +49,19 @@ pub struct MirrorManager {
 
 impl MirrorManager {
     /// Creates the state of a node whose tasks have not started.
-    pub fn new(replicas: Arc<ReplicaManager>, transport: Option<Arc<dyn PeerTransport>>) -> Arc<Self> {
+    pub fn new(
+        replicas: Arc<ReplicaManager>,
+        transport: Option<Arc<dyn PeerTransport>>,
+    ) -> Arc<Self> {
         let (sync_requests, receiver) = mpsc::channel(MAX_QUEUED_SYNC_REQUESTS);
         let sync_receiver = Mutex::new(Some(receiver));
-        Arc::new(Self { replicas, transport, sync_requests, sync_receiver, progress: Mutex::default() })
+        Arc::new(Self {
+            replicas,
+            transport,
+            sync_requests,
+            sync_receiver,
+            progress: Mutex::default(),
+        })
     }
 
     /// Returns whether the node is a broker of a cluster that has a mirror, and so needs the two tasks.
@@ -67,13 +76,21 @@ impl MirrorManager {
     ///
     /// Panics if it is called twice.
     pub async fn run_leaders(self: Arc<Self>) {
-        let requests = self.sync_receiver.lock().take().expect("the task is started once");
+        let requests = self
+            .sync_receiver
+            .lock()
+            .take()
+            .expect("the task is started once");
         leaders::run(self, requests).await;
     }
 
     /// Coordinates all mirrors whenever this node is their coordinator, until the future is dropped. Needs a
     /// `LocalSet`. `bootstrap` and `security` connect to the inter-broker listener of this cluster.
-    pub async fn run_coordinator(self: Arc<Self>, bootstrap: String, security: Option<Arc<ClientSecurity>>) {
+    pub async fn run_coordinator(
+        self: Arc<Self>,
+        bootstrap: String,
+        security: Option<Arc<ClientSecurity>>,
+    ) {
         let options = self.channel_options(security, LOCAL_TIMEOUT);
         coordinator::run(self, bootstrap, options).await;
     }
@@ -85,12 +102,17 @@ impl MirrorManager {
     /// Returns INVALID_CONFIG if a secret cannot be resolved, or the source is unreachable or rejects the credentials.
     pub async fn check_source(&self, config: &MirrorConfig) -> Result<String, ApiError> {
         let source = self.connect_to_source(config, None).await;
-        source.map(|source| source.id()).map_err(|error| ApiError::new(ErrorCode::InvalidConfig, error.to_string()))
+        source
+            .map(|source| source.id())
+            .map_err(|error| ApiError::new(ErrorCode::InvalidConfig, error.to_string()))
     }
 
     /// Returns the mirror coordinator, or [`NodeId::NONE`].
     pub fn coordinator_id(&self) -> NodeId {
-        self.replicas.context.partition_leader(Uuid::ZERO, MIRROR_STATE_TOPIC, 0).map_or(NodeId::NONE, |(node, _)| node)
+        self.replicas
+            .context
+            .partition_leader(Uuid::ZERO, MIRROR_STATE_TOPIC, 0)
+            .map_or(NodeId::NONE, |(node, _)| node)
     }
 
     /// Describes a mirror without its secrets. Only the coordinator includes the progress.
@@ -120,38 +142,75 @@ impl MirrorManager {
         &self,
         request: SyncMirrorReplicasRequest,
     ) -> Result<SyncMirrorReplicasResponse<'static>, ApiError> {
-        let unavailable = || ApiError::new(ErrorCode::BrokerNotAvailable, "the mirror fetchers are not ready");
+        let unavailable = || {
+            ApiError::new(
+                ErrorCode::BrokerNotAvailable,
+                "the mirror fetchers are not ready",
+            )
+        };
         let (sender, response) = oneshot::channel();
-        if self.sync_receiver.lock().is_some() || self.sync_requests.try_send((request, sender)).is_err() {
+        if self.sync_receiver.lock().is_some()
+            || self.sync_requests.try_send((request, sender)).is_err()
+        {
             return Err(unavailable());
         }
-        Ok(SyncMirrorReplicasResponse { leaders: response.await.map_err(|_| unavailable())?, ..Default::default() })
+        Ok(SyncMirrorReplicasResponse {
+            leaders: response.await.map_err(|_| unavailable())?,
+            ..Default::default()
+        })
     }
 
     /// Connects to a source. Secrets are resolved again for each attempt, so rotating one needs no restart.
-    async fn connect_to_source(&self, config: &MirrorConfig, cluster_id: Option<&str>) -> Result<Cluster, MirrorError> {
-        Cluster::connect(&config.bootstrap_servers, self.source_options(config)?, cluster_id).await
+    async fn connect_to_source(
+        &self,
+        config: &MirrorConfig,
+        cluster_id: Option<&str>,
+    ) -> Result<Cluster, MirrorError> {
+        Cluster::connect(
+            &config.bootstrap_servers,
+            self.source_options(config)?,
+            cluster_id,
+        )
+        .await
     }
 
     fn source_options(&self, config: &MirrorConfig) -> Result<ChannelOptions, MirrorError> {
         let mut properties = self.replicas.context.config.config_providers.clone();
-        config.security.iter().for_each(|(name, value)| properties.set(name, value));
-        let on_broker = |reason: String| format!("broker {}: {reason}", self.replicas.context.node_id);
+        config
+            .security
+            .iter()
+            .for_each(|(name, value)| properties.set(name, value));
+        let on_broker =
+            |reason: String| format!("broker {}: {reason}", self.replicas.context.node_id);
         // Reading a pipe or a device would block the thread.
         let is_store = |path: &str| {
-            std::fs::metadata(path.trim()).is_ok_and(|file| file.is_file() && file.len() <= MAX_STORE_BYTES)
+            std::fs::metadata(path.trim())
+                .is_ok_and(|file| file.is_file() && file.len() <= MAX_STORE_BYTES)
         };
-        if let Some((name, path)) =
-            config.security.iter().find(|(name, path)| name.ends_with(".location") && !is_store(path))
+        if let Some((name, path)) = config
+            .security
+            .iter()
+            .find(|(name, path)| name.ends_with(".location") && !is_store(path))
         {
-            return Err(on_broker(format!("{name} is {path}, which is not an existing file of at most 16 MiB")).into());
+            return Err(on_broker(format!(
+                "{name} is {path}, which is not an existing file of at most 16 MiB"
+            ))
+            .into());
         }
-        let resolved = network::resolve_placeholders(&properties).map_err(|error| on_broker(error.to_string()))?;
+        let resolved = network::resolve_placeholders(&properties)
+            .map_err(|error| on_broker(error.to_string()))?;
         let security = ClientSecurity::read(&|name| resolved.get(name).map(str::to_owned));
-        Ok(self.channel_options(security.map_err(|error| on_broker(error.to_string()))?, config.request_timeout))
+        Ok(self.channel_options(
+            security.map_err(|error| on_broker(error.to_string()))?,
+            config.request_timeout,
+        ))
     }
 
-    fn channel_options(&self, security: Option<Arc<ClientSecurity>>, timeout: Duration) -> ChannelOptions {
+    fn channel_options(
+        &self,
+        security: Option<Arc<ClientSecurity>>,
+        timeout: Duration,
+    ) -> ChannelOptions {
         ChannelOptions {
             client_id: format!("thalweg-mirror-{}", self.replicas.context.node_id),
             connect_timeout: timeout,

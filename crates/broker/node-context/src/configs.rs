@@ -2,7 +2,8 @@
 
 use crate::NodeContext;
 use config::{
-    ConfigEntry, ConfigOverrides, NodeConfig, describe_broker, describe_client_metrics, describe_group, describe_topic,
+    ConfigEntry, ConfigOverrides, NodeConfig, describe_broker, describe_client_metrics,
+    describe_group, describe_topic,
 };
 use metadata::MetadataImage;
 use quota::RateWindow;
@@ -17,29 +18,51 @@ const CLIENT_METRICS: i8 = 16;
 /// default.
 pub fn broker_config(config: &NodeConfig, image: &MetadataImage, name: &str) -> Option<String> {
     let set = |resource_name: &str| {
-        image.configs(BROKER_CONFIGS, resource_name).find(|(key, _)| *key == name).map(|(_, value)| {
-            config::broker_row(name).map_or_else(|| value.trim().to_owned(), |row| row.normalize_value(value))
-        })
+        image
+            .configs(BROKER_CONFIGS, resource_name)
+            .find(|(key, _)| *key == name)
+            .map(|(_, value)| {
+                config::broker_row(name)
+                    .map_or_else(|| value.trim().to_owned(), |row| row.normalize_value(value))
+            })
     };
-    set(&config.node_id.to_string()).or_else(|| set("")).or_else(|| config.value(name).map(str::to_owned))
+    set(&config.node_id.to_string())
+        .or_else(|| set(""))
+        .or_else(|| config.value(name).map(str::to_owned))
 }
 
 /// Returns the quota measurement window from the configs whose names start with `prefix`.
 pub fn quota_window(config: &NodeConfig, prefix: &str) -> RateWindow {
     let number = |name: &str| config.get_i64(&format!("{prefix}quota.window.{name}"));
     let seconds = u32::try_from(number("size.seconds")).unwrap_or(1);
-    RateWindow { num_samples: u32::try_from(number("num")).unwrap_or(1), sample_ms: seconds.saturating_mul(1_000) }
+    RateWindow {
+        num_samples: u32::try_from(number("num")).unwrap_or(1),
+        sample_ms: seconds.saturating_mul(1_000),
+    }
 }
 
 impl NodeContext {
     fn resource_configs(image: &MetadataImage, kind: i8, name: &str) -> BTreeMap<String, String> {
-        image.configs(kind, name).map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+        image
+            .configs(kind, name)
+            .map(|(key, value)| (key.to_owned(), value.to_owned()))
+            .collect()
     }
 
-    fn with_config_overrides<R>(&self, image: &MetadataImage, describe: impl FnOnce(ConfigOverrides<'_>) -> R) -> R {
-        let (broker, default_broker) =
-            (Self::resource_configs(image, 4, &self.node_id.to_string()), Self::resource_configs(image, 4, ""));
-        describe(ConfigOverrides { broker: &broker, default_broker: &default_broker, file: &self.config.set })
+    fn with_config_overrides<R>(
+        &self,
+        image: &MetadataImage,
+        describe: impl FnOnce(ConfigOverrides<'_>) -> R,
+    ) -> R {
+        let (broker, default_broker) = (
+            Self::resource_configs(image, 4, &self.node_id.to_string()),
+            Self::resource_configs(image, 4, ""),
+        );
+        describe(ConfigOverrides {
+            broker: &broker,
+            default_broker: &default_broker,
+            file: &self.config.set,
+        })
     }
 
     /// Returns all configs of a topic.
@@ -68,7 +91,14 @@ impl NodeContext {
     pub fn default_broker_config_entries(&self, image: &MetadataImage) -> Vec<ConfigEntry> {
         let none = BTreeMap::new();
         let all = Self::resource_configs(image, 4, "");
-        let entries = describe_broker(ConfigOverrides { broker: &none, default_broker: &all, file: &none });
-        entries.into_iter().filter(|entry| all.contains_key(&*entry.name)).collect()
+        let entries = describe_broker(ConfigOverrides {
+            broker: &none,
+            default_broker: &all,
+            file: &none,
+        });
+        entries
+            .into_iter()
+            .filter(|entry| all.contains_key(&*entry.name))
+            .collect()
     }
 }

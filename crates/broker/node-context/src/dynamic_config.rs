@@ -105,8 +105,15 @@ impl<'a> DynamicConfig<'a> {
 
     /// Returns `replica.alter.log.dirs.io.max.bytes.per.second`, which is at least 1, or `u64::MAX` if it is not set.
     pub fn log_dir_move_bytes_per_second(self) -> u64 {
-        let limit = broker_config(self.config, self.image, "replica.alter.log.dirs.io.max.bytes.per.second");
-        limit.and_then(|limit| limit.parse().ok()).unwrap_or(u64::MAX).max(1)
+        let limit = broker_config(
+            self.config,
+            self.image,
+            "replica.alter.log.dirs.io.max.bytes.per.second",
+        );
+        limit
+            .and_then(|limit| limit.parse().ok())
+            .unwrap_or(u64::MAX)
+            .max(1)
     }
 
     /// Returns `producer.id.expiration.ms`.
@@ -116,7 +123,8 @@ impl<'a> DynamicConfig<'a> {
 
     /// Returns `num.recovery.threads.per.data.dir`, which is at least 1.
     pub fn recovery_threads_per_dir(self) -> usize {
-        self.get::<usize>("num.recovery.threads.per.data.dir").max(1)
+        self.get::<usize>("num.recovery.threads.per.data.dir")
+            .max(1)
     }
 
     /// Returns `remote.log.manager.copy.max.bytes.per.second`.
@@ -126,7 +134,8 @@ impl<'a> DynamicConfig<'a> {
 
     /// Returns `remote.log.manager.copier.thread.pool.size`, which is at least 1.
     pub fn remote_copier_threads(self) -> usize {
-        self.get::<usize>("remote.log.manager.copier.thread.pool.size").max(1)
+        self.get::<usize>("remote.log.manager.copier.thread.pool.size")
+            .max(1)
     }
 
     /// Returns `remote.log.reader.threads`, which is at least 1.
@@ -162,8 +171,11 @@ impl<'a> DynamicConfig<'a> {
     /// Returns a config's effective value. Values are validated when they are set, so only another Kafka version can
     /// have written one that does not parse. The default is used in its place.
     fn get<T: FromStr>(self, name: &str) -> T {
-        let effective = broker_config(self.config, self.image, name).and_then(|value| value.parse().ok());
+        let effective =
+            broker_config(self.config, self.image, name).and_then(|value| value.parse().ok());
         let default = || config::node_row(name)?.default?.parse().ok();
-        effective.or_else(default).unwrap_or_else(|| panic!("{name} should have a default of the requested type"))
+        effective
+            .or_else(default)
+            .unwrap_or_else(|| panic!("{name} should have a default of the requested type"))
     }
 }

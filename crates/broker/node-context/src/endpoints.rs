@@ -28,12 +28,22 @@ impl NodeContext {
     pub fn broker_address(&self, node: NodeId) -> Option<PeerAddress> {
         let image = self.quorum.borrow_image();
         let (host, port) = image.broker(node)?.endpoint(&self.inter_broker_listener)?;
-        Some(PeerAddress { host: host.to_owned(), port })
+        Some(PeerAddress {
+            host: host.to_owned(),
+            port,
+        })
     }
 
     /// Returns the endpoints of the brokers that have a listener with this name.
-    pub fn endpoints(&self, image: &MetadataImage, listener: &str, fenced_too: bool) -> Vec<NodeEndpoint> {
-        let brokers = image.brokers().filter(|broker| fenced_too || !broker.is_fenced());
+    pub fn endpoints(
+        &self,
+        image: &MetadataImage,
+        listener: &str,
+        fenced_too: bool,
+    ) -> Vec<NodeEndpoint> {
+        let brokers = image
+            .brokers()
+            .filter(|broker| fenced_too || !broker.is_fenced());
         brokers
             .filter_map(|broker| {
                 let (host, port) = broker.endpoint(listener)?;
@@ -51,10 +61,21 @@ impl NodeContext {
 
     /// Returns the leader and leader epoch of a partition from the metadata. The topic is looked up by `id`, or by
     /// `name` if `id` is zero.
-    pub fn partition_leader(&self, id: Uuid, name: &str, index: i32) -> Option<(NodeId, LeaderEpoch)> {
+    pub fn partition_leader(
+        &self,
+        id: Uuid,
+        name: &str,
+        index: i32,
+    ) -> Option<(NodeId, LeaderEpoch)> {
         let image = self.quorum.borrow_image();
-        let topic = if id == Uuid::ZERO { image.topics().by_name(name) } else { image.topics().by_id(id) };
-        topic?.partition(index).map(|partition| (partition.leader, partition.leader_epoch))
+        let topic = if id == Uuid::ZERO {
+            image.topics().by_name(name)
+        } else {
+            image.topics().by_id(id)
+        };
+        topic?
+            .partition(index)
+            .map(|partition| (partition.leader, partition.leader_epoch))
     }
 
     /// Returns these brokers' endpoints on a listener, for responses that name other leaders (KIP-951).
@@ -63,19 +84,34 @@ impl NodeContext {
             return Vec::new();
         }
         let all = self.endpoints(&self.quorum.borrow_image(), listener, false);
-        all.into_iter().filter(|endpoint| leaders.contains(&endpoint.node.0)).collect()
+        all.into_iter()
+            .filter(|endpoint| leaders.contains(&endpoint.node.0))
+            .collect()
     }
 
     /// Returns the endpoints of all known controllers. These are the registered controllers plus the quorum voters.
     pub fn controller_endpoints(&self) -> Vec<NodeEndpoint> {
-        let named = self.config.value("controller.listener.names").unwrap_or_default();
+        let named = self
+            .config
+            .value("controller.listener.names")
+            .unwrap_or_default();
         let Some(listener) = config::list_items(named).next().map(str::to_uppercase) else {
             // No controller listener is configured, as on a single node that uses only one port.
             return self.controllers.clone();
         };
         let endpoint = |node: NodeId, host: String, port: u16| {
             let (listener, port) = (listener.clone(), i32::from(port));
-            (node, NodeEndpoint { node, listener, host, port, rack: None, fenced: false })
+            (
+                node,
+                NodeEndpoint {
+                    node,
+                    listener,
+                    host,
+                    port,
+                    rack: None,
+                    fenced: false,
+                },
+            )
         };
         let voters = self.quorum.status().voters.into_iter().filter_map(|voter| {
             let PeerAddress { host, port } = voter.address?;
@@ -83,11 +119,22 @@ impl NodeContext {
         });
         let mut all: BTreeMap<NodeId, NodeEndpoint> = voters.collect();
         all.extend(self.image().controllers().filter_map(|controller| {
-            let endpoint_named = controller.end_points.iter().find(|endpoint| *endpoint.name == *listener);
+            let endpoint_named = controller
+                .end_points
+                .iter()
+                .find(|endpoint| *endpoint.name == *listener);
             let found = endpoint_named.or(controller.end_points.first())?;
-            Some(endpoint(NodeId(controller.controller_id), found.host.to_string(), found.port))
+            Some(endpoint(
+                NodeId(controller.controller_id),
+                found.host.to_string(),
+                found.port,
+            ))
         }));
-        all.extend(self.controllers.first().map(|local| (local.node, local.clone())));
+        all.extend(
+            self.controllers
+                .first()
+                .map(|local| (local.node, local.clone())),
+        );
         all.into_values().collect()
     }
 
@@ -97,7 +144,10 @@ impl NodeContext {
         if image.is_alive(self.node_id) {
             return self.node_id;
         }
-        image.brokers().find(|broker| !broker.is_fenced()).map_or(NodeId::NONE, metadata::BrokerRegistration::node)
+        image
+            .brokers()
+            .find(|broker| !broker.is_fenced())
+            .map_or(NodeId::NONE, metadata::BrokerRegistration::node)
     }
 
     /// Returns the leader of the metadata quorum.

@@ -26,12 +26,18 @@ pub struct HaltOnPanic<'h> {
 impl HaltReason {
     /// Halts the node. If this is called more than once, only the first reason is kept.
     pub fn set(&self, reason: String) {
-        self.0.get_or_init(|| Halt { reason, is_replaced: false });
+        self.0.get_or_init(|| Halt {
+            reason,
+            is_replaced: false,
+        });
     }
 
     /// Halts the node because another process has taken over its broker ID.
     pub fn set_replaced(&self, reason: String) {
-        self.0.get_or_init(|| Halt { reason, is_replaced: true });
+        self.0.get_or_init(|| Halt {
+            reason,
+            is_replaced: true,
+        });
     }
 
     /// Returns whether the node was halted by [`HaltReason::set_replaced`].
@@ -46,7 +52,10 @@ impl HaltReason {
 
     /// Returns a guard for a critical thread or task. `component` names it in the halt reason.
     pub fn panic_guard<'h>(&'h self, component: &'h str) -> HaltOnPanic<'h> {
-        HaltOnPanic { halt: self, component }
+        HaltOnPanic {
+            halt: self,
+            component,
+        }
     }
 }
 
@@ -76,7 +85,10 @@ mod tests {
                 tokio::task::yield_now().await;
                 assert!(succeeds, "simulated invariant violation");
             });
-            assert_eq!((task.await.is_ok(), halt.reason().is_none()), (succeeds, succeeds));
+            assert_eq!(
+                (task.await.is_ok(), halt.reason().is_none()),
+                (succeeds, succeeds)
+            );
         }
     }
 }

@@ -100,7 +100,8 @@ impl NodeContext {
     pub fn topic_id_and_index(&self, tp: &TopicPartition) -> Result<(Uuid, i32), ApiError> {
         let image = self.quorum.borrow_image();
         let topic = image.topics().by_name(&tp.topic);
-        let deleted_error = || ApiError::new(ErrorCode::UnknownTopicOrPartition, "the topic was deleted");
+        let deleted_error =
+            || ApiError::new(ErrorCode::UnknownTopicOrPartition, "the topic was deleted");
         Ok((topic.ok_or_else(deleted_error)?.id(), tp.partition.0))
     }
 

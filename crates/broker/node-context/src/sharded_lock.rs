@@ -21,7 +21,9 @@ impl<T> ShardedRwLock<T> {
 
     /// Locks the value for reading.
     pub fn read(&self) -> MappedRwLockReadGuard<'_, T> {
-        RwLockReadGuard::map(self.0.local().read(), |shard| shard.as_deref().expect("a writer restores every shard"))
+        RwLockReadGuard::map(self.0.local().read(), |shard| {
+            shard.as_deref().expect("a writer restores every shard")
+        })
     }
 
     /// Locks the value for writing.
@@ -38,13 +40,18 @@ impl<T> Deref for ShardedWriteGuard<'_, T> {
     type Target = T;
 
     fn deref(&self) -> &T {
-        self.0[0].as_deref().expect("the first shard keeps the value")
+        self.0[0]
+            .as_deref()
+            .expect("the first shard keeps the value")
     }
 }
 
 impl<T> DerefMut for ShardedWriteGuard<'_, T> {
     fn deref_mut(&mut self) -> &mut T {
-        self.0[0].as_mut().and_then(Arc::get_mut).expect("only the first shard refers to the value")
+        self.0[0]
+            .as_mut()
+            .and_then(Arc::get_mut)
+            .expect("only the first shard refers to the value")
     }
 }
 
@@ -69,8 +76,18 @@ mod tests {
             guard.push(next);
             assert!(lock.0.all().all(|shard| shard.try_read().is_none()));
         }
-        assert!(lock.0.all().all(|shard| shard.read().as_deref() == Some(&vec![1, 2, 3])));
+        assert!(
+            lock.0
+                .all()
+                .all(|shard| shard.read().as_deref() == Some(&vec![1, 2, 3]))
+        );
         let reading = lock.read();
-        assert_eq!((reading.len(), lock.0.all().filter(|shard| shard.is_locked()).count()), (3, 1));
+        assert_eq!(
+            (
+                reading.len(),
+                lock.0.all().filter(|shard| shard.is_locked()).count()
+            ),
+            (3, 1)
+        );
     }
 }

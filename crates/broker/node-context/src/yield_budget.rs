@@ -17,7 +17,10 @@ pub struct YieldBudget {
 impl YieldBudget {
     /// Starts a time slice.
     pub fn new(clock: &Arc<dyn Clock>) -> YieldBudget {
-        YieldBudget { clock: Arc::clone(clock), slice_end: clock.monotonic().plus_millis(TIME_SLICE_MS) }
+        YieldBudget {
+            clock: Arc::clone(clock),
+            slice_end: clock.monotonic().plus_millis(TIME_SLICE_MS),
+        }
     }
 
     /// Yields to other tasks if the time slice is used up. Call this after each unit of work.

@@ -28,15 +28,29 @@ impl PendingDirAssignments {
     }
 
     /// Builds the requests for all pending assignments.
-    pub fn build_requests(&self, node: NodeId, broker_epoch: i64) -> Vec<AssignReplicasToDirsRequest> {
-        let mut all: Vec<ReplicaDirAssignment> = self.0.lock().iter().map(|(key, dir)| (*dir, key.0, key.1)).collect();
+    pub fn build_requests(
+        &self,
+        node: NodeId,
+        broker_epoch: i64,
+    ) -> Vec<AssignReplicasToDirsRequest> {
+        let mut all: Vec<ReplicaDirAssignment> = self
+            .0
+            .lock()
+            .iter()
+            .map(|(key, dir)| (*dir, key.0, key.1))
+            .collect();
         all.sort_unstable();
-        let requests = all.chunks(MAX_REPLICAS_PER_REQUEST).map(|some| AssignReplicasToDirsRequest {
-            broker_id: node.0,
-            broker_epoch,
-            directories: some.chunk_by(|one, next| one.0 == next.0).map(to_directory_data).collect(),
-            ..AssignReplicasToDirsRequest::default()
-        });
+        let requests =
+            all.chunks(MAX_REPLICAS_PER_REQUEST)
+                .map(|some| AssignReplicasToDirsRequest {
+                    broker_id: node.0,
+                    broker_epoch,
+                    directories: some
+                        .chunk_by(|one, next| one.0 == next.0)
+                        .map(to_directory_data)
+                        .collect(),
+                    ..AssignReplicasToDirsRequest::default()
+                });
         requests.collect()
     }
 
@@ -44,10 +58,16 @@ impl PendingDirAssignments {
     /// meantime stay pending.
     pub fn mark_processed(&self, request: &AssignReplicasToDirsRequest) {
         let mut open = self.0.lock();
-        for (directory, topic) in
-            request.directories.iter().flat_map(|dir| dir.topics.iter().map(|topic_data| (dir.id, topic_data)))
+        for (directory, topic) in request
+            .directories
+            .iter()
+            .flat_map(|dir| dir.topics.iter().map(|topic_data| (dir.id, topic_data)))
         {
-            for replica in topic.partitions.iter().map(|partition| (topic.topic_id, partition.partition_index)) {
+            for replica in topic
+                .partitions
+                .iter()
+                .map(|partition| (topic.topic_id, partition.partition_index))
+            {
                 if open.get(&replica) == Some(&directory) {
                     open.remove(&replica);
                 }
@@ -57,14 +77,22 @@ impl PendingDirAssignments {
 }
 
 fn to_directory_data(some: &[ReplicaDirAssignment]) -> DirectoryData {
-    let partition =
-        |(_, _, index): &ReplicaDirAssignment| PartitionData { partition_index: *index, ..PartitionData::default() };
-    let topics = some.chunk_by(|one, next| one.1 == next.1).map(|of_topic| TopicData {
-        topic_id: of_topic[0].1,
-        partitions: of_topic.iter().map(partition).collect(),
-        ..TopicData::default()
-    });
-    DirectoryData { id: some[0].0, topics: topics.collect(), ..DirectoryData::default() }
+    let partition = |(_, _, index): &ReplicaDirAssignment| PartitionData {
+        partition_index: *index,
+        ..PartitionData::default()
+    };
+    let topics = some
+        .chunk_by(|one, next| one.1 == next.1)
+        .map(|of_topic| TopicData {
+            topic_id: of_topic[0].1,
+            partitions: of_topic.iter().map(partition).collect(),
+            ..TopicData::default()
+        });
+    DirectoryData {
+        id: some[0].0,
+        topics: topics.collect(),
+        ..DirectoryData::default()
+    }
 }
 
 #[cfg(test)]
@@ -80,11 +108,22 @@ mod tests {
         assignments.add((topic, 0), Uuid(1_000));
         assignments.add((topic, 1), Uuid::LOST_DIR);
         let first = requests();
-        assert_eq!(requests(), first, "an unacknowledged assignment should be resent");
+        assert_eq!(
+            requests(),
+            first,
+            "an unacknowledged assignment should be resent"
+        );
         assignments.add((topic, 1), Uuid(2_000));
         assignments.mark_processed(&first[0]);
         let second = requests();
-        assert_eq!(second[0].directories.iter().map(|dir| dir.id).collect::<Vec<_>>(), [Uuid(2_000)]);
+        assert_eq!(
+            second[0]
+                .directories
+                .iter()
+                .map(|dir| dir.id)
+                .collect::<Vec<_>>(),
+            [Uuid(2_000)]
+        );
         assignments.mark_processed(&second[0]);
         assert_eq!(requests(), []);
     }

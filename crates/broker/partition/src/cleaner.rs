@@ -12,7 +12,8 @@ use disk_space::{CleanerDiskSpace, NextSegment};
 use log_dirs::WorkerPool;
 use node_context::DynamicConfig;
 use partition_log::{
-    CleaningPlan, CleaningStats, CompactionRun, CompactionThrottle, KeyMapConfig, ReadError, checkpoint_name,
+    CleaningPlan, CleaningStats, CompactionRun, CompactionThrottle, KeyMapConfig, ReadError,
+    checkpoint_name,
 };
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -40,16 +41,25 @@ pub fn workers(manager: &ReplicaManager, at: usize) -> &WorkerPool {
 /// Returns each log directory's share of `log.cleaner.threads`, rounded up.
 pub fn threads_per_dir(manager: &ReplicaManager) -> usize {
     let config = &manager.context.config;
-    let threads = DynamicConfig::new(config, &manager.context.quorum.borrow_image()).cleaner_threads();
+    let threads =
+        DynamicConfig::new(config, &manager.context.quorum.borrow_image()).cleaner_threads();
     threads.div_ceil(config.log_dirs.len().max(1))
 }
 
 /// Compacts one log in a log directory, stopping early on shutdown. Returns false if no log needs compaction.
-pub fn clean_dirtiest_log(manager: &ReplicaManager, at: usize, thread: CleanerThreadControl<'_>) -> bool {
-    if manager.log_dirs[at].is_offline() || manager.context.config.value("log.cleaner.enable") == Some("false") {
+pub fn clean_dirtiest_log(
+    manager: &ReplicaManager,
+    at: usize,
+    thread: CleanerThreadControl<'_>,
+) -> bool {
+    if manager.log_dirs[at].is_offline()
+        || manager.context.config.value("log.cleaner.enable") == Some("false")
+    {
         return false;
     }
-    let Some(claimed) = queue::claim_next_log(manager, at) else { return false };
+    let Some(claimed) = queue::claim_next_log(manager, at) else {
+        return false;
+    };
     // Let another thread take the next log.
     workers(manager, at).wake();
     let should_continue = clean_and_report(manager, at, &claimed.partition, thread);
@@ -83,8 +93,15 @@ fn clean_and_report(
         Err(error) => {
             tracing::error!(partition = %partition.tp, %error, "failed to compact the log; skipping it until it is repaired or the node restarts. Run `thalweg storage verify` for details");
             partition.set_uncleanable();
-            partition.request_verification(crate::partition::VerificationExtent::From(types::Offset::ZERO));
-            manager.context.metrics.cleaner.uncleanable_partitions.add(1);
+            partition.request_verification(crate::partition::VerificationExtent::From(
+                types::Offset::ZERO,
+            ));
+            manager
+                .context
+                .metrics
+                .cleaner
+                .uncleanable_partitions
+                .add(1);
             true
         }
     }
@@ -131,9 +148,13 @@ fn execute_plan(
     // Before compacting, sync the segments whose records are still in the write-ahead file, and discard those records
     // from that file. Otherwise crash recovery would replay them into the compacted segments.
     handle.wal.sync_and_retire_region()?;
-    let limits = KeyMapConfig { map_bytes_max: map_bytes_max(manager), hash_seed: manager.context.random_secret() };
+    let limits = KeyMapConfig {
+        map_bytes_max: map_bytes_max(manager),
+        hash_seed: manager.context.random_secret(),
+    };
     let space = CleanerDiskSpace::new(manager, handle, &partition.tp, &throttle);
-    let mut cleaning = CompactionRun::start(Arc::clone(handle.dir.disk()), plan.clone(), limits, &space)?;
+    let mut cleaning =
+        CompactionRun::start(Arc::clone(handle.dir.disk()), plan.clone(), limits, &space)?;
     loop {
         let segment = match space.write_next_segment(&mut cleaning)? {
             NextSegment::Written(segment) => segment,
@@ -172,7 +193,8 @@ fn execute_plan(
 
 /// Returns the memory limit for one thread's offset map. All threads share the configured amount.
 fn map_bytes_max(manager: &ReplicaManager) -> usize {
-    let all = DynamicConfig::new(&manager.context.config, &manager.context.image()).cleaner_buffer_bytes();
+    let all = DynamicConfig::new(&manager.context.config, &manager.context.image())
+        .cleaner_buffer_bytes();
     all / (threads_per_dir(manager) * manager.context.config.log_dirs.len()).max(1)
 }
 
@@ -184,9 +206,13 @@ mod tests {
 
     #[test]
     fn disk_failure_during_compaction_is_not_attributed_to_log_deletion() {
-        let disk_error = |kind: ErrorKind| ReadError::Disk(DiskError::context("write", Path::new("log"))(kind.into()));
+        let disk_error = |kind: ErrorKind| {
+            ReadError::Disk(DiskError::context("write", Path::new("log"))(kind.into()))
+        };
         assert!(may_be_deleted_file_error(&disk_error(ErrorKind::NotFound)));
-        assert!(!may_be_deleted_file_error(&disk_error(ErrorKind::StorageFull)));
+        assert!(!may_be_deleted_file_error(&disk_error(
+            ErrorKind::StorageFull
+        )));
         assert!(!may_be_deleted_file_error(&disk_error(ErrorKind::Other)));
     }
 }

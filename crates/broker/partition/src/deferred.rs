@@ -45,7 +45,10 @@ impl PartitionRegistry {
         }
         // A topic that takes only one step does not wait for the large ones.
         if missing.len() <= dirs_per_step {
-            missing.iter().rev().for_each(|one| deferred.queue.push_front(key(one)));
+            missing
+                .iter()
+                .rev()
+                .for_each(|one| deferred.queue.push_front(key(one)));
         } else {
             deferred.queue.extend(missing.iter().map(key));
         }
@@ -87,9 +90,15 @@ impl PartitionRegistry {
             let count = deferred.queue.len().min(dirs_per_step);
             deferred.queue.drain(..count).collect()
         };
-        batch.iter().for_each(|(id, index)| changes.mark_partition(*id, *index));
+        batch
+            .iter()
+            .for_each(|(id, index)| changes.mark_partition(*id, *index));
         let mut missing = Vec::new();
-        for topic in changes.topics.iter().filter_map(|id| image.topics().by_id(*id)) {
+        for topic in changes
+            .topics
+            .iter()
+            .filter_map(|id| image.topics().by_id(*id))
+        {
             missing.extend(self.apply_leadership(config, image, topic, &changes, &mut renamed));
         }
         self.finish_removals(&renamed);

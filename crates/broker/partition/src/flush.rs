@@ -9,7 +9,8 @@ use crate::ReplicaManager;
 use crate::partition::{CheckpointOffsets, Partition};
 use log_dirs::{FLUSH_BATCH_LOGS, FlushTasks, LogDirHandle};
 use partition_log::{
-    BulkSync, DiskError, OffsetCheckpoint, PendingLogSync, SyncMethod, WriteAheadKey, checkpoint_name,
+    BulkSync, DiskError, OffsetCheckpoint, PendingLogSync, SyncMethod, WriteAheadKey,
+    checkpoint_name,
 };
 use raft_runtime::METADATA_TOPIC;
 use std::collections::BTreeMap;
@@ -36,13 +37,25 @@ pub fn sync_group_commit(
 ) -> Result<SyncMethod, DiskError> {
     let started = clock.monotonic();
     handle.wal.on_commit_start(started);
-    let synced = partition_log::try_group_commit(handle.dir.disk().as_ref(), handle.dir.path(), &handle.wal, tickets);
+    let synced = partition_log::try_group_commit(
+        handle.dir.disk().as_ref(),
+        handle.dir.path(),
+        &handle.wal,
+        tickets,
+    );
     if !matches!(synced, Ok(SyncMethod::Declined)) {
         metrics.disk_sync_batches.add(1);
-        metrics.commit_seconds.observe(clock.monotonic().since(started));
+        metrics
+            .commit_seconds
+            .observe(clock.monotonic().since(started));
     }
-    metrics.limits.record(HardLimit::WriteAheadLog, handle.wal.take_overflows());
-    let has_used_wal = matches!(synced, Ok(SyncMethod::WalSynced | SyncMethod::WalSyncedExceptDirs));
+    metrics
+        .limits
+        .record(HardLimit::WriteAheadLog, handle.wal.take_overflows());
+    let has_used_wal = matches!(
+        synced,
+        Ok(SyncMethod::WalSynced | SyncMethod::WalSyncedExceptDirs)
+    );
     if has_used_wal && handle.wal.should_retire_active_region() {
         handle.flusher.request_wal_reclaim();
     }
@@ -57,10 +70,17 @@ pub fn run_flush(manager: &ReplicaManager, at: usize, tasks: FlushTasks) -> bool
         return false;
     }
     // Never retry a failed sync. The unsynced data is already lost, but a second attempt would report success.
-    try_flush(manager, at, handle, tasks).inspect_err(|error| handle.report_failure(error)).is_ok()
+    try_flush(manager, at, handle, tasks)
+        .inspect_err(|error| handle.report_failure(error))
+        .is_ok()
 }
 
-fn try_flush(manager: &ReplicaManager, at: usize, handle: &LogDirHandle, tasks: FlushTasks) -> Result<(), DiskError> {
+fn try_flush(
+    manager: &ReplicaManager,
+    at: usize,
+    handle: &LogDirHandle,
+    tasks: FlushTasks,
+) -> Result<(), DiskError> {
     if tasks.checkpoint_log_start_offsets {
         write_offset_checkpoint(manager, at, checkpoint_name::LOG_START)?;
     }
@@ -74,10 +94,15 @@ fn try_flush(manager: &ReplicaManager, at: usize, handle: &LogDirHandle, tasks: 
     }
     if tasks.checkpoint {
         // Leave half of the interval free, so that a pass that falls behind still ends before the next is due.
-        let interval_ms = manager.context.config.get_i64("log.flush.offset.checkpoint.interval.ms");
+        let interval_ms = manager
+            .context
+            .config
+            .get_i64("log.flush.offset.checkpoint.interval.ms");
         let duration = Duration::from_millis(interval_ms.unsigned_abs() / 2);
         let logs = handle.wal.changes().unflushed.to_vec();
-        handle.flusher.start_pass(logs, manager.context.clock.monotonic(), duration);
+        handle
+            .flusher
+            .start_pass(logs, manager.context.clock.monotonic(), duration);
     }
     if tasks.checkpoint || tasks.continue_pass {
         advance_recovery_points(manager, at, handle)?;
@@ -96,8 +121,17 @@ fn try_flush(manager: &ReplicaManager, at: usize, handle: &LogDirHandle, tasks: 
 }
 
 /// Flushes the next batch of the pass in progress, if it is due. After the last batch, writes the checkpoints.
-fn advance_recovery_points(manager: &ReplicaManager, at: usize, handle: &LogDirHandle) -> Result<(), DiskError> {
-    let Some(batch) = handle.flusher.take_due_batch(manager.context.clock.monotonic()) else { return Ok(()) };
+fn advance_recovery_points(
+    manager: &ReplicaManager,
+    at: usize,
+    handle: &LogDirHandle,
+) -> Result<(), DiskError> {
+    let Some(batch) = handle
+        .flusher
+        .take_due_batch(manager.context.clock.monotonic())
+    else {
+        return Ok(());
+    };
     flush_group(manager, at, &find_partitions(manager, &batch.logs), false)?;
     if !batch.is_last {
         return Ok(());
@@ -105,9 +139,16 @@ fn advance_recovery_points(manager: &ReplicaManager, at: usize, handle: &LogDirH
     if handle.dir.path() == manager.context.config.metadata_log_dir {
         manager.context.quorum.flush()?;
     }
-    let idle_period = manager.partitions.replica_count().div_ceil(REPLICAS_PER_IDLE_INTERVAL).max(1);
+    let idle_period = manager
+        .partitions
+        .replica_count()
+        .div_ceil(REPLICAS_PER_IDLE_INTERVAL)
+        .max(1);
     if batch.idle_passes.is_multiple_of(idle_period) {
-        for name in [checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE, checkpoint_name::LOG_START] {
+        for name in [
+            checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE,
+            checkpoint_name::LOG_START,
+        ] {
             write_offset_checkpoint(manager, at, name)?;
         }
     }
@@ -116,19 +157,34 @@ fn advance_recovery_points(manager: &ReplicaManager, at: usize, handle: &LogDirH
 
 /// Returns the partitions of `logs`. Skips a log that has just been removed, or is not online yet.
 fn find_partitions(manager: &ReplicaManager, logs: &[WriteAheadKey]) -> Vec<Arc<Partition>> {
-    logs.iter().filter_map(|log| manager.partitions.get(log.topic_id, log.partition_index()?)).collect()
+    logs.iter()
+        .filter_map(|log| manager.partitions.get(log.topic_id, log.partition_index()?))
+        .collect()
 }
 
 /// Flushes all logs of one log directory and prepares them for a clean restart. Syncs the whole file system, so call
 /// this only after the node has stopped serving.
 pub fn flush_logs_for_shutdown(manager: &ReplicaManager, at: usize) -> Result<(), DiskError> {
-    manager.partitions.in_dir(at).chunks(CLOSE_BATCH_LOGS).try_for_each(|group| flush_group(manager, at, group, true))
+    manager
+        .partitions
+        .in_dir(at)
+        .chunks(CLOSE_BATCH_LOGS)
+        .try_for_each(|group| flush_group(manager, at, group, true))
 }
 
-fn flush_group(manager: &ReplicaManager, at: usize, group: &[Arc<Partition>], closes: bool) -> Result<(), DiskError> {
+fn flush_group(
+    manager: &ReplicaManager,
+    at: usize,
+    group: &[Arc<Partition>],
+    closes: bool,
+) -> Result<(), DiskError> {
     let handle = &manager.log_dirs[at];
     let disk = handle.dir.disk().as_ref();
-    let method = if closes { BulkSync::FileSystem(handle.dir.path()) } else { handle.wal.bulk_sync() };
+    let method = if closes {
+        BulkSync::FileSystem(handle.dir.path())
+    } else {
+        handle.wal.bulk_sync()
+    };
     let (mut partitions, mut tickets): (Vec<Arc<Partition>>, Vec<_>) = (Vec::new(), Vec::new());
     for partition in group {
         if let Some(ticket) = partition.prepare_flush(at, closes)? {
@@ -137,14 +193,20 @@ fn flush_group(manager: &ReplicaManager, at: usize, group: &[Arc<Partition>], cl
         }
     }
     // These syncs can consume a write error, so the write-ahead file must not be freed until their result is known.
-    handle.wal.run_commit(|| partition_log::flush_files(disk, method, &tickets))?;
+    handle
+        .wal
+        .run_commit(|| partition_log::flush_files(disk, method, &tickets))?;
     let flushed = partitions.iter().zip(&tickets);
-    flushed.clone().try_for_each(|(partition, ticket)| partition.rename_flushed_files(ticket))?;
+    flushed
+        .clone()
+        .try_for_each(|(partition, ticket)| partition.rename_flushed_files(ticket))?;
     partition_log::flush_names(disk, method, &tickets)?;
     // Check whether a concurrent sync by one of the disk sync threads has failed. The OS reports an I/O error
     // to only one sync call, so the syncs above may have succeeded although data was lost.
     handle.wal.await_commit_and_check_failure()?;
-    flushed.clone().try_for_each(|(partition, ticket)| partition.on_flushed(ticket))
+    flushed
+        .clone()
+        .try_for_each(|(partition, ticket)| partition.on_flushed(ticket))
 }
 
 /// Makes the high watermarks of log directory `at` durable. Call this once per
@@ -155,14 +217,24 @@ pub fn checkpoint_high_watermarks(manager: &ReplicaManager, at: usize) -> Result
         let advanced = find_partitions(manager, &handle.wal.changes().advanced.to_vec());
         advanced
             .iter()
-            .filter_map(|partition| Some((partition.tp.clone(), partition.take_high_watermark(at)?)))
+            .filter_map(|partition| {
+                Some((partition.tp.clone(), partition.take_high_watermark(at)?))
+            })
             .collect()
     })?;
-    if is_stored { Ok(()) } else { write_offset_checkpoint(manager, at, checkpoint_name::HIGH_WATERMARK) }
+    if is_stored {
+        Ok(())
+    } else {
+        write_offset_checkpoint(manager, at, checkpoint_name::HIGH_WATERMARK)
+    }
 }
 
 /// Writes one of the offset checkpoints of a log dir, with the offsets of all its replicas.
-pub fn write_offset_checkpoint(manager: &ReplicaManager, at: usize, name: &str) -> Result<(), DiskError> {
+pub fn write_offset_checkpoint(
+    manager: &ReplicaManager,
+    at: usize,
+    name: &str,
+) -> Result<(), DiskError> {
     let handle = &manager.log_dirs[at];
     // Read the metadata log's recovery point before taking the checkpoint lock, to avoid a deadlock. The read needs the
     // quorum's lock, and the metadata publisher may hold that lock while it waits for the checkpoint lock.
@@ -174,14 +246,18 @@ pub fn write_offset_checkpoint(manager: &ReplicaManager, at: usize, name: &str) 
         partitions = manager.partitions.in_dir(at);
         let mut checkpoint = partitions_checkpoint(manager, at, name, &partitions);
         if let Some(offset) = metadata {
-            checkpoint.0.insert(TopicPartition::new(METADATA_TOPIC, 0), offset);
+            checkpoint
+                .0
+                .insert(TopicPartition::new(METADATA_TOPIC, 0), offset);
         }
         checkpoint
     })?;
     if name == checkpoint_name::LOG_START {
         // Notify the same partition objects that were checkpointed. A lookup by name could find a topic that was
         // re-created in the meantime, which must not inherit the old topic's log start offset.
-        let dropped = partitions.iter().filter_map(|partition| partition.on_log_start_checkpointed(at, &checkpoint));
+        let dropped = partitions
+            .iter()
+            .filter_map(|partition| partition.on_log_start_checkpointed(at, &checkpoint));
         dropped.for_each(|deletion| handle.deletions.add(deletion));
     }
     Ok(())
@@ -198,14 +274,18 @@ fn partitions_checkpoint(
         checkpoint_name::HIGH_WATERMARK => Some(checkpoints.high_watermark),
         // Match Kafka, which omits two kinds of entries: a log start offset that equals the first segment's base
         // offset, and the cleaner offset of a log that was never compacted.
-        checkpoint_name::CLEANER_CHECKPOINT_FILE => Some(checkpoints.cleaner_offset).filter(|at| *at != Offset::ZERO),
+        checkpoint_name::CLEANER_CHECKPOINT_FILE => {
+            Some(checkpoints.cleaner_offset).filter(|at| *at != Offset::ZERO)
+        }
         _ => Some(checkpoints.log_start).filter(|at| *at != Offset::ZERO),
     };
     let unopened = manager.partitions.unopened_partitions_in(at);
     // Collecting is much faster than inserting the entries one by one.
     let mut offsets: BTreeMap<TopicPartition, Offset> = partitions
         .iter()
-        .filter_map(|partition| offset_in_file(partition.checkpoints()).map(|offset| (partition.tp.clone(), offset)))
+        .filter_map(|partition| {
+            offset_in_file(partition.checkpoints()).map(|offset| (partition.tp.clone(), offset))
+        })
         .collect();
     // A partition whose log is being opened is listed as both unopened and open. The open log takes precedence.
     for (tp, checkpoints) in unopened {

@@ -28,11 +28,17 @@ pub struct IsrChecker {
 
 impl IsrChecker {
     /// Runs one check. `propose` proposes a partition's ISR change if one is due, and returns whether it did.
-    pub fn run(&mut self, manager: &ReplicaManager, propose: impl Fn(PartitionKey, &Arc<Partition>) -> bool) {
+    pub fn run(
+        &mut self,
+        manager: &ReplicaManager,
+        propose: impl Fn(PartitionKey, &Arc<Partition>) -> bool,
+    ) {
         // Track each use of a partition's lock, because a write that hangs on the disk holds that lock.
-        let tracker = |partition: &Partition| &manager.log_dirs[partition.log_dir_index()].maintenance;
-        let check =
-            |key: PartitionKey, partition: &Arc<Partition>| tracker(partition).track(|| propose(key, partition));
+        let tracker =
+            |partition: &Partition| &manager.log_dirs[partition.log_dir_index()].maintenance;
+        let check = |key: PartitionKey, partition: &Arc<Partition>| {
+            tracker(partition).track(|| propose(key, partition))
+        };
         let mut has_proposed = false;
         for dir in &manager.partitions.dir_contexts {
             let requests = std::mem::take(&mut *dir.isr_check_requests.lock());
@@ -54,12 +60,21 @@ impl IsrChecker {
     }
 
     /// Returns the next partitions of the rotation.
-    fn advance_rotation(&mut self, manager: &ReplicaManager) -> Vec<(PartitionKey, Arc<Partition>)> {
+    fn advance_rotation(
+        &mut self,
+        manager: &ReplicaManager,
+    ) -> Vec<(PartitionKey, Arc<Partition>)> {
         let by_id = manager.partitions.by_id.read();
-        let count = by_id.len().div_ceil(CHECKS_PER_ROTATION).max(MIN_PARTITIONS_PER_CHECK);
+        let count = by_id
+            .len()
+            .div_ceil(CHECKS_PER_ROTATION)
+            .max(MIN_PARTITIONS_PER_CHECK);
         let later = by_id.range((Bound::Excluded(self.last_visited), Bound::Unbounded));
         let rotation = later.chain(by_id.range(..=self.last_visited));
-        let next: Vec<_> = rotation.take(count).map(|(key, partition)| (*key, Arc::clone(partition))).collect();
+        let next: Vec<_> = rotation
+            .take(count)
+            .map(|(key, partition)| (*key, Arc::clone(partition)))
+            .collect();
         if let Some((key, _)) = next.last() {
             self.last_visited = *key;
         }

@@ -176,7 +176,10 @@ impl PartitionRegistry {
             clock,
             incarnation: OnceLock::new(),
             is_broker_registered: AtomicBool::new(false),
-            is_data_dir: dirs.iter().map(|dir| config.log_dirs.iter().any(|path| path == dir.dir.path())).collect(),
+            is_data_dir: dirs
+                .iter()
+                .map(|dir| config.log_dirs.iter().any(|path| path == dir.dir.path()))
+                .collect(),
             disabled_checks,
             is_tiering_enabled: config.tiered_storage.is_some(),
             tiered_topics: Mutex::default(),
@@ -244,20 +247,31 @@ impl PartitionRegistry {
 
     /// Returns all partitions, each with its topic ID and index.
     pub fn all_with_keys(&self) -> Vec<((Uuid, i32), Arc<Partition>)> {
-        self.by_id.read().iter().map(|(key, partition)| (*key, Arc::clone(partition))).collect()
+        self.by_id
+            .read()
+            .iter()
+            .map(|(key, partition)| (*key, Arc::clone(partition)))
+            .collect()
     }
 
     /// Returns the partitions of a topic, each with its topic ID and index.
     pub fn in_topic(&self, id: Uuid) -> Vec<((Uuid, i32), Arc<Partition>)> {
         let by_id = self.by_id.read();
-        by_id.range((id, 0)..=(id, i32::MAX)).map(|(key, partition)| (*key, Arc::clone(partition))).collect()
+        by_id
+            .range((id, 0)..=(id, i32::MAX))
+            .map(|(key, partition)| (*key, Arc::clone(partition)))
+            .collect()
     }
 
     /// Returns the partitions that are tiered or whose remote segments must be deleted, each with its topic ID and
     /// index. Visits no topic that has never been in either state.
     pub fn tiered_with_keys(&self) -> Vec<((Uuid, i32), Arc<Partition>)> {
         let topics = self.tiered_topics.lock().clone();
-        topics.into_iter().flat_map(|id| self.in_topic(id)).filter(|(_, partition)| uses_tiering(partition)).collect()
+        topics
+            .into_iter()
+            .flat_map(|id| self.in_topic(id))
+            .filter(|(_, partition)| uses_tiering(partition))
+            .collect()
     }
 
     /// Adds topic `id` to the tiered topics if the config of its `partition` requires that.
@@ -269,18 +283,28 @@ impl PartitionRegistry {
 
     /// Returns the partitions in a log directory.
     pub fn in_dir(&self, dir: usize) -> Vec<Arc<Partition>> {
-        self.by_id.read().values().filter(|partition| partition.log_dir_index() == dir).cloned().collect()
+        self.by_id
+            .read()
+            .values()
+            .filter(|partition| partition.log_dir_index() == dir)
+            .cloned()
+            .collect()
     }
 
     /// Returns a snapshot of every partition, ordered by topic ID and index.
     pub fn snapshots(&self) -> Vec<PartitionView> {
         let by_id = self.by_id.read();
-        by_id.iter().map(|((topic, _), partition)| partition.view(*topic)).collect()
+        by_id
+            .iter()
+            .map(|((topic, _), partition)| partition.view(*topic))
+            .collect()
     }
 
     /// Returns the index of the log directory at `path`, if `log.dirs` lists it.
     pub fn dir_index_by_path(&self, path: &str) -> Option<usize> {
-        let is_named = |at: &usize| self.is_data_dir[*at] && self.dirs[*at].dir.path() == std::path::Path::new(path);
+        let is_named = |at: &usize| {
+            self.is_data_dir[*at] && self.dirs[*at].dir.path() == std::path::Path::new(path)
+        };
         (0..self.dirs.len()).find(is_named)
     }
 
@@ -289,7 +313,10 @@ impl PartitionRegistry {
     ///
     /// A log is not open if opening it failed, or if the metadata has not listed its partition since startup. Metadata
     /// can take a while to arrive, because a node in a cluster must first reach the other nodes.
-    pub(crate) fn unopened_partitions_in(&self, dir: usize) -> Vec<(TopicPartition, CheckpointOffsets)> {
+    pub(crate) fn unopened_partitions_in(
+        &self,
+        dir: usize,
+    ) -> Vec<(TopicPartition, CheckpointOffsets)> {
         let to_checkpoints = |(tp, found): (&TopicPartition, &FoundPartitionDir)| {
             let checkpoints = CheckpointOffsets {
                 recovery_point: found.recovery_point,
@@ -299,30 +326,60 @@ impl PartitionRegistry {
             };
             (found.dir == dir).then(|| (tp.clone(), checkpoints))
         };
-        let mut all: Vec<_> = self.found_dirs.lock().iter().filter_map(to_checkpoints).collect();
+        let mut all: Vec<_> = self
+            .found_dirs
+            .lock()
+            .iter()
+            .filter_map(to_checkpoints)
+            .collect();
         let arriving = self.log_dir_moves.incoming_partitions.lock();
-        all.extend(arriving.iter().filter(|(_, (to, _))| *to == dir).map(|(tp, (_, known))| (tp.clone(), *known)));
-        all.extend(self.failed_to_open.lock().iter().filter_map(|(tp, (_, found))| to_checkpoints((tp, found))));
+        all.extend(
+            arriving
+                .iter()
+                .filter(|(_, (to, _))| *to == dir)
+                .map(|(tp, (_, known))| (tp.clone(), *known)),
+        );
+        all.extend(
+            self.failed_to_open
+                .lock()
+                .iter()
+                .filter_map(|(tp, (_, found))| to_checkpoints((tp, found))),
+        );
         all
     }
 
     /// Returns whether a partition must stay offline because its log failed to open or is in a missing log directory.
     /// Re-creating such a partition would lose its data.
-    fn must_stay_unopened(&self, id: Uuid, tp: &TopicPartition, registration: &PartitionRegistration) -> bool {
+    fn must_stay_unopened(
+        &self,
+        id: Uuid,
+        tp: &TopicPartition,
+        registration: &PartitionRegistration,
+    ) -> bool {
         let mut missing = self.partitions_in_missing_dirs.lock();
         if missing.contains_key(tp) && self.can_recreate_replica(registration) {
             missing.remove(tp);
         }
         // An entry with another ID belongs to a deleted topic of the same name.
-        missing.get(tp) == Some(&id) || self.failed_to_open.lock().get(tp).is_some_and(|(known, _)| *known == id)
+        missing.get(tp) == Some(&id)
+            || self
+                .failed_to_open
+                .lock()
+                .get(tp)
+                .is_some_and(|(known, _)| *known == id)
     }
 
     /// Returns whether a log directory contains a log that has not been recovered since an unclean shutdown. A loss
     /// of records that the controller does not know of counts too, because the next startup may not detect it again.
     pub fn has_unrecovered_log(&self, dir: usize) -> bool {
-        let is_unrecovered = |found: &FoundPartitionDir| found.dir == dir && !found.is_clean_shutdown;
+        let is_unrecovered =
+            |found: &FoundPartitionDir| found.dir == dir && !found.is_clean_shutdown;
         self.found_dirs.lock().values().any(is_unrecovered)
-            || self.failed_to_open.lock().values().any(|(_, found)| is_unrecovered(found))
+            || self
+                .failed_to_open
+                .lock()
+                .values()
+                .any(|(_, found)| is_unrecovered(found))
             || self.log_reports.has_unsent_loss(None)
     }
 
@@ -358,17 +415,24 @@ impl PartitionRegistry {
             *self.cordoned.lock() = local.record.cordoned_log_dirs.clone().unwrap_or_default();
         }
         let (mut missing, mut renamed) = (Vec::new(), UnsyncedRenames::default());
-        let mut allowance = if self.strays.is_startup_complete() { dirs_per_step } else { usize::MAX };
+        let mut allowance = if self.strays.is_startup_complete() {
+            dirs_per_step
+        } else {
+            usize::MAX
+        };
         for id in &changes.topics {
             match image.topics().by_id(*id) {
                 Some(topic) => {
-                    let unopened = self.apply_leadership(config, image, topic, changes, &mut renamed);
+                    let unopened =
+                        self.apply_leadership(config, image, topic, changes, &mut renamed);
                     missing.extend(self.admit_or_defer(unopened, &mut allowance, dirs_per_step));
                 }
                 None => self.remove_topic(*id, config, image, &mut allowance, &mut renamed),
             }
         }
-        missing.iter().for_each(|one| self.rename_deleted_dir(&one.tp, &mut renamed));
+        missing
+            .iter()
+            .for_each(|one| self.rename_deleted_dir(&one.tp, &mut renamed));
         // Sync the renames of deleted partition directories before a re-created topic creates directories with the same
         // names.
         self.finish_removals(&renamed);
@@ -384,11 +448,19 @@ impl PartitionRegistry {
 
     fn reconfigure(&self, config: &NodeConfig, image: &MetadataImage, changes: &MetadataChanges) {
         let local = config.node_id.to_string();
-        let affects_all = changes.configs.iter().any(|(kind, name)| *kind == 4 && (name.is_empty() || *name == local));
+        let affects_all = changes
+            .configs
+            .iter()
+            .any(|(kind, name)| *kind == 4 && (name.is_empty() || *name == local));
         let named = changes.configs.iter().filter(|(kind, _)| *kind == 2);
-        let links = changes.configs.iter().filter(|(kind, _)| *kind == metadata::MIRROR_LINK_RESOURCE_TYPE);
+        let links = changes
+            .configs
+            .iter()
+            .filter(|(kind, _)| *kind == metadata::MIRROR_LINK_RESOURCE_TYPE);
         let linked = links.filter_map(|(_, id)| image.topics().by_id(id.parse().ok()?));
-        let topics = named.filter_map(|(_, name)| image.topics().by_name(name)).chain(linked);
+        let topics = named
+            .filter_map(|(_, name)| image.topics().by_name(name))
+            .chain(linked);
         let partitions = if affects_all {
             self.all_with_keys()
         } else {
@@ -396,8 +468,9 @@ impl PartitionRegistry {
         };
         let mut settings: BTreeMap<Uuid, TopicAndLogConfig> = BTreeMap::new();
         for ((id, _), partition) in partitions {
-            let of_topic =
-                settings.entry(id).or_insert_with(|| self.resolve_config(config, image, &partition.tp.topic));
+            let of_topic = settings
+                .entry(id)
+                .or_insert_with(|| self.resolve_config(config, image, &partition.tp.topic));
             partition.reconfigure(Arc::clone(&of_topic.0), Arc::clone(&of_topic.1));
             self.index_if_tiered(id, &partition);
         }
@@ -423,7 +496,9 @@ impl PartitionRegistry {
                 continue;
             }
             let key = (topic.id(), index);
-            if let Some(partition) = open.filter(|open| !self.quarantine_if_approved(key, open, registration)) {
+            if let Some(partition) =
+                open.filter(|open| !self.quarantine_if_approved(key, open, registration))
+            {
                 self.apply_partition_state(&partition, registration);
                 self.report_and_finish_rebuild(key, &partition, registration);
                 self.correct_lost_assignment(key, &partition, registration);
@@ -433,8 +508,15 @@ impl PartitionRegistry {
             if self.must_stay_unopened(topic.id(), &tp, registration) {
                 continue;
             }
-            let settings = settings.get_or_insert_with(|| self.resolve_config(config, image, topic.name())).clone();
-            missing.push(UnopenedPartition { tp, id: topic.id(), registration, settings });
+            let settings = settings
+                .get_or_insert_with(|| self.resolve_config(config, image, topic.name()))
+                .clone();
+            missing.push(UnopenedPartition {
+                tp,
+                id: topic.id(),
+                registration,
+                settings,
+            });
         }
         missing
     }
@@ -447,8 +529,12 @@ impl PartitionRegistry {
     /// Returns true exactly once: the first time that the metadata contains a registration with this process's
     /// incarnation ID.
     fn detect_broker_registration(&self, image: &MetadataImage) -> bool {
-        let Some(incarnation) = self.incarnation.get() else { return false };
-        let is_known = image.broker(self.node).is_some_and(|broker| broker.record.incarnation_id == *incarnation);
+        let Some(incarnation) = self.incarnation.get() else {
+            return false;
+        };
+        let is_known = image
+            .broker(self.node)
+            .is_some_and(|broker| broker.record.incarnation_id == *incarnation);
         is_known && !self.is_broker_registered.swap(true, Ordering::AcqRel)
     }
 
@@ -456,27 +542,62 @@ impl PartitionRegistry {
     ///
     /// Does nothing if the metadata names this node as leader but does not contain this process's registration yet.
     /// Such metadata predates the restart, and another node may have become the leader since.
-    fn apply_partition_state(&self, partition: &Arc<Partition>, registration: &PartitionRegistration) {
-        let is_known = self.incarnation.get().is_none() || self.is_broker_registered.load(Ordering::Acquire);
+    fn apply_partition_state(
+        &self,
+        partition: &Arc<Partition>,
+        registration: &PartitionRegistration,
+    ) {
+        let is_known =
+            self.incarnation.get().is_none() || self.is_broker_registered.load(Ordering::Acquire);
         if registration.leader == self.node && !is_known {
             return;
         }
-        let PartitionRegistration { leader, leader_epoch, partition_epoch, .. } = *registration;
+        let PartitionRegistration {
+            leader,
+            leader_epoch,
+            partition_epoch,
+            ..
+        } = *registration;
         let (replicas, isr) = (registration.replicas.clone(), registration.isr.clone());
-        let decision = LeaderAndIsr { leader, leader_epoch, partition_epoch, replicas, isr };
-        partition.apply_leader_and_isr(self.clock.monotonic(), &decision, &self.preloader.metrics().replicas);
+        let decision = LeaderAndIsr {
+            leader,
+            leader_epoch,
+            partition_epoch,
+            replicas,
+            isr,
+        };
+        partition.apply_leader_and_isr(
+            self.clock.monotonic(),
+            &decision,
+            &self.preloader.metrics().replicas,
+        );
     }
 
     /// Returns a topic's effective settings, which all of its partitions share.
-    fn resolve_config(&self, config: &NodeConfig, image: &MetadataImage, topic: &str) -> TopicAndLogConfig {
+    fn resolve_config(
+        &self,
+        config: &NodeConfig,
+        image: &MetadataImage,
+        topic: &str,
+    ) -> TopicAndLogConfig {
         let (of_topic, log) = resolve_config(config, image, topic);
         if of_topic.key_schema_validation || of_topic.value_schema_validation {
-            self.may_need_schema_validation.store(true, Ordering::Relaxed);
+            self.may_need_schema_validation
+                .store(true, Ordering::Relaxed);
         }
         if of_topic.is_compacted {
-            self.cleaner_queues.topics.lock().extend(image.topics().by_name(topic).map(TopicImage::id));
+            self.cleaner_queues
+                .topics
+                .lock()
+                .extend(image.topics().by_name(topic).map(TopicImage::id));
         }
-        (Arc::new(of_topic), Arc::new(LogConfig { disabled_checks: self.disabled_checks.logs, ..log }))
+        (
+            Arc::new(of_topic),
+            Arc::new(LogConfig {
+                disabled_checks: self.disabled_checks.logs,
+                ..log
+            }),
+        )
     }
 }
 
@@ -485,24 +606,43 @@ fn uses_tiering(partition: &Partition) -> bool {
 }
 
 /// Returns a topic's effective config and the log config derived from it.
-fn resolve_config(config: &NodeConfig, image: &MetadataImage, topic: &str) -> (TopicConfig, LogConfig) {
+fn resolve_config(
+    config: &NodeConfig,
+    image: &MetadataImage,
+    topic: &str,
+) -> (TopicConfig, LogConfig) {
     let set = |kind: i8, name: &str| -> BTreeMap<String, String> {
-        image.configs(kind, name).map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+        image
+            .configs(kind, name)
+            .map(|(key, value)| (key.to_owned(), value.to_owned()))
+            .collect()
     };
-    let (topic_overrides, manager, all) = (set(2, topic), set(4, &config.node_id.to_string()), set(4, ""));
-    let node = |name: &str| manager.get(name).or_else(|| all.get(name)).or_else(|| config.set.get(name)).cloned();
+    let (topic_overrides, manager, all) = (
+        set(2, topic),
+        set(4, &config.node_id.to_string()),
+        set(4, ""),
+    );
+    let node = |name: &str| {
+        manager
+            .get(name)
+            .or_else(|| all.get(name))
+            .or_else(|| config.set.get(name))
+            .cloned()
+    };
     let mut resolved = TopicConfig::resolve(&node, &topic_overrides).unwrap_or_else(|reason| {
         // Fall back to the defaults. Config values are validated when they are set, so an invalid value can only have
         // been written by another Kafka version.
         tracing::error!(topic, %reason, "failed to parse the topic configs; using the defaults");
-        TopicConfig::resolve(&|_| None, &BTreeMap::new()).expect("the default configs should be valid")
+        TopicConfig::resolve(&|_| None, &BTreeMap::new())
+            .expect("the default configs should be valid")
     });
     resolved.mirror = image.mirror_of_topic(topic);
     if metadata::is_internal_topic(topic) || topic == remote_log::METADATA_TOPIC {
         // Always use fsync durability for internal topics and the remote log metadata topic. Clients rely on committed
         // offsets, so a crash must not roll them back. The remote log metadata must not be rolled back either, because
         // local segments are deleted once it says that they are uploaded.
-        (resolved.durability, resolved.flush, resolved.remote_log) = (Durability::Fsync, None, None);
+        (resolved.durability, resolved.flush, resolved.remote_log) =
+            (Durability::Fsync, None, None);
     }
     let expiration_ms = node_context::DynamicConfig::new(config, image).producer_id_expiration_ms();
     let log = log_config(&resolved, expiration_ms);

@@ -13,14 +13,17 @@
 //! Such a partition is re-created only if it can replicate its data from another node.
 
 use super::PartitionRegistry;
-use super::partition::{CheckpointOffsets, LogDirMoveError, MAX_BYTES_COPIED_UNDER_LOCK, Partition, append_chunk};
+use super::partition::{
+    CheckpointOffsets, LogDirMoveError, MAX_BYTES_COPIED_UNDER_LOCK, Partition, append_chunk,
+};
 use crate::ReplicaManager;
 use crate::flush::write_offset_checkpoint;
 use log_dirs::{DiskWriter, LogDirHandle};
 use node_context::{DynamicConfig, quota_window};
 use parking_lot::Mutex;
 use partition_log::{
-    DelayedDeletion, DiskError, Log, LogError, LogOptions, PartitionDirOwner, checkpoint_name, read_dir_owner,
+    DelayedDeletion, DiskError, Log, LogError, LogOptions, PartitionDirOwner, checkpoint_name,
+    read_dir_owner,
 };
 use quota::Rate;
 use std::collections::BTreeMap;
@@ -99,7 +102,10 @@ pub(super) struct LogDirMoves {
 
 impl LogDirMoves {
     pub(super) fn new(left: Vec<LeftoverFutureLog>) -> LogDirMoves {
-        LogDirMoves { leftover_future_logs: Mutex::new(left), ..LogDirMoves::default() }
+        LogDirMoves {
+            leftover_future_logs: Mutex::new(left),
+            ..LogDirMoves::default()
+        }
     }
 
     /// Takes the log directory that was requested for a partition before this node hosted it.
@@ -112,12 +118,16 @@ impl LogDirMoves {
         if self.pending.lock().is_empty() {
             return false;
         }
-        let limit =
-            DynamicConfig::new(&manager.context.config, &manager.context.image()).log_dir_move_bytes_per_second();
+        let limit = DynamicConfig::new(&manager.context.config, &manager.context.image())
+            .log_dir_move_bytes_per_second();
         !self
             .copy_rate
             .lock()
-            .throttle_time(now, quota_window(&manager.context.config, WINDOW_PREFIX), limit as f64)
+            .throttle_time(
+                now,
+                quota_window(&manager.context.config, WINDOW_PREFIX),
+                limit as f64,
+            )
             .is_zero()
     }
 
@@ -129,11 +139,20 @@ impl LogDirMoves {
     ) -> Option<(PartitionKey, usize, Option<Log>, Option<MonotonicTime>)> {
         let (mut pending, mut last) = (self.pending.lock(), self.last_stepped_partition.lock());
         let is_due = |(_, one): &(&PartitionKey, &LogDirMove)| one.paused_until <= now;
-        let after = pending.range((Bound::Excluded(*last), Bound::Unbounded)).find(is_due);
-        let key = after.or_else(|| pending.iter().find(is_due)).map(|(key, _)| *key)?;
+        let after = pending
+            .range((Bound::Excluded(*last), Bound::Unbounded))
+            .find(is_due);
+        let key = after
+            .or_else(|| pending.iter().find(is_due))
+            .map(|(key, _)| *key)?;
         *last = key;
         let one = pending.get_mut(&key)?;
-        Some((key, one.target_dir, one.future_log.take(), one.assignment_sent_at))
+        Some((
+            key,
+            one.target_dir,
+            one.future_log.take(),
+            one.assignment_sent_at,
+        ))
     }
 
     /// Removes the partition's pending move if its destination is log directory `to`. A newer move to another directory
@@ -152,7 +171,10 @@ impl PartitionRegistry {
     /// Starts moving a partition to another log directory, replacing any previous move.
     pub fn request_move(&self, key: PartitionKey, partition: &Partition, target_dir: usize) {
         let mut pending = self.log_dir_moves.pending.lock();
-        if pending.get(&key).is_some_and(|known| known.target_dir == target_dir) {
+        if pending
+            .get(&key)
+            .is_some_and(|known| known.target_dir == target_dir)
+        {
             return;
         }
         let before = if partition.log_dir_index() == target_dir {
@@ -161,13 +183,24 @@ impl PartitionRegistry {
             let (tp, end, paused_until) = (partition.tp.clone(), Offset::ZERO, MonotonicTime(0));
             pending.insert(
                 key,
-                LogDirMove { tp, target_dir, future_log: None, end, bytes: 0, assignment_sent_at: None, paused_until },
+                LogDirMove {
+                    tp,
+                    target_dir,
+                    future_log: None,
+                    end,
+                    bytes: 0,
+                    assignment_sent_at: None,
+                    paused_until,
+                },
             )
         };
         drop(pending);
         // The metadata may already name the destination of the abandoned move, and the replica would then be treated as
         // lost if the destination failed.
-        if before.as_ref().is_some_and(|before| before.assignment_sent_at.is_some()) {
+        if before
+            .as_ref()
+            .is_some_and(|before| before.assignment_sent_at.is_some())
+        {
             self.report_current_dir(key, partition);
         }
         if let Some(copy) = before.and_then(|before| before.future_log) {
@@ -196,12 +229,20 @@ impl PartitionRegistry {
                     Ok(PartitionDirOwner::OtherTopic(_) | PartitionDirOwner::Unassigned)
                 )
         };
-        self.log_dir_moves.leftover_future_logs.lock().iter().any(is_its)
+        self.log_dir_moves
+            .leftover_future_logs
+            .lock()
+            .iter()
+            .any(is_its)
     }
 
     /// Returns whether the partition is being moved to another log directory.
     pub(crate) fn is_moving(&self, tp: &TopicPartition) -> bool {
-        self.log_dir_moves.pending.lock().values().any(|one| one.tp == *tp)
+        self.log_dir_moves
+            .pending
+            .lock()
+            .values()
+            .any(|one| one.tp == *tp)
     }
 
     /// Returns the future logs in a log directory.
@@ -209,8 +250,14 @@ impl PartitionRegistry {
         let pending = self.log_dir_moves.pending.lock();
         let incoming = pending.iter().filter(|(_, one)| one.target_dir == dir);
         let futures = incoming.map(|((id, index), one)| {
-            let log_end = self.get(*id, *index).map_or(one.end, |partition| partition.log_end());
-            FutureLogInfo { tp: one.tp.clone(), bytes: one.bytes, lag: (log_end.0 - one.end.0).max(0) }
+            let log_end = self
+                .get(*id, *index)
+                .map_or(one.end, |partition| partition.log_end());
+            FutureLogInfo {
+                tp: one.tp.clone(),
+                bytes: one.bytes,
+                lag: (log_end.0 - one.end.0).max(0),
+            }
         });
         futures.collect()
     }
@@ -223,14 +270,22 @@ impl PartitionRegistry {
         if self.log_dir_moves.is_throttled(manager, now) {
             return false;
         }
-        let Some((key, target_dir, copy, assignment_sent_at)) = self.log_dir_moves.take_next_due_move(now) else {
+        let Some((key, target_dir, copy, assignment_sent_at)) =
+            self.log_dir_moves.take_next_due_move(now)
+        else {
             return false;
         };
         let partition = self.get(key.0, key.1);
-        let Some(partition) = partition.as_ref().filter(|_| !self.dirs[target_dir].is_offline()).map(Arc::clone) else {
+        let Some(partition) = partition
+            .as_ref()
+            .filter(|_| !self.dirs[target_dir].is_offline())
+            .map(Arc::clone)
+        else {
             self.log_dir_moves.remove_move(key, target_dir);
             copy.into_iter().for_each(discard_future_log);
-            partition.iter().for_each(|partition| self.report_current_dir(key, partition));
+            partition
+                .iter()
+                .for_each(|partition| self.report_current_dir(key, partition));
             return true;
         };
         let from = partition.log_dir_index();
@@ -244,19 +299,43 @@ impl PartitionRegistry {
         }
         // Continue only while all of the remaining log fits. A move that cannot finish would otherwise take the space
         // of the destination's producers.
-        let needed_bytes = partition.size_bytes().saturating_sub(copy.as_ref().map_or(0, Log::size_bytes));
-        if !self.dirs[target_dir].space_budget.has_space(DiskWriter::LogDirMove, needed_bytes) {
-            match self.log_dir_moves.pending.lock().get_mut(&key).filter(|one| one.target_dir == target_dir) {
-                Some(one) => (one.future_log, one.paused_until) = (copy, now.plus_millis(DISK_FULL_BACKOFF_MS)),
+        let needed_bytes = partition
+            .size_bytes()
+            .saturating_sub(copy.as_ref().map_or(0, Log::size_bytes));
+        if !self.dirs[target_dir]
+            .space_budget
+            .has_space(DiskWriter::LogDirMove, needed_bytes)
+        {
+            match self
+                .log_dir_moves
+                .pending
+                .lock()
+                .get_mut(&key)
+                .filter(|one| one.target_dir == target_dir)
+            {
+                Some(one) => {
+                    (one.future_log, one.paused_until) =
+                        (copy, now.plus_millis(DISK_FULL_BACKOFF_MS))
+                }
                 None => copy.into_iter().for_each(discard_future_log),
             }
             return true;
         }
-        let step = LogDirMoveStep { manager, partitions: self, partition, key, target_dir, assignment_sent_at };
+        let step = LogDirMoveStep {
+            manager,
+            partitions: self,
+            partition,
+            key,
+            target_dir,
+            assignment_sent_at,
+        };
         match step.run(copy) {
             Ok(Some((copy, pause, assignment_sent_at))) => {
                 let mut pending = self.log_dir_moves.pending.lock();
-                match pending.get_mut(&key).filter(|one| one.target_dir == target_dir) {
+                match pending
+                    .get_mut(&key)
+                    .filter(|one| one.target_dir == target_dir)
+                {
                     Some(one) => {
                         (one.end, one.bytes, one.assignment_sent_at) =
                             (copy.log_end(), copy.size_bytes(), assignment_sent_at);
@@ -292,13 +371,21 @@ impl PartitionRegistry {
             let id = image.topics().by_name(&left.tp.topic)?.id();
             Some((id, self.get(id, left.tp.partition.0)?))
         };
-        let restarted: Vec<LeftoverFutureLog> =
-            self.log_dir_moves.leftover_future_logs.lock().extract_if(.., |left| hosted(left).is_some()).collect();
+        let restarted: Vec<LeftoverFutureLog> = self
+            .log_dir_moves
+            .leftover_future_logs
+            .lock()
+            .extract_if(.., |left| hosted(left).is_some())
+            .collect();
         for left in restarted {
-            let Some((id, partition)) = hosted(&left) else { continue };
+            let Some((id, partition)) = hosted(&left) else {
+                continue;
+            };
             let handle = &self.dirs[left.dir];
-            let is_its =
-                matches!(read_dir_owner(handle.dir.disk().as_ref(), &left.path, id), Ok(PartitionDirOwner::Expected));
+            let is_its = matches!(
+                read_dir_owner(handle.dir.disk().as_ref(), &left.path, id),
+                Ok(PartitionDirOwner::Expected)
+            );
             if let Err(error) = handle.dir.disk().remove_dir_all(&left.path) {
                 tracing::warn!(path = %left.path.display(), %error, "failed to delete a future replica's log");
             }
@@ -332,7 +419,10 @@ type UnfinishedMove = (Log, i64, Option<MonotonicTime>);
 
 impl LogDirMoveStep<'_> {
     fn run(&self, copy: Option<Log>) -> Result<Option<UnfinishedMove>, LogError> {
-        let (wall, now) = (self.manager.context.clock.wall_time(), self.manager.context.clock.monotonic());
+        let (wall, now) = (
+            self.manager.context.clock.wall_time(),
+            self.manager.context.clock.monotonic(),
+        );
         let from = copy.as_ref().map(Log::log_end);
         let Ok(chunk) = self.partition.read_for_future_log(from, CHUNK_BYTES) else {
             // The source log was truncated or deleted. The next iteration restarts the move or ends it.
@@ -353,9 +443,15 @@ impl LogDirMoveStep<'_> {
                 self.partition.on_corrupt_chunk(copy.log_end());
                 return Ok(Some((copy, REPAIR_BACKOFF_MS, self.assignment_sent_at)));
             }
-            self.target_dir_handle().space_budget.record_write(chunk.bytes.len() as u64);
+            self.target_dir_handle()
+                .space_budget
+                .record_write(chunk.bytes.len() as u64);
             let window = quota_window(&self.manager.context.config, WINDOW_PREFIX);
-            self.partitions.log_dir_moves.copy_rate.lock().record(now, window, chunk.bytes.len() as f64);
+            self.partitions.log_dir_moves.copy_rate.lock().record(
+                now,
+                window,
+                chunk.bytes.len() as f64,
+            );
             // The future log can never fully catch up with a log that is being written. Continue to the final step only
             // when the remaining data is small enough to copy while writes are blocked.
             if !chunk.is_last || chunk.bytes.len() >= MAX_BYTES_COPIED_UNDER_LOCK {
@@ -365,11 +461,21 @@ impl LogDirMoveStep<'_> {
         if self.is_assigned() {
             return self.finish(copy);
         }
-        let is_due = self.assignment_sent_at.is_none_or(|sent_at| sent_at.plus_millis(ASSIGNMENT_RETRY_MS) <= now);
+        let is_due = self
+            .assignment_sent_at
+            .is_none_or(|sent_at| sent_at.plus_millis(ASSIGNMENT_RETRY_MS) <= now);
         if is_due {
             self.queue_dir_assignment(self.target_dir);
         }
-        Ok(Some((copy, POLL_INTERVAL_MS, if is_due { Some(now) } else { self.assignment_sent_at })))
+        Ok(Some((
+            copy,
+            POLL_INTERVAL_MS,
+            if is_due {
+                Some(now)
+            } else {
+                self.assignment_sent_at
+            },
+        )))
     }
 
     fn target_dir_handle(&self) -> &LogDirHandle {
@@ -408,40 +514,64 @@ impl LogDirMoveStep<'_> {
 
     fn is_assigned(&self) -> bool {
         let image = self.manager.context.quorum.borrow_image();
-        let registration = image.topics().by_id(self.key.0).and_then(|topic| topic.partition(self.key.1));
-        registration
-            .is_some_and(|known| Some(known.directory_of(self.partitions.node)) == self.directory_id(self.target_dir))
+        let registration = image
+            .topics()
+            .by_id(self.key.0)
+            .and_then(|topic| topic.partition(self.key.1));
+        registration.is_some_and(|known| {
+            Some(known.directory_of(self.partitions.node)) == self.directory_id(self.target_dir)
+        })
     }
 
     fn queue_dir_assignment(&self, at: usize) {
-        let Some(directory) = self.directory_id(at) else { return };
+        let Some(directory) = self.directory_id(at) else {
+            return;
+        };
         self.partitions.assignments.add(self.key, directory);
     }
 
     /// Replaces the partition's current log with the future log `copy`. If the swap cannot be done yet, returns the
     /// state with which the move continues.
     fn finish(&self, mut copy: Log) -> Result<Option<UnfinishedMove>, LogError> {
-        let (tp, to, handle) = (&self.partition.tp, self.target_dir, self.target_dir_handle());
+        let (tp, to, handle) = (
+            &self.partition.tp,
+            self.target_dir,
+            self.target_dir_handle(),
+        );
         copy.flush()?;
         let (config, log_start) = self.partition.future_log_params();
         // Clear any state that an earlier partition with the same name left in the destination log directory, so that
         // it is not applied to this partition.
         handle.purge_stale_checkpoints(tp)?;
         handle.invalidate_wal(tp, self.key.0)?;
-        let mut checkpoints =
-            CheckpointOffsets { recovery_point: copy.recovery_point(), log_start, ..self.partition.checkpoints() };
+        let mut checkpoints = CheckpointOffsets {
+            recovery_point: copy.recovery_point(),
+            log_start,
+            ..self.partition.checkpoints()
+        };
         if config.is_compacted {
             // The copy may hold records that compaction has since removed from the current log.
             checkpoints.cleaner_offset = Offset::ZERO;
         }
-        self.partitions.log_dir_moves.incoming_partitions.lock().insert(tp.clone(), (to, checkpoints));
-        let moved = [checkpoint_name::LOG_START, checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE]
-            .into_iter()
-            .try_for_each(|name| write_offset_checkpoint(self.manager, to, name))
-            .and_then(|()| copy.write_move_marker())
-            .map_err(LogError::from)
-            .map(|()| self.swap_logs(copy, log_start));
-        self.partitions.log_dir_moves.incoming_partitions.lock().remove(tp);
+        self.partitions
+            .log_dir_moves
+            .incoming_partitions
+            .lock()
+            .insert(tp.clone(), (to, checkpoints));
+        let moved = [
+            checkpoint_name::LOG_START,
+            checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE,
+        ]
+        .into_iter()
+        .try_for_each(|name| write_offset_checkpoint(self.manager, to, name))
+        .and_then(|()| copy.write_move_marker())
+        .map_err(LogError::from)
+        .map(|()| self.swap_logs(copy, log_start));
+        self.partitions
+            .log_dir_moves
+            .incoming_partitions
+            .lock()
+            .remove(tp);
         let (reason, copy) = match moved? {
             Ok(()) => {
                 // DeleteRecords may have changed the log start offset in the meantime.
@@ -466,7 +596,11 @@ impl LogDirMoveStep<'_> {
     }
 
     fn swap_logs(&self, copy: Log, log_start: Offset) -> Result<(), (LogDirMoveError, Box<Log>)> {
-        let (tp, to, handle) = (&self.partition.tp, self.target_dir, self.target_dir_handle());
+        let (tp, to, handle) = (
+            &self.partition.tp,
+            self.target_dir,
+            self.target_dir_handle(),
+        );
         let source_dir = self.partition.log_dir_index();
         let old = &self.partitions.dirs[source_dir];
         let unique = Uuid::random(&mut self.partitions.rng.lock());
@@ -474,7 +608,11 @@ impl LogDirMoveStep<'_> {
         let dir_context = Arc::clone(&self.partitions.dir_contexts[to]);
         let exchange = |copy: &Log| {
             let (from, directory) = (copy.partition_dir().path(), handle.dir.partition_dir(tp));
-            handle.dir.disk().rename(&from, &directory.path()).map_err(DiskError::context("rename", &from))?;
+            handle
+                .dir
+                .disk()
+                .rename(&from, &directory.path())
+                .map_err(DiskError::context("rename", &from))?;
             handle.dir.sync_names()?;
             // From this point on, the copy in the destination is the partition's log, even if renaming the old
             // directory fails.
@@ -497,10 +635,12 @@ impl LogDirMoveStep<'_> {
         self.partitions.add_to_dir_count(to, 1);
         old.mark_partition_removed(tp);
         if let Some(path) = retired {
-            old.deletions.add(DelayedDeletion::for_dir(path, files, delay_ms));
-            if let Err(error) =
-                partition_log::remove_move_marker(handle.dir.disk().as_ref(), &handle.dir.partition_dir(tp).path())
-            {
+            old.deletions
+                .add(DelayedDeletion::for_dir(path, files, delay_ms));
+            if let Err(error) = partition_log::remove_move_marker(
+                handle.dir.disk().as_ref(),
+                &handle.dir.partition_dir(tp).path(),
+            ) {
                 tracing::warn!(partition = %tp, %error, "failed to delete the replica move marker");
             }
         }
@@ -547,8 +687,16 @@ mod tests {
         assert!(moves.remove_move(key, 1) && moves.take_next_due_move(MonotonicTime(0)).is_none());
         moves.pending.lock().insert(key, target_dir(2));
         assert!(moves.remove_move(key, 1));
-        assert_eq!(moves.take_next_due_move(MonotonicTime(0)).map(|(_, target_dir, ..)| target_dir), Some(2));
+        assert_eq!(
+            moves
+                .take_next_due_move(MonotonicTime(0))
+                .map(|(_, target_dir, ..)| target_dir),
+            Some(2)
+        );
         moves.pending.lock().clear();
-        assert!(!moves.remove_move(key, 1), "ending a canceled move should return false");
+        assert!(
+            !moves.remove_move(key, 1),
+            "ending a canceled move should return false"
+        );
     }
 }

@@ -46,7 +46,12 @@ impl PendingLogReports {
     /// Sets the report of a leaderless partition.
     pub(crate) fn set_leaderless(&self, report: LogReport) {
         let mut reports = self.0.lock();
-        if reports.leaderless.insert(report.partition, report.clone()).as_ref() != Some(&report) {
+        if reports
+            .leaderless
+            .insert(report.partition, report.clone())
+            .as_ref()
+            != Some(&report)
+        {
             reports.queue(report);
         }
     }
@@ -58,7 +63,11 @@ impl PendingLogReports {
 
     /// Forgets the partitions of a deleted topic.
     pub(crate) fn remove_topic(&self, id: Uuid) {
-        self.0.lock().leaderless.extract_if((id, 0)..=(id, i32::MAX), |_, _| true).for_each(drop);
+        self.0
+            .lock()
+            .leaderless
+            .extract_if((id, 0)..=(id, i32::MAX), |_, _| true)
+            .for_each(drop);
     }
 
     /// Returns whether any report has not been acknowledged.
@@ -76,14 +85,28 @@ impl PendingLogReports {
     }
 
     /// Returns the reports for the next request to the controller of `controller_epoch`.
-    pub fn next_batch(&self, controller_epoch: LeaderEpoch, broker_epoch: BrokerEpoch) -> Vec<LogReport> {
+    pub fn next_batch(
+        &self,
+        controller_epoch: LeaderEpoch,
+        broker_epoch: BrokerEpoch,
+    ) -> Vec<LogReport> {
         let reports = &mut *self.0.lock();
-        if reports.sent_in.replace((controller_epoch, broker_epoch)) != Some((controller_epoch, broker_epoch)) {
+        if reports.sent_in.replace((controller_epoch, broker_epoch))
+            != Some((controller_epoch, broker_epoch))
+        {
             for (partition, report) in &reports.leaderless {
-                reports.unsent.entry(*partition).or_insert_with(|| report.clone());
+                reports
+                    .unsent
+                    .entry(*partition)
+                    .or_insert_with(|| report.clone());
             }
         }
-        reports.unsent.values().take(MAX_REPORTS_PER_REQUEST).cloned().collect()
+        reports
+            .unsent
+            .values()
+            .take(MAX_REPORTS_PER_REQUEST)
+            .cloned()
+            .collect()
     }
 
     /// Removes the reports that the controller has processed. Reports that have changed in the meantime stay queued.
@@ -105,7 +128,15 @@ mod tests {
     fn report(condition: LogCondition, leader_epoch: i32) -> LogReport {
         let [log_start, log_end, high_watermark] = [Offset::ZERO; 3];
         let (partition, leader_epoch) = ((Uuid(7), 0), LeaderEpoch(leader_epoch));
-        LogReport { partition, leader_epoch, condition, log_start, log_end, high_watermark, epochs: Vec::new() }
+        LogReport {
+            partition,
+            leader_epoch,
+            condition,
+            log_start,
+            log_end,
+            high_watermark,
+            epochs: Vec::new(),
+        }
     }
 
     #[test]

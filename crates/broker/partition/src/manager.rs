@@ -15,7 +15,9 @@ impl ReplicaManager {
     pub fn partition_by_name(&self, topic: &str, index: i32) -> Result<Arc<Partition>, ApiError> {
         let image = self.context.quorum.borrow_image();
         let found = image.topics().by_name(topic);
-        let id = found.filter(|topic| topic.partition(index).is_some()).map(metadata::TopicImage::id);
+        let id = found
+            .filter(|topic| topic.partition(index).is_some())
+            .map(metadata::TopicImage::id);
         let id = id.ok_or_else(|| {
             let display_name = telemetry::truncate_and_escape(topic);
             ApiError::new(
@@ -32,7 +34,10 @@ impl ReplicaManager {
             return Ok(partition);
         }
         match self.context.quorum.borrow_image().topics().by_id(id) {
-            None => Err(ApiError::new(ErrorCode::UnknownTopicId, format!("topic id {id} does not exist"))),
+            None => Err(ApiError::new(
+                ErrorCode::UnknownTopicId,
+                format!("topic id {id} does not exist"),
+            )),
             Some(topic) if topic.partition(index).is_none() => {
                 let reason = format!("partition {}-{index} does not exist", topic.name());
                 Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, reason))
@@ -46,21 +51,39 @@ impl ReplicaManager {
             return Ok(partition);
         }
         let image = self.context.quorum.borrow_image();
-        let registration = image.topics().by_id(id).and_then(|topic| topic.partition(index));
-        if registration.is_some_and(|registration| !registration.replicas.contains(&self.context.node_id)) {
-            let reason = format!("node {} has no replica of this partition", self.context.node_id);
+        let registration = image
+            .topics()
+            .by_id(id)
+            .and_then(|topic| topic.partition(index));
+        if registration
+            .is_some_and(|registration| !registration.replicas.contains(&self.context.node_id))
+        {
+            let reason = format!(
+                "node {} has no replica of this partition",
+                self.context.node_id
+            );
             return Err(ApiError::new(ErrorCode::NotLeaderOrFollower, reason));
         }
         if self.partitions.is_deferred(id, index) {
-            return Err(ApiError::new(ErrorCode::NotLeaderOrFollower, "the partition's log is still being created"));
+            return Err(ApiError::new(
+                ErrorCode::NotLeaderOrFollower,
+                "the partition's log is still being created",
+            ));
         }
         // The replica may have been created since the first lookup.
         let reason = "failed to open the partition's log; see the node's log";
-        self.partitions.get(id, index).ok_or_else(|| ApiError::new(ErrorCode::KafkaStorageError, reason))
+        self.partitions
+            .get(id, index)
+            .ok_or_else(|| ApiError::new(ErrorCode::KafkaStorageError, reason))
     }
 
     /// Waits for `signal` until `deadline`. Returns false on timeout.
-    pub async fn wait_for_signal(&self, timers: &TimerPool, signal: &WakeupSignal, deadline: MonotonicTime) -> bool {
+    pub async fn wait_for_signal(
+        &self,
+        timers: &TimerPool,
+        signal: &WakeupSignal,
+        deadline: MonotonicTime,
+    ) -> bool {
         let left = deadline.since(self.context.clock.monotonic());
         if left.is_zero() {
             return false;
@@ -83,20 +106,31 @@ impl ReplicaManager {
 
     /// Returns the IDs of the log directories listed in `cordoned.log.dirs`, in order. They get no new replicas.
     pub fn cordoned_dirs(&self) -> Vec<Uuid> {
-        let named = broker_config(&self.context.config, &self.context.quorum.borrow_image(), "cordoned.log.dirs")
-            .unwrap_or_default();
+        let named = broker_config(
+            &self.context.config,
+            &self.context.quorum.borrow_image(),
+            "cordoned.log.dirs",
+        )
+        .unwrap_or_default();
         let named: Vec<&str> = config::list_items(&named).collect();
         let is_named = |dir: &&LogDirHandle| {
-            named.contains(&"*") || named.iter().any(|path| std::path::Path::new(path) == dir.dir.path())
+            named.contains(&"*")
+                || named
+                    .iter()
+                    .any(|path| std::path::Path::new(path) == dir.dir.path())
         };
         let cordoned = self.log_dirs.iter().filter(is_named);
-        cordoned.filter_map(|dir| dir.dir.meta().directory_id).collect()
+        cordoned
+            .filter_map(|dir| dir.dir.meta().directory_id)
+            .collect()
     }
 
     /// Returns the IDs of the offline log directories, where known.
     pub fn offline_dirs(&self) -> Vec<Uuid> {
         let offline = self.log_dirs.iter().filter(|dir| dir.is_offline());
-        offline.filter_map(|dir| dir.dir.meta().directory_id).collect()
+        offline
+            .filter_map(|dir| dir.dir.meta().directory_id)
+            .collect()
     }
 
     /// Returns the reason the node is unhealthy, if it is.

@@ -45,9 +45,18 @@ impl NewPartitionsInDir {
     /// Starts a group of new partitions in a log directory. Checks once for the whole group that the directory still
     /// exists.
     fn check_dir(handle: &LogDirHandle) -> NewPartitionsInDir {
-        let missing_dir_error =
-            if handle.is_offline() { None } else { handle.mark_offline_on_disk_error(handle.dir.check_exists()).err() };
-        NewPartitionsInDir { missing_dir_error, temp_id_files: Vec::new(), names: Vec::new() }
+        let missing_dir_error = if handle.is_offline() {
+            None
+        } else {
+            handle
+                .mark_offline_on_disk_error(handle.dir.check_exists())
+                .err()
+        };
+        NewPartitionsInDir {
+            missing_dir_error,
+            temp_id_files: Vec::new(),
+            names: Vec::new(),
+        }
     }
 }
 
@@ -64,9 +73,17 @@ impl PartitionRegistry {
         }
     }
 
-    fn open_batch<'i>(&self, missing: impl Iterator<Item = UnopenedPartition<'i>>, counts: &mut [usize]) {
+    fn open_batch<'i>(
+        &self,
+        missing: impl Iterator<Item = UnopenedPartition<'i>>,
+        counts: &mut [usize],
+    ) {
         let (mut opened, mut offline) = (Vec::new(), Vec::new());
-        let mut dirs: Vec<NewPartitionsInDir> = self.dirs.iter().map(NewPartitionsInDir::check_dir).collect();
+        let mut dirs: Vec<NewPartitionsInDir> = self
+            .dirs
+            .iter()
+            .map(NewPartitionsInDir::check_dir)
+            .collect();
         for missing in missing {
             if self.postpone_if_out_of_space(&missing, counts) {
                 continue;
@@ -81,9 +98,14 @@ impl PartitionRegistry {
             }
         }
         self.report_missing_dirs(offline);
-        let names: Vec<TopicPartition> = opened.iter().map(|(missing, _)| missing.tp.clone()).collect();
+        let names: Vec<TopicPartition> = opened
+            .iter()
+            .map(|(missing, _)| missing.tp.clone())
+            .collect();
         self.sync_new_partitions(&mut opened, &mut dirs);
-        opened.into_iter().for_each(|(missing, log)| self.bring_online(missing, log));
+        opened
+            .into_iter()
+            .for_each(|(missing, log)| self.bring_online(missing, log));
         // Remove the partitions from `found_dirs` only after they are online. A checkpoint written while they were
         // being opened must still list them.
         let mut found_dirs = self.found_dirs.lock();
@@ -100,26 +122,40 @@ impl PartitionRegistry {
         dirs: &mut [NewPartitionsInDir],
     ) {
         let written = self.sync_each_dir(dirs, |handle, new| {
-            partition_log::sync_files(handle.dir.disk().as_ref(), handle.dir.path(), &new.temp_id_files)
+            partition_log::sync_files(
+                handle.dir.disk().as_ref(),
+                handle.dir.path(),
+                &new.temp_id_files,
+            )
         });
-        self.run_creation_step(opened, |missing, OpenedLog { dir, log, is_new, .. }| {
-            let named = match is_new {
-                false => return true,
-                true if written[*dir] => {
-                    self.dirs[*dir].mark_offline_on_disk_error(log.name_topic_id().and_then(|()| log.prepare_sync()))
-                }
-                // Do not log the failure for this partition, because it was already logged for the whole log directory.
-                true => return false,
-            };
-            named
-                .map(|ticket| dirs[*dir].names.extend(ticket))
-                .inspect_err(|error| log_open_failure(&missing.tp, error))
-                .is_ok()
-        });
+        self.run_creation_step(
+            opened,
+            |missing,
+             OpenedLog {
+                 dir, log, is_new, ..
+             }| {
+                let named = match is_new {
+                    false => return true,
+                    true if written[*dir] => self.dirs[*dir].mark_offline_on_disk_error(
+                        log.name_topic_id().and_then(|()| log.prepare_sync()),
+                    ),
+                    // Do not log the failure for this partition, because it was already logged for the whole log directory.
+                    true => return false,
+                };
+                named
+                    .map(|ticket| dirs[*dir].names.extend(ticket))
+                    .inspect_err(|error| log_open_failure(&missing.tp, error))
+                    .is_ok()
+            },
+        );
         let named = self.sync_each_dir(dirs, |handle, new| {
             // Sync on this thread instead of on the log directory's disk sync thread, so that writes to other
             // partitions do not wait for this sync.
-            partition_log::sync_new_logs(handle.dir.disk().as_ref(), handle.dir.path(), &new.names)?;
+            partition_log::sync_new_logs(
+                handle.dir.disk().as_ref(),
+                handle.dir.path(),
+                &new.names,
+            )?;
             handle.wal.await_commit_and_check_failure()
         });
         self.run_creation_step(opened, |_, log| !log.is_new || named[log.dir]);
@@ -162,44 +198,65 @@ impl PartitionRegistry {
     ) -> Result<Result<OpenedLog, OfflineLogDirId>, LogError> {
         let (tp, id, config) = (&missing.tp, missing.id, &missing.settings.1);
         let found = self.found_dirs.lock().get(tp).cloned();
-        let known = found.as_ref().map_or(Ok(None), |found| self.take_or_open_log(tp, id, found, config));
+        let known = found.as_ref().map_or(Ok(None), |found| {
+            self.take_or_open_log(tp, id, found, config)
+        });
         if !matches!(known, Ok(Some(_))) {
             self.found_dirs.lock().remove(tp);
         }
         let known = known.inspect_err(|error| {
             self.damaged.on_open_failure(tp, error);
-            self.failed_to_open.lock().extend(found.clone().map(|found| (tp.clone(), (id, found))));
+            self.failed_to_open
+                .lock()
+                .extend(found.clone().map(|found| (tp.clone(), (id, found))));
         })?;
-        let (at, mut log, is_new) = match known.zip(found.as_ref()) {
-            Some(((log, has_id), found)) => (found.dir, log, !has_id),
-            None => {
-                if let Some(found) = &found {
-                    self.retire_namesake(tp, found.dir)?;
-                }
-                match self.choose_dir(missing, counts) {
-                    Ok(at) => {
-                        dirs[at].missing_dir_error.clone().map_or(Ok(()), Err)?;
-                        let created =
-                            self.dirs[at].mark_offline_on_disk_error(self.create_log(tp, at, Arc::clone(config)));
-                        (at, created.inspect_err(|_| self.pin_to_attempted_dir(missing, at))?, true)
+        let (at, mut log, is_new) =
+            match known.zip(found.as_ref()) {
+                Some(((log, has_id), found)) => (found.dir, log, !has_id),
+                None => {
+                    if let Some(found) = &found {
+                        self.retire_namesake(tp, found.dir)?;
                     }
-                    Err(offline_dir) => return Ok(Err(offline_dir)),
+                    match self.choose_dir(missing, counts) {
+                        Ok(at) => {
+                            dirs[at].missing_dir_error.clone().map_or(Ok(()), Err)?;
+                            let created = self.dirs[at].mark_offline_on_disk_error(
+                                self.create_log(tp, at, Arc::clone(config)),
+                            );
+                            (
+                                at,
+                                created.inspect_err(|_| self.pin_to_attempted_dir(missing, at))?,
+                                true,
+                            )
+                        }
+                        Err(offline_dir) => return Ok(Err(offline_dir)),
+                    }
                 }
-            }
-        };
+            };
         counts[at] += 1;
         if is_new {
-            let temp_path = self.dirs[at].mark_offline_on_disk_error(log.write_topic_id_temp_file(id));
-            dirs[at].temp_id_files.push(temp_path.inspect_err(|_| self.pin_to_attempted_dir(missing, at))?);
+            let temp_path =
+                self.dirs[at].mark_offline_on_disk_error(log.write_topic_id_temp_file(id));
+            dirs[at]
+                .temp_id_files
+                .push(temp_path.inspect_err(|_| self.pin_to_attempted_dir(missing, at))?);
         }
         log.release_files();
         let high_watermark = found.map_or(Offset::ZERO, |found| found.high_watermark);
-        Ok(Ok(OpenedLog { dir: at, log, is_new, high_watermark }))
+        Ok(Ok(OpenedLog {
+            dir: at,
+            log,
+            is_new,
+            high_watermark,
+        }))
     }
 
     /// Returns the number of partitions in each log directory.
     fn partition_counts_by_dir(&self) -> Vec<usize> {
-        self.counts_by_dir.iter().map(|count| usize::try_from(count.load(Ordering::Relaxed)).unwrap_or(0)).collect()
+        self.counts_by_dir
+            .iter()
+            .map(|count| usize::try_from(count.load(Ordering::Relaxed)).unwrap_or(0))
+            .collect()
     }
 
     /// Records that partitions have entered or left a log directory.
@@ -208,7 +265,12 @@ impl PartitionRegistry {
     }
 
     /// Creates a new log. An existing directory with the same name belongs to an older topic and is moved aside.
-    fn create_log(&self, tp: &TopicPartition, dir: usize, config: Arc<LogConfig>) -> Result<Log, LogError> {
+    fn create_log(
+        &self,
+        tp: &TopicPartition,
+        dir: usize,
+        config: Arc<LogConfig>,
+    ) -> Result<Log, LogError> {
         let handle = &self.dirs[dir];
         if handle.dir.has_partition_dir(tp)? {
             self.retire_namesake(tp, dir)?;
@@ -229,9 +291,19 @@ impl PartitionRegistry {
 
     /// Brings a partition online after its log has been opened.
     fn bring_online(&self, missing: UnopenedPartition<'_>, opened: OpenedLog) {
-        let OpenedLog { dir: at, mut log, is_new, high_watermark } = opened;
+        let OpenedLog {
+            dir: at,
+            mut log,
+            is_new,
+            high_watermark,
+        } = opened;
         self.report_dir_assignment(&missing, at);
-        let UnopenedPartition { tp, id, registration, settings: (topic, _) } = missing;
+        let UnopenedPartition {
+            tp,
+            id,
+            registration,
+            settings: (topic, _),
+        } = missing;
         self.add_to_dir_count(at, 1);
         let handle = &self.dirs[at];
         log.attach_wal(Arc::clone(&handle.wal), id);
@@ -244,19 +316,30 @@ impl PartitionRegistry {
         let dir_context = Arc::clone(&self.dir_contexts[at]);
         let index = tp.partition.0;
         let traffic = Arc::clone(self.traffic_stats_by_topic.lock().entry(id).or_default());
-        let partition = Arc::new(Partition::new(tp, dir_context, log, replica, topic, traffic));
+        let partition = Arc::new(Partition::new(
+            tp,
+            dir_context,
+            log,
+            replica,
+            topic,
+            traffic,
+        ));
         self.index_if_tiered(id, &partition);
         // Block the partition until its remote segments are known. This is needed even for a log created before this
         // startup, because the node may have crashed before it learned which segments are in tiered storage.
         if self.is_tiering_enabled && partition.is_tiered() && registration.leader_epoch.0 > 0 {
             partition.block_until_remote_known();
         }
-        self.by_id.write().insert((id, index), Arc::clone(&partition));
+        self.by_id
+            .write()
+            .insert((id, index), Arc::clone(&partition));
         // A checkpoint that was written since the log was attached lacks the partition.
         handle.wal.changes().invalidate_high_watermarks();
         if !is_new && partition.log_end() > Offset::ZERO {
             // Request a sync, because records that were written before a crash may not be on disk yet.
-            handle.committer.enqueue(Arc::clone(&partition) as Arc<dyn GroupCommitMember>);
+            handle
+                .committer
+                .enqueue(Arc::clone(&partition) as Arc<dyn GroupCommitMember>);
         }
         self.apply_partition_state(&partition, registration);
         self.check_for_lost_records((id, index), &partition, registration, checkpointed);

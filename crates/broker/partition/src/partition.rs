@@ -32,7 +32,9 @@ use replication::{CommitBatchingPolicy, FollowerIdentity, IsrProposal, LeaderAnd
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 use telemetry::{ReplicaMetrics, TopicTraffic};
-use types::{ApiError, AwaitedOffset, ErrorCode, LeaderEpoch, MonotonicTime, NodeId, Offset, TopicPartition};
+use types::{
+    ApiError, AwaitedOffset, ErrorCode, LeaderEpoch, MonotonicTime, NodeId, Offset, TopicPartition,
+};
 
 pub use append::{AppendOutcome, end_batch};
 pub use backup::RemoteLogEnd;
@@ -92,7 +94,12 @@ pub struct LogDirContext {
 
 impl LogDirContext {
     pub(crate) fn new(dir: usize, handle: &LogDirHandle) -> LogDirContext {
-        let LogDirHandle { committer, flusher, space_budget, .. } = handle;
+        let LogDirHandle {
+            committer,
+            flusher,
+            space_budget,
+            ..
+        } = handle;
         LogDirContext {
             dir,
             committer: Arc::clone(committer),
@@ -199,7 +206,13 @@ struct RareState {
 
 impl RareState {
     fn is_empty(&self) -> bool {
-        let Self { fetch_progress, damage, flush_progress, listener, rollback_offset } = self;
+        let Self {
+            fetch_progress,
+            damage,
+            flush_progress,
+            listener,
+            rollback_offset,
+        } = self;
         fetch_progress.is_none()
             && damage.is_none()
             && flush_progress.is_none()
@@ -221,7 +234,10 @@ impl LockedPartitionState {
     /// directory has then been renamed, and a re-created topic may be using the old path.
     fn check_exists(&self) -> Result<(), ApiError> {
         if self.deleted {
-            return Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, "the topic was deleted"));
+            return Err(ApiError::new(
+                ErrorCode::UnknownTopicOrPartition,
+                "the topic was deleted",
+            ));
         }
         Ok(())
     }
@@ -242,7 +258,10 @@ impl LockedPartitionState {
     /// Returns `NotQueued` if there is no need to add it: all records are synced, the partition is already queued with
     /// the same or a higher priority, or the sync is being delayed for batching.
     fn raise_commit_urgency(&mut self, status: CommitQueueStatus) -> CommitQueueStatus {
-        if !self.replica.has_unsynced_records() || self.commit_queue_status >= status || self.is_delaying_commit() {
+        if !self.replica.has_unsynced_records()
+            || self.commit_queue_status >= status
+            || self.is_delaying_commit()
+        {
             return CommitQueueStatus::NotQueued;
         }
         self.commit_queue_status = status;
@@ -296,8 +315,14 @@ impl LockedPartitionState {
         let AwaitedOffset { end, epoch } = awaited;
         // If retention has deleted the records, the log no longer knows their epoch. Assume that it is the epoch in
         // which they were appended.
-        let last_epoch = self.log.epochs().epoch_for_offset(Offset(end.0 - 1)).unwrap_or(epoch);
-        if self.replica.leader_and_epoch().1 != epoch && (last_epoch != epoch || end > self.log.log_end()) {
+        let last_epoch = self
+            .log
+            .epochs()
+            .epoch_for_offset(Offset(end.0 - 1))
+            .unwrap_or(epoch);
+        if self.replica.leader_and_epoch().1 != epoch
+            && (last_epoch != epoch || end > self.log.log_end())
+        {
             let reason = format!(
                 "the leader changed after epoch {epoch}, and the records written up to offset {end} are not in the new leader's log"
             );
@@ -338,7 +363,10 @@ fn wake_all(signals: Vec<Arc<WakeupSignal>>) {
 }
 
 fn offline_error(error: &DiskError) -> ApiError {
-    ApiError::new(ErrorCode::KafkaStorageError, format!("the log dir is offline: {error}"))
+    ApiError::new(
+        ErrorCode::KafkaStorageError,
+        format!("the log dir is offline: {error}"),
+    )
 }
 
 impl Partition {
@@ -350,7 +378,10 @@ impl Partition {
         config: Arc<TopicConfig>,
         topic_traffic_stats: Arc<TopicTraffic>,
     ) -> Self {
-        replica.reconfigure(config.durability == Durability::Fsync, config.min_insync_replicas);
+        replica.reconfigure(
+            config.durability == Durability::Fsync,
+            config.min_insync_replicas,
+        );
         let state = LockedPartitionState {
             log,
             replica,
@@ -395,12 +426,16 @@ impl Partition {
     fn enqueue_commit(self: &Arc<Self>, status: CommitQueueStatus) {
         match status {
             CommitQueueStatus::NotQueued => {}
-            CommitQueueStatus::Deferred => {
-                self.dir_context.load().committer.enqueue_deferred(Arc::clone(self) as Arc<dyn GroupCommitMember>)
-            }
-            CommitQueueStatus::Immediate => {
-                self.dir_context.load().committer.enqueue(Arc::clone(self) as Arc<dyn GroupCommitMember>)
-            }
+            CommitQueueStatus::Deferred => self
+                .dir_context
+                .load()
+                .committer
+                .enqueue_deferred(Arc::clone(self) as Arc<dyn GroupCommitMember>),
+            CommitQueueStatus::Immediate => self
+                .dir_context
+                .load()
+                .committer
+                .enqueue(Arc::clone(self) as Arc<dyn GroupCommitMember>),
         }
     }
 
@@ -441,8 +476,11 @@ impl Partition {
         metrics: &ReplicaMetrics,
     ) {
         let mut state = self.lock();
-        let (known, before, in_sync) =
-            (state.replica.leader_and_epoch(), state.replica.high_watermark(), state.replica.isr_size());
+        let (known, before, in_sync) = (
+            state.replica.leader_and_epoch(),
+            state.replica.high_watermark(),
+            state.replica.isr_size(),
+        );
         if !state.replica.apply_leader_and_isr(now, decision) {
             return;
         }
@@ -454,12 +492,18 @@ impl Partition {
             let now_in_sync = state.replica.isr_size();
             metrics.leader_elections.add(u64::from(is_elected));
             if !is_elected {
-                metrics.isr_expansions.add(now_in_sync.saturating_sub(in_sync) as u64);
-                metrics.isr_shrinks.add(in_sync.saturating_sub(now_in_sync) as u64);
+                metrics
+                    .isr_expansions
+                    .add(now_in_sync.saturating_sub(in_sync) as u64);
+                metrics
+                    .isr_shrinks
+                    .add(in_sync.saturating_sub(now_in_sync) as u64);
             }
         }
         let mut moved = state.high_watermark_wakeups(before);
-        moved.waiters.extend(state.take_waiters(PartitionEvent::Deleted));
+        moved
+            .waiters
+            .extend(state.take_waiters(PartitionEvent::Deleted));
         moved.waiters.extend(state.take_follower_waiters());
         if state.replica.leader_and_epoch() != known {
             state.update_log_epoch();
@@ -481,7 +525,10 @@ impl Partition {
     /// its slowest follower is behind.
     pub fn under_min_isr_and_max_lag(&self) -> (bool, i64) {
         let state = self.lock();
-        (state.replica.check_min_isr().is_err(), state.replica.max_follower_lag())
+        (
+            state.replica.check_min_isr().is_err(),
+            state.replica.max_follower_lag(),
+        )
     }
 
     /// Checks that the ISR is large enough for a write with acks=all.
@@ -508,12 +555,23 @@ impl Partition {
     }
 
     /// Returns the ISR change to propose, if this node is the leader and one is due.
-    pub fn isr_proposal(&self, now: MonotonicTime, lag_max_ms: i64, image: &MetadataImage) -> Option<IsrProposal> {
+    pub fn isr_proposal(
+        &self,
+        now: MonotonicTime,
+        lag_max_ms: i64,
+        image: &MetadataImage,
+    ) -> Option<IsrProposal> {
         // The controller rejects the whole proposal if one follower is ineligible, which would keep the others out too.
         let serves = |follower: FollowerIdentity| {
-            let registration = || image.topics().by_name(&self.tp.topic)?.partition(self.tp.partition.0);
+            let registration = || {
+                image
+                    .topics()
+                    .by_name(&self.tp.topic)?
+                    .partition(self.tp.partition.0)
+            };
             image.is_isr_eligible(follower.node, follower.broker_epoch)
-                && registration().is_none_or(|known| !image.offline_replicas(known).contains(&follower.node))
+                && registration()
+                    .is_none_or(|known| !image.offline_replicas(known).contains(&follower.node))
         };
         let mut state = self.lock();
         let log_start = state.log.log_start();
@@ -544,11 +602,19 @@ impl Partition {
             self.dir_context.load().committer.report_failure(&error);
             return self.mark_offline(&error);
         }
-        let moved = state.replica.reconfigure(config.durability == Durability::Fsync, config.min_insync_replicas);
+        let moved = state.replica.reconfigure(
+            config.durability == Durability::Fsync,
+            config.min_insync_replicas,
+        );
         if config.remote_log.is_some() && !self.is_tiered() {
             // Checkpoint the log start offset when tiering is enabled. After a crash, a tiered log trusts the
             // checkpointed offset even if it is below the first local segment, so the checkpoint must be current.
-            drop(self.dir_context.load().flusher.request_log_start_checkpoint());
+            drop(
+                self.dir_context
+                    .load()
+                    .flusher
+                    .request_log_start_checkpoint(),
+            );
         }
         if state.is_mirrored != config.mirror.is_some() {
             state.is_mirrored = config.mirror.is_some();
@@ -557,7 +623,11 @@ impl Partition {
         }
         self.config.store(config);
         state.log.reconfigure(log);
-        let mut woken = if moved { state.take_ready_waiters() } else { Vec::new() };
+        let mut woken = if moved {
+            state.take_ready_waiters()
+        } else {
+            Vec::new()
+        };
         // Followers learn from a fetch response that a topic is compacted.
         woken.extend(state.take_follower_waiters());
         let enqueue = state.raise_commit_urgency(CommitQueueStatus::Immediate);
@@ -571,7 +641,10 @@ impl Partition {
     pub fn mark_deleted(&self) -> (ReleasedFiles, i64) {
         let mut state = self.lock();
         state.deleted = true;
-        let (files, delay_ms) = (state.log.release_for_deletion(), state.log.config().file_delete_delay_ms);
+        let (files, delay_ms) = (
+            state.log.release_for_deletion(),
+            state.log.config().file_delete_delay_ms,
+        );
         let woken = state.take_all_waiters();
         drop(state);
         wake_all(woken);
@@ -637,38 +710,58 @@ impl Partition {
     /// Starts a flush. Returns the files that must be synced so that recovery can skip the log's current contents. If
     /// `closes` is set, also prepares the log for a clean restart.
     /// Returns `None` if there is nothing to sync, or if the partition is no longer in log directory `dir`.
-    pub(crate) fn prepare_flush(&self, dir: usize, closes: bool) -> Result<Option<PendingLogFlush>, DiskError> {
+    pub(crate) fn prepare_flush(
+        &self,
+        dir: usize,
+        closes: bool,
+    ) -> Result<Option<PendingLogFlush>, DiskError> {
         let mut state = self.lock();
         if state.deleted || self.log_dir_index() != dir {
             return Ok(None);
         }
-        if closes { state.log.start_close() } else { state.log.start_flush() }
+        if closes {
+            state.log.start_close()
+        } else {
+            state.log.start_flush()
+        }
     }
 
     /// Gives the files written by the flush `ticket` their final names. Call this after those files have been synced.
     pub(crate) fn rename_flushed_files(&self, ticket: &PendingLogFlush) -> Result<(), DiskError> {
         let mut state = self.lock();
-        if state.deleted { Ok(()) } else { state.log.rename_flushed_files(ticket) }
+        if state.deleted {
+            Ok(())
+        } else {
+            state.log.rename_flushed_files(ticket)
+        }
     }
 
     /// Records that the flush described by `ticket` has completed, so all of its data is on disk.
     pub(crate) fn on_flushed(&self, ticket: &PendingLogFlush) -> Result<(), DiskError> {
         let mut state = self.lock();
-        if state.deleted { Ok(()) } else { state.log.on_flushed(ticket) }
+        if state.deleted {
+            Ok(())
+        } else {
+            state.log.on_flushed(ticket)
+        }
     }
 
     /// Returns the state of the producers that the log tracks.
     pub fn active_producers(&self) -> Vec<ProducerState> {
         let state = self.lock();
-        let producers = state.log.producers().iter().map(|(id, entry)| ProducerState {
-            producer_id: id.0,
-            producer_epoch: i32::from(entry.epoch.0),
-            last_sequence: entry.last_sequence(),
-            last_timestamp: entry.last_timestamp.0,
-            coordinator_epoch: entry.coordinator_epoch,
-            current_txn_start_offset: entry.txn_first_offset.map_or(-1, |offset| offset.0),
-            ..ProducerState::default()
-        });
+        let producers = state
+            .log
+            .producers()
+            .iter()
+            .map(|(id, entry)| ProducerState {
+                producer_id: id.0,
+                producer_epoch: i32::from(entry.epoch.0),
+                last_sequence: entry.last_sequence(),
+                last_timestamp: entry.last_timestamp.0,
+                coordinator_epoch: entry.coordinator_epoch,
+                current_txn_start_offset: entry.txn_first_offset.map_or(-1, |offset| offset.0),
+                ..ProducerState::default()
+            });
         producers.collect()
     }
 }
@@ -689,8 +782,12 @@ pub(crate) fn log_config(config: &TopicConfig, producer_id_expiration_ms: i64) -
         index_interval_bytes: config.index_interval_bytes,
         // Use the local retention for a tiered topic. Its remote retention is enforced separately, by the leader's
         // tiering tasks.
-        retention_ms: config.remote_log.map_or(config.retention_ms, |tiering| tiering.local_retention_ms),
-        retention_bytes: config.remote_log.map_or(config.retention_bytes, |tiering| tiering.local_retention_bytes),
+        retention_ms: config
+            .remote_log
+            .map_or(config.retention_ms, |tiering| tiering.local_retention_ms),
+        retention_bytes: config.remote_log.map_or(config.retention_bytes, |tiering| {
+            tiering.local_retention_bytes
+        }),
         tiered: config.remote_log.is_some(),
         delete: config.delete || config.remote_log.is_some(),
         is_compacted: config.is_compacted,
@@ -706,7 +803,10 @@ pub(crate) fn log_config(config: &TopicConfig, producer_id_expiration_ms: i64) -
 }
 
 impl GroupCommitMember for Partition {
-    fn take_pending_sync(&self, committer: &Committer) -> Result<Option<PendingLogSync>, DiskError> {
+    fn take_pending_sync(
+        &self,
+        committer: &Committer,
+    ) -> Result<Option<PendingLogSync>, DiskError> {
         let mut state = self.lock();
         if !self.uses_committer(committer) {
             return Ok(None);
@@ -716,18 +816,25 @@ impl GroupCommitMember for Partition {
             return Ok(None);
         }
         let is_low_priority = state.replica.is_catching_up();
-        Ok(state.log.prepare_sync()?.map(|ticket| PendingLogSync { is_low_priority, ..ticket }))
+        Ok(state.log.prepare_sync()?.map(|ticket| PendingLogSync {
+            is_low_priority,
+            ..ticket
+        }))
     }
 
     fn on_sync_complete(self: Arc<Self>, ticket: &PendingLogSync) {
         let mut state = self.lock();
-        let Some(up_to) = state.log.durable_end_offset(ticket) else { return };
+        let Some(up_to) = state.log.durable_end_offset(ticket) else {
+            return;
+        };
         let before = state.replica.high_watermark();
         state.replica.on_durable(up_to);
         let waited = state.commit_waiters.len();
         let mut moved = state.high_watermark_wakeups(before);
         self.start_commit_delay(&mut state, waited);
-        moved.waiters.extend(state.take_waiters(PartitionEvent::DurableOffsetAdvanced));
+        moved
+            .waiters
+            .extend(state.take_waiters(PartitionEvent::DurableOffsetAdvanced));
         drop(state);
         moved.notify();
         ticket.evict_from_cache();

@@ -52,7 +52,9 @@ impl FoundPartitionDirs {
     pub fn add(&mut self, tp: TopicPartition, found: FoundPartitionDir) {
         match self.primary_dirs.entry(tp) {
             std::collections::btree_map::Entry::Vacant(entry) => drop(entry.insert(found)),
-            std::collections::btree_map::Entry::Occupied(entry) => self.duplicates.push((entry.key().clone(), found)),
+            std::collections::btree_map::Entry::Occupied(entry) => {
+                self.duplicates.push((entry.key().clone(), found))
+            }
         }
     }
 }
@@ -67,21 +69,32 @@ impl PartitionRegistry {
     pub fn resolve_duplicate_dirs(&self, image: &MetadataImage) {
         let mut found = self.found_dirs.lock();
         for (tp, other) in self.duplicate_dirs.lock().iter_mut() {
-            let Some((topic, first)) = image.topics().by_name(&tp.topic).zip(found.get_mut(tp)) else { continue };
+            let Some((topic, first)) = image.topics().by_name(&tp.topic).zip(found.get_mut(tp))
+            else {
+                continue;
+            };
             // Two directories have the same topic ID if a crash interrupted a move between log directories. Use the one
             // that the metadata assigns the replica to.
             let registration = topic.partition(tp.partition.0);
             let assigned = registration.map(|registration| registration.directory_of(self.node));
-            let is_elsewhere = |found: &FoundPartitionDir| self.dirs[found.dir].dir.meta().directory_id != assigned;
-            let rank = |found: &FoundPartitionDir| (self.rank_dir(tp, found, topic.id()), is_elsewhere(found));
+            let is_elsewhere = |found: &FoundPartitionDir| {
+                self.dirs[found.dir].dir.meta().directory_id != assigned
+            };
+            let rank = |found: &FoundPartitionDir| {
+                (self.rank_dir(tp, found, topic.id()), is_elsewhere(found))
+            };
             if rank(other) < rank(first) {
                 std::mem::swap(first, other);
             }
         }
-        let known = image.broker(self.node).map(|broker| broker.record.log_dirs.as_slice()).unwrap_or_default();
+        let known = image
+            .broker(self.node)
+            .map(|broker| broker.record.log_dirs.as_slice())
+            .unwrap_or_default();
         let is_missing = known.iter().any(|id| self.dir_index_by_id(*id).is_none());
         let has_failed = self.dirs.iter().any(LogDirHandle::is_offline);
-        self.has_missing_dirs.store(is_missing || has_failed, Ordering::Relaxed);
+        self.has_missing_dirs
+            .store(is_missing || has_failed, Ordering::Relaxed);
     }
 
     /// Ranks a partition directory by how likely it is to belong to the topic with ID `id`. Lower is better.
@@ -97,7 +110,9 @@ impl PartitionRegistry {
     }
 
     pub(super) fn dir_index_by_id(&self, id: Uuid) -> Option<usize> {
-        self.dirs.iter().position(|dir| dir.dir.meta().directory_id == Some(id))
+        self.dirs
+            .iter()
+            .position(|dir| dir.dir.meta().directory_id == Some(id))
     }
 
     /// Returns the log directories that may receive a new partition, each with the number of partitions that the
@@ -108,16 +123,30 @@ impl PartitionRegistry {
     /// missing.
     fn count_assigned(&self, image: &MetadataImage) -> Vec<(Uuid, usize)> {
         let local_broker = image.broker(self.node);
-        let dirs = self.dirs.iter().zip(&self.is_data_dir).filter(|(_, is_for_logs)| **is_for_logs);
+        let dirs = self
+            .dirs
+            .iter()
+            .zip(&self.is_data_dir)
+            .filter(|(_, is_for_logs)| **is_for_logs);
         let ranked = dirs.filter_map(|(handle, _)| {
             let id = handle.dir.meta().directory_id?;
-            let is_cordoned = local_broker.is_some_and(|local_broker| local_broker.has_cordoned(id));
-            Some((id, (handle.is_offline(), is_cordoned, handle.space_budget.is_full())))
+            let is_cordoned =
+                local_broker.is_some_and(|local_broker| local_broker.has_cordoned(id));
+            Some((
+                id,
+                (
+                    handle.is_offline(),
+                    is_cordoned,
+                    handle.space_budget.is_full(),
+                ),
+            ))
         });
         let ranked: Vec<_> = ranked.collect();
         let best = ranked.iter().map(|(_, rank)| *rank).min();
         let candidates = ranked.into_iter().filter(|(_, rank)| Some(*rank) == best);
-        candidates.map(|(id, _)| (id, image.topics().replica_count(self.node, id))).collect()
+        candidates
+            .map(|(id, _)| (id, image.topics().replica_count(self.node, id)))
+            .collect()
     }
 
     fn is_usable(&self, at: usize) -> bool {
@@ -131,9 +160,13 @@ impl PartitionRegistry {
     ///   leader before it has caught up.
     /// - No log directory is offline. As in Kafka, the replica waits for an offline directory to return.
     pub(super) fn can_recreate_replica(&self, partition: &PartitionRegistration) -> bool {
-        let is_counted_on = partition.isr.contains(&self.node) || partition.elr.contains(&self.node);
+        let is_counted_on =
+            partition.isr.contains(&self.node) || partition.elr.contains(&self.node);
         let is_spare = (partition.leader != NodeId::NONE && !is_counted_on)
-            || self.disabled_checks.allow_unsafe_replica_recreate.is_active();
+            || self
+                .disabled_checks
+                .allow_unsafe_replica_recreate
+                .is_active();
         is_spare && self.is_metadata_current() && !self.dirs.iter().any(LogDirHandle::is_offline)
     }
 
@@ -147,9 +180,12 @@ impl PartitionRegistry {
     /// re-create the replicas of a replaced disk.
     pub(super) fn report_missing_dirs(&self, offline: Vec<(TopicPartition, OfflineLogDirId)>) {
         let mut unreported = self.unreported_offline.lock();
-        let may_be_recreated = !self.is_metadata_current() && !self.dirs.iter().any(LogDirHandle::is_offline);
+        let may_be_recreated =
+            !self.is_metadata_current() && !self.dirs.iter().any(LogDirHandle::is_offline);
         if may_be_recreated && unreported.is_empty() && !offline.is_empty() {
-            tracing::info!("some replicas are in no log directory; waiting for registration to re-create them");
+            tracing::info!(
+                "some replicas are in no log directory; waiting for registration to re-create them"
+            );
         }
         unreported.extend(offline);
         if !may_be_recreated && !unreported.is_empty() {
@@ -178,16 +214,35 @@ impl PartitionRegistry {
 
     pub(super) fn least_loaded_dir(&self, counts: &[usize]) -> Option<usize> {
         let cordoned = self.cordoned.lock();
-        let is_cordoned = |at: usize| self.dirs[at].dir.meta().directory_id.is_some_and(|id| cordoned.contains(&id));
+        let is_cordoned = |at: usize| {
+            self.dirs[at]
+                .dir
+                .meta()
+                .directory_id
+                .is_some_and(|id| cordoned.contains(&id))
+        };
         (0..self.dirs.len())
             .filter(|at| self.is_usable(*at))
-            .min_by_key(|at| (is_cordoned(*at), self.dirs[*at].space_budget.is_full(), counts[*at]))
+            .min_by_key(|at| {
+                (
+                    is_cordoned(*at),
+                    self.dirs[*at].space_budget.is_full(),
+                    counts[*at],
+                )
+            })
     }
 
     /// Returns the log directory named in the metadata, or else the one with the fewest partitions.
-    fn assigned_dir(&self, missing: &UnopenedPartition<'_>, counts: &[usize]) -> Result<usize, OfflineLogDirId> {
+    fn assigned_dir(
+        &self,
+        missing: &UnopenedPartition<'_>,
+        counts: &[usize],
+    ) -> Result<usize, OfflineLogDirId> {
         let assigned = missing.registration.directory_of(self.node);
-        let preferred = self.log_dir_moves.take_preferred_dir(&missing.tp).filter(|at| self.is_usable(*at));
+        let preferred = self
+            .log_dir_moves
+            .take_preferred_dir(&missing.tp)
+            .filter(|at| self.is_usable(*at));
         match assigned {
             // The partition has a future log, so it was being moved and its current log must exist in a missing log
             // directory.
@@ -201,17 +256,30 @@ impl PartitionRegistry {
             {
                 Err(OfflineLogDirId(Uuid::LOST_DIR))
             }
-            id if id.is_reserved_dir() && preferred.is_some() => preferred.ok_or(OfflineLogDirId(id)),
+            id if id.is_reserved_dir() && preferred.is_some() => {
+                preferred.ok_or(OfflineLogDirId(id))
+            }
             id if id.is_reserved_dir() => self.least_loaded_dir(counts).ok_or(OfflineLogDirId(id)),
-            id => self.dir_index_by_id(id).filter(|at| !self.dirs[*at].is_offline()).ok_or(OfflineLogDirId(id)),
+            id => self
+                .dir_index_by_id(id)
+                .filter(|at| !self.dirs[*at].is_offline())
+                .ok_or(OfflineLogDirId(id)),
         }
     }
 
     /// Records that a partition cannot be opened on this node. If its log directory is unknown, reports it to the
     /// controller as lost, because the next startup will not know which directories existed.
-    pub(super) fn mark_in_missing_dir(&self, missing: &UnopenedPartition<'_>, offline_dir: OfflineLogDirId) {
-        self.partitions_in_missing_dirs.lock().insert(missing.tp.clone(), missing.id);
-        if offline_dir.0 == Uuid::LOST_DIR && missing.registration.directory_of(self.node) != Uuid::LOST_DIR {
+    pub(super) fn mark_in_missing_dir(
+        &self,
+        missing: &UnopenedPartition<'_>,
+        offline_dir: OfflineLogDirId,
+    ) {
+        self.partitions_in_missing_dirs
+            .lock()
+            .insert(missing.tp.clone(), missing.id);
+        if offline_dir.0 == Uuid::LOST_DIR
+            && missing.registration.directory_of(self.node) != Uuid::LOST_DIR
+        {
             self.queue_dir_assignment(missing, Uuid::LOST_DIR);
         }
     }
@@ -221,14 +289,19 @@ impl PartitionRegistry {
     pub(super) fn pin_to_attempted_dir(&self, missing: &UnopenedPartition<'_>, dir: usize) {
         self.report_dir_assignment(missing, dir);
         if self.dirs[dir].is_offline() {
-            self.partitions_in_missing_dirs.lock().insert(missing.tp.clone(), missing.id);
+            self.partitions_in_missing_dirs
+                .lock()
+                .insert(missing.tp.clone(), missing.id);
         }
     }
 
     /// Reports a partition's log directory to the controller if the metadata names a different one.
     pub(super) fn report_dir_assignment(&self, missing: &UnopenedPartition<'_>, dir: usize) {
-        if let Some(id) =
-            self.dirs[dir].dir.meta().directory_id.filter(|id| *id != missing.registration.directory_of(self.node))
+        if let Some(id) = self.dirs[dir]
+            .dir
+            .meta()
+            .directory_id
+            .filter(|id| *id != missing.registration.directory_of(self.node))
         {
             self.queue_dir_assignment(missing, id);
         }
@@ -242,7 +315,8 @@ impl PartitionRegistry {
         partition: &Partition,
         registration: &PartitionRegistration,
     ) {
-        if registration.directory_of(self.node) == Uuid::LOST_DIR && !self.dirs[partition.log_dir_index()].is_offline()
+        if registration.directory_of(self.node) == Uuid::LOST_DIR
+            && !self.dirs[partition.log_dir_index()].is_offline()
         {
             self.report_current_dir(key, partition);
         }
@@ -250,12 +324,15 @@ impl PartitionRegistry {
 
     /// Reports the log directory that holds an open replica to the controller.
     pub(super) fn report_current_dir(&self, key: (Uuid, i32), partition: &Partition) {
-        let Some(directory) = self.dirs[partition.log_dir_index()].dir.meta().directory_id else { return };
+        let Some(directory) = self.dirs[partition.log_dir_index()].dir.meta().directory_id else {
+            return;
+        };
         self.assignments.add(key, directory);
     }
 
     fn queue_dir_assignment(&self, missing: &UnopenedPartition<'_>, directory: Uuid) {
-        self.assignments.add((missing.id, missing.tp.partition.0), directory);
+        self.assignments
+            .add((missing.id, missing.tp.partition.0), directory);
     }
 }
 
@@ -283,9 +360,15 @@ fn may_have_changed_log_dir(partition: &PartitionRegistration) -> bool {
 /// Logs one error per missing log directory about the partitions in it.
 fn log_missing_dirs(offline: &[(TopicPartition, OfflineLogDirId)]) {
     let mut by_dir: BTreeMap<OfflineLogDirId, Vec<&TopicPartition>> = BTreeMap::new();
-    offline.iter().for_each(|(tp, dir)| by_dir.entry(*dir).or_default().push(tp));
+    offline
+        .iter()
+        .for_each(|(tp, dir)| by_dir.entry(*dir).or_default().push(tp));
     for (OfflineLogDirId(id), partitions) in by_dir {
-        let directory = if id.is_reserved_dir() { "unknown".to_owned() } else { id.to_string() };
+        let directory = if id.is_reserved_dir() {
+            "unknown".to_owned()
+        } else {
+            id.to_string()
+        };
         tracing::error!(
             directory_id = directory,
             partitions = partitions.len(),

@@ -21,10 +21,16 @@ pub(crate) struct PostponedPartitions(Mutex<BTreeSet<(Uuid, usize, DiskWriter)>>
 
 impl PartitionRegistry {
     /// Claims disk space for a partition that must be created. Returns true if its creation is postponed instead.
-    pub(crate) fn postpone_if_out_of_space(&self, missing: &UnopenedPartition<'_>, counts: &[usize]) -> bool {
+    pub(crate) fn postpone_if_out_of_space(
+        &self,
+        missing: &UnopenedPartition<'_>,
+        counts: &[usize],
+    ) -> bool {
         // While a log directory is missing at startup, the partition may be in it. That must be decided now, because a
         // later attempt would create the partition empty.
-        if self.has_missing_dirs.load(Ordering::Relaxed) || self.found_dirs.lock().contains_key(&missing.tp) {
+        if self.has_missing_dirs.load(Ordering::Relaxed)
+            || self.found_dirs.lock().contains_key(&missing.tp)
+        {
             return false;
         }
         // The loss of a directory is reported when its replacement is created, which must precede unfencing.
@@ -34,12 +40,19 @@ impl PartitionRegistry {
         let dir = match missing.registration.directory_of(self.node) {
             Uuid::LOST_DIR => None,
             id if id.is_reserved_dir() => self.least_loaded_dir(counts),
-            id => self.dir_index_by_id(id).filter(|at| !self.dirs[*at].is_offline()),
+            id => self
+                .dir_index_by_id(id)
+                .filter(|at| !self.dirs[*at].is_offline()),
         };
         let Some(dir) = dir else { return false };
-        let writer =
-            if may_use_reserve(&missing.tp.topic) { DiskWriter::InternalTopic } else { DiskWriter::NewPartition };
-        let fits = self.dirs[dir].space_budget.try_claim(writer, NEW_PARTITION_BYTES);
+        let writer = if may_use_reserve(&missing.tp.topic) {
+            DiskWriter::InternalTopic
+        } else {
+            DiskWriter::NewPartition
+        };
+        let fits = self.dirs[dir]
+            .space_budget
+            .try_claim(writer, NEW_PARTITION_BYTES);
         if !fits {
             self.postponed.0.lock().insert((missing.id, dir, writer));
         }
@@ -52,6 +65,11 @@ impl PartitionRegistry {
             let budget = &self.dirs[*dir].space_budget;
             budget.can_resume(*writer) && budget.has_space(*writer, NEW_PARTITION_BYTES)
         };
-        self.postponed.0.lock().extract_if(.., has_space).map(|(topic, ..)| topic).collect()
+        self.postponed
+            .0
+            .lock()
+            .extract_if(.., has_space)
+            .map(|(topic, ..)| topic)
+            .collect()
     }
 }

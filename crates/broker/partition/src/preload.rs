@@ -8,7 +8,9 @@ use log_dirs::RecoveryProgress;
 use metadata::MetadataImage;
 use node_context::DynamicConfig;
 use parking_lot::Mutex;
-use partition_log::{Log, LogConfig, LogError, LogOptions, PartitionDirOwner, RecoveryStats, read_dir_owner};
+use partition_log::{
+    Log, LogConfig, LogError, LogOptions, PartitionDirOwner, RecoveryStats, read_dir_owner,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -31,7 +33,11 @@ pub struct Preloader {
 impl Preloader {
     /// Creates a preloader that opens logs on `runner` and reports to `progress`.
     pub fn new(runner: Arc<dyn ParallelRunner>, progress: Arc<RecoveryProgress>) -> Self {
-        Self { runner, progress, opened_logs: Mutex::default() }
+        Self {
+            runner,
+            progress,
+            opened_logs: Mutex::default(),
+        }
     }
 
     /// Returns the node's metrics.
@@ -56,14 +62,23 @@ impl PartitionRegistry {
             return;
         }
         let threads = DynamicConfig::new(config, image).recovery_threads_per_dir();
-        let unclean = queues.iter().flatten().filter(|left| !left.found_dir.is_clean_shutdown).count();
+        let unclean = queues
+            .iter()
+            .flatten()
+            .filter(|left| !left.found_dir.is_clean_shutdown)
+            .count();
         if unclean > 0 {
-            tracing::info!(logs = unclean, threads, "recovering logs after an unclean shutdown");
+            tracing::info!(
+                logs = unclean,
+                threads,
+                "recovering logs after an unclean shutdown"
+            );
             self.preloader.progress.add_logs(unclean);
         }
         let next: Vec<AtomicUsize> = queues.iter().map(|_| AtomicUsize::new(0)).collect();
-        let dir_of: Vec<usize> =
-            (0..queues.len()).flat_map(|dir| std::iter::repeat_n(dir, threads.min(queues[dir].len()))).collect();
+        let dir_of: Vec<usize> = (0..queues.len())
+            .flat_map(|dir| std::iter::repeat_n(dir, threads.min(queues[dir].len())))
+            .collect();
         self.preloader.runner.run(dir_of.len(), &|worker| {
             let dir = dir_of[worker];
             while let Some(left) = queues[dir].get(next[dir].fetch_add(1, Ordering::Relaxed)) {
@@ -79,7 +94,10 @@ impl PartitionRegistry {
             Ok(None) | Err(_) => RecoveryStats::default(),
         };
         let opened = opened.map(|found| found.map(|(log, has_id, _)| (log, has_id)));
-        self.preloader.opened_logs.lock().insert(left.tp.clone(), opened);
+        self.preloader
+            .opened_logs
+            .lock()
+            .insert(left.tp.clone(), opened);
         if !left.found_dir.is_clean_shutdown {
             self.preloader.progress.record_log_done(&recovery);
         }
@@ -90,16 +108,25 @@ impl PartitionRegistry {
         let mut queues: Vec<Vec<LogToOpen>> = self.dirs.iter().map(|_| Vec::new()).collect();
         let mut settings: BTreeMap<Uuid, Arc<LogConfig>> = BTreeMap::new();
         for (tp, found) in self.found_dirs.lock().iter() {
-            let Some(topic) = image.topics().by_name(&tp.topic) else { continue };
+            let Some(topic) = image.topics().by_name(&tp.topic) else {
+                continue;
+            };
             let registration = topic.partition(tp.partition.0);
             if registration.is_none_or(|registration| !registration.replicas.contains(&self.node)) {
                 continue;
             }
             let resolved = || self.resolve_config(config, image, &tp.topic).1;
             let config = settings.entry(topic.id()).or_insert_with(resolved).clone();
-            queues[found.dir].push(LogToOpen { tp: tp.clone(), id: topic.id(), found_dir: found.clone(), config });
+            queues[found.dir].push(LogToOpen {
+                tp: tp.clone(),
+                id: topic.id(),
+                found_dir: found.clone(),
+                config,
+            });
         }
-        queues.iter_mut().for_each(|queue| queue.sort_by_key(|left| left.found_dir.is_clean_shutdown));
+        queues
+            .iter_mut()
+            .for_each(|queue| queue.sort_by_key(|left| left.found_dir.is_clean_shutdown));
         queues
     }
 
@@ -115,7 +142,9 @@ impl PartitionRegistry {
         let preloaded = self.preloader.opened_logs.lock().remove(tp);
         match preloaded {
             Some(opened) => opened,
-            None => Ok(self.open_log(tp, id, found, config)?.map(|(log, has_id, _)| (log, has_id))),
+            None => Ok(self
+                .open_log(tp, id, found, config)?
+                .map(|(log, has_id, _)| (log, has_id))),
         }
     }
 
@@ -148,7 +177,8 @@ impl PartitionRegistry {
             first_dirty_offset,
             had_clean_shutdown,
         };
-        let (mut log, recovery) = Log::open_with_progress(disk, options, self.preloader.progress.as_ref())?;
+        let (mut log, recovery) =
+            Log::open_with_progress(disk, options, self.preloader.progress.as_ref())?;
         if recovery.truncated_bytes > 0 {
             tracing::warn!(partition = %tp, bytes = recovery.truncated_bytes, "truncated an incomplete, unsynced write at the end of the log");
         }

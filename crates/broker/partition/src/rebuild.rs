@@ -50,7 +50,11 @@ struct Rebuild {
 
 impl Rebuild {
     fn new(reason: String) -> Rebuild {
-        Rebuild { reason, quarantine: None, has_left_isr: false }
+        Rebuild {
+            reason,
+            quarantine: None,
+            has_left_isr: false,
+        }
     }
 }
 
@@ -64,7 +68,10 @@ struct Quarantine {
 
 impl DamagedReplicas {
     pub(crate) fn new(missing_dirs: BTreeMap<TopicPartition, Offset>) -> Self {
-        Self { missing_dirs: Mutex::new(missing_dirs), ..Self::default() }
+        Self {
+            missing_dirs: Mutex::new(missing_dirs),
+            ..Self::default()
+        }
     }
 
     pub(crate) fn on_open_failure(&self, tp: &TopicPartition, error: &LogError) {
@@ -86,26 +93,44 @@ impl PartitionRegistry {
     pub fn damaged_replicas(&self) -> Vec<(TopicPartition, ReplicaDamage)> {
         let mut keys = self.damaged.corrupt.lock().clone();
         keys.extend(self.damaged.rebuilds.lock().keys());
-        let open = keys.into_iter().filter_map(|(id, index)| self.get(id, index));
-        let mut all: Vec<_> = open.filter_map(|partition| Some((partition.tp.clone(), partition.damage()?))).collect();
+        let open = keys
+            .into_iter()
+            .filter_map(|(id, index)| self.get(id, index));
+        let mut all: Vec<_> = open
+            .filter_map(|partition| Some((partition.tp.clone(), partition.damage()?)))
+            .collect();
         let unopened: Vec<TopicPartition> = self.failed_to_open.lock().keys().cloned().collect();
         let errors = self.damaged.open_errors.lock();
-        let reason = |tp: &TopicPartition| errors.get(tp).map(LogError::to_string).unwrap_or_default();
-        all.extend(unopened.iter().map(|tp| (tp.clone(), ReplicaDamage::Unreadable(reason(tp)))));
+        let reason =
+            |tp: &TopicPartition| errors.get(tp).map(LogError::to_string).unwrap_or_default();
+        all.extend(
+            unopened
+                .iter()
+                .map(|tp| (tp.clone(), ReplicaDamage::Unreadable(reason(tp)))),
+        );
         all
     }
 
     /// Returns the partitions whose log in log directory `dir` failed to open.
     pub fn unopened_in_dir(&self, dir: usize) -> Vec<TopicPartition> {
-        self.failed_to_open.lock().iter().filter(|(_, (_, found))| found.dir == dir).map(|(tp, _)| tp.clone()).collect()
+        self.failed_to_open
+            .lock()
+            .iter()
+            .filter(|(_, (_, found))| found.dir == dir)
+            .map(|(tp, _)| tp.clone())
+            .collect()
     }
 
     /// Returns the partitions that have corrupt batches.
     pub fn corrupt_partitions(&self) -> Vec<(PartitionKey, Arc<Partition>)> {
         let mut all = Vec::new();
         self.damaged.corrupt.lock().retain(|key| {
-            let partition = self.get(key.0, key.1).filter(|partition| !partition.corruptions().is_empty());
-            partition.map(|partition| all.push((*key, partition))).is_some()
+            let partition = self
+                .get(key.0, key.1)
+                .filter(|partition| !partition.corruptions().is_empty());
+            partition
+                .map(|partition| all.push((*key, partition)))
+                .is_some()
         });
         all
     }
@@ -116,11 +141,22 @@ impl PartitionRegistry {
     }
 
     /// Records a corrupt batch and starts its repair.
-    pub(crate) fn on_corruption_found(&self, key: PartitionKey, partition: &Partition, corruption: &Corruption) {
+    pub(crate) fn on_corruption_found(
+        &self,
+        key: PartitionKey,
+        partition: &Partition,
+        corruption: &Corruption,
+    ) {
         if !partition.record_corruption(corruption) {
             return;
         }
-        let Corruption { segment, position, offset, reason, .. } = corruption;
+        let Corruption {
+            segment,
+            position,
+            offset,
+            reason,
+            ..
+        } = corruption;
         tracing::error!(partition = %partition.tp, %offset, %segment, position, reason, "found a corrupt batch; it will be repaired if another replica has an intact copy");
         self.preloader.metrics().replicas.corruptions.add(1);
         self.damaged.corrupt.lock().insert(key);
@@ -135,7 +171,11 @@ impl PartitionRegistry {
 
     fn allow_cleaning(&self, partition: &Partition) {
         if partition.clear_uncleanable() {
-            self.preloader.metrics().cleaner.uncleanable_partitions.add(-1);
+            self.preloader
+                .metrics()
+                .cleaner
+                .uncleanable_partitions
+                .add(-1);
         }
     }
 
@@ -145,8 +185,10 @@ impl PartitionRegistry {
         if partition.set_needs_rebuild() {
             tracing::warn!(partition = %partition.tp, "cannot repair the corrupt batch in place; asking the controller to remove this replica from the ISR so that it can be rebuilt");
         }
-        self.log_reports
-            .send_once(LogReport { condition: LogCondition::NeedsRebuild, ..partition.log_report(topic_id) });
+        self.log_reports.send_once(LogReport {
+            condition: LogCondition::NeedsRebuild,
+            ..partition.log_report(topic_id)
+        });
     }
 
     /// Checks whether a log that has just been opened or created has lost records, and reports it if so. `checkpointed`
@@ -158,16 +200,21 @@ impl PartitionRegistry {
         registration: &PartitionRegistration,
         checkpointed: Option<Offset>,
     ) {
-        let had_records = self.damaged.missing_dirs.lock().remove(&partition.tp).filter(|_| checkpointed.is_none());
+        let had_records = self
+            .damaged
+            .missing_dirs
+            .lock()
+            .remove(&partition.tp)
+            .filter(|_| checkpointed.is_none());
         let (log_end, is_replicated) = (partition.log_end(), registration.replicas.len() > 1);
         let reason = match (had_records, checkpointed) {
-            (Some(end), _) => {
-                Some(format!("the partition directory is missing, but it had records up to offset {end}"))
-            }
+            (Some(end), _) => Some(format!(
+                "the partition directory is missing, but it had records up to offset {end}"
+            )),
             // With `pagecache` durability, a power loss is expected to lose committed records on every replica.
-            (None, Some(end)) if end > log_end && partition.requires_fsync() => {
-                Some(format!("the log ends at offset {log_end}, but records were committed up to offset {end}"))
-            }
+            (None, Some(end)) if end > log_end && partition.requires_fsync() => Some(format!(
+                "the log ends at offset {log_end}, but records were committed up to offset {end}"
+            )),
             _ => None,
         };
         let mut rebuilds = self.damaged.rebuilds.lock();
@@ -180,8 +227,10 @@ impl PartitionRegistry {
         drop(rebuilds);
         if reason.is_some() {
             partition.set_rebuilding(reason);
-            self.log_reports
-                .send_once(LogReport { condition: LogCondition::Incomplete, ..partition.log_report(key.0) });
+            self.log_reports.send_once(LogReport {
+                condition: LogCondition::Incomplete,
+                ..partition.log_report(key.0)
+            });
         }
     }
 
@@ -198,7 +247,9 @@ impl PartitionRegistry {
         }
         self.log_reports.clear_leaderless(key);
         let mut rebuilds = self.damaged.rebuilds.lock();
-        let Some(rebuild) = rebuilds.get_mut(&key) else { return };
+        let Some(rebuild) = rebuilds.get_mut(&key) else {
+            return;
+        };
         let is_in_sync = registration.isr.contains(&self.node);
         rebuild.has_left_isr |= !is_in_sync;
         // An ISR from before the controller learned of the loss says nothing about this log.
@@ -211,7 +262,11 @@ impl PartitionRegistry {
         self.preloader.metrics().replicas.repairs.add(1);
         tracing::info!(partition = %partition.tp, "the damaged replica has been rebuilt and is in sync");
         match quarantine {
-            Some(old) if old.known_end.is_some_and(|end| partition.has_records_up_to(end)) => {
+            Some(old)
+                if old
+                    .known_end
+                    .is_some_and(|end| partition.has_records_up_to(end)) =>
+            {
                 self.delete_quarantine(old)
             }
             Some(old) => {
@@ -223,12 +278,17 @@ impl PartitionRegistry {
     }
 
     fn delete_quarantine(&self, Quarantine { dir, path, .. }: Quarantine) {
-        self.dirs[dir].deletions.add(DelayedDeletion::for_dir(path, ReleasedFiles::default(), 0));
+        self.dirs[dir]
+            .deletions
+            .add(DelayedDeletion::for_dir(path, ReleasedFiles::default(), 0));
     }
 
     /// Forgets the damage of partitions that have left this node. Their quarantined directories remain as strays.
     pub(crate) fn forget_damage(&self, id: Uuid, index: Option<i32>) {
-        self.damaged.rebuilds.lock().retain(|key, _| key.0 != id || index.is_some_and(|index| index != key.1));
+        self.damaged
+            .rebuilds
+            .lock()
+            .retain(|key, _| key.0 != id || index.is_some_and(|index| index != key.1));
         match index {
             Some(index) => self.log_reports.clear_leaderless((id, index)),
             None => self.log_reports.remove_topic(id),
@@ -244,15 +304,23 @@ impl PartitionRegistry {
         partition: &Partition,
         registration: &PartitionRegistration,
     ) -> bool {
-        if !self.can_recreate_replica(registration) || !partition.needs_rebuild_before(registration.leader_epoch) {
+        if !self.can_recreate_replica(registration)
+            || !partition.needs_rebuild_before(registration.leader_epoch)
+        {
             return false;
         }
         let (view, dir) = (partition.view(key.0), partition.log_dir_index());
-        let reason = partition.damage().map(|damage| damage.to_string()).unwrap_or_default();
+        let reason = partition
+            .damage()
+            .map(|damage| damage.to_string())
+            .unwrap_or_default();
         self.by_id.write().remove(&key);
         self.allow_cleaning(partition);
         drop(self.close_partition(partition));
-        let known_end = (view.committed_epoch.unwrap_or(LeaderEpoch::NONE), view.high_watermark);
+        let known_end = (
+            view.committed_epoch.unwrap_or(LeaderEpoch::NONE),
+            view.high_watermark,
+        );
         self.quarantine(key, &partition.tp, dir, Some(known_end), reason);
         true
     }
@@ -278,9 +346,17 @@ impl PartitionRegistry {
             }
         };
         tracing::warn!(partition = %tp, dir = %path.display(), reason, "quarantined the damaged log; rebuilding the replica from the leader");
-        let new = Quarantine { dir, path, known_end };
+        let new = Quarantine {
+            dir,
+            path,
+            known_end,
+        };
         let mut rebuilds = self.damaged.rebuilds.lock();
-        match &mut rebuilds.entry(key).or_insert_with(|| Rebuild::new(reason)).quarantine {
+        match &mut rebuilds
+            .entry(key)
+            .or_insert_with(|| Rebuild::new(reason))
+            .quarantine
+        {
             // The log never joined the ISR after the previous quarantine, so it has no records of its own.
             Some(_) => self.delete_quarantine(new),
             none => *none = Some(new),
@@ -297,38 +373,66 @@ impl PartitionRegistry {
         changes: &MetadataChanges,
     ) -> Vec<UnopenedPartition<'i>> {
         let mut failed = self.failed_to_open.lock().clone();
-        failed
-            .retain(|tp, (id, found)| changes.has_partition(*id, tp.partition.0) && !self.dirs[found.dir].is_offline());
+        failed.retain(|tp, (id, found)| {
+            changes.has_partition(*id, tp.partition.0) && !self.dirs[found.dir].is_offline()
+        });
         let mut rebuilt = Vec::new();
         for (tp, (id, found)) in failed {
             let key = (id, tp.partition.0);
             self.log_reports.clear_leaderless(key);
-            let registration = image.topics().by_id(id).and_then(|topic| topic.partition(key.1));
-            let registration = registration.filter(|one| one.replicas.len() > 1 && one.replicas.contains(&self.node));
+            let registration = image
+                .topics()
+                .by_id(id)
+                .and_then(|topic| topic.partition(key.1));
+            let registration = registration
+                .filter(|one| one.replicas.len() > 1 && one.replicas.contains(&self.node));
             let error = self.damaged.open_errors.lock().get(&tp).cloned();
-            let Some((registration, error)) = registration.zip(error) else { continue };
+            let Some((registration, error)) = registration.zip(error) else {
+                continue;
+            };
             if !self.can_recreate_replica(registration) {
-                let mut eligible =
-                    [&registration.isr, &registration.elr, &registration.last_known_elr].into_iter().flatten();
-                let is_sole = eligible.next() == Some(&self.node) && eligible.all(|node| *node == self.node);
+                let mut eligible = [
+                    &registration.isr,
+                    &registration.elr,
+                    &registration.last_known_elr,
+                ]
+                .into_iter()
+                .flatten();
+                let is_sole =
+                    eligible.next() == Some(&self.node) && eligible.all(|node| *node == self.node);
                 if is_sole && !found.is_clean_shutdown {
                     self.damaged.sole_copies.lock().insert(tp);
                 }
                 self.report_unopened_log(key, registration, found.high_watermark, &error);
                 continue;
             }
-            let (dir, end) = (&self.dirs[found.dir].dir, found.high_watermark.max(found.recovery_point));
-            let epochs = LeaderEpochs::load(dir.disk().as_ref(), &dir.partition_dir(&tp).path()).unwrap_or_default();
+            let (dir, end) = (
+                &self.dirs[found.dir].dir,
+                found.high_watermark.max(found.recovery_point),
+            );
+            let epochs = LeaderEpochs::load(dir.disk().as_ref(), &dir.partition_dir(&tp).path())
+                .unwrap_or_default();
             let was_sole_copy = self.damaged.sole_copies.lock().remove(&tp);
-            let known_end = epochs.epoch_for_offset(end.plus(-1)).filter(|_| !was_sole_copy).map(|epoch| (epoch, end));
+            let known_end = epochs
+                .epoch_for_offset(end.plus(-1))
+                .filter(|_| !was_sole_copy)
+                .map(|epoch| (epoch, end));
             self.failed_to_open.lock().remove(&tp);
             self.damaged.open_errors.lock().remove(&tp);
             if self.quarantine(key, &tp, found.dir, known_end, error.to_string()) {
                 // Override the report that the replica is lost, which may still be on its way to the controller.
-                let assigned = Some(registration.directory_of(self.node)).filter(|id| !id.is_reserved_dir());
-                assigned.into_iter().for_each(|directory| self.assignments.add(key, directory));
+                let assigned =
+                    Some(registration.directory_of(self.node)).filter(|id| !id.is_reserved_dir());
+                assigned
+                    .into_iter()
+                    .for_each(|directory| self.assignments.add(key, directory));
                 let settings = self.resolve_config(config, image, &tp.topic);
-                rebuilt.push(UnopenedPartition { tp, id, registration, settings });
+                rebuilt.push(UnopenedPartition {
+                    tp,
+                    id,
+                    registration,
+                    settings,
+                });
             }
         }
         rebuilt

@@ -47,21 +47,38 @@ impl PartitionRegistry {
         allowance: &mut usize,
         renamed: &mut UnsyncedRenames,
     ) {
-        let removed: Vec<_> = self.by_id.write().extract_if((id, 0)..=(id, i32::MAX), |_, _| true).collect();
+        let removed: Vec<_> = self
+            .by_id
+            .write()
+            .extract_if((id, 0)..=(id, i32::MAX), |_, _| true)
+            .collect();
         let closed: Vec<(TopicPartition, DeletedDir)> = removed
             .into_iter()
             .map(|(_, partition)| (partition.tp.clone(), self.close_partition(&partition)))
             .collect();
         if closed.len() <= *allowance {
             *allowance -= closed.len();
-            closed.into_iter().for_each(|(tp, deleted)| self.rename_for_deletion(&tp, deleted, renamed));
+            closed
+                .into_iter()
+                .for_each(|(tp, deleted)| self.rename_for_deletion(&tp, deleted, renamed));
         } else {
             self.deleted_dirs.lock().extend(closed);
         }
-        let unopened: Vec<_> = self.failed_to_open.lock().extract_if(.., |_, (topic_id, _)| *topic_id == id).collect();
+        let unopened: Vec<_> = self
+            .failed_to_open
+            .lock()
+            .extract_if(.., |_, (topic_id, _)| *topic_id == id)
+            .collect();
         for (tp, (_, found)) in unopened {
-            let delay_ms = self.resolve_config(config, image, &tp.topic).1.file_delete_delay_ms;
-            let deleted = DeletedDir { dir: found.dir, files: ReleasedFiles::default(), delay_ms };
+            let delay_ms = self
+                .resolve_config(config, image, &tp.topic)
+                .1
+                .file_delete_delay_ms;
+            let deleted = DeletedDir {
+                dir: found.dir,
+                files: ReleasedFiles::default(),
+                delay_ms,
+            };
             self.rename_for_deletion(&tp, deleted, renamed);
         }
         self.traffic_stats_by_topic.lock().remove(&id);
@@ -70,12 +87,16 @@ impl PartitionRegistry {
         self.forget_damage(id, None);
         // Stop tracking any of the topic's partitions that are in missing log directories. If such a log directory
         // returns, the partition directories in it are handled as strays.
-        self.partitions_in_missing_dirs.lock().retain(|_, topic_id| *topic_id != id);
+        self.partitions_in_missing_dirs
+            .lock()
+            .retain(|_, topic_id| *topic_id != id);
     }
 
     /// Removes a partition that was reassigned to other nodes and renames its directory for deletion.
     pub(super) fn remove_partition(&self, id: Uuid, index: i32, renamed: &mut UnsyncedRenames) {
-        let Some(partition) = self.by_id.write().remove(&(id, index)) else { return };
+        let Some(partition) = self.by_id.write().remove(&(id, index)) else {
+            return;
+        };
         tracing::info!(partition = %partition.tp, "removing the partition from this node after reassignment");
         self.forget_damage(id, Some(index));
         self.rename_for_deletion(&partition.tp, self.close_partition(&partition), renamed);
@@ -91,7 +112,11 @@ impl PartitionRegistry {
         // A deleted partition cannot move to another log directory, so this value is final.
         let dir = partition.log_dir_index();
         self.add_to_dir_count(dir, -1);
-        DeletedDir { dir, files, delay_ms }
+        DeletedDir {
+            dir,
+            files,
+            delay_ms,
+        }
     }
 
     /// Returns whether any rename is deferred.
@@ -102,7 +127,9 @@ impl PartitionRegistry {
     /// Performs up to `count` deferred renames.
     pub(super) fn rename_next_deleted_dirs(&self, count: usize, renamed: &mut UnsyncedRenames) {
         for _ in 0..count {
-            let Some((tp, deleted)) = self.deleted_dirs.lock().pop_first() else { break };
+            let Some((tp, deleted)) = self.deleted_dirs.lock().pop_first() else {
+                break;
+            };
             self.rename_for_deletion(&tp, deleted, renamed);
         }
         if !self.has_deleted_dirs() {
@@ -113,21 +140,34 @@ impl PartitionRegistry {
 
     /// Performs the deferred rename of the directory with the name of `tp`, if there is one.
     pub(super) fn rename_deleted_dir(&self, tp: &TopicPartition, renamed: &mut UnsyncedRenames) {
-        let Some(deleted) = self.deleted_dirs.lock().remove(tp) else { return };
+        let Some(deleted) = self.deleted_dirs.lock().remove(tp) else {
+            return;
+        };
         self.rename_for_deletion(tp, deleted, renamed);
     }
 
     /// Renames a deleted partition's directory for deletion. A failure takes the log directory offline, because a
     /// directory that keeps its name would be mistaken for a live partition.
-    fn rename_for_deletion(&self, tp: &TopicPartition, deleted: DeletedDir, renamed: &mut UnsyncedRenames) {
-        let DeletedDir { dir, files, delay_ms } = deleted;
+    fn rename_for_deletion(
+        &self,
+        tp: &TopicPartition,
+        deleted: DeletedDir,
+        renamed: &mut UnsyncedRenames,
+    ) {
+        let DeletedDir {
+            dir,
+            files,
+            delay_ms,
+        } = deleted;
         if renamed.dir_count >= RENAMES_PER_SYNC {
             // Keep the affected log directories for `finish_removals`.
             renamed.dir_count = 0;
             self.sync_renamed_dirs(renamed);
         }
         match self.rename_with_suffix(tp, dir, "delete", renamed) {
-            Ok(path) => self.dirs[dir].deletions.add(DelayedDeletion::for_dir(path, files, delay_ms)),
+            Ok(path) => self.dirs[dir]
+                .deletions
+                .add(DelayedDeletion::for_dir(path, files, delay_ms)),
             Err(error) => {
                 tracing::error!(partition = %tp, %error, "failed to rename the directory of a deleted partition");
             }
@@ -154,7 +194,10 @@ impl PartitionRegistry {
     /// records.
     pub(super) fn finish_removals(&self, renamed: &UnsyncedRenames) {
         self.sync_renamed_dirs(renamed);
-        renamed.dirs.iter().for_each(|dir| self.dirs[*dir].flusher.request_removal_checkpoint());
+        renamed
+            .dirs
+            .iter()
+            .for_each(|dir| self.dirs[*dir].flusher.request_removal_checkpoint());
     }
 
     /// Makes the renames durable. A failure takes the log directory offline.

@@ -47,7 +47,14 @@ impl Job {
             VerificationExtent::Near(offset) => (offset, NEAR_BYTES),
             VerificationExtent::From(offset) => (offset, u64::MAX),
         };
-        Job { key, partition: Arc::downgrade(partition), next, end: partition.log_end(), bytes_left, scan: None }
+        Job {
+            key,
+            partition: Arc::downgrade(partition),
+            next,
+            end: partition.log_end(),
+            bytes_left,
+            scan: None,
+        }
     }
 
     /// Verifies the next bytes and returns how many, or `None` if the job is finished.
@@ -62,7 +69,9 @@ impl Job {
         }
         let scan = self.scan.as_mut()?;
         let verified = scan.verify_next(STEP_BYTES).unwrap_or_else(|corruption| {
-            manager.partitions.on_corruption_found(self.key, &partition, &corruption);
+            manager
+                .partitions
+                .on_corruption_found(self.key, &partition, &corruption);
             // A client that keeps failing at this batch must not keep the scrubber busy with the batches after it.
             if self.bytes_left <= NEAR_BYTES {
                 self.bytes_left = 0;
@@ -75,7 +84,12 @@ impl Job {
             self.next = scan.next_offset();
             self.bytes_left = self.bytes_left.saturating_sub(verified);
         }
-        manager.context.metrics.replicas.scrubbed_bytes.add(verified);
+        manager
+            .context
+            .metrics
+            .replicas
+            .scrubbed_bytes
+            .add(verified);
         Some(verified)
     }
 }
@@ -101,10 +115,16 @@ impl Checkpoint {
         let words: Vec<&str> = text.split_whitespace().collect();
         let position = match words.get(1..)? {
             [] => None,
-            [id, index, offset] => Some(((id.parse().ok()?, index.parse().ok()?), Offset(offset.parse().ok()?))),
+            [id, index, offset] => Some((
+                (id.parse().ok()?, index.parse().ok()?),
+                Offset(offset.parse().ok()?),
+            )),
             _ => return None,
         };
-        Some(Checkpoint { started: Timestamp(words[0].parse().ok()?), position })
+        Some(Checkpoint {
+            started: Timestamp(words[0].parse().ok()?),
+            position,
+        })
     }
 }
 
@@ -128,7 +148,10 @@ impl Scrubber {
         let interval_ms = config.get_i64("thalweg.log.scrub.interval.ms");
         Scrubber {
             interval_ms,
-            bytes_per_second: config.get_i64("thalweg.log.scrub.bytes.per.second").unsigned_abs().max(1),
+            bytes_per_second: config
+                .get_i64("thalweg.log.scrub.bytes.per.second")
+                .unsigned_abs()
+                .max(1),
             first_pass_at: (interval_ms > 0 && config.roles.broker)
                 .then(|| now.plus_millis(interval_ms.min(STARTUP_DELAY_MS))),
             checkpoint: None,
@@ -140,19 +163,30 @@ impl Scrubber {
     /// Returns whether the scrubber may have work. Until this first returns true, it needs no thread.
     pub fn is_needed(&self, manager: &ReplicaManager) -> bool {
         self.may_run_pass(manager)
-            || manager.partitions.dir_contexts.iter().any(|dir| !dir.verification_requests.is_empty())
+            || manager
+                .partitions
+                .dir_contexts
+                .iter()
+                .any(|dir| !dir.verification_requests.is_empty())
     }
 
     fn may_run_pass(&self, manager: &ReplicaManager) -> bool {
-        manager.context.is_ready() && self.first_pass_at.is_some_and(|at| manager.context.clock.monotonic() >= at)
+        manager.context.is_ready()
+            && self
+                .first_pass_at
+                .is_some_and(|at| manager.context.clock.monotonic() >= at)
     }
 
     /// Verifies about one mebibyte. Returns how long to pause to stay within the configured rate, or `None` if there is
     /// nothing to do.
     pub fn step(&mut self, manager: &ReplicaManager) -> Option<Duration> {
         let is_near = |extent| matches!(extent, VerificationExtent::Near(_));
-        self.jobs[0] = self.jobs[0].take().or_else(|| take_request(manager, is_near));
-        self.jobs[1] = self.jobs[1].take().or_else(|| take_request(manager, |extent| !is_near(extent)));
+        self.jobs[0] = self.jobs[0]
+            .take()
+            .or_else(|| take_request(manager, is_near));
+        self.jobs[1] = self.jobs[1]
+            .take()
+            .or_else(|| take_request(manager, |extent| !is_near(extent)));
         if self.may_run_pass(manager) {
             self.advance_pass(manager);
         }
@@ -162,32 +196,59 @@ impl Scrubber {
             *slot = None;
         }
         // Logs without records cost no I/O, so they are skipped almost without a pause.
-        let cost = verified.map_or(MIN_STEP_COST_BYTES / 32, |bytes| bytes.max(MIN_STEP_COST_BYTES));
-        Some(Duration::from_micros(cost.saturating_mul(1_000_000) / self.bytes_per_second))
+        let cost = verified.map_or(MIN_STEP_COST_BYTES / 32, |bytes| {
+            bytes.max(MIN_STEP_COST_BYTES)
+        });
+        Some(Duration::from_micros(
+            cost.saturating_mul(1_000_000) / self.bytes_per_second,
+        ))
     }
 
     /// Starts a pass if one is due, moves it to the next partition if the current one is done, and saves its position.
     fn advance_pass(&mut self, manager: &ReplicaManager) {
-        let (now, wall) = (manager.context.clock.monotonic(), manager.context.clock.wall_time());
+        let (now, wall) = (
+            manager.context.clock.monotonic(),
+            manager.context.clock.wall_time(),
+        );
         let is_resuming = self.checkpoint.is_none();
         let mut checkpoint = self.checkpoint.or_else(|| load_checkpoint(manager));
         // A start time in the future means that the clock was wrong.
         checkpoint.take_if(|last| {
-            last.position.is_none() && !(0..self.interval_ms).contains(&wall.millis_since(last.started))
+            last.position.is_none()
+                && !(0..self.interval_ms).contains(&wall.millis_since(last.started))
         });
         let first = Some(((Uuid::ZERO, 0), Offset::ZERO));
-        let checkpoint = self.checkpoint.insert(checkpoint.unwrap_or(Checkpoint { started: wall, position: first }));
-        let Some((key, offset)) = checkpoint.position else { return };
+        let checkpoint = self.checkpoint.insert(checkpoint.unwrap_or(Checkpoint {
+            started: wall,
+            position: first,
+        }));
+        let Some((key, offset)) = checkpoint.position else {
+            return;
+        };
         if self.jobs[2].is_none() {
-            let from = if is_resuming { Bound::Included(key) } else { Bound::Excluded(key) };
-            self.jobs[2] = manager.partitions.next_to_scrub(from).map(|(next, partition)| {
-                Job::new(next, &partition, VerificationExtent::From(if next == key { offset } else { Offset::ZERO }))
-            });
+            let from = if is_resuming {
+                Bound::Included(key)
+            } else {
+                Bound::Excluded(key)
+            };
+            self.jobs[2] = manager
+                .partitions
+                .next_to_scrub(from)
+                .map(|(next, partition)| {
+                    Job::new(
+                        next,
+                        &partition,
+                        VerificationExtent::From(if next == key { offset } else { Offset::ZERO }),
+                    )
+                });
         }
         checkpoint.position = self.jobs[2].as_ref().map(|job| (job.key, job.next));
         if checkpoint.position.is_none() {
             manager.context.metrics.replicas.scrub_passes.add(1);
-            tracing::debug!(elapsed_ms = wall.millis_since(checkpoint.started), "finished scrubbing all logs");
+            tracing::debug!(
+                elapsed_ms = wall.millis_since(checkpoint.started),
+                "finished scrubbing all logs"
+            );
         }
         if checkpoint.position.is_none() || now >= self.next_save_at {
             self.next_save_at = now.plus_millis(CHECKPOINT_INTERVAL_MS);
@@ -211,30 +272,55 @@ impl PartitionRegistry {
 
     fn first_from(&self, from: Bound<(Uuid, i32)>) -> Option<((Uuid, i32), Arc<Partition>)> {
         let by_id = self.by_id.read();
-        by_id.range((from, Bound::Unbounded)).next().map(|(key, partition)| (*key, Arc::clone(partition)))
+        by_id
+            .range((from, Bound::Unbounded))
+            .next()
+            .map(|(key, partition)| (*key, Arc::clone(partition)))
     }
 }
 
-fn take_request(manager: &ReplicaManager, is_wanted: impl Fn(VerificationExtent) -> bool) -> Option<Job> {
+fn take_request(
+    manager: &ReplicaManager,
+    is_wanted: impl Fn(VerificationExtent) -> bool,
+) -> Option<Job> {
     let mut dirs = manager.partitions.dir_contexts.iter();
     let (partition, extent) = dirs.find_map(|dir| dir.verification_requests.take(&is_wanted))?;
     let partition = partition.upgrade()?;
-    Some(Job::new(manager.context.topic_id_and_index(&partition.tp).ok()?, &partition, extent))
+    Some(Job::new(
+        manager.context.topic_id_and_index(&partition.tp).ok()?,
+        &partition,
+        extent,
+    ))
 }
 
 /// Loads the saved position. If the file is missing or unreadable, a new pass starts and replaces it.
 fn load_checkpoint(manager: &ReplicaManager) -> Option<Checkpoint> {
-    let path = manager.context.config.metadata_log_dir.join(CHECKPOINT_FILE);
+    let path = manager
+        .context
+        .config
+        .metadata_log_dir
+        .join(CHECKPOINT_FILE);
     let bytes = manager.log_dirs.first()?.dir.disk().read(&path).ok()??;
     Checkpoint::parse(&String::from_utf8_lossy(&bytes))
 }
 
 fn store_checkpoint(manager: &ReplicaManager, checkpoint: Checkpoint) {
     let root = &manager.context.config.metadata_log_dir;
-    let handle = manager.log_dirs.iter().find(|handle| handle.dir.path() == root);
-    let Some(handle) = handle.filter(|handle| !handle.is_offline() && !handle.space_budget.is_full()) else { return };
+    let handle = manager
+        .log_dirs
+        .iter()
+        .find(|handle| handle.dir.path() == root);
+    let Some(handle) =
+        handle.filter(|handle| !handle.is_offline() && !handle.space_budget.is_full())
+    else {
+        return;
+    };
     let path = root.join(CHECKPOINT_FILE);
-    if let Err(error) = handle.dir.disk().replace_atomically(&path, checkpoint.to_text().as_bytes()) {
+    if let Err(error) = handle
+        .dir
+        .disk()
+        .replace_atomically(&path, checkpoint.to_text().as_bytes())
+    {
         tracing::warn!(path = %path.display(), %error, "failed to save the position of the scrub");
         manager.context.metrics.replicas.scrub_errors.add(1);
     }
@@ -247,9 +333,15 @@ mod tests {
     #[test]
     fn scrub_checkpoint_round_trips_and_rejects_garbage() {
         for position in [None, Some(((Uuid(77), 3), Offset(900)))] {
-            let checkpoint = Checkpoint { started: Timestamp(5), position };
+            let checkpoint = Checkpoint {
+                started: Timestamp(5),
+                position,
+            };
             assert_eq!(Checkpoint::parse(&checkpoint.to_text()), Some(checkpoint));
         }
-        assert_eq!(["", "x", "5 a", "5 a 1 2"].map(Checkpoint::parse), [None; 4]);
+        assert_eq!(
+            ["", "x", "5 a", "5 a 1 2"].map(Checkpoint::parse),
+            [None; 4]
+        );
     }
 }

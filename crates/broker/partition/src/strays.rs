@@ -18,7 +18,9 @@ use crate::removal::{UnsyncedRenames, sync_names};
 use crate::{LeftoverFutureLog, PartitionRegistry};
 use metadata::{MetadataChanges, MetadataImage};
 use parking_lot::Mutex;
-use partition_log::{DelayedDeletion, Disk, DiskError, LeaderEpochs, LogError, OpenMode, ReleasedFiles};
+use partition_log::{
+    DelayedDeletion, Disk, DiskError, LeaderEpochs, LogError, OpenMode, ReleasedFiles,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -62,7 +64,11 @@ impl StrayReplicas {
     pub(crate) fn new(dirs: BTreeMap<PathBuf, usize>) -> Self {
         Self {
             has_unchecked: AtomicBool::new(!dirs.is_empty()),
-            dirs: Mutex::new(dirs.into_iter().map(|(path, dir)| (path, (dir, false))).collect()),
+            dirs: Mutex::new(
+                dirs.into_iter()
+                    .map(|(path, dir)| (path, (dir, false)))
+                    .collect(),
+            ),
             removals: Mutex::new(Some(ReplayedRemovals::default())),
             is_metadata_familiar: OnceLock::new(),
             metadata_lock: Mutex::new(()),
@@ -81,11 +87,19 @@ impl StrayReplicas {
     }
 
     fn is_deleted(&self, topic: Uuid) -> bool {
-        self.removals.lock().as_ref().is_some_and(|removals| removals.topics.contains(&topic))
+        self.removals
+            .lock()
+            .as_ref()
+            .is_some_and(|removals| removals.topics.contains(&topic))
     }
 
     fn last_assigned_epoch(&self, partition: (Uuid, i32)) -> Option<LeaderEpoch> {
-        self.removals.lock().as_ref()?.replicas.get(&partition).copied()
+        self.removals
+            .lock()
+            .as_ref()?
+            .replicas
+            .get(&partition)
+            .copied()
     }
 }
 
@@ -118,15 +132,22 @@ impl PartitionRegistry {
     pub(crate) fn record_stray_evidence(&self, image: &MetadataImage, changes: &MetadataChanges) {
         if let Some(removals) = self.strays.removals.lock().as_mut() {
             removals.topics.extend(&changes.removed_topics);
-            let local = changes.removed_replicas.iter().filter(|((node, ..), _)| *node == self.node);
-            removals.replicas.extend(local.map(|((_, id, index), epoch)| ((*id, *index), *epoch)));
+            let local = changes
+                .removed_replicas
+                .iter()
+                .filter(|((node, ..), _)| *node == self.node);
+            removals
+                .replicas
+                .extend(local.map(|((_, id, index), epoch)| ((*id, *index), *epoch)));
         }
         self.strays.is_metadata_familiar.get_or_init(|| {
             let found = self.found_dirs.lock();
-            let is_known = |id: Uuid| image.topics().by_id(id).is_some() || self.strays.is_deleted(id);
+            let is_known =
+                |id: Uuid| image.topics().by_id(id).is_some() || self.strays.is_deleted(id);
             found.is_empty()
                 || found.iter().any(|(tp, found)| {
-                    self.topic_id_in(found.dir, &self.live_path(tp, found.dir)).is_some_and(is_known)
+                    self.topic_id_in(found.dir, &self.live_path(tp, found.dir))
+                        .is_some_and(is_known)
                 })
         });
     }
@@ -140,21 +161,34 @@ impl PartitionRegistry {
         let twins = std::mem::take(&mut *self.duplicate_dirs.lock());
         let unopened = std::mem::take(&mut *self.found_dirs.lock());
         let is_unassigned = |left: &mut LeftoverFutureLog| {
-            let partition =
-                image.topics().by_name(&left.tp.topic).and_then(|topic| topic.partition(left.tp.partition.0));
+            let partition = image
+                .topics()
+                .by_name(&left.tp.topic)
+                .and_then(|topic| topic.partition(left.tp.partition.0));
             partition.is_none_or(|partition| !partition.replicas.contains(&self.node))
         };
-        let futures: Vec<_> = self.log_dir_moves.leftover_future_logs.lock().extract_if(.., is_unassigned).collect();
+        let futures: Vec<_> = self
+            .log_dir_moves
+            .leftover_future_logs
+            .lock()
+            .extract_if(.., is_unassigned)
+            .collect();
         let (mut renames, mut results) = (UnsyncedRenames::default(), Vec::new());
         for (tp, found) in unopened.into_iter().chain(twins) {
             results.push(self.rename_stray(Some(image), &tp, found.dir, &mut renames));
         }
-        results.extend(futures.iter().map(|left| self.rename_stray_future(image, left)));
+        results.extend(
+            futures
+                .iter()
+                .map(|left| self.rename_stray_future(image, left)),
+        );
         self.finish_removals(&renames);
         for result in results {
             match result {
                 Ok(renamed) => self.track_stray(renamed),
-                Err(error) => tracing::error!(%error, "failed to rename a stray partition directory"),
+                Err(error) => {
+                    tracing::error!(%error, "failed to rename a stray partition directory")
+                }
             }
         }
         *self.strays.removals.lock() = None;
@@ -174,7 +208,9 @@ impl PartitionRegistry {
 
     /// Returns a directory's topic ID. An unreadable ID proves nothing, so it is treated like a missing one.
     fn topic_id_in(&self, dir: usize, path: &Path) -> Option<Uuid> {
-        partition_log::topic_id(self.dirs[dir].dir.disk().as_ref(), path).ok().flatten()
+        partition_log::topic_id(self.dirs[dir].dir.disk().as_ref(), path)
+            .ok()
+            .flatten()
     }
 
     fn choose_action(
@@ -191,12 +227,22 @@ impl PartitionRegistry {
         if self.strays.is_metadata_familiar.get() != Some(&true) {
             return StrayAction::Keep("the metadata knows none of the topics on this node");
         }
-        let partition = image.zip(id).and_then(|(image, id)| image.topics().by_id(id)?.partition(tp.partition.0));
-        let Some(partition) = partition else { return StrayAction::DeleteAfterRetention };
+        let partition = image
+            .zip(id)
+            .and_then(|(image, id)| image.topics().by_id(id)?.partition(tp.partition.0));
+        let Some(partition) = partition else {
+            return StrayAction::DeleteAfterRetention;
+        };
         let last_assigned = id.and_then(|id| self.strays.last_assigned_epoch((id, tp.partition.0)));
-        match LeaderEpochs::load(self.dirs[dir].dir.disk().as_ref(), path).map(|epochs| epochs.latest()) {
-            Ok(last) if last > Some(partition.leader_epoch) => StrayAction::Keep("it is newer than the metadata"),
-            Ok(last) if last_assigned.is_some() && last <= last_assigned => StrayAction::Delete("it was reassigned"),
+        match LeaderEpochs::load(self.dirs[dir].dir.disk().as_ref(), path)
+            .map(|epochs| epochs.latest())
+        {
+            Ok(last) if last > Some(partition.leader_epoch) => {
+                StrayAction::Keep("it is newer than the metadata")
+            }
+            Ok(last) if last_assigned.is_some() && last <= last_assigned => {
+                StrayAction::Delete("it was reassigned")
+            }
             Ok(_) | Err(_) => StrayAction::DeleteAfterRetention,
         }
     }
@@ -209,16 +255,39 @@ impl PartitionRegistry {
         renames: &mut UnsyncedRenames,
     ) -> Result<RenamedStray, LogError> {
         let action = self.choose_action(image, tp, dir, &self.live_path(tp, dir));
-        Ok(RenamedStray { dir, path: self.rename_with_suffix(tp, dir, action.dir_suffix(), renames)?, action })
+        Ok(RenamedStray {
+            dir,
+            path: self.rename_with_suffix(tp, dir, action.dir_suffix(), renames)?,
+            action,
+        })
     }
 
-    fn rename_stray_future(&self, image: &MetadataImage, left: &LeftoverFutureLog) -> Result<RenamedStray, LogError> {
-        let (action, handle) = (self.choose_action(Some(image), &left.tp, left.dir, &left.path), &self.dirs[left.dir]);
+    fn rename_stray_future(
+        &self,
+        image: &MetadataImage,
+        left: &LeftoverFutureLog,
+    ) -> Result<RenamedStray, LogError> {
+        let (action, handle) = (
+            self.choose_action(Some(image), &left.tp, left.dir, &left.path),
+            &self.dirs[left.dir],
+        );
         let name = left.path.file_name().unwrap_or_default().to_string_lossy();
-        let path = left.path.with_file_name(format!("{}{}", name.trim_end_matches("future"), action.dir_suffix()));
-        handle.dir.disk().rename(&left.path, &path).map_err(DiskError::context("rename", &left.path))?;
+        let path = left.path.with_file_name(format!(
+            "{}{}",
+            name.trim_end_matches("future"),
+            action.dir_suffix()
+        ));
+        handle
+            .dir
+            .disk()
+            .rename(&left.path, &path)
+            .map_err(DiskError::context("rename", &left.path))?;
         sync_names(handle)?;
-        Ok(RenamedStray { dir: left.dir, path, action })
+        Ok(RenamedStray {
+            dir: left.dir,
+            path,
+            action,
+        })
     }
 
     /// Logs a stray directory whose rename is durable, and schedules its deletion.
@@ -226,7 +295,11 @@ impl PartitionRegistry {
         match action {
             StrayAction::Delete(reason) => {
                 tracing::info!(dir = %path.display(), reason, "deleting a stray replica");
-                return self.dirs[dir].deletions.add(DelayedDeletion::for_dir(path, ReleasedFiles::default(), 0));
+                return self.dirs[dir].deletions.add(DelayedDeletion::for_dir(
+                    path,
+                    ReleasedFiles::default(),
+                    0,
+                ));
             }
             StrayAction::DeleteAfterRetention => {
                 tracing::warn!(dir = %path.display(), "found a stray replica; it is deleted after thalweg.stray.replica.retention.ms");
@@ -235,7 +308,11 @@ impl PartitionRegistry {
                 tracing::error!(dir = %path.display(), reason, "found a stray replica, but the metadata may be lost or outdated; keeping it until you delete it");
             }
         }
-        self.strays.add(path, dir, matches!(action, StrayAction::DeleteAfterRetention));
+        self.strays.add(
+            path,
+            dir,
+            matches!(action, StrayAction::DeleteAfterRetention),
+        );
     }
 
     /// Returns whether stray directories were found since the last call of [`PartitionRegistry::expire_strays`].
@@ -247,20 +324,31 @@ impl PartitionRegistry {
     /// negative `retention_ms` deletes none. `uptime` is how long the node has been running.
     pub fn expire_strays(&self, now: Timestamp, uptime: Duration, retention_ms: i64) {
         self.strays.has_unchecked.store(false, Ordering::Relaxed);
-        let may_delete =
-            u64::try_from(retention_ms).is_ok_and(|ms| uptime >= MIN_UPTIME.min(Duration::from_millis(ms)));
+        let may_delete = u64::try_from(retention_ms)
+            .is_ok_and(|ms| uptime >= MIN_UPTIME.min(Duration::from_millis(ms)));
         let all = self.strays.dirs.lock().clone();
         let (mut count, mut total_bytes) = (0, 0);
-        for (path, (dir, expires)) in all.into_iter().filter(|(_, (dir, _))| !self.dirs[*dir].is_offline()) {
+        for (path, (dir, expires)) in all
+            .into_iter()
+            .filter(|(_, (dir, _))| !self.dirs[*dir].is_offline())
+        {
             match inspect_stray(self.dirs[dir].dir.disk().as_ref(), &path, now, expires) {
-                Ok((bytes, Some(first_seen))) if may_delete && now.millis_since(first_seen) >= retention_ms => {
+                Ok((bytes, Some(first_seen)))
+                    if may_delete && now.millis_since(first_seen) >= retention_ms =>
+                {
                     tracing::info!(dir = %path.display(), bytes, retention_ms, "deleting a stray replica after its retention time");
                     self.strays.dirs.lock().remove(&path);
-                    self.dirs[dir].deletions.add(DelayedDeletion::for_dir(path, ReleasedFiles::default(), 0));
+                    self.dirs[dir].deletions.add(DelayedDeletion::for_dir(
+                        path,
+                        ReleasedFiles::default(),
+                        0,
+                    ));
                 }
                 Ok((bytes, _)) => (count, total_bytes) = (count + 1, total_bytes + bytes),
                 // The operator has removed the directory.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => drop(self.strays.dirs.lock().remove(&path)),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                    drop(self.strays.dirs.lock().remove(&path))
+                }
                 Err(error) => {
                     count += 1;
                     tracing::warn!(dir = %path.display(), %error, "failed to check a stray replica; keeping it");
@@ -269,25 +357,38 @@ impl PartitionRegistry {
         }
         let metrics = self.preloader.metrics();
         metrics.stray_replicas.set(count);
-        metrics.stray_replica_bytes.set(i64::try_from(total_bytes).unwrap_or(i64::MAX));
+        metrics
+            .stray_replica_bytes
+            .set(i64::try_from(total_bytes).unwrap_or(i64::MAX));
     }
 }
 
 /// Returns the size in bytes of a stray directory, and the time at which it was first seen. The time is `None` if the
 /// directory must be kept. If `expires` is set, marks the directory to expire.
-fn inspect_stray(disk: &dyn Disk, path: &Path, now: Timestamp, expires: bool) -> io::Result<(u64, Option<Timestamp>)> {
+fn inspect_stray(
+    disk: &dyn Disk,
+    path: &Path,
+    now: Timestamp,
+    expires: bool,
+) -> io::Result<(u64, Option<Timestamp>)> {
     let entries = disk.list_entries(path)?;
     let bytes = entries.iter().map(|entry| entry.len).sum();
     if entries.iter().any(|entry| entry.name == KEEP_FILE) {
         return Ok((bytes, None));
     }
     // The name makes the file invalid if the operator restores the directory and it later becomes a stray again.
-    let (file, name) = (path.join(FIRST_SEEN_FILE), path.file_name().unwrap_or_default().to_string_lossy());
+    let (file, name) = (
+        path.join(FIRST_SEEN_FILE),
+        path.file_name().unwrap_or_default().to_string_lossy(),
+    );
     let text = String::from_utf8_lossy(&disk.read(&file)?.unwrap_or_default()).into_owned();
-    let recorded = text.strip_prefix(&*name).and_then(|rest| rest.strip_suffix('\n')?.trim().parse().ok());
+    let recorded = text
+        .strip_prefix(&*name)
+        .and_then(|rest| rest.strip_suffix('\n')?.trim().parse().ok());
     if recorded.is_none() && expires {
         // The file is not synced. If a crash loses it, the directory is kept.
-        disk.open(&file, OpenMode::Truncate)?.write_all_at(&[format!("{name} {}\n", now.0).as_bytes()], 0)?;
+        disk.open(&file, OpenMode::Truncate)?
+            .write_all_at(&[format!("{name} {}\n", now.0).as_bytes()], 0)?;
     }
     Ok((bytes, recorded.map(Timestamp).or(expires.then_some(now))))
 }

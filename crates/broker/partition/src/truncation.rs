@@ -46,27 +46,45 @@ pub struct Truncation {
 ///
 /// A result is an error if its leader epoch is stale, a corrupt batch must be repaired first, a concurrent flush got in
 /// the way, or the disk failed. The caller should back off and fetch again.
-pub fn truncate_all(manager: &ReplicaManager, truncations: &[Truncation]) -> Vec<Result<(), ApiError>> {
-    truncate_with(truncations, &|dir, name| write_offset_checkpoint(manager, dir, name))
+pub fn truncate_all(
+    manager: &ReplicaManager,
+    truncations: &[Truncation],
+) -> Vec<Result<(), ApiError>> {
+    truncate_with(truncations, &|dir, name| {
+        write_offset_checkpoint(manager, dir, name)
+    })
 }
 
 /// Makes it safe to remove all records of a follower's log.
 ///
 /// # Errors
 /// Returns NOT_LEADER_OR_FOLLOWER if `epoch` is stale, or a storage error.
-pub fn prepare_restart(manager: &ReplicaManager, partition: &Partition, epoch: LeaderEpoch) -> Result<(), ApiError> {
+pub fn prepare_restart(
+    manager: &ReplicaManager,
+    partition: &Partition,
+    epoch: LeaderEpoch,
+) -> Result<(), ApiError> {
     let (_, names) = prepare(partition, epoch, TruncationTarget::Restart(Offset::ZERO))?;
     let dir = partition.log_dir_index();
-    names.into_iter().try_for_each(|name| write_offset_checkpoint(manager, dir, name).map_err(checkpoint_error))
+    names
+        .into_iter()
+        .try_for_each(|name| write_offset_checkpoint(manager, dir, name).map_err(checkpoint_error))
 }
 
 /// Writes the recovery point checkpoint of a partition's log directory.
 ///
 /// # Errors
 /// Returns a storage error.
-pub fn checkpoint_recovery_point(manager: &ReplicaManager, partition: &Partition) -> Result<(), ApiError> {
-    write_offset_checkpoint(manager, partition.log_dir_index(), RECOVERY_POINT_CHECKPOINT_FILE)
-        .map_err(checkpoint_error)
+pub fn checkpoint_recovery_point(
+    manager: &ReplicaManager,
+    partition: &Partition,
+) -> Result<(), ApiError> {
+    write_offset_checkpoint(
+        manager,
+        partition.log_dir_index(),
+        RECOVERY_POINT_CHECKPOINT_FILE,
+    )
+    .map_err(checkpoint_error)
 }
 
 /// Writes a checkpoint file, given the index of its log directory and its name.
@@ -75,51 +93,87 @@ type CheckpointWriter<'w> = &'w dyn Fn(usize, &str) -> Result<(), DiskError>;
 /// The result of a step for one log, and the checkpoints that must be written before the next step.
 type Step<T> = Result<(T, Vec<&'static str>), ApiError>;
 
-pub(crate) fn truncate_with(truncations: &[Truncation], write: CheckpointWriter<'_>) -> Vec<Result<(), ApiError>> {
-    let prepared: Vec<Step<Offset>> =
-        truncations.iter().map(|one| prepare(&one.partition, one.leader_epoch, one.target)).collect();
+pub(crate) fn truncate_with(
+    truncations: &[Truncation],
+    write: CheckpointWriter<'_>,
+) -> Vec<Result<(), ApiError>> {
+    let prepared: Vec<Step<Offset>> = truncations
+        .iter()
+        .map(|one| prepare(&one.partition, one.leader_epoch, one.target))
+        .collect();
     let offsets = write_checkpoints(truncations, prepared, write);
-    let truncated: Vec<Step<()>> =
-        truncations.iter().zip(offsets).map(|(one, offset)| truncate(one, offset?, write)).collect();
+    let truncated: Vec<Step<()>> = truncations
+        .iter()
+        .zip(offsets)
+        .map(|(one, offset)| truncate(one, offset?, write))
+        .collect();
     write_checkpoints(truncations, truncated, write)
 }
 
 /// Lowers a log's recovery point, and returns the offset to truncate to.
 fn prepare(partition: &Partition, epoch: LeaderEpoch, target: TruncationTarget) -> Step<Offset> {
     // The checkpoint has no recovery point to lower for a log that has never had a record, such as a new replica.
-    let mut names = if partition.log_end() > Offset::ZERO { vec![RECOVERY_POINT_CHECKPOINT_FILE] } else { Vec::new() };
+    let mut names = if partition.log_end() > Offset::ZERO {
+        vec![RECOVERY_POINT_CHECKPOINT_FILE]
+    } else {
+        Vec::new()
+    };
     match target {
-        TruncationTarget::Divergence(shared, end) => Ok((partition.prepare_truncation(epoch, (shared, end))?, names)),
-        TruncationTarget::Rollback(end) => Ok((partition.prepare_truncation(epoch, (LeaderEpoch::NONE, end))?, names)),
+        TruncationTarget::Divergence(shared, end) => {
+            Ok((partition.prepare_truncation(epoch, (shared, end))?, names))
+        }
+        TruncationTarget::Rollback(end) => Ok((
+            partition.prepare_truncation(epoch, (LeaderEpoch::NONE, end))?,
+            names,
+        )),
         TruncationTarget::Restart(start) => {
             partition.prepare_truncation(epoch, (LeaderEpoch::NONE, Offset::ZERO))?;
             // A stale cleaner offset would mark the records that are replicated next as compacted after a restart.
-            names.extend(partition.reset_cleaner_offset().then_some(CLEANER_CHECKPOINT_FILE));
+            names.extend(
+                partition
+                    .reset_cleaner_offset()
+                    .then_some(CLEANER_CHECKPOINT_FILE),
+            );
             Ok((start, names))
         }
     }
 }
 
 fn truncate(truncation: &Truncation, offset: Offset, write: CheckpointWriter<'_>) -> Step<()> {
-    let Truncation { partition, leader_epoch, target } = truncation;
+    let Truncation {
+        partition,
+        leader_epoch,
+        target,
+    } = truncation;
     let before = partition.checkpoints();
     // Compaction may have removed records in favor of those that a failback discards, or whose transaction it reopens.
     // Only a new copy brings them back.
     let compacted_end = partition.cleaner_offset_before_failback(*leader_epoch, offset);
     let restart = || {
-        let restart = Truncation { target: TruncationTarget::Restart(Offset::ZERO), ..truncation.clone() };
-        truncate_with(&[restart], write).remove(0).map(|()| ((), Vec::new()))
+        let restart = Truncation {
+            target: TruncationTarget::Restart(Offset::ZERO),
+            ..truncation.clone()
+        };
+        truncate_with(&[restart], write)
+            .remove(0)
+            .map(|()| ((), Vec::new()))
     };
     match target {
         TruncationTarget::Divergence(..) if offset < compacted_end => return restart(),
         TruncationTarget::Divergence(..) => {
             partition.truncate_to(*leader_epoch, offset)?;
-            if partition.open_transactions().iter().any(|open| open.first_offset < compacted_end.0) {
+            if partition
+                .open_transactions()
+                .iter()
+                .any(|open| open.first_offset < compacted_end.0)
+            {
                 return restart();
             }
         }
         TruncationTarget::Rollback(_) => partition.truncate_to(*leader_epoch, offset)?,
-        TruncationTarget::Restart(_) => partition.truncate_fully_and_start_at(*leader_epoch, offset)?,
+        TruncationTarget::Restart(_) => {
+            partition.truncate_fully_and_start_at(*leader_epoch, offset)?
+        }
     }
     let after = partition.checkpoints();
     if after.log_start < before.log_start {
@@ -143,7 +197,10 @@ fn write_checkpoints<T>(
     let finish = |(one, step): (&Truncation, Step<T>)| -> Result<T, ApiError> {
         let ((value, names), dir) = (step?, one.partition.log_dir_index());
         for name in names {
-            written.entry((dir, name)).or_insert_with(|| write(dir, name).map_err(checkpoint_error)).clone()?;
+            written
+                .entry((dir, name))
+                .or_insert_with(|| write(dir, name).map_err(checkpoint_error))
+                .clone()?;
         }
         Ok(value)
     };
@@ -151,13 +208,20 @@ fn write_checkpoints<T>(
 }
 
 fn checkpoint_error(error: DiskError) -> ApiError {
-    ApiError::new(ErrorCode::KafkaStorageError, format!("failed to write a checkpoint: {error}"))
+    ApiError::new(
+        ErrorCode::KafkaStorageError,
+        format!("failed to write a checkpoint: {error}"),
+    )
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{HIGH_WATERMARK, RECOVERY_POINT_CHECKPOINT_FILE, Truncation, TruncationTarget, truncate_with};
-    use crate::partition::testing::{drain_commits, elect_leader, new_leader_partition, sample_batch};
+    use super::{
+        HIGH_WATERMARK, RECOVERY_POINT_CHECKPOINT_FILE, Truncation, TruncationTarget, truncate_with,
+    };
+    use crate::partition::testing::{
+        drain_commits, elect_leader, new_leader_partition, sample_batch,
+    };
     use log_dirs::Committer;
     use partition_log::{Disk, DiskError, FaultyMemDisk};
     use std::cell::RefCell;
@@ -173,32 +237,55 @@ mod tests {
         let disk = FaultyMemDisk::new(1);
         disk.create_dir(Path::new("/d")).unwrap();
         let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
-        let all: Vec<_> = (0..count).map(|index| new_leader_partition(&disk, &committer, index)).collect();
-        for partition in all.iter().flat_map(|partition| std::iter::repeat_n(partition, records)) {
-            partition.append_internal(&sample_batch(), Timestamp(0)).unwrap();
+        let all: Vec<_> = (0..count)
+            .map(|index| new_leader_partition(&disk, &committer, index))
+            .collect();
+        for partition in all
+            .iter()
+            .flat_map(|partition| std::iter::repeat_n(partition, records))
+        {
+            partition
+                .append_internal(&sample_batch(), Timestamp(0))
+                .unwrap();
         }
         drain_commits(&disk, &committer, &all);
-        all.iter().for_each(|partition| elect_leader(partition, 2, 1, (2, 2)));
-        all.into_iter().map(|partition| Truncation { partition, leader_epoch: LeaderEpoch(1), target }).collect()
+        all.iter()
+            .for_each(|partition| elect_leader(partition, 2, 1, (2, 2)));
+        all.into_iter()
+            .map(|partition| Truncation {
+                partition,
+                leader_epoch: LeaderEpoch(1),
+                target,
+            })
+            .collect()
     }
 
     #[test]
     fn truncating_500_logs_writes_one_checkpoint_before_and_one_after() {
         let (truncations, written) = (followers(500, 2, DIVERGED), RefCell::new(Vec::new()));
         let results = truncate_with(&truncations, &|_, name| {
-            let truncated = truncations.iter().filter(|one| one.partition.log_end() == Offset(1)).count();
+            let truncated = truncations
+                .iter()
+                .filter(|one| one.partition.log_end() == Offset(1))
+                .count();
             written.borrow_mut().push((name.to_owned(), truncated));
             Ok(())
         });
         assert!(results.iter().all(Result::is_ok));
-        let expected = [(RECOVERY_POINT_CHECKPOINT_FILE.to_owned(), 0), (HIGH_WATERMARK.to_owned(), 500)];
+        let expected = [
+            (RECOVERY_POINT_CHECKPOINT_FILE.to_owned(), 0),
+            (HIGH_WATERMARK.to_owned(), 500),
+        ];
         assert_eq!(written.into_inner(), expected);
     }
 
     #[test]
     fn new_replica_restarts_without_a_checkpoint() {
         let truncations = followers(1, 0, TruncationTarget::Restart(Offset(7)));
-        assert_eq!(truncate_with(&truncations, &|_, name| panic!("{name} was written")), [Ok(())]);
+        assert_eq!(
+            truncate_with(&truncations, &|_, name| panic!("{name} was written")),
+            [Ok(())]
+        );
         assert_eq!(truncations[0].partition.log_end(), Offset(7));
     }
 
@@ -206,10 +293,15 @@ mod tests {
     fn log_is_not_truncated_if_its_recovery_point_is_not_checkpointed() {
         let truncations = followers(2, 2, DIVERGED);
         let fail = |_: usize, _: &str| -> Result<(), DiskError> {
-            Err(DiskError::context("write", Path::new("/d"))(std::io::Error::other("input/output error")))
+            Err(DiskError::context("write", Path::new("/d"))(
+                std::io::Error::other("input/output error"),
+            ))
         };
         for (one, result) in truncations.iter().zip(truncate_with(&truncations, &fail)) {
-            assert_eq!((result.unwrap_err().code, one.partition.log_end()), (ErrorCode::KafkaStorageError, Offset(2)));
+            assert_eq!(
+                (result.unwrap_err().code, one.partition.log_end()),
+                (ErrorCode::KafkaStorageError, Offset(2))
+            );
         }
     }
 
@@ -219,11 +311,20 @@ mod tests {
             let truncations = followers(1, 2, target);
             let partition = &truncations[0].partition;
             let flush = |_: usize, _: &str| -> Result<(), DiskError> {
-                partition.prepare_flush(0, false)?.map_or(Ok(()), |ticket| partition.on_flushed(&ticket))
+                partition
+                    .prepare_flush(0, false)?
+                    .map_or(Ok(()), |ticket| partition.on_flushed(&ticket))
             };
             let error = truncate_with(&truncations, &flush).remove(0).unwrap_err();
-            assert_eq!((error.code, partition.log_end()), (ErrorCode::OperationNotAttempted, Offset(2)));
-            assert_eq!(truncate_with(&truncations, &|_, _| Ok(())), [Ok(())], "the next attempt should succeed");
+            assert_eq!(
+                (error.code, partition.log_end()),
+                (ErrorCode::OperationNotAttempted, Offset(2))
+            );
+            assert_eq!(
+                truncate_with(&truncations, &|_, _| Ok(())),
+                [Ok(())],
+                "the next attempt should succeed"
+            );
         }
     }
 }

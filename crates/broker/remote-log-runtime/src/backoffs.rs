@@ -29,16 +29,23 @@ struct Backoff {
 
 impl Backoffs {
     pub(super) fn new(task: &'static str) -> Backoffs {
-        Backoffs { task, partitions: BTreeMap::new() }
+        Backoffs {
+            task,
+            partitions: BTreeMap::new(),
+        }
     }
 
     pub(super) fn is_due(&self, key: PartitionKey, now: Instant) -> bool {
-        self.partitions.get(&key).is_none_or(|backoff| backoff.retry_at <= now)
+        self.partitions
+            .get(&key)
+            .is_none_or(|backoff| backoff.retry_at <= now)
     }
 
     /// Returns the number of consecutive failures of a partition.
     pub(super) fn failures(&self, key: PartitionKey) -> u32 {
-        self.partitions.get(&key).map_or(0, |backoff| backoff.failures)
+        self.partitions
+            .get(&key)
+            .map_or(0, |backoff| backoff.failures)
     }
 
     pub(super) fn on_success(&mut self, key: PartitionKey) {
@@ -46,13 +53,29 @@ impl Backoffs {
     }
 
     /// Delays the next attempt for the partition named `partition`, and logs the failure.
-    pub(super) fn on_failure(&mut self, key: PartitionKey, partition: String, reason: TieringError, now: Instant) {
+    pub(super) fn on_failure(
+        &mut self,
+        key: PartitionKey,
+        partition: String,
+        reason: TieringError,
+        now: Instant,
+    ) {
         let before = self.failures(key);
-        let delay = MIN_BACKOFF.saturating_mul(2_u32.saturating_pow(before)).min(MAX_BACKOFF);
+        let delay = MIN_BACKOFF
+            .saturating_mul(2_u32.saturating_pow(before))
+            .min(MAX_BACKOFF);
         let failing_partitions = self.partitions.len() + usize::from(before == 0);
         tracing::warn!(task = %self.task, %partition, %reason, retry_in_s = delay.as_secs(), failing_partitions, "tiered storage task failed; retrying after a backoff");
         let failures = before.saturating_add(1);
-        self.partitions.insert(key, Backoff { retry_at: now + delay, failures, partition, reason });
+        self.partitions.insert(
+            key,
+            Backoff {
+                retry_at: now + delay,
+                failures,
+                partition,
+                reason,
+            },
+        );
     }
 
     /// Forgets the partitions for which this node no longer has the task.
@@ -62,9 +85,18 @@ impl Backoffs {
 
     /// Describes the partition with the most consecutive failures, unless they may be transient.
     pub(super) fn persistent_failure(&self) -> Option<String> {
-        let Backoff { failures, partition, reason, .. } = self.partitions.values().max_by_key(|one| one.failures)?;
-        (*failures >= MIN_FAILURES_TO_REPORT)
-            .then(|| format!("the {} task of {partition} has failed {failures} times in a row: {reason}", self.task))
+        let Backoff {
+            failures,
+            partition,
+            reason,
+            ..
+        } = self.partitions.values().max_by_key(|one| one.failures)?;
+        (*failures >= MIN_FAILURES_TO_REPORT).then(|| {
+            format!(
+                "the {} task of {partition} has failed {failures} times in a row: {reason}",
+                self.task
+            )
+        })
     }
 }
 
@@ -78,7 +110,11 @@ mod tests {
     #[test]
     fn backoff_doubles_up_to_a_limit_and_only_repeated_failures_are_reported() {
         let (mut backoffs, key, now) = (Backoffs::new("upload"), (Uuid(1), 0), Instant::now());
-        for (failures, seconds) in (1..=40).zip([1, 2, 4, 8, 16, 32, 64, 128, 256].into_iter().chain([300; 40])) {
+        for (failures, seconds) in (1..=40).zip(
+            [1, 2, 4, 8, 16, 32, 64, 128, 256]
+                .into_iter()
+                .chain([300; 40]),
+        ) {
             backoffs.on_failure(key, "t-0".to_owned(), "denied".into(), now);
             let is_due = |seconds| backoffs.is_due(key, now + Duration::from_secs(seconds));
             assert!(is_due(seconds) && !is_due(seconds - 1), "{failures}");

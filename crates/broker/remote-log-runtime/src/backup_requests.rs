@@ -29,19 +29,31 @@ impl RemoteLogManager {
         request: PrepareBackupRequest,
     ) -> Result<PrepareBackupResponse<'static>, ApiError> {
         if request.partitions.len() > backup_runtime::MAX_PARTITIONS_PER_REQUEST {
-            return Err(ApiError::new(ErrorCode::InvalidRequest, "the request has too many partitions"));
+            return Err(ApiError::new(
+                ErrorCode::InvalidRequest,
+                "the request has too many partitions",
+            ));
         }
         let remote_logs = Arc::clone(&self);
         self.run_on_read_thread(async move {
             let results = request.partitions.iter().map(|requested| {
-                remote_logs.prepare_partition(&manager, requested).unwrap_or_else(|error| PreparedPartition {
-                    error_code: error.code.code(),
-                    error_message: Some(error.message),
-                    ..PreparedPartition::default()
-                })
+                remote_logs
+                    .prepare_partition(&manager, requested)
+                    .unwrap_or_else(|error| PreparedPartition {
+                        error_code: error.code.code(),
+                        error_message: Some(error.message),
+                        ..PreparedPartition::default()
+                    })
             });
-            let response = PrepareBackupResponse { results: results.collect(), ..PrepareBackupResponse::default() };
-            if request.partitions.iter().any(|requested| requested.upload_offset >= 0) {
+            let response = PrepareBackupResponse {
+                results: results.collect(),
+                ..PrepareBackupResponse::default()
+            };
+            if request
+                .partitions
+                .iter()
+                .any(|requested| requested.upload_offset >= 0)
+            {
                 remote_logs.upload_requested.notify_one();
             }
             Ok(response)
@@ -59,15 +71,28 @@ impl RemoteLogManager {
         request: RestorePartitionRequest<'static>,
     ) -> Result<RestorePartitionResponse<'static>, ApiError> {
         let partition = manager.partition_by_id(request.topic_id, request.partition_index)?;
-        let (epoch, marker_epoch) = (LeaderEpoch(request.current_leader_epoch), LeaderEpoch(request.marker_epoch));
+        let (epoch, marker_epoch) = (
+            LeaderEpoch(request.current_leader_epoch),
+            LeaderEpoch(request.marker_epoch),
+        );
         let remote_logs = Arc::clone(&self);
         self.run_on_read_thread(async move {
             if request.log_start_offset >= 0 {
-                remote_logs.start_restored_log(&manager, &partition, &request).await?;
+                remote_logs
+                    .start_restored_log(&manager, &partition, &request)
+                    .await?;
             }
-            partition.append_restored(epoch, &request.batches, manager.context.clock.wall_time())?;
+            partition.append_restored(
+                epoch,
+                &request.batches,
+                manager.context.clock.wall_time(),
+            )?;
             if marker_epoch.0 >= 0 {
-                partition.abort_restored_transactions(epoch, marker_epoch, Timestamp(request.marker_time))?;
+                partition.abort_restored_transactions(
+                    epoch,
+                    marker_epoch,
+                    Timestamp(request.marker_time),
+                )?;
             }
             partition.restore_progress(epoch, marker_epoch)
         })
@@ -85,8 +110,14 @@ impl RemoteLogManager {
             self.upload_requested.notify_one();
         }
         let log_start_offset = partition.log_start_offset().0;
-        let high_watermark = partition.latest_offset(LeaderEpoch::NONE, Isolation::ReadUncommitted)?.offset;
-        let directories = if partition.is_tiered() { self.segment_directories(key)? } else { BTreeSet::new() };
+        let high_watermark = partition
+            .latest_offset(LeaderEpoch::NONE, Isolation::ReadUncommitted)?
+            .offset;
+        let directories = if partition.is_tiered() {
+            self.segment_directories(key)?
+        } else {
+            BTreeSet::new()
+        };
         self.update_partition(key, &partition);
         let uploaded_end_offset = partition.remote_end_offset().0.max(log_start_offset);
         if partition.is_tiered() && uploaded_end_offset < requested.upload_offset {
@@ -97,7 +128,11 @@ impl RemoteLogManager {
             start_offset: start.0,
             ..EpochStart::default()
         };
-        let directory = |SegmentDirectory { prefix, path, is_read_only }| RemoteDirectory {
+        let directory = |SegmentDirectory {
+                             prefix,
+                             path,
+                             is_read_only,
+                         }| RemoteDirectory {
             prefix: prefix.map(Into::into),
             path: path.into(),
             is_read_only,
@@ -108,20 +143,35 @@ impl RemoteLogManager {
             high_watermark,
             uploaded_end_offset,
             local_bytes: i64::try_from(partition.size_bytes()).unwrap_or(i64::MAX),
-            epochs: partition.epoch_history().0.entries().iter().map(epoch).collect(),
+            epochs: partition
+                .epoch_history()
+                .0
+                .entries()
+                .iter()
+                .map(epoch)
+                .collect(),
             directories: directories.into_iter().map(directory).collect(),
             ..PreparedPartition::default()
         })
     }
 
-    fn segment_directories(&self, key: PartitionKey) -> Result<BTreeSet<SegmentDirectory>, ApiError> {
+    fn segment_directories(
+        &self,
+        key: PartitionKey,
+    ) -> Result<BTreeSet<SegmentDirectory>, ApiError> {
         let known = self.metadata_cache.lock();
         if !known.is_complete(key) {
             return Err(metadata_not_loaded());
         }
-        let Some((tp, log)) = known.logs.get(&key) else { return Ok(BTreeSet::new()) };
-        let adopted = log.segments().filter(|segment| segment.custom_metadata.is_some());
-        Ok(adopted.map(|segment| SegmentDirectory::of_segment(tp, segment)).collect())
+        let Some((tp, log)) = known.logs.get(&key) else {
+            return Ok(BTreeSet::new());
+        };
+        let adopted = log
+            .segments()
+            .filter(|segment| segment.custom_metadata.is_some());
+        Ok(adopted
+            .map(|segment| SegmentDirectory::of_segment(tp, segment))
+            .collect())
     }
 
     async fn start_restored_log(
@@ -132,13 +182,23 @@ impl RemoteLogManager {
     ) -> Result<(), ApiError> {
         let mut state = None;
         if request.last_segment_id != Uuid::ZERO {
-            let last = self.uploaded_segment((request.topic_id, request.partition_index), request.last_segment_id);
+            let last = self.uploaded_segment(
+                (request.topic_id, request.partition_index),
+                request.last_segment_id,
+            );
             let last = last.ok_or_else(metadata_not_loaded)?;
-            let read = self.read_state_at_segment_end(&last).await.map_err(|error| {
-                let is_permanent = matches!(error, RemoteStorageError::Corrupt { .. });
-                let code = if is_permanent { ErrorCode::InvalidRecord } else { ErrorCode::KafkaStorageError };
-                ApiError::new(code, error.to_string())
-            })?;
+            let read = self
+                .read_state_at_segment_end(&last)
+                .await
+                .map_err(|error| {
+                    let is_permanent = matches!(error, RemoteStorageError::Corrupt { .. });
+                    let code = if is_permanent {
+                        ErrorCode::InvalidRecord
+                    } else {
+                        ErrorCode::KafkaStorageError
+                    };
+                    ApiError::new(code, error.to_string())
+                })?;
             state = Some((last.segment.end_offset(), read));
         }
         let remote = state.as_ref().map(|(offset, read)| RemoteLogEnd {
@@ -146,11 +206,19 @@ impl RemoteLogManager {
             epochs: &read.epochs,
             producers: &read.producers,
         });
-        let (epoch, log_start) = (LeaderEpoch(request.current_leader_epoch), Offset(request.log_start_offset));
-        partition.start_restored_log(epoch, log_start, remote, || checkpoint_recovery_point(manager, partition))?;
+        let (epoch, log_start) = (
+            LeaderEpoch(request.current_leader_epoch),
+            Offset(request.log_start_offset),
+        );
+        partition.start_restored_log(epoch, log_start, remote, || {
+            checkpoint_recovery_point(manager, partition)
+        })?;
         let flusher = &manager.log_dirs[partition.log_dir_index()].flusher;
         if log_start > Offset::ZERO && flusher.request_log_start_checkpoint().await != Ok(true) {
-            return Err(ApiError::new(ErrorCode::KafkaStorageError, "failed to checkpoint the log start offset"));
+            return Err(ApiError::new(
+                ErrorCode::KafkaStorageError,
+                "failed to checkpoint the log start offset",
+            ));
         }
         Ok(())
     }
@@ -158,11 +226,19 @@ impl RemoteLogManager {
     fn uploaded_segment(&self, key: PartitionKey, id: Uuid) -> Option<RemoteSegmentRef> {
         let known = self.metadata_cache.lock();
         let (tp, log) = known.logs.get(&key)?;
-        let segment = log.get(id).filter(|segment| segment.state == SegmentState::CopyFinished)?;
-        Some(RemoteSegmentRef { topic_partition: Arc::clone(tp), segment: Arc::new(segment.clone()) })
+        let segment = log
+            .get(id)
+            .filter(|segment| segment.state == SegmentState::CopyFinished)?;
+        Some(RemoteSegmentRef {
+            topic_partition: Arc::clone(tp),
+            segment: Arc::new(segment.clone()),
+        })
     }
 }
 
 fn metadata_not_loaded() -> ApiError {
-    ApiError::new(ErrorCode::KafkaStorageError, "the partition's remote log metadata has not been loaded yet")
+    ApiError::new(
+        ErrorCode::KafkaStorageError,
+        "the partition's remote log metadata has not been loaded yet",
+    )
 }

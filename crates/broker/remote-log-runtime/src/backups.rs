@@ -8,7 +8,9 @@ use backup::{Backup, BackupName, DataLoss, Heartbeat, InstanceId};
 use backup_runtime::{BackupError, BackupJob, BackupStore, create_metadata_topic};
 use client::{Admin, Client};
 use node_context::{DynamicConfig, NodeContext, broker_config};
-use protocol::messages::cluster_backup_response::{BackupSummary, ClusterBackupResponse, ExcludedTopic};
+use protocol::messages::cluster_backup_response::{
+    BackupSummary, ClusterBackupResponse, ExcludedTopic,
+};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,8 +38,17 @@ pub(super) struct BackupStatus {
 }
 
 /// Starts the backup coordinator. Must be called in a runtime context that can spawn local (non-`Send`) tasks.
-pub fn start_backups(context: Arc<NodeContext>, remote_logs: Arc<RemoteLogManager>, cluster: LocalClusterAccess) {
-    let coordinator = Rc::new(Coordinator { store: remote_logs.backup_store(), context, remote_logs, cluster });
+pub fn start_backups(
+    context: Arc<NodeContext>,
+    remote_logs: Arc<RemoteLogManager>,
+    cluster: LocalClusterAccess,
+) {
+    let coordinator = Rc::new(Coordinator {
+        store: remote_logs.backup_store(),
+        context,
+        remote_logs,
+        cluster,
+    });
     tokio::task::spawn_local(Rc::clone(&coordinator).run_schedule());
     tokio::task::spawn_local(Rc::clone(&coordinator).run_heartbeats());
     tokio::task::spawn_local(coordinator.run_metrics());
@@ -53,8 +64,16 @@ impl RemoteLogManager {
         context: &NodeContext,
         start: bool,
     ) -> Result<ClusterBackupResponse<'static>, ApiError> {
-        let loading = || ApiError::new(ErrorCode::CoordinatorLoadInProgress, "the latest backup is still being read");
-        let (coordinator, mut status) = (coordinator_id(context).ok_or_else(loading)?, self.backup_status.lock());
+        let loading = || {
+            ApiError::new(
+                ErrorCode::CoordinatorLoadInProgress,
+                "the latest backup is still being read",
+            )
+        };
+        let (coordinator, mut status) = (
+            coordinator_id(context).ok_or_else(loading)?,
+            self.backup_status.lock(),
+        );
         if coordinator == context.node_id {
             self.backup_requested.notify_one();
             status.active_since_ms.ok_or_else(loading)?;
@@ -74,9 +93,16 @@ impl RemoteLogManager {
 
     /// Fails if another cluster may be using this cluster's remote segments, or if the store cannot rule that out.
     pub(super) async fn check_may_delete(&self, context: &NodeContext) -> Result<(), TieringError> {
-        let instance = instance_id(context).ok_or("the remote log metadata topic is not known yet")?;
-        let status = self.backup_store().ownership_status(instance, context.clock.wall_time().0).await;
-        status.map_err(|error| error.to_string())?.problem().map_or(Ok(()), |problem| Err(problem.into()))
+        let instance =
+            instance_id(context).ok_or("the remote log metadata topic is not known yet")?;
+        let status = self
+            .backup_store()
+            .ownership_status(instance, context.clock.wall_time().0)
+            .await;
+        status
+            .map_err(|error| error.to_string())?
+            .problem()
+            .map_or(Ok(()), |problem| Err(problem.into()))
     }
 
     fn backup_store(&self) -> BackupStore {
@@ -104,10 +130,18 @@ impl Coordinator {
         let mut last_attempt = Instant::now();
         loop {
             // A request and the timeout both lead to the next check.
-            let _timed_out = tokio::time::timeout(POLL_INTERVAL, self.remote_logs.backup_requested.notified()).await;
+            let _timed_out =
+                tokio::time::timeout(POLL_INTERVAL, self.remote_logs.backup_requested.notified())
+                    .await;
             if !self.is_active() {
                 *self.remote_logs.backup_status.lock() = BackupStatus::default();
-            } else if self.remote_logs.backup_status.lock().active_since_ms.is_none() {
+            } else if self
+                .remote_logs
+                .backup_status
+                .lock()
+                .active_since_ms
+                .is_none()
+            {
                 self.record(self.read_latest().await);
             } else if self.start_if_due(last_attempt.elapsed()) {
                 last_attempt = Instant::now();
@@ -117,12 +151,20 @@ impl Coordinator {
     }
 
     fn start_if_due(&self, since_last_attempt: Duration) -> bool {
-        let (interval_ms, mut status) = (interval_ms(&self.context), self.remote_logs.backup_status.lock());
+        let (interval_ms, mut status) = (
+            interval_ms(&self.context),
+            self.remote_logs.backup_status.lock(),
+        );
         // A backup from the future counts as old too, so that a wrong clock does not stop the backups.
-        let is_old = status.latest.as_ref().is_none_or(|latest| self.now_ms().abs_diff(latest.time) >= interval_ms);
+        let is_old = status
+            .latest
+            .as_ref()
+            .is_none_or(|latest| self.now_ms().abs_diff(latest.time) >= interval_ms);
         let is_needed = is_old || status.failure.is_some();
-        let may_retry = since_last_attempt >= Duration::from_millis(interval_ms).min(MAX_RETRY_DELAY);
-        status.is_running = std::mem::take(&mut status.is_requested) || (interval_ms > 0 && is_needed && may_retry);
+        let may_retry =
+            since_last_attempt >= Duration::from_millis(interval_ms).min(MAX_RETRY_DELAY);
+        status.is_running =
+            std::mem::take(&mut status.is_requested) || (interval_ms > 0 && is_needed && may_retry);
         status.is_running
     }
 
@@ -140,10 +182,14 @@ impl Coordinator {
     }
 
     async fn read_latest(&self) -> Result<Option<BackupSummary<'static>>, BackupError> {
-        let Some(instance) = instance_id(&self.context) else { return Ok(None) };
+        let Some(instance) = instance_id(&self.context) else {
+            return Ok(None);
+        };
         let (names, mut skipped) = (self.store.list_backups(Some(instance)).await?, Vec::new());
         let latest = self.store.read_latest(&names, &mut skipped).await?;
-        skipped.iter().for_each(|warning| tracing::warn!("{warning}"));
+        skipped
+            .iter()
+            .for_each(|warning| tracing::warn!("{warning}"));
         Ok(latest.map(|(name, backup)| summarize(name, &backup)))
     }
 
@@ -153,11 +199,26 @@ impl Coordinator {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         let (context, image) = (&self.context, self.context.image());
-        let admin = Admin::new(Client::connect(&self.cluster.bootstrap, client_options(context, &self.cluster)).await?);
-        let tiering = context.config.tiered_storage.as_ref().expect("a node with a store should have its config");
+        let admin = Admin::new(
+            Client::connect(
+                &self.cluster.bootstrap,
+                client_options(context, &self.cluster),
+            )
+            .await?,
+        );
+        let tiering = context
+            .config
+            .tiered_storage
+            .as_ref()
+            .expect("a node with a store should have its config");
         let instance = InstanceId(create_metadata_topic(admin.client(), tiering).await?.id);
         let config = DynamicConfig::new(&context.config, &image);
-        self.store.write_heartbeat(instance, Heartbeat::new(self.now_ms(), config.backup_interval_ms())).await?;
+        self.store
+            .write_heartbeat(
+                instance,
+                Heartbeat::new(self.now_ms(), config.backup_interval_ms()),
+            )
+            .await?;
         let id = Uuid::random(&mut context.secret_rng.lock());
         let job = BackupJob {
             admin: &admin,
@@ -167,7 +228,9 @@ impl Coordinator {
             time_ms: self.now_ms(),
             upload_timeout: match config.backup_interval_ms() {
                 0 => MAX_UPLOAD_TIMEOUT,
-                interval_ms => Duration::from_millis(interval_ms).clamp(MIN_UPLOAD_TIMEOUT, MAX_UPLOAD_TIMEOUT),
+                interval_ms => {
+                    Duration::from_millis(interval_ms).clamp(MIN_UPLOAD_TIMEOUT, MAX_UPLOAD_TIMEOUT)
+                }
             },
             compacted_max_bytes: config.backup_compacted_max_bytes(),
             bytes_per_second: config.remote_copy_bytes_per_second(),
@@ -175,7 +238,12 @@ impl Coordinator {
         let (name, backup) = job.run(instance, id).await?;
         let (summary, losses) = (summarize(name, &backup), backup.losses.clone());
         drop(backup);
-        for DataLoss { partition, backup_id, .. } in &losses {
+        for DataLoss {
+            partition,
+            backup_id,
+            ..
+        } in &losses
+        {
             tracing::warn!(%partition, %backup_id, "a partition has lost records; retaining the last backup that has them");
         }
         let (topics, excluded_topics) = (summary.topic_count, summary.excluded_topics.len());
@@ -186,7 +254,11 @@ impl Coordinator {
             }
         }
         if let Err(reason) = self.store.delete_old_backups(instance, &losses).await {
-            context.metrics.tiered_storage.upload_or_delete_failures.add(1);
+            context
+                .metrics
+                .tiered_storage
+                .upload_or_delete_failures
+                .add(1);
             tracing::warn!(%reason, "failed to delete old cluster backups; retrying after the next backup");
         }
         Ok(summary)
@@ -197,7 +269,9 @@ impl Coordinator {
         let (mut is_registered, mut next_at) = (false, Instant::now());
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
-            let Some(instance) = instance_id(&self.context).filter(|_| self.is_active()) else { continue };
+            let Some(instance) = instance_id(&self.context).filter(|_| self.is_active()) else {
+                continue;
+            };
             let heartbeat = Heartbeat::new(self.now_ms(), interval_ms(&self.context));
             let (now, period) = (Instant::now(), Duration::from_millis(heartbeat.period_ms));
             if (now..now + period).contains(&next_at) {
@@ -206,7 +280,11 @@ impl Coordinator {
             next_at = now + period;
             let written = async {
                 is_registered = is_registered || self.store.has_objects(instance).await?;
-                if is_registered { self.store.write_heartbeat(instance, heartbeat).await } else { Ok(()) }
+                if is_registered {
+                    self.store.write_heartbeat(instance, heartbeat).await
+                } else {
+                    Ok(())
+                }
             };
             if let Err(reason) = written.await {
                 tracing::warn!(%reason, "failed to write the cluster's heartbeat to the object store");
@@ -220,23 +298,42 @@ impl Coordinator {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let status = self.remote_logs.backup_status.lock();
-            let complete_at = status.latest.as_ref().map(|latest| latest.complete_time).or(status.active_since_ms);
-            let excluded = status.latest.as_ref().map_or(0, |latest| latest.excluded_topics.len());
+            let complete_at = status
+                .latest
+                .as_ref()
+                .map(|latest| latest.complete_time)
+                .or(status.active_since_ms);
+            let excluded = status
+                .latest
+                .as_ref()
+                .map_or(0, |latest| latest.excluded_topics.len());
+            metrics.backup_age_seconds.set(
+                complete_at.map_or(0, |time| self.now_ms().saturating_sub(time).max(0) / 1_000),
+            );
             metrics
-                .backup_age_seconds
-                .set(complete_at.map_or(0, |time| self.now_ms().saturating_sub(time).max(0) / 1_000));
-            metrics.backup_interval_seconds.set(interval_ms(&self.context).div_ceil(1_000).cast_signed());
-            metrics.backup_excluded_topics.set(i64::try_from(excluded).unwrap_or(i64::MAX));
+                .backup_interval_seconds
+                .set(interval_ms(&self.context).div_ceil(1_000).cast_signed());
+            metrics
+                .backup_excluded_topics
+                .set(i64::try_from(excluded).unwrap_or(i64::MAX));
         }
     }
 }
 
 fn coordinator_id(context: &NodeContext) -> Option<NodeId> {
-    context.image().brokers().find(|broker| !broker.is_fenced()).map(|broker| broker.node())
+    context
+        .image()
+        .brokers()
+        .find(|broker| !broker.is_fenced())
+        .map(|broker| broker.node())
 }
 
 fn instance_id(context: &NodeContext) -> Option<InstanceId> {
-    context.image().topics().by_name(remote_log::METADATA_TOPIC).map(|topic| InstanceId(topic.id()))
+    context
+        .image()
+        .topics()
+        .by_name(remote_log::METADATA_TOPIC)
+        .map(|topic| InstanceId(topic.id()))
 }
 
 fn interval_ms(context: &NodeContext) -> u64 {
@@ -246,7 +343,11 @@ fn interval_ms(context: &NodeContext) -> u64 {
 fn summarize(name: BackupName, backup: &Backup) -> BackupSummary<'static> {
     let excluded = backup.topics.iter().filter_map(|topic| {
         let reason = topic.coverage.exclusion_reason()?.into();
-        Some(ExcludedTopic { name: topic.name.clone().into(), reason, ..ExcludedTopic::default() })
+        Some(ExcludedTopic {
+            name: topic.name.clone().into(),
+            reason,
+            ..ExcludedTopic::default()
+        })
     });
     BackupSummary {
         backup_id: name.id,

@@ -9,8 +9,8 @@ use crate::error::TieringError;
 use client::{Isolation, read_to_end};
 use config::RestoreSource;
 use remote_log::{
-    DeletionState, METADATA_TOPIC, OrphanDetector, RemoteLogMetadataEvent, RemoteSegment, SegmentState,
-    TopicIdPartition,
+    DeletionState, METADATA_TOPIC, OrphanDetector, RemoteLogMetadataEvent, RemoteSegment,
+    SegmentState, TopicIdPartition,
 };
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -35,7 +35,10 @@ impl TieringWorker {
     pub(super) async fn run_deletions(self: Rc<Self>, interval: Duration) {
         loop {
             // Run each pass as a separate task, so that a panic, which the panic hook logs, does not end all deletions.
-            if tokio::task::spawn_local(Rc::clone(&self).run_deletion_pass()).await.is_err() {
+            if tokio::task::spawn_local(Rc::clone(&self).run_deletion_pass())
+                .await
+                .is_err()
+            {
                 self.count_failure();
             }
             tokio::time::sleep(interval).await;
@@ -44,7 +47,12 @@ impl TieringWorker {
 
     async fn run_deletion_pass(self: Rc<Self>) {
         self.delete_abandoned_uploads().await;
-        let keys: Vec<PartitionKey> = self.partitions_with_deletions.borrow().iter().copied().collect();
+        let keys: Vec<PartitionKey> = self
+            .partitions_with_deletions
+            .borrow()
+            .iter()
+            .copied()
+            .collect();
         for key in keys {
             if self.is_deletion_due(key) {
                 let done = self.delete_unneeded_segments(key).await;
@@ -55,7 +63,10 @@ impl TieringWorker {
             }
         }
         self.purge_deleted_topics().await;
-        let (mut backoffs, image) = (self.deletion_backoffs.borrow_mut(), self.replica_manager.context.image());
+        let (mut backoffs, image) = (
+            self.deletion_backoffs.borrow_mut(),
+            self.replica_manager.context.image(),
+        );
         backoffs.retain(|key| match image.topics().by_id(key.0) {
             Some(_) => self.partitions_with_deletions.borrow().contains(&key),
             None => self.is_purged_here(&self.remote_logs.metadata_cache.lock(), key),
@@ -68,18 +79,31 @@ impl TieringWorker {
     }
 
     fn record_deletion_result(&self, key: PartitionKey, done: Result<(), TieringError>) {
-        let Err(reason) = done else { return self.deletion_backoffs.borrow_mut().on_success(key) };
+        let Err(reason) = done else {
+            return self.deletion_backoffs.borrow_mut().on_success(key);
+        };
         self.count_failure();
-        let topic = self.remote_logs.metadata_cache.lock().logs.get(&key).map(|(tp, _)| tp.topic.clone());
+        let topic = self
+            .remote_logs
+            .metadata_cache
+            .lock()
+            .logs
+            .get(&key)
+            .map(|(tp, _)| tp.topic.clone());
         let partition = format!("{}-{}", topic.unwrap_or_else(|| key.0.to_string()), key.1);
-        self.deletion_backoffs.borrow_mut().on_failure(key, partition, reason, Instant::now());
+        self.deletion_backoffs
+            .borrow_mut()
+            .on_failure(key, partition, reason, Instant::now());
     }
 
     /// Deletes this node's failed uploads for partitions that it no longer leads. The new leader would have to wait
     /// until other segments hold their records, because it cannot know that they will never finish. It does take over a
     /// deletion that fails here.
     async fn delete_abandoned_uploads(&self) {
-        let abandoned = self.pending_uploads.borrow_mut().take_abandoned(|key| self.led_partition(key).is_some());
+        let abandoned = self
+            .pending_uploads
+            .borrow_mut()
+            .take_abandoned(|key| self.led_partition(key).is_some());
         for upload in abandoned {
             if let Err(reason) = self.delete_segment(&upload.tp, upload.segment.id).await {
                 self.record_deletion_result((upload.tp.topic_id, upload.tp.partition), Err(reason));
@@ -89,15 +113,26 @@ impl TieringWorker {
 
     /// Deletes the remote segments that a partition no longer needs, if this node still leads it.
     async fn delete_unneeded_segments(&self, key: PartitionKey) -> Result<(), TieringError> {
-        let Some(partition) = self.led_partition(key) else { return Ok(()) };
+        let Some(partition) = self.led_partition(key) else {
+            return Ok(());
+        };
         if partition.is_awaiting_remote_state() {
             return Ok(());
         }
         if partition.should_delete_remote() {
-            return self.delete_all_segments(key, &|| partition.should_delete_remote()).await;
+            return self
+                .delete_all_segments(key, &|| partition.should_delete_remote())
+                .await;
         }
-        let Some((_, plan)) = self.plan(key, &partition)? else { return Ok(()) };
-        self.delete_segments(&self.topic_partition(key, &partition), plan.deletions, &|| partition.is_leader()).await
+        let Some((_, plan)) = self.plan(key, &partition)? else {
+            return Ok(());
+        };
+        self.delete_segments(
+            &self.topic_partition(key, &partition),
+            plan.deletions,
+            &|| partition.is_leader(),
+        )
+        .await
     }
 
     /// Deletes segments, and returns the first error. Segments that cannot be deleted do not block the others: an
@@ -111,7 +146,10 @@ impl TieringWorker {
     ) -> Result<(), TieringError> {
         let key = (tp.topic_id, tp.partition);
         let attempt = self.deletion_backoffs.borrow().failures(key) as usize;
-        let start = attempt.saturating_mul(MAX_FAILED_DELETIONS_PER_ATTEMPT).checked_rem(ids.len()).unwrap_or(0);
+        let start = attempt
+            .saturating_mul(MAX_FAILED_DELETIONS_PER_ATTEMPT)
+            .checked_rem(ids.len())
+            .unwrap_or(0);
         ids.rotate_left(start);
         let mut errors = Vec::new();
         for id in ids.into_iter().take_while(|_| should_continue()) {
@@ -131,16 +169,35 @@ impl TieringWorker {
     async fn delete_segment(&self, tp: &TopicIdPartition, id: Uuid) -> Result<(), TieringError> {
         let segment = {
             let known = self.remote_logs.metadata_cache.lock();
-            known.logs.get(&(tp.topic_id, tp.partition)).and_then(|(_, log)| log.get(id)).cloned()
+            known
+                .logs
+                .get(&(tp.topic_id, tp.partition))
+                .and_then(|(_, log)| log.get(id))
+                .cloned()
         };
-        let Some(segment) = segment else { return Ok(()) };
-        self.remote_logs.check_may_delete(&self.replica_manager.context).await?;
+        let Some(segment) = segment else {
+            return Ok(());
+        };
+        self.remote_logs
+            .check_may_delete(&self.replica_manager.context)
+            .await?;
         if segment.state < SegmentState::DeleteStarted {
-            self.write_segment_state(tp, &segment, SegmentState::DeleteStarted).await?;
+            self.write_segment_state(tp, &segment, SegmentState::DeleteStarted)
+                .await?;
         }
-        self.remote_logs.store.delete_segment(tp, &segment).await.map_err(|error| error.to_string())?;
-        self.write_segment_state(tp, &segment, SegmentState::DeleteFinished).await?;
-        self.replica_manager.context.metrics.tiered_storage.deleted_segments.add(1);
+        self.remote_logs
+            .store
+            .delete_segment(tp, &segment)
+            .await
+            .map_err(|error| error.to_string())?;
+        self.write_segment_state(tp, &segment, SegmentState::DeleteFinished)
+            .await?;
+        self.replica_manager
+            .context
+            .metrics
+            .tiered_storage
+            .deleted_segments
+            .add(1);
         Ok(())
     }
 
@@ -150,14 +207,23 @@ impl TieringWorker {
         segment: &RemoteSegment,
         state: SegmentState,
     ) -> Result<(), TieringError> {
-        let (id, broker, event_time) =
-            (segment.id, self.replica_manager.context.node_id, self.replica_manager.context.clock.wall_time());
+        let (id, broker, event_time) = (
+            segment.id,
+            self.replica_manager.context.node_id,
+            self.replica_manager.context.clock.wall_time(),
+        );
         // Include the custom metadata, which holds the location of the segment's objects, in every update. Kafka
         // discards the stored custom metadata if an update omits it.
         let custom_metadata = segment.custom_metadata.clone();
         self.write_events(
             tp,
-            &[RemoteLogMetadataEvent::SegmentUpdated { id, broker, event_time, custom_metadata, state }],
+            &[RemoteLogMetadataEvent::SegmentUpdated {
+                id,
+                broker,
+                event_time,
+                custom_metadata,
+                state,
+            }],
             None,
         )
         .await
@@ -169,14 +235,23 @@ impl TieringWorker {
         key: PartitionKey,
         should_continue: &dyn Fn() -> bool,
     ) -> Result<(), TieringError> {
-        let all = self.remote_logs.metadata_cache.lock().logs.get(&key).map(|(tp, log)| {
-            let ids: Vec<Uuid> = log.segments().map(|segment| segment.id).collect();
-            (Arc::clone(tp), ids, log.topic_deleted_at().is_some())
-        });
-        let Some((tp, ids, is_marked)) = all else { return Ok(()) };
+        let all = self
+            .remote_logs
+            .metadata_cache
+            .lock()
+            .logs
+            .get(&key)
+            .map(|(tp, log)| {
+                let ids: Vec<Uuid> = log.segments().map(|segment| segment.id).collect();
+                (Arc::clone(tp), ids, log.topic_deleted_at().is_some())
+            });
+        let Some((tp, ids, is_marked)) = all else {
+            return Ok(());
+        };
         self.delete_segments(&tp, ids, should_continue).await?;
         if is_marked {
-            self.write_events(&tp, &[self.deletion_event(DeletionState::Finished)], None).await?;
+            self.write_events(&tp, &[self.deletion_event(DeletionState::Finished)], None)
+                .await?;
         }
         Ok(())
     }
@@ -186,11 +261,17 @@ impl TieringWorker {
     /// failure or restart, because the metadata records list the segments that remain.
     async fn purge_deleted_topics(&self) {
         let context = &self.replica_manager.context;
-        let retention_ms =
-            node_context::DynamicConfig::new(&context.config, &context.image()).deleted_topic_remote_retention_ms();
+        let retention_ms = node_context::DynamicConfig::new(&context.config, &context.image())
+            .deleted_topic_remote_retention_ms();
         for (key, deleted) in self.deleted_partitions() {
-            let is_over = deleted
-                .is_some_and(|at| self.replica_manager.context.clock.wall_time().millis_since(at) > retention_ms);
+            let is_over = deleted.is_some_and(|at| {
+                self.replica_manager
+                    .context
+                    .clock
+                    .wall_time()
+                    .millis_since(at)
+                    > retention_ms
+            });
             let done = match deleted {
                 None if retention_ms > 0 => self.mark_topic_deleted(key).await,
                 Some(_) if !is_over => continue,
@@ -222,34 +303,54 @@ impl TieringWorker {
     /// Records the time at which a topic's deletion was noticed. The retention period for the topic's remote segments
     /// starts at that time.
     async fn mark_topic_deleted(&self, key: PartitionKey) -> Result<(), TieringError> {
-        let tp = self.remote_logs.metadata_cache.lock().logs.get(&key).map(|(tp, _)| Arc::clone(tp));
+        let tp = self
+            .remote_logs
+            .metadata_cache
+            .lock()
+            .logs
+            .get(&key)
+            .map(|(tp, _)| Arc::clone(tp));
         let Some(tp) = tp else { return Ok(()) };
-        self.write_events(&tp, &[self.deletion_event(DeletionState::Marked)], None).await
+        self.write_events(&tp, &[self.deletion_event(DeletionState::Marked)], None)
+            .await
     }
 
     /// Returns the partitions of deleted topics that still have remote segments, and when each deletion was recorded.
     fn deleted_partitions(&self) -> Vec<(PartitionKey, Option<Timestamp>)> {
         // Allow time for the cluster metadata to catch up. This node can see a new topic's first remote segments before
         // it sees the topic, and must not mistake the topic for a deleted one.
-        let settled_ms =
-            2 * i64::try_from(self.config_u64("remote.log.manager.task.interval.ms")).unwrap_or(i64::MAX / 2);
-        let (now, image) = (self.replica_manager.context.clock.wall_time(), self.replica_manager.context.image());
-        let origins = image.config_resources(TOPIC_RESOURCE_TYPE).filter_map(|topic| {
-            let (_, origin) =
-                image.configs(TOPIC_RESOURCE_TYPE, topic).find(|(name, _)| *name == RestoreSource::CONFIG_NAME)?;
-            RestoreSource::deleted_topic_id(origin)
-        });
+        let settled_ms = 2 * i64::try_from(self.config_u64("remote.log.manager.task.interval.ms"))
+            .unwrap_or(i64::MAX / 2);
+        let (now, image) = (
+            self.replica_manager.context.clock.wall_time(),
+            self.replica_manager.context.image(),
+        );
+        let origins = image
+            .config_resources(TOPIC_RESOURCE_TYPE)
+            .filter_map(|topic| {
+                let (_, origin) = image
+                    .configs(TOPIC_RESOURCE_TYPE, topic)
+                    .find(|(name, _)| *name == RestoreSource::CONFIG_NAME)?;
+                RestoreSource::deleted_topic_id(origin)
+            });
         let coming_back: BTreeSet<Uuid> = origins.collect();
         let known = self.remote_logs.metadata_cache.lock();
         let is_deleted = |key: &PartitionKey, log: &remote_log::RemoteLog| {
             image.topics().by_id(key.0).is_none()
                 && !coming_back.contains(&key.0)
-                && log.segments().all(|segment| now.millis_since(segment.updated_at) > settled_ms)
+                && log
+                    .segments()
+                    .all(|segment| now.millis_since(segment.updated_at) > settled_ms)
                 && self.is_purged_here(&known, *key)
                 && self.is_deletion_due(*key)
         };
-        let deleted = known.logs.iter().filter(|(key, (_, log))| is_deleted(key, log));
-        deleted.map(|(key, (_, log))| (*key, log.topic_deleted_at())).collect()
+        let deleted = known
+            .logs
+            .iter()
+            .filter(|(key, (_, log))| is_deleted(key, log));
+        deleted
+            .map(|(key, (_, log))| (*key, log.topic_deleted_at()))
+            .collect()
     }
 
     /// Periodically scans the store for objects left by deleted segments. Only one node in the cluster runs the scans:
@@ -264,7 +365,10 @@ impl TieringWorker {
             match self.remove_orphans().await {
                 Ok(0) => {}
                 Ok(objects) => {
-                    tracing::warn!(objects, "removed orphaned objects of deleted segments from tiered storage")
+                    tracing::warn!(
+                        objects,
+                        "removed orphaned objects of deleted segments from tiered storage"
+                    )
                 }
                 Err(reason) => {
                     tracing::warn!(%reason, "failed to scan tiered storage for orphaned objects of deleted segments")
@@ -275,37 +379,63 @@ impl TieringWorker {
 
     async fn remove_orphans(&self) -> Result<usize, TieringError> {
         let mut names: Vec<String> = {
-            let listed = self.remote_logs.store.list_objects().await.map_err(|e| e.to_string())?;
+            let listed = self
+                .remote_logs
+                .store
+                .list_objects()
+                .await
+                .map_err(|e| e.to_string())?;
             listed.into_iter().map(|(name, _)| name).collect()
         };
         // Read the metadata twice. A segment that is transferred to a restored topic during the first pass could be
         // missed and look orphaned, but the second pass finds it under the new topic.
         for _ in 0..2 {
             if !names.is_empty() {
-                let inventory = self.read_segment_inventory().await.map_err(|error| error.to_string())?;
+                let inventory = self
+                    .read_segment_inventory()
+                    .await
+                    .map_err(|error| error.to_string())?;
                 names.retain(|name| inventory.is_orphan(name));
             }
         }
-        self.remote_logs.check_may_delete(&self.replica_manager.context).await?;
+        self.remote_logs
+            .check_may_delete(&self.replica_manager.context)
+            .await?;
         let count = names.len();
-        self.remote_logs.store.delete_objects(names).await.map_err(|e| e.to_string())?;
+        self.remote_logs
+            .store
+            .delete_objects(names)
+            .await
+            .map_err(|e| e.to_string())?;
         Ok(count)
     }
 
     /// Reads all remote log metadata from the start to the current end.
     async fn read_segment_inventory(&self) -> Result<OrphanDetector, client::Error> {
         let mut inventory = OrphanDetector::default();
-        let count = self.client.refresh_topic(METADATA_TOPIC, false).await?.partitions.len();
+        let count = self
+            .client
+            .refresh_topic(METADATA_TOPIC, false)
+            .await?
+            .partitions
+            .len();
         for partition in 0..i32::try_from(count).unwrap_or(i32::MAX) {
             let tp = (METADATA_TOPIC, partition);
-            read_to_end(&self.client, tp, Isolation::ReadUncommitted, &mut |records| {
-                records.for_each(&mut |record| {
-                    if let Some(Ok((topic_partition, event))) = record.value.map(remote_log::decode) {
-                        inventory.apply(&topic_partition, &event);
-                    }
-                    ControlFlow::Continue(())
-                })
-            })
+            read_to_end(
+                &self.client,
+                tp,
+                Isolation::ReadUncommitted,
+                &mut |records| {
+                    records.for_each(&mut |record| {
+                        if let Some(Ok((topic_partition, event))) =
+                            record.value.map(remote_log::decode)
+                        {
+                            inventory.apply(&topic_partition, &event);
+                        }
+                        ControlFlow::Continue(())
+                    })
+                },
+            )
             .await?;
         }
         Ok(inventory)

@@ -15,7 +15,8 @@ use partition::partition::Partition;
 use partition_log::{DiskError, SegmentIndexes, SegmentReader};
 use remote_log::layout::Indexes;
 use remote_log::{
-    LocalLog, LocalSegment, RemoteLogMetadataEvent, RemoteSegment, SegmentState, TieringPlan, TopicIdPartition,
+    LocalLog, LocalSegment, RemoteLogMetadataEvent, RemoteSegment, SegmentState, TieringPlan,
+    TopicIdPartition,
 };
 use remote_storage::{RemoteSegmentRef, UploadSource};
 use std::cell::RefCell;
@@ -63,12 +64,23 @@ pub async fn run(
     remote_logs: Arc<RemoteLogManager>,
     cluster: LocalClusterAccess,
 ) {
-    let interval = replica_manager.context.config.get_i64("remote.log.manager.task.interval.ms");
+    let interval = replica_manager
+        .context
+        .config
+        .get_i64("remote.log.manager.task.interval.ms");
     let interval = Duration::from_millis(u64::try_from(interval).unwrap_or(1));
-    tokio::task::spawn_local(run_store_checks(Arc::clone(&replica_manager), Arc::clone(&remote_logs)));
+    tokio::task::spawn_local(run_store_checks(
+        Arc::clone(&replica_manager),
+        Arc::clone(&remote_logs),
+    ));
     // Wait until tiering is actually used. Most nodes that have tiered storage enabled start without any tiered topic.
     while replica_manager.partitions.tiered_with_keys().is_empty()
-        && replica_manager.context.image().topics().by_name(remote_log::METADATA_TOPIC).is_none()
+        && replica_manager
+            .context
+            .image()
+            .topics()
+            .by_name(remote_log::METADATA_TOPIC)
+            .is_none()
     {
         tokio::time::sleep(CONNECT_RETRY_BACKOFF).await;
     }
@@ -97,12 +109,30 @@ pub async fn run(
 pub(super) fn client_options(context: &NodeContext, cluster: &LocalClusterAccess) -> ClientOptions {
     let client_id = format!("thalweg-tiers-{}", context.node_id);
     let (security, peer_transport) = (cluster.security.clone(), cluster.transport.clone());
-    let request_timeout = Duration::from_millis(context.config.get_i64("request.timeout.ms").max(1).unsigned_abs());
-    let channel = ChannelOptions { client_id, request_timeout, security, peer_transport, ..ChannelOptions::default() };
-    ClientOptions { channel, api_timeout: API_TIMEOUT }
+    let request_timeout = Duration::from_millis(
+        context
+            .config
+            .get_i64("request.timeout.ms")
+            .max(1)
+            .unsigned_abs(),
+    );
+    let channel = ChannelOptions {
+        client_id,
+        request_timeout,
+        security,
+        peer_transport,
+        ..ChannelOptions::default()
+    };
+    ClientOptions {
+        channel,
+        api_timeout: API_TIMEOUT,
+    }
 }
 
-async fn connect_to_metadata_topic(manager: &ReplicaManager, cluster: &LocalClusterAccess) -> (Client, MetadataTopic) {
+async fn connect_to_metadata_topic(
+    manager: &ReplicaManager,
+    cluster: &LocalClusterAccess,
+) -> (Client, MetadataTopic) {
     let options = client_options(&manager.context, cluster);
     loop {
         let opened = async {
@@ -123,7 +153,9 @@ async fn connect_to_metadata_topic(manager: &ReplicaManager, cluster: &LocalClus
 }
 
 fn has_leader_tasks(partition: &Partition) -> bool {
-    (partition.is_tiered() || partition.should_delete_remote()) && partition.is_leader() && !partition.is_restoring()
+    (partition.is_tiered() || partition.should_delete_remote())
+        && partition.is_leader()
+        && !partition.is_restoring()
 }
 
 impl TieringWorker {
@@ -131,7 +163,10 @@ impl TieringWorker {
     /// `remote.log.manager.copier.thread.pool.size` of them concurrently. A partition with more work returns to the end
     /// of the queue, so a slow upload delays no other partition.
     async fn run_partition_tasks(self: Rc<Self>, interval: Duration) {
-        let (mut queue, mut running) = (VecDeque::<PartitionKey>::new(), BTreeMap::<PartitionKey, task::Id>::new());
+        let (mut queue, mut running) = (
+            VecDeque::<PartitionKey>::new(),
+            BTreeMap::<PartitionKey, task::Id>::new(),
+        );
         let (mut tasks, mut next_scan_at) = (JoinSet::new(), Instant::now());
         loop {
             if Instant::now() >= next_scan_at {
@@ -142,18 +177,24 @@ impl TieringWorker {
                 next_scan_at = Instant::now() + interval;
             }
             let context = &self.replica_manager.context;
-            let max_running = DynamicConfig::new(&context.config, &context.image()).remote_copier_threads();
+            let max_running =
+                DynamicConfig::new(&context.config, &context.image()).remote_copier_threads();
             while running.len() < max_running {
                 let Some(key) = queue.pop_front() else { break };
-                let Some(partition) = self.led_partition(key) else { continue };
+                let Some(partition) = self.led_partition(key) else {
+                    continue;
+                };
                 let work = Rc::clone(&self);
-                let task = tasks.spawn_local(async move { (key, work.step_with_backoff(key, &partition).await) });
+                let task = tasks.spawn_local(async move {
+                    (key, work.step_with_backoff(key, &partition).await)
+                });
                 running.insert(key, task.id());
             }
             if tasks.is_empty() {
                 self.report_status();
             }
-            let next_scan = tokio::time::timeout_at(next_scan_at, self.remote_logs.upload_requested.notified());
+            let next_scan =
+                tokio::time::timeout_at(next_scan_at, self.remote_logs.upload_requested.notified());
             let finished = tokio::select! {
                 biased;
                 Some(finished) = tasks.join_next() => finished,
@@ -177,7 +218,11 @@ impl TieringWorker {
     }
 
     /// Adds the partitions that are due to `queue`, unless they are already queued or running.
-    fn queue_due_partitions(&self, queue: &mut VecDeque<PartitionKey>, running: &BTreeMap<PartitionKey, task::Id>) {
+    fn queue_due_partitions(
+        &self,
+        queue: &mut VecDeque<PartitionKey>,
+        running: &BTreeMap<PartitionKey, task::Id>,
+    ) {
         let known: BTreeSet<PartitionKey> = queue.iter().chain(running.keys()).copied().collect();
         let (now, backoffs) = (Instant::now(), self.upload_backoffs.borrow());
         for (key, partition) in self.replica_manager.partitions.tiered_with_keys() {
@@ -197,12 +242,20 @@ impl TieringWorker {
 
     /// Returns a partition if this node is responsible for its uploads and deletions.
     pub(super) fn led_partition(&self, key: PartitionKey) -> Option<Arc<Partition>> {
-        self.replica_manager.partitions.get(key.0, key.1).filter(|partition| has_leader_tasks(partition))
+        self.replica_manager
+            .partitions
+            .get(key.0, key.1)
+            .filter(|partition| has_leader_tasks(partition))
     }
 
     /// Counts a failed upload or deletion, and requests a store check to find its cause.
     pub(super) fn count_failure(&self) {
-        self.replica_manager.context.metrics.tiered_storage.upload_or_delete_failures.add(1);
+        self.replica_manager
+            .context
+            .metrics
+            .tiered_storage
+            .upload_or_delete_failures
+            .add(1);
         self.remote_logs.check_requested.notify_one();
     }
 
@@ -216,31 +269,57 @@ impl TieringWorker {
             }
             Err(reason) => {
                 self.count_failure();
-                self.upload_backoffs.borrow_mut().on_failure(key, partition.tp.to_string(), reason, Instant::now());
+                self.upload_backoffs.borrow_mut().on_failure(
+                    key,
+                    partition.tp.to_string(),
+                    reason,
+                    Instant::now(),
+                );
                 false
             }
         }
     }
 
-    async fn process_partition(&self, key: PartitionKey, partition: &Arc<Partition>) -> Result<bool, TieringError> {
+    async fn process_partition(
+        &self,
+        key: PartitionKey,
+        partition: &Arc<Partition>,
+    ) -> Result<bool, TieringError> {
         if !self.remote_logs.metadata_cache.lock().is_complete(key) {
             return Ok(false);
         }
         if partition.is_awaiting_remote_state() {
-            return self.restore_from_remote(key, partition).await.map(|()| true);
+            return self
+                .restore_from_remote(key, partition)
+                .await
+                .map(|()| true);
         }
         self.remote_logs.update_partition(key, partition);
         if partition.should_delete_remote() {
-            if self.remote_logs.metadata_cache.lock().logs.contains_key(&key) {
+            if self
+                .remote_logs
+                .metadata_cache
+                .lock()
+                .logs
+                .contains_key(&key)
+            {
                 self.partitions_with_deletions.borrow_mut().insert(key);
             }
             return Ok(false);
         }
-        let Some((local, plan)) = self.plan(key, partition)? else { return Ok(false) };
+        let Some((local, plan)) = self.plan(key, partition)? else {
+            return Ok(false);
+        };
         if !plan.deletions.is_empty() {
             self.partitions_with_deletions.borrow_mut().insert(key);
         }
-        self.execute_plan(&self.topic_partition(key, partition), partition, &local, plan).await
+        self.execute_plan(
+            &self.topic_partition(key, partition),
+            partition,
+            &local,
+            plan,
+        )
+        .await
     }
 
     /// Plans a partition's next actions. Returns `None` if it is not tiered or this node no longer leads it.
@@ -249,32 +328,55 @@ impl TieringWorker {
         key: PartitionKey,
         partition: &Partition,
     ) -> Result<Option<(LocalLog, TieringPlan)>, TieringError> {
-        let Some((local, policy)) = partition.tiering_snapshot().map_err(|error| error.to_string())? else {
+        let Some((local, policy)) = partition
+            .tiering_snapshot()
+            .map_err(|error| error.to_string())?
+        else {
             return Ok(None);
         };
-        let (context, known) = (&self.replica_manager.context, self.remote_logs.metadata_cache.lock());
+        let (context, known) = (
+            &self.replica_manager.context,
+            self.remote_logs.metadata_cache.lock(),
+        );
         let none = remote_log::RemoteLog::default();
         let remote = known.logs.get(&key).map_or(&none, |(_, log)| log);
-        let plan = remote_log::plan_tiering(context.clock.wall_time(), context.node_id, &policy, &local, remote);
+        let plan = remote_log::plan_tiering(
+            context.clock.wall_time(),
+            context.node_id,
+            &policy,
+            &local,
+            remote,
+        );
         Ok(Some((local, plan)))
     }
 
     /// After a disk replacement, restarts the empty local log at the offset that follows the records in tiered storage.
     /// Apache Kafka 4.4 instead deletes all remote segments in this situation.
-    async fn restore_from_remote(&self, key: PartitionKey, partition: &Arc<Partition>) -> Result<(), TieringError> {
+    async fn restore_from_remote(
+        &self,
+        key: PartitionKey,
+        partition: &Arc<Partition>,
+    ) -> Result<(), TieringError> {
         let is_undeleted = self.adopt_deleted_topic_segments(key, partition).await?;
         let newest = {
             let known = self.remote_logs.metadata_cache.lock();
             known.logs.get(&key).and_then(|(tp, log)| {
                 let segment = Arc::new(log.latest_segment()?.clone());
-                Some(RemoteSegmentRef { topic_partition: Arc::clone(tp), segment })
+                Some(RemoteSegmentRef {
+                    topic_partition: Arc::clone(tp),
+                    segment,
+                })
             })
         };
         let Some(newest) = newest else {
             partition.on_remote_log_empty();
             return Ok(());
         };
-        let state = self.remote_logs.read_state_at_segment_end(&newest).await.map_err(|error| error.to_string())?;
+        let state = self
+            .remote_logs
+            .read_state_at_segment_end(&newest)
+            .await
+            .map_err(|error| error.to_string())?;
         let end = newest.segment.end_offset();
         let log_start = self.remote_logs.remote_log_start(key, end, &state.epochs);
         let now = self.replica_manager.context.clock.wall_time();
@@ -295,10 +397,24 @@ impl TieringWorker {
         Ok(())
     }
 
-    pub(super) fn topic_partition(&self, key: PartitionKey, partition: &Partition) -> Arc<TopicIdPartition> {
-        let known = self.remote_logs.metadata_cache.lock().logs.get(&key).map(|(tp, _)| Arc::clone(tp));
+    pub(super) fn topic_partition(
+        &self,
+        key: PartitionKey,
+        partition: &Partition,
+    ) -> Arc<TopicIdPartition> {
+        let known = self
+            .remote_logs
+            .metadata_cache
+            .lock()
+            .logs
+            .get(&key)
+            .map(|(tp, _)| Arc::clone(tp));
         known.unwrap_or_else(|| {
-            Arc::new(TopicIdPartition { topic: partition.tp.topic.to_string(), topic_id: key.0, partition: key.1 })
+            Arc::new(TopicIdPartition {
+                topic: partition.tp.topic.to_string(),
+                topic_id: key.0,
+                partition: key.1,
+            })
         })
     }
 
@@ -313,16 +429,25 @@ impl TieringWorker {
             partition.request_log_start(plan.log_start);
             // Checkpoint the new log start offset first. Otherwise, after a crash, the log start offset could point to
             // records that have been deleted.
-            let checkpointed =
-                self.replica_manager.log_dirs[partition.log_dir_index()].flusher.request_log_start_checkpoint().await;
+            let checkpointed = self.replica_manager.log_dirs[partition.log_dir_index()]
+                .flusher
+                .request_log_start_checkpoint()
+                .await;
             if checkpointed != Ok(true) || partition.log_start_offset() < plan.log_start {
-                return Err(format!("failed to advance the log start offset to {}", plan.log_start).into());
+                return Err(format!(
+                    "failed to advance the log start offset to {}",
+                    plan.log_start
+                )
+                .into());
             }
             tracing::info!(partition = %partition.tp, log_start = %plan.log_start, "deleted old records from local and remote storage");
             return Ok(true);
         }
         let Some(segment) = plan.segment_to_upload else {
-            return self.record_topic_definition(tp, &plan.deletions).await.map(|()| false);
+            return self
+                .record_topic_definition(tp, &plan.deletions)
+                .await
+                .map(|()| false);
         };
         self.upload_segment(tp, partition, local, segment).await
     }
@@ -335,12 +460,29 @@ impl TieringWorker {
         local: &LocalLog,
         segment: LocalSegment,
     ) -> Result<bool, TieringError> {
-        let disk = self.replica_manager.log_dirs[partition.log_dir_index()].dir.disk();
+        let disk = self.replica_manager.log_dirs[partition.log_dir_index()]
+            .dir
+            .disk();
         let failed = |error: DiskError| error.to_string();
-        let Some(files) = partition.segment_files(segment.first_offset).map_err(failed)? else { return Ok(false) };
-        let SegmentIndexes { offsets, time_index: timestamp_index, producers, aborted } =
-            files.read_indexes(disk.as_ref()).map_err(failed)?;
-        let indexes = Indexes { offsets, timestamp_index, producers, epochs: files.epochs.into_bytes(), aborted };
+        let Some(files) = partition
+            .segment_files(segment.first_offset)
+            .map_err(failed)?
+        else {
+            return Ok(false);
+        };
+        let SegmentIndexes {
+            offsets,
+            time_index: timestamp_index,
+            producers,
+            aborted,
+        } = files.read_indexes(disk.as_ref()).map_err(failed)?;
+        let indexes = Indexes {
+            offsets,
+            timestamp_index,
+            producers,
+            epochs: files.epochs.into_bytes(),
+            aborted,
+        };
         let now = self.replica_manager.context.clock.wall_time();
         let copy = RemoteSegment {
             id: Uuid::random(&mut self.replica_manager.context.secret_rng.lock()),
@@ -349,8 +491,11 @@ impl TieringWorker {
             broker: self.replica_manager.context.node_id,
             max_timestamp: segment.max_timestamp,
             updated_at: now,
-            epochs: local.epoch_history.epochs_between(segment.first_offset, segment.last_offset),
-            bytes: u32::try_from(segment.bytes).map_err(|_| "cannot upload a segment larger than 4 GiB")?,
+            epochs: local
+                .epoch_history
+                .epochs_between(segment.first_offset, segment.last_offset),
+            bytes: u32::try_from(segment.bytes)
+                .map_err(|_| "cannot upload a segment larger than 4 GiB")?,
             custom_metadata: None,
             state: SegmentState::CopyStarted,
             has_aborted: indexes.aborted.is_some(),
@@ -358,14 +503,19 @@ impl TieringWorker {
         let upload = self.start_or_resume_upload(tp, copy, &indexes).await?;
         let (store, copy) = (&self.remote_logs.store, &upload.segment);
         let context = &self.replica_manager.context;
-        let rate_limit = DynamicConfig::new(&context.config, &context.image()).remote_copy_bytes_per_second();
+        let rate_limit =
+            DynamicConfig::new(&context.config, &context.image()).remote_copy_bytes_per_second();
         let rate_limit = rate_limit.min(store.settings().upload_bytes_per_second);
         let file = LogFile(Arc::new(files.log));
-        let put = store.upload_segment((tp, copy), &file, &indexes, &upload.data_key, rate_limit).await;
+        let put = store
+            .upload_segment((tp, copy), &file, &indexes, &upload.data_key, rate_limit)
+            .await;
         drop(file);
         put.map_err(|error| error.to_string())?;
         // The next record may be written even if writing it fails, so the segment must not be deleted as abandoned.
-        self.pending_uploads.borrow_mut().remove((tp.topic_id, tp.partition));
+        self.pending_uploads
+            .borrow_mut()
+            .remove((tp.topic_id, tp.partition));
         let (id, state) = (copy.id, SegmentState::CopyFinished);
         let finished = RemoteLogMetadataEvent::SegmentUpdated {
             id,
@@ -374,12 +524,22 @@ impl TieringWorker {
             custom_metadata: None,
             state,
         };
-        self.write_events(tp, &[finished], self.topic_definition_if_changed(tp).as_deref()).await?;
+        self.write_events(
+            tp,
+            &[finished],
+            self.topic_definition_if_changed(tp).as_deref(),
+        )
+        .await?;
         if !self.remote_logs.is_uploaded(tp, id) {
             // Another node has already recorded this segment as deleted, so nothing else will remove the objects that
             // were just uploaded. Delete them now.
-            store.delete_segment(tp, copy).await.map_err(|e| e.to_string())?;
-            return Err("another node marked this segment as deleted while it was being uploaded".into());
+            store
+                .delete_segment(tp, copy)
+                .await
+                .map_err(|e| e.to_string())?;
+            return Err(
+                "another node marked this segment as deleted while it was being uploaded".into(),
+            );
         }
         let metrics = &self.replica_manager.context.metrics.tiered_storage;
         metrics.uploaded_segments.add(1);
@@ -398,15 +558,28 @@ impl TieringWorker {
         let key = (tp.topic_id, tp.partition);
         let resumable = self.pending_uploads.borrow().get(key).filter(|failed| {
             failed.matches(&segment, indexes)
-                && self.remote_logs.segment_state(tp, failed.segment.id) == Some(SegmentState::CopyStarted)
+                && self.remote_logs.segment_state(tp, failed.segment.id)
+                    == Some(SegmentState::CopyStarted)
         });
         if let Some(upload) = resumable {
             return Ok(upload);
         }
-        let data_key = self.remote_logs.store.generate_data_key().map_err(|error| error.to_string())?;
-        let upload = Rc::new(PendingUpload::new(Arc::clone(tp), segment.clone(), indexes, data_key));
-        self.pending_uploads.borrow_mut().insert(key, Rc::clone(&upload));
-        self.write_events(tp, &[RemoteLogMetadataEvent::SegmentAdded(segment)], None).await?;
+        let data_key = self
+            .remote_logs
+            .store
+            .generate_data_key()
+            .map_err(|error| error.to_string())?;
+        let upload = Rc::new(PendingUpload::new(
+            Arc::clone(tp),
+            segment.clone(),
+            indexes,
+            data_key,
+        ));
+        self.pending_uploads
+            .borrow_mut()
+            .insert(key, Rc::clone(&upload));
+        self.write_events(tp, &[RemoteLogMetadataEvent::SegmentAdded(segment)], None)
+            .await?;
         Ok(upload)
     }
 
@@ -418,7 +591,13 @@ impl TieringWorker {
         definition: Option<&str>,
     ) -> Result<(), TieringError> {
         self.topic
-            .write_events(&self.remote_logs, tp, events, definition, self.replica_manager.context.clock.wall_time().0)
+            .write_events(
+                &self.remote_logs,
+                tp,
+                events,
+                definition,
+                self.replica_manager.context.clock.wall_time().0,
+            )
             .await
     }
 
@@ -428,7 +607,9 @@ impl TieringWorker {
             &self.replica_manager.context.quorum.borrow_image(),
             name,
         );
-        value.and_then(|value| value.parse().ok()).unwrap_or(u64::MAX)
+        value
+            .and_then(|value| value.parse().ok())
+            .unwrap_or(u64::MAX)
     }
 
     fn update_metrics(&self) {
@@ -437,10 +618,20 @@ impl TieringWorker {
             if let Ok(Some((local, _))) = partition.tiering_snapshot() {
                 bytes += self.remote_logs.size_bytes(key);
                 let to = partition.remote_end_offset();
-                waiting += local.segments.iter().filter(|one| one.last_offset >= to).map(|one| one.bytes).sum::<u64>();
+                waiting += local
+                    .segments
+                    .iter()
+                    .filter(|one| one.last_offset >= to)
+                    .map(|one| one.bytes)
+                    .sum::<u64>();
             }
         }
-        self.replica_manager.context.metrics.tiered_storage.bytes.set(i64::try_from(bytes).unwrap_or(i64::MAX));
+        self.replica_manager
+            .context
+            .metrics
+            .tiered_storage
+            .bytes
+            .set(i64::try_from(bytes).unwrap_or(i64::MAX));
         self.replica_manager
             .context
             .metrics

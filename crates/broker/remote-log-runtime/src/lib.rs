@@ -37,7 +37,9 @@ use types::{ConfigError, MonotonicTime, Offset, Uuid};
 
 pub use backups::start_backups;
 pub use leader_tasks::{LocalClusterAccess, run};
-pub use reads::{RemoteReadRequest, TieredRecords, delay_error_response, start_read, to_file_range, wait_max};
+pub use reads::{
+    RemoteReadRequest, TieredRecords, delay_error_response, start_read, to_file_range, wait_max,
+};
 pub use state::RemoteLogAuxState;
 
 /// A partition, identified by topic ID and index.
@@ -91,7 +93,12 @@ impl RemoteMetadataCache {
     /// Returns whether the partition's remote log metadata is fully loaded, that is, up to the end offset at the time
     /// this node started reading it.
     fn is_complete(&self, key: PartitionKey) -> bool {
-        self.partitions > 0 && self.complete.contains(&remote_log::metadata_partition(key.0, key.1, self.partitions))
+        self.partitions > 0
+            && self.complete.contains(&remote_log::metadata_partition(
+                key.0,
+                key.1,
+                self.partitions,
+            ))
     }
 }
 
@@ -105,18 +112,26 @@ impl RemoteLogManager {
         config: &NodeConfig,
         objects: Option<Arc<dyn ObjectStore>>,
     ) -> Result<Option<Arc<RemoteLogManager>>, ConfigError> {
-        let Some(tiering) = config.tiered_storage.as_ref().filter(|_| config.roles.broker) else { return Ok(None) };
+        let Some(tiering) = config
+            .tiered_storage
+            .as_ref()
+            .filter(|_| config.roles.broker)
+        else {
+            return Ok(None);
+        };
         let settings = StoreSettings::from_config(&tiering.store);
         let store = settings.and_then(|settings| match objects {
             Some(objects) => RemoteSegmentStore::with_object_store(objects, settings),
             None => RemoteSegmentStore::open(settings),
         });
-        let store = store.map_err(|reason| format!("failed to initialize tiered storage: {reason}"))?;
+        let store =
+            store.map_err(|reason| format!("failed to initialize tiered storage: {reason}"))?;
         for warning in &store.settings().warnings {
             tracing::warn!("tiered storage config {warning}");
         }
         let store = Arc::new(store);
-        let reads_max = usize::try_from(config.get_i64("remote.log.reader.max.pending.tasks")).unwrap_or(1);
+        let reads_max =
+            usize::try_from(config.get_i64("remote.log.reader.max.pending.tasks")).unwrap_or(1);
         Ok(Some(Arc::new(RemoteLogManager {
             reader: RemoteSegmentReader::new(Arc::clone(&store)),
             store,
@@ -124,7 +139,9 @@ impl RemoteLogManager {
             consumed_offsets: watch::Sender::default(),
             read_runtime: OnceLock::new(),
             read_permits: Arc::new(Semaphore::new(reads_max)),
-            send_permits: Arc::new(Semaphore::new(std::thread::available_parallelism().map_or(1, usize::from))),
+            send_permits: Arc::new(Semaphore::new(
+                std::thread::available_parallelism().map_or(1, usize::from),
+            )),
             read_quota: Mutex::new(TokenBucket::new_full(MonotonicTime(0), Duration::ZERO, 0.0)),
             is_store_readable: AtomicBool::new(false),
             store_problems: Mutex::default(),
@@ -144,16 +161,27 @@ impl RemoteLogManager {
     pub fn size_bytes(&self, key: PartitionKey) -> u64 {
         let known = self.metadata_cache.lock();
         let log = known.logs.get(&key).map(|(_, log)| log);
-        log.map_or(0, |log| log.segments().map(|segment| u64::from(segment.bytes)).sum())
+        log.map_or(0, |log| {
+            log.segments().map(|segment| u64::from(segment.bytes)).sum()
+        })
     }
 
     fn apply_event(&self, tp: TopicIdPartition, event: RemoteLogMetadataEvent) {
         let mut known = self.metadata_cache.lock();
         let key = (tp.topic_id, tp.partition);
-        let (_, log) = known.logs.entry(key).or_insert_with(|| (Arc::new(tp), RemoteLog::default()));
+        let (_, log) = known
+            .logs
+            .entry(key)
+            .or_insert_with(|| (Arc::new(tp), RemoteLog::default()));
         log.apply(event);
         let (is_empty, deleted_end) = (log.is_empty(), log.deleted_end());
-        if deleted_end > known.deleted_end_offsets.get(&key).copied().unwrap_or_default() {
+        if deleted_end
+            > known
+                .deleted_end_offsets
+                .get(&key)
+                .copied()
+                .unwrap_or_default()
+        {
             known.deleted_end_offsets.insert(key, deleted_end);
         }
         if is_empty {
@@ -165,7 +193,10 @@ impl RemoteLogManager {
     /// Returns all remote segments known to this node, with their partitions.
     pub fn all_segments(&self) -> Vec<(TopicIdPartition, RemoteSegment)> {
         let known = self.metadata_cache.lock();
-        let all = known.logs.values().flat_map(|(tp, log)| log.segments().map(|one| ((**tp).clone(), one.clone())));
+        let all = known
+            .logs
+            .values()
+            .flat_map(|(tp, log)| log.segments().map(|one| ((**tp).clone(), one.clone())));
         all.collect()
     }
 
@@ -175,9 +206,17 @@ impl RemoteLogManager {
         let known = self.metadata_cache.lock();
         if partition.is_tiered() && known.is_complete(key) {
             let none = RemoteLog::default();
-            let deleted_end = known.deleted_end_offsets.get(&key).copied().unwrap_or_default();
+            let deleted_end = known
+                .deleted_end_offsets
+                .get(&key)
+                .copied()
+                .unwrap_or_default();
             let log = known.logs.get(&key).map_or(&none, |(_, log)| log);
-            partition.on_remote_log_update(log, deleted_end, self.is_store_readable.load(Ordering::Relaxed));
+            partition.on_remote_log_update(
+                log,
+                deleted_end,
+                self.is_store_readable.load(Ordering::Relaxed),
+            );
         }
     }
 

@@ -3,7 +3,10 @@
 use super::RemoteLogManager;
 use crate::error::TieringError;
 use backup_runtime::create_metadata_topic;
-use client::{Client, Consumer, ConsumerOptions, Error, Isolation, Producer, ProducerOptions, ProducerRecord, Start};
+use client::{
+    Client, Consumer, ConsumerOptions, Error, Isolation, Producer, ProducerOptions, ProducerRecord,
+    Start,
+};
 use partition::ReplicaManager;
 use record::Header;
 use remote_log::{METADATA_TOPIC, RemoteLogMetadataEvent, TopicDefinition, TopicIdPartition};
@@ -33,12 +36,26 @@ pub(super) struct MetadataTopic {
 
 impl MetadataTopic {
     /// Opens the topic, creating it if it does not exist.
-    pub(super) async fn open(manager: &ReplicaManager, client: &Client) -> Result<MetadataTopic, Error> {
-        let tiering =
-            manager.context.config.tiered_storage.as_ref().expect("a node with a store should have its config");
-        let partitions = create_metadata_topic(client, tiering).await?.partitions.len();
+    pub(super) async fn open(
+        manager: &ReplicaManager,
+        client: &Client,
+    ) -> Result<MetadataTopic, Error> {
+        let tiering = manager
+            .context
+            .config
+            .tiered_storage
+            .as_ref()
+            .expect("a node with a store should have its config");
+        let partitions = create_metadata_topic(client, tiering)
+            .await?
+            .partitions
+            .len();
         let partitions = i32::try_from(partitions).unwrap_or(i32::MAX);
-        Ok(MetadataTopic { client: client.clone(), producer: RefCell::default(), partitions })
+        Ok(MetadataTopic {
+            client: client.clone(),
+            producer: RefCell::default(),
+            partitions,
+        })
     }
 
     async fn producer(&self) -> Result<Rc<Producer>, Error> {
@@ -67,7 +84,10 @@ impl MetadataTopic {
         now_ms: i64,
     ) -> Result<(), TieringError> {
         let partition = remote_log::metadata_partition(tp.topic_id, tp.partition, self.partitions);
-        let header = definition.map(|text| Header { key: TopicDefinition::HEADER_KEY, value: Some(text.as_bytes()) });
+        let header = definition.map(|text| Header {
+            key: TopicDefinition::HEADER_KEY,
+            value: Some(text.as_bytes()),
+        });
         let headers = header.as_slice();
         let mut end = 0;
         let written = async {
@@ -76,8 +96,13 @@ impl MetadataTopic {
             for event in events {
                 let value = remote_log::encode(tp, event);
                 let (partition, value) = (Some(partition), Some(&value[..]));
-                let record =
-                    ProducerRecord { partition, value, headers, timestamp_ms: now_ms, ..ProducerRecord::default() };
+                let record = ProducerRecord {
+                    partition,
+                    value,
+                    headers,
+                    timestamp_ms: now_ms,
+                    ..ProducerRecord::default()
+                };
                 deliveries.push(producer.send(METADATA_TOPIC, &record).await?);
             }
             for delivery in deliveries {
@@ -114,8 +139,15 @@ pub(super) async fn consume_metadata(
     // been reached.
     let mut ends: BTreeMap<i32, i64> = BTreeMap::new();
     loop {
-        if let Err(error) =
-            assign_metadata_partitions(&manager, &remote_logs, &client, &mut consumer, count, &mut ends).await
+        if let Err(error) = assign_metadata_partitions(
+            &manager,
+            &remote_logs,
+            &client,
+            &mut consumer,
+            count,
+            &mut ends,
+        )
+        .await
         {
             tracing::warn!(%error, "failed to read {METADATA_TOPIC}; retrying");
             tokio::time::sleep(RETRY_BACKOFF).await;
@@ -125,7 +157,9 @@ pub(super) async fn consume_metadata(
             continue;
         }
         match tokio::time::timeout(POLL_INTERVAL, consumer.poll()).await {
-            Ok(Ok(polled)) => polled.iter().for_each(|records| apply_records(&manager, &remote_logs, records)),
+            Ok(Ok(polled)) => polled
+                .iter()
+                .for_each(|records| apply_records(&manager, &remote_logs, records)),
             Ok(Err(error)) => {
                 tracing::warn!(%error, "failed to read {METADATA_TOPIC}; retrying");
                 tokio::time::sleep(RETRY_BACKOFF).await;
@@ -135,8 +169,12 @@ pub(super) async fn consume_metadata(
         // Compare with the offsets that have been applied. The consumer's own position can be ahead of the records that
         // it has returned so far.
         let read_to = remote_logs.consumed_offsets.borrow().clone();
-        let is_reached = |index: &i32, end: &mut i64| read_to.get(index).is_some_and(|at| at.0 >= *end);
-        let reached: Vec<i32> = ends.extract_if(.., is_reached).map(|(index, _)| index).collect();
+        let is_reached =
+            |index: &i32, end: &mut i64| read_to.get(index).is_some_and(|at| at.0 >= *end);
+        let reached: Vec<i32> = ends
+            .extract_if(.., is_reached)
+            .map(|(index, _)| index)
+            .collect();
         for index in reached {
             remote_logs.metadata_cache.lock().complete.insert(index);
             remote_logs.update_partitions(&manager, index);
@@ -162,22 +200,44 @@ async fn assign_metadata_partitions(
         return Ok(());
     }
     let all = manager.partitions.tiered_with_keys();
-    let mut needed: BTreeSet<i32> =
-        all.iter().map(|((topic, index), _)| remote_log::metadata_partition(*topic, *index, count)).collect();
+    let mut needed: BTreeSet<i32> = all
+        .iter()
+        .map(|((topic, index), _)| remote_log::metadata_partition(*topic, *index, count))
+        .collect();
     // A restored topic adopts the remote segments of a deleted topic, so the deleted topic's metadata partitions are
     // needed too.
-    let coming_back = all.iter().filter(|(_, partition)| partition.is_tiered() && partition.is_awaiting_remote_state());
-    let origins = coming_back.filter_map(|((_, index), partition)| Some((partition.restore_source()?, *index)));
-    needed.extend(origins.map(|(topic, index)| remote_log::metadata_partition(topic, index, count)));
+    let coming_back = all
+        .iter()
+        .filter(|(_, partition)| partition.is_tiered() && partition.is_awaiting_remote_state());
+    let origins = coming_back
+        .filter_map(|((_, index), partition)| Some((partition.restore_source()?, *index)));
+    needed
+        .extend(origins.map(|(topic, index)| remote_log::metadata_partition(topic, index, count)));
     // Also read the metadata partitions that this node leads, because their leader must purge the remote segments of
     // deleted topics.
-    let topic_id = manager.context.image().topics().by_name(METADATA_TOPIC).map(|topic| topic.id());
-    let of_metadata = topic_id.map(|id| manager.partitions.in_topic(id)).unwrap_or_default();
-    needed.extend(of_metadata.into_iter().filter(|(_, partition)| partition.is_leader()).map(|((_, index), _)| index));
+    let topic_id = manager
+        .context
+        .image()
+        .topics()
+        .by_name(METADATA_TOPIC)
+        .map(|topic| topic.id());
+    let of_metadata = topic_id
+        .map(|id| manager.partitions.in_topic(id))
+        .unwrap_or_default();
+    needed.extend(
+        of_metadata
+            .into_iter()
+            .filter(|(_, partition)| partition.is_leader())
+            .map(|((_, index), _)| index),
+    );
     for index in needed {
         if consumer.position(METADATA_TOPIC, index).is_none() {
-            let (start, end) = client.offset_range(METADATA_TOPIC, index, Isolation::ReadUncommitted).await?;
-            consumer.assign(METADATA_TOPIC, index, Start::Offset(start)).await?;
+            let (start, end) = client
+                .offset_range(METADATA_TOPIC, index, Isolation::ReadUncommitted)
+                .await?;
+            consumer
+                .assign(METADATA_TOPIC, index, Start::Offset(start))
+                .await?;
             remote_logs.consumed_offsets.send_modify(|read_to| {
                 read_to.insert(index, Offset(start));
             });
@@ -188,7 +248,11 @@ async fn assign_metadata_partitions(
 }
 
 /// Applies metadata records and updates the affected partitions.
-fn apply_records(manager: &ReplicaManager, remote_logs: &RemoteLogManager, records: &client::PartitionRecords) {
+fn apply_records(
+    manager: &ReplicaManager,
+    remote_logs: &RemoteLogManager,
+    records: &client::PartitionRecords,
+) {
     let mut changed = BTreeSet::new();
     let read = records.for_each(&mut |record| {
         match record.value.map(remote_log::decode) {
@@ -224,6 +288,9 @@ fn apply_records(manager: &ReplicaManager, remote_logs: &RemoteLogManager, recor
 /// Returns whether this node leads a partition of the metadata topic.
 pub(super) fn leads_metadata_partition(manager: &ReplicaManager, index: i32) -> bool {
     let image = manager.context.quorum.borrow_image();
-    let partition = image.topics().by_name(METADATA_TOPIC).and_then(|topic| topic.partition(index));
+    let partition = image
+        .topics()
+        .by_name(METADATA_TOPIC)
+        .and_then(|topic| topic.partition(index));
     partition.map_or(NodeId::NONE, |partition| partition.leader) == manager.context.node_id
 }

@@ -23,19 +23,42 @@ pub(super) struct PendingUpload {
 }
 
 impl PendingUpload {
-    pub(super) fn new(tp: Arc<TopicIdPartition>, segment: RemoteSegment, indexes: &Indexes, data_key: DataKey) -> Self {
-        PendingUpload { tp, segment, data_key, indexes_hash: hash_indexes(indexes) }
+    pub(super) fn new(
+        tp: Arc<TopicIdPartition>,
+        segment: RemoteSegment,
+        indexes: &Indexes,
+        data_key: DataKey,
+    ) -> Self {
+        PendingUpload {
+            tp,
+            segment,
+            data_key,
+            indexes_hash: hash_indexes(indexes),
+        }
     }
 
     /// Returns whether uploading `segment` with `indexes` would write the same data as this upload.
     pub(super) fn matches(&self, segment: &RemoteSegment, indexes: &Indexes) -> bool {
         let RemoteSegment { id, updated_at, .. } = self.segment;
-        self.segment == RemoteSegment { id, updated_at, ..segment.clone() }
+        self.segment
+            == RemoteSegment {
+                id,
+                updated_at,
+                ..segment.clone()
+            }
             && self.indexes_hash == hash_indexes(indexes)
     }
 }
 
-fn hash_indexes(Indexes { offsets, timestamp_index, producers, epochs, aborted }: &Indexes) -> u64 {
+fn hash_indexes(
+    Indexes {
+        offsets,
+        timestamp_index,
+        producers,
+        epochs,
+        aborted,
+    }: &Indexes,
+) -> u64 {
     let mut hasher = DefaultHasher::new();
     (offsets, timestamp_index, producers, epochs, aborted).hash(&mut hasher);
     hasher.finish()
@@ -60,12 +83,19 @@ impl PendingUploads {
 
     /// Returns whether a task is uploading the segment `id` right now.
     pub(super) fn is_in_progress(&self, key: PartitionKey, id: Uuid) -> bool {
-        self.0.get(&key).is_some_and(|upload| upload.segment.id == id && Rc::strong_count(upload) > 1)
+        self.0
+            .get(&key)
+            .is_some_and(|upload| upload.segment.id == id && Rc::strong_count(upload) > 1)
     }
 
     /// Removes and returns the failed uploads of the partitions that this node no longer uploads for.
-    pub(super) fn take_abandoned(&mut self, will_retry: impl Fn(PartitionKey) -> bool) -> Vec<Rc<PendingUpload>> {
-        let abandoned = self.0.extract_if(.., |key, upload| Rc::strong_count(upload) == 1 && !will_retry(*key));
+    pub(super) fn take_abandoned(
+        &mut self,
+        will_retry: impl Fn(PartitionKey) -> bool,
+    ) -> Vec<Rc<PendingUpload>> {
+        let abandoned = self.0.extract_if(.., |key, upload| {
+            Rc::strong_count(upload) == 1 && !will_retry(*key)
+        });
         abandoned.map(|(_, upload)| upload).collect()
     }
 }

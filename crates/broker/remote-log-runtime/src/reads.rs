@@ -53,28 +53,43 @@ pub struct TieredRecords {
 struct CachedRemoteRecords(RemoteRecords);
 
 impl SendFile for CachedRemoteRecords {
-    fn with_fd(&self, _: &mut dyn FnMut(BorrowedFd<'_>) -> io::Result<usize>) -> Option<io::Result<usize>> {
+    fn with_fd(
+        &self,
+        _: &mut dyn FnMut(BorrowedFd<'_>) -> io::Result<usize>,
+    ) -> Option<io::Result<usize>> {
         None
     }
 
     fn bytes_in_memory(&self, position: u64) -> Option<&[u8]> {
-        Some(self.0.slice_at(usize::try_from(position).unwrap_or(usize::MAX)))
+        Some(
+            self.0
+                .slice_at(usize::try_from(position).unwrap_or(usize::MAX)),
+        )
     }
 
     fn read_at(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        Ok(self.0.read_at(usize::try_from(position).unwrap_or(usize::MAX), buffer))
+        Ok(self
+            .0
+            .read_at(usize::try_from(position).unwrap_or(usize::MAX), buffer))
     }
 }
 
 /// Returns a range of `records` for sending.
 pub fn to_file_range(records: RemoteRecords, from: usize, len: usize) -> FileRange {
-    FileRange { file: Arc::new(CachedRemoteRecords(records)), position: from as u64, len }
+    FileRange {
+        file: Arc::new(CachedRemoteRecords(records)),
+        position: from as u64,
+        len,
+    }
 }
 
 type RemoteReadHandle<T> = JoinHandle<Result<T, ApiError>>;
 
 fn storage_error(error: &RemoteStorageError) -> ApiError {
-    ApiError::new(ErrorCode::KafkaStorageError, format!("failed to read from tiered storage: {error}"))
+    ApiError::new(
+        ErrorCode::KafkaStorageError,
+        format!("failed to read from tiered storage: {error}"),
+    )
 }
 
 /// Starts a remote read. The read continues even if the request stops waiting for it, and its result then stays in the
@@ -89,16 +104,25 @@ pub fn start_read(
     request: RemoteReadRequest,
 ) -> Result<RemoteReadHandle<TieredRecords>, ApiError> {
     let off = || {
-        ApiError::new(ErrorCode::KafkaStorageError, "the records are in tiered storage, which is disabled on this node")
+        ApiError::new(
+            ErrorCode::KafkaStorageError,
+            "the records are in tiered storage, which is disabled on this node",
+        )
     };
     let remote_logs = Arc::clone(remote_logs.ok_or_else(off)?);
     let key = manager.context.topic_id_and_index(&request.partition.tp)?;
     let image = manager.context.image();
     let config = DynamicConfig::new(&manager.context.config, &image);
     let limit = config.remote_fetch_bytes_per_second();
-    remote_logs.reader.set_max_downloads(config.remote_reader_threads());
+    remote_logs
+        .reader
+        .set_max_downloads(config.remote_reader_threads());
     let (throttle_time, wait_max) = (
-        remote_logs.read_quota.lock().throttle_time(manager.context.clock.monotonic(), QUOTA_BURST_WINDOW, limit),
+        remote_logs.read_quota.lock().throttle_time(
+            manager.context.clock.monotonic(),
+            QUOTA_BURST_WINDOW,
+            limit,
+        ),
         wait_max(manager),
     );
     Arc::clone(&remote_logs).spawn_read_task(async move {
@@ -109,7 +133,10 @@ pub fn start_read(
             return Ok(TieredRecords::default());
         }
         let read = remote_logs.read_records(key, request).await?;
-        remote_logs.read_quota.lock().consume(read.records.len() as f64);
+        remote_logs
+            .read_quota
+            .lock()
+            .consume(read.records.len() as f64);
         Ok(read)
     })
 }
@@ -117,12 +144,22 @@ pub fn start_read(
 /// Returns how long a fetch waits for remote records (`remote.fetch.max.wait.ms`). After a timeout, the next fetch
 /// finds them in the cache.
 pub fn wait_max(manager: &ReplicaManager) -> Duration {
-    DynamicConfig::new(&manager.context.config, &manager.context.quorum.borrow_image()).remote_fetch_max_wait()
+    DynamicConfig::new(
+        &manager.context.config,
+        &manager.context.quorum.borrow_image(),
+    )
+    .remote_fetch_max_wait()
 }
 
 /// Delays the response to a failed read, at most until `deadline`, because clients retry immediately.
-pub async fn delay_error_response(manager: &ReplicaManager, timers: &TimerPool, deadline: MonotonicTime) {
-    let left = deadline.since(manager.context.clock.monotonic()).min(MAX_ERROR_DELAY);
+pub async fn delay_error_response(
+    manager: &ReplicaManager,
+    timers: &TimerPool,
+    deadline: MonotonicTime,
+) {
+    let left = deadline
+        .since(manager.context.clock.monotonic())
+        .min(MAX_ERROR_DELAY);
     let _is_over: Option<()> = timers.timeout(left, std::future::pending()).await;
 }
 
@@ -143,10 +180,16 @@ impl RemoteLogManager {
         &self,
         reading: impl Future<Output = Result<T, ApiError>> + Send + 'static,
     ) -> Result<RemoteReadHandle<T>, ApiError> {
-        let runtime = self.read_runtime.get().ok_or_else(|| busy_error("tiered storage is not ready for reads yet"))?;
+        let runtime = self
+            .read_runtime
+            .get()
+            .ok_or_else(|| busy_error("tiered storage is not ready for reads yet"))?;
         let permit = Arc::clone(&self.read_permits).try_acquire_owned();
-        let permit = permit
-            .map_err(|_| busy_error("too many pending tiered storage reads (remote.log.reader.max.pending.tasks)"))?;
+        let permit = permit.map_err(|_| {
+            busy_error(
+                "too many pending tiered storage reads (remote.log.reader.max.pending.tasks)",
+            )
+        })?;
         Ok(runtime.spawn(async move {
             let read = reading.await;
             drop(permit);
@@ -171,9 +214,12 @@ impl RemoteLogManager {
         let mut read_to = self.consumed_offsets.subscribe();
         // Waiting on the consumed offsets channel is enough, because it is also notified whenever a metadata partition
         // has been fully loaded.
-        let known = async { while !self.metadata_cache.lock().is_complete(key) && read_to.changed().await.is_ok() {} };
+        let known = async {
+            while !self.metadata_cache.lock().is_complete(key) && read_to.changed().await.is_ok() {}
+        };
         let waited = tokio::time::timeout(METADATA_LOAD_TIMEOUT, known).await;
-        waited.map_err(|_| busy_error("the partition's remote log metadata has not been loaded yet"))
+        waited
+            .map_err(|_| busy_error("the partition's remote log metadata has not been loaded yet"))
     }
 
     fn find_segment(
@@ -183,32 +229,64 @@ impl RemoteLogManager {
     ) -> Option<RemoteSegmentRef> {
         let known = self.metadata_cache.lock();
         let (tp, log) = known.logs.get(&key)?;
-        Some(RemoteSegmentRef { topic_partition: Arc::clone(tp), segment: Arc::new(find(log)?.clone()) })
+        Some(RemoteSegmentRef {
+            topic_partition: Arc::clone(tp),
+            segment: Arc::new(find(log)?.clone()),
+        })
     }
 
     /// Returns the remote segment that contains `offset`, followed by all later remote segments.
-    fn segments_from(&self, key: PartitionKey, partition: &Partition, offset: Offset) -> Vec<RemoteSegmentRef> {
+    fn segments_from(
+        &self,
+        key: PartitionKey,
+        partition: &Partition,
+        offset: Offset,
+    ) -> Vec<RemoteSegmentRef> {
         let (epochs, _) = partition.epoch_history();
         let known = self.metadata_cache.lock();
-        let Some((tp, log)) = known.logs.get(&key) else { return Vec::new() };
+        let Some((tp, log)) = known.logs.get(&key) else {
+            return Vec::new();
+        };
         let cover = log.covering_segments(offset, &epochs).into_iter();
         cover
-            .map(|segment| RemoteSegmentRef { topic_partition: Arc::clone(tp), segment: Arc::new(segment.clone()) })
+            .map(|segment| RemoteSegmentRef {
+                topic_partition: Arc::clone(tp),
+                segment: Arc::new(segment.clone()),
+            })
             .collect()
     }
 
-    async fn read_records(&self, key: PartitionKey, request: RemoteReadRequest) -> Result<TieredRecords, ApiError> {
-        let RemoteReadRequest { partition, offset, bytes_max, min_one_batch, isolation } = request;
+    async fn read_records(
+        &self,
+        key: PartitionKey,
+        request: RemoteReadRequest,
+    ) -> Result<TieredRecords, ApiError> {
+        let RemoteReadRequest {
+            partition,
+            offset,
+            bytes_max,
+            min_one_batch,
+            isolation,
+        } = request;
         self.wait_for_metadata(key).await?;
         let (epochs, _) = partition.epoch_history();
         let source = self.find_segment(key, |log| log.find_segment_for_offset(offset, &epochs));
         let source = source.ok_or_else(|| missing_segment_error(offset))?;
-        let records = self.reader.read(&source, offset, bytes_max, min_one_batch).await;
+        let records = self
+            .reader
+            .read(&source, offset, bytes_max, min_one_batch)
+            .await;
         let records = records.map_err(|error| storage_error(&error))?;
         let aborted = match isolation {
-            Isolation::ReadCommitted => {
-                Some(self.read_aborted_transactions(key, &partition, offset, source.segment.end_offset()).await?)
-            }
+            Isolation::ReadCommitted => Some(
+                self.read_aborted_transactions(
+                    key,
+                    &partition,
+                    offset,
+                    source.segment.end_offset(),
+                )
+                .await?,
+            ),
             Isolation::ReadUncommitted | Isolation::LogEnd => None,
         };
         Ok(TieredRecords { records, aborted })
@@ -227,16 +305,21 @@ impl RemoteLogManager {
     ) -> Result<Vec<TxnEntry>, ApiError> {
         let (epochs, _) = partition.epoch_history();
         let (mut found, mut searched_to) = (Vec::new(), offset);
-        while let Some(next) = self.find_segment(key, |log| log.next_segment_with_aborts(searched_to, &epochs)) {
-            let is_complete = self.reader.collect_aborted_transactions(&next, offset, upper, &mut found).await;
+        while let Some(next) = self.find_segment(key, |log| {
+            log.next_segment_with_aborts(searched_to, &epochs)
+        }) {
+            let is_complete = self
+                .reader
+                .collect_aborted_transactions(&next, offset, upper, &mut found)
+                .await;
             if is_complete.map_err(|error| storage_error(&error))? {
                 return Ok(found);
             }
             searched_to = next.segment.end_offset();
         }
         let local_aborted = partition.local_aborted(offset, upper);
-        let local_aborted =
-            local_aborted.map_err(|error| ApiError::new(ErrorCode::KafkaStorageError, error.to_string()))?;
+        let local_aborted = local_aborted
+            .map_err(|error| ApiError::new(ErrorCode::KafkaStorageError, error.to_string()))?;
         // A segment may exist both locally and remotely, so duplicates are removed below.
         found.extend(local_aborted);
         found.sort_unstable_by_key(|entry| (entry.last_offset, entry.producer_id));
@@ -255,7 +338,9 @@ impl RemoteLogManager {
         let (_, local_start) = partition.epoch_history();
         let record_bytes_max = partition.max_decompressed_bytes();
         let copies = self.segments_from(key, partition, start);
-        let covered_to = copies.last().map_or(start, |last| last.segment.end_offset());
+        let covered_to = copies
+            .last()
+            .map_or(start, |last| last.segment.end_offset());
         for copied in copies {
             if copied.segment.first_offset >= local_start {
                 break;
@@ -263,18 +348,32 @@ impl RemoteLogManager {
             if copied.segment.max_timestamp < time {
                 continue;
             }
-            let found = self.reader.find_time(&copied, time, start, record_bytes_max).await;
+            let found = self
+                .reader
+                .find_time(&copied, time, start, record_bytes_max)
+                .await;
             if let Some(found) = found.map_err(|error| storage_error(&error))? {
-                let (timestamp, offset, epoch) = (found.timestamp, found.offset.0, Some(found.epoch));
-                return Ok(Some(FoundOffset { timestamp, offset, epoch }));
+                let (timestamp, offset, epoch) =
+                    (found.timestamp, found.offset.0, Some(found.epoch));
+                return Ok(Some(FoundOffset {
+                    timestamp,
+                    offset,
+                    epoch,
+                }));
             }
         }
-        if covered_to < local_start { Err(missing_segment_error(covered_to)) } else { Ok(None) }
+        if covered_to < local_start {
+            Err(missing_segment_error(covered_to))
+        } else {
+            Ok(None)
+        }
     }
 }
 
 fn missing_segment_error(offset: Offset) -> ApiError {
-    let reason = format!("the remote log metadata lists no segment for offset {offset}; see the broker's log");
+    let reason = format!(
+        "the remote log metadata lists no segment for offset {offset}; see the broker's log"
+    );
     ApiError::new(ErrorCode::KafkaStorageError, reason)
 }
 

@@ -27,12 +27,18 @@ impl RemoteLogManager {
         let epochs = self.reader.read_index(copied, IndexKind::Epochs).await?;
         let producers = self.reader.read_index(copied, IndexKind::Producers).await?;
         // A log that is reset with malformed state would take its log directory offline.
-        if LeaderEpochHistory::from_checkpoint(&epochs).is_none() || ProducerStates::from_snapshot(&producers).is_none()
+        if LeaderEpochHistory::from_checkpoint(&epochs).is_none()
+            || ProducerStates::from_snapshot(&producers).is_none()
         {
-            let key =
-                object_key(&self.store.settings().prefix, &copied.topic_partition, &copied.segment, INDEXES_SUFFIX);
-            let source =
-                ObjectDecodeError::Chunk("the leader epochs or the producer snapshot are malformed".to_owned());
+            let key = object_key(
+                &self.store.settings().prefix,
+                &copied.topic_partition,
+                &copied.segment,
+                INDEXES_SUFFIX,
+            );
+            let source = ObjectDecodeError::Chunk(
+                "the leader epochs or the producer snapshot are malformed".to_owned(),
+            );
             return Err(RemoteStorageError::Corrupt { key, source });
         }
         Ok(RemoteLogAuxState { epochs, producers })
@@ -46,25 +52,45 @@ impl RemoteLogManager {
     /// Returns the state of a segment, or `None` if the metadata does not list it.
     pub(super) fn segment_state(&self, tp: &TopicIdPartition, id: Uuid) -> Option<SegmentState> {
         let known = self.metadata_cache.lock();
-        known.logs.get(&(tp.topic_id, tp.partition)).and_then(|(_, log)| log.get(id)).map(|segment| segment.state)
+        known
+            .logs
+            .get(&(tp.topic_id, tp.partition))
+            .and_then(|(_, log)| log.get(id))
+            .map(|segment| segment.state)
     }
 
     /// Returns the fully uploaded segments that contain `offset`, from any leader, latest epoch first.
-    pub fn segments_containing(&self, key: PartitionKey, offset: Offset) -> Vec<(RemoteSegmentRef, LeaderEpoch)> {
+    pub fn segments_containing(
+        &self,
+        key: PartitionKey,
+        offset: Offset,
+    ) -> Vec<(RemoteSegmentRef, LeaderEpoch)> {
         let known = self.metadata_cache.lock();
-        let Some((tp, log)) = known.logs.get(&key) else { return Vec::new() };
+        let Some((tp, log)) = known.logs.get(&key) else {
+            return Vec::new();
+        };
         let holding = log.segments_containing(offset).filter_map(|segment| {
             let epoch = LeaderEpochHistory::new(segment.epochs.clone()).epoch_for_offset(offset)?;
-            Some((RemoteSegmentRef { topic_partition: Arc::clone(tp), segment: Arc::new(segment.clone()) }, epoch))
+            Some((
+                RemoteSegmentRef {
+                    topic_partition: Arc::clone(tp),
+                    segment: Arc::new(segment.clone()),
+                },
+                epoch,
+            ))
         });
         let mut found: Vec<_> = holding.collect();
-        found.sort_by_key(|(copied, epoch)| std::cmp::Reverse((*epoch, copied.segment.last_offset)));
+        found
+            .sort_by_key(|(copied, epoch)| std::cmp::Reverse((*epoch, copied.segment.last_offset)));
         found
     }
 
     /// Reads the leader epochs and producer state as of the end of a remote segment. The read runs on the tiered
     /// storage read thread.
-    pub async fn fetch_state(self: &Arc<Self>, copied: RemoteSegmentRef) -> Result<RemoteLogAuxState, ApiError> {
+    pub async fn fetch_state(
+        self: &Arc<Self>,
+        copied: RemoteSegmentRef,
+    ) -> Result<RemoteLogAuxState, ApiError> {
         let remote_logs = Arc::clone(self);
         self.run_on_read_thread(async move {
             let state = remote_logs.read_state_at_segment_end(&copied).await;
@@ -88,7 +114,8 @@ impl RemoteLogManager {
     /// Returns the log start offset for a replica whose records before `end` exist only in tiered storage. `epochs` is
     /// the replica's leader epoch checkpoint, which determines the remote segments that belong to its log.
     pub(super) fn remote_log_start(&self, key: PartitionKey, end: Offset, epochs: &[u8]) -> Offset {
-        let history = LeaderEpochHistory::from_checkpoint(epochs).expect("the epochs should be validated when read");
+        let history = LeaderEpochHistory::from_checkpoint(epochs)
+            .expect("the epochs should be validated when read");
         let known = self.metadata_cache.lock();
         let none = RemoteLog::default();
         let log = known.logs.get(&key).map_or(&none, |(_, log)| log);

@@ -38,10 +38,19 @@ impl RemoteLogManager {
     /// Describes the most serious current problem with the object store: a failed check, or uploads or deletions that
     /// keep failing.
     pub fn store_error(&self) -> Option<String> {
-        let StoreProblems { check, uploads, deletions } = &*self.store_problems.lock();
+        let StoreProblems {
+            check,
+            uploads,
+            deletions,
+        } = &*self.store_problems.lock();
         match check {
-            Some(error) if matches!(error.step, CheckStep::Upload | CheckStep::Read) => Some(error.to_string()),
-            _ => uploads.clone().or_else(|| deletions.clone()).or_else(|| check.as_ref().map(ToString::to_string)),
+            Some(error) if matches!(error.step, CheckStep::Upload | CheckStep::Read) => {
+                Some(error.to_string())
+            }
+            _ => uploads
+                .clone()
+                .or_else(|| deletions.clone())
+                .or_else(|| check.as_ref().map(ToString::to_string)),
         }
     }
 
@@ -55,17 +64,28 @@ impl RemoteLogManager {
 }
 
 /// Runs the checks until the future is dropped.
-pub(super) async fn run_store_checks(manager: Arc<ReplicaManager>, remote_logs: Arc<RemoteLogManager>) {
+pub(super) async fn run_store_checks(
+    manager: Arc<ReplicaManager>,
+    remote_logs: Arc<RemoteLogManager>,
+) {
     let context = &manager.context;
     let owner = format!("{}-{}", context.cluster_id, context.node_id);
     let (mut retry_delay, mut has_passed) = (MIN_RETRY_DELAY, false);
     loop {
-        let failure = remote_logs.store.check(&owner, context.clock.wall_time().0.cast_unsigned()).await.err();
+        let failure = remote_logs
+            .store
+            .check(&owner, context.clock.wall_time().0.cast_unsigned())
+            .await
+            .err();
         let step = failure.as_ref().map(|error| error.step);
         if step != Some(CheckStep::Upload) {
             remote_logs.set_store_readable(&manager, step != Some(CheckStep::Read));
         }
-        context.metrics.tiered_storage.store_check_failed.set(i64::from(failure.is_some()));
+        context
+            .metrics
+            .tiered_storage
+            .store_check_failed
+            .set(i64::from(failure.is_some()));
         remote_logs.store_problems.lock().check.clone_from(&failure);
         if let Some(reason) = failure {
             tracing::error!(%reason, "object store check failed; retrying. Check the store, its permissions and the rsm.config.* settings");
@@ -79,7 +99,8 @@ pub(super) async fn run_store_checks(manager: Arc<ReplicaManager>, remote_logs: 
             let next_check = Instant::now() + CHECK_INTERVAL;
             tokio::time::sleep(MIN_CHECK_INTERVAL).await;
             // A request and the timeout both lead to the next check.
-            let _timed_out = tokio::time::timeout_at(next_check, remote_logs.check_requested.notified()).await;
+            let _timed_out =
+                tokio::time::timeout_at(next_check, remote_logs.check_requested.notified()).await;
         }
     }
 }

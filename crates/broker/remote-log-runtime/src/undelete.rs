@@ -13,7 +13,8 @@ use config::RestoreSource;
 use partition::partition::Partition;
 use remote_log::layout::custom_metadata_referencing;
 use remote_log::{
-    DeletionState, RemoteLogMetadataEvent, RemoteSegment, SegmentState, TopicDefinition, TopicIdPartition,
+    DeletionState, RemoteLogMetadataEvent, RemoteSegment, SegmentState, TopicDefinition,
+    TopicIdPartition,
 };
 use types::Uuid;
 
@@ -27,14 +28,27 @@ impl TieringWorker {
         key: PartitionKey,
         partition: &Partition,
     ) -> Result<bool, TieringError> {
-        let Some(origin) = partition.restore_source() else { return Ok(false) };
+        let Some(origin) = partition.restore_source() else {
+            return Ok(false);
+        };
         let from = (origin, key.1);
-        self.remote_logs.wait_for_metadata(from).await.map_err(|error| error.to_string())?;
-        let found = self.remote_logs.metadata_cache.lock().logs.get(&from).map(|(tp, log)| {
-            let copies: Vec<RemoteSegment> = log.segments().cloned().collect();
-            (tp.clone(), copies)
-        });
-        let Some((old, copies)) = found else { return Ok(true) };
+        self.remote_logs
+            .wait_for_metadata(from)
+            .await
+            .map_err(|error| error.to_string())?;
+        let found = self
+            .remote_logs
+            .metadata_cache
+            .lock()
+            .logs
+            .get(&from)
+            .map(|(tp, log)| {
+                let copies: Vec<RemoteSegment> = log.segments().cloned().collect();
+                (tp.clone(), copies)
+            });
+        let Some((old, copies)) = found else {
+            return Ok(true);
+        };
         if *old.topic != *partition.tp.topic {
             tracing::error!(partition = %partition.tp, was = %old.topic, "a deleted topic can only be restored under its original name");
             return Ok(false);
@@ -43,9 +57,17 @@ impl TieringWorker {
         let (mut adopted, mut left) = (Vec::new(), Vec::new());
         for copy in copies {
             let change = |state| {
-                let (broker, event_time) =
-                    (self.replica_manager.context.node_id, self.replica_manager.context.clock.wall_time());
-                RemoteLogMetadataEvent::SegmentUpdated { id: copy.id, broker, event_time, custom_metadata: None, state }
+                let (broker, event_time) = (
+                    self.replica_manager.context.node_id,
+                    self.replica_manager.context.clock.wall_time(),
+                );
+                RemoteLogMetadataEvent::SegmentUpdated {
+                    id: copy.id,
+                    broker,
+                    event_time,
+                    custom_metadata: None,
+                    state,
+                }
             };
             if !self.remote_logs.is_uploaded(&new, copy.id) {
                 if copy.state != SegmentState::CopyFinished {
@@ -55,8 +77,15 @@ impl TieringWorker {
                 }
                 let context = &self.replica_manager.context;
                 let custom_metadata = Some(custom_metadata_referencing(&old, &copy));
-                let segment = RemoteSegment { broker: context.node_id, custom_metadata, ..copy.clone() };
-                adopted.extend(RemoteLogMetadataEvent::adoption(segment, context.clock.wall_time()));
+                let segment = RemoteSegment {
+                    broker: context.node_id,
+                    custom_metadata,
+                    ..copy.clone()
+                };
+                adopted.extend(RemoteLogMetadataEvent::adoption(
+                    segment,
+                    context.clock.wall_time(),
+                ));
             }
             left.extend([SegmentState::DeleteStarted, SegmentState::DeleteFinished].map(change));
         }
@@ -79,18 +108,23 @@ impl TieringWorker {
         let image = self.replica_manager.context.quorum.borrow_image();
         let topic = image.topics().by_id(tp.topic_id)?;
         let first = topic.partition(0)?;
-        let configs =
-            image.configs(TOPIC_RESOURCE_TYPE, topic.name()).filter(|(name, _)| *name != RestoreSource::CONFIG_NAME);
+        let configs = image
+            .configs(TOPIC_RESOURCE_TYPE, topic.name())
+            .filter(|(name, _)| *name != RestoreSource::CONFIG_NAME);
         let now = TopicDefinition {
             partitions: i32::try_from(topic.partition_count()).unwrap_or(i32::MAX),
             // Exclude replicas that a reassignment is adding, so that the reassignment does not inflate the replication
             // factor.
             replicas: i16::try_from(first.replicas.len() - first.adding.len()).unwrap_or(i16::MAX),
-            configs: configs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+            configs: configs
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .collect(),
         };
         let (now, known) = (now.to_json(), self.remote_logs.metadata_cache.lock());
         let recorded = known.topic_definitions.get(&(tp.topic_id, tp.partition));
-        recorded.is_none_or(|recorded| **recorded != *now).then_some(now)
+        recorded
+            .is_none_or(|recorded| **recorded != *now)
+            .then_some(now)
     }
 
     /// Saves the topic's definition (partition count, replication factor and configs) in the remote log metadata. This
@@ -103,16 +137,34 @@ impl TieringWorker {
     ) -> Result<(), TieringError> {
         let newest = {
             let known = self.remote_logs.metadata_cache.lock();
-            known.logs.get(&(tp.topic_id, tp.partition)).and_then(|(_, log)| log.latest_segment().cloned())
+            known
+                .logs
+                .get(&(tp.topic_id, tp.partition))
+                .and_then(|(_, log)| log.latest_segment().cloned())
         };
         let newest = newest.filter(|segment| !deletions.contains(&segment.id));
-        let Some((newest, definition)) = newest.zip(self.topic_definition_if_changed(tp)) else { return Ok(()) };
+        let Some((newest, definition)) = newest.zip(self.topic_definition_if_changed(tp)) else {
+            return Ok(());
+        };
         // Store the topic definition by attaching it to a metadata update for the newest segment. The update does not
         // change the segment's state, so Kafka treats it as a harmless retry.
-        let RemoteSegment { id, broker, updated_at: event_time, custom_metadata, state, .. } = newest;
+        let RemoteSegment {
+            id,
+            broker,
+            updated_at: event_time,
+            custom_metadata,
+            state,
+            ..
+        } = newest;
         self.write_events(
             tp,
-            &[RemoteLogMetadataEvent::SegmentUpdated { id, broker, event_time, custom_metadata, state }],
+            &[RemoteLogMetadataEvent::SegmentUpdated {
+                id,
+                broker,
+                event_time,
+                custom_metadata,
+                state,
+            }],
             Some(&definition),
         )
         .await

@@ -5,7 +5,9 @@ use crate::ReplicationContext;
 use metadata::MetadataImage;
 use parking_lot::Mutex;
 use partition::partition::Partition;
-use protocol::messages::alter_partition_request::{AlterPartitionRequest, BrokerState, PartitionData, TopicData};
+use protocol::messages::alter_partition_request::{
+    AlterPartitionRequest, BrokerState, PartitionData, TopicData,
+};
 use protocol::messages::alter_partition_response::AlterPartitionResponse;
 use replication::IsrProposal;
 use std::collections::BTreeMap;
@@ -44,7 +46,9 @@ impl AlterPartitionQueue {
         now: MonotonicTime,
         lag_max_ms: i64,
     ) -> bool {
-        let Some(proposal) = partition.isr_proposal(now, lag_max_ms, image) else { return false };
+        let Some(proposal) = partition.isr_proposal(now, lag_max_ms, image) else {
+            return false;
+        };
         self.enqueue([(key, (Arc::clone(partition), proposal))]);
         self.pending_notify.notify_one();
         true
@@ -52,10 +56,16 @@ impl AlterPartitionQueue {
 
     /// Queues ISR changes for the next AlterPartition request. A change is dropped unless it has a newer partition
     /// epoch than the one already queued for its partition.
-    fn enqueue(&self, proposals: impl IntoIterator<Item = (PartitionKey, (Arc<Partition>, IsrProposal))>) {
+    fn enqueue(
+        &self,
+        proposals: impl IntoIterator<Item = (PartitionKey, (Arc<Partition>, IsrProposal))>,
+    ) {
         let mut waiting = self.proposals.lock();
         for (key, proposal) in proposals {
-            if waiting.get(&key).is_none_or(|(_, known)| known.partition_epoch < proposal.1.partition_epoch) {
+            if waiting
+                .get(&key)
+                .is_none_or(|(_, known)| known.partition_epoch < proposal.1.partition_epoch)
+            {
                 waiting.insert(key, proposal);
             }
         }
@@ -75,10 +85,16 @@ pub(super) async fn run(deps: Arc<ReplicationContext>) {
         match deps
             .context
             .controller
-            .send_request(ALTER_PARTITION_VERSION, &build_request(&deps, &proposals), REQUEST_TIMEOUT)
+            .send_request(
+                ALTER_PARTITION_VERSION,
+                &build_request(&deps, &proposals),
+                REQUEST_TIMEOUT,
+            )
             .await
         {
-            Ok(response) if response.error_code == ErrorCode::None.code() => handle_response(&proposals, &response),
+            Ok(response) if response.error_code == ErrorCode::None.code() => {
+                handle_response(&proposals, &response)
+            }
             failed => {
                 let error = match failed {
                     Ok(response) => error_name(response.error_code).to_owned(),
@@ -96,17 +112,31 @@ pub(super) async fn run(deps: Arc<ReplicationContext>) {
 /// Removes and returns up to `count` entries with the lowest keys.
 fn take_first<V>(all: &mut BTreeMap<PartitionKey, V>, count: usize) -> BTreeMap<PartitionKey, V> {
     let first_left = all.keys().nth(count).copied();
-    let left = first_left.map(|key| all.split_off(&key)).unwrap_or_default();
+    let left = first_left
+        .map(|key| all.split_off(&key))
+        .unwrap_or_default();
     std::mem::replace(all, left)
 }
 
-fn build_request(deps: &ReplicationContext, proposals: &PendingIsrChanges) -> AlterPartitionRequest {
+fn build_request(
+    deps: &ReplicationContext,
+    proposals: &PendingIsrChanges,
+) -> AlterPartitionRequest {
     let broker_epoch = deps.context.epoch.load(Ordering::Acquire);
-    let state = |broker_id: i32, broker_epoch: i64| BrokerState { broker_id, broker_epoch, ..BrokerState::default() };
+    let state = |broker_id: i32, broker_epoch: i64| BrokerState {
+        broker_id,
+        broker_epoch,
+        ..BrokerState::default()
+    };
     let mut topics: Vec<TopicData> = Vec::new();
     for ((topic_id, index), (_, proposal)) in proposals {
-        let followers = proposal.followers.iter().map(|follower| state(follower.node.0, follower.broker_epoch.0));
-        let mut isr: Vec<BrokerState> = followers.chain([state(deps.context.node_id.0, broker_epoch)]).collect();
+        let followers = proposal
+            .followers
+            .iter()
+            .map(|follower| state(follower.node.0, follower.broker_epoch.0));
+        let mut isr: Vec<BrokerState> = followers
+            .chain([state(deps.context.node_id.0, broker_epoch)])
+            .collect();
         isr.sort_by_key(|state| state.broker_id);
         let data = PartitionData {
             partition_index: *index,
@@ -115,10 +145,17 @@ fn build_request(deps: &ReplicationContext, proposals: &PendingIsrChanges) -> Al
             partition_epoch: proposal.partition_epoch,
             ..PartitionData::default()
         };
-        match topics.last_mut().filter(|topic| topic.topic_id == *topic_id) {
+        match topics
+            .last_mut()
+            .filter(|topic| topic.topic_id == *topic_id)
+        {
             Some(topic) => topic.partitions.push(data),
             None => {
-                topics.push(TopicData { topic_id: *topic_id, partitions: vec![data], ..TopicData::default() });
+                topics.push(TopicData {
+                    topic_id: *topic_id,
+                    partitions: vec![data],
+                    ..TopicData::default()
+                });
             }
         }
     }
@@ -138,9 +175,13 @@ fn handle_response(proposals: &PendingIsrChanges, response: &AlterPartitionRespo
     for topic in &response.topics {
         for result in &topic.partitions {
             let code = ErrorCode::from_code(result.error_code);
-            let is_rejected = matches!(code, Some(ErrorCode::IneligibleReplica | ErrorCode::InvalidRequest));
-            if let Some((partition, proposal)) =
-                proposals.get(&(topic.topic_id, result.partition_index)).filter(|_| is_rejected)
+            let is_rejected = matches!(
+                code,
+                Some(ErrorCode::IneligibleReplica | ErrorCode::InvalidRequest)
+            );
+            if let Some((partition, proposal)) = proposals
+                .get(&(topic.topic_id, result.partition_index))
+                .filter(|_| is_rejected)
             {
                 partition.on_isr_rejected(proposal);
                 // INELIGIBLE_REPLICA is expected while a follower's broker is being fenced or unfenced.
@@ -153,7 +194,9 @@ fn handle_response(proposals: &PendingIsrChanges, response: &AlterPartitionRespo
 }
 
 fn error_name(code: i16) -> &'static str {
-    ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError).name()
+    ErrorCode::from_code(code)
+        .unwrap_or(ErrorCode::UnknownServerError)
+        .name()
 }
 
 #[cfg(test)]
@@ -165,7 +208,9 @@ mod tests {
     #[test]
     fn isr_changes_are_split_into_bounded_requests() {
         let mut all: BTreeMap<_, i32> = (0..5).map(|index| ((Uuid(7), index), index)).collect();
-        let requests: Vec<Vec<i32>> = (0..4).map(|_| take_first(&mut all, 2).into_values().collect()).collect();
+        let requests: Vec<Vec<i32>> = (0..4)
+            .map(|_| take_first(&mut all, 2).into_values().collect())
+            .collect();
         assert_eq!(requests, [vec![0, 1], vec![2, 3], vec![4], vec![]]);
     }
 }

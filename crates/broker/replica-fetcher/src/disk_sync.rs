@@ -43,7 +43,10 @@ pub(super) struct FetcherCommitState {
 
 impl FetcherCommitState {
     pub(super) fn new(sync_mode: FollowerSyncMode) -> Self {
-        Self { sync_mode, last_leader: Cell::new(NodeId::NONE) }
+        Self {
+            sync_mode,
+            last_leader: Cell::new(NodeId::NONE),
+        }
     }
 
     /// Waits until all records of the partitions replicated from `leader` are on disk. Partitions in the same log
@@ -58,7 +61,11 @@ impl FetcherCommitState {
         wait_until_synced(
             deps,
             partitions,
-            if is_same_leader { self.sync_mode } else { FollowerSyncMode::CommittersOnly },
+            if is_same_leader {
+                self.sync_mode
+            } else {
+                FollowerSyncMode::CommittersOnly
+            },
         )
         .await;
     }
@@ -72,7 +79,8 @@ pub(super) fn exceeds_unsynced_limit<'a>(
     mut committers: impl Iterator<Item = &'a Committer>,
 ) -> bool {
     (unsynced_bytes > 0 && unsynced_bytes + response_bytes > MAX_UNSYNCED_BYTES)
-        || (unsynced_bytes > MAX_UNSYNCED_BYTES_UNDER_LOAD && committers.any(Committer::has_waiters))
+        || (unsynced_bytes > MAX_UNSYNCED_BYTES_UNDER_LOAD
+            && committers.any(Committer::has_waiters))
 }
 
 /// Waits until `partitions` have nothing left to sync.
@@ -98,14 +106,25 @@ pub(super) async fn wait_until_synced(
         match &deps.replica_manager.log_dirs[..] {
             [handle] if syncs == FollowerSyncMode::FetcherOrCommitters => {
                 let sync = |tickets: &[PendingLogSync]| {
-                    sync_group_commit(handle, &deps.context.metrics, deps.context.clock.as_ref(), tickets)
+                    sync_group_commit(
+                        handle,
+                        &deps.context.metrics,
+                        deps.context.clock.as_ref(),
+                        tickets,
+                    )
                 };
-                handle.committer.commit_inline(group.into_partitions(), &sync, &|error| handle.set_offline(error));
+                handle
+                    .committer
+                    .commit_inline(group.into_partitions(), &sync, &|error| {
+                        handle.set_offline(error)
+                    });
             }
             _ => drop(group),
         }
         let notified = tokio::time::timeout(COMMIT_WAIT_TIMEOUT, signal.notified()).await;
-        partitions.iter().for_each(|partition| partition.unwatch(&signal));
+        partitions
+            .iter()
+            .for_each(|partition| partition.unwatch(&signal));
         if notified.is_err() {
             tracing::warn!("flushing replicated records to disk is taking more than 5 s");
         }
@@ -133,7 +152,11 @@ mod tests {
     #[test]
     fn catching_up_follower_syncs_sooner_when_requests_are_waiting() {
         let committer = Committer::new(Arc::new(ManualClock::default()));
-        let waits = || [3, 4, 13].map(|mebibytes| exceeds_unsynced_limit(mebibytes << 20, 0, [&committer].into_iter()));
+        let waits = || {
+            [3, 4, 13].map(|mebibytes| {
+                exceeds_unsynced_limit(mebibytes << 20, 0, [&committer].into_iter())
+            })
+        };
         committer.enqueue_background(Arc::new(NoopCommitHooks));
         assert_eq!(waits(), [false, false, true]);
         committer.enqueue(Arc::new(NoopCommitHooks));
@@ -142,8 +165,12 @@ mod tests {
 
     #[test]
     fn unsynced_limit_includes_the_response_in_flight() {
-        let waits =
-            |unsynced: usize, response: usize| exceeds_unsynced_limit(unsynced << 20, response << 20, [].iter());
-        assert_eq!([waits(4, 8), waits(6, 8), waits(0, 16)], [false, true, false]);
+        let waits = |unsynced: usize, response: usize| {
+            exceeds_unsynced_limit(unsynced << 20, response << 20, [].iter())
+        };
+        assert_eq!(
+            [waits(4, 8), waits(6, 8), waits(0, 16)],
+            [false, true, false]
+        );
     }
 }

@@ -166,7 +166,8 @@ impl Fetcher {
         mailbox: Arc<FetcherMailbox>,
         commit_state: Rc<FetcherCommitState>,
     ) -> Self {
-        let (partitions, changed_partitions, forgotten_partitions, pipelined_partitions) = Default::default();
+        let (partitions, changed_partitions, forgotten_partitions, pipelined_partitions) =
+            Default::default();
         let number = |name: &str| deps.context.config.get_i64(name);
         let duration = |name: &str| Duration::from_millis(number(name).max(1).unsigned_abs());
         let bytes = |name: &str| usize::try_from(number(name)).unwrap_or(0);
@@ -180,7 +181,9 @@ impl Fetcher {
             ),
             partition_bytes_max: bytes("replica.fetch.max.bytes").max(1),
             bytes_min: i32::try_from(number("replica.fetch.min.bytes")).unwrap_or(i32::MAX),
-            max_wait: Duration::from_millis(number("replica.fetch.wait.max.ms").max(0).unsigned_abs()),
+            max_wait: Duration::from_millis(
+                number("replica.fetch.wait.max.ms").max(0).unsigned_abs(),
+            ),
             deps,
             leader,
             peers,
@@ -213,12 +216,20 @@ impl Fetcher {
                 self.wait_for_commits().await;
             }
             let to_fetch = self.session_updates(purpose);
-            if to_fetch.is_empty() && !self.partitions.values().any(|followed| followed.session_position.is_some()) {
+            if to_fetch.is_empty()
+                && !self
+                    .partitions
+                    .values()
+                    .any(|followed| followed.session_position.is_some())
+            {
                 self.mailbox.wait(self.next_resume_time()).await;
                 continue;
             }
-            let paused: Vec<_> =
-                to_fetch.iter().map(|(key, _)| *key).filter(|key| self.is_out_of_space(*key)).collect();
+            let paused: Vec<_> = to_fetch
+                .iter()
+                .map(|(key, _)| *key)
+                .filter(|key| self.is_out_of_space(*key))
+                .collect();
             if !self.fetch_once(&to_fetch, purpose).await {
                 self.reset_session();
                 tokio::time::sleep(self.max_backoff).await;
@@ -228,7 +239,10 @@ impl Fetcher {
                 self.pause(key, DISK_FULL_BACKOFF);
             }
         }
-        self.partitions.into_iter().map(|(key, followed)| (key, Some(followed.partition))).collect()
+        self.partitions
+            .into_iter()
+            .map(|(key, followed)| (key, Some(followed.partition)))
+            .collect()
     }
 
     /// Decides whether to pipeline the next fetch. A standard fetch follows at least once per
@@ -236,12 +250,18 @@ impl Fetcher {
     /// the follower is keeping up.
     fn next_purpose(&mut self) -> FetchPurpose {
         let is_possible = self.session.supports_pipelining && self.session.epoch != 0;
-        let is_useful =
-            std::mem::take(&mut self.last_response_bytes) >= PIPELINING_MIN_BYTES.min(self.partition_bytes_max);
+        let is_useful = std::mem::take(&mut self.last_response_bytes)
+            >= PIPELINING_MIN_BYTES.min(self.partition_bytes_max);
         if is_possible
             && is_useful
-            && self.pipelining_since.get_or_insert_with(Instant::now).elapsed() < self.max_wait
-            && !self.unsynced_partitions(self.changed_partitions.iter()).is_empty()
+            && self
+                .pipelining_since
+                .get_or_insert_with(Instant::now)
+                .elapsed()
+                < self.max_wait
+            && !self
+                .unsynced_partitions(self.changed_partitions.iter())
+                .is_empty()
         {
             return FetchPurpose::RecordsOnly;
         }
@@ -250,7 +270,9 @@ impl Fetcher {
     }
 
     fn is_out_of_space(&self, key: PartitionKey) -> bool {
-        self.partitions.get(&key).is_some_and(|followed| followed.partition.pause_reason().is_some())
+        self.partitions
+            .get(&key)
+            .is_some_and(|followed| followed.partition.pause_reason().is_some())
     }
 
     fn apply_changes(&mut self) {
@@ -283,45 +305,76 @@ impl Fetcher {
     async fn wait_for_commits(&self) {
         let unsynced = self.unsynced_partitions(self.changed_partitions.iter());
         if !unsynced.is_empty() {
-            self.commit_state.wait_until_synced(&self.deps, self.leader, &unsynced).await;
+            self.commit_state
+                .wait_until_synced(&self.deps, self.leader, &unsynced)
+                .await;
         }
     }
 
     /// Returns the partitions among `keys` that must be synced before a fetch can acknowledge their whole log.
-    fn unsynced_partitions<'k>(&self, keys: impl Iterator<Item = &'k PartitionKey>) -> Vec<Arc<Partition>> {
-        let partitions = keys.filter_map(|key| self.partitions.get(key)).map(|followed| &followed.partition);
+    fn unsynced_partitions<'k>(
+        &self,
+        keys: impl Iterator<Item = &'k PartitionKey>,
+    ) -> Vec<Arc<Partition>> {
+        let partitions = keys
+            .filter_map(|key| self.partitions.get(key))
+            .map(|followed| &followed.partition);
         let is_unsynced = |partition: &&Arc<Partition>| {
-            partition.fetch_position().is_some_and(|position| position.next < position.log_end)
+            partition
+                .fetch_position()
+                .is_some_and(|position| position.next < position.log_end)
         };
         partitions.filter(is_unsynced).cloned().collect()
     }
 
     /// Waits until the partitions that are catching up have their records on disk. The next fetch is already in flight.
     async fn wait_for_background_commits(&self, to_fetch: &[(PartitionKey, FetchPosition)]) {
-        let partitions = to_fetch.iter().filter_map(|(key, _)| Some(&self.partitions.get(key)?.partition));
-        let unsynced: Vec<Arc<Partition>> =
-            partitions.filter(|partition| partition.has_unsynced_records()).cloned().collect();
+        let partitions = to_fetch
+            .iter()
+            .filter_map(|(key, _)| Some(&self.partitions.get(key)?.partition));
+        let unsynced: Vec<Arc<Partition>> = partitions
+            .filter(|partition| partition.has_unsynced_records())
+            .cloned()
+            .collect();
         if !unsynced.is_empty() {
-            disk_sync::wait_until_synced(&self.deps, &unsynced, FollowerSyncMode::CommittersOnly).await;
+            disk_sync::wait_until_synced(&self.deps, &unsynced, FollowerSyncMode::CommittersOnly)
+                .await;
         }
     }
 
     /// Returns the earliest time at which a paused partition may be fetched again. Only `changed_partitions` is
     /// searched, because a paused partition stays in that set.
     fn next_resume_time(&self) -> Option<Instant> {
-        self.changed_partitions.iter().filter_map(|key| self.partitions.get(key)?.paused_until).min()
+        self.changed_partitions
+            .iter()
+            .filter_map(|key| self.partitions.get(key)?.paused_until)
+            .min()
     }
 
     /// Returns the partitions to add to or update in the session, with their fetch positions.
     fn session_updates(&mut self, purpose: FetchPurpose) -> Vec<(PartitionKey, FetchPosition)> {
         let now = Instant::now();
         let is_pipelined = purpose == FetchPurpose::RecordsOnly;
-        let to_repeat = if is_pipelined { BTreeSet::new() } else { std::mem::take(&mut self.pipelined_partitions) };
-        let mut may_add = if self.session.is_denied { MAX_LISTED_PARTITIONS } else { MAX_ADDED_PARTITIONS };
+        let to_repeat = if is_pipelined {
+            BTreeSet::new()
+        } else {
+            std::mem::take(&mut self.pipelined_partitions)
+        };
+        let mut may_add = if self.session.is_denied {
+            MAX_LISTED_PARTITIONS
+        } else {
+            MAX_ADDED_PARTITIONS
+        };
         let (mut to_fetch, mut has_more_to_add) = (Vec::new(), false);
-        let (deps, followed, forgotten) = (&self.deps, &mut self.partitions, &mut self.forgotten_partitions);
+        let (deps, followed, forgotten) = (
+            &self.deps,
+            &mut self.partitions,
+            &mut self.forgotten_partitions,
+        );
         self.changed_partitions.retain(|key| {
-            let Some(one) = followed.get_mut(key) else { return false };
+            let Some(one) = followed.get_mut(key) else {
+                return false;
+            };
             if one.paused_until.is_some_and(|until| until <= now) {
                 one.paused_until = throttle_delay(deps, &one.partition).map(|wait| now + wait);
             }
@@ -334,13 +387,19 @@ impl Fetcher {
                 return true;
             }
             one.partition.resume_if_space_is_available();
-            let from_log_end = |position: FetchPosition| FetchPosition { next: position.log_end, ..position };
-            match one
-                .partition
-                .fetch_position()
-                .map(|position| if is_pipelined { from_log_end(position) } else { position })
-            {
-                Some(position) if one.session_position == Some(position) && !to_repeat.contains(key) => {}
+            let from_log_end = |position: FetchPosition| FetchPosition {
+                next: position.log_end,
+                ..position
+            };
+            match one.partition.fetch_position().map(|position| {
+                if is_pipelined {
+                    from_log_end(position)
+                } else {
+                    position
+                }
+            }) {
+                Some(position)
+                    if one.session_position == Some(position) && !to_repeat.contains(key) => {}
                 Some(position) => {
                     may_add -= usize::from(one.session_position.replace(position).is_none());
                     forgotten.remove(key);
@@ -354,7 +413,8 @@ impl Fetcher {
         });
         self.has_more_to_add = has_more_to_add;
         if is_pipelined {
-            self.pipelined_partitions.extend(to_fetch.iter().map(|(key, _)| key));
+            self.pipelined_partitions
+                .extend(to_fetch.iter().map(|(key, _)| key));
         }
         to_fetch
     }
@@ -371,26 +431,45 @@ impl Fetcher {
     }
 
     /// Sends one fetch and processes its response. Returns false if the session has ended.
-    async fn fetch_once(&mut self, to_fetch: &[(PartitionKey, FetchPosition)], purpose: FetchPurpose) -> bool {
+    async fn fetch_once(
+        &mut self,
+        to_fetch: &[(PartitionKey, FetchPosition)],
+        purpose: FetchPurpose,
+    ) -> bool {
         let Some(address) = self.deps.context.broker_address(self.leader) else {
-            let reason = format!("the leader has no listener named {}", self.deps.context.inter_broker_listener);
+            let reason = format!(
+                "the leader has no listener named {}",
+                self.deps.context.inter_broker_listener
+            );
             self.report_failed_request(ReplicaCondition::LeaderUnreachable, &reason);
             return false;
         };
         let request = self.build_request(to_fetch, purpose);
         let max_wait = Duration::from_millis(u64::from(request.max_wait_ms.unsigned_abs()));
         let waits = max_wait + self.request_timeout;
-        let (peers, mailbox, nudge) = (Arc::clone(&self.peers), Arc::clone(&self.mailbox), self.sessionless_request());
+        let (peers, mailbox, nudge) = (
+            Arc::clone(&self.peers),
+            Arc::clone(&self.mailbox),
+            self.sessionless_request(),
+        );
         let started = peers.start_request(&address, &request, FETCH_VERSION, waits);
-        let started = started.inspect_err(|error| self.report_failed_request(ReplicaCondition::FetchFailed, error));
+        let started = started
+            .inspect_err(|error| self.report_failed_request(ReplicaCondition::FetchFailed, error));
         let Ok(in_flight) = started else { return false };
         if purpose == FetchPurpose::RecordsOnly {
             self.sync_and_acknowledge(&address, to_fetch).await;
         }
         if disk_sync::exceeds_unsynced_limit(
             self.unsynced_bytes,
-            self.response_limit.bytes().min(self.partition_bytes_max.saturating_mul(self.partitions.len())),
-            self.deps.replica_manager.log_dirs.iter().map(|dir| &*dir.committer),
+            self.response_limit.bytes().min(
+                self.partition_bytes_max
+                    .saturating_mul(self.partitions.len()),
+            ),
+            self.deps
+                .replica_manager
+                .log_dirs
+                .iter()
+                .map(|dir| &*dir.committer),
         ) {
             self.wait_for_background_commits(to_fetch).await;
             self.unsynced_bytes = 0;
@@ -401,7 +480,11 @@ impl Fetcher {
             let started_at = Instant::now();
             let take = |response: FetchResponse<'_>| {
                 self.last_response_bytes = record_bytes(&response);
-                self.response_limit.on_response(self.last_response_bytes, started_at.elapsed(), max_wait);
+                self.response_limit.on_response(
+                    self.last_response_bytes,
+                    started_at.elapsed(),
+                    max_wait,
+                );
                 self.process_response(&response, &mut outcomes)
             };
             let mut response_future = std::pin::pin!(in_flight.response(take));
@@ -423,7 +506,9 @@ impl Fetcher {
                 self.report_failed_request(ReplicaCondition::FetchFailed, &code.name());
                 return false;
             }
-            Err(error @ (PeerError::PeerExited | PeerError::Disconnected(_) | PeerError::TimedOut)) => {
+            Err(
+                error @ (PeerError::PeerExited | PeerError::Disconnected(_) | PeerError::TimedOut),
+            ) => {
                 if matches!(error, PeerError::TimedOut) {
                     self.response_limit.on_timeout();
                 }
@@ -447,15 +532,20 @@ impl Fetcher {
         }
         if self.session.epoch == 0 {
             self.session.is_denied = response.session_id == 0;
-            self.session.supports_pipelining = response.unknown_tags.get(FETCH_PURPOSE_TAG).is_some();
+            self.session.supports_pipelining =
+                response.unknown_tags.get(FETCH_PURPOSE_TAG).is_some();
         }
         self.session.id = response.session_id;
         self.session.epoch = self.session.epoch.checked_add(1).unwrap_or(1);
         for topic in &response.responses {
             for data in &topic.partitions {
                 let key = (topic.topic_id, data.partition_index);
-                let Some(followed) = self.partitions.get(&key) else { continue };
-                let Some(position) = followed.session_position else { continue };
+                let Some(followed) = self.partitions.get(&key) else {
+                    continue;
+                };
+                let Some(position) = followed.session_position else {
+                    continue;
+                };
                 let outcome = self.process_partition(key, &followed.partition, position, data);
                 outcomes.extend(outcome.map(|outcome| (key, position.leader_epoch, outcome)));
             }
@@ -478,18 +568,24 @@ impl Fetcher {
             Some(ErrorCode::OffsetOutOfRange) => return Some(FetchOutcome::OutOfRange),
             Some(ErrorCode::OffsetMovedToTieredStorage) => return Some(FetchOutcome::Tiered),
             Some(code @ ErrorCode::CorruptMessage) => {
-                return Some(FetchOutcome::Corrupt(ApiError::new(code, "the leader failed to read its log")));
+                return Some(FetchOutcome::Corrupt(ApiError::new(
+                    code,
+                    "the leader failed to read its log",
+                )));
             }
             code => {
                 self.report_leader_error(partition, code);
                 return Some(FetchOutcome::Failed);
             }
         }
-        let (high_watermark, log_start) = (Offset(data.high_watermark), Offset(data.log_start_offset));
+        let (high_watermark, log_start) =
+            (Offset(data.high_watermark), Offset(data.log_start_offset));
         let diverges_at = Some(Offset(data.diverging_epoch.end_offset)).filter(|end| end.0 >= 0);
         // The leader of a mirrored partition can replace its whole log, so even an in-sync replica may differ below it.
-        let is_replaced =
-            diverges_at == Some(log_start) && position.leader_epoch.is_past_cluster_gap(position.last_epoch);
+        let is_replaced = diverges_at == Some(log_start)
+            && position
+                .leader_epoch
+                .is_past_cluster_gap(position.last_epoch);
         if is_replaced
             || diverges_at.unwrap_or(position.log_end) == log_start
                 && self.may_diverge_below_leader_start(key, partition, position, log_start)
@@ -497,7 +593,10 @@ impl Fetcher {
             return Some(FetchOutcome::RecordsBelowLeaderStart(log_start));
         }
         if let Some(end) = diverges_at {
-            return Some(FetchOutcome::Diverged(LeaderEpoch(data.diverging_epoch.epoch), end));
+            return Some(FetchOutcome::Diverged(
+                LeaderEpoch(data.diverging_epoch.epoch),
+                end,
+            ));
         }
         if let Some(outcome) = self.check_leader_compaction(partition, position, data) {
             return Some(outcome);
@@ -509,7 +608,8 @@ impl Fetcher {
         // Even without space for the records, apply the leader's high watermark and log start offset.
         let fits = bytes.is_empty() || partition.claim_replication_space(bytes.len());
         let bytes = if fits { bytes } else { &[] };
-        let contains_log_start = BatchHeader::parse(bytes).is_ok_and(|first| first.base_offset < position.log_start);
+        let contains_log_start =
+            BatchHeader::parse(bytes).is_ok_and(|first| first.base_offset < position.log_start);
         let appended = partition.append_as_follower(
             position.leader_epoch,
             bytes,
@@ -519,13 +619,24 @@ impl Fetcher {
         );
         if let Ok(has_records) = appended {
             let appended_bytes = if has_records { bytes.len() } else { 0 };
-            partition.on_fetch_success(self.deps.context.clock.monotonic(), appended_bytes, high_watermark);
+            partition.on_fetch_success(
+                self.deps.context.clock.monotonic(),
+                appended_bytes,
+                high_watermark,
+            );
         }
         match appended {
             Ok(_) if !fits => Some(FetchOutcome::DiskFull),
-            Ok(true) => Some(FetchOutcome::Appended { bytes: bytes.len(), contains_log_start }),
-            Ok(false) => partition.has_pending_log_start().then_some(FetchOutcome::LogStartAdvanced),
-            Err(error) if error.code == ErrorCode::CorruptMessage => Some(FetchOutcome::Corrupt(error)),
+            Ok(true) => Some(FetchOutcome::Appended {
+                bytes: bytes.len(),
+                contains_log_start,
+            }),
+            Ok(false) => partition
+                .has_pending_log_start()
+                .then_some(FetchOutcome::LogStartAdvanced),
+            Err(error) if error.code == ErrorCode::CorruptMessage => {
+                Some(FetchOutcome::Corrupt(error))
+            }
             Err(error) => {
                 self.report_local_error(partition, Some(&error));
                 Some(FetchOutcome::Failed)
@@ -535,16 +646,24 @@ impl Fetcher {
 
     /// Acts on the outcomes of a fetch: truncates logs, pauses partitions and checkpoints new log start offsets.
     async fn handle_outcomes(&mut self, outcomes: Vec<(PartitionKey, LeaderEpoch, FetchOutcome)>) {
-        let (mut truncations, mut new_log_starts, mut urgent_dirs) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let (mut truncations, mut new_log_starts, mut urgent_dirs) =
+            (Vec::new(), Vec::new(), BTreeSet::new());
         for (key, leader_epoch, outcome) in outcomes {
-            let Some(partition) = self.partitions.get(&key).map(|followed| Arc::clone(&followed.partition)) else {
+            let Some(partition) = self
+                .partitions
+                .get(&key)
+                .map(|followed| Arc::clone(&followed.partition))
+            else {
                 continue;
             };
             self.changed_partitions.insert(key);
             new_log_starts.extend(partition.has_pending_log_start().then_some(key));
             let target = match outcome {
                 FetchOutcome::LogStartAdvanced => continue,
-                FetchOutcome::Appended { bytes, contains_log_start } => {
+                FetchOutcome::Appended {
+                    bytes,
+                    contains_log_start,
+                } => {
                     self.unsynced_bytes += bytes;
                     self.throttle(key, &partition, bytes);
                     urgent_dirs.extend(contains_log_start.then(|| partition.log_dir_index()));
@@ -555,14 +674,24 @@ impl Fetcher {
                     self.pause(key, Duration::ZERO);
                     continue;
                 }
-                FetchOutcome::Diverged(shared, end) => Ok(Some(TruncationTarget::Divergence(shared, end))),
-                FetchOutcome::RecordsBelowLeaderStart(start) | FetchOutcome::MissedTombstones(start) => {
+                FetchOutcome::Diverged(shared, end) => {
+                    Ok(Some(TruncationTarget::Divergence(shared, end)))
+                }
+                FetchOutcome::RecordsBelowLeaderStart(start)
+                | FetchOutcome::MissedTombstones(start) => {
                     Ok(Some(TruncationTarget::Restart(start)))
                 }
                 FetchOutcome::OutOfRange => self.out_of_range_target(&partition).await,
                 // A replica without space for new records does not download the state that precedes them either.
-                FetchOutcome::Tiered if partition.is_empty() && !partition.claim_replication_space(0) => Err(None),
-                FetchOutcome::Tiered => self.start_after_remote_log(key, &partition, leader_epoch).await.map(|()| None),
+                FetchOutcome::Tiered
+                    if partition.is_empty() && !partition.claim_replication_space(0) =>
+                {
+                    Err(None)
+                }
+                FetchOutcome::Tiered => self
+                    .start_after_remote_log(key, &partition, leader_epoch)
+                    .await
+                    .map(|()| None),
                 FetchOutcome::Corrupt(error) => {
                     self.back_off_after_corruption(key, &error);
                     continue;
@@ -573,9 +702,16 @@ impl Fetcher {
                 }
             };
             match target {
-                Ok(target) => {
-                    truncations.extend(target.map(|target| (key, Truncation { partition, leader_epoch, target })))
-                }
+                Ok(target) => truncations.extend(target.map(|target| {
+                    (
+                        key,
+                        Truncation {
+                            partition,
+                            leader_epoch,
+                            target,
+                        },
+                    )
+                })),
                 Err(error) => {
                     self.report_local_error(&partition, error.as_ref());
                     self.back_off(key);
@@ -589,7 +725,10 @@ impl Fetcher {
         // These log start offsets cannot be recovered from the logs, so the next fetch must not acknowledge the records
         // before they are checkpointed. A failed write takes the log directory offline.
         for dir in urgent_dirs {
-            let _is_written = self.deps.replica_manager.log_dirs[dir].flusher.request_log_start_checkpoint().await;
+            let _is_written = self.deps.replica_manager.log_dirs[dir]
+                .flusher
+                .request_log_start_checkpoint()
+                .await;
         }
         self.checkpoint_log_starts(new_log_starts);
     }
@@ -599,7 +738,11 @@ impl Fetcher {
         if throttle_delay(&self.deps, partition).is_none() {
             return;
         }
-        self.deps.replicas.throttle.record_bytes(ReplicationRole::Follower, self.deps.context.clock.monotonic(), bytes);
+        self.deps.replicas.throttle.record_bytes(
+            ReplicationRole::Follower,
+            self.deps.context.clock.monotonic(),
+            bytes,
+        );
         if let Some(wait) = throttle_delay(&self.deps, partition).filter(|wait| !wait.is_zero()) {
             self.pause(key, wait);
         }
@@ -607,7 +750,9 @@ impl Fetcher {
 
     /// Pauses a partition after an error. The backoff grows until the partition's metadata changes.
     fn back_off(&mut self, key: PartitionKey) {
-        let Some(followed) = self.partitions.get_mut(&key) else { return };
+        let Some(followed) = self.partitions.get_mut(&key) else {
+            return;
+        };
         let time = followed.backoff.min(self.max_backoff);
         followed.backoff = self.max_backoff.min(time * 2);
         self.pause(key, time);
@@ -616,7 +761,9 @@ impl Fetcher {
     /// Pauses a partition whose next batch is corrupt. The repeated fetches make a Thalweg leader verify and repair the
     /// batch, and a new leader ends the pause. Each corrupt batch is logged once.
     fn back_off_after_corruption(&mut self, key: PartitionKey, error: &ApiError) {
-        let Some(followed) = self.partitions.get_mut(&key) else { return };
+        let Some(followed) = self.partitions.get_mut(&key) else {
+            return;
+        };
         let offset = followed.partition.log_end();
         if followed.corrupt_offset.replace(offset) != Some(offset) {
             followed.backoff = INITIAL_BACKOFF;
@@ -624,8 +771,16 @@ impl Fetcher {
         }
         let time = followed.backoff;
         followed.backoff = MAX_CORRUPTION_BACKOFF.min(time * 2);
-        let (now, detail) = (self.deps.context.clock.monotonic(), Arc::from(&*error.message));
-        followed.partition.on_fetch_problem(now, self.leader, ReplicaCondition::CorruptBatch, detail);
+        let (now, detail) = (
+            self.deps.context.clock.monotonic(),
+            Arc::from(&*error.message),
+        );
+        followed.partition.on_fetch_problem(
+            now,
+            self.leader,
+            ReplicaCondition::CorruptBatch,
+            detail,
+        );
         self.pause(key, time);
     }
 
@@ -642,13 +797,27 @@ impl Fetcher {
 
 /// Returns the total size of the records in a response.
 fn record_bytes(response: &FetchResponse<'_>) -> usize {
-    let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
-    partitions.map(|data| if let Records::Bytes(bytes) = &data.records { bytes.len() } else { 0 }).sum()
+    let partitions = response
+        .responses
+        .iter()
+        .flat_map(|topic| &topic.partitions);
+    partitions
+        .map(|data| {
+            if let Records::Bytes(bytes) = &data.records {
+                bytes.len()
+            } else {
+                0
+            }
+        })
+        .sum()
 }
 
 /// Returns how long a throttled partition must pause, at most [`MAX_THROTTLE_DELAY`], or `None` if it is not throttled.
 fn throttle_delay(deps: &ReplicationContext, partition: &Partition) -> Option<Duration> {
-    let (image, now) = (deps.context.quorum.borrow_image(), deps.context.clock.monotonic());
+    let (image, now) = (
+        deps.context.quorum.borrow_image(),
+        deps.context.clock.monotonic(),
+    );
     let wait = deps.replicas.throttle.required_delay(
         ReplicationRole::Follower,
         &image,

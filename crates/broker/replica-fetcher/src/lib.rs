@@ -89,9 +89,13 @@ impl ReplicaFetcherManager {
         self.throttle.reconfigure(config, image);
         let configured = DynamicConfig::new(config, image).replica_fetchers();
         if configured > MAX_FETCHERS_PER_LEADER {
-            tracing::warn!(configured, "num.replica.fetchers exceeds its limit; using {MAX_FETCHERS_PER_LEADER}");
+            tracing::warn!(
+                configured,
+                "num.replica.fetchers exceeds its limit; using {MAX_FETCHERS_PER_LEADER}"
+            );
         }
-        self.fetchers_per_leader.send_replace(configured.clamp(1, MAX_FETCHERS_PER_LEADER));
+        self.fetchers_per_leader
+            .send_replace(configured.clamp(1, MAX_FETCHERS_PER_LEADER));
     }
 
     /// Returns the number of fetchers that replicate from each leader.
@@ -112,8 +116,10 @@ impl ReplicaFetcherManager {
                 continue;
             };
             for (index, registration) in changes.partitions_of(topic) {
-                let follows = registration.replicas.contains(&self.node) && registration.leader != self.node;
-                let leader = Some(registration.leader).filter(|leader| follows && *leader != NodeId::NONE);
+                let follows =
+                    registration.replicas.contains(&self.node) && registration.leader != self.node;
+                let leader =
+                    Some(registration.leader).filter(|leader| follows && *leader != NodeId::NONE);
                 self.assign_to_fetcher((*id, index), leader, || find(*id, index));
             }
         }
@@ -133,8 +139,9 @@ impl ReplicaFetcherManager {
             return;
         }
         let before = copied.remove(&key);
-        if let Some(line) =
-            before.filter(|before| Some(*before) != leader).map(|before| self.mailbox_for_leader(before))
+        if let Some(line) = before
+            .filter(|before| Some(*before) != leader)
+            .map(|before| self.mailbox_for_leader(before))
         {
             line.remove(key);
         }
@@ -145,9 +152,14 @@ impl ReplicaFetcherManager {
     }
 
     fn remove_topic(&self, id: Uuid) {
-        let removed: Vec<(PartitionKey, NodeId)> =
-            self.leader_by_partition.lock().extract_if((id, 0)..=(id, i32::MAX), |_, _| true).collect();
-        removed.into_iter().for_each(|(key, leader)| self.mailbox_for_leader(leader).remove(key));
+        let removed: Vec<(PartitionKey, NodeId)> = self
+            .leader_by_partition
+            .lock()
+            .extract_if((id, 0)..=(id, i32::MAX), |_, _| true)
+            .collect();
+        removed
+            .into_iter()
+            .for_each(|(key, leader)| self.mailbox_for_leader(leader).remove(key));
     }
 
     fn mailbox_for_leader(&self, leader: NodeId) -> Arc<LeaderMailboxes> {
@@ -181,7 +193,10 @@ impl ReplicaFetcherManager {
         deps.replicas.peers.use_current_runtime();
         tokio::task::spawn_local(alter_partition::run(Arc::clone(&deps)));
         tokio::task::spawn_local(repair::run(Arc::clone(&deps)));
-        let (mut known, threads) = (BTreeSet::new(), Rc::new(FetcherThreads::new(Arc::clone(&deps), syncs, cores)));
+        let (mut known, threads) = (
+            BTreeSet::new(),
+            Rc::new(FetcherThreads::new(Arc::clone(&deps), syncs, cores)),
+        );
         loop {
             let leaders = deps.replicas.mailboxes.lock().clone();
             for (leader, mailboxes) in leaders {

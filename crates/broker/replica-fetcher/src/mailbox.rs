@@ -55,7 +55,10 @@ impl FetcherMailbox {
     /// passes.
     pub(crate) async fn wait(&self, until: Option<Instant>) {
         let changed = async {
-            while self.changes.lock().is_empty() && self.checkpointed.lock().is_empty() && !self.is_stopping() {
+            while self.changes.lock().is_empty()
+                && self.checkpointed.lock().is_empty()
+                && !self.is_stopping()
+            {
                 self.change_notify.notified().await;
             }
         };
@@ -91,9 +94,15 @@ impl LeaderMailboxes {
     /// write to one log. `partitions` are the partitions that they returned.
     pub(crate) fn resize(&self, fetchers: usize, partitions: PartitionChanges) {
         let mut mailboxes = self.0.lock();
-        let previous = std::mem::replace(&mut *mailboxes, (0..fetchers).map(|_| Arc::default()).collect());
+        let previous = std::mem::replace(
+            &mut *mailboxes,
+            (0..fetchers).map(|_| Arc::default()).collect(),
+        );
         let pending = previous.iter().flat_map(|mailbox| mailbox.take_changes());
-        partitions.into_iter().chain(pending).for_each(|(key, partition)| post(&mailboxes, key, partition));
+        partitions
+            .into_iter()
+            .chain(pending)
+            .for_each(|(key, partition)| post(&mailboxes, key, partition));
     }
 }
 
@@ -104,7 +113,9 @@ fn post(mailboxes: &[Arc<FetcherMailbox>], key: PartitionKey, partition: Option<
 /// Chooses a partition's fetcher by Fibonacci hashing. A leader often has every n-th partition of a topic, so the
 /// remainder of the partition index could put them all on one fetcher.
 fn fetcher_index((topic, index): PartitionKey, fetchers: usize) -> usize {
-    let hash = (topic.0 as u64).wrapping_add(index.unsigned_abs().into()).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+    let hash = (topic.0 as u64)
+        .wrapping_add(index.unsigned_abs().into())
+        .wrapping_mul(0x9E37_79B9_7F4A_7C15);
     (((hash >> 32) * fetchers as u64) >> 32) as usize
 }
 
@@ -118,7 +129,10 @@ mod tests {
         for brokers in [1, 3, 4, 8, 10] {
             let mut counts = [0; 8];
             (0..80).for_each(|n| counts[fetcher_index((Uuid(7), n * brokers), 8)] += 1);
-            assert!(counts.iter().all(|count| (7..=13).contains(count)), "{brokers} brokers: {counts:?}");
+            assert!(
+                counts.iter().all(|count| (7..=13).contains(count)),
+                "{brokers} brokers: {counts:?}"
+            );
         }
     }
 }

@@ -50,8 +50,14 @@ pub(super) async fn run(deps: Arc<ReplicationContext>) {
                 }
             }
         }
-        let is_new = tokio::time::timeout(backoff, partitions.wait_for_corruption()).await.is_ok();
-        backoff = if is_new { INITIAL_BACKOFF } else { MAX_BACKOFF.min(backoff * 2) };
+        let is_new = tokio::time::timeout(backoff, partitions.wait_for_corruption())
+            .await
+            .is_ok();
+        backoff = if is_new {
+            INITIAL_BACKOFF
+        } else {
+            MAX_BACKOFF.min(backoff * 2)
+        };
         if is_new {
             // Too little time may have passed for the next mismatch to count as the second.
             mismatched.retain(|mismatch| mismatched_before.contains(mismatch));
@@ -68,7 +74,13 @@ async fn needs_rebuild_after_patching(
     corruption: &Corruption,
 ) -> bool {
     let image = deps.context.image();
-    let Some(registration) = image.topics().by_id(key.0).and_then(|topic| topic.partition(key.1)) else { return false };
+    let Some(registration) = image
+        .topics()
+        .by_id(key.0)
+        .and_then(|topic| topic.partition(key.1))
+    else {
+        return false;
+    };
     let mut sources = registration.replicas.clone();
     sources.retain(|node| *node != deps.context.node_id && image.is_alive(*node));
     sources.sort_by_key(|node| !registration.isr.contains(node));
@@ -105,7 +117,11 @@ async fn patch_from(
     let request = FetchRequest {
         max_bytes: FETCH_BYTES,
         session_epoch: -1,
-        topics: vec![FetchTopic { topic_id, partitions, ..FetchTopic::default() }],
+        topics: vec![FetchTopic {
+            topic_id,
+            partitions,
+            ..FetchTopic::default()
+        }],
         ..FetchRequest::default()
     };
     let apply = |response: FetchResponse<'_>| {
@@ -124,5 +140,10 @@ async fn patch_from(
             _ => None,
         }
     };
-    deps.replicas.peers.send_request(&address, &request, FETCH_VERSION, REQUEST_TIMEOUT, apply).await.ok().flatten()
+    deps.replicas
+        .peers
+        .send_request(&address, &request, FETCH_VERSION, REQUEST_TIMEOUT, apply)
+        .await
+        .ok()
+        .flatten()
 }

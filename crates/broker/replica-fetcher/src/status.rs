@@ -20,14 +20,24 @@ struct FollowerStatus {
 /// Returns the status of each replica on this node that is damaged, and of each follower that has a leader and is out
 /// of sync or has a problem. Takes time proportional to the number of partitions.
 pub fn replica_statuses(manager: &ReplicaManager) -> BTreeMap<TopicPartition, ReplicaStatus> {
-    let mut statuses: BTreeMap<_, _> = follower_statuses(manager).into_iter().map(|one| (one.tp, one.status)).collect();
+    let mut statuses: BTreeMap<_, _> = follower_statuses(manager)
+        .into_iter()
+        .map(|one| (one.tp, one.status))
+        .collect();
     for (tp, damage) in manager.partitions.damaged_replicas() {
         let state = match damage {
             ReplicaDamage::Corrupt { .. } => ReplicaCondition::CorruptLog,
             ReplicaDamage::Unreadable(_) => ReplicaCondition::UnreadableLog,
             ReplicaDamage::Rebuilding(_) => continue,
         };
-        statuses.insert(tp, ReplicaStatus { state, detail: damage.to_string(), ..ReplicaStatus::caught_up() });
+        statuses.insert(
+            tp,
+            ReplicaStatus {
+                state,
+                detail: damage.to_string(),
+                ..ReplicaStatus::caught_up()
+            },
+        );
     }
     statuses
 }
@@ -36,7 +46,9 @@ fn follower_statuses(manager: &ReplicaManager) -> Vec<FollowerStatus> {
     let (context, mut followers) = (&manager.context, Vec::new());
     let (now, image) = (context.clock.monotonic(), context.image());
     for partition in manager.partitions.all() {
-        let Some(mut status) = partition.fetch_status(now) else { continue };
+        let Some(mut status) = partition.fetch_status(now) else {
+            continue;
+        };
         let (leader, _) = partition.leader_and_epoch();
         if leader == NodeId::NONE {
             continue;
@@ -48,12 +60,19 @@ fn follower_statuses(manager: &ReplicaManager) -> Vec<FollowerStatus> {
         {
             (status.state, status.detail) = (ReplicaCondition::Repairing, reason);
         }
-        if matches!(status.state, ReplicaCondition::CatchingUp | ReplicaCondition::Repairing)
-            && let Some(throttle) = describe_throttle(&image, &partition.tp, leader, context.node_id)
+        if matches!(
+            status.state,
+            ReplicaCondition::CatchingUp | ReplicaCondition::Repairing
+        ) && let Some(throttle) =
+            describe_throttle(&image, &partition.tp, leader, context.node_id)
         {
             (status.state, status.detail) = (ReplicaCondition::Throttled, throttle);
         }
-        followers.push(FollowerStatus { tp: partition.tp.clone(), leader, status });
+        followers.push(FollowerStatus {
+            tp: partition.tp.clone(),
+            leader,
+            status,
+        });
     }
     mark_stalled(&mut followers);
     followers
@@ -62,15 +81,24 @@ fn follower_statuses(manager: &ReplicaManager) -> Vec<FollowerStatus> {
 /// Marks the followers that have no error but make no progress. A follower is not stalled while other partitions catch
 /// up from the same leader, because those may fill every fetch response.
 fn mark_stalled(followers: &mut [FollowerStatus]) {
-    let is_advancing = |one: &&FollowerStatus| one.status.progress.bytes_per_second > 0 && !is_idle(&one.status);
-    let lagging = followers.iter().filter(|one| one.status.progress.lag_records > 0);
-    let busy_leaders: BTreeSet<NodeId> = lagging.filter(is_advancing).map(|one| one.leader).collect();
+    let is_advancing =
+        |one: &&FollowerStatus| one.status.progress.bytes_per_second > 0 && !is_idle(&one.status);
+    let lagging = followers
+        .iter()
+        .filter(|one| one.status.progress.lag_records > 0);
+    let busy_leaders: BTreeSet<NodeId> =
+        lagging.filter(is_advancing).map(|one| one.leader).collect();
     for FollowerStatus { leader, status, .. } in followers {
-        if !is_idle(status) || status.state.is_stalled() || status.state == ReplicaCondition::Throttled {
+        if !is_idle(status)
+            || status.state.is_stalled()
+            || status.state == ReplicaCondition::Throttled
+        {
             continue;
         }
         if status.state == ReplicaCondition::CaughtUp {
-            status.detail = "the replica has all records, but the leader has not added it to the ISR".to_owned();
+            status.detail =
+                "the replica has all records, but the leader has not added it to the ISR"
+                    .to_owned();
         } else if busy_leaders.contains(leader) {
             continue;
         }
@@ -84,16 +112,31 @@ fn is_idle(status: &ReplicaStatus) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{FollowerStatus, NodeId, ReplicaCondition, ReplicaStatus, TopicPartition, mark_stalled};
+    use super::{
+        FollowerStatus, NodeId, ReplicaCondition, ReplicaStatus, TopicPartition, mark_stalled,
+    };
     use protocol::replica_status::ReplicaProgress;
 
     #[test]
     fn idle_follower_is_stalled_unless_it_waits_for_other_partitions_or_a_throttle() {
         use ReplicaCondition::{CatchingUp, CaughtUp, DiskFull, Stalled, Throttled};
         let follower = |(leader, state, idle_ms): (i32, ReplicaCondition, i64)| {
-            let progress = ReplicaProgress { lag_records: 5, bytes_per_second: 1, lag_decrease_per_minute: 0, idle_ms };
-            let status = ReplicaStatus { state, progress, detail: String::new() };
-            FollowerStatus { tp: TopicPartition::new("t", 0), leader: NodeId(leader), status }
+            let progress = ReplicaProgress {
+                lag_records: 5,
+                bytes_per_second: 1,
+                lag_decrease_per_minute: 0,
+                idle_ms,
+            };
+            let status = ReplicaStatus {
+                state,
+                progress,
+                detail: String::new(),
+            };
+            FollowerStatus {
+                tp: TopicPartition::new("t", 0),
+                leader: NodeId(leader),
+                status,
+            }
         };
         let mut followers = [
             (1, CatchingUp, 100),
@@ -107,7 +150,9 @@ mod tests {
         mark_stalled(&mut followers);
         assert_eq!(
             followers.map(|one| one.status.state),
-            [CatchingUp, CatchingUp, Stalled, Stalled, Throttled, DiskFull]
+            [
+                CatchingUp, CatchingUp, Stalled, Stalled, Throttled, DiskFull
+            ]
         );
     }
 }

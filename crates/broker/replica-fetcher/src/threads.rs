@@ -29,12 +29,31 @@ struct FetcherJob {
 
 impl FetcherJob {
     /// Starts the fetcher as a task of the calling thread.
-    fn spawn(self, deps: &Arc<ReplicationContext>, commit_state: &Rc<FetcherCommitState>, is_first_thread: bool) {
+    fn spawn(
+        self,
+        deps: &Arc<ReplicationContext>,
+        commit_state: &Rc<FetcherCommitState>,
+        is_first_thread: bool,
+    ) {
         let shared = &deps.replicas.peers;
-        let new_pool = |index| shared.new_connection_pool(index).unwrap_or_else(|| Arc::clone(shared));
-        let fetches = if is_first_thread && self.index == 0 { Arc::clone(shared) } else { new_pool(self.index) };
+        let new_pool = |index| {
+            shared
+                .new_connection_pool(index)
+                .unwrap_or_else(|| Arc::clone(shared))
+        };
+        let fetches = if is_first_thread && self.index == 0 {
+            Arc::clone(shared)
+        } else {
+            new_pool(self.index)
+        };
         let peers = [fetches, new_pool(MAX_FETCHERS_PER_LEADER + self.index)];
-        let fetcher = Fetcher::new(Arc::clone(deps), self.leader, peers, self.mailbox, Rc::clone(commit_state));
+        let fetcher = Fetcher::new(
+            Arc::clone(deps),
+            self.leader,
+            peers,
+            self.mailbox,
+            Rc::clone(commit_state),
+        );
         // The receiver is gone only if the node is stopping.
         tokio::task::spawn_local(async move { drop(self.on_stop.send(fetcher.run().await)) });
     }
@@ -48,12 +67,20 @@ struct Worker {
 }
 
 impl Worker {
-    fn start(number: usize, deps: Arc<ReplicationContext>, syncs: FollowerSyncMode) -> std::io::Result<Worker> {
-        let ((jobs, mut receiver), (stop, stopped)) = (mpsc::channel::<FetcherJob>(1), oneshot::channel());
+    fn start(
+        number: usize,
+        deps: Arc<ReplicationContext>,
+        syncs: FollowerSyncMode,
+    ) -> std::io::Result<Worker> {
+        let ((jobs, mut receiver), (stop, stopped)) =
+            (mpsc::channel::<FetcherJob>(1), oneshot::channel());
         let (report, started) = std::sync::mpsc::sync_channel(1);
         let body = move || {
             let _panic_guard = deps.context.halt.panic_guard("a replication thread");
-            let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+            let runtime = match tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()
+            {
                 Ok(runtime) => runtime,
                 Err(error) => return drop(report.send(error)),
             };
@@ -71,7 +98,9 @@ impl Worker {
                 }
             });
         };
-        let thread = std::thread::Builder::new().name(format!("replicas-{number}")).spawn(body)?;
+        let thread = std::thread::Builder::new()
+            .name(format!("replicas-{number}"))
+            .spawn(body)?;
         match started.recv() {
             Ok(error) => Err(error),
             Err(_) => Ok(Worker { jobs, stop, thread }),
@@ -91,22 +120,51 @@ pub(crate) struct FetcherThreads {
 }
 
 impl FetcherThreads {
-    pub(crate) fn new(deps: Arc<ReplicationContext>, syncs: FollowerSyncMode, cores: Option<usize>) -> Self {
-        let (first_thread_state, workers) = (Rc::new(FetcherCommitState::new(syncs)), RefCell::default());
-        Self { deps, syncs, cores, first_thread_state, workers, started_fetchers: Cell::new(0) }
+    pub(crate) fn new(
+        deps: Arc<ReplicationContext>,
+        syncs: FollowerSyncMode,
+        cores: Option<usize>,
+    ) -> Self {
+        let (first_thread_state, workers) =
+            (Rc::new(FetcherCommitState::new(syncs)), RefCell::default());
+        Self {
+            deps,
+            syncs,
+            cores,
+            first_thread_state,
+            workers,
+            started_fetchers: Cell::new(0),
+        }
     }
 
     /// Runs the fetchers of one leader, and replaces them whenever `num.replica.fetchers` changes.
-    pub(crate) async fn run_fetchers(self: Rc<Self>, leader: NodeId, mailboxes: Arc<LeaderMailboxes>) {
+    pub(crate) async fn run_fetchers(
+        self: Rc<Self>,
+        leader: NodeId,
+        mailboxes: Arc<LeaderMailboxes>,
+    ) {
         let mut configured = self.deps.replicas.fetchers_per_leader.subscribe();
         loop {
             let (current, mut fetchers) = (mailboxes.all(), Vec::new());
             for (index, mailbox) in current.iter().cloned().enumerate() {
                 let (on_stop, stopped) = oneshot::channel();
-                self.start(FetcherJob { leader, index, mailbox, on_stop }, current.len()).await;
+                self.start(
+                    FetcherJob {
+                        leader,
+                        index,
+                        mailbox,
+                        on_stop,
+                    },
+                    current.len(),
+                )
+                .await;
                 fetchers.push(stopped);
             }
-            let Ok(count) = configured.wait_for(|count| *count != current.len()).await.map(|count| *count) else {
+            let Ok(count) = configured
+                .wait_for(|count| *count != current.len())
+                .await
+                .map(|count| *count)
+            else {
                 return;
             };
             current.iter().for_each(|mailbox| mailbox.stop());
@@ -121,8 +179,13 @@ impl FetcherThreads {
     }
 
     async fn start(&self, job: FetcherJob, fetchers_per_leader: usize) {
-        let threads = self.cores.map_or(1, |cores| fetchers_per_leader.max(cores / 2));
-        let number = self.started_fetchers.replace(self.started_fetchers.get() + 1) % threads;
+        let threads = self
+            .cores
+            .map_or(1, |cores| fetchers_per_leader.max(cores / 2));
+        let number = self
+            .started_fetchers
+            .replace(self.started_fetchers.get() + 1)
+            % threads;
         match self.worker_queue(number) {
             // Sending fails only if the thread has panicked, which halts the node.
             Some(jobs) => drop(jobs.send(job).await),
@@ -135,13 +198,15 @@ impl FetcherThreads {
         match self.workers.borrow_mut().entry(number) {
             Entry::Occupied(running) => Some(running.get().jobs.clone()),
             Entry::Vacant(_) if number == 0 => None,
-            Entry::Vacant(missing) => match Worker::start(number, Arc::clone(&self.deps), self.syncs) {
-                Ok(worker) => Some(missing.insert(worker).jobs.clone()),
-                Err(error) => {
-                    tracing::warn!(%error, "failed to start a replication thread; continuing with fewer threads");
-                    None
+            Entry::Vacant(missing) => {
+                match Worker::start(number, Arc::clone(&self.deps), self.syncs) {
+                    Ok(worker) => Some(missing.insert(worker).jobs.clone()),
+                    Err(error) => {
+                        tracing::warn!(%error, "failed to start a replication thread; continuing with fewer threads");
+                        None
+                    }
                 }
-            },
+            }
         }
     }
 }

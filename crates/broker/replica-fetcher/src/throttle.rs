@@ -65,7 +65,13 @@ impl ReplicationThrottle {
     pub(crate) fn new(config: &NodeConfig) -> Self {
         let window = quota_window(config, "replication.");
         let (leader, follower, is_enabled) = Default::default();
-        Self { node: NodeId(config.node_id), window, leader, follower, is_enabled }
+        Self {
+            node: NodeId(config.node_id),
+            window,
+            leader,
+            follower,
+            is_enabled,
+        }
     }
 
     fn quota_for(&self, side: ReplicationRole) -> &Mutex<ReplicationQuota> {
@@ -78,15 +84,25 @@ impl ReplicationThrottle {
     /// Applies the current broker configs.
     pub fn reconfigure(&self, config: &NodeConfig, image: &MetadataImage) {
         let dynamic = DynamicConfig::new(config, image);
-        let balancer_quota = dynamic.is_balancer_enabled().then(|| dynamic.balancer_throttle_bytes_per_second());
+        let balancer_quota = dynamic
+            .is_balancer_enabled()
+            .then(|| dynamic.balancer_throttle_bytes_per_second());
         for side in [ReplicationRole::Leader, ReplicationRole::Follower] {
             self.quota_for(side).lock().balancer_quota = balancer_quota;
-            let set = broker_config(config, image, &format!("{}.replication.throttled.rate", side.name()));
-            self.quota_for(side).lock().quota =
-                set.and_then(|rate| rate.parse().ok()).filter(|rate| *rate < i64::MAX as f64);
+            let set = broker_config(
+                config,
+                image,
+                &format!("{}.replication.throttled.rate", side.name()),
+            );
+            self.quota_for(side).lock().quota = set
+                .and_then(|rate| rate.parse().ok())
+                .filter(|rate| *rate < i64::MAX as f64);
         }
-        let has_quota = [&self.leader, &self.follower].iter().any(|side| side.lock().quota.is_some());
-        self.is_enabled.store(has_quota || balancer_quota.is_some(), Ordering::Relaxed);
+        let has_quota = [&self.leader, &self.follower]
+            .iter()
+            .any(|side| side.lock().quota.is_some());
+        self.is_enabled
+            .store(has_quota || balancer_quota.is_some(), Ordering::Relaxed);
     }
 
     /// Returns whether any replica may be throttled.
@@ -111,27 +127,44 @@ impl ReplicationThrottle {
         if !self.is_enabled() {
             return None;
         }
-        let registration = image.topics().by_name(&partition.topic)?.partition(partition.partition.0)?;
+        let registration = image
+            .topics()
+            .by_name(&partition.topic)?
+            .partition(partition.partition.0)?;
         if registration.isr.contains(&follower) {
             return None;
         }
         let mut limit = self.quota_for(side).lock();
-        let listed_quota = limit.quota.filter(|_| is_listed(side, image, partition, self.node));
-        let quota = listed_quota.or(limit.balancer_quota.filter(|_| registration.adding.contains(&follower)))?;
+        let listed_quota = limit
+            .quota
+            .filter(|_| is_listed(side, image, partition, self.node));
+        let quota = listed_quota.or(limit
+            .balancer_quota
+            .filter(|_| registration.adding.contains(&follower)))?;
         Some(limit.rate.throttle_time(now, self.window, quota))
     }
 
     /// Records bytes replicated for a throttled partition.
     pub fn record_bytes(&self, side: ReplicationRole, now: MonotonicTime, bytes: usize) {
-        self.quota_for(side).lock().rate.record(now, self.window, bytes as f64);
+        self.quota_for(side)
+            .lock()
+            .rate
+            .record(now, self.window, bytes as f64);
     }
 }
 
 /// Returns whether the topic lists the partition's replica on `broker` as throttled.
-fn is_listed(side: ReplicationRole, image: &MetadataImage, partition: &TopicPartition, broker: NodeId) -> bool {
+fn is_listed(
+    side: ReplicationRole,
+    image: &MetadataImage,
+    partition: &TopicPartition,
+    broker: NodeId,
+) -> bool {
     let name = format!("{}.replication.throttled.replicas", side.name());
-    let set =
-        image.configs(TOPIC_RESOURCE_TYPE, &partition.topic).find(|(key, _)| *key == name).map(|(_, value)| value);
+    let set = image
+        .configs(TOPIC_RESOURCE_TYPE, &partition.topic)
+        .find(|(key, _)| *key == name)
+        .map(|(_, value)| value);
     let entry = format!("{}:{broker}", partition.partition.0);
     config::list_items(set.unwrap_or_default()).any(|word| word == "*" || word == entry)
 }
@@ -144,12 +177,27 @@ pub(crate) fn describe_throttle(
     leader: NodeId,
     follower: NodeId,
 ) -> Option<String> {
-    let sides = [(ReplicationRole::Follower, follower), (ReplicationRole::Leader, leader)];
-    let throttles = sides.into_iter().filter(|(side, broker)| is_listed(*side, image, partition, *broker));
+    let sides = [
+        (ReplicationRole::Follower, follower),
+        (ReplicationRole::Leader, leader),
+    ];
+    let throttles = sides
+        .into_iter()
+        .filter(|(side, broker)| is_listed(*side, image, partition, *broker));
     let rates = throttles.filter_map(|(side, broker)| {
-        let (name, id) = (format!("{}.replication.throttled.rate", side.name()), broker.to_string());
-        let mut configs = image.configs(BROKER_CONFIGS, &id).chain(image.configs(BROKER_CONFIGS, ""));
-        let rate = configs.find(|(key, _)| *key == name)?.1.parse::<i64>().ok().filter(|rate| *rate < i64::MAX)?;
+        let (name, id) = (
+            format!("{}.replication.throttled.rate", side.name()),
+            broker.to_string(),
+        );
+        let mut configs = image
+            .configs(BROKER_CONFIGS, &id)
+            .chain(image.configs(BROKER_CONFIGS, ""));
+        let rate = configs
+            .find(|(key, _)| *key == name)?
+            .1
+            .parse::<i64>()
+            .ok()
+            .filter(|rate| *rate < i64::MAX)?;
         Some((rate, format!("{name} is {rate} on broker {broker}")))
     });
     rates.min().map(|(_, description)| description)
@@ -166,7 +214,12 @@ mod tests {
     use protocol::messages::topic_record::TopicRecord;
     use types::{MonotonicTime, NodeId, TopicPartition, Uuid};
 
-    fn config_record(kind: i8, name: &'static str, key: &'static str, value: &'static str) -> ConfigRecord<'static> {
+    fn config_record(
+        kind: i8,
+        name: &'static str,
+        key: &'static str,
+        value: &'static str,
+    ) -> ConfigRecord<'static> {
         ConfigRecord {
             resource_type: kind,
             resource_name: name.into(),
@@ -179,10 +232,15 @@ mod tests {
     #[test]
     fn only_out_of_sync_replicas_are_throttled() {
         let lines = "process.roles=broker,controller\nnode.id=1\nlog.dirs=/d\nlisteners=PLAINTEXT://127.0.0.1:0\n";
-        let node =
-            NodeConfig::from_properties(&Properties::parse(lines)).expect("the properties should be valid").config;
+        let node = NodeConfig::from_properties(&Properties::parse(lines))
+            .expect("the properties should be valid")
+            .config;
         let mut image = MetadataImage::default();
-        let topic = TopicRecord { name: "t".into(), topic_id: Uuid(7), ..TopicRecord::default() };
+        let topic = TopicRecord {
+            name: "t".into(),
+            topic_id: Uuid(7),
+            ..TopicRecord::default()
+        };
         let partition = PartitionRecord {
             topic_id: Uuid(7),
             partition_id: 0,
@@ -200,14 +258,26 @@ mod tests {
         throttle.reconfigure(&node, &image);
         let t0 = TopicPartition::new("t", 0);
         let wait = |follower| {
-            throttle.required_delay(ReplicationRole::Leader, &image, &t0, NodeId(follower), MonotonicTime(0))
+            throttle.required_delay(
+                ReplicationRole::Leader,
+                &image,
+                &t0,
+                NodeId(follower),
+                MonotonicTime(0),
+            )
         };
         assert!(wait(3).is_some_and(|wait| wait.is_zero()));
         throttle.record_bytes(ReplicationRole::Leader, MonotonicTime(0), 100_000);
         assert!(wait(3).is_some_and(|wait| !wait.is_zero()));
         assert_eq!(wait(2), None, "an in-sync replica should not be throttled");
         assert_eq!(
-            throttle.required_delay(ReplicationRole::Follower, &image, &t0, NodeId(3), MonotonicTime(0)),
+            throttle.required_delay(
+                ReplicationRole::Follower,
+                &image,
+                &t0,
+                NodeId(3),
+                MonotonicTime(0)
+            ),
             None,
             "nothing should be throttled without a configured rate"
         );
@@ -216,9 +286,15 @@ mod tests {
     #[test]
     fn balancer_rate_applies_to_added_replicas_that_no_other_throttle_lists() {
         let lines = "process.roles=broker,controller\nnode.id=1\nlog.dirs=/d\nlisteners=PLAINTEXT://127.0.0.1:0\n";
-        let node = NodeConfig::from_properties(&Properties::parse(lines)).unwrap().config;
+        let node = NodeConfig::from_properties(&Properties::parse(lines))
+            .unwrap()
+            .config;
         let mut image = MetadataImage::default();
-        let topic = TopicRecord { name: "t".into(), topic_id: Uuid(7), ..TopicRecord::default() };
+        let topic = TopicRecord {
+            name: "t".into(),
+            topic_id: Uuid(7),
+            ..TopicRecord::default()
+        };
         let partition = PartitionRecord {
             topic_id: Uuid(7),
             partition_id: 0,
@@ -239,13 +315,34 @@ mod tests {
             let t0 = TopicPartition::new("t", 0);
             [2, 3].map(|follower| {
                 let (side, now) = (ReplicationRole::Leader, MonotonicTime(0));
-                throttle.required_delay(side, &image, &t0, NodeId(follower), now).map(|wait| wait.as_secs())
+                throttle
+                    .required_delay(side, &image, &t0, NodeId(follower), now)
+                    .map(|wait| wait.as_secs())
             })
         };
         let rate = config_record(4, "", "thalweg.balancer.throttle.bytes.per.second", "1000");
         assert_eq!(waits_after(rate), [None, None]);
-        assert_eq!(waits_after(config_record(4, "", "thalweg.balancer.enable", "true")), [None, Some(90)]);
-        assert_eq!(waits_after(config_record(4, "1", "leader.replication.throttled.rate", "2000")), [None, Some(90)]);
-        assert_eq!(waits_after(config_record(2, "t", "leader.replication.throttled.replicas", "*")), [Some(40); 2]);
+        assert_eq!(
+            waits_after(config_record(4, "", "thalweg.balancer.enable", "true")),
+            [None, Some(90)]
+        );
+        assert_eq!(
+            waits_after(config_record(
+                4,
+                "1",
+                "leader.replication.throttled.rate",
+                "2000"
+            )),
+            [None, Some(90)]
+        );
+        assert_eq!(
+            waits_after(config_record(
+                2,
+                "t",
+                "leader.replication.throttled.replicas",
+                "*"
+            )),
+            [Some(40); 2]
+        );
     }
 }

@@ -84,7 +84,12 @@ impl CommitBatchingPolicy {
     /// before the commit, and `left` is the number still waiting.
     /// If this starts a batching delay, returns its deadline. The caller must call
     /// [`CommitBatchingPolicy::try_end_delay`] at that time.
-    pub fn on_commit(&mut self, now: MonotonicTime, waited: usize, left: usize) -> Option<MonotonicTime> {
+    pub fn on_commit(
+        &mut self,
+        now: MonotonicTime,
+        waited: usize,
+        left: usize,
+    ) -> Option<MonotonicTime> {
         if self.delay.is_some() {
             return None;
         }
@@ -102,18 +107,28 @@ impl CommitBatchingPolicy {
             self.grace_rounds_left = self.grace_rounds_left.saturating_sub(1);
         } else if waited > 1 {
             if waited >= left + DEEP_PIPELINE_RATIO * (left + 1) {
-                (self.pipeline_depth, self.grace_rounds_left) = (Some(waited), DEEP_PIPELINE_GRACE_ROUNDS);
+                (self.pipeline_depth, self.grace_rounds_left) =
+                    (Some(waited), DEEP_PIPELINE_GRACE_ROUNDS);
             }
-            let rounds = if self.grace_rounds_left > 0 { DEEP_PIPELINE_DELAY_ROUNDS } else { MAX_DELAY_ROUNDS };
-            self.delay =
-                Some(ActiveBatchingDelay { requests: waited, deadline: now.plus((round * rounds).min(MAX_DELAY)) });
+            let rounds = if self.grace_rounds_left > 0 {
+                DEEP_PIPELINE_DELAY_ROUNDS
+            } else {
+                MAX_DELAY_ROUNDS
+            };
+            self.delay = Some(ActiveBatchingDelay {
+                requests: waited,
+                deadline: now.plus((round * rounds).min(MAX_DELAY)),
+            });
         }
         self.delay.map(|delay| delay.deadline)
     }
 
     /// Ends the delay if enough requests are `waiting` or its deadline has passed. Returns whether it ended.
     pub fn try_end_delay(&mut self, now: MonotonicTime, waiting: usize) -> bool {
-        let Some(delay) = self.delay.take_if(|delay| now >= delay.deadline || waiting >= delay.requests) else {
+        let Some(delay) = self
+            .delay
+            .take_if(|delay| now >= delay.deadline || waiting >= delay.requests)
+        else {
             return false;
         };
         self.round_start = now;
@@ -123,8 +138,8 @@ impl CommitBatchingPolicy {
             self.backoff_rounds_left = self.next_backoff_rounds;
             // The batching delay expired, so batching is paused. Make the next pause longer only if the delay held back
             // a request. If no request arrived, the delay cost nothing.
-            self.next_backoff_rounds =
-                MAX_BACKOFF_ROUNDS.min(self.next_backoff_rounds * if waiting == 0 { 1 } else { BACKOFF_MULTIPLIER });
+            self.next_backoff_rounds = MAX_BACKOFF_ROUNDS
+                .min(self.next_backoff_rounds * if waiting == 0 { 1 } else { BACKOFF_MULTIPLIER });
         }
         true
     }

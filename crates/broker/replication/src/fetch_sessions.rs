@@ -128,14 +128,29 @@ impl FetchSession {
     #[must_use]
     pub fn new(uses_topic_ids: bool, context: FetchContext) -> Self {
         let (partitions, tokens, active) = Default::default();
-        Self { epoch: 1, uses_topic_ids, context, partitions, tokens, start: 0, active }
+        Self {
+            epoch: 1,
+            uses_topic_ids,
+            context,
+            partitions,
+            tokens,
+            start: 0,
+            active,
+        }
     }
 
     /// Adds the partitions of the full fetch that created the session, and returns them in the same order.
-    pub fn add_initial_partitions(&mut self, requested: Vec<(PartitionKey, PartitionRequest)>) -> Vec<PartitionToRead> {
+    pub fn add_initial_partitions(
+        &mut self,
+        requested: Vec<(PartitionKey, PartitionRequest)>,
+    ) -> Vec<PartitionToRead> {
         let add = |(key, request): (PartitionKey, PartitionRequest)| {
             let token = self.add_partition(key.clone(), request);
-            PartitionToRead { key, request, token }
+            PartitionToRead {
+                key,
+                request,
+                token,
+            }
         };
         let partitions = requested.into_iter().map(add).collect();
         self.partitions.shrink_to_fit();
@@ -166,7 +181,11 @@ impl FetchSession {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
         // Epochs run from 1 to 2^31-1 and then wrap around.
-        self.epoch = if self.epoch == i32::MAX { 1 } else { self.epoch + 1 };
+        self.epoch = if self.epoch == i32::MAX {
+            1
+        } else {
+            self.epoch + 1
+        };
         let removed = self.remove_partitions(request.forgotten_partitions);
         for (key, partition) in request.partitions {
             self.add_partition(key, partition);
@@ -178,13 +197,23 @@ impl FetchSession {
     }
 
     fn add_partition(&mut self, key: PartitionKey, request: PartitionRequest) -> usize {
-        let token = *self.tokens.entry(key.clone()).or_insert(self.partitions.len());
+        let token = *self
+            .tokens
+            .entry(key.clone())
+            .or_insert(self.partitions.len());
         if token == self.partitions.len() {
-            let cached =
-                CachedPartition { key, request, high_watermark: -1, log_start: -1, tombstone_removal_offset: -1 };
+            let cached = CachedPartition {
+                key,
+                request,
+                high_watermark: -1,
+                log_start: -1,
+                tombstone_removal_offset: -1,
+            };
             self.partitions.push(Some(cached));
         }
-        let cached = self.partitions[token].as_mut().expect("a token should refer to a cached partition");
+        let cached = self.partitions[token]
+            .as_mut()
+            .expect("a token should refer to a cached partition");
         // If the partition's leader epoch has changed, send its offsets again. A follower discards a response that
         // arrives after an epoch change, so it may have missed them.
         if cached.request.current_leader_epoch != request.current_leader_epoch {
@@ -198,7 +227,9 @@ impl FetchSession {
     /// Removes partitions in amortized O(log n) time each. Returns those that were in the session.
     fn remove_partitions(&mut self, mut keys: Vec<PartitionKey>) -> Vec<PartitionKey> {
         keys.retain(|key| {
-            let Some(token) = self.tokens.remove(key) else { return false };
+            let Some(token) = self.tokens.remove(key) else {
+                return false;
+            };
             self.partitions[token] = None;
             self.active.remove(&token);
             true
@@ -213,20 +244,32 @@ impl FetchSession {
     fn compact(&mut self) {
         self.partitions.retain(Option::is_some);
         self.partitions.shrink_to_fit();
-        self.tokens =
-            self.partitions.iter().flatten().enumerate().map(|(token, cached)| (cached.key.clone(), token)).collect();
+        self.tokens = self
+            .partitions
+            .iter()
+            .flatten()
+            .enumerate()
+            .map(|(token, cached)| (cached.key.clone(), token))
+            .collect();
         (self.start, self.active) = (0, (0..self.partitions.len()).collect());
     }
 
     fn to_read(&self, token: usize) -> Option<PartitionToRead> {
         let cached = self.partitions.get(token)?.as_ref()?;
-        Some(PartitionToRead { key: cached.key.clone(), request: cached.request, token })
+        Some(PartitionToRead {
+            key: cached.key.clone(),
+            request: cached.request,
+            token,
+        })
     }
 
     /// Returns the partitions that are not idle, in the order in which a fetch must read them.
     #[must_use]
     pub fn active_partitions(&self) -> Vec<PartitionToRead> {
-        let tokens = self.active.range(self.start..).chain(self.active.range(..self.start));
+        let tokens = self
+            .active
+            .range(self.start..)
+            .chain(self.active.range(..self.start));
         tokens.filter_map(|token| self.to_read(*token)).collect()
     }
 
@@ -243,13 +286,18 @@ impl FetchSession {
     /// # Panics
     /// Panics if `token` was not returned since the latest [`FetchSession::update`].
     pub fn record_response(&mut self, token: usize, fetched: PartitionResponseSummary) -> bool {
-        let cached = self.partitions[token].as_mut().expect("a token should refer to a cached partition");
+        let cached = self.partitions[token]
+            .as_mut()
+            .expect("a token should refer to a cached partition");
         let changed = cached.high_watermark != fetched.high_watermark
             || cached.log_start != fetched.log_start
             || cached.tombstone_removal_offset != fetched.tombstone_removal_offset;
         cached.tombstone_removal_offset = fetched.tombstone_removal_offset;
-        (cached.high_watermark, cached.log_start) =
-            if fetched.failed { (-1, -1) } else { (fetched.high_watermark, fetched.log_start) };
+        (cached.high_watermark, cached.log_start) = if fetched.failed {
+            (-1, -1)
+        } else {
+            (fetched.high_watermark, fetched.log_start)
+        };
         if fetched.must_respond {
             self.start = (token + 1) % self.partitions.len();
         }

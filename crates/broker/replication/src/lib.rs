@@ -13,7 +13,7 @@ pub use fetch_sessions::{
     PartitionResponseSummary, PartitionToRead, SessionCounters, SessionRequest, SessionTopic,
 };
 pub use replica::{
-    DisabledSafetyChecks, FetchPurpose, FollowerIdentity, Isolation, IsrProposal, LeaderAndIsr, LeaderCompactionState,
-    Replica,
+    DisabledSafetyChecks, FetchPurpose, FollowerIdentity, Isolation, IsrProposal, LeaderAndIsr,
+    LeaderCompactionState, Replica,
 };
 pub use response_limit::ResponseLimit;

@@ -164,7 +164,10 @@ impl PeerReplicas {
     /// Returns the ISR plus the pending additions, which the controller may already have accepted.
     fn maximal_isr(&self, disabled_checks: DisabledSafetyChecks) -> impl Iterator<Item = &NodeId> {
         self.isr.iter().chain(
-            self.pending_isr.iter().flatten().filter(move |_| !disabled_checks.skip_pending_isr_members.is_active()),
+            self.pending_isr
+                .iter()
+                .flatten()
+                .filter(move |_| !disabled_checks.skip_pending_isr_members.is_active()),
         )
     }
 }
@@ -194,7 +197,12 @@ impl Replica {
     /// Creates a replica with no leader. `high_watermark` is the checkpointed value. All records below `log_end` were
     /// found by log recovery, so they are treated as synced to disk.
     #[must_use]
-    pub fn new(node: NodeId, requires_fsync: bool, log_end: Offset, high_watermark: Offset) -> Self {
+    pub fn new(
+        node: NodeId,
+        requires_fsync: bool,
+        log_end: Offset,
+        high_watermark: Offset,
+    ) -> Self {
         Self {
             node,
             leader: NodeId::NONE,
@@ -214,7 +222,10 @@ impl Replica {
     /// Returns this replica with the given safety checks disabled.
     #[must_use]
     pub fn with_disabled_checks(self, disabled_checks: DisabledSafetyChecks) -> Self {
-        Self { disabled_checks, ..self }
+        Self {
+            disabled_checks,
+            ..self
+        }
     }
 
     /// Applies the controller's leader and ISR state. Returns false if it is not newer than the current state. The high
@@ -238,8 +249,15 @@ impl Replica {
                 others.leader_high_watermark = Offset::ZERO;
                 others.compaction = None;
             }
-            others.progress.retain(|progress| decision.replicas.contains(&progress.node));
-            for node in decision.replicas.iter().copied().filter(|node| *node != self.node) {
+            others
+                .progress
+                .retain(|progress| decision.replicas.contains(&progress.node));
+            for node in decision
+                .replicas
+                .iter()
+                .copied()
+                .filter(|node| *node != self.node)
+            {
                 if !others.progress.iter().any(|progress| progress.node == node) {
                     // Treat each follower as caught up now, so that it has the full `replica.lag.time.max.ms` before it
                     // can be removed from the ISR.
@@ -289,7 +307,11 @@ impl Replica {
     /// Returns whether `node` is another replica of the partition and so may fetch from this one.
     #[must_use]
     pub fn has_follower(&self, node: NodeId) -> bool {
-        node != self.node && self.peers.as_ref().is_some_and(|others| others.replicas.contains(&node))
+        node != self.node
+            && self
+                .peers
+                .as_ref()
+                .is_some_and(|others| others.replicas.contains(&node))
     }
 
     /// Returns the log end offset at the time this epoch's leader was elected.
@@ -311,7 +333,10 @@ impl Replica {
     pub fn check_leader_epoch(&self, believed: LeaderEpoch) -> Result<(), ApiError> {
         self.check_epoch(believed)?;
         if !self.is_leader() {
-            let reason = format!("the partition leader is node {}, not node {}", self.leader, self.node);
+            let reason = format!(
+                "the partition leader is node {}, not node {}",
+                self.leader, self.node
+            );
             return Err(ApiError::new(ErrorCode::NotLeaderOrFollower, reason));
         }
         Ok(())
@@ -323,9 +348,14 @@ impl Replica {
         let others = self.peers.iter().filter(|_| self.is_leader());
         others.flat_map(move |others| {
             let has_record = move |progress: &&FollowerProgress| {
-                (progress.log_start..progress.end).contains(&offset) && others.isr.contains(&progress.node)
+                (progress.log_start..progress.end).contains(&offset)
+                    && others.isr.contains(&progress.node)
             };
-            others.progress.iter().filter(has_record).map(|progress| progress.node)
+            others
+                .progress
+                .iter()
+                .filter(has_record)
+                .map(|progress| progress.node)
         })
     }
 
@@ -335,11 +365,17 @@ impl Replica {
     /// FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH.
     pub fn check_epoch(&self, believed: LeaderEpoch) -> Result<(), ApiError> {
         if believed != LeaderEpoch::NONE && believed < self.leader_epoch {
-            let reason = format!("leader epoch {believed} is older than the current epoch {}", self.leader_epoch);
+            let reason = format!(
+                "leader epoch {believed} is older than the current epoch {}",
+                self.leader_epoch
+            );
             return Err(ApiError::new(ErrorCode::FencedLeaderEpoch, reason));
         }
         if believed > self.leader_epoch {
-            let reason = format!("leader epoch {believed} is newer than the latest known epoch {}", self.leader_epoch);
+            let reason = format!(
+                "leader epoch {believed} is newer than the latest known epoch {}",
+                self.leader_epoch
+            );
             return Err(ApiError::new(ErrorCode::UnknownLeaderEpoch, reason));
         }
         Ok(())
@@ -355,22 +391,33 @@ impl Replica {
         if in_sync >= least {
             return Ok(());
         }
-        let reason = format!("{in_sync} replica(s) are in sync, but min.insync.replicas requires {least}");
+        let reason =
+            format!("{in_sync} replica(s) are in sync, but min.insync.replicas requires {least}");
         Err(ApiError::new(ErrorCode::NotEnoughReplicas, reason))
     }
 
     /// Returns the lag in records of the slowest follower that has fetched, or 0 if this node is not the leader.
     #[must_use]
     pub fn max_follower_lag(&self) -> i64 {
-        let known = self.peers.iter().filter(|_| self.is_leader()).flat_map(|others| &others.progress);
+        let known = self
+            .peers
+            .iter()
+            .filter(|_| self.is_leader())
+            .flat_map(|others| &others.progress);
         let has_fetched = known.filter(|progress| progress.broker_epoch != BrokerEpoch::NONE);
-        has_fetched.map(|progress| self.log_end.0 - progress.end.0).max().unwrap_or(0).max(0)
+        has_fetched
+            .map(|progress| self.log_end.0 - progress.end.0)
+            .max()
+            .unwrap_or(0)
+            .max(0)
     }
 
     /// Returns whether this replica is in the ISR.
     #[must_use]
     pub fn is_in_isr(&self) -> bool {
-        self.peers.as_ref().is_none_or(|others| others.isr.contains(&self.node))
+        self.peers
+            .as_ref()
+            .is_none_or(|others| others.isr.contains(&self.node))
     }
 
     /// Returns the size of the ISR, including this replica.
@@ -384,13 +431,24 @@ impl Replica {
     /// partition has only one replica.
     #[must_use]
     pub fn maximal_isr(&self) -> Vec<NodeId> {
-        let others = self.peers.iter().filter(|_| self.is_leader() && self.isr_size() >= self.effective_min_isr());
-        others.flat_map(|others| others.maximal_isr(self.disabled_checks)).copied().collect()
+        let others = self
+            .peers
+            .iter()
+            .filter(|_| self.is_leader() && self.isr_size() >= self.effective_min_isr());
+        others
+            .flat_map(|others| others.maximal_isr(self.disabled_checks))
+            .copied()
+            .collect()
     }
 
     fn effective_min_isr(&self) -> usize {
-        let replicas = self.peers.as_ref().map_or(1, |others| others.replicas.len());
-        usize::try_from(self.isr_min).unwrap_or(usize::MAX).min(replicas)
+        let replicas = self
+            .peers
+            .as_ref()
+            .map_or(1, |others| others.replicas.len());
+        usize::try_from(self.isr_min)
+            .unwrap_or(usize::MAX)
+            .min(replicas)
     }
 
     /// Applies new values of the durability setting and `min.insync.replicas`. Returns true if the high watermark
@@ -433,24 +491,42 @@ impl Replica {
     /// Records on the leader that a follower fetched from `offset` and so has all earlier records. Returns true if the
     /// high watermark advanced. The caller must have checked that the follower's log does not diverge from the leader's
     /// before `offset`.
-    pub fn on_follower_fetch(&mut self, now: MonotonicTime, follower: FollowerIdentity, offset: Offset) -> bool {
+    pub fn on_follower_fetch(
+        &mut self,
+        now: MonotonicTime,
+        follower: FollowerIdentity,
+        offset: Offset,
+    ) -> bool {
         let (log_end, leads) = (self.log_end, self.is_leader());
-        let Some(others) = &mut self.peers else { return false };
-        let mut known = others.progress.iter_mut().filter(|progress| progress.node == follower.node);
+        let Some(others) = &mut self.peers else {
+            return false;
+        };
+        let mut known = others
+            .progress
+            .iter_mut()
+            .filter(|progress| progress.node == follower.node);
         // Ignore a delayed fetch from before the follower's restart.
-        let known = known.next().filter(|known| leads && known.broker_epoch <= follower.broker_epoch);
+        let known = known
+            .next()
+            .filter(|known| leads && known.broker_epoch <= follower.broker_epoch);
         let Some(progress) = known else { return false };
         if offset >= log_end {
             progress.last_caught_up = now;
         } else if offset >= progress.last_fetch_log_end_and_time.0 {
-            progress.last_caught_up = progress.last_caught_up.max(progress.last_fetch_log_end_and_time.1);
+            progress.last_caught_up = progress
+                .last_caught_up
+                .max(progress.last_fetch_log_end_and_time.1);
         }
         *progress = FollowerProgress {
             broker_epoch: follower.broker_epoch,
             end: offset,
             last_fetch_log_end_and_time: (log_end, now),
             is_paused: false,
-            sends_without_progress: if offset == progress.end { progress.sends_without_progress } else { 0 },
+            sends_without_progress: if offset == progress.end {
+                progress.sends_without_progress
+            } else {
+                0
+            },
             ..*progress
         };
         self.advance_high_watermark()
@@ -459,7 +535,9 @@ impl Replica {
     /// Records on the leader that a follower was still waiting for new records at `time`, in a fetch that skipped this
     /// partition because nothing had been appended. A follower that had all records was therefore caught up then.
     pub fn on_follower_waiting(&mut self, node: NodeId, time: MonotonicTime) {
-        let Some(progress) = self.progress_mut(node) else { return };
+        let Some(progress) = self.progress_mut(node) else {
+            return;
+        };
         let (log_end, fetched_at) = progress.last_fetch_log_end_and_time;
         if progress.end >= log_end {
             progress.last_caught_up = progress.last_caught_up.max(time);
@@ -470,33 +548,51 @@ impl Replica {
     /// Returns the log start offset and the fetch offset of a follower's last recorded fetch.
     #[must_use]
     pub fn follower_offsets(&self, node: NodeId) -> Option<(Offset, Offset)> {
-        let progress = self.peers.as_ref()?.progress.iter().find(|progress| progress.node == node)?;
+        let progress = self
+            .peers
+            .as_ref()?
+            .progress
+            .iter()
+            .find(|progress| progress.node == node)?;
         Some((progress.log_start, progress.end))
     }
 
     fn progress_mut(&mut self, node: NodeId) -> Option<&mut FollowerProgress> {
-        self.peers.as_mut()?.progress.iter_mut().find(|progress| progress.node == node)
+        self.peers
+            .as_mut()?
+            .progress
+            .iter_mut()
+            .find(|progress| progress.node == node)
     }
 
     /// Records on the leader that a follower cannot store any records. Until its next fetch, the follower does not
     /// belong in the ISR, where it would block `acks=all` writes for the maximum lag time.
     pub fn on_follower_paused(&mut self, follower: FollowerIdentity) {
-        for progress in self.peers.iter_mut().flat_map(|others| &mut others.progress) {
-            progress.is_paused |= (progress.node, progress.broker_epoch) == (follower.node, follower.broker_epoch);
+        for progress in self
+            .peers
+            .iter_mut()
+            .flat_map(|others| &mut others.progress)
+        {
+            progress.is_paused |=
+                (progress.node, progress.broker_epoch) == (follower.node, follower.broker_epoch);
         }
     }
 
     /// Records that a follower was sent the records at its fetch offset. Returns true if it keeps requesting the same
     /// records, which suggests that they are corrupt. While that lasts, returns true again every 256 calls.
     pub fn on_records_sent(&mut self, node: NodeId) -> bool {
-        let Some(progress) = self.progress_mut(node) else { return false };
+        let Some(progress) = self.progress_mut(node) else {
+            return false;
+        };
         progress.sends_without_progress = progress.sends_without_progress.wrapping_add(1);
         progress.sends_without_progress == SUSPICIOUS_SEND_COUNT
     }
 
     /// Records a follower's log start offset. Returns true if it changed.
     pub fn on_follower_log_start(&mut self, node: NodeId, log_start: Offset) -> bool {
-        let Some(progress) = self.progress_mut(node) else { return false };
+        let Some(progress) = self.progress_mut(node) else {
+            return false;
+        };
         std::mem::replace(&mut progress.log_start, log_start) != log_start
     }
 
@@ -514,10 +610,19 @@ impl Replica {
     /// (KIP-966).
     #[must_use]
     pub fn low_watermark(&self, own_start: Offset) -> Option<Offset> {
-        let Some(others) = &self.peers else { return Some(own_start) };
-        let counts =
-            |progress: &&FollowerProgress| others.maximal_isr(self.disabled_checks).any(|node| *node == progress.node);
-        let starts = others.progress.iter().filter(counts).map(|progress| progress.log_start);
+        let Some(others) = &self.peers else {
+            return Some(own_start);
+        };
+        let counts = |progress: &&FollowerProgress| {
+            others
+                .maximal_isr(self.disabled_checks)
+                .any(|node| *node == progress.node)
+        };
+        let starts = others
+            .progress
+            .iter()
+            .filter(counts)
+            .map(|progress| progress.log_start);
         (self.isr_size() >= self.effective_min_isr()).then(|| starts.fold(own_start, Offset::min))
     }
 
@@ -528,9 +633,13 @@ impl Replica {
         self.is_leader()
             && self.peers.as_ref().is_some_and(|others| {
                 let has_all = |progress: &FollowerProgress| {
-                    progress.node == node && progress.end >= committed && progress.log_start >= others.log_start
+                    progress.node == node
+                        && progress.end >= committed
+                        && progress.log_start >= others.log_start
                 };
-                others.pending_isr.is_none() && !others.isr.contains(&node) && others.progress.iter().any(has_all)
+                others.pending_isr.is_none()
+                    && !others.isr.contains(&node)
+                    && others.progress.iter().any(has_all)
             })
     }
 
@@ -538,9 +647,14 @@ impl Replica {
     /// from such a follower do not change the partition's state.
     #[must_use]
     pub fn is_fully_caught_up(&self, node: NodeId) -> bool {
-        let has_all = |progress: &FollowerProgress| progress.node == node && progress.end == self.log_end;
-        let is_in_sync = |others: &PeerReplicas| others.isr.contains(&node) && others.progress.iter().any(has_all);
-        self.is_leader() && self.high_watermark == self.log_end && self.peers.as_deref().is_some_and(is_in_sync)
+        let has_all =
+            |progress: &FollowerProgress| progress.node == node && progress.end == self.log_end;
+        let is_in_sync = |others: &PeerReplicas| {
+            others.isr.contains(&node) && others.progress.iter().any(has_all)
+        };
+        self.is_leader()
+            && self.high_watermark == self.log_end
+            && self.peers.as_deref().is_some_and(is_in_sync)
     }
 
     /// Returns whether this is a leader whose log is identical on every replica that can be elected: all its records
@@ -549,12 +663,19 @@ impl Replica {
     pub fn is_fully_replicated(&self) -> bool {
         let has_same_log = |node: &NodeId| {
             let mut progress = self.peers.iter().flat_map(|others| &others.progress);
-            progress.any(|one| one.node == *node && one.broker_epoch != BrokerEpoch::NONE && one.end == self.log_end)
+            progress.any(|one| {
+                one.node == *node
+                    && one.broker_epoch != BrokerEpoch::NONE
+                    && one.end == self.log_end
+            })
         };
         self.is_leader()
             && self.check_min_isr().is_ok()
             && self.high_watermark == self.log_end
-            && self.maximal_isr().iter().all(|node| *node == self.node || has_same_log(node))
+            && self
+                .maximal_isr()
+                .iter()
+                .all(|node| *node == self.node || has_same_log(node))
     }
 
     /// Returns the ISR change to propose, if one is needed. Followers that have not caught up for `lag_max_ms` are
@@ -570,10 +691,16 @@ impl Replica {
         lag_max_ms: i64,
         serves: impl Fn(FollowerIdentity) -> bool,
     ) -> Option<IsrProposal> {
-        let (committed, disabled_checks, node) =
-            (self.high_watermark.max(self.epoch_start), self.disabled_checks, self.node);
+        let (committed, disabled_checks, node) = (
+            self.high_watermark.max(self.epoch_start),
+            self.disabled_checks,
+            self.node,
+        );
         let leads = self.is_leader();
-        let others = self.peers.as_mut().filter(|others| leads && others.pending_isr.is_none())?;
+        let others = self
+            .peers
+            .as_mut()
+            .filter(|others| leads && others.pending_isr.is_none())?;
         let follower = |progress: &&FollowerProgress| FollowerIdentity {
             node: progress.node,
             broker_epoch: progress.broker_epoch,
@@ -586,13 +713,18 @@ impl Replica {
                 return progress.last_caught_up.plus_millis(lag_max_ms) > now;
             }
             let is_complete = progress.end >= committed && progress.log_start >= others.log_start;
-            let has_fetched =
-                progress.broker_epoch.0 >= 0 && progress.last_fetch_log_end_and_time.1.plus_millis(lag_max_ms) > now;
+            let has_fetched = progress.broker_epoch.0 >= 0
+                && progress
+                    .last_fetch_log_end_and_time
+                    .1
+                    .plus_millis(lag_max_ms)
+                    > now;
             has_fetched
                 && (is_complete || disabled_checks.skip_catch_up_before_join.is_active())
                 && serves(follower(progress))
         };
-        let new_isr: Vec<&FollowerProgress> = others.progress.iter().filter(belongs_in_isr).collect();
+        let new_isr: Vec<&FollowerProgress> =
+            others.progress.iter().filter(belongs_in_isr).collect();
         let mut isr: Vec<NodeId> = new_isr.iter().map(|progress| progress.node).collect();
         isr.push(node);
         if isr.len() == others.isr.len() && isr.iter().all(|node| others.isr.contains(node)) {
@@ -600,7 +732,11 @@ impl Replica {
         }
         let followers = new_isr.iter().map(follower).collect();
         others.pending_isr = Some(isr);
-        Some(IsrProposal { followers, leader_epoch: self.leader_epoch, partition_epoch: self.partition_epoch })
+        Some(IsrProposal {
+            followers,
+            leader_epoch: self.leader_epoch,
+            partition_epoch: self.partition_epoch,
+        })
     }
 
     /// Clears the pending ISR proposal after the controller has rejected it. Returns true if the high watermark
@@ -609,7 +745,11 @@ impl Replica {
     /// Do not call this if the request got no response, or if it was rejected because the controller has a newer
     /// partition epoch. In those cases the change may have been applied, so the proposal must stay pending.
     pub fn on_proposal_rejected(&mut self, partition_epoch: i32) -> bool {
-        if let Some(others) = self.peers.as_mut().filter(|_| partition_epoch == self.partition_epoch) {
+        if let Some(others) = self
+            .peers
+            .as_mut()
+            .filter(|_| partition_epoch == self.partition_epoch)
+        {
             others.pending_isr = None;
         }
         self.advance_high_watermark()
@@ -621,13 +761,21 @@ impl Replica {
     /// because a fetch below the leader's high watermark neither commits a record nor admits the follower to the ISR.
     #[must_use]
     pub fn fetch_offset(&self) -> Offset {
-        if self.is_catching_up() { self.log_end } else { self.committable_end_offset() }
+        if self.is_catching_up() {
+            self.log_end
+        } else {
+            self.committable_end_offset()
+        }
     }
 
     /// Returns whether this is a follower whose log ends below the last high watermark received from its leader.
     #[must_use]
     pub fn is_catching_up(&self) -> bool {
-        !self.is_leader() && self.peers.as_ref().is_some_and(|others| self.log_end < others.leader_high_watermark)
+        !self.is_leader()
+            && self
+                .peers
+                .as_ref()
+                .is_some_and(|others| self.log_end < others.leader_high_watermark)
     }
 
     /// Applies the high watermark from the leader's fetch response. Returns true if this replica's high watermark
@@ -636,7 +784,9 @@ impl Replica {
         let before = self.high_watermark;
         if !self.is_leader() {
             self.high_watermark = before.max(high_watermark.min(self.log_end));
-            self.peers.iter_mut().for_each(|others| others.leader_high_watermark = high_watermark);
+            self.peers
+                .iter_mut()
+                .for_each(|others| others.leader_high_watermark = high_watermark);
         }
         self.high_watermark > before
     }
@@ -646,7 +796,11 @@ impl Replica {
     pub fn on_truncated_fully(&mut self, start: Offset) {
         (self.log_end, self.durable_end_offset, self.high_watermark) = (start, start, start);
         // The log may restart with producer state from tiered storage, so the next response may not find it empty.
-        if let Some(known) = self.peers.as_mut().and_then(|others| others.compaction.as_mut()) {
+        if let Some(known) = self
+            .peers
+            .as_mut()
+            .and_then(|others| others.compaction.as_mut())
+        {
             known.was_empty = true;
         }
     }
@@ -674,8 +828,14 @@ impl Replica {
         }
         let mut end = self.committable_end_offset();
         if let Some(others) = &self.peers {
-            for node in others.maximal_isr(self.disabled_checks).filter(|node| **node != self.node) {
-                let known = others.progress.iter().find(|progress| progress.node == *node);
+            for node in others
+                .maximal_isr(self.disabled_checks)
+                .filter(|node| **node != self.node)
+            {
+                let known = others
+                    .progress
+                    .iter()
+                    .find(|progress| progress.node == *node);
                 end = end.min(known.map_or(Offset::ZERO, |progress| progress.end));
             }
         }

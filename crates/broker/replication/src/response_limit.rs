@@ -27,8 +27,16 @@ impl ResponseLimit {
     /// `replica.fetch.max.bytes` or at `INITIAL_BYTES_MAX`, whichever is less.
     pub fn new(bytes_min: usize, partition_bytes_max: usize, bytes_max: usize) -> Self {
         let bytes_min = bytes_min.max(MIN_BYTES).min(bytes_max);
-        let bytes_initial = partition_bytes_max.saturating_mul(2).min(INITIAL_BYTES_MAX).clamp(bytes_min, bytes_max);
-        Self { bytes: bytes_initial, bytes_min, bytes_initial, bytes_max }
+        let bytes_initial = partition_bytes_max
+            .saturating_mul(2)
+            .min(INITIAL_BYTES_MAX)
+            .clamp(bytes_min, bytes_max);
+        Self {
+            bytes: bytes_initial,
+            bytes_min,
+            bytes_initial,
+            bytes_max,
+        }
     }
 
     /// Returns the limit for the next request, in bytes.
@@ -40,9 +48,13 @@ impl ResponseLimit {
     /// have spent up to `max_wait` waiting for records.
     pub fn on_response(&mut self, bytes: usize, elapsed: Duration, max_wait: Duration) {
         let next = if elapsed > max_wait + TARGET_TRANSFER_TIME {
-            usize::try_from(bytes as u128 * TARGET_TRANSFER_TIME.as_millis() / elapsed.as_millis()).unwrap_or(bytes)
+            usize::try_from(bytes as u128 * TARGET_TRANSFER_TIME.as_millis() / elapsed.as_millis())
+                .unwrap_or(bytes)
         } else if bytes <= self.bytes / 2 {
-            self.bytes.saturating_mul(2).min(self.bytes_initial).max(self.bytes)
+            self.bytes
+                .saturating_mul(2)
+                .min(self.bytes_initial)
+                .max(self.bytes)
         } else if elapsed <= TARGET_TRANSFER_TIME / 2 {
             self.bytes.saturating_mul(2)
         } else {
@@ -67,7 +79,11 @@ mod tests {
     /// Returns the limit after ten full responses over a link that carries `bytes_per_ms`.
     fn limit_after_catching_up(limit: &mut ResponseLimit, bytes_per_ms: usize) -> usize {
         for _ in 0..10 {
-            limit.on_response(limit.bytes(), Duration::from_millis((limit.bytes() / bytes_per_ms) as u64), MAX_WAIT);
+            limit.on_response(
+                limit.bytes(),
+                Duration::from_millis((limit.bytes() / bytes_per_ms) as u64),
+                MAX_WAIT,
+            );
         }
         limit.bytes()
     }

@@ -11,8 +11,8 @@ pub use apis::api::supported_apis;
 pub use apis::request::schemas::{RecordSchemas, RecordValidator};
 pub use controller::PARTITION_CHANGES_PER_BATCH;
 pub use node::{
-    NetworkMode, Node, NodeEnvironment, SequentialExecutor, ServiceHost, StartError, SteppedConnection, SteppedNode,
-    TieredStorageDeps,
+    NetworkMode, Node, NodeEnvironment, SequentialExecutor, ServiceHost, StartError,
+    SteppedConnection, SteppedNode, TieredStorageDeps,
 };
 pub use node_context::PeerConnections;
 pub use partition::partition::ReplicaDamage;

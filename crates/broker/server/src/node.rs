@@ -133,15 +133,30 @@ impl Node {
     /// See [`StartError`]. Anything already started is stopped again.
     pub fn start(config: NodeConfig, environment: NodeEnvironment) -> Result<Node, StartError> {
         let started = environment.clock.monotonic();
-        let progress = Arc::new(RecoveryProgress::new(Arc::clone(&environment.clock), Arc::default()));
+        let progress = Arc::new(RecoveryProgress::new(
+            Arc::clone(&environment.clock),
+            Arc::default(),
+        ));
         let monitored_node = Arc::new(MonitoredNode::new(Arc::clone(&progress)));
-        let metrics_server = metrics_http::start_metrics_listener(&config.metrics_listen, Arc::clone(&monitored_node))?;
-        let UnstartedNode { broker, addresses, sockets, connection_quotas, registration, is_cluster } =
-            build_node(config, &environment, &progress)?;
+        let metrics_server = metrics_http::start_metrics_listener(
+            &config.metrics_listen,
+            Arc::clone(&monitored_node),
+        )?;
+        let UnstartedNode {
+            broker,
+            addresses,
+            sockets,
+            connection_quotas,
+            registration,
+            is_cluster,
+        } = build_node(config, &environment, &progress)?;
         monitored_node.broker.get_or_init(|| Arc::clone(&broker));
         let mut node = Node {
             broker,
-            bound_addrs: addresses.into_iter().map(|(listener, address)| (listener.name, address)).collect(),
+            bound_addrs: addresses
+                .into_iter()
+                .map(|(listener, address)| (listener.name, address))
+                .collect(),
             connection_quotas,
             monitored_node,
             metrics_server,
@@ -163,7 +178,8 @@ impl Node {
         node.start_committers().map_err(StartError::Threads)?;
         node.start_publisher().map_err(StartError::Threads)?;
         node.start_worker_pools();
-        node.start_credential_refresh().map_err(StartError::Threads)?;
+        node.start_credential_refresh()
+            .map_err(StartError::Threads)?;
         let listeners = node.start_network(sockets)?;
         // Start the Raft and replication threads if there may be other nodes. That includes the case where this node is
         // the only voter but has a controller listener, through which other brokers can join.
@@ -175,7 +191,8 @@ impl Node {
         node.register_lag_sampler_thread();
         node.register_mirror_threads();
         node.start_housekeeping().map_err(StartError::Threads)?;
-        node.start_heartbeat(registration, listeners).map_err(StartError::Threads)?;
+        node.start_heartbeat(registration, listeners)
+            .map_err(StartError::Threads)?;
         node.start_coordinators().map_err(StartError::Threads)?;
         node.start_tiered_storage()?;
         // Return unused memory to the operating system, because startup allocates a lot that is not needed afterward.
@@ -184,7 +201,11 @@ impl Node {
             node.broker.context.ready.store(true, Ordering::Release);
         }
         let elapsed = node.broker.context.clock.monotonic().since(started);
-        node.broker.context.metrics.startup_us.set(i64::try_from(elapsed.as_micros()).unwrap_or(i64::MAX));
+        node.broker
+            .context
+            .metrics
+            .startup_us
+            .set(i64::try_from(elapsed.as_micros()).unwrap_or(i64::MAX));
         Ok(node)
     }
 
@@ -195,9 +216,18 @@ impl Node {
     /// Never, because a node without a listener does not start.
     #[must_use]
     pub fn bound_addr(&self) -> SocketAddr {
-        let is_client =
-            |name: &str| self.broker.context.config.listener(name).is_some_and(|listener| !listener.is_controller);
-        let found = self.bound_addrs.iter().find(|(name, _)| is_client(name)).or(self.bound_addrs.first());
+        let is_client = |name: &str| {
+            self.broker
+                .context
+                .config
+                .listener(name)
+                .is_some_and(|listener| !listener.is_controller)
+        };
+        let found = self
+            .bound_addrs
+            .iter()
+            .find(|(name, _)| is_client(name))
+            .or(self.bound_addrs.first());
         found.expect("a node should have a listener").1
     }
 
@@ -206,17 +236,27 @@ impl Node {
     ///
     /// # Errors
     /// Fails if the config does not let the node authenticate to itself.
-    pub fn internal_client_config(&self) -> Result<(String, Option<Arc<ClientSecurity>>), StartError> {
+    pub fn internal_client_config(
+        &self,
+    ) -> Result<(String, Option<Arc<ClientSecurity>>), StartError> {
         let security = self.broker.authentication.internal_client_security();
-        let address = self.service_host().listener_address(&self.broker.context.inter_broker_listener);
-        Ok((address, security.map_err(|error| StartError::Configuration(error.into()))?))
+        let address = self
+            .service_host()
+            .listener_address(&self.broker.context.inter_broker_listener);
+        Ok((
+            address,
+            security.map_err(|error| StartError::Configuration(error.into()))?,
+        ))
     }
 
     /// Returns a handle to this node for the supervisor of its child processes, which run services such as the schema
     /// registry.
     #[must_use]
     pub fn service_host(&self) -> ServiceHost {
-        ServiceHost { broker: Arc::clone(&self.broker), bound_addrs: self.bound_addrs.clone() }
+        ServiceHost {
+            broker: Arc::clone(&self.broker),
+            bound_addrs: self.bound_addrs.clone(),
+        }
     }
 
     /// Adds the status of a child process, such as the one that runs the schema registry, to this node's health report
@@ -239,7 +279,9 @@ impl Node {
     /// Returns the address of the metrics and health endpoint, if it is enabled.
     #[must_use]
     pub fn metrics_addr(&self) -> Option<SocketAddr> {
-        self.metrics_server.as_ref().map(http_server::RunningService::address)
+        self.metrics_server
+            .as_ref()
+            .map(http_server::RunningService::address)
     }
 
     /// Returns the node's subsystems, so that tests can inspect them.
@@ -292,7 +334,14 @@ impl Node {
     pub fn shutdown(mut self) -> Result<(), StartError> {
         let is_single_node = self.broker.context.quorum.is_sole_voter();
         let has_others = !is_single_node || liveness::has_other_brokers(&self.broker);
-        if has_others && self.broker.context.config.value("controlled.shutdown.enable") == Some("true") {
+        if has_others
+            && self
+                .broker
+                .context
+                .config
+                .value("controlled.shutdown.enable")
+                == Some("true")
+        {
             self.controlled_shutdown();
         }
         self.broker.context.ready.store(false, Ordering::Release);
@@ -321,18 +370,32 @@ impl Node {
         };
         let waits = |is_done: &dyn Fn() -> bool| {
             while !is_done() && has_time() {
-                let _timed_out = self.stop_signal.1.wait_for(&mut self.stop_signal.0.lock(), SHORT_TICK_INTERVAL);
+                let _timed_out = self
+                    .stop_signal
+                    .1
+                    .wait_for(&mut self.stop_signal.0.lock(), SHORT_TICK_INTERVAL);
             }
         };
-        let is_serving = broker.context.lifecycle_stage.swap(lifecycle_stage::CONTROLLED_SHUTDOWN, Ordering::AcqRel)
+        let is_serving = broker
+            .context
+            .lifecycle_stage
+            .swap(lifecycle_stage::CONTROLLED_SHUTDOWN, Ordering::AcqRel)
             == lifecycle_stage::SERVING;
         if is_serving && broker.context.config.roles.broker {
-            let is_approved =
-                || broker.context.lifecycle_stage.load(Ordering::Acquire) == lifecycle_stage::SHUTDOWN_APPROVED;
+            let is_approved = || {
+                broker.context.lifecycle_stage.load(Ordering::Acquire)
+                    == lifecycle_stage::SHUTDOWN_APPROVED
+            };
             waits(&is_approved);
             // The wait ends sooner if the quorum has no leader, which is normal when a whole cluster stops.
-            if !is_approved() && broker.context.clock.monotonic().since(started) >= CONTROLLED_SHUTDOWN_TIMEOUT {
-                broker.context.metrics.limits.record(HardLimit::ControlledShutdown, 1);
+            if !is_approved()
+                && broker.context.clock.monotonic().since(started) >= CONTROLLED_SHUTDOWN_TIMEOUT
+            {
+                broker
+                    .context
+                    .metrics
+                    .limits
+                    .record(HardLimit::ControlledShutdown, 1);
             }
         }
         if can_transfer_leadership(broker) {
@@ -348,13 +411,26 @@ impl Node {
     /// 2. The disk sync threads (`Committer`) stop next.
     /// 3. The metadata publisher stops last, because it publishes the records that the disk sync threads have synced.
     fn stop_disk_threads(&mut self) {
-        self.broker.replica_manager.log_dirs.iter().for_each(|handle| handle.flusher.close());
+        self.broker
+            .replica_manager
+            .log_dirs
+            .iter()
+            .for_each(|handle| handle.flusher.close());
         self.flushers.drain(..).for_each(join_thread);
-        self.broker.replica_manager.log_dirs.iter().for_each(|handle| handle.committer.close());
+        self.broker
+            .replica_manager
+            .log_dirs
+            .iter()
+            .for_each(|handle| handle.committer.close());
         self.committers.drain(..).for_each(join_thread);
-        self.on_demand_committers.drain(..).for_each(|thread| thread.join());
+        self.on_demand_committers
+            .drain(..)
+            .for_each(|thread| thread.join());
         self.broker.context.quorum.close_publisher();
-        self.publisher_thread.take().into_iter().for_each(join_thread);
+        self.publisher_thread
+            .take()
+            .into_iter()
+            .for_each(join_thread);
     }
 
     fn stop_threads(&mut self) {
@@ -390,7 +466,9 @@ impl Node {
         *self.stop_signal.0.lock() = true;
         self.stop_signal.1.notify_all();
         self.housekeeping_threads.drain(..).for_each(join_thread);
-        self.on_demand_threads.drain(..).for_each(|task| task.join());
+        self.on_demand_threads
+            .drain(..)
+            .for_each(|task| task.join());
         self.stop_cleaners();
         self.broker.authorization.audit.flush(true);
     }
@@ -404,7 +482,11 @@ impl Drop for Node {
         self.stop_disk_threads();
         // If startup failed partway, the disk sync threads of some log directories never started. Drop their queued
         // syncs and release the directories, so that nothing keeps waiting for those syncs.
-        self.broker.replica_manager.log_dirs.iter().for_each(LogDirHandle::release_without_flush);
+        self.broker
+            .replica_manager
+            .log_dirs
+            .iter()
+            .for_each(LogDirHandle::release_without_flush);
     }
 }
 
@@ -418,18 +500,20 @@ fn failure_reason(broker: &Broker) -> Option<String> {
     if let Some(error) = broker.context.quorum.log_failure() {
         return Some(format!("the metadata log failed: {error}"));
     }
-    broker
-        .context
-        .halt
-        .reason()
-        .or_else(|| all_log_dirs_failed_error(&broker.context.config, &broker.replica_manager.log_dirs))
+    broker.context.halt.reason().or_else(|| {
+        all_log_dirs_failed_error(&broker.context.config, &broker.replica_manager.log_dirs)
+    })
 }
 
 /// Returns an error message if every directory in `log.dirs` has failed. A separate metadata log directory does not
 /// count, because it cannot hold partitions.
 fn all_log_dirs_failed_error(config: &NodeConfig, handles: &[LogDirHandle]) -> Option<String> {
-    let mut for_logs = handles.iter().filter(|handle| config.log_dirs.iter().any(|path| path == handle.dir.path()));
-    for_logs.all(LogDirHandle::is_offline).then(|| "all log directories have failed".to_owned())
+    let mut for_logs = handles
+        .iter()
+        .filter(|handle| config.log_dirs.iter().any(|path| path == handle.dir.path()));
+    for_logs
+        .all(LogDirHandle::is_offline)
+        .then(|| "all log directories have failed".to_owned())
 }
 
 /// Tells the controller that the broker is shutting down, so that no more requests are routed to it.
@@ -437,9 +521,15 @@ fn request_fencing(broker: &Broker) -> Result<(), StartError> {
     if !broker.context.config.roles.broker {
         return Ok(());
     }
-    let request =
-        BrokerHeartbeatRequest { want_shut_down: true, ..broker.replica_manager.build_heartbeat_request(&[]) };
-    Ok(broker.context.controller.submit_and_sync(HEARTBEAT_VERSION, &request).map(drop)?)
+    let request = BrokerHeartbeatRequest {
+        want_shut_down: true,
+        ..broker.replica_manager.build_heartbeat_request(&[])
+    };
+    Ok(broker
+        .context
+        .controller
+        .submit_and_sync(HEARTBEAT_VERSION, &request)
+        .map(drop)?)
 }
 
 /// Closes the logs and marks the shutdown as clean. Nothing else is running in the node at this point.
@@ -451,7 +541,11 @@ fn close_logs_cleanly(broker: &Arc<Broker>) -> Result<(), StartError> {
     let mut is_clean = Vec::new();
     for (at, handle) in broker.replica_manager.log_dirs.iter().enumerate() {
         // Leave a failed directory untouched: the next startup needs its contents.
-        let closed = if handle.is_offline() { Ok(()) } else { close_logs(broker, at, handle) };
+        let closed = if handle.is_offline() {
+            Ok(())
+        } else {
+            close_logs(broker, at, handle)
+        };
         is_clean.push(closed.is_ok());
         if let Err(error) = closed {
             tracing::error!(dir = %handle.dir.path().display(), %error, "failed to close the logs; the next start will recover them");
@@ -460,7 +554,13 @@ fn close_logs_cleanly(broker: &Arc<Broker>) -> Result<(), StartError> {
     }
     broker.context.quorum.close()?;
     let broker_epoch = broker.context.epoch.load(Ordering::Acquire);
-    for (at, (handle, is_clean)) in broker.replica_manager.log_dirs.iter().zip(is_clean).enumerate() {
+    for (at, (handle, is_clean)) in broker
+        .replica_manager
+        .log_dirs
+        .iter()
+        .zip(is_clean)
+        .enumerate()
+    {
         // A log that still needs crash recovery, because it could not be opened, must not be marked as cleanly closed.
         if is_clean
             && !handle.is_offline()
@@ -474,7 +574,9 @@ fn close_logs_cleanly(broker: &Arc<Broker>) -> Result<(), StartError> {
             ] {
                 write_offset_checkpoint(&broker.replica_manager, at, name)?;
             }
-            handle.dir.mark_clean_shutdown(CleanShutdownMarker { broker_epoch })?;
+            handle
+                .dir
+                .mark_clean_shutdown(CleanShutdownMarker { broker_epoch })?;
         }
     }
     failed.map_or(Ok(()), |error| Err(error.into()))
@@ -482,7 +584,11 @@ fn close_logs_cleanly(broker: &Arc<Broker>) -> Result<(), StartError> {
 
 /// Closes all logs of one log directory with a single sync. Then deletes the directory's write-ahead file, because all
 /// of its records are now durable in the logs.
-fn close_logs(broker: &Broker, at: usize, handle: &LogDirHandle) -> Result<(), partition_log::DiskError> {
+fn close_logs(
+    broker: &Broker,
+    at: usize,
+    handle: &LogDirHandle,
+) -> Result<(), partition_log::DiskError> {
     flush_logs_for_shutdown(&broker.replica_manager, at)?;
     handle.wal.remove()
 }

@@ -42,8 +42,8 @@ mod cluster {
 }
 
 use client::{
-    Admin, Client, ClientOptions, ConfigResource, Consumer, ConsumerOptions, Isolation, NewTopic, Producer,
-    ProducerOptions, ProducerRecord, Start,
+    Admin, Client, ClientOptions, ConfigResource, Consumer, ConsumerOptions, Isolation, NewTopic,
+    Producer, ProducerOptions, ProducerRecord, Start,
 };
 use cluster::nodes::Cluster;
 use std::collections::BTreeMap;
@@ -70,14 +70,32 @@ async fn create_topic(client: &Client, name: &str, partitions: i32) {
         configs,
         ..NewTopic::default()
     };
-    Admin::new(client.clone()).create_topic(&topic, false).await.expect("the topic should be created");
+    Admin::new(client.clone())
+        .create_topic(&topic, false)
+        .await
+        .expect("the topic should be created");
 }
 
 /// Creates a topic with one partition and the cluster's default replication factor.
-async fn create(client: &Client, name: &str, configs: &[(&str, &str)]) -> Result<(), client::Error> {
-    let configs = configs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-    let topic = NewTopic { name: name.to_owned(), partitions: Some(1), configs, ..NewTopic::default() };
-    Admin::new(client.clone()).create_topic(&topic, false).await.map(drop)
+async fn create(
+    client: &Client,
+    name: &str,
+    configs: &[(&str, &str)],
+) -> Result<(), client::Error> {
+    let configs = configs
+        .iter()
+        .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+        .collect();
+    let topic = NewTopic {
+        name: name.to_owned(),
+        partitions: Some(1),
+        configs,
+        ..NewTopic::default()
+    };
+    Admin::new(client.clone())
+        .create_topic(&topic, false)
+        .await
+        .map(drop)
 }
 
 /// Sets one config of a resource, or deletes it if `value` is `None`.
@@ -88,24 +106,38 @@ async fn set_config(
     value: Option<&str>,
 ) -> Result<(), client::Error> {
     let changes = BTreeMap::from([(name.to_owned(), value.map(str::to_owned))]);
-    Admin::new(client.clone()).alter_configs(resource, &changes).await.map(drop)
+    Admin::new(client.clone())
+        .alter_configs(resource, &changes)
+        .await
+        .map(drop)
 }
 
 /// Waits for the nodes and creates topic `t` with the given number of partitions.
-async fn setup_topic_and_producer(cluster: Cluster, partitions: i32) -> (Cluster, Client, Producer) {
+async fn setup_topic_and_producer(
+    cluster: Cluster,
+    partitions: i32,
+) -> (Cluster, Client, Producer) {
     cluster.wait_ready().await;
     let client = connect_client(&cluster).await;
     create_topic(&client, "t", partitions).await;
-    let producer =
-        Producer::new(client.clone(), ProducerOptions::default()).await.expect("the producer should be created");
+    let producer = Producer::new(client.clone(), ProducerOptions::default())
+        .await
+        .expect("the producer should be created");
     (cluster, client, producer)
 }
 
 async fn produce(producer: &Producer, topic: &str, values: std::ops::Range<u32>) {
     for value in values {
         let value = value.to_string();
-        let record = ProducerRecord { partition: Some(0), value: Some(value.as_bytes()), ..ProducerRecord::default() };
-        let delivery = producer.send(topic, &record).await.expect("the record should be buffered");
+        let record = ProducerRecord {
+            partition: Some(0),
+            value: Some(value.as_bytes()),
+            ..ProducerRecord::default()
+        };
+        let delivery = producer
+            .send(topic, &record)
+            .await
+            .expect("the record should be buffered");
         tokio::time::timeout(WAIT_TIMEOUT, delivery.wait())
             .await
             .expect("the operation should not time out")
@@ -127,8 +159,17 @@ async fn read_partition_values(
     partition: i32,
     count: usize,
 ) -> Vec<u32> {
-    let mut consumer = Consumer::new(client.clone(), ConsumerOptions { isolation, ..ConsumerOptions::default() });
-    consumer.assign(topic, partition, Start::Earliest).await.expect("the partition should exist");
+    let mut consumer = Consumer::new(
+        client.clone(),
+        ConsumerOptions {
+            isolation,
+            ..ConsumerOptions::default()
+        },
+    );
+    consumer
+        .assign(topic, partition, Start::Earliest)
+        .await
+        .expect("the partition should exist");
     let mut values = Vec::new();
     while values.len() < count {
         let polled = tokio::time::timeout(WAIT_TIMEOUT, consumer.poll())
@@ -144,20 +185,32 @@ async fn read_partition_values(
 
 #[tokio::test]
 async fn acknowledged_records_survive_loss_of_any_node() {
-    let (mut cluster, client, producer) = setup_topic_and_producer(Cluster::start("survives", 3), 1).await;
+    let (mut cluster, client, producer) =
+        setup_topic_and_producer(Cluster::start("survives", 3), 1).await;
     produce(&producer, "t", 0..20).await;
     for node in 1..=3 {
         cluster.kill(node).await;
-        let topic =
-            Admin::new(client.clone()).describe_topic("t").await.expect("the remaining nodes should know the topic");
-        assert!(topic.partitions.iter().all(|partition| partition.leader != node), "{topic:?}");
+        let topic = Admin::new(client.clone())
+            .describe_topic("t")
+            .await
+            .expect("the remaining nodes should know the topic");
+        assert!(
+            topic
+                .partitions
+                .iter()
+                .all(|partition| partition.leader != node),
+            "{topic:?}"
+        );
         let at = u32::try_from(node).expect("small") * 20;
         produce(&producer, "t", at..at + 20).await;
         cluster.start_node(node);
         cluster.wait_ready().await;
         cluster.wait_in_sync("t", 3).await;
     }
-    assert_eq!(consume_values(&client, "t", 80).await, (0..80).collect::<Vec<_>>());
+    assert_eq!(
+        consume_values(&client, "t", 80).await,
+        (0..80).collect::<Vec<_>>()
+    );
 }
 
 /// Checks that a clean shutdown does not mark logs as clean if they were never recovered. This happens when a node
@@ -167,7 +220,8 @@ async fn acknowledged_records_survive_loss_of_any_node() {
 /// divergence check for a log that has no leader epoch checkpoint.
 #[tokio::test]
 async fn clean_shutdown_does_not_mark_unrecovered_logs_as_clean() {
-    let (mut cluster, client, producer) = setup_topic_and_producer(Cluster::start("unopened", 3), 1).await;
+    let (mut cluster, client, producer) =
+        setup_topic_and_producer(Cluster::start("unopened", 3), 1).await;
     produce(&producer, "t", 0..20).await;
     for node in 1..=3 {
         cluster.kill(node).await;
@@ -178,35 +232,48 @@ async fn clean_shutdown_does_not_mark_unrecovered_logs_as_clean() {
     (1..=3).for_each(|node| cluster.start_node(node));
     cluster.wait_ready().await;
     cluster.wait_in_sync("t", 3).await;
-    assert_eq!(consume_values(&client, "t", 20).await, (0..20).collect::<Vec<_>>());
+    assert_eq!(
+        consume_values(&client, "t", 20).await,
+        (0..20).collect::<Vec<_>>()
+    );
     cluster.stop(1).await;
     assert!(cluster.is_marked_clean(1));
 }
 
 #[tokio::test]
 async fn controlled_shutdown_moves_leadership() {
-    let (mut cluster, client, producer) = setup_topic_and_producer(Cluster::start("hands-over", 3), 3).await;
+    let (mut cluster, client, producer) =
+        setup_topic_and_producer(Cluster::start("hands-over", 3), 3).await;
     for node in 1..=3 {
         let at = (u32::try_from(node).expect("small") - 1) * 10;
         produce(&producer, "t", at..at + 10).await;
         cluster.stop(node).await;
-        let topic =
-            Admin::new(client.clone()).describe_topic("t").await.expect("the remaining nodes should know the topic");
+        let topic = Admin::new(client.clone())
+            .describe_topic("t")
+            .await
+            .expect("the remaining nodes should know the topic");
         assert!(
-            topic.partitions.iter().all(|partition| partition.leader != node && partition.leader >= 0),
+            topic
+                .partitions
+                .iter()
+                .all(|partition| partition.leader != node && partition.leader >= 0),
             "{topic:?}"
         );
         cluster.start_node(node);
         cluster.wait_ready().await;
         cluster.wait_in_sync("t", 3).await;
     }
-    assert_eq!(consume_values(&client, "t", 30).await, (0..30).collect::<Vec<_>>());
+    assert_eq!(
+        consume_values(&client, "t", 30).await,
+        (0..30).collect::<Vec<_>>()
+    );
 }
 
 /// Two broker-only nodes join a node that is the only voter.
 #[tokio::test]
 async fn broker_only_nodes_host_replicas() {
-    let (mut cluster, client, producer) = setup_topic_and_producer(Cluster::start_with("brokers", 3, 1, &[]), 3).await;
+    let (mut cluster, client, producer) =
+        setup_topic_and_producer(Cluster::start_with("brokers", 3, 1, &[]), 3).await;
     for node in 2..=3 {
         let at = (u32::try_from(node).expect("small") - 2) * 10;
         cluster.kill(node).await;
@@ -215,14 +282,18 @@ async fn broker_only_nodes_host_replicas() {
         cluster.wait_ready().await;
         cluster.wait_in_sync("t", 3).await;
     }
-    assert_eq!(consume_values(&client, "t", 20).await, (0..20).collect::<Vec<_>>());
+    assert_eq!(
+        consume_values(&client, "t", 20).await,
+        (0..20).collect::<Vec<_>>()
+    );
 }
 
 /// Regression test: when one of two dead followers returned, the leader proposed adding both to the ISR, because the
 /// dead one still looked caught up. The controller rejected the whole proposal.
 #[tokio::test]
 async fn partition_recovers_when_one_of_two_dead_followers_returns() {
-    let (mut cluster, client, producer) = setup_topic_and_producer(Cluster::start_with("one-back", 3, 1, &[]), 3).await;
+    let (mut cluster, client, producer) =
+        setup_topic_and_producer(Cluster::start_with("one-back", 3, 1, &[]), 3).await;
     produce(&producer, "t", 0..10).await;
     cluster.kill(3).await;
     cluster.kill(2).await;
@@ -230,5 +301,8 @@ async fn partition_recovers_when_one_of_two_dead_followers_returns() {
     cluster.start_node(2);
     cluster.wait_in_sync("t", 2).await;
     produce(&producer, "t", 10..20).await;
-    assert_eq!(consume_values(&client, "t", 20).await, (0..20).collect::<Vec<_>>());
+    assert_eq!(
+        consume_values(&client, "t", 20).await,
+        (0..20).collect::<Vec<_>>()
+    );
 }

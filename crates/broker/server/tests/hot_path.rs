@@ -7,7 +7,10 @@
 //! that measures those slices.
 
 #[path = "differential/node.rs"]
-#[expect(dead_code, reason = "only the differential tests use the helpers that run a threaded node")]
+#[expect(
+    dead_code,
+    reason = "only the differential tests use the helpers that run a threaded node"
+)]
 mod node;
 
 use config::NodeConfig;
@@ -17,7 +20,9 @@ use protocol::ApiKey;
 use protocol::frame::encode_request;
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
-use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use protocol::messages::list_offsets_request::{
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+};
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::wire::{Encode, Records};
 use record::{BatchBuilder, BatchOptions, NewRecord};
@@ -75,7 +80,10 @@ impl DiskWrapper for CountingDisk {
     }
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         self.call_count.fetch_add(1, Ordering::Relaxed);
-        Ok(Arc::new(CountingFile { inner: REAL_DISK.open(path, mode)?, calls: Arc::clone(&self.call_count) }))
+        Ok(Arc::new(CountingFile {
+            inner: REAL_DISK.open(path, mode)?,
+            calls: Arc::clone(&self.call_count),
+        }))
     }
     fn file_len(&self, path: &Path) -> io::Result<u64> {
         self.call_count.fetch_add(1, Ordering::Relaxed);
@@ -121,21 +129,36 @@ impl HotPathFixture {
         node::format_storage(&dir, &[]);
         let mut properties = node::node_properties(&dir);
         properties.set("log.durability", durability);
-        let config = NodeConfig::from_properties(&properties).expect("the configuration should be valid").config;
+        let config = NodeConfig::from_properties(&properties)
+            .expect("the configuration should be valid")
+            .config;
         let disk = CountingDisk::default();
         let disk_calls = Arc::clone(&disk.call_count);
-        let environment =
-            NodeEnvironment { disk: Arc::new(disk), clock: Arc::new(clock), seed: 1, ..NodeEnvironment::real() };
+        let environment = NodeEnvironment {
+            disk: Arc::new(disk),
+            clock: Arc::new(clock),
+            seed: 1,
+            ..NodeEnvironment::real()
+        };
         let mut node = SteppedNode::start(config, &environment).expect("the node should start");
         let connection = node.connect("127.0.0.1:1".parse().expect("the address should parse"));
-        let mut bench = HotPathFixture { node, connection, disk_calls, _dir: dir };
+        let mut bench = HotPathFixture {
+            node,
+            connection,
+            disk_calls,
+            _dir: dir,
+        };
         let topic = CreatableTopic {
             name: "t".into(),
             num_partitions: PARTITIONS,
             replication_factor: 1,
             ..CreatableTopic::default()
         };
-        let create = CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, ..CreateTopicsRequest::default() };
+        let create = CreateTopicsRequest {
+            topics: vec![topic],
+            timeout_ms: 60_000,
+            ..CreateTopicsRequest::default()
+        };
         bench.process_frame(&frame(ApiKey::CreateTopics, 7, &create));
         bench
     }
@@ -170,7 +193,10 @@ impl HotPathFixture {
     fn cost_per_request(&mut self, frame: &[u8]) -> (f64, f64) {
         const MEASURED_REQUEST_COUNT: u32 = 200;
         (0..50).for_each(|_| drop(self.process_frame(frame)));
-        let (allocations, calls) = (counting_allocator::thread_allocations(), self.disk_calls.load(Ordering::Relaxed));
+        let (allocations, calls) = (
+            counting_allocator::thread_allocations(),
+            self.disk_calls.load(Ordering::Relaxed),
+        );
         (0..MEASURED_REQUEST_COUNT).for_each(|_| drop(self.process_frame(frame)));
         let each = |count: u64| count as f64 / f64::from(MEASURED_REQUEST_COUNT);
         (
@@ -181,21 +207,38 @@ impl HotPathFixture {
 }
 
 fn frame(key: ApiKey, version: i16, request: &impl Encode) -> Vec<u8> {
-    encode_request(key, version, 7, Some("hot"), request).expect("the request should encode")[4..].to_vec()
+    encode_request(key, version, 7, Some("hot"), request).expect("the request should encode")[4..]
+        .to_vec()
 }
 
 fn produce(acks: i16, records: usize) -> Vec<u8> {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     for _ in 0..records {
-        builder.append(&NewRecord { value: Some(&[7; 100]), ..NewRecord::default() });
+        builder.append(&NewRecord {
+            value: Some(&[7; 100]),
+            ..NewRecord::default()
+        });
     }
     let records = Records::Bytes(builder.build().into());
-    let partition = PartitionProduceData { index: 0, records, ..PartitionProduceData::default() };
-    let topic = TopicProduceData { name: "t".into(), partition_data: vec![partition], ..TopicProduceData::default() };
+    let partition = PartitionProduceData {
+        index: 0,
+        records,
+        ..PartitionProduceData::default()
+    };
+    let topic = TopicProduceData {
+        name: "t".into(),
+        partition_data: vec![partition],
+        ..TopicProduceData::default()
+    };
     frame(
         ApiKey::Produce,
         11,
-        &ProduceRequest { acks, timeout_ms: 30_000, topic_data: vec![topic], ..ProduceRequest::default() },
+        &ProduceRequest {
+            acks,
+            timeout_ms: 30_000,
+            topic_data: vec![topic],
+            ..ProduceRequest::default()
+        },
     )
 }
 
@@ -205,11 +248,33 @@ fn fetch_frame(bytes: i32) -> Vec<u8> {
 
 /// Builds a fetch. Isolation level 1 is `read_committed`.
 fn fetch_with_isolation(bytes: i32, isolation_level: i8) -> Vec<u8> {
-    let partition = FetchPartition { partition: 0, partition_max_bytes: bytes, ..FetchPartition::default() };
-    let topic = FetchTopic { topic: "t".into(), partitions: vec![partition], ..FetchTopic::default() };
-    let request =
-        FetchRequest { max_wait_ms: 0, min_bytes: 1, max_bytes: bytes, topics: vec![topic], ..FetchRequest::default() };
-    frame(ApiKey::Fetch, 11, &FetchRequest { replica_id: -1, session_epoch: -1, isolation_level, ..request })
+    let partition = FetchPartition {
+        partition: 0,
+        partition_max_bytes: bytes,
+        ..FetchPartition::default()
+    };
+    let topic = FetchTopic {
+        topic: "t".into(),
+        partitions: vec![partition],
+        ..FetchTopic::default()
+    };
+    let request = FetchRequest {
+        max_wait_ms: 0,
+        min_bytes: 1,
+        max_bytes: bytes,
+        topics: vec![topic],
+        ..FetchRequest::default()
+    };
+    frame(
+        ApiKey::Fetch,
+        11,
+        &FetchRequest {
+            replica_id: -1,
+            session_epoch: -1,
+            isolation_level,
+            ..request
+        },
+    )
 }
 
 /// Builds a ListOffsets request with one timestamp per partition, starting at partition 0.
@@ -220,8 +285,16 @@ fn list_offsets(timestamps: &[i64]) -> Vec<u8> {
         ..ListOffsetsPartition::default()
     };
     let partitions = (0..).zip(timestamps).map(one).collect();
-    let topic = ListOffsetsTopic { name: "t".into(), partitions, ..ListOffsetsTopic::default() };
-    let request = ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..ListOffsetsRequest::default() };
+    let topic = ListOffsetsTopic {
+        name: "t".into(),
+        partitions,
+        ..ListOffsetsTopic::default()
+    };
+    let request = ListOffsetsRequest {
+        replica_id: -1,
+        topics: vec![topic],
+        ..ListOffsetsRequest::default()
+    };
     frame(ApiKey::ListOffsets, 5, &request)
 }
 
@@ -232,30 +305,81 @@ fn check(label: &str, cost: (f64, f64), allocations_max: f64, calls_max: f64) {
         allocations <= allocations_max,
         "{label}: {allocations} allocations per request exceeds the limit of {allocations_max}"
     );
-    assert!(calls <= calls_max, "{label}: {calls} disk calls per request exceeds the limit of {calls_max}");
+    assert!(
+        calls <= calls_max,
+        "{label}: {calls} disk calls per request exceeds the limit of {calls_max}"
+    );
 }
 
 #[tokio::test]
 async fn allocations_and_disk_calls_per_request_do_not_regress() {
     let mut bench = HotPathFixture::start("hot-path", "pagecache");
-    check("produce 1 KiB acks=1", bench.cost_per_request(&produce(1, 9)), 5.1, 1.05);
-    check("produce 64 KiB acks=1", bench.cost_per_request(&produce(1, 600)), 5.1, 1.05);
-    check("produce 1 KiB acks=all, pagecache", bench.cost_per_request(&produce(-1, 9)), 6.1, 1.05);
-    check("fetch of 1 KiB", bench.cost_per_request(&fetch_frame(1_000)), 14.1, 2.0);
+    check(
+        "produce 1 KiB acks=1",
+        bench.cost_per_request(&produce(1, 9)),
+        5.1,
+        1.05,
+    );
+    check(
+        "produce 64 KiB acks=1",
+        bench.cost_per_request(&produce(1, 600)),
+        5.1,
+        1.05,
+    );
+    check(
+        "produce 1 KiB acks=all, pagecache",
+        bench.cost_per_request(&produce(-1, 9)),
+        6.1,
+        1.05,
+    );
+    check(
+        "fetch of 1 KiB",
+        bench.cost_per_request(&fetch_frame(1_000)),
+        14.1,
+        2.0,
+    );
     // A `read_committed` fetch skips the search for aborted transactions if the log has none.
-    check("fetch of 1 KiB, read_committed", bench.cost_per_request(&fetch_with_isolation(1_000, 1)), 14.1, 2.0);
-    check("fetch of 1 MiB", bench.cost_per_request(&fetch_frame(1 << 20)), 17.1, 1.0);
-    check("list offsets", bench.cost_per_request(&list_offsets(&[-1])), 6.1, 0.0);
+    check(
+        "fetch of 1 KiB, read_committed",
+        bench.cost_per_request(&fetch_with_isolation(1_000, 1)),
+        14.1,
+        2.0,
+    );
+    check(
+        "fetch of 1 MiB",
+        bench.cost_per_request(&fetch_frame(1 << 20)),
+        17.1,
+        1.0,
+    );
+    check(
+        "list offsets",
+        bench.cost_per_request(&list_offsets(&[-1])),
+        6.1,
+        0.0,
+    );
     let mut idle = HotPathFixture::with_clock(
         "hot-path-fsync",
         "fsync",
-        AutoAdvancingClock { step_nanos: 2_000_000, ..AutoAdvancingClock::default() },
+        AutoAdvancingClock {
+            step_nanos: 2_000_000,
+            ..AutoAdvancingClock::default()
+        },
     );
-    check("produce 1 KiB acks=all, fsync", idle.cost_per_request(&produce(-1, 9)), 16.1, 2.1);
+    check(
+        "produce 1 KiB acks=all, fsync",
+        idle.cost_per_request(&produce(-1, 9)),
+        16.1,
+        2.1,
+    );
     // Back-to-back produce requests cost two more disk calls each. Every batch is read back from its segment and copied
     // to the write-ahead log, which is cheaper to sync than the segment.
     let mut busy = HotPathFixture::start("hot-path-busy", "fsync");
-    check("produce 1 KiB acks=all, fsync, back to back", busy.cost_per_request(&produce(-1, 9)), 16.1, 4.1);
+    check(
+        "produce 1 KiB acks=all, fsync, back to back",
+        busy.cost_per_request(&produce(-1, 9)),
+        16.1,
+        4.1,
+    );
 }
 
 #[tokio::test]
@@ -301,7 +425,10 @@ async fn list_offsets_yields_after_each_slow_timestamp_lookup() {
     let mut bench = HotPathFixture::with_clock(
         "hot-path-turns",
         "pagecache",
-        AutoAdvancingClock { step_nanos: 2_000_000, ..AutoAdvancingClock::default() },
+        AutoAdvancingClock {
+            step_nanos: 2_000_000,
+            ..AutoAdvancingClock::default()
+        },
     );
     drop(bench.process_frame(&produce(1, 9)));
     let frame = list_offsets(&[0; PARTITIONS as usize]);
@@ -310,12 +437,20 @@ async fn list_offsets_yields_after_each_slow_timestamp_lookup() {
     };
     let mut cx = Context::from_waker(Waker::noop());
     for iteration in 0..PARTITIONS {
-        assert!(pending.as_mut().poll(&mut cx).is_pending(), "the request finished too early, at poll {iteration}");
+        assert!(
+            pending.as_mut().poll(&mut cx).is_pending(),
+            "the request finished too early, at poll {iteration}"
+        );
     }
-    let Poll::Ready(Some(response)) = pending.as_mut().poll(&mut cx) else { panic!("the request did not finish") };
+    let Poll::Ready(Some(response)) = pending.as_mut().poll(&mut cx) else {
+        panic!("the request did not finish")
+    };
     assert!(!response.has_error);
     assert!(
-        matches!(bench.connection.send_frame(&list_offsets(&[0, -1, -2])), Reply::Ready(_)),
+        matches!(
+            bench.connection.send_frame(&list_offsets(&[0, -1, -2])),
+            Reply::Ready(_)
+        ),
         "a request with one timestamp lookup should not yield"
     );
 }

@@ -5,13 +5,18 @@
 //! explain why in the commit message.
 
 #[path = "differential/node.rs"]
-#[expect(dead_code, reason = "only the differential tests use the helpers that run a threaded node")]
+#[expect(
+    dead_code,
+    reason = "only the differential tests use the helpers that run a threaded node"
+)]
 mod node;
 
 use config::NodeConfig;
 use network::{OutgoingResponse, Reply};
 use parking_lot::{Condvar, Mutex};
-use partition_log::{DirEntry, Disk, DiskFile, DiskFileWrapper, DiskWrapper, FileLimitedDisk, OpenMode, RealDisk};
+use partition_log::{
+    DirEntry, Disk, DiskFile, DiskFileWrapper, DiskWrapper, FileLimitedDisk, OpenMode, RealDisk,
+};
 use protocol::ApiKey;
 use protocol::frame::encode_request;
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
@@ -49,10 +54,16 @@ struct DiskCallCounts {
 
 impl DiskCallCounts {
     fn total(&self) -> u64 {
-        [&self.open, &self.names, &self.reads, &self.writes, &self.syncs]
-            .iter()
-            .map(|n| n.load(Ordering::Relaxed))
-            .sum()
+        [
+            &self.open,
+            &self.names,
+            &self.reads,
+            &self.writes,
+            &self.syncs,
+        ]
+        .iter()
+        .map(|n| n.load(Ordering::Relaxed))
+        .sum()
     }
 }
 
@@ -83,7 +94,9 @@ impl DiskFileWrapper for CountingFile {
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
         increment_counter(&self.calls.reads);
         if self.is_segment {
-            self.calls.segment_bytes.fetch_add(buf.len() as u64, Ordering::Relaxed);
+            self.calls
+                .segment_bytes
+                .fetch_add(buf.len() as u64, Ordering::Relaxed);
         }
         self.inner.read_at(buf, position)
     }
@@ -114,7 +127,11 @@ impl DiskWrapper for CountingDisk {
         self.0.files_max.fetch_max(files, Ordering::Relaxed);
         let is_of_metadata = path.to_string_lossy().contains("__cluster_metadata");
         let is_segment = path.extension().is_some_and(|suffix| suffix == "log") && !is_of_metadata;
-        Ok(Arc::new(CountingFile { inner, is_segment, calls: Arc::clone(&self.0) }))
+        Ok(Arc::new(CountingFile {
+            inner,
+            is_segment,
+            calls: Arc::clone(&self.0),
+        }))
     }
     fn create_dir(&self, path: &Path) -> io::Result<()> {
         increment_counter(&self.0.names);
@@ -165,14 +182,22 @@ impl ManyPartitionsFixture {
         let disk = CountingDisk::default();
         let disk_calls = Arc::clone(&disk.0);
         let disk = Arc::new(FileLimitedDisk::new(Arc::new(disk), segments_open_max));
-        ManyPartitionsFixture { dir, disk_calls, environment: NodeEnvironment { disk, ..NodeEnvironment::real() } }
+        ManyPartitionsFixture {
+            dir,
+            disk_calls,
+            environment: NodeEnvironment {
+                disk,
+                ..NodeEnvironment::real()
+            },
+        }
     }
 
     fn start(&self) -> (SteppedNode, SteppedConnection) {
         let config = NodeConfig::from_properties(&node::node_properties(&self.dir))
             .expect("the configuration should be valid")
             .config;
-        let mut node = SteppedNode::start(config, &self.environment).expect("the node should start");
+        let mut node =
+            SteppedNode::start(config, &self.environment).expect("the node should start");
         let connection = node.connect("127.0.0.1:1".parse().expect("the address should parse"));
         (node, connection)
     }
@@ -186,7 +211,11 @@ fn run_group_commits(node: &mut SteppedNode) {
     }
 }
 
-fn process_frame(node: &mut SteppedNode, connection: &mut SteppedConnection, frame: &[u8]) -> Option<OutgoingResponse> {
+fn process_frame(
+    node: &mut SteppedNode,
+    connection: &mut SteppedConnection,
+    frame: &[u8],
+) -> Option<OutgoingResponse> {
     match connection.send_frame(frame) {
         Reply::Ready(outgoing) => Some(outgoing),
         Reply::Deferred(mut pending) => {
@@ -204,7 +233,8 @@ fn process_frame(node: &mut SteppedNode, connection: &mut SteppedConnection, fra
 }
 
 fn frame(key: ApiKey, version: i16, request: &impl Encode) -> Vec<u8> {
-    encode_request(key, version, 7, Some("wide"), request).expect("the request should encode")[4..].to_vec()
+    encode_request(key, version, 7, Some("wide"), request).expect("the request should encode")[4..]
+        .to_vec()
 }
 
 fn create(name: &str, partitions: i32) -> Vec<u8> {
@@ -217,14 +247,21 @@ fn create(name: &str, partitions: i32) -> Vec<u8> {
     frame(
         ApiKey::CreateTopics,
         7,
-        &CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, ..CreateTopicsRequest::default() },
+        &CreateTopicsRequest {
+            topics: vec![topic],
+            timeout_ms: 60_000,
+            ..CreateTopicsRequest::default()
+        },
     )
 }
 
 fn produce(name: &str, partitions: i32) -> Vec<u8> {
     let one = |index| {
         let mut builder = BatchBuilder::new(BatchOptions::default());
-        builder.append(&NewRecord { value: Some(&[7; 100]), ..NewRecord::default() });
+        builder.append(&NewRecord {
+            value: Some(&[7; 100]),
+            ..NewRecord::default()
+        });
         PartitionProduceData {
             index,
             records: Records::Bytes(builder.build().into()),
@@ -232,8 +269,17 @@ fn produce(name: &str, partitions: i32) -> Vec<u8> {
         }
     };
     let partition_data = (0..partitions).map(one).collect();
-    let topic = TopicProduceData { name: name.to_owned().into(), partition_data, ..TopicProduceData::default() };
-    let request = ProduceRequest { acks: -1, timeout_ms: 60_000, topic_data: vec![topic], ..ProduceRequest::default() };
+    let topic = TopicProduceData {
+        name: name.to_owned().into(),
+        partition_data,
+        ..TopicProduceData::default()
+    };
+    let request = ProduceRequest {
+        acks: -1,
+        timeout_ms: 60_000,
+        topic_data: vec![topic],
+        ..ProduceRequest::default()
+    };
     frame(ApiKey::Produce, 11, &request)
 }
 
@@ -265,7 +311,11 @@ async fn per_partition_cost_does_not_regress() {
     let short = measure_create_stop_restart("wide");
     let long = measure_create_stop_restart(&format!("wide-{}", "x".repeat(200)));
     for (short, long) in short.into_iter().zip(long) {
-        check("extra bytes per partition with a log dir path 200 characters longer", long - short, 2.0);
+        check(
+            "extra bytes per partition with a log dir path 200 characters longer",
+            long - short,
+            2.0,
+        );
     }
     check_open_files_are_bounded();
     check_create_and_delete_do_not_block_commits();
@@ -294,21 +344,44 @@ fn measure_create_stop_restart(dir: &str) -> [f64; 2] {
     assert_eq!(node.partitions().len(), PARTITIONS as usize + 1);
     let after_create = average_per_partition(counting_allocator::live_bytes() - before.0);
     check("bytes per new partition", after_create, 1_300.0);
-    check("syncs for all new partitions", (calls.syncs.load(Ordering::Relaxed) - before.1) as f64, 6.0);
-    check("disk calls per new partition", average_per_partition((calls.total() - before.2) as i64), 6.1);
-    assert!(calls.files.load(Ordering::Relaxed) <= before.3 + 1, "new partitions should not keep files open");
+    check(
+        "syncs for all new partitions",
+        (calls.syncs.load(Ordering::Relaxed) - before.1) as f64,
+        6.0,
+    );
+    check(
+        "disk calls per new partition",
+        average_per_partition((calls.total() - before.2) as i64),
+        6.1,
+    );
+    assert!(
+        calls.files.load(Ordering::Relaxed) <= before.3 + 1,
+        "new partitions should not keep files open"
+    );
     drop(connection);
     let before = calls.total();
     node.stop().expect("the node should stop cleanly");
-    check("disk calls per partition at shutdown", average_per_partition((calls.total() - before) as i64), 0.1);
+    check(
+        "disk calls per partition at shutdown",
+        average_per_partition((calls.total() - before) as i64),
+        0.1,
+    );
 
     let before = (calls.total(), calls.segment_bytes.load(Ordering::Relaxed));
     let empty = counting_allocator::live_bytes();
     let (node, connection) = wide.start();
     let found = average_per_partition(counting_allocator::live_bytes() - empty);
     // The limit includes 24 bytes per partition for the tiered storage log start offset and upload progress.
-    check("bytes per partition after startup, including the node's own memory", found, 1_324.0);
-    check("disk calls per partition at startup", average_per_partition((calls.total() - before.0) as i64), 5.2);
+    check(
+        "bytes per partition after startup, including the node's own memory",
+        found,
+        1_324.0,
+    );
+    check(
+        "disk calls per partition at startup",
+        average_per_partition((calls.total() - before.0) as i64),
+        5.2,
+    );
     assert_eq!(
         calls.segment_bytes.load(Ordering::Relaxed),
         before.1,
@@ -317,13 +390,18 @@ fn measure_create_stop_restart(dir: &str) -> [f64; 2] {
     drop(connection);
     node.stop().expect("the node should stop cleanly");
 
-    std::fs::remove_file(wide.dir.join(".kafka_cleanshutdown")).expect("the clean shutdown marker should exist");
+    std::fs::remove_file(wide.dir.join(".kafka_cleanshutdown"))
+        .expect("the clean shutdown marker should exist");
     let before = calls.total();
     let (node, connection) = wide.start();
     drop(connection);
     node.stop().expect("the node should stop cleanly");
     let per_partition = average_per_partition((calls.total() - before) as i64);
-    check("disk calls per partition for a startup after a crash and the next shutdown", per_partition, 5.4);
+    check(
+        "disk calls per partition for a startup after a crash and the next shutdown",
+        per_partition,
+        5.4,
+    );
     [after_create, found]
 }
 
@@ -336,7 +414,9 @@ fn check_open_files_are_bounded() {
     let produce = produce("wide", PARTITIONS);
     process_frame(&mut node, &mut connection, &produce).expect("the request should get a response");
     assert!(
-        node.partitions().iter().all(|view| view.high_watermark.0 == 1),
+        node.partitions()
+            .iter()
+            .all(|view| view.high_watermark.0 == 1),
         "all records should be written and durable"
     );
     node.run_housekeeping();
@@ -345,7 +425,10 @@ fn check_open_files_are_bounded() {
     let most = calls.files_max.load(Ordering::Relaxed);
     check("peak open files", most as f64, SEGMENTS_OPEN as f64 + 16.0);
     let (node, _connection) = wide.start();
-    assert!(node.partitions().iter().all(|view| view.log_end.0 == 1), "all records should exist after a restart");
+    assert!(
+        node.partitions().iter().all(|view| view.log_end.0 == 1),
+        "all records should exist after a restart"
+    );
 }
 
 /// Checks that produced records are still synced and acknowledged while the metadata publisher has yet to create or
@@ -357,23 +440,50 @@ fn check_create_and_delete_do_not_block_commits() {
     let (mut node, mut connection) = wide.start();
     process_frame(&mut node, &mut connection, &create("narrow", 1));
     let names = vec!["wide".into()];
-    let delete = DeleteTopicsRequest { topic_names: names, timeout_ms: 60_000, ..DeleteTopicsRequest::default() };
-    let changes = [(create("wide", PARTITIONS), PARTITIONS), (frame(ApiKey::DeleteTopics, 5, &delete), 0)];
+    let delete = DeleteTopicsRequest {
+        topic_names: names,
+        timeout_ms: 60_000,
+        ..DeleteTopicsRequest::default()
+    };
+    let changes = [
+        (create("wide", PARTITIONS), PARTITIONS),
+        (frame(ApiKey::DeleteTopics, 5, &delete), 0),
+    ];
     for (round, (change, partitions_after)) in (1..).zip(changes) {
         let partitions_before = node.partitions().len();
-        let mut replies = [connection.send_frame(&change), connection.send_frame(&produce("narrow", 1))];
+        let mut replies = [
+            connection.send_frame(&change),
+            connection.send_frame(&produce("narrow", 1)),
+        ];
         let mut has_response = |at: usize| match &mut replies[at] {
-            Reply::Deferred(pending) => pending.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready(),
+            Reply::Deferred(pending) => pending
+                .as_mut()
+                .poll(&mut Context::from_waker(Waker::noop()))
+                .is_ready(),
             other => panic!("{other:?}"),
         };
-        assert!(!has_response(0) && !has_response(1), "both requests should wait for a commit");
+        assert!(
+            !has_response(0) && !has_response(1),
+            "both requests should wait for a commit"
+        );
         while node.begin_commit(0) {
             node.sync_commit(0);
             node.finish_commit(0);
         }
-        assert!(has_response(1) && !has_response(0), "Produce should complete before the metadata change is published");
-        assert!(node.partitions().iter().any(|view| view.high_watermark.0 == round));
-        assert_eq!(node.partitions().len(), partitions_before, "the committer should not create or delete partitions");
+        assert!(
+            has_response(1) && !has_response(0),
+            "Produce should complete before the metadata change is published"
+        );
+        assert!(
+            node.partitions()
+                .iter()
+                .any(|view| view.high_watermark.0 == round)
+        );
+        assert_eq!(
+            node.partitions().len(),
+            partitions_before,
+            "the committer should not create or delete partitions"
+        );
         let syncs = wide.disk_calls.syncs.load(Ordering::Relaxed);
         assert!(node.publish_metadata());
         check(

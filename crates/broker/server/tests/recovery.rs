@@ -39,11 +39,14 @@ mod strays;
 use config::{NodeConfig, Properties};
 use network::Reply;
 use partition_log::{
-    Disk, DiskFile, DiskFileWrapper, DiskWrapper, FaultyMemDisk, MetaProperties, OpenMode, WRITE_AHEAD_FILE,
+    Disk, DiskFile, DiskFileWrapper, DiskWrapper, FaultyMemDisk, MetaProperties, OpenMode,
+    WRITE_AHEAD_FILE,
 };
 use protocol::frame::{decode_response_header, encode_request};
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
-use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
+use protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
+};
 use protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::metadata_record::MetadataRecord;
@@ -58,7 +61,8 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use test_util::{ManualClock, ReservedPort};
 use thalweg_server::{
-    NetworkMode, Node, NodeEnvironment, ParallelRunner, SequentialExecutor, SteppedConnection, SteppedNode,
+    NetworkMode, Node, NodeEnvironment, ParallelRunner, SequentialExecutor, SteppedConnection,
+    SteppedNode,
 };
 use tokio::time::Instant;
 use types::{Clock, NodeId, Offset, Timestamp, Uuid};
@@ -115,21 +119,37 @@ impl DiskWrapper for BreakableDisk {
                 |open| !*open,
             );
             assert!(
-                !waited.expect("the lock should not be poisoned").1.timed_out(),
+                !waited
+                    .expect("the lock should not be poisoned")
+                    .1
+                    .timed_out(),
                 "timed out waiting for the gate to open"
             );
         }
         let file = self.inner.open(path, mode)?;
-        let is_broken = self.fail_writes.load(Ordering::Relaxed) && path.ends_with(&self.failing_suffix);
-        Ok(if is_broken { Arc::new(BrokenFile(file)) } else { file })
+        let is_broken =
+            self.fail_writes.load(Ordering::Relaxed) && path.ends_with(&self.failing_suffix);
+        Ok(if is_broken {
+            Arc::new(BrokenFile(file))
+        } else {
+            file
+        })
     }
 }
 
 impl BreakableDisk {
     fn check_readable(&self, path: &Path) -> io::Result<()> {
-        let is_unreadable =
-            self.unreadable_path.lock().expect("the lock should not be poisoned").as_deref() == Some(path);
-        if is_unreadable { Err(io::Error::other("input/output error")) } else { Ok(()) }
+        let is_unreadable = self
+            .unreadable_path
+            .lock()
+            .expect("the lock should not be poisoned")
+            .as_deref()
+            == Some(path);
+        if is_unreadable {
+            Err(io::Error::other("input/output error"))
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -155,12 +175,21 @@ fn format_storage(disk: &FaultyMemDisk, dirs: &[&str]) {
 }
 
 /// Formats like [`format`], with extra bootstrap metadata records and their versions.
-fn format_storage_with(disk: &FaultyMemDisk, dirs: &[&str], more: &[(MetadataRecord<'static>, i16)]) {
+fn format_storage_with(
+    disk: &FaultyMemDisk,
+    dirs: &[&str],
+    more: &[(MetadataRecord<'static>, i16)],
+) {
     for (at, dir) in dirs.iter().enumerate() {
         let (dir, directory_id) = (Path::new(dir), directory_id(at));
-        disk.create_dir(dir).expect("the directory should be created");
+        disk.create_dir(dir)
+            .expect("the directory should be created");
         if at == 0 {
-            let endpoint = VoterEndpoint { name: "CONTROLLER".into(), host: "127.0.0.1".into(), port: 9093 };
+            let endpoint = VoterEndpoint {
+                name: "CONTROLLER".into(),
+                host: "127.0.0.1".into(),
+                port: 9093,
+            };
             let voter = Voter {
                 node: NodeId(1),
                 directory_id,
@@ -169,16 +198,23 @@ fn format_storage_with(disk: &FaultyMemDisk, dirs: &[&str], more: &[(MetadataRec
                 max_kraft_version: 1,
             };
             let now = Timestamp(1_790_000_000_000);
-            let voters = Voters { voters: vec![voter] };
+            let voters = Voters {
+                voters: vec![voter],
+            };
             let mut records = vec![raft_runtime::feature_level("metadata.version", 33)];
             records.extend_from_slice(more);
             raft_runtime::write_bootstrap(disk, dir, now, &records, Some(&voters))
                 .expect("the bootstrap snapshot should be written");
         }
-        let meta = MetaProperties { cluster_id: CLUSTER_ID.into(), node_id: 1, directory_id: Some(directory_id) };
+        let meta = MetaProperties {
+            cluster_id: CLUSTER_ID.into(),
+            node_id: 1,
+            directory_id: Some(directory_id),
+        };
         meta.store(disk, dir).expect("meta.properties");
     }
-    disk.sync_filesystem(Path::new("/")).expect("the sync should succeed");
+    disk.sync_filesystem(Path::new("/"))
+        .expect("the sync should succeed");
 }
 
 fn node_config(dirs: &[&str], more: &[(&str, &str)]) -> NodeConfig {
@@ -187,15 +223,21 @@ fn node_config(dirs: &[&str], more: &[(&str, &str)]) -> NodeConfig {
         ("process.roles", "broker,controller"),
         ("node.id", "1"),
         ("controller.quorum.bootstrap.servers", "127.0.0.1:0"),
-        ("listeners", "PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0"),
+        (
+            "listeners",
+            "PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0",
+        ),
         ("controller.listener.names", "CONTROLLER"),
         ("log.dirs", &dirs.join(",")),
         ("log.flush.offset.checkpoint.interval.ms", "1000"),
     ] {
         properties.set(name, value);
     }
-    more.iter().for_each(|(name, value)| properties.set(*name, *value));
-    NodeConfig::from_properties(&properties).expect("the configuration should be valid").config
+    more.iter()
+        .for_each(|(name, value)| properties.set(*name, *value));
+    NodeConfig::from_properties(&properties)
+        .expect("the configuration should be valid")
+        .config
 }
 
 fn test_environment(disk: Arc<dyn Disk>, clock: &Arc<ManualClock>) -> NodeEnvironment {
@@ -218,7 +260,11 @@ fn create_topic_request(topic: &str, partitions: i32) -> CreateTopicsRequest<'st
         replication_factor: 1,
         ..CreatableTopic::default()
     };
-    CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, ..Default::default() }
+    CreateTopicsRequest {
+        topics: vec![topic],
+        timeout_ms: 60_000,
+        ..Default::default()
+    }
 }
 
 /// A `SteppedNode` (a node without threads, driven by the test) with one client connection.
@@ -241,10 +287,17 @@ impl SteppedNodeFixture {
 
     fn start_with(disk: Arc<dyn Disk>, config: NodeConfig, seed: u64) -> SteppedNodeFixture {
         let clock = Arc::new(ManualClock::default());
-        let environment = NodeEnvironment { seed, ..test_environment(disk, &clock) };
+        let environment = NodeEnvironment {
+            seed,
+            ..test_environment(disk, &clock)
+        };
         let mut node = SteppedNode::start(config, &environment).expect("the node should start");
         let connection = node.connect("127.0.0.1:1".parse().expect("the address should parse"));
-        SteppedNodeFixture { node, connection, clock }
+        SteppedNodeFixture {
+            node,
+            connection,
+            clock,
+        }
     }
 
     fn send<R: Request + Encode, T>(
@@ -253,7 +306,12 @@ impl SteppedNodeFixture {
         request: &R,
         read: impl FnOnce(R::Response<'_>) -> T,
     ) -> T {
-        self.send_with(version, request, SteppedNodeFixture::run_group_commits, read)
+        self.send_with(
+            version,
+            request,
+            SteppedNodeFixture::run_group_commits,
+            read,
+        )
     }
 
     /// Sends a request like [`SteppedNodeFixture::send`], calling `step` to advance the node until it responds.
@@ -264,8 +322,9 @@ impl SteppedNodeFixture {
         step: impl Fn(&mut SteppedNodeFixture),
         read: impl FnOnce(R::Response<'_>) -> T,
     ) -> T {
-        let frame =
-            encode_request(R::KEY, version, 7, Some("test"), request).expect("the request should encode")[4..].to_vec();
+        let frame = encode_request(R::KEY, version, 7, Some("test"), request)
+            .expect("the request should encode")[4..]
+            .to_vec();
         let outgoing = match self.connection.send_frame(&frame) {
             Reply::Ready(outgoing) => outgoing,
             Reply::Deferred(mut pending) => {
@@ -283,7 +342,8 @@ impl SteppedNodeFixture {
             other => panic!("{other:?}"),
         };
         let mut reader = Reader::new(&outgoing.bytes[4..]);
-        decode_response_header(&mut reader, R::KEY, version).expect("the response header should decode");
+        decode_response_header(&mut reader, R::KEY, version)
+            .expect("the response header should decode");
         read(R::Response::decode(&mut reader, version).expect("the response should decode"))
     }
 
@@ -311,7 +371,9 @@ impl SteppedNodeFixture {
     }
 
     fn create_topic(&mut self, topic: &str, partitions: i32) {
-        let code = self.send(7, &create_topic_request(topic, partitions), |response| response.topics[0].error_code);
+        let code = self.send(7, &create_topic_request(topic, partitions), |response| {
+            response.topics[0].error_code
+        });
         assert_eq!(code, 0);
         self.run_group_commits();
     }
@@ -319,18 +381,32 @@ impl SteppedNodeFixture {
     /// Starts creating a topic, leaving its metadata records uncommitted.
     fn start_create_topic(&mut self, topic: &str, partitions: i32) -> Reply {
         let request = create_topic_request(topic, partitions);
-        let frame =
-            encode_request(CreateTopicsRequest::KEY, 7, 7, Some("test"), &request).expect("the request should encode");
+        let frame = encode_request(CreateTopicsRequest::KEY, 7, 7, Some("test"), &request)
+            .expect("the request should encode");
         let mut reply = self.connection.send_frame(&frame[4..]);
-        let Reply::Deferred(pending) = &mut reply else { panic!("the response should be deferred") };
-        assert!(pending.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        let Reply::Deferred(pending) = &mut reply else {
+            panic!("the response should be deferred")
+        };
+        assert!(
+            pending
+                .as_mut()
+                .poll(&mut Context::from_waker(Waker::noop()))
+                .is_pending()
+        );
         reply
     }
 
     fn delete_topic(&mut self, topic: &str) {
         let name = topic.to_owned();
-        let topics = vec![DeleteTopicState { name: Some(name.into()), ..DeleteTopicState::default() }];
-        let request = DeleteTopicsRequest { topics, timeout_ms: 60_000, ..DeleteTopicsRequest::default() };
+        let topics = vec![DeleteTopicState {
+            name: Some(name.into()),
+            ..DeleteTopicState::default()
+        }];
+        let request = DeleteTopicsRequest {
+            topics,
+            timeout_ms: 60_000,
+            ..DeleteTopicsRequest::default()
+        };
         let code = self.send(6, &request, |response| response.responses[0].error_code);
         assert_eq!(code, 0);
     }
@@ -342,7 +418,10 @@ impl SteppedNodeFixture {
 
     fn produce_to(&mut self, topic: &str, partitions: std::ops::Range<i32>, acks: i16) -> Vec<i16> {
         let mut builder = BatchBuilder::new(BatchOptions::default());
-        builder.append(&NewRecord { value: Some(&[7; 100]), ..NewRecord::default() });
+        builder.append(&NewRecord {
+            value: Some(&[7; 100]),
+            ..NewRecord::default()
+        });
         let batch = builder.build();
         let partition_data = partitions
             .map(|index| PartitionProduceData {
@@ -352,20 +431,45 @@ impl SteppedNodeFixture {
             })
             .collect();
         let name = topic.to_owned();
-        let data = TopicProduceData { name: name.into(), partition_data, ..TopicProduceData::default() };
-        let request = ProduceRequest { acks, timeout_ms: 30_000, topic_data: vec![data], ..ProduceRequest::default() };
+        let data = TopicProduceData {
+            name: name.into(),
+            partition_data,
+            ..TopicProduceData::default()
+        };
+        let request = ProduceRequest {
+            acks,
+            timeout_ms: 30_000,
+            topic_data: vec![data],
+            ..ProduceRequest::default()
+        };
         self.send(11, &request, |response| {
-            response.responses[0].partition_responses.iter().map(|partition| partition.error_code).collect()
+            response.responses[0]
+                .partition_responses
+                .iter()
+                .map(|partition| partition.error_code)
+                .collect()
         })
     }
 
     fn delete_records(&mut self, topic: &str, offset: i64) -> Poll<()> {
         let name = topic.to_owned();
-        let partition = DeleteRecordsPartition { partition_index: 0, offset, ..DeleteRecordsPartition::default() };
-        let topics = vec![DeleteRecordsTopic { name: name.into(), partitions: vec![partition], ..Default::default() }];
-        let request = DeleteRecordsRequest { topics, timeout_ms: 60_000, ..DeleteRecordsRequest::default() };
-        let frame =
-            encode_request(DeleteRecordsRequest::KEY, 2, 7, Some("test"), &request).expect("the request should encode");
+        let partition = DeleteRecordsPartition {
+            partition_index: 0,
+            offset,
+            ..DeleteRecordsPartition::default()
+        };
+        let topics = vec![DeleteRecordsTopic {
+            name: name.into(),
+            partitions: vec![partition],
+            ..Default::default()
+        }];
+        let request = DeleteRecordsRequest {
+            topics,
+            timeout_ms: 60_000,
+            ..DeleteRecordsRequest::default()
+        };
+        let frame = encode_request(DeleteRecordsRequest::KEY, 2, 7, Some("test"), &request)
+            .expect("the request should encode");
         let Reply::Deferred(mut pending) = self.connection.send_frame(&frame[4..]) else {
             panic!("the response should be deferred")
         };
@@ -377,10 +481,17 @@ impl SteppedNodeFixture {
 
     /// Returns the log start and end offsets of each partition of a topic, in index order.
     fn offset_ranges(&self, topic: &str) -> Vec<(i64, i64)> {
-        let mut views: Vec<_> =
-            self.node.partitions().into_iter().filter(|view| &*view.partition.topic == topic).collect();
+        let mut views: Vec<_> = self
+            .node
+            .partitions()
+            .into_iter()
+            .filter(|view| &*view.partition.topic == topic)
+            .collect();
         views.sort_by_key(|view| view.partition.partition);
-        views.iter().map(|view| (view.log_start.0, view.log_end.0)).collect()
+        views
+            .iter()
+            .map(|view| (view.log_start.0, view.log_end.0))
+            .collect()
     }
 }
 
@@ -388,15 +499,27 @@ impl SteppedNodeFixture {
 async fn duplicate_directory_ids_prevent_startup() {
     let disk = FaultyMemDisk::new(1);
     format_storage(&disk, &["/d1", "/d2"]);
-    let copied = disk.read(Path::new("/d1/meta.properties")).expect("reads").expect("meta.properties should exist");
-    disk.replace_atomically(Path::new("/d2/meta.properties"), &copied).expect("the copy should be written");
+    let copied = disk
+        .read(Path::new("/d1/meta.properties"))
+        .expect("reads")
+        .expect("meta.properties should exist");
+    disk.replace_atomically(Path::new("/d2/meta.properties"), &copied)
+        .expect("the copy should be written");
     let clock = Arc::new(ManualClock::default());
     let start = |dirs: &[&str]| {
-        SteppedNode::start(node_config(dirs, &[]), &test_environment(Arc::new(disk.clone()), &clock)).map(drop)
+        SteppedNode::start(
+            node_config(dirs, &[]),
+            &test_environment(Arc::new(disk.clone()), &clock),
+        )
+        .map(drop)
     };
-    let reason =
-        start(&["/d1", "/d2"]).expect_err("log dirs with the same directory ID should be rejected").to_string();
-    assert!(reason.contains("/d1 and /d2") && reason.contains("directory.id"), "{reason}");
+    let reason = start(&["/d1", "/d2"])
+        .expect_err("log dirs with the same directory ID should be rejected")
+        .to_string();
+    assert!(
+        reason.contains("/d1 and /d2") && reason.contains("directory.id"),
+        "{reason}"
+    );
     start(&["/d1"]).expect("the node should start with only one of the log dirs");
 }
 
@@ -409,12 +532,24 @@ async fn write_ahead_log_failure_takes_only_the_affected_log_dir_offline() {
     let mut fixture = SteppedNodeFixture::start(Arc::clone(&breakable) as Arc<dyn Disk>, &dirs);
     fixture.create_topic("t", 12);
     let dir_of = |disk: &FaultyMemDisk, index: i32| {
-        let has_partition = |dir: &&&str| disk.list_entries(&Path::new(dir).join(format!("t-{index}"))).is_ok();
-        *dirs.iter().find(has_partition).expect("the partition's directory should exist")
+        let has_partition = |dir: &&&str| {
+            disk.list_entries(&Path::new(dir).join(format!("t-{index}")))
+                .is_ok()
+        };
+        *dirs
+            .iter()
+            .find(has_partition)
+            .expect("the partition's directory should exist")
     };
     let on_second: Vec<bool> = (0..12).map(|index| dir_of(&disk, index) == "/d2").collect();
-    assert!(on_second.iter().filter(|second| **second).count() >= 4, "{on_second:?}");
-    assert!(on_second.iter().filter(|second| !**second).count() >= 4, "{on_second:?}");
+    assert!(
+        on_second.iter().filter(|second| **second).count() >= 4,
+        "{on_second:?}"
+    );
+    assert!(
+        on_second.iter().filter(|second| !**second).count() >= 4,
+        "{on_second:?}"
+    );
     for attempt in 0..2 {
         let codes = fixture.produce("t", 12, -1);
         for (index, code) in codes.iter().enumerate() {
@@ -422,19 +557,37 @@ async fn write_ahead_log_failure_takes_only_the_affected_log_dir_offline() {
             assert_eq!(*code, expected, "partition {index}, attempt {attempt}");
         }
     }
-    assert_eq!(fixture.node.failure_reason(), None, "the node should keep running on the remaining log dir");
+    assert_eq!(
+        fixture.node.failure_reason(),
+        None,
+        "the node should keep running on the remaining log dir"
+    );
     assert!(
-        fixture.node.partitions().iter().all(|view| view.is_offline == on_second[view.partition.partition.0 as usize])
+        fixture
+            .node
+            .partitions()
+            .iter()
+            .all(|view| view.is_offline == on_second[view.partition.partition.0 as usize])
     );
     fixture.advance_millis(2_000);
     // The surviving directory has an active write-ahead log, so its acknowledged records survive a power loss.
-    assert!(disk.read(&Path::new("/d1").join(WRITE_AHEAD_FILE)).expect("the read should succeed").is_some());
+    assert!(
+        disk.read(&Path::new("/d1").join(WRITE_AHEAD_FILE))
+            .expect("the read should succeed")
+            .is_some()
+    );
     drop(fixture);
     let mut fixture = SteppedNodeFixture::start(Arc::new(disk.crash()), &dirs);
     for (index, (start, end)) in fixture.offset_ranges("t").into_iter().enumerate() {
-        assert!(start == 0 && (on_second[index] || end == 2), "partition {index}: {start} to {end}");
+        assert!(
+            start == 0 && (on_second[index] || end == 2),
+            "partition {index}: {start} to {end}"
+        );
     }
-    assert!(fixture.produce("t", 12, -1).iter().all(|code| *code == 0), "the log dir should be online after a restart");
+    assert!(
+        fixture.produce("t", 12, -1).iter().all(|code| *code == 0),
+        "the log dir should be online after a restart"
+    );
 }
 
 /// Starts a node with a topic whose records have been synced and checkpointed. The first two records have been deleted.
@@ -467,7 +620,11 @@ async fn recreated_topic_ignores_checkpoints_of_deleted_topic_with_same_name() {
         // The new log ends well below the old topic's recovery point, and starts below the old topic's log start
         // offset. Recovery must not apply either checkpoint to the new log.
         let mut fixture = SteppedNodeFixture::start(Arc::new(disk.crash()), &["/d1"]);
-        assert_eq!(fixture.offset_ranges("t"), [(0, 1)], "crash in between: {crashes_between}");
+        assert_eq!(
+            fixture.offset_ranges("t"),
+            [(0, 1)],
+            "crash in between: {crashes_between}"
+        );
         assert_eq!(fixture.produce("t", 1, -1), [0]);
     }
 }
@@ -489,11 +646,18 @@ async fn recreated_topic_does_not_inherit_high_watermark() {
         let mut fixture = start_with_checkpoints(&disk);
         fixture.advance_millis(5_000);
         assert_eq!(checkpointed(&disk), [Offset(5)]);
-        let before = disk.read(&path).expect("the read should succeed").expect("the checkpoint should exist");
+        let before = disk
+            .read(&path)
+            .expect("the read should succeed")
+            .expect("the checkpoint should exist");
         fixture.delete_topic("t");
         if crashes_between {
             fixture.tick();
-            assert_eq!(checkpointed(&disk), [], "the checkpoint should drop a deleted topic without delay");
+            assert_eq!(
+                checkpointed(&disk),
+                [],
+                "the checkpoint should drop a deleted topic without delay"
+            );
             drop(fixture);
             disk = disk.crash();
             // Simulate a crash before that checkpoint was written.
@@ -502,7 +666,11 @@ async fn recreated_topic_does_not_inherit_high_watermark() {
         }
         fixture.create_topic("t", 1);
         drop(fixture);
-        assert_eq!(checkpointed(&disk.crash()), [], "crash in between: {crashes_between}");
+        assert_eq!(
+            checkpointed(&disk.crash()),
+            [],
+            "crash in between: {crashes_between}"
+        );
     }
 }
 
@@ -512,7 +680,10 @@ async fn partition_with_corrupt_topic_id_keeps_its_records_until_the_id_is_repai
     drop(start_with_checkpoints(&disk));
     let disk = disk.crash();
     let file = Path::new("/d1/t-0/partition.metadata");
-    let intact = disk.read(file).expect("the read should succeed").expect("the file should exist");
+    let intact = disk
+        .read(file)
+        .expect("the read should succeed")
+        .expect("the file should exist");
     let mut damaged = intact.clone();
     damaged[24] ^= 2;
     disk.open(file, OpenMode::Truncate)
@@ -527,14 +698,23 @@ async fn partition_with_corrupt_topic_id_keeps_its_records_until_the_id_is_repai
         .into_iter()
         .map(|entry| entry.name)
         .collect();
-    assert!(!names.iter().any(|name| name.ends_with("-stray")), "{names:?}");
+    assert!(
+        !names.iter().any(|name| name.ends_with("-stray")),
+        "{names:?}"
+    );
     // The log with the corrupt topic ID was never recovered. Even after a checkpoint and a clean shutdown, it must
     // still be treated as unrecovered and keep its checkpoint entries.
     fixture.advance_millis(2_000);
-    let SteppedNodeFixture { node, connection, .. } = fixture;
+    let SteppedNodeFixture {
+        node, connection, ..
+    } = fixture;
     drop(connection);
     node.stop().expect("the node should stop cleanly");
-    assert!(disk.read(Path::new("/d1/.kafka_cleanshutdown")).expect("the read should succeed").is_none());
+    assert!(
+        disk.read(Path::new("/d1/.kafka_cleanshutdown"))
+            .expect("the read should succeed")
+            .is_none()
+    );
     disk.open(file, OpenMode::Truncate)
         .and_then(|open| open.write_all_at(&[&intact], 0))
         .expect("the write should succeed");
@@ -547,13 +727,20 @@ async fn partition_with_corrupt_topic_id_keeps_its_records_until_the_id_is_repai
 #[tokio::test]
 async fn topic_whose_log_failed_to_open_is_deleted_and_recreated_in_one_metadata_update() {
     let topic_id = |fixture: &SteppedNodeFixture| {
-        fixture.node.metadata().topics().by_name("t").expect("the topic should exist").id()
+        fixture
+            .node
+            .metadata()
+            .topics()
+            .by_name("t")
+            .expect("the topic should exist")
+            .id()
     };
     // Topics are applied in the order of their IDs, so repeat until the new topic has come before the deleted one.
     for seed in 0..32 {
         let disk = FaultyMemDisk::new(1);
         format_storage(&disk, &["/d1"]);
-        let mut fixture = SteppedNodeFixture::start_seeded(Arc::new(disk.clone()), &["/d1"], 2 * seed);
+        let mut fixture =
+            SteppedNodeFixture::start_seeded(Arc::new(disk.clone()), &["/d1"], 2 * seed);
         fixture.create_topic("t", 1);
         let old_id = topic_id(&fixture);
         drop(fixture);
@@ -562,14 +749,26 @@ async fn topic_whose_log_failed_to_open_is_deleted_and_recreated_in_one_metadata
         let mut fixture = SteppedNodeFixture::start_seeded(Arc::new(disk), &["/d1"], 2 * seed + 1);
         assert_eq!(fixture.produce("t", 1, -1), [STORAGE_ERROR]);
 
-        let topics = vec![DeleteTopicState { name: Some("t".into()), ..DeleteTopicState::default() }];
-        let request = DeleteTopicsRequest { topics, timeout_ms: 60_000, ..DeleteTopicsRequest::default() };
-        let frame =
-            encode_request(DeleteTopicsRequest::KEY, 6, 7, Some("test"), &request).expect("the request should encode");
+        let topics = vec![DeleteTopicState {
+            name: Some("t".into()),
+            ..DeleteTopicState::default()
+        }];
+        let request = DeleteTopicsRequest {
+            topics,
+            timeout_ms: 60_000,
+            ..DeleteTopicsRequest::default()
+        };
+        let frame = encode_request(DeleteTopicsRequest::KEY, 6, 7, Some("test"), &request)
+            .expect("the request should encode");
         let Reply::Deferred(mut deletion) = fixture.connection.send_frame(&frame[4..]) else {
             panic!("the response should be deferred")
         };
-        assert!(deletion.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        assert!(
+            deletion
+                .as_mut()
+                .poll(&mut Context::from_waker(Waker::noop()))
+                .is_pending()
+        );
         let _creation = fixture.start_create_topic("t", 1);
         while fixture.node.begin_commit(0) {
             fixture.node.sync_commit(0);
@@ -590,7 +789,10 @@ struct CountingExecutor(Mutex<Vec<usize>>);
 
 impl ParallelRunner for CountingExecutor {
     fn run(&self, count: usize, work: &(dyn Fn(usize) + Sync)) {
-        self.0.lock().expect("the lock should not be poisoned").push(count);
+        self.0
+            .lock()
+            .expect("the lock should not be poisoned")
+            .push(count);
         // Run the workers one at a time, in reverse order. The first worker that reaches a log directory does all of
         // that directory's work.
         (0..count).rev().for_each(work);
@@ -613,13 +815,23 @@ async fn log_loading_workers_are_limited_by_thread_config_and_number_of_logs() {
         environment.startup_runner = Arc::clone(&counted) as Arc<dyn ParallelRunner>;
         let config = node_config(&dirs, &[("num.recovery.threads.per.data.dir", threads)]);
         let node = SteppedNode::start(config.clone(), &environment).expect("the node should start");
-        assert_eq!(*counted.0.lock().expect("the lock should not be poisoned"), expected);
-        assert!(node.partitions().iter().all(|view| view.log_end == Offset(1)));
+        assert_eq!(
+            *counted.0.lock().expect("the lock should not be poisoned"),
+            expected
+        );
+        assert!(
+            node.partitions()
+                .iter()
+                .all(|view| view.log_end == Offset(1))
+        );
         assert_eq!(node.partitions().len(), 9);
         if threads == "100" {
             node.stop().expect("the node should stop cleanly");
             let node = SteppedNode::start(config, &environment).expect("the node should start");
-            assert_eq!(*counted.0.lock().expect("the lock should not be poisoned"), [9, 9]);
+            assert_eq!(
+                *counted.0.lock().expect("the lock should not be poisoned"),
+                [9, 9]
+            );
             assert_eq!(node.partitions().len(), 9);
         }
     }
@@ -628,10 +840,16 @@ async fn log_loading_workers_are_limited_by_thread_config_and_number_of_logs() {
 /// Sends a GET request and returns the status line and body.
 fn http_get(address: std::net::SocketAddr, path: &str) -> Option<(String, String)> {
     let mut stream = std::net::TcpStream::connect(address).ok()?;
-    stream.set_read_timeout(Some(EVENT_TIMEOUT)).expect("the read timeout should be set");
-    stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: x\r\n\r\n").as_bytes()).expect("the request should encode");
+    stream
+        .set_read_timeout(Some(EVENT_TIMEOUT))
+        .expect("the read timeout should be set");
+    stream
+        .write_all(format!("GET {path} HTTP/1.1\r\nHost: x\r\n\r\n").as_bytes())
+        .expect("the request should encode");
     let mut response = String::new();
-    stream.read_to_string(&mut response).expect("the request should get a response");
+    stream
+        .read_to_string(&mut response)
+        .expect("the request should get a response");
     let (head, body) = response.split_once("\r\n\r\n")?;
     Some((head.lines().next()?.to_owned(), body.to_owned()))
 }
@@ -652,15 +870,19 @@ async fn readyz_and_metrics_report_recovery_progress() {
     let free = port.address();
     let config = node_config(
         &["/d1"],
-        &[("thalweg.metrics.listen", &free.to_string()), ("num.recovery.threads.per.data.dir", "1")],
+        &[
+            ("thalweg.metrics.listen", &free.to_string()),
+            ("num.recovery.threads.per.data.dir", "1"),
+        ],
     );
     let environment = NodeEnvironment {
         disk: Arc::clone(&breakable) as Arc<dyn Disk>,
         network: NetworkMode::Sockets,
         ..NodeEnvironment::real()
     };
-    let starting =
-        std::thread::Builder::new().spawn(move || Node::start(config, environment)).expect("the thread should spawn");
+    let starting = std::thread::Builder::new()
+        .spawn(move || Node::start(config, environment))
+        .expect("the thread should spawn");
     // There are five logs, including the metadata log.
     let waiting = "recovering 4 of 5 logs\n";
     let (mut seen, until) = (None, Instant::now() + EVENT_TIMEOUT);
@@ -669,18 +891,50 @@ async fn readyz_and_metrics_report_recovery_progress() {
         seen = http_get(free, "/readyz");
     }
     let (status, body) = seen.expect("the metrics listener should respond");
-    assert!(status.contains(" 503 ") && body == waiting, "{status}: {body}");
+    assert!(
+        status.contains(" 503 ") && body == waiting,
+        "{status}: {body}"
+    );
     let (_, metrics) = http_get(free, "/metrics").expect("the metrics listener should respond");
-    assert!(metrics.contains("\nthalweg_remaining_logs_to_recover 1\n"), "{metrics}");
-    assert_eq!(http_get(free, "/healthz").expect("the metrics listener should respond").1, "ok\n");
-    *breakable.gate.0.lock().expect("the lock should not be poisoned") = true;
+    assert!(
+        metrics.contains("\nthalweg_remaining_logs_to_recover 1\n"),
+        "{metrics}"
+    );
+    assert_eq!(
+        http_get(free, "/healthz")
+            .expect("the metrics listener should respond")
+            .1,
+        "ok\n"
+    );
+    *breakable
+        .gate
+        .0
+        .lock()
+        .expect("the lock should not be poisoned") = true;
     breakable.gate.1.notify_all();
-    let node = starting.join().expect("the startup thread should not panic").expect("the node should start");
+    let node = starting
+        .join()
+        .expect("the startup thread should not panic")
+        .expect("the node should start");
     assert_eq!(node.metrics_addr(), Some(free));
-    assert_eq!(http_get(free, "/readyz").expect("the metrics listener should respond").1, "ready\n");
+    assert_eq!(
+        http_get(free, "/readyz")
+            .expect("the metrics listener should respond")
+            .1,
+        "ready\n"
+    );
     let (_, metrics) = http_get(free, "/metrics").expect("the metrics listener should respond");
-    assert!(metrics.contains("\nthalweg_remaining_logs_to_recover 0\n"), "{metrics}");
-    assert!(metrics.contains("\nthalweg_remaining_segments_to_recover 0\n"), "{metrics}");
+    assert!(
+        metrics.contains("\nthalweg_remaining_logs_to_recover 0\n"),
+        "{metrics}"
+    );
+    assert!(
+        metrics.contains("\nthalweg_remaining_segments_to_recover 0\n"),
+        "{metrics}"
+    );
     node.shutdown().expect("the node should stop cleanly");
-    assert!(http_get(free, "/readyz").is_none(), "the listener should be closed");
+    assert!(
+        http_get(free, "/readyz").is_none(),
+        "the listener should be closed"
+    );
 }

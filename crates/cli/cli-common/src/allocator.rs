@@ -77,13 +77,18 @@ mod tests {
 
     #[test]
     fn blocks_have_the_alignment_of_their_layout() {
-        for (bytes, alignment) in (1..=1_100).flat_map(|bytes| (0..8).map(move |power| (bytes, 1 << power))) {
+        for (bytes, alignment) in
+            (1..=1_100).flat_map(|bytes| (0..8).map(move |power| (bytes, 1 << power)))
+        {
             let layout = Layout::from_size_align(bytes, alignment).unwrap();
             // SAFETY: the size is nonzero. Several blocks are held at once, because a single block may be aligned by
             // chance.
             let blocks = [(); 4].map(|()| unsafe { ALLOCATOR.alloc(layout) });
             for block in blocks {
-                assert!(!block.is_null() && block.addr() % alignment == 0, "{layout:?}: {block:?}");
+                assert!(
+                    !block.is_null() && block.addr() % alignment == 0,
+                    "{layout:?}: {block:?}"
+                );
                 // SAFETY: the block was allocated with this layout.
                 unsafe { ALLOCATOR.dealloc(block, layout) };
             }

@@ -29,16 +29,29 @@ impl ConfirmArgs {
         let action = format!("{verb} {}", format_count(names.len(), noun));
         let shown = names.iter().map(|name| sanitize_for_terminal(name));
         if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
-            let first = shown.take(MAX_NAMES_IN_ERROR).collect::<Vec<_>>().join(", ");
-            let more = if names.len() > MAX_NAMES_IN_ERROR { ", ..." } else { "" };
+            let first = shown
+                .take(MAX_NAMES_IN_ERROR)
+                .collect::<Vec<_>>()
+                .join(", ");
+            let more = if names.len() > MAX_NAMES_IN_ERROR {
+                ", ..."
+            } else {
+                ""
+            };
             return Err(Failure::msg(format!(
                 "cannot {action} ({first}{more}) without confirmation, and there is no terminal to ask on; add --yes"
             )));
         }
         shown.for_each(|name| eprintln!("  {name}"));
-        eprint!("{} [y/N] ", Style::Warning.stderr(format_args!("{action}?")));
+        eprint!(
+            "{} [y/N] ",
+            Style::Warning.stderr(format_args!("{action}?"))
+        );
         let mut answer = String::new();
-        let read = io::stdin().lock().take(MAX_ANSWER_BYTES).read_line(&mut answer);
+        let read = io::stdin()
+            .lock()
+            .take(MAX_ANSWER_BYTES)
+            .read_line(&mut answer);
         read.map_err(|error| Failure::msg(format!("cannot read the answer: {error}")))?;
         match answer.trim().to_ascii_lowercase().as_str() {
             "y" | "yes" => Ok(()),

@@ -13,7 +13,13 @@ pub fn restrict_umask() {
 /// Disables core dumps, because they would contain private keys. The size limit is set to one byte instead of zero,
 /// because a limit of zero is ignored when core dumps are piped to a program (see core(5)).
 pub fn disable_core_dumps() {
-    if let Err(error) = setrlimit(Resource::Core, Rlimit { current: Some(1), maximum: Some(1) }) {
+    if let Err(error) = setrlimit(
+        Resource::Core,
+        Rlimit {
+            current: Some(1),
+            maximum: Some(1),
+        },
+    ) {
         tracing::warn!(%error, "failed to disable core dumps; a crash may write the node's keys and passwords to a core file");
     }
 }

@@ -45,23 +45,47 @@ impl HttpOptions {
     /// Like [`ConnectionArgs::service_access`], but for the cluster at `bootstrap` with the client config `settings`.
     #[must_use]
     pub fn cluster_access(&self, bootstrap: &str, settings: &Properties) -> ClusterAccess {
-        let protocol = settings.get("security.protocol").unwrap_or_default().to_ascii_uppercase();
-        let mechanism = settings.get("sasl.mechanism").and_then(|name| Mechanism::parse(name.trim()).ok());
+        let protocol = settings
+            .get("security.protocol")
+            .unwrap_or_default()
+            .to_ascii_uppercase();
+        let mechanism = settings
+            .get("sasl.mechanism")
+            .and_then(|name| Mechanism::parse(name.trim()).ok());
         // Like a certificate, a Kerberos ticket identifies only the service itself: its users cannot pass theirs on.
         let mechanism = mechanism.filter(|mechanism| *mechanism != Mechanism::Gssapi);
         let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
-        let service =
-            KafkaEndpoint { bootstrap: bootstrap.to_owned(), properties: settings.iter().map(owned).collect() };
-        let logins = mechanism.filter(|_| protocol.starts_with("SASL_")).map(|mechanism| LoginSettings {
-            endpoint: service.clone(),
-            mechanisms: vec![mechanism.name().to_owned()],
-        });
-        let anonymous = if logins.is_some() { AnonymousAccess::Rejected } else { AnonymousAccess::Trusted };
+        let service = KafkaEndpoint {
+            bootstrap: bootstrap.to_owned(),
+            properties: settings.iter().map(owned).collect(),
+        };
+        let logins = mechanism
+            .filter(|_| protocol.starts_with("SASL_"))
+            .map(|mechanism| LoginSettings {
+                endpoint: service.clone(),
+                mechanisms: vec![mechanism.name().to_owned()],
+            });
+        let anonymous = if logins.is_some() {
+            AnonymousAccess::Rejected
+        } else {
+            AnonymousAccess::Trusted
+        };
         let key_store = |path: &PathBuf| {
-            [("ssl.keystore.type", "PEM"), ("ssl.keystore.location", &path.display().to_string())].map(owned).into()
+            [
+                ("ssl.keystore.type", "PEM"),
+                ("ssl.keystore.location", &path.display().to_string()),
+            ]
+            .map(owned)
+            .into()
         };
         let tls = self.tls_key.as_ref().map(key_store);
-        ClusterAccess { service, anonymous, logins, acts_for_users: false, tls }
+        ClusterAccess {
+            service,
+            anonymous,
+            logins,
+            acts_for_users: false,
+            tls,
+        }
     }
 
     /// Returns the listener options for an HTTP service, such as the REST proxy, that runs on its own instead of as
@@ -69,7 +93,13 @@ impl HttpOptions {
     pub fn listener_options(&self, access: &ClusterAccess) -> Result<ListenerOptions, Failure> {
         let tls = access.tls_server();
         Ok(ListenerOptions {
-            tls: tls.map_err(|error| Failure::msg(error.to_string().replace("ssl.keystore.location", "--tls-key")))?,
+            tls: tls.map_err(|error| {
+                Failure::msg(
+                    error
+                        .to_string()
+                        .replace("ssl.keystore.location", "--tls-key"),
+                )
+            })?,
             has_authentication: access.logins.is_some(),
             protocol_protects_passwords: false,
             allow_unauthenticated_remote: self.insecure_listener,
@@ -141,7 +171,10 @@ impl ConnectionArgs {
     /// If the user gave bootstrap addresses, only `--profile` counts, so that a profile's credentials are never sent to
     /// another cluster by accident.
     pub fn profile_name(&self) -> Result<Option<String>, Failure> {
-        if self.profile.is_some() || self.bootstrap.is_some() || non_empty_env_var("THALWEG_BOOTSTRAP").is_some() {
+        if self.profile.is_some()
+            || self.bootstrap.is_some()
+            || non_empty_env_var("THALWEG_BOOTSTRAP").is_some()
+        {
             return Ok(self.profile.clone());
         }
         match (non_empty_env_var("THALWEG_PROFILE"), Profiles::locate()) {
@@ -151,16 +184,28 @@ impl ConnectionArgs {
     }
 
     fn load_profile(&self) -> Result<Properties, Failure> {
-        let Some(name) = self.profile_name()? else { return Ok(Properties::default()) };
-        resolve_placeholders(&Profiles::require()?.load(&name)?, &format!("profile {name}"))
+        let Some(name) = self.profile_name()? else {
+            return Ok(Properties::default());
+        };
+        resolve_placeholders(
+            &Profiles::require()?.load(&name)?,
+            &format!("profile {name}"),
+        )
     }
 
     /// Loads the client config from `--command-config`, `--profile`, `THALWEG_COMMAND_CONFIG` or the selected profile,
     /// in that order.
     pub fn load_client_config(&self) -> Result<Properties, Failure> {
-        let from_env = || non_empty_env_var("THALWEG_COMMAND_CONFIG").filter(|_| self.profile.is_none());
-        match self.command_config.clone().or_else(|| from_env().map(PathBuf::from)) {
-            Some(file) => resolve_placeholders(&load_properties(&file)?, &file.display().to_string()),
+        let from_env =
+            || non_empty_env_var("THALWEG_COMMAND_CONFIG").filter(|_| self.profile.is_none());
+        match self
+            .command_config
+            .clone()
+            .or_else(|| from_env().map(PathBuf::from))
+        {
+            Some(file) => {
+                resolve_placeholders(&load_properties(&file)?, &file.display().to_string())
+            }
             None => self.load_profile(),
         }
     }
@@ -173,8 +218,13 @@ impl ConnectionArgs {
             || self.command_config.is_some()
             || non_empty_env_var("THALWEG_COMMAND_CONFIG").is_some();
         let urls = url.zip(settings.get("schema.registry.url"));
-        let is_other = urls.is_some_and(|(url, own)| url.trim_end_matches('/') != own.trim_end_matches('/'));
-        Ok(if is_other && !is_explicit { Properties::default() } else { settings })
+        let is_other =
+            urls.is_some_and(|(url, own)| url.trim_end_matches('/') != own.trim_end_matches('/'));
+        Ok(if is_other && !is_explicit {
+            Properties::default()
+        } else {
+            settings
+        })
     }
 
     /// Returns the command-line arguments that make a child process with the same environment connect in the same way.
@@ -183,10 +233,21 @@ impl ConnectionArgs {
         let options = [
             ("--bootstrap", self.bootstrap.clone().map(OsString::from)),
             ("--profile", self.profile.clone().map(OsString::from)),
-            ("--command-config", self.command_config.clone().map(OsString::from)),
-            ("--timeout", self.timeout.map(|timeout| format!("{}ms", timeout.as_millis()).into())),
+            (
+                "--command-config",
+                self.command_config.clone().map(OsString::from),
+            ),
+            (
+                "--timeout",
+                self.timeout
+                    .map(|timeout| format!("{}ms", timeout.as_millis()).into()),
+            ),
         ];
-        options.into_iter().filter_map(|(name, value)| Some([name.into(), value?])).flatten().collect()
+        options
+            .into_iter()
+            .filter_map(|(name, value)| Some([name.into(), value?]))
+            .flatten()
+            .collect()
     }
 
     /// Returns the TLS and authentication settings.
@@ -204,7 +265,9 @@ impl ConnectionArgs {
 
     /// Returns the bootstrap addresses that the user selected, or else those of a local node.
     pub fn bootstrap_servers(&self) -> Result<String, Failure> {
-        Ok(self.selected_bootstrap_servers()?.unwrap_or_else(|| DEFAULT_BOOTSTRAP.to_owned()))
+        Ok(self
+            .selected_bootstrap_servers()?
+            .unwrap_or_else(|| DEFAULT_BOOTSTRAP.to_owned()))
     }
 
     /// Returns the bootstrap addresses from `--bootstrap`, `--profile`, `--command-config`, `THALWEG_BOOTSTRAP`,
@@ -215,16 +278,23 @@ impl ConnectionArgs {
             return Ok(self.bootstrap.clone());
         }
         if self.profile.is_none() {
-            let (of_file, of_env) = (addresses(self.load_client_config()?), non_empty_env_var("THALWEG_BOOTSTRAP"));
-            let found = if self.command_config.is_some() { of_file.or(of_env) } else { of_env.or(of_file) };
+            let (of_file, of_env) = (
+                addresses(self.load_client_config()?),
+                non_empty_env_var("THALWEG_BOOTSTRAP"),
+            );
+            let found = if self.command_config.is_some() {
+                of_file.or(of_env)
+            } else {
+                of_env.or(of_file)
+            };
             if found.is_some() {
                 return Ok(found);
             }
         }
         match (addresses(self.load_profile()?), self.profile_name()?) {
-            (None, Some(name)) => {
-                Err(Failure::msg(format!("profile {name} has no bootstrap.servers; add it, or use -b")))
-            }
+            (None, Some(name)) => Err(Failure::msg(format!(
+                "profile {name} has no bootstrap.servers; add it, or use -b"
+            ))),
             (found, _) => Ok(found),
         }
     }
@@ -247,32 +317,44 @@ impl ConnectionArgs {
 }
 
 /// Reads the timeouts and socket buffer sizes from a client config. A `--timeout` takes precedence over its timeouts.
-fn client_options(settings: &Properties, explicit_timeout: Option<Duration>) -> Result<ClientOptions, Failure> {
+fn client_options(
+    settings: &Properties,
+    explicit_timeout: Option<Duration>,
+) -> Result<ClientOptions, Failure> {
     let positive = |name: &str| match settings.get(name).map(str::trim) {
         None => Ok(None),
         Some("-1") if name.ends_with(".buffer.bytes") => Ok(None),
         Some(text) => match text.parse::<u32>() {
             Ok(number @ 1..) => Ok(Some(number)),
-            _ => {
-                Err(Failure::msg(format!("invalid client configuration: {name} is {text}: expected a positive number")))
-            }
+            _ => Err(Failure::msg(format!(
+                "invalid client configuration: {name} is {text}: expected a positive number"
+            ))),
         },
     };
-    let duration = |name: &str| positive(name).map(|millis| millis.map(|millis| Duration::from_millis(millis.into())));
+    let duration = |name: &str| {
+        positive(name).map(|millis| millis.map(|millis| Duration::from_millis(millis.into())))
+    };
     let bytes = |name: &str| positive(name).map(|bytes| bytes.map(|bytes| bytes as usize));
-    let api_timeout = explicit_timeout.or(duration("default.api.timeout.ms")?).unwrap_or(DEFAULT_COMMAND_TIMEOUT);
+    let api_timeout = explicit_timeout
+        .or(duration("default.api.timeout.ms")?)
+        .unwrap_or(DEFAULT_COMMAND_TIMEOUT);
     let defaults = network::ChannelOptions::default();
     let channel = network::ChannelOptions {
         client_id: "thalweg-cli".to_owned(),
         connect_timeout: duration("socket.connection.setup.timeout.ms")?
             .unwrap_or(defaults.connect_timeout)
             .min(api_timeout),
-        request_timeout: explicit_timeout.or(duration("request.timeout.ms")?).unwrap_or(api_timeout),
+        request_timeout: explicit_timeout
+            .or(duration("request.timeout.ms")?)
+            .unwrap_or(api_timeout),
         send_buffer_bytes: bytes("send.buffer.bytes")?,
         receive_buffer_bytes: bytes("receive.buffer.bytes")?,
         ..defaults
     };
-    Ok(ClientOptions { channel, api_timeout })
+    Ok(ClientOptions {
+        channel,
+        api_timeout,
+    })
 }
 
 /// Returns an environment variable if it is set and non-empty.
@@ -297,9 +379,16 @@ impl LogOptions {
     /// `default` as the level if the user did not set one.
     #[must_use]
     pub fn to_args(&self, default: &LogLevels) -> [OsString; 2] {
-        let format = if self.log_format == OutputFormat::Json { "json" } else { "text" };
+        let format = if self.log_format == OutputFormat::Json {
+            "json"
+        } else {
+            "text"
+        };
         let levels = self.log_level.as_ref().unwrap_or(default);
-        [format!("--log-level={levels}").into(), format!("--log-format={format}").into()]
+        [
+            format!("--log-level={levels}").into(),
+            format!("--log-format={format}").into(),
+        ]
     }
 
     /// Initializes logging. Uses `otherwise` as the log level if the user did not set one.
@@ -313,7 +402,10 @@ impl LogOptions {
 }
 
 fn parse_timeout(text: &str) -> Result<Duration, String> {
-    let timeout = text.parse().map(Duration::from_secs).or_else(|_| parse_millis(text).map(Duration::from_millis))?;
+    let timeout = text
+        .parse()
+        .map(Duration::from_secs)
+        .or_else(|_| parse_millis(text).map(Duration::from_millis))?;
     if timeout.is_zero() || timeout > MAX_COMMAND_TIMEOUT {
         return Err("the timeout must be between 1ms and 366d".to_owned());
     }
@@ -323,7 +415,9 @@ fn parse_timeout(text: &str) -> Result<Duration, String> {
 /// Parses `NAME=VALUE`.
 pub fn parse_name_value(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
-        Some((name, value)) if !name.trim().is_empty() => Ok((name.trim().to_owned(), value.to_owned())),
+        Some((name, value)) if !name.trim().is_empty() => {
+            Ok((name.trim().to_owned(), value.to_owned()))
+        }
         _ => Err(format!("expected NAME=VALUE, got `{text}`")),
     }
 }
@@ -331,7 +425,10 @@ pub fn parse_name_value(text: &str) -> Result<(String, String), String> {
 /// Parses a feature level, `NAME=LEVEL`.
 pub fn parse_feature_level(text: &str) -> Result<(String, i16), String> {
     let (name, level) = parse_name_value(text)?;
-    let level = level.trim().parse().map_err(|_| format!("the feature level in `{text}` is not a number"))?;
+    let level = level
+        .trim()
+        .parse()
+        .map_err(|_| format!("the feature level in `{text}` is not a number"))?;
     Ok((name, level))
 }
 
@@ -341,11 +438,26 @@ mod tests {
 
     #[test]
     fn client_config_sets_timeouts_and_buffers_unless_timeout_is_given() {
-        let settings = Properties::parse("request.timeout.ms=90000\nsend.buffer.bytes=-1\nreceive.buffer.bytes=4096");
-        let channel = |timeout| client_options(&settings, timeout).expect("the config should be valid").channel;
+        let settings = Properties::parse(
+            "request.timeout.ms=90000\nsend.buffer.bytes=-1\nreceive.buffer.bytes=4096",
+        );
+        let channel = |timeout| {
+            client_options(&settings, timeout)
+                .expect("the config should be valid")
+                .channel
+        };
         assert_eq!(channel(None).request_timeout, Duration::from_secs(90));
-        assert_eq!((channel(None).send_buffer_bytes, channel(None).receive_buffer_bytes), (None, Some(4096)));
-        assert_eq!(channel(Some(Duration::from_secs(1))).request_timeout, Duration::from_secs(1));
+        assert_eq!(
+            (
+                channel(None).send_buffer_bytes,
+                channel(None).receive_buffer_bytes
+            ),
+            (None, Some(4096))
+        );
+        assert_eq!(
+            channel(Some(Duration::from_secs(1))).request_timeout,
+            Duration::from_secs(1)
+        );
         assert!(client_options(&Properties::parse("request.timeout.ms=soon"), None).is_err());
     }
 }

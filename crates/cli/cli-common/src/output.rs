@@ -47,7 +47,10 @@ impl Failure {
 /// from other sources with [`Failure::msg`] instead.
 impl<E: std::error::Error + 'static> From<E> for Failure {
     fn from(error: E) -> Self {
-        match (&error as &dyn std::error::Error).downcast_ref::<io::Error>().map(io::Error::kind) {
+        match (&error as &dyn std::error::Error)
+            .downcast_ref::<io::Error>()
+            .map(io::Error::kind)
+        {
             Some(io::ErrorKind::BrokenPipe) => Failure::BrokenPipe,
             Some(_) => Failure::msg(format!("cannot write the output: {error}")),
             None => Failure::msg(error),
@@ -70,18 +73,30 @@ pub fn print_empty_notice(format: OutputFormat, sentence: &str) {
 /// Prints a failure to stderr: after `error:` on a terminal, and otherwise after the program's name, which identifies
 /// the source in the log of a script.
 pub fn print_error(message: impl Display) {
-    let prefix = if io::stderr().is_terminal() { "error:" } else { "thalweg:" };
+    let prefix = if io::stderr().is_terminal() {
+        "error:"
+    } else {
+        "thalweg:"
+    };
     eprintln!("{} {message}", Style::Bad.stderr(prefix));
 }
 
 /// Prints a warning to stderr, with a prefix chosen as in [`print_error`].
 pub fn print_warning(message: impl Display) {
-    let prefix = if io::stderr().is_terminal() { "warning:" } else { "thalweg:" };
+    let prefix = if io::stderr().is_terminal() {
+        "warning:"
+    } else {
+        "thalweg:"
+    };
     eprintln!("{} {message}", Style::Warning.stderr(prefix));
 }
 
 /// Prints the result of a command as `value` or as `sentence`, depending on the output format.
-pub fn print_result(format: OutputFormat, value: Value, sentence: impl Display) -> Result<(), Failure> {
+pub fn print_result(
+    format: OutputFormat,
+    value: Value,
+    sentence: impl Display,
+) -> Result<(), Failure> {
     match format {
         OutputFormat::Json => print_line(value),
         OutputFormat::Text => print_line(sentence),
@@ -95,7 +110,9 @@ pub fn print_json_line(value: &Value) -> Result<(), Failure> {
 
 /// Converts record bytes to JSON losslessly: UTF-8 as a string, and anything else as `{"hex": ".."}`.
 pub fn bytes_to_json(bytes: Option<&[u8]>) -> Value {
-    let Some(bytes) = bytes else { return Value::Null };
+    let Some(bytes) = bytes else {
+        return Value::Null;
+    };
     match std::str::from_utf8(bytes) {
         Ok(text) => Value::String(text.to_owned()),
         Err(_) => bytes_to_hex_json(bytes),
@@ -111,21 +128,37 @@ pub fn bytes_to_hex_json(bytes: &[u8]) -> Value {
 /// overrides.
 pub fn sanitize_for_terminal(text: &str) -> Cow<'_, str> {
     let acts = |c: char| {
-        c.is_control() || matches!(c, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+        c.is_control()
+            || matches!(c, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
     };
     if !text.contains(acts) {
         return Cow::Borrowed(text);
     }
-    text.chars().map(|c| if acts(c) { c.escape_default().to_string() } else { c.to_string() }).collect()
+    text.chars()
+        .map(|c| {
+            if acts(c) {
+                c.escape_default().to_string()
+            } else {
+                c.to_string()
+            }
+        })
+        .collect()
 }
 
 /// Prints a table. On a terminal, it is colored and fitted to the width; otherwise each row is one plain line. Cells
 /// are never truncated. They are sanitized, so they may contain untrusted text.
 pub fn print_table(headings: &[&str], rows: &[Vec<String>]) -> Result<(), Failure> {
-    let sanitize = |row: &Vec<String>| row.iter().map(|cell| sanitize_for_terminal(cell).into_owned()).collect();
+    let sanitize = |row: &Vec<String>| {
+        row.iter()
+            .map(|cell| sanitize_for_terminal(cell).into_owned())
+            .collect()
+    };
     let rows: Vec<Vec<String>> = rows.iter().map(sanitize).collect();
-    let width = terminal_size::terminal_size_of(io::stdout()).map(|(width, _)| usize::from(width.0));
-    crate::table::render(headings, &rows, width, stdout_has_color()).into_iter().try_for_each(print_line)
+    let width =
+        terminal_size::terminal_size_of(io::stdout()).map(|(width, _)| usize::from(width.0));
+    crate::table::render(headings, &rows, width, stdout_has_color())
+        .into_iter()
+        .try_for_each(print_line)
 }
 
 /// Shows the progress of a command that processes many records. It is shown only if standard error is a terminal.
@@ -143,8 +176,18 @@ impl ProgressReporter {
     /// Creates a reporter with all counts at zero. `label` is the verb used in the progress message, such as `sent`.
     #[must_use]
     pub fn new(label: &'static str, is_visible: bool) -> ProgressReporter {
-        let bar = if is_visible { ProgressBar::new_spinner() } else { ProgressBar::hidden() };
-        ProgressReporter { label, bar, started_at: Instant::now(), records: 0, bytes: 0 }
+        let bar = if is_visible {
+            ProgressBar::new_spinner()
+        } else {
+            ProgressBar::hidden()
+        };
+        ProgressReporter {
+            label,
+            bar,
+            started_at: Instant::now(),
+            records: 0,
+            bytes: 0,
+        }
     }
 
     /// Shows a bar that is full after `records` records.
@@ -225,7 +268,11 @@ pub fn format_bytes(bytes: u64) -> String {
     let mut value = bytes as f64;
     for unit in ["B", "KiB", "MiB", "GiB"] {
         if value < 1024.0 {
-            return if unit == "B" { format!("{bytes} B") } else { format!("{value:.1} {unit}") };
+            return if unit == "B" {
+                format!("{bytes} B")
+            } else {
+                format!("{value:.1} {unit}")
+            };
         }
         value /= 1024.0;
     }
@@ -240,7 +287,10 @@ mod tests {
     fn consecutive_partitions_are_formatted_as_ranges() {
         assert_eq!(format_ranges(&[9, 0, 1, 2]), "0-2,9");
         assert_eq!(format_ranges(&[1, 0, 5, 4]), "0-1,4-5");
-        assert_eq!((format_ranges(&[]), format_ranges(&[7])), (String::new(), "7".to_owned()));
+        assert_eq!(
+            (format_ranges(&[]), format_ranges(&[7])),
+            (String::new(), "7".to_owned())
+        );
     }
 
     #[test]

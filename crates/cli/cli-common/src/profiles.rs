@@ -24,20 +24,30 @@ impl Profiles {
     /// Locates `$XDG_CONFIG_HOME/thalweg`, or else `~/.config/thalweg`. Returns `None` if neither variable is set.
     #[must_use]
     pub fn locate() -> Option<Profiles> {
-        let set = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+        let set = |name: &str| {
+            std::env::var_os(name)
+                .filter(|value| !value.is_empty())
+                .map(PathBuf::from)
+        };
         let dir = set("XDG_CONFIG_HOME").or_else(|| Some(set("HOME")?.join(".config")))?;
-        Some(Profiles { dir: dir.join("thalweg") })
+        Some(Profiles {
+            dir: dir.join("thalweg"),
+        })
     }
 
     /// Like [`Profiles::locate`], but fails if the user has no configuration directory.
     pub fn require() -> Result<Profiles, Failure> {
-        Profiles::locate().ok_or_else(|| Failure::msg("cannot locate the profiles: set HOME or XDG_CONFIG_HOME"))
+        Profiles::locate()
+            .ok_or_else(|| Failure::msg("cannot locate the profiles: set HOME or XDG_CONFIG_HOME"))
     }
 
     /// Returns the path of a profile's file, whether or not it exists. Fails if `name` is not a valid name.
     pub fn path(&self, name: &str) -> Result<PathBuf, Failure> {
         let is_legal = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
-        if !name.starts_with(char::is_alphanumeric) || !name.chars().all(is_legal) || name.len() > MAX_NAME_BYTES {
+        if !name.starts_with(char::is_alphanumeric)
+            || !name.chars().all(is_legal)
+            || name.len() > MAX_NAME_BYTES
+        {
             // kcat and rpk use `-X NAME=VALUE` for configs. The value is not echoed, because it may be a password.
             if let Some((config, _)) = name.split_once('=') {
                 return Err(Failure::msg(format!(
@@ -59,10 +69,17 @@ impl Profiles {
     pub fn names(&self) -> Result<Vec<String>, Failure> {
         let dir = self.dir.join("profiles");
         let mut names = Vec::new();
-        for entry in unless_missing(fs::read_dir(&dir)).map_err(file_error("read", &dir))?.into_iter().flatten() {
+        for entry in unless_missing(fs::read_dir(&dir))
+            .map_err(file_error("read", &dir))?
+            .into_iter()
+            .flatten()
+        {
             let file = entry.map_err(file_error("read", &dir))?.file_name();
             let name = file.to_str().and_then(|file| file.strip_suffix(EXTENSION));
-            names.extend(name.filter(|name| self.path(name).is_ok()).map(str::to_owned));
+            names.extend(
+                name.filter(|name| self.path(name).is_ok())
+                    .map(str::to_owned),
+            );
         }
         names.sort();
         Ok(names)
@@ -75,7 +92,11 @@ impl Profiles {
             return load_properties(&path);
         }
         let names = self.names()?;
-        let known = if names.is_empty() { String::new() } else { format!(" (the profiles are {})", names.join(", ")) };
+        let known = if names.is_empty() {
+            String::new()
+        } else {
+            format!(" (the profiles are {})", names.join(", "))
+        };
         Err(Failure::msg(format!(
             "profile {name} does not exist{known}; create it with `thalweg profile create {name} -b HOST:PORT`"
         )))
@@ -83,9 +104,12 @@ impl Profiles {
 
     /// Creates or replaces a profile.
     pub fn save(&self, name: &str, settings: &Properties) -> Result<(), Failure> {
-        let line = |(key, value): (&str, &str)| format!("{}={}\n", escape(key, true), escape(value, false));
+        let line = |(key, value): (&str, &str)| {
+            format!("{}={}\n", escape(key, true), escape(value, false))
+        };
         let path = self.path(name)?;
-        write_private(&path, &settings.iter().map(line).collect::<String>()).map_err(file_error("write", &path))
+        write_private(&path, &settings.iter().map(line).collect::<String>())
+            .map_err(file_error("write", &path))
     }
 
     /// Deletes a profile. If it was the current one, no profile is current afterward. Fails if it does not exist.
@@ -106,14 +130,18 @@ impl Profiles {
             return Ok(None);
         }
         let text = unless_missing(fs::read_to_string(&path)).map_err(file_error("read", &path))?;
-        Ok(text.map(|text| text.trim().to_owned()).filter(|name| !name.is_empty()))
+        Ok(text
+            .map(|text| text.trim().to_owned())
+            .filter(|name| !name.is_empty()))
     }
 
     /// Selects the current profile, or none. Fails if the profile does not exist.
     pub fn set_current(&self, name: Option<&str>) -> Result<(), Failure> {
         let path = self.current_path();
         let Some(name) = name else {
-            return unless_missing(fs::remove_file(&path)).map(drop).map_err(file_error("delete", &path));
+            return unless_missing(fs::remove_file(&path))
+                .map(drop)
+                .map_err(file_error("delete", &path));
         };
         self.load(name)?;
         write_private(&path, &format!("{name}\n")).map_err(file_error("write", &path))
@@ -126,7 +154,9 @@ impl Profiles {
 
 fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
-        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(None),
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+            Ok(None)
+        }
         result => result.map(Some),
     }
 }
@@ -142,7 +172,11 @@ fn write_private(path: &Path, text: &str) -> io::Result<()> {
     }
     let temporary = path.with_extension(format!("{}.tmp", std::process::id()));
     unless_missing(fs::remove_file(&temporary))?;
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
+    let mut file = OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(&temporary)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
     fs::rename(&temporary, path)
@@ -166,18 +200,40 @@ mod tests {
 
     #[test]
     fn special_characters_survive_the_properties_format() {
-        for text in ["plain", " leading", "a\\", "two\nlines\r", "=x", "#a: b", "pass=\"\u{e9}\";"] {
-            let parsed = Properties::parse(&format!("{}={}\nnext=1\n", escape(text, true), escape(text, false)));
-            assert_eq!((parsed.get(text), parsed.get("next")), (Some(text), Some("1")), "{text:?}");
+        for text in [
+            "plain",
+            " leading",
+            "a\\",
+            "two\nlines\r",
+            "=x",
+            "#a: b",
+            "pass=\"\u{e9}\";",
+        ] {
+            let parsed = Properties::parse(&format!(
+                "{}={}\nnext=1\n",
+                escape(text, true),
+                escape(text, false)
+            ));
+            assert_eq!(
+                (parsed.get(text), parsed.get("next")),
+                (Some(text), Some("1")),
+                "{text:?}"
+            );
         }
     }
 
     #[test]
     fn name_cannot_leave_the_directory_and_is_not_echoed_with_a_password() {
         let profiles = Profiles { dir: "/c".into() };
-        assert_eq!(profiles.path("eu.prod").ok(), Some("/c/profiles/eu.prod.properties".into()));
+        assert_eq!(
+            profiles.path("eu.prod").ok(),
+            Some("/c/profiles/eu.prod.properties".into())
+        );
         for name in ["", "..", "../x", "a/b", "/etc/x", "sasl.password=hunter2"] {
-            let reason = profiles.path(name).expect_err("the name should be invalid").into_message();
+            let reason = profiles
+                .path(name)
+                .expect_err("the name should be invalid")
+                .into_message();
             assert!(!reason.contains("hunter2"), "{reason}");
         }
     }

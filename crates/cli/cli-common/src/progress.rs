@@ -13,13 +13,21 @@ impl Progress {
     /// Shows a bar for `total` items.
     #[must_use]
     pub fn bar(label: impl Into<Cow<'static, str>>, total: usize) -> Progress {
-        Progress::start(label.into(), total as u64, "{msg} [{wide_bar:.cyan}] {human_pos}/{human_len} {elapsed}")
+        Progress::start(
+            label.into(),
+            total as u64,
+            "{msg} [{wide_bar:.cyan}] {human_pos}/{human_len} {elapsed}",
+        )
     }
 
     /// Shows a bar for `total` bytes.
     #[must_use]
     pub fn bytes(label: impl Into<Cow<'static, str>>, total: u64) -> Progress {
-        Progress::start(label.into(), total, "{msg} [{wide_bar:.cyan}] {bytes}/{total_bytes} {elapsed}")
+        Progress::start(
+            label.into(),
+            total,
+            "{msg} [{wide_bar:.cyan}] {bytes}/{total_bytes} {elapsed}",
+        )
     }
 
     /// Shows a spinner for work of unknown length.
@@ -29,7 +37,9 @@ impl Progress {
     }
 
     fn start(label: Cow<'static, str>, total: u64, template: &str) -> Progress {
-        let bar = ProgressBar::new(total).with_style(bar_style(template)).with_message(label);
+        let bar = ProgressBar::new(total)
+            .with_style(bar_style(template))
+            .with_message(label);
         if !bar.is_hidden() {
             bar.enable_steady_tick(REDRAW_INTERVAL);
         }
@@ -59,5 +69,7 @@ impl Drop for Progress {
 }
 
 pub(crate) fn bar_style(template: &str) -> ProgressStyle {
-    ProgressStyle::with_template(template).expect("the templates are constants").progress_chars("=> ")
+    ProgressStyle::with_template(template)
+        .expect("the templates are constants")
+        .progress_chars("=> ")
 }

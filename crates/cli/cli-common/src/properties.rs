@@ -10,10 +10,14 @@ const CONFIG_DIR: &str = "${config.dir}";
 
 /// Reads a properties file, and replaces `${config.dir}` in its values with the absolute path of its directory.
 pub fn load_properties(path: &Path) -> Result<Properties, Failure> {
-    let unreadable = |error: std::io::Error| Failure::msg(format!("cannot read {}: {error}", path.display()));
+    let unreadable =
+        |error: std::io::Error| Failure::msg(format!("cannot read {}: {error}", path.display()));
     let written = Properties::parse(&std::fs::read_to_string(path).map_err(unreadable)?);
     let mut properties = written.clone();
-    for (name, value) in written.iter().filter(|(_, value)| value.contains(CONFIG_DIR)) {
+    for (name, value) in written
+        .iter()
+        .filter(|(_, value)| value.contains(CONFIG_DIR))
+    {
         let mut dir = std::path::absolute(path).map_err(unreadable)?;
         dir.pop();
         properties.set(name, value.replace(CONFIG_DIR, &dir.to_string_lossy()));
@@ -24,5 +28,6 @@ pub fn load_properties(path: &Path) -> Result<Properties, Failure> {
 /// Replaces config provider placeholders (KIP-297) with their values. `source` is the file name to show in error
 /// messages.
 pub fn resolve_placeholders(properties: &Properties, source: &str) -> Result<Properties, Failure> {
-    network::resolve_placeholders(properties).map_err(|error| Failure::msg(format!("{source}: {error}")))
+    network::resolve_placeholders(properties)
+        .map_err(|error| Failure::msg(format!("{source}: {error}")))
 }

@@ -17,15 +17,24 @@ const HEALTH_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 pub fn block_on<T>(job: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     // Takes a boxed future so that this function is not generic over the future type. Otherwise the runtime code would
     // be compiled once for each caller's future.
-    fn block_on_boxed<T>(job: Pin<Box<dyn Future<Output = Result<T, Failure>> + '_>>) -> Result<T, Failure> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        runtime.map_err(|error| Failure::msg(format!("failed to start the async runtime: {error}")))?.block_on(job)
+    fn block_on_boxed<T>(
+        job: Pin<Box<dyn Future<Output = Result<T, Failure>> + '_>>,
+    ) -> Result<T, Failure> {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build();
+        runtime
+            .map_err(|error| Failure::msg(format!("failed to start the async runtime: {error}")))?
+            .block_on(job)
     }
     block_on_boxed(Box::pin(job))
 }
 
 /// Runs a command that connects to a cluster. `verbose` is the number of `-v` flags, which sets the log level.
-pub fn client_command(verbose: u8, command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+pub fn client_command(
+    verbose: u8,
+    command: impl Future<Output = Result<(), Failure>>,
+) -> Result<(), Failure> {
     let level = ["warn", "debug", "trace"][usize::from(verbose.min(2))];
     telemetry::init_logs(LogFormat::Text, &level.parse().map_err(Failure::msg)?);
     block_on(command)
@@ -39,9 +48,15 @@ pub fn serve_until_shutdown(
     block_on(async {
         let mut endings = ShutdownSignals::new()?;
         on_ready()?;
-        while tokio::time::timeout(HEALTH_CHECK_INTERVAL, endings.next()).await.is_err() {
+        while tokio::time::timeout(HEALTH_CHECK_INTERVAL, endings.next())
+            .await
+            .is_err()
+        {
             if let Some(failed) = services.iter().find(|service| service.has_failed()) {
-                return Err(Failure::msg(format!("the service at {} has failed; see the log", failed.url())));
+                return Err(Failure::msg(format!(
+                    "the service at {} has failed; see the log",
+                    failed.url()
+                )));
             }
         }
         Ok(())
@@ -51,7 +66,11 @@ pub fn serve_until_shutdown(
 /// Reports to systemd and on standard output that a standalone service is ready at `address`.
 pub fn announce_ready(format: OutputFormat, address: impl Display) -> Result<(), Failure> {
     notify(READY);
-    print_result(format, serde_json::json!({"ready": address.to_string()}), format_args!("ready {address}"))
+    print_result(
+        format,
+        serde_json::json!({"ready": address.to_string()}),
+        format_args!("ready {address}"),
+    )
 }
 
 /// Prints a failure, and returns the exit status for `outcome`.

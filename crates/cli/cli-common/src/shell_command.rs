@@ -7,7 +7,9 @@ use std::path::{Path, PathBuf};
 /// Returns how to invoke this executable from the user's shell: by name if it is on the `PATH`, and otherwise by path.
 pub fn current_exe_command() -> String {
     let name = "thalweg";
-    let Ok(path) = std::env::current_exe() else { return name.to_owned() };
+    let Ok(path) = std::env::current_exe() else {
+        return name.to_owned();
+    };
     let is_current_exe = |found: PathBuf| found.canonicalize().is_ok_and(|found| found == path);
     if find_on_path(name).is_some_and(is_current_exe) {
         name.to_owned()
@@ -22,11 +24,14 @@ pub fn find_on_path(name: &str) -> Option<PathBuf> {
 }
 
 fn find_in_dirs(dirs: &OsStr, name: &str) -> Option<PathBuf> {
-    std::env::split_paths(dirs).map(|dir| dir.join(name)).find(|path| is_executable(path))
+    std::env::split_paths(dirs)
+        .map(|dir| dir.join(name))
+        .find(|path| is_executable(path))
 }
 
 fn is_executable(path: &Path) -> bool {
-    path.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
+    path.metadata()
+        .is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
 }
 
 /// Quotes a word for the shell, if necessary.
@@ -46,7 +51,14 @@ mod tests {
 
     #[test]
     fn quoted_word_round_trips_through_the_shell() {
-        for word in ["", "plain-1.0/x", "two words", "it's", "$HOME `x` \\ \" * ~", "\u{e9}"] {
+        for word in [
+            "",
+            "plain-1.0/x",
+            "two words",
+            "it's",
+            "$HOME `x` \\ \" * ~",
+            "\u{e9}",
+        ] {
             let output = Command::new("sh")
                 .arg("-c")
                 .arg(format!("printf %s {}", shell_quote(word)))
@@ -60,13 +72,24 @@ mod tests {
     fn executable_is_found_on_the_path() {
         let current_exe = std::env::current_exe().expect("the executable's path should be known");
         let (dir, name) = (
-            current_exe.parent().expect("the path should have a parent directory"),
-            current_exe.file_name().expect("the path should have a file name"),
+            current_exe
+                .parent()
+                .expect("the path should have a parent directory"),
+            current_exe
+                .file_name()
+                .expect("the path should have a file name"),
         );
-        let dirs =
-            std::env::join_paths(["/no/such/folder".as_ref(), dir]).expect("the executable's path should be known");
-        assert_eq!(find_in_dirs(&dirs, &name.to_string_lossy()), Some(current_exe.clone()));
+        let dirs = std::env::join_paths(["/no/such/folder".as_ref(), dir])
+            .expect("the executable's path should be known");
+        assert_eq!(
+            find_in_dirs(&dirs, &name.to_string_lossy()),
+            Some(current_exe.clone())
+        );
         assert_eq!(find_in_dirs(&dirs, "no such program"), None);
-        assert!(current_exe_command().ends_with(&*shell_quote(&name.to_string_lossy())), "{}", current_exe_command());
+        assert!(
+            current_exe_command().ends_with(&*shell_quote(&name.to_string_lossy())),
+            "{}",
+            current_exe_command()
+        );
     }
 }

@@ -14,8 +14,11 @@ pub struct ShutdownSignals {
 impl ShutdownSignals {
     /// Installs the signal handlers.
     pub fn new() -> Result<ShutdownSignals, Failure> {
-        let listen =
-            |kind| signal(kind).map_err(|error| Failure::msg(format!("failed to install signal handlers: {error}")));
+        let listen = |kind| {
+            signal(kind).map_err(|error| {
+                Failure::msg(format!("failed to install signal handlers: {error}"))
+            })
+        };
         Ok(ShutdownSignals {
             terminate: listen(SignalKind::terminate())?,
             interrupt: listen(SignalKind::interrupt())?,

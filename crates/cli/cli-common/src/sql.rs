@@ -17,18 +17,21 @@ pub const FORWARDING_SECRET_SETTING: &str = "sql.forwarding.secret";
 /// The maximum number of rows of a bounded query that the console sends to the browser.
 pub const CONSOLE_ROWS_MAX: usize = 10_000;
 /// The console's error for a statement that it cannot run by itself.
-pub const NO_SQL_SERVER: &str =
-    "this statement needs a SQL server, and the cluster has none. Start a node with --sql, or use `thalweg sql`";
+pub const NO_SQL_SERVER: &str = "this statement needs a SQL server, and the cluster has none. Start a node with --sql, or use `thalweg sql`";
 
 /// Returns the console's warning for a result with more than [`CONSOLE_ROWS_MAX`] rows.
 #[must_use]
 pub fn console_row_limit_warning() -> String {
-    format!("the query was stopped after {CONSOLE_ROWS_MAX} rows; use `thalweg sql` for larger results")
+    format!(
+        "the query was stopped after {CONSOLE_ROWS_MAX} rows; use `thalweg sql` for larger results"
+    )
 }
 
 /// Returns the path of `thalweg-sql`: next to this executable, or else on the `PATH`.
 pub fn executable_path() -> Result<PathBuf, Failure> {
-    let sibling = std::env::current_exe().ok().map(|this| this.with_file_name(SQL_EXECUTABLE_NAME));
+    let sibling = std::env::current_exe()
+        .ok()
+        .map(|this| this.with_file_name(SQL_EXECUTABLE_NAME));
     let found = sibling.filter(|path| path.is_file());
     found.or_else(|| crate::shell_command::find_on_path(SQL_EXECUTABLE_NAME)).ok_or_else(|| {
         let profile = if cfg!(debug_assertions) { "" } else { " --release" };
@@ -76,7 +79,12 @@ pub struct ShellArgs {
 #[command(after_help = examples!("thalweg sql-server --bootstrap-server 127.0.0.1:9092 --listen 127.0.0.1:8088"))]
 pub struct ServerArgs {
     /// The address on which to serve the ksqlDB-compatible REST API, with https:// for TLS; port 0 picks a free port
-    #[arg(long, short, value_name = "HOST:PORT", default_value = "127.0.0.1:8088")]
+    #[arg(
+        long,
+        short,
+        value_name = "HOST:PORT",
+        default_value = "127.0.0.1:8088"
+    )]
     pub listen: String,
     /// Also serve PostgreSQL clients, such as psql, at this address
     #[arg(long, value_name = "HOST:PORT")]

@@ -44,7 +44,11 @@ pub struct StatementError {
 
 impl StatementError {
     fn new(message: impl Display) -> StatementError {
-        StatementError { message: message.to_string(), position: None, is_unreachable: false }
+        StatementError {
+            message: message.to_string(),
+            position: None,
+            is_unreachable: false,
+        }
     }
 }
 
@@ -55,25 +59,43 @@ impl SqlServer {
     /// # Errors
     ///
     /// Fails if the URL or a TLS config is invalid.
-    pub fn new(url: &str, config: ConfigLookup<'_>, credentials: Option<&Credentials>) -> Result<SqlServer, Failure> {
-        let is_valid = |uri: &Uri| matches!(uri.scheme_str(), Some("http" | "https")) && uri.host().is_some();
+    pub fn new(
+        url: &str,
+        config: ConfigLookup<'_>,
+        credentials: Option<&Credentials>,
+    ) -> Result<SqlServer, Failure> {
+        let is_valid =
+            |uri: &Uri| matches!(uri.scheme_str(), Some("http" | "https")) && uri.host().is_some();
         let uri = url.parse::<Uri>().ok().filter(|uri| is_valid(uri) && !url.contains('@')).ok_or_else(|| {
             Failure::msg("invalid SQL server URL: expected http://HOST:PORT or https://HOST:PORT, without credentials")
         })?;
-        let tls = if uri.scheme_str() == Some("https") { Some(tls_client(config)?) } else { None };
+        let tls = if uri.scheme_str() == Some("https") {
+            Some(tls_client(config)?)
+        } else {
+            None
+        };
         let authorization = credentials.map(|credentials| match credentials {
-            Credentials::Password { user, password, .. } => {
-                Secret::new(format!("Basic {}", STANDARD.encode(format!("{user}:{}", password.expose_secret()))))
-            }
+            Credentials::Password { user, password, .. } => Secret::new(format!(
+                "Basic {}",
+                STANDARD.encode(format!("{user}:{}", password.expose_secret()))
+            )),
             Credentials::Bearer(token) => Secret::new(format!("Bearer {}", token.expose_secret())),
         });
-        Ok(SqlServer { url: url.trim_end_matches('/').to_owned(), tls, authorization, forwarded_for: None })
+        Ok(SqlServer {
+            url: url.trim_end_matches('/').to_owned(),
+            tls,
+            authorization,
+            forwarded_for: None,
+        })
     }
 
     /// Makes the server authorize statements as if they came from `host`. `secret` is the server's forwarding secret.
     #[must_use]
     pub fn forwarding_for(self, host: IpAddr, secret: &Secret) -> SqlServer {
-        SqlServer { forwarded_for: Some(Secret::new(format!("{host} {}", secret.expose_secret()))), ..self }
+        SqlServer {
+            forwarded_for: Some(Secret::new(format!("{host} {}", secret.expose_secret()))),
+            ..self
+        }
     }
 
     /// Returns the server's URL.
@@ -87,11 +109,24 @@ impl SqlServer {
     /// # Errors
     ///
     /// Fails if the server is unreachable or rejects the statement.
-    pub async fn execute(&self, request: &Value, line_bytes_max: usize) -> Result<StatementResponse, StatementError> {
-        let body = self.send(Method::POST, "/statement", request.to_string()).await?;
-        let mut lines = LineReader { body, buffer: LineBuffer::default(), line_bytes_max };
+    pub async fn execute(
+        &self,
+        request: &Value,
+        line_bytes_max: usize,
+    ) -> Result<StatementResponse, StatementError> {
+        let body = self
+            .send(Method::POST, "/statement", request.to_string())
+            .await?;
+        let mut lines = LineReader {
+            body,
+            buffer: LineBuffer::default(),
+            line_bytes_max,
+        };
         let header = lines.next().await.map_err(StatementError::new)?;
-        Ok(StatementResponse { header: parse_object(&header).map_err(StatementError::new)?, lines })
+        Ok(StatementResponse {
+            header: parse_object(&header).map_err(StatementError::new)?,
+            lines,
+        })
     }
 
     /// Runs statements that return no rows, such as `SHOW QUERIES`, with `POST /ksql`. Returns an array with ksqlDB's
@@ -101,35 +136,62 @@ impl SqlServer {
     ///
     /// Fails if the server is unreachable or rejects a statement.
     pub async fn list(&self, statements: &str) -> Result<Value, StatementError> {
-        let body = self.send(Method::POST, "/ksql", serde_json::json!({"ksql": statements}).to_string()).await?;
-        serde_json::from_str(&self.read_all(body).await?).map_err(|error| self.error(invalid_response(error)))
+        let body = self
+            .send(
+                Method::POST,
+                "/ksql",
+                serde_json::json!({"ksql": statements}).to_string(),
+            )
+            .await?;
+        serde_json::from_str(&self.read_all(body).await?)
+            .map_err(|error| self.error(invalid_response(error)))
     }
 
     /// Returns the ID of the Kafka cluster that the server belongs to. It is empty if the server does not know it yet.
     async fn cluster_id(&self) -> Result<String, StatementError> {
-        let info = self.read_all(self.send(Method::GET, "/info", String::new()).await?).await?;
+        let info = self
+            .read_all(self.send(Method::GET, "/info", String::new()).await?)
+            .await?;
         let info = parse_object(&info).unwrap_or_default();
-        let id = info["KsqlServerInfo"]["kafkaClusterId"].as_str().map(str::to_owned);
+        let id = info["KsqlServerInfo"]["kafkaClusterId"]
+            .as_str()
+            .map(str::to_owned);
         id.ok_or_else(|| StatementError::new(format!("{} is not a SQL server", self.url)))
     }
 
     /// Sends a request on a new connection, so that dropping the response stops the statement.
-    async fn send(&self, method: Method, path: &str, body: String) -> Result<Incoming, StatementError> {
-        let mut request = Request::builder().method(method).uri(format!("{}{path}", self.url));
+    async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        body: String,
+    ) -> Result<Incoming, StatementError> {
+        let mut request = Request::builder()
+            .method(method)
+            .uri(format!("{}{path}", self.url));
         request = request.header(CONTENT_TYPE, "application/json");
         if let Some(authorization) = &self.authorization {
             request = request.header(AUTHORIZATION, authorization.expose_secret());
         }
         if let Some(forwarded_for) = &self.forwarded_for {
-            request = request.header(http_server::FORWARDED_FOR_HEADER, forwarded_for.expose_secret());
+            request = request.header(
+                http_server::FORWARDED_FOR_HEADER,
+                forwarded_for.expose_secret(),
+            );
         }
         let request = request.body(body).map_err(|error| self.error(error))?;
-        let response = HttpClient::<String>::new(self.tls.clone()).send(request).await;
+        let response = HttpClient::<String>::new(self.tls.clone())
+            .send(request)
+            .await;
         let response = response.map_err(|error| StatementError {
             is_unreachable: matches!(error, HttpError::Connect(_)),
             ..self.error(error)
         })?;
-        if response.status() == StatusCode::OK { Ok(response.into_body()) } else { Err(self.rejection(response).await) }
+        if response.status() == StatusCode::OK {
+            Ok(response.into_body())
+        } else {
+            Err(self.rejection(response).await)
+        }
     }
 
     async fn rejection(&self, response: Response<Incoming>) -> StatementError {
@@ -143,7 +205,9 @@ impl SqlServer {
         if error["@type"] != "statement_error" {
             return self.error(format!("status {status}: {message}"));
         }
-        let offset = error["position"].as_u64().and_then(|offset| usize::try_from(offset).ok());
+        let offset = error["position"]
+            .as_u64()
+            .and_then(|offset| usize::try_from(offset).ok());
         StatementError {
             position: offset.zip(error["reason"].as_str().map(str::to_owned)),
             ..StatementError::new(message)
@@ -151,7 +215,10 @@ impl SqlServer {
     }
 
     async fn read_all(&self, body: Incoming) -> Result<String, StatementError> {
-        let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await.map_err(|error| self.error(error))?;
+        let body = Limited::new(body, MAX_RESPONSE_BYTES)
+            .collect()
+            .await
+            .map_err(|error| self.error(error))?;
         Ok(String::from_utf8_lossy(&body.to_bytes()).into_owned())
     }
 
@@ -163,8 +230,13 @@ impl SqlServer {
 fn tls_client(config: ConfigLookup<'_>) -> Result<Arc<TlsClient>, Failure> {
     let settings = TlsSettings::from_configs(config).map_err(Failure::msg)?;
     // In Kafka, an empty value disables hostname verification.
-    let any_host = config("ssl.endpoint.identification.algorithm").is_some_and(|name| name.trim().is_empty());
-    let settings = if any_host { settings.skip_hostname_verification() } else { settings };
+    let any_host =
+        config("ssl.endpoint.identification.algorithm").is_some_and(|name| name.trim().is_empty());
+    let settings = if any_host {
+        settings.skip_hostname_verification()
+    } else {
+        settings
+    };
     Ok(Arc::new(TlsClient::new(settings).map_err(Failure::msg)?))
 }
 
@@ -206,7 +278,13 @@ impl StatementResponse {
 /// Returns the strings in a JSON array.
 #[must_use]
 pub fn strings(array: &Value) -> Vec<String> {
-    array.as_array().into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect()
+    array
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(Value::as_str)
+        .map(str::to_owned)
+        .collect()
 }
 
 /// Parses a row that was requested with `"cells": "text"`.
@@ -216,7 +294,10 @@ pub fn strings(array: &Value) -> Vec<String> {
 /// Returns a message if the row has another form.
 pub fn text_cells(row: &str) -> Result<Vec<String>, String> {
     let cells: Vec<Option<String>> = serde_json::from_str(row).map_err(invalid_response)?;
-    Ok(cells.into_iter().map(|cell| cell.unwrap_or_else(|| "NULL".to_owned())).collect())
+    Ok(cells
+        .into_iter()
+        .map(|cell| cell.unwrap_or_else(|| "NULL".to_owned()))
+        .collect())
 }
 
 fn parse_part(line: String) -> Result<ResultPart, String> {
@@ -225,9 +306,16 @@ fn parse_part(line: String) -> Result<ResultPart, String> {
     }
     let object = parse_object(&line)?;
     if let Some(data) = object["data"].as_str() {
-        return STANDARD.decode(data).map(ResultPart::Data).map_err(invalid_response);
+        return STANDARD
+            .decode(data)
+            .map(ResultPart::Data)
+            .map_err(invalid_response);
     }
-    if object["end"] == true { Ok(ResultPart::End(object)) } else { Err(invalid_response("unknown kind of line")) }
+    if object["end"] == true {
+        Ok(ResultPart::End(object))
+    } else {
+        Err(invalid_response("unknown kind of line"))
+    }
 }
 
 /// Parses a line that is not a row. Returns the message if the line reports an error.
@@ -256,10 +344,16 @@ impl LineReader {
                 return Ok(line);
             }
             if self.buffer.partial.len() > self.line_bytes_max {
-                return Err(format!("a row is larger than {} MiB; select fewer columns", self.line_bytes_max >> 20));
+                return Err(format!(
+                    "a row is larger than {} MiB; select fewer columns",
+                    self.line_bytes_max >> 20
+                ));
             }
             let Some(Ok(frame)) = self.body.frame().await else {
-                return Err("the connection to the SQL server was lost before the statement finished".to_owned());
+                return Err(
+                    "the connection to the SQL server was lost before the statement finished"
+                        .to_owned(),
+                );
             };
             if let Some(bytes) = frame.data_ref() {
                 self.buffer.push(bytes);
@@ -280,7 +374,8 @@ impl LineBuffer {
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
             self.partial.extend_from_slice(piece);
             if self.partial.pop_if(|last| *last == b'\n').is_some() && !self.partial.is_empty() {
-                self.lines.push_back(String::from_utf8_lossy(&self.partial).into_owned());
+                self.lines
+                    .push_back(String::from_utf8_lossy(&self.partial).into_owned());
                 self.partial.clear();
             }
         }
@@ -305,16 +400,31 @@ mod tests {
         for byte in "[\"\u{e4}\"]\n\n[2]\n[3".as_bytes() {
             buffer.push(&[*byte]);
         }
-        assert_eq!(std::iter::from_fn(|| buffer.pop_line()).collect::<Vec<_>>(), ["[\"\u{e4}\"]", "[2]"]);
+        assert_eq!(
+            std::iter::from_fn(|| buffer.pop_line()).collect::<Vec<_>>(),
+            ["[\"\u{e4}\"]", "[2]"]
+        );
     }
 
     #[test]
     fn error_line_is_not_taken_for_the_end_of_the_result() {
         let parse = |line: &str| parse_part(line.to_owned());
-        assert_eq!(parse(r#"{"@type":"generic_error","error_code":50000,"message":"no"}"#), Err("no".to_owned()));
-        assert!(matches!(parse(r#"{"end":true,"message":"created"}"#), Ok(ResultPart::End(_))));
-        assert_eq!(parse(r#"{"data":"YQ=="}"#), Ok(ResultPart::Data(b"a".to_vec())));
-        assert_eq!(text_cells(r#"["1.50",null]"#), Ok(vec!["1.50".to_owned(), "NULL".to_owned()]));
+        assert_eq!(
+            parse(r#"{"@type":"generic_error","error_code":50000,"message":"no"}"#),
+            Err("no".to_owned())
+        );
+        assert!(matches!(
+            parse(r#"{"end":true,"message":"created"}"#),
+            Ok(ResultPart::End(_))
+        ));
+        assert_eq!(
+            parse(r#"{"data":"YQ=="}"#),
+            Ok(ResultPart::Data(b"a".to_vec()))
+        );
+        assert_eq!(
+            text_cells(r#"["1.50",null]"#),
+            Ok(vec!["1.50".to_owned(), "NULL".to_owned()])
+        );
     }
 
     #[test]

@@ -40,7 +40,10 @@ impl Style {
     /// Formats `text` for standard error.
     #[must_use]
     pub fn stderr(self, text: impl Display) -> String {
-        self.paint(text, AutoStream::choice(&io::stderr()) != ColorChoice::Never)
+        self.paint(
+            text,
+            AutoStream::choice(&io::stderr()) != ColorChoice::Never,
+        )
     }
 
     pub(crate) fn paint(self, text: impl Display, has_color: bool) -> String {
@@ -51,7 +54,11 @@ impl Style {
             Style::Bad => AnsiColor::Red.on_default().bold(),
             Style::Dim => styling::Style::new().dimmed(),
         };
-        if has_color { format!("{style}{text}{style:#}") } else { text.to_string() }
+        if has_color {
+            format!("{style}{text}{style:#}")
+        } else {
+            text.to_string()
+        }
     }
 }
 

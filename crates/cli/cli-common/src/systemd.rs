@@ -25,7 +25,9 @@ fn send_to_socket(socket: &OsStr, state: &str) -> io::Result<()> {
         Some(name) => SocketAddr::from_abstract_name(name)?,
         None => SocketAddr::from_pathname(socket)?,
     };
-    UnixDatagram::unbound()?.send_to_addr(state.as_bytes(), &address).map(drop)
+    UnixDatagram::unbound()?
+        .send_to_addr(state.as_bytes(), &address)
+        .map(drop)
 }
 
 #[cfg(test)]
@@ -40,15 +42,21 @@ mod tests {
         let dir = test_util::TempDir::new("notify");
         let path = dir.join("socket");
         let name = format!("thalweg-test-{}", std::process::id());
-        let abstract_name = SocketAddr::from_abstract_name(&name).expect("the abstract socket name should be valid");
+        let abstract_name = SocketAddr::from_abstract_name(&name)
+            .expect("the abstract socket name should be valid");
         for (listener, socket) in [
             (UnixDatagram::bind(&path), path.into_os_string()),
-            (UnixDatagram::bind_addr(&abstract_name), OsString::from(format!("@{name}"))),
+            (
+                UnixDatagram::bind_addr(&abstract_name),
+                OsString::from(format!("@{name}")),
+            ),
         ] {
             send_to_socket(&socket, READY).expect("the notification should be sent");
             let mut received = [0; 64];
-            let len =
-                listener.expect("the socket should be bound").recv(&mut received).expect("a message should arrive");
+            let len = listener
+                .expect("the socket should be bound")
+                .recv(&mut received)
+                .expect("a message should arrive");
             assert_eq!(&received[..len], b"READY=1");
         }
     }

@@ -12,19 +12,36 @@ const GAP: usize = 2;
 const MIN_COLUMN_WIDTH: usize = 12;
 
 /// Returns the lines of a table. `width` is the terminal's width in columns, or `None` for one line per row.
-pub(crate) fn render(headings: &[&str], rows: &[Vec<String>], width: Option<usize>, has_color: bool) -> Vec<String> {
+pub(crate) fn render(
+    headings: &[&str],
+    rows: &[Vec<String>],
+    width: Option<usize>,
+    has_color: bool,
+) -> Vec<String> {
     let natural = |(column, heading): (usize, &&str)| {
-        rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.width()).fold(heading.width(), usize::max)
+        rows.iter()
+            .filter_map(|row| row.get(column))
+            .map(|cell| cell.width())
+            .fold(heading.width(), usize::max)
     };
     let natural: Vec<usize> = headings.iter().enumerate().map(natural).collect();
     let layout = width.and_then(|width| Some((narrow(headings, &natural, width)?, width)));
     let (widths, line_width) = layout.unwrap_or((natural, usize::MAX));
-    let layout = Layout { widths, line_width, has_color };
-    let mut lines = layout.row(headings.iter().map(|heading| (*heading, Some(Style::Heading))));
+    let layout = Layout {
+        widths,
+        line_width,
+        has_color,
+    };
+    let mut lines = layout.row(
+        headings
+            .iter()
+            .map(|heading| (*heading, Some(Style::Heading))),
+    );
     for row in rows {
         let cells = headings.iter().zip(row);
-        lines
-            .extend(layout.row(cells.map(|(heading, cell)| (cell.as_str(), cell_style(heading, cell, headings, row)))));
+        lines.extend(layout.row(
+            cells.map(|(heading, cell)| (cell.as_str(), cell_style(heading, cell, headings, row))),
+        ));
     }
     lines
 }
@@ -34,8 +51,11 @@ fn narrow(headings: &[&str], natural: &[usize], width: usize) -> Option<Vec<usiz
     let mut widths: Vec<usize> = natural.iter().map(|natural| width.min(*natural)).collect();
     let needed = widths.iter().sum::<usize>() + GAP * widths.len().saturating_sub(1);
     for _ in width..needed {
-        let can_shrink = |column: &usize| widths[*column] > headings[*column].width().max(MIN_COLUMN_WIDTH);
-        let widest = (0..widths.len()).filter(can_shrink).max_by_key(|column| widths[*column])?;
+        let can_shrink =
+            |column: &usize| widths[*column] > headings[*column].width().max(MIN_COLUMN_WIDTH);
+        let widest = (0..widths.len())
+            .filter(can_shrink)
+            .max_by_key(|column| widths[*column])?;
         widths[widest] -= 1;
     }
     Some(widths)
@@ -54,17 +74,34 @@ impl Layout {
         let (mut column_start, mut first_line) = (0, 0);
         for (column, ((cell, style), width)) in cells.zip(&self.widths).enumerate() {
             // The first column identifies the row, so it is not wrapped even if it contains spaces.
-            let pieces = if column == 0 { vec![cell] } else { wrap(cell, *width) };
+            let pieces = if column == 0 {
+                vec![cell]
+            } else {
+                wrap(cell, *width)
+            };
             let mut at = first_line;
-            for (number, piece) in pieces.into_iter().filter(|piece| !piece.is_empty()).enumerate() {
-                let start = self.line_width.saturating_sub(piece.width()).min(column_start);
-                while lines.get(at).is_some_and(|(_, used)| *used > 0 && used + GAP > start) {
+            for (number, piece) in pieces
+                .into_iter()
+                .filter(|piece| !piece.is_empty())
+                .enumerate()
+            {
+                let start = self
+                    .line_width
+                    .saturating_sub(piece.width())
+                    .min(column_start);
+                while lines
+                    .get(at)
+                    .is_some_and(|(_, used)| *used > 0 && used + GAP > start)
+                {
                     at += 1;
                 }
                 lines.resize(lines.len().max(at + 1), (String::new(), 0));
                 let (text, used) = &mut lines[at];
                 text.push_str(&" ".repeat(start - *used));
-                text.push_str(&style.map_or_else(|| piece.to_owned(), |style| style.paint(piece, self.has_color)));
+                text.push_str(&style.map_or_else(
+                    || piece.to_owned(),
+                    |style| style.paint(piece, self.has_color),
+                ));
                 *used = start + piece.width();
                 if number == 0 {
                     first_line = at;
@@ -82,7 +119,9 @@ fn wrap(text: &str, width: usize) -> Vec<&str> {
     while rest.width() > width {
         let spaces = rest.match_indices(' ').map(|(at, _)| at);
         let fitting = spaces.take_while(|at| rest[..*at].width() <= width).last();
-        let Some(at) = fitting.or_else(|| rest.find(' ')) else { break };
+        let Some(at) = fitting.or_else(|| rest.find(' ')) else {
+            break;
+        };
         pieces.push(&rest[..at]);
         rest = &rest[at + 1..];
     }
@@ -92,19 +131,39 @@ fn wrap(text: &str, width: usize) -> Vec<&str> {
 
 /// Chooses a cell's color from its column and value, so that a state has the same color in every command.
 fn cell_style(heading: &str, cell: &str, headings: &[&str], row: &[String]) -> Option<Style> {
-    let has_any = |words: &[&str]| words.iter().any(|word| cell.to_ascii_lowercase().contains(word));
-    let replicas = || headings.iter().zip(row).find(|(heading, _)| **heading == "REPLICAS").map(|(_, cell)| cell);
+    let has_any = |words: &[&str]| {
+        words
+            .iter()
+            .any(|word| cell.to_ascii_lowercase().contains(word))
+    };
+    let replicas = || {
+        headings
+            .iter()
+            .zip(row)
+            .find(|(heading, _)| **heading == "REPLICAS")
+            .map(|(_, cell)| cell)
+    };
     match heading {
         _ if cell == "-" => Some(Style::Dim),
         "STATE" | "STATUS" if has_any(&["offline", "fenced", "dead", "error"]) => Some(Style::Bad),
-        "STATE" | "STATUS" if has_any(&["under-", "rebalance", "assigning", "reconciling", "notready"]) => {
+        "STATE" | "STATUS"
+            if has_any(&[
+                "under-",
+                "rebalance",
+                "assigning",
+                "reconciling",
+                "notready",
+            ]) =>
+        {
             Some(Style::Warning)
         }
         "STATE" | "STATUS" if has_any(&["online", "stable", "healthy"]) => Some(Style::Good),
         "LAG" if cell.contains(|c: char| ('1'..='9').contains(&c)) => Some(Style::Warning),
         "LEADER" if cell == "none" => Some(Style::Bad),
         "OFFLINE" => Some(Style::Bad),
-        "ISR" if replicas().is_some_and(|all| all.split(',').count() > cell.split(',').count()) => Some(Style::Warning),
+        "ISR" if replicas().is_some_and(|all| all.split(',').count() > cell.split(',').count()) => {
+            Some(Style::Warning)
+        }
         "PERMISSION" if has_any(&["deny"]) => Some(Style::Bad),
         _ => None,
     }
@@ -117,8 +176,13 @@ mod tests {
     const HEADINGS: [&str; 3] = ["NAME", "LAG", "REASON"];
 
     fn rows() -> Vec<Vec<String>> {
-        let rows = [["a-very-long-name-of-a-topic", "5", "short"], ["日本", "0", "several words that need wrapping"]];
-        rows.iter().map(|row| row.map(str::to_owned).into()).collect()
+        let rows = [
+            ["a-very-long-name-of-a-topic", "5", "short"],
+            ["日本", "0", "several words that need wrapping"],
+        ];
+        rows.iter()
+            .map(|row| row.map(str::to_owned).into())
+            .collect()
     }
 
     #[test]
@@ -151,13 +215,19 @@ mod tests {
             let words: Vec<&str> = text.split_whitespace().collect();
             assert_eq!(words.len(), 13, "{text}");
             assert!(words.contains(&"a-very-long-name-of-a-topic"), "{text}");
-            assert!(width < 31 || text.lines().all(|line| line.width() <= width), "{text}");
+            assert!(
+                width < 31 || text.lines().all(|line| line.width() <= width),
+                "{text}"
+            );
         }
     }
 
     #[test]
     fn only_nonzero_lag_is_colored() {
         let lines = render(&HEADINGS, &rows(), None, true);
-        assert!(lines[1].contains("\x1b[33m5\x1b[0m") && !lines[2].contains('\x1b'), "{lines:?}");
+        assert!(
+            lines[1].contains("\x1b[33m5\x1b[0m") && !lines[2].contains('\x1b'),
+            "{lines:?}"
+        );
     }
 }

@@ -6,10 +6,15 @@ use jiff::{Span, SpanRelativeTo, Timestamp};
 use std::time::SystemTime;
 
 /// Returns the current time in milliseconds since the Unix epoch.
-#[expect(clippy::disallowed_methods, reason = "records and snapshots need real wall-clock timestamps")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "records and snapshots need real wall-clock timestamps"
+)]
 pub fn now_ms() -> i64 {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    since.map_or(0, |since| i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
+    since.map_or(0, |since| {
+        i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+    })
 }
 
 /// Parses `2026-11-24`, `2026-11-24T10:00`, `2026-11-24T10:00:00.250Z`, `...+01:00` or `@1795514400000` as milliseconds
@@ -23,19 +28,33 @@ pub fn parse_millis(text: &str) -> Option<i64> {
     if text.get(4..5) != Some("-") || text.contains('[') {
         return None;
     }
-    let in_utc = || Offset::UTC.to_timestamp(text.parse::<DateTime>().ok()?).ok();
-    text.parse::<Timestamp>().ok().or_else(in_utc).map(Timestamp::as_millisecond)
+    let in_utc = || {
+        Offset::UTC
+            .to_timestamp(text.parse::<DateTime>().ok()?)
+            .ok()
+    };
+    text.parse::<Timestamp>()
+        .ok()
+        .or_else(in_utc)
+        .map(Timestamp::as_millisecond)
 }
 
 /// Parses `90s`, `15m`, `2h`, `7d`, or ISO 8601's `P1DT2H3M4S` as milliseconds.
 pub fn parse_duration_millis(text: &str) -> Option<i64> {
-    let duration = text.parse::<Span>().ok()?.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
-    i64::try_from(duration.as_millis()).ok().filter(|millis| *millis >= 0)
+    let duration = text
+        .parse::<Span>()
+        .ok()?
+        .to_duration(SpanRelativeTo::days_are_24_hours())
+        .ok()?;
+    i64::try_from(duration.as_millis())
+        .ok()
+        .filter(|millis| *millis >= 0)
 }
 
 /// Formats milliseconds since 1970 as RFC 3339 in UTC, or as `@MILLIS` if the year is out of range.
 pub fn format_millis(millis: i64) -> String {
-    Timestamp::from_millisecond(millis).map_or_else(|_| format!("@{millis}"), |time| format!("{time:.3}"))
+    Timestamp::from_millisecond(millis)
+        .map_or_else(|_| format!("@{millis}"), |time| format!("{time:.3}"))
 }
 
 #[cfg(test)]
@@ -54,28 +73,56 @@ mod tests {
         ] {
             assert_eq!(parse_millis(text), Some(millis), "{text}");
         }
-        for text in
-            ["", "12", "2026-13-01", "2026-11-24T25:00", "x", "@", "2026-02-31", "20261124", "2026-11-24T10:00Zx"]
-        {
+        for text in [
+            "",
+            "12",
+            "2026-13-01",
+            "2026-11-24T25:00",
+            "x",
+            "@",
+            "2026-02-31",
+            "20261124",
+            "2026-11-24T10:00Zx",
+        ] {
             assert_eq!(parse_millis(text), None, "{text}");
         }
     }
 
     #[test]
     fn parses_durations() {
-        for (text, millis) in
-            [("90s", 90_000), ("1h30m", 5_400_000), ("7d", 604_800_000), ("PT10S", 10_000), ("P1DT2H", 93_600_000)]
-        {
+        for (text, millis) in [
+            ("90s", 90_000),
+            ("1h30m", 5_400_000),
+            ("7d", 604_800_000),
+            ("PT10S", 10_000),
+            ("P1DT2H", 93_600_000),
+        ] {
             assert_eq!(parse_duration_millis(text), Some(millis), "{text}");
         }
-        for text in ["", "5", "s", "1m1h", "5x", "P", "1s1s", "99999999999999999d", "PT1D"] {
+        for text in [
+            "",
+            "5",
+            "s",
+            "1m1h",
+            "5x",
+            "P",
+            "1s1s",
+            "99999999999999999d",
+            "PT1D",
+        ] {
             assert_eq!(parse_duration_millis(text), None, "{text}");
         }
     }
 
     #[test]
     fn formatted_times_round_trip() {
-        for millis in [0, -1, 1_795_514_400_250, 1_709_164_799_999, 253_402_300_799_999] {
+        for millis in [
+            0,
+            -1,
+            1_795_514_400_250,
+            1_709_164_799_999,
+            253_402_300_799_999,
+        ] {
             if millis >= 0 {
                 assert_eq!(parse_millis(&format_millis(millis)), Some(millis));
             }

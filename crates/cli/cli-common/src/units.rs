@@ -18,7 +18,13 @@ const SIZE_UNITS: [(&[&str], u64); 9] = [
     (&["gb"], 1_000_000_000),
     (&["tb"], 1_000_000_000_000),
 ];
-const DURATION_UNITS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
+const DURATION_UNITS: [(&str, u64); 5] = [
+    ("d", 86_400_000),
+    ("h", 3_600_000),
+    ("m", 60_000),
+    ("s", 1_000),
+    ("ms", 1),
+];
 
 /// Parses a size such as `4096`, `16KiB` or `1.5GB` as bytes. `KB` is 1,000 bytes; `KiB` and `K` are 1,024.
 ///
@@ -27,25 +33,42 @@ const DURATION_UNITS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), (
 pub fn parse_size<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
     let text = text.trim();
     if parse_duration_millis(text).is_some() {
-        return Err(format!("{text} is a duration; expected a size such as 512KiB, 100MiB or 10GiB"));
+        return Err(format!(
+            "{text} is a duration; expected a size such as 512KiB, 100MiB or 10GiB"
+        ));
     }
     let invalid = || "expected a size such as 4096, 512KiB, 100MB or 10GiB".to_owned();
     let too_large = || format!("{text} is too large");
-    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
+    let (number, unit) = text.split_at(
+        text.find(|c: char| !c.is_ascii_digit() && c != '.')
+            .unwrap_or(text.len()),
+    );
     let unit = unit.trim().to_ascii_lowercase();
-    let (_, factor) = SIZE_UNITS.iter().find(|(names, _)| names.contains(&unit.as_str())).ok_or_else(invalid)?;
+    let (_, factor) = SIZE_UNITS
+        .iter()
+        .find(|(names, _)| names.contains(&unit.as_str()))
+        .ok_or_else(invalid)?;
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     if whole.is_empty() || fraction.contains('.') {
         return Err(invalid());
     }
-    let digits: u128 = format!("{whole}{fraction}").parse().map_err(|_| too_large())?;
-    let scaled = digits.checked_mul(u128::from(*factor)).ok_or_else(too_large)?;
-    let divisor = u32::try_from(fraction.len()).ok().and_then(|places| 10_u128.checked_pow(places));
+    let digits: u128 = format!("{whole}{fraction}")
+        .parse()
+        .map_err(|_| too_large())?;
+    let scaled = digits
+        .checked_mul(u128::from(*factor))
+        .ok_or_else(too_large)?;
+    let divisor = u32::try_from(fraction.len())
+        .ok()
+        .and_then(|places| 10_u128.checked_pow(places));
     let divisor = divisor.ok_or_else(invalid)?;
     if !scaled.is_multiple_of(divisor) {
         return Err(format!("{text} is not a whole number of bytes"));
     }
-    u64::try_from(scaled / divisor).ok().and_then(|bytes| T::try_from(bytes).ok()).ok_or_else(too_large)
+    u64::try_from(scaled / divisor)
+        .ok()
+        .and_then(|bytes| T::try_from(bytes).ok())
+        .ok_or_else(too_large)
 }
 
 /// Parses a duration such as `250ms`, `90s`, `1h30m` or `7d` as milliseconds. A plain number is in milliseconds.
@@ -55,12 +78,17 @@ pub fn parse_size<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
 pub fn parse_millis<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
     let text = text.trim();
     let too_large = || format!("{text} is too large");
-    let millis = text.parse().ok().or_else(|| parse_duration_millis(text).map(i64::unsigned_abs));
+    let millis = text
+        .parse()
+        .ok()
+        .or_else(|| parse_duration_millis(text).map(i64::unsigned_abs));
     if let Some(millis) = millis {
         return T::try_from(millis).map_err(|_| too_large());
     }
     let unit = text.trim_start_matches(|c: char| c.is_ascii_digit());
-    if unit.len() < text.len() && (unit.is_empty() || parse_duration_millis(&format!("1{unit}")).is_some()) {
+    if unit.len() < text.len()
+        && (unit.is_empty() || parse_duration_millis(&format!("1{unit}")).is_some())
+    {
         return Err(too_large());
     }
     let expected = "expected a duration such as 250ms, 90s, 15m, 1h30m or 7d";
@@ -80,7 +108,11 @@ pub fn format_duration(millis: u64) -> String {
             left %= length;
         }
     }
-    if text.is_empty() { "0ms".to_owned() } else { text }
+    if text.is_empty() {
+        "0ms".to_owned()
+    } else {
+        text
+    }
 }
 
 /// The dimension of a config's or quota's value.
@@ -101,8 +133,12 @@ impl Dimension {
             "seconds" | "secs" => Some(Dimension::Duration(1_000)),
             "minutes" => Some(Dimension::Duration(60_000)),
             "hours" => Some(Dimension::Duration(3_600_000)),
-            _ if ends_with(&["_byte_rate", ".throttled.rate", ".bytes.per.second"]) => Some(Dimension::BytesPerSecond),
-            _ if ends_with(&[".bytes", ".buffer.size", ".receive.size"]) || name.contains(".bytes.") => {
+            _ if ends_with(&["_byte_rate", ".throttled.rate", ".bytes.per.second"]) => {
+                Some(Dimension::BytesPerSecond)
+            }
+            _ if ends_with(&[".bytes", ".buffer.size", ".receive.size"])
+                || name.contains(".bytes.") =>
+            {
                 Some(Dimension::Bytes)
             }
             _ => None,
@@ -118,21 +154,31 @@ impl Dimension {
 pub fn convert_config_value(name: &str, value: &str) -> Result<String, String> {
     let text = value.trim();
     let has_unit = text.starts_with(|c: char| c.is_ascii_digit()) && text.parse::<f64>().is_err();
-    let Some(dimension) = Dimension::of(name).filter(|_| has_unit) else { return Ok(value.to_owned()) };
+    let Some(dimension) = Dimension::of(name).filter(|_| has_unit) else {
+        return Ok(value.to_owned());
+    };
     let number: i64 = match dimension {
         Dimension::Bytes => parse_size(text)?,
         Dimension::BytesPerSecond => parse_size(text.strip_suffix("/s").unwrap_or(text))?,
         Dimension::Duration(unit_ms) => {
             let millis: u64 = parse_millis(text)?;
             if !millis.is_multiple_of(unit_ms) {
-                return Err(format!("{name} must be a multiple of {}", format_duration(unit_ms)));
+                return Err(format!(
+                    "{name} must be a multiple of {}",
+                    format_duration(unit_ms)
+                ));
             }
             i64::try_from(millis / unit_ms).map_err(|_| format!("{text} is too large"))?
         }
     };
-    let row = config::topic_row(name).or_else(|| config::group_row(name)).or_else(|| config::broker_config_def(name));
+    let row = config::topic_row(name)
+        .or_else(|| config::group_row(name))
+        .or_else(|| config::broker_config_def(name));
     if row.is_some_and(|row| row.config_type == ConfigType::Int) && number > i64::from(i32::MAX) {
-        return Err(format!("{text} is too large: {name} can be at most {}", i32::MAX));
+        return Err(format!(
+            "{text} is too large: {name} can be at most {}",
+            i32::MAX
+        ));
     }
     Ok(number.to_string())
 }
@@ -142,7 +188,10 @@ pub fn convert_config_value(name: &str, value: &str) -> Result<String, String> {
 /// # Errors
 /// Fails if `text` has another form, or the conversion fails.
 pub fn parse_config(text: &str) -> Result<(String, String), String> {
-    let (name, value) = text.split_once('=').map(|(name, value)| (name.trim(), value)).unwrap_or_default();
+    let (name, value) = text
+        .split_once('=')
+        .map(|(name, value)| (name.trim(), value))
+        .unwrap_or_default();
     if name.is_empty() {
         return Err(format!("expected NAME=VALUE, got `{text}`"));
     }
@@ -153,13 +202,27 @@ pub fn parse_config(text: &str) -> Result<(String, String), String> {
 #[must_use]
 pub fn annotate_config_value(name: &str, value: &str) -> String {
     // Kafka uses the largest value of a type to mean "no limit", which has no useful readable form.
-    let number = value.parse::<u64>().ok().filter(|number| *number < i64::MAX.unsigned_abs());
-    let readable = number.zip(Dimension::of(name)).and_then(|(number, dimension)| match dimension {
-        Dimension::Duration(unit_ms) => number.checked_mul(unit_ms).filter(|ms| *ms >= 1_000).map(format_duration),
-        Dimension::Bytes => (number >= 1_024).then(|| format_bytes(number)),
-        Dimension::BytesPerSecond => (number >= 1_024).then(|| format!("{}/s", format_bytes(number))),
-    });
-    readable.map_or_else(|| value.to_owned(), |readable| format!("{value} ({readable})"))
+    let number = value
+        .parse::<u64>()
+        .ok()
+        .filter(|number| *number < i64::MAX.unsigned_abs());
+    let readable =
+        number
+            .zip(Dimension::of(name))
+            .and_then(|(number, dimension)| match dimension {
+                Dimension::Duration(unit_ms) => number
+                    .checked_mul(unit_ms)
+                    .filter(|ms| *ms >= 1_000)
+                    .map(format_duration),
+                Dimension::Bytes => (number >= 1_024).then(|| format_bytes(number)),
+                Dimension::BytesPerSecond => {
+                    (number >= 1_024).then(|| format!("{}/s", format_bytes(number)))
+                }
+            });
+    readable.map_or_else(
+        || value.to_owned(),
+        |readable| format!("{value} ({readable})"),
+    )
 }
 
 #[cfg(test)]
@@ -181,7 +244,11 @@ mod tests {
             ("producer_byte_rate=1e6", "1e6"),
             ("client.rack=7d", "7d"),
         ] {
-            assert_eq!(parse_config(setting).map(|(_, value)| value).as_deref(), Ok(number), "{setting}");
+            assert_eq!(
+                parse_config(setting).map(|(_, value)| value).as_deref(),
+                Ok(number),
+                "{setting}"
+            );
         }
     }
 
@@ -202,7 +269,10 @@ mod tests {
             ("=1", "NAME=VALUE"),
         ] {
             let result = parse_config(setting);
-            assert!(result.as_ref().is_err_and(|error| error.contains(reason)), "{setting}: {result:?}");
+            assert!(
+                result.as_ref().is_err_and(|error| error.contains(reason)),
+                "{setting}: {result:?}"
+            );
         }
         assert!(parse_size::<u8>("1KiB").is_err() && parse_millis::<u8>("1s").is_err());
     }

@@ -7,7 +7,8 @@
 use auth::{Credentials, Secret};
 use cli_common::output::{self, Failure};
 use cli_common::sql::{
-    CONSOLE_ROWS_MAX, ConsoleCredentials, ConsoleStatement, NO_SQL_SERVER, console_row_limit_warning,
+    CONSOLE_ROWS_MAX, ConsoleCredentials, ConsoleStatement, NO_SQL_SERVER,
+    console_row_limit_warning,
 };
 use cli_common::time::now_ms;
 use schema_registry::AuthenticatedUsers;
@@ -17,8 +18,10 @@ use sql_server::{BuiltInRegistry, Error, QueryTimeouts, RowSink, Session, Statem
 use std::sync::Arc;
 use std::time::Duration;
 
-const CONSOLE_QUERY_TIMEOUTS: QueryTimeouts =
-    QueryTimeouts { stall_timeout: Duration::from_secs(30), push_idle_timeout: None };
+const CONSOLE_QUERY_TIMEOUTS: QueryTimeouts = QueryTimeouts {
+    stall_timeout: Duration::from_secs(30),
+    push_idle_timeout: None,
+};
 
 /// Reads a [`ConsoleStatement`] from standard input, and writes its result to standard output.
 pub(crate) async fn run() -> Result<(), Failure> {
@@ -32,25 +35,45 @@ pub(crate) async fn run() -> Result<(), Failure> {
 }
 
 async fn run_statement(request: ConsoleStatement) -> Result<(), Failure> {
-    let credentials = request.credentials.map(|ConsoleCredentials { user, secret }| match user {
-        Some(user) => Credentials::Password { user, password: Secret::new(secret), is_token: false },
-        None => Credentials::Bearer(Secret::new(secret)),
-    });
+    let credentials = request
+        .credentials
+        .map(|ConsoleCredentials { user, secret }| match user {
+            Some(user) => Credentials::Password {
+                user,
+                password: Secret::new(secret),
+                is_token: false,
+            },
+            None => Credentials::Bearer(Secret::new(secret)),
+        });
     // Anonymous users need no check here. If other machines can reach the web console, it has already rejected
     // anonymous users before starting this process.
-    let users = AuthenticatedUsers::new("thalweg-console", "Console", request.access.auth_config()?, false);
-    let user = users.authenticate(credentials, request.host).await.map_err(|error| Failure::msg(error.message))?;
+    let users = AuthenticatedUsers::new(
+        "thalweg-console",
+        "Console",
+        request.access.auth_config()?,
+        false,
+    );
+    let user = users
+        .authenticate(credentials, request.host)
+        .await
+        .map_err(|error| Failure::msg(error.message))?;
     let cluster = request.access.cluster()?;
     let client = match user.client() {
         Some(client) => client.clone(),
         None => schema_registry::connect(cluster.clone(), "thalweg-console").await,
     };
-    let mut catalog = Catalog::new(now_ms).with_schema_lookup(Arc::new(BuiltInRegistry::new(cluster)));
+    let mut catalog =
+        Catalog::new(now_ms).with_schema_lookup(Arc::new(BuiltInRegistry::new(cluster)));
     // Leave half of the memory to the rest of the process, so that a large query spills or fails with a message.
-    catalog.set_property("statement_memory_limit", &format!("{}kB", request.memory_bytes_max / 2 / 1024));
+    catalog.set_property(
+        "statement_memory_limit",
+        &format!("{}kB", request.memory_bytes_max / 2 / 1024),
+    );
     let session = Session::new(client, catalog, CONSOLE_QUERY_TIMEOUTS);
     match execute_statement(session, &request.statement).await {
-        Err(Error::InvalidStatement(invalid)) => Err(Failure::msg(invalid.with_statement_text(&request.statement))),
+        Err(Error::InvalidStatement(invalid)) => Err(Failure::msg(
+            invalid.with_statement_text(&request.statement),
+        )),
         outcome => Ok(outcome?),
     }
 }
@@ -65,15 +88,18 @@ async fn execute_statement(mut session: Session, statement: &str) -> Result<(), 
                 Err(Error::Disconnected) if rows.is_full() => vec![console_row_limit_warning()],
                 result => result?,
             };
-            warnings.iter().try_for_each(|warning| write_json_line(&json!({"warning": warning})))
+            warnings
+                .iter()
+                .try_for_each(|warning| write_json_line(&json!({"warning": warning})))
         }
         StatementResult::Listing { columns, rows } => {
             write_json_line(&json!({"columns": columns}))?;
-            rows.iter().try_for_each(|row| write_json_line(&json!({"row": row})))
+            rows.iter()
+                .try_for_each(|row| write_json_line(&json!({"row": row})))
         }
-        StatementResult::Local(StatementOutcome::Queries) => {
-            write_json_line(&json!({"message": "the cluster has no SQL server, so no queries are running"}))
-        }
+        StatementResult::Local(StatementOutcome::Queries) => write_json_line(
+            &json!({"message": "the cluster has no SQL server, so no queries are running"}),
+        ),
         StatementResult::Done { .. } | StatementResult::Copy(_) | StatementResult::Local(_) => {
             Err(Error::Other(NO_SQL_SERVER.to_owned()))
         }
@@ -95,8 +121,14 @@ impl JsonRowWriter {
     fn new(columns: &[(String, Type)], is_continuous: bool) -> Result<JsonRowWriter, Error> {
         let (names, types): (Vec<String>, Vec<Type>) = columns.iter().cloned().unzip();
         let type_names: Vec<String> = types.iter().map(Type::to_string).collect();
-        write_json_line(&json!({"columns": names, "types": type_names, "is_continuous": is_continuous}))?;
-        Ok(JsonRowWriter { types, is_continuous, count: 0 })
+        write_json_line(
+            &json!({"columns": names, "types": type_names, "is_continuous": is_continuous}),
+        )?;
+        Ok(JsonRowWriter {
+            types,
+            is_continuous,
+            count: 0,
+        })
     }
 
     fn is_full(&self) -> bool {

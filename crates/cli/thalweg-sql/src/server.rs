@@ -13,7 +13,9 @@ use schema_registry::AuthConfig;
 use sql_server::{Authorizer, Engine, QueryOptions, User, postgres_limits};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use supervisor::{AnonymousAccess, ClusterAccess, NodeApi, NodeConnection, ServicePort, SupervisedProcess};
+use supervisor::{
+    AnonymousAccess, ClusterAccess, NodeApi, NodeConnection, ServicePort, SupervisedProcess,
+};
 use telemetry::LogLevels;
 
 /// Runs the SQL server as a child process of a node. The parent node authorizes requests and stores user credentials.
@@ -26,17 +28,40 @@ pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
         salt_seed: child.launch_config.salt_seed.clone(),
     });
     let state_dir = child.launch_config.settings.get("thalweg.sql.state.dir");
-    let state_dir = state_dir.ok_or_else(|| Failure::msg("the node did not provide a state directory"))?;
-    let authorizer = access.acts_for_users.then(|| Arc::clone(&node) as Arc<dyn Authorizer>);
-    let engine = Engine::start(access.cluster()?, Path::new(state_dir), authorizer, &query_options(&child)?)?;
+    let state_dir =
+        state_dir.ok_or_else(|| Failure::msg("the node did not provide a state directory"))?;
+    let authorizer = access
+        .acts_for_users
+        .then(|| Arc::clone(&node) as Arc<dyn Authorizer>);
+    let engine = Engine::start(
+        access.cluster()?,
+        Path::new(state_dir),
+        authorizer,
+        &query_options(&child)?,
+    )?;
     let mut services = Vec::new();
     if let Some(listener) = child.take_listener(ServicePort::Sql, child.limits())? {
-        let secret = child.launch_config.settings.get(cli_common::sql::FORWARDING_SECRET_SETTING).map(Secret::new);
-        services.push(start_http(&engine, listener.with_forwarding_secret(secret), child.auth_config()?)?);
+        let secret = child
+            .launch_config
+            .settings
+            .get(cli_common::sql::FORWARDING_SECRET_SETTING)
+            .map(Secret::new);
+        services.push(start_http(
+            &engine,
+            listener.with_forwarding_secret(secret),
+            child.auth_config()?,
+        )?);
     }
-    if let Some(listener) = child.take_listener(ServicePort::Postgres, postgres_limits(&child.limits()))? {
+    if let Some(listener) =
+        child.take_listener(ServicePort::Postgres, postgres_limits(&child.limits()))?
+    {
         let accounts = (access.anonymous != AnonymousAccess::Trusted).then_some(node as _);
-        services.push(start_postgres(&engine, listener, accounts, access.tls_server()?)?);
+        services.push(start_postgres(
+            &engine,
+            listener,
+            accounts,
+            access.tls_server()?,
+        )?);
     }
     serve_until_shutdown(&services, || {
         let _: () = child.node.report_ready();
@@ -47,14 +72,19 @@ pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
 fn query_options(child: &SupervisedProcess) -> Result<QueryOptions, Failure> {
     let settings = &child.launch_config.settings;
     let bytes = |name: &str| {
-        let value = settings.get(name).and_then(|value| value.trim().parse::<u64>().ok());
+        let value = settings
+            .get(name)
+            .and_then(|value| value.trim().parse::<u64>().ok());
         value.ok_or_else(|| Failure::msg(format!("the node did not provide {name}")))
     };
     Ok(QueryOptions {
         process_memory_bytes: child.launch_config.memory_bytes_max,
-        statement_memory_bytes: usize::try_from(bytes("thalweg.sql.statement.memory.max.bytes")?).unwrap_or(usize::MAX),
+        statement_memory_bytes: usize::try_from(bytes("thalweg.sql.statement.memory.max.bytes")?)
+            .unwrap_or(usize::MAX),
         max_spill_bytes: bytes("thalweg.sql.spill.max.bytes")?,
-        export_config_file: settings.get("thalweg.sql.export.config.file").map(PathBuf::from),
+        export_config_file: settings
+            .get("thalweg.sql.export.config.file")
+            .map(PathBuf::from),
     })
 }
 
@@ -65,24 +95,48 @@ pub(crate) fn run_standalone(args: &ServerArgs) -> Result<(), Failure> {
     args.log.init(LogLevels::default());
     restrict_umask();
     let access = args.connection.service_access(&args.http)?;
-    let access = ClusterAccess { anonymous: AnonymousAccess::Trusted, logins: None, ..access };
+    let access = ClusterAccess {
+        anonymous: AnonymousAccess::Trusted,
+        logins: None,
+        ..access
+    };
     let options = args.http.listener_options(&access)?;
     let listener = Listener::open(&args.listen, &options)?;
-    let engine = Engine::start(access.cluster()?, &args.state_dir, None, &QueryOptions::default())?;
+    let engine = Engine::start(
+        access.cluster()?,
+        &args.state_dir,
+        None,
+        &QueryOptions::default(),
+    )?;
     let mut services = vec![start_http(&engine, listener, access.auth_config()?)?];
     if let Some(address) = &args.postgres {
         let (tls, limits) = (options.tls.clone(), postgres_limits(&options.limits));
-        let listener = Listener::open(address, &ListenerOptions { tls: None, limits, ..options })?;
+        let listener = Listener::open(
+            address,
+            &ListenerOptions {
+                tls: None,
+                limits,
+                ..options
+            },
+        )?;
         tracing::info!(address = %listener.address(), "Postgres");
         services.push(start_postgres(&engine, listener, None, tls)?);
     }
-    serve_until_shutdown(&services, || announce_ready(args.connection.output, services[0].url()))
+    serve_until_shutdown(&services, || {
+        announce_ready(args.connection.output, services[0].url())
+    })
 }
 
-fn start_http(engine: &Engine, listener: Listener, auth_config: AuthConfig) -> Result<RunningService, Failure> {
+fn start_http(
+    engine: &Engine,
+    listener: Listener,
+    auth_config: AuthConfig,
+) -> Result<RunningService, Failure> {
     let entry = engine.session_factory();
-    RunningService::start("sql", listener, |listener| sql_server::serve(listener, entry, auth_config))
-        .map_err(Failure::msg)
+    RunningService::start("sql", listener, |listener| {
+        sql_server::serve(listener, entry, auth_config)
+    })
+    .map_err(Failure::msg)
 }
 
 fn start_postgres(
@@ -106,14 +160,31 @@ struct ParentNodeAuth {
 }
 
 impl ParentNodeAuth {
-    fn is_authorized(&self, api: Option<&str>, user: &User, operation: Operation, resource: Resource<'_>) -> bool {
-        let action = |principal| Action { principal, host: user.host, operation, resource };
-        Principal::parse(&user.principal).is_some_and(|principal| self.node_link.authorize(api, &action(principal)))
+    fn is_authorized(
+        &self,
+        api: Option<&str>,
+        user: &User,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> bool {
+        let action = |principal| Action {
+            principal,
+            host: user.host,
+            operation,
+            resource,
+        };
+        Principal::parse(&user.principal)
+            .is_some_and(|principal| self.node_link.authorize(api, &action(principal)))
     }
 }
 
 impl Authorizer for ParentNodeAuth {
-    fn allows_without_audit(&self, user: &User, operation: Operation, resource: Resource<'_>) -> bool {
+    fn allows_without_audit(
+        &self,
+        user: &User,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> bool {
         self.is_authorized(None, user, operation, resource)
     }
 

@@ -46,7 +46,10 @@ impl<'a> StatementText<'a> {
 
     /// Creates an error for a byte offset in the statement. It shows the line and column in the whole input.
     fn error_at(self, offset: usize, message: String) -> Failure {
-        Failure::msg(SqlError::new(self.start.saturating_add(offset), message).with_statement_text(self.input))
+        Failure::msg(
+            SqlError::new(self.start.saturating_add(offset), message)
+                .with_statement_text(self.input),
+        )
     }
 }
 
@@ -54,8 +57,14 @@ pub(crate) async fn run(command: ShellArgs) -> Result<(), Failure> {
     let mut shell = Shell::connect(&command).await?;
     let inputs = read_inputs(&command)?;
     let is_interactive = inputs.is_empty() && command.postgres.is_none();
-    let outcome = if is_interactive { shell.run_interactive().await } else { shell.run_inputs(&inputs).await };
-    let Shell::Local(mut session) = shell else { return outcome };
+    let outcome = if is_interactive {
+        shell.run_interactive().await
+    } else {
+        shell.run_inputs(&inputs).await
+    };
+    let Shell::Local(mut session) = shell else {
+        return outcome;
+    };
     let outcome = match (outcome, command.postgres) {
         (Ok(()), Some(port)) => session.serve_postgres(port).await,
         (Ok(()), None) if !is_interactive => session.wait_for_queries().await,
@@ -69,12 +78,21 @@ pub(crate) async fn run(command: ShellArgs) -> Result<(), Failure> {
 fn read_inputs(command: &ShellArgs) -> Result<Vec<String>, Failure> {
     let mut inputs = Vec::new();
     for file in &command.file {
-        let text = if file.as_os_str() == "-" { read_stdin() } else { std::fs::read_to_string(file) };
-        inputs.push(text.map_err(|error| Failure::msg(format!("cannot read {}: {error}", file.display())))?);
+        let text = if file.as_os_str() == "-" {
+            read_stdin()
+        } else {
+            std::fs::read_to_string(file)
+        };
+        inputs.push(
+            text.map_err(|error| Failure::msg(format!("cannot read {}: {error}", file.display())))?,
+        );
     }
     inputs.extend(command.execute.iter().cloned());
     if inputs.is_empty() && command.postgres.is_none() && !io::stdin().is_terminal() {
-        inputs.push(read_stdin().map_err(|error| Failure::msg(format!("failed to read standard input: {error}")))?);
+        inputs
+            .push(read_stdin().map_err(|error| {
+                Failure::msg(format!("failed to read standard input: {error}"))
+            })?);
     }
     Ok(inputs)
 }
@@ -86,13 +104,17 @@ fn read_stdin() -> io::Result<String> {
 
 /// Returns whether a statement in `input` changes streams, tables or queries.
 fn has_change(input: &str) -> bool {
-    sql_planner::split_statements(input).iter().any(|(_, statement)| sql_planner::is_change(statement))
+    sql_planner::split_statements(input)
+        .iter()
+        .any(|(_, statement)| sql_planner::is_change(statement))
 }
 
 impl Shell {
     async fn connect(command: &ShellArgs) -> Result<Shell, Failure> {
         let connection = &command.connection;
-        let remote = |server, discovery| Shell::Remote(Box::new(RemoteSession::new(server, discovery, connection)));
+        let remote = |server, discovery| {
+            Shell::Remote(Box::new(RemoteSession::new(server, discovery, connection)))
+        };
         let local = |client| {
             let session = LocalSession::new(client, connection, command.schema_registry.as_deref());
             session.map(|session| Shell::Local(Box::new(session)))
@@ -107,9 +129,14 @@ impl Shell {
             None => None,
         };
         if let Some(url) = &command.server {
-            return SqlServer::new(url, &config, credentials.as_ref()).map(|server| remote(server, None));
+            return SqlServer::new(url, &config, credentials.as_ref())
+                .map(|server| remote(server, None));
         }
-        let discovery = ServerDiscovery { client: connection.connect().await?, config: Box::new(config), credentials };
+        let discovery = ServerDiscovery {
+            client: connection.connect().await?,
+            config: Box::new(config),
+            credentials,
+        };
         let found = discovery.find().await;
         match found {
             Ok(Some(server)) => Ok(remote(server, Some(discovery))),
@@ -133,7 +160,9 @@ impl Shell {
     async fn run_interactive(&mut self) -> Result<(), Failure> {
         match self {
             Shell::Remote(session) => eprintln!("Connected to the SQL server {}.", session.url()),
-            Shell::Local(_) => eprintln!("Not using a SQL server: declarations and queries last until you exit."),
+            Shell::Local(_) => {
+                eprintln!("Not using a SQL server: declarations and queries last until you exit.")
+            }
         }
         let mut prompt = Prompt::new()?;
         prompt.set_names(self.names().await);
@@ -158,7 +187,10 @@ impl Shell {
         match self {
             Shell::Local(session) => session.names(),
             Shell::Remote(session) => session.names().await.unwrap_or_else(|failure| {
-                eprintln!("thalweg: cannot load the names for completion: {}", failure.into_message());
+                eprintln!(
+                    "thalweg: cannot load the names for completion: {}",
+                    failure.into_message()
+                );
                 Vec::new()
             }),
         }
@@ -166,8 +198,9 @@ impl Shell {
 
     /// Runs the statements in `input`. Ctrl-C cancels the running statement and skips the remaining ones.
     async fn run_until_interrupted(&mut self, input: &str) -> Result<(), Failure> {
-        let mut interrupt = signal(SignalKind::interrupt())
-            .map_err(|error| Failure::msg(format!("failed to install a signal handler: {error}")))?;
+        let mut interrupt = signal(SignalKind::interrupt()).map_err(|error| {
+            Failure::msg(format!("failed to install a signal handler: {error}"))
+        })?;
         let outcome = tokio::select! {
             outcome = self.run_statements(input) => outcome,
             _ = interrupt.recv() => Err(Failure::msg(match has_change(input) {
@@ -186,10 +219,21 @@ impl Shell {
             let copy = CopyToFile::parse(text)?;
             let statement = match &copy {
                 Some(CopyToFile { path, statement }) => Statement {
-                    text: StatementText { input: statement, start: 0, end: statement.len() },
+                    text: StatementText {
+                        input: statement,
+                        start: 0,
+                        end: statement.len(),
+                    },
                     file: Some(path.as_path()),
                 },
-                None => Statement { text: StatementText { input, start, end: start + text.len() }, file: None },
+                None => Statement {
+                    text: StatementText {
+                        input,
+                        start,
+                        end: start + text.len(),
+                    },
+                    file: None,
+                },
             };
             match self {
                 Shell::Remote(session) => session.execute(&statement).await?,

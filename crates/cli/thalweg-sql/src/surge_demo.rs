@@ -4,8 +4,8 @@
 use cli_common::output::{Failure, format_thousands, print_line};
 use cli_common::time::now_ms;
 use client::{
-    Admin, Client, ClientOptions, Consumer, ConsumerOptions, Isolation, NewTopic, PartitionRecords, Producer,
-    ProducerOptions, ProducerRecord, Start,
+    Admin, Client, ClientOptions, Consumer, ConsumerOptions, Isolation, NewTopic, PartitionRecords,
+    Producer, ProducerOptions, ProducerRecord, Start,
 };
 use schema_registry::ClusterConnectionConfig;
 use sql_server::{Engine, QueryOptions};
@@ -46,11 +46,18 @@ pub(crate) struct SurgeDemoArgs {
 /// has been counted.
 pub(crate) async fn run(args: &SurgeDemoArgs) -> Result<(), Failure> {
     supervisor::exit_with_parent().map_err(Failure::msg)?;
-    let (bootstrap, state_dir, in_sql, once) = (&*args.bootstrap, &*args.state_dir, args.sql, args.once);
+    let (bootstrap, state_dir, in_sql, once) =
+        (&*args.bootstrap, &*args.state_dir, args.sql, args.once);
     let client = Client::connect(bootstrap, ClientOptions::default()).await?;
     for name in TOPICS {
-        let topic = NewTopic { name: name.to_owned(), partitions: Some(PARTITIONS), ..NewTopic::default() };
-        Admin::new(client.clone()).create_topic(&topic, false).await?;
+        let topic = NewTopic {
+            name: name.to_owned(),
+            partitions: Some(PARTITIONS),
+            ..NewTopic::default()
+        };
+        Admin::new(client.clone())
+            .create_topic(&topic, false)
+            .await?;
     }
     let mut outcome = Ok(());
     let show = async {
@@ -65,7 +72,10 @@ pub(crate) async fn run(args: &SurgeDemoArgs) -> Result<(), Failure> {
         drop(engine);
         return outcome;
     }
-    let options = StreamsOptions { state_dir: state_dir.to_owned(), ..StreamsOptions::with_bootstrap(bootstrap) };
+    let options = StreamsOptions {
+        state_dir: state_dir.to_owned(),
+        ..StreamsOptions::with_bootstrap(bootstrap)
+    };
     let app = App::new("surge", surge::build_topology, options).map_err(Failure::msg)?;
     app.run_until(show).await.map_err(Failure::msg)?;
     outcome
@@ -74,7 +84,10 @@ pub(crate) async fn run(args: &SurgeDemoArgs) -> Result<(), Failure> {
 /// Prints the SQL statements that compute the prices, and starts running them.
 async fn run_queries(bootstrap: &str, dir: &Path, client: &Client) -> Result<Engine, Failure> {
     print_line(surge::TOPOLOGY_SQL)?;
-    let cluster = ClusterConnectionConfig { bootstrap: bootstrap.to_owned(), security: None };
+    let cluster = ClusterConnectionConfig {
+        bootstrap: bootstrap.to_owned(),
+        security: None,
+    };
     let engine = Engine::start(cluster, dir, None, &QueryOptions::default())?;
     let mut session = engine.session_factory().session(client.clone());
     for (_, statement) in sql_planner::split_statements(surge::TOPOLOGY_SQL) {
@@ -83,7 +96,11 @@ async fn run_queries(bootstrap: &str, dir: &Path, client: &Client) -> Result<Eng
     Ok(engine)
 }
 
-async fn produce_event(producer: &Producer, event: Event, timestamp_ms: i64) -> Result<(), Failure> {
+async fn produce_event(
+    producer: &Producer,
+    event: Event,
+    timestamp_ms: i64,
+) -> Result<(), Failure> {
     let mut value = Vec::new();
     let (topic, key) = match event {
         Event::Ride(key, ride) => {
@@ -95,8 +112,12 @@ async fn produce_event(producer: &Producer, event: Event, timestamp_ms: i64) -> 
             (TOPICS[1], key)
         }
     };
-    let record =
-        ProducerRecord { key: Some(key.as_bytes()), value: Some(&value), timestamp_ms, ..ProducerRecord::default() };
+    let record = ProducerRecord {
+        key: Some(key.as_bytes()),
+        value: Some(&value),
+        timestamp_ms,
+        ..ProducerRecord::default()
+    };
     producer.send(topic, &record).await?;
     Ok(())
 }
@@ -130,22 +151,41 @@ async fn verify_ride_counts(client: &Client) -> Result<(), Failure> {
                 cells.insert(surge::grid_cell(ride.lat, ride.lon));
             }
             Event::Driver(name, driver) => {
-                free.insert(name.clone(), driver.free.then(|| surge::grid_cell(driver.lat, driver.lon)));
+                free.insert(
+                    name.clone(),
+                    driver
+                        .free
+                        .then(|| surge::grid_cell(driver.lat, driver.lon)),
+                );
             }
         }
-        produce_event(&producer, event, minute + (number * 60_000 / ONE_SHOT_EVENT_COUNT) as i64).await?;
+        produce_event(
+            &producer,
+            event,
+            minute + (number * 60_000 / ONE_SHOT_EVENT_COUNT) as i64,
+        )
+        .await?;
     }
     producer.flush().await?;
     let (mut prices, started) = (PriceTable::read(client).await?, Instant::now());
-    let drivers = free.values().flatten().filter(|cell| cells.contains(*cell)).count() as i64;
+    let drivers = free
+        .values()
+        .flatten()
+        .filter(|cell| cells.contains(*cell))
+        .count() as i64;
     while prices.ride_and_driver_totals() != (rides, drivers) {
         prices.poll().await?;
     }
     for row in prices.format_top_rows() {
         print_line(row)?;
     }
-    let (rides, millis) = (format_thousands(rides.unsigned_abs()), started.elapsed().as_millis());
-    print_line(format_args!("\n{rides} rides, each counted exactly once, {millis} ms after the last one was sent"))
+    let (rides, millis) = (
+        format_thousands(rides.unsigned_abs()),
+        started.elapsed().as_millis(),
+    );
+    print_line(format_args!(
+        "\n{rides} rides, each counted exactly once, {millis} ms after the last one was sent"
+    ))
 }
 
 /// Shows the prices as they change.
@@ -177,12 +217,20 @@ struct PriceTable {
 
 impl PriceTable {
     async fn read(client: &Client) -> Result<PriceTable, Failure> {
-        let options = ConsumerOptions { isolation: Isolation::ReadCommitted, ..ConsumerOptions::default() };
+        let options = ConsumerOptions {
+            isolation: Isolation::ReadCommitted,
+            ..ConsumerOptions::default()
+        };
         let mut consumer = Consumer::new(client.clone(), options);
         for partition in 0..PARTITIONS {
-            consumer.assign(TOPICS[2], partition, Start::Earliest).await?;
+            consumer
+                .assign(TOPICS[2], partition, Start::Earliest)
+                .await?;
         }
-        Ok(PriceTable { consumer, price_by_cell: BTreeMap::new() })
+        Ok(PriceTable {
+            consumer,
+            price_by_cell: BTreeMap::new(),
+        })
     }
 
     async fn poll(&mut self) -> Result<(), Failure> {
@@ -209,7 +257,8 @@ impl PriceTable {
     /// Returns the total number of rides and the total number of available drivers, counting only grid cells that have
     /// rides.
     fn ride_and_driver_totals(&self) -> (i64, i64) {
-        let add = |(rides, drivers), price: &Price| (rides + price.requests, drivers + price.drivers);
+        let add =
+            |(rides, drivers), price: &Price| (rides + price.requests, drivers + price.drivers);
         self.price_by_cell.values().fold((0, 0), add)
     }
 
@@ -217,13 +266,24 @@ impl PriceTable {
     fn format_top_rows(&self) -> Vec<String> {
         let mut cells: Vec<(&String, &Price)> = self.price_by_cell.iter().collect();
         cells.sort_by(|(_, one), (_, other)| {
-            other.surge.total_cmp(&one.surge).then_with(|| other.requests.cmp(&one.requests))
+            other
+                .surge
+                .total_cmp(&one.surge)
+                .then_with(|| other.requests.cmp(&one.requests))
         });
-        let heading = format!("{:<14}{:>10}{:>14}{:>8}", "cell", "requests", "free drivers", "price");
+        let heading = format!(
+            "{:<14}{:>10}{:>14}{:>8}",
+            "cell", "requests", "free drivers", "price"
+        );
         let row = |(cell, price): (&String, &Price)| {
             let bar = "#".repeat((price.surge * 4.0) as usize);
-            format!("{cell:<14}{:>10}{:>14}{:>7}x  {bar}", price.requests, price.drivers, price.surge)
+            format!(
+                "{cell:<14}{:>10}{:>14}{:>7}x  {bar}",
+                price.requests, price.drivers, price.surge
+            )
         };
-        std::iter::once(heading).chain(cells.into_iter().take(DISPLAYED_ROWS).map(row)).collect()
+        std::iter::once(heading)
+            .chain(cells.into_iter().take(DISPLAYED_ROWS).map(row))
+            .collect()
     }
 }

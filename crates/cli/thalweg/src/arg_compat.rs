@@ -27,8 +27,10 @@ const GLOBAL_OPTIONS: [(&str, bool); 14] = [
 ];
 
 /// Shorthand options, each with the two arguments that it expands to.
-const OPTION_ALIASES: [(&str, [&str; 2]); 2] =
-    [("--from-beginning", ["--from", "earliest"]), ("--json", ["--output", "json"])];
+const OPTION_ALIASES: [(&str, [&str; 2]); 2] = [
+    ("--from-beginning", ["--from", "earliest"]),
+    ("--json", ["--output", "json"]),
+];
 
 /// Rewrites a command line so that clap accepts it. Global options are moved after the subcommand. If Kafka's tools
 /// take a name as an option (`--topic rides`) and this CLI takes it as a positional argument, the option is converted
@@ -42,7 +44,9 @@ pub(crate) fn normalize_args(root: &Command, mut words: Vec<OsString>) -> Vec<Os
     match words.get(1).and_then(|word| word.to_str()) {
         Some("consume") => rest = records::translate_consume(rest),
         // Leave `-t` in place, so that clap rejects it and the hint explains the choice.
-        Some("produce") if records::is_ambiguous_file(command, &rest) => return [words, moved, rest].concat(),
+        Some("produce") if records::is_ambiguous_file(command, &rest) => {
+            return [words, moved, rest].concat();
+        }
         _ => {}
     }
     let (mut named, mut others) = (Vec::new(), Vec::new());
@@ -54,9 +58,12 @@ pub(crate) fn normalize_args(root: &Command, mut words: Vec<OsString>) -> Vec<Os
             break;
         }
         let text = word.to_str().unwrap_or_default();
-        let (option, value) = text.split_once('=').map_or((text, None), |(option, value)| (option, Some(value)));
-        if let Some((_, ours)) =
-            OPTION_ALIASES.iter().find(|(theirs, ours)| *theirs == text && has_option(command, ours[0]))
+        let (option, value) = text
+            .split_once('=')
+            .map_or((text, None), |(option, value)| (option, Some(value)));
+        if let Some((_, ours)) = OPTION_ALIASES
+            .iter()
+            .find(|(theirs, ours)| *theirs == text && has_option(command, ours[0]))
         {
             others.extend(ours.iter().map(OsString::from));
         } else if is_positional_name(command, option) {
@@ -65,14 +72,23 @@ pub(crate) fn normalize_args(root: &Command, mut words: Vec<OsString>) -> Vec<Os
             others.push(word);
         }
     }
-    words.into_iter().chain(named).chain(moved).chain(others).collect()
+    words
+        .into_iter()
+        .chain(named)
+        .chain(moved)
+        .chain(others)
+        .collect()
 }
 
 /// Returns the number of arguments before the subcommand. Returns 0 if any of them is not a global client option or the
 /// value of one.
 fn count_leading_options(words: &[OsString]) -> usize {
     let mut at = 1;
-    while let Some(word) = words.get(at).and_then(|word| word.to_str()).filter(|word| word.starts_with('-')) {
+    while let Some(word) = words
+        .get(at)
+        .and_then(|word| word.to_str())
+        .filter(|word| word.starts_with('-'))
+    {
         let option = word.split('=').next().unwrap_or(word);
         match GLOBAL_OPTIONS.iter().find(|(known, _)| *known == option) {
             Some((_, has_value)) => at += 1 + usize::from(*has_value && !word.contains('=')),
@@ -98,9 +114,14 @@ fn leaf_subcommand<'c>(root: &'c Command, words: &[OsString]) -> (&'c Command, u
 fn has_option(command: &Command, option: &str) -> bool {
     let is_match = |arg: &Arg| match option.strip_prefix("--") {
         Some(long) => {
-            arg.get_long() == Some(long) || arg.get_all_aliases().is_some_and(|aliases| aliases.contains(&long))
+            arg.get_long() == Some(long)
+                || arg
+                    .get_all_aliases()
+                    .is_some_and(|aliases| aliases.contains(&long))
         }
-        None => arg.get_short().is_some_and(|short| option.strip_prefix('-') == Some(short.encode_utf8(&mut [0; 4]))),
+        None => arg
+            .get_short()
+            .is_some_and(|short| option.strip_prefix('-') == Some(short.encode_utf8(&mut [0; 4]))),
     };
     command.get_arguments().any(is_match)
 }
@@ -112,24 +133,39 @@ fn is_positional_name(command: &Command, option: &str) -> bool {
         "-t" => "topic",
         _ => option.strip_prefix("--").unwrap_or_default(),
     };
-    let is_match = |arg: &Arg| arg.get_id().as_str() == name || arg.get_id().as_str() == name.trim_end_matches('s');
+    let is_match = |arg: &Arg| {
+        arg.get_id().as_str() == name || arg.get_id().as_str() == name.trim_end_matches('s')
+    };
     !name.is_empty() && !has_option(command, option) && command.get_positionals().any(is_match)
 }
 
 /// Returns a hint that suggests the correct command for a command line that clap rejected, or `None` if the mistake is
 /// not a known one.
-pub(crate) fn usage_hint(root: &Command, words: &[OsString], error: &clap::Error) -> Option<String> {
+pub(crate) fn usage_hint(
+    root: &Command,
+    words: &[OsString],
+    error: &clap::Error,
+) -> Option<String> {
     let (command, count) = leaf_subcommand(root, words.get(1..)?);
-    let path: Vec<&str> = words[1..=count].iter().filter_map(|word| word.to_str()).collect();
+    let path: Vec<&str> = words[1..=count]
+        .iter()
+        .filter_map(|word| word.to_str())
+        .collect();
     let context_value = |kind| match error.get(kind) {
-        Some(ContextValue::String(text)) => Some(text.split([' ', '=']).next().unwrap_or(text).to_owned()),
+        Some(ContextValue::String(text)) => {
+            Some(text.split([' ', '=']).next().unwrap_or(text).to_owned())
+        }
         _ => None,
     };
     let bad_arg = match error.kind() {
         ErrorKind::InvalidSubcommand => context_value(ContextKind::InvalidSubcommand)?,
         ErrorKind::UnknownArgument => context_value(ContextKind::InvalidArg)?,
         ErrorKind::InvalidValue | ErrorKind::ValueValidation => {
-            format!("{} {}", context_value(ContextKind::InvalidArg)?, context_value(ContextKind::InvalidValue)?)
+            format!(
+                "{} {}",
+                context_value(ContextKind::InvalidArg)?,
+                context_value(ContextKind::InvalidValue)?
+            )
         }
         _ => return None,
     };
@@ -142,10 +178,16 @@ pub(crate) fn usage_hint(root: &Command, words: &[OsString], error: &clap::Error
     }
     // Kafka's tools select an action with an option (`--list`), whereas this CLI uses a subcommand (`list`). Check
     // whether the rejected option is the name of a subcommand.
-    let intended = bad_arg.strip_prefix("--").and_then(|name| command.find_subcommand(name));
+    let intended = bad_arg
+        .strip_prefix("--")
+        .and_then(|name| command.find_subcommand(name));
     if let Some(intended) = intended {
-        let path = [&["thalweg"], path.as_slice(), &[intended.get_name()]].concat().join(" ");
-        return Some(format!("`{bad_arg}` is a subcommand, not an option; use `{path}`"));
+        let path = [&["thalweg"], path.as_slice(), &[intended.get_name()]]
+            .concat()
+            .join(" ");
+        return Some(format!(
+            "`{bad_arg}` is a subcommand, not an option; use `{path}`"
+        ));
     }
     let right = hints::argument_hint(path.first().copied().unwrap_or_default(), &bad_arg)?;
     Some(format!("{bad_arg}: {right}"))

@@ -6,7 +6,9 @@
 use cli_common::output::print_warning;
 use client::{Channel, Client, Error, PoolId, TopicPartition};
 use futures_util::future::join_all;
-use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use protocol::messages::list_offsets_request::{
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+};
 use std::borrow::Cow;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,7 +33,12 @@ pub(crate) struct BrokerQueries<'c> {
 impl<'c> BrokerQueries<'c> {
     pub(crate) fn new(client: &'c Client, timeout: Option<Duration>) -> BrokerQueries<'c> {
         let timeout = timeout.unwrap_or(DEFAULT_QUERY_TIMEOUT);
-        BrokerQueries { client, timeout, unreachable: RefCell::default(), warnings: RefCell::default() }
+        BrokerQueries {
+            client,
+            timeout,
+            unreachable: RefCell::default(),
+            warnings: RefCell::default(),
+        }
     }
 
     /// Runs `query` on each of `brokers`, and returns the results of those that succeeded. `subject` is a plural noun
@@ -42,8 +49,12 @@ impl<'c> BrokerQueries<'c> {
         brokers: impl Iterator<Item = i32>,
         query: impl AsyncFn(i32, &Channel) -> Result<T, Error>,
     ) -> BTreeMap<i32, T> {
-        let brokers: Vec<i32> = brokers.filter(|broker| !self.unreachable.borrow().contains(broker)).collect();
-        let outcomes = brokers.iter().map(|broker| tokio::time::timeout(self.timeout, self.on_one(*broker, &query)));
+        let brokers: Vec<i32> = brokers
+            .filter(|broker| !self.unreachable.borrow().contains(broker))
+            .collect();
+        let outcomes = brokers
+            .iter()
+            .map(|broker| tokio::time::timeout(self.timeout, self.on_one(*broker, &query)));
         let outcomes = join_all(outcomes).await;
         let mut results = BTreeMap::new();
         for (broker, outcome) in brokers.into_iter().zip(outcomes) {
@@ -52,7 +63,10 @@ impl<'c> BrokerQueries<'c> {
                     results.insert(broker, result);
                     continue;
                 }
-                Ok(Err(error)) => (error.to_string(), error.code().is_some() || error.is_unsupported()),
+                Ok(Err(error)) => (
+                    error.to_string(),
+                    error.code().is_some() || error.is_unsupported(),
+                ),
                 Err(_) => (format!("no response within {:?}", self.timeout), false),
             };
             if !has_responded {
@@ -108,20 +122,36 @@ impl<'c> BrokerQueries<'c> {
         let metadata = self.client.metadata();
         let mut by_leader: BTreeMap<i32, BTreeMap<&str, Vec<i32>>> = BTreeMap::new();
         for (topic, partition) in partitions {
-            if let Some(known) = metadata.partition(topic, *partition).filter(|known| known.leader >= 0) {
-                by_leader.entry(known.leader).or_default().entry(topic).or_default().push(*partition);
+            if let Some(known) = metadata
+                .partition(topic, *partition)
+                .filter(|known| known.leader >= 0)
+            {
+                by_leader
+                    .entry(known.leader)
+                    .or_default()
+                    .entry(topic)
+                    .or_default()
+                    .push(*partition);
             }
         }
         let query = async |broker: i32, channel: &Channel| {
-            let starts = self.list_offsets(channel, &by_leader[&broker], EARLIEST_TIMESTAMP).await?;
-            let ends = self.list_offsets(channel, &by_leader[&broker], LATEST_TIMESTAMP).await?;
+            let starts = self
+                .list_offsets(channel, &by_leader[&broker], EARLIEST_TIMESTAMP)
+                .await?;
+            let ends = self
+                .list_offsets(channel, &by_leader[&broker], LATEST_TIMESTAMP)
+                .await?;
             let range = |(partition, end): (TopicPartition, i64)| {
                 let start = *starts.get(&partition)?;
                 Some((partition, (start, end)))
             };
             Ok(ends.into_iter().filter_map(range).collect::<Vec<_>>())
         };
-        self.on_each("offsets", by_leader.keys().copied(), query).await.into_values().flatten().collect()
+        self.on_each("offsets", by_leader.keys().copied(), query)
+            .await
+            .into_values()
+            .flatten()
+            .collect()
     }
 
     async fn list_offsets(
@@ -130,18 +160,31 @@ impl<'c> BrokerQueries<'c> {
         partitions: &BTreeMap<&str, Vec<i32>>,
         timestamp: i64,
     ) -> Result<BTreeMap<TopicPartition, i64>, Error> {
-        let partition = |index: &i32| ListOffsetsPartition { partition_index: *index, timestamp, ..Default::default() };
+        let partition = |index: &i32| ListOffsetsPartition {
+            partition_index: *index,
+            timestamp,
+            ..Default::default()
+        };
         let topics = partitions.iter().map(|(name, indexes)| ListOffsetsTopic {
             name: Cow::Borrowed(*name),
             partitions: indexes.iter().map(partition).collect(),
             ..Default::default()
         });
         let timeout_ms = i32::try_from(self.timeout.as_millis()).unwrap_or(i32::MAX);
-        let request = ListOffsetsRequest { replica_id: -1, topics: topics.collect(), timeout_ms, ..Default::default() };
+        let request = ListOffsetsRequest {
+            replica_id: -1,
+            topics: topics.collect(),
+            timeout_ms,
+            ..Default::default()
+        };
         let frame = self.client.send(channel, &request).await?;
         let mut offsets = BTreeMap::new();
         for topic in frame.decode()?.topics {
-            for one in topic.partitions.iter().filter(|one| self.is_ok("offsets", &topic.name, one.error_code)) {
+            for one in topic
+                .partitions
+                .iter()
+                .filter(|one| self.is_ok("offsets", &topic.name, one.error_code))
+            {
                 offsets.insert((topic.name.to_string(), one.partition_index), one.offset);
             }
         }
@@ -153,7 +196,11 @@ impl<'c> BrokerQueries<'c> {
 pub(crate) fn check_code(context: &str, error_code: i16) -> Result<(), Error> {
     match ErrorCode::from_code(error_code).unwrap_or(ErrorCode::UnknownServerError) {
         ErrorCode::None => Ok(()),
-        code => Err(Error::Broker { context: context.to_owned(), code, message: None }),
+        code => Err(Error::Broker {
+            context: context.to_owned(),
+            code,
+            message: None,
+        }),
     }
 }
 
@@ -168,10 +215,18 @@ pub(crate) struct PartialSum {
 impl PartialSum {
     pub(crate) fn of(values: impl Iterator<Item = Option<i64>>) -> PartialSum {
         values.fold(PartialSum::default(), |sum, value| match value {
-            None => PartialSum { has_unknown: true, ..sum },
-            Some(value) => {
-                PartialSum { known: Some(sum.known.unwrap_or(0).saturating_add(value.max(0).unsigned_abs())), ..sum }
-            }
+            None => PartialSum {
+                has_unknown: true,
+                ..sum
+            },
+            Some(value) => PartialSum {
+                known: Some(
+                    sum.known
+                        .unwrap_or(0)
+                        .saturating_add(value.max(0).unsigned_abs()),
+                ),
+                ..sum
+            },
         })
     }
 
@@ -182,7 +237,13 @@ impl PartialSum {
 
     /// Formats the sum for a table: with `>=` if some values are unknown, and as `-` if all are.
     pub(crate) fn format(self, format: fn(u64) -> String) -> String {
-        self.known.map_or("-".to_owned(), |sum| format!("{}{}", if self.has_unknown { ">=" } else { "" }, format(sum)))
+        self.known.map_or("-".to_owned(), |sum| {
+            format!(
+                "{}{}",
+                if self.has_unknown { ">=" } else { "" },
+                format(sum)
+            )
+        })
     }
 }
 

@@ -42,21 +42,43 @@ use std::os::unix::process::CommandExt;
 /// Runs a command to completion. `words` is the command line that `args` was parsed from.
 pub(crate) fn run(args: Args, words: &[OsString]) -> Result<(), Failure> {
     match args.command {
-        Command::Topic(command) => client_command(command.connection().verbose, topic::run(command)),
-        Command::Config(command) => client_command(command.connection().verbose, config::run(command)),
-        Command::Group(command) => client_command(command.connection().verbose, group::run(command)),
-        Command::Streams(command) => client_command(command.connection().verbose, streams::run(command)),
-        Command::Transaction(command) => client_command(command.connection().verbose, transaction::run(command)),
+        Command::Topic(command) => {
+            client_command(command.connection().verbose, topic::run(command))
+        }
+        Command::Config(command) => {
+            client_command(command.connection().verbose, config::run(command))
+        }
+        Command::Group(command) => {
+            client_command(command.connection().verbose, group::run(command))
+        }
+        Command::Streams(command) => {
+            client_command(command.connection().verbose, streams::run(command))
+        }
+        Command::Transaction(command) => {
+            client_command(command.connection().verbose, transaction::run(command))
+        }
         Command::User(command) => client_command(command.connection().verbose, user::run(command)),
         Command::Acl(command) => client_command(command.connection().verbose, acl::run(command)),
-        Command::Mirror(command) => client_command(command.connection().verbose, mirror::run(command)),
-        Command::Quota(command) => client_command(command.connection().verbose, quota::run(command)),
-        Command::Token(command) => client_command(command.connection().verbose, token::run(command)),
-        Command::Produce(command) => client_command(command.connection.verbose, produce::run(command)),
-        Command::Consume(command) => client_command(command.connection.verbose, consume::run(command)),
+        Command::Mirror(command) => {
+            client_command(command.connection().verbose, mirror::run(command))
+        }
+        Command::Quota(command) => {
+            client_command(command.connection().verbose, quota::run(command))
+        }
+        Command::Token(command) => {
+            client_command(command.connection().verbose, token::run(command))
+        }
+        Command::Produce(command) => {
+            client_command(command.connection.verbose, produce::run(command))
+        }
+        Command::Consume(command) => {
+            client_command(command.connection.verbose, consume::run(command))
+        }
         Command::Sql(_) | Command::SqlServer(_) => exec_sql(&words[1..]),
         Command::Server(command) => server::run(&command),
-        Command::Schema(command) => client_command(command.connection().verbose, schema::run(command)),
+        Command::Schema(command) => {
+            client_command(command.connection().verbose, schema::run(command))
+        }
         Command::SchemaRegistry(command) => command.run(),
         Command::RestProxy(command) => command.run(),
         Command::Console(command) => command.run(),
@@ -68,13 +90,25 @@ pub(crate) fn run(args: Args, words: &[OsString]) -> Result<(), Failure> {
         Command::Storage(command) => storage::run(command),
         Command::Completion(command) => completion_and_man::print_completion_script(&command),
         Command::Man(command) => completion_and_man::write_man_pages(&command),
-        Command::Bench(command) => client_command(command.connection().verbose, bench::run(command)),
-        Command::Doctor(command) => client_command(command.connection.verbose, doctor::run(command)),
-        Command::Debug(debug::DebugCommand::Bundle(args)) => client_command(args.connection.verbose, debug::run(args)),
+        Command::Bench(command) => {
+            client_command(command.connection().verbose, bench::run(command))
+        }
+        Command::Doctor(command) => {
+            client_command(command.connection.verbose, doctor::run(command))
+        }
+        Command::Debug(debug::DebugCommand::Bundle(args)) => {
+            client_command(args.connection.verbose, debug::run(args))
+        }
         Command::Profile(command) => profile::run(command),
-        Command::Version(command) => client_command(command.connection.verbose, version::run(command)),
-        Command::Migrate(command) => client_command(command.connection.verbose, migration::run(command)),
-        Command::Cluster(command) => client_command(command.connection().verbose, cluster::run(command)),
+        Command::Version(command) => {
+            client_command(command.connection.verbose, version::run(command))
+        }
+        Command::Migrate(command) => {
+            client_command(command.connection.verbose, migration::run(command))
+        }
+        Command::Cluster(command) => {
+            client_command(command.connection().verbose, cluster::run(command))
+        }
     }
 }
 
@@ -82,5 +116,8 @@ pub(crate) fn run(args: Args, words: &[OsString]) -> Result<(), Failure> {
 fn exec_sql(args: &[OsString]) -> Result<(), Failure> {
     let executable = cli_common::sql::executable_path()?;
     let error = std::process::Command::new(&executable).args(args).exec();
-    Err(Failure::msg(format!("cannot run {}: {error}", executable.display())))
+    Err(Failure::msg(format!(
+        "cannot run {}: {error}",
+        executable.display()
+    )))
 }

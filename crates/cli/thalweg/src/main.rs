@@ -31,6 +31,7 @@ fn main() -> ExitCode {
 fn parse_command_line(words: &mut Vec<OsString>) -> Result<args::Args, String> {
     let root = args::Args::command();
     *words = arg_compat::normalize_args(&root, std::mem::take(words));
-    args::Args::try_parse_from(words.iter())
-        .map_err(|error| arg_compat::usage_hint(&root, words, &error).unwrap_or_else(|| error.exit()))
+    args::Args::try_parse_from(words.iter()).map_err(|error| {
+        arg_compat::usage_hint(&root, words, &error).unwrap_or_else(|| error.exit())
+    })
 }

@@ -23,16 +23,25 @@ pub(crate) enum OffsetPosition {
 /// as kcat and rpk.
 pub(crate) fn parse_position(text: &str) -> Result<OffsetPosition, String> {
     match text {
-        "earliest" | "beginning" | "start" | "oldest" => return Ok(OffsetPosition::At(Start::Earliest)),
+        "earliest" | "beginning" | "start" | "oldest" => {
+            return Ok(OffsetPosition::At(Start::Earliest));
+        }
         "latest" | "end" | "newest" => return Ok(OffsetPosition::At(Start::Latest)),
         _ => {}
     }
     // In rpk, these forms mean an offset relative to the start, and a time in seconds.
     if text.starts_with('+') {
-        return Err(format!("a position cannot start with `+`; expected one of: {POSITION_FORMATS}"));
+        return Err(format!(
+            "a position cannot start with `+`; expected one of: {POSITION_FORMATS}"
+        ));
     }
-    if text.strip_prefix('@').is_some_and(|time| time.len() == 10 && time.parse::<u64>().is_ok()) {
-        return Err(format!("a time after `@` is in milliseconds; if this one is in seconds, write {text}000"));
+    if text
+        .strip_prefix('@')
+        .is_some_and(|time| time.len() == 10 && time.parse::<u64>().is_ok())
+    {
+        return Err(format!(
+            "a time after `@` is in milliseconds; if this one is in seconds, write {text}000"
+        ));
     }
     match text.parse::<i64>() {
         Ok(offset @ 0..) => return Ok(OffsetPosition::At(Start::Offset(offset))),
@@ -44,7 +53,10 @@ pub(crate) fn parse_position(text: &str) -> Result<OffsetPosition, String> {
     if let Some(millis) = parse_millis(time.as_deref().unwrap_or(text)) {
         return Ok(OffsetPosition::At(Start::Timestamp(millis)));
     }
-    let back = text.strip_prefix("@-").or_else(|| text.strip_prefix('-')).unwrap_or(text);
+    let back = text
+        .strip_prefix("@-")
+        .or_else(|| text.strip_prefix('-'))
+        .unwrap_or(text);
     parse_duration_millis(back)
         .map(OffsetPosition::MillisAgo)
         .ok_or_else(|| format!("expected one of: {POSITION_FORMATS}"))
@@ -73,19 +85,30 @@ impl OffsetPosition {
         match self {
             OffsetPosition::BeforeEnd(count) => (Start::Offset((end - count).max(start)), None),
             OffsetPosition::MillisAgo(millis) => (start_from_millis_ago(millis), None),
-            OffsetPosition::At(Start::Offset(offset)) if offset < start => {
-                (Start::Offset(start), Some(format!("starts at offset {start}, after the requested offset {offset}")))
-            }
-            OffsetPosition::At(Start::Offset(offset)) if offset > end => {
-                (Start::Offset(end), Some(format!("ends at offset {end}, before the requested offset {offset}")))
-            }
+            OffsetPosition::At(Start::Offset(offset)) if offset < start => (
+                Start::Offset(start),
+                Some(format!(
+                    "starts at offset {start}, after the requested offset {offset}"
+                )),
+            ),
+            OffsetPosition::At(Start::Offset(offset)) if offset > end => (
+                Start::Offset(end),
+                Some(format!(
+                    "ends at offset {end}, before the requested offset {offset}"
+                )),
+            ),
             OffsetPosition::At(from) => (from, None),
         }
     }
 
     /// Resolves the position to an offset between the partition's log start and end offsets. Prints a warning if it had
     /// to be clamped.
-    pub(crate) async fn offset(self, client: &Client, topic: &str, partition: i32) -> Result<i64, Failure> {
+    pub(crate) async fn offset(
+        self,
+        client: &Client,
+        topic: &str,
+        partition: i32,
+    ) -> Result<i64, Failure> {
         let isolation = Isolation::ReadUncommitted;
         let (start, end) = client.offset_range(topic, partition, isolation).await?;
         let (found, warning) = self.resolve_in_range(start, end);
@@ -97,7 +120,11 @@ impl OffsetPosition {
             Start::Latest => end,
             Start::Offset(offset) => offset,
             // If no record has a timestamp at or after the requested time, use the end offset.
-            Start::Timestamp(millis) => match client.list_offset(topic, partition, millis, isolation).await?.0 {
+            Start::Timestamp(millis) => match client
+                .list_offset(topic, partition, millis, isolation)
+                .await?
+                .0
+            {
                 -1 => end,
                 found => found.clamp(start, end),
             },
@@ -111,26 +138,68 @@ mod tests {
 
     #[test]
     fn parses_positions_including_kcat_and_rpk_syntax() {
-        assert_eq!(parse_position("earliest"), Ok(OffsetPosition::At(Start::Earliest)));
+        assert_eq!(
+            parse_position("earliest"),
+            Ok(OffsetPosition::At(Start::Earliest))
+        );
         assert_eq!(parse_position("end"), Ok(OffsetPosition::At(Start::Latest)));
-        assert_eq!(parse_position("17"), Ok(OffsetPosition::At(Start::Offset(17))));
+        assert_eq!(
+            parse_position("17"),
+            Ok(OffsetPosition::At(Start::Offset(17)))
+        );
         assert_eq!(parse_position("-5"), Ok(OffsetPosition::BeforeEnd(5)));
-        assert_eq!(parse_position("@17"), Ok(OffsetPosition::At(Start::Timestamp(17))));
-        assert_eq!(parse_position("s@17"), Ok(OffsetPosition::At(Start::Timestamp(17))));
-        assert_eq!(parse_position("2026-11-24T10:00Z"), Ok(OffsetPosition::At(Start::Timestamp(1_795_514_400_000))));
+        assert_eq!(
+            parse_position("@17"),
+            Ok(OffsetPosition::At(Start::Timestamp(17)))
+        );
+        assert_eq!(
+            parse_position("s@17"),
+            Ok(OffsetPosition::At(Start::Timestamp(17)))
+        );
+        assert_eq!(
+            parse_position("2026-11-24T10:00Z"),
+            Ok(OffsetPosition::At(Start::Timestamp(1_795_514_400_000)))
+        );
         for hour in ["1h", "-1h", "@-1h", "PT1H", "60m"] {
-            assert_eq!(parse_position(hour), Ok(OffsetPosition::MillisAgo(3_600_000)), "{hour}");
+            assert_eq!(
+                parse_position(hour),
+                Ok(OffsetPosition::MillisAgo(3_600_000)),
+                "{hour}"
+            );
         }
-        assert!(["yesterday", "+5", "+1h", "@1795514400"].iter().all(|text| parse_position(text).is_err()));
+        assert!(
+            ["yesterday", "+5", "+1h", "@1795514400"]
+                .iter()
+                .all(|text| parse_position(text).is_err())
+        );
     }
 
     #[test]
     fn out_of_range_offset_is_clamped_with_a_warning() {
         let at = |offset| OffsetPosition::At(Start::Offset(offset)).resolve_in_range(3, 7);
-        assert_eq!(at(2), (Start::Offset(3), Some("starts at offset 3, after the requested offset 2".to_owned())));
+        assert_eq!(
+            at(2),
+            (
+                Start::Offset(3),
+                Some("starts at offset 3, after the requested offset 2".to_owned())
+            )
+        );
         assert_eq!(at(3), (Start::Offset(3), None));
-        assert_eq!(at(7), (Start::Offset(7), None), "the end offset should be in range");
-        assert_eq!(at(99), (Start::Offset(7), Some("ends at offset 7, before the requested offset 99".to_owned())));
-        assert_eq!(OffsetPosition::BeforeEnd(9).resolve_in_range(3, 7), (Start::Offset(3), None));
+        assert_eq!(
+            at(7),
+            (Start::Offset(7), None),
+            "the end offset should be in range"
+        );
+        assert_eq!(
+            at(99),
+            (
+                Start::Offset(7),
+                Some("ends at offset 7, before the requested offset 99".to_owned())
+            )
+        );
+        assert_eq!(
+            OffsetPosition::BeforeEnd(9).resolve_in_range(3, 7),
+            (Start::Offset(3), None)
+        );
     }
 }

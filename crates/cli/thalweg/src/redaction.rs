@@ -42,7 +42,12 @@ fn compile(pattern: &str) -> Regex {
 
 /// Returns the value of a client config, or [`HIDDEN`] if it may be a secret.
 pub(crate) fn client_config_value(name: &str, value: &str) -> String {
-    shown_if(PUBLIC_CLIENT_SUFFIXES.iter().any(|suffix| name.ends_with(suffix)), value)
+    shown_if(
+        PUBLIC_CLIENT_SUFFIXES
+            .iter()
+            .any(|suffix| name.ends_with(suffix)),
+        value,
+    )
 }
 
 /// Returns the value of a node config, or [`HIDDEN`] if it may be a secret.
@@ -59,15 +64,26 @@ fn shown_if(is_public: bool, value: &str) -> String {
 }
 
 /// Returns the values in `properties` that `shown` hides, and the quoted options of JAAS configs among them.
-pub(crate) fn hidden_values(properties: &Properties, shown: fn(&str, &str) -> String) -> Vec<String> {
-    let hidden = properties.iter().filter(|(name, value)| shown(name, value) == HIDDEN);
-    let values = hidden.flat_map(|(_, value)| std::iter::once(value).chain(value.split('"').skip(1).step_by(2)));
-    values.filter(|value| value.len() >= MIN_SECRET_BYTES).map(str::to_owned).collect()
+pub(crate) fn hidden_values(
+    properties: &Properties,
+    shown: fn(&str, &str) -> String,
+) -> Vec<String> {
+    let hidden = properties
+        .iter()
+        .filter(|(name, value)| shown(name, value) == HIDDEN);
+    let values = hidden
+        .flat_map(|(_, value)| std::iter::once(value).chain(value.split('"').skip(1).step_by(2)));
+    values
+        .filter(|value| value.len() >= MIN_SECRET_BYTES)
+        .map(str::to_owned)
+        .collect()
 }
 
 /// Hides the user names and passwords in URLs. JSON stays valid.
 pub(crate) fn redact_urls(text: &[u8]) -> Vec<u8> {
-    URL_CREDENTIALS.replace_all(text, format!("://{HIDDEN}@").as_bytes()).into_owned()
+    URL_CREDENTIALS
+        .replace_all(text, format!("://{HIDDEN}@").as_bytes())
+        .into_owned()
 }
 
 /// Hides `secrets`, the credentials in URLs, and assignments such as `password=..` in free text.
@@ -79,7 +95,9 @@ pub(crate) fn redact_text(text: &[u8], secrets: &[String]) -> Vec<u8> {
     for secret in secrets {
         text = text.replace(secret, HIDDEN);
     }
-    ASSIGNED_SECRET.replace_all(text.as_bytes(), format!("${{1}}{HIDDEN}").as_bytes()).into_owned()
+    ASSIGNED_SECRET
+        .replace_all(text.as_bytes(), format!("${{1}}{HIDDEN}").as_bytes())
+        .into_owned()
 }
 
 #[cfg(test)]
@@ -88,25 +106,50 @@ mod tests {
 
     #[test]
     fn only_known_configs_are_shown() {
-        for name in ["sasl.jaas.config", "ssl.keystore.key", "basic.auth.user.info", "my.plugin.pin"] {
-            assert_eq!([client_config_value(name, "x"), node_config_value(name, "x")], [HIDDEN; 2], "{name}");
+        for name in [
+            "sasl.jaas.config",
+            "ssl.keystore.key",
+            "basic.auth.user.info",
+            "my.plugin.pin",
+        ] {
+            assert_eq!(
+                [client_config_value(name, "x"), node_config_value(name, "x")],
+                [HIDDEN; 2],
+                "{name}"
+            );
         }
-        assert_eq!(client_config_value("schema.registry.url", "https://a:p@ss@h:1/x"), "https://(hidden)@h:1/x");
+        assert_eq!(
+            client_config_value("schema.registry.url", "https://a:p@ss@h:1/x"),
+            "https://(hidden)@h:1/x"
+        );
         assert_eq!(node_config_value("log.dirs", "/data"), "/data");
     }
 
     #[test]
     fn password_that_contains_the_user_name_is_hidden_entirely() {
-        let config = Properties::parse("sasl.jaas.config=Module required username=\"admin\" password=\"admin-x9\";");
-        assert_eq!(redact_text(b"got admin-x9", &hidden_values(&config, client_config_value)), b"got (hidden)");
+        let config = Properties::parse(
+            "sasl.jaas.config=Module required username=\"admin\" password=\"admin-x9\";",
+        );
+        assert_eq!(
+            redact_text(
+                b"got admin-x9",
+                &hidden_values(&config, client_config_value)
+            ),
+            b"got (hidden)"
+        );
     }
 
     #[test]
     fn secrets_are_removed_from_logs() {
-        let config = Properties::parse("sasl.jaas.config=Module required user_a=\"from-jaas\";\nlog.dirs=/data");
+        let config = Properties::parse(
+            "sasl.jaas.config=Module required user_a=\"from-jaas\";\nlog.dirs=/data",
+        );
         let log = br#"from-jaas /data password="two words" {"token":"abc"} Authorization: Bearer xyz ?sig=123&a=b"#;
         assert_eq!(
-            String::from_utf8_lossy(&redact_text(log, &hidden_values(&config, node_config_value))),
+            String::from_utf8_lossy(&redact_text(
+                log,
+                &hidden_values(&config, node_config_value)
+            )),
             r#"(hidden) /data password=(hidden) {"token":(hidden)} Authorization: (hidden) ?sig=(hidden)&a=b"#
         );
     }

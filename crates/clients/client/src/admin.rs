@@ -24,14 +24,14 @@ pub use acl_roles::{ACL_ROLES, AclRole};
 pub use acls::{AuthorizedOperations, QuotaEntity};
 pub use broker_status::BrokerStatus;
 pub use cluster::{
-    ClusterDescription, ControllerEndpoint, FeatureLevel, LogDirDescription, LogDirReplica, ProducerDescription,
-    QuorumDescription, QuorumReplica, SupportedApi,
+    ClusterDescription, ControllerEndpoint, FeatureLevel, LogDirDescription, LogDirReplica,
+    ProducerDescription, QuorumDescription, QuorumReplica, SupportedApi,
 };
 pub use configs::{ConfigEntry, ConfigResource, ConfigSource, ConfigSynonym};
 pub(crate) use groups::group_by_topic;
 pub use groups::{
-    CommittedOffset, DescribeGroupOptions, GroupDescription, GroupLag, GroupMember, ListedGroup, NextRecord,
-    ShareOffset, TopicPartition,
+    CommittedOffset, DescribeGroupOptions, GroupDescription, GroupLag, GroupMember, ListedGroup,
+    NextRecord, ShareOffset, TopicPartition,
 };
 pub use health::{ClusterHealth, HealthFinding, HealthProblem, HealthSeverity};
 pub use mirrors::{MirrorChange, mirror_to_json};

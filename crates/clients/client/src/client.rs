@@ -40,7 +40,10 @@ pub struct ClientOptions {
 
 impl Default for ClientOptions {
     fn default() -> Self {
-        Self { channel: ChannelOptions::default(), api_timeout: Duration::from_secs(60) }
+        Self {
+            channel: ChannelOptions::default(),
+            api_timeout: Duration::from_secs(60),
+        }
     }
 }
 
@@ -158,13 +161,22 @@ impl Client {
     /// # Errors
     /// Fails if `bootstrap` is malformed or no address responds.
     pub async fn connect(bootstrap: &str, options: ClientOptions) -> Result<Client, Error> {
-        let addresses: Vec<String> =
-            bootstrap.split(',').map(str::trim).filter(|address| !address.is_empty()).map(str::to_owned).collect();
+        let addresses: Vec<String> = bootstrap
+            .split(',')
+            .map(str::trim)
+            .filter(|address| !address.is_empty())
+            .map(str::to_owned)
+            .collect();
         if addresses.is_empty() {
-            return Err(Error::Invalid("a bootstrap address (HOST:PORT) is required".to_owned()));
+            return Err(Error::Invalid(
+                "a bootstrap address (HOST:PORT) is required".to_owned(),
+            ));
         }
         if let Some(bad) = addresses.iter().find(|address| !is_host_and_port(address)) {
-            return Err(Error::Invalid(format!("`{}` is not HOST:PORT", bad.escape_debug())));
+            return Err(Error::Invalid(format!(
+                "`{}` is not HOST:PORT",
+                bad.escape_debug()
+            )));
         }
         let inner = ClientInner {
             bootstrap: addresses,
@@ -179,7 +191,9 @@ impl Client {
             members: HeartbeatScheduler::default(),
             shared_long_polls: SharedLongPolls::default(),
         };
-        let client = Client { inner: Arc::new(inner) };
+        let client = Client {
+            inner: Arc::new(inner),
+        };
         client.refresh_metadata(Some(&[]), false).await?;
         Ok(client)
     }
@@ -229,19 +243,34 @@ impl Client {
         }
         let metadata = self.metadata();
         let broker = metadata.brokers.get(&node).ok_or_else(|| {
-            Error::broker(format!("broker {node} is unknown"), types::ErrorCode::LeaderNotAvailable.code(), None)
+            Error::broker(
+                format!("broker {node} is unknown"),
+                types::ErrorCode::LeaderNotAvailable.code(),
+                None,
+            )
         })?;
         match self.connect_to_broker(&metadata, broker).await {
             Ok(channel) => {
-                self.inner.channels.lock().insert((pool, node), channel.clone());
+                self.inner
+                    .channels
+                    .lock()
+                    .insert((pool, node), channel.clone());
                 Ok(channel)
             }
             Err(Error::AdvertisedUnreachable(advertised)) => {
                 // If the cluster has only one broker and we have an open connection, the broker is clearly running. In
                 // that case its advertised address must be wrong, so retrying cannot help.
                 let runs = metadata.brokers.len() == 1
-                    && self.inner.channels.lock().values().any(|channel| !channel.is_closed());
-                Err(Error::AdvertisedUnreachable(AdvertisedUnreachable { is_broker_running: runs, ..advertised }))
+                    && self
+                        .inner
+                        .channels
+                        .lock()
+                        .values()
+                        .any(|channel| !channel.is_closed());
+                Err(Error::AdvertisedUnreachable(AdvertisedUnreachable {
+                    is_broker_running: runs,
+                    ..advertised
+                }))
             }
             Err(error) => Err(error),
         }
@@ -251,26 +280,40 @@ impl Client {
     fn open_channel(&self, pool: PoolId, node: i32) -> Option<Channel> {
         let mut channels = self.inner.channels.lock();
         for left in std::mem::take(&mut *self.inner.released_pools.lock()) {
-            while let Some(key) = channels.range((left, i32::MIN)..=(left, i32::MAX)).next().map(|(key, _)| *key) {
+            while let Some(key) = channels
+                .range((left, i32::MIN)..=(left, i32::MAX))
+                .next()
+                .map(|(key, _)| *key)
+            {
                 channels.remove(&key);
             }
         }
         if self.is_channel_cleanup_due() {
             channels.retain(|_, channel| !channel.is_closed());
         }
-        channels.get(&(pool, node)).filter(|channel| !channel.is_closed()).cloned()
+        channels
+            .get(&(pool, node))
+            .filter(|channel| !channel.is_closed())
+            .cloned()
     }
 
     /// Returns whether a response is arriving on any connection of a pool.
     pub(crate) fn is_receiving(&self, pool: PoolId) -> bool {
-        self.inner.channels.lock().range((pool, i32::MIN)..=(pool, i32::MAX)).any(|(_, channel)| channel.is_receiving())
+        self.inner
+            .channels
+            .lock()
+            .range((pool, i32::MIN)..=(pool, i32::MAX))
+            .any(|(_, channel)| channel.is_receiving())
     }
 
     /// Returns the lock that a caller holds while it opens a pool's connection to a broker.
     fn connect_lock(&self, pool: PoolId, node: i32) -> Arc<ConnectLock> {
         let mut locks = self.inner.connect_locks.lock();
         locks.retain(|_, lock| lock.strong_count() > 0);
-        let lock = locks.get(&(pool, node)).and_then(Weak::upgrade).unwrap_or_default();
+        let lock = locks
+            .get(&(pool, node))
+            .and_then(Weak::upgrade)
+            .unwrap_or_default();
         locks.insert((pool, node), Arc::downgrade(&lock));
         lock
     }
@@ -279,7 +322,12 @@ impl Client {
     /// connection that was closed for being idle would stay in the map as long as its pool exists.
     fn is_channel_cleanup_due(&self) -> bool {
         let mut swept_at = self.inner.last_channel_cleanup_at.lock();
-        let is_due = self.inner.options.channel.idle_max.is_some_and(|idle_max| swept_at.elapsed() >= idle_max);
+        let is_due = self
+            .inner
+            .options
+            .channel
+            .idle_max
+            .is_some_and(|idle_max| swept_at.elapsed() >= idle_max);
         if is_due {
             *swept_at = Instant::now();
         }
@@ -297,9 +345,17 @@ impl Client {
         Box::pin(self.try_connect_to_broker(metadata, broker))
     }
 
-    async fn try_connect_to_broker(&self, metadata: &ClusterMetadata, broker: &BrokerNode) -> Result<Channel, Error> {
+    async fn try_connect_to_broker(
+        &self,
+        metadata: &ClusterMetadata,
+        broker: &BrokerNode,
+    ) -> Result<Channel, Error> {
         let address = broker.address();
-        let was_reached = self.inner.known_reachable_addresses.lock().contains(&address);
+        let was_reached = self
+            .inner
+            .known_reachable_addresses
+            .lock()
+            .contains(&address);
         let advertised = |reason: String| AdvertisedUnreachable {
             broker: broker.id,
             address: address.clone(),
@@ -307,7 +363,10 @@ impl Client {
             reason,
             is_broker_running: false,
         };
-        let mut connecting = pin!(Channel::connect(&address, self.inner.options.channel.clone()));
+        let mut connecting = pin!(Channel::connect(
+            &address,
+            self.inner.options.channel.clone()
+        ));
         let connected = tokio::select! {
             biased;
             connected = &mut connecting => connected,
@@ -319,7 +378,12 @@ impl Client {
         match connected {
             Ok(channel) => {
                 let mut reached = self.inner.known_reachable_addresses.lock();
-                reached.retain(|known| metadata.brokers.values().any(|broker| broker.address() == *known));
+                reached.retain(|known| {
+                    metadata
+                        .brokers
+                        .values()
+                        .any(|broker| broker.address() == *known)
+                });
                 reached.insert(broker.address());
                 Ok(channel)
             }
@@ -329,7 +393,9 @@ impl Client {
             // The connection was accepted and then closed. A service other than a Kafka broker may be listening at the
             // advertised address.
             Err(ChannelError::Closed { reason, .. }) if !was_reached => {
-                Err(Error::AdvertisedUnreachable(advertised(format!("no broker responded at that address: {reason}"))))
+                Err(Error::AdvertisedUnreachable(advertised(format!(
+                    "no broker responded at that address: {reason}"
+                ))))
             }
             Err(error) => Err(error.into()),
         }
@@ -383,20 +449,29 @@ impl Client {
         for address in &self.inner.bootstrap {
             match Channel::connect(address, self.inner.options.channel.clone()).await {
                 Ok(channel) => {
-                    self.inner.channels.lock().insert((PoolId::SHARED, BOOTSTRAP_NODE), channel.clone());
+                    self.inner
+                        .channels
+                        .lock()
+                        .insert((PoolId::SHARED, BOOTSTRAP_NODE), channel.clone());
                     return Ok(channel);
                 }
                 Err(error) => last_error = error.to_string(),
             }
         }
-        Err(Error::Unreachable { bootstrap: self.inner.bootstrap.join(","), last_error })
+        Err(Error::Unreachable {
+            bootstrap: self.inner.bootstrap.join(","),
+            last_error,
+        })
     }
 
     /// Drops the connections of the shared pool, so that later admin requests open new ones. Call this after abandoning
     /// a request, because a broker responds in order and the abandoned request would block later requests on the same
     /// connection.
     pub(crate) fn reset_shared_channels(&self) {
-        self.inner.channels.lock().retain(|(pool, _), _| *pool != PoolId::SHARED);
+        self.inner
+            .channels
+            .lock()
+            .retain(|(pool, _), _| *pool != PoolId::SHARED);
     }
 
     /// Returns a connection to the node that handles admin requests.
@@ -409,7 +484,9 @@ impl Client {
             match self.channel(PoolId::SHARED, known.controller_id).await {
                 Ok(channel) => return Ok(channel),
                 // The controller may have changed.
-                Err(error) => tracing::debug!(%error, "failed to connect to the controller; looking it up again"),
+                Err(error) => {
+                    tracing::debug!(%error, "failed to connect to the controller; looking it up again")
+                }
             }
             self.refresh_metadata(Some(&[]), false).await?;
         }
@@ -424,7 +501,11 @@ impl Client {
     ///
     /// # Errors
     /// Fails if there is no common version or the connection fails.
-    pub async fn send<R: Request + Encode>(&self, channel: &Channel, request: &R) -> Result<ResponseFrame<R>, Error> {
+    pub async fn send<R: Request + Encode>(
+        &self,
+        channel: &Channel,
+        request: &R,
+    ) -> Result<ResponseFrame<R>, Error> {
         let version = channel.negotiate_version::<R>(0..=i16::MAX)?;
         Ok(channel.send(request, version).await?)
     }
@@ -435,7 +516,10 @@ impl Client {
         topics: Option<&'a [&'a str]>,
         create: bool,
     ) -> BoxedRequestFuture<'a, Vec<(String, types::ErrorCode)>> {
-        Box::pin(async move { self.try_refresh_metadata(self.any_channel().await?, topics, create).await })
+        Box::pin(async move {
+            self.try_refresh_metadata(self.any_channel().await?, topics, create)
+                .await
+        })
     }
 
     /// Refreshes the metadata of `topics`, or of all topics, with one request to the given broker. Returns the topics
@@ -448,7 +532,8 @@ impl Client {
         node: i32,
         topics: Option<&[&str]>,
     ) -> Result<Vec<(String, types::ErrorCode)>, Error> {
-        self.try_refresh_metadata(self.channel(PoolId::SHARED, node).await?, topics, false).await
+        self.try_refresh_metadata(self.channel(PoolId::SHARED, node).await?, topics, false)
+            .await
     }
 
     async fn try_refresh_metadata(
@@ -457,7 +542,9 @@ impl Client {
         topics: Option<&[&str]>,
         create: bool,
     ) -> Result<Vec<(String, types::ErrorCode)>, Error> {
-        if channel.broker_versions(ApiKey::Metadata).is_none() && channel.broker_versions(ApiKey::Vote).is_some() {
+        if channel.broker_versions(ApiKey::Metadata).is_none()
+            && channel.broker_versions(ApiKey::Vote).is_some()
+        {
             let address = channel.address();
             return Err(Error::Invalid(format!(
                 "{address} is a controller listener: specify a broker address instead"
@@ -491,8 +578,10 @@ impl Client {
     /// # Errors
     /// Fails if no broker responds in time.
     pub async fn refresh_all(&self) -> Result<Arc<ClusterMetadata>, Error> {
-        self.with_retries("cannot list the topics", async || self.refresh_metadata(None, false).await.map(drop))
-            .await?;
+        self.with_retries("cannot list the topics", async || {
+            self.refresh_metadata(None, false).await.map(drop)
+        })
+        .await?;
         Ok(self.metadata())
     }
 
@@ -520,10 +609,17 @@ impl Client {
         loop {
             match self.try_refresh_topic(topic, create).await {
                 Ok(found) => return Ok(found),
-                Err(error) if !create && error.code() == Some(types::ErrorCode::UnknownTopicOrPartition) => {
+                Err(error)
+                    if !create
+                        && error.code() == Some(types::ErrorCode::UnknownTopicOrPartition) =>
+                {
                     return Err(error);
                 }
-                Err(error) => retry.back_off(&format!("cannot describe topic {topic}"), error).await?,
+                Err(error) => {
+                    retry
+                        .back_off(&format!("cannot describe topic {topic}"), error)
+                        .await?
+                }
             }
         }
     }
@@ -531,10 +627,18 @@ impl Client {
     async fn try_refresh_topic(&self, topic: &str, create: bool) -> Result<TopicMetadata, Error> {
         let failed = self.refresh_metadata(Some(&[topic]), create).await?;
         if let Some((_, code)) = failed.iter().find(|(name, _)| name == topic) {
-            return Err(Error::broker(format!("cannot describe topic {topic}"), code.code(), None));
+            return Err(Error::broker(
+                format!("cannot describe topic {topic}"),
+                code.code(),
+                None,
+            ));
         }
         let found = self.metadata().topics.get(topic).cloned();
-        found.ok_or_else(|| Error::Invalid(format!("the Metadata response does not include topic {topic}")))
+        found.ok_or_else(|| {
+            Error::Invalid(format!(
+                "the Metadata response does not include topic {topic}"
+            ))
+        })
     }
 
     /// Returns the leader of a partition, refreshing metadata if it is unknown.
@@ -551,7 +655,14 @@ impl Client {
         loop {
             match self.find_leader(topic, partition).await {
                 Ok(leader) => return Ok(leader),
-                Err(error) => retry.back_off(&format!("cannot find the leader of {topic}-{partition}"), error).await?,
+                Err(error) => {
+                    retry
+                        .back_off(
+                            &format!("cannot find the leader of {topic}-{partition}"),
+                            error,
+                        )
+                        .await?
+                }
             }
         }
     }
@@ -625,19 +736,32 @@ impl Client {
     }
 
     pub(crate) fn new_retry_state(&self) -> RetryState {
-        RetryState { started_at: Instant::now(), backoff: INITIAL_BACKOFF, timeout: self.inner.options.api_timeout }
+        RetryState {
+            started_at: Instant::now(),
+            backoff: INITIAL_BACKOFF,
+            timeout: self.inner.options.api_timeout,
+        }
     }
 }
 
 fn leader_of(topic: &TopicMetadata, partition: i32) -> Result<i32, Error> {
-    let found = topic.partitions.iter().find(|known| known.partition == partition);
+    let found = topic
+        .partitions
+        .iter()
+        .find(|known| known.partition == partition);
     let (name, count) = (&topic.name, topic.partitions.len());
     let found = found.ok_or_else(|| {
-        Error::Invalid(format!("topic {name} has {count} partitions; partition {partition} does not exist"))
+        Error::Invalid(format!(
+            "topic {name} has {count} partitions; partition {partition} does not exist"
+        ))
     })?;
     match found.leader {
         0.. => Ok(found.leader),
-        _ => Err(Error::broker(format!("{name}-{partition}"), types::ErrorCode::LeaderNotAvailable.code(), None)),
+        _ => Err(Error::broker(
+            format!("{name}-{partition}"),
+            types::ErrorCode::LeaderNotAvailable.code(),
+            None,
+        )),
     }
 }
 
@@ -673,7 +797,9 @@ impl RetryState {
 
 fn is_host_and_port(address: &str) -> bool {
     let parts = address.rsplit_once(':');
-    parts.is_some_and(|(host, port)| !host.is_empty() && !host.contains('/') && port.parse::<u16>().is_ok())
+    parts.is_some_and(|(host, port)| {
+        !host.is_empty() && !host.contains('/') && port.parse::<u16>().is_ok()
+    })
 }
 
 #[cfg(test)]

@@ -26,7 +26,9 @@ pub use records::PartitionRecords;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-pub use streams_membership::{StreamsAssignment, StreamsMembership, StreamsMembershipOptions, StreamsTask};
+pub use streams_membership::{
+    StreamsAssignment, StreamsMembership, StreamsMembershipOptions, StreamsTask,
+};
 use tokio::task::JoinSet;
 use tokio::time::{Duration, Instant};
 use types::{ErrorCode, Uuid};
@@ -118,7 +120,11 @@ struct AssignedPartition {
 
 impl AssignedPartition {
     fn fetch_state(&self) -> FetchState {
-        FetchState { position: self.position, generation: self.generation, leader: self.latest_leader_epoch }
+        FetchState {
+            position: self.position,
+            generation: self.generation,
+            leader: self.latest_leader_epoch,
+        }
     }
 }
 
@@ -209,21 +215,54 @@ impl Consumer {
     ///
     /// # Errors
     /// Fails if the partition does not exist or the position cannot be resolved.
-    pub async fn assign(&mut self, topic: &str, partition: i32, start: Start) -> Result<i64, Error> {
+    pub async fn assign(
+        &mut self,
+        topic: &str,
+        partition: i32,
+        start: Start,
+    ) -> Result<i64, Error> {
         let position = match start {
             Start::Offset(offset) if offset >= 0 => offset,
-            Start::Offset(offset) => return Err(Error::Invalid(format!("{offset} is not a valid offset"))),
+            Start::Offset(offset) => {
+                return Err(Error::Invalid(format!("{offset} is not a valid offset")));
+            }
             Start::Earliest => {
-                self.client.list_offset(topic, partition, offsets::EARLIEST_TIMESTAMP, self.options.isolation).await?.0
+                self.client
+                    .list_offset(
+                        topic,
+                        partition,
+                        offsets::EARLIEST_TIMESTAMP,
+                        self.options.isolation,
+                    )
+                    .await?
+                    .0
             }
             Start::Latest => {
-                self.client.list_offset(topic, partition, offsets::LATEST_TIMESTAMP, self.options.isolation).await?.0
+                self.client
+                    .list_offset(
+                        topic,
+                        partition,
+                        offsets::LATEST_TIMESTAMP,
+                        self.options.isolation,
+                    )
+                    .await?
+                    .0
             }
             Start::Timestamp(millis) => {
-                match self.client.list_offset(topic, partition, millis, self.options.isolation).await?.0 {
+                match self
+                    .client
+                    .list_offset(topic, partition, millis, self.options.isolation)
+                    .await?
+                    .0
+                {
                     -1 => {
                         self.client
-                            .list_offset(topic, partition, offsets::LATEST_TIMESTAMP, self.options.isolation)
+                            .list_offset(
+                                topic,
+                                partition,
+                                offsets::LATEST_TIMESTAMP,
+                                self.options.isolation,
+                            )
                             .await?
                             .0
                     }
@@ -254,7 +293,10 @@ impl Consumer {
             retry_at: None,
             is_paused: false,
             generation,
-            latest_leader_epoch: self.assigned.get(&key).map_or((Uuid::ZERO, -1), |before| before.latest_leader_epoch),
+            latest_leader_epoch: self
+                .assigned
+                .get(&key)
+                .map_or((Uuid::ZERO, -1), |before| before.latest_leader_epoch),
         };
         self.discard_buffered(&key.0, key.1);
         self.assigned.insert(key, fresh);
@@ -282,7 +324,8 @@ impl Consumer {
     }
 
     fn discard_buffered(&mut self, topic: &str, partition: i32) {
-        self.ready.retain(|records| *records.topic != *topic || records.partition != partition);
+        self.ready
+            .retain(|records| *records.topic != *topic || records.partition != partition);
     }
 
     /// Returns whether no partitions are assigned.
@@ -294,7 +337,9 @@ impl Consumer {
     /// Returns the next offset to read, or `None` if the partition is not assigned.
     #[must_use]
     pub fn position(&self, topic: &str, partition: i32) -> Option<i64> {
-        self.assigned.get(&(Arc::from(topic), partition)).map(|assigned| assigned.position)
+        self.assigned
+            .get(&(Arc::from(topic), partition))
+            .map(|assigned| assigned.position)
     }
 
     /// Returns the partition's end offset as of the last fetch, or -1 before the first fetch. This is the last stable
@@ -316,7 +361,9 @@ impl Consumer {
     /// Fails if no partitions are assigned, or on a non-retriable error.
     pub async fn poll(&mut self) -> Result<Vec<PartitionRecords>, Error> {
         if self.assigned.is_empty() {
-            return Err(Error::Invalid("the consumer has no partitions assigned".to_owned()));
+            return Err(Error::Invalid(
+                "the consumer has no partitions assigned".to_owned(),
+            ));
         }
         loop {
             self.start_fetches().await?;
@@ -329,8 +376,9 @@ impl Consumer {
                 Some(fetched) = self.in_flight_fetches.join_next(), if !self.in_flight_fetches.is_empty() => fetched,
                 () = tokio::time::sleep_until(wake) => continue,
             };
-            let fetched =
-                fetched.map_err(|error| Error::Invalid(format!("internal error in a fetch task: {error}")))?;
+            let fetched = fetched.map_err(|error| {
+                Error::Invalid(format!("internal error in a fetch task: {error}"))
+            })?;
             Box::pin(self.handle_response(fetched)).await?;
         }
     }
@@ -354,21 +402,40 @@ impl Consumer {
 
     /// Returns the earliest time at which a partition in backoff can be fetched again.
     fn next_retry(&self) -> Instant {
-        let next = self.assigned.values().filter_map(|assigned| assigned.retry_at).min();
-        next.unwrap_or_else(|| Instant::now() + WAIT_MAX).max(Instant::now() + Duration::from_millis(1))
+        let next = self
+            .assigned
+            .values()
+            .filter_map(|assigned| assigned.retry_at)
+            .min();
+        next.unwrap_or_else(|| Instant::now() + WAIT_MAX)
+            .max(Instant::now() + Duration::from_millis(1))
     }
 
     async fn start_fetches(&mut self) -> Result<(), Error> {
         let now = Instant::now();
         let mut by_node: BTreeMap<i32, Vec<TopicPartitionKey>> = BTreeMap::new();
-        let ready = |assigned: &AssignedPartition| !assigned.is_paused && assigned.retry_at.is_none_or(|at| at <= now);
-        let keys: Vec<TopicPartitionKey> =
-            self.assigned.iter().filter(|(_, assigned)| ready(assigned)).map(|(key, _)| key.clone()).collect();
+        let ready = |assigned: &AssignedPartition| {
+            !assigned.is_paused && assigned.retry_at.is_none_or(|at| at <= now)
+        };
+        let keys: Vec<TopicPartitionKey> = self
+            .assigned
+            .iter()
+            .filter(|(_, assigned)| ready(assigned))
+            .map(|(key, _)| key.clone())
+            .collect();
         for key in keys {
-            let known = self.client.metadata().partition(&key.0, key.1).map_or(-1, |partition| partition.leader);
+            let known = self
+                .client
+                .metadata()
+                .partition(&key.0, key.1)
+                .map_or(-1, |partition| partition.leader);
             // Box the leader lookup. It is rarely needed, and its large future would otherwise determine the size of
             // this function's future.
-            let leader = if known >= 0 { known } else { Box::pin(self.client.leader(&key.0, key.1)).await? };
+            let leader = if known >= 0 {
+                known
+            } else {
+                Box::pin(self.client.leader(&key.0, key.1)).await?
+            };
             if !self.try_update_leader_epoch(&key) {
                 self.back_off_partitions([&key]);
             } else if !self.nodes_with_pending_fetch.contains(&leader) {
@@ -385,8 +452,13 @@ impl Consumer {
     /// stale, meaning that the consumer has already fetched with a later epoch.
     fn try_update_leader_epoch(&mut self, key: &TopicPartitionKey) -> bool {
         let metadata = self.client.metadata();
-        let Some(assigned) = self.assigned.get_mut(key) else { return true };
-        let (Some(topic), Some(partition)) = (metadata.topics.get(&*key.0), metadata.partition(&key.0, key.1)) else {
+        let Some(assigned) = self.assigned.get_mut(key) else {
+            return true;
+        };
+        let (Some(topic), Some(partition)) = (
+            metadata.topics.get(&*key.0),
+            metadata.partition(&key.0, key.1),
+        ) else {
             return true;
         };
         let (topic_id, epoch) = assigned.latest_leader_epoch;
@@ -402,7 +474,9 @@ impl Consumer {
     fn start_fetch(&mut self, node: i32, keys: Vec<TopicPartitionKey>) {
         let (mut requested, mut positions) = (BTreeMap::new(), BTreeMap::new());
         for key in keys {
-            let Some(assigned) = self.assigned.get_mut(&key) else { continue };
+            let Some(assigned) = self.assigned.get_mut(&key) else {
+                continue;
+            };
             assigned.retry_at = None;
             positions.insert(key.clone(), assigned.position);
             requested.insert(key, assigned.fetch_state());
@@ -412,18 +486,37 @@ impl Consumer {
             self.in_flight_fetches.spawn(async move {
                 // Time out so that a lost notification cannot stall the consumer.
                 let _ = tokio::time::timeout(WAIT_MAX, data_ready).await;
-                CompletedFetch { node, requested, ids: BTreeMap::new(), response: Ok(None) }
+                CompletedFetch {
+                    node,
+                    requested,
+                    ids: BTreeMap::new(),
+                    response: Ok(None),
+                }
             });
             return;
         }
-        let (mut topics, ids) = fetch_topics(&self.client, &positions, self.options.partition_bytes);
-        rotate_partitions(&mut topics, self.size_limited_response_counts.get(&node).copied().unwrap_or(0));
+        let (mut topics, ids) =
+            fetch_topics(&self.client, &positions, self.options.partition_bytes);
+        rotate_partitions(
+            &mut topics,
+            self.size_limited_response_counts
+                .get(&node)
+                .copied()
+                .unwrap_or(0),
+        );
         let wait = self.options.max_wait;
         let request = fetch_request(&self.options, topics, wait);
         let (client, pool) = (self.client.clone(), *self.pool);
         self.in_flight_fetches.spawn(async move {
-            let response = send_fetch(&client, pool, node, request, wait).await.map(Some);
-            CompletedFetch { node, requested, ids, response }
+            let response = send_fetch(&client, pool, node, request, wait)
+                .await
+                .map(Some);
+            CompletedFetch {
+                node,
+                requested,
+                ids,
+                response,
+            }
         });
     }
 
@@ -437,15 +530,25 @@ impl Consumer {
     ) -> Option<impl Future<Output = ()> + Send + use<>> {
         // Do not rely on the shared long poll while any partition is paused or in backoff, because that partition may
         // need to be fetched again at any moment.
-        let needs_own_fetch = |assigned: &AssignedPartition| assigned.is_paused || assigned.retry_at.is_some();
-        let is_idle = self.idle_nodes.contains(&node) && !self.assigned.values().any(needs_own_fetch);
+        let needs_own_fetch =
+            |assigned: &AssignedPartition| assigned.is_paused || assigned.retry_at.is_some();
+        let is_idle =
+            self.idle_nodes.contains(&node) && !self.assigned.values().any(needs_own_fetch);
         if !(self.options.shared_long_poll && is_idle) {
             self.long_poll_registrations.remove(&node);
             return None;
         }
-        let register =
-            || IdleWaitRegistration::register(&self.client, (node, self.options.isolation), positions.clone());
-        let wait = self.long_poll_registrations.entry(node).or_insert_with(register);
+        let register = || {
+            IdleWaitRegistration::register(
+                &self.client,
+                (node, self.options.isolation),
+                positions.clone(),
+            )
+        };
+        let wait = self
+            .long_poll_registrations
+            .entry(node)
+            .or_insert_with(register);
         wait.is_in_flight().then(|| wait.wait_for_new_data())
     }
 
@@ -468,11 +571,18 @@ impl Consumer {
             Err(error) => return Err(error),
         };
         if frame.body().len() >= self.options.max_bytes.unsigned_abs() as usize / 2 {
-            *self.size_limited_response_counts.entry(fetched.node).or_default() += 1;
+            *self
+                .size_limited_response_counts
+                .entry(fetched.node)
+                .or_default() += 1;
         }
         let response = frame.decode()?;
         if response.error_code != 0 {
-            let error = Error::broker(format!("cannot fetch from node {}", fetched.node), response.error_code, None);
+            let error = Error::broker(
+                format!("cannot fetch from node {}", fetched.node),
+                response.error_code,
+                None,
+            );
             if !error.is_retriable() {
                 return Err(error);
             }
@@ -487,9 +597,17 @@ impl Consumer {
             let Some(name) = name else { continue };
             for data in &topic.partitions {
                 let key = (Arc::clone(&name), data.partition_index);
-                let Some(&requested) = fetched.requested.get(&key) else { continue };
-                if self.assigned.get(&key).is_some_and(|assigned| assigned.fetch_state() == requested) {
-                    let records = self.handle_partition(&frame, key, data, requested.position).await?;
+                let Some(&requested) = fetched.requested.get(&key) else {
+                    continue;
+                };
+                if self
+                    .assigned
+                    .get(&key)
+                    .is_some_and(|assigned| assigned.fetch_state() == requested)
+                {
+                    let records = self
+                        .handle_partition(&frame, key, data, requested.position)
+                        .await?;
                     self.ready.extend(records);
                 }
             }
@@ -511,31 +629,52 @@ impl Consumer {
             self.handle_error(key, data.error_code, position).await?;
             return Ok(None);
         }
-        let Some(assigned) = self.assigned.get_mut(&key) else { return Ok(None) };
+        let Some(assigned) = self.assigned.get_mut(&key) else {
+            return Ok(None);
+        };
         let bytes: &[u8] = match &data.records {
             Records::Bytes(bytes) => bytes,
             _ => &[],
         };
-        let moved =
-            assigned.high_watermark != data.high_watermark || assigned.last_stable_offset != data.last_stable_offset;
+        let moved = assigned.high_watermark != data.high_watermark
+            || assigned.last_stable_offset != data.last_stable_offset;
         assigned.high_watermark = data.high_watermark;
         assigned.last_stable_offset = data.last_stable_offset;
-        let fetched = records::FetchedPartition { frame, key: &key, data, bytes, position };
+        let fetched = records::FetchedPartition {
+            frame,
+            key: &key,
+            data,
+            bytes,
+            position,
+        };
         let records = PartitionRecords::new(&fetched, &self.options)?;
         assigned.position = records.next_offset();
         let has_new_data = moved || assigned.position > position;
         Ok(has_new_data.then_some(records))
     }
 
-    async fn handle_error(&mut self, key: TopicPartitionKey, code: i16, position: i64) -> Result<(), Error> {
-        let error = Error::broker(format!("cannot read {}-{} at offset {position}", key.0, key.1), code, None);
+    async fn handle_error(
+        &mut self,
+        key: TopicPartitionKey,
+        code: i16,
+        position: i64,
+    ) -> Result<(), Error> {
+        let error = Error::broker(
+            format!("cannot read {}-{} at offset {position}", key.0, key.1),
+            code,
+            None,
+        );
         if error.code() == Some(ErrorCode::OffsetOutOfRange) {
             let start = match self.options.offset_reset {
                 OffsetResetPolicy::Fail => return Err(error),
                 OffsetResetPolicy::Earliest => offsets::EARLIEST_TIMESTAMP,
                 OffsetResetPolicy::Latest => offsets::LATEST_TIMESTAMP,
             };
-            let found = self.client.list_offset(&key.0, key.1, start, self.options.isolation).await?.0;
+            let found = self
+                .client
+                .list_offset(&key.0, key.1, start, self.options.isolation)
+                .await?
+                .0;
             self.set_position(key, found);
             return Ok(());
         }
@@ -571,7 +710,9 @@ pub(crate) fn fetch_topics(
     for (key, position) in positions {
         let partition = FetchPartition {
             partition: key.1,
-            current_leader_epoch: metadata.partition(&key.0, key.1).map_or(-1, |partition| partition.leader_epoch),
+            current_leader_epoch: metadata
+                .partition(&key.0, key.1)
+                .map_or(-1, |partition| partition.leader_epoch),
             fetch_offset: *position,
             partition_max_bytes: partition_bytes,
             ..FetchPartition::default()
@@ -579,7 +720,10 @@ pub(crate) fn fetch_topics(
         match topics.last_mut().filter(|topic| topic.topic == *key.0) {
             Some(topic) => topic.partitions.push(partition),
             None => {
-                let topic_id = metadata.topics.get(&*key.0).map_or(Uuid::ZERO, |topic| topic.id);
+                let topic_id = metadata
+                    .topics
+                    .get(&*key.0)
+                    .map_or(Uuid::ZERO, |topic| topic.id);
                 ids.insert(topic_id, Arc::clone(&key.0));
                 topics.push(FetchTopic {
                     topic: Cow::Owned(key.0.to_string()),
@@ -629,11 +773,17 @@ pub(crate) async fn send_fetch(
     wait: Duration,
 ) -> Result<ResponseFrame<FetchRequest<'static>>, Error> {
     let channel = client.channel(pool, node).await?;
-    let with_ids = request.topics.iter().all(|topic| topic.topic_id != Uuid::ZERO);
+    let with_ids = request
+        .topics
+        .iter()
+        .all(|topic| topic.topic_id != Uuid::ZERO);
     // Version 4 is the first that supports record batch format 2. Version 13 and later use topic IDs (KIP-516).
-    let version = channel.negotiate_version::<FetchRequest<'_>>(4..=if with_ids { i16::MAX } else { 12 })?;
+    let version =
+        channel.negotiate_version::<FetchRequest<'_>>(4..=if with_ids { i16::MAX } else { 12 })?;
     let timeout = client.options().channel.request_timeout + wait;
-    Ok(channel.send_with_timeout(&request, version, timeout).await?)
+    Ok(channel
+        .send_with_timeout(&request, version, timeout)
+        .await?)
 }
 
 #[cfg(test)]

@@ -22,7 +22,11 @@ impl Client {
     ///
     /// Returns COORDINATOR_NOT_AVAILABLE while there is no coordinator. Also fails on authorization and connection
     /// errors.
-    pub(crate) async fn find_coordinator(&self, coordinator_kind: CoordinatorKind, key: &str) -> Result<i32, Error> {
+    pub(crate) async fn find_coordinator(
+        &self,
+        coordinator_kind: CoordinatorKind,
+        key: &str,
+    ) -> Result<i32, Error> {
         let (key_type, label) = match coordinator_kind {
             CoordinatorKind::Group => (0, "group"),
             CoordinatorKind::Transactions => (1, "transactional id"),
@@ -30,8 +34,12 @@ impl Client {
         let channel = self.any_channel().await?;
         // FindCoordinator version 0 can look up only group coordinators, so a transaction coordinator lookup needs at
         // least version 1.
-        let version = channel.negotiate_version::<FindCoordinatorRequest<'_>>(i16::from(key_type)..=i16::MAX)?;
-        let mut request = FindCoordinatorRequest { key_type, ..FindCoordinatorRequest::default() };
+        let version = channel
+            .negotiate_version::<FindCoordinatorRequest<'_>>(i16::from(key_type)..=i16::MAX)?;
+        let mut request = FindCoordinatorRequest {
+            key_type,
+            ..FindCoordinatorRequest::default()
+        };
         if version >= BATCHED_KEYS_MIN_VERSION {
             request.coordinator_keys.push(Cow::Borrowed(key));
         } else {
@@ -40,10 +48,22 @@ impl Client {
         let frame = channel.send(&request, version).await?;
         let response = frame.decode()?;
         let (code, message, node) = match response.coordinators.first() {
-            Some(found) => (found.error_code, found.error_message.as_deref(), found.node_id),
-            None => (response.error_code, response.error_message.as_deref(), response.node_id),
+            Some(found) => (
+                found.error_code,
+                found.error_message.as_deref(),
+                found.node_id,
+            ),
+            None => (
+                response.error_code,
+                response.error_message.as_deref(),
+                response.node_id,
+            ),
         };
-        Error::check_error_code(format!("cannot find the coordinator of {label} {key}"), code, message)?;
+        Error::check_error_code(
+            format!("cannot find the coordinator of {label} {key}"),
+            code,
+            message,
+        )?;
         if !self.metadata().brokers.contains_key(&node) {
             self.refresh_metadata(Some(&[]), false).await?;
         }

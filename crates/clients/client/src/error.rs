@@ -3,10 +3,10 @@
 use network::ChannelError;
 use types::ErrorCode;
 
-const WRONG_ADDRESS_ADVICE: &str = "set advertised.listeners on that broker to an address that its clients can reach";
+const WRONG_ADDRESS_ADVICE: &str =
+    "set advertised.listeners on that broker to an address that its clients can reach";
 /// A broker that has crashed or is frozen stays in the metadata until its session expires.
-const UNKNOWN_CAUSE_ADVICE: &str =
-    "the broker may be down or frozen; if it responds to other clients, check the network and its advertised address";
+const UNKNOWN_CAUSE_ADVICE: &str = "the broker may be down or frozen; if it responds to other clients, check the network and its advertised address";
 
 /// An error of any client operation.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -91,12 +91,24 @@ impl Error {
             (None, _) => Some(format!("error code {code}")),
             (Some(_), message) => message.filter(|text| !text.is_empty()).map(str::to_owned),
         };
-        Error::Broker { context: context.into(), code: known.unwrap_or(ErrorCode::UnknownServerError), message }
+        Error::Broker {
+            context: context.into(),
+            code: known.unwrap_or(ErrorCode::UnknownServerError),
+            message,
+        }
     }
 
     /// Returns `Ok` for code 0 and a broker error otherwise.
-    pub(crate) fn check_error_code(context: impl Into<String>, code: i16, message: Option<&str>) -> Result<(), Error> {
-        if code == 0 { Ok(()) } else { Err(Error::broker(context, code, message)) }
+    pub(crate) fn check_error_code(
+        context: impl Into<String>,
+        code: i16,
+        message: Option<&str>,
+    ) -> Result<(), Error> {
+        if code == 0 {
+            Ok(())
+        } else {
+            Err(Error::broker(context, code, message))
+        }
     }
 
     /// Returns the error code if this error came from a broker.
@@ -112,7 +124,10 @@ impl Error {
     /// happens if the broker is older or is a different Kafka implementation.
     #[must_use]
     pub fn is_unsupported(&self) -> bool {
-        matches!(self, Error::Channel(ChannelError::UnsupportedVersion { .. }))
+        matches!(
+            self,
+            Error::Channel(ChannelError::UnsupportedVersion { .. })
+        )
     }
 
     /// Returns whether a retry with fresh metadata may succeed.
@@ -125,7 +140,9 @@ impl Error {
             Error::Channel(error) => {
                 matches!(
                     error,
-                    ChannelError::Connect { .. } | ChannelError::Closed { .. } | ChannelError::Timeout { .. }
+                    ChannelError::Connect { .. }
+                        | ChannelError::Closed { .. }
+                        | ChannelError::Timeout { .. }
                 )
             }
             Error::AdvertisedUnreachable(advertised) => !advertised.is_broker_running,
@@ -142,13 +159,29 @@ mod tests {
 
     #[test]
     fn is_unsupported_detects_api_version_mismatch() {
-        let (address, api) = (SocketAddr::from((Ipv4Addr::LOCALHOST, 9092)), "DescribeQuorum");
-        let (broker_versions, client_versions) = ("no version of it".to_owned(), "0 to 2".to_owned());
-        assert!(
-            Error::from(ChannelError::UnsupportedVersion { address, api, broker_versions, client_versions })
-                .is_unsupported()
+        let (address, api) = (
+            SocketAddr::from((Ipv4Addr::LOCALHOST, 9092)),
+            "DescribeQuorum",
         );
-        assert!(!Error::from(ChannelError::Timeout { address, api, millis: 5 }).is_unsupported());
+        let (broker_versions, client_versions) =
+            ("no version of it".to_owned(), "0 to 2".to_owned());
+        assert!(
+            Error::from(ChannelError::UnsupportedVersion {
+                address,
+                api,
+                broker_versions,
+                client_versions
+            })
+            .is_unsupported()
+        );
+        assert!(
+            !Error::from(ChannelError::Timeout {
+                address,
+                api,
+                millis: 5
+            })
+            .is_unsupported()
+        );
         assert!(!Error::broker("cannot describe the metadata quorum", 35, None).is_unsupported());
     }
 }

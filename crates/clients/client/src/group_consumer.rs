@@ -122,7 +122,9 @@ impl GroupConsumer {
             return Ok(GroupConsumerEvent::Assigned(assigned));
         }
         loop {
-            if Instant::now() >= self.membership.next_heartbeat_at() && !self.membership.heartbeat().await? {
+            if Instant::now() >= self.membership.next_heartbeat_at()
+                && !self.membership.heartbeat().await?
+            {
                 self.is_joined = false;
                 self.consumer.unassign_all();
                 return Ok(GroupConsumerEvent::Revoked);
@@ -147,10 +149,19 @@ impl GroupConsumer {
     /// Their new owners read the records again.
     pub async fn commit(&self, offsets: &BTreeMap<TopicPartition, i64>) -> Result<(), Error> {
         let committed = |(tp, offset): (&TopicPartition, &i64)| {
-            (tp.clone(), CommittedOffset { offset: *offset, leader_epoch: -1, metadata: String::new() })
+            (
+                tp.clone(),
+                CommittedOffset {
+                    offset: *offset,
+                    leader_epoch: -1,
+                    metadata: String::new(),
+                },
+            )
         };
         let offsets = offsets.iter().map(committed).collect();
-        Admin::new(self.client.clone()).commit_member_offsets(&self.membership.metadata(), &offsets).await
+        Admin::new(self.client.clone())
+            .commit_member_offsets(&self.membership.metadata(), &offsets)
+            .await
     }
 
     /// Leaves the group, so that other members need not wait for the session timeout.
@@ -166,12 +177,16 @@ impl GroupConsumer {
     async fn join(&mut self) -> Result<BTreeMap<TopicPartition, i64>, Error> {
         let assigned = self.membership.join().await?;
         let isolation = self.options.consumer.isolation;
-        let committed = Admin::new(self.client.clone()).group_offsets(&self.options.group, isolation).await?;
+        let committed = Admin::new(self.client.clone())
+            .group_offsets(&self.options.group, isolation)
+            .await?;
         let mut start_positions = BTreeMap::new();
         for (topic, partitions) in assigned.partitions {
             for partition in partitions {
                 let tp = (topic.clone(), partition);
-                let start = committed.get(&tp).map_or(self.options.start, |known| Start::Offset(known.offset));
+                let start = committed
+                    .get(&tp)
+                    .map_or(self.options.start, |known| Start::Offset(known.offset));
                 let offset = self.consumer.assign(&topic, partition, start).await?;
                 start_positions.insert(tp, offset);
             }

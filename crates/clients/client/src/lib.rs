@@ -45,24 +45,28 @@ mod testing;
 pub use admin::plan;
 pub use admin::streams_reset::{INTERNAL_TOPIC_SUFFIXES, STORE_QUERIES_SUFFIX};
 pub use admin::{
-    ACL_ROLES, AclRole, Admin, AuthorizedOperations, BrokerStatus, ClusterDescription, ClusterHealth, CommittedOffset,
-    ConfigEntry, ConfigResource, ConfigSource, ConfigSynonym, ControllerEndpoint, CreatedTopic, DelegationToken,
-    DescribeGroupOptions, FeatureLevel, GroupDescription, GroupLag, GroupMember, HangingTransaction, HealthFinding,
-    HealthProblem, HealthSeverity, ListedGroup, ListedTransaction, LogDirDescription, LogDirReplica, MirrorChange,
-    NewTopic, NextRecord, PartitionFailure, ProducerDescription, QuorumDescription, QuorumReplica, QuotaEntity,
-    Reassignment, ReplicaComparison, ShareOffset, SupportedApi, TopicPartition, TransactionDescription, mirror_to_json,
+    ACL_ROLES, AclRole, Admin, AuthorizedOperations, BrokerStatus, ClusterDescription,
+    ClusterHealth, CommittedOffset, ConfigEntry, ConfigResource, ConfigSource, ConfigSynonym,
+    ControllerEndpoint, CreatedTopic, DelegationToken, DescribeGroupOptions, FeatureLevel,
+    GroupDescription, GroupLag, GroupMember, HangingTransaction, HealthFinding, HealthProblem,
+    HealthSeverity, ListedGroup, ListedTransaction, LogDirDescription, LogDirReplica, MirrorChange,
+    NewTopic, NextRecord, PartitionFailure, ProducerDescription, QuorumDescription, QuorumReplica,
+    QuotaEntity, Reassignment, ReplicaComparison, ShareOffset, SupportedApi, TopicPartition,
+    TransactionDescription, mirror_to_json,
 };
 pub use client::{Client, ClientOptions, PoolId};
 pub use consumer::{
-    Assignment, Assignor, Consumer, ConsumerOptions, GroupMetadata, Membership, MembershipOptions, OffsetResetPolicy,
-    PartitionRecords, Start, StreamsAssignment, StreamsMembership, StreamsMembershipOptions, StreamsTask, Subscription,
+    Assignment, Assignor, Consumer, ConsumerOptions, GroupMetadata, Membership, MembershipOptions,
+    OffsetResetPolicy, PartitionRecords, Start, StreamsAssignment, StreamsMembership,
+    StreamsMembershipOptions, StreamsTask, Subscription,
 };
 pub use error::{AdvertisedUnreachable, Error};
 pub use fetch_types::Isolation;
 pub use group_consumer::{GroupConsumer, GroupConsumerEvent, GroupConsumerOptions};
 pub use metadata::{BrokerNode, ClusterMetadata, PartitionMetadata, TopicMetadata};
 pub use producer::{
-    Acks, Delivery, Producer, ProducerOptions, ProducerRecord, RecordMetadata, TransactionOptions, partition_for_key,
+    Acks, Delivery, Producer, ProducerOptions, ProducerRecord, RecordMetadata, TransactionOptions,
+    partition_for_key,
 };
 pub use share::{AcknowledgeType, ShareConsumer, ShareConsumerOptions, ShareRecords};
 pub use state_topic::{ReplayState, StateTopic, read_state, read_to_end};
@@ -78,7 +82,7 @@ pub use types::{ConfigError, ErrorCode, Offset, Timestamp, Uuid};
 /// Access control list (ACL) types for [`Admin::create_acls`], [`Admin::acls`] and [`Admin::delete_acls`].
 pub mod acl {
     pub use authorizer::{
-        Acl, AclFilter, Action, AuthorizationReason, AuthorizationResult, Authorizer, Operation, PatternFilter,
-        PatternType, Permission, Principal, Resource, ResourceType,
+        Acl, AclFilter, Action, AuthorizationReason, AuthorizationResult, Authorizer, Operation,
+        PatternFilter, PatternType, Permission, Principal, Resource, ResourceType,
     };
 }

@@ -79,7 +79,10 @@ impl ClusterMetadata {
     #[must_use]
     pub fn partition(&self, topic: &str, partition: i32) -> Option<&PartitionMetadata> {
         let partitions = &self.topics.get(topic)?.partitions;
-        partitions.binary_search_by_key(&partition, |known| known.partition).ok().map(|at| &partitions[at])
+        partitions
+            .binary_search_by_key(&partition, |known| known.partition)
+            .ok()
+            .map(|at| &partitions[at])
     }
 
     /// Returns the highest replication factor among the known topics in `topics`.
@@ -87,18 +90,36 @@ impl ClusterMetadata {
     pub fn replication_factor<'t>(&self, topics: impl IntoIterator<Item = &'t str>) -> Option<i16> {
         // Use the smallest replica count among a topic's partitions, because a partition that is being reassigned lists
         // both its old and its new replicas.
-        let of_topic = |name| self.topics.get(name)?.partitions.iter().map(|partition| partition.replicas.len()).min();
-        topics.into_iter().filter_map(of_topic).max().and_then(|factor| i16::try_from(factor).ok())
+        let of_topic = |name| {
+            self.topics
+                .get(name)?
+                .partitions
+                .iter()
+                .map(|partition| partition.replicas.len())
+                .min()
+        };
+        topics
+            .into_iter()
+            .filter_map(of_topic)
+            .max()
+            .and_then(|factor| i16::try_from(factor).ok())
     }
 
     /// Returns the name of the topic with this ID, if known.
     #[must_use]
     pub fn topic_name(&self, id: Uuid) -> Option<&str> {
-        self.topics.values().find(|topic| topic.id == id).map(|topic| topic.name.as_str())
+        self.topics
+            .values()
+            .find(|topic| topic.id == id)
+            .map(|topic| topic.name.as_str())
     }
 
     /// Applies a Metadata response and returns the topics that had errors.
-    pub(crate) fn update(&mut self, response: MetadataResponse<'_>, all_topics: bool) -> Vec<(String, ErrorCode)> {
+    pub(crate) fn update(
+        &mut self,
+        response: MetadataResponse<'_>,
+        all_topics: bool,
+    ) -> Vec<(String, ErrorCode)> {
         self.cluster_id = response.cluster_id.map(|id| id.into_owned());
         self.controller_id = response.controller_id;
         self.brokers = response
@@ -122,7 +143,8 @@ impl ClusterMetadata {
             let name = topic.name.as_deref().unwrap_or_default().to_owned();
             match ErrorCode::from_code(topic.error_code).unwrap_or(ErrorCode::UnknownServerError) {
                 ErrorCode::None => {
-                    self.topics.insert(name.clone(), topic_metadata(name, topic));
+                    self.topics
+                        .insert(name.clone(), topic_metadata(name, topic));
                 }
                 code => {
                     self.topics.remove(&name);
@@ -135,15 +157,23 @@ impl ClusterMetadata {
 }
 
 fn topic_metadata(name: String, topic: MetadataResponseTopic<'_>) -> TopicMetadata {
-    let partitions = topic.partitions.into_iter().map(|partition| PartitionMetadata {
-        partition: partition.partition_index,
-        leader: partition.leader_id,
-        leader_epoch: partition.leader_epoch,
-        replicas: partition.replica_nodes,
-        isr: partition.isr_nodes,
-        offline: partition.offline_replicas,
-    });
+    let partitions = topic
+        .partitions
+        .into_iter()
+        .map(|partition| PartitionMetadata {
+            partition: partition.partition_index,
+            leader: partition.leader_id,
+            leader_epoch: partition.leader_epoch,
+            replicas: partition.replica_nodes,
+            isr: partition.isr_nodes,
+            offline: partition.offline_replicas,
+        });
     let mut partitions: Vec<_> = partitions.collect();
     partitions.sort_by_key(|partition| partition.partition);
-    TopicMetadata { name, id: topic.topic_id, internal: topic.is_internal, partitions }
+    TopicMetadata {
+        name,
+        id: topic.topic_id,
+        internal: topic.is_internal,
+        partitions,
+    }
 }

@@ -118,7 +118,12 @@ pub struct ProducerRecord<'a> {
 
 impl<'a> ProducerRecord<'a> {
     fn to_new_record(self) -> NewRecord<'a> {
-        NewRecord { timestamp: Timestamp(self.timestamp_ms), key: self.key, value: self.value, headers: self.headers }
+        NewRecord {
+            timestamp: Timestamp(self.timestamp_ms),
+            key: self.key,
+            value: self.value,
+            headers: self.headers,
+        }
     }
 }
 
@@ -170,7 +175,10 @@ impl Delivery {
     }
 
     fn record_metadata(&self, base: i64) -> RecordMetadata {
-        RecordMetadata { partition: self.partition, offset: if base < 0 { -1 } else { base + self.index } }
+        RecordMetadata {
+            partition: self.partition,
+            offset: if base < 0 { -1 } else { base + self.index },
+        }
     }
 }
 
@@ -253,7 +261,9 @@ impl Producer {
                 let reason = "transactions require acks=all and an idempotent producer";
                 return Err(Error::Invalid(reason.to_owned()));
             }
-            Some(transactional) => Some(Arc::new(TransactionManager::start(&client, transactional.clone()).await?)),
+            Some(transactional) => Some(Arc::new(
+                TransactionManager::start(&client, transactional.clone()).await?,
+            )),
             None => None,
         };
         let id = match &transactions {
@@ -264,7 +274,11 @@ impl Producer {
         options.idempotent = id.is_some();
         let (producer_id, producer_epoch) = id.unwrap_or((ProducerId::NONE, ProducerEpoch::NONE));
         let shared = Arc::new(SharedProducerState {
-            accumulator: Mutex::new(RecordAccumulator::new(options.clone(), producer_id, producer_epoch)),
+            accumulator: Mutex::new(RecordAccumulator::new(
+                options.clone(),
+                producer_id,
+                producer_epoch,
+            )),
             sender_wakeup: Notify::new(),
             caller_wakeup: Notify::new(),
             transactions,
@@ -289,7 +303,10 @@ impl Producer {
             {
                 let mut accumulator = self.shared.accumulator.lock();
                 match accumulator.append(topic, record.partition, &record.to_new_record())? {
-                    accumulator::RecordAppendResult::Appended { delivery, should_wake_sender } => {
+                    accumulator::RecordAppendResult::Appended {
+                        delivery,
+                        should_wake_sender,
+                    } => {
                         drop(accumulator);
                         if should_wake_sender {
                             self.shared.sender_wakeup.notify_one();
@@ -303,12 +320,18 @@ impl Producer {
             if unknown {
                 let described = self.client.refresh_topic(topic, true).await?;
                 let count = described.partitions.len();
-                let exists = |partition| usize::try_from(partition).is_ok_and(|index| index < count);
+                let exists =
+                    |partition| usize::try_from(partition).is_ok_and(|index| index < count);
                 if let Some(partition) = record.partition.filter(|partition| !exists(*partition)) {
-                    let reason = format!("topic {topic} has {count} partitions; partition {partition} does not exist");
+                    let reason = format!(
+                        "topic {topic} has {count} partitions; partition {partition} does not exist"
+                    );
                     return Err(Error::Invalid(reason));
                 }
-                self.shared.accumulator.lock().set_partitions(topic, count)?;
+                self.shared
+                    .accumulator
+                    .lock()
+                    .set_partitions(topic, count)?;
             } else {
                 self.shared.sender_wakeup.notify_one();
                 // Wait for buffer space. No wake-up can be lost, because `progress` started listening for notifications
@@ -325,7 +348,11 @@ impl Producer {
     /// Returns the first error since the last flush.
     pub async fn flush(&self) -> Result<(), Error> {
         self.wait_for_outstanding().await;
-        self.shared.accumulator.lock().take_error().map_or(Ok(()), Err)
+        self.shared
+            .accumulator
+            .lock()
+            .take_error()
+            .map_or(Ok(()), Err)
     }
 
     /// Waits until all records sent so far have succeeded or failed.
@@ -363,7 +390,9 @@ impl Producer {
         member: &GroupMetadata,
         offsets: &BTreeMap<TopicPartition, CommittedOffset>,
     ) -> Result<(), Error> {
-        self.require_transactions()?.commit_offsets(member, offsets).await
+        self.require_transactions()?
+            .commit_offsets(member, offsets)
+            .await
     }
 
     /// Commits the transaction. Once this returns, `read_committed` consumers see all of its records.
@@ -379,7 +408,10 @@ impl Producer {
             return Err(error.clone());
         }
         transactions.end(true).await?;
-        self.shared.accumulator.lock().reset_after_transaction(transactions.producer_id_and_epoch());
+        self.shared
+            .accumulator
+            .lock()
+            .reset_after_transaction(transactions.producer_id_and_epoch());
         Ok(())
     }
 
@@ -399,13 +431,17 @@ impl Producer {
             // epoch, because the broker would reject all later batches in the current one.
             transactions.bump_epoch().await?;
         }
-        self.shared.accumulator.lock().reset_after_transaction(transactions.producer_id_and_epoch());
+        self.shared
+            .accumulator
+            .lock()
+            .reset_after_transaction(transactions.producer_id_and_epoch());
         Ok(())
     }
 
     fn require_transactions(&self) -> Result<&TransactionManager, Error> {
         let transactions = self.shared.transactions.as_deref();
-        transactions.ok_or_else(|| Error::Invalid("the producer has no transactional ID".to_owned()))
+        transactions
+            .ok_or_else(|| Error::Invalid("the producer has no transactional ID".to_owned()))
     }
 
     /// Returns the number of records acknowledged so far.
@@ -427,8 +463,11 @@ impl Drop for Producer {
 /// Requests a producer ID. Returns `None` if the broker does not support InitProducerId or the client is not authorized
 /// to use it.
 async fn init_producer_id(client: &Client) -> Result<Option<(ProducerId, ProducerEpoch)>, Error> {
-    let request =
-        InitProducerIdRequest { transactional_id: None, transaction_timeout_ms: i32::MAX, ..Default::default() };
+    let request = InitProducerIdRequest {
+        transactional_id: None,
+        transaction_timeout_ms: i32::MAX,
+        ..Default::default()
+    };
     let attempt = async || {
         let channel = client.any_channel().await?;
         if channel.broker_versions(ApiKey::InitProducerId).is_none() {
@@ -440,9 +479,14 @@ async fn init_producer_id(client: &Client) -> Result<Option<(ProducerId, Produce
             return Ok(None);
         }
         Error::check_error_code("cannot get a producer ID", response.error_code, None)?;
-        Ok(Some((ProducerId(response.producer_id), ProducerEpoch(response.producer_epoch))))
+        Ok(Some((
+            ProducerId(response.producer_id),
+            ProducerEpoch(response.producer_epoch),
+        )))
     };
-    client.with_retries("cannot get a producer ID", attempt).await
+    client
+        .with_retries("cannot get a producer ID", attempt)
+        .await
 }
 
 #[cfg(test)]

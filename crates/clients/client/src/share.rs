@@ -183,7 +183,9 @@ impl ShareConsumer {
     ///
     /// Fails if the coordinator rejects the member or a partition cannot be read.
     pub async fn poll(&mut self) -> Result<Vec<ShareRecords>, Error> {
-        self.sessions.values_mut().for_each(|session| session.is_idle = false);
+        self.sessions
+            .values_mut()
+            .for_each(|session| session.is_idle = false);
         loop {
             if Instant::now() >= self.next_heartbeat_at {
                 self.heartbeat().await?;
@@ -191,13 +193,25 @@ impl ShareConsumer {
             if !self.ready.is_empty() {
                 return Ok(std::mem::take(&mut self.ready));
             }
-            let active = self.sessions.values().filter(|session| !session.partitions.is_empty());
-            if !self.assigned.is_empty() && active.clone().count() > 0 && active.into_iter().all(|one| one.is_idle) {
+            let active = self
+                .sessions
+                .values()
+                .filter(|session| !session.partitions.is_empty());
+            if !self.assigned.is_empty()
+                && active.clone().count() > 0
+                && active.into_iter().all(|one| one.is_idle)
+            {
                 return Ok(Vec::new());
             }
             self.start_fetches().await?;
-            let next_retry_at = self.sessions.values().filter_map(|session| session.retry_at).min();
-            let wake = self.next_heartbeat_at.min(next_retry_at.unwrap_or(self.next_heartbeat_at));
+            let next_retry_at = self
+                .sessions
+                .values()
+                .filter_map(|session| session.retry_at)
+                .min();
+            let wake = self
+                .next_heartbeat_at
+                .min(next_retry_at.unwrap_or(self.next_heartbeat_at));
             tokio::select! {
                 Some(fetched) = self.in_flight_fetches.join_next(), if !self.in_flight_fetches.is_empty() => {
                     self.handle_response(flatten_task_result(fetched)?)?;
@@ -215,13 +229,28 @@ impl ShareConsumer {
     }
 
     /// Acknowledges a single record. See [`ShareConsumer::acknowledge`].
-    pub fn acknowledge_one(&mut self, records: &ShareRecords, offset: i64, ack_type: AcknowledgeType) {
+    pub fn acknowledge_one(
+        &mut self,
+        records: &ShareRecords,
+        offset: i64,
+        ack_type: AcknowledgeType,
+    ) {
         self.queue_ack(records, offset, offset, ack_type);
     }
 
-    fn queue_ack(&mut self, records: &ShareRecords, first: i64, last: i64, ack_type: AcknowledgeType) {
+    fn queue_ack(
+        &mut self,
+        records: &ShareRecords,
+        first: i64,
+        last: i64,
+        ack_type: AcknowledgeType,
+    ) {
         let session = self.sessions.entry(records.node).or_default();
-        session.pending_acks.entry(records.topic_id_partition).or_default().insert(first, (last, ack_type));
+        session
+            .pending_acks
+            .entry(records.topic_id_partition)
+            .or_default()
+            .insert(first, (last, ack_type));
     }
 
     /// Sends the pending acknowledgments and waits until they are persisted.
@@ -233,7 +262,11 @@ impl ShareConsumer {
         self.wait_for_fetches().await?;
         let nodes: Vec<i32> = self.sessions.keys().copied().collect();
         for node in nodes {
-            let Some(session) = self.sessions.get_mut(&node).filter(|session| !session.pending_acks.is_empty()) else {
+            let Some(session) = self
+                .sessions
+                .get_mut(&node)
+                .filter(|session| !session.pending_acks.is_empty())
+            else {
                 continue;
             };
             let (epoch, acks) = (session.epoch, std::mem::take(&mut session.pending_acks));
@@ -252,12 +285,20 @@ impl ShareConsumer {
         self.wait_for_fetches().await?;
         let sessions = std::mem::take(&mut self.sessions);
         let mut result = Ok(());
-        for (node, session) in sessions.into_iter().filter(|(_, session)| session.epoch != INITIAL_EPOCH) {
-            let outcome = self.send_acks(node, FINAL_EPOCH, session.pending_acks).await;
+        for (node, session) in sessions
+            .into_iter()
+            .filter(|(_, session)| session.epoch != INITIAL_EPOCH)
+        {
+            let outcome = self
+                .send_acks(node, FINAL_EPOCH, session.pending_acks)
+                .await;
             result = result.and(outcome);
         }
         if self.epoch > 0 {
-            let request = ShareGroupHeartbeatRequest { member_epoch: -1, ..self.heartbeat_request() };
+            let request = ShareGroupHeartbeatRequest {
+                member_epoch: -1,
+                ..self.heartbeat_request()
+            };
             self.send_heartbeat(&request).await?;
         }
         result
@@ -279,13 +320,14 @@ impl ShareConsumer {
     ) -> Result<(), Error> {
         let mut topics: Vec<share_acknowledge_request::AcknowledgeTopic> = Vec::new();
         for ((topic_id, partition_index), acks) in acks {
-            let batches =
-                acks.into_iter().map(|(first, (last, ack_type))| share_acknowledge_request::AcknowledgementBatch {
+            let batches = acks.into_iter().map(|(first, (last, ack_type))| {
+                share_acknowledge_request::AcknowledgementBatch {
                     first_offset: first,
                     last_offset: last,
                     acknowledge_types: vec![ack_type.code()],
                     ..share_acknowledge_request::AcknowledgementBatch::default()
-                });
+                }
+            });
             let partition = share_acknowledge_request::AcknowledgePartition {
                 partition_index,
                 acknowledgement_batches: batches.collect(),
@@ -311,15 +353,32 @@ impl ShareConsumer {
         let channel = self.client.channel(*self.pool, node).await?;
         let frame = self.client.send(&channel, &request).await?;
         let response = frame.decode()?;
-        Error::check_error_code(&*context, response.error_code, response.error_message.as_deref())?;
-        for partition in response.responses.iter().flat_map(|topic| &topic.partitions) {
-            Error::check_error_code(&*context, partition.error_code, partition.error_message.as_deref())?;
+        Error::check_error_code(
+            &*context,
+            response.error_code,
+            response.error_message.as_deref(),
+        )?;
+        for partition in response
+            .responses
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+        {
+            Error::check_error_code(
+                &*context,
+                partition.error_code,
+                partition.error_message.as_deref(),
+            )?;
         }
         Ok(())
     }
 
     fn heartbeat_request(&self) -> ShareGroupHeartbeatRequest<'static> {
-        let topics = self.options.topics.iter().map(|topic| Cow::Owned(topic.clone())).collect();
+        let topics = self
+            .options
+            .topics
+            .iter()
+            .map(|topic| Cow::Owned(topic.clone()))
+            .collect();
         ShareGroupHeartbeatRequest {
             group_id: Cow::Owned(self.options.group.clone()),
             member_id: Cow::Owned(self.member.clone()),
@@ -329,20 +388,35 @@ impl ShareConsumer {
         }
     }
 
-    async fn send_heartbeat(&mut self, request: &ShareGroupHeartbeatRequest<'static>) -> Result<(), Error> {
-        let node = self.client.find_coordinator(CoordinatorKind::Group, &self.options.group).await?;
+    async fn send_heartbeat(
+        &mut self,
+        request: &ShareGroupHeartbeatRequest<'static>,
+    ) -> Result<(), Error> {
+        let node = self
+            .client
+            .find_coordinator(CoordinatorKind::Group, &self.options.group)
+            .await?;
         let channel = self.client.channel(PoolId::SHARED, node).await?;
         self.last_heartbeat_ok = false;
         let frame = self.client.send(&channel, request).await?;
         let response = frame.decode()?;
-        Error::check_error_code(self.error_context("join"), response.error_code, response.error_message.as_deref())?;
+        Error::check_error_code(
+            self.error_context("join"),
+            response.error_code,
+            response.error_message.as_deref(),
+        )?;
         (self.epoch, self.last_heartbeat_ok) = (response.member_epoch, true);
-        let interval = Duration::from_millis(u64::try_from(response.heartbeat_interval_ms).unwrap_or(0));
+        let interval =
+            Duration::from_millis(u64::try_from(response.heartbeat_interval_ms).unwrap_or(0));
         self.next_heartbeat_at = Instant::now() + interval.max(INITIAL_BACKOFF);
         if let Some(assignment) = response.assignment {
             let topics = assignment.topic_partitions.into_iter();
-            let partitions =
-                topics.flat_map(|topic| topic.partitions.into_iter().map(move |index| (topic.topic_id, index)));
+            let partitions = topics.flat_map(|topic| {
+                topic
+                    .partitions
+                    .into_iter()
+                    .map(move |index| (topic.topic_id, index))
+            });
             self.assigned = partitions.collect();
         }
         // The group's first member gets no assignment until the share coordinator has initialized the partitions.
@@ -358,7 +432,9 @@ impl ShareConsumer {
         match self.send_heartbeat(&request).await {
             Ok(()) => Ok(()),
             Err(error) => match error.code() {
-                Some(ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch) if self.epoch > 0 => {
+                Some(ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch)
+                    if self.epoch > 0 =>
+                {
                     self.epoch = 0;
                     Ok(())
                 }
@@ -393,12 +469,18 @@ impl ShareConsumer {
             by_node.entry(leader).or_default().insert((id, index));
         }
         let now = Instant::now();
-        let nodes: BTreeSet<i32> = by_node.keys().chain(self.sessions.keys()).copied().collect();
+        let nodes: BTreeSet<i32> = by_node
+            .keys()
+            .chain(self.sessions.keys())
+            .copied()
+            .collect();
         for node in nodes {
             let partitions = by_node.remove(&node).unwrap_or_default();
             let session = self.sessions.entry(node).or_default();
             let is_backing_off = session.retry_at.is_some_and(|at| at > now);
-            let is_over = partitions.is_empty() && session.partitions.is_empty() && session.pending_acks.is_empty();
+            let is_over = partitions.is_empty()
+                && session.partitions.is_empty()
+                && session.pending_acks.is_empty();
             if !session.has_in_flight_request && !session.is_idle && !is_backing_off && !is_over {
                 self.start_fetch(node, partitions);
             }
@@ -407,23 +489,36 @@ impl ShareConsumer {
     }
 
     fn start_fetch(&mut self, node: i32, partitions: BTreeSet<TopicIdPartition>) {
-        let Some(session) = self.sessions.get_mut(&node) else { return };
+        let Some(session) = self.sessions.get_mut(&node) else {
+            return;
+        };
         let is_first = session.epoch == INITIAL_EPOCH;
         let mut named: BTreeMap<TopicIdPartition, Vec<AcknowledgementBatch>> = BTreeMap::new();
-        for tp in partitions.iter().filter(|tp| is_first || !session.partitions.contains(tp)) {
+        for tp in partitions
+            .iter()
+            .filter(|tp| is_first || !session.partitions.contains(tp))
+        {
             named.insert(*tp, Vec::new());
         }
         // The request that opens a session cannot carry acknowledgments.
-        for (tp, acks) in std::mem::take(&mut session.pending_acks).into_iter().filter(|_| !is_first) {
-            let batches = acks.into_iter().map(|(first, (last, ack_type))| AcknowledgementBatch {
-                first_offset: first,
-                last_offset: last,
-                acknowledge_types: vec![ack_type.code()],
-                ..AcknowledgementBatch::default()
-            });
+        for (tp, acks) in std::mem::take(&mut session.pending_acks)
+            .into_iter()
+            .filter(|_| !is_first)
+        {
+            let batches = acks
+                .into_iter()
+                .map(|(first, (last, ack_type))| AcknowledgementBatch {
+                    first_offset: first,
+                    last_offset: last,
+                    acknowledge_types: vec![ack_type.code()],
+                    ..AcknowledgementBatch::default()
+                });
             named.insert(tp, batches.collect());
         }
-        let forgotten = session.partitions.difference(&partitions).filter(|_| !is_first);
+        let forgotten = session
+            .partitions
+            .difference(&partitions)
+            .filter(|_| !is_first);
         let forgotten: Vec<ForgottenTopic> = forgotten
             .map(|(topic_id, index)| ForgottenTopic {
                 topic_id: *topic_id,
@@ -433,10 +528,18 @@ impl ShareConsumer {
             .collect();
         let mut topics: Vec<FetchTopic> = Vec::new();
         for ((topic_id, partition_index), acknowledgement_batches) in named {
-            let partition = FetchPartition { partition_index, acknowledgement_batches, ..FetchPartition::default() };
+            let partition = FetchPartition {
+                partition_index,
+                acknowledgement_batches,
+                ..FetchPartition::default()
+            };
             match topics.last_mut().filter(|topic| topic.topic_id == topic_id) {
                 Some(topic) => topic.partitions.push(partition),
-                None => topics.push(FetchTopic { topic_id, partitions: vec![partition], ..FetchTopic::default() }),
+                None => topics.push(FetchTopic {
+                    topic_id,
+                    partitions: vec![partition],
+                    ..FetchTopic::default()
+                }),
             }
         }
         let request = ShareFetchRequest {
@@ -452,25 +555,38 @@ impl ShareConsumer {
             forgotten_topics_data: forgotten,
             ..ShareFetchRequest::default()
         };
-        (session.has_in_flight_request, session.retry_at, session.partitions) = (true, None, partitions.clone());
+        (
+            session.has_in_flight_request,
+            session.retry_at,
+            session.partitions,
+        ) = (true, None, partitions.clone());
         session.epoch = next_session_epoch(session.epoch);
         let (client, pool, wait) = (self.client.clone(), *self.pool, self.options.max_wait);
         self.in_flight_fetches.spawn(async move {
             let response = send_share_fetch(&client, pool, node, request, wait).await;
-            CompletedShareFetch { node, partitions, response }
+            CompletedShareFetch {
+                node,
+                partitions,
+                response,
+            }
         });
     }
 
     /// Processes a ShareFetch response.
     fn handle_response(&mut self, fetched: CompletedShareFetch) -> Result<(), Error> {
         let context = self.error_context("fetch as a member of");
-        let Some(session) = self.sessions.get_mut(&fetched.node) else { return Ok(()) };
+        let Some(session) = self.sessions.get_mut(&fetched.node) else {
+            return Ok(());
+        };
         session.has_in_flight_request = false;
         let reset_session = |session: &mut ShareSession, error: &Error| {
             tracing::debug!(%error, "resetting the share session with node {}", fetched.node);
             // Reset the share session and retry after a backoff. The broker will redeliver any records that were not
             // acknowledged.
-            *session = ShareSession { retry_at: Some(Instant::now() + INITIAL_BACKOFF), ..ShareSession::default() };
+            *session = ShareSession {
+                retry_at: Some(Instant::now() + INITIAL_BACKOFF),
+                ..ShareSession::default()
+            };
         };
         let frame = match fetched.response {
             Ok(frame) => Arc::new(frame),
@@ -481,7 +597,11 @@ impl ShareConsumer {
             Err(error) => return Err(error),
         };
         let response = frame.decode()?;
-        if let Err(error) = Error::check_error_code(&*context, response.error_code, response.error_message.as_deref()) {
+        if let Err(error) = Error::check_error_code(
+            &*context,
+            response.error_code,
+            response.error_message.as_deref(),
+        ) {
             let is_lost = matches!(
                 error.code(),
                 Some(
@@ -499,26 +619,41 @@ impl ShareConsumer {
         session.is_idle = true;
         for topic in &response.responses {
             let metadata = self.client.metadata();
-            let Some(name) = metadata.topic_name(topic.topic_id) else { continue };
+            let Some(name) = metadata.topic_name(topic.topic_id) else {
+                continue;
+            };
             for data in &topic.partitions {
                 let tp = (topic.topic_id, data.partition_index);
                 let label = format!("{name}-{}", data.partition_index);
                 let acknowledged = data.acknowledge_error_message.as_deref();
-                if let Err(error) = Error::check_error_code(&*context, data.acknowledge_error_code, acknowledged) {
+                if let Err(error) =
+                    Error::check_error_code(&*context, data.acknowledge_error_code, acknowledged)
+                {
                     tracing::warn!(%error, partition = label, "records were acknowledged too late and will be redelivered");
                 }
-                if let Err(error) = Error::check_error_code(format!("{context}, {label}"), data.error_code, None) {
-                    let is_moving =
-                        matches!(error.code(), Some(ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition));
+                if let Err(error) =
+                    Error::check_error_code(format!("{context}, {label}"), data.error_code, None)
+                {
+                    let is_moving = matches!(
+                        error.code(),
+                        Some(ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition)
+                    );
                     if !is_moving && !error.is_retriable() {
                         return Err(error);
                     }
                     self.client.invalidate_topic(name);
-                    (session.is_idle, session.retry_at) = (false, Some(Instant::now() + INITIAL_BACKOFF));
+                    (session.is_idle, session.retry_at) =
+                        (false, Some(Instant::now() + INITIAL_BACKOFF));
                 } else if !data.acquired_records.is_empty() {
                     session.is_idle = false;
-                    let records =
-                        ShareRecords::new(&frame, fetched.node, tp, name, data, self.options.max_decompressed_bytes);
+                    let records = ShareRecords::new(
+                        &frame,
+                        fetched.node,
+                        tp,
+                        name,
+                        data,
+                        self.options.max_decompressed_bytes,
+                    );
                     self.ready.push(records);
                 }
             }
@@ -552,7 +687,9 @@ async fn send_share_fetch(
         request.share_acquire_mode = RECORD_LIMIT;
     }
     let timeout = client.options().channel.request_timeout + wait;
-    Ok(channel.send_with_timeout(&request, version, timeout).await?)
+    Ok(channel
+        .send_with_timeout(&request, version, timeout)
+        .await?)
 }
 
 #[cfg(test)]
@@ -587,7 +724,10 @@ mod tests {
                     "the last heartbeat response should be an error"
                 );
                 let all = "all of itself";
-                assert_eq!(broker.state.borrow().coordinator_requests, [all, "nothing new", "nothing new", all]);
+                assert_eq!(
+                    broker.state.borrow().coordinator_requests,
+                    [all, "nothing new", "nothing new", all]
+                );
             },
         )
         .await;

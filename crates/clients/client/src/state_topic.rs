@@ -4,8 +4,8 @@
 //! so every decision reflects all earlier ones. Writers must fence each other by using the same transactional ID.
 
 use crate::{
-    Admin, Client, ConfigResource, Consumer, ConsumerOptions, Error, Isolation, NewTopic, OffsetResetPolicy,
-    PartitionRecords, Start,
+    Admin, Client, ConfigResource, Consumer, ConsumerOptions, Error, Isolation, NewTopic,
+    OffsetResetPolicy, PartitionRecords, Start,
 };
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,7 +58,12 @@ impl StateTopic {
     /// Creates the reader. Nothing is read until [`StateTopic::replay_forever`] is called.
     #[must_use]
     pub fn new(client: Client, name: &'static str) -> StateTopic {
-        StateTopic { client, name, position: watch::Sender::new(-1), recent_offsets: RefCell::default() }
+        StateTopic {
+            client,
+            name,
+            position: watch::Sender::new(-1),
+            recent_offsets: RefCell::default(),
+        }
     }
 
     /// Returns the client used to read the topic.
@@ -87,14 +92,20 @@ impl StateTopic {
     ///
     /// Fails if the leader does not return it.
     pub async fn end(&self) -> Result<i64, Error> {
-        Ok(self.client.list_offset(self.name, 0, LATEST_TIMESTAMP, Isolation::ReadCommitted).await?.0)
+        Ok(self
+            .client
+            .list_offset(self.name, 0, LATEST_TIMESTAMP, Isolation::ReadCommitted)
+            .await?
+            .0)
     }
 
     /// Waits until all records before `end` are applied. With an `end` of 0, waits until the topic has been read to the
     /// end once. Returns `false` if that takes longer than `timeout`.
     pub async fn wait_until_applied(&self, end: i64, timeout: Duration) -> bool {
         let mut position = self.position.subscribe();
-        tokio::time::timeout(timeout, position.wait_for(|position| *position >= end)).await.is_ok()
+        tokio::time::timeout(timeout, position.wait_for(|position| *position >= end))
+            .await
+            .is_ok()
     }
 
     /// Creates the topic if it is missing, and then reads it forever.
@@ -116,8 +127,13 @@ impl StateTopic {
                         topic = self.name,
                         "waiting for more brokers: the topic needs as many as {REPLICATION_FACTOR} specifies"
                     );
-                } else if error.code() == Some(ErrorCode::UnknownTopicOrPartition) && *self.position.borrow() < 0 {
-                    tracing::info!(topic = self.name, "waiting for the new topic to appear in the metadata");
+                } else if error.code() == Some(ErrorCode::UnknownTopicOrPartition)
+                    && *self.position.borrow() < 0
+                {
+                    tracing::info!(
+                        topic = self.name,
+                        "waiting for the new topic to appear in the metadata"
+                    );
                 } else {
                     tracing::warn!(topic = self.name, %error, "failed to create or read the topic; retrying");
                 }
@@ -130,10 +146,18 @@ impl StateTopic {
     async fn replay_until_error(&self, state: &impl ReplayState) -> Result<Infallible, Error> {
         self.create_if_missing().await?;
         let (isolation, offset_reset) = (Isolation::ReadCommitted, OffsetResetPolicy::Fail);
-        let options = ConsumerOptions { isolation, offset_reset, ..ConsumerOptions::default() };
+        let options = ConsumerOptions {
+            isolation,
+            offset_reset,
+            ..ConsumerOptions::default()
+        };
         let mut consumer = Consumer::new(self.client.clone(), options);
         let known = *self.position.borrow();
-        let start = if known < 0 { Start::Earliest } else { Start::Offset(known) };
+        let start = if known < 0 {
+            Start::Earliest
+        } else {
+            Start::Offset(known)
+        };
         let mut position = consumer.assign(self.name, 0, start).await?;
         let end = self.end().await?;
         loop {
@@ -160,7 +184,9 @@ impl StateTopic {
             Ok(topic) if topic.partitions.len() == 1 => return Ok(()),
             Ok(topic) => {
                 let (name, count) = (self.name, topic.partitions.len());
-                return Err(Error::Invalid(format!("topic {name} must have exactly one partition, but has {count}")));
+                return Err(Error::Invalid(format!(
+                    "topic {name} must have exactly one partition, but has {count}"
+                )));
             }
             Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {}
             Err(error) => return Err(error),
@@ -185,7 +211,9 @@ impl StateTopic {
             Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => Vec::new(),
             described => described?,
         };
-        let configured = configs.iter().find(|entry| entry.name == REPLICATION_FACTOR);
+        let configured = configs
+            .iter()
+            .find(|entry| entry.name == REPLICATION_FACTOR);
         Ok(configured.and_then(|entry| entry.value.as_deref()?.parse().ok()).unwrap_or_else(|| {
             let replicas = cluster.brokers.len().clamp(1, FALLBACK_REPLICATION_FACTOR) as i16;
             let topic = self.name;
@@ -228,9 +256,18 @@ pub async fn read_to_end(
     isolation: Isolation,
     take: &mut dyn FnMut(&PartitionRecords) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let mut consumer = Consumer::new(client.clone(), ConsumerOptions { isolation, ..ConsumerOptions::default() });
+    let mut consumer = Consumer::new(
+        client.clone(),
+        ConsumerOptions {
+            isolation,
+            ..ConsumerOptions::default()
+        },
+    );
     let mut position = consumer.assign(topic, partition, Start::Earliest).await?;
-    let end = client.list_offset(topic, partition, LATEST_TIMESTAMP, isolation).await?.0;
+    let end = client
+        .list_offset(topic, partition, LATEST_TIMESTAMP, isolation)
+        .await?
+        .0;
     while position < end {
         for records in consumer.poll().await? {
             take(&records)?;

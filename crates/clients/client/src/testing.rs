@@ -5,15 +5,19 @@ mod transactions;
 
 use crate::{Client, ClientOptions};
 use network::{
-    ConnectionContext, ConnectionInfo, ConnectionQuotas, Listener, ListenerOptions, OutgoingResponse, QuotaLimits,
-    Reply, Service,
+    ConnectionContext, ConnectionInfo, ConnectionQuotas, Listener, ListenerOptions,
+    OutgoingResponse, QuotaLimits, Reply, Service,
 };
-use protocol::messages::api_versions_response::{ApiVersion, ApiVersionsResponse, FinalizedFeatureKey};
+use protocol::messages::api_versions_response::{
+    ApiVersion, ApiVersionsResponse, FinalizedFeatureKey,
+};
 use protocol::messages::describe_producers_response::{
     DescribeProducersResponse, PartitionResponse, ProducerState, TopicResponse,
 };
 use protocol::messages::fetch_request::FetchRequest;
-use protocol::messages::fetch_response::{AbortedTransaction, FetchResponse, FetchableTopicResponse, PartitionData};
+use protocol::messages::fetch_response::{
+    AbortedTransaction, FetchResponse, FetchableTopicResponse, PartitionData,
+};
 use protocol::messages::list_offsets_request::ListOffsetsRequest;
 use protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse,
@@ -22,7 +26,9 @@ use protocol::messages::metadata_response::{
     MetadataResponse, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use protocol::messages::produce_request::ProduceRequest;
-use protocol::messages::produce_response::{PartitionProduceResponse, ProduceResponse, TopicProduceResponse};
+use protocol::messages::produce_response::{
+    PartitionProduceResponse, ProduceResponse, TopicProduceResponse,
+};
 use protocol::wire::{Decode, Encode, Reader, Records, Writer};
 use protocol::{ApiKey, frame};
 use record::{BatchHeader, Batches};
@@ -94,11 +100,18 @@ pub(crate) const TOPIC: &str = "t";
 impl MockBroker {
     fn metadata(&self) -> MetadataResponse<'static> {
         let state = self.state.borrow();
-        let address =
-            state.advertised_address.unwrap_or_else(|| self.address.borrow().expect("the broker should be listening"));
+        let address = state.advertised_address.unwrap_or_else(|| {
+            self.address
+                .borrow()
+                .expect("the broker should be listening")
+        });
         let partition = |(index, partition): (usize, &MockPartition)| MetadataResponsePartition {
             partition_index: index as i32,
-            leader_id: if partition.is_leaderless { -1 } else { 1 + partition.leader_change_count % 2 },
+            leader_id: if partition.is_leaderless {
+                -1
+            } else {
+                1 + partition.leader_change_count % 2
+            },
             leader_epoch: partition.leader_change_count,
             replica_nodes: vec![1],
             isr_nodes: vec![1],
@@ -110,7 +123,10 @@ impl MockBroker {
             port: i32::from(address.port()),
             ..MetadataResponseBroker::default()
         };
-        let has_second = state.partitions.iter().any(|partition| partition.leader_change_count > 0);
+        let has_second = state
+            .partitions
+            .iter()
+            .any(|partition| partition.leader_change_count > 0);
         MetadataResponse {
             brokers: (1..=1 + i32::from(has_second)).map(broker).collect(),
             controller_id: 1,
@@ -125,11 +141,22 @@ impl MockBroker {
 
     fn api_versions_response(&self) -> ApiVersionsResponse<'static> {
         let state = self.state.borrow();
-        let keys = ApiKey::ALL.iter().filter(|key| !state.unsupported_apis.contains(key));
+        let keys = ApiKey::ALL
+            .iter()
+            .filter(|key| !state.unsupported_apis.contains(key));
         let ranges = keys.filter_map(|key| {
             let stable = key.stable_versions()?;
-            let max_version = state.max_versions.get(&key.code()).copied().unwrap_or(*stable.end());
-            Some(ApiVersion { api_key: key.code(), min_version: *stable.start(), max_version, ..ApiVersion::default() })
+            let max_version = state
+                .max_versions
+                .get(&key.code())
+                .copied()
+                .unwrap_or(*stable.end());
+            Some(ApiVersion {
+                api_key: key.code(),
+                min_version: *stable.start(),
+                max_version,
+                ..ApiVersion::default()
+            })
         });
         let transactions = FinalizedFeatureKey {
             name: "transaction.version".into(),
@@ -137,14 +164,21 @@ impl MockBroker {
             ..FinalizedFeatureKey::default()
         };
         let finalized_features = vec![transactions];
-        ApiVersionsResponse { api_keys: ranges.collect(), finalized_features, ..ApiVersionsResponse::default() }
+        ApiVersionsResponse {
+            api_keys: ranges.collect(),
+            finalized_features,
+            ..ApiVersionsResponse::default()
+        }
     }
 
     /// Appends a batch, or rejects it as duplicate or out of order, as Kafka's producer state does.
     fn append(partition: &mut MockPartition, bytes: &[u8]) -> Result<i64, ErrorCode> {
         let header = BatchHeader::parse(bytes).map_err(|_| ErrorCode::CorruptMessage)?;
         if header.has_producer_id() {
-            let next = partition.next_sequence.entry((header.producer_id.0, header.producer_epoch.0)).or_insert(0);
+            let next = partition
+                .next_sequence
+                .entry((header.producer_id.0, header.producer_epoch.0))
+                .or_insert(0);
             if header.base_sequence < *next {
                 return Err(ErrorCode::DuplicateSequenceNumber);
             }
@@ -162,19 +196,37 @@ impl MockBroker {
     fn describe_producers_response(&self) -> DescribeProducersResponse<'static> {
         let state = self.state.borrow();
         let sequences = state.partitions[0].next_sequence.iter();
-        let newest: BTreeMap<_, _> = sequences.map(|((id, epoch), next)| (*id, (*epoch, *next))).collect();
-        let active_producers = newest.into_iter().map(|(producer_id, (epoch, next))| ProducerState {
-            producer_id,
-            producer_epoch: epoch.into(),
-            last_sequence: next - 1,
-            ..ProducerState::default()
-        });
-        let partitions = vec![PartitionResponse { active_producers: active_producers.collect(), ..Default::default() }];
-        let topics = vec![TopicResponse { name: TOPIC.into(), partitions, ..TopicResponse::default() }];
-        DescribeProducersResponse { topics, ..DescribeProducersResponse::default() }
+        let newest: BTreeMap<_, _> = sequences
+            .map(|((id, epoch), next)| (*id, (*epoch, *next)))
+            .collect();
+        let active_producers =
+            newest
+                .into_iter()
+                .map(|(producer_id, (epoch, next))| ProducerState {
+                    producer_id,
+                    producer_epoch: epoch.into(),
+                    last_sequence: next - 1,
+                    ..ProducerState::default()
+                });
+        let partitions = vec![PartitionResponse {
+            active_producers: active_producers.collect(),
+            ..Default::default()
+        }];
+        let topics = vec![TopicResponse {
+            name: TOPIC.into(),
+            partitions,
+            ..TopicResponse::default()
+        }];
+        DescribeProducersResponse {
+            topics,
+            ..DescribeProducersResponse::default()
+        }
     }
 
-    fn produce(&self, request: &ProduceRequest<'_>) -> Result<ProduceResponse<'static>, &'static str> {
+    fn produce(
+        &self,
+        request: &ProduceRequest<'_>,
+    ) -> Result<ProduceResponse<'static>, &'static str> {
         let mut state = self.state.borrow_mut();
         state.produce_count += 1;
         let fault = state.faults.pop_front().unwrap_or(ProduceFault::None);
@@ -185,7 +237,9 @@ impl MockBroker {
         for topic in &request.topic_data {
             let mut results = Vec::new();
             for data in &topic.partition_data {
-                let Records::Bytes(bytes) = &data.records else { continue };
+                let Records::Bytes(bytes) = &data.records else {
+                    continue;
+                };
                 let result = match fault {
                     ProduceFault::Code(code) => Err(code),
                     _ => MockBroker::append(&mut state.partitions[data.index as usize], bytes),
@@ -207,7 +261,10 @@ impl MockBroker {
         if matches!(fault, ProduceFault::CloseAfterAppend) {
             Err("after")
         } else {
-            Ok(ProduceResponse { responses, ..ProduceResponse::default() })
+            Ok(ProduceResponse {
+                responses,
+                ..ProduceResponse::default()
+            })
         }
     }
 
@@ -224,11 +281,16 @@ impl MockBroker {
                     aborted_transactions: Some(partition.aborted.clone()),
                     ..PartitionData::default()
                 };
-                if requested.fetch_offset < partition.start || requested.fetch_offset > partition.end {
+                if requested.fetch_offset < partition.start
+                    || requested.fetch_offset > partition.end
+                {
                     data.error_code = ErrorCode::OffsetOutOfRange.code();
                     something = true;
                 } else {
-                    let bytes = partition.read_from(requested.fetch_offset, requested.partition_max_bytes as usize);
+                    let bytes = partition.read_from(
+                        requested.fetch_offset,
+                        requested.partition_max_bytes as usize,
+                    );
                     something |= !bytes.is_empty();
                     data.records = Records::Bytes(bytes.into());
                 }
@@ -242,22 +304,42 @@ impl MockBroker {
             }
         });
         let responses: Vec<_> = responses.collect();
-        (FetchResponse { responses, ..FetchResponse::default() }, something)
+        (
+            FetchResponse {
+                responses,
+                ..FetchResponse::default()
+            },
+            something,
+        )
     }
 
     fn list_offsets(&self, request: &ListOffsetsRequest<'_>) -> ListOffsetsResponse<'static> {
         let state = self.state.borrow();
-        let to_response = |requested: &protocol::messages::list_offsets_request::ListOffsetsPartition| {
-            let partition = &state.partitions[requested.partition_index as usize];
-            let offset = if requested.timestamp == -2 { partition.start } else { partition.end };
-            ListOffsetsPartitionResponse { partition_index: requested.partition_index, offset, ..Default::default() }
+        let to_response =
+            |requested: &protocol::messages::list_offsets_request::ListOffsetsPartition| {
+                let partition = &state.partitions[requested.partition_index as usize];
+                let offset = if requested.timestamp == -2 {
+                    partition.start
+                } else {
+                    partition.end
+                };
+                ListOffsetsPartitionResponse {
+                    partition_index: requested.partition_index,
+                    offset,
+                    ..Default::default()
+                }
+            };
+        let topic = |topic: &protocol::messages::list_offsets_request::ListOffsetsTopic<'_>| {
+            ListOffsetsTopicResponse {
+                name: topic.name.to_string().into(),
+                partitions: topic.partitions.iter().map(to_response).collect(),
+                ..Default::default()
+            }
         };
-        let topic = |topic: &protocol::messages::list_offsets_request::ListOffsetsTopic<'_>| ListOffsetsTopicResponse {
-            name: topic.name.to_string().into(),
-            partitions: topic.partitions.iter().map(to_response).collect(),
+        ListOffsetsResponse {
+            topics: request.topics.iter().map(topic).collect(),
             ..Default::default()
-        };
-        ListOffsetsResponse { topics: request.topics.iter().map(topic).collect(), ..Default::default() }
+        }
     }
 }
 
@@ -291,9 +373,15 @@ impl MockPartition {
         let mut values = Vec::new();
         let mut scratch = Vec::new();
         for batch in Batches::new(&self.log) {
-            for record in batch.expect("the batch header should parse").records(&mut scratch, 1 << 20).expect("records")
+            for record in batch
+                .expect("the batch header should parse")
+                .records(&mut scratch, 1 << 20)
+                .expect("records")
             {
-                let value = record.expect("the record should decode").value.unwrap_or_default();
+                let value = record
+                    .expect("the record should decode")
+                    .value
+                    .unwrap_or_default();
                 values.push(String::from_utf8(value.to_vec()).expect("text"));
             }
         }
@@ -312,15 +400,26 @@ impl Service for BrokerService {
 
     fn call(&self, _: &mut ConnectionContext<()>, bytes: &[u8]) -> Reply {
         let mut reader = Reader::new(bytes);
-        let header = frame::decode_request_header(&mut reader).expect("the request header should decode");
+        let header =
+            frame::decode_request_header(&mut reader).expect("the request header should decode");
         let (key, version, id) = (
             ApiKey::from_code(header.key).expect("the API key should be known"),
             header.version,
             header.correlation_id,
         );
-        self.0.state.borrow_mut().versions_seen.insert(header.key, version);
+        self.0
+            .state
+            .borrow_mut()
+            .versions_seen
+            .insert(header.key, version);
         if key == ApiKey::ApiVersions
-            && self.0.state.borrow().max_versions.get(&18).is_some_and(|newest| version > *newest)
+            && self
+                .0
+                .state
+                .borrow()
+                .max_versions
+                .get(&18)
+                .is_some_and(|newest| version > *newest)
         {
             let failed = ApiVersionsResponse {
                 error_code: ErrorCode::UnsupportedVersion.code(),
@@ -329,18 +428,34 @@ impl Service for BrokerService {
             return Reply::Ready(encode_response(key, 0, id, &failed));
         }
         match key {
-            ApiKey::ApiVersions => Reply::Ready(encode_response(key, version, id, &self.0.api_versions_response())),
+            ApiKey::ApiVersions => Reply::Ready(encode_response(
+                key,
+                version,
+                id,
+                &self.0.api_versions_response(),
+            )),
             ApiKey::Metadata => Reply::Ready(encode_response(key, version, id, &self.0.metadata())),
             ApiKey::ListOffsets => {
-                let request = ListOffsetsRequest::decode(&mut reader, version).expect("the request should decode");
-                Reply::Ready(encode_response(key, version, id, &self.0.list_offsets(&request)))
+                let request = ListOffsetsRequest::decode(&mut reader, version)
+                    .expect("the request should decode");
+                Reply::Ready(encode_response(
+                    key,
+                    version,
+                    id,
+                    &self.0.list_offsets(&request),
+                ))
             }
-            ApiKey::DescribeProducers => {
-                Reply::Ready(encode_response(key, version, id, &self.0.describe_producers_response()))
-            }
+            ApiKey::DescribeProducers => Reply::Ready(encode_response(
+                key,
+                version,
+                id,
+                &self.0.describe_producers_response(),
+            )),
             ApiKey::Produce => {
-                let request = ProduceRequest::decode(&mut reader, version).expect("the request should decode");
-                let no_response = self.0.state.borrow().faults.front() == Some(&ProduceFault::NoResponse);
+                let request = ProduceRequest::decode(&mut reader, version)
+                    .expect("the request should decode");
+                let no_response =
+                    self.0.state.borrow().faults.front() == Some(&ProduceFault::NoResponse);
                 match self.0.produce(&request) {
                     Ok(_) if no_response => Reply::Deferred(Box::pin(std::future::pending())),
                     Ok(_) if request.acks == 0 => Reply::NoResponse,
@@ -356,27 +471,43 @@ impl Service for BrokerService {
                     return Reply::Close("injected fault".to_owned());
                 }
                 drop(state);
-                let request =
-                    FetchRequest::decode(&mut reader, version).expect("the request should decode").into_owned();
+                let request = FetchRequest::decode(&mut reader, version)
+                    .expect("the request should decode")
+                    .into_owned();
                 respond_to_fetch(&self.0, request, version, id)
             }
             other => {
-                let resp = self.0.handle_coordinator_request(other, version, id, &mut reader);
+                let resp = self
+                    .0
+                    .handle_coordinator_request(other, version, id, &mut reader);
                 resp.unwrap_or_else(|| Reply::Close(format!("{} is not supported", other.name())))
             }
         }
     }
 }
 
-fn respond_to_fetch(broker: &Rc<MockBroker>, request: FetchRequest<'static>, version: i16, id: i32) -> Reply {
+fn respond_to_fetch(
+    broker: &Rc<MockBroker>,
+    request: FetchRequest<'static>,
+    version: i16,
+    id: i32,
+) -> Reply {
     let (response, something) = broker.fetch(&request);
     if something {
         return Reply::Ready(encode_response(ApiKey::Fetch, version, id, &response));
     }
     let broker = Rc::clone(broker);
     Reply::Deferred(Box::pin(async move {
-        tokio::time::sleep(tokio::time::Duration::from_millis(request.max_wait_ms as u64)).await;
-        Some(encode_response(ApiKey::Fetch, version, id, &broker.fetch(&request).0))
+        tokio::time::sleep(tokio::time::Duration::from_millis(
+            request.max_wait_ms as u64,
+        ))
+        .await;
+        Some(encode_response(
+            ApiKey::Fetch,
+            version,
+            id,
+            &broker.fetch(&request).0,
+        ))
     }))
 }
 
@@ -394,24 +525,38 @@ pub(crate) async fn with_broker(
 ) {
     let local = tokio::task::LocalSet::new();
     let mut state = MockBrokerState::default();
-    state.partitions.resize_with(partitions, MockPartition::default);
+    state
+        .partitions
+        .resize_with(partitions, MockPartition::default);
     // The mock broker does not assign topic IDs, so its responses identify topics by name.
     prepare(&mut state);
-    let broker = Rc::new(MockBroker { state: RefCell::new(state), address: RefCell::new(None) });
+    let broker = Rc::new(MockBroker {
+        state: RefCell::new(state),
+        address: RefCell::new(None),
+    });
     let run = async {
         let options = ListenerOptions::new("TEST", ConnectionQuotas::new(QuotaLimits::default()));
-        let listener =
-            Listener::bind("127.0.0.1:0".parse().expect("the address should parse"), options).expect("loopback");
+        let listener = Listener::bind(
+            "127.0.0.1:0".parse().expect("the address should parse"),
+            options,
+        )
+        .expect("loopback");
         let address = listener.local_addr().expect("bound");
         *broker.address.borrow_mut() = Some(address);
         let (_trigger, shutdown) = network::ShutdownTrigger::new();
         let (acceptor, loops) = listener.split(1);
         let shutdown_signal = shutdown.clone();
-        tokio::task::spawn_local(async move { acceptor.run(shutdown_signal).await.expect("accepts") });
+        tokio::task::spawn_local(
+            async move { acceptor.run(shutdown_signal).await.expect("accepts") },
+        );
         for connection_loop in loops {
-            tokio::task::spawn_local(connection_loop.run(Rc::new(BrokerService(Rc::clone(&broker))), shutdown.clone()));
+            tokio::task::spawn_local(
+                connection_loop.run(Rc::new(BrokerService(Rc::clone(&broker))), shutdown.clone()),
+            );
         }
-        let client = Client::connect(&address.to_string(), ClientOptions::default()).await.expect("connects");
+        let client = Client::connect(&address.to_string(), ClientOptions::default())
+            .await
+            .expect("connects");
         test(client, Rc::clone(&broker)).await;
     };
     local.run_until(run).await;

@@ -60,7 +60,9 @@ impl BufferedChange {
         let _partition: [u8; 4] = reader.read_array()?;
         let mut headers = Headers::default();
         for _ in 0..i32::from_be_bytes(reader.read_array()?) {
-            headers.0.push((reader.read_string()?, reader.read_nullable_bytes(None)?));
+            headers
+                .0
+                .push((reader.read_string()?, reader.read_nullable_bytes(None)?));
         }
         let last_emitted_value = reader.read_nullable_bytes(None)?;
         let old_value = reader.read_nullable_bytes(last_emitted_value.as_ref())?;
@@ -81,7 +83,9 @@ fn truncated_error() -> DeserializationError {
 }
 
 fn encode_length(length: usize) -> [u8; 4] {
-    i32::try_from(length).expect("a value should be smaller than 2 GiB").to_be_bytes()
+    i32::try_from(length)
+        .expect("a value should be smaller than 2 GiB")
+        .to_be_bytes()
 }
 
 fn write_nullable_bytes(bytes: &mut Vec<u8>, value: Option<&[u8]>) {
@@ -104,17 +108,27 @@ impl BufferedChangeReader<'_> {
     }
 
     fn read_string(&mut self) -> Result<String, DeserializationError> {
-        String::from_utf8(self.read_nullable_bytes(None)?.ok_or_else(truncated_error)?).map_err(|_| truncated_error())
+        String::from_utf8(
+            self.read_nullable_bytes(None)?
+                .ok_or_else(truncated_error)?,
+        )
+        .map_err(|_| truncated_error())
     }
 
     /// Reads a length-prefixed value. `before` is the value that [`REPEATED_VALUE_LENGTH_MARKER`] refers to.
-    fn read_nullable_bytes(&mut self, before: Option<&Vec<u8>>) -> Result<Option<Vec<u8>>, DeserializationError> {
+    fn read_nullable_bytes(
+        &mut self,
+        before: Option<&Vec<u8>>,
+    ) -> Result<Option<Vec<u8>>, DeserializationError> {
         match i32::from_be_bytes(self.read_array()?) {
             NULL_LENGTH => Ok(None),
             REPEATED_VALUE_LENGTH_MARKER => Ok(before.cloned()),
             length => {
                 let length = usize::try_from(length).map_err(|_| truncated_error())?;
-                let (value, rest) = self.0.split_at_checked(length).ok_or_else(truncated_error)?;
+                let (value, rest) = self
+                    .0
+                    .split_at_checked(length)
+                    .ok_or_else(truncated_error)?;
                 self.0 = rest;
                 Ok(Some(value.to_vec()))
             }

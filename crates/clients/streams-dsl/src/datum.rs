@@ -33,7 +33,9 @@ impl Datum for String {
     fn decode(bytes: &[u8]) -> Result<Self, DeserializationError> {
         match std::str::from_utf8(bytes) {
             Ok(text) => Ok(text.to_owned()),
-            Err(error) => Err(DeserializationError(format!("text is not valid UTF-8: {error}"))),
+            Err(error) => Err(DeserializationError(format!(
+                "text is not valid UTF-8: {error}"
+            ))),
         }
     }
 }

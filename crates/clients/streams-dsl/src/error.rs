@@ -10,7 +10,9 @@ pub enum TaskError {
     #[error("cannot decode a record: {0}")]
     Record(DeserializationError),
     /// A stored row cannot be decoded. The type's encoding has changed since it was written, or the store is corrupt.
-    #[error("cannot decode a stored row: {0}; if its type changed, reset the application or rename the store")]
+    #[error(
+        "cannot decode a stored row: {0}; if its type changed, reset the application or rename the store"
+    )]
     Row(DeserializationError),
     /// Something needed to decode the record, such as its schema, is temporarily unavailable. No state was changed, and
     /// the record must not be skipped.

@@ -49,7 +49,9 @@ mod window;
 pub use datum::{Datum, DeserializationError, Key, Value};
 pub use error::TaskError;
 pub use operators::builder::{Materialized, StreamsBuilder};
-pub use operators::cogroup::{CogroupedKStream, SessionWindowedCogroupedKStream, TimeWindowedCogroupedKStream};
+pub use operators::cogroup::{
+    CogroupedKStream, SessionWindowedCogroupedKStream, TimeWindowedCogroupedKStream,
+};
 pub use operators::grouped::{KGroupedStream, KGroupedTable};
 pub use operators::kstream::{BranchedKStream, KStream};
 pub use operators::ktable::{GlobalKTable, KTable};
@@ -62,7 +64,8 @@ pub use operators::windowed::{SessionWindowedKStream, TimeWindowedKStream, Windo
 pub use output::{Output, OutputRecord};
 pub use partition_group::PartitionGroup;
 pub use progress::{
-    IDLE_TIMEOUT_MS, IdlePartitions, InputPartitionId, PartitionProgress, PartitionTime, ProgressTracker, TimeBounds,
+    IDLE_TIMEOUT_MS, IdlePartitions, InputPartitionId, PartitionProgress, PartitionTime,
+    ProgressTracker, TimeBounds,
 };
 pub use record::{Headers, Record};
 pub use row_map::Bytes;
@@ -77,7 +80,9 @@ pub use store::{MemoryStore, Row, RowIter, StateStore, StoreChanges, overlay};
 pub use task::{GlobalStores, Task};
 pub use test_driver::{TestDriver, TestRecord};
 pub use topology::{Store, Subtopology, Topology};
-pub use window::{EmitStrategy, JoinWindows, SessionWindows, SlidingWindows, TimeWindows, Windowed};
+pub use window::{
+    EmitStrategy, JoinWindows, SessionWindows, SlidingWindows, TimeWindows, Windowed,
+};
 
 // Re-export the types from other crates that appear in this crate's API, so that you do not have to depend on those
 // crates.

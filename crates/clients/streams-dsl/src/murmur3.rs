@@ -11,8 +11,16 @@ pub(crate) fn hash128(data: &[u8]) -> [u8; 16] {
     let tail = blocks.remainder();
     for block in blocks {
         let (k1, k2) = split_block(block);
-        h1 = (h1 ^ mix_k1(k1)).rotate_left(27).wrapping_add(h2).wrapping_mul(5).wrapping_add(0x52dc_e729);
-        h2 = (h2 ^ mix_k2(k2)).rotate_left(31).wrapping_add(h1).wrapping_mul(5).wrapping_add(0x3849_5ab5);
+        h1 = (h1 ^ mix_k1(k1))
+            .rotate_left(27)
+            .wrapping_add(h2)
+            .wrapping_mul(5)
+            .wrapping_add(0x52dc_e729);
+        h2 = (h2 ^ mix_k2(k2))
+            .rotate_left(31)
+            .wrapping_add(h1)
+            .wrapping_mul(5)
+            .wrapping_add(0x3849_5ab5);
     }
     let mut last = [0; 16];
     last[..tail.len()].copy_from_slice(tail);
@@ -31,7 +39,12 @@ pub(crate) fn hash128(data: &[u8]) -> [u8; 16] {
 }
 
 fn split_block(block: &[u8]) -> (u64, u64) {
-    let word = |bytes: &[u8]| bytes.iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte));
+    let word = |bytes: &[u8]| {
+        bytes
+            .iter()
+            .rev()
+            .fold(0, |word, byte| word << 8 | u64::from(*byte))
+    };
     (word(&block[..8]), word(&block[8..]))
 }
 

@@ -119,8 +119,20 @@ impl Output {
         let key = key.map(|write| self.append_bytes(write));
         let value = value.map(|write| self.append_bytes(write));
         let headers = (!envelope.headers.0.is_empty()).then(|| Arc::new(envelope.headers.clone()));
-        let RecordEnvelope { topic, partition, timestamp, .. } = envelope;
-        self.entries.push(OutputEntry { topic, key, value: value.clone(), timestamp, headers, partition });
+        let RecordEnvelope {
+            topic,
+            partition,
+            timestamp,
+            ..
+        } = envelope;
+        self.entries.push(OutputEntry {
+            topic,
+            key,
+            value: value.clone(),
+            timestamp,
+            headers,
+            partition,
+        });
         value.map(|range| &self.bytes[range])
     }
 

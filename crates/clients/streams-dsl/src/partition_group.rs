@@ -18,7 +18,10 @@ pub struct PartitionGroup<P, R> {
 
 impl<P, R> Default for PartitionGroup<P, R> {
     fn default() -> Self {
-        PartitionGroup { queues: BTreeMap::new(), heap: Vec::new() }
+        PartitionGroup {
+            queues: BTreeMap::new(),
+            heap: Vec::new(),
+        }
     }
 }
 
@@ -55,7 +58,9 @@ impl<P: Ord + Copy, R> PartitionGroup<P, R> {
 
     fn heap_pop(&mut self) -> Option<(Timestamp, P)> {
         let last = self.heap.pop()?;
-        let Some(first) = self.heap.first().copied() else { return Some(last) };
+        let Some(first) = self.heap.first().copied() else {
+            return Some(last);
+        };
         self.heap[0] = last;
         let mut at = 0;
         while let Some(left) = self.heap.get(2 * at + 1) {

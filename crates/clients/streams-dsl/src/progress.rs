@@ -50,16 +50,30 @@ impl IdlePartitions {
         partitions: &BTreeMap<InputPartitionId, PartitionTime>,
         now_ms: i64,
     ) -> BTreeMap<usize, i64> {
-        if let Some((_, before)) = self.wait.take_if(|(since, _)| now_ms - *since >= IDLE_TIMEOUT_MS) {
+        if let Some((_, before)) = self
+            .wait
+            .take_if(|(since, _)| now_ms - *since >= IDLE_TIMEOUT_MS)
+        {
             let highest = before.values().copied().max().unwrap_or(-1);
-            let idle =
-                partitions.iter().filter(|(id, time)| time.is_caught_up && before.get(*id) == Some(&time.event_time));
+            let idle = partitions.iter().filter(|(id, time)| {
+                time.is_caught_up && before.get(*id) == Some(&time.event_time)
+            });
             self.assumed.extend(idle.map(|(id, _)| (*id, highest)));
         }
-        self.wait.get_or_insert_with(|| (now_ms, partitions.iter().map(|(id, time)| (*id, time.event_time)).collect()));
+        self.wait.get_or_insert_with(|| {
+            (
+                now_ms,
+                partitions
+                    .iter()
+                    .map(|(id, time)| (*id, time.event_time))
+                    .collect(),
+            )
+        });
         let mut watermarks = BTreeMap::new();
         for (id, time) in partitions {
-            let time = time.event_time.max(self.assumed.get(id).copied().unwrap_or(-1));
+            let time = time
+                .event_time
+                .max(self.assumed.get(id).copied().unwrap_or(-1));
             let lowest = watermarks.entry(id.0).or_insert(time);
             *lowest = time.min(*lowest);
         }
@@ -112,9 +126,13 @@ pub struct ProgressTracker {
 impl ProgressTracker {
     /// Creates a tracker, or returns `None` if the topology does not track event time. `partition_count` receives the
     /// index of a source or repartition topic.
-    pub fn new(topology: &Arc<Topology>, partition_count: impl Fn(usize) -> usize) -> Option<ProgressTracker> {
+    pub fn new(
+        topology: &Arc<Topology>,
+        partition_count: impl Fn(usize) -> usize,
+    ) -> Option<ProgressTracker> {
         let clocks = topology.event_time_clocks?;
-        let (subtopologies, upstream) = (topology.subtopologies(), topology.upstream_subtopologies());
+        let (subtopologies, upstream) =
+            (topology.subtopologies(), topology.upstream_subtopologies());
         let mut writers = topology.direct_writers();
         for (id, writers) in writers.iter_mut().enumerate() {
             writers.retain(|&writer| !upstream[writer].contains(&id));
@@ -123,11 +141,13 @@ impl ProgressTracker {
         order.sort_by_key(|id| upstream[*id].len() + usize::from(!upstream[*id].contains(id)));
         let has_one_input = |id: &usize| {
             let sources = subtopologies[*id].sources.iter().copied();
-            let timed = sources.filter(|&topic| topology.is_internal(topic) || topology.drives_event_time(topic));
+            let timed = sources
+                .filter(|&topic| topology.is_internal(topic) || topology.drives_event_time(topic));
             timed.map(&partition_count).sum::<usize>() <= 1
         };
-        let is_single_partition =
-            (0..subtopologies.len()).map(|id| has_one_input(&id) && upstream[id].iter().all(has_one_input)).collect();
+        let is_single_partition = (0..subtopologies.len())
+            .map(|id| has_one_input(&id) && upstream[id].iter().all(has_one_input))
+            .collect();
         Some(ProgressTracker {
             topology: topology.clone(),
             clocks,
@@ -149,7 +169,9 @@ impl ProgressTracker {
     /// Returns whether any task waits for [`TimeBounds`]. If none does, there is no need to take snapshots.
     #[must_use]
     pub fn is_needed(&self) -> bool {
-        let waits = |id: usize| !self.is_single_partition[id] && self.topology.watermark_delay_ms(id).is_some();
+        let waits = |id: usize| {
+            !self.is_single_partition[id] && self.topology.watermark_delay_ms(id).is_some()
+        };
         !self.topology.reorder_buffers.is_empty() || (0..self.subtopologies.len()).any(waits)
     }
 
@@ -158,7 +180,10 @@ impl ProgressTracker {
     #[must_use]
     pub fn has_watermark(&self, subtopology: usize) -> bool {
         self.topology.watermark_delay_ms(subtopology).is_some()
-            || self.subtopologies[subtopology].sources.iter().any(|&topic| self.topology.is_internal(topic))
+            || self.subtopologies[subtopology]
+                .sources
+                .iter()
+                .any(|&topic| self.topology.is_internal(topic))
     }
 
     /// Returns the snapshot that was last passed to [`ProgressTracker::update`].
@@ -169,34 +194,66 @@ impl ProgressTracker {
 
     /// Returns the bounds of each subtopology, given the progress in all partitions of all source and repartition
     /// topics. `now_ms` is the time of any monotonic clock.
-    pub fn update(&mut self, snapshot: BTreeMap<InputPartitionId, PartitionProgress>, now_ms: i64) -> Vec<TimeBounds> {
-        let timed = snapshot.iter().filter(|(id, _)| self.topology.drives_event_time(id.0));
+    pub fn update(
+        &mut self,
+        snapshot: BTreeMap<InputPartitionId, PartitionProgress>,
+        now_ms: i64,
+    ) -> Vec<TimeBounds> {
+        let timed = snapshot
+            .iter()
+            .filter(|(id, _)| self.topology.drives_event_time(id.0));
         let time = |(id, progress): (&InputPartitionId, &PartitionProgress)| {
             let event_time = progress.clocks[self.clocks.source(self.topology.source_index(id.0))];
-            (*id, PartitionTime { event_time, is_caught_up: self.is_caught_up(*id, progress) })
+            (
+                *id,
+                PartitionTime {
+                    event_time,
+                    is_caught_up: self.is_caught_up(*id, progress),
+                },
+            )
         };
         let times: BTreeMap<InputPartitionId, PartitionTime> = timed.map(time).collect();
         let watermarks = self.idle.watermarks(&times, now_ms);
-        let highest = times.values().map(|time| time.event_time).max().unwrap_or(-1);
-        let open = TimeBounds { watermark: Timestamp(highest), complete_until: Timestamp(i64::MAX) };
-        let (mut inputs, mut outputs) = (vec![open; self.order.len()], vec![open; self.order.len()]);
+        let highest = times
+            .values()
+            .map(|time| time.event_time)
+            .max()
+            .unwrap_or(-1);
+        let open = TimeBounds {
+            watermark: Timestamp(highest),
+            complete_until: Timestamp(i64::MAX),
+        };
+        let (mut inputs, mut outputs) =
+            (vec![open; self.order.len()], vec![open; self.order.len()]);
         for &id in &self.order {
             let (mut input, mut output) = (open, open);
             for &writer in &self.writers[id] {
-                input.restrict(outputs[writer].watermark.0, outputs[writer].complete_until.0);
+                input.restrict(
+                    outputs[writer].watermark.0,
+                    outputs[writer].complete_until.0,
+                );
             }
             let has_watermark = self.has_watermark(id);
-            for (partition, progress) in
-                snapshot.iter().filter(|(at, _)| self.subtopologies[id].sources.contains(&at.0))
+            for (partition, progress) in snapshot
+                .iter()
+                .filter(|(at, _)| self.subtopologies[id].sources.contains(&at.0))
             {
                 // A task that has more to read can write further records at its current stream time.
                 let written_until = progress.clocks[STREAM_TIME] - 1;
-                let is_done = progress.committed >= progress.end && progress.clocks[self.clocks.newest_buffered()] < 0;
+                let is_done = progress.committed >= progress.end
+                    && progress.clocks[self.clocks.newest_buffered()] < 0;
                 if self.topology.is_internal(partition.0) {
                     output.restrict(i64::MAX, if is_done { i64::MAX } else { written_until });
                 } else {
-                    let complete_until = if self.is_caught_up(*partition, progress) { i64::MAX } else { written_until };
-                    input.restrict(watermarks.get(&partition.0).copied().unwrap_or(i64::MAX), complete_until);
+                    let complete_until = if self.is_caught_up(*partition, progress) {
+                        i64::MAX
+                    } else {
+                        written_until
+                    };
+                    input.restrict(
+                        watermarks.get(&partition.0).copied().unwrap_or(i64::MAX),
+                        complete_until,
+                    );
                 }
                 if has_watermark {
                     output.restrict(progress.clocks[self.clocks.watermark()], i64::MAX);
@@ -214,8 +271,9 @@ impl ProgressTracker {
     /// Returns whether a source partition has been read to its end. Under steady traffic the end always moves on before
     /// the next commit, so it is enough that a running task has reached the end of the previous snapshot.
     fn is_caught_up(&self, id: InputPartitionId, progress: &PartitionProgress) -> bool {
-        let keeps_up =
-            |before: &PartitionProgress| progress.committed >= before.end && progress.committed > before.committed;
+        let keeps_up = |before: &PartitionProgress| {
+            progress.committed >= before.end && progress.committed > before.committed
+        };
         progress.committed >= progress.end || self.previous.get(&id).is_some_and(keeps_up)
     }
 }

@@ -38,13 +38,23 @@ impl<'a, K, V> Record<'a, K, V> {
     /// Returns this record with a different value.
     #[must_use]
     pub fn with_value<R>(self, value: &'a R) -> Record<'a, K, R> {
-        Record { key: self.key, value, timestamp: self.timestamp, headers: self.headers }
+        Record {
+            key: self.key,
+            value,
+            timestamp: self.timestamp,
+            headers: self.headers,
+        }
     }
 
     /// Returns this record with a different key.
     #[must_use]
     pub fn with_key<R>(self, key: Option<&'a R>) -> Record<'a, R, V> {
-        Record { key, value: self.value, timestamp: self.timestamp, headers: self.headers }
+        Record {
+            key,
+            value: self.value,
+            timestamp: self.timestamp,
+            headers: self.headers,
+        }
     }
 
     /// Returns this record with a different timestamp.
@@ -81,7 +91,14 @@ impl<K, V> Copy for Change<'_, K, V> {}
 impl<'a, K, V> Change<'a, K, V> {
     /// Returns a change of the same row with different values.
     pub(crate) fn with_values<R>(self, new: Option<&'a R>, old: Option<&'a R>) -> Change<'a, K, R> {
-        Change { key: self.key, new, old, is_latest: self.is_latest, timestamp: self.timestamp, headers: self.headers }
+        Change {
+            key: self.key,
+            new,
+            old,
+            is_latest: self.is_latest,
+            timestamp: self.timestamp,
+            headers: self.headers,
+        }
     }
 
     pub(crate) fn with_timestamp(self, timestamp: Timestamp) -> Change<'a, K, V> {

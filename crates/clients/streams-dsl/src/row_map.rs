@@ -62,7 +62,9 @@ impl RowMap {
         if self.is_empty() {
             return None;
         }
-        let start = self.row_offsets.find(self.hasher.hash_one(key), |&start| key_at(&self.buffer, start) == key)?;
+        let start = self.row_offsets.find(self.hasher.hash_one(key), |&start| {
+            key_at(&self.buffer, start) == key
+        })?;
         Some(row_at(&self.buffer, *start).1)
     }
 
@@ -73,11 +75,20 @@ impl RowMap {
 
     /// Sets a row's value to the concatenation of `parts`; `None` deletes it.
     pub(crate) fn insert_parts(&mut self, key: &[u8], parts: Option<&[&[u8]]>) {
-        let RowMap { buffer, row_offsets, unused_bytes, sorted_keys, hasher } = self;
+        let RowMap {
+            buffer,
+            row_offsets,
+            unused_bytes,
+            sorted_keys,
+            hasher,
+        } = self;
         let hash = hasher.hash_one(key);
         let found = row_offsets.find_mut(hash, |&start| key_at(buffer, start) == key);
         if let Some(sorted_keys) = sorted_keys.get_mut() {
-            match (found.as_ref().and_then(|start| row_at(buffer, **start).1), parts) {
+            match (
+                found.as_ref().and_then(|start| row_at(buffer, **start).1),
+                parts,
+            ) {
                 (None, Some(_)) => drop(sorted_keys.insert(Bytes::from_slice(key))),
                 (Some(_), None) => drop(sorted_keys.remove(key)),
                 (None, None) | (Some(_), Some(_)) => {}
@@ -115,16 +126,37 @@ impl RowMap {
     }
 
     /// Iterates over the rows that are not deleted, in key order and starting at `from`.
-    pub fn range<'m>(&'m self, from: Bound<&[u8]>) -> impl Iterator<Item = (&'m [u8], &'m [u8])> + use<'m> {
-        let live_keys = || self.iter().filter_map(|(key, value)| value.map(|_| Bytes::from_slice(key))).collect();
-        let keys = self.sorted_keys.get_or_init(live_keys).range::<[u8], _>((from, Bound::Unbounded));
-        keys.map(|key| (&key[..], self.get(key).flatten().expect("each sorted key has a value")))
+    pub fn range<'m>(
+        &'m self,
+        from: Bound<&[u8]>,
+    ) -> impl Iterator<Item = (&'m [u8], &'m [u8])> + use<'m> {
+        let live_keys = || {
+            self.iter()
+                .filter_map(|(key, value)| value.map(|_| Bytes::from_slice(key)))
+                .collect()
+        };
+        let keys = self
+            .sorted_keys
+            .get_or_init(live_keys)
+            .range::<[u8], _>((from, Bound::Unbounded));
+        keys.map(|key| {
+            (
+                &key[..],
+                self.get(key)
+                    .flatten()
+                    .expect("each sorted key has a value"),
+            )
+        })
     }
 
     fn compact(&mut self) {
         let mut compact = RowMap::default();
-        self.iter().for_each(|(key, value)| compact.insert(key, value));
-        *self = RowMap { sorted_keys: std::mem::take(&mut self.sorted_keys), ..compact };
+        self.iter()
+            .for_each(|(key, value)| compact.insert(key, value));
+        *self = RowMap {
+            sorted_keys: std::mem::take(&mut self.sorted_keys),
+            ..compact
+        };
     }
 }
 
@@ -140,7 +172,10 @@ fn key_at(buffer: &[u8], start: usize) -> &[u8] {
 fn row_at(buffer: &[u8], start: usize) -> (&[u8], Option<&[u8]>) {
     let [key, _, value] = read_header(buffer, start);
     let (key, rest) = buffer[start + HEADER_BYTES..].split_at(key as usize);
-    (key, (value != DELETED_LENGTH_MARKER).then(|| &rest[..value as usize]))
+    (
+        key,
+        (value != DELETED_LENGTH_MARKER).then(|| &rest[..value as usize]),
+    )
 }
 
 fn row_end(buffer: &[u8], start: usize) -> usize {
@@ -154,16 +189,26 @@ fn set_value_length(buffer: &mut [u8], start: usize, length: u32) {
 
 fn total_length(parts: &[&[u8]]) -> u32 {
     let length = u32::try_from(parts.iter().map(|part| part.len()).sum::<usize>());
-    length.ok().filter(|length| *length < MOVED_ROW_MARKER).expect("a key or value is smaller than 4 GiB")
+    length
+        .ok()
+        .filter(|length| *length < MOVED_ROW_MARKER)
+        .expect("a key or value is smaller than 4 GiB")
 }
 
 /// Appends a row to the buffer and returns its offset.
 fn append_row(buffer: &mut Vec<u8>, key: &[u8], parts: Option<&[&[u8]]>) -> usize {
     let (start, length) = (buffer.len(), parts.map(total_length));
-    let head = [total_length(&[key]), length.unwrap_or(0), length.unwrap_or(DELETED_LENGTH_MARKER)];
+    let head = [
+        total_length(&[key]),
+        length.unwrap_or(0),
+        length.unwrap_or(DELETED_LENGTH_MARKER),
+    ];
     buffer.extend_from_slice(head.map(u32::to_ne_bytes).as_flattened());
     buffer.extend_from_slice(key);
-    parts.unwrap_or_default().iter().for_each(|part| buffer.extend_from_slice(part));
+    parts
+        .unwrap_or_default()
+        .iter()
+        .for_each(|part| buffer.extend_from_slice(part));
     start
 }
 
@@ -200,17 +245,29 @@ mod tests {
         for step in 0..4_000_u32 {
             seed = seed.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
             let key = vec![(seed >> 27) as u8; (seed >> 8) as usize % (2 + step as usize / 1_000)];
-            let value = (seed >> 12 & 7 > 0).then(|| vec![step as u8; (seed >> 16) as usize % (1 + step as usize / 9)]);
+            let value = (seed >> 12 & 7 > 0)
+                .then(|| vec![step as u8; (seed >> 16) as usize % (1 + step as usize / 9)]);
             assert_eq!(rows.get(&key), map.get(&key).map(Option::as_deref));
             rows.insert(&key, value.as_deref());
             map.insert(key.clone(), value);
             if step >= 2_000 {
-                let expected = map.range(key.clone()..).filter_map(|(key, value)| Some((&key[..], value.as_deref()?)));
-                assert!(rows.range(Bound::Included(&key)).eq(expected), "at step {step}");
+                let expected = map
+                    .range(key.clone()..)
+                    .filter_map(|(key, value)| Some((&key[..], value.as_deref()?)));
+                assert!(
+                    rows.range(Bound::Included(&key)).eq(expected),
+                    "at step {step}"
+                );
             }
         }
-        let all: BTreeMap<_, _> = rows.iter().map(|(key, value)| (key.to_vec(), value.map(<[u8]>::to_vec))).collect();
-        assert_eq!((rows.iter().count(), rows.len(), all), (map.len(), map.len(), map));
+        let all: BTreeMap<_, _> = rows
+            .iter()
+            .map(|(key, value)| (key.to_vec(), value.map(<[u8]>::to_vec)))
+            .collect();
+        assert_eq!(
+            (rows.iter().count(), rows.len(), all),
+            (map.len(), map.len(), map)
+        );
     }
 
     #[test]

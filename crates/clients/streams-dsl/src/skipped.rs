@@ -74,9 +74,17 @@ impl SkipCounts {
 
 impl fmt::Display for SkipCounts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let present = SkipReason::ALL.into_iter().filter(|reason| self.get(*reason) > 0);
-        let parts: Vec<String> = present.map(|reason| format!("{}={}", reason.name(), self.get(reason))).collect();
-        if parts.is_empty() { f.write_str("none") } else { f.write_str(&parts.join(" ")) }
+        let present = SkipReason::ALL
+            .into_iter()
+            .filter(|reason| self.get(*reason) > 0);
+        let parts: Vec<String> = present
+            .map(|reason| format!("{}={}", reason.name(), self.get(reason)))
+            .collect();
+        if parts.is_empty() {
+            f.write_str("none")
+        } else {
+            f.write_str(&parts.join(" "))
+        }
     }
 }
 

@@ -73,16 +73,25 @@ impl StateStore for MemoryStore {
     fn apply(&mut self, changes: StoreChanges, changelog: Offset) {
         for (key, value) in changes.rows.iter() {
             let old = match value {
-                Some(value) => self.rows.insert(Bytes::from_slice(key), Bytes::from_slice(value)),
+                Some(value) => self
+                    .rows
+                    .insert(Bytes::from_slice(key), Bytes::from_slice(value)),
                 None => self.rows.remove(key),
             };
             self.memory_bytes += value.map_or(0, |value| row_memory_bytes(key, value));
             self.memory_bytes -= old.map_or(0, |old| row_memory_bytes(key, &old));
         }
-        if self.rows.first_key_value().is_some_and(|(first, _)| first[..] < changes.deleted_below[..]) {
+        if self
+            .rows
+            .first_key_value()
+            .is_some_and(|(first, _)| first[..] < changes.deleted_below[..])
+        {
             let kept = self.rows.split_off(&changes.deleted_below[..]);
             let deleted = std::mem::replace(&mut self.rows, kept);
-            self.memory_bytes -= deleted.iter().map(|(key, value)| row_memory_bytes(key, value)).sum::<usize>();
+            self.memory_bytes -= deleted
+                .iter()
+                .map(|(key, value)| row_memory_bytes(key, value))
+                .sum::<usize>();
         }
         self.changelog = changelog;
     }
@@ -104,12 +113,16 @@ pub fn overlay<'a, R: Iterator<Item = (Cow<'a, [u8]>, Cow<'a, [u8]>)>>(
 ) -> impl Iterator<Item = (Cow<'a, [u8]>, Cow<'a, [u8]>)> + use<'a, R> {
     let (mut old, mut new) = (rows.peekable(), changes.range(from).peekable());
     std::iter::from_fn(move || {
-        while let Some(row) = old.next_if(|(key, _)| new.peek().is_none_or(|(changed, _)| key.as_ref() <= *changed)) {
+        while let Some(row) = old.next_if(|(key, _)| {
+            new.peek()
+                .is_none_or(|(changed, _)| key.as_ref() <= *changed)
+        }) {
             if changes.get(&row.0).is_none() {
                 return Some(row);
             }
         }
-        new.next().map(|(key, value)| (Cow::Borrowed(key), Cow::Borrowed(value)))
+        new.next()
+            .map(|(key, value)| (Cow::Borrowed(key), Cow::Borrowed(value)))
     })
 }
 
@@ -121,7 +134,10 @@ pub(crate) struct TransactionalStore {
 
 impl TransactionalStore {
     pub(crate) fn new(committed: Box<dyn StateStore>) -> TransactionalStore {
-        TransactionalStore { committed, changes: StoreChanges::default() }
+        TransactionalStore {
+            committed,
+            changes: StoreChanges::default(),
+        }
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Option<Cow<'_, [u8]>> {
@@ -148,7 +164,9 @@ impl TransactionalStore {
 
     /// Returns the row with the lowest key that satisfies the lower bound `from`.
     pub(crate) fn first_row_from(&self, from: Bound<&[u8]>) -> Option<Row> {
-        self.scan(from).next().map(|(key, value)| (key.into_owned(), value.into_owned()))
+        self.scan(from)
+            .next()
+            .map(|(key, value)| (key.into_owned(), value.into_owned()))
     }
 
     /// Returns the rows with keys from `from` to `to` inclusive, in order.
@@ -156,20 +174,31 @@ impl TransactionalStore {
         if from > to {
             return Vec::new();
         }
-        let rows = self.scan(Bound::Included(from)).take_while(|(key, _)| **key <= *to);
-        rows.map(|(key, value)| (key.into_owned(), value.into_owned())).collect()
+        let rows = self
+            .scan(Bound::Included(from))
+            .take_while(|(key, _)| **key <= *to);
+        rows.map(|(key, value)| (key.into_owned(), value.into_owned()))
+            .collect()
     }
 
     /// Returns the rows whose keys start with `prefix`, in order.
     pub(crate) fn prefix_scan(&self, prefix: &[u8]) -> Vec<Row> {
-        let rows = self.scan(Bound::Included(prefix)).take_while(|(key, _)| key.starts_with(prefix));
-        rows.map(|(key, value)| (key.into_owned(), value.into_owned())).collect()
+        let rows = self
+            .scan(Bound::Included(prefix))
+            .take_while(|(key, _)| key.starts_with(prefix));
+        rows.map(|(key, value)| (key.into_owned(), value.into_owned()))
+            .collect()
     }
 
     /// Iterates over the rows starting at `from`, including uncommitted changes.
-    pub(crate) fn scan(&self, from: Bound<&[u8]>) -> impl Iterator<Item = (Cow<'_, [u8]>, Cow<'_, [u8]>)> {
+    pub(crate) fn scan(
+        &self,
+        from: Bound<&[u8]>,
+    ) -> impl Iterator<Item = (Cow<'_, [u8]>, Cow<'_, [u8]>)> {
         let from = match from {
-            Bound::Included(key) | Bound::Excluded(key) if key < &self.changes.deleted_below[..] => {
+            Bound::Included(key) | Bound::Excluded(key)
+                if key < &self.changes.deleted_below[..] =>
+            {
                 Bound::Included(&self.changes.deleted_below[..])
             }
             Bound::Unbounded => Bound::Included(&self.changes.deleted_below[..]),
@@ -180,7 +209,12 @@ impl TransactionalStore {
 
     /// Returns the keys with this prefix that have changed since the last commit, in order, and their current values.
     pub(crate) fn uncommitted_with_prefix(&self, prefix: &[u8]) -> Vec<(&[u8], Option<&[u8]>)> {
-        let mut changed: Vec<_> = self.changes.rows.iter().filter(|(key, _)| key.starts_with(prefix)).collect();
+        let mut changed: Vec<_> = self
+            .changes
+            .rows
+            .iter()
+            .filter(|(key, _)| key.starts_with(prefix))
+            .collect();
         changed.sort_unstable();
         changed
     }
@@ -197,7 +231,13 @@ impl TransactionalStore {
 
     pub(crate) fn commit(&mut self, changelog: Offset) {
         let deleted_below = self.changes.deleted_below.clone();
-        let changes = std::mem::replace(&mut self.changes, StoreChanges { deleted_below, rows: RowMap::default() });
+        let changes = std::mem::replace(
+            &mut self.changes,
+            StoreChanges {
+                deleted_below,
+                rows: RowMap::default(),
+            },
+        );
         self.committed.apply(changes, changelog);
     }
 
@@ -247,15 +287,22 @@ mod tests {
                     map.insert(key.clone(), value.to_vec());
                 }
             }
-            assert_eq!(rows.get(&key).as_deref(), map.get(&key).map(|value| &value[..]));
-            let next = map.range::<[u8], _>((Bound::Excluded(&key[..]), Bound::Unbounded)).next();
+            assert_eq!(
+                rows.get(&key).as_deref(),
+                map.get(&key).map(|value| &value[..])
+            );
+            let next = map
+                .range::<[u8], _>((Bound::Excluded(&key[..]), Bound::Unbounded))
+                .next();
             assert_eq!(
                 rows.first_row_from(Bound::Excluded(&key)),
                 next.map(|(key, value)| (key.clone(), value.clone()))
             );
         }
-        let all: Vec<_> =
-            rows.scan(Bound::Unbounded).map(|(key, value)| (key.into_owned(), value.into_owned())).collect();
+        let all: Vec<_> = rows
+            .scan(Bound::Unbounded)
+            .map(|(key, value)| (key.into_owned(), value.into_owned()))
+            .collect();
         assert_eq!(all, map.into_iter().collect::<Vec<_>>());
     }
 
@@ -267,7 +314,10 @@ mod tests {
                 rows.put(&[key], Some(&[&[0; 1000]]));
             }
             rows.commit(Offset(1));
-            assert_eq!(rows.committed.memory_bytes(), 3 * super::row_memory_bytes(&[0], &[0; 1000]));
+            assert_eq!(
+                rows.committed.memory_bytes(),
+                3 * super::row_memory_bytes(&[0], &[0; 1000])
+            );
         }
         rows.put(&[2], None);
         rows.delete_below(&[2]);
@@ -284,9 +334,16 @@ mod tests {
         rows.commit(Offset(1));
         rows.delete_below(&[4]);
         rows.put(&[2], Some(&[b"late"]));
-        let keys = |rows: &TransactionalStore| rows.scan(Bound::Unbounded).map(|(key, _)| key[0]).collect::<Vec<_>>();
+        let keys = |rows: &TransactionalStore| {
+            rows.scan(Bound::Unbounded)
+                .map(|(key, _)| key[0])
+                .collect::<Vec<_>>()
+        };
         assert_eq!(keys(&rows), [4, 5, 6, 7, 8, 9]);
         rows.commit(Offset(2));
-        assert_eq!((keys(&rows), rows.get(&[2])), (vec![4, 5, 6, 7, 8, 9], None));
+        assert_eq!(
+            (keys(&rows), rows.get(&[2])),
+            (vec![4, 5, 6, 7, 8, 9], None)
+        );
     }
 }

@@ -35,24 +35,42 @@ pub struct GlobalStores {
 
 impl GlobalStores {
     /// Opens the stores of the global tables. `open` opens a store by name.
-    pub fn new(topology: &Topology, mut open: impl FnMut(&str) -> Box<dyn StateStore>) -> GlobalStores {
-        let mut stores: Vec<Option<TransactionalStore>> = topology.stores.iter().map(|_| None).collect();
+    pub fn new(
+        topology: &Topology,
+        mut open: impl FnMut(&str) -> Box<dyn StateStore>,
+    ) -> GlobalStores {
+        let mut stores: Vec<Option<TransactionalStore>> =
+            topology.stores.iter().map(|_| None).collect();
         let mut topics = BTreeMap::new();
         for source in topology.nodes.iter() {
-            let NodeRole::GlobalSource { topic } = source.role else { continue };
-            for &store in source.children.iter().flat_map(|&table| &topology.nodes[table].stores) {
+            let NodeRole::GlobalSource { topic } = source.role else {
+                continue;
+            };
+            for &store in source
+                .children
+                .iter()
+                .flat_map(|&table| &topology.nodes[table].stores)
+            {
                 stores[store] = Some(TransactionalStore::new(open(&topology.stores[store].name)));
                 topics.insert(topic, store);
             }
         }
-        GlobalStores { topics, stores, dropped_records: 0 }
+        GlobalStores {
+            topics,
+            stores,
+            dropped_records: 0,
+        }
     }
 
     /// Applies a record from a global table's topic, identified by its index in [`Topology::topics`]. Returns `false`
     /// for any other topic.
     pub fn process(&mut self, topic: usize, incoming: InputRecord<'_>) -> bool {
-        let Some(&store) = self.topics.get(&topic) else { return false };
-        let rows = self.stores[store].as_mut().expect("every global topic has a store");
+        let Some(&store) = self.topics.get(&topic) else {
+            return false;
+        };
+        let rows = self.stores[store]
+            .as_mut()
+            .expect("every global topic has a store");
         let time = incoming.timestamp.0.to_be_bytes();
         match (incoming.key, incoming.value) {
             (Some(key), Some(value)) => rows.put(key, Some(&[&time, value])),
@@ -128,7 +146,9 @@ impl Task {
         };
         for id in topology.nodes_of(subtopology) {
             for &store in &topology.nodes[id].stores {
-                task.stores[store].get_or_insert_with(|| TransactionalStore::new(open(&topology.stores[store].name)));
+                task.stores[store].get_or_insert_with(|| {
+                    TransactionalStore::new(open(&topology.stores[store].name))
+                });
             }
         }
         task.create_operators();
@@ -139,7 +159,9 @@ impl Task {
         for id in self.topology.nodes_of(self.subtopology) {
             let node = &self.topology.nodes[id];
             match &node.role {
-                NodeRole::Source { topic, factory } => self.sources[*topic] = Some(factory(&node.children)),
+                NodeRole::Source { topic, factory } => {
+                    self.sources[*topic] = Some(factory(&node.children))
+                }
                 NodeRole::Processor(factory) | NodeRole::Sink { factory, .. } => {
                     self.operator_slots[id] = Some(factory(&node.children))
                 }
@@ -166,8 +188,10 @@ impl Task {
         now: Timestamp,
     ) -> Result<(), TaskError> {
         if !(Timestamp(0)..=TIMESTAMP_MAX).contains(&incoming.timestamp) {
-            let reason =
-                format!("invalid timestamp {}: expected milliseconds since the Unix epoch", incoming.timestamp.0);
+            let reason = format!(
+                "invalid timestamp {}: expected milliseconds since the Unix epoch",
+                incoming.timestamp.0
+            );
             return Err(TaskError::Record(DeserializationError(reason)));
         }
         if self.buffer_if_ordered(topic, incoming) {
@@ -184,13 +208,17 @@ impl Task {
         now: Timestamp,
     ) -> Result<(), TaskError> {
         let source_index = self.topology.source_index(topic);
-        let mut source =
-            self.sources[source_index].take().expect("a task only receives records from its source topics");
+        let mut source = self.sources[source_index]
+            .take()
+            .expect("a task only receives records from its source topics");
         let before = self.operator_clocks[STREAM_TIME];
         if self.operator_time == OperatorTime::Highest || !is_future(incoming.timestamp, now) {
             self.operator_clocks[STREAM_TIME] = before.max(incoming.timestamp.0);
         }
-        let origin = RecordOrigin { topic: Some(topic), offset: incoming.offset };
+        let origin = RecordOrigin {
+            topic: Some(topic),
+            offset: incoming.offset,
+        };
         let mut context = self.processing_context(globals, origin, now);
         let outcome = source.process(&mut context, incoming);
         let event_time = context.decoded_time.unwrap_or(incoming.timestamp);
@@ -202,7 +230,12 @@ impl Task {
         if let Some(clocks) = self.operator_time.clocks() {
             self.observe_event_time(clocks, source_index, event_time, now);
         }
-        self.punctuate(globals, PunctuationType::StreamTime, Timestamp(self.operator_clocks[STREAM_TIME]), now)
+        self.punctuate(
+            globals,
+            PunctuationType::StreamTime,
+            Timestamp(self.operator_clocks[STREAM_TIME]),
+            now,
+        )
     }
 
     /// Runs the wall-clock punctuations that are due at `now`.
@@ -210,7 +243,11 @@ impl Task {
     /// # Errors
     ///
     /// Fails if a row that a processor needs cannot be decoded.
-    pub fn advance_wall_clock(&mut self, globals: &GlobalStores, now: Timestamp) -> Result<(), TaskError> {
+    pub fn advance_wall_clock(
+        &mut self,
+        globals: &GlobalStores,
+        now: Timestamp,
+    ) -> Result<(), TaskError> {
         self.punctuate(globals, PunctuationType::WallClockTime, now, now)
     }
 
@@ -222,8 +259,12 @@ impl Task {
         now: Timestamp,
     ) -> Result<(), TaskError> {
         while let Some(slot) = self.take_due_punctuation(time_type, time) {
-            let origin = RecordOrigin { topic: None, offset: Offset::NONE };
-            self.processing_context(globals, origin, now).punctuate(slot, Punctuation { time_type, time })?;
+            let origin = RecordOrigin {
+                topic: None,
+                offset: Offset::NONE,
+            };
+            self.processing_context(globals, origin, now)
+                .punctuate(slot, Punctuation { time_type, time })?;
         }
         Ok(())
     }
@@ -233,21 +274,34 @@ impl Task {
     fn take_due_punctuation(&mut self, by: PunctuationType, now: Timestamp) -> Option<usize> {
         let topology = &self.topology;
         let mine = topology.schedules.iter().filter(|scheduled| {
-            scheduled.schedule.time_type == by && topology.subtopology_of(scheduled.node) == self.subtopology
+            scheduled.schedule.time_type == by
+                && topology.subtopology_of(scheduled.node) == self.subtopology
         });
         let mut first: Option<(i64, &PunctuatedNode)> = None;
         for scheduled in mine {
             let next = &mut self.operator_clocks[scheduled.next];
             if *next < 0 {
                 // As in Kafka Streams, stream-time schedules start at 0 and wall-clock schedules start now.
-                *next = if by == PunctuationType::StreamTime { 0 } else { now.0 + scheduled.schedule.interval_ms };
+                *next = if by == PunctuationType::StreamTime {
+                    0
+                } else {
+                    now.0 + scheduled.schedule.interval_ms
+                };
             }
             if *next <= now.0 && first.is_none_or(|(at, _)| *next < at) {
                 first = Some((*next, scheduled));
             }
         }
-        let (at, PunctuatedNode { node, schedule, next }) = first?;
-        self.operator_clocks[*next] = at + ((now.0 - at) / schedule.interval_ms + 1) * schedule.interval_ms;
+        let (
+            at,
+            PunctuatedNode {
+                node,
+                schedule,
+                next,
+            },
+        ) = first?;
+        self.operator_clocks[*next] =
+            at + ((now.0 - at) / schedule.interval_ms + 1) * schedule.interval_ms;
         Some(*node)
     }
 
@@ -296,14 +350,22 @@ impl Task {
     /// too large.
     #[must_use]
     pub fn uncommitted_bytes(&self) -> usize {
-        self.stores.iter().flatten().map(TransactionalStore::uncommitted_bytes).sum()
+        self.stores
+            .iter()
+            .flatten()
+            .map(TransactionalStore::uncommitted_bytes)
+            .sum()
     }
 
     /// Returns the memory used by uncommitted changes and by the stores that [report it](StateStore::memory_bytes), in
     /// bytes.
     #[must_use]
     pub fn state_memory_bytes(&self) -> usize {
-        self.stores.iter().flatten().map(TransactionalStore::memory_bytes).sum()
+        self.stores
+            .iter()
+            .flatten()
+            .map(TransactionalStore::memory_bytes)
+            .sum()
     }
 
     /// Emits the cached changes and writes all deferred changelog records. Call this before ending the transaction, and
@@ -313,9 +375,18 @@ impl Task {
     ///
     /// Fails if a required row cannot be decoded.
     pub fn flush(&mut self, globals: &GlobalStores, now: Timestamp) -> Result<(), TaskError> {
-        let origin = RecordOrigin { topic: None, offset: Offset::NONE };
+        let origin = RecordOrigin {
+            topic: None,
+            offset: Offset::NONE,
+        };
         flush_cached_changes(&mut self.processing_context(globals, origin, now))?;
-        let Task { topology, stores, output, partition, .. } = self;
+        let Task {
+            topology,
+            stores,
+            output,
+            partition,
+            ..
+        } = self;
         for (spec, rows) in topology.stores.iter().zip(stores) {
             if let Some(rows) = rows {
                 suppress::flush_buffer_to_changelog(spec, rows, output, *partition);
@@ -338,7 +409,10 @@ impl Task {
 
     /// Discards all changes since the last commit.
     pub fn abort(&mut self) {
-        self.stores.iter_mut().flatten().for_each(TransactionalStore::abort);
+        self.stores
+            .iter_mut()
+            .flatten()
+            .for_each(TransactionalStore::abort);
         self.operator_clocks.clone_from(&self.committed_clocks);
         self.dropped_records = self.committed_dropped_records;
         self.output.clear();
@@ -363,14 +437,28 @@ impl Task {
     /// # Panics
     ///
     /// Panics if the task has no store with this changelog.
-    pub fn restore(&mut self, changelog: usize, incoming: InputRecord<'_>) -> Result<(), TaskError> {
+    pub fn restore(
+        &mut self,
+        changelog: usize,
+        incoming: InputRecord<'_>,
+    ) -> Result<(), TaskError> {
         let mut stores = self.topology.stores.iter().zip(&mut self.stores);
-        let (spec, rows) =
-            stores.find(|(spec, _)| spec.changelog == changelog).expect("the changelog belongs to this task");
+        let (spec, rows) = stores
+            .find(|(spec, _)| spec.changelog == changelog)
+            .expect("the changelog belongs to this task");
         let rows = rows.as_mut().expect("the changelog belongs to this task");
-        let Some(key) = incoming.key else { return Ok(()) };
-        restore_changelog_record(spec, rows, &mut self.operator_clocks, key, incoming.value, incoming.timestamp)
-            .map_err(TaskError::Row)
+        let Some(key) = incoming.key else {
+            return Ok(());
+        };
+        restore_changelog_record(
+            spec,
+            rows,
+            &mut self.operator_clocks,
+            key,
+            incoming.value,
+            incoming.timestamp,
+        )
+        .map_err(TaskError::Row)
     }
 
     /// Returns the stream time and the other timestamps that the operators keep outside their stores, as of the last

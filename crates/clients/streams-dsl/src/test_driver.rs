@@ -85,14 +85,23 @@ impl TestDriver {
     /// Panics if `partitions` is not positive.
     #[must_use]
     pub fn with_partitions(topology: &Arc<Topology>, partitions: i32) -> TestDriver {
-        assert!(partitions > 0, "a topic needs at least one partition, got {partitions}");
+        assert!(
+            partitions > 0,
+            "a topic needs at least one partition, got {partitions}"
+        );
         let open = |_: &str| Box::new(MemoryStore::default()) as Box<dyn StateStore>;
         let global_stores = GlobalStores::new(topology, open);
         let (mut tasks, mut subtopology_by_topic) = (BTreeMap::new(), BTreeMap::new());
         for (id, subtopology) in topology.subtopologies().iter().enumerate() {
             subtopology_by_topic.extend(subtopology.sources.iter().map(|&topic| (topic, id)));
-            for partition in (0..partitions).map(PartitionId).filter(|_| !subtopology.is_global) {
-                tasks.insert((id, partition), Task::new(topology, id, partition, &[], open));
+            for partition in (0..partitions)
+                .map(PartitionId)
+                .filter(|_| !subtopology.is_global)
+            {
+                tasks.insert(
+                    (id, partition),
+                    Task::new(topology, id, partition, &[], open),
+                );
             }
         }
         let mut driver = TestDriver {
@@ -109,7 +118,9 @@ impl TestDriver {
             should_abort_first_attempt: false,
             cache_enabled: false,
         };
-        driver.advance_wall_clock(Duration::ZERO).expect("no punctuation should be due before the clock advances");
+        driver
+            .advance_wall_clock(Duration::ZERO)
+            .expect("no punctuation should be due before the clock advances");
         driver
     }
 
@@ -136,12 +147,40 @@ impl TestDriver {
     pub fn restart(&mut self) -> Result<(), TaskError> {
         for (&(subtopology, partition), task) in &mut self.tasks {
             let open = |_: &str| Box::new(MemoryStore::default()) as Box<dyn StateStore>;
-            let mut restored = Task::new(&self.topology, subtopology, partition, task.committed_clocks(), open);
+            let mut restored = Task::new(
+                &self.topology,
+                subtopology,
+                partition,
+                task.committed_clocks(),
+                open,
+            );
             for (changelog, _) in task.changelog_offsets() {
-                let records = self.changelogs.get(&(changelog, partition)).into_iter().flatten();
-                for (offset, TestRecord { key, value, timestamp, headers }) in (0..).map(Offset).zip(records) {
+                let records = self
+                    .changelogs
+                    .get(&(changelog, partition))
+                    .into_iter()
+                    .flatten();
+                for (
+                    offset,
+                    TestRecord {
+                        key,
+                        value,
+                        timestamp,
+                        headers,
+                    },
+                ) in (0..).map(Offset).zip(records)
+                {
                     let (key, value, timestamp) = (key.as_deref(), value.as_deref(), *timestamp);
-                    restored.restore(changelog, InputRecord { offset, timestamp, key, value, headers })?;
+                    restored.restore(
+                        changelog,
+                        InputRecord {
+                            offset,
+                            timestamp,
+                            key,
+                            value,
+                            headers,
+                        },
+                    )?;
                 }
             }
             restored.advance_wall_clock(&self.global_stores, self.now)?;
@@ -150,7 +189,12 @@ impl TestDriver {
             }
             *task = restored;
         }
-        self.tasks.keys().copied().collect::<Vec<_>>().into_iter().for_each(|task| self.commit_task(task));
+        self.tasks
+            .keys()
+            .copied()
+            .collect::<Vec<_>>()
+            .into_iter()
+            .for_each(|task| self.commit_task(task));
         Ok(())
     }
 
@@ -159,9 +203,20 @@ impl TestDriver {
     /// # Panics
     ///
     /// Panics if the topology does not read the topic or cannot decode the record.
-    pub fn pipe_input<K: Value, V: Value>(&mut self, topic: &str, key: impl Into<K>, value: impl Into<V>, millis: i64) {
+    pub fn pipe_input<K: Value, V: Value>(
+        &mut self,
+        topic: &str,
+        key: impl Into<K>,
+        value: impl Into<V>,
+        millis: i64,
+    ) {
         let (key, value) = (encode_nullable(&key.into()), encode_nullable(&value.into()));
-        let record = TestRecord { key, value, timestamp: Timestamp(millis), headers: Headers::default() };
+        let record = TestRecord {
+            key,
+            value,
+            timestamp: Timestamp(millis),
+            headers: Headers::default(),
+        };
         if let Err(error) = self.pipe_record(topic, record) {
             panic!("{topic}: {error}");
         }
@@ -177,7 +232,11 @@ impl TestDriver {
     ///
     /// Panics if the topology does not read the topic.
     pub fn pipe_record(&mut self, topic: &str, record: TestRecord) -> Result<(), TaskError> {
-        let id = self.topology.topics().iter().position(|name| **name == *topic);
+        let id = self
+            .topology
+            .topics()
+            .iter()
+            .position(|name| **name == *topic);
         let id = id.filter(|id| self.subtopology_by_topic.contains_key(id));
         self.append_to_topic(
             id.unwrap_or_else(|| panic!("the topology does not read the topic {topic}")),
@@ -211,7 +270,10 @@ impl TestDriver {
         let records = self.read_records(topic).into_iter();
         records
             .map(|record| {
-                (decode_or_panic(topic, record.key.as_deref()), decode_or_panic(topic, record.value.as_deref()))
+                (
+                    decode_or_panic(topic, record.key.as_deref()),
+                    decode_or_panic(topic, record.value.as_deref()),
+                )
             })
             .collect()
     }
@@ -222,13 +284,20 @@ impl TestDriver {
     /// # Panics
     ///
     /// Panics if they cannot be decoded as `K` and `V`.
-    pub fn read_windowed<K: Datum, V: Value>(&mut self, topic: &str, size: Duration) -> Vec<(Windowed<K>, V)> {
+    pub fn read_windowed<K: Datum, V: Value>(
+        &mut self,
+        topic: &str,
+        size: Duration,
+    ) -> Vec<(Windowed<K>, V)> {
         let windowed = |record: TestRecord| {
             let (key, [start]) = split_windowed_key(record.key.as_deref().unwrap_or_default())
                 .unwrap_or_else(|reason| panic!("{topic}: {reason}"));
             let (key, start) = (decode_or_panic(topic, Some(key)), Timestamp(start));
             let end = start.plus_millis(crate::window::to_clamped_millis(size));
-            (Windowed { key, start, end }, decode_or_panic(topic, record.value.as_deref()))
+            (
+                Windowed { key, start, end },
+                decode_or_panic(topic, record.value.as_deref()),
+            )
         };
         self.read_records(topic).into_iter().map(windowed).collect()
     }
@@ -236,15 +305,23 @@ impl TestDriver {
     /// Returns the records written to a topic since it was last read. Also works for changelogs and other internal
     /// topics.
     pub fn read_records(&mut self, topic: &str) -> Vec<TestRecord> {
-        let id = self.topology.topics().iter().position(|name| **name == *topic);
-        id.and_then(|id| self.unread_output.remove(&id)).unwrap_or_default()
+        let id = self
+            .topology
+            .topics()
+            .iter()
+            .position(|name| **name == *topic);
+        id.and_then(|id| self.unread_output.remove(&id))
+            .unwrap_or_default()
     }
 
     /// Returns the sorted names of the topics that have unread records.
     #[must_use]
     pub fn topics_with_output(&self) -> Vec<Arc<str>> {
-        let mut topics: Vec<Arc<str>> =
-            self.unread_output.keys().map(|&topic| self.topology.topics()[topic].clone()).collect();
+        let mut topics: Vec<Arc<str>> = self
+            .unread_output
+            .keys()
+            .map(|&topic| self.topology.topics()[topic].clone())
+            .collect();
         topics.sort();
         topics
     }
@@ -252,7 +329,8 @@ impl TestDriver {
     /// Returns the number of records dropped because they were late or lacked a required key.
     #[must_use]
     pub fn dropped_records(&self) -> u64 {
-        self.tasks.values().map(Task::dropped_records).sum::<u64>() + self.global_stores.dropped_records()
+        self.tasks.values().map(Task::dropped_records).sum::<u64>()
+            + self.global_stores.dropped_records()
     }
 
     fn append_to_topic(
@@ -265,14 +343,40 @@ impl TestDriver {
         let end = self.end_offsets.entry((topic, partition)).or_default();
         let offset = *end;
         *end = offset.plus(1);
-        if self.topology.stores.iter().any(|store| store.changelog == topic) {
-            self.changelogs.entry((topic, partition)).or_default().push(record);
+        if self
+            .topology
+            .stores
+            .iter()
+            .any(|store| store.changelog == topic)
+        {
+            self.changelogs
+                .entry((topic, partition))
+                .or_default()
+                .push(record);
         } else if self.subtopology_by_topic.contains_key(&topic) {
-            let TestRecord { key, value, timestamp, headers } = &record;
+            let TestRecord {
+                key,
+                value,
+                timestamp,
+                headers,
+            } = &record;
             let (key, value, timestamp) = (key.as_deref(), value.as_deref(), *timestamp);
-            if !self.global_stores.process(topic, InputRecord { offset, timestamp, key, value, headers }) {
-                let time = self.topology.extract_timestamp(topic, value, timestamp).map_err(TaskError::Record)?;
-                self.pending_records.add((topic, partition), time, (offset, record));
+            if !self.global_stores.process(
+                topic,
+                InputRecord {
+                    offset,
+                    timestamp,
+                    key,
+                    value,
+                    headers,
+                },
+            ) {
+                let time = self
+                    .topology
+                    .extract_timestamp(topic, value, timestamp)
+                    .map_err(TaskError::Record)?;
+                self.pending_records
+                    .add((topic, partition), time, (offset, record));
             }
         }
         Ok(())
@@ -286,11 +390,26 @@ impl TestDriver {
     }
 
     fn process_pending(&mut self) -> Result<(), TaskError> {
-        while let Some(((topic, partition), timestamp, (offset, record))) = self.pending_records.take_next() {
+        while let Some(((topic, partition), timestamp, (offset, record))) =
+            self.pending_records.take_next()
+        {
             let id = (self.subtopology_by_topic[&topic], partition);
-            let task = self.tasks.get_mut(&id).expect("each partition should have a task");
-            let (key, value, headers) = (record.key.as_deref(), record.value.as_deref(), &record.headers);
-            let incoming = InputRecord { offset, timestamp, key, value, headers };
+            let task = self
+                .tasks
+                .get_mut(&id)
+                .expect("each partition should have a task");
+            let (key, value, headers) = (
+                record.key.as_deref(),
+                record.value.as_deref(),
+                &record.headers,
+            );
+            let incoming = InputRecord {
+                offset,
+                timestamp,
+                key,
+                value,
+                headers,
+            };
             if self.should_abort_first_attempt {
                 task.process(&self.global_stores, topic, incoming, self.now)?;
                 task.abort();
@@ -307,13 +426,29 @@ impl TestDriver {
         task.flush(&self.global_stores, self.now)?;
         let owned = |bytes: Option<&[u8]>| bytes.map(<[u8]>::to_vec);
         let produced = task.output().records().map(|record| {
-            let (key, value, headers) = (owned(record.key), owned(record.value), record.headers.clone());
-            (record.topic, record.partition, TestRecord { key, value, timestamp: record.timestamp, headers })
+            let (key, value, headers) = (
+                owned(record.key),
+                owned(record.value),
+                record.headers.clone(),
+            );
+            (
+                record.topic,
+                record.partition,
+                TestRecord {
+                    key,
+                    value,
+                    timestamp: record.timestamp,
+                    headers,
+                },
+            )
         });
         let produced: Vec<_> = produced.collect();
         task.output().clear();
         for (topic, partition, record) in produced {
-            self.unread_output.entry(topic).or_default().push(record.clone());
+            self.unread_output
+                .entry(topic)
+                .or_default()
+                .push(record.clone());
             self.append_to_topic(topic, partition, record)?;
         }
         self.commit_task(id);
@@ -323,7 +458,11 @@ impl TestDriver {
     fn commit_task(&mut self, id: (usize, PartitionId)) {
         let (ends, partition) = (&self.end_offsets, id.1);
         let task = self.tasks.get_mut(&id).expect("tasks are never removed");
-        task.commit(|changelog| ends.get(&(changelog, partition)).copied().unwrap_or_default());
+        task.commit(|changelog| {
+            ends.get(&(changelog, partition))
+                .copied()
+                .unwrap_or_default()
+        });
     }
 }
 
@@ -337,7 +476,8 @@ fn encode_nullable(value: &impl Value) -> Option<Vec<u8>> {
 
 fn decode_or_panic<V: Value>(topic: &str, bytes: Option<&[u8]>) -> V {
     let value = bytes.map(V::NonNull::decode).transpose();
-    let value = value
-        .and_then(|value| V::from_nullable(value).ok_or_else(|| DeserializationError("unexpected null".to_owned())));
+    let value = value.and_then(|value| {
+        V::from_nullable(value).ok_or_else(|| DeserializationError("unexpected null".to_owned()))
+    });
     value.unwrap_or_else(|reason| panic!("{topic}: {reason}"))
 }

@@ -4,7 +4,8 @@ use crate::datum::DeserializationError;
 use crate::operators::builder::pattern_topic_name;
 use crate::runtime::event_time::{EventTimeClocks, ReorderBuffer};
 use crate::runtime::graph::{
-    Invalid, NodeRole, OperatorGraph, ProcessorNode, PunctuatedNode, StoreKind, StoreSpec, TopologyTopic,
+    Invalid, NodeRole, OperatorGraph, ProcessorNode, PunctuatedNode, StoreKind, StoreSpec,
+    TopologyTopic,
 };
 use crate::runtime::source::TimestampExtractor;
 use crate::{PunctuationType, StreamsBuilder};
@@ -72,7 +73,9 @@ impl Topology {
     /// Returns whether any processor has a wall-clock punctuation.
     #[must_use]
     pub fn has_wall_clock_punctuation(&self) -> bool {
-        self.schedules.iter().any(|scheduled| scheduled.schedule.time_type == PunctuationType::WallClockTime)
+        self.schedules
+            .iter()
+            .any(|scheduled| scheduled.schedule.time_type == PunctuationType::WallClockTime)
     }
 
     /// Builds the topology that `define` describes. Internal topic names are prefixed with `application_id`.
@@ -80,7 +83,10 @@ impl Topology {
     /// # Errors
     ///
     /// Fails if the topology is invalid. The message gives the cause and the fix.
-    pub fn build(application_id: &str, define: impl FnOnce(&StreamsBuilder)) -> Result<Arc<Topology>, Invalid> {
+    pub fn build(
+        application_id: &str,
+        define: impl FnOnce(&StreamsBuilder),
+    ) -> Result<Arc<Topology>, Invalid> {
         let builder = StreamsBuilder::new();
         define(&builder);
         let mut graph = builder.graph.borrow_mut();
@@ -111,14 +117,22 @@ impl Topology {
 
     /// Returns a copy of this topology that also reads each topic in `names` that matches one of its source patterns.
     #[must_use]
-    pub fn with_matching_topics<'n>(&self, names: impl IntoIterator<Item = &'n str>) -> Arc<Topology> {
+    pub fn with_matching_topics<'n>(
+        &self,
+        names: impl IntoIterator<Item = &'n str>,
+    ) -> Arc<Topology> {
         let mut with = self.clone();
         for name in names {
-            let Some(pattern) = self.matching_pattern(name) else { continue };
+            let Some(pattern) = self.matching_pattern(name) else {
+                continue;
+            };
             if with.topics.iter().all(|known| **known != *name) {
                 with.pattern_by_topic.insert(with.topics.len(), pattern);
                 with.topics.push(name.into());
-                with.unprefixed_topics.push(TopologyTopic { name: name.to_owned(), internal: false });
+                with.unprefixed_topics.push(TopologyTopic {
+                    name: name.to_owned(),
+                    internal: false,
+                });
             }
         }
         Arc::new(with)
@@ -136,7 +150,11 @@ impl Topology {
         if !self.source_patterns.contains_key(&index) {
             return vec![index];
         }
-        self.pattern_by_topic.iter().filter(|(_, pattern)| **pattern == index).map(|(topic, _)| *topic).collect()
+        self.pattern_by_topic
+            .iter()
+            .filter(|(_, pattern)| **pattern == index)
+            .map(|(topic, _)| *topic)
+            .collect()
     }
 
     /// Returns the subtopology whose pattern matches `topic`, whether or not the topic is known to exist.
@@ -144,7 +162,10 @@ impl Topology {
     pub fn subtopology_matching(&self, topic: &str) -> Option<usize> {
         let pattern = self.matching_pattern(topic)?;
         let reads = |node: &ProcessorNode| matches!(node.role, NodeRole::Source { topic, .. } if topic == pattern);
-        self.nodes.iter().position(reads).map(|node| self.groups[node])
+        self.nodes
+            .iter()
+            .position(reads)
+            .map(|node| self.groups[node])
     }
 
     /// Returns a record's event time. This is the result of the topic's timestamp extractor if it has one, and
@@ -160,14 +181,20 @@ impl Topology {
         value: Option<&[u8]>,
         timestamp: Timestamp,
     ) -> Result<Timestamp, DeserializationError> {
-        match (self.timestamp_extractors.get(&self.source_index(topic)), value) {
+        match (
+            self.timestamp_extractors.get(&self.source_index(topic)),
+            value,
+        ) {
             (Some(extract), Some(value)) => extract(value, timestamp),
             _ => Ok(timestamp),
         }
     }
 
     fn matching_pattern(&self, topic: &str) -> Option<usize> {
-        self.source_patterns.iter().find(|(_, pattern)| pattern.is_match(topic)).map(|(index, _)| *index)
+        self.source_patterns
+            .iter()
+            .find(|(_, pattern)| pattern.is_match(topic))
+            .map(|(index, _)| *index)
     }
 
     /// Returns the topic index under which the source node for `topic` is registered. If the topic is read through a
@@ -224,19 +251,40 @@ impl Topology {
                     found.sources.push(*topic);
                     found.is_global = true;
                 }
-                NodeRole::Sink { topic, .. } if !found.sinks.contains(topic) => found.sinks.push(*topic),
+                NodeRole::Sink { topic, .. } if !found.sinks.contains(topic) => {
+                    found.sinks.push(*topic)
+                }
                 NodeRole::Processor(_) | NodeRole::GlobalTable | NodeRole::Sink { .. } => {}
             }
         }
         let store = |&store: &usize| {
-            let StoreSpec { name, kind, changelog, .. } = self.stores[store].clone();
-            Store { name, kind, changelog }
+            let StoreSpec {
+                name,
+                kind,
+                changelog,
+                ..
+            } = self.stores[store].clone();
+            Store {
+                name,
+                kind,
+                changelog,
+            }
         };
         found.stores = stores.iter().map(store).collect();
-        let together =
-            |names: &BTreeSet<String>| names.iter().filter_map(|name| topics.get(name)).flatten().copied().collect();
-        found.copartitioned =
-            self.copartition_groups.iter().map(together).filter(|group: &Vec<usize>| group.len() > 1).collect();
+        let together = |names: &BTreeSet<String>| {
+            names
+                .iter()
+                .filter_map(|name| topics.get(name))
+                .flatten()
+                .copied()
+                .collect()
+        };
+        found.copartitioned = self
+            .copartition_groups
+            .iter()
+            .map(together)
+            .filter(|group: &Vec<usize>| group.len() > 1)
+            .collect();
         found
     }
 
@@ -245,7 +293,11 @@ impl Topology {
     }
 
     pub(crate) fn nodes_of(&self, subtopology: usize) -> impl Iterator<Item = usize> {
-        self.groups.iter().enumerate().filter(move |(_, group)| **group == subtopology).map(|(node, _)| node)
+        self.groups
+            .iter()
+            .enumerate()
+            .filter(move |(_, group)| **group == subtopology)
+            .map(|(node, _)| node)
     }
 }
 
@@ -253,12 +305,18 @@ fn resolve_extractors(
     graph: &OperatorGraph,
     nodes: &[ProcessorNode],
 ) -> Result<BTreeMap<usize, TimestampExtractor>, Invalid> {
-    let sources =
-        nodes.iter().filter_map(|node| if let NodeRole::Source { topic, .. } = node.role { Some(topic) } else { None });
+    let sources = nodes.iter().filter_map(|node| {
+        if let NodeRole::Source { topic, .. } = node.role {
+            Some(topic)
+        } else {
+            None
+        }
+    });
     let to_indexed = |(name, extractor): (&String, &TimestampExtractor)| {
         let names = [name.clone(), pattern_topic_name(name)];
-        let found =
-            sources.clone().find(|&topic| !graph.topics[topic].internal && names.contains(&graph.topics[topic].name));
+        let found = sources.clone().find(|&topic| {
+            !graph.topics[topic].internal && names.contains(&graph.topics[topic].name)
+        });
         let unread = || {
             Invalid(format!(
                 "topic {name} has a timestamp extractor, but the topology does not read that topic; check the topic name"
@@ -272,7 +330,10 @@ fn resolve_extractors(
 fn check_stores(graph: &OperatorGraph) -> Result<(), Invalid> {
     let mut names = BTreeSet::new();
     match graph.stores.iter().find(|store| !names.insert(&store.name)) {
-        Some(twice) => Err(Invalid(format!("two stores are named {}; rename one of them", twice.name))),
+        Some(twice) => Err(Invalid(format!(
+            "two stores are named {}; rename one of them",
+            twice.name
+        ))),
         None => Ok(()),
     }
 }
@@ -287,9 +348,17 @@ fn group_into_subtopologies(nodes: &[ProcessorNode]) -> Vec<usize> {
             let first = *first_with_store.entry(store).or_insert(id);
             (first != id).then_some(first)
         });
-        for other in node.parents.iter().copied().chain(shared.collect::<Vec<_>>()) {
+        for other in node
+            .parents
+            .iter()
+            .copied()
+            .chain(shared.collect::<Vec<_>>())
+        {
             let (from, to) = (groups[id].max(groups[other]), groups[id].min(groups[other]));
-            groups.iter_mut().filter(|group| **group == from).for_each(|group| *group = to);
+            groups
+                .iter_mut()
+                .filter(|group| **group == from)
+                .for_each(|group| *group = to);
         }
     }
     let mut numbers = BTreeMap::new();
@@ -305,12 +374,21 @@ impl fmt::Display for Topology {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "Topologies:")?;
         for (id, subtopology) in self.subtopologies().iter().enumerate() {
-            let suffix = if subtopology.is_global { " for global store (will not generate tasks)" } else { "" };
+            let suffix = if subtopology.is_global {
+                " for global store (will not generate tasks)"
+            } else {
+                ""
+            };
             let indent = if id == 0 { "   " } else { "  " };
             writeln!(f, "{indent}Sub-topology: {id}{suffix}")?;
             // Sort by the number of downstream nodes, largest first, and then by name.
             let mut nodes: Vec<usize> = self.nodes_of(id).collect();
-            nodes.sort_by_key(|&node| (std::cmp::Reverse(self.reachable_node_count(node)), &self.nodes[node].name));
+            nodes.sort_by_key(|&node| {
+                (
+                    std::cmp::Reverse(self.reachable_node_count(node)),
+                    &self.nodes[node].name,
+                )
+            });
             for node in nodes {
                 self.describe_node(f, &self.nodes[node])?;
             }
@@ -324,32 +402,62 @@ impl Topology {
     /// Returns the number of nodes reachable from `node`, including itself. A node that is reachable by several paths
     /// is counted once per path.
     fn reachable_node_count(&self, node: usize) -> usize {
-        1 + self.nodes[node].children.iter().map(|&child| self.reachable_node_count(child)).sum::<usize>()
+        1 + self.nodes[node]
+            .children
+            .iter()
+            .map(|&child| self.reachable_node_count(child))
+            .sum::<usize>()
     }
 
     fn describe_node(&self, f: &mut fmt::Formatter<'_>, node: &ProcessorNode) -> fmt::Result {
         let names = |nodes: &[usize]| {
             let mut nodes = nodes.to_vec();
-            nodes.sort_by_key(|&node| (std::cmp::Reverse(self.reachable_node_count(node)), &self.nodes[node].name));
-            let names: Vec<&str> = nodes.iter().map(|&node| &self.nodes[node].name[..]).collect();
-            if names.is_empty() { "none".to_owned() } else { names.join(", ") }
+            nodes.sort_by_key(|&node| {
+                (
+                    std::cmp::Reverse(self.reachable_node_count(node)),
+                    &self.nodes[node].name,
+                )
+            });
+            let names: Vec<&str> = nodes
+                .iter()
+                .map(|&node| &self.nodes[node].name[..])
+                .collect();
+            if names.is_empty() {
+                "none".to_owned()
+            } else {
+                names.join(", ")
+            }
         };
         let name = &node.name;
         match &node.role {
             NodeRole::Source { topic, .. } if self.source_patterns.contains_key(topic) => {
                 let between_slashes = &self.topics[*topic];
-                writeln!(f, "    Source: {name} (topics: {})", &between_slashes[1..between_slashes.len() - 1])?;
+                writeln!(
+                    f,
+                    "    Source: {name} (topics: {})",
+                    &between_slashes[1..between_slashes.len() - 1]
+                )?;
             }
             NodeRole::Source { topic, .. } | NodeRole::GlobalSource { topic } => {
-                writeln!(f, "    Source: {name} (topics: [{}])", self.unprefixed_topics[*topic].name)?;
+                writeln!(
+                    f,
+                    "    Source: {name} (topics: [{}])",
+                    self.unprefixed_topics[*topic].name
+                )?;
             }
             NodeRole::Processor(_) | NodeRole::GlobalTable => {
-                let stores: Vec<&str> = node.stores.iter().map(|&store| &self.stores[store].name[..]).collect();
+                let stores: Vec<&str> = node
+                    .stores
+                    .iter()
+                    .map(|&store| &self.stores[store].name[..])
+                    .collect();
                 writeln!(f, "    Processor: {name} (stores: [{}])", stores.join(", "))?;
             }
-            NodeRole::Sink { topic, .. } => {
-                writeln!(f, "    Sink: {name} (topic: {})", self.unprefixed_topics[*topic].name)?
-            }
+            NodeRole::Sink { topic, .. } => writeln!(
+                f,
+                "    Sink: {name} (topic: {})",
+                self.unprefixed_topics[*topic].name
+            )?,
         }
         if !matches!(node.role, NodeRole::Sink { .. }) {
             writeln!(f, "      --> {}", names(&node.children))?;

@@ -55,14 +55,24 @@ impl TimeWindows {
     #[must_use]
     pub fn of_size(size: Duration) -> TimeWindows {
         let size_ms = to_clamped_millis(size);
-        assert!(size_ms > 0, "window size must be at least 1 ms, got {size:?}");
-        TimeWindows { size_ms, advance_ms: size_ms, grace_ms: 0 }
+        assert!(
+            size_ms > 0,
+            "window size must be at least 1 ms, got {size:?}"
+        );
+        TimeWindows {
+            size_ms,
+            advance_ms: size_ms,
+            grace_ms: 0,
+        }
     }
 
     /// Sets the grace period: a window accepts records until stream time is `grace` past its end.
     #[must_use]
     pub fn grace(self, grace: Duration) -> TimeWindows {
-        TimeWindows { grace_ms: to_clamped_millis(grace), ..self }
+        TimeWindows {
+            grace_ms: to_clamped_millis(grace),
+            ..self
+        }
     }
 
     /// Turns these into hopping windows that start every `advance`.
@@ -83,8 +93,11 @@ impl TimeWindows {
 
     /// Returns the start times of the windows that contain `time`, in order.
     pub(crate) fn window_starts(self, time: i64) -> impl Iterator<Item = i64> {
-        let first = (time - self.size_ms + self.advance_ms).max(0) / self.advance_ms * self.advance_ms;
-        (0..).map(move |n| first + n * self.advance_ms).take_while(move |&start| start <= time)
+        let first =
+            (time - self.size_ms + self.advance_ms).max(0) / self.advance_ms * self.advance_ms;
+        (0..)
+            .map(move |n| first + n * self.advance_ms)
+            .take_while(move |&start| start <= time)
     }
 }
 
@@ -99,13 +112,19 @@ impl SlidingWindows {
     /// Creates windows of records that are at most `difference` apart.
     #[must_use]
     pub fn of_time_difference(difference: Duration) -> SlidingWindows {
-        SlidingWindows { difference_ms: to_clamped_millis(difference), grace_ms: 0 }
+        SlidingWindows {
+            difference_ms: to_clamped_millis(difference),
+            grace_ms: 0,
+        }
     }
 
     /// Sets the grace period: a window accepts records until stream time is `grace` past its end.
     #[must_use]
     pub fn grace(self, grace: Duration) -> SlidingWindows {
-        SlidingWindows { grace_ms: to_clamped_millis(grace), ..self }
+        SlidingWindows {
+            grace_ms: to_clamped_millis(grace),
+            ..self
+        }
     }
 }
 
@@ -120,14 +139,20 @@ impl SessionWindows {
     /// Creates session windows in which records at most `gap` apart belong to the same session.
     #[must_use]
     pub fn of_inactivity_gap(gap: Duration) -> SessionWindows {
-        SessionWindows { gap_ms: to_clamped_millis(gap), grace_ms: 0 }
+        SessionWindows {
+            gap_ms: to_clamped_millis(gap),
+            grace_ms: 0,
+        }
     }
 
     /// Sets the grace period. A session accepts late records until stream time passes the session's end plus the
     /// inactivity gap plus `grace`.
     #[must_use]
     pub fn grace(self, grace: Duration) -> SessionWindows {
-        SessionWindows { grace_ms: to_clamped_millis(grace), ..self }
+        SessionWindows {
+            grace_ms: to_clamped_millis(grace),
+            ..self
+        }
     }
 }
 
@@ -145,25 +170,39 @@ impl JoinWindows {
     #[must_use]
     pub fn of_time_difference(difference: Duration) -> JoinWindows {
         let ms = to_clamped_millis(difference);
-        JoinWindows { before_ms: ms, after_ms: ms, grace_ms: 0, emit_unmatched_eagerly: false }
+        JoinWindows {
+            before_ms: ms,
+            after_ms: ms,
+            grace_ms: 0,
+            emit_unmatched_eagerly: false,
+        }
     }
 
     /// Sets the grace period: late records are joined until stream time is `grace` past the end of their window.
     #[must_use]
     pub fn grace(self, grace: Duration) -> JoinWindows {
-        JoinWindows { grace_ms: to_clamped_millis(grace), ..self }
+        JoinWindows {
+            grace_ms: to_clamped_millis(grace),
+            ..self
+        }
     }
 
     /// Sets how much earlier the other stream's record may be.
     #[must_use]
     pub fn before(self, before: Duration) -> JoinWindows {
-        JoinWindows { before_ms: to_clamped_millis(before), ..self }
+        JoinWindows {
+            before_ms: to_clamped_millis(before),
+            ..self
+        }
     }
 
     /// Sets how much later the other stream's record may be.
     #[must_use]
     pub fn after(self, after: Duration) -> JoinWindows {
-        JoinWindows { after_ms: to_clamped_millis(after), ..self }
+        JoinWindows {
+            after_ms: to_clamped_millis(after),
+            ..self
+        }
     }
 
     /// Makes a left or outer join emit an unmatched record immediately, without waiting to see whether a match arrives
@@ -174,7 +213,11 @@ impl JoinWindows {
     #[must_use]
     pub fn emit_unmatched_eagerly(self) -> JoinWindows {
         const DAY_MS: i64 = 24 * 60 * 60 * 1000;
-        JoinWindows { grace_ms: (DAY_MS - self.before_ms - self.after_ms).max(0), emit_unmatched_eagerly: true, ..self }
+        JoinWindows {
+            grace_ms: (DAY_MS - self.before_ms - self.after_ms).max(0),
+            emit_unmatched_eagerly: true,
+            ..self
+        }
     }
 
     /// Returns how long a record is retained for matching, in milliseconds.
@@ -220,7 +263,11 @@ impl<K> KeyCodec<Windowed<K>> for TimeWindowKeys<K> {
     fn decode(&self, bytes: &[u8]) -> Result<Windowed<K>, DeserializationError> {
         let (key, [start]) = split_windowed_key(bytes)?;
         let end = Timestamp(start.saturating_add(self.size_ms));
-        Ok(Windowed { key: self.keys.decode(key)?, start: Timestamp(start), end })
+        Ok(Windowed {
+            key: self.keys.decode(key)?,
+            start: Timestamp(start),
+            end,
+        })
     }
 }
 
@@ -236,12 +283,18 @@ impl<K> KeyCodec<Windowed<K>> for SessionKeys<K> {
 
     fn decode(&self, bytes: &[u8]) -> Result<Windowed<K>, DeserializationError> {
         let (key, [end, start]) = split_windowed_key(bytes)?;
-        Ok(Windowed { key: self.0.decode(key)?, start: Timestamp(start), end: Timestamp(end) })
+        Ok(Windowed {
+            key: self.0.decode(key)?,
+            start: Timestamp(start),
+            end: Timestamp(end),
+        })
     }
 }
 
 /// Splits a windowed key into the key and the `N` timestamps that follow it.
-pub(crate) fn split_windowed_key<const N: usize>(bytes: &[u8]) -> Result<(&[u8], [i64; N]), DeserializationError> {
+pub(crate) fn split_windowed_key<const N: usize>(
+    bytes: &[u8],
+) -> Result<(&[u8], [i64; N]), DeserializationError> {
     let short = || {
         DeserializationError(format!(
             "windowed key is too short: expected at least {} bytes, got {}",
@@ -249,7 +302,9 @@ pub(crate) fn split_windowed_key<const N: usize>(bytes: &[u8]) -> Result<(&[u8],
             bytes.len()
         ))
     };
-    let (key, times) = bytes.split_at_checked(bytes.len().checked_sub(N * 8).ok_or_else(short)?).ok_or_else(short)?;
+    let (key, times) = bytes
+        .split_at_checked(bytes.len().checked_sub(N * 8).ok_or_else(short)?)
+        .ok_or_else(short)?;
     let mut numbers = [0; N];
     for (number, time) in numbers.iter_mut().zip(times.chunks_exact(8)) {
         *number = i64::from_be_bytes(time.try_into().expect("each chunk should be 8 bytes"));
@@ -257,7 +312,10 @@ pub(crate) fn split_windowed_key<const N: usize>(bytes: &[u8]) -> Result<(&[u8],
     Ok((key, numbers))
 }
 
-pub(crate) fn time_window_keys<K: 'static>(keys: SharedKeyCodec<K>, size_ms: i64) -> SharedKeyCodec<Windowed<K>> {
+pub(crate) fn time_window_keys<K: 'static>(
+    keys: SharedKeyCodec<K>,
+    size_ms: i64,
+) -> SharedKeyCodec<Windowed<K>> {
     std::sync::Arc::new(TimeWindowKeys { keys, size_ms })
 }
 

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use streams_dsl::{
-    DeserializationError, GlobalStores, Headers, InputRecord, PartitionGroup, SkipCounts, SkipReason, Skipped, Task,
-    TaskError, Topology,
+    DeserializationError, GlobalStores, Headers, InputRecord, PartitionGroup, SkipCounts,
+    SkipReason, Skipped, Task, TaskError, Topology,
 };
 use types::{Offset, Timestamp};
 
@@ -40,7 +40,10 @@ struct QueuedRecord {
 
 impl QueuedRecord {
     fn new(record: &RecordView<'_>) -> QueuedRecord {
-        let (key, value) = (record.key.unwrap_or_default(), record.value.unwrap_or_default());
+        let (key, value) = (
+            record.key.unwrap_or_default(),
+            record.value.unwrap_or_default(),
+        );
         let mut bytes = Vec::with_capacity(key.len() + value.len());
         bytes.extend_from_slice(key);
         bytes.extend_from_slice(value);
@@ -55,39 +58,77 @@ impl QueuedRecord {
         }
     }
 
-    fn into_dead_letter(self, topic: String, partition: i32, reason: String, kind: FailureKind) -> DeadLetter {
+    fn into_dead_letter(
+        self,
+        topic: String,
+        partition: i32,
+        reason: String,
+        kind: FailureKind,
+    ) -> DeadLetter {
         let InputRecord { key, value, .. } = self.as_input_record(self.timestamp);
         let (key, value) = (key.map(<[u8]>::to_vec), value.map(<[u8]>::to_vec));
         let (offset, timestamp_ms) = (self.offset, self.timestamp.0);
-        DeadLetter { kind, topic, partition, offset, timestamp_ms, key, value, headers: self.headers, reason }
+        DeadLetter {
+            kind,
+            topic,
+            partition,
+            offset,
+            timestamp_ms,
+            key,
+            value,
+            headers: self.headers,
+            reason,
+        }
     }
 
     fn as_input_record(&self, timestamp: Timestamp) -> InputRecord<'_> {
         let (key, value) = self.bytes.split_at(self.key.unwrap_or(0));
         let (key, value) = (self.key.map(|_| key), self.has_value.then_some(value));
-        InputRecord { offset: Offset(self.offset), timestamp, key, value, headers: &self.headers }
+        InputRecord {
+            offset: Offset(self.offset),
+            timestamp,
+            key,
+            value,
+            headers: &self.headers,
+        }
     }
 }
 
 /// Returns the memory that a record occupies while it is queued, in bytes.
 fn queued_size_bytes(record: &RecordView<'_>) -> usize {
     let length = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
-    let headers: usize = record.headers().map(|(name, value)| HEADER_BYTES + name.len() + length(value)).sum();
+    let headers: usize = record
+        .headers()
+        .map(|(name, value)| HEADER_BYTES + name.len() + length(value))
+        .sum();
     size_of::<QueuedRecord>() + length(record.key) + length(record.value) + headers
 }
 
 /// Adds the skips of one record to `counts`. Returns the reason and kind of the record's dead letter, if it needs one.
-fn count_skips(counts: &mut SkipCounts, skipped: Skipped, keeps_late_records: bool) -> Option<(String, FailureKind)> {
+fn count_skips(
+    counts: &mut SkipCounts,
+    skipped: Skipped,
+    keeps_late_records: bool,
+) -> Option<(String, FailureKind)> {
     counts.merge(&skipped.counts.once_each());
     let is_late = keeps_late_records && skipped.counts.get(SkipReason::Late) > 0;
-    let late = || ("the record is late: the grace period of its window has ended".to_owned(), FailureKind::Late);
-    skipped.decode_error.map(|error| (error, FailureKind::Decoding)).or_else(|| is_late.then(late))
+    let late = || {
+        (
+            "the record is late: the grace period of its window has ended".to_owned(),
+            FailureKind::Late,
+        )
+    };
+    skipped
+        .decode_error
+        .map(|error| (error, FailureKind::Decoding))
+        .or_else(|| is_late.then(late))
 }
 
 /// Copies a record's headers. Most records have none.
 pub(crate) fn copy_headers(record: &RecordView<'_>) -> Headers {
-    let header =
-        |(name, value): (std::borrow::Cow<'_, str>, Option<&[u8]>)| (name.into_owned(), value.map(<[u8]>::to_vec));
+    let header = |(name, value): (std::borrow::Cow<'_, str>, Option<&[u8]>)| {
+        (name.into_owned(), value.map(<[u8]>::to_vec))
+    };
     Headers(record.headers().map(header).collect())
 }
 
@@ -111,7 +152,12 @@ pub(crate) struct InputPartition {
 }
 
 impl InputPartition {
-    pub(crate) fn new(topic: usize, name: Arc<str>, position: i64, committed: i64) -> InputPartition {
+    pub(crate) fn new(
+        topic: usize,
+        name: Arc<str>,
+        position: i64,
+        committed: i64,
+    ) -> InputPartition {
         let (next, fetch_position) = (position, position);
         let (is_fully_fetched, is_paused) = (false, false);
         InputPartition {
@@ -139,7 +185,11 @@ impl InputPartition {
     pub(crate) fn committable_offset(&self) -> i64 {
         // If all fetched records have been processed, commit the fetch position, so that the commit also skips any
         // transaction marker after the last record.
-        if self.buffered_records == 0 { self.fetch_position } else { self.next }
+        if self.buffered_records == 0 {
+            self.fetch_position
+        } else {
+            self.next
+        }
     }
 }
 
@@ -192,7 +242,9 @@ impl ActiveTask {
         records: &PartitionRecords,
         budget_bytes: &mut usize,
     ) -> Result<Option<i64>, Error> {
-        let Some(input) = self.inputs.iter_mut().find(|input| input.topic == topic) else { return Ok(None) };
+        let Some(input) = self.inputs.iter_mut().find(|input| input.topic == topic) else {
+            return Ok(None);
+        };
         let mut first_left_out = None;
         records.for_each(&mut |record| {
             if *budget_bytes == 0 {
@@ -201,11 +253,14 @@ impl ActiveTask {
             }
             *budget_bytes = budget_bytes.saturating_sub(queued_size_bytes(record));
             let time = topology.extract_timestamp(topic, record.value, record.timestamp);
-            let waiting =
-                QueuedRecord { timestamp_error: time.clone().err().map(Box::new), ..QueuedRecord::new(record) };
+            let waiting = QueuedRecord {
+                timestamp_error: time.clone().err().map(Box::new),
+                ..QueuedRecord::new(record)
+            };
             input.buffered_records += 1;
             input.buffered_bytes += waiting.bytes.len();
-            self.queue.add(topic, time.unwrap_or(record.timestamp), waiting);
+            self.queue
+                .add(topic, time.unwrap_or(record.timestamp), waiting);
             ControlFlow::Continue(())
         })?;
         input.fetch_position = first_left_out.unwrap_or(records.next_offset());
@@ -215,7 +270,9 @@ impl ActiveTask {
     /// Returns whether the task can choose its next record in timestamp order. This is true when every input partition
     /// either has buffered records or has nothing more to fetch, as with `max.task.idle.ms=0` in Kafka Streams.
     fn is_ready(&self) -> bool {
-        self.inputs.iter().all(|input| input.buffered_records > 0 || input.is_fully_fetched)
+        self.inputs
+            .iter()
+            .all(|input| input.buffered_records > 0 || input.is_fully_fetched)
     }
 
     /// Returns whether a buffered record is ready to be processed.
@@ -238,23 +295,48 @@ impl ActiveTask {
         skipped: &FailedRecords,
     ) -> Result<usize, Error> {
         let mut count = 0;
-        while count < limit && self.is_ready() && self.task.output().size_bytes() < PENDING_OUTPUT_BYTES_MAX {
-            let Some((topic, timestamp, record)) = self.queue.take_next() else { break };
+        while count < limit
+            && self.is_ready()
+            && self.task.output().size_bytes() < PENDING_OUTPUT_BYTES_MAX
+        {
+            let Some((topic, timestamp, record)) = self.queue.take_next() else {
+                break;
+            };
             let (offset, bytes) = (record.offset, record.bytes.len());
-            let failure = skipped.get(self.last_processed.insert((topic, self.id.partition, offset)));
+            let failure = skipped.get(self.last_processed.insert((
+                topic,
+                self.id.partition,
+                offset,
+            )));
             let reason = match (failure, &record.timestamp_error) {
                 (Some(reason), _) => Some(reason.clone()),
                 (None, Some(reason)) => Some(reason.to_string()),
-                (None, None) => match self.task.process(globals, topic, record.as_input_record(timestamp), now) {
-                    Ok(()) => None,
-                    Err(TaskError::Record(reason)) => Some(reason.to_string()),
-                    Err(error) => return Err(self.task_error(error)),
-                },
+                (None, None) => {
+                    match self
+                        .task
+                        .process(globals, topic, record.as_input_record(timestamp), now)
+                    {
+                        Ok(()) => None,
+                        Err(TaskError::Record(reason)) => Some(reason.to_string()),
+                        Err(error) => return Err(self.task_error(error)),
+                    }
+                }
             };
-            let kind = if failure.is_some() { FailureKind::Processing } else { FailureKind::Decoding };
-            if let Some((reason, kind)) = self.count_skipped_record(reason.map(|reason| (reason, kind))) {
+            let kind = if failure.is_some() {
+                FailureKind::Processing
+            } else {
+                FailureKind::Decoding
+            };
+            if let Some((reason, kind)) =
+                self.count_skipped_record(reason.map(|reason| (reason, kind)))
+            {
                 let topic = topology.topics()[topic].to_string();
-                self.dead_letters.push(record.into_dead_letter(topic, self.id.partition, reason, kind));
+                self.dead_letters.push(record.into_dead_letter(
+                    topic,
+                    self.id.partition,
+                    reason,
+                    kind,
+                ));
             }
             let input = self
                 .inputs
@@ -271,10 +353,16 @@ impl ActiveTask {
 
     /// Counts the skips of the record that was just processed. `failure` is set if the task rejected the record.
     /// Returns the reason and kind of the record's dead letter, if it needs one.
-    fn count_skipped_record(&mut self, failure: Option<(String, FailureKind)>) -> Option<(String, FailureKind)> {
+    fn count_skipped_record(
+        &mut self,
+        failure: Option<(String, FailureKind)>,
+    ) -> Option<(String, FailureKind)> {
         let skipped = self.task.output().take_skipped();
         if let Some((_, kind)) = &failure {
-            self.skipped.add(SkipReason::Unreadable, u64::from(*kind == FailureKind::Decoding));
+            self.skipped.add(
+                SkipReason::Unreadable,
+                u64::from(*kind == FailureKind::Decoding),
+            );
             return failure;
         }
         count_skips(&mut self.skipped, skipped?, self.keeps_late_records)
@@ -290,20 +378,25 @@ impl ActiveTask {
         now: Timestamp,
     ) -> Result<usize, TaskError> {
         self.count_deferred_skips();
-        self.task.release_buffered(globals, until, limit, now, &mut |topic, record, skipped| {
-            let Some((reason, kind)) = count_skips(&mut self.skipped, skipped, self.keeps_late_records) else { return };
-            self.dead_letters.push(DeadLetter {
-                kind,
-                topic: topology.topics()[topic].to_string(),
-                partition: self.id.partition,
-                offset: record.offset.0,
-                timestamp_ms: record.timestamp.0,
-                key: record.key.map(<[u8]>::to_vec),
-                value: record.value.map(<[u8]>::to_vec),
-                headers: record.headers.clone(),
-                reason,
-            });
-        })
+        self.task
+            .release_buffered(globals, until, limit, now, &mut |topic, record, skipped| {
+                let Some((reason, kind)) =
+                    count_skips(&mut self.skipped, skipped, self.keeps_late_records)
+                else {
+                    return;
+                };
+                self.dead_letters.push(DeadLetter {
+                    kind,
+                    topic: topology.topics()[topic].to_string(),
+                    partition: self.id.partition,
+                    offset: record.offset.0,
+                    timestamp_ms: record.timestamp.0,
+                    key: record.key.map(<[u8]>::to_vec),
+                    value: record.value.map(<[u8]>::to_vec),
+                    headers: record.headers.clone(),
+                    reason,
+                });
+            })
     }
 
     /// Counts the skips that operators reported outside the processing of a record, such as during a flush.
@@ -321,12 +414,16 @@ impl ActiveTask {
 
     /// Returns whether this task has yet to process the given record.
     pub(crate) fn is_record_unprocessed(&self, (topic, partition, offset): RecordPosition) -> bool {
-        let is_before = |input: &InputPartition| input.topic == topic && input.committable_offset() <= offset;
+        let is_before =
+            |input: &InputPartition| input.topic == topic && input.committable_offset() <= offset;
         self.id.partition == partition && self.inputs.iter().any(is_before)
     }
 
     pub(crate) fn task_error(&self, cause: TaskError) -> Error {
-        Error::Task { task: self.id, cause }
+        Error::Task {
+            task: self.id,
+            cause,
+        }
     }
 
     /// Commits the task's local state stores. Call this after the commit on the Kafka cluster has succeeded.
@@ -334,15 +431,20 @@ impl ActiveTask {
         for (changelog, delivery) in std::mem::take(&mut self.last_changelog_deliveries) {
             // The broker returns no offset for a duplicate batch, so the store's changelog offset is not advanced in
             // that case. This is harmless: the records are just replayed after a restart.
-            if let Some((Ok(at), _)) =
-                delivery.try_result().filter(|(at, _)| at.as_ref().is_ok_and(|at| at.offset >= 0))
+            if let Some((Ok(at), _)) = delivery
+                .try_result()
+                .filter(|(at, _)| at.as_ref().is_ok_and(|at| at.offset >= 0))
             {
-                self.changelog_end_offsets.insert(changelog, Offset(at.offset + 1));
+                self.changelog_end_offsets
+                    .insert(changelog, Offset(at.offset + 1));
             }
         }
         let ends = &self.changelog_end_offsets;
-        self.task.commit(|changelog| ends.get(&changelog).copied().unwrap_or_default());
-        self.inputs.iter_mut().for_each(|input| input.committed = input.committable_offset());
+        self.task
+            .commit(|changelog| ends.get(&changelog).copied().unwrap_or_default());
+        self.inputs
+            .iter_mut()
+            .for_each(|input| input.committed = input.committable_offset());
         self.is_dirty = false;
     }
 }

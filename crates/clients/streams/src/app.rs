@@ -61,7 +61,12 @@ impl App {
         options.validate()?;
         let topology = Topology::build(application, define)?;
         options.group_protocol = options.group_protocol_for(&topology)?;
-        Ok(App { application: application.to_owned(), topology, options, handle: Handle::new() })
+        Ok(App {
+            application: application.to_owned(),
+            topology,
+            options,
+            handle: Handle::new(),
+        })
     }
 
     /// Returns a handle for querying and controlling the running application.
@@ -76,9 +81,15 @@ impl App {
     ///
     /// Returns any fatal error. Other instances with the same ID then take over the tasks.
     pub async fn run(self) -> Result<(), Error> {
-        let listen =
-            |kind| signal(kind).map_err(|error| Error::State(format!("failed to install signal handlers: {error}")));
-        let (mut terminate, mut interrupt) = (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
+        let listen = |kind| {
+            signal(kind).map_err(|error| {
+                Error::State(format!("failed to install signal handlers: {error}"))
+            })
+        };
+        let (mut terminate, mut interrupt) = (
+            listen(SignalKind::terminate())?,
+            listen(SignalKind::interrupt())?,
+        );
         self.run_until(async move {
             tokio::select! {
                 _ = terminate.recv() => {}
@@ -95,7 +106,8 @@ impl App {
     /// See [`App::run`].
     pub async fn run_until(self, stop: impl Future<Output = ()>) -> Result<(), Error> {
         let client = Client::connect(&self.options.bootstrap, self.options.client.clone()).await?;
-        self.run_with_restarts(&client, stop, run_on_dedicated_threads).await
+        self.run_with_restarts(&client, stop, run_on_dedicated_threads)
+            .await
     }
 
     /// Runs on the calling thread until `stop` completes, so that many applications can share one thread. Must be
@@ -104,13 +116,18 @@ impl App {
     /// # Errors
     ///
     /// See [`App::run`].
-    pub async fn run_on_current_thread(mut self, client: Client, stop: impl Future<Output = ()>) -> Result<(), Error> {
+    pub async fn run_on_current_thread(
+        mut self,
+        client: Client,
+        stop: impl Future<Output = ()>,
+    ) -> Result<(), Error> {
         // Prefer the classic protocol when applications share a thread. Its members heartbeat infrequently, so even a
         // thousand of them cost very little.
         if self.options.group_protocol == GroupProtocol::Auto {
             self.options.group_protocol = GroupProtocol::Classic;
         }
-        let run = async |shared, stopping| run_on_this_thread(shared, client.clone(), stopping).await;
+        let run =
+            async |shared, stopping| run_on_this_thread(shared, client.clone(), stopping).await;
         self.run_with_restarts(&client, stop, run).await
     }
 
@@ -123,9 +140,22 @@ impl App {
         stop: impl Future<Output = ()>,
         run: impl AsyncFn(Arc<SharedAppState>, watch::Sender<bool>) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let App { application, topology, options, handle } = self;
-        let (patterns, state, mut stop) =
-            (PatternResolver { application, topology, options, client }, self.open_state()?, pin!(stop));
+        let App {
+            application,
+            topology,
+            options,
+            handle,
+        } = self;
+        let (patterns, state, mut stop) = (
+            PatternResolver {
+                application,
+                topology,
+                options,
+                client,
+            },
+            self.open_state()?,
+            pin!(stop),
+        );
         loop {
             // Box the setup future. It is needed only briefly, but would otherwise enlarge this function's future for
             // as long as the application runs.
@@ -162,20 +192,36 @@ impl App {
     ) -> Result<SharedAppState, Error> {
         let (topology, client) = (patterns.resolve().await?, patterns.client);
         let is_topic = |index: &usize| topology.patterns().all(|pattern| pattern != *index);
-        let topics: Vec<&str> =
-            (0..topology.topics().len()).filter(is_topic).map(|at| &*topology.topics()[at]).collect();
+        let topics: Vec<&str> = (0..topology.topics().len())
+            .filter(is_topic)
+            .map(|at| &*topology.topics()[at])
+            .collect();
         let known = client.refresh_topics(&topics).await?;
         let resolved_topology = ResolvedTopology::new(&topology, |topic| {
-            known.topics.get(topic).and_then(|topic| i32::try_from(topic.partitions.len()).ok())
+            known
+                .topics
+                .get(topic)
+                .and_then(|topic| i32::try_from(topic.partitions.len()).ok())
         })?;
-        let sources = resolved_topology.subtopology_by_source.keys().filter(|topic| !topology.is_internal(**topic));
+        let sources = resolved_topology
+            .subtopology_by_source
+            .keys()
+            .filter(|topic| !topology.is_internal(**topic));
         let inherited = known.replication_factor(sources.map(|topic| &*topology.topics()[*topic]));
         let replication_factor = self.options.replication_factor.or(inherited);
-        let options = StreamsOptions { replication_factor, ..self.options.clone() };
+        let options = StreamsOptions {
+            replication_factor,
+            ..self.options.clone()
+        };
         Ok(SharedAppState {
             application: self.application.clone(),
-            internal: topics::ensure_topics(&Admin::new(client.clone()), &known, &resolved_topology.internal, &options)
-                .await?,
+            internal: topics::ensure_topics(
+                &Admin::new(client.clone()),
+                &known,
+                &resolved_topology.internal,
+                &options,
+            )
+            .await?,
             global_tables: GlobalTables::open(
                 client,
                 &topology,
@@ -205,10 +251,15 @@ impl App {
         }
         let dir = StateDir::lock_first_free(&self.options.state_dir, &self.application)?;
         let stores = match self.options.state_storage {
-            StateStorage::Disk => StoreManager::on_disk(&dir.path().join("stores"), self.options.memory_budget())?,
+            StateStorage::Disk => {
+                StoreManager::on_disk(&dir.path().join("stores"), self.options.memory_budget())?
+            }
             StateStorage::Memory => StoreManager::in_memory(),
         };
-        Ok(LocalState { stores: Arc::new(stores), state_dir: Arc::new(dir) })
+        Ok(LocalState {
+            stores: Arc::new(stores),
+            state_dir: Arc::new(dir),
+        })
     }
 }
 

@@ -62,8 +62,13 @@ impl ErrorPolicy {
     /// Returns the dead-letter topic, if the policy uses one.
     #[must_use]
     pub fn dead_letter_topic(&self, application: &str) -> Option<String> {
-        let ErrorPolicy::DeadLetter(name) = self else { return None };
-        Some(name.clone().unwrap_or_else(|| format!("{application}-dead")))
+        let ErrorPolicy::DeadLetter(name) = self else {
+            return None;
+        };
+        Some(
+            name.clone()
+                .unwrap_or_else(|| format!("{application}-dead")),
+        )
     }
 }
 
@@ -90,7 +95,12 @@ pub(crate) struct DeadLetter {
 
 impl DeadLetter {
     /// Sends the record to `topic` in the open transaction.
-    pub(crate) async fn send(&self, producer: &Producer, topic: &str, copies_record: bool) -> Result<(), Error> {
+    pub(crate) async fn send(
+        &self,
+        producer: &Producer,
+        topic: &str,
+        copies_record: bool,
+    ) -> Result<(), Error> {
         let (partition, offset) = (self.partition.to_string(), self.offset.to_string());
         let reason: String = self.reason.chars().take(REASON_CHARS_MAX).collect();
         let omitted = self.cause_of_omission(copies_record);
@@ -100,16 +110,29 @@ impl DeadLetter {
             ("__streams.errors.partition", partition.as_str()),
             ("__streams.errors.offset", offset.as_str()),
         ];
-        let reasons = reasons.into_iter().chain(omitted.map(|cause| (OMITTED_HEADER, cause)));
-        let reasons = reasons.map(|(key, value)| Header { key, value: Some(value.as_bytes()) });
+        let reasons = reasons
+            .into_iter()
+            .chain(omitted.map(|cause| (OMITTED_HEADER, cause)));
+        let reasons = reasons.map(|(key, value)| Header {
+            key,
+            value: Some(value.as_bytes()),
+        });
         let (key, value, original) = match omitted {
             None => (self.key.as_deref(), self.value.as_deref(), &self.headers),
             Some(_) => (None, None, Headers::NONE),
         };
-        let original = original.0.iter().map(|(key, value)| Header { key, value: value.as_deref() });
+        let original = original.0.iter().map(|(key, value)| Header {
+            key,
+            value: value.as_deref(),
+        });
         let headers: Vec<Header<'_>> = original.chain(reasons).collect();
-        let dead_letter =
-            ProducerRecord { partition: None, key, value, headers: &headers, timestamp_ms: self.timestamp_ms.max(0) };
+        let dead_letter = ProducerRecord {
+            partition: None,
+            key,
+            value,
+            headers: &headers,
+            timestamp_ms: self.timestamp_ms.max(0),
+        };
         producer.send(topic, &dead_letter).await?;
         Ok(())
     }
@@ -117,9 +140,17 @@ impl DeadLetter {
     /// Returns why the original key, value and headers are not copied, or `None` if they are.
     fn cause_of_omission(&self, copies_record: bool) -> Option<&'static str> {
         let length = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or(0, Vec::len);
-        let headers = self.headers.0.iter().map(|(name, value)| name.len() + length(value) + HEADER_OVERHEAD_BYTES);
+        let headers = self
+            .headers
+            .0
+            .iter()
+            .map(|(name, value)| name.len() + length(value) + HEADER_OVERHEAD_BYTES);
         let size = length(&self.key) + length(&self.value) + headers.sum::<usize>();
-        if copies_record { (size > CONTENT_BYTES_MAX).then_some("too large") } else { Some("copying is disabled") }
+        if copies_record {
+            (size > CONTENT_BYTES_MAX).then_some("too large")
+        } else {
+            Some("copying is disabled")
+        }
     }
 }
 
@@ -140,8 +171,17 @@ mod tests {
             headers: Headers(vec![(String::new(), None); header_count]),
             reason: String::new(),
         };
-        assert_eq!(dead_letter(CONTENT_BYTES_MAX, 0).cause_of_omission(true), None);
-        assert_eq!(dead_letter(CONTENT_BYTES_MAX, 1).cause_of_omission(true), Some("too large"));
-        assert_eq!(dead_letter(1, 0).cause_of_omission(false), Some("copying is disabled"));
+        assert_eq!(
+            dead_letter(CONTENT_BYTES_MAX, 0).cause_of_omission(true),
+            None
+        );
+        assert_eq!(
+            dead_letter(CONTENT_BYTES_MAX, 1).cause_of_omission(true),
+            Some("too large")
+        );
+        assert_eq!(
+            dead_letter(1, 0).cause_of_omission(false),
+            Some("copying is disabled")
+        );
     }
 }

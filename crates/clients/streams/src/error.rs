@@ -66,16 +66,26 @@ pub enum Error {
 impl Error {
     /// Creates the error for state that is no longer partitioned like the application's input.
     pub(crate) fn partitions_changed(problem: String) -> Error {
-        Error::Partitioning { problem, remedy: "reset the application or use a different application ID" }
+        Error::Partitioning {
+            problem,
+            remedy: "reset the application or use a different application ID",
+        }
     }
 
     /// Returns whether skipping a single record may resolve this error.
     pub(crate) fn is_record_error(&self) -> bool {
         use ErrorCode::{InvalidRecord, InvalidTimestamp, MessageTooLarge, RecordListTooLarge};
         match self {
-            Error::Panic { .. } | Error::Task { cause: TaskError::Result(_), .. } => true,
+            Error::Panic { .. }
+            | Error::Task {
+                cause: TaskError::Result(_),
+                ..
+            } => true,
             Error::Client(error) => {
-                matches!(error.code(), Some(InvalidRecord | InvalidTimestamp | MessageTooLarge | RecordListTooLarge))
+                matches!(
+                    error.code(),
+                    Some(InvalidRecord | InvalidTimestamp | MessageTooLarge | RecordListTooLarge)
+                )
             }
             _ => false,
         }
@@ -85,11 +95,14 @@ impl Error {
     /// if the application was fenced, its transaction was aborted, or a broker timed out.
     pub(crate) fn is_recoverable(&self) -> bool {
         use ErrorCode::{
-            FencedInstanceId, FencedMemberEpoch, IllegalGeneration, InvalidProducerEpoch, InvalidProducerIdMapping,
-            InvalidTxnState, OutOfOrderSequenceNumber, ProducerFenced, RebalanceInProgress, StaleMemberEpoch,
-            TransactionAbortable, TransactionCoordinatorFenced, UnknownMemberId, UnknownProducerId,
+            FencedInstanceId, FencedMemberEpoch, IllegalGeneration, InvalidProducerEpoch,
+            InvalidProducerIdMapping, InvalidTxnState, OutOfOrderSequenceNumber, ProducerFenced,
+            RebalanceInProgress, StaleMemberEpoch, TransactionAbortable,
+            TransactionCoordinatorFenced, UnknownMemberId, UnknownProducerId,
         };
-        let Error::Client(error) = self else { return false };
+        let Error::Client(error) = self else {
+            return false;
+        };
         let is_replaced = matches!(
             error.code(),
             Some(

@@ -26,9 +26,11 @@ impl<T: Serialize + DeserializeOwned + Clone + Send + Sync + 'static> Datum for 
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, DeserializationError> {
-        serde_json::from_slice(bytes)
-            .map(Json)
-            .map_err(|error| DeserializationError(format!("the JSON does not match the expected type: {error}")))
+        serde_json::from_slice(bytes).map(Json).map_err(|error| {
+            DeserializationError(format!(
+                "the JSON does not match the expected type: {error}"
+            ))
+        })
     }
 }
 
@@ -43,7 +45,8 @@ mod tests {
         Json(vec![1, 2]).encode(&mut bytes);
         assert_eq!(bytes, b"[1,2]");
         assert_eq!(Json::<Vec<i32>>::decode(&bytes), Ok(Json(vec![1, 2])));
-        let error = Json::<Vec<i32>>::decode(b"{}").expect_err("an object should not decode as a list");
+        let error =
+            Json::<Vec<i32>>::decode(b"{}").expect_err("an object should not decode as a list");
         assert!(error.to_string().contains("does not match"), "{error}");
     }
 }

@@ -17,7 +17,10 @@ pub(crate) struct MemoryBudget {
 
 impl Default for MemoryBudget {
     fn default() -> Self {
-        MemoryBudget { bytes_max: DEFAULT_BYTES, threads: 1 }
+        MemoryBudget {
+            bytes_max: DEFAULT_BYTES,
+            threads: 1,
+        }
     }
 }
 

@@ -19,9 +19,14 @@ const CLOCK_COUNT_ENTRY_NAME: &str = "clocks";
 
 /// Encodes a task's operator timestamps as offset commit metadata. The first element of `clocks` is the stream time.
 pub(crate) fn encode_clocks(clocks: &[i64]) -> String {
-    let set = clocks.iter().enumerate().skip(1).filter(|(_, clock)| **clock >= 0);
-    let mut numbers: Vec<(String, i64)> =
-        set.map(|(index, clock)| (format!("{CLOCK_ENTRY_PREFIX}{index}"), *clock)).collect();
+    let set = clocks
+        .iter()
+        .enumerate()
+        .skip(1)
+        .filter(|(_, clock)| **clock >= 0);
+    let mut numbers: Vec<(String, i64)> = set
+        .map(|(index, clock)| (format!("{CLOCK_ENTRY_PREFIX}{index}"), *clock))
+        .collect();
     if !numbers.is_empty() {
         numbers.push((CLOCK_COUNT_ENTRY_NAME.to_owned(), clocks.len() as i64));
     }
@@ -40,9 +45,15 @@ pub(crate) fn encode_clocks(clocks: &[i64]) -> String {
 /// again as the task processes new records.
 pub(crate) fn decode_clocks(text: &str, count: usize) -> Vec<i64> {
     let mut clocks = vec![-1; count];
-    let Ok(bytes) = STANDARD.decode(text) else { return clocks };
-    let Some((version, rest)) = bytes.split_first() else { return clocks };
-    let Some((time, rest)) = rest.split_first_chunk::<8>().filter(|_| (1..=METADATA_FORMAT_VERSION).contains(version))
+    let Ok(bytes) = STANDARD.decode(text) else {
+        return clocks;
+    };
+    let Some((version, rest)) = bytes.split_first() else {
+        return clocks;
+    };
+    let Some((time, rest)) = rest
+        .split_first_chunk::<8>()
+        .filter(|_| (1..=METADATA_FORMAT_VERSION).contains(version))
     else {
         return clocks;
     };
@@ -52,7 +63,10 @@ pub(crate) fn decode_clocks(text: &str, count: usize) -> Vec<i64> {
     let numbers = decode_named_values(rest);
     if numbers.get(CLOCK_COUNT_ENTRY_NAME) == Some(&(count as i64)) {
         for (index, clock) in clocks.iter_mut().enumerate().skip(1) {
-            *clock = numbers.get(&*format!("{CLOCK_ENTRY_PREFIX}{index}")).copied().unwrap_or(-1);
+            *clock = numbers
+                .get(&*format!("{CLOCK_ENTRY_PREFIX}{index}"))
+                .copied()
+                .unwrap_or(-1);
         }
     }
     clocks
@@ -61,11 +75,17 @@ pub(crate) fn decode_clocks(text: &str, count: usize) -> Vec<i64> {
 /// Decodes the list of name-value entries, stopping at the first corrupt one.
 fn decode_named_values(bytes: &[u8]) -> BTreeMap<&str, i64> {
     let mut numbers = BTreeMap::new();
-    let Some((_, mut rest)) = bytes.split_first_chunk::<4>() else { return numbers };
+    let Some((_, mut rest)) = bytes.split_first_chunk::<4>() else {
+        return numbers;
+    };
     while let Some((length, after)) = rest.split_first_chunk::<4>() {
         let length = usize::try_from(i32::from_be_bytes(*length)).unwrap_or(usize::MAX);
-        let Some((name, after)) = after.split_at_checked(length) else { break };
-        let (Ok(name), Some((number, after))) = (std::str::from_utf8(name), after.split_first_chunk::<8>()) else {
+        let Some((name, after)) = after.split_at_checked(length) else {
+            break;
+        };
+        let (Ok(name), Some((number, after))) =
+            (std::str::from_utf8(name), after.split_first_chunk::<8>())
+        else {
             break;
         };
         numbers.insert(name, i64::from_be_bytes(*number));
@@ -82,7 +102,10 @@ mod tests {
     fn operator_timestamps_are_discarded_when_topology_changes() {
         let clocks = [1_700_000_000_000, -1, 42, 7];
         assert_eq!(decode_clocks(&encode_clocks(&clocks), 4), clocks);
-        assert_eq!(decode_clocks(&encode_clocks(&clocks), 3), [1_700_000_000_000, -1, -1]);
+        assert_eq!(
+            decode_clocks(&encode_clocks(&clocks), 3),
+            [1_700_000_000_000, -1, -1]
+        );
     }
 
     #[test]

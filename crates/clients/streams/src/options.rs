@@ -166,7 +166,10 @@ impl StreamsOptions {
     /// Returns the default options with the given bootstrap servers.
     #[must_use]
     pub fn with_bootstrap(bootstrap: &str) -> StreamsOptions {
-        StreamsOptions { bootstrap: bootstrap.to_owned(), ..StreamsOptions::default() }
+        StreamsOptions {
+            bootstrap: bootstrap.to_owned(),
+            ..StreamsOptions::default()
+        }
     }
 
     /// Reads the options from a Java properties file.
@@ -193,7 +196,8 @@ impl StreamsOptions {
     pub fn from_properties(properties: &Properties) -> Result<StreamsOptions, Error> {
         let mut options = StreamsOptions::default();
         for (name, value) in properties.iter() {
-            config::check_resolved(name, value).map_err(|error| Error::Invalid(error.to_string()))?;
+            config::check_resolved(name, value)
+                .map_err(|error| Error::Invalid(error.to_string()))?;
             options.set_config(name, value)?;
         }
         let security = ClientSecurity::read(&|name| properties.get(name).map(str::to_owned));
@@ -205,7 +209,9 @@ impl StreamsOptions {
     pub(crate) fn validate(&self) -> Result<(), Error> {
         if self.memory_bytes_max < memory::BYTES_MIN {
             let (configured, least) = (self.memory_bytes_max, memory::BYTES_MIN);
-            return Err(Error::Invalid(format!("memory.max.bytes is {configured}, but must be at least {least}")));
+            return Err(Error::Invalid(format!(
+                "memory.max.bytes is {configured}, but must be at least {least}"
+            )));
         }
         Ok(())
     }
@@ -223,16 +229,23 @@ impl StreamsOptions {
         };
         match self.group_protocol {
             GroupProtocol::Streams => {
-                return Err(Error::Invalid(format!("{reason}; remove that setting or unset group.protocol")));
+                return Err(Error::Invalid(format!(
+                    "{reason}; remove that setting or unset group.protocol"
+                )));
             }
-            GroupProtocol::Auto => tracing::info!("the group is using the classic protocol: {reason}"),
+            GroupProtocol::Auto => {
+                tracing::info!("the group is using the classic protocol: {reason}")
+            }
             GroupProtocol::Classic => {}
         }
         Ok(GroupProtocol::Classic)
     }
 
     pub(crate) fn memory_budget(&self) -> MemoryBudget {
-        MemoryBudget { bytes_max: self.memory_bytes_max, threads: self.threads.max(1) }
+        MemoryBudget {
+            bytes_max: self.memory_bytes_max,
+            threads: self.threads.max(1),
+        }
     }
 
     pub(crate) fn isolation(&self) -> Isolation {
@@ -243,7 +256,8 @@ impl StreamsOptions {
     }
 
     fn set_config(&mut self, name: &str, value: &str) -> Result<(), Error> {
-        let invalid = |expected: &str| Error::Invalid(format!("{name} is `{value}`, but must be {expected}"));
+        let invalid =
+            |expected: &str| Error::Invalid(format!("{name} is `{value}`, but must be {expected}"));
         let number = || value.parse::<u64>().map_err(|_| invalid("a number"));
         match name {
             "bootstrap.servers" => value.clone_into(&mut self.bootstrap),
@@ -262,8 +276,12 @@ impl StreamsOptions {
                 }
             }
             "commit.interval.ms" => self.commit_interval = Duration::from_millis(number()?),
-            "repartition.purge.interval.ms" => self.purge_interval = Duration::from_millis(number()?),
-            "num.stream.threads" => self.threads = value.parse().map_err(|_| invalid("a number of threads"))?,
+            "repartition.purge.interval.ms" => {
+                self.purge_interval = Duration::from_millis(number()?)
+            }
+            "num.stream.threads" => {
+                self.threads = value.parse().map_err(|_| invalid("a number of threads"))?
+            }
             "state.dir" => self.state_dir = PathBuf::from(value),
             "replication.factor" => {
                 let factor: i16 = value.parse().map_err(|_| invalid("a number of replicas"))?;
@@ -283,9 +301,12 @@ impl StreamsOptions {
             "statestore.cache.max.entries" => {
                 self.cache_entries_max = value.parse().map_err(|_| invalid("a number of rows"))?;
             }
-            "memory.max.bytes" => self.memory_bytes_max = value.parse().map_err(|_| invalid("a number of bytes"))?,
+            "memory.max.bytes" => {
+                self.memory_bytes_max = value.parse().map_err(|_| invalid("a number of bytes"))?
+            }
             "num.standby.replicas" => {
-                self.standby_replicas = value.parse().map_err(|_| invalid("a number of replicas"))?
+                self.standby_replicas =
+                    value.parse().map_err(|_| invalid("a number of replicas"))?
             }
             "errors.dead.letter.queue.topic.name" => {
                 self.on_decode_error = ErrorPolicy::DeadLetter(Some(value.to_owned()))
@@ -293,15 +314,20 @@ impl StreamsOptions {
             "deserialization.exception.handler" | "default.deserialization.exception.handler" => {
                 self.on_decode_error = parse_deserialization_handler(value).map_err(invalid)?;
             }
-            "processing.exception.handler" => self.failed = parse_processing_handler(value).map_err(invalid)?,
+            "processing.exception.handler" => {
+                self.failed = parse_processing_handler(value).map_err(invalid)?
+            }
             "store.queries.enable" => {
                 self.serve_remote_queries = value.parse().map_err(|_| invalid("true or false"))?
             }
             // Security settings are parsed together elsewhere.
-            _ if ["security.", "sasl.", "ssl.", "config.providers"].iter().any(|prefix| name.starts_with(prefix)) => {}
+            _ if ["security.", "sasl.", "ssl.", "config.providers"]
+                .iter()
+                .any(|prefix| name.starts_with(prefix)) => {}
             _ => match name.strip_prefix("topic.") {
                 Some(config) => {
-                    self.topic_configs.insert(config.to_owned(), value.to_owned());
+                    self.topic_configs
+                        .insert(config.to_owned(), value.to_owned());
                 }
                 None => tracing::warn!("{name} has no effect and is ignored"),
             },
@@ -326,7 +352,9 @@ fn parse_processing_handler(class: &str) -> Result<ErrorPolicy, &'static str> {
     match class.rsplit('.').next() {
         Some("LogAndFailProcessingExceptionHandler") => Ok(ErrorPolicy::Stop),
         Some("LogAndContinueProcessingExceptionHandler") => Ok(ErrorPolicy::Skip),
-        _ => Err("Kafka's LogAndFailProcessingExceptionHandler or LogAndContinueProcessingExceptionHandler"),
+        _ => Err(
+            "Kafka's LogAndFailProcessingExceptionHandler or LogAndContinueProcessingExceptionHandler",
+        ),
     }
 }
 
@@ -343,40 +371,71 @@ mod tests {
                     security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config=org.apache.kafka.common.\
                     security.plain.PlainLoginModule required username=\"ann\" password=\"secret\";\n";
         let options = StreamsOptions::from_properties(&Properties::parse(text)).expect("options");
-        assert_eq!((&*options.bootstrap, options.guarantee), ("a:1,b:2", ProcessingGuarantee::AtLeastOnce));
-        assert_eq!((options.commit_interval, options.replication_factor), (Duration::from_millis(250), None));
+        assert_eq!(
+            (&*options.bootstrap, options.guarantee),
+            ("a:1,b:2", ProcessingGuarantee::AtLeastOnce)
+        );
+        assert_eq!(
+            (options.commit_interval, options.replication_factor),
+            (Duration::from_millis(250), None)
+        );
         assert!(options.client.channel.security.is_some());
-        assert_eq!((options.topic_configs["min.insync.replicas"].as_str(), options.cache_entries_max), ("2", 0));
+        assert_eq!(
+            (
+                options.topic_configs["min.insync.replicas"].as_str(),
+                options.cache_entries_max
+            ),
+            ("2", 0)
+        );
     }
 
     #[test]
     fn options_unsupported_by_streams_groups_require_classic_protocol() {
-        let plain = Topology::build("app", |builder| builder.stream::<String, String>("in").to("out"));
-        let pattern = Topology::build("app", |builder| builder.stream_matching::<String, String>("in.*").to("out"));
-        let (plain, pattern) =
-            (plain.expect("the topology should be valid"), pattern.expect("the topology should be valid"));
-        assert_eq!(StreamsOptions::default().group_protocol_for(&plain).ok(), Some(GroupProtocol::Auto));
+        let plain = Topology::build("app", |builder| {
+            builder.stream::<String, String>("in").to("out")
+        });
+        let pattern = Topology::build("app", |builder| {
+            builder.stream_matching::<String, String>("in.*").to("out")
+        });
+        let (plain, pattern) = (
+            plain.expect("the topology should be valid"),
+            pattern.expect("the topology should be valid"),
+        );
+        assert_eq!(
+            StreamsOptions::default().group_protocol_for(&plain).ok(),
+            Some(GroupProtocol::Auto)
+        );
         for (text, topology, word) in [
             ("", &pattern, "pattern"),
-            ("num.standby.replicas=1", &plain, "streams.num.standby.replicas"),
-            ("session.timeout.ms=6000", &plain, "streams.session.timeout.ms"),
+            (
+                "num.standby.replicas=1",
+                &plain,
+                "streams.num.standby.replicas",
+            ),
+            (
+                "session.timeout.ms=6000",
+                &plain,
+                "streams.session.timeout.ms",
+            ),
         ] {
             let protocol = |more: &str| {
                 StreamsOptions::from_properties(&Properties::parse(&format!("{text}\n{more}")))?
                     .group_protocol_for(topology)
             };
             assert_eq!(protocol("").ok(), Some(GroupProtocol::Classic));
-            let error =
-                protocol("group.protocol=streams").expect_err("the streams protocol should be rejected").to_string();
+            let error = protocol("group.protocol=streams")
+                .expect_err("the streams protocol should be rejected")
+                .to_string();
             assert!(error.contains(word), "{error}");
         }
     }
 
     #[test]
     fn invalid_values_are_rejected() {
-        for (text, word) in
-            [("security.protocol=SASL_NONE", "security.protocol"), ("commit.interval.ms=soon", "a number")]
-        {
+        for (text, word) in [
+            ("security.protocol=SASL_NONE", "security.protocol"),
+            ("commit.interval.ms=soon", "a number"),
+        ] {
             let error = StreamsOptions::from_properties(&Properties::parse(text))
                 .expect_err("the streams protocol should be rejected")
                 .to_string();

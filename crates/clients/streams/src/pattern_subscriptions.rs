@@ -25,10 +25,17 @@ impl PatternResolver<'_> {
         }
         loop {
             let found = self.match_topics().await?;
-            let Some(unmatched) = found.patterns().find(|&pattern| found.expand_pattern(pattern).is_empty()) else {
+            let Some(unmatched) = found
+                .patterns()
+                .find(|&pattern| found.expand_pattern(pattern).is_empty())
+            else {
                 return Ok(found);
             };
-            tracing::warn!("{} is waiting for a topic that matches {}", self.application, found.topics()[unmatched]);
+            tracing::warn!(
+                "{} is waiting for a topic that matches {}",
+                self.application,
+                found.topics()[unmatched]
+            );
             tokio::time::sleep(self.options.metadata_max_age).await;
         }
     }
@@ -49,7 +56,9 @@ impl PatternResolver<'_> {
                         self.application
                     );
                 }
-                Err(error) => tracing::warn!(%error, "{} failed to check for new topics", self.application),
+                Err(error) => {
+                    tracing::warn!(%error, "{} failed to check for new topics", self.application)
+                }
             }
         }
     }
@@ -60,11 +69,26 @@ impl PatternResolver<'_> {
         // forever. It must not match the topic used for remote queries either, because that is not input data.
         let [unreadable, failed] = [&self.options.on_decode_error, &self.options.failed]
             .map(|policy| policy.dead_letter_topic(self.application));
-        let late = self.options.on_late_record.as_ref().and_then(|policy| policy.dead_letter_topic(self.application));
-        let app_topics = [unreadable, failed, late, Some(remote_queries::query_topic_name(self.application))];
+        let late = self
+            .options
+            .on_late_record
+            .as_ref()
+            .and_then(|policy| policy.dead_letter_topic(self.application));
+        let app_topics = [
+            unreadable,
+            failed,
+            late,
+            Some(remote_queries::query_topic_name(self.application)),
+        ];
         let topics = cluster.topics.values().filter(|topic| {
-            !topic.internal && !app_topics.iter().flatten().any(|app_topics| *app_topics == topic.name)
+            !topic.internal
+                && !app_topics
+                    .iter()
+                    .flatten()
+                    .any(|app_topics| *app_topics == topic.name)
         });
-        Ok(self.topology.with_matching_topics(topics.map(|topic| &*topic.name)))
+        Ok(self
+            .topology
+            .with_matching_topics(topics.map(|topic| &*topic.name)))
     }
 }

@@ -47,7 +47,8 @@ impl SharedStateDir {
     ///
     /// Fails on a disk error.
     pub fn delete_state(&self, application: &str) -> Result<(), Error> {
-        self.files.delete_stores_with_prefix(&store_name_prefix(application))
+        self.files
+            .delete_stores_with_prefix(&store_name_prefix(application))
     }
 
     /// Returns the ID that identifies the process that uses this directory, also after a restart.
@@ -81,7 +82,10 @@ mod tests {
     fn deleting_one_applications_state_leaves_other_applications_intact() {
         let scratch = TempDir::new("home");
         let shared_dir = SharedStateDir::open(&scratch).expect("the state directory should open");
-        let task = TaskId { subtopology: 0, partition: 1 };
+        let task = TaskId {
+            subtopology: 0,
+            partition: 1,
+        };
         let open = |name: &str| {
             shared_dir
                 .stores_for_application(name)
@@ -94,9 +98,20 @@ mod tests {
             open(name).apply(changes, Offset(5));
         }
         assert_eq!(open("a").get(b"k").as_deref(), Some(&b"1"[..]));
-        assert_eq!(shared_dir.stores_for_application("a").task_offset_sums().expect("progress"), [(task, 5)].into());
-        shared_dir.delete_state("a").expect("the state should be deleted");
-        assert_eq!((open("a").get(b"k"), open("a").changelog()), (None, Offset(0)));
+        assert_eq!(
+            shared_dir
+                .stores_for_application("a")
+                .task_offset_sums()
+                .expect("progress"),
+            [(task, 5)].into()
+        );
+        shared_dir
+            .delete_state("a")
+            .expect("the state should be deleted");
+        assert_eq!(
+            (open("a").get(b"k"), open("a").changelog()),
+            (None, Offset(0))
+        );
         assert_eq!(open("ab").get(b"k").as_deref(), Some(&b"2"[..]));
     }
 }

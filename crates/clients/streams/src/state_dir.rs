@@ -31,12 +31,20 @@ impl StateDir {
                 ))
             };
             std::fs::create_dir_all(&path).map_err(failed)?;
-            let lock =
-                File::options().create(true).truncate(false).write(true).open(path.join("lock")).map_err(failed)?;
+            let lock = File::options()
+                .create(true)
+                .truncate(false)
+                .write(true)
+                .open(path.join("lock"))
+                .map_err(failed)?;
             match lock.try_lock() {
                 Ok(()) => {
                     let process = process_id(&path.join("process")).map_err(failed)?;
-                    return Ok(StateDir { path, process, _lock: lock });
+                    return Ok(StateDir {
+                        path,
+                        process,
+                        _lock: lock,
+                    });
                 }
                 Err(TryLockError::WouldBlock) => {}
                 Err(TryLockError::Error(error)) => return Err(failed(error)),
@@ -65,7 +73,9 @@ fn process_id(path: &Path) -> std::io::Result<Uuid> {
         Ok(text) => match text.trim().parse() {
             Ok(id) => return Ok(id),
             // The file does not contain a valid ID, for example because a power loss left it empty.
-            Err(error) => tracing::warn!("{}: {error}; generating a new process ID", path.display()),
+            Err(error) => {
+                tracing::warn!("{}: {error}; generating a new process ID", path.display())
+            }
         },
         Err(error) if error.kind() == ErrorKind::NotFound => {}
         Err(error) => return Err(error),
@@ -85,13 +95,18 @@ mod tests {
     #[test]
     fn released_state_directory_is_reused_with_same_process_id() {
         let scratch = TempDir::new("state-dir");
-        let first = StateDir::lock_first_free(&scratch, "app").expect("a state directory should be locked");
-        let second = StateDir::lock_first_free(&scratch, "app").expect("a second state directory should be locked");
-        assert_ne!((first.path(), first.process_id()), (second.path(), second.process_id()));
+        let first =
+            StateDir::lock_first_free(&scratch, "app").expect("a state directory should be locked");
+        let second = StateDir::lock_first_free(&scratch, "app")
+            .expect("a second state directory should be locked");
+        assert_ne!(
+            (first.path(), first.process_id()),
+            (second.path(), second.process_id())
+        );
         let (path, process) = (first.path().to_owned(), first.process_id());
         drop(first);
-        let again =
-            StateDir::lock_first_free(&scratch, "app").expect("the first state directory should be locked again");
+        let again = StateDir::lock_first_free(&scratch, "app")
+            .expect("the first state directory should be locked again");
         assert_eq!((again.path(), again.process_id()), (&*path, process));
     }
 }

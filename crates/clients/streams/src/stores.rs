@@ -44,19 +44,28 @@ enum StoreBackend {
 
 impl StoreManager {
     pub(crate) fn in_memory() -> StoreManager {
-        StoreManager { backend: StoreBackend::Memory(Mutex::default()), disk_error: DiskErrorSlot::default() }
+        StoreManager {
+            backend: StoreBackend::Memory(Mutex::default()),
+            disk_error: DiskErrorSlot::default(),
+        }
     }
 
     /// Opens or creates the stores in a directory.
     pub(crate) fn on_disk(dir: &Path, memory: MemoryBudget) -> Result<StoreManager, Error> {
-        Ok(StoreManager::in_shared_database(StateDatabase::open(dir, memory)?, String::new()))
+        Ok(StoreManager::in_shared_database(
+            StateDatabase::open(dir, memory)?,
+            String::new(),
+        ))
     }
 
     /// Creates a store manager that keeps its stores in a database shared with other applications. All of its store
     /// names start with `prefix`.
     pub(crate) fn in_shared_database(files: StateDatabase, prefix: String) -> StoreManager {
         let disk_error = DiskErrorSlot::default();
-        StoreManager { backend: StoreBackend::Disk(DiskStores::new(files, prefix, &disk_error)), disk_error }
+        StoreManager {
+            backend: StoreBackend::Disk(DiskStores::new(files, prefix, &disk_error)),
+            disk_error,
+        }
     }
 
     /// Opens a task's store. Discards the store's existing contents if they do not match the changelog, that is, if the
@@ -69,7 +78,11 @@ impl StoreManager {
         end: Offset,
     ) -> Result<Box<dyn StateStore>, Error> {
         match &self.backend {
-            StoreBackend::Disk(disk) => Ok(Box::new(disk.open_store(&format!("{task}/{store}"), changelog, &[end])?)),
+            StoreBackend::Disk(disk) => Ok(Box::new(disk.open_store(
+                &format!("{task}/{store}"),
+                changelog,
+                &[end],
+            )?)),
             StoreBackend::Memory(stores) => {
                 let mut stores = stores.lock();
                 let (id, existing) = stores.entry((task, store.to_owned())).or_default();
@@ -84,11 +97,18 @@ impl StoreManager {
     /// Opens a global table's store. Discards the store's existing contents if they do not match the table's topic,
     /// that is, if the topic ID has changed or one of the store's offsets is beyond its partition's end offset in
     /// `ends`.
-    pub(crate) fn open_global(&self, store: &str, topic: Uuid, ends: &[Offset]) -> Result<GlobalStore, Error> {
+    pub(crate) fn open_global(
+        &self,
+        store: &str,
+        topic: Uuid,
+        ends: &[Offset],
+    ) -> Result<GlobalStore, Error> {
         Ok(GlobalStore(match &self.backend {
-            StoreBackend::Disk(disk) => {
-                GlobalStoreBackend::Disk(disk.open_store(&format!("global/{store}"), topic, ends)?)
-            }
+            StoreBackend::Disk(disk) => GlobalStoreBackend::Disk(disk.open_store(
+                &format!("global/{store}"),
+                topic,
+                ends,
+            )?),
             StoreBackend::Memory(_) => GlobalStoreBackend::Memory(SharedStore::default()),
         }))
     }
@@ -115,11 +135,19 @@ impl StoreManager {
     }
 
     /// Returns the committed value of `key` in the named store of a running task.
-    pub(crate) fn read_committed_row(&self, task: TaskId, store: &str, key: &[u8]) -> Option<Vec<u8>> {
+    pub(crate) fn read_committed_row(
+        &self,
+        task: TaskId,
+        store: &str,
+        key: &[u8],
+    ) -> Option<Vec<u8>> {
         match &self.backend {
             StoreBackend::Disk(disk) => disk.read_committed_row(&format!("{task}/{store}"), key),
             StoreBackend::Memory(stores) => {
-                let existing = stores.lock().get(&(task, store.to_owned())).map(|(_, store)| store.clone());
+                let existing = stores
+                    .lock()
+                    .get(&(task, store.to_owned()))
+                    .map(|(_, store)| store.clone());
                 existing.and_then(|store| store.get(key).map(Cow::into_owned))
             }
         }
@@ -128,7 +156,9 @@ impl StoreManager {
     /// Returns the first disk error that occurred, if any. Values read from the stores after such an error may be
     /// wrong.
     pub(crate) fn check_disk_error(&self) -> Result<(), Error> {
-        self.disk_error.get().map_or(Ok(()), |reason| Err(Error::State(reason.clone())))
+        self.disk_error
+            .get()
+            .map_or(Ok(()), |reason| Err(Error::State(reason.clone())))
     }
 }
 

@@ -7,7 +7,9 @@
 use crate::error::Error;
 use crate::shared_state_dir::SharedStateDir;
 use crate::task_id::TaskId;
-use client::{Client, Consumer, ConsumerOptions, Isolation, OffsetResetPolicy, PartitionRecords, Start};
+use client::{
+    Client, Consumer, ConsumerOptions, Isolation, OffsetResetPolicy, PartitionRecords, Start,
+};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -73,10 +75,16 @@ impl TableReplica {
         // topic ID changes, so this clears any data from earlier runs.
         let run = Uuid::random(&mut SeededRng::new(crate::time::now().0.unsigned_abs()));
         let open = |partition| {
-            let task = TaskId { subtopology: 0, partition };
-            stores.open(task, "copy", run, Offset(i64::MAX)).map(Mutex::new)
+            let task = TaskId {
+                subtopology: 0,
+                partition,
+            };
+            stores
+                .open(task, "copy", run, Offset(i64::MAX))
+                .map(Mutex::new)
         };
-        let partitions = (0..i32::try_from(described.partitions.len()).unwrap_or(i32::MAX)).map(open);
+        let partitions =
+            (0..i32::try_from(described.partitions.len()).unwrap_or(i32::MAX)).map(open);
         Ok(TableReplica {
             topic: topic.to_owned(),
             lookup_key: Box::new(form),
@@ -92,15 +100,24 @@ impl TableReplica {
     /// Fails if the topic can no longer be read.
     pub async fn replicate(&self, client: &Client) -> Result<Infallible, Error> {
         let isolation = Isolation::ReadCommitted;
-        let options =
-            ConsumerOptions { isolation, offset_reset: OffsetResetPolicy::Earliest, ..ConsumerOptions::default() };
+        let options = ConsumerOptions {
+            isolation,
+            offset_reset: OffsetResetPolicy::Earliest,
+            ..ConsumerOptions::default()
+        };
         let mut consumer = Consumer::new(client.clone(), options);
         let mut behind = Vec::new();
         for (partition, store) in (0..).zip(&self.partitions) {
             let known = store.lock().changelog().0;
-            let start = if known > 0 { Start::Offset(known) } else { Start::Earliest };
+            let start = if known > 0 {
+                Start::Offset(known)
+            } else {
+                Start::Earliest
+            };
             let start_offset = consumer.assign(&self.topic, partition, start).await?;
-            let (_, end) = client.offset_range(&self.topic, partition, isolation).await?;
+            let (_, end) = client
+                .offset_range(&self.topic, partition, isolation)
+                .await?;
             if start_offset < end {
                 behind.push((partition, end));
             }
@@ -112,7 +129,11 @@ impl TableReplica {
             for records in consumer.poll().await? {
                 self.apply_records(&records)?;
             }
-            behind.retain(|(partition, end)| consumer.position(&self.topic, *partition).is_some_and(|at| at < *end));
+            behind.retain(|(partition, end)| {
+                consumer
+                    .position(&self.topic, *partition)
+                    .is_some_and(|at| at < *end)
+            });
         }
     }
 
@@ -131,7 +152,9 @@ impl TableReplica {
             match client.refresh_topic(&self.topic, false).await {
                 Ok(topic) if topic.partitions.len() > self.partitions.len() => return,
                 Ok(_) => {}
-                Err(error) => tracing::debug!(topic = %self.topic, %error, "failed to check for added partitions"),
+                Err(error) => {
+                    tracing::debug!(topic = %self.topic, %error, "failed to check for added partitions")
+                }
             }
         }
     }
@@ -139,18 +162,24 @@ impl TableReplica {
     /// Returns whether a deletion of `key` in `partition` must be stored, because it may hide a row in another one.
     fn must_store_deletion(&self, partition: i32, key: &[u8]) -> bool {
         let is_loading = !*self.is_read.borrow();
-        let mut others = (0..).zip(&self.partitions).filter(|(other, _)| *other != partition);
+        let mut others = (0..)
+            .zip(&self.partitions)
+            .filter(|(other, _)| *other != partition);
         others.any(|(_, store)| is_loading || store.lock().get(key).is_some())
     }
 
     fn apply_records(&self, records: &PartitionRecords) -> Result<(), Error> {
-        let Some(store) = usize::try_from(records.partition).ok().and_then(|at| self.partitions.get(at)) else {
+        let Some(store) = usize::try_from(records.partition)
+            .ok()
+            .and_then(|at| self.partitions.get(at))
+        else {
             return Ok(());
         };
         let mut changes = StoreChanges::default();
         records.for_each(&mut |record| {
-            if let Some((record_key, key)) =
-                record.key.and_then(|record_key| Some((record_key, (self.lookup_key)(record_key)?)))
+            if let Some((record_key, key)) = record
+                .key
+                .and_then(|record_key| Some((record_key, (self.lookup_key)(record_key)?)))
             {
                 let record_key = if record_key == key { &[] } else { record_key };
                 let row = |value: &[u8]| {
@@ -163,12 +192,17 @@ impl TableReplica {
                     row
                 };
                 let deletion = || {
-                    self.must_store_deletion(records.partition, &key).then(|| record.timestamp.0.to_be_bytes().to_vec())
+                    self.must_store_deletion(records.partition, &key)
+                        .then(|| record.timestamp.0.to_be_bytes().to_vec())
                 };
-                changes.rows.insert(&key, record.value.map(row).or_else(deletion).as_deref());
+                changes
+                    .rows
+                    .insert(&key, record.value.map(row).or_else(deletion).as_deref());
             }
             if changes.rows.len() >= MAX_APPLY_BATCH {
-                store.lock().apply(std::mem::take(&mut changes), Offset(record.offset.0 + 1));
+                store
+                    .lock()
+                    .apply(std::mem::take(&mut changes), Offset(record.offset.0 + 1));
             }
             ControlFlow::Continue(())
         })?;
@@ -186,10 +220,16 @@ impl TableReplica {
         for (partition, store) in (0..).zip(&self.partitions) {
             let store = store.lock();
             if more == 0 {
-                found.extend(store.get(key).map(|row| (partition, key.to_vec(), row.into_owned())));
+                found.extend(
+                    store
+                        .get(key)
+                        .map(|row| (partition, key.to_vec(), row.into_owned())),
+                );
                 continue;
             }
-            let rows = store.scan(Bound::Included(key)).take_while(|(found, _)| found.starts_with(key));
+            let rows = store
+                .scan(Bound::Included(key))
+                .take_while(|(found, _)| found.starts_with(key));
             let rows = rows.filter(|(found, _)| found.len() == key.len() + more);
             found.extend(rows.map(|(key, row)| (partition, key.into_owned(), row.into_owned())));
         }
@@ -202,13 +242,21 @@ type StoredRow = (i32, Vec<u8>, Vec<u8>);
 
 /// Returns the row with the highest timestamp for each key, or the one in the highest partition if there is a tie.
 fn newest_rows(mut found: Vec<StoredRow>) -> Vec<TableRow> {
-    found.sort_by_key(|(partition, _, row)| (row.first_chunk().copied().map(i64::from_be_bytes), *partition));
+    found.sort_by_key(|(partition, _, row)| {
+        (
+            row.first_chunk().copied().map(i64::from_be_bytes),
+            *partition,
+        )
+    });
     let mut newest = BTreeMap::new();
     for (partition, key, row) in found {
         newest.insert(key, (partition, row));
     }
-    let rows = newest.iter().filter(|(_, (_, row))| row.len() != DELETION_BYTES);
-    rows.filter_map(|(key, (partition, row))| decode_row(*partition, key, row)).collect()
+    let rows = newest
+        .iter()
+        .filter(|(_, (_, row))| row.len() != DELETION_BYTES);
+    rows.filter_map(|(key, (partition, row))| decode_row(*partition, key, row))
+        .collect()
 }
 
 fn decode_row(partition: i32, key: &[u8], row: &[u8]) -> Option<TableRow> {
@@ -217,8 +265,18 @@ fn decode_row(partition: i32, key: &[u8], row: &[u8]) -> Option<TableRow> {
     let (timestamp, offset) = (number(&head[..8])?, number(&head[8..16])?);
     let length = u32::from_be_bytes(head[16..].try_into().ok()?);
     let (record_key, value) = rest.split_at_checked(usize::try_from(length).ok()?)?;
-    let key = if record_key.is_empty() { key } else { record_key };
-    Some(TableRow { partition, offset, timestamp, key: key.to_vec(), value: value.to_vec() })
+    let key = if record_key.is_empty() {
+        key
+    } else {
+        record_key
+    };
+    Some(TableRow {
+        partition,
+        offset,
+        timestamp,
+        key: key.to_vec(),
+        value: value.to_vec(),
+    })
 }
 
 #[cfg(test)]
@@ -235,7 +293,10 @@ mod tests {
             (3, b"moved".to_vec(), row(2)),
             (3, b"deleted".to_vec(), deletion(5)),
         ];
-        let rows: Vec<(Vec<u8>, i32)> = newest_rows(found).into_iter().map(|row| (row.key, row.partition)).collect();
+        let rows: Vec<(Vec<u8>, i32)> = newest_rows(found)
+            .into_iter()
+            .map(|row| (row.key, row.partition))
+            .collect();
         assert_eq!(rows, [(b"moved".to_vec(), 0)]);
     }
 }

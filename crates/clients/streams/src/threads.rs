@@ -25,8 +25,9 @@ pub(crate) async fn run_on_dedicated_threads(
     stopping: watch::Sender<bool>,
 ) -> Result<(), Error> {
     let workers = (0..shared.options.threads.max(1)).map(ThreadRole::Worker);
-    let parts: Vec<ThreadRole> =
-        workers.chain(has_background_work(&shared).then_some(ThreadRole::Background)).collect();
+    let parts: Vec<ThreadRole> = workers
+        .chain(has_background_work(&shared).then_some(ThreadRole::Background))
+        .collect();
     let (ended, mut ends) = mpsc::channel(parts.len());
     let start = |part| start_thread(part, shared.clone(), stopping.subscribe(), ended.clone());
     let threads: Vec<JoinHandle<()>> = parts.into_iter().map(start).collect::<Result<_, _>>()?;
@@ -37,7 +38,11 @@ pub(crate) async fn run_on_dedicated_threads(
         stopping.send_replace(true);
     }
     let has_panicked = threads.into_iter().any(|thread| thread.join().is_err());
-    outcome.and(if has_panicked { Err(Error::State("a thread panicked".to_owned())) } else { Ok(()) })
+    outcome.and(if has_panicked {
+        Err(Error::State("a thread panicked".to_owned()))
+    } else {
+        Ok(())
+    })
 }
 
 /// Runs one worker on the calling thread, together with the global table updates and remote queries.
@@ -55,7 +60,12 @@ pub(crate) async fn run_on_this_thread(
         if !has_background_work(&shared) {
             return Ok(());
         }
-        let end = Box::pin(run_background(&shared, client.clone(), stopping.subscribe())).await;
+        let end = Box::pin(run_background(
+            &shared,
+            client.clone(),
+            stopping.subscribe(),
+        ))
+        .await;
         stopping.send_replace(true);
         end
     };
@@ -70,23 +80,33 @@ fn start_thread(
     exit_tx: mpsc::Sender<Result<(), Error>>,
 ) -> Result<JoinHandle<()>, Error> {
     let failed = |error: std::io::Error| Error::State(format!("cannot start a thread: {error}"));
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(failed)?;
     let name = match part {
         ThreadRole::Worker(number) => format!("streams-{number}"),
         ThreadRole::Background => "streams-global".to_owned(),
     };
     let run = move || {
-        let mut report = ThreadExitGuard { exit_tx, end: Err(Error::State("a thread panicked".to_owned())) };
+        let mut report = ThreadExitGuard {
+            exit_tx,
+            end: Err(Error::State("a thread panicked".to_owned())),
+        };
         report.end = tokio::task::LocalSet::new().block_on(&runtime, async move {
             // Create a separate client on each thread, because a connection is tied to the runtime that opened it.
-            let client = Client::connect(&shared.options.bootstrap, shared.options.client.clone()).await?;
+            let client =
+                Client::connect(&shared.options.bootstrap, shared.options.client.clone()).await?;
             match part {
                 ThreadRole::Worker(number) => run_worker(&shared, number, client, stop).await,
                 ThreadRole::Background => run_background(&shared, client, stop).await,
             }
         });
     };
-    std::thread::Builder::new().name(name).spawn(run).map_err(failed)
+    std::thread::Builder::new()
+        .name(name)
+        .spawn(run)
+        .map_err(failed)
 }
 
 /// Reports a thread's exit, even after a panic, so that the other threads stop too.
@@ -99,7 +119,9 @@ impl Drop for ThreadExitGuard {
     fn drop(&mut self) {
         // The channel has capacity for one message per thread, so sending fails only if the receiver has been dropped.
         if self.exit_tx.try_send(self.end.clone()).is_err() {
-            tracing::debug!("cannot report a thread's exit because the application has already stopped");
+            tracing::debug!(
+                "cannot report a thread's exit because the application has already stopped"
+            );
         }
     }
 }
@@ -122,10 +144,16 @@ fn has_background_work(shared: &SharedAppState) -> bool {
     !shared.global_tables.is_empty() || shared.remote_queries.is_some()
 }
 
-async fn run_background(shared: &SharedAppState, client: Client, mut stop: watch::Receiver<bool>) -> Result<(), Error> {
+async fn run_background(
+    shared: &SharedAppState,
+    client: Client,
+    mut stop: watch::Receiver<bool>,
+) -> Result<(), Error> {
     let serve_queries = async {
         match &shared.remote_queries {
-            Some(queries) => remote_queries::serve_remote_queries(shared, queries, client.clone()).await,
+            Some(queries) => {
+                remote_queries::serve_remote_queries(shared, queries, client.clone()).await
+            }
             None => std::future::pending().await,
         }
     };

@@ -56,7 +56,10 @@ async fn create_internal_topic(
     };
     if options.accepts_future_timestamps {
         let mut unlimited = new.clone();
-        unlimited.configs.entry(TIMESTAMP_LIMIT_CONFIG.to_owned()).or_insert_with(|| i64::MAX.to_string());
+        unlimited
+            .configs
+            .entry(TIMESTAMP_LIMIT_CONFIG.to_owned())
+            .or_insert_with(|| i64::MAX.to_string());
         match create_if_missing(admin, &unlimited).await {
             // Brokers before Kafka 3.6 have neither the config nor the limit.
             Err(Error::Client(error)) if error.code() == Some(ErrorCode::InvalidConfig) => {}
@@ -78,9 +81,14 @@ pub(crate) async fn ensure_single_partition_topic(
         partitions: Some(1),
         replication_factor: options.replication_factor,
         assignments: BTreeMap::new(),
-        configs: configs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect(),
+        configs: configs
+            .iter()
+            .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+            .collect(),
     };
-    create_if_missing(&Admin::new(client.clone()), &new).await.map(drop)
+    create_if_missing(&Admin::new(client.clone()), &new)
+        .await
+        .map(drop)
 }
 
 async fn create_if_missing(admin: &Admin, new: &NewTopic) -> Result<(Uuid, usize), Error> {

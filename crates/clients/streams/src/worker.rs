@@ -30,7 +30,9 @@ use crate::task_id::TaskId;
 use crate::time;
 use crate::worker::global_tables::GlobalTables;
 use crate::worker::remote_queries::RemoteQueryChannel;
-use client::{Client, Consumer, ConsumerOptions, OffsetResetPolicy, PartitionRecords, Producer, Start};
+use client::{
+    Client, Consumer, ConsumerOptions, OffsetResetPolicy, PartitionRecords, Producer, Start,
+};
 use failure_tracker::FailureTracker;
 use membership::ThreadMembership;
 use parking_lot::Mutex;
@@ -85,14 +87,24 @@ pub(crate) struct SharedAppState {
 impl SharedAppState {
     /// Returns the options common to all of the application's consumers.
     pub(crate) fn consumer_options(&self) -> ConsumerOptions {
-        let (isolation, max_bytes) = (self.options.isolation(), self.options.memory_budget().fetch_bytes());
+        let (isolation, max_bytes) = (
+            self.options.isolation(),
+            self.options.memory_budget().fetch_bytes(),
+        );
         let max_decompressed_bytes = self.options.memory_budget().decompressed_bytes();
-        ConsumerOptions { isolation, max_bytes, max_decompressed_bytes, ..ConsumerOptions::default() }
+        ConsumerOptions {
+            isolation,
+            max_bytes,
+            max_decompressed_bytes,
+            ..ConsumerOptions::default()
+        }
     }
 
     fn assignor(&self) -> Result<Box<TaskAssignor>, Error> {
-        let subscription =
-            SubscriptionInfo { process: self.state_dir.process_id(), stored: self.stores.task_offset_sums()? };
+        let subscription = SubscriptionInfo {
+            process: self.state_dir.process_id(),
+            stored: self.stores.task_offset_sums()?,
+        };
         Ok(Box::new(TaskAssignor::new(
             &self.resolved_topology,
             self.topology.topics(),
@@ -103,7 +115,11 @@ impl SharedAppState {
 
     /// Returns a thread's ID in the group, which is also its transactional ID.
     fn thread_id(&self, number: usize) -> String {
-        format!("{}-{}-{number}", self.application, self.state_dir.process_id())
+        format!(
+            "{}-{}-{number}",
+            self.application,
+            self.state_dir.process_id()
+        )
     }
 }
 
@@ -153,15 +169,24 @@ impl Worker {
     ) -> Result<Box<Worker>, Error> {
         // Create the producer before reading anything. Doing so aborts any transaction that a killed process left open
         // under the same transactional ID.
-        let producer = shared.new_producer(&client, shared.thread_id(thread_index)).await?;
-        let global_stores = shared.global_tables.wait_until_restored(&shared.topology).await;
+        let producer = shared
+            .new_producer(&client, shared.thread_id(thread_index))
+            .await?;
+        let global_stores = shared
+            .global_tables
+            .wait_until_restored(&shared.topology)
+            .await;
         let offset_reset = match shared.options.start {
             None => OffsetResetPolicy::Fail,
             Some(Start::Latest) => OffsetResetPolicy::Latest,
             Some(_) => OffsetResetPolicy::Earliest,
         };
         let shared_long_poll = shared.options.shared_state_dir.is_some();
-        let consumer = ConsumerOptions { offset_reset, shared_long_poll, ..shared.consumer_options() };
+        let consumer = ConsumerOptions {
+            offset_reset,
+            shared_long_poll,
+            ..shared.consumer_options()
+        };
         Ok(Box::new(Worker {
             membership: ThreadMembership::new(&shared, &client, thread_index)?,
             consumer: Consumer::new(client.clone(), consumer),
@@ -186,7 +211,10 @@ impl Worker {
     }
 
     /// Runs until `stop` becomes true.
-    pub(crate) async fn run(mut self: Box<Self>, mut stop: watch::Receiver<bool>) -> Result<(), Error> {
+    pub(crate) async fn run(
+        mut self: Box<Self>,
+        mut stop: watch::Receiver<bool>,
+    ) -> Result<(), Error> {
         loop {
             match self.join_and_process(&mut stop).await {
                 Ok(ExitReason::Rebalance) => {}
@@ -219,14 +247,24 @@ impl Worker {
     /// Creates a new producer with the thread's own transactional ID. This aborts the thread's open transaction, if
     /// any.
     async fn renew_producer(&mut self) -> Result<(), Error> {
-        self.producer = self.shared.new_producer(&self.client, self.shared.thread_id(self.thread_index)).await?;
-        (self.is_open, self.is_producer_broken, self.membership.is_sole_streams_member) = (false, false, false);
+        self.producer = self
+            .shared
+            .new_producer(&self.client, self.shared.thread_id(self.thread_index))
+            .await?;
+        (
+            self.is_open,
+            self.is_producer_broken,
+            self.membership.is_sole_streams_member,
+        ) = (false, false, false);
         Ok(())
     }
 
     fn drop_tasks(&mut self) {
         self.consumer.unassign_all();
-        self.shared.running_tasks.lock().retain(|task| !self.tasks.contains_key(task));
+        self.shared
+            .running_tasks
+            .lock()
+            .retain(|task| !self.tasks.contains_key(task));
         self.tasks.clear();
         self.standbys.clear();
     }
@@ -234,16 +272,25 @@ impl Worker {
     /// Joins the group and processes the assigned tasks until the next rebalance.
     ///
     /// Large, short-lived futures are boxed, because a process may host many idle applications.
-    async fn join_and_process(&mut self, stop: &mut watch::Receiver<bool>) -> Result<ExitReason, Error> {
+    async fn join_and_process(
+        &mut self,
+        stop: &mut watch::Receiver<bool>,
+    ) -> Result<ExitReason, Error> {
         if self.is_producer_broken {
             Box::pin(self.renew_producer()).await?;
         }
-        let Some(share) = Box::pin(self.find_share(stop)).await? else { return Ok(ExitReason::Stopped) };
+        let Some(share) = Box::pin(self.find_share(stop)).await? else {
+            return Ok(ExitReason::Stopped);
+        };
         Box::pin(self.open_assigned_tasks(&share)).await?;
         Box::pin(self.start_event_time()).await?;
         if !Box::pin(self.restore_stores(stop)).await? {
             self.drop_tasks();
-            return Ok(if *stop.borrow() { ExitReason::Stopped } else { ExitReason::Rebalance });
+            return Ok(if *stop.borrow() {
+                ExitReason::Stopped
+            } else {
+                ExitReason::Rebalance
+            });
         }
         self.shared.running_tasks.lock().extend(self.tasks.keys());
         let left = self.run_poll_loop(stop).await?;
@@ -252,9 +299,14 @@ impl Worker {
         Ok(left)
     }
 
-    async fn run_poll_loop(&mut self, stop: &mut watch::Receiver<bool>) -> Result<ExitReason, Error> {
+    async fn run_poll_loop(
+        &mut self,
+        stop: &mut watch::Receiver<bool>,
+    ) -> Result<ExitReason, Error> {
         loop {
-            if Instant::now() >= self.membership.next_heartbeat_at() && !Box::pin(self.membership.heartbeat()).await? {
+            if Instant::now() >= self.membership.next_heartbeat_at()
+                && !Box::pin(self.membership.heartbeat()).await?
+            {
                 return Ok(ExitReason::Rebalance);
             }
             self.flush_stores_if_due();
@@ -271,7 +323,11 @@ impl Worker {
             // Processing may have been interrupted to send a heartbeat. Finish the buffered records before fetching
             // more.
             let has_work = self.tasks.values().any(|task| task.is_processable());
-            let wake = if has_work { Instant::now() } else { self.next_wakeup() };
+            let wake = if has_work {
+                Instant::now()
+            } else {
+                self.next_wakeup()
+            };
             tokio::select! {
                 biased;
                 () = wait_for_stop(stop) => return Ok(ExitReason::Stopped),
@@ -284,7 +340,10 @@ impl Worker {
             // The `select!` above is biased, so it never polls the standby tasks while input records keep arriving.
             // Apply their fetched records here so that they are not starved.
             Box::pin(self.standbys.apply_fetched(&self.shared)).await?;
-            if self.next_progress_poll().is_some_and(|at| at <= Instant::now()) {
+            if self
+                .next_progress_poll()
+                .is_some_and(|at| at <= Instant::now())
+            {
                 Box::pin(self.poll_progress()).await?;
             }
             Box::pin(self.process_ready()).await?;
@@ -295,8 +354,13 @@ impl Worker {
     fn next_wakeup(&self) -> Instant {
         let is_busy = self.shared.topology.has_wall_clock_punctuation()
             || self.tasks.values().any(|task| task.has_pending_work());
-        let wake = if is_busy { Instant::now() + WALL_CLOCK_INTERVAL } else { self.membership.next_heartbeat_at() };
-        self.next_progress_poll().map_or(wake, |poll| poll.min(wake))
+        let wake = if is_busy {
+            Instant::now() + WALL_CLOCK_INTERVAL
+        } else {
+            self.membership.next_heartbeat_at()
+        };
+        self.next_progress_poll()
+            .map_or(wake, |poll| poll.min(wake))
     }
 
     fn flush_stores_if_due(&mut self) {
@@ -312,11 +376,16 @@ impl Worker {
         let mut budget_bytes = self.shared.options.memory_budget().decompressed_bytes();
         for records in polled {
             let topic = layout.topic_indexes[&records.topic];
-            let id = TaskId { subtopology: layout.subtopology_by_source[&topic], partition: records.partition };
+            let id = TaskId {
+                subtopology: layout.subtopology_by_source[&topic],
+                partition: records.partition,
+            };
             if let Some(task) = self.tasks.get_mut(&id)
-                && let Some(offset) = task.add_records(&self.shared.topology, topic, &records, &mut budget_bytes)?
+                && let Some(offset) =
+                    task.add_records(&self.shared.topology, topic, &records, &mut budget_bytes)?
             {
-                self.consumer.rewind(&records.topic, records.partition, offset);
+                self.consumer
+                    .rewind(&records.topic, records.partition, offset);
             }
         }
         Ok(())
@@ -346,11 +415,15 @@ impl Worker {
     }
 
     async fn process_task(&mut self, id: TaskId) -> Result<usize, Error> {
-        let Some(task) = self.tasks.get_mut(&id) else { return Ok(0) };
+        let Some(task) = self.tasks.get_mut(&id) else {
+            return Ok(0);
+        };
         let options = &self.shared.options;
         task.keeps_late_records = options.on_late_record.is_some();
         // Earlier records may have left this much output when a record's processing starts.
-        let output_max = options.results_bytes_max.map(|bytes| bytes.saturating_add(PENDING_OUTPUT_BYTES_MAX));
+        let output_max = options
+            .results_bytes_max
+            .map(|bytes| bytes.saturating_add(PENDING_OUTPUT_BYTES_MAX));
         task.task.output().set_size_limit(output_max);
         let now = time::now();
         let globals = &self.global_stores;
@@ -359,23 +432,39 @@ impl Worker {
             RECORDS_PER_TIME_SLICE.min(self.failure_tracker.records_left_before_commit()),
             &self.failure_tracker.records_to_skip,
         );
-        let outcome =
-            self.failure_tracker.catch_panic(id, || task.process(&self.shared.topology, globals, now, limit, skipped));
-        self.failure_tracker.record_outcome(&outcome, task.last_processed);
+        let outcome = self.failure_tracker.catch_panic(id, || {
+            task.process(&self.shared.topology, globals, now, limit, skipped)
+        });
+        self.failure_tracker
+            .record_outcome(&outcome, task.last_processed);
         // The limit applies to the results of one record. A watermark may close any number of windows.
         task.task.output().set_size_limit(None);
         let count = outcome?;
         let written = task.task.output().records().len();
         let released = match &mut self.event_time {
-            Some(progress) => progress.advance_task(task, &self.shared.topology, globals, RECORDS_PER_TIME_SLICE, now),
+            Some(progress) => progress.advance_task(
+                task,
+                &self.shared.topology,
+                globals,
+                RECORDS_PER_TIME_SLICE,
+                now,
+            ),
             None => Ok(0),
         };
-        let advanced = released.and_then(|released| task.task.advance_wall_clock(globals, now).map(|()| released));
+        let advanced = released.and_then(|released| {
+            task.task
+                .advance_wall_clock(globals, now)
+                .map(|()| released)
+        });
         let advanced = advanced.map_err(|error| task.task_error(error));
-        self.failure_tracker.has_clock_results |= advanced.is_err() || task.task.output().records().len() > written;
+        self.failure_tracker.has_clock_results |=
+            advanced.is_err() || task.task.output().records().len() > written;
         let released = advanced?;
         self.shared.counters.processed.add(count as u64);
-        self.shared.counters.dropped.add(task.task.dropped_records() - dropped);
+        self.shared
+            .counters
+            .dropped
+            .add(task.task.dropped_records() - dropped);
         match task.task.cached_change_count() > self.shared.options.cache_entries_max {
             true => self.flush_task(id).await?,
             false => self.send_task_output(id).await?,
@@ -389,9 +478,12 @@ impl Worker {
         for task in self.tasks.values_mut() {
             let partition = task.id.partition;
             for input in &mut task.inputs {
-                let (at, end) =
-                    (self.consumer.position(&input.name, partition), self.consumer.end(&input.name, partition));
-                input.is_fully_fetched = matches!((at, end), (Some(at), Some(end)) if end >= 0 && at >= end);
+                let (at, end) = (
+                    self.consumer.position(&input.name, partition),
+                    self.consumer.end(&input.name, partition),
+                );
+                input.is_fully_fetched =
+                    matches!((at, end), (Some(at), Some(end)) if end >= 0 && at >= end);
             }
         }
     }
@@ -405,7 +497,8 @@ impl Worker {
             let (partition, is_blocked) = (task.id.partition, !task.is_processable());
             for input in &mut task.inputs {
                 let is_full = is_blocked
-                    && (input.buffered_records() > MAX_BUFFERED_RECORDS || input.buffered_bytes() > bytes_max);
+                    && (input.buffered_records() > MAX_BUFFERED_RECORDS
+                        || input.buffered_bytes() > bytes_max);
                 if is_full != input.is_paused {
                     self.consumer.set_paused(&input.name, partition, is_full);
                     input.is_paused = is_full;

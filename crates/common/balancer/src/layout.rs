@@ -20,8 +20,13 @@ const MIN_TOLERANCE_BYTES: i128 = 16 << 20;
 pub(crate) const MIN_GAIN_BYTES: i128 = 1 << 20;
 
 /// The goals that moving a replica can serve, in order of priority.
-const GOALS: [Reason; 5] =
-    [Reason::Racks, Reason::DiskSpace, Reason::TopicReplicas, Reason::Bytes, Reason::ReplicaCount];
+const GOALS: [Reason; 5] = [
+    Reason::Racks,
+    Reason::DiskSpace,
+    Reason::TopicReplicas,
+    Reason::Bytes,
+    Reason::ReplicaCount,
+];
 
 /// The effect of a move on each of [`GOALS`]. A negative number is an improvement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -79,7 +84,12 @@ pub(crate) struct Layout {
 impl Layout {
     pub(crate) fn new(cluster: &ClusterLoad, drained: Option<i32>) -> Self {
         let mut ids: BTreeSet<i32> = cluster.brokers.keys().copied().collect();
-        ids.extend(cluster.assignments.iter().flat_map(|assignment| assignment.replicas.iter().copied()));
+        ids.extend(
+            cluster
+                .assignments
+                .iter()
+                .flat_map(|assignment| assignment.replicas.iter().copied()),
+        );
         let index: BTreeMap<i32, usize> = ids.iter().copied().zip(0..).collect();
         let (limit_percent, fill_percent) = disk_limits_percent(cluster);
         let mut racks: BTreeMap<Option<&str>, usize> = BTreeMap::new();
@@ -99,7 +109,9 @@ impl Layout {
                 bytes_to_limit: bytes_to(limit_percent),
                 headroom_bytes: bytes_to(limit_percent) - bytes_to(fill_percent),
                 bytes_to_ceiling: bytes_to(i128::from(DISK_CEILING_PERCENT)),
-                rack: known.map_or(at, |broker| *racks.entry(broker.rack.as_deref()).or_insert(at)),
+                rack: known.map_or(at, |broker| {
+                    *racks.entry(broker.rack.as_deref()).or_insert(at)
+                }),
             });
         }
         let mut partitions = Vec::new();
@@ -117,10 +129,20 @@ impl Layout {
                 reason: None,
             });
         }
-        let eligible: Vec<usize> = (0..brokers.len()).filter(|at| brokers[*at].is_eligible).collect();
-        let movable = brokers.iter().filter(|broker| broker.is_eligible || drained == Some(broker.id));
-        let mean_bytes = movable.map(|broker| broker.bytes).sum::<i128>() / eligible.len().max(1) as i128;
-        Self { brokers, partitions, eligible, mean_bytes }
+        let eligible: Vec<usize> = (0..brokers.len())
+            .filter(|at| brokers[*at].is_eligible)
+            .collect();
+        let movable = brokers
+            .iter()
+            .filter(|broker| broker.is_eligible || drained == Some(broker.id));
+        let mean_bytes =
+            movable.map(|broker| broker.bytes).sum::<i128>() / eligible.len().max(1) as i128;
+        Self {
+            brokers,
+            partitions,
+            eligible,
+            mean_bytes,
+        }
     }
 
     /// Counts each broker's replicas of a topic. Call this before you evaluate or move the topic's replicas.
@@ -137,14 +159,18 @@ impl Layout {
 
     /// Returns whether the eligible brokers are in more than one rack.
     pub(crate) fn has_racks(&self) -> bool {
-        self.eligible.windows(2).any(|pair| self.brokers[pair[0]].rack != self.brokers[pair[1]].rack)
+        self.eligible
+            .windows(2)
+            .any(|pair| self.brokers[pair[0]].rack != self.brokers[pair[1]].rack)
     }
 
     /// Returns the number of replicas of partition `at` in the rack of `broker`, not counting the one on `except`.
     pub(crate) fn replicas_in_rack(&self, at: usize, broker: usize, except: usize) -> i128 {
         let rack = self.brokers[broker].rack;
         let replicas = self.partitions[at].replicas.iter();
-        replicas.filter(|other| **other != except && self.brokers[**other].rack == rack).count() as i128
+        replicas
+            .filter(|other| **other != except && self.brokers[**other].rack == rack)
+            .count() as i128
     }
 
     /// Returns the effect on the rack goal of moving a replica of partition `at`, or `None` if the partition is pinned,
@@ -159,20 +185,39 @@ impl Layout {
     /// Returns the effect of moving a replica of partition `at`, or `None` if the move is impossible.
     pub(crate) fn move_cost(&self, at: usize, from: usize, to: usize) -> Option<MoveCost> {
         let racks = self.rack_cost(at, from, to)?;
-        let (source, target, size) = (&self.brokers[from], &self.brokers[to], self.partitions[at].size_bytes);
+        let (source, target, size) = (
+            &self.brokers[from],
+            &self.brokers[to],
+            self.partitions[at].size_bytes,
+        );
         // Relieving one disk never justifies filling another beyond the limit.
         let overflow = size - target.bytes_to_limit.max(0);
-        let disk = if overflow > 0 { overflow } else { source.bytes_to_limit.clamp(-size, 0) };
+        let disk = if overflow > 0 {
+            overflow
+        } else {
+            source.bytes_to_limit.clamp(-size, 0)
+        };
         let topic = target.topic_replicas + 1 - source.topic_replicas;
-        Some(MoveCost([racks, disk, topic, self.byte_cost(from, to, size), target.replicas + 1 - source.replicas]))
+        Some(MoveCost([
+            racks,
+            disk,
+            topic,
+            self.byte_cost(from, to, size),
+            target.replicas + 1 - source.replicas,
+        ]))
     }
 
     /// Returns the effect on the byte goal of moving `bytes` between two brokers. A negligible improvement counts as 0.
     pub(crate) fn byte_cost(&self, from: usize, to: usize, bytes: i128) -> i128 {
         let (source, target) = (self.brokers[from].bytes, self.brokers[to].bytes);
         let before = self.byte_imbalance(source) + self.byte_imbalance(target);
-        let cost = self.byte_imbalance(source - bytes) + self.byte_imbalance(target + bytes) - before;
-        if cost > -MIN_GAIN_BYTES { cost.max(0) } else { cost }
+        let cost =
+            self.byte_imbalance(source - bytes) + self.byte_imbalance(target + bytes) - before;
+        if cost > -MIN_GAIN_BYTES {
+            cost.max(0)
+        } else {
+            cost
+        }
     }
 
     /// Returns how far a broker with `bytes` is outside the tolerance around the mean.
@@ -184,9 +229,16 @@ impl Layout {
     /// Moves a replica of partition `at`. The new replica takes the old one's position in the replica list.
     pub(crate) fn move_replica(&mut self, at: usize, from: usize, to: usize, reason: Reason) {
         let partition = &mut self.partitions[at];
-        let replica = partition.replicas.iter_mut().find(|broker| **broker == from);
+        let replica = partition
+            .replicas
+            .iter_mut()
+            .find(|broker| **broker == from);
         *replica.expect("the source broker should have a replica") = to;
-        partition.reason = Some(partition.reason.map_or(reason, |earlier| earlier.min(reason)));
+        partition.reason = Some(
+            partition
+                .reason
+                .map_or(reason, |earlier| earlier.min(reason)),
+        );
         for (broker, sign) in [(from, -1_i128), (to, 1)] {
             let (broker, bytes) = (&mut self.brokers[broker], sign * partition.size_bytes);
             broker.replicas += sign;
@@ -201,11 +253,24 @@ impl Layout {
     pub(crate) fn into_plan(self, cluster: &ClusterLoad) -> Vec<PlannedReassignment> {
         let mut plan = Vec::new();
         for (current, partition) in cluster.assignments.iter().zip(&self.partitions) {
-            let target_replicas: Vec<i32> = partition.replicas.iter().map(|at| self.brokers[*at].id).collect();
+            let target_replicas: Vec<i32> = partition
+                .replicas
+                .iter()
+                .map(|at| self.brokers[*at].id)
+                .collect();
             if target_replicas != current.replicas {
-                let is_copied = target_replicas.iter().any(|broker| !current.replicas.contains(broker));
-                let reason = partition.reason.filter(|_| is_copied).unwrap_or(Reason::Leaders);
-                plan.push(PlannedReassignment { current: current.clone(), target_replicas, reason });
+                let is_copied = target_replicas
+                    .iter()
+                    .any(|broker| !current.replicas.contains(broker));
+                let reason = partition
+                    .reason
+                    .filter(|_| is_copied)
+                    .unwrap_or(Reason::Leaders);
+                plan.push(PlannedReassignment {
+                    current: current.clone(),
+                    target_replicas,
+                    reason,
+                });
             }
         }
         plan.sort_by_key(|planned| planned.reason);
@@ -218,21 +283,39 @@ impl Layout {
 pub(crate) fn group_by_topic(cluster: &ClusterLoad) -> Vec<Vec<usize>> {
     let mut by_name: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
     for (at, assignment) in cluster.assignments.iter().enumerate() {
-        by_name.entry(assignment.topic.as_str()).or_default().push(at);
+        by_name
+            .entry(assignment.topic.as_str())
+            .or_default()
+            .push(at);
     }
     let mut topics: Vec<Vec<usize>> = by_name.into_values().collect();
-    topics.sort_by_cached_key(|topic| Reverse(topic.iter().map(|at| cluster.assignments[*at].size_bytes).max()));
+    topics.sort_by_cached_key(|topic| {
+        Reverse(
+            topic
+                .iter()
+                .map(|at| cluster.assignments[*at].size_bytes)
+                .max(),
+        )
+    });
     topics
 }
 
 /// Returns the usage above which replicas move off a disk, and the usage up to which the lower goals may fill it.
 fn disk_limits_percent(cluster: &ClusterLoad) -> (i128, i128) {
     let (mut used, mut total) = (0_i128, 0_i128);
-    for disk in cluster.brokers.values().filter(|broker| broker.is_eligible).filter_map(|broker| broker.disk) {
+    for disk in cluster
+        .brokers
+        .values()
+        .filter(|broker| broker.is_eligible)
+        .filter_map(|broker| broker.disk)
+    {
         used += i128::from(disk.used_bytes);
         total += i128::from(disk.total_bytes);
     }
     let limit = (used * 100 / total.max(1) + DISK_MARGIN_PERCENT).max(DISK_LIMIT_PERCENT);
     let ceiling = i128::from(DISK_CEILING_PERCENT);
-    (limit.min(ceiling), (limit - DISK_HEADROOM_PERCENT).min(ceiling))
+    (
+        limit.min(ceiling),
+        (limit - DISK_HEADROOM_PERCENT).min(ceiling),
+    )
 }

@@ -15,7 +15,8 @@ mod tests;
 
 use layout::Layout;
 pub use model::{
-    Broker, ClusterLoad, DISK_CEILING_PERCENT, DiskUsage, OnlineLogDir, PlannedReassignment, Reason, ReplicaAssignment,
+    Broker, ClusterLoad, DISK_CEILING_PERCENT, DiskUsage, OnlineLogDir, PlannedReassignment,
+    Reason, ReplicaAssignment,
 };
 pub use schedule::Schedule;
 
@@ -39,7 +40,9 @@ pub fn plan_balance(cluster: &ClusterLoad) -> Vec<PlannedReassignment> {
 /// Fails if no eligible broker can take one of the replicas.
 pub fn plan_drain(cluster: &ClusterLoad, node: i32) -> Result<Vec<PlannedReassignment>, String> {
     let mut layout = Layout::new(cluster, Some(node));
-    let Some(from) = layout.brokers.iter().position(|broker| broker.id == node) else { return Ok(Vec::new()) };
+    let Some(from) = layout.brokers.iter().position(|broker| broker.id == node) else {
+        return Ok(Vec::new());
+    };
     for topic in layout::group_by_topic(cluster) {
         layout.select_topic(&topic);
         for at in topic {
@@ -48,18 +51,26 @@ pub fn plan_drain(cluster: &ClusterLoad, node: i32) -> Result<Vec<PlannedReassig
                 continue;
             }
             let Some(to) = best_target(&layout, at, from) else {
-                let ReplicaAssignment { topic, partition, .. } = &cluster.assignments[at];
-                return Err(if layout.eligible.iter().all(|broker| replicas.contains(broker)) {
-                    format!(
-                        "{topic}-{partition} has a replica on every other broker that is available: add a broker, or \
+                let ReplicaAssignment {
+                    topic, partition, ..
+                } = &cluster.assignments[at];
+                return Err(
+                    if layout
+                        .eligible
+                        .iter()
+                        .all(|broker| replicas.contains(broker))
+                    {
+                        format!(
+                            "{topic}-{partition} has a replica on every other broker that is available: add a broker, or \
                          reduce the topic's replication factor"
-                    )
-                } else {
-                    format!(
-                        "{topic}-{partition} would fill the disks of any other broker to more than \
+                        )
+                    } else {
+                        format!(
+                            "{topic}-{partition} would fill the disks of any other broker to more than \
                          {DISK_CEILING_PERCENT}%: add a broker, or free disk space"
-                    )
-                });
+                        )
+                    },
+                );
             };
             layout.move_replica(at, from, to, Reason::Drain);
             replace_missing_brokers(&mut layout, cluster, at, Reason::Drain);
@@ -95,6 +106,9 @@ fn replace_missing_brokers(layout: &mut Layout, cluster: &ClusterLoad, at: usize
 
 /// Returns the best new broker for the replica of partition `at` on broker `from`, or `None` if no broker can take it.
 fn best_target(layout: &Layout, at: usize, from: usize) -> Option<usize> {
-    let targets = layout.eligible.iter().filter_map(|to| Some((layout.move_cost(at, from, *to)?, *to)));
+    let targets = layout
+        .eligible
+        .iter()
+        .filter_map(|to| Some((layout.move_cost(at, from, *to)?, *to)));
     targets.min().map(|(_, to)| to)
 }

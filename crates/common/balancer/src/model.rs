@@ -33,16 +33,33 @@ impl Broker {
     #[must_use]
     pub fn from_log_dirs(rack: Option<String>, dirs: &[OnlineLogDir]) -> Self {
         let add = |sum: DiskUsage, dir: &OnlineLogDir| {
-            let DiskUsage { total_bytes, used_bytes } = dir.disk?;
+            let DiskUsage {
+                total_bytes,
+                used_bytes,
+            } = dir.disk?;
             // The free space of a cordoned directory is not available to new replicas.
             Some(DiskUsage {
-                total_bytes: sum.total_bytes.saturating_add(if dir.is_cordoned { used_bytes } else { total_bytes }),
+                total_bytes: sum.total_bytes.saturating_add(if dir.is_cordoned {
+                    used_bytes
+                } else {
+                    total_bytes
+                }),
                 used_bytes: sum.used_bytes.saturating_add(used_bytes),
             })
         };
-        let disk = dirs.iter().try_fold(DiskUsage { total_bytes: 0, used_bytes: 0 }, add);
+        let disk = dirs.iter().try_fold(
+            DiskUsage {
+                total_bytes: 0,
+                used_bytes: 0,
+            },
+            add,
+        );
         let is_eligible = dirs.iter().any(|dir| !dir.is_cordoned);
-        Self { rack, is_eligible, disk: disk.filter(|disk| disk.total_bytes > 0) }
+        Self {
+            rack,
+            is_eligible,
+            disk: disk.filter(|disk| disk.total_bytes > 0),
+        }
     }
 }
 
@@ -68,7 +85,10 @@ impl DiskUsage {
     /// Describes a disk by its size and its free space, in bytes.
     #[must_use]
     pub fn from_free_space(total_bytes: u64, free_bytes: u64) -> Self {
-        Self { total_bytes, used_bytes: total_bytes.saturating_sub(free_bytes) }
+        Self {
+            total_bytes,
+            used_bytes: total_bytes.saturating_sub(free_bytes),
+        }
     }
 
     /// Returns the bytes that can be added until the disk is `percent` full. Negative if it is already fuller.
@@ -104,7 +124,10 @@ pub struct PlannedReassignment {
 impl PlannedReassignment {
     /// Returns the brokers that must copy the partition. There are none if only the order of the replicas changes.
     pub fn added_replicas(&self) -> impl Iterator<Item = i32> {
-        self.target_replicas.iter().copied().filter(|broker| !self.current.replicas.contains(broker))
+        self.target_replicas
+            .iter()
+            .copied()
+            .filter(|broker| !self.current.replicas.contains(broker))
     }
 }
 

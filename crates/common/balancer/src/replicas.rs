@@ -26,7 +26,13 @@ pub(crate) fn balance(layout: &mut Layout, topics: &[Vec<usize>]) {
     }
     loop {
         let mut has_moved = false;
-        for goal in [Reason::Racks, Reason::DiskSpace, Reason::TopicReplicas, Reason::Bytes, Reason::ReplicaCount] {
+        for goal in [
+            Reason::Racks,
+            Reason::DiskSpace,
+            Reason::TopicReplicas,
+            Reason::Bytes,
+            Reason::ReplicaCount,
+        ] {
             for sources in [Sources::AboveMean, Sources::AboveMinimum] {
                 while sweep(layout, topics, goal, sources) {
                     has_moved = true;
@@ -47,13 +53,18 @@ pub(crate) fn balance(layout: &mut Layout, topics: &[Vec<usize>]) {
 
 /// Makes the best move for `goal` in each partition. Returns whether any replica moved.
 fn sweep(layout: &mut Layout, topics: &[Vec<usize>], goal: Reason, sources: Sources) -> bool {
-    if (goal == Reason::Racks && !layout.has_racks()) || (goal == Reason::Bytes && has_even_bytes(layout)) {
+    if (goal == Reason::Racks && !layout.has_racks())
+        || (goal == Reason::Bytes && has_even_bytes(layout))
+    {
         return false;
     }
     let mut has_moved = false;
     for topic in topics {
         layout.select_topic(topic);
-        let loads = layout.eligible.iter().map(|broker| load(&layout.brokers[*broker], goal));
+        let loads = layout
+            .eligible
+            .iter()
+            .map(|broker| load(&layout.brokers[*broker], goal));
         let brokers = layout.eligible.len() as i128;
         let threshold = match sources {
             Sources::AboveMean => (loads.sum::<i128>() + brokers - 1) / brokers,
@@ -100,13 +111,21 @@ fn best_move(layout: &Layout, at: usize, goal: Reason, threshold: i128) -> Optio
     let sources = replicas.filter(|from| layout.brokers[*from].is_eligible && is_source(*from));
     let moves = sources.flat_map(|from| layout.eligible.iter().map(move |to| (from, *to)));
     let size_bytes = layout.partitions[at].size_bytes;
-    let moves = moves.filter(|(_, to)| goal <= Reason::DiskSpace || layout.brokers[*to].has_spare_space(size_bytes));
+    let moves = moves.filter(|(_, to)| {
+        goal <= Reason::DiskSpace || layout.brokers[*to].has_spare_space(size_bytes)
+    });
     let costs = moves.filter_map(|(from, to)| Some((layout.move_cost(at, from, to)?, from, to)));
-    costs.filter(|(cost, _, _)| cost.improves(goal)).min().map(|(_, from, to)| (from, to))
+    costs
+        .filter(|(cost, _, _)| cost.improves(goal))
+        .min()
+        .map(|(_, from, to)| (from, to))
 }
 
 fn has_even_bytes(layout: &Layout) -> bool {
-    layout.eligible.iter().all(|broker| layout.byte_imbalance(layout.brokers[*broker].bytes) == 0)
+    layout
+        .eligible
+        .iter()
+        .all(|broker| layout.byte_imbalance(layout.brokers[*broker].bytes) == 0)
 }
 
 /// Evens out bytes by exchanging large and small partitions of one topic, which keeps the topic's spread. Returns
@@ -114,8 +133,8 @@ fn has_even_bytes(layout: &Layout) -> bool {
 fn swap_replicas(layout: &mut Layout, topic: &[usize]) -> bool {
     let mut by_size = topic.to_vec();
     by_size.sort_by_key(|at| layout.partitions[*at].size_bytes);
-    let size_range =
-        layout.partitions[by_size[by_size.len() - 1]].size_bytes - layout.partitions[by_size[0]].size_bytes;
+    let size_range = layout.partitions[by_size[by_size.len() - 1]].size_bytes
+        - layout.partitions[by_size[0]].size_bytes;
     // A swap can improve both brokers, so its gain is at most twice the difference in size.
     if 2 * size_range < MIN_GAIN_BYTES || has_even_bytes(layout) {
         return false;
@@ -123,7 +142,11 @@ fn swap_replicas(layout: &mut Layout, topic: &[usize]) -> bool {
     layout.select_topic(topic);
     let mut hosted: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
     for at in by_size {
-        for broker in layout.partitions[at].replicas.iter().filter(|broker| layout.brokers[**broker].is_eligible) {
+        for broker in layout.partitions[at]
+            .replicas
+            .iter()
+            .filter(|broker| layout.brokers[**broker].is_eligible)
+        {
             hosted.entry(*broker).or_default().push(at);
         }
     }
@@ -142,7 +165,11 @@ fn swap_replicas(layout: &mut Layout, topic: &[usize]) -> bool {
 
 /// Returns the large partition of `source` and the small partition of `target` whose exchange evens out bytes the most.
 /// Each argument is a broker and its partitions by ascending size, which may include some that have since moved away.
-fn best_swap(layout: &Layout, source: (usize, &Vec<usize>), target: (usize, &Vec<usize>)) -> Option<(usize, usize)> {
+fn best_swap(
+    layout: &Layout,
+    source: (usize, &Vec<usize>),
+    target: (usize, &Vec<usize>),
+) -> Option<(usize, usize)> {
     let (from, to) = (source.0, target.0);
     let (more, fewer) = (layout.brokers[from].bytes, layout.brokers[to].bytes);
     if more <= fewer || layout.byte_imbalance(more) + layout.byte_imbalance(fewer) == 0 {
@@ -151,9 +178,20 @@ fn best_swap(layout: &Layout, source: (usize, &Vec<usize>), target: (usize, &Vec
     let can_move = |at: usize, from: usize, to: usize| {
         layout.partitions[at].replicas.contains(&from) && layout.rack_cost(at, from, to) == Some(0)
     };
-    let largest = source.1.iter().rev().copied().filter(|at| can_move(*at, from, to)).take(MAX_SWAP_CANDIDATES);
-    let smallest: Vec<usize> =
-        target.1.iter().copied().filter(|at| can_move(*at, to, from)).take(MAX_SWAP_CANDIDATES).collect();
+    let largest = source
+        .1
+        .iter()
+        .rev()
+        .copied()
+        .filter(|at| can_move(*at, from, to))
+        .take(MAX_SWAP_CANDIDATES);
+    let smallest: Vec<usize> = target
+        .1
+        .iter()
+        .copied()
+        .filter(|at| can_move(*at, to, from))
+        .take(MAX_SWAP_CANDIDATES)
+        .collect();
     let pairs = largest.flat_map(|large| smallest.iter().map(move |small| (large, *small)));
     let swaps = pairs.filter_map(|(large, small)| {
         let bytes = layout.partitions[large].size_bytes - layout.partitions[small].size_bytes;

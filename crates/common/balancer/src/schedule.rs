@@ -23,10 +23,21 @@ impl Schedule {
     /// Creates the schedule of a plan for `cluster`.
     #[must_use]
     pub fn new(cluster: &ClusterLoad, plan: Vec<PlannedReassignment>) -> Self {
-        let (copies, reorders) = plan.into_iter().partition(|planned| planned.added_replicas().next().is_some());
-        let disks = cluster.brokers.iter().filter_map(|(id, broker)| Some((*id, broker.disk?)));
-        let free_bytes = disks.map(|(id, disk)| (id, disk.bytes_below(i128::from(DISK_CEILING_PERCENT)))).collect();
-        Self { reorders, copies, free_bytes }
+        let (copies, reorders) = plan
+            .into_iter()
+            .partition(|planned| planned.added_replicas().next().is_some());
+        let disks = cluster
+            .brokers
+            .iter()
+            .filter_map(|(id, broker)| Some((*id, broker.disk?)));
+        let free_bytes = disks
+            .map(|(id, disk)| (id, disk.bytes_below(i128::from(DISK_CEILING_PERCENT))))
+            .collect();
+        Self {
+            reorders,
+            copies,
+            free_bytes,
+        }
     }
 
     /// Returns the number of reassignments that have not been part of a batch.
@@ -44,9 +55,15 @@ impl Schedule {
         }
         let (mut batch, mut deferred) = (Vec::new(), Vec::new());
         while batch.len() < max_copies {
-            let Some(planned) = self.copies.pop_front() else { break };
+            let Some(planned) = self.copies.pop_front() else {
+                break;
+            };
             let size = i128::from(planned.current.size_bytes);
-            let fits = |broker: i32| self.free_bytes.get(&broker).is_none_or(|free| size <= (*free).max(0));
+            let fits = |broker: i32| {
+                self.free_bytes
+                    .get(&broker)
+                    .is_none_or(|free| size <= (*free).max(0))
+            };
             if planned.added_replicas().all(fits) {
                 self.add_free_bytes(planned.added_replicas(), -size);
                 batch.push(planned);
@@ -62,7 +79,12 @@ impl Schedule {
 
     /// Releases the disk space of the replicas that a completed reassignment has removed.
     pub fn complete(&mut self, planned: &PlannedReassignment) {
-        let removed = planned.current.replicas.iter().copied().filter(|id| !planned.target_replicas.contains(id));
+        let removed = planned
+            .current
+            .replicas
+            .iter()
+            .copied()
+            .filter(|id| !planned.target_replicas.contains(id));
         self.add_free_bytes(removed, i128::from(planned.current.size_bytes));
     }
 

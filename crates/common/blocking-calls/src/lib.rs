@@ -40,8 +40,15 @@ impl BlockingCalls {
     /// Creates an empty queue whose threads are named `thread_name`.
     #[must_use]
     pub const fn new(thread_name: &'static str) -> BlockingCalls {
-        let (pending, threads) = (Semaphore::const_new(MAX_PENDING_CALLS), Semaphore::const_new(MAX_THREADS));
-        BlockingCalls { thread_name, pending, threads }
+        let (pending, threads) = (
+            Semaphore::const_new(MAX_PENDING_CALLS),
+            Semaphore::const_new(MAX_THREADS),
+        );
+        BlockingCalls {
+            thread_name,
+            pending,
+            threads,
+        }
     }
 
     /// Runs `call` and returns its result. If the future is dropped while the call is queued, the call never runs. The
@@ -53,19 +60,30 @@ impl BlockingCalls {
         &'static self,
         call: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, CallError> {
-        let _pending = self.pending.try_acquire().map_err(|_| CallError::QueueFull)?;
+        let _pending = self
+            .pending
+            .try_acquire()
+            .map_err(|_| CallError::QueueFull)?;
         let result = async {
-            let permit = self.threads.acquire().await.expect("the semaphore is never closed");
+            let permit = self
+                .threads
+                .acquire()
+                .await
+                .expect("the semaphore is never closed");
             let (sender, receiver) = oneshot::channel();
-            let spawned = std::thread::Builder::new().name(self.thread_name.to_owned()).spawn(move || {
-                // Sending fails only if the caller has stopped waiting.
-                drop(sender.send(call()));
-                drop(permit);
-            });
+            let spawned = std::thread::Builder::new()
+                .name(self.thread_name.to_owned())
+                .spawn(move || {
+                    // Sending fails only if the caller has stopped waiting.
+                    drop(sender.send(call()));
+                    drop(permit);
+                });
             spawned.map_err(CallError::Spawn)?;
             receiver.await.map_err(|_| CallError::Panicked)
         };
-        tokio::time::timeout(CALL_TIMEOUT, result).await.map_err(|_| CallError::TimedOut)?
+        tokio::time::timeout(CALL_TIMEOUT, result)
+            .await
+            .map_err(|_| CallError::TimedOut)?
     }
 }
 
@@ -80,14 +98,23 @@ mod tests {
         static CALLS: BlockingCalls = BlockingCalls::new("test");
         let gate = Arc::new(RwLock::new(()));
         let closed = gate.write().await;
-        let start = |gate: Arc<RwLock<()>>| tokio::spawn(CALLS.run(move || drop(gate.blocking_read())));
-        let calls: Vec<_> = (0..MAX_PENDING_CALLS).map(|_| start(Arc::clone(&gate))).collect();
+        let start =
+            |gate: Arc<RwLock<()>>| tokio::spawn(CALLS.run(move || drop(gate.blocking_read())));
+        let calls: Vec<_> = (0..MAX_PENDING_CALLS)
+            .map(|_| start(Arc::clone(&gate)))
+            .collect();
         while CALLS.pending.available_permits() > 0 {
             tokio::task::yield_now().await;
         }
-        assert_eq!(CALLS.threads.available_permits(), 0, "all {MAX_THREADS} threads should be in use");
+        assert_eq!(
+            CALLS.threads.available_permits(),
+            0,
+            "all {MAX_THREADS} threads should be in use"
+        );
         assert!(matches!(CALLS.run(|| ()).await, Err(CallError::QueueFull)));
-        calls[MAX_THREADS..].iter().for_each(tokio::task::JoinHandle::abort);
+        calls[MAX_THREADS..]
+            .iter()
+            .for_each(tokio::task::JoinHandle::abort);
         drop(closed);
         for call in calls.into_iter().take(MAX_THREADS) {
             assert!(call.await.unwrap().is_ok());

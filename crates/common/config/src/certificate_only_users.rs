@@ -7,19 +7,25 @@
 pub const CERTIFICATE_ONLY_USERS: &str = "thalweg.certificate.only.users";
 
 fn principals(list: &str) -> impl Iterator<Item = &str> {
-    list.split(';').map(str::trim).filter(|principal| !principal.is_empty())
+    list.split(';')
+        .map(str::trim)
+        .filter(|principal| !principal.is_empty())
 }
 
 /// Returns whether `list`, the value of [`CERTIFICATE_ONLY_USERS`], names `user`.
 #[must_use]
 pub fn is_certificate_only_user(list: Option<&str>, user: &str) -> bool {
-    principals(list.unwrap_or_default()).any(|principal| principal.strip_prefix("User:") == Some(user))
+    principals(list.unwrap_or_default())
+        .any(|principal| principal.strip_prefix("User:") == Some(user))
 }
 
 /// Returns an error for an entry that would never match a user.
 pub(crate) fn find_invalid_entry(list: &str) -> Option<String> {
-    let invalid = principals(list).find(|principal| principal.strip_prefix("User:").is_none_or(str::is_empty))?;
-    Some(format!("invalid entry `{invalid}` in {CERTIFICATE_ONLY_USERS}: expected User:NAME"))
+    let invalid = principals(list)
+        .find(|principal| principal.strip_prefix("User:").is_none_or(str::is_empty))?;
+    Some(format!(
+        "invalid entry `{invalid}` in {CERTIFICATE_ONLY_USERS}: expected User:NAME"
+    ))
 }
 
 #[cfg(test)]
@@ -29,10 +35,12 @@ mod tests {
     #[test]
     fn only_listed_users_match_and_other_entries_are_invalid() {
         let list = "User:node-1; User:CN=node,O=Shop;";
-        let matches =
-            ["node-1", "CN=node,O=Shop", "node-10", ""].map(|user| is_certificate_only_user(Some(list), user));
+        let matches = ["node-1", "CN=node,O=Shop", "node-10", ""]
+            .map(|user| is_certificate_only_user(Some(list), user));
         assert_eq!(matches, [true, true, false, false]);
         assert_eq!(find_invalid_entry(list), None);
-        assert!(find_invalid_entry("User:a;node-1").is_some_and(|error| error.contains("`node-1`")));
+        assert!(
+            find_invalid_entry("User:a;node-1").is_some_and(|error| error.contains("`node-1`"))
+        );
     }
 }

@@ -17,7 +17,8 @@ mod tests {
     #[test]
     fn client_match_pattern_must_match_the_entire_value() {
         let patterns =
-            parse_client_patterns("client_id=a.*, client_software_name=apache-kafka-java").expect("patterns");
+            parse_client_patterns("client_id=a.*, client_software_name=apache-kafka-java")
+                .expect("patterns");
         assert_eq!(patterns.len(), 2);
         assert!(patterns[0].1.is_match("ab") && !patterns[0].1.is_match("ba"));
         assert!(parse_client_patterns("").is_ok_and(|none| none.is_empty()));

@@ -75,7 +75,10 @@ impl ConfigOverrides<'_> {
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&str> {
         let layers = [self.broker, self.default_broker, self.file];
-        layers.iter().find_map(|layer| layer.get(name)).map(String::as_str)
+        layers
+            .iter()
+            .find_map(|layer| layer.get(name))
+            .map(String::as_str)
     }
 
     fn values_by_source(&self, name: &'static str) -> Vec<(ConfigSource, Option<String>)> {
@@ -84,7 +87,9 @@ impl ConfigOverrides<'_> {
             (ConfigSource::DynamicDefaultBroker, self.default_broker),
             (ConfigSource::StaticBroker, self.file),
         ];
-        let set = layers.into_iter().filter_map(|(source, layer)| Some((source, Some(layer.get(name)?.clone()))));
+        let set = layers
+            .into_iter()
+            .filter_map(|(source, layer)| Some((source, Some(layer.get(name)?.clone()))));
         set.chain(default_source_and_value(name)).collect()
     }
 }
@@ -96,8 +101,14 @@ fn default_source_and_value(name: &str) -> Option<(ConfigSource, Option<String>)
 
 /// Describes all configs of a topic.
 #[must_use]
-pub fn describe_topic(overrides: &BTreeMap<String, String>, node: ConfigOverrides<'_>) -> Vec<ConfigEntry> {
-    topic_rows().iter().map(|row| topic_entry(row, overrides, node)).collect()
+pub fn describe_topic(
+    overrides: &BTreeMap<String, String>,
+    node: ConfigOverrides<'_>,
+) -> Vec<ConfigEntry> {
+    topic_rows()
+        .iter()
+        .map(|row| topic_entry(row, overrides, node))
+        .collect()
 }
 
 fn topic_entry(
@@ -107,9 +118,15 @@ fn topic_entry(
 ) -> ConfigEntry {
     let mut synonyms = Vec::new();
     if let Some(value) = overrides.get(row.name) {
-        synonyms.push(Synonym { name: row.name.into(), value: Some(value.clone()), source: ConfigSource::Topic });
+        synonyms.push(Synonym {
+            name: row.name.into(),
+            value: Some(value.clone()),
+            source: ConfigSource::Topic,
+        });
     }
-    let (first, fallbacks) = node_synonyms(row.name).split_first().map_or((None, &[][..]), |(f, rest)| (Some(f), rest));
+    let (first, fallbacks) = node_synonyms(row.name)
+        .split_first()
+        .map_or((None, &[][..]), |(f, rest)| (Some(f), rest));
     // A topic config can fall back to several broker configs, but Kafka's response includes the default value of only
     // the first one. The default of a later one, such as `log.retention.hours`, can still be the effective value. Keep
     // that default in `hidden` without adding it to the response.
@@ -117,19 +134,37 @@ fn topic_entry(
     for name in first.into_iter().chain(fallbacks) {
         for (source, value) in node.values_by_source(name) {
             if source == ConfigSource::Default && Some(name) != first {
-                hidden = hidden.or_else(|| value.as_deref().map(|value| to_topic_config_unit(name, value)));
+                hidden = hidden.or_else(|| {
+                    value
+                        .as_deref()
+                        .map(|value| to_topic_config_unit(name, value))
+                });
             } else {
-                synonyms.push(Synonym { name: Cow::Borrowed(name), value, source });
+                synonyms.push(Synonym {
+                    name: Cow::Borrowed(name),
+                    value,
+                    source,
+                });
             }
         }
     }
     // Kafka lists explicitly set values before defaults, whichever name they are set under.
     synonyms.sort_by_key(|synonym| synonym.source == ConfigSource::Default);
     let (value, source) = match synonyms.first() {
-        Some(first) => (first.value.as_deref().map(|value| to_topic_config_unit(&first.name, value)), first.source),
-        None => (hidden.or_else(|| row.default.map(str::to_owned)), ConfigSource::Default),
+        Some(first) => (
+            first
+                .value
+                .as_deref()
+                .map(|value| to_topic_config_unit(&first.name, value)),
+            first.source,
+        ),
+        None => (
+            hidden.or_else(|| row.default.map(str::to_owned)),
+            ConfigSource::Default,
+        ),
     };
-    let value = value.or_else(|| Some(String::new()).filter(|_| row.config_type == ConfigType::List));
+    let value =
+        value.or_else(|| Some(String::new()).filter(|_| row.config_type == ConfigType::List));
     let mut entry = build_config_entry(row, value, source, synonyms);
     entry.read_only = false;
     entry
@@ -138,13 +173,19 @@ fn topic_entry(
 /// Describes all configs of a broker.
 #[must_use]
 pub fn describe_broker(node: ConfigOverrides<'_>) -> Vec<ConfigEntry> {
-    let throttles = crate::dynamic_only::DYNAMIC_ONLY_CONFIG_DEFS.iter().filter(|row| node.get(row.name).is_some());
+    let throttles = crate::dynamic_only::DYNAMIC_ONLY_CONFIG_DEFS
+        .iter()
+        .filter(|row| node.get(row.name).is_some());
     node_rows()
         .iter()
         .chain(throttles)
         .map(|row| {
             let layers = node.values_by_source(row.name);
-            let synonyms = layers.into_iter().map(|(source, value)| Synonym { name: row.name.into(), value, source });
+            let synonyms = layers.into_iter().map(|(source, value)| Synonym {
+                name: row.name.into(),
+                value,
+                source,
+            });
             let synonyms: Vec<_> = synonyms.collect();
             let (value, source) = match synonyms.first() {
                 Some(first) => (first.value.clone(), first.source),
@@ -160,42 +201,75 @@ pub fn describe_broker(node: ConfigOverrides<'_>) -> Vec<ConfigEntry> {
 fn describe_listener_configs(set: &BTreeMap<String, String>) -> impl Iterator<Item = ConfigEntry> {
     set.iter().filter_map(|(name, value)| {
         let (row, source) = (prefixed_config_def(name)?, ConfigSource::DynamicBroker);
-        let synonym = Synonym { name: Cow::Owned(name.clone()), value: Some(value.clone()), source };
+        let synonym = Synonym {
+            name: Cow::Owned(name.clone()),
+            value: Some(value.clone()),
+            source,
+        };
         let entry = build_config_entry(row, Some(value.clone()), source, vec![synonym]);
-        Some(ConfigEntry { name: Cow::Owned(name.clone()), read_only: false, ..entry })
+        Some(ConfigEntry {
+            name: Cow::Owned(name.clone()),
+            read_only: false,
+            ..entry
+        })
     })
 }
 
 /// Describes all configs of a group. A config that the group does not override takes its value from the corresponding
 /// broker config.
 #[must_use]
-pub fn describe_group(overrides: &BTreeMap<String, String>, node: ConfigOverrides<'_>) -> Vec<ConfigEntry> {
+pub fn describe_group(
+    overrides: &BTreeMap<String, String>,
+    node: ConfigOverrides<'_>,
+) -> Vec<ConfigEntry> {
     let described = |row: &'static ConfigDef| {
         let overridden = overrides.get(row.name).map(|value| Synonym {
             name: row.name.into(),
             value: Some(value.clone()),
             source: ConfigSource::Group,
         });
-        let synonyms: Vec<Synonym> = overridden.into_iter().chain(group_synonyms(row, node)).collect();
+        let synonyms: Vec<Synonym> = overridden
+            .into_iter()
+            .chain(group_synonyms(row, node))
+            .collect();
         let (value, source) = (synonyms[0].value.clone(), synonyms[0].source);
-        ConfigEntry { read_only: false, ..build_config_entry(row, value, source, synonyms) }
+        ConfigEntry {
+            read_only: false,
+            ..build_config_entry(row, value, source, synonyms)
+        }
     };
     group_rows().iter().map(described).collect()
 }
 
 /// Returns the values that a group inherits for a config, in order of precedence. The last one is the default.
-fn group_synonyms(row: &'static ConfigDef, node: ConfigOverrides<'_>) -> impl Iterator<Item = Synonym> {
-    let behind = node_rows().iter().find(|node| is_group_synonym(node.name, row.name));
+fn group_synonyms(
+    row: &'static ConfigDef,
+    node: ConfigOverrides<'_>,
+) -> impl Iterator<Item = Synonym> {
+    let behind = node_rows()
+        .iter()
+        .find(|node| is_group_synonym(node.name, row.name));
     let mut layers = behind.map_or_else(Vec::new, |behind| node.values_by_source(behind.name));
-    if layers.last().is_none_or(|(source, _)| *source != ConfigSource::Default) {
+    if layers
+        .last()
+        .is_none_or(|(source, _)| *source != ConfigSource::Default)
+    {
         layers.push((ConfigSource::Default, None));
     }
-    let is_first_of_list =
-        row.config_type != ConfigType::List && behind.is_some_and(|behind| behind.config_type == ConfigType::List);
+    let is_first_of_list = row.config_type != ConfigType::List
+        && behind.is_some_and(|behind| behind.config_type == ConfigType::List);
     layers.into_iter().map(move |(source, value)| {
         let value = value.as_deref().or(row.default);
-        let value = if is_first_of_list { value.and_then(|all| all.split(',').next()) } else { value };
-        Synonym { name: behind.unwrap_or(row).name.into(), value: Some(value.unwrap_or_default().to_owned()), source }
+        let value = if is_first_of_list {
+            value.and_then(|all| all.split(',').next())
+        } else {
+            value
+        };
+        Synonym {
+            name: behind.unwrap_or(row).name.into(),
+            value: Some(value.unwrap_or_default().to_owned()),
+            source,
+        }
     })
 }
 
@@ -205,9 +279,23 @@ pub fn describe_client_metrics(set: &BTreeMap<String, String>) -> Vec<ConfigEntr
     let described = |row: &'static ConfigDef| match set.get(row.name) {
         Some(value) => {
             let (value, source) = (Some(value.clone()), ConfigSource::ClientMetrics);
-            build_config_entry(row, value.clone(), source, vec![Synonym { name: row.name.into(), value, source }])
+            build_config_entry(
+                row,
+                value.clone(),
+                source,
+                vec![Synonym {
+                    name: row.name.into(),
+                    value,
+                    source,
+                }],
+            )
         }
-        None => build_config_entry(row, row.default.map(str::to_owned), ConfigSource::Default, Vec::new()),
+        None => build_config_entry(
+            row,
+            row.default.map(str::to_owned),
+            ConfigSource::Default,
+            Vec::new(),
+        ),
     };
     client_metrics_rows().iter().map(described).collect()
 }

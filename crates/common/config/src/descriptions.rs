@@ -482,7 +482,10 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
 /// Returns the description of a config, or `None` for an unknown name.
 #[must_use]
 pub fn documentation(name: &str) -> Option<&'static str> {
-    DESCRIPTIONS.binary_search_by_key(&name, |(known, _)| known).ok().map(|at| DESCRIPTIONS[at].1)
+    DESCRIPTIONS
+        .binary_search_by_key(&name, |(known, _)| known)
+        .ok()
+        .map(|at| DESCRIPTIONS[at].1)
 }
 
 #[cfg(test)]
@@ -493,12 +496,25 @@ mod tests {
 
     #[test]
     fn descriptions_and_configs_match_one_to_one() {
-        let rows = [node_rows(), topic_rows(), group_rows(), client_metrics_rows()];
-        let names: BTreeSet<&str> = rows.iter().flat_map(|rows| rows.iter().map(|row| row.name)).collect();
+        let rows = [
+            node_rows(),
+            topic_rows(),
+            group_rows(),
+            client_metrics_rows(),
+        ];
+        let names: BTreeSet<&str> = rows
+            .iter()
+            .flat_map(|rows| rows.iter().map(|row| row.name))
+            .collect();
         for name in &names {
-            assert!(documentation(name).is_some_and(|text| text.ends_with('.')), "{name} has no sentence");
+            assert!(
+                documentation(name).is_some_and(|text| text.ends_with('.')),
+                "{name} has no sentence"
+            );
         }
-        assert!(DESCRIPTIONS.is_sorted_by_key(|(name, _)| *name) && DESCRIPTIONS.len() == names.len());
+        assert!(
+            DESCRIPTIONS.is_sorted_by_key(|(name, _)| *name) && DESCRIPTIONS.len() == names.len()
+        );
         assert_eq!(documentation("no.such.config"), None);
     }
 }

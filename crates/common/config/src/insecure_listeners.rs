@@ -23,14 +23,26 @@ pub(crate) fn check_insecure_listeners(
     if values.get_bool(INSECURE_LISTENERS_CONFIG) {
         return;
     }
-    for Listener { name, bind_endpoint: Endpoint { host, port }, protocol, .. } in listeners {
+    for Listener {
+        name,
+        bind_endpoint: Endpoint { host, port },
+        protocol,
+        ..
+    } in listeners
+    {
         let requires_client_cert = || {
-            let setting = of_listeners.get(&lookup_key(name, CLIENT_AUTH)).map(String::as_str);
+            let setting = of_listeners
+                .get(&lookup_key(name, CLIENT_AUTH))
+                .map(String::as_str);
             setting.or_else(|| values.get_or_default(CLIENT_AUTH)) == Some("required")
         };
         let (is_protected, credential, fix) = match protocol {
             SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl => (true, "", ""),
-            SecurityProtocol::Ssl => (requires_client_cert(), "certificate", "set ssl.client.auth=required, "),
+            SecurityProtocol::Ssl => (
+                requires_client_cert(),
+                "certificate",
+                "set ssl.client.auth=required, ",
+            ),
             SecurityProtocol::Plaintext => (false, "password", ""),
         };
         if !is_protected && !is_loopback(host) {
@@ -42,9 +54,12 @@ pub(crate) fn check_insecure_listeners(
             ));
         }
     }
-    let metrics = values.get_or_default("thalweg.metrics.listen").unwrap_or_default();
+    let metrics = values
+        .get_or_default("thalweg.metrics.listen")
+        .unwrap_or_default();
     let host = metrics.rsplit_once(':').map_or(metrics, |(host, _)| host);
-    let is_remote = !metrics.is_empty() && !is_loopback(host.trim_start_matches('[').trim_end_matches(']'));
+    let is_remote =
+        !metrics.is_empty() && !is_loopback(host.trim_start_matches('[').trim_end_matches(']'));
     if is_remote && !values.get_bool(INSECURE_METRICS_CONFIG) {
         errors.push(format!(
             "thalweg.metrics.listen exposes topic and group names to other machines ({metrics}): bind it to \
@@ -56,7 +71,10 @@ pub(crate) fn check_insecure_listeners(
 /// Returns whether `host` is a loopback address. Names other than `localhost` are not resolved, because their addresses
 /// may change after the check.
 fn is_loopback(host: &str) -> bool {
-    host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+    host.eq_ignore_ascii_case("localhost")
+        || host
+            .parse::<IpAddr>()
+            .is_ok_and(|address| address.is_loopback())
 }
 
 #[cfg(test)]
@@ -65,23 +83,45 @@ mod tests {
 
     fn config_errors(lines: &str) -> Vec<String> {
         let standalone = "process.roles=broker,controller\nnode.id=1\nlog.dirs=/d\n";
-        NodeConfig::from_properties(&Properties::parse(&format!("{standalone}{lines}"))).err().unwrap_or_default()
+        NodeConfig::from_properties(&Properties::parse(&format!("{standalone}{lines}")))
+            .err()
+            .unwrap_or_default()
     }
 
     #[test]
     fn unauthenticated_listener_requires_loopback_or_opt_in() {
-        let open =
-            ["PLAINTEXT://:9092", "PLAINTEXT://10.0.0.1:9092", "PLAINTEXT://[::]:1", "PLAINTEXT://one.example:1"];
+        let open = [
+            "PLAINTEXT://:9092",
+            "PLAINTEXT://10.0.0.1:9092",
+            "PLAINTEXT://[::]:1",
+            "PLAINTEXT://one.example:1",
+        ];
         for listener in open {
             let rejected = config_errors(&format!("listeners={listener}"));
             assert_eq!(rejected.len(), 1, "{listener}: {rejected:?}");
-            assert!(rejected[0].contains("set thalweg.insecure.listeners=true"), "{rejected:?}");
-            assert_eq!(config_errors(&format!("listeners={listener}\nthalweg.insecure.listeners=true")), [""; 0]);
+            assert!(
+                rejected[0].contains("set thalweg.insecure.listeners=true"),
+                "{rejected:?}"
+            );
+            assert_eq!(
+                config_errors(&format!(
+                    "listeners={listener}\nthalweg.insecure.listeners=true"
+                )),
+                [""; 0]
+            );
         }
         // A config without `listeners` is also rejected, because Kafka's default listener binds to all addresses.
         assert_eq!(config_errors("").len(), 1);
-        for setting in ["PLAINTEXT://127.0.0.1:9092", "PLAINTEXT://localhost:0", "PLAINTEXT://[::1]:1"] {
-            assert_eq!(config_errors(&format!("listeners={setting}")), [""; 0], "{setting}");
+        for setting in [
+            "PLAINTEXT://127.0.0.1:9092",
+            "PLAINTEXT://localhost:0",
+            "PLAINTEXT://[::1]:1",
+        ] {
+            assert_eq!(
+                config_errors(&format!("listeners={setting}")),
+                [""; 0],
+                "{setting}"
+            );
         }
     }
 
@@ -90,9 +130,18 @@ mod tests {
         assert_eq!(config_errors("listeners=SASL_SSL://:9092"), [""; 0]);
         assert_eq!(config_errors("listeners=SASL_PLAINTEXT://:9092"), [""; 0]);
         let rejected = config_errors("listeners=SSL://:9092");
-        assert!(rejected.len() == 1 && rejected[0].contains("ssl.client.auth=required"), "{rejected:?}");
-        assert_eq!(config_errors("listeners=SSL://:9092\nssl.client.auth=required"), [""; 0]);
-        assert_eq!(config_errors("listeners=SSL://:9092\nlistener.name.ssl.ssl.client.auth=required"), [""; 0]);
+        assert!(
+            rejected.len() == 1 && rejected[0].contains("ssl.client.auth=required"),
+            "{rejected:?}"
+        );
+        assert_eq!(
+            config_errors("listeners=SSL://:9092\nssl.client.auth=required"),
+            [""; 0]
+        );
+        assert_eq!(
+            config_errors("listeners=SSL://:9092\nlistener.name.ssl.ssl.client.auth=required"),
+            [""; 0]
+        );
         let weaker = "listeners=SSL://:9092\nssl.client.auth=required\nlistener.name.ssl.ssl.client.auth=requested";
         assert_eq!(config_errors(weaker).len(), 1);
     }
@@ -100,17 +149,31 @@ mod tests {
     #[test]
     fn metrics_opt_in_does_not_allow_other_listeners() {
         let metrics = "thalweg.metrics.listen=:9404\nlisteners=";
-        assert!(config_errors(&format!("{metrics}SASL_SSL://:9092"))[0].contains("thalweg.insecure.metrics=true"));
+        assert!(
+            config_errors(&format!("{metrics}SASL_SSL://:9092"))[0]
+                .contains("thalweg.insecure.metrics=true")
+        );
         let allowed = format!("thalweg.insecure.metrics=true\n{metrics}");
-        assert_eq!(config_errors(&format!("{allowed}SASL_SSL://:9092")), [""; 0]);
-        assert!(config_errors(&format!("{allowed}PLAINTEXT://:9092"))[0].contains("listener PLAINTEXT"));
+        assert_eq!(
+            config_errors(&format!("{allowed}SASL_SSL://:9092")),
+            [""; 0]
+        );
+        assert!(
+            config_errors(&format!("{allowed}PLAINTEXT://:9092"))[0].contains("listener PLAINTEXT")
+        );
     }
 
     #[test]
     fn unauthenticated_controller_and_metrics_ports_must_be_on_loopback() {
         let setting = "listeners=PLAINTEXT://127.0.0.1:1,CONTROLLER://:2\ncontroller.listener.names=CONTROLLER\n\
                    controller.quorum.voters=1@a:2\nthalweg.metrics.listen=";
-        for (metrics, count) in [("127.0.0.1:3", 1), ("[::1]:3", 1), ("", 1), ("0.0.0.0:3", 2), (":3", 2)] {
+        for (metrics, count) in [
+            ("127.0.0.1:3", 1),
+            ("[::1]:3", 1),
+            ("", 1),
+            ("0.0.0.0:3", 2),
+            (":3", 2),
+        ] {
             let rejected = config_errors(&format!("{setting}{metrics}"));
             assert_eq!(rejected.len(), count, "{metrics}: {rejected:?}");
             assert!(rejected[0].contains("listener CONTROLLER"), "{rejected:?}");

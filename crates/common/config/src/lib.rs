@@ -32,8 +32,8 @@ mod values;
 
 pub use certificate_only_users::{CERTIFICATE_ONLY_USERS, is_certificate_only_user};
 pub use describe::{
-    ConfigEntry, ConfigOverrides, ConfigSource, Synonym, describe_broker, describe_client_metrics, describe_group,
-    describe_topic,
+    ConfigEntry, ConfigOverrides, ConfigSource, Synonym, describe_broker, describe_client_metrics,
+    describe_group, describe_topic,
 };
 pub use descriptions::documentation;
 pub use group::DLQ_AUTHOR_CONFIG;
@@ -41,14 +41,20 @@ pub use list::{append_or_subtract, list_items};
 pub use listener_configs::{check_listener_config, has_prefix as is_of_listener};
 pub use listeners::{Endpoint, Listener, SecurityProtocol};
 pub use memory_defaults::fit_defaults_to_memory;
-pub use mirror::{MIRROR_SETTINGS, MirrorConfig, NameFilter, is_mirror_setting, is_secret_mirror_setting};
+pub use mirror::{
+    MIRROR_SETTINGS, MirrorConfig, NameFilter, is_mirror_setting, is_secret_mirror_setting,
+};
 pub use node_config::{ConfigWarning, NodeConfig, ParsedConfig, QuorumVoter, broker_rows};
 pub use properties::Properties;
 pub use providers::{EnvAndFileAccess, ProviderError, check_resolved, resolve_placeholders};
 pub use row::{ConfigDef, ConfigSupport, ConfigType, DynamicUpdateMode};
 pub use synonyms::{TOPIC_SYNONYMS, node_synonyms};
-pub use tiered_storage::{RestoreOrigin, RestoreSource, TieredStorageConfig, validate_tiered_storage};
-pub use topic_config::{CompressionType, Durability, FlushPolicy, RemoteLogConfig, TopicConfig, validate_topic};
+pub use tiered_storage::{
+    RestoreOrigin, RestoreSource, TieredStorageConfig, validate_tiered_storage,
+};
+pub use topic_config::{
+    CompressionType, Durability, FlushPolicy, RemoteLogConfig, TopicConfig, validate_topic,
+};
 pub use topic_policy::{TOPIC_POLICY_PREFIX, TopicPolicy};
 pub use validators::parse_client_patterns;
 pub use validators::{consumer_assignor_names, duration_ms};
@@ -57,13 +63,20 @@ pub use values::ProcessRoles;
 /// Returns the definition of a node config.
 #[must_use]
 pub fn node_row(name: &str) -> Option<&'static ConfigDef> {
-    node::NODE_CONFIG_DEFS.binary_search_by_key(&name, |row| row.name).ok().map(|at| &node::NODE_CONFIG_DEFS[at])
+    node::NODE_CONFIG_DEFS
+        .binary_search_by_key(&name, |row| row.name)
+        .ok()
+        .map(|at| &node::NODE_CONFIG_DEFS[at])
 }
 
 /// Returns the definition of a broker config, including dynamic-only ones.
 #[must_use]
 pub fn broker_row(name: &str) -> Option<&'static ConfigDef> {
-    node_row(name).or_else(|| dynamic_only::DYNAMIC_ONLY_CONFIG_DEFS.iter().find(|row| row.name == name))
+    node_row(name).or_else(|| {
+        dynamic_only::DYNAMIC_ONLY_CONFIG_DEFS
+            .iter()
+            .find(|row| row.name == name)
+    })
 }
 
 /// Returns the definition of a broker config whose name may have a listener prefix.
@@ -81,7 +94,9 @@ pub fn is_sensitive(name: &str) -> bool {
 /// Returns whether a config belongs to a keystore or truststore. Kafka updates these only per listener.
 #[must_use]
 pub fn is_ssl_store_config(name: &str) -> bool {
-    name.starts_with("ssl.keystore.") || name.starts_with("ssl.truststore.") || name == "ssl.key.password"
+    name.starts_with("ssl.keystore.")
+        || name.starts_with("ssl.truststore.")
+        || name == "ssl.key.password"
 }
 
 /// Returns the definition of a topic config.
@@ -111,7 +126,9 @@ pub fn group_rows() -> &'static [ConfigDef] {
 /// Returns the definition of a client metrics subscription config.
 #[must_use]
 pub fn client_metrics_row(name: &str) -> Option<&'static ConfigDef> {
-    client_metrics::CLIENT_METRICS_CONFIG_DEFS.iter().find(|row| row.name == name)
+    client_metrics::CLIENT_METRICS_CONFIG_DEFS
+        .iter()
+        .find(|row| row.name == name)
 }
 
 /// Returns all client metrics subscription configs, sorted by name.

@@ -2,7 +2,10 @@
 
 /// Returns the trimmed, non-empty items of a list.
 pub fn list_items(value: &str) -> impl Iterator<Item = &str> {
-    value.split(',').map(str::trim).filter(|word| !word.is_empty())
+    value
+        .split(',')
+        .map(str::trim)
+        .filter(|word| !word.is_empty())
 }
 
 /// Checks that a list has no empty or duplicate items.
@@ -11,8 +14,15 @@ pub(crate) fn check_unique_items(value: &str) -> Result<(), &'static str> {
         return Err("the list contains an empty entry");
     }
     let all: Vec<&str> = list_items(value).collect();
-    let repeated = all.iter().enumerate().any(|(at, word)| all[..at].contains(word));
-    if repeated { Err("the list contains a duplicate entry") } else { Ok(()) }
+    let repeated = all
+        .iter()
+        .enumerate()
+        .any(|(at, word)| all[..at].contains(word));
+    if repeated {
+        Err("the list contains a duplicate entry")
+    } else {
+        Ok(())
+    }
 }
 
 /// Returns whether a list has an empty item. An empty list has none.

@@ -33,8 +33,15 @@ pub(crate) fn parse_listener_configs(
     values: &RawConfigValues<'_>,
     errors: &mut Vec<String>,
 ) -> ListenerConfigs {
-    let controllers = list_items(values.get_explicit("controller.listener.names").unwrap_or_default());
-    let mut names: Vec<String> = listeners.iter().map(|listener| listener.name.clone()).collect();
+    let controllers = list_items(
+        values
+            .get_explicit("controller.listener.names")
+            .unwrap_or_default(),
+    );
+    let mut names: Vec<String> = listeners
+        .iter()
+        .map(|listener| listener.name.clone())
+        .collect();
     names.extend(controllers.map(str::to_ascii_uppercase));
     // Try the longest listener names first, because a name may contain dots: listener `A` would otherwise match the
     // configs of listener `A.B`.
@@ -68,19 +75,30 @@ pub(crate) fn prefixed_config_def(key: &str) -> Option<&'static ConfigDef> {
 /// # Errors
 ///
 /// Fails if the listener does not exist, the config has no effect per listener, or the value is invalid.
-pub fn check_listener_config(key: &str, value: &str, listeners: &[String]) -> Result<(), ConfigError> {
+pub fn check_listener_config(
+    key: &str,
+    value: &str,
+    listeners: &[String],
+) -> Result<(), ConfigError> {
     validate_listener_config(key, value, listeners).map(drop)
 }
 
 /// Validates a config that has a listener prefix, and returns the key under which it is stored in `ListenerConfigs`.
-fn validate_listener_config(key: &str, value: &str, listeners: &[String]) -> Result<String, ConfigError> {
+fn validate_listener_config(
+    key: &str,
+    value: &str,
+    listeners: &[String],
+) -> Result<String, ConfigError> {
     let rest = &key[LISTENER_CONFIG_PREFIX.len()..];
     let after = |listener: &String| {
         let (name, config) = rest.split_at_checked(listener.len())?;
-        name.eq_ignore_ascii_case(listener).then(|| config.strip_prefix('.'))?
+        name.eq_ignore_ascii_case(listener)
+            .then(|| config.strip_prefix('.'))?
     };
-    let config =
-        listeners.iter().find_map(after).ok_or_else(|| format!("{key} does not match any configured listener"))?;
+    let config = listeners
+        .iter()
+        .find_map(after)
+        .ok_or_else(|| format!("{key} does not match any configured listener"))?;
     // A mechanism name, which contains no dot, may follow the listener name.
     let name = match config.split_once('.') {
         Some((_, name)) if !supports_listener_prefix(config) && !name.starts_with("ssl.") => name,
@@ -96,7 +114,10 @@ fn validate_listener_config(key: &str, value: &str, listeners: &[String]) -> Res
     if row.support == ConfigSupport::UnsafeToIgnore {
         check_security_config(key, row, value)?;
     }
-    Ok(lookup_key(&key[LISTENER_CONFIG_PREFIX.len()..key.len() - name.len() - 1], name))
+    Ok(lookup_key(
+        &key[LISTENER_CONFIG_PREFIX.len()..key.len() - name.len() - 1],
+        name,
+    ))
 }
 
 /// Returns the key under which the config `name` is stored in `ListenerConfigs`. `prefix` is a listener name,
@@ -106,11 +127,16 @@ pub(crate) fn lookup_key(prefix: &str, name: &str) -> String {
 }
 
 /// Rejects a security setting that this node does not implement.
-pub(crate) fn check_security_config(key: &str, row: &ConfigDef, value: &str) -> Result<(), ConfigError> {
+pub(crate) fn check_security_config(
+    key: &str,
+    row: &ConfigDef,
+    value: &str,
+) -> Result<(), ConfigError> {
     let value = value.trim();
     let is_kafkas = value.starts_with("org.apache.kafka.");
-    let is_known =
-        BUILT_IN_CLASSES.iter().any(|(config, class)| *config == row.name && is_kafkas && value.ends_with(class));
+    let is_known = BUILT_IN_CLASSES
+        .iter()
+        .any(|(config, class)| *config == row.name && is_kafkas && value.ends_with(class));
     if value.is_empty() || Some(value) == row.default || value == "none" || is_known {
         return Ok(());
     }

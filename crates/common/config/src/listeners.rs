@@ -40,7 +40,10 @@ impl SecurityProtocol {
     /// Returns whether clients authenticate with SASL.
     #[must_use]
     pub const fn has_sasl(self) -> bool {
-        matches!(self, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl)
+        matches!(
+            self,
+            SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl
+        )
     }
 
     /// Returns the protocol's name in configs.
@@ -96,13 +99,24 @@ fn parse_endpoint(text: &str) -> Result<(String, Endpoint), ConfigError> {
     let (name, address) = text.split_once("://").ok_or_else(invalid)?;
     let (host, port) = address.rsplit_once(':').ok_or_else(invalid)?;
     let port = port.parse().map_err(|_| invalid())?;
-    let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
-    Ok((name.to_ascii_uppercase(), Endpoint { host: host.to_owned(), port }))
+    let host = host
+        .strip_prefix('[')
+        .and_then(|host| host.strip_suffix(']'))
+        .unwrap_or(host);
+    Ok((
+        name.to_ascii_uppercase(),
+        Endpoint {
+            host: host.to_owned(),
+            port,
+        },
+    ))
 }
 
 fn parse_endpoints(list: &str, errors: &mut Vec<String>) -> Vec<(String, Endpoint)> {
     let parsed = list_items(list).map(parse_endpoint);
-    parsed.filter_map(|parsed| parsed.map_err(|reason| errors.push(reason.into())).ok()).collect()
+    parsed
+        .filter_map(|parsed| parsed.map_err(|reason| errors.push(reason.into())).ok())
+        .collect()
 }
 
 /// Parses all listeners in configured order. Problems that prevent startup are added to `errors`.
@@ -111,23 +125,41 @@ pub(crate) fn parse_listeners(
     roles: ProcessRoles,
     errors: &mut Vec<String>,
 ) -> Vec<Listener> {
-    let binds = parse_endpoints(values.get_or_default("listeners").unwrap_or_default(), errors);
-    let advertised = parse_endpoints(values.get_explicit("advertised.listeners").unwrap_or_default(), errors);
-    let controllers: Vec<String> = list_items(values.get_explicit("controller.listener.names").unwrap_or_default())
-        .map(str::to_ascii_uppercase)
-        .collect();
+    let binds = parse_endpoints(
+        values.get_or_default("listeners").unwrap_or_default(),
+        errors,
+    );
+    let advertised = parse_endpoints(
+        values
+            .get_explicit("advertised.listeners")
+            .unwrap_or_default(),
+        errors,
+    );
+    let controllers: Vec<String> = list_items(
+        values
+            .get_explicit("controller.listener.names")
+            .unwrap_or_default(),
+    )
+    .map(str::to_ascii_uppercase)
+    .collect();
     let listeners = build_listeners(values, binds, &advertised, &controllers, errors);
     if roles.controller && !(roles.broker && values.has_no_quorum_config()) {
         check_controllers(&listeners, &controllers, errors);
     }
-    for listener in listeners.iter().filter(|listener| !listener.is_controller && !roles.broker) {
+    for listener in listeners
+        .iter()
+        .filter(|listener| !listener.is_controller && !roles.broker)
+    {
         errors.push(format!(
             "listeners contains {}, which is a client listener, but this node is only a controller: remove it, or \
              add it to controller.listener.names",
             listener.name
         ));
     }
-    for listener in listeners.iter().filter(|listener| listener.is_controller && !roles.controller) {
+    for listener in listeners
+        .iter()
+        .filter(|listener| listener.is_controller && !roles.controller)
+    {
         errors.push(format!(
             "listeners contains {}, which is in controller.listener.names, but this node is not a controller: remove \
              it",
@@ -136,7 +168,12 @@ pub(crate) fn parse_listeners(
     }
     check_ports(&listeners, errors);
     check_advertised_listeners(&listeners, &advertised, &controllers, errors);
-    if roles.broker && !advertised.is_empty() && advertised.iter().all(|(name, _)| controllers.contains(name)) {
+    if roles.broker
+        && !advertised.is_empty()
+        && advertised
+            .iter()
+            .all(|(name, _)| controllers.contains(name))
+    {
         errors.push("advertised.listeners contains no client listener".into());
     }
     if roles.broker && !listeners.iter().any(|listener| !listener.is_controller) {
@@ -153,13 +190,19 @@ pub(crate) fn security_protocol_for(
     listener: &str,
     is_controller: bool,
 ) -> Option<SecurityProtocol> {
-    let map = values.get_or_default("listener.security.protocol.map").unwrap_or_default();
+    let map = values
+        .get_or_default("listener.security.protocol.map")
+        .unwrap_or_default();
     let mut pairs = list_items(map).filter_map(|pair| pair.split_once(':'));
     let named = pairs.find(|(name, _)| name.trim().eq_ignore_ascii_case(listener));
     // If no map is configured, Kafka defaults a controller listener to PLAINTEXT.
-    let map_is_default = values.get_explicit("listener.security.protocol.map").is_none();
+    let map_is_default = values
+        .get_explicit("listener.security.protocol.map")
+        .is_none();
     let protocol = named.map(|(_, protocol)| protocol.trim());
-    protocol.or((map_is_default && is_controller).then_some("PLAINTEXT")).and_then(SecurityProtocol::parse)
+    protocol
+        .or((map_is_default && is_controller).then_some("PLAINTEXT"))
+        .and_then(SecurityProtocol::parse)
 }
 
 /// Builds the listeners with their security protocols.
@@ -174,16 +217,26 @@ fn build_listeners(
     for (name, bind_endpoint) in binds {
         let is_controller = controllers.contains(&name);
         let Some(protocol) = security_protocol_for(values, &name, is_controller) else {
-            errors.push(format!("listener {name} has no security protocol in listener.security.protocol.map"));
+            errors.push(format!(
+                "listener {name} has no security protocol in listener.security.protocol.map"
+            ));
             continue;
         };
         if listeners.iter().any(|known| known.name == name) {
             errors.push(format!("listener {name} is defined twice"));
         }
-        let advertised_endpoint =
-            advertised.iter().find(|(other, _)| *other == name).map(|(_, endpoint)| endpoint.clone());
+        let advertised_endpoint = advertised
+            .iter()
+            .find(|(other, _)| *other == name)
+            .map(|(_, endpoint)| endpoint.clone());
         let advertised = advertised_endpoint.unwrap_or_else(|| bind_endpoint.clone());
-        listeners.push(Listener { name, bind_endpoint, advertised_endpoint: advertised, protocol, is_controller });
+        listeners.push(Listener {
+            name,
+            bind_endpoint,
+            advertised_endpoint: advertised,
+            protocol,
+            is_controller,
+        });
     }
     listeners
 }
@@ -192,22 +245,39 @@ fn build_listeners(
 /// controller listener would be treated as a client listener.
 fn check_controllers(listeners: &[Listener], controllers: &[String], errors: &mut Vec<String>) {
     if controllers.is_empty() {
-        errors.push("controller.listener.names is missing: specify the listener that controllers use".into());
+        errors.push(
+            "controller.listener.names is missing: specify the listener that controllers use"
+                .into(),
+        );
     }
-    for name in controllers.iter().filter(|name| !listeners.iter().any(|listener| listener.name == **name)) {
-        errors.push(format!("controller.listener.names contains {name}, which is not in listeners"));
+    for name in controllers
+        .iter()
+        .filter(|name| !listeners.iter().any(|listener| listener.name == **name))
+    {
+        errors.push(format!(
+            "controller.listener.names contains {name}, which is not in listeners"
+        ));
     }
 }
 
 /// Checks that no two listeners use the same port. Sharing a port is allowed only if one listener has an IPv4 address
 /// and the other an IPv6 address.
 fn check_ports(listeners: &[Listener], errors: &mut Vec<String>) {
-    let family =
-        |listener: &Listener| listener.bind_endpoint.host.parse::<IpAddr>().ok().map(|address| address.is_ipv4());
+    let family = |listener: &Listener| {
+        listener
+            .bind_endpoint
+            .host
+            .parse::<IpAddr>()
+            .ok()
+            .map(|address| address.is_ipv4())
+    };
     for (at, later) in listeners.iter().enumerate() {
         let port = later.bind_endpoint.port;
         let other_family = |earlier: &Listener| matches!((family(earlier), family(later)), (Some(first), Some(second)) if first != second);
-        for earlier in listeners[..at].iter().filter(|earlier| earlier.bind_endpoint.port == port && port != 0) {
+        for earlier in listeners[..at]
+            .iter()
+            .filter(|earlier| earlier.bind_endpoint.port == port && port != 0)
+        {
             if earlier.name != later.name && !other_family(earlier) {
                 let (first, second) = (&earlier.name, &later.name);
                 errors.push(format!(
@@ -228,7 +298,9 @@ fn check_advertised_listeners(
 ) {
     for (name, _) in advertised {
         if !listeners.iter().any(|listener| listener.name == *name) && !controllers.contains(name) {
-            errors.push(format!("advertised.listeners contains {name}, which is not in listeners"));
+            errors.push(format!(
+                "advertised.listeners contains {name}, which is not in listeners"
+            ));
         }
     }
     for listener in listeners.iter().filter(|listener| !listener.is_controller) {
@@ -248,8 +320,10 @@ fn check_inter_broker_listener(
     advertised: &[(String, Endpoint)],
     errors: &mut Vec<String>,
 ) {
-    let (named, protocol) =
-        (values.get_explicit("inter.broker.listener.name"), values.get_explicit("security.inter.broker.protocol"));
+    let (named, protocol) = (
+        values.get_explicit("inter.broker.listener.name"),
+        values.get_explicit("security.inter.broker.protocol"),
+    );
     if named.is_some() && protocol.is_some() {
         errors.push(
             "inter.broker.listener.name and security.inter.broker.protocol cannot both be set: remove one".into(),
@@ -258,13 +332,20 @@ fn check_inter_broker_listener(
     }
     let (config, expected) = match (named, protocol) {
         (Some(name), _) => ("inter.broker.listener.name", name.to_ascii_uppercase()),
-        (None, Some(protocol)) => ("security.inter.broker.protocol", protocol.to_ascii_uppercase()),
+        (None, Some(protocol)) => (
+            "security.inter.broker.protocol",
+            protocol.to_ascii_uppercase(),
+        ),
         (None, None) => return,
     };
-    let is_advertised =
-        |listener: &Listener| advertised.is_empty() || advertised.iter().any(|(name, _)| *name == listener.name);
-    if !listeners.iter().any(|listener| listener.name == expected && !listener.is_controller && is_advertised(listener))
-    {
-        errors.push(format!("{config} is {expected}, which is not a broker listener in advertised.listeners"));
+    let is_advertised = |listener: &Listener| {
+        advertised.is_empty() || advertised.iter().any(|(name, _)| *name == listener.name)
+    };
+    if !listeners.iter().any(|listener| {
+        listener.name == expected && !listener.is_controller && is_advertised(listener)
+    }) {
+        errors.push(format!(
+            "{config} is {expected}, which is not a broker listener in advertised.listeners"
+        ));
     }
 }

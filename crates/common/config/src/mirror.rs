@@ -61,7 +61,8 @@ const TOKEN_ENDPOINT: &str = "sasl.oauthbearer.token.endpoint.url";
 const LOCAL_TOPIC_CONFIGS: &str = r"min\.insync\.replicas,unclean\..*,.*\.throttled\.replicas,durability,flush\..*,
     preallocate,remote\..*,local\.retention\..*,thalweg\..*";
 /// The topics that hold the state of one cluster, whatever the patterns say.
-const LOCAL_TOPICS: &str = "__consumer_offsets,__transaction_state,__share_group_state,__remote_log_metadata,
+const LOCAL_TOPICS: &str =
+    "__consumer_offsets,__transaction_state,__share_group_state,__remote_log_metadata,
     __cluster_metadata,__thalweg.*,_thalweg_sql,_thalweg_sql_status";
 
 /// Selects names by regular expressions that match the whole name. An exclusion takes precedence.
@@ -127,32 +128,51 @@ impl MirrorConfig {
     ///
     /// Fails on an unknown setting, an invalid value or a literal secret. The message never contains a secret.
     pub fn parse(settings: &BTreeMap<String, String>) -> Result<MirrorConfig, ConfigError> {
-        settings.iter().try_for_each(|(name, value)| check_setting(name, value))?;
+        settings
+            .iter()
+            .try_for_each(|(name, value)| check_setting(name, value))?;
         let values = SettingValues(settings);
         if values.text("bootstrap.servers").is_empty() {
             return Err("a mirror needs the source's address in bootstrap.servers".into());
         }
-        let protocol = values.get("security.protocol").unwrap_or("PLAINTEXT").to_ascii_uppercase();
+        let protocol = values
+            .get("security.protocol")
+            .unwrap_or("PLAINTEXT")
+            .to_ascii_uppercase();
         // The token endpoint of OAUTHBEARER uses the TLS settings too.
         let uses_tls = protocol.ends_with("SSL") || settings.contains_key(TOKEN_ENDPOINT);
         let is_unused = |name: &&String| {
-            (name.starts_with("ssl.") && !uses_tls) || (name.starts_with("sasl.") && !protocol.starts_with("SASL"))
+            (name.starts_with("ssl.") && !uses_tls)
+                || (name.starts_with("sasl.") && !protocol.starts_with("SASL"))
         };
         if let Some(name) = settings.keys().find(is_unused) {
             return Err(format!("{name} has no effect with security.protocol={protocol}").into());
         }
-        let millis = |name, range| values.number(name, range).map(|ms| Duration::from_millis(ms.unsigned_abs()));
-        let positive = |name, max| (values.text(name) != "-1").then(|| values.number(name, 1..=max)).transpose();
-        let security = settings.iter().filter(|(name, _)| is_security_setting(name));
+        let millis = |name, range| {
+            values
+                .number(name, range)
+                .map(|ms| Duration::from_millis(ms.unsigned_abs()))
+        };
+        let positive = |name, max| {
+            (values.text(name) != "-1")
+                .then(|| values.number(name, 1..=max))
+                .transpose()
+        };
+        let security = settings
+            .iter()
+            .filter(|(name, _)| is_security_setting(name));
         Ok(MirrorConfig {
             bootstrap_servers: values.text("bootstrap.servers").to_owned(),
-            security: security.map(|(name, value)| (name.clone(), value.clone())).collect(),
+            security: security
+                .map(|(name, value)| (name.clone(), value.clone()))
+                .collect(),
             topics: values.filter("topics", LOCAL_TOPICS)?,
             groups: values.filter("groups", "")?,
             acls: values.filter("acls", "")?,
             topic_configs: values.filter("topic.properties", LOCAL_TOPIC_CONFIGS)?,
             initial_topic_configs: values.filter("topic.properties", "")?,
-            replication_factor: positive("replication.factor", i16::MAX.into())?.map(|factor| factor as i16),
+            replication_factor: positive("replication.factor", i16::MAX.into())?
+                .map(|factor| factor as i16),
             is_failback: match values.text("failback") {
                 "false" => false,
                 "true" | "discard-cutover" => true,
@@ -160,7 +180,8 @@ impl MirrorConfig {
             },
             discards_cutover: values.text("failback") == "discard-cutover",
             max_truncated_records: values.number("truncation.max.records", 0..=i64::MAX)?,
-            throttled_rate: positive("mirror.replication.throttled.rate", i64::MAX)?.map(i64::unsigned_abs),
+            throttled_rate: positive("mirror.replication.throttled.rate", i64::MAX)?
+                .map(i64::unsigned_abs),
             fetchers: values.number("mirror.num.replica.fetchers", 1..=32)? as usize,
             sync_interval: millis("sync.interval.ms", 10..=300_000)?,
             request_timeout: millis("request.timeout.ms", 100..=600_000)?,
@@ -193,7 +214,11 @@ fn check_setting(name: &str, value: &str) -> Result<(), ConfigError> {
     } else if !is_secret_mirror_setting(name) && value.contains("${") {
         // Error messages quote the other settings, and would reveal what the placeholder resolves to.
         "cannot contain a placeholder; only secrets can"
-    } else if name == TOKEN_ENDPOINT && !["https://", "http://"].iter().any(|scheme| value.starts_with(scheme)) {
+    } else if name == TOKEN_ENDPOINT
+        && !["https://", "http://"]
+            .iter()
+            .any(|scheme| value.starts_with(scheme))
+    {
         // A `file:` URL would send any of the broker's files to the source.
         "must be an HTTPS or HTTP URL"
     } else {
@@ -208,14 +233,21 @@ fn has_literal_secret(name: &str, value: &str) -> bool {
         return !is_placeholder(value);
     }
     let option = Regex::new(r#"(?i)(password|secret)\s*=\s*["']?"#).expect("the pattern is valid");
-    option.find_iter(value).any(|found| !is_placeholder(&value[found.end()..]))
+    option
+        .find_iter(value)
+        .any(|found| !is_placeholder(&value[found.end()..]))
 }
 
 struct SettingValues<'a>(&'a BTreeMap<String, String>);
 
 impl SettingValues<'_> {
     fn get(&self, name: &str) -> Option<&str> {
-        let default = || MIRROR_SETTINGS.iter().find(|(known, _)| *known == name).map(|(_, default)| *default);
+        let default = || {
+            MIRROR_SETTINGS
+                .iter()
+                .find(|(known, _)| *known == name)
+                .map(|(_, default)| *default)
+        };
         self.0.get(name).map(|value| value.trim()).or_else(default)
     }
 
@@ -225,18 +257,32 @@ impl SettingValues<'_> {
 
     fn number(&self, name: &str, range: RangeInclusive<i64>) -> Result<i64, ConfigError> {
         let text = self.text(name);
-        let invalid = || format!("{name} is {text}: expected a number from {} to {}", range.start(), range.end());
-        Ok(text.parse().ok().filter(|number| range.contains(number)).ok_or_else(invalid)?)
+        let invalid = || {
+            format!(
+                "{name} is {text}: expected a number from {} to {}",
+                range.start(),
+                range.end()
+            )
+        };
+        Ok(text
+            .parse()
+            .ok()
+            .filter(|number| range.contains(number))
+            .ok_or_else(invalid)?)
     }
 
     fn filter(&self, prefix: &str, always_excluded: &str) -> Result<NameFilter, ConfigError> {
         let compile = |suffix: &str, built_in: &str| {
             let name = format!("{prefix}.{suffix}");
             let patterns = list_items(self.get(&name).unwrap_or(".*")).chain(list_items(built_in));
-            RegexSet::new(patterns.map(|pattern| format!("^(?s:{pattern})$")))
-                .map_err(|error| format!("{name} must be a comma-separated list of regular expressions: {error}"))
+            RegexSet::new(patterns.map(|pattern| format!("^(?s:{pattern})$"))).map_err(|error| {
+                format!("{name} must be a comma-separated list of regular expressions: {error}")
+            })
         };
-        Ok(NameFilter { include: compile("include", "")?, exclude: compile("exclude", always_excluded)? })
+        Ok(NameFilter {
+            include: compile("include", "")?,
+            exclude: compile("exclude", always_excluded)?,
+        })
     }
 }
 
@@ -251,28 +297,54 @@ mod tests {
             ("sasl.mechanism", "PLAIN"),
             (name, value),
         ];
-        MirrorConfig::parse(&settings.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
-            .map_err(|error| error.to_string())
+        MirrorConfig::parse(
+            &settings
+                .into_iter()
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .collect(),
+        )
+        .map_err(|error| error.to_string())
     }
 
     #[test]
     fn patterns_match_whole_names_and_never_select_cluster_state() {
         let topics = parse("topics.exclude", "tmp-.*, a").unwrap().topics;
-        let names = ["a", "ab", "tmp-1", "_schemas", "__mine", "__consumer_offsets", "__cluster_metadata"];
-        assert_eq!(names.map(|name| topics.matches(name)), [false, true, false, true, true, false, false]);
+        let names = [
+            "a",
+            "ab",
+            "tmp-1",
+            "_schemas",
+            "__mine",
+            "__consumer_offsets",
+            "__cluster_metadata",
+        ];
+        assert_eq!(
+            names.map(|name| topics.matches(name)),
+            [false, true, false, true, true, false, false]
+        );
         assert!(parse("groups.include", "").unwrap().groups.is_empty());
     }
 
     #[test]
     fn secrets_must_be_placeholders() {
-        parse("sasl.jaas.config", r#"Module required username="a" password="${env:PASSWORD}";"#).unwrap();
+        parse(
+            "sasl.jaas.config",
+            r#"Module required username="a" password="${env:PASSWORD}";"#,
+        )
+        .unwrap();
         parse("ssl.key.password", "${env:PASSWORD}").unwrap();
         for (name, value) in [
-            ("sasl.jaas.config", r#"Module required username="${env:A}" password = "hunter2";"#),
+            (
+                "sasl.jaas.config",
+                r#"Module required username="${env:A}" password = "hunter2";"#,
+            ),
             ("ssl.key.password", "hunter2"),
         ] {
             let error = parse(name, value).unwrap_err();
-            assert!(error.contains("contains a secret") && !error.contains("hunter2"), "{error}");
+            assert!(
+                error.contains("contains a secret") && !error.contains("hunter2"),
+                "{error}"
+            );
         }
     }
 

@@ -3,7 +3,9 @@
 use crate::certificate_only_users::{CERTIFICATE_ONLY_USERS, find_invalid_entry};
 use crate::list::{has_empty_item, list_items};
 use crate::listener_configs::{self, ListenerConfigs, check_security_config, lookup_key};
-use crate::listeners::{Endpoint, Listener, SecurityProtocol, parse_listeners, security_protocol_for};
+use crate::listeners::{
+    Endpoint, Listener, SecurityProtocol, parse_listeners, security_protocol_for,
+};
 use crate::properties::Properties;
 use crate::row::{ConfigDef, ConfigSupport};
 use crate::tiered_storage::{self, TieredStorageConfig};
@@ -107,12 +109,16 @@ impl NodeConfig {
         let mut set = BTreeMap::new();
         let plug_ins = tiered_storage::plugin_prefixes(properties);
         for key in &properties.duplicate_keys {
-            warnings.push(ConfigWarning(format!("{key} is set more than once: using the last value")));
+            warnings.push(ConfigWarning(format!(
+                "{key} is set more than once: using the last value"
+            )));
         }
         for (key, value) in properties.iter() {
             if let Err(error) = providers::check_resolved(key, value) {
                 errors.push(error.to_string());
-            } else if !plug_ins.iter().any(|prefix| key.starts_with(prefix)) && !providers::is_provider_config(key) {
+            } else if !plug_ins.iter().any(|prefix| key.starts_with(prefix))
+                && !providers::is_provider_config(key)
+            {
                 check_property(key, value, &mut errors, &mut warnings);
             }
             if let Some(row) = node_row(key) {
@@ -121,12 +127,17 @@ impl NodeConfig {
         }
         let values = RawConfigValues { set: &set };
         let tiering = tiered_storage::parse_tiered_storage_config(properties, &mut errors);
-        warnings.extend(tiered_storage::unused_metadata_config_warnings(properties).into_iter().map(ConfigWarning));
+        warnings.extend(
+            tiered_storage::unused_metadata_config_warnings(properties)
+                .into_iter()
+                .map(ConfigWarning),
+        );
         match parse_node_config(&values, properties) {
             Ok(mut config) if errors.is_empty() => {
                 // Fill in the legacy `broker.id` config from `node.id`, so that the node reports its ID under both
                 // names.
-                set.entry("broker.id".to_owned()).or_insert_with(|| config.node_id.to_string());
+                set.entry("broker.id".to_owned())
+                    .or_insert_with(|| config.node_id.to_string());
                 (config.set, config.tiered_storage) = (set, tiering);
                 Ok(ParsedConfig { config, warnings })
             }
@@ -152,8 +163,11 @@ impl NodeConfig {
     /// startup.
     #[must_use]
     pub fn get_i64(&self, name: &str) -> i64 {
-        let text = self.value(name).unwrap_or_else(|| panic!("{name} has no value"));
-        text.parse().unwrap_or_else(|_| panic!("{name} is not an integer"))
+        let text = self
+            .value(name)
+            .unwrap_or_else(|| panic!("{name} has no value"));
+        text.parse()
+            .unwrap_or_else(|_| panic!("{name} is not an integer"))
     }
 
     /// Returns the inter-broker listener: the client listener named by `inter.broker.listener.name` or
@@ -161,17 +175,29 @@ impl NodeConfig {
     #[must_use]
     pub fn inter_broker_listener(&self) -> &str {
         let configured = self.configured_inter_broker_listener();
-        let mut for_clients = self.listeners.iter().filter(|listener| !listener.is_controller).peekable();
-        let first = for_clients.peek().map_or("", |listener| listener.name.as_str());
-        for_clients.find(|listener| listener.name.eq_ignore_ascii_case(configured)).map_or(first, |found| &found.name)
+        let mut for_clients = self
+            .listeners
+            .iter()
+            .filter(|listener| !listener.is_controller)
+            .peekable();
+        let first = for_clients
+            .peek()
+            .map_or("", |listener| listener.name.as_str());
+        for_clients
+            .find(|listener| listener.name.eq_ignore_ascii_case(configured))
+            .map_or(first, |found| &found.name)
     }
 
     /// Returns the configured name of the inter-broker listener. This works even on a controller-only node, which does
     /// not have that listener itself.
     #[must_use]
     pub fn configured_inter_broker_listener(&self) -> &str {
-        let named = self.value("inter.broker.listener.name").filter(|name| !name.is_empty());
-        named.or_else(|| self.value("security.inter.broker.protocol")).unwrap_or_default()
+        let named = self
+            .value("inter.broker.listener.name")
+            .filter(|name| !name.is_empty());
+        named
+            .or_else(|| self.value("security.inter.broker.protocol"))
+            .unwrap_or_default()
     }
 
     /// Returns this configuration with the dynamic connection settings applied: `ssl.*`, `sasl.*` and per-listener
@@ -195,11 +221,24 @@ impl NodeConfig {
         }
         let mut errors = Vec::new();
         let values = RawConfigValues { set: &config.set };
-        let listener_props =
-            listener_configs::parse_listener_configs(&listener_props, &self.listeners, &values, &mut errors);
+        let listener_props = listener_configs::parse_listener_configs(
+            &listener_props,
+            &self.listeners,
+            &values,
+            &mut errors,
+        );
         config.listener_configs.extend(listener_props);
-        insecure_listeners::check_insecure_listeners(&values, &self.listeners, &config.listener_configs, &mut errors);
-        if errors.is_empty() { Ok(config) } else { Err(errors) }
+        insecure_listeners::check_insecure_listeners(
+            &values,
+            &self.listeners,
+            &config.listener_configs,
+            &mut errors,
+        );
+        if errors.is_empty() {
+            Ok(config)
+        } else {
+            Err(errors)
+        }
     }
 
     /// Returns the value of a config for a listener. Uses the listener-prefixed value if it is set, then the node-wide
@@ -207,45 +246,69 @@ impl NodeConfig {
     #[must_use]
     pub fn listener_value(&self, listener: &str, name: &str) -> Option<&str> {
         let listener_value = self.listener_configs.get(&lookup_key(listener, name));
-        listener_value.map(String::as_str).or_else(|| self.value(name))
+        listener_value
+            .map(String::as_str)
+            .or_else(|| self.value(name))
     }
 
     /// Returns the value of a config for one SASL mechanism on a listener. Uses the mechanism-prefixed value if it is
     /// set, and otherwise the listener's value.
     #[must_use]
     pub fn mechanism_value(&self, listener: &str, mechanism: &str, name: &str) -> Option<&str> {
-        let mechanism_value = self.listener_configs.get(&lookup_key(&format!("{listener}.{mechanism}"), name));
-        mechanism_value.map(String::as_str).or_else(|| self.listener_value(listener, name))
+        let mechanism_value = self
+            .listener_configs
+            .get(&lookup_key(&format!("{listener}.{mechanism}"), name));
+        mechanism_value
+            .map(String::as_str)
+            .or_else(|| self.listener_value(listener, name))
     }
 
     /// Returns the TLS and SASL configs that a client needs to connect to the given listener, with the listener prefix
     /// removed from their names. If `mechanism` is given, values set for that SASL mechanism take precedence. The
     /// result may contain secrets.
     #[must_use]
-    pub fn security_properties(&self, listener: &str, mechanism: Option<&str>) -> BTreeMap<String, String> {
-        let is_security = |name: &&str| ["ssl.", "sasl.", "thalweg.ssl."].iter().any(|prefix| name.starts_with(prefix));
+    pub fn security_properties(
+        &self,
+        listener: &str,
+        mechanism: Option<&str>,
+    ) -> BTreeMap<String, String> {
+        let is_security = |name: &&str| {
+            ["ssl.", "sasl.", "thalweg.ssl."]
+                .iter()
+                .any(|prefix| name.starts_with(prefix))
+        };
         let value = |name| match mechanism {
             Some(mechanism) => self.mechanism_value(listener, mechanism, name),
             None => self.listener_value(listener, name),
         };
         let names = broker_rows().iter().map(|row| row.name).filter(is_security);
-        let fixed =
-            [("security.protocol", Some(self.security_protocol_for(listener).name())), ("sasl.mechanism", mechanism)];
+        let fixed = [
+            (
+                "security.protocol",
+                Some(self.security_protocol_for(listener).name()),
+            ),
+            ("sasl.mechanism", mechanism),
+        ];
         let all = names.map(|name| (name, value(name))).chain(fixed);
-        all.filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned()))).collect()
+        all.filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned())))
+            .collect()
     }
 
     /// Returns the name of the listener used to reach controllers. A broker-only node connects to this listener but
     /// does not listen on it.
     #[must_use]
     pub fn controller_listener(&self) -> Option<String> {
-        list_items(self.value("controller.listener.names")?).next().map(str::to_ascii_uppercase)
+        list_items(self.value("controller.listener.names")?)
+            .next()
+            .map(str::to_ascii_uppercase)
     }
 
     /// Returns the security protocol of the named listener, on this node or others.
     #[must_use]
     pub fn security_protocol_for(&self, listener: &str) -> SecurityProtocol {
-        let is_controller = self.controller_listener().is_some_and(|name| name == listener);
+        let is_controller = self
+            .controller_listener()
+            .is_some_and(|name| name == listener);
         // The fallback is never needed for a configured listener, because a listener without a security protocol is
         // rejected at startup.
         security_protocol_for(&RawConfigValues { set: &self.set }, listener, is_controller)
@@ -265,14 +328,24 @@ pub fn broker_rows() -> &'static [ConfigDef] {
     node_rows()
 }
 
-fn check_property(key: &str, value: &str, errors: &mut Vec<String>, warnings: &mut Vec<ConfigWarning>) {
+fn check_property(
+    key: &str,
+    value: &str,
+    errors: &mut Vec<String>,
+    warnings: &mut Vec<ConfigWarning>,
+) {
     let Some(row) = node_row(key) else {
         // `parse_listener_configs` rejects an unknown or invalid config that has a listener prefix.
         if listener_configs::has_prefix(key) {
             let row = listener_configs::prefixed_config_def(key);
-            warnings.extend(row.and_then(|row| row.no_effect_warning(key, value)).map(ConfigWarning));
+            warnings.extend(
+                row.and_then(|row| row.no_effect_warning(key, value))
+                    .map(ConfigWarning),
+            );
         } else {
-            warnings.push(ConfigWarning(format!("{key} is not a known Kafka 4.4 or Thalweg config: ignoring it")));
+            warnings.push(ConfigWarning(format!(
+                "{key} is not a known Kafka 4.4 or Thalweg config: ignoring it"
+            )));
         }
         return;
     };
@@ -280,28 +353,51 @@ fn check_property(key: &str, value: &str, errors: &mut Vec<String>, warnings: &m
         errors.push(reason.into());
     }
     if row.support == ConfigSupport::UnsafeToIgnore {
-        errors.extend(check_security_config(key, row, value).err().map(String::from));
+        errors.extend(
+            check_security_config(key, row, value)
+                .err()
+                .map(String::from),
+        );
     }
     warnings.extend(row.no_effect_warning(key, value).map(ConfigWarning));
 }
 
-fn parse_node_config(values: &RawConfigValues<'_>, properties: &Properties) -> Result<NodeConfig, Vec<String>> {
+fn parse_node_config(
+    values: &RawConfigValues<'_>,
+    properties: &Properties,
+) -> Result<NodeConfig, Vec<String>> {
     let mut errors = Vec::new();
     let roles = parse_roles(values, &mut errors);
     let node_id = node_id(values, &mut errors);
     let listeners = parse_listeners(values, roles, &mut errors);
-    let listener_configs = listener_configs::parse_listener_configs(properties, &listeners, values, &mut errors);
-    insecure_listeners::check_insecure_listeners(values, &listeners, &listener_configs, &mut errors);
+    let listener_configs =
+        listener_configs::parse_listener_configs(properties, &listeners, values, &mut errors);
+    insecure_listeners::check_insecure_listeners(
+        values,
+        &listeners,
+        &listener_configs,
+        &mut errors,
+    );
     check_early_start_listeners(values, &listeners, &mut errors);
     let quorum_voters = parse_quorum_voters(values, &mut errors);
     let is_standalone = roles.broker && roles.controller && values.has_no_quorum_config();
     if !is_standalone
-        && values.get_explicit("controller.quorum.voters").is_none_or(|text| list_items(text).next().is_none())
-        && values.get_explicit("controller.quorum.bootstrap.servers").is_none()
+        && values
+            .get_explicit("controller.quorum.voters")
+            .is_none_or(|text| list_items(text).next().is_none())
+        && values
+            .get_explicit("controller.quorum.bootstrap.servers")
+            .is_none()
     {
-        errors.push("one of controller.quorum.bootstrap.servers and controller.quorum.voters must be set".into());
+        errors.push(
+            "one of controller.quorum.bootstrap.servers and controller.quorum.voters must be set"
+                .into(),
+        );
     }
-    let dirs = values.get_explicit("log.dirs").or_else(|| values.get_or_default("log.dir")).unwrap_or_default();
+    let dirs = values
+        .get_explicit("log.dirs")
+        .or_else(|| values.get_or_default("log.dir"))
+        .unwrap_or_default();
     let log_dirs: Vec<PathBuf> = list_items(dirs).map(PathBuf::from).collect();
     if log_dirs.is_empty() {
         errors.push("log.dirs is empty: specify at least one data directory".into());
@@ -309,24 +405,40 @@ fn parse_node_config(values: &RawConfigValues<'_>, properties: &Properties) -> R
         errors.push("log.dirs contains an empty entry: remove it".into());
     }
     errors.extend(voter_role_conflict(roles, node_id, &quorum_voters));
-    group_bounds::check_group_config_bounds(&|name| values.get_or_default(name)?.parse().ok(), &mut errors);
-    errors.extend(values.get_or_default(CERTIFICATE_ONLY_USERS).and_then(find_invalid_entry));
-    errors.extend(TopicPolicy::resolve(&|name| values.set.get(name).cloned()).err().map(String::from));
-    let (has_authorizer, reads_by_rack) =
-        (has_authorizer(values, &mut errors), is_rack_aware_fetch(values, &mut errors));
+    group_bounds::check_group_config_bounds(
+        &|name| values.get_or_default(name)?.parse().ok(),
+        &mut errors,
+    );
+    errors.extend(
+        values
+            .get_or_default(CERTIFICATE_ONLY_USERS)
+            .and_then(find_invalid_entry),
+    );
+    errors.extend(
+        TopicPolicy::resolve(&|name| values.set.get(name).cloned())
+            .err()
+            .map(String::from),
+    );
+    let (has_authorizer, reads_by_rack) = (
+        has_authorizer(values, &mut errors),
+        is_rack_aware_fetch(values, &mut errors),
+    );
     if !errors.is_empty() {
         return Err(errors);
     }
     let size = |name: &str| usize::try_from(values.get_i64(name)).unwrap_or(0);
     let request_bytes_max = size("socket.request.max.bytes");
-    let request_memory_bytes = request_memory_bytes(size("queued.max.request.bytes"), request_bytes_max)
-        .map_err(|error| vec![error.into()])?;
+    let request_memory_bytes =
+        request_memory_bytes(size("queued.max.request.bytes"), request_bytes_max)
+            .map_err(|error| vec![error.into()])?;
     Ok(NodeConfig {
         roles,
         node_id,
         listeners,
         quorum_voters,
-        metadata_log_dir: values.get_explicit("metadata.log.dir").map_or_else(|| log_dirs[0].clone(), PathBuf::from),
+        metadata_log_dir: values
+            .get_explicit("metadata.log.dir")
+            .map_or_else(|| log_dirs[0].clone(), PathBuf::from),
         log_dirs,
         rack: values.get_explicit("broker.rack").map(str::to_owned),
         has_authorizer,
@@ -342,7 +454,10 @@ fn parse_node_config(values: &RawConfigValues<'_>, properties: &Properties) -> R
         fetch_session_slots: size("max.incremental.fetch.session.cache.slots"),
         is_fsync_enabled: values.get_or_default("log.durability") != Some("pagecache"),
         disk_reserve_bytes: values.get_i64("thalweg.disk.reserve.bytes"),
-        metrics_listen: values.get_or_default("thalweg.metrics.listen").unwrap_or_default().to_owned(),
+        metrics_listen: values
+            .get_or_default("thalweg.metrics.listen")
+            .unwrap_or_default()
+            .to_owned(),
         threads: size("thalweg.threads"),
         set: BTreeMap::new(),
         config_providers: providers::provider_configs(properties),
@@ -367,7 +482,8 @@ fn request_memory_bytes(configured: usize, request_bytes_max: usize) -> Result<u
 
 /// Returns whether an authorizer is configured. Kafka's `StandardAuthorizer` is built in; no other class can be loaded.
 fn has_authorizer(values: &RawConfigValues<'_>, errors: &mut Vec<String>) -> bool {
-    const STANDARD_AUTHORIZER_CLASS: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    const STANDARD_AUTHORIZER_CLASS: &str =
+        "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
     match values.get_explicit("authorizer.class.name") {
         None => false,
         Some(STANDARD_AUTHORIZER_CLASS) => true,
@@ -382,7 +498,8 @@ fn has_authorizer(values: &RawConfigValues<'_>, errors: &mut Vec<String>) -> boo
 
 /// Returns whether consumers are directed to a replica in their own rack.
 fn is_rack_aware_fetch(values: &RawConfigValues<'_>, errors: &mut Vec<String>) -> bool {
-    const RACK_AWARE_SELECTOR_CLASS: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
+    const RACK_AWARE_SELECTOR_CLASS: &str =
+        "org.apache.kafka.common.replica.RackAwareReplicaSelector";
     const LEADER_SELECTOR_CLASS: &str = "org.apache.kafka.common.replica.LeaderSelector";
     match values.get_explicit("replica.selector.class") {
         None | Some("" | LEADER_SELECTOR_CLASS) => false,
@@ -397,7 +514,10 @@ fn is_rack_aware_fetch(values: &RawConfigValues<'_>, errors: &mut Vec<String>) -
 }
 
 fn node_id(values: &RawConfigValues<'_>, errors: &mut Vec<String>) -> i32 {
-    let (newer, older) = (values.get_explicit("node.id"), values.get_explicit("broker.id"));
+    let (newer, older) = (
+        values.get_explicit("node.id"),
+        values.get_explicit("broker.id"),
+    );
     if let (Some(newer), Some(older)) = (newer, older)
         && newer != older
     {
@@ -405,7 +525,10 @@ fn node_id(values: &RawConfigValues<'_>, errors: &mut Vec<String>) -> i32 {
             "broker.id is {older} but node.id is {newer}: remove broker.id, the legacy name for node.id"
         ));
     }
-    let id = newer.or(older).and_then(|id| id.parse::<i32>().ok()).filter(|id| *id >= 0);
+    let id = newer
+        .or(older)
+        .and_then(|id| id.parse::<i32>().ok())
+        .filter(|id| *id >= 0);
     id.unwrap_or_else(|| {
         errors.push("node.id is missing or invalid: set it to a non-negative integer".into());
         0
@@ -414,11 +537,18 @@ fn node_id(values: &RawConfigValues<'_>, errors: &mut Vec<String>) -> i32 {
 
 /// Returns an error message if `process.roles` contradicts `controller.quorum.voters`. A static quorum identifies
 /// voters by node ID alone, so a broker-only node that uses a voter's ID would be counted toward the majority.
-fn voter_role_conflict(roles: ProcessRoles, node_id: i32, voters: &[QuorumVoter]) -> Option<String> {
-    match (roles.controller, voters.iter().any(|voter| voter.node_id == node_id)) {
-        (true, false) if !voters.is_empty() => {
-            Some(format!("this node is a controller, but controller.quorum.voters has no voter {node_id}: add it"))
-        }
+fn voter_role_conflict(
+    roles: ProcessRoles,
+    node_id: i32,
+    voters: &[QuorumVoter],
+) -> Option<String> {
+    match (
+        roles.controller,
+        voters.iter().any(|voter| voter.node_id == node_id),
+    ) {
+        (true, false) if !voters.is_empty() => Some(format!(
+            "this node is a controller, but controller.quorum.voters has no voter {node_id}: add it"
+        )),
         (false, true) => Some(format!(
             "node.id {node_id} is a voter in controller.quorum.voters, but this node is not a controller: use an ID \
              that no controller has"
@@ -428,38 +558,78 @@ fn voter_role_conflict(roles: ProcessRoles, node_id: i32, voters: &[QuorumVoter]
 }
 
 fn parse_roles(values: &RawConfigValues<'_>, errors: &mut Vec<String>) -> ProcessRoles {
-    let named: Vec<_> = list_items(values.get_explicit("process.roles").unwrap_or_default()).collect();
-    let roles = ProcessRoles { broker: named.contains(&"broker"), controller: named.contains(&"controller") };
+    let named: Vec<_> =
+        list_items(values.get_explicit("process.roles").unwrap_or_default()).collect();
+    let roles = ProcessRoles {
+        broker: named.contains(&"broker"),
+        controller: named.contains(&"controller"),
+    };
     if named.is_empty() {
-        errors.push("process.roles is missing: set it to broker,controller for a single node".into());
-    } else if let Some(other) = named.iter().find(|name| !["broker", "controller"].contains(name)) {
-        errors.push(format!("process.roles contains {other}: the valid roles are broker and controller"));
+        errors
+            .push("process.roles is missing: set it to broker,controller for a single node".into());
+    } else if let Some(other) = named
+        .iter()
+        .find(|name| !["broker", "controller"].contains(name))
+    {
+        errors.push(format!(
+            "process.roles contains {other}: the valid roles are broker and controller"
+        ));
     }
     roles
 }
 
 /// Checks that every listener in `early.start.listeners` exists.
-fn check_early_start_listeners(values: &RawConfigValues<'_>, listeners: &[Listener], errors: &mut Vec<String>) {
-    let controllers = || list_items(values.get_explicit("controller.listener.names").unwrap_or_default());
-    for name in list_items(values.get_explicit("early.start.listeners").unwrap_or_default()) {
+fn check_early_start_listeners(
+    values: &RawConfigValues<'_>,
+    listeners: &[Listener],
+    errors: &mut Vec<String>,
+) {
+    let controllers = || {
+        list_items(
+            values
+                .get_explicit("controller.listener.names")
+                .unwrap_or_default(),
+        )
+    };
+    for name in list_items(
+        values
+            .get_explicit("early.start.listeners")
+            .unwrap_or_default(),
+    ) {
         let is_match = |known: &str| known.eq_ignore_ascii_case(name);
-        if !listeners.iter().any(|listener| is_match(&listener.name)) && !controllers().any(is_match) {
-            errors.push(format!("early.start.listeners contains {name}, but there is no such listener"));
+        if !listeners.iter().any(|listener| is_match(&listener.name))
+            && !controllers().any(is_match)
+        {
+            errors.push(format!(
+                "early.start.listeners contains {name}, but there is no such listener"
+            ));
         }
     }
 }
 
 fn parse_quorum_voters(values: &RawConfigValues<'_>, errors: &mut Vec<String>) -> Vec<QuorumVoter> {
     let mut voters = Vec::new();
-    for word in list_items(values.get_explicit("controller.quorum.voters").unwrap_or_default()) {
+    for word in list_items(
+        values
+            .get_explicit("controller.quorum.voters")
+            .unwrap_or_default(),
+    ) {
         let parsed = word.split_once('@').and_then(|(id, address)| {
             let (host, port) = address.rsplit_once(':')?;
-            let endpoint = Endpoint { host: host.to_owned(), port: port.parse().ok()? };
-            Some(QuorumVoter { node_id: id.parse().ok().filter(|id| *id >= 0)?, endpoint })
+            let endpoint = Endpoint {
+                host: host.to_owned(),
+                port: port.parse().ok()?,
+            };
+            Some(QuorumVoter {
+                node_id: id.parse().ok().filter(|id| *id >= 0)?,
+                endpoint,
+            })
         });
         match parsed {
             Some(voter) => voters.push(voter),
-            None => errors.push(format!("`{word}` in controller.quorum.voters is not ID@HOST:PORT")),
+            None => errors.push(format!(
+                "`{word}` in controller.quorum.voters is not ID@HOST:PORT"
+            )),
         }
     }
     voters

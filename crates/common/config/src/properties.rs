@@ -15,7 +15,9 @@ impl Properties {
     #[must_use]
     pub fn parse(text: &str) -> Properties {
         let mut properties = Properties::default();
-        let mut lines = text.split('\n').map(|line| line.strip_suffix('\r').unwrap_or(line));
+        let mut lines = text
+            .split('\n')
+            .map(|line| line.strip_suffix('\r').unwrap_or(line));
         while let Some(line) = lines.next() {
             let mut logical = line.trim_start().to_owned();
             if logical.is_empty() || logical.starts_with(['#', '!']) {
@@ -48,7 +50,9 @@ impl Properties {
 
     /// Iterates over all keys and values in key order.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.values.iter().map(|(key, value)| (key.as_str(), value.as_str()))
+        self.values
+            .iter()
+            .map(|(key, value)| (key.as_str(), value.as_str()))
     }
 }
 
@@ -89,8 +93,13 @@ fn unescape(text: &str) -> String {
                 // A character above U+FFFF is written as two escapes, which form a UTF-16 surrogate pair.
                 let unit = |text: &str| u16::from_str_radix(text.get(..4)?, 16).ok();
                 let rest = chars.as_str();
-                let second = rest.get(4..).and_then(|rest| rest.strip_prefix("\\u")).and_then(unit);
-                match unit(rest).and_then(|first| char::decode_utf16([first].into_iter().chain(second)).next()) {
+                let second = rest
+                    .get(4..)
+                    .and_then(|rest| rest.strip_prefix("\\u"))
+                    .and_then(unit);
+                match unit(rest)
+                    .and_then(|first| char::decode_utf16([first].into_iter().chain(second)).next())
+                {
                     Some(Ok(decoded)) => {
                         out.push(decoded);
                         chars.nth(if decoded.len_utf16() == 2 { 9 } else { 3 });
@@ -116,14 +125,30 @@ mod tests {
         let all: Vec<_> = p.iter().collect();
         assert_eq!(
             all,
-            [("a", "again"), ("b", "2"), ("c", "3"), ("d", "xy"), ("e", "A\tb\\"), ("f", ""), ("k=ey", "v=w")]
+            [
+                ("a", "again"),
+                ("b", "2"),
+                ("c", "3"),
+                ("d", "xy"),
+                ("e", "A\tb\\"),
+                ("f", ""),
+                ("k=ey", "v=w")
+            ]
         );
         assert_eq!(p.duplicate_keys, ["a"]);
     }
 
     #[test]
     fn malformed_text_does_not_panic() {
-        for text in ["\\", "a=\\", "a=\\u12", "a=\\ud800x", "=\n:", "é=\\é", "\\\n\\\n"] {
+        for text in [
+            "\\",
+            "a=\\",
+            "a=\\u12",
+            "a=\\ud800x",
+            "=\n:",
+            "é=\\é",
+            "\\\n\\\n",
+        ] {
             let _ = Properties::parse(text).iter().count();
         }
     }

@@ -61,19 +61,24 @@ pub fn resolve_placeholders(
 ) -> Result<Properties, ProviderError> {
     let providers = parse_providers(properties)?;
     let mut resolved = properties.clone();
-    for (key, value) in properties.iter().filter(|(key, _)| !is_provider_config(key)) {
+    for (key, value) in properties
+        .iter()
+        .filter(|(key, _)| !is_provider_config(key))
+    {
         let (mut text, mut rest) = (String::new(), value);
         while let Some((before, inner, after)) = next_placeholder(rest) {
             text.push_str(before);
             match inner.split_once(':') {
                 Some((name, location)) => {
-                    let unknown = || format!("provider `{name}` is not listed in {PROVIDERS_CONFIG}");
-                    let found = providers.get(name).ok_or_else(unknown).and_then(|one| one.get(location, sources));
-                    text.push_str(
-                        &found.map_err(|reason| {
-                            provider_error(key, format!("cannot resolve `${{{inner}}}`: {reason}"))
-                        })?,
-                    );
+                    let unknown =
+                        || format!("provider `{name}` is not listed in {PROVIDERS_CONFIG}");
+                    let found = providers
+                        .get(name)
+                        .ok_or_else(unknown)
+                        .and_then(|one| one.get(location, sources));
+                    text.push_str(&found.map_err(|reason| {
+                        provider_error(key, format!("cannot resolve `${{{inner}}}`: {reason}"))
+                    })?);
                 }
                 None => text.push_str(&rest[before.len()..rest.len() - after.len()]),
             }
@@ -96,7 +101,8 @@ pub fn resolve_placeholders(
 /// Returns an error that names the config, but not its value.
 pub fn check_resolved(key: &str, value: &str) -> Result<(), ProviderError> {
     let row = node_row(key).or_else(|| prefixed_config_def(key));
-    let is_secret = row.is_some_and(|row| row.config_type == ConfigType::Password) || key.contains("secret");
+    let is_secret =
+        row.is_some_and(|row| row.config_type == ConfigType::Password) || key.contains("secret");
     let mut rest = value;
     while let Some((_, inner, after)) = next_placeholder(rest) {
         if is_secret || inner.contains(':') {
@@ -114,13 +120,17 @@ pub fn check_resolved(key: &str, value: &str) -> Result<(), ProviderError> {
 /// Returns the properties that list and configure providers.
 pub(crate) fn provider_configs(properties: &Properties) -> Properties {
     let mut providers = Properties::default();
-    properties.iter().filter(|(key, _)| is_provider_config(key)).for_each(|(key, value)| providers.set(key, value));
+    properties
+        .iter()
+        .filter(|(key, _)| is_provider_config(key))
+        .for_each(|(key, value)| providers.set(key, value));
     providers
 }
 
 /// Returns whether `key` lists or configures providers.
 pub(crate) fn is_provider_config(key: &str) -> bool {
-    key.strip_prefix(PROVIDERS_CONFIG).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+    key.strip_prefix(PROVIDERS_CONFIG)
+        .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
 }
 
 /// Finds the first `${...}` placeholder in `text`. Returns the text before it, the text inside the braces, and the text
@@ -132,10 +142,15 @@ fn next_placeholder(text: &str) -> Option<(&str, &str, &str)> {
 }
 
 fn provider_error(config: &str, reason: String) -> ProviderError {
-    ProviderError { config: config.to_owned(), reason }
+    ProviderError {
+        config: config.to_owned(),
+        reason,
+    }
 }
 
-fn parse_providers(properties: &Properties) -> Result<BTreeMap<&str, ConfigProvider>, ProviderError> {
+fn parse_providers(
+    properties: &Properties,
+) -> Result<BTreeMap<&str, ConfigProvider>, ProviderError> {
     let (mut providers, mut used) = (BTreeMap::new(), vec![PROVIDERS_CONFIG.to_owned()]);
     for name in list_items(properties.get(PROVIDERS_CONFIG).unwrap_or_default()) {
         let mut setting = |suffix: &str| {
@@ -147,12 +162,17 @@ fn parse_providers(properties: &Properties) -> Result<BTreeMap<&str, ConfigProvi
         let provider = match class.and_then(|class| class.strip_prefix(PROVIDER_JAVA_PACKAGE)) {
             Some("EnvVarConfigProvider") => {
                 let (pattern, key) = setting("param.allowlist.pattern");
-                let allowlist = pattern.map(|pattern| Regex::new(&format!("^(?:{pattern})$"))).transpose();
+                let allowlist = pattern
+                    .map(|pattern| Regex::new(&format!("^(?:{pattern})$")))
+                    .transpose();
                 ConfigProvider::Env {
-                    allowlist: allowlist.map_err(|message| provider_error(&key, message.to_string()))?,
+                    allowlist: allowlist
+                        .map_err(|message| provider_error(&key, message.to_string()))?,
                 }
             }
-            Some("FileConfigProvider") => ConfigProvider::File(AllowedPaths::parse(setting("param.allowed.paths"))?),
+            Some("FileConfigProvider") => {
+                ConfigProvider::File(AllowedPaths::parse(setting("param.allowed.paths"))?)
+            }
             Some("DirectoryConfigProvider") => {
                 ConfigProvider::Directory(AllowedPaths::parse(setting("param.allowed.paths"))?)
             }
@@ -166,10 +186,14 @@ fn parse_providers(properties: &Properties) -> Result<BTreeMap<&str, ConfigProvi
         };
         providers.insert(name, provider);
     }
-    match properties.iter().find(|(key, _)| is_provider_config(key) && !used.iter().any(|known| known == key)) {
-        Some((key, _)) => {
-            Err(provider_error(key, format!("this config is not a setting of any provider in {PROVIDERS_CONFIG}")))
-        }
+    match properties
+        .iter()
+        .find(|(key, _)| is_provider_config(key) && !used.iter().any(|known| known == key))
+    {
+        Some((key, _)) => Err(provider_error(
+            key,
+            format!("this config is not a setting of any provider in {PROVIDERS_CONFIG}"),
+        )),
         None => Ok(providers),
     }
 }
@@ -182,18 +206,26 @@ impl ConfigProvider {
             ConfigProvider::Env { .. } if !path.is_empty() => {
                 Err("an environment variable placeholder cannot have a path".to_owned())
             }
-            ConfigProvider::Env { allowlist: Some(allowlist) } if !allowlist.is_match(key) => {
+            ConfigProvider::Env {
+                allowlist: Some(allowlist),
+            } if !allowlist.is_match(key) => {
                 Err("the variable does not match allowlist.pattern".to_owned())
             }
-            ConfigProvider::Env { .. } => sources.env_var(key).ok_or_else(|| "the variable is not set".to_owned()),
+            ConfigProvider::Env { .. } => sources
+                .env_var(key)
+                .ok_or_else(|| "the variable is not set".to_owned()),
             ConfigProvider::File(_) | ConfigProvider::Directory(_) if path.is_empty() => {
                 Err("the placeholder must include a path".to_owned())
             }
             ConfigProvider::File(allowed) => {
                 let file = Properties::parse(&allowed.read(Path::new(path), sources)?);
-                file.get(key).map(str::to_owned).ok_or_else(|| "the file has no such key".to_owned())
+                file.get(key)
+                    .map(str::to_owned)
+                    .ok_or_else(|| "the file has no such key".to_owned())
             }
-            ConfigProvider::Directory(_) if key.contains('/') => Err("the key must be a file name".to_owned()),
+            ConfigProvider::Directory(_) if key.contains('/') => {
+                Err("the key must be a file name".to_owned())
+            }
             ConfigProvider::Directory(allowed) => allowed.read(&Path::new(path).join(key), sources),
         }
     }
@@ -201,19 +233,30 @@ impl ConfigProvider {
 
 impl AllowedPaths {
     fn parse((list, key): (Option<&str>, String)) -> Result<AllowedPaths, ProviderError> {
-        let paths: Vec<PathBuf> = list_items(list.unwrap_or_default()).map(PathBuf::from).collect();
+        let paths: Vec<PathBuf> = list_items(list.unwrap_or_default())
+            .map(PathBuf::from)
+            .collect();
         match paths.iter().find(|path| !path.is_absolute()) {
-            Some(path) => Err(provider_error(&key, format!("{} is not an absolute path", path.display()))),
+            Some(path) => Err(provider_error(
+                &key,
+                format!("{} is not an absolute path", path.display()),
+            )),
             None => Ok(AllowedPaths(paths)),
         }
     }
 
     fn read(&self, path: &Path, sources: &dyn EnvAndFileAccess) -> Result<String, String> {
-        let has_parent_dir = path.components().any(|component| component == std::path::Component::ParentDir);
-        if !self.0.is_empty() && (has_parent_dir || !self.0.iter().any(|allowed| path.starts_with(allowed))) {
+        let has_parent_dir = path
+            .components()
+            .any(|component| component == std::path::Component::ParentDir);
+        if !self.0.is_empty()
+            && (has_parent_dir || !self.0.iter().any(|allowed| path.starts_with(allowed)))
+        {
             return Err("the path is not in allowed.paths".to_owned());
         }
-        sources.read_file(path).map_err(|error| format!("failed to read {}: {error}", path.display()))
+        sources
+            .read_file(path)
+            .map_err(|error| format!("failed to read {}: {error}", path.display()))
     }
 }
 
@@ -245,55 +288,112 @@ mod tests {
 
     fn resolve_config_value(providers: &str, key: &str, value: &str) -> Result<String, String> {
         let properties = Properties::parse(&format!("{providers}\n{key}={value}"));
-        let resolved = resolve_placeholders(&properties, &FakeEnvAndFiles).map_err(|error| error.to_string())?;
-        Ok(resolved.get(key).expect("the key should still be present").to_owned())
+        let resolved = resolve_placeholders(&properties, &FakeEnvAndFiles)
+            .map_err(|error| error.to_string())?;
+        Ok(resolved
+            .get(key)
+            .expect("the key should still be present")
+            .to_owned())
     }
 
     #[test]
     fn env_file_and_directory_providers_resolve_placeholders() {
-        let value = "a ${env:PASSWORD} ${file:/secrets/all.properties:password} ${dir:/secrets:password} z";
+        let value =
+            "a ${env:PASSWORD} ${file:/secrets/all.properties:password} ${dir:/secrets:password} z";
         assert_eq!(
             resolve_config_value(ALL_PROVIDERS_PROPERTIES, "sasl.jaas.config", value).as_deref(),
             Ok("a from-env from-file from-directory z")
         );
         let rule = "RULE:^CN=(?<name>.*)$/${name}/";
         assert_eq!(
-            resolve_config_value(ALL_PROVIDERS_PROPERTIES, "ssl.principal.mapping.rules", rule).as_deref(),
+            resolve_config_value(
+                ALL_PROVIDERS_PROPERTIES,
+                "ssl.principal.mapping.rules",
+                rule
+            )
+            .as_deref(),
             Ok(rule)
         );
     }
 
     #[test]
     fn unresolvable_placeholder_is_an_error() {
-        let only_x = format!("{ALL_PROVIDERS_PROPERTIES}config.providers.env.param.allowlist.pattern=PASS");
-        let only_etc = format!("{ALL_PROVIDERS_PROPERTIES}config.providers.dir.param.allowed.paths=/etc");
-        let misspelled = format!("{ALL_PROVIDERS_PROPERTIES}config.providers.dir.param.allowed.path=/etc");
+        let only_x =
+            format!("{ALL_PROVIDERS_PROPERTIES}config.providers.env.param.allowlist.pattern=PASS");
+        let only_etc =
+            format!("{ALL_PROVIDERS_PROPERTIES}config.providers.dir.param.allowed.paths=/etc");
+        let misspelled =
+            format!("{ALL_PROVIDERS_PROPERTIES}config.providers.dir.param.allowed.path=/etc");
         for (providers, value, expected) in [
             ("", "${env:PASSWORD}", "provider `env` is not listed"),
-            (ALL_PROVIDERS_PROPERTIES, "${env:OTHER}", "the variable is not set"),
-            (ALL_PROVIDERS_PROPERTIES, "${file:/secrets/all.properties:other}", "no such key"),
-            (ALL_PROVIDERS_PROPERTIES, "${dir:/secrets:other}", "failed to read /secrets/other"),
-            (ALL_PROVIDERS_PROPERTIES, "${dir:/:secrets/password}", "must be a file name"),
-            (ALL_PROVIDERS_PROPERTIES, "${PASSWORD}", "unresolved placeholder"),
+            (
+                ALL_PROVIDERS_PROPERTIES,
+                "${env:OTHER}",
+                "the variable is not set",
+            ),
+            (
+                ALL_PROVIDERS_PROPERTIES,
+                "${file:/secrets/all.properties:other}",
+                "no such key",
+            ),
+            (
+                ALL_PROVIDERS_PROPERTIES,
+                "${dir:/secrets:other}",
+                "failed to read /secrets/other",
+            ),
+            (
+                ALL_PROVIDERS_PROPERTIES,
+                "${dir:/:secrets/password}",
+                "must be a file name",
+            ),
+            (
+                ALL_PROVIDERS_PROPERTIES,
+                "${PASSWORD}",
+                "unresolved placeholder",
+            ),
             (&only_x, "${env:PASSWORD}", "allowlist.pattern"),
             (&only_etc, "${dir:/secrets:password}", "allowed.paths"),
-            (&only_etc, "${dir:/etc/../secrets:password}", "allowed.paths"),
+            (
+                &only_etc,
+                "${dir:/etc/../secrets:password}",
+                "allowed.paths",
+            ),
             (&misspelled, "plain", "not a setting of any provider"),
-            ("config.providers=vault\nconfig.providers.vault.class=com.example.Vault", "plain", "cannot load"),
+            (
+                "config.providers=vault\nconfig.providers.vault.class=com.example.Vault",
+                "plain",
+                "cannot load",
+            ),
         ] {
-            let error = resolve_config_value(providers, "ssl.keystore.password", value).expect_err(value);
+            let error =
+                resolve_config_value(providers, "ssl.keystore.password", value).expect_err(value);
             assert!(error.contains(expected), "{value}: {error}");
         }
     }
 
     #[test]
     fn node_config_rejects_unresolved_placeholder() {
-        let node = "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://127.0.0.1:9092\n";
-        let config = NodeConfig::from_properties(&Properties::parse(node)).expect("the config should be valid").config;
-        let (key, value) = ("listener.name.plaintext.plain.sasl.jaas.config", "M required user_a=\"${env:A}\";");
-        let in_file = NodeConfig::from_properties(&Properties::parse(&format!("{node}{key}={value}"))).err();
-        for errors in [in_file, config.with_dynamic_configs([(key, value)].into_iter()).err()] {
-            assert!(errors.expect("the placeholder should be rejected")[0].contains("unresolved placeholder"));
+        let node =
+            "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://127.0.0.1:9092\n";
+        let config = NodeConfig::from_properties(&Properties::parse(node))
+            .expect("the config should be valid")
+            .config;
+        let (key, value) = (
+            "listener.name.plaintext.plain.sasl.jaas.config",
+            "M required user_a=\"${env:A}\";",
+        );
+        let in_file =
+            NodeConfig::from_properties(&Properties::parse(&format!("{node}{key}={value}"))).err();
+        for errors in [
+            in_file,
+            config
+                .with_dynamic_configs([(key, value)].into_iter())
+                .err(),
+        ] {
+            assert!(
+                errors.expect("the placeholder should be rejected")[0]
+                    .contains("unresolved placeholder")
+            );
         }
     }
 }

@@ -5,7 +5,11 @@ use crate::validators;
 use types::ConfigError;
 
 /// Configs that Kafka can change dynamically but that Thalweg reads only at startup.
-const STARTUP_ONLY_CONFIGS: [&str; 3] = ["config.providers", "listener.security.protocol.map", "listeners"];
+const STARTUP_ONLY_CONFIGS: [&str; 3] = [
+    "config.providers",
+    "listener.security.protocol.map",
+    "listeners",
+];
 
 /// The type of a config; the discriminant is its code in DescribeConfigs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,34 +85,59 @@ impl ConfigDef {
     /// Returns a message in Kafka's wording with the value, the config name and the problem.
     pub fn validate_value(&self, value: &str) -> Result<(), ConfigError> {
         let value = value.trim();
-        let invalid = |reason: &str| Err(format!("Invalid value {value} for configuration {}: {reason}", self.name));
+        let invalid = |reason: &str| {
+            Err(format!(
+                "Invalid value {value} for configuration {}: {reason}",
+                self.name
+            ))
+        };
         if let Err(reason) = validators::run_extra_validator(self.name, value) {
             return Ok(invalid(reason)?);
         }
         let number = match self.config_type {
             ConfigType::Boolean => {
-                let known = value.eq_ignore_ascii_case("true") || value.eq_ignore_ascii_case("false");
-                return if known { Ok(()) } else { Ok(invalid("Expected value to be either true or false")?) };
+                let known =
+                    value.eq_ignore_ascii_case("true") || value.eq_ignore_ascii_case("false");
+                return if known {
+                    Ok(())
+                } else {
+                    Ok(invalid("Expected value to be either true or false")?)
+                };
             }
             ConfigType::Int => value.parse::<i32>().ok().map(f64::from),
             ConfigType::Short => value.parse::<i16>().ok().map(f64::from),
             ConfigType::Long => value.parse::<i64>().ok().map(|number| number as f64),
-            ConfigType::Double => value.parse::<f64>().ok().filter(|number| number.is_finite()),
+            ConfigType::Double => value
+                .parse::<f64>()
+                .ok()
+                .filter(|number| number.is_finite()),
             ConfigType::List => return self.validate_list(value),
-            ConfigType::String | ConfigType::Class | ConfigType::Password => return self.validate_string(value),
+            ConfigType::String | ConfigType::Class | ConfigType::Password => {
+                return self.validate_string(value);
+            }
         };
         let Some(number) = number else {
-            return Ok(invalid(&format!("Not a number of type {}", self.type_name()))?);
+            return Ok(invalid(&format!(
+                "Not a number of type {}",
+                self.type_name()
+            ))?);
         };
-        Ok(self.check_range(number).or_else(|reason| invalid(&reason))?)
+        Ok(self
+            .check_range(number)
+            .or_else(|reason| invalid(&reason))?)
     }
 
     /// Returns how Thalweg lets this node config be updated. A config that is read only at startup or that is rejected
     /// is read-only, because accepting a change would wrongly imply that it had taken effect.
     #[must_use]
     pub fn supported_update_mode(&self) -> DynamicUpdateMode {
-        let is_fixed = STARTUP_ONLY_CONFIGS.contains(&self.name) || self.support == ConfigSupport::UnsafeToIgnore;
-        if is_fixed { DynamicUpdateMode::ReadOnly } else { self.update }
+        let is_fixed = STARTUP_ONLY_CONFIGS.contains(&self.name)
+            || self.support == ConfigSupport::UnsafeToIgnore;
+        if is_fixed {
+            DynamicUpdateMode::ReadOnly
+        } else {
+            self.update
+        }
     }
 
     /// Returns a warning if setting this config to `value` is accepted but has no effect. `key` is the name under which
@@ -118,10 +147,12 @@ impl ConfigDef {
         match self.support {
             _ if self.default == Some(value.trim()) => None,
             ConfigSupport::Implemented | ConfigSupport::UnsafeToIgnore => None,
-            ConfigSupport::Unimplemented => Some(format!("{key} is not implemented yet and has no effect")),
-            ConfigSupport::NotApplicable(reason) => {
-                Some(format!("{key} is not applicable and has no effect: {reason}"))
+            ConfigSupport::Unimplemented => {
+                Some(format!("{key} is not implemented yet and has no effect"))
             }
+            ConfigSupport::NotApplicable(reason) => Some(format!(
+                "{key} is not applicable and has no effect: {reason}"
+            )),
         }
     }
 
@@ -129,7 +160,11 @@ impl ConfigDef {
     #[must_use]
     pub fn normalize_value(&self, value: &str) -> String {
         let value = value.trim();
-        if self.config_type == ConfigType::Boolean { value.to_ascii_lowercase() } else { value.to_owned() }
+        if self.config_type == ConfigType::Boolean {
+            value.to_ascii_lowercase()
+        } else {
+            value.to_owned()
+        }
     }
 
     /// Returns Kafka's name for the type.
@@ -149,14 +184,26 @@ impl ConfigDef {
     }
 
     fn check_range(&self, number: f64) -> Result<(), ConfigError> {
-        let (range, or) = self.valid_values_rule.split_once(" or ").unwrap_or((self.valid_values_rule, ""));
+        let (range, or) = self
+            .valid_values_rule
+            .split_once(" or ")
+            .unwrap_or((self.valid_values_rule, ""));
         if or.parse() == Ok(number) {
             return Ok(());
         }
-        let Some(range) = range.strip_prefix('[').and_then(|range| range.strip_suffix(']')) else { return Ok(()) };
+        let Some(range) = range
+            .strip_prefix('[')
+            .and_then(|range| range.strip_suffix(']'))
+        else {
+            return Ok(());
+        };
         let mut bounds = range.split(',').filter_map(|word| word.parse::<f64>().ok());
         if bounds.next().is_some_and(|low| number < low) {
-            return Err(format!("Value must be at least {}", range.split(',').next().unwrap_or_default()).into());
+            return Err(format!(
+                "Value must be at least {}",
+                range.split(',').next().unwrap_or_default()
+            )
+            .into());
         }
         match bounds.next() {
             Some(high) if number > high => Err(format!("Value must be no more than {high}").into()),
@@ -175,7 +222,13 @@ impl ConfigDef {
         let reason = match self.enumerated_values() {
             Some(allowed) => {
                 let any_case = self.valid_values_rule.starts_with("(case insensitive)");
-                let fits = |word: &&str| if any_case { word.eq_ignore_ascii_case(value) } else { *word == value };
+                let fits = |word: &&str| {
+                    if any_case {
+                        word.eq_ignore_ascii_case(value)
+                    } else {
+                        *word == value
+                    }
+                };
                 if allowed.iter().any(fits) {
                     return Ok(());
                 }
@@ -186,11 +239,17 @@ impl ConfigDef {
             }
             None => return Ok(()),
         };
-        Err(format!("Invalid value {value} for configuration {}: {reason}", self.name).into())
+        Err(format!(
+            "Invalid value {value} for configuration {}: {reason}",
+            self.name
+        )
+        .into())
     }
 
     fn validate_list(&self, value: &str) -> Result<(), ConfigError> {
-        let Some(allowed) = self.enumerated_values() else { return Ok(()) };
+        let Some(allowed) = self.enumerated_values() else {
+            return Ok(());
+        };
         if has_empty_item(value) {
             return Err(format!(
                 "Invalid value {value} for configuration {}: the list contains an empty entry",

@@ -40,5 +40,8 @@ pub const TOPIC_SYNONYMS: &[(&str, &[&str])] = &[
 /// Returns the node configs that a topic config falls back to.
 #[must_use]
 pub fn node_synonyms(topic_config: &str) -> &'static [&'static str] {
-    TOPIC_SYNONYMS.iter().find(|(name, _)| *name == topic_config).map_or(&[], |(_, synonyms)| synonyms)
+    TOPIC_SYNONYMS
+        .iter()
+        .find(|(name, _)| *name == topic_config)
+        .map_or(&[], |(_, synonyms)| synonyms)
 }

@@ -29,10 +29,16 @@ impl TieredStorageConfig {
     /// # Errors
     ///
     /// Fails with a message that names the invalid configs.
-    pub fn from_properties(properties: &Properties) -> Result<Option<TieredStorageConfig>, ConfigError> {
+    pub fn from_properties(
+        properties: &Properties,
+    ) -> Result<Option<TieredStorageConfig>, ConfigError> {
         let mut errors = Vec::new();
         let parsed = parse_tiered_storage_config(properties, &mut errors);
-        if errors.is_empty() { Ok(parsed) } else { Err(errors.join("; ").into()) }
+        if errors.is_empty() {
+            Ok(parsed)
+        } else {
+            Err(errors.join("; ").into())
+        }
     }
 }
 
@@ -107,7 +113,8 @@ impl FromStr for RestoreSource {
             Some(id) => id.parse().map(RestoreOrigin::Backup),
             None => id.parse().map(RestoreOrigin::DeletedTopic),
         };
-        let read = parts.and_then(|(id, epoch)| Some((origin(id).ok()?, epoch.parse::<i32>().ok()?)));
+        let read =
+            parts.and_then(|(id, epoch)| Some((origin(id).ok()?, epoch.parse::<i32>().ok()?)));
         match read {
             Some((origin, epoch)) if (1..=origin.max_leader_epoch()).contains(&epoch) => {
                 Ok(RestoreSource { origin, leader_epoch: LeaderEpoch(epoch) })
@@ -136,33 +143,53 @@ pub(crate) fn parse_tiered_storage_config(
     properties: &Properties,
     errors: &mut Vec<String>,
 ) -> Option<TieredStorageConfig> {
-    let value = |name: &str| properties.get(name).map(str::trim).filter(|value| !value.is_empty());
-    if !value("remote.log.storage.system.enable").is_some_and(|on| on.eq_ignore_ascii_case("true")) {
+    let value = |name: &str| {
+        properties
+            .get(name)
+            .map(str::trim)
+            .filter(|value| !value.is_empty())
+    };
+    if !value("remote.log.storage.system.enable").is_some_and(|on| on.eq_ignore_ascii_case("true"))
+    {
         return None;
     }
-    if let Some(class) = value("remote.log.storage.manager.class.name").filter(|class| *class != AIVEN_PLUGIN_CLASS) {
+    if let Some(class) =
+        value("remote.log.storage.manager.class.name").filter(|class| *class != AIVEN_PLUGIN_CLASS)
+    {
         errors.push(format!(
             "remote.log.storage.manager.class.name is {class}, which this node cannot load: remove it, or set it to {AIVEN_PLUGIN_CLASS}, whose configs this node supports"
         ));
     }
     let [store, metadata] = plugin_prefixes(properties);
     let under = |prefix: &str| -> BTreeMap<String, String> {
-        let plugin_configs = properties.iter().filter_map(|(key, value)| Some((key.strip_prefix(prefix)?, value)));
-        plugin_configs.map(|(key, value)| (key.to_owned(), value.trim().to_owned())).collect()
+        let plugin_configs = properties
+            .iter()
+            .filter_map(|(key, value)| Some((key.strip_prefix(prefix)?, value)));
+        plugin_configs
+            .map(|(key, value)| (key.to_owned(), value.trim().to_owned()))
+            .collect()
     };
     let metadata_configs = under(&metadata);
     let mut number = |name: &str, default: i16| {
         let name = format!("remote.log.metadata.topic.{name}");
-        match metadata_configs.get(&name).map(|text| (text.parse::<i16>(), text)) {
+        match metadata_configs
+            .get(&name)
+            .map(|text| (text.parse::<i16>(), text))
+        {
             None => default,
             Some((Ok(number), _)) if number > 0 => number,
             Some((_, text)) => {
-                errors.push(format!("{metadata}{name} is {text}, but must be a positive number"));
+                errors.push(format!(
+                    "{metadata}{name} is {text}, but must be a positive number"
+                ));
                 default
             }
         }
     };
-    let (metadata_partitions, metadata_replicas) = (number("num.partitions", 50), number("replication.factor", 3));
+    let (metadata_partitions, metadata_replicas) = (
+        number("num.partitions", 50),
+        number("replication.factor", 3),
+    );
     Some(TieredStorageConfig {
         store: under(&store),
         metadata_partitions: metadata_partitions.into(),
@@ -172,13 +199,26 @@ pub(crate) fn parse_tiered_storage_config(
 
 /// Returns a warning for each config of the remote log metadata manager that this node does not use.
 pub(crate) fn unused_metadata_config_warnings(properties: &Properties) -> Vec<String> {
-    const USED: [&str; 2] =
-        ["remote.log.metadata.topic.num.partitions", "remote.log.metadata.topic.replication.factor"];
+    const USED: [&str; 2] = [
+        "remote.log.metadata.topic.num.partitions",
+        "remote.log.metadata.topic.replication.factor",
+    ];
     let [store, metadata] = plugin_prefixes(properties);
-    let is_unused =
-        |key: &&str| !key.starts_with(&store) && key.strip_prefix(&metadata).is_some_and(|name| !USED.contains(&name));
+    let is_unused = |key: &&str| {
+        !key.starts_with(&store)
+            && key
+                .strip_prefix(&metadata)
+                .is_some_and(|name| !USED.contains(&name))
+    };
     let unused = properties.iter().map(|(key, _)| key).filter(is_unused);
-    unused.map(|key| format!("{key} has no effect: under {metadata}, only {} are used", USED.join(" and "))).collect()
+    unused
+        .map(|key| {
+            format!(
+                "{key} has no effect: under {metadata}, only {} are used",
+                USED.join(" and ")
+            )
+        })
+        .collect()
 }
 
 /// Validates a topic's tiered storage configs, using the node's values as defaults. `before` holds the topic's current
@@ -193,23 +233,41 @@ pub fn validate_tiered_storage(
     node: &dyn Fn(&str) -> Option<String>,
 ) -> Result<(), ConfigError> {
     let text = |name: &str| -> String {
-        let synonyms =
-            || node_synonyms(name).iter().find_map(|synonym| Some(to_topic_config_unit(synonym, &node(synonym)?)));
-        let set = topic.get(name).map(|value| value.trim().to_owned()).or_else(synonyms);
-        set.or_else(|| topic_row(name)?.default.map(str::to_owned)).unwrap_or_default()
+        let synonyms = || {
+            node_synonyms(name)
+                .iter()
+                .find_map(|synonym| Some(to_topic_config_unit(synonym, &node(synonym)?)))
+        };
+        let set = topic
+            .get(name)
+            .map(|value| value.trim().to_owned())
+            .or_else(synonyms);
+        set.or_else(|| topic_row(name)?.default.map(str::to_owned))
+            .unwrap_or_default()
     };
     let is_true = |value: &str| value.trim().eq_ignore_ascii_case("true");
     let origin = |configs: &BTreeMap<String, String>| {
-        configs.get(RestoreSource::CONFIG_NAME).filter(|text| !text.is_empty()).cloned()
+        configs
+            .get(RestoreSource::CONFIG_NAME)
+            .filter(|text| !text.is_empty())
+            .cloned()
     };
     if let Some(new) = origin(topic).filter(|new| origin(before).as_ref() != Some(new)) {
         new.parse::<RestoreSource>()?;
-        if RestoreSource::deleted_topic_id(&new).is_some() && !is_true(&text("remote.storage.enable")) {
-            return Err(format!("{} requires remote.storage.enable=true", RestoreSource::CONFIG_NAME).into());
+        if RestoreSource::deleted_topic_id(&new).is_some()
+            && !is_true(&text("remote.storage.enable"))
+        {
+            return Err(format!(
+                "{} requires remote.storage.enable=true",
+                RestoreSource::CONFIG_NAME
+            )
+            .into());
         }
     }
     if !is_true(&text("remote.storage.enable")) {
-        let was_on = before.get("remote.storage.enable").is_some_and(|value| is_true(value));
+        let was_on = before
+            .get("remote.storage.enable")
+            .is_some_and(|value| is_true(value));
         return if was_on && !is_true(&text("remote.log.delete.on.disable")) {
             Err(DISABLE_WITHOUT_DELETE_ERROR.into())
         } else {
@@ -227,23 +285,46 @@ pub fn validate_tiered_storage(
         );
     }
     let number = |name: &str| text(name).parse::<i64>().unwrap_or(0);
-    let invalid =
-        |name: &str, reason: String| Err(format!("Invalid value {} for configuration {name}: {reason}", number(name)));
+    let invalid = |name: &str, reason: String| {
+        Err(format!(
+            "Invalid value {} for configuration {name}: {reason}",
+            number(name)
+        ))
+    };
     for unit in ["bytes", "ms"] {
-        let [all, local, lag] =
-            [format!("retention.{unit}"), format!("local.retention.{unit}"), format!("remote.copy.lag.{unit}")];
+        let [all, local, lag] = [
+            format!("retention.{unit}"),
+            format!("local.retention.{unit}"),
+            format!("remote.copy.lag.{unit}"),
+        ];
         let (retention, local_retention, waits) = (number(&all), number(&local), number(&lag));
         if retention > -1 && local_retention == -1 {
-            return Ok(invalid(&local, format!("Value must not be -1 as {all} value is set as {retention}."))?);
+            return Ok(invalid(
+                &local,
+                format!("Value must not be -1 as {all} value is set as {retention}."),
+            )?);
         }
         if retention > -1 && local_retention > retention {
-            return Ok(invalid(&local, format!("Value must not be more than {all} property value: {retention}"))?);
+            return Ok(invalid(
+                &local,
+                format!("Value must not be more than {all} property value: {retention}"),
+            )?);
         }
-        let in_force = if local_retention == -2 { retention } else { local_retention };
+        let in_force = if local_retention == -2 {
+            retention
+        } else {
+            local_retention
+        };
         if waits > 0 && in_force >= 0 && waits > in_force {
-            return Ok(invalid(&lag, format!("Value must not exceed {local} (effective value: {in_force})"))?);
+            return Ok(invalid(
+                &lag,
+                format!("Value must not exceed {local} (effective value: {in_force})"),
+            )?);
         }
-        if is_true(&text("remote.log.copy.disable")) && local_retention != -2 && local_retention != retention {
+        if is_true(&text("remote.log.copy.disable"))
+            && local_retention != -2
+            && local_retention != retention
+        {
             return Err(format!(
                 "When `remote.log.copy.disable` is set to true, the `{local}` and `{all}` must be set to the identical value \
                  because there will be no more logs copied to the remote storage."
@@ -259,20 +340,28 @@ const DISABLE_WITHOUT_DELETE_ERROR: &str = "It is invalid to disable remote stor
 
 #[cfg(test)]
 mod tests {
-    use super::{RestoreSource, TieredStorageConfig, parse_tiered_storage_config, validate_tiered_storage};
+    use super::{
+        RestoreSource, TieredStorageConfig, parse_tiered_storage_config, validate_tiered_storage,
+    };
     use crate::Properties;
     use std::collections::BTreeMap;
 
     fn parse_config_map(text: &str) -> BTreeMap<String, String> {
-        let pairs = text.split_whitespace().filter_map(|pair| pair.split_once('='));
-        pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+        let pairs = text
+            .split_whitespace()
+            .filter_map(|pair| pair.split_once('='));
+        pairs
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .collect()
     }
 
     fn check_topic_config_change(before: &str, topic: &str) -> Result<(), String> {
         let node = parse_config_map("remote.log.storage.system.enable=true log.retention.hours=1");
-        Ok(validate_tiered_storage(&parse_config_map(before), &parse_config_map(topic), &|name| {
-            node.get(name).cloned()
-        })?)
+        Ok(validate_tiered_storage(
+            &parse_config_map(before),
+            &parse_config_map(topic),
+            &|name| node.get(name).cloned(),
+        )?)
     }
 
     #[test]
@@ -282,44 +371,80 @@ mod tests {
         assert_eq!(
             check_topic_config_change(
                 tiered,
-                &format!("{tiered} local.retention.ms=3600000 retention.bytes=5 local.retention.bytes=5")
+                &format!(
+                    "{tiered} local.retention.ms=3600000 retention.bytes=5 local.retention.bytes=5"
+                )
             ),
             Ok(())
         );
         for (configs, reason) in [
             ("cleanup.policy=compact", "only supports"),
             ("cleanup.policy=compact,delete", "only supports"),
-            ("local.retention.ms=3600001", "must not be more than retention.ms property value: 3600000"),
+            (
+                "local.retention.ms=3600001",
+                "must not be more than retention.ms property value: 3600000",
+            ),
             ("local.retention.ms=-1", "must not be -1"),
-            ("retention.bytes=5 local.retention.bytes=6", "must not be more"),
-            ("remote.copy.lag.ms=3600001", "must not exceed local.retention.ms (effective value: 3600000)"),
-            ("remote.log.copy.disable=true local.retention.ms=5", "must be set to the identical value"),
+            (
+                "retention.bytes=5 local.retention.bytes=6",
+                "must not be more",
+            ),
+            (
+                "remote.copy.lag.ms=3600001",
+                "must not exceed local.retention.ms (effective value: 3600000)",
+            ),
+            (
+                "remote.log.copy.disable=true local.retention.ms=5",
+                "must be set to the identical value",
+            ),
         ] {
             let error = check_topic_config_change("", &format!("{tiered} {configs}")).unwrap_err();
             assert!(error.contains(reason), "{configs}: {error}");
         }
-        let off = validate_tiered_storage(&parse_config_map(""), &parse_config_map(tiered), &|_| None).unwrap_err();
+        let off =
+            validate_tiered_storage(&parse_config_map(""), &parse_config_map(tiered), &|_| None)
+                .unwrap_err();
         assert!(off.contains("disabled in the broker"));
     }
 
     #[test]
     fn disabling_tiering_requires_delete_on_disable() {
         let tiered = "remote.storage.enable=true";
-        assert!(check_topic_config_change(tiered, "").unwrap_err().contains("without deleting remote data"));
-        assert_eq!(check_topic_config_change(tiered, "remote.log.delete.on.disable=true"), Ok(()));
-        assert_eq!(check_topic_config_change("", "remote.storage.enable=false"), Ok(()));
+        assert!(
+            check_topic_config_change(tiered, "")
+                .unwrap_err()
+                .contains("without deleting remote data")
+        );
+        assert_eq!(
+            check_topic_config_change(tiered, "remote.log.delete.on.disable=true"),
+            Ok(())
+        );
+        assert_eq!(
+            check_topic_config_change("", "remote.storage.enable=false"),
+            Ok(())
+        );
     }
 
     #[test]
     fn restore_source_config_is_parsed_and_validated() {
         let origin = "V2O6cluBQ3O7mtvnDqhu_g@7";
         assert_eq!(origin.parse::<RestoreSource>().unwrap().to_string(), origin);
-        let with = |value: &str| format!("remote.storage.enable=true thalweg.remote.log.restore.source={value}");
+        let with = |value: &str| {
+            format!("remote.storage.enable=true thalweg.remote.log.restore.source={value}")
+        };
         assert_eq!(check_topic_config_change("", &with(origin)), Ok(()));
-        for invalid in
-            ["V2O6cluBQ3O7mtvnDqhu_g", "V2O6cluBQ3O7mtvnDqhu_g@0", "V2O6cluBQ3O7mtvnDqhu_g@2147483647", "rides@1"]
-        {
-            assert!(check_topic_config_change("", &with(invalid)).unwrap_err().contains("topic undelete"), "{invalid}");
+        for invalid in [
+            "V2O6cluBQ3O7mtvnDqhu_g",
+            "V2O6cluBQ3O7mtvnDqhu_g@0",
+            "V2O6cluBQ3O7mtvnDqhu_g@2147483647",
+            "rides@1",
+        ] {
+            assert!(
+                check_topic_config_change("", &with(invalid))
+                    .unwrap_err()
+                    .contains("topic undelete"),
+                "{invalid}"
+            );
         }
         assert!(
             check_topic_config_change("", &format!("thalweg.remote.log.restore.source={origin}"))
@@ -333,7 +458,10 @@ mod tests {
         let text = "rlmm.config.remote.log.metadata.topic.replication.factor=1\nrsm.config.chunk.size=7\n\
                     rlmm.config.remote.log.metadata.topic.replicas=1\n";
         let warnings = super::unused_metadata_config_warnings(&Properties::parse(text));
-        assert!(matches!(&warnings[..], [only] if only.contains("topic.replicas has no effect")), "{warnings:?}");
+        assert!(
+            matches!(&warnings[..], [only] if only.contains("topic.replicas has no effect")),
+            "{warnings:?}"
+        );
     }
 
     #[test]
@@ -344,10 +472,23 @@ mod tests {
         let mut errors = Vec::new();
         let found = parse_tiered_storage_config(&Properties::parse(text), &mut errors);
         let store = parse_config_map("chunk.size=7");
-        assert_eq!(found, Some(TieredStorageConfig { store, metadata_partitions: 50, metadata_replicas: 1 }));
+        assert_eq!(
+            found,
+            Some(TieredStorageConfig {
+                store,
+                metadata_partitions: 50,
+                metadata_replicas: 1
+            })
+        );
         assert!(errors.is_empty());
-        parse_tiered_storage_config(&Properties::parse(&text.replace("aiven", "other")), &mut errors);
+        parse_tiered_storage_config(
+            &Properties::parse(&text.replace("aiven", "other")),
+            &mut errors,
+        );
         assert!(errors[0].contains("this node cannot load"));
-        assert_eq!(parse_tiered_storage_config(&Properties::parse(""), &mut errors), None);
+        assert_eq!(
+            parse_tiered_storage_config(&Properties::parse(""), &mut errors),
+            None
+        );
     }
 }

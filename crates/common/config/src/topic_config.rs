@@ -143,7 +143,11 @@ impl TopicConfig {
             "lz4" => Some(source.get_i64("compression.lz4.level")?),
             _ => None,
         };
-        let size = |name: &str| source.get_i64(name).map(|number| u64::try_from(number).unwrap_or(0));
+        let size = |name: &str| {
+            source
+                .get_i64(name)
+                .map(|number| u64::try_from(number).unwrap_or(0))
+        };
         let (durability, flush) = source.durability_and_flush_policy()?;
         Ok(TopicConfig {
             mirror: None,
@@ -151,7 +155,10 @@ impl TopicConfig {
             delete: list_items(&policy).any(|word| word == "delete"),
             compression: match name.as_str() {
                 "producer" => CompressionType::Producer,
-                _ => CompressionType::Codec { name, level: level.map(|level| level as i32) },
+                _ => CompressionType::Codec {
+                    name,
+                    level: level.map(|level| level as i32),
+                },
             },
             durability,
             flush,
@@ -173,14 +180,21 @@ impl TopicConfig {
             max_compaction_lag_ms: source.get_i64("max.compaction.lag.ms")?,
             delete_retention_ms: source.get_i64("delete.retention.ms")?,
             file_delete_delay_ms: source.get_i64("file.delete.delay.ms")?,
-            key_schema_validation: source.get_string("confluent.key.schema.validation").eq_ignore_ascii_case("true"),
+            key_schema_validation: source
+                .get_string("confluent.key.schema.validation")
+                .eq_ignore_ascii_case("true"),
             value_schema_validation: source
                 .get_string("confluent.value.schema.validation")
                 .eq_ignore_ascii_case("true"),
-            remote_log: if source.get_bool("remote.storage.enable") { Some(source.remote_log()?) } else { None },
+            remote_log: if source.get_bool("remote.storage.enable") {
+                Some(source.remote_log()?)
+            } else {
+                None
+            },
             remote_delete_on_disable: source.get_bool("remote.log.delete.on.disable")
                 && !source.get_bool("remote.storage.enable"),
-            is_restoring: RestoreSource::backup_id(&source.get_string(RestoreSource::CONFIG_NAME)).is_some(),
+            is_restoring: RestoreSource::backup_id(&source.get_string(RestoreSource::CONFIG_NAME))
+                .is_some(),
         })
     }
 }
@@ -200,16 +214,27 @@ impl TopicConfigLookup<'_> {
                 return to_topic_config_unit(synonym, &value);
             }
         }
-        topic_row(name).and_then(|row| row.default).unwrap_or_default().to_owned()
+        topic_row(name)
+            .and_then(|row| row.default)
+            .unwrap_or_default()
+            .to_owned()
     }
 
     fn get_bool(&self, name: &str) -> bool {
         self.get_string(name).eq_ignore_ascii_case("true")
     }
 
-    fn durability_and_flush_policy(&self) -> Result<(Durability, Option<FlushPolicy>), ConfigError> {
-        let flush = FlushPolicy { messages: self.get_i64("flush.messages")?, interval_ms: self.get_i64("flush.ms")? };
-        if self.get_string("durability") != "pagecache" || flush.messages <= 1 || flush.interval_ms <= 0 {
+    fn durability_and_flush_policy(
+        &self,
+    ) -> Result<(Durability, Option<FlushPolicy>), ConfigError> {
+        let flush = FlushPolicy {
+            messages: self.get_i64("flush.messages")?,
+            interval_ms: self.get_i64("flush.ms")?,
+        };
+        if self.get_string("durability") != "pagecache"
+            || flush.messages <= 1
+            || flush.interval_ms <= 0
+        {
             return Ok((Durability::Fsync, None));
         }
         let has_limit = flush.messages < i64::MAX || flush.interval_ms < i64::MAX;
@@ -220,10 +245,15 @@ impl TopicConfigLookup<'_> {
     /// replaced by the value of `retention.ms`.
     fn remote_log(&self) -> Result<RemoteLogConfig, ConfigError> {
         let or = |name: &str, sentinel: i64, other: i64| {
-            self.get_i64(name).map(|number| if number == sentinel { other } else { number })
+            self.get_i64(name)
+                .map(|number| if number == sentinel { other } else { number })
         };
         let local_retention_ms = or("local.retention.ms", -2, self.get_i64("retention.ms")?)?;
-        let local_retention_bytes = or("local.retention.bytes", -2, self.get_i64("retention.bytes")?)?;
+        let local_retention_bytes = or(
+            "local.retention.bytes",
+            -2,
+            self.get_i64("retention.bytes")?,
+        )?;
         let origin = self.get_string(RestoreSource::CONFIG_NAME);
         Ok(RemoteLogConfig {
             local_retention_ms,
@@ -237,12 +267,16 @@ impl TopicConfigLookup<'_> {
 
     fn get_f64(&self, name: &str) -> Result<f64, ConfigError> {
         let text = self.get_string(name);
-        text.parse().map_err(|_| format!("Invalid value {text} for configuration {name}: Not a number").into())
+        text.parse().map_err(|_| {
+            format!("Invalid value {text} for configuration {name}: Not a number").into()
+        })
     }
 
     fn get_i64(&self, name: &str) -> Result<i64, ConfigError> {
         let text = self.get_string(name);
-        text.parse().map_err(|_| format!("Invalid value {text} for configuration {name}: Not a whole number").into())
+        text.parse().map_err(|_| {
+            format!("Invalid value {text} for configuration {name}: Not a whole number").into()
+        })
     }
 }
 
@@ -256,9 +290,15 @@ pub fn validate_topic(overrides: &BTreeMap<String, String>) -> Result<(), Config
         let row = topic_row(name).ok_or_else(|| format!("Unknown topic config name: {name}"))?;
         row.validate_value(value)?;
     }
-    let number = |name: &str| overrides.get(name).and_then(|value| value.trim().parse::<i64>().ok());
-    if let (Some(min), Some(max)) = (number("min.compaction.lag.ms"), number("max.compaction.lag.ms"))
-        && min > max
+    let number = |name: &str| {
+        overrides
+            .get(name)
+            .and_then(|value| value.trim().parse::<i64>().ok())
+    };
+    if let (Some(min), Some(max)) = (
+        number("min.compaction.lag.ms"),
+        number("max.compaction.lag.ms"),
+    ) && min > max
     {
         return Err(format!(
             "conflict topic config setting min.compaction.lag.ms ({min}) > max.compaction.lag.ms ({max})"

@@ -61,7 +61,9 @@ impl TopicPolicy {
     /// Returns whether the policy exempts `topic` from all limits.
     #[must_use]
     pub fn is_exempt(&self, topic: &str) -> bool {
-        self.exempt_pattern.as_ref().is_some_and(|pattern| pattern.regex.is_match(topic))
+        self.exempt_pattern
+            .as_ref()
+            .is_some_and(|pattern| pattern.regex.is_match(topic))
     }
 
     /// Checks the name of a new topic.
@@ -71,9 +73,10 @@ impl TopicPolicy {
     /// Returns the violated limit.
     pub fn check_name(&self, topic: &str) -> Result<(), ConfigError> {
         match &self.name_pattern {
-            Some(Pattern { text, regex }) if !regex.is_match(topic) => {
-                Err(format!("the name must match {text} ({TOPIC_POLICY_PREFIX}name.pattern)").into())
-            }
+            Some(Pattern { text, regex }) if !regex.is_match(topic) => Err(format!(
+                "the name must match {text} ({TOPIC_POLICY_PREFIX}name.pattern)"
+            )
+            .into()),
             _ => Ok(()),
         }
     }
@@ -84,7 +87,10 @@ impl TopicPolicy {
     ///
     /// Returns the violated limit.
     pub fn check_partitions(&self, count: usize) -> Result<(), ConfigError> {
-        self.partitions.check("the partition count", i64::try_from(count).unwrap_or(i64::MAX))
+        self.partitions.check(
+            "the partition count",
+            i64::try_from(count).unwrap_or(i64::MAX),
+        )
     }
 
     /// Checks the replica count of a partition.
@@ -93,7 +99,10 @@ impl TopicPolicy {
     ///
     /// Returns the violated limit.
     pub fn check_replication_factor(&self, replicas: usize) -> Result<(), ConfigError> {
-        self.replication_factor.check("the replication factor", i64::try_from(replicas).unwrap_or(i64::MAX))
+        self.replication_factor.check(
+            "the replication factor",
+            i64::try_from(replicas).unwrap_or(i64::MAX),
+        )
     }
 
     /// Checks a topic's effective configuration, including the values that it inherits from the node.
@@ -104,14 +113,26 @@ impl TopicPolicy {
     /// # Errors
     ///
     /// Returns the violated limit.
-    pub fn check_configs(&self, before: Option<&TopicConfig>, after: &TopicConfig) -> Result<(), ConfigError> {
-        let check = |range: Range, name: &str, value_of: &dyn Fn(&TopicConfig) -> Option<i64>| match value_of(after) {
-            Some(value) if before.and_then(value_of) != Some(value) => range.check(name, value),
-            _ => Ok(()),
+    pub fn check_configs(
+        &self,
+        before: Option<&TopicConfig>,
+        after: &TopicConfig,
+    ) -> Result<(), ConfigError> {
+        let check = |range: Range, name: &str, value_of: &dyn Fn(&TopicConfig) -> Option<i64>| {
+            match value_of(after) {
+                Some(value) if before.and_then(value_of) != Some(value) => range.check(name, value),
+                _ => Ok(()),
+            }
         };
-        check(self.insync_replicas, "min.insync.replicas", &|topic| Some(topic.min_insync_replicas.into()))?;
-        check(self.retention_ms, "retention.ms", &|topic| effective_retention(topic, topic.retention_ms))?;
-        check(self.retention_bytes, "retention.bytes", &|topic| effective_retention(topic, topic.retention_bytes))
+        check(self.insync_replicas, "min.insync.replicas", &|topic| {
+            Some(topic.min_insync_replicas.into())
+        })?;
+        check(self.retention_ms, "retention.ms", &|topic| {
+            effective_retention(topic, topic.retention_ms)
+        })?;
+        check(self.retention_bytes, "retention.bytes", &|topic| {
+            effective_retention(topic, topic.retention_bytes)
+        })
     }
 }
 
@@ -126,23 +147,35 @@ fn effective_retention(topic: &TopicConfig, configured: i64) -> Option<i64> {
 }
 
 impl Pattern {
-    fn resolve(node: &dyn Fn(&str) -> Option<String>, suffix: &str) -> Result<Option<Pattern>, ConfigError> {
+    fn resolve(
+        node: &dyn Fn(&str) -> Option<String>,
+        suffix: &str,
+    ) -> Result<Option<Pattern>, ConfigError> {
         let name = format!("{TOPIC_POLICY_PREFIX}{suffix}");
         let text = node(&name).unwrap_or_default().trim().to_owned();
         if text.is_empty() {
             return Ok(None);
         }
-        let regex = compile_full_match(&text).map_err(|error| format!("{name} is not a valid pattern: {error}"))?;
+        let regex = compile_full_match(&text)
+            .map_err(|error| format!("{name} is not a valid pattern: {error}"))?;
         Ok(Some(Pattern { text, regex }))
     }
 }
 
 impl Range {
-    fn resolve(node: &dyn Fn(&str) -> Option<String>, suffix: &'static str) -> Result<Range, ConfigError> {
+    fn resolve(
+        node: &dyn Fn(&str) -> Option<String>,
+        suffix: &'static str,
+    ) -> Result<Range, ConfigError> {
         let limit = |bound: &str| {
             let name = format!("{TOPIC_POLICY_PREFIX}{bound}.{suffix}");
-            let Some(text) = crate::node_row(&name).and_then(|_| node(&name)) else { return Ok(None) };
-            let number = text.trim().parse::<i64>().map_err(|_| format!("{name} is `{text}`, which is not a number"));
+            let Some(text) = crate::node_row(&name).and_then(|_| node(&name)) else {
+                return Ok(None);
+            };
+            let number = text
+                .trim()
+                .parse::<i64>()
+                .map_err(|_| format!("{name} is `{text}`, which is not a number"));
             number.map(|number| Some(number).filter(|number| *number != UNLIMITED))
         };
         match (limit("min")?, limit("max")?) {
@@ -161,8 +194,15 @@ impl Range {
             (_, Some(max)) if value == UNLIMITED || value > max => ("at most", "max", max),
             _ => return Ok(()),
         };
-        let value = if value == UNLIMITED { "unlimited".to_owned() } else { value.to_string() };
+        let value = if value == UNLIMITED {
+            "unlimited".to_owned()
+        } else {
+            value.to_string()
+        };
         let config = format!("{TOPIC_POLICY_PREFIX}{bound}.{}", self.suffix);
-        Err(format!("{property} would be {value}, but must be {relation} {limit} ({config})").into())
+        Err(
+            format!("{property} would be {value}, but must be {relation} {limit} ({config})")
+                .into(),
+        )
     }
 }

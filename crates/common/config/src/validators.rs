@@ -6,8 +6,14 @@ use types::ConfigError;
 
 /// The consumer group assignors: short name and Kafka class name.
 const CONSUMER_ASSIGNORS: &[(&str, &str)] = &[
-    ("uniform", "org.apache.kafka.coordinator.group.assignor.UniformAssignor"),
-    ("range", "org.apache.kafka.coordinator.group.assignor.RangeAssignor"),
+    (
+        "uniform",
+        "org.apache.kafka.coordinator.group.assignor.UniformAssignor",
+    ),
+    (
+        "range",
+        "org.apache.kafka.coordinator.group.assignor.RangeAssignor",
+    ),
 ];
 
 /// The minimum memory of a cleaner thread, in bytes.
@@ -34,7 +40,11 @@ pub(crate) fn run_extra_validator(name: &str, value: &str) -> Result<(), &'stati
 /// Returns the assignor names in a `group.consumer.assignors` value, which may also list class names, as in Kafka.
 /// Unknown entries are skipped, since validation rejects them.
 pub fn consumer_assignor_names(value: &str) -> impl Iterator<Item = &'static str> {
-    let named = |word| CONSUMER_ASSIGNORS.iter().find(|(name, class)| [*name, *class].contains(&word));
+    let named = |word| {
+        CONSUMER_ASSIGNORS
+            .iter()
+            .find(|(name, class)| [*name, *class].contains(&word))
+    };
     list_items(value).filter_map(named).map(|(name, _)| *name)
 }
 
@@ -47,16 +57,30 @@ fn validate_consumer_assignors(value: &str) -> Result<(), &'static str> {
     if names.len() < list_items(value).count() {
         return Err("this node cannot load assignor classes: specify uniform, range or both");
     }
-    let repeated = names.iter().enumerate().any(|(at, name)| names[..at].contains(name));
-    if repeated { Err("an assignor is listed by both its name and its class: list it once") } else { Ok(()) }
+    let repeated = names
+        .iter()
+        .enumerate()
+        .any(|(at, name)| names[..at].contains(name));
+    if repeated {
+        Err("an assignor is listed by both its name and its class: list it once")
+    } else {
+        Ok(())
+    }
 }
 
 /// Validates a throttled replicas list: empty, `*`, or comma-separated `PARTITION:BROKER` pairs.
 fn validate_throttled_replicas(value: &str) -> Result<(), &'static str> {
     let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    let is_pair = |pair: &str| pair.split_once(':').is_some_and(|(left, right)| is_number(left) && is_number(right));
+    let is_pair = |pair: &str| {
+        pair.split_once(':')
+            .is_some_and(|(left, right)| is_number(left) && is_number(right))
+    };
     let fits = value.is_empty() || value == "*" || value.split(',').map(str::trim).all(is_pair);
-    if fits { Ok(()) } else { Err("the value must be the literal '*' or a list of PARTITION:BROKER") }
+    if fits {
+        Ok(())
+    } else {
+        Err("the value must be the literal '*' or a list of PARTITION:BROKER")
+    }
 }
 
 fn offset_reset(value: &str) -> Result<(), &'static str> {
@@ -67,30 +91,51 @@ fn offset_reset(value: &str) -> Result<(), &'static str> {
     if fits {
         Ok(())
     } else {
-        Err("the value must be latest, earliest or by_duration:DURATION, such as by_duration:PT1H30M")
+        Err(
+            "the value must be latest, earliest or by_duration:DURATION, such as by_duration:PT1H30M",
+        )
     }
 }
 
 /// Returns whether `text` is a non-negative ISO 8601 duration (`PnDTnHnMn.nS`) with at least one component.
 fn is_duration(text: &str) -> bool {
     let upper = text.to_ascii_uppercase();
-    let Some(rest) = upper.strip_prefix('P') else { return false };
-    let (days, time) = rest.split_once('T').map_or((rest, None), |(days, time)| (days, Some(time)));
+    let Some(rest) = upper.strip_prefix('P') else {
+        return false;
+    };
+    let (days, time) = rest
+        .split_once('T')
+        .map_or((rest, None), |(days, time)| (days, Some(time)));
     let no_time = time.is_none();
     matches_duration_units(days, &['D'])
-        && (no_time || time.is_some_and(|time| matches_duration_units(time, &['H', 'M', 'S']) && !time.is_empty()))
+        && (no_time
+            || time.is_some_and(|time| {
+                matches_duration_units(time, &['H', 'M', 'S']) && !time.is_empty()
+            }))
         && !(days.is_empty() && no_time)
 }
 
 /// Parses a duration such as `PT1H30M` into milliseconds. Returns `None` if it is invalid.
 #[must_use]
 pub fn duration_ms(text: &str) -> Option<i64> {
-    const MILLIS_PER_DURATION_UNIT: [(char, i64); 4] =
-        [('D', 86_400_000), ('H', 3_600_000), ('M', 60_000), ('S', 1_000)];
+    const MILLIS_PER_DURATION_UNIT: [(char, i64); 4] = [
+        ('D', 86_400_000),
+        ('H', 3_600_000),
+        ('M', 60_000),
+        ('S', 1_000),
+    ];
     let upper = text.to_ascii_uppercase();
-    let (mut rest, mut total) = (upper.strip_prefix('P').filter(|_| is_duration(text))?.replace('T', ""), 0_i64);
+    let (mut rest, mut total) = (
+        upper
+            .strip_prefix('P')
+            .filter(|_| is_duration(text))?
+            .replace('T', ""),
+        0_i64,
+    );
     for (unit, ms) in MILLIS_PER_DURATION_UNIT {
-        let Some((number, after)) = rest.split_once(unit).map(|(number, after)| (number.to_owned(), after.to_owned()))
+        let Some((number, after)) = rest
+            .split_once(unit)
+            .map(|(number, after)| (number.to_owned(), after.to_owned()))
         else {
             continue;
         };
@@ -109,7 +154,8 @@ fn matches_duration_units(mut text: &str, units: &[char]) -> bool {
     for unit in units {
         if let Some((number, rest)) = text.split_once(*unit) {
             let allowed = |c: char| c.is_ascii_digit() || (*unit == 'S' && c == '.');
-            let fits = number.starts_with(|c: char| c.is_ascii_digit()) && number.chars().all(allowed);
+            let fits =
+                number.starts_with(|c: char| c.is_ascii_digit()) && number.chars().all(allowed);
             if !fits || number.matches('.').count() > 1 {
                 return false;
             }
@@ -126,26 +172,44 @@ fn matches_duration_units(mut text: &str, units: &[char]) -> bool {
 /// Fails if an entry is not a valid `KEY=EXPRESSION`, or there are too many entries.
 pub fn parse_client_patterns(value: &str) -> Result<Vec<(&'static str, Regex)>, ConfigError> {
     let pattern = |word: &str| {
-        let known = |key: &str| MATCHABLE_CLIENT_ATTRIBUTES.into_iter().find(|known| *known == key.trim());
-        let Some((key, expression)) = word.split_once('=').and_then(|(key, rest)| Some((known(key)?, rest))) else {
+        let known = |key: &str| {
+            MATCHABLE_CLIENT_ATTRIBUTES
+                .into_iter()
+                .find(|known| *known == key.trim())
+        };
+        let Some((key, expression)) = word
+            .split_once('=')
+            .and_then(|(key, rest)| Some((known(key)?, rest)))
+        else {
             return Err(format!(
                 "a client match pattern must be KEY=EXPRESSION, where KEY is one of {}",
                 MATCHABLE_CLIENT_ATTRIBUTES.join(", ")
             ));
         };
         let built = compile_full_match(expression.trim());
-        built.map(|regex| (key, regex)).map_err(|_| format!("the pattern for {key} is not a valid regular expression"))
+        built
+            .map(|regex| (key, regex))
+            .map_err(|_| format!("the pattern for {key} is not a valid regular expression"))
     };
     if list_items(value).count() > MAX_CLIENT_MATCH_PATTERNS {
-        return Err(format!("a subscription can have at most {MAX_CLIENT_MATCH_PATTERNS} client match patterns").into());
+        return Err(format!(
+            "a subscription can have at most {MAX_CLIENT_MATCH_PATTERNS} client match patterns"
+        )
+        .into());
     }
-    Ok(list_items(value).map(pattern).collect::<Result<_, String>>()?)
+    Ok(list_items(value)
+        .map(pattern)
+        .collect::<Result<_, String>>()?)
 }
 
 /// Compiles a regular expression that must match a whole string, within [`MAX_REGEX_BYTES`] of memory.
 pub(crate) fn compile_full_match(expression: &str) -> Result<Regex, regex::Error> {
-    let compile =
-        |text: &str| RegexBuilder::new(text).size_limit(MAX_REGEX_BYTES).dfa_size_limit(MAX_REGEX_BYTES).build();
+    let compile = |text: &str| {
+        RegexBuilder::new(text)
+            .size_limit(MAX_REGEX_BYTES)
+            .dfa_size_limit(MAX_REGEX_BYTES)
+            .build()
+    };
     // An unbalanced expression such as `a)|(b` would be valid inside the group, and escape the anchors.
     compile(expression)?;
     compile(&format!("^(?:{expression})$"))
@@ -153,8 +217,13 @@ pub(crate) fn compile_full_match(expression: &str) -> Result<Regex, regex::Error
 
 /// The client attributes that a client metrics subscription can match. Kafka can also match the source port, which is
 /// omitted here because it does not identify a client.
-pub(crate) const MATCHABLE_CLIENT_ATTRIBUTES: [&str; 5] =
-    ["client_id", "client_instance_id", "client_software_name", "client_software_version", "client_source_address"];
+pub(crate) const MATCHABLE_CLIENT_ATTRIBUTES: [&str; 5] = [
+    "client_id",
+    "client_instance_id",
+    "client_software_name",
+    "client_software_version",
+    "client_source_address",
+];
 
 pub(crate) const MAX_REGEX_BYTES: usize = 1 << 18;
 
@@ -179,7 +248,10 @@ mod tests {
         for fits in ["PT1H", "P2D", "P2DT3H4M", "PT0.5S", "pt15m", "P1DT1.5S"] {
             assert!(is_duration(fits), "{fits}");
         }
-        for invalid in ["", "P", "PT", "1H", "PT1D", "P1H", "-PT1H", "PT-1H", "PT1M1H", "PTxS", "P1DT", "PT1.2.3S"] {
+        for invalid in [
+            "", "P", "PT", "1H", "PT1D", "P1H", "-PT1H", "PT-1H", "PT1M1H", "PTxS", "P1DT",
+            "PT1.2.3S",
+        ] {
             assert!(!is_duration(invalid), "{invalid}");
         }
     }
@@ -199,7 +271,15 @@ mod tests {
     #[test]
     fn throttled_replicas_accepts_pairs_or_wildcard() {
         let name = "leader.replication.throttled.replicas";
-        assert!(["", "*", "0:1", "0:1,1:2"].iter().all(|value| run_extra_validator(name, value).is_ok()));
-        assert!(["x", "0", "0:x", "0:1,", "**"].iter().all(|value| run_extra_validator(name, value).is_err()));
+        assert!(
+            ["", "*", "0:1", "0:1,1:2"]
+                .iter()
+                .all(|value| run_extra_validator(name, value).is_ok())
+        );
+        assert!(
+            ["x", "0", "0:x", "0:1,", "**"]
+                .iter()
+                .all(|value| run_extra_validator(name, value).is_err())
+        );
     }
 }

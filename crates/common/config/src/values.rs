@@ -19,28 +19,41 @@ pub(crate) struct RawConfigValues<'a> {
 
 impl<'a> RawConfigValues<'a> {
     pub(crate) fn get_or_default(&self, name: &str) -> Option<&'a str> {
-        self.set.get(name).map(String::as_str).or_else(|| node_row(name)?.default)
+        self.set
+            .get(name)
+            .map(String::as_str)
+            .or_else(|| node_row(name)?.default)
     }
 
     pub(crate) fn get_explicit(&self, name: &str) -> Option<&'a str> {
-        self.set.get(name).map(String::as_str).filter(|value| !value.is_empty())
+        self.set
+            .get(name)
+            .map(String::as_str)
+            .filter(|value| !value.is_empty())
     }
 
     /// Returns whether neither a controller quorum nor a controller listener is configured. A combined broker and
     /// controller then runs as a single-node quorum that no other node can join, and opens no controller port. Kafka
     /// does not allow this configuration.
     pub(crate) fn has_no_quorum_config(&self) -> bool {
-        let names = ["controller.listener.names", "controller.quorum.bootstrap.servers", "controller.quorum.voters"];
+        let names = [
+            "controller.listener.names",
+            "controller.quorum.bootstrap.servers",
+            "controller.quorum.voters",
+        ];
         names.iter().all(|name| self.get_explicit(name).is_none())
     }
 
     /// Returns an integer config, or 0 if it is invalid. Validation has already reported that error.
     pub(crate) fn get_i64(&self, name: &str) -> i64 {
-        self.get_or_default(name).and_then(|text| text.parse().ok()).unwrap_or(0)
+        self.get_or_default(name)
+            .and_then(|text| text.parse().ok())
+            .unwrap_or(0)
     }
 
     pub(crate) fn get_bool(&self, name: &str) -> bool {
-        self.get_or_default(name).is_some_and(|text| text.eq_ignore_ascii_case("true"))
+        self.get_or_default(name)
+            .is_some_and(|text| text.eq_ignore_ascii_case("true"))
     }
 }
 

@@ -41,9 +41,14 @@ pub struct ListenerLimits {
 
 impl Default for ListenerLimits {
     fn default() -> ListenerLimits {
-        let half_of_memory = usize::try_from(telemetry::memory_limit_bytes() / 2).unwrap_or(usize::MAX);
+        let half_of_memory =
+            usize::try_from(telemetry::memory_limit_bytes() / 2).unwrap_or(usize::MAX);
         let memory = MemoryBudget::new(half_of_memory.min(512 << 20));
-        ListenerLimits { connections: 1024, max_connections_per_address: 256, memory }
+        ListenerLimits {
+            connections: 1024,
+            max_connections_per_address: 256,
+            memory,
+        }
     }
 }
 
@@ -145,7 +150,11 @@ impl Connection {
     }
 
     fn has_timed_out(&self, now: Instant) -> bool {
-        let is_stalled = self.0.write_blocked_since.get().is_some_and(|since| now >= since + WRITE_TIMEOUT);
+        let is_stalled = self
+            .0
+            .write_blocked_since
+            .get()
+            .is_some_and(|since| now >= since + WRITE_TIMEOUT);
         is_stalled || (self.0.requests.get() == 0 && now >= self.0.idle_deadline.get())
     }
 }
@@ -154,26 +163,34 @@ impl Connection {
 /// because one host usually controls a whole /64. Any other address is returned unchanged.
 pub(crate) fn address_group(address: IpAddr) -> IpAddr {
     match address {
-        IpAddr::V6(address) if !address.is_loopback() => IpAddr::V6((address.to_bits() >> 64 << 64).into()),
+        IpAddr::V6(address) if !address.is_loopback() => {
+            IpAddr::V6((address.to_bits() >> 64 << 64).into())
+        }
         address => address,
     }
 }
 
 impl OpenConnections {
     pub(crate) fn new(limits: ListenerLimits) -> Rc<OpenConnections> {
-        Rc::new(OpenConnections { limits, open: RefCell::default() })
+        Rc::new(OpenConnections {
+            limits,
+            open: RefCell::default(),
+        })
     }
 
     /// Makes room for a new connection from `address`, closing an idle connection if necessary. Returns false if there
     /// is no room and every connection that could be closed is in use.
     pub(crate) fn try_free_slot(&self, address: IpAddr) -> bool {
-        self.open.borrow_mut().retain(|(task, _)| !task.is_finished());
+        self.open
+            .borrow_mut()
+            .retain(|(task, _)| !task.is_finished());
         if self.count(|other| other.address_for_limits() == address)
             >= self.limits.max_connections_per_address + OVER_LIMIT_CONNECTION_SLACK
         {
             return self.evict_idle(Some(address));
         }
-        let is_full = self.open.borrow().len() >= self.limits.connections + OVER_LIMIT_CONNECTION_SLACK;
+        let is_full =
+            self.open.borrow().len() >= self.limits.connections + OVER_LIMIT_CONNECTION_SLACK;
         !is_full || self.evict_idle(None)
     }
 
@@ -185,11 +202,20 @@ impl OpenConnections {
     /// idle connections. Returns false if there is no idle connection to close.
     pub(crate) fn evict_idle(&self, address: Option<IpAddr>) -> bool {
         let mut open = self.open.borrow_mut();
-        let idle = || open.iter().enumerate().filter(|(_, (_, connection))| !connection.is_busy());
+        let idle = || {
+            open.iter()
+                .enumerate()
+                .filter(|(_, (_, connection))| !connection.is_busy())
+        };
         let address = address.or_else(|| {
             let mut counts: HashMap<IpAddr, usize> = HashMap::new();
-            idle().for_each(|(_, (_, connection))| *counts.entry(connection.address_for_limits()).or_default() += 1);
-            counts.into_iter().max_by_key(|(_, count)| *count).map(|(address, _)| address)
+            idle().for_each(|(_, (_, connection))| {
+                *counts.entry(connection.address_for_limits()).or_default() += 1
+            });
+            counts
+                .into_iter()
+                .max_by_key(|(_, count)| *count)
+                .map(|(address, _)| address)
         });
         let oldest = idle()
             .find(|(_, (_, connection))| Some(connection.address_for_limits()) == address)
@@ -198,17 +224,28 @@ impl OpenConnections {
     }
 
     fn count(&self, filter: impl Fn(&Connection) -> bool) -> usize {
-        self.open.borrow().iter().filter(|(_, connection)| filter(connection)).count()
+        self.open
+            .borrow()
+            .iter()
+            .filter(|(_, connection)| filter(connection))
+            .count()
     }
 
     fn check_busy_limits(&self, address: IpAddr) -> Result<(), LimitError> {
-        let ListenerLimits { connections, max_connections_per_address, .. } = self.limits;
+        let ListenerLimits {
+            connections,
+            max_connections_per_address,
+            ..
+        } = self.limits;
         if self.open.borrow().len() <= connections.min(max_connections_per_address) {
             return Ok(());
         }
-        if self.count(|other| other.is_busy() && other.address_for_limits() == address) >= max_connections_per_address {
-            let message =
-                format!("{address} already has {max_connections_per_address} active connections; close some and retry");
+        if self.count(|other| other.is_busy() && other.address_for_limits() == address)
+            >= max_connections_per_address
+        {
+            let message = format!(
+                "{address} already has {max_connections_per_address} active connections; close some and retry"
+            );
             return Err(LimitError::new(429, message));
         }
         if self.count(Connection::is_busy) >= connections {

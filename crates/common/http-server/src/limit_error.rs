@@ -12,6 +12,9 @@ pub struct LimitError {
 
 impl LimitError {
     pub(crate) fn new(status: u16, message: impl Into<String>) -> LimitError {
-        LimitError { status, message: message.into() }
+        LimitError {
+            status,
+            message: message.into(),
+        }
     }
 }

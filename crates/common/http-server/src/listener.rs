@@ -93,10 +93,18 @@ impl Listener {
             return Err(ListenError::Unauthenticated(address.to_owned()));
         }
         let socket = TcpListener::bind(resolved.as_slice());
-        let listener = socket.and_then(|socket| Listener::from_socket(socket, tls, options.limits.clone()));
+        let listener =
+            socket.and_then(|socket| Listener::from_socket(socket, tls, options.limits.clone()));
         let listener = listener.map_err(|error| ListenError::Bind(address.to_owned(), error))?;
-        if !is_local && options.has_authentication && !listener.is_secure() && !options.protocol_protects_passwords {
-            tracing::warn!(address, "passwords are sent in cleartext; use https:// unless a proxy terminates TLS");
+        if !is_local
+            && options.has_authentication
+            && !listener.is_secure()
+            && !options.protocol_protects_passwords
+        {
+            tracing::warn!(
+                address,
+                "passwords are sent in cleartext; use https:// unless a proxy terminates TLS"
+            );
         }
         Ok(listener)
     }
@@ -126,13 +134,19 @@ impl Listener {
     /// that receives requests forwarded by a sidecar proxy.
     #[must_use]
     pub fn allowing_any_host(self) -> Listener {
-        Listener { allows_any_host: true, ..self }
+        Listener {
+            allows_any_host: true,
+            ..self
+        }
     }
 
     /// Lets a client that knows `secret` send requests for other addresses, with [`crate::FORWARDED_FOR_HEADER`].
     #[must_use]
     pub fn with_forwarding_secret(self, secret: Option<Secret>) -> Listener {
-        Listener { forwarding_secret: secret, ..self }
+        Listener {
+            forwarding_secret: secret,
+            ..self
+        }
     }
 
     /// Returns the bound address. If port 0 was requested, this has the port that the operating system chose.
@@ -175,7 +189,9 @@ impl Listener {
                     continue;
                 }
             };
-            if configure_socket(&socket).is_err() || !connections.try_free_slot(address_group(client)) {
+            if configure_socket(&socket).is_err()
+                || !connections.try_free_slot(address_group(client))
+            {
                 continue;
             }
             let connection = Connection::new(client, Rc::downgrade(&connections));
@@ -198,7 +214,9 @@ fn configure_socket(socket: &tokio::net::TcpStream) -> io::Result<()> {
     socket.set_nodelay(true)?;
     SockRef::from(socket).set_tcp_notsent_lowat(MAX_UNSENT_BYTES)?;
     SockRef::from(socket).set_tcp_keepalive(
-        &TcpKeepalive::new().with_time(TCP_KEEPALIVE_IDLE_TIME).with_interval(TCP_KEEPALIVE_IDLE_TIME / 6),
+        &TcpKeepalive::new()
+            .with_time(TCP_KEEPALIVE_IDLE_TIME)
+            .with_interval(TCP_KEEPALIVE_IDLE_TIME / 6),
     )
 }
 
@@ -211,7 +229,12 @@ impl AsFd for Listener {
 /// Formats the listener's URL.
 impl fmt::Display for Listener {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}://{}", if self.is_secure() { "https" } else { "http" }, self.address)
+        write!(
+            f,
+            "{}://{}",
+            if self.is_secure() { "https" } else { "http" },
+            self.address
+        )
     }
 }
 
@@ -220,8 +243,13 @@ impl fmt::Display for Listener {
 pub(crate) fn resolve_address(address: &str) -> io::Result<Vec<SocketAddr>> {
     match address.strip_prefix(':') {
         Some(port) => {
-            let port = port.parse().map_err(|_| io::Error::other("the port must be a number from 0 to 65535"))?;
-            Ok(vec![(Ipv6Addr::UNSPECIFIED, port).into(), (Ipv4Addr::UNSPECIFIED, port).into()])
+            let port = port
+                .parse()
+                .map_err(|_| io::Error::other("the port must be a number from 0 to 65535"))?;
+            Ok(vec![
+                (Ipv6Addr::UNSPECIFIED, port).into(),
+                (Ipv4Addr::UNSPECIFIED, port).into(),
+            ])
         }
         None => Ok(address.to_socket_addrs()?.collect()),
     }
@@ -235,8 +263,13 @@ mod tests {
     #[tokio::test]
     async fn socket_limits_its_unsent_bytes() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let socket = TcpStream::connect(listener.local_addr().unwrap())
+            .await
+            .unwrap();
         configure_socket(&socket).unwrap();
-        assert_eq!(SockRef::from(&socket).tcp_notsent_lowat().unwrap(), MAX_UNSENT_BYTES);
+        assert_eq!(
+            SockRef::from(&socket).tcp_notsent_lowat().unwrap(),
+            MAX_UNSENT_BYTES
+        );
     }
 }

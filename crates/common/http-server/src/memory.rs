@@ -37,7 +37,10 @@ impl MemoryBudget {
     /// Creates a budget of `total_bytes`.
     #[must_use]
     pub fn new(total_bytes: usize) -> Arc<MemoryBudget> {
-        Arc::new(MemoryBudget { total_bytes, usage: Mutex::default() })
+        Arc::new(MemoryBudget {
+            total_bytes,
+            usage: Mutex::default(),
+        })
     }
 
     /// Returns the bytes that are reserved now.
@@ -47,7 +50,12 @@ impl MemoryBudget {
     }
 
     /// Checks that `owner` can reserve `bytes` more.
-    fn check_can_reserve(&self, usage: &MemoryUsage, owner: &MemoryOwner, bytes: usize) -> Result<(), LimitError> {
+    fn check_can_reserve(
+        &self,
+        usage: &MemoryUsage,
+        owner: &MemoryOwner,
+        bytes: usize,
+    ) -> Result<(), LimitError> {
         let share = self.total_bytes / 4;
         if usage.bytes_by_owner.get(owner).copied().unwrap_or(0) + bytes > share {
             let message = format!(
@@ -59,9 +67,18 @@ impl MemoryBudget {
         // A client can exceed its share of the budget, because the memory of a response that already exists cannot be
         // refused. Leave such excess out of the total, so that it does not cause other clients' requests to be
         // rejected.
-        let within_shares = || usage.bytes_by_owner.values().map(|used| share.min(*used)).sum::<usize>();
+        let within_shares = || {
+            usage
+                .bytes_by_owner
+                .values()
+                .map(|used| share.min(*used))
+                .sum::<usize>()
+        };
         if usage.total + bytes > self.total_bytes && within_shares() + bytes > self.total_bytes {
-            return Err(LimitError::new(503, "the server has no memory left for requests; retry later"));
+            return Err(LimitError::new(
+                503,
+                "the server has no memory left for requests; retry later",
+            ));
         }
         Ok(())
     }
@@ -76,7 +93,11 @@ pub(crate) struct MemoryReservation {
 
 impl MemoryReservation {
     pub(crate) fn new(budget: Arc<MemoryBudget>, owner: MemoryOwner) -> MemoryReservation {
-        MemoryReservation { budget, owner, bytes: 0 }
+        MemoryReservation {
+            budget,
+            owner,
+            bytes: 0,
+        }
     }
 
     /// Returns a new, empty reservation that is charged to the same client.
@@ -88,7 +109,10 @@ impl MemoryReservation {
     pub(crate) fn grow(&mut self, bytes: usize) -> Result<(), LimitError> {
         let share = self.budget.total_bytes / 4;
         if self.bytes + bytes > share {
-            let message = format!("the request needs more than {} MiB of memory; send fewer values", share >> 20);
+            let message = format!(
+                "the request needs more than {} MiB of memory; send fewer values",
+                share >> 20
+            );
             return Err(LimitError::new(413, message));
         }
         let mut usage = self.budget.usage.lock();
@@ -100,14 +124,21 @@ impl MemoryReservation {
 
     /// Grows the reservation to at least `bytes`.
     pub(crate) fn grow_to(&mut self, bytes: usize) -> Result<(), LimitError> {
-        if bytes > self.bytes { self.grow(bytes - self.bytes) } else { Ok(()) }
+        if bytes > self.bytes {
+            self.grow(bytes - self.bytes)
+        } else {
+            Ok(())
+        }
     }
 
     /// Sets the reservation to `bytes`. This succeeds even if it exceeds the budget, because the memory has already
     /// been allocated.
     pub(crate) fn force_resize(&mut self, bytes: usize) {
         if bytes != self.bytes {
-            self.budget.usage.lock().update_reservation(&self.owner, self.bytes, bytes);
+            self.budget
+                .usage
+                .lock()
+                .update_reservation(&self.owner, self.bytes, bytes);
             self.bytes = bytes;
         }
     }
@@ -134,6 +165,9 @@ impl MemoryUsage {
 /// Estimates the memory needed to hold `text` and its parsed JSON tree, by counting JSON separator characters.
 /// Separators inside strings are counted too, because a schema is a JSON document embedded in a string.
 pub(crate) fn estimate_parsed_size(text: &[u8]) -> usize {
-    let values = text.iter().filter(|byte| matches!(byte, b',' | b':' | b'[' | b'{')).count();
+    let values = text
+        .iter()
+        .filter(|byte| matches!(byte, b',' | b':' | b'[' | b'{'))
+        .count();
     2 * text.len() + values * JSON_VALUE_BYTES
 }

@@ -112,7 +112,9 @@ impl Request {
     ///
     /// Returns a 401 response if the credentials are malformed or use an unsupported scheme.
     pub fn credentials(&self) -> Result<Option<Credentials>, Response> {
-        let Some(header) = self.headers.get(AUTHORIZATION) else { return Ok(None) };
+        let Some(header) = self.headers.get(AUTHORIZATION) else {
+            return Ok(None);
+        };
         match header.to_str().ok().and_then(read_credentials) {
             Some(Credentials::Password { user, .. }) if user.is_empty() => Ok(None),
             Some(credentials) => Ok(Some(credentials)),
@@ -139,9 +141,17 @@ impl Request {
     /// Returns a cookie by name (RFC 6265).
     #[must_use]
     pub fn cookie(&self, name: &str) -> Option<&str> {
-        let cookies = self.headers.get_all(COOKIE).into_iter().filter_map(|header| header.to_str().ok());
-        let mut pairs = cookies.flat_map(|header| header.split(';')).filter_map(|pair| pair.trim().split_once('='));
-        pairs.find(|(known, _)| *known == name).map(|(_, value)| value)
+        let cookies = self
+            .headers
+            .get_all(COOKIE)
+            .into_iter()
+            .filter_map(|header| header.to_str().ok());
+        let mut pairs = cookies
+            .flat_map(|header| header.split(';'))
+            .filter_map(|pair| pair.trim().split_once('='));
+        pairs
+            .find(|(known, _)| *known == name)
+            .map(|(_, value)| value)
     }
 
     /// Marks the request as authenticated, which raises the body size limit from 16 KiB to 16 MiB. The request's memory
@@ -155,7 +165,8 @@ impl Request {
     pub fn set_authenticated(&mut self, user: Option<Arc<str>>) -> Result<(), LimitError> {
         self.is_authenticated = true;
         if let Some(user) = user {
-            *self.memory.borrow_mut() = MemoryReservation::new(Arc::clone(&self.budget), MemoryOwner::User(user));
+            *self.memory.borrow_mut() =
+                MemoryReservation::new(Arc::clone(&self.budget), MemoryOwner::User(user));
         }
         self.memory.borrow_mut().grow(REQUEST_BYTES)
     }
@@ -175,8 +186,17 @@ impl Request {
     }
 
     async fn collect_body(&mut self) -> Result<Bytes, LimitError> {
-        let limit = if self.is_authenticated { BODY_BYTES_MAX } else { MAX_ANONYMOUS_BODY_BYTES };
-        let too_large = || LimitError::new(413, format!("the request body is larger than the limit of {limit} bytes"));
+        let limit = if self.is_authenticated {
+            BODY_BYTES_MAX
+        } else {
+            MAX_ANONYMOUS_BODY_BYTES
+        };
+        let too_large = || {
+            LimitError::new(
+                413,
+                format!("the request body is larger than the limit of {limit} bytes"),
+            )
+        };
         if self.body.size_hint().lower() > limit as u64 {
             return Err(too_large());
         }
@@ -204,19 +224,29 @@ impl Request {
     /// Releases the memory reserved for the body chunks read so far, except for the `buffered` bytes that the caller
     /// still holds.
     pub fn release_chunk_memory(&mut self, buffered: &[u8]) {
-        self.memory.borrow_mut().force_resize(REQUEST_BYTES + estimate_parsed_size(buffered));
+        self.memory
+            .borrow_mut()
+            .force_resize(REQUEST_BYTES + estimate_parsed_size(buffered));
     }
 
     async fn read_chunk(&mut self, deadline: Instant) -> Result<Option<Bytes>, LimitError> {
         loop {
             let frame = tokio::time::timeout_at(deadline, self.body.frame()).await;
-            let frame = frame.map_err(|_| LimitError::new(408, "the request body arrived too slowly"))?.transpose();
-            let frame = frame.map_err(|error| LimitError::new(400, format!("failed to read the body: {error}")))?;
+            let frame = frame
+                .map_err(|_| LimitError::new(408, "the request body arrived too slowly"))?
+                .transpose();
+            let frame = frame.map_err(|error| {
+                LimitError::new(400, format!("failed to read the body: {error}"))
+            })?;
             match frame.map(hyper::body::Frame::into_data) {
                 None => return Ok(None),
                 Some(Ok(chunk)) if !self.is_authenticated => return Ok(Some(chunk)),
                 Some(Ok(chunk)) => {
-                    return self.memory.borrow_mut().grow(estimate_parsed_size(&chunk)).map(|()| Some(chunk));
+                    return self
+                        .memory
+                        .borrow_mut()
+                        .grow(estimate_parsed_size(&chunk))
+                        .map(|()| Some(chunk));
                 }
                 Some(Err(_trailers)) => {}
             }
@@ -227,8 +257,9 @@ impl Request {
     /// loopback listener requires a loopback name in both headers. A public listener accepts any `Host`, and requires
     /// the `Origin` to be either a loopback name or equal to the `Host`.
     pub(crate) fn has_valid_host_and_origin(&self, is_for_others: bool) -> bool {
-        let origin =
-            self.header(ORIGIN.as_str()).map(|origin| origin.split_once("://").map_or(origin, |(_, host)| host));
+        let origin = self
+            .header(ORIGIN.as_str())
+            .map(|origin| origin.split_once("://").map_or(origin, |(_, host)| host));
         let is_own = |origin: &str| is_for_others && self.host() == Some(origin);
         (is_for_others || self.host().is_none_or(is_loopback_host))
             && origin.is_none_or(|origin| is_loopback_host(origin) || is_own(origin))
@@ -242,10 +273,17 @@ fn read_credentials(header: &str) -> Option<Credentials> {
     if scheme.eq_ignore_ascii_case("bearer") {
         return (!rest.is_empty()).then(|| Credentials::Bearer(Secret::new(rest)));
     }
-    let decoded = BASE64_STANDARD.decode(rest).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"));
+    let decoded = BASE64_STANDARD
+        .decode(rest)
+        .ok()
+        .filter(|_| scheme.eq_ignore_ascii_case("basic"));
     let text = String::from_utf8(decoded?).ok()?;
     let (user, password) = text.split_once(':')?;
-    Some(Credentials::Password { user: user.to_owned(), password: Secret::new(password), is_token: false })
+    Some(Credentials::Password {
+        user: user.to_owned(),
+        password: Secret::new(password),
+        is_token: false,
+    })
 }
 
 /// Returns whether `host`, with or without a port, is a loopback name or address.
@@ -254,5 +292,8 @@ pub(crate) fn is_loopback_host(host: &str) -> bool {
         Some(rest) => rest.split(']').next().unwrap_or_default(),
         None => host.rsplit_once(':').map_or(host, |(name, _)| name),
     };
-    name.eq_ignore_ascii_case("localhost") || name.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+    name.eq_ignore_ascii_case("localhost")
+        || name
+            .parse::<IpAddr>()
+            .is_ok_and(|address| address.is_loopback())
 }

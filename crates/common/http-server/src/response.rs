@@ -3,8 +3,8 @@
 use crate::body::Body;
 use crate::limit_error::LimitError;
 use hyper::header::{
-    ACCESS_CONTROL_ALLOW_ORIGIN, CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER, VARY,
-    WWW_AUTHENTICATE,
+    ACCESS_CONTROL_ALLOW_ORIGIN, CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER,
+    VARY, WWW_AUTHENTICATE,
 };
 
 /// The content type of server-sent events. Responses of this type allow cross-origin access from web pages served by
@@ -31,7 +31,11 @@ impl Response {
     /// Creates a plain text response.
     #[must_use]
     pub fn text(status: u16, sentence: &str) -> Response {
-        Response { status, content_type: Some("text/plain".to_owned()), body: Body::from(format!("{sentence}\n")) }
+        Response {
+            status,
+            content_type: Some("text/plain".to_owned()),
+            body: Body::from(format!("{sentence}\n")),
+        }
     }
 
     fn into_hyper(self, origin: Option<HeaderValue>) -> hyper::Response<Body> {
@@ -39,7 +43,10 @@ impl Response {
         *response.status_mut() = hyper::StatusCode::from_u16(self.status).unwrap_or_default();
         let headers = response.headers_mut();
         if self.status == 401 {
-            headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"Kafka\""));
+            headers.insert(
+                WWW_AUTHENTICATE,
+                HeaderValue::from_static("Basic realm=\"Kafka\""),
+            );
         }
         if matches!(self.status, 429 | 503) {
             headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
@@ -51,7 +58,10 @@ impl Response {
             // origin.
             headers.extend(origin.map(|origin| (ACCESS_CONTROL_ALLOW_ORIGIN, origin)));
         }
-        if let Some(value) = self.content_type.and_then(|value| HeaderValue::try_from(value).ok()) {
+        if let Some(value) = self
+            .content_type
+            .and_then(|value| HeaderValue::try_from(value).ok())
+        {
             headers.insert(CONTENT_TYPE, value);
         }
         response
@@ -68,7 +78,10 @@ pub struct ResponseWithHeaders {
 
 impl From<Response> for ResponseWithHeaders {
     fn from(response: Response) -> ResponseWithHeaders {
-        ResponseWithHeaders { response, headers: Vec::new() }
+        ResponseWithHeaders {
+            response,
+            headers: Vec::new(),
+        }
     }
 }
 
@@ -77,7 +90,9 @@ impl ResponseWithHeaders {
         let mut response = self.response.into_hyper(origin);
         for (name, value) in self.headers {
             if let Ok(value) = HeaderValue::try_from(value) {
-                response.headers_mut().insert(HeaderName::from_static(name), value);
+                response
+                    .headers_mut()
+                    .insert(HeaderName::from_static(name), value);
             }
         }
         response

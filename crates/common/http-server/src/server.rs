@@ -56,20 +56,35 @@ pub async fn serve<F: Future<Output: Into<ResponseWithHeaders>> + 'static>(
     handler: impl Fn(Request) -> F + 'static,
 ) -> io::Error {
     let (tls, memory) = (listener.tls.clone(), Arc::clone(&listener.limits.memory));
-    let (allows_any_host, forwarding_secret) = (listener.allows_any_host, listener.forwarding_secret.clone());
-    let server = Server { handler, memory, allows_any_host, is_secure: tls.is_some(), forwarding_secret };
+    let (allows_any_host, forwarding_secret) =
+        (listener.allows_any_host, listener.forwarding_secret.clone());
+    let server = Server {
+        handler,
+        memory,
+        allows_any_host,
+        is_secure: tls.is_some(),
+        forwarding_secret,
+    };
     let server = Rc::new(server);
     let serve_client = async move |mut stream: ConnectionStream| {
         if let Some(tls) = tls {
             stream = stream.upgrade_to_tls(&tls).await?;
         }
         let connection = stream.connection().clone();
-        server.serve(&mut stream, connection).await.map_err(io::Error::other)?;
-        tokio::time::timeout(CLOSE_LINGER_TIMEOUT, tokio::io::copy(&mut stream, &mut tokio::io::sink()))
-            .await?
-            .map(drop)
+        server
+            .serve(&mut stream, connection)
+            .await
+            .map_err(io::Error::other)?;
+        tokio::time::timeout(
+            CLOSE_LINGER_TIMEOUT,
+            tokio::io::copy(&mut stream, &mut tokio::io::sink()),
+        )
+        .await?
+        .map(drop)
     };
-    listener.accept_loop(move |stream| serve_client.clone()(stream)).await
+    listener
+        .accept_loop(move |stream| serve_client.clone()(stream))
+        .await
 }
 
 /// Serves a single connection from a local client over any transport, such as an in-memory buffer in a fuzz target.
@@ -81,31 +96,63 @@ pub async fn serve_connection<F: Future<Output: Into<ResponseWithHeaders>> + 'st
     handler: impl Fn(Request) -> F + 'static,
 ) -> Result<(), hyper::Error> {
     let memory = ListenerLimits::default().memory;
-    let server = Server { handler, memory, allows_any_host: false, is_secure: false, forwarding_secret: None };
-    server.serve(stream, Connection::new(Ipv4Addr::LOCALHOST.into(), Weak::new())).await
+    let server = Server {
+        handler,
+        memory,
+        allows_any_host: false,
+        is_secure: false,
+        forwarding_secret: None,
+    };
+    server
+        .serve(
+            stream,
+            Connection::new(Ipv4Addr::LOCALHOST.into(), Weak::new()),
+        )
+        .await
 }
 
 impl<F: Future<Output: Into<ResponseWithHeaders>>, H: Fn(Request) -> F> Server<H> {
-    async fn serve(&self, stream: impl AsyncRead + AsyncWrite + Unpin, connection: Connection) -> hyper::Result<()> {
+    async fn serve(
+        &self,
+        stream: impl AsyncRead + AsyncWrite + Unpin,
+        connection: Connection,
+    ) -> hyper::Result<()> {
         let connection = &connection;
         let service = service_fn(move |request| async move {
-            let response = self.respond(request, connection).await.unwrap_or_else(|rejected| {
-                let response = ResponseWithHeaders::from(Response::from(rejected)).into_hyper(None);
-                response.map(|body| InFlightBody { body, stream_memory: None, _busy_guard: None })
-            });
+            let response = self
+                .respond(request, connection)
+                .await
+                .unwrap_or_else(|rejected| {
+                    let response =
+                        ResponseWithHeaders::from(Response::from(rejected)).into_hyper(None);
+                    response.map(|body| InFlightBody {
+                        body,
+                        stream_memory: None,
+                        _busy_guard: None,
+                    })
+                });
             Ok::<_, Infallible>(response)
         });
         let mut builder = hyper::server::conn::http1::Builder::new();
         // Disable hyper's header timeout, because the listener enforces its own.
-        builder.header_read_timeout(None).max_buf_size(HEADER_BYTES_MAX);
-        builder.serve_connection(TokioIo::new(stream), service).await
+        builder
+            .header_read_timeout(None)
+            .max_buf_size(HEADER_BYTES_MAX);
+        builder
+            .serve_connection(TokioIo::new(stream), service)
+            .await
     }
 
     /// Returns the address that a request is sent for, or `None` if its [`FORWARDED_FOR_HEADER`] is invalid.
     fn client_ip(&self, request: &Request) -> Option<IpAddr> {
-        let Some(forwarded) = request.header(FORWARDED_FOR_HEADER) else { return Some(request.client_ip) };
+        let Some(forwarded) = request.header(FORWARDED_FOR_HEADER) else {
+            return Some(request.client_ip);
+        };
         let (address, secret) = forwarded.split_once(' ')?;
-        address.parse().ok().filter(|_| self.forwarding_secret == Some(Secret::new(secret)))
+        address
+            .parse()
+            .ok()
+            .filter(|_| self.forwarding_secret == Some(Secret::new(secret)))
     }
 
     async fn respond(
@@ -114,29 +161,54 @@ impl<F: Future<Output: Into<ResponseWithHeaders>>, H: Fn(Request) -> F> Server<H
         connection: &Connection,
     ) -> Result<hyper::Response<InFlightBody>, LimitError> {
         let busy = connection.mark_busy()?;
-        let mut request = Request::new(request, connection.clone(), Arc::clone(&self.memory), self.is_secure);
-        let (origin, memory) = (request.headers.get(ORIGIN).cloned(), Rc::clone(&request.memory));
+        let mut request = Request::new(
+            request,
+            connection.clone(),
+            Arc::clone(&self.memory),
+            self.is_secure,
+        );
+        let (origin, memory) = (
+            request.headers.get(ORIGIN).cloned(),
+            Rc::clone(&request.memory),
+        );
         let reply: ResponseWithHeaders = match self.client_ip(&request) {
-            _ if !request.has_valid_host_and_origin(self.allows_any_host) => {
-                Response::text(403, "this listener only accepts the host names localhost and 127.0.0.1").into()
-            }
+            _ if !request.has_valid_host_and_origin(self.allows_any_host) => Response::text(
+                403,
+                "this listener only accepts the host names localhost and 127.0.0.1",
+            )
+            .into(),
             Some(client_ip) => {
                 request.client_ip = client_ip;
                 (self.handler)(request).await.into()
             }
-            None => Response::text(403, "this client may not send requests for other addresses").into(),
+            None => {
+                Response::text(403, "this client may not send requests for other addresses").into()
+            }
         };
         let (head, body) = reply.into_hyper(origin).into_parts();
         let mut memory = memory.borrow().new_empty();
         let (body, stream_memory) = match body {
             Body::Full(bytes) if bytes.len() >= MIN_BUDGETED_RESPONSE_BYTES => {
                 memory.force_resize(bytes.len());
-                (Body::Full(Bytes::from_owner(BudgetedBytes { bytes, _memory: memory })), None)
+                (
+                    Body::Full(Bytes::from_owner(BudgetedBytes {
+                        bytes,
+                        _memory: memory,
+                    })),
+                    None,
+                )
             }
             Body::Full(_) => (body, None),
             Body::Streamed(_) => (body, Some(memory.grow(STREAM_BYTES).map(|()| memory)?)),
         };
-        Ok(hyper::Response::from_parts(head, InFlightBody { body, stream_memory, _busy_guard: Some(busy) }))
+        Ok(hyper::Response::from_parts(
+            head,
+            InFlightBody {
+                body,
+                stream_memory,
+                _busy_guard: Some(busy),
+            },
+        ))
     }
 }
 
@@ -157,12 +229,19 @@ impl hyper::body::Body for InFlightBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, LimitError>>> {
-        let Some(Ok(frame)) = ready!(Pin::new(&mut self.body).poll_frame(context)) else { return Poll::Ready(None) };
+        let Some(Ok(frame)) = ready!(Pin::new(&mut self.body).poll_frame(context)) else {
+            return Poll::Ready(None);
+        };
         // Estimate the stream's memory use by assuming that all chunks are as large as this one. In addition to the
         // queued chunks, allow for three more: one held by the handler, one for the records it has fetched, and one in
         // the write buffer.
         let bytes = STREAM_BYTES + (MAX_QUEUED_CHUNKS + 3) * frame.data_ref().map_or(0, Bytes::len);
-        Poll::Ready(Some(self.stream_memory.as_mut().map_or(Ok(()), |memory| memory.grow_to(bytes)).map(|()| frame)))
+        Poll::Ready(Some(
+            self.stream_memory
+                .as_mut()
+                .map_or(Ok(()), |memory| memory.grow_to(bytes))
+                .map(|()| frame),
+        ))
     }
 
     fn is_end_stream(&self) -> bool {

@@ -33,7 +33,9 @@ impl RunningService {
         let (address, url) = (listener.address(), listener.to_string());
         let (stop, stopped) = oneshot::channel::<()>();
         let run = move || {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build();
             let serving = async move {
                 tokio::select! {
                     _ = stopped => {}
@@ -44,7 +46,8 @@ impl RunningService {
                 // Run the server in a separate task. If it were passed to `block_on` directly, it would be polled
                 // whenever any other task wakes up.
                 Ok(runtime) => {
-                    let served = LocalSet::new().block_on(&runtime, async { spawn_local(serving).await });
+                    let served =
+                        LocalSet::new().block_on(&runtime, async { spawn_local(serving).await });
                     if let Err(error) = served {
                         tracing::error!(%error, "the {name} failed");
                     }
@@ -52,8 +55,17 @@ impl RunningService {
                 Err(error) => tracing::error!(%error, "the {name} failed to start"),
             }
         };
-        let thread = std::thread::Builder::new().name(name.to_owned()).stack_size(THREAD_STACK_BYTES).spawn(run)?;
-        Ok(RunningService { name, address, url, stop_tx: Some(stop), thread: Some(thread) })
+        let thread = std::thread::Builder::new()
+            .name(name.to_owned())
+            .stack_size(THREAD_STACK_BYTES)
+            .spawn(run)?;
+        Ok(RunningService {
+            name,
+            address,
+            url,
+            stop_tx: Some(stop),
+            thread: Some(thread),
+        })
     }
 
     /// Returns whether the service's thread has ended, which means that it has failed.
@@ -78,7 +90,11 @@ impl RunningService {
 impl Drop for RunningService {
     fn drop(&mut self) {
         drop(self.stop_tx.take());
-        if self.thread.take().is_some_and(|thread| thread.join().is_err()) {
+        if self
+            .thread
+            .take()
+            .is_some_and(|thread| thread.join().is_err())
+        {
             tracing::error!("the {} panicked", self.name);
         }
     }

@@ -18,7 +18,10 @@ pub struct ConnectionStream {
 
 impl ConnectionStream {
     pub(crate) fn new(socket: TcpStream, connection: Connection) -> ConnectionStream {
-        ConnectionStream { transport: Either::Left(socket), connection }
+        ConnectionStream {
+            transport: Either::Left(socket),
+            connection,
+        }
     }
 
     /// Returns the connection's state.
@@ -32,7 +35,9 @@ impl ConnectionStream {
     /// # Errors
     /// Fails if the handshake fails.
     pub async fn upgrade_to_tls(self, tls: &TlsServer) -> io::Result<ConnectionStream> {
-        let Either::Left(socket) = self.transport else { return Ok(self) };
+        let Either::Left(socket) = self.transport else {
+            return Ok(self);
+        };
         tls.reload_if_changed();
         Ok(ConnectionStream {
             transport: Either::Right(Box::new(tls.accept(socket).await?)),
@@ -47,13 +52,21 @@ impl ConnectionStream {
 }
 
 impl AsyncRead for ConnectionStream {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         Pin::new(&mut self.transport).poll_read(cx, buffer)
     }
 }
 
 impl AsyncWrite for ConnectionStream {
-    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         self.poll_write_vectored(cx, &[IoSlice::new(bytes)])
     }
 

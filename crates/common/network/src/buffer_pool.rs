@@ -55,7 +55,11 @@ impl ReadBufferSource for Rc<BufferPool> {
     /// Returns the most recently used buffer of the size class, which is likely still in the CPU cache.
     fn acquire(&self, min_capacity: usize) -> Vec<u8> {
         let idle = &mut *self.0.borrow_mut();
-        let kind = if min_capacity > BUFFER_BYTES { &mut idle.large_buffers } else { &mut idle.small_buffers };
+        let kind = if min_capacity > BUFFER_BYTES {
+            &mut idle.large_buffers
+        } else {
+            &mut idle.small_buffers
+        };
         match kind.pop() {
             Some(buffer) => {
                 idle.bytes -= buffer.capacity();
@@ -68,10 +72,16 @@ impl ReadBufferSource for Rc<BufferPool> {
     fn release(&self, mut buffer: Vec<u8>) {
         let idle = &mut *self.0.borrow_mut();
         let bytes = buffer.capacity();
-        if (BUFFER_BYTES..=MAX_POOLED_BUFFER_BYTES).contains(&bytes) && idle.bytes + bytes <= MAX_POOL_BYTES {
+        if (BUFFER_BYTES..=MAX_POOLED_BUFFER_BYTES).contains(&bytes)
+            && idle.bytes + bytes <= MAX_POOL_BYTES
+        {
             buffer.clear();
             idle.bytes += bytes;
-            let kind = if bytes > BUFFER_BYTES { &mut idle.large_buffers } else { &mut idle.small_buffers };
+            let kind = if bytes > BUFFER_BYTES {
+                &mut idle.large_buffers
+            } else {
+                &mut idle.small_buffers
+            };
             kind.push(buffer);
         }
     }

@@ -16,8 +16,8 @@ use crate::options::ListenerOptions;
 use crate::request_memory::RequestReservation;
 use crate::response_memory::ResponseReservation;
 use crate::service::{
-    BlockingReply, ClientSoftware, ConnectionContext, ConnectionInfo, ConnectionThrottle, DeferredResponse,
-    OutgoingResponse, Reply, Service,
+    BlockingReply, ClientSoftware, ConnectionContext, ConnectionInfo, ConnectionThrottle,
+    DeferredResponse, OutgoingResponse, Reply, Service,
 };
 use crate::shutdown::ShutdownSignal;
 use crate::transport::Transport;
@@ -57,7 +57,9 @@ impl<S: Service> ConnectionResources<S> {
     /// Returns the largest frame size that the peer may currently send.
     fn request_bytes_max(&self, session: &S::Session) -> usize {
         let max = self.options.request_bytes_max;
-        self.service.request_bytes_max(session).map_or(max, |lower| lower.min(max))
+        self.service
+            .request_bytes_max(session)
+            .map_or(max, |lower| lower.min(max))
     }
 }
 
@@ -119,7 +121,11 @@ struct Connection<S: Service> {
 }
 
 /// Runs a connection until it closes.
-pub(crate) async fn run<S: Service>(transport: Transport, peer: ConnectionInfo, resources: ConnectionResources<S>) {
+pub(crate) async fn run<S: Service>(
+    transport: Transport,
+    peer: ConnectionInfo,
+    resources: ConnectionResources<S>,
+) {
     let session = resources.service.create_session(&peer);
     let request_bytes_max = resources.request_bytes_max(&session);
     let input = ReceiveBuffer::new(
@@ -153,7 +159,13 @@ pub(crate) async fn run<S: Service>(transport: Transport, peer: ConnectionInfo, 
     };
     let mut ending = pin!(shutdown.wait_started());
     let (mut is_registered, mut ending_seen) = (false, false);
-    let mut idle = pin!(tokio::time::sleep(connection.resources.options.idle_max.unwrap_or(Duration::ZERO)));
+    let mut idle = pin!(tokio::time::sleep(
+        connection
+            .resources
+            .options
+            .idle_max
+            .unwrap_or(Duration::ZERO)
+    ));
     let end = std::future::poll_fn(|cx| {
         // Each poll of the shutdown future takes a lock shared by all connections. So poll it only once to register the
         // task's waker, which never changes, and then again when shutdown starts. If Tokio's cooperative scheduling
@@ -237,14 +249,22 @@ impl<S: Service> Connection<S> {
             if should_yield && !self.output.is_empty() && !self.output.all_ranges_sent() {
                 break;
             }
-            match self.output.send(&mut self.transport, &*self.resources.service, cx) {
+            match self
+                .output
+                .send(&mut self.transport, &*self.resources.service, cx)
+            {
                 Ok(SendOutcome::NoProgress) => {}
-                Ok(SendOutcome::Sent { bytes, completes_file_slice }) => {
+                Ok(SendOutcome::Sent {
+                    bytes,
+                    completes_file_slice,
+                }) => {
                     self.resources.options.observer.bytes_sent(bytes);
                     self.last_active_at = Instant::now();
                     (progress, should_yield) = (true, should_yield || completes_file_slice);
                 }
-                Err(reason) => return Poll::Ready(reason.map_or(CloseReason::Normal, CloseReason::Abnormal)),
+                Err(reason) => {
+                    return Poll::Ready(reason.map_or(CloseReason::Normal, CloseReason::Abnormal));
+                }
             }
             if self.output.is_empty() && !self.transport.has_buffered_output() {
                 match self.response_slots.front() {
@@ -296,7 +316,11 @@ impl<S: Service> Connection<S> {
         if let Some(until) = self.cx.throttle.take_deadline() {
             self.throttle_timer = Some(Box::pin(tokio::time::sleep_until(until)));
         }
-        if self.throttle_timer.as_mut().is_some_and(|end| end.as_mut().poll(cx).is_ready()) {
+        if self
+            .throttle_timer
+            .as_mut()
+            .is_some_and(|end| end.as_mut().poll(cx).is_ready())
+        {
             self.throttle_timer = None;
         }
         self.throttle_timer.is_some()
@@ -315,7 +339,9 @@ impl<S: Service> Connection<S> {
         match self.input.receive(&mut self.transport, cx) {
             Ok(ReceiveOutcome::WouldBlock) => {}
             Ok(ReceiveOutcome::WaitingForMemory) if starved_before => {}
-            Ok(ReceiveOutcome::WaitingForMemory) => self.resources.options.observer.request_memory_blocked(),
+            Ok(ReceiveOutcome::WaitingForMemory) => {
+                self.resources.options.observer.request_memory_blocked()
+            }
             Ok(ReceiveOutcome::Bytes(bytes)) => {
                 self.resources.options.observer.bytes_received(bytes);
                 self.last_active_at = Instant::now();
@@ -353,9 +379,13 @@ impl<S: Service> Connection<S> {
             moved = true;
             self.time_budget.frames += 1;
             self.cx.has_next_frame = !self.input.is_drained();
-            let reply = self.resources.service.call(&mut self.cx, self.input.frame_bytes(frame));
+            let reply = self
+                .resources
+                .service
+                .call(&mut self.cx, self.input.frame_bytes(frame));
             self.handle_reply(reply, cx);
-            self.input.set_frame_bytes_max(self.resources.request_bytes_max(&self.cx.session));
+            self.input
+                .set_frame_bytes_max(self.resources.request_bytes_max(&self.cx.session));
         }
         self.input.compact();
         Ok(moved)
@@ -367,7 +397,9 @@ impl<S: Service> Connection<S> {
             Reply::Ready(outgoing) => self.enqueue(ResponseSlot::Ready(outgoing)),
             Reply::Deferred(mut pending) => match pending.as_mut().poll(cx) {
                 Poll::Ready(Some(outgoing)) => self.enqueue(ResponseSlot::Ready(outgoing)),
-                Poll::Ready(None) => self.enqueue(ResponseSlot::Close("a response was abandoned".to_owned())),
+                Poll::Ready(None) => {
+                    self.enqueue(ResponseSlot::Close("a response was abandoned".to_owned()))
+                }
                 Poll::Pending => self.enqueue(ResponseSlot::Waiting(pending)),
             },
             Reply::Blocking(undecided) => {
@@ -386,8 +418,12 @@ impl<S: Service> Connection<S> {
     /// Polls the pending `Reply::Blocking`, if any, which must resolve before later frames are handled. Returns `true`
     /// if it has just resolved.
     fn poll_blocking_reply(&mut self, cx: &mut Context<'_>) -> bool {
-        let Some(undecided) = &mut self.blocking_reply else { return false };
-        let Poll::Ready(reply) = undecided.as_mut().poll(cx) else { return false };
+        let Some(undecided) = &mut self.blocking_reply else {
+            return false;
+        };
+        let Poll::Ready(reply) = undecided.as_mut().poll(cx) else {
+            return false;
+        };
         self.blocking_reply = None;
         self.handle_reply(reply, cx);
         true
@@ -445,8 +481,11 @@ impl<S: Service> Connection<S> {
     fn poll_idle(&mut self, cx: &mut Context<'_>, mut idle: Pin<&mut Sleep>) -> Poll<CloseReason> {
         let idle_max = self.resources.options.idle_max;
         let hold_deadline = self.slow_peer_deadline();
-        if hold_deadline.is_some_and(|hold_deadline| idle_max.is_none() || hold_deadline < idle.deadline()) {
-            idle.as_mut().reset(hold_deadline.unwrap_or_else(Instant::now));
+        if hold_deadline
+            .is_some_and(|hold_deadline| idle_max.is_none() || hold_deadline < idle.deadline())
+        {
+            idle.as_mut()
+                .reset(hold_deadline.unwrap_or_else(Instant::now));
         } else if idle_max.is_none() {
             return Poll::Pending;
         }
@@ -458,14 +497,17 @@ impl<S: Service> Connection<S> {
             }
             // Schedule another slow-peer check even if no other connection is waiting for memory now, because one may
             // start waiting later.
-            let hold_deadline =
-                self.slow_peer_deadline().map(|hold_deadline| hold_deadline.max(now + CONTENDED_GRACE_PERIOD));
+            let hold_deadline = self
+                .slow_peer_deadline()
+                .map(|hold_deadline| hold_deadline.max(now + CONTENDED_GRACE_PERIOD));
             let deadline = idle_max.map(|idle_max| self.idle_deadline(now, idle_max));
             if deadline.is_some_and(|deadline| deadline <= now) {
                 tracing::debug!(connection = self.cx.peer.id, "closed idle connection");
                 return Poll::Ready(CloseReason::Normal);
             }
-            let Some(next) = hold_deadline.into_iter().chain(deadline).min() else { return Poll::Pending };
+            let Some(next) = hold_deadline.into_iter().chain(deadline).min() else {
+                return Poll::Pending;
+            };
             idle.as_mut().reset(next);
         }
         Poll::Pending
@@ -474,7 +516,11 @@ impl<S: Service> Connection<S> {
     /// Returns the deadline after which this connection is closed as too slow, provided that other connections need its
     /// memory.
     fn slow_peer_deadline(&self) -> Option<Instant> {
-        self.input.slow_peer_deadline().into_iter().chain(self.peer_read_deadline()).min()
+        self.input
+            .slow_peer_deadline()
+            .into_iter()
+            .chain(self.peer_read_deadline())
+            .min()
     }
 
     /// Returns the time by which the peer must read some of its pending responses. Responses that are queued behind an
@@ -492,13 +538,20 @@ impl<S: Service> Connection<S> {
             );
         }
         let reason = "the client did not read its responses while unsent responses were at the memory limit (queued.max.request.bytes)";
-        (is_over(self.peer_read_deadline()) && self.unsent_response_reservation.is_exhausted()).then_some(reason)
+        (is_over(self.peer_read_deadline()) && self.unsent_response_reservation.is_exhausted())
+            .then_some(reason)
     }
 
     fn idle_deadline(&self, now: Instant, idle_max: Duration) -> Instant {
         let waiting = !self.response_slots.is_empty() && self.output.is_empty();
-        let deadline = if waiting { now + idle_max } else { self.last_active_at + idle_max };
-        self.input.frame_deadline(idle_max).map_or(deadline, |slow| slow.min(deadline))
+        let deadline = if waiting {
+            now + idle_max
+        } else {
+            self.last_active_at + idle_max
+        };
+        self.input
+            .frame_deadline(idle_max)
+            .map_or(deadline, |slow| slow.min(deadline))
     }
 
     fn log_close(&self, reason: &str) {

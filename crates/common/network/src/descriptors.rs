@@ -35,21 +35,26 @@ pub(crate) struct DescriptorUsage {
 impl DescriptorUsage {
     /// Returns whether the new connection may stay open.
     pub(crate) fn admits(self, priority: DescriptorPriority) -> bool {
-        let reserve = (self.limit / 8).clamp(MIN_RESERVE, MAX_RESERVE).min(self.limit / 4);
+        let reserve = (self.limit / 8)
+            .clamp(MIN_RESERVE, MAX_RESERVE)
+            .min(self.limit / 4);
         let usable = self.limit
             - match priority {
                 DescriptorPriority::Client => reserve,
                 DescriptorPriority::InterBrokerListener => reserve * 3 / 4,
                 DescriptorPriority::Node => reserve / 4,
             };
-        self.descriptor < usable && self.connections + self.for_segments.min(self.limit / 2) < usable
+        self.descriptor < usable
+            && self.connections + self.for_segments.min(self.limit / 2) < usable
     }
 }
 
 /// Returns the process's current limit on open files, which an operator can change at any time.
 pub(crate) fn descriptor_limit() -> usize {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-    limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX)
+    limit
+        .and_then(|limit| usize::try_from(limit).ok())
+        .unwrap_or(usize::MAX)
 }
 
 #[cfg(test)]
@@ -60,14 +65,23 @@ mod tests {
     #[test]
     fn clients_are_refused_first_and_no_connection_gets_the_last_descriptors() {
         let admitted = |connections, descriptor| {
-            let usage = DescriptorUsage { limit: 1024, for_segments: 512, connections, descriptor };
+            let usage = DescriptorUsage {
+                limit: 1024,
+                for_segments: 512,
+                connections,
+                descriptor,
+            };
             [Client, InterBrokerListener, Node].map(|priority| usage.admits(priority))
         };
         assert_eq!(admitted(383, 400), [true, true, true]);
         assert_eq!(admitted(384, 400), [false, true, true]);
         assert_eq!(admitted(416, 450), [false, false, true]);
         assert_eq!(admitted(480, 500), [false, false, false]);
-        assert_eq!(admitted(0, 896), [false, true, true], "descriptors that are not connections should count too");
+        assert_eq!(
+            admitted(0, 896),
+            [false, true, true],
+            "descriptors that are not connections should count too"
+        );
         assert_eq!(admitted(0, 992), [false, false, false]);
     }
 }

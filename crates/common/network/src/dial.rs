@@ -29,15 +29,24 @@ pub(crate) struct DialOptions {
 impl DialOptions {
     /// Returns options with which the kernel sizes the socket buffers.
     pub(crate) fn with_timeout(timeout: Duration) -> DialOptions {
-        DialOptions { timeout, send_buffer_bytes: None, receive_buffer_bytes: None }
+        DialOptions {
+            timeout,
+            send_buffer_bytes: None,
+            receive_buffer_bytes: None,
+        }
     }
 }
 
-type Attempt = (SocketAddr, Pin<Box<dyn Future<Output = io::Result<TcpStream>> + Send>>);
+type Attempt = (
+    SocketAddr,
+    Pin<Box<dyn Future<Output = io::Result<TcpStream>> + Send>>,
+);
 
 /// Splits `host:port`.
 pub(crate) fn split_address(address: &str) -> io::Result<(&str, u16)> {
-    let parts = address.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
+    let parts = address
+        .rsplit_once(':')
+        .and_then(|(host, port)| Some((host, port.parse().ok()?)));
     parts.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "expected HOST:PORT"))
 }
 
@@ -51,8 +60,12 @@ pub(crate) async fn dial(
     options: DialOptions,
 ) -> io::Result<TcpStream> {
     let mut untried = VecDeque::from(names.resolve(host).await?);
-    let delay = NEXT_ADDRESS_DELAY.min(options.timeout / u32::try_from(untried.len()).unwrap_or(u32::MAX));
-    let (deadline, mut redial_at) = (Instant::now() + options.timeout, Instant::now() + REDIAL_INTERVAL);
+    let delay =
+        NEXT_ADDRESS_DELAY.min(options.timeout / u32::try_from(untried.len()).unwrap_or(u32::MAX));
+    let (deadline, mut redial_at) = (
+        Instant::now() + options.timeout,
+        Instant::now() + REDIAL_INTERVAL,
+    );
     let (mut attempts, mut refusal) = (VecDeque::<Attempt>::new(), None);
     loop {
         if let Some(mut address) = untried.pop_front() {
@@ -62,8 +75,13 @@ pub(crate) async fn dial(
             }
             attempts.push_back((address, Box::pin(connect(address, options))));
         }
-        let next_at = if untried.is_empty() { redial_at } else { Instant::now() + delay };
-        let finished = tokio::time::timeout_at(next_at.min(deadline), first_finished(&mut attempts)).await;
+        let next_at = if untried.is_empty() {
+            redial_at
+        } else {
+            Instant::now() + delay
+        };
+        let finished =
+            tokio::time::timeout_at(next_at.min(deadline), first_finished(&mut attempts)).await;
         match finished {
             Ok((address, Ok(stream))) => {
                 names.record_outcome(host, address.ip(), true);
@@ -105,7 +123,11 @@ async fn first_finished(attempts: &mut VecDeque<Attempt>) -> (SocketAddr, io::Re
 }
 
 async fn connect(address: SocketAddr, options: DialOptions) -> io::Result<TcpStream> {
-    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    let socket = if address.is_ipv4() {
+        TcpSocket::new_v4()
+    } else {
+        TcpSocket::new_v6()
+    }?;
     // Set the buffer sizes before connecting, because the handshake fixes the TCP window scale.
     if let Some(bytes) = options.send_buffer_bytes {
         socket2::SockRef::from(&socket).set_send_buffer_size(bytes)?;

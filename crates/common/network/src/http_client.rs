@@ -44,7 +44,10 @@ pub(crate) struct HttpTimeouts {
 
 impl Default for HttpTimeouts {
     fn default() -> Self {
-        Self { connect: Duration::from_secs(5), read: Duration::from_secs(10) }
+        Self {
+            connect: Duration::from_secs(5),
+            read: Duration::from_secs(10),
+        }
     }
 }
 
@@ -88,7 +91,11 @@ impl<B: Body<Data: Send, Error: Into<BoxError>> + Send + Unpin + 'static> HttpCl
 
     fn with_connect_timeout(tls: Option<Arc<TlsClient>>, timeout: Duration) -> Self {
         let mut builder = Client::builder(TokioExecutor::new());
-        Self(builder.pool_max_idle_per_host(MAX_IDLE_CONNECTIONS_PER_HOST).build(Connector { timeout, tls }))
+        Self(
+            builder
+                .pool_max_idle_per_host(MAX_IDLE_CONNECTIONS_PER_HOST)
+                .build(Connector { timeout, tls }),
+        )
     }
 
     /// Sends a request with an absolute URL, and returns when the response's headers have arrived.
@@ -96,10 +103,13 @@ impl<B: Body<Data: Send, Error: Into<BoxError>> + Send + Unpin + 'static> HttpCl
     /// # Errors
     /// Returns [`HttpError::Connect`] or [`HttpError::Transport`].
     pub async fn send(&self, request: Request<B>) -> Result<Response<Incoming>, HttpError> {
-        self.0.request(request).await.map_err(|error| match error.is_connect() {
-            true => HttpError::Connect(error.into()),
-            false => HttpError::Transport(error.into()),
-        })
+        self.0
+            .request(request)
+            .await
+            .map_err(|error| match error.is_connect() {
+                true => HttpError::Connect(error.into()),
+                false => HttpError::Transport(error.into()),
+            })
     }
 }
 
@@ -124,14 +134,27 @@ async fn fetch_with_timeouts(
 ) -> Result<Response<Bytes>, HttpError> {
     // Fill the name cache first, so that a slow lookup does not count against the timeout below.
     let host = request.uri().host().unwrap_or_default();
-    NameCache::system().resolve(host).await.map_err(|error| HttpError::Connect(error.into()))?;
+    NameCache::system()
+        .resolve(host)
+        .await
+        .map_err(|error| HttpError::Connect(error.into()))?;
     let client = HttpClient::with_connect_timeout(tls, connect);
     let response = tokio::time::timeout(connect + read, client.send(request)).await;
-    let (head, body) = response.map_err(|_| HttpError::Timeout(connect + read))??.into_parts();
-    let (mut body, mut bytes, mut deadline) = (Limited::new(body, bytes_max), Vec::new(), Instant::now() + read);
+    let (head, body) = response
+        .map_err(|_| HttpError::Timeout(connect + read))??
+        .into_parts();
+    let (mut body, mut bytes, mut deadline) = (
+        Limited::new(body, bytes_max),
+        Vec::new(),
+        Instant::now() + read,
+    );
     loop {
-        let frame = tokio::time::timeout_at(deadline, body.frame()).await.map_err(|_| HttpError::Timeout(read))?;
-        let Some(frame) = frame else { return Ok(Response::from_parts(head, bytes.into())) };
+        let frame = tokio::time::timeout_at(deadline, body.frame())
+            .await
+            .map_err(|_| HttpError::Timeout(read))?;
+        let Some(frame) = frame else {
+            return Ok(Response::from_parts(head, bytes.into()));
+        };
         if let Ok(chunk) = frame.map_err(HttpError::Transport)?.into_data() {
             bytes.extend_from_slice(&chunk);
             let earned = Duration::from_secs(chunk.len() as u64) / MIN_BODY_BYTES_PER_SECOND;
@@ -171,14 +194,25 @@ pub(crate) async fn fetch_from_identity_provider_with_timeouts(
         return Err(HttpError::NotHttps(url.to_owned()));
     }
     let request = match form {
-        None => Request::get(url).header(ACCEPT, "application/json").body(String::new()),
-        Some(PostForm { authorization, body }) => Request::post(url)
+        None => Request::get(url)
+            .header(ACCEPT, "application/json")
+            .body(String::new()),
+        Some(PostForm {
+            authorization,
+            body,
+        }) => Request::post(url)
             .header(ACCEPT, "application/json")
             .header(AUTHORIZATION, authorization)
             .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
             .body(body.to_owned()),
     };
-    let response = fetch_with_timeouts(Some(Arc::clone(tls)), request?, MAX_IDP_RESPONSE_BYTES, timeouts).await?;
+    let response = fetch_with_timeouts(
+        Some(Arc::clone(tls)),
+        request?,
+        MAX_IDP_RESPONSE_BYTES,
+        timeouts,
+    )
+    .await?;
     match response.status() {
         StatusCode::OK => Ok(response.into_body()),
         status => Err(HttpError::Status(status)),
@@ -206,14 +240,21 @@ impl Service<Uri> for Connector {
             let is_https = url.scheme_str() == Some("https");
             let host = url.host().ok_or("the URL has no host")?;
             let port = url.port_u16().unwrap_or(if is_https { 443 } else { 80 });
-            let socket = dial(NameCache::system(), (host, port), DialOptions::with_timeout(timeout)).await?;
+            let socket = dial(
+                NameCache::system(),
+                (host, port),
+                DialOptions::with_timeout(timeout),
+            )
+            .await?;
             if !is_https {
                 return Ok(TokioIo::new(MaybeTlsSocket(Either::Left(socket))));
             }
             let tls = tls.ok_or("TLS is not configured for https:// URLs")?;
             let socket = tokio::time::timeout(timeout, tls.connect(host, socket)).await;
             let socket = socket.map_err(|_| "the TLS handshake timed out")??;
-            Ok(TokioIo::new(MaybeTlsSocket(Either::Right(Box::new(socket)))))
+            Ok(TokioIo::new(MaybeTlsSocket(Either::Right(Box::new(
+                socket,
+            )))))
         })
     }
 }
@@ -227,17 +268,27 @@ impl Connection for MaybeTlsSocket {
 }
 
 impl AsyncRead for MaybeTlsSocket {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         // Some servers close without TLS's close_notify. HTTP's own framing shows whether the body is complete.
-        Pin::new(&mut self.0).poll_read(cx, buffer).map(|read| match read {
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(()),
-            read => read,
-        })
+        Pin::new(&mut self.0)
+            .poll_read(cx, buffer)
+            .map(|read| match read {
+                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(()),
+                read => read,
+            })
     }
 }
 
 impl AsyncWrite for MaybeTlsSocket {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.0).poll_write(cx, bytes)
     }
 
@@ -256,7 +307,10 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     /// Returns the request that a server receives, and the body that the client decodes from `response`.
-    async fn round_trip(response: &str, bytes_max: usize) -> (String, Result<bytes::Bytes, HttpError>) {
+    async fn round_trip(
+        response: &str,
+        bytes_max: usize,
+    ) -> (String, Result<bytes::Bytes, HttpError>) {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let server = async {
@@ -265,18 +319,26 @@ mod tests {
                 stream.read_buf(&mut request).await.unwrap();
             }
             stream.write_all(response.as_bytes()).await.unwrap();
-            String::from_utf8(request).unwrap().replace(&address.port().to_string(), "PORT")
+            String::from_utf8(request)
+                .unwrap()
+                .replace(&address.port().to_string(), "PORT")
         };
-        let request = hyper::Request::get(format!("http://{address}/keys")).body(String::new()).unwrap();
+        let request = hyper::Request::get(format!("http://{address}/keys"))
+            .body(String::new())
+            .unwrap();
         let (request, response) = tokio::join!(server, fetch(None, request, bytes_max));
         (request, response.map(hyper::Response::into_body))
     }
 
     #[tokio::test]
     async fn client_round_trip_supports_explicit_port_and_chunked_encoding() {
-        let chunked = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\n{\r\n1\r\n}\r\n0\r\n\r\n";
+        let chunked =
+            "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\n{\r\n1\r\n}\r\n0\r\n\r\n";
         let (request, body) = round_trip(chunked, 2).await;
-        assert_eq!(request, "GET /keys HTTP/1.1\r\nhost: 127.0.0.1:PORT\r\n\r\n");
+        assert_eq!(
+            request,
+            "GET /keys HTTP/1.1\r\nhost: 127.0.0.1:PORT\r\n\r\n"
+        );
         assert_eq!(body.unwrap(), "{}");
     }
 
@@ -285,32 +347,55 @@ mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/", listener.local_addr().unwrap());
         tokio::spawn(async move {
-            let (mut stream, mut pace) = (listener.accept().await?.0, tokio::time::interval(Duration::from_millis(50)));
+            let (mut stream, mut pace) = (
+                listener.accept().await?.0,
+                tokio::time::interval(Duration::from_millis(50)),
+            );
             stream.read_buf(&mut Vec::with_capacity(1024)).await?;
-            stream.write_all(b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n").await?;
+            stream
+                .write_all(b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n")
+                .await?;
             for _ in 0..20 {
                 pace.tick().await;
                 stream.write_all(&vec![b' '; chunk_bytes]).await?;
             }
             stream.shutdown().await
         });
-        let timeouts = HttpTimeouts { read: Duration::from_millis(500), ..HttpTimeouts::default() };
+        let timeouts = HttpTimeouts {
+            read: Duration::from_millis(500),
+            ..HttpTimeouts::default()
+        };
         let request = hyper::Request::get(url).body(String::new()).unwrap();
-        fetch_with_timeouts(None, request, 1 << 20, timeouts).await.map(|response| response.body().len())
+        fetch_with_timeouts(None, request, 1 << 20, timeouts)
+            .await
+            .map(|response| response.body().len())
     }
 
     #[tokio::test]
     async fn slow_response_times_out_only_below_the_minimum_rate() {
         let (slow, too_slow) = tokio::join!(fetch_slow_body(1000), fetch_slow_body(1));
         assert_eq!(slow.unwrap(), 20_000);
-        assert!(matches!(too_slow, Err(HttpError::Timeout(_))), "{too_slow:?}");
+        assert!(
+            matches!(too_slow, Err(HttpError::Timeout(_))),
+            "{too_slow:?}"
+        );
     }
 
     /// Covers attack S31 of `docs/internals/attacks.md`.
     #[tokio::test]
     async fn oversized_or_incomplete_http_response_is_rejected() {
-        for response in ["HTTP/1.0 200 OK\r\n\r\n{ }", "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{", "not HTTP"] {
-            assert!(matches!(round_trip(response, 2).await.1, Err(HttpError::Transport(_))), "{response}");
+        for response in [
+            "HTTP/1.0 200 OK\r\n\r\n{ }",
+            "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{",
+            "not HTTP",
+        ] {
+            assert!(
+                matches!(
+                    round_trip(response, 2).await.1,
+                    Err(HttpError::Transport(_))
+                ),
+                "{response}"
+            );
         }
     }
 }

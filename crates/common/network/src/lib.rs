@@ -38,20 +38,23 @@ pub use http_client::{HttpClient, HttpError, PostForm, fetch, fetch_from_identit
 pub use listener::{Acceptor, ConnectionLoop, Listener, ReservedSocket};
 pub use options::ListenerOptions;
 pub use outbound::channel::{
-    Channel, ChannelError, ChannelOptions, ImpersonatedUser, InFlightRequest, ProgressCallback, RawInFlightRequest,
-    ResponseBody, ResponseFrame, VersionRange,
+    Channel, ChannelError, ChannelOptions, ImpersonatedUser, InFlightRequest, ProgressCallback,
+    RawInFlightRequest, ResponseBody, ResponseFrame, VersionRange,
 };
-pub use outbound::client_security::{ClientSecurity, ConfigValues, UserLoginConfig, random_bytes, random_hex};
+pub use outbound::client_security::{
+    ClientSecurity, ConfigValues, UserLoginConfig, random_bytes, random_hex,
+};
 pub use outbound::peers::{
-    ExitWatchGuard, PeerAddress, PeerError, PeerExitCallback, PeerOptions, PeerRequest, PeerTransport, PeerWatchEvent,
-    PendingResponse, ResponseCallback, SocketPeerTransport,
+    ExitWatchGuard, PeerAddress, PeerError, PeerExitCallback, PeerOptions, PeerRequest,
+    PeerTransport, PeerWatchEvent, PendingResponse, ResponseCallback, SocketPeerTransport,
 };
 pub use quotas::{ConnectionQuotas, ListenerRole, QuotaLimits};
 pub use request_memory::RequestMemory;
 pub use response_memory::ResponseMemory;
 pub use service::{
-    BlockingReply, ClientSoftware, ConnectionContext, ConnectionInfo, ConnectionObserver, ConnectionThrottle,
-    FileRange, FileSplice, NoObserver, OffloadedSend, OutgoingResponse, PrefetchFuture, Reply, SendFile, Service,
+    BlockingReply, ClientSoftware, ConnectionContext, ConnectionInfo, ConnectionObserver,
+    ConnectionThrottle, FileRange, FileSplice, NoObserver, OffloadedSend, OutgoingResponse,
+    PrefetchFuture, Reply, SendFile, Service,
 };
 pub use shutdown::{ShutdownSignal, ShutdownTrigger};
 pub use timers::TimerPool;

@@ -61,8 +61,15 @@ impl Listener {
     ///
     /// # Errors
     /// Returns the error of bind(2).
-    pub fn bind_without_listening(address: SocketAddr, options: ListenerOptions) -> io::Result<Listener> {
-        let socket = socket2::Socket::new(socket2::Domain::for_address(address), socket2::Type::STREAM, None)?;
+    pub fn bind_without_listening(
+        address: SocketAddr,
+        options: ListenerOptions,
+    ) -> io::Result<Listener> {
+        let socket = socket2::Socket::new(
+            socket2::Domain::for_address(address),
+            socket2::Type::STREAM,
+            None,
+        )?;
         if address.is_ipv6() && address.ip().is_unspecified() {
             // Like Java's sockets, accept both IPv4 and IPv6 regardless of the system default.
             socket.set_only_v6(false)?;
@@ -74,7 +81,11 @@ impl Listener {
         }
         socket.bind(&address.into())?;
         let congestion_control = disable_pacing(&socket);
-        Ok(Listener { socket: socket.into(), options: Arc::new(options), congestion_control })
+        Ok(Listener {
+            socket: socket.into(),
+            options: Arc::new(options),
+            congestion_control,
+        })
     }
 
     /// Calls [`Listener::bind_without_listening`] with the wildcard address. The socket accepts both IPv6 and IPv4, or
@@ -83,7 +94,10 @@ impl Listener {
     /// # Errors
     ///
     /// Returns the error of bind(2).
-    pub fn bind_wildcard_without_listening(port: u16, options: ListenerOptions) -> io::Result<Listener> {
+    pub fn bind_wildcard_without_listening(
+        port: u16,
+        options: ListenerOptions,
+    ) -> io::Result<Listener> {
         let both = SocketAddr::from((Ipv6Addr::UNSPECIFIED, port));
         match Listener::bind_without_listening(both, options.clone()) {
             Err(error) if is_ipv6_unavailable(&error) => {
@@ -98,7 +112,10 @@ impl Listener {
     /// # Errors
     /// Returns the error of dup(2).
     pub fn listen_handle(&self) -> io::Result<ReservedSocket> {
-        Ok(ReservedSocket { socket: self.socket.try_clone()?.into(), backlog: self.options.backlog.max(1) })
+        Ok(ReservedSocket {
+            socket: self.socket.try_clone()?.into(),
+            backlog: self.options.backlog.max(1),
+        })
     }
 
     /// Returns the bound address. If the socket was bound to port 0, the address has the port that the system assigned.
@@ -119,12 +136,30 @@ impl Listener {
     pub fn split(self, loops: usize) -> (Acceptor, Vec<ConnectionLoop>) {
         assert!(loops > 0, "at least one connection loop is required");
         let log = Arc::new(LogRateLimiter::new());
-        let (senders, receivers): (Vec<_>, Vec<_>) = (0..loops).map(|_| mpsc::channel(ACCEPT_QUEUE_CAPACITY)).unzip();
-        let connection_loop =
-            |incoming| ConnectionLoop { incoming, options: Arc::clone(&self.options), log: Arc::clone(&log) };
+        let (senders, receivers): (Vec<_>, Vec<_>) = (0..loops)
+            .map(|_| mpsc::channel(ACCEPT_QUEUE_CAPACITY))
+            .unzip();
+        let connection_loop = |incoming| ConnectionLoop {
+            incoming,
+            options: Arc::clone(&self.options),
+            log: Arc::clone(&log),
+        };
         let loops = receivers.into_iter().map(connection_loop).collect();
-        let Self { socket, options, congestion_control } = self;
-        (Acceptor { socket, options, loop_senders: senders, log, congestion_control }, loops)
+        let Self {
+            socket,
+            options,
+            congestion_control,
+        } = self;
+        (
+            Acceptor {
+                socket,
+                options,
+                loop_senders: senders,
+                log,
+                congestion_control,
+            },
+            loops,
+        )
     }
 }
 
@@ -168,16 +203,28 @@ pub struct Acceptor {
 /// so the algorithm must be changed before connections are accepted.
 fn disable_pacing(socket: &socket2::Socket) -> Option<Arc<[u8]>> {
     let name = socket.tcp_congestion().ok()?;
-    let name = name.split(|byte| *byte == 0).next().filter(|name| name.starts_with(BBR_CONGESTION_CONTROL_PREFIX))?;
-    socket.set_tcp_congestion(UNPACED_CONGESTION_CONTROL).ok().map(|()| Arc::from(name))
+    let name = name
+        .split(|byte| *byte == 0)
+        .next()
+        .filter(|name| name.starts_with(BBR_CONGESTION_CONTROL_PREFIX))?;
+    socket
+        .set_tcp_congestion(UNPACED_CONGESTION_CONTROL)
+        .ok()
+        .map(|()| Arc::from(name))
 }
 
 /// Returns whether `error` means that IPv6 is disabled or not supported by the kernel. Returns `false` for other
 /// errors, such as a port in use.
 fn is_ipv6_unavailable(error: &io::Error) -> bool {
     use rustix::io::Errno;
-    let none = [Errno::AFNOSUPPORT, Errno::ADDRNOTAVAIL, Errno::PROTONOSUPPORT];
-    error.raw_os_error().is_some_and(|raw| none.contains(&Errno::from_raw_os_error(raw)))
+    let none = [
+        Errno::AFNOSUPPORT,
+        Errno::ADDRNOTAVAIL,
+        Errno::PROTONOSUPPORT,
+    ];
+    error
+        .raw_os_error()
+        .is_some_and(|raw| none.contains(&Errno::from_raw_os_error(raw)))
 }
 
 /// Converts an IPv4-mapped IPv6 address to IPv4.
@@ -204,7 +251,9 @@ impl Acceptor {
                 match socket.accept().await {
                     Ok((stream, remote)) => {
                         if let Err(error) = self.dispatch(stream, remote, loop_index).await {
-                            self.warn_rate_limited(&format!("failed to set up a connection from {remote}: {error}"));
+                            self.warn_rate_limited(&format!(
+                                "failed to set up a connection from {remote}: {error}"
+                            ));
                         }
                         loop_index = loop_index.wrapping_add(1);
                     }
@@ -222,7 +271,12 @@ impl Acceptor {
         Ok(())
     }
 
-    async fn dispatch(&self, stream: TcpStream, remote: SocketAddr, loop_index: usize) -> io::Result<()> {
+    async fn dispatch(
+        &self,
+        stream: TcpStream,
+        remote: SocketAddr,
+        loop_index: usize,
+    ) -> io::Result<()> {
         let remote = to_canonical_addr(remote);
         let permit = match self.admit(&stream, remote).await {
             Ok(permit) => permit,
@@ -241,7 +295,10 @@ impl Acceptor {
             socket.set_send_buffer_size(bytes)?;
         }
         let local = to_canonical_addr(stream.local_addr()?);
-        if let Some(name) = self.congestion_control.as_ref().filter(|_| !is_local(remote, local))
+        if let Some(name) = self
+            .congestion_control
+            .as_ref()
+            .filter(|_| !is_local(remote, local))
             && let Err(error) = socket.set_tcp_congestion(name)
         {
             // Only log the failure, because a sandbox may forbid changing the congestion control algorithm. The
@@ -251,17 +308,36 @@ impl Acceptor {
             ));
         }
         let listener = Arc::clone(&self.options.name);
-        let peer = ConnectionInfo { id: next_connection_id(), remote, local, listener, certificate: None };
+        let peer = ConnectionInfo {
+            id: next_connection_id(),
+            remote,
+            local,
+            listener,
+            certificate: None,
+        };
         let target = &self.loop_senders[loop_index % self.loop_senders.len()];
         target
-            .send(AcceptedConnection { stream, peer, permit })
+            .send(AcceptedConnection {
+                stream,
+                peer,
+                permit,
+            })
             .await
             .map_err(|_| io::Error::other("the connection loop has stopped"))
     }
 
     /// Applies the file descriptor limit and the connection quotas. Returns the reason for a rejection.
-    async fn admit(&self, stream: &TcpStream, remote: SocketAddr) -> Result<ConnectionPermit, String> {
-        let ListenerOptions { quotas, role, segment_descriptors, .. } = &*self.options;
+    async fn admit(
+        &self,
+        stream: &TcpStream,
+        remote: SocketAddr,
+    ) -> Result<ConnectionPermit, String> {
+        let ListenerOptions {
+            quotas,
+            role,
+            segment_descriptors,
+            ..
+        } = &*self.options;
         let usage = DescriptorUsage {
             limit: descriptor_limit(),
             for_segments: *segment_descriptors,
@@ -270,14 +346,18 @@ impl Acceptor {
         };
         let priority = || match role {
             ListenerRole::Controller => DescriptorPriority::Node,
-            ListenerRole::Shared | ListenerRole::InterBroker if quotas.is_broker_address(remote.ip()) => {
+            ListenerRole::Shared | ListenerRole::InterBroker
+                if quotas.is_broker_address(remote.ip()) =>
+            {
                 DescriptorPriority::Node
             }
             ListenerRole::InterBroker => DescriptorPriority::InterBrokerListener,
             ListenerRole::Shared | ListenerRole::Client => DescriptorPriority::Client,
         };
         if !usage.admits(DescriptorPriority::Client) && !usage.admits(priority()) {
-            let DescriptorUsage { connections, limit, .. } = usage;
+            let DescriptorUsage {
+                connections, limit, ..
+            } = usage;
             return Err(format!(
                 "too few file descriptors are left ({connections} connections are open, and the limit on open files \
                  is {limit}); raise the limit"
@@ -364,8 +444,13 @@ impl ConnectionLoop {
             };
             // Box the handshake future so that TLS does not increase the size of every plaintext connection's future
             // (S13 in docs/internals/attacks.md).
-            if let Some(transport) = Box::pin(tls_handshake(&tls, stream, &accepted.peer, &wiring)).await {
-                let peer = ConnectionInfo { certificate: transport.peer_certificate(), ..accepted.peer };
+            if let Some(transport) =
+                Box::pin(tls_handshake(&tls, stream, &accepted.peer, &wiring)).await
+            {
+                let peer = ConnectionInfo {
+                    certificate: transport.peer_certificate(),
+                    ..accepted.peer
+                };
                 Box::pin(connection::run(transport, peer, wiring)).await;
             }
         });
@@ -397,7 +482,9 @@ async fn tls_handshake<S>(
         Err(error)
             if matches!(
                 error.kind(),
-                io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe
+                io::ErrorKind::UnexpectedEof
+                    | io::ErrorKind::ConnectionReset
+                    | io::ErrorKind::BrokenPipe
             ) =>
         {
             tracing::debug!(listener = %peer.listener, remote = %peer.remote, "the client left during the TLS handshake");
@@ -430,7 +517,10 @@ struct ConnectionGuard {
 impl ConnectionGuard {
     fn new(options: &Arc<ListenerOptions>, slot: ConnectionPermit) -> Self {
         options.observer.connection_opened(&options.name);
-        Self { options: Arc::clone(options), _permit: slot }
+        Self {
+            options: Arc::clone(options),
+            _permit: slot,
+        }
     }
 }
 

@@ -24,14 +24,21 @@ pub(crate) struct LogRateLimiter(Mutex<RateLimitWindow>);
 
 impl LogRateLimiter {
     pub(crate) fn new() -> Self {
-        Self(Mutex::new(RateLimitWindow { start: None, lines: 0, suppressed_lines: 0 }))
+        Self(Mutex::new(RateLimitWindow {
+            start: None,
+            lines: 0,
+            suppressed_lines: 0,
+        }))
     }
 
     /// Decides whether a log line may be written now. Returns `None` if it must be suppressed. Otherwise, returns the
     /// number of lines that were suppressed since the last line was written.
     pub(crate) fn admit(&self, now: Instant) -> Option<u64> {
         let mut window = self.0.lock();
-        if window.start.is_none_or(|start| now.duration_since(start) >= RATE_LIMIT_WINDOW) {
+        if window
+            .start
+            .is_none_or(|start| now.duration_since(start) >= RATE_LIMIT_WINDOW)
+        {
             window.start = Some(now);
             window.lines = 0;
         }
@@ -47,7 +54,10 @@ impl LogRateLimiter {
 /// Escapes and truncates text that may contain bytes sent by a peer, so that it is safe to log (S15 in
 /// docs/internals/attacks.md).
 pub(crate) fn sanitize_for_log(text: &str) -> String {
-    text.chars().take(MAX_LOGGED_PEER_CHARS).flat_map(char::escape_debug).collect()
+    text.chars()
+        .take(MAX_LOGGED_PEER_CHARS)
+        .flat_map(char::escape_debug)
+        .collect()
 }
 
 #[cfg(test)]
@@ -68,6 +78,9 @@ mod tests {
     #[test]
     fn peer_text_is_escaped_and_truncated_for_logging() {
         assert_eq!(sanitize_for_log("a\nb\u{1b}[31m\0"), "a\\nb\\u{1b}[31m\\0");
-        assert_eq!(sanitize_for_log(&"x".repeat(40_000)).len(), MAX_LOGGED_PEER_CHARS);
+        assert_eq!(
+            sanitize_for_log(&"x".repeat(40_000)).len(),
+            MAX_LOGGED_PEER_CHARS
+        );
     }
 }

@@ -62,13 +62,17 @@ struct CachedName {
 impl NameCache {
     /// Returns the process's cache of the system resolver.
     pub(crate) fn system() -> &'static Arc<NameCache> {
-        static SYSTEM: LazyLock<Arc<NameCache>> =
-            LazyLock::new(|| NameCache::new(Box::new(|host| Ok((host, 0).to_socket_addrs()?.collect()))));
+        static SYSTEM: LazyLock<Arc<NameCache>> = LazyLock::new(|| {
+            NameCache::new(Box::new(|host| Ok((host, 0).to_socket_addrs()?.collect())))
+        });
         &SYSTEM
     }
 
     pub(crate) fn new(lookup: Lookup) -> Arc<NameCache> {
-        Arc::new(NameCache { lookup, state: Mutex::default() })
+        Arc::new(NameCache {
+            lookup,
+            state: Mutex::default(),
+        })
     }
 
     /// Returns at least one address of `host`, which is a name or an IP address. The ports are unspecified.
@@ -82,7 +86,10 @@ impl NameCache {
         }
         match self.state.lock().names.get(host) {
             Some(name) if !name.addresses.is_empty() => Ok(name.addresses.clone()),
-            Some(CachedName { failure: Some((reason, _)), .. }) => Err(io::Error::other(reason.clone())),
+            Some(CachedName {
+                failure: Some((reason, _)),
+                ..
+            }) => Err(io::Error::other(reason.clone())),
             _ => Err(io::Error::other(format!(
                 "the lookup of {host} timed out after {} s; check the name servers in /etc/resolv.conf",
                 LOOKUP_TIMEOUT.as_secs()
@@ -96,7 +103,11 @@ impl NameCache {
             return literal == ip;
         }
         self.prefetch(host);
-        self.state.lock().names.get(host).is_some_and(|name| name.addresses.iter().any(|known| known.ip() == ip))
+        self.state
+            .lock()
+            .names
+            .get(host)
+            .is_some_and(|name| name.addresses.iter().any(|known| known.ip() == ip))
     }
 
     /// Starts a lookup of the name `host` if one is due, but does not wait for it.
@@ -109,7 +120,8 @@ impl NameCache {
     /// last if it did not.
     pub(crate) fn record_outcome(&self, host: &str, ip: IpAddr, has_worked: bool) {
         if let Some(name) = self.state.lock().names.get_mut(host) {
-            name.addresses.sort_by_key(|known| (known.ip() == ip) != has_worked);
+            name.addresses
+                .sort_by_key(|known| (known.ip() == ip) != has_worked);
         }
     }
 
@@ -118,21 +130,29 @@ impl NameCache {
     fn refresh(self: &Arc<Self>, host: &str) -> io::Result<Option<(watch::Receiver<()>, Instant)>> {
         let (mut state, now) = (self.state.lock(), Instant::now());
         let is_current = |name: &CachedName| {
-            name.in_progress.is_some() || name.finished_at.is_some_and(|at| now < at + MAX_RESULT_AGE)
+            name.in_progress.is_some()
+                || name.finished_at.is_some_and(|at| now < at + MAX_RESULT_AGE)
         };
         if !state.names.get(host).is_some_and(is_current) {
             state.make_room_for(host)?;
             if state.threads < MAX_LOOKUP_THREADS {
                 let cache = Arc::clone(self);
-                std::thread::Builder::new().name("name-lookup".to_owned()).spawn(move || cache.run_lookups())?;
+                std::thread::Builder::new()
+                    .name("name-lookup".to_owned())
+                    .spawn(move || cache.run_lookups())?;
                 state.threads += 1;
             }
-            state.names.entry(host.to_owned()).or_default().in_progress = Some((now, watch::Sender::new(())));
+            state.names.entry(host.to_owned()).or_default().in_progress =
+                Some((now, watch::Sender::new(())));
             state.queue.push_back(host.to_owned());
         }
         let name = &state.names[host];
         Ok(name.in_progress.as_ref().map(|(started_at, finished)| {
-            let deadline = if name.addresses.is_empty() { now + LOOKUP_TIMEOUT } else { *started_at + REFRESH_WAIT };
+            let deadline = if name.addresses.is_empty() {
+                now + LOOKUP_TIMEOUT
+            } else {
+                *started_at + REFRESH_WAIT
+            };
             (finished.subscribe(), deadline)
         }))
     }
@@ -142,7 +162,10 @@ impl NameCache {
         let mut state = self.state.lock();
         while let Some(host) = state.queue.pop_front() {
             let result = parking_lot::MutexGuard::unlocked(&mut state, || (self.lookup)(&host));
-            let name = state.names.get_mut(&host).expect("a name is not evicted during its lookup");
+            let name = state
+                .names
+                .get_mut(&host)
+                .expect("a name is not evicted during its lookup");
             name.finish_lookup(&host, result, Instant::now());
         }
         state.threads -= 1;
@@ -155,9 +178,15 @@ impl CacheState {
         if self.names.len() < MAX_NAMES || self.names.contains_key(host) {
             return Ok(());
         }
-        let idle = self.names.iter().filter(|(_, name)| name.in_progress.is_none());
-        let oldest = idle.min_by_key(|(_, name)| name.finished_at).map(|(host, _)| host.clone());
-        let oldest = oldest.ok_or_else(|| io::Error::other(format!("{MAX_NAMES} name lookups are in progress")))?;
+        let idle = self
+            .names
+            .iter()
+            .filter(|(_, name)| name.in_progress.is_none());
+        let oldest = idle
+            .min_by_key(|(_, name)| name.finished_at)
+            .map(|(host, _)| host.clone());
+        let oldest = oldest
+            .ok_or_else(|| io::Error::other(format!("{MAX_NAMES} name lookups are in progress")))?;
         self.names.remove(&oldest);
         Ok(())
     }
@@ -165,16 +194,28 @@ impl CacheState {
 
 impl CachedName {
     fn finish_lookup(&mut self, host: &str, result: io::Result<Vec<SocketAddr>>, now: Instant) {
-        let elapsed = self.in_progress.take().map_or(Duration::ZERO, |(started_at, _)| now - started_at);
+        let elapsed = self
+            .in_progress
+            .take()
+            .map_or(Duration::ZERO, |(started_at, _)| now - started_at);
         self.finished_at = Some(now);
         let reason = match result {
             Ok(mut found) if !found.is_empty() => {
                 // Keep the order that earlier connections have established, and add new addresses at the end.
-                found.sort_by_key(|new| self.addresses.iter().position(|old| old == new).unwrap_or(usize::MAX));
+                found.sort_by_key(|new| {
+                    self.addresses
+                        .iter()
+                        .position(|old| old == new)
+                        .unwrap_or(usize::MAX)
+                });
                 found.truncate(MAX_ADDRESSES);
                 (self.addresses, self.failure) = (found, None);
                 if elapsed >= SLOW_LOOKUP {
-                    tracing::warn!(host, ?elapsed, "slow name lookup; check the name servers in /etc/resolv.conf");
+                    tracing::warn!(
+                        host,
+                        ?elapsed,
+                        "slow name lookup; check the name servers in /etc/resolv.conf"
+                    );
                 }
                 return;
             }
@@ -187,7 +228,11 @@ impl CachedName {
         }
         // Without cached addresses, the caller receives the error and reports it.
         if !self.addresses.is_empty() {
-            tracing::warn!(host, reason, "name lookup failed; using the cached addresses");
+            tracing::warn!(
+                host,
+                reason,
+                "name lookup failed; using the cached addresses"
+            );
         }
         self.failure = Some((reason, failing_since));
     }
@@ -195,7 +240,10 @@ impl CachedName {
 
 /// Parses an IP address, which may be in brackets.
 fn parse_ip(host: &str) -> Option<IpAddr> {
-    host.trim_start_matches('[').trim_end_matches(']').parse().ok()
+    host.trim_start_matches('[')
+        .trim_end_matches(']')
+        .parse()
+        .ok()
 }
 
 #[cfg(test)]

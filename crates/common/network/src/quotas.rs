@@ -71,7 +71,10 @@ impl Default for QuotaLimits {
             per_host_overrides: Vec::new(),
             creation_rate_max: f64::INFINITY,
             creation_rates: QuotaTable::default(),
-            window: RateWindow { num_samples: 11, sample_ms: 1_000 },
+            window: RateWindow {
+                num_samples: 11,
+                sample_ms: 1_000,
+            },
         }
     }
 }
@@ -131,7 +134,11 @@ impl ConnectionQuotas {
     }
 
     fn counts(&self, role: ListenerRole) -> &Mutex<ConnectionCounts> {
-        if role == ListenerRole::Controller { &self.controller_counts } else { &self.broker_counts }
+        if role == ListenerRole::Controller {
+            &self.controller_counts
+        } else {
+            &self.broker_counts
+        }
     }
 
     /// Returns a permit for a new connection from `remote`, waiting first if the node is at its connection limit.
@@ -147,7 +154,13 @@ impl ConnectionQuotas {
             tokio::pin!(closed);
             closed.as_mut().enable();
             match self.try_admit(ip, role) {
-                AdmissionDecision::Admitted => return Ok(ConnectionPermit { quotas: Arc::clone(self), ip, role }),
+                AdmissionDecision::Admitted => {
+                    return Ok(ConnectionPermit {
+                        quotas: Arc::clone(self),
+                        ip,
+                        role,
+                    });
+                }
                 AdmissionDecision::Rejected(reason) => return Err(reason),
                 AdmissionDecision::NodeAtLimit => closed.await,
                 AdmissionDecision::Throttled(wait) => tokio::time::sleep(wait).await,
@@ -165,9 +178,14 @@ impl ConnectionQuotas {
         let now = MonotonicTime(0).plus(self.started_at.elapsed());
         let quota = limits.creation_rates.ip_quota(&ip.to_string());
         if let Some(quota) = quota
-            && !counts.creation_rate(now, limits.window, ip).throttle_time(now, limits.window, quota).is_zero()
+            && !counts
+                .creation_rate(now, limits.window, ip)
+                .throttle_time(now, limits.window, quota)
+                .is_zero()
         {
-            return AdmissionDecision::Rejected("its address has exceeded its connection_creation_rate quota");
+            return AdmissionDecision::Rejected(
+                "its address has exceeded its connection_creation_rate quota",
+            );
         }
         let is_exempt = role == ListenerRole::InterBroker;
         if counts.total >= limits.connections_max && !is_exempt {
@@ -176,20 +194,25 @@ impl ConnectionQuotas {
             }
             let extra_max = EXTRA_CONNECTIONS_PER_BROKER * limits.broker_hosts.len();
             // The second condition admits a broker while clients exceed a limit that was just lowered.
-            let has_room = counts.total - limits.connections_max < extra_max || from_ip < EXTRA_CONNECTIONS_PER_BROKER;
+            let has_room = counts.total - limits.connections_max < extra_max
+                || from_ip < EXTRA_CONNECTIONS_PER_BROKER;
             if !(has_room && limits.is_broker_address(ip)) {
                 return AdmissionDecision::Rejected("the broker has reached max.connections");
             }
         }
         if limits.creation_rate_max.is_finite() && !is_exempt {
-            let wait = counts.rate.throttle_time(now, limits.window, limits.creation_rate_max);
+            let wait = counts
+                .rate
+                .throttle_time(now, limits.window, limits.creation_rate_max);
             if !wait.is_zero() {
                 return AdmissionDecision::Throttled(wait);
             }
             counts.rate.record(now, limits.window, 1.0);
         }
         if quota.is_some() {
-            counts.creation_rate(now, limits.window, ip).record(now, limits.window, 1.0);
+            counts
+                .creation_rate(now, limits.window, ip)
+                .record(now, limits.window, 1.0);
         }
         counts.total += 1;
         counts.per_ip.insert(ip, from_ip + 1);
@@ -206,21 +229,31 @@ impl QuotaLimits {
 
     fn max_connections_from(&self, ip: IpAddr) -> usize {
         let for_host = || {
-            let found = self.per_host_overrides.iter().find(|(host, _)| NameCache::system().has_address(host, ip));
+            let found = self
+                .per_host_overrides
+                .iter()
+                .find(|(host, _)| NameCache::system().has_address(host, ip));
             found.map(|(_, max)| *max)
         };
-        self.per_ip_overrides.get(&ip).copied().or_else(for_host).unwrap_or(self.max_connections_per_ip)
+        self.per_ip_overrides
+            .get(&ip)
+            .copied()
+            .or_else(for_host)
+            .unwrap_or(self.max_connections_per_ip)
     }
 
     fn is_broker_address(&self, ip: IpAddr) -> bool {
-        self.broker_hosts.iter().any(|host| NameCache::system().has_address(host, ip))
+        self.broker_hosts
+            .iter()
+            .any(|host| NameCache::system().has_address(host, ip))
     }
 }
 
 impl ConnectionCounts {
     fn creation_rate(&mut self, now: MonotonicTime, window: RateWindow, ip: IpAddr) -> &mut Rate {
         if self.creation_rates_by_ip.len() >= MAX_TRACKED_IPS {
-            self.creation_rates_by_ip.retain(|_, rate| !rate.is_idle(now, window));
+            self.creation_rates_by_ip
+                .retain(|_, rate| !rate.is_idle(now, window));
         }
         self.creation_rates_by_ip.entry(ip).or_default()
     }

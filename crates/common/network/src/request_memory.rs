@@ -46,7 +46,11 @@ impl RequestMemory {
     /// Creates a budget of `limit` bytes.
     #[must_use]
     pub fn new(limit: usize) -> Arc<RequestMemory> {
-        Arc::new(RequestMemory { limit, state: Mutex::default(), waiter_count: AtomicUsize::new(0) })
+        Arc::new(RequestMemory {
+            limit,
+            state: Mutex::default(),
+            waiter_count: AtomicUsize::new(0),
+        })
     }
 
     /// Returns the bytes currently held by partially received requests.
@@ -62,7 +66,8 @@ impl RequestMemory {
     }
 
     fn wake_first_waiter(&self, state: &RequestMemoryState) {
-        self.waiter_count.store(state.waiters.len(), Ordering::Relaxed);
+        self.waiter_count
+            .store(state.waiters.len(), Ordering::Relaxed);
         if let Some(first) = state.waiters.values().next() {
             first.wake_by_ref();
         }
@@ -92,7 +97,10 @@ pub(crate) struct RequestReservation {
 
 impl RequestReservation {
     pub(crate) fn new(memory: &Arc<RequestMemory>) -> RequestReservation {
-        RequestReservation { memory: Some(Arc::clone(memory)), ..RequestReservation::default() }
+        RequestReservation {
+            memory: Some(Arc::clone(memory)),
+            ..RequestReservation::default()
+        }
     }
 
     /// Returns the number of bytes held.
@@ -107,25 +115,44 @@ impl RequestReservation {
 
     /// Returns whether any connection is in the wait queue.
     pub(crate) fn has_waiters(&self) -> bool {
-        self.memory.as_ref().is_some_and(|memory| memory.waiter_count() > 0)
+        self.memory
+            .as_ref()
+            .is_some_and(|memory| memory.waiter_count() > 0)
     }
 
     /// Tries to grow this reservation to `bytes` in total, for a frame whose size is `frame` bytes. If the memory is
     /// not available and `wait` is given, the connection joins the wait queue.
-    pub(crate) fn grow(&mut self, bytes: usize, frame: usize, wait: Option<&Context<'_>>) -> ReserveOutcome {
-        let Some(memory) = self.memory.clone() else { return ReserveOutcome::Granted };
+    pub(crate) fn grow(
+        &mut self,
+        bytes: usize,
+        frame: usize,
+        wait: Option<&Context<'_>>,
+    ) -> ReserveOutcome {
+        let Some(memory) = self.memory.clone() else {
+            return ReserveOutcome::Granted;
+        };
         if bytes <= self.bytes {
             return ReserveOutcome::Granted;
         }
         let more = bytes - self.bytes;
         let state = &mut *memory.state.lock();
-        let position = self.queue_position.unwrap_or((frame > SMALL_FRAME_BYTES, state.next_waiter_seq));
-        let is_first = state.waiters.keys().next().is_none_or(|first| position <= *first);
-        if self.may_exceed_limit || (is_first && state.used_bytes.saturating_add(more) <= memory.limit) {
+        let position = self
+            .queue_position
+            .unwrap_or((frame > SMALL_FRAME_BYTES, state.next_waiter_seq));
+        let is_first = state
+            .waiters
+            .keys()
+            .next()
+            .is_none_or(|first| position <= *first);
+        if self.may_exceed_limit
+            || (is_first && state.used_bytes.saturating_add(more) <= memory.limit)
+        {
             self.acquire(&memory, state, more);
             return ReserveOutcome::Granted;
         }
-        let Some(cx) = wait else { return ReserveOutcome::Unavailable };
+        let Some(cx) = wait else {
+            return ReserveOutcome::Unavailable;
+        };
         if self.queue_position.is_none() {
             state.next_waiter_seq += 1;
             state.active -= usize::from(self.bytes > 0);
@@ -133,7 +160,9 @@ impl RequestReservation {
         }
         state.waiters.insert(position, cx.waker().clone());
         if state.active > 0 {
-            memory.waiter_count.store(state.waiters.len(), Ordering::Relaxed);
+            memory
+                .waiter_count
+                .store(state.waiters.len(), Ordering::Relaxed);
             return ReserveOutcome::Unavailable;
         }
         // Every connection that holds memory is waiting for more, so none would ever release any. Break the deadlock by
@@ -167,7 +196,9 @@ impl RequestReservation {
 
     /// Releases the memory held beyond `bytes`.
     pub(crate) fn shrink(&mut self, bytes: usize) {
-        let Some(memory) = self.memory.as_ref().filter(|_| bytes < self.bytes) else { return };
+        let Some(memory) = self.memory.as_ref().filter(|_| bytes < self.bytes) else {
+            return;
+        };
         let state = &mut *memory.state.lock();
         state.used_bytes -= self.bytes - bytes;
         state.active -= usize::from(bytes == 0 && self.queue_position.is_none());

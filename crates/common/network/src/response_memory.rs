@@ -23,7 +23,10 @@ impl ResponseMemory {
     /// Creates a budget of `limit` bytes.
     #[must_use]
     pub fn new(limit: usize) -> Arc<ResponseMemory> {
-        Arc::new(ResponseMemory { limit, used_bytes: AtomicUsize::new(0) })
+        Arc::new(ResponseMemory {
+            limit,
+            used_bytes: AtomicUsize::new(0),
+        })
     }
 
     /// Returns the total size of unsent responses, in bytes.
@@ -46,7 +49,10 @@ pub(crate) struct ResponseReservation {
 
 impl ResponseReservation {
     pub(crate) fn new(memory: &Arc<ResponseMemory>) -> ResponseReservation {
-        ResponseReservation { memory: Arc::clone(memory), bytes: 0 }
+        ResponseReservation {
+            memory: Arc::clone(memory),
+            bytes: 0,
+        }
     }
 
     /// Returns whether the budget shared by all connections is exhausted.
@@ -57,9 +63,13 @@ impl ResponseReservation {
     /// Sets the number of bytes that this connection's unsent responses count against the shared budget.
     pub(crate) fn set_reserved_bytes(&mut self, bytes: usize) {
         if bytes > self.bytes {
-            self.memory.used_bytes.fetch_add(bytes - self.bytes, Ordering::Relaxed);
+            self.memory
+                .used_bytes
+                .fetch_add(bytes - self.bytes, Ordering::Relaxed);
         } else if bytes < self.bytes {
-            self.memory.used_bytes.fetch_sub(self.bytes - bytes, Ordering::Relaxed);
+            self.memory
+                .used_bytes
+                .fetch_sub(self.bytes - bytes, Ordering::Relaxed);
         }
         self.bytes = bytes;
     }

@@ -53,7 +53,12 @@ pub trait Service: 'static {
 
     /// Called before sending `len` bytes of a file at `position`. If the bytes may not be in memory, returns a future
     /// that the connection awaits first, so that a disk read never blocks the event loop (KAFKA-7504).
-    fn prefetch(&self, file: &Arc<dyn SendFile>, position: u64, len: usize) -> Option<PrefetchFuture> {
+    fn prefetch(
+        &self,
+        file: &Arc<dyn SendFile>,
+        position: u64,
+        len: usize,
+    ) -> Option<PrefetchFuture> {
         let _ = (file, position, len);
         None
     }
@@ -159,9 +164,11 @@ impl fmt::Debug for Reply {
             Reply::Deferred(_) => f.write_str("Deferred"),
             Reply::Blocking(_) => f.write_str("Blocking"),
             Reply::NoResponse => f.write_str("NoResponse"),
-            Reply::RespondAndClose(outgoing, reason) => {
-                f.debug_tuple("RespondAndClose").field(outgoing).field(reason).finish()
-            }
+            Reply::RespondAndClose(outgoing, reason) => f
+                .debug_tuple("RespondAndClose")
+                .field(outgoing)
+                .field(reason)
+                .finish(),
             Reply::Close(reason) => f.debug_tuple("Close").field(reason).finish(),
         }
     }
@@ -187,12 +194,20 @@ impl OutgoingResponse {
     /// Creates a frame without file ranges.
     #[must_use]
     pub fn from_bytes(bytes: Vec<u8>) -> Self {
-        Self { bytes, ..Self::default() }
+        Self {
+            bytes,
+            ..Self::default()
+        }
     }
 
     /// Raises the response's throttle time to `wait`, unless it is already higher.
     pub fn raise_throttle_time(&mut self, wait: Duration) {
-        let Some(field) = self.throttle_time_offset.and_then(|at| self.bytes.get_mut(at..at + 4)) else { return };
+        let Some(field) = self
+            .throttle_time_offset
+            .and_then(|at| self.bytes.get_mut(at..at + 4))
+        else {
+            return;
+        };
         let current_ms = i32::from_be_bytes([field[0], field[1], field[2], field[3]]);
         let wait_ms = i32::try_from(wait.as_millis()).unwrap_or(i32::MAX);
         field.copy_from_slice(&current_ms.max(wait_ms).to_be_bytes());
@@ -200,7 +215,10 @@ impl OutgoingResponse {
 
     /// Returns the number of bytes that the response keeps in this process's memory.
     pub(crate) fn bytes_in_memory(&self) -> usize {
-        let in_memory = self.files.iter().filter(|splice| splice.file.bytes_in_memory(splice.position).is_some());
+        let in_memory = self
+            .files
+            .iter()
+            .filter(|splice| splice.file.bytes_in_memory(splice.position).is_some());
         self.bytes.len() + in_memory.map(|splice| splice.len).sum::<usize>()
     }
 
@@ -242,7 +260,10 @@ pub struct FileSplice {
 pub trait SendFile: fmt::Debug + Send + Sync {
     /// Calls `send` with the file's descriptor and returns the number of bytes sent. An implementation may instead
     /// return `None` without calling `send`. The connection then copies the data with [`SendFile::read_at`].
-    fn with_fd(&self, send: &mut dyn FnMut(BorrowedFd<'_>) -> io::Result<usize>) -> Option<io::Result<usize>>;
+    fn with_fd(
+        &self,
+        send: &mut dyn FnMut(BorrowedFd<'_>) -> io::Result<usize>,
+    ) -> Option<io::Result<usize>>;
 
     /// If the file's data is held in this process's memory, returns the contiguous bytes that start at `position`, so
     /// that they can be sent directly. Returns `None` for a file in the operating system's file system.

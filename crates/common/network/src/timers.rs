@@ -31,7 +31,10 @@ impl TimerPool {
         let mut timer = None;
         poll_fn(|cx| match event.as_mut().poll(cx) {
             Poll::Ready(happened) => Poll::Ready(Some(happened)),
-            Poll::Pending => timer.get_or_insert_with(|| self.acquire(deadline)).poll(cx).map(|()| None),
+            Poll::Pending => timer
+                .get_or_insert_with(|| self.acquire(deadline))
+                .poll(cx)
+                .map(|()| None),
         })
         .await
     }
@@ -42,7 +45,11 @@ impl TimerPool {
         if sleep.deadline() > deadline || sleep.is_elapsed() {
             sleep.as_mut().reset(deadline);
         }
-        TimerGuard { timers: self, sleep: Some(sleep), deadline }
+        TimerGuard {
+            timers: self,
+            sleep: Some(sleep),
+            deadline,
+        }
     }
 }
 
@@ -56,7 +63,9 @@ struct TimerGuard<'t> {
 
 impl TimerGuard<'_> {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let Some(sleep) = &mut self.sleep else { return Poll::Ready(()) };
+        let Some(sleep) = &mut self.sleep else {
+            return Poll::Ready(());
+        };
         while sleep.as_mut().poll(cx).is_ready() {
             if sleep.deadline() >= self.deadline {
                 return Poll::Ready(());

@@ -72,7 +72,11 @@ impl Transport {
 
     /// Writes as much of `slices` as possible without blocking. With TLS, encrypted records that do not fit in the
     /// socket are buffered, and further writes are not accepted until those records have been sent.
-    pub(crate) fn poll_write(&mut self, cx: &mut Context<'_>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
+    pub(crate) fn poll_write(
+        &mut self,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
         if let Transport::Tls(stream) = self {
             let mut stream = Pin::new(&mut **stream);
             ready!(stream.as_mut().poll_flush(cx))?;
@@ -82,7 +86,11 @@ impl Transport {
         loop {
             ready!(stream.poll_write_ready(cx))?;
             // For a single buffer, send(2) is cheaper than writev(2).
-            let written = if let [one] = slices { stream.try_write(one) } else { stream.try_write_vectored(slices) };
+            let written = if let [one] = slices {
+                stream.try_write(one)
+            } else {
+                stream.try_write_vectored(slices)
+            };
             match written {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 written => return Poll::Ready(written),

@@ -53,13 +53,37 @@ impl BrokerHistory {
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = self.step_ms.to_be_bytes().to_vec();
-        bytes.extend(self.latency_bounds_us.into_iter().flat_map(u64::to_be_bytes));
+        bytes.extend(
+            self.latency_bounds_us
+                .into_iter()
+                .flat_map(u64::to_be_bytes),
+        );
         for sample in &self.samples {
             bytes.extend(sample.at_ms.to_be_bytes());
-            let counters = [sample.bytes_in, sample.bytes_out, sample.records_in, sample.records_out];
-            let gauges = [sample.lag_records, sample.disk_used_ppm, sample.brokers_online];
-            bytes.extend(counters.into_iter().chain(gauges).flat_map(u64::to_be_bytes));
-            bytes.extend(sample.produce_latency.into_iter().chain(sample.fetch_latency).flat_map(u32::to_be_bytes));
+            let counters = [
+                sample.bytes_in,
+                sample.bytes_out,
+                sample.records_in,
+                sample.records_out,
+            ];
+            let gauges = [
+                sample.lag_records,
+                sample.disk_used_ppm,
+                sample.brokers_online,
+            ];
+            bytes.extend(
+                counters
+                    .into_iter()
+                    .chain(gauges)
+                    .flat_map(u64::to_be_bytes),
+            );
+            bytes.extend(
+                sample
+                    .produce_latency
+                    .into_iter()
+                    .chain(sample.fetch_latency)
+                    .flat_map(u32::to_be_bytes),
+            );
         }
         bytes
     }
@@ -73,8 +97,10 @@ impl BrokerHistory {
         let mut samples = Vec::new();
         while reader.remaining() > 0 {
             let at_ms = reader.i64().ok().filter(|at_ms| *at_ms >= 0)?;
-            let [bytes_in, bytes_out, records_in, records_out] = read_array(reader, u64::from_be_bytes)?;
-            let [lag_records, disk_used_ppm, brokers_online] = read_array(reader, u64::from_be_bytes)?;
+            let [bytes_in, bytes_out, records_in, records_out] =
+                read_array(reader, u64::from_be_bytes)?;
+            let [lag_records, disk_used_ppm, brokers_online] =
+                read_array(reader, u64::from_be_bytes)?;
             samples.push(BrokerSample {
                 at_ms,
                 bytes_in,
@@ -88,7 +114,11 @@ impl BrokerHistory {
                 fetch_latency: read_array(reader, u32::from_be_bytes)?,
             });
         }
-        Some(BrokerHistory { step_ms, latency_bounds_us, samples })
+        Some(BrokerHistory {
+            step_ms,
+            latency_bounds_us,
+            samples,
+        })
     }
 }
 

@@ -46,7 +46,10 @@ pub fn assignment(assignment: &[u8]) -> Result<ConsumerProtocolAssignment<'_>, D
 /// # Errors
 ///
 /// Fails if a string or array is too long for its length field, or if the version is negative.
-pub fn subscription_bytes(value: &ConsumerProtocolSubscription<'_>, version: i16) -> Result<Vec<u8>, EncodeError> {
+pub fn subscription_bytes(
+    value: &ConsumerProtocolSubscription<'_>,
+    version: i16,
+) -> Result<Vec<u8>, EncodeError> {
     encode_version_prefixed(value, version)
 }
 
@@ -55,7 +58,10 @@ pub fn subscription_bytes(value: &ConsumerProtocolSubscription<'_>, version: i16
 /// # Errors
 ///
 /// Fails if a string or array is too long for its length field, or if the version is negative.
-pub fn assignment_bytes(value: &ConsumerProtocolAssignment<'_>, version: i16) -> Result<Vec<u8>, EncodeError> {
+pub fn assignment_bytes(
+    value: &ConsumerProtocolAssignment<'_>,
+    version: i16,
+) -> Result<Vec<u8>, EncodeError> {
     encode_version_prefixed(value, version)
 }
 
@@ -68,7 +74,11 @@ pub fn subscribed_topics(metadata: &[u8]) -> Result<BTreeSet<String>, DecodeErro
     let mut reader = Reader::new(metadata);
     reader.i16().and_then(check_version)?;
     let subscription = ConsumerProtocolSubscription::decode(&mut reader, 0)?;
-    Ok(subscription.topics.into_iter().map(|topic| topic.into_owned()).collect())
+    Ok(subscription
+        .topics
+        .into_iter()
+        .map(|topic| topic.into_owned())
+        .collect())
 }
 
 /// Returns the partitions of an assignment by topic. Empty bytes mean no partitions. Reads only the version 0 fields.
@@ -83,7 +93,11 @@ pub fn assigned_partitions(assignment: &[u8]) -> Result<Vec<(String, Vec<i32>)>,
     let mut reader = Reader::new(assignment);
     reader.i16().and_then(check_version)?;
     let assignment = ConsumerProtocolAssignment::decode(&mut reader, 0)?;
-    Ok(assignment.assigned_partitions.into_iter().map(|entry| (entry.topic.into_owned(), entry.partitions)).collect())
+    Ok(assignment
+        .assigned_partitions
+        .into_iter()
+        .map(|entry| (entry.topic.into_owned(), entry.partitions))
+        .collect())
 }
 
 fn decode_version_prefixed<'a, M: Message + Decode<'a>>(bytes: &'a [u8]) -> Result<M, DecodeError> {
@@ -92,7 +106,10 @@ fn decode_version_prefixed<'a, M: Message + Decode<'a>>(bytes: &'a [u8]) -> Resu
     M::decode(&mut reader, version.min(M::MAX_VERSION))
 }
 
-fn encode_version_prefixed<M: Message + Encode>(value: &M, version: i16) -> Result<Vec<u8>, EncodeError> {
+fn encode_version_prefixed<M: Message + Encode>(
+    value: &M,
+    version: i16,
+) -> Result<Vec<u8>, EncodeError> {
     let version = version.min(M::MAX_VERSION);
     let mut writer = Writer::default();
     writer.buf.extend(version.to_be_bytes());
@@ -101,5 +118,9 @@ fn encode_version_prefixed<M: Message + Encode>(value: &M, version: i16) -> Resu
 }
 
 fn check_version(version: i16) -> Result<i16, DecodeError> {
-    if version < 0 { Err(DecodeError::UnsupportedVersion(version)) } else { Ok(version) }
+    if version < 0 {
+        Err(DecodeError::UnsupportedVersion(version))
+    } else {
+        Ok(version)
+    }
 }

@@ -1,7 +1,9 @@
 //! Request and response framing: an int32 size, a header and a body.
 
 use crate::ApiKey;
-use crate::wire::{DecodeError, Encode, EncodeError, LengthSink, Reader, Sink, UnknownTags, Writer};
+use crate::wire::{
+    DecodeError, Encode, EncodeError, LengthSink, Reader, Sink, UnknownTags, Writer,
+};
 use std::borrow::Cow;
 use std::fmt;
 
@@ -69,11 +71,20 @@ impl From<DecodeError> for HeaderError {
 /// # Errors
 ///
 /// See [`HeaderError`]. The key, version and correlation ID are read first, so that they can be reported.
-pub fn decode_request_header<'a>(reader: &mut Reader<'a>) -> Result<RequestHeader<'a>, HeaderError> {
+pub fn decode_request_header<'a>(
+    reader: &mut Reader<'a>,
+) -> Result<RequestHeader<'a>, HeaderError> {
     let (key, version, correlation_id) = (reader.i16()?, reader.i16()?, reader.i32()?);
     let api = ApiKey::from_code(key).ok_or(HeaderError::UnknownKey { key })?;
-    if !api.stable_versions().is_some_and(|versions| versions.contains(&version)) {
-        return Err(HeaderError::UnsupportedVersion { key, version, correlation_id });
+    if !api
+        .stable_versions()
+        .is_some_and(|versions| versions.contains(&version))
+    {
+        return Err(HeaderError::UnsupportedVersion {
+            key,
+            version,
+            correlation_id,
+        });
     }
     // The client ID is never encoded as a compact string, even in header version 2, so that a broker can read it
     // regardless of the header version (KIP-482).
@@ -81,7 +92,12 @@ pub fn decode_request_header<'a>(reader: &mut Reader<'a>) -> Result<RequestHeade
     if api.request_header_version(version) >= 2 {
         reader.tagged(&mut UnknownTags::default(), |_, _| Ok(false))?;
     }
-    Ok(RequestHeader { key, version, correlation_id, client_id })
+    Ok(RequestHeader {
+        key,
+        version,
+        correlation_id,
+        client_id,
+    })
 }
 
 /// Encodes a complete request frame, including the size prefix.
@@ -98,11 +114,28 @@ pub fn encode_request(
 ) -> Result<Vec<u8>, EncodeError> {
     let flexible = key.request_header_version(version) >= 2;
     let mut header = LengthSink::default();
-    write_request_header(&mut header, key, version, correlation_id, client_id, flexible)?;
+    write_request_header(
+        &mut header,
+        key,
+        version,
+        correlation_id,
+        client_id,
+        flexible,
+    )?;
     let size = header.len() + body.encoded_len(version)?;
-    let mut writer = Writer { buf: Vec::with_capacity(4 + size), ..Writer::default() };
+    let mut writer = Writer {
+        buf: Vec::with_capacity(4 + size),
+        ..Writer::default()
+    };
     writer.i32(i32::try_from(size).map_err(|_| EncodeError::TooLong(size))?);
-    write_request_header(&mut writer, key, version, correlation_id, client_id, flexible)?;
+    write_request_header(
+        &mut writer,
+        key,
+        version,
+        correlation_id,
+        client_id,
+        flexible,
+    )?;
     body.encode_to(&mut writer, version)?;
     Ok(writer.buf)
 }
@@ -156,7 +189,11 @@ pub fn encode_response(
 /// # Errors
 ///
 /// Fails if the header is malformed.
-pub fn decode_response_header(reader: &mut Reader<'_>, key: ApiKey, version: i16) -> Result<i32, DecodeError> {
+pub fn decode_response_header(
+    reader: &mut Reader<'_>,
+    key: ApiKey,
+    version: i16,
+) -> Result<i32, DecodeError> {
     let correlation_id = reader.i32()?;
     if key.response_header_version(version) >= 1 {
         reader.tagged(&mut UnknownTags::default(), |_, _| Ok(false))?;

@@ -1,7 +1,9 @@
 //! The enumerations that the mirroring requests carry as strings (`wire-protocol/thalweg.txt`), and the totals that
 //! the command line, the console and the metrics derive from a response.
 
-use crate::messages::describe_mirrors_response::{DescribedMirror, MirrorProgress, MirroredPartition};
+use crate::messages::describe_mirrors_response::{
+    DescribedMirror, MirrorProgress, MirroredPartition,
+};
 
 /// The topic config under which DescribeConfigs names the mirror that keeps a topic read-only.
 pub const MIRROR_NAME_CONFIG: &str = "thalweg.mirror.name";
@@ -154,22 +156,29 @@ pub struct MirrorLag {
 impl MirrorLag {
     /// Combines the lag of `partitions`.
     pub fn of<'a>(partitions: impl IntoIterator<Item = &'a MirroredPartition<'a>>) -> MirrorLag {
-        partitions.into_iter().fold(MirrorLag::default(), |total, one| {
-            let missing = one.source_end_offset.saturating_sub(one.mirrored_end_offset).max(0);
-            MirrorLag {
-                records: total.records.saturating_add(missing.unsigned_abs()),
-                time_ms: total.time_ms.max(one.time_lag_ms),
-                failed_partitions: total.failed_partitions
-                    + usize::from(one.state == MirrorPartitionState::Failed.name()),
-            }
-        })
+        partitions
+            .into_iter()
+            .fold(MirrorLag::default(), |total, one| {
+                let missing = one
+                    .source_end_offset
+                    .saturating_sub(one.mirrored_end_offset)
+                    .max(0);
+                MirrorLag {
+                    records: total.records.saturating_add(missing.unsigned_abs()),
+                    time_ms: total.time_ms.max(one.time_lag_ms),
+                    failed_partitions: total.failed_partitions
+                        + usize::from(one.state == MirrorPartitionState::Failed.name()),
+                }
+            })
     }
 }
 
 impl MirrorProgress<'_> {
     /// Returns all partitions, each with its topic's name.
     pub fn partitions(&self) -> impl Iterator<Item = (&str, &MirroredPartition<'_>)> {
-        self.topics.iter().flat_map(|topic| std::iter::repeat(&*topic.name).zip(&topic.partitions))
+        self.topics
+            .iter()
+            .flat_map(|topic| std::iter::repeat(&*topic.name).zip(&topic.partitions))
     }
 
     /// Returns the combined lag of all partitions.
@@ -181,7 +190,8 @@ impl MirrorProgress<'_> {
     /// Returns whether any partition has transactions, so that a failover depends on the recovery point.
     #[must_use]
     pub fn has_transactions(&self) -> bool {
-        self.partitions().any(|(_, partition)| partition.rollback_offset >= 0)
+        self.partitions()
+            .any(|(_, partition)| partition.rollback_offset >= 0)
     }
 }
 
@@ -189,7 +199,12 @@ impl DescribedMirror<'_> {
     /// Returns the source's bootstrap addresses.
     #[must_use]
     pub fn source(&self) -> &str {
-        let setting = self.settings.iter().find(|setting| setting.name == "bootstrap.servers");
-        setting.and_then(|setting| setting.value.as_deref()).unwrap_or_default()
+        let setting = self
+            .settings
+            .iter()
+            .find(|setting| setting.name == "bootstrap.servers");
+        setting
+            .and_then(|setting| setting.value.as_deref())
+            .unwrap_or_default()
     }
 }

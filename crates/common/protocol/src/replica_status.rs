@@ -75,7 +75,10 @@ impl ReplicaCondition {
     /// Returns whether a follower in this state cannot be expected to get in sync without intervention.
     #[must_use]
     pub fn is_stalled(self) -> bool {
-        !matches!(self, Self::CaughtUp | Self::CatchingUp | Self::Throttled | Self::Repairing)
+        !matches!(
+            self,
+            Self::CaughtUp | Self::CatchingUp | Self::Throttled | Self::Repairing
+        )
     }
 
     /// Returns whether the replica's own log is damaged. Such a replica may be in the ISR, and may be the leader.
@@ -113,19 +116,37 @@ impl ReplicaStatus {
     /// Returns the status of a replica that has nothing to report.
     #[must_use]
     pub fn caught_up() -> ReplicaStatus {
-        ReplicaStatus { state: ReplicaCondition::CaughtUp, progress: ReplicaProgress::default(), detail: String::new() }
+        ReplicaStatus {
+            state: ReplicaCondition::CaughtUp,
+            progress: ReplicaProgress::default(),
+            detail: String::new(),
+        }
     }
 
     /// Encodes the status. A long detail is truncated.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let ReplicaProgress { lag_records, bytes_per_second, lag_decrease_per_minute, idle_ms } = self.progress;
+        let ReplicaProgress {
+            lag_records,
+            bytes_per_second,
+            lag_decrease_per_minute,
+            idle_ms,
+        } = self.progress;
         let detail: String = self.detail.chars().take(MAX_DETAIL_CHARS).collect();
         let mut bytes = vec![self.state as u8];
-        for number in [lag_records, bytes_per_second, lag_decrease_per_minute, idle_ms] {
+        for number in [
+            lag_records,
+            bytes_per_second,
+            lag_decrease_per_minute,
+            idle_ms,
+        ] {
             bytes.extend(number.to_be_bytes());
         }
-        bytes.extend(i16::try_from(detail.len()).unwrap_or(i16::MAX).to_be_bytes());
+        bytes.extend(
+            i16::try_from(detail.len())
+                .unwrap_or(i16::MAX)
+                .to_be_bytes(),
+        );
         bytes.extend(detail.as_bytes());
         bytes
     }

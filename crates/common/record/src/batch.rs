@@ -27,7 +27,10 @@ impl<'a> BatchView<'a> {
         let header = BatchHeader::parse(bytes)?;
         match bytes.split_at_checked(header.size) {
             Some((bytes, rest)) => Ok((BatchView { header, bytes }, rest)),
-            None => Err(BatchError::Truncated { needed_bytes: header.size, available_bytes: bytes.len() }),
+            None => Err(BatchError::Truncated {
+                needed_bytes: header.size,
+                available_bytes: bytes.len(),
+            }),
         }
     }
 
@@ -51,7 +54,11 @@ impl<'a> BatchView<'a> {
     pub fn verify_crc(&self) -> Result<(), BatchError> {
         let computed = crc32c(&self.bytes[CRC_COVERAGE_START..]);
         let stored = self.header.crc;
-        if computed == stored { Ok(()) } else { Err(BatchError::ChecksumMismatch { stored, computed }) }
+        if computed == stored {
+            Ok(())
+        } else {
+            Err(BatchError::ChecksumMismatch { stored, computed })
+        }
     }
 
     /// Returns an iterator over the records. If the batch is compressed, it is first decompressed into `scratch`, and
@@ -64,7 +71,11 @@ impl<'a> BatchView<'a> {
     ///
     /// Fails if the records cannot be decompressed or exceed `bytes_max` bytes when decompressed. Malformed records are
     /// reported by the iterator.
-    pub fn records<'s>(&self, scratch: &'s mut Vec<u8>, bytes_max: usize) -> Result<RecordIter<'s>, BatchError>
+    pub fn records<'s>(
+        &self,
+        scratch: &'s mut Vec<u8>,
+        bytes_max: usize,
+    ) -> Result<RecordIter<'s>, BatchError>
     where
         'a: 's,
     {
@@ -120,8 +131,14 @@ impl<'a> BatchView<'a> {
         visit: impl FnMut(&RecordView<'_>) -> ControlFlow<()>,
     ) -> Result<(), BatchError> {
         let codec = self.header.codec().ok_or(CompressError::UnknownCodec)?;
-        let done =
-            crate::batch::records::visit_records(&self.header, codec, self.payload(), scratch, record_bytes_max, visit);
+        let done = crate::batch::records::visit_records(
+            &self.header,
+            codec,
+            self.payload(),
+            scratch,
+            record_bytes_max,
+            visit,
+        );
         scratch.trim();
         done
     }

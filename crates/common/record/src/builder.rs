@@ -2,7 +2,9 @@
 
 use crate::compress::{Codec, Compression, CompressionScratch};
 use crate::crc::crc32c;
-use crate::header::{BATCH_OVERHEAD, BatchHeader, CRC_COVERAGE_START, TimestampType, attribute_bits};
+use crate::header::{
+    BATCH_OVERHEAD, BatchHeader, CRC_COVERAGE_START, TimestampType, attribute_bits,
+};
 use crate::varint::{len_i64, put_i32, put_i64};
 use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 
@@ -111,7 +113,10 @@ impl BatchBuilder {
             put_bytes(&mut self.records, Some(header.key.as_bytes()));
             put_bytes(&mut self.records, header.value);
         }
-        self.count = self.count.checked_add(1).expect("a batch should hold fewer than 2^31 records");
+        self.count = self
+            .count
+            .checked_add(1)
+            .expect("a batch should hold fewer than 2^31 records");
         self.max_timestamp = self.max_timestamp.max(record.timestamp);
         delta
     }
@@ -123,19 +128,27 @@ impl BatchBuilder {
     ///
     /// See [`BatchBuilder::append`].
     pub fn try_append(&mut self, record: &NewRecord<'_>, bytes_max: usize) -> Option<i32> {
-        (self.is_empty() || self.size_after_append(record) <= bytes_max).then(|| self.append(record))
+        (self.is_empty() || self.size_after_append(record) <= bytes_max)
+            .then(|| self.append(record))
     }
 
     /// Clears the builder for the next batch, keeping its allocation.
     pub fn reset(&mut self, options: BatchOptions) {
         let mut records = std::mem::take(&mut self.records);
         records.clear();
-        *self = Self { records, ..Self::new(options) };
+        *self = Self {
+            records,
+            ..Self::new(options)
+        };
     }
 
     /// Sets a new producer epoch and base sequence, keeping the records (KIP-360).
     pub fn set_producer_state(&mut self, producer_epoch: ProducerEpoch, base_sequence: i32) {
-        self.options = BatchOptions { producer_epoch, base_sequence, ..self.options };
+        self.options = BatchOptions {
+            producer_epoch,
+            base_sequence,
+            ..self.options
+        };
     }
 
     /// Returns the batch's uncompressed size in bytes.
@@ -147,8 +160,11 @@ impl BatchBuilder {
     /// Returns the uncompressed size in bytes that the batch would have after adding `record`.
     #[must_use]
     pub fn size_after_append(&self, record: &NewRecord<'_>) -> usize {
-        let delta =
-            record.timestamp.0.wrapping_sub(if self.count == 0 { record.timestamp.0 } else { self.base_timestamp.0 });
+        let delta = record.timestamp.0.wrapping_sub(if self.count == 0 {
+            record.timestamp.0
+        } else {
+            self.base_timestamp.0
+        });
         let body = body_len(record, delta, self.count);
         self.uncompressed_size() + body + len_i64(body as i64)
     }
@@ -184,14 +200,25 @@ impl BatchBuilder {
     pub fn build_with_scratch(&self, scratch: &mut CompressionScratch) -> Vec<u8> {
         assert!(self.count > 0, "a batch must contain at least one record");
         let options = &self.options;
-        let capacity =
-            if options.compression.codec == Codec::None { self.records.len() } else { self.records.len() / 2 };
+        let capacity = if options.compression.codec == Codec::None {
+            self.records.len()
+        } else {
+            self.records.len() / 2
+        };
         let mut bytes = Vec::with_capacity(BATCH_OVERHEAD + capacity);
         bytes.resize(BATCH_OVERHEAD, 0);
         scratch.compress(options.compression, &self.records, &mut bytes);
         let mut attributes = options.compression.codec as i16;
-        attributes |= if options.transactional { attribute_bits::TRANSACTIONAL_FLAG } else { 0 };
-        attributes |= if options.control { attribute_bits::CONTROL_FLAG } else { 0 };
+        attributes |= if options.transactional {
+            attribute_bits::TRANSACTIONAL_FLAG
+        } else {
+            0
+        };
+        attributes |= if options.control {
+            attribute_bits::CONTROL_FLAG
+        } else {
+            0
+        };
         let mut header = BatchHeader {
             base_offset: options.base_offset,
             size: bytes.len(),
@@ -215,7 +242,10 @@ impl BatchBuilder {
 }
 
 fn body_len(record: &NewRecord<'_>, timestamp_delta: i64, offset_delta: i32) -> usize {
-    let headers = record.headers.iter().map(|header| bytes_len(Some(header.key.as_bytes())) + bytes_len(header.value));
+    let headers = record
+        .headers
+        .iter()
+        .map(|header| bytes_len(Some(header.key.as_bytes())) + bytes_len(header.value));
     1 + len_i64(timestamp_delta)
         + len_i64(i64::from(offset_delta))
         + bytes_len(record.key)

@@ -38,7 +38,13 @@ pub enum Codec {
 
 impl Codec {
     /// All codecs.
-    pub const ALL: &'static [Codec] = &[Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
+    pub const ALL: &'static [Codec] = &[
+        Codec::None,
+        Codec::Gzip,
+        Codec::Snappy,
+        Codec::Lz4,
+        Codec::Zstd,
+    ];
 
     pub(crate) const fn from_id(id: i16) -> Option<Codec> {
         match id {
@@ -69,7 +75,10 @@ impl Codec {
         if name == "uncompressed" {
             return Some(Codec::None);
         }
-        Codec::ALL.iter().copied().find(|codec| codec.name() == name)
+        Codec::ALL
+            .iter()
+            .copied()
+            .find(|codec| codec.name() == name)
     }
 
     /// Returns the valid range of `compression.<codec>.level` (KIP-780), or `None` if the codec has no levels. For
@@ -98,7 +107,10 @@ pub struct Compression {
 
 impl Compression {
     /// No compression.
-    pub const NONE: Compression = Compression { codec: Codec::None, level: None };
+    pub const NONE: Compression = Compression {
+        codec: Codec::None,
+        level: None,
+    };
 
     /// Returns `codec` at its default level.
     #[must_use]
@@ -143,7 +155,12 @@ pub fn compress(compression: Compression, input: &[u8], out: &mut Vec<u8>) {
 /// # Errors
 ///
 /// Fails if the input is corrupt or decompresses to more than `bytes_max` bytes.
-pub fn decompress(codec: Codec, input: &[u8], bytes_max: usize, out: &mut Vec<u8>) -> Result<(), CompressError> {
+pub fn decompress(
+    codec: Codec,
+    input: &[u8],
+    bytes_max: usize,
+    out: &mut Vec<u8>,
+) -> Result<(), CompressError> {
     CompressionScratch::default().decompress(codec, input, bytes_max, out)
 }
 

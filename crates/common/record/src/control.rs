@@ -111,15 +111,21 @@ impl ControlRecord {
     /// # Errors
     ///
     /// Fails if the value is malformed.
-    pub fn decode(record: &RecordView<'_>) -> Result<Option<ControlRecord>, MalformedControlRecord> {
-        let Some(kind) = record.key.and_then(ControlType::from_key) else { return Ok(None) };
+    pub fn decode(
+        record: &RecordView<'_>,
+    ) -> Result<Option<ControlRecord>, MalformedControlRecord> {
+        let Some(kind) = record.key.and_then(ControlType::from_key) else {
+            return Ok(None);
+        };
         let value = record.value.ok_or(MalformedControlRecord(kind))?;
         let marker = || EndTxnMarker::decode(value).ok_or(MalformedControlRecord(kind));
         Ok(Some(match kind {
             ControlType::Abort => ControlRecord::Abort(marker()?),
             ControlType::Commit => ControlRecord::Commit(marker()?),
             ControlType::LeaderChange => ControlRecord::LeaderChange(LeaderChange::decode(value)?),
-            ControlType::SnapshotHeader => ControlRecord::SnapshotHeader(SnapshotHeader::decode(value)?),
+            ControlType::SnapshotHeader => {
+                ControlRecord::SnapshotHeader(SnapshotHeader::decode(value)?)
+            }
             ControlType::SnapshotFooter => ControlRecord::SnapshotFooter(SnapshotFooter),
             ControlType::KRaftVersion => ControlRecord::KRaftVersion(KRaftVersion::decode(value)?),
             ControlType::KRaftVoters => ControlRecord::KRaftVoters(Voters::decode(value)?),
@@ -140,7 +146,12 @@ pub fn build_metadata_control_batch(
     now: Timestamp,
     records: &[ControlRecord],
 ) -> Vec<u8> {
-    let options = BatchOptions { base_offset, leader_epoch, control: true, ..BatchOptions::default() };
+    let options = BatchOptions {
+        base_offset,
+        leader_epoch,
+        control: true,
+        ..BatchOptions::default()
+    };
     build_control_batch(options, now, records)
 }
 
@@ -153,16 +164,30 @@ pub fn end_txn_batch(
     now: Timestamp,
     record: &ControlRecord,
 ) -> Vec<u8> {
-    let options =
-        BatchOptions { producer_id, producer_epoch, transactional: true, control: true, ..BatchOptions::default() };
+    let options = BatchOptions {
+        producer_id,
+        producer_epoch,
+        transactional: true,
+        control: true,
+        ..BatchOptions::default()
+    };
     build_control_batch(options, now, std::slice::from_ref(record))
 }
 
-fn build_control_batch(options: BatchOptions, timestamp: Timestamp, records: &[ControlRecord]) -> Vec<u8> {
+fn build_control_batch(
+    options: BatchOptions,
+    timestamp: Timestamp,
+    records: &[ControlRecord],
+) -> Vec<u8> {
     let mut builder = BatchBuilder::new(options);
     for record in records {
         let (key, value) = (record.control_type().key(), record.encode_value());
-        builder.append(&NewRecord { timestamp, key: Some(&key), value: Some(&value), headers: &[] });
+        builder.append(&NewRecord {
+            timestamp,
+            key: Some(&key),
+            value: Some(&value),
+            headers: &[],
+        });
     }
     builder.build()
 }
@@ -187,7 +212,9 @@ impl EndTxnMarker {
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<EndTxnMarker> {
         let epoch = bytes.get(2..6)?.try_into().ok()?;
-        Some(EndTxnMarker { coordinator_epoch: i32::from_be_bytes(epoch) })
+        Some(EndTxnMarker {
+            coordinator_epoch: i32::from_be_bytes(epoch),
+        })
     }
 }
 
@@ -241,7 +268,8 @@ impl LeaderChange {
     ///
     /// Fails if the value is malformed.
     pub fn decode(bytes: &[u8]) -> Result<LeaderChange, MalformedControlRecord> {
-        Self::read(&mut FlexibleDecoder(bytes)).ok_or(MalformedControlRecord(ControlType::LeaderChange))
+        Self::read(&mut FlexibleDecoder(bytes))
+            .ok_or(MalformedControlRecord(ControlType::LeaderChange))
     }
 
     fn read(from: &mut FlexibleDecoder<'_>) -> Option<LeaderChange> {
@@ -252,13 +280,22 @@ impl LeaderChange {
             (0..count)
                 .map(|_| {
                     let node = NodeId(from.i32()?);
-                    let directory_id = if version >= 1 { from.uuid()? } else { Uuid::ZERO };
+                    let directory_id = if version >= 1 {
+                        from.uuid()?
+                    } else {
+                        Uuid::ZERO
+                    };
                     from.skip_tagged_fields()?;
                     Some(LeaderVoter { node, directory_id })
                 })
                 .collect::<Option<Vec<_>>>()
         };
-        Some(LeaderChange { version, leader, voters: list()?, granting: list()? })
+        Some(LeaderChange {
+            version,
+            leader,
+            voters: list()?,
+            granting: list()?,
+        })
     }
 }
 
@@ -289,7 +326,9 @@ impl SnapshotHeader {
         let mut from = FlexibleDecoder(bytes);
         let read = from.i16().and_then(|_| from.i64());
         let timestamp = read.ok_or(MalformedControlRecord(ControlType::SnapshotHeader))?;
-        Ok(SnapshotHeader { last_contained_log_timestamp: Timestamp(timestamp) })
+        Ok(SnapshotHeader {
+            last_contained_log_timestamp: Timestamp(timestamp),
+        })
     }
 }
 
@@ -331,7 +370,9 @@ impl KRaftVersion {
     pub fn decode(bytes: &[u8]) -> Result<KRaftVersion, MalformedControlRecord> {
         let mut from = FlexibleDecoder(bytes);
         let level = from.i16().and_then(|_| from.i16());
-        Ok(KRaftVersion { level: level.ok_or(MalformedControlRecord(ControlType::KRaftVersion))? })
+        Ok(KRaftVersion {
+            level: level.ok_or(MalformedControlRecord(ControlType::KRaftVersion))?,
+        })
     }
 }
 
@@ -400,7 +441,8 @@ impl Voters {
     ///
     /// Fails if the value is malformed.
     pub fn decode(bytes: &[u8]) -> Result<Voters, MalformedControlRecord> {
-        Self::read(&mut FlexibleDecoder(bytes)).ok_or(MalformedControlRecord(ControlType::KRaftVoters))
+        Self::read(&mut FlexibleDecoder(bytes))
+            .ok_or(MalformedControlRecord(ControlType::KRaftVoters))
     }
 
     fn read(from: &mut FlexibleDecoder<'_>) -> Option<Voters> {
@@ -411,13 +453,23 @@ impl Voters {
             let (node, directory_id) = (NodeId(from.i32()?), from.uuid()?);
             let mut endpoints = Vec::new();
             for _ in 0..from.read_compact_len()? {
-                endpoints.push(VoterEndpoint { name: from.string()?, host: from.string()?, port: from.i16()? as u16 });
+                endpoints.push(VoterEndpoint {
+                    name: from.string()?,
+                    host: from.string()?,
+                    port: from.i16()? as u16,
+                });
                 from.skip_tagged_fields()?;
             }
             let (min_kraft_version, max_kraft_version) = (from.i16()?, from.i16()?);
             from.skip_tagged_fields()?;
             from.skip_tagged_fields()?;
-            voters.push(Voter { node, directory_id, endpoints, min_kraft_version, max_kraft_version });
+            voters.push(Voter {
+                node,
+                directory_id,
+                endpoints,
+                min_kraft_version,
+                max_kraft_version,
+            });
         }
         Some(Voters { voters })
     }
@@ -491,7 +543,9 @@ impl<'a> FlexibleDecoder<'a> {
     /// Reads the length of a compact array. Each element takes at least one byte, so a length greater than the number
     /// of remaining bytes is invalid.
     fn read_compact_len(&mut self) -> Option<usize> {
-        self.uvarint()?.checked_sub(1).filter(|&count| count <= self.0.len())
+        self.uvarint()?
+            .checked_sub(1)
+            .filter(|&count| count <= self.0.len())
     }
     fn string(&mut self) -> Option<String> {
         let len = self.read_compact_len()?;

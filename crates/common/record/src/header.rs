@@ -107,25 +107,56 @@ impl BatchHeader {
     ///
     /// Fails if the input is too short, the length is invalid or the message format is not 2.
     pub fn parse(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
-        let short = BatchError::Truncated { needed_bytes: BATCH_OVERHEAD, available_bytes: bytes.len() };
-        let Some(length) = bytes.get(8..12) else { return Err(short) };
+        let short = BatchError::Truncated {
+            needed_bytes: BATCH_OVERHEAD,
+            available_bytes: bytes.len(),
+        };
+        let Some(length) = bytes.get(8..12) else {
+            return Err(short);
+        };
         let length = i32::from_be_bytes(length.try_into().expect("the slice should be 4 bytes"));
         // Check the magic byte before the other fields. It is at the same position in every message format, while the
         // rest of the layout differs.
-        let Some(&magic) = bytes.get(16) else { return Err(short) };
+        let Some(&magic) = bytes.get(16) else {
+            return Err(short);
+        };
         if magic != MAGIC {
             return Err(BatchError::UnsupportedMagic(magic));
         }
-        let size = usize::try_from(length).ok().and_then(|length| length.checked_add(LOG_OVERHEAD));
-        let size = size.filter(|&size| size >= BATCH_OVERHEAD).ok_or(BatchError::InvalidLength(length))?;
-        let Some(header) = bytes.first_chunk::<BATCH_OVERHEAD>() else { return Err(short) };
+        let size = usize::try_from(length)
+            .ok()
+            .and_then(|length| length.checked_add(LOG_OVERHEAD));
+        let size = size
+            .filter(|&size| size >= BATCH_OVERHEAD)
+            .ok_or(BatchError::InvalidLength(length))?;
+        let Some(header) = bytes.first_chunk::<BATCH_OVERHEAD>() else {
+            return Err(short);
+        };
         Ok(Self::from_header_bytes(header, size))
     }
 
     fn from_header_bytes(h: &[u8; BATCH_OVERHEAD], size: usize) -> BatchHeader {
-        let i64_at = |at: usize| i64::from_be_bytes(h[at..at + 8].try_into().expect("the slice should be 8 bytes"));
-        let i32_at = |at: usize| i32::from_be_bytes(h[at..at + 4].try_into().expect("the slice should be 4 bytes"));
-        let i16_at = |at: usize| i16::from_be_bytes(h[at..at + 2].try_into().expect("the slice should be 2 bytes"));
+        let i64_at = |at: usize| {
+            i64::from_be_bytes(
+                h[at..at + 8]
+                    .try_into()
+                    .expect("the slice should be 8 bytes"),
+            )
+        };
+        let i32_at = |at: usize| {
+            i32::from_be_bytes(
+                h[at..at + 4]
+                    .try_into()
+                    .expect("the slice should be 4 bytes"),
+            )
+        };
+        let i16_at = |at: usize| {
+            i16::from_be_bytes(
+                h[at..at + 2]
+                    .try_into()
+                    .expect("the slice should be 2 bytes"),
+            )
+        };
         BatchHeader {
             base_offset: Offset(i64_at(0)),
             size,
@@ -146,7 +177,8 @@ impl BatchHeader {
     #[must_use]
     pub fn to_bytes(&self) -> [u8; BATCH_OVERHEAD] {
         let mut h = [0; BATCH_OVERHEAD];
-        let length = i32::try_from(self.size - LOG_OVERHEAD).expect("a batch should be smaller than 2 GiB");
+        let length =
+            i32::try_from(self.size - LOG_OVERHEAD).expect("a batch should be smaller than 2 GiB");
         h[0..8].copy_from_slice(&self.base_offset.0.to_be_bytes());
         h[8..12].copy_from_slice(&length.to_be_bytes());
         h[12..16].copy_from_slice(&self.leader_epoch.0.to_be_bytes());
@@ -166,7 +198,11 @@ impl BatchHeader {
     /// Returns the offset of the last record.
     #[must_use]
     pub fn last_offset(&self) -> Offset {
-        Offset(self.base_offset.0.saturating_add(i64::from(self.last_offset_delta)))
+        Offset(
+            self.base_offset
+                .0
+                .saturating_add(i64::from(self.last_offset_delta)),
+        )
     }
 
     /// Returns the offset after the last record.
@@ -221,6 +257,7 @@ impl BatchHeader {
         if self.base_sequence < 0 {
             return -1;
         }
-        ((i64::from(self.base_sequence) + i64::from(self.last_offset_delta)) % (i64::from(i32::MAX) + 1)) as i32
+        ((i64::from(self.base_sequence) + i64::from(self.last_offset_delta))
+            % (i64::from(i32::MAX) + 1)) as i32
     }
 }

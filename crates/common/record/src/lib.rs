@@ -14,11 +14,14 @@ mod header;
 mod validate;
 mod varint;
 
-pub use batch::records::{DeleteHorizon, FilterResult, HeaderIter, RecordFilter, RecordIter, RecordView};
+pub use batch::records::{
+    DeleteHorizon, FilterResult, HeaderIter, RecordFilter, RecordIter, RecordView,
+};
 pub use batch::{BatchView, Batches};
 pub use builder::{BatchBuilder, BatchOptions, Header, NewRecord};
 pub use compress::{
-    Codec, CompressError, Compression, CompressionScratch, MAX_DECOMPRESSED_BATCH_BYTES, compress, decompress,
+    Codec, CompressError, Compression, CompressionScratch, MAX_DECOMPRESSED_BATCH_BYTES, compress,
+    decompress,
 };
 pub use crc::crc32c;
 pub use header::{BATCH_OVERHEAD, BatchError, BatchHeader, LOG_OVERHEAD, TimestampType};

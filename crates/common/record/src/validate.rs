@@ -20,9 +20,13 @@
 mod scan;
 
 use crate::batch::BatchView;
-use crate::compress::{Codec, CompressError, Compression, CompressionScratch, MAX_DECOMPRESSED_BATCH_BYTES};
+use crate::compress::{
+    Codec, CompressError, Compression, CompressionScratch, MAX_DECOMPRESSED_BATCH_BYTES,
+};
 use crate::crc::crc32c_concat;
-use crate::header::{BATCH_OVERHEAD, BatchError, BatchHeader, CRC_COVERAGE_START, TimestampType, attribute_bits};
+use crate::header::{
+    BATCH_OVERHEAD, BatchError, BatchHeader, CRC_COVERAGE_START, TimestampType, attribute_bits,
+};
 use scan::{DecompressionLimits, RecordScanError, ScannedRecord};
 use std::borrow::Cow;
 use types::{ErrorCode, LeaderEpoch, Offset, Timestamp};
@@ -65,7 +69,11 @@ pub struct BatchRejection {
 
 impl BatchRejection {
     fn new(code: ErrorCode, message: impl Into<String>) -> Self {
-        Self { code, message: message.into(), record_errors: Vec::new() }
+        Self {
+            code,
+            message: message.into(),
+            record_errors: Vec::new(),
+        }
     }
 
     fn invalid_record(message: impl Into<String>) -> Self {
@@ -76,14 +84,18 @@ impl BatchRejection {
 impl From<BatchError> for BatchRejection {
     fn from(error: BatchError) -> Self {
         let code = match error {
-            BatchError::ChecksumMismatch { .. } | BatchError::InvalidLength(_) => ErrorCode::CorruptMessage,
+            BatchError::ChecksumMismatch { .. } | BatchError::InvalidLength(_) => {
+                ErrorCode::CorruptMessage
+            }
             // An unknown magic value indicates corruption; 0 and 1 come from clients older than Kafka 0.11.
             BatchError::UnsupportedMagic(magic) if magic > 1 => ErrorCode::CorruptMessage,
             // Kafka treats a truncated batch as if no batch had been sent, and returns INVALID_RECORD for it.
-            BatchError::UnsupportedMagic(_) | BatchError::Truncated { .. } | BatchError::Record { .. } => {
-                ErrorCode::InvalidRecord
+            BatchError::UnsupportedMagic(_)
+            | BatchError::Truncated { .. }
+            | BatchError::Record { .. } => ErrorCode::InvalidRecord,
+            BatchError::Compression(CompressError::UnknownCodec) => {
+                ErrorCode::UnsupportedCompressionType
             }
-            BatchError::Compression(CompressError::UnknownCodec) => ErrorCode::UnsupportedCompressionType,
             // Return INVALID_RECORD rather than the retriable CORRUPT_MESSAGE. The checksum was valid, so the data was
             // not damaged in transit and a retry would fail the same way.
             BatchError::Compression(CompressError::Corrupt(_)) => ErrorCode::InvalidRecord,
@@ -133,14 +145,21 @@ impl ValidBatch<'_> {
     /// Returns the compression codec.
     #[must_use]
     pub fn codec(&self) -> Codec {
-        self.header.codec().expect("the codec was checked during validation")
+        self.header
+            .codec()
+            .expect("the codec was checked during validation")
     }
 
     /// Returns the encoded header with the given base offset and leader epoch filled in. The checksum stays valid,
     /// because it does not cover these two fields.
     #[must_use]
     pub fn stamped_header(&self, base_offset: Offset, leader_epoch: LeaderEpoch) -> StampedHeader {
-        BatchHeader { base_offset, leader_epoch, ..self.header }.to_bytes()
+        BatchHeader {
+            base_offset,
+            leader_epoch,
+            ..self.header
+        }
+        .to_bytes()
     }
 
     /// Returns the time index entry for this batch if it is appended at `base_offset`: the batch's max timestamp and
@@ -148,7 +167,14 @@ impl ValidBatch<'_> {
     /// [`BatchView::offset_of_max_timestamp`] to find that record.
     #[must_use]
     pub fn time_index_entry(&self, base_offset: Offset) -> (Timestamp, Offset) {
-        (self.header.max_timestamp, BatchHeader { base_offset, ..self.header }.last_offset())
+        (
+            self.header.max_timestamp,
+            BatchHeader {
+                base_offset,
+                ..self.header
+            }
+            .last_offset(),
+        )
     }
 
     /// Returns the bytes after the header.
@@ -160,7 +186,10 @@ impl ValidBatch<'_> {
     /// Converts the batch into one that owns its bytes.
     #[must_use]
     pub fn into_owned(self) -> ValidBatch<'static> {
-        ValidBatch { header: self.header, payload: Cow::Owned(self.payload.into_owned()) }
+        ValidBatch {
+            header: self.header,
+            payload: Cow::Owned(self.payload.into_owned()),
+        }
     }
 
     /// Wraps a batch that this node built itself, such as a control batch or a batch for an internal log. Only the
@@ -172,10 +201,16 @@ impl ValidBatch<'_> {
     pub fn from_internal_batch(bytes: &[u8]) -> Result<ValidBatch<'_>, BatchError> {
         let (batch, rest) = BatchView::parse(bytes)?;
         if !rest.is_empty() {
-            return Err(BatchError::Truncated { needed_bytes: batch.header.size, available_bytes: bytes.len() });
+            return Err(BatchError::Truncated {
+                needed_bytes: batch.header.size,
+                available_bytes: bytes.len(),
+            });
         }
         batch.verify_crc()?;
-        Ok(ValidBatch { header: batch.header, payload: Cow::Borrowed(batch.payload()) })
+        Ok(ValidBatch {
+            header: batch.header,
+            payload: Cow::Borrowed(batch.payload()),
+        })
     }
 }
 
@@ -197,7 +232,10 @@ pub fn validate<'a>(
         ));
     }
     if batch.header.base_offset != Offset::ZERO {
-        let reason = format!("the base offset of a produced batch must be 0, not {}", batch.header.base_offset);
+        let reason = format!(
+            "the base offset of a produced batch must be 0, not {}",
+            batch.header.base_offset
+        );
         return Err(BatchRejection::invalid_record(reason));
     }
     if batch.header.size > policy.batch_bytes_max {
@@ -212,13 +250,18 @@ pub fn validate<'a>(
 }
 
 fn too_large_rejection(size: usize, policy: &BatchValidationConfig) -> BatchRejection {
-    let reason = format!("the batch of {size} bytes exceeds max.message.bytes ({})", policy.batch_bytes_max);
+    let reason = format!(
+        "the batch of {size} bytes exceeds max.message.bytes ({})",
+        policy.batch_bytes_max
+    );
     BatchRejection::new(ErrorCode::MessageTooLarge, reason)
 }
 
 fn check_header(header: &BatchHeader) -> Result<Codec, BatchRejection> {
     if header.is_control() {
-        return Err(BatchRejection::invalid_record("clients may not write control records"));
+        return Err(BatchRejection::invalid_record(
+            "clients may not write control records",
+        ));
     }
     if header.timestamp_type() == TimestampType::LogAppendTime {
         return Err(BatchRejection::new(
@@ -227,7 +270,9 @@ fn check_header(header: &BatchHeader) -> Result<Codec, BatchRejection> {
         ));
     }
     if header.has_delete_horizon() {
-        return Err(BatchRejection::invalid_record("a producer may not set a delete horizon"));
+        return Err(BatchRejection::invalid_record(
+            "a producer may not set a delete horizon",
+        ));
     }
     if header.record_count <= 0 || header.last_offset_delta != header.record_count - 1 {
         let reason = format!(
@@ -245,9 +290,13 @@ fn check_header(header: &BatchHeader) -> Result<Codec, BatchRejection> {
             return Err(BatchRejection::invalid_record(reason));
         }
     } else if header.is_transactional() {
-        return Err(BatchRejection::invalid_record("a transactional batch requires a producer ID"));
+        return Err(BatchRejection::invalid_record(
+            "a transactional batch requires a producer ID",
+        ));
     }
-    header.codec().ok_or_else(|| CompressError::UnknownCodec.into())
+    header
+        .codec()
+        .ok_or_else(|| CompressError::UnknownCodec.into())
 }
 
 /// The result of scanning the records.
@@ -268,11 +317,16 @@ fn scan_records(
     // Start the maximum timestamp at -1 ("no timestamp"), so that timestamps below -1 are ignored, as in Kafka. The
     // maximum is a local variable rather than a struct field so that it stays in a CPU register.
     let mut largest = Timestamp::NONE.0;
-    let (needs_key, timestamps) = (policy.is_compacted_topic, checks.timestamp_min..=checks.timestamp_max);
+    let (needs_key, timestamps) = (
+        policy.is_compacted_topic,
+        checks.timestamp_min..=checks.timestamp_max,
+    );
     let mut check = |record: ScannedRecord| {
         let timestamp = base.wrapping_add(record.timestamp_delta);
         largest = largest.max(timestamp);
-        if (needs_key && !record.has_key) || (!timestamps.contains(&timestamp) && timestamp != Timestamp::NONE.0) {
+        if (needs_key && !record.has_key)
+            || (!timestamps.contains(&timestamp) && timestamp != Timestamp::NONE.0)
+        {
             checks.add_record_error(record.index, record.has_key, timestamp);
         }
     };
@@ -288,14 +342,19 @@ fn scan_records(
                 total: policy.max_decompressed_batch_bytes,
             };
             let source = scratch.contexts.reader(codec, payload, limits.total)?;
-            let (decompressed, walked) = scan::scan_stream(source, limits, &mut scratch.window, count, &mut check);
-            scratch.decompressed_byte_count = scratch.decompressed_byte_count.saturating_add(decompressed);
+            let (decompressed, walked) =
+                scan::scan_stream(source, limits, &mut scratch.window, count, &mut check);
+            scratch.decompressed_byte_count =
+                scratch.decompressed_byte_count.saturating_add(decompressed);
             walked.map_err(scan_error_to_rejection)?;
             decompressed
         }
     };
     checks.finish()?;
-    Ok(RecordScanSummary { max_timestamp: Timestamp(largest), records_bytes })
+    Ok(RecordScanSummary {
+        max_timestamp: Timestamp(largest),
+        records_bytes,
+    })
 }
 
 #[cold]
@@ -327,8 +386,16 @@ impl<'p> RecordValidator<'p> {
         let bounded = config.timestamp_type == TimestampType::CreateTime;
         RecordValidator {
             config,
-            timestamp_min: if bounded { config.now.0.saturating_sub(config.timestamp_before_max_ms) } else { i64::MIN },
-            timestamp_max: if bounded { config.now.0.saturating_add(config.timestamp_after_max_ms) } else { i64::MAX },
+            timestamp_min: if bounded {
+                config.now.0.saturating_sub(config.timestamp_before_max_ms)
+            } else {
+                i64::MIN
+            },
+            timestamp_max: if bounded {
+                config.now.0.saturating_add(config.timestamp_after_max_ms)
+            } else {
+                i64::MAX
+            },
             errors: Vec::new(),
             code: None,
         }
@@ -340,7 +407,10 @@ impl<'p> RecordValidator<'p> {
     #[cold]
     fn add_record_error(&mut self, index: i32, has_key: bool, timestamp: i64) {
         let (code, reason) = if self.config.is_compacted_topic && !has_key {
-            (ErrorCode::InvalidRecord, "Compacted topic cannot accept message without key".to_owned())
+            (
+                ErrorCode::InvalidRecord,
+                "Compacted topic cannot accept message without key".to_owned(),
+            )
         } else {
             let (min, max) = (self.timestamp_min, self.timestamp_max);
             let reason = format!(
@@ -354,7 +424,8 @@ impl<'p> RecordValidator<'p> {
             self.code = Some(code);
         }
         if self.errors.len() < RECORD_ERRORS_MAX {
-            self.errors.push((u32::try_from(index).unwrap_or(0), reason));
+            self.errors
+                .push((u32::try_from(index).unwrap_or(0), reason));
         }
     }
 
@@ -362,10 +433,18 @@ impl<'p> RecordValidator<'p> {
         let Some(code) = self.code else { return Ok(()) };
         let reason = match code {
             ErrorCode::InvalidTimestamp => "invalid timestamp".to_owned(),
-            _ => format!("{} record errors in total, the first of them: {}", self.errors.len(), self.errors[0].1),
+            _ => format!(
+                "{} record errors in total, the first of them: {}",
+                self.errors.len(),
+                self.errors[0].1
+            ),
         };
         let message = format!("One or more records have been rejected due to {reason}");
-        Err(BatchRejection { code, message, record_errors: self.errors })
+        Err(BatchRejection {
+            code,
+            message,
+            record_errors: self.errors,
+        })
     }
 }
 
@@ -386,7 +465,14 @@ fn build_valid_batch<'a>(
     if let Some(target) = policy.compression
         && target.codec != codec
     {
-        payload = Cow::Owned(recompress(batch.payload(), codec, walked.records_bytes, target, policy, scratch)?);
+        payload = Cow::Owned(recompress(
+            batch.payload(),
+            codec,
+            walked.records_bytes,
+            target,
+            policy,
+            scratch,
+        )?);
         header.attributes = (header.attributes & !attribute_bits::CODEC_MASK) | target.codec as i16;
         header.size = BATCH_OVERHEAD + payload.len();
     }
@@ -411,7 +497,9 @@ fn recompress(
     // block-based codecs would otherwise share one buffer.
     let mut target = std::mem::take(&mut scratch.target);
     let mut writer = target.writer(to, Some(records_bytes), &mut out);
-    let mut source = scratch.contexts.reader(from, payload, MAX_DECOMPRESSED_BATCH_BYTES)?;
+    let mut source = scratch
+        .contexts
+        .reader(from, payload, MAX_DECOMPRESSED_BATCH_BYTES)?;
     let window = &mut scratch.window;
     window.resize(scan::WINDOW_BYTES, 0);
     loop {

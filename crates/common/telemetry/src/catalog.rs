@@ -140,13 +140,23 @@ catalog! {
 /// names of other Kafka exporters.
 #[must_use]
 pub fn render_markdown_tables() -> [String; 2] {
-    let own_metrics =
-        CATALOG.iter().map(|row| (row.name, row.kind, row.label.unwrap_or_default().to_owned(), row.help));
-    let exported = EXPORTED.iter().map(|row| (row.name, row.kind, row.labels.join(", "), row.help));
+    let own_metrics = CATALOG.iter().map(|row| {
+        (
+            row.name,
+            row.kind,
+            row.label.unwrap_or_default().to_owned(),
+            row.help,
+        )
+    });
+    let exported = EXPORTED
+        .iter()
+        .map(|row| (row.name, row.kind, row.labels.join(", "), row.help));
     [render_table(own_metrics), render_table(exported)]
 }
 
-fn render_table(rows: impl Iterator<Item = (&'static str, MetricKind, String, &'static str)>) -> String {
+fn render_table(
+    rows: impl Iterator<Item = (&'static str, MetricKind, String, &'static str)>,
+) -> String {
     let mut out = String::from("| metric | kind | label | meaning |\n|---|---|---|---|\n");
     for (name, kind, labels, help) in rows {
         let written = writeln!(out, "| `{name}` | {kind:?} | {labels} | {help} |");
@@ -161,11 +171,19 @@ mod tests {
 
     #[test]
     fn metric_names_end_in_their_unit() {
-        const DURATION_GAUGES: [&str; 3] =
-            ["thalweg_startup_seconds", "thalweg_backup_age_seconds", "thalweg_backup_interval_seconds"];
+        const DURATION_GAUGES: [&str; 3] = [
+            "thalweg_startup_seconds",
+            "thalweg_backup_age_seconds",
+            "thalweg_backup_interval_seconds",
+        ];
         for row in CATALOG {
             assert!(row.name.starts_with("thalweg_"), "{}", row.name);
-            assert_eq!(row.name.ends_with("_total"), row.kind == MetricKind::Counter, "{}", row.name);
+            assert_eq!(
+                row.name.ends_with("_total"),
+                row.kind == MetricKind::Counter,
+                "{}",
+                row.name
+            );
             assert_eq!(
                 row.name.ends_with("_seconds"),
                 row.kind == MetricKind::Histogram || DURATION_GAUGES.contains(&row.name),

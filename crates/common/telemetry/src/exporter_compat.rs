@@ -43,10 +43,19 @@ pub struct ServiceStatus {
 
 impl Display for ServiceStatus {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}: {}", self.name, if self.is_up { "up" } else { "down" })?;
-        self.pid.iter().try_for_each(|pid| write!(f, ", pid {pid}"))?;
+        write!(
+            f,
+            "{}: {}",
+            self.name,
+            if self.is_up { "up" } else { "down" }
+        )?;
+        self.pid
+            .iter()
+            .try_for_each(|pid| write!(f, ", pid {pid}"))?;
         write!(f, ", {} restarts", self.restarts)?;
-        self.last_failure.iter().try_for_each(|reason| write!(f, ", last exit: {reason}"))
+        self.last_failure
+            .iter()
+            .try_for_each(|reason| write!(f, ", last exit: {reason}"))
     }
 }
 
@@ -144,7 +153,12 @@ impl PrometheusWriter {
     /// Creates an empty writer that outputs at most `series_max` series.
     #[must_use]
     pub fn new(series_max: usize) -> Self {
-        Self { text: String::new(), last_metric: "", remaining_series: series_max, omitted_series: 0 }
+        Self {
+            text: String::new(),
+            last_metric: "",
+            remaining_series: series_max,
+            omitted_series: 0,
+        }
     }
 
     /// Writes one series of the metric `name` for each item in `series`. An item is a pair of label values and a sample
@@ -175,7 +189,11 @@ impl PrometheusWriter {
 
     /// Writes the series of a metric that clients pushed to the broker (KIP-714). The names of these metrics start with
     /// `kafka_client_`.
-    pub fn write_client_metric(&mut self, metric: &ClientMetricName, series: &BTreeMap<ClientMetricLabels, f64>) {
+    pub fn write_client_metric(
+        &mut self,
+        metric: &ClientMetricName,
+        series: &BTreeMap<ClientMetricLabels, f64>,
+    ) {
         if self.remaining_series > 0 {
             write_metric_header(
                 &mut self.text,
@@ -187,7 +205,10 @@ impl PrometheusWriter {
         for (labels, value) in series {
             self.write_series(
                 &metric.0,
-                labels.0.iter().map(|(key, value)| (key.as_str(), value as &dyn Display)),
+                labels
+                    .0
+                    .iter()
+                    .map(|(key, value)| (key.as_str(), value as &dyn Display)),
                 value,
             );
         }
@@ -207,8 +228,12 @@ impl PrometheusWriter {
         self.text.push_str(name);
         let mut opening = '{';
         for (label, value) in labels {
-            write!(self.text, "{opening}{label}=\"{}\"", EscapedLabelValue(value))
-                .expect("writing to a string cannot fail");
+            write!(
+                self.text,
+                "{opening}{label}=\"{}\"",
+                EscapedLabelValue(value)
+            )
+            .expect("writing to a string cannot fail");
             opening = ',';
         }
         let closing = if opening == '{' { "" } else { "}" };
@@ -256,12 +281,18 @@ impl ClientMetricLabels {
                 format!("x{}", sanitize_name(name))
             }
         };
-        Self(labels.map(|(key, value)| (name(key), value.to_owned())).collect())
+        Self(
+            labels
+                .map(|(key, value)| (name(key), value.to_owned()))
+                .collect(),
+        )
     }
 }
 
 fn sanitize_name(name: &str) -> String {
-    name.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }).collect()
+    name.chars()
+        .map(|c| if c.is_ascii_alphanumeric() { c } else { '_' })
+        .collect()
 }
 
 /// Displays a Prometheus label value with special characters escaped. This is needed because values such as group names
@@ -290,7 +321,10 @@ mod tests {
         out.write("kafka_brokers", [([], 3)]);
         out.write("kafka_consumergroup_members", [([&"a \"b\"\\\n" as _], 1)]);
         let (text, left_out) = out.finish();
-        let lines: Vec<&str> = text.lines().filter(|line| !line.starts_with("# HELP")).collect();
+        let lines: Vec<&str> = text
+            .lines()
+            .filter(|line| !line.starts_with("# HELP"))
+            .collect();
         assert_eq!(
             lines,
             [
@@ -307,21 +341,37 @@ mod tests {
     /// duplicated or reserved.
     #[test]
     fn client_pushed_metrics_cannot_break_the_scrape() {
-        let labels = ClientMetricLabels::new([("a.b", "1"), ("a_b", "2"), ("__name__", "x\"")].into_iter());
+        let labels =
+            ClientMetricLabels::new([("a.b", "1"), ("a_b", "2"), ("__name__", "x\"")].into_iter());
         let mut out = PrometheusWriter::new(10);
-        out.write_client_metric(&ClientMetricName::new("org.apache.kafka.producer.a{} 1\nup"), &[(labels, 1.5)].into());
+        out.write_client_metric(
+            &ClientMetricName::new("org.apache.kafka.producer.a{} 1\nup"),
+            &[(labels, 1.5)].into(),
+        );
         let (text, _) = out.finish();
         let last = text.lines().last();
-        assert_eq!(last, Some(r#"kafka_client_producer_a___1_up{a_b="2",x__name__="x\""} 1.5"#));
+        assert_eq!(
+            last,
+            Some(r#"kafka_client_producer_a___1_up{a_b="2",x__name__="x\""} 1.5"#)
+        );
     }
 
     #[test]
     fn series_are_capped_and_omitted_ones_are_counted() {
         let mut out = PrometheusWriter::new(2);
-        out.write("kafka_topic_partitions", ["a", "b", "c"].iter().map(|topic| ([topic as _], 1)));
+        out.write(
+            "kafka_topic_partitions",
+            ["a", "b", "c"].iter().map(|topic| ([topic as _], 1)),
+        );
         out.write("kafka_brokers", [([], 3)]);
         let (text, left_out) = out.finish();
-        assert_eq!((text.lines().filter(|line| !line.starts_with('#')).count(), left_out), (2, 2));
+        assert_eq!(
+            (
+                text.lines().filter(|line| !line.starts_with('#')).count(),
+                left_out
+            ),
+            (2, 2)
+        );
         assert!(!text.contains("kafka_brokers"), "{text}");
     }
 }

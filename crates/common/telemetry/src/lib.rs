@@ -22,13 +22,14 @@ pub use exporter_compat::{
 };
 pub use format::MetricKind;
 pub use logs::{
-    LogFormat, LogLevels, ROOT_LOGGER, STATE_DUMP_LOG_TARGET, change_log_levels, init_logs, truncate_and_escape,
+    LogFormat, LogLevels, ROOT_LOGGER, STATE_DUMP_LOG_TARGET, change_log_levels, init_logs,
+    truncate_and_escape,
 };
 pub use memory_limit::{MemoryUsage, memory_limit_bytes, memory_usage};
 pub use metrics::{
-    BUCKET_BOUNDS_US, CleanerMetrics, CoordinatorMetrics, Counter, FetchSessionMetrics, Gauge, GroupMetrics, HardLimit,
-    Histogram, LabeledGauge, LimitMetrics, Metrics, ReplicaMetrics, ShareMetrics, TieredStorageMetrics, TopicTraffic,
-    TransactionMetrics,
+    BUCKET_BOUNDS_US, CleanerMetrics, CoordinatorMetrics, Counter, FetchSessionMetrics, Gauge,
+    GroupMetrics, HardLimit, Histogram, LabeledGauge, LimitMetrics, Metrics, ReplicaMetrics,
+    ShareMetrics, TieredStorageMetrics, TopicTraffic, TransactionMetrics,
 };
 pub use otlp::{DataPoint, MalformedMetrics, read_points};
 pub use sharded::{Sharded, ShardedCounter};

@@ -67,7 +67,10 @@ pub struct LogLevels {
 
 impl Default for LogLevels {
     fn default() -> Self {
-        LogLevels { root: LevelFilter::INFO, overrides: BTreeMap::new() }
+        LogLevels {
+            root: LevelFilter::INFO,
+            overrides: BTreeMap::new(),
+        }
     }
 }
 
@@ -76,7 +79,11 @@ impl FromStr for LogLevels {
 
     fn from_str(text: &str) -> Result<LogLevels, ConfigError> {
         let mut levels = LogLevels::default();
-        for word in text.split(',').map(str::trim).filter(|word| !word.is_empty()) {
+        for word in text
+            .split(',')
+            .map(str::trim)
+            .filter(|word| !word.is_empty())
+        {
             let (logger, level) = word.split_once('=').unwrap_or((ROOT_LOGGER, word));
             levels.set(logger.trim(), level)?;
         }
@@ -110,12 +117,14 @@ impl LogLevels {
         };
         if logger == ROOT_LOGGER {
             self.root = parsed;
-        } else if self.overrides.len() < MAX_LEVEL_OVERRIDES || self.overrides.contains_key(logger) {
+        } else if self.overrides.len() < MAX_LEVEL_OVERRIDES || self.overrides.contains_key(logger)
+        {
             self.overrides.insert(logger.to_owned(), parsed);
         } else {
-            return Err(
-                format!("at most {MAX_LEVEL_OVERRIDES} loggers can have a level override: remove some first").into()
-            );
+            return Err(format!(
+                "at most {MAX_LEVEL_OVERRIDES} loggers can have a level override: remove some first"
+            )
+            .into());
         }
         Ok(())
     }
@@ -127,7 +136,10 @@ impl LogLevels {
     /// Fails if the logger is unknown or is `root`, which always has a level.
     pub fn unset(&mut self, logger: &str) -> Result<(), ConfigError> {
         if logger == ROOT_LOGGER {
-            return Err("the root logger must have a level: set a different level instead of removing it".into());
+            return Err(
+                "the root logger must have a level: set a different level instead of removing it"
+                    .into(),
+            );
         }
         check_logger(logger)?;
         self.overrides.remove(logger);
@@ -137,19 +149,31 @@ impl LogLevels {
     /// Returns every logger with its effective level, using Kafka's level names.
     #[must_use]
     pub fn effective_levels(&self) -> BTreeMap<String, &'static str> {
-        let known = LOGGERS.iter().map(|logger| (*logger).to_owned()).chain(self.overrides.keys().cloned());
+        let known = LOGGERS
+            .iter()
+            .map(|logger| (*logger).to_owned())
+            .chain(self.overrides.keys().cloned());
         let levels = known.map(|logger| {
             let level = kafka_level_name(self.effective_level(&logger));
             (logger, level)
         });
-        levels.chain([(ROOT_LOGGER.to_owned(), kafka_level_name(self.root))]).collect()
+        levels
+            .chain([(ROOT_LOGGER.to_owned(), kafka_level_name(self.root))])
+            .collect()
     }
 
     /// Returns a logger's effective level: its own, or that of its nearest ancestor.
     fn effective_level(&self, logger: &str) -> LevelFilter {
-        let around =
-            |module: &str| logger.strip_prefix(module).is_some_and(|rest| rest.is_empty() || rest.starts_with("::"));
-        let nearest = self.overrides.iter().filter(|(module, _)| around(module)).max_by_key(|(module, _)| module.len());
+        let around = |module: &str| {
+            logger
+                .strip_prefix(module)
+                .is_some_and(|rest| rest.is_empty() || rest.starts_with("::"))
+        };
+        let nearest = self
+            .overrides
+            .iter()
+            .filter(|(module, _)| around(module))
+            .max_by_key(|(module, _)| module.len());
         nearest.map_or(self.root, |(_, level)| *level)
     }
 
@@ -157,9 +181,14 @@ impl LogLevels {
         let always = (STATE_DUMP_LOG_TARGET.to_owned(), LevelFilter::INFO);
         // Give every known logger an explicit level. `tracing` matches targets by string prefix, so a level set for
         // `thalweg` would otherwise apply to `thalweg_client` too.
-        let known = LOGGERS.iter().map(|logger| (*logger).to_owned()).chain(self.overrides.keys().cloned());
+        let known = LOGGERS
+            .iter()
+            .map(|logger| (*logger).to_owned())
+            .chain(self.overrides.keys().cloned());
         let levels = known.map(|logger| (logger.clone(), self.effective_level(&logger)));
-        Targets::new().with_default(self.root).with_targets(levels.chain([always]))
+        Targets::new()
+            .with_default(self.root)
+            .with_targets(levels.chain([always]))
     }
 }
 
@@ -167,7 +196,9 @@ impl LogLevels {
 impl std::fmt::Display for LogLevels {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}", self.root)?;
-        self.overrides.iter().try_for_each(|(logger, level)| write!(f, ",{logger}={level}"))
+        self.overrides
+            .iter()
+            .try_for_each(|(logger, level)| write!(f, ",{logger}={level}"))
     }
 }
 
@@ -225,7 +256,9 @@ pub fn init_logs(format: LogFormat, levels: &LogLevels) {
 
 /// Applies the `change` closure to this process's log levels at runtime, and returns the closure's result.
 pub fn change_log_levels<T>(change: impl FnOnce(&mut LogLevels) -> T) -> T {
-    let mut levels = CURRENT_LOG_LEVELS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut levels = CURRENT_LOG_LEVELS
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner);
     let levels = levels.get_or_insert_default();
     let before = levels.clone();
     let done = change(levels);
@@ -253,25 +286,45 @@ mod tests {
     /// Covers attack S15 of `docs/internals/attacks.md`.
     #[test]
     fn untrusted_text_is_escaped_and_truncated() {
-        assert_eq!(truncate_and_escape("a\nb\u{1b}[31m\u{202e}"), "a\\nb\\u{1b}[31m\\u{202e}");
+        assert_eq!(
+            truncate_and_escape("a\nb\u{1b}[31m\u{202e}"),
+            "a\\nb\\u{1b}[31m\\u{202e}"
+        );
         assert_eq!(truncate_and_escape(&"x".repeat(40_000)).len(), 64);
     }
 
     #[test]
     fn logger_inherits_level_of_nearest_configured_ancestor() {
-        let levels: LogLevels = "warn, thalweg_server=debug,thalweg_server::api=off".parse().expect("levels");
+        let levels: LogLevels = "warn, thalweg_server=debug,thalweg_server::api=off"
+            .parse()
+            .expect("levels");
         let all = levels.effective_levels();
         let level = |logger: &str| all.get(logger).copied();
-        assert_eq!((level("root"), level("thalweg_network")), (Some("WARN"), Some("WARN")));
-        assert_eq!((level("thalweg_server"), level("thalweg_server::api")), (Some("DEBUG"), Some("FATAL")));
-        assert_eq!(super::kafka_level_name(levels.effective_level("thalweg_server::api::fetch")), "FATAL");
-        assert_eq!(super::kafka_level_name(levels.effective_level("thalweg_server::apis")), "DEBUG");
+        assert_eq!(
+            (level("root"), level("thalweg_network")),
+            (Some("WARN"), Some("WARN"))
+        );
+        assert_eq!(
+            (level("thalweg_server"), level("thalweg_server::api")),
+            (Some("DEBUG"), Some("FATAL"))
+        );
+        assert_eq!(
+            super::kafka_level_name(levels.effective_level("thalweg_server::api::fetch")),
+            "FATAL"
+        );
+        assert_eq!(
+            super::kafka_level_name(levels.effective_level("thalweg_server::apis")),
+            "DEBUG"
+        );
         assert_eq!("".parse(), Ok(LogLevels::default()));
     }
 
     #[test]
     fn unknown_level_or_logger_is_an_error() {
-        let reason = |text: &str| text.parse::<LogLevels>().expect_err("the log levels should be rejected");
+        let reason = |text: &str| {
+            text.parse::<LogLevels>()
+                .expect_err("the log levels should be rejected")
+        };
         assert!(reason("loud").contains("`loud` is not a valid log level"));
         assert!(reason("sevrer=debug").contains("unknown logger `sevrer`: use root, thalweg"));
         assert!(LogLevels::default().unset("root").is_err());
@@ -279,7 +332,10 @@ mod tests {
 
     #[test]
     fn state_dump_is_logged_at_any_level() {
-        let filter = "off".parse::<LogLevels>().expect("the level should parse").to_target_filter();
+        let filter = "off"
+            .parse::<LogLevels>()
+            .expect("the level should parse")
+            .to_target_filter();
         assert!(filter.would_enable("state", &tracing::Level::INFO));
         assert!(!filter.would_enable("thalweg_server", &tracing::Level::ERROR));
     }
@@ -290,13 +346,18 @@ mod tests {
         let children = |dir: &Path| -> Vec<PathBuf> {
             std::fs::read_dir(dir)
                 .expect("the directory should be readable")
-                .map(|entry| entry.expect("the directory entry should be readable").path())
+                .map(|entry| {
+                    entry
+                        .expect("the directory entry should be readable")
+                        .path()
+                })
                 .collect()
         };
         let groups = children(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."));
         let mut logging = Vec::new();
         for dir in groups.iter().flat_map(|group| children(group)) {
-            let manifest = std::fs::read_to_string(dir.join("Cargo.toml")).expect("the manifest should be readable");
+            let manifest = std::fs::read_to_string(dir.join("Cargo.toml"))
+                .expect("the manifest should be readable");
             if manifest.lines().any(|line| line.starts_with("tracing.")) {
                 let name = manifest
                     .lines()

@@ -59,8 +59,14 @@ struct LimitedCgroup {
 }
 
 fn lowest_limit(read: &dyn Fn(&Path) -> Option<String>) -> u64 {
-    let ram = read(Path::new("/proc/meminfo")).and_then(|meminfo| meminfo_bytes(&meminfo, "MemTotal:"));
-    limited_cgroups(read).iter().map(|cgroup| cgroup.limit_bytes).chain(ram).min().unwrap_or(u64::MAX)
+    let ram =
+        read(Path::new("/proc/meminfo")).and_then(|meminfo| meminfo_bytes(&meminfo, "MemTotal:"));
+    limited_cgroups(read)
+        .iter()
+        .map(|cgroup| cgroup.limit_bytes)
+        .chain(ram)
+        .min()
+        .unwrap_or(u64::MAX)
 }
 
 fn lowest_usage(read: &dyn Fn(&Path) -> Option<String>) -> Option<MemoryUsage> {
@@ -70,15 +76,26 @@ fn lowest_usage(read: &dyn Fn(&Path) -> Option<String>) -> Option<MemoryUsage> {
         free_bytes: meminfo_bytes(&meminfo, "MemFree:")?,
         available_bytes: meminfo_bytes(&meminfo, "MemAvailable:")?,
     };
-    for LimitedCgroup { dir, files, limit_bytes } in limited_cgroups(read) {
+    for LimitedCgroup {
+        dir,
+        files,
+        limit_bytes,
+    } in limited_cgroups(read)
+    {
         // A cgroup whose usage cannot be read counts as full.
         let used_bytes = read_number(&dir.join(files.usage), read).unwrap_or(limit_bytes);
         let free_bytes = limit_bytes.saturating_sub(used_bytes);
         let stat = read(&dir.join("memory.stat")).unwrap_or_default();
-        let cache_bytes: u64 = files.cache_keys.iter().filter_map(|key| number_after(&stat, key)).sum();
+        let cache_bytes: u64 = files
+            .cache_keys
+            .iter()
+            .filter_map(|key| number_after(&stat, key))
+            .sum();
         lowest.limit_bytes = lowest.limit_bytes.min(limit_bytes);
         lowest.free_bytes = lowest.free_bytes.min(free_bytes);
-        lowest.available_bytes = lowest.available_bytes.min(free_bytes.saturating_add(cache_bytes));
+        lowest.available_bytes = lowest
+            .available_bytes
+            .min(free_bytes.saturating_add(cache_bytes));
     }
     Some(lowest)
 }
@@ -91,7 +108,11 @@ fn meminfo_bytes(meminfo: &str, key: &str) -> Option<u64> {
 fn number_after(text: &str, key: &str) -> Option<u64> {
     text.lines().find_map(|line| {
         let mut words = line.split_whitespace();
-        if words.next()? == key { words.next()?.parse().ok() } else { None }
+        if words.next()? == key {
+            words.next()?.parse().ok()
+        } else {
+            None
+        }
     })
 }
 
@@ -102,7 +123,11 @@ fn read_number(path: &Path, read: &dyn Fn(&Path) -> Option<String>) -> Option<u6
 fn limited_cgroups(read: &dyn Fn(&Path) -> Option<String>) -> Vec<LimitedCgroup> {
     let text = |path: &str| read(Path::new(path)).unwrap_or_default();
     let (groups, mounts) = (text("/proc/self/cgroup"), text("/proc/self/mountinfo"));
-    mounts.lines().filter_map(|mount| limited_cgroups_of_mount(mount, &groups, read)).flatten().collect()
+    mounts
+        .lines()
+        .filter_map(|mount| limited_cgroups_of_mount(mount, &groups, read))
+        .flatten()
+        .collect()
 }
 
 /// Returns the cgroups with a memory limit in the hierarchy that one line of `/proc/self/mountinfo` describes. `groups`
@@ -117,22 +142,33 @@ fn limited_cgroups_of_mount(
     let (root, mount_point) = (location.nth(3)?, Path::new(location.next()?));
     let has = |list: &str, item: &str| list.split(',').any(|listed| listed == item);
     // In cgroup v2, the controller list is empty.
-    let (controller, files): (&str, &'static CgroupFiles) = match (file_system.next()?, file_system.nth(1)?) {
-        ("cgroup2", _) => ("", &CGROUP_V2),
-        ("cgroup", options) if has(options, "memory") => ("memory", &CGROUP_V1),
-        _ => return None,
-    };
+    let (controller, files): (&str, &'static CgroupFiles) =
+        match (file_system.next()?, file_system.nth(1)?) {
+            ("cgroup2", _) => ("", &CGROUP_V2),
+            ("cgroup", options) if has(options, "memory") => ("memory", &CGROUP_V1),
+            _ => return None,
+        };
     let group = groups.lines().find_map(|line| {
         let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
         has(controllers, controller).then_some(group)
     })?;
     // A container often mounts only its own part of the hierarchy, which starts at `root`.
     let own_dir = mount_point.join(Path::new(group).strip_prefix(root).ok()?);
-    let dirs = own_dir.ancestors().take_while(|dir| dir.starts_with(mount_point));
+    let dirs = own_dir
+        .ancestors()
+        .take_while(|dir| dir.starts_with(mount_point));
     let limited = dirs.filter_map(|dir| {
         // The value `max` does not parse, and means that there is no limit.
-        let limit_bytes = files.limits.iter().filter_map(|file| read_number(&dir.join(file), read)).min()?;
-        Some(LimitedCgroup { dir: dir.to_owned(), files, limit_bytes })
+        let limit_bytes = files
+            .limits
+            .iter()
+            .filter_map(|file| read_number(&dir.join(file), read))
+            .min()?;
+        Some(LimitedCgroup {
+            dir: dir.to_owned(),
+            files,
+            limit_bytes,
+        })
     });
     Some(limited.collect())
 }
@@ -149,34 +185,67 @@ mod tests {
             ("/proc/self/mountinfo", mounts),
         ];
         lowest_limit(&|path| {
-            proc.iter().chain(limits).find(|(name, _)| Path::new(name) == path).map(|(_, text)| (*text).to_owned())
+            proc.iter()
+                .chain(limits)
+                .find(|(name, _)| Path::new(name) == path)
+                .map(|(_, text)| (*text).to_owned())
         })
     }
 
     #[test]
     fn lowest_limit_of_nested_v2_groups_applies() {
         let mount = "30 24 0:26 / /cg rw,nosuid shared:4 - cgroup2 cgroup2 rw\n";
-        let nested =
-            [("/cg/pod/app/memory.max", "max\n"), ("/cg/pod/memory.max", "500\n"), ("/cg/other/memory.max", "1")];
+        let nested = [
+            ("/cg/pod/app/memory.max", "max\n"),
+            ("/cg/pod/memory.max", "500\n"),
+            ("/cg/other/memory.max", "1"),
+        ];
         assert_eq!(limit("0::/pod/app\n", mount, &nested), 500);
-        assert_eq!(limit("0::/\n", mount, &[("/cg/memory.max", "700\n"), ("/cg/memory.high", "600\n")]), 600);
-        assert_eq!(limit("0::/\n", mount, &[("/cg/memory.max", "max\n")]), 1_024_000);
+        assert_eq!(
+            limit(
+                "0::/\n",
+                mount,
+                &[("/cg/memory.max", "700\n"), ("/cg/memory.high", "600\n")]
+            ),
+            600
+        );
+        assert_eq!(
+            limit("0::/\n", mount, &[("/cg/memory.max", "max\n")]),
+            1_024_000
+        );
     }
 
     #[test]
     fn usage_is_the_lowest_of_machine_and_cgroup() {
         let usage = |limit: &str, current: &str| {
             let files = [
-                ("/proc/meminfo", "MemTotal:  1000 kB\nMemFree:  100 kB\nMemAvailable:  800 kB\n"),
+                (
+                    "/proc/meminfo",
+                    "MemTotal:  1000 kB\nMemFree:  100 kB\nMemAvailable:  800 kB\n",
+                ),
                 ("/proc/self/cgroup", "0::/app\n"),
-                ("/proc/self/mountinfo", "30 24 0:26 / /cg rw - cgroup2 cgroup2 rw\n"),
+                (
+                    "/proc/self/mountinfo",
+                    "30 24 0:26 / /cg rw - cgroup2 cgroup2 rw\n",
+                ),
                 ("/cg/app/memory.max", limit),
                 ("/cg/app/memory.current", current),
-                ("/cg/app/memory.stat", "anon 7\ninactive_file 200\nactive_file 30\n"),
+                (
+                    "/cg/app/memory.stat",
+                    "anon 7\ninactive_file 200\nactive_file 30\n",
+                ),
             ];
-            let find =
-                |path: &Path| files.iter().find(|(name, _)| Path::new(name) == path).map(|file| file.1.to_owned());
-            let MemoryUsage { limit_bytes, free_bytes, available_bytes } = lowest_usage(&find).unwrap();
+            let find = |path: &Path| {
+                files
+                    .iter()
+                    .find(|(name, _)| Path::new(name) == path)
+                    .map(|file| file.1.to_owned())
+            };
+            let MemoryUsage {
+                limit_bytes,
+                free_bytes,
+                available_bytes,
+            } = lowest_usage(&find).unwrap();
             (limit_bytes, free_bytes, available_bytes)
         };
         assert_eq!(usage("max\n", "400\n"), (1_024_000, 102_400, 819_200));
@@ -190,8 +259,18 @@ mod tests {
     fn v1_limit_is_found_below_the_mounted_part_of_the_hierarchy() {
         let groups = "5:cpu:/other\n4:memory:/docker/c1/app\n0::/\n";
         let mounts = "37 36 0:33 / /cg/cpu rw - cgroup cgroup rw,cpu\n40 36 0:36 /docker/c1 /cg/memory rw - cgroup cgroup rw,memory\n";
-        let unlimited = ("/cg/memory/app/memory.limit_in_bytes", "9223372036854771712\n");
-        assert_eq!(limit(groups, mounts, &[unlimited, ("/cg/memory/memory.limit_in_bytes", "300\n")]), 300);
+        let unlimited = (
+            "/cg/memory/app/memory.limit_in_bytes",
+            "9223372036854771712\n",
+        );
+        assert_eq!(
+            limit(
+                groups,
+                mounts,
+                &[unlimited, ("/cg/memory/memory.limit_in_bytes", "300\n")]
+            ),
+            300
+        );
         assert_eq!(limit(groups, mounts, &[unlimited]), 1_024_000);
         assert_eq!(lowest_limit(&|_| None), u64::MAX);
     }

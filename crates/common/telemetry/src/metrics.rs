@@ -34,8 +34,10 @@ const FIRST_EXTENSION_SLOT: usize = 128;
 const UNKNOWN_API_SLOT: usize = API_KEY_SLOTS - 1;
 
 /// Upper bounds of a histogram's buckets, in microseconds.
-pub const BUCKET_BOUNDS_US: [u64; 14] =
-    [50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 500_000, 1_000_000, 5_000_000];
+pub const BUCKET_BOUNDS_US: [u64; 14] = [
+    50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 500_000, 1_000_000,
+    5_000_000,
+];
 
 /// The number of durations in each bucket of a histogram.
 type BucketCounts = [u64; BUCKET_BOUNDS_US.len() + 1];
@@ -87,12 +89,18 @@ pub struct LabeledGauge(Mutex<BTreeMap<&'static str, i64>>);
 impl LabeledGauge {
     /// Sets the gauge to `value` for the series whose label value is `name`.
     pub fn set(&self, name: &'static str, value: u64) {
-        let mut values = self.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut values = self
+            .0
+            .lock()
+            .unwrap_or_else(std::sync::PoisonError::into_inner);
         values.insert(name, i64::try_from(value).unwrap_or(i64::MAX));
     }
 
     fn render(&self, out: &mut String, metric: &str, label: &str) {
-        let values = self.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let values = self
+            .0
+            .lock()
+            .unwrap_or_else(std::sync::PoisonError::into_inner);
         for (name, value) in &*values {
             write_sample(out, metric, &format!("{label}=\"{name}\""), value);
         }
@@ -118,7 +126,10 @@ impl Histogram {
     /// Returns the number of recorded durations.
     #[must_use]
     pub fn count(&self) -> u64 {
-        self.buckets.iter().map(|bucket| bucket.load(Ordering::Relaxed)).sum()
+        self.buckets
+            .iter()
+            .map(|bucket| bucket.load(Ordering::Relaxed))
+            .sum()
     }
 
     /// Returns the number of durations in each bucket, summed over `histograms`. The last bucket has no upper bound.
@@ -133,12 +144,17 @@ impl Histogram {
         for (own, more) in self.buckets.iter().zip(&other.buckets) {
             own.fetch_add(more.load(Ordering::Relaxed), Ordering::Relaxed);
         }
-        self.sum_us.fetch_add(other.sum_us.load(Ordering::Relaxed), Ordering::Relaxed);
+        self.sum_us
+            .fetch_add(other.sum_us.load(Ordering::Relaxed), Ordering::Relaxed);
     }
 
     fn render(&self, out: &mut String, name: &str, label: &str) {
         let mut total = 0;
-        for (bucket, bound) in self.buckets.iter().zip(BUCKET_BOUNDS_US.iter().map(Some).chain([None])) {
+        for (bucket, bound) in self
+            .buckets
+            .iter()
+            .zip(BUCKET_BOUNDS_US.iter().map(Some).chain([None]))
+        {
             total += bucket.load(Ordering::Relaxed);
             let bound = bound.map_or("+Inf".to_owned(), |us| format!("{}", *us as f64 / 1e6));
             write_sample(
@@ -148,7 +164,12 @@ impl Histogram {
                 total,
             );
         }
-        write_sample(out, &format!("{name}_sum"), label, self.sum_us.load(Ordering::Relaxed) as f64 / 1e6);
+        write_sample(
+            out,
+            &format!("{name}_sum"),
+            label,
+            self.sum_us.load(Ordering::Relaxed) as f64 / 1e6,
+        );
         write_sample(out, &format!("{name}_count"), label, total);
     }
 }
@@ -158,8 +179,11 @@ fn label_separator(label: &str) -> &'static str {
 }
 
 fn write_sample(out: &mut String, name: &str, label: &str, value: impl std::fmt::Display) {
-    let written =
-        if label.is_empty() { writeln!(out, "{name} {value}") } else { writeln!(out, "{name}{{{label}}} {value}") };
+    let written = if label.is_empty() {
+        writeln!(out, "{name} {value}")
+    } else {
+        writeln!(out, "{name}{{{label}}} {value}")
+    };
     written.expect("writing to a string cannot fail");
 }
 
@@ -353,7 +377,10 @@ impl Metrics {
     pub fn record_request(&self, api: Option<i16>, elapsed: Duration, failed: bool) {
         let at = api
             .and_then(|key| usize::try_from(key).ok())
-            .map(|key| key.checked_sub(FIRST_EXTENSION_KEY).map_or(key, |index| FIRST_EXTENSION_SLOT + index))
+            .map(|key| {
+                key.checked_sub(FIRST_EXTENSION_KEY)
+                    .map_or(key, |index| FIRST_EXTENSION_SLOT + index)
+            })
             .filter(|at| *at < UNKNOWN_API_SLOT)
             .unwrap_or(UNKNOWN_API_SLOT);
         let metrics = self.requests[at].get_or_init(Sharded::default).local();
@@ -376,7 +403,8 @@ impl Metrics {
     /// Returns the number of completed requests with the given API key.
     #[must_use]
     pub fn request_count(&self, api: usize) -> u64 {
-        self.api_totals(api).map_or(0, |total| total.seconds.count())
+        self.api_totals(api)
+            .map_or(0, |total| total.seconds.count())
     }
 
     /// Returns the number of completed requests with the given API key in each bucket of [`BUCKET_BOUNDS_US`].
@@ -402,31 +430,55 @@ impl Metrics {
         out
     }
 
-    fn render_metric(&self, out: &mut String, row: &MetricDefinition, api: &dyn Fn(i16) -> Option<&'static str>) {
+    fn render_metric(
+        &self,
+        out: &mut String,
+        row: &MetricDefinition,
+        api: &dyn Fn(i16) -> Option<&'static str>,
+    ) {
         let mut by_api = |render: &dyn Fn(&mut String, &ApiMetrics, &str)| {
-            for (at, total) in (0..API_KEY_SLOTS).filter_map(|at| Some((at, self.api_totals(at)?))) {
-                let key = at.checked_sub(FIRST_EXTENSION_SLOT).map_or(at, |index| FIRST_EXTENSION_KEY + index);
-                let name =
-                    i16::try_from(key).ok().and_then(api).filter(|_| at != UNKNOWN_API_SLOT).unwrap_or("unknown");
+            for (at, total) in (0..API_KEY_SLOTS).filter_map(|at| Some((at, self.api_totals(at)?)))
+            {
+                let key = at
+                    .checked_sub(FIRST_EXTENSION_SLOT)
+                    .map_or(at, |index| FIRST_EXTENSION_KEY + index);
+                let name = i16::try_from(key)
+                    .ok()
+                    .and_then(api)
+                    .filter(|_| at != UNKNOWN_API_SLOT)
+                    .unwrap_or("unknown");
                 render(out, &total, &format!("api=\"{name}\""));
             }
         };
         match row.name {
-            "thalweg_requests_total" => {
-                by_api(&|out, total, label| write_sample(out, row.name, label, total.seconds.count()))
-            }
+            "thalweg_requests_total" => by_api(&|out, total, label| {
+                write_sample(out, row.name, label, total.seconds.count())
+            }),
             "thalweg_request_errors_total" => {
                 by_api(&|out, total, label| write_sample(out, row.name, label, total.errors.get()));
             }
-            "thalweg_request_seconds" => by_api(&|out, total, label| total.seconds.render(out, row.name, label)),
+            "thalweg_request_seconds" => {
+                by_api(&|out, total, label| total.seconds.render(out, row.name, label))
+            }
             "thalweg_commit_seconds" => self.commit_seconds.render(out, row.name, ""),
             "thalweg_limit_hits_total" => self.limits.render(out, row),
-            "thalweg_startup_seconds" => write_sample(out, row.name, "", self.startup_us.get() as f64 / 1e6),
-            _ if self.groups.render_metric(out, row) || self.transactions.render_metric(out, row) => {}
+            "thalweg_startup_seconds" => {
+                write_sample(out, row.name, "", self.startup_us.get() as f64 / 1e6)
+            }
+            _ if self.groups.render_metric(out, row)
+                || self.transactions.render_metric(out, row) => {}
             _ if self.share_groups.render_metric(out, row) => {}
             name => {
-                let value = self.replicas.metric_value(name).or_else(|| self.tiered_storage.metric_value(name));
-                write_sample(out, name, "", value.unwrap_or_else(|| self.scalar_value(name)));
+                let value = self
+                    .replicas
+                    .metric_value(name)
+                    .or_else(|| self.tiered_storage.metric_value(name));
+                write_sample(
+                    out,
+                    name,
+                    "",
+                    value.unwrap_or_else(|| self.scalar_value(name)),
+                );
             }
         }
     }
@@ -450,9 +502,15 @@ impl Metrics {
             "thalweg_produced_records_total" => sharded(&self.produced_records),
             "thalweg_fetched_bytes_total" => sharded(&self.fetched_bytes),
             "thalweg_incremental_fetch_sessions" => self.fetch_sessions.sessions.get(),
-            "thalweg_incremental_fetch_partitions_cached" => self.fetch_sessions.cached_partitions.get(),
-            "thalweg_incremental_fetch_session_evictions_total" => counter(&self.fetch_sessions.evictions),
-            "thalweg_incremental_fetch_session_denials_total" => counter(&self.fetch_sessions.denials),
+            "thalweg_incremental_fetch_partitions_cached" => {
+                self.fetch_sessions.cached_partitions.get()
+            }
+            "thalweg_incremental_fetch_session_evictions_total" => {
+                counter(&self.fetch_sessions.evictions)
+            }
+            "thalweg_incremental_fetch_session_denials_total" => {
+                counter(&self.fetch_sessions.denials)
+            }
             "thalweg_commits_total" => counter(&self.disk_sync_batches),
             "thalweg_partitions" => self.partitions.get(),
             "thalweg_log_size_bytes" => self.log_size_bytes.get(),
@@ -465,7 +523,9 @@ impl Metrics {
             "thalweg_compaction_read_bytes_total" => counter(&self.cleaner.read_bytes),
             "thalweg_compaction_written_bytes_total" => counter(&self.cleaner.written_bytes),
             "thalweg_uncleanable_partitions" => self.cleaner.uncleanable_partitions.get(),
-            "thalweg_tombstone_removal_blocked_partitions" => self.cleaner.tombstone_removal_blocked_partitions.get(),
+            "thalweg_tombstone_removal_blocked_partitions" => {
+                self.cleaner.tombstone_removal_blocked_partitions.get()
+            }
             "thalweg_compacted_replica_resets_total" => counter(&self.cleaner.replica_resets),
             "thalweg_metadata_offset" => self.metadata_offset.get(),
             "thalweg_remaining_logs_to_recover" => self.remaining_logs_to_recover.get(),
@@ -490,10 +550,16 @@ mod tests {
             metrics.record_request(api, Duration::from_micros(70), true);
         }
         let text = metrics.render(&|key| (key == 3).then_some("Metadata"));
-        let unknown: Vec<&str> = text.lines().filter(|line| line.contains("_total{api=\"unknown\"}")).collect();
+        let unknown: Vec<&str> = text
+            .lines()
+            .filter(|line| line.contains("_total{api=\"unknown\"}"))
+            .collect();
         assert_eq!(
             unknown,
-            ["thalweg_requests_total{api=\"unknown\"} 4", "thalweg_request_errors_total{api=\"unknown\"} 4"]
+            [
+                "thalweg_requests_total{api=\"unknown\"} 4",
+                "thalweg_request_errors_total{api=\"unknown\"} 4"
+            ]
         );
     }
 
@@ -506,8 +572,15 @@ mod tests {
             }
         });
         let text = metrics.render(&|_| Some("Metadata"));
-        for (name, value) in [("requests_total", 4), ("request_errors_total", 4), ("request_seconds_sum", 2)] {
-            assert!(text.contains(&format!("\nthalweg_{name}{{api=\"Metadata\"}} {value}\n")), "{name}: {text}");
+        for (name, value) in [
+            ("requests_total", 4),
+            ("request_errors_total", 4),
+            ("request_seconds_sum", 2),
+        ] {
+            assert!(
+                text.contains(&format!("\nthalweg_{name}{{api=\"Metadata\"}} {value}\n")),
+                "{name}: {text}"
+            );
         }
     }
 
@@ -516,8 +589,23 @@ mod tests {
         let metrics = Metrics::default();
         metrics.record_request(Some(3), Duration::from_micros(70), true);
         metrics.commit_seconds.observe(Duration::from_secs(9));
-        let Metrics { received_bytes, sent_bytes, produced_bytes, produced_records, fetched_bytes, .. } = &metrics;
-        [received_bytes, sent_bytes, produced_bytes, produced_records, fetched_bytes].iter().for_each(|one| one.add(7));
+        let Metrics {
+            received_bytes,
+            sent_bytes,
+            produced_bytes,
+            produced_records,
+            fetched_bytes,
+            ..
+        } = &metrics;
+        [
+            received_bytes,
+            sent_bytes,
+            produced_bytes,
+            produced_records,
+            fetched_bytes,
+        ]
+        .iter()
+        .for_each(|one| one.add(7));
         for counter in [
             &metrics.accepted,
             &metrics.rejected_connections,
@@ -565,13 +653,30 @@ mod tests {
         metrics.tiered_storage.set_all_nonzero();
         let text = metrics.render(&|key| (key == 3).then_some("Metadata"));
         for row in CATALOG {
-            let is_rendered = text.lines().any(|line| line.starts_with(row.name) && !line.ends_with(" 0"));
+            let is_rendered = text
+                .lines()
+                .any(|line| line.starts_with(row.name) && !line.ends_with(" 0"));
             assert!(is_rendered, "{} was not rendered:\n{text}", row.name);
         }
-        assert!(text.contains("thalweg_request_seconds_bucket{api=\"Metadata\",le=\"0.0001\"} 1"), "{text}");
-        assert!(text.contains("thalweg_commit_seconds_bucket{le=\"5\"} 0"), "{text}");
-        assert!(text.contains("thalweg_commit_seconds_bucket{le=\"+Inf\"} 1"), "{text}");
-        assert!(text.contains("\nthalweg_consumer_groups{state=\"Stable\"} 7\n"), "{text}");
-        assert!(text.contains("\nthalweg_group_rebalances_total{type=\"classic\"} 7\n"), "{text}");
+        assert!(
+            text.contains("thalweg_request_seconds_bucket{api=\"Metadata\",le=\"0.0001\"} 1"),
+            "{text}"
+        );
+        assert!(
+            text.contains("thalweg_commit_seconds_bucket{le=\"5\"} 0"),
+            "{text}"
+        );
+        assert!(
+            text.contains("thalweg_commit_seconds_bucket{le=\"+Inf\"} 1"),
+            "{text}"
+        );
+        assert!(
+            text.contains("\nthalweg_consumer_groups{state=\"Stable\"} 7\n"),
+            "{text}"
+        );
+        assert!(
+            text.contains("\nthalweg_group_rebalances_total{type=\"classic\"} 7\n"),
+            "{text}"
+        );
     }
 }

@@ -31,7 +31,10 @@ pub struct MalformedMetrics;
 /// # Errors
 ///
 /// Returns [`MalformedMetrics`] if the input is not a valid message.
-pub fn read_points(bytes: &[u8], mut see: impl FnMut(&DataPoint<'_>)) -> Result<(), MalformedMetrics> {
+pub fn read_points(
+    bytes: &[u8],
+    mut see: impl FnMut(&DataPoint<'_>),
+) -> Result<(), MalformedMetrics> {
     // Descend through the nested protobuf fields `MetricsData.resource_metrics` (field 1),
     // `ResourceMetrics.scope_metrics` (field 2) and `ScopeMetrics.metrics` (field 2).
     for_each_message(bytes, 1, &mut |resource| {
@@ -85,7 +88,12 @@ fn read_point(
         Ok(())
     })?;
     if let Some(value) = value {
-        see(&DataPoint { name, labels, value, is_delta });
+        see(&DataPoint {
+            name,
+            labels,
+            value,
+            is_delta,
+        });
     }
     Ok(())
 }
@@ -142,10 +150,13 @@ fn for_each_field<'a>(
         let field = match tag & 7 {
             0 => FieldValue::Varint(read_varint(&mut bytes)?),
             1 => FieldValue::FixedWidth(u64::from_le_bytes(
-                take(&mut bytes, 8)?.try_into().map_err(|_| MalformedMetrics)?,
+                take(&mut bytes, 8)?
+                    .try_into()
+                    .map_err(|_| MalformedMetrics)?,
             )),
             2 => {
-                let len = usize::try_from(read_varint(&mut bytes)?).map_err(|_| MalformedMetrics)?;
+                let len =
+                    usize::try_from(read_varint(&mut bytes)?).map_err(|_| MalformedMetrics)?;
                 FieldValue::Bytes(take(&mut bytes, len)?)
             }
             5 => {
@@ -182,26 +193,47 @@ mod tests {
     use super::{MalformedMetrics, read_points};
 
     fn encode_message_field(number: u8, inner: &[u8]) -> Vec<u8> {
-        [&[number << 3 | 2, u8::try_from(inner.len()).expect("short")][..], inner].concat()
+        [
+            &[number << 3 | 2, u8::try_from(inner.len()).expect("short")][..],
+            inner,
+        ]
+        .concat()
     }
 
     fn sample_payload() -> Vec<u8> {
         let label = encode_message_field(
             7,
-            &[encode_message_field(1, b"topic"), encode_message_field(2, &encode_message_field(1, b"rides"))].concat(),
+            &[
+                encode_message_field(1, b"topic"),
+                encode_message_field(2, &encode_message_field(1, b"rides")),
+            ]
+            .concat(),
         );
         let double = [&[4 << 3 | 1][..], &1.5_f64.to_le_bytes(), &label].concat();
         let integer = [&[6 << 3 | 1][..], &(-7_i64).to_le_bytes()].concat();
-        let gauge =
-            [encode_message_field(1, b"lag"), encode_message_field(5, &encode_message_field(1, &double))].concat();
+        let gauge = [
+            encode_message_field(1, b"lag"),
+            encode_message_field(5, &encode_message_field(1, &double)),
+        ]
+        .concat();
         let sum = [
             encode_message_field(1, b"sent"),
-            encode_message_field(7, &[encode_message_field(1, &integer), vec![2 << 3, 1]].concat()),
+            encode_message_field(
+                7,
+                &[encode_message_field(1, &integer), vec![2 << 3, 1]].concat(),
+            ),
         ]
         .concat();
         encode_message_field(
             1,
-            &encode_message_field(2, &[encode_message_field(2, &gauge), encode_message_field(2, &sum)].concat()),
+            &encode_message_field(
+                2,
+                &[
+                    encode_message_field(2, &gauge),
+                    encode_message_field(2, &sum),
+                ]
+                .concat(),
+            ),
         )
     }
 
@@ -209,12 +241,23 @@ mod tests {
     fn gauge_and_sum_data_points_are_parsed() {
         let mut seen = Vec::new();
         let see = |point: &super::DataPoint<'_>| {
-            let labels: Vec<_> = point.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
-            seen.push((point.name.to_owned(), labels.join(","), point.value, point.is_delta));
+            let labels: Vec<_> = point
+                .labels
+                .iter()
+                .map(|(key, value)| format!("{key}={value}"))
+                .collect();
+            seen.push((
+                point.name.to_owned(),
+                labels.join(","),
+                point.value,
+                point.is_delta,
+            ));
         };
         assert_eq!(read_points(&sample_payload(), see), Ok(()));
-        let expected =
-            [("lag".to_owned(), "topic=rides".to_owned(), 1.5, false), ("sent".to_owned(), String::new(), -7.0, true)];
+        let expected = [
+            ("lag".to_owned(), "topic=rides".to_owned(), 1.5, false),
+            ("sent".to_owned(), String::new(), -7.0, true),
+        ];
         assert_eq!(seen, expected);
     }
 
@@ -222,7 +265,11 @@ mod tests {
     fn truncated_input_is_malformed() {
         let pushed = sample_payload();
         for len in 1..pushed.len() {
-            assert_eq!(read_points(&pushed[..len], |_| {}), Err(MalformedMetrics), "{len}");
+            assert_eq!(
+                read_points(&pushed[..len], |_| {}),
+                Err(MalformedMetrics),
+                "{len}"
+            );
         }
         assert_eq!(read_points(&[0xff; 64], |_| {}), Err(MalformedMetrics));
     }

@@ -21,7 +21,10 @@ const MAX_COMPARED_CHARS: usize = 512;
 /// The interval at which the reporter thread looks for windows that have ended.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
-static LIMITER: Mutex<Limiter> = Mutex::new(Limiter { windows: BTreeMap::new(), has_reporter: false });
+static LIMITER: Mutex<Limiter> = Mutex::new(Limiter {
+    windows: BTreeMap::new(),
+    has_reporter: false,
+});
 
 struct Limiter {
     /// The current window of each statement, by the statement's file and line.
@@ -41,15 +44,25 @@ struct Window {
 impl Limiter {
     /// Returns whether `statement` may write `line`, and counts the line as suppressed if not.
     fn admit(&mut self, now: Instant, statement: &'static str, line: String) -> bool {
-        let new = || Window { start: now, written: BTreeMap::new(), suppressed: 0, last_suppressed: String::new() };
+        let new = || Window {
+            start: now,
+            written: BTreeMap::new(),
+            suppressed: 0,
+            last_suppressed: String::new(),
+        };
         let window = self.windows.entry(statement).or_insert_with(new);
         // A window with suppressed lines stays until they are reported, unless no thread could be started to do that.
-        if now.duration_since(window.start) >= WINDOW && (window.suppressed == 0 || !self.has_reporter) {
+        if now.duration_since(window.start) >= WINDOW
+            && (window.suppressed == 0 || !self.has_reporter)
+        {
             window.start = now;
             window.written.clear();
         }
         let is_admitted = window.written.values().sum::<u32>() < MAX_LINES_PER_STATEMENT
-            && window.written.get(&line).is_none_or(|count| *count < MAX_IDENTICAL_LINES);
+            && window
+                .written
+                .get(&line)
+                .is_none_or(|count| *count < MAX_IDENTICAL_LINES);
         if is_admitted {
             *window.written.entry(line).or_default() += 1;
         } else {
@@ -61,7 +74,9 @@ impl Limiter {
 
     /// Removes the windows that have ended by `now`. Returns the count and the last line of those that suppressed any.
     fn take_ended(&mut self, now: Instant) -> Vec<(u64, String)> {
-        let ended = self.windows.extract_if(.., |_, window| now.duration_since(window.start) >= WINDOW);
+        let ended = self
+            .windows
+            .extract_if(.., |_, window| now.duration_since(window.start) >= WINDOW);
         let counts = ended.map(|(_, window)| (window.suppressed, window.last_suppressed));
         counts.filter(|(suppressed, _)| *suppressed > 0).collect()
     }
@@ -81,7 +96,10 @@ impl<S: Subscriber> Layer<S> for RateLimitLayer {
         let is_admitted = limiter.admit(now(), metadata.name(), line);
         if !is_admitted && !limiter.has_reporter {
             // If the thread cannot be spawned, the next suppressed line tries again.
-            limiter.has_reporter = std::thread::Builder::new().name("log-limiter".into()).spawn(run_reporter).is_ok();
+            limiter.has_reporter = std::thread::Builder::new()
+                .name("log-limiter".into())
+                .spawn(run_reporter)
+                .is_ok();
         }
         is_admitted
     }
@@ -95,18 +113,27 @@ pub(crate) fn report_all_suppressed() {
 fn report_suppressed(now: Instant) {
     let ended = lock_limiter().take_ended(now);
     for (count, last) in ended {
-        tracing::warn!("suppressed {count} similar log lines in the last minute; the last one was: {last}");
+        tracing::warn!(
+            "suppressed {count} similar log lines in the last minute; the last one was: {last}"
+        );
     }
 }
 
 /// Reports suppressed lines as their windows end. Returns when there is nothing left to report.
-#[expect(clippy::disallowed_methods, reason = "only log output depends on this thread")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "only log output depends on this thread"
+)]
 fn run_reporter() {
     loop {
         std::thread::sleep(REPORT_INTERVAL);
         report_suppressed(now());
         let mut limiter = lock_limiter();
-        if limiter.windows.values().all(|window| window.suppressed == 0) {
+        if limiter
+            .windows
+            .values()
+            .all(|window| window.suppressed == 0)
+        {
             limiter.has_reporter = false;
             return;
         }
@@ -129,7 +156,10 @@ fn lock_limiter() -> MutexGuard<'static, Limiter> {
     LIMITER.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-#[expect(clippy::disallowed_methods, reason = "only log output depends on this clock")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "only log output depends on this clock"
+)]
 fn now() -> Instant {
     Instant::now()
 }
@@ -143,29 +173,65 @@ mod tests {
 
     #[test]
     fn each_statement_is_limited_per_window() {
-        let (mut limiter, start) = (Limiter { windows: BTreeMap::new(), has_reporter: true }, now());
-        assert_eq!((0..1000).filter(|_| limiter.admit(start, "a", "same".to_owned())).count(), 5);
-        assert!(limiter.admit(start, "a", "other".to_owned()), "a repeated line should not hide a different one");
-        assert_eq!((0..1000).filter(|number| limiter.admit(start, "b", number.to_string())).count(), 100);
+        let (mut limiter, start) = (
+            Limiter {
+                windows: BTreeMap::new(),
+                has_reporter: true,
+            },
+            now(),
+        );
+        assert_eq!(
+            (0..1000)
+                .filter(|_| limiter.admit(start, "a", "same".to_owned()))
+                .count(),
+            5
+        );
+        assert!(
+            limiter.admit(start, "a", "other".to_owned()),
+            "a repeated line should not hide a different one"
+        );
+        assert_eq!(
+            (0..1000)
+                .filter(|number| limiter.admit(start, "b", number.to_string()))
+                .count(),
+            100
+        );
         assert_eq!(limiter.take_ended(start + WINDOW / 2), []);
-        assert_eq!(limiter.take_ended(start + WINDOW), [(995, "same".to_owned()), (900, "999".to_owned())]);
+        assert_eq!(
+            limiter.take_ended(start + WINDOW),
+            [(995, "same".to_owned()), (900, "999".to_owned())]
+        );
         assert!(limiter.admit(start + WINDOW, "a", "same".to_owned()));
     }
 
     #[test]
     fn repeated_errors_are_suppressed_and_counted() {
         let (mut reader, writer) = pipe().unwrap();
-        let lines = tracing_subscriber::fmt::layer().with_ansi(false).with_writer(Arc::new(writer));
-        tracing::subscriber::with_default(tracing_subscriber::registry().with(RateLimitLayer).with(lines), || {
-            for _ in 0..20 {
-                tracing::error!(partition = %"t-0", "fetch failed");
-                tracing::info!("not limited");
-            }
-            report_all_suppressed();
-        });
+        let lines = tracing_subscriber::fmt::layer()
+            .with_ansi(false)
+            .with_writer(Arc::new(writer));
+        tracing::subscriber::with_default(
+            tracing_subscriber::registry()
+                .with(RateLimitLayer)
+                .with(lines),
+            || {
+                for _ in 0..20 {
+                    tracing::error!(partition = %"t-0", "fetch failed");
+                    tracing::info!("not limited");
+                }
+                report_all_suppressed();
+            },
+        );
         let mut log = String::new();
         reader.read_to_string(&mut log).unwrap();
-        assert_eq!((log.matches("ERROR").count(), log.matches("INFO").count()), (5, 20), "{log}");
-        assert!(log.contains("suppressed 15 similar log lines") && log.ends_with(": fetch failed partition=t-0\n"));
+        assert_eq!(
+            (log.matches("ERROR").count(), log.matches("INFO").count()),
+            (5, 20),
+            "{log}"
+        );
+        assert!(
+            log.contains("suppressed 15 similar log lines")
+                && log.ends_with(": fetch failed partition=t-0\n")
+        );
     }
 }

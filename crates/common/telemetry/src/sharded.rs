@@ -7,8 +7,9 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 const MAX_SHARDS: usize = 64;
 
 /// There are two shards per core, because a node has about as many other busy threads as event loops.
-static SHARD_COUNT: LazyLock<usize> =
-    LazyLock::new(|| (2 * std::thread::available_parallelism().map_or(1, usize::from)).min(MAX_SHARDS));
+static SHARD_COUNT: LazyLock<usize> = LazyLock::new(|| {
+    (2 * std::thread::available_parallelism().map_or(1, usize::from)).min(MAX_SHARDS)
+});
 static NEXT_SHARD: AtomicUsize = AtomicUsize::new(0);
 
 thread_local! {
@@ -60,7 +61,10 @@ impl ShardedCounter {
     /// Returns the count of all threads.
     #[must_use]
     pub fn get(&self) -> u64 {
-        self.0.all().map(|count| count.load(Ordering::Relaxed)).sum()
+        self.0
+            .all()
+            .map(|count| count.load(Ordering::Relaxed))
+            .sum()
     }
 }
 
@@ -78,6 +82,13 @@ mod tests {
             }
         });
         assert_eq!(counter.get(), 3 * MAX_SHARDS as u64);
-        assert!(counter.0.all().filter(|count| count.load(Ordering::Relaxed) > 0).count() > 1);
+        assert!(
+            counter
+                .0
+                .all()
+                .filter(|count| count.load(Ordering::Relaxed) > 0)
+                .count()
+                > 1
+        );
     }
 }

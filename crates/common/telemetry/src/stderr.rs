@@ -10,7 +10,10 @@ use std::sync::{Condvar, Mutex, MutexGuard, Once, PoisonError};
 /// The limit on queued lines, in bytes. Further lines are dropped and counted.
 const QUEUE_BYTES_MAX: usize = 1 << 20;
 
-static QUEUE: Mutex<LogLineQueue> = Mutex::new(LogLineQueue { lines: Vec::new(), dropped_lines: 0 });
+static QUEUE: Mutex<LogLineQueue> = Mutex::new(LogLineQueue {
+    lines: Vec::new(),
+    dropped_lines: 0,
+});
 static LINE_QUEUED: Condvar = Condvar::new();
 
 thread_local! {
@@ -44,10 +47,16 @@ fn flush_queue() {
 }
 
 fn write_queued(stderr: &mut impl Write) -> io::Result<()> {
-    let LogLineQueue { lines, dropped_lines } = std::mem::take(&mut *lock_queue());
+    let LogLineQueue {
+        lines,
+        dropped_lines,
+    } = std::mem::take(&mut *lock_queue());
     stderr.write_all(&lines)?;
     if dropped_lines > 0 {
-        writeln!(stderr, "{dropped_lines} log lines were dropped because standard error was blocked")?;
+        writeln!(
+            stderr,
+            "{dropped_lines} log lines were dropped because standard error was blocked"
+        )?;
     }
     Ok(())
 }
@@ -57,12 +66,14 @@ fn enqueue(line: &[u8]) {
     START_WRITER_THREAD.call_once(|| {
         // Failing to spawn the writer thread is tolerated. Queued lines are then written the next time a thread logs
         // directly to standard error.
-        let _optional = std::thread::Builder::new().name("log-writer".into()).spawn(|| {
-            loop {
-                drop(LINE_QUEUED.wait_while(lock_queue(), |queue| queue.lines.is_empty()));
-                flush_queue();
-            }
-        });
+        let _optional = std::thread::Builder::new()
+            .name("log-writer".into())
+            .spawn(|| {
+                loop {
+                    drop(LINE_QUEUED.wait_while(lock_queue(), |queue| queue.lines.is_empty()));
+                    flush_queue();
+                }
+            });
     });
     let mut queue = lock_queue();
     if queue.lines.len() + line.len() <= QUEUE_BYTES_MAX {
@@ -105,14 +116,21 @@ mod tests {
         let thread = std::thread::Builder::new().spawn(move || {
             enable_nonblocking_logging();
             for line in [&b"first\n"[..], &vec![b'x'; QUEUE_BYTES_MAX]] {
-                LogWriter.write_all(line).expect("the line should be queued or dropped");
+                LogWriter
+                    .write_all(line)
+                    .expect("the line should be queued or dropped");
             }
             done.send(()).expect("the test should still be waiting");
         });
         thread.expect("the thread should spawn");
-        is_done.recv_timeout(std::time::Duration::from_secs(60)).expect("the thread should not block");
+        is_done
+            .recv_timeout(std::time::Duration::from_secs(60))
+            .expect("the thread should not block");
         let mut written = Vec::new();
         write_queued(&mut written).expect("writing to a Vec cannot fail");
-        assert_eq!(written, b"first\n1 log lines were dropped because standard error was blocked\n");
+        assert_eq!(
+            written,
+            b"first\n1 log lines were dropped because standard error was blocked\n"
+        );
     }
 }

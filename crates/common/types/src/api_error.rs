@@ -21,8 +21,14 @@ impl ApiError {
     /// Panics if `code` is [`ErrorCode::None`], which clients would read as success.
     #[must_use]
     pub fn new(code: ErrorCode, message: impl Into<Cow<'static, str>>) -> Self {
-        assert!(code != ErrorCode::None, "an error must have a code other than NONE");
-        Self { code, message: message.into() }
+        assert!(
+            code != ErrorCode::None,
+            "an error must have a code other than NONE"
+        );
+        Self {
+            code,
+            message: message.into(),
+        }
     }
 }
 

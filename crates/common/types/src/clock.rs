@@ -34,7 +34,10 @@ impl MonotonicTime {
     /// Returns this time plus `by`, saturating at the maximum value. A deadline at the maximum value never expires.
     #[must_use]
     pub fn plus(self, by: Duration) -> MonotonicTime {
-        MonotonicTime(self.0.saturating_add(u64::try_from(by.as_nanos()).unwrap_or(u64::MAX)))
+        MonotonicTime(
+            self.0
+                .saturating_add(u64::try_from(by.as_nanos()).unwrap_or(u64::MAX)),
+        )
     }
 
     /// Adds `millis`, treating a negative value as 0.

@@ -63,7 +63,11 @@ impl Offset {
     /// Panics on int64 overflow. No log is that long, so the offset must be corrupt.
     #[must_use]
     pub const fn plus(self, by: i64) -> Offset {
-        Offset(self.0.checked_add(by).expect("offset overflow: the offset is corrupt"))
+        Offset(
+            self.0
+                .checked_add(by)
+                .expect("offset overflow: the offset is corrupt"),
+        )
     }
 }
 
@@ -116,7 +120,10 @@ impl TopicPartition {
     /// Creates a topic-partition.
     #[must_use]
     pub fn new(topic: impl Into<Arc<str>>, partition: i32) -> Self {
-        Self { topic: topic.into(), partition: PartitionId(partition) }
+        Self {
+            topic: topic.into(),
+            partition: PartitionId(partition),
+        }
     }
 }
 

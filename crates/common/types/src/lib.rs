@@ -16,8 +16,8 @@ pub use api_error::ApiError;
 pub use clock::{Clock, MonotonicTime, Timestamp};
 pub use error_code::ErrorCode;
 pub use ids::{
-    AwaitedOffset, BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, TopicIdPartition,
-    TopicPartition,
+    AwaitedOffset, BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionId, ProducerEpoch,
+    ProducerId, TopicIdPartition, TopicPartition,
 };
 pub use message_error::ConfigError;
 pub use negative_control::NegativeControl;

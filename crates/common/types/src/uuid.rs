@@ -8,7 +8,8 @@ use std::str::FromStr;
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct Uuid(pub u128);
 
-const BASE64_URL_ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+const BASE64_URL_ALPHABET: &[u8; 64] =
+    b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
 impl Uuid {
     /// "No id".
@@ -44,7 +45,11 @@ impl Uuid {
     pub fn random(rng: &mut SeededRng) -> Uuid {
         loop {
             let raw = (u128::from(rng.next_u64()) << 64) | u128::from(rng.next_u64());
-            let id = Uuid((raw & !(0xf_u128 << 76) & !(0b11_u128 << 62)) | (0x4_u128 << 76) | (0b10_u128 << 62));
+            let id = Uuid(
+                (raw & !(0xf_u128 << 76) & !(0b11_u128 << 62))
+                    | (0x4_u128 << 76)
+                    | (0b10_u128 << 62),
+            );
             if id.0 >= 100 && !id.to_string().starts_with('-') {
                 return id;
             }
@@ -70,7 +75,11 @@ impl fmt::Display for Uuid {
         for (i, slot) in text.iter_mut().enumerate() {
             // The 22 base64 characters hold 132 bits, but the ID has only 128. The last character holds the ID's final
             // 2 bits, followed by 4 zero bits.
-            let group = if i < 21 { self.0 >> (122 - 6 * i) } else { self.0 << 4 };
+            let group = if i < 21 {
+                self.0 >> (122 - 6 * i)
+            } else {
+                self.0 << 4
+            };
             *slot = BASE64_URL_ALPHABET[(group & 0x3f) as usize];
         }
         f.pad(std::str::from_utf8(&text).expect("the alphabet is ASCII"))
@@ -89,7 +98,11 @@ pub struct ParseUuidError(String);
 
 impl fmt::Display for ParseUuidError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "`{}` is not a valid ID: expected 22 characters of URL-safe base64", self.0.escape_debug())
+        write!(
+            f,
+            "`{}` is not a valid ID: expected 22 characters of URL-safe base64",
+            self.0.escape_debug()
+        )
     }
 }
 
@@ -106,8 +119,15 @@ impl FromStr for Uuid {
         }
         let mut value = 0_u128;
         for (i, digit) in digits.iter().enumerate() {
-            let group = BASE64_URL_ALPHABET.iter().position(|c| c == digit).ok_or_else(parse_error)? as u128;
-            value |= if i < 21 { group << (122 - 6 * i) } else { group >> 4 };
+            let group = BASE64_URL_ALPHABET
+                .iter()
+                .position(|c| c == digit)
+                .ok_or_else(parse_error)? as u128;
+            value |= if i < 21 {
+                group << (122 - 6 * i)
+            } else {
+                group >> 4
+            };
         }
         Ok(Uuid(value))
     }

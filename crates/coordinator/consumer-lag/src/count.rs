@@ -126,7 +126,11 @@ pub fn compute_partition_lag(
     let left = offsets_between(from, log.stable_end);
     let (records, at_most, oldest) = match readable {
         _ if left == 0 => (0, false, None),
-        Some(readable) => (readable.records.min(left), readable.is_upper_bound, readable.oldest_timestamp),
+        Some(readable) => (
+            readable.records.min(left),
+            readable.is_upper_bound,
+            readable.oldest_timestamp,
+        ),
         None => (left, true, None),
     };
     let records = records.saturating_sub(done);
@@ -145,46 +149,99 @@ pub fn compute_partition_lag(
 
 #[cfg(test)]
 mod tests {
-    use super::{CommittedOffsetStatus, LogOffsets, PartitionLag, compute_partition_lag, next_read_offset};
+    use super::{
+        CommittedOffsetStatus, LogOffsets, PartitionLag, compute_partition_lag, next_read_offset,
+    };
     use crate::scan::ReadableRecords;
     use types::Timestamp;
 
-    const LOG_OFFSETS: LogOffsets = LogOffsets { start: 0, stable_end: 100, end: 100 };
+    const LOG_OFFSETS: LogOffsets = LogOffsets {
+        start: 0,
+        stable_end: 100,
+        end: 100,
+    };
 
     fn exact_readable_records(records: u64) -> ReadableRecords {
-        ReadableRecords { records, is_upper_bound: false, oldest_timestamp: Some(Timestamp(5)) }
+        ReadableRecords {
+            records,
+            is_upper_bound: false,
+            oldest_timestamp: Some(Timestamp(5)),
+        }
     }
 
     /// Returns a tuple of three counts: the unread records, the offsets that were deleted before they were read, and
     /// the offsets past the last stable offset.
     fn lag_counts(count: PartitionLag) -> (Option<u64>, u64, u64) {
-        (count.records, count.deleted_unread_offsets, count.unstable_offsets)
+        (
+            count.records,
+            count.deleted_unread_offsets,
+            count.unstable_offsets,
+        )
     }
 
     #[test]
     fn lag_counts_only_readable_records() {
         assert_eq!(
-            lag_counts(compute_partition_lag(Some(40), &LOG_OFFSETS, Some(&exact_readable_records(60)), 0)),
+            lag_counts(compute_partition_lag(
+                Some(40),
+                &LOG_OFFSETS,
+                Some(&exact_readable_records(60)),
+                0
+            )),
             (Some(60), 0, 0)
         );
-        let trimmed = LogOffsets { start: 80, ..LOG_OFFSETS };
+        let trimmed = LogOffsets {
+            start: 80,
+            ..LOG_OFFSETS
+        };
         assert_eq!(next_read_offset(Some(50), &trimmed), 80);
         assert_eq!(
-            lag_counts(compute_partition_lag(Some(50), &trimmed, Some(&exact_readable_records(20)), 0)),
+            lag_counts(compute_partition_lag(
+                Some(50),
+                &trimmed,
+                Some(&exact_readable_records(20)),
+                0
+            )),
             (Some(20), 30, 0)
         );
-        let emptied = LogOffsets { start: 100, ..LOG_OFFSETS };
-        assert_eq!(lag_counts(compute_partition_lag(Some(50), &emptied, None, 0)), (Some(0), 50, 0));
-        let open = LogOffsets { stable_end: 10, end: 40, start: 0 };
-        assert_eq!(lag_counts(compute_partition_lag(Some(10), &open, None, 0)), (Some(0), 0, 30));
-        // A `read_uncommitted` consumer has advanced past the last stable offset.
-        assert_eq!(lag_counts(compute_partition_lag(Some(35), &open, None, 0)), (Some(0), 0, 5));
+        let emptied = LogOffsets {
+            start: 100,
+            ..LOG_OFFSETS
+        };
         assert_eq!(
-            lag_counts(compute_partition_lag(None, &LOG_OFFSETS, Some(&exact_readable_records(100)), 0)),
+            lag_counts(compute_partition_lag(Some(50), &emptied, None, 0)),
+            (Some(0), 50, 0)
+        );
+        let open = LogOffsets {
+            stable_end: 10,
+            end: 40,
+            start: 0,
+        };
+        assert_eq!(
+            lag_counts(compute_partition_lag(Some(10), &open, None, 0)),
+            (Some(0), 0, 30)
+        );
+        // A `read_uncommitted` consumer has advanced past the last stable offset.
+        assert_eq!(
+            lag_counts(compute_partition_lag(Some(35), &open, None, 0)),
+            (Some(0), 0, 5)
+        );
+        assert_eq!(
+            lag_counts(compute_partition_lag(
+                None,
+                &LOG_OFFSETS,
+                Some(&exact_readable_records(100)),
+                0
+            )),
             (Some(100), 0, 0)
         );
         assert_eq!(
-            lag_counts(compute_partition_lag(Some(0), &LOG_OFFSETS, Some(&exact_readable_records(100)), 30)),
+            lag_counts(compute_partition_lag(
+                Some(0),
+                &LOG_OFFSETS,
+                Some(&exact_readable_records(100)),
+                30
+            )),
             (Some(70), 0, 0),
             "a share group's completed records should not count as lag"
         );
@@ -192,30 +249,57 @@ mod tests {
 
     #[test]
     fn out_of_range_committed_offset_never_yields_negative_lag() {
-        let past = compute_partition_lag(Some(100), &LogOffsets { start: 0, stable_end: 10, end: 10 }, None, 0);
-        assert_eq!((past.state, lag_counts(past)), (CommittedOffsetStatus::PastLogEnd, (Some(0), 0, 0)));
+        let past = compute_partition_lag(
+            Some(100),
+            &LogOffsets {
+                start: 0,
+                stable_end: 10,
+                end: 10,
+            },
+            None,
+            0,
+        );
+        assert_eq!(
+            (past.state, lag_counts(past)),
+            (CommittedOffsetStatus::PastLogEnd, (Some(0), 0, 0))
+        );
         for committed in [-1, -2, i64::MIN] {
-            let negative = compute_partition_lag(Some(committed), &LOG_OFFSETS, Some(&exact_readable_records(100)), 0);
+            let negative = compute_partition_lag(
+                Some(committed),
+                &LOG_OFFSETS,
+                Some(&exact_readable_records(100)),
+                0,
+            );
             assert_eq!(
                 (negative.state, negative.records, negative.is_upper_bound),
                 (CommittedOffsetStatus::NegativeCommit, Some(100), true)
             );
             assert_eq!(negative.deleted_unread_offsets, 0);
         }
-        assert_eq!(compute_partition_lag(Some(i64::MAX), &LOG_OFFSETS, None, u64::MAX).records, Some(0));
+        assert_eq!(
+            compute_partition_lag(Some(i64::MAX), &LOG_OFFSETS, None, u64::MAX).records,
+            Some(0)
+        );
     }
 
     #[test]
     fn time_lag_is_age_of_first_unread_record() {
-        let behind = compute_partition_lag(Some(40), &LOG_OFFSETS, Some(&exact_readable_records(60)), 0);
+        let behind =
+            compute_partition_lag(Some(40), &LOG_OFFSETS, Some(&exact_readable_records(60)), 0);
         assert_eq!(behind.time_lag_ms(Timestamp(1_005)), Some(1_000));
         assert_eq!(
             behind.time_lag_ms(Timestamp(1)),
             Some(0),
             "time lag should be 0 when the producer's clock is ahead"
         );
-        assert_eq!(compute_partition_lag(Some(100), &LOG_OFFSETS, None, 0).time_lag_ms(Timestamp(9)), Some(0));
-        assert_eq!(compute_partition_lag(Some(40), &LOG_OFFSETS, None, 0).time_lag_ms(Timestamp(9)), None);
+        assert_eq!(
+            compute_partition_lag(Some(100), &LOG_OFFSETS, None, 0).time_lag_ms(Timestamp(9)),
+            Some(0)
+        );
+        assert_eq!(
+            compute_partition_lag(Some(40), &LOG_OFFSETS, None, 0).time_lag_ms(Timestamp(9)),
+            None
+        );
         assert_eq!(PartitionLag::UNREACHABLE.time_lag_ms(Timestamp(9)), None);
     }
 }

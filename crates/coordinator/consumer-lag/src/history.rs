@@ -65,7 +65,10 @@ impl TotalLag {
     /// Adds a partition's lag.
     pub fn add_partition(&mut self, count: &PartitionLag, now: Timestamp) {
         self.unreachable_partitions += usize::from(count.records.is_none());
-        self.accumulate(LagMeasurement { records: count.records, time_lag_ms: count.time_lag_ms(now) });
+        self.accumulate(LagMeasurement {
+            records: count.records,
+            time_lag_ms: count.time_lag_ms(now),
+        });
         self.is_upper_bound |= count.is_upper_bound;
         self.deleted_unread_offsets += count.deleted_unread_offsets;
         self.unstable_offsets += count.unstable_offsets;
@@ -132,7 +135,11 @@ impl GroupLagHistory {
     pub fn trend(&self, now: Timestamp, current: &TotalLag, has_members: bool) -> LagTrend {
         let mut progress = self.progress;
         progress.observe(now, current.position, current.lag.records);
-        LagTrend::new(self.recent_totals.iter().copied(), current.lag, progress.activity(now, has_members))
+        LagTrend::new(
+            self.recent_totals.iter().copied(),
+            current.lag,
+            progress.activity(now, has_members),
+        )
     }
 
     /// Returns the history chunks whose time period has not ended yet, and to which samples are still being added.
@@ -151,14 +158,25 @@ impl GroupLagHistory {
         let minute = Self::epoch_minute(now);
         let due = self.roll_chunks(minute);
         let by_partition = topics.values().map(Vec::len).sum::<usize>() <= PARTITIONS_MAX;
-        let (mut total, mut last) = (TotalLag::default(), GroupLagSample { sampled_at: now, topics: BTreeMap::new() });
+        let (mut total, mut last) = (
+            TotalLag::default(),
+            GroupLagSample {
+                sampled_at: now,
+                topics: BTreeMap::new(),
+            },
+        );
         for (topic, counts) in topics {
             let mut sum = TotalLag::default();
-            counts.iter().for_each(|count| sum.add_partition(count, now));
+            counts
+                .iter()
+                .for_each(|count| sum.add_partition(count, now));
             for chunk in &mut self.open {
                 chunk.put_topic(minute, topic, sum.lag);
                 for (partition, count) in counts.iter().enumerate().filter(|_| by_partition) {
-                    let measure = LagMeasurement { records: count.records, time_lag_ms: count.time_lag_ms(now) };
+                    let measure = LagMeasurement {
+                        records: count.records,
+                        time_lag_ms: count.time_lag_ms(now),
+                    };
                     chunk.put_partition(minute, topic, partition, measure);
                 }
             }
@@ -166,7 +184,8 @@ impl GroupLagHistory {
             last.topics.insert(Arc::clone(topic), sum);
         }
         self.last_sample = last;
-        self.progress.observe(now, total.position, total.lag.records);
+        self.progress
+            .observe(now, total.position, total.lag.records);
         self.push_recent(minute, total.lag);
         due
     }
@@ -176,14 +195,31 @@ impl GroupLagHistory {
     /// shortest chunk period. The chunk that holds hourly samples is returned once an hour.
     fn roll_chunks(&mut self, minute: i64) -> Vec<LagHistoryChunk> {
         if self.open.is_empty() {
-            self.open = ChunkKind::ALL.iter().map(|kind| LagHistoryChunk::for_minute(*kind, minute)).collect();
+            self.open = ChunkKind::ALL
+                .iter()
+                .map(|kind| LagHistoryChunk::for_minute(*kind, minute))
+                .collect();
             return Vec::new();
         }
         let is_over = |chunk: &LagHistoryChunk| !chunk.contains_minute(minute);
         let ended: Vec<bool> = self.open.iter().map(is_over).collect();
-        let (any_ended, hour) = (ended.iter().any(|ended| *ended), ended[1..].iter().any(|ended| *ended));
-        let is_due = |kind: ChunkKind| if kind == ChunkKind::Hourly { hour } else { any_ended };
-        let due = self.open.iter().filter(|chunk| is_due(chunk.kind())).cloned().collect();
+        let (any_ended, hour) = (
+            ended.iter().any(|ended| *ended),
+            ended[1..].iter().any(|ended| *ended),
+        );
+        let is_due = |kind: ChunkKind| {
+            if kind == ChunkKind::Hourly {
+                hour
+            } else {
+                any_ended
+            }
+        };
+        let due = self
+            .open
+            .iter()
+            .filter(|chunk| is_due(chunk.kind()))
+            .cloned()
+            .collect();
         for (chunk, _) in self.open.iter_mut().zip(ended).filter(|(_, ended)| *ended) {
             *chunk = LagHistoryChunk::for_minute(chunk.kind(), minute);
         }
@@ -193,7 +229,8 @@ impl GroupLagHistory {
     fn push_recent(&mut self, minute: i64, measure: LagMeasurement) {
         // Drop samples older than an hour. Also drop samples dated in the future, which exist if the clock moved
         // backward.
-        self.recent_totals.retain(|(at, _)| *at < minute && *at > minute - MAX_RECENT_MINUTES as i64);
+        self.recent_totals
+            .retain(|(at, _)| *at < minute && *at > minute - MAX_RECENT_MINUTES as i64);
         self.recent_totals.push_back((minute, measure));
     }
 
@@ -203,7 +240,10 @@ impl GroupLagHistory {
     pub fn restore_from_chunks(&mut self, chunks: &[LagHistoryChunk], now: Timestamp) {
         let minute = Self::epoch_minute(now);
         if self.open.is_empty() {
-            self.open = ChunkKind::ALL.iter().map(|kind| LagHistoryChunk::for_minute(*kind, minute)).collect();
+            self.open = ChunkKind::ALL
+                .iter()
+                .map(|kind| LagHistoryChunk::for_minute(*kind, minute))
+                .collect();
         }
         for open in &mut self.open {
             for chunk in chunks {
@@ -214,14 +254,19 @@ impl GroupLagHistory {
         }
         let known: BTreeMap<i64, LagMeasurement> = self.recent_totals.iter().copied().collect();
         let mut minutes: BTreeMap<i64, TotalLag> = BTreeMap::new();
-        for chunk in chunks.iter().filter(|chunk| chunk.kind() == ChunkKind::PerMinuteByTopic) {
-            for (at, measure) in
-                chunk.topic_samples().filter(|(at, _)| (minute - MAX_RECENT_MINUTES as i64 + 1..=minute).contains(at))
+        for chunk in chunks
+            .iter()
+            .filter(|chunk| chunk.kind() == ChunkKind::PerMinuteByTopic)
+        {
+            for (at, measure) in chunk
+                .topic_samples()
+                .filter(|(at, _)| (minute - MAX_RECENT_MINUTES as i64 + 1..=minute).contains(at))
             {
                 minutes.entry(at).or_default().accumulate(measure);
             }
         }
-        let mut recent: BTreeMap<i64, LagMeasurement> = minutes.into_iter().map(|(at, sum)| (at, sum.lag)).collect();
+        let mut recent: BTreeMap<i64, LagMeasurement> =
+            minutes.into_iter().map(|(at, sum)| (at, sum.lag)).collect();
         recent.extend(known);
         self.recent_totals = recent.into_iter().collect();
     }
@@ -230,7 +275,10 @@ impl GroupLagHistory {
 /// Returns the tombstones that delete a group's history.
 pub fn history_tombstones(group: &str) -> impl Iterator<Item = LagHistoryRecord> {
     ChunkKind::ALL.into_iter().flat_map(move |kind| {
-        (0..kind.retained_chunks()).map(move |slot| LagHistoryRecord { key: kind.record_key(slot, group), value: None })
+        (0..kind.retained_chunks()).map(move |slot| LagHistoryRecord {
+            key: kind.record_key(slot, group),
+            value: None,
+        })
     })
 }
 

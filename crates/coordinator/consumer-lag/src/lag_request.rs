@@ -36,7 +36,9 @@ impl LagRequest {
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = vec![u8::from(self.needs_exact_timestamp)];
-        self.offsets.iter().for_each(|offset| bytes.extend(offset.to_be_bytes()));
+        self.offsets
+            .iter()
+            .for_each(|offset| bytes.extend(offset.to_be_bytes()));
         bytes
     }
 
@@ -57,9 +59,21 @@ impl LagResponse {
     /// Encodes the response as the value of a tagged field.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let LogOffsets { start, stable_end, end } = self.log;
-        let mut bytes: Vec<u8> = [start, stable_end, end].into_iter().flat_map(i64::to_be_bytes).collect();
-        for ReadableRecords { records, is_upper_bound, oldest_timestamp } in &self.readable_records {
+        let LogOffsets {
+            start,
+            stable_end,
+            end,
+        } = self.log;
+        let mut bytes: Vec<u8> = [start, stable_end, end]
+            .into_iter()
+            .flat_map(i64::to_be_bytes)
+            .collect();
+        for ReadableRecords {
+            records,
+            is_upper_bound,
+            oldest_timestamp,
+        } in &self.readable_records
+        {
             bytes.extend(records.to_be_bytes());
             bytes.push(u8::from(*is_upper_bound));
             bytes.extend(oldest_timestamp.unwrap_or(Timestamp::NONE).0.to_be_bytes());
@@ -75,8 +89,14 @@ impl LagResponse {
         let [start, stable_end, end] = [0, 1, 2].map(|at: usize| i64::from_be_bytes(log[at]));
         let (each, rest) = rest.as_chunks::<17>();
         let readable_records = each.iter().map(|one| {
-            let number = |at: usize| one[at..].first_chunk().map(|bytes| i64::from_be_bytes(*bytes));
-            let oldest_timestamp = number(9).map(Timestamp).filter(|time| *time != Timestamp::NONE);
+            let number = |at: usize| {
+                one[at..]
+                    .first_chunk()
+                    .map(|bytes| i64::from_be_bytes(*bytes))
+            };
+            let oldest_timestamp = number(9)
+                .map(Timestamp)
+                .filter(|time| *time != Timestamp::NONE);
             Some(ReadableRecords {
                 records: u64::try_from(number(0)?).ok()?,
                 is_upper_bound: one[8] == 1,
@@ -84,7 +104,14 @@ impl LagResponse {
             })
         });
         let readable_records = readable_records.collect::<Option<Vec<ReadableRecords>>>()?;
-        rest.is_empty().then_some(LagResponse { log: LogOffsets { start, stable_end, end }, readable_records })
+        rest.is_empty().then_some(LagResponse {
+            log: LogOffsets {
+                start,
+                stable_end,
+                end,
+            },
+            readable_records,
+        })
     }
 }
 
@@ -94,18 +121,45 @@ mod tests {
 
     #[test]
     fn request_and_response_round_trip() {
-        let question = LagRequest { needs_exact_timestamp: true, offsets: vec![0, 7, i64::MAX] };
-        assert_eq!(LagRequest::decode(&question.encode()), Some(question.clone()));
+        let question = LagRequest {
+            needs_exact_timestamp: true,
+            offsets: vec![0, 7, i64::MAX],
+        };
+        assert_eq!(
+            LagRequest::decode(&question.encode()),
+            Some(question.clone())
+        );
         assert_eq!(LagRequest::decode(&question.encode()[..9 + 3]), None);
         assert_eq!(LagRequest::decode(&[]), None);
-        let many = LagRequest { offsets: vec![0; OFFSETS_MAX + 1], ..question };
+        let many = LagRequest {
+            offsets: vec![0; OFFSETS_MAX + 1],
+            ..question
+        };
         assert_eq!(LagRequest::decode(&many.encode()), None);
         let readable_records = vec![
-            ReadableRecords { records: 3, is_upper_bound: true, oldest_timestamp: Some(Timestamp(5)) },
-            ReadableRecords { records: 0, is_upper_bound: false, oldest_timestamp: None },
+            ReadableRecords {
+                records: 3,
+                is_upper_bound: true,
+                oldest_timestamp: Some(Timestamp(5)),
+            },
+            ReadableRecords {
+                records: 0,
+                is_upper_bound: false,
+                oldest_timestamp: None,
+            },
         ];
-        let response = LagResponse { log: LogOffsets { start: 1, stable_end: 2, end: 3 }, readable_records };
-        assert_eq!(LagResponse::decode(&response.encode()), Some(response.clone()));
+        let response = LagResponse {
+            log: LogOffsets {
+                start: 1,
+                stable_end: 2,
+                end: 3,
+            },
+            readable_records,
+        };
+        assert_eq!(
+            LagResponse::decode(&response.encode()),
+            Some(response.clone())
+        );
         assert_eq!(LagResponse::decode(&response.encode()[..30]), None);
     }
 }

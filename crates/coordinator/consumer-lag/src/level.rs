@@ -28,8 +28,13 @@ pub(crate) fn dequantize(level: u16) -> Option<u64> {
     if level < STEPS_PER_POWER_OF_TWO {
         return Some(level);
     }
-    let shift = u32::try_from(level / STEPS_PER_POWER_OF_TWO - 1).expect("small").min(63 - STEP_BITS);
-    let (floor, step) = ((STEPS_PER_POWER_OF_TWO + level % STEPS_PER_POWER_OF_TWO) << shift, 1_u64 << shift);
+    let shift = u32::try_from(level / STEPS_PER_POWER_OF_TWO - 1)
+        .expect("small")
+        .min(63 - STEP_BITS);
+    let (floor, step) = (
+        (STEPS_PER_POWER_OF_TWO + level % STEPS_PER_POWER_OF_TWO) << shift,
+        1_u64 << shift,
+    );
     Some(floor + step / 2)
 }
 
@@ -64,7 +69,9 @@ pub(crate) fn decode_levels(bytes: &mut &[u8], levels: &mut [u16]) -> Option<()>
         let change = read_varint(bytes)?;
         if change == 0 {
             let equal = usize::try_from(read_varint(bytes)?).ok()?;
-            let end = at.checked_add(equal).filter(|end| *end <= levels.len() && equal > 0)?;
+            let end = at
+                .checked_add(equal)
+                .filter(|end| *end <= levels.len() && equal > 0)?;
             levels[at..end].fill(u16::try_from(before).ok()?);
             at = end;
             continue;
@@ -109,14 +116,23 @@ mod tests {
         for shift in 0..64_u32 {
             for low in [0_u64, 1, 37, 63, 12_345] {
                 let exact = (1_u64 << shift).saturating_add(low << shift.saturating_sub(7));
-                let found = dequantize(quantize(Some(exact))).expect("the level should map back to a number");
-                assert!(found.abs_diff(exact) as f64 <= exact as f64 / 100.0, "{exact}: {found}");
+                let found = dequantize(quantize(Some(exact)))
+                    .expect("the level should map back to a number");
+                assert!(
+                    found.abs_diff(exact) as f64 <= exact as f64 / 100.0,
+                    "{exact}: {found}"
+                );
             }
-            assert!(quantize(Some(1 << shift)) > last, "levels should preserve order");
+            assert!(
+                quantize(Some(1 << shift)) > last,
+                "levels should preserve order"
+            );
             last = quantize(Some(1 << shift));
         }
         assert_eq!(
-            (0..64).map(|exact| dequantize(quantize(Some(exact)))).collect::<Vec<_>>(),
+            (0..64)
+                .map(|exact| dequantize(quantize(Some(exact))))
+                .collect::<Vec<_>>(),
             (0..64).map(Some).collect::<Vec<_>>()
         );
         assert_eq!((dequantize(quantize(None)), quantize(None)), (None, 0));
@@ -126,19 +142,34 @@ mod tests {
     #[test]
     fn quantized_samples_round_trip_in_at_most_two_bytes_each() {
         let top = quantize(Some(u64::MAX));
-        let series: [&[u16]; 5] =
-            [&[0; 60], &[1, 1, 1, 5, 5, 2, 2], &[top, 0, top, 0, top], &[0, 0, 0, 7], &[top, top, 1]];
+        let series: [&[u16]; 5] = [
+            &[0; 60],
+            &[1, 1, 1, 5, 5, 2, 2],
+            &[top, 0, top, 0, top],
+            &[0, 0, 0, 7],
+            &[top, top, 1],
+        ];
         for levels in series {
             let mut bytes = Vec::new();
             encode_levels(levels.iter().copied(), &mut bytes);
             assert!(bytes.len() <= 2 * levels.len(), "{levels:?}: {bytes:?}");
             let (mut rest, mut found) = (&*bytes, vec![9; levels.len()]);
-            assert_eq!((decode_levels(&mut rest, &mut found), rest), (Some(()), &[][..]));
+            assert_eq!(
+                (decode_levels(&mut rest, &mut found), rest),
+                (Some(()), &[][..])
+            );
             assert_eq!(found, levels);
             // Truncation is detected.
-            assert_eq!(decode_levels(&mut &bytes[..bytes.len() - 1], &mut found), None);
+            assert_eq!(
+                decode_levels(&mut &bytes[..bytes.len() - 1], &mut found),
+                None
+            );
         }
-        assert_eq!(decode_levels(&mut &[0, 0][..], &mut [0; 3]), None, "a run of length 0 should be rejected");
+        assert_eq!(
+            decode_levels(&mut &[0, 0][..], &mut [0; 3]),
+            None,
+            "a run of length 0 should be rejected"
+        );
         assert_eq!(
             decode_levels(&mut &[0, 4][..], &mut [0; 3]),
             None,

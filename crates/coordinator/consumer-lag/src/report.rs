@@ -29,7 +29,10 @@ fn millis_to_json_seconds(waiting_ms: Option<u64>) -> Value {
 
 fn total_to_json(sum: &TotalLag) -> Map<String, Value> {
     let TotalLag {
-        lag: LagMeasurement { records, time_lag_ms },
+        lag: LagMeasurement {
+            records,
+            time_lag_ms,
+        },
         is_upper_bound,
         deleted_unread_offsets,
         unstable_offsets,
@@ -40,12 +43,19 @@ fn total_to_json(sum: &TotalLag) -> Map<String, Value> {
         "records": records, "is_upper_bound": is_upper_bound, "seconds": millis_to_json_seconds(*time_lag_ms), "lost": deleted_unread_offsets,
         "in_transactions": unstable_offsets, "unreachable": unreachable_partitions,
     });
-    if let Value::Object(fields) = value { fields } else { Map::new() }
+    if let Value::Object(fields) = value {
+        fields
+    } else {
+        Map::new()
+    }
 }
 
 fn trend_to_json(trend: &LagTrend) -> Value {
-    let caught_up_in =
-        if let TrendDirection::CatchingUp { seconds } = trend.direction { Some(seconds.round()) } else { None };
+    let caught_up_in = if let TrendDirection::CatchingUp { seconds } = trend.direction {
+        Some(seconds.round())
+    } else {
+        None
+    };
     // Round to two decimals; further digits are noise.
     let rounded = |number: f64| (number * 100.0).round() / 100.0;
     json!({
@@ -58,7 +68,11 @@ fn trend_to_json(trend: &LagTrend) -> Value {
 /// reported only if the authorization callback `may_know` returns `true` for it. The group's trend and its past hour of
 /// total lag are included only if no topic was filtered out.
 #[must_use]
-pub fn summary_report(history: &GroupLagHistory, has_members: bool, may_know: &dyn Fn(&str) -> bool) -> Option<Value> {
+pub fn summary_report(
+    history: &GroupLagHistory,
+    has_members: bool,
+    may_know: &dyn Fn(&str) -> bool,
+) -> Option<Value> {
     let GroupLagSample { sampled_at, topics } = history.last_sample();
     let (minute, _) = history.recent_totals().last()?;
     let (mut total, mut reports) = (TotalLag::default(), Vec::new());
@@ -73,13 +87,24 @@ pub fn summary_report(history: &GroupLagHistory, has_members: bool, may_know: &d
     report.insert("at_ms".to_owned(), json!(sampled_at.0));
     report.insert("topics".to_owned(), Value::Array(reports));
     if knows_all {
-        let first = history.recent_totals().next().map_or(*minute, |(first, _)| *first);
+        let first = history
+            .recent_totals()
+            .next()
+            .map_or(*minute, |(first, _)| *first);
         let measure = |sampled_at: i64| {
-            let mut found = history.recent_totals().filter(|(minute, _)| *minute == sampled_at);
-            found.next().map(|(_, measure)| *measure).unwrap_or_default()
+            let mut found = history
+                .recent_totals()
+                .filter(|(minute, _)| *minute == sampled_at);
+            found
+                .next()
+                .map(|(_, measure)| *measure)
+                .unwrap_or_default()
         };
         let measures: Vec<LagMeasurement> = (first..=*minute).map(measure).collect();
-        report.insert("trend".to_owned(), trend_to_json(&history.trend(*sampled_at, &total, has_members)));
+        report.insert(
+            "trend".to_owned(),
+            trend_to_json(&history.trend(*sampled_at, &total, has_members)),
+        );
         report.insert(
             "recent".to_owned(),
             json!({
@@ -102,7 +127,9 @@ pub fn detailed_report(
     history: &[LagSeries],
 ) -> Value {
     let mut total = TotalLag::default();
-    partitions.iter().for_each(|entry| total.add_partition(&entry.count, now));
+    partitions
+        .iter()
+        .for_each(|entry| total.add_partition(&entry.count, now));
     let partition_json = |entry: &PartitionLagEntry<'_>| {
         let (count, log) = (&entry.count, entry.log);
         json!({
@@ -112,7 +139,9 @@ pub fn detailed_report(
             "lost": count.deleted_unread_offsets, "in_transactions": count.unstable_offsets, "member": entry.member,
         })
     };
-    let furthest = partitions.iter().filter(|entry| entry.count.records.is_some_and(|records| records > 0));
+    let furthest = partitions
+        .iter()
+        .filter(|entry| entry.count.records.is_some_and(|records| records > 0));
     let furthest = furthest.max_by_key(|entry| (entry.count.time_lag_ms(now), entry.count.records));
     let most_lagging = furthest.map(|entry| {
         json!({
@@ -129,10 +158,19 @@ pub fn detailed_report(
     };
     let mut report = total_to_json(&total);
     report.insert("at_ms".to_owned(), json!(now.0));
-    report.insert("partitions".to_owned(), Value::Array(partitions.iter().map(partition_json).collect()));
-    report.insert("trend".to_owned(), trend_to_json(&recent.trend(now, &total, has_members)));
+    report.insert(
+        "partitions".to_owned(),
+        Value::Array(partitions.iter().map(partition_json).collect()),
+    );
+    report.insert(
+        "trend".to_owned(),
+        trend_to_json(&recent.trend(now, &total, has_members)),
+    );
     report.insert("most_lagging".to_owned(), json!(most_lagging));
-    report.insert("history".to_owned(), Value::Array(history.iter().map(of_series).collect()));
+    report.insert(
+        "history".to_owned(),
+        Value::Array(history.iter().map(of_series).collect()),
+    );
     Value::Object(report)
 }
 
@@ -145,14 +183,23 @@ mod tests {
     use std::collections::BTreeMap;
     use types::Timestamp;
 
-    const LOG_OFFSETS: LogOffsets = LogOffsets { start: 0, stable_end: 100, end: 100 };
+    const LOG_OFFSETS: LogOffsets = LogOffsets {
+        start: 0,
+        stable_end: 100,
+        end: 100,
+    };
 
     fn lag_for_committed_offset(committed: i64) -> PartitionLag {
-        let records = u64::try_from(100 - committed).expect("the committed offset should not be past the log end");
+        let records = u64::try_from(100 - committed)
+            .expect("the committed offset should not be past the log end");
         compute_partition_lag(
             Some(committed),
             &LOG_OFFSETS,
-            Some(&ReadableRecords { records, is_upper_bound: false, oldest_timestamp: Some(Timestamp(0)) }),
+            Some(&ReadableRecords {
+                records,
+                is_upper_bound: false,
+                oldest_timestamp: Some(Timestamp(0)),
+            }),
             0,
         )
     }
@@ -167,16 +214,38 @@ mod tests {
             count: lag_for_committed_offset(committed),
             member,
         };
-        let partitions = [entry(0, 100, None), entry(1, 40, Some("b")), entry(2, 90, Some("c"))];
-        let report = detailed_report(Timestamp(2_500), &partitions, &GroupLagHistory::default(), true, &[]);
-        assert_eq!((report["records"].as_u64(), report["seconds"].as_f64()), (Some(70), Some(2.5)));
+        let partitions = [
+            entry(0, 100, None),
+            entry(1, 40, Some("b")),
+            entry(2, 90, Some("c")),
+        ];
+        let report = detailed_report(
+            Timestamp(2_500),
+            &partitions,
+            &GroupLagHistory::default(),
+            true,
+            &[],
+        );
         assert_eq!(
-            (report["most_lagging"]["partition"].as_i64(), report["most_lagging"]["member"].as_str()),
+            (report["records"].as_u64(), report["seconds"].as_f64()),
+            (Some(70), Some(2.5))
+        );
+        assert_eq!(
+            (
+                report["most_lagging"]["partition"].as_i64(),
+                report["most_lagging"]["member"].as_str()
+            ),
             (Some(1), Some("b"))
         );
         assert_eq!(report["partitions"][0]["state"], "committed");
         assert!(
-            detailed_report(Timestamp(0), &partitions[..1], &GroupLagHistory::default(), true, &[])["most_lagging"]
+            detailed_report(
+                Timestamp(0),
+                &partitions[..1],
+                &GroupLagHistory::default(),
+                true,
+                &[]
+            )["most_lagging"]
                 .is_null()
         );
     }
@@ -190,11 +259,21 @@ mod tests {
         }
         let state_at = |committed| {
             let count = lag_for_committed_offset(committed);
-            let entry =
-                PartitionLagEntry { topic: "rides", partition: 0, committed: None, log: None, count, member: None };
-            detailed_report(Timestamp(130_000), &[entry], &history, true, &[])["trend"]["state"].clone()
+            let entry = PartitionLagEntry {
+                topic: "rides",
+                partition: 0,
+                committed: None,
+                log: None,
+                count,
+                member: None,
+            };
+            detailed_report(Timestamp(130_000), &[entry], &history, true, &[])["trend"]["state"]
+                .clone()
         };
-        assert_eq!([40, 41, 100].map(state_at), ["stalled", "falling_behind", "caught_up"]);
+        assert_eq!(
+            [40, 41, 100].map(state_at),
+            ["stalled", "falling_behind", "caught_up"]
+        );
     }
 
     #[test]
@@ -204,10 +283,24 @@ mod tests {
         let topics = [("rides", 40), ("secret", 10)]
             .map(|(topic, committed)| (topic.into(), vec![lag_for_committed_offset(committed)]));
         history.record_sample(Timestamp(60_000), &BTreeMap::from(topics));
-        let all = summary_report(&history, true, &|_| true).expect("the history should have a sample");
-        assert_eq!((all["records"].as_u64(), all["recent"]["records"][0].as_u64()), (Some(150), Some(150)));
-        let some = summary_report(&history, true, &|topic| topic == "rides").expect("the history should have a sample");
-        assert_eq!((some["records"].as_u64(), some["topics"].as_array().map(Vec::len)), (Some(60), Some(1)));
+        let all =
+            summary_report(&history, true, &|_| true).expect("the history should have a sample");
+        assert_eq!(
+            (
+                all["records"].as_u64(),
+                all["recent"]["records"][0].as_u64()
+            ),
+            (Some(150), Some(150))
+        );
+        let some = summary_report(&history, true, &|topic| topic == "rides")
+            .expect("the history should have a sample");
+        assert_eq!(
+            (
+                some["records"].as_u64(),
+                some["topics"].as_array().map(Vec::len)
+            ),
+            (Some(60), Some(1))
+        );
         assert!(some["recent"].is_null() && !some.to_string().contains("secret"));
     }
 }

@@ -74,7 +74,11 @@ impl ReadableRecordScanner {
     pub fn add_aborted(&mut self, aborted: impl IntoIterator<Item = (i64, i64)>) {
         // Add to the known aborted transactions instead of replacing them, because a transaction that was reported with
         // earlier batches may continue in the batches scanned next.
-        self.aborted.extend(aborted.into_iter().map(|(producer, first)| (first, producer)));
+        self.aborted.extend(
+            aborted
+                .into_iter()
+                .map(|(producer, first)| (first, producer)),
+        );
     }
 
     /// Scans the batches in `bytes`. The first batch must contain the next offset to scan.
@@ -84,7 +88,9 @@ impl ReadableRecordScanner {
     pub fn scan_batches(&mut self, bytes: &[u8]) -> usize {
         let mut at = 0;
         while at < bytes.len() && !self.is_done() {
-            let Ok(header) = BatchHeader::parse(&bytes[at..]) else { break };
+            let Ok(header) = BatchHeader::parse(&bytes[at..]) else {
+                break;
+            };
             self.count_batch(&header, &bytes[at..]);
             at += header.size.max(BATCH_OVERHEAD);
         }
@@ -95,7 +101,12 @@ impl ReadableRecordScanner {
         let last = header.last_offset().0;
         self.has_gaps |= header.base_offset.0 > self.next_offset;
         self.next_offset = self.next_offset.max(last.saturating_add(1));
-        while let Some(entry) = self.aborted.first().copied().filter(|(first, _)| *first <= last) {
+        while let Some(entry) = self
+            .aborted
+            .first()
+            .copied()
+            .filter(|(first, _)| *first <= last)
+        {
             self.aborted.remove(&entry);
             self.aborted_producers.insert(entry.1);
         }
@@ -114,12 +125,19 @@ impl ReadableRecordScanner {
             return;
         }
         let read_before = (self.start_offset - header.base_offset.0).max(0);
-        let partial_count = (read_before > 0).then(|| count_records_from(bytes, self.start_offset)).flatten();
+        let partial_count = (read_before > 0)
+            .then(|| count_records_from(bytes, self.start_offset))
+            .flatten();
         let (records, oldest) = partial_count.unwrap_or_else(|| {
             // If the group has consumed only part of a compacted batch, the header does not reveal how many of its
             // records are unread, so compute an upper bound.
-            let left = (last - self.start_offset.max(header.base_offset.0) + 1).min(count).max(0);
-            (if is_dense { count - read_before } else { left }, Some(estimate_timestamp(header, read_before)))
+            let left = (last - self.start_offset.max(header.base_offset.0) + 1)
+                .min(count)
+                .max(0);
+            (
+                if is_dense { count - read_before } else { left },
+                Some(estimate_timestamp(header, read_before)),
+            )
         });
         self.records += u64::try_from(records).unwrap_or(0);
         self.oldest_timestamp = self.oldest_timestamp.or(oldest.filter(|_| records > 0));
@@ -151,7 +169,9 @@ fn count_records_from(bytes: &[u8], from: i64) -> Option<(i64, Option<Timestamp>
         }
         ControlFlow::Continue(())
     };
-    batch.for_each_timestamp(&mut CompressionScratch::default(), RECORD_BYTES_MAX, visit).ok()?;
+    batch
+        .for_each_timestamp(&mut CompressionScratch::default(), RECORD_BYTES_MAX, visit)
+        .ok()?;
     Some((count, oldest))
 }
 

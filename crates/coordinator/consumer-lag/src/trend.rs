@@ -85,7 +85,11 @@ impl CommitProgress {
             self.lagging_since = None;
             return;
         };
-        if self.position.replace(position).is_some_and(|previous| previous != position) {
+        if self
+            .position
+            .replace(position)
+            .is_some_and(|previous| previous != position)
+        {
             (self.changed_at, self.lagging_since) = (Some(now), None);
         }
         self.lagging_since = (lag_records > 0).then(|| self.lagging_since.unwrap_or(now).min(now));
@@ -94,7 +98,9 @@ impl CommitProgress {
     pub(crate) fn activity(&self, now: Timestamp, has_members: bool) -> ConsumerActivity {
         ConsumerActivity {
             has_members,
-            has_recent_progress: self.changed_at.is_some_and(|at| now.0 - at.0 < STALLED_AFTER_MS),
+            has_recent_progress: self
+                .changed_at
+                .is_some_and(|at| now.0 - at.0 < STALLED_AFTER_MS),
             lagging_without_progress_ms: self.lagging_since.map_or(0, |since| now.0 - since.0),
         }
     }
@@ -126,30 +132,48 @@ impl LagTrend {
     ) -> LagTrend {
         let mut last: Vec<(i64, LagMeasurement)> = samples.rev().take(WINDOW_MINUTES).collect();
         last.reverse();
-        let records = least_squares_slope(last.iter().filter_map(|(at, measure)| Some((*at, measure.records? as f64))));
-        let seconds =
-            least_squares_slope(last.iter().filter_map(|(at, measure)| Some((*at, measure.time_lag_ms? as f64 / 1e3))));
+        let records = least_squares_slope(
+            last.iter()
+                .filter_map(|(at, measure)| Some((*at, measure.records? as f64))),
+        );
+        let seconds = least_squares_slope(
+            last.iter()
+                .filter_map(|(at, measure)| Some((*at, measure.time_lag_ms? as f64 / 1e3))),
+        );
         let trend = |direction| LagTrend {
             direction,
             records_per_minute: records.unwrap_or(0.0),
             lag_seconds_per_minute: seconds.unwrap_or(0.0),
         };
-        let Some(left) = current.records else { return trend(TrendDirection::Unknown) };
+        let Some(left) = current.records else {
+            return trend(TrendDirection::Unknown);
+        };
         let (by_records, by_clock) = (records.unwrap_or(0.0), seconds.unwrap_or(0.0));
         trend(if left == 0 {
             TrendDirection::CaughtUp
         } else if !activity.has_members && !activity.has_recent_progress {
             TrendDirection::Abandoned
         } else if activity.lagging_without_progress_ms >= STALLED_AFTER_MS {
-            TrendDirection::Stalled { seconds: activity.lagging_without_progress_ms as f64 / 1e3 }
-        } else if current.time_lag_ms.is_some_and(|waiting| waiting < KEEPING_UP_MAX_LAG_MS) {
+            TrendDirection::Stalled {
+                seconds: activity.lagging_without_progress_ms as f64 / 1e3,
+            }
+        } else if current
+            .time_lag_ms
+            .is_some_and(|waiting| waiting < KEEPING_UP_MAX_LAG_MS)
+        {
             TrendDirection::KeepingUp
         } else if records.is_none() {
             TrendDirection::Unknown
         } else if -by_records > left as f64 * STEADY_MAX_CHANGE_PER_MINUTE {
             let seconds = left as f64 / -by_records * 60.0;
-            if seconds > MAX_CATCH_UP_SECS { TrendDirection::Steady } else { TrendDirection::CatchingUp { seconds } }
-        } else if by_clock >= 0.5 || (seconds.is_none() && by_records > left as f64 * STEADY_MAX_CHANGE_PER_MINUTE) {
+            if seconds > MAX_CATCH_UP_SECS {
+                TrendDirection::Steady
+            } else {
+                TrendDirection::CatchingUp { seconds }
+            }
+        } else if by_clock >= 0.5
+            || (seconds.is_none() && by_records > left as f64 * STEADY_MAX_CHANGE_PER_MINUTE)
+        {
             TrendDirection::FallingBehind
         } else {
             TrendDirection::Steady
@@ -163,16 +187,27 @@ impl LagTrend {
             TrendDirection::Unknown => "has no trend yet".to_owned(),
             TrendDirection::CaughtUp => "is caught up".to_owned(),
             TrendDirection::KeepingUp => "is keeping up".to_owned(),
-            TrendDirection::CatchingUp { seconds } => format!("will catch up in about {}", format_duration(seconds)),
+            TrendDirection::CatchingUp { seconds } => {
+                format!("will catch up in about {}", format_duration(seconds))
+            }
             TrendDirection::Steady => "has a steady lag".to_owned(),
             TrendDirection::FallingBehind if self.lag_seconds_per_minute >= 0.5 => {
-                format!("is falling behind by {:.0} s per minute", self.lag_seconds_per_minute)
+                format!(
+                    "is falling behind by {:.0} s per minute",
+                    self.lag_seconds_per_minute
+                )
             }
             TrendDirection::FallingBehind => {
-                format!("is falling behind by {:.0} records per minute", self.records_per_minute)
+                format!(
+                    "is falling behind by {:.0} records per minute",
+                    self.records_per_minute
+                )
             }
             TrendDirection::Stalled { seconds } => {
-                format!("is stalled: it has committed no progress for {}", format_duration(seconds))
+                format!(
+                    "is stalled: it has committed no progress for {}",
+                    format_duration(seconds)
+                )
             }
             TrendDirection::Abandoned => "has no members".to_owned(),
         }
@@ -183,7 +218,10 @@ impl LagTrend {
 #[must_use]
 pub fn format_duration(seconds: f64) -> String {
     let units = [("day", 86_400.0), ("hour", 3_600.0), ("minute", 60.0)];
-    let (name, length) = units.into_iter().find(|(_, length)| seconds >= 1.5 * length).unwrap_or(("second", 1.0));
+    let (name, length) = units
+        .into_iter()
+        .find(|(_, length)| seconds >= 1.5 * length)
+        .unwrap_or(("second", 1.0));
     let count = (seconds / length).round().max(1.0);
     format!("{count:.0} {name}{}", if count == 1.0 { "" } else { "s" })
 }
@@ -194,10 +232,15 @@ fn least_squares_slope(points: impl Iterator<Item = (i64, f64)>) -> Option<f64> 
     let first = points.first()?.0;
     let count = points.len() as f64;
     let at = |minute: i64| (minute - first) as f64;
-    let (mean_at, mean) = points.iter().fold((0.0, 0.0), |sum, (m, n)| (sum.0 + at(*m) / count, sum.1 + n / count));
+    let (mean_at, mean) = points.iter().fold((0.0, 0.0), |sum, (m, n)| {
+        (sum.0 + at(*m) / count, sum.1 + n / count)
+    });
     let (above, below) = points.iter().fold((0.0, 0.0), |sum, (minute, number)| {
         let from_mean = at(*minute) - mean_at;
-        (sum.0 + from_mean * (number - mean), sum.1 + from_mean * from_mean)
+        (
+            sum.0 + from_mean * (number - mean),
+            sum.1 + from_mean * from_mean,
+        )
     });
     (points.len() >= MIN_SAMPLES && below > 0.0).then(|| above / below)
 }
@@ -220,7 +263,11 @@ mod tests {
 
     /// Returns the description of the trend after `minutes` samples of the record lag, the time lag in seconds and the
     /// committed offset.
-    fn trend_after(minutes: i64, has_members: bool, [records, seconds, committed]: [Linear; 3]) -> String {
+    fn trend_after(
+        minutes: i64,
+        has_members: bool,
+        [records, seconds, committed]: [Linear; 3],
+    ) -> String {
         let at = |(from, by): Linear, minute: i64| u64::try_from(from + by * minute).ok();
         let lag = |minute: i64| LagMeasurement {
             records: at(records, minute),
@@ -228,10 +275,19 @@ mod tests {
         };
         let mut progress = CommitProgress::default();
         for minute in 0..minutes {
-            progress.observe(Timestamp(minute * 60_000), at(committed, minute).unwrap(), lag(minute).records);
+            progress.observe(
+                Timestamp(minute * 60_000),
+                at(committed, minute).unwrap(),
+                lag(minute).records,
+            );
         }
         let activity = progress.activity(Timestamp((minutes - 1) * 60_000), has_members);
-        LagTrend::new((0..minutes).map(|minute| (minute, lag(minute))), lag(minutes - 1), activity).describe()
+        LagTrend::new(
+            (0..minutes).map(|minute| (minute, lag(minute))),
+            lag(minutes - 1),
+            activity,
+        )
+        .describe()
     }
 
     /// Returns the description of the trend after ten minutes in which the group has members and commits.
@@ -241,8 +297,14 @@ mod tests {
 
     #[test]
     fn trend_text_describes_each_direction() {
-        assert_eq!(trend_text((2_100, -100), (600, -10)), "will catch up in about 12 minutes");
-        assert_eq!(trend_text((1_000, 50), (60, 3)), "is falling behind by 3 s per minute");
+        assert_eq!(
+            trend_text((2_100, -100), (600, -10)),
+            "will catch up in about 12 minutes"
+        );
+        assert_eq!(
+            trend_text((1_000, 50), (60, 3)),
+            "is falling behind by 3 s per minute"
+        );
         assert_eq!(trend_text((1_000, 0), (60, 0)), "has a steady lag");
         assert_eq!(trend_text((0, 0), (0, 0)), "is caught up");
         assert_eq!(trend_text((500, 10), (3, 0)), "is keeping up");
@@ -251,30 +313,54 @@ mod tests {
             "is falling behind by 10 records per minute",
             "without a time lag, the trend should use records"
         );
-        assert_eq!(trend_after(2, true, [(9, 0), (99, 0), (0, 0)]), "has no trend yet");
+        assert_eq!(
+            trend_after(2, true, [(9, 0), (99, 0), (0, 0)]),
+            "has no trend yet"
+        );
     }
 
     /// Regression test: a group was called stalled whenever its time lag grew about as fast as the clock.
     #[test]
     fn group_that_commits_is_not_stalled() {
-        assert_eq!(trend_text((2_100, -100), (10_800, 60)), "will catch up in about 12 minutes");
-        assert_eq!(trend_text((1_000, 5_000), (60, 59)), "is falling behind by 59 s per minute");
+        assert_eq!(
+            trend_text((2_100, -100), (10_800, 60)),
+            "will catch up in about 12 minutes"
+        );
+        assert_eq!(
+            trend_text((1_000, 5_000), (60, 59)),
+            "is falling behind by 59 s per minute"
+        );
     }
 
     #[test]
     fn group_with_lag_and_no_committed_progress_is_stalled_whatever_its_time_lag() {
         for seconds in [(60, 60), (3_600, 0), (0, 0), (-1, 0)] {
             let text = trend_after(10, true, [(1_000, 0), seconds, (7, 0)]);
-            assert_eq!(text, "is stalled: it has committed no progress for 9 minutes", "{seconds:?}");
+            assert_eq!(
+                text, "is stalled: it has committed no progress for 9 minutes",
+                "{seconds:?}"
+            );
         }
-        assert_eq!(trend_after(10, true, [(0, 0), (0, 0), (7, 0)]), "is caught up");
+        assert_eq!(
+            trend_after(10, true, [(0, 0), (0, 0), (7, 0)]),
+            "is caught up"
+        );
     }
 
     #[test]
     fn group_without_members_is_abandoned_unless_it_commits() {
-        assert_eq!(trend_after(1, false, [(5, 0), (60, 60), (7, 0)]), "has no members");
-        assert_eq!(trend_after(10, false, [(5, 0), (3, 0), (7, 100)]), "is keeping up");
-        assert_eq!(trend_after(1, false, [(0, 0), (0, 0), (7, 0)]), "is caught up");
+        assert_eq!(
+            trend_after(1, false, [(5, 0), (60, 60), (7, 0)]),
+            "has no members"
+        );
+        assert_eq!(
+            trend_after(10, false, [(5, 0), (3, 0), (7, 100)]),
+            "is keeping up"
+        );
+        assert_eq!(
+            trend_after(1, false, [(0, 0), (0, 0), (7, 0)]),
+            "is caught up"
+        );
     }
 
     #[test]
@@ -282,13 +368,26 @@ mod tests {
         let mut progress = CommitProgress::default();
         progress.observe(Timestamp(0), 7, Some(0));
         progress.observe(Timestamp(600_000), 7, Some(1));
-        assert_eq!(progress.activity(Timestamp(600_000), true).lagging_without_progress_ms, 0);
+        assert_eq!(
+            progress
+                .activity(Timestamp(600_000), true)
+                .lagging_without_progress_ms,
+            0
+        );
     }
 
     #[test]
     fn durations_use_the_largest_suitable_unit() {
-        let cases =
-            [(0.2, "1 second"), (80.0, "80 seconds"), (720.0, "12 minutes"), (7_200.0, "2 hours"), (2e5, "2 days")];
-        assert_eq!(cases.map(|(seconds, _)| format_duration(seconds)), cases.map(|(_, text)| text));
+        let cases = [
+            (0.2, "1 second"),
+            (80.0, "80 seconds"),
+            (720.0, "12 minutes"),
+            (7_200.0, "2 hours"),
+            (2e5, "2 days"),
+        ];
+        assert_eq!(
+            cases.map(|(seconds, _)| format_duration(seconds)),
+            cases.map(|(_, text)| text)
+        );
     }
 }

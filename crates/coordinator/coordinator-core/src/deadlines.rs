@@ -15,7 +15,10 @@ pub struct Deadlines<K> {
 
 impl<K> Default for Deadlines<K> {
     fn default() -> Self {
-        Self { by_key: BTreeMap::new(), by_time: BTreeSet::new() }
+        Self {
+            by_key: BTreeMap::new(),
+            by_time: BTreeSet::new(),
+        }
     }
 }
 
@@ -76,7 +79,10 @@ mod tests {
         deadlines.schedule("a", MonotonicTime(30));
         deadlines.schedule("b", MonotonicTime(40));
         deadlines.schedule("a", MonotonicTime(10));
-        assert_eq!((deadlines.len(), deadlines.earliest()), (2, Some(MonotonicTime(10))));
+        assert_eq!(
+            (deadlines.len(), deadlines.earliest()),
+            (2, Some(MonotonicTime(10)))
+        );
         assert_eq!(deadlines.pop_due(MonotonicTime(9)), None);
         assert_eq!(deadlines.pop_due(MonotonicTime(25)), Some("a"));
         assert_eq!(deadlines.pop_due(MonotonicTime(25)), Some("b"));

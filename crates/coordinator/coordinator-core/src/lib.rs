@@ -75,7 +75,9 @@ impl RecordOrigin {
     #[must_use]
     pub fn transaction(self) -> Option<ProducerIdAndEpoch> {
         match self {
-            RecordOrigin::Live { transaction } | RecordOrigin::Replayed { transaction, .. } => transaction,
+            RecordOrigin::Live { transaction } | RecordOrigin::Replayed { transaction, .. } => {
+                transaction
+            }
         }
     }
 }
@@ -149,7 +151,11 @@ pub struct Effects<M: StateMachine + ?Sized> {
 
 /// A record or transaction marker that a state machine operation writes to the log.
 pub(crate) enum LogChange<R> {
-    Record { record: R, is_applied: bool, transaction: Option<ProducerIdAndEpoch> },
+    Record {
+        record: R,
+        is_applied: bool,
+        transaction: Option<ProducerIdAndEpoch>,
+    },
     End(TransactionEnd),
 }
 
@@ -177,13 +183,21 @@ impl<M: StateMachine + ?Sized> Default for Effects<M> {
 impl<M: StateMachine + ?Sized> Effects<M> {
     /// Appends a record. It is applied to the state machine as soon as the current operation returns.
     pub fn append(&mut self, record: M::Record) {
-        self.log_changes.push(LogChange::Record { record, is_applied: false, transaction: None });
+        self.log_changes.push(LogChange::Record {
+            record,
+            is_applied: false,
+            transaction: None,
+        });
     }
 
     /// Appends a record that takes effect when `transaction` commits. If the operation also appends other kinds of
     /// records, it must separate them from the transactional ones by calling `allow_batch_split`.
     pub fn append_in_transaction(&mut self, record: M::Record, transaction: ProducerIdAndEpoch) {
-        self.log_changes.push(LogChange::Record { record, is_applied: false, transaction: Some(transaction) });
+        self.log_changes.push(LogChange::Record {
+            record,
+            is_applied: false,
+            transaction: Some(transaction),
+        });
     }
 
     /// Ends a transaction in this partition.
@@ -194,7 +208,11 @@ impl<M: StateMachine + ?Sized> Effects<M> {
     /// Appends a record for a change that the current operation has already made to the state. The record is written to
     /// the log but not applied again.
     pub fn append_applied(&mut self, record: M::Record) {
-        self.log_changes.push(LogChange::Record { record, is_applied: true, transaction: None });
+        self.log_changes.push(LogChange::Record {
+            record,
+            is_applied: true,
+            transaction: None,
+        });
     }
 
     /// Allows the operation's records to be split into separate batches at this point. Records appended after this call

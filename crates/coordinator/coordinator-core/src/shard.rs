@@ -2,8 +2,8 @@
 //! holds back responses until the records they depend on are committed.
 
 use crate::{
-    CurrentTime, Deadlines, Effects, LogChange, PendingRequestId, ProducerIdAndEpoch, RecordOrigin, StateMachine,
-    TransactionEnd, TransactionOutcome,
+    CurrentTime, Deadlines, Effects, LogChange, PendingRequestId, ProducerIdAndEpoch, RecordOrigin,
+    StateMachine, TransactionEnd, TransactionOutcome,
 };
 use std::collections::VecDeque;
 use std::fmt;
@@ -145,7 +145,13 @@ impl<M: StateMachine> Shard<M> {
     }
 
     fn apply_effects(&mut self, effects: Effects<M>) {
-        let Effects { log_changes, batch_split_points, replies, timers, post_commit_actions } = effects;
+        let Effects {
+            log_changes,
+            batch_split_points,
+            replies,
+            timers,
+            post_commit_actions,
+        } = effects;
         let count = log_changes.len();
         let mut batch_split_points = batch_split_points.into_iter().chain([count]).peekable();
         for (at, change) in log_changes.into_iter().enumerate() {
@@ -177,7 +183,9 @@ impl<M: StateMachine> Shard<M> {
             .map(DeferredEvent::Reply)
             .chain(post_commit_actions.into_iter().map(DeferredEvent::Action));
         for event in all {
-            if condition == ReleaseCondition::Committed(self.log_end) && self.log_end <= self.high_watermark {
+            if condition == ReleaseCondition::Committed(self.log_end)
+                && self.log_end <= self.high_watermark
+            {
                 self.release_deferred_event(event);
             } else {
                 self.deferred_events.push_back((condition, event));
@@ -187,14 +195,23 @@ impl<M: StateMachine> Shard<M> {
 
     fn apply_change(&mut self, change: LogChange<M::Record>) -> (Option<M::Record>, BatchKind) {
         match change {
-            LogChange::Record { record, is_applied, transaction } => {
+            LogChange::Record {
+                record,
+                is_applied,
+                transaction,
+            } => {
                 if !is_applied {
-                    self.state_machine.apply(&record, RecordOrigin::Live { transaction });
+                    self.state_machine
+                        .apply(&record, RecordOrigin::Live { transaction });
                 }
-                (Some(record), transaction.map_or(BatchKind::NonTransactional, BatchKind::InTransaction))
+                (
+                    Some(record),
+                    transaction.map_or(BatchKind::NonTransactional, BatchKind::InTransaction),
+                )
             }
             LogChange::End(end) => {
-                self.state_machine.end_transaction(end.transaction.0, end.outcome);
+                self.state_machine
+                    .end_transaction(end.transaction.0, end.outcome);
                 (None, BatchKind::End(end))
             }
         }
@@ -258,7 +275,11 @@ impl<M: StateMachine> Shard<M> {
             return None;
         }
         self.in_flight_change_count = count as u64;
-        let records = self.staged_changes.drain(..count).filter_map(|staged| staged.record).collect();
+        let records = self
+            .staged_changes
+            .drain(..count)
+            .filter_map(|staged| staged.record)
+            .collect();
         Some(StagedBatch { records, kind })
     }
 
@@ -303,7 +324,8 @@ impl<M: StateMachine> Shard<M> {
 
     /// Returns the number of changes that are applied but not yet in the log.
     pub fn unappended_change_count(&self) -> usize {
-        self.staged_changes.len() + usize::try_from(self.in_flight_change_count).unwrap_or(usize::MAX)
+        self.staged_changes.len()
+            + usize::try_from(self.in_flight_change_count).unwrap_or(usize::MAX)
     }
 
     /// Returns the number of responses and actions that are waiting for records to be committed.

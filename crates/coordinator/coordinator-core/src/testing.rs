@@ -7,7 +7,10 @@
 //! - No due timer is left unfired.
 //! - Replaying the log produces the same state as the running state machine has.
 
-use crate::{BatchKind, CurrentTime, Effects, PendingRequestId, RecordOrigin, Shard, StagedBatch, StateMachine};
+use crate::{
+    BatchKind, CurrentTime, Effects, PendingRequestId, RecordOrigin, Shard, StagedBatch,
+    StateMachine,
+};
 use std::collections::BTreeMap;
 use types::{MonotonicTime, Offset, SeededRng, Timestamp};
 
@@ -62,7 +65,9 @@ impl<R> InMemoryLog<R> {
         let StagedBatch { records, kind } = batch;
         match kind {
             BatchKind::End(_) => self.entries.push((None, kind)),
-            _ => self.entries.extend(records.into_iter().map(|record| (Some(record), kind))),
+            _ => self
+                .entries
+                .extend(records.into_iter().map(|record| (Some(record), kind))),
         }
     }
 }
@@ -74,8 +79,14 @@ impl<R> InMemoryLog<R> {
 /// Panics if a check fails. The message includes the seed and the iteration number.
 pub fn run_random_steps<S: TestDriver>(script: &mut S, seed: u64, steps: usize) {
     let mut rng = SeededRng::new(seed);
-    let mut log = InMemoryLog { entries: Vec::new(), committed: 0 };
-    let mut now = CurrentTime { monotonic: MonotonicTime(0), wall: Timestamp(1_700_000_000_000) };
+    let mut log = InMemoryLog {
+        entries: Vec::new(),
+        committed: 0,
+    };
+    let mut now = CurrentTime {
+        monotonic: MonotonicTime(0),
+        wall: Timestamp(1_700_000_000_000),
+    };
     let mut shard = Shard::new(script.new_machine());
     shard.finish_loading(now, Offset::ZERO, Offset::ZERO);
     // For each pending request, the number of records that the state machine had produced before the request arrived.
@@ -96,7 +107,10 @@ pub fn run_random_steps<S: TestDriver>(script: &mut S, seed: u64, steps: usize) 
             }
             90..98 => {
                 let ms = 1 << rng.below(16);
-                now = CurrentTime { monotonic: now.monotonic.plus_millis(ms), wall: now.wall.plus_millis(ms) };
+                now = CurrentTime {
+                    monotonic: now.monotonic.plus_millis(ms),
+                    wall: now.wall.plus_millis(ms),
+                };
                 shard.tick(now);
                 assert!(
                     shard.next_deadline().is_none_or(|at| at > now.monotonic),
@@ -107,8 +121,13 @@ pub fn run_random_steps<S: TestDriver>(script: &mut S, seed: u64, steps: usize) 
             _ => {
                 append_all(&mut shard, &mut log);
                 let folded = replay_log(script, &log, now);
-                if let Err(reason) = script.check_same_state(shard.state_machine(), folded.state_machine()) {
-                    panic!("{}: the replayed state differs from the live state: {reason}", context());
+                if let Err(reason) =
+                    script.check_same_state(shard.state_machine(), folded.state_machine())
+                {
+                    panic!(
+                        "{}: the replayed state differs from the live state: {reason}",
+                        context()
+                    );
                 }
                 shard = folded;
                 open.clear();
@@ -121,8 +140,9 @@ pub fn run_random_steps<S: TestDriver>(script: &mut S, seed: u64, steps: usize) 
         }
         for release in shard.take_ready_responses() {
             let decided = open.remove(&release.request_id);
-            let decided =
-                decided.unwrap_or_else(|| panic!("{}: {:?} got two responses", context(), release.request_id));
+            let decided = decided.unwrap_or_else(|| {
+                panic!("{}: {:?} got two responses", context(), release.request_id)
+            });
             assert!(
                 decided <= log.committed,
                 "{}: {:?} got its response before the commit",
@@ -131,7 +151,10 @@ pub fn run_random_steps<S: TestDriver>(script: &mut S, seed: u64, steps: usize) 
             );
             script.on_response(release.request_id, release.reply);
         }
-        shard.take_actions().into_iter().for_each(|action| script.on_action(action));
+        shard
+            .take_actions()
+            .into_iter()
+            .for_each(|action| script.on_action(action));
     }
 }
 
@@ -142,7 +165,9 @@ fn count_to_offset(count: usize) -> Offset {
 fn append_all<M: StateMachine>(shard: &mut Shard<M>, log: &mut InMemoryLog<M::Record>) {
     while shard.unappended_change_count() > 0 {
         shard.on_high_watermark(count_to_offset(log.entries.len()));
-        let batch = shard.take_batch().expect("a staged batch should be available once everything is committed");
+        let batch = shard
+            .take_batch()
+            .expect("a staged batch should be available once everything is committed");
         log.append(batch);
         shard.on_appended(count_to_offset(log.entries.len()));
     }
@@ -161,15 +186,28 @@ fn replay_log<S: TestDriver>(
             (Some(record), BatchKind::InTransaction(transaction)) => {
                 shard.replay_record(
                     record,
-                    RecordOrigin::Replayed { offset: count_to_offset(at), transaction: Some(transaction) },
+                    RecordOrigin::Replayed {
+                        offset: count_to_offset(at),
+                        transaction: Some(transaction),
+                    },
                 );
             }
             (Some(record), BatchKind::NonTransactional) => {
-                shard.replay_record(record, RecordOrigin::Replayed { offset: count_to_offset(at), transaction: None });
+                shard.replay_record(
+                    record,
+                    RecordOrigin::Replayed {
+                        offset: count_to_offset(at),
+                        transaction: None,
+                    },
+                );
             }
             (None, _) => unreachable!("only a transaction marker has no record"),
         }
     }
-    shard.finish_loading(now, count_to_offset(log.entries.len()), count_to_offset(log.entries.len()));
+    shard.finish_loading(
+        now,
+        count_to_offset(log.entries.len()),
+        count_to_offset(log.entries.len()),
+    );
     shard
 }

@@ -56,7 +56,10 @@ impl fmt::Display for AssignError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             AssignError::UnknownTopic(id) => {
-                write!(f, "Members are subscribed to topic {id} which doesn't exist in the topic metadata.")
+                write!(
+                    f,
+                    "Members are subscribed to topic {id} which doesn't exist in the topic metadata."
+                )
             }
         }
     }
@@ -99,8 +102,11 @@ impl AssignorKind {
     ///
     /// Returns an [`AssignError`] if a member subscribes to a topic with an unknown partition count.
     pub fn assign(self, group: &GroupSpec<'_>) -> Result<GroupAssignment, AssignError> {
-        if let Some(id) =
-            group.members.values().flat_map(|member| member.topics).find(|id| !group.partition_counts.contains_key(*id))
+        if let Some(id) = group
+            .members
+            .values()
+            .flat_map(|member| member.topics)
+            .find(|id| !group.partition_counts.contains_key(*id))
         {
             return Err(AssignError::UnknownTopic(*id));
         }
@@ -114,7 +120,10 @@ impl AssignorKind {
 
 impl GroupSpec<'_> {
     fn partition_count(&self, topic: Uuid) -> usize {
-        self.partition_counts.get(&topic).and_then(|count| usize::try_from(*count).ok()).unwrap_or(0)
+        self.partition_counts
+            .get(&topic)
+            .and_then(|count| usize::try_from(*count).ok())
+            .unwrap_or(0)
     }
 }
 

@@ -40,7 +40,10 @@ impl GroupShardState {
             return;
         }
         let topics = match &request.topics {
-            Some(topics) => topics.iter().map(|topic| self.fetch_topic(group, topic, require_stable)).collect(),
+            Some(topics) => topics
+                .iter()
+                .map(|topic| self.fetch_topic(group, topic, require_stable))
+                .collect(),
             None => self.fetch_all_offsets(group, require_stable),
         };
         let response = OffsetFetchResponseGroup {
@@ -59,9 +62,14 @@ impl GroupShardState {
     ) -> OffsetFetchResponseTopics<'static> {
         let partitions = topic.partition_indexes.iter().map(|partition| {
             let is_its = |known: &&CommittedOffset| {
-                known.topic_id == topic.topic_id || known.topic_id == Uuid::ZERO || topic.topic_id == Uuid::ZERO
+                known.topic_id == topic.topic_id
+                    || known.topic_id == Uuid::ZERO
+                    || topic.topic_id == Uuid::ZERO
             };
-            let known = self.offsets.get(group, &topic.name, *partition).filter(is_its);
+            let known = self
+                .offsets
+                .get(group, &topic.name, *partition)
+                .filter(is_its);
             self.fetch_partition_offset(group, &topic.name, *partition, known, require_stable)
         });
         OffsetFetchResponseTopics {
@@ -75,14 +83,19 @@ impl GroupShardState {
     /// Returns the group's committed offsets for all topics. With `require_stable`, the result also lists partitions
     /// whose only offset commit is part of a transaction that is still open. If those partitions were omitted, a
     /// consumer would assume that nothing is committed and restart from the beginning.
-    fn fetch_all_offsets(&self, group: &str, require_stable: bool) -> Vec<OffsetFetchResponseTopics<'static>> {
+    fn fetch_all_offsets(
+        &self,
+        group: &str,
+        require_stable: bool,
+    ) -> Vec<OffsetFetchResponseTopics<'static>> {
         let mut topics: Vec<OffsetFetchResponseTopics<'static>> = Vec::new();
         for (topic, partition) in self.offsets.group_partitions(group) {
             let known = self.offsets.get(group, topic, partition);
             if known.is_none() && !require_stable {
                 continue;
             }
-            let fetched = self.fetch_partition_offset(group, topic, partition, known, require_stable);
+            let fetched =
+                self.fetch_partition_offset(group, topic, partition, known, require_stable);
             match topics.last_mut().filter(|last| last.name == *topic) {
                 Some(last) => last.partitions.push(fetched),
                 None => topics.push(OffsetFetchResponseTopics {
@@ -111,7 +124,10 @@ impl GroupShardState {
             ..OffsetFetchResponsePartitions::default()
         };
         if require_stable && self.offsets.is_unstable(group, topic, partition) {
-            return OffsetFetchResponsePartitions { error_code: ErrorCode::UnstableOffsetCommit.code(), ..none };
+            return OffsetFetchResponsePartitions {
+                error_code: ErrorCode::UnstableOffsetCommit.code(),
+                ..none
+            };
         }
         match known {
             Some(known) => OffsetFetchResponsePartitions {

@@ -11,14 +11,18 @@ pub mod streams;
 
 use crate::group_id::GroupId;
 use crate::groups::classic::{ClassicGroup, OperationContext};
-use crate::groups::consumer::{ConsumerGroup, ConsumerRuntimeState, GroupConfigOverrides, TopicHashCache};
+use crate::groups::consumer::{
+    ConsumerGroup, ConsumerRuntimeState, GroupConfigOverrides, TopicHashCache,
+};
 use crate::groups::offsets::Offsets;
 use crate::groups::operation_context::ReplayableGroup;
 use crate::groups::share::ShareGroup;
 use crate::groups::streams::{StreamsGroup, StreamsRuntimeState};
 use crate::rebalance_history::RebalanceHistories;
 use crate::{EventCounters, Record, Settings};
-use coordinator_core::{CurrentTime, Effects, PendingRequestId, RecordOrigin, StateMachine, TransactionOutcome};
+use coordinator_core::{
+    CurrentTime, Effects, PendingRequestId, RecordOrigin, StateMachine, TransactionOutcome,
+};
 use metadata::MetadataImage;
 use protocol::messages as m;
 use std::collections::{BTreeMap, BTreeSet};
@@ -90,7 +94,9 @@ pub enum Reply {
     /// The part of a DescribeGroups response that covers the groups in this `__consumer_offsets` partition.
     Describe(Vec<m::describe_groups_response::DescribedGroup<'static>>),
     /// The ConsumerGroupHeartbeat response.
-    ConsumerHeartbeat(m::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse<'static>),
+    ConsumerHeartbeat(
+        m::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse<'static>,
+    ),
     /// The part of a ConsumerGroupDescribe response that covers the groups in this `__consumer_offsets` partition.
     ConsumerDescribe(Vec<m::consumer_group_describe_response::DescribedGroup<'static>>),
     /// The StreamsGroupHeartbeat response.
@@ -196,11 +202,19 @@ impl GroupShardState {
     /// streams group, in that order.
     #[must_use]
     pub fn assignment_intervals_ms(&self, group: &str) -> [i32; 3] {
-        let consumer = self.config_overrides.for_group(group).assignment_interval_ms;
+        let consumer = self
+            .config_overrides
+            .for_group(group)
+            .assignment_interval_ms;
         [
-            self.settings.consumer.assignment_interval.effective_value(consumer),
+            self.settings
+                .consumer
+                .assignment_interval
+                .effective_value(consumer),
             self.share_configs.for_group(group).assignment_interval_ms,
-            self.streams_configs.group_config(group).assignment_interval_ms,
+            self.streams_configs
+                .group_config(group)
+                .assignment_interval_ms,
         ]
     }
 
@@ -213,15 +227,20 @@ impl GroupShardState {
         topics: &[Uuid],
         effects: &mut Effects<GroupShardState>,
     ) {
-        let name = |image: &MetadataImage, id: &Uuid| Some(Arc::clone(image.topics().by_id(*id)?.name()));
-        let changed = topics.iter().flat_map(|id| name(&self.image, id).into_iter().chain(name(&image, id)));
+        let name =
+            |image: &MetadataImage, id: &Uuid| Some(Arc::clone(image.topics().by_id(*id)?.name()));
+        let changed = topics
+            .iter()
+            .flat_map(|id| name(&self.image, id).into_iter().chain(name(&image, id)));
         let changed: BTreeSet<String> = changed.map(|name| name.to_string()).collect();
         let deleted: Vec<(Uuid, Arc<str>)> = topics
             .iter()
             .filter(|id| image.topics().by_id(**id).is_none())
             .filter_map(|id| Some((*id, name(&self.image, id)?)))
             .collect();
-        let is_new = |id: &Uuid| image.topics().by_id(*id).is_some() && self.image.topics().by_id(*id).is_none();
+        let is_new = |id: &Uuid| {
+            image.topics().by_id(*id).is_some() && self.image.topics().by_id(*id).is_none()
+        };
         if topics.iter().any(is_new) {
             self.last_new_topic_offset = image.provenance().offset.0;
         }
@@ -248,21 +267,30 @@ impl GroupShardState {
         if has_other_racks {
             self.topic_hashes = TopicHashCache::default();
         }
-        changed.iter().for_each(|name| self.topic_hashes.invalidate(name));
+        changed
+            .iter()
+            .for_each(|name| self.topic_hashes.invalidate(name));
         for group in self.groups.values_mut() {
             match group {
-                Group::Consumer(group, sessions) if has_other_racks || group.is_subscribed_to_any(&changed) => {
+                Group::Consumer(group, sessions)
+                    if has_other_racks || group.is_subscribed_to_any(&changed) =>
+                {
                     sessions.invalidate_metadata_hash();
                 }
                 Group::Streams(group, live)
-                    if has_other_configs || has_other_racks || group.topology_depends_on_any(&changed) =>
+                    if has_other_configs
+                        || has_other_racks
+                        || group.topology_depends_on_any(&changed) =>
                 {
                     live.invalidate_topology();
                 }
-                Group::Share(group, live) if has_other_racks || group.is_subscribed_to_any(&changed) => {
+                Group::Share(group, live)
+                    if has_other_racks || group.is_subscribed_to_any(&changed) =>
+                {
                     live.invalidate_metadata_hash();
                 }
-                Group::Classic(_) | Group::Consumer(..) | Group::Streams(..) | Group::Share(..) => {}
+                Group::Classic(_) | Group::Consumer(..) | Group::Streams(..) | Group::Share(..) => {
+                }
             }
         }
     }
@@ -297,8 +325,15 @@ impl GroupShardState {
         id: &str,
         now: CurrentTime,
         effects: &'a mut Effects<GroupShardState>,
-    ) -> Option<(&'a mut ConsumerGroup, &'a mut ConsumerRuntimeState, consumer::OperationContext<'a>)> {
-        let (id, Group::Consumer(group, sessions)) = get_id_and_group_mut(&mut self.groups, id)? else { return None };
+    ) -> Option<(
+        &'a mut ConsumerGroup,
+        &'a mut ConsumerRuntimeState,
+        consumer::OperationContext<'a>,
+    )> {
+        let (id, Group::Consumer(group, sessions)) = get_id_and_group_mut(&mut self.groups, id)?
+        else {
+            return None;
+        };
         let step = consumer::OperationContext {
             config: consumer::ConsumerGroupConfig {
                 settings: &self.settings,
@@ -322,8 +357,14 @@ impl GroupShardState {
         id: &str,
         now: CurrentTime,
         effects: &'a mut Effects<GroupShardState>,
-    ) -> Option<(&'a mut StreamsGroup, &'a mut StreamsRuntimeState, streams::OperationContext<'a>)> {
-        let (id, Group::Streams(group, live)) = get_id_and_group_mut(&mut self.groups, id)? else { return None };
+    ) -> Option<(
+        &'a mut StreamsGroup,
+        &'a mut StreamsRuntimeState,
+        streams::OperationContext<'a>,
+    )> {
+        let (id, Group::Streams(group, live)) = get_id_and_group_mut(&mut self.groups, id)? else {
+            return None;
+        };
         let step = streams::OperationContext {
             config: self.streams_configs.group_config(&id),
             id,
@@ -343,8 +384,14 @@ impl GroupShardState {
         id: &str,
         now: CurrentTime,
         effects: &'a mut Effects<GroupShardState>,
-    ) -> Option<(&'a mut ShareGroup, &'a mut share::ShareRuntimeState, share::OperationContext<'a>)> {
-        let (id, Group::Share(group, live)) = get_id_and_group_mut(&mut self.groups, id)? else { return None };
+    ) -> Option<(
+        &'a mut ShareGroup,
+        &'a mut share::ShareRuntimeState,
+        share::OperationContext<'a>,
+    )> {
+        let (id, Group::Share(group, live)) = get_id_and_group_mut(&mut self.groups, id)? else {
+            return None;
+        };
         let step = share::OperationContext {
             config: self.share_configs.for_group(&id),
             id,
@@ -361,7 +408,9 @@ impl GroupShardState {
     /// Returns `id` as a `GroupId`. Reuses the reference-counted string of an existing group, and otherwise allocates a
     /// new one.
     pub(crate) fn intern_group_id(&self, id: &str) -> GroupId {
-        self.groups.get_key_value(id).map_or_else(|| Arc::from(id), |(known, _)| Arc::clone(known))
+        self.groups
+            .get_key_value(id)
+            .map_or_else(|| Arc::from(id), |(known, _)| Arc::clone(known))
     }
 
     pub(crate) fn remove(&mut self, id: &str) {
@@ -396,20 +445,28 @@ impl GroupShardState {
         }
         self.last_replayed_group = is_read.then(|| id.into());
         if !self.groups.contains_key(id) {
-            self.groups.insert(Arc::from(id), Group::Classic(ClassicGroup::new_simple()));
+            self.groups
+                .insert(Arc::from(id), Group::Classic(ClassicGroup::new_simple()));
         }
     }
 }
 
 /// Returns the brokers that have a rack, each with its rack. Racks are part of a topic's metadata hash.
 fn broker_racks(image: &MetadataImage) -> impl Iterator<Item = (NodeId, &str)> {
-    image.brokers().filter_map(|broker| Some((broker.node(), broker.record.rack.as_deref()?)))
+    image
+        .brokers()
+        .filter_map(|broker| Some((broker.node(), broker.record.rack.as_deref()?)))
 }
 
 /// Returns a group and its reference-counted ID using a single map lookup. Avoiding a second lookup matters because a
 /// lookup accounts for half the cost of handling a heartbeat.
-fn get_id_and_group_mut<'a>(groups: &'a mut BTreeMap<GroupId, Group>, id: &str) -> Option<(GroupId, &'a mut Group)> {
-    let (known, group) = groups.range_mut::<str, _>((Bound::Included(id), Bound::Unbounded)).next()?;
+fn get_id_and_group_mut<'a>(
+    groups: &'a mut BTreeMap<GroupId, Group>,
+    id: &str,
+) -> Option<(GroupId, &'a mut Group)> {
+    let (known, group) = groups
+        .range_mut::<str, _>((Bound::Included(id), Bound::Unbounded))
+        .next()?;
     (**known == *id).then(|| (Arc::clone(known), group))
 }
 
@@ -429,7 +486,8 @@ impl StateMachine for GroupShardState {
             }
             Record::Classic(key, Some(value)) => {
                 let id = self.intern_group_id(&key.group);
-                self.groups.insert(id, Group::Classic(ClassicGroup::from_record(value)));
+                self.groups
+                    .insert(id, Group::Classic(ClassicGroup::from_record(value)));
             }
             Record::Classic(key, None) => {
                 if matches!(self.groups.get(&*key.group), Some(Group::Classic(_))) {
@@ -469,7 +527,9 @@ impl StateMachine for GroupShardState {
         for id in ids {
             if let Some((group, mut step)) = self.classic_context(&id, now, effects) {
                 classic::on_loaded(group, &mut step);
-            } else if let Some((group, sessions, mut step)) = self.consumer_context(&id, now, effects) {
+            } else if let Some((group, sessions, mut step)) =
+                self.consumer_context(&id, now, effects)
+            {
                 consumer::on_loaded(group, sessions, &mut step);
             } else if let Some((group, live, mut step)) = self.streams_context(&id, now, effects) {
                 streams::on_loaded(group, live, &mut step);

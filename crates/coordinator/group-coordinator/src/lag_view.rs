@@ -45,18 +45,28 @@ impl GroupShardState {
     pub fn lag_view(&self, id: &str) -> Option<GroupLagView> {
         let group = self.groups.get(id)?;
         let committed = self.offsets.for_group(id);
-        let mut names: BTreeSet<&str> =
-            committed.into_iter().flat_map(TopicOffsets::keys).map(|name| &**name).collect();
+        let mut names: BTreeSet<&str> = committed
+            .into_iter()
+            .flat_map(TopicOffsets::keys)
+            .map(|name| &**name)
+            .collect();
         let (group_type, state, protocol, protocol_type) = match group {
             Group::Classic(group) => {
                 names.extend(group.subscribed_topics());
-                let (protocol, kind) =
-                    (group.protocol().unwrap_or_default(), group.protocol_type().unwrap_or_default());
+                let (protocol, kind) = (
+                    group.protocol().unwrap_or_default(),
+                    group.protocol_type().unwrap_or_default(),
+                );
                 ("classic", group.state().name(), protocol, kind)
             }
             Group::Consumer(group, _) => {
                 names.extend(group.subscribed_topics());
-                ("consumer", group.state().name(), group.preferred_assignor().unwrap_or_default(), "consumer")
+                (
+                    "consumer",
+                    group.state().name(),
+                    group.preferred_assignor().unwrap_or_default(),
+                    "consumer",
+                )
             }
             Group::Streams(group, _) => {
                 names.extend(group.input_topics());
@@ -69,7 +79,10 @@ impl GroupShardState {
         };
         let topic = |name: &str| {
             let topic = self.image.topics().by_name(name)?;
-            Some(read_topic(topic, committed.and_then(|topics| topics.get(name))))
+            Some(read_topic(
+                topic,
+                committed.and_then(|topics| topics.get(name)),
+            ))
         };
         Some(GroupLagView {
             group_type,
@@ -93,22 +106,35 @@ impl GroupShardState {
     }
 }
 
-fn read_topic(topic: &TopicImage, committed: Option<&BTreeMap<i32, CommittedOffset>>) -> ConsumedTopic {
+fn read_topic(
+    topic: &TopicImage,
+    committed: Option<&BTreeMap<i32, CommittedOffset>>,
+) -> ConsumedTopic {
     // An offset for a deleted topic does not apply to a new topic with the same name.
-    let is_its = |committed: &CommittedOffset| committed.topic_id == Uuid::ZERO || committed.topic_id == topic.id();
-    let committed = committed.into_iter().flatten().filter(|(_, committed)| is_its(committed));
+    let is_its = |committed: &CommittedOffset| {
+        committed.topic_id == Uuid::ZERO || committed.topic_id == topic.id()
+    };
+    let committed = committed
+        .into_iter()
+        .flatten()
+        .filter(|(_, committed)| is_its(committed));
     ConsumedTopic {
         id: topic.id(),
         name: Arc::clone(topic.name()),
         partitions: topic.partitions_from(0).map(|(index, _)| index).collect(),
-        committed: committed.map(|(index, committed)| (*index, committed.offset)).collect(),
+        committed: committed
+            .map(|(index, committed)| (*index, committed.offset))
+            .collect(),
     }
 }
 
 impl ClassicGroup {
     /// Returns the subscribed topics, if the members are consumers and their subscriptions can be parsed.
     fn subscribed_topics(&self) -> impl Iterator<Item = &str> {
-        self.known_subscribed_topics().into_iter().flatten().map(String::as_str)
+        self.known_subscribed_topics()
+            .into_iter()
+            .flatten()
+            .map(String::as_str)
     }
 }
 

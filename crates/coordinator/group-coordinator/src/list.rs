@@ -29,7 +29,12 @@ pub struct ListGroupsFilter {
 
 impl GroupShardState {
     /// Handles a ListGroups request for the groups of this `__consumer_offsets` partition.
-    pub fn list(&mut self, cx: RequestContext<'_>, filter: &ListGroupsFilter, effects: &mut Effects<GroupShardState>) {
+    pub fn list(
+        &mut self,
+        cx: RequestContext<'_>,
+        filter: &ListGroupsFilter,
+        effects: &mut Effects<GroupShardState>,
+    ) {
         let listed = self.groups.iter().map(|(id, group)| match group {
             Group::Classic(group) => ListedGroup {
                 group_id: Cow::Owned(id.to_string()),
@@ -60,9 +65,12 @@ impl GroupShardState {
                 ..ListedGroup::default()
             },
         });
-        let matches_filter = |list: &[String], name: &str| list.is_empty() || list.contains(&name.to_ascii_lowercase());
+        let matches_filter = |list: &[String], name: &str| {
+            list.is_empty() || list.contains(&name.to_ascii_lowercase())
+        };
         let listed = listed.filter(|group| {
-            matches_filter(&filter.states, &group.group_state) && matches_filter(&filter.types, &group.group_type)
+            matches_filter(&filter.states, &group.group_state)
+                && matches_filter(&filter.types, &group.group_type)
         });
         let listed = listed.collect();
         effects.reply(cx.request_id, Ok(Reply::List(listed)));
@@ -79,14 +87,18 @@ impl GroupShardState {
         effects: &mut Effects<GroupShardState>,
     ) {
         let mut seen = BTreeSet::new();
-        let ids = ids.iter().filter(|id| !self.groups.contains_key(**id) || seen.insert(**id));
+        let ids = ids
+            .iter()
+            .filter(|id| !self.groups.contains_key(**id) || seen.insert(**id));
         let described = ids.map(|id| {
             let reason = match self.groups.get(*id) {
                 Some(Group::Classic(group)) => {
                     let mut described = describe_classic(id, group);
                     if with_history {
-                        described.unknown_tags =
-                            UnknownTags::single(REBALANCE_HISTORY_TAG, self.rebalance_history.rebalances_json(id));
+                        described.unknown_tags = UnknownTags::single(
+                            REBALANCE_HISTORY_TAG,
+                            self.rebalance_history.rebalances_json(id),
+                        );
                     }
                     return described;
                 }
@@ -111,7 +123,12 @@ impl GroupShardState {
     }
 
     /// Handles a DeleteGroups request for the groups of this `__consumer_offsets` partition.
-    pub fn delete(&mut self, cx: RequestContext<'_>, ids: &[&str], effects: &mut Effects<GroupShardState>) {
+    pub fn delete(
+        &mut self,
+        cx: RequestContext<'_>,
+        ids: &[&str],
+        effects: &mut Effects<GroupShardState>,
+    ) {
         let results = ids.iter().map(|id| {
             let deleted = self.try_delete_group(id, effects);
             effects.allow_batch_split();
@@ -125,7 +142,11 @@ impl GroupShardState {
         effects.reply(cx.request_id, Ok(Reply::Delete(results)));
     }
 
-    fn try_delete_group(&mut self, id: &str, effects: &mut Effects<GroupShardState>) -> Result<(), ApiError> {
+    fn try_delete_group(
+        &mut self,
+        id: &str,
+        effects: &mut Effects<GroupShardState>,
+    ) -> Result<(), ApiError> {
         match self.groups.get(id) {
             Some(Group::Classic(group)) => {
                 group.check_delete()?;
@@ -135,16 +156,25 @@ impl GroupShardState {
             }
             Some(Group::Consumer(group, _)) if group.is_empty() => {
                 self.counters.offset_deletions += delete_offsets(&self.offsets, id, effects);
-                group.tombstones(id).into_iter().for_each(|record| effects.append(record));
+                group
+                    .tombstones(id)
+                    .into_iter()
+                    .for_each(|record| effects.append(record));
                 Ok(())
             }
             Some(Group::Streams(group, _)) if group.is_empty() => {
                 self.counters.offset_deletions += delete_offsets(&self.offsets, id, effects);
-                group.tombstones(id).into_iter().for_each(|record| effects.append(record));
+                group
+                    .tombstones(id)
+                    .into_iter()
+                    .for_each(|record| effects.append(record));
                 Ok(())
             }
             Some(Group::Share(group, _)) if group.is_empty() => {
-                group.tombstones(id).into_iter().for_each(|record| effects.append(record));
+                group
+                    .tombstones(id)
+                    .into_iter()
+                    .for_each(|record| effects.append(record));
                 Ok(())
             }
             Some(Group::Consumer(..) | Group::Streams(..) | Group::Share(..)) => {
@@ -159,22 +189,31 @@ impl GroupShardState {
 fn delete_offsets(offsets: &Offsets, id: &str, effects: &mut Effects<GroupShardState>) -> u64 {
     let records = offsets.group_tombstones(id);
     let count = records.len() as u64;
-    records.into_iter().for_each(|record| effects.append(record));
+    records
+        .into_iter()
+        .for_each(|record| effects.append(record));
     count
 }
 
 fn describe_classic(id: &str, group: &ClassicGroup) -> DescribedGroup<'static> {
     // Member metadata and assignments are only meaningful while the group is stable.
     let settled = (group.state() == State::Stable).then(|| group.protocol().unwrap_or_default());
-    let members = group.members().iter().map(|(member_id, member)| DescribedGroupMember {
-        member_id: Cow::Owned(member_id.clone()),
-        group_instance_id: member.instance_id.clone().map(Cow::Owned),
-        client_id: Cow::Owned(member.client_id.clone()),
-        client_host: Cow::Owned(member.client_host.clone()),
-        member_metadata: Cow::Owned(settled.map_or_else(Vec::new, |protocol| member.metadata(protocol).to_vec())),
-        member_assignment: Cow::Owned(settled.map_or_else(Vec::new, |_| member.assignment.clone())),
-        ..DescribedGroupMember::default()
-    });
+    let members = group
+        .members()
+        .iter()
+        .map(|(member_id, member)| DescribedGroupMember {
+            member_id: Cow::Owned(member_id.clone()),
+            group_instance_id: member.instance_id.clone().map(Cow::Owned),
+            client_id: Cow::Owned(member.client_id.clone()),
+            client_host: Cow::Owned(member.client_host.clone()),
+            member_metadata: Cow::Owned(
+                settled.map_or_else(Vec::new, |protocol| member.metadata(protocol).to_vec()),
+            ),
+            member_assignment: Cow::Owned(
+                settled.map_or_else(Vec::new, |_| member.assignment.clone()),
+            ),
+            ..DescribedGroupMember::default()
+        });
     DescribedGroup {
         group_id: Cow::Owned(id.to_owned()),
         group_state: Cow::Borrowed(group.state().name()),

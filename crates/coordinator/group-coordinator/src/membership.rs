@@ -12,12 +12,20 @@ const NAMES_BYTES_MAX: usize = RECORD_BYTES_MAX - (1 << 20);
 
 /// Returns whether a member's subscribed topic names fit in one record.
 pub(crate) fn names_fit_in_record(names: Option<&Vec<Cow<'_, str>>>) -> bool {
-    names.into_iter().flatten().map(|name| NAME_BYTES + name.len()).sum::<usize>() <= NAMES_BYTES_MAX
+    names
+        .into_iter()
+        .flatten()
+        .map(|name| NAME_BYTES + name.len())
+        .sum::<usize>()
+        <= NAMES_BYTES_MAX
 }
 
 /// Returns the error for a member ID that is not in the group.
 pub(crate) fn unknown_member(group: &str, member_id: &str) -> ApiError {
-    ApiError::new(ErrorCode::UnknownMemberId, format!("Member {member_id} is not a member of group {group}."))
+    ApiError::new(
+        ErrorCode::UnknownMemberId,
+        format!("Member {member_id} is not a member of group {group}."),
+    )
 }
 
 /// Returns the error for a new member whose instance ID still belongs to `owner`.
@@ -39,10 +47,17 @@ pub(crate) fn check_instance<'a, M>(
     member_id: &str,
     instance: &str,
 ) -> Result<&'a M, ApiError> {
-    let unknown = || ApiError::new(ErrorCode::UnknownMemberId, format!("Instance id {instance} is unknown."));
+    let unknown = || {
+        ApiError::new(
+            ErrorCode::UnknownMemberId,
+            format!("Instance id {instance} is unknown."),
+        )
+    };
     let (known, member) = found.ok_or_else(unknown)?;
     if known != member_id {
-        let reason = format!("Static member {member_id} with instance id {instance} was fenced by member {known}.");
+        let reason = format!(
+            "Static member {member_id} with instance id {instance} was fenced by member {known}."
+        );
         return Err(ApiError::new(ErrorCode::FencedInstanceId, reason));
     }
     Ok(member)

@@ -145,26 +145,41 @@ pub struct RebalanceHistories {
 
 impl RebalanceHistories {
     /// Records an event, starting a new rebalance entry if none is in progress.
-    pub(crate) fn record_event(&mut self, group: &GroupId, now: CurrentTime, mut description: String) {
+    pub(crate) fn record_event(
+        &mut self,
+        group: &GroupId,
+        now: CurrentTime,
+        mut description: String,
+    ) {
         if description.len() > MAX_EVENT_TEXT_BYTES {
             description.truncate(description.floor_char_boundary(MAX_EVENT_TEXT_BYTES));
             description.push_str("..");
             description.shrink_to_fit();
         }
         let history = self.groups.entry(GroupId::clone(group)).or_default();
-        if history.rebalances.back().is_none_or(|last| last.ended_at.is_some()) {
+        if history
+            .rebalances
+            .back()
+            .is_none_or(|last| last.ended_at.is_some())
+        {
             if history.rebalances.len() == MAX_REBALANCES {
                 self.bytes -= history.evict_oldest(&mut self.groups_by_sequence);
             }
-            history.rebalances.push_back(Rebalance::start(now, self.next_sequence));
-            self.groups_by_sequence.insert(self.next_sequence, GroupId::clone(group));
+            history
+                .rebalances
+                .push_back(Rebalance::start(now, self.next_sequence));
+            self.groups_by_sequence
+                .insert(self.next_sequence, GroupId::clone(group));
             self.next_sequence += 1;
             self.bytes += REBALANCE_BYTES;
         }
         if let Some(last) = history.rebalances.back_mut() {
             if last.events.len() < EVENTS_MAX {
                 self.bytes += last.add_bytes(EVENT_BYTES + description.len());
-                last.events.push(RebalanceEvent { timestamp: now.wall, description });
+                last.events.push(RebalanceEvent {
+                    timestamp: now.wall,
+                    description,
+                });
             } else {
                 last.events_dropped += 1;
             }
@@ -183,7 +198,10 @@ impl RebalanceHistories {
         members: usize,
     ) {
         self.record_event(group, now, description);
-        let last = self.groups.get_mut(group).and_then(|history| history.rebalances.back_mut());
+        let last = self
+            .groups
+            .get_mut(group)
+            .and_then(|history| history.rebalances.back_mut());
         if let Some(last) = last.filter(|last| last.events.len() + last.events_dropped == 1) {
             last.is_rebalance = false;
             self.finish_rebalance(group, now, generation, members);
@@ -193,10 +211,16 @@ impl RebalanceHistories {
     /// Evicts the oldest rebalances until the histories of all groups together fit within the memory limit.
     fn evict_to_limit(&mut self) {
         while self.bytes > SHARD_BYTES_MAX && self.groups_by_sequence.len() > 1 {
-            let Some(group) = self.groups_by_sequence.first_entry().map(|oldest| GroupId::clone(oldest.get())) else {
+            let Some(group) = self
+                .groups_by_sequence
+                .first_entry()
+                .map(|oldest| GroupId::clone(oldest.get()))
+            else {
                 return;
             };
-            let Some(history) = self.groups.get_mut(&group) else { return };
+            let Some(history) = self.groups.get_mut(&group) else {
+                return;
+            };
             self.bytes -= history.evict_oldest(&mut self.groups_by_sequence);
         }
     }
@@ -209,8 +233,19 @@ impl RebalanceHistories {
             owners.clear();
         }
         let before = std::mem::replace(&mut history.owners, owners);
-        let Some(running) = history.rebalances.back_mut().filter(|last| last.ended_at.is_none()) else { return };
-        let partitions = before.keys().chain(history.owners.keys().filter(|key| !before.contains_key(*key)));
+        let Some(running) = history
+            .rebalances
+            .back_mut()
+            .filter(|last| last.ended_at.is_none())
+        else {
+            return;
+        };
+        let partitions = before.keys().chain(
+            history
+                .owners
+                .keys()
+                .filter(|key| !before.contains_key(*key)),
+        );
         let mut moves: Vec<PartitionMove> = partitions
             .map(|key| PartitionMove {
                 topic: Arc::clone(&key.0),
@@ -230,24 +265,44 @@ impl RebalanceHistories {
 
     /// Returns whether the group has a rebalance in progress.
     pub(crate) fn is_rebalancing(&self, group: &str) -> bool {
-        let last = self.groups.get(group).and_then(|history| history.rebalances.back());
+        let last = self
+            .groups
+            .get(group)
+            .and_then(|history| history.rebalances.back());
         last.is_some_and(|last| last.ended_at.is_none())
     }
 
     /// Transfers the tracked partition ownership from member ID `old` to `new`, after a member's ID has changed.
     pub(crate) fn replace_member_id(&mut self, group: &GroupId, old: &str, new: &str) {
-        let Some(history) = self.groups.get_mut(group) else { return };
+        let Some(history) = self.groups.get_mut(group) else {
+            return;
+        };
         let new: Arc<str> = new.into();
-        history.owners.values_mut().filter(|owner| ***owner == *old).for_each(|owner| *owner = Arc::clone(&new));
+        history
+            .owners
+            .values_mut()
+            .filter(|owner| ***owner == *old)
+            .for_each(|owner| *owner = Arc::clone(&new));
     }
 
     /// Closes the current rebalance entry, because the group is stable or empty.
-    pub(crate) fn finish_rebalance(&mut self, group: &GroupId, now: CurrentTime, generation: i32, members: usize) {
-        let last = self.groups.get_mut(group).and_then(|history| history.rebalances.back_mut());
+    pub(crate) fn finish_rebalance(
+        &mut self,
+        group: &GroupId,
+        now: CurrentTime,
+        generation: i32,
+        members: usize,
+    ) {
+        let last = self
+            .groups
+            .get_mut(group)
+            .and_then(|history| history.rebalances.back_mut());
         if let Some(last) = last.filter(|last| last.ended_at.is_none()) {
             last.ended_at = Some(now.wall);
-            last.duration_ms =
-                Some(u64::try_from(now.monotonic.since(last.started_at_monotonic).as_millis()).unwrap_or(u64::MAX));
+            last.duration_ms = Some(
+                u64::try_from(now.monotonic.since(last.started_at_monotonic).as_millis())
+                    .unwrap_or(u64::MAX),
+            );
             last.generation = generation;
             last.members = members;
         }
@@ -255,7 +310,9 @@ impl RebalanceHistories {
 
     /// Removes the history of a deleted group.
     pub(crate) fn remove_group(&mut self, group: &str) {
-        let Some(mut history) = self.groups.remove(group) else { return };
+        let Some(mut history) = self.groups.remove(group) else {
+            return;
+        };
         while !history.rebalances.is_empty() {
             self.bytes -= history.evict_oldest(&mut self.groups_by_sequence);
         }
@@ -263,15 +320,21 @@ impl RebalanceHistories {
 
     /// Returns a group's recent rebalances, oldest first.
     pub fn rebalances(&self, group: &str) -> impl Iterator<Item = &Rebalance> {
-        self.groups.get(group).into_iter().flat_map(|history| &history.rebalances)
+        self.groups
+            .get(group)
+            .into_iter()
+            .flat_map(|history| &history.rebalances)
     }
 
     /// Returns a group's recent rebalances as JSON, in the format of
     /// [`protocol::custom_tagged_fields::REBALANCE_HISTORY_TAG`].
     #[must_use]
     pub fn rebalances_json(&self, group: &str) -> Vec<u8> {
-        let rebalances: Vec<serde_json::Value> = self.rebalances(group).map(rebalance_json).collect();
-        serde_json::Value::Array(rebalances).to_string().into_bytes()
+        let rebalances: Vec<serde_json::Value> =
+            self.rebalances(group).map(rebalance_json).collect();
+        serde_json::Value::Array(rebalances)
+            .to_string()
+            .into_bytes()
     }
 }
 
@@ -303,29 +366,63 @@ mod tests {
     use super::*;
     use types::MonotonicTime;
 
-    const NOW: CurrentTime = CurrentTime { monotonic: MonotonicTime(1), wall: Timestamp(7) };
+    const NOW: CurrentTime = CurrentTime {
+        monotonic: MonotonicTime(1),
+        wall: Timestamp(7),
+    };
 
     fn total_rebalance_bytes(histories: &RebalanceHistories) -> usize {
-        histories.groups.values().flat_map(|history| &history.rebalances).map(|one| one.bytes).sum()
+        histories
+            .groups
+            .values()
+            .flat_map(|history| &history.rebalances)
+            .map(|one| one.bytes)
+            .sum()
     }
 
     #[test]
     fn oldest_rebalances_are_evicted_when_shard_history_exceeds_memory_limit() {
         let mut histories = RebalanceHistories::default();
-        let groups: Vec<GroupId> = (0..200).map(|number| GroupId::from(format!("group-{number}"))).collect();
+        let groups: Vec<GroupId> = (0..200)
+            .map(|number| GroupId::from(format!("group-{number}")))
+            .collect();
         for round in 0..40 {
             for group in &groups {
-                (0..EVENTS_MAX + 2).for_each(|_| histories.record_event(group, NOW, "x".repeat(200)));
+                (0..EVENTS_MAX + 2)
+                    .for_each(|_| histories.record_event(group, NOW, "x".repeat(200)));
                 histories.finish_rebalance(group, NOW, round, 1);
-                assert!(histories.bytes <= SHARD_BYTES_MAX, "{} bytes", histories.bytes);
+                assert!(
+                    histories.bytes <= SHARD_BYTES_MAX,
+                    "{} bytes",
+                    histories.bytes
+                );
             }
         }
         assert_eq!(histories.bytes, total_rebalance_bytes(&histories));
-        let newest = histories.rebalances("group-199").last().expect("the newest rebalance should be retained");
-        assert_eq!((newest.generation, newest.events.len(), newest.events_dropped), (39, EVENTS_MAX, 2));
-        assert_eq!(histories.rebalances("group-0").count(), 0, "the oldest rebalance should be evicted first");
-        groups.iter().for_each(|group| histories.remove_group(group));
-        assert_eq!((histories.bytes, histories.groups_by_sequence.len()), (0, 0));
+        let newest = histories
+            .rebalances("group-199")
+            .last()
+            .expect("the newest rebalance should be retained");
+        assert_eq!(
+            (
+                newest.generation,
+                newest.events.len(),
+                newest.events_dropped
+            ),
+            (39, EVENTS_MAX, 2)
+        );
+        assert_eq!(
+            histories.rebalances("group-0").count(),
+            0,
+            "the oldest rebalance should be evicted first"
+        );
+        groups
+            .iter()
+            .for_each(|group| histories.remove_group(group));
+        assert_eq!(
+            (histories.bytes, histories.groups_by_sequence.len()),
+            (0, 0)
+        );
     }
 
     /// Event text must be truncated because it includes the client's join reason, which can be a hundred megabytes
@@ -335,10 +432,19 @@ mod tests {
         let mut histories = RebalanceHistories::default();
         let group = GroupId::from("g");
         (0..EVENTS_MAX).for_each(|_| histories.record_event(&group, NOW, "\u{e9}".repeat(1 << 20)));
-        assert!(histories.bytes <= SHARD_BYTES_MAX, "{} bytes", histories.bytes);
-        let event = &histories.rebalances("g").last().expect("the rebalance should be retained").events[0];
         assert!(
-            event.description.ends_with("\u{e9}..") && event.description.len() <= MAX_EVENT_TEXT_BYTES + 2,
+            histories.bytes <= SHARD_BYTES_MAX,
+            "{} bytes",
+            histories.bytes
+        );
+        let event = &histories
+            .rebalances("g")
+            .last()
+            .expect("the rebalance should be retained")
+            .events[0];
+        assert!(
+            event.description.ends_with("\u{e9}..")
+                && event.description.len() <= MAX_EVENT_TEXT_BYTES + 2,
             "{}",
             event.description.len()
         );
@@ -350,14 +456,24 @@ mod tests {
         let group = GroupId::from("g");
         for generation in 0..100 {
             histories.record_event(&group, NOW, "joins".to_owned());
-            let owners = (0..1000).map(|partition| (("t".into(), partition), format!("m{generation}").into()));
+            let owners = (0..1000)
+                .map(|partition| (("t".into(), partition), format!("m{generation}").into()));
             histories.record_assignment(&group, owners.collect());
             histories.finish_rebalance(&group, NOW, generation, 1);
         }
         assert_eq!(histories.rebalances("g").count(), MAX_REBALANCES);
-        assert_eq!(histories.rebalances("g").next().map(|oldest| oldest.generation), Some(68));
+        assert_eq!(
+            histories
+                .rebalances("g")
+                .next()
+                .map(|oldest| oldest.generation),
+            Some(68)
+        );
         let last = histories.rebalances("g").last().expect("kept");
-        assert_eq!((last.moves.len(), last.moves_dropped), (MAX_PARTITION_MOVES, 1000 - MAX_PARTITION_MOVES));
+        assert_eq!(
+            (last.moves.len(), last.moves_dropped),
+            (MAX_PARTITION_MOVES, 1000 - MAX_PARTITION_MOVES)
+        );
         assert_eq!(histories.bytes, total_rebalance_bytes(&histories));
     }
 }

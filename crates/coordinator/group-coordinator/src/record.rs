@@ -41,9 +41,15 @@ pub enum RecordError {
 impl fmt::Display for RecordError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            RecordError::MissingType => f.write_str("the key is too short to contain a record type"),
-            RecordError::UnknownType(kind) => write!(f, "record type {kind} is not supported by this coordinator"),
-            RecordError::Corrupt { message, cause } => write!(f, "failed to decode {message}: {cause}"),
+            RecordError::MissingType => {
+                f.write_str("the key is too short to contain a record type")
+            }
+            RecordError::UnknownType(kind) => {
+                write!(f, "record type {kind} is not supported by this coordinator")
+            }
+            RecordError::Corrupt { message, cause } => {
+                write!(f, "failed to decode {message}: {cause}")
+            }
         }
     }
 }
@@ -134,12 +140,17 @@ macro_rules! records {
 }
 
 fn encoded_body_len(body: &impl Encode, version: i16) -> usize {
-    body.encoded_len(version).expect("a record should encode in its version")
+    body.encoded_len(version)
+        .expect("a record should encode in its version")
 }
 
 fn encode_with_prefix(prefix: i16, body: &impl Encode, version: i16) -> Vec<u8> {
-    let mut writer = Writer { buf: prefix.to_be_bytes().to_vec(), ..Writer::default() };
-    body.encode(&mut writer, version).expect("a record should encode in its version");
+    let mut writer = Writer {
+        buf: prefix.to_be_bytes().to_vec(),
+        ..Writer::default()
+    };
+    body.encode(&mut writer, version)
+        .expect("a record should encode in its version");
     writer.buf
 }
 
@@ -147,7 +158,10 @@ fn decode_message<'a, T: Decode<'a> + Message>(
     reader: &mut Reader<'a>,
     version: Option<i16>,
 ) -> Result<T, RecordError> {
-    let corrupt = |cause| RecordError::Corrupt { message: T::NAME, cause };
+    let corrupt = |cause| RecordError::Corrupt {
+        message: T::NAME,
+        cause,
+    };
     let version = match version {
         Some(version) => version,
         None => reader.i16().map_err(corrupt)?,

@@ -44,7 +44,9 @@ impl BoundedConfig {
     /// no override.
     #[must_use]
     pub fn effective_value(&self, override_ms: Option<i32>) -> i32 {
-        override_ms.map_or(self.default_ms, |override_ms| override_ms.max(self.min_ms).min(self.max_ms))
+        override_ms.map_or(self.default_ms, |override_ms| {
+            override_ms.max(self.min_ms).min(self.max_ms)
+        })
     }
 }
 
@@ -167,9 +169,21 @@ impl Default for ConsumerSettings {
     /// Kafka 4.4's defaults.
     fn default() -> Self {
         Self {
-            session_timeout: BoundedConfig { default_ms: 45_000, min_ms: 45_000, max_ms: 60_000 },
-            heartbeat_interval: BoundedConfig { default_ms: 5_000, min_ms: 5_000, max_ms: 15_000 },
-            assignment_interval: BoundedConfig { default_ms: 1_000, min_ms: 0, max_ms: 15_000 },
+            session_timeout: BoundedConfig {
+                default_ms: 45_000,
+                min_ms: 45_000,
+                max_ms: 60_000,
+            },
+            heartbeat_interval: BoundedConfig {
+                default_ms: 5_000,
+                min_ms: 5_000,
+                max_ms: 15_000,
+            },
+            assignment_interval: BoundedConfig {
+                default_ms: 1_000,
+                min_ms: 0,
+                max_ms: 15_000,
+            },
             size_max: usize::MAX,
             assignors: vec!["uniform".to_owned(), "range".to_owned()],
             migration: MigrationPolicy::Bidirectional,
@@ -181,8 +195,12 @@ impl Default for ConsumerSettings {
 impl Default for StreamsSettings {
     /// Kafka 4.4's defaults.
     fn default() -> Self {
-        let ConsumerSettings { session_timeout, heartbeat_interval, assignment_interval, .. } =
-            ConsumerSettings::default();
+        let ConsumerSettings {
+            session_timeout,
+            heartbeat_interval,
+            assignment_interval,
+            ..
+        } = ConsumerSettings::default();
         Self {
             session_timeout,
             heartbeat_interval,
@@ -199,8 +217,18 @@ impl Default for StreamsSettings {
 impl Default for ShareSettings {
     /// Kafka 4.4's defaults.
     fn default() -> Self {
-        let ConsumerSettings { session_timeout, heartbeat_interval, assignment_interval, .. } =
-            ConsumerSettings::default();
-        Self { session_timeout, heartbeat_interval, assignment_interval, size_max: 200, initialize_retry_ms: 30_000 }
+        let ConsumerSettings {
+            session_timeout,
+            heartbeat_interval,
+            assignment_interval,
+            ..
+        } = ConsumerSettings::default();
+        Self {
+            session_timeout,
+            heartbeat_interval,
+            assignment_interval,
+            size_max: 200,
+            initialize_retry_ms: 30_000,
+        }
     }
 }

@@ -56,7 +56,13 @@ pub(crate) fn join_heartbeat(member: &str) -> TestHeartbeat {
 
 /// Builds a routine heartbeat that reports no change to the member's subscription or owned partitions.
 pub(crate) fn plain_heartbeat(member: &str, epoch: i32) -> TestHeartbeat {
-    TestHeartbeat { epoch, rebalance_ms: -1, topics: None, owned: None, ..join_heartbeat(member) }
+    TestHeartbeat {
+        epoch,
+        rebalance_ms: -1,
+        topics: None,
+        owned: None,
+        ..join_heartbeat(member)
+    }
 }
 
 /// A simplified JoinGroup request.
@@ -95,19 +101,38 @@ impl Harness {
         let settings = Arc::new(settings);
         let groups = GroupShardState::new(Arc::clone(&settings), image.clone(), SeededRng::new(7));
         let mut shard = Shard::new(groups);
-        let now = CurrentTime { monotonic: MonotonicTime(1), wall: Timestamp(1_000_000) };
+        let now = CurrentTime {
+            monotonic: MonotonicTime(1),
+            wall: Timestamp(1_000_000),
+        };
         shard.finish_loading(now, Offset::ZERO, Offset::ZERO);
-        Self { shard, now, log: Vec::new(), replies: BTreeMap::new(), next_request_id: 1, settings, image }
+        Self {
+            shard,
+            now,
+            log: Vec::new(),
+            replies: BTreeMap::new(),
+            next_request_id: 1,
+            settings,
+            image,
+        }
     }
 
     /// Applies `change` to the metadata image and publishes the result to the coordinator. `topics` lists the topics
     /// that were created, changed or deleted.
-    pub(crate) fn publish_metadata(&mut self, change: impl FnOnce(&mut MetadataImage), topics: &[Uuid]) {
+    pub(crate) fn publish_metadata(
+        &mut self,
+        change: impl FnOnce(&mut MetadataImage),
+        topics: &[Uuid],
+    ) {
         change(&mut self.image);
         let offset = Offset(self.image.provenance().offset.0 + 1);
-        self.image.set_provenance(metadata::MetadataProvenance { offset, ..self.image.provenance() });
+        self.image.set_provenance(metadata::MetadataProvenance {
+            offset,
+            ..self.image.provenance()
+        });
         let (now, image) = (self.now, self.image.clone());
-        self.shard.run_operation(|groups, effects| groups.on_metadata(now, image, topics, effects));
+        self.shard
+            .run_operation(|groups, effects| groups.on_metadata(now, image, topics, effects));
         self.commit_staged_batches();
     }
 
@@ -115,7 +140,10 @@ impl Harness {
     pub(crate) fn consumer_heartbeat(
         &mut self,
         heartbeat: &TestHeartbeat,
-    ) -> Result<m::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse<'static>, ApiError> {
+    ) -> Result<
+        m::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse<'static>,
+        ApiError,
+    > {
         use m::consumer_group_heartbeat_request::{ConsumerGroupHeartbeatRequest, TopicPartitions};
         let owned = heartbeat.owned.as_ref().map(|owned| {
             let topics = owned.iter().map(|(topic_id, partitions)| TopicPartitions {
@@ -141,8 +169,9 @@ impl Harness {
             topic_partitions: owned,
             ..Default::default()
         };
-        let ticket = self
-            .send_request(heartbeat.version, |groups, cx, effects| groups.consumer_heartbeat(cx, &request, effects));
+        let ticket = self.send_request(heartbeat.version, |groups, cx, effects| {
+            groups.consumer_heartbeat(cx, &request, effects)
+        });
         match self.take_reply(ticket) {
             Some(Ok(Reply::ConsumerHeartbeat(response))) => Ok(response),
             Some(Err(error)) => Err(error),
@@ -166,7 +195,8 @@ impl Harness {
             client_id: "client",
             client_host: "/127.0.0.1",
         };
-        self.shard.run_operation(|groups, effects| decide(groups, cx, effects));
+        self.shard
+            .run_operation(|groups, effects| decide(groups, cx, effects));
         self.commit_staged_batches();
         ticket
     }
@@ -180,7 +210,11 @@ impl Harness {
         }
         for release in self.shard.take_ready_responses() {
             let again = self.replies.insert(release.request_id.0, release.reply);
-            assert!(again.is_none(), "{:?} got two responses", release.request_id);
+            assert!(
+                again.is_none(),
+                "{:?} got two responses",
+                release.request_id
+            );
         }
     }
 
@@ -189,10 +223,19 @@ impl Harness {
         let end = self.now.monotonic.plus_millis(ms);
         let start = self.now;
         loop {
-            let next = self.shard.next_deadline().filter(|at| *at <= end).unwrap_or(end);
+            let next = self
+                .shard
+                .next_deadline()
+                .filter(|at| *at <= end)
+                .unwrap_or(end);
             let passed = next.since(start.monotonic).as_millis();
-            let wall = start.wall.plus_millis(i64::try_from(passed).expect("short"));
-            self.now = CurrentTime { monotonic: next.max(self.now.monotonic), wall };
+            let wall = start
+                .wall
+                .plus_millis(i64::try_from(passed).expect("short"));
+            self.now = CurrentTime {
+                monotonic: next.max(self.now.monotonic),
+                wall,
+            };
             self.shard.tick(self.now);
             self.commit_staged_batches();
             if next >= end {
@@ -212,13 +255,24 @@ impl Harness {
 
     /// Replaces the coordinator with a new one that loads its state from the log.
     pub(crate) fn reload(&mut self) {
-        let groups = GroupShardState::new(Arc::clone(&self.settings), self.image.clone(), SeededRng::new(8));
+        let groups = GroupShardState::new(
+            Arc::clone(&self.settings),
+            self.image.clone(),
+            SeededRng::new(8),
+        );
         let mut shard = Shard::new(groups);
         for (at, record) in self.log.iter().enumerate() {
             let (key, value) = record.encode();
-            let record = Record::decode(&key, value.as_deref()).expect("the encoded record should decode");
+            let record =
+                Record::decode(&key, value.as_deref()).expect("the encoded record should decode");
             let offset = Offset(i64::try_from(at).expect("few"));
-            shard.replay_record(&record, RecordOrigin::Replayed { offset, transaction: None });
+            shard.replay_record(
+                &record,
+                RecordOrigin::Replayed {
+                    offset,
+                    transaction: None,
+                },
+            );
         }
         let end = Offset(i64::try_from(self.log.len()).expect("few"));
         shard.finish_loading(self.now, end, end);
@@ -228,12 +282,13 @@ impl Harness {
     }
 
     pub(crate) fn join(&mut self, joining: &TestJoin) -> u64 {
-        let protocols =
-            joining.protocols.iter().map(|(name, metadata)| m::join_group_request::JoinGroupRequestProtocol {
+        let protocols = joining.protocols.iter().map(|(name, metadata)| {
+            m::join_group_request::JoinGroupRequestProtocol {
                 name: Cow::Borrowed(*name),
                 metadata: Cow::Borrowed(*metadata),
                 ..Default::default()
-            });
+            }
+        });
         let request = m::join_group_request::JoinGroupRequest {
             group_id: Cow::Borrowed(joining.group),
             session_timeout_ms: joining.session_ms,
@@ -244,11 +299,16 @@ impl Harness {
             protocols: protocols.collect(),
             ..Default::default()
         };
-        self.send_request(joining.version, |groups, cx, effects| groups.join(cx, &request, effects))
+        self.send_request(joining.version, |groups, cx, effects| {
+            groups.join(cx, &request, effects)
+        })
     }
 
     /// Removes and returns the JoinGroup response to the request with ID `ticket`. Panics if there is none.
-    pub(crate) fn join_response(&mut self, ticket: u64) -> m::join_group_response::JoinGroupResponse<'static> {
+    pub(crate) fn join_response(
+        &mut self,
+        ticket: u64,
+    ) -> m::join_group_response::JoinGroupResponse<'static> {
         match self.take_reply(ticket) {
             Some(Ok(Reply::Join(response))) => response,
             other => panic!("expected a JoinGroup response, got {other:?}"),
@@ -261,7 +321,10 @@ impl Harness {
         let first = self.join(joining);
         let first = self.join_response(first);
         assert_eq!(to_error_code(first.error_code), ErrorCode::MemberIdRequired);
-        let with_id = TestJoin { member: first.member_id.to_string(), ..joining.clone() };
+        let with_id = TestJoin {
+            member: first.member_id.to_string(),
+            ..joining.clone()
+        };
         let ticket = self.join(&with_id);
         (with_id.member, ticket)
     }
@@ -273,18 +336,26 @@ impl Harness {
             member_id: member.into(),
             ..Default::default()
         };
-        let ticket = self.send_request(2, |groups, cx, effects| groups.leave(cx, &request, effects));
+        let ticket =
+            self.send_request(2, |groups, cx, effects| groups.leave(cx, &request, effects));
         match self.take_reply(ticket) {
             Some(Ok(Reply::Leave(response))) => to_error_code(response.error_code),
             other => panic!("expected a LeaveGroup response, got {other:?}"),
         }
     }
 
-    pub(crate) fn sync(&mut self, member: &str, generation: i32, assignments: &[(&str, &[u8])]) -> u64 {
-        let assignments = assignments.iter().map(|(id, bytes)| m::sync_group_request::SyncGroupRequestAssignment {
-            member_id: Cow::Borrowed(*id),
-            assignment: Cow::Borrowed(*bytes),
-            ..Default::default()
+    pub(crate) fn sync(
+        &mut self,
+        member: &str,
+        generation: i32,
+        assignments: &[(&str, &[u8])],
+    ) -> u64 {
+        let assignments = assignments.iter().map(|(id, bytes)| {
+            m::sync_group_request::SyncGroupRequestAssignment {
+                member_id: Cow::Borrowed(*id),
+                assignment: Cow::Borrowed(*bytes),
+                ..Default::default()
+            }
         });
         let request = m::sync_group_request::SyncGroupRequest {
             group_id: Cow::Borrowed("g"),
@@ -300,12 +371,20 @@ impl Harness {
     /// Panics if there is no response.
     pub(crate) fn sync_response(&mut self, ticket: u64) -> (ErrorCode, Vec<u8>) {
         match self.take_reply(ticket) {
-            Some(Ok(Reply::Sync(response))) => (to_error_code(response.error_code), response.assignment.to_vec()),
+            Some(Ok(Reply::Sync(response))) => (
+                to_error_code(response.error_code),
+                response.assignment.to_vec(),
+            ),
             other => panic!("expected a SyncGroup response, got {other:?}"),
         }
     }
 
-    pub(crate) fn heartbeat(&mut self, member: &str, instance: Option<&str>, generation: i32) -> ErrorCode {
+    pub(crate) fn heartbeat(
+        &mut self,
+        member: &str,
+        instance: Option<&str>,
+        generation: i32,
+    ) -> ErrorCode {
         let request = m::heartbeat_request::HeartbeatRequest {
             group_id: Cow::Borrowed("g"),
             generation_id: generation,
@@ -313,7 +392,9 @@ impl Harness {
             group_instance_id: instance.map(Cow::Borrowed),
             ..Default::default()
         };
-        let ticket = self.send_request(4, |groups, cx, effects| groups.heartbeat(cx, &request, effects));
+        let ticket = self.send_request(4, |groups, cx, effects| {
+            groups.heartbeat(cx, &request, effects)
+        });
         match self.take_reply(ticket) {
             Some(Ok(Reply::Heartbeat(response))) => to_error_code(response.error_code),
             other => panic!("expected a heartbeat response, got {other:?}"),
@@ -322,27 +403,38 @@ impl Harness {
 
     /// Sends LeaveGroup and returns each member's error code.
     pub(crate) fn leave(&mut self, members: &[(&str, Option<&str>)]) -> Vec<ErrorCode> {
-        let members = members.iter().map(|(id, instance)| m::leave_group_request::MemberIdentity {
-            member_id: Cow::Borrowed(*id),
-            group_instance_id: instance.map(Cow::Borrowed),
-            ..Default::default()
-        });
+        let members = members
+            .iter()
+            .map(|(id, instance)| m::leave_group_request::MemberIdentity {
+                member_id: Cow::Borrowed(*id),
+                group_instance_id: instance.map(Cow::Borrowed),
+                ..Default::default()
+            });
         let request = m::leave_group_request::LeaveGroupRequest {
             group_id: Cow::Borrowed("g"),
             members: members.collect(),
             ..Default::default()
         };
-        let ticket = self.send_request(5, |groups, cx, effects| groups.leave(cx, &request, effects));
+        let ticket =
+            self.send_request(5, |groups, cx, effects| groups.leave(cx, &request, effects));
         match self.take_reply(ticket) {
-            Some(Ok(Reply::Leave(response))) => {
-                response.members.iter().map(|member| to_error_code(member.error_code)).collect()
-            }
+            Some(Ok(Reply::Leave(response))) => response
+                .members
+                .iter()
+                .map(|member| to_error_code(member.error_code))
+                .collect(),
             other => panic!("expected a LeaveGroup response, got {other:?}"),
         }
     }
 
     /// Commits one offset of topic `t` and returns the error code.
-    pub(crate) fn commit_offset(&mut self, member: &str, generation: i32, partition: i32, offset: i64) -> ErrorCode {
+    pub(crate) fn commit_offset(
+        &mut self,
+        member: &str,
+        generation: i32,
+        partition: i32,
+        offset: i64,
+    ) -> ErrorCode {
         self.commit_offset_v(9, member, generation, partition, offset)
     }
 
@@ -368,7 +460,9 @@ impl Harness {
         partition: i32,
         offset: i64,
     ) -> ErrorCode {
-        use m::offset_commit_request::{OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+        use m::offset_commit_request::{
+            OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+        };
         let request = OffsetCommitRequest {
             group_id: Cow::Borrowed("g"),
             generation_id_or_member_epoch: generation,
@@ -377,7 +471,11 @@ impl Harness {
             retention_time_ms: -1,
             topics: vec![OffsetCommitRequestTopic {
                 name: Cow::Borrowed("t"),
-                topic_id: self.image.topics().by_name("t").map_or(Uuid::ZERO, |topic| topic.id()),
+                topic_id: self
+                    .image
+                    .topics()
+                    .by_name("t")
+                    .map_or(Uuid::ZERO, |topic| topic.id()),
                 partitions: vec![OffsetCommitRequestPartition {
                     partition_index: partition,
                     committed_offset: offset,
@@ -387,9 +485,13 @@ impl Harness {
             }],
             ..Default::default()
         };
-        let ticket = self.send_request(version, |groups, cx, effects| groups.commit_offsets(cx, &request, effects));
+        let ticket = self.send_request(version, |groups, cx, effects| {
+            groups.commit_offsets(cx, &request, effects)
+        });
         match self.take_reply(ticket) {
-            Some(Ok(Reply::OffsetCommit(response))) => to_error_code(response.topics[0].partitions[0].error_code),
+            Some(Ok(Reply::OffsetCommit(response))) => {
+                to_error_code(response.topics[0].partitions[0].error_code)
+            }
             Some(Err(error)) => error.code,
             other => panic!("expected an OffsetCommit response, got {other:?}"),
         }
@@ -404,7 +506,9 @@ impl Harness {
             topics: None,
             ..Default::default()
         };
-        let ticket = self.send_request(9, |groups, cx, effects| groups.fetch_offsets(cx, &request, true, effects));
+        let ticket = self.send_request(9, |groups, cx, effects| {
+            groups.fetch_offsets(cx, &request, true, effects)
+        });
         match self.take_reply(ticket) {
             Some(Ok(Reply::OffsetFetch(response))) => to_error_code(response.error_code),
             Some(Err(error)) => error.code,
@@ -414,7 +518,9 @@ impl Harness {
 
     /// Deletes a group and returns the error code.
     pub(crate) fn delete(&mut self, group: &str) -> ErrorCode {
-        let ticket = self.send_request(2, |groups, cx, effects| groups.delete(cx, &[group], effects));
+        let ticket = self.send_request(2, |groups, cx, effects| {
+            groups.delete(cx, &[group], effects)
+        });
         match self.take_reply(ticket) {
             Some(Ok(Reply::Delete(results))) => to_error_code(results[0].error_code),
             other => panic!("expected a DeleteGroups response, got {other:?}"),
@@ -426,8 +532,9 @@ impl Harness {
         &mut self,
         group: &str,
     ) -> m::consumer_group_describe_response::DescribedGroup<'static> {
-        let ticket =
-            self.send_request(1, |groups, cx, effects| groups.describe_consumer_groups(cx, &[group], false, effects));
+        let ticket = self.send_request(1, |groups, cx, effects| {
+            groups.describe_consumer_groups(cx, &[group], false, effects)
+        });
         match self.take_reply(ticket) {
             Some(Ok(Reply::ConsumerDescribe(mut described))) => described.remove(0),
             other => panic!("expected a ConsumerGroupDescribe response, got {other:?}"),
@@ -443,7 +550,10 @@ impl Harness {
             value: Some(Cow::Owned(value.to_owned())),
             ..Default::default()
         };
-        self.publish_metadata(|image| image.apply(&record.into(), &mut metadata::MetadataChanges::default()), &[]);
+        self.publish_metadata(
+            |image| image.apply(&record.into(), &mut metadata::MetadataChanges::default()),
+            &[],
+        );
     }
 }
 

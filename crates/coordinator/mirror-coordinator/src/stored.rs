@@ -41,9 +41,16 @@ impl StoredMirror {
     /// Returns a copy without the times that advance even while the source is idle.
     #[must_use]
     pub fn without_times(&self) -> StoredMirror {
-        let mut copy = StoredMirror { source_contact_time: None, ..self.clone() };
-        copy.partitions.values_mut().for_each(|one| one.caught_up_time = one.caught_up_time.map(|_| 0));
-        copy.recovery_point.iter_mut().for_each(|point| (point.time, point.outdated_ms) = (0, 0));
+        let mut copy = StoredMirror {
+            source_contact_time: None,
+            ..self.clone()
+        };
+        copy.partitions
+            .values_mut()
+            .for_each(|one| one.caught_up_time = one.caught_up_time.map(|_| 0));
+        copy.recovery_point
+            .iter_mut()
+            .for_each(|point| (point.time, point.outdated_ms) = (0, 0));
         copy
     }
 }
@@ -111,7 +118,11 @@ impl GroupOffset {
     /// Returns an offset without a leader epoch or metadata.
     #[must_use]
     pub fn at(offset: i64) -> GroupOffset {
-        GroupOffset { offset, leader_epoch: -1, metadata: String::new() }
+        GroupOffset {
+            offset,
+            leader_epoch: -1,
+            metadata: String::new(),
+        }
     }
 }
 

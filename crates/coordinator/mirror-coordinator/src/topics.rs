@@ -22,7 +22,11 @@ const INHERITED_CONFIGS: [&str; 8] = [
     "retention.ms",
 ];
 /// The configs that are copied only when a topic is created, and only if this cluster has tiered storage.
-const TIERING_CONFIGS: [&str; 3] = ["local.retention.bytes", "local.retention.ms", "remote.storage.enable"];
+const TIERING_CONFIGS: [&str; 3] = [
+    "local.retention.bytes",
+    "local.retention.ms",
+    "remote.storage.enable",
+];
 
 /// A topic of the source cluster.
 #[derive(Clone, Debug)]
@@ -84,15 +88,16 @@ impl TopicPlanner<'_> {
     #[must_use]
     pub fn plan(&self, sources: &BTreeMap<String, SourceTopic>) -> TopicPlan {
         let mut plan = TopicPlan::default();
-        plan.notes.extend(
-            sources.is_empty().then(|| "no topic of the source matches the patterns and may be described".to_owned()),
-        );
+        plan.notes.extend(sources.is_empty().then(|| {
+            "no topic of the source matches the patterns and may be described".to_owned()
+        }));
         for (local, link) in self.image.mirrored_topics(self.mirror) {
             let name = &**local.name();
             let source = sources.get(name);
             if !self.config.topics.matches(name) {
-                plan.notes
-                    .push(format!("topic {name} is excluded, but is mirrored until you delete it on this cluster"));
+                plan.notes.push(format!(
+                    "topic {name} is excluded, but is mirrored until you delete it on this cluster"
+                ));
             }
             if link.is_reserved && (source.is_none() || (self.is_empty)(local) == Some(false)) {
                 let action = MirrorTopicAction::Release.name().into();
@@ -102,15 +107,24 @@ impl TopicPlanner<'_> {
                     topic_id: local.id(),
                     ..Default::default()
                 });
-            } else if !link.is_reserved && source.is_none_or(|source| link.is_other_topic(source.id)) {
-                let event = if source.is_some() { "deleted and created again" } else { "deleted" };
+            } else if !link.is_reserved
+                && source.is_none_or(|source| link.is_other_topic(source.id))
+            {
+                let event = if source.is_some() {
+                    "deleted and created again"
+                } else {
+                    "deleted"
+                };
                 plan.problems.push(format!(
                     "topic {name} was {event} at the source. Its records remain here until you delete it"
                 ));
                 plan.orphans.insert(name.to_owned());
             }
         }
-        for (name, source) in sources.iter().filter(|(name, _)| !plan.orphans.contains(*name)) {
+        for (name, source) in sources
+            .iter()
+            .filter(|(name, _)| !plan.orphans.contains(*name))
+        {
             match self.plan_topic(name, source, &mut plan.notes) {
                 Ok(change) => plan.changes.extend(change),
                 Err(reason) => plan.problems.push(format!("topic {name}: {reason}")),
@@ -131,9 +145,13 @@ impl TopicPlanner<'_> {
         let configs = self.copied_configs(name, all_configs, local.is_none(), notes);
         let action = match (local, link.as_ref().and_then(|link| link.mirror.as_deref())) {
             (None, _) => Some(MirrorTopicAction::Create),
-            (Some(local), None) => self.plan_existing_topic(local, link, source, all_configs, notes)?,
+            (Some(local), None) => {
+                self.plan_existing_topic(local, link, source, all_configs, notes)?
+            }
             (Some(_), Some(other)) if other != self.mirror => {
-                return Err(format!("it belongs to mirror {other}; exclude it from this one"));
+                return Err(format!(
+                    "it belongs to mirror {other}; exclude it from this one"
+                ));
             }
             (Some(local), Some(_)) if link.as_ref().is_some_and(|link| link.is_reserved) => {
                 ((self.is_empty)(local) == Some(true)).then_some(MirrorTopicAction::Attach)
@@ -143,8 +161,10 @@ impl TopicPlanner<'_> {
                     .image
                     .configs(TOPIC_RESOURCE_TYPE, name)
                     .filter(|(key, _)| self.config.topic_configs.matches(key));
-                let is_current = current.eq(configs.iter().map(|config| (&*config.name, &*config.value)));
-                (!is_current || source.partition_count > local.partition_count()).then_some(MirrorTopicAction::Update)
+                let is_current =
+                    current.eq(configs.iter().map(|config| (&*config.name, &*config.value)));
+                (!is_current || source.partition_count > local.partition_count())
+                    .then_some(MirrorTopicAction::Update)
             }
         };
         Ok(action.map(|action| MirrorTopicChange {
@@ -169,16 +189,23 @@ impl TopicPlanner<'_> {
         source_configs: &BTreeMap<String, SourceConfig>,
         notes: &mut Vec<String>,
     ) -> Result<Option<MirrorTopicAction>, String> {
-        let source_origin = source_configs.get(MirrorLink::SOURCE_CONFIG).and_then(|id| id.value.parse::<Uuid>().ok());
+        let source_origin = source_configs
+            .get(MirrorLink::SOURCE_CONFIG)
+            .and_then(|id| id.value.parse::<Uuid>().ok());
         let shares_history = source.id == local.id()
             || source_origin == Some(local.id())
-            || link.is_some_and(|link| link.source_topic_id == source.id && source.id != Uuid::ZERO);
+            || link
+                .is_some_and(|link| link.source_topic_id == source.id && source.id != Uuid::ZERO);
         if shares_history && source_configs.contains_key(MirrorLink::MIRROR_CONFIG) {
-            notes
-                .push(format!("topic {} is skipped, because the source has only a read-only copy of it", local.name()));
+            notes.push(format!(
+                "topic {} is skipped, because the source has only a read-only copy of it",
+                local.name()
+            ));
             return Ok(None);
         }
-        let is_newer = local.partitions_from(0).any(|(_, one)| one.leader_epoch.0 > source.leader_epoch);
+        let is_newer = local
+            .partitions_from(0)
+            .any(|(_, one)| one.leader_epoch.0 > source.leader_epoch);
         let reason = match (shares_history, (self.is_empty)(local)) {
             _ if local.partition_count() > source.partition_count => {
                 "it exists here with more partitions; delete or exclude it"
@@ -209,21 +236,30 @@ impl TopicPlanner<'_> {
     ) -> Vec<MirrorTopicConfig<'static>> {
         let mut copied = Vec::new();
         for (name, SourceConfig { value, is_override }) in source {
-            let is_tiering = is_new && self.has_tiered_storage && TIERING_CONFIGS.contains(&&**name);
-            let filter = if is_tiering { &self.config.initial_topic_configs } else { &self.config.topic_configs };
-            let differs =
-                (is_tiering || INHERITED_CONFIGS.contains(&&**name)) && self.defaults.get(name) != Some(value);
+            let is_tiering =
+                is_new && self.has_tiered_storage && TIERING_CONFIGS.contains(&&**name);
+            let filter = if is_tiering {
+                &self.config.initial_topic_configs
+            } else {
+                &self.config.topic_configs
+            };
+            let differs = (is_tiering || INHERITED_CONFIGS.contains(&&**name))
+                && self.defaults.get(name) != Some(value);
             if !(*is_override || differs) || !filter.matches(name) {
                 continue;
             }
             let row = topic_row(name).filter(|row| row.support == ConfigSupport::Implemented);
-            match row.map_or(Err("Thalweg does not have this config".into()), |row| row.validate_value(value)) {
+            match row.map_or(Err("Thalweg does not have this config".into()), |row| {
+                row.validate_value(value)
+            }) {
                 Ok(()) => copied.push(MirrorTopicConfig {
                     name: name.clone().into(),
                     value: value.clone().into(),
                     ..Default::default()
                 }),
-                Err(reason) => notes.push(format!("config {name} of topic {topic} is not copied: {reason}")),
+                Err(reason) => notes.push(format!(
+                    "config {name} of topic {topic} is not copied: {reason}"
+                )),
             }
         }
         copied

@@ -19,8 +19,15 @@ impl TransactionTracker {
     /// Starts tracking a log that ends at `log_end` and has these open transactions.
     #[must_use]
     pub fn new(log_end: i64, open: Vec<TransactionFragment>) -> Self {
-        let open = open.into_iter().map(|fragment| (fragment.producer_id, fragment)).collect();
-        Self { open, completed: VecDeque::new(), start: log_end }
+        let open = open
+            .into_iter()
+            .map(|fragment| (fragment.producer_id, fragment))
+            .collect();
+        Self {
+            open,
+            completed: VecDeque::new(),
+            start: log_end,
+        }
     }
 
     /// Applies a batch that has been appended.
@@ -29,7 +36,12 @@ impl TransactionTracker {
         let (producer_id, producer_epoch) = (header.producer_id.0, header.producer_epoch.0);
         if header.is_transactional() && !header.is_control() && header.has_producer_id() {
             let first_offset = header.base_offset.0;
-            let new = || TransactionFragment { producer_id, producer_epoch, first_offset, ..Default::default() };
+            let new = || TransactionFragment {
+                producer_id,
+                producer_epoch,
+                first_offset,
+                ..Default::default()
+            };
             self.open.entry(producer_id).or_insert_with(new).last_offset = header.last_offset().0;
         } else if let Some((_, commits)) = batch.transaction_marker()
             && let Some(open) = self.open.remove(&producer_id)
@@ -38,13 +50,21 @@ impl TransactionTracker {
                 self.forget_before(self.completed[0].marker_offset + 1);
             }
             let (marker_offset, marker_epoch) = (header.base_offset.0, producer_epoch);
-            self.completed.push_back(TransactionFragment { marker_offset, marker_epoch, is_aborted: !commits, ..open });
+            self.completed.push_back(TransactionFragment {
+                marker_offset,
+                marker_epoch,
+                is_aborted: !commits,
+                ..open
+            });
         }
     }
 
     /// Forgets the transactions whose marker is below `offset`.
     pub fn forget_before(&mut self, offset: i64) {
-        while let Some(forgotten) = self.completed.pop_front_if(|oldest| oldest.marker_offset < offset) {
+        while let Some(forgotten) = self
+            .completed
+            .pop_front_if(|oldest| oldest.marker_offset < offset)
+        {
             self.start = forgotten.marker_offset + 1;
         }
         if self.completed.is_empty() {

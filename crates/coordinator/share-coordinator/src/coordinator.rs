@@ -14,7 +14,9 @@ pub use record::Record;
 pub use truncation::{LeaderEpochStarts, ShareRewind};
 
 use crate::{SharePartitionKey, StateBatch};
-use coordinator_core::{CurrentTime, Effects, PendingRequestId, RecordOrigin, StateMachine, TransactionOutcome};
+use coordinator_core::{
+    CurrentTime, Effects, PendingRequestId, RecordOrigin, StateMachine, TransactionOutcome,
+};
 use metadata::MetadataImage;
 use protocol::custom_tagged_fields::CONFIRMED_LEADER_EPOCH_TAG;
 use protocol::messages::share_snapshot_value::ShareSnapshotValue;
@@ -39,7 +41,9 @@ pub struct Settings {
 impl Default for Settings {
     /// Kafka's default.
     fn default() -> Self {
-        Self { updates_per_snapshot: 500 }
+        Self {
+            updates_per_snapshot: 500,
+        }
     }
 }
 
@@ -143,7 +147,12 @@ impl ShareStates {
     /// Creates an empty coordinator state.
     #[must_use]
     pub fn new(settings: Settings, image: MetadataImage) -> Self {
-        Self { settings, image, states: BTreeMap::new(), records: 0 }
+        Self {
+            settings,
+            image,
+            states: BTreeMap::new(),
+            records: 0,
+        }
     }
 
     /// Returns the number of share-partitions with state.
@@ -159,14 +168,23 @@ impl ShareStates {
     }
 
     /// Applies a metadata update and deletes the state of deleted topics.
-    pub fn on_metadata(&mut self, image: MetadataImage, topics: &[Uuid], effects: &mut Effects<Self>) {
+    pub fn on_metadata(
+        &mut self,
+        image: MetadataImage,
+        topics: &[Uuid],
+        effects: &mut Effects<Self>,
+    ) {
         let is_deleted = |id: &&Uuid| image.topics().by_id(**id).is_none();
         let deleted: BTreeSet<Uuid> = topics.iter().filter(is_deleted).copied().collect();
         self.image = image;
         if deleted.is_empty() {
             return;
         }
-        for key in self.states.keys().filter(|key| deleted.contains(&key.topic)) {
+        for key in self
+            .states
+            .keys()
+            .filter(|key| deleted.contains(&key.topic))
+        {
             effects.append(Record::Snapshot(key.clone(), None));
             effects.allow_batch_split();
         }
@@ -177,7 +195,10 @@ impl ShareStates {
         if topic.is_some_and(|topic| topic.partition(key.partition).is_some()) {
             return Ok(());
         }
-        Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, "This server does not host this topic-partition."))
+        Err(ApiError::new(
+            ErrorCode::UnknownTopicOrPartition,
+            "This server does not host this topic-partition.",
+        ))
     }
 
     /// Returns a share-partition's state, checking that it exists and that the leader epoch is not fenced.
@@ -187,7 +208,10 @@ impl ShareStates {
         leader_epoch: i32,
         unknown: &'static str,
     ) -> Result<&SharePartitionState, ApiError> {
-        let state = self.states.get(key).ok_or_else(|| invalid_request_error(unknown))?;
+        let state = self
+            .states
+            .get(key)
+            .ok_or_else(|| invalid_request_error(unknown))?;
         if leader_epoch < state.highest_leader_epoch {
             let reason = "The leader epoch in the request is older than the epoch on the broker.";
             return Err(ApiError::new(ErrorCode::FencedLeaderEpoch, reason));
@@ -211,23 +235,34 @@ impl ShareStates {
         if !initial.replaces_existing && self.states.contains_key(key) {
             return effects.reply(ticket, Ok(Reply::Done));
         }
-        let checked = validate_request_fields(key, None, Some(initial.state_epoch)).and_then(|()| {
-            check_offsets([initial.start])?;
-            let known = self.states.get(key);
-            check_state_epoch(known, initial.state_epoch)?;
-            self.check_exists(key)?;
-            Ok(known.map_or(0, |known| known.snapshot_epoch + 1))
-        });
+        let checked =
+            validate_request_fields(key, None, Some(initial.state_epoch)).and_then(|()| {
+                check_offsets([initial.start])?;
+                let known = self.states.get(key);
+                check_state_epoch(known, initial.state_epoch)?;
+                self.check_exists(key)?;
+                Ok(known.map_or(0, |known| known.snapshot_epoch + 1))
+            });
         let reply = checked.map(|snapshot_epoch| {
-            let complete_count =
-                if initial.start == UNINITIALIZED_START_OFFSET { UNINITIALIZED_COMPLETE_COUNT } else { 0 };
+            let complete_count = if initial.start == UNINITIALIZED_START_OFFSET {
+                UNINITIALIZED_COMPLETE_COUNT
+            } else {
+                0
+            };
             let summary = ShareStateSummary {
                 state_epoch: initial.state_epoch,
                 leader_epoch: 0,
                 start: initial.start,
                 complete_count,
             };
-            effects.append(snapshot_record(now, key, snapshot_epoch, summary, &[], false));
+            effects.append(snapshot_record(
+                now,
+                key,
+                snapshot_epoch,
+                summary,
+                &[],
+                false,
+            ));
             Reply::Done
         });
         effects.reply(ticket, reply);
@@ -267,13 +302,30 @@ impl ShareStates {
             Some(rewind) => state.truncated_to(rewind.truncation_offset),
             None => (state.summary, state.batches.clone()),
         };
-        let summary = ShareStateSummary { leader_epoch, ..summary };
+        let summary = ShareStateSummary {
+            leader_epoch,
+            ..summary
+        };
         if rewind.is_some() || !(state.is_leader_epoch_confirmed || epochs.is_empty()) {
-            effects.append(snapshot_record(now, key, state.snapshot_epoch + 1, summary, &batches, true));
+            effects.append(snapshot_record(
+                now,
+                key,
+                state.snapshot_epoch + 1,
+                summary,
+                &batches,
+                true,
+            ));
         } else if state.highest_leader_epoch != leader_epoch {
             effects.append(self.update_or_snapshot_record(now, key, state, summary, &[]));
         }
-        effects.reply(ticket, Ok(Reply::Read { state_epoch: summary.state_epoch, start: summary.start, batches }));
+        effects.reply(
+            ticket,
+            Ok(Reply::Read {
+                state_epoch: summary.state_epoch,
+                start: summary.start,
+                batches,
+            }),
+        );
         rewind
     }
 
@@ -291,19 +343,20 @@ impl ShareStates {
         effects: &mut Effects<Self>,
     ) {
         let checked =
-            validate_request_fields(key, Some(written.leader_epoch), Some(written.state_epoch)).and_then(|()| {
-                check_offsets(
-                    written
-                        .batches
-                        .iter()
-                        .flat_map(|batch| [batch.first_offset, batch.last_offset])
-                        .chain([written.start]),
-                )?;
-                let unknown = "Write operation on uninitialized share partition not allowed.";
-                let state = self.state_for_leader(key, written.leader_epoch, unknown)?;
-                check_state_epoch(Some(state), written.state_epoch)?;
-                self.check_exists(key).map(|()| state)
-            });
+            validate_request_fields(key, Some(written.leader_epoch), Some(written.state_epoch))
+                .and_then(|()| {
+                    check_offsets(
+                        written
+                            .batches
+                            .iter()
+                            .flat_map(|batch| [batch.first_offset, batch.last_offset])
+                            .chain([written.start]),
+                    )?;
+                    let unknown = "Write operation on uninitialized share partition not allowed.";
+                    let state = self.state_for_leader(key, written.leader_epoch, unknown)?;
+                    check_state_epoch(Some(state), written.state_epoch)?;
+                    self.check_exists(key).map(|()| state)
+                });
         let reply = checked.map(|state| {
             let known = state.summary;
             let summary = ShareStateSummary {
@@ -315,7 +368,13 @@ impl ShareStates {
                 },
                 ..known
             };
-            effects.append(self.update_or_snapshot_record(now, key, state, summary, &written.batches));
+            effects.append(self.update_or_snapshot_record(
+                now,
+                key,
+                state,
+                summary,
+                &written.batches,
+            ));
             Reply::Done
         });
         effects.reply(ticket, reply);
@@ -326,9 +385,18 @@ impl ShareStates {
     /// # Errors
     ///
     /// The response carries INVALID_REQUEST or UNKNOWN_TOPIC_OR_PARTITION.
-    pub fn read_summary(&mut self, ticket: PendingRequestId, key: &SharePartitionKey, effects: &mut Effects<Self>) {
-        let checked = validate_request_fields(key, None, None).and_then(|()| self.check_exists(key));
-        let summary = self.states.get(key).map_or(UNINITIALIZED_SUMMARY, |state| state.summary);
+    pub fn read_summary(
+        &mut self,
+        ticket: PendingRequestId,
+        key: &SharePartitionKey,
+        effects: &mut Effects<Self>,
+    ) {
+        let checked =
+            validate_request_fields(key, None, None).and_then(|()| self.check_exists(key));
+        let summary = self
+            .states
+            .get(key)
+            .map_or(UNINITIALIZED_SUMMARY, |state| state.summary);
         effects.reply(ticket, checked.map(|()| Reply::Summary(summary)));
     }
 
@@ -337,8 +405,14 @@ impl ShareStates {
     /// # Errors
     ///
     /// The response carries INVALID_REQUEST or UNKNOWN_TOPIC_OR_PARTITION.
-    pub fn delete(&mut self, ticket: PendingRequestId, key: &SharePartitionKey, effects: &mut Effects<Self>) {
-        let checked = validate_request_fields(key, None, None).and_then(|()| self.check_exists(key));
+    pub fn delete(
+        &mut self,
+        ticket: PendingRequestId,
+        key: &SharePartitionKey,
+        effects: &mut Effects<Self>,
+    ) {
+        let checked =
+            validate_request_fields(key, None, None).and_then(|()| self.check_exists(key));
         if checked.is_ok() && self.states.contains_key(key) {
             effects.append(Record::Snapshot(key.clone(), None));
         }
@@ -356,7 +430,14 @@ impl ShareStates {
         self.records = 0;
         for (key, state) in &self.states {
             let (epoch, is_confirmed) = (state.snapshot_epoch + 1, state.is_leader_epoch_confirmed);
-            effects.append(snapshot_record(now, key, epoch, state.summary, &state.batches, is_confirmed));
+            effects.append(snapshot_record(
+                now,
+                key,
+                epoch,
+                state.summary,
+                &state.batches,
+                is_confirmed,
+            ));
             effects.allow_batch_split();
         }
         true
@@ -388,7 +469,10 @@ impl ShareStates {
             leader_epoch: summary.leader_epoch,
             start_offset: summary.start,
             delivery_complete_count: summary.complete_count,
-            state_batches: merge::merge_batches(&[], changed, summary.start).iter().map(batch_to_update).collect(),
+            state_batches: merge::merge_batches(&[], changed, summary.start)
+                .iter()
+                .map(batch_to_update)
+                .collect(),
             ..ShareUpdateValue::default()
         };
         Record::Update(key.clone(), value)
@@ -405,8 +489,14 @@ const MIN_RECORDS_TO_SNAPSHOT_ALL: u64 = 1_000;
 ///
 /// Returns INVALID_REQUEST for an offset beyond ±2^61.
 pub fn check_offsets(offsets: impl IntoIterator<Item = i64>) -> Result<(), ApiError> {
-    match offsets.into_iter().find(|offset| offset.unsigned_abs() > 1 << 61) {
-        Some(offset) => Err(ApiError::new(ErrorCode::InvalidRequest, format!("offset {offset} is out of range"))),
+    match offsets
+        .into_iter()
+        .find(|offset| offset.unsigned_abs() > 1 << 61)
+    {
+        Some(offset) => Err(ApiError::new(
+            ErrorCode::InvalidRequest,
+            format!("offset {offset} is out of range"),
+        )),
         None => Ok(()),
     }
 }
@@ -419,13 +509,19 @@ fn validate_request_fields(
 ) -> Result<(), ApiError> {
     let is_negative = |epoch: Option<i32>| epoch.is_some_and(|epoch| epoch < 0);
     if key.partition < 0 {
-        return Err(invalid_request_error("The partition id cannot be a negative number."));
+        return Err(invalid_request_error(
+            "The partition id cannot be a negative number.",
+        ));
     }
     if is_negative(leader_epoch) {
-        return Err(invalid_request_error("The leader epoch cannot be a negative number."));
+        return Err(invalid_request_error(
+            "The leader epoch cannot be a negative number.",
+        ));
     }
     if is_negative(state_epoch) {
-        return Err(invalid_request_error("The state epoch cannot be a negative number."));
+        return Err(invalid_request_error(
+            "The state epoch cannot be a negative number.",
+        ));
     }
     Ok(())
 }
@@ -459,7 +555,9 @@ fn snapshot_record(
     };
     // Any other epoch cannot be the placeholder, so it needs no tag.
     if is_leader_epoch_confirmed && summary.leader_epoch == 0 {
-        value.unknown_tags.push(CONFIRMED_LEADER_EPOCH_TAG, Vec::new());
+        value
+            .unknown_tags
+            .push(CONFIRMED_LEADER_EPOCH_TAG, Vec::new());
     }
     Record::Snapshot(key.clone(), Some(value))
 }
@@ -475,8 +573,11 @@ impl StateMachine for ShareStates {
         match record {
             Record::Snapshot(key, None) => drop(self.states.remove(key)),
             Record::Snapshot(key, Some(value)) => {
-                let highest_leader_epoch =
-                    self.states.get(key).map_or(0, |known| known.highest_leader_epoch).max(value.leader_epoch);
+                let highest_leader_epoch = self
+                    .states
+                    .get(key)
+                    .map_or(0, |known| known.highest_leader_epoch)
+                    .max(value.leader_epoch);
                 let state = SharePartitionState {
                     snapshot_epoch: value.snapshot_epoch,
                     summary: ShareStateSummary {
@@ -488,20 +589,27 @@ impl StateMachine for ShareStates {
                     highest_leader_epoch,
                     is_leader_epoch_confirmed: value.leader_epoch > 0
                         || value.unknown_tags.get(CONFIRMED_LEADER_EPOCH_TAG).is_some(),
-                    batches: value.state_batches.iter().map(batch_from_snapshot).collect(),
+                    batches: value
+                        .state_batches
+                        .iter()
+                        .map(batch_from_snapshot)
+                        .collect(),
                     updates: 0,
                 };
                 self.states.insert(key.clone(), state);
             }
             Record::Update(key, value) => {
-                let state = self.states.entry(key.clone()).or_insert_with(|| SharePartitionState {
-                    snapshot_epoch: value.snapshot_epoch,
-                    summary: UNINITIALIZED_SUMMARY,
-                    highest_leader_epoch: 0,
-                    is_leader_epoch_confirmed: false,
-                    batches: Vec::new(),
-                    updates: 0,
-                });
+                let state = self
+                    .states
+                    .entry(key.clone())
+                    .or_insert_with(|| SharePartitionState {
+                        snapshot_epoch: value.snapshot_epoch,
+                        summary: UNINITIALIZED_SUMMARY,
+                        highest_leader_epoch: 0,
+                        is_leader_epoch_confirmed: false,
+                        batches: Vec::new(),
+                        updates: 0,
+                    });
                 let known = &mut state.summary;
                 // As in Kafka, -1 in a field of an update record means that the field is unchanged.
                 if value.leader_epoch != -1 {
@@ -513,7 +621,8 @@ impl StateMachine for ShareStates {
                 known.complete_count = value.delivery_complete_count;
                 state.highest_leader_epoch = state.highest_leader_epoch.max(value.leader_epoch);
                 state.is_leader_epoch_confirmed |= value.leader_epoch > 0;
-                let changed: Vec<StateBatch> = value.state_batches.iter().map(batch_from_update).collect();
+                let changed: Vec<StateBatch> =
+                    value.state_batches.iter().map(batch_from_update).collect();
                 state.batches = merge::merge_batches(&state.batches, &changed, known.start);
                 state.updates += 1;
             }

@@ -21,11 +21,12 @@ pub mod partition;
 pub mod sessions;
 
 pub use coordinator::{
-    InitialState, LeaderEpochStarts, Record, ShareRewind, ShareStateSummary, ShareStates, StateUpdate, check_offsets,
+    InitialState, LeaderEpochStarts, Record, ShareRewind, ShareStateSummary, ShareStates,
+    StateUpdate, check_offsets,
 };
 pub use partition::{
-    Acknowledgement, AcquireMode, AcquireRequest, AcquiredRange, DeadLetterRange, LogBatch, SharePartition,
-    SharePartitionConfig, StateWrite,
+    Acknowledgement, AcquireMode, AcquireRequest, AcquiredRange, DeadLetterRange, LogBatch,
+    SharePartition, SharePartitionConfig, StateWrite,
 };
 pub use sessions::{Session, Sessions};
 
@@ -52,7 +53,11 @@ impl SharePartitionKey {
         let partition = parts.next()?.parse().ok()?;
         let topic = parts.next()?.parse().ok()?;
         let group = parts.next().filter(|group| !group.trim().is_empty())?;
-        Some(SharePartitionKey { group: group.into(), topic, partition })
+        Some(SharePartitionKey {
+            group: group.into(),
+            topic,
+            partition,
+        })
     }
 }
 
@@ -95,9 +100,20 @@ mod tests {
 
     #[test]
     fn key_round_trips_through_text() {
-        let key = SharePartitionKey { group: "a:b".into(), topic: types::Uuid(7), partition: 3 };
+        let key = SharePartitionKey {
+            group: "a:b".into(),
+            topic: types::Uuid(7),
+            partition: 3,
+        };
         assert_eq!(SharePartitionKey::parse(&key.to_string()), Some(key));
-        for invalid in ["", "a", "a:3", ":AAAAAAAAAAAAAAAAAAAABw:3", "a:AAAAAAAAAAAAAAAAAAAABw:x", "a:-:3"] {
+        for invalid in [
+            "",
+            "a",
+            "a:3",
+            ":AAAAAAAAAAAAAAAAAAAABw:3",
+            "a:AAAAAAAAAAAAAAAAAAAABw:x",
+            "a:-:3",
+        ] {
             assert_eq!(SharePartitionKey::parse(invalid), None, "{invalid}");
         }
     }

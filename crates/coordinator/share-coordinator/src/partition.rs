@@ -84,8 +84,12 @@ impl DeliveryState {
     }
 
     fn from_code(code: i8) -> Option<Self> {
-        let all =
-            [DeliveryState::Available, DeliveryState::Acknowledged, DeliveryState::Archiving, DeliveryState::Archived];
+        let all = [
+            DeliveryState::Available,
+            DeliveryState::Acknowledged,
+            DeliveryState::Archiving,
+            DeliveryState::Archived,
+        ];
         all.into_iter().find(|outcome| outcome.code() == code)
     }
 
@@ -188,10 +192,16 @@ impl SharePartition {
             next_lock_expiry: None,
         };
         for batch in batches {
-            let StateBatch { first_offset, last_offset, state, count } = *batch;
+            let StateBatch {
+                first_offset,
+                last_offset,
+                state,
+                count,
+            } = *batch;
             let outcome = DeliveryState::from_code(state)
                 .filter(|_| first_offset >= partition.next && last_offset >= first_offset);
-            let outcome = outcome.ok_or_else(|| format!("{batch:?} cannot follow offset {}", partition.next))?;
+            let outcome = outcome
+                .ok_or_else(|| format!("{batch:?} cannot follow offset {}", partition.next))?;
             partition.ranges.insert(
                 first_offset,
                 InFlightRange {
@@ -216,7 +226,10 @@ impl SharePartition {
     /// Returns the record ranges whose write to the dead-letter topic has not been confirmed yet.
     #[must_use]
     pub fn pending_dead_letters(&self, limits: &SharePartitionConfig) -> Vec<DeadLetterRange> {
-        let dying = self.ranges.iter().filter(|(_, run)| run.state == RangeState::Is(DeliveryState::Archiving));
+        let dying = self
+            .ranges
+            .iter()
+            .filter(|(_, run)| run.state == RangeState::Is(DeliveryState::Archiving));
         let dead_letters = dying.map(|(first, run)| DeadLetterRange {
             first_offset: *first,
             last_offset: run.last_offset,
@@ -235,7 +248,11 @@ impl SharePartition {
     /// Returns the number of offsets from the start offset through the last delivered record.
     #[must_use]
     pub fn in_flight_count(&self) -> i64 {
-        if self.ranges.is_empty() { 0 } else { self.next - self.start }
+        if self.ranges.is_empty() {
+            0
+        } else {
+            self.next - self.start
+        }
     }
 
     /// Advances the share-partition's start offset to a new log start offset. Records before that offset are no longer
@@ -254,7 +271,9 @@ impl SharePartition {
 
     /// Splits the in-flight range that contains offset `at`, if there is one, so that a new range starts at `at`.
     fn split_range_at(&mut self, at: i64) {
-        let Some((_, run)) = self.ranges.range_mut(..at).next_back() else { return };
+        let Some((_, run)) = self.ranges.range_mut(..at).next_back() else {
+            return;
+        };
         if run.last_offset >= at {
             let tail = run.clone();
             run.last_offset = at - 1;
@@ -264,16 +283,23 @@ impl SharePartition {
 
     /// Returns the in-flight ranges between offsets `first` and `last`. A range that extends beyond either offset is
     /// split first.
-    fn ranges_within(&mut self, first: i64, last: i64) -> impl Iterator<Item = (i64, &mut InFlightRange)> {
+    fn ranges_within(
+        &mut self,
+        first: i64,
+        last: i64,
+    ) -> impl Iterator<Item = (i64, &mut InFlightRange)> {
         self.split_range_at(first);
         self.split_range_at(last + 1);
-        self.ranges.range_mut(first..=last).map(|(first, run)| (*first, run))
+        self.ranges
+            .range_mut(first..=last)
+            .map(|(first, run)| (*first, run))
     }
 
     /// Advances the start offset past records that are acknowledged or archived.
     fn advance_start_offset(&mut self) {
         while let Some(entry) = self.ranges.first_entry() {
-            let is_final = matches!(entry.get().state, RangeState::Is(outcome) if outcome.is_final());
+            let is_final =
+                matches!(entry.get().state, RangeState::Is(outcome) if outcome.is_final());
             if *entry.key() != self.start || !is_final {
                 return;
             }
@@ -283,12 +309,19 @@ impl SharePartition {
 
     /// Returns the number of acknowledged or archived records at or after the start offset.
     fn complete_count(&self) -> i32 {
-        let done =
-            self.ranges.iter().filter(|(_, run)| run.is_complete()).map(|(first, run)| run.last_offset - first + 1);
+        let done = self
+            .ranges
+            .iter()
+            .filter(|(_, run)| run.is_complete())
+            .map(|(first, run)| run.last_offset - first + 1);
         i32::try_from(done.sum::<i64>()).unwrap_or(i32::MAX)
     }
 
-    fn next_state_write(&mut self, batches: Vec<StateBatch>, dead_letters: Vec<DeadLetterRange>) -> StateWrite {
+    fn next_state_write(
+        &mut self,
+        batches: Vec<StateBatch>,
+        dead_letters: Vec<DeadLetterRange>,
+    ) -> StateWrite {
         self.write_count += 1;
         StateWrite {
             write_id: self.write_count,

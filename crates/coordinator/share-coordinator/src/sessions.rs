@@ -41,18 +41,28 @@ fn next_epoch(epoch: i32) -> i32 {
 }
 
 fn session_not_found() -> ApiError {
-    ApiError::new(ErrorCode::ShareSessionNotFound, "The share session was not found.")
+    ApiError::new(
+        ErrorCode::ShareSessionNotFound,
+        "The share session was not found.",
+    )
 }
 
 fn invalid_epoch() -> ApiError {
-    ApiError::new(ErrorCode::InvalidShareSessionEpoch, "The share session epoch is invalid.")
+    ApiError::new(
+        ErrorCode::InvalidShareSessionEpoch,
+        "The share session epoch is invalid.",
+    )
 }
 
 impl Sessions {
     /// Creates an empty session cache. `sessions_max` is `group.share.max.share.sessions`.
     #[must_use]
     pub fn new(sessions_max: usize) -> Self {
-        Self { sessions_max, groups: BTreeMap::new(), partitions: 0 }
+        Self {
+            sessions_max,
+            groups: BTreeMap::new(),
+            partitions: 0,
+        }
     }
 
     /// Returns the number of sessions.
@@ -90,10 +100,17 @@ impl Sessions {
             let reason = "The limit of share sessions has been reached.";
             return Err(ApiError::new(ErrorCode::ShareSessionLimitReached, reason));
         }
-        let mut session = Session { epoch: next_epoch(INITIAL_EPOCH), partitions: Vec::new(), connection };
+        let mut session = Session {
+            epoch: next_epoch(INITIAL_EPOCH),
+            partitions: Vec::new(),
+            connection,
+        };
         session.add_partitions(&partitions);
         self.partitions += session.partitions.len();
-        self.groups.entry(Arc::clone(group)).or_default().insert(Arc::clone(member), session);
+        self.groups
+            .entry(Arc::clone(group))
+            .or_default()
+            .insert(Arc::clone(member), session);
         Ok(())
     }
 
@@ -103,12 +120,20 @@ impl Sessions {
     /// # Errors
     ///
     /// Returns SHARE_SESSION_NOT_FOUND or INVALID_SHARE_SESSION_EPOCH.
-    pub fn advance_epoch(&mut self, group: &str, member: &str, epoch: i32) -> Result<&mut Session, ApiError> {
+    pub fn advance_epoch(
+        &mut self,
+        group: &str,
+        member: &str,
+        epoch: i32,
+    ) -> Result<&mut Session, ApiError> {
         if epoch == INITIAL_EPOCH {
             return Err(invalid_epoch());
         }
-        let session =
-            self.groups.get_mut(group).and_then(|members| members.get_mut(member)).ok_or_else(session_not_found)?;
+        let session = self
+            .groups
+            .get_mut(group)
+            .and_then(|members| members.get_mut(member))
+            .ok_or_else(session_not_found)?;
         if epoch == FINAL_EPOCH {
             return Ok(session);
         }
@@ -137,8 +162,11 @@ impl Sessions {
         let session = self.advance_epoch(group, member, epoch)?;
         let before = session.partitions.len();
         if !forgotten.is_empty() {
-            let forgotten: std::collections::BTreeSet<&TopicIdPartition> = forgotten.iter().collect();
-            session.partitions.retain(|partition| !forgotten.contains(partition));
+            let forgotten: std::collections::BTreeSet<&TopicIdPartition> =
+                forgotten.iter().collect();
+            session
+                .partitions
+                .retain(|partition| !forgotten.contains(partition));
         }
         session.add_partitions(&added[..added.len().min(capacity)]);
         let partitions = session.partitions.clone();
@@ -158,9 +186,18 @@ impl Sessions {
     }
 
     /// Closes a member's session if it was opened on this connection.
-    pub fn close_if_on_connection(&mut self, group: &str, member: &str, connection: u64) -> Option<Session> {
+    pub fn close_if_on_connection(
+        &mut self,
+        group: &str,
+        member: &str,
+        connection: u64,
+    ) -> Option<Session> {
         let session = self.groups.get(group)?.get(member)?;
-        if session.connection == connection { self.end(group, member) } else { None }
+        if session.connection == connection {
+            self.end(group, member)
+        } else {
+            None
+        }
     }
 }
 
@@ -169,8 +206,13 @@ impl Session {
         if partitions.is_empty() {
             return;
         }
-        let mut known: std::collections::BTreeSet<TopicIdPartition> = self.partitions.iter().copied().collect();
-        self.partitions.extend(partitions.iter().filter(|partition| known.insert(**partition)));
+        let mut known: std::collections::BTreeSet<TopicIdPartition> =
+            self.partitions.iter().copied().collect();
+        self.partitions.extend(
+            partitions
+                .iter()
+                .filter(|partition| known.insert(**partition)),
+        );
     }
 }
 
@@ -192,18 +234,35 @@ mod tests {
     fn fetch_and_acknowledge_share_one_epoch_sequence() {
         let mut sessions = Sessions::new(2);
         let (group, a): (Arc<str>, Arc<str>) = ("g".into(), "a".into());
-        assert_eq!(error_code_of(sessions.advance_epoch("g", "a", 1)), ErrorCode::ShareSessionNotFound);
         assert_eq!(
-            sessions.open(&group, &a, vec![topic_partition(0), topic_partition(1), topic_partition(0)], 7),
+            error_code_of(sessions.advance_epoch("g", "a", 1)),
+            ErrorCode::ShareSessionNotFound
+        );
+        assert_eq!(
+            sessions.open(
+                &group,
+                &a,
+                vec![topic_partition(0), topic_partition(1), topic_partition(0)],
+                7
+            ),
             Ok(())
         );
-        assert_eq!(error_code_of(sessions.advance_epoch("g", "a", 2)), ErrorCode::InvalidShareSessionEpoch);
-        assert_eq!(error_code_of(sessions.advance_epoch("g", "a", 1)), ErrorCode::None);
+        assert_eq!(
+            error_code_of(sessions.advance_epoch("g", "a", 2)),
+            ErrorCode::InvalidShareSessionEpoch
+        );
+        assert_eq!(
+            error_code_of(sessions.advance_epoch("g", "a", 1)),
+            ErrorCode::None
+        );
         assert_eq!(
             sessions.update_partitions("g", "a", 2, &[topic_partition(2)], &[topic_partition(0)]),
             Ok(vec![topic_partition(1), topic_partition(2)])
         );
-        assert_eq!(error_code_of(sessions.advance_epoch("g", "a", FINAL_EPOCH)), ErrorCode::None);
+        assert_eq!(
+            error_code_of(sessions.advance_epoch("g", "a", FINAL_EPOCH)),
+            ErrorCode::None
+        );
         assert_eq!(
             sessions.close_if_on_connection("g", "a", 8),
             None,
@@ -218,7 +277,9 @@ mod tests {
     fn full_session_cache_rejects_new_members_but_allows_reopening_a_session() {
         let mut sessions = Sessions::new(2);
         let group: Arc<str> = "g".into();
-        let mut open = |member: &str| error_code_of(sessions.open(&group, &member.into(), vec![topic_partition(0)], 0));
+        let mut open = |member: &str| {
+            error_code_of(sessions.open(&group, &member.into(), vec![topic_partition(0)], 0))
+        };
         assert_eq!([open("a"), open("b"), open("a")], [ErrorCode::None; 3]);
         assert_eq!(open("c"), ErrorCode::ShareSessionLimitReached);
     }

@@ -6,7 +6,9 @@
 use crate::entry::{Partitions, State, TransactionMetadata};
 use crate::waiting_requests::{EndTxnParams, Request};
 use crate::{TransactionShardState, TransactionalId, TxnReply};
-use coordinator_core::{CurrentTime, Effects, PendingRequestId, ProducerIdAndEpoch, TransactionOutcome};
+use coordinator_core::{
+    CurrentTime, Effects, PendingRequestId, ProducerIdAndEpoch, TransactionOutcome,
+};
 use types::{ApiError, ErrorCode, ProducerEpoch, ProducerId};
 
 /// Backoff in ms before a failed marker write is retried.
@@ -37,14 +39,22 @@ impl TransactionShardState {
         // The markers of the previous transaction are still being written, and the producer is already ending a new,
         // empty transaction. Make the request wait until the previous transaction completes.
         if end.client_version >= 2
-            && self.entries.get(&end.id).is_some_and(|entry| entry.is_starting_before_markers(end.producer))
+            && self
+                .entries
+                .get(&end.id)
+                .is_some_and(|entry| entry.is_starting_before_markers(end.producer))
         {
             return self.park_request(now, ticket, &end.id, Request::End(end.clone()), effects);
         }
         let checked = match self.entries.get(&end.id) {
-            Some(entry) if end.client_version >= 2 => check_end_with_epoch_bump(entry, end.producer, end.outcome),
+            Some(entry) if end.client_version >= 2 => {
+                check_end_with_epoch_bump(entry, end.producer, end.outcome)
+            }
             Some(entry) => check_end_without_epoch_bump(entry, end.producer, end.outcome),
-            None => Err(ApiError::new(ErrorCode::InvalidProducerIdMapping, "unknown transactional ID")),
+            None => Err(ApiError::new(
+                ErrorCode::InvalidProducerIdMapping,
+                "unknown transactional ID",
+            )),
         };
         let reply = checked.map(|validation| match validation {
             EndTxnValidation::EndsTransaction => self.prepare_end(now, end, effects),
@@ -63,7 +73,9 @@ impl TransactionShardState {
         entry.client_version = end.client_version;
         if entry.bumps_epoch_on_end() {
             if entry.is_epoch_exhausted() {
-                let Some(spare) = end.new_producer_id else { return TxnReply::NeedsProducerId };
+                let Some(spare) = end.new_producer_id else {
+                    return TxnReply::NeedsProducerId;
+                };
                 entry.next_id = spare;
             }
             bump_epoch(&mut entry);
@@ -75,12 +87,18 @@ impl TransactionShardState {
 
     /// Returns the response to a retried EndTxn. If fencing the producer used up the last epoch of its producer ID, the
     /// response carries a new producer ID, so that the producer can continue.
-    fn respond_to_retry(&mut self, end: &EndTxnParams, effects: &mut Effects<TransactionShardState>) -> TxnReply {
+    fn respond_to_retry(
+        &mut self,
+        end: &EndTxnParams,
+        effects: &mut Effects<TransactionShardState>,
+    ) -> TxnReply {
         let entry = &self.entries[&end.id];
         if entry.producer.1 < ProducerEpoch(i16::MAX) || entry.next_id != ProducerId::NONE {
             return TxnReply::Producer(entry.next_producer());
         }
-        let Some(spare) = end.new_producer_id else { return TxnReply::NeedsProducerId };
+        let Some(spare) = end.new_producer_id else {
+            return TxnReply::NeedsProducerId;
+        };
         let mut entry = entry.clone();
         if entry.state.is_prepared() {
             entry.next_id = spare;
@@ -128,7 +146,9 @@ impl TransactionShardState {
         };
         entry.pending_markers = entry.partitions.clone();
         entry.retry_markers_at = None;
-        let markers = entry.pending_markers(id).filter(|markers| !markers.partitions.is_empty());
+        let markers = entry
+            .pending_markers(id)
+            .filter(|markers| !markers.partitions.is_empty());
         self.store_entry(id, entry, effects);
         self.counters.record_outcome(outcome);
         match markers {
@@ -148,14 +168,20 @@ impl TransactionShardState {
         failed: &Partitions,
         effects: &mut Effects<TransactionShardState>,
     ) {
-        let is_same_txn = |entry: &&mut TransactionMetadata| entry.state.is_prepared() && entry.producer == transaction;
-        let Some(entry) = self.entries.get_mut(id).filter(is_same_txn) else { return };
+        let is_same_txn = |entry: &&mut TransactionMetadata| {
+            entry.state.is_prepared() && entry.producer == transaction
+        };
+        let Some(entry) = self.entries.get_mut(id).filter(is_same_txn) else {
+            return;
+        };
         for (topic, partitions) in written {
             if let Some(untold) = entry.pending_markers.get_mut(topic) {
                 untold.retain(|partition| !partitions.contains(partition));
             }
         }
-        entry.pending_markers.retain(|_, partitions| !partitions.is_empty());
+        entry
+            .pending_markers
+            .retain(|_, partitions| !partitions.is_empty());
         if entry.pending_markers.is_empty() {
             self.complete_transaction(now, id, effects);
         } else if !failed.is_empty() {
@@ -194,10 +220,17 @@ fn bump_epoch(entry: &mut TransactionMetadata) {
 }
 
 fn invalid_state(entry: &TransactionMetadata, outcome: TransactionOutcome) -> ApiError {
-    let operation = if outcome == TransactionOutcome::Commit { "commit" } else { "abort" };
+    let operation = if outcome == TransactionOutcome::Commit {
+        "commit"
+    } else {
+        "abort"
+    };
     ApiError::new(
         ErrorCode::InvalidTxnState,
-        format!("cannot {operation}: the transaction is in state {}", entry.state.name()),
+        format!(
+            "cannot {operation}: the transaction is in state {}",
+            entry.state.name()
+        ),
     )
 }
 
@@ -228,10 +261,12 @@ fn check_end_with_epoch_bump(
         State::Ongoing if is_current => Ok(EndTxnValidation::EndsTransaction),
         // Aborting a transaction that never started is allowed. Clients do so to bump the epoch, which fences their own
         // requests that may still be in flight.
-        State::Empty | State::CompleteCommit | State::CompleteAbort if is_current => match outcome {
-            TransactionOutcome::Abort => Ok(EndTxnValidation::EndsTransaction),
-            TransactionOutcome::Commit => Err(invalid_state(entry, outcome)),
-        },
+        State::Empty | State::CompleteCommit | State::CompleteAbort if is_current => {
+            match outcome {
+                TransactionOutcome::Abort => Ok(EndTxnValidation::EndsTransaction),
+                TransactionOutcome::Commit => Err(invalid_state(entry, outcome)),
+            }
+        }
         _ if !is_repeated => Err(producer_fenced_error(entry, producer)),
         state => match state.outcome() {
             Some(ended) if ended == outcome => Ok(EndTxnValidation::Retry),
@@ -250,7 +285,10 @@ fn check_end_without_epoch_bump(
     outcome: TransactionOutcome,
 ) -> Result<EndTxnValidation, ApiError> {
     if entry.producer.0 != producer.0 {
-        let reason = format!("producer {} is not assigned to this transactional ID", producer.0);
+        let reason = format!(
+            "producer {} is not assigned to this transactional ID",
+            producer.0
+        );
         return Err(ApiError::new(ErrorCode::InvalidProducerIdMapping, reason));
     }
     if entry.producer.1 != producer.1 {

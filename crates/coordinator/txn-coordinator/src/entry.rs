@@ -141,16 +141,28 @@ impl TransactionMetadata {
             .transaction_partitions
             .iter()
             .flatten()
-            .map(|topic| ((&*topic.topic).into(), topic.partition_ids.iter().copied().collect()))
+            .map(|topic| {
+                (
+                    (&*topic.topic).into(),
+                    topic.partition_ids.iter().copied().collect(),
+                )
+            })
             .collect();
         let mut entry = TransactionMetadata {
-            producer: (ProducerId(value.producer_id), ProducerEpoch(value.producer_epoch)),
+            producer: (
+                ProducerId(value.producer_id),
+                ProducerEpoch(value.producer_epoch),
+            ),
             previous_id: ProducerId(value.previous_producer_id),
             next_id: ProducerId(value.next_producer_id),
             state,
             started_at: Timestamp(value.transaction_start_timestamp_ms),
             client_version: value.client_transaction_version,
-            pending_markers: if state.is_prepared() { partitions.clone() } else { Partitions::new() },
+            pending_markers: if state.is_prepared() {
+                partitions.clone()
+            } else {
+                Partitions::new()
+            },
             partitions,
             ..TransactionMetadata::new(
                 ProducerId(value.producer_id),
@@ -176,11 +188,14 @@ impl TransactionMetadata {
     /// Encodes this metadata as a log record value of the given `version`. Version 0 has no tagged fields, so they are
     /// left at their defaults.
     pub(crate) fn to_record(&self, version: i16) -> TransactionLogValue<'static> {
-        let partitions = self.partitions.iter().map(|(topic, partitions)| PartitionsSchema {
-            topic: Cow::Owned(topic.to_string()),
-            partition_ids: partitions.iter().copied().collect(),
-            ..PartitionsSchema::default()
-        });
+        let partitions = self
+            .partitions
+            .iter()
+            .map(|(topic, partitions)| PartitionsSchema {
+                topic: Cow::Owned(topic.to_string()),
+                partition_ids: partitions.iter().copied().collect(),
+                ..PartitionsSchema::default()
+            });
         let untagged = TransactionLogValue {
             producer_id: self.producer.0.0,
             producer_epoch: self.producer.1.0,
@@ -215,7 +230,11 @@ impl TransactionMetadata {
     /// Returns the producer ID and epoch for the client's next request. If a transaction is ending, these are the
     /// values that apply after it completes.
     pub(crate) fn next_producer(&self) -> ProducerIdAndEpoch {
-        if self.next_id == ProducerId::NONE { self.producer } else { (self.next_id, ProducerEpoch(0)) }
+        if self.next_id == ProducerId::NONE {
+            self.producer
+        } else {
+            (self.next_id, ProducerEpoch(0))
+        }
     }
 
     /// Returns whether `producer` is starting its next transaction while the previous one's markers are still being
@@ -226,7 +245,9 @@ impl TransactionMetadata {
 
     /// Returns whether a partition is part of the transaction.
     pub(crate) fn contains_partition(&self, topic: &str, partition: i32) -> bool {
-        self.partitions.get(topic).is_some_and(|partitions| partitions.contains(&partition))
+        self.partitions
+            .get(topic)
+            .is_some_and(|partitions| partitions.contains(&partition))
     }
 
     /// Returns the markers that remain to be written.
@@ -243,7 +264,8 @@ impl TransactionMetadata {
 
     /// Returns when the open transaction times out, if there is one.
     pub(crate) fn times_out_at(&self) -> Option<Timestamp> {
-        (self.state == State::Ongoing).then(|| self.started_at.plus_millis(i64::from(self.timeout_ms)))
+        (self.state == State::Ongoing)
+            .then(|| self.started_at.plus_millis(i64::from(self.timeout_ms)))
     }
 }
 

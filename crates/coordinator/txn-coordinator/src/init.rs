@@ -36,7 +36,10 @@ impl TransactionShardState {
                 "transaction.timeout.ms is {}, but this broker allows 1 to {} (transaction.max.timeout.ms)",
                 init.timeout_ms, self.settings.timeout_ms_max
             );
-            effects.reply(ticket, Err(ApiError::new(ErrorCode::InvalidTransactionTimeout, reason)));
+            effects.reply(
+                ticket,
+                Err(ApiError::new(ErrorCode::InvalidTransactionTimeout, reason)),
+            );
             return;
         }
         let Some(entry) = self.entries.get(&init.id) else {
@@ -50,7 +53,10 @@ impl TransactionShardState {
             effects.reply(ticket, Ok(reply));
             return;
         };
-        if init.current_producer.is_some_and(|known| entry.is_starting_before_markers(known)) {
+        if init
+            .current_producer
+            .is_some_and(|known| entry.is_starting_before_markers(known))
+        {
             let id = TransactionalId::clone(&init.id);
             return self.park_request(now, ticket, &id, Request::Init(init), effects);
         }
@@ -86,7 +92,11 @@ impl TransactionShardState {
         let (id, epoch) = entry.producer;
         // The previous epoch is kept only to recognize a retry of this request. If the client sent no producer ID and
         // epoch, a retry cannot be recognized, so do not keep it.
-        let last_epoch = if init.current_producer.is_some() { epoch } else { ProducerEpoch::NONE };
+        let last_epoch = if init.current_producer.is_some() {
+            epoch
+        } else {
+            ProducerEpoch::NONE
+        };
         let (producer, last_epoch) = match (next, init.new_producer_id) {
             (ProducerIdAction::KeepCurrent, _) => (entry.producer, entry.last_epoch),
             (ProducerIdAction::Epoch, _) => ((id, ProducerEpoch(epoch.0 + 1)), last_epoch),
@@ -116,8 +126,14 @@ fn choose_producer_id_action(
     known: Option<ProducerIdAndEpoch>,
 ) -> Result<ProducerIdAction, ApiError> {
     let (id, epoch) = entry.producer;
-    let action = if entry.is_epoch_exhausted() { ProducerIdAction::Id } else { ProducerIdAction::Epoch };
-    let Some((known_id, known_epoch)) = known else { return Ok(action) };
+    let action = if entry.is_epoch_exhausted() {
+        ProducerIdAction::Id
+    } else {
+        ProducerIdAction::Epoch
+    };
+    let Some((known_id, known_epoch)) = known else {
+        return Ok(action);
+    };
     let id_was_rotated = known_id == entry.previous_id && is_epoch_exhausted(known_epoch);
     if known_id == id && known_epoch == epoch {
         Ok(action)

@@ -37,7 +37,9 @@ pub use waiting_requests::AddPartitionsParams;
 pub use waiting_requests::EndTxnParams;
 pub use waiting_requests::InitProducerIdParams;
 
-use coordinator_core::{CurrentTime, Effects, ProducerIdAndEpoch, RecordOrigin, StateMachine, TransactionOutcome};
+use coordinator_core::{
+    CurrentTime, Effects, ProducerIdAndEpoch, RecordOrigin, StateMachine, TransactionOutcome,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::{ErrorCode, ProducerId};
@@ -59,7 +61,11 @@ pub struct Settings {
 impl Default for Settings {
     /// Kafka's defaults.
     fn default() -> Self {
-        Self { timeout_ms_max: 900_000, expiration_ms: 7 * 86_400_000, expiry_check_ms: 3_600_000 }
+        Self {
+            timeout_ms_max: 900_000,
+            expiration_ms: 7 * 86_400_000,
+            expiry_check_ms: 3_600_000,
+        }
     }
 }
 
@@ -154,7 +160,13 @@ impl TransactionShardState {
     /// Creates an empty coordinator state for a cluster at the given `transaction.version`.
     #[must_use]
     pub fn new(settings: Settings, version: i16) -> Self {
-        Self { settings, version, entries: BTreeMap::new(), counters: TxnCounters::default(), timed_out: Vec::new() }
+        Self {
+            settings,
+            version,
+            entries: BTreeMap::new(),
+            counters: TxnCounters::default(),
+            timed_out: Vec::new(),
+        }
     }
 
     /// Updates the cluster's `transaction.version`.
@@ -188,8 +200,14 @@ impl TransactionShardState {
         // Use record version 1 for a transaction that uses the KIP-890 protocol, even if `transaction.version` has
         // since been downgraded. Record version 0 cannot store the next producer ID, and cannot indicate that the epoch
         // was bumped.
-        let version = i16::from(self.version >= 1 || entry.bumps_epoch_on_end() || entry.next_id != ProducerId::NONE);
-        let record = Record { id: TransactionalId::clone(id), value: Some(entry.to_record(version)), version };
+        let version = i16::from(
+            self.version >= 1 || entry.bumps_epoch_on_end() || entry.next_id != ProducerId::NONE,
+        );
+        let record = Record {
+            id: TransactionalId::clone(id),
+            value: Some(entry.to_record(version)),
+            version,
+        };
         self.entries.insert(TransactionalId::clone(id), entry);
         effects.append_applied(record);
         producer
@@ -202,13 +220,18 @@ impl TransactionShardState {
         id: &TransactionalId,
         effects: &mut Effects<TransactionShardState>,
     ) {
-        let Some(entry) = self.entries.get_mut(id) else { return };
+        let Some(entry) = self.entries.get_mut(id) else {
+            return;
+        };
         // Cap the start time at the current time. It can be in the future if the clock was set back or if the previous
         // coordinator's clock was ahead.
         entry.started_at = entry.started_at.min(now.wall);
         if let Some(at) = entry.times_out_at() {
             let left = at.millis_since(now.wall).max(0);
-            effects.schedule_timer(Timer::Id(TransactionalId::clone(id)), now.monotonic.plus_millis(left));
+            effects.schedule_timer(
+                Timer::Id(TransactionalId::clone(id)),
+                now.monotonic.plus_millis(left),
+            );
         }
     }
 
@@ -219,24 +242,40 @@ impl TransactionShardState {
         effects: &mut Effects<TransactionShardState>,
     ) {
         self.reject_expired_requests(now, id, effects);
-        let Some(entry) = self.entries.get_mut(id) else { return };
+        let Some(entry) = self.entries.get_mut(id) else {
+            return;
+        };
         if entry.times_out_at().is_some_and(|at| at <= now.wall) {
             self.counters.timeouts += 1;
             if self.timed_out.len() < MAX_UNREPORTED_TIMEOUTS {
                 let (producer, timeout_ms) = (entry.producer, entry.timeout_ms);
-                self.timed_out.push(TimedOutTransaction { id: Arc::clone(id), producer, timeout_ms });
+                self.timed_out.push(TimedOutTransaction {
+                    id: Arc::clone(id),
+                    producer,
+                    timeout_ms,
+                });
             }
             self.fence_producer(now, id, effects);
             return;
         }
         if entry.retry_markers_at.is_some_and(|at| at <= now.monotonic) {
             entry.retry_markers_at = None;
-            entry.pending_markers(id).into_iter().for_each(|markers| effects.after_commit(markers));
+            entry
+                .pending_markers(id)
+                .into_iter()
+                .for_each(|markers| effects.after_commit(markers));
         }
         // Each transactional ID has a timer only for its earliest deadline. That timer has just fired, so schedule the
         // next one.
-        let again = entry.waiting_requests.iter().map(|waiting| waiting.deadline).chain(entry.retry_markers_at).min();
-        again.into_iter().for_each(|at| effects.schedule_timer(Timer::Id(TransactionalId::clone(id)), at));
+        let again = entry
+            .waiting_requests
+            .iter()
+            .map(|waiting| waiting.deadline)
+            .chain(entry.retry_markers_at)
+            .min();
+        again
+            .into_iter()
+            .for_each(|at| effects.schedule_timer(Timer::Id(TransactionalId::clone(id)), at));
         self.schedule_timeout(now, id, effects);
     }
 }
@@ -252,7 +291,10 @@ impl StateMachine for TransactionShardState {
             // If the record holds an unrecognized transaction state, it cannot be used, and the transactional ID is
             // treated as new.
             Some(value) => match TransactionMetadata::from_record(value) {
-                Some(entry) => drop(self.entries.insert(TransactionalId::clone(&record.id), entry)),
+                Some(entry) => drop(
+                    self.entries
+                        .insert(TransactionalId::clone(&record.id), entry),
+                ),
                 None => drop(self.entries.remove(&record.id)),
             },
             None => drop(self.entries.remove(&record.id)),
@@ -267,7 +309,9 @@ impl StateMachine for TransactionShardState {
         for id in ids {
             self.schedule_timeout(now, &id, effects);
             match self.entries[&id].pending_markers(&id) {
-                Some(markers) if markers.partitions.is_empty() => self.complete_transaction(now, &id, effects),
+                Some(markers) if markers.partitions.is_empty() => {
+                    self.complete_transaction(now, &id, effects)
+                }
                 Some(markers) => effects.after_commit(markers),
                 None => {}
             }

@@ -19,7 +19,9 @@ pub struct ListTransactionsFilter {
 
 impl ListTransactionsFilter {
     fn matches(&self, now: CurrentTime, entry: &TransactionMetadata) -> bool {
-        let is_long = |ms| entry.started_at != Timestamp::NONE && now.wall.millis_since(entry.started_at) > ms;
+        let is_long = |ms| {
+            entry.started_at != Timestamp::NONE && now.wall.millis_since(entry.started_at) > ms
+        };
         (self.states.is_empty() || self.states.contains(&entry.state))
             && (self.producers.is_empty() || self.producers.contains(&entry.producer.0))
             && self.min_duration_ms.is_none_or(is_long)
@@ -28,7 +30,12 @@ impl ListTransactionsFilter {
 
 impl TransactionShardState {
     /// Responds with a transactional ID's metadata, or `None` if it is unknown.
-    pub fn describe(&self, ticket: PendingRequestId, id: &str, effects: &mut Effects<TransactionShardState>) {
+    pub fn describe(
+        &self,
+        ticket: PendingRequestId,
+        id: &str,
+        effects: &mut Effects<TransactionShardState>,
+    ) {
         let entry = self.entries.get(id).cloned();
         effects.reply(ticket, Ok(TxnReply::Described(entry.map(Box::new))));
     }
@@ -41,25 +48,46 @@ impl TransactionShardState {
         filter: &ListTransactionsFilter,
         effects: &mut Effects<TransactionShardState>,
     ) {
-        let admitted = self.entries.iter().filter(|(_, entry)| filter.matches(now, entry));
-        let listed = admitted.map(|(id, entry)| (TransactionalId::clone(id), entry.producer.0, entry.state));
+        let admitted = self
+            .entries
+            .iter()
+            .filter(|(_, entry)| filter.matches(now, entry));
+        let listed =
+            admitted.map(|(id, entry)| (TransactionalId::clone(id), entry.producer.0, entry.state));
         effects.reply(ticket, Ok(TxnReply::Listed(listed.collect())));
     }
 
     /// Deletes transactional IDs that have been idle for `transactional.id.expiration.ms`.
-    pub(crate) fn expire_idle_ids(&mut self, now: CurrentTime, effects: &mut Effects<TransactionShardState>) {
+    pub(crate) fn expire_idle_ids(
+        &mut self,
+        now: CurrentTime,
+        effects: &mut Effects<TransactionShardState>,
+    ) {
         let is_idle = |entry: &TransactionMetadata| {
-            !matches!(entry.state, State::Ongoing | State::PrepareCommit | State::PrepareAbort)
-                && now.wall.millis_since(entry.updated_at) >= self.settings.expiration_ms
+            !matches!(
+                entry.state,
+                State::Ongoing | State::PrepareCommit | State::PrepareAbort
+            ) && now.wall.millis_since(entry.updated_at) >= self.settings.expiration_ms
         };
         for (id, _) in self.entries.iter().filter(|(_, entry)| is_idle(entry)) {
-            effects.append(Record { id: TransactionalId::clone(id), value: None, version: 0 });
+            effects.append(Record {
+                id: TransactionalId::clone(id),
+                value: None,
+                version: 0,
+            });
             effects.allow_batch_split();
         }
         self.schedule_id_expiration_check(now, effects);
     }
 
-    pub(crate) fn schedule_id_expiration_check(&self, now: CurrentTime, effects: &mut Effects<TransactionShardState>) {
-        effects.schedule_timer(Timer::Expiry, now.monotonic.plus_millis(self.settings.expiry_check_ms));
+    pub(crate) fn schedule_id_expiration_check(
+        &self,
+        now: CurrentTime,
+        effects: &mut Effects<TransactionShardState>,
+    ) {
+        effects.schedule_timer(
+            Timer::Expiry,
+            now.monotonic.plus_millis(self.settings.expiry_check_ms),
+        );
     }
 }

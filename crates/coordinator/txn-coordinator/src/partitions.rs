@@ -28,26 +28,46 @@ impl TransactionShardState {
         add: AddPartitionsParams,
         effects: &mut Effects<TransactionShardState>,
     ) {
-        if self.entries.get(&add.id).is_some_and(|entry| entry.is_starting_before_markers(add.producer)) {
+        if self
+            .entries
+            .get(&add.id)
+            .is_some_and(|entry| entry.is_starting_before_markers(add.producer))
+        {
             let id = TransactionalId::clone(&add.id);
             return self.park_request(now, ticket, &id, Request::Add(add), effects);
         }
         let entry = match self.validated_entry(&add.id, add.producer) {
-            Err(error) if add.is_from_partition_leader() && self.is_stale_coordinator(&add.id, add.producer) => {
-                let reason =
-                    format!("another coordinator has newer state for this transactional ID: {}", error.message);
-                return effects.reply(ticket, Err(ApiError::new(ErrorCode::NotCoordinator, reason)));
+            Err(error)
+                if add.is_from_partition_leader()
+                    && self.is_stale_coordinator(&add.id, add.producer) =>
+            {
+                let reason = format!(
+                    "another coordinator has newer state for this transactional ID: {}",
+                    error.message
+                );
+                return effects.reply(
+                    ticket,
+                    Err(ApiError::new(ErrorCode::NotCoordinator, reason)),
+                );
             }
             Ok(entry) => entry,
             Err(error) => return effects.reply(ticket, Err(error)),
         };
         let is_open = entry.state == State::Ongoing;
-        let has = |(topic, partition): &(Box<str>, i32)| is_open && entry.contains_partition(topic, *partition);
+        let has = |(topic, partition): &(Box<str>, i32)| {
+            is_open && entry.contains_partition(topic, *partition)
+        };
         let known: Vec<bool> = add.partitions.iter().map(has).collect();
         let codes = if add.verify_only {
             // For a partition that is not in the transaction, return TRANSACTION_ABORTABLE, which makes the client
             // abort the transaction and start a new one.
-            let code = |known: &bool| if *known { ErrorCode::None } else { ErrorCode::TransactionAbortable };
+            let code = |known: &bool| {
+                if *known {
+                    ErrorCode::None
+                } else {
+                    ErrorCode::TransactionAbortable
+                }
+            };
             known.iter().map(code).collect()
         } else {
             if known.contains(&false) {
@@ -81,7 +101,10 @@ impl TransactionShardState {
         id: &str,
         (producer_id, epoch): ProducerIdAndEpoch,
     ) -> Result<&TransactionMetadata, ApiError> {
-        let entry = self.entries.get(id).filter(|entry| entry.producer.0 == producer_id);
+        let entry = self
+            .entries
+            .get(id)
+            .filter(|entry| entry.producer.0 == producer_id);
         let Some(entry) = entry else {
             let reason = format!("producer {producer_id} is not assigned to this transactional ID");
             return Err(ApiError::new(ErrorCode::InvalidProducerIdMapping, reason));
@@ -89,20 +112,31 @@ impl TransactionShardState {
         // While a transaction is ending, reject the request even if its epoch matches. The current epoch may be the
         // maximum epoch, which is reserved for fencing and must never be used to write.
         if entry.producer.1 != epoch || entry.state.is_prepared() {
-            let reason = format!("the current epoch of producer {producer_id} is {}, not {epoch}", entry.producer.1);
+            let reason = format!(
+                "the current epoch of producer {producer_id} is {}, not {epoch}",
+                entry.producer.1
+            );
             return Err(ApiError::new(ErrorCode::ProducerFenced, reason));
         }
         Ok(entry)
     }
 }
 
-fn with_partitions(mut entry: TransactionMetadata, now: CurrentTime, add: &AddPartitionsParams) -> TransactionMetadata {
+fn with_partitions(
+    mut entry: TransactionMetadata,
+    now: CurrentTime,
+    add: &AddPartitionsParams,
+) -> TransactionMetadata {
     if entry.state != State::Ongoing {
         entry.started_at = now.wall;
         entry.partitions.clear();
     }
     for (topic, partition) in &add.partitions {
-        entry.partitions.entry(topic.clone()).or_default().insert(*partition);
+        entry
+            .partitions
+            .entry(topic.clone())
+            .or_default()
+            .insert(*partition);
     }
     entry.state = State::Ongoing;
     entry.updated_at = now.wall;

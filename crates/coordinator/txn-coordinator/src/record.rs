@@ -30,8 +30,13 @@ impl Record {
     /// Never in practice: this coordinator's records always fit the versions that it writes.
     #[must_use]
     pub fn encode(&self) -> (Vec<u8>, Option<Vec<u8>>) {
-        let key = TransactionLogKey { transactional_id: Cow::Borrowed(&self.id) };
-        let value = self.value.as_ref().map(|value| encode_with_version(value, self.version));
+        let key = TransactionLogKey {
+            transactional_id: Cow::Borrowed(&self.id),
+        };
+        let value = self
+            .value
+            .as_ref()
+            .map(|value| encode_with_version(value, self.version));
         (encode_with_version(&key, KEY_VERSION), value)
     }
 
@@ -45,23 +50,43 @@ impl Record {
         if reader.i16()? != KEY_VERSION {
             return Ok(None);
         }
-        let id = TransactionLogKey::decode(&mut reader, KEY_VERSION)?.transactional_id.as_ref().into();
-        let Some(value) = value else { return Ok(Some(Record { id, value: None, version: 0 })) };
+        let id = TransactionLogKey::decode(&mut reader, KEY_VERSION)?
+            .transactional_id
+            .as_ref()
+            .into();
+        let Some(value) = value else {
+            return Ok(Some(Record {
+                id,
+                value: None,
+                version: 0,
+            }));
+        };
         let mut reader = Reader::new(value);
         let version = reader.i16()?;
         let value = TransactionLogValue::decode(&mut reader, version)?.into_owned();
-        Ok(Some(Record { id, value: Some(value), version }))
+        Ok(Some(Record {
+            id,
+            value: Some(value),
+            version,
+        }))
     }
 
     /// Returns the record's approximate size in a batch, in bytes.
     pub(crate) fn size(&self) -> usize {
-        let value = self.value.as_ref().map_or(0, |value| value.encoded_len(self.version).unwrap_or(0));
+        let value = self
+            .value
+            .as_ref()
+            .map_or(0, |value| value.encoded_len(self.version).unwrap_or(0));
         self.id.len() + value + 8
     }
 }
 
 fn encode_with_version(body: &impl Encode, version: i16) -> Vec<u8> {
-    let mut writer = Writer { buf: version.to_be_bytes().to_vec(), ..Writer::default() };
-    body.encode(&mut writer, version).expect("a record should encode in its version");
+    let mut writer = Writer {
+        buf: version.to_be_bytes().to_vec(),
+        ..Writer::default()
+    };
+    body.encode(&mut writer, version)
+        .expect("a record should encode in its version");
     writer.buf
 }

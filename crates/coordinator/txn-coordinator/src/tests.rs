@@ -4,11 +4,12 @@ mod kafka;
 mod state_machine;
 
 use crate::{
-    AddPartitionsParams, EndTxnParams, InitProducerIdParams, Partitions, Settings, State, TransactionShardState,
-    TransactionalId, TxnMarkerWrite, TxnReply,
+    AddPartitionsParams, EndTxnParams, InitProducerIdParams, Partitions, Settings, State,
+    TransactionShardState, TransactionalId, TxnMarkerWrite, TxnReply,
 };
 use coordinator_core::{
-    CurrentTime, Effects, PendingRequestId, ProducerIdAndEpoch, RecordOrigin, Shard, TransactionOutcome,
+    CurrentTime, Effects, PendingRequestId, ProducerIdAndEpoch, RecordOrigin, Shard,
+    TransactionOutcome,
 };
 use std::collections::BTreeMap;
 use types::{ApiError, ErrorCode, MonotonicTime, Offset, ProducerEpoch, ProducerId, Timestamp};
@@ -33,7 +34,10 @@ pub(super) struct TxnFixture {
 
 impl TxnFixture {
     pub(super) fn new(version: i16) -> TxnFixture {
-        let now = CurrentTime { monotonic: MonotonicTime(1), wall: Timestamp(1_000_000) };
+        let now = CurrentTime {
+            monotonic: MonotonicTime(1),
+            wall: Timestamp(1_000_000),
+        };
         let mut world = TxnFixture {
             shard: Shard::new(TransactionShardState::new(Settings::default(), version)),
             now,
@@ -50,11 +54,18 @@ impl TxnFixture {
 
     pub(super) fn send_request(
         &mut self,
-        decide: impl FnOnce(&mut TransactionShardState, CurrentTime, PendingRequestId, &mut Effects<TransactionShardState>),
+        decide: impl FnOnce(
+            &mut TransactionShardState,
+            CurrentTime,
+            PendingRequestId,
+            &mut Effects<TransactionShardState>,
+        ),
     ) -> u64 {
         let (ticket, now) = (self.next_request_id, self.now);
         self.next_request_id += 1;
-        self.shard.run_operation(|machine, effects| decide(machine, now, PendingRequestId(ticket), effects));
+        self.shard.run_operation(|machine, effects| {
+            decide(machine, now, PendingRequestId(ticket), effects)
+        });
         self.commit();
         ticket
     }
@@ -68,7 +79,11 @@ impl TxnFixture {
         }
         for release in self.shard.take_ready_responses() {
             let again = self.replies.insert(release.request_id.0, release.reply);
-            assert!(again.is_none(), "{:?} got two responses", release.request_id);
+            assert!(
+                again.is_none(),
+                "{:?} got two responses",
+                release.request_id
+            );
         }
         self.markers.extend(self.shard.take_actions());
     }
@@ -86,17 +101,31 @@ impl TxnFixture {
     }
 
     /// Sends InitProducerId as the broker does, retrying with a new producer ID if one is needed.
-    pub(super) fn start_init(&mut self, id: &str, current_producer: Option<ProducerIdAndEpoch>) -> u64 {
-        let mut init =
-            InitProducerIdParams { id: id.into(), timeout_ms: 60_000, current_producer, new_producer_id: None };
+    pub(super) fn start_init(
+        &mut self,
+        id: &str,
+        current_producer: Option<ProducerIdAndEpoch>,
+    ) -> u64 {
+        let mut init = InitProducerIdParams {
+            id: id.into(),
+            timeout_ms: 60_000,
+            current_producer,
+            new_producer_id: None,
+        };
         let again = init.clone();
-        let ticket =
-            self.send_request(|machine, now, ticket, effects| machine.init_producer_id(now, ticket, again, effects));
-        if !matches!(self.replies.get(&ticket), Some(Ok(TxnReply::NeedsProducerId))) {
+        let ticket = self.send_request(|machine, now, ticket, effects| {
+            machine.init_producer_id(now, ticket, again, effects)
+        });
+        if !matches!(
+            self.replies.get(&ticket),
+            Some(Ok(TxnReply::NeedsProducerId))
+        ) {
             return ticket;
         }
         init.new_producer_id = Some(self.next_producer_id());
-        self.send_request(|machine, now, ticket, effects| machine.init_producer_id(now, ticket, init, effects))
+        self.send_request(|machine, now, ticket, effects| {
+            machine.init_producer_id(now, ticket, init, effects)
+        })
     }
 
     fn next_producer_id(&mut self) -> ProducerId {
@@ -119,10 +148,21 @@ impl TxnFixture {
         partitions: &[(&str, i32)],
         verify_only: bool,
     ) -> u64 {
-        let partitions = partitions.iter().map(|(topic, partition)| ((*topic).into(), *partition)).collect();
+        let partitions = partitions
+            .iter()
+            .map(|(topic, partition)| ((*topic).into(), *partition))
+            .collect();
         let client_version = if verify_only { 0 } else { 2 };
-        let add = AddPartitionsParams { id: "tx".into(), producer, partitions, verify_only, client_version };
-        self.send_request(|machine, now, ticket, effects| machine.add_partitions(now, ticket, add, effects))
+        let add = AddPartitionsParams {
+            id: "tx".into(),
+            producer,
+            partitions,
+            verify_only,
+            client_version,
+        };
+        self.send_request(|machine, now, ticket, effects| {
+            machine.add_partitions(now, ticket, add, effects)
+        })
     }
 
     pub(super) fn add_partitions(
@@ -131,7 +171,12 @@ impl TxnFixture {
         partitions: &[(&str, i32)],
     ) -> Result<(), ErrorCode> {
         let ticket = self.start_add(producer, partitions, false);
-        self.error_codes(ticket).map(|codes| assert!(codes.iter().all(|code| *code == ErrorCode::None), "{codes:?}"))
+        self.error_codes(ticket).map(|codes| {
+            assert!(
+                codes.iter().all(|code| *code == ErrorCode::None),
+                "{codes:?}"
+            )
+        })
     }
 
     fn error_codes(&mut self, ticket: u64) -> Result<Vec<ErrorCode>, ErrorCode> {
@@ -148,11 +193,24 @@ impl TxnFixture {
         outcome: TransactionOutcome,
         client_version: i16,
     ) -> Result<ProducerIdAndEpoch, ErrorCode> {
-        let mut end = EndTxnParams { id: "tx".into(), producer, outcome, client_version, new_producer_id: None };
-        let mut ticket = self.send_request(|machine, now, ticket, effects| machine.end_txn(now, ticket, &end, effects));
-        if matches!(self.replies.get(&ticket), Some(Ok(TxnReply::NeedsProducerId))) {
+        let mut end = EndTxnParams {
+            id: "tx".into(),
+            producer,
+            outcome,
+            client_version,
+            new_producer_id: None,
+        };
+        let mut ticket = self.send_request(|machine, now, ticket, effects| {
+            machine.end_txn(now, ticket, &end, effects)
+        });
+        if matches!(
+            self.replies.get(&ticket),
+            Some(Ok(TxnReply::NeedsProducerId))
+        ) {
             end.new_producer_id = Some(self.next_producer_id());
-            ticket = self.send_request(|machine, now, ticket, effects| machine.end_txn(now, ticket, &end, effects));
+            ticket = self.send_request(|machine, now, ticket, effects| {
+                machine.end_txn(now, ticket, &end, effects)
+            });
         }
         self.producer_from_reply(ticket)
     }
@@ -164,35 +222,65 @@ impl TxnFixture {
         }
     }
 
-    fn on_markers_written(&mut self, markers: &TxnMarkerWrite, written: &Partitions, failed: &Partitions) {
+    fn on_markers_written(
+        &mut self,
+        markers: &TxnMarkerWrite,
+        written: &Partitions,
+        failed: &Partitions,
+    ) {
         let now = self.now;
         self.shard.run_operation(|machine, effects| {
-            machine.on_markers_written(now, &markers.id, markers.transaction, written, failed, effects);
+            machine.on_markers_written(
+                now,
+                &markers.id,
+                markers.transaction,
+                written,
+                failed,
+                effects,
+            );
         });
         self.commit();
     }
 
     pub(super) fn advance_time(&mut self, ms: i64) {
-        self.now = CurrentTime { monotonic: self.now.monotonic.plus_millis(ms), wall: self.now.wall.plus_millis(ms) };
+        self.now = CurrentTime {
+            monotonic: self.now.monotonic.plus_millis(ms),
+            wall: self.now.wall.plus_millis(ms),
+        };
         let now = self.now;
         self.shard.tick(now);
         self.commit();
     }
 
     pub(super) fn state(&self) -> State {
-        self.shard.state_machine().entries().find(|(id, _)| ***id == *"tx").expect("known").1.state
+        self.shard
+            .state_machine()
+            .entries()
+            .find(|(id, _)| ***id == *"tx")
+            .expect("known")
+            .1
+            .state
     }
 
     /// Simulates a coordinator failover by loading a new coordinator from the log.
     pub(super) fn reload(&mut self) {
-        let mut shard = Shard::new(TransactionShardState::new(Settings::default(), self.version));
+        let mut shard = Shard::new(TransactionShardState::new(
+            Settings::default(),
+            self.version,
+        ));
         for (at, record) in self.log.iter().enumerate() {
             let (key, value) = record.encode();
             let record = crate::Record::decode(&key, value.as_deref())
                 .expect("readable")
                 .expect("the record type should be known");
             let offset = Offset(i64::try_from(at).expect("few"));
-            shard.replay_record(&record, RecordOrigin::Replayed { offset, transaction: None });
+            shard.replay_record(
+                &record,
+                RecordOrigin::Replayed {
+                    offset,
+                    transaction: None,
+                },
+            );
         }
         let end = Offset(i64::try_from(self.log.len()).expect("few"));
         shard.finish_loading(self.now, end, end);
@@ -205,7 +293,10 @@ impl TxnFixture {
 fn partitions(all: &[(&str, i32)]) -> Partitions {
     let mut partitions = Partitions::new();
     for (topic, index) in all {
-        partitions.entry((*topic).into()).or_default().insert(*index);
+        partitions
+            .entry((*topic).into())
+            .or_default()
+            .insert(*index);
     }
     partitions
 }
@@ -214,10 +305,20 @@ fn partitions(all: &[(&str, i32)]) -> Partitions {
 fn each_end_txn_bumps_the_producer_epoch_in_its_markers() {
     let mut world = TxnFixture::new(2);
     assert_eq!(world.init_producer_id("tx", None), Ok(producer(1, 0)));
-    for (epoch, outcome) in [(0, TransactionOutcome::Commit), (1, TransactionOutcome::Abort)] {
-        world.add_partitions(producer(1, epoch), &[("t", 2), ("t", 0)]).unwrap();
-        world.add_partitions(producer(1, epoch), &[("u", 0), ("t", 0)]).unwrap();
-        assert_eq!(world.end_txn(producer(1, epoch), outcome, 2), Ok(producer(1, epoch + 1)));
+    for (epoch, outcome) in [
+        (0, TransactionOutcome::Commit),
+        (1, TransactionOutcome::Abort),
+    ] {
+        world
+            .add_partitions(producer(1, epoch), &[("t", 2), ("t", 0)])
+            .unwrap();
+        world
+            .add_partitions(producer(1, epoch), &[("u", 0), ("t", 0)])
+            .unwrap();
+        assert_eq!(
+            world.end_txn(producer(1, epoch), outcome, 2),
+            Ok(producer(1, epoch + 1))
+        );
         let all = partitions(&[("t", 0), ("t", 2), ("u", 0)]);
         let markers = TxnMarkerWrite {
             id: "tx".into(),
@@ -226,7 +327,11 @@ fn each_end_txn_bumps_the_producer_epoch_in_its_markers() {
             version: 2,
             partitions: all,
         };
-        assert_eq!(world.markers, [markers], "the marker should fence the previous epoch");
+        assert_eq!(
+            world.markers,
+            [markers],
+            "the marker should fence the previous epoch"
+        );
         world.ack_all_markers();
     }
     assert_eq!(world.state(), State::CompleteAbort);
@@ -273,12 +378,18 @@ fn old_client_keeps_its_epoch_across_transactions() {
     for outcome in [TransactionOutcome::Commit, TransactionOutcome::Abort] {
         world.add_partitions(txn, &[("t", 0)]).unwrap();
         assert_eq!(world.end_txn(txn, outcome, 0), Ok(txn));
-        assert_eq!((world.markers[0].transaction, world.markers[0].version), (txn, 0));
+        assert_eq!(
+            (world.markers[0].transaction, world.markers[0].version),
+            (txn, 0)
+        );
         assert_eq!(world.end_txn(txn, outcome, 0), Ok(txn), "repeated");
         world.ack_all_markers();
         assert_eq!(world.end_txn(txn, outcome, 0), Ok(txn), "repeated");
     }
-    assert_eq!(world.end_txn(txn, TransactionOutcome::Commit, 0), Err(ErrorCode::InvalidTxnState));
+    assert_eq!(
+        world.end_txn(txn, TransactionOutcome::Commit, 0),
+        Err(ErrorCode::InvalidTxnState)
+    );
 }
 
 /// Requests that arrive while markers are being written wait for the markers. Kafka instead rejects them with
@@ -296,7 +407,11 @@ fn requests_wait_until_markers_of_previous_transaction_are_written() {
     world.end_txn(second, TransactionOutcome::Abort, 2).unwrap();
     let early = world.start_add(producer(1, 2), &[("t", 1)], false);
     world.advance_time(1_000);
-    assert_eq!(world.error_codes(early), Err(ErrorCode::ConcurrentTransactions), "the wait should time out");
+    assert_eq!(
+        world.error_codes(early),
+        Err(ErrorCode::ConcurrentTransactions),
+        "the wait should time out"
+    );
 }
 
 /// A client can abort an empty transaction while the markers of its previous, committed transaction are still being
@@ -319,12 +434,21 @@ fn abort_waits_for_previous_commit_to_complete() {
             client_version: 2,
             new_producer_id: None,
         };
-        let early = world.send_request(|machine, now, ticket, effects| machine.end_txn(now, ticket, &end, effects));
+        let early = world.send_request(|machine, now, ticket, effects| {
+            machine.end_txn(now, ticket, &end, effects)
+        });
         let added = world.start_add(next, &[("t", 0)], false);
         assert!(world.take_reply(early).is_none() && world.take_reply(added).is_none());
-        assert_eq!(world.end_txn(txn, TransactionOutcome::Commit, 2), Ok(next), "repeated");
+        assert_eq!(
+            world.end_txn(txn, TransactionOutcome::Commit, 2),
+            Ok(next),
+            "repeated"
+        );
         world.ack_all_markers();
-        assert_eq!(world.producer_from_reply(early), Ok(producer(next.0.0, next.1.0 + 1)));
+        assert_eq!(
+            world.producer_from_reply(early),
+            Ok(producer(next.0.0, next.1.0 + 1))
+        );
         assert_eq!(
             world.error_codes(added),
             Err(ErrorCode::ProducerFenced),
@@ -340,13 +464,28 @@ fn new_producer_aborts_open_transaction() {
     let old = world.init_producer_id("tx", None).unwrap();
     world.add_partitions(old, &[("t", 0)]).unwrap();
     let coming = world.start_init("tx", None);
-    assert_eq!((world.markers[0].transaction, world.markers[0].outcome), (producer(1, 1), TransactionOutcome::Abort));
-    assert!(world.take_reply(coming).is_none(), "the response should wait for the markers");
+    assert_eq!(
+        (world.markers[0].transaction, world.markers[0].outcome),
+        (producer(1, 1), TransactionOutcome::Abort)
+    );
+    assert!(
+        world.take_reply(coming).is_none(),
+        "the response should wait for the markers"
+    );
     world.ack_all_markers();
     assert_eq!(world.producer_from_reply(coming), Ok(producer(1, 2)));
-    assert_eq!(world.add_partitions(old, &[("t", 0)]), Err(ErrorCode::ProducerFenced));
-    assert_eq!(world.end_txn(old, TransactionOutcome::Commit, 2), Err(ErrorCode::ProducerFenced));
-    assert_eq!(world.init_producer_id("tx", Some(old)), Err(ErrorCode::ProducerFenced));
+    assert_eq!(
+        world.add_partitions(old, &[("t", 0)]),
+        Err(ErrorCode::ProducerFenced)
+    );
+    assert_eq!(
+        world.end_txn(old, TransactionOutcome::Commit, 2),
+        Err(ErrorCode::ProducerFenced)
+    );
+    assert_eq!(
+        world.init_producer_id("tx", Some(old)),
+        Err(ErrorCode::ProducerFenced)
+    );
 }
 
 /// When a producer commits a transaction that has timed out, Kafka 4.4.0 returns the fatal INVALID_TXN_STATE error.
@@ -365,13 +504,25 @@ fn producer_can_recover_after_its_transaction_times_out() {
         assert_eq!(world.state(), State::Ongoing);
         world.advance_time(1);
         assert_eq!(world.markers[0].transaction, producer(1, 1));
-        let timed_out = world.shard.run_operation(|machine, _| machine.take_timed_out());
-        assert_eq!(timed_out, [crate::TimedOutTransaction { id: "tx".into(), producer: txn, timeout_ms: 60_000 }]);
+        let timed_out = world
+            .shard
+            .run_operation(|machine, _| machine.take_timed_out());
+        assert_eq!(
+            timed_out,
+            [crate::TimedOutTransaction {
+                id: "tx".into(),
+                producer: txn,
+                timeout_ms: 60_000
+            }]
+        );
         world.ack_all_markers();
         if reloads {
             world.reload();
         }
-        assert_eq!(world.end_txn(txn, TransactionOutcome::Commit, 2), Err(ErrorCode::ProducerFenced));
+        assert_eq!(
+            world.end_txn(txn, TransactionOutcome::Commit, 2),
+            Err(ErrorCode::ProducerFenced)
+        );
         assert_eq!(
             world.end_txn(txn, TransactionOutcome::Abort, 2),
             Ok(producer(1, 1)),
@@ -409,19 +560,38 @@ fn transaction_times_out_after_clock_is_set_back() {
 fn new_coordinator_resumes_writing_markers() {
     let mut world = TxnFixture::new(2);
     let txn = world.init_producer_id("tx", None).unwrap();
-    world.add_partitions(txn, &[("t", 0), ("t", 1), ("u", 5)]).unwrap();
+    world
+        .add_partitions(txn, &[("t", 0), ("t", 1), ("u", 5)])
+        .unwrap();
     world.end_txn(txn, TransactionOutcome::Commit, 2).unwrap();
     let markers = world.markers.remove(0);
-    world.on_markers_written(&markers, &partitions(&[("t", 0)]), &partitions(&[("t", 1), ("u", 5)]));
-    assert!(world.markers.is_empty(), "failed markers should not be retried immediately");
+    world.on_markers_written(
+        &markers,
+        &partitions(&[("t", 0)]),
+        &partitions(&[("t", 1), ("u", 5)]),
+    );
+    assert!(
+        world.markers.is_empty(),
+        "failed markers should not be retried immediately"
+    );
     world.advance_time(20);
-    assert_eq!(world.markers.remove(0).partitions, partitions(&[("t", 1), ("u", 5)]));
+    assert_eq!(
+        world.markers.remove(0).partitions,
+        partitions(&[("t", 1), ("u", 5)])
+    );
     world.reload();
-    assert_eq!(world.markers[0], markers, "all markers should be rewritten after a reload");
+    assert_eq!(
+        world.markers[0], markers,
+        "all markers should be rewritten after a reload"
+    );
     world.ack_all_markers();
     assert_eq!(world.state(), State::CompleteCommit);
     world.on_markers_written(&markers, &markers.partitions, &Partitions::new());
-    assert_eq!(world.state(), State::CompleteCommit, "a late response should change nothing");
+    assert_eq!(
+        world.state(),
+        State::CompleteCommit,
+        "a late response should change nothing"
+    );
 }
 
 #[test]
@@ -432,11 +602,22 @@ fn epoch_exhaustion_assigns_new_producer_id() {
         txn = world.end_txn(txn, TransactionOutcome::Abort, 2).unwrap();
     }
     world.add_partitions(txn, &[("t", 0)]).unwrap();
-    assert_eq!(world.end_txn(txn, TransactionOutcome::Commit, 2), Ok(producer(2, 0)));
+    assert_eq!(
+        world.end_txn(txn, TransactionOutcome::Commit, 2),
+        Ok(producer(2, 0))
+    );
     assert_eq!(world.markers[0].transaction, producer(1, i16::MAX));
-    assert_eq!(world.end_txn(txn, TransactionOutcome::Commit, 2), Ok(producer(2, 0)), "repeated");
+    assert_eq!(
+        world.end_txn(txn, TransactionOutcome::Commit, 2),
+        Ok(producer(2, 0)),
+        "repeated"
+    );
     world.ack_all_markers();
-    assert_eq!(world.end_txn(txn, TransactionOutcome::Commit, 2), Ok(producer(2, 0)), "repeated");
+    assert_eq!(
+        world.end_txn(txn, TransactionOutcome::Commit, 2),
+        Ok(producer(2, 0)),
+        "repeated"
+    );
     assert_eq!(
         world.init_producer_id("tx", Some(txn)),
         Ok(producer(2, 0)),
@@ -451,9 +632,15 @@ fn epoch_exhaustion_assigns_new_producer_id() {
 fn epoch_from_newer_coordinator_returns_not_coordinator() {
     let mut world = TxnFixture::new(2);
     assert_eq!(world.init_producer_id("tx", None), Ok(producer(1, 0)));
-    assert_eq!(world.add_partitions(producer(1, 1), &[("t", 0)]), Err(ErrorCode::NotCoordinator));
+    assert_eq!(
+        world.add_partitions(producer(1, 1), &[("t", 0)]),
+        Err(ErrorCode::NotCoordinator)
+    );
     assert_eq!(world.init_producer_id("tx", None), Ok(producer(1, 1)));
-    assert_eq!(world.add_partitions(producer(1, 0), &[("t", 0)]), Err(ErrorCode::ProducerFenced));
+    assert_eq!(
+        world.add_partitions(producer(1, 0), &[("t", 0)]),
+        Err(ErrorCode::ProducerFenced)
+    );
     assert_eq!(world.add_partitions(producer(1, 1), &[("t", 0)]), Ok(()));
 }
 
@@ -467,7 +654,10 @@ fn producer_fenced_at_maximum_epoch_gets_new_producer_id() {
     world.add_partitions(txn, &[("t", 0)]).unwrap();
     world.advance_time(60_000);
     world.ack_all_markers();
-    assert_eq!(world.end_txn(txn, TransactionOutcome::Abort, 2), Ok(producer(2, 0)));
+    assert_eq!(
+        world.end_txn(txn, TransactionOutcome::Abort, 2),
+        Ok(producer(2, 0))
+    );
     world.add_partitions(producer(2, 0), &[("t", 0)]).unwrap();
 }
 
@@ -477,9 +667,15 @@ fn verification_reports_partitions_not_in_transaction() {
     let txn = world.init_producer_id("tx", None).unwrap();
     world.add_partitions(txn, &[("t", 0)]).unwrap();
     let request_id = world.start_add(txn, &[("t", 0), ("t", 1)], true);
-    assert_eq!(world.error_codes(request_id), Ok(vec![ErrorCode::None, ErrorCode::TransactionAbortable]));
+    assert_eq!(
+        world.error_codes(request_id),
+        Ok(vec![ErrorCode::None, ErrorCode::TransactionAbortable])
+    );
     let request_id = world.start_add(producer(9, 0), &[("t", 0)], true);
-    assert_eq!(world.error_codes(request_id), Err(ErrorCode::InvalidProducerIdMapping));
+    assert_eq!(
+        world.error_codes(request_id),
+        Err(ErrorCode::InvalidProducerIdMapping)
+    );
 }
 
 #[test]
@@ -491,18 +687,37 @@ fn idle_transactional_id_expires_but_active_one_does_not() {
     world.advance_time(week - 1_000);
     world.add_partitions(txn, &[("t", 0)]).unwrap();
     world.advance_time(3_600_000);
-    let known: Vec<_> = world.shard.state_machine().entries().map(|(id, _)| TransactionalId::clone(id)).collect();
+    let known: Vec<_> = world
+        .shard
+        .state_machine()
+        .entries()
+        .map(|(id, _)| TransactionalId::clone(id))
+        .collect();
     assert_eq!(known, ["tx".into()]);
-    assert!(world.log.last().is_some_and(|record| record.value.is_none() && &*record.id == "idle"));
+    assert!(
+        world
+            .log
+            .last()
+            .is_some_and(|record| record.value.is_none() && &*record.id == "idle")
+    );
 }
 
 #[test]
 fn invalid_transaction_timeout_is_rejected() {
     let mut world = TxnFixture::new(2);
     for timeout_ms in [0, -1, 900_001] {
-        let init = InitProducerIdParams { id: "tx".into(), timeout_ms, current_producer: None, new_producer_id: None };
-        let ticket =
-            world.send_request(|machine, now, ticket, effects| machine.init_producer_id(now, ticket, init, effects));
-        assert_eq!(world.producer_from_reply(ticket), Err(ErrorCode::InvalidTransactionTimeout));
+        let init = InitProducerIdParams {
+            id: "tx".into(),
+            timeout_ms,
+            current_producer: None,
+            new_producer_id: None,
+        };
+        let ticket = world.send_request(|machine, now, ticket, effects| {
+            machine.init_producer_id(now, ticket, init, effects)
+        });
+        assert_eq!(
+            world.producer_from_reply(ticket),
+            Err(ErrorCode::InvalidTransactionTimeout)
+        );
     }
 }

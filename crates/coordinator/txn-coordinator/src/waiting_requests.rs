@@ -3,7 +3,9 @@
 //! few milliseconds.
 
 use crate::{Timer, TransactionShardState, TransactionalId, TxnReply};
-use coordinator_core::{CurrentTime, Effects, PendingRequestId, ProducerIdAndEpoch, TransactionOutcome};
+use coordinator_core::{
+    CurrentTime, Effects, PendingRequestId, ProducerIdAndEpoch, TransactionOutcome,
+};
 use types::{ApiError, ErrorCode, MonotonicTime, ProducerId};
 
 /// Maximum time in ms that a request waits for transaction markers to be written. The limit is needed because markers
@@ -41,7 +43,11 @@ impl TransactionShardState {
         match self.entries.get_mut(id) {
             Some(entry) if entry.waiting_requests.len() < MAX_WAITING_REQUESTS => {
                 let deadline = now.monotonic.plus_millis(WAIT_MS_MAX);
-                entry.waiting_requests.push(WaitingTxnRequest { request_id, deadline, request });
+                entry.waiting_requests.push(WaitingTxnRequest {
+                    request_id,
+                    deadline,
+                    request,
+                });
                 effects.schedule_timer(Timer::Id(TransactionalId::clone(id)), deadline);
             }
             _ => effects.reply(request_id, concurrent_txn_error()),
@@ -55,9 +61,17 @@ impl TransactionShardState {
         id: &TransactionalId,
         effects: &mut Effects<TransactionShardState>,
     ) {
-        let waiting =
-            self.entries.get_mut(id).map(|entry| std::mem::take(&mut entry.waiting_requests)).unwrap_or_default();
-        for WaitingTxnRequest { request_id, request, .. } in waiting {
+        let waiting = self
+            .entries
+            .get_mut(id)
+            .map(|entry| std::mem::take(&mut entry.waiting_requests))
+            .unwrap_or_default();
+        for WaitingTxnRequest {
+            request_id,
+            request,
+            ..
+        } in waiting
+        {
             match request {
                 Request::Init(init) => self.init_producer_id(now, request_id, init, effects),
                 Request::Add(add) => self.add_partitions(now, request_id, add, effects),
@@ -73,8 +87,13 @@ impl TransactionShardState {
         id: &TransactionalId,
         effects: &mut Effects<TransactionShardState>,
     ) {
-        let Some(entry) = self.entries.get_mut(id) else { return };
-        for late in entry.waiting_requests.extract_if(.., |waiting| waiting.deadline <= now.monotonic) {
+        let Some(entry) = self.entries.get_mut(id) else {
+            return;
+        };
+        for late in entry
+            .waiting_requests
+            .extract_if(.., |waiting| waiting.deadline <= now.monotonic)
+        {
             effects.reply(late.request_id, concurrent_txn_error());
         }
     }

@@ -3,7 +3,8 @@
 
 use coordinator_core::{CurrentTime, Effects, PendingRequestId, Shard};
 use thalweg_txn_coordinator::{
-    AddPartitionsParams, InitProducerIdParams, Settings, TransactionShardState, TransactionalId, TxnReply,
+    AddPartitionsParams, InitProducerIdParams, Settings, TransactionShardState, TransactionalId,
+    TxnReply,
 };
 use types::{MonotonicTime, Offset, ProducerId, Timestamp};
 
@@ -12,7 +13,10 @@ static ALLOCATOR: counting_allocator::CountingAllocator = counting_allocator::Co
 
 const TRANSACTIONAL_ID_COUNT: i64 = 100_000;
 const BYTES_MAX: i64 = 1_024;
-const NOW: CurrentTime = CurrentTime { monotonic: MonotonicTime(1), wall: Timestamp(1_000_000) };
+const NOW: CurrentTime = CurrentTime {
+    monotonic: MonotonicTime(1),
+    wall: Timestamp(1_000_000),
+};
 
 /// A transaction coordinator whose log commits records immediately and then discards them.
 struct AutoCommitShard {
@@ -24,17 +28,27 @@ struct AutoCommitShard {
 impl AutoCommitShard {
     fn send_request(
         &mut self,
-        decide: impl FnOnce(&mut TransactionShardState, PendingRequestId, &mut Effects<TransactionShardState>),
+        decide: impl FnOnce(
+            &mut TransactionShardState,
+            PendingRequestId,
+            &mut Effects<TransactionShardState>,
+        ),
     ) -> TxnReply {
         self.request_count += 1;
         let ticket = PendingRequestId(self.request_count);
-        self.shard.run_operation(|machine, effects| decide(machine, ticket, effects));
+        self.shard
+            .run_operation(|machine, effects| decide(machine, ticket, effects));
         while let Some(batch) = self.shard.take_batch() {
             self.end += i64::try_from(batch.records.len()).expect("few");
             self.shard.on_appended(Offset(self.end));
             self.shard.on_high_watermark(Offset(self.end));
         }
-        self.shard.take_ready_responses().pop().expect("answered").reply.expect("the request should succeed")
+        self.shard
+            .take_ready_responses()
+            .pop()
+            .expect("answered")
+            .reply
+            .expect("the request should succeed")
     }
 }
 
@@ -56,12 +70,27 @@ fn open_transaction_uses_at_most_one_kilobyte() {
             current_producer: None,
             new_producer_id,
         };
-        let reply = log.send_request(|machine, ticket, effects| machine.init_producer_id(NOW, ticket, init, effects));
-        let TxnReply::Producer(producer) = reply else { panic!("{reply:?}") };
+        let reply = log.send_request(|machine, ticket, effects| {
+            machine.init_producer_id(NOW, ticket, init, effects)
+        });
+        let TxnReply::Producer(producer) = reply else {
+            panic!("{reply:?}")
+        };
         let partitions = vec![("a-topic-of-average-name".into(), 7)];
-        let add = AddPartitionsParams { id, producer, partitions, verify_only: false, client_version: 2 };
-        log.send_request(|machine, ticket, effects| machine.add_partitions(NOW, ticket, add, effects));
+        let add = AddPartitionsParams {
+            id,
+            producer,
+            partitions,
+            verify_only: false,
+            client_version: 2,
+        };
+        log.send_request(|machine, ticket, effects| {
+            machine.add_partitions(NOW, ticket, add, effects)
+        });
     }
     let each = (counting_allocator::live_bytes() - before) / TRANSACTIONAL_ID_COUNT;
-    assert!(each <= BYTES_MAX, "{each} bytes for each of {TRANSACTIONAL_ID_COUNT} IDs");
+    assert!(
+        each <= BYTES_MAX,
+        "{each} bytes for each of {TRANSACTIONAL_ID_COUNT} IDs"
+    );
 }

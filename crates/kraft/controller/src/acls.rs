@@ -6,7 +6,9 @@ use protocol::messages::access_control_entry_record::AccessControlEntryRecord;
 use protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
 use protocol::messages::create_acls_response::{AclCreationResult, CreateAclsResponse};
 use protocol::messages::delete_acls_request::{DeleteAclsFilter, DeleteAclsRequest};
-use protocol::messages::delete_acls_response::{DeleteAclsFilterResult, DeleteAclsMatchingAcl, DeleteAclsResponse};
+use protocol::messages::delete_acls_response::{
+    DeleteAclsFilterResult, DeleteAclsMatchingAcl, DeleteAclsResponse,
+};
 use protocol::messages::remove_access_control_entry_record::RemoveAccessControlEntryRecord;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +20,10 @@ const MAX_ACLS_PER_REQUEST: usize = 10_000;
 impl Controller {
     /// Handles CreateAcls. Creating an existing ACL succeeds and adds nothing.
     #[must_use]
-    pub fn create_acls(&mut self, request: &CreateAclsRequest<'_>) -> ControllerResult<CreateAclsResponse<'static>> {
+    pub fn create_acls(
+        &mut self,
+        request: &CreateAclsRequest<'_>,
+    ) -> ControllerResult<CreateAclsResponse<'static>> {
         let mut known: BTreeSet<Acl> = self.acls().into_values().collect();
         let mut records: Vec<VersionedRecord> = Vec::new();
         let results = request.creations.iter().map(|creation| {
@@ -41,25 +46,47 @@ impl Controller {
             }
         });
         let results = results.collect();
-        ControllerResult { records, response: CreateAclsResponse { results, ..CreateAclsResponse::default() } }
+        ControllerResult {
+            records,
+            response: CreateAclsResponse {
+                results,
+                ..CreateAclsResponse::default()
+            },
+        }
     }
 
     /// Handles DeleteAcls. Each filter is matched independently against the ACLs that existed before the request.
     #[must_use]
-    pub fn delete_acls(&self, request: &DeleteAclsRequest<'_>) -> ControllerResult<DeleteAclsResponse<'static>> {
+    pub fn delete_acls(
+        &self,
+        request: &DeleteAclsRequest<'_>,
+    ) -> ControllerResult<DeleteAclsResponse<'static>> {
         let known = self.acls();
         let mut removed: BTreeSet<Uuid> = BTreeSet::new();
         let filter_results = request.filters.iter().map(|requested| {
             let selected = parse_acl_filter(requested).and_then(|filter| {
-                let found: Vec<_> = known.iter().filter(|(_, acl)| filter.matches(acl)).collect();
+                let found: Vec<_> = known
+                    .iter()
+                    .filter(|(_, acl)| filter.matches(acl))
+                    .collect();
                 let new = found.iter().filter(|(id, _)| !removed.contains(id)).count();
-                if removed.len() + new > MAX_ACLS_PER_REQUEST { Err(too_many_acls_error()) } else { Ok(found) }
+                if removed.len() + new > MAX_ACLS_PER_REQUEST {
+                    Err(too_many_acls_error())
+                } else {
+                    Ok(found)
+                }
             });
             match selected {
                 Ok(found) => {
                     removed.extend(found.iter().map(|(id, _)| **id));
-                    let matching_acls = found.into_iter().map(|(_, acl)| matching_acl(acl)).collect();
-                    DeleteAclsFilterResult { matching_acls, ..DeleteAclsFilterResult::default() }
+                    let matching_acls = found
+                        .into_iter()
+                        .map(|(_, acl)| matching_acl(acl))
+                        .collect();
+                    DeleteAclsFilterResult {
+                        matching_acls,
+                        ..DeleteAclsFilterResult::default()
+                    }
                 }
                 Err(error) => DeleteAclsFilterResult {
                     error_code: error.code.code(),
@@ -69,27 +96,62 @@ impl Controller {
             }
         });
         let filter_results = filter_results.collect();
-        let record = |id| (RemoveAccessControlEntryRecord { id, ..Default::default() }.into(), 0);
+        let record = |id| {
+            (
+                RemoveAccessControlEntryRecord {
+                    id,
+                    ..Default::default()
+                }
+                .into(),
+                0,
+            )
+        };
         let records = removed.into_iter().map(record).collect();
-        ControllerResult { records, response: DeleteAclsResponse { filter_results, ..DeleteAclsResponse::default() } }
+        ControllerResult {
+            records,
+            response: DeleteAclsResponse {
+                filter_results,
+                ..DeleteAclsResponse::default()
+            },
+        }
     }
 
     fn acls(&self) -> BTreeMap<Uuid, Acl> {
         let read = |r: &AccessControlEntryRecord<'_>| {
-            let codes = [r.resource_type, r.pattern_type, r.operation, r.permission_type];
-            Some((r.id, Acl::from_codes(codes, &r.resource_name, &r.principal, &r.host)?))
+            let codes = [
+                r.resource_type,
+                r.pattern_type,
+                r.operation,
+                r.permission_type,
+            ];
+            Some((
+                r.id,
+                Acl::from_codes(codes, &r.resource_name, &r.principal, &r.host)?,
+            ))
         };
         self.image.acls().filter_map(read).collect()
     }
 
     fn new_acl(&self, requested: &AclCreation<'_>) -> Result<Acl, ApiError> {
-        let codes =
-            [requested.resource_type, requested.resource_pattern_type, requested.operation, requested.permission_type];
-        let acl = Acl::from_codes(codes, &requested.resource_name, &requested.principal, &requested.host);
+        let codes = [
+            requested.resource_type,
+            requested.resource_pattern_type,
+            requested.operation,
+            requested.permission_type,
+        ];
+        let acl = Acl::from_codes(
+            codes,
+            &requested.resource_name,
+            &requested.principal,
+            &requested.host,
+        );
         let acl = acl.ok_or_else(|| invalid_field_error(codes))?;
         acl.validate()?;
         if acl.has_host_range() && !self.metadata_version().supports_acl_host_ranges() {
-            let reason = format!("The host {} is an address range, which requires metadata.version 4.4-IV1", acl.host);
+            let reason = format!(
+                "The host {} is an address range, which requires metadata.version 4.4-IV1",
+                acl.host
+            );
             return Err(ApiError::new(ErrorCode::UnsupportedVersion, reason));
         }
         Ok(acl)
@@ -100,10 +162,26 @@ impl Controller {
 /// in ACL filters.
 fn invalid_field_error([kind, pattern, operation, permission]: [i8; 4]) -> ApiError {
     let words = [
-        (ResourceType::from_code(kind).is_none(), "resourceType", kind),
-        (PatternType::from_code(pattern).is_none(), "patternType", pattern),
-        (Operation::from_code(operation).is_none(), "operation", operation),
-        (Permission::from_code(permission).is_none(), "permissionType", permission),
+        (
+            ResourceType::from_code(kind).is_none(),
+            "resourceType",
+            kind,
+        ),
+        (
+            PatternType::from_code(pattern).is_none(),
+            "patternType",
+            pattern,
+        ),
+        (
+            Operation::from_code(operation).is_none(),
+            "operation",
+            operation,
+        ),
+        (
+            Permission::from_code(permission).is_none(),
+            "permissionType",
+            permission,
+        ),
     ];
     let invalid = words.into_iter().find(|(is_invalid, ..)| *is_invalid);
     let (_, field, code) = invalid.expect("an invalid ACL should have at least one unknown code");
@@ -116,17 +194,32 @@ fn invalid_field_error([kind, pattern, operation, permission]: [i8; 4]) -> ApiEr
 }
 
 fn too_many_acls_error() -> ApiError {
-    let reason =
-        format!("a request can add or remove at most {MAX_ACLS_PER_REQUEST} ACLs: split it into several requests");
+    let reason = format!(
+        "a request can add or remove at most {MAX_ACLS_PER_REQUEST} ACLs: split it into several requests"
+    );
     ApiError::new(ErrorCode::InvalidRequest, reason)
 }
 
 fn parse_acl_filter(requested: &DeleteAclsFilter<'_>) -> Result<AclFilter, ApiError> {
-    let codes =
-        [requested.resource_type_filter, requested.pattern_type_filter, requested.operation, requested.permission_type];
+    let codes = [
+        requested.resource_type_filter,
+        requested.pattern_type_filter,
+        requested.operation,
+        requested.permission_type,
+    ];
     let text = |text: &Option<Cow<'_, str>>| text.as_deref().map(Box::from);
-    let texts = [&requested.resource_name_filter, &requested.principal_filter, &requested.host_filter].map(text);
-    let unknown = || ApiError::new(ErrorCode::InvalidRequest, "The filter contains an unknown element");
+    let texts = [
+        &requested.resource_name_filter,
+        &requested.principal_filter,
+        &requested.host_filter,
+    ]
+    .map(text);
+    let unknown = || {
+        ApiError::new(
+            ErrorCode::InvalidRequest,
+            "The filter contains an unknown element",
+        )
+    };
     AclFilter::from_codes(codes, texts).ok_or_else(unknown)
 }
 
@@ -187,7 +280,14 @@ mod tests {
         let mut controller = Controller::new(settings, SeededRng::new(1));
         let mut add = |feature_level: i16, host: &'static str| {
             let name = "metadata.version".into();
-            controller.apply(&FeatureLevelRecord { name, feature_level, ..FeatureLevelRecord::default() }.into());
+            controller.apply(
+                &FeatureLevelRecord {
+                    name,
+                    feature_level,
+                    ..FeatureLevelRecord::default()
+                }
+                .into(),
+            );
             let creation = AclCreation {
                 resource_type: 2,
                 resource_name: "t".into(),
@@ -198,12 +298,18 @@ mod tests {
                 permission_type: 3,
                 ..AclCreation::default()
             };
-            let request = CreateAclsRequest { creations: vec![creation], ..CreateAclsRequest::default() };
+            let request = CreateAclsRequest {
+                creations: vec![creation],
+                ..CreateAclsRequest::default()
+            };
             ErrorCode::from_code(controller.create_acls(&request).response.results[0].error_code)
                 .expect("the error code should be known")
         };
         assert_eq!(add(31, "10.0.0.0/8"), ErrorCode::UnsupportedVersion);
         assert_eq!(add(32, "10.0.0.0/8"), ErrorCode::None);
-        assert_eq!((add(31, "localhost"), add(31, "::ffff:127.0.0.1")), (ErrorCode::None, ErrorCode::None));
+        assert_eq!(
+            (add(31, "localhost"), add(31, "::ffff:127.0.0.1")),
+            (ErrorCode::None, ErrorCode::None)
+        );
     }
 }

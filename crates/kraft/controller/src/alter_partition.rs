@@ -31,22 +31,45 @@ impl Controller {
         self.check_broker(leader, BrokerEpoch(request.broker_epoch))
             .map_err(|error| ApiError::new(ErrorCode::StaleBrokerEpoch, error.message))?;
         let (mut records, mut left) = (Vec::new(), self.settings.partition_changes_per_batch);
-        for (at, requested) in request.topics.iter().enumerate().skip(response.topics.len().saturating_sub(1)) {
+        for (at, requested) in request
+            .topics
+            .iter()
+            .enumerate()
+            .skip(response.topics.len().saturating_sub(1))
+        {
             if at == response.topics.len() {
-                response.topics.push(answer::TopicData { topic_id: requested.topic_id, ..Default::default() });
+                response.topics.push(answer::TopicData {
+                    topic_id: requested.topic_id,
+                    ..Default::default()
+                });
             }
-            let (topic, results) = (self.image.topics().by_id(requested.topic_id), &mut response.topics[at].partitions);
+            let (topic, results) = (
+                self.image.topics().by_id(requested.topic_id),
+                &mut response.topics[at].partitions,
+            );
             let remaining = &requested.partitions[results.len()..];
             for partition in remaining.iter().take(left) {
                 let outcome = self.alter_one_partition(leader, topic, partition, &mut records);
                 results.push(partition_result(partition.partition_index, outcome));
             }
             if remaining.len() > left {
-                return Ok(ControllerResult { records, response: ResponseProgress { response, is_complete: false } });
+                return Ok(ControllerResult {
+                    records,
+                    response: ResponseProgress {
+                        response,
+                        is_complete: false,
+                    },
+                });
             }
             left -= remaining.len();
         }
-        Ok(ControllerResult { records, response: ResponseProgress { response, is_complete: true } })
+        Ok(ControllerResult {
+            records,
+            response: ResponseProgress {
+                response,
+                is_complete: true,
+            },
+        })
     }
 
     fn alter_one_partition(
@@ -57,14 +80,22 @@ impl Controller {
         records: &mut Vec<VersionedRecord>,
     ) -> Result<PartitionRegistration, ErrorCode> {
         let topic = topic.ok_or(ErrorCode::UnknownTopicId)?;
-        let partition = topic.partition(requested.partition_index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        let partition = topic
+            .partition(requested.partition_index)
+            .ok_or(ErrorCode::UnknownTopicOrPartition)?;
         check_epochs(partition, requested)?;
         // Since version 3, each ISR member comes with its broker epoch.
         let followers: Vec<(NodeId, BrokerEpoch)> = match requested.new_isr_with_epochs.is_empty() {
-            true => requested.new_isr.iter().map(|id| (NodeId(*id), BrokerEpoch::NONE)).collect(),
+            true => requested
+                .new_isr
+                .iter()
+                .map(|id| (NodeId(*id), BrokerEpoch::NONE))
+                .collect(),
             false => {
                 let states = requested.new_isr_with_epochs.iter();
-                states.map(|state| (NodeId(state.broker_id), BrokerEpoch(state.broker_epoch))).collect()
+                states
+                    .map(|state| (NodeId(state.broker_id), BrokerEpoch(state.broker_epoch)))
+                    .collect()
             }
         };
         let is_replica = |(node, _): &(NodeId, BrokerEpoch)| partition.replicas.contains(node);
@@ -74,23 +105,41 @@ impl Controller {
         }
         // A replica that its broker has re-created may join the ISR only after its log directory is recorded in the
         // metadata, because the broker relies on that directory assignment at startup.
-        let is_eligible = |node: NodeId| partition.isr.contains(&node) || self.can_lead(partition, node);
-        if !followers.iter().all(|(node, epoch)| self.image.is_isr_eligible(*node, *epoch) && is_eligible(*node)) {
+        let is_eligible =
+            |node: NodeId| partition.isr.contains(&node) || self.can_lead(partition, node);
+        if !followers
+            .iter()
+            .all(|(node, epoch)| self.image.is_isr_eligible(*node, *epoch) && is_eligible(*node))
+        {
             return Err(ErrorCode::IneligibleReplica);
         }
         let mut isr: Vec<NodeId> = followers.into_iter().map(|(node, _)| node).collect();
         isr.sort_unstable();
         isr.dedup();
-        let spec = PartitionChangeSpec { isr: Some(isr), ..PartitionChangeSpec::default() };
-        let changed = self.build_partition_change(topic, partition, spec, |node| self.can_lead(partition, node));
-        let Some((next, record)) = changed else { return Ok(partition.clone()) };
-        let record = PartitionChangeRecord { partition_id: requested.partition_index, topic_id: topic.id(), ..record };
+        let spec = PartitionChangeSpec {
+            isr: Some(isr),
+            ..PartitionChangeSpec::default()
+        };
+        let changed = self.build_partition_change(topic, partition, spec, |node| {
+            self.can_lead(partition, node)
+        });
+        let Some((next, record)) = changed else {
+            return Ok(partition.clone());
+        };
+        let record = PartitionChangeRecord {
+            partition_id: requested.partition_index,
+            topic_id: topic.id(),
+            ..record
+        };
         records.push((record.into(), self.metadata_version().partition_version()));
         Ok(next)
     }
 }
 
-fn partition_result(partition_index: i32, outcome: Result<PartitionRegistration, ErrorCode>) -> answer::PartitionData {
+fn partition_result(
+    partition_index: i32,
+    outcome: Result<PartitionRegistration, ErrorCode>,
+) -> answer::PartitionData {
     match outcome {
         Ok(now) => answer::PartitionData {
             partition_index,
@@ -101,14 +150,21 @@ fn partition_result(partition_index: i32, outcome: Result<PartitionRegistration,
             partition_epoch: now.partition_epoch,
             ..answer::PartitionData::default()
         },
-        Err(code) => answer::PartitionData { partition_index, error_code: code.code(), ..Default::default() },
+        Err(code) => answer::PartitionData {
+            partition_index,
+            error_code: code.code(),
+            ..Default::default()
+        },
     }
 }
 
 /// Validates the leader epoch and partition epoch in an AlterPartition request. If they are older than the
 /// controller's, the request is rejected and the leader will catch up from the metadata log. If they are newer, a newer
 /// controller has issued them, and the leader must send the request to that controller.
-fn check_epochs(partition: &PartitionRegistration, requested: &PartitionData) -> Result<(), ErrorCode> {
+fn check_epochs(
+    partition: &PartitionRegistration,
+    requested: &PartitionData,
+) -> Result<(), ErrorCode> {
     use std::cmp::Ordering::{Equal, Greater, Less};
     match (
         requested.leader_epoch.cmp(&partition.leader_epoch.0),

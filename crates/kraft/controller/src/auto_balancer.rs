@@ -112,8 +112,13 @@ impl fmt::Display for PauseReason {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum BrokerStatus {
-    Online { epoch: BrokerEpoch, is_cordoned: bool },
-    Offline { since: MonotonicTime },
+    Online {
+        epoch: BrokerEpoch,
+        is_cordoned: bool,
+    },
+    Offline {
+        since: MonotonicTime,
+    },
     Dead,
 }
 
@@ -156,7 +161,9 @@ impl AutoBalancer {
         self.reports.extend(reports);
         let has_new_dead_broker = self.observe_brokers(now, image, settings);
         // Balancing gives way to the replacement of a dead broker.
-        let is_wanted = |reason: Reason| settings.is_enabled && (reason == Reason::DeadBroker || !has_new_dead_broker);
+        let is_wanted = |reason: Reason| {
+            settings.is_enabled && (reason == Reason::DeadBroker || !has_new_dead_broker)
+        };
         self.check_batch(now, image, is_wanted, &mut out);
         if !settings.is_enabled || !out.changes.is_empty() {
             return out;
@@ -170,10 +177,14 @@ impl AutoBalancer {
             }
             self.start_batch(now, image, settings, &mut out);
         }
-        let pause = blocker.or_else(|| self.overdue_report(now, settings).map(PauseReason::MissingReport));
+        let pause = blocker.or_else(|| {
+            self.overdue_report(now, settings)
+                .map(PauseReason::MissingReport)
+        });
         if pause != self.pause {
             self.pause = pause;
-            out.events.push(pause.map_or(BalancerEvent::Resumed, BalancerEvent::Paused));
+            out.events
+                .push(pause.map_or(BalancerEvent::Resumed, BalancerEvent::Paused));
         }
         out
     }
@@ -181,7 +192,11 @@ impl AutoBalancer {
     /// Returns the number of moves that are planned or in progress.
     #[must_use]
     pub fn pending_moves(&self) -> usize {
-        self.batch.len() + self.plan.as_ref().map_or(0, |(schedule, _)| schedule.remaining())
+        self.batch.len()
+            + self
+                .plan
+                .as_ref()
+                .map_or(0, |(schedule, _)| schedule.remaining())
     }
 
     /// Returns the reason why the balancer is paused, if it is.
@@ -191,15 +206,23 @@ impl AutoBalancer {
     }
 
     /// Updates the brokers' statuses, and starts over if any has changed. Returns whether a broker is newly dead.
-    fn observe_brokers(&mut self, now: MonotonicTime, image: &MetadataImage, settings: &BalancerSettings) -> bool {
+    fn observe_brokers(
+        &mut self,
+        now: MonotonicTime,
+        image: &MetadataImage,
+        settings: &BalancerSettings,
+    ) -> bool {
         let mut brokers = BTreeMap::new();
         let mut has_new_dead_broker = false;
         for broker in image.brokers() {
             let status = match self.brokers.get(&broker.node()).copied() {
-                _ if !broker.is_fenced() && !broker.is_shutting_down() => {
-                    BrokerStatus::Online { epoch: broker.epoch(), is_cordoned: broker.is_cordoned() }
-                }
-                Some(BrokerStatus::Offline { since }) if now >= since.plus_millis(settings.dead_broker_timeout_ms) => {
+                _ if !broker.is_fenced() && !broker.is_shutting_down() => BrokerStatus::Online {
+                    epoch: broker.epoch(),
+                    is_cordoned: broker.is_cordoned(),
+                },
+                Some(BrokerStatus::Offline { since })
+                    if now >= since.plus_millis(settings.dead_broker_timeout_ms) =>
+                {
                     has_new_dead_broker = true;
                     BrokerStatus::Dead
                 }
@@ -208,8 +231,9 @@ impl AutoBalancer {
             };
             brokers.insert(broker.node(), status);
         }
-        let is_unregistered =
-            |(node, status): (&NodeId, &BrokerStatus)| *status != BrokerStatus::Dead && !brokers.contains_key(node);
+        let is_unregistered = |(node, status): (&NodeId, &BrokerStatus)| {
+            *status != BrokerStatus::Dead && !brokers.contains_key(node)
+        };
         has_new_dead_broker |= self.brokers.iter().any(is_unregistered);
         if brokers != self.brokers {
             (self.brokers, self.last_input, self.backoff_intervals) = (brokers, None, 0);
@@ -231,7 +255,9 @@ impl AutoBalancer {
         }
         let mut is_interrupted = false;
         for planned in std::mem::take(&mut self.batch) {
-            match find_partition(image, &planned).filter(|found| target_replicas(found) == planned.target_replicas) {
+            match find_partition(image, &planned)
+                .filter(|found| target_replicas(found) == planned.target_replicas)
+            {
                 None => {
                     is_interrupted = true;
                     out.events.push(BalancerEvent::Abandoned(planned));
@@ -243,7 +269,9 @@ impl AutoBalancer {
                     self.on_completed(now, &planned);
                     out.events.push(BalancerEvent::Completed(planned));
                 }
-                Some(partition) if !is_wanted(planned.reason) || self.is_blocked(image, partition) => {
+                Some(partition)
+                    if !is_wanted(planned.reason) || self.is_blocked(image, partition) =>
+                {
                     is_interrupted = true;
                     out.changes.push(BalancerChange::Cancel(planned));
                 }
@@ -251,7 +279,8 @@ impl AutoBalancer {
             }
         }
         if self.slow_at.take_if(|at| now >= *at).is_some() {
-            out.events.extend(self.batch.iter().cloned().map(BalancerEvent::Slow));
+            out.events
+                .extend(self.batch.iter().cloned().map(BalancerEvent::Slow));
         }
         if is_interrupted {
             let intervals = self.increase_backoff().max(QUIET_INTERVALS);
@@ -279,46 +308,67 @@ impl AutoBalancer {
             let lowers_factor = partition.adding.len() < partition.removing.len();
             partition.adding.contains(node) || (lowers_factor && !partition.removing.contains(node))
         };
-        let may_return = |node: &NodeId| matches!(self.brokers.get(node), Some(BrokerStatus::Offline { .. }));
+        let may_return =
+            |node: &NodeId| matches!(self.brokers.get(node), Some(BrokerStatus::Offline { .. }));
         if partition.leader == NodeId::NONE {
             return !offline.iter().any(may_return);
         }
-        offline.iter().any(|node| is_awaited(node) && !may_return(node))
+        offline
+            .iter()
+            .any(|node| is_awaited(node) && !may_return(node))
     }
 
     /// Returns the condition that forbids new moves, if there is one.
     fn blocker(&self, image: &MetadataImage) -> Option<PauseReason> {
-        let offline = self.brokers.iter().find(|(_, status)| matches!(status, BrokerStatus::Offline { .. }));
+        let offline = self
+            .brokers
+            .iter()
+            .find(|(_, status)| matches!(status, BrokerStatus::Offline { .. }));
         if let Some((node, _)) = offline {
             return Some(PauseReason::BrokerOffline(*node));
         }
         // A blocked reassignment is not awaited, because only the replacement of a dead broker may be able to end it.
-        let mut reassigning = image.topics().partitions_in(PartitionCondition::Reassigning);
-        let has_others =
-            self.batch.is_empty() && reassigning.any(|(_, _, partition)| !self.is_blocked(image, partition));
+        let mut reassigning = image
+            .topics()
+            .partitions_in(PartitionCondition::Reassigning);
+        let has_others = self.batch.is_empty()
+            && reassigning.any(|(_, _, partition)| !self.is_blocked(image, partition));
         has_others.then_some(PauseReason::OtherReassignment)
     }
 
     fn online_brokers(&self) -> impl Iterator<Item = NodeId> {
-        let online = self.brokers.iter().filter(|(_, status)| matches!(status, BrokerStatus::Online { .. }));
+        let online = self
+            .brokers
+            .iter()
+            .filter(|(_, status)| matches!(status, BrokerStatus::Online { .. }));
         online.map(|(node, _)| *node)
     }
 
-    fn has_waited(&self, now: MonotonicTime, settings: &BalancerSettings, extra_intervals: i64) -> bool {
-        let wait_ms = settings.interval_ms.saturating_mul(self.wait_intervals + extra_intervals);
+    fn has_waited(
+        &self,
+        now: MonotonicTime,
+        settings: &BalancerSettings,
+        extra_intervals: i64,
+    ) -> bool {
+        let wait_ms = settings
+            .interval_ms
+            .saturating_mul(self.wait_intervals + extra_intervals);
         now >= self.wait_started_at.plus_millis(wait_ms)
     }
 
     fn is_plan_due(&self, now: MonotonicTime, settings: &BalancerSettings) -> bool {
         self.has_waited(now, settings, 0)
             && now >= self.deletions_done_at
-            && self.online_brokers().all(|node| self.reports.contains_key(&node))
+            && self
+                .online_brokers()
+                .all(|node| self.reports.contains_key(&node))
     }
 
     /// Returns a broker whose load report has delayed the next plan for too long.
     fn overdue_report(&self, now: MonotonicTime, settings: &BalancerSettings) -> Option<NodeId> {
         let is_late = self.pending_moves() == 0 && self.has_waited(now, settings, QUIET_INTERVALS);
-        self.online_brokers().find(|node| is_late && !self.reports.contains_key(node))
+        self.online_brokers()
+            .find(|node| is_late && !self.reports.contains_key(node))
     }
 
     /// Computes a plan, unless its input would be almost the same as that of the last one.
@@ -330,20 +380,28 @@ impl AutoBalancer {
         out: &mut BalancerOutput,
     ) {
         let mut reports = std::mem::take(&mut self.reports);
-        reports.retain(|node, _| matches!(self.brokers.get(node), Some(BrokerStatus::Online { .. })));
+        reports
+            .retain(|node, _| matches!(self.brokers.get(node), Some(BrokerStatus::Online { .. })));
         self.drop_plan_and_wait(now, 1);
         let is_unchanged = self.last_input.as_ref().is_some_and(|(topics, loads)| {
             let mut current = reports.iter();
-            current.all(|(node, report)| loads.get(node).is_some_and(|load| report.summary.is_close_to(load)))
-                && topics == image.topics()
+            current.all(|(node, report)| {
+                loads
+                    .get(node)
+                    .is_some_and(|load| report.summary.is_close_to(load))
+            }) && topics == image.topics()
         });
         if is_unchanged {
             return;
         }
-        let loads = reports.iter().map(|(node, report)| (*node, report.summary)).collect();
+        let loads = reports
+            .iter()
+            .map(|(node, report)| (*node, report.summary))
+            .collect();
         self.last_input = Some((image.topics().clone(), loads));
         let (schedule, irreplaceable) = planning::plan(image, &reports, settings.default_min_isr);
-        out.events.push(BalancerEvent::Planned(schedule.remaining()));
+        out.events
+            .push(BalancerEvent::Planned(schedule.remaining()));
         if irreplaceable > 0 {
             out.events.push(BalancerEvent::Irreplaceable(irreplaceable));
         }
@@ -362,21 +420,28 @@ impl AutoBalancer {
         settings: &BalancerSettings,
         out: &mut BalancerOutput,
     ) {
-        let Some((schedule, expires_at)) = &mut self.plan else { return };
+        let Some((schedule, expires_at)) = &mut self.plan else {
+            return;
+        };
         if now >= *expires_at {
             return self.drop_plan_and_wait(now, 1);
         }
         let batch = schedule.next_batch(settings.max_concurrent_moves);
         if batch.is_empty() {
             if schedule.remaining() > 0 {
-                out.events.push(BalancerEvent::OutOfSpace(schedule.remaining()));
+                out.events
+                    .push(BalancerEvent::OutOfSpace(schedule.remaining()));
             }
             let intervals = self.increase_backoff();
             return self.drop_plan_and_wait(now, intervals);
         }
-        self.batch = batch.into_iter().filter(|planned| can_start(image, planned)).collect();
+        self.batch = batch
+            .into_iter()
+            .filter(|planned| can_start(image, planned))
+            .collect();
         self.slow_at = Some(now.plus_millis(SLOW_BATCH_MS));
-        out.changes.extend(self.batch.iter().cloned().map(BalancerChange::Start));
+        out.changes
+            .extend(self.batch.iter().cloned().map(BalancerChange::Start));
     }
 
     /// Returns the number of intervals to wait after a plan that was not empty.

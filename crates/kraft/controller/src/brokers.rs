@@ -21,14 +21,17 @@ use crate::partition_change::PartitionChangeSpec;
 use crate::unclean_recovery::RecoveryState;
 use crate::{Controller, ControllerResult, VersionedRecord};
 use metadata::{
-    BrokerRegistration, MetadataImage, MetadataVersion, PartitionCondition, PartitionRegistration, is_online_dir,
+    BrokerRegistration, MetadataImage, MetadataVersion, PartitionCondition, PartitionRegistration,
+    is_online_dir,
 };
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
 use protocol::messages::broker_registration_change_record::BrokerRegistrationChangeRecord;
 use protocol::messages::broker_registration_request::BrokerRegistrationRequest;
 use protocol::messages::broker_registration_response::BrokerRegistrationResponse;
-use protocol::messages::register_broker_record::{BrokerEndpoint, BrokerFeature, RegisterBrokerRecord};
+use protocol::messages::register_broker_record::{
+    BrokerEndpoint, BrokerFeature, RegisterBrokerRecord,
+};
 use protocol::messages::unregister_broker_record::UnregisterBrokerRecord;
 use protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use protocol::messages::unregister_broker_response::UnregisterBrokerResponse;
@@ -52,14 +55,28 @@ pub fn no_op_heartbeat_response(
     request: &BrokerHeartbeatRequest,
 ) -> Option<BrokerHeartbeatResponse> {
     let broker = image.broker(NodeId(request.broker_id))?;
-    let cordoned = broker.record.cordoned_log_dirs.as_deref().unwrap_or_default();
-    let has_cordons = image.metadata_version().is_some_and(MetadataVersion::supports_cordoned_dirs);
+    let cordoned = broker
+        .record
+        .cordoned_log_dirs
+        .as_deref()
+        .unwrap_or_default();
+    let has_cordons = image
+        .metadata_version()
+        .is_some_and(MetadataVersion::supports_cordoned_dirs);
     let is_routine = broker.epoch().0 == request.broker_epoch
         && request.current_metadata_offset >= request.broker_epoch
         && !(broker.is_fenced() || request.want_fence || request.want_shut_down)
         && request.offline_log_dirs.is_empty()
-        && (!has_cordons || request.cordoned_log_dirs.as_deref().is_none_or(|dirs| dirs == cordoned));
-    is_routine.then(|| BrokerHeartbeatResponse { is_caught_up: true, is_fenced: false, ..Default::default() })
+        && (!has_cordons
+            || request
+                .cordoned_log_dirs
+                .as_deref()
+                .is_none_or(|dirs| dirs == cordoned));
+    is_routine.then(|| BrokerHeartbeatResponse {
+        is_caught_up: true,
+        is_fenced: false,
+        ..Default::default()
+    })
 }
 
 impl Controller {
@@ -94,27 +111,46 @@ impl Controller {
             {
                 // The same broker incarnation is registering again because the response to its earlier request was
                 // lost. Return its existing epoch.
-                let response = BrokerRegistrationResponse { broker_epoch: known.epoch().0, ..Default::default() };
+                let response = BrokerRegistrationResponse {
+                    broker_epoch: known.epoch().0,
+                    ..Default::default()
+                };
                 return Ok(ControllerResult::response_only(response));
             }
             // Only the live session of an unfenced broker blocks a new registration. A fenced broker has shut down or
             // is known to be gone.
-            Some(known) if !known.is_fenced() && self.sessions.get(&node).is_some_and(|until| *until > now) => {
-                let reason = format!("broker {node} is already registered, and its session has not expired");
-                return Err(ApiError::new(ErrorCode::DuplicateBrokerRegistration, reason));
+            Some(known)
+                if !known.is_fenced()
+                    && self.sessions.get(&node).is_some_and(|until| *until > now) =>
+            {
+                let reason =
+                    format!("broker {node} is already registered, and its session has not expired");
+                return Err(ApiError::new(
+                    ErrorCode::DuplicateBrokerRegistration,
+                    reason,
+                ));
             }
             _ => {}
         }
         self.check_features(request)?;
         let mut records = self.fence_old_incarnation(request);
         if records.len() >= self.settings.partition_changes_per_batch {
-            return Ok(ControllerResult { records, response: BrokerRegistrationResponse::default() });
+            return Ok(ControllerResult {
+                records,
+                response: BrokerRegistrationResponse::default(),
+            });
         }
         let version = self.metadata_version();
         let broker_epoch = log_end.0 + records.len() as i64;
         let record = registration_record(request, broker_epoch, version);
         records.push((record.into(), version.register_broker_version()));
-        Ok(ControllerResult { records, response: BrokerRegistrationResponse { broker_epoch, ..Default::default() } })
+        Ok(ControllerResult {
+            records,
+            response: BrokerRegistrationResponse {
+                broker_epoch,
+                ..Default::default()
+            },
+        })
     }
 
     /// Returns whether no other broker is registered.
@@ -128,7 +164,10 @@ impl Controller {
     /// After an unclean shutdown, the broker may have lost the tail of its logs, so it is also removed from the
     /// eligible leader replicas (KIP-966). If the broker is the only one in the cluster, no records are returned,
     /// because no other broker could take over its partitions.
-    fn fence_old_incarnation(&self, request: &BrokerRegistrationRequest<'_>) -> Vec<VersionedRecord> {
+    fn fence_old_incarnation(
+        &self,
+        request: &BrokerRegistrationRequest<'_>,
+    ) -> Vec<VersionedRecord> {
         let node = NodeId(request.broker_id);
         if self.is_only_broker(node) {
             return Vec::new();
@@ -140,13 +179,19 @@ impl Controller {
         let mut records = self.fence_broker(node);
         let (topics, nodes) = (self.image.topics(), [node]);
         // Usually the broker was fenced long ago and has left all ISRs, so that no partition needs to be visited.
-        let may_be_eligible = is_unclean && topics.partitions_in(PartitionCondition::Unstable).next().is_some();
+        let may_be_eligible = is_unclean
+            && topics
+                .partitions_in(PartitionCondition::Unstable)
+                .next()
+                .is_some();
         if !may_be_eligible && !self.has_in_sync_replicas(node) {
             return records;
         }
         let changes = topics
             .partitions_on(&nodes)
-            .filter(|(_, _, partition)| partition.isr.contains(&node) || (is_unclean && partition.elr.contains(&node)))
+            .filter(|(_, _, partition)| {
+                partition.isr.contains(&node) || (is_unclean && partition.elr.contains(&node))
+            })
             .filter_map(|(topic, index, partition)| {
                 let spec = PartitionChangeSpec {
                     offline: vec![node],
@@ -168,7 +213,9 @@ impl Controller {
         let (mut beyond, mut lowered) = (Vec::new(), String::new());
         for (name, level) in self.image.finalized_features() {
             let range = request.features.iter().find(|feature| feature.name == name);
-            let (min, max) = range.map_or((0, 0), |range| (range.min_supported_version, range.max_supported_version));
+            let (min, max) = range.map_or((0, 0), |range| {
+                (range.min_supported_version, range.max_supported_version)
+            });
             if !(min..=max).contains(&level) {
                 beyond.push(format!("{name} {level}"));
                 lowered.push_str(&format!(" --feature {name}={max}"));
@@ -196,7 +243,10 @@ impl Controller {
                 );
                 Err(ApiError::new(ErrorCode::StaleBrokerEpoch, reason))
             }
-            None => Err(ApiError::new(ErrorCode::BrokerIdNotRegistered, format!("broker {node} is not registered"))),
+            None => Err(ApiError::new(
+                ErrorCode::BrokerIdNotRegistered,
+                format!("broker {node} is not registered"),
+            )),
         }
     }
 
@@ -221,8 +271,12 @@ impl Controller {
         let (node, epoch) = (NodeId(request.broker_id), BrokerEpoch(request.broker_epoch));
         self.check_broker(node, epoch)?;
         self.renew_session(node, now);
-        self.metadata_offsets.insert(node, request.current_metadata_offset);
-        let was_fenced = self.image.broker(node).is_some_and(BrokerRegistration::is_fenced);
+        self.metadata_offsets
+            .insert(node, request.current_metadata_offset);
+        let was_fenced = self
+            .image
+            .broker(node)
+            .is_some_and(BrokerRegistration::is_fenced);
         // A broker's epoch is the offset of its registration record, so this checks whether the broker has replayed its
         // own registration.
         let is_caught_up = request.current_metadata_offset >= epoch.0;
@@ -250,13 +304,19 @@ impl Controller {
     /// Extends a broker's session for a heartbeat that arrived at time `received`. Does not change any metadata.
     pub fn extend_session(&mut self, received: MonotonicTime, request: &BrokerHeartbeatRequest) {
         let node = NodeId(request.broker_id);
-        if self.check_broker(node, BrokerEpoch(request.broker_epoch)).is_ok() {
+        if self
+            .check_broker(node, BrokerEpoch(request.broker_epoch))
+            .is_ok()
+        {
             let before = self.sessions.get(&node).copied().unwrap_or(received);
             self.renew_session(node, received);
             // Keep the later of the two deadlines. A heartbeat that arrived before this controller became active must
             // not shorten the session.
-            self.sessions.entry(node).and_modify(|until| *until = before.max(*until));
-            self.metadata_offsets.insert(node, request.current_metadata_offset);
+            self.sessions
+                .entry(node)
+                .and_modify(|until| *until = before.max(*until));
+            self.metadata_offsets
+                .insert(node, request.current_metadata_offset);
         }
     }
 
@@ -266,30 +326,52 @@ impl Controller {
         let [earlier, last] = self.heartbeat_times.get(&node).copied().unwrap_or([now; 2]);
         self.heartbeat_times.insert(node, [last, now]);
         let interval = now.since(last).min(last.since(earlier));
-        let interval_ms = i64::try_from(interval.as_millis()).unwrap_or(i64::MAX).min(HEARTBEAT_INTERVAL_MAX_MS);
-        let session_ms = self.settings.session_timeout_ms.max(MAX_MISSED_HEARTBEATS * interval_ms);
+        let interval_ms = i64::try_from(interval.as_millis())
+            .unwrap_or(i64::MAX)
+            .min(HEARTBEAT_INTERVAL_MAX_MS);
+        let session_ms = self
+            .settings
+            .session_timeout_ms
+            .max(MAX_MISSED_HEARTBEATS * interval_ms);
         self.sessions.insert(node, now.plus_millis(session_ms));
     }
 
     /// Returns whether a broker's controlled shutdown is complete: all other unfenced brokers know the new leaders of
     /// its partitions, or there are no others.
     fn is_shutdown_complete(&self, node: NodeId) -> bool {
-        let mut others = self.image.brokers().filter(|other| other.node() != node && !other.is_fenced()).peekable();
+        let mut others = self
+            .image
+            .brokers()
+            .filter(|other| other.node() != node && !other.is_fenced())
+            .peekable();
         if others.peek().is_none() {
             return true;
         }
-        let is_leaving = self.image.broker(node).is_some_and(BrokerRegistration::is_shutting_down);
+        let is_leaving = self
+            .image
+            .broker(node)
+            .is_some_and(BrokerRegistration::is_shutting_down);
         // There is no offset if the broker had no partitions, or if a previous controller has moved all of them.
-        let shutdown_offset = self.shutdown_offsets.get(&node).copied().unwrap_or(Offset::ZERO);
+        let shutdown_offset = self
+            .shutdown_offsets
+            .get(&node)
+            .copied()
+            .unwrap_or(Offset::ZERO);
         let has_read = |other: &BrokerRegistration| {
-            self.metadata_offsets.get(&other.node()).is_some_and(|offset| *offset >= shutdown_offset.0)
+            self.metadata_offsets
+                .get(&other.node())
+                .is_some_and(|offset| *offset >= shutdown_offset.0)
         };
         is_leaving && !self.has_in_sync_replicas(node) && others.all(has_read)
     }
 
     /// Returns the record that starts a broker's controlled shutdown, unless it has already started.
     fn start_controlled_shutdown(&self, node: NodeId, epoch: BrokerEpoch) -> Vec<VersionedRecord> {
-        if self.image.broker(node).is_none_or(BrokerRegistration::is_shutting_down) {
+        if self
+            .image
+            .broker(node)
+            .is_none_or(BrokerRegistration::is_shutting_down)
+        {
             return Vec::new();
         }
         let record = BrokerRegistrationChangeRecord {
@@ -298,7 +380,10 @@ impl Controller {
             in_controlled_shutdown: 1,
             ..BrokerRegistrationChangeRecord::default()
         };
-        vec![(record.into(), self.metadata_version().registration_change_version())]
+        vec![(
+            record.into(),
+            self.metadata_version().registration_change_version(),
+        )]
     }
 
     /// Returns the records that unfence a broker and update its offline and cordoned log directories.
@@ -311,11 +396,17 @@ impl Controller {
     ) -> Vec<VersionedRecord> {
         let offline = &request.offline_log_dirs;
         let mut records = Vec::new();
-        let Some(broker) = self.image.broker(node) else { return records };
+        let Some(broker) = self.image.broker(node) else {
+            return records;
+        };
         if was_fenced {
             records.push(self.fencing_record(node, epoch, -1));
         }
-        let (lost, online): (Vec<Uuid>, Vec<Uuid>) = broker.record.log_dirs.iter().partition(|id| offline.contains(id));
+        let (lost, online): (Vec<Uuid>, Vec<Uuid>) = broker
+            .record
+            .log_dirs
+            .iter()
+            .partition(|id| offline.contains(id));
         if !lost.is_empty() && online.is_empty() {
             self.brokers_without_dirs.insert(node);
         } else if !lost.is_empty() && self.metadata_version().has_directories() {
@@ -325,11 +416,21 @@ impl Controller {
                 log_dirs: online,
                 ..BrokerRegistrationChangeRecord::default()
             };
-            records.push((record.into(), self.metadata_version().registration_change_version()));
+            records.push((
+                record.into(),
+                self.metadata_version().registration_change_version(),
+            ));
         }
         // KIP-1066: no new replica is placed in a cordoned log directory.
-        let known = broker.record.cordoned_log_dirs.as_deref().unwrap_or_default();
-        if let Some(cordoned) = request.cordoned_log_dirs.as_ref().filter(|cordoned| cordoned[..] != *known)
+        let known = broker
+            .record
+            .cordoned_log_dirs
+            .as_deref()
+            .unwrap_or_default();
+        if let Some(cordoned) = request
+            .cordoned_log_dirs
+            .as_ref()
+            .filter(|cordoned| cordoned[..] != *known)
             && self.metadata_version().supports_cordoned_dirs()
         {
             let record = BrokerRegistrationChangeRecord {
@@ -338,7 +439,10 @@ impl Controller {
                 cordoned_log_dirs: Some(cordoned.clone()),
                 ..BrokerRegistrationChangeRecord::default()
             };
-            records.push((record.into(), self.metadata_version().registration_change_version()));
+            records.push((
+                record.into(),
+                self.metadata_version().registration_change_version(),
+            ));
         }
         records
     }
@@ -347,7 +451,10 @@ impl Controller {
     #[must_use]
     pub fn fence_broker(&self, node: NodeId) -> Vec<VersionedRecord> {
         let serving = self.image.broker(node).filter(|broker| !broker.is_fenced());
-        serving.map(|broker| self.fencing_record(node, broker.epoch(), 1)).into_iter().collect()
+        serving
+            .map(|broker| self.fencing_record(node, broker.epoch(), 1))
+            .into_iter()
+            .collect()
     }
 
     /// Starts the broker sessions when this controller becomes active. No heartbeats have arrived yet, so each broker
@@ -363,11 +470,19 @@ impl Controller {
         local_node: NodeId,
         predecessor: Option<(NodeId, MonotonicTime)>,
     ) {
-        let started_at =
-            |node| predecessor.filter(|(last, _)| *last == node).map_or(now, |(_, last_contact)| last_contact);
+        let started_at = |node| {
+            predecessor
+                .filter(|(last, _)| *last == node)
+                .map_or(now, |(_, last_contact)| last_contact)
+        };
         let until = |node| started_at(node).plus_millis(self.settings.session_timeout_ms);
-        let serving = self.image.brokers().filter(|broker| !broker.is_fenced() && broker.node() != local_node);
-        self.sessions = serving.map(|broker| (broker.node(), until(broker.node()))).collect();
+        let serving = self
+            .image
+            .brokers()
+            .filter(|broker| !broker.is_fenced() && broker.node() != local_node);
+        self.sessions = serving
+            .map(|broker| (broker.node(), until(broker.node())))
+            .collect();
         self.heartbeat_times.clear();
         self.metadata_offsets.clear();
         self.shutdown_offsets.clear();
@@ -386,11 +501,17 @@ impl Controller {
         local_node: NodeId,
         exited: &BTreeMap<NodeId, BrokerEpoch>,
     ) -> Vec<VersionedRecord> {
-        let is_expired = |node| node != local_node && self.sessions.get(&node).is_some_and(|until| *until <= now);
+        let is_expired = |node| {
+            node != local_node && self.sessions.get(&node).is_some_and(|until| *until <= now)
+        };
         let serving = self.image.brokers().filter(|broker| {
-            !broker.is_fenced() && (is_expired(broker.node()) || exited.get(&broker.node()) == Some(&broker.epoch()))
+            !broker.is_fenced()
+                && (is_expired(broker.node())
+                    || exited.get(&broker.node()) == Some(&broker.epoch()))
         });
-        serving.map(|broker| self.fencing_record(broker.node(), broker.epoch(), 1)).collect()
+        serving
+            .map(|broker| self.fencing_record(broker.node(), broker.epoch(), 1))
+            .collect()
     }
 
     /// Returns when this controller received the last heartbeat of a broker, or `None` if it has received none since it
@@ -419,7 +540,10 @@ impl Controller {
             broker_epoch: broker.epoch().0,
             ..UnregisterBrokerRecord::default()
         };
-        Ok(ControllerResult { records: vec![(record.into(), 0)], response: UnregisterBrokerResponse::default() })
+        Ok(ControllerResult {
+            records: vec![(record.into(), 0)],
+            response: UnregisterBrokerResponse::default(),
+        })
     }
 
     fn fencing_record(&self, node: NodeId, epoch: BrokerEpoch, fenced: i8) -> VersionedRecord {
@@ -429,7 +553,10 @@ impl Controller {
             fenced,
             ..BrokerRegistrationChangeRecord::default()
         };
-        (record.into(), self.metadata_version().registration_change_version())
+        (
+            record.into(),
+            self.metadata_version().registration_change_version(),
+        )
     }
 
     /// Returns whether a replica could lead its partition if it is in sync: its broker is active and its log directory
@@ -440,8 +567,9 @@ impl Controller {
 
     pub(crate) fn can_lead_from(&self, node: NodeId, directory: Uuid) -> bool {
         self.image.broker(node).is_some_and(|broker| {
-            let is_serving =
-                !broker.is_fenced() && !broker.is_shutting_down() && !self.brokers_without_dirs.contains(&node);
+            let is_serving = !broker.is_fenced()
+                && !broker.is_shutting_down()
+                && !self.brokers_without_dirs.contains(&node);
             is_serving && is_online_dir(directory, &broker.record.log_dirs)
         })
     }
@@ -477,9 +605,16 @@ fn registration_record(
                 ..BrokerFeature::default()
             })
             .collect(),
-        rack: request.rack.as_ref().map(|rack| Cow::Owned(rack.to_string())),
+        rack: request
+            .rack
+            .as_ref()
+            .map(|rack| Cow::Owned(rack.to_string())),
         fenced: true,
-        log_dirs: if version.has_directories() { request.log_dirs.clone() } else { Vec::new() },
+        log_dirs: if version.has_directories() {
+            request.log_dirs.clone()
+        } else {
+            Vec::new()
+        },
         ..RegisterBrokerRecord::default()
     }
 }

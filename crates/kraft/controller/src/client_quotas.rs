@@ -38,16 +38,28 @@ impl Controller {
             }
         });
         let entries = entries.collect();
-        let records = records.into_iter().map(|record: ClientQuotaRecord<'static>| (record.into(), 0)).collect();
+        let records = records
+            .into_iter()
+            .map(|record: ClientQuotaRecord<'static>| (record.into(), 0))
+            .collect();
         ControllerResult {
             records,
-            response: AlterClientQuotasResponse { entries, ..AlterClientQuotasResponse::default() },
+            response: AlterClientQuotasResponse {
+                entries,
+                ..AlterClientQuotasResponse::default()
+            },
         }
     }
 
-    fn quota_records(&self, entry: &asked::EntryData<'_>) -> Result<Vec<ClientQuotaRecord<'static>>, ApiError> {
+    fn quota_records(
+        &self,
+        entry: &asked::EntryData<'_>,
+    ) -> Result<Vec<ClientQuotaRecord<'static>>, ApiError> {
         let entity = parse_quota_entity(&entry.entity)?;
-        let mut key: QuotaEntity = entity.iter().map(|(kind, name)| (kind.name().to_owned(), name.clone())).collect();
+        let mut key: QuotaEntity = entity
+            .iter()
+            .map(|(kind, name)| (kind.name().to_owned(), name.clone()))
+            .collect();
         key.sort();
         let known: BTreeMap<&str, f64> = self.image.entity_quotas(&key).collect();
         let mut changed = Vec::new();
@@ -73,14 +85,21 @@ impl Controller {
 
 /// Sorts an entity's components in the order that Kafka returns them.
 fn sort_entity(mut entity: Vec<told::EntityData<'static>>) -> Vec<told::EntityData<'static>> {
-    entity.sort_by_key(|part| ["client-id", "user", "ip"].iter().position(|kind| *kind == part.entity_type));
+    entity.sort_by_key(|part| {
+        ["client-id", "user", "ip"]
+            .iter()
+            .position(|kind| *kind == part.entity_type)
+    });
     entity
 }
 
 fn to_response_entity(part: &asked::EntityData<'_>) -> told::EntityData<'static> {
     told::EntityData {
         entity_type: Cow::Owned(part.entity_type.to_string()),
-        entity_name: part.entity_name.as_deref().map(|name| Cow::Owned(name.to_owned())),
+        entity_name: part
+            .entity_name
+            .as_deref()
+            .map(|name| Cow::Owned(name.to_owned())),
         ..told::EntityData::default()
     }
 }
@@ -101,7 +120,10 @@ fn parse_quota_entity(parts: &[asked::EntityData<'_>]) -> Result<quota::Entity, 
     let mut entity = quota::Entity::new();
     for part in parts {
         let Some(kind) = EntityKind::from_name(&part.entity_type) else {
-            return invalid_request(format!("Unhandled client quota entity type: {}", part.entity_type));
+            return invalid_request(format!(
+                "Unhandled client quota entity type: {}",
+                part.entity_type
+            ));
         };
         if part.entity_name.as_deref() == Some("") {
             return invalid_request(format!("Empty {} not supported", kind.name()));
@@ -110,24 +132,33 @@ fn parse_quota_entity(parts: &[asked::EntityData<'_>]) -> Result<quota::Entity, 
     }
     match entity.get(&EntityKind::Ip) {
         None if entity.is_empty() => invalid_request("Invalid empty client quota entity"),
-        Some(_) if entity.len() > 1 => {
-            invalid_request("Invalid quota entity combination, IP entity should not be combined with User or ClientId")
-        }
+        Some(_) if entity.len() > 1 => invalid_request(
+            "Invalid quota entity combination, IP entity should not be combined with User or ClientId",
+        ),
         // Reject host names. Kafka accepts any host name that resolves, but then compares it with client IP addresses,
         // so such a quota never applies.
-        Some(Some(ip)) if ip.parse::<IpAddr>().is_err() => invalid_request(format!("{ip} is not a valid IP address.")),
+        Some(Some(ip)) if ip.parse::<IpAddr>().is_err() => {
+            invalid_request(format!("{ip} is not a valid IP address."))
+        }
         _ => Ok(entity),
     }
 }
 
 fn check_value(entity: &quota::Entity, key: &str, value: f64) -> Result<(), ApiError> {
     let is_of_ip = entity.contains_key(&EntityKind::Ip);
-    let quota = QuotaType::from_name(key).filter(|quota| (*quota == QuotaType::ConnectionCreationRate) == is_of_ip);
-    let Some(quota) = quota else { return invalid_request(format!("Invalid configuration key {key}")) };
+    let quota = QuotaType::from_name(key)
+        .filter(|quota| (*quota == QuotaType::ConnectionCreationRate) == is_of_ip);
+    let Some(quota) = quota else {
+        return invalid_request(format!("Invalid configuration key {key}"));
+    };
     if value.is_nan() || value <= 0.0 {
         return invalid_request(format!("Quota {key} must be greater than 0"));
     }
-    let (max, kind) = if is_of_ip { (f64::from(i32::MAX), "an INT") } else { (i64::MAX as f64, "a LONG") };
+    let (max, kind) = if is_of_ip {
+        (f64::from(i32::MAX), "an INT")
+    } else {
+        (i64::MAX as f64, "a LONG")
+    };
     if quota.is_integer() && value > max {
         return invalid_request(format!("Proposed value for {key} is too large for {kind}."));
     }

@@ -5,7 +5,9 @@ use crate::{Controller, ControllerResult, VersionedRecord};
 use metadata::MetadataVersion;
 use protocol::messages::controller_registration_request::ControllerRegistrationRequest;
 use protocol::messages::controller_registration_response::ControllerRegistrationResponse;
-use protocol::messages::register_controller_record::{ControllerEndpoint, ControllerFeature, RegisterControllerRecord};
+use protocol::messages::register_controller_record::{
+    ControllerEndpoint, ControllerFeature, RegisterControllerRecord,
+};
 use protocol::messages::unregister_controller_record::UnregisterControllerRecord;
 use protocol::messages::unregister_controller_request::UnregisterControllerRequest;
 use protocol::messages::unregister_controller_response::UnregisterControllerResponse;
@@ -19,9 +21,13 @@ impl Controller {
         &mut self,
         request: &ControllerRegistrationRequest<'_>,
     ) -> ControllerResult<ControllerRegistrationResponse<'static>> {
-        self.controllers.insert(NodeId(request.controller_id), registration_record(request));
+        self.controllers
+            .insert(NodeId(request.controller_id), registration_record(request));
         let records = self.missing_registration_records(self.metadata_version());
-        ControllerResult { records, response: ControllerRegistrationResponse::default() }
+        ControllerResult {
+            records,
+            response: ControllerRegistrationResponse::default(),
+        }
     }
 
     /// Handles UnregisterController, which permanently removes a controller.
@@ -43,20 +49,37 @@ impl Controller {
             return Err(ApiError::new(ErrorCode::ControllerIdNotRegistered, reason));
         }
         self.controllers.remove(&node);
-        let record = UnregisterControllerRecord { controller_id: node.0, ..UnregisterControllerRecord::default() };
-        Ok(ControllerResult { records: vec![(record.into(), 0)], response: UnregisterControllerResponse::default() })
+        let record = UnregisterControllerRecord {
+            controller_id: node.0,
+            ..UnregisterControllerRecord::default()
+        };
+        Ok(ControllerResult {
+            records: vec![(record.into(), 0)],
+            response: UnregisterControllerResponse::default(),
+        })
     }
 
     /// Returns the controller registration records that are not in the log yet. Returns none if the given
     /// `metadata.version` does not support controller registration.
-    pub(crate) fn missing_registration_records(&self, version: MetadataVersion) -> Vec<VersionedRecord> {
-        let registered = self.controllers.iter().filter(|_| version.has_controller_registration());
-        let missing = registered.filter(|(node, record)| self.image.controller(**node) != Some(record));
-        missing.map(|(_, record)| (record.clone().into(), 0)).collect()
+    pub(crate) fn missing_registration_records(
+        &self,
+        version: MetadataVersion,
+    ) -> Vec<VersionedRecord> {
+        let registered = self
+            .controllers
+            .iter()
+            .filter(|_| version.has_controller_registration());
+        let missing =
+            registered.filter(|(node, record)| self.image.controller(**node) != Some(record));
+        missing
+            .map(|(_, record)| (record.clone().into(), 0))
+            .collect()
     }
 }
 
-fn registration_record(request: &ControllerRegistrationRequest<'_>) -> RegisterControllerRecord<'static> {
+fn registration_record(
+    request: &ControllerRegistrationRequest<'_>,
+) -> RegisterControllerRecord<'static> {
     let end_points = request.listeners.iter().map(|listener| ControllerEndpoint {
         name: Cow::Owned(listener.name.to_string()),
         host: Cow::Owned(listener.host.to_string()),

@@ -30,13 +30,21 @@ impl DeadLetterAuthor {
     /// cluster without an authorizer, or by Apache Kafka.
     #[must_use]
     pub fn for_group(image: &MetadataImage, group: &str) -> Option<DeadLetterAuthor> {
-        let (_, stored) = image.configs(GROUP_RESOURCE_TYPE, group).find(|(key, _)| *key == DLQ_AUTHOR_CONFIG)?;
+        let (_, stored) = image
+            .configs(GROUP_RESOURCE_TYPE, group)
+            .find(|(key, _)| *key == DLQ_AUTHOR_CONFIG)?;
         let (principal, host) = stored.rsplit_once('@')?;
-        Some(DeadLetterAuthor { principal: principal.to_owned(), host: host.parse().ok()? })
+        Some(DeadLetterAuthor {
+            principal: principal.to_owned(),
+            host: host.parse().ok()?,
+        })
     }
 
     pub(crate) fn from_request(ctx: &ControllerRequestContext<'_>) -> Option<DeadLetterAuthor> {
-        Some(DeadLetterAuthor { principal: ctx.principal.to_owned(), host: ctx.host? })
+        Some(DeadLetterAuthor {
+            principal: ctx.principal.to_owned(),
+            host: ctx.host?,
+        })
     }
 }
 
@@ -48,11 +56,16 @@ impl Controller {
         configs: &mut BTreeMap<String, String>,
         author: Option<&DeadLetterAuthor>,
     ) {
-        let has_authorizer = self.settings.node_configs.get("authorizer.class.name").is_some_and(|set| !set.is_empty());
+        let has_authorizer = self
+            .settings
+            .node_configs
+            .get("authorizer.class.name")
+            .is_some_and(|set| !set.is_empty());
         match author.filter(|_| has_authorizer && configs.contains_key(DLQ_TOPIC_CONFIG)) {
-            Some(author) => {
-                configs.insert(DLQ_AUTHOR_CONFIG.to_owned(), format!("{}@{}", author.principal, author.host))
-            }
+            Some(author) => configs.insert(
+                DLQ_AUTHOR_CONFIG.to_owned(),
+                format!("{}@{}", author.principal, author.host),
+            ),
             None => configs.remove(DLQ_AUTHOR_CONFIG),
         };
     }

@@ -6,7 +6,9 @@ use crate::partition_change::PartitionChangeSpec;
 use crate::{Controller, ControllerResult, VersionedRecord};
 use protocol::custom_tagged_fields::{LOAD_REPORT_TAG, LOG_REPORTS_TAG};
 use protocol::messages::assign_replicas_to_dirs_request::AssignReplicasToDirsRequest;
-use protocol::messages::assign_replicas_to_dirs_response::{self as answer, AssignReplicasToDirsResponse};
+use protocol::messages::assign_replicas_to_dirs_response::{
+    self as answer, AssignReplicasToDirsResponse,
+};
 use protocol::messages::partition_change_record::PartitionChangeRecord;
 use protocol::metadata_record::MetadataRecord;
 use types::{ApiError, BrokerEpoch, ErrorCode, NodeId, Uuid};
@@ -17,9 +19,15 @@ use types::{ApiError, BrokerEpoch, ErrorCode, NodeId, Uuid};
 /// In KIP-858, a broker reports a replica's directory only after creating the replica. A broker that runs in the
 /// controller's process instead chooses the directory in advance, so the metadata always says where its replicas are
 /// stored, even right after a restart.
-pub fn assign_replica_dirs(records: &mut [VersionedRecord], node: NodeId, mut choose: impl FnMut() -> Option<Uuid>) {
+pub fn assign_replica_dirs(
+    records: &mut [VersionedRecord],
+    node: NodeId,
+    mut choose: impl FnMut() -> Option<Uuid>,
+) {
     for (record, _) in records {
-        let MetadataRecord::Partition(partition) = record else { continue };
+        let MetadataRecord::Partition(partition) = record else {
+            continue;
+        };
         // Mirroring restates existing partitions, whose logs already have a directory.
         if partition.partition_epoch > 0 {
             continue;
@@ -47,10 +55,18 @@ impl Controller {
     ) -> Result<ControllerResult<AssignReplicasToDirsResponse>, ApiError> {
         let node = NodeId(request.broker_id);
         self.check_broker(node, BrokerEpoch(request.broker_epoch))?;
-        if let Some(bytes) = request.unknown_tags.get(LOG_REPORTS_TAG).filter(|_| request.directories.is_empty()) {
+        if let Some(bytes) = request
+            .unknown_tags
+            .get(LOG_REPORTS_TAG)
+            .filter(|_| request.directories.is_empty())
+        {
             let reports = LogReport::decode_all(bytes)?;
-            let records = self.handle_log_reports((node, BrokerEpoch(request.broker_epoch)), reports);
-            return Ok(ControllerResult { records, response: AssignReplicasToDirsResponse::default() });
+            let records =
+                self.handle_log_reports((node, BrokerEpoch(request.broker_epoch)), reports);
+            return Ok(ControllerResult {
+                records,
+                response: AssignReplicasToDirsResponse::default(),
+            });
         }
         if let Some(bytes) = request.unknown_tags.get(LOAD_REPORT_TAG) {
             self.load_reports.insert(node, LoadReport::decode(bytes)?);
@@ -60,7 +76,12 @@ impl Controller {
             let topics = directory.topics.iter().map(|topic| {
                 let partitions = topic.partitions.iter().map(|partition| {
                     let index = partition.partition_index;
-                    let error_code = match self.directory_assignment_record(node, topic.topic_id, index, directory.id) {
+                    let error_code = match self.directory_assignment_record(
+                        node,
+                        topic.topic_id,
+                        index,
+                        directory.id,
+                    ) {
                         Ok(record) => {
                             records.extend(record);
                             ErrorCode::None
@@ -68,14 +89,32 @@ impl Controller {
                         Err(code) => code,
                     };
                     let error_code = error_code.code();
-                    answer::PartitionData { partition_index: index, error_code, ..Default::default() }
+                    answer::PartitionData {
+                        partition_index: index,
+                        error_code,
+                        ..Default::default()
+                    }
                 });
-                answer::TopicData { topic_id: topic.topic_id, partitions: partitions.collect(), ..Default::default() }
+                answer::TopicData {
+                    topic_id: topic.topic_id,
+                    partitions: partitions.collect(),
+                    ..Default::default()
+                }
             });
-            answer::DirectoryData { id: directory.id, topics: topics.collect(), ..Default::default() }
+            answer::DirectoryData {
+                id: directory.id,
+                topics: topics.collect(),
+                ..Default::default()
+            }
         });
         let directories = directories.collect();
-        Ok(ControllerResult { records, response: AssignReplicasToDirsResponse { directories, ..Default::default() } })
+        Ok(ControllerResult {
+            records,
+            response: AssignReplicasToDirsResponse {
+                directories,
+                ..Default::default()
+            },
+        })
     }
 
     /// Returns the record that assigns a replica of `node` to `directory`, if one is needed.
@@ -86,8 +125,14 @@ impl Controller {
         index: i32,
         directory: Uuid,
     ) -> Result<Option<VersionedRecord>, ErrorCode> {
-        let topic = self.image.topics().by_id(topic).ok_or(ErrorCode::UnknownTopicId)?;
-        let partition = topic.partition(index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        let topic = self
+            .image
+            .topics()
+            .by_id(topic)
+            .ok_or(ErrorCode::UnknownTopicId)?;
+        let partition = topic
+            .partition(index)
+            .ok_or(ErrorCode::UnknownTopicOrPartition)?;
         if !partition.replicas.contains(&node) {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
@@ -97,10 +142,19 @@ impl Controller {
         let directories: Vec<Uuid> = partition
             .replicas
             .iter()
-            .map(|replica| if *replica == node { directory } else { partition.directory_of(*replica) })
+            .map(|replica| {
+                if *replica == node {
+                    directory
+                } else {
+                    partition.directory_of(*replica)
+                }
+            })
             .collect();
         let take_offline = || {
-            let spec = PartitionChangeSpec { offline: vec![node], ..PartitionChangeSpec::default() };
+            let spec = PartitionChangeSpec {
+                offline: vec![node],
+                ..PartitionChangeSpec::default()
+            };
             self.build_partition_change(topic, partition, spec, |other| {
                 other != node && self.can_lead(partition, other)
             })
@@ -112,6 +166,9 @@ impl Controller {
             directories: Some(directories),
             ..offline.map(|(_, record)| record).unwrap_or_default()
         };
-        Ok(Some((record.into(), self.metadata_version().partition_version())))
+        Ok(Some((
+            record.into(),
+            self.metadata_version().partition_version(),
+        )))
     }
 }

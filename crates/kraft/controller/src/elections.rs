@@ -1,11 +1,15 @@
 //! Leader elections: ElectLeaders (KIP-460, KIP-183) and automatic leader rebalancing.
 
-use crate::partition_change::{LastResort, LeaderElectionType, PartitionChangeSpec, compute_partition_change};
+use crate::partition_change::{
+    LastResort, LeaderElectionType, PartitionChangeSpec, compute_partition_change,
+};
 use crate::sweep::first_partition;
 use crate::{Controller, ControllerResult, ResponseProgress, VersionedRecord};
 use metadata::{ELIGIBLE_REPLICAS, PartitionCondition, PartitionRegistration, TopicImage};
 use protocol::messages::elect_leaders_request::{ElectLeadersRequest, TopicPartitions};
-use protocol::messages::elect_leaders_response::{ElectLeadersResponse, PartitionResult, ReplicaElectionResult};
+use protocol::messages::elect_leaders_response::{
+    ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
+};
 use protocol::messages::partition_change_record::PartitionChangeRecord;
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -34,15 +38,26 @@ impl Controller {
             UNCLEAN_ELECTION => LeaderElectionType::Unclean,
             _ => {
                 let response = unknown_type(request);
-                return ControllerResult::response_only(ResponseProgress { response, is_complete: true });
+                return ControllerResult::response_only(ResponseProgress {
+                    response,
+                    is_complete: true,
+                });
             }
         };
         let (mut records, results) = (Vec::new(), &mut response.replica_election_results);
         let is_complete = match &request.topic_partitions {
-            Some(requested) => self.elect_listed_partitions(requested, elect, results, &mut records),
+            Some(requested) => {
+                self.elect_listed_partitions(requested, elect, results, &mut records)
+            }
             None => self.elect_all_partitions(elect, results, &mut records),
         };
-        ControllerResult { records, response: ResponseProgress { response, is_complete } }
+        ControllerResult {
+            records,
+            response: ResponseProgress {
+                response,
+                is_complete,
+            },
+        }
     }
 
     /// Runs the next batch of the `requested` elections. Returns whether it was the last.
@@ -54,14 +69,24 @@ impl Controller {
         records: &mut Vec<VersionedRecord>,
     ) -> bool {
         let mut left = self.settings.partition_changes_per_batch;
-        for (at, one) in requested.iter().enumerate().skip(results.len().saturating_sub(1)) {
+        for (at, one) in requested
+            .iter()
+            .enumerate()
+            .skip(results.len().saturating_sub(1))
+        {
             if at == results.len() {
                 results.push(topic_result(&one.topic));
             }
-            let (topic, of_topic) = (self.image.topics().by_name(&one.topic), &mut results[at].partition_result);
+            let (topic, of_topic) = (
+                self.image.topics().by_name(&one.topic),
+                &mut results[at].partition_result,
+            );
             let remaining = &one.partitions[of_topic.len()..];
             for index in remaining.iter().copied().take(left) {
-                of_topic.push(partition_result(index, self.elect_partition(topic, index, elect, records)));
+                of_topic.push(partition_result(
+                    index,
+                    self.elect_partition(topic, index, elect, records),
+                ));
             }
             if remaining.len() > left {
                 return false;
@@ -80,15 +105,26 @@ impl Controller {
         records: &mut Vec<VersionedRecord>,
     ) -> bool {
         let after_last = results.last().and_then(|last| {
-            Some((Arc::<str>::from(&*last.topic), last.partition_result.last()?.partition_id.saturating_add(1)))
+            Some((
+                Arc::<str>::from(&*last.topic),
+                last.partition_result.last()?.partition_id.saturating_add(1),
+            ))
         });
         let first = after_last.unwrap_or_else(first_partition);
-        let mut needed = self.image.topics().partitions_in_from(election_condition(elect), first);
-        for (topic, index, _) in needed.by_ref().take(self.settings.partition_changes_per_batch) {
+        let mut needed = self
+            .image
+            .topics()
+            .partitions_in_from(election_condition(elect), first);
+        for (topic, index, _) in needed
+            .by_ref()
+            .take(self.settings.partition_changes_per_batch)
+        {
             let same_topic = results.pop_if(|last| *last.topic == **topic.name());
             let mut of_topic = same_topic.unwrap_or_else(|| topic_result(topic.name()));
             let outcome = self.elect_partition(Some(topic), index, elect, records);
-            of_topic.partition_result.push(partition_result(index, outcome));
+            of_topic
+                .partition_result
+                .push(partition_result(index, outcome));
             results.push(of_topic);
         }
         needed.next().is_none()
@@ -104,27 +140,49 @@ impl Controller {
         let reject = |code, reason: &'static str| Err(ApiError::new(code, reason));
         let found = topic.and_then(|topic| Some((topic, topic.partition(index)?)));
         let Some((topic, partition)) = found else {
-            return reject(ErrorCode::UnknownTopicOrPartition, "This server does not host this topic-partition.");
+            return reject(
+                ErrorCode::UnknownTopicOrPartition,
+                "This server does not host this topic-partition.",
+            );
         };
         if !election_condition(elect).applies_to(partition) {
-            return reject(ErrorCode::ElectionNotNeeded, "Leader election not needed for topic partition.");
+            return reject(
+                ErrorCode::ElectionNotNeeded,
+                "Leader election not needed for topic partition.",
+            );
         }
         let last_resort = match elect {
-            LeaderElectionType::Unclean => self.choose_unclean_leader((topic.id(), index), partition)?,
+            LeaderElectionType::Unclean => {
+                self.choose_unclean_leader((topic.id(), index), partition)?
+            }
             LeaderElectionType::Online | LeaderElectionType::Preferred => LastResort::ByMetadata,
         };
-        let spec = PartitionChangeSpec { elect, last_resort, ..PartitionChangeSpec::default() };
-        let changed = self.build_partition_change(topic, partition, spec, |node| self.can_lead(partition, node));
+        let spec = PartitionChangeSpec {
+            elect,
+            last_resort,
+            ..PartitionChangeSpec::default()
+        };
+        let changed = self.build_partition_change(topic, partition, spec, |node| {
+            self.can_lead(partition, node)
+        });
         match changed {
             Some((_, record)) => {
-                let record = PartitionChangeRecord { partition_id: index, topic_id: topic.id(), ..record };
+                let record = PartitionChangeRecord {
+                    partition_id: index,
+                    topic_id: topic.id(),
+                    ..record
+                };
                 records.push((record.into(), self.metadata_version().partition_version()));
                 Ok(())
             }
-            None if elect == LeaderElectionType::Preferred => {
-                reject(ErrorCode::PreferredLeaderNotAvailable, "The preferred leader was not available.")
-            }
-            None => reject(ErrorCode::EligibleLeadersNotAvailable, "No eligible leaders are available."),
+            None if elect == LeaderElectionType::Preferred => reject(
+                ErrorCode::PreferredLeaderNotAvailable,
+                "The preferred leader was not available.",
+            ),
+            None => reject(
+                ErrorCode::EligibleLeadersNotAvailable,
+                "No eligible leaders are available.",
+            ),
         }
     }
 
@@ -142,10 +200,15 @@ impl Controller {
     /// Returns a topic's effective config: its own value, else the cluster-wide default, else the node's static config.
     fn effective_topic_config(&self, topic: &TopicImage, key: &str) -> Option<&str> {
         let set = |kind: i8, resource: &str| {
-            self.image.configs(kind, resource).find(|(name, _)| *name == key).map(|(_, value)| value)
+            self.image
+                .configs(kind, resource)
+                .find(|(name, _)| *name == key)
+                .map(|(_, value)| value)
         };
         let file = || self.settings.node_configs.get(key).map(String::as_str);
-        set(TOPIC_CONFIGS, topic.name()).or_else(|| set(BROKER_CONFIGS, "")).or_else(file)
+        set(TOPIC_CONFIGS, topic.name())
+            .or_else(|| set(BROKER_CONFIGS, ""))
+            .or_else(file)
     }
 
     /// Computes a partition change by calling [`compute_partition_change`]. If the eligible leader replicas feature
@@ -161,7 +224,11 @@ impl Controller {
             LastResort::ByMetadata if self.compares_logs(partition) => LastResort::Deferred,
             other => other,
         };
-        let spec = PartitionChangeSpec { min_isr: self.min_isr(topic), last_resort, ..spec };
+        let spec = PartitionChangeSpec {
+            min_isr: self.min_isr(topic),
+            last_resort,
+            ..spec
+        };
         compute_partition_change(partition, spec, can_lead)
     }
 
@@ -171,7 +238,8 @@ impl Controller {
             let set = self.effective_topic_config(topic, "min.insync.replicas");
             set.and_then(|value| value.trim().parse().ok()).unwrap_or(1)
         };
-        (self.image.feature_level(ELIGIBLE_REPLICAS) > 0 && self.metadata_version().has_elr()).then(min_isr)
+        (self.image.feature_level(ELIGIBLE_REPLICAS) > 0 && self.metadata_version().has_elr())
+            .then(min_isr)
     }
 
     /// Moves leadership back to preferred leaders (`auto.leader.rebalance.enable`), for a limited number of partitions
@@ -179,14 +247,26 @@ impl Controller {
     #[must_use]
     pub fn rebalance_leaders(&self) -> Vec<VersionedRecord> {
         let mut records = Vec::new();
-        for (topic, index, partition) in self.image.topics().partitions_in(PartitionCondition::NotLedByPreferred) {
+        for (topic, index, partition) in self
+            .image
+            .topics()
+            .partitions_in(PartitionCondition::NotLedByPreferred)
+        {
             if records.len() >= MAX_ELECTIONS_PER_PASS {
                 break;
             }
-            let is_preferred_in_sync = partition.replicas.first().is_some_and(|node| partition.isr.contains(node));
+            let is_preferred_in_sync = partition
+                .replicas
+                .first()
+                .is_some_and(|node| partition.isr.contains(node));
             if partition.leader != NodeId::NONE && is_preferred_in_sync {
                 // Ignore a failed election. It is retried the next time that automatic elections run.
-                drop(self.elect_partition(Some(topic), index, LeaderElectionType::Preferred, &mut records));
+                drop(self.elect_partition(
+                    Some(topic),
+                    index,
+                    LeaderElectionType::Preferred,
+                    &mut records,
+                ));
             }
         }
         records
@@ -194,7 +274,10 @@ impl Controller {
 }
 
 fn topic_result(name: &str) -> ReplicaElectionResult<'static> {
-    ReplicaElectionResult { topic: Cow::Owned(name.to_owned()), ..ReplicaElectionResult::default() }
+    ReplicaElectionResult {
+        topic: Cow::Owned(name.to_owned()),
+        ..ReplicaElectionResult::default()
+    }
 }
 
 fn partition_result(partition_id: i32, outcome: Result<(), ApiError>) -> PartitionResult<'static> {
@@ -218,17 +301,28 @@ fn election_condition(elect: LeaderElectionType) -> PartitionCondition {
 /// Builds the response for an unknown election type, which rejects the request and every listed partition.
 fn unknown_type(request: &ElectLeadersRequest<'_>) -> ElectLeadersResponse<'static> {
     let error_code = ErrorCode::InvalidRequest.code();
-    let reason = format!("unknown election type {}: use 0 for preferred or 1 for unclean", request.election_type);
+    let reason = format!(
+        "unknown election type {}: use 0 for preferred or 1 for unclean",
+        request.election_type
+    );
     let error_result = |partition_id: &i32| PartitionResult {
         partition_id: *partition_id,
         error_code,
         error_message: Some(Cow::Owned(reason.clone())),
         ..PartitionResult::default()
     };
-    let topics = request.topic_partitions.iter().flatten().map(|requested| ReplicaElectionResult {
-        topic: Cow::Owned(requested.topic.to_string()),
-        partition_result: requested.partitions.iter().map(error_result).collect(),
-        ..ReplicaElectionResult::default()
-    });
-    ElectLeadersResponse { error_code, replica_election_results: topics.collect(), ..ElectLeadersResponse::default() }
+    let topics = request
+        .topic_partitions
+        .iter()
+        .flatten()
+        .map(|requested| ReplicaElectionResult {
+            topic: Cow::Owned(requested.topic.to_string()),
+            partition_result: requested.partitions.iter().map(error_result).collect(),
+            ..ReplicaElectionResult::default()
+        });
+    ElectLeadersResponse {
+        error_code,
+        replica_election_results: topics.collect(),
+        ..ElectLeadersResponse::default()
+    }
 }

@@ -10,8 +10,11 @@ use types::{ApiError, ErrorCode};
 type Configs = BTreeMap<String, String>;
 
 const COMPACTED_CONFIGS: &[(&str, &str)] = &[("cleanup.policy", "compact")];
-const RETAIN_FOREVER_CONFIGS: &[(&str, &str)] =
-    &[("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")];
+const RETAIN_FOREVER_CONFIGS: &[(&str, &str)] = &[
+    ("cleanup.policy", "delete"),
+    ("retention.ms", "-1"),
+    ("retention.bytes", "-1"),
+];
 /// Configs that an internal topic must either leave unset or set to the listed value.
 const SINGLE_VALUE_CONFIGS: [(&str, &str); 5] = [
     ("durability", "fsync"),
@@ -22,7 +25,10 @@ const SINGLE_VALUE_CONFIGS: [(&str, &str); 5] = [
 ];
 /// Minimum values of configs on internal topics. `max.message.bytes` must let writers append batches of the default
 /// size. `delete.retention.ms` must give readers time to see a tombstone before compaction removes it.
-const CONFIG_LOWER_BOUNDS: [(&str, i64); 2] = [("max.message.bytes", 1 << 20), ("delete.retention.ms", 3_600_000)];
+const CONFIG_LOWER_BOUNDS: [(&str, i64); 2] = [
+    ("max.message.bytes", 1 << 20),
+    ("delete.retention.ms", 3_600_000),
+];
 
 /// The rules for one internal topic.
 pub(crate) struct InternalTopic {
@@ -42,9 +48,21 @@ enum InternalTopicOwner {
 }
 
 const INTERNAL_TOPICS: [InternalTopic; 7] = [
-    InternalTopic { name: "__consumer_offsets", required: COMPACTED_CONFIGS, owner: InternalTopicOwner::Brokers },
-    InternalTopic { name: "__transaction_state", required: COMPACTED_CONFIGS, owner: InternalTopicOwner::Brokers },
-    InternalTopic { name: "__share_group_state", required: RETAIN_FOREVER_CONFIGS, owner: InternalTopicOwner::Brokers },
+    InternalTopic {
+        name: "__consumer_offsets",
+        required: COMPACTED_CONFIGS,
+        owner: InternalTopicOwner::Brokers,
+    },
+    InternalTopic {
+        name: "__transaction_state",
+        required: COMPACTED_CONFIGS,
+        owner: InternalTopicOwner::Brokers,
+    },
+    InternalTopic {
+        name: "__share_group_state",
+        required: RETAIN_FOREVER_CONFIGS,
+        owner: InternalTopicOwner::Brokers,
+    },
     InternalTopic {
         name: "__remote_log_metadata",
         required: RETAIN_FOREVER_CONFIGS,
@@ -55,8 +73,16 @@ const INTERNAL_TOPICS: [InternalTopic; 7] = [
         required: COMPACTED_CONFIGS,
         owner: InternalTopicOwner::Brokers,
     },
-    InternalTopic { name: "_schemas", required: COMPACTED_CONFIGS, owner: InternalTopicOwner::Service },
-    InternalTopic { name: "_thalweg_sql", required: COMPACTED_CONFIGS, owner: InternalTopicOwner::Service },
+    InternalTopic {
+        name: "_schemas",
+        required: COMPACTED_CONFIGS,
+        owner: InternalTopicOwner::Service,
+    },
+    InternalTopic {
+        name: "_thalweg_sql",
+        required: COMPACTED_CONFIGS,
+        owner: InternalTopicOwner::Service,
+    },
 ];
 
 impl InternalTopic {
@@ -74,7 +100,9 @@ impl InternalTopic {
     /// the configs.
     pub(crate) fn add_required_configs(&self, configs: &mut Configs) -> Result<(), ApiError> {
         for (key, value) in self.required {
-            configs.entry((*key).to_owned()).or_insert_with(|| (*value).to_owned());
+            configs
+                .entry((*key).to_owned())
+                .or_insert_with(|| (*value).to_owned());
         }
         self.check_configs(&Configs::new(), configs)
     }
@@ -82,17 +110,39 @@ impl InternalTopic {
     /// Validates a config change on an internal topic. Only configs that differ between `before` and `after` are
     /// checked, because a topic that was created by Kafka may already lack required configs.
     pub(crate) fn check_configs(&self, before: &Configs, after: &Configs) -> Result<(), ApiError> {
-        let fixed = SINGLE_VALUE_CONFIGS.iter().filter(|(key, _)| after.contains_key(*key));
-        let changed = self.required.iter().chain(fixed).filter(|(key, _)| before.get(*key) != after.get(*key));
+        let fixed = SINGLE_VALUE_CONFIGS
+            .iter()
+            .filter(|(key, _)| after.contains_key(*key));
+        let changed = self
+            .required
+            .iter()
+            .chain(fixed)
+            .filter(|(key, _)| before.get(*key) != after.get(*key));
         for (key, value) in changed {
-            if !after.get(*key).is_some_and(|set| set.trim().eq_ignore_ascii_case(value)) {
-                let reason = format!("Internal topic {} must have {key}={value}, or it could lose state.", self.name);
+            if !after
+                .get(*key)
+                .is_some_and(|set| set.trim().eq_ignore_ascii_case(value))
+            {
+                let reason = format!(
+                    "Internal topic {} must have {key}={value}, or it could lose state.",
+                    self.name
+                );
                 return Err(ApiError::new(ErrorCode::InvalidConfig, reason));
             }
         }
-        for (key, least) in CONFIG_LOWER_BOUNDS.into_iter().filter(|(key, _)| before.get(*key) != after.get(*key)) {
-            if after.get(key).and_then(|set| set.trim().parse::<i64>().ok()).is_some_and(|set| set < least) {
-                let reason = format!("Internal topic {} must have {key} of at least {least}.", self.name);
+        for (key, least) in CONFIG_LOWER_BOUNDS
+            .into_iter()
+            .filter(|(key, _)| before.get(*key) != after.get(*key))
+        {
+            if after
+                .get(key)
+                .and_then(|set| set.trim().parse::<i64>().ok())
+                .is_some_and(|set| set < least)
+            {
+                let reason = format!(
+                    "Internal topic {} must have {key} of at least {least}.",
+                    self.name
+                );
                 return Err(ApiError::new(ErrorCode::InvalidConfig, reason));
             }
         }
@@ -112,7 +162,10 @@ impl InternalTopic {
             }
             InternalTopicOwner::Service => "must have exactly one partition",
         };
-        ApiError::new(ErrorCode::InvalidPartitions, format!("Internal topic {} {reason}.", self.name))
+        ApiError::new(
+            ErrorCode::InvalidPartitions,
+            format!("Internal topic {} {reason}.", self.name),
+        )
     }
 
     /// Rejects the deletion of a topic that the brokers depend on.
@@ -120,7 +173,10 @@ impl InternalTopic {
         if self.owner == InternalTopicOwner::Service {
             return Ok(());
         }
-        let reason = format!("Internal topic {} cannot be deleted: the brokers store their state in it.", self.name);
+        let reason = format!(
+            "Internal topic {} cannot be deleted: the brokers store their state in it.",
+            self.name
+        );
         Err(ApiError::new(ErrorCode::InvalidRequest, reason))
     }
 }

@@ -38,7 +38,9 @@ mod topic_policy;
 mod topics;
 mod unclean_recovery;
 
-pub use auto_balancer::{AutoBalancer, BalancerChange, BalancerEvent, BalancerOutput, BalancerSettings, PauseReason};
+pub use auto_balancer::{
+    AutoBalancer, BalancerChange, BalancerEvent, BalancerOutput, BalancerSettings, PauseReason,
+};
 pub use brokers::no_op_heartbeat_response;
 pub use dead_letters::{DLQ_TOPIC_CONFIG, DeadLetterAuthor};
 pub use directories::assign_replica_dirs;
@@ -93,7 +95,10 @@ impl<R> ControllerResult<R> {
     /// Creates a result that has a response but no records to append.
     #[must_use]
     pub fn response_only(response: R) -> Self {
-        Self { records: Vec::new(), response }
+        Self {
+            records: Vec::new(),
+            response,
+        }
     }
 }
 
@@ -189,7 +194,9 @@ impl Controller {
     pub fn apply(&mut self, record: &MetadataRecord<'_>) {
         self.apply_and_track(record);
         match record {
-            MetadataRecord::BrokerRegistrationChange(_) | MetadataRecord::UnregisterBroker(_) => self.start_sweep(),
+            MetadataRecord::BrokerRegistrationChange(_) | MetadataRecord::UnregisterBroker(_) => {
+                self.start_sweep()
+            }
             MetadataRecord::RegisterBroker(broker) => {
                 self.brokers_without_dirs.remove(&NodeId(broker.broker_id));
             }
@@ -205,7 +212,9 @@ impl Controller {
     }
 
     fn metadata_version(&self) -> MetadataVersion {
-        self.image.metadata_version().unwrap_or(MetadataVersion::LATEST)
+        self.image
+            .metadata_version()
+            .unwrap_or(MetadataVersion::LATEST)
     }
 
     /// Returns the records that a newly active controller writes first: an abort for a metadata transaction that its
@@ -215,16 +224,25 @@ impl Controller {
         let mut records: Vec<VersionedRecord> = Vec::new();
         if self.image.in_transaction() {
             let reason = Some(Cow::Borrowed("Controller failover"));
-            records.push((AbortTransactionRecord { reason, ..AbortTransactionRecord::default() }.into(), 0));
+            records.push((
+                AbortTransactionRecord {
+                    reason,
+                    ..AbortTransactionRecord::default()
+                }
+                .into(),
+                0,
+            ));
         }
         if self.image.metadata_version().is_some() {
             return records;
         }
         let level_of = |feature: &str| {
             bootstrap.iter().find_map(|(record, _)| match record {
-                MetadataRecord::FeatureLevel(FeatureLevelRecord { name, feature_level, .. }) if name == feature => {
-                    Some(*feature_level)
-                }
+                MetadataRecord::FeatureLevel(FeatureLevelRecord {
+                    name,
+                    feature_level,
+                    ..
+                }) if name == feature => Some(*feature_level),
                 _ => None,
             })
         };
@@ -235,7 +253,14 @@ impl Controller {
         }
         if level.is_none_or(MetadataVersion::has_transactions) {
             let name = Some(Cow::Borrowed("Bootstrap records"));
-            records.push((BeginTransactionRecord { name, ..BeginTransactionRecord::default() }.into(), 0));
+            records.push((
+                BeginTransactionRecord {
+                    name,
+                    ..BeginTransactionRecord::default()
+                }
+                .into(),
+                0,
+            ));
             records.extend(first);
             records.push((EndTransactionRecord::default().into(), 0));
         } else {
@@ -276,7 +301,10 @@ impl Controller {
             producer_id_len: PRODUCER_ID_BLOCK,
             ..AllocateProducerIdsResponse::default()
         };
-        Ok(ControllerResult { records: vec![(record.into(), 0)], response })
+        Ok(ControllerResult {
+            records: vec![(record.into(), 0)],
+            response,
+        })
     }
 
     fn random_uuid(&mut self) -> Uuid {

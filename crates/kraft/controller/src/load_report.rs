@@ -38,8 +38,13 @@ impl LoadReport {
     /// Creates a report. `sizes` has the size in bytes of each replica, by topic ID and partition index.
     #[must_use]
     pub fn new(dirs: &[OnlineLogDir], mut sizes: Vec<((Uuid, i32), u64)>) -> Self {
-        let Broker { is_eligible, disk, .. } = Broker::from_log_dirs(None, dirs);
-        let replica_bytes = sizes.iter().map(|(_, size)| *size).fold(0, u64::saturating_add);
+        let Broker {
+            is_eligible, disk, ..
+        } = Broker::from_log_dirs(None, dirs);
+        let replica_bytes = sizes
+            .iter()
+            .map(|(_, size)| *size)
+            .fold(0, u64::saturating_add);
         sizes.retain(|(_, size)| *size > 0);
         sizes.sort_by_key(|(_, size)| Reverse(*size));
         let mut entries = Vec::new();
@@ -48,16 +53,30 @@ impl LoadReport {
             entries.extend(index.to_be_bytes());
             entries.extend(size.to_be_bytes());
         }
-        Self { summary: LoadSummary { is_eligible, disk, replica_bytes }, entries }
+        Self {
+            summary: LoadSummary {
+                is_eligible,
+                disk,
+                replica_bytes,
+            },
+            entries,
+        }
     }
 
     /// Builds the request that delivers this report.
     #[must_use]
     pub fn build_request(&self, node: NodeId, epoch: BrokerEpoch) -> AssignReplicasToDirsRequest {
         // A total of 0 means that the disk space is unknown.
-        let disk = self.summary.disk.unwrap_or(DiskUsage { total_bytes: 0, used_bytes: 0 });
+        let disk = self.summary.disk.unwrap_or(DiskUsage {
+            total_bytes: 0,
+            used_bytes: 0,
+        });
         let mut bytes = vec![u8::from(self.summary.is_eligible)];
-        for number in [disk.total_bytes, disk.used_bytes, self.summary.replica_bytes] {
+        for number in [
+            disk.total_bytes,
+            disk.used_bytes,
+            self.summary.replica_bytes,
+        ] {
             bytes.extend(number.to_be_bytes());
         }
         bytes.extend_from_slice(&self.entries);
@@ -72,10 +91,17 @@ impl LoadReport {
     /// Parses the value of the tagged field.
     pub(crate) fn decode(mut bytes: &[u8]) -> Result<Self, ApiError> {
         let summary = LoadSummary::decode(&mut bytes);
-        let is_valid = bytes.len().is_multiple_of(ENTRY_BYTES) && bytes.len() <= MAX_REPORTED_REPLICAS * ENTRY_BYTES;
+        let is_valid = bytes.len().is_multiple_of(ENTRY_BYTES)
+            && bytes.len() <= MAX_REPORTED_REPLICAS * ENTRY_BYTES;
         match summary {
-            Some(summary) if is_valid => Ok(Self { summary, entries: bytes.to_vec() }),
-            _ => Err(ApiError::new(ErrorCode::InvalidRequest, "the load report is malformed or too large")),
+            Some(summary) if is_valid => Ok(Self {
+                summary,
+                entries: bytes.to_vec(),
+            }),
+            _ => Err(ApiError::new(
+                ErrorCode::InvalidRequest,
+                "the load report is malformed or too large",
+            )),
         }
     }
 
@@ -83,7 +109,10 @@ impl LoadReport {
     pub(crate) fn sizes(&self) -> impl Iterator<Item = ((Uuid, i32), u64)> {
         let mut bytes = self.entries.as_slice();
         std::iter::from_fn(move || {
-            let key = (Uuid(u128::from_be_bytes(take(&mut bytes)?)), i32::from_be_bytes(take(&mut bytes)?));
+            let key = (
+                Uuid(u128::from_be_bytes(take(&mut bytes)?)),
+                i32::from_be_bytes(take(&mut bytes)?),
+            );
             Some((key, u64::from_be_bytes(take(&mut bytes)?)))
         })
     }
@@ -94,8 +123,15 @@ impl LoadSummary {
         let [flag] = take::<1>(bytes)?;
         let mut number = || take(bytes).map(u64::from_be_bytes);
         let (total_bytes, used_bytes, replica_bytes) = (number()?, number()?, number()?);
-        let disk = (total_bytes > 0).then_some(DiskUsage { total_bytes, used_bytes });
-        Some(Self { is_eligible: flag != 0, disk, replica_bytes })
+        let disk = (total_bytes > 0).then_some(DiskUsage {
+            total_bytes,
+            used_bytes,
+        });
+        Some(Self {
+            is_eligible: flag != 0,
+            disk,
+            replica_bytes,
+        })
     }
 
     /// Returns whether the load has changed too little since `earlier` to justify a new plan: the replicas by at most
@@ -103,7 +139,8 @@ impl LoadSummary {
     pub(crate) fn is_close_to(&self, earlier: &LoadSummary) -> bool {
         let is_disk_close = match (self.disk, earlier.disk) {
             (Some(now), Some(then)) => {
-                now.total_bytes == then.total_bytes && now.used_bytes.abs_diff(then.used_bytes) <= now.total_bytes / 100
+                now.total_bytes == then.total_bytes
+                    && now.used_bytes.abs_diff(then.used_bytes) <= now.total_bytes / 100
             }
             (now, then) => now == then,
         };
@@ -121,8 +158,12 @@ mod tests {
 
     #[test]
     fn report_lists_the_largest_replicas_and_is_rejected_if_truncated() {
-        let dir = OnlineLogDir { disk: Some(DiskUsage::from_free_space(100, 30)), is_cordoned: false };
-        let sizes = (0..60_000_i32).map(|index| ((Uuid(7), index), u64::from(index.unsigned_abs())));
+        let dir = OnlineLogDir {
+            disk: Some(DiskUsage::from_free_space(100, 30)),
+            is_cordoned: false,
+        };
+        let sizes =
+            (0..60_000_i32).map(|index| ((Uuid(7), index), u64::from(index.unsigned_abs())));
         let report = LoadReport::new(&[dir], sizes.collect());
         assert_eq!(report.sizes().count(), MAX_REPORTED_REPLICAS);
         assert_eq!(report.sizes().next(), Some(((Uuid(7), 59_999), 59_999)));

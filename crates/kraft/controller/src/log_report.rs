@@ -53,7 +53,11 @@ pub struct LogReport {
 impl LogReport {
     /// Builds the request that delivers `reports`, of which there may be at most [`MAX_REPORTS_PER_REQUEST`].
     #[must_use]
-    pub fn build_request(node: NodeId, epoch: BrokerEpoch, reports: &[LogReport]) -> AssignReplicasToDirsRequest {
+    pub fn build_request(
+        node: NodeId,
+        epoch: BrokerEpoch,
+        reports: &[LogReport],
+    ) -> AssignReplicasToDirsRequest {
         let mut bytes = Vec::new();
         reports.iter().for_each(|report| report.encode(&mut bytes));
         AssignReplicasToDirsRequest {
@@ -68,8 +72,14 @@ impl LogReport {
     pub(crate) fn decode_all(mut bytes: &[u8]) -> Result<Vec<LogReport>, ApiError> {
         let mut reports = Vec::new();
         while !bytes.is_empty() {
-            let report = LogReport::decode(&mut bytes).filter(|_| reports.len() < MAX_REPORTS_PER_REQUEST);
-            let invalid = || ApiError::new(ErrorCode::InvalidRequest, "the log reports are malformed or too many");
+            let report =
+                LogReport::decode(&mut bytes).filter(|_| reports.len() < MAX_REPORTS_PER_REQUEST);
+            let invalid = || {
+                ApiError::new(
+                    ErrorCode::InvalidRequest,
+                    "the log reports are malformed or too many",
+                )
+            };
             reports.push(report.ok_or_else(invalid)?);
         }
         Ok(reports)
@@ -83,7 +93,9 @@ impl LogReport {
         for offset in [self.log_start, self.log_end, self.high_watermark] {
             out.extend(offset.0.to_be_bytes());
         }
-        let count = u8::try_from(self.epochs.len()).unwrap_or(u8::MAX).min(MAX_REPORTED_EPOCHS);
+        let count = u8::try_from(self.epochs.len())
+            .unwrap_or(u8::MAX)
+            .min(MAX_REPORTED_EPOCHS);
         out.push(count);
         for (epoch, start) in &self.epochs[self.epochs.len() - usize::from(count)..] {
             out.extend(epoch.0.to_be_bytes());
@@ -95,14 +107,28 @@ impl LogReport {
         use LogCondition::{Corrupt, Incomplete, Intact, NeedsRebuild, Unreadable};
         let offset = |bytes: &mut &[u8]| take(bytes).map(i64::from_be_bytes).map(Offset);
         let epoch = |bytes: &mut &[u8]| take(bytes).map(i32::from_be_bytes).map(LeaderEpoch);
-        let partition = (Uuid(u128::from_be_bytes(take(bytes)?)), i32::from_be_bytes(take(bytes)?));
+        let partition = (
+            Uuid(u128::from_be_bytes(take(bytes)?)),
+            i32::from_be_bytes(take(bytes)?),
+        );
         let leader_epoch = epoch(bytes)?;
         let [code] = take(bytes)?;
-        let condition = *[Intact, Corrupt, NeedsRebuild, Incomplete, Unreadable].get(usize::from(code))?;
+        let condition =
+            *[Intact, Corrupt, NeedsRebuild, Incomplete, Unreadable].get(usize::from(code))?;
         let (log_start, log_end, high_watermark) = (offset(bytes)?, offset(bytes)?, offset(bytes)?);
         let [count] = take(bytes).filter(|[count]| *count <= MAX_REPORTED_EPOCHS)?;
-        let epochs = (0..count).map(|_| Some((epoch(bytes)?, offset(bytes)?))).collect::<Option<_>>()?;
-        Some(LogReport { partition, leader_epoch, condition, log_start, log_end, high_watermark, epochs })
+        let epochs = (0..count)
+            .map(|_| Some((epoch(bytes)?, offset(bytes)?)))
+            .collect::<Option<_>>()?;
+        Some(LogReport {
+            partition,
+            leader_epoch,
+            condition,
+            log_start,
+            log_end,
+            high_watermark,
+            epochs,
+        })
     }
 
     fn last_epoch(&self) -> Option<LeaderEpoch> {
@@ -115,8 +141,15 @@ impl LogReport {
         // A log that retention has emptied has no epochs, although it may be the most recent one.
         let has_epochs = self.last_epoch().is_some() && other.last_epoch().is_some();
         let rank = |log: &LogReport| {
-            let is_corrupt = matches!(log.condition, LogCondition::Corrupt | LogCondition::NeedsRebuild);
-            (log.last_epoch().filter(|_| has_epochs), log.log_end, !is_corrupt)
+            let is_corrupt = matches!(
+                log.condition,
+                LogCondition::Corrupt | LogCondition::NeedsRebuild
+            );
+            (
+                log.last_epoch().filter(|_| has_epochs),
+                log.log_end,
+                !is_corrupt,
+            )
         };
         rank(self) > rank(other)
     }
@@ -124,8 +157,16 @@ impl LogReport {
     /// Returns whether this log has the last record of `other`, and more records after it. Two logs that have the same
     /// leader epoch at an offset are identical up to that offset (KIP-101).
     pub(crate) fn extends(&self, other: &LogReport) -> bool {
-        let at_end = self.epochs.iter().rev().find(|(_, start)| *start < other.log_end).map(|(epoch, _)| *epoch);
-        self.log_end > other.log_end && at_end.zip(other.last_epoch()).is_none_or(|(ours, theirs)| ours == theirs)
+        let at_end = self
+            .epochs
+            .iter()
+            .rev()
+            .find(|(_, start)| *start < other.log_end)
+            .map(|(epoch, _)| *epoch);
+        self.log_end > other.log_end
+            && at_end
+                .zip(other.last_epoch())
+                .is_none_or(|(ours, theirs)| ours == theirs)
     }
 }
 

@@ -6,13 +6,17 @@
 use crate::{Controller, ControllerResult, VersionedRecord};
 use config::MirrorConfig;
 use metadata::{
-    MIRROR_LINK_RESOURCE_TYPE, MIRROR_RESOURCE_TYPE, MIRROR_STATE_TOPIC, Mirror, MirrorLink, PartitionRegistration,
-    TopicImage, check_topic_name, partition_record,
+    MIRROR_LINK_RESOURCE_TYPE, MIRROR_RESOURCE_TYPE, MIRROR_STATE_TOPIC, Mirror, MirrorLink,
+    PartitionRegistration, TopicImage, check_topic_name, partition_record,
 };
 use protocol::messages::alter_mirror_request::AlterMirrorRequest;
 use protocol::messages::alter_mirror_response::AlterMirrorResponse;
-use protocol::messages::alter_mirror_topics_request::{AlterMirrorTopicsRequest, MirrorTopicChange};
-use protocol::messages::alter_mirror_topics_response::{AlterMirrorTopicsResponse, MirrorTopicFailure};
+use protocol::messages::alter_mirror_topics_request::{
+    AlterMirrorTopicsRequest, MirrorTopicChange,
+};
+use protocol::messages::alter_mirror_topics_response::{
+    AlterMirrorTopicsResponse, MirrorTopicFailure,
+};
 use protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use protocol::mirror::{CutoverKind, MirrorOperation, MirrorState, MirrorTopicAction};
@@ -53,10 +57,14 @@ pub fn merged_mirror_settings(
         if setting.value.is_none() && config::is_mirror_setting(&setting.name) {
             settings.remove(&*setting.name);
         } else {
-            settings.insert(setting.name.to_string(), setting.value.as_deref().unwrap_or_default().to_owned());
+            settings.insert(
+                setting.name.to_string(),
+                setting.value.as_deref().unwrap_or_default().to_owned(),
+            );
         }
     }
-    let config = MirrorConfig::parse(&settings).map_err(|error| ApiError::new(ErrorCode::InvalidConfig, error))?;
+    let config = MirrorConfig::parse(&settings)
+        .map_err(|error| ApiError::new(ErrorCode::InvalidConfig, error))?;
     Ok((settings, config))
 }
 
@@ -66,7 +74,8 @@ impl Controller {
         &mut self,
         request: &AlterMirrorRequest<'_>,
     ) -> Result<ControllerResult<AlterMirrorResponse<'static>>, ApiError> {
-        let operation = MirrorOperation::from_name(&request.operation).ok_or_else(|| invalid("unknown operation"))?;
+        let operation = MirrorOperation::from_name(&request.operation)
+            .ok_or_else(|| invalid("unknown operation"))?;
         let records = match operation {
             MirrorOperation::Create => self.create_mirror(request)?,
             MirrorOperation::Delete => self.delete_mirror(request)?,
@@ -74,25 +83,47 @@ impl Controller {
             MirrorOperation::Pause => self.set_mirror_state(request, MirrorState::Paused)?,
             MirrorOperation::Resume => self.set_mirror_state(request, MirrorState::Mirroring)?,
             MirrorOperation::Promote => self.set_mirror_state(request, MirrorState::Promoting)?,
-            MirrorOperation::Failover => self.set_mirror_state(request, MirrorState::FailingOver)?,
+            MirrorOperation::Failover => {
+                self.set_mirror_state(request, MirrorState::FailingOver)?
+            }
         };
-        Ok(ControllerResult { records, response: AlterMirrorResponse::default() })
+        Ok(ControllerResult {
+            records,
+            response: AlterMirrorResponse::default(),
+        })
     }
 
-    fn create_mirror(&mut self, request: &AlterMirrorRequest<'_>) -> Result<Vec<VersionedRecord>, ApiError> {
-        check_topic_name(&request.name).map_err(|reason| invalid(reason.replacen("Topic", "Mirror", 1)))?;
+    fn create_mirror(
+        &mut self,
+        request: &AlterMirrorRequest<'_>,
+    ) -> Result<Vec<VersionedRecord>, ApiError> {
+        check_topic_name(&request.name)
+            .map_err(|reason| invalid(reason.replacen("Topic", "Mirror", 1)))?;
         if self.image.mirror(&request.name).is_some() {
-            return Err(ApiError::new(ErrorCode::DuplicateResource, format!("mirror {} already exists", request.name)));
+            return Err(ApiError::new(
+                ErrorCode::DuplicateResource,
+                format!("mirror {} already exists", request.name),
+            ));
         }
         if self.image.mirrors().count() >= MAX_MIRRORS {
-            return Err(invalid(format!("a cluster can have at most {MAX_MIRRORS} mirrors")));
+            return Err(invalid(format!(
+                "a cluster can have at most {MAX_MIRRORS} mirrors"
+            )));
         }
         if request.source_cluster_id == self.settings.cluster_id {
-            return Err(invalid("the source has this cluster's ID; a cluster cannot mirror itself"));
+            return Err(invalid(
+                "the source has this cluster's ID; a cluster cannot mirror itself",
+            ));
         }
-        if let Some(kafka) = self.image.brokers().find(|one| !crate::is_thalweg_incarnation(one.record.incarnation_id))
+        if let Some(kafka) = self
+            .image
+            .brokers()
+            .find(|one| !crate::is_thalweg_incarnation(one.record.incarnation_id))
         {
-            return Err(invalid(format!("broker {} runs Apache Kafka, which cannot host a mirror", kafka.node())));
+            return Err(invalid(format!(
+                "broker {} runs Apache Kafka, which cannot host a mirror",
+                kafka.node()
+            )));
         }
         let mirror = Mirror {
             name: request.name.to_string(),
@@ -106,9 +137,16 @@ impl Controller {
         Ok(self.mirror_records(mirror))
     }
 
-    fn alter_mirror_settings(&self, request: &AlterMirrorRequest<'_>) -> Result<Vec<VersionedRecord>, ApiError> {
+    fn alter_mirror_settings(
+        &self,
+        request: &AlterMirrorRequest<'_>,
+    ) -> Result<Vec<VersionedRecord>, ApiError> {
         let mirror = self.mirror_before_cutover(&request.name)?;
-        if request.settings.iter().any(|setting| setting.name == "failback") {
+        if request
+            .settings
+            .iter()
+            .any(|setting| setting.name == "failback")
+        {
             return Err(invalid("failback can only be set when a mirror is created"));
         }
         let (settings, _) = merged_mirror_settings(mirror.settings.clone(), request)?;
@@ -124,26 +162,40 @@ impl Controller {
         let cutover = match state == MirrorState::FailingOver {
             true => CutoverKind::from_name(&request.transactions)
                 .filter(|kind| *kind != CutoverKind::Promotion)
-                .ok_or_else(|| invalid("transactions must be recovery-point, keep-all or discard-all"))?,
+                .ok_or_else(|| {
+                    invalid("transactions must be recovery-point, keep-all or discard-all")
+                })?,
             false => CutoverKind::Promotion,
         };
         let is_tiered = |topic: &TopicImage| {
             self.image
                 .configs(TOPIC_RESOURCE_TYPE, topic.name())
-                .any(|(key, value)| key == "remote.storage.enable" && value.trim().eq_ignore_ascii_case("true"))
+                .any(|(key, value)| {
+                    key == "remote.storage.enable" && value.trim().eq_ignore_ascii_case("true")
+                })
         };
         if cutover == CutoverKind::DiscardAll
-            && let Some((topic, _)) = self.image.mirrored_topics(&mirror.name).find(|(topic, _)| is_tiered(topic))
+            && let Some((topic, _)) = self
+                .image
+                .mirrored_topics(&mirror.name)
+                .find(|(topic, _)| is_tiered(topic))
         {
             return Err(invalid(format!(
                 "discard-all cannot truncate topic {}, which uses tiered storage",
                 topic.name()
             )));
         }
-        Ok(self.mirror_records(Mirror { state, cutover, ..mirror }))
+        Ok(self.mirror_records(Mirror {
+            state,
+            cutover,
+            ..mirror
+        }))
     }
 
-    fn delete_mirror(&self, request: &AlterMirrorRequest<'_>) -> Result<Vec<VersionedRecord>, ApiError> {
+    fn delete_mirror(
+        &self,
+        request: &AlterMirrorRequest<'_>,
+    ) -> Result<Vec<VersionedRecord>, ApiError> {
         let name = self.find_mirror(&request.name)?.name;
         let mut records = self.config_records(MIRROR_RESOURCE_TYPE, &name, &Configs::new());
         for (topic, link) in self.image.mirrored_topics(&name) {
@@ -158,7 +210,10 @@ impl Controller {
             } else if self.settings.delete_topic_enable {
                 records.extend(self.topic_removal_records(topic.id()));
             } else {
-                return Err(ApiError::new(ErrorCode::TopicDeletionDisabled, "Topic deletion is disabled."));
+                return Err(ApiError::new(
+                    ErrorCode::TopicDeletionDisabled,
+                    "Topic deletion is disabled.",
+                ));
             }
         }
         Ok(records)
@@ -172,7 +227,10 @@ impl Controller {
     fn mirror_before_cutover(&self, name: &str) -> Result<Mirror, ApiError> {
         let mirror = self.find_mirror(name)?;
         if mirror.state == MirrorState::Stopping || mirror.state.is_finished() {
-            return Err(invalid(format!("mirror {name} is {} and can no longer be changed", mirror.state.name())));
+            return Err(invalid(format!(
+                "mirror {name} is {} and can no longer be changed",
+                mirror.state.name()
+            )));
         }
         Ok(mirror)
     }
@@ -183,7 +241,11 @@ impl Controller {
     }
 
     fn link_records(&self, topic_id: Uuid, link: &MirrorLink) -> Vec<VersionedRecord> {
-        self.config_records(MIRROR_LINK_RESOURCE_TYPE, &topic_id.to_string(), &link.to_configs())
+        self.config_records(
+            MIRROR_LINK_RESOURCE_TYPE,
+            &topic_id.to_string(),
+            &link.to_configs(),
+        )
     }
 
     /// Fails if a user's change to a topic would be overwritten by its mirror.
@@ -193,11 +255,21 @@ impl Controller {
         before: &Configs,
         after: &Configs,
     ) -> Result<(), ApiError> {
-        let Some(mirror) = self.image.mirror_of_topic(topic).and_then(|name| self.image.mirror(&name)) else {
+        let Some(mirror) = self
+            .image
+            .mirror_of_topic(topic)
+            .and_then(|name| self.image.mirror(&name))
+        else {
             return Ok(());
         };
-        let copied = MirrorConfig::parse(&mirror.settings).map_err(invalid)?.topic_configs;
-        match before.keys().chain(after.keys()).find(|key| before.get(*key) != after.get(*key) && copied.matches(key)) {
+        let copied = MirrorConfig::parse(&mirror.settings)
+            .map_err(invalid)?
+            .topic_configs;
+        match before
+            .keys()
+            .chain(after.keys())
+            .find(|key| before.get(*key) != after.get(*key) && copied.matches(key))
+        {
             None => Ok(()),
             Some(key) => Err(ApiError::new(
                 ErrorCode::PolicyViolation,
@@ -216,10 +288,18 @@ impl Controller {
         request: &AlterMirrorTopicsRequest<'_>,
     ) -> Result<ControllerResult<AlterMirrorTopicsResponse<'static>>, ApiError> {
         let mirror = self.find_mirror(&request.mirror)?;
-        let coordinator = self.image.topics().by_name(MIRROR_STATE_TOPIC).and_then(|topic| topic.partition(0));
-        let is_fenced = coordinator.is_some_and(|known| (0..known.leader_epoch.0).contains(&request.coordinator_epoch));
+        let coordinator = self
+            .image
+            .topics()
+            .by_name(MIRROR_STATE_TOPIC)
+            .and_then(|topic| topic.partition(0));
+        let is_fenced = coordinator
+            .is_some_and(|known| (0..known.leader_epoch.0).contains(&request.coordinator_epoch));
         if is_fenced || (mirror.id, mirror.version) != (request.mirror_id, request.mirror_version) {
-            return Err(ApiError::new(ErrorCode::InvalidUpdateVersion, "the mirror or its coordinator has changed"));
+            return Err(ApiError::new(
+                ErrorCode::InvalidUpdateVersion,
+                "the mirror or its coordinator has changed",
+            ));
         }
         let mut result = ControllerResult::response_only(AlterMirrorTopicsResponse::default());
         if request.advance_cutover {
@@ -230,14 +310,20 @@ impl Controller {
             config: MirrorConfig::parse(&mirror.settings).map_err(invalid)?,
             mirror,
             partition_budget: crate::topics::MAX_PARTITIONS_PER_REQUEST,
-            keeps_topic_ids: self.image.config_resources(MIRROR_LINK_RESOURCE_TYPE).count() < MAX_RETAINED_LINKS,
+            keeps_topic_ids: self
+                .image
+                .config_resources(MIRROR_LINK_RESOURCE_TYPE)
+                .count()
+                < MAX_RETAINED_LINKS,
             new_topic_ids: BTreeSet::new(),
         };
         let mut seen = BTreeSet::new();
         for change in &request.topics {
             let changed = match seen.insert(change.name.replace('.', "_")) {
                 true => self.change_mirror_topic(&mut context, change),
-                false => Err(invalid("the topic's name collides with another one in the request")),
+                false => Err(invalid(
+                    "the topic's name collides with another one in the request",
+                )),
             };
             match changed {
                 Ok(records) => result.records.extend(records),
@@ -257,7 +343,12 @@ impl Controller {
             (MirrorState::Promoting | MirrorState::FailingOver, _) => MirrorState::Stopping,
             (MirrorState::Stopping, CutoverKind::Promotion) if is_writable => MirrorState::Promoted,
             (MirrorState::Stopping, _) if is_writable => MirrorState::FailedOver,
-            (state, _) => return Err(invalid(format!("the cutover cannot advance from state {}", state.name()))),
+            (state, _) => {
+                return Err(invalid(format!(
+                    "the cutover cannot advance from state {}",
+                    state.name()
+                )));
+            }
         };
         Ok(self.mirror_records(Mirror { state, ..mirror }))
     }
@@ -267,46 +358,82 @@ impl Controller {
         context: &mut TopicChangeContext,
         change: &MirrorTopicChange<'_>,
     ) -> Result<Vec<VersionedRecord>, ApiError> {
-        let action = MirrorTopicAction::from_name(&change.action).ok_or_else(|| invalid("unknown action"))?;
+        let action = MirrorTopicAction::from_name(&change.action)
+            .ok_or_else(|| invalid("unknown action"))?;
         let new_link = MirrorLink {
             mirror: Some(context.mirror.name.clone()),
             source_topic_id: change.source_topic_id,
             is_reserved: action == MirrorTopicAction::Reserve,
-            is_failback: action == MirrorTopicAction::Attach && self.image.mirror_of_topic(&change.name).is_none(),
+            is_failback: action == MirrorTopicAction::Attach
+                && self.image.mirror_of_topic(&change.name).is_none(),
         };
         if action == MirrorTopicAction::Create {
             return self.create_mirror_topic(context, change, &new_link);
         }
-        let topic = self.image.topics().by_name(&change.name).filter(|topic| topic.id() == change.topic_id);
-        let topic = topic.ok_or_else(|| invalid("the topic was deleted"))?.clone();
+        let topic = self
+            .image
+            .topics()
+            .by_name(&change.name)
+            .filter(|topic| topic.id() == change.topic_id);
+        let topic = topic
+            .ok_or_else(|| invalid("the topic was deleted"))?
+            .clone();
         let link = self.image.mirror_link(topic.id());
         let owned = link.clone().filter(|link| link.mirror.is_some());
-        if owned.as_ref().is_some_and(|link| link.mirror != new_link.mirror) {
+        if owned
+            .as_ref()
+            .is_some_and(|link| link.mirror != new_link.mirror)
+        {
             return Err(invalid("the topic belongs to another mirror"));
         }
-        let epoch_of = |index: i32| topic.partition(index).map(|partition| partition.leader_epoch.0);
-        let listed: BTreeMap<i32, i32> =
-            change.partitions.iter().map(|one| (one.partition_index, one.leader_epoch)).collect();
+        let epoch_of = |index: i32| {
+            topic
+                .partition(index)
+                .map(|partition| partition.leader_epoch.0)
+        };
+        let listed: BTreeMap<i32, i32> = change
+            .partitions
+            .iter()
+            .map(|one| (one.partition_index, one.leader_epoch))
+            .collect();
         match (action, owned) {
             // The source topic is recorded only once it is certain that the two topics share their history.
             (MirrorTopicAction::Reserve, None) => {
                 let source_topic_id = link.map_or(Uuid::ZERO, |link| link.source_topic_id);
-                Ok(self.link_records(topic.id(), &MirrorLink { source_topic_id, ..new_link }))
+                Ok(self.link_records(
+                    topic.id(),
+                    &MirrorLink {
+                        source_topic_id,
+                        ..new_link
+                    },
+                ))
             }
-            (MirrorTopicAction::Attach, None | Some(MirrorLink { is_reserved: true, .. })) => {
-                self.relink(&topic, &new_link, epoch_above(change.source_leader_epoch)?)
+            (
+                MirrorTopicAction::Attach,
+                None
+                | Some(MirrorLink {
+                    is_reserved: true, ..
+                }),
+            ) => self.relink(&topic, &new_link, epoch_above(change.source_leader_epoch)?),
+            (MirrorTopicAction::Update, Some(_)) => {
+                self.update_mirror_topic(context, change, &topic)
             }
-            (MirrorTopicAction::Update, Some(_)) => self.update_mirror_topic(context, change, &topic),
             (MirrorTopicAction::RaiseEpochs, Some(_)) => {
                 let least = epoch_above(change.source_leader_epoch)?;
-                let current = listed.into_iter().filter(|(index, epoch)| epoch_of(*index) == Some(*epoch));
-                current.map(|(index, _)| self.raised_epoch_record(&topic, index, 1, least)).collect()
+                let current = listed
+                    .into_iter()
+                    .filter(|(index, epoch)| epoch_of(*index) == Some(*epoch));
+                current
+                    .map(|(index, _)| self.raised_epoch_record(&topic, index, 1, least))
+                    .collect()
             }
             (MirrorTopicAction::Release, Some(link)) if link.is_reserved => {
                 Ok(self.link_records(topic.id(), &link.released()))
             }
             (MirrorTopicAction::Release, Some(link))
-                if topic.partitions_from(0).all(|(index, _)| listed.get(&index).copied() == epoch_of(index)) =>
+                if topic
+                    .partitions_from(0)
+                    .all(|(index, _)| listed.get(&index).copied() == epoch_of(index)) =>
             {
                 self.relink(&topic, &link.released(), LeaderEpoch(0))
             }
@@ -320,8 +447,17 @@ impl Controller {
         change: &MirrorTopicChange<'_>,
         link: &MirrorLink,
     ) -> Result<Vec<VersionedRecord>, ApiError> {
-        let brokers = i16::try_from(self.image.brokers().filter(|one| !one.is_cordoned()).count()).unwrap_or(i16::MAX);
-        let derived_factor = change.replication_factor.min(brokers).max(self.settings.default_replication_factor);
+        let brokers = i16::try_from(
+            self.image
+                .brokers()
+                .filter(|one| !one.is_cordoned())
+                .count(),
+        )
+        .unwrap_or(i16::MAX);
+        let derived_factor = change
+            .replication_factor
+            .min(brokers)
+            .max(self.settings.default_replication_factor);
         let configs = change.configs.iter().map(|config| CreatableTopicConfig {
             name: config.name.clone(),
             value: Some(config.value.clone()),
@@ -344,9 +480,18 @@ impl Controller {
             && self.image.topics().by_id(source_id).is_none()
             && self.image.mirror_link(source_id).is_none()
             && context.new_topic_ids.insert(source_id);
-        let topic_id = if keeps_id { source_id } else { self.random_uuid() };
+        let topic_id = if keeps_id {
+            source_id
+        } else {
+            self.random_uuid()
+        };
         let mut records = self.link_records(topic_id, link);
-        records.extend(self.new_topic_records(&topic.name, topic_id, &plan, epoch_above(change.source_leader_epoch)?));
+        records.extend(self.new_topic_records(
+            &topic.name,
+            topic_id,
+            &plan,
+            epoch_above(change.source_leader_epoch)?,
+        ));
         Ok(records)
     }
 
@@ -358,16 +503,28 @@ impl Controller {
     ) -> Result<Vec<VersionedRecord>, ApiError> {
         let policy = self.topic_policy();
         // Partitions go first and alone, so that a config that this cluster rejects does not keep their records out.
-        if usize::try_from(change.partition_count).is_ok_and(|count| count > topic.partition_count()) {
+        if usize::try_from(change.partition_count)
+            .is_ok_and(|count| count > topic.partition_count())
+        {
             let (name, count) = (change.name.clone(), change.partition_count);
-            let requested = CreatePartitionsTopic { name, count, assignments: None, ..Default::default() };
+            let requested = CreatePartitionsTopic {
+                name,
+                count,
+                assignments: None,
+                ..Default::default()
+            };
             let epoch = epoch_above(change.source_leader_epoch)?;
             return self.add_partitions(&requested, &policy, &mut context.partition_budget, epoch);
         }
         let before = self.current_configs(TOPIC_RESOURCE_TYPE, topic.name());
         let mut configs = before.clone();
         configs.retain(|name, _| !context.config.topic_configs.matches(name));
-        configs.extend(change.configs.iter().map(|config| (config.name.to_string(), config.value.to_string())));
+        configs.extend(
+            change
+                .configs
+                .iter()
+                .map(|config| (config.name.to_string(), config.value.to_string())),
+        );
         self.check_values(TOPIC_RESOURCE_TYPE, topic.name(), &configs)?;
         self.check_topic_config_change(&policy, topic.name(), &before, &configs)?;
         Ok(self.config_records(TOPIC_RESOURCE_TYPE, topic.name(), &configs))
@@ -380,8 +537,13 @@ impl Controller {
         link: &MirrorLink,
         least: LeaderEpoch,
     ) -> Result<Vec<VersionedRecord>, ApiError> {
-        let raise = |(index, _)| self.raised_epoch_record(topic, index, LeaderEpoch::CLUSTER_GAP, least);
-        topic.partitions_from(0).map(raise).chain(self.link_records(topic.id(), link).into_iter().map(Ok)).collect()
+        let raise =
+            |(index, _)| self.raised_epoch_record(topic, index, LeaderEpoch::CLUSTER_GAP, least);
+        topic
+            .partitions_from(0)
+            .map(raise)
+            .chain(self.link_records(topic.id(), link).into_iter().map(Ok))
+            .collect()
     }
 
     /// Returns the record that raises a leader epoch by `step`, or to `least` if that is higher. It restates the whole
@@ -393,23 +555,36 @@ impl Controller {
         step: i32,
         least: LeaderEpoch,
     ) -> Result<VersionedRecord, ApiError> {
-        let before = topic.partition(index).expect("the caller has found the partition");
-        let raised = before.leader_epoch.0.checked_add(step).ok_or_else(|| invalid("leader epochs are exhausted"))?;
+        let before = topic
+            .partition(index)
+            .expect("the caller has found the partition");
+        let raised = before
+            .leader_epoch
+            .0
+            .checked_add(step)
+            .ok_or_else(|| invalid("leader epochs are exhausted"))?;
         let partition = PartitionRegistration {
             leader_epoch: LeaderEpoch(raised).max(least),
             partition_epoch: before.partition_epoch.saturating_add(1),
             ..before.clone()
         };
         let version = self.metadata_version();
-        Ok((partition_record(topic.id(), index, &partition, version).into(), version.partition_version()))
+        Ok((
+            partition_record(topic.id(), index, &partition, version).into(),
+            version.partition_version(),
+        ))
     }
 }
 
 /// Returns the leader epoch for a partition that stores batches of up to `source_epoch`.
 fn epoch_above(source_epoch: i32) -> Result<LeaderEpoch, ApiError> {
-    let epoch = source_epoch.max(0).saturating_add(LeaderEpoch::CLUSTER_GAP + EPOCH_HEADROOM);
+    let epoch = source_epoch
+        .max(0)
+        .saturating_add(LeaderEpoch::CLUSTER_GAP + EPOCH_HEADROOM);
     if epoch > MAX_MIRROR_EPOCH {
-        return Err(invalid(format!("the source's leader epoch {source_epoch} is too large to mirror")));
+        return Err(invalid(format!(
+            "the source's leader epoch {source_epoch} is too large to mirror"
+        )));
     }
     Ok(LeaderEpoch(epoch))
 }

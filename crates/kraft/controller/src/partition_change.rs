@@ -86,7 +86,12 @@ pub(crate) fn compute_partition_change(
         // from any unclean election.
         next.leader_recovery_state = 0;
     }
-    let reached: Vec<NodeId> = next.isr.iter().copied().filter(|node| !spec.offline.contains(node)).collect();
+    let reached: Vec<NodeId> = next
+        .isr
+        .iter()
+        .copied()
+        .filter(|node| !spec.offline.contains(node))
+        .collect();
     if !reached.is_empty() || spec.min_isr.is_some() {
         next.isr = reached;
     }
@@ -94,25 +99,44 @@ pub(crate) fn compute_partition_change(
     if let Some(replicas) = spec.replicas {
         // Before `metadata.version` 3.7-IV2, log directories are not recorded.
         let has_directories = !partition.directories.is_empty();
-        next.directories =
-            replicas.all_replicas.iter().filter(|_| has_directories).map(|(_, directory)| *directory).collect();
-        next.replicas = replicas.all_replicas.into_iter().map(|(node, _)| node).collect();
+        next.directories = replicas
+            .all_replicas
+            .iter()
+            .filter(|_| has_directories)
+            .map(|(_, directory)| *directory)
+            .collect();
+        next.replicas = replicas
+            .all_replicas
+            .into_iter()
+            .map(|(node, _)| node)
+            .collect();
         (next.adding, next.removing) = (replicas.adding, replicas.removing);
     }
     // An offline replica stays in the ISR until the sweep reaches this partition. It must not count as in sync here,
     // because completing the reassignment would drop the online replicas.
-    if !(next.adding.is_empty() && next.removing.is_empty()) && next.isr.iter().any(|node| can_lead(*node)) {
+    if !(next.adding.is_empty() && next.removing.is_empty())
+        && next.isr.iter().any(|node| can_lead(*node))
+    {
         next.isr.retain(|node| can_lead(*node));
     }
     let ends = end_reassignment(&mut next);
-    update_elr(partition, &mut next, spec.min_isr, &spec.unclean_shutdown_replicas);
+    update_elr(
+        partition,
+        &mut next,
+        spec.min_isr,
+        &spec.unclean_shutdown_replicas,
+    );
     next.elr.retain(|node| Some(*node) != spec.damaged);
     elect(&mut next, spec.elect, spec.last_resort, can_lead);
     if spec.min_isr.is_some() && next.leader == NodeId::NONE && partition.leader != NodeId::NONE {
         next.last_known_elr = vec![partition.leader];
     }
-    next.last_known_elr.retain(|node| Some(*node) != spec.damaged);
-    let drops = partition.replicas.iter().any(|node| !next.replicas.contains(node));
+    next.last_known_elr
+        .retain(|node| Some(*node) != spec.damaged);
+    let drops = partition
+        .replicas
+        .iter()
+        .any(|node| !next.replicas.contains(node));
     let record = change_record(partition, &next, ends || drops || spec.starts_new_epoch);
     if record == PartitionChangeRecord::default() {
         return None;
@@ -132,8 +156,14 @@ const NO_LEADER_CHANGE: i32 = -2;
 /// Returns whether this call completed the reassignment.
 fn end_reassignment(next: &mut PartitionRegistration) -> bool {
     let stays = |node: &NodeId, removing: &[NodeId]| !removing.contains(node);
-    let awaited = if next.adding.len() < next.removing.len() { &next.replicas } else { &next.adding };
-    let is_over = awaited.iter().all(|node| next.isr.contains(node) || next.removing.contains(node))
+    let awaited = if next.adding.len() < next.removing.len() {
+        &next.replicas
+    } else {
+        &next.adding
+    };
+    let is_over = awaited
+        .iter()
+        .all(|node| next.isr.contains(node) || next.removing.contains(node))
         && next.isr.iter().any(|node| stays(node, &next.removing));
     if (next.adding.is_empty() && next.removing.is_empty()) || !is_over {
         return false;
@@ -171,7 +201,9 @@ fn update_elr(
     }
     let known = before.elr.iter().chain(&before.isr).copied();
     let mut elr: Vec<NodeId> = known
-        .filter(|node| !next.isr.contains(node) && !lossy.contains(node) && next.replicas.contains(node))
+        .filter(|node| {
+            !next.isr.contains(node) && !lossy.contains(node) && next.replicas.contains(node)
+        })
         .collect();
     elr.sort_unstable();
     elr.dedup();
@@ -184,12 +216,21 @@ fn elect(
     last_resort: LastResort,
     can_lead: impl Fn(NodeId) -> bool,
 ) {
-    let eligible = if next.isr.is_empty() { &next.elr } else { &next.isr };
+    let eligible = if next.isr.is_empty() {
+        &next.elr
+    } else {
+        &next.isr
+    };
     let is_eligible = |node: &NodeId| eligible.contains(node) && can_lead(*node);
-    let preferred =
-        next.replicas.first().copied().filter(|node| election == LeaderElectionType::Preferred && is_eligible(node));
+    let preferred = next
+        .replicas
+        .first()
+        .copied()
+        .filter(|node| election == LeaderElectionType::Preferred && is_eligible(node));
     let known = Some(next.leader).filter(is_eligible);
-    let leader = preferred.or(known).or_else(|| next.replicas.iter().copied().find(is_eligible));
+    let leader = preferred
+        .or(known)
+        .or_else(|| next.replicas.iter().copied().find(is_eligible));
     if let Some(leader) = leader {
         if next.isr.is_empty() {
             next.isr = vec![leader];
@@ -202,8 +243,17 @@ fn elect(
     // None of the online replicas is known to have all committed records. If both the ISR and the ELR are empty, prefer
     // the last known leader, which probably has the most records.
     let has_none = next.isr.is_empty() && next.elr.is_empty();
-    let last = next.last_known_elr.first().copied().filter(|node| has_none && can_lead(*node));
-    let any = || next.replicas.iter().copied().find(|node| election == LeaderElectionType::Unclean && can_lead(*node));
+    let last = next
+        .last_known_elr
+        .first()
+        .copied()
+        .filter(|node| has_none && can_lead(*node));
+    let any = || {
+        next.replicas
+            .iter()
+            .copied()
+            .find(|node| election == LeaderElectionType::Unclean && can_lead(*node))
+    };
     next.leader = match last_resort {
         LastResort::ByMetadata => last.or_else(any).unwrap_or(NodeId::NONE),
         LastResort::Deferred => NodeId::NONE,
@@ -228,11 +278,19 @@ fn change_record(
     let is_recovering = next.leader_recovery_state != before.leader_recovery_state;
     PartitionChangeRecord {
         isr: nodes(&before.isr, &next.isr),
-        leader: if next.leader != before.leader || is_new_epoch { next.leader.0 } else { NO_LEADER_CHANGE },
+        leader: if next.leader != before.leader || is_new_epoch {
+            next.leader.0
+        } else {
+            NO_LEADER_CHANGE
+        },
         replicas: nodes(&before.replicas, &next.replicas),
         removing_replicas: nodes(&before.removing, &next.removing),
         adding_replicas: nodes(&before.adding, &next.adding),
-        leader_recovery_state: if is_recovering { next.leader_recovery_state } else { -1 },
+        leader_recovery_state: if is_recovering {
+            next.leader_recovery_state
+        } else {
+            -1
+        },
         directories: (before.directories != next.directories).then(|| next.directories.clone()),
         eligible_leader_replicas: nodes(&before.elr, &next.elr),
         last_known_elr: nodes(&before.last_known_elr, &next.last_known_elr),
@@ -242,7 +300,9 @@ fn change_record(
 
 #[cfg(test)]
 mod tests {
-    use super::{LeaderElectionType, PartitionChangeSpec, ReassignmentReplicas, compute_partition_change};
+    use super::{
+        LeaderElectionType, PartitionChangeSpec, ReassignmentReplicas, compute_partition_change,
+    };
     use metadata::PartitionRegistration;
     use types::{LeaderEpoch, NodeId, Uuid};
 
@@ -269,62 +329,128 @@ mod tests {
     #[test]
     fn leader_epoch_is_bumped_by_leader_change_but_not_by_isr_shrink() {
         let before = partition(&[3, 1, 2], &[1, 2, 3], 1);
-        let spec = |node| PartitionChangeSpec { offline: nodes(&[node]), ..PartitionChangeSpec::default() };
-        let (next, record) = compute_partition_change(&before, spec(2), |node| node != NodeId(2)).unwrap();
+        let spec = |node| PartitionChangeSpec {
+            offline: nodes(&[node]),
+            ..PartitionChangeSpec::default()
+        };
+        let (next, record) =
+            compute_partition_change(&before, spec(2), |node| node != NodeId(2)).unwrap();
         assert_eq!((record.isr, record.leader), (Some(vec![1, 3]), -2));
-        assert_eq!((next.leader_epoch, next.partition_epoch), (LeaderEpoch(4), 8));
-        let (next, record) = compute_partition_change(&before, spec(1), |node| node != NodeId(1)).unwrap();
-        assert_eq!(record.leader, 3, "the leader should be the first eligible replica, not the first ISR member");
+        assert_eq!(
+            (next.leader_epoch, next.partition_epoch),
+            (LeaderEpoch(4), 8)
+        );
+        let (next, record) =
+            compute_partition_change(&before, spec(1), |node| node != NodeId(1)).unwrap();
+        assert_eq!(
+            record.leader, 3,
+            "the leader should be the first eligible replica, not the first ISR member"
+        );
         assert_eq!(next.leader_epoch, LeaderEpoch(5));
-        assert_eq!(compute_partition_change(&before, PartitionChangeSpec::default(), |_| true), None);
+        assert_eq!(
+            compute_partition_change(&before, PartitionChangeSpec::default(), |_| true),
+            None
+        );
     }
 
     #[test]
     fn last_isr_member_stays_in_isr_when_it_goes_offline() {
         let before = partition(&[1, 2], &[1], 1);
-        let spec = || PartitionChangeSpec { offline: nodes(&[1]), ..PartitionChangeSpec::default() };
-        let (next, record) = compute_partition_change(&before, spec(), |node| node == NodeId(2)).unwrap();
-        assert_eq!((record.isr, record.leader, next.leader), (None, -1, NodeId::NONE));
-        let unclean = PartitionChangeSpec { elect: LeaderElectionType::Unclean, ..spec() };
-        let (next, record) = compute_partition_change(&before, unclean, |node| node == NodeId(2)).unwrap();
-        assert_eq!((next.leader, next.isr, record.leader_recovery_state), (NodeId(2), nodes(&[2]), 1));
+        let spec = || PartitionChangeSpec {
+            offline: nodes(&[1]),
+            ..PartitionChangeSpec::default()
+        };
+        let (next, record) =
+            compute_partition_change(&before, spec(), |node| node == NodeId(2)).unwrap();
+        assert_eq!(
+            (record.isr, record.leader, next.leader),
+            (None, -1, NodeId::NONE)
+        );
+        let unclean = PartitionChangeSpec {
+            elect: LeaderElectionType::Unclean,
+            ..spec()
+        };
+        let (next, record) =
+            compute_partition_change(&before, unclean, |node| node == NodeId(2)).unwrap();
+        assert_eq!(
+            (next.leader, next.isr, record.leader_recovery_state),
+            (NodeId(2), nodes(&[2]), 1)
+        );
     }
 
     /// The expected states are those observed in Kafka 4.4.0 with three replicas and `min.insync.replicas=2`.
     #[test]
     fn replica_leaving_isr_below_min_isr_stays_eligible_to_lead() {
-        let offline =
-            |node| PartitionChangeSpec { offline: nodes(&[node]), min_isr: Some(2), ..PartitionChangeSpec::default() };
+        let offline = |node| PartitionChangeSpec {
+            offline: nodes(&[node]),
+            min_isr: Some(2),
+            ..PartitionChangeSpec::default()
+        };
         let (two, record) =
-            compute_partition_change(&partition(&[1, 2, 3], &[1, 2, 3], 1), offline(3), |node| node.0 < 3).unwrap();
-        assert_eq!((record.isr, record.eligible_leader_replicas), (Some(vec![1, 2]), None));
+            compute_partition_change(&partition(&[1, 2, 3], &[1, 2, 3], 1), offline(3), |node| {
+                node.0 < 3
+            })
+            .unwrap();
+        assert_eq!(
+            (record.isr, record.eligible_leader_replicas),
+            (Some(vec![1, 2]), None)
+        );
         let (one, record) = compute_partition_change(&two, offline(2), |node| node.0 < 2).unwrap();
-        assert_eq!((record.isr, record.eligible_leader_replicas), (Some(vec![1]), Some(vec![2])));
+        assert_eq!(
+            (record.isr, record.eligible_leader_replicas),
+            (Some(vec![1]), Some(vec![2]))
+        );
         let (none, record) = compute_partition_change(&one, offline(1), |_| false).unwrap();
-        assert_eq!((record.isr, record.leader, record.last_known_elr), (Some(vec![]), -1, Some(vec![1])));
+        assert_eq!(
+            (record.isr, record.leader, record.last_known_elr),
+            (Some(vec![]), -1, Some(vec![1]))
+        );
         assert_eq!((&none.elr, &none.isr), (&nodes(&[1, 2]), &vec![]));
 
-        let back = || PartitionChangeSpec { min_isr: Some(2), ..PartitionChangeSpec::default() };
+        let back = || PartitionChangeSpec {
+            min_isr: Some(2),
+            ..PartitionChangeSpec::default()
+        };
         assert_eq!(
             compute_partition_change(&none, back(), |node| node == NodeId(3)),
             None,
             "a replica that left the ISR before it fell below the minimum should not lead"
         );
-        let (led, record) = compute_partition_change(&none, back(), |node| node == NodeId(2)).unwrap();
-        assert_eq!((led.leader, led.isr, led.elr, led.last_known_elr), (NodeId(2), nodes(&[2]), nodes(&[1]), vec![]));
-        assert_eq!(record.leader_recovery_state, -1, "the election should be clean");
+        let (led, record) =
+            compute_partition_change(&none, back(), |node| node == NodeId(2)).unwrap();
+        assert_eq!(
+            (led.leader, led.isr, led.elr, led.last_known_elr),
+            (NodeId(2), nodes(&[2]), nodes(&[1]), vec![])
+        );
+        assert_eq!(
+            record.leader_recovery_state, -1,
+            "the election should be clean"
+        );
 
         // After all eligible leader replicas have had an unclean shutdown, only the last known leader may be elected,
         // and the election is marked as unclean.
-        let lossy = |node| PartitionChangeSpec { unclean_shutdown_replicas: nodes(&[node]), ..back() };
-        let (none, _) = compute_partition_change(&none, lossy(2), |node| node == NodeId(2)).unwrap();
+        let lossy = |node| PartitionChangeSpec {
+            unclean_shutdown_replicas: nodes(&[node]),
+            ..back()
+        };
+        let (none, _) =
+            compute_partition_change(&none, lossy(2), |node| node == NodeId(2)).unwrap();
         let (none, _) = compute_partition_change(&none, lossy(1), |_| false).unwrap();
-        assert_eq!(compute_partition_change(&none, back(), |node| node == NodeId(2)), None);
+        assert_eq!(
+            compute_partition_change(&none, back(), |node| node == NodeId(2)),
+            None
+        );
         let (led, _) = compute_partition_change(&none, back(), |node| node == NodeId(1)).unwrap();
-        assert_eq!((led.leader, led.isr.clone(), led.leader_recovery_state), (NodeId(1), nodes(&[1]), 1));
+        assert_eq!(
+            (led.leader, led.isr.clone(), led.leader_recovery_state),
+            (NodeId(1), nodes(&[1]), 1)
+        );
         let (_, record) = compute_partition_change(
             &led,
-            PartitionChangeSpec { isr: Some(nodes(&[1, 2])), ..PartitionChangeSpec::default() },
+            PartitionChangeSpec {
+                isr: Some(nodes(&[1, 2])),
+                ..PartitionChangeSpec::default()
+            },
             |_| true,
         )
         .unwrap();
@@ -334,9 +460,21 @@ mod tests {
     #[test]
     fn preferred_leader_is_elected_when_available() {
         let before = partition(&[3, 1], &[1, 3], 1);
-        let spec = || PartitionChangeSpec { elect: LeaderElectionType::Preferred, ..PartitionChangeSpec::default() };
-        assert_eq!(compute_partition_change(&before, spec(), |_| true).unwrap().1.leader, 3);
-        assert_eq!(compute_partition_change(&before, spec(), |node| node != NodeId(3)), None);
+        let spec = || PartitionChangeSpec {
+            elect: LeaderElectionType::Preferred,
+            ..PartitionChangeSpec::default()
+        };
+        assert_eq!(
+            compute_partition_change(&before, spec(), |_| true)
+                .unwrap()
+                .1
+                .leader,
+            3
+        );
+        assert_eq!(
+            compute_partition_change(&before, spec(), |node| node != NodeId(3)),
+            None
+        );
     }
 
     /// As observed in Kafka, the reassignment completes in the same change that brings all replicas into the ISR. The
@@ -344,21 +482,49 @@ mod tests {
     #[test]
     fn reassignment_completes_when_adding_replicas_are_in_sync() {
         let before = partition(&[1, 3, 2], &[1, 2, 3], 1);
-        let all_replicas = [4, 1, 3, 2].map(|id| (NodeId(id), Uuid(id as u128))).to_vec();
-        let replicas = Some(ReassignmentReplicas { all_replicas, adding: nodes(&[4]), removing: nodes(&[2]) });
+        let all_replicas = [4, 1, 3, 2]
+            .map(|id| (NodeId(id), Uuid(id as u128)))
+            .to_vec();
+        let replicas = Some(ReassignmentReplicas {
+            all_replicas,
+            adding: nodes(&[4]),
+            removing: nodes(&[2]),
+        });
         let (moving, record) = compute_partition_change(
             &before,
-            PartitionChangeSpec { replicas, ..PartitionChangeSpec::default() },
+            PartitionChangeSpec {
+                replicas,
+                ..PartitionChangeSpec::default()
+            },
             |_| true,
         )
         .unwrap();
-        assert_eq!((record.replicas, record.leader), (Some(vec![4, 1, 3, 2]), -2));
+        assert_eq!(
+            (record.replicas, record.leader),
+            (Some(vec![4, 1, 3, 2]), -2)
+        );
         let isr = Some(nodes(&[1, 2, 3, 4]));
-        let (next, record) =
-            compute_partition_change(&moving, PartitionChangeSpec { isr, ..PartitionChangeSpec::default() }, |_| true)
-                .unwrap();
-        assert_eq!((next.replicas, next.isr), (nodes(&[4, 1, 3]), nodes(&[1, 3, 4])));
-        assert_eq!((next.directories.len(), next.adding.len(), next.removing.len()), (3, 0, 0));
+        let (next, record) = compute_partition_change(
+            &moving,
+            PartitionChangeSpec {
+                isr,
+                ..PartitionChangeSpec::default()
+            },
+            |_| true,
+        )
+        .unwrap();
+        assert_eq!(
+            (next.replicas, next.isr),
+            (nodes(&[4, 1, 3]), nodes(&[1, 3, 4]))
+        );
+        assert_eq!(
+            (
+                next.directories.len(),
+                next.adding.len(),
+                next.removing.len()
+            ),
+            (3, 0, 0)
+        );
         assert_eq!((record.leader, next.leader_epoch), (1, LeaderEpoch(5)));
     }
 }

@@ -32,7 +32,9 @@ pub(crate) fn assign_replicas(
     let mut variation = SeededRng::new(seed);
     let first_round = (variation.next_u64() >> 33) as usize;
     let ring = interleave_by_rack(usable, &mut variation);
-    let leaders: Vec<usize> = (0..ring.len()).filter(|at| !ring[*at].broker.is_inactive).collect();
+    let leaders: Vec<usize> = (0..ring.len())
+        .filter(|at| !ring[*at].broker.is_inactive)
+        .collect();
     let start = (seed % leaders.len() as u64) as usize;
     let mut successors: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
     // For each position from the third on, the number of replicas that each broker has in that position.
@@ -41,12 +43,16 @@ pub(crate) fn assign_replicas(
         let leader = leaders[(start + partition) % leaders.len()];
         let mut chosen = vec![leader];
         if factor > 1 {
-            let successors = successors.entry(leader).or_insert_with(|| next_candidates(&ring, &chosen, ring.len()));
+            let successors = successors
+                .entry(leader)
+                .or_insert_with(|| next_candidates(&ring, &chosen, ring.len()));
             chosen.push(successors[(first_round + partition / leaders.len()) % successors.len()]);
         }
         for counts in &mut placed {
             // Always taking the nearest broker would favor some brokers if the racks differ in size.
-            let follower = next_candidates(&ring, &chosen, 2).into_iter().min_by_key(|at| counts[*at]);
+            let follower = next_candidates(&ring, &chosen, 2)
+                .into_iter()
+                .min_by_key(|at| counts[*at]);
             let follower = follower.expect("there should be at least as many brokers as replicas");
             counts[follower] += 1;
             chosen.push(follower);
@@ -69,7 +75,10 @@ struct RingEntry<'a> {
 fn interleave_by_rack<'a>(usable: &'a [UsableBroker], rng: &mut SeededRng) -> Vec<RingEntry<'a>> {
     let mut racks: BTreeMap<Option<&str>, Vec<&UsableBroker>> = BTreeMap::new();
     for broker in usable {
-        racks.entry(broker.rack.as_deref()).or_default().push(broker);
+        racks
+            .entry(broker.rack.as_deref())
+            .or_default()
+            .push(broker);
     }
     let has_racks = racks.len() > 1;
     let mut ring = Vec::new();
@@ -79,7 +88,16 @@ fn interleave_by_rack<'a>(usable: &'a [UsableBroker], rng: &mut SeededRng) -> Ve
             let first = rng.below(members.len() as u64) as usize;
             members.rotate_left(first);
         }
-        ring.extend(members.into_iter().enumerate().map(|(depth, broker)| RingEntry { broker, rack, depth }));
+        ring.extend(
+            members
+                .into_iter()
+                .enumerate()
+                .map(|(depth, broker)| RingEntry {
+                    broker,
+                    rack,
+                    depth,
+                }),
+        );
     }
     ring.sort_by_key(|entry| (entry.depth, entry.rack));
     ring
@@ -95,12 +113,24 @@ fn next_candidates(ring: &[RingEntry<'_>], chosen: &[usize], limit: usize) -> Ve
         let is_candidate = |at: &usize| {
             ring[*at].broker.is_inactive == is_inactive
                 && !chosen.contains(at)
-                && chosen.iter().filter(|other| ring[**other].rack == ring[*at].rack).count() == fewest
+                && chosen
+                    .iter()
+                    .filter(|other| ring[**other].rack == ring[*at].rack)
+                    .count()
+                    == fewest
         };
-        (last + 1..ring.len()).chain(0..last).filter(is_candidate).take(limit).collect()
+        (last + 1..ring.len())
+            .chain(0..last)
+            .filter(is_candidate)
+            .take(limit)
+            .collect()
     };
     let active = find(false);
-    if active.is_empty() { find(true) } else { active }
+    if active.is_empty() {
+        find(true)
+    } else {
+        active
+    }
 }
 
 #[cfg(test)]
@@ -122,23 +152,43 @@ mod tests {
 
     /// Returns the distinct three-replica assignments that placement produces.
     fn distinct_assignments(racks: &str) -> Vec<Vec<i32>> {
-        let assignments = assign_replicas(&brokers_from_racks(racks), 30, 3, &mut SeededRng::new(1));
-        let ids = assignments.iter().map(|replicas| replicas.iter().map(|node| node.0).collect());
+        let assignments =
+            assign_replicas(&brokers_from_racks(racks), 30, 3, &mut SeededRng::new(1));
+        let ids = assignments
+            .iter()
+            .map(|replicas| replicas.iter().map(|node| node.0).collect());
         ids.collect::<BTreeSet<_>>().into_iter().collect()
     }
 
     #[test]
     fn each_rack_gets_a_replica_despite_uneven_sizes() {
         for replicas in distinct_assignments("aaabc") {
-            assert!(replicas.contains(&3) && replicas.contains(&4), "{replicas:?}");
+            assert!(
+                replicas.contains(&3) && replicas.contains(&4),
+                "{replicas:?}"
+            );
         }
     }
 
     #[test]
     fn inactive_broker_gets_a_replica_only_as_a_last_resort() {
         assert_eq!(distinct_assignments("aAa"), [[0, 2, 1], [2, 0, 1]]);
-        assert_eq!(distinct_assignments("aAaa"), [[0, 2, 3], [0, 3, 2], [2, 0, 3], [2, 3, 0], [3, 0, 2], [3, 2, 0]]);
-        assert!(distinct_assignments("aabbC").iter().all(|replicas| replicas[2] == 4));
+        assert_eq!(
+            distinct_assignments("aAaa"),
+            [
+                [0, 2, 3],
+                [0, 3, 2],
+                [2, 0, 3],
+                [2, 3, 0],
+                [3, 0, 2],
+                [3, 2, 0]
+            ]
+        );
+        assert!(
+            distinct_assignments("aabbC")
+                .iter()
+                .all(|replicas| replicas[2] == 4)
+        );
     }
 
     #[test]
@@ -152,10 +202,17 @@ mod tests {
     }
 
     /// Places `topics` topics with three replicas on brokers that are assigned to `racks` in turn.
-    fn place_topics(brokers: usize, racks: &str, topics: usize, partitions: usize) -> Vec<Vec<NodeId>> {
+    fn place_topics(
+        brokers: usize,
+        racks: &str,
+        topics: usize,
+        partitions: usize,
+    ) -> Vec<Vec<NodeId>> {
         let usable = brokers_from_racks(&racks.chars().cycle().take(brokers).collect::<String>());
         let mut rng = SeededRng::new(1);
-        (0..topics).flat_map(|_| assign_replicas(&usable, partitions, 3, &mut rng)).collect()
+        (0..topics)
+            .flat_map(|_| assign_replicas(&usable, partitions, 3, &mut rng))
+            .collect()
     }
 
     /// Returns the most leaderships that a survivor takes from one failed broker, as a multiple of an even share.
@@ -165,7 +222,8 @@ mod tests {
             taken[replicas[0].0 as usize][replicas[1].0 as usize] += 1;
         }
         let share = |taken: &Vec<usize>| {
-            (taken.iter().max().unwrap() * (brokers - 1)) as f64 / taken.iter().sum::<usize>() as f64
+            (taken.iter().max().unwrap() * (brokers - 1)) as f64
+                / taken.iter().sum::<usize>() as f64
         };
         taken.iter().map(share).fold(0.0, f64::max)
     }
@@ -179,7 +237,14 @@ mod tests {
                 replicas[node.0 as usize] += 1;
             }
         }
-        let by_rack = (0..racks).map(|rack| replicas.iter().copied().skip(rack).step_by(racks).collect::<Vec<_>>());
+        let by_rack = (0..racks).map(|rack| {
+            replicas
+                .iter()
+                .copied()
+                .skip(rack)
+                .step_by(racks)
+                .collect::<Vec<_>>()
+        });
         for counts in by_rack.chain([leaders]) {
             let (fewest, most) = (*counts.iter().min().unwrap(), *counts.iter().max().unwrap());
             assert!(most * 100 <= fewest * (100 + percent), "{counts:?}");
@@ -202,11 +267,16 @@ mod tests {
     /// partition here, and chance alone exceeds twice that. A fixed successor would take 99 times its share.
     #[test]
     fn failover_of_many_small_topics_spreads_over_the_survivors() {
-        for (brokers, topics, partitions, max_share, percent) in [(10, 2_000, 3, 2.0, 15), (100, 500, 20, 10.0, 50)] {
+        for (brokers, topics, partitions, max_share, percent) in
+            [(10, 2_000, 3, 2.0, 15), (100, 500, 20, 10.0, 50)]
+        {
             for racks in ["a", "abc"] {
                 let assignments = place_topics(brokers, racks, topics, partitions);
                 let share = worst_failover_share(brokers, &assignments);
-                assert!(share <= max_share, "{brokers} brokers in racks {racks}: {share}");
+                assert!(
+                    share <= max_share,
+                    "{brokers} brokers in racks {racks}: {share}"
+                );
                 assert_even(brokers, racks.len(), &assignments, percent);
             }
         }
@@ -222,9 +292,16 @@ mod tests {
 
     #[test]
     fn leaders_are_spread_evenly() {
-        let assignments = assign_replicas(&brokers_from_racks("aaaa"), 40, 2, &mut SeededRng::new(2));
+        let assignments =
+            assign_replicas(&brokers_from_racks("aaaa"), 40, 2, &mut SeededRng::new(2));
         for node in 0..4 {
-            assert_eq!(assignments.iter().filter(|replicas| replicas[0] == NodeId(node)).count(), 10);
+            assert_eq!(
+                assignments
+                    .iter()
+                    .filter(|replicas| replicas[0] == NodeId(node))
+                    .count(),
+                10
+            );
         }
     }
 }

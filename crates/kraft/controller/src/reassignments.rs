@@ -33,7 +33,9 @@ impl Controller {
             let partitions = requested.partitions.iter().map(|partition| {
                 let may_change_factor = request.allow_replication_factor_change;
                 let error = check_policy(&policy, topic, partition)
-                    .and_then(|()| self.reassign_partition(topic, partition, may_change_factor, &mut records))
+                    .and_then(|()| {
+                        self.reassign_partition(topic, partition, may_change_factor, &mut records)
+                    })
                     .err();
                 ReassignablePartitionResponse {
                     partition_index: partition.partition_index,
@@ -53,7 +55,11 @@ impl Controller {
         let error_message = responses.is_empty().then_some(Cow::Borrowed(""));
         ControllerResult {
             records,
-            response: AlterPartitionReassignmentsResponse { responses, error_message, ..Default::default() },
+            response: AlterPartitionReassignmentsResponse {
+                responses,
+                error_message,
+                ..Default::default()
+            },
         }
     }
 
@@ -64,19 +70,30 @@ impl Controller {
         may_change_factor: bool,
         records: &mut Vec<VersionedRecord>,
     ) -> Result<(), ApiError> {
-        let found = topic.and_then(|topic| Some((topic, topic.partition(requested.partition_index)?)));
+        let found =
+            topic.and_then(|topic| Some((topic, topic.partition(requested.partition_index)?)));
         let (topic, partition) = found.ok_or_else(|| {
-            ApiError::new(ErrorCode::UnknownTopicOrPartition, "This server does not host this topic-partition.")
+            ApiError::new(
+                ErrorCode::UnknownTopicOrPartition,
+                "This server does not host this topic-partition.",
+            )
         })?;
         let spec = match &requested.replicas {
-            Some(target) => self.start_reassignment(partition, &self.check_replicas(target)?, may_change_factor)?,
+            Some(target) => self.start_reassignment(
+                partition,
+                &self.check_replicas(target)?,
+                may_change_factor,
+            )?,
             None => cancel_reassignment(partition, |node| self.can_lead(partition, node))?,
         };
-        if let Some((_, record)) =
-            self.build_partition_change(topic, partition, spec, |node| self.can_lead(partition, node))
-        {
-            let record =
-                PartitionChangeRecord { partition_id: requested.partition_index, topic_id: topic.id(), ..record };
+        if let Some((_, record)) = self.build_partition_change(topic, partition, spec, |node| {
+            self.can_lead(partition, node)
+        }) {
+            let record = PartitionChangeRecord {
+                partition_id: requested.partition_index,
+                topic_id: topic.id(),
+                ..record
+            };
             records.push((record.into(), self.metadata_version().partition_version()));
         }
         Ok(())
@@ -101,19 +118,33 @@ impl Controller {
             return Err(ApiError::new(ErrorCode::InvalidReplicationFactor, reason));
         }
         let missing = |source: &[NodeId], from: &[NodeId]| -> Vec<NodeId> {
-            source.iter().copied().filter(|node| !from.contains(node)).collect()
+            source
+                .iter()
+                .copied()
+                .filter(|node| !from.contains(node))
+                .collect()
         };
         let candidates = [&partition.isr, &partition.elr, &partition.last_known_elr];
         let mut retained = partition.replicas.clone();
-        retained.retain(|node| settled.contains(node) || candidates.iter().any(|nodes| nodes.contains(node)));
+        retained.retain(|node| {
+            settled.contains(node) || candidates.iter().any(|nodes| nodes.contains(node))
+        });
         let (adding, removing) = (missing(target, &settled), missing(&retained, target));
         let directory = |node: NodeId| match partition.directory_of(node) {
             open if open.is_open_dir() => self.default_directory(node),
             known => known,
         };
-        let all_replicas = target.iter().chain(&removing).map(|node| (*node, directory(*node))).collect();
+        let all_replicas = target
+            .iter()
+            .chain(&removing)
+            .map(|node| (*node, directory(*node)))
+            .collect();
         Ok(PartitionChangeSpec {
-            replicas: Some(ReassignmentReplicas { all_replicas, adding, removing }),
+            replicas: Some(ReassignmentReplicas {
+                all_replicas,
+                adding,
+                removing,
+            }),
             ..PartitionChangeSpec::default()
         })
     }
@@ -126,27 +157,44 @@ impl Controller {
     ) -> ControllerResult<ListPartitionReassignmentsResponse<'static>> {
         let mut topics = Vec::new();
         let mut add = |topic: &TopicImage, indexes: BTreeSet<i32>| {
-            let found = indexes.into_iter().filter_map(|index| Some((index, topic.partition(index)?)));
-            let moving = found.filter(|(_, partition)| PartitionCondition::Reassigning.applies_to(partition));
+            let found = indexes
+                .into_iter()
+                .filter_map(|index| Some((index, topic.partition(index)?)));
+            let moving = found
+                .filter(|(_, partition)| PartitionCondition::Reassigning.applies_to(partition));
             let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect::<Vec<i32>>();
-            let partitions = moving.map(|(partition_index, partition)| OngoingPartitionReassignment {
-                partition_index,
-                replicas: ids(&partition.replicas),
-                adding_replicas: ids(&partition.adding),
-                removing_replicas: ids(&partition.removing),
-                ..OngoingPartitionReassignment::default()
-            });
+            let partitions =
+                moving.map(
+                    |(partition_index, partition)| OngoingPartitionReassignment {
+                        partition_index,
+                        replicas: ids(&partition.replicas),
+                        adding_replicas: ids(&partition.adding),
+                        removing_replicas: ids(&partition.removing),
+                        ..OngoingPartitionReassignment::default()
+                    },
+                );
             let partitions: Vec<_> = partitions.collect();
             if !partitions.is_empty() {
                 let name = Cow::Owned(topic.name().to_string());
-                topics.push(OngoingTopicReassignment { name, partitions, ..OngoingTopicReassignment::default() });
+                topics.push(OngoingTopicReassignment {
+                    name,
+                    partitions,
+                    ..OngoingTopicReassignment::default()
+                });
             }
         };
         match &request.topics {
             None => {
-                let moving: Vec<_> = self.image.topics().partitions_in(PartitionCondition::Reassigning).collect();
+                let moving: Vec<_> = self
+                    .image
+                    .topics()
+                    .partitions_in(PartitionCondition::Reassigning)
+                    .collect();
                 for of_topic in moving.chunk_by(|a, b| a.0.id() == b.0.id()) {
-                    add(of_topic[0].0, of_topic.iter().map(|(_, index, _)| *index).collect());
+                    add(
+                        of_topic[0].0,
+                        of_topic.iter().map(|(_, index, _)| *index).collect(),
+                    );
                 }
             }
             Some(requested) => {
@@ -172,23 +220,35 @@ fn check_policy(
     topic: Option<&TopicImage>,
     requested: &ReassignablePartition,
 ) -> Result<(), ApiError> {
-    let (Some(topic), Some(target)) = (topic, &requested.replicas) else { return Ok(()) };
+    let (Some(topic), Some(target)) = (topic, &requested.replicas) else {
+        return Ok(());
+    };
     match topic.partition(requested.partition_index) {
-        Some(partition) if target_replication_factor(partition) != target.len() => {
-            policy.enforce(topic.name(), |policy| policy.check_replication_factor(target.len()))
-        }
+        Some(partition) if target_replication_factor(partition) != target.len() => policy
+            .enforce(topic.name(), |policy| {
+                policy.check_replication_factor(target.len())
+            }),
         _ => Ok(()),
     }
 }
 
 /// Returns the replica count that a partition has once its ongoing reassignment, if any, is complete.
 pub(crate) fn target_replication_factor(partition: &PartitionRegistration) -> usize {
-    partition.replicas.iter().filter(|node| !partition.removing.contains(node)).count()
+    partition
+        .replicas
+        .iter()
+        .filter(|node| !partition.removing.contains(node))
+        .count()
 }
 
 /// Returns the replicas from before the ongoing reassignment.
 fn original_replicas(partition: &PartitionRegistration) -> Vec<NodeId> {
-    partition.replicas.iter().copied().filter(|node| !partition.adding.contains(node)).collect()
+    partition
+        .replicas
+        .iter()
+        .copied()
+        .filter(|node| !partition.adding.contains(node))
+        .collect()
 }
 
 /// Builds the change that cancels a reassignment and restores the previous replicas.
@@ -197,10 +257,15 @@ fn cancel_reassignment(
     can_lead: impl Fn(NodeId) -> bool,
 ) -> Result<PartitionChangeSpec, ApiError> {
     if partition.adding.is_empty() && partition.removing.is_empty() {
-        return Err(ApiError::new(ErrorCode::NoReassignmentInProgress, "No partition reassignment is in progress."));
+        return Err(ApiError::new(
+            ErrorCode::NoReassignmentInProgress,
+            "No partition reassignment is in progress.",
+        ));
     }
-    let all_replicas: Vec<(NodeId, Uuid)> =
-        original_replicas(partition).into_iter().map(|node| (node, partition.directory_of(node))).collect();
+    let all_replicas: Vec<(NodeId, Uuid)> = original_replicas(partition)
+        .into_iter()
+        .map(|node| (node, partition.directory_of(node)))
+        .collect();
     let is_left = |node: &NodeId| all_replicas.iter().any(|(left, _)| left == node);
     let isr: Vec<NodeId> = partition.isr.iter().copied().filter(is_left).collect();
     // An offline replica stays in the ISR until the sweep reaches this partition.
@@ -209,6 +274,14 @@ fn cancel_reassignment(
         let reason = "cannot cancel the reassignment: none of the original replicas is in sync";
         return Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, reason));
     }
-    let replicas = Some(ReassignmentReplicas { all_replicas, adding: Vec::new(), removing: Vec::new() });
-    Ok(PartitionChangeSpec { isr: Some(isr), replicas, ..PartitionChangeSpec::default() })
+    let replicas = Some(ReassignmentReplicas {
+        all_replicas,
+        adding: Vec::new(),
+        removing: Vec::new(),
+    });
+    Ok(PartitionChangeSpec {
+        isr: Some(isr),
+        replicas,
+        ..PartitionChangeSpec::default()
+    })
 }

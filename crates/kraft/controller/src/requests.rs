@@ -60,9 +60,16 @@ impl ControllerRequest for BrokerRegistrationRequest<'_> {
         ctx: &ControllerRequestContext<'_>,
         _: Option<Self::Response<'static>>,
     ) -> Result<ControllerResult<ResponseProgress<Self::Response<'static>>>, ApiError> {
-        let ControllerResult { records, response } = controller.register_broker(ctx.now, self, ctx.log_end)?;
+        let ControllerResult { records, response } =
+            controller.register_broker(ctx.now, self, ctx.log_end)?;
         let is_complete = response.broker_epoch >= 0;
-        Ok(ControllerResult { records, response: ResponseProgress { response, is_complete } })
+        Ok(ControllerResult {
+            records,
+            response: ResponseProgress {
+                response,
+                is_complete,
+            },
+        })
     }
 }
 
@@ -109,7 +116,13 @@ fn in_one_part<R>(
     result: Result<ControllerResult<R>, ApiError>,
 ) -> Result<ControllerResult<ResponseProgress<R>>, ApiError> {
     let ControllerResult { records, response } = result?;
-    Ok(ControllerResult { records, response: ResponseProgress { response, is_complete: true } })
+    Ok(ControllerResult {
+        records,
+        response: ResponseProgress {
+            response,
+            is_complete: true,
+        },
+    })
 }
 
 decided! {

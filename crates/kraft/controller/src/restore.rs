@@ -26,9 +26,15 @@ impl Controller {
         &self,
         request: &RestoreMetadataRequest<'_>,
     ) -> Result<ControllerResult<RestoreMetadataResponse<'static>>, ApiError> {
-        let RestoreMetadataRequest { next_producer_id, ref credentials, ref dead_letter_authors, .. } = *request;
+        let RestoreMetadataRequest {
+            next_producer_id,
+            ref credentials,
+            ref dead_letter_authors,
+            ..
+        } = *request;
         if credentials.len() + dead_letter_authors.len() > MAX_ITEMS_PER_REQUEST {
-            let reason = format!("a request can restore at most {MAX_ITEMS_PER_REQUEST} users and groups");
+            let reason =
+                format!("a request can restore at most {MAX_ITEMS_PER_REQUEST} users and groups");
             return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
         }
         if next_producer_id > MAX_NEXT_PRODUCER_ID {
@@ -39,13 +45,19 @@ impl Controller {
         }
         let (mut records, mut warnings) = (Vec::<VersionedRecord>::new(), Vec::new());
         if next_producer_id > self.image.next_producer_id() {
-            let record = ProducerIdsRecord { broker_id: -1, broker_epoch: -1, next_producer_id, ..Default::default() };
+            let record = ProducerIdsRecord {
+                broker_id: -1,
+                broker_epoch: -1,
+                next_producer_id,
+                ..Default::default()
+            };
             records.push((record.into(), 0));
         }
         for user in credentials {
             match self.restore_credential(user) {
                 Ok(record) => records.push(record),
-                Err(error) => warnings.push(format!("user {} was not restored: {}", user.name, error.message).into()),
+                Err(error) => warnings
+                    .push(format!("user {} was not restored: {}", user.name, error.message).into()),
             }
         }
         records.extend(dead_letter_authors.iter().map(|group| {
@@ -58,10 +70,19 @@ impl Controller {
             };
             (record.into_owned().into(), 0)
         }));
-        Ok(ControllerResult { records, response: RestoreMetadataResponse { warnings, ..Default::default() } })
+        Ok(ControllerResult {
+            records,
+            response: RestoreMetadataResponse {
+                warnings,
+                ..Default::default()
+            },
+        })
     }
 
-    fn restore_credential(&self, user: &RestoredCredential<'_>) -> Result<VersionedRecord, ApiError> {
+    fn restore_credential(
+        &self,
+        user: &RestoredCredential<'_>,
+    ) -> Result<VersionedRecord, ApiError> {
         let hash = check_user_and_mechanism(&user.name, user.mechanism)?;
         check_iterations(user.iterations)?;
         self.check_password_allowed(&user.name)?;

@@ -42,9 +42,16 @@ impl Controller {
         request: &AlterUserScramCredentialsRequest<'_>,
     ) -> ControllerResult<AlterUserScramCredentialsResponse<'static>> {
         let mut decided: BTreeMap<&str, Result<VersionedRecord, ApiError>> = BTreeMap::new();
-        let deletions = request.deletions.iter().map(|deletion| (&*deletion.name, self.delete_credential(deletion)));
+        let deletions = request
+            .deletions
+            .iter()
+            .map(|deletion| (&*deletion.name, self.delete_credential(deletion)));
         let upsertions = request.upsertions.iter().map(|upsertion| {
-            (&*upsertion.name, self.check_password_allowed(&upsertion.name).and_then(|()| set_credential(upsertion)))
+            (
+                &*upsertion.name,
+                self.check_password_allowed(&upsertion.name)
+                    .and_then(|()| set_credential(upsertion)),
+            )
         });
         for (user, outcome) in deletions.chain(upsertions) {
             let outcome = match decided.contains_key(user) {
@@ -72,22 +79,39 @@ impl Controller {
                 ..AlterUserScramCredentialsResult::default()
             });
         }
-        let response = AlterUserScramCredentialsResponse { results, ..AlterUserScramCredentialsResponse::default() };
+        let response = AlterUserScramCredentialsResponse {
+            results,
+            ..AlterUserScramCredentialsResponse::default()
+        };
         ControllerResult { records, response }
     }
 
     pub(crate) fn check_password_allowed(&self, user: &str) -> Result<(), ApiError> {
-        if is_certificate_only_user(self.settings.node_configs.get(CERTIFICATE_ONLY_USERS).map(String::as_str), user) {
-            let reason =
-                format!("{user} is reserved for a certificate in {CERTIFICATE_ONLY_USERS}: choose another name");
+        if is_certificate_only_user(
+            self.settings
+                .node_configs
+                .get(CERTIFICATE_ONLY_USERS)
+                .map(String::as_str),
+            user,
+        ) {
+            let reason = format!(
+                "{user} is reserved for a certificate in {CERTIFICATE_ONLY_USERS}: choose another name"
+            );
             return Err(ApiError::new(ErrorCode::UnacceptableCredential, reason));
         }
         Ok(())
     }
 
-    fn delete_credential(&self, deletion: &ScramCredentialDeletion<'_>) -> Result<VersionedRecord, ApiError> {
+    fn delete_credential(
+        &self,
+        deletion: &ScramCredentialDeletion<'_>,
+    ) -> Result<VersionedRecord, ApiError> {
         check_user_and_mechanism(&deletion.name, deletion.mechanism)?;
-        if self.image.scram_credential(deletion.mechanism, &deletion.name).is_none() {
+        if self
+            .image
+            .scram_credential(deletion.mechanism, &deletion.name)
+            .is_none()
+        {
             let reason = "Attempt to delete a user credential that does not exist";
             return Err(ApiError::new(ErrorCode::ResourceNotFound, reason));
         }
@@ -104,29 +128,45 @@ fn set_credential(upsertion: &ScramCredentialUpsertion<'_>) -> Result<VersionedR
     let hash = check_user_and_mechanism(&upsertion.name, upsertion.mechanism)?;
     check_iterations(upsertion.iterations)?;
     let (salt, salted) = (upsertion.salt.to_vec(), &upsertion.salted_password);
-    let credential = ScramCredential::from_salted_password(hash, salted, salt, upsertion.iterations);
+    let credential =
+        ScramCredential::from_salted_password(hash, salted, salt, upsertion.iterations);
     Ok(scram_record(&upsertion.name, hash, credential))
 }
 
 pub(crate) fn check_iterations(iterations: i32) -> Result<(), ApiError> {
     match iterations {
-        ..ITERATIONS_MIN => Err(ApiError::new(ErrorCode::UnacceptableCredential, "Too few iterations")),
+        ..ITERATIONS_MIN => Err(ApiError::new(
+            ErrorCode::UnacceptableCredential,
+            "Too few iterations",
+        )),
         ITERATIONS_MIN..=ITERATIONS_MAX => Ok(()),
-        _ => Err(ApiError::new(ErrorCode::UnacceptableCredential, "Too many iterations")),
+        _ => Err(ApiError::new(
+            ErrorCode::UnacceptableCredential,
+            "Too many iterations",
+        )),
     }
 }
 
 pub(crate) fn check_user_and_mechanism(user: &str, mechanism: i8) -> Result<ScramHash, ApiError> {
     if user.is_empty() {
-        return Err(ApiError::new(ErrorCode::UnacceptableCredential, "Username must not be empty"));
+        return Err(ApiError::new(
+            ErrorCode::UnacceptableCredential,
+            "Username must not be empty",
+        ));
     }
     // Reject the user names `*` and `ANONYMOUS`, which would be mistaken for the wildcard and anonymous principals
     // (attack S37 in `docs/internals/attacks.md`). Kafka allows creating such users.
     if ["*", "ANONYMOUS"].contains(&user) {
-        let reason = format!("{user} is a reserved name and cannot be used to log in: choose another name");
+        let reason =
+            format!("{user} is a reserved name and cannot be used to log in: choose another name");
         return Err(ApiError::new(ErrorCode::UnacceptableCredential, reason));
     }
-    let unknown = || ApiError::new(ErrorCode::UnsupportedSaslMechanism, "Unknown SCRAM mechanism");
+    let unknown = || {
+        ApiError::new(
+            ErrorCode::UnsupportedSaslMechanism,
+            "Unknown SCRAM mechanism",
+        )
+    };
     ScramHash::from_code(mechanism).ok_or_else(unknown)
 }
 
@@ -165,7 +205,11 @@ mod tests {
     }
 
     fn deletion(name: &str, mechanism: i8) -> ScramCredentialDeletion<'_> {
-        ScramCredentialDeletion { name: Cow::Borrowed(name), mechanism, ..ScramCredentialDeletion::default() }
+        ScramCredentialDeletion {
+            name: Cow::Borrowed(name),
+            mechanism,
+            ..ScramCredentialDeletion::default()
+        }
     }
 
     /// Sends a request and applies its records. Returns each user's error code.
@@ -174,12 +218,23 @@ mod tests {
         deletions: Vec<ScramCredentialDeletion<'_>>,
         upsertions: Vec<ScramCredentialUpsertion<'_>>,
     ) -> Vec<(String, ErrorCode)> {
-        let request =
-            AlterUserScramCredentialsRequest { deletions, upsertions, ..AlterUserScramCredentialsRequest::default() };
+        let request = AlterUserScramCredentialsRequest {
+            deletions,
+            upsertions,
+            ..AlterUserScramCredentialsRequest::default()
+        };
         let decision = controller.alter_scram_credentials(&request);
-        decision.records.iter().for_each(|(record, _)| controller.apply(record));
+        decision
+            .records
+            .iter()
+            .for_each(|(record, _)| controller.apply(record));
         let code = |code| ErrorCode::from_code(code).expect("the error code should be known");
-        decision.response.results.iter().map(|result| (result.user.to_string(), code(result.error_code))).collect()
+        decision
+            .response
+            .results
+            .iter()
+            .map(|result| (result.user.to_string(), code(result.error_code)))
+            .collect()
     }
 
     #[test]
@@ -190,14 +245,27 @@ mod tests {
             alter_credentials(&mut controller, vec![], vec![upsertion("alice", 1, 4096)]),
             alice(ErrorCode::None)
         );
-        let credential = controller.image().scram_credential(1, "alice").expect("the credential should exist");
-        assert_eq!((credential.iterations, credential.stored_key.len()), (4096, 32));
-        assert_ne!(*credential.stored_key, b"salted"[..], "the log should not store the salted password");
+        let credential = controller
+            .image()
+            .scram_credential(1, "alice")
+            .expect("the credential should exist");
+        assert_eq!(
+            (credential.iterations, credential.stored_key.len()),
+            (4096, 32)
+        );
+        assert_ne!(
+            *credential.stored_key,
+            b"salted"[..],
+            "the log should not store the salted password"
+        );
         assert_eq!(
             alter_credentials(&mut controller, vec![deletion("alice", 2)], vec![]),
             alice(ErrorCode::ResourceNotFound)
         );
-        assert_eq!(alter_credentials(&mut controller, vec![deletion("alice", 1)], vec![]), alice(ErrorCode::None));
+        assert_eq!(
+            alter_credentials(&mut controller, vec![deletion("alice", 1)], vec![]),
+            alice(ErrorCode::None)
+        );
         assert!(controller.image().scram_credential(1, "alice").is_none());
     }
 
@@ -231,8 +299,12 @@ mod tests {
     #[test]
     fn reserved_user_names_are_rejected() {
         for name in ["*", "ANONYMOUS"] {
-            let codes = alter_credentials(&mut controller(), vec![], vec![upsertion(name, 1, 4096)]);
-            assert_eq!(codes, [(name.to_owned(), ErrorCode::UnacceptableCredential)]);
+            let codes =
+                alter_credentials(&mut controller(), vec![], vec![upsertion(name, 1, 4096)]);
+            assert_eq!(
+                codes,
+                [(name.to_owned(), ErrorCode::UnacceptableCredential)]
+            );
         }
     }
 }

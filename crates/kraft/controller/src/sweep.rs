@@ -70,7 +70,10 @@ impl SweepBatch {
 impl Controller {
     /// Starts the sweep, or starts it over.
     pub(crate) fn start_sweep(&mut self) {
-        self.sweep = Some(PartitionSweep { phase: SweepPhase::Leaders, next: first_partition() });
+        self.sweep = Some(PartitionSweep {
+            phase: SweepPhase::Leaders,
+            next: first_partition(),
+        });
     }
 
     /// Starts the sweep if an ISR has an offline member and no sweep is in progress.
@@ -84,7 +87,11 @@ impl Controller {
     /// not committed yet.
     #[must_use]
     pub fn is_sweep_due(&self, uncommitted_records: usize) -> bool {
-        self.sweep.is_some() && uncommitted_records < self.sweep_batch_limit().saturating_mul(MAX_UNCOMMITTED_BATCHES)
+        self.sweep.is_some()
+            && uncommitted_records
+                < self
+                    .sweep_batch_limit()
+                    .saturating_mul(MAX_UNCOMMITTED_BATCHES)
     }
 
     /// Returns the next batch of leader and ISR changes that brokers going offline or coming back have made necessary.
@@ -92,13 +99,25 @@ impl Controller {
     /// may be empty although the sweep is not complete.
     #[must_use]
     pub fn continue_sweep(&mut self, log_end: Offset) -> Vec<VersionedRecord> {
-        let Some(PartitionSweep { mut phase, mut next }) = self.sweep.take() else { return Vec::new() };
+        let Some(PartitionSweep {
+            mut phase,
+            mut next,
+        }) = self.sweep.take()
+        else {
+            return Vec::new();
+        };
         let (limit, offline) = (self.sweep_batch_limit(), self.offline_isr_members());
         let visits_left = limit.saturating_mul(VISITS_PER_CHANGE);
-        let mut batch = SweepBatch { records: Vec::new(), changes_left: limit, visits_left };
+        let mut batch = SweepBatch {
+            records: Vec::new(),
+            changes_left: limit,
+            visits_left,
+        };
         self.sweep = loop {
             let interrupted_at = match phase {
-                SweepPhase::Leaders | SweepPhase::Followers => self.sweep_topics(phase, next, &offline, &mut batch),
+                SweepPhase::Leaders | SweepPhase::Followers => {
+                    self.sweep_topics(phase, next, &offline, &mut batch)
+                }
                 SweepPhase::Leaderless => self.sweep_leaderless(next, &mut batch),
             };
             (phase, next) = match (interrupted_at, phase) {
@@ -109,8 +128,13 @@ impl Controller {
             };
         };
         for node in offline.into_iter().filter(|_| !batch.records.is_empty()) {
-            if self.image.broker(node).is_some_and(metadata::BrokerRegistration::is_shutting_down) {
-                self.shutdown_offsets.insert(node, log_end.plus(batch.records.len() as i64 - 1));
+            if self
+                .image
+                .broker(node)
+                .is_some_and(metadata::BrokerRegistration::is_shutting_down)
+            {
+                self.shutdown_offsets
+                    .insert(node, log_end.plus(batch.records.len() as i64 - 1));
             }
         }
         batch.records
@@ -119,25 +143,38 @@ impl Controller {
     /// Returns the number of changes that a batch may compute. An Apache Kafka controller would not complete the sweep
     /// of its predecessor, so there is no limit while one is registered.
     fn sweep_batch_limit(&self) -> usize {
-        if self.may_have_kafka_controller() { usize::MAX } else { self.settings.partition_changes_per_batch }
+        if self.may_have_kafka_controller() {
+            usize::MAX
+        } else {
+            self.settings.partition_changes_per_batch
+        }
     }
 
     /// Returns whether an Apache Kafka controller is registered, or the `metadata.version` is too old to show that.
     #[must_use]
     pub fn may_have_kafka_controller(&self) -> bool {
         !self.metadata_version().has_controller_registration()
-            || self.image.controllers().any(|other| !is_thalweg_incarnation(other.incarnation_id))
+            || self
+                .image
+                .controllers()
+                .any(|other| !is_thalweg_incarnation(other.incarnation_id))
     }
 
     /// Returns the brokers that have an offline replica in the ISR of a partition with a leader.
     fn offline_isr_members(&self) -> Vec<NodeId> {
         let in_sync = self.image.topics().in_sync_directories();
-        in_sync.filter(|(node, directory)| !self.can_lead_from(*node, *directory)).map(|(node, _)| node).collect()
+        in_sync
+            .filter(|(node, directory)| !self.can_lead_from(*node, *directory))
+            .map(|(node, _)| node)
+            .collect()
     }
 
     /// Returns whether a broker is in the ISR of a partition with a leader.
     pub(crate) fn has_in_sync_replicas(&self, node: NodeId) -> bool {
-        self.image.topics().in_sync_directories().any(|(other, _)| other == node)
+        self.image
+            .topics()
+            .in_sync_directories()
+            .any(|(other, _)| other == node)
     }
 
     /// Visits the topics that have a replica on one of the `offline` brokers. Returns where to continue if the batch
@@ -153,7 +190,11 @@ impl Controller {
             return None;
         }
         for topic in self.image.topics().iter_from(Arc::clone(&first_topic)) {
-            let first = if *topic.name() == first_topic { first_index } else { 0 };
+            let first = if *topic.name() == first_topic {
+                first_index
+            } else {
+                0
+            };
             if !batch.try_visit() {
                 return Some((Arc::clone(topic.name()), first));
             }
@@ -164,7 +205,8 @@ impl Controller {
                 if !batch.try_visit() {
                     return Some((Arc::clone(topic.name()), index));
                 }
-                let is_offline = |node: NodeId| offline.contains(&node) && !self.can_lead(partition, node);
+                let is_offline =
+                    |node: NodeId| offline.contains(&node) && !self.can_lead(partition, node);
                 // No partition belongs to two phases, because a batch can span phases and its records are not applied
                 // yet.
                 let is_affected = partition.leader != NodeId::NONE
@@ -179,12 +221,25 @@ impl Controller {
     }
 
     /// Visits the partitions without a leader. Returns where to continue if the batch ends first.
-    fn sweep_leaderless(&self, first: PartitionCursor, batch: &mut SweepBatch) -> Option<PartitionCursor> {
-        for (topic, index, partition) in self.image.topics().partitions_in_from(PartitionCondition::Leaderless, first) {
+    fn sweep_leaderless(
+        &self,
+        first: PartitionCursor,
+        batch: &mut SweepBatch,
+    ) -> Option<PartitionCursor> {
+        for (topic, index, partition) in self
+            .image
+            .topics()
+            .partitions_in_from(PartitionCondition::Leaderless, first)
+        {
             if !batch.try_visit() {
                 return Some((Arc::clone(topic.name()), index));
             }
-            if !partition.isr.is_empty() || partition.replicas.iter().any(|node| self.can_lead(partition, *node)) {
+            if !partition.isr.is_empty()
+                || partition
+                    .replicas
+                    .iter()
+                    .any(|node| self.can_lead(partition, *node))
+            {
                 self.sweep_partition(topic, index, partition, batch);
             }
         }
@@ -199,11 +254,21 @@ impl Controller {
         batch: &mut SweepBatch,
     ) {
         let can_lead = |node: NodeId| self.can_lead(partition, node);
-        let offline = partition.isr.iter().copied().filter(|node| !can_lead(*node)).collect();
-        let spec =
-            PartitionChangeSpec { offline, elect: self.election_type_for(topic), ..PartitionChangeSpec::default() };
+        let offline = partition
+            .isr
+            .iter()
+            .copied()
+            .filter(|node| !can_lead(*node))
+            .collect();
+        let spec = PartitionChangeSpec {
+            offline,
+            elect: self.election_type_for(topic),
+            ..PartitionChangeSpec::default()
+        };
         let change = self.build_partition_change(topic, partition, spec, can_lead);
-        batch.records.extend(change.map(|(_, record)| self.partition_record((topic.id(), index), record)));
+        batch
+            .records
+            .extend(change.map(|(_, record)| self.partition_record((topic.id(), index), record)));
         batch.changes_left -= 1;
     }
 }

@@ -44,17 +44,23 @@ impl Controller {
         request: &CreateDelegationTokenRequest<'_>,
         ctx: &ControllerRequestContext<'_>,
     ) -> ControllerResult<CreateDelegationTokenResponse<'static>> {
-        let requester =
-            Principal::parse(ctx.principal).unwrap_or(Principal { principal_type: USER_PRINCIPAL_TYPE, name: "" });
+        let requester = Principal::parse(ctx.principal).unwrap_or(Principal {
+            principal_type: USER_PRINCIPAL_TYPE,
+            name: "",
+        });
         let owner = requested_owner(request).unwrap_or(requester);
         let reported_requester = Some(requester).filter(|_| ctx.version >= REQUESTER_MIN_VERSION);
         let response = CreateDelegationTokenResponse {
             principal_type: Cow::Owned(owner.principal_type.to_owned()),
             principal_name: Cow::Owned(owner.name.to_owned()),
             token_requester_principal_type: Cow::Owned(
-                reported_requester.map_or("", |one| one.principal_type).to_owned(),
+                reported_requester
+                    .map_or("", |one| one.principal_type)
+                    .to_owned(),
             ),
-            token_requester_principal_name: Cow::Owned(reported_requester.map_or("", |one| one.name).to_owned()),
+            token_requester_principal_name: Cow::Owned(
+                reported_requester.map_or("", |one| one.name).to_owned(),
+            ),
             ..CreateDelegationTokenResponse::default()
         };
         match self.new_token(request, owner, requester, ctx) {
@@ -67,11 +73,15 @@ impl Controller {
                     hmac: Cow::Owned(secret),
                     ..response
                 };
-                ControllerResult { records: vec![(record.into(), 0)], response }
+                ControllerResult {
+                    records: vec![(record.into(), 0)],
+                    response,
+                }
             }
-            Err(code) => {
-                ControllerResult::response_only(CreateDelegationTokenResponse { error_code: code.code(), ..response })
-            }
+            Err(code) => ControllerResult::response_only(CreateDelegationTokenResponse {
+                error_code: code.code(),
+                ..response
+            }),
         }
     }
 
@@ -82,7 +92,11 @@ impl Controller {
         requester: Principal<'_>,
         ctx: &ControllerRequestContext<'_>,
     ) -> Result<(DelegationTokenRecord<'static>, Vec<u8>), ErrorCode> {
-        let rules = self.settings.tokens.clone().ok_or(ErrorCode::DelegationTokenAuthDisabled)?;
+        let rules = self
+            .settings
+            .tokens
+            .clone()
+            .ok_or(ErrorCode::DelegationTokenAuthDisabled)?;
         if !self.metadata_version().has_delegation_tokens() {
             return Err(ErrorCode::UnsupportedVersion);
         }
@@ -92,14 +106,23 @@ impl Controller {
         let is_special_user = ["", "*", "ANONYMOUS"].contains(&owner.name);
         if owner.principal_type != USER_PRINCIPAL_TYPE
             || is_special_user
-            || request.renewers.iter().any(|one| one.principal_type != USER_PRINCIPAL_TYPE)
+            || request
+                .renewers
+                .iter()
+                .any(|one| one.principal_type != USER_PRINCIPAL_TYPE)
         {
             return Err(ErrorCode::InvalidPrincipalType);
         }
         let requester = requester.to_string();
-        let renewers = request.renewers.iter().map(|one| one.principal_type.len() + one.principal_name.len());
+        let renewers = request
+            .renewers
+            .iter()
+            .map(|one| one.principal_type.len() + one.principal_name.len());
         let is_too_large = owner.name.len() + renewers.sum::<usize>() > PRINCIPAL_BYTES_MAX;
-        let created = self.image.delegation_tokens().filter(|token| token.requester == requester);
+        let created = self
+            .image
+            .delegation_tokens()
+            .filter(|token| token.requester == requester);
         if is_too_large || created.count() >= TOKENS_MAX {
             return Err(ErrorCode::PolicyViolation);
         }
@@ -108,9 +131,10 @@ impl Controller {
         let ends = now.plus_millis(lifetime_ms);
         let token_id = self.random_uuid().to_string();
         let secret = rules.key.token_hmac(&token_id);
-        let renewer = |one: &protocol::messages::create_delegation_token_request::CreatableRenewers<'_>| {
-            Cow::Owned(format!("{}:{}", one.principal_type, one.principal_name))
-        };
+        let renewer =
+            |one: &protocol::messages::create_delegation_token_request::CreatableRenewers<'_>| {
+                Cow::Owned(format!("{}:{}", one.principal_type, one.principal_name))
+            };
         let record = DelegationTokenRecord {
             owner: Cow::Owned(owner.to_string()),
             requester: Cow::Owned(requester),
@@ -143,7 +167,10 @@ impl Controller {
             expiry_timestamp_ms: record.expiration_timestamp,
             ..RenewDelegationTokenResponse::default()
         };
-        Ok(ControllerResult { records: vec![(record.into(), 0)], response })
+        Ok(ControllerResult {
+            records: vec![(record.into(), 0)],
+            response,
+        })
     }
 
     /// Handles ExpireDelegationToken. The token expires after the given period, or immediately if the period is
@@ -167,39 +194,73 @@ impl Controller {
             let ends = record.expiration_timestamp;
             ((record.into(), 0), ends)
         };
-        let response =
-            ExpireDelegationTokenResponse { expiry_timestamp_ms: ends, ..ExpireDelegationTokenResponse::default() };
-        Ok(ControllerResult { records: vec![record], response })
+        let response = ExpireDelegationTokenResponse {
+            expiry_timestamp_ms: ends,
+            ..ExpireDelegationTokenResponse::default()
+        };
+        Ok(ControllerResult {
+            records: vec![record],
+            response,
+        })
     }
 
     /// Returns the records that remove expired tokens.
     #[must_use]
     pub fn remove_expired_tokens(&self, now: Timestamp) -> Vec<VersionedRecord> {
-        self.image.delegation_tokens().filter(|token| is_expired(token, now)).map(removal_record).collect()
+        self.image
+            .delegation_tokens()
+            .filter(|token| is_expired(token, now))
+            .map(removal_record)
+            .collect()
     }
 
     /// Finds the token with the given HMAC. The search does not stop at the first match, to avoid a timing side
     /// channel.
-    fn find_token(&self, secret: &[u8]) -> Result<(&DelegationTokenConfig, &DelegationTokenRecord<'static>), ApiError> {
-        let disabled =
-            || api_error(ErrorCode::DelegationTokenAuthDisabled, "delegation tokens are not enabled on this cluster");
+    fn find_token(
+        &self,
+        secret: &[u8],
+    ) -> Result<(&DelegationTokenConfig, &DelegationTokenRecord<'static>), ApiError> {
+        let disabled = || {
+            api_error(
+                ErrorCode::DelegationTokenAuthDisabled,
+                "delegation tokens are not enabled on this cluster",
+            )
+        };
         let rules = self.settings.tokens.as_ref().ok_or_else(disabled)?;
-        let found =
-            self.image.delegation_tokens().filter(|token| rules.key.verify_hmac(&token.token_id, secret)).last();
-        let unknown = || api_error(ErrorCode::DelegationTokenNotFound, "no delegation token matches this HMAC");
+        let found = self
+            .image
+            .delegation_tokens()
+            .filter(|token| rules.key.verify_hmac(&token.token_id, secret))
+            .last();
+        let unknown = || {
+            api_error(
+                ErrorCode::DelegationTokenNotFound,
+                "no delegation token matches this HMAC",
+            )
+        };
         Ok((rules, found.ok_or_else(unknown)?))
     }
 }
 
 /// Returns the owner specified in the request, if any.
 fn requested_owner<'a>(request: &'a CreateDelegationTokenRequest<'_>) -> Option<Principal<'a>> {
-    let name = request.owner_principal_name.as_deref().filter(|name| !name.is_empty())?;
-    Some(Principal { principal_type: request.owner_principal_type.as_deref().unwrap_or_default(), name })
+    let name = request
+        .owner_principal_name
+        .as_deref()
+        .filter(|name| !name.is_empty())?;
+    Some(Principal {
+        principal_type: request.owner_principal_type.as_deref().unwrap_or_default(),
+        name,
+    })
 }
 
 /// Returns `requested_ms`, or `longest_ms` if `requested_ms` is zero, negative or greater than `longest_ms`.
 fn clamp_duration(requested_ms: i64, longest_ms: i64) -> i64 {
-    if requested_ms > 0 { requested_ms.min(longest_ms) } else { longest_ms }
+    if requested_ms > 0 {
+        requested_ms.min(longest_ms)
+    } else {
+        longest_ms
+    }
 }
 
 fn is_expired(token: &DelegationTokenRecord<'_>, now: Timestamp) -> bool {
@@ -208,14 +269,20 @@ fn is_expired(token: &DelegationTokenRecord<'_>, now: Timestamp) -> bool {
 
 fn check_not_expired(token: &DelegationTokenRecord<'_>, now: Timestamp) -> Result<(), ApiError> {
     match is_expired(token, now) {
-        true => Err(api_error(ErrorCode::DelegationTokenExpired, "the delegation token has expired")),
+        true => Err(api_error(
+            ErrorCode::DelegationTokenExpired,
+            "the delegation token has expired",
+        )),
         false => Ok(()),
     }
 }
 
 /// Checks that the principal is the token's owner or one of its renewers. ACLs cannot give any other principal the
 /// right to renew or expire the token.
-fn check_owner_or_renewer(token: &DelegationTokenRecord<'_>, principal: &str) -> Result<(), ApiError> {
+fn check_owner_or_renewer(
+    token: &DelegationTokenRecord<'_>,
+    principal: &str,
+) -> Result<(), ApiError> {
     if token.owner == principal || token.renewers.iter().any(|renewer| renewer == principal) {
         return Ok(());
     }
@@ -231,12 +298,22 @@ fn with_expiry_after(
     millis: i64,
 ) -> DelegationTokenRecord<'static> {
     let ends = now.plus_millis(millis).0.min(token.max_timestamp);
-    DelegationTokenRecord { expiration_timestamp: ends, ..token.clone() }
+    DelegationTokenRecord {
+        expiration_timestamp: ends,
+        ..token.clone()
+    }
 }
 
 fn removal_record(token: &DelegationTokenRecord<'_>) -> VersionedRecord {
     let token_id = Cow::Owned(token.token_id.to_string());
-    (RemoveDelegationTokenRecord { token_id, ..RemoveDelegationTokenRecord::default() }.into(), 0)
+    (
+        RemoveDelegationTokenRecord {
+            token_id,
+            ..RemoveDelegationTokenRecord::default()
+        }
+        .into(),
+        0,
+    )
 }
 
 fn api_error(code: ErrorCode, reason: &'static str) -> ApiError {

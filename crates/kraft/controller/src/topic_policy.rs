@@ -32,7 +32,8 @@ impl ActiveTopicPolicy {
         }
         let checked = match &self.0 {
             Ok(policy) if policy.is_exempt(topic) => Ok(()),
-            Ok(policy) => check(policy).map_err(|limit| format!("Topic '{topic}' violates the topic policy: {limit}.")),
+            Ok(policy) => check(policy)
+                .map_err(|limit| format!("Topic '{topic}' violates the topic policy: {limit}.")),
             Err(error) => Err(format!("The topic policy is invalid: {error}.")),
         };
         checked.map_err(|reason| ApiError::new(ErrorCode::PolicyViolation, reason))
@@ -57,7 +58,9 @@ impl Controller {
         policy.enforce(topic, |policy| {
             policy.check_name(topic)?;
             policy.check_partitions(assignments.len())?;
-            assignments.iter().try_for_each(|replicas| policy.check_replication_factor(replicas.len()))?;
+            assignments
+                .iter()
+                .try_for_each(|replicas| policy.check_replication_factor(replicas.len()))?;
             policy.check_configs(None, &self.effective_config(configs)?)
         })
     }
@@ -72,25 +75,47 @@ impl Controller {
     ) -> Result<(), ApiError> {
         // If the current overrides are invalid, all new values are checked.
         let before = self.effective_config(before).ok();
-        policy.enforce(topic, |policy| policy.check_configs(before.as_ref(), &self.effective_config(after)?))
+        policy.enforce(topic, |policy| {
+            policy.check_configs(before.as_ref(), &self.effective_config(after)?)
+        })
     }
 
     /// Validates the policy's own configs among the new dynamic configs of `broker`, which is empty for all brokers.
-    pub(crate) fn check_policy_configs(&self, broker: &str, values: &Configs) -> Result<(), ConfigError> {
+    pub(crate) fn check_policy_configs(
+        &self,
+        broker: &str,
+        values: &Configs,
+    ) -> Result<(), ConfigError> {
         if broker.is_empty() {
-            let value = |name: &str| values.get(name).or_else(|| self.settings.node_configs.get(name)).cloned();
+            let value = |name: &str| {
+                values
+                    .get(name)
+                    .or_else(|| self.settings.node_configs.get(name))
+                    .cloned()
+            };
             return TopicPolicy::resolve(&value).map(drop);
         }
-        match values.keys().find(|key| key.starts_with(TOPIC_POLICY_PREFIX)) {
-            Some(key) => Err(format!("{key} applies to the whole cluster: set it without a broker ID").into()),
+        match values
+            .keys()
+            .find(|key| key.starts_with(TOPIC_POLICY_PREFIX))
+        {
+            Some(key) => Err(format!(
+                "{key} applies to the whole cluster: set it without a broker ID"
+            )
+            .into()),
             None => Ok(()),
         }
     }
 
     /// Returns a config's cluster-wide dynamic value, or else its value in this controller's configuration file.
     pub(crate) fn cluster_config(&self, name: &str) -> Option<String> {
-        let dynamic = self.image.configs(BROKER_RESOURCE_TYPE, "").find(|(key, _)| *key == name);
-        dynamic.map(|(_, value)| value.to_owned()).or_else(|| self.settings.node_configs.get(name).cloned())
+        let dynamic = self
+            .image
+            .configs(BROKER_RESOURCE_TYPE, "")
+            .find(|(key, _)| *key == name);
+        dynamic
+            .map(|(_, value)| value.to_owned())
+            .or_else(|| self.settings.node_configs.get(name).cloned())
     }
 
     fn effective_config(&self, overrides: &Configs) -> Result<TopicConfig, ConfigError> {

@@ -13,7 +13,9 @@ use crate::partition_change::{LastResort, LeaderElectionType, PartitionChangeSpe
 use crate::sweep::{PartitionCursor, first_partition};
 use crate::{Controller, ControllerResult, VersionedRecord};
 use choice::{Presence, ReplicaState, choose};
-use metadata::{MetadataChanges, PartitionCondition, PartitionRegistration, TopicImage, is_online_dir};
+use metadata::{
+    MetadataChanges, PartitionCondition, PartitionRegistration, TopicImage, is_online_dir,
+};
 use protocol::messages::partition_change_record::PartitionChangeRecord;
 use protocol::metadata_record::MetadataRecord;
 use std::collections::{BTreeMap, BTreeSet};
@@ -88,7 +90,8 @@ impl Controller {
         let before = match record {
             MetadataRecord::PartitionChange(change) => {
                 let key = (change.topic_id, change.partition_id);
-                self.find_partition(key).map(|(_, partition)| (key, partition.clone()))
+                self.find_partition(key)
+                    .map(|(_, partition)| (key, partition.clone()))
             }
             MetadataRecord::RegisterBroker(broker) => {
                 self.recovery.starting.insert(NodeId(broker.broker_id));
@@ -101,7 +104,10 @@ impl Controller {
             }
             // With a lower minimum, a leader can commit records that the witnesses do not have.
             MetadataRecord::Config(config) if config.name == "min.insync.replicas" => {
-                self.recovery.partitions.values_mut().for_each(|recovery| recovery.witnesses.clear());
+                self.recovery
+                    .partitions
+                    .values_mut()
+                    .for_each(|recovery| recovery.witnesses.clear());
                 None
             }
             _ => None,
@@ -112,21 +118,29 @@ impl Controller {
         }
     }
 
-    fn find_partition(&self, (id, index): (Uuid, i32)) -> Option<(&TopicImage, &PartitionRegistration)> {
+    fn find_partition(
+        &self,
+        (id, index): (Uuid, i32),
+    ) -> Option<(&TopicImage, &PartitionRegistration)> {
         let topic = self.image.topics().by_id(id)?;
         Some((topic, topic.partition(index)?))
     }
 
     /// Updates a partition's witnesses after a partition change.
     fn track_witnesses(&mut self, key: (Uuid, i32), before: &PartitionRegistration) {
-        let Some((topic, after)) = self.find_partition(key) else { return };
+        let Some((topic, after)) = self.find_partition(key) else {
+            return;
+        };
         let was_candidate = |node: &NodeId| before.isr.contains(node) || before.elr.contains(node);
-        let is_dropped = |node: &NodeId| was_candidate(node) && !after.isr.contains(node) && !after.elr.contains(node);
+        let is_dropped = |node: &NodeId| {
+            was_candidate(node) && !after.isr.contains(node) && !after.elr.contains(node)
+        };
         let dropped: Vec<NodeId> = after.replicas.iter().copied().filter(is_dropped).collect();
         if dropped.is_empty() && !self.recovery.partitions.contains_key(&key) {
             return;
         }
-        let can_commit = after.isr.len() >= self.min_isr(topic).unwrap_or(1).min(after.replicas.len());
+        let can_commit =
+            after.isr.len() >= self.min_isr(topic).unwrap_or(1).min(after.replicas.len());
         // A new leader from outside the ISR and the ELR may have a log that differs from the witnesses' logs.
         let is_recovered = after.leader != NodeId::NONE && !was_candidate(&after.leader);
         if can_commit && after.leader != NodeId::NONE || is_recovered {
@@ -135,10 +149,16 @@ impl Controller {
         }
         let after = after.clone();
         let recovery = self.recovery.partitions.entry(key).or_default();
-        recovery.witnesses.extend(dropped.into_iter().filter(|_| !can_commit));
+        recovery
+            .witnesses
+            .extend(dropped.into_iter().filter(|_| !can_commit));
         // A replica in another log directory may have been re-created empty.
-        recovery.witnesses.retain(|node| after.directory_of(*node) == before.directory_of(*node));
-        recovery.witnesses.retain(|node| after.replicas.contains(node));
+        recovery
+            .witnesses
+            .retain(|node| after.directory_of(*node) == before.directory_of(*node));
+        recovery
+            .witnesses
+            .retain(|node| after.replicas.contains(node));
         if after.leader_epoch != before.leader_epoch {
             (recovery.reports, recovery.waiting_since, recovery.blocker) = Default::default();
         }
@@ -151,21 +171,42 @@ impl Controller {
         reports: Vec<LogReport>,
     ) -> Vec<VersionedRecord> {
         // Keep one report per partition, because each change is computed from the state before the request.
-        let reports: BTreeMap<_, _> = reports.into_iter().map(|report| (report.partition, report)).collect();
+        let reports: BTreeMap<_, _> = reports
+            .into_iter()
+            .map(|report| (report.partition, report))
+            .collect();
         let mut records = Vec::new();
         for (key, report) in reports {
-            let found = self.find_partition(key).filter(|(_, partition)| partition.replicas.contains(&node));
-            let Some((topic, partition)) = found else { continue };
+            let found = self
+                .find_partition(key)
+                .filter(|(_, partition)| partition.replicas.contains(&node));
+            let Some((topic, partition)) = found else {
+                continue;
+            };
             let change = self.damaged_replica_change(topic, partition, node, &report);
-            let is_lost =
-                change.is_some() || matches!(report.condition, LogCondition::Incomplete | LogCondition::Unreadable);
+            let is_lost = change.is_some()
+                || matches!(
+                    report.condition,
+                    LogCondition::Incomplete | LogCondition::Unreadable
+                );
             records.extend(change.map(|record| self.partition_record(key, record)));
-            let is_current = partition.leader == NodeId::NONE && partition.leader_epoch == report.leader_epoch;
+            let is_current =
+                partition.leader == NodeId::NONE && partition.leader_epoch == report.leader_epoch;
             if is_lost {
-                self.recovery.partitions.entry(key).or_default().lost.insert(node);
+                self.recovery
+                    .partitions
+                    .entry(key)
+                    .or_default()
+                    .lost
+                    .insert(node);
             }
             if is_current {
-                self.recovery.partitions.entry(key).or_default().reports.insert(node, (epoch, report));
+                self.recovery
+                    .partitions
+                    .entry(key)
+                    .or_default()
+                    .reports
+                    .insert(node, (epoch, report));
                 self.recovery.next_check = None;
             }
         }
@@ -182,19 +223,29 @@ impl Controller {
         let can_lead = |other: NodeId| other != node && self.can_lead(partition, other);
         let starts_new_epoch = match report.condition {
             LogCondition::Intact | LogCondition::Corrupt => return None,
-            LogCondition::Incomplete | LogCondition::Unreadable if partition.replicas.len() > 1 => false,
+            LogCondition::Incomplete | LogCondition::Unreadable if partition.replicas.len() > 1 => {
+                false
+            }
             // The broker is about to discard its log. The new leader epoch makes the leader forget the replica's
             // progress, so that it cannot add the empty replica to the ISR.
             LogCondition::NeedsRebuild
-                if report.leader_epoch == partition.leader_epoch && partition.isr.iter().copied().any(can_lead) =>
+                if report.leader_epoch == partition.leader_epoch
+                    && partition.isr.iter().copied().any(can_lead) =>
             {
                 true
             }
             // The replica is the only available copy, and keeps serving what is intact.
-            LogCondition::Incomplete | LogCondition::Unreadable | LogCondition::NeedsRebuild => return None,
+            LogCondition::Incomplete | LogCondition::Unreadable | LogCondition::NeedsRebuild => {
+                return None;
+            }
         };
-        let spec = PartitionChangeSpec { damaged: Some(node), starts_new_epoch, ..PartitionChangeSpec::default() };
-        self.build_partition_change(topic, partition, spec, can_lead).map(|(_, record)| record)
+        let spec = PartitionChangeSpec {
+            damaged: Some(node),
+            starts_new_epoch,
+            ..PartitionChangeSpec::default()
+        };
+        self.build_partition_change(topic, partition, spec, can_lead)
+            .map(|(_, record)| record)
     }
 
     pub(crate) fn partition_record(
@@ -202,24 +253,45 @@ impl Controller {
         (topic_id, partition_id): (Uuid, i32),
         record: PartitionChangeRecord,
     ) -> VersionedRecord {
-        (PartitionChangeRecord { partition_id, topic_id, ..record }.into(), self.metadata_version().partition_version())
+        (
+            PartitionChangeRecord {
+                partition_id,
+                topic_id,
+                ..record
+            }
+            .into(),
+            self.metadata_version().partition_version(),
+        )
     }
 
     /// Elects leaders for the leaderless partitions that can now have one, and returns what changed for each partition.
     /// Call this several times per second; most calls return immediately.
-    pub fn recover_partitions(&mut self, now: MonotonicTime) -> ControllerResult<Vec<(TopicPartition, RecoveryEvent)>> {
+    pub fn recover_partitions(
+        &mut self,
+        now: MonotonicTime,
+    ) -> ControllerResult<Vec<(TopicPartition, RecoveryEvent)>> {
         self.recovery.now = now;
         let mut result = ControllerResult::response_only(Vec::new());
-        if self.recovery.resume_at.is_none() && self.recovery.next_check.is_some_and(|due| now < due) {
+        if self.recovery.resume_at.is_none()
+            && self.recovery.next_check.is_some_and(|due| now < due)
+        {
             return result;
         }
         let image = self.image.clone();
         if self.recovery.resume_at.is_none() {
             self.recovery.next_check = Some(now.plus_millis(CHECK_INTERVAL_MS));
-            self.recovery.partitions.retain(|(id, _), _| image.topics().by_id(*id).is_some());
+            self.recovery
+                .partitions
+                .retain(|(id, _), _| image.topics().by_id(*id).is_some());
         }
-        let first = self.recovery.resume_at.take().unwrap_or_else(first_partition);
-        let leaderless = image.topics().partitions_in_from(PartitionCondition::Leaderless, first);
+        let first = self
+            .recovery
+            .resume_at
+            .take()
+            .unwrap_or_else(first_partition);
+        let leaderless = image
+            .topics()
+            .partitions_in_from(PartitionCondition::Leaderless, first);
         for (checked, (topic, index, partition)) in leaderless.enumerate() {
             if checked == MAX_PARTITIONS_PER_CALL {
                 self.recovery.resume_at = Some((std::sync::Arc::clone(topic.name()), index));
@@ -228,10 +300,18 @@ impl Controller {
             let key = (topic.id(), index);
             let elect = self.election_type_for(topic);
             let (last_resort, event) = self.advance_recovery(key, partition, elect);
-            let spec = PartitionChangeSpec { elect, last_resort, ..PartitionChangeSpec::default() };
-            let change = self.build_partition_change(topic, partition, spec, |node| self.can_lead(partition, node));
+            let spec = PartitionChangeSpec {
+                elect,
+                last_resort,
+                ..PartitionChangeSpec::default()
+            };
+            let change = self.build_partition_change(topic, partition, spec, |node| {
+                self.can_lead(partition, node)
+            });
             let change = change.filter(|(next, _)| next.leader != NodeId::NONE);
-            result.records.extend(change.map(|(_, record)| self.partition_record(key, record)));
+            result
+                .records
+                .extend(change.map(|(_, record)| self.partition_record(key, record)));
             let name = || TopicPartition::new(std::sync::Arc::clone(topic.name()), index);
             result.response.extend(event.map(|event| (name(), event)));
         }
@@ -249,8 +329,17 @@ impl Controller {
             return (LastResort::ByMetadata, None);
         }
         let is_unclean = elect == LeaderElectionType::Unclean;
-        let candidates = if partition.isr.is_empty() { &partition.elr } else { &partition.isr };
-        if !candidates.is_empty() && (!is_unclean || candidates.iter().any(|node| self.can_lead(partition, *node))) {
+        let candidates = if partition.isr.is_empty() {
+            &partition.elr
+        } else {
+            &partition.isr
+        };
+        if !candidates.is_empty()
+            && (!is_unclean
+                || candidates
+                    .iter()
+                    .any(|node| self.can_lead(partition, *node)))
+        {
             return (LastResort::Deferred, None);
         }
         let choice = choose(&self.replica_states(key, partition), is_unclean);
@@ -258,18 +347,30 @@ impl Controller {
         let recovery = self.recovery.partitions.entry(key).or_default();
         match choice {
             Ok(choice) => {
-                let deadline = recovery.waiting_since.get_or_insert(now).plus_millis(timeout_ms);
+                let deadline = recovery
+                    .waiting_since
+                    .get_or_insert(now)
+                    .plus_millis(timeout_ms);
                 if !choice.awaited.is_empty() && now < deadline {
                     return (LastResort::Deferred, None);
                 }
-                let ends = recovery.reports.iter().map(|(node, (_, report))| (node.0, report.log_end.0));
-                let event = RecoveryEvent::Elected { leader: choice.leader, log_end_offsets: ends.collect() };
+                let ends = recovery
+                    .reports
+                    .iter()
+                    .map(|(node, (_, report))| (node.0, report.log_end.0));
+                let event = RecoveryEvent::Elected {
+                    leader: choice.leader,
+                    log_end_offsets: ends.collect(),
+                };
                 (LastResort::Elect(choice.leader), Some(event))
             }
             Err(blocker) => {
                 recovery.waiting_since = None;
                 let is_new = recovery.blocker.replace(blocker.clone()).as_ref() != Some(&blocker);
-                (LastResort::Deferred, is_new.then_some(RecoveryEvent::Blocked(blocker)))
+                (
+                    LastResort::Deferred,
+                    is_new.then_some(RecoveryEvent::Blocked(blocker)),
+                )
             }
         }
     }
@@ -290,7 +391,9 @@ impl Controller {
         let mut replicas = self.replica_states(key, partition);
         // The operator wants a leader now, so do not wait for brokers that are still starting.
         replicas.retain(|replica| replica.presence != Presence::Starting);
-        let Ok(choice) = choose(&replicas, true) else { return Ok(LastResort::Deferred) };
+        let Ok(choice) = choose(&replicas, true) else {
+            return Ok(LastResort::Deferred);
+        };
         match choice.awaited.first() {
             None => Ok(LastResort::Elect(choice.leader)),
             Some(node) => {
@@ -298,7 +401,10 @@ impl Controller {
                     "Broker {node} has not reported its log yet, so the most complete log is unknown. Retry the \
                      election, or stop that broker to elect one of the others."
                 );
-                Err(ApiError::new(ErrorCode::EligibleLeadersNotAvailable, reason))
+                Err(ApiError::new(
+                    ErrorCode::EligibleLeadersNotAvailable,
+                    reason,
+                ))
             }
         }
     }
@@ -306,27 +412,43 @@ impl Controller {
     /// Returns whether elections from outside the ISR and ELR are based on log reports. Otherwise they follow Kafka's
     /// rules, because there is only one log or all replicas are on Apache Kafka brokers.
     pub(crate) fn compares_logs(&self, partition: &PartitionRegistration) -> bool {
-        partition.replicas.len() > 1 && partition.replicas.iter().any(|node| self.sends_reports(*node))
+        partition.replicas.len() > 1
+            && partition
+                .replicas
+                .iter()
+                .any(|node| self.sends_reports(*node))
     }
 
     fn sends_reports(&self, node: NodeId) -> bool {
-        self.image.broker(node).is_some_and(|broker| is_thalweg_incarnation(broker.record.incarnation_id))
+        self.image
+            .broker(node)
+            .is_some_and(|broker| is_thalweg_incarnation(broker.record.incarnation_id))
     }
 
     /// Returns the state of each replica, starting with the last known leader.
-    fn replica_states(&self, key: (Uuid, i32), partition: &PartitionRegistration) -> Vec<ReplicaState<'_>> {
+    fn replica_states(
+        &self,
+        key: (Uuid, i32),
+        partition: &PartitionRegistration,
+    ) -> Vec<ReplicaState<'_>> {
         let recovery = self.recovery.partitions.get(&key);
         let state = |node: &NodeId| {
-            let broker_epoch = self.image.broker(*node).map(metadata::BrokerRegistration::epoch);
+            let broker_epoch = self
+                .image
+                .broker(*node)
+                .map(metadata::BrokerRegistration::epoch);
             let stored = recovery.and_then(|recovery| recovery.reports.get(node));
             let has_lost_records = recovery.is_some_and(|recovery| recovery.lost.contains(node));
             let is_tracked = recovery.is_some_and(|recovery| recovery.witnesses.contains(node));
             ReplicaState {
                 node: *node,
                 presence: self.presence(partition, *node),
-                is_witness: partition.last_known_elr.contains(node) || is_tracked && !has_lost_records,
+                is_witness: partition.last_known_elr.contains(node)
+                    || is_tracked && !has_lost_records,
                 has_lost_records,
-                report: stored.filter(|(epoch, _)| Some(*epoch) == broker_epoch).map(|(_, report)| report),
+                report: stored
+                    .filter(|(epoch, _)| Some(*epoch) == broker_epoch)
+                    .map(|(_, report)| report),
             }
         };
         let mut replicas: Vec<_> = partition.replicas.iter().map(state).collect();
@@ -338,14 +460,23 @@ impl Controller {
         let has_dir = |broker: &metadata::BrokerRegistration| {
             is_online_dir(partition.directory_of(node), &broker.record.log_dirs)
         };
-        let last_contact = self.heartbeat_times.get(&node).map_or(self.recovery.activated_at, |[_, last]| *last);
+        let last_contact = self
+            .heartbeat_times
+            .get(&node)
+            .map_or(self.recovery.activated_at, |[_, last]| *last);
         if self.can_lead(partition, node) {
-            if self.sends_reports(node) { Presence::Online } else { Presence::OnlineWithoutReports }
+            if self.sends_reports(node) {
+                Presence::Online
+            } else {
+                Presence::OnlineWithoutReports
+            }
         } else if !self.image.broker(node).is_some_and(has_dir) || !self.sends_reports(node) {
             Presence::Offline
         } else if self.recovery.starting.contains(&node) {
             Presence::Starting
-        } else if self.recovery.now < last_contact.plus_millis(self.settings.unclean_recovery_timeout_ms) {
+        } else if self.recovery.now
+            < last_contact.plus_millis(self.settings.unclean_recovery_timeout_ms)
+        {
             Presence::RecentlySeen
         } else {
             Presence::Offline

@@ -34,19 +34,50 @@ pub const ELIGIBLE_REPLICAS: &str = "eligible.leader.replicas.version";
 
 /// The features that this Thalweg release supports. A feature is listed only if all of its levels are implemented.
 pub const SUPPORTED_FEATURES: &[Feature] = &[
-    Feature { name: ELIGIBLE_REPLICAS, min: 0, max: 1 },
-    Feature { name: GROUP_VERSION, min: 0, max: 1 },
-    Feature { name: KRAFT_VERSION, min: 0, max: 1 },
-    Feature { name: METADATA_VERSION, min: 7, max: 33 },
-    Feature { name: SHARE_VERSION, min: 0, max: 2 },
-    Feature { name: STREAMS_VERSION, min: 0, max: 1 },
-    Feature { name: TRANSACTION_VERSION, min: 0, max: 2 },
+    Feature {
+        name: ELIGIBLE_REPLICAS,
+        min: 0,
+        max: 1,
+    },
+    Feature {
+        name: GROUP_VERSION,
+        min: 0,
+        max: 1,
+    },
+    Feature {
+        name: KRAFT_VERSION,
+        min: 0,
+        max: 1,
+    },
+    Feature {
+        name: METADATA_VERSION,
+        min: 7,
+        max: 33,
+    },
+    Feature {
+        name: SHARE_VERSION,
+        min: 0,
+        max: 2,
+    },
+    Feature {
+        name: STREAMS_VERSION,
+        min: 0,
+        max: 1,
+    },
+    Feature {
+        name: TRANSACTION_VERSION,
+        min: 0,
+        max: 2,
+    },
 ];
 
 /// Returns a feature's supported levels, or `None` if only level 0 is supported.
 #[must_use]
 pub fn supported_feature(name: &str) -> Option<Feature> {
-    SUPPORTED_FEATURES.iter().copied().find(|feature| feature.name == name)
+    SUPPORTED_FEATURES
+        .iter()
+        .copied()
+        .find(|feature| feature.name == name)
 }
 
 /// All levels of metadata.version, with Kafka's names.
@@ -96,7 +127,9 @@ impl MetadataVersion {
     /// Returns the version with this numeric level, if it is supported.
     #[must_use]
     pub fn from_level(level: i16) -> Option<MetadataVersion> {
-        (Self::MINIMUM.0..=Self::LATEST.0).contains(&level).then_some(MetadataVersion(level))
+        (Self::MINIMUM.0..=Self::LATEST.0)
+            .contains(&level)
+            .then_some(MetadataVersion(level))
     }
 
     /// Parses a level name such as `4.1-IV1`. Also accepts a Kafka release such as `4.1`, which means the last level of
@@ -122,7 +155,10 @@ impl MetadataVersion {
     /// Returns Kafka's name for the level.
     #[must_use]
     pub fn name(self) -> &'static str {
-        METADATA_VERSION_NAMES.iter().find(|(level, _)| *level == self.0).map_or("?", |(_, name)| name)
+        METADATA_VERSION_NAMES
+            .iter()
+            .find(|(level, _)| *level == self.0)
+            .map_or("?", |(_, name)| name)
     }
 
     /// Returns whether ACL hosts may be address ranges.
@@ -134,7 +170,9 @@ impl MetadataVersion {
     /// Returns whether a downgrade to `older` could lose metadata.
     #[must_use]
     pub fn is_lossy_downgrade(self, older: MetadataVersion) -> bool {
-        METADATA_CHANGING_LEVELS.iter().any(|level| (older.0 + 1..=self.0).contains(level))
+        METADATA_CHANGING_LEVELS
+            .iter()
+            .any(|level| (older.0 + 1..=self.0).contains(level))
     }
 
     /// Returns the initial feature levels of a new cluster at this `metadata.version`, as (name, level) pairs.
@@ -147,7 +185,10 @@ impl MetadataVersion {
             (29, STREAMS_VERSION, 1),
             (24, TRANSACTION_VERSION, 2),
         ];
-        since.into_iter().filter(move |(level, _, _)| self.0 >= *level).map(|(_, name, first)| (name, first))
+        since
+            .into_iter()
+            .filter(move |(level, _, _)| self.0 >= *level)
+            .map(|(_, name, first)| (name, first))
     }
 
     /// Returns whether controllers register (KIP-919).
@@ -237,7 +278,14 @@ mod tests {
         assert_eq!(MetadataVersion::from_name("4.0").unwrap().level(), 25);
         assert_eq!(MetadataVersion::from_name("4.1.2").unwrap().level(), 27);
         let loses = |from, to| MetadataVersion(from).is_lossy_downgrade(MetadataVersion(to));
-        assert!(loses(33, 32) && loses(32, 31) && !loses(31, 30) && loses(31, 29) && !loses(29, 23) && !loses(20, 17));
+        assert!(
+            loses(33, 32)
+                && loses(32, 31)
+                && !loses(31, 30)
+                && loses(31, 29)
+                && !loses(29, 23)
+                && !loses(20, 17)
+        );
         assert_eq!(MetadataVersion::from_name("9.9"), None);
         assert_eq!(MetadataVersion::from_level(34), None);
     }

@@ -65,19 +65,27 @@ impl BrokerRegistration {
     /// Returns whether a log directory is cordoned, so that it gets no new replicas (KIP-1066).
     #[must_use]
     pub fn has_cordoned(&self, directory: Uuid) -> bool {
-        self.record.cordoned_log_dirs.as_ref().is_some_and(|cordoned| cordoned.contains(&directory))
+        self.record
+            .cordoned_log_dirs
+            .as_ref()
+            .is_some_and(|cordoned| cordoned.contains(&directory))
     }
 
     /// Returns whether all of the broker's log directories are cordoned.
     #[must_use]
     pub fn is_cordoned(&self) -> bool {
-        !self.record.log_dirs.is_empty() && self.record.log_dirs.iter().all(|id| self.has_cordoned(*id))
+        !self.record.log_dirs.is_empty()
+            && self.record.log_dirs.iter().all(|id| self.has_cordoned(*id))
     }
 
     /// Returns the host and port of the named listener.
     #[must_use]
     pub fn endpoint(&self, listener: &str) -> Option<(&str, u16)> {
-        let found = self.record.end_points.iter().find(|endpoint| endpoint.name == listener)?;
+        let found = self
+            .record
+            .end_points
+            .iter()
+            .find(|endpoint| endpoint.name == listener)?;
         Some((&found.host, found.port))
     }
 }
@@ -137,7 +145,8 @@ impl Default for MetadataImage {
 /// `metadata.version` 3.7-IV2.
 #[must_use]
 pub fn is_online_dir(directory: Uuid, online: &[Uuid]) -> bool {
-    directory != Uuid::LOST_DIR && (directory.is_reserved_dir() || online.is_empty() || online.contains(&directory))
+    directory != Uuid::LOST_DIR
+        && (directory.is_reserved_dir() || online.is_empty() || online.contains(&directory))
 }
 
 impl MetadataImage {
@@ -164,7 +173,9 @@ impl MetadataImage {
 
     /// Returns the finalized features with a nonzero level, sorted by name.
     pub fn finalized_features(&self) -> impl Iterator<Item = (&str, i16)> {
-        self.features.iter().map(|(name, level)| (name.as_str(), *level))
+        self.features
+            .iter()
+            .map(|(name, level)| (name.as_str(), *level))
     }
 
     /// Returns a feature's finalized level, or 0 if it has none.
@@ -218,22 +229,37 @@ impl MetadataImage {
     pub fn offline_replicas(&self, partition: &PartitionRegistration) -> Vec<NodeId> {
         let has_dir = |node: NodeId| {
             let (directory, broker) = (partition.directory_of(node), self.broker(node));
-            is_online_dir(directory, broker.map(|broker| broker.record.log_dirs.as_slice()).unwrap_or_default())
+            is_online_dir(
+                directory,
+                broker
+                    .map(|broker| broker.record.log_dirs.as_slice())
+                    .unwrap_or_default(),
+            )
         };
         let replicas = partition.replicas.iter().copied();
-        replicas.filter(|node| !self.is_alive(*node) || !has_dir(*node)).collect()
+        replicas
+            .filter(|node| !self.is_alive(*node) || !has_dir(*node))
+            .collect()
     }
 
     /// Returns the configs set on a resource, sorted by name.
     pub fn configs(&self, kind: i8, name: &str) -> impl Iterator<Item = (&str, &str)> {
         let found = self.configs.get(&(kind, name.to_owned()));
-        found.into_iter().flat_map(|map| map.iter().map(|(key, value)| (key.as_str(), value.as_str())))
+        found.into_iter().flat_map(|map| {
+            map.iter()
+                .map(|(key, value)| (key.as_str(), value.as_str()))
+        })
     }
 
     /// Returns the names of the resources of a type that have configs.
     pub fn config_resources(&self, kind: i8) -> impl Iterator<Item = &str> {
-        let resources = self.configs.range((kind, String::new())..).map(|(resource, _)| resource);
-        resources.take_while(move |(other, _)| *other == kind).map(|(_, name)| name.as_str())
+        let resources = self
+            .configs
+            .range((kind, String::new())..)
+            .map(|(resource, _)| resource);
+        resources
+            .take_while(move |(other, _)| *other == kind)
+            .map(|(_, name)| name.as_str())
     }
 
     /// Returns the ACL with this ID.
@@ -266,8 +292,14 @@ impl MetadataImage {
 
     /// Returns a user's SCRAM credential. `mechanism` is 1 for SCRAM-SHA-256 and 2 for SCRAM-SHA-512.
     #[must_use]
-    pub fn scram_credential(&self, mechanism: i8, user: &str) -> Option<&UserScramCredentialRecord<'static>> {
-        self.scram.get(&(mechanism, user.to_owned())).map(Arc::as_ref)
+    pub fn scram_credential(
+        &self,
+        mechanism: i8,
+        user: &str,
+    ) -> Option<&UserScramCredentialRecord<'static>> {
+        self.scram
+            .get(&(mechanism, user.to_owned()))
+            .map(Arc::as_ref)
     }
 
     /// Returns all SCRAM credentials.
@@ -306,7 +338,11 @@ impl MetadataImage {
     /// Returns an image with only the brokers and feature levels of this one.
     #[must_use]
     pub fn brokers_and_features(&self) -> MetadataImage {
-        MetadataImage { brokers: Arc::clone(&self.brokers), features: self.features.clone(), ..Self::default() }
+        MetadataImage {
+            brokers: Arc::clone(&self.brokers),
+            features: self.features.clone(),
+            ..Self::default()
+        }
     }
 
     /// Returns whether a metadata transaction is open.
@@ -320,30 +356,38 @@ impl MetadataImage {
             MetadataRecord::RegisterBroker(r) => {
                 changes.brokers.insert(NodeId(r.broker_id));
                 let record = r.clone().into_owned();
-                Arc::make_mut(&mut self.brokers).insert(NodeId(r.broker_id), Arc::new(BrokerRegistration { record }));
+                Arc::make_mut(&mut self.brokers)
+                    .insert(NodeId(r.broker_id), Arc::new(BrokerRegistration { record }));
             }
             MetadataRecord::UnregisterBroker(r) => {
                 changes.brokers.insert(NodeId(r.broker_id));
                 Arc::make_mut(&mut self.brokers).remove(&NodeId(r.broker_id));
             }
-            MetadataRecord::FenceBroker(r) => self.change_broker(r.id, changes, |broker| broker.fenced = true),
-            MetadataRecord::UnfenceBroker(r) => self.change_broker(r.id, changes, |broker| broker.fenced = false),
-            MetadataRecord::BrokerRegistrationChange(r) => self.change_broker(r.broker_id, changes, |broker| {
-                match r.fenced {
-                    1 => broker.fenced = true,
-                    -1 => broker.fenced = false,
-                    _ => {}
-                }
-                broker.in_controlled_shutdown |= r.in_controlled_shutdown == 1;
-                if !r.log_dirs.is_empty() {
-                    broker.log_dirs.clone_from(&r.log_dirs);
-                }
-                if r.cordoned_log_dirs.is_some() {
-                    broker.cordoned_log_dirs.clone_from(&r.cordoned_log_dirs);
-                }
-            }),
+            MetadataRecord::FenceBroker(r) => {
+                self.change_broker(r.id, changes, |broker| broker.fenced = true)
+            }
+            MetadataRecord::UnfenceBroker(r) => {
+                self.change_broker(r.id, changes, |broker| broker.fenced = false)
+            }
+            MetadataRecord::BrokerRegistrationChange(r) => {
+                self.change_broker(r.broker_id, changes, |broker| {
+                    match r.fenced {
+                        1 => broker.fenced = true,
+                        -1 => broker.fenced = false,
+                        _ => {}
+                    }
+                    broker.in_controlled_shutdown |= r.in_controlled_shutdown == 1;
+                    if !r.log_dirs.is_empty() {
+                        broker.log_dirs.clone_from(&r.log_dirs);
+                    }
+                    if r.cordoned_log_dirs.is_some() {
+                        broker.cordoned_log_dirs.clone_from(&r.cordoned_log_dirs);
+                    }
+                })
+            }
             MetadataRecord::RegisterController(r) => {
-                self.controllers.insert(NodeId(r.controller_id), Arc::new(r.clone().into_owned()));
+                self.controllers
+                    .insert(NodeId(r.controller_id), Arc::new(r.clone().into_owned()));
             }
             MetadataRecord::UnregisterController(r) => {
                 self.controllers.remove(&NodeId(r.controller_id));
@@ -359,7 +403,11 @@ impl MetadataImage {
         }
     }
 
-    fn apply_topic_or_security_record(&mut self, record: &MetadataRecord<'_>, changes: &mut MetadataChanges) {
+    fn apply_topic_or_security_record(
+        &mut self,
+        record: &MetadataRecord<'_>,
+        changes: &mut MetadataChanges,
+    ) {
         match record {
             MetadataRecord::Topic(r) => {
                 changes.mark_topic(r.topic_id);
@@ -369,19 +417,36 @@ impl MetadataImage {
             MetadataRecord::Partition(r) => {
                 changes.mark_partition(r.topic_id, r.partition_id);
                 changes.topic_layouts.insert(r.topic_id);
-                self.topics.set_partition(r.topic_id, r.partition_id, partition_from_record(r));
+                self.topics
+                    .set_partition(r.topic_id, r.partition_id, partition_from_record(r));
             }
             MetadataRecord::PartitionChange(r) => {
                 changes.mark_partition(r.topic_id, r.partition_id);
-                changes.topic_layouts.extend(r.replicas.is_some().then_some(r.topic_id));
-                self.topics.change_partition(r.topic_id, r.partition_id, |partition| {
-                    let is_fenced = |node: &NodeId| self.brokers.get(node).is_some_and(|broker| broker.is_fenced());
-                    let is_removed = |node: &NodeId| r.replicas.as_ref().is_some_and(|kept| !kept.contains(&node.0));
-                    let removed = partition.replicas.iter().filter(|node| is_removed(node) && is_fenced(node));
-                    let entry = |node: &NodeId| ((*node, r.topic_id, r.partition_id), partition.leader_epoch);
-                    changes.removed_replicas.extend(removed.map(entry));
-                    apply_partition_change(partition, r);
-                });
+                changes
+                    .topic_layouts
+                    .extend(r.replicas.is_some().then_some(r.topic_id));
+                self.topics
+                    .change_partition(r.topic_id, r.partition_id, |partition| {
+                        let is_fenced = |node: &NodeId| {
+                            self.brokers
+                                .get(node)
+                                .is_some_and(|broker| broker.is_fenced())
+                        };
+                        let is_removed = |node: &NodeId| {
+                            r.replicas
+                                .as_ref()
+                                .is_some_and(|kept| !kept.contains(&node.0))
+                        };
+                        let removed = partition
+                            .replicas
+                            .iter()
+                            .filter(|node| is_removed(node) && is_fenced(node));
+                        let entry = |node: &NodeId| {
+                            ((*node, r.topic_id, r.partition_id), partition.leader_epoch)
+                        };
+                        changes.removed_replicas.extend(removed.map(entry));
+                        apply_partition_change(partition, r);
+                    });
             }
             MetadataRecord::RemoveTopic(r) => {
                 changes.mark_topic(r.topic_id);
@@ -411,13 +476,17 @@ impl MetadataImage {
                 self.acls.remove(&r.id);
             }
             MetadataRecord::UserScramCredential(r) => {
-                self.scram.insert((r.mechanism, r.name.to_string()), Arc::new(r.clone().into_owned()));
+                self.scram.insert(
+                    (r.mechanism, r.name.to_string()),
+                    Arc::new(r.clone().into_owned()),
+                );
             }
             MetadataRecord::RemoveUserScramCredential(r) => {
                 self.scram.remove(&(r.mechanism, r.name.to_string()));
             }
             MetadataRecord::DelegationToken(r) => {
-                self.tokens.insert(r.token_id.to_string(), Arc::new(r.clone().into_owned()));
+                self.tokens
+                    .insert(r.token_id.to_string(), Arc::new(r.clone().into_owned()));
             }
             MetadataRecord::RemoveDelegationToken(r) => {
                 self.tokens.remove(r.token_id.as_ref());
@@ -444,7 +513,11 @@ impl MetadataImage {
         let ids: Vec<Uuid> = if topic.is_empty() {
             self.topics.iter().map(TopicImage::id).collect()
         } else {
-            self.topics.by_name(topic).map(TopicImage::id).into_iter().collect()
+            self.topics
+                .by_name(topic)
+                .map(TopicImage::id)
+                .into_iter()
+                .collect()
         };
         for id in ids {
             let partitions: Vec<_> = self
@@ -481,8 +554,15 @@ impl MetadataImage {
     }
 
     fn set_quota(&mut self, entity: &[EntityData<'_>], key: &str, value: Option<f64>) {
-        let mut entity_key: QuotaEntity =
-            entity.iter().map(|e| (e.entity_type.to_string(), e.entity_name.as_deref().map(str::to_owned))).collect();
+        let mut entity_key: QuotaEntity = entity
+            .iter()
+            .map(|e| {
+                (
+                    e.entity_type.to_string(),
+                    e.entity_name.as_deref().map(str::to_owned),
+                )
+            })
+            .collect();
         entity_key.sort();
         let mut map = self.quotas.get(&entity_key).cloned().unwrap_or_default();
         match value {

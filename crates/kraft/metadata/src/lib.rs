@@ -12,11 +12,14 @@ mod snapshot;
 mod topics;
 
 pub use features::{
-    ELIGIBLE_REPLICAS, Feature, GROUP_VERSION, KRAFT_VERSION, METADATA_VERSION, MetadataVersion, SHARE_VERSION,
-    STREAMS_VERSION, SUPPORTED_FEATURES, TRANSACTION_VERSION, supported_feature,
+    ELIGIBLE_REPLICAS, Feature, GROUP_VERSION, KRAFT_VERSION, METADATA_VERSION, MetadataVersion,
+    SHARE_VERSION, STREAMS_VERSION, SUPPORTED_FEATURES, TRANSACTION_VERSION, supported_feature,
 };
 pub use image::changes::MetadataChanges;
-pub use image::{BrokerRegistration, ConfigResource, MetadataImage, MetadataProvenance, QuotaEntity, is_online_dir};
+pub use image::{
+    BrokerRegistration, ConfigResource, MetadataImage, MetadataProvenance, QuotaEntity,
+    is_online_dir,
+};
 pub use mirrors::{MIRROR_LINK_RESOURCE_TYPE, MIRROR_RESOURCE_TYPE, Mirror, MirrorLink};
 pub use names::{MIRROR_STATE_TOPIC, check_topic_name, has_collision, is_internal_topic};
 pub use snapshot::partition_record;

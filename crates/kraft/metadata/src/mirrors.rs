@@ -44,7 +44,11 @@ impl Mirror {
             ("_cutover", self.cutover.name().to_owned()),
             ("_source.cluster.id", self.source_cluster_id.clone()),
         ];
-        fields.into_iter().map(|(name, value)| (name.to_owned(), value)).chain(self.settings.clone()).collect()
+        fields
+            .into_iter()
+            .map(|(name, value)| (name.to_owned(), value))
+            .chain(self.settings.clone())
+            .collect()
     }
 }
 
@@ -72,13 +76,19 @@ impl MirrorLink {
     /// Returns whether a source topic with this ID is certainly not the one that the link refers to.
     #[must_use]
     pub fn is_other_topic(&self, source_topic_id: Uuid) -> bool {
-        source_topic_id != self.source_topic_id && ![source_topic_id, self.source_topic_id].contains(&Uuid::ZERO)
+        source_topic_id != self.source_topic_id
+            && ![source_topic_id, self.source_topic_id].contains(&Uuid::ZERO)
     }
 
     /// Returns the link of the topic after it has become writable.
     #[must_use]
     pub fn released(&self) -> MirrorLink {
-        MirrorLink { mirror: None, source_topic_id: self.source_topic_id, is_reserved: false, is_failback: false }
+        MirrorLink {
+            mirror: None,
+            source_topic_id: self.source_topic_id,
+            is_reserved: false,
+            is_failback: false,
+        }
     }
 
     /// Returns the configs that store the link.
@@ -87,10 +97,19 @@ impl MirrorLink {
         let fields = [
             (Self::MIRROR_CONFIG, self.mirror.clone()),
             (Self::SOURCE_CONFIG, Some(self.source_topic_id.to_string())),
-            (Self::FAILBACK_CONFIG, self.is_failback.then(|| "true".to_owned())),
-            (Self::RESERVED_CONFIG, self.is_reserved.then(|| "true".to_owned())),
+            (
+                Self::FAILBACK_CONFIG,
+                self.is_failback.then(|| "true".to_owned()),
+            ),
+            (
+                Self::RESERVED_CONFIG,
+                self.is_reserved.then(|| "true".to_owned()),
+            ),
         ];
-        fields.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
+        fields
+            .into_iter()
+            .filter_map(|(name, value)| Some((name.to_owned(), value?)))
+            .collect()
     }
 }
 
@@ -98,8 +117,9 @@ impl MetadataImage {
     /// Returns the mirror with this name.
     #[must_use]
     pub fn mirror(&self, name: &str) -> Option<Mirror> {
-        let (fields, settings): (BTreeMap<_, _>, BTreeMap<_, _>) =
-            self.configs(MIRROR_RESOURCE_TYPE, name).partition(|(key, _)| key.starts_with('_'));
+        let (fields, settings): (BTreeMap<_, _>, BTreeMap<_, _>) = self
+            .configs(MIRROR_RESOURCE_TYPE, name)
+            .partition(|(key, _)| key.starts_with('_'));
         Some(Mirror {
             name: name.to_owned(),
             id: fields.get("_id")?.parse().ok()?,
@@ -107,20 +127,26 @@ impl MetadataImage {
             state: MirrorState::from_name(fields.get("_state")?)?,
             cutover: CutoverKind::from_name(fields.get("_cutover")?)?,
             source_cluster_id: (*fields.get("_source.cluster.id")?).to_owned(),
-            settings: settings.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
+            settings: settings
+                .into_iter()
+                .map(|(key, value)| (key.to_owned(), value.to_owned()))
+                .collect(),
         })
     }
 
     /// Returns all mirrors, sorted by name.
     pub fn mirrors(&self) -> impl Iterator<Item = Mirror> {
-        self.config_resources(MIRROR_RESOURCE_TYPE).filter_map(|name| self.mirror(name))
+        self.config_resources(MIRROR_RESOURCE_TYPE)
+            .filter_map(|name| self.mirror(name))
     }
 
     /// Returns the link of a topic. If the topic has its source's ID, the link outlives it, so that the ID is never
     /// used again.
     #[must_use]
     pub fn mirror_link(&self, topic_id: Uuid) -> Option<MirrorLink> {
-        let configs = self.configs.get(&(MIRROR_LINK_RESOURCE_TYPE, topic_id.to_string()))?;
+        let configs = self
+            .configs
+            .get(&(MIRROR_LINK_RESOURCE_TYPE, topic_id.to_string()))?;
         Some(MirrorLink {
             mirror: configs.get(MirrorLink::MIRROR_CONFIG).cloned(),
             source_topic_id: configs.get(MirrorLink::SOURCE_CONFIG)?.parse().ok()?,
@@ -136,9 +162,13 @@ impl MetadataImage {
     }
 
     /// Returns the topics that a mirror keeps read-only.
-    pub fn mirrored_topics<'a>(&'a self, mirror: &'a str) -> impl Iterator<Item = (&'a TopicImage, MirrorLink)> {
-        let topics =
-            self.config_resources(MIRROR_LINK_RESOURCE_TYPE).filter_map(|id| self.topics().by_id(id.parse().ok()?));
+    pub fn mirrored_topics<'a>(
+        &'a self,
+        mirror: &'a str,
+    ) -> impl Iterator<Item = (&'a TopicImage, MirrorLink)> {
+        let topics = self
+            .config_resources(MIRROR_LINK_RESOURCE_TYPE)
+            .filter_map(|id| self.topics().by_id(id.parse().ok()?));
         let linked = topics.filter_map(|topic| Some((topic, self.mirror_link(topic.id())?)));
         linked.filter(move |(_, link)| link.mirror.as_deref() == Some(mirror))
     }

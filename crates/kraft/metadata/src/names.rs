@@ -7,15 +7,24 @@ const MAX_TOPIC_NAME_LENGTH: usize = 249;
 pub const MIRROR_STATE_TOPIC: &str = "__thalweg_mirrors";
 
 /// Topics that only brokers write to.
-const INTERNAL_TOPIC_NAMES: &[&str] =
-    &["__consumer_offsets", "__transaction_state", "__share_group_state", MIRROR_STATE_TOPIC];
+const INTERNAL_TOPIC_NAMES: &[&str] = &[
+    "__consumer_offsets",
+    "__transaction_state",
+    "__share_group_state",
+    MIRROR_STATE_TOPIC,
+];
 
 /// Validates a topic name.
 ///
 /// # Errors
 /// Returns a message that describes why the name is invalid.
 pub fn check_topic_name(name: &str) -> Result<(), String> {
-    let escaped: String = name.chars().take(MAX_TOPIC_NAME_LENGTH).collect::<String>().escape_debug().to_string();
+    let escaped: String = name
+        .chars()
+        .take(MAX_TOPIC_NAME_LENGTH)
+        .collect::<String>()
+        .escape_debug()
+        .to_string();
     if name.is_empty() {
         return Err("Topic name is invalid: the empty string is not allowed".into());
     }
@@ -27,7 +36,10 @@ pub fn check_topic_name(name: &str) -> Result<(), String> {
             "Topic name is invalid: the length of '{escaped}' is longer than the max allowed length {MAX_TOPIC_NAME_LENGTH}"
         ));
     }
-    if !name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-')) {
+    if !name
+        .bytes()
+        .all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-'))
+    {
         return Err(format!(
             "Topic name is invalid: '{escaped}' contains one or more characters other than ASCII alphanumerics, '.', '_' and '-'"
         ));
@@ -57,10 +69,26 @@ mod tests {
     /// Covers attack S46 of `docs/internals/attacks.md`.
     #[test]
     fn topic_names_follow_kafka_rules() {
-        for good in ["a", "A-b_c.9", &"x".repeat(249), "...", "__consumer_offsets"] {
+        for good in [
+            "a",
+            "A-b_c.9",
+            &"x".repeat(249),
+            "...",
+            "__consumer_offsets",
+        ] {
             assert!(check_topic_name(good).is_ok(), "{good}");
         }
-        for bad in ["", ".", "..", "a/b", "a b", "é", "a\n", "%2f", &"x".repeat(250)] {
+        for bad in [
+            "",
+            ".",
+            "..",
+            "a/b",
+            "a b",
+            "é",
+            "a\n",
+            "%2f",
+            &"x".repeat(250),
+        ] {
             assert!(check_topic_name(bad).is_err(), "{bad}");
         }
         assert!(has_collision("a.b", "a_b") && !has_collision("a.b", "a-b"));

@@ -20,19 +20,25 @@ impl MetadataImage {
     /// they are consumed.
     pub fn to_records(&self) -> impl Iterator<Item = SnapshotRecord> {
         let version = self.metadata_version().unwrap_or(MetadataVersion::MINIMUM);
-        let topics = self.topics.iter().flat_map(move |topic| topic_records(topic, version));
-        let configs = self.configs.iter().flat_map(|((resource_type, resource_name), values)| {
-            values.iter().map(move |(name, value)| -> SnapshotRecord {
-                let record = ConfigRecord {
-                    resource_type: *resource_type,
-                    resource_name: Cow::Owned(resource_name.clone()),
-                    name: Cow::Owned(name.clone()),
-                    value: Some(Cow::Owned(value.clone())),
-                    ..ConfigRecord::default()
-                };
-                (record.into(), 0)
-            })
-        });
+        let topics = self
+            .topics
+            .iter()
+            .flat_map(move |topic| topic_records(topic, version));
+        let configs = self
+            .configs
+            .iter()
+            .flat_map(|((resource_type, resource_name), values)| {
+                values.iter().map(move |(name, value)| -> SnapshotRecord {
+                    let record = ConfigRecord {
+                        resource_type: *resource_type,
+                        resource_name: Cow::Owned(resource_name.clone()),
+                        name: Cow::Owned(name.clone()),
+                        value: Some(Cow::Owned(value.clone())),
+                        ..ConfigRecord::default()
+                    };
+                    (record.into(), 0)
+                })
+            });
         self.feature_and_node_records(version)
             .into_iter()
             .chain(topics)
@@ -47,7 +53,15 @@ impl MetadataImage {
         features.sort_by_key(|(name, _)| *name != METADATA_VERSION);
         for (name, level) in features {
             let name = Cow::Owned(name.clone());
-            out.push((FeatureLevelRecord { name, feature_level: *level, ..FeatureLevelRecord::default() }.into(), 0));
+            out.push((
+                FeatureLevelRecord {
+                    name,
+                    feature_level: *level,
+                    ..FeatureLevelRecord::default()
+                }
+                .into(),
+                0,
+            ));
         }
         for broker in self.brokers.values() {
             let mut record = broker.record.clone();
@@ -64,7 +78,11 @@ impl MetadataImage {
             out.push((record.into(), version.register_broker_version()));
         }
         if version.has_controller_registration() {
-            out.extend(self.controllers.values().map(|record| (record.as_ref().clone().into(), 0)));
+            out.extend(
+                self.controllers
+                    .values()
+                    .map(|record| (record.as_ref().clone().into(), 0)),
+            );
         }
         out
     }
@@ -92,25 +110,52 @@ impl MetadataImage {
         // The broker ID and epoch are -1 because only the next producer ID matters, not which broker received the last
         // block of IDs. Kafka's snapshots do the same.
         let producer_ids = self.producer_ids.map(|next_producer_id| {
-            let record =
-                ProducerIdsRecord { broker_id: -1, broker_epoch: -1, next_producer_id, ..ProducerIdsRecord::default() };
+            let record = ProducerIdsRecord {
+                broker_id: -1,
+                broker_epoch: -1,
+                next_producer_id,
+                ..ProducerIdsRecord::default()
+            };
             MetadataRecord::ProducerIds(record)
         });
         quotas
             .chain(producer_ids)
-            .chain(self.acls.values().map(|record| MetadataRecord::AccessControlEntry(record.as_ref().clone())))
-            .chain(self.scram.values().map(|record| MetadataRecord::UserScramCredential(record.as_ref().clone())))
-            .chain(self.tokens.values().map(|record| MetadataRecord::DelegationToken(record.as_ref().clone())))
+            .chain(
+                self.acls
+                    .values()
+                    .map(|record| MetadataRecord::AccessControlEntry(record.as_ref().clone())),
+            )
+            .chain(
+                self.scram
+                    .values()
+                    .map(|record| MetadataRecord::UserScramCredential(record.as_ref().clone())),
+            )
+            .chain(
+                self.tokens
+                    .values()
+                    .map(|record| MetadataRecord::DelegationToken(record.as_ref().clone())),
+            )
             .map(|record| (record, 0))
     }
 }
 
-fn topic_records(topic: &TopicImage, version: MetadataVersion) -> impl Iterator<Item = SnapshotRecord> {
-    let record =
-        TopicRecord { name: Cow::Owned(topic.name().to_string()), topic_id: topic.id(), ..TopicRecord::default() };
-    let partitions = topic.partitions_from(0).map(move |(index, partition)| -> SnapshotRecord {
-        (partition_record(topic.id(), index, partition, version).into(), version.partition_version())
-    });
+fn topic_records(
+    topic: &TopicImage,
+    version: MetadataVersion,
+) -> impl Iterator<Item = SnapshotRecord> {
+    let record = TopicRecord {
+        name: Cow::Owned(topic.name().to_string()),
+        topic_id: topic.id(),
+        ..TopicRecord::default()
+    };
+    let partitions = topic
+        .partitions_from(0)
+        .map(move |(index, partition)| -> SnapshotRecord {
+            (
+                partition_record(topic.id(), index, partition, version).into(),
+                version.partition_version(),
+            )
+        });
     std::iter::once((MetadataRecord::Topic(record), 0)).chain(partitions)
 }
 
@@ -135,7 +180,11 @@ pub fn partition_record(
         leader_recovery_state: partition.leader_recovery_state,
         leader_epoch: partition.leader_epoch.0,
         partition_epoch: partition.partition_epoch,
-        directories: if version.has_directories() { partition.directories.clone() } else { Vec::new() },
+        directories: if version.has_directories() {
+            partition.directories.clone()
+        } else {
+            Vec::new()
+        },
         eligible_leader_replicas: some(&partition.elr),
         last_known_elr: some(&partition.last_known_elr),
         ..PartitionRecord::default()

@@ -44,7 +44,9 @@ impl PartitionRegistration {
     #[must_use]
     pub fn directory_of(&self, node: NodeId) -> Uuid {
         let at = self.replicas.iter().position(|replica| *replica == node);
-        at.and_then(|at| self.directories.get(at)).copied().unwrap_or(Uuid::MIGRATING_DIR)
+        at.and_then(|at| self.directories.get(at))
+            .copied()
+            .unwrap_or(Uuid::MIGRATING_DIR)
     }
 }
 
@@ -90,8 +92,13 @@ impl TopicImage {
     }
 
     /// Returns the partitions starting at `first`, in index order.
-    pub fn partitions_from(&self, first: i32) -> impl Iterator<Item = (i32, &PartitionRegistration)> {
-        self.partitions.range(first..).map(|(index, partition)| (*index, partition.as_ref()))
+    pub fn partitions_from(
+        &self,
+        first: i32,
+    ) -> impl Iterator<Item = (i32, &PartitionRegistration)> {
+        self.partitions
+            .range(first..)
+            .map(|(index, partition)| (*index, partition.as_ref()))
     }
 }
 
@@ -128,7 +135,9 @@ impl Topics {
 
     /// Returns the topics whose name is `first` or sorts after it, sorted by name.
     pub fn iter_from(&self, first: Arc<str>) -> impl Iterator<Item = &TopicImage> {
-        self.by_name.range(first..).filter_map(|(_, id)| self.by_id(*id))
+        self.by_name
+            .range(first..)
+            .filter_map(|(_, id)| self.by_id(*id))
     }
 
     /// Returns the number of topics.
@@ -149,7 +158,9 @@ impl Topics {
         &self,
         condition: PartitionCondition,
     ) -> impl Iterator<Item = (&TopicImage, i32, &PartitionRegistration)> {
-        self.indexes.by_condition[condition as usize].iter().map(move |entry| self.indexed_partition(entry))
+        self.indexes.by_condition[condition as usize]
+            .iter()
+            .map(move |entry| self.indexed_partition(entry))
     }
 
     /// Works like [`Topics::partitions_in`], but skips the partitions that sort before `first`, a topic name and index.
@@ -158,12 +169,25 @@ impl Topics {
         condition: PartitionCondition,
         first: (Arc<str>, i32),
     ) -> impl Iterator<Item = (&TopicImage, i32, &PartitionRegistration)> {
-        self.indexes.by_condition[condition as usize].range(first..).map(move |entry| self.indexed_partition(entry))
+        self.indexes.by_condition[condition as usize]
+            .range(first..)
+            .map(move |entry| self.indexed_partition(entry))
     }
 
-    fn indexed_partition(&self, (name, index): &(Arc<str>, i32)) -> (&TopicImage, i32, &PartitionRegistration) {
-        let topic = self.by_name(name).expect("a topic is removed together with its index entries");
-        (topic, *index, topic.partition(*index).expect("a partition is removed only with its topic"))
+    fn indexed_partition(
+        &self,
+        (name, index): &(Arc<str>, i32),
+    ) -> (&TopicImage, i32, &PartitionRegistration) {
+        let topic = self
+            .by_name(name)
+            .expect("a topic is removed together with its index entries");
+        (
+            topic,
+            *index,
+            topic
+                .partition(*index)
+                .expect("a partition is removed only with its topic"),
+        )
     }
 
     /// Returns the partitions that have a replica on any of `nodes`, each with its topic and index, sorted by topic
@@ -174,8 +198,17 @@ impl Topics {
     ) -> impl Iterator<Item = (&'a TopicImage, i32, &'a PartitionRegistration)> {
         self.iter()
             .filter(move |topic| nodes.iter().any(|node| topic.has_replica_on(*node)))
-            .flat_map(|topic| topic.partitions_from(0).map(move |(index, partition)| (topic, index, partition)))
-            .filter(move |(_, _, partition)| partition.replicas.iter().any(|replica| nodes.contains(replica)))
+            .flat_map(|topic| {
+                topic
+                    .partitions_from(0)
+                    .map(move |(index, partition)| (topic, index, partition))
+            })
+            .filter(move |(_, _, partition)| {
+                partition
+                    .replicas
+                    .iter()
+                    .any(|replica| nodes.contains(replica))
+            })
     }
 
     /// Returns the number of replicas that are assigned to a log directory of a broker.
@@ -194,8 +227,14 @@ impl Topics {
     pub fn colliding_name(&self, name: &str) -> Option<&str> {
         let key = collision_key(name);
         // The only colliding name without a period is the key itself, which sorts after all others.
-        let dotted = self.indexes.dotted_names.get(&key).and_then(|names| names.first());
-        dotted.or_else(|| self.by_name(&key).map(TopicImage::name)).map(|found| &**found)
+        let dotted = self
+            .indexes
+            .dotted_names
+            .get(&key)
+            .and_then(|names| names.first());
+        dotted
+            .or_else(|| self.by_name(&key).map(TopicImage::name))
+            .map(|found| &**found)
     }
 
     pub(crate) fn add(&mut self, name: &str, id: Uuid) {
@@ -208,7 +247,12 @@ impl Topics {
         let name: Arc<str> = name.into();
         Arc::make_mut(&mut self.indexes).add_name(&name);
         self.by_name.insert(Arc::clone(&name), id);
-        let topic = TopicImage { name, id, partitions: OrdMap::new(), replica_counts: Counts::default() };
+        let topic = TopicImage {
+            name,
+            id,
+            partitions: OrdMap::new(),
+            replica_counts: Counts::default(),
+        };
         self.by_id.insert(id, Arc::new(topic));
     }
 
@@ -224,12 +268,23 @@ impl Topics {
     }
 
     /// Changes a partition if it exists. The partition is cloned first only if another image shares it.
-    pub(crate) fn change_partition(&mut self, id: Uuid, index: i32, change: impl FnOnce(&mut PartitionRegistration)) {
-        let Some(topic) = self.by_id.get_mut(&id).map(Arc::make_mut) else { return };
-        let Some(partition) = topic.partitions.get_mut(&index).map(Arc::make_mut) else { return };
+    pub(crate) fn change_partition(
+        &mut self,
+        id: Uuid,
+        index: i32,
+        change: impl FnOnce(&mut PartitionRegistration),
+    ) {
+        let Some(topic) = self.by_id.get_mut(&id).map(Arc::make_mut) else {
+            return;
+        };
+        let Some(partition) = topic.partitions.get_mut(&index).map(Arc::make_mut) else {
+            return;
+        };
         let indexes = Arc::make_mut(&mut self.indexes);
         indexes.remove_partition(&topic.name, index, partition);
-        topic.replica_counts.remove(partition.replicas.iter().copied());
+        topic
+            .replica_counts
+            .remove(partition.replicas.iter().copied());
         change(partition);
         indexes.add_partition(&topic.name, index, partition);
         topic.replica_counts.add(partition.replicas.iter().copied());
@@ -238,11 +293,20 @@ impl Topics {
     /// Adds or replaces a partition. Does nothing if the topic does not exist or `index` is negative, which happens
     /// only in an inconsistent log.
     pub(crate) fn set_partition(&mut self, id: Uuid, index: i32, partition: PartitionRegistration) {
-        let Some(topic) = self.by_id.get_mut(&id).filter(|_| index >= 0).map(Arc::make_mut) else { return };
+        let Some(topic) = self
+            .by_id
+            .get_mut(&id)
+            .filter(|_| index >= 0)
+            .map(Arc::make_mut)
+        else {
+            return;
+        };
         let indexes = Arc::make_mut(&mut self.indexes);
         if let Some(replaced) = topic.partitions.get(&index) {
             indexes.remove_partition(&topic.name, index, replaced);
-            topic.replica_counts.remove(replaced.replicas.iter().copied());
+            topic
+                .replica_counts
+                .remove(replaced.replicas.iter().copied());
         }
         indexes.add_partition(&topic.name, index, &partition);
         topic.replica_counts.add(partition.replicas.iter().copied());

@@ -37,7 +37,11 @@ pub(crate) fn encode_records(records: &[VersionedRecord]) -> Result<Vec<Vec<u8>>
                 format!("the change cannot be stored in the metadata log: {error}"),
             )
         })?;
-        total += if may_start_batch(record) { 0 } else { frame.len() + RECORD_OVERHEAD_BYTES };
+        total += if may_start_batch(record) {
+            0
+        } else {
+            frame.len() + RECORD_OVERHEAD_BYTES
+        };
         if frame.len() > RECORD_BYTES_MAX || total > BATCH_BYTES_MAX {
             let reason = format!(
                 "the change is too large for the metadata log (at most {RECORD_BYTES_MAX} bytes per record and \
@@ -51,17 +55,30 @@ pub(crate) fn encode_records(records: &[VersionedRecord]) -> Result<Vec<Vec<u8>>
 }
 
 /// Divides `records`, which are encoded in `frames`, into batches. Returns the number of records in each.
-fn batch_lengths(records: &[VersionedRecord], frames: &[Vec<u8>], records_max: usize) -> Vec<usize> {
+fn batch_lengths(
+    records: &[VersionedRecord],
+    frames: &[Vec<u8>],
+    records_max: usize,
+) -> Vec<usize> {
     let (mut lengths, mut first) = (Vec::new(), 0);
     let (mut length, mut bytes) = (0, BATCH_OVERHEAD);
     for inseparable in records.chunk_by(|_, (next, _)| !may_start_batch(next)) {
         let encoded = &frames[first..first + inseparable.len()];
-        let added_bytes: usize = encoded.iter().map(|frame| frame.len() + RECORD_OVERHEAD_BYTES).sum();
-        if length > 0 && (length + encoded.len() > records_max || bytes + added_bytes > BATCH_BYTES_MAX) {
+        let added_bytes: usize = encoded
+            .iter()
+            .map(|frame| frame.len() + RECORD_OVERHEAD_BYTES)
+            .sum();
+        if length > 0
+            && (length + encoded.len() > records_max || bytes + added_bytes > BATCH_BYTES_MAX)
+        {
             lengths.push(length);
             (length, bytes) = (0, BATCH_OVERHEAD);
         }
-        (first, length, bytes) = (first + encoded.len(), length + encoded.len(), bytes + added_bytes);
+        (first, length, bytes) = (
+            first + encoded.len(),
+            length + encoded.len(),
+            bytes + added_bytes,
+        );
     }
     lengths.extend((length > 0).then_some(length));
     lengths
@@ -70,15 +87,23 @@ fn batch_lengths(records: &[VersionedRecord], frames: &[Vec<u8>], records_max: u
 impl LockedQuorumState {
     /// Returns whether this node is the active controller and should write the next batch of a partition sweep.
     pub(crate) fn is_sweep_due(&self) -> bool {
-        let uncommitted = usize::try_from(self.quorum.log_end().0 - self.quorum.high_watermark().0).unwrap_or(0);
+        let uncommitted =
+            usize::try_from(self.quorum.log_end().0 - self.quorum.high_watermark().0).unwrap_or(0);
         self.quorum.is_leader() && self.controller.is_sweep_due(uncommitted)
     }
 
     /// Applies the next batch of the partition sweep, and adds it to the records that are about to be appended.
     fn add_sweep_batch(&mut self, records: &mut Vec<VersionedRecord>, frames: &mut Vec<Vec<u8>>) {
-        let changes = self.controller.continue_sweep(self.quorum.log_end().plus(records.len() as i64));
-        frames.extend(encode_records(&changes).expect("a change of a leader or an ISR should encode in its version"));
-        changes.iter().for_each(|(record, _)| self.controller.apply(record));
+        let changes = self
+            .controller
+            .continue_sweep(self.quorum.log_end().plus(records.len() as i64));
+        frames.extend(
+            encode_records(&changes)
+                .expect("a change of a leader or an ISR should encode in its version"),
+        );
+        changes
+            .iter()
+            .for_each(|(record, _)| self.controller.apply(record));
         records.extend(changes);
     }
 }
@@ -95,7 +120,9 @@ impl MetadataQuorum {
         mut records: Vec<VersionedRecord>,
         mut frames: Vec<Vec<u8>>,
     ) {
-        records.iter().for_each(|(record, _)| inner.controller.apply(record));
+        records
+            .iter()
+            .for_each(|(record, _)| inner.controller.apply(record));
         if inner.is_sweep_due() {
             inner.add_sweep_batch(&mut records, &mut frames);
         }
@@ -111,13 +138,26 @@ impl MetadataQuorum {
         }
     }
 
-    fn append_applied(&self, inner: &mut LockedQuorumState, records: Vec<VersionedRecord>, mut frames: &[Vec<u8>]) {
+    fn append_applied(
+        &self,
+        inner: &mut LockedQuorumState,
+        records: Vec<VersionedRecord>,
+        mut frames: &[Vec<u8>],
+    ) {
         if records.is_empty() {
             return;
         }
-        let (now, epoch, first) = (self.deps.clock.wall_time(), inner.quorum.epoch(), inner.quorum.log_end());
+        let (now, epoch, first) = (
+            self.deps.clock.wall_time(),
+            inner.quorum.epoch(),
+            inner.quorum.log_end(),
+        );
         // Apache Kafka would not complete a failover of which only the first batch was committed.
-        let records_max = if inner.controller.may_have_kafka_controller() { usize::MAX } else { BATCH_RECORDS_MAX };
+        let records_max = if inner.controller.may_have_kafka_controller() {
+            usize::MAX
+        } else {
+            BATCH_RECORDS_MAX
+        };
         for length in batch_lengths(&records, frames, records_max) {
             let (batch, rest) = frames.split_at(length);
             inner.quorum.append(now, batch, &mut inner.deferred_outputs);
@@ -125,8 +165,14 @@ impl MetadataQuorum {
         }
         inner.has_unsynced_records = true;
         for ((record, _), offset) in records.into_iter().zip(first.0..) {
-            let provenance = MetadataProvenance { offset: Offset(offset), epoch, timestamp: now };
-            inner.pending.push_back(MetadataLogEntry { provenance, record });
+            let provenance = MetadataProvenance {
+                offset: Offset(offset),
+                epoch,
+                timestamp: now,
+            };
+            inner
+                .pending
+                .push_back(MetadataLogEntry { provenance, record });
         }
     }
 }
@@ -141,8 +187,15 @@ mod tests {
     /// Returns the batches for `others` records that are followed by `changes` partition changes.
     fn lengths(others: usize, changes: usize, record_bytes: usize) -> Vec<usize> {
         let mut records: Vec<VersionedRecord> = vec![(NoOpRecord::default().into(), 0); others];
-        records.resize(others + changes, (PartitionChangeRecord::default().into(), 0));
-        batch_lengths(&records, &vec![vec![0; record_bytes]; records.len()], super::BATCH_RECORDS_MAX)
+        records.resize(
+            others + changes,
+            (PartitionChangeRecord::default().into(), 0),
+        );
+        batch_lengths(
+            &records,
+            &vec![vec![0; record_bytes]; records.len()],
+            super::BATCH_RECORDS_MAX,
+        )
     }
 
     #[test]
@@ -150,6 +203,10 @@ mod tests {
         assert_eq!(lengths(1, 9_999, 1), [10_000]);
         assert_eq!(lengths(1, 20_000, 1), [10_000, 10_000, 1]);
         assert_eq!(lengths(0, 9, 1 << 20), [7, 2]);
-        assert_eq!(lengths(10_001, 2, 1), [10_001, 2], "a topic should not be separated from its partitions");
+        assert_eq!(
+            lengths(10_001, 2, 1),
+            [10_001, 2],
+            "a topic should not be separated from its partitions"
+        );
     }
 }

@@ -14,14 +14,25 @@ use types::Timestamp;
 #[must_use]
 pub fn feature_level(name: &str, feature_level: i16) -> VersionedRecord {
     let name = name.to_owned().into();
-    (FeatureLevelRecord { name, feature_level, ..FeatureLevelRecord::default() }.into(), 0)
+    (
+        FeatureLevelRecord {
+            name,
+            feature_level,
+            ..FeatureLevelRecord::default()
+        }
+        .into(),
+        0,
+    )
 }
 
 /// Returns the records that set the initial feature levels of a new cluster whose `metadata.version` is `release`.
 #[must_use]
 pub fn initial_feature_records(release: MetadataVersion) -> Vec<VersionedRecord> {
     let metadata_version = std::iter::once((METADATA_VERSION, release.level()));
-    metadata_version.chain(release.initial_features()).map(|(name, level)| feature_level(name, level)).collect()
+    metadata_version
+        .chain(release.initial_features())
+        .map(|(name, level)| feature_level(name, level))
+        .collect()
 }
 
 /// Writes a new cluster's bootstrap records to a log directory, including the voters of a dynamic quorum.
@@ -36,13 +47,16 @@ pub fn write_bootstrap(
     voters: Option<&Voters>,
 ) -> Result<(), DiskError> {
     let dir = log_dir.join(METADATA_DIR);
-    disk.create_dir(&dir).map_err(DiskError::context("create", &dir))?;
-    disk.sync_dir(log_dir).map_err(DiskError::context("sync", log_dir))?;
+    disk.create_dir(&dir)
+        .map_err(DiskError::context("create", &dir))?;
+    disk.sync_dir(log_dir)
+        .map_err(DiskError::context("sync", log_dir))?;
     let path = dir.join(SnapshotId::BOOTSTRAP.file_name());
     let mut writer = SnapshotWriter::new(SnapshotId::BOOTSTRAP, now, now, voters);
     for (record, version) in records {
         let frame = record.encode_frame(*version).map_err(std::io::Error::other);
         writer.append(&frame.map_err(DiskError::context("write", &path))?);
     }
-    disk.replace_atomically(&path, &writer.finish()).map_err(DiskError::context("write", &path))
+    disk.replace_atomically(&path, &writer.finish())
+        .map_err(DiskError::context("write", &path))
 }

@@ -12,7 +12,11 @@ impl LoadedMetadata {
     /// Returns an error that names the cause and the fix if this node is a voter but no longer has the controller role,
     /// or if too many voters were added to `controller.quorum.voters` at once.
     pub fn check_quorum_config(&self, config: &NodeConfig) -> Result<(), ConfigError> {
-        if config.roles.controller { self.check_new_voters(config) } else { self.check_broker_is_not_voter() }
+        if config.roles.controller {
+            self.check_new_voters(config)
+        } else {
+            self.check_broker_is_not_voter()
+        }
     }
 
     /// Fails if this node is a voter but does not have the controller role. Such a node could win an election, but it
@@ -37,7 +41,9 @@ impl LoadedMetadata {
         // controllers that have been removed.
         let is_known = |node: NodeId| match is_static {
             true => self.last_static_voters.contains(&node),
-            false => node == self.node || !self.quorum.is_sole_voter() || self.has_registration_of(node),
+            false => {
+                node == self.node || !self.quorum.is_sole_voter() || self.has_registration_of(node)
+            }
         };
         let named = config.quorum_voters.iter().map(|voter| voter.node_id);
         let new: Vec<i32> = named.filter(|node| !is_known(NodeId(*node))).collect();
@@ -61,6 +67,9 @@ impl LoadedMetadata {
             _ => false,
         };
         self.image.controller(node).is_some()
-            || self.uncommitted_records.iter().any(|(_, record)| is_registration(record))
+            || self
+                .uncommitted_records
+                .iter()
+                .any(|(_, record)| is_registration(record))
     }
 }

@@ -5,8 +5,8 @@ use crate::executed_requests::RequestAttempt;
 use crate::state_lock::StateGuard;
 use crate::{LockedQuorumState, MetadataQuorum};
 use controller::{
-    ChargeMutationQuota, ControllerRequest, ControllerRequestContext, ControllerResult, ResponseProgress,
-    UNLIMITED_QUOTA, VersionedRecord,
+    ChargeMutationQuota, ControllerRequest, ControllerRequestContext, ControllerResult,
+    ResponseProgress, UNLIMITED_QUOTA, VersionedRecord,
 };
 use metadata::MetadataImage;
 use network::{PeerAddress, PeerError, PeerRequest, PeerTransport};
@@ -41,8 +41,12 @@ pub struct RequestCaller<'a> {
 }
 
 /// The caller that is used when the node itself, not a client, makes the request.
-const INTERNAL_CALLER: RequestCaller<'static> =
-    RequestCaller { principal: "", host: None, charge_quota: UNLIMITED_QUOTA, attempt: None };
+const INTERNAL_CALLER: RequestCaller<'static> = RequestCaller {
+    principal: "",
+    host: None,
+    charge_quota: UNLIMITED_QUOTA,
+    attempt: None,
+};
 
 /// A request that the local controller has handled, but whose response must wait until its records are committed.
 #[derive(Clone, Copy, Debug)]
@@ -89,7 +93,13 @@ impl ControllerClient {
         dir_assigner: Arc<dyn LogDirAssigner>,
         connections: ControllerConnections,
     ) -> Self {
-        Self { quorum, clock, dir_assigner, connections, next_request: AtomicU64::new(0) }
+        Self {
+            quorum,
+            clock,
+            dir_assigner,
+            connections,
+            next_request: AtomicU64::new(0),
+        }
     }
 
     /// Returns whether the active controller is in this process.
@@ -130,7 +140,8 @@ impl ControllerClient {
             self.wait_for_commit(decided).await?;
             return Ok(reply);
         }
-        self.send(&self.connections.internal, version, request, timeout).await
+        self.send(&self.connections.internal, version, request, timeout)
+            .await
     }
 
     /// Sends this broker's heartbeat to the active controller and returns the response.
@@ -144,7 +155,14 @@ impl ControllerClient {
         timeout: Duration,
     ) -> Result<BrokerHeartbeatResponse, ApiError> {
         if !self.is_local() {
-            return self.send(&self.connections.heartbeat_transport, version, request, timeout).await;
+            return self
+                .send(
+                    &self.connections.heartbeat_transport,
+                    version,
+                    request,
+                    timeout,
+                )
+                .await;
         }
         match self.receive_heartbeat(request) {
             Some(response) => Ok(response),
@@ -154,12 +172,23 @@ impl ControllerClient {
 
     /// Sends this broker's heartbeat to every other voter and ignores the responses. This keeps the broker's session
     /// alive while the node does not know which controller is active.
-    pub fn broadcast_heartbeat(&self, version: i16, request: &BrokerHeartbeatRequest, timeout: Duration) {
-        let outbound = PeerRequest::new(request, version, timeout).expect("a heartbeat should encode in its version");
+    pub fn broadcast_heartbeat(
+        &self,
+        version: i16,
+        request: &BrokerHeartbeatRequest,
+        timeout: Duration,
+    ) {
+        let outbound = PeerRequest::new(request, version, timeout)
+            .expect("a heartbeat should encode in its version");
         let status = self.quorum.status.load();
-        let others = status.voters.iter().filter(|voter| voter.node != self.quorum.node);
+        let others = status
+            .voters
+            .iter()
+            .filter(|voter| voter.node != self.quorum.node);
         for address in others.filter_map(|voter| voter.address.as_ref()) {
-            self.connections.heartbeat_transport.send(address, outbound.clone(), Box::new(|_| {}));
+            self.connections
+                .heartbeat_transport
+                .send(address, outbound.clone(), Box::new(|_| {}));
         }
     }
 
@@ -168,14 +197,22 @@ impl ControllerClient {
     /// Returns the response if this node is the active controller and the heartbeat changes no metadata. Otherwise the
     /// caller continues with [`ControllerClient::submit_local`].
     #[must_use]
-    pub fn receive_heartbeat(&self, request: &BrokerHeartbeatRequest) -> Option<BrokerHeartbeatResponse> {
+    pub fn receive_heartbeat(
+        &self,
+        request: &BrokerHeartbeatRequest,
+    ) -> Option<BrokerHeartbeatResponse> {
         let image = self.quorum.publisher.latest_brokers();
-        image.broker(NodeId(request.broker_id)).filter(|broker| broker.epoch().0 == request.broker_epoch)?;
-        let response = controller::no_op_heartbeat_response(&image, request).filter(|_| self.is_local());
+        image
+            .broker(NodeId(request.broker_id))
+            .filter(|broker| broker.epoch().0 == request.broker_epoch)?;
+        let response =
+            controller::no_op_heartbeat_response(&image, request).filter(|_| self.is_local());
         // Record the heartbeat's arrival now, unless the local controller can handle the request right away. In that
         // case the controller renews the session itself.
         if response.is_some() || !self.is_local() || self.quorum.is_lock_held() {
-            self.quorum.sessions.record_heartbeat(self.clock.monotonic(), request);
+            self.quorum
+                .sessions
+                .record_heartbeat(self.clock.monotonic(), request);
         }
         response
     }
@@ -190,7 +227,13 @@ impl ControllerClient {
         request: &R,
         timeout: Duration,
     ) -> Result<R::Response<'static>, ApiError> {
-        self.send(&self.connections.forwarding_transport, version, request, timeout).await
+        self.send(
+            &self.connections.forwarding_transport,
+            version,
+            request,
+            timeout,
+        )
+        .await
     }
 
     async fn send<R: Request + Encode>(
@@ -229,12 +272,15 @@ impl ControllerClient {
     /// Returns the ID and address of the remote active controller.
     fn remote_controller(&self) -> Result<(NodeId, PeerAddress), ApiError> {
         let status = self.quorum.status();
-        status.leader_address.map(|address| (status.leader, address)).ok_or_else(|| {
-            ApiError::new(
-                ErrorCode::NotController,
-                "there is no active controller: a majority of the voters is unreachable",
-            )
-        })
+        status
+            .leader_address
+            .map(|address| (status.leader, address))
+            .ok_or_else(|| {
+                ApiError::new(
+                    ErrorCode::NotController,
+                    "there is no active controller: a majority of the voters is unreachable",
+                )
+            })
     }
 
     /// Submits a request of the given `version` to the local controller. The response must not be sent until
@@ -253,7 +299,14 @@ impl ControllerClient {
         loop {
             let submitted = {
                 let inner = self.quorum.lock_active_controller().await?;
-                self.submit_part(inner, INTERNAL_CALLER, version, request, earlier, |_, _, _| ())?
+                self.submit_part(
+                    inner,
+                    INTERNAL_CALLER,
+                    version,
+                    request,
+                    earlier,
+                    |_, _, _| (),
+                )?
             };
             if submitted.progress.is_complete {
                 return Ok((submitted.progress.response, submitted.pending));
@@ -286,22 +339,47 @@ impl ControllerClient {
             let submitted = {
                 let inner = self.quorum.lock_active_controller().await?;
                 let repeated = match by.attempt.filter(|_| earlier.is_none()) {
-                    Some(attempt) => inner.executed_requests.find_response::<R>(attempt, version, &inner.pending)?,
+                    Some(attempt) => inner.executed_requests.find_response::<R>(
+                        attempt,
+                        version,
+                        &inner.pending,
+                    )?,
                     None => None,
                 };
                 if let Some(response) = repeated {
-                    let ((), commit_position) =
-                        self.quorum.submit(inner, |_, _| Ok(ControllerResult::response_only(())))?;
-                    return Ok((response, PendingResponse { commit_position, records: 0 }));
+                    let ((), commit_position) = self
+                        .quorum
+                        .submit(inner, |_, _| Ok(ControllerResult::response_only(())))?;
+                    return Ok((
+                        response,
+                        PendingResponse {
+                            commit_position,
+                            records: 0,
+                        },
+                    ));
                 }
-                let has_earlier_records = earlier.as_ref().is_some_and(|earlier| earlier.pending.records > 0);
-                self.submit_part(inner, by, version, request, earlier, |image, records, progress| {
-                    see(image, records);
-                    let is_executed = progress.is_complete && (has_earlier_records || !records.is_empty());
-                    if let Some(attempt) = by.attempt.filter(|_| is_executed) {
-                        records.push(attempt.executed_record(R::KEY, version, &progress.response));
-                    }
-                })?
+                let has_earlier_records = earlier
+                    .as_ref()
+                    .is_some_and(|earlier| earlier.pending.records > 0);
+                self.submit_part(
+                    inner,
+                    by,
+                    version,
+                    request,
+                    earlier,
+                    |image, records, progress| {
+                        see(image, records);
+                        let is_executed =
+                            progress.is_complete && (has_earlier_records || !records.is_empty());
+                        if let Some(attempt) = by.attempt.filter(|_| is_executed) {
+                            records.push(attempt.executed_record(
+                                R::KEY,
+                                version,
+                                &progress.response,
+                            ));
+                        }
+                    },
+                )?
             };
             if submitted.progress.is_complete {
                 return Ok((submitted.progress.response, submitted.pending));
@@ -319,22 +397,43 @@ impl ControllerClient {
         version: i16,
         request: &R,
         earlier: Option<SubmittedParts<R::Response<'static>>>,
-        before_append: impl FnOnce(&MetadataImage, &mut Vec<VersionedRecord>, &ResponseProgress<R::Response<'static>>),
+        before_append: impl FnOnce(
+            &MetadataImage,
+            &mut Vec<VersionedRecord>,
+            &ResponseProgress<R::Response<'static>>,
+        ),
     ) -> Result<SubmittedParts<R::Response<'static>>, ApiError> {
-        let (partial, pending) = earlier.map(|earlier| (earlier.progress.response, earlier.pending)).unzip();
+        let (partial, pending) = earlier
+            .map(|earlier| (earlier.progress.response, earlier.pending))
+            .unzip();
         // The records of the earlier parts may have been truncated.
         if pending.is_some_and(|pending| pending.commit_position.epoch != inner.quorum.epoch()) {
-            return Err(ApiError::new(ErrorCode::NotController, "the active controller changed during the request"));
+            return Err(ApiError::new(
+                ErrorCode::NotController,
+                "the active controller changed during the request",
+            ));
         }
         let mut records = pending.map_or(0, |pending| pending.records);
         let (progress, commit_position) = self.quorum.submit(inner, |controller, log_end| {
-            let mut decision = self.handle_request(controller, log_end, version, by, request, partial)?;
-            self.dir_assigner.assign_log_dirs(controller.image(), &mut decision.records);
+            let mut decision =
+                self.handle_request(controller, log_end, version, by, request, partial)?;
+            self.dir_assigner
+                .assign_log_dirs(controller.image(), &mut decision.records);
             records += decision.records.len();
-            before_append(controller.image(), &mut decision.records, &decision.response);
+            before_append(
+                controller.image(),
+                &mut decision.records,
+                &decision.response,
+            );
             Ok(decision)
         })?;
-        Ok(SubmittedParts { progress, pending: PendingResponse { commit_position, records } })
+        Ok(SubmittedParts {
+            progress,
+            pending: PendingResponse {
+                commit_position,
+                records,
+            },
+        })
     }
 
     /// Like [`ControllerClient::submit_local`], but syncs the metadata log and publishes the change before returning.
@@ -364,10 +463,19 @@ impl ControllerClient {
     ) -> Result<R::Response<'static>, ApiError> {
         let mut partial = None;
         loop {
-            let progress =
-                self.quorum.run_controller_operation(&mut self.quorum.inner.lock(), |controller, log_end| {
-                    self.handle_request(controller, log_end, version, INTERNAL_CALLER, request, partial)
-                })?;
+            let progress = self.quorum.run_controller_operation(
+                &mut self.quorum.inner.lock(),
+                |controller, log_end| {
+                    self.handle_request(
+                        controller,
+                        log_end,
+                        version,
+                        INTERNAL_CALLER,
+                        request,
+                        partial,
+                    )
+                },
+            )?;
             if progress.is_complete {
                 return Ok(progress.response);
             }
@@ -412,5 +520,8 @@ fn no_response_error(address: &PeerAddress, error: &PeerError) -> ApiError {
         PeerError::TimedOut => ErrorCode::RequestTimedOut,
         PeerError::PeerExited | PeerError::Disconnected(_) => ErrorCode::NotController,
     };
-    ApiError::new(code, format!("no response from the active controller at {address}: {error}"))
+    ApiError::new(
+        code,
+        format!("no response from the active controller at {address}: {error}"),
+    )
 }

@@ -51,9 +51,17 @@ pub(crate) enum QuorumEvent {
     /// Another node has reported the address of the quorum leader.
     LeaderDiscovered { node: NodeId, address: PeerAddress },
     /// A request from another node.
-    Request { from: NodeId, request: Request, respond: ResponseCallback },
+    Request {
+        from: NodeId,
+        request: Request,
+        respond: ResponseCallback,
+    },
     /// A snapshot chunk from the leader; `chunk` is `None` if the fetch failed.
-    SnapshotChunk { from: NodeId, snapshot: SnapshotId, chunk: Option<wire::SnapshotChunk> },
+    SnapshotChunk {
+        from: NodeId,
+        snapshot: SnapshotId,
+        chunk: Option<wire::SnapshotChunk>,
+    },
     /// This node must resign if it is the leader.
     Resign,
     /// A disk read that the quorum thread performs so that a network event loop does not block on it.
@@ -77,7 +85,11 @@ struct EventQueueState {
 
 impl EventQueue {
     pub(crate) fn new(metrics: Arc<Metrics>) -> Self {
-        Self { state: Mutex::default(), wakeup: Condvar::new(), metrics }
+        Self {
+            state: Mutex::default(),
+            wakeup: Condvar::new(),
+            metrics,
+        }
     }
 
     pub(crate) fn push(&self, event: QuorumEvent) {
@@ -87,7 +99,9 @@ impl EventQueue {
             state.events.push_back(event);
         }
         drop(state);
-        self.metrics.limits.record(HardLimit::QuorumEvents, u64::from(is_full));
+        self.metrics
+            .limits
+            .record(HardLimit::QuorumEvents, u64::from(is_full));
         self.wakeup.notify_one();
     }
 
@@ -144,9 +158,17 @@ impl MetadataQuorum {
     }
 
     fn try_process_events(&self) -> Result<Option<MonotonicTime>, DiskError> {
-        let handle_all = || self.event_queue.take_all().into_iter().try_for_each(|event| self.handle_event(event));
+        let handle_all = || {
+            self.event_queue
+                .take_all()
+                .into_iter()
+                .try_for_each(|event| self.handle_event(event))
+        };
         let has_expired = |inner: &LockedQuorumState| {
-            inner.quorum.next_deadline().is_some_and(|at| at <= self.deps.clock.monotonic())
+            inner
+                .quorum
+                .next_deadline()
+                .is_some_and(|at| at <= self.deps.clock.monotonic())
         };
         handle_all()?;
         let mut inner = self.inner.lock();
@@ -177,7 +199,13 @@ impl MetadataQuorum {
     /// Makes the quorum thread resign leadership, without blocking. Returns false, and does nothing, if this node is
     /// not the leader or there is no other voter.
     pub fn request_resignation(&self) -> bool {
-        let can_resign = self.is_active() && self.status.load().voters.iter().any(|voter| voter.node != self.node);
+        let can_resign = self.is_active()
+            && self
+                .status
+                .load()
+                .voters
+                .iter()
+                .any(|voter| voter.node != self.node);
         if can_resign {
             self.event_queue.push(QuorumEvent::Resign);
         }
@@ -198,14 +226,22 @@ impl MetadataQuorum {
                 self.inner.lock().nodes.cache_leader_address(node, address);
                 Ok(())
             }
-            QuorumEvent::Request { from, request, respond } => {
+            QuorumEvent::Request {
+                from,
+                request,
+                respond,
+            } => {
                 let mut inner = self.inner.lock();
                 inner.next_request += 1;
                 let id = RequestId(inner.next_request);
                 inner.pending_responses.insert(id, respond);
                 self.step_raft(&mut inner, RaftInput::Request { from, id, request })
             }
-            QuorumEvent::SnapshotChunk { from, snapshot, chunk } => self.on_snapshot_chunk(from, snapshot, chunk),
+            QuorumEvent::SnapshotChunk {
+                from,
+                snapshot,
+                chunk,
+            } => self.on_snapshot_chunk(from, snapshot, chunk),
             QuorumEvent::Resign => self.resign_locked(&mut self.inner.lock()),
             QuorumEvent::Read(read) => {
                 read(self);
@@ -216,7 +252,11 @@ impl MetadataQuorum {
 
     /// Passes `input` to the Raft state machine and executes the resulting actions. Activates the controller if this
     /// node has won an election.
-    pub(crate) fn step_raft(&self, inner: &mut LockedQuorumState, input: RaftInput) -> Result<(), DiskError> {
+    pub(crate) fn step_raft(
+        &self,
+        inner: &mut LockedQuorumState,
+        input: RaftInput,
+    ) -> Result<(), DiskError> {
         self.execute_deferred_outputs(inner)?;
         let (now, wall) = (self.deps.clock.monotonic(), self.deps.clock.wall_time());
         let (led, epoch) = (inner.quorum.is_leader(), inner.quorum.epoch());
@@ -228,7 +268,8 @@ impl MetadataQuorum {
             tracing::info!(epoch = %inner.quorum.epoch(), "this node is no longer the active controller");
         }
         if inner.quorum.epoch() > epoch {
-            self.publisher.fail_waiters_before_epoch(inner.quorum.epoch());
+            self.publisher
+                .fail_waiters_before_epoch(inner.quorum.epoch());
         }
         if leads && !(led && inner.quorum.epoch() == epoch) {
             self.activate_controller(inner)?;
@@ -247,7 +288,11 @@ impl MetadataQuorum {
         for entry in &inner.pending {
             inner.controller.apply(&entry.record);
         }
-        inner.controller.start_sessions(self.deps.clock.monotonic(), self.node, inner.quorum.last_leader());
+        inner.controller.start_sessions(
+            self.deps.clock.monotonic(),
+            self.node,
+            inner.quorum.last_leader(),
+        );
         if !inner.quorum.is_sole_voter() {
             tracing::info!(%epoch, "this node is now the active controller");
         }
@@ -257,9 +302,18 @@ impl MetadataQuorum {
         self.execute_deferred_outputs(inner)
     }
 
-    pub(crate) fn execute_outputs(&self, inner: &mut LockedQuorumState, out: Vec<RaftOutput>) -> Result<(), DiskError> {
-        inner.nodes.update_voters(inner.quorum.voter_history().latest());
-        assert!(inner.deferred_outputs.is_empty(), "deferred outputs must be executed before the Raft state changes");
+    pub(crate) fn execute_outputs(
+        &self,
+        inner: &mut LockedQuorumState,
+        out: Vec<RaftOutput>,
+    ) -> Result<(), DiskError> {
+        inner
+            .nodes
+            .update_voters(inner.quorum.voter_history().latest());
+        assert!(
+            inner.deferred_outputs.is_empty(),
+            "deferred outputs must be executed before the Raft state changes"
+        );
         let mut out = out.into_iter().peekable();
         let mut last_read: Option<(Offset, SharedRecords)> = None;
         while let Some(output) = out.next() {
@@ -272,23 +326,45 @@ impl MetadataQuorum {
                 RaftOutput::PersistElectionState(state) => {
                     let path = self.dir.join("quorum-state");
                     let is_dynamic = inner.quorum.voter_history().latest().kraft_version > 0;
-                    let layout = if is_dynamic { QuorumStateVersion::Dynamic } else { QuorumStateVersion::Static };
+                    let layout = if is_dynamic {
+                        QuorumStateVersion::Dynamic
+                    } else {
+                        QuorumStateVersion::Static
+                    };
                     let text = state.to_json(layout);
-                    self.disk.replace_atomically(&path, text.as_bytes()).map_err(DiskError::context("write", &path))?;
+                    self.disk
+                        .replace_atomically(&path, text.as_bytes())
+                        .map_err(DiskError::context("write", &path))?;
                 }
                 RaftOutput::Append(bytes) => self.append_batches(inner, &bytes)?,
                 RaftOutput::Truncate(end) => {
                     tracing::info!(%end, "truncating uncommitted records from the metadata log");
                     inner.pending.retain(|entry| entry.provenance.offset < end);
-                    inner.log.truncate_to(end).map_err(|error| self.to_disk_error(error))?;
+                    inner
+                        .log
+                        .truncate_to(end)
+                        .map_err(|error| self.to_disk_error(error))?;
                     inner.log.sync_after_truncation()?;
-                    self.event_queue.push(QuorumEvent::Input(RaftInput::LogDurableUpTo(inner.log.log_end())));
+                    self.event_queue
+                        .push(QuorumEvent::Input(RaftInput::LogDurableUpTo(
+                            inner.log.log_end(),
+                        )));
                 }
                 RaftOutput::HighWatermark(offset) => self.enqueue_committed(inner, offset),
                 RaftOutput::SendRequest { to, request } => self.send_request(inner, to, request),
-                RaftOutput::Respond { request, response } => respond_to_request(inner, request, response, None),
-                RaftOutput::RespondWithRecords { to, request, start_offset, response } => {
-                    let records = match last_read.take().filter(|(offset, _)| *offset == start_offset) {
+                RaftOutput::Respond { request, response } => {
+                    respond_to_request(inner, request, response, None)
+                }
+                RaftOutput::RespondWithRecords {
+                    to,
+                    request,
+                    start_offset,
+                    response,
+                } => {
+                    let records = match last_read
+                        .take()
+                        .filter(|(offset, _)| *offset == start_offset)
+                    {
                         Some((_, records)) => records,
                         None => Arc::new(self.read_batches(inner, start_offset)?),
                     };
@@ -296,7 +372,10 @@ impl MetadataQuorum {
                     inner.quorum.on_records_sent(to, records.len());
                     respond_to_request(inner, request, Response::Fetch(response), Some(records));
                 }
-                RaftOutput::Load { from: start_offset, snapshot } => {
+                RaftOutput::Load {
+                    from: start_offset,
+                    snapshot,
+                } => {
                     tracing::info!(snapshot = snapshot.file_name(), %start_offset, "loading metadata from the leader's snapshot");
                     self.fetch_snapshot_chunk(inner, start_offset, snapshot, 0);
                 }
@@ -304,7 +383,9 @@ impl MetadataQuorum {
         }
         if inner.quorum.disable_auto_join() {
             let path = self.dir.join(super::AUTO_JOINED_MARKER_FILE);
-            self.disk.replace_atomically(&path, &[]).map_err(DiskError::context("write", &path))?;
+            self.disk
+                .replace_atomically(&path, &[])
+                .map_err(DiskError::context("write", &path))?;
         }
         self.update_status(inner);
         Ok(())
@@ -334,10 +415,16 @@ impl MetadataQuorum {
         let now = self.deps.clock.wall_time();
         inner.bytes_since_snapshot += bytes.len() as u64;
         inner.has_unsynced_records = true;
-        inner.log.append_as_follower(now, bytes).map_err(|error| match error {
-            partition_log::AppendError::Offline(error) => error,
-            other => panic!("{}: failed to append a Raft batch: {other}", self.dir.display()),
-        })?;
+        inner
+            .log
+            .append_as_follower(now, bytes)
+            .map_err(|error| match error {
+                partition_log::AppendError::Offline(error) => error,
+                other => panic!(
+                    "{}: failed to append a Raft batch: {other}",
+                    self.dir.display()
+                ),
+            })?;
         if !inner.quorum.is_leader() {
             let entries = decode_entries(bytes).map_err(|reason| self.read_error(reason))?;
             inner.pending.extend(entries);
@@ -346,14 +433,25 @@ impl MetadataQuorum {
     }
 
     /// Reads complete batches starting at `from`.
-    fn read_batches(&self, inner: &mut LockedQuorumState, from: Offset) -> Result<Vec<u8>, DiskError> {
+    fn read_batches(
+        &self,
+        inner: &mut LockedQuorumState,
+        from: Offset,
+    ) -> Result<Vec<u8>, DiskError> {
         let end = inner.quorum.log_end().min(inner.log.log_end());
-        let slice = inner.log.read(from, end, FETCH_BYTES_MAX, true).map_err(|error| match error {
-            partition_log::ReadError::Disk(error) => error,
-            other => self.read_error(other),
-        })?;
+        let slice =
+            inner
+                .log
+                .read(from, end, FETCH_BYTES_MAX, true)
+                .map_err(|error| match error {
+                    partition_log::ReadError::Disk(error) => error,
+                    other => self.read_error(other),
+                })?;
         let mut bytes = inner.log.read_slice(&slice)?;
-        let complete_bytes: usize = Batches::new(&bytes).map_while(Result::ok).map(|batch| batch.bytes().len()).sum();
+        let complete_bytes: usize = Batches::new(&bytes)
+            .map_while(Result::ok)
+            .map(|batch| batch.bytes().len())
+            .sum();
         bytes.truncate(complete_bytes);
         Ok(bytes)
     }
@@ -361,23 +459,30 @@ impl MetadataQuorum {
     fn send_request(&self, inner: &LockedQuorumState, to: NodeId, request: Request) {
         let is_voter_change = matches!(request, Request::ChangeVoters(_));
         let Some(address) = inner.nodes.address(to) else {
-            return self.event_queue.push(QuorumEvent::Input(RaftInput::RequestFailed(to)));
+            return self
+                .event_queue
+                .push(QuorumEvent::Input(RaftInput::RequestFailed(to)));
         };
         let (mut outbound, kind) = wire::encode_request(&inner.nodes, to, &request);
-        outbound.on_progress = matches!(request, Request::Fetch(_)).then(|| self.progress_callback(to));
+        outbound.on_progress =
+            matches!(request, Request::Fetch(_)).then(|| self.progress_callback(to));
         let (me, target) = (self.weak_self.clone(), address.clone());
         let on_response = move |outcome: Result<network::ResponseBody, PeerError>| {
             let Some(me) = me.upgrade() else { return };
             match outcome.as_ref().map(|body| kind.top_level_error(body)) {
                 Ok(None) => me.peer_failures.record_success(to),
-                Ok(Some(code)) => me.peer_failures.record_rejection(to, &target, code, &me.cluster_id),
+                Ok(Some(code)) => {
+                    me.peer_failures
+                        .record_rejection(to, &target, code, &me.cluster_id)
+                }
                 Err(error) => me.peer_failures.record_unreachable(to, &target, error),
             }
             let input = match outcome.map(|body| kind.decode_response(&body)) {
                 Ok(Some((response, leader))) => {
                     log_corrupt_records(to, &response);
                     if let Some((node, address)) = leader {
-                        me.event_queue.push(QuorumEvent::LeaderDiscovered { node, address });
+                        me.event_queue
+                            .push(QuorumEvent::LeaderDiscovered { node, address });
                     }
                     RaftInput::Response { from: to, response }
                 }
@@ -385,11 +490,17 @@ impl MetadataQuorum {
                 // Do not report a failed voter change request to the Raft state machine. The node retries the change in
                 // any case, and reporting the failure would affect the node's fetches.
                 Ok(None) | Err(_) if is_voter_change => return,
-                Ok(None) | Err(PeerError::Disconnected(_) | PeerError::TimedOut) => RaftInput::RequestFailed(to),
+                Ok(None) | Err(PeerError::Disconnected(_) | PeerError::TimedOut) => {
+                    RaftInput::RequestFailed(to)
+                }
             };
             me.event_queue.push(QuorumEvent::Input(input));
         };
-        let transport = if is_voter_change { &self.deps.voter_change_transport } else { &self.deps.peer_transport };
+        let transport = if is_voter_change {
+            &self.deps.voter_change_transport
+        } else {
+            &self.deps.peer_transport
+        };
         transport.send(&address, outbound, Box::new(on_response));
     }
 
@@ -398,30 +509,48 @@ impl MetadataQuorum {
         let me = self.weak_self.clone();
         ProgressCallback::new(move || {
             if let Some(me) = me.upgrade() {
-                me.event_queue.push(QuorumEvent::Input(RaftInput::ResponseProgress(from)));
+                me.event_queue
+                    .push(QuorumEvent::Input(RaftInput::ResponseProgress(from)));
             }
         })
     }
 
-    fn fetch_snapshot_chunk(&self, inner: &LockedQuorumState, from: NodeId, snapshot: SnapshotId, position: usize) {
+    fn fetch_snapshot_chunk(
+        &self,
+        inner: &LockedQuorumState,
+        from: NodeId,
+        snapshot: SnapshotId,
+        position: usize,
+    ) {
         let event = move |chunk: Result<wire::SnapshotChunk, String>| {
             if let Err(error) = &chunk {
                 tracing::warn!(leader = %from, snapshot = snapshot.file_name(), %error, "failed to fetch the metadata snapshot; retrying");
             }
-            QuorumEvent::SnapshotChunk { from, snapshot, chunk: chunk.ok() }
+            QuorumEvent::SnapshotChunk {
+                from,
+                snapshot,
+                chunk: chunk.ok(),
+            }
         };
         let Some(address) = inner.nodes.address(from) else {
-            return self.event_queue.push(event(Err("the leader's address is unknown".to_owned())));
+            return self
+                .event_queue
+                .push(event(Err("the leader's address is unknown".to_owned())));
         };
-        let mut outbound = wire::fetch_snapshot_request(&inner.nodes, inner.quorum.epoch(), snapshot, position);
+        let mut outbound =
+            wire::fetch_snapshot_request(&inner.nodes, inner.quorum.epoch(), snapshot, position);
         outbound.on_progress = Some(self.progress_callback(from));
         let me = self.weak_self.clone();
         let on_response = move |outcome: Result<network::ResponseBody, PeerError>| {
             let Some(me) = me.upgrade() else { return };
             let body = outcome.map_err(|error| error.to_string());
-            me.event_queue.push(event(body.and_then(|body| wire::SnapshotChunk::from_response_body(&body))));
+            me.event_queue.push(event(
+                body.and_then(|body| wire::SnapshotChunk::from_response_body(&body)),
+            ));
         };
-        self.deps.peer_transport.send(&address, outbound, Box::new(on_response));
+        self.deps
+            .peer_transport
+            .send(&address, outbound, Box::new(on_response));
     }
 
     /// Stores a chunk of the leader's snapshot and fetches the next one. After the last chunk, installs the snapshot.
@@ -433,15 +562,24 @@ impl MetadataQuorum {
         chunk: Option<wire::SnapshotChunk>,
     ) -> Result<(), DiskError> {
         if !self.inner.lock().quorum.is_fetching_snapshot(snapshot) {
-            drop(self.snapshot_download.lock().take_if(|download| download.file.id() == snapshot));
+            drop(
+                self.snapshot_download
+                    .lock()
+                    .take_if(|download| download.file.id() == snapshot),
+            );
             return Ok(());
         }
         // The Raft state machine starts a failed download over after a backoff.
         let fail = || self.step_raft(&mut self.inner.lock(), RaftInput::SnapshotFailed);
         let earlier = self.snapshot_download.lock().take();
         let Some(chunk) = chunk else { return fail() };
-        let Some(mut download) = self.store_snapshot_chunk(earlier, snapshot, &chunk)? else { return fail() };
-        let (applied, position) = (download.loader.apply_chunk(&chunk.bytes), chunk.position + chunk.bytes.len());
+        let Some(mut download) = self.store_snapshot_chunk(earlier, snapshot, &chunk)? else {
+            return fail();
+        };
+        let (applied, position) = (
+            download.loader.apply_chunk(&chunk.bytes),
+            chunk.position + chunk.bytes.len(),
+        );
         if applied.is_ok() && position < chunk.size {
             *self.snapshot_download.lock() = Some(download);
             let mut inner = self.inner.lock();
@@ -469,22 +607,32 @@ impl MetadataQuorum {
         chunk: &wire::SnapshotChunk,
     ) -> Result<Option<SnapshotDownload>, DiskError> {
         let is_too_large = chunk.size > SNAPSHOT_BYTES_MAX;
-        self.deps.metrics.limits.record(HardLimit::MetadataSnapshot, u64::from(is_too_large));
+        self.deps
+            .metrics
+            .limits
+            .record(HardLimit::MetadataSnapshot, u64::from(is_too_large));
         let missing_bytes = chunk.size.saturating_sub(chunk.position) as u64;
         if is_too_large
             || chunk.bytes.is_empty()
-            || !self.deps.disk_space.has_space(DiskWriter::MetadataSnapshot, missing_bytes)
+            || !self
+                .deps
+                .disk_space
+                .has_space(DiskWriter::MetadataSnapshot, missing_bytes)
         {
             return Ok(None);
         }
-        let continued = earlier
-            .filter(|earlier| earlier.file.id() == snapshot && earlier.file.written_bytes() == chunk.position as u64);
+        let continued = earlier.filter(|earlier| {
+            earlier.file.id() == snapshot && earlier.file.written_bytes() == chunk.position as u64
+        });
         let mut download = match continued {
             Some(download) => download,
             None if chunk.position > 0 => return Ok(None),
             None => {
                 let file = PartialSnapshotFile::create(&self.disk, &self.dir, snapshot)?;
-                SnapshotDownload { file, loader: SnapshotLoader::default() }
+                SnapshotDownload {
+                    file,
+                    loader: SnapshotLoader::default(),
+                }
             }
         };
         download.file.append(&chunk.bytes)?;
@@ -503,10 +651,16 @@ impl MetadataQuorum {
         let snapshot = file.id();
         file.commit()?;
         self.remove_recovery_point()?;
-        inner.log.truncate_fully(snapshot.end_offset).map_err(|error| self.to_disk_error(error))?;
+        inner
+            .log
+            .truncate_fully(snapshot.end_offset)
+            .map_err(|error| self.to_disk_error(error))?;
         inner.pending.clear();
         inner.executed_requests = ExecutedRequests::starting_at(snapshot.end_offset);
-        let commit_position = AwaitedOffset { end: snapshot.end_offset, epoch: inner.quorum.epoch() };
+        let commit_position = AwaitedOffset {
+            end: snapshot.end_offset,
+            epoch: inner.quorum.epoch(),
+        };
         self.publisher.enqueue(CommittedEntries {
             entries: Vec::new(),
             commit_position,
@@ -519,8 +673,12 @@ impl MetadataQuorum {
     /// Removes the metadata log's entry from the recovery point checkpoint. Must be called before the log is fully
     /// truncated.
     fn remove_recovery_point(&self) -> Result<(), DiskError> {
-        let root = self.dir.parent().expect("the metadata partition should be inside a log directory");
-        crate::load::remove_recovery_point(self.disk.as_ref(), root).map_err(|error| self.to_disk_error(error))
+        let root = self
+            .dir
+            .parent()
+            .expect("the metadata partition should be inside a log directory");
+        crate::load::remove_recovery_point(self.disk.as_ref(), root)
+            .map_err(|error| self.to_disk_error(error))
     }
 
     fn to_disk_error(&self, error: LogError) -> DiskError {
@@ -555,13 +713,28 @@ fn decode_entries(bytes: &[u8]) -> Result<Vec<MetadataLogEntry>, String> {
         if batch.header.is_control() {
             continue;
         }
-        for record in batch.records(&mut scratch, MAX_DECOMPRESSED_BYTES).map_err(|error| error.to_string())? {
+        for record in batch
+            .records(&mut scratch, MAX_DECOMPRESSED_BYTES)
+            .map_err(|error| error.to_string())?
+        {
             let record = record.map_err(|error| error.to_string())?;
             let (decoded, _) = MetadataRecord::decode_frame(record.value.unwrap_or_default())
-                .map_err(|error| format!("failed to decode the record at offset {}: {error}", record.offset))?;
+                .map_err(|error| {
+                    format!(
+                        "failed to decode the record at offset {}: {error}",
+                        record.offset
+                    )
+                })?;
             let epoch: LeaderEpoch = batch.header.leader_epoch;
-            let provenance = MetadataProvenance { offset: record.offset, epoch, timestamp: record.timestamp };
-            entries.push(MetadataLogEntry { provenance, record: decoded.into_owned() });
+            let provenance = MetadataProvenance {
+                offset: record.offset,
+                epoch,
+                timestamp: record.timestamp,
+            };
+            entries.push(MetadataLogEntry {
+                provenance,
+                record: decoded.into_owned(),
+            });
         }
     }
     Ok(entries)
@@ -569,8 +742,12 @@ fn decode_entries(bytes: &[u8]) -> Result<Vec<MetadataLogEntry>, String> {
 
 /// Logs a fetch response that the Raft state machine will discard because a batch in it is corrupt.
 fn log_corrupt_records(from: NodeId, response: &raft::Response) {
-    let raft::Response::Fetch(fetched) = response else { return };
-    if let Some(error) = Batches::new(&fetched.records).find_map(|batch| batch.and_then(|one| one.verify_crc()).err()) {
+    let raft::Response::Fetch(fetched) = response else {
+        return;
+    };
+    if let Some(error) = Batches::new(&fetched.records)
+        .find_map(|batch| batch.and_then(|one| one.verify_crc()).err())
+    {
         tracing::error!(leader = %from, %error, "received a corrupt batch of the metadata log; fetching it again");
     }
 }
@@ -585,6 +762,11 @@ mod tests {
         let queue = EventQueue::new(Arc::default());
         (0..MAX_QUEUED_EVENTS + 2).for_each(|_| queue.push(QuorumEvent::Resign));
         assert_eq!(queue.state.lock().events.len(), MAX_QUEUED_EVENTS);
-        assert!(queue.metrics.render(&|_| None).contains("{limit=\"quorum_events\"} 2\n"));
+        assert!(
+            queue
+                .metrics
+                .render(&|_| None)
+                .contains("{limit=\"quorum_events\"} 2\n")
+        );
     }
 }

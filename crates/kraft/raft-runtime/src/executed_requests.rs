@@ -35,13 +35,20 @@ pub struct RequestAttempt {
 impl RequestAttempt {
     pub(crate) fn first(broker_epoch: BrokerEpoch, sequence: u64, first_offset: Offset) -> Self {
         let id = (u128::from(broker_epoch.0.cast_unsigned()) << 64) | u128::from(sequence);
-        Self { id: id.to_be_bytes(), first_offset, is_retry: false }
+        Self {
+            id: id.to_be_bytes(),
+            first_offset,
+            is_retry: false,
+        }
     }
 
     /// Returns the attempt that follows this one.
     #[must_use]
     pub fn retry(self) -> Self {
-        Self { is_retry: true, ..self }
+        Self {
+            is_retry: true,
+            ..self
+        }
     }
 
     /// Returns whether an earlier attempt may have executed the request.
@@ -65,24 +72,50 @@ impl RequestAttempt {
     pub fn from_tags(tags: &UnknownTags) -> Option<Self> {
         let (id, rest) = tags.get(REQUEST_ID_TAG)?.split_first_chunk::<16>()?;
         let (offset, rest) = rest.split_first_chunk::<8>()?;
-        Some(Self { id: *id, first_offset: Offset(i64::from_be_bytes(*offset)), is_retry: *rest.first()? != 0 })
+        Some(Self {
+            id: *id,
+            first_offset: Offset(i64::from_be_bytes(*offset)),
+            is_retry: *rest.first()? != 0,
+        })
     }
 
     /// Returns the record that marks the request as executed. A large response is left out, and so is one that contains
     /// the secret of a delegation token.
-    pub(crate) fn executed_record(self, key: ApiKey, version: i16, response: &impl Encode) -> VersionedRecord {
-        let mut writer = Writer { buf: self.id.to_vec(), ..Writer::default() };
+    pub(crate) fn executed_record(
+        self,
+        key: ApiKey,
+        version: i16,
+        response: &impl Encode,
+    ) -> VersionedRecord {
+        let mut writer = Writer {
+            buf: self.id.to_vec(),
+            ..Writer::default()
+        };
         let is_stored = key != ApiKey::CreateDelegationToken
-            && response.encoded_len(version).is_ok_and(|bytes| bytes <= RESPONSE_BYTES_MAX)
+            && response
+                .encoded_len(version)
+                .is_ok_and(|bytes| bytes <= RESPONSE_BYTES_MAX)
             && response.encode(&mut writer, version).is_ok();
-        let value = if is_stored { writer.buf } else { self.id.to_vec() };
-        (NoOpRecord { unknown_tags: UnknownTags::single(REQUEST_ID_TAG, value) }.into(), 0)
+        let value = if is_stored {
+            writer.buf
+        } else {
+            self.id.to_vec()
+        };
+        (
+            NoOpRecord {
+                unknown_tags: UnknownTags::single(REQUEST_ID_TAG, value),
+            }
+            .into(),
+            0,
+        )
     }
 }
 
 /// Returns a request's ID followed by its response, if `entry` marks a request as executed.
 fn id_and_response(entry: &MetadataLogEntry) -> Option<&[u8]> {
-    let MetadataRecord::NoOp(record) = &entry.record else { return None };
+    let MetadataRecord::NoOp(record) = &entry.record else {
+        return None;
+    };
     record.unknown_tags.get(REQUEST_ID_TAG)
 }
 
@@ -97,15 +130,22 @@ pub(crate) struct ExecutedRequests {
 
 impl ExecutedRequests {
     pub(crate) fn starting_at(complete_from: Offset) -> Self {
-        Self { requests: VecDeque::new(), retained_bytes: 0, complete_from }
+        Self {
+            requests: VecDeque::new(),
+            retained_bytes: 0,
+            complete_from,
+        }
     }
 
     /// Remembers the requests in newly committed entries.
     pub(crate) fn on_committed(&mut self, entries: &[MetadataLogEntry]) {
         for entry in entries {
-            let Some(value) = id_and_response(entry) else { continue };
+            let Some(value) = id_and_response(entry) else {
+                continue;
+            };
             self.retained_bytes += value.len() + ENTRY_OVERHEAD_BYTES;
-            self.requests.push_back((entry.provenance.offset, value.to_vec()));
+            self.requests
+                .push_back((entry.provenance.offset, value.to_vec()));
             while self.retained_bytes > RETAINED_BYTES_MAX
                 && let Some((offset, oldest)) = self.requests.pop_front()
             {
@@ -133,7 +173,9 @@ impl ExecutedRequests {
                 Ok(response) => Ok(Some(R::owned(response))),
                 Err(_) => Err(unknown_outcome_error()),
             },
-            None if attempt.is_retry && attempt.first_offset < self.complete_from => Err(unknown_outcome_error()),
+            None if attempt.is_retry && attempt.first_offset < self.complete_from => {
+                Err(unknown_outcome_error())
+            }
             None => Ok(None),
         }
     }
@@ -164,11 +206,24 @@ mod tests {
 
     /// Returns the marker of request `sequence`, which has created a topic with a name of `name_bytes`.
     fn marker(sequence: u64, key: ApiKey, name_bytes: usize) -> MetadataLogEntry {
-        let topic = CreatableTopicResult { name: "t".repeat(name_bytes).into(), ..Default::default() };
-        let response = CreateTopicsResponse { topics: vec![topic], ..Default::default() };
+        let topic = CreatableTopicResult {
+            name: "t".repeat(name_bytes).into(),
+            ..Default::default()
+        };
+        let response = CreateTopicsResponse {
+            topics: vec![topic],
+            ..Default::default()
+        };
         let offset = Offset(10 + sequence.cast_signed());
-        let provenance = MetadataProvenance { offset, epoch: LeaderEpoch(1), timestamp: Timestamp(0) };
-        MetadataLogEntry { provenance, record: attempt(sequence).executed_record(key, 7, &response).0 }
+        let provenance = MetadataProvenance {
+            offset,
+            epoch: LeaderEpoch(1),
+            timestamp: Timestamp(0),
+        };
+        MetadataLogEntry {
+            provenance,
+            record: attempt(sequence).executed_record(key, 7, &response).0,
+        }
     }
 
     /// Returns the length of the topic name in the stored response.
@@ -178,8 +233,11 @@ mod tests {
         uncommitted: &VecDeque<MetadataLogEntry>,
     ) -> Result<Option<usize>, ErrorCode> {
         let received = RequestAttempt::from_tags(&attempt.to_tags()).unwrap();
-        let found = executed.find_response::<CreateTopicsRequest<'static>>(received, 7, uncommitted);
-        found.map(|response| response.map(|response| response.topics[0].name.len())).map_err(|error| error.code)
+        let found =
+            executed.find_response::<CreateTopicsRequest<'static>>(received, 7, uncommitted);
+        found
+            .map(|response| response.map(|response| response.topics[0].name.len()))
+            .map_err(|error| error.code)
     }
 
     #[test]
@@ -187,18 +245,35 @@ mod tests {
         let mut executed = ExecutedRequests::starting_at(Offset(10));
         executed.on_committed(&[marker(0, ApiKey::CreateTopics, 1)]);
         let uncommitted = VecDeque::from([marker(1, ApiKey::CreateTopics, 2)]);
-        let found = [attempt(0).retry(), attempt(1), attempt(2).retry()].map(|one| find(&executed, one, &uncommitted));
+        let found = [attempt(0).retry(), attempt(1), attempt(2).retry()]
+            .map(|one| find(&executed, one, &uncommitted));
         assert_eq!(found, [Ok(Some(1)), Ok(Some(2)), Ok(None)]);
     }
 
     #[test]
     fn request_whose_response_is_unknown_is_not_executed_again() {
         let (mut executed, none) = (ExecutedRequests::starting_at(Offset(10)), VecDeque::new());
-        executed.on_committed(&[marker(0, ApiKey::CreateTopics, 20_000), marker(1, ApiKey::CreateDelegationToken, 1)]);
+        executed.on_committed(&[
+            marker(0, ApiKey::CreateTopics, 20_000),
+            marker(1, ApiKey::CreateDelegationToken, 1),
+        ]);
         let unknown = Err(ErrorCode::RequestTimedOut);
-        assert_eq!([0, 1].map(|sequence| find(&executed, attempt(sequence).retry(), &none)), [unknown; 2]);
-        (2..100).for_each(|sequence| executed.on_committed(&[marker(sequence, ApiKey::CreateTopics, 16_000)]));
-        assert_eq!(find(&executed, attempt(2).retry(), &none), unknown, "the request should have been evicted");
-        assert_eq!(find(&executed, attempt(100), &none), Ok(None), "a first attempt should be executed");
+        assert_eq!(
+            [0, 1].map(|sequence| find(&executed, attempt(sequence).retry(), &none)),
+            [unknown; 2]
+        );
+        (2..100).for_each(|sequence| {
+            executed.on_committed(&[marker(sequence, ApiKey::CreateTopics, 16_000)])
+        });
+        assert_eq!(
+            find(&executed, attempt(2).retry(), &none),
+            unknown,
+            "the request should have been evicted"
+        );
+        assert_eq!(
+            find(&executed, attempt(100), &none),
+            Ok(None),
+            "a first attempt should be executed"
+        );
     }
 }

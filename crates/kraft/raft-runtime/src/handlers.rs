@@ -31,8 +31,15 @@ const MAX_SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
 /// Builds an `EpochEnd` from the last epoch and log end offset in a request. If the log ends at offset 0, it is empty,
 /// so the request's epoch is ignored.
 fn log_end(epoch: i32, end: i64) -> EpochEnd {
-    let epoch = if end <= 0 { LeaderEpoch::NONE } else { LeaderEpoch(epoch) };
-    EpochEnd { epoch, end: Offset(end.max(0)) }
+    let epoch = if end <= 0 {
+        LeaderEpoch::NONE
+    } else {
+        LeaderEpoch(epoch)
+    };
+    EpochEnd {
+        epoch,
+        end: Offset(end.max(0)),
+    }
 }
 
 /// Returns the first batch of `records`, and as many further batches as fit into `max_bytes`.
@@ -69,11 +76,20 @@ fn leader_id_or_unknown(leader: Option<NodeId>) -> i32 {
 impl MetadataQuorum {
     /// Queues a request for the Raft core and returns a receiver for its response. The receiver fails if the node stops
     /// first.
-    pub(crate) fn enqueue_request(&self, from: NodeId, request: Request) -> oneshot::Receiver<Response> {
+    pub(crate) fn enqueue_request(
+        &self,
+        from: NodeId,
+        request: Request,
+    ) -> oneshot::Receiver<Response> {
         let (respond, response) = oneshot::channel();
         // Ignore a send error. It means that the connection has closed and nobody is waiting for the response.
-        let respond = Box::new(|response: Response, _: Option<SharedRecords>| drop(respond.send(response)));
-        self.event_queue.push(QuorumEvent::Request { from, request, respond });
+        let respond =
+            Box::new(|response: Response, _: Option<SharedRecords>| drop(respond.send(response)));
+        self.event_queue.push(QuorumEvent::Request {
+            from,
+            request,
+            respond,
+        });
         response
     }
 
@@ -84,41 +100,63 @@ impl MetadataQuorum {
     /// Returns whether a message is addressed to this voter, and not to an earlier voter with the same node ID.
     fn is_addressed_to_self(&self, voter_id: i32, directory_id: Uuid) -> bool {
         let local_dir = self.directory_id;
-        (voter_id < 0 || voter_id == self.node.0) && (directory_id == Uuid::ZERO || directory_id == local_dir)
+        (voter_id < 0 || voter_id == self.node.0)
+            && (directory_id == Uuid::ZERO || directory_id == local_dir)
     }
 
     /// Handles a Vote request.
     pub fn handle_vote(&self, request: &VoteRequest<'_>) -> ResponseFuture<VoteResponse<'static>> {
-        let reject =
-            |code: ErrorCode| ready_response(VoteResponse { error_code: code.code(), ..VoteResponse::default() });
+        let reject = |code: ErrorCode| {
+            ready_response(VoteResponse {
+                error_code: code.code(),
+                ..VoteResponse::default()
+            })
+        };
         if !self.is_same_cluster(request.cluster_id.as_deref()) {
             return reject(ErrorCode::InconsistentClusterId);
         }
-        let requested = request.topics.first().filter(|topic| topic.topic_name == METADATA_TOPIC);
+        let requested = request
+            .topics
+            .first()
+            .filter(|topic| topic.topic_name == METADATA_TOPIC);
         let Some(requested) = requested.and_then(|topic| topic.partitions.first()) else {
             return reject(ErrorCode::InvalidRequest);
         };
         let status = self.status();
-        let make_response = move |code: ErrorCode, leader: i32, epoch: LeaderEpoch, vote_granted: bool| {
-            let partition = voted::PartitionData {
-                error_code: code.code(),
-                leader_id: leader,
-                leader_epoch: epoch.0,
-                vote_granted,
-                ..voted::PartitionData::default()
+        let make_response =
+            move |code: ErrorCode, leader: i32, epoch: LeaderEpoch, vote_granted: bool| {
+                let partition = voted::PartitionData {
+                    error_code: code.code(),
+                    leader_id: leader,
+                    leader_epoch: epoch.0,
+                    vote_granted,
+                    ..voted::PartitionData::default()
+                };
+                let topic = voted::TopicData {
+                    topic_name: Cow::Borrowed(METADATA_TOPIC),
+                    partitions: vec![partition],
+                    ..voted::TopicData::default()
+                };
+                VoteResponse {
+                    topics: vec![topic],
+                    ..VoteResponse::default()
+                }
             };
-            let topic = voted::TopicData {
-                topic_name: Cow::Borrowed(METADATA_TOPIC),
-                partitions: vec![partition],
-                ..voted::TopicData::default()
-            };
-            VoteResponse { topics: vec![topic], ..VoteResponse::default() }
-        };
         if !self.is_addressed_to_self(request.voter_id, requested.voter_directory_id) {
-            return ready_response(make_response(ErrorCode::InvalidVoterKey, status.leader.0, status.epoch, false));
+            return ready_response(make_response(
+                ErrorCode::InvalidVoterKey,
+                status.leader.0,
+                status.epoch,
+                false,
+            ));
         }
         if requested.last_offset < 0 || requested.last_offset_epoch > requested.replica_epoch {
-            return ready_response(make_response(ErrorCode::InvalidRequest, status.leader.0, status.epoch, false));
+            return ready_response(make_response(
+                ErrorCode::InvalidRequest,
+                status.leader.0,
+                status.epoch,
+                false,
+            ));
         }
         let vote = raft::VoteRequest {
             epoch: LeaderEpoch(requested.replica_epoch),
@@ -150,12 +188,18 @@ impl MetadataQuorum {
         request: &BeginQuorumEpochRequest<'_>,
     ) -> ResponseFuture<BeginQuorumEpochResponse<'static>> {
         let reject = |code: ErrorCode| {
-            ready_response(BeginQuorumEpochResponse { error_code: code.code(), ..BeginQuorumEpochResponse::default() })
+            ready_response(BeginQuorumEpochResponse {
+                error_code: code.code(),
+                ..BeginQuorumEpochResponse::default()
+            })
         };
         if !self.is_same_cluster(request.cluster_id.as_deref()) {
             return reject(ErrorCode::InconsistentClusterId);
         }
-        let requested = request.topics.first().filter(|topic| topic.topic_name == METADATA_TOPIC);
+        let requested = request
+            .topics
+            .first()
+            .filter(|topic| topic.topic_name == METADATA_TOPIC);
         let Some(requested) = requested.and_then(|topic| topic.partitions.first()) else {
             return reject(ErrorCode::InvalidRequest);
         };
@@ -171,24 +215,46 @@ impl MetadataQuorum {
                 partitions: vec![partition],
                 ..begun::TopicData::default()
             };
-            BeginQuorumEpochResponse { topics: vec![topic], ..BeginQuorumEpochResponse::default() }
+            BeginQuorumEpochResponse {
+                topics: vec![topic],
+                ..BeginQuorumEpochResponse::default()
+            }
         };
         let status = self.status();
         if !self.is_addressed_to_self(request.voter_id, requested.voter_directory_id) {
-            return ready_response(make_response(ErrorCode::InvalidVoterKey, status.leader.0, status.epoch));
+            return ready_response(make_response(
+                ErrorCode::InvalidVoterKey,
+                status.leader.0,
+                status.epoch,
+            ));
         }
-        let (epoch, leader) = (LeaderEpoch(requested.leader_epoch), NodeId(requested.leader_id));
+        let (epoch, leader) = (
+            LeaderEpoch(requested.leader_epoch),
+            NodeId(requested.leader_id),
+        );
         let endpoints = &request.leader_endpoints;
-        if let Some(endpoint) = endpoints.iter().find(|one| *one.name == *self.listener).or(endpoints.first()) {
-            let address = PeerAddress { host: endpoint.host.to_string(), port: endpoint.port };
-            self.event_queue.push(QuorumEvent::LeaderDiscovered { node: leader, address });
+        if let Some(endpoint) = endpoints
+            .iter()
+            .find(|one| *one.name == *self.listener)
+            .or(endpoints.first())
+        {
+            let address = PeerAddress {
+                host: endpoint.host.to_string(),
+                port: endpoint.port,
+            };
+            self.event_queue.push(QuorumEvent::LeaderDiscovered {
+                node: leader,
+                address,
+            });
         }
         let response = self.enqueue_request(leader, Request::BeginQuorumEpoch { epoch });
         Box::pin(async move {
             match response.await {
-                Ok(Response::Epoch(now)) => {
-                    make_response(epoch_mismatch_error(epoch.0, now.epoch), leader_id_or_unknown(now.leader), now.epoch)
-                }
+                Ok(Response::Epoch(now)) => make_response(
+                    epoch_mismatch_error(epoch.0, now.epoch),
+                    leader_id_or_unknown(now.leader),
+                    now.epoch,
+                ),
                 _ => make_response(ErrorCode::BrokerNotAvailable, -1, epoch),
             }
         })
@@ -200,26 +266,44 @@ impl MetadataQuorum {
         request: &EndQuorumEpochRequest<'_>,
     ) -> ResponseFuture<EndQuorumEpochResponse<'static>> {
         let reject = |code: ErrorCode| {
-            ready_response(EndQuorumEpochResponse { error_code: code.code(), ..EndQuorumEpochResponse::default() })
+            ready_response(EndQuorumEpochResponse {
+                error_code: code.code(),
+                ..EndQuorumEpochResponse::default()
+            })
         };
         if !self.is_same_cluster(request.cluster_id.as_deref()) {
             return reject(ErrorCode::InconsistentClusterId);
         }
-        let requested = request.topics.first().filter(|topic| topic.topic_name == METADATA_TOPIC);
+        let requested = request
+            .topics
+            .first()
+            .filter(|topic| topic.topic_name == METADATA_TOPIC);
         let Some(requested) = requested.and_then(|topic| topic.partitions.first()) else {
             return reject(ErrorCode::InvalidRequest);
         };
-        let (epoch, leader) = (LeaderEpoch(requested.leader_epoch), NodeId(requested.leader_id));
+        let (epoch, leader) = (
+            LeaderEpoch(requested.leader_epoch),
+            NodeId(requested.leader_id),
+        );
         // Older versions of EndQuorumEpoch list the preferred successors by node ID only, without directory IDs.
         let older = requested.preferred_successors.iter().copied();
-        let successors = requested.preferred_candidates.iter().map(|candidate| candidate.candidate_id).chain(older);
-        let request = Request::EndQuorumEpoch { epoch, successors: successors.map(NodeId).collect() };
+        let successors = requested
+            .preferred_candidates
+            .iter()
+            .map(|candidate| candidate.candidate_id)
+            .chain(older);
+        let request = Request::EndQuorumEpoch {
+            epoch,
+            successors: successors.map(NodeId).collect(),
+        };
         let response = self.enqueue_request(leader, request);
         Box::pin(async move {
             let (code, leader, now) = match response.await {
-                Ok(Response::Epoch(now)) => {
-                    (epoch_mismatch_error(epoch.0, now.epoch), leader_id_or_unknown(now.leader), now.epoch)
-                }
+                Ok(Response::Epoch(now)) => (
+                    epoch_mismatch_error(epoch.0, now.epoch),
+                    leader_id_or_unknown(now.leader),
+                    now.epoch,
+                ),
                 _ => (ErrorCode::BrokerNotAvailable, -1, epoch),
             };
             let partition = ended::PartitionData {
@@ -233,26 +317,49 @@ impl MetadataQuorum {
                 partitions: vec![partition],
                 ..ended::TopicData::default()
             };
-            EndQuorumEpochResponse { topics: vec![topic], ..EndQuorumEpochResponse::default() }
+            EndQuorumEpochResponse {
+                topics: vec![topic],
+                ..EndQuorumEpochResponse::default()
+            }
         })
     }
 
     /// Handles a Fetch request for the metadata log. `uses_ids` is true if the request identifies topics by ID.
-    pub fn handle_fetch(&self, request: &FetchRequest<'_>, uses_ids: bool) -> ResponseFuture<FetchResponse<'static>> {
-        let reject =
-            |code: ErrorCode| ready_response(FetchResponse { error_code: code.code(), ..FetchResponse::default() });
+    pub fn handle_fetch(
+        &self,
+        request: &FetchRequest<'_>,
+        uses_ids: bool,
+    ) -> ResponseFuture<FetchResponse<'static>> {
+        let reject = |code: ErrorCode| {
+            ready_response(FetchResponse {
+                error_code: code.code(),
+                ..FetchResponse::default()
+            })
+        };
         if !self.is_same_cluster(request.cluster_id.as_deref()) {
             return reject(ErrorCode::InconsistentClusterId);
         }
         let is_metadata = |topic: &&protocol::messages::fetch_request::FetchTopic<'_>| {
-            if uses_ids { topic.topic_id == Uuid::METADATA_TOPIC } else { topic.topic == METADATA_TOPIC }
+            if uses_ids {
+                topic.topic_id == Uuid::METADATA_TOPIC
+            } else {
+                topic.topic == METADATA_TOPIC
+            }
         };
-        let topic = request.topics.first().filter(is_metadata).filter(|_| request.topics.len() == 1);
+        let topic = request
+            .topics
+            .first()
+            .filter(is_metadata)
+            .filter(|_| request.topics.len() == 1);
         let Some([requested]) = topic.map(|topic| &topic.partitions[..]) else {
             return reject(ErrorCode::InvalidRequest);
         };
         let is_older = request.replica_state.replica_id < 0;
-        let replica = NodeId(if is_older { request.replica_id } else { request.replica_state.replica_id });
+        let replica = NodeId(if is_older {
+            request.replica_id
+        } else {
+            request.replica_state.replica_id
+        });
         let (request_epoch, max_bytes) = (requested.current_leader_epoch, request.max_bytes);
         let fetch = raft::FetchRequest {
             correlation: 0,
@@ -262,18 +369,29 @@ impl MetadataQuorum {
             high_watermark: Offset(requested.high_watermark),
         };
         let (sender, response) = oneshot::channel();
-        let respond = Box::new(|now: Response, records: Option<SharedRecords>| drop(sender.send((now, records))));
-        self.event_queue.push(QuorumEvent::Request { from: replica, request: Request::Fetch(fetch), respond });
+        let respond = Box::new(|now: Response, records: Option<SharedRecords>| {
+            drop(sender.send((now, records)))
+        });
+        self.event_queue.push(QuorumEvent::Request {
+            from: replica,
+            request: Request::Fetch(fetch),
+            respond,
+        });
         let (node, log_start) = (self.node, self.status.load().log_start);
         Box::pin(async move {
             let Ok((Response::Fetch(now), records)) = response.await else {
-                return FetchResponse { error_code: ErrorCode::BrokerNotAvailable.code(), ..FetchResponse::default() };
+                return FetchResponse {
+                    error_code: ErrorCode::BrokerNotAvailable.code(),
+                    ..FetchResponse::default()
+                };
             };
             let code = match epoch_mismatch_error(request_epoch, now.epoch) {
                 ErrorCode::None if now.leader != Some(node) => ErrorCode::NotLeaderOrFollower,
                 code => code,
             };
-            let records = records.map(|shared| limit_batches(&shared, max_bytes)).unwrap_or_default();
+            let records = records
+                .map(|shared| limit_batches(&shared, max_bytes))
+                .unwrap_or_default();
             let mut partition = fetched::PartitionData {
                 error_code: code.code(),
                 high_watermark: now.high_watermark.0,
@@ -289,19 +407,29 @@ impl MetadataQuorum {
                 ..fetched::PartitionData::default()
             };
             if let Some(diverging) = now.diverging {
-                (partition.diverging_epoch.epoch, partition.diverging_epoch.end_offset) =
-                    (diverging.epoch.0, diverging.end.0);
+                (
+                    partition.diverging_epoch.epoch,
+                    partition.diverging_epoch.end_offset,
+                ) = (diverging.epoch.0, diverging.end.0);
             }
             if let Some(snapshot) = now.snapshot {
-                (partition.snapshot_id.end_offset, partition.snapshot_id.epoch) =
-                    (snapshot.end_offset.0, snapshot.epoch.0);
+                (
+                    partition.snapshot_id.end_offset,
+                    partition.snapshot_id.epoch,
+                ) = (snapshot.end_offset.0, snapshot.epoch.0);
             }
-            let mut topic = fetched::FetchableTopicResponse { partitions: vec![partition], ..Default::default() };
+            let mut topic = fetched::FetchableTopicResponse {
+                partitions: vec![partition],
+                ..Default::default()
+            };
             match uses_ids {
                 true => topic.topic_id = Uuid::METADATA_TOPIC,
                 false => topic.topic = Cow::Borrowed(METADATA_TOPIC),
             }
-            FetchResponse { responses: vec![topic], ..FetchResponse::default() }
+            FetchResponse {
+                responses: vec![topic],
+                ..FetchResponse::default()
+            }
         })
     }
 
@@ -312,27 +440,48 @@ impl MetadataQuorum {
     ) -> ResponseFuture<FetchSnapshotResponse<'static>> {
         let (respond, response) = oneshot::channel();
         self.event_queue
-            .push(QuorumEvent::Read(Box::new(move |quorum| drop(respond.send(quorum.read_snapshot(&request))))));
+            .push(QuorumEvent::Read(Box::new(move |quorum| {
+                drop(respond.send(quorum.read_snapshot(&request)))
+            })));
         let error_code = ErrorCode::BrokerNotAvailable.code();
         Box::pin(async move {
-            response.await.unwrap_or_else(|_| FetchSnapshotResponse { error_code, ..Default::default() })
+            response.await.unwrap_or_else(|_| FetchSnapshotResponse {
+                error_code,
+                ..Default::default()
+            })
         })
     }
 
     fn read_snapshot(&self, request: &FetchSnapshotRequest<'_>) -> FetchSnapshotResponse<'static> {
-        let reject = |code: ErrorCode| FetchSnapshotResponse { error_code: code.code(), ..Default::default() };
+        let reject = |code: ErrorCode| FetchSnapshotResponse {
+            error_code: code.code(),
+            ..Default::default()
+        };
         if !self.is_same_cluster(request.cluster_id.as_deref()) {
             return reject(ErrorCode::InconsistentClusterId);
         }
-        let requested = request.topics.first().filter(|topic| topic.name == METADATA_TOPIC);
+        let requested = request
+            .topics
+            .first()
+            .filter(|topic| topic.name == METADATA_TOPIC);
         let Some(requested) = requested.and_then(|topic| topic.partitions.first()) else {
             return reject(ErrorCode::InvalidRequest);
         };
         let status = self.status();
-        let (end_offset, epoch) = (requested.snapshot_id.end_offset, requested.snapshot_id.epoch);
-        let snapshot_id = SnapshotId { end_offset: Offset(end_offset), epoch: LeaderEpoch(epoch) };
+        let (end_offset, epoch) = (
+            requested.snapshot_id.end_offset,
+            requested.snapshot_id.epoch,
+        );
+        let snapshot_id = SnapshotId {
+            end_offset: Offset(end_offset),
+            epoch: LeaderEpoch(epoch),
+        };
         let mut partition = snapshot::PartitionSnapshot {
-            snapshot_id: snapshot::SnapshotId { end_offset, epoch, ..snapshot::SnapshotId::default() },
+            snapshot_id: snapshot::SnapshotId {
+                end_offset,
+                epoch,
+                ..snapshot::SnapshotId::default()
+            },
             current_leader: snapshot::LeaderIdAndEpoch {
                 leader_id: status.leader.0,
                 leader_epoch: status.epoch.0,
@@ -340,11 +489,16 @@ impl MetadataQuorum {
             },
             ..snapshot::PartitionSnapshot::default()
         };
-        let bytes_max = usize::try_from(request.max_bytes).unwrap_or(0).min(MAX_SNAPSHOT_CHUNK_BYTES);
+        let bytes_max = usize::try_from(request.max_bytes)
+            .unwrap_or(0)
+            .min(MAX_SNAPSHOT_CHUNK_BYTES);
         match self.read_snapshot_chunk(snapshot_id, requested.position, bytes_max) {
             Ok((size, bytes)) => {
                 if requested.current_leader_epoch == status.epoch.0 {
-                    let sent = RaftInput::SnapshotChunkSent { to: NodeId(request.replica_id), bytes: bytes.len() };
+                    let sent = RaftInput::SnapshotChunkSent {
+                        to: NodeId(request.replica_id),
+                        bytes: bytes.len(),
+                    };
                     self.event_queue.push(QuorumEvent::Input(sent));
                 }
                 (partition.size, partition.position) = (size, requested.position);
@@ -357,7 +511,10 @@ impl MetadataQuorum {
             partitions: vec![partition],
             ..snapshot::TopicSnapshot::default()
         };
-        FetchSnapshotResponse { topics: vec![topic], ..FetchSnapshotResponse::default() }
+        FetchSnapshotResponse {
+            topics: vec![topic],
+            ..FetchSnapshotResponse::default()
+        }
     }
 
     /// Returns a snapshot's size and up to `bytes_max` of its bytes starting at `position`.
@@ -368,13 +525,19 @@ impl MetadataQuorum {
         bytes_max: usize,
     ) -> Result<(i64, Vec<u8>), ErrorCode> {
         let path = self.dir.join(id.file_name());
-        let file = self.disk.open(&path, OpenMode::Read).map_err(|_| ErrorCode::SnapshotNotFound)?;
+        let file = self
+            .disk
+            .open(&path, OpenMode::Read)
+            .map_err(|_| ErrorCode::SnapshotNotFound)?;
         let storage_error = |error: std::io::Error| {
             tracing::error!(path = %path.display(), %error, "failed to read a metadata snapshot for another node");
             ErrorCode::KafkaStorageError
         };
         let size = file.len().map_err(storage_error)?;
-        let from = u64::try_from(position).ok().filter(|from| *from < size).ok_or(ErrorCode::PositionOutOfRange)?;
+        let from = u64::try_from(position)
+            .ok()
+            .filter(|from| *from < size)
+            .ok_or(ErrorCode::PositionOutOfRange)?;
         let mut bytes = vec![0; bytes_max.min(usize::try_from(size - from).unwrap_or(usize::MAX))];
         let mut read = 0;
         while read < bytes.len() {
@@ -403,9 +566,13 @@ mod tests {
     #[test]
     fn fetch_response_has_whole_batches_up_to_the_requested_size_and_at_least_one() {
         let mut builder = BatchBuilder::new(BatchOptions::default());
-        builder.append(&NewRecord { value: Some(&[0; 900]), ..NewRecord::default() });
+        builder.append(&NewRecord {
+            value: Some(&[0; 900]),
+            ..NewRecord::default()
+        });
         let batch = builder.build();
-        let count = |max_bytes| super::limit_batches(&batch.repeat(3), max_bytes).len() / batch.len();
+        let count =
+            |max_bytes| super::limit_batches(&batch.repeat(3), max_bytes).len() / batch.len();
         assert_eq!([1, 2_500, 1 << 20].map(count), [1, 2, 3]);
     }
 }

@@ -56,7 +56,9 @@ use types::{ApiError, AwaitedOffset, Clock, ErrorCode, NodeId, Offset, Timestamp
 
 pub use bootstrap::{feature_level, initial_feature_records, write_bootstrap};
 pub use controller::scram_record;
-pub use controller_client::{ControllerClient, ControllerConnections, LogDirAssigner, PendingResponse, RequestCaller};
+pub use controller_client::{
+    ControllerClient, ControllerConnections, LogDirAssigner, PendingResponse, RequestCaller,
+};
 pub use executed_requests::{RequestAttempt, unknown_outcome_error};
 pub use handlers::ResponseFuture;
 pub use load::{LoadedMetadata, MetadataDirState, load};
@@ -150,16 +152,26 @@ pub struct MetadataQuorum {
 }
 
 fn storage_error(error: &DiskError) -> ApiError {
-    ApiError::new(ErrorCode::KafkaStorageError, format!("the metadata log is offline: {error}"))
+    ApiError::new(
+        ErrorCode::KafkaStorageError,
+        format!("the metadata log is offline: {error}"),
+    )
 }
 
 impl MetadataQuorum {
     /// Creates the quorum from the loaded state. `subscriber` is notified of metadata changes.
-    pub fn new(loaded: LoadedMetadata, deps: QuorumDependencies, subscriber: Box<dyn MetadataListener>) -> Arc<Self> {
-        let entries =
-            loaded.uncommitted_records.into_iter().map(|(provenance, record)| MetadataLogEntry { provenance, record });
+    pub fn new(
+        loaded: LoadedMetadata,
+        deps: QuorumDependencies,
+        subscriber: Box<dyn MetadataListener>,
+    ) -> Arc<Self> {
+        let entries = loaded
+            .uncommitted_records
+            .into_iter()
+            .map(|(provenance, record)| MetadataLogEntry { provenance, record });
         let status = QuorumStatus::from_quorum(&loaded.quorum, loaded.node, &loaded.nodes);
-        let (cluster_id, directory_id) = (loaded.nodes.cluster_id.clone(), loaded.nodes.directory_id);
+        let (cluster_id, directory_id) =
+            (loaded.nodes.cluster_id.clone(), loaded.nodes.directory_id);
         let listener = loaded.nodes.listener.clone();
         let inner = LockedQuorumState {
             quorum: loaded.quorum,
@@ -174,7 +186,9 @@ impl MetadataQuorum {
             pending_responses: BTreeMap::new(),
             next_request: 0,
             nodes: loaded.nodes,
-            executed_requests: ExecutedRequests::starting_at(loaded.image.provenance().offset.plus(1)),
+            executed_requests: ExecutedRequests::starting_at(
+                loaded.image.provenance().offset.plus(1),
+            ),
             bootstrap: loaded.bootstrap,
         };
         Arc::new_cyclic(|me| Self {
@@ -263,7 +277,10 @@ impl MetadataQuorum {
         let reply = self.run_controller_operation(&mut inner, decide)?;
         // Wait for the log end offset to be committed even if this request generated no records, because the response
         // can depend on earlier records that are still uncommitted.
-        let awaited = AwaitedOffset { end: inner.quorum.log_end(), epoch: inner.quorum.epoch() };
+        let awaited = AwaitedOffset {
+            end: inner.quorum.log_end(),
+            epoch: inner.quorum.epoch(),
+        };
         self.request_commit(inner);
         Ok((reply, awaited))
     }
@@ -271,14 +288,17 @@ impl MetadataQuorum {
     /// Releases the lock, wakes the quorum thread to write the appended records or to continue a partition sweep, and
     /// queues the log to be synced to disk in a commit of its own.
     fn request_commit(&self, mut inner: StateGuard<'_, LockedQuorumState>) {
-        let enqueue = inner.has_unsynced_records && !std::mem::replace(&mut inner.is_commit_queued, true);
+        let enqueue =
+            inner.has_unsynced_records && !std::mem::replace(&mut inner.is_commit_queued, true);
         let has_work = !inner.deferred_outputs.is_empty() || inner.is_sweep_due();
         drop(inner);
         if has_work {
             self.event_queue.wake();
         }
         if enqueue && let Some(me) = self.weak_self.upgrade() {
-            self.deps.committer.enqueue_priority(me as Arc<dyn GroupCommitMember>);
+            self.deps
+                .committer
+                .enqueue_priority(me as Arc<dyn GroupCommitMember>);
         }
     }
 
@@ -289,12 +309,22 @@ impl MetadataQuorum {
     ///
     /// # Errors
     /// Returns KAFKA_STORAGE_ERROR if the metadata log has failed.
-    pub fn try_append(&self, decide: impl FnOnce(&mut Controller) -> Vec<VersionedRecord>) -> Result<bool, ApiError> {
+    pub fn try_append(
+        &self,
+        decide: impl FnOnce(&mut Controller) -> Vec<VersionedRecord>,
+    ) -> Result<bool, ApiError> {
         if !self.is_active() {
             return Ok(true);
         }
-        let Some(inner) = self.inner.try_lock() else { return Ok(false) };
-        match self.submit(inner, |controller, _| Ok(ControllerResult { records: decide(controller), response: () })) {
+        let Some(inner) = self.inner.try_lock() else {
+            return Ok(false);
+        };
+        match self.submit(inner, |controller, _| {
+            Ok(ControllerResult {
+                records: decide(controller),
+                response: (),
+            })
+        }) {
             Err(error) if error.code != ErrorCode::NotController => Err(error),
             _ => Ok(true),
         }
@@ -315,7 +345,8 @@ impl MetadataQuorum {
     fn sync_and_publish(&self) -> Result<(), ApiError> {
         let mut inner = self.inner.lock();
         self.finish_sweep(&mut inner);
-        self.sync(&mut inner).map_err(|error| self.mark_failed(&error))?;
+        self.sync(&mut inner)
+            .map_err(|error| self.mark_failed(&error))?;
         drop(inner);
         self.publisher.publish();
         Ok(())
@@ -418,7 +449,11 @@ impl MetadataQuorum {
     /// own records as fetched from another leader and apply them twice.
     fn execute_deferred_outputs(&self, inner: &mut LockedQuorumState) -> Result<(), DiskError> {
         let deferred = std::mem::take(&mut inner.deferred_outputs);
-        if deferred.is_empty() { Ok(()) } else { self.execute_outputs(inner, deferred) }
+        if deferred.is_empty() {
+            Ok(())
+        } else {
+            self.execute_outputs(inner, deferred)
+        }
     }
 
     /// Synchronously makes all appended records durable.
@@ -426,14 +461,23 @@ impl MetadataQuorum {
         self.execute_deferred_outputs(inner)?;
         if let Some(ticket) = inner.log.prepare_sync()? {
             let wal = Some(self.deps.wal.as_ref());
-            partition_log::commit_pending_syncs(self.disk.as_ref(), &self.dir, wal, std::slice::from_ref(&ticket))?;
+            partition_log::commit_pending_syncs(
+                self.disk.as_ref(),
+                &self.dir,
+                wal,
+                std::slice::from_ref(&ticket),
+            )?;
             inner.has_unsynced_records = false;
             self.on_synced(inner, &ticket)?;
         }
         Ok(())
     }
 
-    fn on_synced(&self, inner: &mut LockedQuorumState, ticket: &PendingLogSync) -> Result<(), DiskError> {
+    fn on_synced(
+        &self,
+        inner: &mut LockedQuorumState,
+        ticket: &PendingLogSync,
+    ) -> Result<(), DiskError> {
         match inner.log.durable_end_offset(ticket) {
             Some(up_to) => self.step_raft(inner, RaftInput::LogDurableUpTo(up_to)),
             None => Ok(()),
@@ -442,21 +486,36 @@ impl MetadataQuorum {
 
     /// Passes all records below `high_watermark` to the publisher.
     fn enqueue_committed(&self, inner: &mut LockedQuorumState, high_watermark: Offset) {
-        let committed = inner.pending.partition_point(|entry| entry.provenance.offset < high_watermark);
+        let committed = inner
+            .pending
+            .partition_point(|entry| entry.provenance.offset < high_watermark);
         let is_all = committed == inner.pending.len();
         // If every pending entry is committed, move the whole buffer. At startup the buffer can hold megabytes of
         // records, and moving it avoids both copying them and keeping the allocation.
-        let entries: Vec<MetadataLogEntry> =
-            if is_all { std::mem::take(&mut inner.pending).into() } else { inner.pending.drain(..committed).collect() };
+        let entries: Vec<MetadataLogEntry> = if is_all {
+            std::mem::take(&mut inner.pending).into()
+        } else {
+            inner.pending.drain(..committed).collect()
+        };
         inner.executed_requests.on_committed(&entries);
         let image = (is_all && inner.quorum.is_leader()).then(|| inner.controller.image().clone());
-        let commit_position = AwaitedOffset { end: high_watermark, epoch: inner.quorum.epoch() };
-        self.publisher.enqueue(CommittedEntries { entries, commit_position, image, is_snapshot: false });
+        let commit_position = AwaitedOffset {
+            end: high_watermark,
+            epoch: inner.quorum.epoch(),
+        };
+        self.publisher.enqueue(CommittedEntries {
+            entries,
+            commit_position,
+            image,
+            is_snapshot: false,
+        });
     }
 
     /// Returns the quorum state, as reported by DescribeQuorum.
     pub fn status(&self) -> QuorumStatus {
-        self.status.load().with_leader_caught_up_at(self.node, self.deps.clock.wall_time())
+        self.status
+            .load()
+            .with_leader_caught_up_at(self.node, self.deps.clock.wall_time())
     }
 
     /// Returns whether this node is a voter. After a disk replacement, it is not until the quorum lists its new
@@ -464,7 +523,10 @@ impl MetadataQuorum {
     pub fn is_voter(&self) -> bool {
         let status = self.status.load();
         let is_own_directory = |id: Uuid| status.kraft_version == 0 || id == self.directory_id;
-        status.voters.iter().any(|voter| voter.node == self.node && is_own_directory(voter.directory_id))
+        status
+            .voters
+            .iter()
+            .any(|voter| voter.node == self.node && is_own_directory(voter.directory_id))
     }
 
     /// Returns the kraft.version level, which is 1 for a dynamic quorum.
@@ -481,7 +543,9 @@ impl MetadataQuorum {
         let inner = self.inner.lock();
         match inner.quorum.is_sole_voter() {
             true => inner.log.recovery_point(),
-            false => inner.log.recovery_point_for_truncation(inner.quorum.high_watermark()),
+            false => inner
+                .log
+                .recovery_point_for_truncation(inner.quorum.high_watermark()),
         }
     }
 
@@ -496,7 +560,9 @@ impl MetadataQuorum {
     /// # Errors
     /// Returns the first disk error. A failed sync must never be retried.
     pub fn flush(&self) -> Result<(), DiskError> {
-        let Some(ticket) = self.inner.lock().log.start_flush()? else { return Ok(()) };
+        let Some(ticket) = self.inner.lock().log.start_flush()? else {
+            return Ok(());
+        };
         let (disk, tickets) = (self.disk.as_ref(), std::slice::from_ref(&ticket));
         partition_log::flush_files(disk, partition_log::BulkSync::Sequential, tickets)?;
         self.inner.lock().log.rename_flushed_files(&ticket)?;

@@ -49,15 +49,25 @@ impl NodeAddressBook {
         }
         let named = || {
             let endpoints = &self.voters.voters.get(&node)?.endpoints;
-            let endpoint = endpoints.iter().find(|one| one.name == self.listener).or(endpoints.first())?;
-            Some(PeerAddress { host: endpoint.host.clone(), port: endpoint.port })
+            let endpoint = endpoints
+                .iter()
+                .find(|one| one.name == self.listener)
+                .or(endpoints.first())?;
+            Some(PeerAddress {
+                host: endpoint.host.clone(),
+                port: endpoint.port,
+            })
         };
         self.discovered_leaders.get(&node).cloned().or_else(named)
     }
 
     /// Returns the ID of a voter's metadata directory.
     pub(crate) fn directory_of(&self, voter: NodeId) -> Uuid {
-        self.voters.voters.get(&voter).map(|voter| voter.directory_id).unwrap_or_default()
+        self.voters
+            .voters
+            .get(&voter)
+            .map(|voter| voter.directory_id)
+            .unwrap_or_default()
     }
 
     /// Caches a leader's address. The cache is bounded because any peer can claim to be a leader.
@@ -76,9 +86,11 @@ impl NodeAddressBook {
         }
         let is_removed = |node: &&NodeId| !voters.voters.contains_key(*node);
         let removed = self.voters.voters.keys().filter(is_removed);
-        let removed: Vec<(NodeId, PeerAddress)> =
-            removed.filter_map(|node| Some((*node, self.address(*node)?))).collect();
-        self.discovered_leaders.retain(|node, _| self.voters.voters.get(node) == voters.voters.get(node));
+        let removed: Vec<(NodeId, PeerAddress)> = removed
+            .filter_map(|node| Some((*node, self.address(*node)?)))
+            .collect();
+        self.discovered_leaders
+            .retain(|node, _| self.voters.voters.get(node) == voters.voters.get(node));
         self.discovered_leaders.extend(removed);
         self.voters.clone_from(voters);
     }
@@ -95,8 +107,15 @@ mod tests {
 
     #[test]
     fn leader_that_changed_address_is_reached_at_its_new_address() {
-        let address = |port| PeerAddress { host: "localhost".into(), port };
-        let endpoint = |name: &str, port| VoterEndpoint { name: name.into(), host: "localhost".into(), port };
+        let address = |port| PeerAddress {
+            host: "localhost".into(),
+            port,
+        };
+        let endpoint = |name: &str, port| VoterEndpoint {
+            name: name.into(),
+            host: "localhost".into(),
+            port,
+        };
         let voter = Voter {
             node: NodeId(1),
             directory_id: Uuid(7),
@@ -116,13 +135,24 @@ mod tests {
             bootstrap_servers: vec![address(9)],
             discovered_leaders: [(NodeId(1), address(3))].into(),
         };
-        assert_eq!(nodes.address(NodeAddressBook::bootstrap_server_id(0)), Some(address(9)));
         assert_eq!(
-            (nodes.address(NodeAddressBook::bootstrap_server_id(1)), nodes.address(NodeId(1))),
+            nodes.address(NodeAddressBook::bootstrap_server_id(0)),
+            Some(address(9))
+        );
+        assert_eq!(
+            (
+                nodes.address(NodeAddressBook::bootstrap_server_id(1)),
+                nodes.address(NodeId(1))
+            ),
             (None, Some(address(3)))
         );
-        nodes.update_voters(&VoterSet::from_voters_record(Voters { voters: vec![voter] }));
-        assert_eq!((nodes.address(NodeId(1)), nodes.directory_of(NodeId(1))), (Some(address(2)), Uuid(7)));
+        nodes.update_voters(&VoterSet::from_voters_record(Voters {
+            voters: vec![voter],
+        }));
+        assert_eq!(
+            (nodes.address(NodeId(1)), nodes.directory_of(NodeId(1))),
+            (Some(address(2)), Uuid(7))
+        );
         nodes.update_voters(&VoterSet::default());
         assert_eq!(
             nodes.address(NodeId(1)),

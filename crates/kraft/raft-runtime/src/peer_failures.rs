@@ -17,12 +17,26 @@ impl PeerFailures {
         self.0.lock().remove(&node);
     }
 
-    pub(crate) fn record_unreachable(&self, node: NodeId, address: &PeerAddress, error: &PeerError) {
-        self.record_failure(node, ApiError::new(ErrorCode::NotController, format!("{address}: {error}")));
+    pub(crate) fn record_unreachable(
+        &self,
+        node: NodeId,
+        address: &PeerAddress,
+        error: &PeerError,
+    ) {
+        self.record_failure(
+            node,
+            ApiError::new(ErrorCode::NotController, format!("{address}: {error}")),
+        );
     }
 
     /// Records that `node` rejected a whole request. `cluster_id` is the local cluster ID.
-    pub(crate) fn record_rejection(&self, node: NodeId, address: &PeerAddress, code: ErrorCode, cluster_id: &str) {
+    pub(crate) fn record_rejection(
+        &self,
+        node: NodeId,
+        address: &PeerAddress,
+        code: ErrorCode,
+        cluster_id: &str,
+    ) {
         let reason = match code {
             ErrorCode::InconsistentClusterId => format!(
                 "{address} belongs to a different cluster: this node's meta.properties has cluster ID {cluster_id}"
@@ -43,8 +57,14 @@ impl PeerFailures {
         let failures = self.0.lock();
         let is_foreign = |failure: &ApiError| failure.code == ErrorCode::InconsistentClusterId;
         let (code, remedy) = match !failures.is_empty() && failures.values().all(is_foreign) {
-            true => (ErrorCode::InconsistentClusterId, "format all nodes of a cluster with the same --cluster-id"),
-            false => (ErrorCode::NotController, "a majority of the controllers must be running and reachable"),
+            true => (
+                ErrorCode::InconsistentClusterId,
+                "format all nodes of a cluster with the same --cluster-id",
+            ),
+            false => (
+                ErrorCode::NotController,
+                "a majority of the controllers must be running and reachable",
+            ),
         };
         // Remove duplicate messages. In a static quorum each voter is also a bootstrap server, so the same failure can
         // be recorded twice.
@@ -68,14 +88,19 @@ mod tests {
 
     #[test]
     fn inconsistent_cluster_id_is_returned_only_if_all_controllers_report_it() {
-        let (unanswered, at) = (PeerFailures::default(), |port| PeerAddress { host: "host".into(), port });
+        let (unanswered, at) = (PeerFailures::default(), |port| PeerAddress {
+            host: "host".into(),
+            port,
+        });
         assert_eq!(unanswered.summary().code, ErrorCode::NotController);
         unanswered.record_rejection(NodeId(1), &at(1), ErrorCode::InconsistentClusterId, "ours");
         unanswered.record_unreachable(NodeId(2), &at(2), &PeerError::PeerExited);
         let both = unanswered.summary();
         assert_eq!(both.code, ErrorCode::NotController);
         assert!(
-            both.message.contains("host:1 belongs to a different cluster") && both.message.contains("host:2"),
+            both.message
+                .contains("host:1 belongs to a different cluster")
+                && both.message.contains("host:2"),
             "{both}"
         );
         unanswered.record_success(NodeId(2));

@@ -85,10 +85,12 @@ impl PublishedPosition {
                 ErrorCode::KafkaStorageError,
                 "the metadata log failed before the change was on disk",
             ))),
-            PublishedPosition::UpTo(reached) if reached.epoch > awaited.epoch => Some(Err(ApiError::new(
-                ErrorCode::NotController,
-                "a new controller became active before the metadata change was confirmed; the change may still have taken effect",
-            ))),
+            PublishedPosition::UpTo(reached) if reached.epoch > awaited.epoch => {
+                Some(Err(ApiError::new(
+                    ErrorCode::NotController,
+                    "a new controller became active before the metadata change was confirmed; the change may still have taken effect",
+                )))
+            }
             PublishedPosition::UpTo(reached) => (reached.end >= awaited.end).then_some(Ok(())),
         }
     }
@@ -114,7 +116,10 @@ impl MetadataPublisher {
     /// Creates a publisher that starts from a snapshot's image. `subscriber` is not notified of that image until the
     /// first change is published.
     pub(crate) fn new(image: MetadataImage, subscriber: Box<dyn MetadataListener>) -> Self {
-        let none = AwaitedOffset { end: Offset::ZERO, epoch: LeaderEpoch::NONE };
+        let none = AwaitedOffset {
+            end: Offset::ZERO,
+            epoch: LeaderEpoch::NONE,
+        };
         Self {
             queue: Mutex::default(),
             wakeup: Condvar::new(),
@@ -153,8 +158,14 @@ impl MetadataPublisher {
         if let Some(snapshot) = committed.image.as_ref().filter(|_| committed.is_snapshot) {
             *self.brokers.lock() = snapshot.brokers_and_features();
         }
-        for entry in committed.entries.iter().filter(|entry| affects_brokers_or_features(&entry.record)) {
-            self.brokers.lock().apply(&entry.record, &mut MetadataChanges::default());
+        for entry in committed
+            .entries
+            .iter()
+            .filter(|entry| affects_brokers_or_features(&entry.record))
+        {
+            self.brokers
+                .lock()
+                .apply(&entry.record, &mut MetadataChanges::default());
         }
     }
 
@@ -165,7 +176,9 @@ impl MetadataPublisher {
 
     /// Includes `topics` in the next published changes, even if no new record is committed.
     pub(crate) fn republish_topics(&self, topics: impl IntoIterator<Item = types::Uuid>) {
-        topics.into_iter().for_each(|id| self.unpublished.lock().changes.mark_topic(id));
+        topics
+            .into_iter()
+            .for_each(|id| self.unpublished.lock().changes.mark_topic(id));
         self.queue.lock().is_new = true;
         self.wakeup.notify_one();
     }
@@ -186,7 +199,13 @@ impl MetadataPublisher {
     fn apply_queued(&self) -> MutexGuard<'_, UnpublishedImage> {
         let mut folded = self.unpublished.lock();
         let committed = std::mem::take(&mut self.queue.lock().committed);
-        for CommittedEntries { entries, commit_position, image: same, is_snapshot } in committed {
+        for CommittedEntries {
+            entries,
+            commit_position,
+            image: same,
+            is_snapshot,
+        } in committed
+        {
             let UnpublishedImage { image, changes, .. } = &mut *folded;
             for MetadataLogEntry { provenance, record } in entries {
                 image.apply(&record, changes);
@@ -227,7 +246,8 @@ impl MetadataPublisher {
             return has_published;
         }
         listener.run_deferred_step(&self.image());
-        self.has_deferred_work.send_replace(listener.has_deferred_work());
+        self.has_deferred_work
+            .send_replace(listener.has_deferred_work());
         true
     }
 
@@ -252,13 +272,19 @@ impl MetadataPublisher {
             if up_to.is_none() && folded.changes.topics.is_empty() {
                 return false;
             }
-            (folded.image.clone(), std::mem::take(&mut folded.changes), up_to)
+            (
+                folded.image.clone(),
+                std::mem::take(&mut folded.changes),
+                up_to,
+            )
         };
         listener.on_update(&image, &changes);
-        self.has_deferred_work.send_replace(listener.has_deferred_work());
+        self.has_deferred_work
+            .send_replace(listener.has_deferred_work());
         self.image.store(Arc::new(image));
         if let Some(up_to) = up_to {
-            self.published_position.send_replace(PublishedPosition::UpTo(up_to));
+            self.published_position
+                .send_replace(PublishedPosition::UpTo(up_to));
         }
         true
     }
@@ -286,25 +312,32 @@ impl MetadataPublisher {
     /// Fails the requests that are waiting for records from an epoch before `epoch`. Called when another controller
     /// takes over.
     pub(crate) fn fail_waiters_before_epoch(&self, epoch: LeaderEpoch) {
-        self.published_position.send_if_modified(|released| match released {
-            PublishedPosition::UpTo(reached) if reached.epoch < epoch => {
-                reached.epoch = epoch;
-                true
-            }
-            PublishedPosition::UpTo(_) | PublishedPosition::Failed => false,
-        });
+        self.published_position
+            .send_if_modified(|released| match released {
+                PublishedPosition::UpTo(reached) if reached.epoch < epoch => {
+                    reached.epoch = epoch;
+                    true
+                }
+                PublishedPosition::UpTo(_) | PublishedPosition::Failed => false,
+            });
     }
 
     /// Fails all waiting requests.
     pub(crate) fn fail_waiters(&self) {
-        self.published_position.send_replace(PublishedPosition::Failed);
+        self.published_position
+            .send_replace(PublishedPosition::Failed);
     }
 
     pub(crate) async fn wait_for_commit(&self, awaited: AwaitedOffset) -> Result<(), ApiError> {
         let mut released = self.published_position.subscribe();
-        let settled = released.wait_for(|released| released.commit_result(awaited).is_some()).await;
+        let settled = released
+            .wait_for(|released| released.commit_result(awaited).is_some())
+            .await;
         // `settled` is never an error, because the channel's sender lives as long as `self`.
-        settled.ok().and_then(|released| released.commit_result(awaited)).unwrap_or(Ok(()))
+        settled
+            .ok()
+            .and_then(|released| released.commit_result(awaited))
+            .unwrap_or(Ok(()))
     }
 }
 
@@ -331,17 +364,33 @@ mod tests {
     use types::{AwaitedOffset, ErrorCode, LeaderEpoch, Offset};
 
     fn awaited_offset(end: i64, epoch: i32) -> AwaitedOffset {
-        AwaitedOffset { end: Offset(end), epoch: LeaderEpoch(epoch) }
+        AwaitedOffset {
+            end: Offset(end),
+            epoch: LeaderEpoch(epoch),
+        }
     }
 
     #[test]
     fn committed_brokers_are_readable_while_records_are_being_applied() {
-        let publisher = MetadataPublisher::new(MetadataImage::default(), Box::new(DeferredSteps(0)));
+        let publisher =
+            MetadataPublisher::new(MetadataImage::default(), Box::new(DeferredSteps(0)));
         let _applying = publisher.unpublished.lock();
-        let record = RegisterBrokerRecord { broker_id: 1, ..RegisterBrokerRecord::default() }.into();
-        let entries = vec![MetadataLogEntry { provenance: MetadataImage::default().provenance(), record }];
+        let record = RegisterBrokerRecord {
+            broker_id: 1,
+            ..RegisterBrokerRecord::default()
+        }
+        .into();
+        let entries = vec![MetadataLogEntry {
+            provenance: MetadataImage::default().provenance(),
+            record,
+        }];
         let commit_position = awaited_offset(1, 1);
-        publisher.enqueue(CommittedEntries { entries, commit_position, image: None, is_snapshot: false });
+        publisher.enqueue(CommittedEntries {
+            entries,
+            commit_position,
+            image: None,
+            is_snapshot: false,
+        });
         assert_eq!(publisher.latest_brokers().brokers().count(), 1);
     }
 
@@ -352,12 +401,18 @@ mod tests {
             settled.map(|done| done.map_err(|error| error.code))
         };
         assert_eq!(settles(awaited_offset(7, 2), awaited_offset(8, 2)), None);
-        assert_eq!(settles(awaited_offset(8, 2), awaited_offset(8, 2)), Some(Ok(())));
+        assert_eq!(
+            settles(awaited_offset(8, 2), awaited_offset(8, 2)),
+            Some(Ok(()))
+        );
         // The published position is from an earlier controller's epoch, so it does not confirm the awaited records.
         assert_eq!(settles(awaited_offset(7, 1), awaited_offset(8, 2)), None);
         // The awaited offset is committed, but in a later epoch, so a new controller may have written different records
         // there.
-        assert_eq!(settles(awaited_offset(9, 3), awaited_offset(8, 2)), Some(Err(ErrorCode::NotController)));
+        assert_eq!(
+            settles(awaited_offset(9, 3), awaited_offset(8, 2)),
+            Some(Err(ErrorCode::NotController))
+        );
     }
 
     /// A listener that has the given number of deferred steps left.
@@ -377,7 +432,8 @@ mod tests {
 
     #[test]
     fn deferred_work_continues_without_new_records() {
-        let publisher = super::MetadataPublisher::new(Default::default(), Box::new(DeferredSteps(3)));
+        let publisher =
+            super::MetadataPublisher::new(Default::default(), Box::new(DeferredSteps(3)));
         assert!(publisher.step() && *publisher.has_deferred_work.borrow());
         assert!(publisher.publish() && !*publisher.has_deferred_work.borrow());
         assert!(!publisher.step());

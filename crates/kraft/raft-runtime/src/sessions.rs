@@ -23,13 +23,17 @@ pub(crate) struct SessionEvents {
 impl SessionEvents {
     /// Records a heartbeat. The caller has checked that the broker is registered.
     pub(crate) fn record_heartbeat(&self, now: MonotonicTime, request: &BrokerHeartbeatRequest) {
-        self.heartbeats.lock().insert(NodeId(request.broker_id), (now, request.clone()));
+        self.heartbeats
+            .lock()
+            .insert(NodeId(request.broker_id), (now, request.clone()));
     }
 
     /// Extends the sessions of the brokers whose heartbeats were recorded.
     pub(crate) fn apply_heartbeats(&self, controller: &mut Controller) {
         let heartbeats = std::mem::take(&mut *self.heartbeats.lock());
-        heartbeats.values().for_each(|(received, request)| controller.extend_session(*received, request));
+        heartbeats
+            .values()
+            .for_each(|(received, request)| controller.extend_session(*received, request));
     }
 }
 
@@ -64,7 +68,10 @@ impl MetadataQuorum {
                 if let MetadataRecord::BrokerRegistrationChange(change) = record {
                     let broker = NodeId(change.broker_id);
                     let has_exited = exited.get(&broker) == Some(&BrokerEpoch(change.broker_epoch));
-                    fenced.push((broker, fencing_reason(has_exited, now, controller.last_heartbeat(broker))));
+                    fenced.push((
+                        broker,
+                        fencing_reason(has_exited, now, controller.last_heartbeat(broker)),
+                    ));
                 }
             }
             records
@@ -77,10 +84,18 @@ impl MetadataQuorum {
     }
 }
 
-fn fencing_reason(has_exited: bool, now: MonotonicTime, last_heartbeat: Option<MonotonicTime>) -> String {
+fn fencing_reason(
+    has_exited: bool,
+    now: MonotonicTime,
+    last_heartbeat: Option<MonotonicTime>,
+) -> String {
     match last_heartbeat {
         _ if has_exited => "it refuses connections, so its process has exited".to_owned(),
-        Some(at) => format!("no heartbeat for {} ms (broker.session.timeout.ms)", now.since(at).as_millis()),
-        None => "no heartbeat since this controller became active (broker.session.timeout.ms)".to_owned(),
+        Some(at) => format!(
+            "no heartbeat for {} ms (broker.session.timeout.ms)",
+            now.since(at).as_millis()
+        ),
+        None => "no heartbeat since this controller became active (broker.session.timeout.ms)"
+            .to_owned(),
     }
 }

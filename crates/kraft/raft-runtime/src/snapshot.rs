@@ -37,7 +37,8 @@ impl SnapshotConfig {
     }
 
     fn is_due(&self, inner: &LockedQuorumState, now: Timestamp) -> bool {
-        let is_old = self.interval_ms > 0 && now.millis_since(inner.last_snapshot_at) >= self.interval_ms;
+        let is_old =
+            self.interval_ms > 0 && now.millis_since(inner.last_snapshot_at) >= self.interval_ms;
         let is_large = inner.bytes_since_snapshot >= self.interval_bytes;
         (is_old || is_large) && inner.bytes_since_snapshot > 0
     }
@@ -45,8 +46,13 @@ impl SnapshotConfig {
 
 /// Lists the log's snapshots, oldest first, excluding the bootstrap snapshot.
 pub(super) fn list_snapshot_ids(disk: &dyn Disk, dir: &Path) -> Result<Vec<SnapshotId>, DiskError> {
-    let names = disk.list_names(dir).map_err(DiskError::context("list", dir))?;
-    let mut ids: Vec<SnapshotId> = names.iter().filter_map(|(name, _)| SnapshotId::parse(name)).collect();
+    let names = disk
+        .list_names(dir)
+        .map_err(DiskError::context("list", dir))?;
+    let mut ids: Vec<SnapshotId> = names
+        .iter()
+        .filter_map(|(name, _)| SnapshotId::parse(name))
+        .collect();
     ids.retain(|id| *id != SnapshotId::BOOTSTRAP);
     ids.sort_unstable();
     Ok(ids)
@@ -57,7 +63,10 @@ pub(super) fn list_snapshot_ids(disk: &dyn Disk, dir: &Path) -> Result<Vec<Snaps
 fn snapshot_id_for(image: &MetadataImage) -> Option<SnapshotId> {
     let MetadataProvenance { offset, epoch, .. } = image.provenance();
     let is_complete = offset != Offset::NONE && !image.in_transaction();
-    is_complete.then(|| SnapshotId { end_offset: offset.plus(1), epoch })
+    is_complete.then(|| SnapshotId {
+        end_offset: offset.plus(1),
+        epoch,
+    })
 }
 
 /// A snapshot file and its size.
@@ -79,22 +88,40 @@ impl MetadataQuorum {
         operations: &OperationTracker,
     ) -> Result<(), LogError> {
         let image = self.image();
-        let Some(id) = snapshot_id_for(&image) else { return Ok(()) };
+        let Some(id) = snapshot_id_for(&image) else {
+            return Ok(());
+        };
         let (covered_bytes, voters) = {
             let inner = operations.track(|| self.inner.lock());
             if !policy.is_due(&inner, now) {
                 return Ok(());
             }
-            (inner.bytes_since_snapshot, inner.quorum.voter_history().voters_at(id.end_offset).to_voters_record())
+            (
+                inner.bytes_since_snapshot,
+                inner
+                    .quorum
+                    .voter_history()
+                    .voters_at(id.end_offset)
+                    .to_voters_record(),
+            )
         };
         // Without disk space, the snapshot stays due. The log directory logs the pause.
-        if !self.deps.disk_space.has_space(DiskWriter::MetadataSnapshot, 0) {
+        if !self
+            .deps
+            .disk_space
+            .has_space(DiskWriter::MetadataSnapshot, 0)
+        {
             return Ok(());
         }
-        let mut file = operations.track(|| PartialSnapshotFile::create(&self.disk, &self.dir, id))?;
+        let mut file =
+            operations.track(|| PartialSnapshotFile::create(&self.disk, &self.dir, id))?;
         let writer = SnapshotWriter::new(id, image.provenance().timestamp, now, voters.as_ref());
         for chunk in snapshot_chunks(&image, writer) {
-            if !self.deps.disk_space.try_claim(DiskWriter::MetadataSnapshot, chunk.len() as u64) {
+            if !self
+                .deps
+                .disk_space
+                .try_claim(DiskWriter::MetadataSnapshot, chunk.len() as u64)
+            {
                 return Ok(());
             }
             operations.track(|| file.append(&chunk))?;
@@ -117,36 +144,54 @@ impl MetadataQuorum {
         let mut retained = self.snapshots()?;
         retained.reverse();
         while let [.., next, oldest] = &retained[..] {
-            let bytes =
-                self.inner.lock().log.size_bytes() + retained.iter().map(|retained| retained.bytes).sum::<u64>();
+            let bytes = self.inner.lock().log.size_bytes()
+                + retained.iter().map(|retained| retained.bytes).sum::<u64>();
             let is_too_much = u64::try_from(policy.retention_bytes).is_ok_and(|most| bytes > most);
             if !is_too_much && !self.is_snapshot_expired(oldest.id, now, policy)? {
                 break;
             }
             self.delete_log_before_snapshot(now, next.id)?;
             let path = self.dir.join(oldest.id.file_name());
-            self.disk.remove_file(&path).map_err(DiskError::context("remove", &path))?;
+            self.disk
+                .remove_file(&path)
+                .map_err(DiskError::context("remove", &path))?;
             retained.pop();
         }
         Ok(())
     }
 
     fn snapshots(&self) -> Result<Vec<RetainedSnapshot>, DiskError> {
-        let retained = list_snapshot_ids(self.disk.as_ref(), &self.dir)?.into_iter().map(|id| {
-            let path = self.dir.join(id.file_name());
-            Ok(RetainedSnapshot { id, bytes: self.disk.file_len(&path).map_err(DiskError::context("measure", &path))? })
-        });
+        let retained = list_snapshot_ids(self.disk.as_ref(), &self.dir)?
+            .into_iter()
+            .map(|id| {
+                let path = self.dir.join(id.file_name());
+                Ok(RetainedSnapshot {
+                    id,
+                    bytes: self
+                        .disk
+                        .file_len(&path)
+                        .map_err(DiskError::context("measure", &path))?,
+                })
+            });
         retained.collect()
     }
 
     /// Returns whether a snapshot's last record is past the retention time, which the snapshot's header shows. An
     /// unreadable snapshot counts as expired.
-    fn is_snapshot_expired(&self, id: SnapshotId, now: Timestamp, policy: &SnapshotConfig) -> Result<bool, DiskError> {
+    fn is_snapshot_expired(
+        &self,
+        id: SnapshotId,
+        now: Timestamp,
+        policy: &SnapshotConfig,
+    ) -> Result<bool, DiskError> {
         if policy.retention_ms < 0 {
             return Ok(false);
         }
         let path = self.dir.join(id.file_name());
-        let file = self.disk.open(&path, OpenMode::Read).map_err(DiskError::context("read", &path))?;
+        let file = self
+            .disk
+            .open(&path, OpenMode::Read)
+            .map_err(DiskError::context("read", &path))?;
         let mut reader = SnapshotReader::default();
         match reader.read_chunk(&read_chunk(file.as_ref(), &path, 0)?) {
             Ok(()) => Ok(now.millis_since(reader.last_contained_timestamp) > policy.retention_ms),
@@ -159,14 +204,22 @@ impl MetadataQuorum {
 
     /// Deletes the log segments that `snapshot` covers completely. A node that was fetching from those segments retries
     /// and receives the snapshot instead.
-    fn delete_log_before_snapshot(&self, now: Timestamp, snapshot: SnapshotId) -> Result<(), LogError> {
+    fn delete_log_before_snapshot(
+        &self,
+        now: Timestamp,
+        snapshot: SnapshotId,
+    ) -> Result<(), LogError> {
         let mut inner = self.inner.lock();
         let high_watermark = inner.quorum.high_watermark();
-        let moved = inner.log.delete_records(snapshot.end_offset, high_watermark);
+        let moved = inner
+            .log
+            .delete_records(snapshot.end_offset, high_watermark);
         moved.expect("a snapshot should cover only committed records");
         inner.quorum.on_snapshot_created(snapshot, Some(snapshot));
-        let dropped =
-            inner.log.apply_retention(now, high_watermark).map_err(|error| LogError::malformed(&self.dir, error))?;
+        let dropped = inner
+            .log
+            .apply_retention(now, high_watermark)
+            .map_err(|error| LogError::malformed(&self.dir, error))?;
         drop(inner);
         dropped.map_or(Ok(()), |deletion| Ok(deletion.remove(self.disk.as_ref())?))
     }
@@ -188,10 +241,17 @@ mod tests {
         let mut apply = |offset: i64, record: MetadataRecord<'static>| {
             image.apply(&record, &mut MetadataChanges::default());
             let (offset, epoch, timestamp) = (Offset(offset), LeaderEpoch(1), Timestamp(0));
-            image.set_provenance(MetadataProvenance { offset, epoch, timestamp });
+            image.set_provenance(MetadataProvenance {
+                offset,
+                epoch,
+                timestamp,
+            });
             snapshot_id_for(&image).map(|id| id.end_offset)
         };
         assert_eq!(apply(6, BeginTransactionRecord::default().into()), None);
-        assert_eq!(apply(7, EndTransactionRecord::default().into()), Some(Offset(8)));
+        assert_eq!(
+            apply(7, EndTransactionRecord::default().into()),
+            Some(Offset(8))
+        );
     }
 }

@@ -29,11 +29,26 @@ pub(crate) struct PartialSnapshotFile {
 }
 
 impl PartialSnapshotFile {
-    pub(crate) fn create(disk: &Arc<dyn Disk>, dir: &Path, id: SnapshotId) -> Result<Self, DiskError> {
+    pub(crate) fn create(
+        disk: &Arc<dyn Disk>,
+        dir: &Path,
+        id: SnapshotId,
+    ) -> Result<Self, DiskError> {
         let path = dir.join(id.file_name() + PARTIAL_SUFFIX);
-        let file = disk.open(&path, OpenMode::Truncate).map_err(DiskError::context("create", &path))?;
+        let file = disk
+            .open(&path, OpenMode::Truncate)
+            .map_err(DiskError::context("create", &path))?;
         let (disk, dir) = (Arc::clone(disk), dir.to_owned());
-        Ok(Self { disk, dir, id, path, file, written_bytes: 0, synced_bytes: 0, is_renamed: false })
+        Ok(Self {
+            disk,
+            dir,
+            id,
+            path,
+            file,
+            written_bytes: 0,
+            synced_bytes: 0,
+            is_renamed: false,
+        })
     }
 
     pub(crate) fn id(&self) -> SnapshotId {
@@ -45,14 +60,22 @@ impl PartialSnapshotFile {
     }
 
     pub(crate) fn append(&mut self, bytes: &[u8]) -> Result<(), DiskError> {
-        self.file.write_all_at(&[bytes], self.written_bytes).map_err(DiskError::context("write", &self.path))?;
+        self.file
+            .write_all_at(&[bytes], self.written_bytes)
+            .map_err(DiskError::context("write", &self.path))?;
         self.written_bytes += bytes.len() as u64;
-        if self.written_bytes - self.synced_bytes >= SYNC_INTERVAL_BYTES { self.sync() } else { Ok(()) }
+        if self.written_bytes - self.synced_bytes >= SYNC_INTERVAL_BYTES {
+            self.sync()
+        } else {
+            Ok(())
+        }
     }
 
     pub(crate) fn sync(&mut self) -> Result<(), DiskError> {
         if self.synced_bytes < self.written_bytes {
-            self.file.sync_data().map_err(DiskError::context("sync", &self.path))?;
+            self.file
+                .sync_data()
+                .map_err(DiskError::context("sync", &self.path))?;
             self.synced_bytes = self.written_bytes;
         }
         Ok(())
@@ -62,9 +85,13 @@ impl PartialSnapshotFile {
     pub(crate) fn commit(mut self) -> Result<(), DiskError> {
         self.sync()?;
         let path = self.dir.join(self.id.file_name());
-        self.disk.rename(&self.path, &path).map_err(DiskError::context("rename", &self.path))?;
+        self.disk
+            .rename(&self.path, &path)
+            .map_err(DiskError::context("rename", &self.path))?;
         self.is_renamed = true;
-        self.disk.sync_dir(&self.dir).map_err(DiskError::context("sync", &self.dir))
+        self.disk
+            .sync_dir(&self.dir)
+            .map_err(DiskError::context("sync", &self.dir))
     }
 }
 
@@ -80,22 +107,37 @@ impl Drop for PartialSnapshotFile {
 
 /// Removes the incomplete snapshots that a crash has left in `dir`.
 pub(crate) fn remove_partial_snapshots(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
-    for (name, _) in disk.list_names(dir).map_err(DiskError::context("list", dir))? {
-        if name.strip_suffix(PARTIAL_SUFFIX).and_then(SnapshotId::parse).is_some() {
+    for (name, _) in disk
+        .list_names(dir)
+        .map_err(DiskError::context("list", dir))?
+    {
+        if name
+            .strip_suffix(PARTIAL_SUFFIX)
+            .and_then(SnapshotId::parse)
+            .is_some()
+        {
             let path = dir.join(name);
-            disk.remove_file(&path).map_err(DiskError::context("remove", &path))?;
+            disk.remove_file(&path)
+                .map_err(DiskError::context("remove", &path))?;
         }
     }
     Ok(())
 }
 
 /// Returns the bytes of a snapshot of `image`, one batch at a time.
-pub(crate) fn snapshot_chunks(image: &MetadataImage, writer: SnapshotWriter) -> impl Iterator<Item = Vec<u8>> {
+pub(crate) fn snapshot_chunks(
+    image: &MetadataImage,
+    writer: SnapshotWriter,
+) -> impl Iterator<Item = Vec<u8>> {
     let (mut records, mut unfinished) = (image.to_records().fuse(), Some(writer));
     std::iter::from_fn(move || {
         let writer = unfinished.as_mut()?;
         for (record, version) in records.by_ref() {
-            writer.append(&record.encode_frame(version).expect("an image's records should encode in their versions"));
+            writer.append(
+                &record
+                    .encode_frame(version)
+                    .expect("an image's records should encode in their versions"),
+            );
             let bytes = writer.take_bytes();
             if !bytes.is_empty() {
                 return Some(bytes);
@@ -122,9 +164,12 @@ pub(crate) struct SnapshotLoader {
 
 impl SnapshotLoader {
     pub(crate) fn apply_chunk(&mut self, chunk: &[u8]) -> Result<(), String> {
-        self.reader.read_chunk(chunk).map_err(|error| error.to_string())?;
+        self.reader
+            .read_chunk(chunk)
+            .map_err(|error| error.to_string())?;
         for frame in std::mem::take(&mut self.reader.frames) {
-            let (record, _) = MetadataRecord::decode_frame(&frame).map_err(|error| error.to_string())?;
+            let (record, _) =
+                MetadataRecord::decode_frame(&frame).map_err(|error| error.to_string())?;
             self.image.apply(&record, &mut MetadataChanges::default());
         }
         Ok(())
@@ -134,35 +179,67 @@ impl SnapshotLoader {
         let Self { reader, mut image } = self;
         reader.check_complete().map_err(|error| error.to_string())?;
         let (offset, timestamp) = (Offset(id.end_offset.0 - 1), reader.last_contained_timestamp);
-        image.set_provenance(MetadataProvenance { offset, epoch: id.epoch, timestamp });
+        image.set_provenance(MetadataProvenance {
+            offset,
+            epoch: id.epoch,
+            timestamp,
+        });
         let kraft_version = reader.kraft_version;
-        let voters = reader.voters.filter(|_| kraft_version > 0).map(VoterSet::from_voters_record);
-        Ok(LoadedSnapshot { image, voters: voters.map(|voters| VoterSet { kraft_version, ..voters }) })
+        let voters = reader
+            .voters
+            .filter(|_| kraft_version > 0)
+            .map(VoterSet::from_voters_record);
+        Ok(LoadedSnapshot {
+            image,
+            voters: voters.map(|voters| VoterSet {
+                kraft_version,
+                ..voters
+            }),
+        })
     }
 }
 
 /// Reads the next chunk of a file. Returns no bytes at the end of the file.
-pub(crate) fn read_chunk(file: &dyn DiskFile, path: &Path, position: u64) -> Result<Vec<u8>, DiskError> {
-    let left = file.len().map_err(DiskError::context("measure", path))?.saturating_sub(position);
+pub(crate) fn read_chunk(
+    file: &dyn DiskFile,
+    path: &Path,
+    position: u64,
+) -> Result<Vec<u8>, DiskError> {
+    let left = file
+        .len()
+        .map_err(DiskError::context("measure", path))?
+        .saturating_sub(position);
     let mut bytes = vec![0; left.min(READ_BYTES) as usize];
     if left > 0 {
-        let read = file.read_at(&mut bytes, position).map_err(DiskError::context("read", path))?;
+        let read = file
+            .read_at(&mut bytes, position)
+            .map_err(DiskError::context("read", path))?;
         bytes.truncate(read);
     }
     Ok(bytes)
 }
 
 /// Loads the snapshot `id` from the directory `dir`.
-pub(crate) fn load_snapshot(disk: &dyn Disk, dir: &Path, id: SnapshotId) -> Result<LoadedSnapshot, LogError> {
+pub(crate) fn load_snapshot(
+    disk: &dyn Disk,
+    dir: &Path,
+    id: SnapshotId,
+) -> Result<LoadedSnapshot, LogError> {
     let path = dir.join(id.file_name());
-    let file = disk.open(&path, OpenMode::Read).map_err(DiskError::context("read", &path))?;
+    let file = disk
+        .open(&path, OpenMode::Read)
+        .map_err(DiskError::context("read", &path))?;
     let (mut loader, mut position) = (SnapshotLoader::default(), 0);
     loop {
         let chunk = read_chunk(file.as_ref(), &path, position)?;
         if chunk.is_empty() {
-            return loader.finish(id).map_err(|reason| LogError::malformed(&path, reason));
+            return loader
+                .finish(id)
+                .map_err(|reason| LogError::malformed(&path, reason));
         }
-        loader.apply_chunk(&chunk).map_err(|reason| LogError::malformed(&path, reason))?;
+        loader
+            .apply_chunk(&chunk)
+            .map_err(|reason| LogError::malformed(&path, reason))?;
         position += chunk.len() as u64;
     }
 }
@@ -178,7 +255,10 @@ mod tests {
     use std::sync::Arc;
     use types::{LeaderEpoch, Offset, Timestamp};
 
-    const ID: SnapshotId = SnapshotId { end_offset: Offset(12), epoch: LeaderEpoch(3) };
+    const ID: SnapshotId = SnapshotId {
+        end_offset: Offset(12),
+        epoch: LeaderEpoch(3),
+    };
 
     fn disk_with_dir() -> (Arc<dyn Disk>, &'static Path) {
         let disk: Arc<dyn Disk> = Arc::new(FaultyMemDisk::new(1));
@@ -190,13 +270,22 @@ mod tests {
     fn large_snapshot_is_written_and_loaded_in_chunks() {
         let mut image = MetadataImage::default();
         for topic in 0..100 {
-            let (resource_name, value) = (topic.to_string().into(), Some("v".repeat(30_000).into()));
-            let record = ConfigRecord { resource_type: 2, resource_name, value, ..ConfigRecord::default() };
+            let (resource_name, value) =
+                (topic.to_string().into(), Some("v".repeat(30_000).into()));
+            let record = ConfigRecord {
+                resource_type: 2,
+                resource_name,
+                value,
+                ..ConfigRecord::default()
+            };
             image.apply(&record.into(), &mut MetadataChanges::default());
         }
         let (disk, dir) = disk_with_dir();
         let mut file = PartialSnapshotFile::create(&disk, dir, ID).unwrap();
-        for chunk in snapshot_chunks(&image, SnapshotWriter::new(ID, Timestamp(8), Timestamp(9), None)) {
+        for chunk in snapshot_chunks(
+            &image,
+            SnapshotWriter::new(ID, Timestamp(8), Timestamp(9), None),
+        ) {
             assert!(chunk.len() < 1_100_000);
             file.append(&chunk).unwrap();
         }
@@ -212,8 +301,10 @@ mod tests {
         let (disk, dir) = disk_with_dir();
         drop(PartialSnapshotFile::create(&disk, dir, ID).unwrap());
         assert!(disk.list_names(dir).unwrap().is_empty());
-        disk.replace_atomically(&dir.join(ID.file_name() + ".part"), b"left by a crash").unwrap();
-        disk.replace_atomically(&dir.join(ID.file_name()), b"complete").unwrap();
+        disk.replace_atomically(&dir.join(ID.file_name() + ".part"), b"left by a crash")
+            .unwrap();
+        disk.replace_atomically(&dir.join(ID.file_name()), b"complete")
+            .unwrap();
         remove_partial_snapshots(disk.as_ref(), dir).unwrap();
         assert_eq!(disk.list_names(dir).unwrap(), [(ID.file_name(), false)]);
     }

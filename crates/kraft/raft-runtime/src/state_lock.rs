@@ -28,7 +28,10 @@ struct WakeOnDrop<'a>(&'a Notify);
 
 impl<T> StateLock<T> {
     pub(crate) fn new(state: T) -> Self {
-        Self { state: Mutex::new(state), released: Notify::new() }
+        Self {
+            state: Mutex::new(state),
+            released: Notify::new(),
+        }
     }
 
     /// Blocks until the lock is acquired. The holder may be doing disk I/O, so call this only from threads that are
@@ -39,7 +42,9 @@ impl<T> StateLock<T> {
 
     /// Returns `None` if the lock does not become free within [`TRY_LOCK_TIMEOUT`].
     pub(crate) fn try_lock(&self) -> Option<StateGuard<'_, T>> {
-        self.state.try_lock_for(TRY_LOCK_TIMEOUT).map(|state| self.guard(state))
+        self.state
+            .try_lock_for(TRY_LOCK_TIMEOUT)
+            .map(|state| self.guard(state))
     }
 
     /// Waits for the lock without blocking the thread.
@@ -58,7 +63,10 @@ impl<T> StateLock<T> {
     }
 
     fn guard<'a>(&'a self, state: MutexGuard<'a, T>) -> StateGuard<'a, T> {
-        StateGuard { state, _wake: WakeOnDrop(&self.released) }
+        StateGuard {
+            state,
+            _wake: WakeOnDrop(&self.released),
+        }
     }
 }
 

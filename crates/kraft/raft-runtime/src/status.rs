@@ -47,26 +47,49 @@ pub struct ReplicaStatus {
 }
 
 impl QuorumStatus {
-    pub(crate) fn from_quorum(quorum: &Quorum, node: NodeId, nodes: &NodeAddressBook) -> QuorumStatus {
+    pub(crate) fn from_quorum(
+        quorum: &Quorum,
+        node: NodeId,
+        nodes: &NodeAddressBook,
+    ) -> QuorumStatus {
         let known: BTreeMap<NodeId, ReplicaState> = quorum.replicas().collect();
         let seen = |replica: NodeId, directory_id: Uuid, log_end_offset: Offset| {
-            let state = known.get(&replica).filter(|state| state.directory_id == directory_id);
+            let state = known
+                .get(&replica)
+                .filter(|state| state.directory_id == directory_id);
             ReplicaStatus {
                 node: replica,
                 directory_id,
                 log_end_offset: state.map_or(log_end_offset, |state| state.log_end),
                 last_fetch_at: state.map_or(Timestamp::NONE, |state| state.last_fetch_wall_time),
-                last_caught_up_at: state.map_or(Timestamp::NONE, |state| state.last_caught_up_wall_time),
+                last_caught_up_at: state
+                    .map_or(Timestamp::NONE, |state| state.last_caught_up_wall_time),
                 address: nodes.address(replica),
             }
         };
         let voters = quorum.voters().map(|(voter, state)| {
-            let end = if voter == node { quorum.log_end() } else { state.durable_end_offset };
+            let end = if voter == node {
+                quorum.log_end()
+            } else {
+                state.durable_end_offset
+            };
             // A static quorum learns its voters' directory IDs only from their requests.
-            let reported_dir = known.get(&voter).map_or(state.directory_id, |reported_dir| reported_dir.directory_id);
-            seen(voter, if state.directory_id == Uuid::ZERO { reported_dir } else { state.directory_id }, end)
+            let reported_dir = known
+                .get(&voter)
+                .map_or(state.directory_id, |reported_dir| reported_dir.directory_id);
+            seen(
+                voter,
+                if state.directory_id == Uuid::ZERO {
+                    reported_dir
+                } else {
+                    state.directory_id
+                },
+                end,
+            )
         });
-        let observers = known.iter().filter(|(node, state)| !quorum.has_voter(**node, state.directory_id));
+        let observers = known
+            .iter()
+            .filter(|(node, state)| !quorum.has_voter(**node, state.directory_id));
         let leader = quorum.leader();
         QuorumStatus {
             leader: leader.unwrap_or(NodeId::NONE),
@@ -77,7 +100,9 @@ impl QuorumStatus {
             log_start: quorum.log_epochs().epoch_before_start().end,
             log_end: quorum.log_end(),
             voters: voters.collect(),
-            observers: observers.map(|(node, state)| seen(*node, state.directory_id, state.log_end)).collect(),
+            observers: observers
+                .map(|(node, state)| seen(*node, state.directory_id, state.log_end))
+                .collect(),
         }
     }
 

@@ -41,16 +41,29 @@ impl MetadataQuorum {
             host: host.to_owned(),
             port,
         };
-        let endpoints: Vec<VoterEndpoint> =
-            listeners.map(|listener| endpoint((&listener.name, &listener.host, listener.port))).collect();
+        let endpoints: Vec<VoterEndpoint> = listeners
+            .map(|listener| endpoint((&listener.name, &listener.host, listener.port)))
+            .collect();
         let status = self.status();
-        let is_known = status.voters.iter().any(|voter| voter.node.0 == request.voter_id);
+        let is_known = status
+            .voters
+            .iter()
+            .any(|voter| voter.node.0 == request.voter_id);
         if status.kraft_version == 0 || is_known {
-            let outcome = if is_known { VoterChangeOutcome::DuplicateVoter } else { VoterChangeOutcome::StaticQuorum };
-            return Err(voter_change_error(NodeId(request.voter_id), request.voter_directory_id, outcome));
+            let outcome = if is_known {
+                VoterChangeOutcome::DuplicateVoter
+            } else {
+                VoterChangeOutcome::StaticQuorum
+            };
+            return Err(voter_change_error(
+                NodeId(request.voter_id),
+                request.voter_directory_id,
+                outcome,
+            ));
         }
-        let (min_kraft_version, max_kraft_version) =
-            self.query_kraft_versions(request.voter_id, &endpoints, timeout).await?;
+        let (min_kraft_version, max_kraft_version) = self
+            .query_kraft_versions(request.voter_id, &endpoints, timeout)
+            .await?;
         let voter = Voter {
             node: NodeId(request.voter_id),
             directory_id: request.voter_directory_id,
@@ -59,7 +72,14 @@ impl MetadataQuorum {
             max_kraft_version,
         };
         let ack_when_committed = request.ack_when_committed;
-        self.change_voters(&VoterChange::Add { voter, ack_when_committed }, timeout).await
+        self.change_voters(
+            &VoterChange::Add {
+                voter,
+                ack_when_committed,
+            },
+            timeout,
+        )
+        .await
     }
 
     /// Handles a RemoveRaftVoter request.
@@ -70,7 +90,8 @@ impl MetadataQuorum {
     pub async fn remove_voter(&self, request: &RemoveRaftVoterRequest<'_>) -> Result<(), ApiError> {
         self.check_cluster(request.cluster_id.as_deref())?;
         let (node, directory_id) = (NodeId(request.voter_id), request.voter_directory_id);
-        self.change_voters(&VoterChange::Remove { node, directory_id }, CHANGE_MAX).await
+        self.change_voters(&VoterChange::Remove { node, directory_id }, CHANGE_MAX)
+            .await
     }
 
     /// Handles an UpdateRaftVoter request.
@@ -92,7 +113,8 @@ impl MetadataQuorum {
             max_kraft_version: request.k_raft_version_feature.max_supported_version,
         };
         let epoch = types::LeaderEpoch(request.current_leader_epoch);
-        self.change_voters(&VoterChange::Update { epoch, voter }, CHANGE_MAX).await
+        self.change_voters(&VoterChange::Update { epoch, voter }, CHANGE_MAX)
+            .await
     }
 
     /// Converts a static quorum to a dynamic one by upgrading kraft.version to 1.
@@ -119,25 +141,45 @@ impl MetadataQuorum {
         endpoints: &[VoterEndpoint],
         timeout: Duration,
     ) -> Result<(i16, i16), ApiError> {
-        let Some(endpoint) = endpoints.iter().find(|endpoint| endpoint.name == self.listener) else {
+        let Some(endpoint) = endpoints
+            .iter()
+            .find(|endpoint| endpoint.name == self.listener)
+        else {
             let reason = format!(
                 "voter {voter} has no endpoint for listener {}: all controllers must use that listener name",
                 self.listener
             );
             return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
         };
-        let address = PeerAddress { host: endpoint.host.clone(), port: endpoint.port };
+        let address = PeerAddress {
+            host: endpoint.host.clone(),
+            port: endpoint.port,
+        };
         let request = ApiVersionsRequest {
             client_software_name: Cow::Borrowed("thalweg"),
             client_software_version: Cow::Borrowed(env!("CARGO_PKG_VERSION")),
             ..ApiVersionsRequest::default()
         };
-        let resp =
-            self.deps.voter_change_transport.send_request(&address, &request, API_VERSIONS, timeout, |response| {
-                let found = response.supported_features.iter().find(|feature| feature.name == KRAFT_VERSION);
-                let votes = response.api_keys.iter().any(|api| ApiKey::from_code(api.api_key) == Some(ApiKey::Vote));
-                (votes, found.map(|feature| (feature.min_version, feature.max_version)))
-            });
+        let resp = self.deps.voter_change_transport.send_request(
+            &address,
+            &request,
+            API_VERSIONS,
+            timeout,
+            |response| {
+                let found = response
+                    .supported_features
+                    .iter()
+                    .find(|feature| feature.name == KRAFT_VERSION);
+                let votes = response
+                    .api_keys
+                    .iter()
+                    .any(|api| ApiKey::from_code(api.api_key) == Some(ApiKey::Vote));
+                (
+                    votes,
+                    found.map(|feature| (feature.min_version, feature.max_version)),
+                )
+            },
+        );
         let (votes, levels) = resp.await.map_err(|error| {
             let reason = format!(
                 "voter {voter} is unreachable at {address} (every controller must be able to reach this address): {error}"
@@ -145,7 +187,9 @@ impl MetadataQuorum {
             ApiError::new(ErrorCode::RequestTimedOut, reason)
         })?;
         if !votes {
-            let reason = format!("{address} is not a controller listener: a voter needs `controller` in process.roles");
+            let reason = format!(
+                "{address} is not a controller listener: a voter needs `controller` in process.roles"
+            );
             return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
         }
         levels.filter(|(_, max)| *max > 0).ok_or_else(|| {
@@ -159,7 +203,8 @@ impl MetadataQuorum {
     async fn change_voters(&self, change: &VoterChange, timeout: Duration) -> Result<(), ApiError> {
         let deadline = Instant::now() + timeout;
         loop {
-            let response = self.enqueue_request(NodeId::NONE, Request::ChangeVoters(change.clone()));
+            let response =
+                self.enqueue_request(NodeId::NONE, Request::ChangeVoters(change.clone()));
             let outcome = match tokio::time::timeout_at(deadline, response).await {
                 Ok(Ok(Response::ChangeVoters(outcome))) => outcome,
                 Ok(_) => VoterChangeOutcome::NotLeader,
@@ -169,7 +214,10 @@ impl MetadataQuorum {
                     return Err(ApiError::new(ErrorCode::RequestTimedOut, reason));
                 }
             };
-            let may_wait = matches!(outcome, VoterChangeOutcome::ChangePending | VoterChangeOutcome::NotCaughtUp);
+            let may_wait = matches!(
+                outcome,
+                VoterChangeOutcome::ChangePending | VoterChangeOutcome::NotCaughtUp
+            );
             if outcome == VoterChangeOutcome::Done {
                 return Ok(());
             }
@@ -186,7 +234,9 @@ impl MetadataQuorum {
 /// affects the whole quorum, returns `NodeId::NONE` and `Uuid::ZERO`.
 fn affected_voter(change: &VoterChange) -> (NodeId, Uuid) {
     match change {
-        VoterChange::Add { voter, .. } | VoterChange::Update { voter, .. } => (voter.node, voter.directory_id),
+        VoterChange::Add { voter, .. } | VoterChange::Update { voter, .. } => {
+            (voter.node, voter.directory_id)
+        }
         VoterChange::Remove { node, directory_id } => (*node, *directory_id),
         VoterChange::Upgrade => (NodeId::NONE, Uuid::ZERO),
     }
@@ -198,11 +248,13 @@ fn voter_change_error(node: NodeId, directory: Uuid, outcome: VoterChangeOutcome
         VoterChangeOutcome::Done => unreachable!("a successful voter change is not an error"),
         VoterChangeOutcome::NotLeader => (
             ErrorCode::NotLeaderOrFollower,
-            "this controller is not the quorum leader: send the request to the active controller".to_owned(),
+            "this controller is not the quorum leader: send the request to the active controller"
+                .to_owned(),
         ),
-        VoterChangeOutcome::ChangePending => {
-            (ErrorCode::RequestTimedOut, "an earlier voter change is not committed yet: try again".to_owned())
-        }
+        VoterChangeOutcome::ChangePending => (
+            ErrorCode::RequestTimedOut,
+            "an earlier voter change is not committed yet: try again".to_owned(),
+        ),
         VoterChangeOutcome::NotCaughtUp => {
             let reason = format!(
                 "node {node} with directory {directory} is not replicating the metadata log, or has not caught up: start it and try again"
@@ -210,19 +262,21 @@ fn voter_change_error(node: NodeId, directory: Uuid, outcome: VoterChangeOutcome
             (ErrorCode::RequestTimedOut, reason)
         }
         VoterChangeOutcome::StaticQuorum => {
-            let reason =
-                "the quorum is static: make it dynamic first, with kafka-features.sh upgrade --feature kraft.version=1";
+            let reason = "the quorum is static: make it dynamic first, with kafka-features.sh upgrade --feature kraft.version=1";
             (ErrorCode::UnsupportedVersion, reason.to_owned())
         }
         VoterChangeOutcome::DuplicateVoter => (
             ErrorCode::DuplicateVoter,
             format!("voter {node} already exists: remove it first if its disk was replaced"),
         ),
-        VoterChangeOutcome::Unknown => {
-            (ErrorCode::VoterNotFound, format!("there is no voter {node} with directory {directory}"))
-        }
+        VoterChangeOutcome::Unknown => (
+            ErrorCode::VoterNotFound,
+            format!("there is no voter {node} with directory {directory}"),
+        ),
         VoterChangeOutcome::NoReachableMajority => {
-            let reason = format!("removing voter {node} would leave the quorum without a reachable majority");
+            let reason = format!(
+                "removing voter {node} would leave the quorum without a reachable majority"
+            );
             (ErrorCode::InvalidRequest, reason)
         }
         VoterChangeOutcome::VoterNotReady => {

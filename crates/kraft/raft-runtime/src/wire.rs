@@ -22,7 +22,9 @@ use protocol::messages::update_raft_voter_response::UpdateRaftVoterResponse;
 use protocol::messages::vote_request::{self as vote, VoteRequest};
 use protocol::messages::vote_response::VoteResponse;
 use protocol::wire::{Decode, Encode, Reader, Records, Request as ProtocolRequest};
-use raft::{EpochEnd, EpochResponse, Request, Response, SnapshotId, VoterChange, VoterChangeOutcome};
+use raft::{
+    EpochEnd, EpochResponse, Request, Response, SnapshotId, VoterChange, VoterChangeOutcome,
+};
 use record::control::{Voter, VoterEndpoint};
 use std::borrow::Cow;
 use std::time::Duration;
@@ -58,24 +60,47 @@ pub(crate) enum ResponseKind {
 }
 
 /// Encodes a request and returns it with its expected response type.
-pub(crate) fn encode_request(nodes: &NodeAddressBook, to: NodeId, request: &Request) -> (PeerRequest, ResponseKind) {
+pub(crate) fn encode_request(
+    nodes: &NodeAddressBook,
+    to: NodeId,
+    request: &Request,
+) -> (PeerRequest, ResponseKind) {
     match request {
         Request::Vote(vote) => (
             to_peer_request(&vote_request(nodes, to, vote), VOTE_VERSION, nodes.timeout),
-            ResponseKind::Vote { pre_vote: vote.pre_vote },
+            ResponseKind::Vote {
+                pre_vote: vote.pre_vote,
+            },
         ),
         Request::BeginQuorumEpoch { epoch } => (
-            to_peer_request(&begin_epoch_request(nodes, to, *epoch), EPOCH_VERSION, nodes.timeout),
+            to_peer_request(
+                &begin_epoch_request(nodes, to, *epoch),
+                EPOCH_VERSION,
+                nodes.timeout,
+            ),
             ResponseKind::BeginQuorumEpoch,
         ),
         Request::EndQuorumEpoch { epoch, successors } => (
-            to_peer_request(&end_request(nodes, *epoch, successors), EPOCH_VERSION, nodes.timeout),
+            to_peer_request(
+                &end_request(nodes, *epoch, successors),
+                EPOCH_VERSION,
+                nodes.timeout,
+            ),
             ResponseKind::EndQuorumEpoch,
         ),
         Request::Fetch(fetch) => {
             let waits = Duration::from_millis(u64::from(FETCH_WAIT_MS.unsigned_abs()));
-            let encoded = to_peer_request(&fetch_request(nodes, fetch), FETCH_VERSION, nodes.timeout + waits);
-            (encoded, ResponseKind::Fetch { correlation: fetch.correlation })
+            let encoded = to_peer_request(
+                &fetch_request(nodes, fetch),
+                FETCH_VERSION,
+                nodes.timeout + waits,
+            );
+            (
+                encoded,
+                ResponseKind::Fetch {
+                    correlation: fetch.correlation,
+                },
+            )
         }
         Request::ChangeVoters(change) => voter_change(nodes, change),
     }
@@ -88,7 +113,10 @@ fn cluster_id(nodes: &NodeAddressBook) -> Option<Cow<'_, str>> {
 /// Encodes the voter change request that this node sends about itself, for example to be added as a voter.
 fn voter_change(nodes: &NodeAddressBook, change: &VoterChange) -> (PeerRequest, ResponseKind) {
     match change {
-        VoterChange::Add { voter, ack_when_committed } => {
+        VoterChange::Add {
+            voter,
+            ack_when_committed,
+        } => {
             let listener = |endpoint: &VoterEndpoint| add::Listener {
                 name: Cow::Owned(endpoint.name.clone()),
                 host: Cow::Owned(endpoint.host.clone()),
@@ -104,7 +132,10 @@ fn voter_change(nodes: &NodeAddressBook, change: &VoterChange) -> (PeerRequest, 
                 ack_when_committed: *ack_when_committed,
                 ..AddRaftVoterRequest::default()
             };
-            (to_peer_request(&request, ADD_VERSION, CHANGE_TIMEOUT), ResponseKind::AddVoter)
+            (
+                to_peer_request(&request, ADD_VERSION, CHANGE_TIMEOUT),
+                ResponseKind::AddVoter,
+            )
         }
         VoterChange::Remove { node, directory_id } => {
             let request = RemoveRaftVoterRequest {
@@ -113,16 +144,26 @@ fn voter_change(nodes: &NodeAddressBook, change: &VoterChange) -> (PeerRequest, 
                 voter_directory_id: *directory_id,
                 ..RemoveRaftVoterRequest::default()
             };
-            (to_peer_request(&request, 0, CHANGE_TIMEOUT), ResponseKind::RemoveVoter)
+            (
+                to_peer_request(&request, 0, CHANGE_TIMEOUT),
+                ResponseKind::RemoveVoter,
+            )
         }
-        VoterChange::Update { epoch, voter } => {
-            (to_peer_request(&update_request(nodes, *epoch, voter), 0, CHANGE_TIMEOUT), ResponseKind::UpdateVoter)
+        VoterChange::Update { epoch, voter } => (
+            to_peer_request(&update_request(nodes, *epoch, voter), 0, CHANGE_TIMEOUT),
+            ResponseKind::UpdateVoter,
+        ),
+        VoterChange::Upgrade => {
+            unreachable!("a node never sends a quorum upgrade request to another node")
         }
-        VoterChange::Upgrade => unreachable!("a node never sends a quorum upgrade request to another node"),
     }
 }
 
-fn update_request<'a>(nodes: &'a NodeAddressBook, epoch: LeaderEpoch, voter: &Voter) -> UpdateRaftVoterRequest<'a> {
+fn update_request<'a>(
+    nodes: &'a NodeAddressBook,
+    epoch: LeaderEpoch,
+    voter: &Voter,
+) -> UpdateRaftVoterRequest<'a> {
     let listener = |endpoint: &VoterEndpoint| update::Listener {
         name: Cow::Owned(endpoint.name.clone()),
         host: Cow::Owned(endpoint.host.clone()),
@@ -144,7 +185,11 @@ fn update_request<'a>(nodes: &'a NodeAddressBook, epoch: LeaderEpoch, voter: &Vo
     }
 }
 
-fn vote_request<'a>(nodes: &'a NodeAddressBook, to: NodeId, vote: &raft::VoteRequest) -> VoteRequest<'a> {
+fn vote_request<'a>(
+    nodes: &'a NodeAddressBook,
+    to: NodeId,
+    vote: &raft::VoteRequest,
+) -> VoteRequest<'a> {
     let partition = vote::PartitionData {
         replica_epoch: vote.epoch.0,
         replica_id: nodes.node.0,
@@ -155,24 +200,43 @@ fn vote_request<'a>(nodes: &'a NodeAddressBook, to: NodeId, vote: &raft::VoteReq
         pre_vote: vote.pre_vote,
         ..vote::PartitionData::default()
     };
-    let topic = vote::TopicData { topic_name: METADATA_TOPIC_NAME, partitions: vec![partition], ..Default::default() };
-    VoteRequest { cluster_id: cluster_id(nodes), voter_id: to.0, topics: vec![topic], ..VoteRequest::default() }
+    let topic = vote::TopicData {
+        topic_name: METADATA_TOPIC_NAME,
+        partitions: vec![partition],
+        ..Default::default()
+    };
+    VoteRequest {
+        cluster_id: cluster_id(nodes),
+        voter_id: to.0,
+        topics: vec![topic],
+        ..VoteRequest::default()
+    }
 }
 
-fn begin_epoch_request(nodes: &NodeAddressBook, to: NodeId, epoch: LeaderEpoch) -> BeginQuorumEpochRequest<'_> {
+fn begin_epoch_request(
+    nodes: &NodeAddressBook,
+    to: NodeId,
+    epoch: LeaderEpoch,
+) -> BeginQuorumEpochRequest<'_> {
     let partition = begin::PartitionData {
         voter_directory_id: nodes.directory_of(to),
         leader_id: nodes.node.0,
         leader_epoch: epoch.0,
         ..begin::PartitionData::default()
     };
-    let topic = begin::TopicData { topic_name: METADATA_TOPIC_NAME, partitions: vec![partition], ..Default::default() };
-    let local_endpoint = nodes.address(nodes.node).map(|address| begin::LeaderEndpoint {
-        name: Cow::Borrowed(&nodes.listener),
-        host: Cow::Owned(address.host),
-        port: address.port,
-        ..begin::LeaderEndpoint::default()
-    });
+    let topic = begin::TopicData {
+        topic_name: METADATA_TOPIC_NAME,
+        partitions: vec![partition],
+        ..Default::default()
+    };
+    let local_endpoint = nodes
+        .address(nodes.node)
+        .map(|address| begin::LeaderEndpoint {
+            name: Cow::Borrowed(&nodes.listener),
+            host: Cow::Owned(address.host),
+            port: address.port,
+            ..begin::LeaderEndpoint::default()
+        });
     BeginQuorumEpochRequest {
         cluster_id: cluster_id(nodes),
         voter_id: to.0,
@@ -182,7 +246,11 @@ fn begin_epoch_request(nodes: &NodeAddressBook, to: NodeId, epoch: LeaderEpoch) 
     }
 }
 
-fn end_request<'a>(nodes: &'a NodeAddressBook, epoch: LeaderEpoch, successors: &[NodeId]) -> EndQuorumEpochRequest<'a> {
+fn end_request<'a>(
+    nodes: &'a NodeAddressBook,
+    epoch: LeaderEpoch,
+    successors: &[NodeId],
+) -> EndQuorumEpochRequest<'a> {
     let candidate = |node: &NodeId| end::ReplicaInfo {
         candidate_id: node.0,
         candidate_directory_id: nodes.directory_of(*node),
@@ -194,8 +262,16 @@ fn end_request<'a>(nodes: &'a NodeAddressBook, epoch: LeaderEpoch, successors: &
         preferred_candidates: successors.iter().map(candidate).collect(),
         ..end::PartitionData::default()
     };
-    let topic = end::TopicData { topic_name: METADATA_TOPIC_NAME, partitions: vec![partition], ..Default::default() };
-    EndQuorumEpochRequest { cluster_id: cluster_id(nodes), topics: vec![topic], ..EndQuorumEpochRequest::default() }
+    let topic = end::TopicData {
+        topic_name: METADATA_TOPIC_NAME,
+        partitions: vec![partition],
+        ..Default::default()
+    };
+    EndQuorumEpochRequest {
+        cluster_id: cluster_id(nodes),
+        topics: vec![topic],
+        ..EndQuorumEpochRequest::default()
+    }
 }
 
 fn fetch_request<'a>(nodes: &'a NodeAddressBook, fetch: &raft::FetchRequest) -> FetchRequest<'a> {
@@ -207,10 +283,17 @@ fn fetch_request<'a>(nodes: &'a NodeAddressBook, fetch: &raft::FetchRequest) -> 
         high_watermark: fetch.high_watermark.0,
         ..fetch::FetchPartition::default()
     };
-    let topic = fetch::FetchTopic { topic_id: Uuid::METADATA_TOPIC, partitions: vec![partition], ..Default::default() };
+    let topic = fetch::FetchTopic {
+        topic_id: Uuid::METADATA_TOPIC,
+        partitions: vec![partition],
+        ..Default::default()
+    };
     FetchRequest {
         cluster_id: cluster_id(nodes),
-        replica_state: fetch::ReplicaState { replica_id: nodes.node.0, ..fetch::ReplicaState::default() },
+        replica_state: fetch::ReplicaState {
+            replica_id: nodes.node.0,
+            ..fetch::ReplicaState::default()
+        },
         max_wait_ms: FETCH_WAIT_MS,
         max_bytes: nodes.fetch_bytes_max,
         session_epoch: -1,
@@ -219,8 +302,13 @@ fn fetch_request<'a>(nodes: &'a NodeAddressBook, fetch: &raft::FetchRequest) -> 
     }
 }
 
-fn to_peer_request<R: ProtocolRequest + Encode>(request: &R, version: i16, timeout: Duration) -> PeerRequest {
-    PeerRequest::new(request, version, timeout).expect("a quorum request should encode in its version")
+fn to_peer_request<R: ProtocolRequest + Encode>(
+    request: &R,
+    version: i16,
+    timeout: Duration,
+) -> PeerRequest {
+    PeerRequest::new(request, version, timeout)
+        .expect("a quorum request should encode in its version")
 }
 
 /// Converts a wire node ID, where -1 means none.
@@ -237,9 +325,18 @@ fn with_leader_address(
     leader: i32,
     endpoint: Option<(i32, &str, i64)>,
 ) -> Option<(Response, Option<LeaderAddress>)> {
-    let leader_address = endpoint.filter(|(node, ..)| *node == leader).and_then(|(node, host, port)| {
-        Some((NodeId(node), PeerAddress { host: host.to_owned(), port: u16::try_from(port).ok()? }))
-    });
+    let leader_address =
+        endpoint
+            .filter(|(node, ..)| *node == leader)
+            .and_then(|(node, host, port)| {
+                Some((
+                    NodeId(node),
+                    PeerAddress {
+                        host: host.to_owned(),
+                        port: u16::try_from(port).ok()?,
+                    },
+                ))
+            });
     Some((response, leader_address))
 }
 
@@ -249,7 +346,9 @@ impl ResponseKind {
     pub(crate) fn top_level_error(self, body: &[u8]) -> Option<ErrorCode> {
         let mut reader = Reader::new(body);
         let code = match self {
-            ResponseKind::Vote { .. } => VoteResponse::decode(&mut reader, VOTE_VERSION).map(|vote| vote.error_code),
+            ResponseKind::Vote { .. } => {
+                VoteResponse::decode(&mut reader, VOTE_VERSION).map(|vote| vote.error_code)
+            }
             ResponseKind::Fetch { .. } => {
                 FetchResponse::decode(&mut reader, FETCH_VERSION).map(|fetch| fetch.error_code)
             }
@@ -276,42 +375,91 @@ impl ResponseKind {
                 let response = VoteResponse::decode(&mut reader, VOTE_VERSION).ok()?;
                 let one = response.topics.first()?.partitions.first()?;
                 let granted = one.vote_granted && one.error_code == NO_ERROR;
-                let (epoch, leader) = (LeaderEpoch(one.leader_epoch), node_id_from_wire(one.leader_id));
-                let vote = Response::Vote(raft::VoteResponse { epoch, leader, granted, pre_vote });
-                let endpoint = response.node_endpoints.first().map(|at| (at.node_id, &*at.host, i64::from(at.port)));
+                let (epoch, leader) = (
+                    LeaderEpoch(one.leader_epoch),
+                    node_id_from_wire(one.leader_id),
+                );
+                let vote = Response::Vote(raft::VoteResponse {
+                    epoch,
+                    leader,
+                    granted,
+                    pre_vote,
+                });
+                let endpoint = response
+                    .node_endpoints
+                    .first()
+                    .map(|at| (at.node_id, &*at.host, i64::from(at.port)));
                 with_leader_address(vote, one.leader_id, endpoint)
             }
             ResponseKind::BeginQuorumEpoch => {
                 let response = BeginQuorumEpochResponse::decode(&mut reader, EPOCH_VERSION).ok()?;
                 let one = response.topics.first()?.partitions.first()?;
-                let (epoch, leader) = (LeaderEpoch(one.leader_epoch), node_id_from_wire(one.leader_id));
-                let endpoint = response.node_endpoints.first().map(|at| (at.node_id, &*at.host, i64::from(at.port)));
-                with_leader_address(Response::Epoch(EpochResponse { epoch, leader }), one.leader_id, endpoint)
+                let (epoch, leader) = (
+                    LeaderEpoch(one.leader_epoch),
+                    node_id_from_wire(one.leader_id),
+                );
+                let endpoint = response
+                    .node_endpoints
+                    .first()
+                    .map(|at| (at.node_id, &*at.host, i64::from(at.port)));
+                with_leader_address(
+                    Response::Epoch(EpochResponse { epoch, leader }),
+                    one.leader_id,
+                    endpoint,
+                )
             }
             ResponseKind::EndQuorumEpoch => {
                 let response = EndQuorumEpochResponse::decode(&mut reader, EPOCH_VERSION).ok()?;
                 let one = response.topics.first()?.partitions.first()?;
-                let (epoch, leader) = (LeaderEpoch(one.leader_epoch), node_id_from_wire(one.leader_id));
-                let endpoint = response.node_endpoints.first().map(|at| (at.node_id, &*at.host, i64::from(at.port)));
-                with_leader_address(Response::Epoch(EpochResponse { epoch, leader }), one.leader_id, endpoint)
+                let (epoch, leader) = (
+                    LeaderEpoch(one.leader_epoch),
+                    node_id_from_wire(one.leader_id),
+                );
+                let endpoint = response
+                    .node_endpoints
+                    .first()
+                    .map(|at| (at.node_id, &*at.host, i64::from(at.port)));
+                with_leader_address(
+                    Response::Epoch(EpochResponse { epoch, leader }),
+                    one.leader_id,
+                    endpoint,
+                )
             }
             ResponseKind::Fetch { correlation } => {
                 let response = FetchResponse::decode(&mut reader, FETCH_VERSION).ok()?;
                 let endpoints = response.node_endpoints;
-                let one = response.responses.into_iter().next()?.partitions.into_iter().next()?;
+                let one = response
+                    .responses
+                    .into_iter()
+                    .next()?
+                    .partitions
+                    .into_iter()
+                    .next()?;
                 let leader = one.current_leader.leader_id;
-                let endpoint = endpoints.first().map(|at| (at.node_id, &*at.host, i64::from(at.port)));
-                with_leader_address(Response::Fetch(to_raft_fetch_response(correlation, one)), leader, endpoint)
+                let endpoint = endpoints
+                    .first()
+                    .map(|at| (at.node_id, &*at.host, i64::from(at.port)));
+                with_leader_address(
+                    Response::Fetch(to_raft_fetch_response(correlation, one)),
+                    leader,
+                    endpoint,
+                )
             }
-            ResponseKind::AddVoter => {
-                voter_change_response(AddRaftVoterResponse::decode(&mut reader, ADD_VERSION).ok()?.error_code)
-            }
-            ResponseKind::RemoveVoter => {
-                voter_change_response(RemoveRaftVoterResponse::decode(&mut reader, 0).ok()?.error_code)
-            }
-            ResponseKind::UpdateVoter => {
-                voter_change_response(UpdateRaftVoterResponse::decode(&mut reader, 0).ok()?.error_code)
-            }
+            ResponseKind::AddVoter => voter_change_response(
+                AddRaftVoterResponse::decode(&mut reader, ADD_VERSION)
+                    .ok()?
+                    .error_code,
+            ),
+            ResponseKind::RemoveVoter => voter_change_response(
+                RemoveRaftVoterResponse::decode(&mut reader, 0)
+                    .ok()?
+                    .error_code,
+            ),
+            ResponseKind::UpdateVoter => voter_change_response(
+                UpdateRaftVoterResponse::decode(&mut reader, 0)
+                    .ok()?
+                    .error_code,
+            ),
         }
     }
 }
@@ -323,10 +471,14 @@ fn to_raft_fetch_response(correlation: u64, one: PartitionData<'_>) -> raft::Fet
         epoch: LeaderEpoch(one.current_leader.leader_epoch),
         leader: node_id_from_wire(one.current_leader.leader_id),
         high_watermark: Offset(one.high_watermark.max(0)),
-        diverging: (diverging.end_offset >= 0)
-            .then_some(EpochEnd { epoch: LeaderEpoch(diverging.epoch), end: Offset(diverging.end_offset) }),
-        snapshot: (snapshot.end_offset >= 0)
-            .then_some(SnapshotId { end_offset: Offset(snapshot.end_offset), epoch: LeaderEpoch(snapshot.epoch) }),
+        diverging: (diverging.end_offset >= 0).then_some(EpochEnd {
+            epoch: LeaderEpoch(diverging.epoch),
+            end: Offset(diverging.end_offset),
+        }),
+        snapshot: (snapshot.end_offset >= 0).then_some(SnapshotId {
+            end_offset: Offset(snapshot.end_offset),
+            epoch: LeaderEpoch(snapshot.epoch),
+        }),
         records: match one.records {
             Records::Bytes(bytes) => bytes.into_owned(),
             Records::Null | Records::FileRegionLen(_) => Vec::new(),
@@ -337,7 +489,11 @@ fn to_raft_fetch_response(correlation: u64, one: PartitionData<'_>) -> raft::Fet
 /// Converts the error code of a voter change response to a `Response` for the Raft state machine. Every error becomes
 /// `ChangePending`, so that the node keeps retrying until the voter set contains the requested change.
 fn voter_change_response(code: i16) -> Option<(Response, Option<LeaderAddress>)> {
-    let outcome = if code == NO_ERROR { VoterChangeOutcome::Done } else { VoterChangeOutcome::ChangePending };
+    let outcome = if code == NO_ERROR {
+        VoterChangeOutcome::Done
+    } else {
+        VoterChangeOutcome::ChangePending
+    };
     Some((Response::ChangeVoters(outcome), None))
 }
 
@@ -387,22 +543,34 @@ impl SnapshotChunk {
     /// Decodes a FetchSnapshot response body. If it has no chunk, returns the reason.
     pub(crate) fn from_response_body(body: &[u8]) -> Result<SnapshotChunk, String> {
         let malformed = || "the response is malformed".to_owned();
-        let check = |code| match ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError) {
+        let check = |code| match ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError)
+        {
             ErrorCode::None => Ok(()),
             code => Err(format!("the leader returned {}", code.name())),
         };
-        let response =
-            FetchSnapshotResponse::decode(&mut Reader::new(body), SNAPSHOT_VERSION).map_err(|_| malformed())?;
+        let response = FetchSnapshotResponse::decode(&mut Reader::new(body), SNAPSHOT_VERSION)
+            .map_err(|_| malformed())?;
         check(response.error_code)?;
-        let one = response.topics.into_iter().flat_map(|topic| topic.partitions).next().ok_or_else(malformed)?;
+        let one = response
+            .topics
+            .into_iter()
+            .flat_map(|topic| topic.partitions)
+            .next()
+            .ok_or_else(malformed)?;
         check(one.error_code)?;
         let bytes = match one.unaligned_records {
             Records::Bytes(bytes) => bytes.into_owned(),
             Records::Null | Records::FileRegionLen(_) => Vec::new(),
         };
-        let (size, position) =
-            usize::try_from(one.size).ok().zip(usize::try_from(one.position).ok()).ok_or_else(malformed)?;
-        Ok(SnapshotChunk { size, position, bytes })
+        let (size, position) = usize::try_from(one.size)
+            .ok()
+            .zip(usize::try_from(one.position).ok())
+            .ok_or_else(malformed)?;
+        Ok(SnapshotChunk {
+            size,
+            position,
+            bytes,
+        })
     }
 }
 

@@ -35,7 +35,12 @@ impl ElectionState {
     /// Returns the state of a node before its first election.
     #[must_use]
     pub fn unattached(static_voters: Vec<NodeId>) -> Self {
-        Self { epoch: LeaderEpoch(0), leader: None, voted: None, static_voters }
+        Self {
+            epoch: LeaderEpoch(0),
+            leader: None,
+            voted: None,
+            static_voters,
+        }
     }
 
     /// Serializes the state to the file's JSON format.
@@ -45,7 +50,11 @@ impl ElectionState {
         let (voted, directory) = self.voted.unwrap_or((NodeId::NONE, Uuid::ZERO));
         let value = match version {
             QuorumStateVersion::Static => {
-                let voters: Vec<Value> = self.static_voters.iter().map(|voter| json!({ "voterId": voter.0 })).collect();
+                let voters: Vec<Value> = self
+                    .static_voters
+                    .iter()
+                    .map(|voter| json!({ "voterId": voter.0 }))
+                    .collect();
                 json!({
                     "clusterId": "",
                     "leaderId": leader,
@@ -76,7 +85,10 @@ impl ElectionState {
         let map: Map<String, Value> =
             serde_json::from_str(text).map_err(|error| QuorumStateError(error.to_string()))?;
         let number = |key: &str| {
-            let number = map.get(key).and_then(Value::as_i64).and_then(|number| i32::try_from(number).ok());
+            let number = map
+                .get(key)
+                .and_then(Value::as_i64)
+                .and_then(|number| i32::try_from(number).ok());
             number.ok_or_else(|| QuorumStateError(format!("{key} is missing or not a number")))
         };
         let version = number("data_version")?;
@@ -84,15 +96,26 @@ impl ElectionState {
             return Err(invalid("data_version must be 0 or 1"));
         }
         let node = |id: i32| (id >= 0).then_some(NodeId(id));
-        let directory = map.get("votedDirectoryId").and_then(Value::as_str).unwrap_or("AAAAAAAAAAAAAAAAAAAAAA");
-        let directory: Uuid = directory.parse().map_err(|_| invalid("votedDirectoryId is not a valid ID"))?;
+        let directory = map
+            .get("votedDirectoryId")
+            .and_then(Value::as_str)
+            .unwrap_or("AAAAAAAAAAAAAAAAAAAAAA");
+        let directory: Uuid = directory
+            .parse()
+            .map_err(|_| invalid("votedDirectoryId is not a valid ID"))?;
         let voters = map.get("currentVoters").and_then(Value::as_array);
-        let voters = voters.into_iter().flatten().filter_map(|voter| voter.get("voterId")?.as_i64());
+        let voters = voters
+            .into_iter()
+            .flatten()
+            .filter_map(|voter| voter.get("voterId")?.as_i64());
         Ok(ElectionState {
             epoch: LeaderEpoch(number("leaderEpoch")?),
             leader: node(number("leaderId")?),
             voted: node(number("votedId")?).map(|voted| (voted, directory)),
-            static_voters: voters.filter_map(|id| i32::try_from(id).ok()).map(NodeId).collect(),
+            static_voters: voters
+                .filter_map(|id| i32::try_from(id).ok())
+                .map(NodeId)
+                .collect(),
         })
     }
 }
@@ -110,19 +133,36 @@ mod tests {
             voted: Some((NodeId(1), Uuid(1 << 100))),
             static_voters: vec![],
         };
-        assert_eq!(ElectionState::from_json(&dynamic.to_json(QuorumStateVersion::Dynamic)).unwrap(), dynamic);
-        let fixed = ElectionState { voted: None, static_voters: vec![NodeId(1)], ..dynamic };
-        assert_eq!(ElectionState::from_json(&fixed.to_json(QuorumStateVersion::Static)).unwrap(), fixed);
+        assert_eq!(
+            ElectionState::from_json(&dynamic.to_json(QuorumStateVersion::Dynamic)).unwrap(),
+            dynamic
+        );
+        let fixed = ElectionState {
+            voted: None,
+            static_voters: vec![NodeId(1)],
+            ..dynamic
+        };
+        assert_eq!(
+            ElectionState::from_json(&fixed.to_json(QuorumStateVersion::Static)).unwrap(),
+            fixed
+        );
     }
 
     #[test]
     fn quorum_state_file_from_kafka_is_parsed_and_malformed_file_is_rejected() {
         let kafka = r#"{"clusterId":"","leaderId":1,"leaderEpoch":2,"votedId":-1,"appliedOffset":0,"currentVoters":[{"voterId":1}],"data_version":0}"#;
         let state = ElectionState::from_json(kafka).unwrap();
-        assert_eq!((state.epoch, state.leader, state.voted), (LeaderEpoch(2), Some(NodeId(1)), None));
-        for bad in
-            ["", "{}", "[]", r#"{"data_version":2,"leaderEpoch":1,"leaderId":1,"votedId":1}"#, r#"{"data_version":1}"#]
-        {
+        assert_eq!(
+            (state.epoch, state.leader, state.voted),
+            (LeaderEpoch(2), Some(NodeId(1)), None)
+        );
+        for bad in [
+            "",
+            "{}",
+            "[]",
+            r#"{"data_version":2,"leaderEpoch":1,"leaderId":1,"votedId":1}"#,
+            r#"{"data_version":1}"#,
+        ] {
             assert!(ElectionState::from_json(bad).is_err(), "{bad}");
         }
     }

@@ -21,9 +21,11 @@ mod voters;
 pub use election_state::{ElectionState, QuorumStateError, QuorumStateVersion};
 pub use log_epochs::{EpochEnd, LogEpochs};
 pub use message::{
-    EpochResponse, FetchRequest, FetchResponse, Request, Response, VoteRequest, VoteResponse, VoterChange,
-    VoterChangeOutcome,
+    EpochResponse, FetchRequest, FetchResponse, Request, Response, VoteRequest, VoteResponse,
+    VoterChange, VoterChangeOutcome,
 };
-pub use quorum::{Quorum, QuorumTimeouts, RaftInput, RaftOutput, ReplicaState, RequestId, Settings, VoterState};
+pub use quorum::{
+    Quorum, QuorumTimeouts, RaftInput, RaftOutput, ReplicaState, RequestId, Settings, VoterState,
+};
 pub use snapshot::{SnapshotError, SnapshotId, SnapshotReader, SnapshotWriter};
 pub use voters::{VoterHistory, VoterSet};

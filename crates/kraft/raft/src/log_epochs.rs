@@ -17,7 +17,10 @@ pub struct EpochEnd {
 
 impl EpochEnd {
     /// The end of an empty log.
-    pub const EMPTY: EpochEnd = EpochEnd { epoch: LeaderEpoch::NONE, end: Offset::ZERO };
+    pub const EMPTY: EpochEnd = EpochEnd {
+        epoch: LeaderEpoch::NONE,
+        end: Offset::ZERO,
+    };
 }
 
 /// The epochs of a log, each with its first offset, and the log end offset.
@@ -42,7 +45,11 @@ impl LogEpochs {
         starts: impl IntoIterator<Item = (LeaderEpoch, Offset)>,
         end: Offset,
     ) -> Self {
-        let mut epochs = Self { epoch_before_start, epoch_starts: Vec::new(), end };
+        let mut epochs = Self {
+            epoch_before_start,
+            epoch_starts: Vec::new(),
+            end,
+        };
         for (epoch, start) in starts {
             epochs.start_epoch(epoch, start);
         }
@@ -66,7 +73,10 @@ impl LogEpochs {
     #[must_use]
     pub fn last_epoch_end(&self) -> EpochEnd {
         EpochEnd {
-            epoch: self.epoch_starts.last().map_or(self.epoch_before_start.epoch, |(epoch, _)| *epoch),
+            epoch: self
+                .epoch_starts
+                .last()
+                .map_or(self.epoch_before_start.epoch, |(epoch, _)| *epoch),
             end: self.end,
         }
     }
@@ -82,9 +92,16 @@ impl LogEpochs {
     /// Returns an epoch's start offset, clamped to the log start offset.
     #[must_use]
     pub fn epoch_start(&self, epoch: LeaderEpoch) -> Option<Offset> {
-        let found = self.epoch_starts.iter().rev().find(|(known, _)| *known == epoch).map(|(_, start)| *start);
-        found.or((self.epoch_before_start.epoch == epoch && epoch != LeaderEpoch::NONE)
-            .then_some(self.epoch_before_start.end))
+        let found = self
+            .epoch_starts
+            .iter()
+            .rev()
+            .find(|(known, _)| *known == epoch)
+            .map(|(_, start)| *start);
+        found.or(
+            (self.epoch_before_start.epoch == epoch && epoch != LeaderEpoch::NONE)
+                .then_some(self.epoch_before_start.end),
+        )
     }
 
     /// Returns the largest epoch in the log that is at most `epoch`, with its end offset, as OffsetForLeaderEpoch does.
@@ -92,11 +109,22 @@ impl LogEpochs {
     /// of the record before it.
     #[must_use]
     pub fn epoch_end(&self, epoch: LeaderEpoch) -> EpochEnd {
-        let after = self.epoch_starts.partition_point(|(known, _)| *known <= epoch);
-        let end = self.epoch_starts.get(after).map_or(self.end, |(_, start)| *start);
+        let after = self
+            .epoch_starts
+            .partition_point(|(known, _)| *known <= epoch);
+        let end = self
+            .epoch_starts
+            .get(after)
+            .map_or(self.end, |(_, start)| *start);
         match after.checked_sub(1) {
-            Some(at) => EpochEnd { epoch: self.epoch_starts[at].0, end },
-            None => EpochEnd { epoch: self.epoch_before_start.epoch, end },
+            Some(at) => EpochEnd {
+                epoch: self.epoch_starts[at].0,
+                end,
+            },
+            None => EpochEnd {
+                epoch: self.epoch_before_start.epoch,
+                end,
+            },
         }
     }
 
@@ -125,7 +153,8 @@ impl LogEpochs {
             self.epoch_before_start = floor;
             // An epoch that began before the new log start offset needs no entry, because `epoch_before_start` now
             // describes it.
-            self.epoch_starts.retain(|(epoch, start)| *start >= floor.end && *epoch > floor.epoch);
+            self.epoch_starts
+                .retain(|(epoch, start)| *start >= floor.end && *epoch > floor.epoch);
         }
     }
 
@@ -151,11 +180,18 @@ mod tests {
     use types::{LeaderEpoch, Offset};
 
     fn epoch_end(epoch: i32, end: i64) -> EpochEnd {
-        EpochEnd { epoch: LeaderEpoch(epoch), end: Offset(end) }
+        EpochEnd {
+            epoch: LeaderEpoch(epoch),
+            end: Offset(end),
+        }
     }
 
     fn sample_log_epochs() -> LogEpochs {
-        LogEpochs::new(EpochEnd::EMPTY, [(LeaderEpoch(1), Offset(0)), (LeaderEpoch(4), Offset(5))], Offset(9))
+        LogEpochs::new(
+            EpochEnd::EMPTY,
+            [(LeaderEpoch(1), Offset(0)), (LeaderEpoch(4), Offset(5))],
+            Offset(9),
+        )
     }
 
     #[test]
@@ -175,12 +211,21 @@ mod tests {
     fn epoch_before_log_start_is_retained_when_log_start_advances() {
         let mut log = sample_log_epochs();
         log.advance_start(epoch_end(1, 3));
-        assert_eq!((log.epoch_end(LeaderEpoch(1)), log.last_epoch_end()), (epoch_end(1, 5), epoch_end(4, 9)));
+        assert_eq!(
+            (log.epoch_end(LeaderEpoch(1)), log.last_epoch_end()),
+            (epoch_end(1, 5), epoch_end(4, 9))
+        );
         log.advance_start(epoch_end(4, 9));
-        assert_eq!((log.last_epoch_end(), log.epoch_before_start()), (epoch_end(4, 9), epoch_end(4, 9)));
+        assert_eq!(
+            (log.last_epoch_end(), log.epoch_before_start()),
+            (epoch_end(4, 9), epoch_end(4, 9))
+        );
         log.append(LeaderEpoch(4), Offset(12));
         log.append(LeaderEpoch(5), Offset(13));
-        assert_eq!((log.epoch_end(LeaderEpoch(4)), log.last_epoch_end()), (epoch_end(4, 12), epoch_end(5, 13)));
+        assert_eq!(
+            (log.epoch_end(LeaderEpoch(4)), log.last_epoch_end()),
+            (epoch_end(4, 12), epoch_end(5, 13))
+        );
         log.truncate(Offset(9));
         assert_eq!(
             log.last_epoch_end(),

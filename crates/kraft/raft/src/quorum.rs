@@ -295,7 +295,12 @@ pub struct Quorum {
 impl Quorum {
     /// Creates a node from its `quorum-state` and its log.
     #[must_use]
-    pub fn new(settings: Settings, state: ElectionState, log: LogEpochs, voters: VoterHistory) -> Self {
+    pub fn new(
+        settings: Settings,
+        state: ElectionState,
+        log: LogEpochs,
+        voters: VoterHistory,
+    ) -> Self {
         let mut quorum = Self {
             voter_states: BTreeMap::new(),
             role: Role::Starting,
@@ -303,7 +308,8 @@ impl Quorum {
             // A snapshot contains only committed records.
             high_watermark: log.epoch_before_start().end,
             leader_high_watermark: log.epoch_before_start().end,
-            snapshot: (log.epoch_before_start().end > Offset::ZERO).then(|| log.epoch_before_start().into()),
+            snapshot: (log.epoch_before_start().end > Offset::ZERO)
+                .then(|| log.epoch_before_start().into()),
             epoch_start: log.log_end(),
             rng: SeededRng::new(settings.seed),
             now: MonotonicTime(0),
@@ -325,11 +331,19 @@ impl Quorum {
 
     /// Handles one event and appends the resulting actions to `out`. `wall` is used only as the timestamp of records
     /// that a leader writes.
-    pub fn step(&mut self, now: MonotonicTime, wall: Timestamp, input: RaftInput, out: &mut Vec<RaftOutput>) {
+    pub fn step(
+        &mut self,
+        now: MonotonicTime,
+        wall: Timestamp,
+        input: RaftInput,
+        out: &mut Vec<RaftOutput>,
+    ) {
         self.now = self.now.max(now);
         self.wall_time = wall;
         if let (
-            RaftInput::Request { from, .. } | RaftInput::Response { from, .. } | RaftInput::ResponseProgress(from),
+            RaftInput::Request { from, .. }
+            | RaftInput::Response { from, .. }
+            | RaftInput::ResponseProgress(from),
             Some((leader, last_contact)),
         ) = (&input, &mut self.last_leader)
             && from == leader
@@ -346,19 +360,37 @@ impl Quorum {
             RaftInput::ResponseProgress(from) => self.on_response_progress(from),
             RaftInput::SnapshotChunkSent { to, bytes } => self.on_snapshot_chunk_sent(to, bytes),
             RaftInput::SnapshotChunkReceived => self.on_snapshot_progress(),
-            RaftInput::SnapshotLoaded { snapshot, voters } => self.on_snapshot_loaded(snapshot, voters, out),
+            RaftInput::SnapshotLoaded { snapshot, voters } => {
+                self.on_snapshot_loaded(snapshot, voters, out)
+            }
             RaftInput::SnapshotFailed => self.on_snapshot_failed(),
         }
     }
 
-    fn on_request(&mut self, from: NodeId, id: RequestId, request: Request, out: &mut Vec<RaftOutput>) {
+    fn on_request(
+        &mut self,
+        from: NodeId,
+        id: RequestId,
+        request: Request,
+        out: &mut Vec<RaftOutput>,
+    ) {
         match request {
             Request::Vote(vote) if !self.is_acceptable_epoch(vote.epoch, REQUEST_EPOCH_MAX) => {
                 let (epoch, leader, pre_vote) = (self.state.epoch, self.leader(), vote.pre_vote);
-                let response = Response::Vote(VoteResponse { epoch, leader, granted: false, pre_vote });
-                out.push(RaftOutput::Respond { request: id, response });
+                let response = Response::Vote(VoteResponse {
+                    epoch,
+                    leader,
+                    granted: false,
+                    pre_vote,
+                });
+                out.push(RaftOutput::Respond {
+                    request: id,
+                    response,
+                });
             }
-            Request::BeginQuorumEpoch { epoch } if !self.is_acceptable_epoch(epoch, REQUEST_EPOCH_MAX) => {
+            Request::BeginQuorumEpoch { epoch }
+                if !self.is_acceptable_epoch(epoch, REQUEST_EPOCH_MAX) =>
+            {
                 self.respond_with_epoch(id, out);
             }
             Request::Vote(request) => self.on_vote(from, id, request, out),
@@ -385,7 +417,9 @@ impl Quorum {
                 self.on_request_failed(from);
             }
             Response::Vote(response) => self.on_vote_response(from, response, out),
-            Response::Epoch(response) => self.adopt_epoch_and_leader(response.epoch, response.leader, out),
+            Response::Epoch(response) => {
+                self.adopt_epoch_and_leader(response.epoch, response.leader, out)
+            }
             Response::Fetch(response) => self.on_fetch_response(from, response, out),
             Response::ChangeVoters(outcome) => self.on_voter_change_response(from, outcome),
         }
@@ -398,8 +432,14 @@ impl Quorum {
     }
 
     fn respond_with_epoch(&self, id: RequestId, out: &mut Vec<RaftOutput>) {
-        let response = EpochResponse { epoch: self.state.epoch, leader: self.leader() };
-        out.push(RaftOutput::Respond { request: id, response: Response::Epoch(response) });
+        let response = EpochResponse {
+            epoch: self.state.epoch,
+            leader: self.leader(),
+        };
+        out.push(RaftOutput::Respond {
+            request: id,
+            response: Response::Epoch(response),
+        });
     }
 
     fn send_request(to: NodeId, request: Request, out: &mut Vec<RaftOutput>) {
@@ -412,11 +452,17 @@ impl Quorum {
 
     /// Returns the other voters.
     fn peers(&self) -> Vec<NodeId> {
-        self.voter_states.keys().copied().filter(|node| *node != self.local_id()).collect()
+        self.voter_states
+            .keys()
+            .copied()
+            .filter(|node| *node != self.local_id())
+            .collect()
     }
 
     fn has_peers(&self) -> bool {
-        self.voter_states.keys().any(|node| *node != self.local_id())
+        self.voter_states
+            .keys()
+            .any(|node| *node != self.local_id())
     }
 
     fn majority_size(&self) -> usize {
@@ -448,7 +494,9 @@ impl Quorum {
     /// resigned or restarted.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
-        self.state.leader.filter(|leader| *leader != self.local_id() || self.is_leader())
+        self.state
+            .leader
+            .filter(|leader| *leader != self.local_id() || self.is_leader())
     }
 
     /// Returns the last leader that this node followed since startup, and when it last heard from it.
@@ -467,11 +515,19 @@ impl Quorum {
     /// must also have reached the high watermark that its leader last reported.
     #[must_use]
     pub fn is_caught_up(&self) -> bool {
-        let epoch_committed = self.log.epoch_start(self.state.epoch).is_some_and(|start| self.high_watermark > start);
+        let epoch_committed = self
+            .log
+            .epoch_start(self.state.epoch)
+            .is_some_and(|start| self.high_watermark > start);
         match &self.role {
             Role::Leader { .. } => epoch_committed,
-            Role::Follower(_) => epoch_committed && self.high_watermark >= self.leader_high_watermark,
-            Role::Starting | Role::Unattached { .. } | Role::Campaigning { .. } | Role::Resigned { .. } => false,
+            Role::Follower(_) => {
+                epoch_committed && self.high_watermark >= self.leader_high_watermark
+            }
+            Role::Starting
+            | Role::Unattached { .. }
+            | Role::Campaigning { .. }
+            | Role::Resigned { .. } => false,
         }
     }
 
@@ -498,7 +554,9 @@ impl Quorum {
     pub fn on_snapshot_created(&mut self, newest: SnapshotId, floor: Option<SnapshotId>) {
         self.snapshot = self.snapshot.max(Some(newest));
         // A snapshot contains only committed records.
-        self.high_watermark = self.high_watermark.max(newest.end_offset.min(self.log_end()));
+        self.high_watermark = self
+            .high_watermark
+            .max(newest.end_offset.min(self.log_end()));
         if let Some(floor) = floor {
             self.log.advance_start(floor.into());
             self.voters.prune_before(floor.end_offset);
@@ -507,8 +565,15 @@ impl Quorum {
 
     /// Returns the other replicas that fetch from this leader. Empty if this node is not the leader.
     pub fn replicas(&self) -> impl Iterator<Item = (NodeId, ReplicaState)> {
-        let replicas = if let Role::Leader { replicas, .. } = &self.role { Some(replicas) } else { None };
-        replicas.into_iter().flatten().map(|(node, state)| (*node, *state))
+        let replicas = if let Role::Leader { replicas, .. } = &self.role {
+            Some(replicas)
+        } else {
+            None
+        };
+        replicas
+            .into_iter()
+            .flatten()
+            .map(|(node, state)| (*node, *state))
     }
 
     /// Returns whether this node is the only voter.
@@ -531,7 +596,9 @@ impl Quorum {
 
     /// Returns the voters with the leader's view of each.
     pub fn voters(&self) -> impl Iterator<Item = (NodeId, VoterState)> {
-        self.voter_states.iter().map(|(node, state)| (*node, *state))
+        self.voter_states
+            .iter()
+            .map(|(node, state)| (*node, *state))
     }
 
     /// Becomes a candidate in a new epoch, skipping the pre-vote. A quorum's only voter does this as soon as it starts.
@@ -547,7 +614,12 @@ impl Quorum {
         self.become_leader(out);
         self.epoch_start = self.log_end();
         let mut batch = self.batch_builder(true);
-        add_control(&mut batch, self.wall_time, ControlType::LeaderChange, &self.leader_change().encode());
+        add_control(
+            &mut batch,
+            self.wall_time,
+            ControlType::LeaderChange,
+            &self.leader_change().encode(),
+        );
         if let Some(voters) = self.voters_to_write() {
             self.add_voters(&mut batch, voters);
         }
@@ -558,10 +630,22 @@ impl Quorum {
     /// Builds the LeaderChange record that starts an epoch. Kafka 4.4 writes version 0, without directory IDs, even in
     /// a dynamic quorum, and its tools read only that version.
     fn leader_change(&self) -> LeaderChange {
-        let voter = |node: &NodeId| LeaderVoter { node: *node, directory_id: Uuid::ZERO };
+        let voter = |node: &NodeId| LeaderVoter {
+            node: *node,
+            directory_id: Uuid::ZERO,
+        };
         let voters: Vec<LeaderVoter> = self.voter_states.keys().map(voter).collect();
-        let granting = voters.iter().copied().filter(|voter| voter.node == self.local_id()).collect();
-        LeaderChange { version: 0, leader: self.local_id(), voters, granting }
+        let granting = voters
+            .iter()
+            .copied()
+            .filter(|voter| voter.node == self.local_id())
+            .collect();
+        LeaderChange {
+            version: 0,
+            leader: self.local_id(),
+            voters,
+            granting,
+        }
     }
 
     fn batch_builder(&self, control: bool) -> BatchBuilder {
@@ -574,7 +658,10 @@ impl Quorum {
     }
 
     fn append_batch(&mut self, batch: BatchBuilder, out: &mut Vec<RaftOutput>) {
-        self.log.append(self.state.epoch, self.log_end().plus(i64::from(batch.record_count())));
+        self.log.append(
+            self.state.epoch,
+            self.log_end().plus(i64::from(batch.record_count())),
+        );
         out.push(RaftOutput::Append(batch.build()));
     }
 
@@ -582,12 +669,29 @@ impl Quorum {
     ///
     /// # Panics
     /// Panics if this node is not the leader or `values` is empty.
-    pub fn append(&mut self, now: Timestamp, values: &[Vec<u8>], out: &mut Vec<RaftOutput>) -> Offset {
-        assert!(self.is_leader(), "node {} tried to append but is not the leader", self.local_id());
-        assert!(!values.is_empty(), "a batch must contain at least one record");
+    pub fn append(
+        &mut self,
+        now: Timestamp,
+        values: &[Vec<u8>],
+        out: &mut Vec<RaftOutput>,
+    ) -> Offset {
+        assert!(
+            self.is_leader(),
+            "node {} tried to append but is not the leader",
+            self.local_id()
+        );
+        assert!(
+            !values.is_empty(),
+            "a batch must contain at least one record"
+        );
         let mut batch = self.batch_builder(false);
         for value in values {
-            batch.append(&NewRecord { timestamp: now, key: None, value: Some(value), headers: &[] });
+            batch.append(&NewRecord {
+                timestamp: now,
+                key: None,
+                value: Some(value),
+                headers: &[],
+            });
         }
         self.append_batch(batch, out);
         self.complete_ready_fetches(out);
@@ -625,7 +729,8 @@ impl Quorum {
         // The voters' synced offsets are in ascending order, so the entry at this index is the highest offset that a
         // majority has synced.
         let committed = ends[(ends.len() - 1) / 2];
-        let has_own_record = committed > self.epoch_start || self.has_injected_bug(InjectedBug::CommitsEarlierEpochs);
+        let has_own_record = committed > self.epoch_start
+            || self.has_injected_bug(InjectedBug::CommitsEarlierEpochs);
         if has_own_record && committed > self.high_watermark {
             self.high_watermark = committed;
             out.push(RaftOutput::HighWatermark(committed));
@@ -636,7 +741,12 @@ impl Quorum {
 }
 
 fn add_control(batch: &mut BatchBuilder, now: Timestamp, kind: ControlType, value: &[u8]) {
-    batch.append(&NewRecord { timestamp: now, key: Some(&kind.key()), value: Some(value), headers: &[] });
+    batch.append(&NewRecord {
+        timestamp: now,
+        key: Some(&kind.key()),
+        value: Some(value),
+        headers: &[],
+    });
 }
 
 #[cfg(test)]

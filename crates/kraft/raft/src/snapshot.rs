@@ -2,7 +2,9 @@
 //! writes the files.
 
 use crate::log_epochs::EpochEnd;
-use record::control::{ControlType, KRaftVersion, MalformedControlRecord, SnapshotFooter, SnapshotHeader, Voters};
+use record::control::{
+    ControlType, KRaftVersion, MalformedControlRecord, SnapshotFooter, SnapshotHeader, Voters,
+};
 use record::{BatchBuilder, BatchError, BatchOptions, BatchView, Batches, NewRecord};
 use types::{LeaderEpoch, Offset, Timestamp};
 
@@ -22,7 +24,10 @@ pub struct SnapshotId {
 
 impl SnapshotId {
     /// The ID of the bootstrap snapshot, which the `storage format` command writes. That snapshot is never replicated.
-    pub const BOOTSTRAP: SnapshotId = SnapshotId { end_offset: Offset(0), epoch: LeaderEpoch(0) };
+    pub const BOOTSTRAP: SnapshotId = SnapshotId {
+        end_offset: Offset(0),
+        epoch: LeaderEpoch(0),
+    };
 
     /// Returns the snapshot's file name.
     #[must_use]
@@ -34,7 +39,10 @@ impl SnapshotId {
     #[must_use]
     pub fn parse(name: &str) -> Option<SnapshotId> {
         let (offset, epoch) = name.strip_suffix(".checkpoint")?.split_once('-')?;
-        let id = SnapshotId { end_offset: Offset(offset.parse().ok()?), epoch: LeaderEpoch(epoch.parse().ok()?) };
+        let id = SnapshotId {
+            end_offset: Offset(offset.parse().ok()?),
+            epoch: LeaderEpoch(epoch.parse().ok()?),
+        };
         // Accept only the canonical name, not numbers with a sign or fewer leading zeros.
         (id.file_name() == name).then_some(id)
     }
@@ -42,13 +50,19 @@ impl SnapshotId {
 
 impl From<SnapshotId> for EpochEnd {
     fn from(id: SnapshotId) -> EpochEnd {
-        EpochEnd { epoch: id.epoch, end: id.end_offset }
+        EpochEnd {
+            epoch: id.epoch,
+            end: id.end_offset,
+        }
     }
 }
 
 impl From<EpochEnd> for SnapshotId {
     fn from(end: EpochEnd) -> SnapshotId {
-        SnapshotId { end_offset: end.end, epoch: end.epoch }
+        SnapshotId {
+            end_offset: end.end,
+            epoch: end.epoch,
+        }
     }
 }
 
@@ -80,12 +94,28 @@ impl SnapshotWriter {
     /// Starts a snapshot with its header and, for a dynamic quorum, a VotersRecord. `last_contained` is the append time
     /// of the last record that the snapshot covers.
     #[must_use]
-    pub fn new(id: SnapshotId, last_contained: Timestamp, now: Timestamp, voters: Option<&Voters>) -> Self {
-        let mut writer = Self { epoch: id.epoch, now, bytes: Vec::new(), offset: Offset::ZERO, open: None };
-        let header = SnapshotHeader { last_contained_log_timestamp: last_contained };
+    pub fn new(
+        id: SnapshotId,
+        last_contained: Timestamp,
+        now: Timestamp,
+        voters: Option<&Voters>,
+    ) -> Self {
+        let mut writer = Self {
+            epoch: id.epoch,
+            now,
+            bytes: Vec::new(),
+            offset: Offset::ZERO,
+            open: None,
+        };
+        let header = SnapshotHeader {
+            last_contained_log_timestamp: last_contained,
+        };
         let mut records = vec![(ControlType::SnapshotHeader, header.encode())];
         if let Some(voters) = voters {
-            records.push((ControlType::KRaftVersion, KRaftVersion { level: 1 }.encode()));
+            records.push((
+                ControlType::KRaftVersion,
+                KRaftVersion { level: 1 }.encode(),
+            ));
             records.push((ControlType::KRaftVoters, voters.encode()));
         }
         writer.append_control_batch(&records);
@@ -93,15 +123,24 @@ impl SnapshotWriter {
     }
 
     fn batch_builder(&self, control: bool) -> BatchBuilder {
-        let options =
-            BatchOptions { base_offset: self.offset, leader_epoch: self.epoch, control, ..BatchOptions::default() };
+        let options = BatchOptions {
+            base_offset: self.offset,
+            leader_epoch: self.epoch,
+            control,
+            ..BatchOptions::default()
+        };
         BatchBuilder::new(options)
     }
 
     fn append_control_batch(&mut self, records: &[(ControlType, Vec<u8>)]) {
         let mut batch = self.batch_builder(true);
         for (kind, value) in records {
-            batch.append(&NewRecord { timestamp: self.now, key: Some(&kind.key()), value: Some(value), headers: &[] });
+            batch.append(&NewRecord {
+                timestamp: self.now,
+                key: Some(&kind.key()),
+                value: Some(value),
+                headers: &[],
+            });
         }
         self.finish_batch(batch);
     }
@@ -113,8 +152,16 @@ impl SnapshotWriter {
 
     /// Adds a metadata record. `frame` is the encoded record, preceded by its type and version.
     pub fn append(&mut self, frame: &[u8]) {
-        let mut batch = self.open.take().unwrap_or_else(|| self.batch_builder(false));
-        batch.append(&NewRecord { timestamp: self.now, key: None, value: Some(frame), headers: &[] });
+        let mut batch = self
+            .open
+            .take()
+            .unwrap_or_else(|| self.batch_builder(false));
+        batch.append(&NewRecord {
+            timestamp: self.now,
+            key: None,
+            value: Some(frame),
+            headers: &[],
+        });
         if batch.uncompressed_size() >= BATCH_BYTES {
             self.finish_batch(batch);
         } else {
@@ -180,7 +227,11 @@ impl SnapshotReader {
         let mut read = 0;
         for batch in Batches::new(&bytes) {
             let batch = match batch {
-                Err(BatchError::Truncated { needed_bytes, .. }) if needed_bytes <= MAX_DECOMPRESSED_BYTES => break,
+                Err(BatchError::Truncated { needed_bytes, .. })
+                    if needed_bytes <= MAX_DECOMPRESSED_BYTES =>
+                {
+                    break;
+                }
                 other => other?,
             };
             self.read_batch(&batch)?;
@@ -196,7 +247,11 @@ impl SnapshotReader {
     /// # Errors
     /// Returns an error unless they include the footer and end with a complete batch.
     pub fn check_complete(&self) -> Result<(), SnapshotError> {
-        if self.has_footer && self.partial_batch.is_empty() { Ok(()) } else { Err(SnapshotError::MissingFooter) }
+        if self.has_footer && self.partial_batch.is_empty() {
+            Ok(())
+        } else {
+            Err(SnapshotError::MissingFooter)
+        }
     }
 
     fn read_batch(&mut self, batch: &BatchView<'_>) -> Result<(), SnapshotError> {
@@ -211,9 +266,12 @@ impl SnapshotReader {
             }
             match record.key.and_then(ControlType::from_key) {
                 Some(ControlType::SnapshotHeader) => {
-                    self.last_contained_timestamp = SnapshotHeader::decode(value)?.last_contained_log_timestamp;
+                    self.last_contained_timestamp =
+                        SnapshotHeader::decode(value)?.last_contained_log_timestamp;
                 }
-                Some(ControlType::KRaftVersion) => self.kraft_version = KRaftVersion::decode(value)?.level,
+                Some(ControlType::KRaftVersion) => {
+                    self.kraft_version = KRaftVersion::decode(value)?.level
+                }
                 Some(ControlType::KRaftVoters) => self.voters = Some(Voters::decode(value)?),
                 Some(ControlType::SnapshotFooter) => self.has_footer = true,
                 _ => {}
@@ -231,14 +289,26 @@ mod tests {
 
     #[test]
     fn snapshot_round_trips_unless_its_footer_is_missing() {
-        let id = SnapshotId { end_offset: Offset(12), epoch: LeaderEpoch(3) };
+        let id = SnapshotId {
+            end_offset: Offset(12),
+            epoch: LeaderEpoch(3),
+        };
         let voters = Voters { voters: vec![] };
         let mut writer = SnapshotWriter::new(id, Timestamp(8), Timestamp(9), Some(&voters));
-        let frames: Vec<Vec<u8>> = (0..3_000_u32).map(|i| vec![(i % 251) as u8; 1_000]).collect();
+        let frames: Vec<Vec<u8>> = (0..3_000_u32)
+            .map(|i| vec![(i % 251) as u8; 1_000])
+            .collect();
         frames.iter().for_each(|frame| writer.append(frame));
         let bytes = writer.finish();
         let read = SnapshotReader::read(&bytes).unwrap();
-        assert_eq!((read.last_contained_timestamp, read.kraft_version, read.voters), (Timestamp(8), 1, Some(voters)));
+        assert_eq!(
+            (
+                read.last_contained_timestamp,
+                read.kraft_version,
+                read.voters
+            ),
+            (Timestamp(8), 1, Some(voters))
+        );
         assert_eq!(read.frames, frames);
         let footer = bytes.len() - 73;
         assert!(matches!(
@@ -249,7 +319,10 @@ mod tests {
 
     #[test]
     fn snapshot_is_written_and_read_one_batch_at_a_time() {
-        let id = SnapshotId { end_offset: Offset(12), epoch: LeaderEpoch(3) };
+        let id = SnapshotId {
+            end_offset: Offset(12),
+            epoch: LeaderEpoch(3),
+        };
         let mut writer = SnapshotWriter::new(id, Timestamp(8), Timestamp(9), None);
         let mut bytes = Vec::new();
         for _ in 0..3_000 {
@@ -269,15 +342,27 @@ mod tests {
             frames += std::mem::take(&mut reader.frames).len();
         }
         reader.check_complete().unwrap();
-        assert_eq!((frames, reader.last_contained_timestamp), (3_000, Timestamp(8)));
+        assert_eq!(
+            (frames, reader.last_contained_timestamp),
+            (3_000, Timestamp(8))
+        );
     }
 
     #[test]
     fn snapshot_file_names_match_kafka() {
-        let id = SnapshotId { end_offset: Offset(12), epoch: LeaderEpoch(3) };
+        let id = SnapshotId {
+            end_offset: Offset(12),
+            epoch: LeaderEpoch(3),
+        };
         assert_eq!(id.file_name(), "00000000000000000012-0000000003.checkpoint");
         assert_eq!(SnapshotId::parse(&id.file_name()), Some(id));
-        assert_eq!(SnapshotId::parse("00000000000000000012-0000000003.checkpoint.deleted"), None);
-        assert_eq!(SnapshotId::parse("00000000000000000012-+000000003.checkpoint"), None);
+        assert_eq!(
+            SnapshotId::parse("00000000000000000012-0000000003.checkpoint.deleted"),
+            None
+        );
+        assert_eq!(
+            SnapshotId::parse("00000000000000000012-+000000003.checkpoint"),
+            None
+        );
     }
 }

@@ -20,13 +20,22 @@ impl VoterSet {
     /// Creates a voter set from a VotersRecord.
     #[must_use]
     pub fn from_voters_record(record: Voters) -> VoterSet {
-        VoterSet { kraft_version: 1, voters: record.voters.into_iter().map(|voter| (voter.node, voter)).collect() }
+        VoterSet {
+            kraft_version: 1,
+            voters: record
+                .voters
+                .into_iter()
+                .map(|voter| (voter.node, voter))
+                .collect(),
+        }
     }
 
     /// Returns the VotersRecord of a dynamic quorum, or `None` for a static one.
     #[must_use]
     pub fn to_voters_record(&self) -> Option<Voters> {
-        (self.kraft_version > 0).then(|| Voters { voters: self.voters.values().cloned().collect() })
+        (self.kraft_version > 0).then(|| Voters {
+            voters: self.voters.values().cloned().collect(),
+        })
     }
 
     /// Returns whether the replica with this node ID and directory ID is a voter. A replica with a voter's node ID but
@@ -53,12 +62,16 @@ impl VoterHistory {
     /// [`Offset::NONE`].
     #[must_use]
     pub fn new(last: Offset, first: VoterSet) -> VoterHistory {
-        VoterHistory { voter_sets: vec![(last, first)] }
+        VoterHistory {
+            voter_sets: vec![(last, first)],
+        }
     }
 
     /// Returns the current voters and the offset of their record.
     fn latest_entry(&self) -> &(Offset, VoterSet) {
-        self.voter_sets.last().expect("a voter history is never empty")
+        self.voter_sets
+            .last()
+            .expect("a voter history is never empty")
     }
 
     /// Returns the current voters.
@@ -82,8 +95,15 @@ impl VoterHistory {
 
     /// Returns whether a record below `end` lists this node and directory ID as a voter.
     pub(crate) fn was_voter(&self, node: NodeId, directory_id: Uuid, end: Offset) -> bool {
-        let mut earlier = self.voter_sets.iter().take_while(|(offset, _)| *offset < end);
-        earlier.any(|(_, set)| set.voters.get(&node).is_some_and(|voter| voter.directory_id == directory_id))
+        let mut earlier = self
+            .voter_sets
+            .iter()
+            .take_while(|(offset, _)| *offset < end);
+        earlier.any(|(_, set)| {
+            set.voters
+                .get(&node)
+                .is_some_and(|voter| voter.directory_id == directory_id)
+        })
     }
 
     /// Applies a control record from the log.
@@ -98,9 +118,10 @@ impl VoterHistory {
     ) -> Result<(), MalformedControlRecord> {
         let latest = self.latest();
         let next = match kind {
-            Some(ControlType::KRaftVersion) => {
-                VoterSet { kraft_version: KRaftVersion::decode(value)?.level, voters: latest.voters.clone() }
-            }
+            Some(ControlType::KRaftVersion) => VoterSet {
+                kraft_version: KRaftVersion::decode(value)?.level,
+                voters: latest.voters.clone(),
+            },
             Some(ControlType::KRaftVoters) => VoterSet {
                 kraft_version: latest.kraft_version.max(1),
                 ..VoterSet::from_voters_record(Voters::decode(value)?)
@@ -129,7 +150,10 @@ impl VoterHistory {
     /// Drops the voter sets that were already superseded before offset `end`. The log can no longer be truncated below
     /// `end`, so those sets can never become current again.
     pub(crate) fn prune_before(&mut self, end: Offset) {
-        let replaced = self.voter_sets.partition_point(|(offset, _)| *offset < end).saturating_sub(1);
+        let replaced = self
+            .voter_sets
+            .partition_point(|(offset, _)| *offset < end)
+            .saturating_sub(1);
         self.voter_sets.drain(..replaced);
     }
 }
@@ -148,19 +172,37 @@ mod tests {
             min_kraft_version: 0,
             max_kraft_version: 1,
         };
-        Voters { voters: ids.iter().map(voter).collect() }
+        Voters {
+            voters: ids.iter().map(voter).collect(),
+        }
     }
 
     #[test]
     fn latest_voters_record_applies_until_truncation_removes_it() {
-        let fixed = VoterSet { kraft_version: 0, ..VoterSet::from_voters_record(voters(&[1])) };
+        let fixed = VoterSet {
+            kraft_version: 0,
+            ..VoterSet::from_voters_record(voters(&[1]))
+        };
         let mut history = VoterHistory::new(Offset::NONE, fixed.clone());
-        assert_eq!((history.latest(), history.latest().to_voters_record()), (&fixed, None));
+        assert_eq!(
+            (history.latest(), history.latest().to_voters_record()),
+            (&fixed, None)
+        );
         let apply = |history: &mut VoterHistory, at, ids: &[i32]| {
-            history.apply_control_record(Offset(at), Some(ControlType::KRaftVoters), &voters(ids).encode()).unwrap();
+            history
+                .apply_control_record(
+                    Offset(at),
+                    Some(ControlType::KRaftVoters),
+                    &voters(ids).encode(),
+                )
+                .unwrap();
         };
         history
-            .apply_control_record(Offset(4), Some(ControlType::KRaftVersion), &KRaftVersion { level: 1 }.encode())
+            .apply_control_record(
+                Offset(4),
+                Some(ControlType::KRaftVersion),
+                &KRaftVersion { level: 1 }.encode(),
+            )
             .unwrap();
         apply(&mut history, 5, &[1]);
         apply(&mut history, 9, &[1, 2]);
@@ -170,7 +212,10 @@ mod tests {
                 && !history.latest().contains_replica(NodeId(2), Uuid(3))
         );
         assert_eq!(
-            (history.voters_at(Offset(4)), history.voters_at(Offset(9)).to_voters_record()),
+            (
+                history.voters_at(Offset(4)),
+                history.voters_at(Offset(9)).to_voters_record()
+            ),
             (&fixed, Some(voters(&[1])))
         );
         history.truncate(Offset(9));

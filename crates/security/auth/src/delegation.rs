@@ -18,7 +18,10 @@ impl TokenKey {
     /// Creates a key from the config value.
     #[must_use]
     pub fn new(text: &Secret) -> Self {
-        Self(hmac::Key::new(hmac::HMAC_SHA512, text.expose_secret().as_bytes()))
+        Self(hmac::Key::new(
+            hmac::HMAC_SHA512,
+            text.expose_secret().as_bytes(),
+        ))
     }
 
     /// Returns a token's HMAC. Anyone who has it can authenticate, and renew or expire the token.
@@ -42,8 +45,10 @@ impl TokenKey {
         // from revealing a token's HMAC: no real token ID starts with that prefix.
         let mut salt = self.token_hmac(&format!("salt:{token_id}"));
         salt.truncate(SALT_BYTES);
-        let rounds =
-            u32::try_from(ITERATIONS_MIN).ok().and_then(NonZeroU32::new).expect("ITERATIONS_MIN should be positive");
+        let rounds = u32::try_from(ITERATIONS_MIN)
+            .ok()
+            .and_then(NonZeroU32::new)
+            .expect("ITERATIONS_MIN should be positive");
         ScramCredential::from_password(hash, &password, salt, rounds)
     }
 }
@@ -73,7 +78,9 @@ mod tests {
         let secret = key.token_hmac("one");
         assert!(key.verify_hmac("one", &secret));
         assert!(
-            !key.verify_hmac("two", &secret) && !key.verify_hmac("one", &secret[..63]) && !key.verify_hmac("one", &[])
+            !key.verify_hmac("two", &secret)
+                && !key.verify_hmac("one", &secret[..63])
+                && !key.verify_hmac("one", &[])
         );
         assert!(!TokenKey::new(&Secret::new("kez")).verify_hmac("one", &secret));
     }

@@ -4,7 +4,9 @@
 use x509_parser::asn1_rs::{Any, Tag, ToDer};
 use x509_parser::nom::Parser;
 use x509_parser::oid_registry::OID_KEY_TYPE_EC_PUBLIC_KEY;
-use x509_parser::prelude::{AttributeTypeAndValue, X509Certificate, X509CertificateParser, X509Name};
+use x509_parser::prelude::{
+    AttributeTypeAndValue, X509Certificate, X509CertificateParser, X509Name,
+};
 
 /// Attributes that have a short name, keyed by object identifier.
 const ATTRIBUTE_SHORT_NAMES: &[(&[u8], &str)] = &[
@@ -15,8 +17,14 @@ const ATTRIBUTE_SHORT_NAMES: &[(&[u8], &str)] = &[
     (&[0x55, 4, 9], "STREET"),
     (&[0x55, 4, 10], "O"),
     (&[0x55, 4, 11], "OU"),
-    (&[0x09, 0x92, 0x26, 0x89, 0x93, 0xf2, 0x2c, 0x64, 1, 25], "DC"),
-    (&[0x09, 0x92, 0x26, 0x89, 0x93, 0xf2, 0x2c, 0x64, 1, 1], "UID"),
+    (
+        &[0x09, 0x92, 0x26, 0x89, 0x93, 0xf2, 0x2c, 0x64, 1, 25],
+        "DC",
+    ),
+    (
+        &[0x09, 0x92, 0x26, 0x89, 0x93, 0xf2, 0x2c, 0x64, 1, 1],
+        "UID",
+    ),
 ];
 /// Special characters that are escaped with a backslash.
 const ESCAPED_CHARS: &str = ",=+<>#;\"\\";
@@ -31,7 +39,13 @@ pub fn certificate_subject(certificate: &[u8]) -> Option<String> {
 /// certificate cannot be parsed.
 #[must_use]
 pub fn certificate_expiry_ms(certificate: &[u8]) -> Option<i64> {
-    Some(parse_certificate(certificate)?.validity().not_after.timestamp().saturating_mul(1_000))
+    Some(
+        parse_certificate(certificate)?
+            .validity()
+            .not_after
+            .timestamp()
+            .saturating_mul(1_000),
+    )
 }
 
 /// Returns whether the issuer name in `certificate` equals the subject name of the certificate `issuer`. Signatures are
@@ -46,11 +60,16 @@ pub(crate) fn is_issuer_of(issuer: &[u8], certificate: &[u8]) -> bool {
 pub(crate) fn elliptic_curve_public_key(certificate: &[u8]) -> Option<Vec<u8>> {
     let certificate = parse_certificate(certificate)?;
     let info = certificate.public_key();
-    (info.algorithm.algorithm == OID_KEY_TYPE_EC_PUBLIC_KEY).then(|| info.subject_public_key.data.to_vec())
+    (info.algorithm.algorithm == OID_KEY_TYPE_EC_PUBLIC_KEY)
+        .then(|| info.subject_public_key.data.to_vec())
 }
 
 fn parse_certificate(der: &[u8]) -> Option<X509Certificate<'_>> {
-    X509CertificateParser::new().with_deep_parse_extensions(false).parse(der).ok().map(|(_, certificate)| certificate)
+    X509CertificateParser::new()
+        .with_deep_parse_extensions(false)
+        .parse(der)
+        .ok()
+        .map(|(_, certificate)| certificate)
 }
 
 /// Formats a distinguished name as Java does. The X.509 parser's own format cannot be used, because it orders the
@@ -58,7 +77,13 @@ fn parse_certificate(der: &[u8]) -> Option<X509Certificate<'_>> {
 fn format_name(name: &X509Name<'_>) -> Option<String> {
     let mut parts = Vec::new();
     for relative_name in name.iter() {
-        parts.push(relative_name.iter().map(format_attribute).collect::<Option<Vec<_>>>()?.join("+"));
+        parts.push(
+            relative_name
+                .iter()
+                .map(format_attribute)
+                .collect::<Option<Vec<_>>>()?
+                .join("+"),
+        );
     }
     parts.reverse();
     Some(parts.join(","))
@@ -66,13 +91,24 @@ fn format_name(name: &X509Name<'_>) -> Option<String> {
 
 fn format_attribute(pair: &AttributeTypeAndValue<'_>) -> Option<String> {
     let (oid, value) = (pair.attr_type(), pair.attr_value());
-    let keyword = ATTRIBUTE_SHORT_NAMES.iter().find(|(known, _)| *known == oid.as_bytes()).map(|(_, keyword)| *keyword);
+    let keyword = ATTRIBUTE_SHORT_NAMES
+        .iter()
+        .find(|(known, _)| *known == oid.as_bytes())
+        .map(|(_, keyword)| *keyword);
     let mut out = String::new();
     match (keyword, decode_string(value)) {
         (Some(keyword), Some(text)) => write_escaped(&mut out, keyword, &text),
         (keyword, _) => {
-            let hex: String = value.to_der_vec().ok()?.iter().map(|byte| format!("{byte:02x}")).collect();
-            out = format!("{}=#{hex}", keyword.map_or_else(|| oid.to_id_string(), str::to_owned));
+            let hex: String = value
+                .to_der_vec()
+                .ok()?
+                .iter()
+                .map(|byte| format!("{byte:02x}"))
+                .collect();
+            out = format!(
+                "{}=#{hex}",
+                keyword.map_or_else(|| oid.to_id_string(), str::to_owned)
+            );
         }
     }
     Some(out)
@@ -83,7 +119,11 @@ fn write_escaped(out: &mut String, keyword: &str, text: &str) {
     out.push('=');
     let inner = text.trim_matches(' ');
     let lead = text.len() - text.trim_start_matches(' ').len();
-    let trail = if inner.is_empty() { 0 } else { text.len() - text.trim_end_matches(' ').len() };
+    let trail = if inner.is_empty() {
+        0
+    } else {
+        text.len() - text.trim_end_matches(' ').len()
+    };
     (0..lead).for_each(|_| out.push_str("\\ "));
     for c in inner.chars() {
         match c {
@@ -114,7 +154,9 @@ mod tests {
     use x509_parser::prelude::{FromDer, X509Name};
 
     fn decode_hex(hex: &str) -> Vec<u8> {
-        let digit = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).expect("the input should be hexadecimal");
+        let digit = |at: usize| {
+            u8::from_str_radix(&hex[at..at + 2], 16).expect("the input should be hexadecimal")
+        };
         (0..hex.len()).step_by(2).map(digit).collect()
     }
 
@@ -126,16 +168,25 @@ mod tests {
                 "3038310b3009060355040613024445310d300b060355040a1304412c2042310a3008060355040b130178310e300c06035504031305616c696365",
                 "CN=alice,OU=x,O=A\\, B,C=DE",
             ),
-            ("301b3119301706035504030c10612b623d6323643c653e663b6722685c", "CN=a\\+b\\=c\\#d\\<e\\>f\\;g\\\"h\\\\"),
+            (
+                "301b3119301706035504030c10612b623d6323643c653e663b6722685c",
+                "CN=a\\+b\\=c\\#d\\<e\\>f\\;g\\\"h\\\\",
+            ),
             (
                 "307d310a30080603550405130135310e300c060355040c13057469746c653111300f060a0992268993f22c6401011301753111300f060a0992268993f22c64011916017a310a30080603550409130179310a300806035504081301783114301206092a864886f70d01090116056140622e63310b300906035504030c02c3a9",
                 "CN=é,1.2.840.113549.1.9.1=#16056140622e63,ST=x,STREET=y,DC=z,UID=u,2.5.4.12=#13057469746c65,2.5.4.5=#130135",
             ),
-            ("3022310a3008060355040a1301633114300806035504031301613008060355040b130162", "CN=a+OU=b,O=c"),
+            (
+                "3022310a3008060355040a1301633114300806035504031301613008060355040b130162",
+                "CN=a+OU=b,O=c",
+            ),
             ("300b3109300706035504031300", "CN="),
         ] {
             let der = decode_hex(encoded);
-            assert_eq!(format_name(&X509Name::from_der(&der).expect("the name should parse").1).as_deref(), Some(name));
+            assert_eq!(
+                format_name(&X509Name::from_der(&der).expect("the name should parse").1).as_deref(),
+                Some(name)
+            );
         }
     }
 

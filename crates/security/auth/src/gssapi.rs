@@ -46,7 +46,9 @@ pub struct AcceptedTicket {
 }
 
 /// Returns the server's offer of security layers.
-pub(crate) fn offer_security_layer(context: &mut dyn SecurityContext) -> Result<Vec<u8>, AuthError> {
+pub(crate) fn offer_security_layer(
+    context: &mut dyn SecurityContext,
+) -> Result<Vec<u8>, AuthError> {
     context.wrap_message(&AUTHENTICATION_ONLY)
 }
 
@@ -55,7 +57,10 @@ pub(crate) fn offer_security_layer(context: &mut dyn SecurityContext) -> Result<
 /// The response may end with an authorization ID, which asks to act as another user. As in Kafka, the ID is not used,
 /// and the client always acts as the principal of its ticket. It cannot be rejected either, because librdkafka sends
 /// its `sasl.kerberos.principal`, which need not match the ticket.
-pub(crate) fn check_selected_layer(context: &mut dyn SecurityContext, token: &[u8]) -> Result<(), AuthError> {
+pub(crate) fn check_selected_layer(
+    context: &mut dyn SecurityContext,
+    token: &[u8],
+) -> Result<(), AuthError> {
     match context.unwrap_message(token)?[..] {
         [NO_SECURITY_LAYER, _, _, _, ..] => Ok(()),
         _ => Err("the client selected a GSSAPI security layer that was not offered; use SASL_SSL to encrypt".into()),
@@ -66,10 +71,18 @@ pub(crate) fn check_selected_layer(context: &mut dyn SecurityContext, token: &[u
 ///
 /// # Errors
 /// Fails if the offer is not authentic or requires a security layer.
-pub fn select_security_layer(context: &mut dyn SecurityContext, offer: &[u8]) -> Result<Vec<u8>, AuthError> {
+pub fn select_security_layer(
+    context: &mut dyn SecurityContext,
+    offer: &[u8],
+) -> Result<Vec<u8>, AuthError> {
     match context.unwrap_message(offer)?[..] {
-        [layers, _, _, _] if layers & NO_SECURITY_LAYER != 0 => context.wrap_message(&AUTHENTICATION_ONLY),
-        _ => Err("the broker requires a GSSAPI security layer, which the Kafka protocol does not use".into()),
+        [layers, _, _, _] if layers & NO_SECURITY_LAYER != 0 => {
+            context.wrap_message(&AUTHENTICATION_ONLY)
+        }
+        _ => Err(
+            "the broker requires a GSSAPI security layer, which the Kafka protocol does not use"
+                .into(),
+        ),
     }
 }
 

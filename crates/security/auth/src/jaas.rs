@@ -15,7 +15,9 @@ pub struct LoginModule {
 
 impl fmt::Debug for LoginModule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LoginModule").field("class", &self.class).finish_non_exhaustive()
+        f.debug_struct("LoginModule")
+            .field("class", &self.class)
+            .finish_non_exhaustive()
     }
 }
 
@@ -29,12 +31,17 @@ impl LoginModule {
     /// Returns an option's value if it is set and not empty.
     #[must_use]
     pub fn option(&self, name: &str) -> Option<&str> {
-        self.options.get(name).map(String::as_str).filter(|value| !value.is_empty())
+        self.options
+            .get(name)
+            .map(String::as_str)
+            .filter(|value| !value.is_empty())
     }
 
     /// Returns the PLAIN users and passwords, from options of the form `user_NAME="PASSWORD"`.
     pub fn users(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.options.iter().filter_map(|(name, password)| Some((name.strip_prefix("user_")?, password.as_str())))
+        self.options
+            .iter()
+            .filter_map(|(name, password)| Some((name.strip_prefix("user_")?, password.as_str())))
     }
 }
 
@@ -44,8 +51,15 @@ impl LoginModule {
 /// Returns a description of the syntax error. It omits the input, which may contain a password.
 pub fn parse_login_module(text: &str) -> Result<LoginModule, ConfigError> {
     let mut words = JaasTokenizer(text);
-    let class = words.next()?.filter(|word| !word.is_quoted).ok_or("no login module is specified")?.text;
-    let flag = words.next()?.map(|word| word.text.to_ascii_lowercase()).unwrap_or_default();
+    let class = words
+        .next()?
+        .filter(|word| !word.is_quoted)
+        .ok_or("no login module is specified")?
+        .text;
+    let flag = words
+        .next()?
+        .map(|word| word.text.to_ascii_lowercase())
+        .unwrap_or_default();
     if !["required", "requisite", "sufficient", "optional"].contains(&flag.as_str()) {
         return Err(format!("expected `required` after {class}").into());
     }
@@ -56,14 +70,19 @@ pub fn parse_login_module(text: &str) -> Result<LoginModule, ConfigError> {
             break;
         }
         let has_equals = words.next()?.is_some_and(|word| word.is_symbol("="));
-        let value = words.next()?.filter(|word| has_equals && !word.is_symbol(";") && !word.is_symbol("="));
-        let value = value.ok_or_else(|| format!("option {} has no value: expected NAME=\"VALUE\"", name.text))?;
+        let value = words
+            .next()?
+            .filter(|word| has_equals && !word.is_symbol(";") && !word.is_symbol("="));
+        let value = value
+            .ok_or_else(|| format!("option {} has no value: expected NAME=\"VALUE\"", name.text))?;
         options.insert(name.text, value.text);
     }
     if words.next()?.is_some() {
-        return Err("more than one login module is specified: configure each mechanism separately with \
+        return Err(
+            "more than one login module is specified: configure each mechanism separately with \
              listener.name.LISTENER.MECHANISM.sasl.jaas.config"
-            .into());
+                .into(),
+        );
     }
     Ok(LoginModule { class, options })
 }
@@ -85,18 +104,26 @@ struct JaasTokenizer<'t>(&'t str);
 impl JaasTokenizer<'_> {
     fn next(&mut self) -> Result<Option<JaasToken>, ConfigError> {
         self.0 = self.0.trim_start();
-        let Some(first) = self.0.chars().next() else { return Ok(None) };
+        let Some(first) = self.0.chars().next() else {
+            return Ok(None);
+        };
         if first == '"' || first == '\'' {
             return self.read_quoted(first).map(Some);
         }
         let is_symbol = |c: char| c == '=' || c == ';';
         let end = match is_symbol(first) {
             true => 1,
-            false => self.0.find(|c: char| c.is_whitespace() || is_symbol(c)).unwrap_or(self.0.len()),
+            false => self
+                .0
+                .find(|c: char| c.is_whitespace() || is_symbol(c))
+                .unwrap_or(self.0.len()),
         };
         let (word, rest) = self.0.split_at(end);
         self.0 = rest;
-        Ok(Some(JaasToken { text: word.to_owned(), is_quoted: false }))
+        Ok(Some(JaasToken {
+            text: word.to_owned(),
+            is_quoted: false,
+        }))
     }
 
     fn read_quoted(&mut self, quote: char) -> Result<JaasToken, ConfigError> {
@@ -106,7 +133,10 @@ impl JaasTokenizer<'_> {
             match c {
                 c if c == quote => {
                     self.0 = &self.0[1 + at + 1..];
-                    return Ok(JaasToken { text, is_quoted: true });
+                    return Ok(JaasToken {
+                        text,
+                        is_quoted: true,
+                    });
                 }
                 // Escapes follow Java's `StreamTokenizer`.
                 '\\' => text.extend(chars.next().map(|(_, escaped)| match escaped {
@@ -134,8 +164,17 @@ mod tests {
         let module = parse_login_module(PLAIN_JAAS_CONFIG).expect("the JAAS config should parse");
         assert_eq!(module.simple_class_name(), "PlainLoginModule");
         assert_eq!(module.option("password"), Some("a;b=\"c\\"));
-        assert_eq!(module.users().collect::<Vec<_>>(), [("admin", "x y"), ("alice", "bare")]);
-        assert_eq!(parse_login_module("C required;").expect("the JAAS config should parse").options.len(), 0);
+        assert_eq!(
+            module.users().collect::<Vec<_>>(),
+            [("admin", "x y"), ("alice", "bare")]
+        );
+        assert_eq!(
+            parse_login_module("C required;")
+                .expect("the JAAS config should parse")
+                .options
+                .len(),
+            0
+        );
     }
 
     #[test]
@@ -145,12 +184,18 @@ mod tests {
             ("C", "`required`"),
             ("C required", "semicolon"),
             ("C required password=\"s3cret", "closing quote"),
-            ("C required password \"s3cret\";", "option password has no value"),
+            (
+                "C required password \"s3cret\";",
+                "option password has no value",
+            ),
             ("C required password=;", "option password has no value"),
             ("C required; D required;", "more than one"),
         ] {
             let error = parse_login_module(text).expect_err("the JAAS config should be rejected");
-            assert!(error.contains(reason) && !error.contains("s3cret"), "{text}: {error}");
+            assert!(
+                error.contains(reason) && !error.contains("s3cret"),
+                "{text}: {error}"
+            );
         }
         assert!(!format!("{:?}", parse_login_module(PLAIN_JAAS_CONFIG)).contains("bare"));
     }

@@ -47,7 +47,9 @@ pub struct KeyEntry {
 
 impl fmt::Debug for KeyEntry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("KeyEntry").field("certificates", &self.chain.len()).finish_non_exhaustive()
+        f.debug_struct("KeyEntry")
+            .field("certificates", &self.chain.len())
+            .finish_non_exhaustive()
     }
 }
 
@@ -85,7 +87,10 @@ impl KeyStore {
             (StoreKind::Java, _) => Err("the file is neither a PKCS12 nor a JKS store".into()),
         }?;
         for KeyEntry { key, chain } in &mut store.keys {
-            if let Some(complete) = chain.first().and_then(|leaf| elliptic_curve::with_public_key(key, leaf)) {
+            if let Some(complete) = chain
+                .first()
+                .and_then(|leaf| elliptic_curve::with_public_key(key, leaf))
+            {
                 *key = complete;
             }
         }
@@ -96,7 +101,9 @@ impl KeyStore {
 /// Builds the certificate chain from `leaf`, using the issuers found in `others`.
 fn build_chain(leaf: Vec<u8>, others: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let mut chain = vec![leaf];
-    while let Some(above) = find_issuer(&chain[chain.len() - 1], others).filter(|above| !chain.contains(above)) {
+    while let Some(above) =
+        find_issuer(&chain[chain.len() - 1], others).filter(|above| !chain.contains(above))
+    {
         chain.push(above.clone());
     }
     chain

@@ -23,7 +23,8 @@ pub use delegation::TokenKey;
 pub use distinguished_name::{certificate_expiry_ms, certificate_subject};
 pub use error::AuthError;
 pub use gssapi::{
-    AcceptedTicket, KerberosLogin, KerberosNameRules, SecurityContext, TicketCache, select_security_layer,
+    AcceptedTicket, KerberosLogin, KerberosNameRules, SecurityContext, TicketCache,
+    select_security_layer,
 };
 pub use jaas::{LoginModule, parse_login_module};
 pub use key_store::{KeyEntry, KeyStore, StoreKind};
@@ -31,7 +32,8 @@ pub use mapping_rules::MappingRules;
 pub use mechanism::Mechanism;
 pub use oauth_bearer::{BearerToken, BearerValidator, KeySet, unverified_user};
 pub use sasl_exchange::{
-    AuthenticatedClient, AuthenticationFailure, CredentialStore, Credentials, SaslClient, SaslServer, SaslStepResult,
+    AuthenticatedClient, AuthenticationFailure, CredentialStore, Credentials, SaslClient,
+    SaslServer, SaslStepResult,
 };
 pub use scram::{ITERATIONS_MAX, ITERATIONS_MIN, ScramCredential, ScramHash};
 pub use secret::Secret;

@@ -13,7 +13,11 @@ pub struct MappingRules(Vec<Rule>);
 #[derive(Clone, Debug)]
 enum Rule {
     Unchanged,
-    Replace { pattern: Regex, replacement: String, case: CaseConversion },
+    Replace {
+        pattern: Regex,
+        replacement: String,
+        case: CaseConversion,
+    },
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -62,9 +66,11 @@ impl MappingRules {
     pub fn apply(&self, name: &str) -> Option<String> {
         self.0.iter().find_map(|rule| match rule {
             Rule::Unchanged => Some(name.to_owned()),
-            Rule::Replace { pattern, replacement, case } => {
-                Some(case.apply(expand_replacement(replacement, &pattern.captures(name)?)))
-            }
+            Rule::Replace {
+                pattern,
+                replacement,
+                case,
+            } => Some(case.apply(expand_replacement(replacement, &pattern.captures(name)?))),
         })
     }
 }
@@ -90,7 +96,14 @@ fn parse_rule(text: &str) -> Result<(Rule, &str), ConfigError> {
     // crafted name can make it run for an unbounded time (attack S35 in `docs/internals/attacks.md`).
     let compiled = Regex::new(&format!("^(?:{pattern})$"));
     let pattern = compiled.map_err(|error| format!("invalid pattern `{pattern}`: {error}"))?;
-    Ok((Rule::Replace { pattern, replacement: replacement.to_owned(), case }, rest))
+    Ok((
+        Rule::Replace {
+            pattern,
+            replacement: replacement.to_owned(),
+            case,
+        },
+        rest,
+    ))
 }
 
 /// Splits at the first unescaped slash.
@@ -116,7 +129,10 @@ pub(crate) fn expand_replacement(replacement: &str, groups: &regex::Captures<'_>
         match c {
             '\\' => out.extend(chars.next()),
             '$' => {
-                let mut group = chars.next_if(char::is_ascii_digit).and_then(|digit| digit.to_digit(10)).unwrap_or(0);
+                let mut group = chars
+                    .next_if(char::is_ascii_digit)
+                    .and_then(|digit| digit.to_digit(10))
+                    .unwrap_or(0);
                 while let Some(digit) = chars.peek().and_then(|digit| digit.to_digit(10)) {
                     let longer = group * 10 + digit;
                     if longer as usize >= groups.len() {
@@ -125,7 +141,11 @@ pub(crate) fn expand_replacement(replacement: &str, groups: &regex::Captures<'_>
                     group = longer;
                     chars.next();
                 }
-                out.push_str(groups.get(group as usize).map_or("", |found| found.as_str()));
+                out.push_str(
+                    groups
+                        .get(group as usize)
+                        .map_or("", |found| found.as_str()),
+                );
             }
             c => out.push(c),
         }
@@ -138,7 +158,9 @@ mod tests {
     use super::MappingRules;
 
     fn map_name(rules: &str, name: &str) -> Option<String> {
-        MappingRules::parse(rules).expect("the rules should parse").apply(name)
+        MappingRules::parse(rules)
+            .expect("the rules should parse")
+            .apply(name)
     }
 
     /// The examples of KIP-371.
@@ -146,19 +168,33 @@ mod tests {
     fn example_rules_from_kip_371_map_names_as_documented() {
         let rules = "RULE:^CN=(.*?),OU=ServiceUsers.*$/$1/, RULE:^CN=(.*?),OU=(.*?),O=(.*?),L=(.*?),ST=(.*?),C=(.*?)$/$1@$2/L, \
                      RULE:^.*[Cc][Nn]=([a-zA-Z0-9.]*).*$/$1/L, DEFAULT";
-        let is = |name: &str, expected: &str| assert_eq!(map_name(rules, name).as_deref(), Some(expected), "{name}");
-        is("CN=serviceuser,OU=ServiceUsers,O=Unknown,L=Unknown,ST=Unknown,C=Unknown", "serviceuser");
-        is("CN=adminUser,OU=Admin,O=Unknown,L=Unknown,ST=Unknown,C=Unknown", "adminuser@admin");
+        let is = |name: &str, expected: &str| {
+            assert_eq!(map_name(rules, name).as_deref(), Some(expected), "{name}")
+        };
+        is(
+            "CN=serviceuser,OU=ServiceUsers,O=Unknown,L=Unknown,ST=Unknown,C=Unknown",
+            "serviceuser",
+        );
+        is(
+            "CN=adminUser,OU=Admin,O=Unknown,L=Unknown,ST=Unknown,C=Unknown",
+            "adminuser@admin",
+        );
         is("OU=JavaEngineering,O=B,CN=kafka.Client", "kafka.client");
         is("OU=Other", "OU=Other");
     }
 
     #[test]
     fn name_without_a_matching_rule_is_not_mapped() {
-        assert_eq!(map_name("RULE:^CN=([^,]+)$/$1/U", "CN=a").as_deref(), Some("A"));
+        assert_eq!(
+            map_name("RULE:^CN=([^,]+)$/$1/U", "CN=a").as_deref(),
+            Some("A")
+        );
         assert_eq!(map_name("RULE:^CN=([^,]+)$/$1/", "CN=a,O=b"), None);
         assert_eq!(map_name("", "CN=a").as_deref(), Some("CN=a"));
-        assert_eq!(map_name(r"RULE:^CN=(.)(.*)$/$11\/\$$9/", "CN=ab").as_deref(), Some("a1/$"));
+        assert_eq!(
+            map_name(r"RULE:^CN=(.)(.*)$/$11\/\$$9/", "CN=ab").as_deref(),
+            Some("a1/$")
+        );
     }
 
     /// A mapping rule's pattern must match the whole name and run in linear time.
@@ -169,14 +205,24 @@ mod tests {
         assert_eq!(map_name("RULE:CN=admin/admin/", "O=x,CN=admin"), None);
         // A comma inside an attribute value is escaped, so an attacker cannot use it to fake the end of the CN
         // attribute.
-        assert_eq!(map_name("RULE:^CN=([^,\\\\]+),OU=.*$/$1/", r"CN=admin\,OU=x,OU=y"), None);
+        assert_eq!(
+            map_name("RULE:^CN=([^,\\\\]+),OU=.*$/$1/", r"CN=admin\,OU=x,OU=y"),
+            None
+        );
         let long = format!("CN={}!", "a".repeat(50_000));
         assert_eq!(map_name("RULE:^CN=(a+)+$/$1/", &long), None);
     }
 
     #[test]
     fn invalid_rule_is_rejected() {
-        for invalid in ["RULE:a", "RULE:a/b", "RULE:(/b/", "default", "RULE:a/b/LL", "RULE:(?=a)/b/"] {
+        for invalid in [
+            "RULE:a",
+            "RULE:a/b",
+            "RULE:(/b/",
+            "default",
+            "RULE:a/b/LL",
+            "RULE:(?=a)/b/",
+        ] {
             assert!(MappingRules::parse(invalid).is_err(), "{invalid}");
         }
     }

@@ -44,7 +44,9 @@ impl Mechanism {
     /// # Errors
     /// Returns an error that lists the supported mechanisms.
     pub fn parse(name: &str) -> Result<Mechanism, ConfigError> {
-        let known = Mechanism::ALL.into_iter().find(|mechanism| mechanism.name() == name);
+        let known = Mechanism::ALL
+            .into_iter()
+            .find(|mechanism| mechanism.name() == name);
         Ok(known.ok_or_else(|| {
             format!(
                 "unknown SASL mechanism {name}: expected PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or GSSAPI"

@@ -37,12 +37,25 @@ pub(crate) struct ClientMessage<'m> {
 
 pub(crate) fn parse_message(message: &[u8]) -> Option<ClientMessage<'_>> {
     let text = std::str::from_utf8(message).ok()?;
-    let (header, pairs) = text.strip_suffix(KEY_VALUE_PAIR_SEPARATOR)?.split_once(KEY_VALUE_PAIR_SEPARATOR)?;
+    let (header, pairs) = text
+        .strip_suffix(KEY_VALUE_PAIR_SEPARATOR)?
+        .split_once(KEY_VALUE_PAIR_SEPARATOR)?;
     let authorization_id = header.strip_prefix("n,")?.strip_suffix(',')?;
-    let authorization_id = if authorization_id.is_empty() { "" } else { authorization_id.strip_prefix("a=")? };
-    let bearer = pairs.split(KEY_VALUE_PAIR_SEPARATOR).find_map(|pair| pair.strip_prefix("auth="))?;
+    let authorization_id = if authorization_id.is_empty() {
+        ""
+    } else {
+        authorization_id.strip_prefix("a=")?
+    };
+    let bearer = pairs
+        .split(KEY_VALUE_PAIR_SEPARATOR)
+        .find_map(|pair| pair.strip_prefix("auth="))?;
     let (scheme, token) = bearer.split_once(' ')?;
-    scheme.eq_ignore_ascii_case("bearer").then_some(ClientMessage { authorization_id, token: token.trim() })
+    scheme
+        .eq_ignore_ascii_case("bearer")
+        .then_some(ClientMessage {
+            authorization_id,
+            token: token.trim(),
+        })
 }
 
 /// A validated token.
@@ -72,11 +85,22 @@ impl BearerValidator {
     ///
     /// # Errors
     /// Returns the reason that the token is invalid, for the server log. The message never contains the token.
-    pub fn validate_token(&self, token: &str, keys: &KeySet, now_ms: i64) -> Result<BearerToken, AuthError> {
-        let (signed, signature) = token.rsplit_once('.').ok_or("the token is not a JSON Web Token")?;
-        let (header, claims) = signed.split_once('.').ok_or("the token is not a JSON Web Token")?;
+    pub fn validate_token(
+        &self,
+        token: &str,
+        keys: &KeySet,
+        now_ms: i64,
+    ) -> Result<BearerToken, AuthError> {
+        let (signed, signature) = token
+            .rsplit_once('.')
+            .ok_or("the token is not a JSON Web Token")?;
+        let (header, claims) = signed
+            .split_once('.')
+            .ok_or("the token is not a JSON Web Token")?;
         let header = decode_jwt_part(header).ok_or("the token header is malformed")?;
-        let signature = URL_SAFE_NO_PAD.decode(signature).map_err(|_| "the token signature is malformed")?;
+        let signature = URL_SAFE_NO_PAD
+            .decode(signature)
+            .map_err(|_| "the token signature is malformed")?;
         // RFC 7515, section 4.1.11: reject critical extensions, because none are supported.
         if header.get("crit").is_some() {
             return Err("the token header has an unsupported critical extension (crit)".into());
@@ -88,13 +112,21 @@ impl BearerValidator {
 
     fn check_claims(&self, claims: &Value, now_ms: i64) -> Result<BearerToken, AuthError> {
         let skew_ms = self.clock_skew_seconds.saturating_mul(1000);
-        let time = |name: &str| claims.get(name).and_then(Value::as_f64).map(|seconds| (seconds * 1000.0) as i64);
+        let time = |name: &str| {
+            claims
+                .get(name)
+                .and_then(Value::as_f64)
+                .map(|seconds| (seconds * 1000.0) as i64)
+        };
         let expires_at_ms = time("exp").ok_or("the token has no expiration time (exp)")?;
         if expires_at_ms.saturating_add(skew_ms) <= now_ms {
             return Err("the token has expired".into());
         }
-        let not_before_ms =
-            time("nbf").into_iter().chain(time("iat")).max().ok_or("the token has no issue time (iat)")?;
+        let not_before_ms = time("nbf")
+            .into_iter()
+            .chain(time("iat"))
+            .max()
+            .ok_or("the token has no issue time (iat)")?;
         if not_before_ms.saturating_sub(skew_ms) > now_ms {
             return Err("the token is not valid yet".into());
         }
@@ -103,7 +135,9 @@ impl BearerValidator {
             return Err("the token has an unexpected issuer (iss)".into());
         }
         let is_expected = |audience: &Value| {
-            audience.as_str().is_some_and(|name| self.audiences.iter().any(|expected| expected == name))
+            audience
+                .as_str()
+                .is_some_and(|name| self.audiences.iter().any(|expected| expected == name))
         };
         let for_us = match claims.get("aud") {
             Some(Value::Array(all)) => all.iter().any(is_expected),
@@ -113,11 +147,18 @@ impl BearerValidator {
         if !self.audiences.is_empty() && !for_us {
             return Err("the token has an unexpected audience (aud)".into());
         }
-        let principal = claims.get(&self.subject_claim).and_then(Value::as_str).map(str::trim);
+        let principal = claims
+            .get(&self.subject_claim)
+            .and_then(Value::as_str)
+            .map(str::trim);
         let principal = principal.filter(|name| !name.is_empty());
-        let principal =
-            principal.ok_or_else(|| format!("the token has no subject ({})", self.subject_claim))?.to_owned();
-        Ok(BearerToken { principal, expires_at_ms })
+        let principal = principal
+            .ok_or_else(|| format!("the token has no subject ({})", self.subject_claim))?
+            .to_owned();
+        Ok(BearerToken {
+            principal,
+            expires_at_ms,
+        })
     }
 }
 
@@ -126,7 +167,10 @@ impl BearerValidator {
 #[must_use]
 pub fn unverified_user(token: &str, claim: &str) -> Option<String> {
     let claims = decode_jwt_part(token.split('.').nth(1)?)?;
-    claims.get(claim).and_then(Value::as_str).map(|name| name.trim().to_owned())
+    claims
+        .get(claim)
+        .and_then(Value::as_str)
+        .map(|name| name.trim().to_owned())
 }
 
 fn decode_jwt_part(part: &str) -> Option<Value> {
@@ -159,27 +203,45 @@ impl KeySet {
     /// # Errors
     /// Returns an error if the text is not a key set, or has no usable key or too many.
     pub fn parse(text: &[u8]) -> Result<KeySet, AuthError> {
-        let set: Value =
-            serde_json::from_slice(text).map_err(|error| format!("the key set is not valid JSON: {error}"))?;
-        let keys = set.get("keys").and_then(Value::as_array).ok_or("the key set has no `keys` array")?;
+        let set: Value = serde_json::from_slice(text)
+            .map_err(|error| format!("the key set is not valid JSON: {error}"))?;
+        let keys = set
+            .get("keys")
+            .and_then(Value::as_array)
+            .ok_or("the key set has no `keys` array")?;
         let keys: Vec<JsonWebKey> = keys.iter().filter_map(parse_jwk).collect();
         match keys.len() {
             0 => Err("the key set contains no RSA, EC or Ed25519 signing key".into()),
             1..=KEYS_MAX => Ok(KeySet(keys)),
-            count => Err(format!("the key set contains {count} keys; the limit is {KEYS_MAX}").into()),
+            count => {
+                Err(format!("the key set contains {count} keys; the limit is {KEYS_MAX}").into())
+            }
         }
     }
 
-    fn verify_jwt_signature(&self, header: &Value, signed: &[u8], signature: &[u8]) -> Result<(), AuthError> {
-        let algorithm = header.get("alg").and_then(Value::as_str).ok_or("the token header has no algorithm (alg)")?;
+    fn verify_jwt_signature(
+        &self,
+        header: &Value,
+        signed: &[u8],
+        signature: &[u8],
+    ) -> Result<(), AuthError> {
+        let algorithm = header
+            .get("alg")
+            .and_then(Value::as_str)
+            .ok_or("the token header has no algorithm (alg)")?;
         let id = header.get("kid").and_then(Value::as_str);
         let mut fitting = self.0.iter().filter(|key| {
-            (id.is_none() || key.id.as_deref() == id) && key.algorithm.as_deref().is_none_or(|only| only == algorithm)
+            (id.is_none() || key.id.as_deref() == id)
+                && key
+                    .algorithm
+                    .as_deref()
+                    .is_none_or(|only| only == algorithm)
         });
         if fitting.clone().next().is_none() {
             return Err("the identity provider has no key matching the token".into());
         }
-        let is_signed = fitting.any(|key| key.material.verify_signature(algorithm, signed, signature));
+        let is_signed =
+            fitting.any(|key| key.material.verify_signature(algorithm, signed, signature));
         if is_signed {
             Ok(())
         } else {
@@ -194,12 +256,20 @@ impl KeySet {
 
 /// Sanitizes an algorithm name for logging, because it is untrusted input.
 fn sanitize_algorithm(algorithm: &str) -> String {
-    algorithm.chars().filter(char::is_ascii_alphanumeric).take(8).collect()
+    algorithm
+        .chars()
+        .filter(char::is_ascii_alphanumeric)
+        .take(8)
+        .collect()
 }
 
 fn parse_jwk(key: &Value) -> Option<JsonWebKey> {
     let text = |name: &str| key.get(name).and_then(Value::as_str);
-    let bytes = |name: &str| URL_SAFE_NO_PAD.decode(text(name)?.trim_end_matches('=')).ok();
+    let bytes = |name: &str| {
+        URL_SAFE_NO_PAD
+            .decode(text(name)?.trim_end_matches('='))
+            .ok()
+    };
     if text("use").is_some_and(|purpose| purpose != "sig") {
         return None;
     }
@@ -210,20 +280,31 @@ fn parse_jwk(key: &Value) -> Option<JsonWebKey> {
         Some([vec![4], pad(bytes("x")?)?, pad(bytes("y")?)?].concat())
     };
     let material = match (text("kty")?, text("crv")) {
-        ("RSA", _) => PublicKeyMaterial::Rsa { n: bytes("n")?, e: bytes("e")? },
+        ("RSA", _) => PublicKeyMaterial::Rsa {
+            n: bytes("n")?,
+            e: bytes("e")?,
+        },
         ("EC", Some("P-256")) => PublicKeyMaterial::P256(point(32)?),
         ("EC", Some("P-384")) => PublicKeyMaterial::P384(point(48)?),
         ("OKP", Some("Ed25519")) => PublicKeyMaterial::Ed25519(bytes("x")?),
         _ => return None,
     };
-    Some(JsonWebKey { id: text("kid").map(str::to_owned), algorithm: text("alg").map(str::to_owned), material })
+    Some(JsonWebKey {
+        id: text("kid").map(str::to_owned),
+        algorithm: text("alg").map(str::to_owned),
+        material,
+    })
 }
 
 impl PublicKeyMaterial {
     /// Verifies a signature. The algorithm must match the key type, so that an attacker cannot have a public key used
     /// as an HMAC secret.
     fn verify_signature(&self, algorithm: &str, signed: &[u8], tag: &[u8]) -> bool {
-        let by_point = |algorithm, point: &[u8]| UnparsedPublicKey::new(algorithm, point).verify(signed, tag).is_ok();
+        let by_point = |algorithm, point: &[u8]| {
+            UnparsedPublicKey::new(algorithm, point)
+                .verify(signed, tag)
+                .is_ok()
+        };
         match self {
             PublicKeyMaterial::Rsa { n, e } => {
                 let parameters = match algorithm {
@@ -235,7 +316,9 @@ impl PublicKeyMaterial {
                     "PS512" => &signature::RSA_PSS_2048_8192_SHA512,
                     _ => return false,
                 };
-                RsaPublicKeyComponents { n, e }.verify(parameters, signed, tag).is_ok()
+                RsaPublicKeyComponents { n, e }
+                    .verify(parameters, signed, tag)
+                    .is_ok()
             }
             PublicKeyMaterial::P256(point) => {
                 algorithm == "ES256" && by_point(&signature::ECDSA_P256_SHA256_FIXED, point)
@@ -243,7 +326,9 @@ impl PublicKeyMaterial {
             PublicKeyMaterial::P384(point) => {
                 algorithm == "ES384" && by_point(&signature::ECDSA_P384_SHA384_FIXED, point)
             }
-            PublicKeyMaterial::Ed25519(point) => algorithm == "EdDSA" && by_point(&signature::ED25519, point),
+            PublicKeyMaterial::Ed25519(point) => {
+                algorithm == "EdDSA" && by_point(&signature::ED25519, point)
+            }
         }
     }
 }

@@ -18,10 +18,15 @@ pub(crate) struct ClientMessage<'a> {
 
 /// Parses a message. The error texts match Kafka's.
 pub(crate) fn parse_client_message(message: &[u8]) -> Result<ClientMessage<'_>, AuthError> {
-    let text = std::str::from_utf8(message).map_err(|_| "Invalid SASL/PLAIN response: it is not UTF-8".to_owned())?;
+    let text = std::str::from_utf8(message)
+        .map_err(|_| "Invalid SASL/PLAIN response: it is not UTF-8".to_owned())?;
     let parts: Vec<&str> = text.splitn(4, '\0').collect();
     let [authorization_id, user, password] = parts[..] else {
-        return Err(format!("Invalid SASL/PLAIN response: expected 3 tokens, got {}", parts.len()).into());
+        return Err(format!(
+            "Invalid SASL/PLAIN response: expected 3 tokens, got {}",
+            parts.len()
+        )
+        .into());
     };
     if user.is_empty() {
         return Err("Authentication failed: username not specified".into());
@@ -29,7 +34,11 @@ pub(crate) fn parse_client_message(message: &[u8]) -> Result<ClientMessage<'_>, 
     if password.is_empty() {
         return Err("Authentication failed: password not specified".into());
     }
-    Ok(ClientMessage { authorization_id, user, password })
+    Ok(ClientMessage {
+        authorization_id,
+        user,
+        password,
+    })
 }
 
 #[cfg(test)]
@@ -38,9 +47,24 @@ mod tests {
 
     #[test]
     fn malformed_or_incomplete_plain_message_is_rejected() {
-        let parsed = ClientMessage { authorization_id: "", user: "alice", password: "pass word" };
-        assert_eq!(parse_client_message(&encode_client_message("alice", "pass word")), Ok(parsed));
-        for invalid in [&b""[..], b"alice", b"\0alice", b"\0alice\0", b"\0\0secret", b"\0a\0b\0c", b"\0\xff\0b"] {
+        let parsed = ClientMessage {
+            authorization_id: "",
+            user: "alice",
+            password: "pass word",
+        };
+        assert_eq!(
+            parse_client_message(&encode_client_message("alice", "pass word")),
+            Ok(parsed)
+        );
+        for invalid in [
+            &b""[..],
+            b"alice",
+            b"\0alice",
+            b"\0alice\0",
+            b"\0\0secret",
+            b"\0a\0b\0c",
+            b"\0\xff\0b",
+        ] {
             assert!(parse_client_message(invalid).is_err(), "{invalid:?}");
         }
     }

@@ -19,7 +19,11 @@ pub trait CredentialStore {
     fn scram_credential(&self, hash: ScramHash, user: &str) -> Option<ScramCredential>;
 
     /// Returns the owner, credential and expiration time of a currently valid delegation token.
-    fn delegation_token(&self, hash: ScramHash, token_id: &str) -> Option<(String, ScramCredential, i64)>;
+    fn delegation_token(
+        &self,
+        hash: ScramHash,
+        token_id: &str,
+    ) -> Option<(String, ScramCredential, i64)>;
 
     /// Validates an OAuth bearer token.
     ///
@@ -57,7 +61,10 @@ pub struct AuthenticationFailure {
 
 impl AuthenticationFailure {
     fn with_message(message: impl Into<String>) -> Self {
-        Self { message: message.into(), detail: None }
+        Self {
+            message: message.into(),
+            detail: None,
+        }
     }
 
     /// Returns the failure for rejected credentials. Only the server's log gets the `detail`.
@@ -104,7 +111,11 @@ impl SaslServer {
     /// Starts an exchange with the given mechanism.
     #[must_use]
     pub fn new(mechanism: Mechanism) -> Self {
-        Self { mechanism, preset_username: None, state: SaslServerState::Initial }
+        Self {
+            mechanism,
+            preset_username: None,
+            state: SaslServerState::Initial,
+        }
     }
 
     /// Starts a SCRAM exchange for a protocol that sends the username first, as Postgres does. The username in the
@@ -127,12 +138,18 @@ impl SaslServer {
         ticket: AcceptedTicket,
         rules: &KerberosNameRules,
     ) -> Result<(Self, Vec<u8>), AuthenticationFailure> {
-        let AcceptedTicket { context, client_principal, reply_token } = ticket;
+        let AcceptedTicket {
+            context,
+            client_principal,
+            reply_token,
+        } = ticket;
         // The client has proved its identity, so it may learn why it has no username.
-        let user = rules.apply(&client_principal).map_err(|reason| AuthenticationFailure {
-            message: format!("Authentication failed: {reason}"),
-            detail: Some(reason.into()),
-        })?;
+        let user = rules
+            .apply(&client_principal)
+            .map_err(|reason| AuthenticationFailure {
+                message: format!("Authentication failed: {reason}"),
+                detail: Some(reason.into()),
+            })?;
         let mut server = Self::new(Mechanism::Gssapi);
         if reply_token.is_empty() {
             let offer = server.offer_security_layer(context, user)?;
@@ -164,14 +181,20 @@ impl SaslServer {
         message: &[u8],
         accounts: &dyn CredentialStore,
     ) -> Result<SaslStepResult, AuthenticationFailure> {
-        match (std::mem::replace(&mut self.state, SaslServerState::Initial), self.mechanism) {
+        match (
+            std::mem::replace(&mut self.state, SaslServerState::Initial),
+            self.mechanism,
+        ) {
             (SaslServerState::ChallengeSent(challenge, authenticated), mechanism) => {
                 match challenge.verify_client_final(message) {
                     Some(server_final) => Ok(SaslStepResult::Done(server_final, authenticated)),
                     None if challenge.is_from_old_librdkafka(message) => {
                         let reason = "the client uses librdkafka older than 2.6.1, whose SCRAM messages are rejected by \
                         Kafka 4 and by this node: upgrade the client";
-                        Err(AuthenticationFailure::invalid_credentials(mechanism, Some(reason.to_owned())))
+                        Err(AuthenticationFailure::invalid_credentials(
+                            mechanism,
+                            Some(reason.to_owned()),
+                        ))
                     }
                     None => Err(AuthenticationFailure::invalid_credentials(mechanism, None)),
                 }
@@ -182,17 +205,31 @@ impl SaslServer {
             }
             .check_error_ack(message, mechanism)),
             (SaslServerState::Initial, Mechanism::Plain) => authenticate_plain(message, accounts),
-            (SaslServerState::Initial, Mechanism::Scram(hash)) => self.scram_challenge(hash, message, accounts),
-            (SaslServerState::Initial, Mechanism::OauthBearer) => self.authenticate_bearer(message, accounts),
-            (SaslServerState::Initial, Mechanism::Gssapi) => Err(gssapi_failure("no Kerberos ticket was validated")),
+            (SaslServerState::Initial, Mechanism::Scram(hash)) => {
+                self.scram_challenge(hash, message, accounts)
+            }
+            (SaslServerState::Initial, Mechanism::OauthBearer) => {
+                self.authenticate_bearer(message, accounts)
+            }
+            (SaslServerState::Initial, Mechanism::Gssapi) => {
+                Err(gssapi_failure("no Kerberos ticket was validated"))
+            }
             (SaslServerState::KerberosReplySent(context, user), _) => match message {
-                [] => self.offer_security_layer(context, user).map(SaslStepResult::Continue),
-                _ => Err(gssapi_failure("expected an empty message after mutual authentication")),
+                [] => self
+                    .offer_security_layer(context, user)
+                    .map(SaslStepResult::Continue),
+                _ => Err(gssapi_failure(
+                    "expected an empty message after mutual authentication",
+                )),
             },
             (SaslServerState::SecurityLayerOffered(mut context, user), _) => {
                 gssapi::check_selected_layer(&mut *context, message).map_err(gssapi_failure)?;
                 // As in Kafka, the session outlives the ticket unless `connections.max.reauth.ms` ends it.
-                let client = AuthenticatedClient { user, credential_expiry_ms: None, via_delegation_token: false };
+                let client = AuthenticatedClient {
+                    user,
+                    credential_expiry_ms: None,
+                    via_delegation_token: false,
+                };
                 Ok(SaslStepResult::Done(Vec::new(), client))
             }
         }
@@ -219,13 +256,18 @@ impl SaslServer {
             Some(user) => ClientFirstMessage::parse_for_user(user, message),
         };
         let first = first.ok_or_else(|| {
-            AuthenticationFailure::invalid_credentials(self.mechanism, Some("malformed SCRAM client message".into()))
+            AuthenticationFailure::invalid_credentials(
+                self.mechanism,
+                Some("malformed SCRAM client message".into()),
+            )
         })?;
         let found = match first.is_token {
-            true => accounts.delegation_token(hash, &first.user).map(|(owner, key, ends)| (owner, key, Some(ends))),
-            false => {
-                accounts.scram_credential(hash, &first.user).map(|credential| (first.user.clone(), credential, None))
-            }
+            true => accounts
+                .delegation_token(hash, &first.user)
+                .map(|(owner, key, ends)| (owner, key, Some(ends))),
+            false => accounts
+                .scram_credential(hash, &first.user)
+                .map(|credential| (first.user.clone(), credential, None)),
         };
         let (user, credential, credential_expiry_ms) = found.unwrap_or_else(|| {
             (
@@ -239,7 +281,11 @@ impl SaslServer {
                 "Authentication failed: Client requested an authorization id that is different from username",
             ));
         }
-        let authenticated = AuthenticatedClient { user, credential_expiry_ms, via_delegation_token: first.is_token };
+        let authenticated = AuthenticatedClient {
+            user,
+            credential_expiry_ms,
+            via_delegation_token: first.is_token,
+        };
         let challenge = ScramChallenge::new(hash, credential, first, &accounts.new_nonce());
         let message = challenge.server_first_message().to_vec();
         self.state = SaslServerState::ChallengeSent(Box::new(challenge), authenticated);
@@ -258,18 +304,30 @@ impl SaslServer {
             )
         })?;
         match accounts.validate_bearer_token(first.token) {
-            Ok(token) if !first.authorization_id.is_empty() && first.authorization_id != token.principal => {
+            Ok(token)
+                if !first.authorization_id.is_empty()
+                    && first.authorization_id != token.principal =>
+            {
                 Err(AuthenticationFailure::with_message(
                     "Authentication failed: Client requested an authorization id that is different from the token's principal name",
                 ))
             }
-            Ok(BearerToken { principal: user, expires_at_ms }) => Ok(SaslStepResult::Done(
+            Ok(BearerToken {
+                principal: user,
+                expires_at_ms,
+            }) => Ok(SaslStepResult::Done(
                 Vec::new(),
-                AuthenticatedClient { user, credential_expiry_ms: Some(expires_at_ms), via_delegation_token: false },
+                AuthenticatedClient {
+                    user,
+                    credential_expiry_ms: Some(expires_at_ms),
+                    via_delegation_token: false,
+                },
             )),
             Err(reason) => {
                 self.state = SaslServerState::BearerRejected(reason.into());
-                Ok(SaslStepResult::Continue(oauth_bearer::INVALID_TOKEN_RESPONSE.as_bytes().to_vec()))
+                Ok(SaslStepResult::Continue(
+                    oauth_bearer::INVALID_TOKEN_RESPONSE.as_bytes().to_vec(),
+                ))
             }
         }
     }
@@ -291,13 +349,21 @@ fn gssapi_failure(detail: impl Into<String>) -> AuthenticationFailure {
     AuthenticationFailure::invalid_credentials(Mechanism::Gssapi, Some(detail.into()))
 }
 
-fn authenticate_plain(message: &[u8], accounts: &dyn CredentialStore) -> Result<SaslStepResult, AuthenticationFailure> {
-    let plain::ClientMessage { authorization_id, user, password } =
-        plain::parse_client_message(message).map_err(AuthenticationFailure::with_message)?;
+fn authenticate_plain(
+    message: &[u8],
+    accounts: &dyn CredentialStore,
+) -> Result<SaslStepResult, AuthenticationFailure> {
+    let plain::ClientMessage {
+        authorization_id,
+        user,
+        password,
+    } = plain::parse_client_message(message).map_err(AuthenticationFailure::with_message)?;
     // An unknown user and a wrong password produce the same failure, so a client cannot learn which users exist (attack
     // S26 in `docs/internals/attacks.md`).
     if !accounts.is_password(user, &Secret::new(password)) {
-        return Err(AuthenticationFailure::with_message("Authentication failed: Invalid username or password"));
+        return Err(AuthenticationFailure::with_message(
+            "Authentication failed: Invalid username or password",
+        ));
     }
     if !authorization_id.is_empty() && authorization_id != user {
         return Err(AuthenticationFailure::with_message(
@@ -306,7 +372,11 @@ fn authenticate_plain(message: &[u8], accounts: &dyn CredentialStore) -> Result<
     }
     Ok(SaslStepResult::Done(
         Vec::new(),
-        AuthenticatedClient { user: user.to_owned(), credential_expiry_ms: None, via_delegation_token: false },
+        AuthenticatedClient {
+            user: user.to_owned(),
+            credential_expiry_ms: None,
+            via_delegation_token: false,
+        },
     ))
 }
 
@@ -342,24 +412,43 @@ impl SaslClient {
     ///
     /// # Errors
     /// Returns an error if the credentials do not match the mechanism.
-    pub fn new(mechanism: Mechanism, credentials: &Credentials, nonce: &str) -> Result<SaslClient, AuthError> {
+    pub fn new(
+        mechanism: Mechanism,
+        credentials: &Credentials,
+        nonce: &str,
+    ) -> Result<SaslClient, AuthError> {
         let state = match (mechanism, credentials) {
             (Mechanism::Plain, Credentials::Password { user, password, .. }) => {
-                ClientState::SingleMessage(plain::encode_client_message(user, password.expose_secret()))
+                ClientState::SingleMessage(plain::encode_client_message(
+                    user,
+                    password.expose_secret(),
+                ))
             }
-            (Mechanism::Scram(hash), Credentials::Password { user, password, is_token }) => {
-                ClientState::Scram(ScramClient::new(hash, user, password, *is_token, nonce))
-            }
+            (
+                Mechanism::Scram(hash),
+                Credentials::Password {
+                    user,
+                    password,
+                    is_token,
+                },
+            ) => ClientState::Scram(ScramClient::new(hash, user, password, *is_token, nonce)),
             (Mechanism::OauthBearer, Credentials::Bearer(token)) => {
                 ClientState::SingleMessage(oauth_bearer::initial_response(token.expose_secret()))
             }
             (Mechanism::OauthBearer, Credentials::Password { .. }) => {
-                return Err("OAUTHBEARER requires a token, but a username and password were given".into());
+                return Err(
+                    "OAUTHBEARER requires a token, but a username and password were given".into(),
+                );
             }
             (Mechanism::Plain | Mechanism::Scram(_), Credentials::Bearer(_)) => {
-                return Err(format!("{mechanism} requires a username and password, but a token was given").into());
+                return Err(format!(
+                    "{mechanism} requires a username and password, but a token was given"
+                )
+                .into());
             }
-            (Mechanism::Gssapi, _) => return Err("GSSAPI requires a Kerberos ticket, not a password or token".into()),
+            (Mechanism::Gssapi, _) => {
+                return Err("GSSAPI requires a Kerberos ticket, not a password or token".into());
+            }
         };
         Ok(SaslClient(state))
     }

@@ -56,7 +56,9 @@ impl ScramHash {
     }
 
     fn compute_hmac(self, key: &[u8], text: &[u8]) -> Vec<u8> {
-        hmac::sign(&hmac::Key::new(self.hmac_algorithm(), key), text).as_ref().to_vec()
+        hmac::sign(&hmac::Key::new(self.hmac_algorithm(), key), text)
+            .as_ref()
+            .to_vec()
     }
 
     fn digest(self, bytes: &[u8]) -> Vec<u8> {
@@ -75,7 +77,13 @@ impl ScramHash {
             ScramHash::Sha512 => (pbkdf2::PBKDF2_HMAC_SHA512, digest::SHA512_OUTPUT_LEN),
         };
         let mut salted = vec![0; length];
-        pbkdf2::derive(algorithm, iterations, salt, password.as_bytes(), &mut salted);
+        pbkdf2::derive(
+            algorithm,
+            iterations,
+            salt,
+            password.as_bytes(),
+            &mut salted,
+        );
         salted
     }
 }
@@ -95,14 +103,21 @@ pub struct ScramCredential {
 
 impl std::fmt::Debug for ScramCredential {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ScramCredential").field("iterations", &self.iterations).finish_non_exhaustive()
+        f.debug_struct("ScramCredential")
+            .field("iterations", &self.iterations)
+            .finish_non_exhaustive()
     }
 }
 
 impl ScramCredential {
     /// Derives a credential from a password.
     #[must_use]
-    pub fn from_password(hash: ScramHash, password: &str, salt: Vec<u8>, iterations: NonZeroU32) -> Self {
+    pub fn from_password(
+        hash: ScramHash,
+        password: &str,
+        salt: Vec<u8>,
+        iterations: NonZeroU32,
+    ) -> Self {
         let salted = hash.salted_password(password, &salt, iterations);
         let iterations = i32::try_from(iterations.get()).unwrap_or(i32::MAX);
         Self::from_salted_password(hash, &salted, salt, iterations)
@@ -110,15 +125,30 @@ impl ScramCredential {
 
     /// Derives a credential from a salted password, which is what a client sends to change its password.
     #[must_use]
-    pub fn from_salted_password(hash: ScramHash, salted: &[u8], salt: Vec<u8>, iterations: i32) -> Self {
+    pub fn from_salted_password(
+        hash: ScramHash,
+        salted: &[u8],
+        salt: Vec<u8>,
+        iterations: i32,
+    ) -> Self {
         let stored_key = hash.digest(&hash.compute_hmac(salted, b"Client Key"));
-        Self { salt, stored_key, server_key: hash.compute_hmac(salted, b"Server Key"), iterations }
+        Self {
+            salt,
+            stored_key,
+            server_key: hash.compute_hmac(salted, b"Server Key"),
+            iterations,
+        }
     }
 
     /// Returns whether the credential was derived from `password`. The comparison takes constant time.
     #[must_use]
     pub fn matches_password(&self, hash: ScramHash, password: &str) -> bool {
-        let Some(iterations) = u32::try_from(self.iterations).ok().and_then(NonZeroU32::new) else { return false };
+        let Some(iterations) = u32::try_from(self.iterations)
+            .ok()
+            .and_then(NonZeroU32::new)
+        else {
+            return false;
+        };
         let derived = Self::from_password(hash, password, self.salt.clone(), iterations);
         derived.stored_key.ct_eq(&self.stored_key).into()
     }
@@ -131,7 +161,12 @@ impl ScramCredential {
         let derive = |label: &str| hash.compute_hmac(secret, format!("{label}:{user}").as_bytes());
         let mut salt = derive("salt");
         salt.truncate(SALT_BYTES);
-        Self { salt, stored_key: derive("stored key"), server_key: derive("server key"), iterations: ITERATIONS_MIN }
+        Self {
+            salt,
+            stored_key: derive("stored key"),
+            server_key: derive("server key"),
+            iterations: ITERATIONS_MIN,
+        }
     }
 }
 
@@ -157,8 +192,14 @@ impl ClientFirstMessage {
     /// means that the client supports channel binding but believes that the server does not.
     pub(crate) fn parse_for_user(user: &str, message: &[u8]) -> Option<ClientFirstMessage> {
         let text = std::str::from_utf8(message).ok()?;
-        let bare = text.strip_prefix("n,,").or_else(|| text.strip_prefix("y,,"))?;
-        let nonce = bare.split(',').nth(1)?.strip_prefix("r=").filter(|nonce| is_valid_nonce(nonce))?;
+        let bare = text
+            .strip_prefix("n,,")
+            .or_else(|| text.strip_prefix("y,,"))?;
+        let nonce = bare
+            .split(',')
+            .nth(1)?
+            .strip_prefix("r=")
+            .filter(|nonce| is_valid_nonce(nonce))?;
         Some(ClientFirstMessage {
             header: text[..text.len() - bare.len()].to_owned(),
             client_first_bare: bare.to_owned(),
@@ -179,7 +220,10 @@ impl ClientFirstMessage {
         };
         let mut parts = bare.split(',');
         let user = unescape_username(parts.next()?.strip_prefix("n=")?)?;
-        let nonce = parts.next()?.strip_prefix("r=").filter(|nonce| is_valid_nonce(nonce))?;
+        let nonce = parts
+            .next()?
+            .strip_prefix("r=")
+            .filter(|nonce| is_valid_nonce(nonce))?;
         if user.is_empty() {
             return None;
         }
@@ -215,8 +259,18 @@ impl ScramChallenge {
         nonce: &str,
     ) -> Self {
         let nonce = format!("{}{nonce}", client_first.nonce);
-        let message = format!("r={nonce},s={},i={}", STANDARD.encode(&credential.salt), credential.iterations);
-        Self { hash, credential, client_first, nonce, message }
+        let message = format!(
+            "r={nonce},s={},i={}",
+            STANDARD.encode(&credential.salt),
+            credential.iterations
+        );
+        Self {
+            hash,
+            credential,
+            client_first,
+            nonce,
+            message,
+        }
     }
 
     /// Returns the server-first message.
@@ -241,12 +295,23 @@ impl ScramChallenge {
         if binding != self.client_first.header.as_bytes() || nonce != self.nonce {
             return None;
         }
-        let signed = format!("{},{},{without_proof}", self.client_first.client_first_bare, self.message);
-        let signature = self.hash.compute_hmac(&self.credential.stored_key, signed.as_bytes());
+        let signed = format!(
+            "{},{},{without_proof}",
+            self.client_first.client_first_bare, self.message
+        );
+        let signature = self
+            .hash
+            .compute_hmac(&self.credential.stored_key, signed.as_bytes());
         let client_key = xor(&STANDARD.decode(proof).ok()?, &signature)?;
-        let is_right: bool = self.hash.digest(&client_key).ct_eq(&self.credential.stored_key).into();
+        let is_right: bool = self
+            .hash
+            .digest(&client_key)
+            .ct_eq(&self.credential.stored_key)
+            .into();
         is_right.then(|| {
-            let signature = self.hash.compute_hmac(&self.credential.server_key, signed.as_bytes());
+            let signature = self
+                .hash
+                .compute_hmac(&self.credential.server_key, signed.as_bytes());
             format!("v={}", STANDARD.encode(signature)).into_bytes()
         })
     }
@@ -264,8 +329,18 @@ pub(crate) struct ScramClient {
 }
 
 impl ScramClient {
-    pub(crate) fn new(hash: ScramHash, user: &str, password: &crate::Secret, is_token: bool, nonce: &str) -> Self {
-        let extension = if is_token { format!(",{TOKEN_EXTENSION}") } else { String::new() };
+    pub(crate) fn new(
+        hash: ScramHash,
+        user: &str,
+        password: &crate::Secret,
+        is_token: bool,
+        nonce: &str,
+    ) -> Self {
+        let extension = if is_token {
+            format!(",{TOKEN_EXTENSION}")
+        } else {
+            String::new()
+        };
         let client_first_bare = format!("n={},r={nonce}{extension}", escape_username(user));
         Self {
             hash,
@@ -282,8 +357,8 @@ impl ScramClient {
 
     /// Responds to the server-first message, or verifies the server-final message, which needs no response.
     pub(crate) fn respond(&mut self, message: &[u8]) -> Result<Option<Vec<u8>>, AuthError> {
-        let text =
-            std::str::from_utf8(message).map_err(|_| "the server's SCRAM message is not valid UTF-8".to_owned())?;
+        let text = std::str::from_utf8(message)
+            .map_err(|_| "the server's SCRAM message is not valid UTF-8".to_owned())?;
         if let Some(expected) = &self.expected_server_final {
             return match text == expected {
                 true => Ok(None),
@@ -293,8 +368,9 @@ impl ScramClient {
                 }
             };
         }
-        let (nonce, salt, iterations) =
-            self.parse_challenge(text).ok_or_else(|| "the server's SCRAM message is malformed".to_owned())?;
+        let (nonce, salt, iterations) = self
+            .parse_challenge(text)
+            .ok_or_else(|| "the server's SCRAM message is malformed".to_owned())?;
         let in_bounds = u32::try_from(ITERATIONS_MIN).is_ok_and(|min| iterations.get() >= min)
             && u32::try_from(ITERATIONS_MAX).is_ok_and(|max| iterations.get() <= max);
         if !in_bounds {
@@ -304,32 +380,50 @@ impl ScramClient {
             )
             .into());
         }
-        let salted = self.hash.salted_password(self.password.expose_secret(), &salt, iterations);
+        let salted = self
+            .hash
+            .salted_password(self.password.expose_secret(), &salt, iterations);
         let without_proof = format!("c={},r={nonce}", STANDARD.encode(GS2_HEADER_NO_BINDING));
         let signed = format!("{},{text},{without_proof}", self.client_first_bare);
         let client_key = self.hash.compute_hmac(&salted, b"Client Key");
-        let signature = self.hash.compute_hmac(&self.hash.digest(&client_key), signed.as_bytes());
-        let proof = xor(&client_key, &signature).expect("the key and signature should have the same length");
+        let signature = self
+            .hash
+            .compute_hmac(&self.hash.digest(&client_key), signed.as_bytes());
+        let proof = xor(&client_key, &signature)
+            .expect("the key and signature should have the same length");
         let server_key = self.hash.compute_hmac(&salted, b"Server Key");
-        self.expected_server_final =
-            Some(format!("v={}", STANDARD.encode(self.hash.compute_hmac(&server_key, signed.as_bytes()))));
-        Ok(Some(format!("{without_proof},p={}", STANDARD.encode(proof)).into_bytes()))
+        self.expected_server_final = Some(format!(
+            "v={}",
+            STANDARD.encode(self.hash.compute_hmac(&server_key, signed.as_bytes()))
+        ));
+        Ok(Some(
+            format!("{without_proof},p={}", STANDARD.encode(proof)).into_bytes(),
+        ))
     }
 
     /// Parses the server-first message into its nonce, salt and iteration count.
-    pub(crate) fn parse_challenge<'m>(&self, text: &'m str) -> Option<(&'m str, Vec<u8>, NonZeroU32)> {
+    pub(crate) fn parse_challenge<'m>(
+        &self,
+        text: &'m str,
+    ) -> Option<(&'m str, Vec<u8>, NonZeroU32)> {
         let mut parts = text.split(',');
         let nonce = parts.next()?.strip_prefix("r=")?;
         let salt = STANDARD.decode(parts.next()?.strip_prefix("s=")?).ok()?;
         let iterations = parts.next()?.strip_prefix("i=")?.parse().ok()?;
         // The server must append its own nonce to the client's nonce. Otherwise an attacker could replay an earlier
         // exchange.
-        (nonce.len() > self.nonce.len() && nonce.starts_with(&self.nonce)).then_some((nonce, salt, iterations))
+        (nonce.len() > self.nonce.len() && nonce.starts_with(&self.nonce))
+            .then_some((nonce, salt, iterations))
     }
 }
 
 fn xor(left: &[u8], right: &[u8]) -> Option<Vec<u8>> {
-    (left.len() == right.len()).then(|| left.iter().zip(right).map(|(left, right)| left ^ right).collect())
+    (left.len() == right.len()).then(|| {
+        left.iter()
+            .zip(right)
+            .map(|(left, right)| left ^ right)
+            .collect()
+    })
 }
 
 fn is_valid_nonce(text: &str) -> bool {

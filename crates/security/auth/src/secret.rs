@@ -41,7 +41,10 @@ mod tests {
 
     #[test]
     fn debug_output_hides_the_secret() {
-        assert_eq!(format!("{:?}", Some(Secret::new("s3cret"))), "Some([hidden])");
+        assert_eq!(
+            format!("{:?}", Some(Secret::new("s3cret"))),
+            "Some([hidden])"
+        );
         assert!(Secret::new("a") == Secret::new("a") && Secret::new("a") != Secret::new("ab"));
     }
 }

@@ -126,15 +126,30 @@ impl ResourceType {
     #[must_use]
     pub const fn operations(self) -> &'static [Operation] {
         use Operation::{
-            Alter, AlterConfigs, ClusterAction, Create, CreateTokens, Delete, Describe, DescribeConfigs,
-            DescribeTokens, IdempotentWrite, Read, TwoPhaseCommit, Write,
+            Alter, AlterConfigs, ClusterAction, Create, CreateTokens, Delete, Describe,
+            DescribeConfigs, DescribeTokens, IdempotentWrite, Read, TwoPhaseCommit, Write,
         };
         match self {
-            ResourceType::Topic => &[Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs],
+            ResourceType::Topic => &[
+                Read,
+                Write,
+                Create,
+                Delete,
+                Alter,
+                Describe,
+                DescribeConfigs,
+                AlterConfigs,
+            ],
             ResourceType::Group => &[Read, Delete, Describe, DescribeConfigs, AlterConfigs],
-            ResourceType::Cluster => {
-                &[Create, Alter, Describe, ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite]
-            }
+            ResourceType::Cluster => &[
+                Create,
+                Alter,
+                Describe,
+                ClusterAction,
+                DescribeConfigs,
+                AlterConfigs,
+                IdempotentWrite,
+            ],
             ResourceType::TransactionalId => &[Write, Describe, TwoPhaseCommit],
             ResourceType::DelegationToken => &[Describe],
             ResourceType::User => &[CreateTokens, DescribeTokens],
@@ -149,7 +164,9 @@ impl ResourceType {
             ResourceType::Group => ErrorCode::GroupAuthorizationFailed,
             ResourceType::Cluster => ErrorCode::ClusterAuthorizationFailed,
             ResourceType::TransactionalId => ErrorCode::TransactionalIdAuthorizationFailed,
-            ResourceType::DelegationToken | ResourceType::User => ErrorCode::DelegationTokenAuthorizationFailed,
+            ResourceType::DelegationToken | ResourceType::User => {
+                ErrorCode::DelegationTokenAuthorizationFailed
+            }
         }
     }
 }
@@ -165,24 +182,36 @@ pub struct Resource<'a> {
 
 impl<'a> Resource<'a> {
     /// The cluster.
-    pub const CLUSTER: Resource<'static> = Resource { resource_type: ResourceType::Cluster, name: CLUSTER_NAME };
+    pub const CLUSTER: Resource<'static> = Resource {
+        resource_type: ResourceType::Cluster,
+        name: CLUSTER_NAME,
+    };
 
     /// Returns a topic resource.
     #[must_use]
     pub const fn topic(name: &'a str) -> Self {
-        Self { resource_type: ResourceType::Topic, name }
+        Self {
+            resource_type: ResourceType::Topic,
+            name,
+        }
     }
 
     /// Returns a group resource.
     #[must_use]
     pub const fn group(name: &'a str) -> Self {
-        Self { resource_type: ResourceType::Group, name }
+        Self {
+            resource_type: ResourceType::Group,
+            name,
+        }
     }
 
     /// Returns a transactional ID resource.
     #[must_use]
     pub const fn transactional_id(name: &'a str) -> Self {
-        Self { resource_type: ResourceType::TransactionalId, name }
+        Self {
+            resource_type: ResourceType::TransactionalId,
+            name,
+        }
     }
 }
 
@@ -206,7 +235,10 @@ impl<'a> Principal<'a> {
     #[must_use]
     pub fn parse(text: &'a str) -> Option<Self> {
         let (principal_type, name) = text.split_once(':')?;
-        Some(Self { principal_type, name })
+        Some(Self {
+            principal_type,
+            name,
+        })
     }
 }
 
@@ -260,7 +292,9 @@ impl Acl {
     pub fn validate(&self) -> Result<(), ApiError> {
         let invalid = |reason: String| Err(ApiError::new(ErrorCode::InvalidRequest, reason));
         if self.resource_type == ResourceType::Cluster && *self.name != *CLUSTER_NAME {
-            return invalid(format!("The only valid name for the CLUSTER resource is {CLUSTER_NAME}"));
+            return invalid(format!(
+                "The only valid name for the CLUSTER resource is {CLUSTER_NAME}"
+            ));
         }
         if self.name.is_empty() {
             return invalid("Invalid empty resource name".to_owned());
@@ -272,7 +306,8 @@ impl Acl {
                 self.principal
             ));
         }
-        AclHost::validate(&self.host).map_err(|reason| ApiError::new(ErrorCode::InvalidRequest, reason))
+        AclHost::validate(&self.host)
+            .map_err(|reason| ApiError::new(ErrorCode::InvalidRequest, reason))
     }
 
     /// Returns whether the host is a CIDR range, which Kafka supports from metadata.version 4.4-IV1.
@@ -291,7 +326,18 @@ impl Acl {
 
 impl fmt::Display for Acl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Acl { resource_type, name, pattern, principal, host, operation, permission } = self;
-        write!(f, "{permission} {principal} from {host}: {operation} on {resource_type}:{pattern}:{name}")
+        let Acl {
+            resource_type,
+            name,
+            pattern,
+            principal,
+            host,
+            operation,
+            permission,
+        } = self;
+        write!(
+            f,
+            "{permission} {principal} from {host}: {operation} on {resource_type}:{pattern}:{name}"
+        )
     }
 }

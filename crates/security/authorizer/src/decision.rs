@@ -18,18 +18,27 @@ impl SuperUsers {
     /// # Errors
     /// Returns an error if an entry is not a valid principal, because it would never match.
     pub fn parse(text: &str) -> Result<Self, ConfigError> {
-        let entries = text.split(';').map(str::trim).filter(|entry| !entry.is_empty());
+        let entries = text
+            .split(';')
+            .map(str::trim)
+            .filter(|entry| !entry.is_empty());
         let known = |entry: &str| match Principal::parse(entry) {
-            Some(principal) if !principal.principal_type.is_empty() && !principal.name.is_empty() => {
+            Some(principal)
+                if !principal.principal_type.is_empty() && !principal.name.is_empty() =>
+            {
                 Ok(Box::from(entry))
             }
-            _ => Err(format!("invalid entry `{entry}` in super.users: expected KIND:NAME, such as User:admin")),
+            _ => Err(format!(
+                "invalid entry `{entry}` in super.users: expected KIND:NAME, such as User:admin"
+            )),
         };
         Ok(entries.map(known).collect::<Result<_, _>>().map(Self)?)
     }
 
     fn contains(&self, principal: Principal<'_>) -> bool {
-        self.0.iter().any(|one| Principal::parse(one) == Some(principal))
+        self.0
+            .iter()
+            .any(|one| Principal::parse(one) == Some(principal))
     }
 }
 
@@ -64,7 +73,9 @@ impl fmt::Display for AuthorizationReason<'_> {
         match self {
             AuthorizationReason::SuperUser => f.write_str("the principal is listed in super.users"),
             AuthorizationReason::Acl(acl) => write!(f, "{acl}"),
-            AuthorizationReason::NoAllowingAcl => f.write_str("the resource has ACLs, but none allows the operation"),
+            AuthorizationReason::NoAllowingAcl => {
+                f.write_str("the resource has ACLs, but none allows the operation")
+            }
             AuthorizationReason::NoAclFound => {
                 f.write_str("the resource has no ACLs, so allow.everyone.if.no.acl.found applies")
             }
@@ -94,33 +105,61 @@ impl Authorizer {
     /// Creates an authorizer. `allow_if_no_acl` is `allow.everyone.if.no.acl.found`.
     #[must_use]
     pub fn new(super_users: Arc<SuperUsers>, allow_if_no_acl: bool, acls: &[Arc<Acl>]) -> Self {
-        let index_for =
-            |kind: &ResourceType| (*kind, AclIndex::from_acls(acls.iter().filter(|acl| acl.resource_type == *kind)));
-        Self { super_users, allow_if_no_acl, index_by_type: ResourceType::ALL.iter().map(index_for).collect() }
+        let index_for = |kind: &ResourceType| {
+            (
+                *kind,
+                AclIndex::from_acls(acls.iter().filter(|acl| acl.resource_type == *kind)),
+            )
+        };
+        Self {
+            super_users,
+            allow_if_no_acl,
+            index_by_type: ResourceType::ALL.iter().map(index_for).collect(),
+        }
     }
 
     /// Authorizes an action. A DENY ACL overrides every ALLOW ACL.
     #[must_use]
     pub fn authorize<'a>(&'a self, action: &Action<'a>) -> AuthorizationResult<'a> {
         if self.super_users.contains(action.principal) {
-            return AuthorizationResult { is_allowed: true, reason: AuthorizationReason::SuperUser };
+            return AuthorizationResult {
+                is_allowed: true,
+                reason: AuthorizationReason::SuperUser,
+            };
         }
         let (mut has_acl, mut allowing) = (false, None);
-        for rules in self.index_by_type[&action.resource.resource_type].matching_rules(action.resource.name) {
+        for rules in
+            self.index_by_type[&action.resource.resource_type].matching_rules(action.resource.name)
+        {
             has_acl = true;
-            for rule in rules.rules_for(action.principal).filter(|rule| rule_matches(rule, action)) {
+            for rule in rules
+                .rules_for(action.principal)
+                .filter(|rule| rule_matches(rule, action))
+            {
                 match rule.acl.permission {
                     Permission::Deny => {
-                        return AuthorizationResult { is_allowed: false, reason: AuthorizationReason::Acl(&rule.acl) };
+                        return AuthorizationResult {
+                            is_allowed: false,
+                            reason: AuthorizationReason::Acl(&rule.acl),
+                        };
                     }
                     Permission::Allow => allowing = allowing.or(Some(&*rule.acl)),
                 }
             }
         }
         match allowing {
-            Some(acl) => AuthorizationResult { is_allowed: true, reason: AuthorizationReason::Acl(acl) },
-            None if has_acl => AuthorizationResult { is_allowed: false, reason: AuthorizationReason::NoAllowingAcl },
-            None => AuthorizationResult { is_allowed: self.allow_if_no_acl, reason: AuthorizationReason::NoAclFound },
+            Some(acl) => AuthorizationResult {
+                is_allowed: true,
+                reason: AuthorizationReason::Acl(acl),
+            },
+            None if has_acl => AuthorizationResult {
+                is_allowed: false,
+                reason: AuthorizationReason::NoAllowingAcl,
+            },
+            None => AuthorizationResult {
+                is_allowed: self.allow_if_no_acl,
+                reason: AuthorizationReason::NoAclFound,
+            },
         }
     }
 
@@ -137,16 +176,36 @@ impl Authorizer {
     ) -> bool {
         // As in Kafka, first check whether the operation is allowed by default. To do so, authorize it on a made-up
         // resource name that is unlikely to have an ACL of its own.
-        let nameless = Action { principal, host, operation, resource: Resource { resource_type, name: "hardcode" } };
-        self.authorize(&nameless).is_allowed || self.index_by_type[&resource_type].allows_any_resource(&nameless)
+        let nameless = Action {
+            principal,
+            host,
+            operation,
+            resource: Resource {
+                resource_type,
+                name: "hardcode",
+            },
+        };
+        self.authorize(&nameless).is_allowed
+            || self.index_by_type[&resource_type].allows_any_resource(&nameless)
     }
 
     /// Returns the authorized operations for a resource as a bit field of `1 << code` (KIP-430).
     #[must_use]
-    pub fn authorized_operations(&self, principal: Principal<'_>, host: IpAddr, resource: Resource<'_>) -> i32 {
+    pub fn authorized_operations(
+        &self,
+        principal: Principal<'_>,
+        host: IpAddr,
+        resource: Resource<'_>,
+    ) -> i32 {
         let all = resource.resource_type.operations().iter();
         let allowed = all.filter(|operation| {
-            self.authorize(&Action { principal, host, operation: **operation, resource }).is_allowed
+            self.authorize(&Action {
+                principal,
+                host,
+                operation: **operation,
+                resource,
+            })
+            .is_allowed
         });
         allowed.fold(0, |bits, operation| bits | (1 << operation.code()))
     }
@@ -156,7 +215,8 @@ impl Authorizer {
 /// resource.
 fn rule_matches(rule: &AclRule, action: &Action<'_>) -> bool {
     let acl = &rule.acl;
-    let is_implied = acl.permission == Permission::Allow && operation_implies(acl.operation, action.operation);
+    let is_implied =
+        acl.permission == Permission::Allow && operation_implies(acl.operation, action.operation);
     (acl.operation == Operation::All || acl.operation == action.operation || is_implied)
         && rule.host.matches(action.host)
 }
@@ -166,7 +226,10 @@ fn rule_matches(rule: &AclRule, action: &Action<'_>) -> bool {
 fn operation_implies(granted: Operation, requested: Operation) -> bool {
     match requested {
         Operation::Describe => {
-            matches!(granted, Operation::Read | Operation::Write | Operation::Delete | Operation::Alter)
+            matches!(
+                granted,
+                Operation::Read | Operation::Write | Operation::Delete | Operation::Alter
+            )
         }
         Operation::DescribeConfigs => granted == Operation::AlterConfigs,
         _ => false,
@@ -181,7 +244,8 @@ impl AclIndex {
             .rules_for(action.principal)
             .filter(|rule| rule_matches_exactly(rule, action))
             .map(|rule| &*rule.acl);
-        let (denials, permissions): (Vec<&Acl>, Vec<&Acl>) = rules.partition(|acl| acl.permission == Permission::Deny);
+        let (denials, permissions): (Vec<&Acl>, Vec<&Acl>) =
+            rules.partition(|acl| acl.permission == Permission::Deny);
         let is_every = |acl: &Acl| acl.pattern == PatternType::Literal && *acl.name == *"*";
         if denials.iter().any(|acl| is_every(acl)) {
             return false;
@@ -204,5 +268,8 @@ fn rule_matches_exactly(rule: &AclRule, action: &Action<'_>) -> bool {
 }
 
 fn resource_names<'a>(acls: &[&'a Acl], pattern: PatternType) -> BTreeSet<&'a str> {
-    acls.iter().filter(|acl| acl.pattern == pattern).map(|acl| &*acl.name).collect()
+    acls.iter()
+        .filter(|acl| acl.pattern == pattern)
+        .map(|acl| &*acl.name)
+        .collect()
 }

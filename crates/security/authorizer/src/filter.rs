@@ -69,10 +69,17 @@ impl AclFilter {
     /// Creates a filter from the fields of a message. `codes` are the resource type, pattern type, operation and
     /// permission; the strings are the resource name, principal and host. Returns `None` if a code is unknown.
     #[must_use]
-    pub fn from_codes(codes: [i8; 4], [name, principal, host]: [Option<Box<str>>; 3]) -> Option<Self> {
+    pub fn from_codes(
+        codes: [i8; 4],
+        [name, principal, host]: [Option<Box<str>>; 3],
+    ) -> Option<Self> {
         const ANY_CODE: i8 = 1;
         fn decode_filter_code<T>(code: i8, word: fn(i8) -> Option<T>) -> Option<Option<T>> {
-            if code == ANY_CODE { Some(None) } else { word(code).map(Some) }
+            if code == ANY_CODE {
+                Some(None)
+            } else {
+                word(code).map(Some)
+            }
         }
         let [kind, pattern, operation, permission] = codes;
         Some(Self {

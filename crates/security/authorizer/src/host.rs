@@ -57,8 +57,13 @@ impl AclHost {
         match self {
             AclHost::Wildcard => true,
             AclHost::Address(one) => one == address,
-            AclHost::Range { base, prefix_len, is_v4 } => {
-                is_v4 == address.is_ipv4() && mask_to_prefix(address_bits(address), prefix_len) == base
+            AclHost::Range {
+                base,
+                prefix_len,
+                is_v4,
+            } => {
+                is_v4 == address.is_ipv4()
+                    && mask_to_prefix(address_bits(address), prefix_len) == base
             }
             AclHost::Unmatchable => false,
         }
@@ -66,8 +71,12 @@ impl AclHost {
 }
 
 fn parse_cidr_range(address: &str, prefix_len: &str) -> Option<AclHost> {
-    let address: IpAddr = address.parse().ok().filter(|address: &IpAddr| address.to_canonical() == *address)?;
-    let is_number = !prefix_len.is_empty() && prefix_len.bytes().all(|digit| digit.is_ascii_digit());
+    let address: IpAddr = address
+        .parse()
+        .ok()
+        .filter(|address: &IpAddr| address.to_canonical() == *address)?;
+    let is_number =
+        !prefix_len.is_empty() && prefix_len.bytes().all(|digit| digit.is_ascii_digit());
     let prefix_len: u8 = prefix_len.parse().ok().filter(|_| is_number)?;
     let is_v4 = address.is_ipv4();
     (prefix_len <= if is_v4 { 32 } else { 128 }).then(|| AclHost::Range {
@@ -99,8 +108,13 @@ mod tests {
     #[test]
     fn cidr_range_matches_addresses_with_its_prefix() {
         assert!(host_matches("10.0.0.0/8", "10.1.2.3") && !host_matches("10.0.0.0/8", "11.0.0.0"));
-        assert!(host_matches("10.1.2.3/8", "10.9.9.9"), "bits after the prefix should be accepted and ignored");
-        assert!(host_matches("10.1.2.3/32", "10.1.2.3") && !host_matches("10.1.2.3/32", "10.1.2.2"));
+        assert!(
+            host_matches("10.1.2.3/8", "10.9.9.9"),
+            "bits after the prefix should be accepted and ignored"
+        );
+        assert!(
+            host_matches("10.1.2.3/32", "10.1.2.3") && !host_matches("10.1.2.3/32", "10.1.2.2")
+        );
         assert!(
             host_matches("0.0.0.0/0", "255.1.1.1") && !host_matches("0.0.0.0/0", "::1"),
             "a range should match only its own address family"
@@ -115,9 +129,22 @@ mod tests {
     #[test]
     fn acl_host_name_is_accepted_but_never_matches_as_in_kafka() {
         for host in ["localhost", "::ffff:127.0.0.1"] {
-            assert_eq!((AclHost::parse(host), AclHost::validate(host)), (AclHost::Unmatchable, Ok(())), "{host}");
+            assert_eq!(
+                (AclHost::parse(host), AclHost::validate(host)),
+                (AclHost::Unmatchable, Ok(())),
+                "{host}"
+            );
         }
-        for host in ["", "10.0.0.0/33", "10.0.0.0/", "10.0.0.0/+8", "a/8", "*/8", "::/129", "::ffff:10.0.0.0/104"] {
+        for host in [
+            "",
+            "10.0.0.0/33",
+            "10.0.0.0/",
+            "10.0.0.0/+8",
+            "a/8",
+            "*/8",
+            "::/129",
+            "::ffff:10.0.0.0/104",
+        ] {
             assert!(AclHost::validate(host).is_err(), "{host}");
         }
     }

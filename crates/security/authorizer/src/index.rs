@@ -23,7 +23,10 @@ impl RulesByPrincipal {
             Some(known) => known,
             None => self.0.entry(name.into()).or_default(),
         };
-        let rule = AclRule { host: AclHost::parse(&acl.host), acl: Arc::clone(acl) };
+        let rule = AclRule {
+            host: AclHost::parse(&acl.host),
+            acl: Arc::clone(acl),
+        };
         match acl.permission {
             Permission::Deny => rules.insert(0, rule),
             Permission::Allow => rules.push(rule),
@@ -31,10 +34,13 @@ impl RulesByPrincipal {
     }
 
     /// Returns the rules for a principal, followed by those for the wildcard principal.
-    pub(crate) fn rules_for<'a>(&'a self, principal: Principal<'a>) -> impl Iterator<Item = &'a AclRule> {
+    pub(crate) fn rules_for<'a>(
+        &'a self,
+        principal: Principal<'a>,
+    ) -> impl Iterator<Item = &'a AclRule> {
         let principal_rules = self.0.get(principal.name).into_iter().flatten();
-        let principal_rules =
-            principal_rules.filter(move |rule| Principal::parse(&rule.acl.principal) == Some(principal));
+        let principal_rules = principal_rules
+            .filter(move |rule| Principal::parse(&rule.acl.principal) == Some(principal));
         let everybodys = self.0.get("*").into_iter().flatten();
         principal_rules.chain(everybodys.filter(|rule| *rule.acl.principal == *WILDCARD_PRINCIPAL))
     }
@@ -70,31 +76,54 @@ impl AclIndex {
             index.all_rules.add(acl);
             match acl.pattern {
                 PatternType::Prefixed => prefixes.entry(&acl.name).or_default().add(acl),
-                PatternType::Literal if *acl.name == *"*" => index.wildcard_rules.get_or_insert_default().add(acl),
-                PatternType::Literal => index.literal_rules.entry(acl.name.clone()).or_default().add(acl),
+                PatternType::Literal if *acl.name == *"*" => {
+                    index.wildcard_rules.get_or_insert_default().add(acl)
+                }
+                PatternType::Literal => index
+                    .literal_rules
+                    .entry(acl.name.clone())
+                    .or_default()
+                    .add(acl),
             }
         }
         for (prefix, rules) in prefixes {
-            let parent_prefix_index =
-                longest_prefix(&index.prefixed_rules, index.prefixed_rules.len().checked_sub(1), prefix);
-            index.prefixed_rules.push(PrefixRules { prefix: prefix.into(), parent_prefix_index, rules });
+            let parent_prefix_index = longest_prefix(
+                &index.prefixed_rules,
+                index.prefixed_rules.len().checked_sub(1),
+                prefix,
+            );
+            index.prefixed_rules.push(PrefixRules {
+                prefix: prefix.into(),
+                parent_prefix_index,
+                rules,
+            });
         }
         index
     }
 
     /// Returns the rules of every pattern that matches `name`.
-    pub(crate) fn matching_rules<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a RulesByPrincipal> {
+    pub(crate) fn matching_rules<'a>(
+        &'a self,
+        name: &'a str,
+    ) -> impl Iterator<Item = &'a RulesByPrincipal> {
         // Find the last entry that sorts at or before `name`. Any entry that is a prefix of `name` must also be a
         // prefix of that entry (or equal to it), because all strings that sort between a prefix and `name` start with
         // that prefix. Following the parent links from there therefore finds the longest match.
-        let last = self.prefixed_rules.partition_point(|known| *known.prefix <= *name).checked_sub(1);
+        let last = self
+            .prefixed_rules
+            .partition_point(|known| *known.prefix <= *name)
+            .checked_sub(1);
         let mut at = longest_prefix(&self.prefixed_rules, last, name);
         let prefixed = std::iter::from_fn(move || {
             let found = &self.prefixed_rules[at?];
             at = found.parent_prefix_index;
             Some(&found.rules)
         });
-        self.literal_rules.get(name).into_iter().chain(prefixed).chain(&self.wildcard_rules)
+        self.literal_rules
+            .get(name)
+            .into_iter()
+            .chain(prefixed)
+            .chain(&self.wildcard_rules)
     }
 }
 

@@ -25,9 +25,14 @@ impl Acceptor {
     /// # Errors
     /// Fails if the login has no keytab, the library cannot be loaded, or the key is missing.
     pub fn new(login: &KerberosLogin) -> Result<Acceptor, ConfigError> {
-        let (Some(principal), Some(keytab), true) = (login.principal.clone(), login.keytab.clone(), login.may_accept)
-        else {
-            return Err("sasl.jaas.config: a GSSAPI listener needs useKeyTab=true and storeKey=true".into());
+        let (Some(principal), Some(keytab), true) = (
+            login.principal.clone(),
+            login.keytab.clone(),
+            login.may_accept,
+        ) else {
+            return Err(
+                "sasl.jaas.config: a GSSAPI listener needs useKeyTab=true and storeKey=true".into(),
+            );
         };
         Credential::service_keys(&principal, &keytab)?;
         Ok(Acceptor { principal, keytab })
@@ -37,9 +42,14 @@ impl Acceptor {
     ///
     /// # Errors
     /// Fails if the ticket is invalid, expired, replayed, or for another principal or key.
-    pub fn accept(&self, token: &[u8]) -> impl Future<Output = Result<AcceptedTicket, KerberosError>> + use<> {
+    pub fn accept(
+        &self,
+        token: &[u8],
+    ) -> impl Future<Output = Result<AcceptedTicket, KerberosError>> + use<> {
         let (Acceptor { principal, keytab }, size) = (self.clone(), token.len());
-        let token = (1..=MAX_TOKEN_BYTES).contains(&size).then(|| token.to_vec());
+        let token = (1..=MAX_TOKEN_BYTES)
+            .contains(&size)
+            .then(|| token.to_vec());
         async move {
             let token = token.ok_or_else(|| {
                 KerberosError::permanent(format!(
@@ -47,9 +57,13 @@ impl Acceptor {
                 ))
             })?;
             let accept = move || {
-                let accepted = Context::accept(&Credential::service_keys(&principal, &keytab)?, &token);
+                let accepted =
+                    Context::accept(&Credential::service_keys(&principal, &keytab)?, &token);
                 // The cause comes first, because the log truncates long messages about a client.
-                accepted.map_err(|error| KerberosError { message: format!("{error} (keytab {keytab})"), ..error })
+                accepted.map_err(|error| KerberosError {
+                    message: format!("{error} (keytab {keytab})"),
+                    ..error
+                })
             };
             CALLS.run(accept).await?
         }

@@ -14,12 +14,18 @@ pub struct KerberosError {
 
 impl KerberosError {
     pub(crate) fn permanent(message: impl Into<String>) -> KerberosError {
-        KerberosError { message: message.into(), is_retriable: false }
+        KerberosError {
+            message: message.into(),
+            is_retriable: false,
+        }
     }
 
     /// Prefixes the message with the operation that failed.
     pub(crate) fn context(self, operation: impl fmt::Display) -> KerberosError {
-        KerberosError { message: format!("{operation}: {}", self.message), ..self }
+        KerberosError {
+            message: format!("{operation}: {}", self.message),
+            ..self
+        }
     }
 }
 
@@ -33,9 +39,16 @@ impl std::error::Error for KerberosError {}
 
 impl From<CallError> for KerberosError {
     fn from(error: CallError) -> Self {
-        let hint = if matches!(error, CallError::TimedOut) { "; check the KDC, DNS and the disk" } else { "" };
+        let hint = if matches!(error, CallError::TimedOut) {
+            "; check the KDC, DNS and the disk"
+        } else {
+            ""
+        };
         let is_retriable = !matches!(error, CallError::Panicked);
-        KerberosError { message: format!("Kerberos: {error}{hint}"), is_retriable }
+        KerberosError {
+            message: format!("Kerberos: {error}{hint}"),
+            is_retriable,
+        }
     }
 }
 

@@ -7,7 +7,10 @@
 //! - An output that RFC 2744 marks as optional may be null.
 //! - Handles may move between threads. The library locks a credential internally, but not a context.
 //! - The details of an error are stored per thread, so they are fetched directly after the failed call.
-#![expect(unsafe_code, reason = "the crates that wrap the GSS-API need libclang and link the library at build time")]
+#![expect(
+    unsafe_code,
+    reason = "the crates that wrap the GSS-API need libclang and link the library at build time"
+)]
 
 mod library;
 
@@ -45,16 +48,23 @@ const KRB5_KDC_UNREACH: i32 = -1_765_328_228;
 const KRB5KRB_AP_ERR_REPEAT: i32 = -1_765_328_350;
 
 const fn oid(encoded: &'static [u8]) -> Oid {
-    Oid { length: encoded.len() as u32, elements: encoded.as_ptr() }
+    Oid {
+        length: encoded.len() as u32,
+        elements: encoded.as_ptr(),
+    }
 }
 
 /// Returns a descriptor of `bytes`, which must outlive the call that receives it.
 fn input(bytes: &[u8]) -> Buffer {
-    Buffer { length: bytes.len(), value: bytes.as_ptr() }
+    Buffer {
+        length: bytes.len(),
+        value: bytes.as_ptr(),
+    }
 }
 
 fn c_string(text: &str) -> Result<CString, KerberosError> {
-    CString::new(text).map_err(|_| KerberosError::permanent(format!("{text:?} contains a NUL character")))
+    CString::new(text)
+        .map_err(|_| KerberosError::permanent(format!("{text:?} contains a NUL character")))
 }
 
 /// Loads the library if it is not loaded yet.
@@ -63,14 +73,28 @@ pub(crate) fn load_library() -> Result<(), KerberosError> {
 }
 
 /// Converts a call's status to an error, unless the major status is `expected`.
-fn check(library: &'static Library, expected: u32, major: u32, minor: u32) -> Result<(), KerberosError> {
+fn check(
+    library: &'static Library,
+    expected: u32,
+    major: u32,
+    minor: u32,
+) -> Result<(), KerberosError> {
     if major == expected {
         return Ok(());
     }
     let describe = |status: u32, status_type: c_int| {
         let mut text = OutputBuffer::new(library);
         // SAFETY: all pointers are valid. If the call fails, `text` stays empty.
-        unsafe { (library.gss_display_status)(&mut 0, status, status_type, KERBEROS_MECHANISM, &mut 0, &mut text.raw) };
+        unsafe {
+            (library.gss_display_status)(
+                &mut 0,
+                status,
+                status_type,
+                KERBEROS_MECHANISM,
+                &mut 0,
+                &mut text.raw,
+            )
+        };
         String::from_utf8_lossy(text.bytes()).into_owned()
     };
     // The minor status is the Kerberos error, which says more than the generic major status. The library may remap a
@@ -91,7 +115,13 @@ struct OutputBuffer {
 
 impl OutputBuffer {
     fn new(library: &'static Library) -> OutputBuffer {
-        OutputBuffer { library, raw: Buffer { length: 0, value: null() } }
+        OutputBuffer {
+            library,
+            raw: Buffer {
+                length: 0,
+                value: null(),
+            },
+        }
     }
 
     fn bytes(&self) -> &[u8] {
@@ -120,21 +150,41 @@ struct Name {
 unsafe impl Send for Name {}
 
 impl Name {
-    fn import(library: &'static Library, text: &str, name_type: &'static Oid) -> Result<Name, KerberosError> {
-        let (text, mut name, mut minor) = (c_string(text)?, Name { library, handle: null_mut() }, 0);
+    fn import(
+        library: &'static Library,
+        text: &str,
+        name_type: &'static Oid,
+    ) -> Result<Name, KerberosError> {
+        let (text, mut name, mut minor) = (
+            c_string(text)?,
+            Name {
+                library,
+                handle: null_mut(),
+            },
+            0,
+        );
         // SAFETY: all pointers are valid during the call.
-        let major =
-            unsafe { (library.gss_import_name)(&mut minor, &input(text.as_bytes()), name_type, &mut name.handle) };
+        let major = unsafe {
+            (library.gss_import_name)(
+                &mut minor,
+                &input(text.as_bytes()),
+                name_type,
+                &mut name.handle,
+            )
+        };
         check(library, GSS_S_COMPLETE, major, minor).map(|()| name)
     }
 
     fn display(&self) -> Result<String, KerberosError> {
         let (mut text, mut minor) = (OutputBuffer::new(self.library), 0);
         // SAFETY: the handle is null, which the library rejects, or valid. The name type is optional.
-        let major = unsafe { (self.library.gss_display_name)(&mut minor, self.handle, &mut text.raw, null_mut()) };
+        let major = unsafe {
+            (self.library.gss_display_name)(&mut minor, self.handle, &mut text.raw, null_mut())
+        };
         check(self.library, GSS_S_COMPLETE, major, minor)?;
         // A lossy conversion could give two principals the same name.
-        String::from_utf8(text.bytes().to_vec()).map_err(|_| KerberosError::permanent("the principal is not UTF-8"))
+        String::from_utf8(text.bytes().to_vec())
+            .map_err(|_| KerberosError::permanent("the principal is not UTF-8"))
     }
 }
 
@@ -161,32 +211,73 @@ unsafe impl Sync for Credential {}
 impl Credential {
     /// Opens the keys of `principal` in a keytab, for accepting tickets. Reads the file.
     pub(crate) fn service_keys(principal: &str, keytab: &str) -> Result<Credential, KerberosError> {
-        let acquired = Credential::acquire(library()?, Some(principal), GSS_C_ACCEPT, &[(c"keytab", keytab)], None);
+        let acquired = Credential::acquire(
+            library()?,
+            Some(principal),
+            GSS_C_ACCEPT,
+            &[(c"keytab", keytab)],
+            None,
+        );
         let operation = || format!("failed to read the key of {principal} from keytab {keytab}");
-        acquired.map(|(keys, _)| keys).map_err(|error| error.context(operation()))
+        acquired
+            .map(|(keys, _)| keys)
+            .map_err(|error| error.context(operation()))
     }
 
     /// Requests a ticket-granting ticket from the KDC, and returns it with its lifetime.
-    pub(crate) fn from_keytab(principal: &str, keytab: &str) -> Result<(Credential, Duration), KerberosError> {
+    pub(crate) fn from_keytab(
+        principal: &str,
+        keytab: &str,
+    ) -> Result<(Credential, Duration), KerberosError> {
         static NEXT_CACHE_ID: AtomicU64 = AtomicU64::new(0);
-        let (library, name) = (library()?, format!("MEMORY:thalweg-{}", NEXT_CACHE_ID.fetch_add(1, Ordering::Relaxed)));
-        let cache = MemoryCache { library, name: c_string(&name)? };
+        let (library, name) = (
+            library()?,
+            format!(
+                "MEMORY:thalweg-{}",
+                NEXT_CACHE_ID.fetch_add(1, Ordering::Relaxed)
+            ),
+        );
+        let cache = MemoryCache {
+            library,
+            name: c_string(&name)?,
+        };
         let store = [(c"client_keytab", keytab), (c"ccache", &name)];
-        Credential::acquire(library, Some(principal), GSS_C_INITIATE, &store, Some(cache))
-            .map_err(|error| error.context(format!("failed to log in to Kerberos as {principal} with keytab {keytab}")))
+        Credential::acquire(
+            library,
+            Some(principal),
+            GSS_C_INITIATE,
+            &store,
+            Some(cache),
+        )
+        .map_err(|error| {
+            error.context(format!(
+                "failed to log in to Kerberos as {principal} with keytab {keytab}"
+            ))
+        })
     }
 
     /// Opens the tickets in a ticket cache, and fails if they have expired.
-    pub(crate) fn from_ticket_cache(principal: Option<&str>, cache: &TicketCache) -> Result<Credential, KerberosError> {
+    pub(crate) fn from_ticket_cache(
+        principal: Option<&str>,
+        cache: &TicketCache,
+    ) -> Result<Credential, KerberosError> {
         let store = match cache {
             TicketCache::Default => None,
             TicketCache::Named(name) => Some((c"ccache", name.as_str())),
         };
-        let tickets = match Credential::acquire(library()?, principal, GSS_C_INITIATE, store.as_slice(), None) {
+        let tickets = match Credential::acquire(
+            library()?,
+            principal,
+            GSS_C_INITIATE,
+            store.as_slice(),
+            None,
+        ) {
             Ok((_, Duration::ZERO)) => Err(KerberosError::permanent("the ticket has expired")),
             acquired => acquired.map(|(tickets, _)| tickets),
         };
-        tickets.map_err(|error| error.context("the Kerberos ticket cache has no valid ticket (run kinit)"))
+        tickets.map_err(|error| {
+            error.context("the Kerberos ticket cache has no valid ticket (run kinit)")
+        })
     }
 
     /// Acquires a credential from the locations in `store`, and returns it with its remaining lifetime.
@@ -197,13 +288,27 @@ impl Credential {
         store: &[(&CStr, &str)],
         memory_cache: Option<MemoryCache>,
     ) -> Result<(Credential, Duration), KerberosError> {
-        let name = principal.map(|principal| Name::import(library, principal, PRINCIPAL_NAME)).transpose()?;
-        let values = store.iter().map(|(_, value)| c_string(value)).collect::<Result<Vec<_>, _>>()?;
-        let pairs =
-            store.iter().zip(&values).map(|((key, _), value)| KeyValue { key: key.as_ptr(), value: value.as_ptr() });
+        let name = principal
+            .map(|principal| Name::import(library, principal, PRINCIPAL_NAME))
+            .transpose()?;
+        let values = store
+            .iter()
+            .map(|(_, value)| c_string(value))
+            .collect::<Result<Vec<_>, _>>()?;
+        let pairs = store.iter().zip(&values).map(|((key, _), value)| KeyValue {
+            key: key.as_ptr(),
+            value: value.as_ptr(),
+        });
         let pairs: Vec<KeyValue> = pairs.collect();
-        let store = Set { count: pairs.len() as u32, elements: pairs.as_ptr() };
-        let mut credential = Credential { library, handle: null_mut(), _memory_cache: memory_cache };
+        let store = Set {
+            count: pairs.len() as u32,
+            elements: pairs.as_ptr(),
+        };
+        let mut credential = Credential {
+            library,
+            handle: null_mut(),
+            _memory_cache: memory_cache,
+        };
         let (mut minor, mut seconds) = (0, 0);
         // SAFETY: `name`, `values` and `pairs` outlive the call. A null name or store selects the default.
         let major = unsafe {
@@ -211,15 +316,23 @@ impl Credential {
                 &mut minor,
                 name.as_ref().map_or(null_mut(), |name| name.handle),
                 GSS_C_INDEFINITE,
-                &Set { count: 1, elements: KERBEROS_MECHANISM },
+                &Set {
+                    count: 1,
+                    elements: KERBEROS_MECHANISM,
+                },
                 usage,
-                if pairs.is_empty() { null() } else { &raw const store },
+                if pairs.is_empty() {
+                    null()
+                } else {
+                    &raw const store
+                },
                 &mut credential.handle,
                 null_mut(),
                 &mut seconds,
             )
         };
-        check(library, GSS_S_COMPLETE, major, minor).map(|()| (credential, Duration::from_secs(seconds.into())))
+        check(library, GSS_S_COMPLETE, major, minor)
+            .map(|()| (credential, Duration::from_secs(seconds.into())))
     }
 }
 
@@ -240,7 +353,9 @@ impl Drop for MemoryCache {
     fn drop(&mut self) {
         // Destroying fails only if `krb5.conf` has become invalid or memory is exhausted. The tickets then stay in
         // memory, which affects nothing else.
-        let Ok(context) = LibraryContext::new(self.library) else { return };
+        let Ok(context) = LibraryContext::new(self.library) else {
+            return;
+        };
         let mut cache = null_mut();
         // SAFETY: the context and the name are valid. Destroying the cache also releases its handle.
         unsafe {
@@ -263,7 +378,9 @@ impl LibraryContext {
         // SAFETY: the pointer is valid.
         match unsafe { (library.krb5_init_context)(&mut handle) } {
             0 => Ok(LibraryContext { library, handle }),
-            code => Err(KerberosError::permanent(format!("failed to load krb5.conf (error {code}); check its syntax"))),
+            code => Err(KerberosError::permanent(format!(
+                "failed to load krb5.conf (error {code}); check its syntax"
+            ))),
         }
     }
 }
@@ -305,7 +422,16 @@ impl Context {
     /// Validates a client's first token. Reads the keytab and writes to the replay cache.
     pub(crate) fn accept(keys: &Credential, token: &[u8]) -> Result<AcceptedTicket, KerberosError> {
         let library = keys.library;
-        let (mut context, mut client) = (Context { library, handle: null_mut() }, Name { library, handle: null_mut() });
+        let (mut context, mut client) = (
+            Context {
+                library,
+                handle: null_mut(),
+            },
+            Name {
+                library,
+                handle: null_mut(),
+            },
+        );
         let (mut reply, mut minor, mut flags) = (OutputBuffer::new(library), 0, 0);
         // SAFETY: all pointers are valid during the call, or null where that is allowed.
         let major = unsafe {
@@ -327,10 +453,16 @@ impl Context {
         // `keys` is only for Kerberos.
         check(library, GSS_S_COMPLETE, major, minor)?;
         if flags & GSS_C_ANON_FLAG != 0 {
-            return Err(KerberosError::permanent("anonymous tickets are not accepted"));
+            return Err(KerberosError::permanent(
+                "anonymous tickets are not accepted",
+            ));
         }
         let (client_principal, reply_token) = (client.display()?, reply.bytes().to_vec());
-        Ok(AcceptedTicket { context: Box::new(context), client_principal, reply_token })
+        Ok(AcceptedTicket {
+            context: Box::new(context),
+            client_principal,
+            reply_token,
+        })
     }
 }
 
@@ -339,7 +471,15 @@ impl SecurityContext for Context {
         let (mut token, mut minor) = (OutputBuffer::new(self.library), 0);
         // SAFETY: the context is established, and all pointers are valid or optional.
         let major = unsafe {
-            (self.library.gss_wrap)(&mut minor, self.handle, 0, 0, &input(message), null_mut(), &mut token.raw)
+            (self.library.gss_wrap)(
+                &mut minor,
+                self.handle,
+                0,
+                0,
+                &input(message),
+                null_mut(),
+                &mut token.raw,
+            )
         };
         check(self.library, GSS_S_COMPLETE, major, minor)
             .map_err(|error| format!("failed to sign a GSSAPI message: {error}"))?;
@@ -349,11 +489,21 @@ impl SecurityContext for Context {
     fn unwrap_message(&mut self, token: &[u8]) -> Result<Vec<u8>, AuthError> {
         // Pass a copy, because the library may rotate the token in place (RFC 4121, 4.2.5).
         let mut copy = token.to_vec();
-        let token = Buffer { length: copy.len(), value: copy.as_mut_ptr() };
+        let token = Buffer {
+            length: copy.len(),
+            value: copy.as_mut_ptr(),
+        };
         let (mut message, mut minor) = (OutputBuffer::new(self.library), 0);
         // SAFETY: the context is established, and all pointers are valid or optional.
         let major = unsafe {
-            (self.library.gss_unwrap)(&mut minor, self.handle, &token, &mut message.raw, null_mut(), null_mut())
+            (self.library.gss_unwrap)(
+                &mut minor,
+                self.handle,
+                &token,
+                &mut message.raw,
+                null_mut(),
+                null_mut(),
+            )
         };
         check(self.library, GSS_S_COMPLETE, major, minor)
             .map_err(|error| format!("invalid GSSAPI message: {error}"))?;
@@ -389,8 +539,19 @@ impl ClientHandshake {
         host: &str,
     ) -> Result<(ClientHandshake, Vec<u8>), KerberosError> {
         let library = tickets.library;
-        let service = Name::import(library, &format!("{service}@{host}"), HOST_BASED_SERVICE_NAME)?;
-        let mut handshake = ClientHandshake { context: Context { library, handle: null_mut() }, service, tickets };
+        let service = Name::import(
+            library,
+            &format!("{service}@{host}"),
+            HOST_BASED_SERVICE_NAME,
+        )?;
+        let mut handshake = ClientHandshake {
+            context: Context {
+                library,
+                handle: null_mut(),
+            },
+            service,
+            tickets,
+        };
         let (token, _) = handshake.step(&[], GSS_S_CONTINUE_NEEDED)?;
         Ok((handshake, token))
     }
@@ -399,7 +560,9 @@ impl ClientHandshake {
     pub(crate) fn finish(mut self, reply: &[u8]) -> Result<Context, KerberosError> {
         match self.step(reply, GSS_S_COMPLETE)? {
             (_, flags) if flags & GSS_C_MUTUAL_FLAG != 0 => Ok(self.context),
-            _ => Err(KerberosError::permanent("mutual authentication did not take place")),
+            _ => Err(KerberosError::permanent(
+                "mutual authentication did not take place",
+            )),
         }
     }
 

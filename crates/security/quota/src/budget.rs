@@ -38,13 +38,29 @@ impl QuotaBudget {
     #[must_use]
     pub fn new_full(now: MonotonicTime, span: Duration, quota: f64) -> Self {
         let (most, burst_credit) = max_balance_and_credit(span, quota);
-        Self { balance: most, burst_credit, borrowed_credit: 0.0, last_refill: now, full_at: now }
+        Self {
+            balance: most,
+            burst_credit,
+            borrowed_credit: 0.0,
+            last_refill: now,
+            full_at: now,
+        }
     }
 
     /// Deducts `amount` quota units, even if that exceeds the balance, and returns the throttle time.
-    pub fn spend(&mut self, now: MonotonicTime, span: Duration, quota: f64, amount: f64) -> Duration {
+    pub fn spend(
+        &mut self,
+        now: MonotonicTime,
+        span: Duration,
+        quota: f64,
+        amount: f64,
+    ) -> Duration {
         let (most, credit_max) = max_balance_and_credit(span, quota);
-        self.refill(quota * now.since(self.last_refill).as_secs_f64(), most, credit_max);
+        self.refill(
+            quota * now.since(self.last_refill).as_secs_f64(),
+            most,
+            credit_max,
+        );
         self.last_refill = now;
         self.balance -= amount;
         if self.balance < 0.0 && amount > most {
@@ -52,9 +68,14 @@ impl QuotaBudget {
             self.borrowed_credit += borrowed;
             self.balance += borrowed;
         }
-        let missing = (most - self.balance) + (credit_max - self.burst_credit) + self.borrowed_credit;
+        let missing =
+            (most - self.balance) + (credit_max - self.burst_credit) + self.borrowed_credit;
         self.full_at = now.plus(duration_from_seconds(missing / quota));
-        if self.balance >= 0.0 { Duration::ZERO } else { duration_from_seconds(-self.balance / quota) }
+        if self.balance >= 0.0 {
+            Duration::ZERO
+        } else {
+            duration_from_seconds(-self.balance / quota)
+        }
     }
 
     fn refill(&mut self, earned: f64, most: f64, credit_max: f64) {
@@ -80,7 +101,10 @@ impl QuotaBudget {
 /// Returns the maximum balance and the maximum burst credit. Their sum is the per-second `quota` multiplied by `span`.
 fn max_balance_and_credit(span: Duration, quota: f64) -> (f64, f64) {
     let at_hand = MAX_SAVED_QUOTA_DURATION.min(span);
-    (quota * at_hand.as_secs_f64(), quota * (span - at_hand).as_secs_f64())
+    (
+        quota * at_hand.as_secs_f64(),
+        quota * (span - at_hand).as_secs_f64(),
+    )
 }
 
 /// Converts seconds to a duration, saturating on infinity.
@@ -104,15 +128,19 @@ mod tests {
     /// Simulates a client that sends a request of `amount` bytes whenever it is not throttled, and returns the bytes
     /// sent in each second. The client pauses for `idle_ms`, starting at time `idle_at`.
     fn bytes_sent_per_second(amount: f64, idle_at: i64, idle_ms: i64) -> Vec<f64> {
-        let (mut budget, mut now_ms, mut sums) =
-            (QuotaBudget::new_full(at_ms(0), WINDOW_DURATION, QUOTA_PER_SECOND), 0, vec![0.0; 400]);
-        while let Some(sum) =
-            sums.get_mut(usize::try_from(now_ms / 1_000).expect("the second index should fit in usize"))
+        let (mut budget, mut now_ms, mut sums) = (
+            QuotaBudget::new_full(at_ms(0), WINDOW_DURATION, QUOTA_PER_SECOND),
+            0,
+            vec![0.0; 400],
+        );
+        while let Some(sum) = sums
+            .get_mut(usize::try_from(now_ms / 1_000).expect("the second index should fit in usize"))
         {
             *sum += amount;
             let wait = budget.spend(at_ms(now_ms), WINDOW_DURATION, QUOTA_PER_SECOND, amount);
             let before = now_ms;
-            now_ms += 1 + i64::try_from(wait.as_millis()).expect("the throttle time should fit in i64");
+            now_ms +=
+                1 + i64::try_from(wait.as_millis()).expect("the throttle time should fit in i64");
             if before < idle_at && now_ms >= idle_at {
                 now_ms += idle_ms;
             }
@@ -144,8 +172,13 @@ mod tests {
     #[test]
     fn large_requests_exceed_the_quota_by_at_most_one_request() {
         for amount in [3_000.0, 5_000.0, 10_000.0] {
-            let sum: f64 = bytes_sent_per_second(amount, i64::MAX, 0)[..60].iter().sum();
-            assert!((60_000.0 - amount..=60_000.0 + amount).contains(&sum), "{sum} by {amount}");
+            let sum: f64 = bytes_sent_per_second(amount, i64::MAX, 0)[..60]
+                .iter()
+                .sum();
+            assert!(
+                (60_000.0 - amount..=60_000.0 + amount).contains(&sum),
+                "{sum} by {amount}"
+            );
         }
     }
 
@@ -153,8 +186,14 @@ mod tests {
     fn idling_does_not_raise_the_per_minute_throughput() {
         for rest_ms in [3_000, 12_000, 90_000] {
             let sums = bytes_sent_per_second(100.0, 100_000, rest_ms);
-            let most = sums.windows(60).map(|minute| minute.iter().sum::<f64>()).fold(0.0, f64::max);
-            assert!(most <= 63_000.0, "{most} bytes in a minute after idling for {rest_ms} ms");
+            let most = sums
+                .windows(60)
+                .map(|minute| minute.iter().sum::<f64>())
+                .fold(0.0, f64::max);
+            assert!(
+                most <= 63_000.0,
+                "{most} bytes in a minute after idling for {rest_ms} ms"
+            );
         }
     }
 
@@ -162,25 +201,54 @@ mod tests {
     #[test]
     fn large_request_may_borrow_ten_seconds_of_quota_as_in_kafka() {
         let mut budget = QuotaBudget::new_full(at_ms(0), WINDOW_DURATION, QUOTA_PER_SECOND);
-        assert_eq!(budget.spend(at_ms(0), WINDOW_DURATION, QUOTA_PER_SECOND, 100_122.0).as_millis(), 90_122);
+        assert_eq!(
+            budget
+                .spend(at_ms(0), WINDOW_DURATION, QUOTA_PER_SECOND, 100_122.0)
+                .as_millis(),
+            90_122
+        );
         // The burst credit is now used up, so the next large request is throttled. The credit returns after the client
         // has been idle.
-        assert_eq!(budget.spend(at_ms(91_000), WINDOW_DURATION, QUOTA_PER_SECOND, 2_000.0).as_secs(), 10);
-        assert!(budget.spend(at_ms(200_000), WINDOW_DURATION, QUOTA_PER_SECOND, 10_000.0).is_zero());
+        assert_eq!(
+            budget
+                .spend(at_ms(91_000), WINDOW_DURATION, QUOTA_PER_SECOND, 2_000.0)
+                .as_secs(),
+            10
+        );
+        assert!(
+            budget
+                .spend(at_ms(200_000), WINDOW_DURATION, QUOTA_PER_SECOND, 10_000.0)
+                .is_zero()
+        );
     }
 
     #[test]
     fn zero_quota_throttles_indefinitely() {
         let mut budget = QuotaBudget::new_full(at_ms(0), WINDOW_DURATION, 0.0);
-        assert_eq!(budget.spend(at_ms(0), WINDOW_DURATION, 0.0, 1.0), Duration::MAX);
-        assert_eq!(budget.spend(at_ms(1_000), WINDOW_DURATION, 10.0, 0.0), Duration::ZERO);
+        assert_eq!(
+            budget.spend(at_ms(0), WINDOW_DURATION, 0.0, 1.0),
+            Duration::MAX
+        );
+        assert_eq!(
+            budget.spend(at_ms(1_000), WINDOW_DURATION, 10.0, 0.0),
+            Duration::ZERO
+        );
     }
 
     #[test]
     fn budget_is_full_again_after_complete_refill() {
         let mut budget = QuotaBudget::new_full(at_ms(0), WINDOW_DURATION, QUOTA_PER_SECOND);
-        assert!(budget.spend(at_ms(0), WINDOW_DURATION, QUOTA_PER_SECOND, 10_000.0).is_zero());
-        assert_eq!(budget.spend(at_ms(0), WINDOW_DURATION, QUOTA_PER_SECOND, 500.0).as_millis(), 500);
+        assert!(
+            budget
+                .spend(at_ms(0), WINDOW_DURATION, QUOTA_PER_SECOND, 10_000.0)
+                .is_zero()
+        );
+        assert_eq!(
+            budget
+                .spend(at_ms(0), WINDOW_DURATION, QUOTA_PER_SECOND, 500.0)
+                .as_millis(),
+            500
+        );
         assert!(!budget.is_full(at_ms(19_000)) && budget.is_full(at_ms(20_000)));
     }
 }

@@ -44,16 +44,25 @@ impl Rate {
     pub fn record(&mut self, now: MonotonicTime, window: RateWindow, amount: f64) {
         self.purge_old_samples(now, window);
         match self.samples.back_mut() {
-            Some((started_at, sum)) if age_ms(now, *started_at) < i64::from(window.sample_ms) => *sum += amount,
+            Some((started_at, sum)) if age_ms(now, *started_at) < i64::from(window.sample_ms) => {
+                *sum += amount
+            }
             _ => self.samples.push_back((now, amount)),
         }
     }
 
     /// Returns how long to wait until the rate drops to `quota` per second. The result is not capped at the window
     /// length, because one large request can use several minutes of quota.
-    pub fn throttle_time(&mut self, now: MonotonicTime, window: RateWindow, quota: f64) -> Duration {
+    pub fn throttle_time(
+        &mut self,
+        now: MonotonicTime,
+        window: RateWindow,
+        quota: f64,
+    ) -> Duration {
         self.purge_old_samples(now, window);
-        let Some((started_at, _)) = self.samples.front() else { return Duration::ZERO };
+        let Some((started_at, _)) = self.samples.front() else {
+            return Duration::ZERO;
+        };
         let sum: f64 = self.samples.iter().map(|(_, sum)| sum).sum();
         let seconds = effective_window_ms(age_ms(now, *started_at), window) as f64 / 1e3;
         Duration::try_from_secs_f64((sum / quota - seconds).max(0.0)).unwrap_or(Duration::MAX)
@@ -66,7 +75,11 @@ impl Rate {
     }
 
     fn purge_old_samples(&mut self, now: MonotonicTime, window: RateWindow) {
-        while self.samples.front().is_some_and(|(started_at, _)| age_ms(now, *started_at) >= window.window_ms()) {
+        while self
+            .samples
+            .front()
+            .is_some_and(|(started_at, _)| age_ms(now, *started_at) >= window.window_ms())
+        {
             self.samples.pop_front();
         }
     }
@@ -90,7 +103,10 @@ mod tests {
     use std::time::Duration;
     use types::MonotonicTime;
 
-    const WINDOW: RateWindow = RateWindow { num_samples: 11, sample_ms: 1_000 };
+    const WINDOW: RateWindow = RateWindow {
+        num_samples: 11,
+        sample_ms: 1_000,
+    };
 
     fn at_ms(ms: i64) -> MonotonicTime {
         MonotonicTime(0).plus_millis(ms)
@@ -102,7 +118,10 @@ mod tests {
     fn throttle_time_for_one_large_request_matches_kafka() {
         let mut rate = Rate::default();
         rate.record(at_ms(0), WINDOW, 100_122.0);
-        assert_eq!(rate.throttle_time(at_ms(0), WINDOW, 1_000.0).as_millis(), 90_122);
+        assert_eq!(
+            rate.throttle_time(at_ms(0), WINDOW, 1_000.0).as_millis(),
+            90_122
+        );
         assert!(rate.is_idle(at_ms(11_000), WINDOW));
     }
 
@@ -115,10 +134,14 @@ mod tests {
                 rate.record(at_ms(now_ms), WINDOW, request);
                 sum += request;
                 let wait = rate.throttle_time(at_ms(now_ms), WINDOW, 1_000.0);
-                now_ms += 1 + i64::try_from(wait.as_millis()).expect("the throttle time should fit in i64");
+                now_ms += 1 + i64::try_from(wait.as_millis())
+                    .expect("the throttle time should fit in i64");
             }
             // The upper bound allows for an initial burst of ten seconds of quota.
-            assert!((57_000.0..=75_000.0).contains(&sum), "{sum} bytes in requests of {request}");
+            assert!(
+                (57_000.0..=75_000.0).contains(&sum),
+                "{sum} bytes in requests of {request}"
+            );
         }
     }
 

@@ -42,13 +42,18 @@ impl QuotaType {
     /// Returns the quota type for a config name.
     #[must_use]
     pub fn from_name(name: &str) -> Option<QuotaType> {
-        QuotaType::ALL.into_iter().find(|quota| quota.name() == name)
+        QuotaType::ALL
+            .into_iter()
+            .find(|quota| quota.name() == name)
     }
 
     /// Returns whether the quota's value must be an integer.
     #[must_use]
     pub const fn is_integer(self) -> bool {
-        !matches!(self, QuotaType::RequestPercentage | QuotaType::ControllerMutationRate)
+        !matches!(
+            self,
+            QuotaType::RequestPercentage | QuotaType::ControllerMutationRate
+        )
     }
 }
 
@@ -113,7 +118,10 @@ impl QuotaTable {
     /// Sets a quota. Unknown config names are ignored.
     pub fn set(&mut self, entity: &Entity, config: &str, value: f64) {
         if let Some(quota) = QuotaType::from_name(config) {
-            self.0.entry(quota).or_default().insert(entity.clone(), value);
+            self.0
+                .entry(quota)
+                .or_default()
+                .insert(entity.clone(), value);
         }
     }
 
@@ -126,7 +134,12 @@ impl QuotaTable {
     /// Returns the quota that applies to a client. Quotas are ranked first by how specifically they match the user, and
     /// then by how specifically they match the client ID.
     #[must_use]
-    pub fn client_quota(&self, quota: QuotaType, user: &str, client_id: &str) -> Option<EffectiveQuota> {
+    pub fn client_quota(
+        &self,
+        quota: QuotaType,
+        user: &str,
+        client_id: &str,
+    ) -> Option<EffectiveQuota> {
         let all = self.0.get(&quota)?;
         let (named_user, named_client) = (Some(Some(user)), Some(Some(client_id)));
         let default = Some(None);
@@ -141,11 +154,17 @@ impl QuotaTable {
             (None, default),
         ];
         by_precedence.into_iter().find_map(|(of_user, of_client)| {
-            let part = |kind: EntityKind, name: Option<Option<&str>>| name.map(|name| (kind, name.map(str::to_owned)));
-            let entity = part(EntityKind::User, of_user).into_iter().chain(part(EntityKind::ClientId, of_client));
+            let part = |kind: EntityKind, name: Option<Option<&str>>| {
+                name.map(|name| (kind, name.map(str::to_owned)))
+            };
+            let entity = part(EntityKind::User, of_user)
+                .into_iter()
+                .chain(part(EntityKind::ClientId, of_client));
             let quota = *all.get(&entity.collect::<Entity>())?;
-            let scope =
-                QuotaScope { user: of_user.map(|_| user.into()), client_id: of_client.map(|_| client_id.into()) };
+            let scope = QuotaScope {
+                user: of_user.map(|_| user.into()),
+                client_id: of_client.map(|_| client_id.into()),
+            };
             Some(EffectiveQuota { quota, scope })
         })
     }
@@ -154,7 +173,10 @@ impl QuotaTable {
     #[must_use]
     pub fn ip_quota(&self, ip: &str) -> Option<f64> {
         let all = self.0.get(&QuotaType::ConnectionCreationRate)?;
-        let lookup = |name: Option<&str>| all.get(&Entity::from([(EntityKind::Ip, name.map(str::to_owned))])).copied();
+        let lookup = |name: Option<&str>| {
+            all.get(&Entity::from([(EntityKind::Ip, name.map(str::to_owned))]))
+                .copied()
+        };
         lookup(Some(ip)).or_else(|| lookup(None))
     }
 }
@@ -164,8 +186,13 @@ mod tests {
     use super::{Entity, EntityKind, QuotaScope, QuotaTable, QuotaType};
 
     fn entity(user: Option<&str>, client_id: Option<&str>) -> Entity {
-        let part = |kind, name: Option<&str>| name.map(|name| (kind, Some(name.to_owned()).filter(|name| name != "*")));
-        part(EntityKind::User, user).into_iter().chain(part(EntityKind::ClientId, client_id)).collect()
+        let part = |kind, name: Option<&str>| {
+            name.map(|name| (kind, Some(name.to_owned()).filter(|name| name != "*")))
+        };
+        part(EntityKind::User, user)
+            .into_iter()
+            .chain(part(EntityKind::ClientId, client_id))
+            .collect()
     }
 
     /// Kafka's precedence order, from most to least specific.
@@ -187,9 +214,14 @@ mod tests {
             for (at, (user, client_id)) in ENTITY_PRECEDENCE.iter().enumerate().skip(first) {
                 table.set(&entity(*user, *client_id), "producer_byte_rate", at as f64);
             }
-            let limit = table.client_quota(QuotaType::ProducerByteRate, "ann", "app").expect("a quota should apply");
+            let limit = table
+                .client_quota(QuotaType::ProducerByteRate, "ann", "app")
+                .expect("a quota should apply");
             assert_eq!(limit.quota, first as f64);
-            let shared = QuotaScope { user: user.map(|_| "ann".into()), client_id: client_id.map(|_| "app".into()) };
+            let shared = QuotaScope {
+                user: user.map(|_| "ann".into()),
+                client_id: client_id.map(|_| "app".into()),
+            };
             assert_eq!(limit.scope, shared, "{user:?} {client_id:?}");
         }
     }
@@ -201,17 +233,35 @@ mod tests {
         let mut table = QuotaTable::default();
         table.set(&entity(Some("ann"), None), "consumer_byte_rate", 1.0);
         table.set(&entity(Some("*"), Some("app")), "consumer_byte_rate", 2.0);
-        let quota = |user| table.client_quota(QuotaType::ConsumerByteRate, user, "app").map(|limit| limit.quota);
+        let quota = |user| {
+            table
+                .client_quota(QuotaType::ConsumerByteRate, user, "app")
+                .map(|limit| limit.quota)
+        };
         assert_eq!((quota("ann"), quota("bob")), (Some(1.0), Some(2.0)));
-        assert_eq!(table.client_quota(QuotaType::ProducerByteRate, "ann", "app"), None);
+        assert_eq!(
+            table.client_quota(QuotaType::ProducerByteRate, "ann", "app"),
+            None
+        );
     }
 
     #[test]
     fn ip_quota_falls_back_to_the_default() {
         let mut table = QuotaTable::default();
         assert_eq!(table.ip_quota("10.0.0.1"), None);
-        table.set(&Entity::from([(EntityKind::Ip, None)]), "connection_creation_rate", 5.0);
-        table.set(&Entity::from([(EntityKind::Ip, Some("10.0.0.1".to_owned()))]), "connection_creation_rate", 1.0);
-        assert_eq!((table.ip_quota("10.0.0.1"), table.ip_quota("10.0.0.2")), (Some(1.0), Some(5.0)));
+        table.set(
+            &Entity::from([(EntityKind::Ip, None)]),
+            "connection_creation_rate",
+            5.0,
+        );
+        table.set(
+            &Entity::from([(EntityKind::Ip, Some("10.0.0.1".to_owned()))]),
+            "connection_creation_rate",
+            1.0,
+        );
+        assert_eq!(
+            (table.ip_quota("10.0.0.1"), table.ip_quota("10.0.0.2")),
+            (Some(1.0), Some(5.0))
+        );
     }
 }

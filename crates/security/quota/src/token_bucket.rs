@@ -19,7 +19,11 @@ impl TokenBucket {
     /// tokens.
     #[must_use]
     pub fn new_full(now: MonotonicTime, span: Duration, quota: f64) -> Self {
-        Self { tokens: quota * span.as_secs_f64(), last_refill: now, full_at: now }
+        Self {
+            tokens: quota * span.as_secs_f64(),
+            last_refill: now,
+            full_at: now,
+        }
     }
 
     /// Refills the bucket and returns how long until its balance is no longer negative.
@@ -29,7 +33,11 @@ impl TokenBucket {
         self.tokens = (self.tokens + earned).min(most);
         self.last_refill = now;
         self.full_at = now.plus(duration_from_seconds((most - self.tokens) / quota));
-        if self.tokens >= 0.0 { Duration::ZERO } else { duration_from_seconds(-self.tokens / quota) }
+        if self.tokens >= 0.0 {
+            Duration::ZERO
+        } else {
+            duration_from_seconds(-self.tokens / quota)
+        }
     }
 
     /// Removes tokens. The balance may become negative.
@@ -61,20 +69,49 @@ mod tests {
     #[test]
     fn bucket_with_any_tokens_left_allows_a_mutation_of_any_size() {
         let mut bucket = TokenBucket::new_full(at_ms(0), WINDOW_DURATION, 1.0);
-        assert!(bucket.throttle_time(at_ms(0), WINDOW_DURATION, 1.0).is_zero());
+        assert!(
+            bucket
+                .throttle_time(at_ms(0), WINDOW_DURATION, 1.0)
+                .is_zero()
+        );
         bucket.consume(100.0);
-        assert_eq!(bucket.throttle_time(at_ms(0), WINDOW_DURATION, 1.0).as_secs(), 89);
-        assert_eq!(bucket.throttle_time(at_ms(60_000), WINDOW_DURATION, 1.0).as_secs(), 29);
-        assert!(bucket.throttle_time(at_ms(89_000), WINDOW_DURATION, 1.0).is_zero());
+        assert_eq!(
+            bucket
+                .throttle_time(at_ms(0), WINDOW_DURATION, 1.0)
+                .as_secs(),
+            89
+        );
+        assert_eq!(
+            bucket
+                .throttle_time(at_ms(60_000), WINDOW_DURATION, 1.0)
+                .as_secs(),
+            29
+        );
+        assert!(
+            bucket
+                .throttle_time(at_ms(89_000), WINDOW_DURATION, 1.0)
+                .is_zero()
+        );
         assert!(!bucket.is_full(at_ms(89_000)) && bucket.is_full(at_ms(100_000)));
     }
 
     #[test]
     fn zero_quota_throttles_until_the_quota_changes() {
         let mut bucket = TokenBucket::new_full(at_ms(0), WINDOW_DURATION, 0.0);
-        assert_eq!(bucket.throttle_time(at_ms(0), WINDOW_DURATION, 0.0), Duration::ZERO);
+        assert_eq!(
+            bucket.throttle_time(at_ms(0), WINDOW_DURATION, 0.0),
+            Duration::ZERO
+        );
         bucket.consume(10.0);
-        assert_eq!(bucket.throttle_time(at_ms(5_000), WINDOW_DURATION, 0.0), Duration::MAX);
-        assert_eq!(bucket.throttle_time(at_ms(5_000), WINDOW_DURATION, 10.0).as_secs(), 1);
+        assert_eq!(
+            bucket.throttle_time(at_ms(5_000), WINDOW_DURATION, 0.0),
+            Duration::MAX
+        );
+        assert_eq!(
+            bucket
+                .throttle_time(at_ms(5_000), WINDOW_DURATION, 10.0)
+                .as_secs(),
+            1
+        );
     }
 }

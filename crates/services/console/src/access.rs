@@ -13,31 +13,51 @@ use serde_json::{Value, json};
 use types::ErrorCode;
 
 /// Handles a GET request for `/api/access/PATH`.
-pub(crate) async fn get(service: &ConsoleService, ctx: &UserContext, path: &[&str], query: &Query) -> HandlerResult {
+pub(crate) async fn get(
+    service: &ConsoleService,
+    ctx: &UserContext,
+    path: &[&str],
+    query: &Query,
+) -> HandlerResult {
     match path {
         [] => get_access(service, ctx).await,
         ["audit"] => audit::get_audit_log(service, ctx, query).await,
         ["why"] => acls::explain_authorization(ctx, query).await,
-        _ => Err(HttpError::new(404, "unknown endpoint: see /api/openapi.json")),
+        _ => Err(HttpError::new(
+            404,
+            "unknown endpoint: see /api/openapi.json",
+        )),
     }
 }
 
 /// Handles a POST or DELETE request for `/api/access/PATH`.
-pub(crate) async fn change(ctx: &UserContext, method: &str, path: &[&str], body: &Value) -> HandlerResult {
+pub(crate) async fn change(
+    ctx: &UserContext,
+    method: &str,
+    path: &[&str],
+    body: &Value,
+) -> HandlerResult {
     match (method, path) {
         ("POST", ["users"]) => users::create_user(ctx, body).await,
         ("POST", ["users", name]) => users::change_password(ctx, name, body).await,
         ("DELETE", ["users", name]) => users::delete_user(ctx, name, body).await,
         ("POST", ["acls"]) => acls::change_acls(ctx, body).await,
         ("POST", ["quotas"]) => quotas::change_quotas(ctx, body).await,
-        _ => Err(HttpError::new(404, "unknown endpoint: see /api/openapi.json")),
+        _ => Err(HttpError::new(
+            404,
+            "unknown endpoint: see /api/openapi.json",
+        )),
     }
 }
 
 async fn get_access(service: &ConsoleService, ctx: &UserContext) -> HandlerResult {
     let allowed = ctx.admin.cluster_authorized_operations().await?;
     let acls = ctx.admin.acls(&AclFilter::MATCH_ALL).await;
-    let allows_everyone = if acls.is_ok() { allows_everyone_if_no_acl(ctx).await } else { None };
+    let allows_everyone = if acls.is_ok() {
+        allows_everyone_if_no_acl(ctx).await
+    } else {
+        None
+    };
     let users = ctx.admin.scram_users().await;
     Ok(ok_json_response(&json!({
         "users": list_or_error(users, |(name, mechanisms)| json!({"name": name, "mechanisms": mechanisms})),
@@ -56,8 +76,18 @@ async fn get_access(service: &ConsoleService, ctx: &UserContext) -> HandlerResul
 /// Returns a broker's `allow.everyone.if.no.acl.found`, or `None` if the broker does not report it to this user.
 async fn allows_everyone_if_no_acl(ctx: &UserContext) -> Option<bool> {
     let node = ctx.client.metadata().brokers.keys().next().copied();
-    let configs = ctx.admin.describe_configs(&ConfigResource::Broker(node)).await.ok()?;
-    configs.iter().find(|entry| entry.name == "allow.everyone.if.no.acl.found")?.value.as_deref()?.parse().ok()
+    let configs = ctx
+        .admin
+        .describe_configs(&ConfigResource::Broker(node))
+        .await
+        .ok()?;
+    configs
+        .iter()
+        .find(|entry| entry.name == "allow.everyone.if.no.acl.found")?
+        .value
+        .as_deref()?
+        .parse()
+        .ok()
 }
 
 /// Returns a JSON array, or an object that says why the list is unavailable, so that the other lists still show.

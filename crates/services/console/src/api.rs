@@ -4,15 +4,19 @@
 //! request also needs a custom header, which a cross-site page cannot send.
 
 use crate::query::{Query, read_json_body};
-use crate::response::{HandlerResult, HttpError, JSON_CONTENT_TYPE, NDJSON_CONTENT_TYPE, ok_json_response};
+use crate::response::{
+    HandlerResult, HttpError, JSON_CONTENT_TYPE, NDJSON_CONTENT_TYPE, ok_json_response,
+};
 use crate::session::{SESSION_COOKIE, set_cookie_header};
 use crate::{
-    ConsoleService, UserContext, access, cluster, configs, data_loss, groups, login, offset_reset, overview, produce,
-    reassignments, records, search, sql, topic_details, topics,
+    ConsoleService, UserContext, access, cluster, configs, data_loss, groups, login, offset_reset,
+    overview, produce, reassignments, records, search, sql, topic_details, topics,
 };
 use auth::{Credentials, Secret};
 use http_server::{Request, ResponseWithHeaders};
-use schema_formats::openapi::{Endpoint, EndpointMatch, build_document as describe, match_endpoint};
+use schema_formats::openapi::{
+    Endpoint, EndpointMatch, build_document as describe, match_endpoint,
+};
 use serde_json::{Value, json};
 use std::rc::Rc;
 use tokio::time::Instant;
@@ -20,8 +24,15 @@ use tokio::time::Instant;
 /// The CSRF protection header. Mutating requests must include it, with any value.
 const CSRF_HEADER: &str = "x-thalweg-console";
 
-const LIST_PARAMS: &[&str] =
-    &["find", "internal:boolean", "sort", "descending:boolean", "offset:integer", "limit:integer", "cached:boolean"];
+const LIST_PARAMS: &[&str] = &[
+    "find",
+    "internal:boolean",
+    "sort",
+    "descending:boolean",
+    "offset:integer",
+    "limit:integer",
+    "cached:boolean",
+];
 
 const fn get_endpoint(path: &'static str, summary: &'static str) -> Endpoint {
     Endpoint::new("GET", path, summary).with_response("Object", &[JSON_CONTENT_TYPE])
@@ -121,7 +132,10 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
 
 /// Returns whether a non-GET endpoint leaves the cluster unchanged. The SQL endpoint checks each statement itself.
 fn is_read_only_endpoint(path: &[&str]) -> bool {
-    matches!(path, ["session"] | ["sql"] | ["groups", _, "plan"] | ["schemas", "subjects", _, "check"])
+    matches!(
+        path,
+        ["session"] | ["sql"] | ["groups", _, "plan"] | ["schemas", "subjects", _, "check"]
+    )
 }
 
 pub(crate) fn openapi_document() -> Value {
@@ -130,7 +144,12 @@ pub(crate) fn openapi_document() -> Value {
         "Lines": {"type": "string", "description": "A stream of JSON objects, one per line"},
         "Error": {"type": "object", "properties": {"error": {"type": "string"}}},
     });
-    describe("Thalweg console", "The API behind the web console. Works with any Kafka cluster.", ENDPOINTS, &schemas)
+    describe(
+        "Thalweg console",
+        "The API behind the web console. Works with any Kafka cluster.",
+        ENDPOINTS,
+        &schemas,
+    )
 }
 
 /// Handles an API request. `path` excludes the leading `api` segment.
@@ -146,19 +165,33 @@ pub(crate) async fn handle_request(
     result.unwrap_or_else(HttpError::into_response)
 }
 
-fn check_request(service: &ConsoleService, path: &[&str], request: &Request) -> Result<(), HttpError> {
+fn check_request(
+    service: &ConsoleService,
+    path: &[&str],
+    request: &Request,
+) -> Result<(), HttpError> {
     let full_path: Vec<&str> = std::iter::once("api").chain(path.iter().copied()).collect();
     match match_endpoint(ENDPOINTS, &request.method, &full_path) {
         EndpointMatch::Found => {}
         EndpointMatch::WrongMethod => {
-            return Err(HttpError::new(405, format!("method {} is not allowed for this endpoint", request.method)));
+            return Err(HttpError::new(
+                405,
+                format!("method {} is not allowed for this endpoint", request.method),
+            ));
         }
-        EndpointMatch::NotFound => return Err(HttpError::new(404, "unknown endpoint: see /api/openapi.json")),
+        EndpointMatch::NotFound => {
+            return Err(HttpError::new(
+                404,
+                "unknown endpoint: see /api/openapi.json",
+            ));
+        }
     }
     // Reject cross-site requests. The OIDC callback is exempt, because it is a redirect from the identity provider and
     // is validated by its `state` parameter.
     if path != ["login", "done"]
-        && request.header("sec-fetch-site").is_some_and(|site| !matches!(site, "same-origin" | "none"))
+        && request
+            .header("sec-fetch-site")
+            .is_some_and(|site| !matches!(site, "same-origin" | "none"))
     {
         return Err(HttpError::new(403, "cross-site requests are not allowed"));
     }
@@ -172,23 +205,36 @@ fn check_request(service: &ConsoleService, path: &[&str], request: &Request) -> 
         ));
     }
     if service.settings.is_read_only && !is_read_only_endpoint(path) {
-        return Err(HttpError::new(403, "this console was started in read-only mode"));
+        return Err(HttpError::new(
+            403,
+            "this console was started in read-only mode",
+        ));
     }
     Ok(())
 }
 
 /// Returns the credentials of the request's browser session. If there is no session, returns the credentials from the
 /// `Authorization` header.
-async fn credentials(service: &ConsoleService, request: &Request) -> Result<Option<Credentials>, HttpError> {
+async fn credentials(
+    service: &ConsoleService,
+    request: &Request,
+) -> Result<Option<Credentials>, HttpError> {
     let named = match request.cookie(SESSION_COOKIE) {
         Some(name) => {
             login::refresh_session_token(service, name).await;
-            service.sessions.borrow_mut().credentials(Instant::now(), name)
+            service
+                .sessions
+                .borrow_mut()
+                .credentials(Instant::now(), name)
         }
         None => None,
     };
     let malformed = |_| HttpError::new(401, "the Authorization header must be `Basic` or `Bearer`");
-    if named.is_some() { Ok(named) } else { request.credentials().map_err(malformed) }
+    if named.is_some() {
+        Ok(named)
+    } else {
+        request.credentials().map_err(malformed)
+    }
 }
 
 async fn route(service: &Rc<ConsoleService>, path: &[&str], mut request: Request) -> HandlerResult {
@@ -199,13 +245,18 @@ async fn route(service: &Rc<ConsoleService>, path: &[&str], mut request: Request
                 &json!({"password": service.accepts_passwords, "provider": service.settings.oidc.is_some()}),
             ));
         }
-        ("GET", ["login", rest @ ..]) => return Ok(login::handle_request(service, rest, &request).await),
+        ("GET", ["login", rest @ ..]) => {
+            return Ok(login::handle_request(service, rest, &request).await);
+        }
         ("POST", ["session"]) => return log_in(service, &mut request).await,
         ("DELETE", ["session"]) => return Ok(log_out(service, &request)),
         _ => {}
     }
     let credentials = credentials(service, &request).await?;
-    let user = service.users.authenticate(credentials.clone(), request.client_ip).await?;
+    let user = service
+        .users
+        .authenticate(credentials.clone(), request.client_ip)
+        .await?;
     user.apply_request_limits(&mut request)?;
     let (query, ip) = (Query::parse(&request.query), request.client_ip);
     let ctx = service.user_context(user).await?;
@@ -228,33 +279,61 @@ async fn route(service: &Rc<ConsoleService>, path: &[&str], mut request: Request
     let result = match (request.method.as_str(), path) {
         ("POST", ["topics"]) => topics::create_topic(&ctx, &body).await,
         ("DELETE", ["topics", topic]) => topic_details::delete_topic(&ctx, topic).await,
-        ("POST", ["topics", topic, "partitions"]) => topic_details::add_partitions(&ctx, topic, &body).await,
-        ("POST", ["topics", topic, "configs"]) => configs::set_topic_configs(&ctx, topic, &body).await,
-        ("POST", ["topics", topic, "records"]) => produce::produce_record(service, &ctx, ip, topic, &body).await,
-        ("POST", ["topics", topic, "redrive"]) => produce::redrive_dead_letters(service, &ctx, topic, &body).await,
+        ("POST", ["topics", topic, "partitions"]) => {
+            topic_details::add_partitions(&ctx, topic, &body).await
+        }
+        ("POST", ["topics", topic, "configs"]) => {
+            configs::set_topic_configs(&ctx, topic, &body).await
+        }
+        ("POST", ["topics", topic, "records"]) => {
+            produce::produce_record(service, &ctx, ip, topic, &body).await
+        }
+        ("POST", ["topics", topic, "redrive"]) => {
+            produce::redrive_dead_letters(service, &ctx, topic, &body).await
+        }
         ("POST", ["groups", group, "plan"]) => offset_reset::plan_reset(&ctx, group, &body).await,
-        ("POST", ["groups", group, "offsets"]) => offset_reset::execute_reset(&ctx, group, &body).await,
+        ("POST", ["groups", group, "offsets"]) => {
+            offset_reset::execute_reset(&ctx, group, &body).await
+        }
         ("POST", ["cluster", "moves"]) => reassignments::execute_reassignment(&ctx, &body).await,
         ("DELETE", ["cluster", "execution"]) => reassignments::stop_execution(&ctx),
         ("POST", ["cluster", "elections"]) => cluster::elect_preferred_leaders(&ctx).await,
-        ("POST", ["cluster", "configs", broker]) => configs::set_broker_configs(&ctx, broker, &body).await,
+        ("POST", ["cluster", "configs", broker]) => {
+            configs::set_broker_configs(&ctx, broker, &body).await
+        }
         (method, ["access", rest @ ..]) => access::change(&ctx, method, rest, &body).await,
-        ("POST", ["transactions", "abort"]) => crate::transactions::abort_transaction(&ctx, &body).await,
-        ("POST", ["transactions", "hanging"]) => crate::transactions::abort_hanging(&ctx, &body).await,
+        ("POST", ["transactions", "abort"]) => {
+            crate::transactions::abort_transaction(&ctx, &body).await
+        }
+        ("POST", ["transactions", "hanging"]) => {
+            crate::transactions::abort_hanging(&ctx, &body).await
+        }
         ("DELETE", ["groups", group]) => groups::delete_group(&ctx, group).await,
-        _ => Err(HttpError::new(404, "unknown endpoint: see /api/openapi.json")),
+        _ => Err(HttpError::new(
+            404,
+            "unknown endpoint: see /api/openapi.json",
+        )),
     };
     if !is_read_only_endpoint(path) {
         ctx.snapshot_expiry.invalidate();
     }
     if path == ["access", "acls"] && result.is_ok() {
         // Other users may have lost access to what their snapshots show.
-        service.user_contexts.borrow().values().for_each(|other| other.snapshot_expiry.invalidate());
+        service
+            .user_contexts
+            .borrow()
+            .values()
+            .for_each(|other| other.snapshot_expiry.invalidate());
     }
     result
 }
 
-async fn route_get(service: &Rc<ConsoleService>, ctx: Rc<UserContext>, path: &[&str], query: &Query) -> HandlerResult {
+async fn route_get(
+    service: &Rc<ConsoleService>,
+    ctx: Rc<UserContext>,
+    path: &[&str],
+    query: &Query,
+) -> HandlerResult {
     if path == ["overview"] {
         crate::topic_list::prefetch(&ctx);
     }
@@ -271,7 +350,13 @@ async fn route_get(service: &Rc<ConsoleService>, ctx: Rc<UserContext>, path: &[&
         ["topics", topic, "configs"] => configs::get_topic_configs(&ctx, topic).await,
         ["topics", topic, "records"] => search::handle_search(service, ctx, topic, query).await,
         ["topics", topic, "records", partition, offset] => {
-            records::get_record(service, &ctx, topic, records::parse_position(partition, offset)?).await
+            records::get_record(
+                service,
+                &ctx,
+                topic,
+                records::parse_position(partition, offset)?,
+            )
+            .await
         }
         ["topics", topic, "download"] => search::download(service, ctx, topic, query).await,
         ["groups"] => groups::list_groups(&ctx).await,
@@ -285,7 +370,10 @@ async fn route_get(service: &Rc<ConsoleService>, ctx: Rc<UserContext>, path: &[&
         ["access", rest @ ..] => access::get(service, &ctx, rest, query).await,
         ["transactions"] => crate::transactions::list_transactions(&ctx).await,
         ["transactions", "hanging"] => crate::transactions::list_hanging(&ctx, query).await,
-        _ => Err(HttpError::new(404, "unknown endpoint: see /api/openapi.json")),
+        _ => Err(HttpError::new(
+            404,
+            "unknown endpoint: see /api/openapi.json",
+        )),
     }
 }
 
@@ -305,20 +393,42 @@ async fn describe_session(service: &ConsoleService, ctx: &UserContext) -> Respon
 
 async fn log_in(service: &ConsoleService, request: &mut Request) -> HandlerResult {
     let body = read_json_body(request).await?;
-    let text = |name: &str| body[name].as_str().filter(|text| !text.is_empty()).map(str::to_owned);
+    let text = |name: &str| {
+        body[name]
+            .as_str()
+            .filter(|text| !text.is_empty())
+            .map(str::to_owned)
+    };
     let (Some(user), Some(password)) = (text("user"), text("password").map(Secret::new)) else {
         return Err(HttpError::bad_request("`user` and `password` are required"));
     };
     // Drop the parsed request body before waiting for the brokers, because its memory does not count against any limit.
     drop(body);
     if !service.accepts_passwords {
-        return Err(HttpError::new(422, "this cluster has no listener that supports password authentication"));
+        return Err(HttpError::new(
+            422,
+            "this cluster has no listener that supports password authentication",
+        ));
     }
-    let credentials = Credentials::Password { user, password, is_token: false };
-    let found = service.users.authenticate(Some(credentials.clone()), request.client_ip).await?;
-    let name = service.sessions.borrow_mut().create(Instant::now(), credentials, None);
+    let credentials = Credentials::Password {
+        user,
+        password,
+        is_token: false,
+    };
+    let found = service
+        .users
+        .authenticate(Some(credentials.clone()), request.client_ip)
+        .await?;
+    let name = service
+        .sessions
+        .borrow_mut()
+        .create(Instant::now(), credentials, None);
     let mut response = ok_json_response(&json!({"user": found.to_string()}));
-    response.headers.push(set_cookie_header(&service.settings.path_prefix(), Some(&name), request.is_secure));
+    response.headers.push(set_cookie_header(
+        &service.settings.path_prefix(),
+        Some(&name),
+        request.is_secure,
+    ));
     Ok(response)
 }
 
@@ -327,7 +437,11 @@ fn log_out(service: &ConsoleService, request: &Request) -> ResponseWithHeaders {
         service.sessions.borrow_mut().end(name);
     }
     let mut response = ok_json_response(&json!({}));
-    response.headers.push(set_cookie_header(&service.settings.path_prefix(), None, request.is_secure));
+    response.headers.push(set_cookie_header(
+        &service.settings.path_prefix(),
+        None,
+        request.is_secure,
+    ));
     response
 }
 
@@ -338,7 +452,10 @@ mod tests {
     #[test]
     fn every_endpoint_is_in_the_openapi_document() {
         let document = openapi_document();
-        for (method, path) in ENDPOINTS.iter().map(schema_formats::openapi::Endpoint::method_and_path) {
+        for (method, path) in ENDPOINTS
+            .iter()
+            .map(schema_formats::openapi::Endpoint::method_and_path)
+        {
             let call = &document["paths"][path][method.to_ascii_lowercase()];
             assert!(call["summary"].is_string(), "{method} {path}");
         }
@@ -347,14 +464,25 @@ mod tests {
     #[test]
     fn console_documentation_lists_every_endpoint() {
         let guide = include_str!("../../../../docs/book/console.md");
-        for (method, path) in ENDPOINTS.iter().map(schema_formats::openapi::Endpoint::method_and_path) {
-            assert!(guide.contains(&format!("| `{method} {path}` |")), "{method} {path}");
+        for (method, path) in ENDPOINTS
+            .iter()
+            .map(schema_formats::openapi::Endpoint::method_and_path)
+        {
+            assert!(
+                guide.contains(&format!("| `{method} {path}` |")),
+                "{method} {path}"
+            );
         }
     }
 
     #[test]
     fn offset_reset_plan_endpoint_is_classified_as_read_only() {
-        assert!(is_read_only_endpoint(&["groups", "g", "plan"]) && is_read_only_endpoint(&["session"]));
-        assert!(!is_read_only_endpoint(&["groups", "g", "offsets"]) && !is_read_only_endpoint(&["topics"]));
+        assert!(
+            is_read_only_endpoint(&["groups", "g", "plan"]) && is_read_only_endpoint(&["session"])
+        );
+        assert!(
+            !is_read_only_endpoint(&["groups", "g", "offsets"])
+                && !is_read_only_endpoint(&["topics"])
+        );
     }
 }

@@ -103,9 +103,16 @@ pub(crate) fn serve_asset(request: &Request) -> ResponseWithHeaders {
     };
     let tag = format!("\"{:08x}\"", record::crc32c(asset.content));
     // The browser revalidates on every load, so an upgraded binary never runs with stale scripts.
-    let headers = vec![("cache-control", "no-cache".to_owned()), ("etag", tag.clone())];
+    let headers = vec![
+        ("cache-control", "no-cache".to_owned()),
+        ("etag", tag.clone()),
+    ];
     let response = match request.header("if-none-match") {
-        Some(known) if known == tag => Response { status: 304, content_type: None, body: Body::from(String::new()) },
+        Some(known) if known == tag => Response {
+            status: 304,
+            content_type: None,
+            body: Body::from(String::new()),
+        },
         _ => Response {
             status: 200,
             content_type: Some(asset.content_type().to_owned()),
@@ -130,7 +137,9 @@ mod tests {
     /// Pages and large libraries load on demand, so the first visit transfers only the files outside their directories.
     #[test]
     fn assets_of_the_first_visit_are_bounded() {
-        let shared = ASSETS.iter().filter(|asset| !is_third_party(asset) && !asset.path.starts_with("pages/"));
+        let shared = ASSETS
+            .iter()
+            .filter(|asset| !is_third_party(asset) && !asset.path.starts_with("pages/"));
         let bytes: usize = shared.map(|asset| asset.content.len()).sum();
         assert!(bytes <= 150 * 1024, "{bytes} bytes");
     }
@@ -140,21 +149,43 @@ mod tests {
     #[test]
     fn assets_have_no_inline_code_or_external_urls() {
         for asset in ASSETS {
-            assert!(!text(asset).contains("innerHTML") && !text(asset).contains("eval("), "{}", asset.path);
+            assert!(
+                !text(asset).contains("innerHTML") && !text(asset).contains("eval("),
+                "{}",
+                asset.path
+            );
         }
         for asset in ASSETS.iter().filter(|asset| !is_third_party(asset)) {
             let others = text(asset).replace("http://www.w3.org/", "");
-            assert!(!others.contains("http://") && !others.contains("https://"), "{}", asset.path);
+            assert!(
+                !others.contains("http://") && !others.contains("https://"),
+                "{}",
+                asset.path
+            );
         }
-        let index = text(ASSETS.iter().find(|asset| asset.path == INDEX_PAGE).expect("the index page should exist"));
-        assert!(!index.contains("<style") && !index.contains("style=") && !index.contains("onclick"));
+        let index = text(
+            ASSETS
+                .iter()
+                .find(|asset| asset.path == INDEX_PAGE)
+                .expect("the index page should exist"),
+        );
+        assert!(
+            !index.contains("<style") && !index.contains("style=") && !index.contains("onclick")
+        );
     }
 
     #[test]
     fn every_script_and_style_sheet_is_used() {
-        for asset in ASSETS.iter().filter(|asset| asset.path.ends_with(".js") || asset.path.ends_with(".css")) {
+        for asset in ASSETS
+            .iter()
+            .filter(|asset| asset.path.ends_with(".js") || asset.path.ends_with(".css"))
+        {
             let reference = format!("/{}\"", asset.path.rsplit('/').next().unwrap_or_default());
-            assert!(ASSETS.iter().any(|other| text(other).contains(&reference)), "{} is not used", asset.path);
+            assert!(
+                ASSETS.iter().any(|other| text(other).contains(&reference)),
+                "{} is not used",
+                asset.path
+            );
         }
     }
 }

@@ -13,7 +13,11 @@ use std::path::Path;
 const BYTES_MAX: u64 = 4 << 20;
 const MAX_LINES: usize = 500;
 
-pub(crate) async fn get_audit_log(service: &ConsoleService, ctx: &UserContext, query: &Query) -> HandlerResult {
+pub(crate) async fn get_audit_log(
+    service: &ConsoleService,
+    ctx: &UserContext,
+    query: &Query,
+) -> HandlerResult {
     let path = service.settings.audit_log_path.as_deref().ok_or_else(|| {
         HttpError::new(
             404,
@@ -24,19 +28,39 @@ pub(crate) async fn get_audit_log(service: &ConsoleService, ctx: &UserContext, q
     let permissions = ctx.admin.cluster_authorized_operations().await?;
     if !permissions.allow(Operation::Describe) || !permissions.allow(Operation::DescribeConfigs) {
         let needed = "that requires DESCRIBE and DESCRIBE_CONFIGS on the cluster";
-        return Err(HttpError::new(403, format!("{} is not authorized to view the audit log: {needed}", ctx.user)));
+        return Err(HttpError::new(
+            403,
+            format!(
+                "{} is not authorized to view the audit log: {needed}",
+                ctx.user
+            ),
+        ));
     }
     let text = query.get("text").unwrap_or_default().to_lowercase();
     let is_selected: fn(&Value) -> bool = match query.get("kind") {
         None => |_| true,
         Some("changes") => |line| line["change"].is_string(),
         Some("denied") => |line| line["allowed"] == false,
-        Some(kind) => return Err(HttpError::bad_request(format!("invalid kind `{kind}`: expected changes or denied"))),
+        Some(kind) => {
+            return Err(HttpError::bad_request(format!(
+                "invalid kind `{kind}`: expected changes or denied"
+            )));
+        }
     };
-    let limit = query.get_parsed::<usize>("limit")?.unwrap_or(MAX_LINES).min(MAX_LINES);
-    let end = read_end(path, BYTES_MAX)
-        .map_err(|error| HttpError::new(503, format!("failed to read the audit log {}: {error}", path.display())))?;
-    let lines: Vec<Value> = newest_matching_lines(&end, &text).filter(is_selected).take(limit).collect();
+    let limit = query
+        .get_parsed::<usize>("limit")?
+        .unwrap_or(MAX_LINES)
+        .min(MAX_LINES);
+    let end = read_end(path, BYTES_MAX).map_err(|error| {
+        HttpError::new(
+            503,
+            format!("failed to read the audit log {}: {error}", path.display()),
+        )
+    })?;
+    let lines: Vec<Value> = newest_matching_lines(&end, &text)
+        .filter(is_selected)
+        .take(limit)
+        .collect();
     Ok(ok_json_response(&json!({"limit": limit, "lines": lines})))
 }
 
@@ -48,15 +72,24 @@ fn read_end(path: &Path, bytes_max: u64) -> io::Result<String> {
     file.seek(SeekFrom::Start(from.saturating_sub(1)))?;
     let mut bytes = Vec::new();
     file.take(bytes_max + 1).read_to_end(&mut bytes)?;
-    let start =
-        if from == 0 { 0 } else { bytes.iter().position(|byte| *byte == b'\n').map_or(bytes.len(), |at| at + 1) };
+    let start = if from == 0 {
+        0
+    } else {
+        bytes
+            .iter()
+            .position(|byte| *byte == b'\n')
+            .map_or(bytes.len(), |at| at + 1)
+    };
     Ok(String::from_utf8_lossy(&bytes[start..]).into_owned())
 }
 
 /// Returns the lines that contain `text`, ignoring case, newest first. `text` must be lowercase. A partially written
 /// line is skipped.
 fn newest_matching_lines(lines: &str, text: &str) -> impl Iterator<Item = Value> {
-    let found = lines.lines().rev().filter(move |line| text.is_empty() || line.to_lowercase().contains(text));
+    let found = lines
+        .lines()
+        .rev()
+        .filter(move |line| text.is_empty() || line.to_lowercase().contains(text));
     found.filter_map(|line| serde_json::from_str(line).ok())
 }
 
@@ -69,17 +102,28 @@ mod tests {
     fn audit_log_reader_returns_only_complete_lines_newest_first() {
         let dir = test_util::TempDir::new("audit-log");
         let path = dir.join("audit.log");
-        std::fs::write(&path, "{\"n\":1}\n{\"n\":2}\n{\"n\":3}\n{\"n\"").expect("the file should be written");
+        std::fs::write(&path, "{\"n\":1}\n{\"n\":2}\n{\"n\":3}\n{\"n\"")
+            .expect("the file should be written");
         let read = |bytes_max| {
-            newest_matching_lines(&read_end(&path, bytes_max).expect("the file should be readable"), "")
-                .collect::<Vec<_>>()
+            newest_matching_lines(
+                &read_end(&path, bytes_max).expect("the file should be readable"),
+                "",
+            )
+            .collect::<Vec<_>>()
         };
-        assert_eq!(read(1_000), [json!({"n": 3}), json!({"n": 2}), json!({"n": 1})]);
+        assert_eq!(
+            read(1_000),
+            [json!({"n": 3}), json!({"n": 2}), json!({"n": 1})]
+        );
         // The last 12 bytes of the file hold exactly one complete 8-byte line and a partially written 4-byte line.
         // Check that limit, and also one byte fewer and one byte more.
-        assert_eq!([11, 12, 13].map(|bytes_max| read(bytes_max).len()), [0, 1, 1]);
         assert_eq!(
-            newest_matching_lines("{\"user\":\"Alice\"}\n{\"user\":\"Bo\"}\n", "alice").collect::<Vec<_>>(),
+            [11, 12, 13].map(|bytes_max| read(bytes_max).len()),
+            [0, 1, 1]
+        );
+        assert_eq!(
+            newest_matching_lines("{\"user\":\"Alice\"}\n{\"user\":\"Bo\"}\n", "alice")
+                .collect::<Vec<_>>(),
             [json!({"user": "Alice"})]
         );
     }

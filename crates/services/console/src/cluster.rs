@@ -2,7 +2,10 @@
 
 use crate::UserContext;
 use crate::response::{self, HandlerResult, HttpError, ok_json_response};
-use client::{Admin, BrokerNode, Error, LogDirDescription, PartitionMetadata, QuorumDescription, QuorumReplica};
+use client::{
+    Admin, BrokerNode, Error, LogDirDescription, PartitionMetadata, QuorumDescription,
+    QuorumReplica,
+};
 use serde_json::{Value, json};
 
 /// Maximum number of health findings to list. The most serious come first.
@@ -16,15 +19,28 @@ pub(crate) async fn get_cluster(ctx: &UserContext) -> HandlerResult {
     let mut brokers = Vec::new();
     for (node, is_fenced) in &described.brokers {
         let mut broker = broker_json(admin, node, *is_fenced, described.controller_id).await;
-        broker["replicas"] = json!(partitions().filter(|one| one.replicas.contains(&node.id)).count());
+        broker["replicas"] = json!(
+            partitions()
+                .filter(|one| one.replicas.contains(&node.id))
+                .count()
+        );
         broker["leaders"] = json!(partitions().filter(|one| one.leader == node.id).count());
         brokers.push(broker);
     }
     let features = admin.features().await.map(|features| {
         let level = |one: &client::FeatureLevel| json!({"name": one.name, "level": one.finalized});
-        Value::from(features.iter().filter(|one| one.finalized.is_some()).map(level).collect::<Vec<_>>())
+        Value::from(
+            features
+                .iter()
+                .filter(|one| one.finalized.is_some())
+                .map(level)
+                .collect::<Vec<_>>(),
+        )
     });
-    let problems = admin.check_health_with_mirrors().await.map(|health| health_problems(&health));
+    let problems = admin
+        .check_health_with_mirrors()
+        .await
+        .map(|health| health_problems(&health));
     Ok(ok_json_response(&json!({
         "id": described.cluster_id,
         "brokers": brokers,
@@ -37,17 +53,19 @@ pub(crate) async fn get_cluster(ctx: &UserContext) -> HandlerResult {
 }
 
 fn can_elect_preferred_leader(partition: &PartitionMetadata) -> bool {
-    partition
-        .replicas
-        .first()
-        .is_some_and(|preferred| *preferred != partition.leader && partition.isr.contains(preferred))
+    partition.replicas.first().is_some_and(|preferred| {
+        *preferred != partition.leader && partition.isr.contains(preferred)
+    })
 }
 
 /// Moves the leadership of every partition to its preferred replica, if that replica is in sync.
 pub(crate) async fn elect_preferred_leaders(ctx: &UserContext) -> HandlerResult {
     let mut partitions = Vec::new();
     for topic in ctx.admin.list_topics().await? {
-        let electable = topic.partitions.iter().filter(|one| can_elect_preferred_leader(one));
+        let electable = topic
+            .partitions
+            .iter()
+            .filter(|one| can_elect_preferred_leader(one));
         partitions.extend(electable.map(|one| (topic.name.clone(), one.partition)));
     }
     let failures = ctx.admin.elect_leaders(Some(&partitions), false).await?;
@@ -70,7 +88,11 @@ async fn broker_json(admin: &Admin, node: &BrokerNode, is_fenced: bool, controll
         }
     };
     // Apache Kafka reports no version. If the request fails, `log_dirs` already shows that the broker is unreachable.
-    let status = if is_fenced { None } else { admin.broker_status(node.id, 0).await.ok() };
+    let status = if is_fenced {
+        None
+    } else {
+        admin.broker_status(node.id, 0).await.ok()
+    };
     json!({
         "version": status.and_then(|status| status.version),
         "id": node.id, "address": node.address(), "rack": node.rack, "is_online": !is_fenced,
@@ -91,7 +113,12 @@ fn quorum_json(found: &QuorumDescription) -> Value {
     // The response does not include the leader's current time, so use the latest last-caught-up timestamp of any voter.
     // That is the leader's own timestamp, because the leader always reports itself as caught up at the time of its
     // response.
-    let newest = found.voters.iter().map(|voter| voter.last_caught_up_ms).max().unwrap_or(-1);
+    let newest = found
+        .voters
+        .iter()
+        .map(|voter| voter.last_caught_up_ms)
+        .max()
+        .unwrap_or(-1);
     let replica = |replica: &QuorumReplica| {
         let known = replica.last_caught_up_ms > 0 && newest > 0;
         json!({

@@ -32,8 +32,13 @@ pub(crate) async fn handle_request(
     let is_read = request.method == "GET";
     let Some(workers) = service.settings.connect.as_deref() else {
         return match path {
-            ["connectors"] if is_read => Ok(ok_json_response(&json!({"configured": false, "connectors": []}))),
-            _ => Err(HttpError::new(404, "Kafka Connect is not configured: set its URL with --console-connect")),
+            ["connectors"] if is_read => Ok(ok_json_response(
+                &json!({"configured": false, "connectors": []}),
+            )),
+            _ => Err(HttpError::new(
+                404,
+                "Kafka Connect is not configured: set its URL with --console-connect",
+            )),
         };
     };
     let permissions = ctx.admin.cluster_authorized_operations().await?;
@@ -44,7 +49,8 @@ pub(crate) async fn handle_request(
         }
         let mut response = read(service, workers, path).await?;
         response["can_alter"] = json!(can_alter && !service.settings.is_read_only);
-        response["can_configure"] = json!(response["can_alter"] == true && service.settings.masks.is_empty());
+        response["can_configure"] =
+            json!(response["can_alter"] == true && service.settings.masks.is_empty());
         return Ok(ok_json_response(&response));
     }
     let body = read_json_body(&mut request).await?;
@@ -59,34 +65,79 @@ pub(crate) async fn handle_request(
         return Err(not_authorized(ctx, "change", Operation::AlterConfigs));
     }
     let (method, suffix) = match action {
-        "create" | "config" | "validate" => return configure(service, workers, (name, action), &body).await,
+        "create" | "config" | "validate" => {
+            return configure(service, workers, (name, action), &body).await;
+        }
         "pause" | "resume" => (Method::PUT, format!("/{action}")),
         "restart" => (Method::POST, restart_suffix(&body)?),
         "delete" => (Method::DELETE, String::new()),
-        _ => return Err(HttpError::new(404, "unknown endpoint: see /api/openapi.json")),
+        _ => {
+            return Err(HttpError::new(
+                404,
+                "unknown endpoint: see /api/openapi.json",
+            ));
+        }
     };
     let config = ConnectorConfig::load(workers, name).await?;
     // The response is dropped, because that of a restart contains traces.
-    config.send(workers, (method, &format!("{connector_path}{suffix}")), None).await?;
+    config
+        .send(
+            workers,
+            (method, &format!("{connector_path}{suffix}")),
+            None,
+        )
+        .await?;
     Ok(ok_json_response(&json!({})))
 }
 
 fn not_authorized(ctx: &UserContext, verb: &str, operation: Operation) -> HttpError {
     // Brokers report a user's permissions on the cluster only if the user may describe it.
-    let needed = format!("that requires {} and {operation} on the Kafka cluster", Operation::Describe);
-    HttpError::new(403, format!("{} is not authorized to {verb} connectors: {needed}", ctx.user))
+    let needed = format!(
+        "that requires {} and {operation} on the Kafka cluster",
+        Operation::Describe
+    );
+    HttpError::new(
+        403,
+        format!(
+            "{} is not authorized to {verb} connectors: {needed}",
+            ctx.user
+        ),
+    )
 }
 
-async fn read(service: &ConsoleService, workers: &ConnectWorkers, path: &[&str]) -> Result<Value, HttpError> {
+async fn read(
+    service: &ConsoleService,
+    workers: &ConnectWorkers,
+    path: &[&str],
+) -> Result<Value, HttpError> {
     match path {
-        ["connectors"] => Ok(json!({"configured": true, "connectors": status::list_connectors(workers).await?})),
-        ["connectors", name] => status::describe_connector(workers, &service.settings.masks, name).await,
+        ["connectors"] => {
+            Ok(json!({"configured": true, "connectors": status::list_connectors(workers).await?}))
+        }
+        ["connectors", name] => {
+            status::describe_connector(workers, &service.settings.masks, name).await
+        }
         [_, class] => {
-            let missing = || HttpError::new(404, format!("Kafka Connect cannot describe the plugin {class}"));
-            let definitions = plugin_definitions(workers, class).await?.ok_or_else(missing)?;
+            let missing = || {
+                HttpError::new(
+                    404,
+                    format!("Kafka Connect cannot describe the plugin {class}"),
+                )
+            };
+            let definitions = plugin_definitions(workers, class)
+                .await?
+                .ok_or_else(missing)?;
             let describe = |config: &Value| {
-                let default = if config["type"] == "PASSWORD" { &Value::Null } else { &config["default_value"] };
-                let (name, required, documentation) = (&config["name"], &config["required"], &config["documentation"]);
+                let default = if config["type"] == "PASSWORD" {
+                    &Value::Null
+                } else {
+                    &config["default_value"]
+                };
+                let (name, required, documentation) = (
+                    &config["name"],
+                    &config["required"],
+                    &config["documentation"],
+                );
                 json!({"name": name, "required": required, "default": default, "documentation": documentation})
             };
             Ok(json!({"configs": definitions.iter().map(describe).collect::<Value>()}))
@@ -113,11 +164,21 @@ async fn configure(
     let config = ConnectorConfig::from_request(workers, name, body, &stored).await?;
     let (method, path, request) = match action {
         "validate" => return Ok(ok_json_response(&config.validate(workers, &stored).await?)),
-        "create" => (Method::POST, "/connectors".to_owned(), json!({"name": name, "config": config.values})),
-        _ => (Method::PUT, format!("/connectors/{}/config", path_segment(name)?), json!(config.values)),
+        "create" => (
+            Method::POST,
+            "/connectors".to_owned(),
+            json!({"name": name, "config": config.values}),
+        ),
+        _ => (
+            Method::PUT,
+            format!("/connectors/{}/config", path_segment(name)?),
+            json!(config.values),
+        ),
     };
     // The response is dropped, because it repeats the config with its secrets.
-    config.send(workers, (method, &path), Some(&request)).await?;
+    config
+        .send(workers, (method, &path), Some(&request))
+        .await?;
     Ok(ok_json_response(&json!({})))
 }
 
@@ -126,8 +187,12 @@ fn restart_suffix(body: &Value) -> Result<String, HttpError> {
     match (&body["task"], &body["only_failed"]) {
         (Value::Number(task), Value::Null) if task.is_u64() => Ok(format!("/tasks/{task}/restart")),
         (Value::Null, Value::Null) => Ok("/restart?includeTasks=true".to_owned()),
-        (Value::Null, Value::Bool(only_failed)) => Ok(format!("/restart?includeTasks=true&onlyFailed={only_failed}")),
-        _ => Err(HttpError::bad_request("pass either a task ID in `task`, or a boolean in `only_failed`")),
+        (Value::Null, Value::Bool(only_failed)) => Ok(format!(
+            "/restart?includeTasks=true&onlyFailed={only_failed}"
+        )),
+        _ => Err(HttpError::bad_request(
+            "pass either a task ID in `task`, or a boolean in `only_failed`",
+        )),
     }
 }
 
@@ -149,10 +214,23 @@ fn audit(
         "delete" => "DeleteConnector",
         _ => "AlterConnector",
     };
-    let (principal, cluster) = (&ctx.user.to_string(), service.settings.cluster_name.as_deref());
+    let (principal, cluster) = (
+        &ctx.user.to_string(),
+        service.settings.cluster_name.as_deref(),
+    );
     tracing::info!(principal, %client_ip, cluster, connector = name, api, allowed = is_allowed, "connector change requested");
     if let Some(audit) = &service.audit_callback {
-        let resource = Resource { name: &format!("connectors/{name}"), ..Resource::CLUSTER };
-        audit(&AuthzDecision { api, principal, client_ip, operation: Operation::AlterConfigs, resource, is_allowed });
+        let resource = Resource {
+            name: &format!("connectors/{name}"),
+            ..Resource::CLUSTER
+        };
+        audit(&AuthzDecision {
+            api,
+            principal,
+            client_ip,
+            operation: Operation::AlterConfigs,
+            resource,
+            is_allowed,
+        });
     }
 }

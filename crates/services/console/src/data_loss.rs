@@ -6,8 +6,13 @@
 use crate::query::Query;
 use crate::response::{HandlerResult, HttpError, ok_json_response};
 use crate::topic_details::{EARLIEST_LOCAL_TIMESTAMP, offsets_at, replica_sizes};
-use crate::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, REQUEST_TIMEOUT, UserContext, configs, produce, remote_segments};
-use client::{ConfigResource, Consumer, ConsumerOptions, Error, Isolation, ListedGroup, Start, TopicMetadata};
+use crate::{
+    EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, REQUEST_TIMEOUT, UserContext, configs, produce,
+    remote_segments,
+};
+use client::{
+    ConfigResource, Consumer, ConsumerOptions, Error, Isolation, ListedGroup, Start, TopicMetadata,
+};
 use futures_util::{StreamExt, stream};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,7 +47,10 @@ impl PartitionLog {
 
     fn limit_size(&mut self, max_bytes: u64) {
         if let Some(record_bytes) = self.record_bytes.filter(|bytes| *bytes > 0.0) {
-            self.delete_before(self.end.saturating_sub((max_bytes as f64 / record_bytes).round() as i64));
+            self.delete_before(
+                self.end
+                    .saturating_sub((max_bytes as f64 / record_bytes).round() as i64),
+            );
         }
     }
 
@@ -58,10 +66,13 @@ pub(crate) async fn estimate(ctx: &UserContext, name: &str, query: &Query) -> Ha
     let topic = ctx.admin.describe_topic(name).await?;
     let mut logs = partition_logs(ctx, &topic, query.is_set("remote")).await?;
     if let Some(retention_ms) = query.get_parsed::<u64>("retention_ms")? {
-        let cutoff_ms = produce::now_ms().saturating_sub_unsigned(retention_ms).max(0);
+        let cutoff_ms = produce::now_ms()
+            .saturating_sub_unsigned(retention_ms)
+            .max(0);
         for (partition, offset) in offsets_at(ctx, &topic, cutoff_ms).await? {
             // The offset is -1 if every record is older than the cutoff.
-            logs.entry(partition).and_modify(|log| log.delete_before(if offset < 0 { log.end } else { offset }));
+            logs.entry(partition)
+                .and_modify(|log| log.delete_before(if offset < 0 { log.end } else { offset }));
         }
     }
     let retention_bytes = query.get_parsed::<u64>("retention_bytes")?;
@@ -77,11 +88,15 @@ pub(crate) async fn estimate(ctx: &UserContext, name: &str, query: &Query) -> Ha
         }
     }
     let filled = || logs.values().filter(|log| log.end > log.start);
-    let bytes: Option<f64> = filled().map(|log| Some(log.record_bytes? * (log.new_start - log.start) as f64)).sum();
+    let bytes: Option<f64> = filled()
+        .map(|log| Some(log.record_bytes? * (log.new_start - log.start) as f64))
+        .sum();
     let compaction = match query.is_set("compact") {
-        true => {
-            Some(sample_keys(ctx, name, &logs).await.unwrap_or_else(|error| json!({"error_message": error.message()})))
-        }
+        true => Some(
+            sample_keys(ctx, name, &logs)
+                .await
+                .unwrap_or_else(|error| json!({"error_message": error.message()})),
+        ),
         false => None,
     };
     let (groups, unchecked_groups) = affected_groups(ctx, name, &logs).await?;
@@ -104,30 +119,59 @@ async fn partition_logs(
 ) -> Result<BTreeMap<i32, PartitionLog>, Error> {
     let is_tiered = is_tiered || has_tiered_storage(ctx, &topic.name).await?;
     let starts = offsets_at(ctx, topic, EARLIEST_TIMESTAMP).await?;
-    let local_starts = if is_tiered { offsets_at(ctx, topic, EARLIEST_LOCAL_TIMESTAMP).await? } else { starts.clone() };
+    let local_starts = if is_tiered {
+        offsets_at(ctx, topic, EARLIEST_LOCAL_TIMESTAMP).await?
+    } else {
+        starts.clone()
+    };
     let ends = offsets_at(ctx, topic, LATEST_TIMESTAMP).await?;
     let sizes = replica_sizes(ctx, topic).await?;
     // Remote sizes matter only for a partition without local records. If they cannot be read, its size is unknown.
-    let remote_sizes = match is_tiered && local_starts.iter().any(|(at, start)| ends.get(at) == Some(start)) {
-        true => remote_segments::remote_partition_sizes(&ctx.client, topic).await.unwrap_or_default(),
+    let remote_sizes = match is_tiered
+        && local_starts
+            .iter()
+            .any(|(at, start)| ends.get(at) == Some(start))
+    {
+        true => remote_segments::remote_partition_sizes(&ctx.client, topic)
+            .await
+            .unwrap_or_default(),
         false => BTreeMap::new(),
     };
     let logs = topic.partitions.iter().filter_map(|one| {
         let at = &one.partition;
         let (start, local_start, end) = (*starts.get(at)?, *local_starts.get(at)?, *ends.get(at)?);
         let record_bytes = match end > local_start {
-            true => sizes.get(&(*at, one.leader)).map(|bytes| *bytes as f64 / (end - local_start) as f64),
-            false => remote_sizes.get(at).map(|bytes| *bytes as f64 / (end - start).max(1) as f64),
+            true => sizes
+                .get(&(*at, one.leader))
+                .map(|bytes| *bytes as f64 / (end - local_start) as f64),
+            false => remote_sizes
+                .get(at)
+                .map(|bytes| *bytes as f64 / (end - start).max(1) as f64),
         };
-        Some((*at, PartitionLog { start, local_start, end, record_bytes, new_start: start }))
+        Some((
+            *at,
+            PartitionLog {
+                start,
+                local_start,
+                end,
+                record_bytes,
+                new_start: start,
+            },
+        ))
     });
     Ok(logs.collect())
 }
 
 /// Returns whether a topic is tiered. Assumes that it is not if the user may not see its configs.
 async fn has_tiered_storage(ctx: &UserContext, topic: &str) -> Result<bool, Error> {
-    match ctx.admin.describe_configs(&ConfigResource::Topic(topic.to_owned())).await {
-        Err(error) if error.code() == Some(client::ErrorCode::TopicAuthorizationFailed) => Ok(false),
+    match ctx
+        .admin
+        .describe_configs(&ConfigResource::Topic(topic.to_owned()))
+        .await
+    {
+        Err(error) if error.code() == Some(client::ErrorCode::TopicAuthorizationFailed) => {
+            Ok(false)
+        }
         entries => Ok(configs::is_enabled(&entries?, "remote.storage.enable")),
     }
 }
@@ -142,7 +186,9 @@ async fn affected_groups(
     let mut groups = ctx.admin.list_groups(&[], &[]).await?;
     // If not all groups can be checked, those with members matter most.
     groups.sort_by_key(|group| matches!(group.state.as_str(), "Empty" | "Dead"));
-    let checks = groups.iter().map(|group| affected_group(ctx, group, topic, logs));
+    let checks = groups
+        .iter()
+        .map(|group| affected_group(ctx, group, topic, logs));
     let results = run_bounded(checks, REQUEST_TIMEOUT).await?;
     let unchecked = groups.len() - results.len();
     let mut affected: Vec<Value> = results.into_iter().flatten().collect();
@@ -155,7 +201,8 @@ async fn run_bounded<T>(
     checks: impl Iterator<Item = impl Future<Output = Result<T, Error>>>,
     timeout: Duration,
 ) -> Result<Vec<T>, Error> {
-    let mut running = stream::iter(checks.take(MAX_CHECKED_GROUPS)).buffer_unordered(MAX_CONCURRENT_CHECKS);
+    let mut running =
+        stream::iter(checks.take(MAX_CHECKED_GROUPS)).buffer_unordered(MAX_CONCURRENT_CHECKS);
     let mut results = Vec::new();
     let collect = async {
         while let Some(result) = running.next().await {
@@ -163,7 +210,9 @@ async fn run_bounded<T>(
         }
         Ok::<(), Error>(())
     };
-    tokio::time::timeout(timeout, collect).await.unwrap_or(Ok(()))?;
+    tokio::time::timeout(timeout, collect)
+        .await
+        .unwrap_or(Ok(()))?;
     Ok(results)
 }
 
@@ -176,11 +225,11 @@ async fn affected_group(
     logs: &BTreeMap<i32, PartitionLog>,
 ) -> Result<Option<Value>, Error> {
     let offsets: Result<Vec<_>, Error> = match group.group_type == "share" {
-        true => ctx
-            .admin
-            .share_offsets(&group.id)
-            .await
-            .map(|all| all.into_iter().filter_map(|(tp, one)| Some((tp, one.start?))).collect()),
+        true => ctx.admin.share_offsets(&group.id).await.map(|all| {
+            all.into_iter()
+                .filter_map(|(tp, one)| Some((tp, one.start?)))
+                .collect()
+        }),
         false => ctx
             .admin
             .group_offsets(&group.id, Isolation::ReadUncommitted)
@@ -189,27 +238,51 @@ async fn affected_group(
     };
     let offsets = match offsets {
         // Describe on the cluster lists groups whose offsets the user may not see.
-        Err(error) if error.code() == Some(client::ErrorCode::GroupAuthorizationFailed) => return Ok(None),
+        Err(error) if error.code() == Some(client::ErrorCode::GroupAuthorizationFailed) => {
+            return Ok(None);
+        }
         offsets => offsets?,
     };
     let in_topic = offsets.iter().filter(|((name, _), _)| name == topic);
-    let positions: Vec<_> = in_topic.filter_map(|((_, at), offset)| Some((logs.get(at)?, *offset))).collect();
-    let unread: i64 = positions.iter().map(|(log, offset)| log.unread(*offset)).sum();
-    let lag: i64 = positions.iter().map(|(log, offset)| (log.end - log.start.max(*offset)).max(0)).sum();
-    Ok((!positions.is_empty()).then(|| json!({"id": group.id, "state": group.state, "unread": unread, "lag": lag})))
+    let positions: Vec<_> = in_topic
+        .filter_map(|((_, at), offset)| Some((logs.get(at)?, *offset)))
+        .collect();
+    let unread: i64 = positions
+        .iter()
+        .map(|(log, offset)| log.unread(*offset))
+        .sum();
+    let lag: i64 = positions
+        .iter()
+        .map(|(log, offset)| (log.end - log.start.max(*offset)).max(0))
+        .sum();
+    Ok((!positions.is_empty())
+        .then(|| json!({"id": group.id, "state": group.state, "unread": unread, "lag": lag})))
 }
 
 /// Reads the oldest records of a few partitions, and counts those that compaction would delete: records without
 /// a key, and records whose key occurs again.
-async fn sample_keys(ctx: &UserContext, topic: &str, logs: &BTreeMap<i32, PartitionLog>) -> Result<Value, HttpError> {
+async fn sample_keys(
+    ctx: &UserContext,
+    topic: &str,
+    logs: &BTreeMap<i32, PartitionLog>,
+) -> Result<Value, HttpError> {
     let (mut sampled, mut distinct, mut keyless) = (0_usize, 0_usize, 0_usize);
     let hasher = BuildHasherDefault::<DefaultHasher>::default();
     let read = async {
-        for (partition, log) in logs.iter().filter(|(_, log)| log.end > log.start).take(SAMPLED_PARTITIONS) {
-            let options = ConsumerOptions { isolation: Isolation::ReadUncommitted, ..ConsumerOptions::default() };
+        for (partition, log) in logs
+            .iter()
+            .filter(|(_, log)| log.end > log.start)
+            .take(SAMPLED_PARTITIONS)
+        {
+            let options = ConsumerOptions {
+                isolation: Isolation::ReadUncommitted,
+                ..ConsumerOptions::default()
+            };
             let mut consumer = Consumer::new(ctx.client.clone(), options);
             let mut position = consumer.assign(topic, *partition, Start::Earliest).await?;
-            let end = log.end.min(position.saturating_add(SAMPLED_OFFSETS_PER_PARTITION));
+            let end = log
+                .end
+                .min(position.saturating_add(SAMPLED_OFFSETS_PER_PARTITION));
             let mut keys = BTreeSet::new();
             while position < end {
                 for records in consumer.poll().await? {
@@ -217,7 +290,11 @@ async fn sample_keys(ctx: &UserContext, topic: &str, logs: &BTreeMap<i32, Partit
                         if record.offset.0 < end {
                             sampled += 1;
                             keyless += usize::from(record.key.is_none());
-                            distinct += usize::from(record.key.is_some_and(|key| keys.insert(hasher.hash_one(key))));
+                            distinct += usize::from(
+                                record
+                                    .key
+                                    .is_some_and(|key| keys.insert(hasher.hash_one(key))),
+                            );
                         }
                         ControlFlow::Continue(())
                     })?;
@@ -228,7 +305,9 @@ async fn sample_keys(ctx: &UserContext, topic: &str, logs: &BTreeMap<i32, Partit
         Ok::<(), Error>(())
     };
     // After a timeout, the records that have been read so far are the sample.
-    tokio::time::timeout(REQUEST_TIMEOUT, read).await.unwrap_or(Ok(()))?;
+    tokio::time::timeout(REQUEST_TIMEOUT, read)
+        .await
+        .unwrap_or(Ok(()))?;
     Ok(json!({"sampled": sampled, "deleted": sampled - distinct, "without_key": keyless}))
 }
 
@@ -239,20 +318,49 @@ mod tests {
     #[tokio::test]
     async fn group_checks_are_limited_and_a_stuck_one_does_not_block_the_others() {
         let many = (0..=MAX_CHECKED_GROUPS).map(async |index| Ok(index));
-        assert_eq!(run_bounded(many, Duration::from_secs(600)).await.unwrap().len(), MAX_CHECKED_GROUPS);
-        let first_is_stuck =
-            (0..3).map(async |index| if index == 0 { std::future::pending().await } else { Ok(index) });
-        assert_eq!(run_bounded(first_is_stuck, Duration::from_millis(10)).await.unwrap(), [1, 2]);
+        assert_eq!(
+            run_bounded(many, Duration::from_secs(600))
+                .await
+                .unwrap()
+                .len(),
+            MAX_CHECKED_GROUPS
+        );
+        let first_is_stuck = (0..3).map(async |index| {
+            if index == 0 {
+                std::future::pending().await
+            } else {
+                Ok(index)
+            }
+        });
+        assert_eq!(
+            run_bounded(first_is_stuck, Duration::from_millis(10))
+                .await
+                .unwrap(),
+            [1, 2]
+        );
     }
 
     #[test]
     fn strictest_limit_determines_the_deleted_and_unread_records() {
-        let mut log =
-            PartitionLog { start: 100, local_start: 100, end: 1100, record_bytes: Some(10.0), new_start: 100 };
+        let mut log = PartitionLog {
+            start: 100,
+            local_start: 100,
+            end: 1100,
+            record_bytes: Some(10.0),
+            new_start: 100,
+        };
         log.limit_size(u64::MAX);
         assert_eq!(log.new_start, 100);
         log.limit_size(2000);
         log.delete_before(500);
-        assert_eq!((log.new_start, log.unread(0), log.unread(850), log.unread(1000)), (900, 800, 50, 0));
+        assert_eq!(
+            (
+                log.new_start,
+                log.unread(0),
+                log.unread(850),
+                log.unread(1000)
+            ),
+            (900, 800, 50, 0)
+        );
     }
 }

@@ -89,16 +89,27 @@ impl DeadLetterOrigin {
 pub(crate) fn parse_origin(headers: &Headers) -> Option<DeadLetterOrigin> {
     // If the record has dead-letter headers from several frameworks, the last such header belongs to the most recent
     // failure.
-    let last = headers.iter().rev().find_map(|(name, _)| framework_for(name))?;
+    let last = headers
+        .iter()
+        .rev()
+        .find_map(|(name, _)| framework_for(name))?;
     let value = |name: &str| {
         let name = format!("{}{name}", last.prefix);
         let found = headers.iter().rev().find(|(known, _)| *known == name);
-        found.and_then(|(_, value)| value.as_deref()).map(record_filter::filter::to_plain_text)
+        found
+            .and_then(|(_, value)| value.as_deref())
+            .map(record_filter::filter::to_plain_text)
     };
-    let number = |name: &str| value(name).and_then(|text| text.parse::<i64>().ok()).filter(|number| *number >= 0);
+    let number = |name: &str| {
+        value(name)
+            .and_then(|text| text.parse::<i64>().ok())
+            .filter(|number| *number >= 0)
+    };
     Some(DeadLetterOrigin {
         framework: last.name,
-        topic: value(last.topic).filter(|topic| !topic.is_empty())?.into_owned(),
+        topic: value(last.topic)
+            .filter(|topic| !topic.is_empty())?
+            .into_owned(),
         partition: number(last.partition).and_then(|partition| i32::try_from(partition).ok()),
         offset: number(last.offset),
         timestamp: last.timestamp.and_then(number),
@@ -109,11 +120,17 @@ pub(crate) fn parse_origin(headers: &Headers) -> Option<DeadLetterOrigin> {
 
 /// Returns the record's original headers in order, without the dead-letter headers.
 pub(crate) fn original_headers(headers: &Headers) -> Headers {
-    headers.iter().filter(|(name, _)| framework_for(name).is_none()).cloned().collect()
+    headers
+        .iter()
+        .filter(|(name, _)| framework_for(name).is_none())
+        .cloned()
+        .collect()
 }
 
 fn framework_for(header: &str) -> Option<&'static DeadLetterHeaderNames> {
-    HEADER_NAMES_BY_FRAMEWORK.iter().find(|family| header.starts_with(family.prefix))
+    HEADER_NAMES_BY_FRAMEWORK
+        .iter()
+        .find(|family| header.starts_with(family.prefix))
 }
 
 #[cfg(test)]
@@ -122,7 +139,9 @@ mod tests {
     use record_filter::filter::Headers;
 
     fn headers(all: &[(&str, &[u8])]) -> Headers {
-        all.iter().map(|(name, value)| ((*name).to_owned(), Some(value.to_vec()))).collect()
+        all.iter()
+            .map(|(name, value)| ((*name).to_owned(), Some(value.to_vec())))
+            .collect()
     }
 
     #[test]
@@ -134,19 +153,34 @@ mod tests {
             ("kafka_dlt-original-topic", b"orders"),
             ("kafka_dlt-original-partition", &[0, 0, 0, 2]),
             ("kafka_dlt-original-offset", &[0, 0, 0, 0, 0, 0, 1, 0]),
-            ("kafka_dlt-original-timestamp", &1_795_514_400_000_i64.to_be_bytes()),
+            (
+                "kafka_dlt-original-timestamp",
+                &1_795_514_400_000_i64.to_be_bytes(),
+            ),
             ("kafka_dlt-exception-message", b"no such customer"),
         ]);
         dead_letter.push(("empty".to_owned(), None));
         let found = parse_origin(&dead_letter).expect("the record should be a dead-letter record");
         assert_eq!(
-            (found.framework, &*found.topic, found.partition, found.offset),
+            (
+                found.framework,
+                &*found.topic,
+                found.partition,
+                found.offset
+            ),
             ("Spring", "orders", Some(2), Some(256))
         );
-        assert_eq!((found.timestamp, found.reason.as_deref()), (Some(1_795_514_400_000), Some("no such customer")));
+        assert_eq!(
+            (found.timestamp, found.reason.as_deref()),
+            (Some(1_795_514_400_000), Some("no such customer"))
+        );
         let mut original = headers(&[("trace", b"a"), ("trace", b"b")]);
         original.push(("empty".to_owned(), None));
-        assert_eq!(original_headers(&dead_letter), original, "duplicate and null headers should be preserved");
+        assert_eq!(
+            original_headers(&dead_letter),
+            original,
+            "duplicate and null headers should be preserved"
+        );
     }
 
     #[test]
@@ -159,9 +193,15 @@ mod tests {
             let named = |name: &str| format!("{prefix}{name}");
             let (topic, partition, offset) = (named("topic"), named("partition"), named("offset"));
             let dead_letter = headers(&[(&topic, b"orders"), (&partition, b"1"), (&offset, b"70")]);
-            let found = parse_origin(&dead_letter).expect("the record should be a dead-letter record");
+            let found =
+                parse_origin(&dead_letter).expect("the record should be a dead-letter record");
             assert_eq!(
-                (found.framework, &*found.topic, found.partition, found.offset),
+                (
+                    found.framework,
+                    &*found.topic,
+                    found.partition,
+                    found.offset
+                ),
                 (by, "orders", Some(1), Some(70))
             );
             assert_eq!(found.needs_original_record(), by == "a share group");
@@ -171,8 +211,15 @@ mod tests {
 
     #[test]
     fn dead_letter_without_content_needs_original_record() {
-        let dead_letter = headers(&[("__streams.errors.topic", b"t"), ("__streams.errors.record.omitted", b"x")]);
-        assert!(parse_origin(&dead_letter).expect("the record should be a dead-letter record").needs_original_record());
+        let dead_letter = headers(&[
+            ("__streams.errors.topic", b"t"),
+            ("__streams.errors.record.omitted", b"x"),
+        ]);
+        assert!(
+            parse_origin(&dead_letter)
+                .expect("the record should be a dead-letter record")
+                .needs_original_record()
+        );
     }
 
     #[test]

@@ -23,16 +23,27 @@ pub(crate) fn to_editable_json(
 ) -> Option<EditableJson> {
     let (schema, data) = reader.split_schema_and_payload(bytes, header).ok()??;
     if let Schema::Json(_) = &*schema {
-        return Some(EditableJson { text: String::from_utf8(data).ok()?, is_lossless: true });
+        return Some(EditableJson {
+            text: String::from_utf8(data).ok()?,
+            is_lossless: true,
+        });
     }
     let exact = schema.decode(&data, JsonForm::HumanReadableTagged).ok()?;
-    let becomes_the_same =
-        |json: &Value| encode_with_schema(&schema, &data, json).is_ok_and(|again| is_same_data(&schema, &data, &again));
+    let becomes_the_same = |json: &Value| {
+        encode_with_schema(&schema, &data, json)
+            .is_ok_and(|again| is_same_data(&schema, &data, &again))
+    };
     // Prefer the more readable JSON form that omits the type names of union values, but only if it encodes back to the
     // same data.
-    let plain = schema.decode(&data, JsonForm::HumanReadable).ok().filter(becomes_the_same);
+    let plain = schema
+        .decode(&data, JsonForm::HumanReadable)
+        .ok()
+        .filter(becomes_the_same);
     let is_lossless = plain.is_some() || becomes_the_same(&exact);
-    Some(EditableJson { text: plain.unwrap_or(exact).to_string(), is_lossless })
+    Some(EditableJson {
+        text: plain.unwrap_or(exact).to_string(),
+        is_lossless,
+    })
 }
 
 /// Encodes edited JSON text as a record key or value. `like` holds the original key or value, whose schema is reused.
@@ -45,28 +56,46 @@ pub(crate) fn encode_edited_json(
     like: &[u8],
     header: Option<&[u8]>,
 ) -> Result<Vec<u8>, String> {
-    let named = reader.split_schema_and_payload(like, header).map_err(|ValidationError(reason)| reason)?;
-    let (schema, data) = named.ok_or("the original record does not reference a registered schema")?;
-    let message = wire_format::read_message_indexes(&data).map(|(indexes, _)| indexes).unwrap_or_default();
-    let encoded = schema.encode_json_text(text.as_bytes(), &message).map_err(|ValidationError(reason)| reason)?;
+    let named = reader
+        .split_schema_and_payload(like, header)
+        .map_err(|ValidationError(reason)| reason)?;
+    let (schema, data) =
+        named.ok_or("the original record does not reference a registered schema")?;
+    let message = wire_format::read_message_indexes(&data)
+        .map(|(indexes, _)| indexes)
+        .unwrap_or_default();
+    let encoded = schema
+        .encode_json_text(text.as_bytes(), &message)
+        .map_err(|ValidationError(reason)| reason)?;
     match (header, wire_format::split_schema_id(like)) {
         (None, Some((id, _))) => Ok(wire_format::prefix_with_schema_id(id, &encoded)),
         // The original record identifies its schema and Protobuf message type in a header, so do not prefix the data
         // with a schema ID or message indexes.
-        _ => Ok(match (&*schema, wire_format::read_message_indexes(&encoded)) {
-            (Schema::Protobuf(_), Some((_, message))) => message.to_vec(),
-            _ => encoded,
-        }),
+        _ => Ok(
+            match (&*schema, wire_format::read_message_indexes(&encoded)) {
+                (Schema::Protobuf(_), Some((_, message))) => message.to_vec(),
+                _ => encoded,
+            },
+        ),
     }
 }
 
 /// Encodes `json` with `schema`. For Protobuf, uses the same message type as `like`, the original encoded data.
-fn encode_with_schema(schema: &Schema, like: &[u8], json: &Value) -> Result<Vec<u8>, ValidationError> {
+fn encode_with_schema(
+    schema: &Schema,
+    like: &[u8],
+    json: &Value,
+) -> Result<Vec<u8>, ValidationError> {
     match schema {
         Schema::Protobuf(schema) => {
-            let (indexes, _) = wire_format::read_message_indexes(like)
-                .ok_or_else(|| ValidationError("the original record has no Protobuf message index".to_owned()))?;
-            Ok([wire_format::encode_message_indexes(&indexes), schema.encode(&indexes, json)?].concat())
+            let (indexes, _) = wire_format::read_message_indexes(like).ok_or_else(|| {
+                ValidationError("the original record has no Protobuf message index".to_owned())
+            })?;
+            Ok([
+                wire_format::encode_message_indexes(&indexes),
+                schema.encode(&indexes, json)?,
+            ]
+            .concat())
         }
         Schema::Avro(_) | Schema::Json(_) => schema.encode(json, JsonForm::HumanReadable),
     }
@@ -97,28 +126,49 @@ mod tests {
     fn reader_with_schema(kind: SchemaType, text: &str) -> SchemaRecordDecoder {
         let mut state = RegistryState::default();
         let key = json!({"keytype": "SCHEMA", "subject": "s", "version": 1, "magic": 1});
-        let value =
-            json!({"subject": "s", "version": 1, "id": 7, "schemaType": kind.name(), "schema": text, "deleted": false});
-        state.apply(key.to_string().as_bytes(), Some(value.to_string().as_bytes()), types::Timestamp(0));
+        let value = json!({"subject": "s", "version": 1, "id": 7, "schemaType": kind.name(), "schema": text, "deleted": false});
+        state.apply(
+            key.to_string().as_bytes(),
+            Some(value.to_string().as_bytes()),
+            types::Timestamp(0),
+        );
         SchemaRecordDecoder::new(state)
     }
 
     #[test]
     fn editing_changes_only_the_edited_field() {
         let mut reader = reader_with_schema(SchemaType::Avro, AVRO_SCHEMA);
-        let schema = Schema::parse(SchemaType::Avro, AVRO_SCHEMA, &[]).expect("the schema should parse");
-        let record = json!({"id": 9_007_199_254_740_993_i64, "note": "a", "tags": {"x": 1, "y": 2}});
+        let schema =
+            Schema::parse(SchemaType::Avro, AVRO_SCHEMA, &[]).expect("the schema should parse");
+        let record =
+            json!({"id": 9_007_199_254_740_993_i64, "note": "a", "tags": {"x": 1, "y": 2}});
         let bytes = wire_format::prefix_with_schema_id(
             7,
-            &schema.encode(&record, JsonForm::HumanReadable).expect("the record should match the schema"),
+            &schema
+                .encode(&record, JsonForm::HumanReadable)
+                .expect("the record should match the schema"),
         );
-        let json = to_editable_json(&mut reader, &bytes, None).expect("the bytes should reference a schema");
-        assert!(json.is_lossless && json.text.contains("9007199254740993") && json.text.contains(r#""note":"a""#));
-        assert_eq!(encode_edited_json(&mut reader, &json.text, &bytes, None), Ok(bytes.clone()));
-        let edited = encode_edited_json(&mut reader, &json.text.replace("993", "995"), &bytes, None)
-            .expect("the record should match the schema");
-        let again = schema.decode(&edited[5..], JsonForm::HumanReadable).expect("Avro");
-        assert_eq!((again["id"].as_i64(), again["note"].as_str()), (Some(9_007_199_254_740_995), Some("a")));
+        let json = to_editable_json(&mut reader, &bytes, None)
+            .expect("the bytes should reference a schema");
+        assert!(
+            json.is_lossless
+                && json.text.contains("9007199254740993")
+                && json.text.contains(r#""note":"a""#)
+        );
+        assert_eq!(
+            encode_edited_json(&mut reader, &json.text, &bytes, None),
+            Ok(bytes.clone())
+        );
+        let edited =
+            encode_edited_json(&mut reader, &json.text.replace("993", "995"), &bytes, None)
+                .expect("the record should match the schema");
+        let again = schema
+            .decode(&edited[5..], JsonForm::HumanReadable)
+            .expect("Avro");
+        assert_eq!(
+            (again["id"].as_i64(), again["note"].as_str()),
+            (Some(9_007_199_254_740_995), Some("a"))
+        );
         assert!(encode_edited_json(&mut reader, r#"{"id":"x"}"#, &bytes, None).is_err());
         assert!(encode_edited_json(&mut reader, "{}", b"no schema", None).is_err());
     }
@@ -126,15 +176,26 @@ mod tests {
     #[test]
     fn ambiguous_union_value_includes_its_type_name() {
         let mut reader = reader_with_schema(SchemaType::Avro, AVRO_SCHEMA);
-        let schema = Schema::parse(SchemaType::Avro, AVRO_SCHEMA, &[]).expect("the schema should parse");
+        let schema =
+            Schema::parse(SchemaType::Avro, AVRO_SCHEMA, &[]).expect("the schema should parse");
         let record = json!({"id": 1, "note": {"bytes": "a"}, "tags": {}});
         let bytes = wire_format::prefix_with_schema_id(
             7,
-            &schema.encode(&record, JsonForm::HumanReadable).expect("the record should match the schema"),
+            &schema
+                .encode(&record, JsonForm::HumanReadable)
+                .expect("the record should match the schema"),
         );
-        let json = to_editable_json(&mut reader, &bytes, None).expect("the bytes should reference a schema");
-        assert!(json.is_lossless && json.text.contains(r#"{"bytes":"a"}"#), "{}", json.text);
-        assert_eq!(encode_edited_json(&mut reader, &json.text, &bytes, None), Ok(bytes));
+        let json = to_editable_json(&mut reader, &bytes, None)
+            .expect("the bytes should reference a schema");
+        assert!(
+            json.is_lossless && json.text.contains(r#"{"bytes":"a"}"#),
+            "{}",
+            json.text
+        );
+        assert_eq!(
+            encode_edited_json(&mut reader, &json.text, &bytes, None),
+            Ok(bytes)
+        );
     }
 
     #[test]
@@ -143,22 +204,35 @@ mod tests {
         let mut reader = reader_with_schema(SchemaType::Protobuf, text);
         // `known` is the schema's second message type, `B`, with b = 5. The test then appends field 9, which is not in
         // the schema.
-        let known =
-            wire_format::prefix_with_schema_id(7, &[wire_format::encode_message_indexes(&[1]), vec![0x10, 5]].concat());
+        let known = wire_format::prefix_with_schema_id(
+            7,
+            &[wire_format::encode_message_indexes(&[1]), vec![0x10, 5]].concat(),
+        );
         let unknown = [known.clone(), vec![0x48, 1]].concat();
-        assert!(to_editable_json(&mut reader, &known, None).expect("the message should decode").is_lossless);
-        assert!(!to_editable_json(&mut reader, &unknown, None).expect("the message should decode").is_lossless);
+        assert!(
+            to_editable_json(&mut reader, &known, None)
+                .expect("the message should decode")
+                .is_lossless
+        );
+        assert!(
+            !to_editable_json(&mut reader, &unknown, None)
+                .expect("the message should decode")
+                .is_lossless
+        );
         let edited = encode_edited_json(&mut reader, r#"{"b":"6"}"#, &known, None);
         assert_eq!(edited, Ok([&known[..known.len() - 1], &[6]].concat()));
     }
 
     #[test]
     fn records_with_different_field_values_are_not_the_same_data() {
-        let schema = Schema::parse(SchemaType::Avro, AVRO_SCHEMA, &[]).expect("the schema should parse");
+        let schema =
+            Schema::parse(SchemaType::Avro, AVRO_SCHEMA, &[]).expect("the schema should parse");
         let data = |id: i64| {
             encode_with_schema(&schema, &[], &json!({"id": id, "note": null, "tags": {}}))
                 .expect("the record should match the schema")
         };
-        assert!(is_same_data(&schema, &data(1), &data(1)) && !is_same_data(&schema, &data(1), &data(2)));
+        assert!(
+            is_same_data(&schema, &data(1), &data(1)) && !is_same_data(&schema, &data(1), &data(2))
+        );
     }
 }

@@ -16,8 +16,16 @@ use tokio::time::Instant;
 /// The maximum number of groups that one request describes at a time.
 const MAX_CONCURRENT_DESCRIBES: usize = 16;
 /// The statuses of a group, from best to worst.
-const STATUSES: [&str; 8] =
-    ["caught_up", "keeping_up", "catching_up", "steady", "abandoned", "far_behind", "falling_behind", "stalled"];
+const STATUSES: [&str; 8] = [
+    "caught_up",
+    "keeping_up",
+    "catching_up",
+    "steady",
+    "abandoned",
+    "far_behind",
+    "falling_behind",
+    "stalled",
+];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Column {
@@ -69,12 +77,16 @@ impl GroupRow {
 
     /// Returns the state of the lag trend, if the coordinator knows it.
     fn trend(&self) -> Option<&str> {
-        self.lag["trend"]["state"].as_str().filter(|state| *state != "unknown")
+        self.lag["trend"]["state"]
+            .as_str()
+            .filter(|state| *state != "unknown")
     }
 
     /// Returns the status that `lagBadge` in assets/lib/lag.js shows, or an empty string if it shows none.
     fn status(&self) -> &str {
-        let is_far_behind = self.lag["seconds"].as_f64().is_some_and(|seconds| seconds >= FAR_BEHIND_SECONDS);
+        let is_far_behind = self.lag["seconds"]
+            .as_f64()
+            .is_some_and(|seconds| seconds >= FAR_BEHIND_SECONDS);
         match self.trend() {
             _ if self.lag["records"] == 0 => "caught_up",
             None | Some("steady") if is_far_behind => "far_behind",
@@ -91,7 +103,10 @@ impl GroupRow {
             Column::Members => self.members().map(number),
             Column::Lag => self.lag["records"].as_f64().map(SortKey::Number),
             Column::TimeLag => self.lag["seconds"].as_f64().map(SortKey::Number),
-            Column::Trend => STATUSES.iter().position(|status| *status == self.status()).map(number),
+            Column::Trend => STATUSES
+                .iter()
+                .position(|status| *status == self.status())
+                .map(number),
         }
     }
 }
@@ -105,8 +120,15 @@ pub(crate) async fn list_groups(ctx: &UserContext, query: &Query) -> HandlerResu
     let request = ListRequest::parse(query, &COLUMNS)?;
     let snapshot = snapshot(ctx, ctx.snapshot_expiry.oldest_usable(request.max_age())).await?;
     let all = &snapshot.value.groups;
-    let shown: Vec<&GroupRow> = all.iter().filter(|row| request.shows(is_internal_group(&row.group))).collect();
-    let matching: Vec<&GroupRow> = shown.iter().copied().filter(|row| request.matches(&row.lowercase_id)).collect();
+    let shown: Vec<&GroupRow> = all
+        .iter()
+        .filter(|row| request.shows(is_internal_group(&row.group)))
+        .collect();
+    let matching: Vec<&GroupRow> = shown
+        .iter()
+        .copied()
+        .filter(|row| request.matches(&row.lowercase_id))
+        .collect();
     let mut failure = None;
     if request.sort == Column::Members {
         failure = load_members(ctx, &matching).await;
@@ -114,7 +136,12 @@ pub(crate) async fn list_groups(ctx: &UserContext, query: &Query) -> HandlerResu
     let page = request.page(&matching, |row| row.sort_key(request.sort));
     let failure = load_members(ctx, &page).await.or(failure);
     let row = |row: &&GroupRow| {
-        let ListedGroup { id, group_type, state, .. } = &row.group;
+        let ListedGroup {
+            id,
+            group_type,
+            state,
+            ..
+        } = &row.group;
         json!({
             "id": id, "type": group_type, "state": state, "members": row.members(), "lag": row.lag,
             "is_internal": is_internal_group(&row.group),
@@ -131,7 +158,8 @@ pub(crate) async fn list_groups(ctx: &UserContext, query: &Query) -> HandlerResu
 }
 
 fn summary(groups: &[&GroupRow]) -> Value {
-    let count = |is_counted: fn(&GroupRow) -> bool| groups.iter().filter(|row| is_counted(row)).count();
+    let count =
+        |is_counted: fn(&GroupRow) -> bool| groups.iter().filter(|row| is_counted(row)).count();
     json!({
         "groups": groups.len(),
         "active": count(|row| !matches!(row.group.state.as_str(), "Empty" | "Dead")),
@@ -149,17 +177,26 @@ async fn load_members(ctx: &UserContext, groups: &[&GroupRow]) -> Option<String>
     let describe = async |row: &GroupRow| {
         let count = match row.group.state.as_str() {
             "Empty" | "Dead" => Some(0),
-            _ => match ctx.admin.describe_group(&row.group.id, false).await.map_err(HttpError::from) {
+            _ => match ctx
+                .admin
+                .describe_group(&row.group.id, false)
+                .await
+                .map_err(HttpError::from)
+            {
                 Ok(found) => Some(found.members.len()),
                 Err(error) if matches!(error.status(), 403 | 404) => None,
-                Err(error) => return Some(format!("Member counts are incomplete: {}", error.message())),
+                Err(error) => {
+                    return Some(format!("Member counts are incomplete: {}", error.message()));
+                }
             },
         };
         row.members.get_or_init(|| count);
         None
     };
     let missing = groups.iter().filter(|row| row.members.get().is_none());
-    let mut results = stream::iter(missing).map(|row| describe(row)).buffer_unordered(MAX_CONCURRENT_DESCRIBES);
+    let mut results = stream::iter(missing)
+        .map(|row| describe(row))
+        .buffer_unordered(MAX_CONCURRENT_DESCRIBES);
     while let Some(failure) = results.next().await {
         if failure.is_some() {
             return failure;
@@ -177,18 +214,37 @@ pub(crate) async fn snapshot(
 }
 
 async fn load(ctx: &UserContext) -> Result<GroupSnapshot, HttpError> {
-    let mut snapshot = GroupSnapshot { groups: Vec::new(), consumers: BTreeMap::new() };
+    let mut snapshot = GroupSnapshot {
+        groups: Vec::new(),
+        consumers: BTreeMap::new(),
+    };
     for (mut group, lag) in consumer_lag::list_groups_with_lag(ctx).await? {
         let lag = lag.unwrap_or_default();
         for topic in lag["topics"].as_array().into_iter().flatten() {
-            let Some(name) = topic["topic"].as_str() else { continue };
-            let (records, is_upper_bound) = (topic["records"].as_i64(), topic["is_upper_bound"] == true);
-            let consumer = TopicConsumer { id: group.id.clone(), records, is_upper_bound };
-            snapshot.consumers.entry(name.to_owned()).or_default().push(consumer);
+            let Some(name) = topic["topic"].as_str() else {
+                continue;
+            };
+            let (records, is_upper_bound) =
+                (topic["records"].as_i64(), topic["is_upper_bound"] == true);
+            let consumer = TopicConsumer {
+                id: group.id.clone(),
+                records,
+                is_upper_bound,
+            };
+            snapshot
+                .consumers
+                .entry(name.to_owned())
+                .or_default()
+                .push(consumer);
         }
         // The snapshot keeps only the parsed form.
         group.lag = None;
-        snapshot.groups.push(GroupRow { lowercase_id: group.id.to_lowercase(), group, lag, members: OnceCell::new() });
+        snapshot.groups.push(GroupRow {
+            lowercase_id: group.id.to_lowercase(),
+            group,
+            lag,
+            members: OnceCell::new(),
+        });
     }
     for consumers in snapshot.consumers.values_mut() {
         consumers.sort_by_key(|consumer| std::cmp::Reverse(consumer.records));

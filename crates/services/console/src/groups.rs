@@ -15,7 +15,9 @@ pub(crate) async fn list_groups(ctx: &UserContext) -> HandlerResult {
             "is_internal": crate::group_list::is_internal_group(group),
         })
     };
-    Ok(ok_json_response(&json!({"groups": groups.iter().map(group).collect::<Vec<_>>()})))
+    Ok(ok_json_response(
+        &json!({"groups": groups.iter().map(group).collect::<Vec<_>>()}),
+    ))
 }
 
 pub(crate) async fn get_group(ctx: &UserContext, group: &str, query: &Query) -> HandlerResult {
@@ -41,7 +43,9 @@ pub(crate) async fn get_group(ctx: &UserContext, group: &str, query: &Query) -> 
 
 /// Returns the recent rebalances, newest first, or null if the coordinator keeps no history, as in Apache Kafka.
 fn rebalance_history(group: &GroupDescription) -> Result<Value, HttpError> {
-    let Some(json) = &group.rebalance_history else { return Ok(Value::Null) };
+    let Some(json) = &group.rebalance_history else {
+        return Ok(Value::Null);
+    };
     let mut history = parse_coordinator_json(json)?;
     if let Some(rebalances) = history.as_array_mut() {
         rebalances.reverse();

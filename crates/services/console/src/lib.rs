@@ -109,7 +109,10 @@ pub struct Settings {
 impl Settings {
     /// Returns the path below which the cluster's pages and API are served, without a trailing slash.
     fn path_prefix(&self) -> String {
-        self.cluster_name.as_ref().map(|name| format!("/clusters/{name}")).unwrap_or_default()
+        self.cluster_name
+            .as_ref()
+            .map(|name| format!("/clusters/{name}"))
+            .unwrap_or_default()
     }
 }
 
@@ -128,18 +131,38 @@ pub struct Cluster {
 /// # Panics
 /// Panics unless `clusters` is one cluster without a [`Settings::cluster_name`], or one or more that all have one.
 pub async fn serve(listener: Listener, clusters: Vec<Cluster>) -> std::io::Error {
-    let named = clusters.iter().filter(|cluster| cluster.settings.cluster_name.is_some()).count();
-    assert!(clusters.len() == named.max(1), "{named} of {} clusters have a name", clusters.len());
+    let named = clusters
+        .iter()
+        .filter(|cluster| cluster.settings.cluster_name.is_some())
+        .count();
+    assert!(
+        clusters.len() == named.max(1),
+        "{named} of {} clusters have a name",
+        clusters.len()
+    );
     let is_public = listener.is_remotely_reachable();
-    let services: Rc<[_]> = clusters.into_iter().map(|cluster| start_service(cluster, is_public)).collect();
-    http_server::serve(listener, move |request| handle_request(Rc::clone(&services), request)).await
+    let services: Rc<[_]> = clusters
+        .into_iter()
+        .map(|cluster| start_service(cluster, is_public))
+        .collect();
+    http_server::serve(listener, move |request| {
+        handle_request(Rc::clone(&services), request)
+    })
+    .await
 }
 
 fn start_service(
-    Cluster { connection: cluster, auth_config, settings }: Cluster,
+    Cluster {
+        connection: cluster,
+        auth_config,
+        settings,
+    }: Cluster,
     is_public: bool,
 ) -> Rc<ConsoleService> {
-    let accepts_passwords = auth_config.login_config.as_ref().is_some_and(LoginConfig::accepts_passwords);
+    let accepts_passwords = auth_config
+        .login_config
+        .as_ref()
+        .is_some_and(LoginConfig::accepts_passwords);
     Rc::new(ConsoleService {
         audit_callback: auth_config.audit_callback.clone(),
         users: AuthenticatedUsers::new(SERVICE_NAME, "Console", auth_config, is_public),
@@ -210,16 +233,31 @@ impl ConsoleService {
                 security,
                 ..network::ChannelOptions::default()
             };
-            Client::connect(&self.cluster.bootstrap, ClientOptions { channel, api_timeout: REQUEST_TIMEOUT }).await
+            Client::connect(
+                &self.cluster.bootstrap,
+                ClientOptions {
+                    channel,
+                    api_timeout: REQUEST_TIMEOUT,
+                },
+            )
+            .await
         };
-        self.service_client.get_or_try_init(connect).await.map_err(HttpError::from)
+        self.service_client
+            .get_or_try_init(connect)
+            .await
+            .map_err(HttpError::from)
     }
 
     /// Returns the user's Kafka client and cached state. Both are kept for as long as the user is logged in.
     pub(crate) async fn user_context(&self, user: Rc<User>) -> Result<Rc<UserContext>, HttpError> {
         self.drop_expired_snapshots();
         let name = user.login_key().to_owned();
-        let known = self.user_contexts.borrow().get(&name).filter(|ctx| Rc::ptr_eq(&ctx.user, &user)).map(Rc::clone);
+        let known = self
+            .user_contexts
+            .borrow()
+            .get(&name)
+            .filter(|ctx| Rc::ptr_eq(&ctx.user, &user))
+            .map(Rc::clone);
         if let Some(ctx) = known {
             return Ok(ctx);
         }
@@ -229,10 +267,15 @@ impl ConsoleService {
         };
         let mut desks = self.user_contexts.borrow_mut();
         // A plan can run for longer than one login lasts.
-        let plan_execution = desks.get(&name).map(|ctx| Rc::clone(&ctx.plan_execution)).unwrap_or_default();
+        let plan_execution = desks
+            .get(&name)
+            .map(|ctx| Rc::clone(&ctx.plan_execution))
+            .unwrap_or_default();
         // Drop the state of inactive users. A user is inactive if this map holds the only remaining reference to the
         // user.
-        desks.retain(|_, ctx| Rc::strong_count(&ctx.user) > 1 || reassignments::has_running_plan(ctx));
+        desks.retain(|_, ctx| {
+            Rc::strong_count(&ctx.user) > 1 || reassignments::has_running_plan(ctx)
+        });
         let admin = Admin::new(client.clone());
         let ctx = Rc::new(UserContext {
             user,
@@ -257,13 +300,19 @@ impl ConsoleService {
             ctx.topic_snapshot.drop_expired(now);
             ctx.record_rates.drop_expired(now);
             ctx.group_snapshot.drop_expired(now);
-            ctx.lag_cache.borrow_mut().take_if(|(at, _)| now.duration_since(*at) > listing::MAX_CACHED_AGE);
+            ctx.lag_cache
+                .borrow_mut()
+                .take_if(|(at, _)| now.duration_since(*at) > listing::MAX_CACHED_AGE);
         }
     }
 
     /// Reloads the schemas, unless they were loaded recently.
     pub(crate) async fn refresh_schemas(&self) {
-        if self.schemas_read.get().is_some_and(|read| read.elapsed() < SCHEMA_CACHE_TTL) {
+        if self
+            .schemas_read
+            .get()
+            .is_some_and(|read| read.elapsed() < SCHEMA_CACHE_TTL)
+        {
             return;
         }
         if let Err(failure) = self.read_schemas().await {
@@ -276,22 +325,35 @@ impl ConsoleService {
 impl UserContext {
     pub(crate) async fn producer(&self) -> Result<&Producer, HttpError> {
         // Disable idempotence: a rejected record would leave a gap in the sequence numbers and fail the producer.
-        let options =
-            client::ProducerOptions { linger: Duration::ZERO, idempotent: false, ..client::ProducerOptions::default() };
-        Ok(self.producer.get_or_try_init(|| Producer::new(self.client.clone(), options)).await?)
+        let options = client::ProducerOptions {
+            linger: Duration::ZERO,
+            idempotent: false,
+            ..client::ProducerOptions::default()
+        };
+        Ok(self
+            .producer
+            .get_or_try_init(|| Producer::new(self.client.clone(), options))
+            .await?)
     }
 }
 
-async fn handle_request(services: Rc<[Rc<ConsoleService>]>, request: Request) -> ResponseWithHeaders {
+async fn handle_request(
+    services: Rc<[Rc<ConsoleService>]>,
+    request: Request,
+) -> ResponseWithHeaders {
     let mut response = clusters::route(&services, request).await;
-    let is_set = |name: &str, response: &ResponseWithHeaders| response.headers.iter().any(|(known, _)| *known == name);
+    let is_set = |name: &str, response: &ResponseWithHeaders| {
+        response.headers.iter().any(|(known, _)| *known == name)
+    };
     for (name, value) in SECURITY_HEADERS {
         if !is_set(name, &response) {
             response.headers.push((name, value.to_owned()));
         }
     }
     if !is_set("cache-control", &response) {
-        response.headers.push(("cache-control", "no-store".to_owned()));
+        response
+            .headers
+            .push(("cache-control", "no-store".to_owned()));
     }
     response
 }

@@ -36,7 +36,11 @@ impl SnapshotExpiry {
     /// Returns the time of the oldest snapshot that may be used now, or `None` if any may be.
     pub(crate) fn oldest_usable(&self, max_age: Duration) -> Option<Instant> {
         let now = Instant::now();
-        now.checked_sub(max_age).max(self.changed_at.get().map(|at| now.min(at + PROPAGATION_TIME)))
+        now.checked_sub(max_age).max(
+            self.changed_at
+                .get()
+                .map(|at| now.min(at + PROPAGATION_TIME)),
+        )
     }
 }
 
@@ -54,19 +58,27 @@ pub(crate) struct Cache<T> {
 
 impl<T> Default for Cache<T> {
     fn default() -> Cache<T> {
-        Cache { latest: RefCell::default(), loading: Mutex::default() }
+        Cache {
+            latest: RefCell::default(),
+            loading: Mutex::default(),
+        }
     }
 }
 
 impl<T> Cache<T> {
     /// Returns the snapshot, unless it was taken before `oldest`.
     pub(crate) fn peek(&self, oldest: Option<Instant>) -> Option<Rc<Snapshot<T>>> {
-        self.latest.borrow().clone().filter(|snapshot| Some(snapshot.at) >= oldest)
+        self.latest
+            .borrow()
+            .clone()
+            .filter(|snapshot| Some(snapshot.at) >= oldest)
     }
 
     /// Frees the snapshot if it is too old for any request.
     pub(crate) fn drop_expired(&self, now: Instant) {
-        self.latest.borrow_mut().take_if(|snapshot| now.duration_since(snapshot.at) > MAX_CACHED_AGE);
+        self.latest
+            .borrow_mut()
+            .take_if(|snapshot| now.duration_since(snapshot.at) > MAX_CACHED_AGE);
     }
 
     /// Returns the snapshot, after replacing it with the result of `load` if it was taken before `oldest`.
@@ -83,7 +95,10 @@ impl<T> Cache<T> {
             return Ok(snapshot);
         }
         let at = Instant::now();
-        let snapshot = Rc::new(Snapshot { at, value: load.await? });
+        let snapshot = Rc::new(Snapshot {
+            at,
+            value: load.await?,
+        });
         *self.latest.borrow_mut() = Some(Rc::clone(&snapshot));
         Ok(snapshot)
     }
@@ -111,14 +126,21 @@ pub(crate) struct ListRequest<C> {
 impl<C: Copy> ListRequest<C> {
     /// Parses the parameters. `columns` names the sortable columns, starting with the default.
     pub(crate) fn parse(query: &Query, columns: &[(&str, C)]) -> Result<ListRequest<C>, HttpError> {
-        let sort = columns.iter().find(|(name, _)| query.get("sort").is_none_or(|sort| sort == *name));
+        let sort = columns
+            .iter()
+            .find(|(name, _)| query.get("sort").is_none_or(|sort| sort == *name));
         let Some((_, sort)) = sort else {
             let names: Vec<&str> = columns.iter().map(|(name, _)| *name).collect();
-            return Err(HttpError::bad_request(format!("`sort` must be one of {}", names.join(", "))));
+            return Err(HttpError::bad_request(format!(
+                "`sort` must be one of {}",
+                names.join(", ")
+            )));
         };
         let limit = query.get_parsed("limit")?.unwrap_or(DEFAULT_PAGE_ROWS);
         if !(1..=MAX_PAGE_ROWS).contains(&limit) {
-            return Err(HttpError::bad_request(format!("`limit` must be from 1 to {MAX_PAGE_ROWS}, not {limit}")));
+            return Err(HttpError::bad_request(format!(
+                "`limit` must be from 1 to {MAX_PAGE_ROWS}, not {limit}"
+            )));
         }
         Ok(ListRequest {
             find: query.get("find").unwrap_or_default().trim().to_lowercase(),
@@ -132,7 +154,11 @@ impl<C: Copy> ListRequest<C> {
     }
 
     pub(crate) fn max_age(&self) -> Duration {
-        if self.accepts_cached { MAX_CACHED_AGE } else { CURRENT_AGE }
+        if self.accepts_cached {
+            MAX_CACHED_AGE
+        } else {
+            CURRENT_AGE
+        }
     }
 
     pub(crate) fn shows(&self, is_internal: bool) -> bool {
@@ -145,14 +171,23 @@ impl<C: Copy> ListRequest<C> {
 
     /// Sorts all `rows` and returns the requested page. Rows without a key come last in both directions, and rows with
     /// equal keys keep their order.
-    pub(crate) fn page<'a, R>(&self, rows: &[&'a R], key: impl Fn(&'a R) -> Option<SortKey<'a>>) -> Vec<&'a R> {
+    pub(crate) fn page<'a, R>(
+        &self,
+        rows: &[&'a R],
+        key: impl Fn(&'a R) -> Option<SortKey<'a>>,
+    ) -> Vec<&'a R> {
         let mut keyed: Vec<_> = rows.iter().map(|row| (key(*row), *row)).collect();
         keyed.sort_by(|(a, _), (b, _)| match (a, b) {
             (Some(a), Some(b)) if self.is_descending => b.partial_cmp(a).unwrap_or(Ordering::Equal),
             (Some(a), Some(b)) => a.partial_cmp(b).unwrap_or(Ordering::Equal),
             _ => a.is_none().cmp(&b.is_none()),
         });
-        keyed.into_iter().skip(self.offset).take(self.limit).map(|(_, row)| row).collect()
+        keyed
+            .into_iter()
+            .skip(self.offset)
+            .take(self.limit)
+            .map(|(_, row)| row)
+            .collect()
     }
 }
 
@@ -162,9 +197,17 @@ mod tests {
     use crate::query::Query;
 
     fn page(query: &str) -> Result<Vec<&'static str>, String> {
-        let request = ListRequest::parse(&Query::parse(query), &[("size", ())]).map_err(|e| e.message().to_owned())?;
-        let rows = [("a", None), ("b", Some(9.0)), ("c", Some(10.0)), ("d", Some(9.0))];
-        let page = request.page(&rows.iter().collect::<Vec<_>>(), |row| row.1.map(SortKey::Number));
+        let request = ListRequest::parse(&Query::parse(query), &[("size", ())])
+            .map_err(|e| e.message().to_owned())?;
+        let rows = [
+            ("a", None),
+            ("b", Some(9.0)),
+            ("c", Some(10.0)),
+            ("d", Some(9.0)),
+        ];
+        let page = request.page(&rows.iter().collect::<Vec<_>>(), |row| {
+            row.1.map(SortKey::Number)
+        });
         Ok(page.iter().map(|row| row.0).collect())
     }
 
@@ -188,7 +231,12 @@ mod tests {
 
     #[test]
     fn invalid_parameters_are_rejected() {
-        assert_eq!(page("sort=color"), Err("`sort` must be one of size".to_owned()));
-        assert!(page("limit=0").is_err() && page("limit=501").is_err() && page("offset=-1").is_err());
+        assert_eq!(
+            page("sort=color"),
+            Err("`sort` must be one of size".to_owned())
+        );
+        assert!(
+            page("limit=0").is_err() && page("limit=501").is_err() && page("offset=-1").is_err()
+        );
     }
 }

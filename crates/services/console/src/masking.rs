@@ -43,10 +43,17 @@ impl MaskingRules {
                 "invalid rule `{rule}`: expected TOPIC:value.FIELD, TOPIC:key or TOPIC:header.NAME; TOPIC may end in *"
             )
         };
-        let (topic, target) = rule.rsplit_once(':').filter(|(topic, _)| !topic.is_empty()).ok_or_else(invalid)?;
+        let (topic, target) = rule
+            .rsplit_once(':')
+            .filter(|(topic, _)| !topic.is_empty())
+            .ok_or_else(invalid)?;
         let (part, path) = target.split_once('.').unwrap_or((target, ""));
         let has_gap = target.split('.').any(str::is_empty);
-        let steps = || path.split('.').filter(|name| !name.is_empty()).map(|name| PathStep::Field(name.to_owned()));
+        let steps = || {
+            path.split('.')
+                .filter(|name| !name.is_empty())
+                .map(|name| PathStep::Field(name.to_owned()))
+        };
         let part = match part {
             _ if has_gap => return Err(invalid().into()),
             "key" => MaskedRecordPart::Key(steps().collect()),
@@ -73,7 +80,8 @@ impl MaskingRules {
     pub(crate) fn for_topic(&self, topic: &str) -> TopicMasks {
         let mut topic_masks = TopicMasks::default();
         // The dead-letter topic of a SQL query can hold complete records of any topic.
-        let is_sql_dead_letters = !self.is_empty() && topic.starts_with("sql-") && topic.ends_with("-dead");
+        let is_sql_dead_letters =
+            !self.is_empty() && topic.starts_with("sql-") && topic.ends_with("-dead");
         if is_sql_dead_letters {
             topic_masks.key.push(Vec::new());
             topic_masks.value.push(Vec::new());
@@ -82,7 +90,11 @@ impl MaskingRules {
             Some(prefix) => topic.starts_with(prefix),
             None => topic == pattern,
         };
-        for (_, part) in self.0.iter().filter(|(pattern, _)| is_sql_dead_letters || matches_topic(pattern)) {
+        for (_, part) in self
+            .0
+            .iter()
+            .filter(|(pattern, _)| is_sql_dead_letters || matches_topic(pattern))
+        {
             match part {
                 MaskedRecordPart::Key(path) => topic_masks.key.push(path.clone()),
                 MaskedRecordPart::Value(path) => topic_masks.value.push(path.clone()),
@@ -101,11 +113,15 @@ impl TopicMasks {
     /// Returns whether these rules hide everything that `source` hides in a record with these `headers`.
     pub(crate) fn covers(&self, source: &TopicMasks, headers: &Headers) -> bool {
         let covers_paths = |own: &[Vec<PathStep>], paths: &[Vec<PathStep>]| {
-            paths.iter().all(|path| own.iter().any(|outer| path.starts_with(outer)))
+            paths
+                .iter()
+                .all(|path| own.iter().any(|outer| path.starts_with(outer)))
         };
         covers_paths(&self.key, &source.key)
             && covers_paths(&self.value, &source.value)
-            && headers.iter().all(|(name, _)| self.headers.contains(name) || !source.headers.contains(name))
+            && headers
+                .iter()
+                .all(|(name, _)| self.headers.contains(name) || !source.headers.contains(name))
     }
 
     pub(crate) fn masks_key(&self) -> bool {
@@ -176,39 +192,70 @@ mod tests {
 
     #[test]
     fn sql_dead_letters_are_masked_if_there_is_any_rule() {
-        assert!(masks(&["customers:key"]).for_topic("sql-CSAS_A_1-dead").masks_value());
+        assert!(
+            masks(&["customers:key"])
+                .for_topic("sql-CSAS_A_1-dead")
+                .masks_value()
+        );
         assert!(!masks(&[]).applies_to("sql-CSAS_A_1-dead"));
     }
 
     #[test]
     fn masking_rule_hides_every_occurrence_of_a_field() {
-        let topic_masks =
-            masks(&["customers:value.card", "cust*:value.who.email", "customers:header.user"]).for_topic("customers");
+        let topic_masks = masks(&[
+            "customers:value.card",
+            "cust*:value.who.email",
+            "customers:header.user",
+        ])
+        .for_topic("customers");
         let hidden = |json: &str| {
             let masked = topic_masks.mask_value(Cow::Owned(json.as_bytes().to_vec()));
             String::from_utf8(masked.into_owned()).expect("text")
         };
-        assert_eq!(hidden(r#"{"a":1.10,"card":4242}"#), r#"{"a":1.10,"card":"(hidden)"}"#);
-        assert_eq!(hidden(r#"{"card":1,"c\u0061rd":2}"#), r#"{"card":"(hidden)","c\u0061rd":"(hidden)"}"#);
+        assert_eq!(
+            hidden(r#"{"a":1.10,"card":4242}"#),
+            r#"{"a":1.10,"card":"(hidden)"}"#
+        );
+        assert_eq!(
+            hidden(r#"{"card":1,"c\u0061rd":2}"#),
+            r#"{"card":"(hidden)","c\u0061rd":"(hidden)"}"#
+        );
         assert_eq!(
             hidden(r#"[{"card":1},{"who":{"email":"x"}}]"#),
             r#"[{"card":"(hidden)"},{"who":{"email":"(hidden)"}}]"#
         );
-        assert_eq!(hidden(r#"{"card":1} {"card":2}"#), r#""(hidden)""#, "the value is not valid JSON");
+        assert_eq!(
+            hidden(r#"{"card":1} {"card":2}"#),
+            r#""(hidden)""#,
+            "the value is not valid JSON"
+        );
         assert_eq!(hidden("card=4242"), r#""(hidden)""#);
         assert_eq!(&*topic_masks.mask_header("user", b"me"), br#""(hidden)""#);
         assert_eq!(
-            (&*topic_masks.mask_header("trace", b"1"), &*topic_masks.mask_key(Cow::Borrowed(b"k"))),
+            (
+                &*topic_masks.mask_header("trace", b"1"),
+                &*topic_masks.mask_key(Cow::Borrowed(b"k"))
+            ),
             (&b"1"[..], &b"k"[..])
         );
-        assert!(masks(&["customers:value.card"]).for_topic("other").is_empty());
+        assert!(
+            masks(&["customers:value.card"])
+                .for_topic("other")
+                .is_empty()
+        );
     }
 
     #[test]
     fn masking_a_value_also_masks_its_fields() {
         let topic_masks = masks(&["t:value", "t:value.a", "t:key.a.b", "t:key.a"]).for_topic("t");
-        assert_eq!(&*topic_masks.mask_value(Cow::Borrowed(br#"{"a":1}"#)), br#""(hidden)""#);
-        assert_eq!(&*topic_masks.mask_key(Cow::Borrowed(br#"{"a":{"b":1}}"#)), br#"{"a":"(hidden)"}"#);
+        assert_eq!(
+            &*topic_masks.mask_value(Cow::Borrowed(br#"{"a":1}"#)),
+            br#""(hidden)""#
+        );
+        assert_eq!(
+            &*topic_masks.mask_key(Cow::Borrowed(br#"{"a":{"b":1}}"#)),
+            br#"{"a":"(hidden)"}"#
+        );
     }
 
     /// Regression test: a record could be redriven to any topic that had a rule, even one for another field.
@@ -227,13 +274,28 @@ mod tests {
             (["from:header.absent", "to:value"], true),
         ] {
             let masks = masks(&rules);
-            assert_eq!(masks.for_topic("to").covers(&masks.for_topic("from"), &headers), expected, "{rules:?}");
+            assert_eq!(
+                masks
+                    .for_topic("to")
+                    .covers(&masks.for_topic("from"), &headers),
+                expected,
+                "{rules:?}"
+            );
         }
     }
 
     #[test]
     fn malformed_rule_is_rejected() {
-        for rule in ["", "value.a", ":value", "t:", "t:values.a", "t:header", "t:value.", "t:value..a"] {
+        for rule in [
+            "",
+            "value.a",
+            ":value",
+            "t:",
+            "t:values.a",
+            "t:header",
+            "t:value.",
+            "t:value..a",
+        ] {
             assert!(MaskingRules::default().add(rule).is_err(), "{rule}");
         }
     }

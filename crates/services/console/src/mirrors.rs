@@ -10,26 +10,40 @@ use serde_json::{Value, json};
 /// Lists the mirrors with their totals, so the size of the response does not depend on their partitions.
 pub(crate) async fn list_mirrors(ctx: &UserContext) -> HandlerResult {
     let mirrors = ctx.admin.describe_mirrors(None).await?;
-    Ok(ok_json_response(&json!({"mirrors": mirrors.iter().map(summary_json).collect::<Value>()})))
+    Ok(ok_json_response(
+        &json!({"mirrors": mirrors.iter().map(summary_json).collect::<Value>()}),
+    ))
 }
 
 pub(crate) async fn get_mirror(ctx: &UserContext, name: &str) -> HandlerResult {
     let mirror = ctx.admin.describe_mirrors(Some(name)).await?.pop();
-    let mirror = mirror.ok_or_else(|| HttpError::new(404, format!("mirror {name} does not exist")))?;
+    let mirror =
+        mirror.ok_or_else(|| HttpError::new(404, format!("mirror {name} does not exist")))?;
     Ok(ok_json_response(&client::mirror_to_json(&mirror)))
 }
 
 /// Returns the topic configs that a mirror copies from its source, or `None` if the user cannot see the mirror.
-pub(crate) async fn copied_configs(ctx: &UserContext, name: &str) -> Result<Option<NameFilter>, Error> {
+pub(crate) async fn copied_configs(
+    ctx: &UserContext,
+    name: &str,
+) -> Result<Option<NameFilter>, Error> {
     let mirror = match ctx.admin.describe_mirrors(Some(name)).await {
         Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => None,
         mirrors => mirrors?.pop(),
     };
-    let Some(mirror) = mirror else { return Ok(None) };
+    let Some(mirror) = mirror else {
+        return Ok(None);
+    };
     // Newer brokers may have settings that this version would reject.
-    let known = mirror.settings.into_iter().filter(|one| config::is_mirror_setting(&one.name));
-    let settings = known.filter_map(|one| Some((one.name.into_owned(), one.value?.into_owned()))).collect();
-    let config = MirrorConfig::parse(&settings).map_err(|error| Error::Invalid(format!("mirror {name}: {error}")))?;
+    let known = mirror
+        .settings
+        .into_iter()
+        .filter(|one| config::is_mirror_setting(&one.name));
+    let settings = known
+        .filter_map(|one| Some((one.name.into_owned(), one.value?.into_owned())))
+        .collect();
+    let config = MirrorConfig::parse(&settings)
+        .map_err(|error| Error::Invalid(format!("mirror {name}: {error}")))?;
     Ok(Some(config.topic_configs))
 }
 

@@ -27,8 +27,7 @@ enum OffsetResetTarget {
 impl OffsetResetTarget {
     fn from_json(to: &Value) -> Result<OffsetResetTarget, HttpError> {
         let invalid = || {
-            let forms =
-                "\"earliest\", \"latest\", {\"offset\": N}, {\"time\": MS}, {\"shift\": N} or {\"group\": \"..\"}";
+            let forms = "\"earliest\", \"latest\", {\"offset\": N}, {\"time\": MS}, {\"shift\": N} or {\"group\": \"..\"}";
             HttpError::bad_request(format!("`to` must be {forms}, not {to}"))
         };
         let number = |name: &str| to[name].as_i64();
@@ -36,7 +35,12 @@ impl OffsetResetTarget {
             Some("earliest") => OffsetResetTarget::Earliest,
             Some("latest") => OffsetResetTarget::Latest,
             Some(_) => return Err(invalid()),
-            None => match (number("offset"), number("time"), number("shift"), to["group"].as_str()) {
+            None => match (
+                number("offset"),
+                number("time"),
+                number("shift"),
+                to["group"].as_str(),
+            ) {
                 (Some(offset @ 0..), None, None, None) => OffsetResetTarget::Offset(offset),
                 (None, Some(time @ 0..), None, None) => OffsetResetTarget::Time(time),
                 (None, None, Some(shift), None) => OffsetResetTarget::Shift(shift),
@@ -67,7 +71,10 @@ impl OffsetResetTarget {
             OffsetResetTarget::Latest => at.end,
             OffsetResetTarget::Offset(offset) => *offset,
             // If the partition has no record at or after the target time, reset to the log end offset.
-            OffsetResetTarget::Time(_) => at.target_offset.filter(|offset| *offset >= 0).unwrap_or(at.end),
+            OffsetResetTarget::Time(_) => at
+                .target_offset
+                .filter(|offset| *offset >= 0)
+                .unwrap_or(at.end),
             OffsetResetTarget::Shift(by) => at.committed?.saturating_add(*by),
             OffsetResetTarget::Group(_) => at.target_offset?,
         };
@@ -83,10 +90,18 @@ pub(crate) async fn plan_reset(ctx: &UserContext, group: &str, body: &Value) -> 
     let partitions = selected_partitions(ctx, &body["topics"], &committed).await?;
     let requested: Vec<(&str, i32)> = partitions.iter().map(|tp| (tp.0.as_str(), tp.1)).collect();
     let isolation = Isolation::ReadUncommitted;
-    let starts = ctx.client.list_offsets(&requested, EARLIEST_TIMESTAMP, isolation).await?;
-    let ends = ctx.client.list_offsets(&requested, LATEST_TIMESTAMP, isolation).await?;
+    let starts = ctx
+        .client
+        .list_offsets(&requested, EARLIEST_TIMESTAMP, isolation)
+        .await?;
+    let ends = ctx
+        .client
+        .list_offsets(&requested, LATEST_TIMESTAMP, isolation)
+        .await?;
     let times = match target {
-        OffsetResetTarget::Time(time) => ctx.client.list_offsets(&requested, time, isolation).await?,
+        OffsetResetTarget::Time(time) => {
+            ctx.client.list_offsets(&requested, time, isolation).await?
+        }
         _ => BTreeMap::new(),
     };
     let others = match &target {
@@ -116,7 +131,10 @@ pub(crate) async fn plan_reset(ctx: &UserContext, group: &str, body: &Value) -> 
 }
 
 /// Returns whether the group is a share group, and the reason that its offsets cannot be reset now, if any.
-async fn check_group_resettable(ctx: &UserContext, group: &str) -> Result<(bool, Option<String>), HttpError> {
+async fn check_group_resettable(
+    ctx: &UserContext,
+    group: &str,
+) -> Result<(bool, Option<String>), HttpError> {
     match ctx.admin.describe_group(group, false).await {
         Ok(found) => {
             let members = found.members.len();
@@ -138,9 +156,15 @@ async fn committed_offsets(
 ) -> Result<BTreeMap<TopicPartition, i64>, HttpError> {
     if is_share {
         let offsets = ctx.admin.share_offsets(group).await?.into_iter();
-        return Ok(offsets.filter_map(|(tp, offset)| Some((tp, offset.start?))).collect());
+        return Ok(offsets
+            .filter_map(|(tp, offset)| Some((tp, offset.start?)))
+            .collect());
     }
-    let offsets = ctx.admin.group_offsets(group, Isolation::ReadUncommitted).await?.into_iter();
+    let offsets = ctx
+        .admin
+        .group_offsets(group, Isolation::ReadUncommitted)
+        .await?
+        .into_iter();
     Ok(offsets.map(|(tp, one)| (tp, one.offset)).collect())
 }
 
@@ -156,14 +180,24 @@ async fn selected_partitions(
         None => committed.keys().map(|tp| tp.0.as_str()).collect(),
     };
     if named.is_empty() {
-        return Err(HttpError::new(422, "the group has no committed offsets: specify `topics`"));
+        return Err(HttpError::new(
+            422,
+            "the group has no committed offsets: specify `topics`",
+        ));
     }
     let mut partitions = BTreeSet::new();
     for name in named {
         match ctx.admin.describe_topic(name).await {
-            Ok(topic) => partitions.extend(topic.partitions.iter().map(|one| (name.to_owned(), one.partition))),
+            Ok(topic) => partitions.extend(
+                topic
+                    .partitions
+                    .iter()
+                    .map(|one| (name.to_owned(), one.partition)),
+            ),
             // Skip deleted topics. A group's committed offsets can remain for a while after their topic is deleted.
-            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) && topics.is_null() => {}
+            Err(error)
+                if error.code() == Some(ErrorCode::UnknownTopicOrPartition) && topics.is_null() => {
+            }
             Err(error) => return Err(error.into()),
         }
     }
@@ -172,15 +206,31 @@ async fn selected_partitions(
 
 /// Commits the given offsets. A null offset deletes the committed offset.
 pub(crate) async fn execute_reset(ctx: &UserContext, group: &str, body: &Value) -> HandlerResult {
-    let invalid =
-        || HttpError::bad_request("`offsets` must be a list of {\"topic\": .., \"partition\": .., \"to\": ..}");
+    let invalid = || {
+        HttpError::bad_request(
+            "`offsets` must be a list of {\"topic\": .., \"partition\": .., \"to\": ..}",
+        )
+    };
     let (mut set, mut removed) = (BTreeMap::new(), Vec::new());
     for one in body["offsets"].as_array().ok_or_else(invalid)? {
-        let partition = one["partition"].as_i64().and_then(|number| i32::try_from(number).ok()).ok_or_else(invalid)?;
-        let tp = (one["topic"].as_str().ok_or_else(invalid)?.to_owned(), partition);
+        let partition = one["partition"]
+            .as_i64()
+            .and_then(|number| i32::try_from(number).ok())
+            .ok_or_else(invalid)?;
+        let tp = (
+            one["topic"].as_str().ok_or_else(invalid)?.to_owned(),
+            partition,
+        );
         match &one["to"] {
             Value::Null => removed.push(tp),
-            to => drop(set.insert(tp, to.as_i64().filter(|offset| *offset >= 0).ok_or_else(invalid)?)),
+            to => drop(
+                set.insert(
+                    tp,
+                    to.as_i64()
+                        .filter(|offset| *offset >= 0)
+                        .ok_or_else(invalid)?,
+                ),
+            ),
         }
     }
     let (is_share, blocked_reason) = check_group_resettable(ctx, group).await?;
@@ -196,8 +246,15 @@ pub(crate) async fn execute_reset(ctx: &UserContext, group: &str, body: &Value) 
         return Ok(ok_json_response(&json!({"moved": count})));
     }
     if !set.is_empty() {
-        let commit = |offset| CommittedOffset { offset, leader_epoch: -1, metadata: String::new() };
-        let offsets = set.into_iter().map(|(tp, offset)| (tp, commit(offset))).collect();
+        let commit = |offset| CommittedOffset {
+            offset,
+            leader_epoch: -1,
+            metadata: String::new(),
+        };
+        let offsets = set
+            .into_iter()
+            .map(|(tp, offset)| (tp, commit(offset)))
+            .collect();
         // If a member has joined the group since its state was checked, the coordinator rejects this commit.
         ctx.admin.commit_group_offsets(group, &offsets).await?;
     }
@@ -221,9 +278,15 @@ async fn delete_share_offsets(
     if kept.is_empty() {
         return Ok(());
     }
-    ctx.admin.alter_share_offsets(group, &kept).await.map_err(|error| {
-        HttpError::new(503, format!("deleted offsets of {group}, but failed to restore {kept:?}: {error}"))
-    })
+    ctx.admin
+        .alter_share_offsets(group, &kept)
+        .await
+        .map_err(|error| {
+            HttpError::new(
+                503,
+                format!("deleted offsets of {group}, but failed to restore {kept:?}: {error}"),
+            )
+        })
 }
 
 #[cfg(test)]
@@ -233,24 +296,70 @@ mod tests {
 
     #[test]
     fn reset_targets_are_clamped_to_the_log() {
-        let at = PartitionOffsets { start: 10, end: 100, committed: Some(50), target_offset: Some(70) };
-        let to = |target| OffsetResetTarget::from_json(&target).expect("the target should parse").offset(&at);
-        assert_eq!((to(json!("earliest")), to(json!("latest"))), (Some(10), Some(100)));
-        assert_eq!((to(json!({"offset": 5})), to(json!({"offset": 500}))), (Some(10), Some(100)));
-        assert_eq!((to(json!({"shift": -20})), to(json!({"shift": i64::MAX}))), (Some(30), Some(100)));
-        assert_eq!((to(json!({"time": 5})), to(json!({"group": "other"}))), (Some(70), Some(70)));
-        assert_eq!(OffsetResetTarget::Earliest.offset(&PartitionOffsets { end: 0, ..at }), Some(0));
-        let empty = PartitionOffsets { committed: None, target_offset: None, ..at };
-        assert_eq!(OffsetResetTarget::Shift(1).offset(&empty), None, "there is no committed offset to shift");
-        assert_eq!(OffsetResetTarget::Group("g".to_owned()).offset(&empty), None);
-        assert_eq!(OffsetResetTarget::Time(5).offset(&PartitionOffsets { target_offset: Some(-1), ..at }), Some(100));
+        let at = PartitionOffsets {
+            start: 10,
+            end: 100,
+            committed: Some(50),
+            target_offset: Some(70),
+        };
+        let to = |target| {
+            OffsetResetTarget::from_json(&target)
+                .expect("the target should parse")
+                .offset(&at)
+        };
+        assert_eq!(
+            (to(json!("earliest")), to(json!("latest"))),
+            (Some(10), Some(100))
+        );
+        assert_eq!(
+            (to(json!({"offset": 5})), to(json!({"offset": 500}))),
+            (Some(10), Some(100))
+        );
+        assert_eq!(
+            (to(json!({"shift": -20})), to(json!({"shift": i64::MAX}))),
+            (Some(30), Some(100))
+        );
+        assert_eq!(
+            (to(json!({"time": 5})), to(json!({"group": "other"}))),
+            (Some(70), Some(70))
+        );
+        assert_eq!(
+            OffsetResetTarget::Earliest.offset(&PartitionOffsets { end: 0, ..at }),
+            Some(0)
+        );
+        let empty = PartitionOffsets {
+            committed: None,
+            target_offset: None,
+            ..at
+        };
+        assert_eq!(
+            OffsetResetTarget::Shift(1).offset(&empty),
+            None,
+            "there is no committed offset to shift"
+        );
+        assert_eq!(
+            OffsetResetTarget::Group("g".to_owned()).offset(&empty),
+            None
+        );
+        assert_eq!(
+            OffsetResetTarget::Time(5).offset(&PartitionOffsets {
+                target_offset: Some(-1),
+                ..at
+            }),
+            Some(100)
+        );
     }
 
     #[test]
     fn invalid_offset_reset_targets_are_rejected() {
-        for to in
-            [json!(null), json!("now"), json!({}), json!({"offset": -1}), json!({"offset": 1, "shift": 1}), json!(5)]
-        {
+        for to in [
+            json!(null),
+            json!("now"),
+            json!({}),
+            json!({"offset": -1}),
+            json!({"offset": 1, "shift": 1}),
+            json!(5),
+        ] {
             assert!(OffsetResetTarget::from_json(&to).is_err(), "{to}");
         }
     }

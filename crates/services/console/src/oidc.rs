@@ -61,12 +61,18 @@ struct OidcProviderEndpoints {
 }
 
 impl OidcProviderEndpoints {
-    fn from_discovery_document(document: &[u8], issuer: &str) -> Result<OidcProviderEndpoints, String> {
+    fn from_discovery_document(
+        document: &[u8],
+        issuer: &str,
+    ) -> Result<OidcProviderEndpoints, String> {
         let document: Value = serde_json::from_slice(document)
             .map_err(|error| format!("the discovery document is not valid JSON: {error}"))?;
         let text = |name: &str| document[name].as_str().unwrap_or_default();
         if text("issuer").trim_end_matches('/') != issuer.trim_end_matches('/') {
-            return Err(format!("the discovery document has a different issuer: `{}`", text("issuer")));
+            return Err(format!(
+                "the discovery document has a different issuer: `{}`",
+                text("issuer")
+            ));
         }
         let url = |name: &str| {
             let url = text(name);
@@ -74,7 +80,10 @@ impl OidcProviderEndpoints {
                 .then(|| url.to_owned())
                 .ok_or_else(|| format!("the discovery document's {name} is not an https:// URL"))
         };
-        Ok(OidcProviderEndpoints { authorization: url("authorization_endpoint")?, token: url("token_endpoint")? })
+        Ok(OidcProviderEndpoints {
+            authorization: url("authorization_endpoint")?,
+            token: url("token_endpoint")?,
+        })
     }
 }
 
@@ -117,9 +126,15 @@ pub(crate) struct PendingLogins {
 
 impl PendingLogins {
     /// Starts an OIDC login. Returns the login's `state` parameter and the provider's authorization URL.
-    pub(crate) async fn start(&self, oidc: &OidcConfig, back: &str, then: &str) -> Result<(String, String), HttpError> {
+    pub(crate) async fn start(
+        &self,
+        oidc: &OidcConfig,
+        back: &str,
+        then: &str,
+    ) -> Result<(String, String), HttpError> {
         let endpoints = self.endpoints(oidc).await?;
-        let (state, nonce, code_verifier) = (random_hex(), random_hex(), random_hex() + &random_hex());
+        let (state, nonce, code_verifier) =
+            (random_hex(), random_hex(), random_hex() + &random_hex());
         let challenge = BASE64_URL_SAFE_NO_PAD.encode(digest(&SHA256, code_verifier.as_bytes()));
         let scope = format!("openid {}", oidc.scope);
         let question = encode_form(&[
@@ -132,18 +147,30 @@ impl PendingLogins {
             ("code_challenge", &challenge),
             ("code_challenge_method", "S256"),
         ]);
-        let separator = if endpoints.authorization.contains('?') { '&' } else { '?' };
+        let separator = if endpoints.authorization.contains('?') {
+            '&'
+        } else {
+            '?'
+        };
         let page = format!("{}{separator}{question}", endpoints.authorization);
         let now = Instant::now();
         let mut pending = self.pending.borrow_mut();
         pending.retain(|_, login| now.duration_since(login.started_at) < LOGIN_TIMEOUT);
         if pending.len() >= MAX_PENDING_LOGINS {
-            let oldest = pending.iter().min_by_key(|(_, login)| login.started_at).map(|(state, _)| state.clone());
+            let oldest = pending
+                .iter()
+                .min_by_key(|(_, login)| login.started_at)
+                .map(|(state, _)| state.clone());
             oldest.and_then(|state| pending.remove(&state));
         }
         pending.insert(
             state.clone(),
-            PendingLogin { code_verifier, nonce, return_to: local_path_or_root(then).to_owned(), started_at: now },
+            PendingLogin {
+                code_verifier,
+                nonce,
+                return_to: local_path_or_root(then).to_owned(),
+                started_at: now,
+            },
         );
         Ok((state, page))
     }
@@ -157,9 +184,13 @@ impl PendingLogins {
         state: &str,
         code: &str,
     ) -> Result<(OidcTokens, String), HttpError> {
+        let pending = self
+            .pending
+            .borrow_mut()
+            .remove(state)
+            .filter(|login| login.started_at.elapsed() < LOGIN_TIMEOUT);
         let pending =
-            self.pending.borrow_mut().remove(state).filter(|login| login.started_at.elapsed() < LOGIN_TIMEOUT);
-        let pending = pending.ok_or_else(|| HttpError::new(403, "this login has expired: log in again"))?;
+            pending.ok_or_else(|| HttpError::new(403, "this login has expired: log in again"))?;
         let body = encode_form(&[
             ("grant_type", "authorization_code"),
             ("code", code),
@@ -191,7 +222,10 @@ impl PendingLogins {
             ("refresh_token", renewal.token.expose_secret()),
             ("client_id", &oidc.client),
         ]);
-        token_from_response(&self.request_token(oidc, &body).await?, Some(&renewal.token))
+        token_from_response(
+            &self.request_token(oidc, &body).await?,
+            Some(&renewal.token),
+        )
     }
 
     async fn endpoints(&self, oidc: &OidcConfig) -> Result<&OidcProviderEndpoints, HttpError> {
@@ -200,26 +234,43 @@ impl PendingLogins {
         }
         let issuer = oidc.issuer.trim_end_matches('/');
         let url = format!("{issuer}/.well-known/openid-configuration");
-        let document = fetch_from_identity_provider(&oidc.tls, &url, None).await.map_err(|error| error.to_string());
-        let found = document.and_then(|document| OidcProviderEndpoints::from_discovery_document(&document, issuer));
-        let found = found
-            .map_err(|reason| HttpError::new(502, format!("login with {issuer} is currently unavailable: {reason}")))?;
+        let document = fetch_from_identity_provider(&oidc.tls, &url, None)
+            .await
+            .map_err(|error| error.to_string());
+        let found = document
+            .and_then(|document| OidcProviderEndpoints::from_discovery_document(&document, issuer));
+        let found = found.map_err(|reason| {
+            HttpError::new(
+                502,
+                format!("login with {issuer} is currently unavailable: {reason}"),
+            )
+        })?;
         Ok(self.endpoints.get_or_init(|| found))
     }
 
     async fn request_token(&self, oidc: &OidcConfig, body: &str) -> Result<Value, HttpError> {
         let endpoints = self.endpoints(oidc).await?;
         // RFC 6749, section 2.3.1: the client ID and secret are URL-encoded before they are joined.
-        let login = format!("{}:{}", percent_encode(&oidc.client), percent_encode(oidc.client_secret.expose_secret()));
+        let login = format!(
+            "{}:{}",
+            percent_encode(&oidc.client),
+            percent_encode(oidc.client_secret.expose_secret())
+        );
         let authorization = format!("Basic {}", BASE64_STANDARD.encode(login));
         let response = fetch_from_identity_provider(
             &oidc.tls,
             &endpoints.token,
-            Some(PostForm { authorization: &authorization, body }),
+            Some(PostForm {
+                authorization: &authorization,
+                body,
+            }),
         )
         .await;
         let response = response.map_err(|reason| {
-            HttpError::new(502, format!("failed to get a token from the identity provider: {reason}"))
+            HttpError::new(
+                502,
+                format!("failed to get a token from the identity provider: {reason}"),
+            )
         })?;
         serde_json::from_slice(&response)
             .map_err(|_| HttpError::new(502, "the identity provider's response is not valid JSON"))
@@ -231,17 +282,30 @@ impl PendingLogins {
 fn token_from_response(response: &Value, before: Option<&Secret>) -> Result<OidcTokens, HttpError> {
     let text = |name: &str| response[name].as_str().filter(|text| !text.is_empty());
     let is_readable = |token: &&str| token.split('.').count() == 3;
-    let token = text("access_token").filter(is_readable).or_else(|| text("id_token"));
+    let token = text("access_token")
+        .filter(is_readable)
+        .or_else(|| text("id_token"));
     let token = token.ok_or_else(|| {
-        HttpError::new(502, "the identity provider returned no JWT; brokers cannot validate opaque tokens")
+        HttpError::new(
+            502,
+            "the identity provider returned no JWT; brokers cannot validate opaque tokens",
+        )
     })?;
     let lifetime = response["expires_in"]
         .as_u64()
         .map_or(DEFAULT_TOKEN_LIFETIME, Duration::from_secs)
         .saturating_sub(REFRESH_MARGIN);
-    let next = text("refresh_token").map(Secret::new).or_else(|| before.cloned());
-    let refresh = next.map(|token| TokenRefresh { token, due_at: Instant::now() + lifetime });
-    Ok(OidcTokens { token: Secret::new(token), refresh })
+    let next = text("refresh_token")
+        .map(Secret::new)
+        .or_else(|| before.cloned());
+    let refresh = next.map(|token| TokenRefresh {
+        token,
+        due_at: Instant::now() + lifetime,
+    });
+    Ok(OidcTokens {
+        token: Secret::new(token),
+        refresh,
+    })
 }
 
 /// Returns the redirect target `then` if it is a path on this server, and `/` otherwise. This prevents open redirects
@@ -249,12 +313,18 @@ fn token_from_response(response: &Value, before: Option<&Secret>) -> Result<Oidc
 fn local_path_or_root(then: &str) -> &str {
     let is_own = then.starts_with('/')
         && !then.starts_with("//")
-        && then.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\');
+        && then
+            .bytes()
+            .all(|byte| byte.is_ascii_graphic() && byte != b'\\');
     if is_own { then } else { "/" }
 }
 
 fn encode_form(fields: &[(&str, &str)]) -> String {
-    fields.iter().map(|(name, value)| format!("{name}={}", percent_encode(value))).collect::<Vec<_>>().join("&")
+    fields
+        .iter()
+        .map(|(name, value)| format!("{name}={}", percent_encode(value)))
+        .collect::<Vec<_>>()
+        .join("&")
 }
 
 #[cfg(test)]
@@ -268,9 +338,19 @@ mod tests {
             json!({"issuer": issuer, "authorization_endpoint": "https://id.example/a", "token_endpoint": token})
                 .to_string()
         };
-        let read =
-            |text: &str| OidcProviderEndpoints::from_discovery_document(text.as_bytes(), "https://id.example/realm");
-        assert!(read(&document("https://id.example/realm/", "https://id.example/t")).is_ok());
+        let read = |text: &str| {
+            OidcProviderEndpoints::from_discovery_document(
+                text.as_bytes(),
+                "https://id.example/realm",
+            )
+        };
+        assert!(
+            read(&document(
+                "https://id.example/realm/",
+                "https://id.example/t"
+            ))
+            .is_ok()
+        );
         assert!(read(&document("https://other.example", "https://id.example/t")).is_err());
         assert!(read(&document("https://id.example/realm", "http://id.example/t")).is_err());
         assert!(read("<html>").is_err());
@@ -278,8 +358,18 @@ mod tests {
 
     #[test]
     fn login_redirects_only_to_console_pages() {
-        assert_eq!(local_path_or_root("/topics/rides?find=a"), "/topics/rides?find=a");
-        for other in ["", "//other.example", "/\\other.example", "https://other.example", "/a\r\nb", "topics"] {
+        assert_eq!(
+            local_path_or_root("/topics/rides?find=a"),
+            "/topics/rides?find=a"
+        );
+        for other in [
+            "",
+            "//other.example",
+            "/\\other.example",
+            "https://other.example",
+            "/a\r\nb",
+            "topics",
+        ] {
             assert_eq!(local_path_or_root(other), "/", "{other}");
         }
     }
@@ -287,10 +377,18 @@ mod tests {
     #[test]
     fn id_token_is_used_if_access_token_is_opaque() {
         let token_from = |response| {
-            token_from_response(&response, None).map(|token| token.token.expose_secret().to_owned()).map_err(|_| ())
+            token_from_response(&response, None)
+                .map(|token| token.token.expose_secret().to_owned())
+                .map_err(|_| ())
         };
-        assert_eq!(token_from(json!({"access_token": "a.b.c", "id_token": "d.e.f"})), Ok("a.b.c".to_owned()));
-        assert_eq!(token_from(json!({"access_token": "opaque", "id_token": "d.e.f"})), Ok("d.e.f".to_owned()));
+        assert_eq!(
+            token_from(json!({"access_token": "a.b.c", "id_token": "d.e.f"})),
+            Ok("a.b.c".to_owned())
+        );
+        assert_eq!(
+            token_from(json!({"access_token": "opaque", "id_token": "d.e.f"})),
+            Ok("d.e.f".to_owned())
+        );
         assert_eq!(token_from(json!({"access_token": ""})), Err(()));
         assert_eq!(percent_encode("a b&c=\u{eb}"), "a%20b%26c%3D%C3%AB");
     }

@@ -8,7 +8,8 @@ use crate::query::Query;
 use crate::response::{HandlerResult, HttpError, ok_json_response};
 use crate::{LATEST_TIMESTAMP, UserContext, cluster, produce};
 use client::{
-    BrokerNode, BrokerStatus, ClusterHealth, Error, HealthFinding, HealthSeverity, Isolation, LogDirDescription,
+    BrokerNode, BrokerStatus, ClusterHealth, Error, HealthFinding, HealthSeverity, Isolation,
+    LogDirDescription,
 };
 use futures_util::future::join_all;
 use serde_json::{Value, json};
@@ -33,7 +34,9 @@ struct BrokerReport {
 pub(crate) async fn get_overview(ctx: &UserContext, query: &Query) -> HandlerResult {
     let period_ms = query.get_parsed("since")?.unwrap_or(DEFAULT_PERIOD_MS);
     if !(0..=MAX_PERIOD_MS).contains(&period_ms) {
-        return Err(HttpError::bad_request(format!("`since` must be between 0 and {MAX_PERIOD_MS} ms")));
+        return Err(HttpError::bad_request(format!(
+            "`since` must be between 0 and {MAX_PERIOD_MS} ms"
+        )));
     }
     let health = ctx.admin.check_health_with_mirrors().await;
     if let Err(error) = &health
@@ -44,7 +47,9 @@ pub(crate) async fn get_overview(ctx: &UserContext, query: &Query) -> HandlerRes
         return Err(error.clone().into());
     }
     let nodes = ctx.admin.describe_cluster().await?.brokers.into_iter();
-    let brokers = join_all(nodes.map(|(node, is_fenced)| query_broker(ctx, node, is_fenced, period_ms))).await;
+    let brokers =
+        join_all(nodes.map(|(node, is_fenced)| query_broker(ctx, node, is_fenced, period_ms)))
+            .await;
     let mut notices = health.as_ref().map(health_notices).unwrap_or_default();
     notices.extend(brokers.iter().flat_map(disk_notices));
     // A failed coordinator must not hide the cluster's other problems.
@@ -53,7 +58,10 @@ pub(crate) async fn get_overview(ctx: &UserContext, query: &Query) -> HandlerRes
         .unwrap_or_else(|error| (Vec::new(), json!({"error_message": error.message()})));
     notices.extend(group_notices);
     notices.sort_by_key(|notice| notice["severity"] != "error");
-    let histories: Vec<_> = brokers.iter().filter_map(|broker| broker.status.as_ref()?.history.as_ref()).collect();
+    let histories: Vec<_> = brokers
+        .iter()
+        .filter_map(|broker| broker.status.as_ref()?.history.as_ref())
+        .collect();
     let history = history::merge(&histories, period_ms);
     let end_offsets = match history {
         Some(_) => Value::Null,
@@ -67,12 +75,25 @@ pub(crate) async fn get_overview(ctx: &UserContext, query: &Query) -> HandlerRes
     })))
 }
 
-async fn query_broker(ctx: &UserContext, node: BrokerNode, is_fenced: bool, period_ms: i64) -> BrokerReport {
-    let mut report = BrokerReport { node, status: None, log_dirs: None };
+async fn query_broker(
+    ctx: &UserContext,
+    node: BrokerNode,
+    is_fenced: bool,
+    period_ms: i64,
+) -> BrokerReport {
+    let mut report = BrokerReport {
+        node,
+        status: None,
+        log_dirs: None,
+    };
     if !is_fenced {
         // The page shows what is missing, and the health check reports why a broker is unreachable.
         let query = async {
-            report.status = ctx.admin.broker_status(report.node.id, period_ms).await.ok();
+            report.status = ctx
+                .admin
+                .broker_status(report.node.id, period_ms)
+                .await
+                .ok();
             if report.status.is_some() {
                 report.log_dirs = ctx.admin.describe_log_dirs(report.node.id).await.ok();
             }
@@ -82,8 +103,18 @@ async fn query_broker(ctx: &UserContext, node: BrokerNode, is_fenced: bool, peri
     report
 }
 
-fn broker_json(BrokerReport { node, status, log_dirs }: &BrokerReport) -> Value {
-    let replicas = || log_dirs.as_ref().map(|dirs| dirs.iter().flat_map(|dir| &dir.replicas));
+fn broker_json(
+    BrokerReport {
+        node,
+        status,
+        log_dirs,
+    }: &BrokerReport,
+) -> Value {
+    let replicas = || {
+        log_dirs
+            .as_ref()
+            .map(|dirs| dirs.iter().flat_map(|dir| &dir.replicas))
+    };
     json!({
         "id": node.id, "address": node.address(), "rack": node.rack, "is_online": status.is_some(),
         "version": status.as_ref().and_then(|status| status.version.as_ref()),
@@ -100,10 +131,16 @@ async fn sum_end_offsets(ctx: &UserContext) -> Result<Value, Error> {
     let topics = ctx.admin.list_topics().await?;
     let mut online = Vec::new();
     for topic in topics.iter().filter(|topic| !topic.name.starts_with("__")) {
-        let led = topic.partitions.iter().filter(|partition| partition.leader >= 0);
+        let led = topic
+            .partitions
+            .iter()
+            .filter(|partition| partition.leader >= 0);
         online.extend(led.map(|partition| (topic.name.as_str(), partition.partition)));
     }
-    let ends = ctx.client.list_offsets(&online, LATEST_TIMESTAMP, Isolation::ReadUncommitted).await?;
+    let ends = ctx
+        .client
+        .list_offsets(&online, LATEST_TIMESTAMP, Isolation::ReadUncommitted)
+        .await?;
     Ok(json!({"sum": ends.values().map(|end| *end as f64).sum::<f64>(), "partitions": ends.len()}))
 }
 
@@ -114,12 +151,26 @@ fn notice_json(weight: &str, subject: &str, text: String, next: String, page: St
 /// Returns a notice for each cause of the cluster's health problems, the most serious first.
 fn health_notices(health: &ClusterHealth) -> Vec<Value> {
     let notice = |finding: &HealthFinding| {
-        let severity = if finding.severity == HealthSeverity::Recovering { "warning" } else { "error" };
+        let severity = if finding.severity == HealthSeverity::Recovering {
+            "warning"
+        } else {
+            "error"
+        };
         let mirror = finding.subject.strip_prefix("mirror ");
         let page = mirror.map_or_else(|| "/cluster".to_owned(), |name| format!("/mirrors/{name}"));
-        notice_json(severity, &finding.subject, finding.text(), finding.fix.clone(), page)
+        notice_json(
+            severity,
+            &finding.subject,
+            finding.text(),
+            finding.fix.clone(),
+            page,
+        )
     };
-    HealthFinding::group(&health.problems).iter().take(cluster::MAX_LISTED_FINDINGS).map(notice).collect()
+    HealthFinding::group(&health.problems)
+        .iter()
+        .take(cluster::MAX_LISTED_FINDINGS)
+        .map(notice)
+        .collect()
 }
 
 /// Returns the used fraction of a log directory's disk, from 0 to 1, if the broker reports it.
@@ -135,10 +186,24 @@ fn disk_notices(broker: &BrokerReport) -> impl Iterator<Item = Value> {
             ("error", text, "check the disk, then restart the broker")
         } else {
             let used = used_ratio(dir).filter(|used| *used > MAX_USED_DISK_RATIO)?;
-            let text = format!("has {}% free disk space for {}", ((1.0 - used) * 100.0).floor(), dir.path);
-            ("warning", text, "delete topics, shorten their retention, or add a disk")
+            let text = format!(
+                "has {}% free disk space for {}",
+                ((1.0 - used) * 100.0).floor(),
+                dir.path
+            );
+            (
+                "warning",
+                text,
+                "delete topics, shorten their retention, or add a disk",
+            )
         };
-        Some(notice_json(severity, &format!("broker {}", broker.node.id), text, next.to_owned(), "/cluster".to_owned()))
+        Some(notice_json(
+            severity,
+            &format!("broker {}", broker.node.id),
+            text,
+            next.to_owned(),
+            "/cluster".to_owned(),
+        ))
     })
 }
 
@@ -147,8 +212,15 @@ fn format_thousands(number: i64) -> String {
     let digits = number.to_string();
     let first = digits.len() % 3;
     let (first, rest) = digits.split_at(first);
-    let groups = rest.as_bytes().chunks(3).filter_map(|group| std::str::from_utf8(group).ok());
-    std::iter::once(first).filter(|first| !first.is_empty()).chain(groups).collect::<Vec<_>>().join(",")
+    let groups = rest
+        .as_bytes()
+        .chunks(3)
+        .filter_map(|group| std::str::from_utf8(group).ok());
+    std::iter::once(first)
+        .filter(|first| !first.is_empty())
+        .chain(groups)
+        .collect::<Vec<_>>()
+        .join(",")
 }
 
 #[cfg(test)]
@@ -160,7 +232,12 @@ mod tests {
     fn partitions_with_the_same_cause_share_one_notice() {
         let problem = |number: usize| HealthProblem {
             topic: Some("rides".to_owned()),
-            ..HealthProblem::new(HealthSeverity::Degraded, format!("rides-{number}"), "is under-replicated", "wait")
+            ..HealthProblem::new(
+                HealthSeverity::Degraded,
+                format!("rides-{number}"),
+                "is under-replicated",
+                "wait",
+            )
         };
         let health = |count| ClusterHealth {
             problems: (0..count).map(problem).collect(),
@@ -170,7 +247,10 @@ mod tests {
             quorum: None,
         };
         let notices = health_notices(&health(100));
-        assert_eq!((notices.len(), notices[0]["subject"].as_str()), (1, Some("100 partitions")));
+        assert_eq!(
+            (notices.len(), notices[0]["subject"].as_str()),
+            (1, Some("100 partitions"))
+        );
     }
 
     #[test]

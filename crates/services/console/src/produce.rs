@@ -23,7 +23,8 @@ use std::net::IpAddr;
 
 /// Maximum number of dead-letter records that one request can send back to their source topics.
 const MAX_REDRIVE_RECORDS: usize = 5_000;
-const REQUEST_FIELD_NAMES: [&str; 6] = ["like", "partition", "timestamp", "key", "value", "headers"];
+const REQUEST_FIELD_NAMES: [&str; 6] =
+    ["like", "partition", "timestamp", "key", "value", "headers"];
 
 /// Produces one record.
 pub(crate) async fn produce_record(
@@ -33,8 +34,13 @@ pub(crate) async fn produce_record(
     topic: &str,
     body: &Value,
 ) -> HandlerResult {
-    let fields = body.as_object().ok_or_else(|| HttpError::bad_request("a record must be a JSON object"))?;
-    if let Some(unknown) = fields.keys().find(|name| !REQUEST_FIELD_NAMES.contains(&name.as_str())) {
+    let fields = body
+        .as_object()
+        .ok_or_else(|| HttpError::bad_request("a record must be a JSON object"))?;
+    if let Some(unknown) = fields
+        .keys()
+        .find(|name| !REQUEST_FIELD_NAMES.contains(&name.as_str()))
+    {
         return Err(HttpError::bad_request(format!(
             "a record has no `{unknown}` field; valid fields: {}",
             REQUEST_FIELD_NAMES.join(", ")
@@ -46,25 +52,48 @@ pub(crate) async fn produce_record(
     };
     let mut headers = match fields.get("headers") {
         Some(input) => parse_headers(input)?,
-        None => like.as_ref().map(|like| like.headers.clone()).unwrap_or_default(),
+        None => like
+            .as_ref()
+            .map(|like| like.headers.clone())
+            .unwrap_or_default(),
     };
-    let original = like.as_ref().zip(body["like"]["topic"].as_str()).map(|(record, topic)| Original { topic, record });
+    let original = like
+        .as_ref()
+        .zip(body["like"]["topic"].as_str())
+        .map(|(record, topic)| Original { topic, record });
     let encoder = TopicEncoder::new(service, ctx, client_ip, topic).await?;
-    let key = encoder.encode("key", fields.get("key"), original, &mut headers).await?;
-    let value = encoder.encode("value", fields.get("value"), original, &mut headers).await?;
+    let key = encoder
+        .encode("key", fields.get("key"), original, &mut headers)
+        .await?;
+    let value = encoder
+        .encode("value", fields.get("value"), original, &mut headers)
+        .await?;
     let number = |name: &str| match &body[name] {
         Value::Null => Ok(None),
-        input => input
-            .as_i64()
-            .map(Some)
-            .ok_or_else(|| HttpError::bad_request(format!("`{name}` must be a number, not {input}"))),
+        input => input.as_i64().map(Some).ok_or_else(|| {
+            HttpError::bad_request(format!("`{name}` must be a number, not {input}"))
+        }),
     };
     let partition = number("partition")?.map(i32::try_from).transpose();
-    let partition = partition.map_err(|_| HttpError::bad_request("the partition number is out of range"))?;
+    let partition =
+        partition.map_err(|_| HttpError::bad_request("the partition number is out of range"))?;
     let timestamp = number("timestamp")?.unwrap_or_else(now_ms);
-    let written = send_record(ctx, topic, partition, &OwnedRecord { timestamp, key, value, headers }).await?;
+    let written = send_record(
+        ctx,
+        topic,
+        partition,
+        &OwnedRecord {
+            timestamp,
+            key,
+            value,
+            headers,
+        },
+    )
+    .await?;
     let offset = response::json_integer(written.offset);
-    Ok(ok_json_response(&json!({"partition": written.partition, "offset": offset, "warning": encoder.warning})))
+    Ok(ok_json_response(
+        &json!({"partition": written.partition, "offset": offset, "warning": encoder.warning}),
+    ))
 }
 
 /// Produces a record to a topic that the caller has found to exist.
@@ -74,8 +103,14 @@ async fn send_record(
     partition: Option<i32>,
     record: &OwnedRecord,
 ) -> Result<client::RecordMetadata, HttpError> {
-    let headers: Vec<Header<'_>> =
-        record.headers.iter().map(|(key, value)| Header { key, value: value.as_deref() }).collect();
+    let headers: Vec<Header<'_>> = record
+        .headers
+        .iter()
+        .map(|(key, value)| Header {
+            key,
+            value: value.as_deref(),
+        })
+        .collect();
     let record = ProducerRecord {
         partition,
         key: record.key.as_deref(),
@@ -83,7 +118,13 @@ async fn send_record(
         headers: &headers,
         timestamp_ms: record.timestamp,
     };
-    Ok(ctx.producer().await?.send(topic, &record).await?.wait().await?)
+    Ok(ctx
+        .producer()
+        .await?
+        .send(topic, &record)
+        .await?
+        .wait()
+        .await?)
 }
 
 /// Reads the existing record that a produce request wants to copy. `like` identifies the record as
@@ -93,15 +134,29 @@ async fn read_original_record(
     ctx: &UserContext,
     like: &Value,
 ) -> Result<OwnedRecord, HttpError> {
-    let invalid = || HttpError::bad_request("`like` must identify a record by topic, partition and offset");
+    let invalid =
+        || HttpError::bad_request("`like` must identify a record by topic, partition and offset");
     let topic = like["topic"].as_str().ok_or_else(invalid)?;
     let position = parse_position(&like["partition"], &like["offset"]).ok_or_else(invalid)?;
     if !service.settings.masks.for_topic(topic).is_empty() {
         // Refuse to copy the record, because a copy in a topic without masking rules would expose the masked fields.
-        return Err(HttpError::new(403, format!("{topic} has masked fields, so its records cannot be copied")));
+        return Err(HttpError::new(
+            403,
+            format!("{topic} has masked fields, so its records cannot be copied"),
+        ));
     }
-    let found = read_records(ctx, topic, &BTreeSet::from([position])).await?.remove(&position);
-    found.ok_or_else(|| HttpError::new(404, format!("{topic}-{} has no record at offset {}", position.0, position.1)))
+    let found = read_records(ctx, topic, &BTreeSet::from([position]))
+        .await?
+        .remove(&position);
+    found.ok_or_else(|| {
+        HttpError::new(
+            404,
+            format!(
+                "{topic}-{} has no record at offset {}",
+                position.0, position.1
+            ),
+        )
+    })
 }
 
 fn parse_position(partition: &Value, offset: &Value) -> Option<PartitionAndOffset> {
@@ -112,22 +167,38 @@ fn parse_position(partition: &Value, offset: &Value) -> Option<PartitionAndOffse
 
 /// Decodes `{"text": ".."}`, `{"base64": ".."}`, or null. Null means no bytes, which differs from the text `null`.
 fn decode_input_bytes(name: &str, input: &Value) -> Result<Option<Vec<u8>>, HttpError> {
-    let invalid = || HttpError::bad_request(format!("`{name}` must be null, {{\"text\": ..}} or {{\"base64\": ..}}"));
+    let invalid = || {
+        HttpError::bad_request(format!(
+            "`{name}` must be null, {{\"text\": ..}} or {{\"base64\": ..}}"
+        ))
+    };
     match (input, input["text"].as_str(), input["base64"].as_str()) {
         (Value::Null, ..) => Ok(None),
         (_, Some(text), None) => Ok(Some(text.as_bytes().to_vec())),
-        (_, None, Some(encoded)) => BASE64_STANDARD.decode(encoded).map(Some).map_err(|_| invalid()),
+        (_, None, Some(encoded)) => BASE64_STANDARD
+            .decode(encoded)
+            .map(Some)
+            .map_err(|_| invalid()),
         _ => Err(invalid()),
     }
 }
 
 fn parse_headers(input: &Value) -> Result<Headers, HttpError> {
-    let invalid = || HttpError::bad_request("`headers` must be a list of {\"name\": .., \"value\": ..}");
+    let invalid =
+        || HttpError::bad_request("`headers` must be a list of {\"name\": .., \"value\": ..}");
     let header = |header: &Value| {
         let name = header["name"].as_str().ok_or_else(invalid)?;
-        Ok((name.to_owned(), decode_input_bytes("header value", &header["value"])?))
+        Ok((
+            name.to_owned(),
+            decode_input_bytes("header value", &header["value"])?,
+        ))
     };
-    input.as_array().ok_or_else(invalid)?.iter().map(header).collect()
+    input
+        .as_array()
+        .ok_or_else(invalid)?
+        .iter()
+        .map(header)
+        .collect()
 }
 
 /// Sends dead-letter records back to their source topics. Unless the request sets `execute`, nothing is produced and
@@ -138,7 +209,9 @@ pub(crate) async fn redrive_dead_letters(
     topic: &str,
     body: &Value,
 ) -> HandlerResult {
-    let invalid = || HttpError::bad_request("`records` must be a list of {\"partition\": .., \"offset\": ..}");
+    let invalid = || {
+        HttpError::bad_request("`records` must be a list of {\"partition\": .., \"offset\": ..}")
+    };
     let records = body["records"].as_array().ok_or_else(invalid)?;
     if records.len() > MAX_REDRIVE_RECORDS {
         return Err(HttpError::bad_request(format!(
@@ -146,7 +219,9 @@ pub(crate) async fn redrive_dead_letters(
             records.len()
         )));
     }
-    let positions = records.iter().map(|one| parse_position(&one["partition"], &one["offset"]).ok_or_else(invalid));
+    let positions = records
+        .iter()
+        .map(|one| parse_position(&one["partition"], &one["offset"]).ok_or_else(invalid));
     let positions: BTreeSet<PartitionAndOffset> = positions.collect::<Result<_, _>>()?;
     let dead_letters = read_records(ctx, topic, &positions).await?;
     let executes = body["execute"] == true;
@@ -154,13 +229,16 @@ pub(crate) async fn redrive_dead_letters(
     for position in &positions {
         let outcome = match dead_letters.get(position) {
             None => Err(HttpError::new(404, "the record no longer exists")),
-            Some(dead_letter) => redrive_dead_letter(service, ctx, topic, dead_letter, executes).await,
+            Some(dead_letter) => {
+                redrive_dead_letter(service, ctx, topic, dead_letter, executes).await
+            }
         };
         sent += usize::from(executes && outcome.is_ok());
         let (to, reason) = match &outcome {
-            Ok((topic, partition, offset)) => {
-                (json!({"topic": topic, "partition": partition, "offset": offset.map(response::json_integer)}), None)
-            }
+            Ok((topic, partition, offset)) => (
+                json!({"topic": topic, "partition": partition, "offset": offset.map(response::json_integer)}),
+                None,
+            ),
             Err(failure) => (Value::Null, Some(failure.message())),
         };
         results.push(
@@ -181,14 +259,29 @@ async fn redrive_dead_letter(
 ) -> Result<(String, Option<i32>, Option<i64>), HttpError> {
     let none = || HttpError::new(422, "the record's headers do not identify its source topic");
     let origin = dead_letters::parse_origin(&dead_letter.headers).ok_or_else(none)?;
-    let (masks, headers) = (&service.settings.masks, dead_letters::original_headers(&dead_letter.headers));
-    if !masks.for_topic(&origin.topic).covers(&masks.for_topic(topic), &headers) {
-        let reason = format!("{topic} has masked fields that would be visible in {}", origin.topic);
+    let (masks, headers) = (
+        &service.settings.masks,
+        dead_letters::original_headers(&dead_letter.headers),
+    );
+    if !masks
+        .for_topic(&origin.topic)
+        .covers(&masks.for_topic(topic), &headers)
+    {
+        let reason = format!(
+            "{topic} has masked fields that would be visible in {}",
+            origin.topic
+        );
         return Err(HttpError::new(403, reason));
     }
-    let partitions = ctx.admin.describe_topic(&origin.topic).await?.partitions.len();
+    let partitions = ctx
+        .admin
+        .describe_topic(&origin.topic)
+        .await?
+        .partitions
+        .len();
     // If the record's original partition no longer exists, choose a partition based on the record's key.
-    let exists = |partition: &i32| usize::try_from(*partition).is_ok_and(|number| number < partitions);
+    let exists =
+        |partition: &i32| usize::try_from(*partition).is_ok_and(|number| number < partitions);
     let partition = origin.partition.filter(exists);
     let record = restore_original_record(ctx, dead_letter, &origin).await?;
     if !executes {
@@ -206,13 +299,23 @@ async fn restore_original_record(
 ) -> Result<OwnedRecord, HttpError> {
     if origin.needs_original_record() {
         let (Some(partition), Some(offset)) = (origin.partition, origin.offset) else {
-            return Err(HttpError::new(422, "the record's headers do not identify the original record"));
+            return Err(HttpError::new(
+                422,
+                "the record's headers do not identify the original record",
+            ));
         };
         let position = (partition, offset);
         let found: BTreeMap<PartitionAndOffset, OwnedRecord> =
             read_records(ctx, &origin.topic, &BTreeSet::from([position])).await?;
-        let not_found =
-            || HttpError::new(404, format!("{}-{partition} no longer has a record at offset {offset}", origin.topic));
+        let not_found = || {
+            HttpError::new(
+                404,
+                format!(
+                    "{}-{partition} no longer has a record at offset {offset}",
+                    origin.topic
+                ),
+            )
+        };
         return found.into_values().next().ok_or_else(not_found);
     }
     Ok(OwnedRecord {
@@ -228,7 +331,9 @@ async fn restore_original_record(
 )]
 pub(crate) fn now_ms() -> i64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-    since.map_or(0, |since| i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
+    since.map_or(0, |since| {
+        i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+    })
 }
 
 #[cfg(test)]
@@ -243,9 +348,13 @@ mod tests {
         assert_eq!(parse(json!({"text": "null"})), Some(b"null".to_vec()));
         assert_eq!(parse(json!({"text": ""})), Some(Vec::new()));
         assert_eq!(parse(json!({"base64": "AP8="})), Some(vec![0, 255]));
-        for invalid in
-            [json!("text"), json!({}), json!({"text": "a", "base64": "AA=="}), json!({"base64": "?"}), json!(5)]
-        {
+        for invalid in [
+            json!("text"),
+            json!({}),
+            json!({"text": "a", "base64": "AA=="}),
+            json!({"base64": "?"}),
+            json!(5),
+        ] {
             assert!(decode_input_bytes("value", &invalid).is_err(), "{invalid}");
         }
     }
@@ -254,7 +363,17 @@ mod tests {
     fn headers_must_be_a_json_array_and_each_needs_a_name() {
         let input = json!([{"name": "a", "value": {"text": "1"}}, {"name": "a", "value": null}, {"name": ""}]);
         let read = parse_headers(&input).expect("headers");
-        assert_eq!(read, [("a".to_owned(), Some(b"1".to_vec())), ("a".to_owned(), None), (String::new(), None)]);
-        assert!(parse_headers(&json!({"a": "1"})).is_err() && parse_headers(&json!([{"value": null}])).is_err());
+        assert_eq!(
+            read,
+            [
+                ("a".to_owned(), Some(b"1".to_vec())),
+                ("a".to_owned(), None),
+                (String::new(), None)
+            ]
+        );
+        assert!(
+            parse_headers(&json!({"a": "1"})).is_err()
+                && parse_headers(&json!([{"value": null}])).is_err()
+        );
     }
 }

@@ -11,17 +11,28 @@ pub(crate) struct Query(Vec<(String, String)>);
 
 impl Query {
     pub(crate) fn parse(text: &str) -> Query {
-        Query(form_urlencoded::parse(text.as_bytes()).into_owned().filter(|(_, value)| !value.is_empty()).collect())
+        Query(
+            form_urlencoded::parse(text.as_bytes())
+                .into_owned()
+                .filter(|(_, value)| !value.is_empty())
+                .collect(),
+        )
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
-        self.0.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
+        self.0
+            .iter()
+            .find(|(known, _)| known == name)
+            .map(|(_, value)| value.as_str())
     }
 
     /// Parses a parameter with `FromStr`.
     pub(crate) fn get_parsed<T: FromStr>(&self, name: &str) -> Result<Option<T>, HttpError> {
-        let invalid = |value: &str| HttpError::bad_request(format!("invalid value `{value}` for `{name}`"));
-        self.get(name).map(|value| value.parse().map_err(|_| invalid(value))).transpose()
+        let invalid =
+            |value: &str| HttpError::bad_request(format!("invalid value `{value}` for `{name}`"));
+        self.get(name)
+            .map(|value| value.parse().map_err(|_| invalid(value)))
+            .transpose()
     }
 
     pub(crate) fn is_set(&self, name: &str) -> bool {
@@ -35,8 +46,9 @@ pub(crate) async fn read_json_body(request: &mut Request) -> Result<Value, HttpE
     if bytes.is_empty() {
         return Ok(Value::Null);
     }
-    serde_json::from_slice(&bytes)
-        .map_err(|error| HttpError::bad_request(format!("the request body is not valid JSON: {error}")))
+    serde_json::from_slice(&bytes).map_err(|error| {
+        HttpError::bad_request(format!("the request body is not valid JSON: {error}"))
+    })
 }
 
 #[cfg(test)]
@@ -49,9 +61,16 @@ mod tests {
         assert_eq!(query.get("where"), Some("value.a > 1+1"));
         assert_eq!(query.get("topic"), Some("b&c"));
         assert_eq!(
-            (query.get("empty"), query.get_parsed::<i64>("n").expect("the number should parse")),
+            (
+                query.get("empty"),
+                query
+                    .get_parsed::<i64>("n")
+                    .expect("the number should parse")
+            ),
             (None, Some(7))
         );
-        assert!(!query.is_set("live") && query.is_set("n") && query.get_parsed::<i64>("where").is_err());
+        assert!(
+            !query.is_set("live") && query.is_set("n") && query.get_parsed::<i64>("where").is_err()
+        );
     }
 }

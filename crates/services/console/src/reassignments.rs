@@ -4,7 +4,9 @@ use crate::cluster::value_or_error_json;
 use crate::query::Query;
 use crate::response::{HandlerResult, HttpError, ok_json_response};
 use crate::{UserContext, configs};
-use client::plan::{ClusterLoad, ExecutionOptions, PlannedReassignment, Reason, Schedule, plan_balance, plan_drain};
+use client::plan::{
+    ClusterLoad, ExecutionOptions, PlannedReassignment, Reason, Schedule, plan_balance, plan_drain,
+};
 use client::{ConfigEntry, Error, Reassignment, TopicMetadata};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,10 +36,22 @@ type ReplicaSizes = BTreeMap<(String, i32, i32), i64>;
 
 /// Returns the reassignments in progress, the user's latest plan, and the configs of the automatic balancer.
 pub(crate) async fn get_reassignments(ctx: &UserContext) -> HandlerResult {
-    let had_ended = ctx.plan_execution.borrow().as_ref().is_some_and(|execution| !execution.is_running());
+    let had_ended = ctx
+        .plan_execution
+        .borrow()
+        .as_ref()
+        .is_some_and(|execution| !execution.is_running());
     let running = ctx.admin.reassignments().await?;
-    let needs_topics = ctx.plan_execution.borrow().as_ref().is_some_and(|one| one.final_progress.is_none());
-    let topics = if needs_topics || !running.is_empty() { ctx.admin.list_topics().await? } else { Vec::new() };
+    let needs_topics = ctx
+        .plan_execution
+        .borrow()
+        .as_ref()
+        .is_some_and(|one| one.final_progress.is_none());
+    let topics = if needs_topics || !running.is_empty() {
+        ctx.admin.list_topics().await?
+    } else {
+        Vec::new()
+    };
     let sizes = moving_replica_sizes(ctx, &running, &topics).await?;
     let to_json = |one: &Reassignment| {
         let (copied, total) = copy_progress(one, &sizes);
@@ -46,10 +60,15 @@ pub(crate) async fn get_reassignments(ctx: &UserContext) -> HandlerResult {
             "removing": one.removing, "copied_bytes": copied, "total_bytes": total,
         })
     };
-    let balancer = value_or_error_json(configs::any_broker_configs(ctx).await.map(|entries| balancer_json(&entries)));
+    let balancer = value_or_error_json(
+        configs::any_broker_configs(ctx)
+            .await
+            .map(|entries| balancer_json(&entries)),
+    );
     let execution = ctx.plan_execution.borrow_mut().as_mut().map(|execution| {
         let progress = execution.final_progress.clone();
-        let mut progress = progress.unwrap_or_else(|| plan_progress(&execution.plan, &running, &topics, &sizes));
+        let mut progress =
+            progress.unwrap_or_else(|| plan_progress(&execution.plan, &running, &topics, &sizes));
         // A broker's metadata can trail the controller, so a completed plan does not depend on it.
         if execution.state == "completed" {
             progress["done"] = progress["partitions"].clone();
@@ -61,7 +80,9 @@ pub(crate) async fn get_reassignments(ctx: &UserContext) -> HandlerResult {
         json!({"state": execution.state, "status": execution.status, "progress": progress})
     });
     let moves: Vec<Value> = running.iter().map(to_json).collect();
-    Ok(ok_json_response(&json!({"moves": moves, "execution": execution, "balancer": balancer})))
+    Ok(ok_json_response(
+        &json!({"moves": moves, "execution": execution, "balancer": balancer}),
+    ))
 }
 
 async fn moving_replica_sizes(
@@ -70,16 +91,31 @@ async fn moving_replica_sizes(
     topics: &[TopicMetadata],
 ) -> Result<ReplicaSizes, Error> {
     let names: BTreeSet<&str> = running.iter().map(|one| one.topic.as_str()).collect();
-    let topics: Vec<TopicMetadata> =
-        topics.iter().filter(|topic| names.contains(topic.name.as_str())).cloned().collect();
-    let brokers: BTreeSet<i32> = running.iter().flat_map(|one| one.replicas.iter().copied()).collect();
+    let topics: Vec<TopicMetadata> = topics
+        .iter()
+        .filter(|topic| names.contains(topic.name.as_str()))
+        .cloned()
+        .collect();
+    let brokers: BTreeSet<i32> = running
+        .iter()
+        .flat_map(|one| one.replicas.iter().copied())
+        .collect();
     let metadata = ctx.client.metadata();
     let mut sizes = ReplicaSizes::new();
-    for broker in brokers.into_iter().filter(|broker| metadata.brokers.contains_key(broker)) {
-        let replicas =
-            ctx.admin.describe_topic_log_dirs(broker, &topics).await?.into_iter().flat_map(|dir| dir.replicas);
+    for broker in brokers
+        .into_iter()
+        .filter(|broker| metadata.brokers.contains_key(broker))
+    {
+        let replicas = ctx
+            .admin
+            .describe_topic_log_dirs(broker, &topics)
+            .await?
+            .into_iter()
+            .flat_map(|dir| dir.replicas);
         sizes.extend(
-            replicas.filter(|one| !one.is_future).map(|one| ((one.topic, one.partition, broker), one.size_bytes)),
+            replicas
+                .filter(|one| !one.is_future)
+                .map(|one| ((one.topic, one.partition, broker), one.size_bytes)),
         );
     }
     Ok(sizes)
@@ -88,10 +124,15 @@ async fn moving_replica_sizes(
 /// Returns the bytes that the new replicas have copied, and the bytes that they must copy in total.
 fn copy_progress(moving: &Reassignment, sizes: &ReplicaSizes) -> (u64, u64) {
     let size = |broker: &i32| {
-        sizes.get(&(moving.topic.clone(), moving.partition, *broker)).map_or(0, |size| size.unsigned_abs())
+        sizes
+            .get(&(moving.topic.clone(), moving.partition, *broker))
+            .map_or(0, |size| size.unsigned_abs())
     };
     let largest = moving.replicas.iter().map(size).max().unwrap_or(0);
-    (moving.adding.iter().map(size).sum(), largest * moving.adding.len() as u64)
+    (
+        moving.adding.iter().map(size).sum(),
+        largest * moving.adding.len() as u64,
+    )
 }
 
 fn bytes_to_copy(planned: &PlannedReassignment) -> u64 {
@@ -104,9 +145,16 @@ fn plan_progress(
     topics: &[TopicMetadata],
     sizes: &ReplicaSizes,
 ) -> Value {
-    let running: BTreeMap<_, _> = running.iter().map(|one| ((&one.topic, one.partition), one)).collect();
-    let partitions =
-        topics.iter().flat_map(|topic| topic.partitions.iter().map(move |one| ((&topic.name, one.partition), one)));
+    let running: BTreeMap<_, _> = running
+        .iter()
+        .map(|one| ((&one.topic, one.partition), one))
+        .collect();
+    let partitions = topics.iter().flat_map(|topic| {
+        topic
+            .partitions
+            .iter()
+            .map(move |one| ((&topic.name, one.partition), one))
+    });
     let partitions: BTreeMap<_, _> = partitions.collect();
     let (mut done, mut copied, mut moving) = (0_usize, 0, Vec::new());
     for planned in plan {
@@ -114,7 +162,10 @@ fn plan_progress(
         if let Some(one) = running.get(&key) {
             copied += copy_progress(one, sizes).0.min(bytes_to_copy(planned));
             moving.push(format!("{}-{}", key.0, key.1));
-        } else if partitions.get(&key).is_some_and(|now| now.replicas == planned.target_replicas) {
+        } else if partitions
+            .get(&key)
+            .is_some_and(|now| now.replicas == planned.target_replicas)
+        {
             done += 1;
             copied += bytes_to_copy(planned);
         }
@@ -125,8 +176,12 @@ fn plan_progress(
 
 /// Returns the automatic balancer's configs without their prefix, or null for Apache Kafka, which has no balancer.
 fn balancer_json(entries: &[ConfigEntry]) -> Value {
-    let configs =
-        entries.iter().filter_map(|entry| Some((entry.name.strip_prefix("thalweg.balancer.")?, entry.value.as_ref()?)));
+    let configs = entries.iter().filter_map(|entry| {
+        Some((
+            entry.name.strip_prefix("thalweg.balancer.")?,
+            entry.value.as_ref()?,
+        ))
+    });
     let configs: BTreeMap<_, _> = configs.collect();
     if configs.is_empty() {
         return Value::Null;
@@ -139,7 +194,9 @@ fn balancer_json(entries: &[ConfigEntry]) -> Value {
 pub(crate) async fn plan_reassignment(ctx: &UserContext, query: &Query) -> HandlerResult {
     let cluster = ctx.admin.cluster_load().await?;
     let moves = match query.get_parsed::<i32>("drain")? {
-        Some(broker) => plan_drain(&cluster, broker).map_err(|reason| HttpError::new(422, reason))?,
+        Some(broker) => {
+            plan_drain(&cluster, broker).map_err(|reason| HttpError::new(422, reason))?
+        }
         None => plan_balance(&cluster),
     };
     let one = |one: &PlannedReassignment| {
@@ -159,11 +216,22 @@ pub(crate) async fn plan_reassignment(ctx: &UserContext, query: &Query) -> Handl
 
 /// Returns each broker's replicas, preferred leaders and bytes after `moves`.
 fn broker_loads(cluster: &ClusterLoad, moves: &[PlannedReassignment]) -> BTreeMap<i32, Value> {
-    let targets: BTreeMap<_, _> =
-        moves.iter().map(|one| ((&one.current.topic, one.current.partition), &one.target_replicas)).collect();
-    let mut loads: BTreeMap<i32, [u64; 3]> = cluster.brokers.keys().map(|id| (*id, [0; 3])).collect();
+    let targets: BTreeMap<_, _> = moves
+        .iter()
+        .map(|one| {
+            (
+                (&one.current.topic, one.current.partition),
+                &one.target_replicas,
+            )
+        })
+        .collect();
+    let mut loads: BTreeMap<i32, [u64; 3]> =
+        cluster.brokers.keys().map(|id| (*id, [0; 3])).collect();
     for one in &cluster.assignments {
-        let replicas = targets.get(&(&one.topic, one.partition)).copied().unwrap_or(&one.replicas);
+        let replicas = targets
+            .get(&(&one.topic, one.partition))
+            .copied()
+            .unwrap_or(&one.replicas);
         for (position, broker) in replicas.iter().enumerate() {
             let [replicas, leaders, bytes] = loads.entry(*broker).or_default();
             *replicas += 1;
@@ -172,7 +240,10 @@ fn broker_loads(cluster: &ClusterLoad, moves: &[PlannedReassignment]) -> BTreeMa
         }
     }
     let to_json = |(id, [replicas, leaders, bytes]): (i32, [u64; 3])| {
-        (id, json!({"replicas": replicas, "leaders": leaders, "bytes": bytes}))
+        (
+            id,
+            json!({"replicas": replicas, "leaders": leaders, "bytes": bytes}),
+        )
     };
     loads.into_iter().map(to_json).collect()
 }
@@ -183,33 +254,57 @@ fn broker_loads(cluster: &ClusterLoad, moves: &[PlannedReassignment]) -> BTreeMa
 ///
 /// If every `to` is null, cancels the listed reassignments instead.
 pub(crate) async fn execute_reassignment(ctx: &Rc<UserContext>, body: &Value) -> HandlerResult {
-    let invalid =
-        || HttpError::bad_request("`moves` must be a list of {\"topic\": .., \"partition\": .., \"to\": [..]}");
+    let invalid = || {
+        HttpError::bad_request(
+            "`moves` must be a list of {\"topic\": .., \"partition\": .., \"to\": [..]}",
+        )
+    };
     let as_i32 = |value: &Value| value.as_i64().and_then(|number| i32::try_from(number).ok());
     let number = |value: &Value| as_i32(value).ok_or_else(invalid);
     let mut moves = Vec::new();
     for one in body["moves"].as_array().ok_or_else(invalid)? {
         let to = match &one["to"] {
             Value::Null => None,
-            to => Some(to.as_array().ok_or_else(invalid)?.iter().map(number).collect::<Result<Vec<i32>, _>>()?),
+            to => Some(
+                to.as_array()
+                    .ok_or_else(invalid)?
+                    .iter()
+                    .map(number)
+                    .collect::<Result<Vec<i32>, _>>()?,
+            ),
         };
-        moves.push((one["topic"].as_str().ok_or_else(invalid)?.to_owned(), number(&one["partition"])?, to));
+        moves.push((
+            one["topic"].as_str().ok_or_else(invalid)?.to_owned(),
+            number(&one["partition"])?,
+            to,
+        ));
     }
     let drained = match &body["drain"] {
         Value::Null => None,
-        id => Some(as_i32(id).ok_or_else(|| HttpError::bad_request("`drain` must be a broker ID"))?),
+        id => {
+            Some(as_i32(id).ok_or_else(|| HttpError::bad_request("`drain` must be a broker ID"))?)
+        }
     };
     if moves.iter().all(|(_, _, to)| to.is_none()) {
         let rejected = ctx.admin.reassign(&moves).await?;
-        client::PartitionFailure::check(rejected).map_err(|error| HttpError::new(422, error.to_string()))?;
+        client::PartitionFailure::check(rejected)
+            .map_err(|error| HttpError::new(422, error.to_string()))?;
     } else {
         let cluster = ctx.admin.cluster_load().await?;
         let plan = requested_plan(&cluster, &moves)?;
-        ctx.admin.check_plan_can_start(&cluster, drained).await.map_err(|error| match error {
-            Error::Invalid(reason) => HttpError::new(409, reason),
-            other => HttpError::from(other),
-        })?;
-        start_execution(Rc::clone(ctx), &cluster, plan, execution_options(body, drained)?)?;
+        ctx.admin
+            .check_plan_can_start(&cluster, drained)
+            .await
+            .map_err(|error| match error {
+                Error::Invalid(reason) => HttpError::new(409, reason),
+                other => HttpError::from(other),
+            })?;
+        start_execution(
+            Rc::clone(ctx),
+            &cluster,
+            plan,
+            execution_options(body, drained)?,
+        )?;
     }
     Ok(ok_json_response(&json!({"moved": moves.len()})))
 }
@@ -219,32 +314,55 @@ fn requested_plan(
     cluster: &ClusterLoad,
     moves: &[(String, i32, Option<Vec<i32>>)],
 ) -> Result<Vec<PlannedReassignment>, HttpError> {
-    let mut assignments: BTreeMap<_, _> =
-        cluster.assignments.iter().map(|one| ((one.topic.as_str(), one.partition), one)).collect();
+    let mut assignments: BTreeMap<_, _> = cluster
+        .assignments
+        .iter()
+        .map(|one| ((one.topic.as_str(), one.partition), one))
+        .collect();
     let mut plan = Vec::new();
     for (topic, partition, to) in moves {
         let Some(target_replicas) = to.clone() else {
-            return Err(HttpError::bad_request("a request cannot both start and cancel reassignments"));
+            return Err(HttpError::bad_request(
+                "a request cannot both start and cancel reassignments",
+            ));
         };
         let Some(current) = assignments.remove(&(topic.as_str(), *partition)) else {
-            return Err(HttpError::new(422, format!("{topic}-{partition} does not exist or is listed twice")));
+            return Err(HttpError::new(
+                422,
+                format!("{topic}-{partition} does not exist or is listed twice"),
+            ));
         };
-        let distinct: BTreeSet<&i32> = target_replicas.iter().filter(|id| cluster.brokers.contains_key(*id)).collect();
+        let distinct: BTreeSet<&i32> = target_replicas
+            .iter()
+            .filter(|id| cluster.brokers.contains_key(*id))
+            .collect();
         if distinct.is_empty() || distinct.len() < target_replicas.len() {
-            let reason =
-                format!("the replicas of {topic}-{partition} must be one or more distinct, registered brokers");
+            let reason = format!(
+                "the replicas of {topic}-{partition} must be one or more distinct, registered brokers"
+            );
             return Err(HttpError::new(422, reason));
         }
-        plan.push(PlannedReassignment { current: current.clone(), target_replicas, reason: Reason::Requested });
+        plan.push(PlannedReassignment {
+            current: current.clone(),
+            target_replicas,
+            reason: Reason::Requested,
+        });
     }
     Ok(plan)
 }
 
 fn execution_options(body: &Value, drained: Option<i32>) -> Result<ExecutionOptions, HttpError> {
-    let mut options = ExecutionOptions { drained, ..ExecutionOptions::default() };
+    let mut options = ExecutionOptions {
+        drained,
+        ..ExecutionOptions::default()
+    };
     if !body["throttle"].is_null() {
-        let invalid = || HttpError::bad_request("`throttle` must be a positive number of bytes per second");
-        options.throttle_bytes_per_second = body["throttle"].as_i64().filter(|rate| *rate > 0).ok_or_else(invalid)?;
+        let invalid =
+            || HttpError::bad_request("`throttle` must be a positive number of bytes per second");
+        options.throttle_bytes_per_second = body["throttle"]
+            .as_i64()
+            .filter(|rate| *rate > 0)
+            .ok_or_else(invalid)?;
     }
     Ok(options)
 }
@@ -257,11 +375,19 @@ fn start_execution(
     options: ExecutionOptions,
 ) -> Result<(), HttpError> {
     if has_running_plan(&ctx) {
-        return Err(HttpError::new(409, "your previous plan is still running: wait until it completes, or stop it"));
+        return Err(HttpError::new(
+            409,
+            "your previous plan is still running: wait until it completes, or stop it",
+        ));
     }
     let (schedule, stop) = (Schedule::new(cluster, plan.clone()), Rc::new(Notify::new()));
-    let execution =
-        PlanExecution { plan, state: "running", status: String::new(), stop: Rc::clone(&stop), final_progress: None };
+    let execution = PlanExecution {
+        plan,
+        state: "running",
+        status: String::new(),
+        stop: Rc::clone(&stop),
+        final_progress: None,
+    };
     *ctx.plan_execution.borrow_mut() = Some(execution);
     tokio::task::spawn_local(async move {
         let mut failure_state = "failed";
@@ -270,7 +396,10 @@ fn start_execution(
             failure_state = "stopped";
         };
         let report = |status: &str| set_state(&ctx, "running", status);
-        let result = ctx.admin.execute_plan(schedule, &options, stopped, &report).await;
+        let result = ctx
+            .admin
+            .execute_plan(schedule, &options, stopped, &report)
+            .await;
         match result {
             Ok(()) => set_state(&ctx, "completed", ""),
             Err(error) => {
@@ -283,7 +412,10 @@ fn start_execution(
 }
 
 pub(crate) fn has_running_plan(ctx: &UserContext) -> bool {
-    ctx.plan_execution.borrow().as_ref().is_some_and(PlanExecution::is_running)
+    ctx.plan_execution
+        .borrow()
+        .as_ref()
+        .is_some_and(PlanExecution::is_running)
 }
 
 fn set_state(ctx: &UserContext, state: &'static str, status: &str) {
@@ -296,8 +428,13 @@ fn set_state(ctx: &UserContext, state: &'static str, status: &str) {
 /// Stops the user's running plan, which cancels its current batch and removes its throttles.
 pub(crate) fn stop_execution(ctx: &UserContext) -> HandlerResult {
     let execution = ctx.plan_execution.borrow();
-    let running = execution.as_ref().filter(|execution| execution.is_running());
-    running.ok_or_else(|| HttpError::new(409, "you have no running plan"))?.stop.notify_one();
+    let running = execution
+        .as_ref()
+        .filter(|execution| execution.is_running());
+    running
+        .ok_or_else(|| HttpError::new(409, "you have no running plan"))?
+        .stop
+        .notify_one();
     Ok(ok_json_response(&json!({})))
 }
 
@@ -308,17 +445,39 @@ mod tests {
 
     #[test]
     fn requested_plan_has_current_replicas_and_rejects_invalid_entries() {
-        let current = ReplicaAssignment { topic: "t".to_owned(), partition: 0, replicas: vec![1], size_bytes: 7 };
-        let brokers = (1..=3).map(|id| (id, Broker::from_log_dirs(None, &[]))).collect();
-        let cluster = ClusterLoad { brokers, assignments: vec![current.clone()], ..ClusterLoad::default() };
+        let current = ReplicaAssignment {
+            topic: "t".to_owned(),
+            partition: 0,
+            replicas: vec![1],
+            size_bytes: 7,
+        };
+        let brokers = (1..=3)
+            .map(|id| (id, Broker::from_log_dirs(None, &[])))
+            .collect();
+        let cluster = ClusterLoad {
+            brokers,
+            assignments: vec![current.clone()],
+            ..ClusterLoad::default()
+        };
         let entry = |partition: i32, to: Option<Vec<i32>>| ("t".to_owned(), partition, to);
         let plan = requested_plan(&cluster, &[entry(0, Some(vec![2]))]).unwrap();
-        assert_eq!((&plan[0].current, &plan[0].target_replicas), (&current, &vec![2]));
+        assert_eq!(
+            (&plan[0].current, &plan[0].target_replicas),
+            (&current, &vec![2])
+        );
         for replicas in [vec![], vec![2, 2], vec![4]] {
-            assert_eq!(requested_plan(&cluster, &[entry(0, Some(replicas))]).unwrap_err().status(), 422);
+            assert_eq!(
+                requested_plan(&cluster, &[entry(0, Some(replicas))])
+                    .unwrap_err()
+                    .status(),
+                422
+            );
         }
-        for (second, status) in [(entry(0, Some(vec![3])), 422), (entry(1, Some(vec![3])), 422), (entry(1, None), 400)]
-        {
+        for (second, status) in [
+            (entry(0, Some(vec![3])), 422),
+            (entry(1, Some(vec![3])), 422),
+            (entry(1, None), 400),
+        ] {
             let error = requested_plan(&cluster, &[entry(0, Some(vec![2])), second]).unwrap_err();
             assert_eq!(error.status(), status);
         }

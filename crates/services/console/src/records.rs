@@ -28,7 +28,9 @@ pub(crate) struct OwnedRecord {
 impl OwnedRecord {
     fn from_view(record: &RecordView<'_>) -> OwnedRecord {
         let owned = |bytes: Option<&[u8]>| bytes.map(<[u8]>::to_vec);
-        let headers = record.headers().map(|(name, value)| (name.into_owned(), owned(value)));
+        let headers = record
+            .headers()
+            .map(|(name, value)| (name.into_owned(), owned(value)));
         OwnedRecord {
             timestamp: record.timestamp.0,
             key: owned(record.key),
@@ -38,9 +40,19 @@ impl OwnedRecord {
     }
 }
 
-pub(crate) fn parse_position(partition: &str, offset: &str) -> Result<PartitionAndOffset, HttpError> {
-    let invalid = || HttpError::bad_request(format!("`{partition}/{offset}` is not a valid partition and offset"));
-    Ok((partition.parse().map_err(|_| invalid())?, offset.parse().map_err(|_| invalid())?))
+pub(crate) fn parse_position(
+    partition: &str,
+    offset: &str,
+) -> Result<PartitionAndOffset, HttpError> {
+    let invalid = || {
+        HttpError::bad_request(format!(
+            "`{partition}/{offset}` is not a valid partition and offset"
+        ))
+    };
+    Ok((
+        partition.parse().map_err(|_| invalid())?,
+        offset.parse().map_err(|_| invalid())?,
+    ))
 }
 
 /// Reads the records at the given positions. Deleted or nonexistent records are omitted.
@@ -79,17 +91,28 @@ async fn visit_records(
     }
     let mut ends = BTreeMap::new();
     for (partition, offsets) in &mut left {
-        let (start, end) = ctx.client.offset_range(topic, *partition, client::Isolation::ReadUncommitted).await?;
+        let (start, end) = ctx
+            .client
+            .offset_range(topic, *partition, client::Isolation::ReadUncommitted)
+            .await?;
         offsets.retain(|offset| (start..end).contains(offset));
         ends.insert(*partition, end);
         if let Some(first) = offsets.first() {
-            consumer.assign(topic, *partition, Start::Offset(*first)).await?;
+            consumer
+                .assign(topic, *partition, Start::Offset(*first))
+                .await?;
         }
     }
     let late = |_| HttpError::new(503, format!("timed out fetching records from {topic}"));
     while !consumer.is_idle() {
-        for records in consumer.poll_with_timeout(REQUEST_TIMEOUT).await.map_err(late)?? {
-            let Some(offsets) = left.get_mut(&records.partition) else { continue };
+        for records in consumer
+            .poll_with_timeout(REQUEST_TIMEOUT)
+            .await
+            .map_err(late)??
+        {
+            let Some(offsets) = left.get_mut(&records.partition) else {
+                continue;
+            };
             records.for_each(&mut |record| {
                 if offsets.remove(&record.offset.0) {
                     see(records.partition, record);
@@ -99,7 +122,11 @@ async fn visit_records(
             offsets.retain(|offset| *offset >= records.next_offset());
             match offsets.first() {
                 Some(next) if consumer.position(topic, records.partition) == Some(*next) => {}
-                Some(next) => drop(consumer.assign(topic, records.partition, Start::Offset(*next)).await?),
+                Some(next) => drop(
+                    consumer
+                        .assign(topic, records.partition, Start::Offset(*next))
+                        .await?,
+                ),
                 None => consumer.unassign(topic, records.partition),
             }
         }
@@ -115,35 +142,71 @@ pub(crate) async fn get_record(
     position: PartitionAndOffset,
 ) -> HandlerResult {
     service.refresh_schemas().await;
-    let renderer = RecordRenderer { masks: service.settings.masks.for_topic(topic), reader: &service.reader };
+    let renderer = RecordRenderer {
+        masks: service.settings.masks.for_topic(topic),
+        reader: &service.reader,
+    };
     let mut found = None;
-    visit_records(ctx, topic, &BTreeSet::from([position]), &mut |partition, record| {
-        let schema_id = |bytes: Option<&[u8]>, name| service.reader.borrow().schema_id(bytes?, header(record, name));
-        let key_id = schema_id(record.key, wire_format::KEY_HEADER);
-        let value_id = schema_id(record.value, wire_format::VALUE_HEADER);
-        found = Some((render_full_record(&renderer, partition, record), [("key", key_id), ("value", value_id)]));
-    })
+    visit_records(
+        ctx,
+        topic,
+        &BTreeSet::from([position]),
+        &mut |partition, record| {
+            let schema_id = |bytes: Option<&[u8]>, name| {
+                service
+                    .reader
+                    .borrow()
+                    .schema_id(bytes?, header(record, name))
+            };
+            let key_id = schema_id(record.key, wire_format::KEY_HEADER);
+            let value_id = schema_id(record.value, wire_format::VALUE_HEADER);
+            found = Some((
+                render_full_record(&renderer, partition, record),
+                [("key", key_id), ("value", value_id)],
+            ));
+        },
+    )
     .await?;
-    let not_found = || HttpError::new(404, format!("{topic}-{} has no record at offset {}", position.0, position.1));
+    let not_found = || {
+        HttpError::new(
+            404,
+            format!(
+                "{topic}-{} has no record at offset {}",
+                position.0, position.1
+            ),
+        )
+    };
     let (mut rendered, schema_ids) = found.ok_or_else(not_found)?;
     for (field, id) in schema_ids {
         // Binary data can start like a schema ID by chance, so name the schema only if it decoded the data.
-        let is_decoded = matches!(rendered[field]["format"].as_str(), Some("avro" | "protobuf" | "json schema"));
+        let is_decoded = matches!(
+            rendered[field]["format"].as_str(),
+            Some("avro" | "protobuf" | "json schema")
+        );
         if let Some(id) = id.filter(|_| is_decoded) {
-            rendered[field]["schema"] = schemas::describe_record_schema(service, ctx, (topic, field), id).await?;
+            rendered[field]["schema"] =
+                schemas::describe_record_schema(service, ctx, (topic, field), id).await?;
         }
     }
     Ok(ok_json_response(&rendered))
 }
 
-fn render_full_record(renderer: &RecordRenderer<'_>, partition: i32, record: &RecordView<'_>) -> Value {
+fn render_full_record(
+    renderer: &RecordRenderer<'_>,
+    partition: i32,
+    record: &RecordView<'_>,
+) -> Value {
     let (key, value) = (renderer.key(record), renderer.value(record));
     let raw_key = record.key.filter(|_| !renderer.masks.masks_key());
     let raw_value = record.value.filter(|_| !renderer.masks.masks_value());
     let part = |part: &DecodedField<'_>, raw: Option<&[u8]>, schema: &str| {
         let mut rendered = part.full_view(raw);
         let editable = raw.and_then(|raw| {
-            editable_json::to_editable_json(&mut renderer.reader.borrow_mut(), raw, header(record, schema))
+            editable_json::to_editable_json(
+                &mut renderer.reader.borrow_mut(),
+                raw,
+                header(record, schema),
+            )
         });
         if let Some(editable) = editable {
             rendered["edit"] = json!({"text": editable.text, "is_lossless": editable.is_lossless});
@@ -158,7 +221,9 @@ fn render_full_record(renderer: &RecordRenderer<'_>, partition: i32, record: &Re
         })
     });
     let header = |(name, value): &(String, Option<Vec<u8>>)| {
-        let full_view = |value: &Vec<u8>| DecodedField::without_schema(Cow::Borrowed(value)).full_view(Some(value));
+        let full_view = |value: &Vec<u8>| {
+            DecodedField::without_schema(Cow::Borrowed(value)).full_view(Some(value))
+        };
         json!({"name": name, "value": value.as_ref().map(full_view)})
     };
     json!({

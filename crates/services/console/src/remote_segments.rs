@@ -10,22 +10,32 @@ use std::ops::ControlFlow;
 /// # Errors
 ///
 /// Fails if the remote log metadata topic cannot be read, for example because the user is not authorized.
-pub async fn remote_partition_sizes(client: &Client, topic: &TopicMetadata) -> Result<BTreeMap<i32, u64>, Error> {
+pub async fn remote_partition_sizes(
+    client: &Client,
+    topic: &TopicMetadata,
+) -> Result<BTreeMap<i32, u64>, Error> {
     let count = remote_metadata_partitions(client).await?;
     if count == 0 {
         return Ok(BTreeMap::new());
     }
-    let of_topic =
-        topic.partitions.iter().map(|partition| remote_log::metadata_partition(topic.id, partition.partition, count));
+    let of_topic = topic
+        .partitions
+        .iter()
+        .map(|partition| remote_log::metadata_partition(topic.id, partition.partition, count));
     let mut logs: BTreeMap<i32, RemoteLog> = BTreeMap::new();
     for partition in of_topic.collect::<BTreeSet<i32>>() {
         replay_remote_log_metadata(client, topic, partition, &mut logs).await?;
     }
     let bytes = |log: &RemoteLog| {
-        let finished = log.segments().filter(|segment| segment.state == SegmentState::CopyFinished);
+        let finished = log
+            .segments()
+            .filter(|segment| segment.state == SegmentState::CopyFinished);
         finished.map(|segment| u64::from(segment.bytes)).sum()
     };
-    Ok(logs.iter().map(|(partition, log)| (*partition, bytes(log))).collect())
+    Ok(logs
+        .iter()
+        .map(|(partition, log)| (*partition, bytes(log)))
+        .collect())
 }
 
 /// Returns the partition count of the remote log metadata topic, or 0 if it does not exist.
@@ -47,16 +57,23 @@ async fn replay_remote_log_metadata(
     partition: i32,
     logs: &mut BTreeMap<i32, RemoteLog>,
 ) -> Result<(), Error> {
-    read_to_end(client, (METADATA_TOPIC, partition), Isolation::ReadUncommitted, &mut |records| {
-        records.for_each(&mut |record| {
-            // Skip undecodable records; reporting them is the broker's job.
-            if let Some(Ok((topic_partition, event))) = record.value.map(remote_log::decode)
-                && topic_partition.topic_id == topic.id
-            {
-                logs.entry(topic_partition.partition).or_default().apply(event);
-            }
-            ControlFlow::Continue(())
-        })
-    })
+    read_to_end(
+        client,
+        (METADATA_TOPIC, partition),
+        Isolation::ReadUncommitted,
+        &mut |records| {
+            records.for_each(&mut |record| {
+                // Skip undecodable records; reporting them is the broker's job.
+                if let Some(Ok((topic_partition, event))) = record.value.map(remote_log::decode)
+                    && topic_partition.topic_id == topic.id
+                {
+                    logs.entry(topic_partition.partition)
+                        .or_default()
+                        .apply(event);
+                }
+                ControlFlow::Continue(())
+            })
+        },
+    )
     .await
 }

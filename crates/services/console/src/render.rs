@@ -32,7 +32,10 @@ pub(crate) struct DecodedField<'a> {
 
 impl<'a> DecodedField<'a> {
     pub(crate) fn without_schema(bytes: Cow<'a, [u8]>) -> DecodedField<'a> {
-        DecodedField { bytes, schema: None }
+        DecodedField {
+            bytes,
+            schema: None,
+        }
     }
 
     /// Returns the name of the likely data format.
@@ -88,10 +91,12 @@ fn guess_format(bytes: &[u8]) -> &'static str {
     let is_odd = |c: char| c.is_control() && !c.is_whitespace();
     match std::str::from_utf8(bytes) {
         Ok(text) if text.contains(is_odd) => "binary",
-        Ok(text) if text.trim_start().starts_with(['{', '[']) => match serde_json::from_slice::<Value>(bytes) {
-            Ok(_) => "json",
-            Err(_) => "text",
-        },
+        Ok(text) if text.trim_start().starts_with(['{', '[']) => {
+            match serde_json::from_slice::<Value>(bytes) {
+                Ok(_) => "json",
+                Err(_) => "text",
+            }
+        }
         Ok(_) => "text",
         Err(_) => "binary",
     }
@@ -107,11 +112,13 @@ fn utf8_prefix(bytes: &[u8], bytes_max: usize) -> Cow<'_, str> {
 }
 
 pub(crate) fn to_hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
-        // Writing to a string cannot fail.
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
+    bytes
+        .iter()
+        .fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
+            // Writing to a string cannot fail.
+            let _ = write!(text, "{byte:02x}");
+            text
+        })
 }
 
 /// Recognizes well-known payloads, such as Debezium events, by their fields and returns a label.
@@ -123,18 +130,21 @@ pub(crate) fn payload_label(part: &DecodedField<'_>) -> Option<&'static str> {
     if part.format() == "text" || part.format() == "binary" {
         return None;
     }
-    let value =
-        json::find_field(value, "payload").filter(|_| json::find_field(value, "schema").is_some()).unwrap_or(value);
+    let value = json::find_field(value, "payload")
+        .filter(|_| json::find_field(value, "schema").is_some())
+        .unwrap_or(value);
     let has = |name: &str| json::find_field(value, name).is_some();
     if has("op") && has("source") {
-        return Some(match json::find_field(value, "op").map(json::unquote).as_deref() {
-            Some("c") => "Debezium: row inserted",
-            Some("u") => "Debezium: row updated",
-            Some("d") => "Debezium: row deleted",
-            Some("r") => "Debezium: snapshot row",
-            Some("t") => "Debezium: table truncated",
-            _ => "Debezium",
-        });
+        return Some(
+            match json::find_field(value, "op").map(json::unquote).as_deref() {
+                Some("c") => "Debezium: row inserted",
+                Some("u") => "Debezium: row updated",
+                Some("d") => "Debezium: row deleted",
+                Some("r") => "Debezium: snapshot row",
+                Some("t") => "Debezium: table truncated",
+                _ => "Debezium",
+            },
+        );
     }
     if has("specversion") && has("source") && has("type") {
         return Some("CloudEvents");
@@ -156,12 +166,18 @@ pub(crate) struct RecordRenderer<'a> {
 impl RecordRenderer<'_> {
     pub(crate) fn key<'r>(&self, record: &RecordView<'r>) -> Option<DecodedField<'r>> {
         let part = self.decode_field(record.key?, header(record, wire_format::KEY_HEADER));
-        Some(DecodedField { bytes: self.masks.mask_key(part.bytes), schema: part.schema })
+        Some(DecodedField {
+            bytes: self.masks.mask_key(part.bytes),
+            schema: part.schema,
+        })
     }
 
     pub(crate) fn value<'r>(&self, record: &RecordView<'r>) -> Option<DecodedField<'r>> {
         let part = self.decode_field(record.value?, header(record, wire_format::VALUE_HEADER));
-        Some(DecodedField { bytes: self.masks.mask_value(part.bytes), schema: part.schema })
+        Some(DecodedField {
+            bytes: self.masks.mask_value(part.bytes),
+            schema: part.schema,
+        })
     }
 
     pub(crate) fn headers(&self, record: &RecordView<'_>) -> Headers {
@@ -175,26 +191,47 @@ impl RecordRenderer<'_> {
     /// Returns whether the key or value references a schema that is not loaded yet.
     pub(crate) fn lacks_schema(&self, record: &RecordView<'_>) -> bool {
         let is_missing = |bytes: Option<&[u8]>, name: &str| {
-            let (Some(bytes), header) = (bytes, header(record, name)) else { return false };
+            let (Some(bytes), header) = (bytes, header(record, name)) else {
+                return false;
+            };
             let is_named = header.is_some() || wire_format::split_schema_id(bytes).is_some();
-            is_named && !matches!(self.reader.borrow_mut().split_schema_and_payload(bytes, header), Ok(Some(_)))
+            is_named
+                && !matches!(
+                    self.reader
+                        .borrow_mut()
+                        .split_schema_and_payload(bytes, header),
+                    Ok(Some(_))
+                )
         };
-        is_missing(record.key, wire_format::KEY_HEADER) || is_missing(record.value, wire_format::VALUE_HEADER)
+        is_missing(record.key, wire_format::KEY_HEADER)
+            || is_missing(record.value, wire_format::VALUE_HEADER)
     }
 
     fn decode_field<'r>(&self, bytes: &'r [u8], header: Option<&[u8]>) -> DecodedField<'r> {
         if header.is_none() && wire_format::split_schema_id(bytes).is_none() {
             return DecodedField::without_schema(Cow::Borrowed(bytes));
         }
-        let named = self.reader.borrow_mut().split_schema_and_payload(bytes, header).ok().flatten();
+        let named = self
+            .reader
+            .borrow_mut()
+            .split_schema_and_payload(bytes, header)
+            .ok()
+            .flatten();
         let text = named.and_then(|(schema, data)| {
             let text = match &*schema {
                 // Data with a JSON schema is already JSON. Return it unchanged, because parsing it could round its
                 // numbers.
                 Schema::Json(_) => data,
-                other => other.decode(&data, JsonForm::HumanReadable).ok()?.to_string().into_bytes(),
+                other => other
+                    .decode(&data, JsonForm::HumanReadable)
+                    .ok()?
+                    .to_string()
+                    .into_bytes(),
             };
-            Some(DecodedField { bytes: Cow::Owned(text), schema: Some(schema.kind()) })
+            Some(DecodedField {
+                bytes: Cow::Owned(text),
+                schema: Some(schema.kind()),
+            })
         });
         text.unwrap_or(DecodedField::without_schema(Cow::Borrowed(bytes)))
     }
@@ -207,15 +244,30 @@ impl RecordRenderer<'_> {
         visit: impl FnOnce(&DecodedRecord<'_>) -> T,
     ) -> T {
         let is_framed = |part: Option<&[u8]>| part.and_then(wire_format::split_schema_id).is_some();
-        let may_name_schema = is_framed(record.key) || is_framed(record.value) || record.headers().next().is_some();
+        let may_name_schema =
+            is_framed(record.key) || is_framed(record.value) || record.headers().next().is_some();
         // Skip decoding if the record cannot reference a schema and no masks apply. This is the common case, and it
         // must be fast because a search scans millions of records per second.
         let (key, value) = match may_name_schema || !self.masks.is_empty() {
-            true => (self.key(record).map(|part| part.bytes), self.value(record).map(|part| part.bytes)),
-            false => (record.key.map(Cow::Borrowed), record.value.map(Cow::Borrowed)),
+            true => (
+                self.key(record).map(|part| part.bytes),
+                self.value(record).map(|part| part.bytes),
+            ),
+            false => (
+                record.key.map(Cow::Borrowed),
+                record.value.map(Cow::Borrowed),
+            ),
         };
         let (offset, timestamp, size) = (record.offset.0, record.timestamp.0, record.size());
-        visit(&DecodedRecord { partition, offset, timestamp, size, key, value, headers: &|| self.headers(record) })
+        visit(&DecodedRecord {
+            partition,
+            offset,
+            timestamp,
+            size,
+            key,
+            value,
+            headers: &|| self.headers(record),
+        })
     }
 
     /// Formats a record as JSON for one row of the console's record list.
@@ -237,7 +289,10 @@ impl RecordRenderer<'_> {
 
 /// Returns the value of the first header with this name.
 pub(crate) fn header<'r>(record: &RecordView<'r>, name: &str) -> Option<&'r [u8]> {
-    record.headers().find(|(known, _)| known == name).and_then(|(_, value)| value)
+    record
+        .headers()
+        .find(|(known, _)| known == name)
+        .and_then(|(_, value)| value)
 }
 
 #[cfg(test)]
@@ -274,23 +329,50 @@ mod tests {
         let text = "\u{eb}".repeat(1_000);
         let view = decoded_field(text.as_bytes()).preview();
         assert_eq!(view["text"].as_str().map(str::len), Some(600));
-        assert_eq!((view["bytes"].as_u64(), view["is_truncated"].as_bool()), (Some(2_000), Some(true)));
+        assert_eq!(
+            (view["bytes"].as_u64(), view["is_truncated"].as_bool()),
+            (Some(2_000), Some(true))
+        );
         let odd = format!("a{text}");
-        assert!(!decoded_field(odd.as_bytes()).preview()["text"].as_str().expect("text").contains('\u{fffd}'));
+        assert!(
+            !decoded_field(odd.as_bytes()).preview()["text"]
+                .as_str()
+                .expect("text")
+                .contains('\u{fffd}')
+        );
     }
 
     #[test]
     fn well_known_payloads_are_labeled() {
         for (value, name) in [
-            (r#"{"before":null,"after":{"id":1},"source":{},"op":"c"}"#, Some("Debezium: row inserted")),
-            (r#"{"schema":{},"payload":{"op":"d","source":{}}}"#, Some("Debezium: row deleted")),
-            (r#"{"schema":{},"payload":{"a":1}}"#, Some("Kafka Connect JSON with schema")),
-            (r#"{"id":"1","source":"/a","specversion":"1.0","type":"t"}"#, Some("CloudEvents")),
-            ("null", Some("the literal string \"null\" (not a tombstone)")),
+            (
+                r#"{"before":null,"after":{"id":1},"source":{},"op":"c"}"#,
+                Some("Debezium: row inserted"),
+            ),
+            (
+                r#"{"schema":{},"payload":{"op":"d","source":{}}}"#,
+                Some("Debezium: row deleted"),
+            ),
+            (
+                r#"{"schema":{},"payload":{"a":1}}"#,
+                Some("Kafka Connect JSON with schema"),
+            ),
+            (
+                r#"{"id":"1","source":"/a","specversion":"1.0","type":"t"}"#,
+                Some("CloudEvents"),
+            ),
+            (
+                "null",
+                Some("the literal string \"null\" (not a tombstone)"),
+            ),
             (r#"{"a":1}"#, None),
             ("hello", None),
         ] {
-            assert_eq!(payload_label(&decoded_field(value.as_bytes())), name, "{value}");
+            assert_eq!(
+                payload_label(&decoded_field(value.as_bytes())),
+                name,
+                "{value}"
+            );
         }
     }
 }

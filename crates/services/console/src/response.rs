@@ -24,7 +24,10 @@ pub(crate) type HandlerResult = Result<ResponseWithHeaders, HttpError>;
 
 impl HttpError {
     pub(crate) fn new(status: u16, message: impl Into<String>) -> HttpError {
-        HttpError { status, message: message.into() }
+        HttpError {
+            status,
+            message: message.into(),
+        }
     }
 
     /// Creates a 400 Bad Request error.
@@ -46,7 +49,9 @@ impl HttpError {
         if self.status == 401 {
             // Name a custom authentication scheme, because a standard scheme such as `Basic` would make the browser
             // show its own login dialog.
-            response.headers.push(("www-authenticate", "Session realm=\"Kafka\"".to_owned()));
+            response
+                .headers
+                .push(("www-authenticate", "Session realm=\"Kafka\"".to_owned()));
         }
         response
     }
@@ -88,11 +93,19 @@ impl From<RegistryError> for HttpError {
 
 /// Creates a 200 response with a JSON body.
 pub(crate) fn ok_json_response(json: &Value) -> ResponseWithHeaders {
-    Response { status: 200, content_type: Some(JSON_CONTENT_TYPE.to_owned()), body: Body::from(json.to_string()) }
-        .into()
+    Response {
+        status: 200,
+        content_type: Some(JSON_CONTENT_TYPE.to_owned()),
+        body: Body::from(json.to_string()),
+    }
+    .into()
 }
 
 /// Encodes an integer as a JSON number if every parser can represent it exactly, and as a string otherwise.
 pub(crate) fn json_integer(number: i64) -> Value {
-    if (-MAX_SAFE_INTEGER..=MAX_SAFE_INTEGER).contains(&number) { json!(number) } else { json!(number.to_string()) }
+    if (-MAX_SAFE_INTEGER..=MAX_SAFE_INTEGER).contains(&number) {
+        json!(number)
+    } else {
+        json!(number.to_string())
+    }
 }

@@ -26,7 +26,10 @@ impl PartitionScan {
     /// Creates a scan that moves backward from the newest offset, one offset range at a time. The first range contains
     /// `first` offsets.
     pub(crate) fn new_backward(offsets: Range<i64>, first: i64) -> PartitionScan {
-        PartitionScan { remaining: offsets, window: first.max(1) }
+        PartitionScan {
+            remaining: offsets,
+            window: first.max(1),
+        }
     }
 
     /// Returns the next range of offsets to scan. The records within the range are read in ascending order.
@@ -45,8 +48,9 @@ impl PartitionScan {
     pub(crate) fn has_read(&mut self, window: &Range<i64>, bytes: u64) {
         let offsets = u64::try_from(window.end - window.start).unwrap_or(0).max(1);
         let fitting = WINDOW_BYTES.saturating_mul(offsets) / bytes.max(1);
-        self.window =
-            i64::try_from(fitting).unwrap_or(i64::MAX).clamp(1, self.window.saturating_mul(MAX_WINDOW_GROWTH_FACTOR));
+        self.window = i64::try_from(fitting)
+            .unwrap_or(i64::MAX)
+            .clamp(1, self.window.saturating_mul(MAX_WINDOW_GROWTH_FACTOR));
     }
 }
 
@@ -59,7 +63,10 @@ pub(crate) struct NewestMatches {
 
 impl NewestMatches {
     pub(crate) fn new(limit: usize) -> NewestMatches {
-        NewestMatches { limit, matches: BTreeSet::new() }
+        NewestMatches {
+            limit,
+            matches: BTreeSet::new(),
+        }
     }
 
     /// Adds a match and returns whether it is among the newest.
@@ -74,7 +81,11 @@ impl NewestMatches {
 
     /// Returns whether records older than `timestamp` could still be among the newest matches.
     pub(crate) fn accepts_older_than(&self, timestamp: i64) -> bool {
-        self.matches.len() < self.limit || self.matches.first().is_some_and(|(oldest, ..)| timestamp > *oldest)
+        self.matches.len() < self.limit
+            || self
+                .matches
+                .first()
+                .is_some_and(|(oldest, ..)| timestamp > *oldest)
     }
 }
 
@@ -93,7 +104,11 @@ mod tests {
             walk.has_read(&window, 1_000);
         }
         assert_eq!(end, 5);
-        assert_eq!(sizes, [50, 400, 3_200, 6_345], "windows should grow gradually");
+        assert_eq!(
+            sizes,
+            [50, 400, 3_200, 6_345],
+            "windows should grow gradually"
+        );
         assert_eq!(PartitionScan::new_backward(5..5, 50).next_window(), None);
     }
 
@@ -110,7 +125,14 @@ mod tests {
         let mut newest = NewestMatches::new(2);
         assert!(newest.try_insert(10, 0, 0) && newest.accepts_older_than(1));
         assert!(newest.try_insert(20, 1, 0) && !newest.accepts_older_than(10));
-        assert!(!newest.try_insert(5, 2, 0), "a match older than both others should be rejected");
-        assert!(newest.try_insert(15, 2, 1) && newest.accepts_older_than(16) && !newest.accepts_older_than(15));
+        assert!(
+            !newest.try_insert(5, 2, 0),
+            "a match older than both others should be rejected"
+        );
+        assert!(
+            newest.try_insert(15, 2, 1)
+                && newest.accepts_older_than(16)
+                && !newest.accepts_older_than(15)
+        );
     }
 }

@@ -44,14 +44,19 @@ impl ConsoleService {
         let refreshed = tokio::time::timeout(LOAD_TIMEOUT, snapshot.refresh(client)).await;
         self.schemas_read.set(Some(Instant::now()));
         let failed = |error: Error| {
-            let message = format!("the console's own Kafka client cannot read {SCHEMAS_TOPIC}: {error}");
+            let message =
+                format!("the console's own Kafka client cannot read {SCHEMAS_TOPIC}: {error}");
             HttpError::new(HttpError::from(error).status(), message)
         };
         let timed_out = |_| HttpError::new(503, format!("timed out reading {SCHEMAS_TOPIC}"));
         if refreshed.map_err(timed_out)?.map_err(failed)? {
             let state = &snapshot.state;
-            let has_contexts = state.contexts_json().as_array().is_some_and(|contexts| contexts.len() > 1);
-            self.has_schemas.set(has_contexts || state.highest_id(None) > 0);
+            let has_contexts = state
+                .contexts_json()
+                .as_array()
+                .is_some_and(|contexts| contexts.len() > 1);
+            self.has_schemas
+                .set(has_contexts || state.highest_id(None) > 0);
             *self.reader.borrow_mut() = SchemaRecordDecoder::new(state.clone());
         }
         Ok(snapshot.clone())
@@ -77,13 +82,36 @@ struct RestCall {
 
 impl RestCall {
     fn new(method: &'static str, segments: &[&str], body: &Value) -> RestCall {
-        let path = segments.iter().flat_map(|segment| ["/".to_owned(), percent_encode(segment).to_string()]).collect();
-        RestCall { method, path, query: "", body: if body.is_null() { String::new() } else { body.to_string() } }
+        let path = segments
+            .iter()
+            .flat_map(|segment| ["/".to_owned(), percent_encode(segment).to_string()])
+            .collect();
+        RestCall {
+            method,
+            path,
+            query: "",
+            body: if body.is_null() {
+                String::new()
+            } else {
+                body.to_string()
+            },
+        }
     }
 
     fn request(&self) -> rest::Request<'_> {
-        let RestCall { method, path, query, body } = self;
-        rest::Request { method, path, query, body: body.as_bytes(), ..rest::Request::default() }
+        let RestCall {
+            method,
+            path,
+            query,
+            body,
+        } = self;
+        rest::Request {
+            method,
+            path,
+            query,
+            body: body.as_bytes(),
+            ..rest::Request::default()
+        }
     }
 }
 
@@ -92,17 +120,28 @@ impl SchemaRequest<'_> {
     async fn authorize(&self, call: &RestCall) -> Result<(), HttpError> {
         let mut needed = RequiredPermission::for_path(&self.state, &call.request());
         needed.extend(RequiredPermission::for_body(&self.state, &call.request()));
-        Ok(self.ctx.user.check_permissions(self.client_ip, &needed).await?)
+        Ok(self
+            .ctx
+            .user
+            .check_permissions(self.client_ip, &needed)
+            .await?)
     }
 
     /// Returns whether the registry would let the user call this path. Nothing is audited.
     async fn is_allowed(&self, method: &'static str, segments: &[&str]) -> Result<bool, HttpError> {
         let call = RestCall::new(method, segments, &Value::Null);
-        has_permissions(self.ctx, &RequiredPermission::for_path(&self.state, &call.request())).await
+        has_permissions(
+            self.ctx,
+            &RequiredPermission::for_path(&self.state, &call.request()),
+        )
+        .await
     }
 }
 
-async fn has_permissions(ctx: &UserContext, needed: &[RequiredPermission]) -> Result<bool, HttpError> {
+async fn has_permissions(
+    ctx: &UserContext,
+    needed: &[RequiredPermission],
+) -> Result<bool, HttpError> {
     for one in needed {
         if !ctx.user.has_permission(one).await? {
             return Ok(false);
@@ -119,19 +158,38 @@ pub(crate) async fn route(
     mut request: Request,
 ) -> HandlerResult {
     let (query, client_ip) = (Query::parse(&request.query), request.client_ip);
-    let SchemaSnapshot { state, has_foreign_writer, .. } = service.read_schemas().await?;
-    let schemas = SchemaRequest { service, ctx, client_ip, state, has_foreign_writer };
+    let SchemaSnapshot {
+        state,
+        has_foreign_writer,
+        ..
+    } = service.read_schemas().await?;
+    let schemas = SchemaRequest {
+        service,
+        ctx,
+        client_ip,
+        state,
+        has_foreign_writer,
+    };
     let body = read_json_body(&mut request).await?;
     let response = match (request.method.as_str(), path) {
         ("GET", []) => schemas.list_subjects().await,
         ("GET", ["subjects", subject]) => schemas.describe_subject(subject, &query).await,
         ("GET", ["subjects", subject, "diff"]) => schemas.diff(subject, &query).await,
         ("POST", ["compatibility"]) => schemas.set_compatibility(None, &body).await,
-        ("POST", ["subjects", subject, "compatibility"]) => schemas.set_compatibility(Some(subject), &body).await,
-        ("POST", ["subjects", subject, "check"]) => schemas.check_compatibility(subject, &body).await,
+        ("POST", ["subjects", subject, "compatibility"]) => {
+            schemas.set_compatibility(Some(subject), &body).await
+        }
+        ("POST", ["subjects", subject, "check"]) => {
+            schemas.check_compatibility(subject, &body).await
+        }
         ("POST", ["subjects", subject, "versions"]) => schemas.register(subject, &body).await,
-        ("DELETE", ["subjects", subject, version @ ..]) => schemas.delete(subject, version, &query).await,
-        _ => Err(HttpError::new(404, "unknown endpoint: see /api/openapi.json")),
+        ("DELETE", ["subjects", subject, version @ ..]) => {
+            schemas.delete(subject, version, &query).await
+        }
+        _ => Err(HttpError::new(
+            404,
+            "unknown endpoint: see /api/openapi.json",
+        )),
     };
     Ok(ok_json_response(&response?))
 }

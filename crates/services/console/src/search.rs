@@ -62,7 +62,13 @@ struct SearchProgress {
 impl SearchProgress {
     fn new(total_offsets: i64) -> SearchProgress {
         let now = Instant::now();
-        SearchProgress { started_at: now, last_report: now, total_offsets, read: 0, bytes: 0 }
+        SearchProgress {
+            started_at: now,
+            last_report: now,
+            total_offsets,
+            read: 0,
+            bytes: 0,
+        }
     }
 
     fn to_json(&self) -> Value {
@@ -79,7 +85,11 @@ pub(crate) async fn handle_search(
     query: &Query,
 ) -> HandlerResult {
     let criteria = SearchCriteria::from_query(query)?;
-    let ranges = if criteria.is_tailing { Vec::new() } else { criteria.offset_ranges(&ctx.client, topic).await? };
+    let ranges = if criteria.is_tailing {
+        Vec::new()
+    } else {
+        criteria.offset_ranges(&ctx.client, topic).await?
+    };
     service.refresh_schemas().await;
     let (lines, body) = Body::streamed();
     let (service, topic) = (Rc::clone(service), topic.to_owned());
@@ -94,13 +104,20 @@ pub(crate) async fn handle_search(
         };
         match searched {
             Ok(()) => {}
-            Err(SearchAbortReason::Disconnected) => tracing::debug!(topic, "search canceled by the client"),
+            Err(SearchAbortReason::Disconnected) => {
+                tracing::debug!(topic, "search canceled by the client")
+            }
             Err(SearchAbortReason::Failed(failure)) => {
                 drop(send_line(&lines, &json!({"error_message": failure.message()})).await)
             }
         }
     });
-    Ok(Response { status: 200, content_type: Some(NDJSON_CONTENT_TYPE.to_owned()), body }.into())
+    Ok(Response {
+        status: 200,
+        content_type: Some(NDJSON_CONTENT_TYPE.to_owned()),
+        body,
+    }
+    .into())
 }
 
 /// The reason that a search ended early.
@@ -117,7 +134,10 @@ impl<E: Into<HttpError>> From<E> for SearchAbortReason {
 }
 
 async fn send_line(lines: &BodySender, line: &Value) -> Result<(), SearchAbortReason> {
-    lines.send(format!("{line}\n").into()).await.map_err(|_| SearchAbortReason::Disconnected)
+    lines
+        .send(format!("{line}\n").into())
+        .await
+        .map_err(|_| SearchAbortReason::Disconnected)
 }
 
 /// A running search.
@@ -152,7 +172,10 @@ async fn search(
         offset_reset: client::OffsetResetPolicy::Earliest,
         ..ConsumerOptions::default()
     };
-    let renderer = RecordRenderer { masks: service.settings.masks.for_topic(topic), reader: &service.reader };
+    let renderer = RecordRenderer {
+        masks: service.settings.masks.for_topic(topic),
+        reader: &service.reader,
+    };
     let mut search = Search {
         topic,
         criteria,
@@ -161,14 +184,21 @@ async fn search(
         output,
         consumer: Consumer::new(ctx.client.clone(), options),
         partitions: BTreeMap::new(),
-        progress: SearchProgress::new(ranges.iter().map(|(_, range)| range.end - range.start).sum()),
+        progress: SearchProgress::new(
+            ranges
+                .iter()
+                .map(|(_, range)| range.end - range.start)
+                .sum(),
+        ),
         newest_matches: NewestMatches::new(criteria.limit),
         buffered_results: BTreeMap::new(),
     };
     // When searching for a key, scan the partition that the key hashes to first, because most producers partition by
     // key hash.
     let likely = criteria.partition_for_key(ranges.len());
-    let (first, others): (Vec<_>, Vec<_>) = ranges.into_iter().partition(|(one, _)| Some(*one) == likely);
+    let (first, others): (Vec<_>, Vec<_>) = ranges
+        .into_iter()
+        .partition(|(one, _)| Some(*one) == likely);
     search.scan_partitions(first).await?;
     search.scan_partitions(others).await?;
     for (_, record) in search.buffered_results.iter().rev() {
@@ -179,24 +209,44 @@ async fn search(
 
 impl Search<'_> {
     /// Scans these partitions until they can yield no more results.
-    async fn scan_partitions(&mut self, ranges: Vec<(i32, Range<i64>)>) -> Result<(), SearchAbortReason> {
+    async fn scan_partitions(
+        &mut self,
+        ranges: Vec<(i32, Range<i64>)>,
+    ) -> Result<(), SearchAbortReason> {
         let first = i64::try_from(self.criteria.limit).unwrap_or(i64::MAX);
         for (partition, range) in ranges {
             let mut scan = PartitionScan::new_backward(range, first);
             if let Some(window) = scan.next_window() {
-                self.consumer.assign(self.topic, partition, Start::Offset(window.start)).await?;
-                self.partitions
-                    .insert(partition, PartitionSearchState { scan, window, bytes: 0, earliest_timestamp: i64::MAX });
+                self.consumer
+                    .assign(self.topic, partition, Start::Offset(window.start))
+                    .await?;
+                self.partitions.insert(
+                    partition,
+                    PartitionSearchState {
+                        scan,
+                        window,
+                        bytes: 0,
+                        earliest_timestamp: i64::MAX,
+                    },
+                );
             }
         }
         while !self.consumer.is_idle() {
             let still = |_| {
                 HttpError::new(
                     503,
-                    format!("no records received from {} for {} s", self.topic, STALL_TIMEOUT.as_secs()),
+                    format!(
+                        "no records received from {} for {} s",
+                        self.topic,
+                        STALL_TIMEOUT.as_secs()
+                    ),
                 )
             };
-            let polled = self.consumer.poll_with_timeout(STALL_TIMEOUT).await.map_err(still)??;
+            let polled = self
+                .consumer
+                .poll_with_timeout(STALL_TIMEOUT)
+                .await
+                .map_err(still)??;
             // Yield to the runtime. This lets the consumer send the next fetch now, so that the broker works while this
             // task scans, and lets other users' requests run.
             tokio::task::yield_now().await;
@@ -208,14 +258,24 @@ impl Search<'_> {
     }
 
     async fn scan_records(&mut self, records: &PartitionRecords) -> Result<(), SearchAbortReason> {
-        let Some(state) = self.partitions.get_mut(&records.partition) else { return Ok(()) };
-        let passed = self.prefilter.as_ref().and_then(|needle| try_skip_batches(records.bytes(), needle));
+        let Some(state) = self.partitions.get_mut(&records.partition) else {
+            return Ok(());
+        };
+        let passed = self
+            .prefilter
+            .as_ref()
+            .and_then(|needle| try_skip_batches(records.bytes(), needle));
         let (found, decode_error) = match passed {
             Some(earliest) => {
                 state.earliest_timestamp = state.earliest_timestamp.min(earliest);
                 (Vec::new(), None)
             }
-            None => state.scan_records(records, &self.renderer, self.criteria, &mut self.newest_matches),
+            None => state.scan_records(
+                records,
+                &self.renderer,
+                self.criteria,
+                &mut self.newest_matches,
+            ),
         };
         let bytes = records.bytes().len() as u64;
         self.progress.bytes += bytes;
@@ -237,7 +297,9 @@ impl Search<'_> {
             self.progress.read += state.window.end - state.window.start;
             match state.next_window_start(&self.newest_matches) {
                 Some(start) => {
-                    self.consumer.assign(self.topic, records.partition, Start::Offset(start)).await?;
+                    self.consumer
+                        .assign(self.topic, records.partition, Start::Offset(start))
+                        .await?;
                 }
                 None => self.consumer.unassign(self.topic, records.partition),
             }
@@ -259,7 +321,9 @@ fn try_skip_batches(bytes: &[u8], needle: &SubstringPrefilter) -> Option<i64> {
     }
     let mut earliest = i64::MAX;
     for batch in Batches::new(bytes) {
-        let batch = batch.ok().filter(|batch| batch.header.codec() == Some(Codec::None))?;
+        let batch = batch
+            .ok()
+            .filter(|batch| batch.header.codec() == Some(Codec::None))?;
         batch.verify_crc().ok()?;
         earliest = earliest.min(batch.header.base_timestamp.0);
     }
@@ -315,7 +379,10 @@ async fn tail(
     partitions: &[i32],
     lines: &BodySender,
 ) -> Result<(), SearchAbortReason> {
-    let renderer = RecordRenderer { masks: service.settings.masks.for_topic(topic), reader: &service.reader };
+    let renderer = RecordRenderer {
+        masks: service.settings.masks.for_topic(topic),
+        reader: &service.reader,
+    };
     let options = ConsumerOptions {
         isolation: criteria.isolation,
         offset_reset: client::OffsetResetPolicy::Latest,
@@ -332,7 +399,9 @@ async fn tail(
             // is idle or the brokers are unreachable.
             match ctx.admin.describe_topic(topic).await {
                 Ok(_) => send_line(lines, &json!({"following": partitions.len()})).await?,
-                Err(error) => send_line(lines, &json!({"error_message": error.to_string()})).await?,
+                Err(error) => {
+                    send_line(lines, &json!({"error_message": error.to_string()})).await?
+                }
             }
             continue;
         };

@@ -29,20 +29,40 @@ struct Session {
 
 impl Sessions {
     /// Creates a session and returns its ID. Evicts the least recently used session if the limit is reached.
-    pub(crate) fn create(&mut self, now: Instant, credentials: Credentials, refresh: Option<TokenRefresh>) -> String {
-        self.0.retain(|_, session| now.duration_since(session.last_used) < IDLE_MAX);
+    pub(crate) fn create(
+        &mut self,
+        now: Instant,
+        credentials: Credentials,
+        refresh: Option<TokenRefresh>,
+    ) -> String {
+        self.0
+            .retain(|_, session| now.duration_since(session.last_used) < IDLE_MAX);
         if self.0.len() >= SESSIONS_MAX {
-            let oldest = self.0.iter().min_by_key(|(_, session)| session.last_used).map(|(name, _)| name.clone());
+            let oldest = self
+                .0
+                .iter()
+                .min_by_key(|(_, session)| session.last_used)
+                .map(|(name, _)| name.clone());
             oldest.and_then(|name| self.0.remove(&name));
         }
         let name = network::random_hex();
-        self.0.insert(name.clone(), Session { credentials, last_used: now, refresh });
+        self.0.insert(
+            name.clone(),
+            Session {
+                credentials,
+                last_used: now,
+                refresh,
+            },
+        );
         name
     }
 
     /// Returns the session's credentials and marks it as used.
     pub(crate) fn credentials(&mut self, now: Instant, name: &str) -> Option<Credentials> {
-        let session = self.0.get_mut(name).filter(|session| now.duration_since(session.last_used) < IDLE_MAX)?;
+        let session = self
+            .0
+            .get_mut(name)
+            .filter(|session| now.duration_since(session.last_used) < IDLE_MAX)?;
         session.last_used = now;
         Some(session.credentials.clone())
     }
@@ -50,7 +70,10 @@ impl Sessions {
     /// Removes and returns the session's refresh token if a refresh is due. When several requests run concurrently,
     /// only one gets the refresh token, and the others keep using the current access token.
     pub(crate) fn take_due_refresh(&mut self, now: Instant, name: &str) -> Option<TokenRefresh> {
-        self.0.get_mut(name)?.refresh.take_if(|renewal| renewal.is_due(now))
+        self.0
+            .get_mut(name)?
+            .refresh
+            .take_if(|renewal| renewal.is_due(now))
     }
 
     /// Replaces the session's token after a refresh.
@@ -68,12 +91,22 @@ impl Sessions {
 
 /// Returns the header that sets the session cookie, or clears it if `name` is `None`. The browser sends the
 /// cookie only to paths below `prefix`, so each cluster has its own.
-pub(crate) fn set_cookie_header(prefix: &str, name: Option<&str>, is_secure: bool) -> (&'static str, String) {
-    let age = if name.is_some() { IDLE_MAX.as_secs() } else { 0 };
+pub(crate) fn set_cookie_header(
+    prefix: &str,
+    name: Option<&str>,
+    is_secure: bool,
+) -> (&'static str, String) {
+    let age = if name.is_some() {
+        IDLE_MAX.as_secs()
+    } else {
+        0
+    };
     // With `Secure`, the browser never sends the cookie in cleartext, even if it is directed to a plaintext port.
     let secure = if is_secure { "; Secure" } else { "" };
     let name = name.unwrap_or_default();
-    let value = format!("{SESSION_COOKIE}={name}; Path={prefix}/; Max-Age={age}; HttpOnly; SameSite=Strict{secure}");
+    let value = format!(
+        "{SESSION_COOKIE}={name}; Path={prefix}/; Max-Age={age}; HttpOnly; SameSite=Strict{secure}"
+    );
     ("set-cookie", value)
 }
 
@@ -85,7 +118,11 @@ mod tests {
     use tokio::time::Instant;
 
     fn alice() -> Credentials {
-        Credentials::Password { user: "alice".to_owned(), password: Secret::new("secret"), is_token: false }
+        Credentials::Password {
+            user: "alice".to_owned(),
+            password: Secret::new("secret"),
+            is_token: false,
+        }
     }
 
     #[test]
@@ -95,10 +132,15 @@ mod tests {
         let later = now + IDLE_MAX - Duration::from_secs(1);
         assert_eq!(sessions.credentials(later, &name), Some(alice()));
         let used = later + IDLE_MAX - Duration::from_secs(1);
-        assert!(sessions.credentials(used, &name).is_some(), "using a session should extend it");
+        assert!(
+            sessions.credentials(used, &name).is_some(),
+            "using a session should extend it"
+        );
         assert!(sessions.credentials(used + IDLE_MAX, &name).is_none());
         sessions.end(&name);
-        assert!(sessions.credentials(now, &name).is_none() && sessions.credentials(now, "").is_none());
+        assert!(
+            sessions.credentials(now, &name).is_none() && sessions.credentials(now, "").is_none()
+        );
     }
 
     #[test]
@@ -108,8 +150,14 @@ mod tests {
         let (one, other) = (create(), create());
         assert!(one != other && one.len() >= 32, "{one}");
         let (_, header) = set_cookie_header("", Some(&one), true);
-        assert!(header.contains("HttpOnly") && header.contains("SameSite=Strict; Secure"), "{header}");
+        assert!(
+            header.contains("HttpOnly") && header.contains("SameSite=Strict; Secure"),
+            "{header}"
+        );
         let (_, header) = set_cookie_header("", None, false);
-        assert!(header.contains("Max-Age=0") && !header.contains("Secure"), "{header}");
+        assert!(
+            header.contains("Max-Age=0") && !header.contains("Secure"),
+            "{header}"
+        );
     }
 }

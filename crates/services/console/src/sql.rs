@@ -18,8 +18,8 @@ use std::pin::Pin;
 
 /// The first words of the statements that change nothing in the cluster. A query may also start with a parenthesis.
 const READ_ONLY_KEYWORDS: [&str; 14] = [
-    "DEFINE", "DESCRIBE", "EXPLAIN", "LIST", "PRINT", "RESET", "SELECT", "SET", "SHOW", "TABLE", "UNDEFINE", "UNSET",
-    "VALUES", "WITH",
+    "DEFINE", "DESCRIBE", "EXPLAIN", "LIST", "PRINT", "RESET", "SELECT", "SET", "SHOW", "TABLE",
+    "UNDEFINE", "UNSET", "VALUES", "WITH",
 ];
 
 /// A SQL statement and the user who submitted it.
@@ -61,7 +61,11 @@ pub trait SqlExecutor: Send + Sync + fmt::Debug {
 }
 
 fn executor(service: &ConsoleService) -> Result<&dyn SqlExecutor, HttpError> {
-    service.settings.sql.as_deref().ok_or_else(|| HttpError::new(501, "this console does not provide SQL"))
+    service
+        .settings
+        .sql
+        .as_deref()
+        .ok_or_else(|| HttpError::new(501, "this console does not provide SQL"))
 }
 
 /// Handles a request for `/api/sql`, followed by the segments in `path`.
@@ -75,9 +79,22 @@ pub(crate) async fn route(
     let host = request.client_ip;
     match path {
         [] => execute(service, ctx, credentials, request).await,
-        ["catalog"] => Catalog::load(service, ctx, credentials, host).await?.sources_response(ctx).await,
-        ["queries"] => Catalog::load(service, ctx, credentials, host).await?.queries_response(ctx).await,
-        _ => Err(HttpError::new(404, "unknown endpoint: see /api/openapi.json")),
+        ["catalog"] => {
+            Catalog::load(service, ctx, credentials, host)
+                .await?
+                .sources_response(ctx)
+                .await
+        }
+        ["queries"] => {
+            Catalog::load(service, ctx, credentials, host)
+                .await?
+                .queries_response(ctx)
+                .await
+        }
+        _ => Err(HttpError::new(
+            404,
+            "unknown endpoint: see /api/openapi.json",
+        )),
     }
 }
 
@@ -89,8 +106,14 @@ async fn execute(
 ) -> HandlerResult {
     let (sql, query) = (executor(service)?, Query::parse(&request.query));
     let is_get = request.method == "GET";
-    let body = if is_get { json!({"statement": query.get("statement")}) } else { read_json_body(&mut request).await? };
-    let statement = body["statement"].as_str().ok_or_else(|| HttpError::bad_request("`statement` is missing"))?;
+    let body = if is_get {
+        json!({"statement": query.get("statement")})
+    } else {
+        read_json_body(&mut request).await?
+    };
+    let statement = body["statement"]
+        .as_str()
+        .ok_or_else(|| HttpError::bad_request("`statement` is missing"))?;
     let statement = blank_leading_comments(statement);
     let is_read_only = is_read_only(&statement);
     let restriction = if service.settings.is_read_only {
@@ -104,10 +127,19 @@ async fn execute(
     };
     if !is_read_only {
         // Record the statement before it runs, because it can take effect even if it fails or the client disconnects.
-        audit::record(service, ctx, request.client_ip, &statement, restriction.is_none());
+        audit::record(
+            service,
+            ctx,
+            request.client_ip,
+            &statement,
+            restriction.is_none(),
+        );
     }
     if let Some(restriction) = restriction.filter(|_| !is_read_only) {
-        return Err(HttpError::new(403, format!("only queries, SHOW, DESCRIBE and EXPLAIN can run: {restriction}")));
+        return Err(HttpError::new(
+            403,
+            format!("only queries, SHOW, DESCRIBE and EXPLAIN can run: {restriction}"),
+        ));
     }
     let request = SqlRequest {
         principal: ctx.user.to_string(),
@@ -134,7 +166,12 @@ async fn execute(
         // Ignore the error if the client has disconnected.
         drop(lines.send(format!("{last}\n").into()).await);
     });
-    Ok(Response { status: 200, content_type: Some(NDJSON_CONTENT_TYPE.to_owned()), body }.into())
+    Ok(Response {
+        status: 200,
+        content_type: Some(NDJSON_CONTENT_TYPE.to_owned()),
+        body,
+    }
+    .into())
 }
 
 /// Replaces the comments before a statement's first word with spaces, so that the SQL engine sees the same first word
@@ -142,7 +179,11 @@ async fn execute(
 fn blank_leading_comments(statement: &str) -> String {
     let rest = skip_comments(statement);
     let skipped = &statement[..statement.len() - rest.len()];
-    skipped.chars().map(|c| if c == '\n' { c } else { ' ' }).chain(rest.chars()).collect()
+    skipped
+        .chars()
+        .map(|c| if c == '\n' { c } else { ' ' })
+        .chain(rest.chars())
+        .collect()
 }
 
 /// Returns `text` without its leading whitespace and comments.
@@ -154,7 +195,9 @@ fn skip_comments(text: &str) -> &str {
             Some("/*") => rest[2..].split_once("*/"),
             _ => None,
         };
-        let Some((_, after)) = comment else { return rest };
+        let Some((_, after)) = comment else {
+            return rest;
+        };
         rest = after.trim_start();
     }
 }
@@ -162,8 +205,14 @@ fn skip_comments(text: &str) -> &str {
 /// Returns whether a statement without leading comments changes nothing. The engine runs only one statement at a time.
 fn is_read_only(statement: &str) -> bool {
     let statement = statement.trim_start();
-    let word = statement.split(|c: char| c.is_whitespace() || matches!(c, '(' | '*' | ';')).next().unwrap_or_default();
-    statement.starts_with('(') || READ_ONLY_KEYWORDS.iter().any(|keyword| keyword.eq_ignore_ascii_case(word))
+    let word = statement
+        .split(|c: char| c.is_whitespace() || matches!(c, '(' | '*' | ';'))
+        .next()
+        .unwrap_or_default();
+    statement.starts_with('(')
+        || READ_ONLY_KEYWORDS
+            .iter()
+            .any(|keyword| keyword.eq_ignore_ascii_case(word))
 }
 
 #[cfg(test)]
@@ -173,13 +222,26 @@ mod tests {
     #[test]
     fn comments_and_variables_cannot_disguise_a_change_as_a_query() {
         let check = |statement: &str| is_read_only(&blank_leading_comments(statement));
-        for query in ["select* FROM t", " -- DROP\n/* DROP */ SHOW TABLES;", "(SELECT 1) UNION (SELECT 2)"] {
+        for query in [
+            "select* FROM t",
+            " -- DROP\n/* DROP */ SHOW TABLES;",
+            "(SELECT 1) UNION (SELECT 2)",
+        ] {
             assert!(check(query), "{query}");
         }
-        for change in ["DROP TABLE t", "/* SELECT */ DROP TABLE t", "${verb} TABLE t", "COPY t TO 'f'", "/* SELECT", ""]
-        {
+        for change in [
+            "DROP TABLE t",
+            "/* SELECT */ DROP TABLE t",
+            "${verb} TABLE t",
+            "COPY t TO 'f'",
+            "/* SELECT",
+            "",
+        ] {
             assert!(!check(change), "{change}");
         }
-        assert_eq!(blank_leading_comments("/* /* */\nSELECT */ DROP"), "        \nSELECT */ DROP");
+        assert_eq!(
+            blank_leading_comments("/* /* */\nSELECT */ DROP"),
+            "        \nSELECT */ DROP"
+        );
     }
 }

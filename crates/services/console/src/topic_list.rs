@@ -73,8 +73,15 @@ impl TopicRow {
             lowercase_name: topic.name.to_lowercase(),
             is_internal: is_internal_topic(&topic.name),
             partitions: partitions.len(),
-            replicas: partitions.iter().map(|one| one.replicas.len()).min().unwrap_or(0),
-            under_replicated: partitions.iter().filter(|one| one.isr.len() < one.replicas.len()).count(),
+            replicas: partitions
+                .iter()
+                .map(|one| one.replicas.len())
+                .min()
+                .unwrap_or(0),
+            under_replicated: partitions
+                .iter()
+                .filter(|one| one.isr.len() < one.replicas.len())
+                .count(),
             offline: partitions.iter().filter(|one| one.leader < 0).count(),
             size,
             cleanup_policy: OnceCell::new(),
@@ -108,7 +115,12 @@ impl Activity<'_> {
     }
 
     fn consumers(&self, topic: &TopicRow) -> Option<&[TopicConsumer]> {
-        Some(self.groups?.consumers.get(&topic.name).map_or(&[], Vec::as_slice))
+        Some(
+            self.groups?
+                .consumers
+                .get(&topic.name)
+                .map_or(&[], Vec::as_slice),
+        )
     }
 
     fn sort_key<'t>(&self, topic: &'t TopicRow, column: Column) -> Option<SortKey<'t>> {
@@ -122,7 +134,9 @@ impl Activity<'_> {
             Column::RecordsIn => self.rate(topic).map(SortKey::Number),
             Column::Consumers => number(self.consumers(topic)?.len()),
             // One offline partition is worse than any number of under-replicated ones.
-            Column::Health => Some(SortKey::Number(topic.offline as f64 * 1e9 + topic.under_replicated as f64)),
+            Column::Health => Some(SortKey::Number(
+                topic.offline as f64 * 1e9 + topic.under_replicated as f64,
+            )),
         }
     }
 
@@ -140,7 +154,8 @@ impl Activity<'_> {
     }
 
     fn summary(&self, topics: &[&TopicRow]) -> Value {
-        let sum = |count: fn(&TopicRow) -> usize| topics.iter().map(|topic| count(topic)).sum::<usize>();
+        let sum =
+            |count: fn(&TopicRow) -> usize| topics.iter().map(|topic| count(topic)).sum::<usize>();
         json!({
             "topics": topics.len(),
             "partitions": sum(|topic| topic.partitions),
@@ -155,20 +170,38 @@ impl Activity<'_> {
 pub(crate) async fn list_topics(ctx: &UserContext, query: &Query) -> HandlerResult {
     let request = ListRequest::parse(query, &COLUMNS)?;
     let oldest = ctx.snapshot_expiry.oldest_usable(request.max_age());
-    let (snapshot, groups) = tokio::join!(ctx.topic_snapshot.get(oldest, load(ctx)), group_list::snapshot(ctx, oldest));
+    let (snapshot, groups) = tokio::join!(
+        ctx.topic_snapshot.get(oldest, load(ctx)),
+        group_list::snapshot(ctx, oldest)
+    );
     let snapshot = snapshot?;
     // A rate needs two samples, so waiting for the first one would only delay the page.
     let rates = match request.accepts_cached {
         true => Ok(ctx.record_rates.peek(oldest)),
-        false => ctx.record_rates.get(oldest, load_rates(ctx)).await.map(Some),
+        false => ctx
+            .record_rates
+            .get(oldest, load_rates(ctx))
+            .await
+            .map(Some),
     };
     let activity = Activity {
-        rates: rates.as_ref().ok().and_then(Option::as_ref).map(|rates| &rates.value),
+        rates: rates
+            .as_ref()
+            .ok()
+            .and_then(Option::as_ref)
+            .map(|rates| &rates.value),
         groups: groups.as_ref().ok().map(|groups| &groups.value),
     };
     let all = &snapshot.value.topics;
-    let shown: Vec<&TopicRow> = all.iter().filter(|topic| request.shows(topic.is_internal)).collect();
-    let matching: Vec<&TopicRow> = shown.iter().copied().filter(|one| request.matches(&one.lowercase_name)).collect();
+    let shown: Vec<&TopicRow> = all
+        .iter()
+        .filter(|topic| request.shows(topic.is_internal))
+        .collect();
+    let matching: Vec<&TopicRow> = shown
+        .iter()
+        .copied()
+        .filter(|one| request.matches(&one.lowercase_name))
+        .collect();
     if request.sort == Column::CleanupPolicy {
         load_cleanup_policies(ctx, &matching).await?;
     }
@@ -179,7 +212,8 @@ pub(crate) async fn list_topics(ctx: &UserContext, query: &Query) -> HandlerResu
         ("Record rates", rates.as_ref().err()),
         ("Cleanup policies", policies.as_ref().err()),
     ];
-    let warnings = failures.map(|(what, error)| Some(format!("{what} are unavailable: {}", error?.message())));
+    let warnings =
+        failures.map(|(what, error)| Some(format!("{what} are unavailable: {}", error?.message())));
     Ok(ok_json_response(&json!({
         "total": matching.len(),
         "rows": page.iter().map(|topic| activity.row_json(topic)).collect::<Vec<_>>(),
@@ -197,37 +231,65 @@ pub(crate) fn prefetch(ctx: &Rc<UserContext>) {
         let oldest = ctx.snapshot_expiry.oldest_usable(MAX_CACHED_AGE / 2);
         let topics = ctx.topic_snapshot.get(oldest, load(&ctx)).await.map(drop);
         let groups = group_list::snapshot(&ctx, oldest).await.map(drop);
-        let rates = ctx.record_rates.get(oldest, load_rates(&ctx)).await.map(drop);
+        let rates = ctx
+            .record_rates
+            .get(oldest, load_rates(&ctx))
+            .await
+            .map(drop);
         // A list repeats a failed load when it is opened, and shows the error then.
         if let Err(failure) = topics.and(groups).and(rates) {
-            tracing::debug!(reason = failure.message(), "failed to prefetch the lists of topics and groups");
+            tracing::debug!(
+                reason = failure.message(),
+                "failed to prefetch the lists of topics and groups"
+            );
         }
     });
 }
 
 async fn load(ctx: &UserContext) -> Result<TopicSnapshot, HttpError> {
     let metadata = ctx.client.refresh_all().await?;
-    let responses = join_all(metadata.brokers.keys().map(|broker| ctx.admin.describe_log_dirs(*broker))).await;
+    let responses = join_all(
+        metadata
+            .brokers
+            .keys()
+            .map(|broker| ctx.admin.describe_log_dirs(*broker)),
+    )
+    .await;
     let (mut dirs, mut size_warning) = (Vec::new(), None);
     for response in responses {
         match response.map_err(HttpError::from) {
             Ok(found) => dirs.extend(found),
             Err(error) if error.status() == 403 => {
-                size_warning = Some("Sizes require the Describe permission on the cluster.".to_owned());
+                size_warning =
+                    Some("Sizes require the Describe permission on the cluster.".to_owned());
             }
-            Err(error) => size_warning = Some(format!("Sizes may be incomplete: {}", error.message())),
+            Err(error) => {
+                size_warning = Some(format!("Sizes may be incomplete: {}", error.message()))
+            }
         }
     }
     let mut largest: BTreeMap<(&str, i32), i64> = BTreeMap::new();
-    for replica in dirs.iter().flat_map(|dir| &dir.replicas).filter(|replica| !replica.is_future) {
-        let bytes = largest.entry((&replica.topic, replica.partition)).or_default();
+    for replica in dirs
+        .iter()
+        .flat_map(|dir| &dir.replicas)
+        .filter(|replica| !replica.is_future)
+    {
+        let bytes = largest
+            .entry((&replica.topic, replica.partition))
+            .or_default();
         *bytes = replica.size_bytes.max(*bytes);
     }
     let row = |topic: &TopicMetadata| {
-        let sizes = topic.partitions.iter().filter_map(|one| largest.get(&(topic.name.as_str(), one.partition)));
+        let sizes = topic
+            .partitions
+            .iter()
+            .filter_map(|one| largest.get(&(topic.name.as_str(), one.partition)));
         TopicRow::new(topic, sizes.copied().reduce(i64::saturating_add))
     };
-    Ok(TopicSnapshot { topics: metadata.topics.values().map(row).collect(), size_warning })
+    Ok(TopicSnapshot {
+        topics: metadata.topics.values().map(row).collect(),
+        size_warning,
+    })
 }
 
 /// Samples the log end offsets of the topics in the client's metadata, and compares them with the previous sample.
@@ -235,31 +297,63 @@ async fn load_rates(ctx: &UserContext) -> Result<RecordRates, HttpError> {
     let now = Instant::now();
     let previous = ctx.record_rates.peek(now.checked_sub(MAX_CACHED_AGE));
     let metadata = ctx.client.metadata();
-    let online = metadata.topics.values().filter(|topic| topic.partitions.iter().all(|one| one.leader >= 0));
-    let partitions = online.flat_map(|topic| topic.partitions.iter().map(|one| (topic.name.as_str(), one.partition)));
+    let online = metadata
+        .topics
+        .values()
+        .filter(|topic| topic.partitions.iter().all(|one| one.leader >= 0));
+    let partitions = online.flat_map(|topic| {
+        topic
+            .partitions
+            .iter()
+            .map(|one| (topic.name.as_str(), one.partition))
+    });
     let partitions: Vec<(&str, i32)> = partitions.collect();
     let mut ends: BTreeMap<&str, i64> = BTreeMap::new();
-    for ((topic, _), end) in ctx.client.list_offsets(&partitions, LATEST_TIMESTAMP, Isolation::ReadUncommitted).await? {
+    for ((topic, _), end) in ctx
+        .client
+        .list_offsets(&partitions, LATEST_TIMESTAMP, Isolation::ReadUncommitted)
+        .await?
+    {
         let sum = ends.entry(topic).or_default();
         *sum = sum.saturating_add(end);
     }
     let rate = |topic: &str, end: i64| {
         let previous = previous.as_ref()?;
-        let (added, seconds) = (end - previous.value.0.get(topic)?.end, (now - previous.at).as_secs_f64());
+        let (added, seconds) = (
+            end - previous.value.0.get(topic)?.end,
+            (now - previous.at).as_secs_f64(),
+        );
         // Offsets decrease if the topic was re-created.
         (added >= 0 && seconds > 0.0).then(|| added as f64 / seconds)
     };
-    let progress = |(topic, end): (&str, i64)| (topic.to_owned(), TopicProgress { end, per_second: rate(topic, end) });
+    let progress = |(topic, end): (&str, i64)| {
+        (
+            topic.to_owned(),
+            TopicProgress {
+                end,
+                per_second: rate(topic, end),
+            },
+        )
+    };
     Ok(RecordRates(ends.into_iter().map(progress).collect()))
 }
 
 async fn load_cleanup_policies(ctx: &UserContext, topics: &[&TopicRow]) -> Result<(), HttpError> {
-    let missing: Vec<&TopicRow> = topics.iter().copied().filter(|one| one.cleanup_policy.get().is_none()).collect();
+    let missing: Vec<&TopicRow> = topics
+        .iter()
+        .copied()
+        .filter(|one| one.cleanup_policy.get().is_none())
+        .collect();
     for batch in missing.chunks(MAX_TOPICS_PER_DESCRIBE) {
         let names: Vec<&str> = batch.iter().map(|topic| topic.name.as_str()).collect();
-        let mut policies = ctx.admin.describe_topic_config(&names, "cleanup.policy").await?;
+        let mut policies = ctx
+            .admin
+            .describe_topic_config(&names, "cleanup.policy")
+            .await?;
         for topic in batch {
-            topic.cleanup_policy.get_or_init(|| policies.remove(&topic.name));
+            topic
+                .cleanup_policy
+                .get_or_init(|| policies.remove(&topic.name));
         }
     }
     Ok(())

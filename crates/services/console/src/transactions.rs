@@ -9,7 +9,12 @@ use client::{HangingTransaction, ListedTransaction, TransactionDescription};
 use serde_json::{Value, json};
 use types::ErrorCode;
 
-const OPEN_STATES: [&str; 4] = ["Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence"];
+const OPEN_STATES: [&str; 4] = [
+    "Ongoing",
+    "PrepareCommit",
+    "PrepareAbort",
+    "PrepareEpochFence",
+];
 /// The maximum number of open transactions that are described, each with its own requests.
 const MAX_DESCRIBED: usize = 200;
 /// The maximum number of transactional IDs in a response.
@@ -31,18 +36,26 @@ pub(crate) async fn list_transactions(ctx: &UserContext) -> HandlerResult {
         };
         transactions.push(transaction_json(one, described));
     }
-    Ok(ok_json_response(&json!({"transactions": transactions, "total": listed.len()})))
+    Ok(ok_json_response(
+        &json!({"transactions": transactions, "total": listed.len()}),
+    ))
 }
 
 /// Returns `None` if the transactional ID does not exist.
-async fn describe(ctx: &UserContext, id: &str) -> Result<Option<TransactionDescription>, client::Error> {
+async fn describe(
+    ctx: &UserContext,
+    id: &str,
+) -> Result<Option<TransactionDescription>, client::Error> {
     match ctx.admin.describe_transaction(id).await {
         Err(error) if error.code() == Some(ErrorCode::TransactionalIdNotFound) => Ok(None),
         described => described.map(Some),
     }
 }
 
-fn transaction_json(listed: &ListedTransaction, described: Option<TransactionDescription>) -> Value {
+fn transaction_json(
+    listed: &ListedTransaction,
+    described: Option<TransactionDescription>,
+) -> Value {
     let state = described.as_ref().map_or(&listed.state, |one| &one.state);
     let is_open = OPEN_STATES.contains(&state.as_str());
     let mut json = json!({
@@ -65,8 +78,14 @@ pub(crate) async fn abort_transaction(ctx: &UserContext, body: &Value) -> Handle
         return Err(HttpError::bad_request("`id` and `started_ms` are required"));
     };
     // A producer that has finished the transaction in the meantime is healthy, and must not be fenced.
-    if !describe(ctx, id).await?.is_some_and(|one| one.state == "Ongoing" && one.started_ms == started_ms) {
-        return Err(HttpError::new(409, format!("this transaction of {id} has already ended; nothing was changed")));
+    if !describe(ctx, id)
+        .await?
+        .is_some_and(|one| one.state == "Ongoing" && one.started_ms == started_ms)
+    {
+        return Err(HttpError::new(
+            409,
+            format!("this transaction of {id} has already ended; nothing was changed"),
+        ));
     }
     ctx.admin.terminate_transaction(id).await?;
     Ok(ok_json_response(&json!({"aborted": id})))
@@ -74,7 +93,9 @@ pub(crate) async fn abort_transaction(ctx: &UserContext, body: &Value) -> Handle
 
 /// Searches the partitions that the user may read for hanging transactions.
 pub(crate) async fn list_hanging(ctx: &UserContext, query: &Query) -> HandlerResult {
-    let idle_ms = query.get_parsed::<u32>("idle_ms")?.unwrap_or(DEFAULT_IDLE_MS);
+    let idle_ms = query
+        .get_parsed::<u32>("idle_ms")?
+        .unwrap_or(DEFAULT_IDLE_MS);
     let metadata = ctx.client.refresh_all().await?;
     let names: Vec<&str> = metadata.topics.keys().map(String::as_str).collect();
     let allowed = ctx.admin.topic_authorized_operations(&names).await?;
@@ -96,7 +117,9 @@ pub(crate) async fn list_hanging(ctx: &UserContext, query: &Query) -> HandlerRes
     };
     let found = find_hanging(ctx, &partitions, now_ms() - i64::from(idle_ms)).await?;
     let found: Vec<Value> = found.iter().map(hanging_json).collect();
-    Ok(ok_json_response(&json!({"hanging": found, "checked": partitions.len(), "skipped": skipped})))
+    Ok(ok_json_response(
+        &json!({"hanging": found, "checked": partitions.len(), "skipped": skipped}),
+    ))
 }
 
 async fn find_hanging(
@@ -104,32 +127,52 @@ async fn find_hanging(
     partitions: &[(String, i32)],
     before_ms: i64,
 ) -> Result<Vec<HangingTransaction>, HttpError> {
-    let found = ctx.admin.find_hanging_transactions(partitions, before_ms).await?;
+    let found = ctx
+        .admin
+        .find_hanging_transactions(partitions, before_ms)
+        .await?;
     // Coordinators omit the IDs that the user may not describe, so a healthy transaction would appear to hang. Test
     // for a wildcard permission with an ID that is unlikely to have its own ACL.
     if !found.is_empty() {
-        describe(ctx, "thalweg-console-permission-check").await.map_err(|error| match error.code() {
-            Some(ErrorCode::TransactionalIdAuthorizationFailed) => {
-                HttpError::new(403, "finding hanging transactions requires DESCRIBE on all transactional IDs")
-            }
-            _ => error.into(),
-        })?;
+        describe(ctx, "thalweg-console-permission-check")
+            .await
+            .map_err(|error| match error.code() {
+                Some(ErrorCode::TransactionalIdAuthorizationFailed) => HttpError::new(
+                    403,
+                    "finding hanging transactions requires DESCRIBE on all transactional IDs",
+                ),
+                _ => error.into(),
+            })?;
     }
     Ok(found)
 }
 
 /// Aborts the transaction that starts at `first_offset` of a partition, if it is still hanging.
 pub(crate) async fn abort_hanging(ctx: &UserContext, body: &Value) -> HandlerResult {
-    let partition = body["partition"].as_i64().and_then(|partition| i32::try_from(partition).ok());
-    let (Some(topic), Some(partition), false) = (body["topic"].as_str(), partition, body["first_offset"].is_null())
-    else {
-        return Err(HttpError::bad_request("`topic`, `partition` and `first_offset` are required"));
+    let partition = body["partition"]
+        .as_i64()
+        .and_then(|partition| i32::try_from(partition).ok());
+    let (Some(topic), Some(partition), false) = (
+        body["topic"].as_str(),
+        partition,
+        body["first_offset"].is_null(),
+    ) else {
+        return Err(HttpError::bad_request(
+            "`topic`, `partition` and `first_offset` are required",
+        ));
     };
     let found = find_hanging(ctx, &[(topic.to_owned(), partition)], i64::MAX).await?;
-    let hanging = found.iter().find(|one| json_integer(one.producer.transaction_start_offset) == body["first_offset"]);
+    let hanging = found
+        .iter()
+        .find(|one| json_integer(one.producer.transaction_start_offset) == body["first_offset"]);
     let hanging = hanging.ok_or_else(|| {
-        HttpError::new(409, format!("this transaction in {topic}-{partition} is not hanging; nothing was changed"))
+        HttpError::new(
+            409,
+            format!("this transaction in {topic}-{partition} is not hanging; nothing was changed"),
+        )
     })?;
     ctx.admin.abort_in_partition(hanging).await?;
-    Ok(ok_json_response(&json!({"aborted": json_integer(hanging.producer.producer_id)})))
+    Ok(ok_json_response(
+        &json!({"aborted": json_integer(hanging.producer.producer_id)}),
+    ))
 }

@@ -16,16 +16,24 @@ impl<'a> Decimal<'a> {
     /// Parses a decimal number with an optional fraction and exponent.
     pub fn parse(text: &'a str) -> Option<Decimal<'a>> {
         let text = text.trim();
-        let (is_negative, rest) = text.strip_prefix('-').map_or((false, text), |rest| (true, rest));
+        let (is_negative, rest) = text
+            .strip_prefix('-')
+            .map_or((false, text), |rest| (true, rest));
         let (digits, exponent) = match rest.split_once(['e', 'E']) {
             Some((digits, exponent)) => (digits, exponent.parse::<i32>().ok()?),
             None => (rest, 0),
         };
         let (integer_part, fraction) = digits.split_once('.').unwrap_or((digits, ""));
         let are_digits = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit());
-        let is_number = !integer_part.is_empty() && are_digits(integer_part) && are_digits(fraction);
+        let is_number =
+            !integer_part.is_empty() && are_digits(integer_part) && are_digits(fraction);
         let (integer_part, fraction) = (integer_part.as_bytes(), fraction.as_bytes());
-        is_number.then_some(Decimal { is_negative, integer_part, fraction, exponent: i64::from(exponent) })
+        is_number.then_some(Decimal {
+            is_negative,
+            integer_part,
+            fraction,
+            exponent: i64::from(exponent),
+        })
     }
 
     /// Returns the number in scientific notation: the exponent of its first nonzero digit, and its digits starting from
@@ -34,7 +42,10 @@ impl<'a> Decimal<'a> {
         let digits = || self.integer_part.iter().chain(self.fraction).copied();
         let zeros = digits().position(|digit| digit != b'0')?;
         let at = |length: usize| i64::try_from(length).unwrap_or(i64::MAX);
-        Some((at(self.integer_part.len()) - 1 - at(zeros) + self.exponent, digits().skip(zeros)))
+        Some((
+            at(self.integer_part.len()) - 1 - at(zeros) + self.exponent,
+            digits().skip(zeros),
+        ))
     }
 
     /// Compares the values of two numbers.
@@ -52,14 +63,23 @@ impl<'a> Decimal<'a> {
         if our_sign != their_sign {
             return our_sign.cmp(&their_sign);
         }
-        let by_size = our_power.cmp(&their_power).then_with(|| compare_digits(ours, theirs));
-        if our_sign < 0 { by_size.reverse() } else { by_size }
+        let by_size = our_power
+            .cmp(&their_power)
+            .then_with(|| compare_digits(ours, theirs));
+        if our_sign < 0 {
+            by_size.reverse()
+        } else {
+            by_size
+        }
     }
 }
 
 /// Compares two digit sequences whose first digits have the same place value. The shorter one is padded with trailing
 /// zeros.
-fn compare_digits(mut ours: impl Iterator<Item = u8>, mut theirs: impl Iterator<Item = u8>) -> Ordering {
+fn compare_digits(
+    mut ours: impl Iterator<Item = u8>,
+    mut theirs: impl Iterator<Item = u8>,
+) -> Ordering {
     loop {
         let (our, their) = (ours.next(), theirs.next());
         let order = our.unwrap_or(b'0').cmp(&their.unwrap_or(b'0'));
@@ -97,7 +117,18 @@ mod tests {
 
     #[test]
     fn non_numeric_text_is_rejected() {
-        for text in ["", "-", "1a", ".5", "1e", "1e99999999999", "0x10", "1.2.3", "--1", "NaN"] {
+        for text in [
+            "",
+            "-",
+            "1a",
+            ".5",
+            "1e",
+            "1e99999999999",
+            "0x10",
+            "1.2.3",
+            "--1",
+            "NaN",
+        ] {
             assert!(Decimal::parse(text).is_none(), "{text}");
         }
     }

@@ -99,7 +99,10 @@ impl RecordFilter {
 
     /// Returns a filter that matches records containing `text` anywhere.
     pub fn containing(text: &str) -> RecordFilter {
-        RecordFilter(Expression::Test(Operand::KeyValueOrHeaders, Predicate::contains(text)))
+        RecordFilter(Expression::Test(
+            Operand::KeyValueOrHeaders,
+            Predicate::contains(text),
+        ))
     }
 
     /// Returns a filter that matches records with exactly this key.
@@ -112,7 +115,9 @@ impl RecordFilter {
 
     /// Returns a filter that matches records that all of `filters` match.
     pub fn all_of(filters: Vec<RecordFilter>) -> RecordFilter {
-        RecordFilter(Expression::All(filters.into_iter().map(|filter| filter.0).collect()))
+        RecordFilter(Expression::All(
+            filters.into_iter().map(|filter| filter.0).collect(),
+        ))
     }
 
     /// Returns whether the record satisfies the expression.
@@ -139,7 +144,8 @@ pub struct SubstringPrefilter {
 impl SubstringPrefilter {
     /// Returns whether no record in `bytes` can match.
     pub fn rules_out(&self, bytes: &[u8]) -> bool {
-        !(self.may_be_escaped && memchr(b'\\', bytes).is_some()) && self.finder.find(bytes).is_none()
+        !(self.may_be_escaped && memchr(b'\\', bytes).is_some())
+            && self.finder.find(bytes).is_none()
     }
 }
 
@@ -157,8 +163,14 @@ impl Expression {
         match self {
             Expression::All(all) => all.iter().find_map(Expression::prefilter),
             Expression::Any(_) | Expression::Not(_) => None,
-            Expression::Test(Operand::Key(path) | Operand::Value(path), test) if path.is_empty() => test.prefilter(),
-            Expression::Test(Operand::Header(_) | Operand::KeyValueOrHeaders, test) => test.prefilter(),
+            Expression::Test(Operand::Key(path) | Operand::Value(path), test)
+                if path.is_empty() =>
+            {
+                test.prefilter()
+            }
+            Expression::Test(Operand::Header(_) | Operand::KeyValueOrHeaders, test) => {
+                test.prefilter()
+            }
             Expression::Test(..) => None,
         }
     }
@@ -181,9 +193,9 @@ impl Operand {
                 let passes = |bytes: Option<&[u8]>| bytes.is_some_and(|bytes| test.matches(bytes));
                 passes(record.key.as_deref())
                     || passes(record.value.as_deref())
-                    || (record.headers)()
-                        .iter()
-                        .any(|(name, value)| test.matches(name.as_bytes()) || passes(value.as_deref()))
+                    || (record.headers)().iter().any(|(name, value)| {
+                        test.matches(name.as_bytes()) || passes(value.as_deref())
+                    })
             }
             Operand::Partition => test.matches_integer(record.partition.into()),
             Operand::Offset => test.matches_integer(record.offset),
@@ -194,7 +206,9 @@ impl Operand {
 }
 
 fn matches_at_path(bytes: Option<&[u8]>, path: &[PathStep], test: &Predicate) -> bool {
-    let Some(bytes) = bytes else { return test.matches_if_missing() };
+    let Some(bytes) = bytes else {
+        return test.matches_if_missing();
+    };
     if path.is_empty() {
         return match test {
             // Convert the bytes to text first, so that an integer in binary encoding is compared by its numeric value.
@@ -210,7 +224,11 @@ fn matches_at_path(bytes: Option<&[u8]>, path: &[PathStep], test: &Predicate) ->
             found => test.matches(json::unquote(found).as_bytes()),
         };
     });
-    if exists { passes } else { test.matches_if_missing() }
+    if exists {
+        passes
+    } else {
+        test.matches_if_missing()
+    }
 }
 
 /// Converts a whole key, value or header to text. JSON strings lose their quotes, and integers from Kafka's serializers
@@ -242,13 +260,19 @@ impl Predicate {
     /// Returns a substring that a key, value or header must contain to satisfy this predicate, if there is one.
     fn prefilter(&self) -> Option<SubstringPrefilter> {
         match self {
-            Predicate::Contains(finder) => {
-                Some(SubstringPrefilter { finder: (**finder).clone(), may_be_escaped: false })
-            }
+            Predicate::Contains(finder) => Some(SubstringPrefilter {
+                finder: (**finder).clone(),
+                may_be_escaped: false,
+            }),
             // A comparison with a number cannot be reduced to a substring search, because the same number can be
             // written in several ways or stored in binary.
-            Predicate::Compare(CompareOp::Equal, with) if !with.text.is_empty() && !with.is_number => {
-                Some(SubstringPrefilter { finder: Finder::new(&with.text).into_owned(), may_be_escaped: true })
+            Predicate::Compare(CompareOp::Equal, with)
+                if !with.text.is_empty() && !with.is_number =>
+            {
+                Some(SubstringPrefilter {
+                    finder: Finder::new(&with.text).into_owned(),
+                    may_be_escaped: true,
+                })
             }
             Predicate::IsNull | Predicate::Compare(..) | Predicate::Matches(_) => None,
         }
@@ -265,28 +289,48 @@ impl Predicate {
 
     fn matches_integer(&self, number: i64) -> bool {
         match self {
-            Predicate::Compare(op, Literal { integer: Some(with), .. }) => op.evaluate(number.cmp(with)),
+            Predicate::Compare(
+                op,
+                Literal {
+                    integer: Some(with),
+                    ..
+                },
+            ) => op.evaluate(number.cmp(with)),
             _ => self.matches(number.to_string().as_bytes()),
         }
     }
 
     /// Returns whether a missing or null value satisfies this predicate.
     fn matches_if_missing(&self) -> bool {
-        matches!(self, Predicate::IsNull | Predicate::Compare(CompareOp::NotEqual, _))
+        matches!(
+            self,
+            Predicate::IsNull | Predicate::Compare(CompareOp::NotEqual, _)
+        )
     }
 }
 
 impl Literal {
     fn new(text: &str) -> Literal {
         let is_number = Decimal::parse(text).is_some();
-        Literal { text: text.to_owned(), is_number, integer: text.parse().ok().filter(|_| is_number) }
+        Literal {
+            text: text.to_owned(),
+            is_number,
+            integer: text.parse().ok().filter(|_| is_number),
+        }
     }
 
     /// Returns whether `text` is less than, equal to or greater than this literal.
     fn compare(&self, text: &[u8]) -> Ordering {
-        let as_numbers =
-            || Some(Decimal::parse(std::str::from_utf8(text).ok()?)?.compare(&Decimal::parse(&self.text)?));
-        self.is_number.then(as_numbers).flatten().unwrap_or_else(|| text.cmp(self.text.as_bytes()))
+        let as_numbers = || {
+            Some(
+                Decimal::parse(std::str::from_utf8(text).ok()?)?
+                    .compare(&Decimal::parse(&self.text)?),
+            )
+        };
+        self.is_number
+            .then(as_numbers)
+            .flatten()
+            .unwrap_or_else(|| text.cmp(self.text.as_bytes()))
     }
 }
 

@@ -51,14 +51,20 @@ pub fn object_fields(json: &[u8]) -> Result<BTreeMap<String, &[u8]>, String> {
     let text = std::str::from_utf8(json).map_err(|error| format!("invalid JSON: {error}"))?;
     serde_json::from_str::<IgnoredAny>(text).map_err(|error| format!("invalid JSON: {error}"))?;
     let (mut fields, mut repeated) = (BTreeMap::new(), None);
-    let visited = Cursor { text: json, position: 0 }.visit_fields(&mut |key, value| {
+    let visited = Cursor {
+        text: json,
+        position: 0,
+    }
+    .visit_fields(&mut |key, value| {
         let name = unquote(&[b"\"", key, b"\""].concat()).into_owned();
         if fields.insert(name.clone(), value).is_some() {
             repeated = Some(name);
         }
     });
     visited.ok_or("not a JSON object")?;
-    repeated.map_or(Ok(fields), |name| Err(format!("the field `{}` is repeated", name.escape_debug())))
+    repeated.map_or(Ok(fields), |name| {
+        Err(format!("the field `{}` is repeated", name.escape_debug()))
+    })
 }
 
 /// Removes the line breaks and indentation of valid JSON text. Everything else, including numbers, stays unchanged.
@@ -68,22 +74,32 @@ pub fn to_single_line(json: &[u8]) -> Cow<'_, [u8]> {
         return Cow::Borrowed(json);
     }
     // A JSON string cannot contain a raw line break, so whitespace next to one is never inside a string.
-    json.split(|byte| matches!(byte, b'\n' | b'\r')).flat_map(<[u8]>::trim_ascii).copied().collect()
+    json.split(|byte| matches!(byte, b'\n' | b'\r'))
+        .flat_map(<[u8]>::trim_ascii)
+        .copied()
+        .collect()
 }
 
 /// Unquotes and unescapes a JSON string. Returns any other value unchanged.
 pub fn unquote(value: &[u8]) -> Cow<'_, str> {
     match value {
         [b'"', inner @ .., b'"'] if !inner.contains(&b'\\') => String::from_utf8_lossy(inner),
-        [b'"', ..] => {
-            serde_json::from_slice::<String>(value).map_or_else(|_| String::from_utf8_lossy(value), Cow::Owned)
-        }
+        [b'"', ..] => serde_json::from_slice::<String>(value)
+            .map_or_else(|_| String::from_utf8_lossy(value), Cow::Owned),
         _ => String::from_utf8_lossy(value),
     }
 }
 
-fn walk<'a>(json: &'a [u8], path: &[PathStep], visit: &mut impl FnMut(&'a [u8]), depth: usize) -> Option<()> {
-    let mut cursor = Cursor { text: json, position: 0 };
+fn walk<'a>(
+    json: &'a [u8],
+    path: &[PathStep],
+    visit: &mut impl FnMut(&'a [u8]),
+    depth: usize,
+) -> Option<()> {
+    let mut cursor = Cursor {
+        text: json,
+        position: 0,
+    };
     let first = cursor.peek()?;
     let Some((step, rest)) = path.split_first() else {
         visit(cursor.consume_value()?);
@@ -157,7 +173,8 @@ impl<'a> Cursor<'a> {
             b'"' => drop(self.consume_string()?),
             b'{' | b'[' => self.skip_nested()?,
             _ => {
-                let is_end = |byte: &u8| matches!(byte, b',' | b']' | b'}') || byte.is_ascii_whitespace();
+                let is_end =
+                    |byte: &u8| matches!(byte, b',' | b']' | b'}') || byte.is_ascii_whitespace();
                 let rest = &self.text[self.position..];
                 self.position += rest.iter().position(is_end).unwrap_or(rest.len());
             }
@@ -217,7 +234,9 @@ mod tests {
 
     fn find_all(json: &str, path: &[PathStep]) -> Vec<String> {
         let mut all = Vec::new();
-        visit_at_path(json.as_bytes(), path, &mut |value| all.push(String::from_utf8_lossy(value).into_owned()));
+        visit_at_path(json.as_bytes(), path, &mut |value| {
+            all.push(String::from_utf8_lossy(value).into_owned())
+        });
         all
     }
 
@@ -228,16 +247,35 @@ mod tests {
     #[test]
     fn json_path_lookup_returns_the_original_text_of_each_value() {
         let json = r#" {"a" : 1.10, "b":{"a":[1,{"c":"x\"}"},{"c":null}]}, "a":2} "#;
-        assert_eq!(find_all(json, &[field_step("a")]), ["1.10", "2"], "duplicate field names should all be found");
+        assert_eq!(
+            find_all(json, &[field_step("a")]),
+            ["1.10", "2"],
+            "duplicate field names should all be found"
+        );
         assert_eq!(
             find_all(json, &[field_step("b"), field_step("a"), field_step("c")]),
             [r#""x\"}""#, "null"],
             "all array elements should be searched"
         );
-        assert_eq!(find_all(json, &[field_step("b"), field_step("a"), PathStep::Index(0)]), ["1"]);
-        assert_eq!(find_all(json, &[field_step("b"), field_step("a"), PathStep::Index(3)]), [""; 0]);
+        assert_eq!(
+            find_all(
+                json,
+                &[field_step("b"), field_step("a"), PathStep::Index(0)]
+            ),
+            ["1"]
+        );
+        assert_eq!(
+            find_all(
+                json,
+                &[field_step("b"), field_step("a"), PathStep::Index(3)]
+            ),
+            [""; 0]
+        );
         assert_eq!(find_all("[]", &[field_step("a")]), [""; 0]);
-        assert_eq!(find_all(" 12345678901234567890.10 ", &[]), ["12345678901234567890.10"]);
+        assert_eq!(
+            find_all(" 12345678901234567890.10 ", &[]),
+            ["12345678901234567890.10"]
+        );
         assert_eq!(unquote(br#""a\u0062""#), "ab");
     }
 
@@ -274,20 +312,45 @@ mod tests {
         collect_paths(&value, &mut Vec::new(), &mut paths);
         assert_eq!(paths.len(), 13);
         for (path, text) in paths {
-            let read: Vec<serde_json::Value> =
-                self::find_all(json, &path).iter().map(|text| serde_json::from_str(text).expect("JSON")).collect();
-            assert_eq!(read.iter().map(ToString::to_string).collect::<Vec<_>>(), [text], "{path:?}");
+            let read: Vec<serde_json::Value> = self::find_all(json, &path)
+                .iter()
+                .map(|text| serde_json::from_str(text).expect("JSON"))
+                .collect();
+            assert_eq!(
+                read.iter().map(ToString::to_string).collect::<Vec<_>>(),
+                [text],
+                "{path:?}"
+            );
         }
     }
 
     #[test]
     fn malformed_json_ends_the_scan() {
-        for json in ["", "{", r#"{"a"#, r#"{"a":"#, r#"{"a":"\"#, "[1", "{]", r#"{"a" 1}"#, "[,]", "[}]"] {
-            assert_eq!(find_all(json, &[field_step("a"), field_step("b")]), [""; 0], "{json}");
+        for json in [
+            "",
+            "{",
+            r#"{"a"#,
+            r#"{"a":"#,
+            r#"{"a":"\"#,
+            "[1",
+            "{]",
+            r#"{"a" 1}"#,
+            "[,]",
+            "[}]",
+        ] {
+            assert_eq!(
+                find_all(json, &[field_step("a"), field_step("b")]),
+                [""; 0],
+                "{json}"
+            );
         }
         let deep = "[".repeat(1_000_000);
         assert_eq!(find_all(&deep, &[field_step("a")]), [""; 0]);
         let closed = format!("{}{}", "[".repeat(10_000), "]".repeat(10_000));
-        assert_eq!(find_all(&closed, &[field_step("a")]), [""; 0], "deep nesting should not overflow the stack");
+        assert_eq!(
+            find_all(&closed, &[field_step("a")]),
+            [""; 0],
+            "deep nesting should not overflow the stack"
+        );
     }
 }

@@ -17,8 +17,15 @@ const EMBEDDED_CONTENT_TYPES: &[&str] = &[
 ];
 
 /// The attributes of an ACL.
-const ACL_ATTRIBUTES: &[&str] =
-    &["resource_type", "resource_name", "pattern_type", "principal", "host", "operation", "permission"];
+const ACL_ATTRIBUTES: &[&str] = &[
+    "resource_type",
+    "resource_name",
+    "pattern_type",
+    "principal",
+    "host",
+    "operation",
+    "permission",
+];
 
 const fn v2_endpoint(method: &'static str, path: &'static str, summary: &'static str) -> Endpoint {
     Endpoint::new(method, path, summary)
@@ -99,11 +106,16 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
 ];
 
 pub(crate) fn openapi_document() -> Value {
-    let (text, number, flag) = (json!({"type": "string"}), json!({"type": "integer"}), json!({"type": "boolean"}));
+    let (text, number, flag) = (
+        json!({"type": "string"}),
+        json!({"type": "integer"}),
+        json!({"type": "boolean"}),
+    );
     let object = |fields: Value| json!({"type": "object", "properties": fields});
     let list = |items: Value| json!({"type": "array", "items": items});
     let topic_partition = object(json!({"topic": text, "partition": number}));
-    let position = object(json!({"topic": text, "partition": number, "offset": number, "metadata": text}));
+    let position =
+        object(json!({"topic": text, "partition": number, "offset": number, "metadata": text}));
     let entity = object(json!({
         "type": {"type": "string", "enum": ["BINARY", "STRING", "JSON", "AVRO", "JSONSCHEMA", "PROTOBUF"]}, "data": {},
         "subject": text, "schema": text, "schema_id": number, "schema_version": number,
@@ -147,7 +159,6 @@ pub(crate) fn openapi_document() -> Value {
         "Event": {"type": "string", "description": "A stream of server-sent events. The data of each event is an object with the fields partition_id, offset, timestamp, key and value."},
         "Error": object(json!({"error_code": number, "message": text})),
     });
-    let description =
-        "Access the records, topics and groups of a Kafka cluster through the Confluent REST Proxy API, v2 and v3.";
+    let description = "Access the records, topics and groups of a Kafka cluster through the Confluent REST Proxy API, v2 and v3.";
     describe("Thalweg REST proxy", description, ENDPOINTS, &schemas)
 }

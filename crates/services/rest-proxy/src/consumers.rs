@@ -8,8 +8,8 @@ use crate::UserProxy;
 use crate::entity::{Format, UNREADABLE_RECORD_CODE};
 use crate::reply::{ProxyError, Reply};
 use client::{
-    CommittedOffset, Consumer, ConsumerOptions, GroupConsumer, GroupConsumerEvent, GroupConsumerOptions, Isolation,
-    OffsetResetPolicy, PartitionRecords, Start, TopicPartition,
+    CommittedOffset, Consumer, ConsumerOptions, GroupConsumer, GroupConsumerEvent,
+    GroupConsumerOptions, Isolation, OffsetResetPolicy, PartitionRecords, Start, TopicPartition,
 };
 use schema_formats::wire_format;
 use serde_json::{Value, json};
@@ -75,7 +75,11 @@ impl CreateConsumerRequest {
             None => Ok(None),
             Some(value) => match value.parse::<i32>() {
                 Ok(number) if number >= least => Ok(Some(number)),
-                _ => Err(invalid(name, &value, &format!("must be a number, at least {least}"))),
+                _ => Err(invalid(
+                    name,
+                    &value,
+                    &format!("must be a number, at least {least}"),
+                )),
             },
         };
         let format = text("format").map_or(Some(Format::Binary), Format::parse);
@@ -83,18 +87,42 @@ impl CreateConsumerRequest {
         let start = match text("auto.offset.reset") {
             None | Some("latest") => Start::Latest,
             Some("earliest") => Start::Earliest,
-            Some(other) => return Err(invalid("auto.offset.reset", other, "must be earliest or latest")),
+            Some(other) => {
+                return Err(invalid(
+                    "auto.offset.reset",
+                    other,
+                    "must be earliest or latest",
+                ));
+            }
         };
         let auto_commit = match plain("auto.commit.enable").as_deref() {
             None | Some("false") => false,
             Some("true") => true,
-            Some(other) => return Err(invalid("auto.commit.enable", other, "must be true or false")),
+            Some(other) => {
+                return Err(invalid(
+                    "auto.commit.enable",
+                    other,
+                    "must be true or false",
+                ));
+            }
         };
-        let min_bytes = number("fetch.min.bytes", -1)?.map_or(1, |bytes| bytes.clamp(1, FETCH_BYTES_MAX));
+        let min_bytes =
+            number("fetch.min.bytes", -1)?.map_or(1, |bytes| bytes.clamp(1, FETCH_BYTES_MAX));
         let wait = number("consumer.request.timeout.ms", 0)?
-            .map_or(DEFAULT_POLL_TIMEOUT, |millis| Duration::from_millis(millis as u64));
-        let settings = ConsumerSettings { format, start, auto_commit, min_bytes, wait };
-        Ok(CreateConsumerRequest { name: text("name").or(text("id")).map(str::to_owned), settings })
+            .map_or(DEFAULT_POLL_TIMEOUT, |millis| {
+                Duration::from_millis(millis as u64)
+            });
+        let settings = ConsumerSettings {
+            format,
+            start,
+            auto_commit,
+            min_bytes,
+            wait,
+        };
+        Ok(CreateConsumerRequest {
+            name: text("name").or(text("id")).map(str::to_owned),
+            settings,
+        })
     }
 }
 
@@ -133,7 +161,10 @@ enum ConsumerState {
     Joining(JoinHandle<GroupPollResult>, Vec<String>),
 }
 
-type GroupPollResult = (Box<GroupConsumer>, Result<GroupConsumerEvent, client::Error>);
+type GroupPollResult = (
+    Box<GroupConsumer>,
+    Result<GroupConsumerEvent, client::Error>,
+);
 
 impl ConsumerState {
     /// Starts joining the group if the consumer is subscribed but not a member.
@@ -164,17 +195,25 @@ impl ConsumerState {
         self.join();
         let (joined, topics) = match self {
             ConsumerState::Idle | ConsumerState::NotJoined(..) => {
-                return Err(ProxyError::new(500, "the consumer has no subscription and no assignment"));
+                return Err(ProxyError::new(
+                    500,
+                    "the consumer has no subscription and no assignment",
+                ));
             }
             ConsumerState::Assigned(consumer) => {
-                let polled = timeout_at(deadline, consumer.poll()).await.ok().transpose()?;
+                let polled = timeout_at(deadline, consumer.poll())
+                    .await
+                    .ok()
+                    .transpose()?;
                 return Ok(polled.map(GroupConsumerEvent::Records));
             }
             ConsumerState::Member(member, topics) => {
                 let polled = timeout_at(deadline, member.poll()).await.ok().transpose()?;
                 if let Some(GroupConsumerEvent::Revoked) = polled {
                     let topics = std::mem::take(topics);
-                    if let ConsumerState::Member(member, _) = std::mem::replace(self, ConsumerState::Idle) {
+                    if let ConsumerState::Member(member, _) =
+                        std::mem::replace(self, ConsumerState::Idle)
+                    {
                         *self = ConsumerState::NotJoined(member, topics);
                     }
                 }
@@ -186,7 +225,8 @@ impl ConsumerState {
             },
         };
         *self = ConsumerState::Idle;
-        let (member, polled) = joined.map_err(|error| ProxyError::new(500, format!("the consumer failed: {error}")))?;
+        let (member, polled) = joined
+            .map_err(|error| ProxyError::new(500, format!("the consumer failed: {error}")))?;
         *self = if polled.is_ok() {
             ConsumerState::Member(member, topics)
         } else {
@@ -198,10 +238,14 @@ impl ConsumerState {
     /// Stops consuming. A group member leaves its group.
     async fn stop(self) -> Result<(), ProxyError> {
         match self {
-            ConsumerState::NotJoined(member, _) | ConsumerState::Member(member, _) => Ok(member.leave().await?),
+            ConsumerState::NotJoined(member, _) | ConsumerState::Member(member, _) => {
+                Ok(member.leave().await?)
+            }
             ConsumerState::Joining(joining, _) => {
                 tokio::task::spawn_local(async move {
-                    let Ok((member, _)) = joining.await else { return };
+                    let Ok((member, _)) = joining.await else {
+                        return;
+                    };
                     if let Err(error) = member.leave().await {
                         tracing::debug!(%error, "consumer failed to leave its group");
                     }
@@ -237,15 +281,25 @@ struct BufferedRecord {
 impl ConsumerInstances {
     /// Drops idle instances. A dropped member leaves its group when its session times out.
     fn evict_idle(&self) {
-        self.instances.borrow_mut().retain(|_, entry| entry.last_used.elapsed() < IDLE_MAX);
+        self.instances
+            .borrow_mut()
+            .retain(|_, entry| entry.last_used.elapsed() < IDLE_MAX);
     }
 
-    pub(crate) fn create(&self, group: &str, new: &CreateConsumerRequest) -> Result<String, ProxyError> {
+    pub(crate) fn create(
+        &self,
+        group: &str,
+        new: &CreateConsumerRequest,
+    ) -> Result<String, ProxyError> {
         self.evict_idle();
         let mut all = self.instances.borrow_mut();
         let name = new.name.clone().unwrap_or_else(|| {
             self.name_counter.set(self.name_counter.get() + 1);
-            format!("rest-consumer-{}-{}", crate::produce::now().seconds, self.name_counter.get())
+            format!(
+                "rest-consumer-{}-{}",
+                crate::produce::now().seconds,
+                self.name_counter.get()
+            )
         });
         let key = (group.to_owned(), name.clone());
         if all.contains_key(&key) {
@@ -255,7 +309,9 @@ impl ConsumerInstances {
         if all.len() >= MAX_CONSUMERS {
             return Err(ProxyError::new(
                 429,
-                format!("the proxy has reached its limit of {MAX_CONSUMERS} consumers: delete unused ones"),
+                format!(
+                    "the proxy has reached its limit of {MAX_CONSUMERS} consumers: delete unused ones"
+                ),
             ));
         }
         let instance = ConsumerInstance {
@@ -266,7 +322,13 @@ impl ConsumerInstances {
             buffered: VecDeque::new(),
             read: BTreeMap::new(),
         };
-        all.insert(key, InstanceEntry { instance: Rc::new(Mutex::new(instance)), last_used: Instant::now() });
+        all.insert(
+            key,
+            InstanceEntry {
+                instance: Rc::new(Mutex::new(instance)),
+                last_used: Instant::now(),
+            },
+        );
         Ok(name)
     }
 
@@ -301,20 +363,33 @@ impl ConsumerInstance {
         self.read.clear();
         self.buffered.clear();
         self.partitions.clear();
-        std::mem::replace(&mut self.reader, ConsumerState::Idle).stop().await
+        std::mem::replace(&mut self.reader, ConsumerState::Idle)
+            .stop()
+            .await
     }
 
-    async fn handle_request(&mut self, proxy: &UserProxy, request: &InstanceRequest<'_>) -> Result<Reply, ProxyError> {
+    async fn handle_request(
+        &mut self,
+        proxy: &UserProxy,
+        request: &InstanceRequest<'_>,
+    ) -> Result<Reply, ProxyError> {
         match (request.method, request.path) {
             ("GET", ["records"]) => self.handle_get_records(proxy, request).await,
             ("POST", ["subscription"]) => self.subscribe(proxy, request.body).await,
             ("GET", ["subscription"]) => Ok(Reply::ok(json!({"topics": self.reader.topics()}))),
             ("DELETE", ["subscription"]) => self.stop().await.map(|()| Reply::no_content()),
-            ("POST", ["assignments"]) => self.assign(proxy, parse_partitions(request.body, "partitions")?).await,
+            ("POST", ["assignments"]) => {
+                self.assign(proxy, parse_partitions(request.body, "partitions")?)
+                    .await
+            }
             ("GET", ["assignments"]) => {
-                let assigned =
-                    self.partitions.iter().map(|(topic, partition)| json!({"topic": topic, "partition": partition}));
-                Ok(Reply::ok(json!({"partitions": assigned.collect::<Vec<_>>()})))
+                let assigned = self
+                    .partitions
+                    .iter()
+                    .map(|(topic, partition)| json!({"topic": topic, "partition": partition}));
+                Ok(Reply::ok(
+                    json!({"partitions": assigned.collect::<Vec<_>>()}),
+                ))
             }
             ("POST", ["positions"]) => {
                 for (tp, offset) in parse_offsets(request.body)? {
@@ -323,7 +398,11 @@ impl ConsumerInstance {
                 Ok(Reply::no_content())
             }
             ("POST", ["positions", end @ ("beginning" | "end")]) => {
-                let start = if *end == "end" { Start::Latest } else { Start::Earliest };
+                let start = if *end == "end" {
+                    Start::Latest
+                } else {
+                    Start::Earliest
+                };
                 for tp in parse_partitions(request.body, "partitions")? {
                     self.seek(tp, start).await?;
                 }
@@ -343,15 +422,20 @@ impl ConsumerInstance {
             return Err(subscription_conflict_error());
         }
         let topics = match (body.get("topics"), body.get("topic_pattern")) {
-            (Some(Value::Array(topics)), None) => {
-                topics.iter().map(|topic| topic.as_str().map(str::to_owned)).collect()
-            }
+            (Some(Value::Array(topics)), None) => topics
+                .iter()
+                .map(|topic| topic.as_str().map(str::to_owned))
+                .collect(),
             (None, Some(_)) => {
-                return Err(ProxyError::new(42204, "topic_pattern is not supported: list the topics to subscribe to"));
+                return Err(ProxyError::new(
+                    42204,
+                    "topic_pattern is not supported: list the topics to subscribe to",
+                ));
             }
             _ => None,
         };
-        let topics: Vec<String> = topics.ok_or_else(|| ProxyError::new(422, "topics must be a list of names"))?;
+        let topics: Vec<String> =
+            topics.ok_or_else(|| ProxyError::new(422, "topics must be a list of names"))?;
         self.stop().await?;
         if !topics.is_empty() {
             let options = GroupConsumerOptions {
@@ -364,24 +448,37 @@ impl ConsumerInstance {
                 rebalance_timeout: IDLE_MAX,
                 consumer: self.settings.to_consumer_options(),
             };
-            self.reader = ConsumerState::NotJoined(Box::new(GroupConsumer::new(proxy.client.clone(), options)), topics);
+            self.reader = ConsumerState::NotJoined(
+                Box::new(GroupConsumer::new(proxy.client.clone(), options)),
+                topics,
+            );
         }
         Ok(Reply::no_content())
     }
 
-    async fn assign(&mut self, proxy: &UserProxy, partitions: Vec<TopicPartition>) -> Result<Reply, ProxyError> {
+    async fn assign(
+        &mut self,
+        proxy: &UserProxy,
+        partitions: Vec<TopicPartition>,
+    ) -> Result<Reply, ProxyError> {
         if !self.reader.topics().is_empty() {
             return Err(subscription_conflict_error());
         }
-        let committed = proxy.admin.group_offsets(&self.group, Isolation::ReadUncommitted).await?;
+        let committed = proxy
+            .admin
+            .group_offsets(&self.group, Isolation::ReadUncommitted)
+            .await?;
         let mut consumer = Consumer::new(proxy.client.clone(), self.settings.to_consumer_options());
         for tp in &partitions {
-            let start = committed.get(tp).map_or(self.settings.start, |committed| Start::Offset(committed.offset));
+            let start = committed.get(tp).map_or(self.settings.start, |committed| {
+                Start::Offset(committed.offset)
+            });
             consumer.assign(&tp.0, tp.1, start).await?;
         }
         self.stop().await?;
         if !partitions.is_empty() {
-            (self.reader, self.partitions) = (ConsumerState::Assigned(Box::new(consumer)), partitions);
+            (self.reader, self.partitions) =
+                (ConsumerState::Assigned(Box::new(consumer)), partitions);
         }
         Ok(Reply::no_content())
     }
@@ -395,12 +492,16 @@ impl ConsumerInstance {
                 self.buffered.retain(|record| record.topic_partition != tp);
                 Ok(())
             }
-            ConsumerState::Idle | ConsumerState::Assigned(_) => {
-                Err(illegal(format!("No current assignment for partition {}-{}", tp.0, tp.1)))
-            }
-            ConsumerState::NotJoined(..) | ConsumerState::Member(..) | ConsumerState::Joining(..) => {
-                Err(illegal("seeking is supported only with a manual assignment, not with a subscription".to_owned()))
-            }
+            ConsumerState::Idle | ConsumerState::Assigned(_) => Err(illegal(format!(
+                "No current assignment for partition {}-{}",
+                tp.0, tp.1
+            ))),
+            ConsumerState::NotJoined(..)
+            | ConsumerState::Member(..)
+            | ConsumerState::Joining(..) => Err(illegal(
+                "seeking is supported only with a manual assignment, not with a subscription"
+                    .to_owned(),
+            )),
         }
     }
 
@@ -409,36 +510,47 @@ impl ConsumerInstance {
         proxy: &UserProxy,
         request: &InstanceRequest<'_>,
     ) -> Result<Reply, ProxyError> {
-        if request.accept_format.is_some_and(|requested| requested != self.settings.format) {
-            let message =
-                "The requested embedded data format does not match the deserializer for this consumer instance";
+        if request
+            .accept_format
+            .is_some_and(|requested| requested != self.settings.format)
+        {
+            let message = "The requested embedded data format does not match the deserializer for this consumer instance";
             return Err(ProxyError::new(40601, message));
         }
         // As in Confluent's REST Proxy, a negative value means unset.
         let number = |name: &str| -> Result<Option<u64>, ProxyError> {
-            let value = request.query.split('&').find_map(|part| part.strip_prefix(name)?.strip_prefix('='));
+            let value = request
+                .query
+                .split('&')
+                .find_map(|part| part.strip_prefix(name)?.strip_prefix('='));
             let number = value.map(str::parse::<i64>).transpose();
-            let number = number.map_err(|_| ProxyError::new(400, format!("`{name}` is not a number")))?;
+            let number =
+                number.map_err(|_| ProxyError::new(400, format!("`{name}` is not a number")))?;
             Ok(number.and_then(|number| u64::try_from(number).ok()))
         };
-        let wait = number("timeout")?.map_or(self.settings.wait, Duration::from_millis).min(WAIT_MAX);
+        let wait = number("timeout")?
+            .map_or(self.settings.wait, Duration::from_millis)
+            .min(WAIT_MAX);
         let bytes_max = number("max_bytes")?.and_then(|bytes| usize::try_from(bytes).ok());
         self.maybe_auto_commit(proxy).await?;
         let deadline = Instant::now() + wait;
         while self.buffered.is_empty() {
             match self.reader.poll(deadline).await? {
                 None => break,
-                Some(GroupConsumerEvent::Records(records)) => {
-                    records.iter().try_for_each(|records| self.buffer_records(records))?
+                Some(GroupConsumerEvent::Records(records)) => records
+                    .iter()
+                    .try_for_each(|records| self.buffer_records(records))?,
+                Some(GroupConsumerEvent::Assigned(partitions)) => {
+                    self.partitions = partitions.into_keys().collect()
                 }
-                Some(GroupConsumerEvent::Assigned(partitions)) => self.partitions = partitions.into_keys().collect(),
                 Some(GroupConsumerEvent::Revoked) => {
                     self.read.clear();
                     self.partitions.clear();
                 }
             }
         }
-        self.respond_with_records(proxy, bytes_max.unwrap_or(BYTES_MAX).min(BYTES_MAX)).await
+        self.respond_with_records(proxy, bytes_max.unwrap_or(BYTES_MAX).min(BYTES_MAX))
+            .await
     }
 
     fn buffer_records(&mut self, records: &PartitionRecords) -> Result<(), ProxyError> {
@@ -451,8 +563,14 @@ impl ConsumerInstance {
             self.buffered.push_back(BufferedRecord {
                 topic_partition: tp.clone(),
                 offset: record.offset.0,
-                key: (record.key.map(<[u8]>::to_vec), header(wire_format::KEY_HEADER)),
-                value: (record.value.map(<[u8]>::to_vec), header(wire_format::VALUE_HEADER)),
+                key: (
+                    record.key.map(<[u8]>::to_vec),
+                    header(wire_format::KEY_HEADER),
+                ),
+                value: (
+                    record.value.map(<[u8]>::to_vec),
+                    header(wire_format::VALUE_HEADER),
+                ),
             });
             ControlFlow::Continue(())
         })?;
@@ -461,10 +579,15 @@ impl ConsumerInstance {
 
     /// Responds with buffered records. If a record cannot be decoded, the response ends before that record. The next
     /// request gets an error for the record, and later requests skip it.
-    async fn respond_with_records(&mut self, proxy: &UserProxy, bytes_max: usize) -> Result<Reply, ProxyError> {
+    async fn respond_with_records(
+        &mut self,
+        proxy: &UserProxy,
+        bytes_max: usize,
+    ) -> Result<Reply, ProxyError> {
         let (mut found, mut bytes) = (Vec::new(), 0);
         while let Some(record) = self.buffered.pop_front() {
-            let size = record.key.0.as_ref().map_or(0, Vec::len) + record.value.0.as_ref().map_or(0, Vec::len);
+            let size = record.key.0.as_ref().map_or(0, Vec::len)
+                + record.value.0.as_ref().map_or(0, Vec::len);
             if !found.is_empty() && bytes + size > bytes_max {
                 self.buffered.push_front(record);
                 break;
@@ -477,7 +600,9 @@ impl ConsumerInstance {
                 }
                 Err(failure) => {
                     match failure.code() {
-                        UNREADABLE_RECORD_CODE => drop(self.read.insert(record.topic_partition, record.offset + 1)),
+                        UNREADABLE_RECORD_CODE => {
+                            drop(self.read.insert(record.topic_partition, record.offset + 1))
+                        }
                         // The schemas are unavailable, so keep the record for a later request.
                         _ => self.buffered.push_front(record),
                     }
@@ -490,18 +615,38 @@ impl ConsumerInstance {
         Ok(Reply::ok(Value::Array(found)))
     }
 
-    async fn decode(&self, proxy: &UserProxy, record: &BufferedRecord) -> Result<Value, ProxyError> {
-        let key =
-            proxy.decode_in_format(self.settings.format, record.key.0.as_deref(), record.key.1.as_deref()).await?;
-        let value =
-            proxy.decode_in_format(self.settings.format, record.value.0.as_deref(), record.value.1.as_deref()).await?;
+    async fn decode(
+        &self,
+        proxy: &UserProxy,
+        record: &BufferedRecord,
+    ) -> Result<Value, ProxyError> {
+        let key = proxy
+            .decode_in_format(
+                self.settings.format,
+                record.key.0.as_deref(),
+                record.key.1.as_deref(),
+            )
+            .await?;
+        let value = proxy
+            .decode_in_format(
+                self.settings.format,
+                record.value.0.as_deref(),
+                record.value.1.as_deref(),
+            )
+            .await?;
         let (topic, partition) = &record.topic_partition;
-        Ok(json!({"topic": topic, "key": key, "value": value, "partition": partition, "offset": record.offset}))
+        Ok(
+            json!({"topic": topic, "key": key, "value": value, "partition": partition, "offset": record.offset}),
+        )
     }
 
     /// If auto-commit is enabled, commits the offsets of the records returned to the client so far.
     async fn maybe_auto_commit(&mut self, proxy: &UserProxy) -> Result<(), ProxyError> {
-        if self.settings.auto_commit { self.commit(proxy, &Value::Null).await.map(drop) } else { Ok(()) }
+        if self.settings.auto_commit {
+            self.commit(proxy, &Value::Null).await.map(drop)
+        } else {
+            Ok(())
+        }
     }
 
     /// Commits offsets for the consumer's group. If `body` is null, commits the offsets that follow the records
@@ -510,22 +655,43 @@ impl ConsumerInstance {
     async fn commit(&mut self, proxy: &UserProxy, body: &Value) -> Result<Reply, ProxyError> {
         let read = match body {
             Value::Null => self.read.clone(),
-            body => parse_offsets(body)?.into_iter().map(|(tp, offset)| (tp, offset + 1)).collect(),
+            body => parse_offsets(body)?
+                .into_iter()
+                .map(|(tp, offset)| (tp, offset + 1))
+                .collect(),
         };
         match &self.reader {
             _ if read.is_empty() => {}
             ConsumerState::Member(member, _) => member.commit(&read).await?,
             _ => {
-                let committed =
-                    |(tp, offset)| (tp, CommittedOffset { offset, leader_epoch: -1, metadata: String::new() });
-                proxy.admin.commit_group_offsets(&self.group, &read.into_iter().map(committed).collect()).await?;
+                let committed = |(tp, offset)| {
+                    (
+                        tp,
+                        CommittedOffset {
+                            offset,
+                            leader_epoch: -1,
+                            metadata: String::new(),
+                        },
+                    )
+                };
+                proxy
+                    .admin
+                    .commit_group_offsets(&self.group, &read.into_iter().map(committed).collect())
+                    .await?;
             }
         }
         Ok(Reply::ok(json!([])))
     }
 
-    async fn get_committed_offsets(&self, proxy: &UserProxy, body: &Value) -> Result<Reply, ProxyError> {
-        let committed = proxy.admin.group_offsets(&self.group, Isolation::ReadUncommitted).await?;
+    async fn get_committed_offsets(
+        &self,
+        proxy: &UserProxy,
+        body: &Value,
+    ) -> Result<Reply, ProxyError> {
+        let committed = proxy
+            .admin
+            .group_offsets(&self.group, Isolation::ReadUncommitted)
+            .await?;
         let requested = parse_partitions(body, "partitions")?;
         let offsets = requested.into_iter().filter_map(|tp| {
             let known = committed.get(&tp)?;
@@ -551,23 +717,51 @@ impl ConsumerSettings {
 }
 
 fn subscription_conflict_error() -> ProxyError {
-    ProxyError::new(40903, "Illegal state: Subscription to topics, partitions and pattern are mutually exclusive")
+    ProxyError::new(
+        40903,
+        "Illegal state: Subscription to topics, partitions and pattern are mutually exclusive",
+    )
 }
 
 fn parse_topic_partition(json: &Value) -> Result<TopicPartition, ProxyError> {
-    let partition = json.get("partition").and_then(Value::as_i64).and_then(|number| i32::try_from(number).ok());
-    let tp = json.get("topic").and_then(Value::as_str).map(str::to_owned).zip(partition);
-    tp.ok_or_else(|| ProxyError::new(422, "each partition must have `topic` and `partition` fields"))
+    let partition = json
+        .get("partition")
+        .and_then(Value::as_i64)
+        .and_then(|number| i32::try_from(number).ok());
+    let tp = json
+        .get("topic")
+        .and_then(Value::as_str)
+        .map(str::to_owned)
+        .zip(partition);
+    tp.ok_or_else(|| {
+        ProxyError::new(
+            422,
+            "each partition must have `topic` and `partition` fields",
+        )
+    })
 }
 
 fn parse_partitions(body: &Value, name: &str) -> Result<Vec<TopicPartition>, ProxyError> {
-    body.get(name).and_then(Value::as_array).into_iter().flatten().map(parse_topic_partition).collect()
+    body.get(name)
+        .and_then(Value::as_array)
+        .into_iter()
+        .flatten()
+        .map(parse_topic_partition)
+        .collect()
 }
 
 fn parse_offsets(body: &Value) -> Result<Vec<(TopicPartition, i64)>, ProxyError> {
     let offset = |json: &Value| {
         let offset = json.get("offset").and_then(Value::as_i64);
-        Ok((parse_topic_partition(json)?, offset.ok_or_else(|| ProxyError::new(422, "`offset` is missing"))?))
+        Ok((
+            parse_topic_partition(json)?,
+            offset.ok_or_else(|| ProxyError::new(422, "`offset` is missing"))?,
+        ))
     };
-    body.get("offsets").and_then(Value::as_array).into_iter().flatten().map(offset).collect()
+    body.get("offsets")
+        .and_then(Value::as_array)
+        .into_iter()
+        .flatten()
+        .map(offset)
+        .collect()
 }

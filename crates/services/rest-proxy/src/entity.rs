@@ -59,16 +59,22 @@ impl Format {
     /// Encodes JSON `data` as key or value bytes in this format, which must be one that needs no schema. Returns `None`
     /// for JSON `null`.
     pub(crate) fn encode(self, data: &Value) -> Result<Option<Vec<u8>>, ProxyError> {
-        let invalid =
-            |description: &str| ProxyError::new(400, format!("Bad Request: data={data} is not {description}."));
+        let invalid = |description: &str| {
+            ProxyError::new(
+                400,
+                format!("Bad Request: data={data} is not {description}."),
+            )
+        };
         Ok(match (self, data) {
             (_, Value::Null) => None,
             (Format::Json, data) => Some(data.to_string().into_bytes()),
             (Format::Text, Value::String(text)) => Some(text.clone().into_bytes()),
             (Format::Text, other) => Some(other.to_string().into_bytes()),
-            (_, Value::String(text)) => {
-                Some(BASE64_STANDARD.decode(text).map_err(|_| invalid("a valid base64 string"))?)
-            }
+            (_, Value::String(text)) => Some(
+                BASE64_STANDARD
+                    .decode(text)
+                    .map_err(|_| invalid("a valid base64 string"))?,
+            ),
             _ => return Err(invalid("a base64 string")),
         })
     }
@@ -109,7 +115,11 @@ pub(crate) struct SchemaSelector<'a> {
     pub(crate) version: Option<i32>,
 }
 
-fn lookup_schema(state: &RegistryState, subject: &str, which: VersionSelector) -> Result<ResolvedSchema, ProxyError> {
+fn lookup_schema(
+    state: &RegistryState,
+    subject: &str,
+    which: VersionSelector,
+) -> Result<ResolvedSchema, ProxyError> {
     let version = state.find_version(subject, which, false)?;
     let schema = Arc::new(state.parse_version_schema(version)?);
     Ok(ResolvedSchema {
@@ -132,45 +142,87 @@ impl UserProxy {
     ) -> Result<ResolvedSchema, ProxyError> {
         let schemas = self.schemas().await;
         let subject = selector.subject.unwrap_or(subject).to_owned();
-        let operation = if selector.text.is_some() { Operation::Write } else { Operation::Describe };
+        let operation = if selector.text.is_some() {
+            Operation::Write
+        } else {
+            Operation::Describe
+        };
         let state = schemas.read().await?;
         let mut needed = RequiredPermission::for_subject(&state, operation, &subject);
         if let (None, Some(id)) = (selector.text, selector.id) {
-            needed.extend(RequiredPermission::for_any_subject(&state.subjects_with_id(id, Some(&subject))));
+            needed.extend(RequiredPermission::for_any_subject(
+                &state.subjects_with_id(id, Some(&subject)),
+            ));
         }
         self.user.check_permissions(from, &needed).await?;
         if let Some(text) = selector.text {
             let kind = selector.kind.unwrap_or(SchemaType::Avro);
-            let schema =
-                NewSchema { text: text.to_owned(), kind: Some(kind.name().to_owned()), ..NewSchema::default() };
+            let schema = NewSchema {
+                text: text.to_owned(),
+                kind: Some(kind.name().to_owned()),
+                ..NewSchema::default()
+            };
             if state.parse_schema(kind, text, &[]).is_err() {
-                let description = format!("Error when parsing raw schema. format = {}, schema = {text}", kind.name());
-                return Err(ProxyError::new(42205, format!("Invalid schema: {description}")));
+                let description = format!(
+                    "Error when parsing raw schema. format = {}, schema = {text}",
+                    kind.name()
+                );
+                return Err(ProxyError::new(
+                    42205,
+                    format!("Invalid schema: {description}"),
+                ));
             }
             // Register the schema only if the lookup fails. It is usually registered already, and a lookup needs no
             // write to the `_schemas` topic.
-            if state.lookup_schema(&subject, &schema, false, false).is_err() {
-                let change =
-                    RegistryChange::Register { subject: subject.clone(), schema: schema.clone(), normalize: false };
+            if state
+                .lookup_schema(&subject, &schema, false, false)
+                .is_err()
+            {
+                let change = RegistryChange::Register {
+                    subject: subject.clone(),
+                    schema: schema.clone(),
+                    normalize: false,
+                };
                 let to_error = |reason: schema_formats::registry::RegistryError| {
                     ProxyError::new(
                         42207,
-                        format!("Error serializing message. Error when registering schema. {}", reason.message),
+                        format!(
+                            "Error serializing message. Error when registering schema. {}",
+                            reason.message
+                        ),
                     )
                 };
                 schemas.apply_change(change).await.map_err(to_error)?;
             }
             let state = schemas.read().await?;
             let found = state.lookup_schema(&subject, &schema, false, false)?;
-            let version = found["version"].as_i64().and_then(|version| i32::try_from(version).ok());
-            return lookup_schema(&state, &subject, version.map_or(VersionSelector::Latest, VersionSelector::Number));
+            let version = found["version"]
+                .as_i64()
+                .and_then(|version| i32::try_from(version).ok());
+            return lookup_schema(
+                &state,
+                &subject,
+                version.map_or(VersionSelector::Latest, VersionSelector::Number),
+            );
         }
         if let Some(id) = selector.id {
             let version = state.schema_by_id(id, Some(&subject))?;
             let schema = Arc::new(state.parse_version_schema(version)?);
-            return Ok(ResolvedSchema { subject, id, version: version.version, kind: version.kind, schema });
+            return Ok(ResolvedSchema {
+                subject,
+                id,
+                version: version.version,
+                kind: version.kind,
+                schema,
+            });
         }
-        lookup_schema(&state, &subject, selector.version.map_or(VersionSelector::Latest, VersionSelector::Number))
+        lookup_schema(
+            &state,
+            &subject,
+            selector
+                .version
+                .map_or(VersionSelector::Latest, VersionSelector::Number),
+        )
     }
 
     /// Decodes a key or value to JSON in a consumer's format.
@@ -180,17 +232,24 @@ impl UserProxy {
         bytes: Option<&[u8]>,
         header: Option<&[u8]>,
     ) -> Result<Value, ProxyError> {
-        let Some(bytes) = bytes else { return Ok(Value::Null) };
+        let Some(bytes) = bytes else {
+            return Ok(Value::Null);
+        };
         let unreadable = |reason: String| {
             ProxyError::new(
                 UNREADABLE_RECORD_CODE,
-                format!("Kafka error: failed to decode a record as {}: {reason}", format.name()),
+                format!(
+                    "Kafka error: failed to decode a record as {}: {reason}",
+                    format.name()
+                ),
             )
         };
         match format {
             Format::Binary => Ok(json!(BASE64_STANDARD.encode(bytes))),
             Format::Text => Ok(json!(String::from_utf8_lossy(bytes))),
-            Format::Json => serde_json::from_slice(bytes).map_err(|error| unreadable(error.to_string())),
+            Format::Json => {
+                serde_json::from_slice(bytes).map_err(|error| unreadable(error.to_string()))
+            }
             Format::Schema(_) => {
                 let mut reader = self.shared.reader.lock().await;
                 let found = match reader.split_schema_and_payload(bytes, header) {
@@ -198,13 +257,18 @@ impl UserProxy {
                     // The schema may have been registered after the schemas were cached, so reload them and try again.
                     Ok(None) | Err(_) => {
                         *reader = SchemaRecordDecoder::new(self.schemas().await.read().await?);
-                        let found =
-                            reader.split_schema_and_payload(bytes, header).map_err(|reason| unreadable(reason.0))?;
-                        found.ok_or_else(|| unreadable("the record does not reference a schema".to_owned()))?
+                        let found = reader
+                            .split_schema_and_payload(bytes, header)
+                            .map_err(|reason| unreadable(reason.0))?;
+                        found.ok_or_else(|| {
+                            unreadable("the record does not reference a schema".to_owned())
+                        })?
                     }
                 };
                 let (schema, data) = found;
-                schema.decode(&data, JsonForm::Avro).map_err(|reason| unreadable(reason.0))
+                schema
+                    .decode(&data, JsonForm::Avro)
+                    .map_err(|reason| unreadable(reason.0))
             }
         }
     }
@@ -219,20 +283,31 @@ impl UserProxy {
         header: Option<&[u8]>,
         newest: &mut Option<Instant>,
     ) -> Value {
-        let Some(bytes) = bytes else { return Value::Null };
+        let Some(bytes) = bytes else {
+            return Value::Null;
+        };
         let to_json = |format: Format, data: Value| json!({"type": format.name(), "data": data});
         if header.is_some() || wire_format::split_schema_id(bytes).is_some() {
             let mut reader = self.shared.reader.lock().await;
-            let mut found = reader.split_schema_and_payload(bytes, header).ok().flatten();
-            if found.is_none() && newest.is_none_or(|read| read.elapsed() >= MIN_SCHEMA_RELOAD_INTERVAL) {
+            let mut found = reader
+                .split_schema_and_payload(bytes, header)
+                .ok()
+                .flatten();
+            if found.is_none()
+                && newest.is_none_or(|read| read.elapsed() >= MIN_SCHEMA_RELOAD_INTERVAL)
+            {
                 *newest = Some(Instant::now());
                 if let Ok(state) = self.schemas().await.read().await {
                     *reader = SchemaRecordDecoder::new(state);
-                    found = reader.split_schema_and_payload(bytes, header).ok().flatten();
+                    found = reader
+                        .split_schema_and_payload(bytes, header)
+                        .ok()
+                        .flatten();
                 }
             }
-            let read =
-                found.and_then(|(schema, data)| Some((schema.kind(), schema.decode(&data, JsonForm::Avro).ok()?)));
+            let read = found.and_then(|(schema, data)| {
+                Some((schema.kind(), schema.decode(&data, JsonForm::Avro).ok()?))
+            });
             if let Some((kind, data)) = read {
                 return to_json(Format::Schema(kind), data);
             }

@@ -27,7 +27,11 @@ pub(crate) async fn stream_topic(proxy: Rc<UserProxy>, topic: &str, request: &Re
         Ok(mut follower) => {
             let (events, body) = Body::streamed();
             tokio::task::spawn_local(async move { follower.run(&proxy, &events).await });
-            Response { status: 200, content_type: Some(EVENT_STREAM_CONTENT_TYPE.to_owned()), body }
+            Response {
+                status: 200,
+                content_type: Some(EVENT_STREAM_CONTENT_TYPE.to_owned()),
+                body,
+            }
         }
     }
 }
@@ -49,7 +53,11 @@ struct BufferedRecord {
 }
 
 impl TopicTailer {
-    async fn new(proxy: &UserProxy, topic: &str, request: &Request) -> Result<TopicTailer, ProxyError> {
+    async fn new(
+        proxy: &UserProxy,
+        topic: &str,
+        request: &Request,
+    ) -> Result<TopicTailer, ProxyError> {
         let query = |name: &str| {
             request
                 .query
@@ -63,11 +71,18 @@ impl TopicTailer {
             Some("beginning") => Start::Earliest,
             offset => Start::Offset(parse_number_param("from", offset)?.unwrap_or_default()),
         };
-        let seen = request.last_event_id().map(parse_event_id).unwrap_or_default();
+        let seen = request
+            .last_event_id()
+            .map(parse_event_id)
+            .unwrap_or_default();
         let described = proxy.admin.describe_topic(topic).await?;
-        let partitions = described.partitions.iter().map(|partition| partition.partition);
-        let partitions: Vec<i32> =
-            partitions.filter(|partition| requested.is_none_or(|one| one == *partition)).collect();
+        let partitions = described
+            .partitions
+            .iter()
+            .map(|partition| partition.partition);
+        let partitions: Vec<i32> = partitions
+            .filter(|partition| requested.is_none_or(|one| one == *partition))
+            .collect();
         if partitions.is_empty() {
             return Err(ProxyError::new(40402, "Partition not found."));
         }
@@ -79,10 +94,16 @@ impl TopicTailer {
         let mut consumer = Consumer::new(proxy.client.clone(), options);
         let mut next = BTreeMap::new();
         for partition in partitions {
-            let start = seen.get(&partition).map_or(start, |offset| Start::Offset(*offset));
+            let start = seen
+                .get(&partition)
+                .map_or(start, |offset| Start::Offset(*offset));
             next.insert(partition, consumer.assign(topic, partition, start).await?);
         }
-        Ok(TopicTailer { consumer, positions: next, schemas_read: None })
+        Ok(TopicTailer {
+            consumer,
+            positions: next,
+            schemas_read: None,
+        })
     }
 
     /// Streams events. Returns `None` when the client disconnects.
@@ -99,13 +120,21 @@ impl TopicTailer {
                 }
                 Ok(Err(error)) => {
                     let failure = ProxyError::from(error).json();
-                    return events.send(format!("event: error\ndata: {failure}\n\n").into()).await.ok();
+                    return events
+                        .send(format!("event: error\ndata: {failure}\n\n").into())
+                        .await
+                        .ok();
                 }
             }
         }
     }
 
-    async fn send_records(&mut self, proxy: &UserProxy, records: &PartitionRecords, events: &BodySender) -> Option<()> {
+    async fn send_records(
+        &mut self,
+        proxy: &UserProxy,
+        records: &PartitionRecords,
+        events: &BodySender,
+    ) -> Option<()> {
         let mut buffered = Vec::new();
         let read = records.for_each(&mut |record| {
             buffered.push(BufferedRecord::new(records.partition, record));
@@ -114,19 +143,33 @@ impl TopicTailer {
         for record in buffered {
             self.positions.insert(record.partition, record.offset + 1);
             let key = proxy
-                .detect_format_and_decode(record.key.0.as_deref(), record.key.1.as_deref(), &mut self.schemas_read)
+                .detect_format_and_decode(
+                    record.key.0.as_deref(),
+                    record.key.1.as_deref(),
+                    &mut self.schemas_read,
+                )
                 .await;
             let value = proxy
-                .detect_format_and_decode(record.value.0.as_deref(), record.value.1.as_deref(), &mut self.schemas_read)
+                .detect_format_and_decode(
+                    record.value.0.as_deref(),
+                    record.value.1.as_deref(),
+                    &mut self.schemas_read,
+                )
                 .await;
             let data = json!({"partition_id": record.partition, "offset": record.offset, "timestamp": record.timestamp,
                 "key": key, "value": value});
-            events.send(format_event(&self.positions, &data).into()).await.ok()?;
+            events
+                .send(format_event(&self.positions, &data).into())
+                .await
+                .ok()?;
         }
         if let Err(error) = read {
             // The remaining records in the batch cannot be decoded and a retry would not help, so send an error event.
             let failure = ProxyError::from(error).json();
-            events.send(format!("event: error\ndata: {failure}\n\n").into()).await.ok()?;
+            events
+                .send(format!("event: error\ndata: {failure}\n\n").into())
+                .await
+                .ok()?;
         }
         Some(())
     }
@@ -142,8 +185,14 @@ impl BufferedRecord {
             partition,
             offset: record.offset.0,
             timestamp: record.timestamp.0,
-            key: (record.key.map(<[u8]>::to_vec), header(wire_format::KEY_HEADER)),
-            value: (record.value.map(<[u8]>::to_vec), header(wire_format::VALUE_HEADER)),
+            key: (
+                record.key.map(<[u8]>::to_vec),
+                header(wire_format::KEY_HEADER),
+            ),
+            value: (
+                record.value.map(<[u8]>::to_vec),
+                header(wire_format::VALUE_HEADER),
+            ),
         }
     }
 }
@@ -151,7 +200,10 @@ impl BufferedRecord {
 /// Formats a server-sent event. The data is written as compact JSON, because a line break inside it would end the
 /// event's data early.
 fn format_event(positions: &BTreeMap<i32, i64>, data: &Value) -> String {
-    let id: Vec<String> = positions.iter().map(|(partition, offset)| format!("{partition}:{offset}")).collect();
+    let id: Vec<String> = positions
+        .iter()
+        .map(|(partition, offset)| format!("{partition}:{offset}"))
+        .collect();
     format!("id: {}\ndata: {data}\n\n", id.join(","))
 }
 
@@ -159,7 +211,10 @@ fn format_event(positions: &BTreeMap<i32, i64>, data: &Value) -> String {
 fn parse_event_id(id: &str) -> BTreeMap<i32, i64> {
     let pair = |pair: &str| {
         let (partition, offset) = pair.split_once(':')?;
-        Some((partition.trim().parse().ok()?, offset.parse().ok().filter(|offset| *offset >= 0)?))
+        Some((
+            partition.trim().parse().ok()?,
+            offset.parse().ok().filter(|offset| *offset >= 0)?,
+        ))
     };
     id.split(',').filter_map(pair).collect()
 }

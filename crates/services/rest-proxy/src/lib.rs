@@ -28,15 +28,37 @@ use std::time::Duration;
 use tokio::sync::{Mutex, OnceCell, Semaphore};
 
 /// Runs the REST proxy on `listener` until the listener fails. Must run inside a `LocalSet`.
-pub async fn serve(listener: Listener, cluster: ClusterConnectionConfig, auth_config: AuthConfig) -> std::io::Error {
+pub async fn serve(
+    listener: Listener,
+    cluster: ClusterConnectionConfig,
+    auth_config: AuthConfig,
+) -> std::io::Error {
     const SERVICE_NAME: &str = "thalweg-rest-proxy";
     let address = listener.address().to_string();
-    let users = AuthenticatedUsers::new(SERVICE_NAME, "RestProxy", auth_config, listener.is_remotely_reachable());
+    let users = AuthenticatedUsers::new(
+        SERVICE_NAME,
+        "RestProxy",
+        auth_config,
+        listener.is_remotely_reachable(),
+    );
     let client = schema_registry::connect(cluster, SERVICE_NAME).await;
     let reads = Semaphore::new(partition_read::MAX_READS);
-    let shared = Rc::new(SharedState { client, schemas: OnceCell::new(), reader: Mutex::default(), reads, address });
-    let service = Rc::new(RestProxyService { users, shared, proxies: RefCell::default() });
-    http_server::serve(listener, move |request| handle_request(Rc::clone(&service), request)).await
+    let shared = Rc::new(SharedState {
+        client,
+        schemas: OnceCell::new(),
+        reader: Mutex::default(),
+        reads,
+        address,
+    });
+    let service = Rc::new(RestProxyService {
+        users,
+        shared,
+        proxies: RefCell::default(),
+    });
+    http_server::serve(listener, move |request| {
+        handle_request(Rc::clone(&service), request)
+    })
+    .await
 }
 
 struct RestProxyService {
@@ -50,7 +72,10 @@ impl RestProxyService {
     fn proxy(&self, user: Rc<User>) -> Rc<UserProxy> {
         let mut proxies = self.proxies.borrow_mut();
         let name = user.login_key().to_owned();
-        if let Some(proxy) = proxies.get(&name).filter(|proxy| Rc::ptr_eq(&proxy.user, &user)) {
+        if let Some(proxy) = proxies
+            .get(&name)
+            .filter(|proxy| Rc::ptr_eq(&proxy.user, &user))
+        {
             return Rc::clone(proxy);
         }
         // Drop the proxies of inactive users. A user is inactive if this map holds the only remaining reference to the
@@ -100,21 +125,40 @@ impl UserProxy {
     async fn producer(&self) -> Result<&Producer, ProxyError> {
         // Disable idempotence, because many HTTP clients share this producer and one rejected record would put an
         // idempotent producer in a failed state.
-        let options = ProducerOptions { linger: Duration::ZERO, idempotent: false, ..ProducerOptions::default() };
-        Ok(self.producer.get_or_try_init(|| Producer::new(self.client.clone(), options)).await?)
+        let options = ProducerOptions {
+            linger: Duration::ZERO,
+            idempotent: false,
+            ..ProducerOptions::default()
+        };
+        Ok(self
+            .producer
+            .get_or_try_init(|| Producer::new(self.client.clone(), options))
+            .await?)
     }
 
     async fn schemas(&self) -> &SchemaStore {
-        self.shared.schemas.get_or_init(async || SchemaStore::open(self.shared.client.clone())).await
+        self.shared
+            .schemas
+            .get_or_init(async || SchemaStore::open(self.shared.client.clone()))
+            .await
     }
 
     async fn brokers(&self) -> Result<Vec<BrokerNode>, ProxyError> {
         let described = self.admin.describe_cluster().await?;
-        Ok(described.brokers.into_iter().filter(|(_, is_fenced)| !is_fenced).map(|(broker, _)| broker).collect())
+        Ok(described
+            .brokers
+            .into_iter()
+            .filter(|(_, is_fenced)| !is_fenced)
+            .map(|(broker, _)| broker)
+            .collect())
     }
 
     fn cluster_id(&self) -> String {
-        self.client.metadata().cluster_id.clone().unwrap_or_default()
+        self.client
+            .metadata()
+            .cluster_id
+            .clone()
+            .unwrap_or_default()
     }
 
     /// Returns the proxy's base URL as seen by the client.
@@ -132,7 +176,11 @@ async fn handle_request(service: Rc<RestProxyService>, mut request: Request) -> 
     };
     let result = tokio::task::spawn_local(route(service.proxy(user), request)).await;
     result.unwrap_or_else(|error| {
-        Reply::from(ProxyError::new(500, format!("internal proxy error: {error}"))).into_response()
+        Reply::from(ProxyError::new(
+            500,
+            format!("internal proxy error: {error}"),
+        ))
+        .into_response()
     })
 }
 
@@ -141,8 +189,16 @@ async fn route(proxy: Rc<UserProxy>, mut request: Request) -> Response {
     let path: Vec<&str> = path.iter().map(String::as_str).collect();
     let error_response = |failure: ProxyError| {
         let reply = Reply::from(failure);
-        let content_type = if path.first() == Some(&"v3") { reply.content_type } else { api::V2_CONTENT_TYPE };
-        Reply { content_type, ..reply }.into_response()
+        let content_type = if path.first() == Some(&"v3") {
+            reply.content_type
+        } else {
+            api::V2_CONTENT_TYPE
+        };
+        Reply {
+            content_type,
+            ..reply
+        }
+        .into_response()
     };
     match match_endpoint(api::ENDPOINTS, &request.method, &path) {
         EndpointMatch::Found => {}
@@ -159,8 +215,12 @@ async fn route(proxy: Rc<UserProxy>, mut request: Request) -> Response {
         if let ["clusters", cluster, "topics", topic, "records"] = rest {
             let is_this_cluster = *cluster == proxy.cluster_id();
             match request.method.as_str() {
-                "POST" | "GET" if !is_this_cluster => return Reply::from(ProxyError::not_found()).into_response(),
-                "POST" => return produce::stream_produce_responses(proxy, (*topic).to_owned(), request),
+                "POST" | "GET" if !is_this_cluster => {
+                    return Reply::from(ProxyError::not_found()).into_response();
+                }
+                "POST" => {
+                    return produce::stream_produce_responses(proxy, (*topic).to_owned(), request);
+                }
                 "GET" => return events::stream_topic(proxy, topic, &request).await,
                 _ => {}
             }
@@ -170,8 +230,20 @@ async fn route(proxy: Rc<UserProxy>, mut request: Request) -> Response {
             Ok(body) => body,
             Err(rejected) => return rejected.into(),
         };
-        let call = v3::V3Request { proxy: &proxy, base, method: &request.method, query: &request.query, body: &body };
-        return call.route(rest).await.unwrap_or_else(Reply::from).into_response();
+        let call = v3::V3Request {
+            proxy: &proxy,
+            base,
+            method: &request.method,
+            query: &request.query,
+            body: &body,
+        };
+        return call
+            .route(rest)
+            .await
+            .unwrap_or_else(Reply::from)
+            .into_response();
     }
-    v2::handle_request(&proxy, &path, request).await.into_response()
+    v2::handle_request(&proxy, &path, request)
+        .await
+        .into_response()
 }

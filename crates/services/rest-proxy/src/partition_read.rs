@@ -68,12 +68,25 @@ struct OwnedRecord {
 }
 
 /// Reads records from one partition.
-pub(crate) async fn handle_request(proxy: &UserProxy, topic: &str, partition: &str, request: &Request) -> Response {
+pub(crate) async fn handle_request(
+    proxy: &UserProxy,
+    topic: &str,
+    partition: &str,
+    request: &Request,
+) -> Response {
     let accepted = accepted_format(request.accept_header().unwrap_or_default());
     let read = async {
         let options = ReadOptions::parse(&request.query, accepted.map(|(_, format)| format))?;
-        let busy = |_| ProxyError::new(429, "the proxy is serving too many reads at the same time: try again shortly");
-        let _permits = (proxy.reads.try_acquire().map_err(busy)?, proxy.shared.reads.try_acquire().map_err(busy)?);
+        let busy = |_| {
+            ProxyError::new(
+                429,
+                "the proxy is serving too many reads at the same time: try again shortly",
+            )
+        };
+        let _permits = (
+            proxy.reads.try_acquire().map_err(busy)?,
+            proxy.shared.reads.try_acquire().map_err(busy)?,
+        );
         let partition = find_partition(proxy, topic, partition).await?;
         let page = fetch_page(proxy, topic, partition, &options).await?;
         format_page(proxy, (topic, partition), &page, &options).await
@@ -81,9 +94,17 @@ pub(crate) async fn handle_request(proxy: &UserProxy, topic: &str, partition: &s
     match read.await {
         Ok(body) => {
             let content_type = accepted.map_or(V2_CONTENT_TYPE, |(name, _)| name);
-            Response { status: 200, content_type: Some(content_type.to_owned()), body: Body::from(body) }
+            Response {
+                status: 200,
+                content_type: Some(content_type.to_owned()),
+                body: Body::from(body),
+            }
         }
-        Err(error) => Reply { content_type: V2_CONTENT_TYPE, ..Reply::from(error) }.into_response(),
+        Err(error) => Reply {
+            content_type: V2_CONTENT_TYPE,
+            ..Reply::from(error)
+        }
+        .into_response(),
     }
 }
 
@@ -94,19 +115,31 @@ impl ReadOptions {
         let (mut count, mut max_bytes, mut wait_ms) = (DEFAULT_COUNT, DEFAULT_BYTES, 0);
         for parameter in query.split('&').filter(|parameter| !parameter.is_empty()) {
             let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
-            let invalid = |expected: &str| ProxyError::new(400, format!("`{name}` must be {expected}, not `{value}`"));
+            let invalid = |expected: &str| {
+                ProxyError::new(400, format!("`{name}` must be {expected}, not `{value}`"))
+            };
             let number = |range: RangeInclusive<i64>| {
                 let number = value.parse().ok().filter(|number| range.contains(number));
-                number.ok_or_else(|| invalid(&format!("a number from {} to {}", range.start(), range.end())))
+                number.ok_or_else(|| {
+                    invalid(&format!(
+                        "a number from {} to {}",
+                        range.start(),
+                        range.end()
+                    ))
+                })
             };
             match (name, value) {
                 ("offset" | "timestamp", _) if start.is_some() => {
-                    return Err(ProxyError::new(400, "pass only one `offset` or `timestamp`"));
+                    return Err(ProxyError::new(
+                        400,
+                        "pass only one `offset` or `timestamp`",
+                    ));
                 }
                 ("offset", "beginning") => start = Some(Start::Earliest),
                 ("offset", "end") => start = Some(Start::Latest),
                 ("offset", _) => {
-                    let offset = number(0..=i64::MAX).map_err(|_| invalid("an offset, `beginning` or `end`"))?;
+                    let offset = number(0..=i64::MAX)
+                        .map_err(|_| invalid("an offset, `beginning` or `end`"))?;
                     start = Some(Start::Offset(offset));
                 }
                 ("timestamp", _) => start = Some(Start::Timestamp(number(0..=i64::MAX)?)),
@@ -115,16 +148,26 @@ impl ReadOptions {
                 ("timeout", _) => wait_ms = number(0..=MAX_TIMEOUT_MS)?,
                 ("isolation_level", "read_committed") => isolation = Isolation::ReadCommitted,
                 ("isolation_level", "read_uncommitted") => isolation = Isolation::ReadUncommitted,
-                ("isolation_level", _) => return Err(invalid("read_committed or read_uncommitted")),
+                ("isolation_level", _) => {
+                    return Err(invalid("read_committed or read_uncommitted"));
+                }
                 ("format", _) => {
                     let known = "binary, string, json, avro, jsonschema or protobuf";
                     format = Some(Format::parse(value).ok_or_else(|| invalid(known))?);
                 }
-                _ => return Err(ProxyError::new(400, format!("unknown parameter `{name}`: use {PARAMETERS}"))),
+                _ => {
+                    return Err(ProxyError::new(
+                        400,
+                        format!("unknown parameter `{name}`: use {PARAMETERS}"),
+                    ));
+                }
             }
         }
         if accepted.is_some() && format != accepted {
-            return Err(ProxyError::new(40601, "`format` and the Accept header select different formats"));
+            return Err(ProxyError::new(
+                40601,
+                "`format` and the Accept header select different formats",
+            ));
         }
         Ok(ReadOptions {
             start: start.unwrap_or(Start::Earliest),
@@ -139,12 +182,22 @@ impl ReadOptions {
 
 async fn find_partition(proxy: &UserProxy, topic: &str, number: &str) -> Result<i32, ProxyError> {
     let described = proxy.admin.describe_topic(topic).await?;
-    let mut partitions = described.partitions.iter().map(|partition| partition.partition);
-    partitions.find(|known| known.to_string() == number).ok_or_else(|| ProxyError::new(40402, "Partition not found."))
+    let mut partitions = described
+        .partitions
+        .iter()
+        .map(|partition| partition.partition);
+    partitions
+        .find(|known| known.to_string() == number)
+        .ok_or_else(|| ProxyError::new(40402, "Partition not found."))
 }
 
 /// Fetches until a response contains a record, or until the end of the partition is reached and the wait is over.
-async fn fetch_page(proxy: &UserProxy, topic: &str, partition: i32, options: &ReadOptions) -> Result<Page, ProxyError> {
+async fn fetch_page(
+    proxy: &UserProxy,
+    topic: &str,
+    partition: i32,
+    options: &ReadOptions,
+) -> Result<Page, ProxyError> {
     let fetch_bytes = i32::try_from(options.max_bytes).unwrap_or(i32::MAX);
     let consumer_options = ConsumerOptions {
         isolation: options.isolation,
@@ -156,39 +209,71 @@ async fn fetch_page(proxy: &UserProxy, topic: &str, partition: i32, options: &Re
     };
     let mut consumer = Consumer::new(proxy.client.clone(), consumer_options);
     let next_offset = consumer.assign(topic, partition, options.start).await?;
-    let (beginning_offset, end_offset) = proxy.client.offset_range(topic, partition, options.isolation).await?;
-    let mut page = Page { records: Vec::new(), next_offset, beginning_offset, end_offset };
+    let (beginning_offset, end_offset) = proxy
+        .client
+        .offset_range(topic, partition, options.isolation)
+        .await?;
+    let mut page = Page {
+        records: Vec::new(),
+        next_offset,
+        beginning_offset,
+        end_offset,
+    };
     let (wait_until, mut has_fetched) = (Instant::now() + options.wait, false);
     while page.records.is_empty() {
         // The first fetch always runs, because it checks the offset and the user's permission to read.
         let is_at_end = has_fetched && page.next_offset >= page.end_offset;
-        let deadline = if is_at_end { wait_until } else { wait_until + FETCH_TIMEOUT };
+        let deadline = if is_at_end {
+            wait_until
+        } else {
+            wait_until + FETCH_TIMEOUT
+        };
         let fetched = match timeout_at(deadline, consumer.poll()).await {
             Ok(Err(error)) if error.code() == Some(ErrorCode::OffsetOutOfRange) => {
-                let (start, end) = proxy.client.offset_range(topic, partition, Isolation::ReadUncommitted).await?;
+                let (start, end) = proxy
+                    .client
+                    .offset_range(topic, partition, Isolation::ReadUncommitted)
+                    .await?;
                 let range = format!("its beginning offset is {start} and its end offset is {end}");
-                let message = format!("offset {} is out of range for {topic}-{partition}: {range}", page.next_offset);
+                let message = format!(
+                    "offset {} is out of range for {topic}-{partition}: {range}",
+                    page.next_offset
+                );
                 return Err(ProxyError::new(OFFSET_OUT_OF_RANGE_CODE, message));
             }
             Ok(fetched) => fetched?,
             Err(_) if has_fetched => break,
-            Err(_) => return Err(ProxyError::new(50003, format!("timed out reading {topic}-{partition}: try again"))),
+            Err(_) => {
+                return Err(ProxyError::new(
+                    50003,
+                    format!("timed out reading {topic}-{partition}: try again"),
+                ));
+            }
         };
         has_fetched = true;
         page.end_offset = consumer.end(topic, partition).unwrap_or(page.end_offset);
-        fetched.iter().try_for_each(|records| page.append(records, options))?;
+        fetched
+            .iter()
+            .try_for_each(|records| page.append(records, options))?;
     }
     Ok(page)
 }
 
 impl Page {
     /// Copies records up to the limits. `next_offset` also advances past transaction markers and aborted records.
-    fn append(&mut self, records: &PartitionRecords, options: &ReadOptions) -> Result<(), ProxyError> {
+    fn append(
+        &mut self,
+        records: &PartitionRecords,
+        options: &ReadOptions,
+    ) -> Result<(), ProxyError> {
         let mut bytes = 0;
         self.next_offset = records.next_offset();
         Ok(records.for_each(&mut |record| {
-            bytes += record.size() + record.headers().count() * size_of::<(String, Option<Vec<u8>>)>();
-            if self.records.len() == options.count || (bytes > options.max_bytes && !self.records.is_empty()) {
+            bytes +=
+                record.size() + record.headers().count() * size_of::<(String, Option<Vec<u8>>)>();
+            if self.records.len() == options.count
+                || (bytes > options.max_bytes && !self.records.is_empty())
+            {
                 self.next_offset = record.offset.0;
                 return ControlFlow::Break(());
             }
@@ -208,13 +293,21 @@ async fn format_page(
 ) -> Result<String, ProxyError> {
     let (mut list, mut next_offset) = (String::new(), page.next_offset);
     for record in &page.records {
-        match record.to_json(proxy, (topic, partition), options.format).await {
+        match record
+            .to_json(proxy, (topic, partition), options.format)
+            .await
+        {
             Ok(text) if list.is_empty() => list = text,
             Ok(text) if list.len() + text.len() < options.max_bytes => list.extend([",", &text]),
             Err(error) if list.is_empty() && error.code() == UNREADABLE_RECORD_CODE => {
                 let (offset, next) = (record.offset, record.offset + 1);
-                let fix = format!("read offset {offset} with format=binary, or continue at offset {next}");
-                return Err(ProxyError::new(error.code(), format!("{}; {fix}", error.message())));
+                let fix = format!(
+                    "read offset {offset} with format=binary, or continue at offset {next}"
+                );
+                return Err(ProxyError::new(
+                    error.code(),
+                    format!("{}; {fix}", error.message()),
+                ));
             }
             Err(error) if list.is_empty() => return Err(error),
             Ok(_) | Err(_) => {
@@ -223,7 +316,11 @@ async fn format_page(
             }
         }
     }
-    let Page { beginning_offset, end_offset, .. } = page;
+    let Page {
+        beginning_offset,
+        end_offset,
+        ..
+    } = page;
     Ok(format!(
         "{{\"records\":[{list}],\"next_offset\":{next_offset},\"beginning_offset\":{beginning_offset},\
          \"end_offset\":{end_offset}}}"
@@ -237,11 +334,19 @@ impl OwnedRecord {
             timestamp: record.timestamp.0,
             key: record.key.map(<[u8]>::to_vec),
             value: record.value.map(<[u8]>::to_vec),
-            headers: record.headers().map(|(name, value)| (name.into_owned(), value.map(<[u8]>::to_vec))).collect(),
+            headers: record
+                .headers()
+                .map(|(name, value)| (name.into_owned(), value.map(<[u8]>::to_vec)))
+                .collect(),
         }
     }
 
-    async fn to_json(&self, proxy: &UserProxy, tp: (&str, i32), format: Format) -> Result<String, ProxyError> {
+    async fn to_json(
+        &self,
+        proxy: &UserProxy,
+        tp: (&str, i32),
+        format: Format,
+    ) -> Result<String, ProxyError> {
         let decode = async |bytes: Option<&[u8]>, schema_header: &str| match bytes {
             // Embed JSON as it is stored, because parsing it could round its numbers.
             Some(bytes) if format == Format::Json && json_text::is_valid(bytes) => {
@@ -250,14 +355,23 @@ impl OwnedRecord {
             _ => {
                 let header = self.headers.iter().find(|(name, _)| name == schema_header);
                 let header = header.and_then(|(_, value)| value.as_deref());
-                proxy.decode_in_format(format, bytes, header).await.map(|json| json.to_string())
+                proxy
+                    .decode_in_format(format, bytes, header)
+                    .await
+                    .map(|json| json.to_string())
             }
         };
         let key = decode(self.key.as_deref(), wire_format::KEY_HEADER).await?;
         let value = decode(self.value.as_deref(), wire_format::VALUE_HEADER).await?;
         let header = |(name, value): &(String, Option<Vec<u8>>)| json!({"name": name, "value": value.as_ref().map(|value| BASE64_STANDARD.encode(value))});
         let headers: Value = self.headers.iter().map(header).collect();
-        let (topic, partition, OwnedRecord { offset, timestamp, .. }) = (json!(tp.0), tp.1, self);
+        let (
+            topic,
+            partition,
+            OwnedRecord {
+                offset, timestamp, ..
+            },
+        ) = (json!(tp.0), tp.1, self);
         Ok(format!(
             "{{\"topic\":{topic},\"key\":{key},\"value\":{value},\"partition\":{partition},\"offset\":{offset},\
              \"timestamp\":{timestamp},\"headers\":{headers}}}"

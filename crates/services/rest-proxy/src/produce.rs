@@ -23,18 +23,39 @@ const MAX_PENDING_RECORDS: usize = 1000;
 /// The attributes of a record.
 const RECORD_ATTRIBUTES: [&str; 5] = ["partition_id", "headers", "key", "value", "timestamp"];
 /// The attributes of a key or a value.
-const KEY_OR_VALUE_ATTRIBUTES: [&str; 6] = ["type", "data", "subject", "schema", "schema_id", "schema_version"];
+const KEY_OR_VALUE_ATTRIBUTES: [&str; 6] = [
+    "type",
+    "data",
+    "subject",
+    "schema",
+    "schema_id",
+    "schema_version",
+];
 
 /// Starts streaming responses while the request body is still arriving.
-pub(crate) fn stream_produce_responses(proxy: Rc<UserProxy>, topic: String, mut request: Request) -> Response {
+pub(crate) fn stream_produce_responses(
+    proxy: Rc<UserProxy>,
+    topic: String,
+    mut request: Request,
+) -> Response {
     let (responses, body) = Body::streamed();
     tokio::task::spawn_local(async move {
         let (schemas, pending) = (BTreeMap::new(), Vec::new());
-        let mut stream =
-            ProduceStream { proxy: &proxy, client_ip: request.client_ip, topic: &topic, schemas, pending, responses };
+        let mut stream = ProduceStream {
+            proxy: &proxy,
+            client_ip: request.client_ip,
+            topic: &topic,
+            schemas,
+            pending,
+            responses,
+        };
         stream.run(&mut request).await;
     });
-    Response { status: 200, content_type: Some(JSON_CONTENT_TYPE.to_owned()), body }
+    Response {
+        status: 200,
+        content_type: Some(JSON_CONTENT_TYPE.to_owned()),
+        body,
+    }
 }
 
 /// A record that was sent to the producer and is awaiting delivery, with the response fields known so far.
@@ -61,7 +82,11 @@ impl ProduceStream<'_> {
             let chunk = match request.next_chunk().await {
                 Ok(chunk) => chunk,
                 Err(rejected) => {
-                    return self.send_response(ProxyError::new(rejected.status.into(), rejected.message).json()).await;
+                    return self
+                        .send_response(
+                            ProxyError::new(rejected.status.into(), rejected.message).json(),
+                        )
+                        .await;
                 }
             };
             let is_end = chunk.is_none();
@@ -80,7 +105,13 @@ impl ProduceStream<'_> {
             if let Some(reason) = error {
                 self.flush().await?;
                 return self
-                    .send_response(ProxyError::new(400, format!("the request body is not valid JSON: {reason}")).json())
+                    .send_response(
+                        ProxyError::new(
+                            400,
+                            format!("the request body is not valid JSON: {reason}"),
+                        )
+                        .json(),
+                    )
                     .await;
             }
             self.flush().await?;
@@ -95,9 +126,16 @@ impl ProduceStream<'_> {
         let sent = self
             .send(object)
             .await
-            .unwrap_or_else(|failure| PendingProduce { delivery: Err(failure), response: Map::new() });
+            .unwrap_or_else(|failure| PendingProduce {
+                delivery: Err(failure),
+                response: Map::new(),
+            });
         self.pending.push(sent);
-        if self.pending.len() >= MAX_PENDING_RECORDS { self.flush().await } else { Some(()) }
+        if self.pending.len() >= MAX_PENDING_RECORDS {
+            self.flush().await
+        } else {
+            Some(())
+        }
     }
 
     async fn send(&mut self, object: &Value) -> Result<PendingProduce, ProxyError> {
@@ -105,16 +143,21 @@ impl ProduceStream<'_> {
         let partition = match object.get("partition_id") {
             None | Some(Value::Null) => None,
             Some(number) => Some(
-                number.as_i64().and_then(|n| i32::try_from(n).ok()).ok_or_else(|| wrong_type_error("partition_id"))?,
+                number
+                    .as_i64()
+                    .and_then(|n| i32::try_from(n).ok())
+                    .ok_or_else(|| wrong_type_error("partition_id"))?,
             ),
         };
         let time = match object.get("timestamp") {
             None | Some(Value::Null) => now(),
-            Some(Value::String(text)) => {
-                text.parse::<prost_types::Timestamp>().map_err(|_| wrong_type_error("timestamp"))?
-            }
+            Some(Value::String(text)) => text
+                .parse::<prost_types::Timestamp>()
+                .map_err(|_| wrong_type_error("timestamp"))?,
             Some(other) => {
-                let millis = other.as_i64().ok_or_else(|| wrong_type_error("timestamp"))?;
+                let millis = other
+                    .as_i64()
+                    .ok_or_else(|| wrong_type_error("timestamp"))?;
                 prost_types::Timestamp {
                     seconds: millis.div_euclid(1000),
                     nanos: (millis.rem_euclid(1000) * 1_000_000) as i32,
@@ -126,8 +169,13 @@ impl ProduceStream<'_> {
         let key = self.encode(object, "key", &mut response).await?;
         let value = self.encode(object, "value", &mut response).await?;
         let headers = parse_headers(object)?;
-        let headers: Vec<Header<'_>> =
-            headers.iter().map(|(key, value)| Header { key, value: value.as_deref() }).collect();
+        let headers: Vec<Header<'_>> = headers
+            .iter()
+            .map(|(key, value)| Header {
+                key,
+                value: value.as_deref(),
+            })
+            .collect();
         let record = ProducerRecord {
             partition,
             key: key.as_deref(),
@@ -136,12 +184,23 @@ impl ProduceStream<'_> {
             timestamp_ms: time.seconds * 1000 + i64::from(time.nanos / 1_000_000),
         };
         let delivery = self.proxy.producer().await?.send(self.topic, &record).await;
-        let exists = |partition| self.proxy.client.metadata().partition(self.topic, partition).is_some();
+        let exists = |partition| {
+            self.proxy
+                .client
+                .metadata()
+                .partition(self.topic, partition)
+                .is_some()
+        };
         let unknown = |error: client::Error| match &error {
-            client::Error::Invalid(reason) if !partition.is_none_or(exists) => ProxyError::new(40401, reason.clone()),
+            client::Error::Invalid(reason) if !partition.is_none_or(exists) => {
+                ProxyError::new(40401, reason.clone())
+            }
             _ => ProxyError::from(error),
         };
-        Ok(PendingProduce { delivery: delivery.map_err(unknown), response })
+        Ok(PendingProduce {
+            delivery: delivery.map_err(unknown),
+            response,
+        })
     }
 
     /// Encodes a record's key or value, as selected by `part`, and adds the fields that describe it to `response`.
@@ -151,11 +210,17 @@ impl ProduceStream<'_> {
         part: &str,
         response: &mut Map<String, Value>,
     ) -> Result<Option<Vec<u8>>, ProxyError> {
-        let Some(entity) = object.get(part).filter(|entity| !entity.is_null()) else { return Ok(None) };
+        let Some(entity) = object.get(part).filter(|entity| !entity.is_null()) else {
+            return Ok(None);
+        };
         check_known_fields(entity, &KEY_OR_VALUE_ATTRIBUTES)?;
         let text = |name: &str| entity.get(name).and_then(Value::as_str);
-        let number =
-            |name: &str| entity.get(name).and_then(Value::as_i64).and_then(|number| i32::try_from(number).ok());
+        let number = |name: &str| {
+            entity
+                .get(name)
+                .and_then(Value::as_i64)
+                .and_then(|number| i32::try_from(number).ok())
+        };
         let format = match text("type") {
             Some(name) => Some(Format::parse(name).ok_or_else(|| {
                 let all = "BINARY, AVRO, JSON, JSONSCHEMA, PROTOBUF, STRING";
@@ -170,7 +235,11 @@ impl ProduceStream<'_> {
             }
             // The data needs a schema. If the request does not identify one, the topic's latest schema is used.
             None | Some(Format::Schema(_)) => {
-                let kind = if let Some(Format::Schema(kind)) = format { Some(kind) } else { None };
+                let kind = if let Some(Format::Schema(kind)) = format {
+                    Some(kind)
+                } else {
+                    None
+                };
                 let mut named = entity.clone();
                 if let Some(fields) = named.as_object_mut() {
                     fields.remove("data");
@@ -184,8 +253,14 @@ impl ProduceStream<'_> {
                         id: number("schema_id"),
                         version: number("schema_version"),
                     };
-                    let known =
-                        self.proxy.resolve_schema(self.client_ip, &format!("{}-{part}", self.topic), &selector).await?;
+                    let known = self
+                        .proxy
+                        .resolve_schema(
+                            self.client_ip,
+                            &format!("{}-{part}", self.topic),
+                            &selector,
+                        )
+                        .await?;
                     self.schemas.insert(named.clone(), known);
                 }
                 let known = &self.schemas[&named];
@@ -223,7 +298,10 @@ impl ProduceStream<'_> {
     }
 
     async fn send_response(&mut self, response: Value) -> Option<()> {
-        self.responses.send(format!("{response}\r\n").into()).await.ok()
+        self.responses
+            .send(format!("{response}\r\n").into())
+            .await
+            .ok()
     }
 }
 
@@ -238,7 +316,9 @@ fn parse_complete_objects(buffer: &[u8], is_end: bool) -> (Vec<Value>, usize, Op
                 consumed = objects.byte_offset();
                 read.push(object);
             }
-            Some(Err(error)) if error.is_eof() && !is_end && buffer.len() - consumed < OBJECT_BYTES_MAX => {
+            Some(Err(error))
+                if error.is_eof() && !is_end && buffer.len() - consumed < OBJECT_BYTES_MAX =>
+            {
                 return (read, consumed, None);
             }
             Some(Err(error)) => return (read, consumed, Some(error.to_string())),
@@ -255,17 +335,28 @@ type Headers = Vec<(String, Option<Vec<u8>>)>;
 
 fn parse_headers(object: &Value) -> Result<Headers, ProxyError> {
     let header = |header: &Value| {
-        let name = header.get("name").and_then(Value::as_str).ok_or_else(|| wrong_type_error("headers"))?;
+        let name = header
+            .get("name")
+            .and_then(Value::as_str)
+            .ok_or_else(|| wrong_type_error("headers"))?;
         let value = match header.get("value") {
             None | Some(Value::Null) => None,
             Some(text) => {
-                let decoded = text.as_str().and_then(|text| BASE64_STANDARD.decode(text).ok());
+                let decoded = text
+                    .as_str()
+                    .and_then(|text| BASE64_STANDARD.decode(text).ok());
                 Some(decoded.ok_or_else(|| wrong_type_error("headers"))?)
             }
         };
         Ok((name.to_owned(), value))
     };
-    object.get("headers").and_then(Value::as_array).into_iter().flatten().map(header).collect()
+    object
+        .get("headers")
+        .and_then(Value::as_array)
+        .into_iter()
+        .flatten()
+        .map(header)
+        .collect()
 }
 
 #[expect(
@@ -275,7 +366,10 @@ fn parse_headers(object: &Value) -> Result<Headers, ProxyError> {
 pub(crate) fn now() -> prost_types::Timestamp {
     let now = prost_types::Timestamp::from(std::time::SystemTime::now());
     // Kafka timestamps have millisecond precision.
-    prost_types::Timestamp { nanos: now.nanos / 1_000_000 * 1_000_000, ..now }
+    prost_types::Timestamp {
+        nanos: now.nanos / 1_000_000 * 1_000_000,
+        ..now
+    }
 }
 
 #[cfg(test)]
@@ -286,10 +380,21 @@ mod tests {
     #[test]
     fn objects_are_parsed_as_soon_as_they_are_complete() {
         let buffer = br#"{"a": 1}{"a": 2} {"a": "#;
-        assert_eq!(parse_complete_objects(buffer, false), (vec![json!({"a": 1}), json!({"a": 2})], 16, None));
+        assert_eq!(
+            parse_complete_objects(buffer, false),
+            (vec![json!({"a": 1}), json!({"a": 2})], 16, None)
+        );
         let (objects, consumed, error) = parse_complete_objects(buffer, true);
-        assert_eq!((objects.len(), consumed, error.is_some()), (2, 16, true), "the body ended inside an object");
+        assert_eq!(
+            (objects.len(), consumed, error.is_some()),
+            (2, 16, true),
+            "the body ended inside an object"
+        );
         let (objects, _, error) = parse_complete_objects(br#"{"a": 1} x {"a": 2}"#, false);
-        assert_eq!((objects.len(), error.is_some()), (1, true), "nothing should be parsed after a syntax error");
+        assert_eq!(
+            (objects.len(), error.is_some()),
+            (1, true),
+            "nothing should be parsed after a syntax error"
+        );
     }
 }

@@ -18,11 +18,19 @@ pub(crate) struct Reply {
 
 impl Reply {
     pub(crate) fn ok(json: Value) -> Reply {
-        Reply { status: 200, content_type: JSON_CONTENT_TYPE, json }
+        Reply {
+            status: 200,
+            content_type: JSON_CONTENT_TYPE,
+            json,
+        }
     }
 
     pub(crate) fn no_content() -> Reply {
-        Reply { status: 204, content_type: JSON_CONTENT_TYPE, json: Value::Null }
+        Reply {
+            status: 204,
+            content_type: JSON_CONTENT_TYPE,
+            json: Value::Null,
+        }
     }
 
     pub(crate) fn into_response(self) -> Response {
@@ -30,13 +38,21 @@ impl Reply {
             Value::Null => (None, String::new()),
             json => (Some(self.content_type.to_owned()), json.to_string()),
         };
-        Response { status: self.status, content_type, body: Body::from(body) }
+        Response {
+            status: self.status,
+            content_type,
+            body: Body::from(body),
+        }
     }
 }
 
 impl From<ProxyError> for Reply {
     fn from(failure: ProxyError) -> Reply {
-        Reply { status: failure.status(), content_type: JSON_CONTENT_TYPE, json: failure.json() }
+        Reply {
+            status: failure.status(),
+            content_type: JSON_CONTENT_TYPE,
+            json: failure.json(),
+        }
     }
 }
 
@@ -101,7 +117,10 @@ impl From<Error> for ProxyError {
             _ => 50002,
         };
         match error {
-            Error::Broker { message: Some(message), .. } if !message.is_empty() => ProxyError::new(code, message),
+            Error::Broker {
+                message: Some(message),
+                ..
+            } if !message.is_empty() => ProxyError::new(code, message),
             error => ProxyError::new(code, error.to_string()),
         }
     }
@@ -110,9 +129,14 @@ impl From<Error> for ProxyError {
 /// Checks that `json` is an object with only the `known` fields. Unknown fields are rejected instead of being silently
 /// ignored.
 pub(crate) fn check_known_fields(json: &Value, known: &[&str]) -> Result<(), ProxyError> {
-    let fields = json.as_object().ok_or_else(|| ProxyError::new(400, format!("{json} is not an object")))?;
+    let fields = json
+        .as_object()
+        .ok_or_else(|| ProxyError::new(400, format!("{json} is not an object")))?;
     match fields.keys().find(|name| !known.contains(&name.as_str())) {
-        Some(name) => Err(ProxyError::new(400, format!("Unrecognized field \"{name}\", not marked as ignorable"))),
+        Some(name) => Err(ProxyError::new(
+            400,
+            format!("Unrecognized field \"{name}\", not marked as ignorable"),
+        )),
         None => Ok(()),
     }
 }
@@ -132,5 +156,13 @@ pub(crate) fn parse_number_param<T: std::str::FromStr>(
     value: Option<&str>,
 ) -> Result<Option<T>, ProxyError> {
     let number = value.map(str::parse).transpose();
-    number.map_err(|_| ProxyError::new(400, format!("`{name}` must be a number, not {}", value.unwrap_or_default())))
+    number.map_err(|_| {
+        ProxyError::new(
+            400,
+            format!(
+                "`{name}` must be a number, not {}",
+                value.unwrap_or_default()
+            ),
+        )
+    })
 }

@@ -28,7 +28,11 @@ impl V3Request<'_> {
         match path {
             ["clusters"] => {
                 self.handle_get_only(async || {
-                    Ok(self.list_json("KafkaClusterList", "/v3/clusters", vec![self.cluster_json()]))
+                    Ok(self.list_json(
+                        "KafkaClusterList",
+                        "/v3/clusters",
+                        vec![self.cluster_json()],
+                    ))
                 })
                 .await
             }
@@ -38,21 +42,33 @@ impl V3Request<'_> {
             ["clusters", _, "topics", rest @ ..] => self.route_topics(rest).await,
             ["clusters", _, "consumer-groups", rest @ ..] => self.route_groups(rest).await,
             ["clusters", _, "acls"] => self.route_acls().await,
-            ["clusters", _, "broker-configs:alter"] => self.alter_configs(&default_broker_resource()).await,
-            ["clusters", _, "broker-configs", rest @ ..] => self.route_configs(&default_broker_resource(), rest).await,
+            ["clusters", _, "broker-configs:alter"] => {
+                self.alter_configs(&default_broker_resource()).await
+            }
+            ["clusters", _, "broker-configs", rest @ ..] => {
+                self.route_configs(&default_broker_resource(), rest).await
+            }
             _ => Err(ProxyError::not_found()),
         }
     }
 
-    async fn handle_get_only(&self, handler: impl AsyncFnOnce() -> Result<Value, ProxyError>) -> HandlerResult {
-        if self.method == "GET" { Ok(Reply::ok(handler().await?)) } else { Err(ProxyError::method_not_allowed()) }
+    async fn handle_get_only(
+        &self,
+        handler: impl AsyncFnOnce() -> Result<Value, ProxyError>,
+    ) -> HandlerResult {
+        if self.method == "GET" {
+            Ok(Reply::ok(handler().await?))
+        } else {
+            Err(ProxyError::method_not_allowed())
+        }
     }
 
     /// Parses the body, rejecting fields that are not in `known`.
     fn parse_json_body(&self, known: &[&str]) -> Result<Value, ProxyError> {
         let json = serde_json::from_slice(self.body);
-        let json =
-            json.map_err(|error| ProxyError::new(400, format!("the request body is not valid JSON: {error}")))?;
+        let json = json.map_err(|error| {
+            ProxyError::new(400, format!("the request body is not valid JSON: {error}"))
+        })?;
         check_known_fields(&json, known)?;
         Ok(json)
     }
@@ -114,8 +130,12 @@ impl V3Request<'_> {
                 }),
             )
         };
-        let known =
-            |id: &str| brokers.iter().find(|broker| broker.id.to_string() == id).ok_or_else(ProxyError::not_found);
+        let known = |id: &str| {
+            brokers
+                .iter()
+                .find(|broker| broker.id.to_string() == id)
+                .ok_or_else(ProxyError::not_found)
+        };
         match path {
             [] => {
                 self.handle_get_only(async || {
@@ -143,11 +163,19 @@ impl V3Request<'_> {
                 let id = known(id)?.id;
                 let mut replicas = Vec::new();
                 for topic in self.proxy.admin.list_topics().await? {
-                    let hosted = topic.partitions.iter().filter(|partition| partition.replicas.contains(&id));
-                    replicas.extend(hosted.map(|partition| self.replica_json(&topic.name, partition, id)));
+                    let hosted = topic
+                        .partitions
+                        .iter()
+                        .filter(|partition| partition.replicas.contains(&id));
+                    replicas.extend(
+                        hosted.map(|partition| self.replica_json(&topic.name, partition, id)),
+                    );
                 }
                 let path = self.cluster_path(&format!("/brokers/{id}/partition-replicas"));
-                self.handle_get_only(async || Ok(self.list_json("KafkaReplicaList", &path, replicas))).await
+                self.handle_get_only(async || {
+                    Ok(self.list_json("KafkaReplicaList", &path, replicas))
+                })
+                .await
             }
             _ => Err(ProxyError::not_found()),
         }
@@ -159,24 +187,42 @@ impl V3Request<'_> {
             ("GET", []) => {
                 let topics = admin.list_topics().await?;
                 let topics = topics.iter().map(|topic| self.topic_json(topic)).collect();
-                Ok(Reply::ok(self.list_json("KafkaTopicList", &self.cluster_path("/topics"), topics)))
+                Ok(Reply::ok(self.list_json(
+                    "KafkaTopicList",
+                    &self.cluster_path("/topics"),
+                    topics,
+                )))
             }
             ("POST", []) => self.create_topic().await,
-            ("GET", [name]) => Ok(Reply::ok(self.topic_json(&admin.describe_topic(name).await?))),
+            ("GET", [name]) => Ok(Reply::ok(
+                self.topic_json(&admin.describe_topic(name).await?),
+            )),
             ("DELETE", [name]) => {
                 admin.delete_topic(name).await?;
                 Ok(Reply::no_content())
             }
             ("PATCH", [name]) => {
-                let count = parse_number_field(&self.parse_json_body(&["partitions_count"])?, "partitions_count")?;
-                let count = count.ok_or_else(|| ProxyError::new(400, "partitions_count is missing"))?;
+                let count = parse_number_field(
+                    &self.parse_json_body(&["partitions_count"])?,
+                    "partitions_count",
+                )?;
+                let count =
+                    count.ok_or_else(|| ProxyError::new(400, "partitions_count is missing"))?;
                 admin.create_partitions(name, count, false).await?;
-                Ok(Reply::ok(self.topic_json(&admin.describe_topic(name).await?)))
+                Ok(Reply::ok(
+                    self.topic_json(&admin.describe_topic(name).await?),
+                ))
             }
             ("POST", [name, "configs:alter"]) => self.alter_configs(&topic_configs(name)).await,
-            (_, [name, "configs", rest @ ..]) => self.route_configs(&topic_configs(name), rest).await,
-            ("GET", [name, "partitions", number, "reassignment"]) => self.list_reassignments(name, number).await,
-            ("GET", [name, "partitions", rest @ ..]) => self.route_partitions(&admin.describe_topic(name).await?, rest),
+            (_, [name, "configs", rest @ ..]) => {
+                self.route_configs(&topic_configs(name), rest).await
+            }
+            ("GET", [name, "partitions", number, "reassignment"]) => {
+                self.list_reassignments(name, number).await
+            }
+            ("GET", [name, "partitions", rest @ ..]) => {
+                self.route_partitions(&admin.describe_topic(name).await?, rest)
+            }
             (_, [] | [_]) => Err(ProxyError::method_not_allowed()),
             _ => Err(ProxyError::not_found()),
         }
@@ -202,10 +248,18 @@ impl V3Request<'_> {
     }
 
     async fn create_topic(&self) -> HandlerResult {
-        let known = ["topic_name", "partitions_count", "replication_factor", "configs", "validate_only"];
+        let known = [
+            "topic_name",
+            "partitions_count",
+            "replication_factor",
+            "configs",
+            "validate_only",
+        ];
         let body = self.parse_json_body(&known)?;
         let name = body.get("topic_name").and_then(Value::as_str);
-        let name = name.ok_or_else(|| ProxyError::new(400, "topic_name is missing"))?.to_owned();
+        let name = name
+            .ok_or_else(|| ProxyError::new(400, "topic_name is missing"))?
+            .to_owned();
         let validate_only = match body.get("validate_only") {
             None | Some(Value::Null) => false,
             Some(Value::Bool(validate_only)) => *validate_only,
@@ -224,10 +278,17 @@ impl V3Request<'_> {
         let created = self.proxy.admin.create_topic(&topic, validate_only).await?;
         if !validate_only {
             let described = self.proxy.admin.describe_topic(&name).await?;
-            return Ok(Reply { status: 201, ..Reply::ok(self.topic_json(&described)) });
+            return Ok(Reply {
+                status: 201,
+                ..Reply::ok(self.topic_json(&described))
+            });
         }
-        let mut resource =
-            self.topic_json(&TopicMetadata { name, id: created.id, internal: false, partitions: Vec::new() });
+        let mut resource = self.topic_json(&TopicMetadata {
+            name,
+            id: created.id,
+            internal: false,
+            partitions: Vec::new(),
+        });
         resource["partitions_count"] = json!(created.partitions);
         resource["replication_factor"] = json!(created.replication_factor);
         Ok(Reply::ok(resource))
@@ -248,8 +309,9 @@ impl V3Request<'_> {
     }
 
     fn route_partitions(&self, topic: &TopicMetadata, path: &[&str]) -> HandlerResult {
-        let location =
-            |partition: &PartitionMetadata| format!("/topics/{}/partitions/{}", topic.name, partition.partition);
+        let location = |partition: &PartitionMetadata| {
+            format!("/topics/{}/partitions/{}", topic.name, partition.partition)
+        };
         let to_json = |partition: &PartitionMetadata| {
             let path = location(partition);
             self.resource_json(
@@ -265,13 +327,20 @@ impl V3Request<'_> {
             )
         };
         let find = |number: &str| {
-            let found = topic.partitions.iter().find(|partition| partition.partition.to_string() == number);
+            let found = topic
+                .partitions
+                .iter()
+                .find(|partition| partition.partition.to_string() == number);
             found.ok_or_else(ProxyError::not_found)
         };
         Ok(Reply::ok(match path {
             [] => {
                 let path = self.cluster_path(&format!("/topics/{}/partitions", topic.name));
-                self.list_json("KafkaPartitionList", &path, topic.partitions.iter().map(to_json).collect())
+                self.list_json(
+                    "KafkaPartitionList",
+                    &path,
+                    topic.partitions.iter().map(to_json).collect(),
+                )
             }
             [number] => to_json(find(number)?),
             [number, "replicas"] => {
@@ -289,8 +358,15 @@ impl V3Request<'_> {
             }
             [number, "replicas", broker] => {
                 let partition = find(number)?;
-                let broker = partition.replicas.iter().find(|replica| replica.to_string() == **broker);
-                self.replica_json(&topic.name, partition, *broker.ok_or_else(ProxyError::not_found)?)
+                let broker = partition
+                    .replicas
+                    .iter()
+                    .find(|replica| replica.to_string() == **broker);
+                self.replica_json(
+                    &topic.name,
+                    partition,
+                    *broker.ok_or_else(ProxyError::not_found)?,
+                )
             }
             _ => return Err(ProxyError::not_found()),
         }))
@@ -299,13 +375,21 @@ impl V3Request<'_> {
     async fn route_configs(&self, resource: &ConfigurableResource, path: &[&str]) -> HandlerResult {
         let admin = &self.proxy.admin;
         let set = async |name: &str, value: Option<String>| {
-            admin.alter_configs(&resource.resource, &BTreeMap::from([(name.to_owned(), value)])).await?;
+            admin
+                .alter_configs(
+                    &resource.resource,
+                    &BTreeMap::from([(name.to_owned(), value)]),
+                )
+                .await?;
             Ok(Reply::no_content())
         };
         match (self.method, path) {
             ("GET", []) => {
                 let entries = admin.describe_configs(&resource.resource).await?;
-                let data = entries.iter().map(|entry| self.config_json(resource, entry)).collect();
+                let data = entries
+                    .iter()
+                    .map(|entry| self.config_json(resource, entry))
+                    .collect();
                 Ok(Reply::ok(self.list_json(
                     &format!("{}List", resource.kind),
                     &self.cluster_path(&resource.path),
@@ -314,7 +398,10 @@ impl V3Request<'_> {
             }
             ("GET", [name]) => {
                 let entries = admin.describe_configs(&resource.resource).await?;
-                let entry = entries.iter().find(|entry| entry.name == *name).ok_or_else(ProxyError::not_found)?;
+                let entry = entries
+                    .iter()
+                    .find(|entry| entry.name == *name)
+                    .ok_or_else(ProxyError::not_found)?;
                 Ok(Reply::ok(self.config_json(resource, entry)))
             }
             ("PUT", [name]) => {
@@ -346,7 +433,10 @@ impl V3Request<'_> {
 
     async fn alter_configs(&self, resource: &ConfigurableResource) -> HandlerResult {
         let changes = parse_config_changes(self.parse_json_body(&["data"])?.get("data"))?;
-        self.proxy.admin.alter_configs(&resource.resource, &changes).await?;
+        self.proxy
+            .admin
+            .alter_configs(&resource.resource, &changes)
+            .await?;
         Ok(Reply::no_content())
     }
 }
@@ -385,16 +475,26 @@ fn default_broker_resource() -> ConfigurableResource {
 }
 
 /// Parses config changes. `None` resets a config to its default.
-fn parse_config_changes(list: Option<&Value>) -> Result<BTreeMap<String, Option<String>>, ProxyError> {
+fn parse_config_changes(
+    list: Option<&Value>,
+) -> Result<BTreeMap<String, Option<String>>, ProxyError> {
     let change = |change: &Value| {
         check_known_fields(change, &["name", "value", "operation"])?;
         let name = change.get("name").and_then(Value::as_str);
-        let name = name.ok_or_else(|| ProxyError::new(400, "a config entry is missing its name"))?;
-        let value = match change.get("operation").and_then(scalar_to_string).as_deref() {
+        let name =
+            name.ok_or_else(|| ProxyError::new(400, "a config entry is missing its name"))?;
+        let value = match change
+            .get("operation")
+            .and_then(scalar_to_string)
+            .as_deref()
+        {
             None | Some("SET") => change.get("value").and_then(scalar_to_string),
             Some("DELETE") => None,
             Some(other) => {
-                return Err(ProxyError::new(400, format!("invalid operation {other}: expected SET or DELETE")));
+                return Err(ProxyError::new(
+                    400,
+                    format!("invalid operation {other}: expected SET or DELETE"),
+                ));
             }
         };
         Ok((name.to_owned(), value))
@@ -408,7 +508,11 @@ fn parse_config_changes(list: Option<&Value>) -> Result<BTreeMap<String, Option<
 
 /// Parses an optional numeric field.
 fn parse_number_field<T: TryFrom<i64>>(body: &Value, name: &str) -> Result<Option<T>, ProxyError> {
-    let Some(value) = body.get(name).filter(|value| !value.is_null()) else { return Ok(None) };
+    let Some(value) = body.get(name).filter(|value| !value.is_null()) else {
+        return Ok(None);
+    };
     let number = value.as_i64().and_then(|number| T::try_from(number).ok());
-    number.map(Some).ok_or_else(|| ProxyError::new(400, format!("invalid value {value} for {name}")))
+    number
+        .map(Some)
+        .ok_or_else(|| ProxyError::new(400, format!("invalid value {value} for {name}")))
 }

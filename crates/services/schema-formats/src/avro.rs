@@ -70,9 +70,17 @@ struct NamedType {
 
 #[derive(Clone, Debug)]
 enum NamedTypeBody {
-    Record { is_error: bool, fields: Vec<Field> },
-    Enum { symbols: Vec<String>, default: Option<String> },
-    Fixed { size: usize },
+    Record {
+        is_error: bool,
+        fields: Vec<Field>,
+    },
+    Enum {
+        symbols: Vec<String>,
+        default: Option<String>,
+    },
+    Fixed {
+        size: usize,
+    },
 }
 
 #[derive(Clone, Debug)]
@@ -98,8 +106,14 @@ impl Name {
     /// Parses a name within the namespace `space`. A dotted name specifies its own namespace.
     fn new(text: &str, space: Option<&str>) -> Name {
         match text.rsplit_once('.') {
-            Some((space, name)) => Name { namespace: non_empty(space), name: name.to_owned() },
-            None => Name { namespace: space.and_then(non_empty), name: text.to_owned() },
+            Some((space, name)) => Name {
+                namespace: non_empty(space),
+                name: name.to_owned(),
+            },
+            None => Name {
+                namespace: space.and_then(non_empty),
+                name: text.to_owned(),
+            },
         }
     }
 

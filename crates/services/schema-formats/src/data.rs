@@ -30,8 +30,9 @@ impl Schema {
             Schema::Json(_) => serde_json::from_slice(data)
                 .map_err(|error| ValidationError(format!("the data is not valid JSON: {error}"))),
             Schema::Protobuf(schema) => {
-                let indexes = wire_format::read_message_indexes(data)
-                    .ok_or_else(|| ValidationError("the data has no valid Protobuf message indexes".to_owned()))?;
+                let indexes = wire_format::read_message_indexes(data).ok_or_else(|| {
+                    ValidationError("the data has no valid Protobuf message indexes".to_owned())
+                })?;
                 schema.decode(&indexes.0, indexes.1)
             }
         }
@@ -44,10 +45,12 @@ impl Schema {
     pub fn encode(&self, json: &Json, form: JsonForm) -> Result<Vec<u8>, ValidationError> {
         match self {
             // Encode with the schema, which applies a logical type such as `decimal`, and remove the length prefix.
-            Schema::Avro(schema) if schema.is_plain_bytes() => match schema.decode(&schema.encode(json, form)?)? {
-                Value::Bytes(bytes) => Ok(bytes),
-                _ => unreachable!("the type bytes should decode to bytes"),
-            },
+            Schema::Avro(schema) if schema.is_plain_bytes() => {
+                match schema.decode(&schema.encode(json, form)?)? {
+                    Value::Bytes(bytes) => Ok(bytes),
+                    _ => unreachable!("the type bytes should decode to bytes"),
+                }
+            }
             Schema::Avro(schema) => schema.encode(json, form),
             Schema::Json(schema) => {
                 schema.validate(json)?;
@@ -66,14 +69,21 @@ impl Schema {
     ///
     /// # Errors
     /// Returns an error if the text is not JSON or does not match the schema.
-    pub fn encode_json_text(&self, text: &[u8], message: &[usize]) -> Result<Vec<u8>, ValidationError> {
-        let json = serde_json::from_slice(text).map_err(|error| ValidationError(format!("invalid JSON: {error}")))?;
+    pub fn encode_json_text(
+        &self,
+        text: &[u8],
+        message: &[usize],
+    ) -> Result<Vec<u8>, ValidationError> {
+        let json = serde_json::from_slice(text)
+            .map_err(|error| ValidationError(format!("invalid JSON: {error}")))?;
         match self {
             Schema::Avro(_) => self.encode(&json, JsonForm::HumanReadable),
             Schema::Json(schema) => schema.validate(&json).map(|()| text.to_vec()),
-            Schema::Protobuf(schema) => {
-                Ok([wire_format::encode_message_indexes(message), schema.encode(message, &json)?].concat())
-            }
+            Schema::Protobuf(schema) => Ok([
+                wire_format::encode_message_indexes(message),
+                schema.encode(message, &json)?,
+            ]
+            .concat()),
         }
     }
 
@@ -82,10 +92,15 @@ impl Schema {
     ///
     /// # Errors
     /// Returns an error if the text matches the schema in neither way.
-    pub fn encode_user_text(&self, text: &str, message: &[usize]) -> Result<Vec<u8>, ValidationError> {
+    pub fn encode_user_text(
+        &self,
+        text: &str,
+        message: &[usize],
+    ) -> Result<Vec<u8>, ValidationError> {
         let as_string = || self.encode_json_text(Json::from(text).to_string().as_bytes(), message);
         // A JSON Schema that only constrains objects accepts any string, so a malformed object must not become one.
-        let must_be_json = text.trim_start().starts_with(['{', '[']) && !matches!(self, Schema::Avro(_));
+        let must_be_json =
+            text.trim_start().starts_with(['{', '[']) && !matches!(self, Schema::Avro(_));
         match self.encode_json_text(text.as_bytes(), message) {
             Err(reason) if !must_be_json => as_string().map_err(|_| reason),
             encoded => encoded,
@@ -120,7 +135,10 @@ impl SchemaRecordDecoder {
     /// Creates a decoder that looks up schemas in the given registry state.
     #[must_use]
     pub fn new(state: RegistryState) -> SchemaRecordDecoder {
-        SchemaRecordDecoder { state, cache: BTreeMap::new() }
+        SchemaRecordDecoder {
+            state,
+            cache: BTreeMap::new(),
+        }
     }
 
     /// Returns the registry state in which schemas are looked up.
@@ -134,7 +152,12 @@ impl SchemaRecordDecoder {
     pub fn schema_id(&self, bytes: &[u8], header: Option<&[u8]>) -> Option<i32> {
         match header.and_then(wire_format::split_header_guid) {
             Some((guid, _)) => self.id_for_guid(guid),
-            None => Some(self.state.schema_by_id(wire_format::split_schema_id(bytes)?.0, None).ok()?.id),
+            None => Some(
+                self.state
+                    .schema_by_id(wire_format::split_schema_id(bytes)?.0, None)
+                    .ok()?
+                    .id,
+            ),
         }
     }
 
@@ -149,8 +172,9 @@ impl SchemaRecordDecoder {
         header: Option<&[u8]>,
     ) -> Result<Option<SchemaAndPayload>, ValidationError> {
         if let Some((guid, indexes)) = header.and_then(wire_format::split_header_guid) {
-            let id =
-                self.id_for_guid(guid).ok_or_else(|| ValidationError(format!("schema {guid} is not registered")))?;
+            let id = self
+                .id_for_guid(guid)
+                .ok_or_else(|| ValidationError(format!("schema {guid} is not registered")))?;
             return Ok(Some((self.schema(id)?, [indexes, bytes].concat())));
         }
         match wire_format::split_schema_id(bytes) {
@@ -164,7 +188,10 @@ impl SchemaRecordDecoder {
     }
 
     fn id_for_guid(&self, guid: Guid) -> Option<i32> {
-        self.state.schema_by_guid(&guid.to_string()).ok().map(|(version, _)| version.id)
+        self.state
+            .schema_by_guid(&guid.to_string())
+            .ok()
+            .map(|(version, _)| version.id)
     }
 
     fn schema(&mut self, id: i32) -> Result<Arc<Schema>, ValidationError> {
@@ -206,20 +233,34 @@ mod tests {
         let protobuf = r#"syntax = "proto3"; import "google/protobuf/timestamp.proto"; enum E { A = 0; }
             message R { string name = 1; R next = 2; map<int32, E> m = 3; repeated bytes b = 4;
             oneof o { int64 x = 5; bool y = 6; } google.protobuf.Timestamp at = 7; }"#;
-        for (kind, text) in [(SchemaType::Avro, avro), (SchemaType::Json, json), (SchemaType::Protobuf, protobuf)] {
+        for (kind, text) in [
+            (SchemaType::Avro, avro),
+            (SchemaType::Json, json),
+            (SchemaType::Protobuf, protobuf),
+        ] {
             let schema = Schema::parse(kind, text, &[]).expect("the schema should parse");
             let sample = schema.sample(&[0]);
             assert_eq!(sample["name"], "", "{sample}");
-            assert_eq!(schema.encode_user_text(&sample.to_string(), &[0]).err(), None, "{sample}");
+            assert_eq!(
+                schema.encode_user_text(&sample.to_string(), &[0]).err(),
+                None,
+                "{sample}"
+            );
         }
     }
 
     #[test]
     fn protobuf_mismatch_names_the_field() {
         let text = r#"syntax = "proto3"; message R { string a = 1; repeated L lines = 2; } message L { int32 n = 1; }"#;
-        let schema = Schema::parse(SchemaType::Protobuf, text, &[]).expect("the schema should parse");
-        let error = schema.encode_user_text(r#"{"a":"x","lines":[{"n":1},{"n":true}]}"#, &[0]).expect_err("not an int");
-        assert!(error.0.starts_with(r#"field "lines": field "n": "#), "{error}");
+        let schema =
+            Schema::parse(SchemaType::Protobuf, text, &[]).expect("the schema should parse");
+        let error = schema
+            .encode_user_text(r#"{"a":"x","lines":[{"n":1},{"n":true}]}"#, &[0])
+            .expect_err("not an int");
+        assert!(
+            error.0.starts_with(r#"field "lines": field "n": "#),
+            "{error}"
+        );
     }
 
     /// Regression test: a decimal that is a whole key or value was written as its text.
@@ -227,8 +268,18 @@ mod tests {
     fn top_level_avro_decimal_is_written_as_its_unscaled_bytes() {
         let text = r#"{"type": "bytes", "logicalType": "decimal", "precision": 8, "scale": 2}"#;
         let schema = Schema::parse(SchemaType::Avro, text, &[]).expect("the schema should parse");
-        assert_eq!(schema.encode(&"12.50".into(), JsonForm::HumanReadable).expect("a decimal"), [0x04, 0xe2]);
-        assert_eq!(schema.decode(&[0x04, 0xe2], JsonForm::HumanReadable).expect("a decimal"), "12.50");
+        assert_eq!(
+            schema
+                .encode(&"12.50".into(), JsonForm::HumanReadable)
+                .expect("a decimal"),
+            [0x04, 0xe2]
+        );
+        assert_eq!(
+            schema
+                .decode(&[0x04, 0xe2], JsonForm::HumanReadable)
+                .expect("a decimal"),
+            "12.50"
+        );
     }
 
     /// Regression test: the last digit of a very long JSON number used to change each time it was decoded and encoded.
@@ -236,9 +287,14 @@ mod tests {
     fn large_numbers_are_stable_across_round_trips() {
         let schema = Schema::parse(SchemaType::Json, "{}", &[]).expect("the schema should parse");
         let text = format!("[1{}.5]", "6".repeat(128));
-        let read = schema.decode(text.as_bytes(), JsonForm::HumanReadable).expect("JSON");
+        let read = schema
+            .decode(text.as_bytes(), JsonForm::HumanReadable)
+            .expect("JSON");
         let again = schema
-            .decode(&schema.encode(&read, JsonForm::HumanReadable).expect("JSON"), JsonForm::HumanReadable)
+            .decode(
+                &schema.encode(&read, JsonForm::HumanReadable).expect("JSON"),
+                JsonForm::HumanReadable,
+            )
             .expect("JSON");
         assert_eq!(read.to_string(), again.to_string());
     }

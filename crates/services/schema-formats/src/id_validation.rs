@@ -11,7 +11,11 @@ pub type SchemaIdValidator = Box<dyn FnMut(&RecordView<'_>) -> Option<String>>;
 
 /// Creates a validator for a topic whose keys, values or both must reference a schema.
 #[must_use]
-pub fn schema_id_validator(state: RegistryState, topic: &str, (keys, values): (bool, bool)) -> SchemaIdValidator {
+pub fn schema_id_validator(
+    state: RegistryState,
+    topic: &str,
+    (keys, values): (bool, bool),
+) -> SchemaIdValidator {
     let part = |is_enabled: bool, key_or_value: &'static str, header: &'static str| {
         is_enabled.then(|| SubjectValidator {
             key_or_value,
@@ -23,8 +27,14 @@ pub fn schema_id_validator(state: RegistryState, topic: &str, (keys, values): (b
     let mut key = part(keys, "key", wire_format::KEY_HEADER);
     let mut value = part(values, "value", wire_format::VALUE_HEADER);
     Box::new(move |record| {
-        let of_key = key.as_mut().and_then(|part| part.rejection_reason(&state, record.key?, record));
-        of_key.or_else(|| value.as_mut().and_then(|part| part.rejection_reason(&state, record.value?, record)))
+        let of_key = key
+            .as_mut()
+            .and_then(|part| part.rejection_reason(&state, record.key?, record));
+        of_key.or_else(|| {
+            value
+                .as_mut()
+                .and_then(|part| part.rejection_reason(&state, record.value?, record))
+        })
     })
 }
 
@@ -39,19 +49,33 @@ struct SubjectValidator {
 }
 
 impl SubjectValidator {
-    fn rejection_reason(&mut self, state: &RegistryState, data: &[u8], record: &RecordView<'_>) -> Option<String> {
+    fn rejection_reason(
+        &mut self,
+        state: &RegistryState,
+        data: &[u8],
+        record: &RecordView<'_>,
+    ) -> Option<String> {
         let found = wire_format::split_schema_id(data).map(|(id, _)| id);
         if found.is_some() && found == self.last_valid_id {
             return None;
         }
         let mut headers = record.headers();
-        let guid =
-            headers.find(|(name, _)| name == self.header).and_then(|(_, value)| wire_format::split_header_guid(value?));
-        let SubjectValidator { key_or_value, subject, .. } = self;
+        let guid = headers
+            .find(|(name, _)| name == self.header)
+            .and_then(|(_, value)| wire_format::split_header_guid(value?));
+        let SubjectValidator {
+            key_or_value,
+            subject,
+            ..
+        } = self;
         if let Some((guid, _)) = guid {
-            let is_known = state.schema_by_guid(&guid.to_string()).is_ok_and(|(_, ids)| {
-                ids.iter().any(|(context, id)| context_of(subject) == context && state.subject_has_id(subject, *id))
-            });
+            let is_known = state
+                .schema_by_guid(&guid.to_string())
+                .is_ok_and(|(_, ids)| {
+                    ids.iter().any(|(context, id)| {
+                        context_of(subject) == context && state.subject_has_id(subject, *id)
+                    })
+                });
             return (!is_known).then(|| {
                 format!("the {key_or_value} uses schema {guid}, which is not registered under subject {subject}")
             });
@@ -61,10 +85,12 @@ impl SubjectValidator {
                 self.last_valid_id = found;
                 None
             }
-            Some(id) => {
-                Some(format!("the {key_or_value} uses schema ID {id}, which is not registered under subject {subject}"))
-            }
-            None => Some(format!("the {key_or_value} has no schema ID, but must use a schema from subject {subject}")),
+            Some(id) => Some(format!(
+                "the {key_or_value} uses schema ID {id}, which is not registered under subject {subject}"
+            )),
+            None => Some(format!(
+                "the {key_or_value} has no schema ID, but must use a schema from subject {subject}"
+            )),
         }
     }
 }
@@ -80,11 +106,30 @@ mod tests {
 
     fn state_with_schemas() -> RegistryState {
         let mut state = RegistryState::default();
-        for (subject, text) in [("rides-value", "int"), ("other-value", "string"), ("rides-key", "string")] {
-            let schema = NewSchema { text: format!("\"{text}\""), ..NewSchema::default() };
-            let change = RegistryChange::Register { subject: subject.to_owned(), schema, normalize: false };
-            for record in state.plan_change(&change).expect("the schema should register").records {
-                state.apply(record.key.as_bytes(), record.value.as_deref().map(str::as_bytes), Timestamp(1));
+        for (subject, text) in [
+            ("rides-value", "int"),
+            ("other-value", "string"),
+            ("rides-key", "string"),
+        ] {
+            let schema = NewSchema {
+                text: format!("\"{text}\""),
+                ..NewSchema::default()
+            };
+            let change = RegistryChange::Register {
+                subject: subject.to_owned(),
+                schema,
+                normalize: false,
+            };
+            for record in state
+                .plan_change(&change)
+                .expect("the schema should register")
+                .records
+            {
+                state.apply(
+                    record.key.as_bytes(),
+                    record.value.as_deref().map(str::as_bytes),
+                    Timestamp(1),
+                );
             }
         }
         state
@@ -97,26 +142,49 @@ mod tests {
     fn validation_messages(parts: (bool, bool), records: &[RecordParts<'_>]) -> Vec<String> {
         let mut builder = BatchBuilder::new(BatchOptions::default());
         for (key, value, headers) in records {
-            builder.append(&NewRecord { timestamp: Timestamp(1), key: *key, value: *value, headers });
+            builder.append(&NewRecord {
+                timestamp: Timestamp(1),
+                key: *key,
+                value: *value,
+                headers,
+            });
         }
         let bytes = builder.build();
         let (batch, _) = BatchView::parse(&bytes).expect("the batch should parse");
-        let (mut validator, mut messages) = (schema_id_validator(state_with_schemas(), "rides", parts), Vec::new());
+        let (mut validator, mut messages) = (
+            schema_id_validator(state_with_schemas(), "rides", parts),
+            Vec::new(),
+        );
         let visit = |record: &record::RecordView<'_>| {
             messages.push(validator(record).unwrap_or_default());
             ControlFlow::Continue(())
         };
-        batch.for_each_record(&mut CompressionScratch::default(), 1 << 20, visit).expect("records");
+        batch
+            .for_each_record(&mut CompressionScratch::default(), 1 << 20, visit)
+            .expect("records");
         messages
     }
 
     #[test]
     fn record_must_reference_a_schema_of_its_subject() {
-        let (valid, other) = (wire_format::prefix_with_schema_id(1, b"x"), wire_format::prefix_with_schema_id(2, b"x"));
-        let guid = state_with_schemas().schema_by_id(1, None).expect("registered").guid.0.to_be_bytes();
+        let (valid, other) = (
+            wire_format::prefix_with_schema_id(1, b"x"),
+            wire_format::prefix_with_schema_id(2, b"x"),
+        );
+        let guid = state_with_schemas()
+            .schema_by_id(1, None)
+            .expect("registered")
+            .guid
+            .0
+            .to_be_bytes();
         let in_header = [&[1], &guid[..]].concat();
         let unknown = [&[1], &[7; 16][..]].concat();
-        let header = |value| [Header { key: wire_format::VALUE_HEADER, value: Some(value) }];
+        let header = |value| {
+            [Header {
+                key: wire_format::VALUE_HEADER,
+                value: Some(value),
+            }]
+        };
         let found = validation_messages(
             (false, true),
             &[
@@ -130,16 +198,35 @@ mod tests {
             ],
         );
         let is_rejected: Vec<bool> = found.iter().map(|reason| !reason.is_empty()).collect();
-        assert_eq!(is_rejected, [false, true, false, true, false, false, true], "{found:#?}");
-        assert_eq!(found[1], "the value uses schema ID 2, which is not registered under subject rides-value");
+        assert_eq!(
+            is_rejected,
+            [false, true, false, true, false, false, true],
+            "{found:#?}"
+        );
+        assert_eq!(
+            found[1],
+            "the value uses schema ID 2, which is not registered under subject rides-value"
+        );
     }
 
     #[test]
     fn keys_are_validated_against_their_own_subject() {
-        let (key, value) = (wire_format::prefix_with_schema_id(2, b"x"), wire_format::prefix_with_schema_id(1, b"x"));
-        let records: [RecordParts<'_>; 3] =
-            [(Some(&key), Some(b"any"), &[]), (Some(&value), Some(&value), &[]), (None, Some(&value), &[])];
-        assert_eq!(validation_messages((true, false), &records).iter().filter(|reason| reason.is_empty()).count(), 2);
+        let (key, value) = (
+            wire_format::prefix_with_schema_id(2, b"x"),
+            wire_format::prefix_with_schema_id(1, b"x"),
+        );
+        let records: [RecordParts<'_>; 3] = [
+            (Some(&key), Some(b"any"), &[]),
+            (Some(&value), Some(&value), &[]),
+            (None, Some(&value), &[]),
+        ];
+        assert_eq!(
+            validation_messages((true, false), &records)
+                .iter()
+                .filter(|reason| reason.is_empty())
+                .count(),
+            2
+        );
         assert_eq!(validation_messages((false, false), &records), ["", "", ""]);
     }
 }

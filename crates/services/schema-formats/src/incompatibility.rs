@@ -12,9 +12,15 @@ pub struct ReaderWriterLabels {
 
 impl ReaderWriterLabels {
     /// Labels for a backward compatibility check, in which the new schema reads data written with the old schema.
-    pub const BACKWARD: ReaderWriterLabels = ReaderWriterLabels { reader: "new", writer: "old" };
+    pub const BACKWARD: ReaderWriterLabels = ReaderWriterLabels {
+        reader: "new",
+        writer: "old",
+    };
     /// Labels for a forward compatibility check, in which the old schema reads data written with the new schema.
-    pub const FORWARD: ReaderWriterLabels = ReaderWriterLabels { reader: "old", writer: "new" };
+    pub const FORWARD: ReaderWriterLabels = ReaderWriterLabels {
+        reader: "old",
+        writer: "new",
+    };
 }
 
 /// One reason why the reader schema cannot read some data that is valid under the writer schema.
@@ -40,7 +46,11 @@ impl std::fmt::Display for Incompatibility {
                 "{{errorType:'{}', description:'{}', additionalInfo:'{detail}'}}",
                 self.reason, self.description
             ),
-            None => write!(f, "{{errorType:\"{}\", description:\"{}\"}}", self.reason, self.description),
+            None => write!(
+                f,
+                "{{errorType:\"{}\", description:\"{}\"}}",
+                self.reason, self.description
+            ),
         }
     }
 }

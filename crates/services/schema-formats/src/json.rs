@@ -36,9 +36,13 @@ impl Schema {
     /// Returns an error if the text is not a valid JSON Schema or refers to a missing document.
     pub fn parse(source: &str, imports: &[ReferencedSchema]) -> Result<Schema, ValidationError> {
         let document = |name: &str, source: &str| {
-            let json = serde_json::from_str(source)
-                .map_err(|error| ValidationError(format!("the schema is not valid JSON: {error}")))?;
-            Ok(Document { name: name.to_owned(), json })
+            let json = serde_json::from_str(source).map_err(|error| {
+                ValidationError(format!("the schema is not valid JSON: {error}"))
+            })?;
+            Ok(Document {
+                name: name.to_owned(),
+                json,
+            })
         };
         let mut documents = vec![document("", source)?];
         for import in imports {
@@ -67,7 +71,9 @@ impl Schema {
     #[must_use]
     pub fn resolve_reference(&self, document: usize, reference: &str) -> Option<(usize, &Json)> {
         self.documents.get(document)?;
-        self.resolve_ref(document, reference).ok().map(|target| (target.document_index, target.json))
+        self.resolve_ref(document, reference)
+            .ok()
+            .map(|target| (target.document_index, target.json))
     }
 
     /// Validates a value.

@@ -22,7 +22,9 @@ impl MemoryBudget {
         self.used_bytes = self.used_bytes.saturating_add(bytes);
         if self.is_exceeded() {
             let limit = DECODED_BYTES_MAX >> 20;
-            return Err(ValidationError(format!("the decoded data would need more than {limit} MiB of memory")));
+            return Err(ValidationError(format!(
+                "the decoded data would need more than {limit} MiB of memory"
+            )));
         }
         Ok(())
     }

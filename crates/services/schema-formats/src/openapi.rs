@@ -22,7 +22,14 @@ impl Endpoint {
     /// Creates an endpoint with no query parameters, request body or response body.
     #[must_use]
     pub const fn new(method: &'static str, path: &'static str, summary: &'static str) -> Endpoint {
-        Endpoint { method, path, summary, query: &[], body: None, response: None }
+        Endpoint {
+            method,
+            path,
+            summary,
+            query: &[],
+            body: None,
+            response: None,
+        }
     }
 
     /// Sets the query parameters, such as `deleted:boolean`.
@@ -33,14 +40,28 @@ impl Endpoint {
 
     /// Sets the request body's schema and content types.
     #[must_use]
-    pub const fn with_request_body(self, schema: &'static str, types: &'static [&'static str]) -> Endpoint {
-        Endpoint { body: Some((schema, types)), ..self }
+    pub const fn with_request_body(
+        self,
+        schema: &'static str,
+        types: &'static [&'static str],
+    ) -> Endpoint {
+        Endpoint {
+            body: Some((schema, types)),
+            ..self
+        }
     }
 
     /// Sets the response's schema and content types.
     #[must_use]
-    pub const fn with_response(self, schema: &'static str, types: &'static [&'static str]) -> Endpoint {
-        Endpoint { response: Some((schema, types)), ..self }
+    pub const fn with_response(
+        self,
+        schema: &'static str,
+        types: &'static [&'static str],
+    ) -> Endpoint {
+        Endpoint {
+            response: Some((schema, types)),
+            ..self
+        }
     }
 
     /// Returns the method and path.
@@ -50,13 +71,18 @@ impl Endpoint {
     }
 
     fn path_parameter_names(&self) -> impl Iterator<Item = &'static str> {
-        self.path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'))
+        self.path
+            .split('/')
+            .filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'))
     }
 
     fn has_path(&self, path: &[&str]) -> bool {
         let mut parts = self.path.split('/').filter(|part| !part.is_empty());
-        let is_same =
-            path.iter().all(|segment| parts.next().is_some_and(|part| part.starts_with('{') || part == *segment));
+        let is_same = path.iter().all(|segment| {
+            parts
+                .next()
+                .is_some_and(|part| part.starts_with('{') || part == *segment)
+        });
         is_same && parts.next().is_none()
     }
 
@@ -66,13 +92,23 @@ impl Endpoint {
             let (name, kind) = word.split_once(':').unwrap_or((word, "string"));
             parameter(name, "query", kind)
         });
-        let in_path = self.path_parameter_names().map(|name| parameter(name, "path", "string"));
+        let in_path = self
+            .path_parameter_names()
+            .map(|name| parameter(name, "path", "string"));
         let content = |(schema, types): (&str, &[&str])| -> Json {
             let schema = json!({"schema": {"$ref": format!("#/components/schemas/{schema}")}});
-            Json::Object(types.iter().map(|kind| ((*kind).to_owned(), schema.clone())).collect())
+            Json::Object(
+                types
+                    .iter()
+                    .map(|kind| ((*kind).to_owned(), schema.clone()))
+                    .collect(),
+            )
         };
         let done = match self.response {
-            Some(response) => ("200", json!({"description": "The response", "content": content(response)})),
+            Some(response) => (
+                "200",
+                json!({"description": "The response", "content": content(response)}),
+            ),
             None => ("204", json!({"description": "Done"})),
         };
         let mut call = json!({
@@ -89,8 +125,14 @@ impl Endpoint {
 
     /// Returns the operation ID, such as `get_subjects_subject_versions`.
     fn operation_id(&self) -> String {
-        let words = self.path.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
-        std::iter::once(self.method.to_ascii_lowercase()).chain(words.map(str::to_owned)).collect::<Vec<_>>().join("_")
+        let words = self
+            .path
+            .split(|c: char| !c.is_ascii_alphanumeric())
+            .filter(|word| !word.is_empty());
+        std::iter::once(self.method.to_ascii_lowercase())
+            .chain(words.map(str::to_owned))
+            .collect::<Vec<_>>()
+            .join("_")
     }
 }
 
@@ -123,7 +165,9 @@ pub fn match_endpoint(calls: &[Endpoint], method: &str, path: &[&str]) -> Endpoi
 pub fn build_document(title: &str, description: &str, calls: &[Endpoint], schemas: &Json) -> Json {
     let mut paths = Map::new();
     for call in calls {
-        let path = paths.entry(call.path.to_owned()).or_insert_with(|| json!({}));
+        let path = paths
+            .entry(call.path.to_owned())
+            .or_insert_with(|| json!({}));
         path[call.method.to_ascii_lowercase()] = call.to_operation_json();
     }
     let error = json!({"application/json": {"schema": {"$ref": "#/components/schemas/Error"}}});
@@ -155,10 +199,22 @@ mod tests {
 
     #[test]
     fn endpoint_is_found_by_path_and_method() {
-        assert_eq!(match_endpoint(&ENDPOINTS, "GET", &["things", "7"]), EndpointMatch::Found);
-        assert_eq!(match_endpoint(&ENDPOINTS, "PUT", &["things", "7"]), EndpointMatch::WrongMethod);
-        assert_eq!(match_endpoint(&ENDPOINTS, "GET", &["things"]), EndpointMatch::NotFound);
-        assert_eq!(match_endpoint(&ENDPOINTS, "GET", &["things", "7", "8"]), EndpointMatch::NotFound);
+        assert_eq!(
+            match_endpoint(&ENDPOINTS, "GET", &["things", "7"]),
+            EndpointMatch::Found
+        );
+        assert_eq!(
+            match_endpoint(&ENDPOINTS, "PUT", &["things", "7"]),
+            EndpointMatch::WrongMethod
+        );
+        assert_eq!(
+            match_endpoint(&ENDPOINTS, "GET", &["things"]),
+            EndpointMatch::NotFound
+        );
+        assert_eq!(
+            match_endpoint(&ENDPOINTS, "GET", &["things", "7", "8"]),
+            EndpointMatch::NotFound
+        );
         assert_eq!(match_endpoint(&ENDPOINTS, "GET", &[]), EndpointMatch::Found);
     }
 
@@ -171,6 +227,9 @@ mod tests {
             one["get"]["parameters"][1],
             json!({"name": "deep", "in": "query", "required": false, "schema": {"type": "boolean"}})
         );
-        assert_eq!(one["delete"]["responses"]["204"], json!({"description": "Done"}));
+        assert_eq!(
+            one["delete"]["responses"]["204"],
+            json!({"description": "Done"})
+        );
     }
 }

@@ -45,13 +45,21 @@ impl Schema {
         let file = parse_file_descriptor(source, ROOT_FILE_NAME)?;
         let mut pool = DescriptorPool::global();
         let mut earlier = Vec::new();
-        for import in imports.iter().filter(|import| import.name != ROOT_FILE_NAME) {
-            add_file_to_pool(&mut pool, parse_file_descriptor(&import.text, &import.name)?, &earlier)?;
+        for import in imports
+            .iter()
+            .filter(|import| import.name != ROOT_FILE_NAME)
+        {
+            add_file_to_pool(
+                &mut pool,
+                parse_file_descriptor(&import.text, &import.name)?,
+                &earlier,
+            )?;
             earlier.push(import.name.clone());
         }
         add_file_to_pool(&mut pool, file.clone(), &earlier)?;
-        let root_file =
-            pool.get_file_by_name(ROOT_FILE_NAME).ok_or_else(|| ValidationError("the schema is empty".to_owned()))?;
+        let root_file = pool
+            .get_file_by_name(ROOT_FILE_NAME)
+            .ok_or_else(|| ValidationError("the schema is empty".to_owned()))?;
         Ok(Schema { file, root_file })
     }
 
@@ -65,13 +73,17 @@ impl Schema {
     /// names.
     #[must_use]
     pub fn to_normalized_proto(&self) -> String {
-        print::print(&describe::normalize_file(&self.file, self.root_file.file_descriptor_proto()))
+        print::print(&describe::normalize_file(
+            &self.file,
+            self.root_file.file_descriptor_proto(),
+        ))
     }
 
     /// Returns the base64 FileDescriptorProto, which Confluent's clients request with `format=serialized`.
     #[must_use]
     pub fn to_base64_descriptor(&self) -> String {
-        let described = describe::to_confluent_descriptor(&self.file, self.root_file.file_descriptor_proto());
+        let described =
+            describe::to_confluent_descriptor(&self.file, self.root_file.file_descriptor_proto());
         STANDARD.encode(described.encode_to_vec())
     }
 
@@ -83,23 +95,39 @@ impl Schema {
         let top = self.root_file.messages().nth(*first)?;
         // Do not count the messages that Protobuf generates for map entries, because they exist in the descriptor but
         // not in the schema text.
-        rest.iter().try_fold(top, |message, index| message.child_messages().filter(|m| !m.is_map_entry()).nth(*index))
+        rest.iter().try_fold(top, |message, index| {
+            message
+                .child_messages()
+                .filter(|m| !m.is_map_entry())
+                .nth(*index)
+        })
     }
 
     /// Returns the indexes of the message with this name, with or without its package.
     #[must_use]
     pub fn message_indexes(&self, name: &str) -> Option<Vec<usize>> {
-        let messages = self.root_file.messages().enumerate().map(|(index, message)| (vec![index], message));
+        let messages = self
+            .root_file
+            .messages()
+            .enumerate()
+            .map(|(index, message)| (vec![index], message));
         let mut left: Vec<(Vec<usize>, MessageDescriptor)> = messages.collect();
         while let Some((indexes, message)) = left.pop() {
             let full = message.full_name();
             if full == name
-                || full.strip_prefix(message.package_name()).is_some_and(|n| n.trim_start_matches('.') == name)
+                || full
+                    .strip_prefix(message.package_name())
+                    .is_some_and(|n| n.trim_start_matches('.') == name)
             {
                 return Some(indexes);
             }
-            let inner = message.child_messages().filter(|inner| !inner.is_map_entry()).enumerate();
-            left.extend(inner.map(|(index, inner)| ([indexes.as_slice(), &[index]].concat(), inner)));
+            let inner = message
+                .child_messages()
+                .filter(|inner| !inner.is_map_entry())
+                .enumerate();
+            left.extend(
+                inner.map(|(index, inner)| ([indexes.as_slice(), &[index]].concat(), inner)),
+            );
         }
         None
     }
@@ -119,44 +147,80 @@ impl Schema {
     /// Returns an error if there is no message at `indexes` or the JSON does not match it.
     pub fn encode(&self, indexes: &[usize], json: &Json) -> Result<Vec<u8>, ValidationError> {
         let message = self.message_at(indexes)?;
-        let mismatch = |error| ValidationError(format!("{}{error}", locate_mismatch(&message, json, 0)));
-        Ok(DynamicMessage::deserialize(message.clone(), json).map_err(mismatch)?.encode_to_vec())
+        let mismatch =
+            |error| ValidationError(format!("{}{error}", locate_mismatch(&message, json, 0)));
+        Ok(DynamicMessage::deserialize(message.clone(), json)
+            .map_err(mismatch)?
+            .encode_to_vec())
     }
 
     /// Returns the full names of the top-level message types, in the order of their indexes.
     #[must_use]
     pub fn message_names(&self) -> Vec<String> {
-        self.root_file.messages().map(|message| message.full_name().to_owned()).collect()
+        self.root_file
+            .messages()
+            .map(|message| message.full_name().to_owned())
+            .collect()
     }
 
     fn message_at(&self, indexes: &[usize]) -> Result<MessageDescriptor, ValidationError> {
-        self.find_message(indexes).ok_or_else(|| ValidationError(format!("the schema has no message at {indexes:?}")))
+        self.find_message(indexes)
+            .ok_or_else(|| ValidationError(format!("the schema has no message at {indexes:?}")))
     }
 }
 
 /// Returns the path of the first field of `json` that does not match `message`, as a prefix for an error message.
 /// `prost-reflect` does not report the path, so this function decodes one field at a time.
 fn locate_mismatch(message: &MessageDescriptor, json: &Json, depth: usize) -> String {
-    let fails = |message: &MessageDescriptor, json: &Json| DynamicMessage::deserialize(message.clone(), json).is_err();
-    let fields =
-        json.as_object().filter(|_| depth < MAX_ERROR_PATH_DEPTH && message.package_name() != "google.protobuf");
-    let invalid = fields.into_iter().flatten().find(|(name, value)| fails(message, &serde_json::json!({*name: value})));
-    let Some((name, value)) = invalid else { return String::new() };
-    // The error for an unknown field already names it.
-    let Some(field) = message.get_field_by_json_name(name).or_else(|| message.get_field_by_name(name)) else {
+    let fails = |message: &MessageDescriptor, json: &Json| {
+        DynamicMessage::deserialize(message.clone(), json).is_err()
+    };
+    let fields = json
+        .as_object()
+        .filter(|_| depth < MAX_ERROR_PATH_DEPTH && message.package_name() != "google.protobuf");
+    let invalid = fields
+        .into_iter()
+        .flatten()
+        .find(|(name, value)| fails(message, &serde_json::json!({*name: value})));
+    let Some((name, value)) = invalid else {
         return String::new();
     };
-    let nested = field.kind().as_message().filter(|_| !field.is_map()).and_then(|inner| {
-        let items = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
-        items.iter().find(|item| fails(inner, item)).map(|item| locate_mismatch(inner, item, depth + 1))
-    });
+    // The error for an unknown field already names it.
+    let Some(field) = message
+        .get_field_by_json_name(name)
+        .or_else(|| message.get_field_by_name(name))
+    else {
+        return String::new();
+    };
+    let nested = field
+        .kind()
+        .as_message()
+        .filter(|_| !field.is_map())
+        .and_then(|inner| {
+            let items = value
+                .as_array()
+                .map_or(std::slice::from_ref(value), Vec::as_slice);
+            items
+                .iter()
+                .find(|item| fails(inner, item))
+                .map(|item| locate_mismatch(inner, item, depth + 1))
+        });
     format!("field \"{name}\": {}", nested.unwrap_or_default())
 }
 
 fn parse_file_descriptor(source: &str, name: &str) -> Result<FileDescriptorProto, ValidationError> {
-    if let Some(bytes) = STANDARD.decode(source.trim()).ok().filter(|bytes| !bytes.is_empty()) {
-        let file = FileDescriptorProto::decode(bytes.as_slice()).map_err(|error| ValidationError(error.to_string()))?;
-        return Ok(FileDescriptorProto { name: Some(name.to_owned()), source_code_info: None, ..file });
+    if let Some(bytes) = STANDARD
+        .decode(source.trim())
+        .ok()
+        .filter(|bytes| !bytes.is_empty())
+    {
+        let file = FileDescriptorProto::decode(bytes.as_slice())
+            .map_err(|error| ValidationError(error.to_string()))?;
+        return Ok(FileDescriptorProto {
+            name: Some(name.to_owned()),
+            source_code_info: None,
+            ..file
+        });
     }
     protox_parse::parse(name, source)
         .map_err(|error| ValidationError(format!("{error}{}", error_position(&error, source))))
@@ -164,7 +228,11 @@ fn parse_file_descriptor(source: &str, name: &str) -> Result<FileDescriptorProto
 
 /// Formats an error's line and column, as compilers do.
 fn error_position(error: &protox_parse::ParseError, source: &str) -> String {
-    let Some(offset) = error.span().map(|span| span.start).filter(|offset| source.is_char_boundary(*offset)) else {
+    let Some(offset) = error
+        .span()
+        .map(|span| span.start)
+        .filter(|offset| source.is_char_boundary(*offset))
+    else {
         return String::new();
     };
     let before = &source[..offset];
@@ -193,7 +261,8 @@ fn add_file_to_pool(
     }
     file.public_dependency.clear();
     file.weak_dependency.clear();
-    pool.add_file_descriptor_proto(file).map_err(|error| ValidationError(error.to_string()))
+    pool.add_file_descriptor_proto(file)
+        .map_err(|error| ValidationError(error.to_string()))
 }
 
 #[cfg(test)]

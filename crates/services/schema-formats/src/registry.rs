@@ -134,21 +134,41 @@ impl RegistryState {
     /// Returns an error if the change is rejected.
     pub fn plan_change(&self, change: &RegistryChange) -> Result<ChangePlan, RegistryError> {
         match change {
-            RegistryChange::Register { subject, schema, normalize } => self.register(subject, schema, *normalize),
-            RegistryChange::DeleteVersion { subject, version, permanent } => {
-                self.delete_version(subject, *version, *permanent)
+            RegistryChange::Register {
+                subject,
+                schema,
+                normalize,
+            } => self.register(subject, schema, *normalize),
+            RegistryChange::DeleteVersion {
+                subject,
+                version,
+                permanent,
+            } => self.delete_version(subject, *version, *permanent),
+            RegistryChange::DeleteSubject { subject, permanent } => {
+                self.delete_subject(subject, *permanent)
             }
-            RegistryChange::DeleteSubject { subject, permanent } => self.delete_subject(subject, *permanent),
-            RegistryChange::SetConfig { subject, config } => self.set_config(subject.as_deref(), config),
+            RegistryChange::SetConfig { subject, config } => {
+                self.set_config(subject.as_deref(), config)
+            }
             RegistryChange::DeleteConfig { subject } => self.delete_config(subject.as_deref()),
-            RegistryChange::SetMode { subject, mode, force } => self.set_mode(subject.as_deref(), mode, *force),
+            RegistryChange::SetMode {
+                subject,
+                mode,
+                force,
+            } => self.set_mode(subject.as_deref(), mode, *force),
             RegistryChange::DeleteMode { subject } => self.delete_mode(subject.as_deref()),
             RegistryChange::DeleteContext { context } => self.delete_context(context),
             RegistryChange::Associate(association) => self.associate(association),
-            RegistryChange::Dissociate { resource, resource_type, association_types } => {
-                Ok(self.dissociate(resource, resource_type.as_deref(), association_types))
-            }
-            RegistryChange::Tag { subject, version, tags } => self.update_tags(subject, *version, tags),
+            RegistryChange::Dissociate {
+                resource,
+                resource_type,
+                association_types,
+            } => Ok(self.dissociate(resource, resource_type.as_deref(), association_types)),
+            RegistryChange::Tag {
+                subject,
+                version,
+                tags,
+            } => self.update_tags(subject, *version, tags),
         }
     }
 }

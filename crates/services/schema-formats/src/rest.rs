@@ -10,8 +10,8 @@ mod request;
 
 use crate::openapi::{EndpointMatch, match_endpoint};
 use crate::registry::{
-    ListFilter, NewAssociation, NewSchema, RegistryChange, RegistryError, RegistryState, SchemaTextFormat,
-    SchemaVersion, VersionSelector, qualify,
+    ListFilter, NewAssociation, NewSchema, RegistryChange, RegistryError, RegistryState,
+    SchemaTextFormat, SchemaVersion, VersionSelector, qualify,
 };
 pub use crate::text::{percent_decode, percent_encode};
 pub use permissions::{AclResource, RequiredPermission};
@@ -44,7 +44,11 @@ impl PendingResponse {
     #[must_use]
     pub fn finish(self, changed: Result<Json, RegistryError>) -> Response {
         match changed {
-            Ok(Json::Null) => Response { status: 204, content_type: None, body: String::new() },
+            Ok(Json::Null) => Response {
+                status: 204,
+                content_type: None,
+                body: String::new(),
+            },
             Ok(mut reply) => {
                 if let (Some(sent), Some(schema)) = (self.base64_schema, reply.get_mut("schema")) {
                     *schema = Json::from(sent);
@@ -65,17 +69,26 @@ pub fn route_request(state: &RegistryState, cluster: &str, request: &Request<'_>
     };
     let segments: Vec<&str> = parsed.path.iter().map(String::as_str).collect();
     let (context, path) = split_context(&segments);
-    let router = Router { state, cluster, request: &parsed, context };
+    let router = Router {
+        state,
+        cluster,
+        request: &parsed,
+        context,
+    };
     let routed = match match_endpoint(api::ENDPOINTS, parsed.method, path) {
         EndpointMatch::Found => router.route(path),
         EndpointMatch::WrongMethod => Err(RouteError::MethodNotAllowed),
         EndpointMatch::NotFound => Err(RouteError::NotFound),
     };
     match routed {
-        Ok(Reply::Json(json)) => RouteOutcome::Respond(Response::json(200, parsed.content_type, &json)),
-        Ok(Reply::Text(body)) => {
-            RouteOutcome::Respond(Response { status: 200, content_type: Some(parsed.content_type), body })
+        Ok(Reply::Json(json)) => {
+            RouteOutcome::Respond(Response::json(200, parsed.content_type, &json))
         }
+        Ok(Reply::Text(body)) => RouteOutcome::Respond(Response {
+            status: 200,
+            content_type: Some(parsed.content_type),
+            body,
+        }),
         Ok(Reply::Change(change)) => {
             let base64_schema = match &change {
                 RegistryChange::Register { schema, .. } => {
@@ -83,10 +96,20 @@ pub fn route_request(state: &RegistryState, cluster: &str, request: &Request<'_>
                 }
                 _ => None,
             };
-            RouteOutcome::Change(change, PendingResponse { content_type: parsed.content_type, base64_schema })
+            RouteOutcome::Change(
+                change,
+                PendingResponse {
+                    content_type: parsed.content_type,
+                    base64_schema,
+                },
+            )
         }
-        Err(RouteError::Rejected(error)) => RouteOutcome::Respond(Response::from_error(parsed.content_type, &error)),
-        Err(RouteError::NotFound) => RouteOutcome::Respond(Response::http_error(404, "HTTP 404 Not Found")),
+        Err(RouteError::Rejected(error)) => {
+            RouteOutcome::Respond(Response::from_error(parsed.content_type, &error))
+        }
+        Err(RouteError::NotFound) => {
+            RouteOutcome::Respond(Response::http_error(404, "HTTP 404 Not Found"))
+        }
         Err(RouteError::MethodNotAllowed) => {
             RouteOutcome::Respond(Response::http_error(405, "HTTP 405 Method Not Allowed"))
         }
@@ -102,7 +125,9 @@ fn split_context<'a>(path: &'a [&'a str]) -> (Option<&'a str>, &'a [&'a str]) {
 }
 
 fn is_serialized_protobuf(schema: &NewSchema) -> bool {
-    let is_text = schema.text.contains(|c: char| c.is_whitespace() || c == ';');
+    let is_text = schema
+        .text
+        .contains(|c: char| c.is_whitespace() || c == ';');
     schema.kind.as_deref() == Some("PROTOBUF") && !schema.text.is_empty() && !is_text
 }
 
@@ -168,7 +193,11 @@ impl Router<'_> {
         }
     }
 
-    fn require_method(&self, method: &str, reply: impl FnOnce() -> Result<Json, RegistryError>) -> RouteResult {
+    fn require_method(
+        &self,
+        method: &str,
+        reply: impl FnOnce() -> Result<Json, RegistryError>,
+    ) -> RouteResult {
         match self.request.method == method {
             true => Ok(Reply::Json(reply()?)),
             false => Err(RouteError::MethodNotAllowed),
@@ -184,7 +213,11 @@ impl Router<'_> {
         let request = self.request;
         let prefix = request.query_param("subjectPrefix");
         let prefix = match self.context {
-            Some(context) => Some(format!(":{}:{}", context.trim_matches(':'), prefix.unwrap_or_default())),
+            Some(context) => Some(format!(
+                ":{}:{}",
+                context.trim_matches(':'),
+                prefix.unwrap_or_default()
+            )),
             None => prefix.map(str::to_owned),
         };
         Ok(ListFilter {
@@ -210,7 +243,8 @@ impl Router<'_> {
         let owned = || subject.to_owned();
         match (request.method, path) {
             ("POST", []) => {
-                let schema = NewSchema::from_json(&request.body_as_json("lookUpSchemaUnderSubject")?)?;
+                let schema =
+                    NewSchema::from_json(&request.body_as_json("lookUpSchemaUnderSubject")?)?;
                 Ok(Reply::Json(state.lookup_schema(
                     subject,
                     &schema,
@@ -222,7 +256,9 @@ impl Router<'_> {
                 subject: owned(),
                 permanent: request.bool_param("permanent"),
             })),
-            ("GET", ["versions"]) => Ok(Reply::Json(state.versions_json(subject, &self.list_filter()?)?)),
+            ("GET", ["versions"]) => Ok(Reply::Json(
+                state.versions_json(subject, &self.list_filter()?)?,
+            )),
             ("POST", ["versions"]) => {
                 let schema = NewSchema::from_json(&request.body_as_json("register")?)?;
                 Ok(Reply::Change(RegistryChange::Register {
@@ -232,10 +268,24 @@ impl Router<'_> {
                 }))
             }
             ("GET", ["metadata"]) => {
-                let values = request.query_values("value").map(str::to_owned).map(Some).chain(std::iter::repeat(None));
-                let properties: Vec<_> = request.query_values("key").map(str::to_owned).zip(values).collect();
-                let version = state.latest_with_metadata(subject, &properties, request.bool_param("deleted"))?;
-                Ok(Reply::Json(state.version_json(version, self.requested_format())?))
+                let values = request
+                    .query_values("value")
+                    .map(str::to_owned)
+                    .map(Some)
+                    .chain(std::iter::repeat(None));
+                let properties: Vec<_> = request
+                    .query_values("key")
+                    .map(str::to_owned)
+                    .zip(values)
+                    .collect();
+                let version = state.latest_with_metadata(
+                    subject,
+                    &properties,
+                    request.bool_param("deleted"),
+                )?;
+                Ok(Reply::Json(
+                    state.version_json(version, self.requested_format())?,
+                ))
             }
             (_, ["versions", version, rest @ ..]) => {
                 self.route_version(subject, VersionSelector::parse(version)?, rest)
@@ -247,22 +297,38 @@ impl Router<'_> {
 
     fn route_version(&self, subject: &str, which: VersionSelector, path: &[&str]) -> RouteResult {
         let request = self.request;
-        let find = || self.state.find_version(subject, which, request.bool_param("deleted"));
+        let find = || {
+            self.state
+                .find_version(subject, which, request.bool_param("deleted"))
+        };
         match (request.method, path) {
-            ("GET", []) => Ok(Reply::Json(self.state.version_json(find()?, self.requested_format())?)),
-            ("GET", ["schema"]) => {
-                Ok(Reply::Text(self.state.text_in_format(find()?, self.requested_format())?.into_owned()))
-            }
-            ("GET", ["referencedby"]) => {
-                Ok(Reply::Json(json!(self.state.referencing_schema_ids(find()?, request.bool_param("deleted")))))
-            }
+            ("GET", []) => Ok(Reply::Json(
+                self.state.version_json(find()?, self.requested_format())?,
+            )),
+            ("GET", ["schema"]) => Ok(Reply::Text(
+                self.state
+                    .text_in_format(find()?, self.requested_format())?
+                    .into_owned(),
+            )),
+            ("GET", ["referencedby"]) => Ok(Reply::Json(json!(
+                self.state
+                    .referencing_schema_ids(find()?, request.bool_param("deleted"))
+            ))),
             ("DELETE", []) => {
                 let (subject, permanent) = (subject.to_owned(), request.bool_param("permanent"));
-                Ok(Reply::Change(RegistryChange::DeleteVersion { subject, version: which, permanent }))
+                Ok(Reply::Change(RegistryChange::DeleteVersion {
+                    subject,
+                    version: which,
+                    permanent,
+                }))
             }
             ("POST", ["tags"]) => {
                 let tags = request.body_as_object("tags")?;
-                Ok(Reply::Change(RegistryChange::Tag { subject: subject.to_owned(), version: which, tags }))
+                Ok(Reply::Change(RegistryChange::Tag {
+                    subject: subject.to_owned(),
+                    version: which,
+                    tags,
+                }))
             }
             (_, [] | ["schema" | "referencedby" | "tags"]) => Err(RouteError::MethodNotAllowed),
             _ => Err(RouteError::NotFound),
@@ -279,8 +345,12 @@ impl Router<'_> {
             }),
             ["types"] => self.require_method("GET", || Ok(json!(["JSON", "PROTOBUF", "AVRO"]))),
             ["ids", id, rest @ ..] => {
-                let id = id.parse().map_err(|_| RegistryError::new(404, "HTTP 404 Not Found"))?;
-                let subject = request.query_param("subject").map(|subject| self.qualify(subject));
+                let id = id
+                    .parse()
+                    .map_err(|_| RegistryError::new(404, "HTTP 404 Not Found"))?;
+                let subject = request
+                    .query_param("subject")
+                    .map(|subject| self.qualify(subject));
                 let subject = subject.or_else(|| self.context.map(|_| self.qualify("")));
                 self.route_schema_id(id, subject.as_deref(), rest)
             }
@@ -294,7 +364,10 @@ impl Router<'_> {
             }
             ["guids", guid, "ids"] => self.require_method("GET", || {
                 let ids = state.schema_by_guid(guid)?.1;
-                Ok(ids.into_iter().map(|(context, id)| json!({"context": context, "id": id})).collect())
+                Ok(ids
+                    .into_iter()
+                    .map(|(context, id)| json!({"context": context, "id": id}))
+                    .collect())
             }),
             _ => Err(RouteError::NotFound),
         }
@@ -305,26 +378,36 @@ impl Router<'_> {
         if request.method != "GET" {
             return Err(RouteError::MethodNotAllowed);
         }
-        let version = || -> Result<&Arc<SchemaVersion>, RegistryError> { state.schema_by_id(id, subject) };
+        let version =
+            || -> Result<&Arc<SchemaVersion>, RegistryError> { state.schema_by_id(id, subject) };
         let uses = || state.subject_versions_with_id(id, subject, request.bool_param("deleted"));
         Ok(match path {
             [] => {
-                let mut text = state.serialize_version(version()?, self.requested_format(), &["id"])?;
+                let mut text =
+                    state.serialize_version(version()?, self.requested_format(), &["id"])?;
                 if request.bool_param("fetchMaxId") {
                     text.truncate(text.len() - 1);
                     text.push_str(&format!(",\"maxId\":{}}}", state.highest_id(subject)));
                 }
                 Reply::Text(text)
             }
-            ["schema"] => Reply::Text(state.text_in_format(version()?, self.requested_format())?.into_owned()),
+            ["schema"] => Reply::Text(
+                state
+                    .text_in_format(version()?, self.requested_format())?
+                    .into_owned(),
+            ),
             ["subjects"] => {
-                let mut subjects: Vec<String> = uses()?.into_iter().map(|(subject, _)| subject).collect();
+                let mut subjects: Vec<String> =
+                    uses()?.into_iter().map(|(subject, _)| subject).collect();
                 subjects.dedup();
                 Reply::Json(json!(subjects))
             }
             ["versions"] => {
                 let uses = uses()?.into_iter();
-                Reply::Json(uses.map(|(subject, version)| json!({"subject": subject, "version": version})).collect())
+                Reply::Json(
+                    uses.map(|(subject, version)| json!({"subject": subject, "version": version}))
+                        .collect(),
+                )
             }
             _ => return Err(RouteError::NotFound),
         })
@@ -338,11 +421,21 @@ impl Router<'_> {
             (_, [] | [_]) => return Err(RouteError::MethodNotAllowed),
             _ => return Err(RouteError::NotFound),
         };
-        let schema = NewSchema::from_json(&request.body_as_json("testCompatibilityBySubjectName")?)?;
-        let conflict = self.state.test_compatibility(subject, which, &schema, request.bool_param("normalize"))?;
+        let schema =
+            NewSchema::from_json(&request.body_as_json("testCompatibilityBySubjectName")?)?;
+        let conflict = self.state.test_compatibility(
+            subject,
+            which,
+            &schema,
+            request.bool_param("normalize"),
+        )?;
         let mut json = json!({"is_compatible": conflict.is_none()});
         if request.bool_param("verbose") {
-            json["messages"] = json!(conflict.map(|conflict| conflict.confluent_messages()).unwrap_or_default());
+            json["messages"] = json!(
+                conflict
+                    .map(|conflict| conflict.confluent_messages())
+                    .unwrap_or_default()
+            );
         }
         Ok(Reply::Json(json))
     }
@@ -350,9 +443,10 @@ impl Router<'_> {
     fn route_config(&self, subject: Option<String>) -> RouteResult {
         let request = self.request;
         Ok(match request.method {
-            "GET" => {
-                Reply::Json(self.state.config_json(config_scope(&subject), request.bool_param("defaultToGlobal"))?)
-            }
+            "GET" => Reply::Json(self.state.config_json(
+                config_scope(&subject),
+                request.bool_param("defaultToGlobal"),
+            )?),
             "PUT" => Reply::Change(RegistryChange::SetConfig {
                 subject,
                 config: request.body_as_object("updateSubjectLevelConfig")?,
@@ -365,11 +459,22 @@ impl Router<'_> {
     fn route_mode(&self, subject: Option<String>) -> RouteResult {
         let request = self.request;
         Ok(match request.method {
-            "GET" => Reply::Json(self.state.mode_json(config_scope(&subject), request.bool_param("defaultToGlobal"))?),
+            "GET" => Reply::Json(self.state.mode_json(
+                config_scope(&subject),
+                request.bool_param("defaultToGlobal"),
+            )?),
             "PUT" => {
                 let body = request.body_as_object("updateMode")?;
-                let mode = body.get("mode").and_then(Json::as_str).unwrap_or_default().to_owned();
-                Reply::Change(RegistryChange::SetMode { subject, mode, force: request.bool_param("force") })
+                let mode = body
+                    .get("mode")
+                    .and_then(Json::as_str)
+                    .unwrap_or_default()
+                    .to_owned();
+                Reply::Change(RegistryChange::SetMode {
+                    subject,
+                    mode,
+                    force: request.bool_param("force"),
+                })
             }
             "DELETE" => Reply::Change(RegistryChange::DeleteMode { subject }),
             _ => return Err(RouteError::MethodNotAllowed),
@@ -378,7 +483,10 @@ impl Router<'_> {
 
     fn route_associations(&self, path: &[&str]) -> RouteResult {
         let request = self.request;
-        let association_types: Vec<String> = request.query_values("associationType").map(str::to_owned).collect();
+        let association_types: Vec<String> = request
+            .query_values("associationType")
+            .map(str::to_owned)
+            .collect();
         let kind = request.query_param("resourceType");
         let list = |by: &[(&str, &str)]| {
             let kind = kind.map(|kind| ("resourceType", kind));
@@ -386,9 +494,9 @@ impl Router<'_> {
             Reply::Json(self.state.associations_json(&by, &association_types))
         };
         Ok(match (request.method, path) {
-            ("POST" | "PUT", []) => Reply::Change(RegistryChange::Associate(NewAssociation::from_json(
-                &request.body_as_json("createAssociation")?,
-            )?)),
+            ("POST" | "PUT", []) => Reply::Change(RegistryChange::Associate(
+                NewAssociation::from_json(&request.body_as_json("createAssociation")?)?,
+            )),
             ("GET", ["subjects", subject]) => list(&[("subject", subject)]),
             ("GET", ["resources", namespace, name]) => {
                 list(&[("resourceNamespace", namespace), ("resourceName", name)])
@@ -399,7 +507,9 @@ impl Router<'_> {
                 resource_type: kind.map(str::to_owned),
                 association_types,
             }),
-            (_, [] | ["subjects" | "resources", _] | ["resources", _, _]) => return Err(RouteError::MethodNotAllowed),
+            (_, [] | ["subjects" | "resources", _] | ["resources", _, _]) => {
+                return Err(RouteError::MethodNotAllowed);
+            }
             _ => return Err(RouteError::NotFound),
         })
     }

@@ -14,8 +14,15 @@ pub(crate) struct SampleBudget {
 impl SampleBudget {
     /// Generates a value of the type that `id` identifies. Returns `None` if the type contains itself, or if the sample
     /// is too large.
-    pub(crate) fn generate<T>(&mut self, id: String, generate: impl FnOnce(&mut Self) -> Option<T>) -> Option<T> {
-        if self.values >= MAX_VALUES || self.enclosing.len() >= MAX_DEPTH || self.enclosing.contains(&id) {
+    pub(crate) fn generate<T>(
+        &mut self,
+        id: String,
+        generate: impl FnOnce(&mut Self) -> Option<T>,
+    ) -> Option<T> {
+        if self.values >= MAX_VALUES
+            || self.enclosing.len() >= MAX_DEPTH
+            || self.enclosing.contains(&id)
+        {
             return None;
         }
         self.values += 1;

@@ -29,7 +29,9 @@ impl SchemaType {
     /// Parses an uppercase schema type name.
     #[must_use]
     pub fn from_name(name: &str) -> Option<SchemaType> {
-        [SchemaType::Avro, SchemaType::Json, SchemaType::Protobuf].into_iter().find(|kind| kind.name() == name)
+        [SchemaType::Avro, SchemaType::Json, SchemaType::Protobuf]
+            .into_iter()
+            .find(|kind| kind.name() == name)
     }
 }
 
@@ -49,11 +51,17 @@ impl Schema {
     ///
     /// # Errors
     /// Returns an error if the text is not a valid schema of this type, or a reference is missing.
-    pub fn parse(kind: SchemaType, text: &str, imports: &[ReferencedSchema]) -> Result<Schema, ValidationError> {
+    pub fn parse(
+        kind: SchemaType,
+        text: &str,
+        imports: &[ReferencedSchema],
+    ) -> Result<Schema, ValidationError> {
         Ok(match kind {
             SchemaType::Avro => Schema::Avro(avro::Schema::parse(text, imports)?),
             SchemaType::Json => Schema::Json(json::Schema::parse(text, imports)?),
-            SchemaType::Protobuf => Schema::Protobuf(Box::new(protobuf::Schema::parse(text, imports)?)),
+            SchemaType::Protobuf => {
+                Schema::Protobuf(Box::new(protobuf::Schema::parse(text, imports)?))
+            }
         })
     }
 
@@ -92,10 +100,18 @@ impl Schema {
     /// Returns the reasons why this schema cannot read all data that is valid under `writer`. The list is empty if the
     /// schemas are compatible. Returns `None` if they have different schema types.
     #[must_use]
-    pub fn find_incompatibilities(&self, writer: &Schema, roles: ReaderWriterLabels) -> Option<Vec<Incompatibility>> {
+    pub fn find_incompatibilities(
+        &self,
+        writer: &Schema,
+        roles: ReaderWriterLabels,
+    ) -> Option<Vec<Incompatibility>> {
         match (self, writer) {
-            (Schema::Avro(reader), Schema::Avro(writer)) => Some(avro::find_incompatibilities(reader, writer, roles)),
-            (Schema::Json(reader), Schema::Json(writer)) => Some(json::find_incompatibilities(reader, writer, roles)),
+            (Schema::Avro(reader), Schema::Avro(writer)) => {
+                Some(avro::find_incompatibilities(reader, writer, roles))
+            }
+            (Schema::Json(reader), Schema::Json(writer)) => {
+                Some(json::find_incompatibilities(reader, writer, roles))
+            }
             (Schema::Protobuf(reader), Schema::Protobuf(writer)) => {
                 Some(protobuf::find_incompatibilities(reader, writer, roles))
             }

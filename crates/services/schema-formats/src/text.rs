@@ -51,13 +51,19 @@ fn format_java_double(number: f64) -> String {
 /// Decodes a percent-encoded URL component. Invalid UTF-8 is replaced.
 #[must_use]
 pub fn percent_decode(text: &str) -> String {
-    percent_encoding::percent_decode_str(text).decode_utf8_lossy().into_owned()
+    percent_encoding::percent_decode_str(text)
+        .decode_utf8_lossy()
+        .into_owned()
 }
 
 /// Percent-encodes everything but the unreserved characters of RFC 3986.
 #[must_use]
 pub fn percent_encode(text: &str) -> String {
-    const PERCENT_ENCODE_SET: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    const PERCENT_ENCODE_SET: &AsciiSet = &NON_ALPHANUMERIC
+        .remove(b'-')
+        .remove(b'.')
+        .remove(b'_')
+        .remove(b'~');
     percent_encoding::utf8_percent_encode(text, PERCENT_ENCODE_SET).to_string()
 }
 
@@ -65,9 +71,14 @@ pub fn percent_encode(text: &str) -> String {
 mod tests {
     #[test]
     fn doubles_are_formatted_as_in_java() {
-        for (number, text) in
-            [(1.0, "1.0"), (-0.5, "-0.5"), (0.001, "0.001"), (1e-4, "1.0E-4"), (1e7, "1.0E7"), (1.25e39, "1.25E39")]
-        {
+        for (number, text) in [
+            (1.0, "1.0"),
+            (-0.5, "-0.5"),
+            (0.001, "0.001"),
+            (1e-4, "1.0E-4"),
+            (1e7, "1.0E7"),
+            (1.25e39, "1.25E39"),
+        ] {
             assert_eq!(super::format_java_double(number), text);
         }
     }

@@ -73,8 +73,11 @@ fn read_varint(bytes: &[u8]) -> Option<(usize, &[u8])> {
         if byte & 0x80 == 0 {
             // In zigzag encoding the lowest bit is the sign. Reject negative values, because an index is never
             // negative.
-            return (value & 1 == 0)
-                .then(|| usize::try_from(value >> 1).ok().map(|value| (value, &bytes[index + 1..])))?;
+            return (value & 1 == 0).then(|| {
+                usize::try_from(value >> 1)
+                    .ok()
+                    .map(|value| (value, &bytes[index + 1..]))
+            })?;
         }
     }
     None
@@ -82,7 +85,9 @@ fn read_varint(bytes: &[u8]) -> Option<(usize, &[u8])> {
 
 #[cfg(test)]
 mod tests {
-    use super::{encode_message_indexes, prefix_with_schema_id, read_message_indexes, split_schema_id};
+    use super::{
+        encode_message_indexes, prefix_with_schema_id, read_message_indexes, split_schema_id,
+    };
 
     #[test]
     fn message_indexes_match_confluent_clients() {
@@ -94,11 +99,19 @@ mod tests {
             (&[100], &[2, 200, 1]),
         ] {
             assert_eq!(encode_message_indexes(path), bytes);
-            assert_eq!(read_message_indexes(&[bytes, b"x"].concat()), Some((path.to_vec(), &b"x"[..])));
+            assert_eq!(
+                read_message_indexes(&[bytes, b"x"].concat()),
+                Some((path.to_vec(), &b"x"[..]))
+            );
         }
-        for invalid in
-            [&[][..], &[2], &[1], &[3, 0], &[0xff, 0xff, 0xff, 0xff, 0xff, 0xff], &[0xfe, 0xff, 0xff, 0xff, 0x0f]]
-        {
+        for invalid in [
+            &[][..],
+            &[2],
+            &[1],
+            &[3, 0],
+            &[0xff, 0xff, 0xff, 0xff, 0xff, 0xff],
+            &[0xfe, 0xff, 0xff, 0xff, 0x0f],
+        ] {
             assert_eq!(read_message_indexes(invalid), None, "{invalid:?}");
         }
     }

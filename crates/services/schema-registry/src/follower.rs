@@ -33,7 +33,10 @@ impl SchemaCache {
     /// Creates the cache. It does not connect until first use.
     #[must_use]
     pub fn new(cluster: ClusterConnectionConfig) -> SchemaCache {
-        SchemaCache { cluster, worker: OnceLock::new() }
+        SchemaCache {
+            cluster,
+            worker: OnceLock::new(),
+        }
     }
 
     fn worker(&self) -> &CacheWorker {
@@ -54,7 +57,12 @@ impl SchemaCache {
 
     /// Returns a validator for a topic whose keys, values or both must reference a schema.
     pub fn schema_id_validator(&self, topic: &str, parts: (bool, bool)) -> SchemaIdValidator {
-        let state = self.worker().state.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let state = self
+            .worker()
+            .state
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone();
         schema_id_validator(state, topic, parts)
     }
 
@@ -64,14 +72,21 @@ impl SchemaCache {
     /// Returns an error if the schemas cannot be read.
     pub fn read_latest_blocking(&self) -> Result<RegistryState, String> {
         let (requests, (reply, reply_rx)) = (&self.worker().requests, oneshot::channel());
-        requests.try_send(reply).map_err(|_| "too many pending schema reads".to_owned())?;
+        requests
+            .try_send(reply)
+            .map_err(|_| "too many pending schema reads".to_owned())?;
         // Wait on another thread, because the caller may be in an async runtime, which forbids blocking.
         let waited = std::thread::scope(|scope| scope.spawn(|| reply_rx.blocking_recv()).join());
         match waited {
             Ok(Ok(read)) => read.map_err(|error| error.message)?,
             _ => return Err("the schema reader is not running".to_owned()),
         }
-        Ok(self.worker().state.lock().unwrap_or_else(PoisonError::into_inner).clone())
+        Ok(self
+            .worker()
+            .state
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone())
     }
 
     /// Waits until the cache has every schema that was registered before this call.
@@ -99,8 +114,13 @@ fn run_cache_thread(
     copy: Arc<Mutex<RegistryState>>,
     request_rx: mpsc::Receiver<CatchUpSender>,
 ) {
-    match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-        Ok(runtime) => LocalSet::new().block_on(&runtime, follow_schemas_topic(cluster, copy, request_rx)),
+    match tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+    {
+        Ok(runtime) => {
+            LocalSet::new().block_on(&runtime, follow_schemas_topic(cluster, copy, request_rx))
+        }
         Err(error) => tracing::error!(%error, "failed to start the schema reader's runtime"),
     }
 }
@@ -111,7 +131,9 @@ async fn follow_schemas_topic(
     mut request_rx: mpsc::Receiver<CatchUpSender>,
 ) {
     let topic = SchemasTopic::open(connect(cluster, "thalweg-schemas").await);
-    let publish = |topic: &Rc<SchemasTopic>| *copy.lock().unwrap_or_else(PoisonError::into_inner) = topic.state();
+    let publish = |topic: &Rc<SchemasTopic>| {
+        *copy.lock().unwrap_or_else(PoisonError::into_inner) = topic.state()
+    };
     let mut positions = topic.watch_position();
     loop {
         tokio::select! {

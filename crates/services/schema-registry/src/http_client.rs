@@ -58,22 +58,43 @@ impl RegistryClient {
     /// # Errors
     ///
     /// Fails if the URL or a property is invalid.
-    pub fn new(url: &str, config: &dyn Fn(&str) -> Option<String>) -> Result<RegistryClient, String> {
+    pub fn new(
+        url: &str,
+        config: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<RegistryClient, String> {
         if url.contains('@') {
             return Err(
                 "the schema registry URL must not contain credentials; set basic.auth.user.info instead".to_owned()
             );
         }
-        let is_http = |url: &Uri| matches!(url.scheme_str(), Some("http" | "https")) && url.host().is_some();
-        let invalid_url = || format!("invalid schema registry URL {url}; expected http://HOST:PORT or https://HOST");
-        let urls: Option<Vec<Uri>> = url.split(',').map(|url| url.trim().parse().ok().filter(is_http)).collect();
+        let is_http =
+            |url: &Uri| matches!(url.scheme_str(), Some("http" | "https")) && url.host().is_some();
+        let invalid_url = || {
+            format!("invalid schema registry URL {url}; expected http://HOST:PORT or https://HOST")
+        };
+        let urls: Option<Vec<Uri>> = url
+            .split(',')
+            .map(|url| url.trim().parse().ok().filter(is_http))
+            .collect();
         let urls = urls.ok_or_else(invalid_url)?;
-        let tls =
-            || TlsSettings::from_configs(&|name| config(&format!("schema.registry.{name}"))).and_then(TlsClient::new);
-        let tls = urls.iter().any(is_https).then(tls).transpose()?.map(Arc::new);
-        let login = config("schema.registry.basic.auth.user.info").or_else(|| config("basic.auth.user.info"));
+        let tls = || {
+            TlsSettings::from_configs(&|name| config(&format!("schema.registry.{name}")))
+                .and_then(TlsClient::new)
+        };
+        let tls = urls
+            .iter()
+            .any(is_https)
+            .then(tls)
+            .transpose()?
+            .map(Arc::new);
+        let login = config("schema.registry.basic.auth.user.info")
+            .or_else(|| config("basic.auth.user.info"));
         let authorization = login.map(|login| format!("Basic {}", STANDARD.encode(login)));
-        Ok(RegistryClient { urls, tls, authorization })
+        Ok(RegistryClient {
+            urls,
+            tls,
+            authorization,
+        })
     }
 
     /// Registers a schema under `subject` unless it is there already, and returns its ID.
@@ -81,10 +102,17 @@ impl RegistryClient {
     /// # Errors
     ///
     /// Fails if the request fails or the registry rejects the schema.
-    pub async fn register(&self, subject: &str, kind: SchemaType, text: &str) -> Result<i32, String> {
+    pub async fn register(
+        &self,
+        subject: &str,
+        kind: SchemaType,
+        text: &str,
+    ) -> Result<i32, String> {
         let path = format!("/subjects/{}/versions", percent_encode(subject));
         let response = self.send_request(&path, Some((kind, text))).await?;
-        response.and_then(|response| response.id).ok_or_else(|| self.error_message(&path, "endpoint not found"))
+        response
+            .and_then(|response| response.id)
+            .ok_or_else(|| self.error_message(&path, "endpoint not found"))
     }
 
     /// Returns the ID of a schema, or `None` if it is not registered under `subject`.
@@ -92,9 +120,17 @@ impl RegistryClient {
     /// # Errors
     ///
     /// Fails if the request fails.
-    pub async fn lookup_id(&self, subject: &str, kind: SchemaType, text: &str) -> Result<Option<i32>, String> {
+    pub async fn lookup_id(
+        &self,
+        subject: &str,
+        kind: SchemaType,
+        text: &str,
+    ) -> Result<Option<i32>, String> {
         let path = format!("/subjects/{}", percent_encode(subject));
-        Ok(self.send_request(&path, Some((kind, text))).await?.and_then(|found| found.id))
+        Ok(self
+            .send_request(&path, Some((kind, text)))
+            .await?
+            .and_then(|found| found.id))
     }
 
     /// Returns the schema ID of a subject's version, or `None` if the subject or the version does not exist.
@@ -102,13 +138,20 @@ impl RegistryClient {
     /// # Errors
     ///
     /// Fails if the request fails.
-    pub async fn version_id(&self, subject: &str, version: VersionSelector) -> Result<Option<i32>, String> {
+    pub async fn version_id(
+        &self,
+        subject: &str,
+        version: VersionSelector,
+    ) -> Result<Option<i32>, String> {
         let version = match version {
             VersionSelector::Latest => "latest".to_owned(),
             VersionSelector::Number(number) => number.to_string(),
         };
         let path = format!("/subjects/{}/versions/{version}", percent_encode(subject));
-        Ok(self.send_request(&path, None).await?.and_then(|found| found.id))
+        Ok(self
+            .send_request(&path, None)
+            .await?
+            .and_then(|found| found.id))
     }
 
     /// Returns the schema with this ID, or `None` if there is none.
@@ -130,13 +173,19 @@ impl RegistryClient {
     }
 
     async fn fetch_schema(&self, path: &str) -> Result<Option<Schema>, String> {
-        let Some(version) = self.send_request(path, None).await? else { return Ok(None) };
+        let Some(version) = self.send_request(path, None).await? else {
+            return Ok(None);
+        };
         let (mut imports, mut left) = (Vec::new(), MAX_REFERENCES);
-        self.fetch_references(&version.references, &mut imports, &mut left).await?;
+        self.fetch_references(&version.references, &mut imports, &mut left)
+            .await?;
         let kind = SchemaType::from_name(version.schema_type.as_deref().unwrap_or("AVRO"));
-        let (kind, text) =
-            kind.zip(version.schema).ok_or_else(|| self.error_message(path, "the response contains no schema"))?;
-        Schema::parse(kind, &text, &imports).map(Some).map_err(|invalid| self.error_message(path, invalid))
+        let (kind, text) = kind
+            .zip(version.schema)
+            .ok_or_else(|| self.error_message(path, "the response contains no schema"))?;
+        Schema::parse(kind, &text, &imports)
+            .map(Some)
+            .map_err(|invalid| self.error_message(path, invalid))
     }
 
     /// Fetches the referenced schemas and appends each to `imports` after its own dependencies.
@@ -146,19 +195,42 @@ impl RegistryClient {
         imports: &mut Vec<ReferencedSchema>,
         left: &mut usize,
     ) -> Result<(), String> {
-        for SchemaReference { name, subject, version } in references {
+        for SchemaReference {
+            name,
+            subject,
+            version,
+        } in references
+        {
             if imports.iter().any(|known| known.name == *name) {
                 continue;
             }
-            let path = format!("/subjects/{}/versions/{version}?deleted=true", percent_encode(subject));
-            let too_many = || self.error_message(&path, format!("a schema has more than {MAX_REFERENCES} references"));
+            let path = format!(
+                "/subjects/{}/versions/{version}?deleted=true",
+                percent_encode(subject)
+            );
+            let too_many = || {
+                self.error_message(
+                    &path,
+                    format!("a schema has more than {MAX_REFERENCES} references"),
+                )
+            };
             *left = left.checked_sub(1).ok_or_else(too_many)?;
-            let Some(SchemaResponse { schema: Some(text), references, .. }) = self.send_request(&path, None).await?
+            let Some(SchemaResponse {
+                schema: Some(text),
+                references,
+                ..
+            }) = self.send_request(&path, None).await?
             else {
-                return Err(self.error_message(&path, "a schema references this subject version, which does not exist"));
+                return Err(self.error_message(
+                    &path,
+                    "a schema references this subject version, which does not exist",
+                ));
             };
             Box::pin(self.fetch_references(&references, imports, left)).await?;
-            imports.push(ReferencedSchema { name: name.clone(), text });
+            imports.push(ReferencedSchema {
+                name: name.clone(),
+                text,
+            });
         }
         Ok(())
     }
@@ -168,7 +240,12 @@ impl RegistryClient {
     /// # Errors
     ///
     /// Fails if the request fails or the registry rejects it.
-    pub async fn call(&self, method: &str, path: &str, body: Option<&Value>) -> Result<Value, String> {
+    pub async fn call(
+        &self,
+        method: &str,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<Value, String> {
         let (status, body) = self.exchange(method, path, body).await?;
         self.parse_response(path, status, &body)
     }
@@ -192,14 +269,26 @@ impl RegistryClient {
         posted: Option<(SchemaType, &str)>,
     ) -> Result<Option<SchemaResponse>, String> {
         let body = posted.map(|(kind, text)| json!({"schema": text, "schemaType": kind.name()}));
-        match self.exchange(if body.is_some() { "POST" } else { "GET" }, path, body.as_ref()).await? {
+        match self
+            .exchange(
+                if body.is_some() { "POST" } else { "GET" },
+                path,
+                body.as_ref(),
+            )
+            .await?
+        {
             (StatusCode::NOT_FOUND, _) => Ok(None),
             (status, body) => self.parse_response(path, status, &body).map(Some),
         }
     }
 
     /// Returns the status and body of the first instance that responds.
-    async fn exchange(&self, method: &str, path: &str, body: Option<&Value>) -> Result<(StatusCode, Vec<u8>), String> {
+    async fn exchange(
+        &self,
+        method: &str,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<(StatusCode, Vec<u8>), String> {
         let mut response = Err(String::new());
         for url in &self.urls {
             // Repeating a deletion of `latest` would delete two versions, so send it only to an instance that responds.
@@ -215,7 +304,8 @@ impl RegistryClient {
                 break;
             }
         }
-        response.map_err(|error| self.error_message(path, format!("{error}; check the registry URL")))
+        response
+            .map_err(|error| self.error_message(path, format!("{error}; check the registry URL")))
     }
 
     async fn exchange_with(
@@ -232,31 +322,61 @@ impl RegistryClient {
         if let Some(authorization) = &self.authorization {
             request = request.header(AUTHORIZATION, authorization);
         }
-        let request =
-            request.body(body.map(Value::to_string).unwrap_or_default()).map_err(|error| error.to_string())?;
+        let request = request
+            .body(body.map(Value::to_string).unwrap_or_default())
+            .map_err(|error| error.to_string())?;
         let tls = self.tls.clone().filter(|_| is_https(url));
-        let response = network::fetch(tls, request, MAX_RESPONSE_BYTES).await.map_err(|error| error.to_string())?;
+        let response = network::fetch(tls, request, MAX_RESPONSE_BYTES)
+            .await
+            .map_err(|error| error.to_string())?;
         Ok((response.status(), response.into_body().into()))
     }
 
-    fn parse_response<T: DeserializeOwned>(&self, path: &str, status: StatusCode, body: &[u8]) -> Result<T, String> {
+    fn parse_response<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        status: StatusCode,
+        body: &[u8],
+    ) -> Result<T, String> {
         match status {
-            StatusCode::OK => serde_json::from_slice(body).map_err(|reason| self.error_message(path, reason)),
-            StatusCode::UNAUTHORIZED => Err(self.error_message(path, "set basic.auth.user.info to USER:PASSWORD")),
+            StatusCode::OK => {
+                serde_json::from_slice(body).map_err(|reason| self.error_message(path, reason))
+            }
+            StatusCode::UNAUTHORIZED => {
+                Err(self.error_message(path, "set basic.auth.user.info to USER:PASSWORD"))
+            }
             _ => {
                 let json = serde_json::from_slice::<Value>(body).unwrap_or_default();
                 let excerpt = |text: &str| text.chars().take(1000).collect::<String>();
                 // Only a registry explains its errors in this format, so its URL is not in question.
-                Err(match json["message"].as_str().filter(|_| json["error_code"].is_number()) {
-                    Some(message) => format!("the schema registry responded with {status}: {}", excerpt(message)),
-                    None => self.error_message(path, format!("{status}: {}", excerpt(&String::from_utf8_lossy(body)))),
-                })
+                Err(
+                    match json["message"]
+                        .as_str()
+                        .filter(|_| json["error_code"].is_number())
+                    {
+                        Some(message) => format!(
+                            "the schema registry responded with {status}: {}",
+                            excerpt(message)
+                        ),
+                        None => self.error_message(
+                            path,
+                            format!("{status}: {}", excerpt(&String::from_utf8_lossy(body))),
+                        ),
+                    },
+                )
             }
         }
     }
 
     fn error_message(&self, path: &str, reason: impl std::fmt::Display) -> String {
-        let urls: Vec<String> = self.urls.iter().map(|url| url.to_string().trim_end_matches('/').to_owned()).collect();
-        format!("request to the schema registry at {} failed for {path}: {reason}", urls.join(","))
+        let urls: Vec<String> = self
+            .urls
+            .iter()
+            .map(|url| url.to_string().trim_end_matches('/').to_owned())
+            .collect();
+        format!(
+            "request to the schema registry at {} failed for {path}: {reason}",
+            urls.join(",")
+        )
     }
 }

@@ -28,8 +28,8 @@ use std::time::Duration;
 use topic::SchemasTopic;
 pub use topic::{SCHEMAS_TOPIC, SchemaSnapshot, load_schemas};
 pub use users::{
-    AnonymousPolicy, AuditCallback, AuthConfig, AuthenticatedUsers, AuthzDecision, LoginConfig, User,
-    authenticate_request,
+    AnonymousPolicy, AuditCallback, AuthConfig, AuthenticatedUsers, AuthzDecision, LoginConfig,
+    User, authenticate_request,
 };
 
 /// Backoff between attempts to connect to the cluster.
@@ -75,7 +75,10 @@ impl SchemaStore {
     }
 
     /// Applies changes in order, batching many into one transaction. A rejected change does not affect the others.
-    pub async fn apply_changes(&self, changes: Vec<RegistryChange>) -> Vec<Result<Json, RegistryError>> {
+    pub async fn apply_changes(
+        &self,
+        changes: Vec<RegistryChange>,
+    ) -> Vec<Result<Json, RegistryError>> {
         let mut waiting = Vec::with_capacity(changes.len());
         for change in changes {
             waiting.push(self.0.enqueue(change).await);
@@ -89,29 +92,55 @@ impl SchemaStore {
 }
 
 /// Runs the schema registry on `listener` until the listener fails. Must run inside a `LocalSet`.
-pub async fn serve(listener: Listener, cluster: ClusterConnectionConfig, auth_config: AuthConfig) -> std::io::Error {
+pub async fn serve(
+    listener: Listener,
+    cluster: ClusterConnectionConfig,
+    auth_config: AuthConfig,
+) -> std::io::Error {
     const SERVICE_NAME: &str = "thalweg-schema-registry";
-    let users =
-        Rc::new(AuthenticatedUsers::new(SERVICE_NAME, "SchemaRegistry", auth_config, listener.is_remotely_reachable()));
+    let users = Rc::new(AuthenticatedUsers::new(
+        SERVICE_NAME,
+        "SchemaRegistry",
+        auth_config,
+        listener.is_remotely_reachable(),
+    ));
     let topic = SchemasTopic::open(connect(cluster, SERVICE_NAME).await);
-    http_server::serve(listener, move |request| handle_request(Rc::clone(&topic), Rc::clone(&users), request)).await
+    http_server::serve(listener, move |request| {
+        handle_request(Rc::clone(&topic), Rc::clone(&users), request)
+    })
+    .await
 }
 
 /// Connects to a cluster, retrying until it is available.
 pub async fn connect(cluster: ClusterConnectionConfig, client_id: &str) -> Client {
     connect_with_options(
         cluster,
-        network::ChannelOptions { client_id: client_id.to_owned(), ..network::ChannelOptions::default() },
+        network::ChannelOptions {
+            client_id: client_id.to_owned(),
+            ..network::ChannelOptions::default()
+        },
     )
     .await
 }
 
 /// Connects with custom `channel` options, retrying until the cluster is available. The security settings come from
 /// `cluster`.
-pub async fn connect_with_options(cluster: ClusterConnectionConfig, channel: network::ChannelOptions) -> Client {
-    let ClusterConnectionConfig { bootstrap, security } = cluster;
-    let channel = network::ChannelOptions { security, ..channel };
-    let options = ClientOptions { channel, api_timeout: writer::REQUEST_TIMEOUT };
+pub async fn connect_with_options(
+    cluster: ClusterConnectionConfig,
+    channel: network::ChannelOptions,
+) -> Client {
+    let ClusterConnectionConfig {
+        bootstrap,
+        security,
+    } = cluster;
+    let channel = network::ChannelOptions {
+        security,
+        ..channel
+    };
+    let options = ClientOptions {
+        channel,
+        api_timeout: writer::REQUEST_TIMEOUT,
+    };
     let client_id = options.channel.client_id.clone();
     let mut has_logged = false;
     loop {
@@ -127,7 +156,11 @@ pub async fn connect_with_options(cluster: ClusterConnectionConfig, channel: net
     }
 }
 
-async fn handle_request(topic: Rc<SchemasTopic>, users: Rc<AuthenticatedUsers>, mut request: Request) -> Response {
+async fn handle_request(
+    topic: Rc<SchemasTopic>,
+    users: Rc<AuthenticatedUsers>,
+    mut request: Request,
+) -> Response {
     let user = match authenticate_request(&users, &mut request).await {
         Ok(user) => user,
         Err(response) => return response,
@@ -135,7 +168,10 @@ async fn handle_request(topic: Rc<SchemasTopic>, users: Rc<AuthenticatedUsers>, 
     // Use the response cache only if the user has no Kafka client of their own, which means that they have the same
     // permissions as the registry service. Other users must be authorized on every request.
     let key = ResponseCache::key(&request).filter(|_| user.client().is_none());
-    if let Some(known) = key.as_deref().and_then(|key| topic.response_cache.find(key)) {
+    if let Some(known) = key
+        .as_deref()
+        .and_then(|key| topic.response_cache.find(key))
+    {
         return known;
     }
     let body = match request.read_body().await {
@@ -150,12 +186,17 @@ async fn handle_request(topic: Rc<SchemasTopic>, users: Rc<AuthenticatedUsers>, 
         accept: request.accept_header(),
         body: &body,
     };
-    let response = match handle_rest_request(&topic, &user, request.client_ip, &rest_request).await {
+    let response = match handle_rest_request(&topic, &user, request.client_ip, &rest_request).await
+    {
         Ok(response) => response,
         Err(error) => rest::Response::from_error(rest::CONTENT_TYPE, &error),
     };
     let body = http_server::Body::from(response.body);
-    let response = Response { status: response.status, content_type: response.content_type.map(str::to_owned), body };
+    let response = Response {
+        status: response.status,
+        content_type: response.content_type.map(str::to_owned),
+        body,
+    };
     if let Some(key) = key {
         // The response cannot be stale yet, so it is safe to cache. The schemas can only change at an `.await`, and
         // there has been none since the response was computed.
@@ -176,10 +217,16 @@ async fn handle_rest_request(
         // change in between.
         let state = topic.state();
         if user.client().is_some() {
-            user.check_permissions(from, &RequiredPermission::for_path(&state, rest_request)).await?;
-            user.check_permissions(from, &RequiredPermission::for_body(&state, rest_request)).await?;
+            user.check_permissions(from, &RequiredPermission::for_path(&state, rest_request))
+                .await?;
+            user.check_permissions(from, &RequiredPermission::for_body(&state, rest_request))
+                .await?;
         }
-        Ok(rest::route_request(&state, &topic.cluster_id(), rest_request))
+        Ok(rest::route_request(
+            &state,
+            &topic.cluster_id(),
+            rest_request,
+        ))
     };
     let mut outcome = respond().await?;
     if matches!(&outcome, RouteOutcome::Respond(response) if response.status == 404 && response.content_type.is_some())
@@ -192,7 +239,11 @@ async fn handle_rest_request(
         RouteOutcome::Respond(response) => Ok(response),
         RouteOutcome::Change(change, pending) => {
             // Most producers register a schema that already exists, which needs no write.
-            let known = topic.state().plan_change(&change).ok().filter(|decision| decision.records.is_empty());
+            let known = topic
+                .state()
+                .plan_change(&change)
+                .ok()
+                .filter(|decision| decision.records.is_empty());
             let is_registration = matches!(change, RegistryChange::Register { .. });
             match known.filter(|_| is_registration) {
                 Some(decision) => Ok(pending.finish(Ok(decision.response))),

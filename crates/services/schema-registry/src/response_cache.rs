@@ -27,27 +27,46 @@ impl ResponseCache {
     /// the request that affects the response.
     pub(crate) fn key(request: &Request) -> Option<String> {
         let is_lookup = request.method == "GET" && request.path.starts_with(ID_LOOKUP_PREFIX);
-        is_lookup
-            .then(|| [&request.path, "?", &request.query, " ", request.accept_header().unwrap_or_default()].concat())
+        is_lookup.then(|| {
+            [
+                &request.path,
+                "?",
+                &request.query,
+                " ",
+                request.accept_header().unwrap_or_default(),
+            ]
+            .concat()
+        })
     }
 
     pub(crate) fn find(&self, key: &str) -> Option<Response> {
         let known = self.0.borrow();
         let (content_type, body) = known.responses.get(key)?;
-        Some(Response { status: 200, content_type: content_type.clone(), body: Body::Full(body.clone()) })
+        Some(Response {
+            status: 200,
+            content_type: content_type.clone(),
+            body: Body::Full(body.clone()),
+        })
     }
 
     pub(crate) fn insert(&self, key: String, response: &Response) {
-        let Body::Full(body) = &response.body else { return };
+        let Body::Full(body) = &response.body else {
+            return;
+        };
         if response.status != 200 {
             return;
         }
         let mut known = self.0.borrow_mut();
         known.bytes += key.len() + body.len();
         if known.bytes > BYTES_MAX {
-            *known = CacheEntries { bytes: key.len() + body.len(), ..CacheEntries::default() };
+            *known = CacheEntries {
+                bytes: key.len() + body.len(),
+                ..CacheEntries::default()
+            };
         }
-        known.responses.insert(key, (response.content_type.clone(), body.clone()));
+        known
+            .responses
+            .insert(key, (response.content_type.clone(), body.clone()));
     }
 
     pub(crate) fn clear(&self) {
@@ -63,12 +82,21 @@ mod tests {
     #[test]
     fn response_cache_drops_old_entries_when_size_limit_is_exceeded() {
         let cache = ResponseCache::default();
-        let response = |status, bytes: usize| Response { status, ..Response::text(200, &"x".repeat(bytes)) };
+        let response = |status, bytes: usize| Response {
+            status,
+            ..Response::text(200, &"x".repeat(bytes))
+        };
         cache.insert("missing".to_owned(), &response(404, 1));
         cache.insert("one".to_owned(), &response(200, 1));
         let found = cache.find("one").expect("the response should be cached");
-        assert!(matches!(&found.body, Body::Full(body) if &body[..] == b"x\n"), "the cached body should be unchanged");
-        assert!(cache.find("missing").is_none(), "a not-found response should not be cached");
+        assert!(
+            matches!(&found.body, Body::Full(body) if &body[..] == b"x\n"),
+            "the cached body should be unchanged"
+        );
+        assert!(
+            cache.find("missing").is_none(),
+            "a not-found response should not be cached"
+        );
         cache.insert("large".to_owned(), &response(200, BYTES_MAX - 10));
         assert!(cache.find("one").is_none() && cache.find("large").is_some());
         cache.clear();

@@ -28,7 +28,10 @@ const LATEST_TIMESTAMP: i64 = -1;
 /// Returns an error if the topic cannot be read.
 pub async fn load_schemas(client: &Client) -> Result<RegistryState, Error> {
     let mut state = RegistryState::default();
-    read_state(client, SCHEMAS_TOPIC, &mut |records| apply_committed_records(records, &mut state).map(drop)).await?;
+    read_state(client, SCHEMAS_TOPIC, &mut |records| {
+        apply_committed_records(records, &mut state).map(drop)
+    })
+    .await?;
     Ok(state)
 }
 
@@ -54,15 +57,24 @@ impl SchemaSnapshot {
             Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => 0,
             described => {
                 described?;
-                client.list_offset(SCHEMAS_TOPIC, 0, LATEST_TIMESTAMP, Isolation::ReadCommitted).await?.0
+                client
+                    .list_offset(SCHEMAS_TOPIC, 0, LATEST_TIMESTAMP, Isolation::ReadCommitted)
+                    .await?
+                    .0
             }
         };
         if end_offset == self.end_offset {
             return Ok(false);
         }
-        let mut next = SchemaSnapshot { end_offset, ..SchemaSnapshot::default() };
+        let mut next = SchemaSnapshot {
+            end_offset,
+            ..SchemaSnapshot::default()
+        };
         read_state(client, SCHEMAS_TOPIC, &mut |records| {
-            if let Some(last) = record::Batches::new(records.bytes()).map_while(Result::ok).last() {
+            if let Some(last) = record::Batches::new(records.bytes())
+                .map_while(Result::ok)
+                .last()
+            {
                 next.has_foreign_writer = !last.header.is_transactional();
             }
             apply_committed_records(records, &mut next.state).map(drop)
@@ -74,7 +86,10 @@ impl SchemaSnapshot {
 }
 
 /// Applies committed records and returns their offsets.
-fn apply_committed_records(records: &PartitionRecords, state: &mut RegistryState) -> Result<BTreeSet<i64>, Error> {
+fn apply_committed_records(
+    records: &PartitionRecords,
+    state: &mut RegistryState,
+) -> Result<BTreeSet<i64>, Error> {
     let mut committed = BTreeSet::new();
     records.for_each(&mut |record| {
         if let Some(key) = record.key {
@@ -90,7 +105,9 @@ fn apply_committed_records(records: &PartitionRecords, state: &mut RegistryState
 pub(crate) type PendingResponse = oneshot::Receiver<Result<Json, RegistryError>>;
 
 pub(crate) async fn await_response(pending: PendingResponse) -> Result<Json, RegistryError> {
-    pending.await.unwrap_or_else(|_| Err(RegistryError::new(50001, "the registry is stopping")))
+    pending
+        .await
+        .unwrap_or_else(|_| Err(RegistryError::new(50001, "the registry is stopping")))
 }
 
 pub(crate) struct SchemasTopic {
@@ -122,7 +139,11 @@ impl SchemasTopic {
     }
 
     pub(crate) fn cluster_id(&self) -> String {
-        self.client().metadata().cluster_id.clone().unwrap_or_default()
+        self.client()
+            .metadata()
+            .cluster_id
+            .clone()
+            .unwrap_or_default()
     }
 
     /// Returns a cheap clone of the state read so far.
@@ -151,22 +172,33 @@ impl SchemasTopic {
         let late = || {
             RegistryError::new(
                 50003,
-                format!("timed out reading {SCHEMAS_TOPIC}: check the registry's log and try again"),
+                format!(
+                    "timed out reading {SCHEMAS_TOPIC}: check the registry's log and try again"
+                ),
             )
         };
-        self.log.wait_until_applied(end, REQUEST_TIMEOUT).await.then_some(()).ok_or_else(late)
+        self.log
+            .wait_until_applied(end, REQUEST_TIMEOUT)
+            .await
+            .then_some(())
+            .ok_or_else(late)
     }
 
     /// Waits until this instance has applied every record that any registry instance has written to the `_schemas`
     /// topic so far.
     pub(crate) async fn catch_up(&self) -> Result<(), RegistryError> {
         let end = self.log.end().await;
-        let end = end.map_err(|error| RegistryError::new(50003, format!("failed to read {SCHEMAS_TOPIC}: {error}")))?;
+        let end = end.map_err(|error| {
+            RegistryError::new(50003, format!("failed to read {SCHEMAS_TOPIC}: {error}"))
+        })?;
         self.wait_for_offset(end).await
     }
 
     /// Submits a change and waits for its result.
-    pub(crate) async fn submit_change(&self, change: RegistryChange) -> Result<Json, RegistryError> {
+    pub(crate) async fn submit_change(
+        &self,
+        change: RegistryChange,
+    ) -> Result<Json, RegistryError> {
         await_response(self.enqueue(change).await).await
     }
 
@@ -175,7 +207,11 @@ impl SchemasTopic {
         let (reply, pending) = oneshot::channel();
         // Ignore a send error. If the writer task has exited, `reply` is dropped and awaiting the reply returns an
         // error.
-        drop(self.change_sender.send(QueuedChange { change, reply }).await);
+        drop(
+            self.change_sender
+                .send(QueuedChange { change, reply })
+                .await,
+        );
         pending
     }
 }
@@ -197,14 +233,23 @@ impl ReplayState for SchemasTopic {
 
 /// Reserves the schema IDs in records whose transactions were never committed. Confluent Schema Registry also reads
 /// uncommitted records, and would report an error if a different schema later got the same ID.
-fn reserve_uncommitted_ids(records: &PartitionRecords, committed: &BTreeSet<i64>, state: &mut RegistryState) {
+fn reserve_uncommitted_ids(
+    records: &PartitionRecords,
+    committed: &BTreeSet<i64>,
+    state: &mut RegistryState,
+) {
     let mut scratch = Vec::new();
     for batch in record::Batches::new(records.bytes()).map_while(Result::ok) {
         if !batch.header.is_transactional() || batch.header.is_control() {
             continue;
         }
-        let Ok(all) = batch.records(&mut scratch, record::MAX_DECOMPRESSED_BATCH_BYTES) else { continue };
-        for record in all.flatten().filter(|record| !committed.contains(&record.offset.0)) {
+        let Ok(all) = batch.records(&mut scratch, record::MAX_DECOMPRESSED_BATCH_BYTES) else {
+            continue;
+        };
+        for record in all
+            .flatten()
+            .filter(|record| !committed.contains(&record.offset.0))
+        {
             if let (Some(key), Some(value)) = (record.key, record.value) {
                 state.reserve_schema_id(key, value);
             }

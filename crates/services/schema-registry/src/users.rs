@@ -7,7 +7,9 @@ use auth::{Credentials, unverified_user};
 use authorizer::{Operation, Resource};
 use client::{Admin, AuthorizedOperations, Client, ClientOptions};
 use http_server::Request;
-use network::{Channel, ChannelError, ChannelOptions, ClientSecurity, ImpersonatedUser, UserLoginConfig};
+use network::{
+    Channel, ChannelError, ChannelOptions, ClientSecurity, ImpersonatedUser, UserLoginConfig,
+};
 use schema_formats::registry::RegistryError;
 use schema_formats::rest::{AclResource, RequiredPermission};
 use std::cell::RefCell;
@@ -49,7 +51,12 @@ impl AuthConfig {
     /// Creates a configuration in which users cannot log in, so every request is anonymous.
     #[must_use]
     pub fn without_login(anonymous_policy: AnonymousPolicy) -> AuthConfig {
-        AuthConfig { anonymous_policy, login_config: None, node: None, audit_callback: None }
+        AuthConfig {
+            anonymous_policy,
+            login_config: None,
+            node: None,
+            audit_callback: None,
+        }
     }
 }
 
@@ -105,7 +112,9 @@ impl LoginConfig {
                 format!(
                     "{} {}",
                     self.claimed_username(credentials),
-                    token.get(token.len().saturating_sub(TOKEN_SUFFIX_LEN)..).unwrap_or_default()
+                    token
+                        .get(token.len().saturating_sub(TOKEN_SUFFIX_LEN)..)
+                        .unwrap_or_default()
                 )
             }
         }
@@ -159,11 +168,18 @@ impl AuthenticatedUsers {
         is_public: bool,
     ) -> AuthenticatedUsers {
         let is_open = !is_public || auth_config.login_config.is_none();
-        let anonymous_policy = if is_open { auth_config.anonymous_policy } else { AnonymousPolicy::Rejected };
+        let anonymous_policy = if is_open {
+            auth_config.anonymous_policy
+        } else {
+            AnonymousPolicy::Rejected
+        };
         AuthenticatedUsers {
             service,
             api,
-            auth_config: AuthConfig { anonymous_policy, ..auth_config },
+            auth_config: AuthConfig {
+                anonymous_policy,
+                ..auth_config
+            },
             cache: RefCell::default(),
         }
     }
@@ -178,26 +194,38 @@ impl AuthenticatedUsers {
         host: IpAddr,
     ) -> Result<Rc<User>, RegistryError> {
         let credentials = credentials.filter(|_| self.auth_config.login_config.is_some());
-        let login = self.auth_config.login_config.as_ref().zip(credentials.as_ref());
-        let mut key = login.map(|(logins, credentials)| logins.login_key(credentials)).unwrap_or_default();
+        let login = self
+            .auth_config
+            .login_config
+            .as_ref()
+            .zip(credentials.as_ref());
+        let mut key = login
+            .map(|(logins, credentials)| logins.login_key(credentials))
+            .unwrap_or_default();
         if self.auth_config.node.is_some() {
             key = format!("{host} {key}");
         }
         let remembered = |fresh: bool| {
             let known = self.cache.borrow();
-            let found = known.get(&key).filter(|known| known.credentials == credentials);
-            let is_valid =
-                |known: &&CachedUser| !fresh || credentials.is_none() || known.verified_at.elapsed() < CREDENTIALS_TTL;
+            let found = known
+                .get(&key)
+                .filter(|known| known.credentials == credentials);
+            let is_valid = |known: &&CachedUser| {
+                !fresh || credentials.is_none() || known.verified_at.elapsed() < CREDENTIALS_TTL
+            };
             found.filter(is_valid).map(|known| Rc::clone(&known.user))
         };
         if let Some(user) = remembered(true) {
             return Ok(user);
         }
         let cluster = match (login, &self.auth_config.anonymous_policy) {
-            (Some((logins, credentials)), _) => self.verify_credentials(logins, credentials).await.map(Some),
-            (None, AnonymousPolicy::Rejected) => {
-                Err(RegistryError::new(401, "authentication required: log in with your Kafka username and password"))
+            (Some((logins, credentials)), _) => {
+                self.verify_credentials(logins, credentials).await.map(Some)
             }
+            (None, AnonymousPolicy::Rejected) => Err(RegistryError::new(
+                401,
+                "authentication required: log in with your Kafka username and password",
+            )),
             (None, AnonymousPolicy::Client(cluster)) => Ok(Some(cluster.clone())),
             (None, AnonymousPolicy::ServicePermissions) => Ok(None),
         };
@@ -222,13 +250,24 @@ impl AuthenticatedUsers {
             known.retain(|_, known| known.verified_at.elapsed() < CREDENTIALS_TTL);
         }
         if known.len() < USERS_MAX {
-            known.insert(key, CachedUser { credentials, verified_at: Instant::now(), user: Rc::clone(&user) });
+            known.insert(
+                key,
+                CachedUser {
+                    credentials,
+                    verified_at: Instant::now(),
+                    user: Rc::clone(&user),
+                },
+            );
         }
         Ok(user)
     }
 
     fn channel_options(&self, security: Option<Arc<ClientSecurity>>) -> ChannelOptions {
-        ChannelOptions { client_id: self.service.to_owned(), security, ..ChannelOptions::default() }
+        ChannelOptions {
+            client_id: self.service.to_owned(),
+            security,
+            ..ChannelOptions::default()
+        }
     }
 
     /// Creates a user whose Kafka client connects with `user_credentials`. If `user_credentials` is `None`, the user
@@ -240,25 +279,53 @@ impl AuthenticatedUsers {
         host: IpAddr,
         key: String,
     ) -> Result<User, RegistryError> {
-        let unreachable = |error| RegistryError::new(50302, format!("failed to connect to the cluster: {error}"));
+        let unreachable =
+            |error| RegistryError::new(50302, format!("failed to connect to the cluster: {error}"));
         let connect = async |bootstrap: &str, channel| {
-            Client::connect(bootstrap, ClientOptions { channel, api_timeout: crate::topic::writer::REQUEST_TIMEOUT })
-                .await
+            Client::connect(
+                bootstrap,
+                ClientOptions {
+                    channel,
+                    api_timeout: crate::topic::writer::REQUEST_TIMEOUT,
+                },
+            )
+            .await
         };
         let mut principal = format!("User:{name}");
         let client = match (user_credentials, &self.auth_config.node) {
             (None, _) => None,
             (Some(user_credentials), None) => Some(
-                connect(&user_credentials.bootstrap, self.channel_options(user_credentials.security))
-                    .await
-                    .map_err(unreachable)?,
+                connect(
+                    &user_credentials.bootstrap,
+                    self.channel_options(user_credentials.security),
+                )
+                .await
+                .map_err(unreachable)?,
             ),
-            (Some(ClusterConnectionConfig { bootstrap: login_address, security: user_credentials }), Some(node)) => {
-                let on_behalf_of = Some(Arc::new(ImpersonatedUser { login_address, user_credentials, host }));
-                let channel = ChannelOptions { on_behalf_of, ..self.channel_options(node.security.clone()) };
-                let client = connect(&node.bootstrap, channel).await.map_err(unreachable)?;
+            (
+                Some(ClusterConnectionConfig {
+                    bootstrap: login_address,
+                    security: user_credentials,
+                }),
+                Some(node),
+            ) => {
+                let on_behalf_of = Some(Arc::new(ImpersonatedUser {
+                    login_address,
+                    user_credentials,
+                    host,
+                }));
+                let channel = ChannelOptions {
+                    on_behalf_of,
+                    ..self.channel_options(node.security.clone())
+                };
+                let client = connect(&node.bootstrap, channel)
+                    .await
+                    .map_err(unreachable)?;
                 let channel = client.any_channel().await.map_err(unreachable)?;
-                principal = channel.principal().await.map_err(|error| unreachable(error.into()))?;
+                principal = channel
+                    .principal()
+                    .await
+                    .map_err(|error| unreachable(error.into()))?;
                 Some(client)
             }
         };
@@ -281,15 +348,32 @@ impl AuthenticatedUsers {
         logins: &LoginConfig,
         credentials: &Credentials,
     ) -> Result<ClusterConnectionConfig, RegistryError> {
-        let unavailable =
-            |message: String| RegistryError::new(50302, format!("authentication is currently unavailable: {message}"));
+        let unavailable = |message: String| {
+            RegistryError::new(
+                50302,
+                format!("authentication is currently unavailable: {message}"),
+            )
+        };
         let is_password = matches!(credentials, Credentials::Password { .. });
-        let credential_kind = if is_password { "a username and password" } else { "a token" };
-        let mut last =
-            RegistryError::new(401, format!("the cluster does not support authentication with {credential_kind}"));
-        for mechanism in logins.mechanisms.iter().filter(|mechanism| mechanism.uses_password() == is_password) {
-            let channel = self
-                .channel_options(mechanism.for_credentials(credentials).map_err(|error| unavailable(error.into()))?);
+        let credential_kind = if is_password {
+            "a username and password"
+        } else {
+            "a token"
+        };
+        let mut last = RegistryError::new(
+            401,
+            format!("the cluster does not support authentication with {credential_kind}"),
+        );
+        for mechanism in logins
+            .mechanisms
+            .iter()
+            .filter(|mechanism| mechanism.uses_password() == is_password)
+        {
+            let channel = self.channel_options(
+                mechanism
+                    .for_credentials(credentials)
+                    .map_err(|error| unavailable(error.into()))?,
+            );
             for address in logins.bootstrap.split(',') {
                 match Channel::connect(address.trim(), channel.clone()).await {
                     Ok(_) => {
@@ -302,7 +386,9 @@ impl AuthenticatedUsers {
                         tracing::debug!(%reason, "HTTP login rejected");
                         last = RegistryError::new(
                             401,
-                            format!("authentication failed: the cluster rejected the login with {credential_kind}"),
+                            format!(
+                                "authentication failed: the cluster rejected the login with {credential_kind}"
+                            ),
                         );
                         break;
                     }
@@ -338,7 +424,10 @@ impl User {
     ///
     /// # Errors
     /// See [`Request::set_authenticated`].
-    pub fn apply_request_limits(&self, request: &mut Request) -> Result<(), http_server::LimitError> {
+    pub fn apply_request_limits(
+        &self,
+        request: &mut Request,
+    ) -> Result<(), http_server::LimitError> {
         request.set_authenticated(self.memory_account.clone())
     }
 
@@ -359,7 +448,11 @@ impl User {
     ///
     /// # Errors
     /// Returns 403 for the first permission that is missing, and 503 if the cluster is unreachable.
-    pub async fn check_permissions(&self, from: IpAddr, needed: &[RequiredPermission]) -> Result<(), RegistryError> {
+    pub async fn check_permissions(
+        &self,
+        from: IpAddr,
+        needed: &[RequiredPermission],
+    ) -> Result<(), RegistryError> {
         for one in needed {
             self.check_permission(from, one).await?;
         }
@@ -372,16 +465,24 @@ impl User {
     /// # Errors
     /// Returns 503 if the cluster is unreachable.
     pub async fn has_permission(&self, needed: &RequiredPermission) -> Result<bool, RegistryError> {
-        let Some(client) = &self.client else { return Ok(true) };
+        let Some(client) = &self.client else {
+            return Ok(true);
+        };
         self.fetch_permissions(client, &needed.any_of).await?;
         let permissions = self.permissions.borrow();
         let allows = |target: &AclResource| {
-            permissions.get(target).is_some_and(|(permissions, _)| permissions.allow(needed.operation))
+            permissions
+                .get(target)
+                .is_some_and(|(permissions, _)| permissions.allow(needed.operation))
         };
         Ok(needed.any_of.iter().any(allows))
     }
 
-    async fn check_permission(&self, client_ip: IpAddr, needed: &RequiredPermission) -> Result<(), RegistryError> {
+    async fn check_permission(
+        &self,
+        client_ip: IpAddr,
+        needed: &RequiredPermission,
+    ) -> Result<(), RegistryError> {
         if self.client.is_none() {
             return Ok(());
         }
@@ -400,17 +501,32 @@ impl User {
             Some(AclResource::Cluster) | None => Resource::CLUSTER,
         };
         let (api, principal, operation) = (self.api, &*self.principal, needed.operation);
-        let decided = AuthzDecision { api, principal, client_ip, operation, resource, is_allowed };
+        let decided = AuthzDecision {
+            api,
+            principal,
+            client_ip,
+            operation,
+            resource,
+            is_allowed,
+        };
         self.audit_callback.iter().for_each(|audit| audit(&decided));
         match is_allowed {
             true => Ok(()),
-            false => {
-                Err(RegistryError::new(40301, format!("{self} is not authorized to {} {resource}", needed.operation)))
-            }
+            false => Err(RegistryError::new(
+                40301,
+                format!(
+                    "{self} is not authorized to {} {resource}",
+                    needed.operation
+                ),
+            )),
         }
     }
 
-    async fn fetch_permissions(&self, client: &Client, resources: &[AclResource]) -> Result<(), RegistryError> {
+    async fn fetch_permissions(
+        &self,
+        client: &Client,
+        resources: &[AclResource],
+    ) -> Result<(), RegistryError> {
         let is_open = |resources: &&AclResource| {
             self.permissions
                 .borrow()
@@ -427,21 +543,42 @@ impl User {
             .collect();
         let (admin, now) = (Admin::new(client.clone()), Instant::now());
         let failed = |error: client::Error| {
-            RegistryError::new(50302, format!("failed to look up the user's permissions: {error}"))
+            RegistryError::new(
+                50302,
+                format!("failed to look up the user's permissions: {error}"),
+            )
         };
         let mut learned = Vec::new();
         if !topics.is_empty() {
-            let permissions = admin.topic_authorized_operations(&topics).await.map_err(failed)?;
-            learned.extend(topics.iter().map(|name| AclResource::Topic((*name).to_owned())).zip(permissions));
+            let permissions = admin
+                .topic_authorized_operations(&topics)
+                .await
+                .map_err(failed)?;
+            learned.extend(
+                topics
+                    .iter()
+                    .map(|name| AclResource::Topic((*name).to_owned()))
+                    .zip(permissions),
+            );
         }
         if open.contains(&&AclResource::Cluster) {
-            learned.push((AclResource::Cluster, admin.cluster_authorized_operations().await.map_err(failed)?));
+            learned.push((
+                AclResource::Cluster,
+                admin
+                    .cluster_authorized_operations()
+                    .await
+                    .map_err(failed)?,
+            ));
         }
         let mut permissions = self.permissions.borrow_mut();
         if permissions.len() + learned.len() > MAX_CACHED_PERMISSIONS {
             permissions.clear();
         }
-        permissions.extend(learned.into_iter().map(|(resources, right)| (resources, (right, now))));
+        permissions.extend(
+            learned
+                .into_iter()
+                .map(|(resources, right)| (resources, (right, now))),
+        );
         Ok(())
     }
 }
@@ -454,11 +591,22 @@ pub async fn authenticate_request(
     users: &AuthenticatedUsers,
     request: &mut Request,
 ) -> Result<Rc<User>, http_server::Response> {
-    let user = users.authenticate(request.credentials()?, request.client_ip).await.map_err(|error| {
-        let error_response = schema_formats::rest::Response::from_error("application/json", &error);
-        let (status, content_type) = (error_response.status, error_response.content_type.map(str::to_owned));
-        http_server::Response { status, content_type, body: http_server::Body::from(error_response.body) }
-    })?;
+    let user = users
+        .authenticate(request.credentials()?, request.client_ip)
+        .await
+        .map_err(|error| {
+            let error_response =
+                schema_formats::rest::Response::from_error("application/json", &error);
+            let (status, content_type) = (
+                error_response.status,
+                error_response.content_type.map(str::to_owned),
+            );
+            http_server::Response {
+                status,
+                content_type,
+                body: http_server::Body::from(error_response.body),
+            }
+        })?;
     user.apply_request_limits(request)?;
     Ok(user)
 }

@@ -67,8 +67,14 @@ impl ClusterAccess {
     /// Returns the access settings for a cluster that has no TLS, authentication or ACLs.
     #[must_use]
     pub fn unsecured(bootstrap: &str) -> ClusterAccess {
-        let service = KafkaEndpoint { bootstrap: bootstrap.to_owned(), ..KafkaEndpoint::default() };
-        ClusterAccess { service, ..ClusterAccess::default() }
+        let service = KafkaEndpoint {
+            bootstrap: bootstrap.to_owned(),
+            ..KafkaEndpoint::default()
+        };
+        ClusterAccess {
+            service,
+            ..ClusterAccess::default()
+        }
     }
 
     /// Returns the settings for the service's own connection to the cluster.
@@ -76,9 +82,12 @@ impl ClusterAccess {
     /// # Errors
     /// Fails if a setting is invalid or a key store cannot be read.
     pub fn cluster(&self) -> Result<ClusterConnectionConfig, AccessError> {
-        let security =
-            ClientSecurity::read(&|name| self.service.properties.get(name).cloned()).map_err(to_access_error)?;
-        Ok(ClusterConnectionConfig { bootstrap: self.service.bootstrap.clone(), security })
+        let security = ClientSecurity::read(&|name| self.service.properties.get(name).cloned())
+            .map_err(to_access_error)?;
+        Ok(ClusterConnectionConfig {
+            bootstrap: self.service.bootstrap.clone(),
+            security,
+        })
     }
 
     /// Returns how the service authenticates its users.
@@ -89,13 +98,25 @@ impl ClusterAccess {
         let anonymous_policy = match &self.anonymous {
             AnonymousAccess::Rejected => AnonymousPolicy::Rejected,
             AnonymousAccess::Listener(address) => {
-                AnonymousPolicy::Client(ClusterConnectionConfig { bootstrap: address.clone(), security: None })
+                AnonymousPolicy::Client(ClusterConnectionConfig {
+                    bootstrap: address.clone(),
+                    security: None,
+                })
             }
             AnonymousAccess::Trusted => AnonymousPolicy::ServicePermissions,
         };
-        let login_config = self.logins.as_ref().map(LoginSettings::to_login_config).transpose()?;
+        let login_config = self
+            .logins
+            .as_ref()
+            .map(LoginSettings::to_login_config)
+            .transpose()?;
         let node = self.acts_for_users.then(|| self.cluster()).transpose()?;
-        Ok(AuthConfig { anonymous_policy, login_config, node, audit_callback: None })
+        Ok(AuthConfig {
+            anonymous_policy,
+            login_config,
+            node,
+            audit_callback: None,
+        })
     }
 
     /// Loads the certificate for `https://` listeners, if there is one.
@@ -103,22 +124,36 @@ impl ClusterAccess {
     /// # Errors
     /// Fails if a setting is invalid or a key store cannot be read.
     pub fn tls_server(&self) -> Result<Option<Arc<TlsServer>>, AccessError> {
-        let load =
-            |tls: &BTreeMap<String, String>| TlsServer::new(TlsSettings::from_configs(&|name| tls.get(name).cloned())?);
-        self.tls.as_ref().map(load).transpose().map_err(to_access_error)
+        let load = |tls: &BTreeMap<String, String>| {
+            TlsServer::new(TlsSettings::from_configs(&|name| tls.get(name).cloned())?)
+        };
+        self.tls
+            .as_ref()
+            .map(load)
+            .transpose()
+            .map_err(to_access_error)
     }
 }
 
 impl LoginSettings {
     fn to_login_config(&self) -> Result<LoginConfig, AccessError> {
         let properties = self.endpoint.properties.clone();
-        let claim = properties.get("sasl.oauthbearer.sub.claim.name").filter(|claim| !claim.is_empty());
+        let claim = properties
+            .get("sasl.oauthbearer.sub.claim.name")
+            .filter(|claim| !claim.is_empty());
         let subject_claim = claim.map_or("sub", String::as_str).to_owned();
         let lookup = Arc::new(move |name: &str| properties.get(name).cloned());
         let mut mechanisms = Vec::new();
         for name in &self.mechanisms {
-            mechanisms.push(UserLoginConfig::new(Mechanism::parse(name).map_err(to_access_error)?, lookup.clone()));
+            mechanisms.push(UserLoginConfig::new(
+                Mechanism::parse(name).map_err(to_access_error)?,
+                lookup.clone(),
+            ));
         }
-        Ok(LoginConfig { bootstrap: self.endpoint.bootstrap.clone(), mechanisms, subject_claim })
+        Ok(LoginConfig {
+            bootstrap: self.endpoint.bootstrap.clone(),
+            mechanisms,
+            subject_claim,
+        })
     }
 }

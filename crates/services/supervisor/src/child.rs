@@ -4,7 +4,8 @@
 use crate::access::AccessError;
 use crate::limits::{exit_with_parent, limit_memory};
 use crate::protocol::{
-    HelloMessage, LaunchConfig, NodeApi, NodeCall, OwnedAction, RELEASE_VERSION, ServicePort, StoredCredential, send,
+    HelloMessage, LaunchConfig, NodeApi, NodeCall, OwnedAction, RELEASE_VERSION, ServicePort,
+    StoredCredential, send,
 };
 use auth::{ScramCredential, ScramHash};
 use authorizer::{Action, Principal};
@@ -26,7 +27,9 @@ pub enum AttachError {
     #[error("failed to connect to the node (this process must be started by a node): {0}")]
     NodeConnection(#[from] io::Error),
     /// The parent node and this executable are from different releases. Holds the node's version.
-    #[error("the node runs version {0} and this executable is version {RELEASE_VERSION}: restart the node")]
+    #[error(
+        "the node runs version {0} and this executable is version {RELEASE_VERSION}: restart the node"
+    )]
     Version(String),
     /// The certificate could not be loaded.
     #[error(transparent)]
@@ -54,7 +57,11 @@ impl SupervisedProcess {
         let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
         let sockets = receive_sockets(&socket)?;
         let mut socket = BufReader::new(socket);
-        let HelloMessage { version, launch: launch_config, ports } = receive(&mut socket)?;
+        let HelloMessage {
+            version,
+            launch: launch_config,
+            ports,
+        } = receive(&mut socket)?;
         if version != RELEASE_VERSION {
             return Err(AttachError::Version(version));
         }
@@ -64,8 +71,17 @@ impl SupervisedProcess {
             memory: MemoryBudget::new(launch_config.memory_bytes_max / 2),
             ..ListenerLimits::default()
         };
-        let sockets = ports.iter().zip(sockets).map(|(spec, socket)| (spec.port, socket, spec.is_secure)).collect();
-        Ok(SupervisedProcess { launch_config, node: Arc::new(NodeConnection(Mutex::new(socket))), limits, sockets })
+        let sockets = ports
+            .iter()
+            .zip(sockets)
+            .map(|(spec, socket)| (spec.port, socket, spec.is_secure))
+            .collect();
+        Ok(SupervisedProcess {
+            launch_config,
+            node: Arc::new(NodeConnection(Mutex::new(socket))),
+            limits,
+            sockets,
+        })
     }
 
     /// Returns the limits of this process's HTTP listeners.
@@ -83,9 +99,15 @@ impl SupervisedProcess {
         port: ServicePort,
         limits: ListenerLimits,
     ) -> Result<Option<Listener>, AttachError> {
-        let Some(index) = self.sockets.iter().position(|(other, ..)| *other == port) else { return Ok(None) };
+        let Some(index) = self.sockets.iter().position(|(other, ..)| *other == port) else {
+            return Ok(None);
+        };
         let (_, socket, is_secure) = self.sockets.swap_remove(index);
-        let tls = if is_secure { self.launch_config.access.tls_server()? } else { None };
+        let tls = if is_secure {
+            self.launch_config.access.tls_server()?
+        } else {
+            None
+        };
         Ok(Some(Listener::from_socket(socket.into(), tls, limits)?))
     }
 
@@ -99,10 +121,28 @@ impl SupervisedProcess {
         if self.launch_config.is_audited {
             let node = Arc::clone(&self.node);
             config.audit_callback = Some(Arc::new(move |decided: &AuthzDecision<'_>| {
-                let AuthzDecision { api, principal, client_ip: host, operation, resource, is_allowed } = *decided;
-                let principal =
-                    Principal::parse(principal).unwrap_or(Principal { principal_type: "User", name: principal });
-                node.audit(api, &Action { principal, host, operation, resource }, is_allowed);
+                let AuthzDecision {
+                    api,
+                    principal,
+                    client_ip: host,
+                    operation,
+                    resource,
+                    is_allowed,
+                } = *decided;
+                let principal = Principal::parse(principal).unwrap_or(Principal {
+                    principal_type: "User",
+                    name: principal,
+                });
+                node.audit(
+                    api,
+                    &Action {
+                        principal,
+                        host,
+                        operation,
+                        resource,
+                    },
+                    is_allowed,
+                );
             }));
         }
         Ok(config)
@@ -122,32 +162,56 @@ impl NodeConnection {
     /// because requests cannot be authorized safely without the node.
     fn call<T: DeserializeOwned>(&self, call: &NodeCall) -> T {
         let mut socket = self.0.lock();
-        send(socket.get_ref(), call).and_then(|()| receive(&mut socket)).unwrap_or_else(|_| std::process::exit(1))
+        send(socket.get_ref(), call)
+            .and_then(|()| receive(&mut socket))
+            .unwrap_or_else(|_| std::process::exit(1))
     }
 }
 
 impl NodeApi for NodeConnection {
     fn authorize(&self, api: Option<&str>, action: &Action<'_>) -> bool {
         is_name_within_limit(action.resource.name)
-            && self.call(&NodeCall::Authorize { api: api.map(str::to_owned), action: OwnedAction::new(action) })
+            && self.call(&NodeCall::Authorize {
+                api: api.map(str::to_owned),
+                action: OwnedAction::new(action),
+            })
     }
 
     fn audit(&self, api: &str, action: &Action<'_>, is_allowed: bool) {
         let name = action.resource.name;
-        let resource =
-            authorizer::Resource { name: &name[..name.floor_char_boundary(NAME_BYTES_MAX)], ..action.resource };
+        let resource = authorizer::Resource {
+            name: &name[..name.floor_char_boundary(NAME_BYTES_MAX)],
+            ..action.resource
+        };
         self.call(&NodeCall::Audit {
             api: api.to_owned(),
-            action: OwnedAction::new(&Action { resource, ..*action }),
+            action: OwnedAction::new(&Action {
+                resource,
+                ..*action
+            }),
             is_allowed,
         })
     }
 
     fn scram_credential(&self, hash: ScramHash, user: &str) -> Option<ScramCredential> {
-        let call = NodeCall::ScramCredential { is_sha512: hash == ScramHash::Sha512, user: user.to_owned() };
-        let stored = is_name_within_limit(user).then(|| self.call::<Option<StoredCredential>>(&call))??;
-        let StoredCredential { salt, stored_key, server_key, iterations } = stored;
-        Some(ScramCredential { salt, stored_key, server_key, iterations })
+        let call = NodeCall::ScramCredential {
+            is_sha512: hash == ScramHash::Sha512,
+            user: user.to_owned(),
+        };
+        let stored =
+            is_name_within_limit(user).then(|| self.call::<Option<StoredCredential>>(&call))??;
+        let StoredCredential {
+            salt,
+            stored_key,
+            server_key,
+            iterations,
+        } = stored;
+        Some(ScramCredential {
+            salt,
+            stored_key,
+            server_key,
+            iterations,
+        })
     }
 }
 
@@ -164,13 +228,19 @@ fn receive<T: DeserializeOwned>(socket: &mut BufReader<UnixStream>) -> io::Resul
     let mut line = String::new();
     socket.read_line(&mut line)?;
     // A parse error could quote a secret, so only its category is reported.
-    serde_json::from_str(&line).map_err(|error| io::Error::other(format!("invalid message ({:?})", error.classify())))
+    serde_json::from_str(&line)
+        .map_err(|error| io::Error::other(format!("invalid message ({:?})", error.classify())))
 }
 
 fn receive_sockets(socket: &UnixStream) -> io::Result<Vec<OwnedFd>> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(8))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
-    recvmsg(socket, &mut [IoSliceMut::new(&mut [0])], &mut control, RecvFlags::CMSG_CLOEXEC)?;
+    recvmsg(
+        socket,
+        &mut [IoSliceMut::new(&mut [0])],
+        &mut control,
+        RecvFlags::CMSG_CLOEXEC,
+    )?;
     let mut sockets = Vec::new();
     for message in control.drain() {
         if let RecvAncillaryMessage::ScmRights(received) = message {

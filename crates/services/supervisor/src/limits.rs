@@ -47,13 +47,21 @@ pub fn limit_memory(bytes_max: usize) -> io::Result<()> {
             std::thread::sleep(CHECK_INTERVAL);
         }
     };
-    std::thread::Builder::new().name("memory-limit".to_owned()).spawn(watch).map(drop)
+    std::thread::Builder::new()
+        .name("memory-limit".to_owned())
+        .spawn(watch)
+        .map(drop)
 }
 
 /// Returns a process's anonymous (not file-backed) resident memory. `process` is a PID or `self`.
 pub(crate) fn anonymous_rss_bytes(process: impl std::fmt::Display) -> io::Result<usize> {
     let statm = std::fs::read_to_string(format!("/proc/{process}/statm"))?;
-    let pages = |field| statm.split(' ').nth(field).and_then(|pages| pages.parse::<usize>().ok());
+    let pages = |field| {
+        statm
+            .split(' ')
+            .nth(field)
+            .and_then(|pages| pages.parse::<usize>().ok())
+    };
     let (resident, shared) = pages(1).zip(pages(2)).ok_or(io::ErrorKind::InvalidData)?;
     Ok(resident.saturating_sub(shared) * rustix::param::page_size())
 }

@@ -82,9 +82,16 @@ pub(crate) enum NodeCall {
     /// The child is serving its ports. The response is `null`.
     Ready,
     /// Asks whether the ACLs allow `action`. The response is a boolean.
-    Authorize { api: Option<String>, action: OwnedAction },
+    Authorize {
+        api: Option<String>,
+        action: OwnedAction,
+    },
     /// Records an authorization decision in the node's audit log. The response is `null`.
-    Audit { api: String, action: OwnedAction, is_allowed: bool },
+    Audit {
+        api: String,
+        action: OwnedAction,
+        is_allowed: bool,
+    },
     /// Looks up a user's SCRAM credential. The response is an optional [`StoredCredential`].
     ScramCredential { is_sha512: bool, user: String },
 }
@@ -110,10 +117,20 @@ impl OwnedAction {
     }
 
     pub(crate) fn as_action(&self) -> Option<Action<'_>> {
-        let resource =
-            Resource { resource_type: ResourceType::from_code(self.resource_type)?, name: &self.resource_name };
-        let (principal, operation) = (Principal::parse(&self.principal)?, Operation::from_code(self.operation)?);
-        Some(Action { principal, host: self.host, operation, resource })
+        let resource = Resource {
+            resource_type: ResourceType::from_code(self.resource_type)?,
+            name: &self.resource_name,
+        };
+        let (principal, operation) = (
+            Principal::parse(&self.principal)?,
+            Operation::from_code(self.operation)?,
+        );
+        Some(Action {
+            principal,
+            host: self.host,
+            operation,
+            resource,
+        })
     }
 }
 

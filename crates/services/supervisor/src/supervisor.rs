@@ -11,8 +11,8 @@
 
 use crate::limits::{OUT_OF_MEMORY_STATUS, anonymous_rss_bytes};
 use crate::protocol::{
-    HelloMessage, LaunchConfig, MAX_NODE_CALL_BYTES, NodeApi, NodeCall, PortSpec, RELEASE_VERSION, ServicePort,
-    StoredCredential, send,
+    HelloMessage, LaunchConfig, MAX_NODE_CALL_BYTES, NodeApi, NodeCall, PortSpec, RELEASE_VERSION,
+    ServicePort, StoredCredential, send,
 };
 use auth::ScramHash;
 use http_server::Listener;
@@ -82,7 +82,11 @@ struct ChildProcessState {
 
 impl ChildProcessState {
     fn signal(&self, signal: Signal) {
-        if let Some(Err(error)) = self.child.as_ref().map(|child| kill_process(Pid::from_child(child), signal)) {
+        if let Some(Err(error)) = self
+            .child
+            .as_ref()
+            .map(|child| kill_process(Pid::from_child(child), signal))
+        {
             tracing::warn!(%error, "failed to signal a service process");
         }
     }
@@ -94,12 +98,19 @@ impl Supervisor {
     /// # Errors
     /// Fails if the supervising thread cannot be spawned.
     pub fn start(spec: ProcessSpec) -> io::Result<Supervisor> {
-        let shared =
-            Arc::new(SupervisorShared { name: spec.name, state: Mutex::default(), state_changed: Condvar::new() });
+        let shared = Arc::new(SupervisorShared {
+            name: spec.name,
+            state: Mutex::default(),
+            state_changed: Condvar::new(),
+        });
         let thread_shared = Arc::clone(&shared);
-        let thread =
-            std::thread::Builder::new().name("supervisor".to_owned()).spawn(move || thread_shared.supervise(&spec))?;
-        Ok(Supervisor { shared, thread: Some(thread) })
+        let thread = std::thread::Builder::new()
+            .name("supervisor".to_owned())
+            .spawn(move || thread_shared.supervise(&spec))?;
+        Ok(Supervisor {
+            shared,
+            thread: Some(thread),
+        })
     }
 
     /// Returns a function that reports the current status of the process.
@@ -114,7 +125,9 @@ impl Supervisor {
                 pid,
                 is_up: state.is_up,
                 restarts: state.restart_count,
-                memory_bytes: pid.and_then(|pid| anonymous_rss_bytes(pid).ok()).unwrap_or(0),
+                memory_bytes: pid
+                    .and_then(|pid| anonymous_rss_bytes(pid).ok())
+                    .unwrap_or(0),
                 last_failure: state.last_failure.clone(),
             }
         })
@@ -123,24 +136,41 @@ impl Supervisor {
 
 impl Drop for Supervisor {
     fn drop(&mut self) {
-        let SupervisorShared { name, state, state_changed } = &*self.shared;
+        let SupervisorShared {
+            name,
+            state,
+            state_changed,
+        } = &*self.shared;
         let mut state = state.lock();
         state.is_stopping = true;
         state.signal(Signal::TERM);
         state_changed.notify_all();
-        if state_changed.wait_while_for(&mut state, |state| state.child.is_some(), STOP_TIMEOUT).timed_out() {
-            tracing::warn!(service = name, "the service process did not stop in time; killing it");
+        if state_changed
+            .wait_while_for(&mut state, |state| state.child.is_some(), STOP_TIMEOUT)
+            .timed_out()
+        {
+            tracing::warn!(
+                service = name,
+                "the service process did not stop in time; killing it"
+            );
             state.signal(Signal::KILL);
         }
         drop(state);
-        if self.thread.take().is_some_and(|thread| thread.join().is_err()) {
+        if self
+            .thread
+            .take()
+            .is_some_and(|thread| thread.join().is_err())
+        {
             tracing::error!(service = name, "the supervisor panicked");
         }
     }
 }
 
 impl SupervisorShared {
-    #[expect(clippy::disallowed_methods, reason = "child processes run in real time, and never in the simulator")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "child processes run in real time, and never in the simulator"
+    )]
     fn supervise(&self, spec: &ProcessSpec) {
         let mut backoff = MIN_BACKOFF;
         loop {
@@ -156,9 +186,15 @@ impl SupervisorShared {
             }
             state.last_failure = Some(reason.clone());
             parking_lot::MutexGuard::unlocked(&mut state, || {
-                tracing::warn!(service = self.name, reason, ?backoff, "service process exited; restarting it");
+                tracing::warn!(
+                    service = self.name,
+                    reason,
+                    ?backoff,
+                    "service process exited; restarting it"
+                );
             });
-            self.state_changed.wait_while_for(&mut state, |state| !state.is_stopping, backoff);
+            self.state_changed
+                .wait_while_for(&mut state, |state| !state.is_stopping, backoff);
             state.restart_count += 1;
             backoff = MAX_BACKOFF.min(2 * backoff);
         }
@@ -170,7 +206,10 @@ impl SupervisorShared {
         socket.set_read_timeout(Some(POLL_INTERVAL))?;
         socket.set_write_timeout(Some(STOP_TIMEOUT))?;
         let mut command = Command::new(&spec.program);
-        command.args(&spec.args).stdin(OwnedFd::from(childs_socket)).stdout(Stdio::null());
+        command
+            .args(&spec.args)
+            .stdin(OwnedFd::from(childs_socket))
+            .stdout(Stdio::null());
         // Put the child in its own process group and hide systemd's notification socket, so that Ctrl-C and systemd
         // affect only the node. The node must stop its children itself, while it can still serve their requests.
         command.process_group(0).env_remove("NOTIFY_SOCKET");
@@ -189,18 +228,32 @@ impl SupervisorShared {
         self.handle_calls(&socket, spec, &launch)
     }
 
-    #[expect(clippy::disallowed_methods, reason = "child processes run in real time, and never in the simulator")]
-    fn handle_calls(&self, socket: &UnixStream, spec: &ProcessSpec, launch: &LaunchConfig) -> io::Result<()> {
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "child processes run in real time, and never in the simulator"
+    )]
+    fn handle_calls(
+        &self,
+        socket: &UnixStream,
+        spec: &ProcessSpec,
+        launch: &LaunchConfig,
+    ) -> io::Result<()> {
         let (mut reader, mut line) = (BufReader::new(socket), Vec::new());
         let (mut polled, mut stop_deadline) = (Instant::now(), None);
         loop {
-            match reader.by_ref().take((MAX_NODE_CALL_BYTES - line.len()) as u64).read_until(b'\n', &mut line) {
+            match reader
+                .by_ref()
+                .take((MAX_NODE_CALL_BYTES - line.len()) as u64)
+                .read_until(b'\n', &mut line)
+            {
                 Ok(_) if line.ends_with(b"\n") => {
                     self.respond(socket, spec.node.as_deref(), serde_json::from_slice(&line)?)?;
                     line.clear();
                 }
                 Ok(_) if line.len() == MAX_NODE_CALL_BYTES => {
-                    return Err(io::Error::other("a message from the service process is too large"));
+                    return Err(io::Error::other(
+                        "a message from the service process is too large",
+                    ));
                 }
                 Ok(_) => return Ok(()),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
@@ -215,7 +268,10 @@ impl SupervisorShared {
                     return Err(io::Error::other("the service process did not stop in time"));
                 }
                 None if (spec.launch_config)() != *launch => {
-                    tracing::info!(service = self.name, "security settings changed; restarting the service process");
+                    tracing::info!(
+                        service = self.name,
+                        "security settings changed; restarting the service process"
+                    );
                     self.state.lock().signal(Signal::TERM);
                     stop_deadline = Some(polled + STOP_TIMEOUT);
                 }
@@ -224,7 +280,12 @@ impl SupervisorShared {
         }
     }
 
-    fn respond(&self, socket: &UnixStream, node: Option<&dyn NodeApi>, call: NodeCall) -> io::Result<()> {
+    fn respond(
+        &self,
+        socket: &UnixStream,
+        node: Option<&dyn NodeApi>,
+        call: NodeCall,
+    ) -> io::Result<()> {
         match call {
             NodeCall::Ready => {
                 self.state.lock().is_up = true;
@@ -232,20 +293,43 @@ impl SupervisorShared {
             }
             NodeCall::Authorize { api, action } => {
                 let request = node.zip(action.as_action());
-                send(socket, &request.is_some_and(|(node, action)| node.authorize(api.as_deref(), &action)))
+                send(
+                    socket,
+                    &request.is_some_and(|(node, action)| node.authorize(api.as_deref(), &action)),
+                )
             }
-            NodeCall::Audit { api, action, is_allowed } => {
+            NodeCall::Audit {
+                api,
+                action,
+                is_allowed,
+            } => {
                 if let Some((node, action)) = node.zip(action.as_action()) {
                     node.audit(&api, &action, is_allowed);
                 }
                 send(socket, &())
             }
             NodeCall::ScramCredential { is_sha512, user } => {
-                let hash = if is_sha512 { ScramHash::Sha512 } else { ScramHash::Sha256 };
+                let hash = if is_sha512 {
+                    ScramHash::Sha512
+                } else {
+                    ScramHash::Sha256
+                };
                 let found = node.and_then(|node| node.scram_credential(hash, &user));
-                let stored = found.map(|auth::ScramCredential { salt, stored_key, server_key, iterations }| {
-                    StoredCredential { salt, stored_key, server_key, iterations }
-                });
+                let stored = found.map(
+                    |auth::ScramCredential {
+                         salt,
+                         stored_key,
+                         server_key,
+                         iterations,
+                     }| {
+                        StoredCredential {
+                            salt,
+                            stored_key,
+                            server_key,
+                            iterations,
+                        }
+                    },
+                );
                 send(socket, &stored)
             }
         }
@@ -262,10 +346,17 @@ impl SupervisorShared {
         };
         let status = child.map(|mut child| child.wait());
         self.state_changed.notify_all();
-        let is_disconnect = |kind| matches!(kind, io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset);
+        let is_disconnect = |kind| {
+            matches!(
+                kind,
+                io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset
+            )
+        };
         match (served, status) {
             (Err(error), _) if !is_disconnect(error.kind()) => error.to_string(),
-            (_, Some(Ok(status))) if status.code() == Some(OUT_OF_MEMORY_STATUS) => "memory limit exceeded".to_owned(),
+            (_, Some(Ok(status))) if status.code() == Some(OUT_OF_MEMORY_STATUS) => {
+                "memory limit exceeded".to_owned()
+            }
             (_, Some(Ok(status))) => status.to_string(),
             (_, Some(Err(error))) => error.to_string(),
             (_, None) => "not started".to_owned(),
@@ -273,13 +364,35 @@ impl SupervisorShared {
     }
 }
 
-fn send_hello(socket: &UnixStream, launch: LaunchConfig, listeners: &[(ServicePort, Listener)]) -> io::Result<()> {
-    let sockets: Vec<_> = listeners.iter().map(|(_, listener)| listener.as_fd()).collect();
+fn send_hello(
+    socket: &UnixStream,
+    launch: LaunchConfig,
+    listeners: &[(ServicePort, Listener)],
+) -> io::Result<()> {
+    let sockets: Vec<_> = listeners
+        .iter()
+        .map(|(_, listener)| listener.as_fd())
+        .collect();
     let message = SendAncillaryMessage::ScmRights(&sockets);
     let mut space = vec![MaybeUninit::uninit(); message.size()];
     let mut control = SendAncillaryBuffer::new(&mut space);
     control.push(message);
-    sendmsg(socket, &[IoSlice::new(&[0])], &mut control, SendFlags::NOSIGNAL)?;
-    let ports = listeners.iter().map(|(port, listener)| PortSpec { port: *port, is_secure: listener.is_secure() });
-    send(socket, &HelloMessage { version: RELEASE_VERSION.to_owned(), launch, ports: ports.collect() })
+    sendmsg(
+        socket,
+        &[IoSlice::new(&[0])],
+        &mut control,
+        SendFlags::NOSIGNAL,
+    )?;
+    let ports = listeners.iter().map(|(port, listener)| PortSpec {
+        port: *port,
+        is_secure: listener.is_secure(),
+    });
+    send(
+        socket,
+        &HelloMessage {
+            version: RELEASE_VERSION.to_owned(),
+            launch,
+            ports: ports.collect(),
+        },
+    )
 }

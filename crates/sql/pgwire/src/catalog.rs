@@ -27,7 +27,10 @@ const SYSTEM_TABLES: &[(&str, &str)] = &[
         "pg_type",
         "oid:o typname:n typnamespace:o typowner:o typlen:h typbyval:b typtype:c typcategory:c typispreferred:b typisdefined:b typdelim:c typrelid:o typsubscript:p typelem:o typarray:o typinput:p typoutput:p typreceive:p typsend:p typmodin:p typmodout:p typanalyze:p typalign:c typstorage:c typnotnull:b typbasetype:o typtypmod:i typndims:i typcollation:o typdefaultbin:e typdefault:t typacl:aclitem[]",
     ),
-    ("pg_namespace", "oid:o nspname:n nspowner:o nspacl:aclitem[]"),
+    (
+        "pg_namespace",
+        "oid:o nspname:n nspowner:o nspacl:aclitem[]",
+    ),
     (
         "pg_constraint",
         "oid:o conname:n connamespace:o contype:c condeferrable:b condeferred:b convalidated:b conrelid:o contypid:o conindid:o conparentid:o confrelid:o confupdtype:c confdeltype:c confmatchtype:c conislocal:b coninhcount:i connoinherit:b conkey:int2[] confkey:int2[] conpfeqop:oid[] conppeqop:oid[] conffeqop:oid[] confdelsetcols:int2[] conexclop:oid[] conbin:e",
@@ -42,13 +45,19 @@ const SYSTEM_TABLES: &[(&str, &str)] = &[
         "oid:o datname:n datdba:o encoding:i datlocprovider:c datistemplate:b datallowconn:b datconnlimit:i datfrozenxid:x datminmxid:x dattablespace:o datcollate:t datctype:t daticulocale:t datcollversion:t datacl:aclitem[]",
     ),
     ("pg_am", "oid:o amname:n amhandler:p amtype:c"),
-    ("pg_description", "objoid:o classoid:o objsubid:i description:t"),
+    (
+        "pg_description",
+        "objoid:o classoid:o objsubid:i description:t",
+    ),
     ("pg_shdescription", "objoid:o classoid:o description:t"),
     (
         "pg_collation",
         "oid:o collname:n collnamespace:o collowner:o collprovider:c collisdeterministic:b collencoding:i collcollate:t collctype:t colliculocale:t collversion:t",
     ),
-    ("pg_inherits", "inhrelid:o inhparent:o inhseqno:i inhdetachpending:b"),
+    (
+        "pg_inherits",
+        "inhrelid:o inhparent:o inhseqno:i inhdetachpending:b",
+    ),
     (
         "pg_proc",
         "oid:o proname:n pronamespace:o proowner:o prolang:o procost:f prorows:f provariadic:o prosupport:p prokind:c prosecdef:b proleakproof:b proisstrict:b proretset:b provolatile:c proparallel:c pronargs:h pronargdefaults:h prorettype:o proargtypes:oidvector proallargtypes:oid[] proargmodes:char[] proargnames:text[] proargdefaults:e protrftypes:oid[] prosrc:t probin:t prosqlbody:e proconfig:text[] proacl:aclitem[]",
@@ -65,24 +74,48 @@ const SYSTEM_TABLES: &[(&str, &str)] = &[
         "pg_settings",
         "name:t setting:t unit:t category:t short_desc:t extra_desc:t context:t vartype:t source:t min_val:t max_val:t enumvals:text[] boot_val:t reset_val:t sourcefile:t sourceline:i pending_restart:b",
     ),
-    ("pg_tablespace", "oid:o spcname:n spcowner:o spcacl:aclitem[] spcoptions:text[]"),
+    (
+        "pg_tablespace",
+        "oid:o spcname:n spcowner:o spcacl:aclitem[] spcoptions:text[]",
+    ),
     ("pg_enum", "oid:o enumtypid:o enumsortorder:f enumlabel:n"),
-    ("pg_range", "rngtypid:o rngsubtype:o rngmultitypid:o rngcollation:o rngsubopc:o rngcanonical:p rngsubdiff:p"),
-    ("pg_rewrite", "oid:o rulename:n ev_class:o ev_type:c ev_enabled:c is_instead:b ev_qual:e ev_action:e"),
-    ("pg_sequence", "seqrelid:o seqtypid:o seqstart:l seqincrement:l seqmax:l seqmin:l seqcache:l seqcycle:b"),
-    ("pg_auth_members", "roleid:o member:o grantor:o admin_option:b"),
-    ("pg_depend", "classid:o objid:o objsubid:i refclassid:o refobjid:o refobjsubid:i deptype:c"),
+    (
+        "pg_range",
+        "rngtypid:o rngsubtype:o rngmultitypid:o rngcollation:o rngsubopc:o rngcanonical:p rngsubdiff:p",
+    ),
+    (
+        "pg_rewrite",
+        "oid:o rulename:n ev_class:o ev_type:c ev_enabled:c is_instead:b ev_qual:e ev_action:e",
+    ),
+    (
+        "pg_sequence",
+        "seqrelid:o seqtypid:o seqstart:l seqincrement:l seqmax:l seqmin:l seqcache:l seqcycle:b",
+    ),
+    (
+        "pg_auth_members",
+        "roleid:o member:o grantor:o admin_option:b",
+    ),
+    (
+        "pg_depend",
+        "classid:o objid:o objsubid:i refclassid:o refobjid:o refobjsubid:i deptype:c",
+    ),
     (
         "pg_opclass",
         "oid:o opcmethod:o opcname:n opcnamespace:o opcowner:o opcfamily:o opcintype:o opcdefault:b opckeytype:o",
     ),
-    ("pg_policy", "oid:o polname:n polrelid:o polcmd:c polpermissive:b polroles:oid[] polqual:e polwithcheck:e"),
+    (
+        "pg_policy",
+        "oid:o polname:n polrelid:o polcmd:c polpermissive:b polroles:oid[] polqual:e polwithcheck:e",
+    ),
     (
         "pg_publication",
         "oid:o pubname:n pubowner:o puballtables:b pubinsert:b pubupdate:b pubdelete:b pubtruncate:b pubviaroot:b",
     ),
     ("pg_publication_namespace", "oid:o pnpubid:o pnnspid:o"),
-    ("pg_publication_rel", "oid:o prpubid:o prrelid:o prqual:e prattrs:int2vector"),
+    (
+        "pg_publication_rel",
+        "oid:o prpubid:o prrelid:o prqual:e prattrs:int2vector",
+    ),
     (
         "pg_statistic_ext",
         "oid:o stxrelid:o stxname:n stxnamespace:o stxowner:o stxstattarget:i stxkeys:int2vector stxkind:char[] stxexprs:e",
@@ -91,13 +124,22 @@ const SYSTEM_TABLES: &[(&str, &str)] = &[
         "pg_extension",
         "oid:o extname:n extowner:o extnamespace:o extrelocatable:b extversion:t extconfig:oid[] extcondition:text[]",
     ),
-    ("pg_indexes", "schemaname:n tablename:n indexname:n tablespace:n indexdef:t"),
+    (
+        "pg_indexes",
+        "schemaname:n tablename:n indexname:n tablespace:n indexdef:t",
+    ),
     (
         "pg_tables",
         "schemaname:n tablename:n tableowner:n tablespace:n hasindexes:b hasrules:b hastriggers:b rowsecurity:b",
     ),
-    ("pg_views", "schemaname:n viewname:n viewowner:n definition:t"),
-    ("pg_matviews", "schemaname:n matviewname:n matviewowner:n tablespace:n hasindexes:b ispopulated:b definition:t"),
+    (
+        "pg_views",
+        "schemaname:n viewname:n viewowner:n definition:t",
+    ),
+    (
+        "pg_matviews",
+        "schemaname:n matviewname:n matviewowner:n tablespace:n hasindexes:b ispopulated:b definition:t",
+    ),
     (
         "pg_locks",
         "locktype:t database:o relation:o page:i tuple:h virtualxid:t transactionid:x classid:o objid:o objsubid:h virtualtransaction:t pid:i mode:t granted:b fastpath:b waitstart:z",
@@ -127,10 +169,19 @@ const SYSTEM_TABLES: &[(&str, &str)] = &[
         "pg_operator",
         "oid:o oprname:n oprnamespace:o oprowner:o oprkind:c oprcanmerge:b oprcanhash:b oprleft:o oprright:o oprresult:o oprcom:o oprnegate:o oprcode:p oprrest:p oprjoin:p",
     ),
-    ("pg_event_trigger", "oid:o evtname:n evtevent:n evtowner:o evtfoid:o evtenabled:c evttags:text[]"),
+    (
+        "pg_event_trigger",
+        "oid:o evtname:n evtevent:n evtowner:o evtfoid:o evtenabled:c evttags:text[]",
+    ),
     ("pg_aggregate", "aggfnoid:p aggkind:c aggnumdirectargs:h"),
-    ("pg_cast", "oid:o castsource:o casttarget:o castfunc:o castcontext:c castmethod:c"),
-    ("pg_shdepend", "dbid:o classid:o objid:o objsubid:i refclassid:o refobjid:o deptype:c"),
+    (
+        "pg_cast",
+        "oid:o castsource:o casttarget:o castfunc:o castcontext:c castmethod:c",
+    ),
+    (
+        "pg_shdepend",
+        "dbid:o classid:o objid:o objsubid:i refclassid:o refobjid:o deptype:c",
+    ),
     (
         "information_schema.schemata",
         "catalog_name:n schema_name:n schema_owner:n default_character_set_catalog:n default_character_set_schema:n default_character_set_name:n sql_path:v",
@@ -216,7 +267,9 @@ impl Relation {
 }
 
 fn oid_for_name(name: &str) -> i64 {
-    let hash = name.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
+    let hash = name.bytes().fold(0x811c_9dc5_u32, |hash, byte| {
+        (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)
+    });
     FIRST_USER_OID + i64::from(hash >> 2)
 }
 
@@ -259,16 +312,17 @@ fn type_from_abbreviation(short: &str) -> PgType {
 impl Table {
     /// Adds a row. Columns that are not in `values` get a default for their type, such as 0 or false.
     fn add_row(&mut self, values: &[(&str, Datum)]) {
-        let value = |(name, ty): &(String, PgType)| match values.iter().find(|(known, _)| known == name) {
-            Some((_, value)) => value.clone(),
-            None => match *ty {
-                PgType::BOOL => Datum::Bool(false),
-                PgType::CHAR => Datum::text(""),
-                PgType::REGPROC => Datum::NamedOid(0, "-".into()),
-                ty if ty.is_number() => Datum::Int(0),
-                _ => Datum::Null,
-            },
-        };
+        let value =
+            |(name, ty): &(String, PgType)| match values.iter().find(|(known, _)| known == name) {
+                Some((_, value)) => value.clone(),
+                None => match *ty {
+                    PgType::BOOL => Datum::Bool(false),
+                    PgType::CHAR => Datum::text(""),
+                    PgType::REGPROC => Datum::NamedOid(0, "-".into()),
+                    ty if ty.is_number() => Datum::Int(0),
+                    _ => Datum::Null,
+                },
+            };
         let row = self.columns.iter().map(value).collect();
         self.rows.push(row);
     }
@@ -291,21 +345,43 @@ impl Catalog {
                 let (name, ty) = column.split_once(':').expect("each column has a type");
                 (name.to_owned(), type_from_abbreviation(ty))
             };
-            (*name, Table { columns: columns.split(' ').map(column).collect(), rows: Vec::new() })
+            (
+                *name,
+                Table {
+                    columns: columns.split(' ').map(column).collect(),
+                    rows: Vec::new(),
+                },
+            )
         };
         let mut tables: BTreeMap<&'static str, Table> = SYSTEM_TABLES.iter().map(table).collect();
-        let mut fill = SystemTableBuilder { tables: &mut tables, database };
+        let mut fill = SystemTableBuilder {
+            tables: &mut tables,
+            database,
+        };
         fill.add_server_rows();
         fill.add_types();
-        relations.iter().for_each(|relation| fill.add_relation(relation));
-        let tables = tables.into_iter().map(|(name, table)| (name, Arc::new(table))).collect();
-        Catalog { relations, database: database.to_owned(), version: version.to_owned(), tables }
+        relations
+            .iter()
+            .for_each(|relation| fill.add_relation(relation));
+        let tables = tables
+            .into_iter()
+            .map(|(name, table)| (name, Arc::new(table)))
+            .collect();
+        Catalog {
+            relations,
+            database: database.to_owned(),
+            version: version.to_owned(),
+            tables,
+        }
     }
 
     /// Looks up a system table by name, with or without its schema.
     pub(crate) fn find_system_table(&self, schema: Option<&str>, name: &str) -> Option<Arc<Table>> {
         match schema {
-            Some("information_schema") => self.tables.get(format!("information_schema.{name}").as_str()).cloned(),
+            Some("information_schema") => self
+                .tables
+                .get(format!("information_schema.{name}").as_str())
+                .cloned(),
             None | Some("pg_catalog") => self.tables.get(name).cloned(),
             Some(_) => None,
         }
@@ -313,7 +389,8 @@ impl Catalog {
 
     /// Returns whether a name refers to a user relation.
     pub(crate) fn is_user_relation(&self, schema: Option<&str>, name: &str) -> bool {
-        schema.is_none_or(|schema| schema == "public") && self.relations.iter().any(|relation| relation.name == name)
+        schema.is_none_or(|schema| schema == "public")
+            && self.relations.iter().any(|relation| relation.name == name)
     }
 
     /// Looks up a catalog object by OID or by name, and returns both its OID and its name.
@@ -324,17 +401,29 @@ impl Catalog {
             PgType::REGTYPE => ("pg_type", "typname", "oid"),
             _ => {
                 return Some(match value {
-                    Datum::Text(name) => Datum::NamedOid(0, name.rsplit('.').next().unwrap_or(name).into()),
-                    Datum::Int(number) => {
-                        Datum::NamedOid(*number, if *number == 0 { "-".into() } else { number.to_string().into() })
+                    Datum::Text(name) => {
+                        Datum::NamedOid(0, name.rsplit('.').next().unwrap_or(name).into())
                     }
+                    Datum::Int(number) => Datum::NamedOid(
+                        *number,
+                        if *number == 0 {
+                            "-".into()
+                        } else {
+                            number.to_string().into()
+                        },
+                    ),
                     other => other.clone(),
                 });
             }
         };
         let table = &self.tables[table];
-        let column_index =
-            |target: &str| table.columns.iter().position(|(name, _)| name == target).expect("it is in the table");
+        let column_index = |target: &str| {
+            table
+                .columns
+                .iter()
+                .position(|(name, _)| name == target)
+                .expect("it is in the table")
+        };
         let (name, number) = (column_index(name), column_index(number));
         let target = match value {
             Datum::Text(text) => match text.parse() {
@@ -342,7 +431,9 @@ impl Catalog {
                 Err(_) => {
                     let last = text.rsplit('.').next().unwrap_or(text).trim_matches('"');
                     let known = if ty == PgType::REGTYPE {
-                        PgType::from_name(last).and_then(PgType::type_info).map(|row| row.1)
+                        PgType::from_name(last)
+                            .and_then(PgType::type_info)
+                            .map(|row| row.1)
                     } else {
                         None
                     };
@@ -352,13 +443,22 @@ impl Catalog {
             Datum::NamedOid(number, _) => Datum::Int(*number),
             other => other.clone(),
         };
-        let is_match = |row: &&Vec<Datum>| row[if matches!(target, Datum::Int(_)) { number } else { name }] == target;
+        let is_match = |row: &&Vec<Datum>| {
+            row[if matches!(target, Datum::Int(_)) {
+                number
+            } else {
+                name
+            }] == target
+        };
         let found = table.rows.iter().find(is_match);
         match (found, &target) {
             (Some(row), _) => {
                 let oid = row[number].as_int()?;
-                let name =
-                    if ty == PgType::REGTYPE { PgType(u32::try_from(oid).ok()?).name() } else { row[name].to_text() };
+                let name = if ty == PgType::REGTYPE {
+                    PgType(u32::try_from(oid).ok()?).name()
+                } else {
+                    row[name].to_text()
+                };
                 Some(Datum::NamedOid(oid, name.into()))
             }
             // An OID that matches no object is displayed as its number, except that 0 is displayed as `-`.
@@ -381,17 +481,26 @@ struct SystemTableBuilder<'a> {
 
 impl SystemTableBuilder<'_> {
     fn add_row(&mut self, table: &str, values: &[(&str, Datum)]) {
-        self.tables.get_mut(table).expect("it is in the list").add_row(values);
+        self.tables
+            .get_mut(table)
+            .expect("it is in the list")
+            .add_row(values);
     }
 
     fn add_server_rows(&mut self) {
         let database = text_datum(self.database);
-        for (oid, name) in
-            [(PG_CATALOG_OID, "pg_catalog"), (PUBLIC_SCHEMA_OID, "public"), (INFORMATION_SCHEMA, "information_schema")]
-        {
+        for (oid, name) in [
+            (PG_CATALOG_OID, "pg_catalog"),
+            (PUBLIC_SCHEMA_OID, "public"),
+            (INFORMATION_SCHEMA, "information_schema"),
+        ] {
             self.add_row(
                 "pg_namespace",
-                &[("oid", int_datum(oid)), ("nspname", text_datum(name)), ("nspowner", int_datum(OWNER_OID))],
+                &[
+                    ("oid", int_datum(oid)),
+                    ("nspname", text_datum(name)),
+                    ("nspowner", int_datum(OWNER_OID)),
+                ],
             );
             let names = [
                 ("catalog_name", database.clone()),
@@ -411,19 +520,30 @@ impl SystemTableBuilder<'_> {
             ("datdba", int_datum(OWNER_OID)),
             ("encoding", int_datum(6)),
         ];
-        let open =
-            [("datallowconn", Datum::Bool(true)), ("datconnlimit", int_datum(-1)), ("dattablespace", int_datum(1663))];
+        let open = [
+            ("datallowconn", Datum::Bool(true)),
+            ("datconnlimit", int_datum(-1)),
+            ("dattablespace", int_datum(1663)),
+        ];
         self.add_row("pg_database", &[&named[..], &collation, &open].concat());
         for (oid, name, kind) in [(2, "heap", "t"), (403, "btree", "i")] {
             self.add_row(
                 "pg_am",
-                &[("oid", int_datum(oid)), ("amname", text_datum(name)), ("amtype", text_datum(kind))],
+                &[
+                    ("oid", int_datum(oid)),
+                    ("amname", text_datum(name)),
+                    ("amtype", text_datum(kind)),
+                ],
             );
         }
         for (oid, name) in [(1663, "pg_default"), (1664, "pg_global")] {
             self.add_row(
                 "pg_tablespace",
-                &[("oid", int_datum(oid)), ("spcname", text_datum(name)), ("spcowner", int_datum(OWNER_OID))],
+                &[
+                    ("oid", int_datum(oid)),
+                    ("spcname", text_datum(name)),
+                    ("spcowner", int_datum(OWNER_OID)),
+                ],
             );
         }
         self.add_row(
@@ -435,9 +555,19 @@ impl SystemTableBuilder<'_> {
             ],
         );
         let role_flags = ["rolinherit", "rolcanlogin"].map(|name| (name, Datum::Bool(true)));
-        let role = [("rolname", text_datum(USER_NAME)), ("oid", int_datum(OWNER_OID)), ("rolconnlimit", int_datum(-1))];
+        let role = [
+            ("rolname", text_datum(USER_NAME)),
+            ("oid", int_datum(OWNER_OID)),
+            ("rolconnlimit", int_datum(-1)),
+        ];
         self.add_row("pg_roles", &[&role[..], &role_flags].concat());
-        self.add_row("pg_user", &[("usename", text_datum(USER_NAME)), ("usesysid", int_datum(OWNER_OID))]);
+        self.add_row(
+            "pg_user",
+            &[
+                ("usename", text_datum(USER_NAME)),
+                ("usesysid", int_datum(OWNER_OID)),
+            ],
+        );
         for (name, value) in DEFAULT_SETTINGS {
             let values = [
                 ("name", text_datum(name)),
@@ -452,7 +582,8 @@ impl SystemTableBuilder<'_> {
     fn add_types(&mut self) {
         for (oid, name, size, array, category, _) in ALL_TYPES.iter().copied() {
             let pseudo = category == 'P' || category == 'X';
-            let procedure = |suffix: &str| Datum::NamedOid(i64::from(oid), format!("{name}{suffix}").into());
+            let procedure =
+                |suffix: &str| Datum::NamedOid(i64::from(oid), format!("{name}{suffix}").into());
             let common = |size: i16, kind: &str, category: char| {
                 vec![
                     ("typnamespace", int_datum(PG_CATALOG_OID)),
@@ -468,9 +599,19 @@ impl SystemTableBuilder<'_> {
                 ]
             };
             let mut fields = common(size, if pseudo { "p" } else { "b" }, category);
-            fields.extend([("oid", int_datum(oid)), ("typname", text_datum(name)), ("typarray", int_datum(array))]);
-            fields.extend([("typinput", procedure("in")), ("typoutput", procedure("out"))]);
-            fields.extend([("typreceive", procedure("recv")), ("typsend", procedure("send"))]);
+            fields.extend([
+                ("oid", int_datum(oid)),
+                ("typname", text_datum(name)),
+                ("typarray", int_datum(array)),
+            ]);
+            fields.extend([
+                ("typinput", procedure("in")),
+                ("typoutput", procedure("out")),
+            ]);
+            fields.extend([
+                ("typreceive", procedure("recv")),
+                ("typsend", procedure("send")),
+            ]);
             self.add_row("pg_type", &fields);
             if array != 0 {
                 let mut fields = common(-1, "b", 'A');
@@ -480,8 +621,14 @@ impl SystemTableBuilder<'_> {
                     ("typelem", int_datum(oid)),
                 ]);
                 let procedure = |name: &str| Datum::NamedOid(750, name.into());
-                fields.extend([("typinput", procedure("array_in")), ("typoutput", procedure("array_out"))]);
-                fields.extend([("typreceive", procedure("array_recv")), ("typsend", procedure("array_send"))]);
+                fields.extend([
+                    ("typinput", procedure("array_in")),
+                    ("typoutput", procedure("array_out")),
+                ]);
+                fields.extend([
+                    ("typreceive", procedure("array_recv")),
+                    ("typsend", procedure("array_send")),
+                ]);
                 self.add_row("pg_type", &fields);
             }
         }
@@ -514,11 +661,22 @@ impl SystemTableBuilder<'_> {
                 ("relreplident", text_datum("d")),
             ]
         };
-        let mut fields = class(oid, name, if is_view { "v" } else { "r" }, relation.columns.len());
-        fields.extend([("relhasindex", Datum::Bool(index.is_some())), ("relhasrules", Datum::Bool(is_view))]);
+        let mut fields = class(
+            oid,
+            name,
+            if is_view { "v" } else { "r" },
+            relation.columns.len(),
+        );
+        fields.extend([
+            ("relhasindex", Datum::Bool(index.is_some())),
+            ("relhasrules", Datum::Bool(is_view)),
+        ]);
         self.add_row("pg_class", &fields);
         if let Some(index) = &index {
-            self.add_row("pg_class", &class(oid_for_name(index), index, "i", relation.keys));
+            self.add_row(
+                "pg_class",
+                &class(oid_for_name(index), index, "i", relation.keys),
+            );
             self.add_primary_key(relation, index);
         }
         let table = [
@@ -527,7 +685,10 @@ impl SystemTableBuilder<'_> {
             ("table_name", text_datum(name)),
         ];
         let kind = [
-            ("table_type", text_datum(if is_view { "VIEW" } else { "BASE TABLE" })),
+            (
+                "table_type",
+                text_datum(if is_view { "VIEW" } else { "BASE TABLE" }),
+            ),
             ("is_insertable_into", text_datum("NO")),
             ("is_typed", text_datum("NO")),
         ];
@@ -538,8 +699,14 @@ impl SystemTableBuilder<'_> {
                 ("viewname", text_datum(name)),
                 ("viewowner", text_datum(USER_NAME)),
             ];
-            self.add_row("pg_views", &[&owner[..], &[("definition", text_datum(view))]].concat());
-            self.add_row("information_schema.views", &[&table[..], &[("view_definition", text_datum(view))]].concat());
+            self.add_row(
+                "pg_views",
+                &[&owner[..], &[("definition", text_datum(view))]].concat(),
+            );
+            self.add_row(
+                "information_schema.views",
+                &[&table[..], &[("view_definition", text_datum(view))]].concat(),
+            );
             let rule = [
                 ("oid", int_datum(oid_for_name(view))),
                 ("rulename", text_datum("_RETURN")),
@@ -558,7 +725,11 @@ impl SystemTableBuilder<'_> {
             );
             self.add_row(
                 "pg_stat_user_tables",
-                &[("relid", int_datum(oid)), ("schemaname", text_datum("public")), ("relname", text_datum(name))],
+                &[
+                    ("relid", int_datum(oid)),
+                    ("schemaname", text_datum("public")),
+                    ("relname", text_datum(name)),
+                ],
             );
         }
         for (at, (column, ty)) in (1_i64..).zip(&relation.columns) {
@@ -599,7 +770,10 @@ impl SystemTableBuilder<'_> {
             ("data_type", text_datum(&ty.name())),
             ("udt_catalog", text_datum(self.database)),
             ("udt_schema", text_datum("pg_catalog")),
-            ("udt_name", text_datum(ty.type_info().map_or("text", |row| row.1))),
+            (
+                "udt_name",
+                text_datum(ty.type_info().map_or("text", |row| row.1)),
+            ),
             ("dtd_identifier", text_datum(&at.to_string())),
             ("is_self_referencing", text_datum("NO")),
             ("is_identity", text_datum("NO")),
@@ -621,7 +795,10 @@ impl SystemTableBuilder<'_> {
             _ => None,
         };
         let precision: Vec<(&str, Datum)> = precision.into_iter().flatten().collect();
-        self.add_row("information_schema.columns", &[table, &fields, &precision].concat());
+        self.add_row(
+            "information_schema.columns",
+            &[table, &fields, &precision].concat(),
+        );
     }
 
     /// Adds the rows that describe a table's primary key.
@@ -663,20 +840,37 @@ impl SystemTableBuilder<'_> {
                 yes("conislocal"),
             ],
         );
-        let names = ["constraint_catalog", "table_catalog"].map(|name| (name, text_datum(self.database)));
-        let schemas = ["constraint_schema", "table_schema"].map(|name| (name, text_datum("public")));
-        let fields = [("constraint_name", text_datum(index)), ("table_name", text_datum(&relation.name))];
+        let names =
+            ["constraint_catalog", "table_catalog"].map(|name| (name, text_datum(self.database)));
+        let schemas =
+            ["constraint_schema", "table_schema"].map(|name| (name, text_datum("public")));
+        let fields = [
+            ("constraint_name", text_datum(index)),
+            ("table_name", text_datum(&relation.name)),
+        ];
         let common = [&names[..], &schemas, &fields].concat();
         let kind = [
             ("constraint_type", text_datum("PRIMARY KEY")),
             ("is_deferrable", text_datum("NO")),
             ("enforced", text_datum("YES")),
         ];
-        self.add_row("information_schema.table_constraints", &[&common[..], &kind].concat());
+        self.add_row(
+            "information_schema.table_constraints",
+            &[&common[..], &kind].concat(),
+        );
         for (at, (column, _)) in (1_i64..).zip(relation.columns.iter().take(relation.keys)) {
-            let column = [("column_name", text_datum(column)), ("ordinal_position", int_datum(at))];
-            self.add_row("information_schema.key_column_usage", &[&common[..], &column].concat());
-            self.add_row("information_schema.constraint_column_usage", &[&common[..], &column].concat());
+            let column = [
+                ("column_name", text_datum(column)),
+                ("ordinal_position", int_datum(at)),
+            ];
+            self.add_row(
+                "information_schema.key_column_usage",
+                &[&common[..], &column].concat(),
+            );
+            self.add_row(
+                "information_schema.constraint_column_usage",
+                &[&common[..], &column].concat(),
+            );
         }
         let index_row = [
             ("schemaname", text_datum("public")),

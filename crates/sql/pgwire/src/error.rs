@@ -13,7 +13,10 @@ pub struct PgError {
 pub(crate) type Result<T> = std::result::Result<T, PgError>;
 
 pub(crate) fn query_error<T>(code: &'static str, message: impl Into<String>) -> Result<T> {
-    Err(PgError { code, message: message.into() })
+    Err(PgError {
+        code,
+        message: message.into(),
+    })
 }
 
 /// Returns the error for a Postgres feature that is not supported.

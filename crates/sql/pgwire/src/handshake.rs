@@ -54,23 +54,44 @@ impl<'a> Handshake<'a> {
     /// Starts a handshake. Without `credential_store`, every client is accepted. `key` must be unpredictable, because
     /// any client that knows it can cancel this connection's statements.
     #[must_use]
-    pub fn new(key: CancelKey, credential_store: Option<&'a dyn CredentialStore>, offers_tls: bool) -> Handshake<'a> {
-        Handshake { key, credential_store, offers_tls, input: Vec::new(), startup_parameters: Vec::new(), login: None }
+    pub fn new(
+        key: CancelKey,
+        credential_store: Option<&'a dyn CredentialStore>,
+        offers_tls: bool,
+    ) -> Handshake<'a> {
+        Handshake {
+            key,
+            credential_store,
+            offers_tls,
+            input: Vec::new(),
+            startup_parameters: Vec::new(),
+            login: None,
+        }
     }
 
     /// Processes bytes from the client, and appends the response to `output`.
     ///
     /// # Errors
     /// Returns [`ProtocolError`] if the client violates the protocol.
-    pub fn receive(mut self, bytes: &[u8], output: &mut Vec<u8>) -> Result<HandshakeStep<'a>, ProtocolError> {
+    pub fn receive(
+        mut self,
+        bytes: &[u8],
+        output: &mut Vec<u8>,
+    ) -> Result<HandshakeStep<'a>, ProtocolError> {
         self.input.extend_from_slice(bytes);
-        while let Some((kind, body)) = take_message(&mut self.input, self.login.is_some(), MESSAGE_BYTES_MAX)? {
+        while let Some((kind, body)) =
+            take_message(&mut self.input, self.login.is_some(), MESSAGE_BYTES_MAX)?
+        {
             let progress = match self.login.take() {
                 None => self.handle_startup_message(&mut Reader(&body), output)?,
-                Some(login) if kind == b'p' => self.authenticate(login, &mut Reader(&body), output)?,
+                Some(login) if kind == b'p' => {
+                    self.authenticate(login, &mut Reader(&body), output)?
+                }
                 Some(_) => return Err(ProtocolError("the client must authenticate first")),
             };
-            let HandshakeStep::Pending(next) = progress else { return Ok(progress) };
+            let HandshakeStep::Pending(next) = progress else {
+                return Ok(progress);
+            };
             self = next;
         }
         Ok(HandshakeStep::Pending(self))
@@ -90,16 +111,31 @@ impl<'a> Handshake<'a> {
                 return Ok(HandshakeStep::StartTls(self));
             }
             SSL_REQUEST_CODE | GSS_REQUEST_CODE => output.push(b'N'),
-            CANCEL_REQUEST_CODE => return Ok(HandshakeStep::Cancel((body.read_i32()?, body.read_i32()?))),
+            CANCEL_REQUEST_CODE => {
+                return Ok(HandshakeStep::Cancel((body.read_i32()?, body.read_i32()?)));
+            }
             version if version >> 16 == 3 => {
                 while body.0.first().is_some_and(|byte| *byte != 0) {
-                    self.startup_parameters.push((body.read_cstring()?.to_owned(), body.read_cstring()?.to_owned()));
+                    self.startup_parameters.push((
+                        body.read_cstring()?.to_owned(),
+                        body.read_cstring()?.to_owned(),
+                    ));
                 }
-                let Some(store) = self.credential_store else { return Ok(self.accept(None)) };
-                let user = self.startup_parameters.iter().rfind(|(name, _)| name == "user");
+                let Some(store) = self.credential_store else {
+                    return Ok(self.accept(None));
+                };
+                let user = self
+                    .startup_parameters
+                    .iter()
+                    .rfind(|(name, _)| name == "user");
                 let user = user.map_or("", |(_, value)| value.as_str());
                 let sasl_server = SaslServer::scram_for_user(ScramHash::Sha256, user);
-                self.login = Some(Box::new(Login { store, user: user.to_owned(), sasl_server, has_started: false }));
+                self.login = Some(Box::new(Login {
+                    store,
+                    user: user.to_owned(),
+                    sasl_server,
+                    has_started: false,
+                }));
                 write_authentication(output, 10, format!("{SCRAM_MECHANISM}\0\0").as_bytes());
             }
             _ => return Err(ProtocolError("only protocol version 3 is supported")),
@@ -116,7 +152,9 @@ impl<'a> Handshake<'a> {
         let mut message = body.0;
         if !std::mem::replace(&mut login.has_started, true) {
             if body.read_cstring()? != SCRAM_MECHANISM {
-                return Err(ProtocolError("only SCRAM-SHA-256 authentication is supported"));
+                return Err(ProtocolError(
+                    "only SCRAM-SHA-256 authentication is supported",
+                ));
             }
             let length = usize::try_from(body.read_i32()?)
                 .map_err(|_| ProtocolError("a login must include an initial SASL response"))?;

@@ -135,7 +135,11 @@ pub struct Connection {
 }
 
 impl Connection {
-    fn new(user: Option<String>, startup_parameters: Vec<(String, String)>, input: Vec<u8>) -> Connection {
+    fn new(
+        user: Option<String>,
+        startup_parameters: Vec<(String, String)>,
+        input: Vec<u8>,
+    ) -> Connection {
         Connection {
             user,
             startup_parameters,
@@ -210,7 +214,9 @@ impl Connection {
             if let ConnectionPhase::Terminated = self.phase {
                 return Ok(None);
             }
-            let Some((kind, body)) = take_message(&mut self.input, true, MESSAGE_BYTES_MAX)? else { return Ok(None) };
+            let Some((kind, body)) = take_message(&mut self.input, true, MESSAGE_BYTES_MAX)? else {
+                return Ok(None);
+            };
             let demand = self.handle_message(kind, &mut Reader(&body))?;
             if demand.is_some() {
                 return Ok(demand);
@@ -218,7 +224,11 @@ impl Connection {
         }
     }
 
-    fn handle_message(&mut self, kind: u8, body: &mut Reader<'_>) -> Result<Option<FrontendRequest>, ProtocolError> {
+    fn handle_message(
+        &mut self,
+        kind: u8,
+        body: &mut Reader<'_>,
+    ) -> Result<Option<FrontendRequest>, ProtocolError> {
         match (kind, &mut self.phase) {
             (b'X', _) => self.phase = ConnectionPhase::Terminated,
             (b'S', _) => {
@@ -231,18 +241,33 @@ impl Connection {
             (_, ConnectionPhase::Skip) => {}
             (b'Q', _) => {
                 self.running_portal = None;
-                return Ok(Some(FrontendRequest::SimpleQuery(body.read_cstring()?.to_owned())));
+                return Ok(Some(FrontendRequest::SimpleQuery(
+                    body.read_cstring()?.to_owned(),
+                )));
             }
             (b'P', _) => {
-                let (name, text) = (body.read_cstring()?.to_owned(), body.read_cstring()?.to_owned());
+                let (name, text) = (
+                    body.read_cstring()?.to_owned(),
+                    body.read_cstring()?.to_owned(),
+                );
                 let parameter_type_oids = body.read_list(|body| Ok(body.read_i32()? as u32))?;
                 if self.statements.len() >= MAX_STATEMENTS_OR_PORTALS
                     || self.statement_text_bytes() > MAX_STATEMENT_TEXT_BYTES
                 {
-                    self.send_error("53400", "too many prepared statements (limit: 1,000 or 16 MiB); close some", None);
+                    self.send_error(
+                        "53400",
+                        "too many prepared statements (limit: 1,000 or 16 MiB); close some",
+                        None,
+                    );
                     return Ok(None);
                 }
-                self.statements.insert(name, PreparedStatement { text, parameter_type_oids });
+                self.statements.insert(
+                    name,
+                    PreparedStatement {
+                        text,
+                        parameter_type_oids,
+                    },
+                );
                 Writer::write_message(&mut self.output, b'1', |_| {});
             }
             (b'B', _) => self.handle_bind(body)?,
@@ -289,29 +314,58 @@ impl Connection {
             return error::query_error("42P03", format!("cursor \"{name}\" already exists"));
         }
         self.check_buffer_limits()?;
-        let values = rows.iter().flatten().map(Datum::memory_bytes).sum::<usize>();
+        let values = rows
+            .iter()
+            .flatten()
+            .map(Datum::memory_bytes)
+            .sum::<usize>();
         let bytes = name.len() + size_of_val(rows.as_slice()) + values;
-        self.cursors.insert(name.to_owned(), Cursor { columns, rows: rows.into(), bytes, is_held });
+        self.cursors.insert(
+            name.to_owned(),
+            Cursor {
+                columns,
+                rows: rows.into(),
+                bytes,
+                is_held,
+            },
+        );
         Ok(())
     }
 
     /// Returns the size of the rows in portals and cursors, in bytes. A cursor counts in full until it is closed.
     #[must_use]
     pub fn buffered_row_bytes(&self) -> usize {
-        self.portals.values().map(|portal| portal.bytes).chain(self.cursors.values().map(|one| one.bytes)).sum()
+        self.portals
+            .values()
+            .map(|portal| portal.bytes)
+            .chain(self.cursors.values().map(|one| one.bytes))
+            .sum()
     }
 
     fn check_buffer_limits(&self) -> Result<(), PgError> {
-        if self.cursors.len() >= MAX_STATEMENTS_OR_PORTALS || self.buffered_row_bytes() > MAX_BUFFERED_ROW_BYTES {
-            return error::query_error("53400", "too many open cursors (limit: 1,000 or 256 MiB of rows); close some");
+        if self.cursors.len() >= MAX_STATEMENTS_OR_PORTALS
+            || self.buffered_row_bytes() > MAX_BUFFERED_ROW_BYTES
+        {
+            return error::query_error(
+                "53400",
+                "too many open cursors (limit: 1,000 or 256 MiB of rows); close some",
+            );
         }
         Ok(())
     }
 
     fn statement_text_bytes(&self) -> usize {
-        let statements =
-            self.statements.iter().map(|(name, one)| name.len() + one.text.len() + one.parameter_type_oids.len());
-        statements.chain(self.portals.iter().map(|(name, portal)| name.len() + portal.text.len())).sum()
+        let statements = self
+            .statements
+            .iter()
+            .map(|(name, one)| name.len() + one.text.len() + one.parameter_type_oids.len());
+        statements
+            .chain(
+                self.portals
+                    .iter()
+                    .map(|(name, portal)| name.len() + portal.text.len()),
+            )
+            .sum()
     }
 
     /// Returns a cursor's columns, or `None` if there is no such cursor.
@@ -322,13 +376,16 @@ impl Connection {
 
     /// Removes and returns up to `count` rows from a cursor.
     pub fn fetch_from_cursor(&mut self, name: &str, count: usize) -> Vec<Vec<Datum>> {
-        let Some(cursor) = self.cursors.get_mut(name) else { return Vec::new() };
+        let Some(cursor) = self.cursors.get_mut(name) else {
+            return Vec::new();
+        };
         cursor.rows.drain(..count.min(cursor.rows.len())).collect()
     }
 
     /// Closes the named cursor, or all cursors if `name` is `None`.
     pub fn close_cursors(&mut self, name: Option<&str>) {
-        self.cursors.retain(|known, _| name.is_some_and(|name| name != known));
+        self.cursors
+            .retain(|known, _| name.is_some_and(|name| name != known));
     }
 
     /// Sends the response to an empty query.

@@ -10,31 +10,71 @@ pub(crate) fn take_message(
     bytes_max: usize,
 ) -> Result<Option<(u8, Vec<u8>)>, ProtocolError> {
     let start = usize::from(has_type);
-    let Some(length) = input.get(start..).and_then(<[u8]>::first_chunk) else { return Ok(None) };
+    let Some(length) = input.get(start..).and_then(<[u8]>::first_chunk) else {
+        return Ok(None);
+    };
     let length = u32::from_be_bytes(*length) as usize;
     if !(4..=bytes_max).contains(&length) {
-        return Err(ProtocolError("invalid message length, or the client is using a different protocol"));
+        return Err(ProtocolError(
+            "invalid message length, or the client is using a different protocol",
+        ));
     }
-    let Some(body) = input.get(start + 4..start + length) else { return Ok(None) };
+    let Some(body) = input.get(start + 4..start + length) else {
+        return Ok(None);
+    };
     let message = (if has_type { input[0] } else { 0 }, body.to_vec());
     input.drain(..start + length);
     Ok(Some(message))
 }
 
 /// Appends an ErrorResponse. `position` is the index of the offending character, counted from 1.
-pub(crate) fn write_error(output: &mut Vec<u8>, code: &str, message: &str, position: Option<usize>) {
+pub(crate) fn write_error(
+    output: &mut Vec<u8>,
+    code: &str,
+    message: &str,
+    position: Option<usize>,
+) {
     let position = position.map(|position| position.to_string());
-    let fields = [(b'S', "ERROR"), (b'V', "ERROR"), (b'C', code), (b'M', message)];
-    write_fields(output, b'E', fields.into_iter().chain(position.as_deref().map(|position| (b'P', position))));
+    let fields = [
+        (b'S', "ERROR"),
+        (b'V', "ERROR"),
+        (b'C', code),
+        (b'M', message),
+    ];
+    write_fields(
+        output,
+        b'E',
+        fields
+            .into_iter()
+            .chain(position.as_deref().map(|position| (b'P', position))),
+    );
 }
 
 /// Appends a NoticeResponse.
 pub(crate) fn write_notice(output: &mut Vec<u8>, severity: &str, message: &str) {
-    let code = if severity == "WARNING" { "01000" } else { "00000" };
-    write_fields(output, b'N', [(b'S', severity), (b'V', severity), (b'C', code), (b'M', message)].into_iter());
+    let code = if severity == "WARNING" {
+        "01000"
+    } else {
+        "00000"
+    };
+    write_fields(
+        output,
+        b'N',
+        [
+            (b'S', severity),
+            (b'V', severity),
+            (b'C', code),
+            (b'M', message),
+        ]
+        .into_iter(),
+    );
 }
 
-fn write_fields<'a>(output: &mut Vec<u8>, message_type: u8, fields: impl Iterator<Item = (u8, &'a str)>) {
+fn write_fields<'a>(
+    output: &mut Vec<u8>,
+    message_type: u8,
+    fields: impl Iterator<Item = (u8, &'a str)>,
+) {
     Writer::write_message(output, message_type, |to| {
         for (kind, text) in fields {
             to.write_byte(kind);
@@ -49,10 +89,9 @@ pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Reader<'a> {
     pub(crate) fn read_bytes(&mut self, length: usize) -> Result<&'a [u8], ProtocolError> {
-        let (bytes, rest) = self
-            .0
-            .split_at_checked(length)
-            .ok_or(ProtocolError("the message is truncated: a field extends past its end"))?;
+        let (bytes, rest) = self.0.split_at_checked(length).ok_or(ProtocolError(
+            "the message is truncated: a field extends past its end",
+        ))?;
         self.0 = rest;
         Ok(bytes)
     }
@@ -72,9 +111,13 @@ impl<'a> Reader<'a> {
 
     /// Reads a null-terminated string.
     pub(crate) fn read_cstring(&mut self) -> Result<&'a str, ProtocolError> {
-        let end = self.0.iter().position(|byte| *byte == 0).ok_or(ProtocolError("a string is not null-terminated"))?;
-        let text =
-            std::str::from_utf8(self.read_bytes(end)?).map_err(|_| ProtocolError("a string is not valid UTF-8"))?;
+        let end = self
+            .0
+            .iter()
+            .position(|byte| *byte == 0)
+            .ok_or(ProtocolError("a string is not null-terminated"))?;
+        let text = std::str::from_utf8(self.read_bytes(end)?)
+            .map_err(|_| ProtocolError("a string is not valid UTF-8"))?;
         self.read_byte()?;
         Ok(text)
     }

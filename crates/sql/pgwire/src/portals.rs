@@ -2,8 +2,8 @@
 
 use crate::messages::{Reader, Writer};
 use crate::{
-    Connection, FrontendRequest, MAX_STATEMENT_TEXT_BYTES, MAX_STATEMENTS_OR_PORTALS, MESSAGE_BYTES_MAX, PgType,
-    Portal, PreparedStatement, ProtocolError, datum,
+    Connection, FrontendRequest, MAX_STATEMENT_TEXT_BYTES, MAX_STATEMENTS_OR_PORTALS,
+    MESSAGE_BYTES_MAX, PgType, Portal, PreparedStatement, ProtocolError, datum,
 };
 use sqlparser::dialect::PostgreSqlDialect;
 use sqlparser::keywords::Keyword;
@@ -21,19 +21,31 @@ impl Connection {
         let values = body.read_list(|body| match body.read_i32()? {
             -1 => Ok(None),
             length => body
-                .read_bytes(usize::try_from(length).map_err(|_| ProtocolError("invalid parameter length"))?)
+                .read_bytes(
+                    usize::try_from(length)
+                        .map_err(|_| ProtocolError("invalid parameter length"))?,
+                )
                 .map(Some),
         })?;
         let results = body.read_list(Reader::read_i16)?;
-        let Some(PreparedStatement { text, parameter_type_oids }) = self.statements.get(statement) else {
+        let Some(PreparedStatement {
+            text,
+            parameter_type_oids,
+        }) = self.statements.get(statement)
+        else {
             self.send_error("26000", "the prepared statement does not exist", None);
             return Ok(());
         };
         let (template, mut literals, mut bytes) = (StatementTemplate::new(text), Vec::new(), 0);
         for (at, value) in values.iter().enumerate() {
-            let is_binary = formats.get(at).or(formats.first().filter(|_| formats.len() == 1)) == Some(&1);
+            let is_binary = formats
+                .get(at)
+                .or(formats.first().filter(|_| formats.len() == 1))
+                == Some(&1);
             let kind = parameter_type_oids.get(at).copied().unwrap_or(0);
-            let Some(literal) = datum::parameter_to_literal(*value, PgType(kind), is_binary, template.is_typed) else {
+            let Some(literal) =
+                datum::parameter_to_literal(*value, PgType(kind), is_binary, template.is_typed)
+            else {
                 self.send_error(
                     "22P03",
                     "a parameter value is invalid for its type, or its binary format is not supported",
@@ -49,25 +61,49 @@ impl Connection {
         }
         let untyped_list = |number: usize, is_negated: bool| {
             let is_untyped = parameter_type_oids.get(number).is_none_or(|oid| *oid == 0);
-            let array = std::str::from_utf8(values.get(number).copied()??).ok().filter(|_| is_untyped)?;
+            let array = std::str::from_utf8(values.get(number).copied()??)
+                .ok()
+                .filter(|_| is_untyped)?;
             datum::array_to_comparison(array, is_negated)
         };
         let text = template.fill_with_lists(|number| literals.get(number).cloned(), untyped_list);
         let Some(text) = text.filter(|_| bytes <= MESSAGE_BYTES_MAX) else {
-            self.send_error("54000", "the statement with its parameters is larger than 1 MiB", None);
+            self.send_error(
+                "54000",
+                "the statement with its parameters is larger than 1 MiB",
+                None,
+            );
             return Ok(());
         };
-        if self.portals.len() >= MAX_STATEMENTS_OR_PORTALS || self.statement_text_bytes() > MAX_STATEMENT_TEXT_BYTES {
-            self.send_error("53400", "too many open portals (limit: 1,000 or 16 MiB); close some", None);
+        if self.portals.len() >= MAX_STATEMENTS_OR_PORTALS
+            || self.statement_text_bytes() > MAX_STATEMENT_TEXT_BYTES
+        {
+            self.send_error(
+                "53400",
+                "too many open portals (limit: 1,000 or 16 MiB); close some",
+                None,
+            );
             return Ok(());
         }
         let rows = VecDeque::new();
-        self.portals.insert(portal, Portal { text, result_formats: results, rows, bytes: 0, tag: None });
+        self.portals.insert(
+            portal,
+            Portal {
+                text,
+                result_formats: results,
+                rows,
+                bytes: 0,
+                tag: None,
+            },
+        );
         Writer::write_message(&mut self.output, b'2', |_| {});
         Ok(())
     }
 
-    pub(super) fn handle_describe(&mut self, body: &mut Reader<'_>) -> Result<Option<FrontendRequest>, ProtocolError> {
+    pub(super) fn handle_describe(
+        &mut self,
+        body: &mut Reader<'_>,
+    ) -> Result<Option<FrontendRequest>, ProtocolError> {
         let (kind, name) = (body.read_byte()?, body.read_cstring()?);
         if kind == b'P' {
             let Some(portal) = self.portals.get(name) else {
@@ -80,16 +116,28 @@ impl Connection {
             self.running_portal = Some((name.to_owned(), 0));
             return Ok(Some(FrontendRequest::Describe(portal.text.clone())));
         }
-        let Some(PreparedStatement { text, parameter_type_oids }) = self.statements.get(name) else {
+        let Some(PreparedStatement {
+            text,
+            parameter_type_oids,
+        }) = self.statements.get(name)
+        else {
             self.send_error("26000", "the prepared statement does not exist", None);
             return Ok(None);
         };
-        let count = StatementTemplate::new(text).parameter_count().max(parameter_type_oids.len());
+        let count = StatementTemplate::new(text)
+            .parameter_count()
+            .max(parameter_type_oids.len());
         if count > MAX_PARAMETERS {
-            self.send_error("54023", &format!("a statement can have at most {MAX_PARAMETERS} parameters"), None);
+            self.send_error(
+                "54023",
+                &format!("a statement can have at most {MAX_PARAMETERS} parameters"),
+                None,
+            );
             return Ok(None);
         }
-        let kinds = (0..count).map(|at| PgType(parameter_type_oids.get(at).copied().unwrap_or(0))).collect();
+        let kinds = (0..count)
+            .map(|at| PgType(parameter_type_oids.get(at).copied().unwrap_or(0)))
+            .collect();
         let demand = FrontendRequest::DescribeParameters(text.clone(), kinds);
         self.running_portal = None;
         self.described = Some(name.to_owned());
@@ -104,16 +152,28 @@ impl Connection {
             to.write_i16(kinds.len() as i16);
             kinds.iter().for_each(|kind| to.write_i32(kind.0 as i32));
         });
-        let described = self.described.take().and_then(|name| self.statements.get_mut(&name));
-        let Some(statement) = described else { return String::new() };
+        let described = self
+            .described
+            .take()
+            .and_then(|name| self.statements.get_mut(&name));
+        let Some(statement) = described else {
+            return String::new();
+        };
         statement.parameter_type_oids = kinds.iter().map(|kind| kind.0).collect();
         let template = StatementTemplate::new(&statement.text);
-        let filled = template.fill(|at| datum::placeholder_literal(*kinds.get(at)?, template.is_typed));
+        let filled =
+            template.fill(|at| datum::placeholder_literal(*kinds.get(at)?, template.is_typed));
         filled.unwrap_or_else(|| statement.text.clone())
     }
 
-    pub(super) fn handle_execute(&mut self, body: &mut Reader<'_>) -> Result<Option<FrontendRequest>, ProtocolError> {
-        let (name, most) = (body.read_cstring()?.to_owned(), usize::try_from(body.read_i32()?).unwrap_or(0));
+    pub(super) fn handle_execute(
+        &mut self,
+        body: &mut Reader<'_>,
+    ) -> Result<Option<FrontendRequest>, ProtocolError> {
+        let (name, most) = (
+            body.read_cstring()?.to_owned(),
+            usize::try_from(body.read_i32()?).unwrap_or(0),
+        );
         let Some(portal) = self.portals.get(&name) else {
             self.send_error("34000", "the portal does not exist", None);
             return Ok(None);
@@ -134,7 +194,9 @@ impl Connection {
 
     /// Sends a portal's next rows, followed by CommandComplete or PortalSuspended.
     pub(super) fn send_portal_rows(&mut self, name: &str, most: usize) {
-        let Some(portal) = self.portals.get_mut(name) else { return };
+        let Some(portal) = self.portals.get_mut(name) else {
+            return;
+        };
         // If the portal has at least as many rows as the client requested, report it as suspended, even if no rows
         // remain. The client then executes the portal again.
         let is_full = portal.rows.len() >= most;
@@ -146,7 +208,9 @@ impl Connection {
             portal.rows.shrink_to_fit();
         }
         match &portal.tag {
-            Some(tag) if !is_full => Writer::write_message(&mut self.output, b'C', |to| to.write_cstring(tag)),
+            Some(tag) if !is_full => {
+                Writer::write_message(&mut self.output, b'C', |to| to.write_cstring(tag))
+            }
             _ => Writer::write_message(&mut self.output, b's', |_| {}),
         }
     }
@@ -176,44 +240,87 @@ fn is_word(token: &Token, expected: &str) -> bool {
 impl<'a> StatementTemplate<'a> {
     /// Finds the references. A text that cannot be tokenized has none; it fails when it is parsed.
     pub(super) fn new(text: &'a str) -> StatementTemplate<'a> {
-        let tokenize = || Tokenizer::new(&PostgreSqlDialect {}, text).tokenize_with_location().unwrap_or_default();
-        let tokens = if text.contains('$') { tokenize() } else { Vec::new() };
+        let tokenize = || {
+            Tokenizer::new(&PostgreSqlDialect {}, text)
+                .tokenize_with_location()
+                .unwrap_or_default()
+        };
+        let tokens = if text.contains('$') {
+            tokenize()
+        } else {
+            Vec::new()
+        };
         // The tokenizer reports lines and columns, so walk through the text to find the byte offsets.
         let (mut line, mut column) = (1_u64, 1_u64);
         let mut positions = text.char_indices().map(|(offset, ch)| {
             let position = (offset, line, column);
-            (line, column) = if ch == '\n' { (line + 1, 1) } else { (line, column + 1) };
+            (line, column) = if ch == '\n' {
+                (line + 1, 1)
+            } else {
+                (line, column + 1)
+            };
             position
         });
-        let significant = tokens.iter().filter(|token| !matches!(token.token, Token::Whitespace(_)));
+        let significant = tokens
+            .iter()
+            .filter(|token| !matches!(token.token, Token::Whitespace(_)));
         let located: Vec<(&Token, usize)> = significant
             .map_while(|token| {
                 let start = (token.span.start.line, token.span.start.column);
-                Some((&token.token, positions.find(|(_, line, column)| (*line, *column) == start)?.0))
+                Some((
+                    &token.token,
+                    positions
+                        .find(|(_, line, column)| (*line, *column) == start)?
+                        .0,
+                ))
             })
             .collect();
         let reference = |(at, (token, offset)): (usize, &(&Token, usize))| {
-            let Token::Placeholder(name) = token else { return None };
-            let number = name.strip_prefix('$')?.parse::<usize>().ok()?.checked_sub(1)?;
+            let Token::Placeholder(name) = token else {
+                return None;
+            };
+            let number = name
+                .strip_prefix('$')?
+                .parse::<usize>()
+                .ok()?
+                .checked_sub(1)?;
             let comparison = match located.get(at.saturating_sub(3)..at + 2) {
-                Some([(operator, start), (Token::Word(word), _), (Token::LParen, _), _, (Token::RParen, end)]) => {
-                    matches!((operator, word.keyword), (Token::Eq, Keyword::ANY) | (Token::Neq, Keyword::ALL))
-                        .then(|| (*start..*end + 1, word.keyword == Keyword::ALL))
-                }
+                Some(
+                    [
+                        (operator, start),
+                        (Token::Word(word), _),
+                        (Token::LParen, _),
+                        _,
+                        (Token::RParen, end),
+                    ],
+                ) => matches!(
+                    (operator, word.keyword),
+                    (Token::Eq, Keyword::ANY) | (Token::Neq, Keyword::ALL)
+                )
+                .then(|| (*start..*end + 1, word.keyword == Keyword::ALL)),
                 _ => None,
             };
             let range = *offset..*offset + name.len();
-            (text.get(range.clone()) == Some(name.as_str())).then_some(ParameterReference { number, range, comparison })
+            (text.get(range.clone()) == Some(name.as_str())).then_some(ParameterReference {
+                number,
+                range,
+                comparison,
+            })
         };
         let references = located.iter().enumerate().filter_map(reference).collect();
         let is_change = matches!(
             located.first(),
             Some((Token::Word(word), _)) if matches!(word.keyword, Keyword::INSERT | Keyword::CREATE)
         );
-        let is_continuous = located
-            .windows(2)
-            .any(|pair| is_word(pair[0].0, "EMIT") && (is_word(pair[1].0, "CHANGES") || is_word(pair[1].0, "FINAL")));
-        StatementTemplate { text, references, is_typed: !is_change && !is_continuous }
+        let is_continuous = located.windows(2).any(|pair| {
+            is_word(pair[0].0, "EMIT")
+                && (is_word(pair[1].0, "CHANGES") || is_word(pair[1].0, "FINAL"))
+        });
+        StatementTemplate {
+            text,
+            references,
+            is_typed: !is_change && !is_continuous,
+        }
     }
 
     /// Replaces each reference for which `literal` returns a value. Returns `None` if the result is too large.
@@ -228,9 +335,19 @@ impl<'a> StatementTemplate<'a> {
         list: impl Fn(usize, bool) -> Option<String>,
     ) -> Option<String> {
         let (mut output, mut copied) = (String::new(), 0);
-        for ParameterReference { number, range, comparison } in &self.references {
-            let whole = comparison.as_ref().and_then(|(range, is_negated)| Some((range, list(*number, *is_negated)?)));
-            let Some((range, replacement)) = whole.or_else(|| Some((range, literal(*number)?))) else { continue };
+        for ParameterReference {
+            number,
+            range,
+            comparison,
+        } in &self.references
+        {
+            let whole = comparison
+                .as_ref()
+                .and_then(|(range, is_negated)| Some((range, list(*number, *is_negated)?)));
+            let Some((range, replacement)) = whole.or_else(|| Some((range, literal(*number)?)))
+            else {
+                continue;
+            };
             output.push_str(&self.text[copied..range.start]);
             output.push_str(&replacement);
             copied = range.end;
@@ -243,6 +360,10 @@ impl<'a> StatementTemplate<'a> {
 
     /// Returns the highest parameter number.
     fn parameter_count(&self) -> usize {
-        self.references.iter().map(|reference| reference.number + 1).max().unwrap_or(0)
+        self.references
+            .iter()
+            .map(|reference| reference.number + 1)
+            .max()
+            .unwrap_or(0)
     }
 }

@@ -53,12 +53,24 @@ pub(crate) struct EvalContext<'a> {
 impl EvalContext<'_> {
     /// Returns a context at the same query level with a different row.
     pub(crate) fn with_row<'b>(&'b self, row: &'b [Datum]) -> EvalContext<'b> {
-        EvalContext { data: self.data, row, group: None, window_values: &[], outer: self.outer }
+        EvalContext {
+            data: self.data,
+            row,
+            group: None,
+            window_values: &[],
+            outer: self.outer,
+        }
     }
 
     /// Returns the context for a subquery, with this row as its outer row.
     pub(crate) fn subquery_context<'b>(&'b self) -> EvalContext<'b> {
-        EvalContext { data: self.data, row: &[], group: None, window_values: &[], outer: Some(self) }
+        EvalContext {
+            data: self.data,
+            row: &[],
+            group: None,
+            window_values: &[],
+            outer: Some(self),
+        }
     }
 }
 
@@ -78,13 +90,25 @@ pub(crate) struct CompiledExpr {
 }
 
 impl CompiledExpr {
-    pub(crate) fn new(ty: PgType, run: impl Fn(&EvalContext<'_>) -> Result<Datum> + 'static) -> CompiledExpr {
-        CompiledExpr { ty, constant: None, is_set: false, inferred_parameter_type: None, eval_fn: Rc::new(run) }
+    pub(crate) fn new(
+        ty: PgType,
+        run: impl Fn(&EvalContext<'_>) -> Result<Datum> + 'static,
+    ) -> CompiledExpr {
+        CompiledExpr {
+            ty,
+            constant: None,
+            is_set: false,
+            inferred_parameter_type: None,
+            eval_fn: Rc::new(run),
+        }
     }
 
     pub(crate) fn constant(ty: PgType, value: Datum) -> CompiledExpr {
         let known = value.clone();
-        CompiledExpr { constant: Some(value), ..CompiledExpr::new(ty, move |_| Ok(known.clone())) }
+        CompiledExpr {
+            constant: Some(value),
+            ..CompiledExpr::new(ty, move |_| Ok(known.clone()))
+        }
     }
 
     pub(crate) fn evaluate(&self, env: &EvalContext<'_>) -> Result<Datum> {
@@ -125,8 +149,14 @@ fn unqualify_equality(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
     for token in tokens {
         output.push(token);
         if let Some(last) = output.last_chunk::<6>()
-            && let [Token::Word(word), Token::LParen, Token::Word(schema), Token::Period, Token::Eq, Token::RParen] =
-                last.each_ref().map(|token| &token.token)
+            && let [
+                Token::Word(word),
+                Token::LParen,
+                Token::Word(schema),
+                Token::Period,
+                Token::Eq,
+                Token::RParen,
+            ] = last.each_ref().map(|token| &token.token)
             && word.keyword == Keyword::OPERATOR
             && schema.value == "pg_catalog"
         {
@@ -144,10 +174,14 @@ fn parse(text: &str) -> Result<Option<sqlparser::ast::Query>> {
     let tokens = tokens.or_else(|error| query_error("42601", error.to_string()))?;
     limits::check_tokens(&tokens)?;
     let tokens = unqualify_equality(tokens);
-    let statements = Parser::new(&PostgreSqlDialect {}).with_tokens_with_locations(tokens).parse_statements();
+    let statements = Parser::new(&PostgreSqlDialect {})
+        .with_tokens_with_locations(tokens)
+        .parse_statements();
     let statements = statements.or_else(|error| query_error("42601", error.to_string()))?;
     match <[Statement; 1]>::try_from(statements) {
-        Ok([Statement::Query(query)]) if !matches!(*query.body, SetExpr::Insert(_) | SetExpr::Update(_)) => {
+        Ok([Statement::Query(query)])
+            if !matches!(*query.body, SetExpr::Insert(_) | SetExpr::Update(_)) =>
+        {
             Ok(Some(*query))
         }
         _ => Ok(None),
@@ -161,8 +195,12 @@ impl Query {
     /// Returns an error if the text is not a valid query, reads a user relation, or refers to something that does not
     /// exist.
     pub fn new(text: &str, catalog: &Catalog) -> std::result::Result<Query, PgError> {
-        let Some(query) = parse(text)? else { return query_error("0A000", "only SELECT is supported here") };
-        Ok(Query { node: Compiler::new(catalog).compile_query(&query, None)? })
+        let Some(query) = parse(text)? else {
+            return query_error("0A000", "only SELECT is supported here");
+        };
+        Ok(Query {
+            node: Compiler::new(catalog).compile_query(&query, None)?,
+        })
     }
 
     /// Infers the types of a query's parameters. Nonzero entries in `declared` are already known.
@@ -174,20 +212,42 @@ impl Query {
         declared: &[PgType],
         catalog: &Catalog,
     ) -> std::result::Result<Vec<PgType>, PgError> {
-        let Some(query) = parse(text)? else { return query_error("0A000", "only SELECT is supported here") };
+        let Some(query) = parse(text)? else {
+            return query_error("0A000", "only SELECT is supported here");
+        };
         let mut compiler = Compiler::new(catalog);
         let slot = |ty: &PgType| Rc::new(Cell::new(if ty.0 == 0 { PgType::UNKNOWN } else { *ty }));
         compiler.parameter_types = declared.iter().map(slot).collect();
         compiler.compile_query(&query, None)?;
-        let known = |ty: PgType| if ty == PgType::UNKNOWN { PgType::TEXT } else { ty };
-        Ok(compiler.parameter_types.iter().map(|ty| known(ty.get())).collect())
+        let known = |ty: PgType| {
+            if ty == PgType::UNKNOWN {
+                PgType::TEXT
+            } else {
+                ty
+            }
+        };
+        Ok(compiler
+            .parameter_types
+            .iter()
+            .map(|ty| known(ty.get()))
+            .collect())
     }
 
     /// Returns the result columns.
     #[must_use]
     pub fn columns(&self) -> Vec<(String, PgType)> {
-        let known = |ty: PgType| if ty == PgType::UNKNOWN { PgType::TEXT } else { ty };
-        self.node.columns.iter().map(|column| (column.name.clone(), known(column.ty))).collect()
+        let known = |ty: PgType| {
+            if ty == PgType::UNKNOWN {
+                PgType::TEXT
+            } else {
+                ty
+            }
+        };
+        self.node
+            .columns
+            .iter()
+            .map(|column| (column.name.clone(), known(column.ty)))
+            .collect()
     }
 
     /// Runs the query. `set_config` changes `settings`. Another thread can stop the query by setting `is_canceled`.
@@ -206,11 +266,19 @@ impl Query {
             working_tables: RefCell::default(),
             budget: WorkBudget::new(is_canceled),
         };
-        let env = EvalContext { data: &data, row: &[], group: None, window_values: &[], outer: None };
+        let env = EvalContext {
+            data: &data,
+            row: &[],
+            group: None,
+            window_values: &[],
+            outer: None,
+        };
         let rows = (self.node.rows_fn)(&env)?;
         // Count the full size of every result value against the query's work budget. Values that share memory here
         // become separate copies when the caller serializes the rows.
-        rows.iter().flatten().try_for_each(|value| data.budget.charge(value.memory_bytes()))?;
+        rows.iter()
+            .flatten()
+            .try_for_each(|value| data.budget.charge(value.memory_bytes()))?;
         *settings = data.settings.take();
         drop(data);
         Ok(Rc::try_unwrap(rows).unwrap_or_else(|rows| rows.to_vec()))

@@ -6,8 +6,13 @@ use crate::{Column, Connection, CopyFormat, Datum, PgType};
 impl Connection {
     /// Sends the column description (RowDescription).
     pub fn send_row_description(&mut self, columns: &[Column]) {
-        let portal = self.running_portal.as_ref().and_then(|(name, _)| self.portals.get(name));
-        let formats = portal.map(|portal| portal.result_formats.as_slice()).unwrap_or_default();
+        let portal = self
+            .running_portal
+            .as_ref()
+            .and_then(|(name, _)| self.portals.get(name));
+        let formats = portal
+            .map(|portal| portal.result_formats.as_slice())
+            .unwrap_or_default();
         Writer::write_message(&mut self.output, b'T', |to| {
             to.write_i16(columns.len() as i16);
             for (at, Column { name, ty }) in columns.iter().enumerate() {
@@ -34,7 +39,9 @@ impl Connection {
             write_row(row, columns, &[], &mut self.output);
             return 0;
         };
-        let Some(portal) = self.portals.get_mut(name) else { return 0 };
+        let Some(portal) = self.portals.get_mut(name) else {
+            return 0;
+        };
         if *most == usize::MAX {
             write_row(row, columns, &portal.result_formats, &mut self.output);
             return 0;
@@ -80,9 +87,13 @@ impl Connection {
         Writer::write_message(&mut self.output, b'd', |to| match format {
             CopyFormat::Binary => {
                 to.write_i16(row.len() as i16);
-                row.iter().zip(columns).for_each(|(value, column)| write_value(value, column.ty, true, to));
+                row.iter()
+                    .zip(columns)
+                    .for_each(|(value, column)| write_value(value, column.ty, true, to));
             }
-            CopyFormat::Text | CopyFormat::Csv(_) => to.write_raw(format_copy_line(row, format).as_bytes()),
+            CopyFormat::Text | CopyFormat::Csv(_) => {
+                to.write_raw(format_copy_line(row, format).as_bytes())
+            }
         });
     }
 
@@ -112,14 +123,25 @@ fn format_copy_line(row: &[Datum], format: CopyFormat) -> String {
         (value, CopyFormat::Csv(delimiter)) => {
             let text = value.to_text();
             let is_plain = !text.is_empty() && !text.contains([delimiter, '"', '\n', '\r']);
-            if is_plain { text } else { format!("\"{}\"", text.replace('"', "\"\"")) }
+            if is_plain {
+                text
+            } else {
+                format!("\"{}\"", text.replace('"', "\"\""))
+            }
         }
-        (value, _) => {
-            value.to_text().replace('\\', "\\\\").replace('\t', "\\t").replace('\n', "\\n").replace('\r', "\\r")
-        }
+        (value, _) => value
+            .to_text()
+            .replace('\\', "\\\\")
+            .replace('\t', "\\t")
+            .replace('\n', "\\n")
+            .replace('\r', "\\r"),
     };
     let values: Vec<String> = row.iter().map(value).collect();
-    let delimiter = if let CopyFormat::Csv(delimiter) = format { delimiter } else { '\t' };
+    let delimiter = if let CopyFormat::Csv(delimiter) = format {
+        delimiter
+    } else {
+        '\t'
+    };
     values.join(&delimiter.to_string()) + "\n"
 }
 
@@ -128,7 +150,14 @@ fn write_value(value: &Datum, ty: PgType, is_binary: bool, to: &mut Writer<'_>) 
         (Datum::Null, _) => to.write_i32(-1),
         (value, true) => to.write_length_prefixed(&value.to_binary(ty)),
         (Datum::Array(items), false) if matches!(ty, PgType::INT2VECTOR | PgType::OIDVECTOR) => {
-            to.write_length_prefixed(items.iter().map(Datum::to_text).collect::<Vec<_>>().join(" ").as_bytes());
+            to.write_length_prefixed(
+                items
+                    .iter()
+                    .map(Datum::to_text)
+                    .collect::<Vec<_>>()
+                    .join(" ")
+                    .as_bytes(),
+            );
         }
         (Datum::Timestamp(_), false) if ty == PgType::TIMESTAMP => {
             to.write_length_prefixed(value.to_text().trim_end_matches("+00").as_bytes())

@@ -47,7 +47,10 @@ pub struct Settings(BTreeMap<&'static str, String>);
 fn find_setting(name: &str) -> Result<(&'static str, &'static str)> {
     match DEFAULT_SETTINGS.iter().find(|(known, _)| *known == name) {
         Some(found) => Ok(*found),
-        None => query_error("42704", format!("unrecognized configuration parameter \"{name}\"")),
+        None => query_error(
+            "42704",
+            format!("unrecognized configuration parameter \"{name}\""),
+        ),
     }
 }
 
@@ -55,7 +58,10 @@ impl Settings {
     /// Returns the value of a setting, or `None` if there is no such setting.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&str> {
-        self.0.get(name).map(String::as_str).or_else(|| Some(find_setting(name).ok()?.1))
+        self.0
+            .get(name)
+            .map(String::as_str)
+            .or_else(|| Some(find_setting(name).ok()?.1))
     }
 
     /// Changes a setting, or restores its default if `value` is `None`.
@@ -66,31 +72,49 @@ impl Settings {
         let (name, default) = find_setting(name)?;
         let value = value.unwrap_or(default);
         if value.len() > MAX_VALUE_BYTES {
-            return query_error("22023", format!("the value of {name} is longer than {MAX_VALUE_BYTES} bytes"));
+            return query_error(
+                "22023",
+                format!("the value of {name} is longer than {MAX_VALUE_BYTES} bytes"),
+            );
         }
         let lower = value.to_lowercase();
         let is_in = |choices: &[&str]| choices.contains(&lower.as_str());
-        let mut parts = lower.split(',').map(|part| part.trim().trim_matches(['"', '\'']));
-        let (is_on, is_off) = (is_in(&["on", "true", "yes", "1"]), is_in(&["off", "false", "no", "0"]));
+        let mut parts = lower
+            .split(',')
+            .map(|part| part.trim().trim_matches(['"', '\'']));
+        let (is_on, is_off) = (
+            is_in(&["on", "true", "yes", "1"]),
+            is_in(&["off", "false", "no", "0"]),
+        );
         let accepted = match name {
             "statement_timeout" => return unsupported_error("use SET to change statement_timeout"),
             // No statement waits for a lock, so every lock timeout is met.
             "application_name" | "lock_timeout" => Some(value),
             "jit" | "default_transaction_read_only" if is_on => Some("on"),
             "jit" | "default_transaction_read_only" => is_off.then_some("off"),
-            "client_min_messages" => is_in(&["notice", "warning", "error"]).then_some(lower.as_str()),
+            "client_min_messages" => {
+                is_in(&["notice", "warning", "error"]).then_some(lower.as_str())
+            }
             "intervalstyle" => is_in(&["postgres", "iso_8601"]).then_some(lower.as_str()),
             // Every positive value selects the shortest exact format.
             "extra_float_digits" => is_in(&["1", "2", "3"]).then_some(value),
-            "client_encoding" => parts.all(|part| ["utf8", "utf-8", "unicode"].contains(&part)).then_some(default),
-            "datestyle" => parts.all(|part| ["iso", "mdy"].contains(&part)).then_some(default),
+            "client_encoding" => parts
+                .all(|part| ["utf8", "utf-8", "unicode"].contains(&part))
+                .then_some(default),
+            "datestyle" => parts
+                .all(|part| ["iso", "mdy"].contains(&part))
+                .then_some(default),
             "search_path" => parts.any(|part| part == "public").then_some(value),
             "standard_conforming_strings" => is_on.then_some(default),
-            "timezone" => is_in(&["utc", "etc/utc", "gmt", "etc/gmt", "0", "+00:00"]).then_some(default),
+            "timezone" => {
+                is_in(&["utc", "etc/utc", "gmt", "etc/gmt", "0", "+00:00"]).then_some(default)
+            }
             _ => value.eq_ignore_ascii_case(default).then_some(default),
         };
         let Some(accepted) = accepted else {
-            return unsupported_error(format!("{name} = '{value}' is not supported; use '{default}'"));
+            return unsupported_error(format!(
+                "{name} = '{value}' is not supported; use '{default}'"
+            ));
         };
         self.0.insert(name, accepted.to_owned());
         Ok(())

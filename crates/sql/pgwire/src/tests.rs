@@ -1,8 +1,12 @@
 use crate::portals::StatementTemplate;
 use crate::{
-    Catalog, Column, Connection, Datum, FrontendRequest, Handshake, HandshakeStep, PgType, Query, Relation, Settings,
+    Catalog, Column, Connection, Datum, FrontendRequest, Handshake, HandshakeStep, PgType, Query,
+    Relation, Settings,
 };
-use auth::{BearerToken, CredentialStore, Credentials, Mechanism, SaslClient, ScramCredential, ScramHash, Secret};
+use auth::{
+    BearerToken, CredentialStore, Credentials, Mechanism, SaslClient, ScramCredential, ScramHash,
+    Secret,
+};
 use std::num::NonZeroU32;
 use std::sync::atomic::AtomicBool;
 
@@ -15,12 +19,16 @@ const STARTUP_MESSAGE: &[u8] = b"\0\0\0\x12\0\x03\0\0user\0ann\0\0";
 
 fn new_connection() -> Connection {
     let mut output = Vec::new();
-    let progress = Handshake::new((1, 0), None, false).receive(&[&SSL_REQUEST, STARTUP_MESSAGE].concat(), &mut output);
+    let progress = Handshake::new((1, 0), None, false)
+        .receive(&[&SSL_REQUEST, STARTUP_MESSAGE].concat(), &mut output);
     let Ok(HandshakeStep::Ready(mut connection)) = progress else {
         panic!("the handshake should complete without a login")
     };
     assert_eq!(output, b"N");
-    assert!(connection.output_buffer().starts_with(b"R") && connection.output_buffer().ends_with(b"Z\0\0\0\x05I"));
+    assert!(
+        connection.output_buffer().starts_with(b"R")
+            && connection.output_buffer().ends_with(b"Z\0\0\0\x05I")
+    );
     connection.output_buffer().clear();
     *connection
 }
@@ -29,14 +37,29 @@ fn new_connection() -> Connection {
 fn simple_query_returns_rows() {
     let mut connection = new_connection();
     connection.receive(&encode_message(b'Q', b"SELECT 1\0"));
-    assert_eq!(connection.next_request(), Ok(Some(FrontendRequest::SimpleQuery("SELECT 1".to_owned()))));
-    connection.send_row_description(&[Column { name: "n".to_owned(), ty: PgType::INT4 }]);
-    connection.buffer_row(&[Datum::Int(1)], &[Column { name: "n".to_owned(), ty: PgType::INT4 }]);
+    assert_eq!(
+        connection.next_request(),
+        Ok(Some(FrontendRequest::SimpleQuery("SELECT 1".to_owned())))
+    );
+    connection.send_row_description(&[Column {
+        name: "n".to_owned(),
+        ty: PgType::INT4,
+    }]);
+    connection.buffer_row(
+        &[Datum::Int(1)],
+        &[Column {
+            name: "n".to_owned(),
+            ty: PgType::INT4,
+        }],
+    );
     connection.send_command_complete("SELECT 1");
     connection.send_ready_for_query();
-    let expected =
-        [encode_message(b'D', b"\0\x01\0\0\0\x011"), encode_message(b'C', b"SELECT 1\0"), encode_message(b'Z', b"I")]
-            .concat();
+    let expected = [
+        encode_message(b'D', b"\0\x01\0\0\0\x011"),
+        encode_message(b'C', b"SELECT 1\0"),
+        encode_message(b'Z', b"I"),
+    ]
+    .concat();
     assert!(connection.output_buffer().ends_with(&expected));
 }
 
@@ -44,22 +67,43 @@ fn simple_query_returns_rows() {
 fn extended_query_binds_parameters_and_returns_rows_in_pages() {
     let mut connection = new_connection();
     connection.receive(&encode_message(b'P', b"s\0SELECT $1, '$1'\0\0\0"));
-    connection.receive(&encode_message(b'B', b"p\0s\0\0\0\0\x01\0\0\0\x03a'b\0\x01\0\x01"));
+    connection.receive(&encode_message(
+        b'B',
+        b"p\0s\0\0\0\0\x01\0\0\0\x03a'b\0\x01\0\x01",
+    ));
     connection.receive(&encode_message(b'E', b"p\0\0\0\0\x01"));
-    assert_eq!(connection.next_request(), Ok(Some(FrontendRequest::Execute("SELECT 'a''b', '$1'".to_owned()))));
+    assert_eq!(
+        connection.next_request(),
+        Ok(Some(FrontendRequest::Execute(
+            "SELECT 'a''b', '$1'".to_owned()
+        )))
+    );
     connection.output_buffer().clear();
     for number in 1..=2 {
-        connection.buffer_row(&[Datum::Int(number)], &[Column { name: "n".to_owned(), ty: PgType::INT4 }]);
+        connection.buffer_row(
+            &[Datum::Int(number)],
+            &[Column {
+                name: "n".to_owned(),
+                ty: PgType::INT4,
+            }],
+        );
     }
     connection.send_command_complete("SELECT 2");
     let first = encode_message(b'D', &[0, 1, 0, 0, 0, 4, 0, 0, 0, 1]);
-    assert_eq!(*connection.output_buffer(), [first, encode_message(b's', b"")].concat());
+    assert_eq!(
+        *connection.output_buffer(),
+        [first, encode_message(b's', b"")].concat()
+    );
     connection.output_buffer().clear();
     assert!(connection.buffered_row_bytes() > 0);
     connection.receive(&encode_message(b'E', b"p\0\0\0\0\0"));
     assert_eq!(connection.next_request(), Ok(None));
     assert_eq!(connection.buffered_row_bytes(), 0);
-    assert!(connection.output_buffer().ends_with(&encode_message(b'C', b"SELECT 2\0")));
+    assert!(
+        connection
+            .output_buffer()
+            .ends_with(&encode_message(b'C', b"SELECT 2\0"))
+    );
 }
 
 #[test]
@@ -70,7 +114,11 @@ fn messages_after_an_error_are_skipped_until_sync() {
     connection.receive(&encode_message(b'S', b""));
     assert_eq!(connection.next_request(), Ok(None));
     let kinds = connection.output_buffer().clone();
-    assert!(kinds.starts_with(b"E") && kinds.ends_with(&encode_message(b'Z', b"I")) && !kinds.contains(&b'1'));
+    assert!(
+        kinds.starts_with(b"E")
+            && kinds.ends_with(&encode_message(b'Z', b"I"))
+            && !kinds.contains(&b'1')
+    );
 }
 
 /// One user, `ann`, with the password `secret`.
@@ -82,7 +130,8 @@ impl CredentialStore for SingleUserCredentials {
     }
     fn scram_credential(&self, hash: ScramHash, user: &str) -> Option<ScramCredential> {
         let iterations = NonZeroU32::new(4096).expect("4096 should be nonzero");
-        (user == "ann").then(|| ScramCredential::from_password(hash, "secret", b"salt".to_vec(), iterations))
+        (user == "ann")
+            .then(|| ScramCredential::from_password(hash, "secret", b"salt".to_vec(), iterations))
     }
     fn delegation_token(&self, _: ScramHash, _: &str) -> Option<(String, ScramCredential, i64)> {
         None
@@ -98,7 +147,10 @@ impl CredentialStore for SingleUserCredentials {
     }
 }
 
-fn receive_expecting_pending<'a>(handshake: Handshake<'a>, bytes: &[u8]) -> (Handshake<'a>, Vec<u8>) {
+fn receive_expecting_pending<'a>(
+    handshake: Handshake<'a>,
+    bytes: &[u8],
+) -> (Handshake<'a>, Vec<u8>) {
     let mut output = Vec::new();
     let Ok(HandshakeStep::Pending(next)) = handshake.receive(bytes, &mut output) else {
         panic!("the handshake should still be pending")
@@ -107,30 +159,54 @@ fn receive_expecting_pending<'a>(handshake: Handshake<'a>, bytes: &[u8]) -> (Han
 }
 
 fn log_in(password: &str) -> HandshakeStep<'static> {
-    let credentials = Credentials::Password { user: "ann".into(), password: Secret::new(password), is_token: false };
+    let credentials = Credentials::Password {
+        user: "ann".into(),
+        password: Secret::new(password),
+        is_token: false,
+    };
     let mut client = SaslClient::new(Mechanism::Scram(ScramHash::Sha256), &credentials, "client")
         .expect("the SASL client should be created");
-    let (handshake, offer) =
-        receive_expecting_pending(Handshake::new((1, 0), Some(&SingleUserCredentials), false), STARTUP_MESSAGE);
+    let (handshake, offer) = receive_expecting_pending(
+        Handshake::new((1, 0), Some(&SingleUserCredentials), false),
+        STARTUP_MESSAGE,
+    );
     assert_eq!(offer, encode_message(b'R', b"\0\0\0\x0aSCRAM-SHA-256\0\0"));
     let first = client.first_message();
-    let first = [&b"SCRAM-SHA-256\0"[..], &(first.len() as u32).to_be_bytes(), &first].concat();
-    let (handshake, challenge) = receive_expecting_pending(handshake, &encode_message(b'p', &first));
+    let first = [
+        &b"SCRAM-SHA-256\0"[..],
+        &(first.len() as u32).to_be_bytes(),
+        &first,
+    ]
+    .concat();
+    let (handshake, challenge) =
+        receive_expecting_pending(handshake, &encode_message(b'p', &first));
     let client_final = client
         .respond(&challenge[9..])
         .expect("the challenge should be valid")
         .expect("the client should send a proof");
-    handshake.receive(&encode_message(b'p', &client_final), &mut Vec::new()).expect("the message should be valid")
+    handshake
+        .receive(&encode_message(b'p', &client_final), &mut Vec::new())
+        .expect("the message should be valid")
 }
 
 #[test]
 fn only_the_right_password_creates_a_connection() {
-    assert!(matches!(log_in("secret"), HandshakeStep::Ready(connection) if connection.user() == Some("ann")));
+    assert!(
+        matches!(log_in("secret"), HandshakeStep::Ready(connection) if connection.user() == Some("ann"))
+    );
     assert!(matches!(log_in("guess"), HandshakeStep::Rejected));
     for kind in *b"QSPX" {
-        let (handshake, _) =
-            receive_expecting_pending(Handshake::new((1, 0), Some(&SingleUserCredentials), false), STARTUP_MESSAGE);
-        assert!(handshake.receive(&encode_message(kind, b"\0"), &mut Vec::new()).is_err(), "{}", char::from(kind));
+        let (handshake, _) = receive_expecting_pending(
+            Handshake::new((1, 0), Some(&SingleUserCredentials), false),
+            STARTUP_MESSAGE,
+        );
+        assert!(
+            handshake
+                .receive(&encode_message(kind, b"\0"), &mut Vec::new())
+                .is_err(),
+            "{}",
+            char::from(kind)
+        );
     }
 }
 
@@ -138,22 +214,43 @@ fn only_the_right_password_creates_a_connection() {
 fn client_can_request_tls_only_once() {
     let mut output = Vec::new();
     let progress = Handshake::new((1, 0), None, true).receive(&SSL_REQUEST, &mut output);
-    let Ok(HandshakeStep::StartTls(handshake)) = progress else { panic!("the server should accept TLS") };
-    assert_eq!((output, receive_expecting_pending(handshake, &SSL_REQUEST).1), (b"S".to_vec(), b"N".to_vec()));
+    let Ok(HandshakeStep::StartTls(handshake)) = progress else {
+        panic!("the server should accept TLS")
+    };
+    assert_eq!(
+        (output, receive_expecting_pending(handshake, &SSL_REQUEST).1),
+        (b"S".to_vec(), b"N".to_vec())
+    );
     // Cleartext bytes sent right after the SSLRequest must be rejected. Otherwise they would be processed as if they
     // had arrived over TLS.
-    assert!(Handshake::new((1, 0), None, true).receive(&[&SSL_REQUEST[..], &[0]].concat(), &mut Vec::new()).is_err());
+    assert!(
+        Handshake::new((1, 0), None, true)
+            .receive(&[&SSL_REQUEST[..], &[0]].concat(), &mut Vec::new())
+            .is_err()
+    );
 }
 
 #[test]
 fn http_request_on_postgres_port_is_rejected() {
-    assert!(Handshake::new((1, 0), None, false).receive(b"GET / HTTP/1.1\r\n\r\n", &mut Vec::new()).is_err());
+    assert!(
+        Handshake::new((1, 0), None, false)
+            .receive(b"GET / HTTP/1.1\r\n\r\n", &mut Vec::new())
+            .is_err()
+    );
 }
 
 #[test]
 fn statement_with_too_many_or_too_large_parameters_is_rejected() {
-    assert_eq!(StatementTemplate::new("a $2 $1").fill(|at| Some(at.to_string())).as_deref(), Some("a 1 0"));
-    assert_eq!(StatementTemplate::new("$1 $1 $1").fill(|_| Some("x".repeat(400_000))), None);
+    assert_eq!(
+        StatementTemplate::new("a $2 $1")
+            .fill(|at| Some(at.to_string()))
+            .as_deref(),
+        Some("a 1 0")
+    );
+    assert_eq!(
+        StatementTemplate::new("$1 $1 $1").fill(|_| Some("x".repeat(400_000))),
+        None
+    );
     let mut connection = new_connection();
     connection.receive(&encode_message(b'P', b"\0SELECT $40000\0\0\0"));
     connection.receive(&encode_message(b'D', b"S\0"));
@@ -166,8 +263,9 @@ fn statement_with_too_many_or_too_large_parameters_is_rejected() {
 fn run_query(text: String) -> Result<usize, &'static str> {
     let run = move || {
         let catalog = Catalog::new(Vec::new(), "test", "test");
-        let rows = Query::new(&text, &catalog)
-            .and_then(|query| query.run(&catalog, &mut Settings::default(), &AtomicBool::new(false)));
+        let rows = Query::new(&text, &catalog).and_then(|query| {
+            query.run(&catalog, &mut Settings::default(), &AtomicBool::new(false))
+        });
         rows.map(|rows| rows.len()).map_err(|error| error.code)
     };
     std::thread::Builder::new()
@@ -181,7 +279,9 @@ fn run_query(text: String) -> Result<usize, &'static str> {
 #[test]
 fn query_nested_beyond_depth_limit_is_rejected() {
     let chained = |count: usize| {
-        let queries: String = (1..=count).map(|at| format!(", q{at} AS (SELECT * FROM q{})", at - 1)).collect();
+        let queries: String = (1..=count)
+            .map(|at| format!(", q{at} AS (SELECT * FROM q{})", at - 1))
+            .collect();
         format!("WITH q0 AS (SELECT 1 AS n){queries} SELECT * FROM q{count}")
     };
     let shapes: [&dyn Fn(usize) -> String; 6] = [
@@ -189,13 +289,29 @@ fn query_nested_beyond_depth_limit_is_rejected() {
         &|count| format!("SELECT 1 WHERE true{}", " AND true".repeat(count)),
         &|count| format!("SELECT 1{}", "::int".repeat(count)),
         &|count| format!("SELECT 1, 2{}", " UNION SELECT 1, 2".repeat(count)),
-        &|count| format!("SELECT 1 FROM (SELECT 1) t{}", ", (SELECT 1) t".repeat(count)),
+        &|count| {
+            format!(
+                "SELECT 1 FROM (SELECT 1) t{}",
+                ", (SELECT 1) t".repeat(count)
+            )
+        },
         &chained,
     ];
     for shape in shapes {
         let outcomes = [30, 100, 190, 390, 500].map(|count| run_query(shape(count)));
-        assert!(outcomes.iter().all(|outcome| matches!(outcome, Ok(1) | Err("54001"))), "{}: {outcomes:?}", shape(2));
-        assert_eq!((outcomes[0], outcomes[4]), (Ok(1), Err("54001")), "{}", shape(2));
+        assert!(
+            outcomes
+                .iter()
+                .all(|outcome| matches!(outcome, Ok(1) | Err("54001"))),
+            "{}: {outcomes:?}",
+            shape(2)
+        );
+        assert_eq!(
+            (outcomes[0], outcomes[4]),
+            (Ok(1), Err("54001")),
+            "{}",
+            shape(2)
+        );
     }
     assert_eq!(
         run_query(format!("SELECT 1 WHERE 1 IN (1{})", ", 2".repeat(10_000))),
@@ -209,7 +325,10 @@ fn oversized_or_malformed_queries_are_rejected() {
     for (text, expected) in [
         ("SELECT * FROM generate_series(1, 1000)", Ok(1000)),
         ("SELECT * FROM generate_series(1, 5000000)", Err("54000")),
-        ("SELECT ARRAY[ARRAY[ARRAY[ARRAY[ARRAY[ARRAY[ARRAY[1]]]]]]]", Err("54000")),
+        (
+            "SELECT ARRAY[ARRAY[ARRAY[ARRAY[ARRAY[ARRAY[ARRAY[1]]]]]]]",
+            Err("54000"),
+        ),
         ("SELECT replace('a')", Err("42883")),
         ("VALUES (1, 2), (1)", Err("42601")),
     ] {
@@ -224,14 +343,25 @@ fn between_follows_three_valued_logic() {
     let rows = Query::new(text, &catalog)
         .and_then(|query| query.run(&catalog, &mut Settings::default(), &AtomicBool::new(false)))
         .expect("the query should run");
-    assert_eq!(rows, [[Datum::Null, Datum::Null, Datum::Bool(true), Datum::Bool(true)]]);
+    assert_eq!(
+        rows,
+        [[
+            Datum::Null,
+            Datum::Null,
+            Datum::Bool(true),
+            Datum::Bool(true)
+        ]]
+    );
 }
 
 #[test]
 fn parameters_in_comments_and_quotes_are_not_replaced() {
-    let filled =
-        StatementTemplate::new("-- it's $1\nSELECT '\u{e4}', $1, $$ $1 $$ /* $1 */").fill(|_| Some("7".to_owned()));
-    assert_eq!(filled.as_deref(), Some("-- it's $1\nSELECT '\u{e4}', 7, $$ $1 $$ /* $1 */"));
+    let filled = StatementTemplate::new("-- it's $1\nSELECT '\u{e4}', $1, $$ $1 $$ /* $1 */")
+        .fill(|_| Some("7".to_owned()));
+    assert_eq!(
+        filled.as_deref(),
+        Some("-- it's $1\nSELECT '\u{e4}', 7, $$ $1 $$ /* $1 */")
+    );
 }
 
 #[test]
@@ -240,15 +370,35 @@ fn rows_of_an_execute_without_a_limit_go_straight_to_the_output() {
     connection.receive(&encode_message(b'P', b"\0SELECT 1\0\0\0"));
     connection.receive(&encode_message(b'B', b"\0\0\0\0\0\0\0\0"));
     connection.receive(&encode_message(b'E', b"\0\0\0\0\0"));
-    assert_eq!(connection.next_request(), Ok(Some(FrontendRequest::Execute("SELECT 1".to_owned()))));
-    assert_eq!(connection.buffer_row(&[Datum::Int(1)], &[Column { name: "n".to_owned(), ty: PgType::INT4 }]), 0);
-    assert!(connection.output_buffer().ends_with(&encode_message(b'D', b"\0\x01\0\0\0\x011")));
+    assert_eq!(
+        connection.next_request(),
+        Ok(Some(FrontendRequest::Execute("SELECT 1".to_owned())))
+    );
+    assert_eq!(
+        connection.buffer_row(
+            &[Datum::Int(1)],
+            &[Column {
+                name: "n".to_owned(),
+                ty: PgType::INT4
+            }]
+        ),
+        0
+    );
+    assert!(
+        connection
+            .output_buffer()
+            .ends_with(&encode_message(b'D', b"\0\x01\0\0\0\x011"))
+    );
 }
 
 #[test]
 fn user_relations_and_inexact_constructs_are_rejected() {
-    let rides =
-        Relation { name: "rides".to_owned(), columns: vec![("id".to_owned(), PgType::INT4)], keys: 0, view: None };
+    let rides = Relation {
+        name: "rides".to_owned(),
+        columns: vec![("id".to_owned(), PgType::INT4)],
+        keys: 0,
+        view: None,
+    };
     let catalog = Catalog::new(vec![rides], "test", "test");
     for text in [
         "SELECT * FROM rides",
@@ -257,50 +407,91 @@ fn user_relations_and_inexact_constructs_are_rejected() {
         "SELECT oid FROM pg_class OFFSET 1 ROWS FETCH FIRST 1 ROWS ONLY",
         "SELECT 1 EXCEPT ALL SELECT 1",
     ] {
-        assert_eq!(Query::new(text, &catalog).err().map(|error| error.code), Some("0A000"), "{text}");
+        assert_eq!(
+            Query::new(text, &catalog).err().map(|error| error.code),
+            Some("0A000"),
+            "{text}"
+        );
     }
 }
 
 #[test]
 fn set_config_changes_a_setting_or_fails() {
-    let (catalog, mut settings) = (Catalog::new(Vec::new(), "test", "test"), Settings::default());
+    let (catalog, mut settings) = (
+        Catalog::new(Vec::new(), "test", "test"),
+        Settings::default(),
+    );
     let mut run = |text: &str, is_canceled: bool| {
         let query = Query::new(text, &catalog).expect("the query should compile");
-        query.run(&catalog, &mut settings, &AtomicBool::new(is_canceled)).map(drop).map_err(|error| error.code)
+        query
+            .run(&catalog, &mut settings, &AtomicBool::new(is_canceled))
+            .map(drop)
+            .map_err(|error| error.code)
     };
-    assert_eq!(run("SELECT set_config('application_name', 'a', false)", false), Ok(()));
-    assert_eq!(run("SELECT set_config('application_name', 'b', false)", true), Err("57014"));
-    assert_eq!(run("SELECT set_config('TimeZone', 'Asia/Tokyo', false)", false), Err("0A000"));
-    assert_eq!(run("SELECT set_config('search_path', 'other', false)", false), Err("0A000"));
+    assert_eq!(
+        run("SELECT set_config('application_name', 'a', false)", false),
+        Ok(())
+    );
+    assert_eq!(
+        run("SELECT set_config('application_name', 'b', false)", true),
+        Err("57014")
+    );
+    assert_eq!(
+        run("SELECT set_config('TimeZone', 'Asia/Tokyo', false)", false),
+        Err("0A000")
+    );
+    assert_eq!(
+        run("SELECT set_config('search_path', 'other', false)", false),
+        Err("0A000")
+    );
     assert_eq!(settings.get("application_name"), Some("a"));
 }
 
 #[test]
 fn untyped_array_parameter_becomes_a_list() {
     let mut connection = new_connection();
-    connection.receive(&encode_message(b'P', b"\0SELECT id=any( $1 ), id<>ALL($1), $1\0\0\0"));
+    connection.receive(&encode_message(
+        b'P',
+        b"\0SELECT id=any( $1 ), id<>ALL($1), $1\0\0\0",
+    ));
     connection.receive(&encode_message(b'B', b"\0\0\0\0\0\x01\0\0\0\x05{1,2}\0\0"));
     connection.receive(&encode_message(b'E', b"\0\0\0\0\0"));
     let expected = "SELECT id IN ('1', '2'), id NOT IN ('1', '2'), '{1,2}'".to_owned();
-    assert_eq!(connection.next_request(), Ok(Some(FrontendRequest::Execute(expected))));
+    assert_eq!(
+        connection.next_request(),
+        Ok(Some(FrontendRequest::Execute(expected)))
+    );
 }
 
 #[test]
 fn parameters_are_cast_only_in_queries_that_end() {
     for (text, expected) in [
-        ("SELECT * FROM t LIMIT $1", "SELECT * FROM t LIMIT CAST(7 AS smallint)"),
-        ("SELECT * FROM t emit changes LIMIT $1", "SELECT * FROM t emit changes LIMIT 7"),
+        (
+            "SELECT * FROM t LIMIT $1",
+            "SELECT * FROM t LIMIT CAST(7 AS smallint)",
+        ),
+        (
+            "SELECT * FROM t emit changes LIMIT $1",
+            "SELECT * FROM t emit changes LIMIT 7",
+        ),
     ] {
         let mut connection = new_connection();
-        connection.receive(&encode_message(b'P', &[b"\0", text.as_bytes(), b"\0\0\x01\0\0\0\x15"].concat()));
+        connection.receive(&encode_message(
+            b'P',
+            &[b"\0", text.as_bytes(), b"\0\0\x01\0\0\0\x15"].concat(),
+        ));
         connection.receive(&encode_message(b'B', b"\0\0\0\0\0\x01\0\0\0\x017\0\0"));
         connection.receive(&encode_message(b'E', b"\0\0\0\0\0"));
-        assert_eq!(connection.next_request(), Ok(Some(FrontendRequest::Execute(expected.to_owned()))));
+        assert_eq!(
+            connection.next_request(),
+            Ok(Some(FrontendRequest::Execute(expected.to_owned())))
+        );
     }
 }
 
 #[test]
 fn qualified_equality_works_with_any() {
-    let text = "SELECT n FROM generate_series(1, 3) n WHERE n OPERATOR(pg_catalog.=) ANY (ARRAY[1, 3])";
+    let text =
+        "SELECT n FROM generate_series(1, 3) n WHERE n OPERATOR(pg_catalog.=) ANY (ARRAY[1, 3])";
     assert_eq!(run_query(text.to_owned()), Ok(2));
 }

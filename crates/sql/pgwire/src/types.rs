@@ -72,8 +72,22 @@ pub(crate) const ALL_TYPES: &[TypeInfo] = &[
     (1043, "varchar", -1, 1015, 'S', "character varying"),
     (1082, "date", 4, 1182, 'D', "date"),
     (1083, "time", 8, 1183, 'D', "time without time zone"),
-    (1114, "timestamp", 8, 1115, 'D', "timestamp without time zone"),
-    (1184, "timestamptz", 8, 1185, 'D', "timestamp with time zone"),
+    (
+        1114,
+        "timestamp",
+        8,
+        1115,
+        'D',
+        "timestamp without time zone",
+    ),
+    (
+        1184,
+        "timestamptz",
+        8,
+        1185,
+        'D',
+        "timestamp with time zone",
+    ),
     (1186, "interval", 16, 1187, 'T', "interval"),
     (1700, "numeric", -1, 1231, 'N', "numeric"),
     (2205, "regclass", 4, 2210, 'N', "regclass"),
@@ -99,7 +113,9 @@ impl PgType {
     /// Returns the array type whose elements have this type.
     #[must_use]
     pub fn array_type(self) -> PgType {
-        self.type_info().map_or(PgType(1009), |row| PgType(if row.3 == 0 { 1009 } else { row.3 }))
+        self.type_info().map_or(PgType(1009), |row| {
+            PgType(if row.3 == 0 { 1009 } else { row.3 })
+        })
     }
 
     /// Returns the element type of an array type.
@@ -107,7 +123,10 @@ impl PgType {
         match self {
             PgType::INT2VECTOR => Some(PgType::INT2),
             PgType::OIDVECTOR => Some(PgType::OID),
-            PgType(oid) => ALL_TYPES.iter().find(|row| row.3 == oid && oid != 0).map(|row| PgType(row.0)),
+            PgType(oid) => ALL_TYPES
+                .iter()
+                .find(|row| row.3 == oid && oid != 0)
+                .map(|row| PgType(row.0)),
         }
     }
 
@@ -121,15 +140,23 @@ impl PgType {
             "string" => "text",
             "regprocedure" => "regproc",
             // These are the domain types that Postgres defines in `information_schema`.
-            "sql_identifier" | "cardinal_number" | "character_data" | "yes_or_no" | "time_stamp" => {
-                return Some(if name == "cardinal_number" { PgType::INT4 } else { PgType::NAME });
+            "sql_identifier" | "cardinal_number" | "character_data" | "yes_or_no"
+            | "time_stamp" => {
+                return Some(if name == "cardinal_number" {
+                    PgType::INT4
+                } else {
+                    PgType::NAME
+                });
             }
             other => other,
         };
         if let Some(item) = name.strip_suffix("[]").or_else(|| name.strip_prefix('_')) {
             return PgType::from_name(item).map(PgType::array_type);
         }
-        ALL_TYPES.iter().find(|row| row.1 == name || row.5 == name).map(|row| PgType(row.0))
+        ALL_TYPES
+            .iter()
+            .find(|row| row.1 == name || row.5 == name)
+            .map(|row| PgType(row.0))
     }
 
     /// Returns the display name.
@@ -142,7 +169,15 @@ impl PgType {
     }
 
     pub(crate) fn is_text(self) -> bool {
-        matches!(self, PgType::TEXT | PgType::NAME | PgType::VARCHAR | PgType::CHAR | PgType::UNKNOWN | PgType(1042))
+        matches!(
+            self,
+            PgType::TEXT
+                | PgType::NAME
+                | PgType::VARCHAR
+                | PgType::CHAR
+                | PgType::UNKNOWN
+                | PgType(1042)
+        )
     }
 
     pub(crate) fn is_number(self) -> bool {
@@ -161,6 +196,9 @@ impl PgType {
 
     /// Returns whether this is an OID alias type, such as `regclass`.
     pub(crate) fn is_oid_alias(self) -> bool {
-        matches!(self, PgType::REGCLASS | PgType::REGTYPE | PgType::REGPROC | PgType::REGNAMESPACE)
+        matches!(
+            self,
+            PgType::REGCLASS | PgType::REGTYPE | PgType::REGPROC | PgType::REGNAMESPACE
+        )
     }
 }

@@ -51,7 +51,11 @@ pub(crate) struct Budgets {
 }
 
 impl Budgets {
-    pub(crate) fn new(memory_limit_bytes: usize, spill_dir: Option<&Path>, max_spill_bytes: u64) -> Result<Budgets> {
+    pub(crate) fn new(
+        memory_limit_bytes: usize,
+        spill_dir: Option<&Path>,
+        max_spill_bytes: u64,
+    ) -> Result<Budgets> {
         let parent = spill_dir.map_or_else(std::env::temp_dir, Path::to_path_buf);
         let directory = match (max_spill_bytes > 0).then(|| SpillDirectory::create(&parent)) {
             Some(Ok(directory)) => Some(directory),
@@ -70,8 +74,14 @@ impl Budgets {
             .with_mode(mode)
             .with_max_temp_directory_size(max_spill_bytes)
             .with_max_spill_merge_fan_in(MAX_MERGE_FAN_IN);
-        let shared_env = RuntimeEnvBuilder::new().with_disk_manager_builder(disk).build_arc()?;
-        Ok(Budgets { memory: Arc::new(SharedMemory::new(memory_limit_bytes)), shared_env, _spill_directory: directory })
+        let shared_env = RuntimeEnvBuilder::new()
+            .with_disk_manager_builder(disk)
+            .build_arc()?;
+        Ok(Budgets {
+            memory: Arc::new(SharedMemory::new(memory_limit_bytes)),
+            shared_env,
+            _spill_directory: directory,
+        })
     }
 
     /// Returns the memory limit of a statement that asks for `requested_bytes`.
@@ -82,6 +92,8 @@ impl Budgets {
     /// Returns the environment of one statement.
     pub(crate) fn runtime_env(&self, limit_bytes: usize) -> Result<Arc<RuntimeEnv>> {
         let pool = StatementPool::new(limit_bytes, Arc::clone(&self.memory));
-        RuntimeEnvBuilder::from_runtime_env(&self.shared_env).with_memory_pool(Arc::new(pool)).build_arc()
+        RuntimeEnvBuilder::from_runtime_env(&self.shared_env)
+            .with_memory_pool(Arc::new(pool))
+            .build_arc()
     }
 }

@@ -3,14 +3,15 @@
 //! The catalog's times have millisecond precision. Arrow columns use microseconds, as PostgreSQL does.
 
 use datafusion::arrow::array::{
-    Array, ArrayRef, ArrowPrimitiveType, AsArray, BinaryArray, BooleanArray, ListArray, MapArray, NullArray,
-    PrimitiveArray, StringViewArray, StructArray,
+    Array, ArrayRef, ArrowPrimitiveType, AsArray, BinaryArray, BooleanArray, ListArray, MapArray,
+    NullArray, PrimitiveArray, StringViewArray, StructArray,
 };
 use datafusion::arrow::buffer::{NullBuffer, OffsetBuffer};
 use datafusion::arrow::compute::{CastOptions, cast_with_options};
 use datafusion::arrow::datatypes::{
-    DataType, Date32Type, Decimal128Type, Field, FieldRef, Fields, Float32Type, Float64Type, Int32Type, Int64Type,
-    IntervalMonthDayNanoType, IntervalUnit, Time64MicrosecondType, TimeUnit, TimestampMicrosecondType,
+    DataType, Date32Type, Decimal128Type, Field, FieldRef, Fields, Float32Type, Float64Type,
+    Int32Type, Int64Type, IntervalMonthDayNanoType, IntervalUnit, Time64MicrosecondType, TimeUnit,
+    TimestampMicrosecondType,
 };
 use datafusion::arrow::error::ArrowError;
 use datafusion::arrow::util::display::{ArrayFormatter, FormatOptions};
@@ -31,7 +32,8 @@ pub(crate) fn quoted(name: &str) -> Ident {
 
 /// Returns the name that a column had before it was made unique with [`DUPLICATE_SEPARATOR`].
 pub(crate) fn original_name(name: &str) -> &str {
-    name.split_once(DUPLICATE_SEPARATOR).map_or(name, |(original, _)| original)
+    name.split_once(DUPLICATE_SEPARATOR)
+        .map_or(name, |(original, _)| original)
 }
 
 const MAX_DECIMAL_PRECISION: u32 = 38;
@@ -41,7 +43,11 @@ const MICROS_PER_DAY: i128 = 86_400_000_000;
 /// otherwise unchanged.
 #[must_use]
 pub fn batch_name(stored: &str) -> String {
-    if stored.chars().any(char::is_lowercase) { stored.to_owned() } else { stored.to_lowercase() }
+    if stored.chars().any(char::is_lowercase) {
+        stored.to_owned()
+    } else {
+        stored.to_lowercase()
+    }
 }
 
 /// Returns the Arrow type of a column.
@@ -72,7 +78,9 @@ pub fn arrow_type(ty: &Type) -> DataType {
 pub fn sql_type(ty: &DataType) -> Type {
     match ty {
         DataType::Boolean => Type::Boolean,
-        DataType::Int8 | DataType::Int16 | DataType::Int32 | DataType::UInt8 | DataType::UInt16 => Type::Int,
+        DataType::Int8 | DataType::Int16 | DataType::Int32 | DataType::UInt8 | DataType::UInt16 => {
+            Type::Int
+        }
         DataType::Int64 | DataType::UInt32 | DataType::UInt64 => Type::BigInt,
         DataType::Float16 | DataType::Float32 | DataType::Float64 => Type::Double,
         DataType::Decimal32(precision, scale)
@@ -82,9 +90,16 @@ pub fn sql_type(ty: &DataType) -> Type {
             // A negative scale adds zeros to the integer part.
             let precision = u32::from(*precision) + u32::from((*scale).min(0).unsigned_abs());
             let scale = u32::from((*scale).max(0).unsigned_abs());
-            if precision <= MAX_DECIMAL_PRECISION { Type::Decimal(precision, scale) } else { Type::String }
+            if precision <= MAX_DECIMAL_PRECISION {
+                Type::Decimal(precision, scale)
+            } else {
+                Type::String
+            }
         }
-        DataType::Binary | DataType::LargeBinary | DataType::BinaryView | DataType::FixedSizeBinary(_) => Type::Bytes,
+        DataType::Binary
+        | DataType::LargeBinary
+        | DataType::BinaryView
+        | DataType::FixedSizeBinary(_) => Type::Bytes,
         DataType::Date32 | DataType::Date64 => Type::Date,
         DataType::Time32(_) | DataType::Time64(_) => Type::Time,
         DataType::Timestamp(..) => Type::Timestamp,
@@ -94,14 +109,18 @@ pub fn sql_type(ty: &DataType) -> Type {
         | DataType::LargeListView(item)
         | DataType::FixedSizeList(item, _) => Type::Array(Arc::new(sql_type(item.data_type()))),
         DataType::Map(entries, _) => match entries.data_type() {
-            DataType::Struct(pair) if pair.len() == 2 => {
-                Type::Map(Arc::new(sql_type(pair[0].data_type())), Arc::new(sql_type(pair[1].data_type())))
-            }
+            DataType::Struct(pair) if pair.len() == 2 => Type::Map(
+                Arc::new(sql_type(pair[0].data_type())),
+                Arc::new(sql_type(pair[1].data_type())),
+            ),
             _ => Type::String,
         },
-        DataType::Struct(fields) => {
-            Type::Struct(fields.iter().map(|field| (stored_name(field.name()), sql_type(field.data_type()))).collect())
-        }
+        DataType::Struct(fields) => Type::Struct(
+            fields
+                .iter()
+                .map(|field| (stored_name(field.name()), sql_type(field.data_type())))
+                .collect(),
+        ),
         DataType::Dictionary(_, values) => sql_type(values),
         DataType::RunEndEncoded(_, values) => sql_type(values.data_type()),
         _ => Type::String,
@@ -116,25 +135,39 @@ pub fn sql_type(ty: &DataType) -> Type {
 pub fn values_to_array(values: &[Value], ty: &Type) -> Result<ArrayRef, ArrowError> {
     let array: ArrayRef = match ty {
         Type::Null => Arc::new(NullArray::new(values.len())),
-        Type::Boolean => Arc::new(BooleanArray::from(extract(values, ty, |value| match value {
-            Value::Boolean(value) => Some(*value),
-            _ => None,
-        })?)),
+        Type::Boolean => Arc::new(BooleanArray::from(extract(
+            values,
+            ty,
+            |value| match value {
+                Value::Boolean(value) => Some(*value),
+                _ => None,
+            },
+        )?)),
         Type::Int => to_primitives::<Int32Type>(values, ty, as_i32)?,
         Type::Date => to_primitives::<Date32Type>(values, ty, as_i32)?,
         Type::BigInt => to_primitives::<Int64Type>(values, ty, as_i64)?,
         Type::Time => to_primitives::<Time64MicrosecondType>(values, ty, as_micros)?,
         Type::Timestamp => to_primitives::<TimestampMicrosecondType>(values, ty, as_micros)?,
         Type::Double => to_primitives::<Float64Type>(values, ty, as_f64)?,
-        Type::Decimal(_, scale) => to_primitives::<Decimal128Type>(values, ty, |value| value.to_unscaled(*scale))?,
-        Type::String => Arc::new(StringViewArray::from(extract(values, ty, |value| match value {
-            Value::Text(text) => Some(&**text),
-            _ => None,
-        })?)),
-        Type::Bytes => Arc::new(BinaryArray::from(extract(values, ty, |value| match value {
-            Value::Bytes(bytes) => Some(&**bytes),
-            _ => None,
-        })?)),
+        Type::Decimal(_, scale) => {
+            to_primitives::<Decimal128Type>(values, ty, |value| value.to_unscaled(*scale))?
+        }
+        Type::String => Arc::new(StringViewArray::from(extract(
+            values,
+            ty,
+            |value| match value {
+                Value::Text(text) => Some(&**text),
+                _ => None,
+            },
+        )?)),
+        Type::Bytes => Arc::new(BinaryArray::from(extract(
+            values,
+            ty,
+            |value| match value {
+                Value::Bytes(bytes) => Some(&**bytes),
+                _ => None,
+            },
+        )?)),
         Type::Array(item) => to_lists(values, ty, item)?,
         Type::Map(key, value) => to_maps(values, ty, key, value)?,
         Type::Struct(fields) => to_structs(values, ty, fields)?,
@@ -151,24 +184,38 @@ pub fn array_to_values(array: &dyn Array) -> Result<Vec<Value>, ArrowError> {
     match array.data_type() {
         DataType::Null => Ok(vec![Value::Null; array.len()]),
         DataType::Dictionary(_, values) => array_to_values(cast(array, values)?.as_ref()),
-        DataType::RunEndEncoded(_, values) => array_to_values(cast(array, values.data_type())?.as_ref()),
+        DataType::RunEndEncoded(_, values) => {
+            array_to_values(cast(array, values.data_type())?.as_ref())
+        }
         // A cast would turn 0.1 into 0.10000000149011612.
         DataType::Float32 => from_primitives::<Float32Type>(array, &DataType::Float32, |number| {
             Value::Double(number.to_string().parse().unwrap_or(f64::from(number)))
         }),
-        DataType::Timestamp(unit, _) => from_primitives::<Int64Type>(array, &DataType::Int64, |time| {
-            let millis = to_micros(time, unit).div_euclid(1000);
-            Value::Timestamp(millis.clamp(i128::from(i64::MIN), i128::from(i64::MAX)) as i64)
-        }),
-        DataType::Duration(unit) => from_primitives::<Int64Type>(array, &DataType::Int64, |length| {
-            let micros = to_micros(length, unit);
-            Value::from(format_interval(0, micros / MICROS_PER_DAY, micros % MICROS_PER_DAY))
-        }),
+        DataType::Timestamp(unit, _) => {
+            from_primitives::<Int64Type>(array, &DataType::Int64, |time| {
+                let millis = to_micros(time, unit).div_euclid(1000);
+                Value::Timestamp(millis.clamp(i128::from(i64::MIN), i128::from(i64::MAX)) as i64)
+            })
+        }
+        DataType::Duration(unit) => {
+            from_primitives::<Int64Type>(array, &DataType::Int64, |length| {
+                let micros = to_micros(length, unit);
+                Value::from(format_interval(
+                    0,
+                    micros / MICROS_PER_DAY,
+                    micros % MICROS_PER_DAY,
+                ))
+            })
+        }
         DataType::Interval(_) => {
             let ty = DataType::Interval(IntervalUnit::MonthDayNano);
             from_primitives::<IntervalMonthDayNanoType>(array, &ty, |interval| {
                 let micros = i128::from(interval.nanoseconds / 1000);
-                Value::from(format_interval(i128::from(interval.months), i128::from(interval.days), micros))
+                Value::from(format_interval(
+                    i128::from(interval.months),
+                    i128::from(interval.days),
+                    micros,
+                ))
             })
         }
         DataType::List(item)
@@ -178,16 +225,35 @@ pub fn array_to_values(array: &dyn Array) -> Result<Vec<Value>, ArrowError> {
         | DataType::FixedSizeList(item, _) => {
             let lists = cast(array, &DataType::List(Arc::clone(item)))?;
             let convert = |items: ArrayRef| array_to_values(items.as_ref()).map(Value::from);
-            lists.as_list::<i32>().iter().map(|items| items.map_or(Ok(Value::Null), convert)).collect()
+            lists
+                .as_list::<i32>()
+                .iter()
+                .map(|items| items.map_or(Ok(Value::Null), convert))
+                .collect()
         }
-        DataType::Map(..) => {
-            array.as_map().iter().map(|entries| entries.as_ref().map_or(Ok(Value::Null), from_entries)).collect()
-        }
+        DataType::Map(..) => array
+            .as_map()
+            .iter()
+            .map(|entries| entries.as_ref().map_or(Ok(Value::Null), from_entries))
+            .collect(),
         DataType::Struct(_) => {
-            let fields = array.as_struct().columns().iter().map(|field| array_to_values(field.as_ref()));
+            let fields = array
+                .as_struct()
+                .columns()
+                .iter()
+                .map(|field| array_to_values(field.as_ref()));
             let fields = fields.collect::<Result<Vec<_>, _>>()?;
-            let row = |at: usize| Value::Struct(fields.iter().map(|field| field[at].clone()).collect());
-            Ok((0..array.len()).map(|at| if array.is_null(at) { Value::Null } else { row(at) }).collect())
+            let row =
+                |at: usize| Value::Struct(fields.iter().map(|field| field[at].clone()).collect());
+            Ok((0..array.len())
+                .map(|at| {
+                    if array.is_null(at) {
+                        Value::Null
+                    } else {
+                        row(at)
+                    }
+                })
+                .collect())
         }
         other => from_scalars(array, &sql_type(other)),
     }
@@ -224,7 +290,11 @@ pub(crate) fn as_micros(value: &Value) -> Option<i64> {
 }
 
 fn stored_name(name: &str) -> String {
-    if name.chars().any(char::is_uppercase) { name.to_owned() } else { name.to_uppercase() }
+    if name.chars().any(char::is_uppercase) {
+        name.to_owned()
+    } else {
+        name.to_uppercase()
+    }
 }
 
 fn item_field(item: &Type) -> FieldRef {
@@ -232,7 +302,10 @@ fn item_field(item: &Type) -> FieldRef {
 }
 
 fn entry_fields(key: &Type, value: &Type) -> Fields {
-    Fields::from(vec![Field::new("key", arrow_type(key), false), Field::new("value", arrow_type(value), true)])
+    Fields::from(vec![
+        Field::new("key", arrow_type(key), false),
+        Field::new("value", arrow_type(value), true),
+    ])
 }
 
 fn entries_field(pair: Fields) -> FieldRef {
@@ -240,7 +313,10 @@ fn entries_field(pair: Fields) -> FieldRef {
 }
 
 fn struct_fields(fields: &[(String, Type)]) -> Fields {
-    fields.iter().map(|(name, ty)| Field::new(batch_name(name), arrow_type(ty), true)).collect()
+    fields
+        .iter()
+        .map(|(name, ty)| Field::new(batch_name(name), arrow_type(ty), true))
+        .collect()
 }
 
 /// Applies `get` to each value that is not `NULL`. Fails if `get` rejects one.
@@ -251,7 +327,9 @@ fn extract<'v, T>(
 ) -> Result<Vec<Option<T>>, ArrowError> {
     let one = |value: &'v Value| match value {
         Value::Null => Ok(None),
-        _ => get(value).map(Some).ok_or_else(|| ArrowError::CastError(format!("a value does not fit type {ty}"))),
+        _ => get(value)
+            .map(Some)
+            .ok_or_else(|| ArrowError::CastError(format!("a value does not fit type {ty}"))),
     };
     values.iter().map(one).collect()
 }
@@ -266,7 +344,9 @@ fn to_primitives<T: ArrowPrimitiveType>(
 }
 
 fn validity<T>(rows: &[Option<T>]) -> Option<NullBuffer> {
-    rows.iter().any(Option::is_none).then(|| rows.iter().map(Option::is_some).collect())
+    rows.iter()
+        .any(Option::is_none)
+        .then(|| rows.iter().map(Option::is_some).collect())
 }
 
 fn offsets<T>(rows: &[Option<&[T]>]) -> Result<OffsetBuffer<i32>, ArrowError> {
@@ -279,39 +359,85 @@ fn to_lists(values: &[Value], ty: &Type, item: &Type) -> Result<ArrayRef, ArrowE
         Value::Array(items) => Some(&**items),
         _ => None,
     })?;
-    let items: Vec<Value> = rows.iter().flatten().flat_map(|items| items.iter().cloned()).collect();
+    let items: Vec<Value> = rows
+        .iter()
+        .flatten()
+        .flat_map(|items| items.iter().cloned())
+        .collect();
     let items = values_to_array(&items, item)?;
-    Ok(Arc::new(ListArray::try_new(item_field(item), offsets(&rows)?, items, validity(&rows))?))
+    Ok(Arc::new(ListArray::try_new(
+        item_field(item),
+        offsets(&rows)?,
+        items,
+        validity(&rows),
+    )?))
 }
 
-fn to_maps(values: &[Value], ty: &Type, key_type: &Type, value_type: &Type) -> Result<ArrayRef, ArrowError> {
+fn to_maps(
+    values: &[Value],
+    ty: &Type,
+    key_type: &Type,
+    value_type: &Type,
+) -> Result<ArrayRef, ArrowError> {
     let rows = extract(values, ty, |value| match value {
         Value::Map(pairs) => Some(&**pairs),
         _ => None,
     })?;
-    let (keys, items): (Vec<Value>, Vec<Value>) = rows.iter().flatten().flat_map(|pairs| pairs.iter().cloned()).unzip();
+    let (keys, items): (Vec<Value>, Vec<Value>) = rows
+        .iter()
+        .flatten()
+        .flat_map(|pairs| pairs.iter().cloned())
+        .unzip();
     let pair = entry_fields(key_type, value_type);
-    let columns = vec![values_to_array(&keys, key_type)?, values_to_array(&items, value_type)?];
+    let columns = vec![
+        values_to_array(&keys, key_type)?,
+        values_to_array(&items, value_type)?,
+    ];
     let entries = StructArray::try_new(pair.clone(), columns, None)?;
-    Ok(Arc::new(MapArray::try_new(entries_field(pair), offsets(&rows)?, entries, validity(&rows), false)?))
+    Ok(Arc::new(MapArray::try_new(
+        entries_field(pair),
+        offsets(&rows)?,
+        entries,
+        validity(&rows),
+        false,
+    )?))
 }
 
-fn to_structs(values: &[Value], ty: &Type, fields: &[(String, Type)]) -> Result<ArrayRef, ArrowError> {
+fn to_structs(
+    values: &[Value],
+    ty: &Type,
+    fields: &[(String, Type)],
+) -> Result<ArrayRef, ArrowError> {
     let rows = extract(values, ty, |value| match value {
         Value::Struct(items) if items.len() == fields.len() => Some(&**items),
         _ => None,
     })?;
     let mut columns = Vec::with_capacity(fields.len());
     for (at, (_, field_type)) in fields.iter().enumerate() {
-        let items: Vec<Value> = rows.iter().map(|row| row.map_or(Value::Null, |row| row[at].clone())).collect();
+        let items: Vec<Value> = rows
+            .iter()
+            .map(|row| row.map_or(Value::Null, |row| row[at].clone()))
+            .collect();
         columns.push(values_to_array(&items, field_type)?);
     }
-    Ok(Arc::new(StructArray::try_new_with_length(struct_fields(fields), columns, validity(&rows), rows.len())?))
+    Ok(Arc::new(StructArray::try_new_with_length(
+        struct_fields(fields),
+        columns,
+        validity(&rows),
+        rows.len(),
+    )?))
 }
 
 /// Casts an array. A value that does not fit is an error rather than `NULL`.
 fn cast(array: &dyn Array, ty: &DataType) -> Result<ArrayRef, ArrowError> {
-    cast_with_options(array, ty, &CastOptions { safe: false, ..CastOptions::default() })
+    cast_with_options(
+        array,
+        ty,
+        &CastOptions {
+            safe: false,
+            ..CastOptions::default()
+        },
+    )
 }
 
 /// Casts an array to `ty`, which must be a data type of `T`, and converts each value.
@@ -321,7 +447,11 @@ fn from_primitives<T: ArrowPrimitiveType>(
     convert: impl Fn(T::Native) -> Value,
 ) -> Result<Vec<Value>, ArrowError> {
     let array = cast(array, ty)?;
-    Ok(array.as_primitive::<T>().iter().map(|value| value.map_or(Value::Null, &convert)).collect())
+    Ok(array
+        .as_primitive::<T>()
+        .iter()
+        .map(|value| value.map_or(Value::Null, &convert))
+        .collect())
 }
 
 fn from_scalars(array: &dyn Array, ty: &Type) -> Result<Vec<Value>, ArrowError> {
@@ -332,18 +462,24 @@ fn from_scalars(array: &dyn Array, ty: &Type) -> Result<Vec<Value>, ArrowError> 
         Type::BigInt => from_primitives::<Int64Type>(array, &target, Value::BigInt),
         Type::Double => from_primitives::<Float64Type>(array, &target, Value::Double),
         Type::Date => from_primitives::<Date32Type>(array, &target, Value::Date),
-        Type::Time => {
-            from_primitives::<Time64MicrosecondType>(array, &target, |micros| Value::Time((micros / 1000) as i32))
-        }
-        Type::Decimal(_, scale) => {
-            from_primitives::<Decimal128Type>(array, &target, |unscaled| Value::from_unscaled(unscaled, *scale))
-        }
+        Type::Time => from_primitives::<Time64MicrosecondType>(array, &target, |micros| {
+            Value::Time((micros / 1000) as i32)
+        }),
+        Type::Decimal(_, scale) => from_primitives::<Decimal128Type>(array, &target, |unscaled| {
+            Value::from_unscaled(unscaled, *scale)
+        }),
         Type::Bytes => {
             let array = cast(array, &target)?;
-            let convert = |bytes: Option<&[u8]>| bytes.map_or(Value::Null, |bytes| Value::Bytes(bytes.into()));
+            let convert = |bytes: Option<&[u8]>| {
+                bytes.map_or(Value::Null, |bytes| Value::Bytes(bytes.into()))
+            };
             Ok(array.as_binary::<i32>().iter().map(convert).collect())
         }
-        _ if matches!(array.data_type(), DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View) => {
+        _ if matches!(
+            array.data_type(),
+            DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View
+        ) =>
+        {
             let array = cast(array, &DataType::Utf8View)?;
             Ok(array.as_string_view().iter().map(Value::from).collect())
         }
@@ -352,13 +488,24 @@ fn from_scalars(array: &dyn Array, ty: &Type) -> Result<Vec<Value>, ArrowError> 
             let formatter = ArrayFormatter::try_new(array, &options)?;
             let is_null = |at: usize| nulls.as_ref().is_some_and(|nulls| nulls.is_null(at));
             let format = |at: usize| formatter.value(at).try_to_string().map(Value::from);
-            (0..array.len()).map(|at| if is_null(at) { Ok(Value::Null) } else { format(at) }).collect()
+            (0..array.len())
+                .map(|at| {
+                    if is_null(at) {
+                        Ok(Value::Null)
+                    } else {
+                        format(at)
+                    }
+                })
+                .collect()
         }
     }
 }
 
 fn from_entries(entries: &StructArray) -> Result<Value, ArrowError> {
-    let (keys, values) = (array_to_values(entries.column(0).as_ref())?, array_to_values(entries.column(1).as_ref())?);
+    let (keys, values) = (
+        array_to_values(entries.column(0).as_ref())?,
+        array_to_values(entries.column(1).as_ref())?,
+    );
     Ok(Value::map(keys.into_iter().zip(values)))
 }
 
@@ -377,8 +524,15 @@ fn format_interval(months: i128, days: i128, micros: i128) -> String {
     let (mut parts, mut follows_negative) = (Vec::new(), false);
     for (count, unit) in [(months / 12, "year"), (months % 12, "mon"), (days, "day")] {
         if count != 0 {
-            let sign = if follows_negative && count > 0 { "+" } else { "" };
-            parts.push(format!("{sign}{count} {unit}{}", if count == 1 { "" } else { "s" }));
+            let sign = if follows_negative && count > 0 {
+                "+"
+            } else {
+                ""
+            };
+            parts.push(format!(
+                "{sign}{count} {unit}{}",
+                if count == 1 { "" } else { "s" }
+            ));
             follows_negative = count < 0;
         }
     }
@@ -388,9 +542,17 @@ fn format_interval(months: i128, days: i128, micros: i128) -> String {
             (false, true) => "+",
             (false, false) => "",
         };
-        let (seconds, fraction) = (micros.abs() / 1_000_000, format!(".{:06}", micros.abs() % 1_000_000));
+        let (seconds, fraction) = (
+            micros.abs() / 1_000_000,
+            format!(".{:06}", micros.abs() % 1_000_000),
+        );
         let fraction = fraction.trim_end_matches('0').trim_end_matches('.');
-        parts.push(format!("{sign}{:02}:{:02}:{:02}{fraction}", seconds / 3600, seconds / 60 % 60, seconds % 60));
+        parts.push(format!(
+            "{sign}{:02}:{:02}:{:02}{fraction}",
+            seconds / 3600,
+            seconds / 60 % 60,
+            seconds % 60
+        ));
     }
     parts.join(" ")
 }

@@ -7,7 +7,8 @@ use datafusion::arrow::array::{Array, ArrayRef, AsArray, Float64Array, RecordBat
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Float64Type, Schema, SchemaRef};
 use datafusion::arrow::error::ArrowError;
 use datafusion::arrow::json::writer::{
-    Encoder, EncoderFactory, EncoderOptions, LineDelimited, NullableEncoder, WriterBuilder, make_encoder,
+    Encoder, EncoderFactory, EncoderOptions, LineDelimited, NullableEncoder, WriterBuilder,
+    make_encoder,
 };
 use datafusion::arrow::util::display::{ArrayFormatter, FormatOptions};
 use parquet::arrow::ArrowWriter;
@@ -65,12 +66,19 @@ impl FileEncoder {
     pub fn new(format: FileFormat, columns: &[ResultColumn]) -> Result<FileEncoder> {
         let mut names = BTreeSet::new();
         if !matches!(format, FileFormat::Csv { .. })
-            && let Some(duplicate) = columns.iter().find(|column| !names.insert(column.name.as_str()))
+            && let Some(duplicate) = columns
+                .iter()
+                .find(|column| !names.insert(column.name.as_str()))
         {
-            let message = format!("the file would have two columns named {}; give one an alias", duplicate.name);
+            let message = format!(
+                "the file would have two columns named {}; give one an alias",
+                duplicate.name
+            );
             return Err(BatchError::new("42701", message));
         }
-        let fields = columns.iter().map(|column| Field::new(&column.name, file_type(&column.data_type), true));
+        let fields = columns
+            .iter()
+            .map(|column| Field::new(&column.name, file_type(&column.data_type), true));
         let schema = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
         let writer = match format {
             FileFormat::Parquet => {
@@ -78,7 +86,11 @@ impl FileEncoder {
                     .set_compression(Compression::SNAPPY)
                     .set_max_row_group_bytes(Some(MAX_ROW_GROUP_BYTES))
                     .build();
-                Writer::Parquet(Box::new(ArrowWriter::try_new(Vec::new(), Arc::clone(&schema), Some(properties))?))
+                Writer::Parquet(Box::new(ArrowWriter::try_new(
+                    Vec::new(),
+                    Arc::clone(&schema),
+                    Some(properties),
+                )?))
             }
             FileFormat::Csv { header, delimiter } => {
                 if !delimiter.is_ascii() || matches!(delimiter, b'"' | b'\r' | b'\n') {
@@ -87,7 +99,11 @@ impl FileEncoder {
                 }
                 let mut pending = Vec::new();
                 if header {
-                    write_csv_line(columns.iter().map(|column| Some(column.name.as_bytes())), delimiter, &mut pending);
+                    write_csv_line(
+                        columns.iter().map(|column| Some(column.name.as_bytes())),
+                        delimiter,
+                        &mut pending,
+                    );
                 }
                 Writer::Csv { delimiter, pending }
             }
@@ -118,14 +134,22 @@ impl FileEncoder {
             }
             Writer::Csv { delimiter, pending } => {
                 let fields = self.schema.fields().iter().zip(batch.columns());
-                let columns = fields.map(|(field, column)| csv_fields(field, column)).collect::<Result<Vec<_>>>()?;
+                let columns = fields
+                    .map(|(field, column)| csv_fields(field, column))
+                    .collect::<Result<Vec<_>>>()?;
                 for row in 0..batch.num_rows() {
-                    write_csv_line(columns.iter().map(|column| column[row].as_deref()), *delimiter, pending);
+                    write_csv_line(
+                        columns.iter().map(|column| column[row].as_deref()),
+                        *delimiter,
+                        pending,
+                    );
                 }
                 Ok(std::mem::take(pending))
             }
             Writer::Json => {
-                let builder = WriterBuilder::new().with_explicit_nulls(true).with_encoder_factory(Arc::new(Doubles));
+                let builder = WriterBuilder::new()
+                    .with_explicit_nulls(true)
+                    .with_encoder_factory(Arc::new(Doubles));
                 let mut writer = builder.build::<_, LineDelimited>(Vec::new());
                 writer.write(&batch)?;
                 writer.finish()?;
@@ -150,22 +174,39 @@ impl FileEncoder {
 
 impl From<ParquetError> for BatchError {
     fn from(error: ParquetError) -> BatchError {
-        BatchError::new("22000", format!("failed to encode the result as Parquet: {error}"))
+        BatchError::new(
+            "22000",
+            format!("failed to encode the result as Parquet: {error}"),
+        )
     }
 }
 
 /// Returns the type of a column in the file. Types that only have a text form, such as intervals, become strings.
 fn file_type(ty: &DataType) -> DataType {
-    let is_text = matches!(ty, DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View);
-    if !is_text && sql_type(ty) == Type::String { arrow_type(&Type::String) } else { ty.clone() }
+    let is_text = matches!(
+        ty,
+        DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View
+    );
+    if !is_text && sql_type(ty) == Type::String {
+        arrow_type(&Type::String)
+    } else {
+        ty.clone()
+    }
 }
 
 /// Returns the text of each value, or `None` for `NULL`.
 fn csv_fields(field: &FieldRef, column: &ArrayRef) -> Result<Vec<Option<Vec<u8>>>> {
     let nulls = column.logical_nulls();
-    let rows = (0..column.len()).map(|row| nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row)).then_some(row));
+    let rows = (0..column.len()).map(|row| {
+        nulls
+            .as_ref()
+            .is_none_or(|nulls| nulls.is_valid(row))
+            .then_some(row)
+    });
     if column.data_type().is_nested() {
-        let options = EncoderOptions::default().with_explicit_nulls(true).with_encoder_factory(Arc::new(Doubles));
+        let options = EncoderOptions::default()
+            .with_explicit_nulls(true)
+            .with_encoder_factory(Arc::new(Doubles));
         let mut encoder = make_encoder(field, column.as_ref(), &options)?;
         let mut to_json = |row: usize| {
             let mut json = Vec::new();
@@ -174,7 +215,11 @@ fn csv_fields(field: &FieldRef, column: &ArrayRef) -> Result<Vec<Option<Vec<u8>>
         };
         return Ok(rows.map(|row| row.map(&mut to_json)).collect());
     }
-    let prefix = if sql_type(column.data_type()) == Type::Bytes { "\\x" } else { "" };
+    let prefix = if sql_type(column.data_type()) == Type::Bytes {
+        "\\x"
+    } else {
+        ""
+    };
     let options = FormatOptions::default();
     let formatter = ArrayFormatter::try_new(column.as_ref(), &options)?;
     let to_text = |row: usize| -> Result<Vec<u8>> {
@@ -183,7 +228,11 @@ fn csv_fields(field: &FieldRef, column: &ArrayRef) -> Result<Vec<Option<Vec<u8>>
     rows.map(|row| row.map(to_text).transpose()).collect()
 }
 
-fn write_csv_line<'a>(fields: impl Iterator<Item = Option<&'a [u8]>>, delimiter: u8, out: &mut Vec<u8>) {
+fn write_csv_line<'a>(
+    fields: impl Iterator<Item = Option<&'a [u8]>>,
+    delimiter: u8,
+    out: &mut Vec<u8>,
+) {
     for (index, field) in fields.enumerate() {
         if index > 0 {
             out.push(delimiter);
@@ -218,8 +267,13 @@ impl EncoderFactory for Doubles {
         array: &'a dyn Array,
         _: &'a EncoderOptions,
     ) -> std::result::Result<Option<NullableEncoder<'a>>, ArrowError> {
-        let Some(doubles) = array.as_primitive_opt::<Float64Type>() else { return Ok(None) };
-        Ok(Some(NullableEncoder::new(Box::new(DoubleEncoder(doubles)), array.nulls().cloned())))
+        let Some(doubles) = array.as_primitive_opt::<Float64Type>() else {
+            return Ok(None);
+        };
+        Ok(Some(NullableEncoder::new(
+            Box::new(DoubleEncoder(doubles)),
+            array.nulls().cloned(),
+        )))
     }
 }
 

@@ -8,8 +8,8 @@ use crate::scan::{ScanWarnings, TopicReader, TopicTable};
 use crate::threads::{Threads, until};
 use crate::{functions, postgres, syntax};
 use datafusion::catalog::{
-    CatalogProvider, CatalogProviderList, MemoryCatalogProvider, MemoryCatalogProviderList, MemorySchemaProvider,
-    SchemaProvider, TableProvider,
+    CatalogProvider, CatalogProviderList, MemoryCatalogProvider, MemoryCatalogProviderList,
+    MemorySchemaProvider, SchemaProvider, TableProvider,
 };
 use datafusion::execution::config::SessionConfig;
 use datafusion::execution::{SessionState, SessionStateBuilder};
@@ -59,7 +59,9 @@ pub struct BatchEngine {
 
 impl std::fmt::Debug for BatchEngine {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("BatchEngine").field("options", &self.options).finish_non_exhaustive()
+        f.debug_struct("BatchEngine")
+            .field("options", &self.options)
+            .finish_non_exhaustive()
     }
 }
 
@@ -67,7 +69,11 @@ impl BatchEngine {
     /// Creates an engine without starting any thread.
     #[must_use]
     pub fn new(options: EngineOptions) -> BatchEngine {
-        BatchEngine { options, threads: OnceLock::new(), planner: Arc::default() }
+        BatchEngine {
+            options,
+            threads: OnceLock::new(),
+            planner: Arc::default(),
+        }
     }
 
     /// Plans one `SELECT`, `WITH`, `VALUES` or `TABLE` statement, or `EXPLAIN` of one. Reads no records.
@@ -76,17 +82,31 @@ impl BatchEngine {
     ///
     /// Returns [`BatchError`] if the statement is invalid or unsupported, or if the timeout expires.
     pub async fn plan(&self, text: &str, context: StatementContext) -> Result<BoundedQuery> {
-        let threads = self.threads.get_or_init(|| Threads::start(self.options.threads).map(Arc::new)).clone()?;
-        let deadline = context.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
-        let (planner, options, text) = (Arc::clone(&self.planner), self.options.clone(), text.to_owned());
+        let threads = self
+            .threads
+            .get_or_init(|| Threads::start(self.options.threads).map(Arc::new))
+            .clone()?;
+        let deadline = context
+            .timeout
+            .and_then(|timeout| Instant::now().checked_add(timeout));
+        let (planner, options, text) = (
+            Arc::clone(&self.planner),
+            self.options.clone(),
+            text.to_owned(),
+        );
         let (handle, interrupt) = (threads.handle.clone(), Interrupt::new(deadline));
         let statement = InterruptOnDrop(interrupt.clone());
         // Planning never yields, so it must not occupy a thread that executes queries.
         let planning = threads.handle.spawn_blocking(move || {
-            let planner = planner.get_or_init(|| Planner::new(&options)).as_ref().map_err(BatchError::clone)?;
+            let planner = planner
+                .get_or_init(|| Planner::new(&options))
+                .as_ref()
+                .map_err(BatchError::clone)?;
             planner.plan(&text, &context, &interrupt, &handle)
         });
-        let waiting = threads.handle.spawn(until(deadline, async move { planning.await? }));
+        let waiting = threads
+            .handle
+            .spawn(until(deadline, async move { planning.await? }));
         Ok(BoundedQuery::new(waiting.await??, threads, statement))
     }
 }
@@ -103,10 +123,20 @@ impl Planner {
         let config = SessionConfig::new()
             .with_default_catalog_and_schema(DATABASE, SCHEMA)
             .with_create_default_catalog_and_schema(false);
-        let builder = SessionStateBuilder::new().with_default_features().with_config(config);
+        let builder = SessionStateBuilder::new()
+            .with_default_features()
+            .with_config(config);
         let template = functions::register(postgres::configure(builder))?;
-        let budgets = Budgets::new(options.memory_limit_bytes, options.spill_dir.as_deref(), options.max_spill_bytes)?;
-        Ok(Planner { template, budgets, threads: options.threads.max(1) })
+        let budgets = Budgets::new(
+            options.memory_limit_bytes,
+            options.spill_dir.as_deref(),
+            options.max_spill_bytes,
+        )?;
+        Ok(Planner {
+            template,
+            budgets,
+            threads: options.threads.max(1),
+        })
     }
 
     fn plan(
@@ -118,7 +148,11 @@ impl Planner {
     ) -> Result<PlannedQuery> {
         let warnings = Arc::new(ScanWarnings::default());
         let open_table = |source: Arc<Source>| -> Arc<dyn TableProvider> {
-            Arc::new(TopicTable::new(source, Arc::clone(&context.reader), Arc::clone(&warnings)))
+            Arc::new(TopicTable::new(
+                source,
+                Arc::clone(&context.reader),
+                Arc::clone(&warnings),
+            ))
         };
         let mut statement = syntax::parse(text)?;
         let names = resolve::resolve(&mut statement, &context.sources, &open_table, &context.user)?;
@@ -127,12 +161,18 @@ impl Planner {
         syntax::rename_duplicate_columns(&mut statement)?;
         let memory_limit_bytes = self.budgets.statement_limit(context.memory_limit_bytes);
         let state = self.statement_state(&names, interrupt, memory_limit_bytes)?;
-        let plan = handle.block_on(state.statement_to_plan(Statement::Statement(Box::new(statement))))?;
+        let plan =
+            handle.block_on(state.statement_to_plan(Statement::Statement(Box::new(statement))))?;
         PlannedQuery::new(state, plan, &names, warnings, memory_limit_bytes)
     }
 
     /// Returns a session that has only the tables of one statement, its own memory limit, and its own `now()`.
-    fn statement_state(&self, names: &Names, interrupt: &Interrupt, memory_limit_bytes: usize) -> Result<SessionState> {
+    fn statement_state(
+        &self,
+        names: &Names,
+        interrupt: &Interrupt,
+        memory_limit_bytes: usize,
+    ) -> Result<SessionState> {
         let schema = MemorySchemaProvider::new();
         for (name, table) in &names.tables {
             schema.register_table(name.clone(), Arc::clone(&table.provider))?;

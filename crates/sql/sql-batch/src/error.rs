@@ -22,11 +22,18 @@ pub struct BatchError {
 
 impl BatchError {
     pub(crate) fn new(sqlstate: &'static str, message: impl Into<String>) -> BatchError {
-        BatchError { sqlstate, message: message.into(), missing_table: None }
+        BatchError {
+            sqlstate,
+            message: message.into(),
+            missing_table: None,
+        }
     }
 
     pub(crate) fn unsupported(feature: &str) -> BatchError {
-        BatchError::new("0A000", format!("{feature} is not supported in a bounded query"))
+        BatchError::new(
+            "0A000",
+            format!("{feature} is not supported in a bounded query"),
+        )
     }
 
     pub(crate) fn timed_out() -> BatchError {
@@ -34,11 +41,17 @@ impl BatchError {
     }
 
     pub(crate) fn ambiguous_column(name: &str) -> BatchError {
-        BatchError::new("42702", format!("column reference \"{name}\" is ambiguous; give the columns distinct aliases"))
+        BatchError::new(
+            "42702",
+            format!("column reference \"{name}\" is ambiguous; give the columns distinct aliases"),
+        )
     }
 
     pub(crate) fn too_complex(subject: &str, limit: usize) -> BatchError {
-        BatchError::new("54001", format!("the statement is too complex: it has more than {limit} {subject}"))
+        BatchError::new(
+            "54001",
+            format!("the statement is too complex: it has more than {limit} {subject}"),
+        )
     }
 }
 
@@ -58,7 +71,10 @@ impl From<DataFusionError> for BatchError {
             return cause.clone();
         }
         if let DataFusionError::SchemaError(cause, _) = error.find_root()
-            && let SchemaError::FieldNotFound { field, valid_fields } = &**cause
+            && let SchemaError::FieldNotFound {
+                field,
+                valid_fields,
+            } = &**cause
             && valid_fields.iter().any(|known| {
                 known.name.strip_suffix(DUPLICATE_SEPARATOR) == Some(&field.name)
                     && (field.relation.is_none() || field.relation == known.relation)
@@ -68,7 +84,9 @@ impl From<DataFusionError> for BatchError {
         }
         let message = error.find_root().message();
         // The optimizer leaves a subquery that it cannot convert in the plan, and the physical planner rejects it.
-        if matches!(error.find_root(), DataFusionError::NotImplemented(_)) && message.contains("<subquery>") {
+        if matches!(error.find_root(), DataFusionError::NotImplemented(_))
+            && message.contains("<subquery>")
+        {
             let message = "this correlated subquery is not supported. Rewrite it with a join or a window function.";
             return BatchError::new("0A000", message);
         }

@@ -26,16 +26,24 @@ const MAX_RESULT_BYTES: usize = 4 << 20;
 
 /// Builds the session, and adds the functions whose names are still free.
 pub(crate) fn register(mut builder: SessionStateBuilder) -> Result<SessionState> {
-    builder.expr_planners().get_or_insert_default().insert(0, Arc::new(Operators));
+    builder
+        .expr_planners()
+        .get_or_insert_default()
+        .insert(0, Arc::new(Operators));
     let mut state = builder.build();
     for function in ScalarFunction::all() {
         let name = function.name().to_lowercase();
-        if name == OVERRIDDEN || (name != OMITTED && !state.scalar_functions().contains_key(&name)) {
-            state.register_udf(Arc::new(ScalarUDF::new_from_impl(Adapter::new(name, function))))?;
+        if name == OVERRIDDEN || (name != OMITTED && !state.scalar_functions().contains_key(&name))
+        {
+            state.register_udf(Arc::new(ScalarUDF::new_from_impl(Adapter::new(
+                name, function,
+            ))))?;
         }
     }
     for (name, text_index) in LAMBDA_FUNCTIONS {
-        state.register_udf(Arc::new(ScalarUDF::new_from_impl(LambdaFunction::new(name, text_index))))?;
+        state.register_udf(Arc::new(ScalarUDF::new_from_impl(LambdaFunction::new(
+            name, text_index,
+        ))))?;
     }
     Ok(state)
 }
@@ -44,8 +52,12 @@ pub(crate) fn register(mut builder: SessionStateBuilder) -> Result<SessionState>
 /// Returns `None` unless `function` is a function of continuous queries.
 pub(crate) fn with_result_limit(function: &ScalarUDF, max_bytes: usize) -> Option<ScalarUDF> {
     if let Some(adapter) = function.inner().downcast_ref::<Adapter>() {
-        return Some(ScalarUDF::new_from_impl(adapter.with_result_limit(max_bytes)));
+        return Some(ScalarUDF::new_from_impl(
+            adapter.with_result_limit(max_bytes),
+        ));
     }
     let lambda = function.inner().downcast_ref::<LambdaFunction>()?;
-    Some(ScalarUDF::new_from_impl(lambda.with_result_limit(max_bytes)))
+    Some(ScalarUDF::new_from_impl(
+        lambda.with_result_limit(max_bytes),
+    ))
 }

@@ -31,4 +31,6 @@ pub use engine::{BatchEngine, EngineOptions, StatementContext};
 pub use error::BatchError;
 pub use query::{BoundedQuery, ResultColumn, RunningQuery};
 pub use resolve::{DATABASE, VERSION};
-pub use scan::{FetchedBatches, KafkaTopicReader, MemoryTopicReader, PartitionRange, ScanWarnings, TopicReader};
+pub use scan::{
+    FetchedBatches, KafkaTopicReader, MemoryTopicReader, PartitionRange, ScanWarnings, TopicReader,
+};

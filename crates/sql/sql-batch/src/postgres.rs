@@ -40,14 +40,31 @@ use std::sync::Arc;
 pub(crate) fn configure(mut builder: SessionStateBuilder) -> SessionStateBuilder {
     let options = builder.config().get_or_insert_default().options_mut();
     options.sql_parser.parse_float_as_decimal = true;
-    options.execution.time_zone = Some(datetime::UTC.parse().expect("the offset of UTC should be a time zone"));
+    options.execution.time_zone = Some(
+        datetime::UTC
+            .parse()
+            .expect("the offset of UTC should be a time zone"),
+    );
 
     let scalar_functions = builder.scalar_functions().get_or_insert_default();
     scalar_functions.retain(|function| functions::is_allowed(function.name()));
     let internal = [expressions::RESOLVE, arrays::ANY, arrays::ALL];
-    scalar_functions.extend(functions::IMPLEMENTED.split(' ').chain(internal).map(kernel::declare));
+    scalar_functions.extend(
+        functions::IMPLEMENTED
+            .split(' ')
+            .chain(internal)
+            .map(kernel::declare),
+    );
 
-    builder.expr_planners().get_or_insert_default().insert(0, Arc::new(expressions::PostgresExpressions));
-    builder.relation_planners().get_or_insert_default().push(Arc::new(plans::SetOperationTypes));
-    builder.with_type_planner(Arc::new(types::PostgresTypes)).with_analyzer_rule(Arc::new(plans::PostgresPlans))
+    builder
+        .expr_planners()
+        .get_or_insert_default()
+        .insert(0, Arc::new(expressions::PostgresExpressions));
+    builder
+        .relation_planners()
+        .get_or_insert_default()
+        .push(Arc::new(plans::SetOperationTypes));
+    builder
+        .with_type_planner(Arc::new(types::PostgresTypes))
+        .with_analyzer_rule(Arc::new(plans::PostgresPlans))
 }

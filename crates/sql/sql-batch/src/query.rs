@@ -60,36 +60,88 @@ impl PlannedQuery {
         memory_limit_bytes: usize,
     ) -> Result<PlannedQuery> {
         let parameter_types = parameter_types(&plan)?;
-        let spellings: Vec<_> = plan.schema().fields().iter().map(|field| names.spell(field.name())).collect();
+        let spellings: Vec<_> = plan
+            .schema()
+            .fields()
+            .iter()
+            .map(|field| names.spell(field.name()))
+            .collect();
         let plan = if parameter_types.is_empty() {
             state.optimize(&plan)?
         } else {
-            let null = |ty: &Option<DataType>| ScalarValue::try_from(ty.as_ref().unwrap_or(&DataType::Null));
-            let nulls = parameter_types.iter().map(null).collect::<datafusion::error::Result<Vec<_>>>()?;
-            state.analyzer().execute_and_check(plan.with_param_values(nulls)?, state.config_options(), |_, _| {})?
+            let null = |ty: &Option<DataType>| {
+                ScalarValue::try_from(ty.as_ref().unwrap_or(&DataType::Null))
+            };
+            let nulls = parameter_types
+                .iter()
+                .map(null)
+                .collect::<datafusion::error::Result<Vec<_>>>()?;
+            state.analyzer().execute_and_check(
+                plan.with_param_values(nulls)?,
+                state.config_options(),
+                |_, _| {},
+            )?
         };
         let columns = if is_explain(&plan) {
             let name = "QUERY PLAN".to_owned();
-            vec![ResultColumn { name: name.clone(), stored_name: name, data_type: DataType::Utf8 }]
+            vec![ResultColumn {
+                name: name.clone(),
+                stored_name: name,
+                data_type: DataType::Utf8,
+            }]
         } else {
-            let types = plan.schema().fields().iter().map(|field| field.data_type().clone());
-            let column = |((name, stored_name), data_type)| ResultColumn { name, stored_name, data_type };
+            let types = plan
+                .schema()
+                .fields()
+                .iter()
+                .map(|field| field.data_type().clone());
+            let column = |((name, stored_name), data_type)| ResultColumn {
+                name,
+                stored_name,
+                data_type,
+            };
             spellings.into_iter().zip(types).map(column).collect()
         };
-        let topics = names.tables.values().map(|table| table.source.topic.clone()).collect();
-        Ok(PlannedQuery { state, plan, columns, topics, parameter_types, warnings, memory_limit_bytes })
+        let topics = names
+            .tables
+            .values()
+            .map(|table| table.source.topic.clone())
+            .collect();
+        Ok(PlannedQuery {
+            state,
+            plan,
+            columns,
+            topics,
+            parameter_types,
+            warnings,
+            memory_limit_bytes,
+        })
     }
 
     /// Runs the query. When it ends, `statement` stops the partitions whose rows a `LIMIT` has made unnecessary.
-    async fn run(self, batches: mpsc::Sender<RecordBatch>, statement: InterruptOnDrop) -> Result<()> {
+    async fn run(
+        self,
+        batches: mpsc::Sender<RecordBatch>,
+        statement: InterruptOnDrop,
+    ) -> Result<()> {
         if !self.parameter_types.is_empty() {
-            return Err(BatchError::new("42P02", "the statement has parameters, but no values were supplied"));
+            return Err(BatchError::new(
+                "42P02",
+                "the statement has parameters, but no values were supplied",
+            ));
         }
         let plan = budget::limit_windows(self.plan.clone(), &statement.0, self.memory_limit_bytes)?;
         let mut options = PlanOptions::fastest(&self.state);
         loop {
-            let attempt = Attempt::new(&self.state, options, self.memory_limit_bytes, statement.0.clone());
-            let Err(error) = self.run_attempt(plan.clone(), &attempt, &batches).await else { return Ok(()) };
+            let attempt = Attempt::new(
+                &self.state,
+                options,
+                self.memory_limit_bytes,
+                statement.0.clone(),
+            );
+            let Err(error) = self.run_attempt(plan.clone(), &attempt, &batches).await else {
+                return Ok(());
+            };
             options = attempt.next_options(&error).ok_or(error)?;
             drop(attempt);
             budget::await_release(&self.state).await;
@@ -103,7 +155,10 @@ impl PlannedQuery {
         attempt: &Arc<Attempt>,
         batches: &mpsc::Sender<RecordBatch>,
     ) -> Result<()> {
-        let fields = self.columns.iter().map(|column| Field::new(&column.name, column.data_type.clone(), true));
+        let fields = self
+            .columns
+            .iter()
+            .map(|column| Field::new(&column.name, column.data_type.clone(), true));
         let schema = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
         let is_explain = is_explain(&self.plan);
         let plan = budget::add_checkpoints(attempt.create_plan(plan, &self.state).await?, attempt)?;
@@ -114,8 +169,14 @@ impl PlannedQuery {
                 continue;
             }
             attempt.start_output()?;
-            for part in budget::split_batch(batch, |part| Result::Ok(budget::batch_bytes(part) <= MAX_BATCH_BYTES))? {
-                let part = if is_explain { plan_lines(&part, &schema)? } else { conform(&part, &schema)? };
+            for part in budget::split_batch(batch, |part| {
+                Result::Ok(budget::batch_bytes(part) <= MAX_BATCH_BYTES)
+            })? {
+                let part = if is_explain {
+                    plan_lines(&part, &schema)?
+                } else {
+                    conform(&part, &schema)?
+                };
                 if batches.send(part).await.is_err() {
                     return Ok(());
                 }
@@ -132,9 +193,14 @@ fn is_explain(plan: &LogicalPlan) -> bool {
 fn parameter_types(plan: &LogicalPlan) -> Result<Vec<Option<DataType>>> {
     let mut types = Vec::new();
     for (name, ty) in plan.get_parameter_types()? {
-        let number = name.strip_prefix('$').and_then(|number| number.parse::<usize>().ok());
+        let number = name
+            .strip_prefix('$')
+            .and_then(|number| number.parse::<usize>().ok());
         let Some(number) = number.filter(|number| (1..=MAX_PARAMETERS).contains(number)) else {
-            return Err(BatchError::new("42P02", format!("there is no parameter {name}; use $1 to ${MAX_PARAMETERS}")));
+            return Err(BatchError::new(
+                "42P02",
+                format!("there is no parameter {name}; use $1 to ${MAX_PARAMETERS}"),
+            ));
         };
         types.resize(types.len().max(number), None);
         types[number - 1] = ty;
@@ -144,22 +210,39 @@ fn parameter_types(plan: &LogicalPlan) -> Result<Vec<Option<DataType>>> {
 
 /// Gives a batch the names and exact types that the query has announced.
 fn conform(batch: &RecordBatch, schema: &SchemaRef) -> Result<RecordBatch> {
-    let strict = CastOptions { safe: false, ..CastOptions::default() };
+    let strict = CastOptions {
+        safe: false,
+        ..CastOptions::default()
+    };
     let mut columns = Vec::new();
     for (column, field) in batch.columns().iter().zip(schema.fields()) {
         columns.push(cast_with_options(column, field.data_type(), &strict)?);
     }
     let options = RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
-    Ok(RecordBatch::try_new_with_options(Arc::clone(schema), columns, &options)?)
+    Ok(RecordBatch::try_new_with_options(
+        Arc::clone(schema),
+        columns,
+        &options,
+    )?)
 }
 
 /// Converts DataFusion's `EXPLAIN` output, which has one row for each plan, to one row for each line.
 fn plan_lines(batch: &RecordBatch, schema: &SchemaRef) -> Result<RecordBatch> {
-    let (titles, plans) = (cast(batch.column(0), &DataType::Utf8)?, cast(batch.column(1), &DataType::Utf8)?);
+    let (titles, plans) = (
+        cast(batch.column(0), &DataType::Utf8)?,
+        cast(batch.column(1), &DataType::Utf8)?,
+    );
     let mut lines = Vec::new();
-    for (title, plan) in titles.as_string::<i32>().iter().zip(plans.as_string::<i32>()) {
+    for (title, plan) in titles
+        .as_string::<i32>()
+        .iter()
+        .zip(plans.as_string::<i32>())
+    {
         lines.push(format!("{}:", title.unwrap_or_default().replace('_', " ")));
-        let operators = plan.unwrap_or_default().lines().filter(|line| !budget::is_checkpoint_line(line));
+        let operators = plan
+            .unwrap_or_default()
+            .lines()
+            .filter(|line| !budget::is_checkpoint_line(line));
         lines.extend(operators.map(|line| format!("  {line}")));
     }
     let lines: ArrayRef = Arc::new(StringArray::from(lines));
@@ -174,12 +257,23 @@ pub struct BoundedQuery {
 }
 
 impl BoundedQuery {
-    pub(crate) fn new(planned: PlannedQuery, threads: Arc<Threads>, statement: InterruptOnDrop) -> BoundedQuery {
-        BoundedQuery { planned: Some((Box::new(planned), statement)), threads }
+    pub(crate) fn new(
+        planned: PlannedQuery,
+        threads: Arc<Threads>,
+        statement: InterruptOnDrop,
+    ) -> BoundedQuery {
+        BoundedQuery {
+            planned: Some((Box::new(planned), statement)),
+            threads,
+        }
     }
 
     fn planned(&self) -> &PlannedQuery {
-        &self.planned.as_ref().expect("the plan should be present until the query is consumed").0
+        &self
+            .planned
+            .as_ref()
+            .expect("the plan should be present until the query is consumed")
+            .0
     }
 
     /// Returns the columns of the result. Their names need not be unique.
@@ -204,12 +298,21 @@ impl BoundedQuery {
     /// Starts the query on the engine's threads.
     #[must_use]
     pub fn execute(mut self) -> RunningQuery {
-        let (planned, statement) = self.planned.take().expect("the plan should be present until the query is consumed");
+        let (planned, statement) = self
+            .planned
+            .take()
+            .expect("the plan should be present until the query is consumed");
         let warnings = Arc::clone(&planned.warnings);
         let (sender, batches) = mpsc::channel(READ_AHEAD_BATCHES);
         let run = planned.run(sender, InterruptOnDrop(statement.0.clone()));
         let task = self.threads.handle.spawn(until(statement.0.deadline, run));
-        RunningQuery { batches, task: Some(task), warnings, _statement: statement, _threads: Arc::clone(&self.threads) }
+        RunningQuery {
+            batches,
+            task: Some(task),
+            warnings,
+            _statement: statement,
+            _threads: Arc::clone(&self.threads),
+        }
     }
 }
 
@@ -224,7 +327,9 @@ impl Drop for BoundedQuery {
 
 impl std::fmt::Debug for BoundedQuery {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("BoundedQuery").field("columns", &self.columns()).finish_non_exhaustive()
+        f.debug_struct("BoundedQuery")
+            .field("columns", &self.columns())
+            .finish_non_exhaustive()
     }
 }
 
@@ -248,7 +353,9 @@ impl RunningQuery {
         if let Some(batch) = self.batches.recv().await {
             return Ok(Some(batch));
         }
-        let Some(task) = &mut self.task else { return Ok(None) };
+        let Some(task) = &mut self.task else {
+            return Ok(None);
+        };
         let outcome = task.await;
         self.task = None;
         outcome?.map(|()| None)

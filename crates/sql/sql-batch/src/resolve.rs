@@ -14,8 +14,9 @@ use crate::error::{BatchError, Result};
 use crate::syntax::{self, MAX_RELATIONS, flow, item_name, simple_name};
 use datafusion::catalog::TableProvider;
 use datafusion::sql::sqlparser::ast::{
-    Expr, FunctionArg, FunctionArgExpr, Ident, ObjectName, OrderBy, OrderByKind, Query, Select, SelectItem, SetExpr,
-    Statement, TableAlias, TableAliasColumnDef, TableFactor, TableWithJoins, VisitorMut, With,
+    Expr, FunctionArg, FunctionArgExpr, Ident, ObjectName, OrderBy, OrderByKind, Query, Select,
+    SelectItem, SetExpr, Statement, TableAlias, TableAliasColumnDef, TableFactor, TableWithJoins,
+    VisitorMut, With,
 };
 use scope::{Relation, Scope};
 use sql_planner::Source;
@@ -42,7 +43,10 @@ impl Table {
     fn visible_columns(&self) -> Vec<String> {
         let schema = self.provider.schema();
         let names = schema.fields().iter().map(|field| field.name());
-        names.filter(|name| !PSEUDOCOLUMNS.contains(&name.as_str())).cloned().collect()
+        names
+            .filter(|name| !PSEUDOCOLUMNS.contains(&name.as_str()))
+            .cloned()
+            .collect()
     }
 }
 
@@ -63,13 +67,23 @@ impl Names {
     pub(crate) fn spell(&self, column: &str) -> (String, String) {
         let name = original_name(column);
         self.spellings.get(name).cloned().unwrap_or_else(|| {
-            let stored = if name.contains(char::is_uppercase) { name.to_owned() } else { name.to_uppercase() };
+            let stored = if name.contains(char::is_uppercase) {
+                name.to_owned()
+            } else {
+                name.to_uppercase()
+            };
             (name.to_owned(), stored)
         })
     }
 
     fn record_alias(&mut self, alias: &Ident) {
-        self.spellings.insert(alias.value.clone(), (syntax::postgres_spelling(alias), syntax::stored_spelling(alias)));
+        self.spellings.insert(
+            alias.value.clone(),
+            (
+                syntax::postgres_spelling(alias),
+                syntax::stored_spelling(alias),
+            ),
+        );
     }
 }
 
@@ -81,7 +95,15 @@ pub(crate) fn resolve(
     user: &str,
 ) -> Result<Names> {
     let names = Names::default();
-    let mut resolver = Resolver { sources, open_table, user, names, ctes: Vec::new(), open: Vec::new(), relations: 0 };
+    let mut resolver = Resolver {
+        sources,
+        open_table,
+        user,
+        names,
+        ctes: Vec::new(),
+        open: Vec::new(),
+        relations: 0,
+    };
     syntax::visit(statement, &mut resolver)?;
     syntax::standardize_quotes(statement)?;
     Ok(resolver.names)
@@ -119,7 +141,10 @@ impl VisitorMut for Resolver<'_> {
 
     fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<BatchError> {
         let result = self.resolve_body(&mut query.body, query.order_by.as_mut());
-        let (with, outer_ctes) = self.open.pop().expect("each query should be entered before it is left");
+        let (with, outer_ctes) = self
+            .open
+            .pop()
+            .expect("each query should be entered before it is left");
         query.with = with;
         self.ctes.truncate(outer_ctes);
         flow(result)
@@ -132,11 +157,19 @@ impl Resolver<'_> {
             let (name, outer_relations) = (cte.alias.name.value.clone(), self.relations);
             if with.recursive {
                 let columns = self.apply_alias(&mut cte.alias, None);
-                self.ctes.push(CommonTable { name: name.clone(), columns, relations: 0 });
+                self.ctes.push(CommonTable {
+                    name: name.clone(),
+                    columns,
+                    relations: 0,
+                });
             }
             syntax::visit(&mut *cte.query, self)?;
             let columns = self.apply_alias(&mut cte.alias, output_columns(&cte.query.body));
-            self.ctes.push(CommonTable { name, columns, relations: self.relations - outer_relations });
+            self.ctes.push(CommonTable {
+                name,
+                columns,
+                relations: self.relations - outer_relations,
+            });
             self.relations = outer_relations;
         }
         Ok(())
@@ -156,7 +189,11 @@ impl Resolver<'_> {
         }
     }
 
-    fn resolve_select(&mut self, select: &mut Select, order_by: Option<&mut OrderBy>) -> Result<()> {
+    fn resolve_select(
+        &mut self,
+        select: &mut Select,
+        order_by: Option<&mut OrderBy>,
+    ) -> Result<()> {
         // The conditions in FROM have their own scopes, so FROM is kept out of the rewrite below.
         let mut from = std::mem::take(&mut select.from);
         let window = windows::take_window(&mut from)?;
@@ -169,12 +206,21 @@ impl Resolver<'_> {
                 self.names.record_alias(alias);
             }
         }
-        select.projection = scope.expand_struct_wildcards(std::mem::take(&mut select.projection))?;
+        select.projection =
+            scope.expand_struct_wildcards(std::mem::take(&mut select.projection))?;
         let written = select.projection.clone();
         calls::rewrite(select, &scope, self.user)?;
-        select.projection.iter_mut().zip(&written).for_each(|(item, written)| keep_name(item, written));
+        select
+            .projection
+            .iter_mut()
+            .zip(&written)
+            .for_each(|(item, written)| keep_name(item, written));
         select.projection = scope.expand_wildcards(std::mem::take(&mut select.projection))?;
-        if let Some(OrderBy { kind: OrderByKind::Expressions(keys), .. }) = order_by {
+        if let Some(OrderBy {
+            kind: OrderByKind::Expressions(keys),
+            ..
+        }) = order_by
+        {
             for key in keys {
                 if !names_result_column(&key.expr, &select.projection)? {
                     calls::rewrite(&mut key.expr, &scope, self.user)?;
@@ -182,7 +228,9 @@ impl Resolver<'_> {
             }
         }
         select.from = from;
-        window.map_or(Ok(()), |window| windows::apply_window(window, select, &scope))
+        window.map_or(Ok(()), |window| {
+            windows::apply_window(window, select, &scope)
+        })
     }
 
     fn resolve_joins(&mut self, tables: &mut TableWithJoins) -> Result<Scope> {
@@ -210,30 +258,53 @@ impl Resolver<'_> {
             _ => false,
         };
         let (default_name, alias, columns) = match factor {
-            TableFactor::NestedJoin { table_with_joins, .. } => return self.resolve_joins(table_with_joins),
-            TableFactor::Table { name, alias, args: None, .. } => {
+            TableFactor::NestedJoin {
+                table_with_joins, ..
+            } => return self.resolve_joins(table_with_joins),
+            TableFactor::Table {
+                name,
+                alias,
+                args: None,
+                ..
+            } => {
                 return self.resolve_table(name, alias).map(Scope::of);
             }
             TableFactor::Table { name, alias, .. } | TableFactor::Function { name, alias, .. } => {
                 (last_part(name)?.value.clone(), alias, None)
             }
             TableFactor::UNNEST { alias, .. } => ("unnest".to_owned(), alias, None),
-            TableFactor::Derived { subquery, alias, .. } => {
-                (format!("subquery {}", self.relations), alias, output_columns(&subquery.body))
-            }
+            TableFactor::Derived {
+                subquery, alias, ..
+            } => (
+                format!("subquery {}", self.relations),
+                alias,
+                output_columns(&subquery.body),
+            ),
             _ => return Err(BatchError::unsupported("this kind of FROM item")),
         };
         let alias = alias.get_or_insert_with(|| template::alias(&default_name));
         if has_one_column && alias.columns.is_empty() {
             // PostgreSQL names the only column of a table function after the function's alias.
-            alias.columns.push(TableAliasColumnDef { name: alias.name.clone(), data_type: None });
+            alias.columns.push(TableAliasColumnDef {
+                name: alias.name.clone(),
+                data_type: None,
+            });
         }
         let columns = self.apply_alias(alias, columns);
-        Ok(Scope::of(Relation { name: alias.name.value.clone(), columns, table_schema: None }))
+        Ok(Scope::of(Relation {
+            name: alias.name.value.clone(),
+            columns,
+            table_schema: None,
+        }))
     }
 
-    fn resolve_table(&mut self, name: &ObjectName, alias: &mut Option<TableAlias>) -> Result<Relation> {
-        let cte = simple_name(name).and_then(|name| self.ctes.iter().rfind(|cte| cte.name == name.value));
+    fn resolve_table(
+        &mut self,
+        name: &ObjectName,
+        alias: &mut Option<TableAlias>,
+    ) -> Result<Relation> {
+        let cte =
+            simple_name(name).and_then(|name| self.ctes.iter().rfind(|cte| cte.name == name.value));
         let (columns, table_schema) = match cte.map(|cte| (cte.columns.clone(), cte.relations)) {
             Some((columns, relations)) => {
                 self.count_relations(relations)?;
@@ -245,111 +316,201 @@ impl Resolver<'_> {
             }
         };
         let Some(alias) = alias else {
-            return Ok(Relation { name: last_part(name)?.value.clone(), columns, table_schema });
+            return Ok(Relation {
+                name: last_part(name)?.value.clone(),
+                columns,
+                table_schema,
+            });
         };
         if table_schema.is_some() && !alias.columns.is_empty() {
-            return Err(BatchError::unsupported("a list of column aliases for a stream or table"));
+            return Err(BatchError::unsupported(
+                "a list of column aliases for a stream or table",
+            ));
         }
         let columns = self.apply_alias(alias, columns);
-        Ok(Relation { name: alias.name.value.clone(), columns, table_schema })
+        Ok(Relation {
+            name: alias.name.value.clone(),
+            columns,
+            table_schema,
+        })
     }
 
     /// Rewrites `factor` if it is `LATEST(table)`.
     fn resolve_latest(&mut self, factor: &mut TableFactor) -> Result<Option<Relation>> {
-        let TableFactor::Table { name, alias, args, .. } = factor else { return Ok(None) };
-        let table = match (simple_name(name), args.as_ref().map(|args| args.args.as_slice())) {
-            (Some(function), Some([FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Identifier(table)))]))
-                if function.value == "latest" =>
-            {
-                table.clone()
-            }
+        let TableFactor::Table {
+            name, alias, args, ..
+        } = factor
+        else {
+            return Ok(None);
+        };
+        let table = match (
+            simple_name(name),
+            args.as_ref().map(|args| args.args.as_slice()),
+        ) {
+            (
+                Some(function),
+                Some([FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Identifier(table)))]),
+            ) if function.value == "latest" => table.clone(),
             _ => return Ok(None),
         };
         (*name, *args) = (ObjectName::from(vec![table]), None);
-        let (source, relation) = (self.find_table(name)?.source, self.resolve_table(name, alias)?);
+        let (source, relation) = (
+            self.find_table(name)?.source,
+            self.resolve_table(name, alias)?,
+        );
         windows::keep_latest_window(factor, &relation.name, &source)?;
         Ok(Some(relation))
     }
 
     fn find_table(&mut self, name: &ObjectName) -> Result<Table> {
         let table = last_part(name)?;
-        let qualifiers = name.0.iter().rev().skip(1).map(|part| part.as_ident().map(|part| part.value.as_str()));
-        if name.0.len() > 3 || qualifiers.zip([SCHEMA, DATABASE]).any(|(found, expected)| found != Some(expected)) {
-            let message = format!("relation {name} does not exist; streams and tables are in the schema {SCHEMA}");
+        let qualifiers = name
+            .0
+            .iter()
+            .rev()
+            .skip(1)
+            .map(|part| part.as_ident().map(|part| part.value.as_str()));
+        if name.0.len() > 3
+            || qualifiers
+                .zip([SCHEMA, DATABASE])
+                .any(|(found, expected)| found != Some(expected))
+        {
+            let message = format!(
+                "relation {name} does not exist; streams and tables are in the schema {SCHEMA}"
+            );
             return Err(BatchError::new("42P01", message));
         }
         let stored = syntax::stored_spelling(table);
         let exact = self.sources.iter().find(|source| source.name == stored);
-        let Some(source) = exact.or_else(|| self.sources.iter().find(|source| batch_name(&source.name) == table.value))
-        else {
+        let Some(source) = exact.or_else(|| {
+            self.sources
+                .iter()
+                .find(|source| batch_name(&source.name) == table.value)
+        }) else {
             let message = format!("unknown stream or table {stored}");
-            return Err(BatchError { sqlstate: "42P01", message, missing_table: Some(stored) });
+            return Err(BatchError {
+                sqlstate: "42P01",
+                message,
+                missing_table: Some(stored),
+            });
         };
         let open_table = self.open_table;
-        let open = || Table { source: Arc::clone(source), provider: open_table(Arc::clone(source)) };
-        let known = self.names.tables.entry(table.value.clone()).or_insert_with(open).clone();
+        let open = || Table {
+            source: Arc::clone(source),
+            provider: open_table(Arc::clone(source)),
+        };
+        let known = self
+            .names
+            .tables
+            .entry(table.value.clone())
+            .or_insert_with(open)
+            .clone();
         if known.source.name != source.name {
-            let feature =
-                format!("reading both {} and {}, whose names differ only in case,", known.source.name, source.name);
+            let feature = format!(
+                "reading both {} and {}, whose names differ only in case,",
+                known.source.name, source.name
+            );
             return Err(BatchError::unsupported(&feature));
         }
         for (column, ..) in source.fields() {
-            self.names.spellings.insert(batch_name(column), (batch_name(column), column.to_owned()));
+            self.names
+                .spellings
+                .insert(batch_name(column), (batch_name(column), column.to_owned()));
         }
         Ok(known)
     }
 
     /// Returns the columns of a relation after its alias has renamed them. Completes a list of column aliases that is
     /// shorter than the relation, which PostgreSQL allows and DataFusion does not.
-    fn apply_alias(&mut self, alias: &mut TableAlias, columns: Option<Vec<String>>) -> Option<Vec<String>> {
+    fn apply_alias(
+        &mut self,
+        alias: &mut TableAlias,
+        columns: Option<Vec<String>>,
+    ) -> Option<Vec<String>> {
         if alias.columns.is_empty() {
             return columns;
         }
-        alias.columns.iter().for_each(|column| self.names.record_alias(&column.name));
+        alias
+            .columns
+            .iter()
+            .for_each(|column| self.names.record_alias(&column.name));
         let remaining = columns.into_iter().flatten().skip(alias.columns.len());
-        alias.columns.extend(remaining.map(|name| TableAliasColumnDef { name: quoted(&name), data_type: None }));
-        Some(alias.columns.iter().map(|column| column.name.value.clone()).collect())
+        alias
+            .columns
+            .extend(remaining.map(|name| TableAliasColumnDef {
+                name: quoted(&name),
+                data_type: None,
+            }));
+        Some(
+            alias
+                .columns
+                .iter()
+                .map(|column| column.name.value.clone())
+                .collect(),
+        )
     }
 
     fn count_relations(&mut self, count: usize) -> Result<()> {
         self.relations += count;
         if self.relations > MAX_RELATIONS {
-            return Err(BatchError::too_complex("tables and subqueries", MAX_RELATIONS));
+            return Err(BatchError::too_complex(
+                "tables and subqueries",
+                MAX_RELATIONS,
+            ));
         }
         Ok(())
     }
 }
 
 fn last_part(name: &ObjectName) -> Result<&Ident> {
-    name.0.last().and_then(|part| part.as_ident()).ok_or_else(|| BatchError::unsupported("a computed table name"))
+    name.0
+        .last()
+        .and_then(|part| part.as_ident())
+        .ok_or_else(|| BatchError::unsupported("a computed table name"))
 }
 
 /// Returns whether a key of `ORDER BY` is the name of a result column. Fails if it names different expressions.
 fn names_result_column(key: &Expr, items: &[SelectItem]) -> Result<bool> {
-    let Expr::Identifier(name) = key else { return Ok(false) };
-    let mut named =
-        items.iter().filter(|item| item_name(item) == Some(name.value.as_str())).filter_map(|item| match item {
+    let Expr::Identifier(name) = key else {
+        return Ok(false);
+    };
+    let mut named = items
+        .iter()
+        .filter(|item| item_name(item) == Some(name.value.as_str()))
+        .filter_map(|item| match item {
             SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => Some(expr),
             _ => None,
         });
-    let Some(first) = named.next() else { return Ok(false) };
+    let Some(first) = named.next() else {
+        return Ok(false);
+    };
     let is_same = |other: &Expr| match (first, other) {
         (Expr::Identifier(bare), column) | (column, Expr::Identifier(bare)) => {
             syntax::column_name(column) == Some(bare.value.as_str())
         }
-        (Expr::CompoundIdentifier(a), Expr::CompoundIdentifier(b)) => {
-            a.iter().rev().zip(b.iter().rev()).all(|(a, b)| a.value == b.value)
-        }
+        (Expr::CompoundIdentifier(a), Expr::CompoundIdentifier(b)) => a
+            .iter()
+            .rev()
+            .zip(b.iter().rev())
+            .all(|(a, b)| a.value == b.value),
         _ => first == other,
     };
-    if named.all(is_same) { Ok(true) } else { Err(BatchError::ambiguous_column(&name.value)) }
+    if named.all(is_same) {
+        Ok(true)
+    } else {
+        Err(BatchError::ambiguous_column(&name.value))
+    }
 }
 
 /// Returns the column names of a resolved query, or `None` unless all are known and distinct.
 fn output_columns(body: &SetExpr) -> Option<Vec<String>> {
     match body {
         SetExpr::Select(select) => {
-            let names: Vec<&str> = select.projection.iter().map(item_name).collect::<Option<_>>()?;
+            let names: Vec<&str> = select
+                .projection
+                .iter()
+                .map(item_name)
+                .collect::<Option<_>>()?;
             let is_distinct = names.iter().collect::<BTreeSet<_>>().len() == names.len();
             is_distinct.then(|| names.into_iter().map(str::to_owned).collect())
         }
@@ -361,13 +522,19 @@ fn output_columns(body: &SetExpr) -> Option<Vec<String>> {
 
 /// Gives a result column the name that it was written with, if DataFusion would derive another one from `item`.
 fn keep_name(item: &mut SelectItem, written: &SelectItem) {
-    let (SelectItem::UnnamedExpr(expr), SelectItem::UnnamedExpr(written)) = (&mut *item, written) else { return };
+    let (SelectItem::UnnamedExpr(expr), SelectItem::UnnamedExpr(written)) = (&mut *item, written)
+    else {
+        return;
+    };
     let name = match written {
         Expr::Identifier(_) | Expr::Function(_) if *expr == *written => None,
         Expr::Function(function) => syntax::function_name(function),
         _ => syntax::column_name(written).or_else(|| syntax::field_name(written)),
     };
     if let Some(name) = name {
-        *item = SelectItem::ExprWithAlias { expr: syntax::take(expr), alias: quoted(name) };
+        *item = SelectItem::ExprWithAlias {
+            expr: syntax::take(expr),
+            alias: quoted(name),
+        };
     }
 }

@@ -88,35 +88,64 @@ struct ScanSpec {
 }
 
 impl TopicTable {
-    pub(crate) fn new(source: Arc<Source>, reader: Arc<dyn TopicReader>, warnings: Arc<ScanWarnings>) -> TopicTable {
+    pub(crate) fn new(
+        source: Arc<Source>,
+        reader: Arc<dyn TopicReader>,
+        warnings: Arc<ScanWarnings>,
+    ) -> TopicTable {
         let declared = source.fields().enumerate().map(|(at, (name, ty, is_key))| {
-            let origin = if is_key { Origin::Key(at) } else { Origin::Declared(at) };
+            let origin = if is_key {
+                Origin::Key(at)
+            } else {
+                Origin::Declared(at)
+            };
             ScanColumn::new(&batch_name(name), ty.clone(), origin)
         });
         let mut columns: Vec<ScanColumn> = declared.collect();
         // `*` lists the key, the window, the value and then the headers.
         let key_count = source.fields().filter(|(_, _, is_key)| *is_key).count();
-        columns.sort_by_key(|column| matches!(column.origin, Origin::Declared(at) if source.is_header_column(at)));
+        columns.sort_by_key(
+            |column| matches!(column.origin, Origin::Declared(at) if source.is_header_column(at)),
+        );
         if source.is_windowed() {
-            columns.insert(key_count, ScanColumn::new("windowstart", Type::BigInt, Origin::WindowStart));
-            columns.insert(key_count + 1, ScanColumn::new("windowend", Type::BigInt, Origin::WindowEnd));
+            columns.insert(
+                key_count,
+                ScanColumn::new("windowstart", Type::BigInt, Origin::WindowStart),
+            );
+            columns.insert(
+                key_count + 1,
+                ScanColumn::new("windowend", Type::BigInt, Origin::WindowEnd),
+            );
         }
         let [time, partition, offset] = PSEUDOCOLUMNS;
         columns.push(ScanColumn::new(time, Type::BigInt, Origin::RowTime));
         columns.push(ScanColumn::new(partition, Type::Int, Origin::Partition));
         columns.push(ScanColumn::new(offset, Type::BigInt, Origin::Offset));
-        TopicTable { schema: schema_of(&columns), source, reader, warnings, columns, snapshot: OnceCell::new() }
+        TopicTable {
+            schema: schema_of(&columns),
+            source,
+            reader,
+            warnings,
+            columns,
+            snapshot: OnceCell::new(),
+        }
     }
 
     /// Returns the offsets that can contain records that pass `filter`. Omits partitions that have none.
     async fn ranges_to_read(&self, filter: &ScanFilter) -> Result<Vec<PartitionRange>> {
         let topic = self.source.topic.as_str();
-        let snapshot = self.snapshot.get_or_try_init(|| self.reader.offsets(topic)).await?;
+        let snapshot = self
+            .snapshot
+            .get_or_try_init(|| self.reader.offsets(topic))
+            .await?;
         let mut ranges = filter.narrow(snapshot);
         if let Some(timestamp_ms) = filter.min_timestamp_ms() {
             // All records before the first one with this timestamp are older, even if timestamps are out of order.
             let partitions: Vec<i32> = ranges.iter().map(|range| range.partition).collect();
-            let firsts = self.reader.offsets_for_time(topic, partitions, timestamp_ms).await?;
+            let firsts = self
+                .reader
+                .offsets_for_time(topic, partitions, timestamp_ms)
+                .await?;
             for (range, first) in ranges.iter_mut().zip(firsts) {
                 range.offsets.start = range.offsets.start.max(first.unwrap_or(i64::MAX));
             }
@@ -136,7 +165,10 @@ impl TableProvider for TopicTable {
         TableType::Base
     }
 
-    fn supports_filters_pushdown(&self, filters: &[&Expr]) -> Result<Vec<TableProviderFilterPushDown>> {
+    fn supports_filters_pushdown(
+        &self,
+        filters: &[&Expr],
+    ) -> Result<Vec<TableProviderFilterPushDown>> {
         let support = |filter: &&Expr| match Condition::new(filter, &self.source, &self.columns) {
             Some(_) => TableProviderFilterPushDown::Inexact,
             None => TableProviderFilterPushDown::Unsupported,
@@ -154,7 +186,10 @@ impl TableProvider for TopicTable {
         let filter = ScanFilter::new(filters, &self.source, &self.columns);
         let ranges = self.ranges_to_read(&filter).await?;
         let mut columns: Vec<ScanColumn> = match projection {
-            Some(projection) => projection.iter().map(|at| self.columns[*at].clone()).collect(),
+            Some(projection) => projection
+                .iter()
+                .map(|at| self.columns[*at].clone())
+                .collect(),
             None => self.columns.clone(),
         };
         let is_table = self.source.is_table;
@@ -173,18 +208,28 @@ impl TableProvider for TopicTable {
         let scan = TopicScanExec::new(spec, ranges, state.config().target_partitions());
         let record_count = scan.record_count();
         let scan: Arc<dyn ExecutionPlan> = Arc::new(scan);
-        if is_table { latest::plan(scan, record_count) } else { Ok(scan) }
+        if is_table {
+            latest::plan(scan, record_count)
+        } else {
+            Ok(scan)
+        }
     }
 }
 
 impl ScanColumn {
     fn new(name: &str, ty: Type, origin: Origin) -> ScanColumn {
-        ScanColumn { name: name.to_owned(), ty, origin }
+        ScanColumn {
+            name: name.to_owned(),
+            ty,
+            origin,
+        }
     }
 }
 
 fn schema_of(columns: &[ScanColumn]) -> SchemaRef {
-    let fields: Vec<Field> =
-        columns.iter().map(|column| Field::new(column.name.as_str(), arrow_type(&column.ty), true)).collect();
+    let fields: Vec<Field> = columns
+        .iter()
+        .map(|column| Field::new(column.name.as_str(), arrow_type(&column.ty), true))
+        .collect();
     Arc::new(Schema::new(fields))
 }

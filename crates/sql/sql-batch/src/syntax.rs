@@ -12,8 +12,9 @@ pub(crate) use tokens::MARKER_QUOTE;
 use crate::columns::{DUPLICATE_SEPARATOR, batch_name, original_name, quoted};
 use crate::error::{BatchError, Result};
 use datafusion::sql::sqlparser::ast::{
-    AccessExpr, DescribeAlias, Expr, Function, Ident, ObjectName, Query, Select, SelectItem, SetExpr, Statement,
-    Subscript, TableAlias, TableAliasColumnDef, TableFactor, TableWithJoins, Value, VisitMut, VisitorMut,
+    AccessExpr, DescribeAlias, Expr, Function, Ident, ObjectName, Query, Select, SelectItem,
+    SetExpr, Statement, Subscript, TableAlias, TableAliasColumnDef, TableFactor, TableWithJoins,
+    Value, VisitMut, VisitorMut,
 };
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
@@ -29,8 +30,9 @@ const FOLDED_QUOTE: char = '`';
 /// Parses one query, or `EXPLAIN` of one query.
 pub(crate) fn parse(text: &str) -> Result<Statement> {
     let tokens = tokens::tokenize(text)?;
-    let mut parser =
-        Parser::new(&PostgreSqlDialect {}).with_recursion_limit(MAX_NESTING).with_tokens_with_locations(tokens);
+    let mut parser = Parser::new(&PostgreSqlDialect {})
+        .with_recursion_limit(MAX_NESTING)
+        .with_tokens_with_locations(tokens);
     let Ok([mut statement]) = <[Statement; 1]>::try_from(parser.parse_statements()?) else {
         return Err(BatchError::new("42601", "expected exactly one statement"));
     };
@@ -49,7 +51,11 @@ pub(crate) fn parse(text: &str) -> Result<Statement> {
                 match (option.name.value.to_uppercase().as_str(), &option.arg) {
                     ("ANALYZE", None) => *analyze = true,
                     ("VERBOSE", None) => *verbose = true,
-                    _ => return Err(BatchError::unsupported(&format!("the EXPLAIN option {option}"))),
+                    _ => {
+                        return Err(BatchError::unsupported(&format!(
+                            "the EXPLAIN option {option}"
+                        )));
+                    }
                 }
             }
             &mut **statement
@@ -57,7 +63,10 @@ pub(crate) fn parse(text: &str) -> Result<Statement> {
         other => other,
     };
     let Statement::Query(query) = query else {
-        return Err(BatchError::new("0A000", "expected SELECT, WITH, VALUES or TABLE, or EXPLAIN of one of them"));
+        return Err(BatchError::new(
+            "0A000",
+            "expected SELECT, WITH, VALUES or TABLE, or EXPLAIN of one of them",
+        ));
     };
     check::check_query(query)?;
     visit(&mut **query, &mut Normalizer)?;
@@ -67,12 +76,19 @@ pub(crate) fn parse(text: &str) -> Result<Statement> {
 impl From<ParserError> for BatchError {
     fn from(error: ParserError) -> BatchError {
         let text = match error {
-            ParserError::RecursionLimitExceeded => return BatchError::too_complex("levels of nesting", MAX_NESTING),
+            ParserError::RecursionLimitExceeded => {
+                return BatchError::too_complex("levels of nesting", MAX_NESTING);
+            }
             ParserError::TokenizerError(text) | ParserError::ParserError(text) => text,
         };
-        let text = text.replacen("Expected: ", "expected ", 1).replacen(", found: ", ", found ", 1);
+        let text = text
+            .replacen("Expected: ", "expected ", 1)
+            .replacen(", found: ", ", found ", 1);
         let message = match text.rsplit_once(" at Line: ") {
-            Some((cause, at)) => format!("syntax error at line {}: {cause}", at.replacen("Column:", "column", 1)),
+            Some((cause, at)) => format!(
+                "syntax error at line {}: {cause}",
+                at.replacen("Column:", "column", 1)
+            ),
             None => format!("syntax error: {text}"),
         };
         BatchError::new("42601", message)
@@ -80,7 +96,10 @@ impl From<ParserError> for BatchError {
 }
 
 /// Runs a visitor that stops with an error.
-pub(crate) fn visit(node: &mut impl VisitMut, visitor: &mut impl VisitorMut<Break = BatchError>) -> Result<()> {
+pub(crate) fn visit(
+    node: &mut impl VisitMut,
+    visitor: &mut impl VisitorMut<Break = BatchError>,
+) -> Result<()> {
     node.visit(visitor).break_value().map_or(Ok(()), Err)
 }
 
@@ -91,12 +110,20 @@ pub(crate) fn flow(result: Result<()>) -> ControlFlow<BatchError> {
 
 /// Returns the spelling of a normalized identifier in the catalog.
 pub(crate) fn stored_spelling(name: &Ident) -> String {
-    if name.quote_style == Some('"') { name.value.clone() } else { name.value.to_uppercase() }
+    if name.quote_style == Some('"') {
+        name.value.clone()
+    } else {
+        name.value.to_uppercase()
+    }
 }
 
 /// Returns the spelling that PostgreSQL gives to a normalized identifier.
 pub(crate) fn postgres_spelling(name: &Ident) -> String {
-    if name.quote_style == Some(FOLDED_QUOTE) { name.value.to_uppercase() } else { name.value.clone() }
+    if name.quote_style == Some(FOLDED_QUOTE) {
+        name.value.to_uppercase()
+    } else {
+        name.value.clone()
+    }
 }
 
 /// Returns the only part of a name, or `None` if the name is qualified.
@@ -132,11 +159,20 @@ pub(crate) fn item_name(item: &SelectItem) -> Option<&str> {
 
 /// Returns the field that `expr` selects from a struct, with `->` or with a dot after a subscript or parenthesis.
 pub(crate) fn field_name(expr: &Expr) -> Option<&str> {
-    let Expr::CompoundFieldAccess { access_chain, .. } = expr else { return None };
-    let AccessExpr::Subscript(Subscript::Index { index: Expr::Value(index) }) = access_chain.last()? else {
+    let Expr::CompoundFieldAccess { access_chain, .. } = expr else {
         return None;
     };
-    if let Value::DoubleQuotedString(name) = &index.value { Some(name.as_str()) } else { None }
+    let AccessExpr::Subscript(Subscript::Index {
+        index: Expr::Value(index),
+    }) = access_chain.last()?
+    else {
+        return None;
+    };
+    if let Value::DoubleQuotedString(name) = &index.value {
+        Some(name.as_str())
+    } else {
+        None
+    }
 }
 
 /// Replaces the quote style that only [`stored_spelling`] and [`postgres_spelling`] understand with the standard one.
@@ -167,7 +203,12 @@ pub(crate) fn rename_duplicate_columns(statement: &mut Statement) -> Result<()> 
         }
 
         fn post_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<BatchError> {
-            if let TableFactor::Derived { subquery, alias: Some(alias), .. } = factor {
+            if let TableFactor::Derived {
+                subquery,
+                alias: Some(alias),
+                ..
+            } = factor
+            {
                 hide_ambiguous_columns(subquery, alias);
             }
             ControlFlow::Continue(())
@@ -176,12 +217,18 @@ pub(crate) fn rename_duplicate_columns(statement: &mut Statement) -> Result<()> 
         fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<BatchError> {
             let mut names = HashSet::new();
             for (index, item) in select.projection.iter_mut().enumerate() {
-                let Some(name) = item_name(item).map(str::to_owned) else { continue };
+                let Some(name) = item_name(item).map(str::to_owned) else {
+                    continue;
+                };
                 if !names.insert(name.clone())
-                    && let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } = item
+                    && let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } =
+                        item
                 {
                     let alias = quoted(&format!("{name}{DUPLICATE_SEPARATOR}{index}"));
-                    *item = SelectItem::ExprWithAlias { expr: take(expr), alias };
+                    *item = SelectItem::ExprWithAlias {
+                        expr: take(expr),
+                        alias,
+                    };
                 }
             }
             ControlFlow::Continue(())
@@ -197,9 +244,15 @@ fn subquery_columns(body: &SetExpr) -> Option<Vec<&str>> {
         SetExpr::SetOperation { left, .. } => subquery_columns(left),
         SetExpr::Select(select) => match (select.projection.as_slice(), select.from.as_slice()) {
             // `postgres` has wrapped a set operation. `resolve` has replaced every other unqualified `*`.
-            ([SelectItem::Wildcard(_)], [TableWithJoins { relation: TableFactor::Derived { subquery, .. }, .. }]) => {
-                subquery_columns(&subquery.body)
-            }
+            (
+                [SelectItem::Wildcard(_)],
+                [
+                    TableWithJoins {
+                        relation: TableFactor::Derived { subquery, .. },
+                        ..
+                    },
+                ],
+            ) => subquery_columns(&subquery.body),
             (items, _) => items.iter().map(item_name).collect(),
         },
         _ => None,
@@ -208,15 +261,27 @@ fn subquery_columns(body: &SetExpr) -> Option<Vec<&str>> {
 
 /// Renames the first of several columns with the same name too, so that the query around `query` cannot refer to it.
 fn hide_ambiguous_columns(query: &Query, alias: &mut TableAlias) {
-    let Some(names) = subquery_columns(&query.body).filter(|_| alias.columns.is_empty()) else { return };
-    let ambiguous: HashSet<&str> =
-        names.iter().filter(|name| name.contains(DUPLICATE_SEPARATOR)).map(|name| original_name(name)).collect();
+    let Some(names) = subquery_columns(&query.body).filter(|_| alias.columns.is_empty()) else {
+        return;
+    };
+    let ambiguous: HashSet<&str> = names
+        .iter()
+        .filter(|name| name.contains(DUPLICATE_SEPARATOR))
+        .map(|name| original_name(name))
+        .collect();
     if ambiguous.is_empty() {
         return;
     }
     for name in names {
-        let suffix = if ambiguous.contains(name) { DUPLICATE_SEPARATOR } else { "" };
-        alias.columns.push(TableAliasColumnDef { name: quoted(&format!("{name}{suffix}")), data_type: None });
+        let suffix = if ambiguous.contains(name) {
+            DUPLICATE_SEPARATOR
+        } else {
+            ""
+        };
+        alias.columns.push(TableAliasColumnDef {
+            name: quoted(&format!("{name}{suffix}")),
+            data_type: None,
+        });
     }
 }
 
@@ -237,7 +302,11 @@ impl VisitorMut for Normalizer {
             None => name.value = batch_name(&name.value.to_uppercase()),
             Some(_) => {
                 let normalized = batch_name(&name.value);
-                name.quote_style = Some(if normalized == name.value { '"' } else { FOLDED_QUOTE });
+                name.quote_style = Some(if normalized == name.value {
+                    '"'
+                } else {
+                    FOLDED_QUOTE
+                });
                 name.value = normalized;
             }
         }
@@ -249,11 +318,15 @@ impl VisitorMut for Normalizer {
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<BatchError> {
         if let Expr::Function(function) = expr
             && function.name.0.len() == 2
-            && function.name.0[0].as_ident().is_some_and(|schema| schema.value == "pg_catalog")
+            && function.name.0[0]
+                .as_ident()
+                .is_some_and(|schema| schema.value == "pg_catalog")
         {
             function.name.0.remove(0);
         }
-        let Expr::CompoundFieldAccess { root, access_chain } = expr else { return ControlFlow::Continue(()) };
+        let Expr::CompoundFieldAccess { root, access_chain } = expr else {
+            return ControlFlow::Continue(());
+        };
         for access in std::mem::take(access_chain) {
             let AccessExpr::Dot(Expr::Identifier(name)) = access else {
                 access_chain.push(access);

@@ -27,8 +27,16 @@ impl Threads {
             .thread_stack_size(STACK_BYTES)
             .enable_time()
             .build()
-            .map_err(|error| BatchError::new("53000", format!("failed to start the threads for queries: {error}")))?;
-        Ok(Threads { handle: runtime.handle().clone(), runtime: Some(runtime) })
+            .map_err(|error| {
+                BatchError::new(
+                    "53000",
+                    format!("failed to start the threads for queries: {error}"),
+                )
+            })?;
+        Ok(Threads {
+            handle: runtime.handle().clone(),
+            runtime: Some(runtime),
+        })
     }
 }
 
@@ -42,14 +50,22 @@ impl Drop for Threads {
 }
 
 /// Runs `work`, and drops it when the deadline passes. Must run on the engine's threads, which have a timer.
-pub(crate) async fn until<T>(deadline: Option<Instant>, work: impl Future<Output = Result<T>>) -> Result<T> {
-    let Some(deadline) = deadline else { return work.await };
+pub(crate) async fn until<T>(
+    deadline: Option<Instant>,
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    let Some(deadline) = deadline else {
+        return work.await;
+    };
     let outcome = tokio::time::timeout_at(deadline, work).await;
     outcome.unwrap_or_else(|_| Err(BatchError::timed_out()))
 }
 
 impl From<JoinError> for BatchError {
     fn from(error: JoinError) -> BatchError {
-        BatchError::new("XX000", format!("the statement failed with an internal error: {error}"))
+        BatchError::new(
+            "XX000",
+            format!("the statement failed with an internal error: {error}"),
+        )
     }
 }

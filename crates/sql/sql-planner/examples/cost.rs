@@ -13,7 +13,9 @@ const KEY_COUNT: u64 = 100_000;
 
 fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [operation, records] = &arguments[..] else { panic!("usage: cost OPERATION RECORDS") };
+    let [operation, records] = &arguments[..] else {
+        panic!("usage: cost OPERATION RECORDS")
+    };
     let records: u64 = records.parse().expect("RECORDS should be a number");
     let query = match operation.as_str() {
         "pass" => "CREATE STREAM out AS SELECT k, v FROM events",
@@ -29,7 +31,9 @@ fn main() {
     let events = format!(
         "CREATE STREAM events (k STRING KEY, v STRING) WITH (KAFKA_TOPIC = 'events', VALUE_FORMAT = '{format}')"
     );
-    catalog.execute(&events).expect("the statement should be valid");
+    catalog
+        .execute(&events)
+        .expect("the statement should be valid");
     let Ok(StatementOutcome::StartPersistentQuery(query)) = catalog.execute(query) else {
         panic!("the query should be valid")
     };
@@ -42,17 +46,30 @@ fn main() {
     let open = |_: &str| Box::new(MemoryStore::default()) as Box<dyn StateStore>;
     let globals = GlobalStores::new(&topology, open);
     let mut task = Task::new(&topology, 0, PartitionId(0), &[], open);
-    let value = if operation == "json" { format!("{{\"v\":\"{}\"}}", "x".repeat(92)) } else { "x".repeat(100) };
+    let value = if operation == "json" {
+        format!("{{\"v\":\"{}\"}}", "x".repeat(92))
+    } else {
+        "x".repeat(100)
+    };
     let mut written = 0;
     for number in 0..records {
         // Multiplying by this odd constant makes the records cycle through all keys in a scrambled order.
         let key = format!("key-{:06}", number * 77_773 % KEY_COUNT);
-        let timestamp = Timestamp(i64::try_from(number / 100).expect("the timestamp should fit in i64"));
+        let timestamp =
+            Timestamp(i64::try_from(number / 100).expect("the timestamp should fit in i64"));
         let (key, value, headers) = (Some(key.as_bytes()), Some(value.as_bytes()), Headers::NONE);
-        let incoming = InputRecord { offset: Offset::ZERO, timestamp, key, value, headers };
-        task.process(&globals, events, incoming, timestamp).expect("the record should be processed");
+        let incoming = InputRecord {
+            offset: Offset::ZERO,
+            timestamp,
+            key,
+            value,
+            headers,
+        };
+        task.process(&globals, events, incoming, timestamp)
+            .expect("the record should be processed");
         if number % 10_000 == 9_999 {
-            task.flush(&globals, timestamp).expect("the flush should succeed");
+            task.flush(&globals, timestamp)
+                .expect("the flush should succeed");
             written += task.output().records().len();
             task.output().clear();
             task.commit(|_| Offset::ZERO);

@@ -56,11 +56,23 @@ const fn define_aggregate(
     kind: AggregateKind,
     can_retract: bool,
 ) -> Aggregate {
-    Aggregate { name, overload_signatures, description, kind, can_retract }
+    Aggregate {
+        name,
+        overload_signatures,
+        description,
+        kind,
+        can_retract,
+    }
 }
 
 pub(crate) static ALL_AGGREGATES: &[Aggregate] = &[
-    define_aggregate("COUNT", "T? -> BIGINT", "the number of rows, or of non-NULL values", AggregateKind::Count, true),
+    define_aggregate(
+        "COUNT",
+        "T? -> BIGINT",
+        "the number of rows, or of non-NULL values",
+        AggregateKind::Count,
+        true,
+    ),
     define_aggregate(
         "COUNT_DISTINCT",
         "T -> BIGINT",
@@ -69,8 +81,20 @@ pub(crate) static ALL_AGGREGATES: &[Aggregate] = &[
         true,
     ),
     define_aggregate("SUM", "N -> N", "the sum", AggregateKind::Sum, true),
-    define_aggregate("SUM_LIST", "ARRAY<N> -> N", "the sum of all array elements", AggregateKind::SumList, true),
-    define_aggregate("AVG", "N -> DOUBLE", "the mean", AggregateKind::Average, true),
+    define_aggregate(
+        "SUM_LIST",
+        "ARRAY<N> -> N",
+        "the sum of all array elements",
+        AggregateKind::SumList,
+        true,
+    ),
+    define_aggregate(
+        "AVG",
+        "N -> DOUBLE",
+        "the mean",
+        AggregateKind::Average,
+        true,
+    ),
     define_aggregate(
         "STDDEV_SAMP",
         "N -> DOUBLE",
@@ -92,9 +116,27 @@ pub(crate) static ALL_AGGREGATES: &[Aggregate] = &[
         AggregateKind::Correlation,
         true,
     ),
-    define_aggregate("MIN", "T -> T", "the smallest value", AggregateKind::Min, true),
-    define_aggregate("MAX", "T -> T", "the largest value", AggregateKind::Max, true),
-    define_aggregate("ATTR", "T -> T", "the common value, if all values are equal", AggregateKind::CommonValue, true),
+    define_aggregate(
+        "MIN",
+        "T -> T",
+        "the smallest value",
+        AggregateKind::Min,
+        true,
+    ),
+    define_aggregate(
+        "MAX",
+        "T -> T",
+        "the largest value",
+        AggregateKind::Max,
+        true,
+    ),
+    define_aggregate(
+        "ATTR",
+        "T -> T",
+        "the common value, if all values are equal",
+        AggregateKind::CommonValue,
+        true,
+    ),
     define_aggregate(
         "COLLECT_LIST",
         "T -> ARRAY<T>",
@@ -150,7 +192,9 @@ pub(crate) static ALL_AGGREGATES: &[Aggregate] = &[
 pub(crate) static COUNT_AGGREGATE: &Aggregate = &ALL_AGGREGATES[0];
 
 pub(crate) fn find_aggregate(name: &str) -> Option<&'static Aggregate> {
-    ALL_AGGREGATES.iter().find(|aggregate| aggregate.name == name)
+    ALL_AGGREGATES
+        .iter()
+        .find(|aggregate| aggregate.name == name)
 }
 
 /// Default maximum length of a collected array.
@@ -186,25 +230,46 @@ fn literal_value(argument: &Expr) -> Option<&Value> {
 impl AggregateCall {
     /// Returns whether the result depends on the order in which rows are added.
     pub(crate) fn depends_on_order(&self) -> bool {
-        matches!(self.kind, AggregateKind::Collect { .. } | AggregateKind::Earliest | AggregateKind::Latest)
+        matches!(
+            self.kind,
+            AggregateKind::Collect { .. } | AggregateKind::Earliest | AggregateKind::Latest
+        )
     }
 
     /// Describes the function and its argument types, which determine the layout of its state.
     pub(crate) fn describe(&self) -> String {
         let name = self.name();
-        let arguments: Vec<String> = self.arguments.iter().map(|argument| argument.ty.to_string()).collect();
-        let limit = self.limit.map(|limit| format!(" of {limit}")).unwrap_or_default();
+        let arguments: Vec<String> = self
+            .arguments
+            .iter()
+            .map(|argument| argument.ty.to_string())
+            .collect();
+        let limit = self
+            .limit
+            .map(|limit| format!(" of {limit}"))
+            .unwrap_or_default();
         format!("{name}({}){limit}", arguments.join(", "))
     }
 
     fn name(&self) -> &'static str {
-        ALL_AGGREGATES.iter().find(|aggregate| aggregate.kind == self.kind).map_or("", |aggregate| aggregate.name)
+        ALL_AGGREGATES
+            .iter()
+            .find(|aggregate| aggregate.kind == self.kind)
+            .map_or("", |aggregate| aggregate.name)
     }
 
     /// Formats the call for `EXPLAIN`. `columns` holds the name of each input column.
     pub(crate) fn to_sql(&self, columns: &[String]) -> String {
         let arguments = Expr::list_to_sql(&self.arguments, columns);
-        format!("{}({})", self.name(), if arguments.is_empty() { "*" } else { arguments.as_str() })
+        format!(
+            "{}({})",
+            self.name(),
+            if arguments.is_empty() {
+                "*"
+            } else {
+                arguments.as_str()
+            }
+        )
     }
 
     pub(crate) fn is_count_distinct(&self) -> bool {
@@ -224,9 +289,20 @@ impl AggregateCall {
     /// Returns the call that runs behind a value index, where the evaluated arguments start at the column `first`.
     /// `COUNT_DISTINCT` becomes `COUNT`, because the index passes on each value only once.
     pub(crate) fn reading_columns_from(&self, first: usize) -> AggregateCall {
-        let kind = if self.kind == AggregateKind::CountDistinct { AggregateKind::Count } else { self.kind };
-        let arguments = (first..).zip(&self.arguments).map(|(at, one)| Expr::column(at, one.ty.clone())).collect();
-        AggregateCall { kind, arguments, ..self.clone() }
+        let kind = if self.kind == AggregateKind::CountDistinct {
+            AggregateKind::Count
+        } else {
+            self.kind
+        };
+        let arguments = (first..)
+            .zip(&self.arguments)
+            .map(|(at, one)| Expr::column(at, one.ty.clone()))
+            .collect();
+        AggregateCall {
+            kind,
+            arguments,
+            ..self.clone()
+        }
     }
 
     /// Validates the arguments and infers the result type. `limits` returns the configured maximum array length for a
@@ -257,7 +333,9 @@ impl AggregateCall {
         }
         if let AggregateKind::TopK { .. } = aggregate.kind {
             match arguments.pop().as_ref().and_then(literal_value) {
-                Some(Value::Int(count)) if *count > 0 && !arguments.is_empty() => limit = Some(*count as usize),
+                Some(Value::Int(count)) if *count > 0 && !arguments.is_empty() => {
+                    limit = Some(*count as usize)
+                }
                 _ => {
                     return error_at(
                         at,
@@ -272,33 +350,73 @@ impl AggregateCall {
         if let AggregateKind::Collect { .. } = aggregate.kind {
             limit = Some(limits(aggregate.name).unwrap_or(ITEMS_MAX));
         }
-        let types: Vec<Type> = arguments.iter().map(|argument| argument.ty.clone()).collect();
-        let Some(signature) = overloads::best_overload(aggregate.overload_signatures, &types) else {
+        let types: Vec<Type> = arguments
+            .iter()
+            .map(|argument| argument.ty.clone())
+            .collect();
+        let Some(signature) = overloads::best_overload(aggregate.overload_signatures, &types)
+        else {
             let types: Vec<String> = types.iter().map(Type::to_string).collect();
-            let takes = aggregate.overload_signatures.split("->").next().unwrap_or_default().trim();
+            let takes = aggregate
+                .overload_signatures
+                .split("->")
+                .next()
+                .unwrap_or_default()
+                .trim();
             return error_at(
                 at,
-                format!("{} does not accept ({}); expected {takes}", aggregate.name, types.join(", ")),
+                format!(
+                    "{} does not accept ({}); expected {takes}",
+                    aggregate.name,
+                    types.join(", ")
+                ),
             );
         };
         if signature.result == Type::Null {
-            return error_at(at, format!("{} requires a typed value, not NULL", aggregate.name));
+            return error_at(
+                at,
+                format!("{} requires a typed value, not NULL", aggregate.name),
+            );
         }
         let ty = match (aggregate.kind, limit) {
-            (AggregateKind::Earliest | AggregateKind::Latest, Some(_)) => Type::array(signature.result),
+            (AggregateKind::Earliest | AggregateKind::Latest, Some(_)) => {
+                Type::array(signature.result)
+            }
             (AggregateKind::TopK { .. }, _) if arguments.len() > 1 => {
-                let name = |at: usize| if at == 0 { "sort_col".to_owned() } else { format!("col{}", at - 1) };
-                let fields = types.iter().enumerate().map(|(at, ty)| (name(at), ty.clone()));
+                let name = |at: usize| {
+                    if at == 0 {
+                        "sort_col".to_owned()
+                    } else {
+                        format!("col{}", at - 1)
+                    }
+                };
+                let fields = types
+                    .iter()
+                    .enumerate()
+                    .map(|(at, ty)| (name(at), ty.clone()));
                 Type::array(Type::Struct(fields.collect()))
             }
             _ => signature.result,
         };
         let cast = |(argument, to): (Expr, Type)| match argument.ty == to {
             true => argument,
-            false => Expr { kind: Node::Cast(Box::new(argument)), ty: to },
+            false => Expr {
+                kind: Node::Cast(Box::new(argument)),
+                ty: to,
+            },
         };
-        let arguments = arguments.into_iter().zip(signature.arguments).map(cast).collect();
-        Ok(AggregateCall { kind: aggregate.kind, arguments, limit, ignores_null, input_type: ty })
+        let arguments = arguments
+            .into_iter()
+            .zip(signature.arguments)
+            .map(cast)
+            .collect();
+        Ok(AggregateCall {
+            kind: aggregate.kind,
+            arguments,
+            limit,
+            ignores_null,
+            input_type: ty,
+        })
     }
 
     /// Returns the initial state.
@@ -308,16 +426,19 @@ impl AggregateCall {
             AggregateKind::Sum | AggregateKind::SumList => match &self.input_type {
                 Type::Int => Value::Int(0),
                 Type::BigInt => Value::BigInt(0),
-                Type::Decimal(_, scale) => Value::decimal(Decimal { unscaled: 0, scale: *scale }),
+                Type::Decimal(_, scale) => Value::decimal(Decimal {
+                    unscaled: 0,
+                    scale: *scale,
+                }),
                 _ => Value::Double(0.0),
             },
             AggregateKind::Average => to_double_array(&[0.0; 2]),
             AggregateKind::Variance { .. } => to_double_array(&[0.0; 3]),
             AggregateKind::Correlation => to_double_array(&[0.0; 6]),
             AggregateKind::Min | AggregateKind::Max => Value::Null,
-            AggregateKind::CommonValue | AggregateKind::Histogram | AggregateKind::CountDistinct => {
-                Value::Map([].into())
-            }
+            AggregateKind::CommonValue
+            | AggregateKind::Histogram
+            | AggregateKind::CountDistinct => Value::Map([].into()),
             AggregateKind::Collect { .. }
             | AggregateKind::Earliest
             | AggregateKind::Latest
@@ -344,33 +465,53 @@ impl AggregateCall {
         };
         let value = first.eval_or_null(row);
         match (self.kind, &mut *state) {
-            (AggregateKind::Count, Value::BigInt(count)) => *count += if value.is_null() { 0 } else { sign },
+            (AggregateKind::Count, Value::BigInt(count)) => {
+                *count += if value.is_null() { 0 } else { sign }
+            }
             (AggregateKind::Sum, state) => update_sum(state, &value, sign),
             (AggregateKind::SumList, state) => {
                 if let Value::Array(items) = &value {
                     items.iter().for_each(|item| update_sum(state, item, sign));
                 }
             }
-            (AggregateKind::Average, _) => update_power_sums(state, value.as_f64(), sign, |x| [1.0, x]),
-            (AggregateKind::Variance { .. }, _) => update_power_sums(state, value.as_f64(), sign, |x| [1.0, x, x * x]),
+            (AggregateKind::Average, _) => {
+                update_power_sums(state, value.as_f64(), sign, |x| [1.0, x])
+            }
+            (AggregateKind::Variance { .. }, _) => {
+                update_power_sums(state, value.as_f64(), sign, |x| [1.0, x, x * x])
+            }
             (AggregateKind::Correlation, _) => {
                 let other = self.arguments[1].eval_or_null(row).as_f64();
                 let pair = value.as_f64().zip(other);
                 update_power_sums(state, pair, sign, |(x, y)| [1.0, x, y, x * x, y * y, x * y]);
             }
-            (AggregateKind::Min, state) if !value.is_null() && (state.is_null() || value < *state) => *state = value,
-            (AggregateKind::Max, state) if !value.is_null() && (state.is_null() || value > *state) => *state = value,
+            (AggregateKind::Min, state)
+                if !value.is_null() && (state.is_null() || value < *state) =>
+            {
+                *state = value
+            }
+            (AggregateKind::Max, state)
+                if !value.is_null() && (state.is_null() || value > *state) =>
+            {
+                *state = value
+            }
             // The state refers to a value set, which is updated afterward.
             (AggregateKind::CountDistinct, Value::Array(_)) => {}
             (AggregateKind::CountDistinct | AggregateKind::Histogram, _) if value.is_null() => {}
-            (AggregateKind::CommonValue | AggregateKind::CountDistinct | AggregateKind::Histogram, _) => {
-                adjust_value_count(state, value, sign)
-            }
+            (
+                AggregateKind::CommonValue
+                | AggregateKind::CountDistinct
+                | AggregateKind::Histogram,
+                _,
+            ) => adjust_value_count(state, value, sign),
             (AggregateKind::Collect { is_set }, Value::Array(items)) => {
                 let known = items.iter().rposition(|item| *item == value);
                 match (sign, known) {
                     (-1, Some(at)) => *state = [&items[..at], &items[at + 1..]].concat().into(),
-                    (1, known) if items.len() < self.limit.unwrap_or(ITEMS_MAX) && !(is_set && known.is_some()) => {
+                    (1, known)
+                        if items.len() < self.limit.unwrap_or(ITEMS_MAX)
+                            && !(is_set && known.is_some()) =>
+                    {
                         *state = [&items[..], &[value]].concat().into();
                     }
                     _ => {}
@@ -389,7 +530,12 @@ impl AggregateCall {
             (AggregateKind::TopK { .. }, Value::Array(items)) if !value.is_null() => {
                 let item = match self.arguments.len() {
                     1 => value,
-                    _ => Value::Struct(self.arguments.iter().map(|argument| argument.eval_or_null(row)).collect()),
+                    _ => Value::Struct(
+                        self.arguments
+                            .iter()
+                            .map(|argument| argument.eval_or_null(row))
+                            .collect(),
+                    ),
                 };
                 if let Some(items) = self.insert_top_k(items, item) {
                     *state = items.into();
@@ -408,7 +554,8 @@ impl AggregateCall {
         };
         let item_rank = rank(&item);
         let at = items.partition_point(|known| rank(known) >= item_rank);
-        let is_known = self.kind == AggregateKind::TopK { is_distinct: true } && items.contains(&item);
+        let is_known =
+            self.kind == AggregateKind::TopK { is_distinct: true } && items.contains(&item);
         if is_known || at >= self.limit.unwrap_or(1) {
             return None;
         }
@@ -427,36 +574,49 @@ impl AggregateCall {
                 a
             }
             (
-                AggregateKind::Average | AggregateKind::Variance { .. } | AggregateKind::Correlation,
+                AggregateKind::Average
+                | AggregateKind::Variance { .. }
+                | AggregateKind::Correlation,
                 Value::Array(a),
                 Value::Array(b),
             ) => {
-                let sum =
-                    |(a, b): (&Value, &Value)| Value::Double(a.as_f64().unwrap_or(0.0) + b.as_f64().unwrap_or(0.0));
+                let sum = |(a, b): (&Value, &Value)| {
+                    Value::Double(a.as_f64().unwrap_or(0.0) + b.as_f64().unwrap_or(0.0))
+                };
                 a.iter().zip(b.iter()).map(sum).collect::<Vec<_>>().into()
             }
             (AggregateKind::Min, a, b) if !a.is_null() && !b.is_null() => a.min(b),
             (AggregateKind::Min | AggregateKind::Max, a, b) => a.max(b),
             (
-                AggregateKind::CommonValue | AggregateKind::Histogram | AggregateKind::CountDistinct,
+                AggregateKind::CommonValue
+                | AggregateKind::Histogram
+                | AggregateKind::CountDistinct,
                 mut a,
                 Value::Map(pairs),
             ) => {
-                pairs
-                    .iter()
-                    .for_each(|(value, times)| adjust_value_count(&mut a, value.clone(), times.as_i64().unwrap_or(0)));
+                pairs.iter().for_each(|(value, times)| {
+                    adjust_value_count(&mut a, value.clone(), times.as_i64().unwrap_or(0))
+                });
                 a
             }
             // The states refer to value sets in a separate store, which are merged afterward.
-            (AggregateKind::CountDistinct, Value::Array(a), Value::Array(b)) => [&a[..], &b[..]].concat().into(),
+            (AggregateKind::CountDistinct, Value::Array(a), Value::Array(b)) => {
+                [&a[..], &b[..]].concat().into()
+            }
             (AggregateKind::TopK { .. }, Value::Array(a), Value::Array(b)) => {
-                let all = b.iter().fold(a.to_vec(), |all, item| self.insert_top_k(&all, item.clone()).unwrap_or(all));
+                let all = b.iter().fold(a.to_vec(), |all, item| {
+                    self.insert_top_k(&all, item.clone()).unwrap_or(all)
+                });
                 all.into()
             }
             (kind, Value::Array(a), Value::Array(b)) => {
                 let is_set = kind == AggregateKind::Collect { is_set: true };
                 let mut all = a.to_vec();
-                all.extend(b.iter().filter(|item| !is_set || !a.contains(item)).cloned());
+                all.extend(
+                    b.iter()
+                        .filter(|item| !is_set || !a.contains(item))
+                        .cloned(),
+                );
                 let limit = self.limit.unwrap_or(1);
                 if kind == AggregateKind::Latest && all.len() > limit {
                     all.drain(..all.len() - limit);
@@ -487,9 +647,9 @@ impl AggregateCall {
                 _ => Value::Double(0.0),
             },
             (AggregateKind::Correlation, _) => match parts[..] {
-                [n, x, y, xx, yy, xy] => {
-                    Value::Double((n * xy - x * y) / ((n * xx - x * x).sqrt() * (n * yy - y * y).sqrt()))
-                }
+                [n, x, y, xx, yy, xy] => Value::Double(
+                    (n * xy - x * y) / ((n * xx - x * x).sqrt() * (n * yy - y * y).sqrt()),
+                ),
                 _ => Value::Double(f64::NAN),
             },
             (AggregateKind::CommonValue, Value::Map(pairs)) => match &pairs[..] {
@@ -498,8 +658,12 @@ impl AggregateCall {
             },
             (AggregateKind::CountDistinct, Value::Map(pairs)) => Value::BigInt(pairs.len() as i64),
             // A reference to a value set starts with the size of the set.
-            (AggregateKind::CountDistinct, Value::Array(set)) => set.first().cloned().unwrap_or(Value::BigInt(0)),
-            (AggregateKind::Earliest | AggregateKind::Latest, Value::Array(items)) if self.limit.is_none() => {
+            (AggregateKind::CountDistinct, Value::Array(set)) => {
+                set.first().cloned().unwrap_or(Value::BigInt(0))
+            }
+            (AggregateKind::Earliest | AggregateKind::Latest, Value::Array(items))
+                if self.limit.is_none() =>
+            {
                 items.first().cloned().unwrap_or_default()
             }
             _ => state.clone(),
@@ -508,16 +672,28 @@ impl AggregateCall {
 }
 
 fn to_double_array(parts: &[f64]) -> Value {
-    parts.iter().map(|part| Value::Double(*part)).collect::<Vec<_>>().into()
+    parts
+        .iter()
+        .map(|part| Value::Double(*part))
+        .collect::<Vec<_>>()
+        .into()
 }
 
 fn update_sum(state: &mut Value, value: &Value, sign: i64) {
     match (&mut *state, value) {
-        (Value::Int(sum), Value::Int(number)) => *sum = sum.wrapping_add(number.wrapping_mul(sign as i32)),
-        (Value::BigInt(sum), Value::BigInt(number)) => *sum = sum.wrapping_add(number.wrapping_mul(sign)),
+        (Value::Int(sum), Value::Int(number)) => {
+            *sum = sum.wrapping_add(number.wrapping_mul(sign as i32))
+        }
+        (Value::BigInt(sum), Value::BigInt(number)) => {
+            *sum = sum.wrapping_add(number.wrapping_mul(sign))
+        }
         (Value::Double(sum), Value::Double(number)) => *sum += number * sign as f64,
         (Value::Decimal(sum), Value::Decimal(number)) => {
-            let changed = if sign > 0 { sum.add(number) } else { sum.subtract(number) };
+            let changed = if sign > 0 {
+                sum.add(number)
+            } else {
+                sum.subtract(number)
+            };
             **sum = changed.unwrap_or(**sum);
         }
         _ => {}
@@ -532,8 +708,13 @@ fn update_power_sums<T, const N: usize>(
     sign: i64,
     powers: impl Fn(T) -> [f64; N],
 ) {
-    let (Value::Array(parts), Some(value)) = (&*state, value) else { return };
-    let changed = parts.iter().zip(powers(value)).map(|(part, more)| part.as_f64().unwrap_or(0.0) + more * sign as f64);
+    let (Value::Array(parts), Some(value)) = (&*state, value) else {
+        return;
+    };
+    let changed = parts
+        .iter()
+        .zip(powers(value))
+        .map(|(part, more)| part.as_f64().unwrap_or(0.0) + more * sign as f64);
     *state = to_double_array(&changed.collect::<Vec<_>>());
 }
 

@@ -177,11 +177,20 @@ pub(crate) const TEMPORAL_JOIN_FORM: &str =
 
 impl FromClause {
     pub(crate) fn from_source(name: Identifier) -> FromClause {
-        FromClause { name, alias: None, queries: Vec::new(), latest_window_only: false, as_of: None }
+        FromClause {
+            name,
+            alias: None,
+            queries: Vec::new(),
+            latest_window_only: false,
+            as_of: None,
+        }
     }
 
     pub(crate) fn from_queries(name: Identifier, queries: Vec<Select>) -> FromClause {
-        FromClause { queries, ..FromClause::from_source(name) }
+        FromClause {
+            queries,
+            ..FromClause::from_source(name)
+        }
     }
 }
 
@@ -283,9 +292,20 @@ pub(crate) struct CreateHeader {
 /// An `ASSERT` statement in a test script.
 #[derive(Clone, Debug)]
 pub(crate) enum AssertStatement {
-    Values { name: Identifier, columns: Vec<Identifier>, values: Vec<Expression> },
-    Source { name: Identifier, is_table: bool, columns: Vec<ColumnDefinition>, settings: Vec<WithOption> },
-    Topic { name: Identifier },
+    Values {
+        name: Identifier,
+        columns: Vec<Identifier>,
+        values: Vec<Expression>,
+    },
+    Source {
+        name: Identifier,
+        is_table: bool,
+        columns: Vec<ColumnDefinition>,
+        settings: Vec<WithOption>,
+    },
+    Topic {
+        name: Identifier,
+    },
 }
 
 /// A control command for a running query.

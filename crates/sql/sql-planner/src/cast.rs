@@ -20,7 +20,8 @@ pub(crate) fn is_castable(from: &Type, to: &Type) -> bool {
         (Type::Map(k1, v1), Type::Map(k2, v2)) => is_castable(k1, k2) && is_castable(v1, v2),
         (Type::Struct(a), Type::Struct(b)) => {
             let ty = |name| a.iter().find(|(known, _)| known == name).map(|(_, ty)| ty);
-            b.iter().all(|(name, to)| ty(name).is_none_or(|from| is_castable(from, to)))
+            b.iter()
+                .all(|(name, to)| ty(name).is_none_or(|from| is_castable(from, to)))
         }
         _ => false,
     }
@@ -33,15 +34,19 @@ pub(crate) fn is_implicit_cast(from: &Type, to: &Type) -> bool {
         (Type::Null, _) => true,
         (Type::Int, Type::BigInt) | (Type::Date, Type::Timestamp) => true,
         (Type::Decimal(p1, s1), Type::Decimal(p2, s2)) => s1 <= s2 && p1 - s1 <= p2 - s2,
-        (from, Type::Decimal(precision, scale)) => {
-            from.precision_and_scale().is_some_and(|(digits, _)| digits <= precision - scale)
-        }
+        (from, Type::Decimal(precision, scale)) => from
+            .precision_and_scale()
+            .is_some_and(|(digits, _)| digits <= precision - scale),
         (from, Type::Double) => from.is_number(),
         (Type::Array(a), Type::Array(b)) => is_implicit_cast(a, b),
-        (Type::Map(k1, v1), Type::Map(k2, v2)) => is_implicit_cast(k1, k2) && is_implicit_cast(v1, v2),
+        (Type::Map(k1, v1), Type::Map(k2, v2)) => {
+            is_implicit_cast(k1, k2) && is_implicit_cast(v1, v2)
+        }
         (Type::Struct(a), Type::Struct(b)) => {
-            let into =
-                |name: &String, from: &Type| b.iter().any(|(known, to)| known == name && is_implicit_cast(from, to));
+            let into = |name: &String, from: &Type| {
+                b.iter()
+                    .any(|(known, to)| known == name && is_implicit_cast(from, to))
+            };
             a.iter().all(|(name, from)| into(name, from))
         }
         _ => false,
@@ -68,22 +73,42 @@ pub(crate) fn cast(value: &Value, from: &Type, to: &Type) -> Option<Value> {
         (Value::Double(number), Type::Int) => Value::Int(*number as i32),
         (_, Type::Int) => Value::Int(value.as_i64()? as i32),
         (_, Type::BigInt) => Value::BigInt(value.as_i64()?),
-        (_, Type::Decimal(precision, scale)) => Value::decimal(to_decimal(value)?.round_to_type(*precision, *scale)?),
-        (Value::Timestamp(millis), Type::Date) => Value::Date(i32::try_from(millis.div_euclid(86_400_000)).ok()?),
-        (Value::Timestamp(millis), Type::Time) => Value::Time(i32::try_from(millis.rem_euclid(86_400_000)).ok()?),
+        (_, Type::Decimal(precision, scale)) => {
+            Value::decimal(to_decimal(value)?.round_to_type(*precision, *scale)?)
+        }
+        (Value::Timestamp(millis), Type::Date) => {
+            Value::Date(i32::try_from(millis.div_euclid(86_400_000)).ok()?)
+        }
+        (Value::Timestamp(millis), Type::Time) => {
+            Value::Time(i32::try_from(millis.rem_euclid(86_400_000)).ok()?)
+        }
         (Value::Date(days), Type::Timestamp) => Value::Timestamp(i64::from(*days) * 86_400_000),
         (Value::Array(items), Type::Array(to)) => {
             let Type::Array(from) = from else { return None };
-            Value::Array(items.iter().map(|item| cast(item, from, to)).collect::<Option<Arc<[_]>>>()?)
+            Value::Array(
+                items
+                    .iter()
+                    .map(|item| cast(item, from, to))
+                    .collect::<Option<Arc<[_]>>>()?,
+            )
         }
         (Value::Map(pairs), Type::Map(key_to, value_to)) => {
-            let Type::Map(key_from, value_from) = from else { return None };
-            let pairs = pairs.iter().map(|(k, v)| Some((cast(k, key_from, key_to)?, cast(v, value_from, value_to)?)));
+            let Type::Map(key_from, value_from) = from else {
+                return None;
+            };
+            let pairs = pairs
+                .iter()
+                .map(|(k, v)| Some((cast(k, key_from, key_to)?, cast(v, value_from, value_to)?)));
             Value::map(pairs.collect::<Option<Vec<_>>>()?)
         }
         (Value::Struct(values), Type::Struct(to)) => {
-            let Type::Struct(from) = from else { return None };
-            let field = |(name, to): &(String, Type)| match from.iter().position(|(known, _)| known == name) {
+            let Type::Struct(from) = from else {
+                return None;
+            };
+            let field = |(name, to): &(String, Type)| match from
+                .iter()
+                .position(|(known, _)| known == name)
+            {
                 Some(at) => cast(&values[at], &from[at].1, to),
                 None => Some(Value::Null),
             };
@@ -117,7 +142,9 @@ pub(crate) fn parse_value(text: &str, to: &Type) -> Option<Value> {
             Err(_) => Value::BigInt(i64::try_from(Decimal::parse(trimmed)?.integer_part()).ok()?),
         },
         Type::Double => Value::Double(trimmed.parse().ok()?),
-        Type::Decimal(precision, scale) => Value::decimal(Decimal::parse(trimmed)?.round_to_type(*precision, *scale)?),
+        Type::Decimal(precision, scale) => {
+            Value::decimal(Decimal::parse(trimmed)?.round_to_type(*precision, *scale)?)
+        }
         Type::Bytes => Value::Bytes(crate::encoding::read_base64(trimmed)?.into()),
         Type::Date => Value::Date(time::read_date(trimmed)?),
         Type::Time => Value::Time(time::read_time(trimmed)?),
@@ -129,7 +156,8 @@ pub(crate) fn parse_value(text: &str, to: &Type) -> Option<Value> {
 /// Parses `true`, `yes`, `false`, `no`, or any prefix of them.
 pub(crate) fn parse_boolean(text: &str) -> Option<bool> {
     let lower = text.to_ascii_lowercase();
-    let is_prefix_of = |words: [&str; 2]| !lower.is_empty() && words.iter().any(|word| word.starts_with(&lower));
+    let is_prefix_of =
+        |words: [&str; 2]| !lower.is_empty() && words.iter().any(|word| word.starts_with(&lower));
     match () {
         () if is_prefix_of(["true", "yes"]) => Some(true),
         () if is_prefix_of(["false", "no"]) => Some(false),
@@ -179,7 +207,10 @@ fn write_value_text(value: &Value, ty: &Type, to: &mut String) -> Option<()> {
         }
         (Value::Struct(values), Type::Struct(fields)) => {
             to.push_str("Struct{");
-            let set = fields.iter().zip(values.iter()).filter(|(_, value)| !value.is_null());
+            let set = fields
+                .iter()
+                .zip(values.iter())
+                .filter(|(_, value)| !value.is_null());
             for (at, ((name, ty), value)) in set.enumerate() {
                 write!(to, "{}{name}=", if at > 0 { "," } else { "" }).ok()?;
                 write_value_text(value, ty, to)?;
@@ -208,7 +239,10 @@ pub(crate) fn format_double(number: f64) -> String {
     }
     let text = format!("{number:e}");
     let (mantissa, exponent) = text.split_once('e').unwrap_or((&text, "0"));
-    format!("{mantissa}{}E{exponent}", if mantissa.contains('.') { "" } else { ".0" })
+    format!(
+        "{mantissa}{}E{exponent}",
+        if mantissa.contains('.') { "" } else { ".0" }
+    )
 }
 
 #[cfg(test)]
@@ -219,16 +253,34 @@ mod tests {
 
     #[test]
     fn cast_to_string_formats_structs_and_doubles_as_java_does() {
-        let ty = Type::Struct(vec![("A".to_owned(), Type::Int), ("B".to_owned(), Type::array(Type::Int))].into());
+        let ty = Type::Struct(
+            vec![
+                ("A".to_owned(), Type::Int),
+                ("B".to_owned(), Type::array(Type::Int)),
+            ]
+            .into(),
+        );
         let value = Value::Struct(vec![1.into(), Value::from(vec![1.into(), Value::Null])].into());
-        assert_eq!(cast(&value, &ty, &Type::String), Some("Struct{A=1,B=[1, null]}".into()));
-        assert_eq!([0.1, 1e10, 12.5e-5, 3.0].map(format_double), ["0.1", "1.0E10", "1.25E-4", "3.0"]);
+        assert_eq!(
+            cast(&value, &ty, &Type::String),
+            Some("Struct{A=1,B=[1, null]}".into())
+        );
+        assert_eq!(
+            [0.1, 1e10, 12.5e-5, 3.0].map(format_double),
+            ["0.1", "1.0E10", "1.25E-4", "3.0"]
+        );
     }
 
     #[test]
     fn cast_from_string_parses_valid_text_and_rejects_invalid_text() {
-        assert_eq!(cast(&"12.7".into(), &Type::String, &Type::Int), Some(12.into()));
+        assert_eq!(
+            cast(&"12.7".into(), &Type::String, &Type::Int),
+            Some(12.into())
+        );
         assert_eq!(cast(&"x".into(), &Type::String, &Type::Int), None);
-        assert_eq!(["tr", "N", "maybe"].map(parse_boolean), [Some(true), Some(false), None]);
+        assert_eq!(
+            ["tr", "N", "maybe"].map(parse_boolean),
+            [Some(true), Some(false), None]
+        );
     }
 }

@@ -42,7 +42,14 @@ pub(crate) struct Column {
 impl Column {
     /// Returns this column as it appears in a result that no longer has the key of the column's source.
     pub(crate) fn without_key_role(&self) -> Column {
-        Column { role: if self.role == ColumnRole::Key { ColumnRole::Value } else { self.role }, ..self.clone() }
+        Column {
+            role: if self.role == ColumnRole::Key {
+                ColumnRole::Value
+            } else {
+                self.role
+            },
+            ..self.clone()
+        }
     }
 }
 
@@ -53,7 +60,11 @@ pub(crate) type UserDefinedTypes = BTreeMap<String, Type>;
 /// the query.
 pub(crate) trait CallResolver {
     /// Compiles an expression, or returns `None` to leave it to the compiler.
-    fn resolve_call(&mut self, compiler: &mut Compiler<'_>, written: &Expression) -> Result<Option<Expr>>;
+    fn resolve_call(
+        &mut self,
+        compiler: &mut Compiler<'_>,
+        written: &Expression,
+    ) -> Result<Option<Expr>>;
 }
 
 /// The context in which expressions are compiled.
@@ -70,7 +81,11 @@ pub(crate) struct Compiler<'a> {
 }
 
 impl<'a> Compiler<'a> {
-    pub(crate) fn new(columns: &'a [Column], types: &'a UserDefinedTypes, clock: Clock) -> Compiler<'a> {
+    pub(crate) fn new(
+        columns: &'a [Column],
+        types: &'a UserDefinedTypes,
+        clock: Clock,
+    ) -> Compiler<'a> {
         Compiler {
             columns,
             types,
@@ -86,7 +101,10 @@ impl<'a> Compiler<'a> {
     pub(crate) fn compile_condition(&mut self, written: &Expression) -> Result<Expr> {
         let test = self.compile(written)?;
         if test.ty != Type::Boolean {
-            return error_at(written.pos, format!("a condition must be BOOLEAN, not {}", test.ty));
+            return error_at(
+                written.pos,
+                format!("a condition must be BOOLEAN, not {}", test.ty),
+            );
         }
         Ok(test)
     }
@@ -112,11 +130,21 @@ impl<'a> Compiler<'a> {
     fn widen(&self, at: usize, found: Expr, to: &Type) -> Result<Expr> {
         match () {
             () if found.ty == *to => Ok(found),
-            () if is_implicit_cast(&found.ty, to) => Ok(Expr { kind: ExprKind::Cast(Box::new(found)), ty: to.clone() }),
-            () if is_castable(&found.ty, to) => {
-                error_at(at, format!("type mismatch: found {}, expected {to}; use CAST(.. AS {to})", found.ty))
-            }
-            () => error_at(at, format!("type mismatch: found {}, expected {to}", found.ty)),
+            () if is_implicit_cast(&found.ty, to) => Ok(Expr {
+                kind: ExprKind::Cast(Box::new(found)),
+                ty: to.clone(),
+            }),
+            () if is_castable(&found.ty, to) => error_at(
+                at,
+                format!(
+                    "type mismatch: found {}, expected {to}; use CAST(.. AS {to})",
+                    found.ty
+                ),
+            ),
+            () => error_at(
+                at,
+                format!("type mismatch: found {}, expected {to}", found.ty),
+            ),
         }
     }
 
@@ -126,7 +154,9 @@ impl<'a> Compiler<'a> {
         // saves stack space on long operator chains, which cause the deepest recursion.
         let compiled = match (self.compile_via_call_resolver(written)?, &written.kind) {
             (Some(call), _) => Ok(call),
-            (None, Written::Binary(operator, a, b)) => self.compile_binary(written.pos, *operator, a, b),
+            (None, Written::Binary(operator, a, b)) => {
+                self.compile_binary(written.pos, *operator, a, b)
+            }
             (None, _) => self.compile_non_binary_expr(written),
         }?;
         if compiled.as_column().is_none() {
@@ -140,7 +170,12 @@ impl<'a> Compiler<'a> {
     fn add_to_operator_count(&mut self, at: usize, operators: usize) -> Result<()> {
         self.size += operators;
         if self.size > EXPRESSION_SIZE_MAX {
-            return error_at(at, format!("this expression is too large; the limit is {EXPRESSION_SIZE_MAX} operators"));
+            return error_at(
+                at,
+                format!(
+                    "this expression is too large; the limit is {EXPRESSION_SIZE_MAX} operators"
+                ),
+            );
         }
         Ok(())
     }
@@ -148,7 +183,9 @@ impl<'a> Compiler<'a> {
     /// Compiles an aggregate or table function call through the [`CallResolver`]. Returns `None` if the resolver does
     /// not handle the expression.
     fn compile_via_call_resolver(&mut self, written: &Expression) -> Result<Option<Expr>> {
-        let Some(calls) = self.call_resolver.take() else { return Ok(None) };
+        let Some(calls) = self.call_resolver.take() else {
+            return Ok(None);
+        };
         let resolved = calls.resolve_call(self, written);
         self.call_resolver = Some(calls);
         resolved
@@ -160,14 +197,21 @@ impl<'a> Compiler<'a> {
         }
         let at = written.pos;
         let (kind, ty) = match &written.kind {
-            Written::Column { table: Some(parent), name } if self.names_struct(parent) => {
-                self.compile_dotted_field(at, parent, name)?
-            }
+            Written::Column {
+                table: Some(parent),
+                name,
+            } if self.names_struct(parent) => self.compile_dotted_field(at, parent, name)?,
             Written::Interval { .. } => return error_at(at, standard::MISPLACED_INTERVAL),
             Written::RowNumber(_) => return error_at(at, standard::MISPLACED_ROW_NUMBER),
             Written::OverAggregate(_) => return error_at(at, standard::MISPLACED_OVER_AGGREGATE),
-            Written::Column { table, name } => return self.compile_column(at, table.as_deref(), name),
-            Written::Call { name, arguments, has_star_argument } => {
+            Written::Column { table, name } => {
+                return self.compile_column(at, table.as_deref(), name);
+            }
+            Written::Call {
+                name,
+                arguments,
+                has_star_argument,
+            } => {
                 return self.compile_call(at, name, arguments, *has_star_argument);
             }
             Written::Lambda { .. } => {
@@ -184,22 +228,36 @@ impl<'a> Compiler<'a> {
                 let ty = a.ty.clone();
                 (ExprKind::Negate(Box::new(a)), ty)
             }
-            Written::Not(a) => (ExprKind::Not(Box::new(self.compile_condition(a)?)), Type::Boolean),
+            Written::Not(a) => (
+                ExprKind::Not(Box::new(self.compile_condition(a)?)),
+                Type::Boolean,
+            ),
             Written::Between { value, low, high } => {
                 let low = self.compile_comparison(at, ComparisonOp::GreaterOrEqual, value, low)?;
                 let high = self.compile_comparison(at, ComparisonOp::LessOrEqual, value, high)?;
                 (ExprKind::And(Box::new(low), Box::new(high)), Type::Boolean)
             }
             Written::In { value, list } => self.compile_in_list(value, list)?,
-            Written::Like { value, pattern, escape } => {
-                let (value, pattern) =
-                    (self.compile_as_type(value, &Type::String)?, self.compile_as_type(pattern, &Type::String)?);
-                (ExprKind::Like(Box::new(value), Box::new(pattern), *escape), Type::Boolean)
+            Written::Like {
+                value,
+                pattern,
+                escape,
+            } => {
+                let (value, pattern) = (
+                    self.compile_as_type(value, &Type::String)?,
+                    self.compile_as_type(pattern, &Type::String)?,
+                );
+                (
+                    ExprKind::Like(Box::new(value), Box::new(pattern), *escape),
+                    Type::Boolean,
+                )
             }
             Written::IsNull(a) => (ExprKind::IsNull(Box::new(self.compile(a)?)), Type::Boolean),
-            Written::Case { operand, when_clauses, else_result } => {
-                self.compile_case(at, operand, when_clauses, else_result)?
-            }
+            Written::Case {
+                operand,
+                when_clauses,
+                else_result,
+            } => self.compile_case(at, operand, when_clauses, else_result)?,
             Written::TypedLiteral(text, ty) => {
                 return self.parse_string_literal(at, text, &Type::resolve(ty, self.types)?);
             }
@@ -207,8 +265,12 @@ impl<'a> Compiler<'a> {
             Written::Index(a, index) => self.compile_subscript(at, a, index)?,
             Written::Field(a, name) => self.compile_field_access(at, a, name)?,
             Written::Query(_) => {
-                let fix = "move the subquery to WHERE, or select it as a column in FROM (SELECT ..)";
-                return error_at(at, format!("a continuous query cannot have a subquery here; {fix}"));
+                let fix =
+                    "move the subquery to WHERE, or select it as a column in FROM (SELECT ..)";
+                return error_at(
+                    at,
+                    format!("a continuous query cannot have a subquery here; {fix}"),
+                );
             }
             _ => return self.compile_collection(written),
         };
@@ -217,23 +279,48 @@ impl<'a> Compiler<'a> {
 
     fn compile_column(&self, at: usize, table: Option<&str>, name: &str) -> Result<Expr> {
         if table.is_none()
-            && let Some(local) = self.lambda_parameters.iter().rposition(|(known, _)| known == name)
+            && let Some(local) = self
+                .lambda_parameters
+                .iter()
+                .rposition(|(known, _)| known == name)
         {
-            return Ok(Expr { kind: ExprKind::Local(local), ty: self.lambda_parameters[local].1.clone() });
+            return Ok(Expr {
+                kind: ExprKind::Local(local),
+                ty: self.lambda_parameters[local].1.clone(),
+            });
         }
         let found = self.resolve_column_index(at, table, name)?;
         Ok(Expr::column(found, self.columns[found].sql_type.clone()))
     }
 
     /// Resolves a column name to its index.
-    pub(crate) fn resolve_column_index(&self, at: usize, table: Option<&str>, name: &str) -> Result<usize> {
-        let table = table.map(|table| stored_name(table, |table| self.columns.iter().any(|one| one.table == table)));
+    pub(crate) fn resolve_column_index(
+        &self,
+        at: usize,
+        table: Option<&str>,
+        name: &str,
+    ) -> Result<usize> {
+        let table = table.map(|table| {
+            stored_name(table, |table| {
+                self.columns.iter().any(|one| one.table == table)
+            })
+        });
         let table = table.as_deref();
         let is_in_source = |column: &Column| table.is_none_or(|table| column.table == table);
-        let name = stored_name(name, |name| self.columns.iter().any(|one| one.name == name && is_in_source(one)));
+        let name = stored_name(name, |name| {
+            self.columns
+                .iter()
+                .any(|one| one.name == name && is_in_source(one))
+        });
         let name = &*name;
-        let is_match = |column: &&Column| column.name == name && table.is_none_or(|table| column.table == table);
-        let mut found = self.columns.iter().enumerate().filter(|(_, column)| is_match(column));
+        let is_match = |column: &&Column| {
+            column.name == name && table.is_none_or(|table| column.table == table)
+        };
+        let mut found = self
+            .columns
+            .iter()
+            .enumerate()
+            .filter(|(_, column)| is_match(column));
         match (found.next(), found.next()) {
             (Some((index, _)), None) => Ok(index),
             (Some((_, one)), Some((_, other))) => {
@@ -251,18 +338,30 @@ impl<'a> Compiler<'a> {
                 {
                     return error_at(at, format!("unknown source {table} in this query"));
                 }
-                let visible = self
-                    .columns
-                    .iter()
-                    .filter(|column| matches!(column.role, ColumnRole::Key | ColumnRole::Value | ColumnRole::Header));
-                let candidates = visible.filter(|column| table.is_none_or(|table| column.table == table));
+                let visible = self.columns.iter().filter(|column| {
+                    matches!(
+                        column.role,
+                        ColumnRole::Key | ColumnRole::Value | ColumnRole::Header
+                    )
+                });
+                let candidates =
+                    visible.filter(|column| table.is_none_or(|table| column.table == table));
                 let known: Vec<&str> = candidates.map(|column| column.name.as_str()).collect();
-                error_at(at, format!("unknown column {name}{}", unknown_name_hint(name, &known)))
+                error_at(
+                    at,
+                    format!("unknown column {name}{}", unknown_name_hint(name, &known)),
+                )
             }
         }
     }
 
-    fn compile_binary(&mut self, at: usize, operator: BinaryOp, a: &Expression, b: &Expression) -> Result<Expr> {
+    fn compile_binary(
+        &mut self,
+        at: usize,
+        operator: BinaryOp,
+        a: &Expression,
+        b: &Expression,
+    ) -> Result<Expr> {
         let comparison = match operator {
             BinaryOp::Equal => ComparisonOp::Equal,
             BinaryOp::NotEqual => ComparisonOp::NotEqual,
@@ -271,15 +370,35 @@ impl<'a> Compiler<'a> {
             BinaryOp::Greater => ComparisonOp::Greater,
             BinaryOp::GreaterOrEqual => ComparisonOp::GreaterOrEqual,
             BinaryOp::And | BinaryOp::Or => {
-                let (a, b) = (Box::new(self.compile_condition(a)?), Box::new(self.compile_condition(b)?));
-                let kind = if operator == BinaryOp::And { ExprKind::And(a, b) } else { ExprKind::Or(a, b) };
-                return Ok(Expr { kind, ty: Type::Boolean });
+                let (a, b) = (
+                    Box::new(self.compile_condition(a)?),
+                    Box::new(self.compile_condition(b)?),
+                );
+                let kind = if operator == BinaryOp::And {
+                    ExprKind::And(a, b)
+                } else {
+                    ExprKind::Or(a, b)
+                };
+                return Ok(Expr {
+                    kind,
+                    ty: Type::Boolean,
+                });
             }
             BinaryOp::IsDistinctFrom | BinaryOp::IsNotDistinctFrom => {
                 let (a, b) = self.compile_operands(at, a, b)?;
-                let test = Expr { kind: ExprKind::IsDistinctFrom(Box::new(a), Box::new(b)), ty: Type::Boolean };
+                let test = Expr {
+                    kind: ExprKind::IsDistinctFrom(Box::new(a), Box::new(b)),
+                    ty: Type::Boolean,
+                };
                 let is_not = operator == BinaryOp::IsNotDistinctFrom;
-                return Ok(if is_not { Expr { kind: ExprKind::Not(Box::new(test)), ty: Type::Boolean } } else { test });
+                return Ok(if is_not {
+                    Expr {
+                        kind: ExprKind::Not(Box::new(test)),
+                        ty: Type::Boolean,
+                    }
+                } else {
+                    test
+                });
             }
             BinaryOp::Concat
             | BinaryOp::Add
@@ -304,15 +423,32 @@ impl<'a> Compiler<'a> {
             return error_at(at, "cannot compare with NULL; write IS NULL or IS NOT NULL");
         }
         let (a, b) = self.compile_operands(at, a, b)?;
-        let has_order = !matches!(a.ty, Type::Array(_) | Type::Map(..) | Type::Struct(_) | Type::Boolean);
+        let has_order = !matches!(
+            a.ty,
+            Type::Array(_) | Type::Map(..) | Type::Struct(_) | Type::Boolean
+        );
         if !has_order && !matches!(comparison, ComparisonOp::Equal | ComparisonOp::NotEqual) {
-            return error_at(at, format!("{} values cannot be ordered; compare them only with = or <>", a.ty));
+            return error_at(
+                at,
+                format!(
+                    "{} values cannot be ordered; compare them only with = or <>",
+                    a.ty
+                ),
+            );
         }
-        Ok(Expr { kind: ExprKind::Compare(comparison, Box::new(a), Box::new(b)), ty: Type::Boolean })
+        Ok(Expr {
+            kind: ExprKind::Compare(comparison, Box::new(a), Box::new(b)),
+            ty: Type::Boolean,
+        })
     }
 
     /// Compiles two comparison operands and coerces them to a common type.
-    fn compile_operands(&mut self, at: usize, a: &Expression, b: &Expression) -> Result<(Expr, Expr)> {
+    fn compile_operands(
+        &mut self,
+        at: usize,
+        a: &Expression,
+        b: &Expression,
+    ) -> Result<(Expr, Expr)> {
         let (left, right) = match (&a.kind, &b.kind) {
             (Written::Text(_), Written::Text(_)) => (self.compile(a)?, self.compile(b)?),
             (_, Written::Text(text)) => {
@@ -328,7 +464,10 @@ impl<'a> Compiler<'a> {
         };
         match cast_to_common_type(left, right) {
             Ok(pair) => Ok(pair),
-            Err((left, right)) => error_at(at, format!("{left} and {right} cannot be compared; CAST one of them")),
+            Err((left, right)) => error_at(
+                at,
+                format!("{left} and {right} cannot be compared; CAST one of them"),
+            ),
         }
     }
 
@@ -336,7 +475,10 @@ impl<'a> Compiler<'a> {
     /// that can be compared with `value`.
     fn coerce_string_operand(&self, at: usize, value: &Expr, text: &str) -> Result<Expr> {
         if let ExprKind::Column(column) = value.kind
-            && self.columns.get(column).is_some_and(|column| column.role == ColumnRole::Time)
+            && self
+                .columns
+                .get(column)
+                .is_some_and(|column| column.role == ColumnRole::Time)
             && let Some(millis) = crate::time::read_timestamp(text)
         {
             return Ok(Expr::literal(millis.into(), Type::BigInt));
@@ -350,15 +492,25 @@ impl<'a> Compiler<'a> {
         }
     }
 
-    fn compile_arithmetic(&mut self, at: usize, operator: BinaryOp, a: &Expression, b: &Expression) -> Result<Expr> {
-        if matches!(a.kind, Written::Interval { .. }) || matches!(b.kind, Written::Interval { .. }) {
+    fn compile_arithmetic(
+        &mut self,
+        at: usize,
+        operator: BinaryOp,
+        a: &Expression,
+        b: &Expression,
+    ) -> Result<Expr> {
+        if matches!(a.kind, Written::Interval { .. }) || matches!(b.kind, Written::Interval { .. })
+        {
             return self.compile_interval_arithmetic(at, operator, a, b);
         }
         let (a, b) = (self.compile(a)?, self.compile(b)?);
         let is_joined = matches!(operator, BinaryOp::Add | BinaryOp::Concat);
         if is_joined && a.ty == b.ty && matches!(a.ty, Type::String | Type::Bytes) {
             let ty = a.ty.clone();
-            return Ok(Expr { kind: ExprKind::Concat(Box::new(a), Box::new(b)), ty });
+            return Ok(Expr {
+                kind: ExprKind::Concat(Box::new(a), Box::new(b)),
+                ty,
+            });
         }
         let operator = match operator {
             BinaryOp::Add => ArithmeticOp::Add,
@@ -369,37 +521,65 @@ impl<'a> Compiler<'a> {
             _ => {
                 return error_at(
                     at,
-                    format!("the || operator requires strings, not {} and {}; use CAST(.. AS STRING)", a.ty, b.ty),
+                    format!(
+                        "the || operator requires strings, not {} and {}; use CAST(.. AS STRING)",
+                        a.ty, b.ty
+                    ),
                 );
             }
         };
         let Some(ty) = arithmetic_result_type(operator, &a.ty, &b.ty) else {
-            return error_at(at, format!("cannot apply this operator to {} and {}; CAST one of them", a.ty, b.ty));
+            return error_at(
+                at,
+                format!(
+                    "cannot apply this operator to {} and {}; CAST one of them",
+                    a.ty, b.ty
+                ),
+            );
         };
         let to = |value: Expr| match &ty {
             ty if value.ty == *ty || matches!(ty, Type::Decimal(..)) => Box::new(value),
-            ty => Box::new(Expr { kind: ExprKind::Cast(Box::new(value)), ty: ty.clone() }),
+            ty => Box::new(Expr {
+                kind: ExprKind::Cast(Box::new(value)),
+                ty: ty.clone(),
+            }),
         };
-        Ok(Expr { kind: ExprKind::Arithmetic(operator, to(a), to(b)), ty })
+        Ok(Expr {
+            kind: ExprKind::Arithmetic(operator, to(a), to(b)),
+            ty,
+        })
     }
 
-    fn compile_in_list(&mut self, value: &Expression, list: &[Expression]) -> Result<(ExprKind, Type)> {
+    fn compile_in_list(
+        &mut self,
+        value: &Expression,
+        list: &[Expression],
+    ) -> Result<(ExprKind, Type)> {
         let found = self.compile(value)?;
         // Group the items of the `IN` list by their comparison type, which is the type that both the item and the
         // tested value are converted to.
         let mut groups = vec![(found.ty.clone(), Vec::new())];
-        for item in list.iter().filter(|item| !matches!(item.kind, Written::Null)) {
+        for item in list
+            .iter()
+            .filter(|item| !matches!(item.kind, Written::Null))
+        {
             let other = match &item.kind {
                 Written::Text(text) => self.coerce_string_operand(item.pos, &found, text)?,
                 _ => self.compile_with_type_hint(item, &found.ty)?,
             };
             // If the tested value is a string, cast the non-string items of the `IN` list to strings.
             let other = match found.ty == Type::String && other.ty != Type::String {
-                true => Expr { kind: ExprKind::Cast(Box::new(other)), ty: Type::String },
+                true => Expr {
+                    kind: ExprKind::Cast(Box::new(other)),
+                    ty: Type::String,
+                },
                 false => other,
             };
             let Some(common) = comparison_type(&found.ty, &other.ty) else {
-                return error_at(item.pos, format!("type mismatch: found {}, expected {}", other.ty, found.ty));
+                return error_at(
+                    item.pos,
+                    format!("type mismatch: found {}, expected {}", other.ty, found.ty),
+                );
             };
             let other = cast_to(other, &common);
             match groups.iter().position(|(ty, _)| *ty == common) {
@@ -408,15 +588,21 @@ impl<'a> Compiler<'a> {
                 None => {
                     return error_at(
                         item.pos,
-                        format!("this list has more than {MAX_IN_LIST_TYPES} types; CAST its items"),
+                        format!(
+                            "this list has more than {MAX_IN_LIST_TYPES} types; CAST its items"
+                        ),
                     );
                 }
             }
         }
         self.add_to_operator_count(value.pos, found.operator_count() * (groups.len() - 1))?;
-        let boolean = |kind| Expr { kind, ty: Type::Boolean };
-        let tests =
-            groups.into_iter().map(|(ty, items)| boolean(ExprKind::In(Box::new(cast_to(found.clone(), &ty)), items)));
+        let boolean = |kind| Expr {
+            kind,
+            ty: Type::Boolean,
+        };
+        let tests = groups
+            .into_iter()
+            .map(|(ty, items)| boolean(ExprKind::In(Box::new(cast_to(found.clone(), &ty)), items)));
         let test = tests
             .reduce(|a, b| boolean(ExprKind::Or(Box::new(a), Box::new(b))))
             .expect("there should be at least one group");
@@ -433,7 +619,9 @@ impl<'a> Compiler<'a> {
         let mut tests = Vec::new();
         for (when, _) in whens {
             tests.push(match operand {
-                Some(operand) => self.compile_comparison(when.pos, ComparisonOp::Equal, operand, when)?,
+                Some(operand) => {
+                    self.compile_comparison(when.pos, ComparisonOp::Equal, operand, when)?
+                }
                 None => self.compile_condition(when)?,
             });
         }
@@ -444,10 +632,20 @@ impl<'a> Compiler<'a> {
             .collect();
         let (mut results, ty) = self.compile_to_common_type(&results)?;
         if ty == Type::Null {
-            return error_at(at, "cannot infer the type because all results are NULL; CAST one of them");
+            return error_at(
+                at,
+                "cannot infer the type because all results are NULL; CAST one of them",
+            );
         }
-        let otherwise = if otherwise.is_some() { results.pop().map(Box::new) } else { None };
-        Ok((ExprKind::Case(tests.into_iter().zip(results).collect(), otherwise), ty))
+        let otherwise = if otherwise.is_some() {
+            results.pop().map(Box::new)
+        } else {
+            None
+        };
+        Ok((
+            ExprKind::Case(tests.into_iter().zip(results).collect(), otherwise),
+            ty,
+        ))
     }
 
     fn compile_cast(&mut self, at: usize, value: &Expression, to: &TypeName) -> Result<Expr> {
@@ -455,33 +653,62 @@ impl<'a> Compiler<'a> {
         if !is_castable(&value.ty, &to) {
             return error_at(at, format!("{} cannot be cast to {to}", value.ty));
         }
-        Ok(Expr { kind: ExprKind::Cast(Box::new(value)), ty: to })
+        Ok(Expr {
+            kind: ExprKind::Cast(Box::new(value)),
+            ty: to,
+        })
     }
 
-    fn compile_subscript(&mut self, at: usize, value: &Expression, index: &Expression) -> Result<(ExprKind, Type)> {
+    fn compile_subscript(
+        &mut self,
+        at: usize,
+        value: &Expression,
+        index: &Expression,
+    ) -> Result<(ExprKind, Type)> {
         let value = self.compile(value)?;
         match value.ty.clone() {
             Type::Array(ty) => {
                 let found = self.compile(index)?;
                 if !matches!(found.ty, Type::Int | Type::BigInt) {
-                    return error_at(index.pos, format!("an array index must be an integer, not {}", found.ty));
+                    return error_at(
+                        index.pos,
+                        format!("an array index must be an integer, not {}", found.ty),
+                    );
                 }
-                Ok((ExprKind::Item(Box::new(value), Box::new(found)), (*ty).clone()))
+                Ok((
+                    ExprKind::Item(Box::new(value), Box::new(found)),
+                    (*ty).clone(),
+                ))
             }
             Type::Map(key, ty) => {
                 let key = self.compile_as_type(index, &key)?;
-                Ok((ExprKind::Entry(Box::new(value), Box::new(key)), (*ty).clone()))
+                Ok((
+                    ExprKind::Entry(Box::new(value), Box::new(key)),
+                    (*ty).clone(),
+                ))
             }
-            ty => error_at(at, format!("a subscript [..] requires an ARRAY or a MAP, not {ty}")),
+            ty => error_at(
+                at,
+                format!("a subscript [..] requires an ARRAY or a MAP, not {ty}"),
+            ),
         }
     }
 
-    fn compile_call(&mut self, at: usize, name: &str, arguments: &[Expression], star: bool) -> Result<Expr> {
+    fn compile_call(
+        &mut self,
+        at: usize,
+        name: &str,
+        arguments: &[Expression],
+        star: bool,
+    ) -> Result<Expr> {
         if let Some(walk) = lambdas::find_higher_order_fn(name) {
             return self.compile_higher_order(at, name, walk, arguments);
         }
         if crate::aggregates::find_aggregate(name).is_some() {
-            return error_at(at, format!("aggregate function {name} is allowed only in SELECT or HAVING"));
+            return error_at(
+                at,
+                format!("aggregate function {name} is allowed only in SELECT or HAVING"),
+            );
         }
         match (name, arguments, functions::find(name)) {
             ("MOD", [a, b], _) => self.compile_arithmetic(at, BinaryOp::Remainder, a, b),
@@ -494,17 +721,34 @@ impl<'a> Compiler<'a> {
         }
     }
 
-    fn compile_function_call(&mut self, at: usize, name: &str, arguments: &[Expression], star: bool) -> Result<Expr> {
+    fn compile_function_call(
+        &mut self,
+        at: usize,
+        name: &str,
+        arguments: &[Expression],
+        star: bool,
+    ) -> Result<Expr> {
         if let Some(ty) = functions::current_time_type(name, arguments.len()) {
-            return Ok(Expr { kind: ExprKind::Now(self.clock), ty });
+            return Ok(Expr {
+                kind: ExprKind::Now(self.clock),
+                ty,
+            });
         }
         if let ("TO_JSON_STRING", [value]) = (name, arguments) {
-            return Ok(Expr { kind: ExprKind::Json(Box::new(self.compile(value)?)), ty: Type::String });
+            return Ok(Expr {
+                kind: ExprKind::Json(Box::new(self.compile(value)?)),
+                ty: Type::String,
+            });
         }
         let Some(function) = functions::find(name) else {
-            let known: Vec<&str> =
-                functions::FUNCTIONS_BY_CATEGORY.iter().flat_map(|all| all.iter().map(|known| known.name)).collect();
-            return error_at(at, format!("unknown function {name}{}", suggest_name(name, &known)));
+            let known: Vec<&str> = functions::FUNCTIONS_BY_CATEGORY
+                .iter()
+                .flat_map(|all| all.iter().map(|known| known.name))
+                .collect();
+            return error_at(
+                at,
+                format!("unknown function {name}{}", suggest_name(name, &known)),
+            );
         };
         if star {
             return error_at(at, format!("{name} takes values, not *"));
@@ -512,7 +756,9 @@ impl<'a> Compiler<'a> {
         if function.is_table_function && !std::mem::take(&mut self.allows_table_functions) {
             return error_at(
                 at,
-                format!("table function {name} is allowed only in SELECT, and not inside another table function"),
+                format!(
+                    "table function {name} is allowed only in SELECT, and not inside another table function"
+                ),
             );
         }
         let (written, mut arguments) = (arguments, Vec::new());
@@ -524,9 +770,10 @@ impl<'a> Compiler<'a> {
         for (index, argument) in written.iter().enumerate().skip(arguments.len()) {
             // A time unit argument is written without quotes, so the parser has read it as a column name.
             arguments.push(match &argument.kind {
-                Written::Column { table: None, name: unit }
-                    if index == 0 && function.overload_signatures.starts_with("UNIT") =>
-                {
+                Written::Column {
+                    table: None,
+                    name: unit,
+                } if index == 0 && function.overload_signatures.starts_with("UNIT") => {
                     if crate::parser::time_unit_ms(unit).is_none() {
                         return error_at(
                             argument.pos,
@@ -538,18 +785,37 @@ impl<'a> Compiler<'a> {
                 _ => self.compile(argument)?,
             });
         }
-        let types: Vec<Type> = arguments.iter().map(|argument| argument.ty.clone()).collect();
+        let types: Vec<Type> = arguments
+            .iter()
+            .map(|argument| argument.ty.clone())
+            .collect();
         let Some(signature) = function.signature(&types) else {
             let types: Vec<String> = types.iter().map(Type::to_string).collect();
-            return error_at(at, format!("{name} does not accept ({}); usage: {}", types.join(", "), function.usage()));
+            return error_at(
+                at,
+                format!(
+                    "{name} does not accept ({}); usage: {}",
+                    types.join(", "),
+                    function.usage()
+                ),
+            );
         };
-        let arguments = arguments.into_iter().zip(signature.arguments).map(|(argument, to)| match argument.ty == to {
-            true => argument,
-            false if to == Type::Null => argument,
-            false => Expr { kind: ExprKind::Cast(Box::new(argument)), ty: to },
-        });
+        let arguments = arguments
+            .into_iter()
+            .zip(signature.arguments)
+            .map(|(argument, to)| match argument.ty == to {
+                true => argument,
+                false if to == Type::Null => argument,
+                false => Expr {
+                    kind: ExprKind::Cast(Box::new(argument)),
+                    ty: to,
+                },
+            });
         let ty = functions::result_type(function.name, signature.result, written.len());
-        Ok(Expr { kind: ExprKind::Call(function, arguments.collect()), ty })
+        Ok(Expr {
+            kind: ExprKind::Call(function, arguments.collect()),
+            ty,
+        })
     }
 }
 
@@ -564,9 +830,10 @@ fn compile_literal(written: &Expression) -> Option<Expr> {
         Written::Int(number) => Expr::literal((*number).into(), Type::Int),
         Written::BigInt(number) => Expr::literal((*number).into(), Type::BigInt),
         Written::Double(number) => Expr::literal((*number).into(), Type::Double),
-        Written::Decimal(number) => {
-            Expr::literal(Value::decimal(*number), Type::Decimal(number.precision(), number.scale))
-        }
+        Written::Decimal(number) => Expr::literal(
+            Value::decimal(*number),
+            Type::Decimal(number.precision(), number.scale),
+        ),
         Written::Text(text) => Expr::literal(text.as_str().into(), Type::String),
         _ => return None,
     })
@@ -574,7 +841,14 @@ fn compile_literal(written: &Expression) -> Option<Expr> {
 
 /// Wraps an expression in a cast, unless it already has the type.
 pub(crate) fn cast_to(value: Expr, to: &Type) -> Expr {
-    if value.ty == *to { value } else { Expr { kind: ExprKind::Cast(Box::new(value)), ty: to.clone() } }
+    if value.ty == *to {
+        value
+    } else {
+        Expr {
+            kind: ExprKind::Cast(Box::new(value)),
+            ty: to.clone(),
+        }
+    }
 }
 
 /// Returns the type to which values of types `a` and `b` are converted in order to compare them.
@@ -601,7 +875,10 @@ fn parse_number(text: &str) -> Option<Expr> {
             Ok(integer) => Expr::literal(integer.into(), Type::Int),
             Err(_) => Expr::literal(integer.into(), Type::BigInt),
         },
-        Err(_) => Expr::literal(Value::decimal(number), Type::Decimal(number.precision(), number.scale)),
+        Err(_) => Expr::literal(
+            Value::decimal(number),
+            Type::Decimal(number.precision(), number.scale),
+        ),
     })
 }
 
@@ -610,7 +887,10 @@ fn arithmetic_result_type(operator: ArithmeticOp, a: &Type, b: &Type) -> Option<
     if !a.is_number() || !b.is_number() {
         return None;
     }
-    if !matches!((a, b), (Type::Decimal(..), _) | (_, Type::Decimal(..))) || *a == Type::Double || *b == Type::Double {
+    if !matches!((a, b), (Type::Decimal(..), _) | (_, Type::Decimal(..)))
+        || *a == Type::Double
+        || *b == Type::Double
+    {
         return a.common_supertype(b);
     }
     let ((p1, s1), (p2, s2)) = (a.precision_and_scale()?, b.precision_and_scale()?);
@@ -640,7 +920,10 @@ fn unknown_name_hint(name: &str, known: &[&str]) -> String {
 /// Suggests the known name that was probably meant.
 pub(crate) fn suggest_name(name: &str, known: &[&str]) -> String {
     let upper = name.to_uppercase();
-    let near = known.iter().map(|known| (edit_distance(&upper, &known.to_uppercase()), known)).min();
+    let near = known
+        .iter()
+        .map(|known| (edit_distance(&upper, &known.to_uppercase()), known))
+        .min();
     match near {
         Some((steps, known)) if steps <= 1 + name.len() / 4 => format!("; is {known} meant?"),
         _ => String::new(),

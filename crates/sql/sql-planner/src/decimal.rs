@@ -43,7 +43,11 @@ fn divide_rounded(number: i128, by: i128, rounding: Rounding) -> i128 {
         return quotient;
     }
     let is_negative = (number < 0) != (by < 0);
-    let away_from_zero = if is_negative { quotient - 1 } else { quotient + 1 };
+    let away_from_zero = if is_negative {
+        quotient - 1
+    } else {
+        quotient + 1
+    };
     let rounds_away = match rounding {
         Rounding::Down => false,
         Rounding::Floor => is_negative,
@@ -51,7 +55,11 @@ fn divide_rounded(number: i128, by: i128, rounding: Rounding) -> i128 {
         Rounding::HalfUp => rest.unsigned_abs() >= by.unsigned_abs() - rest.unsigned_abs(),
         Rounding::HalfDown => rest.unsigned_abs() > by.unsigned_abs() - rest.unsigned_abs(),
     };
-    if rounds_away { away_from_zero } else { quotient }
+    if rounds_away {
+        away_from_zero
+    } else {
+        quotient
+    }
 }
 
 impl Decimal {
@@ -88,7 +96,11 @@ impl Decimal {
 
     /// Returns the number's precision: its number of digits, or its scale if that is larger.
     pub(crate) fn precision(&self) -> u32 {
-        let digits = self.unscaled.unsigned_abs().checked_ilog10().map_or(1, |log| log + 1);
+        let digits = self
+            .unscaled
+            .unsigned_abs()
+            .checked_ilog10()
+            .map_or(1, |log| log + 1);
         digits.max(self.scale)
     }
 
@@ -96,7 +108,9 @@ impl Decimal {
     pub(crate) fn with_scale(&self, scale: u32, rounding: Rounding) -> Option<Decimal> {
         let unscaled = match scale.cmp(&self.scale) {
             Ordering::Equal => self.unscaled,
-            Ordering::Greater => self.unscaled.checked_mul(power_of_ten(scale - self.scale)?)?,
+            Ordering::Greater => self
+                .unscaled
+                .checked_mul(power_of_ten(scale - self.scale)?)?,
             Ordering::Less => match power_of_ten(self.scale - scale) {
                 Some(by) => divide_rounded(self.unscaled, by, rounding),
                 None => 0,
@@ -120,15 +134,24 @@ impl Decimal {
 
     pub(crate) fn add(&self, other: &Decimal) -> Option<Decimal> {
         let (a, b, scale) = self.align_scales(other)?;
-        Some(Decimal { unscaled: a.checked_add(b)?, scale })
+        Some(Decimal {
+            unscaled: a.checked_add(b)?,
+            scale,
+        })
     }
 
     pub(crate) fn subtract(&self, other: &Decimal) -> Option<Decimal> {
-        self.add(&Decimal { unscaled: -other.unscaled, scale: other.scale })
+        self.add(&Decimal {
+            unscaled: -other.unscaled,
+            scale: other.scale,
+        })
     }
 
     pub(crate) fn multiply(&self, other: &Decimal) -> Option<Decimal> {
-        Some(Decimal { unscaled: self.unscaled.checked_mul(other.unscaled)?, scale: self.scale + other.scale })
+        Some(Decimal {
+            unscaled: self.unscaled.checked_mul(other.unscaled)?,
+            scale: self.scale + other.scale,
+        })
     }
 
     /// Returns the quotient with the given scale, or `None` on division by zero or overflow.
@@ -144,22 +167,34 @@ impl Decimal {
         let more = i64::from(scale) + i64::from(by.scale) - i64::from(self.scale);
         for _ in 0..more {
             rest = rest.checked_mul(10)?;
-            quotient = quotient.checked_mul(10)?.checked_add(i128::try_from(rest / divisor).ok()?)?;
+            quotient = quotient
+                .checked_mul(10)?
+                .checked_add(i128::try_from(rest / divisor).ok()?)?;
             rest %= divisor;
         }
         if more >= 0 && rest >= divisor - rest {
             quotient += 1;
         }
         if more < 0 {
-            quotient = divide_rounded(quotient, power_of_ten(u32::try_from(-more).ok()?)?, Rounding::HalfUp);
+            quotient = divide_rounded(
+                quotient,
+                power_of_ten(u32::try_from(-more).ok()?)?,
+                Rounding::HalfUp,
+            );
         }
         let is_negative = (self.unscaled < 0) != (by.unscaled < 0);
-        Some(Decimal { unscaled: if is_negative { -quotient } else { quotient }, scale })
+        Some(Decimal {
+            unscaled: if is_negative { -quotient } else { quotient },
+            scale,
+        })
     }
 
     pub(crate) fn remainder(&self, by: &Decimal) -> Option<Decimal> {
         let (a, b, scale) = self.align_scales(by)?;
-        Some(Decimal { unscaled: a.checked_rem(b)?, scale })
+        Some(Decimal {
+            unscaled: a.checked_rem(b)?,
+            scale,
+        })
     }
 
     pub(crate) fn compare(&self, other: &Decimal) -> Ordering {
@@ -192,13 +227,17 @@ impl Decimal {
 
     /// Returns the integer part.
     pub(crate) fn integer_part(self) -> i128 {
-        self.with_scale(0, Rounding::Down).map_or(0, |int_part| int_part.unscaled)
+        self.with_scale(0, Rounding::Down)
+            .map_or(0, |int_part| int_part.unscaled)
     }
 }
 
 impl From<i64> for Decimal {
     fn from(number: i64) -> Decimal {
-        Decimal { unscaled: i128::from(number), scale: 0 }
+        Decimal {
+            unscaled: i128::from(number),
+            scale: 0,
+        }
     }
 }
 
@@ -220,22 +259,45 @@ mod tests {
 
     #[test]
     fn decimals_round_trip_through_text() {
-        for text in ["0", "-0.05", "12.50", "99999999999999999999999999999999999999"] {
+        for text in [
+            "0",
+            "-0.05",
+            "12.50",
+            "99999999999999999999999999999999999999",
+        ] {
             assert_eq!(parse_decimal(text).to_string(), text);
         }
         assert_eq!(parse_decimal("1.5e3").to_string(), "1500");
         assert_eq!(Decimal::parse("1x"), None);
-        assert_eq!(Decimal::parse("999999999999999999999999999999999999999"), None);
+        assert_eq!(
+            Decimal::parse("999999999999999999999999999999999999999"),
+            None
+        );
     }
 
     #[test]
     fn arithmetic_and_rounding_are_exact() {
-        assert_eq!(parse_decimal("1.10").add(&parse_decimal("2.2")), Some(parse_decimal("3.30")));
-        assert_eq!(parse_decimal("1").divide(&parse_decimal("3"), 6), Some(parse_decimal("0.333333")));
-        assert_eq!(parse_decimal("-2").divide(&parse_decimal("3"), 2), Some(parse_decimal("-0.67")));
+        assert_eq!(
+            parse_decimal("1.10").add(&parse_decimal("2.2")),
+            Some(parse_decimal("3.30"))
+        );
+        assert_eq!(
+            parse_decimal("1").divide(&parse_decimal("3"), 6),
+            Some(parse_decimal("0.333333"))
+        );
+        assert_eq!(
+            parse_decimal("-2").divide(&parse_decimal("3"), 2),
+            Some(parse_decimal("-0.67"))
+        );
         assert_eq!(parse_decimal("1").divide(&parse_decimal("0.0"), 2), None);
-        assert_eq!(parse_decimal("2.345").with_scale(2, Rounding::HalfUp), Some(parse_decimal("2.35")));
-        assert_eq!(parse_decimal("-2.345").with_scale(2, Rounding::Floor), Some(parse_decimal("-2.35")));
+        assert_eq!(
+            parse_decimal("2.345").with_scale(2, Rounding::HalfUp),
+            Some(parse_decimal("2.35"))
+        );
+        assert_eq!(
+            parse_decimal("-2.345").with_scale(2, Rounding::Floor),
+            Some(parse_decimal("-2.35"))
+        );
         assert_eq!(parse_decimal("123.4").round_to_type(3, 1), None);
     }
 }

@@ -29,7 +29,10 @@ pub(crate) fn encode_hex(bytes: &[u8]) -> String {
 /// Decodes hexadecimal digits. The digits may also be written as `X'..'` or with a `0x` prefix. With the `0x` prefix,
 /// an odd number of digits is allowed and is padded with a leading zero.
 pub(crate) fn decode_hex(text: &str) -> Option<Vec<u8>> {
-    let inner = text.strip_prefix("X'").or_else(|| text.strip_prefix("x'")).and_then(|text| text.strip_suffix('\''));
+    let inner = text
+        .strip_prefix("X'")
+        .or_else(|| text.strip_prefix("x'"))
+        .and_then(|text| text.strip_suffix('\''));
     let digits = match text.strip_prefix("0x") {
         Some(digits) if digits.len() % 2 == 1 => format!("0{digits}"),
         Some(digits) => digits.to_owned(),
@@ -54,7 +57,10 @@ mod tests {
     #[test]
     fn md5_matches_rfc_1321_test_vectors() {
         assert_eq!(encode_hex(&md5(b"")), "d41d8cd98f00b204e9800998ecf8427e");
-        assert_eq!(encode_hex(&md5(b"message digest")), "f96b697d7cb7938d525a2f31aaf161d0");
+        assert_eq!(
+            encode_hex(&md5(b"message digest")),
+            "f96b697d7cb7938d525a2f31aaf161d0"
+        );
         assert_eq!(encode_hex(&md5(&[b'1'; 60])).len(), 32);
     }
 

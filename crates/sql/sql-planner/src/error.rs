@@ -29,12 +29,22 @@ impl SqlError {
     /// Creates an error at the byte offset `pos`.
     #[must_use]
     pub fn new(pos: usize, message: impl Into<String>) -> SqlError {
-        SqlError { message: message.into(), pos, is_unsupported: false, missing_source_name: None }
+        SqlError {
+            message: message.into(),
+            pos,
+            is_unsupported: false,
+            missing_source_name: None,
+        }
     }
 
     /// Creates an error for a valid but unimplemented feature.
     pub(crate) fn unsupported(pos: usize, message: impl Into<String>) -> SqlError {
-        SqlError { message: message.into(), pos, is_unsupported: true, missing_source_name: None }
+        SqlError {
+            message: message.into(),
+            pos,
+            is_unsupported: true,
+            missing_source_name: None,
+        }
     }
 
     /// Formats the error with the line that it points at. `text` is the rejected statement.
@@ -57,10 +67,20 @@ impl fmt::Display for ErrorWithStatementText<'_> {
             at -= 1;
         }
         let start = self.text[..at].rfind('\n').map_or(0, |newline| newline + 1);
-        let end = self.text[at..].find('\n').map_or(self.text.len(), |newline| at + newline);
-        let (number, column) = (self.text[..at].matches('\n').count() + 1, self.text[start..at].chars().count());
+        let end = self.text[at..]
+            .find('\n')
+            .map_or(self.text.len(), |newline| at + newline);
+        let (number, column) = (
+            self.text[..at].matches('\n').count() + 1,
+            self.text[start..at].chars().count(),
+        );
         let (line, message) = (&self.text[start..end], &self.error.message);
-        write!(f, "line {number}:{}: {message}\n  {line}\n  {:column$}^", column + 1, "")
+        write!(
+            f,
+            "line {number}:{}: {message}\n  {line}\n  {:column$}^",
+            column + 1,
+            ""
+        )
     }
 }
 
@@ -77,7 +97,9 @@ mod tests {
     #[test]
     fn error_shows_line_column_and_caret() {
         let error = SqlError::new(10, "unknown column b");
-        let formatted = error.with_statement_text("SELECT a,\n b\nFROM t").to_string();
+        let formatted = error
+            .with_statement_text("SELECT a,\n b\nFROM t")
+            .to_string();
         assert_eq!(formatted, "line 2:1: unknown column b\n   b\n  ^");
     }
 }

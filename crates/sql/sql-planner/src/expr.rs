@@ -169,11 +169,17 @@ macro_rules! visit_parts {
 
 impl Expr {
     pub(crate) fn column(at: usize, ty: Type) -> Expr {
-        Expr { kind: ExprKind::Column(at), ty }
+        Expr {
+            kind: ExprKind::Column(at),
+            ty,
+        }
     }
 
     pub(crate) fn literal(value: Value, ty: Type) -> Expr {
-        Expr { kind: ExprKind::Literal(value), ty }
+        Expr {
+            kind: ExprKind::Literal(value),
+            ty,
+        }
     }
 
     /// Returns the column index if the expression is a plain column reference.
@@ -196,14 +202,28 @@ impl Expr {
     /// Evaluates an expression that does not refer to any column. `at` is the position in the statement to report if
     /// evaluation fails.
     pub(crate) fn eval_constant(&self, at: usize) -> Result<Value> {
-        let too_large = || error_at(at, format!("this value is too large; the limit is {} MiB", VALUE_BYTES_MAX >> 20));
+        let too_large = || {
+            error_at(
+                at,
+                format!(
+                    "this value is too large; the limit is {} MiB",
+                    VALUE_BYTES_MAX >> 20
+                ),
+            )
+        };
         self.eval_within_budget(&[]).map_or_else(too_large, Ok)
     }
 
     /// Returns the value for a row, or `None` if it exceeds the [`EvalBudget`].
     pub(crate) fn eval_within_budget(&self, row: &[Value]) -> Option<Value> {
         let budget = EvalBudget::default();
-        let value = self.eval(EvalScope { row, lambda_arguments: &[], budget: &budget }).into_owned();
+        let value = self
+            .eval(EvalScope {
+                row,
+                lambda_arguments: &[],
+                budget: &budget,
+            })
+            .into_owned();
         if budget.has_failed() {
             crate::skipped::report_failed_expression();
         }
@@ -255,7 +275,9 @@ impl Expr {
             ExprKind::Literal(value) => return Cow::Borrowed(value),
             ExprKind::Column(at) => return Cow::Borrowed(&scope.row[*at]),
             ExprKind::Local(at) => return Cow::Borrowed(&scope.lambda_arguments[*at]),
-            ExprKind::Compare(comparison, a, b) => Value::Boolean(compare(*comparison, &a.eval(scope), &b.eval(scope))),
+            ExprKind::Compare(comparison, a, b) => {
+                Value::Boolean(compare(*comparison, &a.eval(scope), &b.eval(scope)))
+            }
             ExprKind::IsDistinctFrom(a, b) => Value::Boolean(a.eval(scope) != b.eval(scope)),
             ExprKind::And(a, b) => return eval_and_or(a, b, scope, false),
             ExprKind::Or(a, b) => return eval_and_or(a, b, scope, true),
@@ -273,29 +295,48 @@ impl Expr {
                 Value::Int(number) => Value::Int(number.wrapping_neg()),
                 Value::BigInt(number) => Value::BigInt(number.wrapping_neg()),
                 Value::Double(number) => Value::Double(-number),
-                Value::Decimal(number) => Value::decimal(Decimal { unscaled: -number.unscaled, scale: number.scale }),
+                Value::Decimal(number) => Value::decimal(Decimal {
+                    unscaled: -number.unscaled,
+                    scale: number.scale,
+                }),
                 _ => Value::Null,
             },
             ExprKind::In(value, list) => {
                 let value = value.eval(scope);
-                Value::Boolean(list.iter().any(|item| compare(ComparisonOp::Equal, &value, &item.eval(scope))))
+                Value::Boolean(
+                    list.iter()
+                        .any(|item| compare(ComparisonOp::Equal, &value, &item.eval(scope))),
+                )
             }
-            ExprKind::Like(value, pattern, escape) => match (&*value.eval(scope), &*pattern.eval(scope)) {
-                (Value::Text(text), Value::Text(pattern)) => Value::Boolean(matches_like(text, pattern, *escape)),
-                _ => Value::Boolean(false),
-            },
+            ExprKind::Like(value, pattern, escape) => {
+                match (&*value.eval(scope), &*pattern.eval(scope)) {
+                    (Value::Text(text), Value::Text(pattern)) => {
+                        Value::Boolean(matches_like(text, pattern, *escape))
+                    }
+                    _ => Value::Boolean(false),
+                }
+            }
             ExprKind::Case(whens, otherwise) => {
-                let found = whens.iter().find(|(when, _)| when.eval(scope).is_true()).map(|(_, then)| then);
-                return found.or(otherwise.as_deref()).map_or(Cow::Owned(Value::Null), |result| result.eval(scope));
+                let found = whens
+                    .iter()
+                    .find(|(when, _)| when.eval(scope).is_true())
+                    .map(|(_, then)| then);
+                return found
+                    .or(otherwise.as_deref())
+                    .map_or(Cow::Owned(Value::Null), |result| result.eval(scope));
             }
             ExprKind::Field(a, at) => match a.eval(scope) {
                 Cow::Borrowed(Value::Struct(fields)) => {
-                    return fields.get(*at).map_or(Cow::Owned(Value::Null), Cow::Borrowed);
+                    return fields
+                        .get(*at)
+                        .map_or(Cow::Owned(Value::Null), Cow::Borrowed);
                 }
                 Cow::Owned(Value::Struct(fields)) => fields.get(*at).cloned().unwrap_or_default(),
                 _ => Value::Null,
             },
-            _ => scope.budget.create_value(&self.ty, || self.eval_owned(scope)),
+            _ => scope
+                .budget
+                .create_value(&self.ty, || self.eval_owned(scope)),
         })
     }
 
@@ -306,15 +347,30 @@ impl Expr {
             ExprKind::Cast(a) => match a.eval(scope) {
                 // Check the result's size against the evaluation budget before casting. The result can be much larger
                 // than the input, because a cast can add fields to every struct in an array.
-                value if scope.budget.try_allocate(value_size_bytes(&value, &self.ty, VALUE_BYTES_MAX)) => {
+                value
+                    if scope.budget.try_allocate(value_size_bytes(
+                        &value,
+                        &self.ty,
+                        VALUE_BYTES_MAX,
+                    )) =>
+                {
                     cast(&value, &a.ty, &self.ty).unwrap_or_else(|| scope.budget.fail())
                 }
                 _ => Value::Null,
             },
-            ExprKind::Item(array, index) => match (&*array.eval(scope), index.eval(scope).as_i64()) {
+            ExprKind::Item(array, index) => match (&*array.eval(scope), index.eval(scope).as_i64())
+            {
                 (Value::Array(items), Some(index)) => {
-                    let at = if index < 0 { items.len() as i64 + index } else { index - 1 };
-                    usize::try_from(at).ok().and_then(|at| items.get(at)).cloned().unwrap_or_default()
+                    let at = if index < 0 {
+                        items.len() as i64 + index
+                    } else {
+                        index - 1
+                    };
+                    usize::try_from(at)
+                        .ok()
+                        .and_then(|at| items.get(at))
+                        .cloned()
+                        .unwrap_or_default()
                 }
                 _ => Value::Null,
             },
@@ -327,14 +383,20 @@ impl Expr {
             },
             ExprKind::Array(items) => Value::Array(eval_all(items, scope).into()),
             ExprKind::Struct(items) => Value::Struct(eval_all(items, scope).into()),
-            ExprKind::Map(pairs) => Value::map(
-                pairs.iter().map(|(key, value)| (key.eval(scope).into_owned(), value.eval(scope).into_owned())),
-            ),
+            ExprKind::Map(pairs) => Value::map(pairs.iter().map(|(key, value)| {
+                (key.eval(scope).into_owned(), value.eval(scope).into_owned())
+            })),
             ExprKind::Call(function, arguments) => {
-                let arguments: SmallVec<[Value; 4]> =
-                    arguments.iter().map(|one| one.eval(scope).into_owned()).collect();
+                let arguments: SmallVec<[Value; 4]> = arguments
+                    .iter()
+                    .map(|one| one.eval(scope).into_owned())
+                    .collect();
                 let has_null = !function.accepts_null && arguments.iter().any(Value::is_null);
-                if has_null || !scope.budget.try_allocate((function.result_bytes)(&arguments)) {
+                if has_null
+                    || !scope
+                        .budget
+                        .try_allocate((function.result_bytes)(&arguments))
+                {
                     return Value::Null;
                 }
                 match (function.eval)(&arguments, &self.ty) {
@@ -349,13 +411,23 @@ impl Expr {
             },
             ExprKind::Json(a) => {
                 let mut text = String::new();
-                crate::json::write_value(&a.eval(scope), &a.ty, crate::json::TimeFormat::Text, &mut text);
+                crate::json::write_value(
+                    &a.eval(scope),
+                    &a.ty,
+                    crate::json::TimeFormat::Text,
+                    &mut text,
+                );
                 text.into()
             }
-            ExprKind::HigherOrder(walk, values, lambdas) => {
-                crate::expr::lambda::eval_higher_order(*walk, &eval_all(values, scope), lambdas, scope)
+            ExprKind::HigherOrder(walk, values, lambdas) => crate::expr::lambda::eval_higher_order(
+                *walk,
+                &eval_all(values, scope),
+                lambdas,
+                scope,
+            ),
+            _ => {
+                unreachable!("all other expression kinds should have been evaluated by the caller")
             }
-            _ => unreachable!("all other expression kinds should have been evaluated by the caller"),
         }
     }
 }
@@ -373,7 +445,8 @@ pub(crate) fn eval_result_row(
         size += value_size_bytes(&value, &column.ty, VALUE_BYTES_MAX);
         if size > VALUE_BYTES_MAX {
             let limit = VALUE_BYTES_MAX >> 20;
-            let reason = format!("a result row is larger than {limit} MiB; select fewer or smaller columns");
+            let reason =
+                format!("a result row is larger than {limit} MiB; select fewer or smaller columns");
             return Err(streams_dsl::TaskError::Result(reason));
         }
         values.push(value);
@@ -382,19 +455,31 @@ pub(crate) fn eval_result_row(
 }
 
 fn eval_all(parts: &[Expr], scope: EvalScope<'_>) -> Vec<Value> {
-    parts.iter().map(|part| part.eval(scope).into_owned()).collect()
+    parts
+        .iter()
+        .map(|part| part.eval(scope).into_owned())
+        .collect()
 }
 
 /// Evaluates `a AND b` or `a OR b` with short-circuiting. `decisive` is the operand value that determines the result by
 /// itself: false for `AND` and true for `OR`.
-fn eval_and_or<'a>(a: &'a Expr, b: &'a Expr, scope: EvalScope<'a>, decisive: bool) -> Cow<'a, Value> {
+fn eval_and_or<'a>(
+    a: &'a Expr,
+    b: &'a Expr,
+    scope: EvalScope<'a>,
+    decisive: bool,
+) -> Cow<'a, Value> {
     let is_decided = |value: &Value| matches!(value, Value::Boolean(value) if *value == decisive);
     let first = a.eval(scope);
     if is_decided(&first) {
         return first;
     }
     let second = b.eval(scope);
-    if is_decided(&second) || !first.is_null() { second } else { first }
+    if is_decided(&second) || !first.is_null() {
+        second
+    } else {
+        first
+    }
 }
 
 /// Compares two values of the same type. Every comparison with `NULL` is false.
@@ -446,7 +531,9 @@ fn eval_arithmetic(operator: ArithmeticOp, a: &Value, b: &Value, ty: &Type) -> O
         }),
         (Value::Null, _) | (_, Value::Null) => Value::Null,
         _ => {
-            let Type::Decimal(precision, scale) = *ty else { return None };
+            let Type::Decimal(precision, scale) = *ty else {
+                return None;
+            };
             let (a, b) = (crate::cast::to_decimal(a)?, crate::cast::to_decimal(b)?);
             let number = match operator {
                 ArithmeticOp::Add => a.add(&b),
@@ -481,7 +568,11 @@ pub(crate) fn matches_like(text: &str, pattern: &str, escape: Option<char>) -> b
             }
             Some('_') if escape != Some('_') => text.next().is_some(),
             Some(ch) => {
-                let expected = if escape == Some(ch) { pattern.next().unwrap_or(ch) } else { ch };
+                let expected = if escape == Some(ch) {
+                    pattern.next().unwrap_or(ch)
+                } else {
+                    ch
+                };
                 text.next() == Some(expected)
             }
             None => text.as_str().is_empty(),
@@ -491,7 +582,9 @@ pub(crate) fn matches_like(text: &str, pattern: &str, escape: Option<char>) -> b
         }
         if !matches {
             // Backtrack: the last `%` consumes one more character.
-            let Some((after, from)) = &mut retry else { return false };
+            let Some((after, from)) = &mut retry else {
+                return false;
+            };
             if from.next().is_none() {
                 return false;
             }
@@ -506,10 +599,19 @@ mod tests {
 
     #[test]
     fn like_pattern_matches_wildcards_and_honors_escape_character() {
-        let tests =
-            [("abc", "a%", true), ("abc", "%b%", true), ("abc", "_b_", true), ("abc", "%b", false), ("", "%", true)];
+        let tests = [
+            ("abc", "a%", true),
+            ("abc", "%b%", true),
+            ("abc", "_b_", true),
+            ("abc", "%b", false),
+            ("", "%", true),
+        ];
         for (text, pattern, expected) in tests {
-            assert_eq!(matches_like(text, pattern, None), expected, "{text} LIKE {pattern}");
+            assert_eq!(
+                matches_like(text, pattern, None),
+                expected,
+                "{text} LIKE {pattern}"
+            );
         }
         assert!(matches_like("50%", "50!%", Some('!')) && !matches_like("500", "50!%", Some('!')));
         assert!(matches_like("aXbXb", "a%Xb", None));

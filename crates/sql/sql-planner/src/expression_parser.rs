@@ -78,7 +78,10 @@ impl Parser {
                 BinaryOp::And | BinaryOp::Or => {
                     self.parse_logical_chain(operator, strength, vec![(pos, left), (pos, right)])?
                 }
-                _ => Expression { pos, kind: ExpressionKind::Binary(operator, Box::new(left), Box::new(right)) },
+                _ => Expression {
+                    pos,
+                    kind: ExpressionKind::Binary(operator, Box::new(left), Box::new(right)),
+                },
             };
         }
         self.expr_tree_height = self.expr_tree_height.max(outer);
@@ -90,7 +93,10 @@ impl Parser {
     fn increment_height(&mut self) -> Result<()> {
         self.expr_tree_height += 1;
         match self.expr_tree_height > MAX_EXPR_TREE_HEIGHT {
-            true => error_at(self.token_pos(), "this expression is too long; split it into several columns or queries"),
+            true => error_at(
+                self.token_pos(),
+                "this expression is too long; split it into several columns or queries",
+            ),
             false => Ok(()),
         }
     }
@@ -108,14 +114,25 @@ impl Parser {
             self.advance();
             all.push((pos, self.parse_with_precedence(strength)?));
         }
-        fn build_balanced_tree(operator: BinaryOp, mut all: Vec<(usize, Expression)>) -> Expression {
+        fn build_balanced_tree(
+            operator: BinaryOp,
+            mut all: Vec<(usize, Expression)>,
+        ) -> Expression {
             let right = all.split_off(all.len().div_ceil(2));
             match right.first() {
                 Some(&(pos, _)) => {
-                    let [left, right] = [all, right].map(|side| Box::new(build_balanced_tree(operator, side)));
-                    Expression { pos, kind: ExpressionKind::Binary(operator, left, right) }
+                    let [left, right] =
+                        [all, right].map(|side| Box::new(build_balanced_tree(operator, side)));
+                    Expression {
+                        pos,
+                        kind: ExpressionKind::Binary(operator, left, right),
+                    }
                 }
-                None => all.pop().expect("an operator chain has at least one operand").1,
+                None => {
+                    all.pop()
+                        .expect("an operator chain has at least one operand")
+                        .1
+                }
             }
         }
         self.expr_tree_height += all.len().ilog2();
@@ -125,11 +142,15 @@ impl Parser {
     fn parse_prefix(&mut self) -> Result<Expression> {
         let pos = self.token_pos();
         if self.eat_word("NOT") {
-            return Ok(Expression { pos, kind: ExpressionKind::Not(Box::new(self.parse_with_precedence(PREC_NOT)?)) });
+            return Ok(Expression {
+                pos,
+                kind: ExpressionKind::Not(Box::new(self.parse_with_precedence(PREC_NOT)?)),
+            });
         }
         if self.eat_symbol("-") {
-            if let lexer::TokenType::Integer(_) | lexer::TokenType::Decimal(_) | lexer::TokenType::Float(_) =
-                self.peek()
+            if let lexer::TokenType::Integer(_)
+            | lexer::TokenType::Decimal(_)
+            | lexer::TokenType::Float(_) = self.peek()
             {
                 let kind = self.parse_number("-")?;
                 return self.parse_postfix(Expression { pos, kind });
@@ -156,21 +177,35 @@ impl Parser {
                 ExpressionKind::IsNull(value())
             } else if self.eat_words(&["DISTINCT", "FROM"]) {
                 let other = Box::new(self.parse_with_precedence(PREC_COMPARE)?);
-                let operator = if is_not { BinaryOp::IsNotDistinctFrom } else { BinaryOp::IsDistinctFrom };
-                return Ok(Some(Expression { pos, kind: ExpressionKind::Binary(operator, value(), other) }));
+                let operator = if is_not {
+                    BinaryOp::IsNotDistinctFrom
+                } else {
+                    BinaryOp::IsDistinctFrom
+                };
+                return Ok(Some(Expression {
+                    pos,
+                    kind: ExpressionKind::Binary(operator, value(), other),
+                }));
             } else {
                 return self.expected_token_error("NULL or DISTINCT FROM");
             };
             return Ok(Some(negate_if(Expression { pos, kind }, is_not)));
         }
-        let is_not = self.next_is_word("NOT") && ["BETWEEN", "IN", "LIKE"].iter().any(|word| self.nth_is_word(1, word));
+        let is_not = self.next_is_word("NOT")
+            && ["BETWEEN", "IN", "LIKE"]
+                .iter()
+                .any(|word| self.nth_is_word(1, word));
         if is_not {
             self.advance();
         }
         let kind = if self.eat_word("BETWEEN") {
             let low = Box::new(self.parse_with_precedence(PREC_COMPARE)?);
             self.expect_word("AND")?;
-            ExpressionKind::Between { value: value(), low, high: Box::new(self.parse_with_precedence(PREC_COMPARE)?) }
+            ExpressionKind::Between {
+                value: value(),
+                low,
+                high: Box::new(self.parse_with_precedence(PREC_COMPARE)?),
+            }
         } else if self.eat_word("IN") {
             let list = match self.parse_subquery()? {
                 Some(query) => vec![query],
@@ -179,14 +214,21 @@ impl Parser {
             if list.is_empty() {
                 return error_at(pos, "IN requires at least one value, as in IN (1, 2)");
             }
-            ExpressionKind::In { value: value(), list }
+            ExpressionKind::In {
+                value: value(),
+                list,
+            }
         } else if self.eat_word("LIKE") {
             let pattern = Box::new(self.parse_with_precedence(PREC_COMPARE)?);
             let escape = match self.eat_word("ESCAPE") {
                 true => Some(self.parse_escape()?),
                 false => None,
             };
-            ExpressionKind::Like { value: value(), pattern, escape }
+            ExpressionKind::Like {
+                value: value(),
+                pattern,
+                escape,
+            }
         } else {
             return Ok(None);
         };
@@ -212,7 +254,9 @@ impl Parser {
                 let index = self.parse_expression()?;
                 self.expect_symbol("]")?;
                 ExpressionKind::Index(Box::new(value), Box::new(index))
-            } else if self.next_is_symbol("->") && *self.peek_nth(1) != lexer::TokenType::Symbol("*") {
+            } else if self.next_is_symbol("->")
+                && *self.peek_nth(1) != lexer::TokenType::Symbol("*")
+            {
                 self.advance();
                 ExpressionKind::Field(Box::new(value), self.parse_field_name()?)
             } else if self.eat_symbol(".") {
@@ -230,14 +274,19 @@ impl Parser {
     /// Parses `(SELECT ..)`, if it comes next.
     fn parse_subquery(&mut self) -> Result<Option<Expression>> {
         let pos = self.token_pos();
-        let is_query = ["SELECT", "WITH"].iter().any(|word| self.nth_is_word(1, word));
+        let is_query = ["SELECT", "WITH"]
+            .iter()
+            .any(|word| self.nth_is_word(1, word));
         if !self.next_is_symbol("(") || !is_query {
             return Ok(None);
         }
         self.advance();
         let query = self.parse_query()?;
         self.expect_symbol(")")?;
-        Ok(Some(Expression { pos, kind: ExpressionKind::Query(Box::new(query)) }))
+        Ok(Some(Expression {
+            pos,
+            kind: ExpressionKind::Query(Box::new(query)),
+        }))
     }
 
     /// Parses a field name, which may be a keyword.
@@ -254,18 +303,26 @@ impl Parser {
     fn parse_primary(&mut self) -> Result<Expression> {
         let pos = self.token_pos();
         let kind = match self.peek().clone() {
-            lexer::TokenType::Integer(_) | lexer::TokenType::Decimal(_) | lexer::TokenType::Float(_) => {
-                self.parse_number("")?
-            }
+            lexer::TokenType::Integer(_)
+            | lexer::TokenType::Decimal(_)
+            | lexer::TokenType::Float(_) => self.parse_number("")?,
             lexer::TokenType::Text(text) => {
                 self.advance();
                 ExpressionKind::Text(text)
             }
             lexer::TokenType::Symbol("(") => match self.parse_lambda_params() {
-                None if ["SELECT", "WITH"].iter().any(|word| self.nth_is_word(1, word)) => {
-                    return self.parse_subquery()?.map_or_else(|| self.expected_token_error("a value"), Ok);
+                None if ["SELECT", "WITH"]
+                    .iter()
+                    .any(|word| self.nth_is_word(1, word)) =>
+                {
+                    return self
+                        .parse_subquery()?
+                        .map_or_else(|| self.expected_token_error("a value"), Ok);
                 }
-                Some(names) => ExpressionKind::Lambda { names, body: Box::new(self.parse_expression()?) },
+                Some(names) => ExpressionKind::Lambda {
+                    names,
+                    body: Box::new(self.parse_expression()?),
+                },
                 None => {
                     self.advance();
                     let inner = self.parse_expression()?;
@@ -287,14 +344,20 @@ impl Parser {
     fn parse_lambda_params(&mut self) -> Option<Vec<String>> {
         let (mut names, mut at) = (Vec::new(), 1);
         loop {
-            let (lexer::TokenType::Word(name) | lexer::TokenType::QuotedIdentifier(name)) = self.peek_nth(at) else {
+            let (lexer::TokenType::Word(name) | lexer::TokenType::QuotedIdentifier(name)) =
+                self.peek_nth(at)
+            else {
                 return None;
             };
             names.push(name.clone());
             at += 2;
             match self.peek_nth(at - 1) {
                 lexer::TokenType::Symbol(",") => {}
-                lexer::TokenType::Symbol(")") if *self.peek_nth(at) == lexer::TokenType::Symbol("=>") => break,
+                lexer::TokenType::Symbol(")")
+                    if *self.peek_nth(at) == lexer::TokenType::Symbol("=>") =>
+                {
+                    break;
+                }
                 _ => return None,
             }
         }
@@ -310,9 +373,15 @@ impl Parser {
         Ok(Some(match word {
             "NULL" | "TRUE" | "FALSE" => {
                 self.advance();
-                if word == "NULL" { ExpressionKind::Null } else { ExpressionKind::Boolean(word == "TRUE") }
+                if word == "NULL" {
+                    ExpressionKind::Null
+                } else {
+                    ExpressionKind::Boolean(word == "TRUE")
+                }
             }
-            "DATE" | "TIME" | "TIMESTAMP" | "TIMESTAMPTZ" if is_before_text => self.parse_typed_literal(word)?,
+            "DATE" | "TIME" | "TIMESTAMP" | "TIMESTAMPTZ" if is_before_text => {
+                self.parse_typed_literal(word)?
+            }
             "INTERVAL" if is_before_text => self.parse_interval()?,
             "EXTRACT" if opens("(") => self.parse_extract()?,
             "CASE" => {
@@ -361,7 +430,11 @@ impl Parser {
     }
 
     fn parse_case(&mut self) -> Result<ExpressionKind> {
-        let operand = if self.next_is_word("WHEN") { None } else { Some(Box::new(self.parse_expression()?)) };
+        let operand = if self.next_is_word("WHEN") {
+            None
+        } else {
+            Some(Box::new(self.parse_expression()?))
+        };
         let mut when_clauses = Vec::new();
         while self.eat_word("WHEN") {
             let when = self.parse_expression()?;
@@ -371,9 +444,17 @@ impl Parser {
         if when_clauses.is_empty() {
             return self.expected_token_error("WHEN");
         }
-        let else_result = if self.eat_word("ELSE") { Some(Box::new(self.parse_expression()?)) } else { None };
+        let else_result = if self.eat_word("ELSE") {
+            Some(Box::new(self.parse_expression()?))
+        } else {
+            None
+        };
         self.expect_word("END")?;
-        Ok(ExpressionKind::Case { operand, when_clauses, else_result })
+        Ok(ExpressionKind::Case {
+            operand,
+            when_clauses,
+            else_result,
+        })
     }
 
     /// Parses a column reference, a function call or a single-parameter lambda.
@@ -385,34 +466,55 @@ impl Parser {
         }
         let name = self.parse_name("a value")?.text;
         if self.eat_symbol("=>") {
-            return Ok(ExpressionKind::Lambda { names: vec![name], body: Box::new(self.parse_expression()?) });
+            return Ok(ExpressionKind::Lambda {
+                names: vec![name],
+                body: Box::new(self.parse_expression()?),
+            });
         }
         if self.next_is_symbol(".") {
             self.advance();
-            return Ok(ExpressionKind::Column { table: Some(name), name: self.parse_field_name()? });
+            return Ok(ExpressionKind::Column {
+                table: Some(name),
+                name: self.parse_field_name()?,
+            });
         }
         Ok(ExpressionKind::Column { table: None, name })
     }
 
     fn parse_call(&mut self, name: String) -> Result<ExpressionKind> {
-        if *self.peek_nth(1) == lexer::TokenType::Symbol("*") && *self.peek_nth(2) == lexer::TokenType::Symbol(")") {
+        if *self.peek_nth(1) == lexer::TokenType::Symbol("*")
+            && *self.peek_nth(2) == lexer::TokenType::Symbol(")")
+        {
             (0..3).for_each(|_| drop(self.advance()));
-            return Ok(ExpressionKind::Call { name, arguments: Vec::new(), has_star_argument: true });
+            return Ok(ExpressionKind::Call {
+                name,
+                arguments: Vec::new(),
+                has_star_argument: true,
+            });
         }
         let mut is_distinct = false;
         let arguments = self.parse_parenthesized_list(|parser| {
             is_distinct |= parser.eat_word("DISTINCT");
             parser.parse_expression()
         })?;
-        let name = if is_distinct { format!("{name}_DISTINCT") } else { name };
-        Ok(ExpressionKind::Call { name, arguments, has_star_argument: false })
+        let name = if is_distinct {
+            format!("{name}_DISTINCT")
+        } else {
+            name
+        };
+        Ok(ExpressionKind::Call {
+            name,
+            arguments,
+            has_star_argument: false,
+        })
     }
 
     fn parse_number(&mut self, sign: &str) -> Result<ExpressionKind> {
         let at = self.token_pos();
         Ok(match self.advance() {
             lexer::TokenType::Integer(digits) => match format!("{sign}{digits}").parse::<i64>() {
-                Ok(number) => i32::try_from(number).map_or(ExpressionKind::BigInt(number), ExpressionKind::Int),
+                Ok(number) => i32::try_from(number)
+                    .map_or(ExpressionKind::BigInt(number), ExpressionKind::Int),
                 Err(_) => {
                     return error_at(
                         at,
@@ -451,10 +553,22 @@ impl Parser {
                 break;
             }
         }
-        if has_comma { self.parse_parenthesized_list(Parser::parse_expression).map(Some) } else { Ok(None) }
+        if has_comma {
+            self.parse_parenthesized_list(Parser::parse_expression)
+                .map(Some)
+        } else {
+            Ok(None)
+        }
     }
 }
 
 fn negate_if(test: Expression, is_not: bool) -> Expression {
-    if is_not { Expression { pos: test.pos, kind: ExpressionKind::Not(Box::new(test)) } } else { test }
+    if is_not {
+        Expression {
+            pos: test.pos,
+            kind: ExpressionKind::Not(Box::new(test)),
+        }
+    } else {
+        test
+    }
 }

@@ -22,14 +22,19 @@ pub(crate) fn infer_source(
     let registered = registry.and_then(|registry| infer_from_schemas(registry, &values));
     // Look up key schemas only if the values have registered schemas. A plain numeric key often starts with a zero byte
     // and could be mistaken for a schema ID prefix.
-    let registered_key =
-        registry.filter(|_| registered.is_some()).and_then(|registry| infer_from_schemas(registry, &keys));
+    let registered_key = registry
+        .filter(|_| registered.is_some())
+        .and_then(|registry| infer_from_schemas(registry, &keys));
     let mut value = infer_value_layout(registered, &values);
-    value.columns.retain(|(name, _)| !PSEUDO_COLUMNS.contains(&name.as_str()));
+    value
+        .columns
+        .retain(|(name, _)| !PSEUDO_COLUMNS.contains(&name.as_str()));
     // Records outside the sample may have a fraction in a column that is inferred as an integer.
     value.rejects_fractions = value.format != Format::Kafka;
     let key = infer_key_layout(registered_key, &keys, &value);
-    value.columns.retain(|(name, _)| key.columns.iter().all(|(of_key, _)| of_key != name));
+    value
+        .columns
+        .retain(|(name, _)| key.columns.iter().all(|(of_key, _)| of_key != name));
     let with_schemas = |layout: SerdeLayout, side: KeyOrValue| {
         layout.with_schemas(registry, side.subject(topic), SchemaOptions::default())
     };
@@ -48,7 +53,14 @@ pub(crate) fn infer_source(
         topic_settings: crate::TopicSettings::default(),
         is_read_only: false,
         is_view: false,
-        columns: of_key.chain(value.columns.iter().map(declared(DeclaredColumnRole::Value))).collect(),
+        columns: of_key
+            .chain(
+                value
+                    .columns
+                    .iter()
+                    .map(declared(DeclaredColumnRole::Value)),
+            )
+            .collect(),
         key: with_schemas(key, KeyOrValue::Key),
         value: with_schemas(value, KeyOrValue::Value),
         window: None,
@@ -58,8 +70,16 @@ pub(crate) fn infer_source(
 
 /// Infers the format and columns of a topic's keys. A Protobuf key gets one column per field, as it would in
 /// `CREATE STREAM`. Any other key becomes a single column.
-fn infer_key_layout(registered: Option<(Format, Type)>, keys: &[&[u8]], value: &SerdeLayout) -> SerdeLayout {
-    let name = if value.columns.iter().any(|(name, _)| name == "KEY") { "ROWKEY" } else { "KEY" };
+fn infer_key_layout(
+    registered: Option<(Format, Type)>,
+    keys: &[&[u8]],
+    value: &SerdeLayout,
+) -> SerdeLayout {
+    let name = if value.columns.iter().any(|(name, _)| name == "KEY") {
+        "ROWKEY"
+    } else {
+        "KEY"
+    };
     match registered.unwrap_or_else(|| (Format::Kafka, key_type(keys))) {
         (format, _) if keys.is_empty() => SerdeLayout::for_keys(format, Vec::new()),
         (format, Type::Struct(fields)) if format.always_wraps_single_value() => {
@@ -81,25 +101,44 @@ fn infer_value_layout(registered: Option<(Format, Type)>, values: &[&[u8]]) -> S
 /// Infers the format and SQL type of sample keys or values from their registered schemas. Returns `None` if any sample
 /// does not refer to a registered schema.
 fn infer_from_schemas(registry: &Registry, samples: &[&[u8]]) -> Option<(Format, Type)> {
-    let read: Vec<_> = samples.iter().map(|sample| registry.decode_to_json(sample, None)).collect::<Option<_>>()?;
+    let read: Vec<_> = samples
+        .iter()
+        .map(|sample| registry.decode_to_json(sample, None))
+        .collect::<Option<_>>()?;
     let format = read.first()?.0.format_name();
-    let types = read.iter().map(|(codec, _)| codec.shape.to_type(NameCase::Upper));
+    let types = read
+        .iter()
+        .map(|(codec, _)| codec.shape.to_type(NameCase::Upper));
     let ty = types.reduce(|all, ty| merge_types(&ty, &all))?;
     // A JSON Schema does not have to list an object's properties. If it lists none, infer the fields from the sample
     // data.
     let texts: Vec<&[u8]> = read.iter().map(|(_, text)| text.as_bytes()).collect();
-    let unlisted = (format == "JSON_SR" && !matches!(ty, Type::Struct(_))).then(|| infer_fields(&texts)).flatten();
-    Some((Format::SchemaBased(format), unlisted.map_or(ty, |fields| Type::Struct(fields.into()))))
+    let unlisted = (format == "JSON_SR" && !matches!(ty, Type::Struct(_)))
+        .then(|| infer_fields(&texts))
+        .flatten();
+    Some((
+        Format::SchemaBased(format),
+        unlisted.map_or(ty, |fields| Type::Struct(fields.into())),
+    ))
 }
 
 fn infer_string_or_bytes(samples: &[&[u8]]) -> Type {
-    if samples.iter().all(|sample| std::str::from_utf8(sample).is_ok()) { Type::String } else { Type::Bytes }
+    if samples
+        .iter()
+        .all(|sample| std::str::from_utf8(sample).is_ok())
+    {
+        Type::String
+    } else {
+        Type::Bytes
+    }
 }
 
 /// Infers the key type from sample keys. The type is a string if the keys are printable, a number if they look like the
 /// output of Kafka's numeric serializers, and bytes otherwise.
 fn key_type(keys: &[&[u8]]) -> Type {
-    let is_text = |key: &&[u8]| std::str::from_utf8(key).is_ok_and(|key| !key.contains(|ch: char| ch.is_control()));
+    let is_text = |key: &&[u8]| {
+        std::str::from_utf8(key).is_ok_and(|key| !key.contains(|ch: char| ch.is_control()))
+    };
     match () {
         () if keys.iter().all(is_text) => Type::String,
         () if keys.iter().all(|key| key.len() == 4) => Type::Int,
@@ -150,8 +189,10 @@ fn null_to_string(ty: &Type) -> Type {
         Type::Null => Type::String,
         Type::Array(item) => Type::array(null_to_string(item)),
         Type::Struct(fields) => {
-            let fields: Vec<(String, Type)> =
-                fields.iter().map(|(name, ty)| (name.clone(), null_to_string(ty))).collect();
+            let fields: Vec<(String, Type)> = fields
+                .iter()
+                .map(|(name, ty)| (name.clone(), null_to_string(ty)))
+                .collect();
             Type::Struct(fields.into())
         }
         other => other.clone(),
@@ -204,34 +245,56 @@ mod tests {
         let first: &[u8] = br#"{"price": 1, "n": 1, "id": 1}"#;
         let second: &[u8] = br#"{"price": 1.5, "n": null, "id": "a"}"#;
         let found = infer_source("S", "s", &[(None, Some(first)), (None, Some(second))], None);
-        assert_eq!(found.format_columns(), "`PRICE` DOUBLE, `N` BIGINT, `ID` STRING");
+        assert_eq!(
+            found.format_columns(),
+            "`PRICE` DOUBLE, `N` BIGINT, `ID` STRING"
+        );
     }
 
     #[test]
     fn later_fraction_is_not_truncated_in_inferred_column() {
         let inferred = infer_source("S", "s", &[(None, Some(br#"{"n": 1}"#))], None);
         let mut catalog = crate::Catalog::new(|| 0);
-        catalog.restore(&inferred.to_create_statement()).expect("the declaration should restore");
+        catalog
+            .restore(&inferred.to_create_statement())
+            .expect("the declaration should restore");
         for source in [&inferred, &**catalog.source("S").expect("restored")] {
-            let is_readable = |text: &str| source.value.decode(text.as_bytes(), |_| true, |_, _| ()).is_some();
-            assert_eq!([r#"{"n": 2.0}"#, r#"{"n": 2.5}"#].map(is_readable), [true, false]);
+            let is_readable = |text: &str| {
+                source
+                    .value
+                    .decode(text.as_bytes(), |_| true, |_, _| ())
+                    .is_some()
+            };
+            assert_eq!(
+                [r#"{"n": 2.0}"#, r#"{"n": 2.5}"#].map(is_readable),
+                [true, false]
+            );
         }
     }
 
     #[test]
     fn columns_are_inferred_from_samples() {
         let value = br#"{"city": "Ulm", "n": 3, "at": {"x": 1.5}, "tags": ["a"], "none": null}"#;
-        let found =
-            infer_source("RIDES", "rides", &[(Some(b"k1"), Some(value)), (Some(b"k2"), Some(br#"{"n": 1}"#))], None);
-        let expected =
-            "`KEY` STRING KEY, `CITY` STRING, `N` BIGINT, `AT` STRUCT<`X` DOUBLE>, `TAGS` ARRAY<STRING>, `NONE` STRING";
+        let found = infer_source(
+            "RIDES",
+            "rides",
+            &[
+                (Some(b"k1"), Some(value)),
+                (Some(b"k2"), Some(br#"{"n": 1}"#)),
+            ],
+            None,
+        );
+        let expected = "`KEY` STRING KEY, `CITY` STRING, `N` BIGINT, `AT` STRUCT<`X` DOUBLE>, `TAGS` ARRAY<STRING>, `NONE` STRING";
         let mut columns: Vec<&str> = expected.split(", ").collect();
         columns.sort_unstable();
         let schema = found.format_columns();
         let mut guessed: Vec<&str> = schema.split(", ").collect();
         guessed.sort_unstable();
         assert_eq!(guessed, columns);
-        assert_eq!(infer_source("L", "l", &[(None, Some(b"a line"))], None).format_columns(), "`VALUE` STRING");
+        assert_eq!(
+            infer_source("L", "l", &[(None, Some(b"a line"))], None).format_columns(),
+            "`VALUE` STRING"
+        );
         assert_eq!(
             infer_source("L", "l", &[(Some(&[0, 0, 0, 1]), Some(b"[1]"))], None).format_columns(),
             "`KEY` INTEGER KEY, `VALUE` STRING"

@@ -56,7 +56,12 @@ type Result<T> = std::result::Result<T, InvalidJson>;
 
 impl<'a> Reader<'a> {
     pub(crate) fn new(text: &'a str) -> Reader<'a> {
-        Reader { text, pos: 0, nested_values_left: usize::MAX, rejects_fractions: false }
+        Reader {
+            text,
+            pos: 0,
+            nested_values_left: usize::MAX,
+            rejects_fractions: false,
+        }
     }
 
     /// Skips whitespace and returns the next byte without consuming it, or 0 at the end.
@@ -107,7 +112,10 @@ impl<'a> Reader<'a> {
                     continue;
                 }
                 _ => {
-                    let length = bytes[self.pos..].iter().take_while(|byte| is_token_byte(**byte)).count();
+                    let length = bytes[self.pos..]
+                        .iter()
+                        .take_while(|byte| is_token_byte(**byte))
+                        .count();
                     if length == 0 {
                         return Err(InvalidJson);
                     }
@@ -131,7 +139,10 @@ impl<'a> Reader<'a> {
             at = find_quote_or_backslash(bytes, at + 2).ok_or(InvalidJson)?;
         }
         self.pos = at + 1;
-        self.text.get(start..at).map(|inner| (inner, has_escapes)).ok_or(InvalidJson)
+        self.text
+            .get(start..at)
+            .map(|inner| (inner, has_escapes))
+            .ok_or(InvalidJson)
     }
 
     /// Reads and unescapes a quoted string.
@@ -147,19 +158,29 @@ impl<'a> Reader<'a> {
     }
 
     /// Calls `each` with every field name of an object. The callback must consume the value.
-    pub(crate) fn for_each_field(&mut self, mut each: impl FnMut(&str, &mut Reader<'a>) -> Result<()>) -> Result<()> {
+    pub(crate) fn for_each_field(
+        &mut self,
+        mut each: impl FnMut(&str, &mut Reader<'a>) -> Result<()>,
+    ) -> Result<()> {
         self.for_each_member(|reader| each(&reader.read_field_name()?, reader))
     }
 
     /// Reads a field's name and the colon after it.
     fn read_field_name(&mut self) -> Result<Cow<'a, str>> {
         let name = self.read_string()?;
-        if self.eat(b':') { Ok(name) } else { Err(InvalidJson) }
+        if self.eat(b':') {
+            Ok(name)
+        } else {
+            Err(InvalidJson)
+        }
     }
 
     /// Calls `each` at the start of every field of an object. The callback must consume the name and the value.
     #[inline]
-    fn for_each_member(&mut self, mut each: impl FnMut(&mut Reader<'a>) -> Result<()>) -> Result<()> {
+    fn for_each_member(
+        &mut self,
+        mut each: impl FnMut(&mut Reader<'a>) -> Result<()>,
+    ) -> Result<()> {
         if !self.eat(b'{') {
             return Err(InvalidJson);
         }
@@ -177,7 +198,10 @@ impl<'a> Reader<'a> {
     }
 
     /// Calls `each` for every element of an array. The callback must consume the element.
-    pub(crate) fn for_each_element(&mut self, mut each: impl FnMut(&mut Reader<'a>) -> Result<()>) -> Result<()> {
+    pub(crate) fn for_each_element(
+        &mut self,
+        mut each: impl FnMut(&mut Reader<'a>) -> Result<()>,
+    ) -> Result<()> {
         if !self.eat(b'[') {
             return Err(InvalidJson);
         }
@@ -215,13 +239,19 @@ impl<'a> Reader<'a> {
         self.for_each_member(|reader| {
             reader.peek();
             let expected = prefixes.get(next);
-            let at = match expected.and_then(|prefix| prefix.as_ref()?.end_if_at(reader.text.as_bytes(), reader.pos)) {
+            let at = match expected.and_then(|prefix| {
+                prefix
+                    .as_ref()?
+                    .end_if_at(reader.text.as_bytes(), reader.pos)
+            }) {
                 Some(end) => {
                     reader.pos = end;
                     next
                 }
                 None => match reader.read_field_name()? {
-                    name if expected.is_some() && columns[next].0.eq_ignore_ascii_case(&name) => next,
+                    name if expected.is_some() && columns[next].0.eq_ignore_ascii_case(&name) => {
+                        next
+                    }
                     name => match find_field(columns, &name) {
                         Some(at) => at,
                         None => return reader.skip().map(drop),
@@ -236,7 +266,12 @@ impl<'a> Reader<'a> {
     /// Reads the next value as type `ty` and passes it to `sink` as column `target`. Without a target, only validates
     /// the value.
     #[inline(always)]
-    pub(crate) fn read_column(&mut self, ty: &Type, target: Option<usize>, sink: &mut impl ColumnSink) -> Result<()> {
+    pub(crate) fn read_column(
+        &mut self,
+        ty: &Type,
+        target: Option<usize>,
+        sink: &mut impl ColumnSink,
+    ) -> Result<()> {
         let first = self.peek();
         if matches!(ty, Type::Int | Type::BigInt | Type::Timestamp)
             && let Some(number) = self.read_short_integer()
@@ -269,7 +304,9 @@ impl<'a> Reader<'a> {
     ) -> Result<()> {
         self.for_each_field(|name, reader| {
             let at = find_name(fields.clone().map(|(known, _)| known), name);
-            let field = at.filter(|at| is_needed(*at)).and_then(|at| fields.clone().nth(at).map(|(_, ty)| (at, ty)));
+            let field = at
+                .filter(|at| is_needed(*at))
+                .and_then(|at| fields.clone().nth(at).map(|(_, ty)| (at, ty)));
             match field {
                 Some((at, ty)) => found(at, reader.read_value(ty)?),
                 None => drop(reader.skip()?),
@@ -283,20 +320,34 @@ impl<'a> Reader<'a> {
     fn read_typed<const KEEP: bool>(&mut self, ty: &Type) -> Result<Value> {
         let first = self.peek();
         if first == b'n' {
-            return if self.skip()? == "null" { Ok(Value::Null) } else { Err(InvalidJson) };
+            return if self.skip()? == "null" {
+                Ok(Value::Null)
+            } else {
+                Err(InvalidJson)
+            };
         }
         Ok(match ty {
-            Type::Int | Type::BigInt | Type::Date | Type::Time | Type::Timestamp => match self.read_short_integer() {
-                Some(number) => scalar::from_integer(number, ty).ok_or(InvalidJson)?,
-                None => match self.read_scalar_text()? {
-                    text if self.rejects_fractions && has_fraction(&text) => return Err(InvalidJson),
-                    text => scalar::from_text(&text, ty).ok_or(InvalidJson)?,
-                },
-            },
-            Type::Double => Value::Double(self.read_scalar_text()?.parse().map_err(|_| InvalidJson)?),
+            Type::Int | Type::BigInt | Type::Date | Type::Time | Type::Timestamp => {
+                match self.read_short_integer() {
+                    Some(number) => scalar::from_integer(number, ty).ok_or(InvalidJson)?,
+                    None => match self.read_scalar_text()? {
+                        text if self.rejects_fractions && has_fraction(&text) => {
+                            return Err(InvalidJson);
+                        }
+                        text => scalar::from_text(&text, ty).ok_or(InvalidJson)?,
+                    },
+                }
+            }
+            Type::Double => {
+                Value::Double(self.read_scalar_text()?.parse().map_err(|_| InvalidJson)?)
+            }
             Type::Decimal(precision, scale) => {
                 let number = self.read_decimal(*precision, *scale)?;
-                if KEEP { Value::decimal(number) } else { Value::Null }
+                if KEEP {
+                    Value::decimal(number)
+                } else {
+                    Value::Null
+                }
             }
             Type::String => match self.read_scalar_text()? {
                 _ if !KEEP => Value::Null,
@@ -306,11 +357,17 @@ impl<'a> Reader<'a> {
             Type::Boolean => match self.skip()? {
                 "true" => Value::Boolean(true),
                 "false" => Value::Boolean(false),
-                raw => Value::Boolean(crate::cast::parse_boolean(raw.trim_matches('"')).ok_or(InvalidJson)?),
+                raw => Value::Boolean(
+                    crate::cast::parse_boolean(raw.trim_matches('"')).ok_or(InvalidJson)?,
+                ),
             },
-            Type::Bytes => Value::Bytes(read_base64(&self.read_string()?).ok_or(InvalidJson)?.into()),
+            Type::Bytes => {
+                Value::Bytes(read_base64(&self.read_string()?).ok_or(InvalidJson)?.into())
+            }
             Type::Array(item) => self.read_array::<KEEP>(item)?,
-            Type::Map(key, value) if first == b'[' => self.read_map_entries::<KEEP>(&Type::map_entry(key, value))?,
+            Type::Map(key, value) if first == b'[' => {
+                self.read_map_entries::<KEEP>(&Type::map_entry(key, value))?
+            }
             Type::Map(key, value) => self.read_map::<KEEP>(key, value)?,
             Type::Struct(fields) => self.read_struct::<KEEP>(fields)?,
             Type::Null => {
@@ -329,7 +386,11 @@ impl<'a> Reader<'a> {
         let start = self.pos + usize::from(is_negative);
         let (count, number) = read_digits(bytes, start);
         let number = number.cast_signed();
-        (count > 0 && self.end_token_at(start + count)).then_some(if is_negative { -number } else { number })
+        (count > 0 && self.end_token_at(start + count)).then_some(if is_negative {
+            -number
+        } else {
+            number
+        })
     }
 
     /// Skips a number without an exponent that has at most 16 digits on each side of the point. Returns false, and
@@ -339,14 +400,22 @@ impl<'a> Reader<'a> {
         let bytes = self.text.as_bytes();
         let start = self.pos + usize::from(bytes.get(self.pos) == Some(&b'-'));
         let point = start + read_digits(bytes, start).0;
-        let end = if bytes.get(point) == Some(&b'.') { point + 1 + read_digits(bytes, point + 1).0 } else { point };
+        let end = if bytes.get(point) == Some(&b'.') {
+            point + 1 + read_digits(bytes, point + 1).0
+        } else {
+            point
+        };
         point > start && self.end_token_at(end)
     }
 
     /// Moves to `end` if the current number or literal does not continue there. Returns whether it moved.
     #[inline]
     fn end_token_at(&mut self, end: usize) -> bool {
-        let is_end = !self.text.as_bytes().get(end).is_some_and(|byte| is_token_byte(*byte));
+        let is_end = !self
+            .text
+            .as_bytes()
+            .get(end)
+            .is_some_and(|byte| is_token_byte(*byte));
         if is_end {
             self.pos = end;
         }
@@ -355,17 +424,27 @@ impl<'a> Reader<'a> {
 
     /// Returns the contents of a string, or the raw text of any other value.
     fn read_scalar_text(&mut self) -> Result<Cow<'a, str>> {
-        if self.peek() == b'"' { self.read_string() } else { self.skip().map(Cow::Borrowed) }
+        if self.peek() == b'"' {
+            self.read_string()
+        } else {
+            self.skip().map(Cow::Borrowed)
+        }
     }
 
     fn read_decimal(&mut self, precision: u32, scale: u32) -> Result<Decimal> {
         let number = Decimal::parse(self.read_scalar_text()?.trim());
-        number.and_then(|number| number.round_to_type(precision, scale)).ok_or(InvalidJson)
+        number
+            .and_then(|number| number.round_to_type(precision, scale))
+            .ok_or(InvalidJson)
     }
 
     fn count_nested_values(&mut self, count: usize) -> Result<()> {
         self.nested_values_left = self.nested_values_left.saturating_sub(count);
-        if self.nested_values_left == 0 { Err(InvalidJson) } else { Ok(()) }
+        if self.nested_values_left == 0 {
+            Err(InvalidJson)
+        } else {
+            Ok(())
+        }
     }
 
     fn read_array<const KEEP: bool>(&mut self, ty: &Type) -> Result<Value> {
@@ -378,15 +457,22 @@ impl<'a> Reader<'a> {
             }
             Ok(())
         })?;
-        Ok(if KEEP { Value::Array(items.into()) } else { Value::Null })
+        Ok(if KEEP {
+            Value::Array(items.into())
+        } else {
+            Value::Null
+        })
     }
 
     fn read_map<const KEEP: bool>(&mut self, key_type: &Type, value_type: &Type) -> Result<Value> {
         let mut pairs = Vec::new();
         self.for_each_field(|name, reader| {
             let is_parsed = KEEP || *key_type != Type::String;
-            let key =
-                if is_parsed { crate::cast::parse_value(name, key_type).ok_or(InvalidJson)? } else { Value::Null };
+            let key = if is_parsed {
+                crate::cast::parse_value(name, key_type).ok_or(InvalidJson)?
+            } else {
+                Value::Null
+            };
             let value = reader.read_typed::<KEEP>(value_type)?;
             if KEEP {
                 reader.count_nested_values(2)?;
@@ -418,14 +504,20 @@ impl<'a> Reader<'a> {
         self.count_nested_values(width)?;
         let mut values = vec![Value::Null; width];
         self.for_each_field(|name, reader| {
-            let Some(at) = find_field(fields, name) else { return reader.skip().map(drop) };
+            let Some(at) = find_field(fields, name) else {
+                return reader.skip().map(drop);
+            };
             let value = reader.read_typed::<KEEP>(&fields[at].1)?;
             if KEEP {
                 values[at] = value;
             }
             Ok(())
         })?;
-        Ok(if KEEP { Value::Struct(values.into()) } else { Value::Null })
+        Ok(if KEEP {
+            Value::Struct(values.into())
+        } else {
+            Value::Null
+        })
     }
 }
 
@@ -447,7 +539,12 @@ fn find_name<'n>(mut names: impl Iterator<Item = &'n str> + Clone, name: &str) -
 
 /// Returns whether `text` is a number that is not an integer.
 fn has_fraction(text: &str) -> bool {
-    let has_remainder = |number: Decimal| number.unscaled.checked_rem(10_i128.saturating_pow(number.scale)) != Some(0);
+    let has_remainder = |number: Decimal| {
+        number
+            .unscaled
+            .checked_rem(10_i128.saturating_pow(number.scale))
+            != Some(0)
+    };
     Decimal::parse(text.trim()).is_some_and(has_remainder)
 }
 
@@ -459,7 +556,10 @@ fn unescape(inner: &str) -> Result<String> {
             continue;
         }
         let unit = |chars: &mut std::str::Chars<'_>| {
-            let digits = chars.as_str().get(..4).and_then(|digits| u16::from_str_radix(digits, 16).ok());
+            let digits = chars
+                .as_str()
+                .get(..4)
+                .and_then(|digits| u16::from_str_radix(digits, 16).ok());
             let digits = digits.ok_or(InvalidJson);
             chars.nth(3);
             digits
@@ -472,7 +572,8 @@ fn unescape(inner: &str) -> Result<String> {
             Some('f') => '\u{c}',
             Some('u') => {
                 let first = unit(&mut chars)?;
-                let has_second = (0xd800..0xdc00).contains(&first) && chars.as_str().starts_with("\\u");
+                let has_second =
+                    (0xd800..0xdc00).contains(&first) && chars.as_str().starts_with("\\u");
                 let second = if has_second {
                     chars.nth(1);
                     Some(unit(&mut chars)?)
@@ -480,7 +581,10 @@ fn unescape(inner: &str) -> Result<String> {
                     None
                 };
                 let units = std::iter::once(first).chain(second);
-                char::decode_utf16(units).next().and_then(|ch| ch.ok()).unwrap_or('\u{fffd}')
+                char::decode_utf16(units)
+                    .next()
+                    .and_then(|ch| ch.ok())
+                    .unwrap_or('\u{fffd}')
             }
             Some(other) => other,
             None => return Err(InvalidJson),
@@ -491,7 +595,8 @@ fn unescape(inner: &str) -> Result<String> {
 
 /// Removes insignificant whitespace from JSON.
 pub(crate) fn strip_whitespace(raw: &str) -> String {
-    let (mut text, mut is_quoted, mut is_escaped) = (String::with_capacity(raw.len()), false, false);
+    let (mut text, mut is_quoted, mut is_escaped) =
+        (String::with_capacity(raw.len()), false, false);
     for ch in raw.chars() {
         if !is_quoted && ch.is_ascii_whitespace() {
             continue;
@@ -507,7 +612,9 @@ pub(crate) fn strip_whitespace(raw: &str) -> String {
 pub(crate) fn write_string(text: &str, to: &mut String) {
     let needs_escape = |byte: u8| (byte == b'"') | (byte == b'\\') | (byte < b' ');
     // Most strings need no escape. The compiler vectorizes this check, because it does not stop early.
-    let has_escapes = text.bytes().fold(false, |found, byte| found | needs_escape(byte));
+    let has_escapes = text
+        .bytes()
+        .fold(false, |found, byte| found | needs_escape(byte));
     to.push('"');
     let mut rest = text;
     while has_escapes && let Some(at) = rest.bytes().position(needs_escape) {
@@ -546,7 +653,9 @@ pub(crate) fn write_value(value: &Value, ty: &Type, times: TimeFormat, to: &mut 
         (Value::Int(number) | Value::Date(number) | Value::Time(number), _) => {
             to.push_str(itoa::Buffer::new().format(*number))
         }
-        (Value::BigInt(number) | Value::Timestamp(number), _) => to.push_str(itoa::Buffer::new().format(*number)),
+        (Value::BigInt(number) | Value::Timestamp(number), _) => {
+            to.push_str(itoa::Buffer::new().format(*number))
+        }
         (Value::Double(number), _) if number.is_finite() => to.push_str(&format_double(*number)),
         (Value::Double(number), _) => write_string(&format_double(*number), to),
         (Value::Decimal(number), _) => number.write_to(to),
@@ -571,7 +680,14 @@ pub(crate) fn write_value(value: &Value, ty: &Type, times: TimeFormat, to: &mut 
             to.push('}');
         }
         (Value::Struct(values), Type::Struct(fields)) => {
-            write_object(fields.iter().map(|(name, ty)| (name.as_str(), ty)).zip(values.iter()), times, to);
+            write_object(
+                fields
+                    .iter()
+                    .map(|(name, ty)| (name.as_str(), ty))
+                    .zip(values.iter()),
+                times,
+                to,
+            );
         }
         _ => to.push_str("null"),
     }
@@ -611,19 +727,35 @@ mod tests {
 
     #[test]
     fn json_values_are_coerced_to_declared_column_types() {
-        let ty = Type::Struct(vec![("A".to_owned(), Type::Int), ("B".to_owned(), Type::array(Type::String))].into());
+        let ty = Type::Struct(
+            vec![
+                ("A".to_owned(), Type::Int),
+                ("B".to_owned(), Type::array(Type::String)),
+            ]
+            .into(),
+        );
         let text = r#" { "b" : [ "x\n\u00e9\ud83d\ude00", 1, {"c" : [ 2 ]}, null ], "other": {"a": [1]}, "a": "7" } "#;
         let expected = r#"{"A":7,"B":["x\né😀","1","{\"c\":[2]}",null]}"#;
         assert_eq!(round_trip_json(text, &ty).as_deref(), Some(expected));
-        assert_eq!(round_trip_json("1.50", &Type::Decimal(4, 2)).as_deref(), Some("1.50"));
-        assert_eq!(round_trip_json("tru", &Type::Boolean).as_deref(), Some("true"));
+        assert_eq!(
+            round_trip_json("1.50", &Type::Decimal(4, 2)).as_deref(),
+            Some("1.50")
+        );
+        assert_eq!(
+            round_trip_json("tru", &Type::Boolean).as_deref(),
+            Some("true")
+        );
     }
 
     #[test]
     fn iso_8601_strings_are_valid_times() {
         for (text, ty, expected) in [
             ("1970-01-02T00:00:01.5Z", Type::Timestamp, Some("86401500")),
-            ("1970-01-01 02:00:00.123456+01:00", Type::Timestamp, Some("3600123")),
+            (
+                "1970-01-01 02:00:00.123456+01:00",
+                Type::Timestamp,
+                Some("3600123"),
+            ),
             (r"1970-01-01T01:00\u002B0100", Type::Timestamp, Some("0")),
             ("1969-12-31T23:59:59.9995", Type::Timestamp, Some("-1")),
             ("1970-01-03", Type::Timestamp, Some("172800000")),
@@ -636,7 +768,11 @@ mod tests {
             ("1970-01-01T00:00[Europe/Paris]", Type::Timestamp, None),
             ("9223372036854775807", Type::Timestamp, None),
         ] {
-            assert_eq!(round_trip_json(&format!("\"{text}\""), &ty).as_deref(), expected, "{text}");
+            assert_eq!(
+                round_trip_json(&format!("\"{text}\""), &ty).as_deref(),
+                expected,
+                "{text}"
+            );
         }
     }
 
@@ -645,7 +781,10 @@ mod tests {
         for length in 0..20 {
             let text = format!(r#""{}\"é\\""#, "#".repeat(length));
             assert_eq!(round_trip_json(&text, &Type::String), Some(text.clone()));
-            assert_eq!(round_trip_json(&text[..text.len() - 1], &Type::String), None);
+            assert_eq!(
+                round_trip_json(&text[..text.len() - 1], &Type::String),
+                None
+            );
         }
     }
 
@@ -653,10 +792,41 @@ mod tests {
     fn validation_accepts_the_same_values_as_reading() {
         let nested = Type::Struct(vec![("A".to_owned(), Type::array(Type::Int))].into());
         let map = Type::map(Type::String, Type::Int);
-        let numbers =
-            ["1", "-2.5", "3000000000", "1x", "-", "1.", "-.", ".5", "1.2.3", "1e3", "1.5e", "12345678901234567"];
-        let texts = [&numbers[..], &["\"7\"", "\"\\u1\"", "nul", "[]", r#"{"a":[1]}"#, r#"{"a":1}"#]].concat();
-        for ty in [Type::Int, Type::BigInt, Type::Double, Type::Decimal(3, 1), Type::String, nested, map] {
+        let numbers = [
+            "1",
+            "-2.5",
+            "3000000000",
+            "1x",
+            "-",
+            "1.",
+            "-.",
+            ".5",
+            "1.2.3",
+            "1e3",
+            "1.5e",
+            "12345678901234567",
+        ];
+        let texts = [
+            &numbers[..],
+            &[
+                "\"7\"",
+                "\"\\u1\"",
+                "nul",
+                "[]",
+                r#"{"a":[1]}"#,
+                r#"{"a":1}"#,
+            ],
+        ]
+        .concat();
+        for ty in [
+            Type::Int,
+            Type::BigInt,
+            Type::Double,
+            Type::Decimal(3, 1),
+            Type::String,
+            nested,
+            map,
+        ] {
             for text in &texts {
                 let is_valid = Reader::new(text).read_value(&ty).is_ok();
                 for target in [None, Some(0)] {
@@ -669,8 +839,21 @@ mod tests {
 
     #[test]
     fn invalid_json_is_rejected() {
-        for text in ["", "{", "[1", "\"a", "{\"a\" 1}", "{\"a\":}", "[,]", "\"\\u12\""] {
-            let ty = if text.starts_with('"') { Type::String } else { Type::Struct(vec![].into()) };
+        for text in [
+            "",
+            "{",
+            "[1",
+            "\"a",
+            "{\"a\" 1}",
+            "{\"a\":}",
+            "[,]",
+            "\"\\u12\"",
+        ] {
+            let ty = if text.starts_with('"') {
+                Type::String
+            } else {
+                Type::Struct(vec![].into())
+            };
             assert_eq!(round_trip_json(text, &ty), None, "{text}");
         }
         assert_eq!(Reader::new("}").skip(), Err(InvalidJson));

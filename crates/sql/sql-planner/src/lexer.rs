@@ -33,8 +33,8 @@ pub(crate) struct Token {
 }
 
 const SYMBOLS: [&str; 28] = [
-    "->", "=>", ":=", "<=", ">=", "<>", "!=", "||", "::", "(", ")", "[", "]", "{", "}", ",", ";", ".", "=", "<", ">",
-    "+", "-", "*", "/", "%", ":", "?",
+    "->", "=>", ":=", "<=", ">=", "<>", "!=", "||", "::", "(", ")", "[", "]", "{", "}", ",", ";",
+    ".", "=", "<", ">", "+", "-", "*", "/", "%", ":", "?",
 ];
 
 /// Tokenizes `text`. The last token is [`TokenType::End`].
@@ -43,27 +43,38 @@ pub(crate) fn tokenize(text: &str) -> Result<Vec<Token>> {
     let mut pos = 0;
     loop {
         pos = skip_whitespace(text, pos)?;
-        let Some(first) = text[pos..].chars().next() else { break };
+        let Some(first) = text[pos..].chars().next() else {
+            break;
+        };
         let (kind, end) = read_token(text, pos, first)?;
         tokens.push(Token { kind, pos });
         pos = end;
     }
-    tokens.push(Token { kind: TokenType::End, pos });
+    tokens.push(Token {
+        kind: TokenType::End,
+        pos,
+    });
     Ok(tokens)
 }
 
 fn read_token(text: &str, at: usize, first: char) -> Result<(TokenType, usize)> {
     match first {
-        '\'' => read_quoted(text, at, '\'', "string literal").map(|(text, end)| (TokenType::Text(text), end)),
+        '\'' => read_quoted(text, at, '\'', "string literal")
+            .map(|(text, end)| (TokenType::Text(text), end)),
         '`' | '"' => read_quoted(text, at, first, "quoted identifier")
             .map(|(name, end)| (TokenType::QuotedIdentifier(name), end)),
         '0'..='9' => Ok(read_number(text, at)),
-        '.' if text[at + 1..].starts_with(|next: char| next.is_ascii_digit()) => Ok(read_number(text, at)),
+        '.' if text[at + 1..].starts_with(|next: char| next.is_ascii_digit()) => {
+            Ok(read_number(text, at))
+        }
         _ if is_word_start(first) => {
             let end = scan_while(text, at, is_word_char);
             Ok((TokenType::Word(text[at..end].to_uppercase()), end))
         }
-        _ => match SYMBOLS.iter().find(|symbol| text[at..].starts_with(**symbol)) {
+        _ => match SYMBOLS
+            .iter()
+            .find(|symbol| text[at..].starts_with(**symbol))
+        {
             Some(symbol) => Ok((TokenType::Symbol(symbol), at + symbol.len())),
             None => error_at(at, format!("unexpected character {first:?}")),
         },
@@ -79,7 +90,9 @@ fn is_word_char(ch: char) -> bool {
 }
 
 fn scan_while(text: &str, at: usize, is_in: impl Fn(char) -> bool) -> usize {
-    text[at..].find(|ch| !is_in(ch)).map_or(text.len(), |length| at + length)
+    text[at..]
+        .find(|ch| !is_in(ch))
+        .map_or(text.len(), |length| at + length)
 }
 
 fn skip_whitespace(text: &str, mut at: usize) -> Result<usize> {
@@ -106,7 +119,10 @@ fn read_quoted(text: &str, start: usize, quote: char, token_name: &str) -> Resul
     let (mut found, mut at) = (String::new(), start + 1);
     loop {
         let Some(length) = text[at..].find(quote) else {
-            return error_at(start, format!("unterminated {token_name}; close it with {quote}"));
+            return error_at(
+                start,
+                format!("unterminated {token_name}; close it with {quote}"),
+            );
         };
         found.push_str(&text[at..at + length]);
         at += length + 1;
@@ -139,24 +155,44 @@ fn read_number(text: &str, at: usize) -> (TokenType, usize) {
         return (TokenType::Word(text[at..end].to_uppercase()), end);
     }
     let found = text[at..end].to_owned();
-    (if end == int_end { TokenType::Integer(found) } else { TokenType::Decimal(found) }, end)
+    (
+        if end == int_end {
+            TokenType::Integer(found)
+        } else {
+            TokenType::Decimal(found)
+        },
+        end,
+    )
 }
 
 /// Replaces each `${name}` with the variable's value.
-pub(crate) fn substitute_variables(text: &str, variables: &BTreeMap<String, String>) -> Result<String> {
+pub(crate) fn substitute_variables(
+    text: &str,
+    variables: &BTreeMap<String, String>,
+) -> Result<String> {
     let (mut done, mut at) = (String::new(), 0);
     while let Some(start) = text[at..].find("${").map(|length| at + length) {
-        let Some(end) = text[start..].find('}').map(|length| start + length) else { break };
+        let Some(end) = text[start..].find('}').map(|length| start + length) else {
+            break;
+        };
         let name = &text[start + 2..end];
-        let found = variables.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
+        let found = variables
+            .iter()
+            .find(|(known, _)| known.eq_ignore_ascii_case(name));
         let Some((_, value)) = found else {
-            return error_at(start, format!("undefined variable {name}; define it first with DEFINE {name} = '..';"));
+            return error_at(
+                start,
+                format!("undefined variable {name}; define it first with DEFINE {name} = '..';"),
+            );
         };
         done.push_str(&text[at..start]);
         done.push_str(value);
         at = end + 1;
         if done.len() > at + MAX_SUBSTITUTED_BYTES {
-            return error_at(start, format!("variables can add at most {MAX_SUBSTITUTED_BYTES} bytes to a statement"));
+            return error_at(
+                start,
+                format!("variables can add at most {MAX_SUBSTITUTED_BYTES} bytes to a statement"),
+            );
         }
     }
     done.push_str(&text[at..]);
@@ -168,7 +204,11 @@ mod tests {
     use super::{TokenType, substitute_variables, tokenize};
 
     fn token_types(text: &str) -> Vec<TokenType> {
-        tokenize(text).expect("tokens").into_iter().map(|token| token.kind).collect()
+        tokenize(text)
+            .expect("tokens")
+            .into_iter()
+            .map(|token| token.kind)
+            .collect()
     }
 
     #[test]
@@ -176,24 +216,48 @@ mod tests {
         let word = |text: &str| TokenType::Word(text.to_owned());
         assert_eq!(
             token_types("a1 1R /* x */ 12 -- y"),
-            [word("A1"), word("1R"), TokenType::Integer("12".into()), TokenType::End]
+            [
+                word("A1"),
+                word("1R"),
+                TokenType::Integer("12".into()),
+                TokenType::End
+            ]
         );
         assert_eq!(
             token_types("1.5 1E3"),
-            [TokenType::Decimal("1.5".into()), TokenType::Float("1E3".into()), TokenType::End]
+            [
+                TokenType::Decimal("1.5".into()),
+                TokenType::Float("1E3".into()),
+                TokenType::End
+            ]
         );
         assert_eq!(
             token_types("'it''s' `a b`"),
-            [TokenType::Text("it's".into()), TokenType::QuotedIdentifier("a b".into()), TokenType::End]
+            [
+                TokenType::Text("it's".into()),
+                TokenType::QuotedIdentifier("a b".into()),
+                TokenType::End
+            ]
         );
-        assert_eq!(token_types("a->b"), [word("A"), TokenType::Symbol("->"), word("B"), TokenType::End]);
+        assert_eq!(
+            token_types("a->b"),
+            [
+                word("A"),
+                TokenType::Symbol("->"),
+                word("B"),
+                TokenType::End
+            ]
+        );
         assert!(tokenize("'open").is_err());
     }
 
     #[test]
     fn variables_are_substituted() {
         let variables = [("topic".to_owned(), "orders".to_owned())].into();
-        assert_eq!(substitute_variables("FROM ${topic};", &variables).expect("known"), "FROM orders;");
+        assert_eq!(
+            substitute_variables("FROM ${topic};", &variables).expect("known"),
+            "FROM orders;"
+        );
         assert!(substitute_variables("${other}", &variables).is_err());
     }
 }

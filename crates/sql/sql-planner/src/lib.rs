@@ -58,7 +58,9 @@ pub use planner::catalog::{Catalog, InsertedRecord, ListingKind, StatementOutcom
 pub use planner::local::{LocalQueryRunner, SourceRecord};
 pub use planner::query::{PersistentQuery, ResultUpdate, TransientQuery};
 pub use planner::reader::bounded::{Cell, DecodeError, RecordDecoder};
-pub use scalar::{LambdaCall, Lambdas, ScalarCall, ScalarFunction, duration_ms, parse_timestamp_ms};
+pub use scalar::{
+    LambdaCall, Lambdas, ScalarCall, ScalarFunction, duration_ms, parse_timestamp_ms,
+};
 pub use script::{ScriptToken, ScriptTokenKind, scan_tokens, split_statements};
 pub use skipped::count_failed_expressions;
 pub use source::{KeyWindowType, Source, TopicSettings};
@@ -86,7 +88,11 @@ pub fn to_readable_json(value: &Value, ty: &Type) -> String {
 /// Formats a value as human-readable text.
 #[must_use]
 pub fn to_text(value: &Value, ty: &Type) -> String {
-    if let Value::Null = value { "NULL".to_owned() } else { cast::format_value(value, ty) }
+    if let Value::Null = value {
+        "NULL".to_owned()
+    } else {
+        cast::format_value(value, ty)
+    }
 }
 
 /// Parses JSON into a value of type `ty`.

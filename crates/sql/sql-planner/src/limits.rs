@@ -36,7 +36,9 @@ pub(crate) fn check_type(at: usize, ty: &Type) -> Result<()> {
         let depth = depth.checked_sub(1)?;
         match ty {
             Type::Array(item) => check_nodes(item, depth, left),
-            Type::Map(key, value) => check_nodes(key, depth, left).and_then(|()| check_nodes(value, depth, left)),
+            Type::Map(key, value) => {
+                check_nodes(key, depth, left).and_then(|()| check_nodes(value, depth, left))
+            }
             Type::Struct(fields) => fields.iter().try_for_each(|(name, field)| {
                 *left = left.checked_sub(name.len())?;
                 check_nodes(field, depth, left)
@@ -48,8 +50,14 @@ pub(crate) fn check_type(at: usize, ty: &Type) -> Result<()> {
     if check_nodes(ty, MAX_TYPE_DEPTH, &mut left).is_some() {
         return Ok(());
     }
-    let limits = format!("{MAX_TYPE_DEPTH} levels of nesting and {} KiB", TYPE_SIZE_MAX >> 10);
-    error_at(at, format!("this type is too large; the limits are {limits}"))
+    let limits = format!(
+        "{MAX_TYPE_DEPTH} levels of nesting and {} KiB",
+        TYPE_SIZE_MAX >> 10
+    );
+    error_at(
+        at,
+        format!("this type is too large; the limits are {limits}"),
+    )
 }
 
 /// The memory and work that one evaluation of an expression has used.
@@ -93,8 +101,11 @@ impl EvalBudget {
         }
         let value = self.with_scoped_memory(create);
         let size = value_size_bytes(&value, ty, VALUE_BYTES_MAX);
-        self.total_allocated_bytes
-            .set(self.total_allocated_bytes.get().saturating_add(size as u64 + VALUE_OVERHEAD_BYTES));
+        self.total_allocated_bytes.set(
+            self.total_allocated_bytes
+                .get()
+                .saturating_add(size as u64 + VALUE_OVERHEAD_BYTES),
+        );
         if !self.try_allocate(size) {
             return Value::Null;
         }
@@ -116,19 +127,21 @@ impl EvalBudget {
 pub(crate) fn value_size_bytes(value: &Value, ty: &Type, limit: usize) -> usize {
     let mut total = 0;
     let mut add = |bytes: usize, part: &Value, ty: &Type| {
-        total += size_of::<Value>() + bytes + value_size_bytes(part, ty, limit.saturating_sub(total));
+        total +=
+            size_of::<Value>() + bytes + value_size_bytes(part, ty, limit.saturating_sub(total));
         total <= limit
     };
     let _is_complete = match (value, ty) {
         (Value::Text(text), _) => return text.len(),
         (Value::Bytes(bytes), _) => return bytes.len(),
         (Value::Array(items), Type::Array(ty)) => items.iter().all(|item| add(0, item, ty)),
-        (Value::Map(pairs), Type::Map(keys, values)) => {
-            pairs.iter().all(|(key, value)| add(0, key, keys) && add(0, value, values))
-        }
+        (Value::Map(pairs), Type::Map(keys, values)) => pairs
+            .iter()
+            .all(|(key, value)| add(0, key, keys) && add(0, value, values)),
         (Value::Struct(values), Type::Struct(fields)) => {
             let mut fields = fields.iter().enumerate();
-            fields.all(|(at, (name, ty))| add(name.len(), values.get(at).unwrap_or(&Value::Null), ty))
+            fields
+                .all(|(at, (name, ty))| add(name.len(), values.get(at).unwrap_or(&Value::Null), ty))
         }
         _ => true,
     };
@@ -150,19 +163,36 @@ mod tests {
     fn eval_select(expression: &str) -> Result<Value, String> {
         let types = UserDefinedTypes::new();
         let written = Parser::new(expression).and_then(|mut parser| parser.parse_expression());
-        let compiled = written.and_then(|written| Compiler::new(&[], &types, Clock(|| 0)).compile(&written));
-        compiled.and_then(|compiled| compiled.eval_constant(0)).map_err(|error| error.to_string())
+        let compiled =
+            written.and_then(|written| Compiler::new(&[], &types, Clock(|| 0)).compile(&written));
+        compiled
+            .and_then(|compiled| compiled.eval_constant(0))
+            .map_err(|error| error.to_string())
     }
 
     #[test]
     fn type_that_is_too_deep_or_too_large_is_rejected() {
         for (pattern, accepted) in [("ARRAY<#>", 63), ("STRUCT<a #, b #>", 16)] {
             let mut catalog = Catalog::new(|| 0);
-            catalog.execute("CREATE TYPE t0 AS INT").expect("the type should be created");
-            let create = |n: usize| format!("CREATE TYPE t{n} AS {}", pattern.replace('#', &format!("t{}", n - 1)));
-            assert_eq!((1..100).take_while(|n| catalog.execute(&create(*n)).is_ok()).count(), accepted);
+            catalog
+                .execute("CREATE TYPE t0 AS INT")
+                .expect("the type should be created");
+            let create = |n: usize| {
+                format!(
+                    "CREATE TYPE t{n} AS {}",
+                    pattern.replace('#', &format!("t{}", n - 1))
+                )
+            };
+            assert_eq!(
+                (1..100)
+                    .take_while(|n| catalog.execute(&create(*n)).is_ok())
+                    .count(),
+                accepted
+            );
             for (_, declaration) in catalog.types() {
-                Catalog::new(|| 0).restore(&declaration).expect("a stored type should restore");
+                Catalog::new(|| 0)
+                    .restore(&declaration)
+                    .expect("a stored type should restore");
             }
         }
     }
@@ -170,7 +200,9 @@ mod tests {
     #[test]
     fn variable_that_expands_beyond_size_limit_is_rejected() {
         let mut catalog = Catalog::new(|| 0);
-        catalog.execute("DEFINE v = 'x'").expect("the variable should be defined");
+        catalog
+            .execute("DEFINE v = 'x'")
+            .expect("the variable should be defined");
         assert!((0..24).any(|_| catalog.execute("DEFINE v = '${v}${v}'").is_err()));
     }
 
@@ -189,7 +221,10 @@ mod tests {
             format!("ARRAY_JOIN({many}, {text})"),
             format!("COALESCE(REDUCE({many}, 'a', (s, x) => s + s), 'hidden')"),
             format!("TRANSFORM({many}, x => {many})"),
-            format!("CAST(TRANSFORM({many}, x => STRUCT(f0 := x)) AS ARRAY<STRUCT<{}>>)", wide.join(", ")),
+            format!(
+                "CAST(TRANSFORM({many}, x => STRUCT(f0 := x)) AS ARRAY<STRUCT<{}>>)",
+                wide.join(", ")
+            ),
         ] {
             let error = eval_select(&expression).map(drop).expect_err(&expression);
             assert!(error.contains("too large"), "{expression}: {error}");
@@ -199,9 +234,18 @@ mod tests {
     #[test]
     fn large_expressions_within_the_limits_are_evaluated() {
         let decimals: Vec<String> = (0..20_000).map(|n| format!("{n}.0")).collect();
-        assert_eq!(eval_select(&format!("19999 IN ({})", decimals.join(", "))), Ok(Value::Boolean(true)));
+        assert_eq!(
+            eval_select(&format!("19999 IN ({})", decimals.join(", "))),
+            Ok(Value::Boolean(true))
+        );
         let many = "GENERATE_SERIES(1, 20000)";
-        assert_eq!(eval_select(&format!("LEN(REDUCE({many}, '', (s, x) => s + 'a'))")), Ok(Value::Int(20_000)));
-        assert_eq!(eval_select(&format!("ARRAY_LENGTH(ARRAY_UNION({many}, {many}))")), Ok(Value::Int(20_000)));
+        assert_eq!(
+            eval_select(&format!("LEN(REDUCE({many}, '', (s, x) => s + 'a'))")),
+            Ok(Value::Int(20_000))
+        );
+        assert_eq!(
+            eval_select(&format!("ARRAY_LENGTH(ARRAY_UNION({many}, {many}))")),
+            Ok(Value::Int(20_000))
+        );
     }
 }

@@ -1,7 +1,8 @@
 //! SQL parser: shared helpers, and all statements except queries and expressions.
 
 use crate::ast::{
-    AssertStatement, ColumnDefinition, CreateHeader, DeclaredColumnRole, QueryControl, Select, Statement, WithOption,
+    AssertStatement, ColumnDefinition, CreateHeader, DeclaredColumnRole, QueryControl, Select,
+    Statement, WithOption,
 };
 use crate::error::{Result, SqlError, error_at};
 use crate::lexer::{Token, TokenType, tokenize};
@@ -80,7 +81,14 @@ pub(crate) struct Parser {
 
 impl Parser {
     pub(crate) fn new(text: &str) -> Result<Parser> {
-        Ok(Parser { tokens: tokenize(text)?, next: 0, depth: 0, expr_tree_height: 0, ctes: Vec::new(), queries: 0 })
+        Ok(Parser {
+            tokens: tokenize(text)?,
+            next: 0,
+            depth: 0,
+            expr_tree_height: 0,
+            ctes: Vec::new(),
+            queries: 0,
+        })
     }
 
     /// Enters a recursive construct and checks the depth limit. The caller decrements `depth` on leaving it.
@@ -97,7 +105,10 @@ impl Parser {
 
     /// Returns a canonical form of the input: its tokens without whitespace, comments or semicolons.
     pub(crate) fn canonical_text(&self) -> String {
-        let tokens = self.tokens.iter().filter(|token| !matches!(token.kind, TokenType::Symbol(";") | TokenType::End));
+        let tokens = self
+            .tokens
+            .iter()
+            .filter(|token| !matches!(token.kind, TokenType::Symbol(";") | TokenType::End));
         tokens.map(|token| format!("{:?} ", token.kind)).collect()
     }
 
@@ -141,7 +152,10 @@ impl Parser {
 
     /// Consumes `words` if all of them come next, and otherwise nothing.
     pub(crate) fn eat_words(&mut self, words: &[&str]) -> bool {
-        let are = words.iter().enumerate().all(|(at, word)| self.nth_is_word(at, word));
+        let are = words
+            .iter()
+            .enumerate()
+            .all(|(at, word)| self.nth_is_word(at, word));
         if are {
             words.iter().for_each(|_| drop(self.advance()));
         }
@@ -162,19 +176,32 @@ impl Parser {
             TokenType::Word(word) => word.clone(),
             TokenType::QuotedIdentifier(name) => format!("`{name}`"),
             TokenType::Text(text) => format!("'{text}'"),
-            TokenType::Integer(number) | TokenType::Decimal(number) | TokenType::Float(number) => number.clone(),
+            TokenType::Integer(number) | TokenType::Decimal(number) | TokenType::Float(number) => {
+                number.clone()
+            }
             TokenType::Symbol(symbol) => (*symbol).to_owned(),
             TokenType::End => "the end of the input".to_owned(),
         };
-        error_at(self.token_pos(), format!("syntax error: expected {expected}, found {found}"))
+        error_at(
+            self.token_pos(),
+            format!("syntax error: expected {expected}, found {found}"),
+        )
     }
 
     pub(crate) fn expect_word(&mut self, word: &str) -> Result<()> {
-        if self.eat_word(word) { Ok(()) } else { self.expected_token_error(word) }
+        if self.eat_word(word) {
+            Ok(())
+        } else {
+            self.expected_token_error(word)
+        }
     }
 
     pub(crate) fn expect_symbol(&mut self, symbol: &str) -> Result<()> {
-        if self.eat_symbol(symbol) { Ok(()) } else { self.expected_token_error(symbol) }
+        if self.eat_symbol(symbol) {
+            Ok(())
+        } else {
+            self.expected_token_error(symbol)
+        }
     }
 
     pub(crate) fn is_name(&self) -> bool {
@@ -189,14 +216,17 @@ impl Parser {
         let position = self.token_pos();
         if !self.is_name() {
             return match self.peek() {
-                TokenType::Word(word) => {
-                    error_at(position, format!("{word} is a keyword; write `{word}` to use it as a name"))
-                }
+                TokenType::Word(word) => error_at(
+                    position,
+                    format!("{word} is a keyword; write `{word}` to use it as a name"),
+                ),
                 _ => self.expected_token_error(expected),
             };
         }
         match self.advance() {
-            TokenType::Word(text) | TokenType::QuotedIdentifier(text) => Ok(Identifier { text, position }),
+            TokenType::Word(text) | TokenType::QuotedIdentifier(text) => {
+                Ok(Identifier { text, position })
+            }
             _ => unreachable!("a name should be a word or a quoted identifier"),
         }
     }
@@ -215,7 +245,9 @@ impl Parser {
     pub(crate) fn expect_integer(&mut self) -> Result<u64> {
         match self.peek() {
             TokenType::Integer(digits) => {
-                let number = digits.parse().map_err(|_| SqlError::new(self.token_pos(), "this number is too large"))?;
+                let number = digits
+                    .parse()
+                    .map_err(|_| SqlError::new(self.token_pos(), "this number is too large"))?;
                 self.advance();
                 Ok(number)
             }
@@ -231,7 +263,8 @@ impl Parser {
             _ => None,
         };
         let Some(unit) = unit else {
-            return self.expected_token_error("a time unit such as SECONDS, MINUTES, HOURS or DAYS");
+            return self
+                .expected_token_error("a time unit such as SECONDS, MINUTES, HOURS or DAYS");
         };
         self.advance();
         match count.checked_mul(unit) {
@@ -271,15 +304,24 @@ impl Parser {
             }
             parsed => parsed,
         };
-        parsed.map(Some).map_err(|error| self.with_supported_form(error, start))
+        parsed
+            .map(Some)
+            .map_err(|error| self.with_supported_form(error, start))
     }
 
     /// Appends the form of the statement whose first token has the index `start` to a syntax error.
     fn with_supported_form(&self, mut error: SqlError, start: usize) -> SqlError {
         let is_word = |at: usize, word: &str| {
-            self.tokens.get(at).is_some_and(|token| matches!(&token.kind, TokenType::Word(found) if found == word))
+            self.tokens
+                .get(at)
+                .is_some_and(|token| matches!(&token.kind, TokenType::Word(found) if found == word))
         };
-        let starts_with = |words: &[&str]| words.iter().enumerate().all(|(at, word)| is_word(start + at, word));
+        let starts_with = |words: &[&str]| {
+            words
+                .iter()
+                .enumerate()
+                .all(|(at, word)| is_word(start + at, word))
+        };
         let has_reached_query = (start..self.next).any(|at| is_word(at, "SELECT"));
         if error.message.starts_with("syntax error")
             && let Some(form) = forms::supported_form(starts_with, has_reached_query)
@@ -297,11 +339,14 @@ impl Parser {
 
     fn parse_statement(&mut self) -> Result<Statement> {
         let position = self.token_pos();
-        let TokenType::Word(first) = self.peek().clone() else { return self.expected_token_error("a statement") };
+        let TokenType::Word(first) = self.peek().clone() else {
+            return self.expected_token_error("a statement");
+        };
         match first.as_str() {
             "SELECT" | "WITH" => return Ok(Statement::Select(Box::new(self.parse_query()?))),
-            "CREATE" | "INSERT" | "DROP" | "ALTER" | "SET" | "UNSET" | "DEFINE" | "UNDEFINE" | "SHOW" | "LIST"
-            | "DESCRIBE" | "EXPLAIN" | "PRINT" | "ASSERT" | "TERMINATE" | "PAUSE" | "RESUME" => {}
+            "CREATE" | "INSERT" | "DROP" | "ALTER" | "SET" | "UNSET" | "DEFINE" | "UNDEFINE"
+            | "SHOW" | "LIST" | "DESCRIBE" | "EXPLAIN" | "PRINT" | "ASSERT" | "TERMINATE"
+            | "PAUSE" | "RESUME" => {}
             _ => {
                 return error_at(
                     position,
@@ -324,16 +369,23 @@ impl Parser {
             "DEFINE" => {
                 let name = self.parse_name("a variable name")?.text;
                 self.expect_symbol("=")?;
-                Ok(Statement::Define(name, self.expect_string("a setting value")?))
+                Ok(Statement::Define(
+                    name,
+                    self.expect_string("a setting value")?,
+                ))
             }
-            "UNDEFINE" => Ok(Statement::Undefine(self.parse_name("a variable name")?.text)),
+            "UNDEFINE" => Ok(Statement::Undefine(
+                self.parse_name("a variable name")?.text,
+            )),
             "SHOW" | "LIST" => {
                 let position = self.token_pos();
                 let TokenType::Word(text) = self.advance() else {
                     return error_at(position, "expected SHOW STREAMS or SHOW TABLES");
                 };
                 self.eat_word("EXTENDED");
-                Ok(Statement::Show { object_type: Identifier { text, position } })
+                Ok(Statement::Show {
+                    object_type: Identifier { text, position },
+                })
             }
             "DESCRIBE" => {
                 let is_function = self.eat_word("FUNCTION");
@@ -341,7 +393,9 @@ impl Parser {
                 self.eat_word("EXTENDED");
                 Ok(Statement::Describe { name, is_function })
             }
-            "EXPLAIN" if self.is_name() => Ok(Statement::ExplainQuery(self.parse_name("a query ID")?)),
+            "EXPLAIN" if self.is_name() => {
+                Ok(Statement::ExplainQuery(self.parse_name("a query ID")?))
+            }
             "EXPLAIN" => {
                 self.enter_nested()?;
                 Ok(Statement::Explain(Box::new(self.parse_statement()?)))
@@ -355,8 +409,11 @@ impl Parser {
     }
 
     fn parse_query_control(&mut self, action: QueryControl) -> Result<Statement> {
-        let query =
-            if self.eat_word("ALL") { None } else { Some(self.parse_name("a query ID (see SHOW QUERIES) or ALL")?) };
+        let query = if self.eat_word("ALL") {
+            None
+        } else {
+            Some(self.parse_name("a query ID (see SHOW QUERIES) or ALL")?)
+        };
         Ok(Statement::QueryControl(action, query))
     }
 
@@ -370,8 +427,16 @@ impl Parser {
             _ => self.parse_name("a topic name")?,
         };
         let from_beginning = self.eat_words(&["FROM", "BEGINNING"]);
-        let limit = if self.eat_word("LIMIT") { Some(self.expect_integer()? as usize) } else { None };
-        Ok(Statement::Print { topic, from_beginning, limit })
+        let limit = if self.eat_word("LIMIT") {
+            Some(self.expect_integer()? as usize)
+        } else {
+            None
+        };
+        Ok(Statement::Print {
+            topic,
+            from_beginning,
+            limit,
+        })
     }
 
     fn parse_create(&mut self) -> Result<Statement> {
@@ -380,7 +445,11 @@ impl Parser {
             let if_not_exists = self.eat_words(&["IF", "NOT", "EXISTS"]);
             let name = self.parse_name("a type name")?;
             self.expect_word("AS")?;
-            return Ok(Statement::CreateType { name, if_not_exists, ty: self.type_name()? });
+            return Ok(Statement::CreateType {
+                name,
+                if_not_exists,
+                ty: self.type_name()?,
+            });
         }
         let read_only = self.eat_word("SOURCE");
         // The catalog stores a view as a declaration: `CREATE MATERIALIZED {STREAM | TABLE} name (columns) WITH (..)`.
@@ -390,12 +459,27 @@ impl Parser {
         let if_not_exists = self.eat_words(&["IF", "NOT", "EXISTS"]);
         let name = self.parse_name("a name")?;
         let has_columns = self.next_is_symbol("(");
-        let columns =
-            if has_columns { self.parse_parenthesized_list(Parser::parse_column_definition)? } else { Vec::new() };
+        let columns = if has_columns {
+            self.parse_parenthesized_list(Parser::parse_column_definition)?
+        } else {
+            Vec::new()
+        };
         let settings = self.parse_with_clause()?;
-        let create = CreateHeader { name, is_table, or_replace, if_not_exists, read_only, is_view, settings };
+        let create = CreateHeader {
+            name,
+            is_table,
+            or_replace,
+            if_not_exists,
+            read_only,
+            is_view,
+            settings,
+        };
         if is_view && requires_query != self.next_is_word("AS") {
-            return self.expected_token_error(if requires_query { "AS" } else { "the end of the declaration" });
+            return self.expected_token_error(if requires_query {
+                "AS"
+            } else {
+                "the end of the declaration"
+            });
         }
         if self.eat_word("AS") {
             if has_columns {
@@ -434,8 +518,12 @@ impl Parser {
             parser.expect_symbol("=")?;
             let sign = if parser.eat_symbol("-") { "-" } else { "" };
             let value = match parser.peek().clone() {
-                TokenType::Word(text) | TokenType::QuotedIdentifier(text) | TokenType::Text(text) => text,
-                TokenType::Integer(text) | TokenType::Decimal(text) | TokenType::Float(text) => format!("{sign}{text}"),
+                TokenType::Word(text)
+                | TokenType::QuotedIdentifier(text)
+                | TokenType::Text(text) => text,
+                TokenType::Integer(text) | TokenType::Decimal(text) | TokenType::Float(text) => {
+                    format!("{sign}{text}")
+                }
                 _ => return parser.expected_token_error("an option value"),
             };
             parser.advance();
@@ -472,7 +560,10 @@ impl Parser {
         match name.text.as_str() {
             "DECIMAL" | "NUMERIC" if self.next_is_symbol("(") => {
                 let digits = self.parse_parenthesized_list(Parser::expect_integer)?;
-                let digits: Vec<u32> = digits.iter().map(|digits| u32::try_from(*digits).unwrap_or(u32::MAX)).collect();
+                let digits: Vec<u32> = digits
+                    .iter()
+                    .map(|digits| u32::try_from(*digits).unwrap_or(u32::MAX))
+                    .collect();
                 match digits[..] {
                     [precision] => Ok(TypeName::Decimal(name, precision, 0)),
                     [precision, scale] => Ok(TypeName::Decimal(name, precision, scale)),
@@ -514,7 +605,8 @@ impl Parser {
             // Accept and ignore a length, as in `VARCHAR(20)`, for compatibility with other databases.
             "VARCHAR" | "STRING"
                 if self.next_is_symbol("(")
-                    && (self.nth_is_word(1, "STRING") || matches!(self.peek_nth(1), TokenType::Integer(_))) =>
+                    && (self.nth_is_word(1, "STRING")
+                        || matches!(self.peek_nth(1), TokenType::Integer(_))) =>
             {
                 self.advance();
                 self.advance();
@@ -540,22 +632,41 @@ impl Parser {
             Vec::new()
         };
         self.expect_word("VALUES")?;
-        Ok(Statement::InsertValues { name, columns, values: self.parse_parenthesized_list(Parser::parse_expression)? })
+        Ok(Statement::InsertValues {
+            name,
+            columns,
+            values: self.parse_parenthesized_list(Parser::parse_expression)?,
+        })
     }
 
     fn parse_drop(&mut self) -> Result<Statement> {
         if self.eat_word("TYPE") {
             let if_exists = self.eat_words(&["IF", "EXISTS"]);
-            return Ok(Statement::DropType { name: self.parse_name("a type name")?, if_exists });
+            return Ok(Statement::DropType {
+                name: self.parse_name("a type name")?,
+                if_exists,
+            });
         }
         if self.eat_words(&["MATERIALIZED", "VIEW"]) {
-            let (if_exists, name) = (self.eat_words(&["IF", "EXISTS"]), self.parse_name("a view name")?);
-            return Ok(Statement::DropView { name, if_exists, delete_topic: self.eat_words(&["DELETE", "TOPIC"]) });
+            let (if_exists, name) = (
+                self.eat_words(&["IF", "EXISTS"]),
+                self.parse_name("a view name")?,
+            );
+            return Ok(Statement::DropView {
+                name,
+                if_exists,
+                delete_topic: self.eat_words(&["DELETE", "TOPIC"]),
+            });
         }
         let is_table = self.parse_is_table()?;
         let if_exists = self.eat_words(&["IF", "EXISTS"]);
         let name = self.parse_name("a name")?;
-        Ok(Statement::Drop { name, is_table, if_exists, delete_topic: self.eat_words(&["DELETE", "TOPIC"]) })
+        Ok(Statement::Drop {
+            name,
+            is_table,
+            if_exists,
+            delete_topic: self.eat_words(&["DELETE", "TOPIC"]),
+        })
     }
 
     fn parse_alter(&mut self) -> Result<Statement> {
@@ -567,22 +678,36 @@ impl Parser {
             self.eat_word("COLUMN");
             columns.push(self.parse_column_definition()?);
         }
-        Ok(Statement::Alter { name, is_table, columns })
+        Ok(Statement::Alter {
+            name,
+            is_table,
+            columns,
+        })
     }
 
     fn parse_assert(&mut self) -> Result<Statement> {
-        let names = |parser: &mut Parser| parser.parse_parenthesized_list(|parser| parser.parse_name("a column name"));
+        let names = |parser: &mut Parser| {
+            parser.parse_parenthesized_list(|parser| parser.parse_name("a column name"))
+        };
         if self.eat_words(&["NULL", "VALUES"]) {
             let (name, columns) = (self.parse_name("a name")?, names(self)?);
             self.expect_word("KEY")?;
             let values = self.parse_parenthesized_list(Parser::parse_expression)?;
-            return Ok(Statement::Assert(AssertStatement::Values { name, columns, values }));
+            return Ok(Statement::Assert(AssertStatement::Values {
+                name,
+                columns,
+                values,
+            }));
         }
         if self.eat_word("VALUES") {
             let (name, columns) = (self.parse_name("a name")?, names(self)?);
             self.expect_word("VALUES")?;
             let values = self.parse_parenthesized_list(Parser::parse_expression)?;
-            return Ok(Statement::Assert(AssertStatement::Values { name, columns, values }));
+            return Ok(Statement::Assert(AssertStatement::Values {
+                name,
+                columns,
+                values,
+            }));
         }
         if self.eat_words(&["NOT", "EXISTS", "TOPIC"]) || self.eat_word("TOPIC") {
             let name = self.parse_name("a topic name")?;
@@ -599,7 +724,12 @@ impl Parser {
         } else {
             Vec::new()
         };
-        Ok(Statement::Assert(AssertStatement::Source { name, is_table, columns, settings: self.parse_with_clause()? }))
+        Ok(Statement::Assert(AssertStatement::Source {
+            name,
+            is_table,
+            columns,
+            settings: self.parse_with_clause()?,
+        }))
     }
 }
 

@@ -16,11 +16,15 @@ impl Plan {
     /// If the plan is a lookup of a single row, returns the key to look up. That is the case when the plan reads one
     /// table and its conditions specify exactly one value for every key column.
     pub(crate) fn point_lookup_key(&self) -> Option<Vec<u8>> {
-        let RelationNode::Source(source, _) = &self.relation.node else { return None };
+        let RelationNode::Source(source, _) = &self.relation.node else {
+            return None;
+        };
         let mut tests = Vec::new();
         collect_conjuncts(self.filter.as_ref()?, &mut tests);
         let is_by_key = source.is_table && source.window.is_none() && self.group.is_none();
-        allowed_keys(source, &tests).filter(|keys| is_by_key && keys.len() == 1)?.pop()
+        allowed_keys(source, &tests)
+            .filter(|keys| is_by_key && keys.len() == 1)?
+            .pop()
     }
 }
 
@@ -46,14 +50,22 @@ fn allowed_keys(source: &Source, tests: &[&Expr]) -> Option<Vec<Vec<u8>>> {
         let values = tests.iter().find_map(|test| allowed_values(test, column))?;
         rows = rows
             .iter()
-            .flat_map(|row| values.iter().map(|value| [&row[..], std::slice::from_ref(value)].concat()))
+            .flat_map(|row| {
+                values
+                    .iter()
+                    .map(|value| [&row[..], std::slice::from_ref(value)].concat())
+            })
             .collect();
         if rows.len() > KEYS_MAX {
             return None;
         }
     }
     let key_layout = source.key.internal_key_layout();
-    Some(rows.iter().filter_map(|row| key_layout.encode_without_schema(row)).collect())
+    Some(
+        rows.iter()
+            .filter_map(|row| key_layout.encode_without_schema(row))
+            .collect(),
+    )
 }
 
 /// Returns the values that column `target_column` can have in a row that satisfies the condition `test`, if they can be
@@ -74,13 +86,24 @@ fn allowed_values(test: &Expr, target_column: usize) -> Option<Vec<Value>> {
 /// Returns whether equal values of this type always serialize to the same key bytes. Floating-point values do not: for
 /// example, 0.0 and -0.0 are equal but serialize differently.
 fn has_canonical_encoding(ty: &Type) -> bool {
-    matches!(ty, Type::Int | Type::BigInt | Type::String | Type::Boolean | Type::Date | Type::Time | Type::Timestamp)
+    matches!(
+        ty,
+        Type::Int
+            | Type::BigInt
+            | Type::String
+            | Type::Boolean
+            | Type::Date
+            | Type::Time
+            | Type::Timestamp
+    )
 }
 
 /// If `test` compares a column with a constant, returns the column index, the operator, and the constant converted to
 /// the column's type.
 fn as_column_comparison(test: &Expr) -> Option<(usize, ComparisonOp, Value)> {
-    let ExprKind::Compare(comparison, a, b) = &test.kind else { return None };
+    let ExprKind::Compare(comparison, a, b) = &test.kind else {
+        return None;
+    };
     let ((column, ty), comparison, constant) = match (referenced_column(a), referenced_column(b)) {
         (Some(column), None) => (column, *comparison, b),
         (None, Some(column)) => (column, swap_operands(*comparison), a),
@@ -100,7 +123,9 @@ fn as_column_comparison(test: &Expr) -> Option<(usize, ComparisonOp, Value)> {
 fn referenced_column(expression: &Expr) -> Option<(usize, &Type)> {
     match &expression.kind {
         ExprKind::Column(at) => Some((*at, &expression.ty)),
-        ExprKind::Cast(inner) if is_implicit_cast(&inner.ty, &expression.ty) => Some((inner.as_column()?, &inner.ty)),
+        ExprKind::Cast(inner) if is_implicit_cast(&inner.ty, &expression.ty) => {
+            Some((inner.as_column()?, &inner.ty))
+        }
         _ => None,
     }
 }
@@ -132,8 +157,12 @@ impl Source {
     pub fn canonical_key(&self, key: &[u8]) -> Option<Vec<u8>> {
         let (bare, _) = split_window_suffix(key, self.window)?;
         let mut values = vec![Value::Null; self.key_column_count()];
-        self.key.decode(bare, |_| true, |at, value| values[at] = value)?;
-        let mut plain = self.key.internal_key_layout().encode_without_schema(&values)?;
+        self.key
+            .decode(bare, |_| true, |at, value| values[at] = value)?;
+        let mut plain = self
+            .key
+            .internal_key_layout()
+            .encode_without_schema(&values)?;
         plain.extend_from_slice(&key[bare.len()..]);
         Some(plain)
     }

@@ -33,8 +33,14 @@ pub struct ScalarCall {
 impl ScalarFunction {
     /// Returns all scalar functions. Table functions are not included.
     pub fn all() -> impl Iterator<Item = ScalarFunction> {
-        let functions = FUNCTIONS_BY_CATEGORY.into_iter().flatten().filter(|function| !function.is_table_function);
-        functions.map(|function| function.name).chain([TO_JSON_STRING]).map(|name| ScalarFunction { name })
+        let functions = FUNCTIONS_BY_CATEGORY
+            .into_iter()
+            .flatten()
+            .filter(|function| !function.is_table_function);
+        functions
+            .map(|function| function.name)
+            .chain([TO_JSON_STRING])
+            .map(|name| ScalarFunction { name })
     }
 
     /// Looks up a function by name, ignoring case.
@@ -52,7 +58,8 @@ impl ScalarFunction {
     /// Returns whether the first argument is a time unit, which is written without quotes and passed as a string.
     #[must_use]
     pub fn takes_time_unit(self) -> bool {
-        functions::find(self.name).is_some_and(|function| function.overload_signatures.starts_with("UNIT"))
+        functions::find(self.name)
+            .is_some_and(|function| function.overload_signatures.starts_with("UNIT"))
     }
 
     /// Selects the overload for the given argument types.
@@ -62,15 +69,29 @@ impl ScalarFunction {
     /// Returns a message with the function's usage if no overload accepts the types.
     pub fn resolve(self, arguments: &[Type]) -> Result<ScalarCall, String> {
         if self.name == TO_JSON_STRING && arguments.len() == 1 {
-            return Ok(ScalarCall { arguments: arguments.to_vec(), result: Type::String, function: None });
+            return Ok(ScalarCall {
+                arguments: arguments.to_vec(),
+                result: Type::String,
+                function: None,
+            });
         }
-        let function = functions::find(self.name).ok_or_else(|| format!("{} takes one argument", self.name))?;
+        let function = functions::find(self.name)
+            .ok_or_else(|| format!("{} takes one argument", self.name))?;
         let Some(signature) = function.signature(arguments) else {
             let types: Vec<String> = arguments.iter().map(Type::to_string).collect();
-            return Err(format!("{} does not accept ({}); usage: {}", self.name, types.join(", "), function.usage()));
+            return Err(format!(
+                "{} does not accept ({}); usage: {}",
+                self.name,
+                types.join(", "),
+                function.usage()
+            ));
         };
         let result = functions::result_type(self.name, signature.result, arguments.len());
-        Ok(ScalarCall { arguments: signature.arguments, result, function: Some(function) })
+        Ok(ScalarCall {
+            arguments: signature.arguments,
+            result,
+            function: Some(function),
+        })
     }
 }
 
@@ -80,12 +101,19 @@ impl ScalarCall {
     #[must_use]
     pub fn evaluate(&self, arguments: &[Value], max_bytes: usize) -> Option<(Value, usize)> {
         let value = match self.function {
-            Some(function) if !function.accepts_null && arguments.iter().any(Value::is_null) => Value::Null,
+            Some(function) if !function.accepts_null && arguments.iter().any(Value::is_null) => {
+                Value::Null
+            }
             Some(function) if (function.result_bytes)(arguments) > max_bytes => return None,
             Some(function) => (function.eval)(arguments, &self.result).unwrap_or_default(),
             None => {
                 let mut text = String::new();
-                write_value(&arguments[0], &self.arguments[0], TimeFormat::Text, &mut text);
+                write_value(
+                    &arguments[0],
+                    &self.arguments[0],
+                    TimeFormat::Text,
+                    &mut text,
+                );
                 Value::text(text)
             }
         };

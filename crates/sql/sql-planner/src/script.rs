@@ -37,13 +37,17 @@ impl ScriptToken<'_> {
     /// Returns whether this is the unquoted word `expected`, in any case, or the punctuation character `expected`.
     #[must_use]
     pub fn is(&self, expected: &str) -> bool {
-        matches!(self.kind, ScriptTokenKind::Word | ScriptTokenKind::Symbol) && self.text.eq_ignore_ascii_case(expected)
+        matches!(self.kind, ScriptTokenKind::Word | ScriptTokenKind::Symbol)
+            && self.text.eq_ignore_ascii_case(expected)
     }
 
     /// Returns the content of a quoted name or a string literal, and the text of any other token.
     #[must_use]
     pub fn unquoted(&self) -> String {
-        if !matches!(self.kind, ScriptTokenKind::QuotedName | ScriptTokenKind::Text) {
+        if !matches!(
+            self.kind,
+            ScriptTokenKind::QuotedName | ScriptTokenKind::Text
+        ) {
             return self.text.to_owned();
         }
         let quote = &self.text[..1];
@@ -61,7 +65,11 @@ pub fn scan_tokens(text: &str) -> impl Iterator<Item = ScriptToken<'_>> {
             let (kind, length) = read_token(rest, rest.chars().next()?);
             next = pos + length;
             if let Some(kind) = kind {
-                return Some(ScriptToken { kind, pos, text: &rest[..length] });
+                return Some(ScriptToken {
+                    kind,
+                    pos,
+                    text: &rest[..length],
+                });
             }
         }
     })
@@ -89,29 +97,55 @@ pub fn split_statements(text: &str) -> Vec<(usize, &str)> {
 
 /// Returns the kind and the length in bytes of the token at the start of `rest`. A comment has no kind.
 fn read_token(rest: &str, first: char) -> (Option<ScriptTokenKind>, usize) {
-    let run =
-        |from: usize, is_in: fn(char) -> bool| rest[from..].find(|ch| !is_in(ch)).map_or(rest.len(), |n| from + n);
-    let closed = |kind, end: Option<usize>| end.map_or((Some(ScriptTokenKind::Other), rest.len()), |end| (kind, end));
+    let run = |from: usize, is_in: fn(char) -> bool| {
+        rest[from..]
+            .find(|ch| !is_in(ch))
+            .map_or(rest.len(), |n| from + n)
+    };
+    let closed = |kind, end: Option<usize>| {
+        end.map_or((Some(ScriptTokenKind::Other), rest.len()), |end| {
+            (kind, end)
+        })
+    };
     let second = rest.as_bytes().get(1).copied().unwrap_or(0);
     match (first, second) {
         ('-', b'-') => (None, rest.find(['\n', '\r']).unwrap_or(rest.len())),
         ('/', b'*') => closed(None, comment_end(rest.as_bytes())),
-        ('\'', _) => closed(Some(ScriptTokenKind::Text), quote_end(rest.as_bytes(), 0, false)),
-        ('"' | '`', _) => closed(Some(ScriptTokenKind::QuotedName), quote_end(rest.as_bytes(), 0, false)),
-        ('e' | 'E', b'\'') => closed(Some(ScriptTokenKind::Other), quote_end(rest.as_bytes(), 1, true)),
-        ('$', b'0'..=b'9') => (Some(ScriptTokenKind::Parameter), run(1, |ch| ch.is_ascii_digit())),
+        ('\'', _) => closed(
+            Some(ScriptTokenKind::Text),
+            quote_end(rest.as_bytes(), 0, false),
+        ),
+        ('"' | '`', _) => closed(
+            Some(ScriptTokenKind::QuotedName),
+            quote_end(rest.as_bytes(), 0, false),
+        ),
+        ('e' | 'E', b'\'') => closed(
+            Some(ScriptTokenKind::Other),
+            quote_end(rest.as_bytes(), 1, true),
+        ),
+        ('$', b'0'..=b'9') => (
+            Some(ScriptTokenKind::Parameter),
+            run(1, |ch| ch.is_ascii_digit()),
+        ),
         ('$', _) => {
             let tag_end = run(1, |ch| ch.is_alphanumeric() || ch == '_');
             if !rest[tag_end..].starts_with('$') {
                 return (Some(ScriptTokenKind::Symbol), 1);
             }
             let (tag, body) = rest.split_at(tag_end + 1);
-            closed(Some(ScriptTokenKind::Other), body.find(tag).map(|length| length + 2 * tag.len()))
+            closed(
+                Some(ScriptTokenKind::Other),
+                body.find(tag).map(|length| length + 2 * tag.len()),
+            )
         }
-        ('0'..='9', _) => (Some(ScriptTokenKind::Number), run(0, |ch| ch.is_alphanumeric() || "._".contains(ch))),
-        _ if first.is_alphabetic() || first == '_' => {
-            (Some(ScriptTokenKind::Word), run(0, |ch| ch.is_alphanumeric() || "_$".contains(ch)))
-        }
+        ('0'..='9', _) => (
+            Some(ScriptTokenKind::Number),
+            run(0, |ch| ch.is_alphanumeric() || "._".contains(ch)),
+        ),
+        _ if first.is_alphabetic() || first == '_' => (
+            Some(ScriptTokenKind::Word),
+            run(0, |ch| ch.is_alphanumeric() || "_$".contains(ch)),
+        ),
         _ => (Some(ScriptTokenKind::Symbol), first.len_utf8()),
     }
 }
@@ -148,26 +182,46 @@ mod tests {
 
     #[test]
     fn semicolons_in_quotes_and_comments_do_not_split() {
-        for inner in
-            ["';'", "\";\"", "`;`", r"E'\';'", "$$;$$", "$a$ $$; $a$", "/* /* */ ; */ 1", "-- ;\n", r"'\'", "$1"]
-        {
+        for inner in [
+            "';'",
+            "\";\"",
+            "`;`",
+            r"E'\';'",
+            "$$;$$",
+            "$a$ $$; $a$",
+            "/* /* */ ; */ 1",
+            "-- ;\n",
+            r"'\'",
+            "$1",
+        ] {
             let first = format!("SELECT {inner};");
             let script = format!("{first} x");
-            assert_eq!(split_statements(&script), [(0, first.as_str()), (first.len(), " x")], "{inner}");
+            assert_eq!(
+                split_statements(&script),
+                [(0, first.as_str()), (first.len(), " x")],
+                "{inner}"
+            );
         }
     }
 
     #[test]
     fn empty_statements_are_omitted_and_unterminated_ones_are_kept() {
         assert!(split_statements(" ; -- ping\n; /* ping */").is_empty());
-        for text in ["SELECT 'a; b", "/* a; b", "SELECT $$\u{e4}; b", "SELECT E'\\"] {
+        for text in [
+            "SELECT 'a; b",
+            "/* a; b",
+            "SELECT $$\u{e4}; b",
+            "SELECT E'\\",
+        ] {
             assert_eq!(split_statements(text), [(0, text)]);
         }
     }
 
     #[test]
     fn tokens_are_unquoted() {
-        let tokens: Vec<String> = scan_tokens("a$1 'it''s' \"x\"\"y\" ${v} 1.5").map(|one| one.unquoted()).collect();
+        let tokens: Vec<String> = scan_tokens("a$1 'it''s' \"x\"\"y\" ${v} 1.5")
+            .map(|one| one.unquoted())
+            .collect();
         assert_eq!(tokens, ["a$1", "it's", "x\"y", "$", "{", "v", "}", "1.5"]);
     }
 }

@@ -1,8 +1,8 @@
 //! Parser for `SELECT` queries.
 
 use crate::ast::{
-    Emit, Expression, FromClause, Join, JoinKind, Select, SelectItem, TEMPORAL_JOIN_FORM, Window, WindowKind,
-    WithinClause,
+    Emit, Expression, FromClause, Join, JoinKind, Select, SelectItem, TEMPORAL_JOIN_FORM, Window,
+    WindowKind, WithinClause,
 };
 use crate::error::{Result, error_at};
 use crate::lexer::TokenType;
@@ -16,8 +16,17 @@ const MAX_JOINS: usize = 50;
 
 /// Returns a query that selects everything from the union of `queries`.
 fn select_from_union(position: usize, queries: Vec<Select>, is_distinct: bool) -> Select {
-    let from = FromClause::from_queries(Identifier { text: "QUERY".to_owned(), position }, queries);
-    Select { distinct: is_distinct, ..Select::new(position, vec![(position, SelectItem::Wildcard)], from) }
+    let from = FromClause::from_queries(
+        Identifier {
+            text: "QUERY".to_owned(),
+            position,
+        },
+        queries,
+    );
+    Select {
+        distinct: is_distinct,
+        ..Select::new(position, vec![(position, SelectItem::Wildcard)], from)
+    }
 }
 
 /// Returns the only query, or the union of several.
@@ -28,13 +37,28 @@ fn combine_queries(position: usize, mut queries: Vec<Select>, is_distinct: bool)
     let last = queries.last_mut().expect("there is at least one query");
     // `ORDER BY`, `EMIT`, `LIMIT` and `PARTITION BY` were parsed as part of the last query, but they apply to the whole
     // union.
-    let (order_by, emit, limit) = (std::mem::take(&mut last.order_by), last.emit.take(), last.limit.take());
+    let (order_by, emit, limit) = (
+        std::mem::take(&mut last.order_by),
+        last.emit.take(),
+        last.limit.take(),
+    );
     let partition_by = std::mem::take(&mut last.partition_by);
-    Select { partition_by, order_by, emit, limit, ..select_from_union(position, queries, is_distinct) }
+    Select {
+        partition_by,
+        order_by,
+        emit,
+        limit,
+        ..select_from_union(position, queries, is_distinct)
+    }
 }
 
 fn misplaced_system_time<T>(at: usize) -> Result<T> {
-    error_at(at, format!("FOR SYSTEM_TIME AS OF must directly follow the name of a joined table: {TEMPORAL_JOIN_FORM}"))
+    error_at(
+        at,
+        format!(
+            "FOR SYSTEM_TIME AS OF must directly follow the name of a joined table: {TEMPORAL_JOIN_FORM}"
+        ),
+    )
 }
 
 impl Parser {
@@ -49,7 +73,10 @@ impl Parser {
             items.push((self.token_pos(), self.parse_select_item()?));
         }
         if *self.peek() == TokenType::End || self.next_is_symbol(";") {
-            let from = FromClause::from_source(Identifier { text: String::new(), position: self.token_pos() });
+            let from = FromClause::from_source(Identifier {
+                text: String::new(),
+                position: self.token_pos(),
+            });
             return Ok(Select::new(at, items, from));
         }
         self.expect_word("FROM")?;
@@ -57,7 +84,10 @@ impl Parser {
         if let Some(time) = &from.as_of {
             return misplaced_system_time(time.pos);
         }
-        let mut select = Select { distinct, ..Select::new(at, items, from) };
+        let mut select = Select {
+            distinct,
+            ..Select::new(at, items, from)
+        };
         if self.next_is_symbol(",") {
             return self.parse_comma_join(select);
         }
@@ -65,7 +95,9 @@ impl Parser {
             if select.joins.len() == MAX_JOINS {
                 return error_at(
                     join.pos,
-                    format!("a query can have at most {MAX_JOINS} joins; move some to a separate query"),
+                    format!(
+                        "a query can have at most {MAX_JOINS} joins; move some to a separate query"
+                    ),
                 );
             }
             select.joins.push(join);
@@ -81,16 +113,27 @@ impl Parser {
         let source = self.parse_from()?;
         while self.parse_clause(&mut select)? {}
         let Some(on) = select.filter.take() else {
-            return error_at(pos, "a comma joins exactly two sources and requires WHERE; use JOIN .. ON a.x = b.y");
+            return error_at(
+                pos,
+                "a comma joins exactly two sources and requires WHERE; use JOIN .. ON a.x = b.y",
+            );
         };
-        select.joins.push(Join { pos, kind: JoinKind::Inner, source, within: None, on });
+        select.joins.push(Join {
+            pos,
+            kind: JoinKind::Inner,
+            source,
+            within: None,
+            on,
+        });
         Ok(select)
     }
 
     /// Parses one clause after `FROM`. Returns false if there is none.
     fn parse_clause(&mut self, select: &mut Select) -> Result<bool> {
         let at = self.token_pos();
-        let TokenType::Word(word) = self.peek().clone() else { return Ok(false) };
+        let TokenType::Word(word) = self.peek().clone() else {
+            return Ok(false);
+        };
         let is_twice = match word.as_str() {
             "WINDOW" => {
                 self.advance();
@@ -104,8 +147,15 @@ impl Parser {
                 self.advance();
                 select.having.replace(self.parse_expression()?).is_some()
             }
-            "GROUP" => !std::mem::replace(&mut select.group_by, self.parse_group_or_partition_by()?).is_empty(),
-            "PARTITION" => !std::mem::replace(&mut select.partition_by, self.parse_group_or_partition_by()?).is_empty(),
+            "GROUP" => {
+                !std::mem::replace(&mut select.group_by, self.parse_group_or_partition_by()?)
+                    .is_empty()
+            }
+            "PARTITION" => !std::mem::replace(
+                &mut select.partition_by,
+                self.parse_group_or_partition_by()?,
+            )
+            .is_empty(),
             "ORDER" => {
                 self.advance();
                 self.expect_word("BY")?;
@@ -135,12 +185,18 @@ impl Parser {
                     return error_at(at, "LIMIT must not be negative");
                 }
                 let limit = self.expect_integer()?;
-                select.limit.replace(usize::try_from(limit).unwrap_or(usize::MAX)).is_some()
+                select
+                    .limit
+                    .replace(usize::try_from(limit).unwrap_or(usize::MAX))
+                    .is_some()
             }
             _ => return Ok(false),
         };
         if is_twice {
-            error_at(at, format!("duplicate {word} clause; combine the two with AND or a comma"))
+            error_at(
+                at,
+                format!("duplicate {word} clause; combine the two with AND or a comma"),
+            )
         } else {
             Ok(true)
         }
@@ -178,7 +234,11 @@ impl Parser {
             self.expect_symbol("*")?;
             return Ok(SelectItem::Fields(value));
         }
-        let name = if self.eat_word("AS") || self.is_name() { Some(self.parse_name("a column name")?) } else { None };
+        let name = if self.eat_word("AS") || self.is_name() {
+            Some(self.parse_name("a column name")?)
+        } else {
+            None
+        };
         Ok(SelectItem::Value(value, name))
     }
 
@@ -236,7 +296,11 @@ impl Parser {
     /// Parses a subquery or a named source. The two are separate functions so that the stack frames of nested
     /// subqueries stay small.
     fn parse_from(&mut self) -> Result<FromClause> {
-        if self.next_is_symbol("(") { self.parse_from_subquery() } else { self.parse_from_name() }
+        if self.next_is_symbol("(") {
+            self.parse_from_subquery()
+        } else {
+            self.parse_from_name()
+        }
     }
 
     fn parse_from_subquery(&mut self) -> Result<FromClause> {
@@ -244,12 +308,16 @@ impl Parser {
         self.advance();
         let queries = vec![self.parse_query()?];
         self.expect_symbol(")")?;
-        let name = self.parse_source_alias()?.unwrap_or_else(|| Identifier { text: "QUERY".to_owned(), position });
+        let name = self.parse_source_alias()?.unwrap_or_else(|| Identifier {
+            text: "QUERY".to_owned(),
+            position,
+        });
         Ok(FromClause::from_queries(name, queries))
     }
 
     fn parse_from_name(&mut self) -> Result<FromClause> {
-        let latest_window_only = self.next_is_word("LATEST") && *self.peek_nth(1) == TokenType::Symbol("(");
+        let latest_window_only =
+            self.next_is_word("LATEST") && *self.peek_nth(1) == TokenType::Symbol("(");
         if latest_window_only {
             self.advance();
             self.advance();
@@ -259,23 +327,48 @@ impl Parser {
             self.expect_symbol(")")?;
         }
         let has_time = self.eat_words(&["FOR", "SYSTEM_TIME", "AS", "OF"]);
-        let as_of = if has_time { Some(Box::new(self.parse_expression()?)) } else { None };
+        let as_of = if has_time {
+            Some(Box::new(self.parse_expression()?))
+        } else {
+            None
+        };
         let alias = self.parse_source_alias()?;
-        let known = self.ctes.iter().rfind(|(known, ..)| *known == name.text).filter(|_| !latest_window_only);
+        let known = self
+            .ctes
+            .iter()
+            .rfind(|(known, ..)| *known == name.text)
+            .filter(|_| !latest_window_only);
         if let Some((_, query, count)) = known {
             let (query, count) = (query.clone(), *count);
             self.count_queries(count)?;
-            return Ok(FromClause { as_of, ..FromClause::from_queries(alias.unwrap_or(name), vec![query]) });
+            return Ok(FromClause {
+                as_of,
+                ..FromClause::from_queries(alias.unwrap_or(name), vec![query])
+            });
         }
-        Ok(FromClause { alias, latest_window_only, as_of, ..FromClause::from_source(name) })
+        Ok(FromClause {
+            alias,
+            latest_window_only,
+            as_of,
+            ..FromClause::from_source(name)
+        })
     }
 
     /// Parses the optional alias of a source. Rejects `FOR SYSTEM_TIME` before or after it.
     fn parse_source_alias(&mut self) -> Result<Option<Identifier>> {
-        let is_system_time = |parser: &Parser| parser.next_is_word("FOR") && parser.nth_is_word(1, "SYSTEM_TIME");
+        let is_system_time =
+            |parser: &Parser| parser.next_is_word("FOR") && parser.nth_is_word(1, "SYSTEM_TIME");
         let has_alias = !is_system_time(self) && (self.eat_word("AS") || self.is_name());
-        let alias = if has_alias { Some(self.parse_name("an alias")?) } else { None };
-        if is_system_time(self) { misplaced_system_time(self.token_pos()) } else { Ok(alias) }
+        let alias = if has_alias {
+            Some(self.parse_name("an alias")?)
+        } else {
+            None
+        };
+        if is_system_time(self) {
+            misplaced_system_time(self.token_pos())
+        } else {
+            Ok(alias)
+        }
     }
 
     fn parse_join(&mut self) -> Result<Option<Join>> {
@@ -286,7 +379,10 @@ impl Parser {
             () if self.eat_word("RIGHT") => JoinKind::Right,
             () if self.eat_word("FULL") => JoinKind::Full,
             () if self.next_is_word("CROSS") || self.next_is_symbol(",") => {
-                return error_at(pos, "cross joins are not supported; use JOIN .. ON a.x = b.y");
+                return error_at(
+                    pos,
+                    "cross joins are not supported; use JOIN .. ON a.x = b.y",
+                );
             }
             () if self.next_is_word("JOIN") => JoinKind::Inner,
             () => return Ok(None),
@@ -296,11 +392,21 @@ impl Parser {
         }
         self.expect_word("JOIN")?;
         let source = self.parse_from()?;
-        let within = if self.eat_word("WITHIN") { Some(self.parse_within()?) } else { None };
+        let within = if self.eat_word("WITHIN") {
+            Some(self.parse_within()?)
+        } else {
+            None
+        };
         if !self.eat_word("ON") {
             return error_at(pos, "JOIN requires an ON condition, such as ON a.x = b.y");
         }
-        Ok(Some(Join { pos, kind, source, within, on: self.parse_expression()? }))
+        Ok(Some(Join {
+            pos,
+            kind,
+            source,
+            within,
+            on: self.parse_expression()?,
+        }))
     }
 
     fn parse_within(&mut self) -> Result<WithinClause> {
@@ -314,8 +420,16 @@ impl Parser {
             let both = self.parse_duration()?;
             (both, both)
         };
-        let grace = if self.eat_words(&["GRACE", "PERIOD"]) { Some(self.parse_duration()?) } else { None };
-        Ok(WithinClause { before, after, grace })
+        let grace = if self.eat_words(&["GRACE", "PERIOD"]) {
+            Some(self.parse_duration()?)
+        } else {
+            None
+        };
+        Ok(WithinClause {
+            before,
+            after,
+            grace,
+        })
     }
 
     fn parse_window(&mut self, pos: usize) -> Result<Window> {
@@ -343,9 +457,19 @@ impl Parser {
                 }
             }
             "SESSION" => WindowKind::Session(self.parse_duration()?),
-            _ => return error_at(kind_at, "the window must be TUMBLING (SIZE 1 HOUR), HOPPING (..) or SESSION (..)"),
+            _ => {
+                return error_at(
+                    kind_at,
+                    "the window must be TUMBLING (SIZE 1 HOUR), HOPPING (..) or SESSION (..)",
+                );
+            }
         };
-        let mut window = Window { pos, window_kind, grace: None, retention: None };
+        let mut window = Window {
+            pos,
+            window_kind,
+            grace: None,
+            retention: None,
+        };
         while self.eat_symbol(",") {
             if self.eat_words(&["GRACE", "PERIOD"]) {
                 window.grace = Some(self.parse_duration()?);

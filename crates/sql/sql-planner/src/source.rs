@@ -16,7 +16,13 @@ mod schema_inference;
 pub(crate) use schema_inference::SchemaSubject;
 
 /// Names of the pseudo columns that the engine provides.
-pub(crate) const PSEUDO_COLUMNS: [&str; 5] = ["ROWTIME", "ROWPARTITION", "ROWOFFSET", "WINDOWSTART", "WINDOWEND"];
+pub(crate) const PSEUDO_COLUMNS: [&str; 5] = [
+    "ROWTIME",
+    "ROWPARTITION",
+    "ROWOFFSET",
+    "WINDOWSTART",
+    "WINDOWEND",
+];
 
 /// How windows are encoded in a topic's keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,7 +88,12 @@ impl Source {
     #[must_use]
     pub fn format_columns(&self) -> String {
         let mut text = String::new();
-        for DeclaredColumn { name, data_type, role } in &self.columns {
+        for DeclaredColumn {
+            name,
+            data_type,
+            role,
+        } in &self.columns
+        {
             let role = match role {
                 DeclaredColumnRole::Key | DeclaredColumnRole::PrimaryKey => " KEY".to_owned(),
                 DeclaredColumnRole::Headers => " HEADERS".to_owned(),
@@ -90,24 +101,38 @@ impl Source {
                 DeclaredColumnRole::Value => String::new(),
             };
             let comma = if text.is_empty() { "" } else { ", " };
-            write!(text, "{comma}`{name}` {data_type}{role}").expect("writing to a String should not fail");
+            write!(text, "{comma}`{name}` {data_type}{role}")
+                .expect("writing to a String should not fail");
         }
         text
     }
 
     /// Returns the name and type of each column, and whether it is part of the key.
     pub fn fields(&self) -> impl Iterator<Item = (&str, &Type, bool)> {
-        let is_key =
-            |role: &DeclaredColumnRole| matches!(role, DeclaredColumnRole::Key | DeclaredColumnRole::PrimaryKey);
-        self.columns.iter().map(move |column| (column.name.as_str(), &column.data_type, is_key(&column.role)))
+        let is_key = |role: &DeclaredColumnRole| {
+            matches!(
+                role,
+                DeclaredColumnRole::Key | DeclaredColumnRole::PrimaryKey
+            )
+        };
+        self.columns.iter().map(move |column| {
+            (
+                column.name.as_str(),
+                &column.data_type,
+                is_key(&column.role),
+            )
+        })
     }
 
     /// Returns whether any column is read from record headers.
     #[must_use]
     pub fn has_headers(&self) -> bool {
-        self.columns
-            .iter()
-            .any(|column| matches!(column.role, DeclaredColumnRole::Headers | DeclaredColumnRole::Header(_)))
+        self.columns.iter().any(|column| {
+            matches!(
+                column.role,
+                DeclaredColumnRole::Headers | DeclaredColumnRole::Header(_)
+            )
+        })
     }
 
     /// Returns the names of the key format and the value format.
@@ -120,21 +145,33 @@ impl Source {
     /// of the session's settings.
     #[must_use]
     pub fn to_create_statement(&self) -> String {
-        let column = |DeclaredColumn { name, data_type, role }: &DeclaredColumn| {
+        let column = |DeclaredColumn {
+                          name,
+                          data_type,
+                          role,
+                      }: &DeclaredColumn| {
             let role = match role {
-                DeclaredColumnRole::Key | DeclaredColumnRole::PrimaryKey if self.is_table => " PRIMARY KEY".to_owned(),
+                DeclaredColumnRole::Key | DeclaredColumnRole::PrimaryKey if self.is_table => {
+                    " PRIMARY KEY".to_owned()
+                }
                 DeclaredColumnRole::Key | DeclaredColumnRole::PrimaryKey => " KEY".to_owned(),
                 DeclaredColumnRole::Headers => " HEADERS".to_owned(),
-                DeclaredColumnRole::Header(header) => format!(" HEADER('{}')", header.replace('\'', "''")),
+                DeclaredColumnRole::Header(header) => {
+                    format!(" HEADER('{}')", header.replace('\'', "''"))
+                }
                 DeclaredColumnRole::Value => String::new(),
             };
             format!("{} {data_type}{role}", quote_identifier(name))
         };
         let columns: Vec<String> = self.columns.iter().map(column).collect();
-        let options: Vec<String> =
-            self.options().map(|(name, value)| format!("{name} = '{}'", value.replace('\'', "''"))).collect();
-        let (source, kind) =
-            (if self.is_read_only { "SOURCE " } else { "" }, if self.is_table { "TABLE" } else { "STREAM" });
+        let options: Vec<String> = self
+            .options()
+            .map(|(name, value)| format!("{name} = '{}'", value.replace('\'', "''")))
+            .collect();
+        let (source, kind) = (
+            if self.is_read_only { "SOURCE " } else { "" },
+            if self.is_table { "TABLE" } else { "STREAM" },
+        );
         let view = if self.is_view { "MATERIALIZED " } else { "" };
         format!(
             "CREATE {source}{view}{kind} {} ({}) WITH ({})",
@@ -153,11 +190,14 @@ impl Source {
             Format::Delimited(ch) => Some(ch.to_string()),
             _ => None,
         };
-        let emits_wrap_option =
-            self.value.columns.len() == 1 && (self.value.format == Format::Json || !self.value.wraps_single_value);
+        let emits_wrap_option = self.value.columns.len() == 1
+            && (self.value.format == Format::Json || !self.value.wraps_single_value);
         let window = self.window.map(|window| match window {
             KeyWindowType::Session => ("SESSION", None),
-            KeyWindowType::Time(size) => ("TUMBLING", Some(format!("{} MILLISECONDS", size.as_millis()))),
+            KeyWindowType::Time(size) => (
+                "TUMBLING",
+                Some(format!("{} MILLISECONDS", size.as_millis())),
+            ),
         });
         [
             ("KAFKA_TOPIC", Some(self.topic.clone())),
@@ -165,14 +205,44 @@ impl Source {
             ("KEY_DELIMITER", delimiter(self.key.format)),
             ("VALUE_FORMAT", Some(self.value.format.name().to_owned())),
             ("VALUE_DELIMITER", delimiter(self.value.format)),
-            ("WRAP_SINGLE_VALUE", emits_wrap_option.then(|| self.value.wraps_single_value.to_string())),
-            ("TRUNCATE_FRACTIONS", self.value.rejects_fractions.then(|| "false".to_owned())),
-            ("PARTITIONS", self.topic_settings.partitions.map(|partitions| partitions.to_string())),
-            ("REPLICAS", self.topic_settings.replicas.map(|replicas| replicas.to_string())),
-            ("RETENTION_MS", self.topic_settings.retention_ms.map(|millis| millis.to_string())),
-            ("TIMESTAMP", self.time.as_ref().map(|time| time.name.clone())),
-            ("TIMESTAMP_FORMAT", self.time.as_ref().and_then(|time| time.format.clone())),
-            ("WINDOW_TYPE", window.as_ref().map(|(kind, _)| (*kind).to_owned())),
+            (
+                "WRAP_SINGLE_VALUE",
+                emits_wrap_option.then(|| self.value.wraps_single_value.to_string()),
+            ),
+            (
+                "TRUNCATE_FRACTIONS",
+                self.value.rejects_fractions.then(|| "false".to_owned()),
+            ),
+            (
+                "PARTITIONS",
+                self.topic_settings
+                    .partitions
+                    .map(|partitions| partitions.to_string()),
+            ),
+            (
+                "REPLICAS",
+                self.topic_settings
+                    .replicas
+                    .map(|replicas| replicas.to_string()),
+            ),
+            (
+                "RETENTION_MS",
+                self.topic_settings
+                    .retention_ms
+                    .map(|millis| millis.to_string()),
+            ),
+            (
+                "TIMESTAMP",
+                self.time.as_ref().map(|time| time.name.clone()),
+            ),
+            (
+                "TIMESTAMP_FORMAT",
+                self.time.as_ref().and_then(|time| time.format.clone()),
+            ),
+            (
+                "WINDOW_TYPE",
+                window.as_ref().map(|(kind, _)| (*kind).to_owned()),
+            ),
             ("WINDOW_SIZE", window.and_then(|(_, size)| size)),
         ]
         .into_iter()
@@ -233,7 +303,9 @@ impl Source {
                 let role = match declared.role {
                     DeclaredColumnRole::Key | DeclaredColumnRole::PrimaryKey => ColumnRole::Key,
                     DeclaredColumnRole::Value => ColumnRole::Value,
-                    DeclaredColumnRole::Headers | DeclaredColumnRole::Header(_) => ColumnRole::Header,
+                    DeclaredColumnRole::Headers | DeclaredColumnRole::Header(_) => {
+                        ColumnRole::Header
+                    }
                 };
                 column(&declared.name, declared.data_type.clone(), role)
             })
@@ -242,7 +314,11 @@ impl Source {
         columns.push(column(PSEUDO_COLUMNS[1], Type::Int, ColumnRole::Pseudo));
         columns.push(column(PSEUDO_COLUMNS[2], Type::BigInt, ColumnRole::Pseudo));
         if self.window.is_some() {
-            columns.extend(PSEUDO_COLUMNS[3..].iter().map(|name| column(name, Type::BigInt, ColumnRole::Time)));
+            columns.extend(
+                PSEUDO_COLUMNS[3..]
+                    .iter()
+                    .map(|name| column(name, Type::BigInt, ColumnRole::Time)),
+            );
         }
         columns
     }
@@ -256,10 +332,21 @@ impl Source {
 
 /// Returns the `WITH` options that configure the key or value schema, with `None` as the value of each option that is
 /// not set.
-fn schema_options(side: KeyOrValue, layout: &SerdeLayout) -> impl Iterator<Item = (&'static str, Option<String>)> {
-    let options = layout.schemas.as_ref().map(|schemas| schemas.options.clone()).unwrap_or_default();
+fn schema_options(
+    side: KeyOrValue,
+    layout: &SerdeLayout,
+) -> impl Iterator<Item = (&'static str, Option<String>)> {
+    let options = layout
+        .schemas
+        .as_ref()
+        .map(|schemas| schemas.options.clone())
+        .unwrap_or_default();
     let nulls = options.uses_wrapper_types.then(|| "WRAPPER".to_owned());
-    side.schema_option_names().into_iter().zip([options.id.map(|id| id.to_string()), options.full_name, nulls])
+    side.schema_option_names().into_iter().zip([
+        options.id.map(|id| id.to_string()),
+        options.full_name,
+        nulls,
+    ])
 }
 
 /// The options of `WITH (..)`.
@@ -301,7 +388,10 @@ impl WithClauseOptions {
                 let near = crate::compile::suggest_name(&name.text, &KNOWN_OPTIONS);
                 return error_at(name.position, format!("unknown option {}{near}", name.text));
             }
-            if entries.insert(name.text.clone(), (name.position, value.clone())).is_some() {
+            if entries
+                .insert(name.text.clone(), (name.position, value.clone()))
+                .is_some()
+            {
                 return error_at(name.position, format!("duplicate option {}", name.text));
             }
         }
@@ -309,7 +399,10 @@ impl WithClauseOptions {
             if entries.contains_key("FORMAT")
                 && let Some((pos, _)) = entries.get(one)
             {
-                return error_at(*pos, format!("FORMAT sets both the key and value formats; remove FORMAT or {one}"));
+                return error_at(
+                    *pos,
+                    format!("FORMAT sets both the key and value formats; remove FORMAT or {one}"),
+                );
             }
         }
         Ok(WithClauseOptions { entries, pos })
@@ -324,71 +417,131 @@ impl WithClauseOptions {
     }
 
     pub(crate) fn int_option(&self, name: &str) -> Result<Option<i32>> {
-        let Some((at, value)) = self.entries.get(name) else { return Ok(None) };
+        let Some((at, value)) = self.entries.get(name) else {
+            return Ok(None);
+        };
         match value.parse() {
             Ok(number) if number > 0 => Ok(Some(number)),
-            _ => error_at(*at, format!("{name} must be a positive whole number, not {value}")),
+            _ => error_at(
+                *at,
+                format!("{name} must be a positive whole number, not {value}"),
+            ),
         }
     }
 
     /// Parses the options that describe the topic. `RETENTION_MS` is rejected if `is_compacted` is true.
     pub(crate) fn topic_settings(&self, is_compacted: bool) -> Result<TopicSettings> {
         let Ok(replicas) = self.int_option("REPLICAS")?.map(i16::try_from).transpose() else {
-            return error_at(self.position_of("REPLICAS"), format!("REPLICAS must be at most {}", i16::MAX));
+            return error_at(
+                self.position_of("REPLICAS"),
+                format!("REPLICAS must be at most {}", i16::MAX),
+            );
         };
-        let retention_ms = match self.entries.get("RETENTION_MS").map(|(at, value)| (*at, value, value.parse())) {
+        let retention_ms = match self
+            .entries
+            .get("RETENTION_MS")
+            .map(|(at, value)| (*at, value, value.parse()))
+        {
             None => None,
             Some((at, ..)) if is_compacted => {
-                return error_at(at, "RETENTION_MS does not apply to a table without windows: its topic is compacted");
+                return error_at(
+                    at,
+                    "RETENTION_MS does not apply to a table without windows: its topic is compacted",
+                );
             }
             Some((_, _, Ok(millis @ (-1 | 1..)))) => Some(millis),
             Some((at, value, _)) => {
-                return error_at(at, format!("RETENTION_MS must be a positive number or -1, not {value}"));
+                return error_at(
+                    at,
+                    format!("RETENTION_MS must be a positive number or -1, not {value}"),
+                );
             }
         };
-        Ok(TopicSettings { partitions: self.int_option("PARTITIONS")?, replicas, retention_ms })
+        Ok(TopicSettings {
+            partitions: self.int_option("PARTITIONS")?,
+            replicas,
+            retention_ms,
+        })
     }
 
     /// Returns the key or value format, or `None` if the statement specifies none.
     pub(crate) fn parse_format(&self, is_key: bool) -> Result<Option<Format>> {
-        let (format_option, delimiter) =
-            if is_key { ("KEY_FORMAT", "KEY_DELIMITER") } else { ("VALUE_FORMAT", "VALUE_DELIMITER") };
-        let Some((at, name)) = self.entries.get(format_option).or_else(|| self.entries.get("FORMAT")) else {
+        let (format_option, delimiter) = if is_key {
+            ("KEY_FORMAT", "KEY_DELIMITER")
+        } else {
+            ("VALUE_FORMAT", "VALUE_DELIMITER")
+        };
+        let Some((at, name)) = self
+            .entries
+            .get(format_option)
+            .or_else(|| self.entries.get("FORMAT"))
+        else {
             return Ok(None);
         };
-        Ok(Some(self.apply_delimiter(Format::from_name(*at, name)?, delimiter)?))
+        Ok(Some(self.apply_delimiter(
+            Format::from_name(*at, name)?,
+            delimiter,
+        )?))
     }
 
     /// Applies the delimiter from the `WITH` clause to `format`.
     pub(crate) fn apply_delimiter(&self, format: Format, option: &str) -> Result<Format> {
-        let Some((at, value)) = self.entries.get(option) else { return Ok(format) };
+        let Some((at, value)) = self.entries.get(option) else {
+            return Ok(format);
+        };
         if !matches!(format, Format::Delimited(_)) {
-            return error_at(*at, format!("format {} has no delimiter; remove {option}", format.name()));
+            return error_at(
+                *at,
+                format!("format {} has no delimiter; remove {option}", format.name()),
+            );
         }
         let mut chars = value.chars();
         match (value.to_uppercase().as_str(), chars.next(), chars.next()) {
             ("TAB", ..) => Ok(Format::Delimited('\t')),
             ("SPACE", ..) => Ok(Format::Delimited(' ')),
             (_, Some(ch), None) if !ch.is_whitespace() => Ok(Format::Delimited(ch)),
-            _ => error_at(*at, format!("{option} must be a single character, 'TAB' or 'SPACE'")),
+            _ => error_at(
+                *at,
+                format!("{option} must be a single character, 'TAB' or 'SPACE'"),
+            ),
         }
     }
 
     /// Parses the `TRUNCATE_FRACTIONS` option, which is true by default.
     fn truncates_fractions(&self, format: Format) -> Result<bool> {
-        let Some((at, value)) = self.entries.get("TRUNCATE_FRACTIONS") else { return Ok(true) };
+        let Some((at, value)) = self.entries.get("TRUNCATE_FRACTIONS") else {
+            return Ok(true);
+        };
         if !matches!(format, Format::Json | Format::SchemaBased(_)) {
-            return error_at(*at, format!("TRUNCATE_FRACTIONS does not apply to format {}; remove it", format.name()));
+            return error_at(
+                *at,
+                format!(
+                    "TRUNCATE_FRACTIONS does not apply to format {}; remove it",
+                    format.name()
+                ),
+            );
         }
-        value.to_lowercase().parse().or_else(|_| error_at(*at, "TRUNCATE_FRACTIONS must be true or false"))
+        value
+            .to_lowercase()
+            .parse()
+            .or_else(|_| error_at(*at, "TRUNCATE_FRACTIONS must be true or false"))
     }
 
     /// Parses the `WRAP_SINGLE_VALUE` option. Fails if the option is not valid for the format or the number of value
     /// columns.
-    pub(crate) fn parse_wrap_single_value(&self, format: Format, columns: usize) -> Result<Option<bool>> {
-        let Some((at, value)) = self.entries.get("WRAP_SINGLE_VALUE") else { return Ok(None) };
+    pub(crate) fn parse_wrap_single_value(
+        &self,
+        format: Format,
+        columns: usize,
+    ) -> Result<Option<bool>> {
+        let Some((at, value)) = self.entries.get("WRAP_SINGLE_VALUE") else {
+            return Ok(None);
+        };
         if columns != 1 {
-            return error_at(*at, "WRAP_SINGLE_VALUE requires exactly one value column; remove it");
+            return error_at(
+                *at,
+                "WRAP_SINGLE_VALUE requires exactly one value column; remove it",
+            );
         }
         let Ok(is_wrapped) = value.to_lowercase().parse::<bool>() else {
             return error_at(*at, "WRAP_SINGLE_VALUE must be true or false");
@@ -396,13 +549,19 @@ impl WithClauseOptions {
         if !is_wrapped && format.always_wraps_single_value() {
             return error_at(
                 *at,
-                format!("{} always wraps values in a message; remove WRAP_SINGLE_VALUE", format.name()),
+                format!(
+                    "{} always wraps values in a message; remove WRAP_SINGLE_VALUE",
+                    format.name()
+                ),
             );
         }
         if is_wrapped && !matches!(format, Format::Json | Format::SchemaBased(_)) {
             return error_at(
                 *at,
-                format!("{} does not support wrapped values; remove WRAP_SINGLE_VALUE", format.name()),
+                format!(
+                    "{} does not support wrapped values; remove WRAP_SINGLE_VALUE",
+                    format.name()
+                ),
             );
         }
         Ok(Some(is_wrapped))
@@ -412,43 +571,67 @@ impl WithClauseOptions {
         let size = self.entries.get("WINDOW_SIZE");
         let Some((at, kind)) = self.entries.get("WINDOW_TYPE") else {
             return match size {
-                Some((at, _)) => error_at(*at, "WINDOW_SIZE needs a WINDOW_TYPE: 'TUMBLING' or 'HOPPING'"),
+                Some((at, _)) => error_at(
+                    *at,
+                    "WINDOW_SIZE needs a WINDOW_TYPE: 'TUMBLING' or 'HOPPING'",
+                ),
                 None => Ok(None),
             };
         };
         match (kind.to_uppercase().as_str(), size) {
             ("SESSION", None) => Ok(Some(KeyWindowType::Session)),
-            ("SESSION", Some((at, _))) => error_at(*at, "session windows have no size; remove WINDOW_SIZE"),
+            ("SESSION", Some((at, _))) => {
+                error_at(*at, "session windows have no size; remove WINDOW_SIZE")
+            }
             ("TUMBLING" | "HOPPING", Some((at, size))) => {
                 let mut parser = crate::parser::Parser::new(size)?;
                 match parser.parse_duration() {
                     Ok(size) => Ok(Some(KeyWindowType::Time(size))),
-                    Err(_) => {
-                        error_at(*at, format!("WINDOW_SIZE must be a duration such as '30 SECONDS', not '{size}'"))
-                    }
+                    Err(_) => error_at(
+                        *at,
+                        format!(
+                            "WINDOW_SIZE must be a duration such as '30 SECONDS', not '{size}'"
+                        ),
+                    ),
                 }
             }
-            ("TUMBLING" | "HOPPING", None) => {
-                error_at(*at, "this window type requires a size, for example WINDOW_SIZE = '1 HOUR'")
-            }
-            _ => error_at(*at, "WINDOW_TYPE must be 'TUMBLING', 'HOPPING' or 'SESSION'"),
+            ("TUMBLING" | "HOPPING", None) => error_at(
+                *at,
+                "this window type requires a size, for example WINDOW_SIZE = '1 HOUR'",
+            ),
+            _ => error_at(
+                *at,
+                "WINDOW_TYPE must be 'TUMBLING', 'HOPPING' or 'SESSION'",
+            ),
         }
     }
 
     /// Parses the timestamp options. The timestamp column must be one of `columns`.
-    pub(crate) fn parse_time_column(&self, columns: &[DeclaredColumn]) -> Result<Option<TimeColumn>> {
+    pub(crate) fn parse_time_column(
+        &self,
+        columns: &[DeclaredColumn],
+    ) -> Result<Option<TimeColumn>> {
         let Some((at, name)) = self.entries.get("TIMESTAMP") else {
             return match self.entries.get("TIMESTAMP_FORMAT") {
-                Some((at, _)) => {
-                    error_at(*at, "TIMESTAMP_FORMAT requires the TIMESTAMP option, which names the column")
-                }
+                Some((at, _)) => error_at(
+                    *at,
+                    "TIMESTAMP_FORMAT requires the TIMESTAMP option, which names the column",
+                ),
                 None => Ok(None),
             };
         };
         let name = name.trim_matches('`');
-        let found = columns.iter().find(|column| column.name.eq_ignore_ascii_case(name));
-        let Some(DeclaredColumn { name, data_type, .. }) = found else {
-            return error_at(*at, format!("invalid TIMESTAMP option: there is no column {name}"));
+        let found = columns
+            .iter()
+            .find(|column| column.name.eq_ignore_ascii_case(name));
+        let Some(DeclaredColumn {
+            name, data_type, ..
+        }) = found
+        else {
+            return error_at(
+                *at,
+                format!("invalid TIMESTAMP option: there is no column {name}"),
+            );
         };
         let pattern = match self.entries.get("TIMESTAMP_FORMAT") {
             Some((at, pattern)) => match DateTimePattern::new(pattern) {
@@ -457,9 +640,13 @@ impl WithClauseOptions {
             },
             None => None,
         };
-        let fits = matches!((data_type, &pattern), (Type::BigInt | Type::Timestamp, None) | (Type::String, Some(_)));
+        let fits = matches!(
+            (data_type, &pattern),
+            (Type::BigInt | Type::Timestamp, None) | (Type::String, Some(_))
+        );
         if !fits {
-            let requirement = "the timestamp column must be BIGINT, TIMESTAMP, or STRING with a TIMESTAMP_FORMAT";
+            let requirement =
+                "the timestamp column must be BIGINT, TIMESTAMP, or STRING with a TIMESTAMP_FORMAT";
             return error_at(*at, format!("{requirement}; {name} is {data_type}"));
         }
         Ok(Some(TimeColumn {
@@ -496,12 +683,19 @@ impl FormatDefaults {
         let with_schemas = |layout: SerdeLayout, side: KeyOrValue| {
             let schema = options.parse_schema_options(side, layout.format)?;
             let layout = layout.with_schemas(self.registry.as_ref(), side.subject(topic), schema);
-            layout.check_columns_supported(options.pos, side == KeyOrValue::Key).map(|()| layout)
+            layout
+                .check_columns_supported(options.pos, side == KeyOrValue::Key)
+                .map(|()| layout)
         };
         let values = columns_with_role(columns, &DeclaredColumnRole::Value);
-        let wraps_one = options.parse_wrap_single_value(value_format, values.len())?.unwrap_or(self.wraps_single_value);
+        let wraps_one = options
+            .parse_wrap_single_value(value_format, values.len())?
+            .unwrap_or(self.wraps_single_value);
         let key = with_schemas(
-            SerdeLayout::for_keys(key_format, columns_with_role(columns, &DeclaredColumnRole::Key)),
+            SerdeLayout::for_keys(
+                key_format,
+                columns_with_role(columns, &DeclaredColumnRole::Key),
+            ),
             KeyOrValue::Key,
         )?;
         let mut value = SerdeLayout::new(value_format, values, wraps_one);
@@ -523,42 +717,71 @@ pub(crate) fn resolve_columns(
     types: &UserDefinedTypes,
 ) -> Result<Vec<DeclaredColumn>> {
     let mut found: Vec<DeclaredColumn> = Vec::new();
-    for ColumnDefinition { name, ty: data_type, role } in columns {
+    for ColumnDefinition {
+        name,
+        ty: data_type,
+        role,
+    } in columns
+    {
         let data_type = Type::resolve(data_type, types)?;
         crate::limits::check_type(name.position, &data_type)?;
         if found.iter().any(|known| known.name == name.text) {
             return error_at(name.position, format!("duplicate column {}", name.text));
         }
         if PSEUDO_COLUMNS.contains(&name.text.as_str()) {
-            return error_at(name.position, format!("{} is a reserved pseudocolumn name; use another name", name.text));
+            return error_at(
+                name.position,
+                format!(
+                    "{} is a reserved pseudocolumn name; use another name",
+                    name.text
+                ),
+            );
         }
         let role = match (role, is_table) {
-            (DeclaredColumnRole::Key, true) => return error_at(name.position, "a table uses PRIMARY KEY, not KEY"),
+            (DeclaredColumnRole::Key, true) => {
+                return error_at(name.position, "a table uses PRIMARY KEY, not KEY");
+            }
             (DeclaredColumnRole::PrimaryKey, false) => {
-                return error_at(name.position, "a stream's key is not unique; use KEY, not PRIMARY KEY");
+                return error_at(
+                    name.position,
+                    "a stream's key is not unique; use KEY, not PRIMARY KEY",
+                );
             }
             (DeclaredColumnRole::PrimaryKey, true) => DeclaredColumnRole::Key,
             (other, _) => other.clone(),
         };
         let expected = match role {
             DeclaredColumnRole::Headers => {
-                let fields = vec![("KEY".to_owned(), Type::String), ("VALUE".to_owned(), Type::Bytes)];
+                let fields = vec![
+                    ("KEY".to_owned(), Type::String),
+                    ("VALUE".to_owned(), Type::Bytes),
+                ];
                 Some(Type::array(Type::Struct(fields.into())))
             }
             DeclaredColumnRole::Header(_) => Some(Type::Bytes),
             _ => None,
         };
         if let Some(expected) = expected.filter(|expected| *expected != data_type) {
-            return error_at(name.position, format!("this column must be {expected}, not {data_type}"));
+            return error_at(
+                name.position,
+                format!("this column must be {expected}, not {data_type}"),
+            );
         }
-        found.push(DeclaredColumn { name: name.text.clone(), data_type, role });
+        found.push(DeclaredColumn {
+            name: name.text.clone(),
+            data_type,
+            role,
+        });
     }
     found.sort_by_key(|column| column.role != DeclaredColumnRole::Key);
     Ok(found)
 }
 
 /// Returns the names and types of the columns with the given role.
-pub(crate) fn columns_with_role(columns: &[DeclaredColumn], role: &DeclaredColumnRole) -> Vec<(String, Type)> {
+pub(crate) fn columns_with_role(
+    columns: &[DeclaredColumn],
+    role: &DeclaredColumnRole,
+) -> Vec<(String, Type)> {
     columns
         .iter()
         .filter(|column| column.role == *role)
@@ -579,7 +802,10 @@ pub(crate) fn build_declared_source(
     let Some(topic) = options.string_option("KAFKA_TOPIC") else {
         return error_at(
             name.position,
-            format!("specify the topic that {} reads: WITH (KAFKA_TOPIC = 'orders', ..)", name.text),
+            format!(
+                "specify the topic that {} reads: WITH (KAFKA_TOPIC = 'orders', ..)",
+                name.text
+            ),
         );
     };
     let mut columns = resolve_columns(columns, create.is_table, types)?;
@@ -590,11 +816,26 @@ pub(crate) fn build_declared_source(
     let value_format = match (options.parse_format(false)?, defaults.value) {
         (Some(format), _) => format.check_registry(options.pos, defaults.registry.is_some())?,
         (None, Some(format)) => options.apply_delimiter(format, "VALUE_DELIMITER")?,
-        (None, None) => return error_at(name.position, "specify the value format: WITH (VALUE_FORMAT = 'JSON', ..)"),
+        (None, None) => {
+            return error_at(
+                name.position,
+                "specify the value format: WITH (VALUE_FORMAT = 'JSON', ..)",
+            );
+        }
     };
     if let Some(registry) = defaults.registry_for_inference() {
-        for (side, format) in [(KeyOrValue::Key, key_format), (KeyOrValue::Value, value_format)] {
-            SchemaSubject { registry, options: &options, topic, side, format }.infer_columns(&mut columns)?;
+        for (side, format) in [
+            (KeyOrValue::Key, key_format),
+            (KeyOrValue::Value, value_format),
+        ] {
+            SchemaSubject {
+                registry,
+                options: &options,
+                topic,
+                side,
+                format,
+            }
+            .infer_columns(&mut columns)?;
         }
     }
     let (keys, values) = (
@@ -604,16 +845,26 @@ pub(crate) fn build_declared_source(
     if values.is_empty() && value_format != Format::None && keys.is_empty() {
         return error_at(
             name.position,
-            format!("declare the columns, for example {} (id INT KEY, name STRING)", name.text),
+            format!(
+                "declare the columns, for example {} (id INT KEY, name STRING)",
+                name.text
+            ),
         );
     }
     if create.is_table && keys.is_empty() {
-        return error_at(name.position, "a table requires a PRIMARY KEY, for example (id INT PRIMARY KEY, ..)");
+        return error_at(
+            name.position,
+            "a table requires a PRIMARY KEY, for example (id INT PRIMARY KEY, ..)",
+        );
     }
-    let (key, value) = defaults.key_and_value_layouts(&options, topic, key_format, value_format, &columns)?;
+    let (key, value) =
+        defaults.key_and_value_layouts(&options, topic, key_format, value_format, &columns)?;
     let window = options.parse_windowing()?;
     if window.is_some() && key.columns.is_empty() {
-        return error_at(name.position, "a windowed source requires a KEY column: the window is part of the key");
+        return error_at(
+            name.position,
+            "a windowed source requires a KEY column: the window is part of the key",
+        );
     }
     Ok(Source {
         name: name.text.clone(),

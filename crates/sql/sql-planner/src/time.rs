@@ -20,7 +20,15 @@ pub const MONTH_NAMES: [&str; 12] = [
     "November",
     "December",
 ];
-const WEEKDAYS: [&str; 7] = ["Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday"];
+const WEEKDAYS: [&str; 7] = [
+    "Monday",
+    "Tuesday",
+    "Wednesday",
+    "Thursday",
+    "Friday",
+    "Saturday",
+    "Sunday",
+];
 /// Time zone abbreviations that are still in use, with the zones they refer to.
 const ZONE_ABBREVIATIONS: [(&str, &str); 11] = [
     ("PST", "America/Los_Angeles"),
@@ -57,7 +65,12 @@ pub(crate) fn to_epoch_days(date: Date) -> Option<i32> {
 
 pub(crate) fn format_timestamp(millis: i64) -> Option<String> {
     let at = to_utc_datetime(millis)?;
-    Some(format!("{}T{}.{:03}", at.date(), at.time().strftime("%H:%M:%S"), at.millisecond()))
+    Some(format!(
+        "{}T{}.{:03}",
+        at.date(),
+        at.time().strftime("%H:%M:%S"),
+        at.millisecond()
+    ))
 }
 
 pub(crate) fn format_date(days: i32) -> Option<String> {
@@ -80,7 +93,11 @@ pub(crate) fn read_timestamp(text: &str) -> Option<i64> {
     let (date, time) = text.split_once(['T', ' ']).unwrap_or((text, ""));
     let mut parts = date.split('-');
     let number = |part: Option<&str>| part.map_or(Some(1), |part| part.parse::<i8>().ok());
-    let (year, month, day) = (parts.next()?.parse().ok()?, number(parts.next())?, number(parts.next())?);
+    let (year, month, day) = (
+        parts.next()?.parse().ok()?,
+        number(parts.next())?,
+        number(parts.next())?,
+    );
     if parts.next().is_some() {
         return None;
     }
@@ -88,9 +105,20 @@ pub(crate) fn read_timestamp(text: &str) -> Option<i64> {
         Some(at) => time.split_at(at),
         None => (time, ""),
     };
-    let offset = if zone.is_empty() { 0 } else { read_offset(zone)? };
+    let offset = if zone.is_empty() {
+        0
+    } else {
+        read_offset(zone)?
+    };
     let date = Date::new(year, month, day).ok()?;
-    to_epoch_ms(date.to_datetime(if time.is_empty() { Time::midnight() } else { read_clock(time)? }), offset)
+    to_epoch_ms(
+        date.to_datetime(if time.is_empty() {
+            Time::midnight()
+        } else {
+            read_clock(time)?
+        }),
+        offset,
+    )
 }
 
 pub(crate) fn read_date(text: &str) -> Option<i32> {
@@ -100,7 +128,8 @@ pub(crate) fn read_date(text: &str) -> Option<i32> {
 pub(crate) fn read_time(text: &str) -> Option<i32> {
     let time = read_clock(text.trim())?;
     Some(
-        (i32::from(time.hour()) * 3600 + i32::from(time.minute()) * 60 + i32::from(time.second())) * 1000
+        (i32::from(time.hour()) * 3600 + i32::from(time.minute()) * 60 + i32::from(time.second()))
+            * 1000
             + i32::from(time.millisecond()),
     )
 }
@@ -113,7 +142,13 @@ fn read_clock(text: &str) -> Option<Time> {
     if fraction.len() > 9 || !fraction.bytes().all(|digit| digit.is_ascii_digit()) {
         return None;
     }
-    Time::new(hour, minute, second, format!("{fraction:0<9}").parse().ok()?).ok()
+    Time::new(
+        hour,
+        minute,
+        second,
+        format!("{fraction:0<9}").parse().ok()?,
+    )
+    .ok()
 }
 
 /// Parses a UTC offset (`Z`, `+05`, `+0530` or `+05:30`) into seconds.
@@ -127,20 +162,32 @@ fn read_offset(text: &str) -> Option<i64> {
         _ => return None,
     };
     let digits = text[1..].replace(':', "");
-    let number = |from: usize| digits.get(from..from + 2).map_or(Some(0), |digits| digits.parse::<i64>().ok());
+    let number = |from: usize| {
+        digits
+            .get(from..from + 2)
+            .map_or(Some(0), |digits| digits.parse::<i64>().ok())
+    };
     (digits.len() >= 2).then_some(())?;
     Some(sign * (number(0)? * 3600 + number(2)? * 60 + number(4)?))
 }
 
 /// Looks up a time zone by name, abbreviation or offset.
 pub(crate) fn lookup_zone(name: &str) -> Option<TimeZone> {
-    let short = ZONE_ABBREVIATIONS.iter().find(|(short, _)| *short == name).map_or(name, |(_, zone)| *zone);
-    let bare = short.strip_prefix("UTC").or_else(|| short.strip_prefix("GMT")).unwrap_or(short);
+    let short = ZONE_ABBREVIATIONS
+        .iter()
+        .find(|(short, _)| *short == name)
+        .map_or(name, |(_, zone)| *zone);
+    let bare = short
+        .strip_prefix("UTC")
+        .or_else(|| short.strip_prefix("GMT"))
+        .unwrap_or(short);
     if bare.is_empty() {
         return Some(TimeZone::UTC);
     }
     match read_offset(bare) {
-        Some(seconds) => Some(TimeZone::fixed(Offset::from_seconds(i32::try_from(seconds).ok()?).ok()?)),
+        Some(seconds) => Some(TimeZone::fixed(
+            Offset::from_seconds(i32::try_from(seconds).ok()?).ok()?,
+        )),
         None => TimeZone::get(short).ok(),
     }
 }
@@ -188,13 +235,19 @@ impl DateTimePattern {
                     let mut quoted = String::new();
                     loop {
                         match chars.next() {
-                            Some('\'') if chars.peek() == Some(&'\'') => quoted.extend(chars.next()),
+                            Some('\'') if chars.peek() == Some(&'\'') => {
+                                quoted.extend(chars.next())
+                            }
                             Some('\'') => break,
                             Some(other) => quoted.push(other),
                             None => return Err(format!("unterminated quote in pattern {text:?}")),
                         }
                     }
-                    PatternPart::Text(if quoted.is_empty() { "'".to_owned() } else { quoted })
+                    PatternPart::Text(if quoted.is_empty() {
+                        "'".to_owned()
+                    } else {
+                        quoted
+                    })
                 }
                 '[' => {
                     open.push(Vec::new());
@@ -203,7 +256,9 @@ impl DateTimePattern {
                 ']' if open.len() > 1 => PatternPart::Optional(open.pop().unwrap_or_default()),
                 'a'..='z' | 'A'..='Z' => {
                     if !"yuMLdDEeaHhKkmsSnzZXxVOG".contains(ch) {
-                        return Err(format!("{ch} is not valid in a date pattern; put literal text in 'quotes'"));
+                        return Err(format!(
+                            "{ch} is not valid in a date pattern; put literal text in 'quotes'"
+                        ));
                     }
                     let mut count = 1;
                     while chars.next_if_eq(&ch).is_some() {
@@ -230,13 +285,21 @@ impl DateTimePattern {
         let at = zone.to_datetime(moment);
         let info = zone.to_offset_info(moment);
         let mut text = String::with_capacity(32);
-        format_pattern_parts(&self.0, at, i64::from(info.offset().seconds()), info.abbreviation(), &mut text);
+        format_pattern_parts(
+            &self.0,
+            at,
+            i64::from(info.offset().seconds()),
+            info.abbreviation(),
+            &mut text,
+        );
         Some(text)
     }
 
     /// Parses a timestamp. Uses `zone` unless the text specifies its own.
     pub(crate) fn parse_timestamp(&self, text: &str, zone: &TimeZone) -> Option<i64> {
-        self.read_start(text, zone).filter(|(_, rest)| rest.is_empty()).map(|(millis, _)| millis)
+        self.read_start(text, zone)
+            .filter(|(_, rest)| rest.is_empty())
+            .map(|(millis, _)| millis)
     }
 
     /// Parses a timestamp from the start of `text` and also returns the remainder.
@@ -246,7 +309,10 @@ impl DateTimePattern {
         parse_pattern_parts(&self.0, &mut rest, &mut fields)?;
         let year = i16::try_from(fields.year.unwrap_or(1970)).ok()?;
         let date = match fields.day_of_year {
-            Some(day) => Date::new(year, 1, 1).ok()?.checked_add(SignedDuration::from_hours(24 * (day - 1))).ok()?,
+            Some(day) => Date::new(year, 1, 1)
+                .ok()?
+                .checked_add(SignedDuration::from_hours(24 * (day - 1)))
+                .ok()?,
             None => {
                 let part = |part: Option<i64>| i8::try_from(part.unwrap_or(1)).ok();
                 Date::new(year, part(fields.month)?, part(fields.day)?).ok()?
@@ -265,13 +331,25 @@ impl DateTimePattern {
         let at = date.to_datetime(time.ok()?);
         let millis = match fields.offset_s {
             Some(offset) => to_epoch_ms(at, offset)?,
-            None => fields.zone.as_ref().unwrap_or(zone).to_timestamp(at).ok()?.as_millisecond(),
+            None => fields
+                .zone
+                .as_ref()
+                .unwrap_or(zone)
+                .to_timestamp(at)
+                .ok()?
+                .as_millisecond(),
         };
         Some((millis, rest))
     }
 }
 
-fn format_pattern_parts(parts: &[PatternPart], at: DateTime, offset_s: i64, zone: &str, text: &mut String) {
+fn format_pattern_parts(
+    parts: &[PatternPart],
+    at: DateTime,
+    offset_s: i64,
+    zone: &str,
+    text: &mut String,
+) {
     for part in parts {
         match part {
             PatternPart::Text(literal) => text.push_str(literal),
@@ -311,23 +389,40 @@ fn write_padded(number: i64, width: usize, text: &mut String) {
     let written = buffer.format(number);
     let (sign, digits) = written.split_at(usize::from(number < 0));
     text.push_str(sign);
-    text.extend(std::iter::repeat_n('0', width.saturating_sub(written.len())));
+    text.extend(std::iter::repeat_n(
+        '0',
+        width.saturating_sub(written.len()),
+    ));
     text.push_str(digits);
 }
 
 fn format_text_field(ch: char, count: usize, at: DateTime, offset_s: i64, zone: &str) -> String {
-    let name = |name: &str| if count > 3 { name.to_owned() } else { name[..3].to_owned() };
+    let name = |name: &str| {
+        if count > 3 {
+            name.to_owned()
+        } else {
+            name[..3].to_owned()
+        }
+    };
     match ch {
         'M' | 'L' => name(MONTH_NAMES[usize::from(at.month().unsigned_abs()) - 1]),
         'E' => name(WEEKDAYS[usize::from(at.weekday().to_monday_zero_offset().unsigned_abs())]),
         'a' => if at.hour() < 12 { "AM" } else { "PM" }.to_owned(),
-        'S' => format!("{:09}", at.subsec_nanosecond()).chars().chain("0".repeat(count).chars()).take(count).collect(),
+        'S' => format!("{:09}", at.subsec_nanosecond())
+            .chars()
+            .chain("0".repeat(count).chars())
+            .take(count)
+            .collect(),
         'G' => if at.year() > 0 { "AD" } else { "BC" }.to_owned(),
         'z' | 'V' => zone.to_owned(),
         _ if ch == 'X' && offset_s == 0 => "Z".to_owned(),
         _ => {
             let (sign, minutes) = (if offset_s < 0 { '-' } else { '+' }, offset_s.abs() / 60);
-            let colon = if count == 3 && ch != 'Z' || count == 5 { ":" } else { "" };
+            let colon = if count == 3 && ch != 'Z' || count == 5 {
+                ":"
+            } else {
+                ""
+            };
             match (ch, count) {
                 ('X' | 'x', 1) if minutes % 60 == 0 => format!("{sign}{:02}", minutes / 60),
                 _ => format!("{sign}{:02}{colon}{:02}", minutes / 60, minutes % 60),
@@ -336,7 +431,11 @@ fn format_text_field(ch: char, count: usize, at: DateTime, offset_s: i64, zone: 
     }
 }
 
-fn parse_pattern_parts(parts: &[PatternPart], rest: &mut &str, fields: &mut DateTimeFields) -> Option<()> {
+fn parse_pattern_parts(
+    parts: &[PatternPart],
+    rest: &mut &str,
+    fields: &mut DateTimeFields,
+) -> Option<()> {
     for (at, part) in parts.iter().enumerate() {
         match part {
             PatternPart::Text(literal) => *rest = rest.strip_prefix(literal.as_str())?,
@@ -347,8 +446,7 @@ fn parse_pattern_parts(parts: &[PatternPart], rest: &mut &str, fields: &mut Date
                 }
             }
             PatternPart::Field(ch, count) => {
-                let is_fixed =
-                    matches!(parts.get(at + 1), Some(PatternPart::Field(next, _)) if "yuMdDHhKkmsSn".contains(*next));
+                let is_fixed = matches!(parts.get(at + 1), Some(PatternPart::Field(next, _)) if "yuMdDHhKkmsSn".contains(*next));
                 read_field(*ch, *count, is_fixed, rest, fields)?;
             }
         }
@@ -356,7 +454,13 @@ fn parse_pattern_parts(parts: &[PatternPart], rest: &mut &str, fields: &mut Date
     Some(())
 }
 
-fn read_field(ch: char, count: usize, is_fixed: bool, rest: &mut &str, fields: &mut DateTimeFields) -> Option<()> {
+fn read_field(
+    ch: char,
+    count: usize,
+    is_fixed: bool,
+    rest: &mut &str,
+    fields: &mut DateTimeFields,
+) -> Option<()> {
     match ch {
         'M' | 'L' if count > 2 => {
             fields.month = Some(read_name(&MONTH_NAMES, count, rest)? as i64 + 1);
@@ -383,8 +487,15 @@ fn read_field(ch: char, count: usize, is_fixed: bool, rest: &mut &str, fields: &
         }
         _ => {}
     }
-    let digits = rest.len() - rest.trim_start_matches(|digit: char| digit.is_ascii_digit()).len();
-    let most = if is_fixed || ch == 'S' || count == 2 { count } else { 19 };
+    let digits = rest.len()
+        - rest
+            .trim_start_matches(|digit: char| digit.is_ascii_digit())
+            .len();
+    let most = if is_fixed || ch == 'S' || count == 2 {
+        count
+    } else {
+        19
+    };
     let end = digits.min(most);
     if end == 0 || end < count && (is_fixed || count > 1) {
         return None;
@@ -399,7 +510,10 @@ fn read_field(ch: char, count: usize, is_fixed: bool, rest: &mut &str, fields: &
         'H' | 'k' | 'K' | 'h' => fields.hour = Some(number),
         'm' => fields.minute = number,
         's' => fields.second = number,
-        'S' => fields.nanos = number * 10i64.checked_pow(9u32.checked_sub(u32::try_from(end).ok()?)?)?,
+        'S' => {
+            fields.nanos =
+                number * 10i64.checked_pow(9u32.checked_sub(u32::try_from(end).ok()?)?)?
+        }
         'n' => fields.nanos = number,
         _ => {}
     }
@@ -412,7 +526,9 @@ fn read_field(ch: char, count: usize, is_fixed: bool, rest: &mut &str, fields: &
 fn read_name(names: &[&str], count: usize, rest: &mut &str) -> Option<usize> {
     names.iter().position(|name| {
         let length = if count > 3 { name.len() } else { 3 };
-        let is_match = rest.get(..length).is_some_and(|text| text.eq_ignore_ascii_case(&name[..length]));
+        let is_match = rest
+            .get(..length)
+            .is_some_and(|text| text.eq_ignore_ascii_case(&name[..length]));
         if is_match {
             *rest = &rest[length..];
         }
@@ -422,12 +538,17 @@ fn read_name(names: &[&str], count: usize, rest: &mut &str) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use super::{DateTimePattern, convert_zone, format_time, format_timestamp, lookup_zone, read_timestamp};
+    use super::{
+        DateTimePattern, convert_zone, format_time, format_timestamp, lookup_zone, read_timestamp,
+    };
     use jiff::tz::TimeZone;
 
     #[test]
     fn iso_8601_is_formatted_and_parsed() {
-        assert_eq!(format_timestamp(10).as_deref(), Some("1970-01-01T00:00:00.010"));
+        assert_eq!(
+            format_timestamp(10).as_deref(),
+            Some("1970-01-01T00:00:00.010")
+        );
         assert_eq!(read_timestamp("1970-01-02"), Some(86_400_000));
         assert_eq!(read_timestamp("1970-01-01T01:00:00+0030"), Some(1_800_000));
         assert_eq!(read_timestamp("1970-13-01"), None);
@@ -443,8 +564,14 @@ mod tests {
             ("yyyy-MM-dd'T'HH:mm:ssX", "2020-02-29T13:04:05Z"),
         ] {
             let read = DateTimePattern::new(pattern).expect("the pattern should parse");
-            let millis = read.parse_timestamp(text, &TimeZone::UTC).unwrap_or_else(|| panic!("{pattern} reads {text}"));
-            assert_eq!(read.format(millis, &TimeZone::UTC).as_deref(), Some(text), "{pattern}");
+            let millis = read
+                .parse_timestamp(text, &TimeZone::UTC)
+                .unwrap_or_else(|| panic!("{pattern} reads {text}"));
+            assert_eq!(
+                read.format(millis, &TimeZone::UTC).as_deref(),
+                Some(text),
+                "{pattern}"
+            );
         }
         assert!(DateTimePattern::new("yyyy-bb").is_err());
     }

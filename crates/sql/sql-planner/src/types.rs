@@ -51,11 +51,20 @@ impl Type {
 
     /// Returns the type `STRUCT<key, value>`, which is the element type when a map is encoded as an array of entries.
     pub(crate) fn map_entry(key: &Type, value: &Type) -> Type {
-        Type::Struct([("key".to_owned(), key.clone()), ("value".to_owned(), value.clone())].into())
+        Type::Struct(
+            [
+                ("key".to_owned(), key.clone()),
+                ("value".to_owned(), value.clone()),
+            ]
+            .into(),
+        )
     }
 
     pub(crate) fn is_number(&self) -> bool {
-        matches!(self, Type::Int | Type::BigInt | Type::Decimal(..) | Type::Double)
+        matches!(
+            self,
+            Type::Int | Type::BigInt | Type::Decimal(..) | Type::Double
+        )
     }
 
     pub(crate) fn is_time(&self) -> bool {
@@ -84,7 +93,9 @@ impl Type {
                 decimal((p1 - s1).max(p2 - s2) + s1.max(s2), s1.max(s2))
             }
             (Type::Array(a), Type::Array(b)) => Type::array(a.common_supertype(b)?),
-            (Type::Map(k1, v1), Type::Map(k2, v2)) => Type::map(k1.common_supertype(k2)?, v1.common_supertype(v2)?),
+            (Type::Map(k1, v1), Type::Map(k2, v2)) => {
+                Type::map(k1.common_supertype(k2)?, v1.common_supertype(v2)?)
+            }
             (Type::Struct(a), Type::Struct(b)) => {
                 let mut fields = b.to_vec();
                 for (name, ty) in a.iter() {
@@ -111,9 +122,14 @@ impl Type {
                 Type::Decimal(*precision, *scale)
             }
             TypeName::Array(ty) => Type::array(Type::resolve(ty, user_types)?),
-            TypeName::Map(key, value) => Type::map(Type::resolve(key, user_types)?, Type::resolve(value, user_types)?),
+            TypeName::Map(key, value) => Type::map(
+                Type::resolve(key, user_types)?,
+                Type::resolve(value, user_types)?,
+            ),
             TypeName::Struct(fields) => {
-                let fields = fields.iter().map(|(name, ty)| Ok((name.clone(), Type::resolve(ty, user_types)?)));
+                let fields = fields
+                    .iter()
+                    .map(|(name, ty)| Ok((name.clone(), Type::resolve(ty, user_types)?)));
                 Type::Struct(fields.collect::<Result<Vec<_>>>()?.into())
             }
         })
@@ -144,11 +160,23 @@ impl Type {
             "DATE" => Type::Date,
             "TIME" => Type::Time,
             "TIMESTAMP" => Type::Timestamp,
-            "DECIMAL" => return error_at(name.position, "DECIMAL requires a precision, for example DECIMAL(10, 2)"),
-            text => match user_types.get(text).cloned().or_else(|| Type::from_postgres_name(text)) {
+            "DECIMAL" => {
+                return error_at(
+                    name.position,
+                    "DECIMAL requires a precision, for example DECIMAL(10, 2)",
+                );
+            }
+            text => match user_types
+                .get(text)
+                .cloned()
+                .or_else(|| Type::from_postgres_name(text))
+            {
                 Some(ty) => ty,
                 None if text == "NUMERIC" => {
-                    return error_at(name.position, "NUMERIC requires a precision, for example NUMERIC(10, 2)");
+                    return error_at(
+                        name.position,
+                        "NUMERIC requires a precision, for example NUMERIC(10, 2)",
+                    );
                 }
                 None => {
                     return error_at(
@@ -186,7 +214,12 @@ impl fmt::Display for Type {
             Type::Struct(fields) => {
                 write!(f, "STRUCT<")?;
                 for (at, (name, ty)) in fields.iter().enumerate() {
-                    write!(f, "{}{} {ty}", if at > 0 { ", " } else { "" }, crate::types::quote_identifier(name))?;
+                    write!(
+                        f,
+                        "{}{} {ty}",
+                        if at > 0 { ", " } else { "" },
+                        crate::types::quote_identifier(name)
+                    )?;
                 }
                 write!(f, ">")
             }

@@ -92,7 +92,9 @@ impl Value {
     /// milliseconds.
     pub(crate) fn as_i64(&self) -> Option<i64> {
         match self {
-            Value::Int(number) | Value::Date(number) | Value::Time(number) => Some(i64::from(*number)),
+            Value::Int(number) | Value::Date(number) | Value::Time(number) => {
+                Some(i64::from(*number))
+            }
             Value::BigInt(number) | Value::Timestamp(number) => Some(*number),
             Value::Double(number) => Some(*number as i64),
             Value::Decimal(number) => i64::try_from(number.integer_part()).ok(),
@@ -134,11 +136,15 @@ impl Ord for Value {
     fn cmp(&self, other: &Value) -> Ordering {
         match (self, other) {
             (Value::Boolean(a), Value::Boolean(b)) => a.cmp(b),
-            (Value::Int(a), Value::Int(b)) | (Value::Date(a), Value::Date(b)) | (Value::Time(a), Value::Time(b)) => {
+            (Value::Int(a), Value::Int(b))
+            | (Value::Date(a), Value::Date(b))
+            | (Value::Time(a), Value::Time(b)) => a.cmp(b),
+            (Value::BigInt(a), Value::BigInt(b)) | (Value::Timestamp(a), Value::Timestamp(b)) => {
                 a.cmp(b)
             }
-            (Value::BigInt(a), Value::BigInt(b)) | (Value::Timestamp(a), Value::Timestamp(b)) => a.cmp(b),
-            (Value::Double(a), Value::Double(b)) => a.partial_cmp(b).unwrap_or_else(|| a.total_cmp(b)),
+            (Value::Double(a), Value::Double(b)) => {
+                a.partial_cmp(b).unwrap_or_else(|| a.total_cmp(b))
+            }
             (Value::Decimal(a), Value::Decimal(b)) => a.compare(b),
             (Value::Text(a), Value::Text(b)) => a.cmp(b),
             (Value::Bytes(a), Value::Bytes(b)) => a.cmp(b),
@@ -236,7 +242,8 @@ impl Datum for Row {
 
     fn decode(mut bytes: &[u8]) -> Result<Row, DeserializationError> {
         let row = read_list(&mut bytes, decode_value).filter(|_| bytes.is_empty());
-        row.map(Row).ok_or_else(|| DeserializationError("the bytes are not a valid encoded row".to_owned()))
+        row.map(Row)
+            .ok_or_else(|| DeserializationError("the bytes are not a valid encoded row".to_owned()))
     }
 }
 
@@ -261,7 +268,9 @@ fn encode_value(value: &Value, bytes: &mut Vec<u8>) {
         Value::Int(number) | Value::Date(number) | Value::Time(number) => {
             bytes.extend_from_slice(&number.to_be_bytes())
         }
-        Value::BigInt(number) | Value::Timestamp(number) => bytes.extend_from_slice(&number.to_be_bytes()),
+        Value::BigInt(number) | Value::Timestamp(number) => {
+            bytes.extend_from_slice(&number.to_be_bytes())
+        }
         Value::Double(number) => bytes.extend_from_slice(&number.to_be_bytes()),
         Value::Decimal(number) => {
             bytes.push(number.scale as u8);
@@ -329,7 +338,10 @@ fn decode_value(bytes: &mut &[u8]) -> Option<Value> {
         4 => Value::Double(f64::from_be_bytes(take_array(bytes)?)),
         5 => {
             let [scale] = take_array(bytes)?;
-            Value::decimal(Decimal { unscaled: i128::from_be_bytes(take_array(bytes)?), scale: u32::from(scale) })
+            Value::decimal(Decimal {
+                unscaled: i128::from_be_bytes(take_array(bytes)?),
+                scale: u32::from(scale),
+            })
         }
         6 => Value::text(std::str::from_utf8(read_block(bytes)?).ok()?),
         7 => Value::Bytes(read_block(bytes)?.into()),
@@ -337,7 +349,12 @@ fn decode_value(bytes: &mut &[u8]) -> Option<Value> {
         9 => Value::Time(i32::from_be_bytes(take_array(bytes)?)),
         10 => Value::Timestamp(i64::from_be_bytes(take_array(bytes)?)),
         11 => Value::Array(read_list(bytes, decode_value)?.into()),
-        12 => Value::Map(read_list(bytes, |bytes| Some((decode_value(bytes)?, decode_value(bytes)?)))?.into()),
+        12 => Value::Map(
+            read_list(bytes, |bytes| {
+                Some((decode_value(bytes)?, decode_value(bytes)?))
+            })?
+            .into(),
+        ),
         13 => Value::Struct(read_list(bytes, decode_value)?.into()),
         _ => return None,
     })
@@ -352,14 +369,30 @@ mod tests {
     #[test]
     fn rows_round_trip_through_binary_encoding() {
         let number = Value::decimal(Decimal::parse("-1.50").expect("the decimal should parse"));
-        let map = Value::map([("b".into(), 2.into()), ("a".into(), Value::Null), ("b".into(), 3.into())]);
-        let nested = Value::Struct(vec![Value::Date(1), map, Value::Bytes([1, 2].as_slice().into())].into());
-        let row = Row(vec![Value::Null, true.into(), 1.5.into(), 7i64.into(), "a text".into(), number, nested]);
+        let map = Value::map([
+            ("b".into(), 2.into()),
+            ("a".into(), Value::Null),
+            ("b".into(), 3.into()),
+        ]);
+        let nested =
+            Value::Struct(vec![Value::Date(1), map, Value::Bytes([1, 2].as_slice().into())].into());
+        let row = Row(vec![
+            Value::Null,
+            true.into(),
+            1.5.into(),
+            7i64.into(),
+            "a text".into(),
+            number,
+            nested,
+        ]);
         let mut bytes = Vec::new();
         row.encode(&mut bytes);
         assert_eq!(Row::decode(&bytes).expect("the row should decode"), row);
         for end in 0..bytes.len() {
-            assert!(Row::decode(&bytes[..end]).is_err(), "a row truncated to {end} bytes should not decode");
+            assert!(
+                Row::decode(&bytes[..end]).is_err(),
+                "a row truncated to {end} bytes should not decode"
+            );
         }
     }
 }

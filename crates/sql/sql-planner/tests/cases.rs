@@ -17,7 +17,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use streams_dsl::{TestDriver, TestRecord};
 use thalweg_sql_planner::{
-    Catalog, KeyWindowType, PersistentQuery, SchemaToRegister, StatementOutcome, TestRegistry, TransientQuery,
+    Catalog, KeyWindowType, PersistentQuery, SchemaToRegister, StatementOutcome, TestRegistry,
+    TransientQuery,
 };
 
 /// A record in a test case: topic, key, value and timestamp.
@@ -27,11 +28,20 @@ struct CaseRecord(String, String, String, i64);
 impl CaseRecord {
     fn parse(text: &str) -> CaseRecord {
         let (text, time) = match text.rsplit_once(" @") {
-            Some((text, time)) => (text, time.parse().expect("the timestamp should be a number")),
+            Some((text, time)) => (
+                text,
+                time.parse().expect("the timestamp should be a number"),
+            ),
             None => (text, 0),
         };
         let mut parts = text.trim().splitn(3, ' ');
-        let mut part = || parts.next().expect("a record should have a topic, a key and a value").trim().to_owned();
+        let mut part = || {
+            parts
+                .next()
+                .expect("a record should have a topic, a key and a value")
+                .trim()
+                .to_owned()
+        };
         CaseRecord(part(), part(), part(), time)
     }
 }
@@ -51,10 +61,25 @@ fn json_or_null(text: Option<String>) -> String {
 
 fn register_schema(registry: &TestRegistry, line: &str) {
     let mut parts = line.splitn(3, ' ').map(str::to_owned);
-    let mut part = || parts.next().expect("a schema should have a subject, a format and a definition");
-    let (subject, kind) =
-        (part(), schema_formats::SchemaType::from_name(&part()).expect("the schema format should be known"));
-    registry.register(&SchemaToRegister { subject, kind, text: part() }, None).expect("the schema should register");
+    let mut part = || {
+        parts
+            .next()
+            .expect("a schema should have a subject, a format and a definition")
+    };
+    let (subject, kind) = (
+        part(),
+        schema_formats::SchemaType::from_name(&part()).expect("the schema format should be known"),
+    );
+    registry
+        .register(
+            &SchemaToRegister {
+                subject,
+                kind,
+                text: part(),
+            },
+            None,
+        )
+        .expect("the schema should register");
 }
 
 impl Case {
@@ -62,7 +87,8 @@ impl Case {
     fn run(name: &str, text: &str) {
         let registry = Arc::new(TestRegistry::default());
         let mut catalog = Catalog::new(|| 0).with_schema_lookup(registry.clone());
-        let (mut case, mut statement, mut rejection) = (Case::default(), String::new(), None::<String>);
+        let (mut case, mut statement, mut rejection) =
+            (Case::default(), String::new(), None::<String>);
         for line in text.lines().chain([""]) {
             match line.split_at_checked(2) {
                 Some(("< ", rest)) => case.input.push(CaseRecord::parse(rest)),
@@ -70,18 +96,26 @@ impl Case {
                 Some(("? ", rest)) => case.rows.push(rest.to_owned()),
                 Some(("= ", rest)) => register_schema(&registry, rest),
                 Some((": ", rest)) => {
-                    let (source, columns) = rest.split_once(' ').expect("the line should have a name and columns");
+                    let (source, columns) = rest
+                        .split_once(' ')
+                        .expect("the line should have a name and columns");
                     assert_eq!(
-                        catalog.source(source).map(|source| source.format_columns()).as_deref(),
+                        catalog
+                            .source(source)
+                            .map(|source| source.format_columns())
+                            .as_deref(),
                         Some(columns),
                         "{name}"
                     );
                 }
                 Some(("! ", rest)) => {
-                    let found = rejection
-                        .take()
-                        .unwrap_or_else(|| panic!("{name}: expected error {rest:?}, but the statement succeeded"));
-                    assert!(found.contains(rest), "{name}: {found:?} does not contain {rest:?}");
+                    let found = rejection.take().unwrap_or_else(|| {
+                        panic!("{name}: expected error {rest:?}, but the statement succeeded")
+                    });
+                    assert!(
+                        found.contains(rest),
+                        "{name}: {found:?} does not contain {rest:?}"
+                    );
                 }
                 _ => statement = format!("{statement}{line}\n"),
             }
@@ -89,13 +123,19 @@ impl Case {
                 assert_eq!(rejection, None, "{name}: refused");
                 match catalog.execute(&statement) {
                     Ok(StatementOutcome::StartPersistentQuery(query)) => case.queries.push(query),
-                    Ok(StatementOutcome::RunTransientQuery(transient)) => case.transient_query = Some(transient),
+                    Ok(StatementOutcome::RunTransientQuery(transient)) => {
+                        case.transient_query = Some(transient)
+                    }
                     Ok(_) => {}
-                    Err(error) => rejection = Some(error.with_statement_text(&statement).to_string()),
+                    Err(error) => {
+                        rejection = Some(error.with_statement_text(&statement).to_string())
+                    }
                 }
-                catalog
-                    .sources()
-                    .for_each(|source| registry.register_if_absent(source).expect("the schema should register"));
+                catalog.sources().for_each(|source| {
+                    registry
+                        .register_if_absent(source)
+                        .expect("the schema should register")
+                });
                 statement.clear();
             }
         }
@@ -106,10 +146,11 @@ impl Case {
     fn check(self, name: &str, catalog: &Catalog) {
         for source in catalog.sources() {
             let declaration = source.to_create_statement();
-            let mut again = Catalog::new(|| 0).with_schema_lookup(Arc::new(TestRegistry::default()));
-            again
-                .restore(&declaration)
-                .unwrap_or_else(|reason| panic!("{name}: {}", reason.with_statement_text(&declaration)));
+            let mut again =
+                Catalog::new(|| 0).with_schema_lookup(Arc::new(TestRegistry::default()));
+            again.restore(&declaration).unwrap_or_else(|reason| {
+                panic!("{name}: {}", reason.with_statement_text(&declaration))
+            });
             let again = again.source(&source.name).map(|again| format!("{again:?}"));
             assert_eq!(again, Some(format!("{source:?}")), "{name}: {declaration}");
         }
@@ -119,19 +160,30 @@ impl Case {
         };
         let record = |CaseRecord(topic, key, value, time): &CaseRecord| TestRecord {
             key: source(topic).key_from_json(key).filter(|_| key != "null"),
-            value: source(topic).value_from_json(value).filter(|_| value != "null"),
+            value: source(topic)
+                .value_from_json(value)
+                .filter(|_| value != "null"),
             timestamp: types::Timestamp(*time),
             ..TestRecord::default()
         };
         // A query's input includes both the case's input records and the records that earlier queries wrote.
-        let mut topics: Vec<(String, TestRecord)> =
-            self.input.iter().map(|line| (line.0.clone(), record(line))).collect();
+        let mut topics: Vec<(String, TestRecord)> = self
+            .input
+            .iter()
+            .map(|line| (line.0.clone(), record(line)))
+            .collect();
         let mut written: BTreeMap<String, Vec<CaseRecord>> = BTreeMap::new();
         for query in &self.queries {
             let (into, mut produced) = (&query.into, Vec::new());
-            let mut driver = TestDriver::new(&query.topology("case").expect("the topology should build"));
-            for (topic, record) in topics.iter().filter(|(topic, _)| query.topics().contains(topic)) {
-                driver.pipe_record(topic, record.clone()).expect("the query should process the record");
+            let mut driver =
+                TestDriver::new(&query.topology("case").expect("the topology should build"));
+            for (topic, record) in topics
+                .iter()
+                .filter(|(topic, _)| query.topics().contains(topic))
+            {
+                driver
+                    .pipe_record(topic, record.clone())
+                    .expect("the query should process the record");
                 produced.extend(driver.read_records(&into.topic));
             }
             for record in produced {
@@ -143,14 +195,21 @@ impl Case {
                 };
                 let key = record.key.as_deref().map(|key| &key[..key.len() - window]);
                 let key = json_or_null(key.and_then(|key| into.key_to_json(key)));
-                let value = json_or_null(record.value.as_deref().and_then(|value| into.value_to_json(value)));
+                let value = json_or_null(
+                    record
+                        .value
+                        .as_deref()
+                        .and_then(|value| into.value_to_json(value)),
+                );
                 let line = CaseRecord(into.topic.clone(), key, value, record.timestamp.0);
                 written.entry(into.topic.clone()).or_default().push(line);
                 topics.push((into.topic.clone(), record));
             }
         }
         let mut expected: BTreeMap<String, Vec<CaseRecord>> = BTreeMap::new();
-        self.expected.into_iter().for_each(|line| expected.entry(line.0.clone()).or_default().push(line));
+        self.expected
+            .into_iter()
+            .for_each(|line| expected.entry(line.0.clone()).or_default().push(line));
         written.retain(|topic, _| expected.contains_key(topic));
         assert_eq!(written, expected, "{name}");
         if let Some(transient) = self.transient_query {
@@ -164,12 +223,22 @@ impl Case {
     }
 }
 
-fn formatted_result_rows(transient: &TransientQuery, topics: &[(String, TestRecord)]) -> Vec<String> {
+fn formatted_result_rows(
+    transient: &TransientQuery,
+    topics: &[(String, TestRecord)],
+) -> Vec<String> {
     let format_row = |row: Vec<thalweg_sql_planner::Value>| {
-        let cells = transient.columns.iter().zip(&row).map(|((_, ty), value)| thalweg_sql_planner::to_json(value, ty));
+        let cells = transient
+            .columns
+            .iter()
+            .zip(&row)
+            .map(|((_, ty), value)| thalweg_sql_planner::to_json(value, ty));
         cells.collect::<Vec<_>>().join(" ")
     };
-    run_transient_query(transient, topics).into_iter().map(format_row).collect()
+    run_transient_query(transient, topics)
+        .into_iter()
+        .map(format_row)
+        .collect()
 }
 
 fn run_transient_query(
@@ -177,13 +246,32 @@ fn run_transient_query(
     topics: &[(String, TestRecord)],
 ) -> Vec<Vec<thalweg_sql_planner::Value>> {
     let mut driver = TestDriver::new(&transient.topology().expect("the topology should build"));
-    for (topic, record) in topics.iter().filter(|(topic, _)| transient.topics().contains(topic)) {
-        driver.pipe_record(topic, record.clone()).expect("the query should process the record");
+    for (topic, record) in topics
+        .iter()
+        .filter(|(topic, _)| transient.topics().contains(topic))
+    {
+        driver
+            .pipe_record(topic, record.clone())
+            .expect("the query should process the record");
     }
-    let found = driver.read_records(TransientQuery::OUTPUT_TOPIC).into_iter();
-    let found = found.filter_map(|TestRecord { key, value, timestamp, .. }| {
-        transient.decode_output_record(TransientQuery::OUTPUT_TOPIC, key.as_deref(), value.as_deref(), timestamp)
-    });
+    let found = driver
+        .read_records(TransientQuery::OUTPUT_TOPIC)
+        .into_iter();
+    let found = found.filter_map(
+        |TestRecord {
+             key,
+             value,
+             timestamp,
+             ..
+         }| {
+            transient.decode_output_record(
+                TransientQuery::OUTPUT_TOPIC,
+                key.as_deref(),
+                value.as_deref(),
+                timestamp,
+            )
+        },
+    );
     let rows = found.filter_map(|update| Some((update.key, update.row?.0)));
     match transient.is_table() {
         true => rows.collect::<BTreeMap<_, _>>().into_values().collect(),
@@ -196,13 +284,19 @@ fn testdata_cases_produce_expected_output() {
     let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/testdata"))
         .expect("the testdata directory should exist");
     let (mut count, mut failed) = (0, Vec::new());
-    for file in files.map(|file| file.expect("the testdata directory should be readable").path()) {
+    for file in files.map(|file| {
+        file.expect("the testdata directory should be readable")
+            .path()
+    }) {
         if file.extension().is_none_or(|extension| extension != "sql") {
             continue;
         }
-        let text = std::fs::read_to_string(&file).expect("the case file should be readable as text");
+        let text =
+            std::fs::read_to_string(&file).expect("the case file should be readable as text");
         for case in text.split("\n# ").skip(1) {
-            let (name, text) = case.split_once('\n').expect("a case should have lines after its name");
+            let (name, text) = case
+                .split_once('\n')
+                .expect("a case should have lines after its name");
             if std::panic::catch_unwind(|| Case::run(name, text)).is_err() {
                 failed.push(name.to_owned());
             }
@@ -219,7 +313,9 @@ fn deeply_nested_statements_are_rejected() {
     const STATEMENT_BYTES: usize = 20_000;
     let mut catalog = Catalog::new(|| 0);
     let columns = "(a INT, m MAP<STRING, INT>) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON')";
-    catalog.execute(&format!("CREATE STREAM s {columns}")).expect("the stream should be declared");
+    catalog
+        .execute(&format!("CREATE STREAM s {columns}"))
+        .expect("the stream should be declared");
     let chain = format!("1{}", "+1".repeat(190));
     for (before, part, after) in [
         ("SELECT 1", "+1", " FROM s"),
@@ -238,13 +334,25 @@ fn deeply_nested_statements_are_rejected() {
         ("CREATE TYPE t AS ", "ARRAY<", "INT"),
         ("", "EXPLAIN ", "SELECT 1"),
     ] {
-        let error = catalog.execute(&format!("{before}{}{after}", part.repeat(STATEMENT_BYTES / part.len())));
+        let error = catalog.execute(&format!(
+            "{before}{}{after}",
+            part.repeat(STATEMENT_BYTES / part.len())
+        ));
         let message = error.map(drop).expect_err(part).message;
-        assert!(!message.contains("add EMIT CHANGES"), "{before}{part}.. passed the limits");
+        assert!(
+            !message.contains("add EMIT CHANGES"),
+            "{before}{part}.. passed the limits"
+        );
     }
-    let nested = format!("SELECT a FROM {}s{}", "(SELECT a FROM ".repeat(90), ")".repeat(90));
+    let nested = format!(
+        "SELECT a FROM {}s{}",
+        "(SELECT a FROM ".repeat(90),
+        ")".repeat(90)
+    );
     let conditions = format!("SELECT a FROM s WHERE a = 0{}", " OR a = 1".repeat(5_000));
     for allowed in [nested, conditions, format!("SELECT {chain} FROM s")] {
-        catalog.execute(&format!("{allowed} EMIT CHANGES")).unwrap_or_else(|reason| panic!("{reason}"));
+        catalog
+            .execute(&format!("{allowed} EMIT CHANGES"))
+            .unwrap_or_else(|reason| panic!("{reason}"));
     }
 }

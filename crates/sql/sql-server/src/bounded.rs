@@ -28,7 +28,8 @@ pub struct QueryOptions {
 impl Default for QueryOptions {
     fn default() -> QueryOptions {
         QueryOptions {
-            process_memory_bytes: usize::try_from(telemetry::memory_limit_bytes()).unwrap_or(usize::MAX),
+            process_memory_bytes: usize::try_from(telemetry::memory_limit_bytes())
+                .unwrap_or(usize::MAX),
             statement_memory_bytes: 256 << 20,
             max_spill_bytes: 10 << 30,
             export_config_file: None,
@@ -48,21 +49,44 @@ pub(crate) struct BoundedResources {
 impl BoundedResources {
     /// Creates the resources of a standalone session. It has no export store, and spills to the temporary directory.
     pub(crate) fn standalone() -> BoundedResources {
-        let options = QueryOptions { statement_memory_bytes: usize::MAX, ..QueryOptions::default() };
+        let options = QueryOptions {
+            statement_memory_bytes: usize::MAX,
+            ..QueryOptions::default()
+        };
         BoundedResources::new(&options, std::env::temp_dir(), None)
     }
 
     /// Creates the resources of a server. Deletes what an earlier process left in `spill_dir`.
-    pub(crate) fn for_server(options: &QueryOptions, spill_dir: PathBuf) -> Result<BoundedResources, Error> {
-        let emptied = if spill_dir.exists() { std::fs::remove_dir_all(&spill_dir) } else { Ok(()) };
-        emptied.and_then(|()| std::fs::create_dir_all(&spill_dir)).map_err(|error| {
-            Error::other(format!("failed to prepare the spill directory {}: {error}", spill_dir.display()))
-        })?;
-        let export_store = options.export_config_file.as_deref().map(open_export_store).transpose()?;
+    pub(crate) fn for_server(
+        options: &QueryOptions,
+        spill_dir: PathBuf,
+    ) -> Result<BoundedResources, Error> {
+        let emptied = if spill_dir.exists() {
+            std::fs::remove_dir_all(&spill_dir)
+        } else {
+            Ok(())
+        };
+        emptied
+            .and_then(|()| std::fs::create_dir_all(&spill_dir))
+            .map_err(|error| {
+                Error::other(format!(
+                    "failed to prepare the spill directory {}: {error}",
+                    spill_dir.display()
+                ))
+            })?;
+        let export_store = options
+            .export_config_file
+            .as_deref()
+            .map(open_export_store)
+            .transpose()?;
         Ok(BoundedResources::new(options, spill_dir, export_store))
     }
 
-    fn new(options: &QueryOptions, spill_dir: PathBuf, export_store: Option<ExportStore>) -> BoundedResources {
+    fn new(
+        options: &QueryOptions,
+        spill_dir: PathBuf,
+        export_store: Option<ExportStore>,
+    ) -> BoundedResources {
         let memory_limit_bytes = options.process_memory_bytes / PROCESS_MEMORY_DIVISOR;
         let engine = BatchEngine::new(EngineOptions {
             threads: std::thread::available_parallelism().map_or(1, usize::from),
@@ -81,10 +105,16 @@ impl BoundedResources {
 
 fn open_export_store(file: &Path) -> Result<ExportStore, Error> {
     let failed = |reason: String| {
-        Error::other(format!("failed to open the export store that {} describes: {reason}", file.display()))
+        Error::other(format!(
+            "failed to open the export store that {} describes: {reason}",
+            file.display()
+        ))
     };
     let text = std::fs::read_to_string(file).map_err(|error| failed(error.to_string()))?;
     let properties = config::Properties::parse(&text);
-    let configs = properties.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    let configs = properties
+        .iter()
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .collect();
     ExportStore::open(&configs).map_err(|error| failed(error.to_string()))
 }

@@ -45,7 +45,11 @@ const MAX_PIPELINED_BYTES: usize = 1 << 20;
 #[must_use]
 pub fn postgres_limits(http: &ListenerLimits) -> ListenerLimits {
     let max_connections_per_address = http.max_connections_per_address.min(SESSIONS_MAX / 2);
-    ListenerLimits { connections: SESSIONS_MAX, max_connections_per_address, ..http.clone() }
+    ListenerLimits {
+        connections: SESSIONS_MAX,
+        max_connections_per_address,
+        ..http.clone()
+    }
 }
 
 /// The state that all connections share.
@@ -74,17 +78,31 @@ pub async fn serve_postgres(
     tls: Option<Arc<TlsServer>>,
 ) -> io::Error {
     let row_budget = RowBudget::new(session.cursor_memory_bytes());
-    let server = Rc::new(PostgresServer { session, credentials, tls, sessions: RefCell::default(), row_budget });
-    listener.accept_loop(move |stream| Rc::clone(&server).serve(stream)).await
+    let server = Rc::new(PostgresServer {
+        session,
+        credentials,
+        tls,
+        sessions: RefCell::default(),
+        row_budget,
+    });
+    listener
+        .accept_loop(move |stream| Rc::clone(&server).serve(stream))
+        .await
 }
 
 impl PostgresServer {
     /// Admits a new session if the per-user, per-address and per-listener session limits allow it.
-    fn admit_session(&self, stream: &ConnectionStream, user: Option<&str>) -> Result<BusyGuard, LimitError> {
+    fn admit_session(
+        &self,
+        stream: &ConnectionStream,
+        user: Option<&str>,
+    ) -> Result<BusyGuard, LimitError> {
         let mut sessions = self.sessions.borrow_mut();
         sessions.retain(|_, session| session.cancel.strong_count() > 0);
-        let user_sessions =
-            sessions.values().filter(|session| user.is_some() && session.user.as_deref() == user).count();
+        let user_sessions = sessions
+            .values()
+            .filter(|session| user.is_some() && session.user.as_deref() == user)
+            .count();
         if user_sessions >= SESSIONS_MAX / 2 {
             return Err(LimitError {
                 status: 429,
@@ -100,9 +118,13 @@ impl PostgresServer {
         let host = stream.connection().address();
         // Generate the session's cancellation key. Clients treat `id` as a backend process ID and expect it to be
         // positive, so its sign bit is cleared below.
-        let [id, secret] = [network::random_bytes(), network::random_bytes()].map(i32::from_be_bytes);
+        let [id, secret] =
+            [network::random_bytes(), network::random_bytes()].map(i32::from_be_bytes);
         let key = (id & i32::MAX, secret);
-        let accounts = self.credentials.as_deref().map(|accounts| accounts as &dyn CredentialStore);
+        let accounts = self
+            .credentials
+            .as_deref()
+            .map(|accounts| accounts as &dyn CredentialStore);
         match login::perform_handshake(stream, key, accounts, self.tls.clone()).await? {
             HandshakeOutcome::Session(mut stream, mut connection) => {
                 let _busy = match self.admit_session(&stream, connection.user()) {
@@ -114,14 +136,23 @@ impl PostgresServer {
                     }
                 };
                 let cancelled = Rc::new(Notify::new());
-                let open =
-                    OpenSession { user: connection.user().map(str::to_owned), cancel: Rc::downgrade(&cancelled) };
+                let open = OpenSession {
+                    user: connection.user().map(str::to_owned),
+                    cancel: Rc::downgrade(&cancelled),
+                };
                 self.sessions.borrow_mut().insert(key, open);
-                let user = User { principal: format!("User:{}", connection.user().unwrap_or("ANONYMOUS")), host };
+                let user = User {
+                    principal: format!("User:{}", connection.user().unwrap_or("ANONYMOUS")),
+                    host,
+                };
                 let (reader, socket) = tokio::io::split(stream);
                 let client = PostgresClient {
                     session: self.session.clone().for_user(user),
-                    wire: Wire { connection: *connection, socket, reservation: RowReservation::new(&self.row_budget) },
+                    wire: Wire {
+                        connection: *connection,
+                        socket,
+                        reservation: RowReservation::new(&self.row_budget),
+                    },
                     catalog: None,
                     settings: Settings::default(),
                     startup_settings: SavedSettings::default(),
@@ -131,7 +162,12 @@ impl PostgresServer {
                 client.serve(reader, &cancelled).await
             }
             HandshakeOutcome::Cancel(key) => {
-                if let Some(cancelled) = self.sessions.borrow().get(&key).and_then(|session| session.cancel.upgrade()) {
+                if let Some(cancelled) = self
+                    .sessions
+                    .borrow()
+                    .get(&key)
+                    .and_then(|session| session.cancel.upgrade())
+                {
                     cancelled.notify_waiters();
                 }
                 Ok(())
@@ -156,7 +192,10 @@ struct PostgresClient {
 }
 
 /// Buffers the client's next messages while a statement runs, and returns when the client disconnects.
-async fn read_until_closed(stream: &mut ReadHalf<ConnectionStream>, pipelined: &mut Vec<u8>) -> io::Result<()> {
+async fn read_until_closed(
+    stream: &mut ReadHalf<ConnectionStream>,
+    pipelined: &mut Vec<u8>,
+) -> io::Result<()> {
     while pipelined.len() < MAX_PIPELINED_BYTES {
         if stream.read_buf(pipelined).await? == 0 {
             return Ok(());
@@ -166,7 +205,11 @@ async fn read_until_closed(stream: &mut ReadHalf<ConnectionStream>, pipelined: &
 }
 
 impl PostgresClient {
-    async fn serve(mut self, mut reader: ReadHalf<ConnectionStream>, cancelled: &Notify) -> io::Result<()> {
+    async fn serve(
+        mut self,
+        mut reader: ReadHalf<ConnectionStream>,
+        cancelled: &Notify,
+    ) -> io::Result<()> {
         if let Err(error) = self.apply_startup_parameters() {
             self.wire.connection.output_buffer().clear();
             self.report_error(&error, "");
@@ -174,7 +217,12 @@ impl PostgresClient {
         }
         let (mut bytes, mut pipelined) = (vec![0; 16 * 1024], Vec::new());
         loop {
-            while let Some(demand) = self.wire.connection.next_request().map_err(io::Error::other)? {
+            while let Some(demand) = self
+                .wire
+                .connection
+                .next_request()
+                .map_err(io::Error::other)?
+            {
                 let is_script = matches!(demand, FrontendRequest::SimpleQuery(_));
                 // Dropping the request's future stops its query.
                 let is_cancelled = tokio::select! {
@@ -184,7 +232,11 @@ impl PostgresClient {
                     closed = read_until_closed(&mut reader, &mut pipelined) => return closed,
                 };
                 if is_cancelled {
-                    self.wire.connection.send_error("57014", "canceling statement due to user request", None);
+                    self.wire.connection.send_error(
+                        "57014",
+                        "canceling statement due to user request",
+                        None,
+                    );
                 }
                 if is_script {
                     self.wire.connection.send_ready_for_query();
@@ -199,7 +251,11 @@ impl PostgresClient {
                 connection.receive(&std::mem::take(&mut pipelined));
                 continue;
             }
-            let length = if connection.is_terminated() { 0 } else { reader.read(&mut bytes).await? };
+            let length = if connection.is_terminated() {
+                0
+            } else {
+                reader.read(&mut bytes).await?
+            };
             if length == 0 {
                 return Ok(());
             }
@@ -215,7 +271,9 @@ impl PostgresClient {
                     self.wire.connection.send_empty_query();
                 }
                 for (_, statement) in statements {
-                    if !self.run_and_respond(statement, true).await || self.wire.flush_if_full().await.is_err() {
+                    if !self.run_and_respond(statement, true).await
+                        || self.wire.flush_if_full().await.is_err()
+                    {
                         break;
                     }
                     // Let the other sessions run between the statements of a long script.
@@ -262,7 +320,9 @@ impl PostgresClient {
         match error {
             Error::Query { sqlstate, message } => connection.send_error(sqlstate, message, None),
             Error::InvalidStatement(invalid) => {
-                let position = text.get(..invalid.pos).map(|before| before.chars().count() + 1);
+                let position = text
+                    .get(..invalid.pos)
+                    .map(|before| before.chars().count() + 1);
                 let code = match invalid.missing_source_name {
                     Some(_) => "42P01",
                     None if invalid.is_unsupported => "0A000",
@@ -270,7 +330,9 @@ impl PostgresClient {
                 };
                 connection.send_error(code, &invalid.message, position);
             }
-            Error::Forbidden(reason) => connection.send_error("42501", &format!("permission denied: {reason}"), None),
+            Error::Forbidden(reason) => {
+                connection.send_error("42501", &format!("permission denied: {reason}"), None)
+            }
             other => connection.send_error("58000", &other.to_string(), None),
         }
     }

@@ -44,7 +44,10 @@ pub(crate) struct CopyStatement {
 
 fn syntax_error(problem: &str) -> Error {
     let form = "COPY (query) TO STDOUT | 'name' (FORMAT parquet | csv | json, HEADER, DELIMITER ',', OVERWRITE)";
-    Error::query("42601", format!("invalid COPY statement: {problem}. The supported form is {form}"))
+    Error::query(
+        "42601",
+        format!("invalid COPY statement: {problem}. The supported form is {form}"),
+    )
 }
 
 impl CopyStatement {
@@ -52,35 +55,54 @@ impl CopyStatement {
     pub(crate) fn parse(tokens: &Tokens<'_>) -> Result<CopyStatement, Error> {
         let mut tokens = tokens.clone();
         tokens.eat("COPY");
-        let query =
-            parse_source(&mut tokens).ok_or_else(|| syntax_error("expected a query in parentheses, or a name"))?;
+        let query = parse_source(&mut tokens)
+            .ok_or_else(|| syntax_error("expected a query in parentheses, or a name"))?;
         if !tokens.eat("TO") {
             return Err(syntax_error("expected TO; use INSERT to write rows"));
         }
-        let mut copy = CopyStatement { query, ..CopyStatement::default() };
+        let mut copy = CopyStatement {
+            query,
+            ..CopyStatement::default()
+        };
         if !tokens.eat("STDOUT") {
             tokens.eat("STORE");
             let name = tokens.eat_kind(ScriptTokenKind::Text);
-            copy.object = Some(name.ok_or_else(|| syntax_error("expected STDOUT or a name in single quotes"))?);
+            copy.object = Some(
+                name.ok_or_else(|| syntax_error("expected STDOUT or a name in single quotes"))?,
+            );
         }
         tokens.eat("WITH");
-        let mut options = tokens.eat_parenthesized().map(Tokens::new).unwrap_or_else(|| {
-            // PostgreSQL's older syntax has no parentheses.
-            std::mem::replace(&mut tokens, Tokens::new(""))
-        });
+        let mut options = tokens
+            .eat_parenthesized()
+            .map(Tokens::new)
+            .unwrap_or_else(|| {
+                // PostgreSQL's older syntax has no parentheses.
+                std::mem::replace(&mut tokens, Tokens::new(""))
+            });
         while let Some(option) = options.advance() {
             copy.parse_option(option.text, &mut options)?;
             options.eat(",");
         }
-        let extension = copy.object.as_deref().and_then(|name| name.rsplit_once('.'));
-        copy.format = copy.format.or(extension.and_then(|(_, extension)| OutputFormat::from_name(extension)));
+        let extension = copy
+            .object
+            .as_deref()
+            .and_then(|name| name.rsplit_once('.'));
+        copy.format = copy
+            .format
+            .or(extension.and_then(|(_, extension)| OutputFormat::from_name(extension)));
         let query = Tokens::new(&copy.query);
         let problem = match () {
             () if !tokens.is_at_end() => "unexpected text after the options",
-            () if !query.is_query() || !query.is_bounded_query() => "the query must be a SELECT that ends",
-            () if copy.object.is_some() && copy.format.is_none() => "the name has no known extension, so add FORMAT",
+            () if !query.is_query() || !query.is_bounded_query() => {
+                "the query must be a SELECT that ends"
+            }
+            () if copy.object.is_some() && copy.format.is_none() => {
+                "the name has no known extension, so add FORMAT"
+            }
             () if copy.overwrites && copy.object.is_none() => "OVERWRITE does not apply to STDOUT",
-            () if (copy.has_header || copy.delimiter.is_some()) && copy.format != Some(OutputFormat::Csv) => {
+            () if (copy.has_header || copy.delimiter.is_some())
+                && copy.format != Some(OutputFormat::Csv) =>
+            {
                 "HEADER and DELIMITER require FORMAT csv"
             }
             () => return Ok(copy),
@@ -89,10 +111,14 @@ impl CopyStatement {
     }
 
     fn parse_option(&mut self, name: &str, tokens: &mut Tokens<'_>) -> Result<(), Error> {
-        let flag = |tokens: &mut Tokens<'_>| tokens.eat_any(&["TRUE", "ON"]) || !tokens.eat_any(&["FALSE", "OFF"]);
+        let flag = |tokens: &mut Tokens<'_>| {
+            tokens.eat_any(&["TRUE", "ON"]) || !tokens.eat_any(&["FALSE", "OFF"])
+        };
         match name.to_uppercase().as_str() {
             "FORMAT" => {
-                let format = tokens.advance().and_then(|token| OutputFormat::from_name(&token.unquoted()));
+                let format = tokens
+                    .advance()
+                    .and_then(|token| OutputFormat::from_name(&token.unquoted()));
                 self.format = Some(format.ok_or_else(|| syntax_error("unknown FORMAT"))?);
             }
             "CSV" | "BINARY" => self.format = OutputFormat::from_name(name),
@@ -100,7 +126,12 @@ impl CopyStatement {
             "OVERWRITE" => self.overwrites = flag(tokens),
             "DELIMITER" => {
                 tokens.eat("AS");
-                self.delimiter = match tokens.advance().map(|token| token.unquoted()).unwrap_or_default().as_bytes() {
+                self.delimiter = match tokens
+                    .advance()
+                    .map(|token| token.unquoted())
+                    .unwrap_or_default()
+                    .as_bytes()
+                {
                     br"E'\t'" | br"e'\t'" => Some(b'\t'),
                     [byte] if !b"\"\r\n".contains(byte) => Some(*byte),
                     _ => {
@@ -120,9 +151,10 @@ impl CopyStatement {
         match self.format.unwrap_or(OutputFormat::Csv) {
             OutputFormat::Parquet => Ok(FileFormat::Parquet),
             OutputFormat::Json => Ok(FileFormat::Json),
-            OutputFormat::Csv => {
-                Ok(FileFormat::Csv { header: self.has_header, delimiter: self.delimiter.unwrap_or(b',') })
-            }
+            OutputFormat::Csv => Ok(FileFormat::Csv {
+                header: self.has_header,
+                delimiter: self.delimiter.unwrap_or(b','),
+            }),
             OutputFormat::Text | OutputFormat::Binary => Err(Error::query(
                 "0A000",
                 "text and binary work only with STDOUT on the Postgres port; use parquet, csv or json",
@@ -138,11 +170,19 @@ fn parse_source(tokens: &mut Tokens<'_>) -> Option<String> {
     }
     let mut name = String::new();
     while name.is_empty() || tokens.eat(".") {
-        let part =
-            tokens.advance().filter(|part| matches!(part.kind, ScriptTokenKind::Word | ScriptTokenKind::QuotedName))?;
+        let part = tokens.advance().filter(|part| {
+            matches!(
+                part.kind,
+                ScriptTokenKind::Word | ScriptTokenKind::QuotedName
+            )
+        })?;
         name = format!("{name}.{}", part.text);
     }
-    Some(format!("SELECT {} FROM {}", tokens.eat_parenthesized().unwrap_or("*"), &name[1..]))
+    Some(format!(
+        "SELECT {} FROM {}",
+        tokens.eat_parenthesized().unwrap_or("*"),
+        &name[1..]
+    ))
 }
 
 #[cfg(test)]
@@ -155,9 +195,15 @@ mod tests {
 
     #[test]
     fn both_option_syntaxes_are_parsed() {
-        let copy = parse("COPY (SELECT ')' FROM (SELECT 1) a -- )\n) TO STDOUT (FORMAT \"binary\");").unwrap();
-        assert_eq!((copy.query.as_str(), copy.format), ("SELECT ')' FROM (SELECT 1) a", Some(OutputFormat::Binary)));
-        let copy = parse("copy public.t (a, b) to stdout with csv header delimiter as ';'").unwrap();
+        let copy =
+            parse("COPY (SELECT ')' FROM (SELECT 1) a -- )\n) TO STDOUT (FORMAT \"binary\");")
+                .unwrap();
+        assert_eq!(
+            (copy.query.as_str(), copy.format),
+            ("SELECT ')' FROM (SELECT 1) a", Some(OutputFormat::Binary))
+        );
+        let copy =
+            parse("copy public.t (a, b) to stdout with csv header delimiter as ';'").unwrap();
         assert_eq!(
             (copy.query.as_str(), copy.has_header, copy.delimiter),
             ("SELECT a, b FROM public.t", true, Some(b';'))

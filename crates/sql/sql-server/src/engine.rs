@@ -31,7 +31,10 @@ const MAX_QUEUED_STATEMENTS: usize = 100;
 /// The smallest memory budget of a persistent query, in bytes.
 const MIN_QUERY_MEMORY_BYTES: usize = 16 << 20;
 /// Timeouts for a transient query that is waiting for a topic's records.
-const QUERY_TIMEOUTS: QueryTimeouts = QueryTimeouts { stall_timeout: Duration::from_secs(30), push_idle_timeout: None };
+const QUERY_TIMEOUTS: QueryTimeouts = QueryTimeouts {
+    stall_timeout: Duration::from_secs(30),
+    push_idle_timeout: None,
+};
 
 /// A running SQL engine. Dropping it stops the engine.
 pub struct Engine {
@@ -63,19 +66,29 @@ impl Engine {
         query_options: &QueryOptions,
     ) -> Result<Engine, Error> {
         let state_dir = SharedStateDir::open(dir)?;
-        let bounded = Arc::new(BoundedResources::for_server(query_options, state_dir.path().join("spill"))?);
+        let bounded = Arc::new(BoundedResources::for_server(
+            query_options,
+            state_dir.path().join("spill"),
+        )?);
         let count = std::thread::available_parallelism().map_or(1, usize::from);
         let threads = QueryThreadPool::start(count, &cluster).map_err(Error::other)?;
         let mut options = StreamsOptions::with_bootstrap(&cluster.bootstrap);
         options.client.channel.security = cluster.security.clone();
         // Give each query at most a sixteenth of the memory, so that several queries fit in a small container.
-        let memory_share = usize::try_from(telemetry::memory_limit_bytes() / 16).unwrap_or(usize::MAX);
-        options.memory_bytes_max = options.memory_bytes_max.min(memory_share.max(MIN_QUERY_MEMORY_BYTES));
+        let memory_share =
+            usize::try_from(telemetry::memory_limit_bytes() / 16).unwrap_or(usize::MAX);
+        options.memory_bytes_max = options
+            .memory_bytes_max
+            .min(memory_share.max(MIN_QUERY_MEMORY_BYTES));
         options.shared_state_dir = Some(state_dir.clone());
         let queries = QueryRunner::for_engine(threads.spawner(), options);
         let reporter = StatusReporter::new(state_dir.process_id());
         let shared = Arc::new(SharedEngineState {
-            materialized_tables: MaterializedTables::new(state_dir, threads.spawner(), threads.stop_signal())?,
+            materialized_tables: MaterializedTables::new(
+                state_dir,
+                threads.spawner(),
+                threads.stop_signal(),
+            )?,
             registry: Arc::new(BuiltInRegistry::new(cluster.clone())),
             authorizer,
             bounded,
@@ -87,16 +100,27 @@ impl Engine {
         });
         let (requests, request_rx) = mpsc::channel(MAX_QUEUED_STATEMENTS);
         let (seen, stopped) = (Arc::clone(&shared), threads.stop_signal());
-        threads.spawner().try_spawn(move |client| run_engine_loop(client, seen, queries, request_rx, stopped));
+        threads
+            .spawner()
+            .try_spawn(move |client| run_engine_loop(client, seen, queries, request_rx, stopped));
         let (seen, stopped) = (Arc::clone(&shared), threads.stop_signal());
-        threads.spawner().try_spawn(move |client| report_status(client, seen, reporter, stopped));
-        Ok(Engine { shared, requests, _threads: threads })
+        threads
+            .spawner()
+            .try_spawn(move |client| report_status(client, seen, reporter, stopped));
+        Ok(Engine {
+            shared,
+            requests,
+            _threads: threads,
+        })
     }
 
     /// Returns a handle for creating sessions on other threads.
     #[must_use]
     pub fn session_factory(&self) -> SessionFactory {
-        SessionFactory { shared: Arc::clone(&self.shared), requests: self.requests.clone() }
+        SessionFactory {
+            shared: Arc::clone(&self.shared),
+            requests: self.requests.clone(),
+        }
     }
 }
 
@@ -110,7 +134,12 @@ impl SessionFactory {
             client,
             catalog,
             QUERY_TIMEOUTS,
-            EngineHandle { shared, request_tx, cached_state: None, version: 0 },
+            EngineHandle {
+                shared,
+                request_tx,
+                cached_state: None,
+                version: 0,
+            },
         )
     }
 
@@ -125,7 +154,12 @@ impl SessionFactory {
         if !self.is_read() {
             return 0;
         }
-        self.shared.queries().await.iter().filter(|(_, state)| matches!(state, QueryState::Failed(_))).count()
+        self.shared
+            .queries()
+            .await
+            .iter()
+            .filter(|(_, state)| matches!(state, QueryState::Failed(_)))
+            .count()
     }
 
     /// Returns the cluster that the engine is connected to.
@@ -198,7 +232,11 @@ async fn reconcile_queries(
     running: &mut BTreeMap<String, Arc<StoredQuery>>,
 ) {
     let stored = shared.stored_state().await;
-    let removed: Vec<String> = running.keys().filter(|id| !stored.queries.contains_key(*id)).cloned().collect();
+    let removed: Vec<String> = running
+        .keys()
+        .filter(|id| !stored.queries.contains_key(*id))
+        .cloned()
+        .collect();
     for id in removed {
         running.remove(&id);
         queries.terminate_and_purge(&id).await;
@@ -210,7 +248,11 @@ async fn reconcile_queries(
         }
         let is_steered = known.is_some_and(|known| known.with_paused(query.is_paused) == **query);
         if is_steered && queries.contains_query(id) {
-            let action = if query.is_paused { QueryControl::Pause } else { QueryControl::Resume };
+            let action = if query.is_paused {
+                QueryControl::Pause
+            } else {
+                QueryControl::Resume
+            };
             if let Err(error) = queries.apply_control_action(action, Some(id)).await {
                 tracing::warn!(%error, "failed to pause or resume query {id}");
             }
@@ -220,10 +262,24 @@ async fn reconcile_queries(
             queries.stop(id).await;
             match query.plan(&shared.schemas()) {
                 Ok(plan) => {
-                    let author = query.author.clone().and_then(|author| shared.permissions(author));
+                    let author = query
+                        .author
+                        .clone()
+                        .and_then(|author| shared.permissions(author));
                     // With ACLs, a user may be allowed to read the dead-letter topic but not the sources.
-                    let copies = query.copies_dead_letters().unwrap_or(shared.authorizer.is_none());
-                    queries.start_as_user(author, id, &query.application, plan, query.is_paused, copies).await;
+                    let copies = query
+                        .copies_dead_letters()
+                        .unwrap_or(shared.authorizer.is_none());
+                    queries
+                        .start_as_user(
+                            author,
+                            id,
+                            &query.application,
+                            plan,
+                            query.is_paused,
+                            copies,
+                        )
+                        .await;
                 }
                 Err(error) => queries.record_start_failure(id, &query.application, &error),
             }

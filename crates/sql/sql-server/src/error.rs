@@ -37,7 +37,10 @@ pub enum Error {
 
 impl Error {
     pub(crate) fn query(sqlstate: &'static str, message: impl Into<String>) -> Error {
-        Error::Query { sqlstate, message: message.into() }
+        Error::Query {
+            sqlstate,
+            message: message.into(),
+        }
     }
 
     pub(crate) fn other(sentence: impl ToString) -> Error {
@@ -77,6 +80,9 @@ impl From<pgwire::PgError> for Error {
 
 impl From<ArrowError> for Error {
     fn from(error: ArrowError) -> Error {
-        Error::query("22000", format!("failed to convert a result value: {error}"))
+        Error::query(
+            "22000",
+            format!("failed to convert a result value: {error}"),
+        )
     }
 }

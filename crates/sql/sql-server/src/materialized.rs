@@ -42,13 +42,21 @@ impl MaterializedTables {
         stopped: watch::Receiver<bool>,
     ) -> Result<MaterializedTables, Error> {
         state_dir.delete_state(TABLE_COPIES_SUBDIR)?;
-        Ok(MaterializedTables { state_dir, spawner, tables: Mutex::default(), stopped })
+        Ok(MaterializedTables {
+            state_dir,
+            spawner,
+            tables: Mutex::default(),
+            stopped,
+        })
     }
 
     /// Returns the local copy of a table, creating the copy if this is the first lookup in the table. Waits until the
     /// copy contains all rows that existed when it was created. Returns `None` if the table must be read from its topic
     /// instead.
-    pub(crate) async fn get_or_materialize(&self, table: &Arc<Source>) -> Result<Option<Arc<TableReplica>>, Error> {
+    pub(crate) async fn get_or_materialize(
+        &self,
+        table: &Arc<Source>,
+    ) -> Result<Option<Arc<TableReplica>>, Error> {
         let name = table.to_create_statement();
         let (ready, new_sender) = {
             let mut known = self.tables.lock();
@@ -64,11 +72,20 @@ impl MaterializedTables {
             }
         };
         if let Some(sender) = new_sender {
-            let (state_dir, table, stopped) = (self.state_dir.clone(), Arc::clone(table), self.stopped.clone());
-            self.spawner.spawn(move |client| materialize(state_dir, table, client, sender, stopped)).await;
+            let (state_dir, table, stopped) = (
+                self.state_dir.clone(),
+                Arc::clone(table),
+                self.stopped.clone(),
+            );
+            self.spawner
+                .spawn(move |client| materialize(state_dir, table, client, sender, stopped))
+                .await;
         }
         let mut waiting = ready.clone();
-        let ready = waiting.wait_for(Option::is_some).await.map(|ready| ready.clone());
+        let ready = waiting
+            .wait_for(Option::is_some)
+            .await
+            .map(|ready| ready.clone());
         match ready {
             Ok(Some(Ok(copy))) => {
                 copy.wait_until_caught_up().await;
@@ -85,7 +102,9 @@ impl MaterializedTables {
 
     /// Stops maintaining the local copies of tables for which `exists` returns false.
     pub(crate) fn retain(&self, exists: impl Fn(&str) -> bool) {
-        self.tables.lock().retain(|declaration, _| exists(declaration));
+        self.tables
+            .lock()
+            .retain(|declaration, _| exists(declaration));
     }
 }
 
@@ -100,8 +119,14 @@ async fn materialize(
 ) {
     let mut hasher = DefaultHasher::new();
     table.to_create_statement().hash(&mut hasher);
-    let (name, form) = (format!("{TABLE_COPIES_SUBDIR}/{:016x}", hasher.finish()), Arc::clone(&table));
-    let copy = TableReplica::new(&state_dir, &name, &client, &table.topic, move |key| form.canonical_key(key)).await;
+    let (name, form) = (
+        format!("{TABLE_COPIES_SUBDIR}/{:016x}", hasher.finish()),
+        Arc::clone(&table),
+    );
+    let copy = TableReplica::new(&state_dir, &name, &client, &table.topic, move |key| {
+        form.canonical_key(key)
+    })
+    .await;
     let copy = match copy {
         Ok(copy) => Arc::new(copy),
         Err(error) => {

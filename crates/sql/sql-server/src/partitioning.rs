@@ -10,12 +10,24 @@ use types::ErrorCode;
 const MAX_TOPIC_NAME_BYTES: usize = 249;
 
 /// Returns the partitioning for a new query, given the current partition counts of its sources.
-pub(crate) async fn choose_partitioning(client: &Client, query: &PersistentQuery) -> Result<Partitioning, Error> {
+pub(crate) async fn choose_partitioning(
+    client: &Client,
+    query: &PersistentQuery,
+) -> Result<Partitioning, Error> {
     let topics = query.topics();
     let names: Vec<&str> = topics.iter().map(String::as_str).collect();
     let metadata = client.refresh_topics(&names).await?;
-    let is_single = |name: &&str| metadata.topics.get(*name).is_some_and(|topic| topic.partitions.len() == 1);
-    Ok(if names.iter().all(is_single) { Partitioning::SinglePartition } else { Partitioning::Repartitioned })
+    let is_single = |name: &&str| {
+        metadata
+            .topics
+            .get(*name)
+            .is_some_and(|topic| topic.partitions.len() == 1)
+    };
+    Ok(if names.iter().all(is_single) {
+        Partitioning::SinglePartition
+    } else {
+        Partitioning::Repartitioned
+    })
 }
 
 /// Returns the partitioned form and the application ID of a query that runs without a SQL server.
@@ -36,9 +48,16 @@ pub(crate) async fn partition_standalone_query(
         Partitioning::SinglePartition => format!("{application}_1"),
         Partitioning::Repartitioned => format!("{application}_n"),
     };
-    let (admin, mut chosen) = (Admin::new(client.clone()), choose_partitioning(client, query).await?);
+    let (admin, mut chosen) = (
+        Admin::new(client.clone()),
+        choose_partitioning(client, query).await?,
+    );
     for earlier in [Partitioning::Assumed, Partitioning::SinglePartition] {
-        if !admin.group_offsets(&application_for(earlier), Isolation::ReadCommitted).await?.is_empty() {
+        if !admin
+            .group_offsets(&application_for(earlier), Isolation::ReadCommitted)
+            .await?
+            .is_empty()
+        {
             chosen = earlier;
         }
     }
@@ -48,9 +67,16 @@ pub(crate) async fn partition_standalone_query(
 }
 
 /// Fails if the broker would reject the name of one of the query's internal topics.
-pub(crate) fn check_internal_topic_names(query: &PersistentQuery, application: &str) -> Result<(), Error> {
+pub(crate) fn check_internal_topic_names(
+    query: &PersistentQuery,
+    application: &str,
+) -> Result<(), Error> {
     let topology = query.topology(application).map_err(Error::other)?;
-    let internal = topology.topics().iter().enumerate().filter(|(index, _)| topology.is_internal(*index));
+    let internal = topology
+        .topics()
+        .iter()
+        .enumerate()
+        .filter(|(index, _)| topology.is_internal(*index));
     match internal.map(|(_, name)| name.len()).max() {
         Some(longest) if longest > MAX_TOPIC_NAME_BYTES => Err(Error::other(format!(
             "the name {} is too long: the query's internal topics would have names of {longest} characters, and the \
@@ -62,17 +88,26 @@ pub(crate) fn check_internal_topic_names(query: &PersistentQuery, application: &
 }
 
 /// Fails if the query writes records without keys to its existing result topic, and that topic is compacted.
-pub(crate) async fn check_result_is_writable(client: &Client, query: &PersistentQuery) -> Result<(), Error> {
+pub(crate) async fn check_result_is_writable(
+    client: &Client,
+    query: &PersistentQuery,
+) -> Result<(), Error> {
     if query.into.key_column_count() > 0 {
         return Ok(());
     }
     let topic = &query.into.topic;
-    let configs = match Admin::new(client.clone()).describe_configs(&ConfigResource::Topic(topic.clone())).await {
+    let configs = match Admin::new(client.clone())
+        .describe_configs(&ConfigResource::Topic(topic.clone()))
+        .await
+    {
         // Writing to a topic does not require the permission to describe its configs.
         Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => return Ok(()),
         configs => configs?,
     };
-    let policy = configs.into_iter().find(|config| config.name == "cleanup.policy").and_then(|config| config.value);
+    let policy = configs
+        .into_iter()
+        .find(|config| config.name == "cleanup.policy")
+        .and_then(|config| config.value);
     if policy.is_some_and(|policy| policy.contains("compact")) {
         return Err(Error::other(format!(
             "topic {topic} is compacted and accepts only records with a key, but {} has no key column; add PARTITION \
@@ -92,9 +127,14 @@ mod tests {
     fn name_that_is_too_long_for_an_internal_topic_is_rejected() {
         let mut catalog = Catalog::new(|| 0);
         let source = "CREATE STREAM s (k STRING) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON')";
-        catalog.execute(source).expect("the stream should be declared");
-        let outcome = catalog.execute("CREATE TABLE t AS SELECT k, COUNT(*) AS n FROM s GROUP BY k");
-        let Ok(StatementOutcome::StartPersistentQuery(query)) = outcome else { panic!("expected a persistent query") };
+        catalog
+            .execute(source)
+            .expect("the stream should be declared");
+        let outcome =
+            catalog.execute("CREATE TABLE t AS SELECT k, COUNT(*) AS n FROM s GROUP BY k");
+        let Ok(StatementOutcome::StartPersistentQuery(query)) = outcome else {
+            panic!("expected a persistent query")
+        };
         let room = 249 - "-groups-1-repartition".len();
         assert!(check_internal_topic_names(&query, &"a".repeat(room)).is_ok());
         assert!(check_internal_topic_names(&query, &"a".repeat(room + 1)).is_err());

@@ -33,7 +33,12 @@ pub struct User {
 /// The cluster's ACLs.
 pub trait Authorizer: Send + Sync {
     /// Returns whether the ACLs allow an operation. Writes nothing to the audit log.
-    fn allows_without_audit(&self, user: &User, operation: Operation, resource: Resource<'_>) -> bool;
+    fn allows_without_audit(
+        &self,
+        user: &User,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> bool;
 
     /// Returns whether the ACLs allow an operation, and records the decision in the audit log.
     fn authorize(&self, user: &User, operation: Operation, resource: Resource<'_>) -> bool;
@@ -49,25 +54,41 @@ pub(crate) struct Permissions {
 
 impl Permissions {
     pub(crate) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.authorizer.allows_without_audit(&self.user, operation, resource)
+        self.authorizer
+            .allows_without_audit(&self.user, operation, resource)
     }
 
-    pub(crate) fn require(&self, operation: Operation, resource: Resource<'_>) -> Result<(), Error> {
+    pub(crate) fn require(
+        &self,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> Result<(), Error> {
         if self.authorizer.authorize(&self.user, operation, resource) {
             return Ok(());
         }
-        Err(Error::Forbidden(format!("{} is not authorized to {operation} {resource}", self.user.principal)))
+        Err(Error::Forbidden(format!(
+            "{} is not authorized to {operation} {resource}",
+            self.user.principal
+        )))
     }
 
     /// Checks that the user is allowed at least one of the operations in `choices`. If none is allowed, the first
     /// choice is reported in the error and the audit log.
     pub(crate) fn require_any(&self, choices: &[(Operation, Resource<'_>)]) -> Result<(), Error> {
-        let allowed = choices.iter().find(|(operation, resource)| self.allows(*operation, *resource));
-        allowed.or(choices.first()).map_or(Ok(()), |(operation, resource)| self.require(*operation, *resource))
+        let allowed = choices
+            .iter()
+            .find(|(operation, resource)| self.allows(*operation, *resource));
+        allowed
+            .or(choices.first())
+            .map_or(Ok(()), |(operation, resource)| {
+                self.require(*operation, *resource)
+            })
     }
 
     pub(crate) fn require_read(&self, topics: &[String]) -> Result<(), Error> {
-        topics.iter().try_for_each(|topic| self.require(Operation::Read, Resource::topic(topic)))
+        topics
+            .iter()
+            .try_for_each(|topic| self.require(Operation::Read, Resource::topic(topic)))
     }
 
     /// Checks that the user has READ permission on the query's source topics and WRITE permission on its result topic.
@@ -78,8 +99,15 @@ impl Permissions {
 
     /// Checks that the user may perform `operation` on the schema subject `subject`, using the same ACL rules as the
     /// schema registry.
-    pub(crate) fn require_on_subject(&self, operation: Operation, subject: &str) -> Result<(), Error> {
-        let state = self.schemas.state().map_err(|error| Error::Other(error.into()))?;
+    pub(crate) fn require_on_subject(
+        &self,
+        operation: Operation,
+        subject: &str,
+    ) -> Result<(), Error> {
+        let state = self
+            .schemas
+            .state()
+            .map_err(|error| Error::Other(error.into()))?;
         RequiredPermission::for_subject(&state, operation, subject)
             .iter()
             .try_for_each(|needed| self.require_registry_permission(needed))
@@ -97,10 +125,14 @@ impl Permissions {
     /// and streams and tables are removed if the user may not describe their topics. Returns the names of the removed
     /// streams and tables.
     pub(crate) fn restrict_catalog(&self, catalog: &mut Catalog) -> BTreeSet<String> {
-        let schemas = UserSchemas { permissions: self.clone(), read_checks_by_id: Mutex::default() };
+        let schemas = UserSchemas {
+            permissions: self.clone(),
+            read_checks_by_id: Mutex::default(),
+        };
         *catalog = catalog.clone().with_schema_lookup(Arc::new(schemas));
-        let hidden =
-            catalog.sources().filter(|resource| !self.allows(Operation::Describe, Resource::topic(&resource.topic)));
+        let hidden = catalog
+            .sources()
+            .filter(|resource| !self.allows(Operation::Describe, Resource::topic(&resource.topic)));
         let hidden: BTreeSet<String> = hidden.map(|source| source.name.clone()).collect();
         hidden.iter().for_each(|name| catalog.remove_source(name));
         hidden
@@ -117,19 +149,29 @@ struct UserSchemas {
 
 impl UserSchemas {
     fn require_subject(&self, subject: &str) -> Result<(), FormatError> {
-        Ok(self.permissions.require_on_subject(Operation::Describe, subject).map_err(|error| error.to_string())?)
+        Ok(self
+            .permissions
+            .require_on_subject(Operation::Describe, subject)
+            .map_err(|error| error.to_string())?)
     }
 }
 
 impl SchemaLookup for UserSchemas {
     fn schema_by_id(&self, id: i32) -> Result<Option<Arc<Schema>>, FormatError> {
-        let Some(schema) = self.permissions.schemas.schema_by_id(id)? else { return Ok(None) };
+        let Some(schema) = self.permissions.schemas.schema_by_id(id)? else {
+            return Ok(None);
+        };
         let readable = match self.read_checks_by_id.lock().entry(id) {
             Entry::Occupied(known) => known.get().clone(),
             Entry::Vacant(unknown) => {
-                let needed = RequiredPermission::for_schema_subjects(&self.permissions.schemas.state()?, id);
-                let allowed = needed.iter().try_for_each(|needed| self.permissions.require_registry_permission(needed));
-                unknown.insert(Ok(allowed.map_err(|error| error.to_string())?)).clone()
+                let needed =
+                    RequiredPermission::for_schema_subjects(&self.permissions.schemas.state()?, id);
+                let allowed = needed
+                    .iter()
+                    .try_for_each(|needed| self.permissions.require_registry_permission(needed));
+                unknown
+                    .insert(Ok(allowed.map_err(|error| error.to_string())?))
+                    .clone()
             }
         };
         readable.map(|()| Some(schema))

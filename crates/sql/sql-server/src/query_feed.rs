@@ -10,7 +10,9 @@
 mod processor;
 
 use crate::error::Error;
-use client::{Client, Consumer, ConsumerOptions, Isolation, PartitionRecords, Start, TopicMetadata};
+use client::{
+    Client, Consumer, ConsumerOptions, Isolation, PartitionRecords, Start, TopicMetadata,
+};
 use processor::Processor;
 use record::RecordView;
 use sql_planner::{Headers, SourceRecord, TransientQuery, Value};
@@ -71,7 +73,12 @@ pub(crate) struct TransientQueryFeed<'a> {
 }
 
 fn headers_of(record: &RecordView<'_>) -> Headers {
-    Headers(record.headers().map(|(name, value)| (name.into_owned(), value.map(<[u8]>::to_vec))).collect())
+    Headers(
+        record
+            .headers()
+            .map(|(name, value)| (name.into_owned(), value.map(<[u8]>::to_vec)))
+            .collect(),
+    )
 }
 
 /// Returns the keys and values of a topic's most recent records.
@@ -80,14 +87,23 @@ pub(crate) async fn sample_latest_records(
     topic: &TopicMetadata,
     fetch_timeout: Duration,
 ) -> Result<Vec<(Option<Vec<u8>>, Option<Vec<u8>>)>, Error> {
-    let options = ConsumerOptions { partition_bytes: 128 * 1024, ..ConsumerOptions::default() };
+    let options = ConsumerOptions {
+        partition_bytes: 128 * 1024,
+        ..ConsumerOptions::default()
+    };
     let mut consumer = Consumer::new(client.clone(), options);
     let mut ends = BTreeMap::new();
     for partition in &topic.partitions {
-        let (start, end) = client.offset_range(&topic.name, partition.partition, Isolation::ReadUncommitted).await?;
+        let (start, end) = client
+            .offset_range(&topic.name, partition.partition, Isolation::ReadUncommitted)
+            .await?;
         if start < end {
             consumer
-                .assign(&topic.name, partition.partition, Start::Offset(start.max(end - SAMPLES_PER_PARTITION)))
+                .assign(
+                    &topic.name,
+                    partition.partition,
+                    Start::Offset(start.max(end - SAMPLES_PER_PARTITION)),
+                )
                 .await?;
             ends.insert(partition.partition, end);
         }
@@ -100,10 +116,16 @@ pub(crate) async fn sample_latest_records(
             .map_err(|_| Error::other("timed out waiting for records"))??;
         for records in polled {
             records.for_each(&mut |record| {
-                samples.push((record.key.map(<[u8]>::to_vec), record.value.map(<[u8]>::to_vec)));
+                samples.push((
+                    record.key.map(<[u8]>::to_vec),
+                    record.value.map(<[u8]>::to_vec),
+                ));
                 ControlFlow::Continue(())
             })?;
-            if ends.get(&records.partition).is_some_and(|end| records.next_offset() >= *end) {
+            if ends
+                .get(&records.partition)
+                .is_some_and(|end| records.next_offset() >= *end)
+            {
                 ends.remove(&records.partition);
                 consumer.unassign(&topic.name, records.partition);
             }
@@ -120,7 +142,10 @@ impl<'a> TransientQueryFeed<'a> {
         starts_late: bool,
         memory_limit_bytes: usize,
     ) -> Result<TransientQueryFeed<'a>, Error> {
-        let options = ConsumerOptions { isolation: ISOLATION, ..ConsumerOptions::default() };
+        let options = ConsumerOptions {
+            isolation: ISOLATION,
+            ..ConsumerOptions::default()
+        };
         let mut feed = TransientQueryFeed {
             query,
             client: client.clone(),
@@ -131,17 +156,30 @@ impl<'a> TransientQueryFeed<'a> {
         };
         for name in query.topics() {
             let topic = client.refresh_topic(&name, false).await?;
-            feed.assign_new_partitions(&topic, starts_late && !query.is_lookup_only(&name)).await?;
+            feed.assign_new_partitions(&topic, starts_late && !query.is_lookup_only(&name))
+                .await?;
         }
-        let read = feed.processor.partitions.iter().map(|state| (state.topic, state.partition));
-        feed.processor.local.track_event_time(read, crate::time::now_millis);
+        let read = feed
+            .processor
+            .partitions
+            .iter()
+            .map(|state| (state.topic, state.partition));
+        feed.processor
+            .local
+            .track_event_time(read, crate::time::now_millis);
         Ok(feed)
     }
 
     /// Starts reading the partitions of `metadata` that the query does not read yet.
-    async fn assign_new_partitions(&mut self, metadata: &TopicMetadata, starts_at_end: bool) -> Result<(), Error> {
+    async fn assign_new_partitions(
+        &mut self,
+        metadata: &TopicMetadata,
+        starts_at_end: bool,
+    ) -> Result<(), Error> {
         let name: &str = &metadata.name;
-        let Some(topic) = self.processor.local.topic_index(name) else { return Ok(()) };
+        let Some(topic) = self.processor.local.topic_index(name) else {
+            return Ok(());
+        };
         for partition in &metadata.partitions {
             let partition = partition.partition;
             if self.consumer.position(name, partition).is_some() {
@@ -149,9 +187,12 @@ impl<'a> TransientQueryFeed<'a> {
             }
             let (start, end) = self.client.offset_range(name, partition, ISOLATION).await?;
             let start = if starts_at_end { end } else { start };
-            self.consumer.assign(name, partition, Start::Offset(start)).await?;
+            self.consumer
+                .assign(name, partition, Start::Offset(start))
+                .await?;
             let index = self.processor.add_partition(topic, partition, start, end);
-            self.partition_indexes.insert((Arc::from(name), partition), index);
+            self.partition_indexes
+                .insert((Arc::from(name), partition), index);
         }
         Ok(())
     }
@@ -163,19 +204,27 @@ impl<'a> TransientQueryFeed<'a> {
             match self.client.refresh_topic(&name, false).await {
                 Ok(topic) => self.assign_new_partitions(&topic, false).await?,
                 // If the topic stays unavailable, fetching from it fails the query.
-                Err(error) => tracing::warn!(topic = %name, %error, "failed to check for new partitions; will retry"),
+                Err(error) => {
+                    tracing::warn!(topic = %name, %error, "failed to check for new partitions; will retry")
+                }
             }
         }
-        let Processor { local, partitions, .. } = &mut self.processor;
+        let Processor {
+            local, partitions, ..
+        } = &mut self.processor;
         for state in &partitions[known_count..] {
             local.track_added_partition(state.topic, state.partition);
         }
         if partitions.len() > known_count {
             // Keys have moved, so the unread records of the old partitions must not follow those of the new ones.
             for ((topic, partition), &index) in &self.partition_indexes {
-                let (_, end) = self.client.offset_range(topic, *partition, ISOLATION).await?;
+                let (_, end) = self
+                    .client
+                    .offset_range(topic, *partition, ISOLATION)
+                    .await?;
                 partitions[index].end = end;
-                partitions[index].is_at_end = self.consumer.position(topic, *partition) >= Some(end);
+                partitions[index].is_at_end =
+                    self.consumer.position(topic, *partition) >= Some(end);
             }
         }
         self.next_metadata_refresh = Instant::now() + METADATA_INTERVAL;
@@ -183,7 +232,11 @@ impl<'a> TransientQueryFeed<'a> {
     }
 
     /// Runs the query and passes its results to `rows`, until it reaches its `LIMIT` or its idle timeout.
-    pub(crate) async fn run(mut self, rows: &mut impl RowSink, timeouts: QueryTimeouts) -> Result<(), Error> {
+    pub(crate) async fn run(
+        mut self,
+        rows: &mut impl RowSink,
+        timeouts: QueryTimeouts,
+    ) -> Result<(), Error> {
         let limit = self.query.limit().unwrap_or(usize::MAX);
         let mut logged = self.query.skipped();
         while !self.consumer.is_idle() && rows.row_count() < limit {
@@ -203,7 +256,8 @@ impl<'a> TransientQueryFeed<'a> {
             }
             self.advance_watermark()?;
             for ((topic, partition), &index) in &self.partition_indexes {
-                self.consumer.set_paused(topic, *partition, self.processor.is_ahead(index));
+                self.consumer
+                    .set_paused(topic, *partition, self.processor.is_ahead(index));
             }
             if self.query.skipped() != logged {
                 logged = self.query.skipped();
@@ -213,7 +267,9 @@ impl<'a> TransientQueryFeed<'a> {
             self.deliver(rows).await?;
         }
         let Processor { local, results, .. } = &mut self.processor;
-        local.flush(&mut |result| results.push(result)).map_err(Error::other)?;
+        local
+            .flush(&mut |result| results.push(result))
+            .map_err(Error::other)?;
         self.deliver(rows).await.map(drop)
     }
 
@@ -231,7 +287,10 @@ impl<'a> TransientQueryFeed<'a> {
 
     /// Passes fetched records to the processor. Those for which it has no capacity are fetched again later.
     fn accept_records(&mut self, records: &PartitionRecords) -> Result<(), Error> {
-        let Some(&index) = self.partition_indexes.get(&(records.topic.clone(), records.partition)) else {
+        let Some(&index) = self
+            .partition_indexes
+            .get(&(records.topic.clone(), records.partition))
+        else {
             return Ok(());
         };
         let (mut outcome, mut first_rejected) = (Ok(()), None);
@@ -249,10 +308,15 @@ impl<'a> TransientQueryFeed<'a> {
                 headers: &headers_of(record),
             };
             outcome = self.processor.accept(index, &event);
-            if outcome.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            if outcome.is_ok() {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
         })?;
         if let Some(offset) = first_rejected {
-            self.consumer.rewind(&records.topic, records.partition, offset);
+            self.consumer
+                .rewind(&records.topic, records.partition, offset);
         }
         let state = &mut self.processor.partitions[index];
         state.is_at_end |= first_rejected.unwrap_or(records.next_offset()) >= state.end;
@@ -261,12 +325,17 @@ impl<'a> TransientQueryFeed<'a> {
 
     /// Waits for records, and meanwhile closes the windows that only idle partitions keep open. Returns no records if
     /// that produces results first, and `None` if nothing arrives within `timeout`.
-    async fn poll(&mut self, mut timeout: Option<Duration>) -> Result<Option<Vec<PartitionRecords>>, Error> {
+    async fn poll(
+        &mut self,
+        mut timeout: Option<Duration>,
+    ) -> Result<Option<Vec<PartitionRecords>>, Error> {
         loop {
             if Instant::now() >= self.next_metadata_refresh {
                 self.discover_partitions().await?;
             }
-            let wait = timeout.map_or(WATERMARK_INTERVAL, |timeout| timeout.min(WATERMARK_INTERVAL));
+            let wait = timeout.map_or(WATERMARK_INTERVAL, |timeout| {
+                timeout.min(WATERMARK_INTERVAL)
+            });
             if let Ok(polled) = self.consumer.poll_with_timeout(wait).await {
                 return Ok(Some(polled?));
             }
@@ -283,7 +352,12 @@ impl<'a> TransientQueryFeed<'a> {
 
     /// Closes the windows that all partitions have passed.
     fn advance_watermark(&mut self) -> Result<(), Error> {
-        let Processor { local, partitions, results, .. } = &mut self.processor;
+        let Processor {
+            local,
+            partitions,
+            results,
+            ..
+        } = &mut self.processor;
         if !local.has_watermark() {
             return Ok(());
         }
@@ -297,6 +371,8 @@ impl<'a> TransientQueryFeed<'a> {
             }
         }
         let is_caught_up = |topic, partition| caught_up.contains(&(topic, partition));
-        local.advance_watermark(is_caught_up, &mut |result| results.push(result)).map_err(Error::other)
+        local
+            .advance_watermark(is_caught_up, &mut |result| results.push(result))
+            .map_err(Error::other)
     }
 }

@@ -145,15 +145,25 @@ impl QueryRunner {
         on_failure: impl Fn(&str, &Error) + Send + Sync + 'static,
     ) -> Result<QueryRunner, Error> {
         let threads = QueryThreadPool::start(1, cluster).map_err(Error::other)?;
-        let (running, start_failures, spawner) = (BTreeMap::new(), BTreeMap::new(), threads.spawner());
+        let (running, start_failures, spawner) =
+            (BTreeMap::new(), BTreeMap::new(), threads.spawner());
         let (on_failure, auto_restart, _threads) = (Arc::new(on_failure), false, Some(threads));
-        Ok(QueryRunner { running, start_failures, options, report: on_failure, auto_restart, spawner, _threads })
+        Ok(QueryRunner {
+            running,
+            start_failures,
+            options,
+            report: on_failure,
+            auto_restart,
+            spawner,
+            _threads,
+        })
     }
 
     /// Creates the query runner used by an `Engine`. A failed query is restarted automatically, unless it has been
     /// terminated.
     pub(crate) fn for_engine(spawner: JobSpawner, options: StreamsOptions) -> QueryRunner {
-        let on_failure = |id: &str, error: &Error| tracing::warn!(%error, "query {id} failed; will retry");
+        let on_failure =
+            |id: &str, error: &Error| tracing::warn!(%error, "query {id} failed; will retry");
         let (running, start_failures) = (BTreeMap::new(), BTreeMap::new());
         QueryRunner {
             running,
@@ -168,10 +178,17 @@ impl QueryRunner {
 
     /// Starts a query as the streams application `application`, resuming from that application's committed offsets if
     /// it has any.
-    pub async fn start(&mut self, id: &str, application: &str, query: Arc<PersistentQuery>, is_paused: bool) {
+    pub async fn start(
+        &mut self,
+        id: &str,
+        application: &str,
+        query: Arc<PersistentQuery>,
+        is_paused: bool,
+    ) {
         // A cluster that authenticates clients may allow users to read the dead-letter topic but not the sources.
         let copies_dead_letters = self.options.client.channel.security.is_none();
-        self.start_as_user(None, id, application, query, is_paused, copies_dead_letters).await;
+        self.start_as_user(None, id, application, query, is_paused, copies_dead_letters)
+            .await;
     }
 
     /// Starts a query on behalf of the user who created it. The query runs only as long as `creator_permissions`
@@ -197,14 +214,28 @@ impl QueryRunner {
                 format_internal_value: Some(sql_planner::internal_row_to_json),
             },
             skip_counters: Some(Arc::clone(&skipped)),
-            results_bytes_max: usize::try_from(RESULTS_BYTES_MAX.min(telemetry::memory_limit_bytes() / 4)).ok(),
+            results_bytes_max: usize::try_from(
+                RESULTS_BYTES_MAX.min(telemetry::memory_limit_bytes() / 4),
+            )
+            .ok(),
             ..self.options.clone()
         };
-        options.replication_factor = query.into.topic_settings.replicas.or(options.replication_factor);
+        options.replication_factor = query
+            .into
+            .topic_settings
+            .replicas
+            .or(options.replication_factor);
         options.accepts_future_timestamps = true;
-        let desired_state =
-            watch::Sender::new(if is_paused { DesiredQueryState::Pause } else { DesiredQueryState::Run });
-        let (state, states) = watch::channel(if is_paused { QueryState::Paused } else { QueryState::Running });
+        let desired_state = watch::Sender::new(if is_paused {
+            DesiredQueryState::Pause
+        } else {
+            DesiredQueryState::Run
+        });
+        let (state, states) = watch::channel(if is_paused {
+            QueryState::Paused
+        } else {
+            QueryState::Running
+        });
         let work = PersistentQueryTask {
             id: id.to_owned(),
             application: application.to_owned(),
@@ -218,8 +249,13 @@ impl QueryRunner {
             skipped: Arc::clone(&skipped),
         };
         self.spawner.spawn(move |client| work.run(client)).await;
-        let running =
-            RunningQuery { query, application: application.to_owned(), desired_state, state: states, skipped };
+        let running = RunningQuery {
+            query,
+            application: application.to_owned(),
+            desired_state,
+            state: states,
+            skipped,
+        };
         self.running.insert(id.to_owned(), running);
     }
 
@@ -235,9 +271,18 @@ impl QueryRunner {
     /// # Errors
     ///
     /// Fails if there is no query with this ID.
-    pub async fn apply_control_action(&mut self, action: QueryControl, id: Option<&str>) -> Result<Vec<String>, Error> {
+    pub async fn apply_control_action(
+        &mut self,
+        action: QueryControl,
+        id: Option<&str>,
+    ) -> Result<Vec<String>, Error> {
         let is_match = |known: &String| id.is_none_or(|id| id.eq_ignore_ascii_case(known));
-        let ids: Vec<String> = self.running.keys().filter(|known| is_match(known)).cloned().collect();
+        let ids: Vec<String> = self
+            .running
+            .keys()
+            .filter(|known| is_match(known))
+            .cloned()
+            .collect();
         if let Some(id) = id.filter(|_| ids.is_empty()) {
             return Err(query_not_found(id));
         }
@@ -261,19 +306,31 @@ impl QueryRunner {
     pub(crate) fn record_start_failure(&mut self, id: &str, application: &str, error: &Error) {
         tracing::error!(%error, "failed to start query {id}");
         let (_, state) = watch::channel(QueryState::Failed(error.to_string()));
-        self.start_failures
-            .insert(id.to_owned(), (application.to_owned(), LocalQueryStatus { state, skipped: Arc::default() }));
+        self.start_failures.insert(
+            id.to_owned(),
+            (
+                application.to_owned(),
+                LocalQueryStatus {
+                    state,
+                    skipped: Arc::default(),
+                },
+            ),
+        );
     }
 
     /// Terminates a query permanently and deletes its state.
     pub(crate) async fn terminate_and_purge(&mut self, id: &str) {
         if let Some(running) = self.running.remove(id) {
-            running.desired_state.send_replace(DesiredQueryState::Terminate);
+            running
+                .desired_state
+                .send_replace(DesiredQueryState::Terminate);
         }
         if let Some((application, _)) = self.start_failures.remove(id) {
             let options = self.options.clone();
             self.spawner
-                .spawn(move |client| async move { purge_application(client, &application, &options).await })
+                .spawn(move |client| async move {
+                    purge_application(client, &application, &options).await
+                })
                 .await;
         }
     }
@@ -304,9 +361,18 @@ impl QueryRunner {
 
     /// Returns the live status of each query.
     pub(crate) fn states(&self) -> BTreeMap<String, LocalQueryStatus> {
-        let failed = self.start_failures.iter().map(|(id, (_, status))| (id.clone(), status.clone()));
+        let failed = self
+            .start_failures
+            .iter()
+            .map(|(id, (_, status))| (id.clone(), status.clone()));
         let running = self.running.iter().map(|(id, running)| {
-            (id.clone(), LocalQueryStatus { state: running.state.clone(), skipped: Arc::clone(&running.skipped) })
+            (
+                id.clone(),
+                LocalQueryStatus {
+                    state: running.state.clone(),
+                    skipped: Arc::clone(&running.skipped),
+                },
+            )
         });
         running.chain(failed).collect()
     }
@@ -317,20 +383,33 @@ impl QueryRunner {
     ///
     /// Fails if there is no query with this ID.
     pub fn explain(&self, id: &str) -> Result<String, Error> {
-        let found = self.running.iter().find(|(known, _)| known.eq_ignore_ascii_case(id));
+        let found = self
+            .running
+            .iter()
+            .find(|(known, _)| known.eq_ignore_ascii_case(id));
         let query = &found.ok_or_else(|| query_not_found(id))?.1.query;
-        Ok(format!("{}\n{}", query.describe_plan(), query.describe_state_layout().map_err(Error::other)?))
+        Ok(format!(
+            "{}\n{}",
+            query.describe_plan(),
+            query.describe_state_layout().map_err(Error::other)?
+        ))
     }
 
     /// Waits until each currently running query has stopped, or has failed and will not be restarted.
     pub fn wait_until_all_stopped(&self) -> impl Future<Output = ()> + use<> {
-        let states: Vec<_> = self.running.values().map(|running| running.state.clone()).collect();
+        let states: Vec<_> = self
+            .running
+            .values()
+            .map(|running| running.state.clone())
+            .collect();
         let retries = self.auto_restart;
         async move {
             for mut state in states {
                 // Ignore the error. `wait_for` fails only if the state channel is closed, which means that the query
                 // has stopped.
-                let _ = state.wait_for(|state| !retries && matches!(state, QueryState::Failed(_))).await;
+                let _ = state
+                    .wait_for(|state| !retries && matches!(state, QueryState::Failed(_)))
+                    .await;
             }
         }
     }
@@ -347,7 +426,8 @@ impl QueryRunner {
         for running in self.running.values_mut() {
             while running.state.changed().await.is_ok() {}
         }
-        let has_failed = |running: &&RunningQuery| matches!(*running.state.borrow(), QueryState::Failed(_));
+        let has_failed =
+            |running: &&RunningQuery| matches!(*running.state.borrow(), QueryState::Failed(_));
         match self.running.values().filter(has_failed).count() {
             0 => Ok(()),
             failed => Err(Error::other(format!("failed queries: {failed}"))),
@@ -356,7 +436,9 @@ impl QueryRunner {
 }
 
 pub(crate) fn query_not_found(id: &str) -> Error {
-    Error::other(format!("query {id} does not exist; use SHOW QUERIES to list queries"))
+    Error::other(format!(
+        "query {id} does not exist; use SHOW QUERIES to list queries"
+    ))
 }
 
 /// The task that runs one query on its worker thread.
@@ -378,9 +460,12 @@ impl PersistentQueryTask {
         let (mut pause, mut desired) = (INITIAL_BACKOFF, self.desired_state.clone());
         loop {
             let started = Instant::now();
-            let Err(error) = self.run_once(client.clone()).await else { break };
+            let Err(error) = self.run_once(client.clone()).await else {
+                break;
+            };
             (self.report)(&self.id, &error);
-            self.state.send_replace(QueryState::Failed(error.to_string()));
+            self.state
+                .send_replace(QueryState::Failed(error.to_string()));
             if desired.borrow_and_update().is_terminal() {
                 break;
             }
@@ -406,7 +491,11 @@ impl PersistentQueryTask {
     /// Runs the query until it fails or is asked to stop.
     async fn run_once(&self, client: Client) -> Result<(), Error> {
         self.authorize()?;
-        let app = App::new(&self.application, |builder| self.query.define_topology(builder), self.options.clone())?;
+        let app = App::new(
+            &self.application,
+            |builder| self.query.define_topology(builder),
+            self.options.clone(),
+        )?;
         let (handle, mut revoked) = (app.handle(), None);
         let until = async {
             tokio::select! {
@@ -419,7 +508,9 @@ impl PersistentQueryTask {
     }
 
     fn authorize(&self) -> Result<(), Error> {
-        self.creator_permissions.as_ref().map_or(Ok(()), |author| author.require_to_run(&self.query))
+        self.creator_permissions
+            .as_ref()
+            .map_or(Ok(()), |author| author.require_to_run(&self.query))
     }
 
     /// Waits until the user who created the query loses a permission that the query needs, and returns the resulting
@@ -476,7 +567,9 @@ async fn supervise(
         let poll = AssertUnwindSafe(|| application.as_mut().poll(context));
         match sql_planner::count_failed_expressions(skipped, || catch_unwind(poll)) {
             Ok(polled) => polled.map_err(Error::from),
-            Err(_) => Poll::Ready(Err(Error::other("internal error: the query panicked; see the server log"))),
+            Err(_) => Poll::Ready(Err(Error::other(
+                "internal error: the query panicked; see the server log",
+            ))),
         }
     })
     .await
@@ -484,12 +577,18 @@ async fn supervise(
 
 /// Returns the name of the dead-letter topic of the query that runs as `application`.
 pub(crate) fn dead_letter_topic(application: &str) -> String {
-    DEAD_LETTER_POLICY.dead_letter_topic(application).expect("the policy should use a topic")
+    DEAD_LETTER_POLICY
+        .dead_letter_topic(application)
+        .expect("the policy should use a topic")
 }
 
 /// Deletes the local state, offsets, internal topics and dead-letter topic of an application.
 async fn purge_application(client: Client, application: &str, options: &StreamsOptions) {
-    if let Some(Err(error)) = options.shared_state_dir.as_ref().map(|state_dir| state_dir.delete_state(application)) {
+    if let Some(Err(error)) = options
+        .shared_state_dir
+        .as_ref()
+        .map(|state_dir| state_dir.delete_state(application))
+    {
         tracing::warn!(%error, "failed to delete the local state of {application}");
     }
     let (admin, started, mut pause) = (Admin::new(client), Instant::now(), INITIAL_BACKOFF);

@@ -8,7 +8,9 @@
 
 use crate::query_runner::{LocalQueryStatus, QueryState};
 use crate::time::now_millis;
-use client::{Client, PartitionRecords, Producer, ProducerOptions, ProducerRecord, ReplayState, StateTopic};
+use client::{
+    Client, PartitionRecords, Producer, ProducerOptions, ProducerRecord, ReplayState, StateTopic,
+};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,7 +46,10 @@ impl StatusRecord {
     fn counts(&self) -> SkipCounts {
         let mut counts = SkipCounts::default();
         for reason in SkipReason::ALL {
-            counts.add(reason, self.skipped.get(reason.name()).copied().unwrap_or(0));
+            counts.add(
+                reason,
+                self.skipped.get(reason.name()).copied().unwrap_or(0),
+            );
         }
         counts
     }
@@ -65,21 +70,31 @@ impl ClusterQueryStatus {
     /// Returns the error of a query, if it has failed on any engine.
     pub(crate) fn error(&self, query: &str, now_ms: i64) -> Option<String> {
         let queries = self.0.lock();
-        let current = queries.get(query)?.values().filter(|record| record.age_ms(now_ms) < EXPIRY_MS);
-        current.filter_map(|record| record.error.as_ref()).min().cloned()
+        let current = queries
+            .get(query)?
+            .values()
+            .filter(|record| record.age_ms(now_ms) < EXPIRY_MS);
+        current
+            .filter_map(|record| record.error.as_ref())
+            .min()
+            .cloned()
     }
 
     /// Returns the records that a query has skipped on all engines.
     pub(crate) fn skipped(&self, query: &str) -> SkipCounts {
         let mut total = SkipCounts::default();
         if let Some(engines) = self.0.lock().get(query) {
-            engines.values().for_each(|record| total.merge(&record.counts()));
+            engines
+                .values()
+                .for_each(|record| total.merge(&record.counts()));
         }
         total
     }
 
     fn update(&self, key: &str, record: Option<StatusRecord>) {
-        let Some((engine, query)) = key.split_once('/') else { return };
+        let Some((engine, query)) = key.split_once('/') else {
+            return;
+        };
         let mut queries = self.0.lock();
         let engines = queries.entry(query.to_owned()).or_default();
         match record {
@@ -100,9 +115,15 @@ impl ReplayState for ClusterQueryStatus {
     fn apply(&self, records: &PartitionRecords) -> Result<BTreeSet<i64>, client::Error> {
         records.for_each(&mut |record| {
             let key = String::from_utf8_lossy(record.key.unwrap_or_default());
-            match record.value.map(serde_json::from_slice::<StatusRecord>).transpose() {
+            match record
+                .value
+                .map(serde_json::from_slice::<StatusRecord>)
+                .transpose()
+            {
                 Ok(status) => self.update(&key, status),
-                Err(error) => tracing::warn!(%error, "skipping offset {} of {STATUS_TOPIC}", record.offset.0),
+                Err(error) => {
+                    tracing::warn!(%error, "skipping offset {} of {STATUS_TOPIC}", record.offset.0)
+                }
             }
             ControlFlow::Continue(())
         })?;
@@ -139,7 +160,10 @@ pub(crate) struct StatusReporter {
 impl StatusReporter {
     /// Creates a reporter. `engine` must identify this engine across restarts and must not contain a slash.
     pub(crate) fn new(engine: String) -> StatusReporter {
-        StatusReporter { engine, queries: BTreeMap::new() }
+        StatusReporter {
+            engine,
+            queries: BTreeMap::new(),
+        }
     }
 
     /// Reads the status topic into `cluster` and writes this engine's status, indefinitely. `local` returns the status
@@ -158,14 +182,18 @@ impl StatusReporter {
                 tokio::time::sleep(REPORT_INTERVAL).await;
                 // The counts continue from those in the topic, so it must have been read first.
                 let is_loaded = *position.borrow() >= 0;
-                let Some(local) = local().filter(|_| is_loaded) else { continue };
+                let Some(local) = local().filter(|_| is_loaded) else {
+                    continue;
+                };
                 pending.extend(self.updates(cluster, &local, now_millis()));
                 if pending.is_empty() {
                     continue;
                 }
                 match write_updates(&client, producer.take(), &pending).await {
                     Ok(reusable) => (producer, pending) = (Some(reusable), BTreeMap::new()),
-                    Err(error) => tracing::warn!(%error, "failed to write to {STATUS_TOPIC}; will retry"),
+                    Err(error) => {
+                        tracing::warn!(%error, "failed to write to {STATUS_TOPIC}; will retry")
+                    }
                 }
             }
         };
@@ -186,9 +214,18 @@ impl StatusReporter {
         self.queries.retain(|id, _| local.contains_key(id));
         for (id, status) in local {
             let own = self.queries.entry(id.clone()).or_insert_with(|| {
-                let written = known.get(id).and_then(|engines| engines.get(&self.engine)).cloned().unwrap_or_default();
+                let written = known
+                    .get(id)
+                    .and_then(|engines| engines.get(&self.engine))
+                    .cloned()
+                    .unwrap_or_default();
                 let earlier = written.counts();
-                OwnStatus { counters: Arc::clone(&status.skipped), earlier, written, logged: (earlier, 0) }
+                OwnStatus {
+                    counters: Arc::clone(&status.skipped),
+                    earlier,
+                    written,
+                    logged: (earlier, 0),
+                }
             });
             if let Some(record) = next_record(id, own, status, now_ms) {
                 updates.push((format!("{}/{id}", self.engine), Some(record)));
@@ -207,7 +244,12 @@ impl StatusReporter {
 }
 
 /// Updates `own` from the query's current `status`, and returns the record to write, if one is due.
-fn next_record(id: &str, own: &mut OwnStatus, status: &LocalQueryStatus, now_ms: i64) -> Option<StatusRecord> {
+fn next_record(
+    id: &str,
+    own: &mut OwnStatus,
+    status: &LocalQueryStatus,
+    now_ms: i64,
+) -> Option<StatusRecord> {
     if !Arc::ptr_eq(&own.counters, &status.skipped) {
         (own.earlier, own.counters) = (own.counts(), Arc::clone(&status.skipped));
     }
@@ -224,8 +266,15 @@ fn next_record(id: &str, own: &mut OwnStatus, status: &LocalQueryStatus, now_ms:
     if !is_refresh_due && error == own.written.error && counts == own.written.counts() {
         return None;
     }
-    let skipped = SkipReason::ALL.into_iter().map(|reason| (reason.name().to_owned(), counts.get(reason))).collect();
-    own.written = StatusRecord { error, skipped, written_ms: now_ms };
+    let skipped = SkipReason::ALL
+        .into_iter()
+        .map(|reason| (reason.name().to_owned(), counts.get(reason)))
+        .collect();
+    own.written = StatusRecord {
+        error,
+        skipped,
+        written_ms: now_ms,
+    };
     Some(own.written.clone())
 }
 
@@ -235,14 +284,19 @@ async fn write_updates(
     producer: Option<Producer>,
     updates: &BTreeMap<String, Option<StatusRecord>>,
 ) -> Result<Producer, client::Error> {
-    let options = ProducerOptions { delivery_timeout: WRITE_TIMEOUT, ..ProducerOptions::default() };
+    let options = ProducerOptions {
+        delivery_timeout: WRITE_TIMEOUT,
+        ..ProducerOptions::default()
+    };
     let producer = match producer {
         Some(producer) => producer,
         None => Producer::new(client.clone(), options).await?,
     };
     let mut deliveries = Vec::new();
     for (key, status) in updates {
-        let value = status.as_ref().map(|status| serde_json::to_vec(status).expect("a status should serialize"));
+        let value = status
+            .as_ref()
+            .map(|status| serde_json::to_vec(status).expect("a status should serialize"));
         let record = ProducerRecord {
             partition: Some(0),
             key: Some(key.as_bytes()),
@@ -261,7 +315,9 @@ async fn write_updates(
 
 #[cfg(test)]
 mod tests {
-    use super::{ClusterQueryStatus, EXPIRY_MS, LocalQueryStatus, QueryState, SkipReason, StatusReporter};
+    use super::{
+        ClusterQueryStatus, EXPIRY_MS, LocalQueryStatus, QueryState, SkipReason, StatusReporter,
+    };
     use std::collections::BTreeMap;
     use std::sync::Arc;
     use tokio::sync::watch;
@@ -269,27 +325,52 @@ mod tests {
     type LocalQueries = BTreeMap<String, LocalQueryStatus>;
 
     fn local_query(state: QueryState, late: u64) -> LocalQueries {
-        let status = LocalQueryStatus { state: watch::channel(state).1, skipped: Arc::default() };
+        let status = LocalQueryStatus {
+            state: watch::channel(state).1,
+            skipped: Arc::default(),
+        };
         status.skipped.add(SkipReason::Late, late);
         BTreeMap::from([("Q".to_owned(), status)])
     }
 
     /// Applies a reporter's updates to `cluster`, and returns their number.
-    fn report(reporter: &mut StatusReporter, cluster: &ClusterQueryStatus, local: &LocalQueries, now_ms: i64) -> usize {
+    fn report(
+        reporter: &mut StatusReporter,
+        cluster: &ClusterQueryStatus,
+        local: &LocalQueries,
+        now_ms: i64,
+    ) -> usize {
         let updates = reporter.updates(cluster, local, now_ms);
         let count = updates.len();
-        updates.into_iter().for_each(|(key, record)| cluster.update(&key, record));
+        updates
+            .into_iter()
+            .for_each(|(key, record)| cluster.update(&key, record));
         count
     }
 
     #[test]
     fn counts_are_summed_over_engines_and_restarts() {
-        let (cluster, engine) = (ClusterQueryStatus::default(), |id: &str| StatusReporter::new(id.to_owned()));
+        let (cluster, engine) = (ClusterQueryStatus::default(), |id: &str| {
+            StatusReporter::new(id.to_owned())
+        });
         let (mut first, local) = (engine("a"), local_query(QueryState::Running, 1));
-        assert_eq!([0, 1].map(|now_ms| report(&mut first, &cluster, &local, now_ms)), [1, 0]);
-        report(&mut engine("b"), &cluster, &local_query(QueryState::Running, 10), 0);
+        assert_eq!(
+            [0, 1].map(|now_ms| report(&mut first, &cluster, &local, now_ms)),
+            [1, 0]
+        );
+        report(
+            &mut engine("b"),
+            &cluster,
+            &local_query(QueryState::Running, 10),
+            0,
+        );
         let mut restarted = engine("a");
-        report(&mut restarted, &cluster, &local_query(QueryState::Running, 100), 0);
+        report(
+            &mut restarted,
+            &cluster,
+            &local_query(QueryState::Running, 100),
+            0,
+        );
         let replaced = local_query(QueryState::Running, 1000);
         report(&mut restarted, &cluster, &replaced, 0);
         assert_eq!(cluster.skipped("Q").to_string(), "late=1111");
@@ -301,14 +382,22 @@ mod tests {
 
     #[test]
     fn error_is_reported_until_it_is_withdrawn_or_expires() {
-        let (cluster, mut reporter) = (ClusterQueryStatus::default(), StatusReporter::new("a".to_owned()));
+        let (cluster, mut reporter) = (
+            ClusterQueryStatus::default(),
+            StatusReporter::new("a".to_owned()),
+        );
         let failed = local_query(QueryState::Failed("disk full".to_owned()), 0);
         report(&mut reporter, &cluster, &failed, 0);
         assert_eq!(cluster.error("Q", 1).as_deref(), Some("disk full"));
         assert_eq!(cluster.error("Q", EXPIRY_MS), None);
         report(&mut reporter, &cluster, &failed, EXPIRY_MS);
         assert_eq!(cluster.error("Q", EXPIRY_MS).as_deref(), Some("disk full"));
-        report(&mut reporter, &cluster, &local_query(QueryState::Running, 0), EXPIRY_MS);
+        report(
+            &mut reporter,
+            &cluster,
+            &local_query(QueryState::Running, 0),
+            EXPIRY_MS,
+        );
         assert_eq!(cluster.error("Q", EXPIRY_MS), None);
     }
 }

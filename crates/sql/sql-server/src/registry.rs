@@ -49,7 +49,9 @@ impl ParsedSchemaCache {
         if !self.unknown.should_look_up(id, Instant::now()) {
             return Ok(None);
         }
-        let Some(fetched) = fetch().transpose() else { return Ok(None) };
+        let Some(fetched) = fetch().transpose() else {
+            return Ok(None);
+        };
         self.unknown.ids.remove(&id);
         if self.parsed.len() == MAX_PARSED_SCHEMAS {
             self.parsed.clear();
@@ -72,8 +74,14 @@ impl MissingSchemaIds {
     /// each ID. With a single throttle for all IDs, a schema registered right after another one would not be looked up
     /// in time, and its records would be skipped.
     fn should_look_up(&mut self, id: i32, now: Instant) -> bool {
-        if self.last_cleared_at.is_none_or(|since| now - since >= UNKNOWN_ID_TTL) {
-            *self = MissingSchemaIds { ids: BTreeSet::new(), last_cleared_at: Some(now) };
+        if self
+            .last_cleared_at
+            .is_none_or(|since| now - since >= UNKNOWN_ID_TTL)
+        {
+            *self = MissingSchemaIds {
+                ids: BTreeSet::new(),
+                last_cleared_at: Some(now),
+            };
         }
         self.ids.len() < UNKNOWN_MAX && self.ids.insert(id)
     }
@@ -89,7 +97,11 @@ fn registration_change(schema: &SchemaToRegister) -> RegistryChange {
         version: None,
         id: None,
     };
-    RegistryChange::Register { subject: schema.subject.clone(), schema: new, normalize: false }
+    RegistryChange::Register {
+        subject: schema.subject.clone(),
+        schema: new,
+        normalize: false,
+    }
 }
 
 /// The schema registry in which the SQL engine registers the schemas of the records that it writes.
@@ -104,14 +116,18 @@ impl SchemaRegistrar<'_> {
     pub(crate) async fn register(self, schema: &SchemaToRegister) -> Result<(), Error> {
         let registered = match self {
             SchemaRegistrar::Cluster(client) => {
-                let changed =
-                    schema_registry::SchemaStore::open(client.clone()).apply_change(registration_change(schema)).await;
+                let changed = schema_registry::SchemaStore::open(client.clone())
+                    .apply_change(registration_change(schema))
+                    .await;
                 changed.map(drop).map_err(|error| error.message)
             }
             SchemaRegistrar::Remote(remote) => Ok(remote.register(schema)?),
         };
         registered.map_err(|reason| {
-            Error::other(format!("failed to register the schema for subject {}: {reason}", schema.subject))
+            Error::other(format!(
+                "failed to register the schema for subject {}: {reason}",
+                schema.subject
+            ))
         })
     }
 
@@ -120,20 +136,29 @@ impl SchemaRegistrar<'_> {
     pub(crate) async fn register_if_absent(self, schema: &SchemaToRegister) -> Result<(), Error> {
         let latest = match self {
             SchemaRegistrar::Cluster(client) => {
-                let state = schema_registry::SchemaStore::open(client.clone()).read().await;
+                let state = schema_registry::SchemaStore::open(client.clone())
+                    .read()
+                    .await;
                 state
                     .map(|state| latest_id(&state, &schema.subject))
                     .map_err(|error| read_error_message(&error.message))
             }
             SchemaRegistrar::Remote(remote) => Ok(remote.latest_id(&schema.subject)?),
         };
-        if latest.map_err(Error::other)?.is_some() { Ok(()) } else { self.register(schema).await }
+        if latest.map_err(Error::other)?.is_some() {
+            Ok(())
+        } else {
+            self.register(schema).await
+        }
     }
 }
 
 fn latest_id(state: &RegistryState, subject: &str) -> Option<i32> {
     // Convert the error to `None`, because it can only mean that the subject has no versions.
-    state.find_version(subject, VersionSelector::Latest, false).ok().map(|version| version.id)
+    state
+        .find_version(subject, VersionSelector::Latest, false)
+        .ok()
+        .map(|version| version.id)
 }
 
 fn read_error_message(reason: &str) -> String {
@@ -144,11 +169,17 @@ impl BuiltInRegistry {
     /// Creates a view of the cluster's built-in registry.
     #[must_use]
     pub fn new(cluster: ClusterConnectionConfig) -> BuiltInRegistry {
-        BuiltInRegistry { follower: SchemaCache::new(cluster), cache: Mutex::default() }
+        BuiltInRegistry {
+            follower: SchemaCache::new(cluster),
+            cache: Mutex::default(),
+        }
     }
 
     pub(crate) fn state(&self) -> Result<RegistryState, FormatError> {
-        Ok(self.follower.read_latest_blocking().map_err(|reason| read_error_message(&reason))?)
+        Ok(self
+            .follower
+            .read_latest_blocking()
+            .map_err(|reason| read_error_message(&reason))?)
     }
 }
 
@@ -157,8 +188,13 @@ impl SchemaLookup for BuiltInRegistry {
         self.cache.lock().get(id, || {
             let state = self.state()?;
             // The only possible error is an unknown ID.
-            let Ok(version) = state.schema_by_id(id, None) else { return Ok(None) };
-            Ok(state.parse_version_schema(version).map(Some).map_err(|error| error.message)?)
+            let Ok(version) = state.schema_by_id(id, None) else {
+                return Ok(None);
+            };
+            Ok(state
+                .parse_version_schema(version)
+                .map(Some)
+                .map_err(|error| error.message)?)
         })
     }
 
@@ -170,7 +206,10 @@ impl SchemaLookup for BuiltInRegistry {
         let state = self.state()?;
         // Plan the registration without applying it. The schema is already registered only if the plan succeeds and has
         // no records to write.
-        let known = state.plan_change(&registration_change(schema)).ok().filter(|decision| decision.records.is_empty());
+        let known = state
+            .plan_change(&registration_change(schema))
+            .ok()
+            .filter(|decision| decision.records.is_empty());
         Ok(known.and_then(|decision| i32::try_from(decision.response.get("id")?.as_i64()?).ok()))
     }
 }
@@ -184,8 +223,16 @@ mod tests {
     #[test]
     fn each_new_schema_id_is_looked_up_immediately() {
         let (mut unknown, now) = (MissingSchemaIds::default(), Instant::now());
-        assert_eq!([1, 2, 1].map(|id| unknown.should_look_up(id, now)), [true, true, false]);
-        assert_eq!((3..1000).filter(|id| unknown.should_look_up(*id, now)).count(), UNKNOWN_MAX - 2);
+        assert_eq!(
+            [1, 2, 1].map(|id| unknown.should_look_up(id, now)),
+            [true, true, false]
+        );
+        assert_eq!(
+            (3..1000)
+                .filter(|id| unknown.should_look_up(*id, now))
+                .count(),
+            UNKNOWN_MAX - 2
+        );
         assert!(unknown.should_look_up(1, now + UNKNOWN_ID_TTL));
     }
 }

@@ -36,12 +36,30 @@ const ERROR_CODE_SERVER_ERROR: u32 = 50000;
 const KSQLDB_API_VERSION: &str = "0.29.0";
 
 /// Serves until the listener fails. Must run inside a `LocalSet`.
-pub async fn serve(listener: Listener, entry: SessionFactory, auth_config: AuthConfig) -> std::io::Error {
+pub async fn serve(
+    listener: Listener,
+    entry: SessionFactory,
+    auth_config: AuthConfig,
+) -> std::io::Error {
     const SERVICE_NAME: &str = "thalweg-sql";
-    let users = AuthenticatedUsers::new(SERVICE_NAME, "Sql", auth_config, listener.is_remotely_reachable());
+    let users = AuthenticatedUsers::new(
+        SERVICE_NAME,
+        "Sql",
+        auth_config,
+        listener.is_remotely_reachable(),
+    );
     let client = schema_registry::connect(entry.cluster().clone(), SERVICE_NAME).await;
-    let rest = Rc::new(SqlRestServer { users, client, entry, push_queries: RefCell::default(), queries: Cell::new(0) });
-    http_server::serve(listener, move |request| handle_request(Rc::clone(&rest), request)).await
+    let rest = Rc::new(SqlRestServer {
+        users,
+        client,
+        entry,
+        push_queries: RefCell::default(),
+        queries: Cell::new(0),
+    });
+    http_server::serve(listener, move |request| {
+        handle_request(Rc::clone(&rest), request)
+    })
+    .await
 }
 
 struct SqlRestServer {
@@ -65,14 +83,17 @@ struct RestError {
 
 impl RestError {
     fn new(status: u16, code: u32, message: impl ToString) -> RestError {
-        let body = json!({ "@type": "generic_error", "error_code": code, "message": message.to_string() });
+        let body =
+            json!({ "@type": "generic_error", "error_code": code, "message": message.to_string() });
         RestError { status, body }
     }
 
     /// Creates the response for a failed statement. `done` holds the results of the preceding statements.
     fn for_statement(error: &Error, statement: &str, done: Vec<Json>) -> RestError {
         let message = match error {
-            Error::InvalidStatement(to_rest_error) => to_rest_error.with_statement_text(statement).to_string(),
+            Error::InvalidStatement(to_rest_error) => {
+                to_rest_error.with_statement_text(statement).to_string()
+            }
             other => other.to_string(),
         };
         let (status, code) = if matches!(error, Error::Forbidden(_)) {
@@ -102,7 +123,11 @@ impl From<RestError> for Response {
 }
 
 fn json_response(status: u16, body: &Json) -> Response {
-    Response { status, content_type: Some(JSON_CONTENT_TYPE.to_owned()), body: Body::from(body.to_string()) }
+    Response {
+        status,
+        content_type: Some(JSON_CONTENT_TYPE.to_owned()),
+        body: Body::from(body.to_string()),
+    }
 }
 
 async fn handle_request(rest: Rc<SqlRestServer>, mut request: Request) -> Response {
@@ -121,17 +146,30 @@ async fn handle_request(rest: Rc<SqlRestServer>, mut request: Request) -> Respon
         ("GET", "/metrics") => Ok(metrics::metrics_response(&rest.session(&caller)).await),
         ("POST", "/ksql") => rest.execute_statements(&caller, &body).await,
         ("POST", "/statement") => Rc::clone(&rest).execute_one(caller, &body).await,
-        ("POST", "/query") => Rc::clone(&rest).stream_query(caller, &body, RowOutputFormat::ObjectArray).await,
+        ("POST", "/query") => {
+            Rc::clone(&rest)
+                .stream_query(caller, &body, RowOutputFormat::ObjectArray)
+                .await
+        }
         ("POST", "/query-stream") => {
-            let is_json = request.accept_header().is_some_and(|accept| accept.contains(JSON_CONTENT_TYPE));
-            let form = if is_json { RowOutputFormat::Array } else { RowOutputFormat::Lines };
+            let is_json = request
+                .accept_header()
+                .is_some_and(|accept| accept.contains(JSON_CONTENT_TYPE));
+            let form = if is_json {
+                RowOutputFormat::Array
+            } else {
+                RowOutputFormat::Lines
+            };
             Rc::clone(&rest).stream_query(caller, &body, form).await
         }
         ("POST", "/close-query") => rest.close_query(&caller, &body),
         _ => {
-            let calls =
-                "POST /statement, /ksql, /query-stream, /query, /close-query and GET /info, /healthcheck, /metrics";
-            Err(RestError::new(404, ERROR_CODE_NOT_FOUND, format!("unknown endpoint; available endpoints are {calls}")))
+            let calls = "POST /statement, /ksql, /query-stream, /query, /close-query and GET /info, /healthcheck, /metrics";
+            Err(RestError::new(
+                404,
+                ERROR_CODE_NOT_FOUND,
+                format!("unknown endpoint; available endpoints are {calls}"),
+            ))
         }
     };
     result.unwrap_or_else(Response::from)
@@ -149,26 +187,43 @@ struct StatementRequestBody {
 impl StatementRequestBody {
     fn parse(body: &[u8]) -> Result<StatementRequestBody, RestError> {
         let bad_request = |reason: &str| RestError::new(400, ERROR_CODE_BAD_REQUEST, reason);
-        let body: Json = serde_json::from_slice(body)
-            .map_err(|error| bad_request(&format!("the request body is not valid JSON: {error}")))?;
-        let first = |names: &[&str]| names.iter().map(|name| &body[*name]).find(|value| !value.is_null()).cloned();
+        let body: Json = serde_json::from_slice(body).map_err(|error| {
+            bad_request(&format!("the request body is not valid JSON: {error}"))
+        })?;
+        let first = |names: &[&str]| {
+            names
+                .iter()
+                .map(|name| &body[*name])
+                .find(|value| !value.is_null())
+                .cloned()
+        };
         let statement = first(&["ksql", "sql"]).and_then(|text| text.as_str().map(str::to_owned));
         Ok(StatementRequestBody {
             statement: statement.ok_or_else(|| {
-                bad_request("the request body must contain a statement: {\"ksql\": \"SHOW STREAMS;\"}")
+                bad_request(
+                    "the request body must contain a statement: {\"ksql\": \"SHOW STREAMS;\"}",
+                )
             })?,
             settings: first(&["streamsProperties", "properties"]).unwrap_or_default(),
             variables: first(&["sessionVariables"]).unwrap_or_default(),
             has_text_cells: match &body["cells"] {
                 Json::Null => false,
                 cells if cells.as_str() == Some("text") => true,
-                _ => return Err(bad_request("the field \"cells\" must be \"text\" or absent")),
+                _ => {
+                    return Err(bad_request(
+                        "the field \"cells\" must be \"text\" or absent",
+                    ));
+                }
             },
         })
     }
 
     fn apply_to_session(&self, session: &mut Session) {
-        let text = |value: &Json| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        let text = |value: &Json| {
+            value
+                .as_str()
+                .map_or_else(|| value.to_string(), str::to_owned)
+        };
         for (name, value) in self.settings.as_object().into_iter().flatten() {
             session.catalog.set_property(name, &text(value));
         }
@@ -180,7 +235,12 @@ impl StatementRequestBody {
 
 impl SqlRestServer {
     fn server_info(&self) -> Json {
-        let cluster = self.client.metadata().cluster_id.clone().unwrap_or_default();
+        let cluster = self
+            .client
+            .metadata()
+            .cluster_id
+            .clone()
+            .unwrap_or_default();
         json!({ "KsqlServerInfo": {
             "version": KSQLDB_API_VERSION,
             "kafkaClusterId": cluster,
@@ -209,12 +269,21 @@ impl SqlRestServer {
     }
 
     fn session(&self, (user, host): &RestCaller) -> Session {
-        let session = self.entry.session(user.client().unwrap_or(&self.client).clone());
-        session.for_user(crate::User { principal: user.to_string(), host: *host })
+        let session = self
+            .entry
+            .session(user.client().unwrap_or(&self.client).clone());
+        session.for_user(crate::User {
+            principal: user.to_string(),
+            host: *host,
+        })
     }
 
     /// Handles `POST /ksql`: executes statements in order until one fails.
-    async fn execute_statements(&self, caller: &RestCaller, body: &[u8]) -> Result<Response, RestError> {
+    async fn execute_statements(
+        &self,
+        caller: &RestCaller,
+        body: &[u8],
+    ) -> Result<Response, RestError> {
         let request = StatementRequestBody::parse(body)?;
         let mut session = self.session(caller);
         request.apply_to_session(&mut session);
@@ -239,23 +308,44 @@ impl SqlRestServer {
         let request = StatementRequestBody::parse(body)?;
         let mut session = self.session(&caller);
         request.apply_to_session(&mut session);
-        let to_rest_error = |error: Error| RestError::for_statement(&error, &request.statement, Vec::new());
-        let PlannedStatement::Rows(query) = session.plan(&request.statement).await.map_err(to_rest_error)? else {
+        let to_rest_error =
+            |error: Error| RestError::for_statement(&error, &request.statement, Vec::new());
+        let PlannedStatement::Rows(query) = session
+            .plan(&request.statement)
+            .await
+            .map_err(to_rest_error)?
+        else {
             let message = "only SELECT and PRINT return rows; send other statements to POST /ksql or /statement";
             return Err(to_rest_error(Error::other(message)));
         };
-        self.stream_result(&caller, session, StatementResult::Rows(query), form).await.map_err(to_rest_error)
+        self.stream_result(&caller, session, StatementResult::Rows(query), form)
+            .await
+            .map_err(to_rest_error)
     }
 
     /// Handles `POST /close-query`: terminates a push query.
     fn close_query(&self, (user, _): &RestCaller, body: &[u8]) -> Result<Response, RestError> {
-        let id = serde_json::from_slice::<Json>(body).ok().and_then(|body| body["queryId"].as_str().map(str::to_owned));
+        let id = serde_json::from_slice::<Json>(body)
+            .ok()
+            .and_then(|body| body["queryId"].as_str().map(str::to_owned));
         let id = id.ok_or_else(|| {
-            RestError::new(400, ERROR_CODE_BAD_REQUEST, "the request body must specify a query: {\"queryId\": \"..\"}")
+            RestError::new(
+                400,
+                ERROR_CODE_BAD_REQUEST,
+                "the request body must specify a query: {\"queryId\": \"..\"}",
+            )
         })?;
-        match self.push_queries.borrow_mut().remove(&(user.to_string(), id.clone())) {
+        match self
+            .push_queries
+            .borrow_mut()
+            .remove(&(user.to_string(), id.clone()))
+        {
             Some(_) => Ok(json_response(200, &json!({}))),
-            None => Err(RestError::new(400, ERROR_CODE_BAD_REQUEST, format!("query {id} is not running"))),
+            None => Err(RestError::new(
+                400,
+                ERROR_CODE_BAD_REQUEST,
+                format!("query {id} is not running"),
+            )),
         }
     }
 }
@@ -263,16 +353,23 @@ impl SqlRestServer {
 /// Runs one statement of a `/ksql` request and returns its entry in the JSON response, which ksqlDB calls an entity.
 /// Returns `None` if the statement has no entry.
 async fn run_statement(session: &mut Session, statement: &str) -> Result<Option<Json>, Error> {
-    let has_rows = || Error::other("use POST /query-stream or /statement for statements that return rows");
+    let has_rows =
+        || Error::other("use POST /query-stream or /statement for statements that return rows");
     Ok(Some(match session.plan(statement).await? {
-        PlannedStatement::Change => entities::command_entity(&session.submit_command(statement).await?, statement),
+        PlannedStatement::Change => {
+            entities::command_entity(&session.submit_command(statement).await?, statement)
+        }
         PlannedStatement::Other(StatementOutcome::Insert(record)) => {
             return session.insert(record).await.map(|()| None);
         }
-        PlannedStatement::Other(outcome) => entities::read_only_statement_entity(session, outcome, statement).await?,
+        PlannedStatement::Other(outcome) => {
+            entities::read_only_statement_entity(session, outcome, statement).await?
+        }
         PlannedStatement::Setting(_, value) => entities::status_entity(&value, &[], statement),
         PlannedStatement::Copy(copy) => match session.copy(&copy).await? {
-            StatementResult::Done { message, warnings, .. } => entities::status_entity(&message, &warnings, statement),
+            StatementResult::Done {
+                message, warnings, ..
+            } => entities::status_entity(&message, &warnings, statement),
             _ => return Err(has_rows()),
         },
         PlannedStatement::Rows(query) if Tokens::new(statement).next_is_any(&["EXPLAIN"]) => {
@@ -289,7 +386,12 @@ struct PlanLines(Vec<String>);
 
 impl RowSink for PlanLines {
     fn push(&mut self, row: &[Value]) -> Result<(), Error> {
-        self.0.push(row.iter().map(|cell| sql_planner::to_text(cell, &Type::String)).collect::<Vec<_>>().join("\n"));
+        self.0.push(
+            row.iter()
+                .map(|cell| sql_planner::to_text(cell, &Type::String))
+                .collect::<Vec<_>>()
+                .join("\n"),
+        );
         Ok(())
     }
 

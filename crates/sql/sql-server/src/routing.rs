@@ -12,7 +12,9 @@ pub(crate) struct Tokens<'a> {
 
 impl<'a> Tokens<'a> {
     pub(crate) fn new(text: &'a str) -> Tokens<'a> {
-        let mut all: Vec<ScriptToken<'a>> = scan_tokens(text).skip_while(|token| token.is(";")).collect();
+        let mut all: Vec<ScriptToken<'a>> = scan_tokens(text)
+            .skip_while(|token| token.is(";"))
+            .collect();
         while all.last().is_some_and(|token| token.is(";")) {
             all.pop();
         }
@@ -27,7 +29,12 @@ impl<'a> Tokens<'a> {
     /// Returns the text from the first to the last of `tokens`.
     pub(crate) fn text_of(&self, tokens: &[ScriptToken<'a>]) -> &'a str {
         let text = self.text;
-        tokens.first().zip(tokens.last()).map_or("", |(first, last)| &text[first.pos..last.pos + last.text.len()])
+        tokens
+            .first()
+            .zip(tokens.last())
+            .map_or("", |(first, last)| {
+                &text[first.pos..last.pos + last.text.len()]
+            })
     }
 
     pub(crate) fn is_at_end(&self) -> bool {
@@ -42,13 +49,18 @@ impl<'a> Tokens<'a> {
 
     /// Returns whether the next token is one of these words or symbols.
     pub(crate) fn next_is_any(&self, choices: &[&str]) -> bool {
-        self.rest().first().is_some_and(|token| choices.iter().any(|choice| token.is(choice)))
+        self.rest()
+            .first()
+            .is_some_and(|token| choices.iter().any(|choice| token.is(choice)))
     }
 
     /// Consumes the words and symbols of `phrase`, which are separated by spaces, if all of them come next.
     pub(crate) fn eat(&mut self, phrase: &str) -> bool {
         let rest = self.rest();
-        let is_next = phrase.split(' ').enumerate().all(|(at, word)| rest.get(at).is_some_and(|token| token.is(word)));
+        let is_next = phrase
+            .split(' ')
+            .enumerate()
+            .all(|(at, word)| rest.get(at).is_some_and(|token| token.is(word)));
         if is_next {
             self.next += phrase.split(' ').count();
         }
@@ -68,7 +80,9 @@ impl<'a> Tokens<'a> {
 
     /// Consumes a name and returns it in PostgreSQL's spelling: in lowercase, unless it is quoted.
     pub(crate) fn eat_name(&mut self) -> Option<String> {
-        let word = self.eat_kind(ScriptTokenKind::Word).map(|word| word.to_lowercase());
+        let word = self
+            .eat_kind(ScriptTokenKind::Word)
+            .map(|word| word.to_lowercase());
         word.or_else(|| self.eat_kind(ScriptTokenKind::QuotedName))
     }
 
@@ -89,8 +103,14 @@ impl<'a> Tokens<'a> {
 
     /// Returns whether the words and symbols of `phrase` appear anywhere in the unread tokens.
     pub(crate) fn contains(&self, phrase: &str) -> bool {
-        let is_phrase = |run: &[ScriptToken<'_>]| run.iter().zip(phrase.split(' ')).all(|(token, word)| token.is(word));
-        self.rest().windows(phrase.split(' ').count()).any(is_phrase)
+        let is_phrase = |run: &[ScriptToken<'_>]| {
+            run.iter()
+                .zip(phrase.split(' '))
+                .all(|(token, word)| token.is(word))
+        };
+        self.rest()
+            .windows(phrase.split(' ').count())
+            .any(is_phrase)
     }
 
     /// Returns whether the statement is a query, bounded or continuous.
@@ -111,7 +131,10 @@ impl<'a> Tokens<'a> {
     pub(crate) fn command_tag(&self) -> String {
         let words = self.rest().iter().map(|token| token.text.to_uppercase());
         let mut words = words.filter(|word| !["OR", "REPLACE", "SOURCE"].contains(&word.as_str()));
-        let (verb, object) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
+        let (verb, object) = (
+            words.next().unwrap_or_default(),
+            words.next().unwrap_or_default(),
+        );
         match (verb.as_str(), object.as_str()) {
             ("CREATE" | "DROP" | "ALTER", "MATERIALIZED") => format!("{verb} MATERIALIZED VIEW"),
             ("CREATE" | "DROP" | "ALTER", _) => format!("{verb} {object}"),
@@ -132,7 +155,10 @@ mod tests {
             ("/* a */ select \"x\" FROM t;", true),
             ("(VALUES (1))", true),
             ("EXPLAIN ANALYZE WITH q AS (SELECT 1) TABLE q", true),
-            ("SELECT 'EMIT CHANGES', $$ EMIT CHANGES $$ -- EMIT CHANGES", true),
+            (
+                "SELECT 'EMIT CHANGES', $$ EMIT CHANGES $$ -- EMIT CHANGES",
+                true,
+            ),
             ("SELECT * FROM t emit /* */ changes LIMIT 1", false),
             ("EXPLAIN SELECT * FROM t EMIT FINAL", false),
             ("EXPLAIN CREATE TABLE t AS SELECT 1", false),

@@ -25,7 +25,9 @@ use crate::time::now_millis;
 use crate::topics::TopicPreparer;
 use authorizer::{Operation, Resource};
 use client::{Admin, Client, Producer, ProducerOptions, ProducerRecord, TopicMetadata};
-use sql_planner::{Catalog, InsertedRecord, PersistentQuery, Source, StatementOutcome, TopicSettings};
+use sql_planner::{
+    Catalog, InsertedRecord, PersistentQuery, Source, StatementOutcome, TopicSettings,
+};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -71,7 +73,12 @@ impl Session {
     /// Creates a standalone session, whose declarations exist only in this process.
     #[must_use]
     pub fn new(client: Client, catalog: Catalog, timeouts: QueryTimeouts) -> Session {
-        Session::with_resources(client, catalog, timeouts, Arc::new(BoundedResources::standalone()))
+        Session::with_resources(
+            client,
+            catalog,
+            timeouts,
+            Arc::new(BoundedResources::standalone()),
+        )
     }
 
     fn with_resources(
@@ -81,20 +88,39 @@ impl Session {
         bounded: Arc<BoundedResources>,
     ) -> Session {
         let user_name = "thalweg".to_owned();
-        Session { catalog, client, timeouts, engine: None, permissions: None, registry: None, bounded, user_name }
+        Session {
+            catalog,
+            client,
+            timeouts,
+            engine: None,
+            permissions: None,
+            registry: None,
+            bounded,
+            user_name,
+        }
     }
 
     /// Uses a remote schema registry for the streams and tables declared from now on.
     #[must_use]
     pub fn with_registry(self, registry: RemoteRegistry) -> Session {
         let registry = Arc::new(registry);
-        Session { catalog: self.catalog.with_schema_lookup(registry.clone()), registry: Some(registry), ..self }
+        Session {
+            catalog: self.catalog.with_schema_lookup(registry.clone()),
+            registry: Some(registry),
+            ..self
+        }
     }
 
     fn topic_preparer(&self) -> TopicPreparer<'_> {
-        let registrar =
-            self.registry.as_deref().map_or(SchemaRegistrar::Cluster(&self.client), SchemaRegistrar::Remote);
-        TopicPreparer { client: &self.client, registrar, permissions: self.permissions.as_ref() }
+        let registrar = self.registry.as_deref().map_or(
+            SchemaRegistrar::Cluster(&self.client),
+            SchemaRegistrar::Remote,
+        );
+        TopicPreparer {
+            client: &self.client,
+            registrar,
+            permissions: self.permissions.as_ref(),
+        }
     }
 
     pub(crate) fn for_engine(
@@ -104,41 +130,58 @@ impl Session {
         engine: EngineHandle,
     ) -> Session {
         let bounded = Arc::clone(&engine.shared.bounded);
-        Session { engine: Some(engine), ..Session::with_resources(client, catalog, timeouts, bounded) }
+        Session {
+            engine: Some(engine),
+            ..Session::with_resources(client, catalog, timeouts, bounded)
+        }
     }
 
     /// Returns the cluster's persistent queries that the user may see, with their states.
     pub(crate) async fn queries(&self) -> Vec<(Arc<StoredQuery>, QueryState)> {
-        let Some(engine) = &self.engine else { return Vec::new() };
+        let Some(engine) = &self.engine else {
+            return Vec::new();
+        };
         let mut queries = engine.shared.queries().await;
         if let Some(permissions) = &self.permissions {
-            queries.retain(|(query, _)| permissions.allows(Operation::Describe, Resource::topic(&query.topic)));
+            queries.retain(|(query, _)| {
+                permissions.allows(Operation::Describe, Resource::topic(&query.topic))
+            });
         }
         queries
     }
 
     /// Returns the records that a query from [`Session::queries`] has skipped on all nodes.
     pub(crate) fn skipped_records(&self, query: &StoredQuery) -> streams_dsl::SkipCounts {
-        self.engine.as_ref().map(|engine| engine.shared.cluster_status.skipped(&query.id)).unwrap_or_default()
+        self.engine
+            .as_ref()
+            .map(|engine| engine.shared.cluster_status.skipped(&query.id))
+            .unwrap_or_default()
     }
 
     /// Returns the topics that the user may describe, without the internal ones.
     pub(crate) async fn visible_topics(&self) -> Result<Vec<TopicMetadata>, Error> {
         let mut topics = Admin::new(self.client.clone()).list_topics().await?;
-        topics.retain(|topic| !topic.internal && may_describe(self.permissions.as_ref(), &topic.name));
+        topics.retain(|topic| {
+            !topic.internal && may_describe(self.permissions.as_ref(), &topic.name)
+        });
         Ok(topics)
     }
 
     /// Returns the deadline of a statement that starts now.
     pub(crate) fn deadline(&self) -> Result<Deadline, Error> {
-        self.catalog.setting_value(STATEMENT_TIMEOUT).map_or(Ok(None), settings::parse_timeout).map(Deadline::after)
+        self.catalog
+            .setting_value(STATEMENT_TIMEOUT)
+            .map_or(Ok(None), settings::parse_timeout)
+            .map(Deadline::after)
     }
 
     /// Returns the memory limit of a statement, in bytes.
     pub(crate) fn memory_limit_bytes(&self) -> Result<usize, Error> {
         let max_bytes = self.bounded.statement_memory_bytes;
         let value = self.catalog.setting_value(STATEMENT_MEMORY_LIMIT);
-        value.map_or(Ok(max_bytes), |value| settings::parse_memory_limit(value, max_bytes))
+        value.map_or(Ok(max_bytes), |value| {
+            settings::parse_memory_limit(value, max_bytes)
+        })
     }
 
     /// Returns the memory limit for the cursors and portals of all Postgres sessions together, in bytes.
@@ -180,10 +223,17 @@ impl Session {
 
     /// Updates the catalog with the declarations that this node has read so far.
     async fn load_local_catalog(&mut self) {
-        let Some(engine) = &mut self.engine else { return };
+        let Some(engine) = &mut self.engine else {
+            return;
+        };
         let stored = engine.shared.stored_state().await;
-        let is_fresh = |since: &Instant| self.permissions.is_none() || since.elapsed() < RECHECK_INTERVAL;
-        if engine.cached_state.as_ref().is_some_and(|(known, since)| Arc::ptr_eq(known, &stored) && is_fresh(since)) {
+        let is_fresh =
+            |since: &Instant| self.permissions.is_none() || since.elapsed() < RECHECK_INTERVAL;
+        if engine
+            .cached_state
+            .as_ref()
+            .is_some_and(|(known, since)| Arc::ptr_eq(known, &stored) && is_fresh(since))
+        {
             return;
         }
         self.catalog = stored.catalog.with_session_settings(&self.catalog);
@@ -201,7 +251,11 @@ impl Session {
 
     /// Restricts the session to the permissions of `user`, if the engine has an authorizer.
     pub(crate) fn for_user(mut self, user: User) -> Session {
-        self.user_name = user.principal.strip_prefix("User:").unwrap_or(&user.principal).to_owned();
+        self.user_name = user
+            .principal
+            .strip_prefix("User:")
+            .unwrap_or(&user.principal)
+            .to_owned();
         if let Some(engine) = &mut self.engine {
             self.permissions = engine.shared.permissions(user);
             engine.cached_state = None;
@@ -211,7 +265,9 @@ impl Session {
 
     /// Checks that the user has the READ permission on every topic.
     fn require_read(&self, topics: &[String]) -> Result<(), Error> {
-        self.permissions.as_ref().map_or(Ok(()), |permissions| permissions.require_read(topics))
+        self.permissions
+            .as_ref()
+            .map_or(Ok(()), |permissions| permissions.require_read(topics))
     }
 
     /// Submits a statement to the engine for execution. Use this for statements that change the cluster's SQL state.
@@ -221,33 +277,68 @@ impl Session {
     /// Fails if the statement is rejected or the session has no engine.
     pub(crate) async fn submit_command(&self, statement: &str) -> Result<CommandResult, Error> {
         let stopping = || Error::other("the engine is stopping");
-        let engine = self.engine.as_ref().ok_or_else(|| Error::other("only a SQL engine can persist statements"))?;
+        let engine = self
+            .engine
+            .as_ref()
+            .ok_or_else(|| Error::other("only a SQL engine can persist statements"))?;
         let (reply, reply_rx) = oneshot::channel();
         let (session, permissions) = (self.catalog.clone(), self.permissions.clone());
-        let request = EngineRequest { statement: statement.to_owned(), session, permissions, reply };
-        engine.request_tx.send(request).await.map_err(|_| stopping())?;
+        let request = EngineRequest {
+            statement: statement.to_owned(),
+            session,
+            permissions,
+            reply,
+        };
+        engine
+            .request_tx
+            .send(request)
+            .await
+            .map_err(|_| stopping())?;
         reply_rx.await.map_err(|_| stopping())?
     }
 
     /// Plans a `PRINT` statement as a continuous query over a topic.
-    async fn plan_print(&self, topic: &str, from_beginning: bool, limit: Option<usize>) -> Result<Query, Error> {
+    async fn plan_print(
+        &self,
+        topic: &str,
+        from_beginning: bool,
+        limit: Option<usize>,
+    ) -> Result<Query, Error> {
         let found = find_topic(&self.client, topic).await?;
         let found = found
             .filter(|found| may_describe(self.permissions.as_ref(), &found.name))
-            .ok_or_else(|| Error::other(format!("topic {topic} does not exist; use SHOW TOPICS to list topics")))?;
+            .ok_or_else(|| {
+                Error::other(format!(
+                    "topic {topic} does not exist; use SHOW TOPICS to list topics"
+                ))
+            })?;
         let topic = &found.name;
         self.require_read(std::slice::from_ref(topic))?;
-        let samples = query_feed::sample_latest_records(&self.client, &found, INFERENCE_TIMEOUT).await?;
-        let samples: Vec<sql_planner::SampleRecord<'_>> =
-            samples.iter().map(|(key, value)| (key.as_deref(), value.as_deref())).collect();
+        let samples =
+            query_feed::sample_latest_records(&self.client, &found, INFERENCE_TIMEOUT).await?;
+        let samples: Vec<sql_planner::SampleRecord<'_>> = samples
+            .iter()
+            .map(|(key, value)| (key.as_deref(), value.as_deref()))
+            .collect();
         let mut catalog = self.catalog.clone();
         catalog.infer_stream(topic, topic, &samples)?;
-        catalog.set_property("auto.offset.reset", if from_beginning { "earliest" } else { "latest" });
-        let limit = limit.map(|limit| format!(" LIMIT {limit}")).unwrap_or_default();
-        let query = format!("SELECT ROWTIME, ROWPARTITION, ROWOFFSET, * FROM `{topic}` EMIT CHANGES{limit}");
+        catalog.set_property(
+            "auto.offset.reset",
+            if from_beginning { "earliest" } else { "latest" },
+        );
+        let limit = limit
+            .map(|limit| format!(" LIMIT {limit}"))
+            .unwrap_or_default();
+        let query = format!(
+            "SELECT ROWTIME, ROWPARTITION, ROWOFFSET, * FROM `{topic}` EMIT CHANGES{limit}"
+        );
         match catalog.execute(&query)? {
-            StatementOutcome::RunTransientQuery(transient) => self.continuous_query(transient, &catalog),
-            _ => Err(Error::other("internal error: SELECT did not return a result set")),
+            StatementOutcome::RunTransientQuery(transient) => {
+                self.continuous_query(transient, &catalog)
+            }
+            _ => Err(Error::other(
+                "internal error: SELECT did not return a result set",
+            )),
         }
     }
 
@@ -257,14 +348,29 @@ impl Session {
     ///
     /// Fails if the user may not write to the topic, or the cluster rejects the record.
     pub(crate) async fn insert(&self, record: InsertedRecord) -> Result<(), Error> {
-        let InsertedRecord { topic, key, value, timestamp } = record;
+        let InsertedRecord {
+            topic,
+            key,
+            value,
+            timestamp,
+        } = record;
         // On the Postgres port, the client has the node's identity, so the brokers do not apply the user's ACLs.
-        self.permissions.as_ref().map_or(Ok(()), |user| user.require(Operation::Write, Resource::topic(&topic)))?;
-        let options = ProducerOptions { linger: Duration::ZERO, ..ProducerOptions::default() };
+        self.permissions.as_ref().map_or(Ok(()), |user| {
+            user.require(Operation::Write, Resource::topic(&topic))
+        })?;
+        let options = ProducerOptions {
+            linger: Duration::ZERO,
+            ..ProducerOptions::default()
+        };
         let producer = Producer::new(self.client.clone(), options).await?;
         let (partition, timestamp_ms) = (None, timestamp.unwrap_or_else(now_millis));
-        let record =
-            ProducerRecord { partition, key: key.as_deref(), value: value.as_deref(), headers: &[], timestamp_ms };
+        let record = ProducerRecord {
+            partition,
+            key: key.as_deref(),
+            value: value.as_deref(),
+            headers: &[],
+            timestamp_ms,
+        };
         let sent = producer.send(&topic, &record).await?;
         producer.flush().await?;
         sent.wait().await?;
@@ -297,22 +403,30 @@ impl Session {
         application: &str,
     ) -> Result<(Arc<PersistentQuery>, String), Error> {
         let topics = self.topic_preparer();
-        let (query, application) = partition_standalone_query(&self.client, query, application).await?;
-        topics.check_topic_of_new_view(&query, Some(&application)).await?;
+        let (query, application) =
+            partition_standalone_query(&self.client, query, application).await?;
+        topics
+            .check_topic_of_new_view(&query, Some(&application))
+            .await?;
         topics.prepare_result_topic(&query).await?;
         Ok((query, application))
     }
 }
 
 fn may_describe(permissions: Option<&Permissions>, topic: &str) -> bool {
-    permissions.is_none_or(|permissions| permissions.allows(Operation::Describe, Resource::topic(topic)))
+    permissions
+        .is_none_or(|permissions| permissions.allows(Operation::Describe, Resource::topic(topic)))
 }
 
 /// Finds a topic by name. Falls back to a case-insensitive match, because unquoted identifiers are uppercased.
 async fn find_topic(client: &Client, name: &str) -> Result<Option<TopicMetadata>, Error> {
     let mut topics = Admin::new(client.clone()).list_topics().await?;
     let exact = topics.iter().position(|topic| topic.name == *name);
-    let found = exact.or_else(|| topics.iter().position(|topic| topic.name.eq_ignore_ascii_case(name)));
+    let found = exact.or_else(|| {
+        topics
+            .iter()
+            .position(|topic| topic.name.eq_ignore_ascii_case(name))
+    });
     Ok(found.map(|at| topics.swap_remove(at)))
 }
 
@@ -324,7 +438,9 @@ pub(crate) async fn infer_stream(
     permissions: Option<&Permissions>,
     name: &str,
 ) -> Result<bool, Error> {
-    let Some(topic) = find_topic(client, name).await? else { return Ok(false) };
+    let Some(topic) = find_topic(client, name).await? else {
+        return Ok(false);
+    };
     if let Some(permissions) = permissions {
         if !permissions.allows(Operation::Describe, Resource::topic(&topic.name)) {
             return Ok(false);
@@ -333,10 +449,15 @@ pub(crate) async fn infer_stream(
     }
     let samples = query_feed::sample_latest_records(client, &topic, INFERENCE_TIMEOUT).await?;
     if samples.is_empty() {
-        return Err(Error::other(format!("cannot infer columns: {} has no records", topic.name)));
+        return Err(Error::other(format!(
+            "cannot infer columns: {} has no records",
+            topic.name
+        )));
     }
-    let samples: Vec<sql_planner::SampleRecord<'_>> =
-        samples.iter().map(|(key, value)| (key.as_deref(), value.as_deref())).collect();
+    let samples: Vec<sql_planner::SampleRecord<'_>> = samples
+        .iter()
+        .map(|(key, value)| (key.as_deref(), value.as_deref()))
+        .collect();
     catalog.infer_stream(name, &topic.name, &samples)?;
     Ok(true)
 }

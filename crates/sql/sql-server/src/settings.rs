@@ -45,14 +45,24 @@ impl Assignment {
         if !is_reset && !is_time_zone && !tokens.eat_any(&["=", "TO"]) {
             return None;
         }
-        let part = |token: &ScriptToken<'_>| if token.is(",") { ", ".to_owned() } else { token.unquoted() };
+        let part = |token: &ScriptToken<'_>| {
+            if token.is(",") {
+                ", ".to_owned()
+            } else {
+                token.unquoted()
+            }
+        };
         let value = match (is_reset, tokens.rest()) {
             (true, []) => None,
             (true, _) | (false, []) => return None,
             (false, [only]) if only.is("DEFAULT") => None,
             (false, parts) => Some(parts.iter().map(part).collect()),
         };
-        Some(Assignment { name, value, is_local })
+        Some(Assignment {
+            name,
+            value,
+            is_local,
+        })
     }
 }
 
@@ -60,14 +70,25 @@ impl Assignment {
 fn parse_quantity(value: &str, units: &[(&str, f64)]) -> Option<f64> {
     let value = value.trim();
     let number = value.trim_end_matches(char::is_alphabetic);
-    let (_, factor) = units.iter().find(|(unit, _)| unit.eq_ignore_ascii_case(&value[number.len()..]))?;
+    let (_, factor) = units
+        .iter()
+        .find(|(unit, _)| unit.eq_ignore_ascii_case(&value[number.len()..]))?;
     Some(number.trim().parse::<f64>().ok()? * factor)
 }
 
 /// Parses `statement_timeout`, whose default unit is milliseconds. Returns `None` for zero, which disables it.
 pub(crate) fn parse_timeout(value: &str) -> Result<Option<Duration>, Error> {
-    let units = [("us", 1e-6), ("", 1e-3), ("ms", 1e-3), ("s", 1.0), ("min", 60.0), ("h", 3_600.0), ("d", 86_400.0)];
-    let timeout = parse_quantity(value, &units).and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    let units = [
+        ("us", 1e-6),
+        ("", 1e-3),
+        ("ms", 1e-3),
+        ("s", 1.0),
+        ("min", 60.0),
+        ("h", 3_600.0),
+        ("d", 86_400.0),
+    ];
+    let timeout =
+        parse_quantity(value, &units).and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
     match timeout.filter(|timeout| *timeout <= MAX_TIMEOUT) {
         Some(timeout) => Ok((!timeout.is_zero()).then_some(timeout)),
         None => Err(Error::query(
@@ -79,12 +100,26 @@ pub(crate) fn parse_timeout(value: &str) -> Result<Option<Duration>, Error> {
 
 /// Parses `statement_memory_limit`, whose default unit is bytes, and checks that it is at most `max_bytes`.
 pub(crate) fn parse_memory_limit(value: &str, max_bytes: usize) -> Result<usize, Error> {
-    let units = [("", 1.0), ("B", 1.0), ("kB", 1024.0), ("MB", 1_048_576.0), ("GB", 1_073_741_824.0)];
+    let units = [
+        ("", 1.0),
+        ("B", 1.0),
+        ("kB", 1024.0),
+        ("MB", 1_048_576.0),
+        ("GB", 1_073_741_824.0),
+    ];
     let bytes = parse_quantity(value, &units).map(|bytes| bytes as usize);
-    bytes.filter(|bytes| (MIN_MEMORY_BYTES..=max_bytes).contains(bytes)).ok_or_else(|| {
-        let range = format!("between 1MB and the server's limit of {}MB", max_bytes >> 20);
-        Error::query("22023", format!("invalid {STATEMENT_MEMORY_LIMIT} '{value}'; use a size {range}"))
-    })
+    bytes
+        .filter(|bytes| (MIN_MEMORY_BYTES..=max_bytes).contains(bytes))
+        .ok_or_else(|| {
+            let range = format!(
+                "between 1MB and the server's limit of {}MB",
+                max_bytes >> 20
+            );
+            Error::query(
+                "22023",
+                format!("invalid {STATEMENT_MEMORY_LIMIT} '{value}'; use a size {range}"),
+            )
+        })
 }
 
 /// The time at which a statement exceeds its `statement_timeout`, if it has one.
@@ -97,16 +132,27 @@ impl Deadline {
     }
 
     pub(crate) fn remaining(self) -> Option<Duration> {
-        self.0.map(|deadline| deadline.saturating_duration_since(Instant::now()))
+        self.0
+            .map(|deadline| deadline.saturating_duration_since(Instant::now()))
     }
 
     /// Runs `work`, and drops it if the deadline passes first.
-    pub(crate) async fn run<T>(self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-        let expired = || Err(Error::query("57014", "canceling statement due to statement timeout"));
+    pub(crate) async fn run<T>(
+        self,
+        work: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let expired = || {
+            Err(Error::query(
+                "57014",
+                "canceling statement due to statement timeout",
+            ))
+        };
         match self.remaining() {
             None => work.await,
             Some(remaining) if remaining.is_zero() => expired(),
-            Some(remaining) => tokio::time::timeout(remaining, work).await.unwrap_or_else(|_| expired()),
+            Some(remaining) => tokio::time::timeout(remaining, work)
+                .await
+                .unwrap_or_else(|_| expired()),
         }
     }
 }
@@ -118,24 +164,51 @@ mod tests {
     #[test]
     fn assignments_are_parsed() {
         for (text, expected) in [
-            ("SET statement_timeout = '5s';", Some(("statement_timeout", Some("5s"), false))),
-            ("SET 'statement_timeout' = '5s'", Some(("statement_timeout", Some("5s"), false))),
-            ("set local DateStyle TO ISO, MDY", Some(("datestyle", Some("ISO, MDY"), true))),
-            ("SET SESSION TIME ZONE DEFAULT", Some(("timezone", None, false))),
+            (
+                "SET statement_timeout = '5s';",
+                Some(("statement_timeout", Some("5s"), false)),
+            ),
+            (
+                "SET 'statement_timeout' = '5s'",
+                Some(("statement_timeout", Some("5s"), false)),
+            ),
+            (
+                "set local DateStyle TO ISO, MDY",
+                Some(("datestyle", Some("ISO, MDY"), true)),
+            ),
+            (
+                "SET SESSION TIME ZONE DEFAULT",
+                Some(("timezone", None, false)),
+            ),
             ("RESET search_path", Some(("search_path", None, false))),
             ("SET 'auto.offset.reset' = 'latest'", None),
             ("SET ROLE admin", None),
         ] {
             let parsed = Assignment::parse(&Tokens::new(text));
-            assert_eq!(parsed.as_ref().map(|one| (one.name.as_str(), one.value.as_deref(), one.is_local)), expected);
+            assert_eq!(
+                parsed
+                    .as_ref()
+                    .map(|one| (one.name.as_str(), one.value.as_deref(), one.is_local)),
+                expected
+            );
         }
     }
 
     #[test]
     fn limits_are_parsed_with_postgres_units() {
-        let millis = |text| parse_timeout(text).ok().map(|timeout| timeout.map(|timeout| timeout.as_millis()));
-        assert_eq!(["5s", "250", "1.5 h"].map(millis), [5_000, 250, 5_400_000].map(|ms| Some(Some(ms))));
-        assert_eq!(["0", "5 weeks", "-1", "1e18s"].map(millis), [Some(None), None, None, None]);
+        let millis = |text| {
+            parse_timeout(text)
+                .ok()
+                .map(|timeout| timeout.map(|timeout| timeout.as_millis()))
+        };
+        assert_eq!(
+            ["5s", "250", "1.5 h"].map(millis),
+            [5_000, 250, 5_400_000].map(|ms| Some(Some(ms)))
+        );
+        assert_eq!(
+            ["0", "5 weeks", "-1", "1e18s"].map(millis),
+            [Some(None), None, None, None]
+        );
         let bytes = |text| parse_memory_limit(text, 64 << 20).ok();
         assert_eq!(
             ["64MB", "2048 kB", "65MB", "1", "-1GB"].map(bytes),

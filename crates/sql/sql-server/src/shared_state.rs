@@ -76,31 +76,57 @@ impl SharedEngineState {
 
     /// Returns the permissions of `user`, or `None` if the cluster has no authorizer.
     pub(crate) fn permissions(&self, user: User) -> Option<Permissions> {
-        Some(Permissions { user, authorizer: self.authorizer.clone()?, schemas: Arc::clone(&self.registry) })
+        Some(Permissions {
+            user,
+            authorizer: self.authorizer.clone()?,
+            schemas: Arc::clone(&self.registry),
+        })
     }
 
     pub(crate) fn publish_state(&self, stored: &StoredState) {
-        self.materialized_tables
-            .retain(|declaration| stored.catalog.sources().any(|source| source.to_create_statement() == declaration));
-        self.stored_state.send_replace(Some(Arc::new(stored.clone())));
+        self.materialized_tables.retain(|declaration| {
+            stored
+                .catalog
+                .sources()
+                .any(|source| source.to_create_statement() == declaration)
+        });
+        self.stored_state
+            .send_replace(Some(Arc::new(stored.clone())));
     }
 
     /// Returns the SQL state built from the command topic, waiting until the topic has been loaded.
     pub(crate) async fn stored_state(&self) -> Arc<StoredState> {
         let mut stored = self.stored_state.subscribe();
-        let read = stored.wait_for(Option::is_some).await.map(|stored| stored.clone());
-        read.ok().flatten().expect("the sender is alive and the awaited value is set")
+        let read = stored
+            .wait_for(Option::is_some)
+            .await
+            .map(|stored| stored.clone());
+        read.ok()
+            .flatten()
+            .expect("the sender is alive and the awaited value is set")
     }
 
     /// Waits until the SQL state includes every change that any engine has acknowledged. If the command topic is
     /// unavailable, logs a warning and returns, so that statements such as `SHOW QUERIES` still work.
     pub(crate) async fn catch_up(&self) {
-        let CatchUpRequests { requested, request_count, served_count } = &self.catch_up_requests;
+        let CatchUpRequests {
+            requested,
+            request_count,
+            served_count,
+        } = &self.catch_up_requests;
         let number = request_count.fetch_add(1, Ordering::SeqCst) + 1;
         requested.notify_one();
         let mut served_count = served_count.subscribe();
-        if tokio::time::timeout(CATCH_UP_TIMEOUT, served_count.wait_for(|count| *count >= number)).await.is_err() {
-            tracing::warn!("timed out reading {COMMAND_TOPIC}; using the last known streams, tables and queries");
+        if tokio::time::timeout(
+            CATCH_UP_TIMEOUT,
+            served_count.wait_for(|count| *count >= number),
+        )
+        .await
+        .is_err()
+        {
+            tracing::warn!(
+                "timed out reading {COMMAND_TOPIC}; using the last known streams, tables and queries"
+            );
         }
     }
 
@@ -112,13 +138,21 @@ impl SharedEngineState {
                 return QueryState::Failed(error);
             }
             // This engine may have failed to report its own error, for example because the brokers are unreachable.
-            let local = self.states.lock().as_ref().and_then(|states| states.get(&query.id).cloned());
+            let local = self
+                .states
+                .lock()
+                .as_ref()
+                .and_then(|states| states.get(&query.id).cloned());
             match local.map(|local| local.state.borrow().clone()) {
                 Some(failed @ QueryState::Failed(_)) => failed,
                 _ if query.is_paused => QueryState::Paused,
                 _ => QueryState::Running,
             }
         };
-        stored.queries.values().map(|query| (Arc::clone(query), state_of(query))).collect()
+        stored
+            .queries
+            .values()
+            .map(|query| (Arc::clone(query), state_of(query)))
+            .collect()
     }
 }

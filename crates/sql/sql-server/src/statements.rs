@@ -8,12 +8,14 @@
 mod plan_change;
 
 use crate::error::Error;
-use crate::shared_state::{CATCH_UP_TIMEOUT, CatchUpRequests, CommandResult, EngineRequest, SharedEngineState};
+use crate::shared_state::{
+    CATCH_UP_TIMEOUT, CatchUpRequests, CommandResult, EngineRequest, SharedEngineState,
+};
 use crate::stored_state::{COMMAND_TOPIC, CommandRecord, StoredQuery, StoredState};
 use crate::time::now_millis;
 use client::{
-    Admin, Client, PartitionRecords, Producer, ProducerOptions, ProducerRecord, ReplayState, StateTopic,
-    TransactionOptions, read_state,
+    Admin, Client, PartitionRecords, Producer, ProducerOptions, ProducerRecord, ReplayState,
+    StateTopic, TransactionOptions, read_state,
 };
 use plan_change::PlannedChange;
 use std::cell::RefCell;
@@ -72,12 +74,19 @@ impl CommandTopic {
 
     /// Consumes the command topic indefinitely.
     pub(crate) async fn consume(self: Rc<Self>) {
-        tokio::join!(self.log.replay_forever(&*self), self.serve_catch_up_requests());
+        tokio::join!(
+            self.log.replay_forever(&*self),
+            self.serve_catch_up_requests()
+        );
     }
 
     /// Completes the calls of [`SharedEngineState::catch_up`], indefinitely.
     async fn serve_catch_up_requests(&self) {
-        let CatchUpRequests { requested, request_count, served_count } = &self.shared.catch_up_requests;
+        let CatchUpRequests {
+            requested,
+            request_count,
+            served_count,
+        } = &self.shared.catch_up_requests;
         loop {
             requested.notified().await;
             let count = request_count.load(Ordering::SeqCst);
@@ -91,7 +100,9 @@ impl CommandTopic {
                 }
                 // The waiting statements time out, and log a warning.
                 Ok(_) => {}
-                Err(error) => tracing::warn!(%error, "failed to look up the end offset of {COMMAND_TOPIC}"),
+                Err(error) => {
+                    tracing::warn!(%error, "failed to look up the end offset of {COMMAND_TOPIC}")
+                }
             }
         }
     }
@@ -102,12 +113,19 @@ impl CommandTopic {
                 "timed out reading {COMMAND_TOPIC}; check the server log and try again"
             )))
         };
-        self.log.wait_until_applied(end, STATEMENT_TIMEOUT).await.then_some(()).ok_or_else(late)
+        self.log
+            .wait_until_applied(end, STATEMENT_TIMEOUT)
+            .await
+            .then_some(())
+            .ok_or_else(late)
     }
 
     /// Validates a statement and writes its changes to the command topic. Retries until the timeout if this engine is
     /// fenced or the cluster is unavailable.
-    pub(crate) async fn apply_statement(&self, request: &EngineRequest) -> Result<CommandResult, Error> {
+    pub(crate) async fn apply_statement(
+        &self,
+        request: &EngineRequest,
+    ) -> Result<CommandResult, Error> {
         let deadline = Instant::now() + STATEMENT_TIMEOUT;
         let mut unsure = None;
         loop {
@@ -118,7 +136,9 @@ impl CommandTopic {
                     self.producer.replace(None);
                     tokio::time::sleep(RETRY_BACKOFF).await;
                 }
-                Err(ApplyChangeError::Permanent(error) | ApplyChangeError::Retriable(error)) => return Err(error),
+                Err(ApplyChangeError::Permanent(error) | ApplyChangeError::Retriable(error)) => {
+                    return Err(error);
+                }
             }
         }
     }
@@ -133,8 +153,15 @@ impl CommandTopic {
         unsure: &mut Option<(i64, CommandResult)>,
     ) -> Result<CommandResult, ApplyChangeError> {
         self.wait_for_offset(0).await?;
-        let producer = self.acquire_producer().await.map_err(|error| ApplyChangeError::Retriable(error.into()))?;
-        let end = self.log.end().await.map_err(|error| ApplyChangeError::Retriable(error.into()))?;
+        let producer = self
+            .acquire_producer()
+            .await
+            .map_err(|error| ApplyChangeError::Retriable(error.into()))?;
+        let end = self
+            .log
+            .end()
+            .await
+            .map_err(|error| ApplyChangeError::Retriable(error.into()))?;
         self.wait_for_offset(end).await?;
         if let Some((offset, result)) = unsure.take()
             && self.log.has(offset)
@@ -142,15 +169,23 @@ impl CommandTopic {
             return Ok(result);
         }
         let stored = self.state.borrow().clone();
-        let PlannedChange { records, result, topic_to_delete } = self.plan_change(&stored, request, end).await?;
+        let PlannedChange {
+            records,
+            result,
+            topic_to_delete,
+        } = self.plan_change(&stored, request, end).await?;
         if !records.is_empty() {
-            let written =
-                write_in_transaction(&producer, &records, |offset| *unsure = Some((offset, result.clone()))).await;
+            let written = write_in_transaction(&producer, &records, |offset| {
+                *unsure = Some((offset, result.clone()))
+            })
+            .await;
             let last = written.map_err(|error| ApplyChangeError::Retriable(error.into()))?;
             self.wait_for_offset(last + 1).await?;
         }
         if let Some(topic) = topic_to_delete {
-            Admin::new(self.log.client().clone()).delete_topic(&topic).await?;
+            Admin::new(self.log.client().clone())
+                .delete_topic(&topic)
+                .await?;
         }
         Ok(result)
     }
@@ -159,7 +194,10 @@ impl CommandTopic {
         if let Some(producer) = &*self.producer.borrow() {
             return Ok(Rc::clone(producer));
         }
-        let transactional = TransactionOptions { id: TRANSACTIONAL_ID.to_owned(), timeout: STATEMENT_TIMEOUT };
+        let transactional = TransactionOptions {
+            id: TRANSACTIONAL_ID.to_owned(),
+            timeout: STATEMENT_TIMEOUT,
+        };
         let options = ProducerOptions {
             linger: Duration::ZERO,
             delivery_timeout: STATEMENT_TIMEOUT,
@@ -214,7 +252,11 @@ async fn write_in_transaction(
         last = Some(producer.send(COMMAND_TOPIC, &record).await?);
     }
     producer.flush().await?;
-    let last = last.expect("there should be at least one record").wait().await?.offset;
+    let last = last
+        .expect("there should be at least one record")
+        .wait()
+        .await?
+        .offset;
     sent(last);
     producer.commit().await?;
     Ok(last)
@@ -230,7 +272,10 @@ pub async fn read_stored_queries(client: &Client) -> Result<Vec<StoredQuery>, cl
     let mut take = |records: &PartitionRecords| {
         records.for_each(&mut |record| {
             if let Some(key) = record.key.filter(|key| key.starts_with(b"query/")) {
-                match record.value.and_then(|value| serde_json::from_slice::<StoredQuery>(value).ok()) {
+                match record
+                    .value
+                    .and_then(|value| serde_json::from_slice::<StoredQuery>(value).ok())
+                {
                     Some(query) => drop(queries.insert(key.to_vec(), query)),
                     None => drop(queries.remove(key)),
                 }

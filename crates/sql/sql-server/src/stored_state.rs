@@ -76,16 +76,27 @@ impl StoredQuery {
         query: &PersistentQuery,
         catalog: &Catalog,
     ) -> Result<StoredQuery, Error> {
-        let NewQueryIdentity { id, application, author } = beginning;
-        if let Some(value) = catalog.setting_value(COPY_DEAD_LETTERS).filter(|value| value.parse::<bool>().is_err()) {
-            return Err(Error::other(format!("{COPY_DEAD_LETTERS} is '{value}', but must be 'true' or 'false'")));
+        let NewQueryIdentity {
+            id,
+            application,
+            author,
+        } = beginning;
+        if let Some(value) = catalog
+            .setting_value(COPY_DEAD_LETTERS)
+            .filter(|value| value.parse::<bool>().is_err())
+        {
+            return Err(Error::other(format!(
+                "{COPY_DEAD_LETTERS} is '{value}', but must be 'true' or 'false'"
+            )));
         }
         let sources = query.sources();
         let mut declarations = catalog.referenced_types(statement);
         declarations.extend(sources.iter().map(|source| source.to_create_statement()));
         // Also store the declaration of the `INSERT INTO` target, because the target must exist when the stored
         // statement is planned again.
-        if query.kind == "INSERTQUERY" && !sources.iter().any(|source| source.name == query.into.name) {
+        if query.kind == "INSERTQUERY"
+            && !sources.iter().any(|source| source.name == query.into.name)
+        {
             declarations.push(query.into.to_create_statement());
         }
         Ok(StoredQuery {
@@ -115,15 +126,24 @@ impl StoredQuery {
     ///
     /// Fails if this version of the engine cannot plan the statement, or if the new plan would store its state
     /// differently than the original did.
-    pub(crate) fn plan(&self, schemas: &Arc<dyn SchemaLookup>) -> Result<Arc<PersistentQuery>, Error> {
+    pub(crate) fn plan(
+        &self,
+        schemas: &Arc<dyn SchemaLookup>,
+    ) -> Result<Arc<PersistentQuery>, Error> {
         let mut catalog = Catalog::new(now_millis).with_schema_lookup(Arc::clone(schemas));
         for declaration in &self.declarations {
             catalog.restore(declaration)?;
         }
-        self.settings.iter().for_each(|(name, value)| catalog.set_property(name, value));
+        self.settings
+            .iter()
+            .for_each(|(name, value)| catalog.set_property(name, value));
         catalog.match_distinct_layout(&self.layout);
-        let StatementOutcome::StartPersistentQuery(query) = catalog.restore(&self.statement)? else {
-            return Err(Error::other(format!("the statement of {} is not a persistent query", self.id)));
+        let StatementOutcome::StartPersistentQuery(query) = catalog.restore(&self.statement)?
+        else {
+            return Err(Error::other(format!(
+                "the statement of {} is not a persistent query",
+                self.id
+            )));
         };
         let query = Arc::new(query.with_partitioning(self.partitioning()));
         if query.describe_state_layout().map_err(Error::other)? != self.layout {
@@ -138,10 +158,17 @@ impl StoredQuery {
 
     /// Plans `statement`, which replaces this query, with the state layout and partitioning of this query. `catalog` is
     /// the catalog from before the statement.
-    pub(crate) fn plan_replacement(&self, mut catalog: Catalog, statement: &str) -> Result<PersistentQuery, Error> {
+    pub(crate) fn plan_replacement(
+        &self,
+        mut catalog: Catalog,
+        statement: &str,
+    ) -> Result<PersistentQuery, Error> {
         catalog.match_distinct_layout(&self.layout);
         let StatementOutcome::StartPersistentQuery(query) = catalog.execute(statement)? else {
-            return Err(Error::other(format!("the statement that replaces {} is not a persistent query", self.id)));
+            return Err(Error::other(format!(
+                "the statement that replaces {} is not a persistent query",
+                self.id
+            )));
         };
         Ok(query.with_partitioning(self.partitioning()))
     }
@@ -162,7 +189,10 @@ impl StoredQuery {
 
     /// Returns a copy with the paused flag set to `is_paused`.
     pub(crate) fn with_paused(&self, is_paused: bool) -> StoredQuery {
-        StoredQuery { is_paused, ..self.clone() }
+        StoredQuery {
+            is_paused,
+            ..self.clone()
+        }
     }
 
     /// Returns a description of the query's topology and state stores.
@@ -197,7 +227,12 @@ pub(crate) struct StoredState {
 impl StoredState {
     pub(crate) fn new(schemas: Arc<dyn SchemaLookup>) -> StoredState {
         let catalog = Catalog::new(now_millis).with_schema_lookup(schemas);
-        StoredState { catalog, queries: BTreeMap::new(), owners: BTreeMap::new(), record_sizes: BTreeMap::new() }
+        StoredState {
+            catalog,
+            queries: BTreeMap::new(),
+            owners: BTreeMap::new(),
+            record_sizes: BTreeMap::new(),
+        }
     }
 
     /// Returns whether a source, type or query is stored under the record `key`.
@@ -220,7 +255,11 @@ impl StoredState {
 
     /// Returns the bytes of all records that `principal` owns.
     pub(crate) fn bytes_owned_by(&self, principal: &str) -> usize {
-        self.record_sizes.iter().filter(|(key, _)| self.owner(key) == Some(principal)).map(|(_, bytes)| bytes).sum()
+        self.record_sizes
+            .iter()
+            .filter(|(key, _)| self.owner(key) == Some(principal))
+            .map(|(_, bytes)| bytes)
+            .sum()
     }
 
     /// Returns a copy of this state with `records` applied.
@@ -233,13 +272,15 @@ impl StoredState {
         let mut next = self.clone();
         for (key, value) in records {
             let loaded = match key.len() + value.as_ref().map_or(0, String::len) {
-                bytes if bytes > RECORD_BYTES_MAX => {
-                    Err(format!("the record is {bytes} bytes; the limit is {RECORD_BYTES_MAX}"))
-                }
+                bytes if bytes > RECORD_BYTES_MAX => Err(format!(
+                    "the record is {bytes} bytes; the limit is {RECORD_BYTES_MAX}"
+                )),
                 _ => next.load_record(key, value.as_deref()),
             };
             loaded.map_err(|reason| {
-                Error::other(format!("this statement cannot be stored in {COMMAND_TOPIC}: {reason}"))
+                Error::other(format!(
+                    "this statement cannot be stored in {COMMAND_TOPIC}: {reason}"
+                ))
             })?;
         }
         Ok(next)
@@ -257,7 +298,9 @@ impl StoredState {
 
     fn load_record(&mut self, key: &str, value: Option<&str>) -> Result<(), String> {
         match value {
-            Some(value) => self.record_sizes.insert(key.to_owned(), key.len() + value.len()),
+            Some(value) => self
+                .record_sizes
+                .insert(key.to_owned(), key.len() + value.len()),
             None => self.record_sizes.remove(key),
         };
         match key.split_once('/') {
@@ -269,7 +312,8 @@ impl StoredState {
                 self.catalog.remove_type(name);
                 self.apply_declaration(value)
             }
-            Some(("query", id)) => match value.map(serde_json::from_str::<StoredQuery>).transpose() {
+            Some(("query", id)) => match value.map(serde_json::from_str::<StoredQuery>).transpose()
+            {
                 Ok(Some(query)) => {
                     self.queries.insert(id.to_owned(), Arc::new(query));
                     Ok(())
@@ -293,7 +337,11 @@ impl StoredState {
 
     fn apply_declaration(&mut self, declaration: Option<&str>) -> Result<(), String> {
         match declaration {
-            Some(declaration) => self.catalog.restore(declaration).map(drop).map_err(|error| error.to_string()),
+            Some(declaration) => self
+                .catalog
+                .restore(declaration)
+                .map(drop)
+                .map_err(|error| error.to_string()),
             None => Ok(()),
         }
     }
@@ -302,14 +350,28 @@ impl StoredState {
 /// Returns the records that turn the declarations of `before` into those of `after`.
 pub(crate) fn catalog_diff_records(before: &Catalog, after: &Catalog) -> Vec<CommandRecord> {
     let all = |catalog: &Catalog| -> BTreeMap<String, String> {
-        let types = catalog.types().map(|(name, declaration)| (format!("type/{name}"), declaration));
-        let sources = catalog.sources().map(|source| (format!("source/{}", source.name), source.to_create_statement()));
+        let types = catalog
+            .types()
+            .map(|(name, declaration)| (format!("type/{name}"), declaration));
+        let sources = catalog.sources().map(|source| {
+            (
+                format!("source/{}", source.name),
+                source.to_create_statement(),
+            )
+        });
         types.chain(sources).collect()
     };
     let (before, after) = (all(before), all(after));
-    let removed = before.keys().filter(|key| !after.contains_key(*key)).map(|key| (key.clone(), None));
-    let new = after.iter().filter(|(key, value)| before.get(*key) != Some(value));
-    removed.chain(new.map(|(key, value)| (key.clone(), Some(value.clone())))).collect()
+    let removed = before
+        .keys()
+        .filter(|key| !after.contains_key(*key))
+        .map(|key| (key.clone(), None));
+    let new = after
+        .iter()
+        .filter(|(key, value)| before.get(*key) != Some(value));
+    removed
+        .chain(new.map(|(key, value)| (key.clone(), Some(value.clone()))))
+        .collect()
 }
 
 #[cfg(test)]
@@ -319,25 +381,38 @@ mod tests {
     use sql_planner::{Catalog, SchemaLookup, StatementOutcome, TestRegistry};
     use std::sync::Arc;
 
-    const CREATE_RIDES_STREAM: &str =
-        "CREATE STREAM rides (city STRING KEY, at p, n INT) WITH (KAFKA_TOPIC = 'r', FORMAT = 'JSON')";
+    const CREATE_RIDES_STREAM: &str = "CREATE STREAM rides (city STRING KEY, at p, n INT) WITH (KAFKA_TOPIC = 'r', FORMAT = 'JSON')";
 
     #[test]
     fn replacement_keeps_the_distinct_state_of_an_earlier_version() {
         let mut catalog = Catalog::new(now_millis);
         let source = "CREATE STREAM s (g INT, v INT) WITH (KAFKA_TOPIC = 's', FORMAT = 'JSON')";
-        catalog.execute(source).expect("the stream should be declared");
-        let statement = "CREATE OR REPLACE TABLE o AS SELECT g, COUNT(DISTINCT v) AS n FROM s GROUP BY g";
+        catalog
+            .execute(source)
+            .expect("the stream should be declared");
+        let statement =
+            "CREATE OR REPLACE TABLE o AS SELECT g, COUNT(DISTINCT v) AS n FROM s GROUP BY g";
         let mut earlier = catalog.clone();
         earlier.match_distinct_layout("");
         let Ok(StatementOutcome::StartPersistentQuery(old)) = earlier.execute(statement) else {
             panic!("expected a persistent query")
         };
-        let identity = NewQueryIdentity { id: "CTAS_O_1".to_owned(), application: String::new(), author: None };
-        let stored = StoredQuery::new(identity, statement, &old, &earlier).expect("the query should be stored");
-        let new = stored.plan_replacement(catalog, statement).expect("the replacement should be planned");
+        let identity = NewQueryIdentity {
+            id: "CTAS_O_1".to_owned(),
+            application: String::new(),
+            author: None,
+        };
+        let stored = StoredQuery::new(identity, statement, &old, &earlier)
+            .expect("the query should be stored");
+        let new = stored
+            .plan_replacement(catalog, statement)
+            .expect("the replacement should be planned");
         assert!(new.can_resume_from(&old));
-        assert_eq!(new.describe_state_layout().expect("the topology should build"), stored.layout);
+        assert_eq!(
+            new.describe_state_layout()
+                .expect("the topology should build"),
+            stored.layout
+        );
     }
 
     /// A stored query must rebuild the same plan after its source is altered and a type that it uses is dropped. The
@@ -349,20 +424,25 @@ mod tests {
         let (mut catalog, mut records) = (Catalog::new(now_millis), Vec::new());
         let run = |catalog: &mut Catalog, statement: &str| {
             let before = catalog.clone();
-            let outcome =
-                catalog.execute(statement).unwrap_or_else(|reason| panic!("{}", reason.with_statement_text(statement)));
+            let outcome = catalog
+                .execute(statement)
+                .unwrap_or_else(|reason| panic!("{}", reason.with_statement_text(statement)));
             (catalog_diff_records(&before, catalog), outcome)
         };
         records.extend(run(&mut catalog, "CREATE TYPE p AS STRUCT<x DOUBLE, y DOUBLE>").0);
         records.extend(run(&mut catalog, CREATE_RIDES_STREAM).0);
-        let statement =
-            "CREATE TABLE busy AS SELECT city, COUNT(*) AS n, MAX(CAST(at AS p)->x) AS x FROM rides GROUP BY city";
+        let statement = "CREATE TABLE busy AS SELECT city, COUNT(*) AS n, MAX(CAST(at AS p)->x) AS x FROM rides GROUP BY city";
         let (changes, outcome) = run(&mut catalog, statement);
-        let StatementOutcome::StartPersistentQuery(query) = outcome else { panic!("expected a persistent query") };
-        let beginning =
-            NewQueryIdentity { id: "CTAS_BUSY_1".to_owned(), application: "sql-busy".to_owned(), author: None };
-        let stored =
-            StoredQuery::new(beginning, statement, &query, &catalog).expect("the query definition should be created");
+        let StatementOutcome::StartPersistentQuery(query) = outcome else {
+            panic!("expected a persistent query")
+        };
+        let beginning = NewQueryIdentity {
+            id: "CTAS_BUSY_1".to_owned(),
+            application: "sql-busy".to_owned(),
+            author: None,
+        };
+        let stored = StoredQuery::new(beginning, statement, &query, &catalog)
+            .expect("the query definition should be created");
         let original = catalog.clone();
         records.extend(changes.into_iter().chain([stored.to_record()]));
         records.extend(run(&mut catalog, "ALTER STREAM rides ADD COLUMN more INT").0);
@@ -372,21 +452,43 @@ mod tests {
             state.apply(key.as_bytes(), value.as_deref().map(str::as_bytes));
         }
         assert_eq!(state.catalog.sources().count(), 2);
-        let again = state.queries["CTAS_BUSY_1"].plan(&schemas).expect("the stored query should be planned again");
+        let again = state.queries["CTAS_BUSY_1"]
+            .plan(&schemas)
+            .expect("the stored query should be planned again");
         assert_eq!(
-            again.describe_state_layout().expect("the topology should build"),
-            query.describe_state_layout().expect("the topology should build")
+            again
+                .describe_state_layout()
+                .expect("the topology should build"),
+            query
+                .describe_state_layout()
+                .expect("the topology should build")
         );
         // A query without a partitioning is stored as it was by earlier versions, and others keep theirs.
-        assert!(!stored.to_record().1.expect("the record should have a value").contains("repartitions"));
-        let identity = NewQueryIdentity { id: "CTAS_BUSY_2".to_owned(), application: String::new(), author: None };
+        assert!(
+            !stored
+                .to_record()
+                .1
+                .expect("the record should have a value")
+                .contains("repartitions")
+        );
+        let identity = NewQueryIdentity {
+            id: "CTAS_BUSY_2".to_owned(),
+            application: String::new(),
+            author: None,
+        };
         let moved = query.with_partitioning(sql_planner::Partitioning::Repartitioned);
-        let (key, value) =
-            StoredQuery::new(identity, statement, &moved, &original).expect("the query should be stored").to_record();
+        let (key, value) = StoredQuery::new(identity, statement, &moved, &original)
+            .expect("the query should be stored")
+            .to_record();
         state.apply(key.as_bytes(), value.as_deref().map(str::as_bytes));
-        let again = state.queries["CTAS_BUSY_2"].plan(&schemas).expect("the stored query should be planned again");
+        let again = state.queries["CTAS_BUSY_2"]
+            .plan(&schemas)
+            .expect("the stored query should be planned again");
         assert_eq!(again.partitioning(), moved.partitioning());
-        let other = StoredQuery { layout: String::new(), ..stored };
+        let other = StoredQuery {
+            layout: String::new(),
+            ..stored
+        };
         assert!(
             other
                 .plan(&schemas)

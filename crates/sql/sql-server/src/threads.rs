@@ -31,7 +31,10 @@ struct WorkerQueue {
 
 impl JobSpawner {
     /// Runs a future on the least loaded thread, passing it that thread's client.
-    pub(crate) async fn spawn<F: Future<Output = ()> + 'static>(&self, job: impl FnOnce(Client) -> F + Send + 'static) {
+    pub(crate) async fn spawn<F: Future<Output = ()> + 'static>(
+        &self,
+        job: impl FnOnce(Client) -> F + Send + 'static,
+    ) {
         let (jobs, job) = self.prepare_job(job);
         // Sending fails only during shutdown, when it is fine to drop the job.
         let _ = jobs.send(job).await;
@@ -39,7 +42,10 @@ impl JobSpawner {
 
     /// Spawns a job without waiting for space in the worker thread's queue. Intended for the first job of a new pool,
     /// when the queue is still empty.
-    pub(crate) fn try_spawn<F: Future<Output = ()> + 'static>(&self, job: impl FnOnce(Client) -> F + Send + 'static) {
+    pub(crate) fn try_spawn<F: Future<Output = ()> + 'static>(
+        &self,
+        job: impl FnOnce(Client) -> F + Send + 'static,
+    ) {
         let (jobs, job) = self.prepare_job(job);
         if jobs.try_send(job).is_err() {
             tracing::error!("failed to submit an initial job: the query thread's queue is full");
@@ -50,7 +56,10 @@ impl JobSpawner {
         &self,
         job: impl FnOnce(Client) -> F + Send + 'static,
     ) -> (&mpsc::Sender<Job>, Job) {
-        let least = self.0.iter().min_by_key(|queue| queue.count.load(Ordering::Relaxed));
+        let least = self
+            .0
+            .iter()
+            .min_by_key(|queue| queue.count.load(Ordering::Relaxed));
         let WorkerQueue { jobs, count } = least.expect("there is at least one thread");
         count.fetch_add(1, Ordering::Relaxed);
         let done = JobCountGuard(Arc::clone(count));
@@ -81,18 +90,35 @@ pub(crate) struct QueryThreadPool {
 }
 
 impl QueryThreadPool {
-    pub(crate) fn start(count: usize, cluster: &ClusterConnectionConfig) -> std::io::Result<QueryThreadPool> {
+    pub(crate) fn start(
+        count: usize,
+        cluster: &ClusterConnectionConfig,
+    ) -> std::io::Result<QueryThreadPool> {
         let stop_tx = watch::Sender::new(false);
         let (mut queues, mut threads) = (Vec::new(), Vec::new());
         for _ in 0..count.max(1) {
             let (jobs, waiting) = mpsc::channel(MAX_QUEUED_JOBS);
-            queues.push(WorkerQueue { jobs, count: Arc::default() });
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            queues.push(WorkerQueue {
+                jobs,
+                count: Arc::default(),
+            });
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()?;
             let (cluster, stopped) = (cluster.clone(), stop_tx.subscribe());
-            let work = move || LocalSet::new().block_on(&runtime, run_worker(cluster, waiting, stopped));
-            threads.push(std::thread::Builder::new().name("queries".to_owned()).spawn(work)?);
+            let work =
+                move || LocalSet::new().block_on(&runtime, run_worker(cluster, waiting, stopped));
+            threads.push(
+                std::thread::Builder::new()
+                    .name("queries".to_owned())
+                    .spawn(work)?,
+            );
         }
-        Ok(QueryThreadPool { spawner: JobSpawner(Arc::new(queues)), stop_tx, threads })
+        Ok(QueryThreadPool {
+            spawner: JobSpawner(Arc::new(queues)),
+            stop_tx,
+            threads,
+        })
     }
 
     pub(crate) fn spawner(&self) -> JobSpawner {
@@ -118,10 +144,18 @@ impl Drop for QueryThreadPool {
 
 /// Returns connection options under which idle broker connections are closed.
 fn channel_options() -> ChannelOptions {
-    ChannelOptions { client_id: "thalweg-sql".to_owned(), idle_max: Some(IDLE_MAX), ..ChannelOptions::default() }
+    ChannelOptions {
+        client_id: "thalweg-sql".to_owned(),
+        idle_max: Some(IDLE_MAX),
+        ..ChannelOptions::default()
+    }
 }
 
-async fn run_worker(cluster: ClusterConnectionConfig, mut jobs: mpsc::Receiver<Job>, mut stop: watch::Receiver<bool>) {
+async fn run_worker(
+    cluster: ClusterConnectionConfig,
+    mut jobs: mpsc::Receiver<Job>,
+    mut stop: watch::Receiver<bool>,
+) {
     let client = tokio::select! {
         client = schema_registry::connect_with_options(cluster, channel_options()) => client,
         _ = stop.wait_for(|stop| *stop) => return,

@@ -54,7 +54,10 @@ impl CacheAllowance {
         if self.bytes_until_sample == 0 {
             (self.free_bytes, self.displaced_bytes_max) = sample().map_or((0, 0), |usage| {
                 let reserve = usage.limit_bytes / FREE_RESERVE_DIVISOR;
-                (usage.free_bytes.saturating_sub(reserve), usage.available_bytes / DISPLACEMENT_DIVISOR)
+                (
+                    usage.free_bytes.saturating_sub(reserve),
+                    usage.available_bytes / DISPLACEMENT_DIVISOR,
+                )
             });
             self.bytes_until_sample = SAMPLE_INTERVAL_BYTES;
         }
@@ -133,9 +136,19 @@ impl ColdReadPrefetcher {
 
     /// Queues a range and returns a future that completes when it has been read. Returns `None` during shutdown, in
     /// which case the connection reads the range itself.
-    pub fn prefetch(&self, file: &Arc<dyn SendFile>, position: u64, len: usize) -> Option<PrefetchFuture> {
+    pub fn prefetch(
+        &self,
+        file: &Arc<dyn SendFile>,
+        position: u64,
+        len: usize,
+    ) -> Option<PrefetchFuture> {
         let done = Arc::new(Notify::new());
-        let range = PrefetchRange { file: Arc::clone(file), position, len, read_completed: Arc::clone(&done) };
+        let range = PrefetchRange {
+            file: Arc::clone(file),
+            position,
+            len,
+            read_completed: Arc::clone(&done),
+        };
         let mut queue = self.queue.lock();
         if queue.is_closed {
             return None;
@@ -153,7 +166,9 @@ impl ColdReadPrefetcher {
     /// Reads one queued range. Returns false if there is none.
     pub fn read_next_range(&self) -> bool {
         let mut queue = self.queue.lock();
-        let Some(range) = queue.ranges.pop_front() else { return false };
+        let Some(range) = queue.ranges.pop_front() else {
+            return false;
+        };
         let has_more = !queue.ranges.is_empty();
         drop(queue);
         if has_more {
@@ -166,13 +181,20 @@ impl ColdReadPrefetcher {
     fn read_range(&self, range: PrefetchRange) {
         range.file.read_ahead(range.position, range.len);
         range.read_completed.notify_one();
-        if self.allowance.lock().admit(range.len as u64, self.memory_usage) {
+        if self
+            .allowance
+            .lock()
+            .admit(range.len as u64, self.memory_usage)
+        {
             return;
         }
         let mut prefetched = self.prefetched.lock();
         prefetched.bytes += range.len;
         prefetched.ranges.push_back(range);
-        let least = prefetched.ranges.len().saturating_sub(MAX_PREFETCHED_RANGES);
+        let least = prefetched
+            .ranges
+            .len()
+            .saturating_sub(MAX_PREFETCHED_RANGES);
         let behind = prefetched.remove_oldest(MAX_PREFETCHED_BYTES, least);
         drop(prefetched);
         behind.iter().for_each(PrefetchRange::evict_from_page_cache);
@@ -221,7 +243,9 @@ impl PrefetchedRanges {
             if self.bytes <= bytes_max && examined >= least {
                 break;
             }
-            let Some(range) = self.ranges.pop_front() else { break };
+            let Some(range) = self.ranges.pop_front() else {
+                break;
+            };
             if range.is_awaiting_send() {
                 self.ranges.push_back(range);
             } else {
@@ -250,7 +274,11 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     fn usage_mib(free: u64, available: u64) -> MemoryUsage {
-        MemoryUsage { limit_bytes: 1_600 * MIB, free_bytes: free * MIB, available_bytes: available * MIB }
+        MemoryUsage {
+            limit_bytes: 1_600 * MIB,
+            free_bytes: free * MIB,
+            available_bytes: available * MIB,
+        }
     }
 
     #[derive(Debug, Default)]
@@ -260,14 +288,18 @@ mod tests {
     }
 
     impl SendFile for UncachedFile {
-        fn with_fd(&self, _: &mut dyn FnMut(BorrowedFd<'_>) -> io::Result<usize>) -> Option<io::Result<usize>> {
+        fn with_fd(
+            &self,
+            _: &mut dyn FnMut(BorrowedFd<'_>) -> io::Result<usize>,
+        ) -> Option<io::Result<usize>> {
             None
         }
         fn is_in_memory(&self, position: u64, len: usize) -> bool {
             position + len as u64 <= self.read_end.load(Ordering::Acquire)
         }
         fn read_ahead(&self, position: u64, len: usize) {
-            self.read_end.store(position + len as u64, Ordering::Release);
+            self.read_end
+                .store(position + len as u64, Ordering::Release);
         }
         fn evict_from_cache(&self, position: u64, _: usize) {
             self.evicted_positions.lock().push(position);
@@ -279,17 +311,33 @@ mod tests {
 
     #[test]
     fn prefetch_completes_only_after_range_is_in_page_cache() {
-        let (reads, file) = (ColdReadPrefetcher::new(|| None), Arc::new(UncachedFile::default()));
+        let (reads, file) = (
+            ColdReadPrefetcher::new(|| None),
+            Arc::new(UncachedFile::default()),
+        );
         let sent: Arc<dyn SendFile> = Arc::clone(&file) as Arc<dyn SendFile>;
-        let mut waits: Vec<_> = (0..3).map(|at| reads.prefetch(&sent, at * 100, 100).unwrap()).collect();
+        let mut waits: Vec<_> = (0..3)
+            .map(|at| reads.prefetch(&sent, at * 100, 100).unwrap())
+            .collect();
         let mut cx = Context::from_waker(Waker::noop());
-        assert!(waits.iter_mut().all(|wait| wait.as_mut().poll(&mut cx).is_pending()));
+        assert!(
+            waits
+                .iter_mut()
+                .all(|wait| wait.as_mut().poll(&mut cx).is_pending())
+        );
         assert!(!file.is_in_memory(0, 300));
         while reads.read_next_range() {}
         reads.close();
-        assert!(waits.iter_mut().all(|wait| matches!(wait.as_mut().poll(&mut cx), Poll::Ready(()))));
+        assert!(
+            waits
+                .iter_mut()
+                .all(|wait| matches!(wait.as_mut().poll(&mut cx), Poll::Ready(())))
+        );
         assert!(file.is_in_memory(0, 300));
-        assert!(reads.prefetch(&sent, 0, 1).is_none(), "prefetch should return None after close");
+        assert!(
+            reads.prefetch(&sent, 0, 1).is_none(),
+            "prefetch should return None after close"
+        );
     }
 
     /// A file whose reads block. Each read passes a sender to the test, and returns when that sender is dropped.
@@ -297,7 +345,10 @@ mod tests {
     struct BlockingFile(SyncSender<SyncSender<()>>);
 
     impl SendFile for BlockingFile {
-        fn with_fd(&self, _: &mut dyn FnMut(BorrowedFd<'_>) -> io::Result<usize>) -> Option<io::Result<usize>> {
+        fn with_fd(
+            &self,
+            _: &mut dyn FnMut(BorrowedFd<'_>) -> io::Result<usize>,
+        ) -> Option<io::Result<usize>> {
             None
         }
         fn read_ahead(&self, _: u64, _: usize) {
@@ -312,12 +363,17 @@ mod tests {
 
     #[test]
     fn eight_threads_read_eight_ranges_concurrently() {
-        let (reads, (started, in_flight)) = (Arc::new(ColdReadPrefetcher::new(|| None)), sync_channel(8));
+        let (reads, (started, in_flight)) =
+            (Arc::new(ColdReadPrefetcher::new(|| None)), sync_channel(8));
         let file: Arc<dyn SendFile> = Arc::new(BlockingFile(started));
         (0..8).for_each(|at| drop(reads.prefetch(&file, at, 1)));
         let reader = Arc::clone(&reads);
-        reads.workers.start("cold-reads".to_owned(), 8, move || _ = reader.read_next_range());
-        let blocked: Vec<_> = (0..8).map(|_| in_flight.recv_timeout(Duration::from_secs(120)).unwrap()).collect();
+        reads.workers.start("cold-reads".to_owned(), 8, move || {
+            _ = reader.read_next_range()
+        });
+        let blocked: Vec<_> = (0..8)
+            .map(|_| in_flight.recv_timeout(Duration::from_secs(120)).unwrap())
+            .collect();
         drop(blocked);
         reads.close();
     }
@@ -336,7 +392,13 @@ mod tests {
 
     #[test]
     fn replay_stays_cached_while_memory_is_free() {
-        assert_eq!(replay(&ColdReadPrefetcher::new(|| Some(usage_mib(1_400, 1_500))), 1_200), 0);
+        assert_eq!(
+            replay(
+                &ColdReadPrefetcher::new(|| Some(usage_mib(1_400, 1_500))),
+                1_200
+            ),
+            0
+        );
     }
 
     #[test]
@@ -358,12 +420,19 @@ mod tests {
             });
             kept += u64::from(is_kept);
         }
-        assert_eq!((kept, samples), (700, 100), "400 MiB are free above the reserve, and 300 MiB may be displaced");
+        assert_eq!(
+            (kept, samples),
+            (700, 100),
+            "400 MiB are free above the reserve, and 300 MiB may be displaced"
+        );
     }
 
     #[test]
     fn oldest_ranges_are_evicted_unless_waiting_to_be_sent() {
-        let (reads, file) = (ColdReadPrefetcher::new(|| None), Arc::new(UncachedFile::default()));
+        let (reads, file) = (
+            ColdReadPrefetcher::new(|| None),
+            Arc::new(UncachedFile::default()),
+        );
         let sent: Arc<dyn SendFile> = Arc::clone(&file) as Arc<dyn SendFile>;
         let range = MAX_PREFETCHED_BYTES / 4;
         let prefetch = |at: usize| {
@@ -373,7 +442,10 @@ mod tests {
         };
         let slow = prefetch(0);
         (1..4).for_each(|at| drop(prefetch(at)));
-        assert!(file.evicted_positions.lock().is_empty(), "nothing should be evicted up to the limit");
+        assert!(
+            file.evicted_positions.lock().is_empty(),
+            "nothing should be evicted up to the limit"
+        );
         (4..6).for_each(|at| drop(prefetch(at)));
         assert_eq!(
             *file.evicted_positions.lock(),

@@ -57,7 +57,8 @@ type SyncFunction<'f> = &'f dyn Fn(&[PendingLogSync]) -> Result<SyncMethod, Disk
 pub trait GroupCommitMember: Send + Sync {
     /// Returns the data that this partition needs synced, or `None` if there is none. Also clears the flag that marks
     /// the partition as queued, so that it can be queued again.
-    fn take_pending_sync(&self, committer: &Committer) -> Result<Option<PendingLogSync>, DiskError>;
+    fn take_pending_sync(&self, committer: &Committer)
+    -> Result<Option<PendingLogSync>, DiskError>;
     /// Called when the log has been synced to disk up to the end of the data that `ticket` covers.
     fn on_sync_complete(self: Arc<Self>, ticket: &PendingLogSync);
     /// Called when the disk has failed. The replica must be treated as having lost everything since the last successful
@@ -93,11 +94,20 @@ impl GroupCommit {
         let are_writes_durable = match self.outcome {
             Ok(SyncMethod::Declined) => false,
             Ok(SyncMethod::WalSyncedExceptDirs) => true,
-            Ok(SyncMethod::NothingToSync | SyncMethod::Files | SyncMethod::WalSynced) | Err(_) => return Vec::new(),
+            Ok(SyncMethod::NothingToSync | SyncMethod::Files | SyncMethod::WalSynced) | Err(_) => {
+                return Vec::new();
+            }
         };
-        let SelectedCommit { members, pending_syncs, .. } = &mut self.selected;
+        let SelectedCommit {
+            members,
+            pending_syncs,
+            ..
+        } = &mut self.selected;
         let mut unfinished = Vec::new();
-        for (member, mut ticket) in std::mem::take(members).into_iter().zip(std::mem::take(pending_syncs)) {
+        for (member, mut ticket) in std::mem::take(members)
+            .into_iter()
+            .zip(std::mem::take(pending_syncs))
+        {
             if are_writes_durable && ticket.dirs.is_empty() {
                 members.push(member);
                 pending_syncs.push(ticket);
@@ -126,7 +136,12 @@ impl Committer {
     /// Creates a `Committer` with an empty queue. The caller must call [`Committer::run`] on a thread to process the
     /// queue.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
-        Self { queue: Mutex::default(), wakeup: Condvar::new(), clock, oldest_commit: AtomicU64::new(0) }
+        Self {
+            queue: Mutex::default(),
+            wakeup: Condvar::new(),
+            clock,
+            oldest_commit: AtomicU64::new(0),
+        }
     }
 
     /// Queues `member` (a partition) to be synced to disk within [`LAG_MS_MAX`]. Use this for data that no request is
@@ -190,7 +205,8 @@ impl Committer {
 
     /// Releases the lock after a change, and wakes a thread if there is work that no other thread is about to take.
     fn unlock_and_wake(&self, mut queue: MutexGuard<'_, CommitQueue>) {
-        self.oldest_commit.store(queue.oldest_commit().unwrap_or(0), Ordering::Relaxed);
+        self.oldest_commit
+            .store(queue.oldest_commit().unwrap_or(0), Ordering::Relaxed);
         let (is_closing, wakes) = (queue.is_closing, queue.take_wakeup());
         drop(queue);
         if is_closing {
@@ -213,13 +229,16 @@ impl Committer {
         lost: &dyn Fn(&DiskError),
     ) {
         let mut queue = self.queue.lock();
-        if queue.is_shared_commit_running() || queue.last_commit_duration > INLINE_COMMIT_THRESHOLD {
+        if queue.is_shared_commit_running() || queue.last_commit_duration > INLINE_COMMIT_THRESHOLD
+        {
             drop(queue);
             return self.enqueue_all(members);
         }
         queue.dirty_members.extend(members);
         let now = self.now();
-        let Some(selected) = queue.select_shared(now) else { return };
+        let Some(selected) = queue.select_shared(now) else {
+            return;
+        };
         let mut commit = self.begin(queue, selected, now);
         commit.sync(sync);
         self.finish_commit(commit, lost);
@@ -230,7 +249,9 @@ impl Committer {
     /// thread needlessly.
     pub fn set_timer(&self, at: MonotonicTime, member: Arc<dyn GroupCommitMember>) {
         let mut queue = self.queue.lock();
-        queue.timers.retain(|(_, known)| !Arc::ptr_eq(known, &member));
+        queue
+            .timers
+            .retain(|(_, known)| !Arc::ptr_eq(known, &member));
         queue.timers.push((at, member));
         self.unlock_and_wake(queue);
     }
@@ -320,10 +341,15 @@ impl Committer {
     pub fn start_commit(&self) -> Option<GroupCommit> {
         let (mut queue, now) = (self.queue.lock(), self.now());
         let is_closing = queue.is_closing;
-        let due: Vec<_> = queue.timers.extract_if(.., |(at, _)| *at <= now || is_closing).collect();
+        let due: Vec<_> = queue
+            .timers
+            .extract_if(.., |(at, _)| *at <= now || is_closing)
+            .collect();
         if !due.is_empty() {
             queue.threads.is_inspection_pending = true;
-            MutexGuard::unlocked(&mut queue, || due.into_iter().for_each(|(at, member)| member.on_timer(at)));
+            MutexGuard::unlocked(&mut queue, || {
+                due.into_iter().for_each(|(at, member)| member.on_timer(at))
+            });
         }
         queue.threads.is_inspection_pending = false;
         let selected = queue.select(now)?;
@@ -331,10 +357,23 @@ impl Committer {
     }
 
     /// Releases the lock, and prepares the `selected` commit to be synced.
-    fn begin(&self, queue: MutexGuard<'_, CommitQueue>, selected: SelectedCommit, now: MonotonicTime) -> GroupCommit {
-        let outcome = queue.failure.clone().map_or(Ok(SyncMethod::NothingToSync), Err);
+    fn begin(
+        &self,
+        queue: MutexGuard<'_, CommitQueue>,
+        selected: SelectedCommit,
+        now: MonotonicTime,
+    ) -> GroupCommit {
+        let outcome = queue
+            .failure
+            .clone()
+            .map_or(Ok(SyncMethod::NothingToSync), Err);
         self.unlock_and_wake(queue);
-        let mut commit = GroupCommit { selected, bytes: 0, outcome, started_at: now };
+        let mut commit = GroupCommit {
+            selected,
+            bytes: 0,
+            outcome,
+            started_at: now,
+        };
         if commit.outcome.is_ok() && commit.selected.kind != CommitKind::Separate {
             self.collect_pending_syncs(&mut commit);
         }
@@ -344,7 +383,12 @@ impl Committer {
     /// Asks each member of `commit` for the data that it needs synced, and passes large writes on to separate commits.
     /// If that leaves nothing, `commit` becomes one of those, which saves a thread switch.
     fn collect_pending_syncs(&self, commit: &mut GroupCommit) {
-        let GroupCommit { selected, bytes, outcome, .. } = commit;
+        let GroupCommit {
+            selected,
+            bytes,
+            outcome,
+            ..
+        } = commit;
         let mut candidates = std::mem::take(&mut selected.members).into_iter();
         let (mut clean, mut large) = (Vec::new(), Vec::new());
         while *bytes < MAX_SHARED_COMMIT_BYTES
@@ -374,7 +418,9 @@ impl Committer {
         clean.iter().for_each(|member| queue.release(member));
         queue.put_back(candidates.collect());
         let has_only_large = selected.members.is_empty() && !large.is_empty();
-        large.into_iter().for_each(|(member, ticket)| queue.push_separate(member, ticket));
+        large
+            .into_iter()
+            .for_each(|(member, ticket)| queue.push_separate(member, ticket));
         if has_only_large && let Some(separate) = queue.select_separate() {
             queue.end(selected.id);
             *selected = separate;
@@ -391,8 +437,18 @@ impl Committer {
     /// Implements [`Committer::finish_commit`]. `is_own_thread` is set if the caller inspects the queue next.
     fn finish(&self, mut commit: GroupCommit, lost: &dyn Fn(&DiskError), is_own_thread: bool) {
         let unfinished = commit.take_unfinished();
-        let GroupCommit { selected, bytes, outcome, started_at } = commit;
-        let SelectedCommit { id, kind, members, pending_syncs } = selected;
+        let GroupCommit {
+            selected,
+            bytes,
+            outcome,
+            started_at,
+        } = commit;
+        let SelectedCommit {
+            id,
+            kind,
+            members,
+            pending_syncs,
+        } = selected;
         let mut queue = self.queue.lock();
         if let Err(error) = outcome {
             queue.failure.get_or_insert(error);
@@ -409,7 +465,9 @@ impl Committer {
         } else if kind == CommitKind::Shared && is_own_thread && unfinished.is_empty() {
             queue.threads.is_inspection_pending = true;
         }
-        unfinished.into_iter().for_each(|(member, ticket)| queue.push_separate(member, ticket));
+        unfinished
+            .into_iter()
+            .for_each(|(member, ticket)| queue.push_separate(member, ticket));
         self.unlock_and_wake(queue);
         // The commit succeeds only if the log directory has never had a disk error, whether in this sync or elsewhere.
         // After any error, a successful sync no longer proves that the data is durable.
@@ -422,7 +480,9 @@ impl Committer {
         if !was_reported {
             lost(&error);
         }
-        members.iter().for_each(|member| member.on_disk_failure(self, &error));
+        members
+            .iter()
+            .for_each(|member| member.on_disk_failure(self, &error));
     }
 }
 

@@ -18,7 +18,10 @@ pub struct PendingDeletions {
 impl PendingDeletions {
     /// Creates an empty queue.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
-        Self { clock, pending: Mutex::default() }
+        Self {
+            clock,
+            pending: Mutex::default(),
+        }
     }
 
     /// Schedules the removal of files that were just renamed for deletion.
@@ -42,8 +45,9 @@ impl PendingDeletions {
     /// for the next startup.
     pub fn remove_due(&self, dir: &LogDir, has_space: bool, should_continue: &dyn Fn() -> bool) {
         let now = self.clock.monotonic();
-        let is_due =
-            |(due, deletion): &mut (MonotonicTime, DelayedDeletion)| *due <= now || (!has_space && !deletion.is_read());
+        let is_due = |(due, deletion): &mut (MonotonicTime, DelayedDeletion)| {
+            *due <= now || (!has_space && !deletion.is_read())
+        };
         let due: Vec<_> = self.pending.lock().extract_if(.., is_due).collect();
         // The removals are not synced to disk here. The next sync of a partition makes the completed removals durable.
         // If a crash undoes a removal, the next startup removes the files again.

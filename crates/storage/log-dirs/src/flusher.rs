@@ -84,7 +84,11 @@ impl Flusher {
     /// Requests [`FlushTasks::continue_pass`] if a pass is in progress and its next batch is due.
     pub fn request_due_batch(&self, now: MonotonicTime) {
         let mut state = self.state.lock();
-        if state.pass.as_ref().is_some_and(|pass| pass.next_batch_at <= now) {
+        if state
+            .pass
+            .as_ref()
+            .is_some_and(|pass| pass.next_batch_at <= now)
+        {
             state.tasks.continue_pass = true;
             self.wakeup.notify_one();
         }
@@ -125,24 +129,39 @@ impl Flusher {
     pub fn start_pass(&self, logs: Vec<WriteAheadKey>, now: MonotonicTime, duration: Duration) {
         let mut state = self.state.lock();
         if state.pass.is_none() {
-            state.idle_passes = if logs.is_empty() { state.idle_passes + 1 } else { 0 };
+            state.idle_passes = if logs.is_empty() {
+                state.idle_passes + 1
+            } else {
+                0
+            };
             let batches = u32::try_from(logs.len().div_ceil(FLUSH_BATCH_LOGS)).unwrap_or(u32::MAX);
             let batch_interval = duration / batches.max(1);
-            state.pass = Some(FlushPass { remaining_logs: logs, batch_interval, next_batch_at: now });
+            state.pass = Some(FlushPass {
+                remaining_logs: logs,
+                batch_interval,
+                next_batch_at: now,
+            });
         }
     }
 
     /// Returns the next batch of the pass in progress, if it is due.
     pub fn take_due_batch(&self, now: MonotonicTime) -> Option<FlushBatch> {
         let mut state = self.state.lock();
-        let pass = state.pass.as_mut().filter(|pass| pass.next_batch_at <= now)?;
+        let pass = state
+            .pass
+            .as_mut()
+            .filter(|pass| pass.next_batch_at <= now)?;
         pass.next_batch_at = pass.next_batch_at.plus(pass.batch_interval);
         let remaining = pass.remaining_logs.len().saturating_sub(FLUSH_BATCH_LOGS);
         let logs = pass.remaining_logs.split_off(remaining);
         if remaining == 0 {
             state.pass = None;
         }
-        Some(FlushBatch { logs, is_last: remaining == 0, idle_passes: state.idle_passes })
+        Some(FlushBatch {
+            logs,
+            is_last: remaining == 0,
+            idle_passes: state.idle_passes,
+        })
     }
 
     /// Makes [`Flusher::run`] return. Pending tasks are left to the shutdown sequence.
@@ -177,7 +196,10 @@ impl Flusher {
         let waiters = std::mem::take(&mut state.checkpoint_waiters);
         drop(state);
         if std::mem::take(&mut tasks.checkpoint_log_start_offsets) {
-            let done = carry_out(FlushTasks { checkpoint_log_start_offsets: true, ..FlushTasks::default() });
+            let done = carry_out(FlushTasks {
+                checkpoint_log_start_offsets: true,
+                ..FlushTasks::default()
+            });
             for waiter in waiters {
                 let _unheard = waiter.send(done);
             }
@@ -203,22 +225,42 @@ mod tests {
     #[test]
     fn pass_is_spread_over_its_duration_in_batches() {
         let flusher = Flusher::default();
-        let key = |index: usize| WriteAheadKey { dir_name: format!("t-{index}").into(), topic_id: Uuid(1) };
-        flusher.start_pass((0..2 * FLUSH_BATCH_LOGS + 1).map(key).collect(), at_second(0), Duration::from_secs(30));
+        let key = |index: usize| WriteAheadKey {
+            dir_name: format!("t-{index}").into(),
+            topic_id: Uuid(1),
+        };
+        flusher.start_pass(
+            (0..2 * FLUSH_BATCH_LOGS + 1).map(key).collect(),
+            at_second(0),
+            Duration::from_secs(30),
+        );
         flusher.start_pass(Vec::new(), at_second(0), Duration::ZERO);
         let batches = Mutex::new(Vec::new());
         for second in 0..60 {
             flusher.request_due_batch(at_second(second));
             flusher.run_once(|_| {
-                let batch = flusher.take_due_batch(at_second(second)).expect("a requested batch should be due");
-                batches.lock().push((second, batch.logs.len(), batch.is_last));
+                let batch = flusher
+                    .take_due_batch(at_second(second))
+                    .expect("a requested batch should be due");
+                batches
+                    .lock()
+                    .push((second, batch.logs.len(), batch.is_last));
                 true
             });
         }
-        assert_eq!(*batches.lock(), [(0, FLUSH_BATCH_LOGS, false), (10, FLUSH_BATCH_LOGS, false), (20, 1, true)]);
+        assert_eq!(
+            *batches.lock(),
+            [
+                (0, FLUSH_BATCH_LOGS, false),
+                (10, FLUSH_BATCH_LOGS, false),
+                (20, 1, true)
+            ]
+        );
         for idle_passes in 1..=2 {
             flusher.start_pass(Vec::new(), at_second(60), Duration::from_secs(30));
-            let batch = flusher.take_due_batch(at_second(60)).expect("an empty pass should have one batch");
+            let batch = flusher
+                .take_due_batch(at_second(60))
+                .expect("an empty pass should have one batch");
             assert_eq!((batch.is_last, batch.idle_passes), (true, idle_passes));
         }
     }
@@ -230,8 +272,16 @@ mod tests {
         let receivers = Mutex::new([(); 500].map(|()| flusher.request_log_start_checkpoint()));
         let calls = Mutex::new(Vec::new());
         flusher.run_once(|tasks| {
-            let notified = receivers.lock().iter_mut().filter_map(|receiver| receiver.try_recv().ok()).count();
-            calls.lock().push((tasks.checkpoint_log_start_offsets, tasks.checkpoint, notified));
+            let notified = receivers
+                .lock()
+                .iter_mut()
+                .filter_map(|receiver| receiver.try_recv().ok())
+                .count();
+            calls.lock().push((
+                tasks.checkpoint_log_start_offsets,
+                tasks.checkpoint,
+                notified,
+            ));
             true
         });
         assert_eq!(*calls.lock(), [(true, false, 0), (false, true, 500)]);

@@ -6,8 +6,8 @@ use crate::stall::{DiskOperations, OperationTracker};
 use crate::{Committer, DiskSpaceBudget, Flusher, PendingDeletions};
 use parking_lot::Mutex;
 use partition_log::{
-    CheckpointDelta, CheckpointUpdate, DiskError, DiskSpace, LogDir, LogError, OffsetCheckpoint, WriteAheadKey,
-    WriteAheadLog, checkpoint_name,
+    CheckpointDelta, CheckpointUpdate, DiskError, DiskSpace, LogDir, LogError, OffsetCheckpoint,
+    WriteAheadKey, WriteAheadLog, checkpoint_name,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -61,7 +61,12 @@ const CHECKPOINTS_WITHOUT_TOPIC_ID: [&str; 4] = [
 impl LogDirHandle {
     /// Creates the handle for `dir` and its `write_ahead` file. `reserve_bytes` is the size of the disk reserve; see
     /// [`DiskSpaceBudget`].
-    pub fn new(dir: LogDir, clock: Arc<dyn Clock>, write_ahead: WriteAheadLog, reserve_bytes: i64) -> Self {
+    pub fn new(
+        dir: LogDir,
+        clock: Arc<dyn Clock>,
+        write_ahead: WriteAheadLog,
+        reserve_bytes: i64,
+    ) -> Self {
         let space_budget = Arc::new(DiskSpaceBudget::new(reserve_bytes));
         Self {
             wal: Arc::new(write_ahead.with_growth_limit(Arc::clone(&space_budget) as _)),
@@ -122,10 +127,16 @@ impl LogDirHandle {
         for name in CHECKPOINTS_WITHOUT_TOPIC_ID {
             // Purge every removed partition, not just `tp`. Otherwise, recreating a topic with 10,000 partitions would
             // rewrite the file 10,000 times.
-            let Some(removed) = all_removed.get(name).filter(|removed| removed.contains(tp)) else { continue };
-            let mut checkpoint = OffsetCheckpoint::load(self.dir.disk().as_ref(), &self.dir.path().join(name))?;
+            let Some(removed) = all_removed.get(name).filter(|removed| removed.contains(tp)) else {
+                continue;
+            };
+            let mut checkpoint =
+                OffsetCheckpoint::load(self.dir.disk().as_ref(), &self.dir.path().join(name))?;
             if name == checkpoint_name::HIGH_WATERMARK {
-                self.high_watermark_delta.lock().iter().for_each(|delta| delta.apply_to(&mut checkpoint));
+                self.high_watermark_delta
+                    .lock()
+                    .iter()
+                    .for_each(|delta| delta.apply_to(&mut checkpoint));
             }
             let len_before = checkpoint.0.len();
             checkpoint.0.retain(|tp, _| !removed.contains(tp));
@@ -141,7 +152,14 @@ impl LogDirHandle {
     /// Invalidates the write-ahead entries of a partition that has left this directory. The partition may return with
     /// the same directory name and topic ID, and crash recovery must not replay the old records into it.
     pub fn invalidate_wal(&self, tp: &TopicPartition, topic_id: Uuid) -> Result<(), DiskError> {
-        self.wal.record_truncation(&WriteAheadKey { dir_name: tp.to_string().into(), topic_id }, Offset::ZERO, 0)
+        self.wal.record_truncation(
+            &WriteAheadKey {
+                dir_name: tp.to_string().into(),
+                topic_id,
+            },
+            Offset::ZERO,
+            0,
+        )
     }
 
     /// Calls `build` to collect the offsets of the current partitions, and writes them to the checkpoint file `name`.
@@ -180,12 +198,17 @@ impl LogDirHandle {
         let advanced = collect();
         let is_valid = !self.wal.changes().take_high_watermarks_invalid();
         let mut delta = self.high_watermark_delta.lock();
-        match delta.as_mut().filter(|_| is_valid).map(|delta| delta.on_interval(advanced)) {
+        match delta
+            .as_mut()
+            .filter(|_| is_valid)
+            .map(|delta| delta.on_interval(advanced))
+        {
             None | Some(CheckpointUpdate::Full) => Ok(false),
             Some(CheckpointUpdate::Nothing) => Ok(true),
-            Some(CheckpointUpdate::Delta(entries)) => {
-                self.dir.store_checkpoint(checkpoint_name::HIGH_WATERMARK_DELTA, entries).map(|()| true)
-            }
+            Some(CheckpointUpdate::Delta(entries)) => self
+                .dir
+                .store_checkpoint(checkpoint_name::HIGH_WATERMARK_DELTA, entries)
+                .map(|()| true),
         }
     }
 
@@ -196,7 +219,12 @@ impl LogDirHandle {
         }
         if let Some(space) = self.disk_space() {
             let now = self.clock.monotonic();
-            self.space_monitor.lock().on_measured(now, &self.dir, &self.space_budget, space.usable_bytes);
+            self.space_monitor.lock().on_measured(
+                now,
+                &self.dir,
+                &self.space_budget,
+                space.usable_bytes,
+            );
         }
     }
 
@@ -221,7 +249,10 @@ impl LogDirHandle {
 
     /// Passes through the result of an operation on this log directory. If the result is a disk error, takes the whole
     /// directory offline.
-    pub fn mark_offline_on_disk_error<T>(&self, done: Result<T, impl Into<LogError>>) -> Result<T, LogError> {
+    pub fn mark_offline_on_disk_error<T>(
+        &self,
+        done: Result<T, impl Into<LogError>>,
+    ) -> Result<T, LogError> {
         done.map_err(Into::into).inspect_err(|error| {
             if let LogError::Disk(error) = error {
                 self.report_failure(error);
@@ -265,7 +296,9 @@ impl LogDirHandle {
 #[cfg(test)]
 mod tests {
     use super::LogDirHandle;
-    use partition_log::{Disk, FaultyMemDisk, LogDir, OffsetCheckpoint, WriteAheadLog, checkpoint_name};
+    use partition_log::{
+        Disk, FaultyMemDisk, LogDir, OffsetCheckpoint, WriteAheadLog, checkpoint_name,
+    };
     use std::path::Path;
     use std::sync::Arc;
     use test_util::ManualClock;
@@ -287,10 +320,16 @@ mod tests {
         // A smaller checkpoint would have no delta.
         let base = || OffsetCheckpoint((0..1_000).map(|index| (tp(index), Offset(3))).collect());
         handle.store_checkpoint(name, base).unwrap();
-        assert!(handle.store_high_watermark_delta(|| vec![(tp(0), Offset(7))]).unwrap());
+        assert!(
+            handle
+                .store_high_watermark_delta(|| vec![(tp(0), Offset(7))])
+                .unwrap()
+        );
         handle.mark_partition_removed(&tp(1));
         handle.purge_stale_checkpoints(&tp(1)).unwrap();
-        let stored = OffsetCheckpoint::load(handle.dir.disk().as_ref(), &handle.dir.path().join(name)).unwrap();
+        let stored =
+            OffsetCheckpoint::load(handle.dir.disk().as_ref(), &handle.dir.path().join(name))
+                .unwrap();
         let offsets = [0, 1, 2].map(|index| stored.0.get(&tp(index)).copied());
         assert_eq!(offsets, [Some(Offset(7)), None, Some(Offset(3))]);
     }
@@ -298,10 +337,15 @@ mod tests {
     #[test]
     fn partition_is_forgotten_once_the_cleaner_checkpoint_omits_it() {
         let handle = new_handle();
-        let all = [TopicPartition::new("deleted", 0), TopicPartition::new("kept", 0)];
+        let all = [
+            TopicPartition::new("deleted", 0),
+            TopicPartition::new("kept", 0),
+        ];
         handle.mark_partitions_compacted(all.iter());
         let checkpoint = || OffsetCheckpoint([(all[1].clone(), Offset(5))].into());
-        handle.store_checkpoint(checkpoint_name::CLEANER_CHECKPOINT_FILE, checkpoint).unwrap();
+        handle
+            .store_checkpoint(checkpoint_name::CLEANER_CHECKPOINT_FILE, checkpoint)
+            .unwrap();
         assert!(handle.compacted_partitions.lock().iter().eq(&all[1..]));
     }
 }

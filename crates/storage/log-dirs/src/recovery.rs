@@ -54,21 +54,31 @@ impl RecoveryProgress {
     pub fn add_logs(&self, logs: usize) {
         let logs = u64::try_from(logs).unwrap_or(u64::MAX);
         self.logs.fetch_add(logs, Ordering::Relaxed);
-        self.metrics.remaining_logs_to_recover.add(i64::try_from(logs).unwrap_or(i64::MAX));
+        self.metrics
+            .remaining_logs_to_recover
+            .add(i64::try_from(logs).unwrap_or(i64::MAX));
     }
 
     /// Records that the recovery of one log has finished or failed.
     pub fn record_log_done(&self, recovery: &RecoveryStats) {
         self.recovered_log_count.fetch_add(1, Ordering::Relaxed);
-        self.truncated_bytes.fetch_add(recovery.truncated_bytes, Ordering::Relaxed);
+        self.truncated_bytes
+            .fetch_add(recovery.truncated_bytes, Ordering::Relaxed);
         self.metrics.remaining_logs_to_recover.add(-1);
         self.log_if_due();
     }
 
     /// Returns a one-line status for the readiness probe.
     pub fn status_line(&self) -> String {
-        let (logs, done) = (self.logs.load(Ordering::Relaxed), self.recovered_log_count.load(Ordering::Relaxed));
-        if done < logs { format!("recovering {done} of {logs} logs") } else { "starting".to_owned() }
+        let (logs, done) = (
+            self.logs.load(Ordering::Relaxed),
+            self.recovered_log_count.load(Ordering::Relaxed),
+        );
+        if done < logs {
+            format!("recovering {done} of {logs} logs")
+        } else {
+            "starting".to_owned()
+        }
     }
 
     /// Logs a summary if any log needed recovery.
@@ -78,22 +88,35 @@ impl RecoveryProgress {
             return;
         }
         let elapsed_ms = self.clock.monotonic().since(self.started_at).as_millis();
-        let (walked_bytes, truncated_bytes) =
-            (self.scanned_bytes.load(Ordering::Relaxed), self.truncated_bytes.load(Ordering::Relaxed));
-        tracing::info!(logs, walked_bytes, truncated_bytes, elapsed_ms, "recovered logs after an unclean shutdown");
+        let (walked_bytes, truncated_bytes) = (
+            self.scanned_bytes.load(Ordering::Relaxed),
+            self.truncated_bytes.load(Ordering::Relaxed),
+        );
+        tracing::info!(
+            logs,
+            walked_bytes,
+            truncated_bytes,
+            elapsed_ms,
+            "recovered logs after an unclean shutdown"
+        );
     }
 
     fn log_if_due(&self) {
         let now = self.clock.monotonic();
         // Skip logging if another thread holds the lock, because that thread will log the progress message if one is
         // due.
-        let Some(mut next) = self.next_log_at.try_lock() else { return };
+        let Some(mut next) = self.next_log_at.try_lock() else {
+            return;
+        };
         if now < *next {
             return;
         }
         *next = now.plus_millis(PROGRESS_LOG_INTERVAL_MS);
         drop(next);
-        let (logs, done) = (self.logs.load(Ordering::Relaxed), self.recovered_log_count.load(Ordering::Relaxed));
+        let (logs, done) = (
+            self.logs.load(Ordering::Relaxed),
+            self.recovered_log_count.load(Ordering::Relaxed),
+        );
         let segments_left = self.metrics.remaining_segments_to_recover.get();
         let walked_bytes = self.scanned_bytes.load(Ordering::Relaxed);
         tracing::info!(done, logs, segments_left, walked_bytes, "recovering logs");
@@ -107,7 +130,9 @@ impl RecoveryListener for RecoveryProgress {
 
     fn on_bytes_scanned(&self, bytes: u64) {
         let before = self.scanned_bytes.fetch_add(bytes, Ordering::Relaxed);
-        if before / PROGRESS_CHECK_INTERVAL_BYTES != (before + bytes) / PROGRESS_CHECK_INTERVAL_BYTES {
+        if before / PROGRESS_CHECK_INTERVAL_BYTES
+            != (before + bytes) / PROGRESS_CHECK_INTERVAL_BYTES
+        {
             self.log_if_due();
         }
     }
@@ -130,7 +155,13 @@ mod tests {
         progress.add_remaining_segments(-4);
         assert_eq!(progress.status_line(), "recovering 1 of 3 logs");
         let metrics = progress.metrics();
-        assert_eq!((metrics.remaining_logs_to_recover.get(), metrics.remaining_segments_to_recover.get()), (2, 1));
+        assert_eq!(
+            (
+                metrics.remaining_logs_to_recover.get(),
+                metrics.remaining_segments_to_recover.get()
+            ),
+            (2, 1)
+        );
         progress.record_log_done(&RecoveryStats::default());
         progress.record_log_done(&RecoveryStats::default());
         assert_eq!(progress.status_line(), "starting");

@@ -16,19 +16,28 @@ pub struct SegmentFile {
 }
 
 impl SendFile for SegmentFile {
-    fn with_fd(&self, send: &mut dyn FnMut(BorrowedFd<'_>) -> io::Result<usize>) -> Option<io::Result<usize>> {
+    fn with_fd(
+        &self,
+        send: &mut dyn FnMut(BorrowedFd<'_>) -> io::Result<usize>,
+    ) -> Option<io::Result<usize>> {
         self.file.file_if_open()?.fd().map(send)
     }
 
     fn is_in_memory(&self, position: u64, len: usize) -> bool {
         // Report a removed file as being in memory. There is nothing to prefetch, and the send will fail immediately.
         position >= self.page_cache_start_position
-            || self.file.file_if_open().is_none_or(|file| file.is_in_page_cache(position, len))
+            || self
+                .file
+                .file_if_open()
+                .is_none_or(|file| file.is_in_page_cache(position, len))
     }
 
     fn read_ahead(&self, position: u64, len: usize) {
         // Ignore prefetch errors. The connection then reads the range itself and reports the error if it happens again.
-        let _ignored = self.file.file_if_open().map(|file| file.read_ahead(position, len));
+        let _ignored = self
+            .file
+            .file_if_open()
+            .map(|file| file.read_ahead(position, len));
     }
 
     fn evict_from_cache(&self, position: u64, len: usize) {

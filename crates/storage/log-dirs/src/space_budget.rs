@@ -129,10 +129,18 @@ impl DiskSpaceBudget {
         if self.reserve_bytes == 0 {
             return;
         }
-        let free_bytes = to_signed(usable_bytes).saturating_sub(self.unwritten_bytes.load(Ordering::Relaxed));
+        let free_bytes =
+            to_signed(usable_bytes).saturating_sub(self.unwritten_bytes.load(Ordering::Relaxed));
         self.free_bytes.store(free_bytes, Ordering::Relaxed);
-        let margin = if self.is_full() { self.resume_margin_bytes() } else { 0 };
-        self.is_full.store(free_bytes.saturating_sub(self.reserve_bytes) <= to_signed(margin), Ordering::Relaxed);
+        let margin = if self.is_full() {
+            self.resume_margin_bytes()
+        } else {
+            0
+        };
+        self.is_full.store(
+            free_bytes.saturating_sub(self.reserve_bytes) <= to_signed(margin),
+            Ordering::Relaxed,
+        );
     }
 
     /// Returns whether producers are rejected and followers pause.
@@ -146,7 +154,12 @@ impl DiskSpaceBudget {
         if divisor == 1 && self.is_full() {
             return 0;
         }
-        u64::try_from(self.free_bytes.load(Ordering::Relaxed).saturating_sub(self.reserve_bytes / divisor)).unwrap_or(0)
+        u64::try_from(
+            self.free_bytes
+                .load(Ordering::Relaxed)
+                .saturating_sub(self.reserve_bytes / divisor),
+        )
+        .unwrap_or(0)
     }
 
     /// Returns whether a paused writer has enough space to continue for a while.
@@ -163,7 +176,8 @@ impl DiskSpaceBudget {
     pub fn has_space(&self, writer: DiskWriter, bytes: u64) -> bool {
         let fits = self.available_bytes(writer) >= bytes.max(1);
         if !fits {
-            self.paused_writers.fetch_or(writer.bit(), Ordering::Relaxed);
+            self.paused_writers
+                .fetch_or(writer.bit(), Ordering::Relaxed);
         }
         fits
     }
@@ -199,21 +213,29 @@ impl DiskSpaceBudget {
 
     /// Subtracts `bytes` that were written after a call of [`DiskSpaceBudget::has_space`].
     pub fn record_write(&self, bytes: u64) {
-        self.free_bytes.fetch_sub(to_signed(bytes), Ordering::Relaxed);
+        self.free_bytes
+            .fetch_sub(to_signed(bytes), Ordering::Relaxed);
     }
 
     /// Claims `bytes` that `writer` will write over a longer time. Returns `None` if the writer must pause instead.
     pub fn try_reserve(&self, writer: DiskWriter, bytes: u64) -> Option<SpaceReservation<'_>> {
         self.try_claim(writer, bytes).then(|| {
-            self.unwritten_bytes.fetch_add(to_signed(bytes), Ordering::Relaxed);
-            SpaceReservation { budget: self, unwritten_bytes: to_signed(bytes) }
+            self.unwritten_bytes
+                .fetch_add(to_signed(bytes), Ordering::Relaxed);
+            SpaceReservation {
+                budget: self,
+                unwritten_bytes: to_signed(bytes),
+            }
         })
     }
 
     /// Returns the names of the writers that were denied space since the last call.
     pub(crate) fn take_paused_writers(&self) -> impl Iterator<Item = &'static str> {
         let bits = self.paused_writers.swap(0, Ordering::Relaxed);
-        DiskWriter::LOGGED.into_iter().filter(move |(writer, _)| bits & writer.bit() != 0).map(|(_, name)| name)
+        DiskWriter::LOGGED
+            .into_iter()
+            .filter(move |(writer, _)| bits & writer.bit() != 0)
+            .map(|(_, name)| name)
     }
 }
 
@@ -228,14 +250,20 @@ impl SpaceReservation<'_> {
     pub fn record_written(&mut self, bytes: u64) {
         let bytes = to_signed(bytes).min(self.unwritten_bytes);
         self.unwritten_bytes -= bytes;
-        self.budget.unwritten_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        self.budget
+            .unwritten_bytes
+            .fetch_sub(bytes, Ordering::Relaxed);
     }
 }
 
 impl Drop for SpaceReservation<'_> {
     fn drop(&mut self) {
-        self.budget.unwritten_bytes.fetch_sub(self.unwritten_bytes, Ordering::Relaxed);
-        self.budget.free_bytes.fetch_add(self.unwritten_bytes, Ordering::Relaxed);
+        self.budget
+            .unwritten_bytes
+            .fetch_sub(self.unwritten_bytes, Ordering::Relaxed);
+        self.budget
+            .free_bytes
+            .fetch_add(self.unwritten_bytes, Ordering::Relaxed);
     }
 }
 
@@ -252,13 +280,22 @@ mod tests {
     #[test]
     fn batches_that_would_use_reserved_space_are_rejected_until_space_is_freed() {
         let budget = DiskSpaceBudget::new(1_000);
-        assert!(budget.try_claim(Producer, 1 << 40), "claims should succeed before the first measurement");
+        assert!(
+            budget.try_claim(Producer, 1 << 40),
+            "claims should succeed before the first measurement"
+        );
         budget.update(1_500);
         assert!(budget.try_claim(Producer, 400) && budget.try_claim(Follower, 100));
-        assert_eq!(budget.claim(Producer, 1).map_err(|error| error.code), Err(ErrorCode::KafkaStorageError));
+        assert_eq!(
+            budget.claim(Producer, 1).map_err(|error| error.code),
+            Err(ErrorCode::KafkaStorageError)
+        );
         assert!(budget.is_full());
         budget.update(1_050);
-        assert!(!budget.try_claim(Producer, 0) && !budget.can_resume(Follower), "resuming should need a margin");
+        assert!(
+            !budget.try_claim(Producer, 0) && !budget.can_resume(Follower),
+            "resuming should need a margin"
+        );
         budget.update(5_000);
         assert!(budget.can_resume(Follower) && budget.try_claim(Producer, 4_000));
     }
@@ -270,7 +307,10 @@ mod tests {
         let budget = DiskSpaceBudget::new(1_000);
         budget.update(1_500);
         assert!(!budget.try_claim(Producer, 501));
-        assert!(!budget.try_claim(Producer, 100), "a batch that fits should be rejected after an earlier rejection");
+        assert!(
+            !budget.try_claim(Producer, 100),
+            "a batch that fits should be rejected after an earlier rejection"
+        );
         budget.update(1_500);
         assert!(budget.try_claim(Producer, 100));
     }
@@ -280,9 +320,15 @@ mod tests {
         let budget = DiskSpaceBudget::new(800);
         budget.update(900);
         let writers = [Follower, Compaction, InternalTopic, MetadataSnapshot];
-        assert_eq!(writers.map(|writer| budget.available_bytes(writer)), [100, 500, 700, 800]);
+        assert_eq!(
+            writers.map(|writer| budget.available_bytes(writer)),
+            [100, 500, 700, 800]
+        );
         assert!(!budget.try_claim(Compaction, 501) && !budget.is_full());
-        assert_eq!(budget.take_paused_writers().collect::<Vec<_>>(), ["compaction"]);
+        assert_eq!(
+            budget.take_paused_writers().collect::<Vec<_>>(),
+            ["compaction"]
+        );
         assert_eq!(budget.take_paused_writers().count(), 0);
     }
 
@@ -290,7 +336,9 @@ mod tests {
     fn reservation_outlasts_measurements_and_is_not_counted_twice() {
         let budget = DiskSpaceBudget::new(1_000);
         budget.update(2_000);
-        let mut reservation = budget.try_reserve(Compaction, 600).expect("the reservation should fit");
+        let mut reservation = budget
+            .try_reserve(Compaction, 600)
+            .expect("the reservation should fit");
         budget.update(2_000);
         assert_eq!(budget.available_bytes(Producer), 400);
         reservation.record_written(200);

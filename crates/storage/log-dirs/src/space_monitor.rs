@@ -34,8 +34,10 @@ impl SpaceMonitor {
         budget.update(usable_bytes);
         self.refill_emergency_space(dir, budget);
         let (dir, reserve_bytes) = (dir.path().display(), budget.reserve_bytes());
-        if (was_full || budget.is_full()) && !self.is_logged_as_full && now >= self.next_full_log_at {
-            (self.is_logged_as_full, self.next_full_log_at) = (true, now.plus_millis(FULL_LOG_INTERVAL_MS));
+        if (was_full || budget.is_full()) && !self.is_logged_as_full && now >= self.next_full_log_at
+        {
+            (self.is_logged_as_full, self.next_full_log_at) =
+                (true, now.plus_millis(FULL_LOG_INTERVAL_MS));
             tracing::error!(%dir, usable_bytes, reserve_bytes, "disk nearly full; rejecting produce requests until space is freed");
         }
         if !budget.is_full() && std::mem::take(&mut self.is_logged_as_full) {
@@ -51,7 +53,10 @@ impl SpaceMonitor {
         let bytes = EMERGENCY_BYTES_MAX.min(budget.reserve_bytes() / 16);
         self.has_emergency_space &= !budget.is_full();
         // Wait for twice the size, so that the allocation does not make the disk full again.
-        if self.has_emergency_space || bytes == 0 || budget.available_bytes(DiskWriter::Producer) < 2 * bytes {
+        if self.has_emergency_space
+            || bytes == 0
+            || budget.available_bytes(DiskWriter::Producer) < 2 * bytes
+        {
             return;
         }
         self.has_emergency_space = true;

@@ -109,22 +109,40 @@ impl StallDetector {
         let slow_threshold = self.timeout / 4;
         // A long gap between samples means that the whole process was paused, which is not the disk's fault.
         let elapsed = elapsed.min(slow_threshold);
-        for ((duration, before), now) in self.durations.iter_mut().zip(self.operations.0).zip(operations.0) {
-            *duration = if now.is_some() && now == before { *duration + elapsed } else { Duration::ZERO };
+        for ((duration, before), now) in self
+            .durations
+            .iter_mut()
+            .zip(self.operations.0)
+            .zip(operations.0)
+        {
+            *duration = if now.is_some() && now == before {
+                *duration + elapsed
+            } else {
+                Duration::ZERO
+            };
         }
         self.operations = operations;
         let longest = self.durations[0].max(self.durations[1]);
         let is_slow = longest >= slow_threshold;
-        self.since_slow = if is_slow { Duration::ZERO } else { self.since_slow + elapsed };
+        self.since_slow = if is_slow {
+            Duration::ZERO
+        } else {
+            self.since_slow + elapsed
+        };
         if !self.is_stalled() {
             self.since_previous_stall = self.since_previous_stall.saturating_add(elapsed);
         }
-        let is_repeated = self.since_previous_stall < self.timeout.saturating_mul(REPEAT_WINDOW_TIMEOUTS);
+        let is_repeated =
+            self.since_previous_stall < self.timeout.saturating_mul(REPEAT_WINDOW_TIMEOUTS);
         let (state, event) = match self.state {
             DiskState::Healthy if is_slow => (DiskState::Slow, Some(StallEvent::Slow)),
             DiskState::Slow if !is_slow => (DiskState::Healthy, None),
-            DiskState::Slow if longest >= self.timeout => (DiskState::Stalled, Some(StallEvent::Stalled)),
-            DiskState::Stalled if !is_slow && (!is_repeated || self.since_slow >= self.timeout / 2) => {
+            DiskState::Slow if longest >= self.timeout => {
+                (DiskState::Stalled, Some(StallEvent::Stalled))
+            }
+            DiskState::Stalled
+                if !is_slow && (!is_repeated || self.since_slow >= self.timeout / 2) =>
+            {
                 self.since_previous_stall = Duration::ZERO;
                 (DiskState::Healthy, Some(StallEvent::Recovered))
             }
@@ -151,7 +169,10 @@ mod tests {
         for secs in operation_secs {
             tracker.track(|| {
                 for _ in 0..*secs {
-                    let event = detector.observe(Duration::from_secs(1), DiskOperations([None, tracker.current()]));
+                    let event = detector.observe(
+                        Duration::from_secs(1),
+                        DiskOperations([None, tracker.current()]),
+                    );
                     events.extend(event.map(|event| (now, event)));
                     now += 1;
                 }
@@ -168,12 +189,22 @@ mod tests {
 
     #[test]
     fn disk_recovers_from_its_first_stall_when_the_operation_completes() {
-        assert_eq!(events(&[60, 1]), [(5, Slow), (20, Stalled), (60, Recovered)]);
+        assert_eq!(
+            events(&[60, 1]),
+            [(5, Slow), (20, Stalled), (60, Recovered)]
+        );
     }
 
     #[test]
     fn disk_that_stalls_repeatedly_recovers_only_after_a_period_without_slow_operations() {
-        let expected = [(5, Slow), (20, Stalled), (25, Recovered), (30, Slow), (45, Stalled), (109, Recovered)];
+        let expected = [
+            (5, Slow),
+            (20, Stalled),
+            (25, Recovered),
+            (30, Slow),
+            (45, Stalled),
+            (109, Recovered),
+        ];
         assert_eq!(events(&[25, 25, 25, 25, 4, 4, 4]), expected);
     }
 

@@ -46,7 +46,12 @@ impl PoolState {
 
 impl WorkerPool {
     /// Lets up to `max_threads` threads named `thread_name` run `job`. A panic ends only that run of the job.
-    pub fn start(&self, thread_name: String, max_threads: usize, job: impl Fn() + Send + Sync + 'static) {
+    pub fn start(
+        &self,
+        thread_name: String,
+        max_threads: usize,
+        job: impl Fn() + Send + Sync + 'static,
+    ) {
         let mut state = self.0.state.lock();
         state.thread_name = thread_name;
         state.job = Some(Arc::new(job));
@@ -92,13 +97,18 @@ impl WorkerPool {
             return;
         }
         let shared = Arc::clone(&self.0);
-        match std::thread::Builder::new().name(state.thread_name.clone()).spawn(move || shared.run_thread()) {
+        match std::thread::Builder::new()
+            .name(state.thread_name.clone())
+            .spawn(move || shared.run_thread())
+        {
             Ok(handle) => {
                 state.live_threads += 1;
                 state.handles.retain(|earlier| !earlier.is_finished());
                 state.handles.push(handle);
             }
-            Err(error) => tracing::warn!(pool = %state.thread_name, %error, "failed to start a thread; retrying"),
+            Err(error) => {
+                tracing::warn!(pool = %state.thread_name, %error, "failed to start a thread; retrying")
+            }
         }
     }
 }
@@ -141,7 +151,10 @@ mod tests {
 
     #[test]
     fn threads_start_on_demand_up_to_the_limit() {
-        let (pool, (started, runs)) = (Arc::new(WorkerPool::default()), sync_channel::<SyncSender<()>>(8));
+        let (pool, (started, runs)) = (
+            Arc::new(WorkerPool::default()),
+            sync_channel::<SyncSender<()>>(8),
+        );
         let (waker, items) = (Arc::clone(&pool), Mutex::new(4));
         // Each run blocks until the test drops the sender that it receives.
         pool.start("test".to_owned(), 2, move || {
@@ -167,7 +180,11 @@ mod tests {
         assert_eq!(live_threads(&pool), 3);
         drop((second, third, fourth));
         pool.close();
-        assert_eq!((live_threads(&pool), Arc::strong_count(&pool)), (0, 1), "closing should drop the job");
+        assert_eq!(
+            (live_threads(&pool), Arc::strong_count(&pool)),
+            (0, 1),
+            "closing should drop the job"
+        );
     }
 
     #[test]

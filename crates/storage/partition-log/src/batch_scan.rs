@@ -56,19 +56,30 @@ impl ScanBuffer {
     ) -> Result<BatchHeader, InvalidBatchReason> {
         let left = usize::try_from(size - position).unwrap_or(usize::MAX);
         let on_disk = |error| InvalidBatchReason::Disk(DiskError::context("read", log)(error));
-        let head = self.read_at(file, position, left.min(BATCH_OVERHEAD), left).map_err(on_disk)?;
-        let header = BatchHeader::parse(head).map_err(|error| InvalidBatchReason::Bytes(error.to_string()))?;
+        let head = self
+            .read_at(file, position, left.min(BATCH_OVERHEAD), left)
+            .map_err(on_disk)?;
+        let header = BatchHeader::parse(head)
+            .map_err(|error| InvalidBatchReason::Bytes(error.to_string()))?;
         if header.size > left {
             return Err(InvalidBatchReason::Bytes(format!(
                 "truncated batch: expected {} bytes, but only {left} bytes remain in the file",
                 header.size
             )));
         }
-        let batch_bytes = self.read_at(file, position, header.size, left).map_err(on_disk)?;
-        let (batch, _) = BatchView::parse(batch_bytes).map_err(|error| InvalidBatchReason::Bytes(error.to_string()))?;
-        batch.verify_crc().map_err(|error| InvalidBatchReason::Bytes(error.to_string()))?;
+        let batch_bytes = self
+            .read_at(file, position, header.size, left)
+            .map_err(on_disk)?;
+        let (batch, _) = BatchView::parse(batch_bytes)
+            .map_err(|error| InvalidBatchReason::Bytes(error.to_string()))?;
+        batch
+            .verify_crc()
+            .map_err(|error| InvalidBatchReason::Bytes(error.to_string()))?;
         if header.last_offset_delta < 0 {
-            return Err(InvalidBatchReason::Bytes(format!("invalid last offset delta {}", header.last_offset_delta)));
+            return Err(InvalidBatchReason::Bytes(format!(
+                "invalid last offset delta {}",
+                header.last_offset_delta
+            )));
         }
         Ok(header)
     }

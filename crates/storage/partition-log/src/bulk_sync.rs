@@ -45,20 +45,26 @@ impl BulkSync<'_> {
     ) -> Result<(), DiskError> {
         let threads = (items.len() / MIN_SYNCS_PER_THREAD).min(MAX_THREADS);
         match self {
-            BulkSync::FileSystem(root) if items.len() > MAX_INDIVIDUAL_SYNCS => {
-                disk.sync_filesystem(root).map_err(DiskError::context("sync the file system of", root))
-            }
+            BulkSync::FileSystem(root) if items.len() > MAX_INDIVIDUAL_SYNCS => disk
+                .sync_filesystem(root)
+                .map_err(DiskError::context("sync the file system of", root)),
             BulkSync::Concurrent(runner) if threads > 1 => {
                 let failure: OnceLock<DiskError> = OnceLock::new();
                 runner.run(threads, &|first: usize| {
-                    let mut share = items.iter().skip(first).step_by(threads).take_while(|_| failure.get().is_none());
+                    let mut share = items
+                        .iter()
+                        .skip(first)
+                        .step_by(threads)
+                        .take_while(|_| failure.get().is_none());
                     if let Err(error) = share.try_for_each(&sync) {
                         failure.get_or_init(|| error);
                     }
                 });
                 failure.into_inner().map_or(Ok(()), Err)
             }
-            BulkSync::Sequential | BulkSync::Concurrent(_) | BulkSync::FileSystem(_) => items.iter().try_for_each(sync),
+            BulkSync::Sequential | BulkSync::Concurrent(_) | BulkSync::FileSystem(_) => {
+                items.iter().try_for_each(sync)
+            }
         }
     }
 }
@@ -107,15 +113,25 @@ mod tests {
             assert_eq!(visited, items);
         }
         assert_eq!(*runner.0.lock().unwrap(), [2, MAX_THREADS]);
-        assert_eq!(disk.operation_count(), 0, "the file system should not be synced");
+        assert_eq!(
+            disk.operation_count(),
+            0,
+            "the file system should not be synced"
+        );
     }
 
     #[test]
     fn concurrent_sync_stops_at_the_first_error() {
-        let (disk, runner, attempts) = (FaultyMemDisk::new(1), CountingRunner::default(), Mutex::new(0));
+        let (disk, runner, attempts) = (
+            FaultyMemDisk::new(1),
+            CountingRunner::default(),
+            Mutex::new(0),
+        );
         let done = BulkSync::Concurrent(&runner).run(&disk, &[0_u8; 100], |_| {
             *attempts.lock().unwrap() += 1;
-            Err(DiskError::context("sync", Path::new("/d"))(std::io::Error::other("input/output error")))
+            Err(DiskError::context("sync", Path::new("/d"))(
+                std::io::Error::other("input/output error"),
+            ))
         });
         assert_eq!((done.is_err(), *attempts.lock().unwrap()), (true, 1));
     }

@@ -26,13 +26,15 @@ impl LogDirChanges {
     /// Records that a log was opened, truncated or removed. The high watermark checkpoint may then lack an entry or
     /// have one that is too high, so it must be rewritten in full.
     pub fn invalidate_high_watermarks(&self) {
-        self.are_high_watermarks_invalid.store(true, Ordering::Release);
+        self.are_high_watermarks_invalid
+            .store(true, Ordering::Release);
     }
 
     /// Returns whether [`LogDirChanges::invalidate_high_watermarks`] was called since the last call of this method.
     #[must_use]
     pub fn take_high_watermarks_invalid(&self) -> bool {
-        self.are_high_watermarks_invalid.swap(false, Ordering::AcqRel)
+        self.are_high_watermarks_invalid
+            .swap(false, Ordering::AcqRel)
     }
 }
 

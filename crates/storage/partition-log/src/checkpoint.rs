@@ -37,9 +37,15 @@ impl OffsetCheckpoint {
         for [topic, partition, offset] in read_checkpoint_lines::<3>(disk, path)? {
             let (Ok(partition), Ok(offset)) = (partition.parse(), offset.parse()) else {
                 let reason = "a partition or offset is not a number".into();
-                return Err(LogError::Malformed { path: path.to_owned(), reason });
+                return Err(LogError::Malformed {
+                    path: path.to_owned(),
+                    reason,
+                });
             };
-            offsets.insert(TopicPartition::new(topic.as_str(), partition), Offset(offset));
+            offsets.insert(
+                TopicPartition::new(topic.as_str(), partition),
+                Offset(offset),
+            );
         }
         Ok(OffsetCheckpoint(offsets))
     }
@@ -54,7 +60,8 @@ impl OffsetCheckpoint {
         for (tp, offset) in &self.0 {
             lines.add_line(format_args!("{} {} {offset}", tp.topic, tp.partition));
         }
-        disk.replace_atomically(path, lines.finish().as_bytes()).map_err(DiskError::context("write", path))
+        disk.replace_atomically(path, lines.finish().as_bytes())
+            .map_err(DiskError::context("write", path))
     }
 }
 
@@ -67,7 +74,11 @@ pub(crate) struct CheckpointBuilder {
 
 impl CheckpointBuilder {
     pub(crate) fn new(version: u32) -> Self {
-        Self { version, count: 0, body: String::new() }
+        Self {
+            version,
+            count: 0,
+            body: String::new(),
+        }
     }
 
     pub(crate) fn add_line(&mut self, line: std::fmt::Arguments<'_>) {
@@ -89,8 +100,13 @@ pub(crate) fn read_checkpoint_lines<const WORDS: usize>(
     disk: &dyn Disk,
     path: &Path,
 ) -> Result<Vec<[String; WORDS]>, LogError> {
-    let Some(bytes) = disk.read(path).map_err(DiskError::context("read", path))? else { return Ok(Vec::new()) };
-    let malformed = |reason: &str| LogError::Malformed { path: path.to_owned(), reason: reason.to_owned() };
+    let Some(bytes) = disk.read(path).map_err(DiskError::context("read", path))? else {
+        return Ok(Vec::new());
+    };
+    let malformed = |reason: &str| LogError::Malformed {
+        path: path.to_owned(),
+        reason: reason.to_owned(),
+    };
     if bytes.is_empty() {
         return Ok(Vec::new());
     }
@@ -106,10 +122,16 @@ pub(crate) fn read_checkpoint_lines<const WORDS: usize>(
     let mut rows = Vec::new();
     for line in lines {
         let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        rows.push(words.try_into().map_err(|_| malformed("a line has the wrong number of fields"))?);
+        rows.push(
+            words
+                .try_into()
+                .map_err(|_| malformed("a line has the wrong number of fields"))?,
+        );
     }
     if rows.len() != count {
-        return Err(malformed("the number of entries does not match the declared count"));
+        return Err(malformed(
+            "the number of entries does not match the declared count",
+        ));
     }
     Ok(rows)
 }
@@ -139,17 +161,34 @@ mod tests {
         let disk = FaultyMemDisk::new(1);
         let path = Path::new("/").join(checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE);
         disk.open(&path, OpenMode::Write).unwrap();
-        assert_eq!(OffsetCheckpoint::load(&disk, &path).unwrap(), OffsetCheckpoint::default());
+        assert_eq!(
+            OffsetCheckpoint::load(&disk, &path).unwrap(),
+            OffsetCheckpoint::default()
+        );
     }
 
     #[test]
     fn loading_truncated_or_malformed_checkpoint_file_fails() {
         let disk = FaultyMemDisk::new(1);
         let path = Path::new("/c");
-        for text in ["\n", "1\n0\n", "0\n", "0\n2\na 0 0\n", "0\n1\na 0\n", "0\n1\na x 0\n", "\u{1}\u{2}"] {
+        for text in [
+            "\n",
+            "1\n0\n",
+            "0\n",
+            "0\n2\na 0 0\n",
+            "0\n1\na 0\n",
+            "0\n1\na x 0\n",
+            "\u{1}\u{2}",
+        ] {
             let file = disk.open(path, OpenMode::Truncate).unwrap();
             file.write_all_at(&[text.as_bytes()], 0).unwrap();
-            assert!(matches!(OffsetCheckpoint::load(&disk, path), Err(LogError::Malformed { .. })), "{text:?}");
+            assert!(
+                matches!(
+                    OffsetCheckpoint::load(&disk, path),
+                    Err(LogError::Malformed { .. })
+                ),
+                "{text:?}"
+            );
         }
     }
 }

@@ -43,9 +43,18 @@ impl CheckpointDelta {
     /// Creates an empty delta to the checkpoint `base`, which has just been written.
     #[must_use]
     pub fn new(base: &OffsetCheckpoint) -> Self {
-        let entries = OffsetCheckpoint([(TopicPartition::new(BASE_ENTRY, 0), hash_entries(base))].into());
-        let max_changes = if base.0.len() < MIN_BASE_ENTRIES { 0 } else { base.0.len() / BASE_ENTRIES_PER_CHANGE };
-        Self { entries, max_changes, intervals: 0 }
+        let entries =
+            OffsetCheckpoint([(TopicPartition::new(BASE_ENTRY, 0), hash_entries(base))].into());
+        let max_changes = if base.0.len() < MIN_BASE_ENTRIES {
+            0
+        } else {
+            base.0.len() / BASE_ENTRIES_PER_CHANGE
+        };
+        Self {
+            entries,
+            max_changes,
+            intervals: 0,
+        }
     }
 
     /// Applies the changes to `base`, if it is the checkpoint that they extend.
@@ -71,7 +80,11 @@ impl CheckpointDelta {
 
 /// Applies the contents of a delta file to `base`, if the file extends that checkpoint.
 pub(crate) fn apply_delta(base: &mut OffsetCheckpoint, delta: &OffsetCheckpoint) {
-    if delta.0.get(&TopicPartition::new(BASE_ENTRY, 0)).is_none_or(|hash| *hash != hash_entries(base)) {
+    if delta
+        .0
+        .get(&TopicPartition::new(BASE_ENTRY, 0))
+        .is_none_or(|hash| *hash != hash_entries(base))
+    {
         return;
     }
     for (tp, offset) in &delta.0 {
@@ -85,7 +98,12 @@ pub(crate) fn apply_delta(base: &mut OffsetCheckpoint, delta: &OffsetCheckpoint)
 fn hash_entries(checkpoint: &OffsetCheckpoint) -> Offset {
     let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
     for (tp, offset) in &checkpoint.0 {
-        for byte in tp.topic.bytes().chain(tp.partition.0.to_be_bytes()).chain(offset.0.to_be_bytes()) {
+        for byte in tp
+            .topic
+            .bytes()
+            .chain(tp.partition.0.to_be_bytes())
+            .chain(offset.0.to_be_bytes())
+        {
             hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
         }
     }
@@ -102,7 +120,9 @@ mod tests {
     use types::{Offset, TopicPartition};
 
     fn entries(partitions: i32, offset: i64) -> Vec<(TopicPartition, Offset)> {
-        (0..partitions).map(|index| (TopicPartition::new("t", index), Offset(offset))).collect()
+        (0..partitions)
+            .map(|index| (TopicPartition::new("t", index), Offset(offset)))
+            .collect()
     }
 
     fn checkpoint(partitions: i32, offset: i64) -> OffsetCheckpoint {
@@ -112,13 +132,27 @@ mod tests {
     #[test]
     fn work_per_interval_is_proportional_to_the_change() {
         let mut delta = CheckpointDelta::new(&checkpoint(1_000, 0));
-        assert!((0..2 * MAX_INTERVALS).all(|_| delta.on_interval(Vec::new()) == CheckpointUpdate::Nothing));
-        assert!(matches!(delta.on_interval(entries(2, 5)), CheckpointUpdate::Delta(file) if file.0.len() == 3));
-        assert!((2..MAX_INTERVALS).all(|_| delta.on_interval(Vec::new()) == CheckpointUpdate::Nothing));
-        assert_eq!(delta.on_interval(Vec::new()), CheckpointUpdate::Full, "Kafka's file should catch up");
+        assert!(
+            (0..2 * MAX_INTERVALS)
+                .all(|_| delta.on_interval(Vec::new()) == CheckpointUpdate::Nothing)
+        );
+        assert!(
+            matches!(delta.on_interval(entries(2, 5)), CheckpointUpdate::Delta(file) if file.0.len() == 3)
+        );
+        assert!(
+            (2..MAX_INTERVALS).all(|_| delta.on_interval(Vec::new()) == CheckpointUpdate::Nothing)
+        );
+        assert_eq!(
+            delta.on_interval(Vec::new()),
+            CheckpointUpdate::Full,
+            "Kafka's file should catch up"
+        );
         for (replicas, changes) in [(1_000, 126), (999, 1)] {
             let mut delta = CheckpointDelta::new(&checkpoint(replicas, 0));
-            assert_eq!(delta.on_interval(entries(changes, 5)), CheckpointUpdate::Full);
+            assert_eq!(
+                delta.on_interval(entries(changes, 5)),
+                CheckpointUpdate::Full
+            );
         }
     }
 
@@ -126,22 +160,38 @@ mod tests {
     fn delta_applies_after_a_crash_until_the_checkpoint_is_rewritten() {
         let (disk, root) = (FaultyMemDisk::new(1), Path::new("/d"));
         disk.create_dir(root).unwrap();
-        MetaProperties { cluster_id: "c".into(), node_id: 1, directory_id: None }.store(&disk, root).unwrap();
+        MetaProperties {
+            cluster_id: "c".into(),
+            node_id: 1,
+            directory_id: None,
+        }
+        .store(&disk, root)
+        .unwrap();
         disk.sync_filesystem(root).unwrap();
         let first_two_after_crash = || {
             let (_, state) = LogDir::open(Arc::new(disk.crash()), root).unwrap();
             assert_eq!(state.high_watermarks.0.len(), 1_000);
-            state.high_watermarks.0.values().take(2).map(|offset| offset.0).collect::<Vec<_>>()
+            state
+                .high_watermarks
+                .0
+                .values()
+                .take(2)
+                .map(|offset| offset.0)
+                .collect::<Vec<_>>()
         };
         let (dir, _) = LogDir::open(Arc::new(disk.clone()), root).unwrap();
         let base = checkpoint(1_000, 3);
         let mut delta = CheckpointDelta::new(&base);
-        let CheckpointUpdate::Delta(file) = delta.on_interval(entries(1, 7)) else { panic!("expected a delta") };
+        let CheckpointUpdate::Delta(file) = delta.on_interval(entries(1, 7)) else {
+            panic!("expected a delta")
+        };
         dir.store_checkpoint(HIGH_WATERMARK, &base).unwrap();
         dir.store_checkpoint(HIGH_WATERMARK_DELTA, file).unwrap();
         assert_eq!(first_two_after_crash(), [7, 3]);
         // Kafka replaces its file and leaves the delta.
-        checkpoint(1_000, 4).store(&disk, &root.join(HIGH_WATERMARK)).unwrap();
+        checkpoint(1_000, 4)
+            .store(&disk, &root.join(HIGH_WATERMARK))
+            .unwrap();
         assert_eq!(first_two_after_crash(), [4, 4]);
         // A truncation can restore the contents that the delta extends.
         dir.store_checkpoint(HIGH_WATERMARK, &base).unwrap();

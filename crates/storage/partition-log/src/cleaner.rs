@@ -30,7 +30,8 @@ use crate::{LogConfig, TxnEntry};
 use key_map::{KeyLookup, KeyMap, LatestOffsetBitmap};
 use record::control::ControlType;
 use record::{
-    BATCH_OVERHEAD, BatchHeader, BatchView, CompressionScratch, DeleteHorizon, FilterResult, RecordFilter, RecordView,
+    BATCH_OVERHEAD, BatchHeader, BatchView, CompressionScratch, DeleteHorizon, FilterResult,
+    RecordFilter, RecordView,
 };
 use segment::NewSegment;
 use std::collections::{BTreeMap, BTreeSet};
@@ -107,7 +108,9 @@ impl CleaningPlan {
     /// Returns the exclusive end offset of the range to compact.
     #[must_use]
     pub fn end_offset(&self) -> Offset {
-        self.source_segments.last().map_or(self.first_dirty_offset, |last| last.end)
+        self.source_segments
+            .last()
+            .map_or(self.first_dirty_offset, |last| last.end)
     }
 
     /// Returns the total size of the input segments in bytes.
@@ -173,9 +176,18 @@ impl<'a> CompactionRun<'a> {
         limits: KeyMapConfig,
         throttle: &'a dyn CompactionThrottle,
     ) -> Result<CompactionRun<'a>, ReadError> {
-        let dirty = plan.aborted.iter().filter(|entry| entry.last_offset >= plan.first_dirty_offset).copied().collect();
+        let dirty = plan
+            .aborted
+            .iter()
+            .filter(|entry| entry.last_offset >= plan.first_dirty_offset)
+            .copied()
+            .collect();
         let mut cleaning = CompactionRun {
-            keys: KeyMap::new(plan.first_dirty_offset, limits.map_bytes_max, limits.hash_seed),
+            keys: KeyMap::new(
+                plan.first_dirty_offset,
+                limits.map_bytes_max,
+                limits.hash_seed,
+            ),
             latest_offsets: None,
             key_map_end: plan.first_dirty_offset,
             transactions: CleanerTxnState::new(dirty),
@@ -191,7 +203,10 @@ impl<'a> CompactionRun<'a> {
         cleaning.latest_offsets = cleaning.keys.latest_offsets_before(cleaning.key_map_end);
         // Rewrite every segment that starts before `key_map_end`. If the key map filled up partway through a segment,
         // that whole segment is still rewritten.
-        let known = cleaning.plan.source_segments.partition_point(|source| source.base < cleaning.key_map_end);
+        let known = cleaning
+            .plan
+            .source_segments
+            .partition_point(|source| source.base < cleaning.key_map_end);
         cleaning.remaining_segments = 0..known;
         cleaning.transactions = CleanerTxnState::new(cleaning.plan.aborted.clone());
         Ok(cleaning)
@@ -199,9 +214,16 @@ impl<'a> CompactionRun<'a> {
 
     fn build_key_map(&mut self) -> Result<(), ReadError> {
         let from = self.plan.first_dirty_offset;
-        for source in self.plan.source_segments.clone().into_iter().filter(|source| source.end > from) {
+        for source in self
+            .plan
+            .source_segments
+            .clone()
+            .into_iter()
+            .filter(|source| source.end > from)
+        {
             let mut is_full = false;
-            let mut batches = SourceSegment::open(&source, self.disk.as_ref(), &self.plan.dir, self.throttle)?;
+            let mut batches =
+                SourceSegment::open(&source, self.disk.as_ref(), &self.plan.dir, self.throttle)?;
             while let Some(batch) = batches.next_batch()? {
                 is_full = !self.add_batch_keys(&batch)?;
                 if is_full {
@@ -226,12 +248,20 @@ impl<'a> CompactionRun<'a> {
             }
         } else if !self.transactions.on_data_batch(header) {
             let (keys, mut has_capacity) = (&mut self.keys, true);
-            batch.for_each_record(&mut self.scratch_buffers, self.plan.config.max_decompressed_bytes, |record| {
-                if let Some(key) = record.key.filter(|_| record.offset >= from) {
-                    has_capacity = keys.buffer_key(key, record.offset);
-                }
-                if has_capacity { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-            })?;
+            batch.for_each_record(
+                &mut self.scratch_buffers,
+                self.plan.config.max_decompressed_bytes,
+                |record| {
+                    if let Some(key) = record.key.filter(|_| record.offset >= from) {
+                        has_capacity = keys.buffer_key(key, record.offset);
+                    }
+                    if has_capacity {
+                        ControlFlow::Continue(())
+                    } else {
+                        ControlFlow::Break(())
+                    }
+                },
+            )?;
             if !keys.insert_pending() || !has_capacity {
                 return Ok(false);
             }
@@ -248,7 +278,9 @@ impl<'a> CompactionRun<'a> {
     /// Fails on a disk error or a corrupt batch.
     pub fn next_segment(&mut self) -> Result<Option<CleanedSegment>, ReadError> {
         let group = self.next_group();
-        let Some(first) = group.first().copied() else { return Ok(None) };
+        let Some(first) = group.first().copied() else {
+            return Ok(None);
+        };
         let written = self.rewrite_segments(&group, first);
         if written.is_err() {
             segment::remove_cleaned_files(self.disk.as_ref(), &self.plan.dir, first.base);
@@ -256,13 +288,24 @@ impl<'a> CompactionRun<'a> {
         written.map(Some)
     }
 
-    fn rewrite_segments(&mut self, group: &[SourceSegment], first: SourceSegment) -> Result<CleanedSegment, ReadError> {
+    fn rewrite_segments(
+        &mut self,
+        group: &[SourceSegment],
+        first: SourceSegment,
+    ) -> Result<CleanedSegment, ReadError> {
         let end = group.last().map_or(first.end, |last| last.end);
         let interval = self.plan.config.index_interval_bytes;
-        let mut new = NewSegment::create(self.disk.as_ref(), &self.plan.dir, first.base, interval, self.throttle)?;
+        let mut new = NewSegment::create(
+            self.disk.as_ref(),
+            &self.plan.dir,
+            first.base,
+            interval,
+            self.throttle,
+        )?;
         let mut removal_end = Offset::ZERO;
         for source in group {
-            let mut batches = SourceSegment::open(source, self.disk.as_ref(), &self.plan.dir, self.throttle)?;
+            let mut batches =
+                SourceSegment::open(source, self.disk.as_ref(), &self.plan.dir, self.throttle)?;
             while let Some(batch) = batches.next_batch()? {
                 if self.rewrite_batch(&batch, &mut new)? {
                     removal_end = batch.header.next_offset();
@@ -272,7 +315,13 @@ impl<'a> CompactionRun<'a> {
         }
         let (size, has_aborted) = new.finish(self.disk.as_ref())?;
         self.stats.written_bytes += size;
-        Ok(CleanedSegment { base: first.base, end, size, has_aborted, removal_end })
+        Ok(CleanedSegment {
+            base: first.base,
+            end,
+            size,
+            has_aborted,
+            removal_end,
+        })
     }
 
     /// Returns the offset up to which the log is clean once all new segments are swapped in.
@@ -291,7 +340,9 @@ impl<'a> CompactionRun<'a> {
     /// size before compaction must fit in one segment.
     fn next_group(&mut self) -> Vec<SourceSegment> {
         let sources = &self.plan.source_segments[self.remaining_segments.clone()];
-        let Some(first) = sources.first() else { return Vec::new() };
+        let Some(first) = sources.first() else {
+            return Vec::new();
+        };
         let config = &self.plan.config;
         let (mut bytes, mut index_bytes, mut count) = (0, 0, 0);
         for source in sources {
@@ -311,7 +362,11 @@ impl<'a> CompactionRun<'a> {
 
     /// Filters a batch and writes what remains of it. Returns whether an expired tombstone or transaction marker was
     /// removed.
-    fn rewrite_batch(&mut self, batch: &BatchView<'_>, new: &mut NewSegment<'_>) -> Result<bool, ReadError> {
+    fn rewrite_batch(
+        &mut self,
+        batch: &BatchView<'_>,
+        new: &mut NewSegment<'_>,
+    ) -> Result<bool, ReadError> {
         let header = &batch.header;
         let now = self.plan.now;
         // A batch copied from another replica can be expired on arrival. It must still pass through one compaction of
@@ -344,7 +399,10 @@ impl<'a> CompactionRun<'a> {
             is_retained_by_record: Vec::new(),
             pending_lookups: Vec::new(),
         };
-        let (scratch, bytes_max) = (&mut self.scratch_buffers, self.plan.config.max_decompressed_bytes);
+        let (scratch, bytes_max) = (
+            &mut self.scratch_buffers,
+            self.plan.config.max_decompressed_bytes,
+        );
         let mut out = Vec::new();
         let left = batch.filter_into(scratch, bytes_max, horizon, &mut newest, &mut out)?;
         let is_deletion = newest.has_tombstone || is_idle_marker;
@@ -381,21 +439,28 @@ impl RecordFilter for LatestRecordFilter<'_> {
         let is_tombstone = record.value.is_none() && !self.header.is_control();
         self.has_tombstone |= is_tombstone;
         let should_retain = !(self.discards_batch || (is_tombstone && self.removes_tombstones));
-        let is_known = should_retain && !self.header.is_control() && record.offset < self.key_map_end;
+        let is_known =
+            should_retain && !self.header.is_control() && record.offset < self.key_map_end;
         let Some(key) = record.key.filter(|_| is_known) else {
             // This record needs no lookup in the key map. Records without a key, which were written before compaction
             // was enabled for the topic, are discarded if they lie in the offset range that the key map covers.
             return self.is_retained_by_record.push(should_retain && !is_known);
         };
-        let is_newest = self.latest_offsets.and_then(|newest| newest.is_latest(record.offset));
+        let is_newest = self
+            .latest_offsets
+            .and_then(|newest| newest.is_latest(record.offset));
         if is_newest.is_none() {
-            self.pending_lookups.push((self.is_retained_by_record.len(), self.keys.prepare_lookup(key, record.offset)));
+            self.pending_lookups.push((
+                self.is_retained_by_record.len(),
+                self.keys.prepare_lookup(key, record.offset),
+            ));
         }
         self.is_retained_by_record.push(is_newest.unwrap_or(true));
     }
 
     fn retention_decisions(&mut self) -> Vec<bool> {
-        let (indexes, lookups): (Vec<usize>, Vec<KeyLookup>) = self.pending_lookups.drain(..).unzip();
+        let (indexes, lookups): (Vec<usize>, Vec<KeyLookup>) =
+            self.pending_lookups.drain(..).unzip();
         for (at, is_newest) in indexes.into_iter().zip(self.keys.are_latest(&lookups)) {
             self.is_retained_by_record[at] = is_newest;
         }
@@ -413,8 +478,13 @@ fn is_needed_for_producer_state(plan: &CleaningPlan, header: &BatchHeader) -> bo
 
 /// Returns whether this is the last batch that its producer wrote. That batch must be retained, because the producer's
 /// next batch is validated against its sequence number or epoch.
-fn is_producers_last_batch(producers: &BTreeMap<ProducerId, LastProducerWrite>, header: &BatchHeader) -> bool {
-    let last = producers.get(&header.producer_id).filter(|_| header.has_producer_id());
+fn is_producers_last_batch(
+    producers: &BTreeMap<ProducerId, LastProducerWrite>,
+    header: &BatchHeader,
+) -> bool {
+    let last = producers
+        .get(&header.producer_id)
+        .filter(|_| header.has_producer_id());
     last.is_some_and(|last| match last.records_end {
         Some(end) => header.last_offset() == end,
         None => header.is_control() && header.producer_epoch == last.epoch,
@@ -454,7 +524,9 @@ impl SourceSegment {
     ) -> Result<SourceBatches<'a>, DiskError> {
         let path = dir.segment_file_path(self.base, "log");
         throttle.before_disk_io();
-        let file = disk.open(&path, OpenMode::Read).map_err(DiskError::context("open", &path))?;
+        let file = disk
+            .open(&path, OpenMode::Read)
+            .map_err(DiskError::context("open", &path))?;
         Ok(SourceBatches {
             throttle,
             file,
@@ -508,7 +580,11 @@ impl SourceBatches<'_> {
             self.file.evict_from_cache(self.position, read);
         }
         self.throttle.maybe_throttle(read as u64);
-        self.position = if read == 0 { self.bytes } else { self.position + read as u64 };
+        self.position = if read == 0 {
+            self.bytes
+        } else {
+            self.position + read as u64
+        };
         Ok(())
     }
 }

@@ -110,7 +110,11 @@ fn sync_writes_through_wal(
     if !should_use_wal(write_ahead, tickets) || !write_ahead.append(tickets)? {
         return Ok(false);
     }
-    sync_individually(disk, root, tickets.iter().filter(|ticket| ticket.key.is_none()))?;
+    sync_individually(
+        disk,
+        root,
+        tickets.iter().filter(|ticket| ticket.key.is_none()),
+    )?;
     Ok(true)
 }
 
@@ -122,7 +126,10 @@ fn should_use_wal(write_ahead: &WriteAheadLog, tickets: &[PendingLogSync]) -> bo
     }
     files > 0
         && !tickets.iter().any(|ticket| ticket.bypasses_wal)
-        && bytes <= write_ahead.max_commit_bytes().min(files as u64 * MAX_WAL_BYTES_PER_LOG)
+        && bytes
+            <= write_ahead
+                .max_commit_bytes()
+                .min(files as u64 * MAX_WAL_BYTES_PER_LOG)
         && (files > FILES_MAX || write_ahead.is_busy_for(files))
 }
 
@@ -145,7 +152,8 @@ fn sync_individually<'a>(
                     write_back_growing_file(file.as_ref(), write.start, write.end)
                         .map_err(DiskError::context("write back a file in", root))?;
                 }
-                file.sync_data().map_err(DiskError::context("sync a file in", root))?;
+                file.sync_data()
+                    .map_err(DiskError::context("sync a file in", root))?;
             }
         }
     }
@@ -157,7 +165,11 @@ fn sync_individually<'a>(
 ///
 /// Data appended to the file in the meantime is written too. Otherwise, the sync that follows would have to write all
 /// of that data at once.
-fn write_back_growing_file(file: &dyn DiskFile, mut from: u64, mut end: u64) -> std::io::Result<()> {
+fn write_back_growing_file(
+    file: &dyn DiskFile,
+    mut from: u64,
+    mut end: u64,
+) -> std::io::Result<()> {
     let end_max = end + MAX_WRITE_BACK_GROWTH_BYTES;
     file.start_write_back(from, write_back_chunk_end(from, end) - from)?;
     while from < end {
@@ -180,7 +192,11 @@ fn write_back_growing_file(file: &dyn DiskFile, mut from: u64, mut end: u64) -> 
 /// # Errors
 ///
 /// Returns the first disk error. A failed sync must not be retried.
-pub fn flush_files(disk: &dyn Disk, method: BulkSync<'_>, tickets: &[PendingLogFlush]) -> Result<(), DiskError> {
+pub fn flush_files(
+    disk: &dyn Disk,
+    method: BulkSync<'_>,
+    tickets: &[PendingLogFlush],
+) -> Result<(), DiskError> {
     let files: Vec<&PathBuf> = tickets.iter().flat_map(|ticket| &ticket.files).collect();
     method.run(disk, &files, |path| sync_file_if_exists(disk, path))
 }
@@ -201,9 +217,17 @@ pub fn sync_files(disk: &dyn Disk, root: &Path, files: &[PathBuf]) -> Result<(),
 /// # Errors
 ///
 /// Returns the first disk error. A failed sync must not be retried.
-pub fn sync_new_logs(disk: &dyn Disk, root: &Path, tickets: &[PendingLogSync]) -> Result<(), DiskError> {
+pub fn sync_new_logs(
+    disk: &dyn Disk,
+    root: &Path,
+    tickets: &[PendingLogSync],
+) -> Result<(), DiskError> {
     sync_individually(disk, root, tickets.iter())?;
-    sync_dirs(disk, BulkSync::FileSystem(root), &distinct_dirs(tickets.iter().flat_map(|ticket| &ticket.dirs)))
+    sync_dirs(
+        disk,
+        BulkSync::FileSystem(root),
+        &distinct_dirs(tickets.iter().flat_map(|ticket| &ticket.dirs)),
+    )
 }
 
 pub(crate) fn sync_file_if_exists(disk: &dyn Disk, path: &Path) -> Result<(), DiskError> {
@@ -220,8 +244,16 @@ pub(crate) fn sync_file_if_exists(disk: &dyn Disk, path: &Path) -> Result<(), Di
 /// # Errors
 ///
 /// Returns the first disk error. A failed sync must not be retried.
-pub fn flush_names(disk: &dyn Disk, method: BulkSync<'_>, tickets: &[PendingLogFlush]) -> Result<(), DiskError> {
-    sync_dirs(disk, method, &distinct_dirs(tickets.iter().flat_map(|ticket| &ticket.dirs)))
+pub fn flush_names(
+    disk: &dyn Disk,
+    method: BulkSync<'_>,
+    tickets: &[PendingLogFlush],
+) -> Result<(), DiskError> {
+    sync_dirs(
+        disk,
+        method,
+        &distinct_dirs(tickets.iter().flat_map(|ticket| &ticket.dirs)),
+    )
 }
 
 fn sync_dirs(disk: &dyn Disk, method: BulkSync<'_>, dirs: &[&PathBuf]) -> Result<(), DiskError> {

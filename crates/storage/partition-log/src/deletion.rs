@@ -26,15 +26,29 @@ pub struct DelayedDeletion {
 
 impl DelayedDeletion {
     /// Creates a delayed deletion for the segment files at `paths`.
-    pub(crate) fn for_files(paths: Vec<PathBuf>, files: ReleasedFiles, delay_ms: i64) -> DelayedDeletion {
-        DelayedDeletion { paths, delay_ms, is_dir: false, files }
+    pub(crate) fn for_files(
+        paths: Vec<PathBuf>,
+        files: ReleasedFiles,
+        delay_ms: i64,
+    ) -> DelayedDeletion {
+        DelayedDeletion {
+            paths,
+            delay_ms,
+            is_dir: false,
+            files,
+        }
     }
 
     /// Creates a delayed deletion for a partition directory and its contents. `files` are the files that its log had
     /// open.
     #[must_use]
     pub fn for_dir(path: PathBuf, files: ReleasedFiles, delay_ms: i64) -> DelayedDeletion {
-        DelayedDeletion { paths: vec![path], delay_ms, is_dir: true, files }
+        DelayedDeletion {
+            paths: vec![path],
+            delay_ms,
+            is_dir: true,
+            files,
+        }
     }
 
     /// Returns whether any of the files is currently being read.
@@ -52,7 +66,11 @@ impl DelayedDeletion {
         self.files.0.iter().for_each(|file| file.force_close());
         let mut failed = None;
         for path in &self.paths {
-            let removed = if self.is_dir { disk.remove_dir_all(path) } else { disk.remove_file(path) };
+            let removed = if self.is_dir {
+                disk.remove_dir_all(path)
+            } else {
+                disk.remove_file(path)
+            };
             match removed {
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
                     failed.get_or_insert(DiskError::context("remove", path)(error));

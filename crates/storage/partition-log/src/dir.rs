@@ -29,7 +29,10 @@ impl MetaProperties {
     /// Returns the text of the `meta.properties` file.
     #[must_use]
     pub fn to_text(&self) -> String {
-        let mut text = format!("#\nversion=1\ncluster.id={}\nnode.id={}\n", self.cluster_id, self.node_id);
+        let mut text = format!(
+            "#\nversion=1\ncluster.id={}\nnode.id={}\n",
+            self.cluster_id, self.node_id
+        );
         if let Some(id) = self.directory_id {
             text.push_str(&format!("directory.id={id}\n"));
         }
@@ -43,7 +46,9 @@ impl MetaProperties {
     /// Returns a message that names the missing or invalid property.
     pub fn parse(text: &str) -> Result<MetaProperties, String> {
         let value = |key: &str| {
-            let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
+            let lines = text
+                .lines()
+                .filter(|line| !line.trim_start().starts_with('#'));
             lines
                 .filter_map(|line| line.split_once('='))
                 .find(|(k, _)| k.trim() == key)
@@ -51,15 +56,28 @@ impl MetaProperties {
         };
         match value("version").as_deref() {
             Some("1") => {}
-            Some(other) => return Err(format!("unsupported version {other}; only version 1 (KRaft) is supported")),
+            Some(other) => {
+                return Err(format!(
+                    "unsupported version {other}; only version 1 (KRaft) is supported"
+                ));
+            }
             None => return Err("version is missing".into()),
         }
-        let node_id = value("node.id").and_then(|id| id.parse().ok()).ok_or("node.id is missing or invalid")?;
+        let node_id = value("node.id")
+            .and_then(|id| id.parse().ok())
+            .ok_or("node.id is missing or invalid")?;
         let directory_id = match value("directory.id") {
             None => None,
-            Some(id) => Some(id.parse().map_err(|error| format!("directory.id: {error}"))?),
+            Some(id) => Some(
+                id.parse()
+                    .map_err(|error| format!("directory.id: {error}"))?,
+            ),
         };
-        Ok(MetaProperties { cluster_id: value("cluster.id").ok_or("cluster.id is missing")?, node_id, directory_id })
+        Ok(MetaProperties {
+            cluster_id: value("cluster.id").ok_or("cluster.id is missing")?,
+            node_id,
+            directory_id,
+        })
     }
 
     /// Reads `meta.properties` from a log directory. Returns `None` if the directory is not formatted.
@@ -69,9 +87,16 @@ impl MetaProperties {
     /// Fails on a disk error or if the file is malformed.
     pub fn load(disk: &dyn Disk, dir: &Path) -> Result<Option<MetaProperties>, LogError> {
         let path = dir.join(META_PROPERTIES_FILE);
-        let Some(bytes) = disk.read(&path).map_err(DiskError::context("read", &path))? else { return Ok(None) };
+        let Some(bytes) = disk
+            .read(&path)
+            .map_err(DiskError::context("read", &path))?
+        else {
+            return Ok(None);
+        };
         let parsed = MetaProperties::parse(&String::from_utf8_lossy(&bytes));
-        parsed.map(Some).map_err(|reason| LogError::Malformed { path, reason })
+        parsed
+            .map(Some)
+            .map_err(|reason| LogError::Malformed { path, reason })
     }
 
     /// Writes `meta.properties` to a log directory.
@@ -81,7 +106,8 @@ impl MetaProperties {
     /// Fails on a disk error.
     pub fn store(&self, disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
         let path = dir.join(META_PROPERTIES_FILE);
-        disk.replace_atomically(&path, self.to_text().as_bytes()).map_err(DiskError::context("write", &path))
+        disk.replace_atomically(&path, self.to_text().as_bytes())
+            .map_err(DiskError::context("write", &path))
     }
 }
 
@@ -117,7 +143,9 @@ const SYSTEM_DIRS: [&str; 1] = ["lost+found"];
 /// Fails on a disk error.
 pub fn is_empty_dir(disk: &dyn Disk, path: &Path) -> Result<bool, DiskError> {
     match disk.list_names(path) {
-        Ok(names) => Ok(names.iter().all(|(name, _)| SYSTEM_DIRS.contains(&name.as_str()))),
+        Ok(names) => Ok(names
+            .iter()
+            .all(|(name, _)| SYSTEM_DIRS.contains(&name.as_str()))),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(true),
         Err(error) => Err(DiskError::context("list", path)(error)),
     }
@@ -129,7 +157,8 @@ pub fn parse_partition_dir(name: &str) -> Option<PartitionDir> {
     let live = |name: &str| {
         let (topic, partition) = name.rsplit_once('-')?;
         let partition: i32 = partition.parse().ok().filter(|p| *p >= 0)?;
-        (!topic.is_empty() && !partition.to_string().is_empty()).then(|| TopicPartition::new(topic, partition))
+        (!topic.is_empty() && !partition.to_string().is_empty())
+            .then(|| TopicPartition::new(topic, partition))
     };
     let marked = |suffix: &str| {
         let (name, id) = name.strip_suffix(suffix)?.rsplit_once('.')?;
@@ -190,15 +219,19 @@ impl LogDir {
         let meta = MetaProperties::load(disk.as_ref(), path)?;
         let meta = meta.ok_or_else(|| LogError::NotFormatted(path.to_owned()))?;
         let lock_path = path.join(LOCK_FILE);
-        let lock = disk.lock(&lock_path).map_err(DiskError::context("lock", &lock_path))?;
+        let lock = disk
+            .lock(&lock_path)
+            .map_err(DiskError::context("lock", &lock_path))?;
         let lock = Mutex::new(Some(lock.ok_or_else(|| LogError::InUse(path.to_owned()))?));
-        disk.track_write_errors(path).map_err(DiskError::context("open", path))?;
+        disk.track_write_errors(path)
+            .map_err(DiskError::context("open", path))?;
         let checkpoint = |name: &str| OffsetCheckpoint::load(disk.as_ref(), &path.join(name));
         let mut discarded_checkpoints = Vec::new();
         let mut rebuildable = |name: &str| match checkpoint(name) {
             Err(error @ LogError::Malformed { .. }) => {
                 let file = path.join(name);
-                disk.remove_file(&file).map_err(DiskError::context("remove", &file))?;
+                disk.remove_file(&file)
+                    .map_err(DiskError::context("remove", &file))?;
                 discarded_checkpoints.push(error);
                 Ok(OffsetCheckpoint::default())
             }
@@ -218,13 +251,20 @@ impl LogDir {
         if state.clean_shutdown.is_none() {
             apply_delta(&mut state.high_watermarks, &delta);
         }
-        let names = disk.list_names(path).map_err(DiskError::context("list", path))?;
-        let dirs: Vec<String> = names.into_iter().filter(|(_, is_dir)| *is_dir).map(|(name, _)| name).collect();
+        let names = disk
+            .list_names(path)
+            .map_err(DiskError::context("list", path))?;
+        let dirs: Vec<String> = names
+            .into_iter()
+            .filter(|(_, is_dir)| *is_dir)
+            .map(|(name, _)| name)
+            .collect();
         // A killed process leaves its unsynced data in the page cache. Recovery and consumers would see that data, but
         // a power loss could still discard it, so make it durable before it is read. Sync the whole file system,
         // because the dirty files are unknown.
         if state.clean_shutdown.is_none() && !dirs.is_empty() {
-            disk.sync_filesystem(path).map_err(DiskError::context("sync the file system of", path))?;
+            disk.sync_filesystem(path)
+                .map_err(DiskError::context("sync the file system of", path))?;
         }
         for name in dirs {
             match parse_partition_dir(&name) {
@@ -233,21 +273,46 @@ impl LogDir {
                 None => state.unknown.push(name),
             }
         }
-        Ok((LogDir { disk, path: Arc::from(path), meta, lock }, state))
+        Ok((
+            LogDir {
+                disk,
+                path: Arc::from(path),
+                meta,
+                lock,
+            },
+            state,
+        ))
     }
 
     /// Creates a placeholder for a log directory that could not be opened. It is not locked, has no directory ID and
     /// must not be accessed.
     #[must_use]
-    pub fn offline_placeholder(disk: Arc<dyn Disk>, path: &Path, cluster_id: &str, node_id: i32) -> LogDir {
-        let meta = MetaProperties { cluster_id: cluster_id.to_owned(), node_id, directory_id: None };
-        LogDir { disk, path: Arc::from(path), meta, lock: Mutex::default() }
+    pub fn offline_placeholder(
+        disk: Arc<dyn Disk>,
+        path: &Path,
+        cluster_id: &str,
+        node_id: i32,
+    ) -> LogDir {
+        let meta = MetaProperties {
+            cluster_id: cluster_id.to_owned(),
+            node_id,
+            directory_id: None,
+        };
+        LogDir {
+            disk,
+            path: Arc::from(path),
+            meta,
+            lock: Mutex::default(),
+        }
     }
 
     /// Releases the directory lock, so that another process, or another node in this process, can open the directory.
     /// The directory must not be accessed afterward.
     pub fn release_lock(&self) {
-        self.lock.lock().unwrap_or_else(PoisonError::into_inner).take();
+        self.lock
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take();
     }
 
     /// Durably replays the write-ahead file into the segments after an unclean shutdown. Call this after removing the
@@ -319,7 +384,10 @@ impl LogDir {
     pub fn mark_in_use(&self) -> Result<(), DiskError> {
         let path = self.path.join(CLEAN_SHUTDOWN_FILE);
         match self.disk.remove_file(&path) {
-            Ok(()) => self.disk.sync_dir(&self.path).map_err(DiskError::context("sync", &self.path)),
+            Ok(()) => self
+                .disk
+                .sync_dir(&self.path)
+                .map_err(DiskError::context("sync", &self.path)),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
             Err(error) => Err(DiskError::context("remove", &path)(error)),
         }
@@ -332,8 +400,11 @@ impl LogDir {
     /// Fails on a disk error.
     pub fn mark_clean_shutdown(&self, marker: CleanShutdownMarker) -> Result<(), DiskError> {
         let path = self.path.join(CLEAN_SHUTDOWN_FILE);
-        let text = serde_json::json!({ "version": 0, "brokerEpoch": marker.broker_epoch }).to_string();
-        self.disk.replace_atomically(&path, text.as_bytes()).map_err(DiskError::context("write", &path))
+        let text =
+            serde_json::json!({ "version": 0, "brokerEpoch": marker.broker_epoch }).to_string();
+        self.disk
+            .replace_atomically(&path, text.as_bytes())
+            .map_err(DiskError::context("write", &path))
     }
 
     /// Writes one of the offset checkpoints; see [`checkpoint_name`]. Writing the high watermarks also removes the
@@ -342,7 +413,11 @@ impl LogDir {
     /// # Errors
     ///
     /// Fails on a disk error.
-    pub fn store_checkpoint(&self, name: &str, offsets: &OffsetCheckpoint) -> Result<(), DiskError> {
+    pub fn store_checkpoint(
+        &self,
+        name: &str,
+        offsets: &OffsetCheckpoint,
+    ) -> Result<(), DiskError> {
         offsets.store(self.disk.as_ref(), &self.path.join(name))?;
         if name != checkpoint_name::HIGH_WATERMARK {
             return Ok(());
@@ -363,7 +438,10 @@ impl LogDir {
     /// Fails if `meta.properties` is missing or cannot be accessed.
     pub fn check_exists(&self) -> Result<(), DiskError> {
         let meta = self.path.join(META_PROPERTIES_FILE);
-        self.disk.file_len(&meta).map(drop).map_err(DiskError::context("find", &meta))
+        self.disk
+            .file_len(&meta)
+            .map(drop)
+            .map_err(DiskError::context("find", &meta))
     }
 
     /// Returns whether the directory of partition `tp` exists.
@@ -398,7 +476,9 @@ impl LogDir {
         // Directory names are limited to 255 bytes, so truncate a long topic name as Kafka does.
         let topic = &tp.topic[..tp.topic.len().min(255 - suffix.len())];
         let to = self.path.join(format!("{topic}{suffix}"));
-        self.disk.rename(&from, &to).map_err(DiskError::context("rename", &from))?;
+        self.disk
+            .rename(&from, &to)
+            .map_err(DiskError::context("rename", &from))?;
         Ok(to)
     }
 
@@ -408,17 +488,29 @@ impl LogDir {
     ///
     /// Fails on a disk error.
     pub fn sync_names(&self) -> Result<(), DiskError> {
-        self.disk.sync_dir(&self.path).map_err(DiskError::context("sync", &self.path))
+        self.disk
+            .sync_dir(&self.path)
+            .map_err(DiskError::context("sync", &self.path))
     }
 }
 
-fn read_clean_shutdown(disk: &dyn Disk, dir: &Path) -> Result<Option<CleanShutdownMarker>, LogError> {
+fn read_clean_shutdown(
+    disk: &dyn Disk,
+    dir: &Path,
+) -> Result<Option<CleanShutdownMarker>, LogError> {
     let path = dir.join(CLEAN_SHUTDOWN_FILE);
-    let Some(bytes) = disk.read(&path).map_err(DiskError::context("read", &path))? else { return Ok(None) };
+    let Some(bytes) = disk
+        .read(&path)
+        .map_err(DiskError::context("read", &path))?
+    else {
+        return Ok(None);
+    };
     // Kafka versions before 4.0 wrote an empty clean shutdown marker. If the contents are not JSON, the file still
     // indicates a clean shutdown.
     let json: Option<serde_json::Value> = serde_json::from_slice(&bytes).ok();
-    let broker_epoch = json.and_then(|json| json.get("brokerEpoch")?.as_i64()).unwrap_or(-1);
+    let broker_epoch = json
+        .and_then(|json| json.get("brokerEpoch")?.as_i64())
+        .unwrap_or(-1);
     Ok(Some(CleanShutdownMarker { broker_epoch }))
 }
 

@@ -181,7 +181,11 @@ pub trait Disk: Send + Sync + Debug {
     ///
     /// Returns any I/O error.
     fn list_names(&self, path: &Path) -> io::Result<Vec<(String, bool)>> {
-        Ok(self.list_entries(path)?.into_iter().map(|entry| (entry.name, entry.is_dir)).collect())
+        Ok(self
+            .list_entries(path)?
+            .into_iter()
+            .map(|entry| (entry.name, entry.is_dir))
+            .collect())
     }
     /// Returns the size of a file in bytes.
     ///
@@ -295,7 +299,9 @@ pub trait Disk: Send + Sync + Debug {
     ///
     /// Returns any I/O error.
     fn replace_atomically(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
-        let dir = path.parent().ok_or_else(|| io::Error::other("the path has no parent directory"))?;
+        let dir = path
+            .parent()
+            .ok_or_else(|| io::Error::other("the path has no parent directory"))?;
         let mut temporary = path.as_os_str().to_owned();
         temporary.push(".tmp");
         let temporary = PathBuf::from(temporary);
@@ -315,7 +321,9 @@ pub trait Disk: Send + Sync + Debug {
 
 /// Returns a reader for a newly opened file.
 fn new_segment_reader(file: Arc<dyn DiskFile>) -> SegmentReader {
-    OpenFile::new(file).new_reader().expect("a newly opened file should be readable")
+    OpenFile::new(file)
+        .new_reader()
+        .expect("a newly opened file should be readable")
 }
 
 /// Maximum number of buffers passed to one vectored write. This is enough for a header, a payload and two more buffers;
@@ -324,7 +332,11 @@ const MAX_IO_SLICES: usize = 4;
 
 /// Returns I/O slices for at most `take` bytes of `bufs`, skipping the first `skip` bytes. Does not allocate, because
 /// every append calls it.
-fn io_slices<'a>(bufs: &[&'a [u8]], mut skip: usize, mut take: usize) -> ([IoSlice<'a>; MAX_IO_SLICES], usize) {
+fn io_slices<'a>(
+    bufs: &[&'a [u8]],
+    mut skip: usize,
+    mut take: usize,
+) -> ([IoSlice<'a>; MAX_IO_SLICES], usize) {
     let mut out = [IoSlice::new(&[]); MAX_IO_SLICES];
     let mut count = 0;
     for buf in bufs {

@@ -40,7 +40,10 @@ impl LeaderEpochs {
         for [epoch, start] in checkpoint::read_checkpoint_lines::<2>(disk, &path)? {
             let entry = (epoch.parse(), start.parse());
             let (Ok(epoch), Ok(start)) = entry else {
-                return Err(LogError::Malformed { path, reason: "an epoch or offset is not a number".into() });
+                return Err(LogError::Malformed {
+                    path,
+                    reason: "an epoch or offset is not a number".into(),
+                });
             };
             epochs.assign(LeaderEpoch(epoch), Offset(start));
         }
@@ -54,7 +57,8 @@ impl LeaderEpochs {
     /// Fails on a disk error.
     pub fn store(&self, disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
         let path: PathBuf = dir.join(CHECKPOINT_FILE_NAME);
-        disk.replace_atomically(&path, self.to_text().as_bytes()).map_err(DiskError::context("write", &path))
+        disk.replace_atomically(&path, self.to_text().as_bytes())
+            .map_err(DiskError::context("write", &path))
     }
 
     pub(crate) fn to_text(&self) -> String {
@@ -67,25 +71,39 @@ impl LeaderEpochs {
 
     /// Writes the checkpoint to a temporary file and returns its path. This is the first step of
     /// [`LeaderEpochs::store`], split out so that the files of many logs can be synced together.
-    pub(crate) fn write_temp_file(&self, disk: &dyn Disk, dir: &Path) -> Result<PathBuf, DiskError> {
+    pub(crate) fn write_temp_file(
+        &self,
+        disk: &dyn Disk,
+        dir: &Path,
+    ) -> Result<PathBuf, DiskError> {
         let path = dir.join(TEMP_FILE_NAME);
-        let file = disk.open(&path, OpenMode::Truncate).map_err(DiskError::context("create", &path))?;
-        file.write_all_at(&[self.to_text().as_bytes()], 0).map_err(DiskError::context("write", &path))?;
+        let file = disk
+            .open(&path, OpenMode::Truncate)
+            .map_err(DiskError::context("create", &path))?;
+        file.write_all_at(&[self.to_text().as_bytes()], 0)
+            .map_err(DiskError::context("write", &path))?;
         Ok(path)
     }
 
     /// Renames the synced temporary file over the checkpoint file. The caller must then sync the directory.
     pub(crate) fn rename_temp_file(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
         let path = dir.join(TEMP_FILE_NAME);
-        disk.rename(&path, &dir.join(CHECKPOINT_FILE_NAME)).map_err(DiskError::context("rename", &path))
+        disk.rename(&path, &dir.join(CHECKPOINT_FILE_NAME))
+            .map_err(DiskError::context("rename", &path))
     }
 
     /// Records that `epoch` starts at `start`, dropping any conflicting entries. Returns true if this added an entry.
     pub fn assign(&mut self, epoch: LeaderEpoch, start: Offset) -> bool {
-        if epoch.0 < 0 || self.entries.last().is_some_and(|last| last.epoch == epoch && start >= last.start) {
+        if epoch.0 < 0
+            || self
+                .entries
+                .last()
+                .is_some_and(|last| last.epoch == epoch && start >= last.start)
+        {
             return false;
         }
-        self.entries.retain(|entry| entry.epoch < epoch && entry.start < start);
+        self.entries
+            .retain(|entry| entry.epoch < epoch && entry.start < start);
         // Grow by exactly one entry to save memory. Most logs have only one or a few epochs, and `Vec` would otherwise
         // allocate room for four.
         self.entries.reserve_exact(1);
@@ -119,15 +137,23 @@ impl LeaderEpochs {
     /// Returns the epoch in which `offset` was, or would be, appended.
     #[must_use]
     pub fn epoch_for_offset(&self, offset: Offset) -> Option<LeaderEpoch> {
-        self.entries.iter().rev().find(|entry| entry.start <= offset).map(|entry| entry.epoch)
+        self.entries
+            .iter()
+            .rev()
+            .find(|entry| entry.start <= offset)
+            .map(|entry| entry.epoch)
     }
 
     /// Returns the offset of the last change of cluster at or before `offset`. See [`LeaderEpoch::CLUSTER_GAP`]. If
     /// the epochs before the first entry have been deleted, they count as epoch 0.
     pub(crate) fn last_cluster_change(&self, offset: Offset) -> Option<Offset> {
         let entries = &self.entries[..self.entries.partition_point(|entry| entry.start <= offset)];
-        let previous = |at: usize| at.checked_sub(1).map_or(LeaderEpoch(0), |before| entries[before].epoch);
-        let at = (0..entries.len()).rfind(|at| entries[*at].epoch.is_past_cluster_gap(previous(*at)))?;
+        let previous = |at: usize| {
+            at.checked_sub(1)
+                .map_or(LeaderEpoch(0), |before| entries[before].epoch)
+        };
+        let at =
+            (0..entries.len()).rfind(|at| entries[*at].epoch.is_past_cluster_gap(previous(*at)))?;
         Some(entries[at].start)
     }
 
@@ -136,7 +162,11 @@ impl LeaderEpochs {
     /// If `epoch` is older than all entries, returns `epoch` itself and the start offset of the oldest entry. Returns
     /// `None` if there are no entries, or if `epoch` is negative or newer than the latest epoch.
     #[must_use]
-    pub fn end_offset_for(&self, epoch: LeaderEpoch, log_end: Offset) -> Option<(LeaderEpoch, Offset)> {
+    pub fn end_offset_for(
+        &self,
+        epoch: LeaderEpoch,
+        log_end: Offset,
+    ) -> Option<(LeaderEpoch, Offset)> {
         let latest = self.latest()?;
         if epoch == latest {
             return Some((latest, log_end));

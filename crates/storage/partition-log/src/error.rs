@@ -18,8 +18,15 @@ pub struct DiskError {
 
 impl DiskError {
     /// Returns a `map_err` closure that attaches the action and path to an I/O error.
-    pub fn context<'a>(action: &'static str, path: &'a Path) -> impl FnOnce(std::io::Error) -> DiskError + use<'a> {
-        move |source| DiskError { action, path: path.to_owned(), source: Arc::new(source) }
+    pub fn context<'a>(
+        action: &'static str,
+        path: &'a Path,
+    ) -> impl FnOnce(std::io::Error) -> DiskError + use<'a> {
+        move |source| DiskError {
+            action,
+            path: path.to_owned(),
+            source: Arc::new(source),
+        }
     }
 
     /// Works like [`DiskError::context`], but builds the path lazily so that hot paths do not allocate.
@@ -27,7 +34,11 @@ impl DiskError {
         action: &'static str,
         path: impl FnOnce() -> PathBuf,
     ) -> impl FnOnce(std::io::Error) -> DiskError {
-        move |source| DiskError { action, path: path(), source: Arc::new(source) }
+        move |source| DiskError {
+            action,
+            path: path(),
+            source: Arc::new(source),
+        }
     }
 }
 
@@ -67,7 +78,10 @@ pub enum LogError {
 impl LogError {
     /// Creates an error for a malformed file. `reason` describes the problem and how to fix it.
     pub fn malformed(path: impl Into<PathBuf>, reason: impl std::fmt::Display) -> LogError {
-        LogError::Malformed { path: path.into(), reason: reason.to_string() }
+        LogError::Malformed {
+            path: path.into(),
+            reason: reason.to_string(),
+        }
     }
 
     /// Converts this error into a [`DiskError`], which takes only the affected log directory offline.
@@ -81,11 +95,17 @@ impl LogError {
     pub fn into_dir_failure(self) -> Result<DiskError, LogError> {
         let unreadable = |path: &Path, reason: String| {
             let source = Arc::new(std::io::Error::new(std::io::ErrorKind::InvalidData, reason));
-            Ok(DiskError { action: "read", path: path.to_owned(), source })
+            Ok(DiskError {
+                action: "read",
+                path: path.to_owned(),
+                source,
+            })
         };
         match &self {
             LogError::Disk(error) => Ok(error.clone()),
-            LogError::Corrupt { path, .. } | LogError::Malformed { path, .. } => unreadable(path, self.to_string()),
+            LogError::Corrupt { path, .. } | LogError::Malformed { path, .. } => {
+                unreadable(path, self.to_string())
+            }
             LogError::NotFormatted(_) | LogError::InUse(_) => Err(self),
         }
     }

@@ -66,8 +66,17 @@ impl IndexEntry for OffsetEntry {
         out.extend_from_slice(&self.position.to_be_bytes());
     }
     fn decode(bytes: &[u8]) -> Self {
-        let int = |at: usize| i32::from_be_bytes(bytes[at..at + 4].try_into().expect("the slice should be four bytes"));
-        OffsetEntry { relative_offset: int(0), position: int(4) }
+        let int = |at: usize| {
+            i32::from_be_bytes(
+                bytes[at..at + 4]
+                    .try_into()
+                    .expect("the slice should be four bytes"),
+            )
+        };
+        OffsetEntry {
+            relative_offset: int(0),
+            position: int(4),
+        }
     }
 }
 
@@ -82,8 +91,16 @@ impl IndexEntry for TimeEntry {
     }
     fn decode(bytes: &[u8]) -> Self {
         TimeEntry {
-            timestamp: Timestamp(i64::from_be_bytes(bytes[..8].try_into().expect("the slice should be eight bytes"))),
-            relative_offset: i32::from_be_bytes(bytes[8..12].try_into().expect("the slice should be four bytes")),
+            timestamp: Timestamp(i64::from_be_bytes(
+                bytes[..8]
+                    .try_into()
+                    .expect("the slice should be eight bytes"),
+            )),
+            relative_offset: i32::from_be_bytes(
+                bytes[8..12]
+                    .try_into()
+                    .expect("the slice should be four bytes"),
+            ),
         }
     }
 }
@@ -94,7 +111,12 @@ impl TxnEntry {
 
     pub(crate) fn encode(self, out: &mut Vec<u8>) {
         out.extend_from_slice(&[0, 0]);
-        for number in [self.producer_id.0, self.first_offset.0, self.last_offset.0, self.last_stable_offset.0] {
+        for number in [
+            self.producer_id.0,
+            self.first_offset.0,
+            self.last_offset.0,
+            self.last_stable_offset.0,
+        ] {
             out.extend_from_slice(&number.to_be_bytes());
         }
     }
@@ -102,8 +124,13 @@ impl TxnEntry {
     /// Parses the entries of a file, ignoring an incomplete last entry.
     pub fn parse_all(bytes: &[u8]) -> impl Iterator<Item = TxnEntry> {
         bytes.chunks_exact(Self::SIZE).map(|entry| {
-            let number =
-                |at: usize| i64::from_be_bytes(entry[at..at + 8].try_into().expect("the slice should be eight bytes"));
+            let number = |at: usize| {
+                i64::from_be_bytes(
+                    entry[at..at + 8]
+                        .try_into()
+                        .expect("the slice should be eight bytes"),
+                )
+            };
             TxnEntry {
                 producer_id: ProducerId(number(2)),
                 first_offset: Offset(number(10)),
@@ -139,7 +166,10 @@ impl TimeEntry {
 fn take_while_ascending<E: IndexEntry>(entries: impl Iterator<Item = E>) -> Vec<E> {
     let mut retained: Vec<E> = Vec::new();
     for entry in entries {
-        if retained.last().is_some_and(|last| entry.key() <= last.key()) {
+        if retained
+            .last()
+            .is_some_and(|last| entry.key() <= last.key())
+        {
             break;
         }
         retained.push(entry);
@@ -148,7 +178,10 @@ fn take_while_ascending<E: IndexEntry>(entries: impl Iterator<Item = E>) -> Vec<
 }
 
 fn truncated_index_error() -> std::io::Error {
-    std::io::Error::new(std::io::ErrorKind::UnexpectedEof, "the index file is shorter than expected")
+    std::io::Error::new(
+        std::io::ErrorKind::UnexpectedEof,
+        "the index file is shorter than expected",
+    )
 }
 
 /// A sparse index, consisting of the entries on disk and those still buffered.
@@ -181,7 +214,12 @@ enum PageSearchResult<E> {
 impl<E: IndexEntry> SparseIndex<E> {
     /// Creates an empty index.
     pub(crate) fn empty() -> Self {
-        Self { entries_on_disk: 0, buffered_entries: Vec::new(), last: None, page: None }
+        Self {
+            entries_on_disk: 0,
+            buffered_entries: Vec::new(),
+            last: None,
+            page: None,
+        }
     }
 
     /// Opens an index file of `len` bytes and reads its last entry. Returns `None` if the file cannot be trusted.
@@ -190,13 +228,18 @@ impl<E: IndexEntry> SparseIndex<E> {
         if !len.is_multiple_of(E::SIZE as u64) {
             return Ok(None);
         }
-        let mut index = Self { entries_on_disk, ..Self::empty() };
+        let mut index = Self {
+            entries_on_disk,
+            ..Self::empty()
+        };
         if entries_on_disk > 0 {
             index.last = Some(index.read_entry(disk, path, entries_on_disk - 1)?);
         }
         // Do not trust a file whose last entry is zero, unless that is its only entry. Trailing zeros mean that the
         // file was preallocated and never trimmed.
-        let trusted = index.last.is_none_or(|last| last.key() > 0 || entries_on_disk == 1);
+        let trusted = index
+            .last
+            .is_none_or(|last| last.key() > 0 || entries_on_disk == 1);
         Ok(trusted.then_some(index))
     }
 
@@ -212,7 +255,9 @@ impl<E: IndexEntry> SparseIndex<E> {
         if len == 0 {
             return Ok(Self::empty());
         }
-        let file = disk.open(path, OpenMode::Read).map_err(DiskError::context("open", path))?;
+        let file = disk
+            .open(path, OpenMode::Read)
+            .map_err(DiskError::context("open", path))?;
         let (mut low, mut high) = (0, usize::try_from(len).unwrap_or(usize::MAX) / E::SIZE);
         let mut index = Self::empty();
         while low < high {
@@ -230,24 +275,35 @@ impl<E: IndexEntry> SparseIndex<E> {
     }
 
     /// Truncates the file, currently `len` bytes long, to the loaded entries.
-    pub(crate) fn truncate_file(&self, disk: &dyn Disk, path: &Path, len: u64) -> Result<(), DiskError> {
+    pub(crate) fn truncate_file(
+        &self,
+        disk: &dyn Disk,
+        path: &Path,
+        len: u64,
+    ) -> Result<(), DiskError> {
         let retained_bytes = (self.entries_on_disk * E::SIZE) as u64;
         if retained_bytes == len {
             return Ok(());
         }
-        let file = disk.open(path, OpenMode::Write).map_err(DiskError::context("open", path))?;
-        file.set_len(retained_bytes).map_err(DiskError::context("cut", path))
+        let file = disk
+            .open(path, OpenMode::Write)
+            .map_err(DiskError::context("open", path))?;
+        file.set_len(retained_bytes)
+            .map_err(DiskError::context("cut", path))
     }
 
     fn read_entry(&self, disk: &dyn Disk, path: &Path, at: usize) -> Result<E, DiskError> {
-        let file = disk.open(path, OpenMode::Read).map_err(DiskError::context("open", path))?;
+        let file = disk
+            .open(path, OpenMode::Read)
+            .map_err(DiskError::context("open", path))?;
         Self::read_entry_from(file.as_ref(), path, at)
     }
 
     fn read_entry_from(file: &dyn DiskFile, path: &Path, at: usize) -> Result<E, DiskError> {
         let mut bytes = [0_u8; 16];
-        let read =
-            file.read_at(&mut bytes[..E::SIZE], (at * E::SIZE) as u64).map_err(DiskError::context("read", path))?;
+        let read = file
+            .read_at(&mut bytes[..E::SIZE], (at * E::SIZE) as u64)
+            .map_err(DiskError::context("read", path))?;
         if read < E::SIZE {
             return Err(DiskError::context("read", path)(truncated_index_error()));
         }
@@ -275,7 +331,11 @@ impl<E: IndexEntry> SparseIndex<E> {
         }
         self.buffered_entries.push(entry);
         self.last = Some(entry);
-        if self.buffered_entries.len() >= PAGE_ENTRIES { self.flush(disk, &path()) } else { Ok(()) }
+        if self.buffered_entries.len() >= PAGE_ENTRIES {
+            self.flush(disk, &path())
+        } else {
+            Ok(())
+        }
     }
 
     /// Writes the buffered entries. Does not sync the file, because the index is rebuilt after a crash.
@@ -284,8 +344,12 @@ impl<E: IndexEntry> SparseIndex<E> {
             return Ok(());
         }
         let mut bytes = Vec::with_capacity(self.buffered_entries.len() * E::SIZE);
-        self.buffered_entries.iter().for_each(|entry| entry.encode(&mut bytes));
-        let file = disk.open(path, OpenMode::Write).map_err(DiskError::context("open", path))?;
+        self.buffered_entries
+            .iter()
+            .for_each(|entry| entry.encode(&mut bytes));
+        let file = disk
+            .open(path, OpenMode::Write)
+            .map_err(DiskError::context("open", path))?;
         file.write_all_at(&[&bytes], (self.entries_on_disk * E::SIZE) as u64)
             .map_err(DiskError::context("write", path))?;
         self.entries_on_disk += self.buffered_entries.len();
@@ -311,7 +375,9 @@ impl<E: IndexEntry> SparseIndex<E> {
         path: impl FnOnce() -> PathBuf,
         predicate: impl Fn(E) -> bool,
     ) -> Result<Option<E>, DiskError> {
-        let in_tail = self.buffered_entries.partition_point(|entry| predicate(*entry));
+        let in_tail = self
+            .buffered_entries
+            .partition_point(|entry| predicate(*entry));
         if in_tail > 0 {
             return Ok(Some(self.buffered_entries[in_tail - 1]));
         }
@@ -326,16 +392,22 @@ impl<E: IndexEntry> SparseIndex<E> {
         }
         match self.search_page(&predicate) {
             PageSearchResult::Found(entry) => return Ok(Some(entry)),
-            PageSearchResult::BeforePage if self.page.as_ref().is_some_and(|page| page.first_index == 0) => {
+            PageSearchResult::BeforePage
+                if self.page.as_ref().is_some_and(|page| page.first_index == 0) =>
+            {
                 return Ok(None);
             }
             PageSearchResult::BeforePage | PageSearchResult::AtEndOrAfterPage => {}
         }
         let path = &path();
-        let file = disk.open(path, OpenMode::Read).map_err(DiskError::context("open", path))?;
+        let file = disk
+            .open(path, OpenMode::Read)
+            .map_err(DiskError::context("open", path))?;
         // If the entry is after the cached page, try the next page first, because most readers move through the log
         // sequentially.
-        if let (PageSearchResult::AtEndOrAfterPage, Some(page)) = (self.search_page(&predicate), &self.page) {
+        if let (PageSearchResult::AtEndOrAfterPage, Some(page)) =
+            (self.search_page(&predicate), &self.page)
+        {
             let next = page.first_index + page.entries.len() - 1;
             self.load_page(file.as_ref(), path, next)?;
             if let PageSearchResult::Found(entry) = self.search_page(&predicate) {
@@ -345,7 +417,11 @@ impl<E: IndexEntry> SparseIndex<E> {
         let (mut low, mut high) = (0, self.entries_on_disk.div_ceil(PAGE_ENTRIES));
         while low < high {
             let middle = usize::midpoint(low, high);
-            if predicate(Self::read_entry_from(file.as_ref(), path, middle * PAGE_ENTRIES)?) {
+            if predicate(Self::read_entry_from(
+                file.as_ref(),
+                path,
+                middle * PAGE_ENTRIES,
+            )?) {
                 low = middle + 1;
             } else {
                 high = middle;
@@ -359,15 +435,22 @@ impl<E: IndexEntry> SparseIndex<E> {
     /// Returns the last entry whose key is below `key` and the entry that follows it, if both are in memory.
     pub(crate) fn cached_neighbors(&self, key: i64) -> Option<(E, E)> {
         let page = self.page.as_deref().map_or(&[][..], |page| &page.entries);
-        [self.buffered_entries.as_slice(), page].into_iter().find_map(|entries| {
-            let at = entries.partition_point(|entry| entry.key() < key);
-            Some((*entries.get(at.checked_sub(1)?)?, *entries.get(at)?))
-        })
+        [self.buffered_entries.as_slice(), page]
+            .into_iter()
+            .find_map(|entries| {
+                let at = entries.partition_point(|entry| entry.key() < key);
+                Some((*entries.get(at.checked_sub(1)?)?, *entries.get(at)?))
+            })
     }
 
     fn search_page(&self, predicate: &impl Fn(E) -> bool) -> PageSearchResult<E> {
-        let Some(page) = &self.page else { return PageSearchResult::BeforePage };
-        let IndexPage { first_index, entries } = page.as_ref();
+        let Some(page) = &self.page else {
+            return PageSearchResult::BeforePage;
+        };
+        let IndexPage {
+            first_index,
+            entries,
+        } = page.as_ref();
         let found = entries.partition_point(|entry| predicate(*entry));
         match found.checked_sub(1) {
             None => PageSearchResult::BeforePage,
@@ -378,17 +461,30 @@ impl<E: IndexEntry> SparseIndex<E> {
         }
     }
 
-    fn load_page(&mut self, file: &dyn DiskFile, path: &Path, first_index: usize) -> Result<&[E], DiskError> {
+    fn load_page(
+        &mut self,
+        file: &dyn DiskFile,
+        path: &Path,
+        first_index: usize,
+    ) -> Result<&[E], DiskError> {
         let mut bytes = [0_u8; PAGE_BYTES_MAX];
         let buf = &mut bytes[..(self.entries_on_disk - first_index).min(PAGE_ENTRIES) * E::SIZE];
-        let read = file.read_at(buf, (first_index * E::SIZE) as u64).map_err(DiskError::context("read", path))?;
+        let read = file
+            .read_at(buf, (first_index * E::SIZE) as u64)
+            .map_err(DiskError::context("read", path))?;
         if read < buf.len() {
             return Err(DiskError::context("read", path)(truncated_index_error()));
         }
-        let page = self.page.get_or_insert_with(|| Box::new(IndexPage { first_index, entries: Vec::new() }));
+        let page = self.page.get_or_insert_with(|| {
+            Box::new(IndexPage {
+                first_index,
+                entries: Vec::new(),
+            })
+        });
         page.first_index = first_index;
         page.entries.clear();
-        page.entries.extend(buf.chunks_exact(E::SIZE).map(E::decode));
+        page.entries
+            .extend(buf.chunks_exact(E::SIZE).map(E::decode));
         Ok(&page.entries)
     }
 
@@ -405,7 +501,11 @@ impl<E: IndexEntry> SparseIndex<E> {
         beyond: impl Fn(E) -> bool,
     ) -> Result<(), DiskError> {
         self.drop_cached_page();
-        while self.buffered_entries.last().is_some_and(|entry| beyond(*entry)) {
+        while self
+            .buffered_entries
+            .last()
+            .is_some_and(|entry| beyond(*entry))
+        {
             self.buffered_entries.pop();
         }
         let retained_count = self.entries_on_disk;
@@ -416,12 +516,17 @@ impl<E: IndexEntry> SparseIndex<E> {
             self.entries_on_disk -= 1;
         }
         if self.entries_on_disk < retained_count {
-            let file = disk.open(path, OpenMode::Write).map_err(DiskError::context("open", path))?;
-            file.set_len((self.entries_on_disk * E::SIZE) as u64).map_err(DiskError::context("cut", path))?;
+            let file = disk
+                .open(path, OpenMode::Write)
+                .map_err(DiskError::context("open", path))?;
+            file.set_len((self.entries_on_disk * E::SIZE) as u64)
+                .map_err(DiskError::context("cut", path))?;
         }
         self.last = match self.buffered_entries.last() {
             Some(entry) => Some(*entry),
-            None if self.entries_on_disk > 0 => Some(self.read_entry(disk, path, self.entries_on_disk - 1)?),
+            None if self.entries_on_disk > 0 => {
+                Some(self.read_entry(disk, path, self.entries_on_disk - 1)?)
+            }
             None => None,
         };
         Ok(())

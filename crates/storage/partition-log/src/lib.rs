@@ -38,25 +38,30 @@ pub use bulk_sync::{BulkSync, ParallelRunner};
 pub use changes::{LogDirChanges, LogSet};
 pub use checkpoint::{OffsetCheckpoint, checkpoint_name};
 pub use checkpoint_delta::{CheckpointDelta, CheckpointUpdate};
-pub use cleaner::{CleanedSegment, CleaningPlan, CleaningStats, CompactionRun, CompactionThrottle, KeyMapConfig};
+pub use cleaner::{
+    CleanedSegment, CleaningPlan, CleaningStats, CompactionRun, CompactionThrottle, KeyMapConfig,
+};
 pub use commit::{
-    SyncMethod, commit_pending_syncs, flush_files, flush_names, sync_files, sync_new_logs, try_group_commit,
+    SyncMethod, commit_pending_syncs, flush_files, flush_names, sync_files, sync_new_logs,
+    try_group_commit,
 };
 pub use deletion::{DelayedDeletion, ReleasedFiles};
 pub use dir::{
-    CleanShutdownMarker, LogDir, LogDirState, MetaProperties, PartitionDir, is_empty_dir, parse_partition_dir,
+    CleanShutdownMarker, LogDir, LogDirState, MetaProperties, PartitionDir, is_empty_dir,
+    parse_partition_dir,
 };
 pub use disk::{
-    DirEntry, Disk, DiskFile, DiskFileWrapper, DiskLock, DiskSpace, DiskWrapper, OpenFile, OpenMode, RealDisk,
-    SegmentReader, segments_open_max,
+    DirEntry, Disk, DiskFile, DiskFileWrapper, DiskLock, DiskSpace, DiskWrapper, OpenFile,
+    OpenMode, RealDisk, SegmentReader, segments_open_max,
 };
 pub use epochs::{EpochEntry, LeaderEpochs};
 pub use error::{AppendError, DiskError, LogError, ReadError};
 pub use file_names::parse_file_name;
 pub use index::{OffsetEntry, TimeEntry, TxnEntry};
 pub use log::{
-    AppendInfo, CleanableStats, ClosedSegment, Log, LogOptions, RecoveryListener, RecoveryStats, SegmentFiles,
-    SegmentIndexes, SegmentSlice, TimestampLookupResult, has_move_marker, remove_move_marker,
+    AppendInfo, CleanableStats, ClosedSegment, Log, LogOptions, RecoveryListener, RecoveryStats,
+    SegmentFiles, SegmentIndexes, SegmentSlice, TimestampLookupResult, has_move_marker,
+    remove_move_marker,
 };
 pub use log::{Corruption, PatchOutcome, SegmentScan};
 pub use log_config::{DisabledSafetyChecks, LogConfig};
@@ -64,8 +69,11 @@ pub use mem_disk::{DiskFault, FaultyMemDisk};
 pub use open_files::FileLimitedDisk;
 pub use partition_dir::PartitionDirPath;
 pub use pending_sync::{PendingLogFlush, PendingLogSync, UnsyncedWrite, WriteAheadKey};
-pub use producers::{ProducerBatch, ProducerEntry, ProducerStateError, ProducerStates, TxnVerificationGuard};
+pub use producers::{
+    ProducerBatch, ProducerEntry, ProducerStateError, ProducerStates, TxnVerificationGuard,
+};
 pub use topic_id::{PartitionDirOwner, read_dir_owner, topic_id};
 pub use write_ahead::{
-    STALE_WAL_FILE, WAL_REGION_BYTES, WRITE_AHEAD_FILE, WalGrowthLimit, WalReplayStats, WriteAheadLog, replay,
+    STALE_WAL_FILE, WAL_REGION_BYTES, WRITE_AHEAD_FILE, WalGrowthLimit, WalReplayStats,
+    WriteAheadLog, replay,
 };

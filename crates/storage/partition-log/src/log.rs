@@ -210,7 +210,9 @@ impl Log {
     /// Returns the base offset of the active segment. All earlier records are in closed segments.
     #[must_use]
     pub fn active_segment_base(&self) -> Offset {
-        self.segments.last().map_or(self.log_end, |segment| segment.base)
+        self.segments
+            .last()
+            .map_or(self.log_end, |segment| segment.base)
     }
 
     /// Returns the error that took the log offline, if any.
@@ -258,7 +260,9 @@ impl Log {
     /// Returns whether batches from [`Log::append_buffered`] are still buffered.
     #[must_use]
     pub fn has_buffered_batches(&self) -> bool {
-        self.segments.last().is_some_and(|segment| !segment.buffered_bytes().is_empty())
+        self.segments
+            .last()
+            .is_some_and(|segment| !segment.buffered_bytes().is_empty())
     }
 
     /// Writes the batches buffered by [`Log::append_buffered`].
@@ -267,7 +271,10 @@ impl Log {
     ///
     /// Fails on a disk error, which takes the log offline.
     pub fn write_buffered(&mut self) -> Result<(), DiskError> {
-        let segment = self.segments.last_mut().expect("a log should have at least one segment");
+        let segment = self
+            .segments
+            .last_mut()
+            .expect("a log should have at least one segment");
         segment
             .write_buffered(self.disk.as_ref(), &self.partition_dir)
             .inspect_err(|error| self.mark_offline(error.clone()))
@@ -296,7 +303,11 @@ impl Log {
         }
         let first_offset = self.log_end;
         let stamped = batch.stamped_header(first_offset, epoch);
-        let header = BatchHeader { base_offset: first_offset, leader_epoch: epoch, ..*batch.header() };
+        let header = BatchHeader {
+            base_offset: first_offset,
+            leader_epoch: epoch,
+            ..*batch.header()
+        };
         self.write_batch(now, &[&stamped, batch.payload()], &header, write)?;
         Ok(AppendInfo {
             first_offset,
@@ -345,7 +356,12 @@ impl Log {
         if self.should_roll(now, header)? {
             self.roll_at(self.log_end)?;
         }
-        if header.base_offset > self.log_end && !self.active_segment().segment.can_hold_offset(header.last_offset()) {
+        if header.base_offset > self.log_end
+            && !self
+                .active_segment()
+                .segment
+                .can_hold_offset(header.last_offset())
+        {
             // Compaction on the leader left an offset gap too large for the active segment's 32-bit relative offsets,
             // so start a new segment at this batch.
             self.roll_at(header.base_offset)?;
@@ -355,7 +371,10 @@ impl Log {
         let is_new = self.epochs.assign(header.leader_epoch, header.base_offset);
         self.epochs_dirty |= std::mem::take(&mut self.epoch_pending) || is_new;
         self.set_unflushed(true);
-        let segment = self.segments.last_mut().expect("a log should have at least one segment");
+        let segment = self
+            .segments
+            .last_mut()
+            .expect("a log should have at least one segment");
         segment.init_first_append_time(now);
         segment.append(
             self.disk.as_ref(),
@@ -385,16 +404,27 @@ impl Log {
 
     /// Updates the producer state with a batch appended at time `now`. If the batch is an abort marker, returns the
     /// aborted transaction. `bytes` is read only if the batch is a transaction marker.
-    fn apply_producer_batch(&mut self, header: &BatchHeader, bytes: &[&[u8]], now: Timestamp) -> Option<TxnEntry> {
+    fn apply_producer_batch(
+        &mut self,
+        header: &BatchHeader,
+        bytes: &[&[u8]],
+        now: Timestamp,
+    ) -> Option<TxnEntry> {
         self.forget_producers_at_cluster_change(header.leader_epoch, header.base_offset);
         if !header.has_producer_id() {
             return None;
         }
-        let marker = if header.is_control() { read_marker(header, bytes) } else { None };
+        let marker = if header.is_control() {
+            read_marker(header, bytes)
+        } else {
+            None
+        };
         let first_offset = self.producers.apply(header, marker, now)?;
         let (_, commits) = marker?;
-        let last_stable_offset =
-            self.producers.first_unstable_offset(header.next_offset()).unwrap_or(header.next_offset());
+        let last_stable_offset = self
+            .producers
+            .first_unstable_offset(header.next_offset())
+            .unwrap_or(header.next_offset());
         let aborted = TxnEntry {
             producer_id: header.producer_id,
             first_offset,
@@ -412,7 +442,8 @@ impl Log {
     fn forget_producers_at_cluster_change(&mut self, epoch: LeaderEpoch, offset: Offset) -> bool {
         epoch.0 >= LeaderEpoch::CLUSTER_GAP
             && self.epochs.last_cluster_change(offset) == Some(offset)
-            && (self.forget_deleted_transactions(epoch) | self.producers.remove_without_open_transaction())
+            && (self.forget_deleted_transactions(epoch)
+                | self.producers.remove_without_open_transaction())
     }
 
     /// Forgets the open transactions of an earlier cluster than `epoch` whose records have all been deleted. Returns
@@ -421,21 +452,38 @@ impl Log {
     /// A leader that never had those records writes no marker for them in a cutover, and no coordinator ever will.
     fn forget_deleted_transactions(&mut self, epoch: LeaderEpoch) -> bool {
         let (start, epochs) = (self.log_start(), &self.epochs);
-        let Some(oldest) = epochs.entries().first() else { return false };
+        let Some(oldest) = epochs.entries().first() else {
+            return false;
+        };
         self.producers.remove_open_transactions(|last| {
-            last < start && epoch.is_past_cluster_gap(epochs.epoch_for_offset(last).unwrap_or(oldest.epoch))
+            last < start
+                && epoch.is_past_cluster_gap(epochs.epoch_for_offset(last).unwrap_or(oldest.epoch))
         })
     }
 
     fn active_segment(&mut self) -> ActiveSegment<'_> {
         let partition_dir = &self.partition_dir;
-        let segment = self.segments.last_mut().expect("a log should have at least one segment");
-        ActiveSegment { segment, partition_dir }
+        let segment = self
+            .segments
+            .last_mut()
+            .expect("a log should have at least one segment");
+        ActiveSegment {
+            segment,
+            partition_dir,
+        }
     }
 
     fn should_roll(&mut self, now: Timestamp, header: &BatchHeader) -> Result<bool, DiskError> {
-        let Self { disk, partition_dir, config, segments, .. } = self;
-        let segment = segments.last_mut().expect("a log should have at least one segment");
+        let Self {
+            disk,
+            partition_dir,
+            config,
+            segments,
+            ..
+        } = self;
+        let segment = segments
+            .last_mut()
+            .expect("a log should have at least one segment");
         if segment.size == 0 {
             return Ok(false);
         }
@@ -484,14 +532,21 @@ impl Log {
     fn roll_at(&mut self, base: Offset) -> Result<(), DiskError> {
         self.set_unflushed(true);
         let (disk, may_have_holes) = (Arc::clone(&self.disk), self.may_have_gap_before(base));
-        let ActiveSegment { segment, partition_dir } = self.active_segment();
+        let ActiveSegment {
+            segment,
+            partition_dir,
+        } = self.active_segment();
         segment.flush_indexes(disk.as_ref(), partition_dir, true)?;
         let rolled = segment.base;
         if may_have_holes {
             // Sync this segment before creating the next one. Otherwise, a power loss could keep the next segment but
             // lose the end of this one, and recovery could not tell that offset gap from one left by compaction.
-            let synced = segment.write_buffered_and_get_file(disk.as_ref(), partition_dir)?.sync_data();
-            synced.map_err(DiskError::lazy_context("sync", || partition_dir.segment_file_path(rolled, "log")))?;
+            let synced = segment
+                .write_buffered_and_get_file(disk.as_ref(), partition_dir)?
+                .sync_data();
+            synced.map_err(DiskError::lazy_context("sync", || {
+                partition_dir.segment_file_path(rolled, "log")
+            }))?;
         }
         self.store_producers(base)?;
         self.schedule_index_sync(rolled);
@@ -521,9 +576,12 @@ impl Log {
     /// there are no producers.
     fn store_producers(&mut self, offset: Offset) -> Result<(), DiskError> {
         let file_path = self.partition_dir.segment_file_path(offset, SNAPSHOT);
-        let file =
-            self.disk.open(&file_path, crate::OpenMode::Truncate).map_err(DiskError::context("create", &file_path))?;
-        file.write_all_at(&[&self.producers.to_snapshot()], 0).map_err(DiskError::context("write", &file_path))?;
+        let file = self
+            .disk
+            .open(&file_path, crate::OpenMode::Truncate)
+            .map_err(DiskError::context("create", &file_path))?;
+        file.write_all_at(&[&self.producers.to_snapshot()], 0)
+            .map_err(DiskError::context("write", &file_path))?;
         self.schedule_sync(offset, SNAPSHOT);
         Ok(())
     }
@@ -537,12 +595,15 @@ impl Log {
 
     /// Expires idle producer IDs.
     pub fn expire_producers(&mut self, now: MonotonicTime) {
-        self.producers.expire_idle_producers(now, self.config.producer_id_expiration_ms);
+        self.producers
+            .expire_idle_producers(now, self.config.producer_id_expiration_ms);
     }
 
     /// Closes the file descriptors of segments with no unsynced data.
     pub fn release_files(&mut self) {
-        self.segments.iter_mut().for_each(Segment::release_resources);
+        self.segments
+            .iter_mut()
+            .for_each(Segment::release_resources);
     }
 
     /// Records that `epoch` starts at the log end offset. The entry is not written to the leader epoch checkpoint until
@@ -564,9 +625,13 @@ impl Log {
     /// A follower would also do so with the epoch's first batch, or when it is elected. Apache Kafka does neither, and
     /// may take over the producer snapshot before then.
     pub fn forget_producers_of_previous_cluster(&mut self, epoch: LeaderEpoch) {
-        let has_changed_cluster = self.epochs.latest().is_some_and(|latest| epoch.is_past_cluster_gap(latest));
+        let has_changed_cluster = self
+            .epochs
+            .latest()
+            .is_some_and(|latest| epoch.is_past_cluster_gap(latest));
         if has_changed_cluster
-            && (self.forget_deleted_transactions(epoch) | self.producers.remove_without_open_transaction())
+            && (self.forget_deleted_transactions(epoch)
+                | self.producers.remove_without_open_transaction())
         {
             self.set_unflushed(true);
         }
@@ -607,7 +672,11 @@ fn read_marker(header: &BatchHeader, bytes: &[&[u8]]) -> Option<(i32, bool)> {
 
 /// Creates a corruption error.
 fn corruption_error(path: PathBuf, position: u64, reason: impl std::fmt::Display) -> LogError {
-    LogError::Corrupt { path, position, reason: reason.to_string() }
+    LogError::Corrupt {
+        path,
+        position,
+        reason: reason.to_string(),
+    }
 }
 
 #[cfg(test)]

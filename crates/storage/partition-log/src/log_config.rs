@@ -53,7 +53,8 @@ impl LogConfig {
             return self.segment_ms;
         }
         let mix = |seed: u64, byte: u8| seed.wrapping_mul(257).wrapping_add(u64::from(byte));
-        let random = SeededRng::new(partition.bytes().fold(base_offset.0.unsigned_abs(), mix)).next_u64();
+        let random =
+            SeededRng::new(partition.bytes().fold(base_offset.0.unsigned_abs(), mix)).next_u64();
         self.segment_ms - (random % max_jitter_ms.unsigned_abs()).cast_signed()
     }
 }

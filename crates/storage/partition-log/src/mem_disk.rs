@@ -88,7 +88,9 @@ impl DiskLock for MemLock {}
 
 impl Drop for MemLock {
     fn drop(&mut self) {
-        lock_unpoisoned(&self.shared).locked_paths.remove(&self.path);
+        lock_unpoisoned(&self.shared)
+            .locked_paths
+            .remove(&self.path);
     }
 }
 
@@ -161,11 +163,18 @@ impl DiskState {
         after.capacity = self.capacity.clone();
         let sector = if self.rng.below(2) == 0 { 512 } else { 4_096 };
         let (files, surviving) = (&self.files, &mut after.files);
-        after.names = self.names.after_power_loss(&mut self.rng, &mut |rng, number| {
-            surviving.push(File::new_synced(files[number].after_power_loss(rng, sector), files[number].modified));
-            surviving.len() - 1
-        });
-        FaultyMemDisk { shared: Arc::new(Mutex::new(after)) }
+        after.names = self
+            .names
+            .after_power_loss(&mut self.rng, &mut |rng, number| {
+                surviving.push(File::new_synced(
+                    files[number].after_power_loss(rng, sector),
+                    files[number].modified,
+                ));
+                surviving.len() - 1
+            });
+        FaultyMemDisk {
+            shared: Arc::new(Mutex::new(after)),
+        }
     }
 
     fn write(&mut self, number: usize, bufs: &[&[u8]], position: u64) -> io::Result<()> {
@@ -173,13 +182,19 @@ impl DiskState {
         let at = usize::try_from(position).map_err(io::Error::other)?;
         let bytes = bufs.concat();
         let fault = self.take_triggered_fault(&[DiskFault::Write, DiskFault::ShortWrite]);
-        let grows = ((at + bytes.len()) as u64).saturating_sub(self.files[number].cached.len() as u64);
+        let grows =
+            ((at + bytes.len()) as u64).saturating_sub(self.files[number].cached.len() as u64);
         let free_bytes = self.free_bytes.min(self.make_space_for(grows));
         let is_full = grows > free_bytes;
         let written = match fault {
             Some(DiskFault::Write) => 0,
             Some(_) => self.rng.below(bytes.len() as u64 + 1) as usize,
-            None if is_full => bytes.len() - usize::try_from(grows - free_bytes).unwrap_or(0).min(bytes.len()),
+            None if is_full => {
+                bytes.len()
+                    - usize::try_from(grows - free_bytes)
+                        .unwrap_or(0)
+                        .min(bytes.len())
+            }
             None => bytes.len(),
         };
         if written > 0 {
@@ -190,7 +205,10 @@ impl DiskState {
         self.faults_triggered += u64::from(is_full && fault.is_none());
         match fault {
             Some(_) => Err(io_error("write")),
-            None if is_full => Err(io::Error::new(io::ErrorKind::StorageFull, "no space left on device")),
+            None if is_full => Err(io::Error::new(
+                io::ErrorKind::StorageFull,
+                "no space left on device",
+            )),
             None => Ok(()),
         }
     }
@@ -217,7 +235,9 @@ impl FaultyMemDisk {
     /// Creates an empty disk.
     #[must_use]
     pub fn new(seed: u64) -> Self {
-        Self { shared: Arc::new(Mutex::new(DiskState::new(seed))) }
+        Self {
+            shared: Arc::new(Mutex::new(DiskState::new(seed))),
+        }
     }
 
     /// Lets `operations` more writes and syncs succeed and fails all later ones. `None` clears the failure.
@@ -227,7 +247,9 @@ impl FaultyMemDisk {
 
     /// Makes one operation fail with `fault`, after letting `operations` more operations of that kind succeed.
     pub fn inject_fault(&self, fault: DiskFault, operations: u64) {
-        lock_unpoisoned(&self.shared).faults.push((fault, operations));
+        lock_unpoisoned(&self.shared)
+            .faults
+            .push((fault, operations));
     }
 
     /// Removes the faults that have not triggered yet.
@@ -318,7 +340,9 @@ impl DiskFile for MemFile {
         }
         shared.read_count += 1;
         let live = &shared.files[self.inode].cached;
-        let from = usize::try_from(position).map_err(io::Error::other)?.min(live.len());
+        let from = usize::try_from(position)
+            .map_err(io::Error::other)?
+            .min(live.len());
         let len = buf.len().min(live.len() - from);
         buf[..len].copy_from_slice(&live[from..from + len]);
         Ok(len)
@@ -360,8 +384,15 @@ impl Disk for FaultyMemDisk {
         let mut shared = lock_unpoisoned(&self.shared);
         let inode = match shared.names.get(path) {
             Some(DirEntryTarget::File(inode)) => inode,
-            Some(DirEntryTarget::Dir(_)) => return Err(io::Error::other(format!("{} is a directory", path.display()))),
-            None if matches!(mode, OpenMode::Read | OpenMode::Existing) => return Err(not_found_error(path)),
+            Some(DirEntryTarget::Dir(_)) => {
+                return Err(io::Error::other(format!(
+                    "{} is a directory",
+                    path.display()
+                )));
+            }
+            None if matches!(mode, OpenMode::Read | OpenMode::Existing) => {
+                return Err(not_found_error(path));
+            }
             None => {
                 shared.names.check_parent_exists(path)?;
                 shared.count_operation()?;
@@ -374,7 +405,10 @@ impl Disk for FaultyMemDisk {
         if mode == OpenMode::Truncate && !shared.files[inode].cached.is_empty() {
             shared.files[inode].set_len(0);
         }
-        Ok(Arc::new(MemFile { inode, shared: Arc::clone(&self.shared) }))
+        Ok(Arc::new(MemFile {
+            inode,
+            shared: Arc::clone(&self.shared),
+        }))
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
@@ -386,10 +420,16 @@ impl Disk for FaultyMemDisk {
     fn list_entries(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
         let shared = lock_unpoisoned(&self.shared);
         let entry = |(name, node): (&String, &DirEntryTarget)| match node {
-            DirEntryTarget::Dir(_) => DirEntry { name: name.clone(), is_dir: true, len: 0 },
-            DirEntryTarget::File(number) => {
-                DirEntry { name: name.clone(), is_dir: false, len: shared.files[*number].cached.len() as u64 }
-            }
+            DirEntryTarget::Dir(_) => DirEntry {
+                name: name.clone(),
+                is_dir: true,
+                len: 0,
+            },
+            DirEntryTarget::File(number) => DirEntry {
+                name: name.clone(),
+                is_dir: false,
+                len: shared.files[*number].cached.len() as u64,
+            },
         };
         Ok(shared.names.list(path)?.iter().map(entry).collect())
     }
@@ -398,7 +438,10 @@ impl Disk for FaultyMemDisk {
         let shared = lock_unpoisoned(&self.shared);
         match shared.names.get(path) {
             Some(DirEntryTarget::File(number)) => Ok(shared.files[number].modified),
-            Some(DirEntryTarget::Dir(_)) => Err(io::Error::other(format!("{} is a directory", path.display()))),
+            Some(DirEntryTarget::Dir(_)) => Err(io::Error::other(format!(
+                "{} is a directory",
+                path.display()
+            ))),
             None => Err(not_found_error(path)),
         }
     }
@@ -431,12 +474,17 @@ impl Disk for FaultyMemDisk {
         let mut shared = lock_unpoisoned(&self.shared);
         shared.count_operation()?;
         let fails = shared.take_triggered_fault(&[DiskFault::Sync]).is_some();
-        let DiskState { files, rng, names, .. } = &mut *shared;
+        let DiskState {
+            files, rng, names, ..
+        } = &mut *shared;
         if fails {
             // Discard unsynced data only in the files under `path`. If a file in another directory lost data, a real
             // kernel would report that on the file's next sync. This simulated disk reports each error only once, so
             // the loss would go unnoticed.
-            names.files_below(path)?.into_iter().for_each(|number| files[number].fail_sync(rng));
+            names
+                .files_below(path)?
+                .into_iter()
+                .for_each(|number| files[number].fail_sync(rng));
             return Err(io_error("syncfs"));
         }
         files.iter_mut().for_each(File::sync);
@@ -457,7 +505,10 @@ impl Disk for FaultyMemDisk {
         if !shared.locked_paths.insert(path.to_owned()) {
             return Ok(None);
         }
-        Ok(Some(Box::new(MemLock { path: path.to_owned(), shared: Arc::clone(&self.shared) })))
+        Ok(Some(Box::new(MemLock {
+            path: path.to_owned(),
+            shared: Arc::clone(&self.shared),
+        })))
     }
 }
 

@@ -12,7 +12,9 @@
 
 mod shortage;
 
-use crate::disk::{DirEntry, Disk, DiskFile, DiskLock, DiskWrapper, OpenFile, OpenMode, SegmentReader};
+use crate::disk::{
+    DirEntry, Disk, DiskFile, DiskLock, DiskWrapper, OpenFile, OpenMode, SegmentReader,
+};
 use shortage::SpareDescriptors;
 use std::io;
 use std::path::Path;
@@ -41,14 +43,17 @@ impl ClockEvictionRing {
     /// logs are loaded or scanned, would fill the ring and evict the files of active logs.
     fn purge_closed_files(&mut self) {
         self.files.rotate_left(self.clock_hand);
-        self.files.retain(|file| file.upgrade().is_some_and(|file| !file.is_closed()));
+        self.files
+            .retain(|file| file.upgrade().is_some_and(|file| !file.is_closed()));
         (self.clock_hand, self.opens_since_purge) = (0, 0);
     }
 
     /// Returns whether the file that the CLOCK algorithm is currently examining is already closed or has not been used
     /// recently. Clears the file's "accessed" flag.
     fn is_evictable(&self) -> bool {
-        self.files[self.clock_hand].upgrade().is_none_or(|file| file.is_closed() || !file.take_accessed_flag())
+        self.files[self.clock_hand]
+            .upgrade()
+            .is_none_or(|file| file.is_closed() || !file.take_accessed_flag())
     }
 }
 
@@ -68,14 +73,22 @@ impl FileLimitedDisk {
     /// Wraps `disk` with a limit of `files_max` open segments (at least one).
     #[must_use]
     pub fn new(disk: Arc<dyn Disk>, files_max: usize) -> Self {
-        Self { disk, files_max: files_max.max(1), clock: Mutex::default(), spares: None, evictions: AtomicU64::new(0) }
+        Self {
+            disk,
+            files_max: files_max.max(1),
+            clock: Mutex::default(),
+            spares: None,
+            evictions: AtomicU64::new(0),
+        }
     }
 
     fn track_file(&self, file: &Arc<OpenFile>) {
         let file = Arc::downgrade(file);
         let mut clock = lock_unpoisoned(&self.clock);
         clock.opens_since_purge += 1;
-        if clock.files.len() >= self.files_max && clock.opens_since_purge > self.files_max / PURGE_CHECKS_PER_OPEN {
+        if clock.files.len() >= self.files_max
+            && clock.opens_since_purge > self.files_max / PURGE_CHECKS_PER_OPEN
+        {
             clock.purge_closed_files();
         }
         if clock.files.len() < self.files_max {
@@ -95,7 +108,8 @@ impl FileLimitedDisk {
         clock.clock_hand = (at + 1) % clock.files.len();
         drop(clock);
         if let Some(closed) = closed.upgrade() {
-            self.evictions.fetch_add(u64::from(!closed.is_closed()), Ordering::Relaxed);
+            self.evictions
+                .fetch_add(u64::from(!closed.is_closed()), Ordering::Relaxed);
             closed.close();
         }
     }

@@ -18,7 +18,10 @@ impl PartitionDirPath {
     /// Creates the path of directory `name` in `log_dir`, sharing the log directory's path.
     #[must_use]
     pub fn new(log_dir: &Arc<Path>, name: &str) -> PartitionDirPath {
-        PartitionDirPath { log_dir: Arc::clone(log_dir), name: Arc::from(name) }
+        PartitionDirPath {
+            log_dir: Arc::clone(log_dir),
+            name: Arc::from(name),
+        }
     }
 
     /// Returns the log directory's path.
@@ -42,7 +45,9 @@ impl PartitionDirPath {
     /// Returns the path of a file in the directory.
     #[must_use]
     pub fn join(&self, file: &str) -> PathBuf {
-        let mut path = PathBuf::with_capacity(self.log_dir.as_os_str().len() + self.name.len() + file.len() + 2);
+        let mut path = PathBuf::with_capacity(
+            self.log_dir.as_os_str().len() + self.name.len() + file.len() + 2,
+        );
         path.extend([&*self.log_dir, Path::new(&*self.name), Path::new(file)]);
         path
     }
@@ -78,8 +83,14 @@ mod tests {
     fn partition_dir_path_reproduces_the_path_it_was_created_from() {
         for path in ["/d/t-0", "t-0", "a/b/t-0", "/t-0"] {
             let dir = PartitionDirPath::from(Path::new(path));
-            assert_eq!((dir.path().as_path(), &**dir.name()), (Path::new(path), "t-0"));
-            assert_eq!(dir.segment_file_path(Offset(7), "log"), Path::new(path).join("00000000000000000007.log"));
+            assert_eq!(
+                (dir.path().as_path(), &**dir.name()),
+                (Path::new(path), "t-0")
+            );
+            assert_eq!(
+                dir.segment_file_path(Offset(7), "log"),
+                Path::new(path).join("00000000000000000007.log")
+            );
         }
     }
 }

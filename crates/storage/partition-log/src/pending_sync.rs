@@ -94,7 +94,10 @@ impl PendingLogSync {
     /// Returns the total size of the unsynced byte ranges.
     #[must_use]
     pub fn unsynced_bytes(&self) -> u64 {
-        self.writes.iter().map(|write| write.end - write.start).sum()
+        self.writes
+            .iter()
+            .map(|write| write.end - write.start)
+            .sum()
     }
 
     /// Returns whether the data is too large for the write-ahead file, so that it gains nothing from a group commit.
@@ -108,7 +111,10 @@ impl PendingLogSync {
     pub fn evict_from_cache(&self) {
         for write in self.writes.iter().filter(|_| self.is_low_priority) {
             if let Some(file) = write.file.file_if_open() {
-                file.evict_from_cache(write.start, usize::try_from(write.end - write.start).unwrap_or(usize::MAX));
+                file.evict_from_cache(
+                    write.start,
+                    usize::try_from(write.end - write.start).unwrap_or(usize::MAX),
+                );
             }
         }
     }

@@ -105,7 +105,9 @@ pub enum ProducerStateError {
         batch_epoch: ProducerEpoch,
     },
     /// There is a sequence gap before this batch, or it is an old batch that is no longer tracked.
-    #[error("out-of-order sequence {base_sequence} from producer {id}; the last sequence was {last_sequence}")]
+    #[error(
+        "out-of-order sequence {base_sequence} from producer {id}; the last sequence was {last_sequence}"
+    )]
     OutOfOrderSequence {
         /// The producer ID.
         id: ProducerId,
@@ -127,7 +129,9 @@ pub enum ProducerStateError {
         id: ProducerId,
     },
     /// The coordinator is fenced: a newer coordinator has written a marker for this producer.
-    #[error("coordinator epoch {marker_coordinator_epoch} for producer {id} is older than the current epoch {current}")]
+    #[error(
+        "coordinator epoch {marker_coordinator_epoch} for producer {id} is older than the current epoch {current}"
+    )]
     CoordinatorFenced {
         /// The producer ID.
         id: ProducerId,
@@ -143,9 +147,8 @@ impl From<ProducerStateError> for ApiError {
         let code = match error {
             ProducerStateError::Fenced { .. } => ErrorCode::InvalidProducerEpoch,
             ProducerStateError::OutOfOrderSequence { .. } => ErrorCode::OutOfOrderSequenceNumber,
-            ProducerStateError::NoTransaction { .. } | ProducerStateError::NotTransactional { .. } => {
-                ErrorCode::InvalidTxnState
-            }
+            ProducerStateError::NoTransaction { .. }
+            | ProducerStateError::NotTransactional { .. } => ErrorCode::InvalidTxnState,
             ProducerStateError::CoordinatorFenced { .. } => ErrorCode::TransactionCoordinatorFenced,
         };
         ApiError::new(code, error.to_string())
@@ -169,13 +172,27 @@ impl ProducerStates {
     #[must_use]
     pub fn producers_before(&self, offset: Offset) -> ProducerStates {
         let is_before = |(_, entry): &(&ProducerId, &ProducerEntry)| {
-            entry.batches.back().is_some_and(|last| last.last_offset < offset)
+            entry
+                .batches
+                .back()
+                .is_some_and(|last| last.last_offset < offset)
                 && entry.txn_first_offset.is_none_or(|first| first < offset)
         };
-        let producers: BTreeMap<_, _> =
-            self.producers.iter().filter(is_before).map(|(id, entry)| (*id, entry.clone())).collect();
-        let open = producers.iter().filter_map(|(id, entry)| Some((entry.txn_first_offset?, *id))).collect();
-        ProducerStates { producers, open, unreplicated_txns: BTreeMap::new() }
+        let producers: BTreeMap<_, _> = self
+            .producers
+            .iter()
+            .filter(is_before)
+            .map(|(id, entry)| (*id, entry.clone()))
+            .collect();
+        let open = producers
+            .iter()
+            .filter_map(|(id, entry)| Some((entry.txn_first_offset?, *id)))
+            .collect();
+        ProducerStates {
+            producers,
+            open,
+            unreplicated_txns: BTreeMap::new(),
+        }
     }
 
     /// Validates a batch's producer epoch and sequence number.
@@ -183,15 +200,24 @@ impl ProducerStates {
     /// # Errors
     ///
     /// See [`ProducerStateError`]. A duplicate is not an error: the original batch is returned.
-    pub fn validate_batch(&self, header: &BatchHeader) -> Result<Option<ProducerBatch>, ProducerStateError> {
+    pub fn validate_batch(
+        &self,
+        header: &BatchHeader,
+    ) -> Result<Option<ProducerBatch>, ProducerStateError> {
         // Records that a coordinator writes on behalf of a producer have no sequence number and are already validated.
         if !header.has_producer_id() || header.base_sequence < 0 {
             return Ok(None);
         }
-        let Some(entry) = self.producers.get(&header.producer_id) else { return Ok(None) };
+        let Some(entry) = self.producers.get(&header.producer_id) else {
+            return Ok(None);
+        };
         let id = header.producer_id;
         if header.producer_epoch < entry.epoch {
-            return Err(ProducerStateError::Fenced { id, current: entry.epoch, batch_epoch: header.producer_epoch });
+            return Err(ProducerStateError::Fenced {
+                id,
+                current: entry.epoch,
+                batch_epoch: header.producer_epoch,
+            });
         }
         if entry.txn_first_offset.is_some() && !header.is_transactional() {
             return Err(ProducerStateError::NotTransactional { id });
@@ -202,7 +228,11 @@ impl ProducerStates {
             return if is_sequence_reset {
                 Ok(None)
             } else {
-                Err(ProducerStateError::OutOfOrderSequence { id, last_sequence: -1, base_sequence })
+                Err(ProducerStateError::OutOfOrderSequence {
+                    id,
+                    last_sequence: -1,
+                    base_sequence,
+                })
             };
         }
         let last_sequence = header.last_sequence();
@@ -214,22 +244,34 @@ impl ProducerStates {
             return Ok(Some(*batch));
         }
         let last = entry.last_sequence();
-        let follows = i64::from(base_sequence) == i64::from(last) + 1 || (base_sequence == 0 && last == i32::MAX);
+        let follows = i64::from(base_sequence) == i64::from(last) + 1
+            || (base_sequence == 0 && last == i32::MAX);
         if follows {
             Ok(None)
         } else {
-            Err(ProducerStateError::OutOfOrderSequence { id, last_sequence: last, base_sequence })
+            Err(ProducerStateError::OutOfOrderSequence {
+                id,
+                last_sequence: last,
+                base_sequence,
+            })
         }
     }
 
     /// Applies a batch that was appended at `now`. For a transaction marker, `marker` holds the coordinator epoch and
     /// whether it is a commit. Returns the first offset of the transaction that the marker completed, if any.
-    pub fn apply(&mut self, header: &BatchHeader, marker: Option<(i32, bool)>, now: Timestamp) -> Option<Offset> {
+    pub fn apply(
+        &mut self,
+        header: &BatchHeader,
+        marker: Option<(i32, bool)>,
+        now: Timestamp,
+    ) -> Option<Offset> {
         if !header.has_producer_id() {
             return None;
         }
-        let entry =
-            self.producers.entry(header.producer_id).or_insert_with(|| ProducerEntry::new(header.producer_epoch));
+        let entry = self
+            .producers
+            .entry(header.producer_id)
+            .or_insert_with(|| ProducerEntry::new(header.producer_epoch));
         if header.producer_epoch != entry.epoch {
             entry.epoch = header.producer_epoch;
             entry.batches.clear();
@@ -266,8 +308,11 @@ impl ProducerStates {
     /// above `high_watermark`.
     #[must_use]
     pub fn first_unstable_offset(&self, high_watermark: Offset) -> Option<Offset> {
-        let ended =
-            self.unreplicated_txns.iter().find(|(_, marker)| **marker >= high_watermark).map(|(first, _)| *first);
+        let ended = self
+            .unreplicated_txns
+            .iter()
+            .find(|(_, marker)| **marker >= high_watermark)
+            .map(|(first, _)| *first);
         let open = self.open.keys().next().copied();
         open.into_iter().chain(ended).min()
     }
@@ -275,13 +320,16 @@ impl ProducerStates {
     /// Returns whether any tracked producer has written a transaction.
     #[must_use]
     pub fn has_transactions(&self) -> bool {
-        self.producers.values().any(|entry| entry.coordinator_epoch >= 0 || entry.txn_first_offset.is_some())
+        self.producers
+            .values()
+            .any(|entry| entry.coordinator_epoch >= 0 || entry.txn_first_offset.is_some())
     }
 
     /// Drops completed transactions whose marker is below the high watermark.
     pub fn on_high_watermark(&mut self, high_watermark: Offset) {
         if !self.unreplicated_txns.is_empty() {
-            self.unreplicated_txns.retain(|_, marker| *marker >= high_watermark);
+            self.unreplicated_txns
+                .retain(|_, marker| *marker >= high_watermark);
         }
     }
 
@@ -312,16 +360,23 @@ impl ProducerStates {
     /// Removes all producers that have no open transaction. Returns whether there were any.
     pub(crate) fn remove_without_open_transaction(&mut self) -> bool {
         let before = self.producers.len();
-        self.producers.retain(|_, entry| entry.txn_first_offset.is_some());
+        self.producers
+            .retain(|_, entry| entry.txn_first_offset.is_some());
         self.producers.len() < before
     }
 
     /// Removes the producers with an open transaction whose last offset satisfies `is_obsolete`. Returns whether there
     /// were any.
-    pub(crate) fn remove_open_transactions(&mut self, is_obsolete: impl Fn(Offset) -> bool) -> bool {
+    pub(crate) fn remove_open_transactions(
+        &mut self,
+        is_obsolete: impl Fn(Offset) -> bool,
+    ) -> bool {
         let before = self.open.len();
         self.open.retain(|first, id| {
-            let last_batch = self.producers.get(id).and_then(|entry| entry.batches.back());
+            let last_batch = self
+                .producers
+                .get(id)
+                .and_then(|entry| entry.batches.back());
             let is_removed = is_obsolete(last_batch.map_or(*first, |batch| batch.last_offset));
             if is_removed {
                 self.producers.remove(id);
@@ -333,10 +388,20 @@ impl ProducerStates {
 
     /// If some of a producer's last five batches are not tracked, returns the producer's epoch, the first offset of its
     /// oldest tracked batch, and the number of missing batches.
-    pub(crate) fn partial_dedup_window(&self, id: ProducerId) -> Option<(ProducerEpoch, Offset, usize)> {
-        let entry = self.producers.get(&id).filter(|entry| entry.has_partial_dedup_window)?;
+    pub(crate) fn partial_dedup_window(
+        &self,
+        id: ProducerId,
+    ) -> Option<(ProducerEpoch, Offset, usize)> {
+        let entry = self
+            .producers
+            .get(&id)
+            .filter(|entry| entry.has_partial_dedup_window)?;
         let first = entry.batches.front()?;
-        Some((entry.epoch, first.first_offset, BATCHES_MAX.saturating_sub(entry.batches.len())))
+        Some((
+            entry.epoch,
+            first.first_offset,
+            BATCHES_MAX.saturating_sub(entry.batches.len()),
+        ))
     }
 
     /// Fills in a producer's deduplication window with the `earlier` batches, which precede the tracked ones and must
@@ -346,10 +411,14 @@ impl ProducerStates {
         id: ProducerId,
         earlier: impl DoubleEndedIterator<Item = BatchHeader>,
     ) {
-        let Some(entry) = self.producers.get_mut(&id) else { return };
+        let Some(entry) = self.producers.get_mut(&id) else {
+            return;
+        };
         entry.has_partial_dedup_window = false;
         for header in earlier.rev() {
-            entry.batches.push_front(ProducerBatch::from_header(&header));
+            entry
+                .batches
+                .push_front(ProducerBatch::from_header(&header));
         }
     }
 

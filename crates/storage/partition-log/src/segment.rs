@@ -93,17 +93,27 @@ pub(crate) struct Segment {
 
 /// Returns whether `offset` can be stored as a 32-bit offset relative to the segment base offset `base`.
 pub(crate) fn fits_relative_offset(base: Offset, offset: Offset) -> bool {
-    offset.0.checked_sub(base.0).is_some_and(|relative| (0..=i64::from(i32::MAX)).contains(&relative))
+    offset
+        .0
+        .checked_sub(base.0)
+        .is_some_and(|relative| (0..=i64::from(i32::MAX)).contains(&relative))
 }
 
 impl Segment {
     /// Creates an empty segment with its index files, and keeps its `.log` file open.
-    pub(crate) fn create(disk: &dyn Disk, dir: &PartitionDirPath, base: Offset) -> Result<Segment, DiskError> {
+    pub(crate) fn create(
+        disk: &dyn Disk,
+        dir: &PartitionDirPath,
+        base: Offset,
+    ) -> Result<Segment, DiskError> {
         let log = dir.segment_file_path(base, "log");
-        let file = disk.open_segment(&log, OpenMode::Truncate).map_err(DiskError::context("create", &log))?;
+        let file = disk
+            .open_segment(&log, OpenMode::Truncate)
+            .map_err(DiskError::context("create", &log))?;
         for suffix in ["index", "timeindex"] {
             let index = dir.segment_file_path(base, suffix);
-            disk.open(&index, OpenMode::Truncate).map_err(DiskError::context("create", &index))?;
+            disk.open(&index, OpenMode::Truncate)
+                .map_err(DiskError::context("create", &index))?;
         }
         Ok(Segment {
             file: Some(Arc::clone(file.shared_file())),
@@ -123,13 +133,18 @@ impl Segment {
     }
 
     /// Creates the index files, unless they exist. Keeps any entries that have been written already.
-    fn create_missing_index_files(&mut self, disk: &dyn Disk, dir: &PartitionDirPath) -> Result<(), DiskError> {
+    fn create_missing_index_files(
+        &mut self,
+        disk: &dyn Disk,
+        dir: &PartitionDirPath,
+    ) -> Result<(), DiskError> {
         if self.has_index_files {
             return Ok(());
         }
         for suffix in ["index", "timeindex"] {
             let index = dir.segment_file_path(self.base, suffix);
-            disk.open(&index, OpenMode::Write).map_err(DiskError::context("create", &index))?;
+            disk.open(&index, OpenMode::Write)
+                .map_err(DiskError::context("create", &index))?;
         }
         self.has_index_files = true;
         Ok(())
@@ -169,15 +184,23 @@ impl Segment {
 
     /// Writes the buffered batches to the file. After a failure, every later call returns the same error. A write that
     /// fails during a read therefore also fails the next disk sync, which takes the log directory offline.
-    pub(crate) fn write_buffered(&mut self, disk: &dyn Disk, dir: &PartitionDirPath) -> Result<(), DiskError> {
-        let Some(unwritten) = &self.buffered else { return Ok(()) };
+    pub(crate) fn write_buffered(
+        &mut self,
+        disk: &dyn Disk,
+        dir: &PartitionDirPath,
+    ) -> Result<(), DiskError> {
+        let Some(unwritten) = &self.buffered else {
+            return Ok(());
+        };
         if let Some(failure) = &unwritten.failure {
             return Err(failure.clone());
         }
         let file = self.get_or_open_file(disk, dir)?;
         let bytes = self.buffered_bytes();
         let written = file.write_all_at(&[bytes], self.size - bytes.len() as u64);
-        let written = written.map_err(DiskError::lazy_context("append to", || dir.segment_file_path(self.base, "log")));
+        let written = written.map_err(DiskError::lazy_context("append to", || {
+            dir.segment_file_path(self.base, "log")
+        }));
         match &written {
             Ok(()) => self.buffered = None,
             Err(error) => self.mark_write_failed(error.clone()),
@@ -192,18 +215,31 @@ impl Segment {
 
     /// Returns the buffered batches.
     pub(crate) fn buffered_bytes(&self) -> &[u8] {
-        self.buffered.as_deref().map_or(&[], |unwritten| &unwritten.bytes)
+        self.buffered
+            .as_deref()
+            .map_or(&[], |unwritten| &unwritten.bytes)
     }
 
-    fn get_or_open_file(&mut self, disk: &dyn Disk, dir: &PartitionDirPath) -> Result<Arc<dyn DiskFile>, DiskError> {
+    fn get_or_open_file(
+        &mut self,
+        disk: &dyn Disk,
+        dir: &PartitionDirPath,
+    ) -> Result<Arc<dyn DiskFile>, DiskError> {
         match self.file.as_ref().and_then(|file| file.file_if_open()) {
             Some(file) => Ok(file),
-            None => Ok(self.open_reader(disk, dir)?.file_if_open().expect("a newly opened file should still be open")),
+            None => Ok(self
+                .open_reader(disk, dir)?
+                .file_if_open()
+                .expect("a newly opened file should still be open")),
         }
     }
 
     /// Returns a reader that stays usable during other operations on the log.
-    pub(crate) fn reader(&mut self, disk: &dyn Disk, dir: &PartitionDirPath) -> Result<SegmentReader, DiskError> {
+    pub(crate) fn reader(
+        &mut self,
+        disk: &dyn Disk,
+        dir: &PartitionDirPath,
+    ) -> Result<SegmentReader, DiskError> {
         self.write_buffered(disk, dir)?;
         match self.file.as_ref().and_then(OpenFile::new_reader) {
             Some(reader) => Ok(reader),
@@ -211,10 +247,16 @@ impl Segment {
         }
     }
 
-    fn open_reader(&mut self, disk: &dyn Disk, dir: &PartitionDirPath) -> Result<SegmentReader, DiskError> {
+    fn open_reader(
+        &mut self,
+        disk: &dyn Disk,
+        dir: &PartitionDirPath,
+    ) -> Result<SegmentReader, DiskError> {
         let log = dir.segment_file_path(self.base, "log");
         // Never create the file here: if the topic was recreated, this directory now belongs to another log.
-        let reader = disk.open_segment(&log, OpenMode::Existing).map_err(DiskError::context("open", &log))?;
+        let reader = disk
+            .open_segment(&log, OpenMode::Existing)
+            .map_err(DiskError::context("open", &log))?;
         self.file = Some(Arc::clone(reader.shared_file()));
         Ok(reader)
     }
@@ -254,12 +296,23 @@ impl Segment {
         keep_open: bool,
     ) -> Result<Option<UnsyncedWrite>, DiskError> {
         self.write_buffered(disk, dir)?;
-        let Some(start) = self.first_dirty_position.take().filter(|start| *start < self.size) else { return Ok(None) };
+        let Some(start) = self
+            .first_dirty_position
+            .take()
+            .filter(|start| *start < self.size)
+        else {
+            return Ok(None);
+        };
         let file = match &self.file {
             Some(open) if !keep_open => Arc::clone(open),
             _ => OpenFile::new(self.write_buffered_and_get_file(disk, dir)?),
         };
-        Ok(Some(UnsyncedWrite { file, base: self.base, start, end: self.size }))
+        Ok(Some(UnsyncedWrite {
+            file,
+            base: self.base,
+            start,
+            end: self.size,
+        }))
     }
 
     /// Appends a batch.
@@ -289,16 +342,28 @@ impl Segment {
         if is_buffered {
             let unwritten = self.buffered.get_or_insert_default();
             if unwritten.bytes.is_empty() {
-                unwritten.bytes.reserve(INITIAL_BUFFER_BATCHES * header.size);
+                unwritten
+                    .bytes
+                    .reserve(INITIAL_BUFFER_BATCHES * header.size);
             }
-            bytes.iter().for_each(|chunk| unwritten.bytes.extend_from_slice(chunk));
+            bytes
+                .iter()
+                .for_each(|chunk| unwritten.bytes.extend_from_slice(chunk));
         } else if write != WriteMode::DeferredToCaller {
-            let written = self.get_or_open_file(disk, dir)?.write_all_at(bytes, self.size);
-            written.map_err(DiskError::lazy_context("append to", || dir.segment_file_path(self.base, "log")))?;
+            let written = self
+                .get_or_open_file(disk, dir)?
+                .write_all_at(bytes, self.size);
+            written.map_err(DiskError::lazy_context("append to", || {
+                dir.segment_file_path(self.base, "log")
+            }))?;
         }
         self.update_indexes(disk, dir, header, self.size, index_interval)?;
         self.size += header.size as u64;
-        if ends_buffer { self.write_buffered(disk, dir) } else { Ok(()) }
+        if ends_buffer {
+            self.write_buffered(disk, dir)
+        } else {
+            Ok(())
+        }
     }
 
     /// Writes the batches appended with [`WriteMode::DeferredToCaller`]. `bytes` must contain all of them.
@@ -308,8 +373,12 @@ impl Segment {
         dir: &PartitionDirPath,
         bytes: &[u8],
     ) -> Result<(), DiskError> {
-        let written = self.get_or_open_file(disk, dir)?.write_all_at(&[bytes], self.size - bytes.len() as u64);
-        written.map_err(DiskError::lazy_context("append to", || dir.segment_file_path(self.base, "log")))
+        let written = self
+            .get_or_open_file(disk, dir)?
+            .write_all_at(&[bytes], self.size - bytes.len() as u64);
+        written.map_err(DiskError::lazy_context("append to", || {
+            dir.segment_file_path(self.base, "log")
+        }))
     }
 
     /// Returns the time of this process's first append to the segment, recording `now` if there was none.
@@ -323,7 +392,11 @@ impl Segment {
     /// Returns the position from which data is recent enough to be in the page cache. This covers at most the last few
     /// MiB of the active segment.
     pub(crate) fn page_cache_start_position(&self, is_active: bool) -> u64 {
-        let appended = if is_active { self.first_append_position } else { u64::MAX };
+        let appended = if is_active {
+            self.first_append_position
+        } else {
+            u64::MAX
+        };
         appended.max(self.size.saturating_sub(CACHED_TAIL_BYTES))
     }
 
@@ -345,8 +418,12 @@ impl Segment {
         if self.bytes_since_index_entry > index_interval {
             let relative_offset = self.relative_offset(header.last_offset());
             let position = i32::try_from(position).expect("a segment should be smaller than 2 GiB");
-            let entry = OffsetEntry { relative_offset, position };
-            self.offsets.append(disk, || dir.segment_file_path(self.base, "index"), entry)?;
+            let entry = OffsetEntry {
+                relative_offset,
+                position,
+            };
+            self.offsets
+                .append(disk, || dir.segment_file_path(self.base, "index"), entry)?;
             self.append_time_entry(disk, dir)?;
             self.bytes_since_index_entry = 0;
         }
@@ -354,13 +431,26 @@ impl Segment {
         Ok(())
     }
 
-    fn append_time_entry(&mut self, disk: &dyn Disk, dir: &PartitionDirPath) -> Result<(), DiskError> {
-        let Some((timestamp, offset)) = self.max_timestamp else { return Ok(()) };
+    fn append_time_entry(
+        &mut self,
+        disk: &dyn Disk,
+        dir: &PartitionDirPath,
+    ) -> Result<(), DiskError> {
+        let Some((timestamp, offset)) = self.max_timestamp else {
+            return Ok(());
+        };
         if timestamp.0 < 0 {
             return Ok(());
         }
-        let entry = TimeEntry { timestamp, relative_offset: self.relative_offset(offset) };
-        self.time_index.append(disk, || dir.segment_file_path(self.base, "timeindex"), entry)
+        let entry = TimeEntry {
+            timestamp,
+            relative_offset: self.relative_offset(offset),
+        };
+        self.time_index.append(
+            disk,
+            || dir.segment_file_path(self.base, "timeindex"),
+            entry,
+        )
     }
 
     /// Writes the buffered batches and the buffered entries of the offset and time indexes. If `last` is true, also
@@ -376,8 +466,10 @@ impl Segment {
         if last {
             self.append_time_entry(disk, dir)?;
         }
-        self.offsets.flush(disk, &dir.segment_file_path(self.base, "index"))?;
-        self.time_index.flush(disk, &dir.segment_file_path(self.base, "timeindex"))
+        self.offsets
+            .flush(disk, &dir.segment_file_path(self.base, "index"))?;
+        self.time_index
+            .flush(disk, &dir.segment_file_path(self.base, "timeindex"))
     }
 
     /// Converts a relative offset from an index entry to an absolute offset.
@@ -386,7 +478,8 @@ impl Segment {
     }
 
     fn relative_offset(&self, offset: Offset) -> i32 {
-        i32::try_from(offset.0 - self.base.0).expect("a segment should roll before its relative offsets exceed 32 bits")
+        i32::try_from(offset.0 - self.base.0)
+            .expect("a segment should roll before its relative offsets exceed 32 bits")
     }
 
     /// Returns whether `offset` fits in a 32-bit offset relative to the base offset.
@@ -408,18 +501,31 @@ impl Segment {
         let file = self.write_buffered_and_get_file(disk, dir)?;
         let read = file
             .read_at(&mut raw, position)
-            .map_err(DiskError::lazy_context("read", || dir.segment_file_path(self.base, "log")))?;
-        Ok(Some(self.check_batch_bounds(position, BatchHeader::parse(&raw[..read])?)?))
+            .map_err(DiskError::lazy_context("read", || {
+                dir.segment_file_path(self.base, "log")
+            }))?;
+        Ok(Some(self.check_batch_bounds(
+            position,
+            BatchHeader::parse(&raw[..read])?,
+        )?))
     }
 
     /// Checks that the batch ends within the segment, so that a corrupt length cannot cause a huge allocation.
-    fn check_batch_bounds(&self, position: u64, header: BatchHeader) -> Result<BatchHeader, ReadError> {
+    fn check_batch_bounds(
+        &self,
+        position: u64,
+        header: BatchHeader,
+    ) -> Result<BatchHeader, ReadError> {
         let available_bytes = self.size - position;
         if header.size as u64 <= available_bytes {
             return Ok(header);
         }
         let available_bytes = usize::try_from(available_bytes).unwrap_or(usize::MAX);
-        Err(BatchError::Truncated { needed_bytes: header.size, available_bytes }.into())
+        Err(BatchError::Truncated {
+            needed_bytes: header.size,
+            available_bytes,
+        }
+        .into())
     }
 
     /// Returns the first batch from position `from` onward for which `predicate` is true.
@@ -451,14 +557,19 @@ impl Segment {
             }
             let inside = usize::try_from(position - start).unwrap_or(usize::MAX);
             if inside.saturating_add(BATCH_OVERHEAD) > len {
-                let read_len = usize::try_from(self.size - position).unwrap_or(usize::MAX).min(window.len());
+                let read_len = usize::try_from(self.size - position)
+                    .unwrap_or(usize::MAX)
+                    .min(window.len());
                 let file = self.write_buffered_and_get_file(disk, dir)?;
                 let read = file.read_at(&mut window[..read_len], position);
-                len = read.map_err(DiskError::lazy_context("read", || dir.segment_file_path(self.base, "log")))?;
+                len = read.map_err(DiskError::lazy_context("read", || {
+                    dir.segment_file_path(self.base, "log")
+                }))?;
                 start = position;
             }
             let inside = usize::try_from(position - start).unwrap_or(usize::MAX);
-            let header = self.check_batch_bounds(position, BatchHeader::parse(&window[inside..len])?)?;
+            let header =
+                self.check_batch_bounds(position, BatchHeader::parse(&window[inside..len])?)?;
             // Check the header's offset range for consistency. Consumers verify the CRC of the batches that they
             // receive, but if the last offset is corrupt and too low, reads would skip this batch and no consumer would
             // notice.
@@ -498,8 +609,13 @@ impl Segment {
         dir: &PartitionDirPath,
         offset: Offset,
     ) -> Result<Option<LocatedBatch>, ReadError> {
-        let Some((before, entry)) = self.offsets.cached_neighbors(offset.0 - self.base.0) else { return Ok(None) };
-        let (Ok(from), Ok(position)) = (u64::try_from(before.position), u64::try_from(entry.position)) else {
+        let Some((before, entry)) = self.offsets.cached_neighbors(offset.0 - self.base.0) else {
+            return Ok(None);
+        };
+        let (Ok(from), Ok(position)) = (
+            u64::try_from(before.position),
+            u64::try_from(entry.position),
+        ) else {
             return Ok(None);
         };
         if position.saturating_sub(from) < LARGE_BATCH_BYTES {
@@ -507,9 +623,9 @@ impl Segment {
         }
         let last = Offset(self.base.0 + i64::from(entry.relative_offset));
         match self.scan_with_buffer(&mut [0; BATCH_OVERHEAD], disk, dir, position, |_| true) {
-            Ok(found) => {
-                Ok(found.filter(|batch| batch.header.base_offset <= offset && batch.header.last_offset() == last))
-            }
+            Ok(found) => Ok(found.filter(|batch| {
+                batch.header.base_offset <= offset && batch.header.last_offset() == last
+            })),
             Err(ReadError::Disk(error)) => Err(error.into()),
             Err(_) => Ok(None),
         }
@@ -535,7 +651,9 @@ impl Segment {
         });
         match found {
             Err(ReadError::Disk(error)) => Err(error.into()),
-            Ok(found) if from == 0 || first.is_some_and(|base_offset| base_offset <= offset) => Ok(found),
+            Ok(found) if from == 0 || first.is_some_and(|base_offset| base_offset <= offset) => {
+                Ok(found)
+            }
             Err(error) if from == 0 => Err(error),
             _ => self.scan_for_batch(disk, dir, 0, predicate),
         }
@@ -549,7 +667,8 @@ impl Segment {
         dir: &PartitionDirPath,
         offset: Offset,
     ) -> Result<u64, ReadError> {
-        let found = self.search_batches(disk, dir, offset, |header| header.base_offset >= offset)?;
+        let found =
+            self.search_batches(disk, dir, offset, |header| header.base_offset >= offset)?;
         Ok(found.map_or(self.size, |found| found.position))
     }
 
@@ -561,7 +680,11 @@ impl Segment {
         offset: Offset,
     ) -> Result<u64, DiskError> {
         let base = self.base;
-        let entry = self.offsets.floor(disk, || dir.segment_file_path(base, "index"), offset.0 - base.0)?;
+        let entry = self.offsets.floor(
+            disk,
+            || dir.segment_file_path(base, "index"),
+            offset.0 - base.0,
+        )?;
         Ok(entry.map_or(0, |entry| u64::try_from(entry.position).unwrap_or(0)))
     }
 
@@ -583,7 +706,11 @@ impl Segment {
     }
 
     /// Ensures that the segment's largest timestamp is loaded, so that new batches can be compared with it.
-    fn load_max_timestamp(&mut self, disk: &dyn Disk, dir: &PartitionDirPath) -> Result<(), DiskError> {
+    fn load_max_timestamp(
+        &mut self,
+        disk: &dyn Disk,
+        dir: &PartitionDirPath,
+    ) -> Result<(), DiskError> {
         match self.max_timestamp(disk, dir) {
             Ok(_) => Ok(()),
             Err(ReadError::Disk(error)) => Err(error),
@@ -613,7 +740,10 @@ impl Segment {
             return Ok(known);
         }
         let mut max = self.indexed_max_timestamp();
-        let from = self.offsets.last().map_or(0, |entry| u64::try_from(entry.position).unwrap_or(0));
+        let from = self
+            .offsets
+            .last()
+            .map_or(0, |entry| u64::try_from(entry.position).unwrap_or(0));
         let mut position = from;
         while let Some(header) = self.header_at(disk, dir, position)? {
             if header.max_timestamp > max.0 {
@@ -637,7 +767,9 @@ impl Segment {
             return Ok(newest);
         }
         let log = dir.segment_file_path(self.base, "log");
-        Ok(disk.modified_time(&log).map_err(DiskError::context("read the modification time of", &log))?)
+        Ok(disk
+            .modified_time(&log)
+            .map_err(DiskError::context("read the modification time of", &log))?)
     }
 
     /// Returns the max timestamp of the first batch, or `None` for an empty segment.
@@ -647,7 +779,9 @@ impl Segment {
         dir: &PartitionDirPath,
     ) -> Result<Option<Timestamp>, ReadError> {
         if self.first_timestamp.is_none() {
-            self.first_timestamp = self.header_at(disk, dir, 0)?.map(|header| header.max_timestamp);
+            self.first_timestamp = self
+                .header_at(disk, dir, 0)?
+                .map(|header| header.max_timestamp);
         }
         Ok(self.first_timestamp)
     }
@@ -662,8 +796,11 @@ impl Segment {
         // Start from the last time index entry with a timestamp below `time`. All records up to that entry are older
         // than `time` and can be skipped.
         let base = self.base;
-        let entry =
-            self.time_index.floor(disk, || dir.segment_file_path(base, "timeindex"), time.0.saturating_sub(1))?;
+        let entry = self.time_index.floor(
+            disk,
+            || dir.segment_file_path(base, "timeindex"),
+            time.0.saturating_sub(1),
+        )?;
         let mut position = 0;
         if let Some(entry) = entry {
             let offset = Offset(self.base.0 + i64::from(entry.relative_offset));
@@ -680,7 +817,11 @@ impl Segment {
 
     /// Restores the indexing state as if all batches up to and including `header` had just been indexed. `header` must
     /// be the batch that the last offset index entry points to.
-    pub(crate) fn resume_indexing_after(&mut self, header: &BatchHeader, newest: (Timestamp, Offset)) {
+    pub(crate) fn resume_indexing_after(
+        &mut self,
+        header: &BatchHeader,
+        newest: (Timestamp, Offset),
+    ) {
         self.max_timestamp = Some(newest);
         self.bytes_since_index_entry = header.size as u64;
     }
@@ -688,28 +829,47 @@ impl Segment {
     /// Recomputes how many bytes were appended after the last offset index entry. After a clean restart, appends need
     /// this count to decide when to add the next entry.
     pub(crate) fn restore_bytes_since_index(&mut self) {
-        let indexed = self.offsets.last().map_or(0, |entry| u64::try_from(entry.position).unwrap_or(0));
+        let indexed = self
+            .offsets
+            .last()
+            .map_or(0, |entry| u64::try_from(entry.position).unwrap_or(0));
         self.bytes_since_index_entry = self.size.saturating_sub(indexed);
     }
 
     /// Truncates the segment to `size` bytes, which must be a batch boundary, and removes the later index entries.
-    pub(crate) fn truncate(&mut self, disk: &dyn Disk, dir: &PartitionDirPath, size: u64) -> Result<(), DiskError> {
+    pub(crate) fn truncate(
+        &mut self,
+        disk: &dyn Disk,
+        dir: &PartitionDirPath,
+        size: u64,
+    ) -> Result<(), DiskError> {
         let log = dir.segment_file_path(self.base, "log");
         let file = self.write_buffered_and_get_file(disk, dir)?;
         // If the sync after this truncation fails, the file may only look empty. The index files make the next startup
         // check its length on the device.
         self.create_missing_index_files(disk, dir)?;
-        file.set_len(size).map_err(DiskError::context("cut", &log))?;
+        file.set_len(size)
+            .map_err(DiskError::context("cut", &log))?;
         self.first_dirty_position = self.first_dirty_position.filter(|from| *from < size);
         self.is_unflushed = true;
         self.size = size;
-        self.first_append_position =
-            if self.first_append_position < size { self.first_append_position } else { u64::MAX };
+        self.first_append_position = if self.first_append_position < size {
+            self.first_append_position
+        } else {
+            u64::MAX
+        };
         let beyond = |entry: OffsetEntry| u64::try_from(entry.position).unwrap_or(0) >= size;
-        self.offsets.truncate(disk, &dir.segment_file_path(self.base, "index"), beyond)?;
-        let last = self.offsets.last().map_or(-1, |entry| entry.relative_offset);
-        self.time_index
-            .truncate(disk, &dir.segment_file_path(self.base, "timeindex"), |entry| entry.relative_offset > last)?;
+        self.offsets
+            .truncate(disk, &dir.segment_file_path(self.base, "index"), beyond)?;
+        let last = self
+            .offsets
+            .last()
+            .map_or(-1, |entry| entry.relative_offset);
+        self.time_index.truncate(
+            disk,
+            &dir.segment_file_path(self.base, "timeindex"),
+            |entry| entry.relative_offset > last,
+        )?;
         self.max_timestamp = None;
         self.first_timestamp = None;
         self.restore_bytes_since_index();

@@ -31,7 +31,9 @@ pub(crate) fn partition_metadata_text(id: Uuid) -> String {
 }
 
 fn parse_topic_id(text: &str) -> Option<Uuid> {
-    text.lines().find_map(|line| line.strip_prefix("topic_id: ")).and_then(|id| id.trim().parse().ok())
+    text.lines()
+        .find_map(|line| line.strip_prefix("topic_id: "))
+        .and_then(|id| id.trim().parse().ok())
 }
 
 /// Reads the topic ID from a partition directory. Returns `None` if the file does not exist.
@@ -41,9 +43,19 @@ fn parse_topic_id(text: &str) -> Option<Uuid> {
 /// Fails on a disk error or if the file contains no topic ID.
 pub fn topic_id(disk: &dyn Disk, dir: &Path) -> Result<Option<Uuid>, LogError> {
     let file = dir.join(PARTITION_METADATA_FILE);
-    let Some(bytes) = disk.read(&file).map_err(DiskError::context("read", &file))? else { return Ok(None) };
-    let malformed = LogError::Malformed { path: file, reason: "topic_id is missing".into() };
-    parse_topic_id(&String::from_utf8_lossy(&bytes)).map(Some).ok_or(malformed)
+    let Some(bytes) = disk
+        .read(&file)
+        .map_err(DiskError::context("read", &file))?
+    else {
+        return Ok(None);
+    };
+    let malformed = LogError::Malformed {
+        path: file,
+        reason: "topic_id is missing".into(),
+    };
+    parse_topic_id(&String::from_utf8_lossy(&bytes))
+        .map(Some)
+        .ok_or(malformed)
 }
 
 /// Determines whether the directory belongs to topic `id`.
@@ -51,9 +63,16 @@ pub fn topic_id(disk: &dyn Disk, dir: &Path) -> Result<Option<Uuid>, LogError> {
 /// # Errors
 ///
 /// Fails on a disk error or if the file is corrupt, in which case the message states the expected contents.
-pub fn read_dir_owner(disk: &dyn Disk, dir: &Path, id: Uuid) -> Result<PartitionDirOwner, LogError> {
+pub fn read_dir_owner(
+    disk: &dyn Disk,
+    dir: &Path,
+    id: Uuid,
+) -> Result<PartitionDirOwner, LogError> {
     let file = dir.join(PARTITION_METADATA_FILE);
-    let Some(bytes) = disk.read(&file).map_err(DiskError::context("read", &file))? else {
+    let Some(bytes) = disk
+        .read(&file)
+        .map_err(DiskError::context("read", &file))?
+    else {
         return Ok(PartitionDirOwner::Unassigned);
     };
     let found = parse_topic_id(&String::from_utf8_lossy(&bytes));
@@ -77,7 +96,13 @@ pub fn read_dir_owner(disk: &dyn Disk, dir: &Path, id: Uuid) -> Result<Partition
 /// Returns whether `bytes` differ from the `partition.metadata` contents of topic `id`, but only in a few bytes.
 pub(crate) fn is_corrupt(bytes: &[u8], id: Uuid) -> bool {
     let (found, expected) = (bytes.trim_ascii_end(), partition_metadata_text(id));
-    let differ = || found.iter().zip(expected.as_bytes()).filter(|(found, expected)| found != expected).count();
+    let differ = || {
+        found
+            .iter()
+            .zip(expected.as_bytes())
+            .filter(|(found, expected)| found != expected)
+            .count()
+    };
     found.len() == expected.len() && (1..=MAX_CORRUPT_BYTES).contains(&differ())
 }
 
@@ -90,7 +115,10 @@ pub(crate) fn read_owner_allowing_corruption(
 ) -> Result<PartitionDirOwner, LogError> {
     match read_dir_owner(disk, dir, id) {
         Err(LogError::Malformed { path, reason }) => {
-            let bytes = disk.read(&path).map_err(DiskError::context("read", &path))?.unwrap_or_default();
+            let bytes = disk
+                .read(&path)
+                .map_err(DiskError::context("read", &path))?
+                .unwrap_or_default();
             if is_corrupt(&bytes, id) {
                 Ok(PartitionDirOwner::Expected)
             } else {
@@ -112,7 +140,10 @@ mod tests {
         let disk = FaultyMemDisk::new(1);
         let dir = Path::new("/d/t-0");
         disk.create_dir(dir).unwrap();
-        disk.open(&dir.join("partition.metadata"), OpenMode::Truncate).unwrap().write_all_at(&[bytes], 0).unwrap();
+        disk.open(&dir.join("partition.metadata"), OpenMode::Truncate)
+            .unwrap()
+            .write_all_at(&[bytes], 0)
+            .unwrap();
         read_dir_owner(&disk, dir, id)
     }
 
@@ -120,7 +151,10 @@ mod tests {
     fn bit_flip_is_not_mistaken_for_another_topic() {
         let id = Uuid(0x1f0e_2d3c_4b5a_6978_8796_a5b4_c3d2_e1f0);
         let intact = partition_metadata_text(id).into_bytes();
-        assert_eq!(owner_from_file_contents(&intact, id).unwrap(), PartitionDirOwner::Expected);
+        assert_eq!(
+            owner_from_file_contents(&intact, id).unwrap(),
+            PartitionDirOwner::Expected
+        );
         for at in 0..intact.len() {
             for bit in 0..8 {
                 let mut turned = intact.clone();
@@ -140,7 +174,10 @@ mod tests {
 
     #[test]
     fn different_topic_id_is_reported_as_other_topic_not_as_corruption() {
-        let (id, other) = (Uuid::random(&mut SeededRng::new(1)), Uuid::random(&mut SeededRng::new(2)));
+        let (id, other) = (
+            Uuid::random(&mut SeededRng::new(1)),
+            Uuid::random(&mut SeededRng::new(2)),
+        );
         assert_eq!(
             owner_from_file_contents(partition_metadata_text(other).as_bytes(), id).unwrap(),
             PartitionDirOwner::OtherTopic(other)

@@ -38,7 +38,8 @@ use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::DiskError;
 use crate::pending_sync::{PendingLogSync, WriteAheadKey};
 use block::{
-    CONTROL_SLOT_POSITIONS, WalControlRecord, put_data_record, put_prev_block_count, put_truncation, seal_block,
+    CONTROL_SLOT_POSITIONS, WalControlRecord, put_data_record, put_prev_block_count,
+    put_truncation, seal_block,
 };
 use commits::CommitTracker;
 use std::collections::BTreeMap;
@@ -147,12 +148,23 @@ struct WalFileRegion {
 impl WalFileRegion {
     fn new(index: u64, generation: u64) -> Self {
         let segments = BTreeMap::new();
-        Self { index, generation, prev_region_block_count: 0, block_count: 0, end: 0, segments, intervals: 0 }
+        Self {
+            index,
+            generation,
+            prev_region_block_count: 0,
+            block_count: 0,
+            end: 0,
+            segments,
+            intervals: 0,
+        }
     }
 
     /// Returns the initial state of the file's other region, for when writing switches to that region.
     fn next(&self) -> Self {
-        Self { prev_region_block_count: self.block_count, ..Self::new(1 - self.index, self.generation + 1) }
+        Self {
+            prev_region_block_count: self.block_count,
+            ..Self::new(1 - self.index, self.generation + 1)
+        }
     }
 
     /// Starts an empty block, reusing `buffer`.
@@ -165,7 +177,10 @@ impl WalFileRegion {
     }
 
     fn has_data_for(&self, dir: &Arc<str>) -> bool {
-        self.segments.range((Arc::clone(dir), Offset::ZERO)..).next().is_some_and(|((known, _), _)| known == dir)
+        self.segments
+            .range((Arc::clone(dir), Offset::ZERO)..)
+            .next()
+            .is_some_and(|((known, _), _)| known == dir)
     }
 }
 
@@ -180,12 +195,21 @@ impl WriteAheadLog {
 
     /// Works like [`WriteAheadLog::new`], with a custom region size.
     #[must_use]
-    pub fn with_region_bytes(disk: Arc<dyn Disk>, root: &Path, rng: &mut SeededRng, region_bytes: u64) -> Self {
+    pub fn with_region_bytes(
+        disk: Arc<dyn Disk>,
+        root: &Path,
+        rng: &mut SeededRng,
+        region_bytes: u64,
+    ) -> Self {
         let first_live_generation = rng.next_u64() >> 1;
         let inner = WalState {
             file: None,
             allocated_ends: [0; 2],
-            control: WalControlRecord { sequence: 0, first_live_generation, wal_region_bytes: region_bytes },
+            control: WalControlRecord {
+                sequence: 0,
+                first_live_generation,
+                wal_region_bytes: region_bytes,
+            },
             active: WalFileRegion::new(0, first_live_generation),
             retiring_region: None,
             buffer: Vec::new(),
@@ -210,13 +234,19 @@ impl WriteAheadLog {
     /// false.
     #[must_use]
     pub fn with_growth_limit(self, limit: Arc<dyn WalGrowthLimit>) -> Self {
-        Self { growth_limit: Some(limit), ..self }
+        Self {
+            growth_limit: Some(limit),
+            ..self
+        }
     }
 
     /// Returns this write-ahead file with threads on which to sync many segments concurrently.
     #[must_use]
     pub fn with_runner(self, runner: Arc<dyn ParallelRunner>) -> Self {
-        Self { runner: Some(runner), ..self }
+        Self {
+            runner: Some(runner),
+            ..self
+        }
     }
 
     /// Returns the way to sync many files of this log directory while the node serves traffic.
@@ -289,7 +319,10 @@ impl WriteAheadLog {
     /// # Errors
     ///
     /// Returns the error of `sync`, or fails as [`WriteAheadLog::check_not_failed`] does.
-    pub fn run_commit<T>(&self, sync: impl FnOnce() -> Result<T, DiskError>) -> Result<T, DiskError> {
+    pub fn run_commit<T>(
+        &self,
+        sync: impl FnOnce() -> Result<T, DiskError>,
+    ) -> Result<T, DiskError> {
         let _in_progress = self.commits.begin();
         self.check_not_failed()?;
         let done = sync();
@@ -338,17 +371,23 @@ impl WriteAheadLog {
         self.overflows.swap(0, Ordering::Relaxed)
     }
 
-    fn append_locked(&self, inner: &mut WalState, tickets: &[PendingLogSync]) -> Result<bool, DiskError> {
+    fn append_locked(
+        &self,
+        inner: &mut WalState,
+        tickets: &[PendingLogSync],
+    ) -> Result<bool, DiskError> {
         // Refuse pending syncs that were created before a truncation. They may cover bytes that have since been removed
         // or overwritten, and crash recovery must not restore those bytes.
-        if tickets
-            .iter()
-            .any(|ticket| ticket.key.is_some() && ticket.log_dir_truncation_count != self.truncation_count())
-        {
+        if tickets.iter().any(|ticket| {
+            ticket.key.is_some() && ticket.log_dir_truncation_count != self.truncation_count()
+        }) {
             return Ok(false);
         }
         let mut buffer = inner.active.start_block(std::mem::take(&mut inner.buffer));
-        let writes = tickets.iter().filter(|ticket| ticket.key.is_some()).flat_map(|ticket| &ticket.writes);
+        let writes = tickets
+            .iter()
+            .filter(|ticket| ticket.key.is_some())
+            .flat_map(|ticket| &ticket.writes);
         let size: u64 = writes.map(|write| write.end - write.start).sum();
         if inner.active.end + size + TRUNCATION_RESERVE_BYTES > self.region_bytes {
             inner.buffer = buffer;
@@ -358,23 +397,33 @@ impl WriteAheadLog {
         for ticket in tickets {
             let Some(key) = &ticket.key else { continue };
             for write in &ticket.writes {
-                if let Some(file) = write.get_or_reopen_file(self.disk.as_ref(), &self.root, Some(key))? {
+                if let Some(file) =
+                    write.get_or_reopen_file(self.disk.as_ref(), &self.root, Some(key))?
+                {
                     let put = put_data_record(&mut buffer, key, write, file.as_ref());
                     put.map_err(DiskError::context("read a segment in", &self.root))?;
                 }
             }
         }
-        if self.block_bytes(buffer.len()) + inner.active.end + TRUNCATION_RESERVE_BYTES > self.region_bytes {
+        if self.block_bytes(buffer.len()) + inner.active.end + TRUNCATION_RESERVE_BYTES
+            > self.region_bytes
+        {
             inner.buffer = buffer;
             self.overflows.fetch_add(1, Ordering::Relaxed);
             return Ok(false);
         }
-        let Some(padded) = self.allocate_block(inner, buffer.len()) else { return Ok(false) };
+        let Some(padded) = self.allocate_block(inner, buffer.len()) else {
+            return Ok(false);
+        };
         self.write_block(inner, &mut buffer, padded)?;
         for ticket in tickets {
             let Some(key) = &ticket.key else { continue };
             for write in &ticket.writes {
-                inner.active.segments.entry((Arc::clone(&key.dir_name), write.base)).or_insert(write.start);
+                inner
+                    .active
+                    .segments
+                    .entry((Arc::clone(&key.dir_name), write.base))
+                    .or_insert(write.start);
             }
         }
         buffer.clear();
@@ -401,8 +450,14 @@ impl WriteAheadLog {
         if position + len <= *allocated_end {
             return Some(len);
         }
-        let end = (position + len).next_multiple_of(PREALLOCATION_STEP_BYTES).min(region_end);
-        if self.growth_limit.as_ref().is_some_and(|limit| !limit.try_grow(end - position)) {
+        let end = (position + len)
+            .next_multiple_of(PREALLOCATION_STEP_BYTES)
+            .min(region_end);
+        if self
+            .growth_limit
+            .as_ref()
+            .is_some_and(|limit| !limit.try_grow(end - position))
+        {
             return None;
         }
         *allocated_end = end;
@@ -410,20 +465,33 @@ impl WriteAheadLog {
     }
 
     /// Writes and syncs the next block, followed by zeros up to a total of `padded` bytes.
-    fn write_block(&self, inner: &mut WalState, buffer: &mut [u8], padded: u64) -> Result<(), DiskError> {
+    fn write_block(
+        &self,
+        inner: &mut WalState,
+        buffer: &mut [u8],
+        padded: u64,
+    ) -> Result<(), DiskError> {
         let file = self.get_or_open_file(inner)?;
         seal_block(buffer, inner.active.generation, inner.active.block_count);
         let len = self.block_bytes(buffer.len());
         let position = self.next_block_position(inner);
-        let zeros = usize::try_from(padded).unwrap_or(0).saturating_sub(buffer.len());
+        let zeros = usize::try_from(padded)
+            .unwrap_or(0)
+            .saturating_sub(buffer.len());
         let written = if zeros <= ZEROS.len() {
             file.write_all_at(&[buffer, &ZEROS[..zeros]], position)
         } else {
-            let padding = (0..zeros).step_by(ZEROS.len()).map(|done| &ZEROS[..ZEROS.len().min(zeros - done)]);
-            file.write_all_at(&std::iter::once(&*buffer).chain(padding).collect::<Vec<_>>(), position)
+            let padding = (0..zeros)
+                .step_by(ZEROS.len())
+                .map(|done| &ZEROS[..ZEROS.len().min(zeros - done)]);
+            file.write_all_at(
+                &std::iter::once(&*buffer).chain(padding).collect::<Vec<_>>(),
+                position,
+            )
         };
         written.map_err(DiskError::lazy_context("write", || self.path()))?;
-        file.sync_data().map_err(DiskError::lazy_context("sync", || self.path()))?;
+        file.sync_data()
+            .map_err(DiskError::lazy_context("sync", || self.path()))?;
         inner.active.end += len;
         inner.active.block_count += 1;
         Ok(())
@@ -434,16 +502,23 @@ impl WriteAheadLog {
             return Ok(Arc::clone(file));
         }
         let path = self.path();
-        let file = self.disk.open(&path, OpenMode::Truncate).map_err(DiskError::context("create", &path))?;
+        let file = self
+            .disk
+            .open(&path, OpenMode::Truncate)
+            .map_err(DiskError::context("create", &path))?;
         // Write the control record before the first block, because recovery needs the region size from it to find the
         // blocks.
         inner.control.sequence += 1;
         let slot = inner.control.encode();
         for at in CONTROL_SLOT_POSITIONS {
-            file.write_all_at(&[&slot], at).map_err(DiskError::context("write", &path))?;
+            file.write_all_at(&[&slot], at)
+                .map_err(DiskError::context("write", &path))?;
         }
-        file.sync_data().map_err(DiskError::context("sync", &path))?;
-        self.disk.sync_dir(&self.root).map_err(DiskError::context("sync", &self.root))?;
+        file.sync_data()
+            .map_err(DiskError::context("sync", &path))?;
+        self.disk
+            .sync_dir(&self.root)
+            .map_err(DiskError::context("sync", &self.root))?;
         inner.file = Some(Arc::clone(&file));
         Ok(file)
     }
@@ -458,9 +533,16 @@ impl WriteAheadLog {
     /// # Errors
     ///
     /// Fails on a disk error.
-    pub fn record_truncation(&self, key: &WriteAheadKey, base: Offset, position: u64) -> Result<(), DiskError> {
+    pub fn record_truncation(
+        &self,
+        key: &WriteAheadKey,
+        base: Offset,
+        position: u64,
+    ) -> Result<(), DiskError> {
         self.changes.invalidate_high_watermarks();
-        while !self.run_unless_failed(|this, inner| this.record_truncation_locked(inner, key, base, position))? {
+        while !self.run_unless_failed(|this, inner| {
+            this.record_truncation_locked(inner, key, base, position)
+        })? {
             // A burst of truncations has used up the space reserved for truncation records.
             self.sync_and_retire_region()?;
         }
@@ -477,7 +559,10 @@ impl WriteAheadLog {
     ) -> Result<bool, DiskError> {
         self.truncation_count.fetch_add(1, Ordering::AcqRel);
         let is_known = inner.active.has_data_for(&key.dir_name)
-            || inner.retiring_region.as_ref().is_some_and(|a| a.has_data_for(&key.dir_name));
+            || inner
+                .retiring_region
+                .as_ref()
+                .is_some_and(|a| a.has_data_for(&key.dir_name));
         if !is_known {
             return Ok(true);
         }
@@ -487,7 +572,9 @@ impl WriteAheadLog {
             return Ok(false);
         }
         // A truncation must be recorded even if the disk is nearly full. Its block is then written without padding.
-        let padded = self.allocate_block(inner, buffer.len()).unwrap_or(self.block_bytes(buffer.len()));
+        let padded = self
+            .allocate_block(inner, buffer.len())
+            .unwrap_or(self.block_bytes(buffer.len()));
         self.write_block(inner, &mut buffer, padded)?;
         Ok(true)
     }
@@ -514,7 +601,11 @@ impl WriteAheadLog {
             return false;
         }
         inner.active.intervals += 1;
-        let needed = inner.active.segments.len().div_ceil(SEGMENTS_PER_RETIREMENT_INTERVAL);
+        let needed = inner
+            .active
+            .segments
+            .len()
+            .div_ceil(SEGMENTS_PER_RETIREMENT_INTERVAL);
         inner.active.intervals >= needed.min(MAX_RETIREMENT_INTERVALS)
     }
 
@@ -540,7 +631,10 @@ impl WriteAheadLog {
     ///
     /// Fails on a disk error, which must not be retried.
     pub fn sync_and_retire_region(&self) -> Result<bool, DiskError> {
-        let _one_at_a_time = self.region_retirement_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one_at_a_time = self
+            .region_retirement_lock
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         let started = self.run_unless_failed(|_, inner| {
             if inner.active.block_count == 0 {
                 return Ok(None);
@@ -548,15 +642,23 @@ impl WriteAheadLog {
             inner.buffer = Vec::new();
             let next = inner.active.next();
             let full = std::mem::replace(&mut inner.active, next);
-            let segments: Vec<(SegmentId, u64)> = full.segments.iter().map(|(id, from)| (id.clone(), *from)).collect();
+            let segments: Vec<(SegmentId, u64)> = full
+                .segments
+                .iter()
+                .map(|(id, from)| (id.clone(), *from))
+                .collect();
             let found = (full.generation, segments);
             inner.retiring_region = Some(full);
             Ok(Some(found))
         })?;
-        let Some((generation, segments)) = started else { return Ok(false) };
-        self.bulk_sync().run(self.disk.as_ref(), &segments, |(id, from)| {
-            self.sync_segment(id, *from).inspect_err(|error| self.mark_failed(error))
-        })?;
+        let Some((generation, segments)) = started else {
+            return Ok(false);
+        };
+        self.bulk_sync()
+            .run(self.disk.as_ref(), &segments, |(id, from)| {
+                self.sync_segment(id, *from)
+                    .inspect_err(|error| self.mark_failed(error))
+            })?;
         self.await_commit_and_check_failure()?;
         self.run_unless_failed(|this, inner| {
             this.write_control(inner, generation + 1)?;
@@ -570,12 +672,15 @@ impl WriteAheadLog {
         let (disk, dir) = (self.disk.as_ref(), self.root.join(&**dir_name));
         let path = crate::file_names::segment_file_path(&dir, *base, "log");
         match disk.open(&path, OpenMode::Read) {
-            Ok(file) => self.sync_in_slices(file.as_ref(), from).map_err(DiskError::context("sync", &path)),
+            Ok(file) => self
+                .sync_in_slices(file.as_ref(), from)
+                .map_err(DiskError::context("sync", &path)),
             // The segment was deleted in the meantime. Make the deletion durable instead. Otherwise a power loss could
             // bring the segment back without its end, and recovery would drop all later segments.
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
                 if !sync_dir_if_exists(disk, &dir)? {
-                    disk.sync_dir(&self.root).map_err(DiskError::context("sync", &self.root))?;
+                    disk.sync_dir(&self.root)
+                        .map_err(DiskError::context("sync", &self.root))?;
                 }
                 Ok(())
             }
@@ -602,8 +707,10 @@ impl WriteAheadLog {
         // Write the two copies of the control record one at a time, so that a power loss can damage only one. Once both
         // are written, the second copy protects against a bit flip.
         for at in CONTROL_SLOT_POSITIONS {
-            file.write_all_at(&[&slot], at).map_err(DiskError::context("write", &path))?;
-            file.sync_data().map_err(DiskError::context("sync", &path))?;
+            file.write_all_at(&[&slot], at)
+                .map_err(DiskError::context("write", &path))?;
+            file.sync_data()
+                .map_err(DiskError::context("sync", &path))?;
         }
         Ok(())
     }
@@ -619,8 +726,11 @@ impl WriteAheadLog {
             remove_wal_file(this.disk.as_ref(), &this.root)?;
             let first_live_generation = inner.active.generation + 1;
             inner.allocated_ends = [0; 2];
-            inner.control =
-                WalControlRecord { sequence: 0, first_live_generation, wal_region_bytes: this.region_bytes };
+            inner.control = WalControlRecord {
+                sequence: 0,
+                first_live_generation,
+                wal_region_bytes: this.region_bytes,
+            };
             inner.active = WalFileRegion::new(0, first_live_generation);
             inner.retiring_region = None;
             Ok(())
@@ -633,7 +743,8 @@ pub(crate) fn remove_wal_file(disk: &dyn Disk, root: &Path) -> Result<bool, Disk
     let path = root.join(WRITE_AHEAD_FILE);
     match disk.remove_file(&path) {
         Ok(()) => {
-            disk.sync_dir(root).map_err(DiskError::context("sync", root))?;
+            disk.sync_dir(root)
+                .map_err(DiskError::context("sync", root))?;
             Ok(true)
         }
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(false),

@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use thalweg_partition_log::{
-    CompactionRun, CompactionThrottle, Disk, FaultyMemDisk, KeyMapConfig, Log, LogConfig, LogOptions, OpenMode,
+    CompactionRun, CompactionThrottle, Disk, FaultyMemDisk, KeyMapConfig, Log, LogConfig,
+    LogOptions, OpenMode,
 };
 use types::{LeaderEpoch, MonotonicTime, Offset, ProducerEpoch, ProducerId, SeededRng, Timestamp};
 
@@ -32,15 +33,24 @@ fn parse_golden_cases() -> Vec<Case> {
     for line in KAFKA_CLEANER_OUTPUT.lines() {
         if let Some(head) = line.strip_prefix("# ") {
             let fields: Vec<&str> = head.split(" | ").collect();
-            let [name, config, steps] = fields[..] else { panic!("{line}") };
-            cases.push(Case { name, config, steps, files_per_stage: Vec::new() });
+            let [name, config, steps] = fields[..] else {
+                panic!("{line}")
+            };
+            cases.push(Case {
+                name,
+                config,
+                steps,
+                files_per_stage: Vec::new(),
+            });
             continue;
         }
         let case = cases.last_mut().expect("a case line should come first");
         match line.strip_prefix("== ") {
             Some(_) => case.files_per_stage.push(Files::new()),
             None => {
-                let (name, hex) = line.split_once(' ').expect("the line should have a name and hex bytes");
+                let (name, hex) = line
+                    .split_once(' ')
+                    .expect("the line should have a name and hex bytes");
                 case.files_per_stage
                     .last_mut()
                     .expect("a stage line should come first")
@@ -52,19 +62,32 @@ fn parse_golden_cases() -> Vec<Case> {
 }
 
 fn decode_hex(hex: &str) -> Vec<u8> {
-    (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).expect("hex")).collect()
+    (0..hex.len())
+        .step_by(2)
+        .map(|at| u8::from_str_radix(&hex[at..at + 2], 16).expect("hex"))
+        .collect()
 }
 
 fn config(case: &Case) -> LogConfig {
-    let mut config =
-        LogConfig { is_compacted: true, delete: false, min_cleanable_ratio_ppm: 0, ..LogConfig::default() };
+    let mut config = LogConfig {
+        is_compacted: true,
+        delete: false,
+        min_cleanable_ratio_ppm: 0,
+        ..LogConfig::default()
+    };
     for setting in case.config.split(' ') {
         let (name, value) = setting.split_once('=').expect("NAME=VALUE");
         match name {
             "cleanup.policy" => config.delete = value.contains("delete"),
-            "delete.retention.ms" => config.delete_retention_ms = value.parse().expect("the value should be a number"),
-            "retention.ms" => config.retention_ms = value.parse().expect("the value should be a number"),
-            "internal.segment.bytes" => config.segment_bytes = value.parse().expect("the value should be a number"),
+            "delete.retention.ms" => {
+                config.delete_retention_ms = value.parse().expect("the value should be a number")
+            }
+            "retention.ms" => {
+                config.retention_ms = value.parse().expect("the value should be a number")
+            }
+            "internal.segment.bytes" => {
+                config.segment_bytes = value.parse().expect("the value should be a number")
+            }
             "min.compaction.lag.ms" => {
                 config.min_compaction_lag_ms = value.parse().expect("the value should be a number")
             }
@@ -76,12 +99,14 @@ fn config(case: &Case) -> LogConfig {
 
 fn open(files: &Files, config: &LogConfig) -> (Arc<FaultyMemDisk>, Log) {
     let disk = Arc::new(FaultyMemDisk::new(1));
-    disk.create_dir(Path::new(PARTITION_DIR)).expect("the in-memory disk should not fail");
+    disk.create_dir(Path::new(PARTITION_DIR))
+        .expect("the in-memory disk should not fail");
     for (name, bytes) in files {
         let file = disk
             .open(&Path::new(PARTITION_DIR).join(name), OpenMode::Truncate)
             .expect("the in-memory disk should not fail");
-        file.write_all_at(&[bytes], 0).expect("the in-memory disk should not fail");
+        file.write_all_at(&[bytes], 0)
+            .expect("the in-memory disk should not fail");
     }
     let options = LogOptions {
         partition_dir: Path::new(PARTITION_DIR).into(),
@@ -91,26 +116,36 @@ fn open(files: &Files, config: &LogConfig) -> (Arc<FaultyMemDisk>, Log) {
         first_dirty_offset: Offset::ZERO,
         had_clean_shutdown: true,
     };
-    let (log, _) = Log::open(Arc::clone(&disk) as Arc<dyn Disk>, options).expect("the log should open");
+    let (log, _) =
+        Log::open(Arc::clone(&disk) as Arc<dyn Disk>, options).expect("the log should open");
     (disk, log)
 }
 
 /// Returns all files of the partition directory, sorted by name.
 fn read_partition_files(disk: &FaultyMemDisk) -> Files {
-    let entries = disk.list_entries(Path::new(PARTITION_DIR)).expect("the in-memory disk should not fail").into_iter();
+    let entries = disk
+        .list_entries(Path::new(PARTITION_DIR))
+        .expect("the in-memory disk should not fail")
+        .into_iter();
     let read = |name: &str| {
         disk.read(&Path::new(PARTITION_DIR).join(name))
             .expect("the in-memory disk should not fail")
             .expect("the file should exist")
     };
-    entries.map(|entry| (entry.name.clone(), read(&entry.name))).collect()
+    entries
+        .map(|entry| (entry.name.clone(), read(&entry.name)))
+        .collect()
 }
 
 /// Formats segments and transaction indexes for comparison. Compressed batches are compared by their records, because
 /// their bytes depend on the compressor.
 fn format_files(files: &Files) -> BTreeMap<String, Vec<String>> {
     let is_compared = |name: &&String| name.ends_with(".log") || name.ends_with(".txnindex");
-    files.keys().filter(is_compared).map(|name| (name.clone(), format_file(name, &files[name]))).collect()
+    files
+        .keys()
+        .filter(is_compared)
+        .map(|name| (name.clone(), format_file(name, &files[name])))
+        .collect()
 }
 
 fn format_file(name: &str, bytes: &[u8]) -> Vec<String> {
@@ -141,9 +176,12 @@ fn append_new(log: &mut Log, cleaned: &Files) {
     log.roll().expect("the in-memory disk should not fail");
     let end = log.log_end();
     for (_, bytes) in cleaned.iter().filter(|(name, _)| name.ends_with(".log")) {
-        let new = Batches::new(bytes).map(Result::unwrap).filter(|batch| batch.header.base_offset >= end);
+        let new = Batches::new(bytes)
+            .map(Result::unwrap)
+            .filter(|batch| batch.header.base_offset >= end);
         for batch in new.collect::<Vec<_>>() {
-            log.append_with_gaps(Timestamp(0), batch.bytes()).expect("the in-memory disk should not fail");
+            log.append_with_gaps(Timestamp(0), batch.bytes())
+                .expect("the in-memory disk should not fail");
         }
     }
 }
@@ -158,25 +196,44 @@ impl CompactionThrottle for NoThrottle {
 fn run_cleaner(disk: &Arc<FaultyMemDisk>, log: &mut Log, now: Timestamp) -> bool {
     let end = log.log_end();
     let bound = log.producers().first_unstable_offset(end).unwrap_or(end);
-    if log.cleanable_stats(now, bound).expect("the in-memory disk should not fail").is_none() {
+    if log
+        .cleanable_stats(now, bound)
+        .expect("the in-memory disk should not fail")
+        .is_none()
+    {
         return false;
     }
     let plan = log
         .plan_cleaning(now, bound, end)
         .expect("the in-memory disk should not fail")
         .expect("the log should have dirty records");
-    let limits = KeyMapConfig { map_bytes_max: 1 << 16, hash_seed: (1, 2) };
-    let mut cleaning = CompactionRun::start(Arc::clone(disk) as Arc<dyn Disk>, plan.clone(), limits, &NoThrottle)
-        .expect("the in-memory disk should not fail");
+    let limits = KeyMapConfig {
+        map_bytes_max: 1 << 16,
+        hash_seed: (1, 2),
+    };
+    let mut cleaning = CompactionRun::start(
+        Arc::clone(disk) as Arc<dyn Disk>,
+        plan.clone(),
+        limits,
+        &NoThrottle,
+    )
+    .expect("the in-memory disk should not fail");
     // Offer so little disk space that each segment is measured first. That dry run must not affect the result.
-    while cleaning.next_segment_bytes(16_000).expect("the in-memory disk should not fail").is_some() {
-        let segment = cleaning.next_segment().expect("the in-memory disk should not fail");
+    while cleaning
+        .next_segment_bytes(16_000)
+        .expect("the in-memory disk should not fail")
+        .is_some()
+    {
+        let segment = cleaning
+            .next_segment()
+            .expect("the in-memory disk should not fail");
         let segment = segment.expect("a measured segment should be written");
         let old = log
             .swap_in_cleaned(&plan, segment, end)
             .expect("the in-memory disk should not fail")
             .expect("the log should be unchanged since the plan");
-        old.remove(disk.as_ref()).expect("the in-memory disk should not fail");
+        old.remove(disk.as_ref())
+            .expect("the in-memory disk should not fail");
     }
     log.set_cleaner_offset(cleaning.cleaned_end_offset());
     true
@@ -184,8 +241,13 @@ fn run_cleaner(disk: &Arc<FaultyMemDisk>, log: &mut Log, now: Timestamp) -> bool
 
 /// Returns the number after `name=` in `step`, the golden file's description of one compaction.
 fn parse_step_param(step: &str, name: &str) -> i64 {
-    let found = step.split(' ').find_map(|word| word.strip_prefix(name)?.strip_prefix('='));
-    found.unwrap_or_else(|| panic!("{name} in {step}")).parse().expect("the value should be a number")
+    let found = step
+        .split(' ')
+        .find_map(|word| word.strip_prefix(name)?.strip_prefix('='));
+    found
+        .unwrap_or_else(|| panic!("{name} in {step}"))
+        .parse()
+        .expect("the value should be a number")
 }
 
 #[test]
@@ -200,7 +262,10 @@ fn compaction_output_matches_kafka() {
             if !step.starts_with("clean ") {
                 continue;
             }
-            let (before, after) = (&case.files_per_stage[stage], &case.files_per_stage[stage + 1]);
+            let (before, after) = (
+                &case.files_per_stage[stage],
+                &case.files_per_stage[stage + 1],
+            );
             let config = config(&case);
             let (disk, mut log) = open(before, &config);
             let uncleanable = Offset(parse_step_param(step, "uncleanable"));
@@ -216,36 +281,63 @@ fn compaction_output_matches_kafka() {
             }
             log.set_cleaner_offset(Offset(parse_step_param(step, "dirty")));
             // In the `offset-gap` test case, the log has only three records, so its end offset is not its record count.
-            let records = if case.name == "offset-gap" { 3 } else { log.log_end().0 };
+            let records = if case.name == "offset-gap" {
+                3
+            } else {
+                log.log_end().0
+            };
             if waited >= DAY_MS {
-                [0, DAY_MS + 1].iter().for_each(|ms| log.expire_producers(MonotonicTime(0).plus_millis(*ms)));
+                [0, DAY_MS + 1]
+                    .iter()
+                    .for_each(|ms| log.expire_producers(MonotonicTime(0).plus_millis(*ms)));
             }
             let now = Timestamp(START_TIME_MS + waited + records);
             let context = format!("{}, cleaning {stage}", case.name);
-            assert_eq!(run_cleaner(&disk, &mut log, now), !step.ends_with("nothing"), "{context}");
+            assert_eq!(
+                run_cleaner(&disk, &mut log, now),
+                !step.ends_with("nothing"),
+                "{context}"
+            );
             if config.delete {
                 let end = log.log_end();
                 log.apply_retention(now, end)
                     .expect("the in-memory disk should not fail")
                     .iter()
-                    .for_each(|old| old.remove(disk.as_ref()).expect("the in-memory disk should not fail"));
+                    .for_each(|old| {
+                        old.remove(disk.as_ref())
+                            .expect("the in-memory disk should not fail")
+                    });
             }
-            assert_eq!(format_files(&read_partition_files(&disk)), format_files(after), "{context}");
+            assert_eq!(
+                format_files(&read_partition_files(&disk)),
+                format_files(after),
+                "{context}"
+            );
             cleanings += 1;
         }
     }
-    assert!(cleanings >= 45, "only {cleanings} compactions were compared");
+    assert!(
+        cleanings >= 45,
+        "only {cleanings} compactions were compared"
+    );
 }
 
 /// Creates a log of small segments with plain records and transactions, about half of which are aborted.
 fn sample_log(seed: u64) -> (Arc<FaultyMemDisk>, Log, BTreeMap<Vec<u8>, Vec<u8>>) {
     let disk = Arc::new(FaultyMemDisk::new(seed));
-    disk.create_dir(Path::new("/d")).expect("the in-memory disk should not fail");
-    let mut log = Log::create(Arc::clone(&disk) as Arc<dyn Disk>, small_segment_options(Offset::ZERO))
+    disk.create_dir(Path::new("/d"))
         .expect("the in-memory disk should not fail");
+    let mut log = Log::create(
+        Arc::clone(&disk) as Arc<dyn Disk>,
+        small_segment_options(Offset::ZERO),
+    )
+    .expect("the in-memory disk should not fail");
     let (mut rng, mut newest) = (SeededRng::new(seed), BTreeMap::new());
     for number in 0..60_i64 {
-        let (key, value) = (vec![b'a' + rng.below(6) as u8], number.to_string().into_bytes());
+        let (key, value) = (
+            vec![b'a' + rng.below(6) as u8],
+            number.to_string().into_bytes(),
+        );
         let in_transaction = rng.below(3) == 0;
         let producer = (ProducerId(7), ProducerEpoch(0));
         let options = match in_transaction {
@@ -258,13 +350,27 @@ fn sample_log(seed: u64) -> (Arc<FaultyMemDisk>, Log, BTreeMap<Vec<u8>, Vec<u8>>
             false => BatchOptions::default(),
         };
         let mut builder = BatchBuilder::new(options);
-        builder.append(&NewRecord { timestamp: Timestamp(number), key: Some(&key), value: Some(&value), headers: &[] });
+        builder.append(&NewRecord {
+            timestamp: Timestamp(number),
+            key: Some(&key),
+            value: Some(&value),
+            headers: &[],
+        });
         append(&mut log, &builder.build());
         let commits = rng.below(2) == 0;
         if in_transaction {
-            let marker = EndTxnMarker { coordinator_epoch: 1 };
-            let record = if commits { ControlRecord::Commit(marker) } else { ControlRecord::Abort(marker) };
-            append(&mut log, &end_txn_batch(producer.0, producer.1, Timestamp(number), &record));
+            let marker = EndTxnMarker {
+                coordinator_epoch: 1,
+            };
+            let record = if commits {
+                ControlRecord::Commit(marker)
+            } else {
+                ControlRecord::Abort(marker)
+            };
+            append(
+                &mut log,
+                &end_txn_batch(producer.0, producer.1, Timestamp(number), &record),
+            );
         }
         if commits || !in_transaction {
             newest.insert(key, value);
@@ -275,10 +381,19 @@ fn sample_log(seed: u64) -> (Arc<FaultyMemDisk>, Log, BTreeMap<Vec<u8>, Vec<u8>>
 }
 
 fn small_segment_options(recovery_point: Offset) -> LogOptions {
-    let config = LogConfig { is_compacted: true, delete: false, segment_bytes: 600, ..LogConfig::default() };
+    let config = LogConfig {
+        is_compacted: true,
+        delete: false,
+        segment_bytes: 600,
+        ..LogConfig::default()
+    };
     LogOptions {
         partition_dir: Path::new(PARTITION_DIR).into(),
-        config: Arc::new(LogConfig { index_interval_bytes: 100, min_cleanable_ratio_ppm: 0, ..config }),
+        config: Arc::new(LogConfig {
+            index_interval_bytes: 100,
+            min_cleanable_ratio_ppm: 0,
+            ..config
+        }),
         recovery_point,
         log_start: Offset::ZERO,
         first_dirty_offset: Offset::ZERO,
@@ -287,31 +402,50 @@ fn small_segment_options(recovery_point: Offset) -> LogOptions {
 }
 
 fn append(log: &mut Log, batch: &[u8]) {
-    log.append(Timestamp(0), &ValidBatch::from_internal_batch(batch).expect("the batch should parse"), LeaderEpoch(0))
-        .expect("the in-memory disk should not fail");
+    log.append(
+        Timestamp(0),
+        &ValidBatch::from_internal_batch(batch).expect("the batch should parse"),
+        LeaderEpoch(0),
+    )
+    .expect("the in-memory disk should not fail");
 }
 
 /// Returns the latest committed value of each key, as a `read_committed` consumer sees it.
 fn latest_committed_values(log: &mut Log) -> BTreeMap<Vec<u8>, Vec<u8>> {
     let (mut at, end, mut found) = (log.log_start(), log.log_end(), BTreeMap::new());
-    let aborted = log.aborted_transactions(at, end).expect("the in-memory disk should not fail");
+    let aborted = log
+        .aborted_transactions(at, end)
+        .expect("the in-memory disk should not fail");
     while at < end {
-        let slice = log.read(at, end, 1 << 20, true).expect("the in-memory disk should not fail");
-        let bytes = log.read_slice(&slice).expect("the in-memory disk should not fail");
+        let slice = log
+            .read(at, end, 1 << 20, true)
+            .expect("the in-memory disk should not fail");
+        let bytes = log
+            .read_slice(&slice)
+            .expect("the in-memory disk should not fail");
         let before = at;
         for batch in Batches::new(&bytes).map_while(Result::ok) {
             batch.verify_crc().expect("the batch CRC should match");
             let (header, mut scratch) = (batch.header, Vec::new());
             at = header.next_offset();
             let is_aborted = header.is_transactional()
-                && aborted.iter().any(|one| (one.first_offset..one.last_offset).contains(&header.base_offset));
+                && aborted
+                    .iter()
+                    .any(|one| (one.first_offset..one.last_offset).contains(&header.base_offset));
             if header.is_control() || is_aborted {
                 continue;
             }
-            for record in batch.records(&mut scratch, 1 << 20).expect("records").map(Result::unwrap) {
+            for record in batch
+                .records(&mut scratch, 1 << 20)
+                .expect("records")
+                .map(Result::unwrap)
+            {
                 found.insert(
                     record.key.expect("the record should have a key").to_vec(),
-                    record.value.expect("the record should have a value").to_vec(),
+                    record
+                        .value
+                        .expect("the record should have a value")
+                        .to_vec(),
                 );
             }
         }
@@ -328,12 +462,19 @@ fn latest_committed_values(log: &mut Log) -> BTreeMap<Vec<u8>, Vec<u8>> {
 fn expired_tombstone_is_removed_only_after_new_records_trigger_compaction() {
     let (disk, mut log, _) = sample_log(1);
     let mut deletion = BatchBuilder::new(BatchOptions::default());
-    deletion.append(&NewRecord { timestamp: Timestamp(60), key: Some(b"a"), ..NewRecord::default() });
+    deletion.append(&NewRecord {
+        timestamp: Timestamp(60),
+        key: Some(b"a"),
+        ..NewRecord::default()
+    });
     append(&mut log, &deletion.build());
     (0..20).for_each(|_| append(&mut log, &filler_batch()));
     assert!(run_cleaner(&disk, &mut log, Timestamp(1_000)));
     let much_later = Timestamp(1_000 + 400 * DAY_MS);
-    assert!(!run_cleaner(&disk, &mut log, much_later), "a log without dirty records should not be compacted");
+    assert!(
+        !run_cleaner(&disk, &mut log, much_later),
+        "a log without dirty records should not be compacted"
+    );
     (0..20).for_each(|_| append(&mut log, &filler_batch()));
     let before = log.size_bytes();
     assert!(run_cleaner(&disk, &mut log, much_later) && log.size_bytes() < before);
@@ -342,7 +483,11 @@ fn expired_tombstone_is_removed_only_after_new_records_trigger_compaction() {
 /// Returns a batch that is used only to fill segments. Its one record has a key that no other test record uses.
 fn filler_batch() -> Vec<u8> {
     let mut batch = BatchBuilder::new(BatchOptions::default());
-    batch.append(&NewRecord { key: Some(b"filler"), value: Some(&[b'.'; 200]), ..NewRecord::default() });
+    batch.append(&NewRecord {
+        key: Some(b"filler"),
+        value: Some(&[b'.'; 200]),
+        ..NewRecord::default()
+    });
     batch.build()
 }
 
@@ -353,21 +498,35 @@ fn power_loss_during_compaction_preserves_latest_value_of_each_key() {
         for operations in 0.. {
             let (disk, mut log, newest) = sample_log(seed);
             let recovery_point = log.recovery_point();
-            assert_eq!(latest_committed_values(&mut log), newest, "before compaction");
+            assert_eq!(
+                latest_committed_values(&mut log),
+                newest,
+                "before compaction"
+            );
             disk.schedule_power_loss(operations);
             assert!(run_cleaner(&disk, &mut log, Timestamp(1_000)));
             let before = log.size_bytes();
-            assert_eq!(latest_committed_values(&mut log), newest, "seed {seed}: after compaction");
-            let Some(left) = disk.take_crashed_disk() else { break };
+            assert_eq!(
+                latest_committed_values(&mut log),
+                newest,
+                "seed {seed}: after compaction"
+            );
+            let Some(left) = disk.take_crashed_disk() else {
+                break;
+            };
             let left: Arc<dyn Disk> = Arc::new(left);
-            let (mut again, _) = Log::open(Arc::clone(&left), small_segment_options(recovery_point))
-                .expect("the in-memory disk should not fail");
+            let (mut again, _) =
+                Log::open(Arc::clone(&left), small_segment_options(recovery_point))
+                    .expect("the in-memory disk should not fail");
             assert_eq!(
                 latest_committed_values(&mut again),
                 newest,
                 "seed {seed}, power loss after {operations} operations"
             );
-            assert!(again.size_bytes() >= before, "nothing that compaction retained should be lost");
+            assert!(
+                again.size_bytes() >= before,
+                "nothing that compaction retained should be lost"
+            );
             power_losses += 1;
         }
     }
@@ -376,8 +535,12 @@ fn power_loss_during_compaction_preserves_latest_value_of_each_key() {
 
 fn empty_log() -> (Arc<FaultyMemDisk>, Log) {
     let disk = Arc::new(FaultyMemDisk::new(1));
-    disk.create_dir(Path::new("/d")).expect("the in-memory disk should not fail");
-    let log = Log::create(Arc::clone(&disk) as Arc<dyn Disk>, small_segment_options(Offset::ZERO));
+    disk.create_dir(Path::new("/d"))
+        .expect("the in-memory disk should not fail");
+    let log = Log::create(
+        Arc::clone(&disk) as Arc<dyn Disk>,
+        small_segment_options(Offset::ZERO),
+    );
     (disk, log.expect("the in-memory disk should not fail"))
 }
 
@@ -385,9 +548,14 @@ fn empty_log() -> (Arc<FaultyMemDisk>, Log) {
 fn replicate(source: &mut Log) -> Log {
     let (_, mut copy) = empty_log();
     while copy.log_end() < source.log_end() {
-        let slice = source.read(copy.log_end(), source.log_end(), 1 << 20, true).expect("the offset should exist");
-        let bytes = source.read_slice(&slice).expect("the in-memory disk should not fail");
-        copy.append_with_gaps(Timestamp(0), &bytes).expect("the batches should be valid");
+        let slice = source
+            .read(copy.log_end(), source.log_end(), 1 << 20, true)
+            .expect("the offset should exist");
+        let bytes = source
+            .read_slice(&slice)
+            .expect("the in-memory disk should not fail");
+        copy.append_with_gaps(Timestamp(0), &bytes)
+            .expect("the batches should be valid");
     }
     copy
 }
@@ -401,9 +569,19 @@ fn compact_on_day(disk: &Arc<FaultyMemDisk>, log: &mut Log, day: i64) {
 
 fn producer_batch(base_sequence: i32, transactional: bool) -> Vec<u8> {
     let (producer_id, producer_epoch) = (ProducerId(7), ProducerEpoch(0));
-    let options = BatchOptions { producer_id, producer_epoch, base_sequence, transactional, ..BatchOptions::default() };
+    let options = BatchOptions {
+        producer_id,
+        producer_epoch,
+        base_sequence,
+        transactional,
+        ..BatchOptions::default()
+    };
     let mut builder = BatchBuilder::new(options);
-    builder.append(&NewRecord { key: Some(b"filler"), value: Some(b"v"), ..NewRecord::default() });
+    builder.append(&NewRecord {
+        key: Some(b"filler"),
+        value: Some(b"v"),
+        ..NewRecord::default()
+    });
     builder.build()
 }
 
@@ -416,9 +594,14 @@ fn replica_of_a_compacted_log_deduplicates_the_last_five_batches() {
     let mut retry = |sequence: i32| {
         let batch = producer_batch(sequence, false);
         let batch = ValidBatch::from_internal_batch(&batch).expect("the batch should parse");
-        copy.append(Timestamp(0), &batch, LeaderEpoch(0)).ok().map(|appended| appended.first_offset.0)
+        copy.append(Timestamp(0), &batch, LeaderEpoch(0))
+            .ok()
+            .map(|appended| appended.first_offset.0)
     };
-    assert_eq!([1, 2, 3, 4, 5, 6].map(&mut retry), [None, Some(2), Some(3), Some(4), Some(5), Some(6)]);
+    assert_eq!(
+        [1, 2, 3, 4, 5, 6].map(&mut retry),
+        [None, Some(2), Some(3), Some(4), Some(5), Some(6)]
+    );
 }
 
 /// Regression test: a replica took the header of a removed marker for the first batch of a transaction.
@@ -426,14 +609,39 @@ fn replica_of_a_compacted_log_deduplicates_the_last_five_batches() {
 fn emptied_marker_does_not_open_a_transaction_on_a_new_replica() {
     let (disk, mut log) = empty_log();
     append(&mut log, &producer_batch(0, true));
-    let abort = ControlRecord::Abort(EndTxnMarker { coordinator_epoch: 1 });
-    append(&mut log, &end_txn_batch(ProducerId(7), ProducerEpoch(1), Timestamp(0), &abort));
-    [0, 2, 4].into_iter().for_each(|day| compact_on_day(&disk, &mut log, day));
-    assert_eq!(log.tombstone_removal_offset(), Offset(2), "the marker should have been removed");
+    let abort = ControlRecord::Abort(EndTxnMarker {
+        coordinator_epoch: 1,
+    });
+    append(
+        &mut log,
+        &end_txn_batch(ProducerId(7), ProducerEpoch(1), Timestamp(0), &abort),
+    );
+    [0, 2, 4]
+        .into_iter()
+        .for_each(|day| compact_on_day(&disk, &mut log, day));
+    assert_eq!(
+        log.tombstone_removal_offset(),
+        Offset(2),
+        "the marker should have been removed"
+    );
     let copy = replicate(&mut log);
-    let epochs: Vec<_> = copy.producers().iter().map(|(_, producer)| producer.epoch).collect();
-    assert_eq!((copy.producers().first_unstable_offset(copy.log_end()), epochs), (None, vec![ProducerEpoch(1)]));
-    let (reopened, _) =
-        Log::open(Arc::new(disk.crash()), small_segment_options(Offset::ZERO)).expect("the log should open");
-    assert_eq!(reopened.tombstone_removal_offset(), Offset(2), "the offset should survive a power loss");
+    let epochs: Vec<_> = copy
+        .producers()
+        .iter()
+        .map(|(_, producer)| producer.epoch)
+        .collect();
+    assert_eq!(
+        (
+            copy.producers().first_unstable_offset(copy.log_end()),
+            epochs
+        ),
+        (None, vec![ProducerEpoch(1)])
+    );
+    let (reopened, _) = Log::open(Arc::new(disk.crash()), small_segment_options(Offset::ZERO))
+        .expect("the log should open");
+    assert_eq!(
+        reopened.tombstone_removal_offset(),
+        Offset(2),
+        "the offset should survive a power loss"
+    );
 }

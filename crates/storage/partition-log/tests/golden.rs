@@ -12,8 +12,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use thalweg_partition_log::{
-    Disk, FaultyMemDisk, Log, LogConfig, LogDir, LogDirState, LogOptions, OpenMode, PartitionDir, ProducerStates,
-    RecoveryStats, TxnEntry, parse_file_name,
+    Disk, FaultyMemDisk, Log, LogConfig, LogDir, LogDirState, LogOptions, OpenMode, PartitionDir,
+    ProducerStates, RecoveryStats, TxnEntry, parse_file_name,
 };
 use types::{Offset, Timestamp};
 
@@ -32,7 +32,8 @@ fn copy_dir_to_mem_disk(disk: &FaultyMemDisk, from: &Path, to: &Path) {
             copy_dir_to_mem_disk(disk, &entry.path(), &target);
         } else {
             let file = disk.open(&target, OpenMode::Truncate).unwrap();
-            file.write_all_at(&[&fs::read(entry.path()).unwrap()], 0).unwrap();
+            file.write_all_at(&[&fs::read(entry.path()).unwrap()], 0)
+                .unwrap();
         }
     }
 }
@@ -56,13 +57,31 @@ fn config(topic: &str) -> LogConfig {
         "rolled" => 500,
         _ => 4_096,
     };
-    LogConfig { index_interval_bytes, is_compacted: topic == "compacted", ..LogConfig::default() }
+    LogConfig {
+        index_interval_bytes,
+        is_compacted: topic == "compacted",
+        ..LogConfig::default()
+    }
 }
 
-fn open(disk: &FaultyMemDisk, state: &LogDirState, topic: &str, had_clean_shutdown: bool) -> (Log, RecoveryStats) {
+fn open(
+    disk: &FaultyMemDisk,
+    state: &LogDirState,
+    topic: &str,
+    had_clean_shutdown: bool,
+) -> (Log, RecoveryStats) {
     let tp = types::TopicPartition::new(topic, 0);
-    let log_start = state.log_start_offsets.0.get(&tp).copied().unwrap_or(Offset::ZERO);
-    let recovery_point = if had_clean_shutdown { state.recovery_points.0[&tp] } else { Offset::ZERO };
+    let log_start = state
+        .log_start_offsets
+        .0
+        .get(&tp)
+        .copied()
+        .unwrap_or(Offset::ZERO);
+    let recovery_point = if had_clean_shutdown {
+        state.recovery_points.0[&tp]
+    } else {
+        Offset::ZERO
+    };
     let options = LogOptions {
         partition_dir: partition_dir(topic).into(),
         config: config(topic).into(),
@@ -90,23 +109,38 @@ struct ExpectedPartition {
 fn expected_partitions() -> BTreeMap<String, ExpectedPartition> {
     let mut all = BTreeMap::new();
     let mut topic = String::new();
-    for line in fs::read_to_string(golden_dir().join("expected.txt")).unwrap().lines() {
+    for line in fs::read_to_string(golden_dir().join("expected.txt"))
+        .unwrap()
+        .lines()
+    {
         let words: Vec<&str> = line.split(' ').collect();
         let number = |at: usize| words[at].parse::<i64>().unwrap();
         if words[0] == "partition" {
             topic = words[1].trim_end_matches("-0").to_owned();
             all.insert(
                 topic.clone(),
-                ExpectedPartition { start: number(3), end: number(5), ..ExpectedPartition::default() },
+                ExpectedPartition {
+                    start: number(3),
+                    end: number(5),
+                    ..ExpectedPartition::default()
+                },
             );
             continue;
         }
         let known = all.get_mut(&topic).unwrap();
         match words[0] {
             "newest" => known.max_timestamp = (number(1), number(2)),
-            "record" => known.records.push((number(1), number(2), number(3) as i32, words[4..].join(" "))),
-            "time" => known.timestamp_lookups.push((number(1), number(2), number(3))),
-            "producer" => known.producers.push((number(1), number(2) as i16, number(3) as i32)),
+            "record" => {
+                known
+                    .records
+                    .push((number(1), number(2), number(3) as i32, words[4..].join(" ")))
+            }
+            "time" => known
+                .timestamp_lookups
+                .push((number(1), number(2), number(3))),
+            "producer" => known
+                .producers
+                .push((number(1), number(2) as i16, number(3) as i32)),
             other => panic!("{other}"),
         }
     }
@@ -132,9 +166,15 @@ fn read_records(log: &mut Log, from: i64) -> Vec<(i64, i64, i32, String)> {
                 if record.offset.0 < from {
                     continue;
                 }
-                let text = |bytes: Option<&[u8]>| String::from_utf8(bytes.unwrap().to_vec()).unwrap();
+                let text =
+                    |bytes: Option<&[u8]>| String::from_utf8(bytes.unwrap().to_vec()).unwrap();
                 let pair = format!("{} {}", text(record.key), text(record.value).trim());
-                records.push((record.offset.0, record.timestamp.0, batch.header.leader_epoch.0, pair));
+                records.push((
+                    record.offset.0,
+                    record.timestamp.0,
+                    batch.header.leader_epoch.0,
+                    pair,
+                ));
             }
         }
     }
@@ -142,20 +182,35 @@ fn read_records(log: &mut Log, from: i64) -> Vec<(i64, i64, i32, String)> {
 }
 
 fn assert_matches_kafka(log: &mut Log, topic: &str, known: &ExpectedPartition) {
-    assert_eq!((log.log_start().0, log.log_end().0), (known.start, known.end), "{topic}");
+    assert_eq!(
+        (log.log_start().0, log.log_end().0),
+        (known.start, known.end),
+        "{topic}"
+    );
     assert_eq!(read_records(log, known.start), known.records, "{topic}");
     for from in known.start..known.end {
         let first = known.records.iter().find(|record| record.0 >= from);
         let slice = log.read(Offset(from), log.log_end(), 1, true).unwrap();
-        let found = Batches::new(&log.read_slice(&slice).unwrap()).next().unwrap().unwrap().header;
+        let found = Batches::new(&log.read_slice(&slice).unwrap())
+            .next()
+            .unwrap()
+            .unwrap()
+            .header;
         assert!(found.last_offset().0 >= from, "{topic} {from}");
         let control = found.is_control();
         assert!(
-            control || first.is_some_and(|first| found.base_offset.0 <= first.0 && first.0 <= found.last_offset().0)
+            control
+                || first.is_some_and(
+                    |first| found.base_offset.0 <= first.0 && first.0 <= found.last_offset().0
+                )
         );
     }
     for (offset, _, epoch, _) in &known.records {
-        assert_eq!(log.epochs().epoch_for_offset(Offset(*offset)).unwrap().0, *epoch, "{topic} {offset}");
+        assert_eq!(
+            log.epochs().epoch_for_offset(Offset(*offset)).unwrap().0,
+            *epoch,
+            "{topic} {offset}"
+        );
     }
     for (time, offset, timestamp) in &known.timestamp_lookups {
         let found = log.offset_for_timestamp(Timestamp(*time)).unwrap();
@@ -163,32 +218,61 @@ fn assert_matches_kafka(log: &mut Log, topic: &str, known: &ExpectedPartition) {
         assert_eq!(found, (*offset, *timestamp), "{topic} at {time}");
     }
     let newest = log.max_timestamp().unwrap().unwrap();
-    assert_eq!((newest.offset.0, newest.timestamp.0), known.max_timestamp, "{topic}");
+    assert_eq!(
+        (newest.offset.0, newest.timestamp.0),
+        known.max_timestamp,
+        "{topic}"
+    );
 }
 
 /// Returns the producers in each snapshot, as printed by Kafka's dump tool.
 fn dumped_producers() -> BTreeMap<(String, i64), Vec<[i64; 8]>> {
     let mut all: BTreeMap<(String, i64), Vec<[i64; 8]>> = BTreeMap::new();
-    for line in fs::read_to_string(golden_dir().join("dumped.txt")).unwrap().lines() {
+    for line in fs::read_to_string(golden_dir().join("dumped.txt"))
+        .unwrap()
+        .lines()
+    {
         let (file, line) = line.split_once(' ').unwrap();
-        let Some((dir, name)) = file.trim_start_matches("data/").split_once('/') else { panic!("{file}") };
-        let Some((offset, "snapshot")) = parse_file_name(name) else { continue };
+        let Some((dir, name)) = file.trim_start_matches("data/").split_once('/') else {
+            panic!("{file}")
+        };
+        let Some((offset, "snapshot")) = parse_file_name(name) else {
+            continue;
+        };
         let value = |name: &str| {
-            let word = line.split_once(&format!("{name}: ")).unwrap().1.split(' ').next().unwrap();
+            let word = line
+                .split_once(&format!("{name}: "))
+                .unwrap()
+                .1
+                .split(' ')
+                .next()
+                .unwrap();
             if word == "OptionalLong.empty" {
                 -1
             } else {
-                word.trim_matches(|c: char| !c.is_ascii_digit() && c != '-').parse().unwrap()
+                word.trim_matches(|c: char| !c.is_ascii_digit() && c != '-')
+                    .parse()
+                    .unwrap()
             }
         };
-        let names = ["producerId", "producerEpoch", "coordinatorEpoch", "currentTxnFirstOffset", "lastTimestamp"];
+        let names = [
+            "producerId",
+            "producerEpoch",
+            "coordinatorEpoch",
+            "currentTxnFirstOffset",
+            "lastTimestamp",
+        ];
         let mut row = [0; 8];
         row[..5].copy_from_slice(&names.map(value));
-        row[5..].copy_from_slice(&["firstSequence", "lastSequence", "lastOffset"].map(|name| {
-            // These fields are absent for a producer with no batch in its current epoch.
-            if line.contains(name) { value(name) } else { -1 }
-        }));
-        all.entry((dir.trim_end_matches("-0").to_owned(), offset.0)).or_default().push(row);
+        row[5..].copy_from_slice(
+            &["firstSequence", "lastSequence", "lastOffset"].map(|name| {
+                // These fields are absent for a producer with no batch in its current epoch.
+                if line.contains(name) { value(name) } else { -1 }
+            }),
+        );
+        all.entry((dir.trim_end_matches("-0").to_owned(), offset.0))
+            .or_default()
+            .push(row);
     }
     all
 }
@@ -215,8 +299,20 @@ fn kafka_log_dir_is_loaded() {
     let (_, state) = load_golden_log_dir();
     assert!(state.clean_shutdown.unwrap().broker_epoch > 0);
     let live = |name: &(String, PartitionDir)| matches!(&name.1, PartitionDir::Live(tp) if name.0 == tp.to_string());
-    assert_eq!(state.partitions.iter().filter(|partition| live(partition)).count(), TOPICS.len());
-    assert!(state.partitions.iter().any(|(_, dir)| matches!(dir, PartitionDir::Deleted(tp) if &*tp.topic == "gone")));
+    assert_eq!(
+        state
+            .partitions
+            .iter()
+            .filter(|partition| live(partition))
+            .count(),
+        TOPICS.len()
+    );
+    assert!(
+        state
+            .partitions
+            .iter()
+            .any(|(_, dir)| matches!(dir, PartitionDir::Deleted(tp) if &*tp.topic == "gone"))
+    );
     assert!(state.unknown.is_empty());
     let known = expected_partitions();
     for topic in TOPICS {
@@ -255,12 +351,24 @@ fn producer_snapshots_match_kafka_dump() {
     let (disk, _) = load_golden_log_dir();
     for topic in TOPICS {
         for entry in disk.list_entries(&partition_dir(topic)).unwrap() {
-            let Some((offset, "snapshot")) = parse_file_name(&entry.name) else { continue };
-            let bytes = disk.read(&partition_dir(topic).join(&entry.name)).unwrap().unwrap();
+            let Some((offset, "snapshot")) = parse_file_name(&entry.name) else {
+                continue;
+            };
+            let bytes = disk
+                .read(&partition_dir(topic).join(&entry.name))
+                .unwrap()
+                .unwrap();
             let states = ProducerStates::from_snapshot(&bytes).unwrap();
-            let expected = dumped.get(&(topic.to_owned(), offset.0)).cloned().unwrap_or_default();
+            let expected = dumped
+                .get(&(topic.to_owned(), offset.0))
+                .cloned()
+                .unwrap_or_default();
             assert_eq!(producer_state_rows(&states), expected, "{topic} {offset}");
-            assert_eq!(states.to_snapshot(), bytes, "{topic} {offset}: the snapshot should match Kafka's");
+            assert_eq!(
+                states.to_snapshot(),
+                bytes,
+                "{topic} {offset}: the snapshot should match Kafka's"
+            );
         }
     }
 }
@@ -272,10 +380,14 @@ fn replayed_producer_state_matches_last_kafka_snapshot() {
     // records date from 2023), or batches that compaction removed.
     for topic in ["rolled", "trimmed", "txn"] {
         let (disk, state) = load_golden_log_dir();
-        let known = &dumped[&(topic.to_owned(), state.recovery_points.0[&types::TopicPartition::new(topic, 0)].0)];
+        let known = &dumped[&(
+            topic.to_owned(),
+            state.recovery_points.0[&types::TopicPartition::new(topic, 0)].0,
+        )];
         for entry in disk.list_entries(&partition_dir(topic)).unwrap() {
             if entry.name.ends_with(".snapshot") {
-                disk.remove_file(&partition_dir(topic).join(entry.name)).unwrap();
+                disk.remove_file(&partition_dir(topic).join(entry.name))
+                    .unwrap();
             }
         }
         let (log, _) = open(&disk, &state, topic, true);
@@ -284,8 +396,10 @@ fn replayed_producer_state_matches_last_kafka_snapshot() {
     let (disk, state) = load_golden_log_dir();
     let known = expected_partitions();
     let (log, _) = open(&disk, &state, "epochs", true);
-    let found: Vec<_> =
-        producer_state_rows(log.producers()).iter().map(|row| (row[0], row[1] as i16, row[6] as i32)).collect();
+    let found: Vec<_> = producer_state_rows(log.producers())
+        .iter()
+        .map(|row| (row[0], row[1] as i16, row[6] as i32))
+        .collect();
     assert_eq!(found, known["epochs"].producers);
 }
 
@@ -326,7 +440,10 @@ fn rebuilt_indexes_are_byte_identical_to_kafka() {
 #[test]
 fn aborted_transactions_match_kafka_dump() {
     let dumped = fs::read_to_string(golden_dir().join("dumped.txt")).unwrap();
-    let lines: Vec<&str> = dumped.lines().filter(|line| line.contains(".txnindex ")).collect();
+    let lines: Vec<&str> = dumped
+        .lines()
+        .filter(|line| line.contains(".txnindex "))
+        .collect();
     for clean in [true, false] {
         let (disk, state) = load_golden_log_dir();
         let (mut log, _) = open(&disk, &state, "txn", clean);
@@ -339,7 +456,10 @@ fn aborted_transactions_match_kafka_dump() {
             )
         };
         assert_eq!(found.len(), lines.len());
-        found.iter().zip(&lines).for_each(|(entry, line)| assert!(line.ends_with(&format_entry(entry)), "{line}"));
+        found
+            .iter()
+            .zip(&lines)
+            .for_each(|(entry, line)| assert!(line.ends_with(&format_entry(entry)), "{line}"));
         log.truncate_to(Offset(30)).unwrap();
         assert_eq!(
             log.aborted_transactions(Offset::ZERO, end).unwrap(),

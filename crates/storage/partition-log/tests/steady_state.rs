@@ -23,7 +23,8 @@ fn count_allocations(work: impl FnOnce()) -> u64 {
 fn append(log: &mut Log, batch: &[u8], rounds: i64) {
     let valid = ValidBatch::from_internal_batch(batch).unwrap();
     for _ in 0..rounds {
-        log.append(Timestamp(1_000), &valid, LeaderEpoch(0)).unwrap();
+        log.append(Timestamp(1_000), &valid, LeaderEpoch(0))
+            .unwrap();
     }
 }
 
@@ -40,7 +41,11 @@ fn warm_log_does_not_allocate_per_append_or_read() {
     };
     let mut builder = BatchBuilder::new(BatchOptions::default());
     for _ in 0..10 {
-        let record = NewRecord { timestamp: Timestamp(1_000), value: Some(&[b'x'; 100]), ..NewRecord::default() };
+        let record = NewRecord {
+            timestamp: Timestamp(1_000),
+            value: Some(&[b'x'; 100]),
+            ..NewRecord::default()
+        };
         builder.append(&record);
     }
     let batch = builder.build();
@@ -49,7 +54,9 @@ fn warm_log_does_not_allocate_per_append_or_read() {
     let appending = count_allocations(|| append(&mut log, &batch, ROUNDS));
     let reading = count_allocations(|| {
         for at in 0..ROUNDS {
-            let slice = log.read(Offset(at * 10), log.log_end(), 4_096, true).unwrap();
+            let slice = log
+                .read(Offset(at * 10), log.log_end(), 4_096, true)
+                .unwrap();
             assert!(slice.len > 0);
         }
     });

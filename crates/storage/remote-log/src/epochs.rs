@@ -21,12 +21,19 @@ impl LeaderEpochHistory {
     pub fn from_checkpoint(text: &[u8]) -> Option<LeaderEpochHistory> {
         let entry = |line: &str| {
             let (epoch, start) = line.split_once(' ')?;
-            Some((LeaderEpoch(epoch.parse().ok()?), Offset(start.trim().parse().ok()?)))
+            Some((
+                LeaderEpoch(epoch.parse().ok()?),
+                Offset(start.trim().parse().ok()?),
+            ))
         };
         let mut lines = std::str::from_utf8(text).ok()?.lines();
-        let header = (lines.next(), lines.next().and_then(|count| count.parse().ok()));
+        let header = (
+            lines.next(),
+            lines.next().and_then(|count| count.parse().ok()),
+        );
         let entries: Vec<_> = lines.map(entry).collect::<Option<_>>()?;
-        (text.is_empty() || header == (Some("0"), Some(entries.len()))).then_some(LeaderEpochHistory(entries))
+        (text.is_empty() || header == (Some("0"), Some(entries.len())))
+            .then_some(LeaderEpochHistory(entries))
     }
 
     /// Returns all entries.
@@ -38,16 +45,27 @@ impl LeaderEpochHistory {
     /// Returns the epoch in which the record at `offset` was appended.
     #[must_use]
     pub fn epoch_for_offset(&self, offset: Offset) -> Option<LeaderEpoch> {
-        self.0.iter().rev().find(|(_, start)| *start <= offset).map(|(epoch, _)| *epoch)
+        self.0
+            .iter()
+            .rev()
+            .find(|(_, start)| *start <= offset)
+            .map(|(epoch, _)| *epoch)
     }
 
     /// Returns the leader epochs of the records from `first` to `last`, each with its start offset. As in remote
     /// segment metadata, the start offset of the first epoch is set to `first`.
     #[must_use]
     pub fn epochs_between(&self, first: Offset, last: Offset) -> Vec<(LeaderEpoch, Offset)> {
-        let mut found: Vec<(LeaderEpoch, Offset)> =
-            self.epoch_for_offset(first).map(|epoch| (epoch, first)).into_iter().collect();
-        found.extend(self.0.iter().filter(|(_, start)| *start > first && *start <= last));
+        let mut found: Vec<(LeaderEpoch, Offset)> = self
+            .epoch_for_offset(first)
+            .map(|epoch| (epoch, first))
+            .into_iter()
+            .collect();
+        found.extend(
+            self.0
+                .iter()
+                .filter(|(_, start)| *start > first && *start <= last),
+        );
         found
     }
 
@@ -55,12 +73,15 @@ impl LeaderEpochHistory {
     /// history are not compared.
     #[must_use]
     pub fn matches_segment(&self, segment: &RemoteSegment) -> bool {
-        let Some((_, known_from)) = self.0.first() else { return false };
+        let Some((_, known_from)) = self.0.first() else {
+            return false;
+        };
         let from = segment.first_offset.max(*known_from);
         if from > segment.last_offset {
             return false;
         }
-        let of_segment = LeaderEpochHistory(segment.epochs.clone()).epochs_between(from, segment.last_offset);
+        let of_segment =
+            LeaderEpochHistory(segment.epochs.clone()).epochs_between(from, segment.last_offset);
         of_segment == self.epochs_between(from, segment.last_offset)
     }
 }

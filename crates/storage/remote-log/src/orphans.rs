@@ -27,22 +27,32 @@ impl OrphanDetector {
         let key = |id| (id, tp.topic_id, tp.partition);
         match event {
             RemoteLogMetadataEvent::SegmentAdded(segment) if is_read_only(segment) => {}
-            RemoteLogMetadataEvent::SegmentAdded(segment) => drop(self.live_segments.insert(key(segment.id))),
-            RemoteLogMetadataEvent::SegmentUpdated { id, state: SegmentState::DeleteFinished, .. }
-                if self.live_segments.remove(&key(*id)) =>
-            {
+            RemoteLogMetadataEvent::SegmentAdded(segment) => {
+                drop(self.live_segments.insert(key(segment.id)))
+            }
+            RemoteLogMetadataEvent::SegmentUpdated {
+                id,
+                state: SegmentState::DeleteFinished,
+                ..
+            } if self.live_segments.remove(&key(*id)) => {
                 self.deleted_segments.insert(*id);
             }
-            RemoteLogMetadataEvent::SegmentUpdated { .. } | RemoteLogMetadataEvent::Deleted { .. } => {}
+            RemoteLogMetadataEvent::SegmentUpdated { .. }
+            | RemoteLogMetadataEvent::Deleted { .. } => {}
         }
     }
 
     /// Returns whether an object belongs to a deleted remote segment.
     #[must_use]
     pub fn is_orphan(&self, name: &str) -> bool {
-        let Some(id) = parse_segment_id(name) else { return false };
-        let is_live =
-            self.live_segments.range((id, Uuid::ZERO, i32::MIN)..).next().is_some_and(|(first, ..)| *first == id);
+        let Some(id) = parse_segment_id(name) else {
+            return false;
+        };
+        let is_live = self
+            .live_segments
+            .range((id, Uuid::ZERO, i32::MIN)..)
+            .next()
+            .is_some_and(|(first, ..)| *first == id);
         self.deleted_segments.contains(&id) && !is_live
     }
 }
@@ -51,7 +61,9 @@ impl OrphanDetector {
 fn parse_segment_id(name: &str) -> Option<Uuid> {
     const SEGMENT_ID_LEN: usize = 22;
     let (stem, _) = name.rsplit('/').next()?.rsplit_once('.')?;
-    stem.get(stem.len().checked_sub(SEGMENT_ID_LEN)?..)?.parse().ok()
+    stem.get(stem.len().checked_sub(SEGMENT_ID_LEN)?..)?
+        .parse()
+        .ok()
 }
 
 #[cfg(test)]
@@ -64,34 +76,61 @@ mod tests {
 
     #[test]
     fn objects_of_a_deleted_read_only_segment_are_not_orphans() {
-        let tp = TopicIdPartition { topic: "rides".to_owned(), topic_id: Uuid(1), partition: 0 };
+        let tp = TopicIdPartition {
+            topic: "rides".to_owned(),
+            topic_id: Uuid(1),
+            partition: 0,
+        };
         for is_read_only in [false, true] {
-            let (mut restored, mut detector) = (segment(1, (0, 9), &[(0, 0)]), OrphanDetector::default());
-            let directory = SegmentDirectory { is_read_only, ..SegmentDirectory::for_uploads(&tp) };
+            let (mut restored, mut detector) =
+                (segment(1, (0, 9), &[(0, 0)]), OrphanDetector::default());
+            let directory = SegmentDirectory {
+                is_read_only,
+                ..SegmentDirectory::for_uploads(&tp)
+            };
             restored.custom_metadata = Some(directory.custom_metadata(&restored));
             assert_eq!(SegmentDirectory::of_segment(&tp, &restored), directory);
             detector.apply(&tp, &RemoteLogMetadataEvent::SegmentAdded(restored.clone()));
             detector.apply(&tp, &state_change_event(1, SegmentState::DeleteFinished));
-            assert_eq!(detector.is_orphan(&object_key("", &tp, &restored, "log")), !is_read_only);
+            assert_eq!(
+                detector.is_orphan(&object_key("", &tp, &restored, "log")),
+                !is_read_only
+            );
         }
     }
 
     #[test]
     fn only_objects_of_deleted_segments_are_orphans() {
-        let tp = |topic_id| TopicIdPartition { topic: "rides".to_owned(), topic_id: Uuid(topic_id), partition: 0 };
+        let tp = |topic_id| TopicIdPartition {
+            topic: "rides".to_owned(),
+            topic_id: Uuid(topic_id),
+            partition: 0,
+        };
         let object = |id| object_key("tiers/", &tp(1), &segment(id, (0, 9), &[(0, 0)]), "log");
         let mut detector = OrphanDetector::default();
         for id in 1..4 {
-            detector.apply(&tp(1), &RemoteLogMetadataEvent::SegmentAdded(segment(id, (0, 9), &[(0, 0)])));
+            detector.apply(
+                &tp(1),
+                &RemoteLogMetadataEvent::SegmentAdded(segment(id, (0, 9), &[(0, 0)])),
+            );
         }
         detector.apply(&tp(1), &state_change_event(2, SegmentState::DeleteStarted));
-        assert!(!detector.is_orphan(&object(2)), "a segment that is still being deleted is not an orphan");
+        assert!(
+            !detector.is_orphan(&object(2)),
+            "a segment that is still being deleted is not an orphan"
+        );
         detector.apply(&tp(1), &state_change_event(2, SegmentState::DeleteFinished));
         assert!(detector.is_orphan(&object(2)) && !detector.is_orphan(&object(1)));
-        assert!(!detector.is_orphan(&object(9)), "another cluster's object is not an orphan");
+        assert!(
+            !detector.is_orphan(&object(9)),
+            "another cluster's object is not an orphan"
+        );
         assert!(!detector.is_orphan("tiers/notes.txt") && !detector.is_orphan(""));
         // Add the same segment to another topic, as happens when a deleted topic is restored.
-        detector.apply(&tp(5), &RemoteLogMetadataEvent::SegmentAdded(segment(3, (0, 9), &[(0, 0)])));
+        detector.apply(
+            &tp(5),
+            &RemoteLogMetadataEvent::SegmentAdded(segment(3, (0, 9), &[(0, 0)])),
+        );
         detector.apply(&tp(1), &state_change_event(3, SegmentState::DeleteFinished));
         assert!(!detector.is_orphan(&object(3)));
         detector.apply(&tp(5), &state_change_event(3, SegmentState::DeleteFinished));

@@ -99,10 +99,20 @@ fn log_start_after_retention(
     if !policy.delete_enabled {
         return local.log_start;
     }
-    let below = cover.iter().filter(|segment| segment.first_offset < local.local_start);
-    let below = below
-        .map(|segment| (segment.end_offset().min(local.local_start), u64::from(segment.bytes), segment.max_timestamp));
-    let local_segments = local.segments.iter().map(|one| (Offset(one.last_offset.0 + 1), one.bytes, one.max_timestamp));
+    let below = cover
+        .iter()
+        .filter(|segment| segment.first_offset < local.local_start);
+    let below = below.map(|segment| {
+        (
+            segment.end_offset().min(local.local_start),
+            u64::from(segment.bytes),
+            segment.max_timestamp,
+        )
+    });
+    let local_segments = local
+        .segments
+        .iter()
+        .map(|one| (Offset(one.last_offset.0 + 1), one.bytes, one.max_timestamp));
     let mut surplus = u64::try_from(policy.retention_bytes).map_or(0, |retention_bytes| {
         let all = local.bytes + below.clone().map(|(_, bytes, _)| bytes).sum::<u64>();
         all.saturating_sub(retention_bytes)
@@ -129,17 +139,24 @@ fn segments_to_delete(
     remote: &RemoteLog,
     cover: &[&RemoteSegment],
 ) -> Vec<Uuid> {
-    let covered_to = cover.last().map_or(local.log_start, |last| last.end_offset());
+    let covered_to = cover
+        .last()
+        .map_or(local.log_start, |last| last.end_offset());
     let needed: BTreeSet<Uuid> = cover.iter().map(|segment| segment.id).collect();
     let is_to_go = |segment: &&RemoteSegment| {
         let is_abandoned = segment.broker == me && segment.state == SegmentState::CopyStarted;
-        let is_settled = is_abandoned || now.millis_since(segment.updated_at) > UPLOAD_ABANDON_TIMEOUT_MS;
+        let is_settled =
+            is_abandoned || now.millis_since(segment.updated_at) > UPLOAD_ABANDON_TIMEOUT_MS;
         let is_superfluous = !needed.contains(&segment.id) && segment.end_offset() <= covered_to;
         segment.state == SegmentState::DeleteStarted
             || segment.end_offset() <= local.log_start
             || (is_superfluous && is_settled)
     };
-    remote.segments().filter(is_to_go).map(|segment| segment.id).collect()
+    remote
+        .segments()
+        .filter(is_to_go)
+        .map(|segment| segment.id)
+        .collect()
 }
 
 /// Returns the first segment missing from remote storage, if its upload is due.
@@ -150,14 +167,21 @@ fn next_upload(
     remote: &RemoteLog,
     log_start: Offset,
 ) -> Option<LocalSegment> {
-    let covered_to =
-        remote.contiguous_end_offset(local.local_start.max(local.log_start), &local.epoch_history).max(log_start);
-    let at = local.segments.iter().position(|segment| segment.last_offset >= covered_to)?;
+    let covered_to = remote
+        .contiguous_end_offset(local.local_start.max(local.log_start), &local.epoch_history)
+        .max(log_start);
+    let at = local
+        .segments
+        .iter()
+        .position(|segment| segment.last_offset >= covered_to)?;
     let segment = local.segments[at];
-    let newer: u64 = local.bytes.saturating_sub(local.segments[..=at].iter().map(|one| one.bytes).sum());
+    let newer: u64 = local
+        .bytes
+        .saturating_sub(local.segments[..=at].iter().map(|one| one.bytes).sum());
     let is_due = policy.copy_lag_ms == 0
         || policy.copy_lag_bytes == 0
-        || (policy.copy_lag_ms > 0 && now.millis_since(segment.max_timestamp) >= policy.copy_lag_ms)
+        || (policy.copy_lag_ms > 0
+            && now.millis_since(segment.max_timestamp) >= policy.copy_lag_ms)
         || u64::try_from(policy.copy_lag_bytes).is_ok_and(|lag| newer >= lag);
     (policy.copy_enabled && is_due).then_some(segment)
 }

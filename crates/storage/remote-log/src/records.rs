@@ -70,7 +70,11 @@ impl RemoteLogMetadataEvent {
             custom_metadata: segment.custom_metadata.clone(),
             state: SegmentState::CopyFinished,
         };
-        let started = RemoteSegment { updated_at: now, state: SegmentState::CopyStarted, ..segment };
+        let started = RemoteSegment {
+            updated_at: now,
+            state: SegmentState::CopyStarted,
+            ..segment
+        };
         [RemoteLogMetadataEvent::SegmentAdded(started), finished]
     }
 }
@@ -133,11 +137,21 @@ pub fn encode(tp: &TopicIdPartition, event: &RemoteLogMetadataEvent) -> Vec<u8> 
     let mut writer = Writer::default();
     let written = match event {
         RemoteLogMetadataEvent::SegmentAdded(segment) => {
-            writer.buf.extend_from_slice(&[FRAME_VERSION as u8, SEGMENT_RECORD_API_KEY as u8, 0]);
+            writer
+                .buf
+                .extend_from_slice(&[FRAME_VERSION as u8, SEGMENT_RECORD_API_KEY as u8, 0]);
             segment_record(tp, segment).encode(&mut writer, 0)
         }
-        RemoteLogMetadataEvent::SegmentUpdated { id, broker, event_time, custom_metadata, state } => {
-            writer.buf.extend_from_slice(&[FRAME_VERSION as u8, SEGMENT_UPDATE_API_KEY as u8, 0]);
+        RemoteLogMetadataEvent::SegmentUpdated {
+            id,
+            broker,
+            event_time,
+            custom_metadata,
+            state,
+        } => {
+            writer
+                .buf
+                .extend_from_slice(&[FRAME_VERSION as u8, SEGMENT_UPDATE_API_KEY as u8, 0]);
             let entry = update::TopicIdPartitionEntry {
                 name: Cow::Borrowed(&tp.topic),
                 id: tp.topic_id,
@@ -158,8 +172,14 @@ pub fn encode(tp: &TopicIdPartition, event: &RemoteLogMetadataEvent) -> Vec<u8> 
             };
             record.encode(&mut writer, 0)
         }
-        RemoteLogMetadataEvent::Deleted { broker, event_time, state } => {
-            writer.buf.extend_from_slice(&[FRAME_VERSION as u8, PARTITION_DELETION as u8, 0]);
+        RemoteLogMetadataEvent::Deleted {
+            broker,
+            event_time,
+            state,
+        } => {
+            writer
+                .buf
+                .extend_from_slice(&[FRAME_VERSION as u8, PARTITION_DELETION as u8, 0]);
             let topic_id_partition = deletion::TopicIdPartitionEntry {
                 name: Cow::Borrowed(&tp.topic),
                 id: tp.topic_id,
@@ -220,25 +240,40 @@ fn segment_record<'a>(
 /// # Errors
 ///
 /// See [`RemoteMetadataError`].
-pub fn decode(value: &[u8]) -> Result<(TopicIdPartition, RemoteLogMetadataEvent), RemoteMetadataError> {
+pub fn decode(
+    value: &[u8],
+) -> Result<(TopicIdPartition, RemoteLogMetadataEvent), RemoteMetadataError> {
     let mut reader = Reader::new(value);
     let (frame, kind, version) = (reader.uvarint()?, reader.uvarint()?, reader.uvarint()?);
     match (frame, kind, version) {
         (FRAME_VERSION, SEGMENT_RECORD_API_KEY, 0) => {
             let record = metadata::RemoteLogSegmentMetadataRecord::decode(&mut reader, 0)?;
             let entry = &record.remote_log_segment_id.topic_id_partition;
-            let tp = TopicIdPartition { topic: entry.name.to_string(), topic_id: entry.id, partition: entry.partition };
-            Ok((tp, RemoteLogMetadataEvent::SegmentAdded(segment_from_record(&record)?)))
+            let tp = TopicIdPartition {
+                topic: entry.name.to_string(),
+                topic_id: entry.id,
+                partition: entry.partition,
+            };
+            Ok((
+                tp,
+                RemoteLogMetadataEvent::SegmentAdded(segment_from_record(&record)?),
+            ))
         }
         (FRAME_VERSION, SEGMENT_UPDATE_API_KEY, 0) => {
             let record = update::RemoteLogSegmentMetadataUpdateRecord::decode(&mut reader, 0)?;
             let entry = &record.remote_log_segment_id.topic_id_partition;
-            let tp = TopicIdPartition { topic: entry.name.to_string(), topic_id: entry.id, partition: entry.partition };
+            let tp = TopicIdPartition {
+                topic: entry.name.to_string(),
+                topic_id: entry.id,
+                partition: entry.partition,
+            };
             let changed = RemoteLogMetadataEvent::SegmentUpdated {
                 id: record.remote_log_segment_id.id,
                 broker: NodeId(record.broker_id),
                 event_time: Timestamp(record.event_timestamp_ms),
-                custom_metadata: record.custom_metadata.map(|metadata| metadata.into_owned().into()),
+                custom_metadata: record
+                    .custom_metadata
+                    .map(|metadata| metadata.into_owned().into()),
                 state: decode_segment_state(record.remote_log_segment_state)?,
             };
             Ok((tp, changed))
@@ -246,15 +281,39 @@ pub fn decode(value: &[u8]) -> Result<(TopicIdPartition, RemoteLogMetadataEvent)
         (FRAME_VERSION, PARTITION_DELETION, 0) => {
             let record = deletion::RemotePartitionDeleteMetadataRecord::decode(&mut reader, 0)?;
             let entry = &record.topic_id_partition;
-            let tp = TopicIdPartition { topic: entry.name.to_string(), topic_id: entry.id, partition: entry.partition };
-            let states = [DeletionState::Marked, DeletionState::Started, DeletionState::Finished];
+            let tp = TopicIdPartition {
+                topic: entry.name.to_string(),
+                topic_id: entry.id,
+                partition: entry.partition,
+            };
+            let states = [
+                DeletionState::Marked,
+                DeletionState::Started,
+                DeletionState::Finished,
+            ];
             let code = record.remote_partition_delete_state;
-            let state =
-                states.into_iter().find(|state| *state as i8 == code).ok_or(RemoteMetadataError::State(code))?;
-            let (broker, event_time) = (NodeId(record.broker_id), Timestamp(record.event_timestamp_ms));
-            Ok((tp, RemoteLogMetadataEvent::Deleted { broker, event_time, state }))
+            let state = states
+                .into_iter()
+                .find(|state| *state as i8 == code)
+                .ok_or(RemoteMetadataError::State(code))?;
+            let (broker, event_time) = (
+                NodeId(record.broker_id),
+                Timestamp(record.event_timestamp_ms),
+            );
+            Ok((
+                tp,
+                RemoteLogMetadataEvent::Deleted {
+                    broker,
+                    event_time,
+                    state,
+                },
+            ))
         }
-        _ => Err(RemoteMetadataError::Unknown { frame, kind, version }),
+        _ => Err(RemoteMetadataError::Unknown {
+            frame,
+            kind,
+            version,
+        }),
     }
 }
 
@@ -273,7 +332,9 @@ fn segment_from_record(
         broker: NodeId(record.broker_id),
         max_timestamp: Timestamp(record.max_timestamp_ms),
         updated_at: Timestamp(record.event_timestamp_ms),
-        epochs: epochs.map(|entry| (LeaderEpoch(entry.leader_epoch), Offset(entry.offset))).collect(),
+        epochs: epochs
+            .map(|entry| (LeaderEpoch(entry.leader_epoch), Offset(entry.offset)))
+            .collect(),
         bytes: u32::try_from(record.segment_size_in_bytes).unwrap_or(0),
         custom_metadata: record.custom_metadata.as_deref().map(Into::into),
         state: decode_segment_state(record.remote_log_segment_state)?,

@@ -1,6 +1,8 @@
 //! The remote segments of one partition, built by replaying its metadata records.
 
-use crate::{DeletionState, LeaderEpochHistory, RemoteLogMetadataEvent, RemoteSegment, SegmentState};
+use crate::{
+    DeletionState, LeaderEpochHistory, RemoteLogMetadataEvent, RemoteSegment, SegmentState,
+};
 use std::collections::BTreeMap;
 use types::{Offset, Timestamp, Uuid};
 
@@ -26,31 +28,54 @@ impl RemoteLog {
                     return;
                 }
                 self.first_offsets.insert(segment.id, segment.first_offset);
-                self.by_first_offset.insert((segment.first_offset, segment.id), segment);
+                self.by_first_offset
+                    .insert((segment.first_offset, segment.id), segment);
             }
-            RemoteLogMetadataEvent::SegmentUpdated { id, broker, event_time, custom_metadata, state } => {
-                let Some(first) = self.first_offsets.get(&id).copied() else { return };
-                let uploaded =
-                    self.by_first_offset.get(&(first, id)).filter(|one| one.state == SegmentState::CopyFinished);
+            RemoteLogMetadataEvent::SegmentUpdated {
+                id,
+                broker,
+                event_time,
+                custom_metadata,
+                state,
+            } => {
+                let Some(first) = self.first_offsets.get(&id).copied() else {
+                    return;
+                };
+                let uploaded = self
+                    .by_first_offset
+                    .get(&(first, id))
+                    .filter(|one| one.state == SegmentState::CopyFinished);
                 if let Some(segment) = uploaded.filter(|_| state >= SegmentState::DeleteStarted) {
                     self.deleted_end = self.deleted_end.max(segment.end_offset());
                 }
                 if state == SegmentState::DeleteFinished {
                     self.first_offsets.remove(&id);
                     self.by_first_offset.remove(&(first, id));
-                } else if let Some(segment) =
-                    self.by_first_offset.get_mut(&(first, id)).filter(|segment| segment.state < state)
+                } else if let Some(segment) = self
+                    .by_first_offset
+                    .get_mut(&(first, id))
+                    .filter(|segment| segment.state < state)
                 {
-                    (segment.state, segment.broker, segment.updated_at) = (state, broker, event_time);
-                    segment.custom_metadata = custom_metadata.or_else(|| segment.custom_metadata.take());
+                    (segment.state, segment.broker, segment.updated_at) =
+                        (state, broker, event_time);
+                    segment.custom_metadata =
+                        custom_metadata.or_else(|| segment.custom_metadata.take());
                 }
             }
             // Keep the time of the first `Marked` event, because a new leader may report the same deletion again.
-            RemoteLogMetadataEvent::Deleted { event_time, state: DeletionState::Marked, .. } => {
-                self.deleted = self.deleted.or(Some(event_time))
-            }
-            RemoteLogMetadataEvent::Deleted { state: DeletionState::Started, .. } => {}
-            RemoteLogMetadataEvent::Deleted { state: DeletionState::Finished, .. } => self.deleted = None,
+            RemoteLogMetadataEvent::Deleted {
+                event_time,
+                state: DeletionState::Marked,
+                ..
+            } => self.deleted = self.deleted.or(Some(event_time)),
+            RemoteLogMetadataEvent::Deleted {
+                state: DeletionState::Started,
+                ..
+            } => {}
+            RemoteLogMetadataEvent::Deleted {
+                state: DeletionState::Finished,
+                ..
+            } => self.deleted = None,
         }
     }
 
@@ -85,7 +110,8 @@ impl RemoteLog {
     /// Returns the remote segment with this ID.
     #[must_use]
     pub fn get(&self, id: Uuid) -> Option<&RemoteSegment> {
-        self.by_first_offset.get(&(*self.first_offsets.get(&id)?, id))
+        self.by_first_offset
+            .get(&(*self.first_offsets.get(&id)?, id))
     }
 
     /// Returns the fully uploaded segments that match the log's leader epoch history.
@@ -93,21 +119,31 @@ impl RemoteLog {
         &'a self,
         epoch_history: &'a LeaderEpochHistory,
     ) -> impl Iterator<Item = &'a RemoteSegment> {
-        self.segments()
-            .filter(|segment| segment.state == SegmentState::CopyFinished && epoch_history.matches_segment(segment))
+        self.segments().filter(|segment| {
+            segment.state == SegmentState::CopyFinished && epoch_history.matches_segment(segment)
+        })
     }
 
     /// Returns the newest fully uploaded segment, comparing by leader epoch and then by last offset. If the local log
     /// is lost, this segment gives a lower bound on the log's former end offset.
     #[must_use]
     pub fn latest_segment(&self) -> Option<&RemoteSegment> {
-        let finished = self.segments().filter(|segment| segment.state == SegmentState::CopyFinished);
-        finished.max_by_key(|segment| (segment.epochs.last().map(|(epoch, _)| *epoch), segment.last_offset))
+        let finished = self
+            .segments()
+            .filter(|segment| segment.state == SegmentState::CopyFinished);
+        finished.max_by_key(|segment| {
+            (
+                segment.epochs.last().map(|(epoch, _)| *epoch),
+                segment.last_offset,
+            )
+        })
     }
 
     /// Returns the fully uploaded segments that contain `offset`, regardless of leader epoch history.
     pub fn segments_containing(&self, offset: Offset) -> impl Iterator<Item = &RemoteSegment> {
-        self.segments().filter(move |segment| segment.state == SegmentState::CopyFinished && segment.contains(offset))
+        self.segments().filter(move |segment| {
+            segment.state == SegmentState::CopyFinished && segment.contains(offset)
+        })
     }
 
     /// Returns the remote segment from which to read `offset`. If several qualify, returns the one with the highest
@@ -118,7 +154,10 @@ impl RemoteLog {
         offset: Offset,
         epoch_history: &LeaderEpochHistory,
     ) -> Option<&RemoteSegment> {
-        let before = self.by_first_offset.range(..=(offset, Uuid(u128::MAX))).map(|(_, segment)| segment);
+        let before = self
+            .by_first_offset
+            .range(..=(offset, Uuid(u128::MAX)))
+            .map(|(_, segment)| segment);
         let holding = before.filter(|segment| {
             segment.contains(offset)
                 && segment.state == SegmentState::CopyFinished
@@ -134,8 +173,12 @@ impl RemoteLog {
         offset: Offset,
         epoch_history: &LeaderEpochHistory,
     ) -> Option<&RemoteSegment> {
-        let mut later = self.segments().filter(|segment| segment.has_aborted && segment.last_offset >= offset);
-        later.find(|segment| segment.state == SegmentState::CopyFinished && epoch_history.matches_segment(segment))
+        let mut later = self
+            .segments()
+            .filter(|segment| segment.has_aborted && segment.last_offset >= offset);
+        later.find(|segment| {
+            segment.state == SegmentState::CopyFinished && epoch_history.matches_segment(segment)
+        })
     }
 
     /// Returns a sequence of remote segments that covers the log without gaps, starting at `from`. Where segments
@@ -167,14 +210,25 @@ impl RemoteLog {
 
     /// Returns the first offset at or after `from` that remote storage does not hold.
     #[must_use]
-    pub fn contiguous_end_offset(&self, from: Offset, epoch_history: &LeaderEpochHistory) -> Offset {
-        self.covering_segments(from, epoch_history).last().map_or(from, |last| last.end_offset())
+    pub fn contiguous_end_offset(
+        &self,
+        from: Offset,
+        epoch_history: &LeaderEpochHistory,
+    ) -> Offset {
+        self.covering_segments(from, epoch_history)
+            .last()
+            .map_or(from, |last| last.end_offset())
     }
 
     /// Returns the start of the gap-free range of offsets in remote storage that ends just before `to`. The result is
     /// never below `from`. Returns `to` if remote storage does not hold the record at `to - 1`.
     #[must_use]
-    pub fn contiguous_start_offset(&self, from: Offset, to: Offset, epoch_history: &LeaderEpochHistory) -> Offset {
+    pub fn contiguous_start_offset(
+        &self,
+        from: Offset,
+        to: Offset,
+        epoch_history: &LeaderEpochHistory,
+    ) -> Offset {
         let mut start = from;
         while start < to {
             let end = self.contiguous_end_offset(start, epoch_history);
@@ -183,8 +237,10 @@ impl RemoteLog {
             }
             // Remote storage has a gap at `end`, so continue at the next segment. That segment starts above `end`,
             // because no earlier segment extends past `end`.
-            let next =
-                self.readable_segments(epoch_history).map(|segment| segment.first_offset).find(|first| *first > end);
+            let next = self
+                .readable_segments(epoch_history)
+                .map(|segment| segment.first_offset)
+                .find(|first| *first > end);
             start = next.unwrap_or(to);
         }
         to

@@ -21,7 +21,9 @@ impl SegmentState {
     #[must_use]
     pub fn from_code(code: i8) -> Option<SegmentState> {
         use SegmentState::{CopyFinished, CopyStarted, DeleteFinished, DeleteStarted};
-        [CopyStarted, CopyFinished, DeleteStarted, DeleteFinished].into_iter().find(|state| *state as i8 == code)
+        [CopyStarted, CopyFinished, DeleteStarted, DeleteFinished]
+            .into_iter()
+            .find(|state| *state as i8 == code)
     }
 }
 

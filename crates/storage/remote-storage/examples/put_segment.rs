@@ -17,7 +17,9 @@ struct File(Vec<u8>);
 
 impl UploadSource for File {
     fn read_at(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        let from = usize::try_from(position).map_err(io::Error::other)?.min(self.0.len());
+        let from = usize::try_from(position)
+            .map_err(io::Error::other)?
+            .min(self.0.len());
         let len = buffer.len().min(self.0.len() - from);
         buffer[..len].copy_from_slice(&self.0[from..from + len]);
         Ok(len)
@@ -26,19 +28,31 @@ impl UploadSource for File {
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [files, out, configs @ ..] = arguments.as_slice() else { return Err("FILES OUT [NAME=VALUE..]".into()) };
+    let [files, out, configs @ ..] = arguments.as_slice() else {
+        return Err("FILES OUT [NAME=VALUE..]".into());
+    };
     let files = Path::new(files);
     let pairs = |text: &str| -> BTreeMap<String, String> {
         let pairs = text.lines().filter_map(|line| line.split_once('='));
-        pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+        pairs
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .collect()
     };
     let properties = pairs(&std::fs::read_to_string(files.join("segment.properties"))?);
-    let text = |name: &str| properties.get(name).cloned().ok_or_else(|| format!("segment.properties has no {name}"));
-    let number = |name: &str| -> Result<i64, Box<dyn std::error::Error>> { Ok(text(name)?.parse()?) };
+    let text = |name: &str| {
+        properties
+            .get(name)
+            .cloned()
+            .ok_or_else(|| format!("segment.properties has no {name}"))
+    };
+    let number =
+        |name: &str| -> Result<i64, Box<dyn std::error::Error>> { Ok(text(name)?.parse()?) };
     let log = std::fs::read(files.join("segment.log"))?;
     let mut epochs = Vec::new();
     for entry in text("epochs")?.split(',') {
-        let (epoch, offset) = entry.split_once(':').ok_or("an epoch must have the form EPOCH:OFFSET")?;
+        let (epoch, offset) = entry
+            .split_once(':')
+            .ok_or("an epoch must have the form EPOCH:OFFSET")?;
         epochs.push((LeaderEpoch(epoch.parse()?), Offset(offset.parse()?)));
     }
     let tp = TopicIdPartition {
@@ -67,10 +81,15 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         aborted: Some(std::fs::read(files.join("segment.txnindex"))?),
     };
     let mut set = pairs(&configs.join("\n"));
-    set.insert("storage.backend.class".to_owned(), "FileSystemStorage".to_owned());
+    set.insert(
+        "storage.backend.class".to_owned(),
+        "FileSystemStorage".to_owned(),
+    );
     set.insert("storage.root".to_owned(), out.clone());
     let store = RemoteSegmentStore::open(StoreSettings::from_config(&set)?)?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
     runtime.block_on(store.upload_segment(
         (&tp, &segment),
         &File(log),

@@ -30,7 +30,10 @@ impl BackendClient {
         built: object_store::Result<impl ObjectStore + PaginatedListStore>,
     ) -> Result<BackendClient, ConfigError> {
         let client = Arc::new(built.map_err(|error| error.to_string())?);
-        Ok(BackendClient { objects: Arc::clone(&client) as Arc<dyn ObjectStore>, prefix_lister: Some(client) })
+        Ok(BackendClient {
+            objects: Arc::clone(&client) as Arc<dyn ObjectStore>,
+            prefix_lister: Some(client),
+        })
     }
 }
 
@@ -45,10 +48,20 @@ impl std::fmt::Debug for BackendClient {
 /// # Errors
 ///
 /// Fails if the directory cannot be created, the settings are inconsistent, or the CA certificates cannot be read.
-pub(crate) fn open(settings: &StoreSettings, timeout: Duration) -> Result<BackendClient, ConfigError> {
-    let retry = RetryConfig { max_retries: MAX_RETRIES, retry_timeout: timeout, backoff: BackoffConfig::default() };
+pub(crate) fn open(
+    settings: &StoreSettings,
+    timeout: Duration,
+) -> Result<BackendClient, ConfigError> {
+    let retry = RetryConfig {
+        max_retries: MAX_RETRIES,
+        retry_timeout: timeout,
+        backoff: BackoffConfig::default(),
+    };
     match &settings.backend {
-        Backend::FileSystem(path) => Ok(BackendClient { objects: open_local_dir(path)?, prefix_lister: None }),
+        Backend::FileSystem(path) => Ok(BackendClient {
+            objects: open_local_dir(path)?,
+            prefix_lister: None,
+        }),
         Backend::S3 { .. } => open_s3(settings, retry),
         Backend::Azure { .. } => open_azure(settings, retry),
         Backend::Gcs { .. } => open_gcs(settings, retry),
@@ -56,14 +69,24 @@ pub(crate) fn open(settings: &StoreSettings, timeout: Duration) -> Result<Backen
 }
 
 fn open_local_dir(path: &Path) -> Result<Arc<dyn ObjectStore>, ConfigError> {
-    std::fs::create_dir_all(path).map_err(|error| format!("failed to create directory {}: {error}", path.display()))?;
+    std::fs::create_dir_all(path)
+        .map_err(|error| format!("failed to create directory {}: {error}", path.display()))?;
     let dir = LocalFileSystem::new_with_prefix(path).map_err(|error| error.to_string())?;
     // Enable fsync, because local segments are deleted after their upload and the uploaded copy must survive a crash.
     Ok(Arc::new(dir.with_fsync(true).with_automatic_cleanup(true)))
 }
 
 fn open_s3(settings: &StoreSettings, retry: RetryConfig) -> Result<BackendClient, ConfigError> {
-    let Backend::S3 { bucket, region, endpoint, path_style, key, token, checksums } = &settings.backend else {
+    let Backend::S3 {
+        bucket,
+        region,
+        endpoint,
+        path_style,
+        key,
+        token,
+        checksums,
+    } = &settings.backend
+    else {
         unreachable!("open_s3 was called with a backend other than S3");
     };
     // Without an explicit key, credentials come from environment variables, a web identity token file, or the container
@@ -81,7 +104,9 @@ fn open_s3(settings: &StoreSettings, retry: RetryConfig) -> Result<BackendClient
         builder = builder.with_region(region);
     }
     if let Some((id, secret)) = key {
-        builder = builder.with_access_key_id(id).with_secret_access_key(&secret.0);
+        builder = builder
+            .with_access_key_id(id)
+            .with_secret_access_key(&secret.0);
     }
     if let Some(token) = token {
         builder = builder.with_token(&token.0);
@@ -92,13 +117,24 @@ fn open_s3(settings: &StoreSettings, retry: RetryConfig) -> Result<BackendClient
         let url = url.or_else(|| builder.get_config_value(&AmazonS3ConfigKey::Endpoint));
         url.map(|url| endpoint::validate_url("the environment variable AWS_ENDPOINT_URL", &url))
     };
-    let endpoint = endpoint.clone().map(Ok).or_else(from_environment).transpose()?;
+    let endpoint = endpoint
+        .clone()
+        .map(Ok)
+        .or_else(from_environment)
+        .transpose()?;
     if let Some(endpoint) = &endpoint {
-        let bucket_url = if *path_style { None } else { endpoint::virtual_hosted_url(endpoint, bucket)? };
+        let bucket_url = if *path_style {
+            None
+        } else {
+            endpoint::virtual_hosted_url(endpoint, bucket)?
+        };
         builder = builder
             .with_allow_http(endpoint.starts_with("http://"))
             .with_virtual_hosted_style_request(bucket_url.is_some())
-            .with_config(AmazonS3ConfigKey::S3Endpoint, bucket_url.as_ref().unwrap_or(endpoint));
+            .with_config(
+                AmazonS3ConfigKey::S3Endpoint,
+                bucket_url.as_ref().unwrap_or(endpoint),
+            );
     }
     let connector = HttpClientConnector::new(settings, endpoint.as_deref())?;
     BackendClient::for_service(builder.with_http_connector(connector).build())
@@ -110,17 +146,32 @@ fn validate_signing_inputs(builder: &AmazonS3Builder) -> Result<(), ConfigError>
     if let Some(region) = builder.get_config_value(&AmazonS3ConfigKey::Region) {
         endpoint::validate_name("the S3 region", &region)?;
     }
-    for (key, name) in [(AmazonS3ConfigKey::AccessKeyId, "access key ID"), (AmazonS3ConfigKey::Token, "session token")]
-    {
-        if builder.get_config_value(&key).is_some_and(|text| text.chars().any(char::is_control)) {
-            return Err(format!("the AWS {name} contains a line break or another control character: remove it").into());
+    for (key, name) in [
+        (AmazonS3ConfigKey::AccessKeyId, "access key ID"),
+        (AmazonS3ConfigKey::Token, "session token"),
+    ] {
+        if builder
+            .get_config_value(&key)
+            .is_some_and(|text| text.chars().any(char::is_control))
+        {
+            return Err(format!(
+                "the AWS {name} contains a line break or another control character: remove it"
+            )
+            .into());
         }
     }
     Ok(())
 }
 
 fn open_azure(settings: &StoreSettings, retry: RetryConfig) -> Result<BackendClient, ConfigError> {
-    let Backend::Azure { container, account, key, sas_token, endpoint } = &settings.backend else {
+    let Backend::Azure {
+        container,
+        account,
+        key,
+        sas_token,
+        endpoint,
+    } = &settings.backend
+    else {
         unreachable!("open_azure was called with a backend other than Azure");
     };
     let mut builder = MicrosoftAzureBuilder::from_env()
@@ -137,13 +188,20 @@ fn open_azure(settings: &StoreSettings, retry: RetryConfig) -> Result<BackendCli
         builder = builder.with_config(AzureConfigKey::SasKey, &sas_token.0);
     }
     if let Some(endpoint) = endpoint {
-        builder = builder.with_allow_http(endpoint.starts_with("http://")).with_endpoint(endpoint.clone());
+        builder = builder
+            .with_allow_http(endpoint.starts_with("http://"))
+            .with_endpoint(endpoint.clone());
     }
     BackendClient::for_service(builder.build())
 }
 
 fn open_gcs(settings: &StoreSettings, retry: RetryConfig) -> Result<BackendClient, ConfigError> {
-    let Backend::Gcs { bucket, credentials, endpoint } = &settings.backend else {
+    let Backend::Gcs {
+        bucket,
+        credentials,
+        endpoint,
+    } = &settings.backend
+    else {
         unreachable!("called only for the Google backend");
     };
     let mut builder = match credentials {
@@ -152,7 +210,8 @@ fn open_gcs(settings: &StoreSettings, retry: RetryConfig) -> Result<BackendClien
         GoogleCredentials::ApplicationDefault => GoogleCloudStorageBuilder::from_env(),
         GoogleCredentials::Json(text) => gcs_builder_from_json(&text.0)?,
         GoogleCredentials::File(path) => {
-            let text = std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))?;
+            let text = std::fs::read_to_string(path)
+                .map_err(|error| format!("{}: {error}", path.display()))?;
             gcs_builder_from_json(&text)?
         }
     };
@@ -168,11 +227,13 @@ fn open_gcs(settings: &StoreSettings, retry: RetryConfig) -> Result<BackendClien
 
 /// Creates a builder from JSON credentials: a service account key or a bare access token.
 fn gcs_builder_from_json(text: &str) -> Result<GoogleCloudStorageBuilder, ConfigError> {
-    let json: serde_json::Value =
-        serde_json::from_str(text).map_err(|error| format!("the Google credentials are not valid JSON: {error}"))?;
+    let json: serde_json::Value = serde_json::from_str(text)
+        .map_err(|error| format!("the Google credentials are not valid JSON: {error}"))?;
     let builder = GoogleCloudStorageBuilder::new();
-    Ok(match json.get("access_token").and_then(serde_json::Value::as_str) {
-        Some(token) => builder.with_bearer_token(token),
-        None => builder.with_service_account_key(text),
-    })
+    Ok(
+        match json.get("access_token").and_then(serde_json::Value::as_str) {
+            Some(token) => builder.with_bearer_token(token),
+            None => builder.with_service_account_key(text),
+        },
+    )
 }

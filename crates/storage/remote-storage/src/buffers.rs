@@ -29,8 +29,12 @@ impl BufferPool {
         let mut spare = self.0.lock();
         // Reuse a spare buffer even if it is larger than needed. A segment's last chunk is shorter than the other
         // chunks, and allocating a buffer for it would push a full-size buffer out of the pool.
-        let fits = spare.iter().position(|buffer| len >= MIN_POOLED_BYTES && buffer.capacity() >= len);
-        let Some(mut buffer) = fits.map(|at| spare.remove(at)) else { return vec![0; len] };
+        let fits = spare
+            .iter()
+            .position(|buffer| len >= MIN_POOLED_BYTES && buffer.capacity() >= len);
+        let Some(mut buffer) = fits.map(|at| spare.remove(at)) else {
+            return vec![0; len];
+        };
         buffer.resize(len, 0);
         buffer
     }
@@ -41,7 +45,10 @@ impl BufferPool {
         if bytes.len() < MIN_POOLED_BYTES {
             return Bytes::from(bytes);
         }
-        Bytes::from_owner(PooledBuffer { bytes, pool: Arc::clone(self) })
+        Bytes::from_owner(PooledBuffer {
+            bytes,
+            pool: Arc::clone(self),
+        })
     }
 }
 
@@ -70,14 +77,28 @@ mod tests {
     #[test]
     fn buffer_is_reused_after_last_slice_is_dropped() {
         let buffers = Arc::new(BufferPool::default());
-        let part = buffers.to_pooled_bytes(vec![7; MIN_POOLED_BYTES]).slice(5..10);
-        assert_eq!(buffers.take(MIN_POOLED_BYTES)[0], 0, "a buffer that is still in use should not be reused");
+        let part = buffers
+            .to_pooled_bytes(vec![7; MIN_POOLED_BYTES])
+            .slice(5..10);
+        assert_eq!(
+            buffers.take(MIN_POOLED_BYTES)[0],
+            0,
+            "a buffer that is still in use should not be reused"
+        );
         drop(part);
-        assert_eq!(buffers.take(100)[0], 0, "a small read should not take a large buffer");
+        assert_eq!(
+            buffers.take(100)[0],
+            0,
+            "a small read should not take a large buffer"
+        );
         assert_eq!(buffers.take(MIN_POOLED_BYTES), vec![7; MIN_POOLED_BYTES]);
         drop(buffers.to_pooled_bytes(vec![7; 4 * MIN_POOLED_BYTES]));
         drop(buffers.to_pooled_bytes(buffers.take(MIN_POOLED_BYTES)));
-        assert_eq!(buffers.take(4 * MIN_POOLED_BYTES)[0], 7, "the buffer should be reused after serving a short chunk");
+        assert_eq!(
+            buffers.take(4 * MIN_POOLED_BYTES)[0],
+            7,
+            "the buffer should be reused after serving a short chunk"
+        );
         (0..5).for_each(|_| drop(buffers.to_pooled_bytes(vec![7; MIN_POOLED_BYTES])));
         assert_eq!(buffers.0.lock().len(), MAX_SPARE_BUFFERS);
     }

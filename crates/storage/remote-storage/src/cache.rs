@@ -52,7 +52,14 @@ pub(crate) enum EvictionPriority {
 
 impl<K: Ord + Clone, V> Cache<K, V> {
     pub(crate) fn new(bytes_max: usize) -> Self {
-        Self { bytes_max, state: Mutex::new(State { entries: BTreeMap::new(), bytes: 0, lookup_count: 0 }) }
+        Self {
+            bytes_max,
+            state: Mutex::new(State {
+                entries: BTreeMap::new(),
+                bytes: 0,
+                lookup_count: 0,
+            }),
+        }
     }
 
     /// Returns the cell that holds the value for `key`. The cell is empty if the value still has to be loaded. `bytes`
@@ -81,7 +88,8 @@ impl<K: Ord + Clone, V> Cache<K, V> {
         let mut state = self.state.lock();
         let (budget, now) = (self.bytes_max.checked_sub(bytes)?, state.lookup_count);
         if let Some(slot) = state.entries.get_mut(key) {
-            (slot.last_used, slot.priority) = (now, slot.priority.max(EvictionPriority::Prefetched));
+            (slot.last_used, slot.priority) =
+                (now, slot.priority.max(EvictionPriority::Prefetched));
             return None;
         }
         self.evict_consumed(&mut state, bytes);
@@ -99,7 +107,9 @@ impl<K: Ord + Clone, V> Cache<K, V> {
     /// Makes room for `bytes` more bytes by evicting values that their readers have finished with. Other readers may
     /// still need those values, so eviction stops once the cache, including the new bytes, is at most one third full.
     fn evict_consumed(&self, state: &mut State<K, V>, bytes: usize) {
-        state.evict((self.bytes_max / 3).saturating_sub(bytes), |slot| slot.priority == EvictionPriority::Consumed);
+        state.evict((self.bytes_max / 3).saturating_sub(bytes), |slot| {
+            slot.priority == EvictionPriority::Consumed
+        });
     }
 
     /// Returns the total size in bytes of cached and loading values.
@@ -117,7 +127,10 @@ impl<K: Ord + Clone, V> State<K, V> {
                 .iter()
                 .filter(|(_, slot)| may_go(slot))
                 .min_by_key(|(_, slot)| (slot.priority, slot.last_used));
-            let Some(slot) = oldest.map(|(key, _)| key.clone()).and_then(|key| self.entries.remove(&key)) else {
+            let Some(slot) = oldest
+                .map(|(key, _)| key.clone())
+                .and_then(|key| self.entries.remove(&key))
+            else {
                 break;
             };
             self.bytes -= slot.bytes;
@@ -127,8 +140,15 @@ impl<K: Ord + Clone, V> State<K, V> {
     fn insert(&mut self, key: &K, bytes: usize, priority: EvictionPriority) -> Arc<OnceCell<V>> {
         let cell = Arc::new(OnceCell::new());
         self.bytes += bytes;
-        self.entries
-            .insert(key.clone(), CacheEntry { cell: Arc::clone(&cell), bytes, last_used: self.lookup_count, priority });
+        self.entries.insert(
+            key.clone(),
+            CacheEntry {
+                cell: Arc::clone(&cell),
+                bytes,
+                last_used: self.lookup_count,
+                priority,
+            },
+        );
         cell
     }
 }
@@ -143,13 +163,21 @@ mod tests {
         for key in 0..4 {
             cache.get_or_insert(&key, 25).set(key).unwrap();
         }
-        assert_eq!(cache.get_or_insert(&0, 25).get(), Some(&0), "the value should still be cached");
+        assert_eq!(
+            cache.get_or_insert(&0, 25).get(),
+            Some(&0),
+            "the value should still be cached"
+        );
         cache.get_or_insert(&9, 50).set(9).unwrap();
         assert_eq!(cache.size_bytes(), 100);
         let is_cached = |key| cache.get_or_insert(&key, 1).initialized();
         assert!(is_cached(0) && is_cached(9) && !is_cached(1));
         assert!(cache.get_or_insert(&7, 1000).get().is_none());
-        assert_eq!(cache.size_bytes(), 1000, "a value larger than the cache should evict all others");
+        assert_eq!(
+            cache.size_bytes(),
+            1000,
+            "a value larger than the cache should evict all others"
+        );
     }
 
     /// Simulates `readers` interleaved readers. Each reads every chunk in four parts and prefetches the next two
@@ -158,20 +186,29 @@ mod tests {
         const CHUNK_COUNT: u8 = 20;
         let cache: Cache<(u8, u8), ()> = Cache::new(120);
         let (mut loads, mut bytes) = (0, 0);
-        for (chunk, part) in (0..CHUNK_COUNT).flat_map(|chunk| (0..4).map(move |part| (chunk, part))) {
+        for (chunk, part) in
+            (0..CHUNK_COUNT).flat_map(|chunk| (0..4).map(move |part| (chunk, part)))
+        {
             for reader in 0..readers {
                 let next_chunks = (chunk + 1..CHUNK_COUNT).take(2);
                 let requested = cache.get_or_insert(&(reader, chunk), 10);
-                let cells =
-                    next_chunks.filter_map(|chunk| cache.reserve_for_prefetch(&(reader, chunk), 10)).chain([requested]);
-                loads += cells.filter(|cell| cell.set(()).is_ok()).map(|_| 1_u32).sum::<u32>();
+                let cells = next_chunks
+                    .filter_map(|chunk| cache.reserve_for_prefetch(&(reader, chunk), 10))
+                    .chain([requested]);
+                loads += cells
+                    .filter(|cell| cell.set(()).is_ok())
+                    .map(|_| 1_u32)
+                    .sum::<u32>();
                 bytes = bytes.max(cache.size_bytes());
                 if part == 3 {
                     cache.lower_priority(&(reader, chunk), EvictionPriority::Consumed);
                 }
             }
         }
-        (f64::from(loads) / f64::from(readers) / f64::from(CHUNK_COUNT), bytes)
+        (
+            f64::from(loads) / f64::from(readers) / f64::from(CHUNK_COUNT),
+            bytes,
+        )
     }
 
     #[test]
@@ -179,6 +216,9 @@ mod tests {
         assert_eq!(simulate_readers(1), (1.0, 40));
         assert_eq!(simulate_readers(4), (1.0, 120));
         let (loads, bytes) = simulate_readers(10);
-        assert!(loads < 1.5 && bytes == 120, "{loads} loads of each chunk, {bytes} bytes");
+        assert!(
+            loads < 1.5 && bytes == 120,
+            "{loads} loads of each chunk, {bytes} bytes"
+        );
     }
 }

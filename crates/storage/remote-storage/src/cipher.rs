@@ -59,22 +59,35 @@ impl KeyRing {
     ///
     /// Fails with the path of a file that cannot be read or contains no valid key.
     pub(crate) fn load(settings: &EncryptionSettings) -> Result<KeyRing, ConfigError> {
-        let read = |path: &Path| std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()));
+        let read = |path: &Path| {
+            std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))
+        };
         let mut key_pairs = BTreeMap::new();
         for files in &settings.key_pairs {
             let (public, private) = (&files.public_key_path, &files.private_key_path);
             let pair = RsaKeyPair {
                 public: PublicKey::from_public_key_pem(&read(public)?).map_err(|error| {
-                    format!("{} is not a PEM-encoded RSA public key (X.509): {error}", public.display())
+                    format!(
+                        "{} is not a PEM-encoded RSA public key (X.509): {error}",
+                        public.display()
+                    )
                 })?,
                 private: PrivateKey::from_pkcs8_pem(&read(private)?).map_err(|error| {
-                    format!("{} is not a PEM-encoded RSA private key (PKCS#8): {error}", private.display())
+                    format!(
+                        "{} is not a PEM-encoded RSA private key (PKCS#8): {error}",
+                        private.display()
+                    )
                 })?,
             };
             key_pairs.insert(files.id.clone(), pair);
         }
         let active = settings.active.clone();
-        Ok(KeyRing { active, key_pairs, ciphers: Cache::new(MAX_CACHED_CIPHERS), random: SystemRandom::new() })
+        Ok(KeyRing {
+            active,
+            key_pairs,
+            ciphers: Cache::new(MAX_CACHED_CIPHERS),
+            random: SystemRandom::new(),
+        })
     }
 
     /// Generates a data key for a segment and returns its manifest entry and cipher, or `None` if encryption is
@@ -84,16 +97,32 @@ impl KeyRing {
     ///
     /// Fails if the system's random number generator fails or the data key cannot be encrypted.
     pub(crate) fn generate_data_key(&self) -> Result<Option<(Encryption, Cipher)>, String> {
-        let Some((id, pair)) = self.active.as_ref().and_then(|id| self.key_pairs.get_key_value(id)) else {
+        let Some((id, pair)) = self
+            .active
+            .as_ref()
+            .and_then(|id| self.key_pairs.get_key_value(id))
+        else {
             return Ok(None);
         };
         let (mut key, mut aad) = ([0; 32], vec![0; AAD_BYTES]);
-        let filled = self.random.fill(&mut key).and_then(|()| self.random.fill(&mut aad));
+        let filled = self
+            .random
+            .fill(&mut key)
+            .and_then(|()| self.random.fill(&mut aad));
         filled.map_err(|_| "the system random number generator failed".to_owned())?;
-        let wrapped = pair.public.oaep_encrypt::<Sha3_512>(&key).map_err(|error| error.to_string())?;
+        let wrapped = pair
+            .public
+            .oaep_encrypt::<Sha3_512>(&key)
+            .map_err(|error| error.to_string())?;
         let data_key = format!("{id}:{}", STANDARD.encode(wrapped));
-        let encryption = Encryption { data_key, aad: STANDARD.encode(&aad) };
-        Ok(Some((encryption, Cipher::new(&key, aad).ok_or("invalid key length")?)))
+        let encryption = Encryption {
+            data_key,
+            aad: STANDARD.encode(&aad),
+        };
+        Ok(Some((
+            encryption,
+            Cipher::new(&key, aad).ok_or("invalid key length")?,
+        )))
     }
 
     /// Decrypts a segment's data key from its manifest entry.
@@ -101,29 +130,51 @@ impl KeyRing {
     /// # Errors
     ///
     /// Returns [`ObjectDecodeError::Encrypted`] if this node lacks the key pair. Also fails if the manifest is corrupt.
-    pub(crate) async fn cipher_for_segment(&self, encryption: &Encryption) -> Result<Arc<Cipher>, ObjectDecodeError> {
+    pub(crate) async fn cipher_for_segment(
+        &self,
+        encryption: &Encryption,
+    ) -> Result<Arc<Cipher>, ObjectDecodeError> {
         let cell = self.ciphers.get_or_insert(&encryption.data_key, 1);
-        cell.get_or_try_init(async || self.unwrap_data_key(encryption).map(Arc::new)).await.cloned()
+        cell.get_or_try_init(async || self.unwrap_data_key(encryption).map(Arc::new))
+            .await
+            .cloned()
     }
 
     fn unwrap_data_key(&self, encryption: &Encryption) -> Result<Cipher, ObjectDecodeError> {
-        let invalid =
-            |reason: &dyn std::fmt::Display| ObjectDecodeError::Manifest(format!("invalid data key: {reason}"));
-        let (id, wrapped) =
-            encryption.data_key.split_once(':').ok_or_else(|| invalid(&"the key pair id is missing"))?;
-        let pair = self.key_pairs.get(id).ok_or_else(|| ObjectDecodeError::Encrypted(id.to_owned()))?;
+        let invalid = |reason: &dyn std::fmt::Display| {
+            ObjectDecodeError::Manifest(format!("invalid data key: {reason}"))
+        };
+        let (id, wrapped) = encryption
+            .data_key
+            .split_once(':')
+            .ok_or_else(|| invalid(&"the key pair id is missing"))?;
+        let pair = self
+            .key_pairs
+            .get(id)
+            .ok_or_else(|| ObjectDecodeError::Encrypted(id.to_owned()))?;
         let wrapped = STANDARD.decode(wrapped).map_err(|error| invalid(&error))?;
-        let aad = STANDARD.decode(&encryption.aad).map_err(|error| invalid(&error))?;
+        let aad = STANDARD
+            .decode(&encryption.aad)
+            .map_err(|error| invalid(&error))?;
         let key = pair.private.oaep_decrypt::<Sha3_512>(&wrapped);
-        let key = key.map_err(|_| invalid(&format!("cannot be decrypted with this node's key pair {id}")))?;
-        Cipher::new(&key, aad).ok_or_else(|| invalid(&format!("length is {} bytes, expected 32", key.len())))
+        let key = key.map_err(|_| {
+            invalid(&format!(
+                "cannot be decrypted with this node's key pair {id}"
+            ))
+        })?;
+        Cipher::new(&key, aad)
+            .ok_or_else(|| invalid(&format!("length is {} bytes, expected 32", key.len())))
     }
 }
 
 impl Cipher {
     fn new(key: &[u8], aad: Vec<u8>) -> Option<Cipher> {
         let key = UnboundKey::new(&AES_256_GCM, key).ok()?;
-        Some(Cipher { key: LessSafeKey::new(key), aad, random: SystemRandom::new() })
+        Some(Cipher {
+            key: LessSafeKey::new(key),
+            aad,
+            random: SystemRandom::new(),
+        })
     }
 
     /// Encrypts a chunk or an index. Empty input yields empty output.
@@ -136,7 +187,9 @@ impl Cipher {
             return Ok(Vec::new());
         }
         let mut nonce = [0; NONCE_LEN];
-        self.random.fill(&mut nonce).map_err(|_| "the system random number generator failed".to_owned())?;
+        self.random
+            .fill(&mut nonce)
+            .map_err(|_| "the system random number generator failed".to_owned())?;
         let mut sealed = Vec::with_capacity(plain.len() + ENCRYPTION_OVERHEAD_BYTES as usize);
         sealed.extend_from_slice(&nonce);
         sealed.extend_from_slice(plain);
@@ -145,7 +198,10 @@ impl Cipher {
             Aad::from(&self.aad),
             &mut sealed[NONCE_LEN..],
         );
-        sealed.extend_from_slice(tag.map_err(|_| "a chunk is too large to be encrypted".to_owned())?.as_ref());
+        sealed.extend_from_slice(
+            tag.map_err(|_| "a chunk is too large to be encrypted".to_owned())?
+                .as_ref(),
+        );
         Ok(sealed)
     }
 
@@ -158,11 +214,18 @@ impl Cipher {
         if sealed.is_empty() {
             return Ok(Vec::new());
         }
-        let damaged = || ObjectDecodeError::Chunk("authentication failed during decryption".to_owned());
-        let (nonce, rest) = sealed.split_first_chunk::<NONCE_LEN>().ok_or_else(damaged)?;
+        let damaged =
+            || ObjectDecodeError::Chunk("authentication failed during decryption".to_owned());
+        let (nonce, rest) = sealed
+            .split_first_chunk::<NONCE_LEN>()
+            .ok_or_else(damaged)?;
         let mut plain = rest.to_vec();
         let nonce = Nonce::assume_unique_for_key(*nonce);
-        let len = self.key.open_in_place(nonce, Aad::from(&self.aad), &mut plain).map_err(|_| damaged())?.len();
+        let len = self
+            .key
+            .open_in_place(nonce, Aad::from(&self.aad), &mut plain)
+            .map_err(|_| damaged())?
+            .len();
         plain.truncate(len);
         Ok(plain)
     }

@@ -23,12 +23,19 @@ const MAX_DIRECT_READ_BYTES: usize = 256 << 10;
 /// # Errors
 ///
 /// Fails on an I/O error, or with `UnexpectedEof` if the file ends before the last byte.
-pub(crate) fn read(file: &File, position: u64, len: usize, buffers: &Arc<BufferPool>) -> io::Result<Bytes> {
+pub(crate) fn read(
+    file: &File,
+    position: u64,
+    len: usize,
+    buffers: &Arc<BufferPool>,
+) -> io::Result<Bytes> {
     // Try a direct read for large ranges. Fall back to a normal read if the file system does not support `O_DIRECT`, or
     // if the disk's blocks are larger than `BLOCK_BYTES` and it rejects the read.
     if len >= MIN_POOLED_BYTES && fcntl_setfl(file, OFlags::DIRECT).is_ok() {
         match read_blocks(file, position, len, buffers) {
-            Err(error) if error.kind() == io::ErrorKind::InvalidInput => fcntl_setfl(file, OFlags::empty())?,
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+                fcntl_setfl(file, OFlags::empty())?
+            }
             read => return read,
         }
     }
@@ -38,7 +45,12 @@ pub(crate) fn read(file: &File, position: u64, len: usize, buffers: &Arc<BufferP
 }
 
 /// Reads the whole blocks that contain the requested range, and returns that range.
-fn read_blocks(file: &File, position: u64, len: usize, buffers: &Arc<BufferPool>) -> io::Result<Bytes> {
+fn read_blocks(
+    file: &File,
+    position: u64,
+    len: usize,
+    buffers: &Arc<BufferPool>,
+) -> io::Result<Bytes> {
     let before = (position % BLOCK_BYTES as u64) as usize;
     // Leave room for a partial block at each end, and for aligning the start of the buffer.
     let mut buffer = buffers.take(len + 3 * BLOCK_BYTES);
@@ -47,14 +59,19 @@ fn read_blocks(file: &File, position: u64, len: usize, buffers: &Arc<BufferPool>
     let mut filled = 0;
     while filled < before + len {
         let end = blocks.len().min(filled + MAX_DIRECT_READ_BYTES);
-        match file.read_at(&mut blocks[filled..end], position - before as u64 + filled as u64) {
+        match file.read_at(
+            &mut blocks[filled..end],
+            position - before as u64 + filled as u64,
+        ) {
             Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
             Ok(read) => filled += read,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => return Err(error),
         }
     }
-    Ok(buffers.to_pooled_bytes(buffer).slice(start + before..start + before + len))
+    Ok(buffers
+        .to_pooled_bytes(buffer)
+        .slice(start + before..start + before + len))
 }
 
 #[cfg(test)]
@@ -66,15 +83,30 @@ mod tests {
     fn range_is_read_regardless_of_block_alignment() {
         let dir = TempDir::new("folder-reads");
         let path = dir.join("object");
-        let object: Vec<u8> = (0..3 * MIN_POOLED_BYTES + 77).map(|at| (at % 251) as u8).collect();
+        let object: Vec<u8> = (0..3 * MIN_POOLED_BYTES + 77)
+            .map(|at| (at % 251) as u8)
+            .collect();
         std::fs::write(&path, &object).unwrap();
         let buffers = Arc::default();
-        let part = |position: usize, len| read(&File::open(&path).unwrap(), position as u64, len, &buffers);
+        let part = |position: usize, len| {
+            read(&File::open(&path).unwrap(), position as u64, len, &buffers)
+        };
         for position in [0, 1, BLOCK_BYTES - 1, BLOCK_BYTES, MIN_POOLED_BYTES + 28] {
-            for len in [10, MIN_POOLED_BYTES, MIN_POOLED_BYTES + 1, object.len() - position] {
-                assert!(part(position, len).unwrap() == object[position..][..len], "{len} bytes at {position}");
+            for len in [
+                10,
+                MIN_POOLED_BYTES,
+                MIN_POOLED_BYTES + 1,
+                object.len() - position,
+            ] {
+                assert!(
+                    part(position, len).unwrap() == object[position..][..len],
+                    "{len} bytes at {position}"
+                );
             }
         }
-        assert_eq!(part(1, object.len()).unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
+        assert_eq!(
+            part(1, object.len()).unwrap_err().kind(),
+            io::ErrorKind::UnexpectedEof
+        );
     }
 }

@@ -18,7 +18,9 @@ const MAX_NAME_BYTES: usize = 512;
 #[derive(Debug, thiserror::Error)]
 pub enum ExportError {
     /// The name could leave the store's prefix, or is not portable between stores.
-    #[error("invalid name; use a relative path of letters, digits and _-=. in which no part starts with a dot")]
+    #[error(
+        "invalid name; use a relative path of letters, digits and _-=. in which no part starts with a dot"
+    )]
     InvalidName,
     /// An object with this name exists, and the caller did not ask to overwrite it.
     #[error("the object already exists; use another name or the option OVERWRITE")]
@@ -52,8 +54,14 @@ impl ExportStore {
     ///
     /// Fails if a config is missing, invalid or does not apply, or if the directory cannot be created.
     pub fn open(configs: &BTreeMap<String, String>) -> Result<ExportStore, ConfigError> {
-        if let Some(name) = configs.keys().find(|name| !name.starts_with("storage.") && *name != "key.prefix") {
-            return Err(format!("{name} does not apply to exports; use only key.prefix and storage.*").into());
+        if let Some(name) = configs
+            .keys()
+            .find(|name| !name.starts_with("storage.") && *name != "key.prefix")
+        {
+            return Err(format!(
+                "{name} does not apply to exports; use only key.prefix and storage.*"
+            )
+            .into());
         }
         let settings = StoreSettings::from_config(configs)?;
         for warning in &settings.warnings {
@@ -61,7 +69,11 @@ impl ExportStore {
         }
         let objects = backends::open(&settings, REQUEST_TIMEOUT)?.objects;
         let part_bytes = usize::try_from(settings.upload_part_bytes).unwrap_or(usize::MAX);
-        Ok(ExportStore { objects, prefix: settings.prefix, part_bytes })
+        Ok(ExportStore {
+            objects,
+            prefix: settings.prefix,
+            part_bytes,
+        })
     }
 
     /// Starts an upload. The object becomes visible only when [`ExportUpload::finish`] succeeds.
@@ -71,13 +83,15 @@ impl ExportStore {
     /// Fails if the name is invalid, the store is unavailable, or the object exists and `overwrites` is false.
     pub async fn create(&self, name: &str, overwrites: bool) -> Result<ExportUpload, ExportError> {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-=.".contains(&byte);
-        let is_valid = |part: &str| !part.is_empty() && !part.starts_with('.') && part.bytes().all(is_allowed);
+        let is_valid =
+            |part: &str| !part.is_empty() && !part.starts_with('.') && part.bytes().all(is_allowed);
         if name.len() > MAX_NAME_BYTES || !name.split('/').all(is_valid) {
             return Err(ExportError::InvalidName);
         }
         let upload = ExportUpload {
             objects: Arc::clone(&self.objects),
-            path: Path::parse(format!("{}{name}", self.prefix)).map_err(|_| ExportError::InvalidName)?,
+            path: Path::parse(format!("{}{name}", self.prefix))
+                .map_err(|_| ExportError::InvalidName)?,
             overwrites,
             part_bytes: self.part_bytes,
             buffer: Vec::new(),
@@ -133,7 +147,9 @@ impl ExportUpload {
 
     async fn upload_part(&mut self) -> Result<(), ExportError> {
         if let Some(multipart) = &mut self.multipart {
-            multipart.put_part(PutPayload::from(std::mem::take(&mut self.buffer))).await?;
+            multipart
+                .put_part(PutPayload::from(std::mem::take(&mut self.buffer)))
+                .await?;
         }
         Ok(())
     }
@@ -146,9 +162,15 @@ impl ExportUpload {
     /// upload checks this just before it completes, because stores cannot complete one conditionally.
     pub async fn finish(mut self) -> Result<(), ExportError> {
         if self.multipart.is_none() {
-            let mode = if self.overwrites { PutMode::Overwrite } else { PutMode::Create };
+            let mode = if self.overwrites {
+                PutMode::Overwrite
+            } else {
+                PutMode::Create
+            };
             let payload = PutPayload::from(std::mem::take(&mut self.buffer));
-            self.objects.put_opts(&self.path, payload, PutOptions::from(mode)).await?;
+            self.objects
+                .put_opts(&self.path, payload, PutOptions::from(mode))
+                .await?;
             return Ok(());
         }
         self.upload_part().await?;
@@ -163,7 +185,9 @@ impl ExportUpload {
 
 impl Drop for ExportUpload {
     fn drop(&mut self) {
-        let (Some(mut multipart), Ok(runtime)) = (self.multipart.take(), tokio::runtime::Handle::try_current()) else {
+        let (Some(mut multipart), Ok(runtime)) =
+            (self.multipart.take(), tokio::runtime::Handle::try_current())
+        else {
             return;
         };
         runtime.spawn(async move {
@@ -181,7 +205,12 @@ mod tests {
     use object_store::memory::InMemory;
     use std::sync::Arc;
 
-    async fn export(store: &ExportStore, name: &str, bytes: &[u8], overwrites: bool) -> Result<(), ExportError> {
+    async fn export(
+        store: &ExportStore,
+        name: &str,
+        bytes: &[u8],
+        overwrites: bool,
+    ) -> Result<(), ExportError> {
         let mut upload = store.create(name, overwrites).await?;
         upload.write(bytes).await?;
         upload.finish().await
@@ -189,19 +218,45 @@ mod tests {
 
     #[tokio::test]
     async fn exports_stay_under_the_prefix_and_do_not_overwrite_by_default() {
-        let store = ExportStore { objects: Arc::new(InMemory::new()), prefix: "out/".to_owned(), part_bytes: 4 };
-        for name in ["", "/etc/passwd", "../a", "a/../../b", "a//b", "a\\b", "%2e%2e/a"] {
-            assert!(matches!(export(&store, name, b"x", true).await, Err(ExportError::InvalidName)), "{name}");
+        let store = ExportStore {
+            objects: Arc::new(InMemory::new()),
+            prefix: "out/".to_owned(),
+            part_bytes: 4,
+        };
+        for name in [
+            "",
+            "/etc/passwd",
+            "../a",
+            "a/../../b",
+            "a//b",
+            "a\\b",
+            "%2e%2e/a",
+        ] {
+            assert!(
+                matches!(
+                    export(&store, name, b"x", true).await,
+                    Err(ExportError::InvalidName)
+                ),
+                "{name}"
+            );
         }
         export(&store, "day=1/a.csv", b"old", false).await.unwrap();
-        assert!(matches!(export(&store, "day=1/a.csv", b"new", false).await, Err(ExportError::AlreadyExists)));
-        export(&store, "day=1/a.csv", b"three parts", true).await.unwrap();
+        assert!(matches!(
+            export(&store, "day=1/a.csv", b"new", false).await,
+            Err(ExportError::AlreadyExists)
+        ));
+        export(&store, "day=1/a.csv", b"three parts", true)
+            .await
+            .unwrap();
         let object = store.objects.get(&"out/day=1/a.csv".into()).await.unwrap();
         assert_eq!(&object.bytes().await.unwrap()[..], b"three parts");
 
         let mut slow = store.create("b", false).await.unwrap();
         slow.write(b"several parts").await.unwrap();
         export(&store, "b", b"x", false).await.unwrap();
-        assert!(matches!(slow.finish().await, Err(ExportError::AlreadyExists)));
+        assert!(matches!(
+            slow.finish().await,
+            Err(ExportError::AlreadyExists)
+        ));
     }
 }

@@ -8,8 +8,8 @@ use futures_util::{FutureExt, StreamExt};
 use object_store::memory::InMemory;
 use object_store::path::Path;
 use object_store::{
-    CopyOptions, Error, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta, ObjectStore,
-    PutMultipartOptions, PutOptions, PutPayload, PutResult, Result, UploadPart,
+    CopyOptions, Error, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta,
+    ObjectStore, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result, UploadPart,
 };
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -60,12 +60,19 @@ enum InjectedOutcome {
 
 impl InjectedOutcome {
     fn error() -> Error {
-        Error::Generic { store: "memory", source: "injected failure".into() }
+        Error::Generic {
+            store: "memory",
+            source: "injected failure".into(),
+        }
     }
 
     /// Returns the result `done` of an executed request, or an error if its response is supposed to be lost.
     fn into_response<T>(self, done: Result<T>) -> Result<T> {
-        if self == InjectedOutcome::Success { done } else { Err(InjectedOutcome::error()) }
+        if self == InjectedOutcome::Success {
+            done
+        } else {
+            Err(InjectedOutcome::error())
+        }
     }
 }
 
@@ -79,7 +86,10 @@ impl FaultyMemStore {
             faults_triggered: 0,
             unpersisted: BTreeSet::new(),
         };
-        FaultyMemStore { objects: Arc::default(), injector: Arc::new(Mutex::new(chance)) }
+        FaultyMemStore {
+            objects: Arc::default(),
+            injector: Arc::new(Mutex::new(chance)),
+        }
     }
 
     /// Sets the fault rates for subsequent requests.
@@ -97,19 +107,39 @@ impl FaultyMemStore {
     #[must_use]
     pub fn object_keys(&self) -> BTreeSet<String> {
         // The in-memory listing completes immediately.
-        let all = self.objects.list(None).collect::<Vec<_>>().now_or_never().unwrap_or_default();
-        all.into_iter().flatten().map(|object| object.location.to_string()).collect()
+        let all = self
+            .objects
+            .list(None)
+            .collect::<Vec<_>>()
+            .now_or_never()
+            .unwrap_or_default();
+        all.into_iter()
+            .flatten()
+            .map(|object| object.location.to_string())
+            .collect()
     }
 
     async fn next_outcome(&self) -> Result<InjectedOutcome> {
         let (outcome, pause_ms) = {
             let mut chance = self.injector.lock();
-            let StoreFaults { reject_percent, lost_response_percent, slow_percent, max_delay_ms, .. } = chance.faults;
-            let pause_ms = if chance.rng.below(100) < slow_percent { chance.rng.below(max_delay_ms.max(1)) } else { 0 };
+            let StoreFaults {
+                reject_percent,
+                lost_response_percent,
+                slow_percent,
+                max_delay_ms,
+                ..
+            } = chance.faults;
+            let pause_ms = if chance.rng.below(100) < slow_percent {
+                chance.rng.below(max_delay_ms.max(1))
+            } else {
+                0
+            };
             let drawn = chance.rng.below(100);
             let outcome = match drawn {
                 _ if drawn < reject_percent => InjectedOutcome::Rejected,
-                _ if drawn < reject_percent + lost_response_percent => InjectedOutcome::ResponseLost,
+                _ if drawn < reject_percent + lost_response_percent => {
+                    InjectedOutcome::ResponseLost
+                }
                 _ => InjectedOutcome::Success,
             };
             chance.faults_triggered += u64::from(outcome != InjectedOutcome::Success);
@@ -118,7 +148,11 @@ impl FaultyMemStore {
         if pause_ms > 0 {
             tokio::time::sleep(Duration::from_millis(pause_ms)).await;
         }
-        if outcome == InjectedOutcome::Rejected { Err(InjectedOutcome::error()) } else { Ok(outcome) }
+        if outcome == InjectedOutcome::Rejected {
+            Err(InjectedOutcome::error())
+        } else {
+            Ok(outcome)
+        }
     }
 
     fn should_drop_write(&self) -> bool {
@@ -136,7 +170,12 @@ impl fmt::Display for FaultyMemStore {
 
 #[async_trait]
 impl ObjectStore for FaultyMemStore {
-    async fn put_opts(&self, location: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
+    async fn put_opts(
+        &self,
+        location: &Path,
+        payload: PutPayload,
+        options: PutOptions,
+    ) -> Result<PutResult> {
         let outcome = self.next_outcome().await?;
         let done = self.objects.put_opts(location, payload, options).await;
         if self.should_drop_write() {
@@ -145,10 +184,17 @@ impl ObjectStore for FaultyMemStore {
         outcome.into_response(done)
     }
 
-    async fn put_multipart_opts(&self, at: &Path, options: PutMultipartOptions) -> Result<Box<dyn MultipartUpload>> {
+    async fn put_multipart_opts(
+        &self,
+        at: &Path,
+        options: PutMultipartOptions,
+    ) -> Result<Box<dyn MultipartUpload>> {
         let outcome = self.next_outcome().await?;
         let upload = self.objects.put_multipart_opts(at, options).await?;
-        outcome.into_response(Ok(Box::new(FaultyUpload { upload, store: self.clone() })))
+        outcome.into_response(Ok(Box::new(FaultyUpload {
+            upload,
+            store: self.clone(),
+        })))
     }
 
     async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
@@ -156,19 +202,31 @@ impl ObjectStore for FaultyMemStore {
         let found = self.objects.get_opts(location, options).await;
         let is_lost = self.injector.lock().unpersisted.remove(location);
         if is_lost {
-            drop(self.objects.delete_stream(single_path_stream(location)).next().await);
+            drop(
+                self.objects
+                    .delete_stream(single_path_stream(location))
+                    .next()
+                    .await,
+            );
         }
         outcome.into_response(found)
     }
 
-    fn delete_stream(&self, locations: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {
+    fn delete_stream(
+        &self,
+        locations: BoxStream<'static, Result<Path>>,
+    ) -> BoxStream<'static, Result<Path>> {
         let store = self.clone();
         let delete = move |location: Result<Path>| {
             let store = store.clone();
             async move {
                 let location = location?;
                 let outcome = store.next_outcome().await?;
-                let done = store.objects.delete_stream(single_path_stream(&location)).next().await;
+                let done = store
+                    .objects
+                    .delete_stream(single_path_stream(&location))
+                    .next()
+                    .await;
                 outcome.into_response(done.unwrap_or(Ok(location)))
             }
         };

@@ -9,8 +9,8 @@ use hyper::header::{CONTENT_RANGE, RANGE};
 use network::{TlsClient, TlsSettings};
 use object_store::ClientOptions;
 use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse, HttpResponseBody,
-    HttpService,
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody,
+    HttpResponse, HttpResponseBody, HttpService,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,13 +27,21 @@ pub(crate) struct HttpClientConnector(Option<Arc<TlsClient>>);
 impl HttpClientConnector {
     /// Creates a connector that trusts the configured CA certificates, or else the system's. For an `http://` endpoint,
     /// no certificates are loaded.
-    pub(crate) fn new(settings: &StoreSettings, endpoint: Option<&str>) -> Result<HttpClientConnector, ConfigError> {
+    pub(crate) fn new(
+        settings: &StoreSettings,
+        endpoint: Option<&str>,
+    ) -> Result<HttpClientConnector, ConfigError> {
         if endpoint.is_some_and(|endpoint| endpoint.starts_with("http://")) {
             return Ok(HttpClientConnector(None));
         }
-        let (source, truststore) = select_truststore(settings, &|name| std::env::var(name).ok()).unzip();
+        let (source, truststore) =
+            select_truststore(settings, &|name| std::env::var(name).ok()).unzip();
         let value = |name: &str| {
-            let Truststore { location, file_type, password } = truststore.clone()?;
+            let Truststore {
+                location,
+                file_type,
+                password,
+            } = truststore.clone()?;
             match name {
                 "ssl.truststore.location" => Some(location),
                 "ssl.truststore.type" => Some(file_type),
@@ -41,9 +49,14 @@ impl HttpClientConnector {
                 _ => None,
             }
         };
-        let tls = TlsSettings::from_configs(&value).and_then(TlsClient::new).map_err(|error| {
-            format!("failed to load the store's CA certificates from {}: {error}", source.unwrap_or("the system"))
-        })?;
+        let tls = TlsSettings::from_configs(&value)
+            .and_then(TlsClient::new)
+            .map_err(|error| {
+                format!(
+                    "failed to load the store's CA certificates from {}: {error}",
+                    source.unwrap_or("the system")
+                )
+            })?;
         Ok(HttpClientConnector(Some(Arc::new(tls))))
     }
 }
@@ -56,17 +69,33 @@ fn select_truststore(
 ) -> Option<(&'static str, Truststore)> {
     let from_variable = |name: &'static str| {
         let location = environment(name).filter(|path| !path.is_empty())?;
-        Some((name, Truststore { location, file_type: "PEM".to_owned(), password: None }))
+        Some((
+            name,
+            Truststore {
+                location,
+                file_type: "PEM".to_owned(),
+                password: None,
+            },
+        ))
     };
-    let configured = settings.truststore.clone().map(|truststore| ("storage.ssl.truststore.location", truststore));
+    let configured = settings
+        .truststore
+        .clone()
+        .map(|truststore| ("storage.ssl.truststore.location", truststore));
     configured
-        .or_else(|| from_variable("AWS_CA_BUNDLE").filter(|_| matches!(settings.backend, Backend::S3 { .. })))
+        .or_else(|| {
+            from_variable("AWS_CA_BUNDLE")
+                .filter(|_| matches!(settings.backend, Backend::S3 { .. }))
+        })
         .or_else(|| from_variable("SSL_CERT_FILE"))
 }
 
 impl HttpConnector for HttpClientConnector {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(HttpClient::new(HttpClientService { client: network::HttpClient::new(self.0.clone()), tls: self.0.clone() }))
+        Ok(HttpClient::new(HttpClientService {
+            client: network::HttpClient::new(self.0.clone()),
+            tls: self.0.clone(),
+        }))
     }
 }
 
@@ -81,7 +110,8 @@ impl HttpService for HttpClientService {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let is_ranged = request.headers().contains_key(RANGE);
         let response = tokio::time::timeout(RESPONSE_TIMEOUT, self.client.send(request)).await;
-        let response = response.map_err(|elapsed| HttpError::new(HttpErrorKind::Timeout, elapsed))?;
+        let response =
+            response.map_err(|elapsed| HttpError::new(HttpErrorKind::Timeout, elapsed))?;
         if let (Err(network::HttpError::Connect(_)), Some(tls)) = (&response, &self.tls) {
             // The store may have a certificate from a new CA. If the truststore was updated, the retry uses it.
             tls.reload_if_changed();
@@ -117,18 +147,36 @@ mod tests {
         let s3 = "storage.backend.class=S3Storage storage.s3.bucket.name=b";
         let both = ["AWS_CA_BUNDLE", "SSL_CERT_FILE"];
         for (configs, variables, expected) in [
-            (&*format!("{s3} storage.ssl.truststore.location=ca.pem"), &both[..], Some("ca.pem")),
+            (
+                &*format!("{s3} storage.ssl.truststore.location=ca.pem"),
+                &both[..],
+                Some("ca.pem"),
+            ),
             (s3, &both[..], Some("AWS_CA_BUNDLE")),
             (s3, &both[1..], Some("SSL_CERT_FILE")),
             (s3, &both[..0], None),
-            ("storage.backend.class=GcsStorage storage.gcs.bucket.name=b", &both[..], Some("SSL_CERT_FILE")),
+            (
+                "storage.backend.class=GcsStorage storage.gcs.bucket.name=b",
+                &both[..],
+                Some("SSL_CERT_FILE"),
+            ),
         ] {
             let pairs = configs.split(' ').filter_map(|pair| pair.split_once('='));
-            let settings = StoreSettings::from_config(&pairs.map(|(name, text)| (name.into(), text.into())).collect());
+            let settings = StoreSettings::from_config(
+                &pairs
+                    .map(|(name, text)| (name.into(), text.into()))
+                    .collect(),
+            );
             // Each variable names a file that has the variable's own name.
             let environment = |name: &str| variables.contains(&name).then(|| name.to_owned());
             let selected = select_truststore(&settings.unwrap(), &environment);
-            assert_eq!(selected.map(|(_, truststore)| truststore.location).as_deref(), expected, "{configs}");
+            assert_eq!(
+                selected
+                    .map(|(_, truststore)| truststore.location)
+                    .as_deref(),
+                expected,
+                "{configs}"
+            );
         }
     }
 }

@@ -22,8 +22,10 @@ pub use export::{ExportError, ExportStore, ExportUpload};
 pub use faulty_store::{FaultyMemStore, StoreFaults};
 pub use object_store::ObjectStore;
 pub use reader::{RemoteRecords, RemoteSegmentReader, RemoteSegmentRef, TimestampLookupResult};
-pub use settings::{Backend, EncryptionSettings, GoogleCredentials, KeyFiles, Secret, StoreSettings, Truststore};
+pub use settings::{
+    Backend, EncryptionSettings, GoogleCredentials, KeyFiles, Secret, StoreSettings, Truststore,
+};
 pub use store::{
-    CHECK_DIR_PREFIX, CheckStep, DataKey, RemoteSegmentStore, RemoteStorageError, STORE_STATUS_CONFIG, StoreCheckError,
-    UploadSource,
+    CHECK_DIR_PREFIX, CheckStep, DataKey, RemoteSegmentStore, RemoteStorageError,
+    STORE_STATUS_CONFIG, StoreCheckError, UploadSource,
 };

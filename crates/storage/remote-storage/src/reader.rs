@@ -38,9 +38,14 @@ impl RemoteSegmentRef {
     }
 
     fn corruption_error(&self, reason: impl std::fmt::Display) -> RemoteStorageError {
-        let key =
-            format!("segment {} of {}-{}", self.segment.id, self.topic_partition.topic, self.topic_partition.partition);
-        RemoteStorageError::Corrupt { key, source: ObjectDecodeError::Chunk(reason.to_string()) }
+        let key = format!(
+            "segment {} of {}-{}",
+            self.segment.id, self.topic_partition.topic, self.topic_partition.partition
+        );
+        RemoteStorageError::Corrupt {
+            key,
+            source: ObjectDecodeError::Chunk(reason.to_string()),
+        }
     }
 }
 
@@ -150,9 +155,17 @@ impl RemoteSegmentReader {
         self.part_cache.size_bytes()
     }
 
-    async fn manifest(&self, copied: &RemoteSegmentRef) -> Result<Arc<Manifest>, RemoteStorageError> {
+    async fn manifest(
+        &self,
+        copied: &RemoteSegmentRef,
+    ) -> Result<Arc<Manifest>, RemoteStorageError> {
         let cell = self.manifests.get_or_insert(&copied.segment.id, 1);
-        let load = || async { self.store.fetch_manifest(&copied.topic_partition, &copied.segment).await.map(Arc::new) };
+        let load = || async {
+            self.store
+                .fetch_manifest(&copied.topic_partition, &copied.segment)
+                .await
+                .map(Arc::new)
+        };
         cell.get_or_try_init(load).await.cloned()
     }
 
@@ -161,19 +174,29 @@ impl RemoteSegmentReader {
     /// # Errors
     ///
     /// Fails if a request to the object store fails.
-    pub async fn read_index(&self, copied: &RemoteSegmentRef, kind: IndexKind) -> Result<Bytes, RemoteStorageError> {
+    pub async fn read_index(
+        &self,
+        copied: &RemoteSegmentRef,
+        kind: IndexKind,
+    ) -> Result<Bytes, RemoteStorageError> {
         let manifest = self.manifest(copied).await?;
-        let Some(range) = manifest.index_range(kind) else { return Ok(Bytes::new()) };
+        let Some(range) = manifest.index_range(kind) else {
+            return Ok(Bytes::new());
+        };
         let len = range.end - range.start;
         if len > INDEX_BYTES_MAX {
             return Err(copied.corruption_error(format!("invalid index size: {len} bytes")));
         }
-        let cell = self
-            .part_cache
-            .get_or_insert(&(copied.segment.id, SegmentPart::Index(kind)), usize::try_from(len).unwrap_or(usize::MAX));
-        cell.get_or_try_init(|| self.store.fetch_part(copied.as_parts(), &manifest, layout::INDEXES_SUFFIX, range))
-            .await
-            .cloned()
+        let cell = self.part_cache.get_or_insert(
+            &(copied.segment.id, SegmentPart::Index(kind)),
+            usize::try_from(len).unwrap_or(usize::MAX),
+        );
+        cell.get_or_try_init(|| {
+            self.store
+                .fetch_part(copied.as_parts(), &manifest, layout::INDEXES_SUFFIX, range)
+        })
+        .await
+        .cloned()
     }
 
     async fn read_chunk(
@@ -182,8 +205,13 @@ impl RemoteSegmentReader {
         manifest: &Manifest,
         at: u64,
     ) -> Result<Bytes, RemoteStorageError> {
-        let cell = self.part_cache.get_or_insert(&(copied.segment.id, SegmentPart::Chunk(at)), chunk_len(manifest, at));
-        cell.get_or_try_init(|| self.load_chunk(copied, manifest, at)).await.cloned()
+        let cell = self.part_cache.get_or_insert(
+            &(copied.segment.id, SegmentPart::Chunk(at)),
+            chunk_len(manifest, at),
+        );
+        cell.get_or_try_init(|| self.load_chunk(copied, manifest, at))
+            .await
+            .cloned()
     }
 
     async fn load_chunk(
@@ -192,29 +220,63 @@ impl RemoteSegmentReader {
         manifest: &Manifest,
         at: u64,
     ) -> Result<Bytes, RemoteStorageError> {
-        let _slot = self.download_slots.acquire().await.expect("the semaphore is never closed");
+        let _slot = self
+            .download_slots
+            .acquire()
+            .await
+            .expect("the semaphore is never closed");
         let stored = self
             .store
-            .fetch_part(copied.as_parts(), manifest, layout::LOG_SUFFIX, manifest.chunks.stored_range(at))
+            .fetch_part(
+                copied.as_parts(),
+                manifest,
+                layout::LOG_SUFFIX,
+                manifest.chunks.stored_range(at),
+            )
             .await?;
         if !manifest.is_compressed {
             return Ok(stored);
         }
         let len = chunk_len(manifest, at);
-        let opened = self.store.compute(move || layout::open_chunk(&stored, len)).await?;
-        opened.map(Bytes::from).map_err(|error| copied.corruption_error(error))
+        let opened = self
+            .store
+            .compute(move || layout::open_chunk(&stored, len))
+            .await?;
+        opened
+            .map(Bytes::from)
+            .map_err(|error| copied.corruption_error(error))
     }
 
     /// Prefetches the chunks that follow chunk number `last`, up to the configured prefetch size. Skips chunks for
     /// which the cache has no room.
-    fn read_ahead(self: &Arc<Self>, copied: &RemoteSegmentRef, manifest: &Arc<Manifest>, last: u64) {
-        let prefetch_count = self.store.settings().read_ahead_bytes.div_ceil(manifest.chunks.chunk_bytes);
-        for at in (last + 1..manifest.chunks.chunk_count()).take(usize::try_from(prefetch_count).unwrap_or(0)) {
+    fn read_ahead(
+        self: &Arc<Self>,
+        copied: &RemoteSegmentRef,
+        manifest: &Arc<Manifest>,
+        last: u64,
+    ) {
+        let prefetch_count = self
+            .store
+            .settings()
+            .read_ahead_bytes
+            .div_ceil(manifest.chunks.chunk_bytes);
+        for at in (last + 1..manifest.chunks.chunk_count())
+            .take(usize::try_from(prefetch_count).unwrap_or(0))
+        {
             let key = (copied.segment.id, SegmentPart::Chunk(at));
-            let Some(cell) = self.part_cache.reserve_for_prefetch(&key, chunk_len(manifest, at)) else { continue };
-            let (reader, copied, manifest) = (Arc::clone(self), copied.clone(), Arc::clone(manifest));
+            let Some(cell) = self
+                .part_cache
+                .reserve_for_prefetch(&key, chunk_len(manifest, at))
+            else {
+                continue;
+            };
+            let (reader, copied, manifest) =
+                (Arc::clone(self), copied.clone(), Arc::clone(manifest));
             tokio::spawn(async move {
-                if let Err(error) = cell.get_or_try_init(|| reader.load_chunk(&copied, &manifest, at)).await {
+                if let Err(error) = cell
+                    .get_or_try_init(|| reader.load_chunk(&copied, &manifest, at))
+                    .await
+                {
                     tracing::debug!(%error, "failed to prefetch a chunk; it will be fetched again when it is needed");
                 }
             });
@@ -227,10 +289,19 @@ impl RemoteSegmentReader {
     /// in the range may be cut off, and the next fetch will read it again.
     fn mark_consumed(&self, copied: &RemoteSegmentRef, manifest: &Manifest, read: Range<u64>) {
         let chunks = &manifest.chunks;
-        let first = chunks.chunk_at(read.start.saturating_sub(read.end - read.start)).saturating_sub(1);
-        let end = if read.end == chunks.file_bytes { chunks.chunk_count() } else { chunks.chunk_at(read.start) };
+        let first = chunks
+            .chunk_at(read.start.saturating_sub(read.end - read.start))
+            .saturating_sub(1);
+        let end = if read.end == chunks.file_bytes {
+            chunks.chunk_count()
+        } else {
+            chunks.chunk_at(read.start)
+        };
         (first..end).for_each(|at| {
-            self.part_cache.lower_priority(&(copied.segment.id, SegmentPart::Chunk(at)), EvictionPriority::Consumed)
+            self.part_cache.lower_priority(
+                &(copied.segment.id, SegmentPart::Chunk(at)),
+                EvictionPriority::Consumed,
+            )
         });
     }
 
@@ -243,7 +314,9 @@ impl RemoteSegmentReader {
         len: usize,
     ) -> Result<RemoteRecords, RemoteStorageError> {
         let mut records = RemoteRecords::default();
-        self.read_bytes_into(copied, manifest, position, len, &mut records).await.map(|()| records)
+        self.read_bytes_into(copied, manifest, position, len, &mut records)
+            .await
+            .map(|()| records)
     }
 
     /// Like [`RemoteSegmentReader::read_bytes`], but appends the bytes to the given `RemoteRecords`. If a chunk cannot
@@ -256,7 +329,10 @@ impl RemoteSegmentReader {
         len: usize,
         RemoteRecords(parts): &mut RemoteRecords,
     ) -> Result<(), RemoteStorageError> {
-        let end = manifest.chunks.file_bytes.min(position.saturating_add(len as u64));
+        let end = manifest
+            .chunks
+            .file_bytes
+            .min(position.saturating_add(len as u64));
         let mut from = position;
         while from < end {
             let at = manifest.chunks.chunk_at(from);
@@ -267,10 +343,16 @@ impl RemoteSegmentReader {
             // If the range covers at most half of the chunk, copy it instead of referencing the chunk. A reference
             // would keep the whole chunk in memory until the client has read the response.
             let is_large = range.len() * 2 > chunk.len();
-            parts.push(if is_large { chunk.slice(range) } else { Bytes::copy_from_slice(&chunk[range]) });
+            parts.push(if is_large {
+                chunk.slice(range)
+            } else {
+                Bytes::copy_from_slice(&chunk[range])
+            });
             if to == part.end {
-                self.part_cache
-                    .lower_priority(&(copied.segment.id, SegmentPart::Chunk(at)), EvictionPriority::ReadToEnd);
+                self.part_cache.lower_priority(
+                    &(copied.segment.id, SegmentPart::Chunk(at)),
+                    EvictionPriority::ReadToEnd,
+                );
             }
             from = to;
         }
@@ -289,8 +371,12 @@ impl RemoteSegmentReader {
             return Ok(None);
         }
         let mut raw = [0; BATCH_OVERHEAD];
-        let read = self.read_bytes(copied, manifest, position, raw.len()).await?.read_at(0, &mut raw);
-        let header = BatchHeader::parse(&raw[..read]).map_err(|error| copied.corruption_error(error))?;
+        let read = self
+            .read_bytes(copied, manifest, position, raw.len())
+            .await?
+            .read_at(0, &mut raw);
+        let header =
+            BatchHeader::parse(&raw[..read]).map_err(|error| copied.corruption_error(error))?;
         if position + header.size as u64 > manifest.chunks.file_bytes {
             return Err(copied.corruption_error("the last batch is incomplete"));
         }
@@ -307,9 +393,15 @@ impl RemoteSegmentReader {
         let index = self.read_index(copied, IndexKind::Offsets).await?;
         let relative = offset.0.saturating_sub(copied.segment.first_offset.0);
         let (entries, _) = index.as_chunks::<8>();
-        let int = |bytes: &[u8]| bytes.iter().fold(0_i64, |number, byte| (number << 8) | i64::from(*byte));
+        let int = |bytes: &[u8]| {
+            bytes
+                .iter()
+                .fold(0_i64, |number, byte| (number << 8) | i64::from(*byte))
+        };
         let after = entries.partition_point(|entry| int(&entry[..4]) <= relative);
-        Ok(after.checked_sub(1).map_or(0, |at| int(&entries[at][4..]) as u64))
+        Ok(after
+            .checked_sub(1)
+            .map_or(0, |at| int(&entries[at][4..]) as u64))
     }
 
     /// Reads up to `bytes_max` bytes of batches, starting with the one that contains `from`. With `at_least_one`, the
@@ -329,19 +421,27 @@ impl RemoteSegmentReader {
         let mut position = self.indexed_position_for_offset(copied, from).await?;
         let first = loop {
             let header = self.read_batch_header(copied, &manifest, position).await?;
-            let header =
-                header.ok_or_else(|| copied.corruption_error(format!("the record at offset {from} is missing")))?;
+            let header = header.ok_or_else(|| {
+                copied.corruption_error(format!("the record at offset {from} is missing"))
+            })?;
             if header.last_offset() >= from {
                 break header;
             }
             position += header.size as u64;
         };
-        let len = if first.size <= bytes_max || !at_least_one { bytes_max } else { first.size };
+        let len = if first.size <= bytes_max || !at_least_one {
+            bytes_max
+        } else {
+            first.size
+        };
         if first.size > len {
             return Ok(RemoteRecords::default());
         }
         let mut records = RemoteRecords::default();
-        match self.read_bytes_into(copied, &manifest, position, len, &mut records).await {
+        match self
+            .read_bytes_into(copied, &manifest, position, len, &mut records)
+            .await
+        {
             Err(error) if records.len() < first.size => return Err(error),
             Err(error) => {
                 tracing::debug!(%error, "failed to read a chunk of a remote segment; returning the data before it, and retrying on the next read")
@@ -369,7 +469,11 @@ impl RemoteSegmentReader {
         let manifest = self.manifest(copied).await?;
         let times = self.read_index(copied, IndexKind::Timestamp).await?;
         let (entries, _) = times.as_chunks::<12>();
-        let long = |bytes: &[u8]| bytes.iter().fold(0_i64, |number, byte| (number << 8) | i64::from(*byte));
+        let long = |bytes: &[u8]| {
+            bytes
+                .iter()
+                .fold(0_i64, |number, byte| (number << 8) | i64::from(*byte))
+        };
         let after = entries.partition_point(|entry| long(&entry[..8]) < time.0);
         let before = after.checked_sub(1).map_or(0, |at| long(&entries[at][8..]));
         let start = from.max(Offset(copied.segment.first_offset.0 + before));
@@ -377,7 +481,10 @@ impl RemoteSegmentReader {
         while let Some(header) = self.read_batch_header(copied, &manifest, position).await? {
             if header.max_timestamp >= time && header.last_offset() >= from {
                 let mut batch = vec![0; header.size];
-                let read = self.read_bytes(copied, &manifest, position, header.size).await?.read_at(0, &mut batch);
+                let read = self
+                    .read_bytes(copied, &manifest, position, header.size)
+                    .await?
+                    .read_at(0, &mut batch);
                 let found = find_record_by_timestamp(&batch[..read], time, from, record_bytes_max);
                 if let Some(found) = found.map_err(|error| copied.corruption_error(error))? {
                     return Ok(Some(found));
@@ -433,15 +540,27 @@ fn find_record_by_timestamp(
     let header = &view.header;
     let epoch = header.leader_epoch;
     if header.timestamp_type() == TimestampType::LogAppendTime && header.base_offset >= from {
-        return Ok(Some(TimestampLookupResult { timestamp: header.max_timestamp, offset: header.base_offset, epoch }));
+        return Ok(Some(TimestampLookupResult {
+            timestamp: header.max_timestamp,
+            offset: header.base_offset,
+            epoch,
+        }));
     }
     let mut found = None;
-    view.for_each_timestamp(&mut CompressionScratch::default(), record_bytes_max, |timestamp, offset| {
-        if timestamp >= time && offset >= from {
-            found = Some(TimestampLookupResult { timestamp, offset, epoch });
-            return ControlFlow::Break(());
-        }
-        ControlFlow::Continue(())
-    })?;
+    view.for_each_timestamp(
+        &mut CompressionScratch::default(),
+        record_bytes_max,
+        |timestamp, offset| {
+            if timestamp >= time && offset >= from {
+                found = Some(TimestampLookupResult {
+                    timestamp,
+                    offset,
+                    epoch,
+                });
+                return ControlFlow::Break(());
+            }
+            ControlFlow::Continue(())
+        },
+    )?;
     Ok(found)
 }

@@ -177,12 +177,20 @@ impl StoreSettings {
         let used = RefCell::new(BTreeSet::new());
         let value = |name: &str| {
             used.borrow_mut().insert(name.to_owned());
-            configs.get(name).map(|text| text.trim().to_owned()).filter(|text| !text.is_empty())
+            configs
+                .get(name)
+                .map(|text| text.trim().to_owned())
+                .filter(|text| !text.is_empty())
         };
         let mut settings = StoreSettings::parse(&value)?;
         let used = used.into_inner();
-        for (name, text) in configs.iter().filter(|(name, text)| !used.contains(*name) && !text.trim().is_empty()) {
-            settings.warnings.extend(unused::check_unused_config(name, text.trim(), &used)?);
+        for (name, text) in configs
+            .iter()
+            .filter(|(name, text)| !used.contains(*name) && !text.trim().is_empty())
+        {
+            settings
+                .warnings
+                .extend(unused::check_unused_config(name, text.trim(), &used)?);
         }
         Ok(settings)
     }
@@ -198,32 +206,49 @@ impl StoreSettings {
             None => Ok(default),
             Some(text) => match text.parse::<u64>() {
                 Ok(number) if (least..1 << 30).contains(&number) => Ok(number),
-                _ => Err(format!("{name}={text} is not a number of bytes between {least} and {}", (1 << 30) - 1)),
+                _ => Err(format!(
+                    "{name}={text} is not a number of bytes between {least} and {}",
+                    (1 << 30) - 1
+                )),
             },
         };
         let cache_bytes = match value("fetch.chunk.cache.size").as_deref() {
             // A size of -1 requests an unbounded cache. Use the default size instead, because an unbounded cache would
             // take memory that the node needs.
             Some("-1") | None => CACHE_BYTES,
-            Some(text) => {
-                text.parse().map_err(|_| format!("fetch.chunk.cache.size={text} is not a number of bytes"))?
-            }
+            Some(text) => text
+                .parse()
+                .map_err(|_| format!("fetch.chunk.cache.size={text} is not a number of bytes"))?,
         };
         let prefix = value("key.prefix").unwrap_or_default();
         if let Err(error) = object_store::path::Path::parse(format!("{prefix}topic")) {
-            return Err(format!("key.prefix={prefix} does not form valid object keys: {error}").into());
+            return Err(
+                format!("key.prefix={prefix} does not form valid object keys: {error}").into(),
+            );
         }
-        let truststore = if matches!(backend, Backend::FileSystem(_)) { None } else { parse_truststore(value) };
+        let truststore = if matches!(backend, Backend::FileSystem(_)) {
+            None
+        } else {
+            parse_truststore(value)
+        };
         Ok(StoreSettings {
             backend,
             prefix,
             chunk_bytes: number("chunk.size", CHUNK_BYTES, 1)?,
             compression_enabled: parse_bool(value, "compression.enabled")?,
             skip_if_compressed: parse_bool(value, "compression.heuristic.enabled")?,
-            upload_part_bytes: number(part_config, DEFAULT_UPLOAD_PART_BYTES, MIN_UPLOAD_PART_BYTES)?,
+            upload_part_bytes: number(
+                part_config,
+                DEFAULT_UPLOAD_PART_BYTES,
+                MIN_UPLOAD_PART_BYTES,
+            )?,
             encryption: parse_encryption(value)?,
             cache_bytes,
-            read_ahead_bytes: number("fetch.chunk.cache.prefetch.max.size", DEFAULT_READ_AHEAD_BYTES, 0)?,
+            read_ahead_bytes: number(
+                "fetch.chunk.cache.prefetch.max.size",
+                DEFAULT_READ_AHEAD_BYTES,
+                0,
+            )?,
             upload_bytes_per_second: number("upload.rate.limit.bytes.per.second", u64::MAX, 1)?,
             truststore,
             warnings: Vec::new(),
@@ -250,12 +275,16 @@ fn parse_truststore(value: &ConfigLookup<'_>) -> Option<Truststore> {
 }
 
 fn parse_endpoint(value: &ConfigLookup<'_>, name: &str) -> Result<Option<String>, ConfigError> {
-    value(name).map(|url| endpoint::validate_url(name, &url)).transpose()
+    value(name)
+        .map(|url| endpoint::validate_url(name, &url))
+        .transpose()
 }
 
 /// Parses a config whose value becomes part of a URL.
 fn parse_name(value: &ConfigLookup<'_>, name: &str) -> Result<Option<String>, ConfigError> {
-    value(name).map(|text| endpoint::validate_name(name, &text).map(|()| text)).transpose()
+    value(name)
+        .map(|text| endpoint::validate_name(name, &text).map(|()| text))
+        .transpose()
 }
 
 fn required<T>(name: &str, value: Option<T>) -> Result<T, ConfigError> {
@@ -303,7 +332,10 @@ fn parse_backend(value: &ConfigLookup<'_>) -> Result<Backend, ConfigError> {
 }
 
 fn parse_azure(value: &ConfigLookup<'_>) -> Result<Backend, ConfigError> {
-    let container = required("storage.azure.container.name", parse_name(value, "storage.azure.container.name")?)?;
+    let container = required(
+        "storage.azure.container.name",
+        parse_name(value, "storage.azure.container.name")?,
+    )?;
     let mut account = parse_name(value, "storage.azure.account.name")?;
     let mut endpoint = parse_endpoint(value, "storage.azure.endpoint.url")?;
     let [mut key, mut sas] = ["storage.azure.account.key", "storage.azure.sas.token"].map(value);
@@ -316,16 +348,28 @@ fn parse_azure(value: &ConfigLookup<'_>) -> Result<Backend, ConfigError> {
             .into());
         }
         let part = |name: &str| {
-            let parts = connection.split(';').filter_map(|part| part.split_once('='));
-            parts.into_iter().find(|(key, _)| key.trim().eq_ignore_ascii_case(name)).map(|(_, value)| value.to_owned())
+            let parts = connection
+                .split(';')
+                .filter_map(|part| part.split_once('='));
+            parts
+                .into_iter()
+                .find(|(key, _)| key.trim().eq_ignore_ascii_case(name))
+                .map(|(_, value)| value.to_owned())
         };
-        let in_connection_string = |error: ConfigError| format!("storage.azure.connection.string: {error}");
+        let in_connection_string =
+            |error: ConfigError| format!("storage.azure.connection.string: {error}");
         account = parse_name(&part, "AccountName").map_err(in_connection_string)?;
         endpoint = parse_endpoint(&part, "BlobEndpoint").map_err(in_connection_string)?;
         key = part("AccountKey");
         sas = part("SharedAccessSignature").or(sas);
     }
-    Ok(Backend::Azure { container, account, key: key.map(Secret), sas_token: sas.map(Secret), endpoint })
+    Ok(Backend::Azure {
+        container,
+        account,
+        key: key.map(Secret),
+        sas_token: sas.map(Secret),
+        endpoint,
+    })
 }
 
 /// Parses the key pairs. They can be configured without `encryption.enabled`, to read segments that were encrypted
@@ -333,10 +377,16 @@ fn parse_azure(value: &ConfigLookup<'_>) -> Result<Backend, ConfigError> {
 fn parse_encryption(value: &ConfigLookup<'_>) -> Result<Option<EncryptionSettings>, ConfigError> {
     let is_on = parse_bool(value, "encryption.enabled")?;
     let ids = value("encryption.key.pairs").unwrap_or_default();
-    let ids: Vec<&str> = ids.split(',').map(str::trim).filter(|id| !id.is_empty()).collect();
+    let ids: Vec<&str> = ids
+        .split(',')
+        .map(str::trim)
+        .filter(|id| !id.is_empty())
+        .collect();
     let file = |id: &str, which: &str| {
         let name = format!("encryption.key.pairs.{id}.{which}.key.file");
-        value(&name).map(PathBuf::from).ok_or_else(|| format!("{name} is missing: set it to the path of the key file"))
+        value(&name)
+            .map(PathBuf::from)
+            .ok_or_else(|| format!("{name} is missing: set it to the path of the key file"))
     };
     let key_pairs = ids.iter().map(|id| {
         Ok(KeyFiles {
@@ -348,7 +398,12 @@ fn parse_encryption(value: &ConfigLookup<'_>) -> Result<Option<EncryptionSetting
     let key_pairs = key_pairs.collect::<Result<Vec<_>, ConfigError>>()?;
     let active = match value("encryption.key.pair.id").filter(|_| is_on) {
         Some(id) if ids.contains(&id.as_str()) => Some(id),
-        Some(id) => return Err(format!("encryption.key.pair.id={id} is not listed in encryption.key.pairs").into()),
+        Some(id) => {
+            return Err(format!(
+                "encryption.key.pair.id={id} is not listed in encryption.key.pairs"
+            )
+            .into());
+        }
         None if is_on => {
             return Err("encryption.key.pair.id is missing: set it to the ID of the key pair to encrypt with".into());
         }
@@ -363,8 +418,14 @@ mod tests {
     use std::path::Path;
 
     fn parse_settings(text: &str) -> Result<StoreSettings, String> {
-        let pairs = text.split_whitespace().filter_map(|pair| pair.split_once('='));
-        Ok(StoreSettings::from_config(&pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())?)
+        let pairs = text
+            .split_whitespace()
+            .filter_map(|pair| pair.split_once('='));
+        Ok(StoreSettings::from_config(
+            &pairs
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .collect(),
+        )?)
     }
 
     #[test]
@@ -375,10 +436,21 @@ mod tests {
              storage.aws.credentials.provider.class=a.DefaultCredentialsProvider upload.rate.limit.bytes.per.second=9",
         )
         .unwrap();
-        let [cache, certificate, provider] = &settings.warnings[..] else { panic!("{:?}", settings.warnings) };
-        assert!(cache.starts_with("fetch.chunk.cache.class has no effect"), "{cache}");
-        assert!(certificate.contains("storage.ssl.truststore.location"), "{certificate}");
-        assert!(provider.contains("default credential sources"), "{provider}");
+        let [cache, certificate, provider] = &settings.warnings[..] else {
+            panic!("{:?}", settings.warnings)
+        };
+        assert!(
+            cache.starts_with("fetch.chunk.cache.class has no effect"),
+            "{cache}"
+        );
+        assert!(
+            certificate.contains("storage.ssl.truststore.location"),
+            "{certificate}"
+        );
+        assert!(
+            provider.contains("default credential sources"),
+            "{provider}"
+        );
         assert_eq!(settings.upload_bytes_per_second, 9);
     }
 
@@ -390,23 +462,46 @@ mod tests {
              storage.aws.secret.access.key=hush fetch.chunk.cache.size=1000000",
         )
         .unwrap();
-        assert_eq!((s3.prefix.as_str(), s3.chunk_bytes, s3.cache_bytes), ("tiers/", 4 << 20, 1_000_000));
-        assert!(matches!(&s3.backend, Backend::S3 { bucket, path_style: true, .. } if bucket == "b"));
+        assert_eq!(
+            (s3.prefix.as_str(), s3.chunk_bytes, s3.cache_bytes),
+            ("tiers/", 4 << 20, 1_000_000)
+        );
+        assert!(
+            matches!(&s3.backend, Backend::S3 { bucket, path_style: true, .. } if bucket == "b")
+        );
         assert!(!format!("{s3:?}").contains("hush"));
         let azure = parse_settings(
             "storage.backend.class=a.AzureBlobStorage storage.azure.container.name=c \
              storage.azure.connection.string=AccountName=me;AccountKey=aHVzaA==;BlobEndpoint=http://127.0.0.1:1/me",
         )
         .unwrap();
-        let Backend::Azure { account, key, endpoint, .. } = azure.backend else { panic!("{azure:?}") };
-        assert_eq!((account.as_deref(), endpoint.as_deref()), (Some("me"), Some("http://127.0.0.1:1/me")));
+        let Backend::Azure {
+            account,
+            key,
+            endpoint,
+            ..
+        } = azure.backend
+        else {
+            panic!("{azure:?}")
+        };
+        assert_eq!(
+            (account.as_deref(), endpoint.as_deref()),
+            (Some("me"), Some("http://127.0.0.1:1/me"))
+        );
         assert_eq!(key, Some(super::Secret("aHVzaA==".to_owned())));
         let google = parse_settings(
             "storage.backend.class=GcsStorage storage.gcs.bucket.name=b storage.gcs.credentials.path=/k",
         )
         .unwrap();
-        assert!(matches!(google.backend, Backend::Gcs { credentials: super::GoogleCredentials::File(_), .. }));
-        let dir = parse_settings("storage.backend.class=FileSystemStorage storage.root=/tiers").unwrap();
+        assert!(matches!(
+            google.backend,
+            Backend::Gcs {
+                credentials: super::GoogleCredentials::File(_),
+                ..
+            }
+        ));
+        let dir =
+            parse_settings("storage.backend.class=FileSystemStorage storage.root=/tiers").unwrap();
         assert_eq!(dir, StoreSettings::for_dir(Path::new("/tiers")));
     }
 
@@ -418,26 +513,74 @@ mod tests {
             ("", "storage.backend.class"),
             ("storage.backend.class=a.B", "a.B"),
             ("storage.backend.class=S3Storage", "storage.s3.bucket.name"),
-            ("storage.backend.class=S3Storage storage.s3.bucket.name=b storage.aws.access.key.id=i", "secret"),
-            (&format!("{dir} encryption.enabled=true"), "encryption.key.pair.id"),
-            (&format!("{dir} encryption.enabled=true encryption.key.pair.id=k"), "is not listed in"),
-            (&format!("{dir} encryption.key.pairs=k"), "encryption.key.pairs.k.public.key.file"),
-            ("storage.backend.class=AzureBlobStorage", "storage.azure.container.name"),
-            ("storage.backend.class=GcsStorage", "storage.gcs.bucket.name"),
+            (
+                "storage.backend.class=S3Storage storage.s3.bucket.name=b storage.aws.access.key.id=i",
+                "secret",
+            ),
+            (
+                &format!("{dir} encryption.enabled=true"),
+                "encryption.key.pair.id",
+            ),
+            (
+                &format!("{dir} encryption.enabled=true encryption.key.pair.id=k"),
+                "is not listed in",
+            ),
+            (
+                &format!("{dir} encryption.key.pairs=k"),
+                "encryption.key.pairs.k.public.key.file",
+            ),
+            (
+                "storage.backend.class=AzureBlobStorage",
+                "storage.azure.container.name",
+            ),
+            (
+                "storage.backend.class=GcsStorage",
+                "storage.gcs.bucket.name",
+            ),
             (&format!("{dir} chunk.size=0"), "chunk.size"),
             (&format!("{dir} compression.enabled=maybe"), "maybe"),
             (&format!("{dir} key.prefix=a//b"), "key.prefix"),
-            (&format!("{dir} storage.s3.region=eu-north-1"), "storage.s3.region is unknown or does not apply"),
+            (
+                &format!("{dir} storage.s3.region=eu-north-1"),
+                "storage.s3.region is unknown or does not apply",
+            ),
             (&format!("{dir} structure.provider.class=a.B"), "Iceberg"),
-            (&format!("{s3} storage.s3.endpoint=http://store"), "did you mean storage.s3.endpoint.url?"),
-            (&format!("{s3} storage.key.prefix=tiers/"), "did you mean key.prefix?"),
-            (&format!("{s3} storage.s3.endpoint.url=127.0.0.1:9000"), "storage.s3.endpoint.url"),
-            (&format!("{s3} storage.s3.region=eu/north"), "storage.s3.region"),
-            (&format!("{s3} storage.s3.storage.class=GLACIER"), "lifecycle rule"),
-            (&format!("{s3} storage.proxy.host=proxy"), "storage.proxy.host is not supported"),
-            (&format!("{s3} storage.aws.credentials.provider.class=a.Vault"), "is not supported"),
-            ("storage.backend.class=S3Storage storage.s3.bucket.name=s3://b", "storage.s3.bucket.name"),
-            ("storage.backend.class=GcsStorage storage.gcs.bucket.name=b storage.gcs.endpoint.url=store", "endpoint"),
+            (
+                &format!("{s3} storage.s3.endpoint=http://store"),
+                "did you mean storage.s3.endpoint.url?",
+            ),
+            (
+                &format!("{s3} storage.key.prefix=tiers/"),
+                "did you mean key.prefix?",
+            ),
+            (
+                &format!("{s3} storage.s3.endpoint.url=127.0.0.1:9000"),
+                "storage.s3.endpoint.url",
+            ),
+            (
+                &format!("{s3} storage.s3.region=eu/north"),
+                "storage.s3.region",
+            ),
+            (
+                &format!("{s3} storage.s3.storage.class=GLACIER"),
+                "lifecycle rule",
+            ),
+            (
+                &format!("{s3} storage.proxy.host=proxy"),
+                "storage.proxy.host is not supported",
+            ),
+            (
+                &format!("{s3} storage.aws.credentials.provider.class=a.Vault"),
+                "is not supported",
+            ),
+            (
+                "storage.backend.class=S3Storage storage.s3.bucket.name=s3://b",
+                "storage.s3.bucket.name",
+            ),
+            (
+                "storage.backend.class=GcsStorage storage.gcs.bucket.name=b storage.gcs.endpoint.url=store",
+                "endpoint",
+            ),
             (
                 "storage.backend.class=AzureBlobStorage storage.azure.container.name=c \
                  storage.azure.connection.string=BlobEndpoint=store:1",

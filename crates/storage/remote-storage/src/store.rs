@@ -15,10 +15,14 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use object_store::list::PaginatedListOptions;
 use object_store::path::Path;
-use object_store::{GetOptions, GetResult, GetResultPayload, ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload};
+use object_store::{
+    GetOptions, GetResult, GetResultPayload, ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload,
+};
 use parking_lot::Mutex;
 use record::BatchHeader;
-use remote_log::layout::{self, ChunkIndex, Encryption, Indexes, Manifest, ObjectDecodeError, object_key};
+use remote_log::layout::{
+    self, ChunkIndex, Encryption, Indexes, Manifest, ObjectDecodeError, object_key,
+};
 use remote_log::{RemoteSegment, TopicIdPartition};
 use std::io;
 use std::ops::Range;
@@ -61,7 +65,9 @@ impl From<object_store::Error> for RemoteStorageError {
         // A missing bucket has the same HTTP status as a missing object, but must not count as a successful deletion.
         let lacks_bucket = text.contains("NoSuchBucket") || text.contains("ContainerNotFound");
         match error {
-            object_store::Error::NotFound { path, .. } if !lacks_bucket => RemoteStorageError::NotFound(path),
+            object_store::Error::NotFound { path, .. } if !lacks_bucket => {
+                RemoteStorageError::NotFound(path)
+            }
             _ => RemoteStorageError::Unavailable(summarize_error(&text)),
         }
     }
@@ -73,10 +79,19 @@ fn summarize_error(text: &str) -> String {
     const MAX_ERROR_CHARS: usize = 1_000;
     let element = |name: &str| Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
     let summary = match (text.split_once('<'), element("Code")) {
-        (Some((request, _)), Some(code)) => format!("{request} {code}: {}", element("Message").unwrap_or_default()),
+        (Some((request, _)), Some(code)) => format!(
+            "{request} {code}: {}",
+            element("Message").unwrap_or_default()
+        ),
         _ => text.to_owned(),
     };
-    summary.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(MAX_ERROR_CHARS).collect()
+    summary
+        .split_whitespace()
+        .collect::<Vec<_>>()
+        .join(" ")
+        .chars()
+        .take(MAX_ERROR_CHARS)
+        .collect()
 }
 
 /// The key that encrypts one remote segment, if encryption is enabled.
@@ -130,7 +145,14 @@ impl RemoteSegmentStore {
         objects: Arc<dyn ObjectStore>,
         settings: StoreSettings,
     ) -> Result<RemoteSegmentStore, ConfigError> {
-        RemoteSegmentStore::with_backend(BackendClient { objects, prefix_lister: None }, settings, false)
+        RemoteSegmentStore::with_backend(
+            BackendClient {
+                objects,
+                prefix_lister: None,
+            },
+            settings,
+            false,
+        )
     }
 
     fn with_backend(
@@ -138,7 +160,11 @@ impl RemoteSegmentStore {
         settings: StoreSettings,
         uses_threads: bool,
     ) -> Result<RemoteSegmentStore, ConfigError> {
-        let keys = settings.encryption.as_ref().map(KeyRing::load).transpose()?;
+        let keys = settings
+            .encryption
+            .as_ref()
+            .map(KeyRing::load)
+            .transpose()?;
         Ok(RemoteSegmentStore {
             backend,
             keys,
@@ -150,7 +176,10 @@ impl RemoteSegmentStore {
     }
 
     /// Runs the disk and CPU work for one chunk on another thread, so that concurrent transfers use several cores.
-    #[expect(clippy::disallowed_methods, reason = "the store has its own runtimes, apart from the event loops")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the store has its own runtimes, apart from the event loops"
+    )]
     pub(crate) async fn compute<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -159,12 +188,17 @@ impl RemoteSegmentStore {
             return Ok(work());
         }
         let done = tokio::task::spawn_blocking(work).await;
-        done.map_err(|error| RemoteStorageError::Unavailable(format!("failed to process a chunk: {error}")))
+        done.map_err(|error| {
+            RemoteStorageError::Unavailable(format!("failed to process a chunk: {error}"))
+        })
     }
 
     /// Sleeps until `bytes`, and what other uploads sent before them, fit within `bytes_per_second`.
     pub async fn throttle(&self, bytes: u64, bytes_per_second: u64) {
-        let time = self.upload_throttle.lock().record(Instant::now(), bytes, bytes_per_second);
+        let time = self
+            .upload_throttle
+            .lock()
+            .record(Instant::now(), bytes, bytes_per_second);
         if time > Duration::from_millis(1) {
             tokio::time::sleep(time).await;
         }
@@ -182,8 +216,14 @@ impl RemoteSegmentStore {
     ///
     /// Fails if the system's random number generator fails or the data key cannot be encrypted.
     pub fn generate_data_key(&self) -> Result<DataKey, RemoteStorageError> {
-        let key = self.keys.as_ref().map_or(Ok(None), KeyRing::generate_data_key).map_err(RemoteStorageError::Disk)?;
-        Ok(DataKey(key.map(|(encryption, cipher)| (encryption, Arc::new(cipher)))))
+        let key = self
+            .keys
+            .as_ref()
+            .map_or(Ok(None), KeyRing::generate_data_key)
+            .map_err(RemoteStorageError::Disk)?;
+        Ok(DataKey(key.map(|(encryption, cipher)| {
+            (encryption, Arc::new(cipher))
+        })))
     }
 
     /// Uploads a segment, and then reads back its manifest, its indexes, and its first and last chunks. All concurrent
@@ -204,23 +244,42 @@ impl RemoteSegmentStore {
         bytes_per_second: u64,
     ) -> Result<(), RemoteStorageError> {
         let key = |suffix| object_key(&self.settings.prefix, tp, segment, suffix);
-        let (encryption, cipher) = data_key.0.as_ref().map(|(encryption, cipher)| (encryption.clone(), cipher)).unzip();
+        let (encryption, cipher) = data_key
+            .0
+            .as_ref()
+            .map(|(encryption, cipher)| (encryption.clone(), cipher))
+            .unzip();
         let log = (key(layout::LOG_SUFFIX), u64::from(segment.bytes));
-        let chunk_index = self.put_file(&log.0, log.1, file, cipher, bytes_per_second).await?;
+        let chunk_index = self
+            .put_file(&log.0, log.1, file, cipher, bytes_per_second)
+            .await?;
         let (object, ranges) = match cipher {
             None => indexes.concatenate(),
-            Some(cipher) => indexes.map(|file| cipher.encrypt(file)).map_err(RemoteStorageError::Disk)?.concatenate(),
+            Some(cipher) => indexes
+                .map(|file| cipher.encrypt(file))
+                .map_err(RemoteStorageError::Disk)?
+                .concatenate(),
         };
         let object = Bytes::from(object);
-        self.put_object(&key(layout::INDEXES_SUFFIX), object.clone()).await?;
-        let manifest = Manifest { encryption, ..Manifest::new(tp, segment, chunk_index, ranges) };
-        self.put_object(&key(layout::MANIFEST_SUFFIX), manifest.to_json().into()).await?;
-        let read_back = self.read_back_segment((tp, segment), file, &object, &manifest).await;
+        self.put_object(&key(layout::INDEXES_SUFFIX), object.clone())
+            .await?;
+        let manifest = Manifest {
+            encryption,
+            ..Manifest::new(tp, segment, chunk_index, ranges)
+        };
+        self.put_object(&key(layout::MANIFEST_SUFFIX), manifest.to_json().into())
+            .await?;
+        let read_back = self
+            .read_back_segment((tp, segment), file, &object, &manifest)
+            .await;
         read_back.map_err(|cause| RemoteStorageError::ReadBack(Box::new(cause)))
     }
 
     async fn put_object(&self, key: &str, object: Bytes) -> Result<(), RemoteStorageError> {
-        self.backend.objects.put(&parse_object_path(key)?, PutPayload::from(object)).await?;
+        self.backend
+            .objects
+            .put(&parse_object_path(key)?, PutPayload::from(object))
+            .await?;
         Ok(())
     }
 
@@ -234,9 +293,13 @@ impl RemoteSegmentStore {
         bytes_per_second: u64,
     ) -> Result<ChunkIndex, RemoteStorageError> {
         let chunk_bytes = self.settings.chunk_bytes;
-        let compresses =
-            self.settings.compression_enabled && !(self.settings.skip_if_compressed && is_compressed(file)?);
-        let format = Arc::new(ChunkFormat { key: key.to_owned(), compresses, cipher: cipher.cloned() });
+        let compresses = self.settings.compression_enabled
+            && !(self.settings.skip_if_compressed && is_compressed(file)?);
+        let format = Arc::new(ChunkFormat {
+            key: key.to_owned(),
+            compresses,
+            cipher: cipher.cloned(),
+        });
         let (path, mut upload) = (parse_object_path(key)?, None);
         let (mut part, mut sizes): (Vec<u8>, Vec<u32>) = (Vec::new(), Vec::new());
         let mut position = 0;
@@ -245,7 +308,8 @@ impl RemoteSegmentStore {
             let chunk = match file.share() {
                 Some(shared) => {
                     let format = Arc::clone(&format);
-                    self.compute(move || format.read_chunk(&*shared, position, read_len)).await??
+                    self.compute(move || format.read_chunk(&*shared, position, read_len))
+                        .await??
                 }
                 None => format.read_chunk(file, position, read_len)?,
             };
@@ -282,15 +346,25 @@ impl RemoteSegmentStore {
         self.throttle(sent, bytes_per_second).await;
         Ok(match compresses {
             true => ChunkIndex::variable_size(chunk_bytes, len, &sizes),
-            false => {
-                ChunkIndex::fixed_size(chunk_bytes, len, if cipher.is_some() { ENCRYPTION_OVERHEAD_BYTES } else { 0 })
-            }
+            false => ChunkIndex::fixed_size(
+                chunk_bytes,
+                len,
+                if cipher.is_some() {
+                    ENCRYPTION_OVERHEAD_BYTES
+                } else {
+                    0
+                },
+            ),
         })
     }
 
     /// Logs a warning if a multipart upload could not be aborted, and returns `err` unchanged. The operator needs to
     /// know, because the storage provider bills for the uploaded parts until they are removed.
-    fn warn_if_abort_failed(&self, aborted: object_store::Result<()>, err: RemoteStorageError) -> RemoteStorageError {
+    fn warn_if_abort_failed(
+        &self,
+        aborted: object_store::Result<()>,
+        err: RemoteStorageError,
+    ) -> RemoteStorageError {
         if let Err(error) = aborted {
             tracing::warn!(%error, "failed to abort an upload; its parts remain in the store (a bucket lifecycle rule can remove them)");
         }
@@ -307,7 +381,13 @@ impl RemoteSegmentStore {
         tp: &TopicIdPartition,
         segment: &RemoteSegment,
     ) -> Result<Manifest, RemoteStorageError> {
-        self.fetch_manifest_by_key(object_key(&self.settings.prefix, tp, segment, layout::MANIFEST_SUFFIX)).await
+        self.fetch_manifest_by_key(object_key(
+            &self.settings.prefix,
+            tp,
+            segment,
+            layout::MANIFEST_SUFFIX,
+        ))
+        .await
     }
 
     /// Fetches and decrypts a chunk or an index, given as a `range` in one of the segment's objects.
@@ -324,17 +404,32 @@ impl RemoteSegmentStore {
     ) -> Result<Bytes, RemoteStorageError> {
         let key = object_key(&self.settings.prefix, segment_ref.0, segment_ref.1, suffix);
         let stored = self.fetch_range(&key, range).await?;
-        let Some(encryption) = &manifest.encryption else { return Ok(stored) };
+        let Some(encryption) = &manifest.encryption else {
+            return Ok(stored);
+        };
         let plain = match self.cipher(encryption).await {
             Ok(cipher) => self.compute(move || cipher.decrypt(&stored)).await?,
             Err(error) => Err(error),
         };
-        plain.map(Bytes::from).map_err(|source| RemoteStorageError::Corrupt { key, source })
+        plain
+            .map(Bytes::from)
+            .map_err(|source| RemoteStorageError::Corrupt { key, source })
     }
 
     async fn cipher(&self, encryption: &Encryption) -> Result<Arc<Cipher>, ObjectDecodeError> {
-        let key_pair = || encryption.data_key.split(':').next().unwrap_or_default().to_owned();
-        self.keys.as_ref().ok_or_else(|| ObjectDecodeError::Encrypted(key_pair()))?.cipher_for_segment(encryption).await
+        let key_pair = || {
+            encryption
+                .data_key
+                .split(':')
+                .next()
+                .unwrap_or_default()
+                .to_owned()
+        };
+        self.keys
+            .as_ref()
+            .ok_or_else(|| ObjectDecodeError::Encrypted(key_pair()))?
+            .cipher_for_segment(encryption)
+            .await
     }
 
     async fn fetch_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, RemoteStorageError> {
@@ -342,14 +437,26 @@ impl RemoteSegmentStore {
             return Ok(Bytes::new());
         }
         let read = async {
-            let options = GetOptions { range: Some(range.clone().into()), ..GetOptions::default() };
-            let found = self.backend.objects.get_opts(&parse_object_path(key)?, options).await?;
+            let options = GetOptions {
+                range: Some(range.clone().into()),
+                ..GetOptions::default()
+            };
+            let found = self
+                .backend
+                .objects
+                .get_opts(&parse_object_path(key)?, options)
+                .await?;
             // Check that the store returned the requested range before allocating a buffer, because a corrupt manifest
             // can specify an arbitrarily large length.
             if found.range != range {
-                let source =
-                    ObjectDecodeError::Chunk(format!("received byte range {:?}, requested {range:?}", found.range));
-                return Err(RemoteStorageError::Corrupt { key: key.to_owned(), source });
+                let source = ObjectDecodeError::Chunk(format!(
+                    "received byte range {:?}, requested {range:?}",
+                    found.range
+                ));
+                return Err(RemoteStorageError::Corrupt {
+                    key: key.to_owned(),
+                    source,
+                });
             }
             read_body(Arc::clone(&self.buffers), found).await
         };
@@ -371,7 +478,10 @@ impl RemoteSegmentStore {
             return Ok(());
         }
         // Delete the manifest first, so that the remaining objects are not mistaken for a complete segment.
-        let keys = layout::SUFFIXES.iter().rev().map(|suffix| object_key(&self.settings.prefix, tp, segment, suffix));
+        let keys = layout::SUFFIXES
+            .iter()
+            .rev()
+            .map(|suffix| object_key(&self.settings.prefix, tp, segment, suffix));
         self.delete_objects(keys).await?;
         self.remove_staging_files(tp, segment)
     }
@@ -381,9 +491,18 @@ impl RemoteSegmentStore {
     /// # Errors
     ///
     /// Fails if any object may still exist.
-    pub async fn delete_objects(&self, names: impl IntoIterator<Item = String>) -> Result<(), RemoteStorageError> {
-        let paths: Vec<Path> = names.into_iter().map(|key| parse_object_path(&key)).collect::<Result<_, _>>()?;
-        let mut deleted = self.backend.objects.delete_stream(stream::iter(paths.into_iter().map(Ok)).boxed());
+    pub async fn delete_objects(
+        &self,
+        names: impl IntoIterator<Item = String>,
+    ) -> Result<(), RemoteStorageError> {
+        let paths: Vec<Path> = names
+            .into_iter()
+            .map(|key| parse_object_path(&key))
+            .collect::<Result<_, _>>()?;
+        let mut deleted = self
+            .backend
+            .objects
+            .delete_stream(stream::iter(paths.into_iter().map(Ok)).boxed());
         while let Some(one) = deleted.next().await {
             match one.map_err(RemoteStorageError::from) {
                 Ok(_) | Err(RemoteStorageError::NotFound(_)) => {}
@@ -396,16 +515,32 @@ impl RemoteSegmentStore {
     /// Removes the temporary upload files that a killed node left in a directory backend. `object_store` writes each
     /// object to such a file and renames it when it is complete. Unfinished files are not listed as objects, so they
     /// must be removed separately.
-    fn remove_staging_files(&self, tp: &TopicIdPartition, segment: &RemoteSegment) -> Result<(), RemoteStorageError> {
-        let Backend::FileSystem(root) = &self.settings.backend else { return Ok(()) };
-        let stem = root.join(object_key(&self.settings.prefix, tp, segment, ""));
-        let (Some(dir), Some(name)) = (stem.parent(), stem.file_name()) else { return Ok(()) };
-        // A missing directory is not an error, because it is removed when its last object is deleted.
-        let Ok(entries) = std::fs::read_dir(dir) else { return Ok(()) };
-        let is_staged = |found: &std::ffi::OsStr| {
-            found.as_encoded_bytes().starts_with(name.as_encoded_bytes()) && found.as_encoded_bytes().contains(&b'#')
+    fn remove_staging_files(
+        &self,
+        tp: &TopicIdPartition,
+        segment: &RemoteSegment,
+    ) -> Result<(), RemoteStorageError> {
+        let Backend::FileSystem(root) = &self.settings.backend else {
+            return Ok(());
         };
-        for entry in entries.flatten().filter(|entry| is_staged(&entry.file_name())) {
+        let stem = root.join(object_key(&self.settings.prefix, tp, segment, ""));
+        let (Some(dir), Some(name)) = (stem.parent(), stem.file_name()) else {
+            return Ok(());
+        };
+        // A missing directory is not an error, because it is removed when its last object is deleted.
+        let Ok(entries) = std::fs::read_dir(dir) else {
+            return Ok(());
+        };
+        let is_staged = |found: &std::ffi::OsStr| {
+            found
+                .as_encoded_bytes()
+                .starts_with(name.as_encoded_bytes())
+                && found.as_encoded_bytes().contains(&b'#')
+        };
+        for entry in entries
+            .flatten()
+            .filter(|entry| is_staged(&entry.file_name()))
+        {
             match std::fs::remove_file(entry.path()) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
                     return Err(RemoteStorageError::Unavailable(format!(
@@ -434,15 +569,23 @@ impl RemoteSegmentStore {
     /// # Errors
     ///
     /// Fails if a request to the object store fails.
-    pub async fn list_prefix(&self, prefix: &str) -> Result<Vec<(String, u64)>, RemoteStorageError> {
+    pub async fn list_prefix(
+        &self,
+        prefix: &str,
+    ) -> Result<Vec<(String, u64)>, RemoteStorageError> {
         let prefix = prefix.trim_start_matches('/');
         let key_and_size = |object: ObjectMeta| (object.location.to_string(), object.size);
         let mut listed: Vec<(String, u64)> = Vec::new();
         if let Some(lister) = &self.backend.prefix_lister {
             let mut page_token = None;
             loop {
-                let options = PaginatedListOptions { page_token, ..PaginatedListOptions::default() };
-                let page = lister.list_paginated(Some(prefix).filter(|prefix| !prefix.is_empty()), options).await?;
+                let options = PaginatedListOptions {
+                    page_token,
+                    ..PaginatedListOptions::default()
+                };
+                let page = lister
+                    .list_paginated(Some(prefix).filter(|prefix| !prefix.is_empty()), options)
+                    .await?;
                 listed.extend(page.result.objects.into_iter().map(key_and_size));
                 page_token = page.page_token.filter(|token| !token.is_empty());
                 if page_token.is_none() {
@@ -450,8 +593,17 @@ impl RemoteSegmentStore {
                 }
             }
         } else {
-            let dir = prefix.rsplit_once('/').map(|(dir, _)| parse_object_path(dir)).transpose()?;
-            listed = self.backend.objects.list(dir.as_ref()).map_ok(key_and_size).try_collect().await?;
+            let dir = prefix
+                .rsplit_once('/')
+                .map(|(dir, _)| parse_object_path(dir))
+                .transpose()?;
+            listed = self
+                .backend
+                .objects
+                .list(dir.as_ref())
+                .map_ok(key_and_size)
+                .try_collect()
+                .await?;
         }
         listed.retain(|(key, _)| key.starts_with(prefix));
         Ok(listed)
@@ -463,25 +615,36 @@ impl RemoteSegmentStore {
     clippy::disallowed_methods,
     reason = "the directory backend is read on the same blocking threads that object_store uses for it"
 )]
-async fn read_body(buffers: Arc<BufferPool>, found: GetResult) -> Result<Bytes, RemoteStorageError> {
+async fn read_body(
+    buffers: Arc<BufferPool>,
+    found: GetResult,
+) -> Result<Bytes, RemoteStorageError> {
     let len = usize::try_from(found.range.end - found.range.start).unwrap_or(usize::MAX);
-    let failed =
-        |reason: &dyn std::fmt::Display| RemoteStorageError::Unavailable(format!("{}: {reason}", found.meta.location));
+    let failed = |reason: &dyn std::fmt::Display| {
+        RemoteStorageError::Unavailable(format!("{}: {reason}", found.meta.location))
+    };
     match found.payload {
         GetResultPayload::File(file, _) => {
             let start = found.range.start;
-            let read = tokio::task::spawn_blocking(move || direct_io::read(&file, start, len, &buffers));
-            read.await.map_err(|error| failed(&error))?.map_err(|error| failed(&error))
+            let read =
+                tokio::task::spawn_blocking(move || direct_io::read(&file, start, len, &buffers));
+            read.await
+                .map_err(|error| failed(&error))?
+                .map_err(|error| failed(&error))
         }
         GetResultPayload::Stream(mut stream) => {
             let (mut buffer, mut filled) = (buffers.take(len), 0);
             while let Some(chunk) = stream.try_next().await? {
                 let dest = buffer.get_mut(filled..filled + chunk.len());
-                dest.ok_or_else(|| failed(&"received more bytes than requested"))?.copy_from_slice(&chunk);
+                dest.ok_or_else(|| failed(&"received more bytes than requested"))?
+                    .copy_from_slice(&chunk);
                 filled += chunk.len();
             }
             if filled < buffer.len() {
-                return Err(failed(&format!("received only {filled} of {} bytes", buffer.len())));
+                return Err(failed(&format!(
+                    "received only {filled} of {} bytes",
+                    buffer.len()
+                )));
             }
             Ok(buffers.to_pooled_bytes(buffer))
         }
@@ -498,11 +661,19 @@ struct ChunkFormat {
 
 impl ChunkFormat {
     /// Reads a chunk of the local segment and returns it in its stored form.
-    fn read_chunk(&self, file: &dyn UploadSource, position: u64, len: usize) -> Result<Vec<u8>, RemoteStorageError> {
+    fn read_chunk(
+        &self,
+        file: &dyn UploadSource,
+        position: u64,
+        len: usize,
+    ) -> Result<Vec<u8>, RemoteStorageError> {
         let mut chunk = read_exact_at(file, position, len)?;
         if self.compresses {
-            chunk = layout::compress_chunk(&chunk)
-                .map_err(|source| RemoteStorageError::Corrupt { key: self.key.clone(), source })?;
+            chunk =
+                layout::compress_chunk(&chunk).map_err(|source| RemoteStorageError::Corrupt {
+                    key: self.key.clone(),
+                    source,
+                })?;
         }
         match &self.cipher {
             Some(cipher) => cipher.encrypt(&chunk).map_err(RemoteStorageError::Disk),
@@ -519,28 +690,46 @@ struct UploadThrottle(Option<(u64, Instant)>);
 impl UploadThrottle {
     /// Counts `bytes` as sent, and returns how long their upload must pause. A new limit applies only to later bytes.
     fn record(&mut self, now: Instant, bytes: u64, bytes_per_second: u64) -> Duration {
-        let start = self.0.filter(|(limit, _)| *limit == bytes_per_second).map_or(now, |(_, until)| until.max(now));
+        let start = self
+            .0
+            .filter(|(limit, _)| *limit == bytes_per_second)
+            .map_or(now, |(_, until)| until.max(now));
         let until = start + Duration::from_secs_f64(bytes as f64 / bytes_per_second.max(1) as f64);
         self.0 = Some((bytes_per_second, until));
         until - now
     }
 }
 
-async fn with_timeout<T>(read: impl Future<Output = Result<T, RemoteStorageError>>) -> Result<T, RemoteStorageError> {
-    let late = |_| RemoteStorageError::Unavailable(format!("timed out after {} s", READ_TIMEOUT.as_secs()));
-    tokio::time::timeout(READ_TIMEOUT, read).await.map_err(late)?
+async fn with_timeout<T>(
+    read: impl Future<Output = Result<T, RemoteStorageError>>,
+) -> Result<T, RemoteStorageError> {
+    let late = |_| {
+        RemoteStorageError::Unavailable(format!("timed out after {} s", READ_TIMEOUT.as_secs()))
+    };
+    tokio::time::timeout(READ_TIMEOUT, read)
+        .await
+        .map_err(late)?
 }
 
 fn parse_object_path(key: &str) -> Result<Path, RemoteStorageError> {
-    Path::parse(key)
-        .map_err(|error| RemoteStorageError::Unavailable(format!("{key} is not a valid object key: {error}")))
+    Path::parse(key).map_err(|error| {
+        RemoteStorageError::Unavailable(format!("{key} is not a valid object key: {error}"))
+    })
 }
 
-fn read_exact_at(file: &dyn UploadSource, position: u64, len: usize) -> Result<Vec<u8>, RemoteStorageError> {
+fn read_exact_at(
+    file: &dyn UploadSource,
+    position: u64,
+    len: usize,
+) -> Result<Vec<u8>, RemoteStorageError> {
     let mut bytes = vec![0; len];
-    let read = file.read_at(position, &mut bytes).map_err(|error| RemoteStorageError::Disk(error.to_string()))?;
+    let read = file
+        .read_at(position, &mut bytes)
+        .map_err(|error| RemoteStorageError::Disk(error.to_string()))?;
     if read < len {
-        return Err(RemoteStorageError::Disk(format!("read {read} bytes at position {position}, expected {len}")));
+        return Err(RemoteStorageError::Disk(format!(
+            "read {read} bytes at position {position}, expected {len}"
+        )));
     }
     Ok(bytes)
 }
@@ -549,7 +738,8 @@ fn read_exact_at(file: &dyn UploadSource, position: u64, len: usize) -> Result<V
 /// the result applies to the whole segment.
 fn is_compressed(file: &dyn UploadSource) -> Result<bool, RemoteStorageError> {
     let head = read_exact_at(file, 0, record::BATCH_OVERHEAD)?;
-    let header = BatchHeader::parse(&head).map_err(|error| RemoteStorageError::Disk(error.to_string()))?;
+    let header =
+        BatchHeader::parse(&head).map_err(|error| RemoteStorageError::Disk(error.to_string()))?;
     Ok(header.attributes & 7 != 0)
 }
 

@@ -58,7 +58,10 @@ pub struct Codec {
 ///
 /// Panics if the decoded message cannot be encoded in the same version, or if its encoded length differs from the
 /// computed one. Both indicate a codec bug.
-pub fn round_trip<'a, T: Decode<'a> + Encode>(bytes: &'a [u8], version: i16) -> Result<Vec<u8>, DecodeError> {
+pub fn round_trip<'a, T: Decode<'a> + Encode>(
+    bytes: &'a [u8],
+    version: i16,
+) -> Result<Vec<u8>, DecodeError> {
     Ok(transcode::<T>(bytes, version, version)?.expect("a decoded message should encode"))
 }
 
@@ -80,8 +83,14 @@ pub fn transcode<'a, T: Decode<'a> + Encode>(
     let message = T::decode(&mut Reader::new(bytes), from)?;
     let mut writer = Writer::default();
     Ok(message.encode(&mut writer, to).map(|()| {
-        let announced = message.encoded_len(to).expect("an encoded message should have a length");
-        assert_eq!(writer.wire_len(), announced, "the computed length should equal the written length");
+        let announced = message
+            .encoded_len(to)
+            .expect("an encoded message should have a length");
+        assert_eq!(
+            writer.wire_len(),
+            announced,
+            "the computed length should equal the written length"
+        );
         writer.buf
     }))
 }

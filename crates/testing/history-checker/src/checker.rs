@@ -108,8 +108,17 @@ const MAX_ANOMALIES_PER_KIND: usize = 5;
 
 impl CheckReport {
     fn add_anomaly(&mut self, kind: AnomalyKind, description: impl FnOnce() -> String) {
-        if self.anomalies.iter().filter(|anomaly| anomaly.kind == kind).count() < MAX_ANOMALIES_PER_KIND {
-            self.anomalies.push(Anomaly { kind, description: description() });
+        if self
+            .anomalies
+            .iter()
+            .filter(|anomaly| anomaly.kind == kind)
+            .count()
+            < MAX_ANOMALIES_PER_KIND
+        {
+            self.anomalies.push(Anomaly {
+                kind,
+                description: description(),
+            });
         } else {
             self.omitted_anomalies += 1;
         }
@@ -143,8 +152,15 @@ fn check_history(history: &[Event], is_cluster: bool) -> CheckReport {
     commits::check_committed_offsets(history, &mut report);
     topics::check_topic_existence(history, &mut report);
     for event in history {
-        if let Event::Rejected { partition, description, .. } = event {
-            report.add_anomaly(AnomalyKind::UnexpectedError, || format!("partition {partition}: {description}"));
+        if let Event::Rejected {
+            partition,
+            description,
+            ..
+        } = event
+        {
+            report.add_anomaly(AnomalyKind::UnexpectedError, || {
+                format!("partition {partition}: {description}")
+            });
         }
     }
     report.anomalies.sort();
@@ -159,10 +175,18 @@ fn check_history(history: &[Event], is_cluster: bool) -> CheckReport {
 fn drop_power_loss_responses(history: &[Event]) -> Vec<Event> {
     let power_losses: Vec<OperationInterval> = history
         .iter()
-        .filter_map(|event| if let Event::PowerLoss(span) = event { Some(*span) } else { None })
+        .filter_map(|event| {
+            if let Event::PowerLoss(span) = event {
+                Some(*span)
+            } else {
+                None
+            }
+        })
         .collect();
     let in_power_loss = |span: &OperationInterval| {
-        power_losses.iter().any(|loss| loss.invoked_at < span.completed_at && span.completed_at < loss.completed_at)
+        power_losses.iter().any(|loss| {
+            loss.invoked_at < span.completed_at && span.completed_at < loss.completed_at
+        })
     };
     let never = |span: &mut OperationInterval| span.completed_at = Tick::MAX;
     let mut retained = Vec::with_capacity(history.len());
@@ -173,7 +197,9 @@ fn drop_power_loss_responses(history: &[Event]) -> Vec<Event> {
                 never(span);
                 *outcome = ProduceOutcome::Unknown;
             }
-            Event::Commit { span, acked, .. } | Event::Topic { span, acked, .. } if in_power_loss(span) => {
+            Event::Commit { span, acked, .. } | Event::Topic { span, acked, .. }
+                if in_power_loss(span) =>
+            {
                 never(span);
                 *acked = false;
             }
@@ -196,10 +222,18 @@ fn drop_power_loss_responses(history: &[Event]) -> Vec<Event> {
 fn count_acked_operations(history: &[Event], report: &mut CheckReport) {
     for event in history {
         match event {
-            Event::Produced { count, acks: Acks::All, outcome: ProduceOutcome::Acked { .. }, .. } => {
-                report.acks_all_records += count
-            }
-            Event::Produced { count, acks: Acks::Leader, outcome: ProduceOutcome::Acked { .. }, .. } => {
+            Event::Produced {
+                count,
+                acks: Acks::All,
+                outcome: ProduceOutcome::Acked { .. },
+                ..
+            } => report.acks_all_records += count,
+            Event::Produced {
+                count,
+                acks: Acks::Leader,
+                outcome: ProduceOutcome::Acked { .. },
+                ..
+            } => {
                 report.acks_leader_records += count;
             }
             Event::Commit { acked: true, .. } => report.acked_commits += 1,

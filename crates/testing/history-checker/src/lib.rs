@@ -10,4 +10,7 @@ pub use checker::transactions::{
     ObservedTxnOutcome, Transaction, TransactionHistory, VisibleRecord, check_transactions,
 };
 pub use checker::{Anomaly, AnomalyKind, CheckReport, check_cluster, check_single_node_history};
-pub use events::{Acks, Event, OperationInterval, ProduceOutcome, RecordRun, RecordValueId, Tick, UNKNOWN_PRODUCER};
+pub use events::{
+    Acks, Event, OperationInterval, ProduceOutcome, RecordRun, RecordValueId, Tick,
+    UNKNOWN_PRODUCER,
+};

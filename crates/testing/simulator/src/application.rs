@@ -66,7 +66,12 @@ impl<T: 'static> SimProcess<T> {
         main_fn: impl FnOnce(Client, watch::Receiver<bool>) -> F + 'static,
     ) -> SimProcess<T> {
         let bootstrap = format!("127.0.0.1:{CLIENT_PORT}");
-        SimProcess::connect(between.app_transport(machine), bootstrap, ClientOptions::default(), main_fn)
+        SimProcess::connect(
+            between.app_transport(machine),
+            bootstrap,
+            ClientOptions::default(),
+            main_fn,
+        )
     }
 
     /// Connects to a cluster, retrying until it responds, and then runs `main_fn`.
@@ -77,8 +82,10 @@ impl<T: 'static> SimProcess<T> {
         main_fn: impl FnOnce(Client, watch::Receiver<bool>) -> F + 'static,
     ) -> SimProcess<T> {
         let (tasks, result, alive) = (LocalSet::new(), Rc::new(RefCell::new(None)), Arc::new(()));
-        options.channel.peer_transport =
-            Some(Arc::new(ProcessScopedTransport { inner: transport, process: Arc::downgrade(&alive) }));
+        options.channel.peer_transport = Some(Arc::new(ProcessScopedTransport {
+            inner: transport,
+            process: Arc::downgrade(&alive),
+        }));
         let ((stop_signal, stops), ended) = (watch::channel(false), Rc::clone(&result));
         tasks.spawn_local(async move {
             let client = loop {
@@ -89,7 +96,12 @@ impl<T: 'static> SimProcess<T> {
             };
             ended.replace(Some(main_fn(client, stops).await));
         });
-        SimProcess { tasks, result, stop_signal, _liveness_guard: alive }
+        SimProcess {
+            tasks,
+            result,
+            stop_signal,
+            _liveness_guard: alive,
+        }
     }
 
     /// Polls the process's tasks. The first call after the process has finished returns its result; all other calls
@@ -120,14 +132,22 @@ impl StreamsInstance {
     /// seed, because the streams library would otherwise generate a random one and make the run nondeterministic.
     fn new(rng: &mut SeededRng) -> StreamsInstance {
         static NEXT_DIR_ID: AtomicU64 = AtomicU64::new(0);
-        let name = format!("thalweg-sim-{}-{}", std::process::id(), NEXT_DIR_ID.fetch_add(1, Ordering::Relaxed));
+        let name = format!(
+            "thalweg-sim-{}-{}",
+            std::process::id(),
+            NEXT_DIR_ID.fetch_add(1, Ordering::Relaxed)
+        );
         let state_dir = std::env::temp_dir().join(name);
         drop(std::fs::remove_dir_all(&state_dir));
         let instance_dir = state_dir.join(APPLICATION_NAME).join("0");
-        let written = std::fs::create_dir_all(&instance_dir)
-            .and_then(|()| std::fs::write(instance_dir.join("process"), Uuid::random(rng).to_string()));
+        let written = std::fs::create_dir_all(&instance_dir).and_then(|()| {
+            std::fs::write(instance_dir.join("process"), Uuid::random(rng).to_string())
+        });
         written.expect("the temporary directory should be writable");
-        StreamsInstance { process: None, state_dir }
+        StreamsInstance {
+            process: None,
+            state_dir,
+        }
     }
 }
 
@@ -149,13 +169,18 @@ impl SimStreamsApplication {
         let mut options = streams::StreamsOptions {
             commit_interval: Duration::from_millis(rng.below(300)),
             cache_entries_max: if rng.below(2) == 0 { 0 } else { 100 },
-            state_storage: if rng.below(4) == 0 { StateStorage::Disk } else { StateStorage::Memory },
+            state_storage: if rng.below(4) == 0 {
+                StateStorage::Disk
+            } else {
+                StateStorage::Memory
+            },
             group_protocol: GroupProtocol::Streams,
             serve_remote_queries: true,
             ..streams::StreamsOptions::default()
         };
         if run.seed % 2 == 1 {
-            (options.group_protocol, options.standby_replicas) = (GroupProtocol::Classic, rng.below(2) as usize);
+            (options.group_protocol, options.standby_replicas) =
+                (GroupProtocol::Classic, rng.below(2) as usize);
             options.session_timeout = Duration::from_secs(3);
         }
         if run.control == Some(InjectedBug::OffsetsCommittedSeparately) {
@@ -169,8 +194,12 @@ impl SimStreamsApplication {
             expects_intermediate_counts: options.cache_entries_max == 0,
         };
         SimStreamsApplication {
-            instances: (0..INSTANCE_COUNT).map(|_| StreamsInstance::new(&mut rng)).collect(),
-            verifier: SimProcess::start(between, FIRST_APP_MACHINE_INDEX - 1, |client, stop| witness.run(client, stop)),
+            instances: (0..INSTANCE_COUNT)
+                .map(|_| StreamsInstance::new(&mut rng))
+                .collect(),
+            verifier: SimProcess::start(between, FIRST_APP_MACHINE_INDEX - 1, |client, stop| {
+                witness.run(client, stop)
+            }),
             rng,
             options,
             handle,
@@ -191,7 +220,9 @@ impl SimStreamsApplication {
         }
         for at in 0..INSTANCE_COUNT {
             match self.instances[at].process.as_mut().map(SimProcess::poll) {
-                None if *self.has_topics.borrow() && self.rng.below(50) == 0 => self.start_instance(at, between),
+                None if *self.has_topics.borrow() && self.rng.below(50) == 0 => {
+                    self.start_instance(at, between)
+                }
                 None | Some(None) => {}
                 Some(Some(Err(error))) if !is_cluster_unreachable(&error) => {
                     return Err(format!("an application instance exited: {error}"));
@@ -205,14 +236,22 @@ impl SimStreamsApplication {
     }
 
     fn start_instance(&mut self, at: usize, between: &SimNetwork) {
-        let options =
-            streams::StreamsOptions { state_dir: self.instances[at].state_dir.clone(), ..self.options.clone() };
-        let app = App::new(APPLICATION_NAME, count_words, options).expect("the topology should be valid");
+        let options = streams::StreamsOptions {
+            state_dir: self.instances[at].state_dir.clone(),
+            ..self.options.clone()
+        };
+        let app =
+            App::new(APPLICATION_NAME, count_words, options).expect("the topology should be valid");
         self.handle.replace(Some(app.handle()));
         let main_fn = async |client, mut stop: watch::Receiver<bool>| {
-            app.run_on_current_thread(client, async { drop(stop.wait_for(|stop| *stop).await) }).await
+            app.run_on_current_thread(client, async { drop(stop.wait_for(|stop| *stop).await) })
+                .await
         };
-        self.instances[at].process = Some(SimProcess::start(between, FIRST_APP_MACHINE_INDEX + at, main_fn));
+        self.instances[at].process = Some(SimProcess::start(
+            between,
+            FIRST_APP_MACHINE_INDEX + at,
+            main_fn,
+        ));
     }
 
     /// Kills an instance. Requests that it has already sent may still arrive.
@@ -223,7 +262,10 @@ impl SimStreamsApplication {
 
     /// Picks a random instance and stops it gracefully, kills it, or replaces it with one on a new machine.
     pub(crate) fn stop_random_instance(&mut self, between: &mut SimNetwork, trace: &mut Trace) {
-        let (at, stop_mode) = (self.rng.below(INSTANCE_COUNT as u64) as usize, self.rng.below(6));
+        let (at, stop_mode) = (
+            self.rng.below(INSTANCE_COUNT as u64) as usize,
+            self.rng.below(6),
+        );
         trace.record("instance exit", [at as i64, stop_mode.cast_signed(), 0, 0]);
         match &self.instances[at].process {
             Some(process) if stop_mode == 0 => drop(process.stop_signal.send_replace(true)),
@@ -247,6 +289,12 @@ impl SimStreamsApplication {
 /// Returns whether `error` only means that the cluster was unreachable during startup or shutdown. An application
 /// instance is allowed to exit with such an error.
 fn is_cluster_unreachable(error: &streams::Error) -> bool {
-    let streams::Error::Client(error) = error else { return false };
-    error.is_retriable() || matches!(error, client::Error::Deadline { .. } | client::Error::AdvertisedUnreachable(_))
+    let streams::Error::Client(error) = error else {
+        return false;
+    };
+    error.is_retriable()
+        || matches!(
+            error,
+            client::Error::Deadline { .. } | client::Error::AdvertisedUnreachable(_)
+        )
 }

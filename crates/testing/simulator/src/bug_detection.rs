@@ -10,17 +10,28 @@ use std::ops::Range;
 /// Runs the simulation with the injected bug `control` for each of `seeds`. Returns the first seed whose run detects
 /// the bug, with that run's outcome.
 #[must_use]
-pub fn find_detecting_seed(control: InjectedBug, mut seeds: Range<u64>, steps: u64) -> Option<(u64, RunOutcome)> {
+pub fn find_detecting_seed(
+    control: InjectedBug,
+    mut seeds: Range<u64>,
+    steps: u64,
+) -> Option<(u64, RunOutcome)> {
     seeds.find_map(|seed| {
         let options = match control.required_node_count() {
-            _ if TIERED_STORAGE_INJECTED_BUGS.contains(&control) => Options::for_tiered_storage(seed, steps, 1),
-            _ if STREAMS_INJECTED_BUGS.contains(&control) => Options::for_streams_app(seed, steps, 1),
+            _ if TIERED_STORAGE_INJECTED_BUGS.contains(&control) => {
+                Options::for_tiered_storage(seed, steps, 1)
+            }
+            _ if STREAMS_INJECTED_BUGS.contains(&control) => {
+                Options::for_streams_app(seed, steps, 1)
+            }
             _ if MIRROR_INJECTED_BUGS.contains(&control) => Options::for_mirror(seed, steps),
             1 => Options::new(seed, steps),
             nodes => Options::for_cluster(seed, steps, nodes),
         };
-        let mut options =
-            Options { control: Some(control), ..options }.with_degradations(required_degradation(control));
+        let mut options = Options {
+            control: Some(control),
+            ..options
+        }
+        .with_degradations(required_degradation(control));
         // Inject disk errors only for `FailedFsyncRetried`, because that injected bug has no effect until a sync fails.
         options.faults.disk_errors = control == InjectedBug::FailedFsyncRetried;
         options.faults.bit_flips = false;

@@ -21,7 +21,10 @@ impl ClientConnections {
         expects_response: bool,
         connect: impl FnOnce() -> SimConnection,
     ) {
-        self.connections.entry(node).or_insert_with(connect).send(frame);
+        self.connections
+            .entry(node)
+            .or_insert_with(connect)
+            .send(frame);
         if expects_response {
             self.in_flight_nodes.push_back(node);
         }
@@ -51,15 +54,19 @@ impl ClientConnections {
 
     /// Returns the node whose response is next in order, if that response is ready.
     pub(crate) fn next_ready_node(&self) -> Option<usize> {
-        self.in_flight_nodes
-            .front()
-            .copied()
-            .filter(|node| self.connections.get(node).is_some_and(SimConnection::has_reply))
+        self.in_flight_nodes.front().copied().filter(|node| {
+            self.connections
+                .get(node)
+                .is_some_and(SimConnection::has_reply)
+        })
     }
 
     /// Returns the next response for the client.
     pub(crate) fn receive(&mut self) -> Option<Vec<u8>> {
-        let frame = self.connections.get_mut(&self.next_ready_node()?)?.receive_response()?;
+        let frame = self
+            .connections
+            .get_mut(&self.next_ready_node()?)?
+            .receive_response()?;
         self.in_flight_nodes.pop_front();
         Some(frame)
     }

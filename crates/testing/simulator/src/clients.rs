@@ -86,17 +86,33 @@ struct InFlightRequests<T> {
 
 impl<T> InFlightRequests<T> {
     fn new(name: String) -> Self {
-        Self { name, correlation: 0, requests: VecDeque::new() }
+        Self {
+            name,
+            correlation: 0,
+            requests: VecDeque::new(),
+        }
     }
 
     /// Sends a request. `context` is returned along with its response.
-    fn send<R: Request + Encode>(&mut self, cx: &mut SimClientContext<'_>, version: i16, request: &R, context: T) {
+    fn send<R: Request + Encode>(
+        &mut self,
+        cx: &mut SimClientContext<'_>,
+        version: i16,
+        request: &R,
+        context: T,
+    ) {
         self.enqueue(cx, version, request, true);
-        self.requests.push_back((self.correlation, version, cx.now, context));
+        self.requests
+            .push_back((self.correlation, version, cx.now, context));
     }
 
     /// Sends a request that has no response.
-    fn send_without_response<R: Request + Encode>(&mut self, cx: &mut SimClientContext<'_>, version: i16, request: &R) {
+    fn send_without_response<R: Request + Encode>(
+        &mut self,
+        cx: &mut SimClientContext<'_>,
+        version: i16,
+        request: &R,
+    ) {
         self.enqueue(cx, version, request, false);
     }
 
@@ -108,12 +124,18 @@ impl<T> InFlightRequests<T> {
         expects_response: bool,
     ) {
         self.correlation += 1;
-        let frame = frame::encode_request(R::KEY, version, self.correlation, Some(&self.name), request);
-        cx.outbox.push((frame.expect("the simulator's requests should be valid in their versions"), expects_response));
+        let frame =
+            frame::encode_request(R::KEY, version, self.correlation, Some(&self.name), request);
+        cx.outbox.push((
+            frame.expect("the simulator's requests should be valid in their versions"),
+            expects_response,
+        ));
     }
 
     fn pop_oldest(&mut self) -> Option<(i16, T)> {
-        self.requests.pop_front().map(|(_, version, _, context)| (version, context))
+        self.requests
+            .pop_front()
+            .map(|(_, version, _, context)| (version, context))
     }
 
     fn len(&self) -> usize {
@@ -122,7 +144,10 @@ impl<T> InFlightRequests<T> {
 
     /// Removes and returns the context of all in-flight requests.
     fn drain(&mut self) -> Vec<T> {
-        self.requests.drain(..).map(|(.., context)| context).collect()
+        self.requests
+            .drain(..)
+            .map(|(.., context)| context)
+            .collect()
     }
 
     /// Closes the connection if the oldest in-flight request has timed out. Also reports the timeout as an invariant
@@ -133,7 +158,10 @@ impl<T> InFlightRequests<T> {
         {
             cx.should_disconnect = true;
             if !cx.had_disk_fault && !cx.model.is_corrupt {
-                cx.model.record_violation(format!("{} has waited a minute for response {correlation}", self.name));
+                cx.model.record_violation(format!(
+                    "{} has waited a minute for response {correlation}",
+                    self.name
+                ));
             }
         }
     }
@@ -171,13 +199,22 @@ fn is_stale_metadata_error(cx: &SimClientContext<'_>, code: Option<ErrorCode>) -
 }
 
 /// Decodes a response.
-fn decode_response<'a, R: Request>(frame: &'a [u8], version: i16) -> Result<R::Response<'a>, String> {
+fn decode_response<'a, R: Request>(
+    frame: &'a [u8],
+    version: i16,
+) -> Result<R::Response<'a>, String> {
     let mut reader = Reader::new(frame);
-    frame::decode_response_header(&mut reader, R::KEY, version).map_err(|error| error.to_string())?;
-    R::Response::decode(&mut reader, version).map_err(|error| format!("invalid {} response: {error}", R::KEY.name()))
+    frame::decode_response_header(&mut reader, R::KEY, version)
+        .map_err(|error| error.to_string())?;
+    R::Response::decode(&mut reader, version)
+        .map_err(|error| format!("invalid {} response: {error}", R::KEY.name()))
 }
 
 /// Returns a random element, or `None` if `from` is empty.
 fn pick_random<'a, T>(rng: &mut SeededRng, from: &'a [T]) -> Option<&'a T> {
-    if from.is_empty() { None } else { from.get(rng.below(from.len() as u64) as usize) }
+    if from.is_empty() {
+        None
+    } else {
+        from.get(rng.below(from.len() as u64) as usize)
+    }
 }

@@ -20,7 +20,10 @@ pub(crate) struct SimClock {
 impl SimClock {
     /// Returns a clock that advances together with this one, but whose wall clock can be skewed independently.
     pub(crate) fn clone_with_independent_skew(&self) -> SimClock {
-        SimClock { nanos: Arc::clone(&self.nanos), skew_ms: AtomicI64::new(0) }
+        SimClock {
+            nanos: Arc::clone(&self.nanos),
+            skew_ms: AtomicI64::new(0),
+        }
     }
 
     /// Advances time. The caller must advance tokio's clock by the same amount.
@@ -40,7 +43,8 @@ impl SimClock {
 
 impl Clock for SimClock {
     fn wall_time(&self) -> Timestamp {
-        let since = i64::try_from(self.nanos.load(Ordering::Relaxed) / 1_000_000).unwrap_or(i64::MAX);
+        let since =
+            i64::try_from(self.nanos.load(Ordering::Relaxed) / 1_000_000).unwrap_or(i64::MAX);
         Timestamp(START_TIME_MS + since + self.skew_ms())
     }
 

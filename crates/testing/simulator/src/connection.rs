@@ -80,8 +80,13 @@ impl SimConnection {
     }
 
     /// Opens a connection from another machine's node. Returns `None` if nothing listens on `port`.
-    pub(crate) fn connect_from_node(node: &mut SteppedNode, port: u16, from: usize) -> Option<SimConnection> {
-        node.connect_to_port(port, localhost_address(20_000, from)).map(Self::from_connection)
+    pub(crate) fn connect_from_node(
+        node: &mut SteppedNode,
+        port: u16,
+        from: usize,
+    ) -> Option<SimConnection> {
+        node.connect_to_port(port, localhost_address(20_000, from))
+            .map(Self::from_connection)
     }
 
     fn from_connection(connection: SteppedConnection) -> SimConnection {
@@ -110,7 +115,10 @@ impl SimConnection {
 
     /// Returns the sizes in bytes of the next request and the next response that are in flight.
     pub(crate) fn next_frame_sizes(&self) -> (Option<usize>, Option<usize>) {
-        (self.inbound_requests.front().map(Vec::len), self.outbound_responses.front().map(Vec::len))
+        (
+            self.inbound_requests.front().map(Vec::len),
+            self.outbound_responses.front().map(Vec::len),
+        )
     }
 
     /// Returns the number of requests that have not reached the node yet.
@@ -130,7 +138,9 @@ impl SimConnection {
         match self.response_queue.front() {
             None => false,
             Some(ResponseSlot::Waiting(_)) => self.woken.0.load(Ordering::Relaxed),
-            Some(ResponseSlot::Sending(sending)) => sending.prefetch.is_none() || self.woken.0.load(Ordering::Relaxed),
+            Some(ResponseSlot::Sending(sending)) => {
+                sending.prefetch.is_none() || self.woken.0.load(Ordering::Relaxed)
+            }
             Some(ResponseSlot::Close) => true,
         }
     }
@@ -154,12 +164,16 @@ impl SimConnection {
 
     /// Delivers the next response to the client, without its size prefix.
     pub(crate) fn receive_response(&mut self) -> Option<Vec<u8>> {
-        self.outbound_responses.pop_front().map(|frame| frame[4..].to_vec())
+        self.outbound_responses
+            .pop_front()
+            .map(|frame| frame[4..].to_vec())
     }
 
     /// Delivers the next request to the node.
     pub(crate) fn deliver_request(&mut self, trace: &mut Trace) {
-        let Some(frame) = self.inbound_requests.pop_front() else { return };
+        let Some(frame) = self.inbound_requests.pop_front() else {
+            return;
+        };
         trace.hash_bytes(&frame);
         let is_followed = !self.inbound_requests.is_empty();
         self.connection.set_pipelined(is_followed);
@@ -173,11 +187,15 @@ impl SimConnection {
         let mut cx = Context::from_waker(&waker);
         let slot = match reply {
             Reply::Ready(outgoing) => ResponseSlot::Sending(SendingResponse::new(outgoing)),
-            Reply::Deferred(mut pending) => match self.connection.poll_response(pending.as_mut(), &mut cx) {
-                Poll::Ready(Some(outgoing)) => ResponseSlot::Sending(SendingResponse::new(outgoing)),
-                Poll::Ready(None) => ResponseSlot::Close,
-                Poll::Pending => ResponseSlot::Waiting(pending),
-            },
+            Reply::Deferred(mut pending) => {
+                match self.connection.poll_response(pending.as_mut(), &mut cx) {
+                    Poll::Ready(Some(outgoing)) => {
+                        ResponseSlot::Sending(SendingResponse::new(outgoing))
+                    }
+                    Poll::Ready(None) => ResponseSlot::Close,
+                    Poll::Pending => ResponseSlot::Waiting(pending),
+                }
+            }
             Reply::Blocking(mut undecided) => {
                 return match self.connection.poll_response(undecided.as_mut(), &mut cx) {
                     Poll::Ready(reply) => self.enqueue_reply(reply),
@@ -186,7 +204,8 @@ impl SimConnection {
             }
             Reply::NoResponse => return,
             Reply::RespondAndClose(outgoing, _) => {
-                self.response_queue.push_back(ResponseSlot::Sending(SendingResponse::new(outgoing)));
+                self.response_queue
+                    .push_back(ResponseSlot::Sending(SendingResponse::new(outgoing)));
                 ResponseSlot::Close
             }
             Reply::Close(_) => ResponseSlot::Close,
@@ -205,13 +224,19 @@ impl SimConnection {
             self.enqueue_reply(Reply::Blocking(undecided));
         }
         let mut cx = Context::from_waker(&self.waker);
-        let Some(slot) = self.response_queue.front_mut() else { return };
+        let Some(slot) = self.response_queue.front_mut() else {
+            return;
+        };
         match slot {
-            ResponseSlot::Waiting(pending) => match self.connection.poll_response(pending.as_mut(), &mut cx) {
-                Poll::Pending => {}
-                Poll::Ready(Some(outgoing)) => *slot = ResponseSlot::Sending(SendingResponse::new(outgoing)),
-                Poll::Ready(None) => *slot = ResponseSlot::Close,
-            },
+            ResponseSlot::Waiting(pending) => {
+                match self.connection.poll_response(pending.as_mut(), &mut cx) {
+                    Poll::Pending => {}
+                    Poll::Ready(Some(outgoing)) => {
+                        *slot = ResponseSlot::Sending(SendingResponse::new(outgoing))
+                    }
+                    Poll::Ready(None) => *slot = ResponseSlot::Close,
+                }
+            }
             ResponseSlot::Sending(sending) => match poll_send(&self.connection, sending, &mut cx) {
                 SendProgress::Incomplete => {}
                 SendProgress::Failed => *slot = ResponseSlot::Close,
@@ -235,7 +260,10 @@ impl SimConnection {
 }
 
 fn localhost_address(first: u16, number: usize) -> SocketAddr {
-    SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), first + u16::try_from(number).unwrap_or(0))
+    SocketAddr::new(
+        IpAddr::V4(Ipv4Addr::LOCALHOST),
+        first + u16::try_from(number).unwrap_or(0),
+    )
 }
 
 enum SendProgress {
@@ -244,14 +272,19 @@ enum SendProgress {
     Failed,
 }
 
-fn poll_send(connection: &SteppedConnection, sending: &mut SendingResponse, cx: &mut Context<'_>) -> SendProgress {
+fn poll_send(
+    connection: &SteppedConnection,
+    sending: &mut SendingResponse,
+    cx: &mut Context<'_>,
+) -> SendProgress {
     if let Some(warming) = &mut sending.prefetch {
         if warming.as_mut().poll(cx).is_pending() {
             return SendProgress::Incomplete;
         }
         sending.prefetch = None;
     } else if let Some(file_range) = sending.files.front() {
-        sending.prefetch = connection.prefetch_for_send(&file_range.file, file_range.position, file_range.len);
+        sending.prefetch =
+            connection.prefetch_for_send(&file_range.file, file_range.position, file_range.len);
         if let Some(warming) = &mut sending.prefetch
             && warming.as_mut().poll(cx).is_pending()
         {
@@ -260,15 +293,22 @@ fn poll_send(connection: &SteppedConnection, sending: &mut SendingResponse, cx: 
         sending.prefetch = None;
     }
     let Some(file_range) = sending.files.pop_front() else {
-        sending.output_buffer.extend_from_slice(&sending.bytes[sending.copied_bytes..]);
+        sending
+            .output_buffer
+            .extend_from_slice(&sending.bytes[sending.copied_bytes..]);
         return SendProgress::Done;
     };
-    sending.output_buffer.extend_from_slice(&sending.bytes[sending.copied_bytes..file_range.insert_at]);
+    sending
+        .output_buffer
+        .extend_from_slice(&sending.bytes[sending.copied_bytes..file_range.insert_at]);
     sending.copied_bytes = file_range.insert_at;
     let mut bytes = vec![0; file_range.len];
     let mut read = 0;
     while read < file_range.len {
-        match file_range.file.read_at(file_range.position + read as u64, &mut bytes[read..]) {
+        match file_range
+            .file
+            .read_at(file_range.position + read as u64, &mut bytes[read..])
+        {
             // The file is too short or unreadable. The frame size has already been sent, so the connection must close.
             Ok(0) | Err(_) => return SendProgress::Failed,
             Ok(more) => read += more,

@@ -45,12 +45,23 @@ impl DiskWrapper for FakeSyncDisk {
         self.disk.as_ref()
     }
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(Arc::new(FakeSyncFile(self.disk.open(path, mode)?, self.mode)))
+        Ok(Arc::new(FakeSyncFile(
+            self.disk.open(path, mode)?,
+            self.mode,
+        )))
     }
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        if self.mode == FakeSyncMode::SyncDir { Ok(()) } else { self.disk.sync_dir(path) }
+        if self.mode == FakeSyncMode::SyncDir {
+            Ok(())
+        } else {
+            self.disk.sync_dir(path)
+        }
     }
     fn sync_filesystem(&self, path: &Path) -> io::Result<()> {
-        if self.mode == FakeSyncMode::Sync { Ok(()) } else { self.disk.sync_filesystem(path) }
+        if self.mode == FakeSyncMode::Sync {
+            Ok(())
+        } else {
+            self.disk.sync_filesystem(path)
+        }
     }
 }

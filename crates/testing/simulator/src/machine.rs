@@ -14,7 +14,10 @@ use metadata::MetadataVersion;
 use network::PeerTransport;
 use partition_log::{Disk, FaultyMemDisk, MetaProperties};
 use record::control::{Voter, VoterEndpoint, Voters};
-use server::{NetworkMode, NodeEnvironment, PeerConnections, SequentialExecutor, SteppedNode, TieredStorageDeps};
+use server::{
+    NetworkMode, NodeEnvironment, PeerConnections, SequentialExecutor, SteppedNode,
+    TieredStorageDeps,
+};
 use std::num::NonZeroUsize;
 use std::path::Path;
 use std::sync::Arc;
@@ -90,11 +93,23 @@ impl Machine {
         let generator = |subject| instance_rng(options.seed, subject, at as u64);
         let disk = FaultyMemDisk::new(generator(RngSubsystem::Disk).next_u64());
         let mut rng = generator(RngSubsystem::Configuration);
-        let dirs: &[&str] = if rng.below(3) == 0 { &["/d1", "/d2"] } else { &["/d1"] };
-        let is_founder =
-            options.nodes == 1 || (options.has_dynamic_quorum() && at == options.controller_indexes().start);
+        let dirs: &[&str] = if rng.below(3) == 0 {
+            &["/d1", "/d2"]
+        } else {
+            &["/d1"]
+        };
+        let is_founder = options.nodes == 1
+            || (options.has_dynamic_quorum() && at == options.controller_indexes().start);
         let cluster_id = CLUSTER_IDS[options.cluster_of(at)];
-        let directory = format_storage(&disk, dirs, cluster_id, clock.wall_time(), at, is_founder, &mut rng)?;
+        let directory = format_storage(
+            &disk,
+            dirs,
+            cluster_id,
+            clock.wall_time(),
+            at,
+            is_founder,
+            &mut rng,
+        )?;
         let mut properties = node_properties(dirs, options, &mut rng);
         set_roles_and_listeners(&mut properties, at, options);
         set_degradation_properties(&mut properties, options);
@@ -158,13 +173,15 @@ impl Machine {
         let mut properties = self.properties.clone();
         let dirs = properties.get("log.dirs").unwrap_or_default().to_owned();
         self.is_missing_log_dir = false;
-        if let Some((remaining_dirs, _)) =
-            dirs.rsplit_once(',').filter(|_| may_leave_out && self.missing_dir_rng.below(4) == 0)
+        if let Some((remaining_dirs, _)) = dirs
+            .rsplit_once(',')
+            .filter(|_| may_leave_out && self.missing_dir_rng.below(4) == 0)
         {
             properties.set("log.dirs", remaining_dirs);
             self.is_missing_log_dir = true;
         }
-        let startup = NodeConfig::from_properties(&properties).map_err(|errors| errors.join("; "))?;
+        let startup =
+            NodeConfig::from_properties(&properties).map_err(|errors| errors.join("; "))?;
         let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());
         let disk: Arc<dyn Disk> = match self.control.and_then(InjectedBug::fake_sync_mode) {
             Some(mode) => Arc::new(FakeSyncDisk { disk, mode }),
@@ -175,12 +192,18 @@ impl Machine {
         }
         self.process = Arc::default();
         let scoped = |inner| -> Arc<dyn PeerTransport> {
-            Arc::new(ProcessScopedTransport { inner, process: Arc::downgrade(&self.process) })
+            Arc::new(ProcessScopedTransport {
+                inner,
+                process: Arc::downgrade(&self.process),
+            })
         };
         let tiered_storage = self
             .tiered_storage_deps
             .clone()
-            .map(|deps| TieredStorageDeps { transport: scoped(deps.transport), ..deps });
+            .map(|deps| TieredStorageDeps {
+                transport: scoped(deps.transport),
+                ..deps
+            });
         let environment = NodeEnvironment {
             clock: Arc::clone(&self.clock) as Arc<dyn Clock>,
             disk,
@@ -191,13 +214,21 @@ impl Machine {
             peer_connections: Some(self.peer_connections.clone()),
             tiered_storage,
             seed: self.seed_rng.next_u64(),
-            wal_half_bytes: if self.is_standalone { partition_log::WAL_REGION_BYTES } else { WAL_REGION_BYTES },
+            wal_half_bytes: if self.is_standalone {
+                partition_log::WAL_REGION_BYTES
+            } else {
+                WAL_REGION_BYTES
+            },
             partition_changes_per_batch: self.partition_changes_per_batch,
-            disabled_checks: self.control.map(InjectedBug::disabled_checks).unwrap_or_default(),
+            disabled_checks: self
+                .control
+                .map(InjectedBug::disabled_checks)
+                .unwrap_or_default(),
             release_memory: |_| {},
             memory_usage: || None,
         };
-        let node = SteppedNode::start(startup.config, &environment).map_err(|error| error.to_string())?;
+        let node =
+            SteppedNode::start(startup.config, &environment).map_err(|error| error.to_string())?;
         self.log_dirs = node.log_dirs();
         self.commit_stages = vec![GroupCommitStage::Idle; node.committers()];
         (self.is_powered_off, self.shutdown_deadline) = (false, None);
@@ -212,8 +243,13 @@ impl Machine {
             .disk
             .list_entries(&Path::new("/d1").join(raft_runtime::METADATA_DIR))
             .expect("the metadata log directory should exist");
-        let snapshots = files.iter().filter_map(|file| raft::SnapshotId::parse(&file.name));
-        snapshots.map(|snapshot| snapshot.end_offset).max().unwrap_or(Offset::ZERO)
+        let snapshots = files
+            .iter()
+            .filter_map(|file| raft::SnapshotId::parse(&file.name));
+        snapshots
+            .map(|snapshot| snapshot.end_offset)
+            .max()
+            .unwrap_or(Offset::ZERO)
     }
 
     /// Returns whether a disk fault has occurred since the node started.
@@ -259,9 +295,21 @@ impl Machine {
     pub(crate) fn wipe_disk(&mut self, at: usize) -> Result<(), String> {
         self.kill();
         self.disk = FaultyMemDisk::new(self.seed_rng.next_u64());
-        let dirs: Vec<&str> = self.properties.get("log.dirs").unwrap_or_default().split(',').collect();
-        self.directory =
-            format_storage(&self.disk, &dirs, self.cluster_id, self.clock.wall_time(), at, false, &mut self.seed_rng)?;
+        let dirs: Vec<&str> = self
+            .properties
+            .get("log.dirs")
+            .unwrap_or_default()
+            .split(',')
+            .collect();
+        self.directory = format_storage(
+            &self.disk,
+            &dirs,
+            self.cluster_id,
+            self.clock.wall_time(),
+            at,
+            false,
+            &mut self.seed_rng,
+        )?;
         self.was_wiped = true;
         Ok(())
     }
@@ -278,12 +326,25 @@ impl Machine {
 
 /// Erases a node's vote and known leader for its current epoch.
 fn erase_vote(disk: &FaultyMemDisk) -> std::io::Result<()> {
-    let path = Path::new("/d1").join(raft_runtime::METADATA_DIR).join("quorum-state");
-    let Some(text) = disk.read(&path)? else { return Ok(()) };
-    let state = raft::ElectionState::from_json(&String::from_utf8_lossy(&text)).map_err(std::io::Error::other)?;
-    let forgetful = raft::ElectionState { voted: None, leader: None, ..state };
+    let path = Path::new("/d1")
+        .join(raft_runtime::METADATA_DIR)
+        .join("quorum-state");
+    let Some(text) = disk.read(&path)? else {
+        return Ok(());
+    };
+    let state = raft::ElectionState::from_json(&String::from_utf8_lossy(&text))
+        .map_err(std::io::Error::other)?;
+    let forgetful = raft::ElectionState {
+        voted: None,
+        leader: None,
+        ..state
+    };
     let is_static = !forgetful.static_voters.is_empty();
-    let layout = if is_static { raft::QuorumStateVersion::Static } else { raft::QuorumStateVersion::Dynamic };
+    let layout = if is_static {
+        raft::QuorumStateVersion::Static
+    } else {
+        raft::QuorumStateVersion::Dynamic
+    };
     disk.replace_atomically(&path, forgetful.to_json(layout).as_bytes())
 }
 
@@ -291,8 +352,11 @@ fn erase_vote(disk: &FaultyMemDisk) -> std::io::Result<()> {
 /// every run.
 fn node_properties(dirs: &[&str], options: &Options, rng: &mut SeededRng) -> Properties {
     let mut between = |low: u64, high: u64| (low + rng.below(high - low + 1)).to_string();
-    let durability =
-        if options.control == Some(InjectedBug::HighWatermarkFromPageCache) { "pagecache" } else { "fsync" };
+    let durability = if options.control == Some(InjectedBug::HighWatermarkFromPageCache) {
+        "pagecache"
+    } else {
+        "fsync"
+    };
     let mut properties = Properties::default();
     for (name, value) in [
         ("controller.listener.names", "CONTROLLER".to_owned()),
@@ -300,8 +364,14 @@ fn node_properties(dirs: &[&str], options: &Options, rng: &mut SeededRng) -> Pro
         ("log.durability", durability.to_owned()),
         ("log.index.interval.bytes", between(50, 600)),
         ("log.index.size.max.bytes", between(32, 200)),
-        ("log.flush.offset.checkpoint.interval.ms", between(300, 5_000)),
-        ("replica.high.watermark.checkpoint.interval.ms", between(300, 5_000)),
+        (
+            "log.flush.offset.checkpoint.interval.ms",
+            between(300, 5_000),
+        ),
+        (
+            "replica.high.watermark.checkpoint.interval.ms",
+            between(300, 5_000),
+        ),
         ("log.retention.check.interval.ms", between(300, 5_000)),
         ("log.segment.delete.delay.ms", between(100, 3_000)),
         ("offsets.topic.num.partitions", between(1, 3)),
@@ -309,12 +379,24 @@ fn node_properties(dirs: &[&str], options: &Options, rng: &mut SeededRng) -> Pro
         ("transaction.state.log.num.partitions", "2".to_owned()),
         ("transaction.state.log.replication.factor", "1".to_owned()),
         ("transaction.state.log.min.isr", "1".to_owned()),
-        ("metadata.log.max.record.bytes.between.snapshots", between(500, 20_000)),
+        (
+            "metadata.log.max.record.bytes.between.snapshots",
+            between(500, 20_000),
+        ),
         ("metadata.max.idle.interval.ms", between(500, 10_000)),
         ("group.share.record.lock.duration.ms", LOCK_MS.to_string()),
-        ("group.share.min.record.lock.duration.ms", LOCK_MS.to_string()),
-        ("share.coordinator.state.topic.num.partitions", "1".to_owned()),
-        ("share.coordinator.state.topic.replication.factor", "1".to_owned()),
+        (
+            "group.share.min.record.lock.duration.ms",
+            LOCK_MS.to_string(),
+        ),
+        (
+            "share.coordinator.state.topic.num.partitions",
+            "1".to_owned(),
+        ),
+        (
+            "share.coordinator.state.topic.replication.factor",
+            "1".to_owned(),
+        ),
         ("share.coordinator.state.topic.min.isr", "1".to_owned()),
         ("group.initial.rebalance.delay.ms", between(0, 1_000)),
         ("broker.session.timeout.ms", "600000".to_owned()),
@@ -333,10 +415,19 @@ fn node_properties(dirs: &[&str], options: &Options, rng: &mut SeededRng) -> Pro
             ("rsm.config.storage.backend.class", "S3Storage".to_owned()),
             ("rsm.config.storage.s3.bucket.name", "simulated".to_owned()),
             ("rsm.config.chunk.size", between(100, 2_000)),
-            ("rlmm.config.remote.log.metadata.topic.num.partitions", between(1, 3)),
-            ("rlmm.config.remote.log.metadata.topic.replication.factor", options.max_replicas().to_string()),
+            (
+                "rlmm.config.remote.log.metadata.topic.num.partitions",
+                between(1, 3),
+            ),
+            (
+                "rlmm.config.remote.log.metadata.topic.replication.factor",
+                options.max_replicas().to_string(),
+            ),
             ("remote.log.manager.task.interval.ms", between(20, 500)),
-            ("thalweg.remote.log.deleted.topic.retention.ms", between(0, 3_600_000)),
+            (
+                "thalweg.remote.log.deleted.topic.retention.ms",
+                between(0, 3_600_000),
+            ),
         ] {
             properties.set(name, value);
         }
@@ -361,11 +452,17 @@ fn set_degradation_properties(properties: &mut Properties, options: &Options) {
     }
     if degradations.contains(Degradation::SlowDisks) {
         let is_disabled = options.control == Some(InjectedBug::DiskStallIgnored);
-        properties.set("thalweg.disk.stall.timeout.ms", if is_disabled { "0" } else { "1000" });
+        properties.set(
+            "thalweg.disk.stall.timeout.ms",
+            if is_disabled { "0" } else { "1000" },
+        );
     }
     if degradations.contains(Degradation::CorruptReplicas) {
         let is_disabled = options.control == Some(InjectedBug::NoScrub);
-        properties.set("thalweg.log.scrub.interval.ms", if is_disabled { "0" } else { "2000" });
+        properties.set(
+            "thalweg.log.scrub.interval.ms",
+            if is_disabled { "0" } else { "2000" },
+        );
         // A controller that stops waiting for the other replicas knowingly risks acknowledged records.
         properties.set("thalweg.unclean.recovery.timeout.ms", "3600000");
     }
@@ -375,7 +472,10 @@ fn set_degradation_properties(properties: &mut Properties, options: &Options) {
 }
 
 /// Sets short timeouts for streams groups, using `between` to pick a random value from an inclusive range.
-fn set_streams_properties(properties: &mut Properties, mut between: impl FnMut(u64, u64) -> String) {
+fn set_streams_properties(
+    properties: &mut Properties,
+    mut between: impl FnMut(u64, u64) -> String,
+) {
     for (name, value) in [
         ("group.min.session.timeout.ms", "1000"),
         ("group.streams.min.heartbeat.interval.ms", "500"),
@@ -383,7 +483,10 @@ fn set_streams_properties(properties: &mut Properties, mut between: impl FnMut(u
         ("group.streams.min.session.timeout.ms", "3000"),
         ("group.streams.session.timeout.ms", "3000"),
         ("group.streams.num.standby.replicas", &between(0, 1)),
-        ("group.streams.initial.rebalance.delay.ms", &between(0, 3_000)),
+        (
+            "group.streams.initial.rebalance.delay.ms",
+            &between(0, 3_000),
+        ),
     ] {
         properties.set(name, value);
     }
@@ -396,17 +499,25 @@ fn set_roles_and_listeners(properties: &mut Properties, at: usize, options: &Opt
     let clients = Machine::client_port(at);
     properties.set("node.id", (at + 1).to_string());
     let roles = [
-        options.broker_indexes().contains(&at).then(|| ("broker", format!("PLAINTEXT://127.0.0.1:{clients}"))),
         options
-            .controller_indexes()
+            .broker_indexes()
             .contains(&at)
-            .then(|| ("controller", format!("CONTROLLER://127.0.0.1:{controllers}"))),
+            .then(|| ("broker", format!("PLAINTEXT://127.0.0.1:{clients}"))),
+        options.controller_indexes().contains(&at).then(|| {
+            (
+                "controller",
+                format!("CONTROLLER://127.0.0.1:{controllers}"),
+            )
+        }),
     ];
     let (roles, listeners): (Vec<&str>, Vec<String>) = roles.into_iter().flatten().unzip();
     properties.set("process.roles", roles.join(","));
     properties.set("listeners", listeners.join(","));
     if options.nodes == 1 {
-        return properties.set("controller.quorum.bootstrap.servers", format!("127.0.0.1:{controllers}"));
+        return properties.set(
+            "controller.quorum.bootstrap.servers",
+            format!("127.0.0.1:{controllers}"),
+        );
     }
     let address = |at: usize| format!("127.0.0.1:{}", Machine::controller_port(at));
     if options.has_dynamic_quorum() {
@@ -414,8 +525,12 @@ fn set_roles_and_listeners(properties: &mut Properties, at: usize, options: &Opt
         properties.set("controller.quorum.bootstrap.servers", all.join(","));
         properties.set("controller.quorum.auto.join.enable", "true");
     } else {
-        let voters = options.controller_indexes().filter(|voter| options.cluster_of(*voter) == options.cluster_of(at));
-        let voters: Vec<String> = voters.map(|at| format!("{}@{}", at + 1, address(at))).collect();
+        let voters = options
+            .controller_indexes()
+            .filter(|voter| options.cluster_of(*voter) == options.cluster_of(at));
+        let voters: Vec<String> = voters
+            .map(|at| format!("{}@{}", at + 1, address(at)))
+            .collect();
         properties.set("controller.quorum.voters", voters.join(","));
     }
     for (name, value) in [
@@ -441,7 +556,10 @@ fn set_roles_and_listeners(properties: &mut Properties, at: usize, options: &Opt
         // A follower pipelines its fetches after a response of this size. One batch per fetch is too slow to catch up
         // within the deadline that follows a degradation.
         let has_deadline = options.faults.degradations.iter().next().is_some();
-        properties.set("replica.fetch.max.bytes", if has_deadline { "2000" } else { "200" });
+        properties.set(
+            "replica.fetch.max.bytes",
+            if has_deadline { "2000" } else { "200" },
+        );
     }
 }
 
@@ -458,13 +576,20 @@ fn format_storage(
 ) -> Result<Uuid, String> {
     let ids: Vec<Uuid> = dirs.iter().map(|_| Uuid::random(rng)).collect();
     let failed = |error: std::io::Error| error.to_string();
-    let (node_id, port) = (i32::try_from(at + 1).unwrap_or(i32::MAX), Machine::controller_port(at));
+    let (node_id, port) = (
+        i32::try_from(at + 1).unwrap_or(i32::MAX),
+        Machine::controller_port(at),
+    );
     for (at, dir) in dirs.iter().enumerate() {
         let dir = Path::new(dir);
         disk.create_dir(dir).map_err(failed)?;
         let directory_id = ids[at];
         if at == 0 {
-            let endpoint = VoterEndpoint { name: "CONTROLLER".into(), host: "127.0.0.1".into(), port };
+            let endpoint = VoterEndpoint {
+                name: "CONTROLLER".into(),
+                host: "127.0.0.1".into(),
+                port,
+            };
             let voter = Voter {
                 node: NodeId(node_id),
                 directory_id,
@@ -472,12 +597,18 @@ fn format_storage(
                 min_kraft_version: 0,
                 max_kraft_version: 1,
             };
-            let voters = is_founder.then(|| Voters { voters: vec![voter] });
+            let voters = is_founder.then(|| Voters {
+                voters: vec![voter],
+            });
             let levels = raft_runtime::initial_feature_records(MetadataVersion::LATEST);
             let written = raft_runtime::write_bootstrap(disk, dir, now, &levels, voters.as_ref());
             written.map_err(|error| error.to_string())?;
         }
-        let meta = MetaProperties { cluster_id: cluster_id.into(), node_id, directory_id: Some(directory_id) };
+        let meta = MetaProperties {
+            cluster_id: cluster_id.into(),
+            node_id,
+            directory_id: Some(directory_id),
+        };
         meta.store(disk, dir).map_err(|error| error.to_string())?;
     }
     Ok(ids[0])

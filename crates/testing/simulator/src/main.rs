@@ -5,8 +5,9 @@
 use std::process::ExitCode;
 use std::time::Instant;
 use thalweg_simulator::{
-    CLUSTER_INJECTED_BUGS, Degradation, InjectedBug, MIRROR_INJECTED_BUGS, Options, SINGLE_NODE_INJECTED_BUGS,
-    STREAMS_INJECTED_BUGS, TIERED_STORAGE_INJECTED_BUGS, find_detecting_seed, run, shrink,
+    CLUSTER_INJECTED_BUGS, Degradation, InjectedBug, MIRROR_INJECTED_BUGS, Options,
+    SINGLE_NODE_INJECTED_BUGS, STREAMS_INJECTED_BUGS, TIERED_STORAGE_INJECTED_BUGS,
+    find_detecting_seed, run, shrink,
 };
 
 #[global_allocator]
@@ -47,8 +48,13 @@ impl Args {
         if self.mirror {
             return self.steps.unwrap_or(Options::DEFAULT_MIRROR_STEPS);
         }
-        let cluster_steps = Options::DEFAULT_CLUSTER_STEPS * Options::step_factor(self.nodes as usize);
-        self.steps.unwrap_or(if self.is_cluster() { cluster_steps } else { Options::DEFAULT_STEPS })
+        let cluster_steps =
+            Options::DEFAULT_CLUSTER_STEPS * Options::step_factor(self.nodes as usize);
+        self.steps.unwrap_or(if self.is_cluster() {
+            cluster_steps
+        } else {
+            Options::DEFAULT_STEPS
+        })
     }
 
     fn is_cluster(&self) -> bool {
@@ -78,8 +84,12 @@ fn parse_args() -> Result<Args, String> {
     let mut words = std::env::args().skip(1);
     while let Some(word) = words.next() {
         let mut number = || {
-            let value = words.next().ok_or_else(|| format!("{word} needs a number"))?;
-            value.parse::<u64>().map_err(|error| format!("{word} {value}: {error}"))
+            let value = words
+                .next()
+                .ok_or_else(|| format!("{word} needs a number"))?;
+            value
+                .parse::<u64>()
+                .map_err(|error| format!("{word} {value}: {error}"))
         };
         match word.as_str() {
             "--seed" => (args.first_seed, args.seed_count) = (number()?, 1),
@@ -102,31 +112,49 @@ fn parse_args() -> Result<Args, String> {
                 telemetry::init_logs(telemetry::LogFormat::Text, &levels);
             }
             _ => {
-                let kind = Degradation::ALL.into_iter().find(|kind| kind.switch() == word);
-                args.degradations.push(kind.ok_or_else(|| format!("unknown argument `{word}`; {USAGE}"))?);
+                let kind = Degradation::ALL
+                    .into_iter()
+                    .find(|kind| kind.switch() == word);
+                args.degradations
+                    .push(kind.ok_or_else(|| format!("unknown argument `{word}`; {USAGE}"))?);
             }
         }
     }
-    if args.mirror && (args.is_cluster() || args.tiered_storage || args.streams || args.disk_errors) {
-        return Err("--mirror excludes --nodes, --roles, --tiered-storage, --streams and --disk-errors".to_owned());
+    if args.mirror && (args.is_cluster() || args.tiered_storage || args.streams || args.disk_errors)
+    {
+        return Err(
+            "--mirror excludes --nodes, --roles, --tiered-storage, --streams and --disk-errors"
+                .to_owned(),
+        );
     }
-    if args.split_roles && (args.nodes > 1 || args.tiered_storage || args.streams || args.negative_controls) {
+    if args.split_roles
+        && (args.nodes > 1 || args.tiered_storage || args.streams || args.negative_controls)
+    {
         return Err(
             "--roles defines its own clusters; remove --nodes, --tiered-storage, --streams and --controls".to_owned()
         );
     }
-    if let Some(kind) =
-        args.degradations.first().filter(|_| !args.is_cluster() || args.streams || args.negative_controls)
+    if let Some(kind) = args
+        .degradations
+        .first()
+        .filter(|_| !args.is_cluster() || args.streams || args.negative_controls)
     {
-        return Err(format!("{} needs --nodes 3 or --roles, and excludes --streams and --controls", kind.switch()));
+        return Err(format!(
+            "{} needs --nodes 3 or --roles, and excludes --streams and --controls",
+            kind.switch()
+        ));
     }
     Ok(args)
 }
 
 fn main() -> ExitCode {
-    match parse_args()
-        .and_then(|args| if args.negative_controls { run_negative_controls(&args) } else { run_seeds(&args) })
-    {
+    match parse_args().and_then(|args| {
+        if args.negative_controls {
+            run_negative_controls(&args)
+        } else {
+            run_seeds(&args)
+        }
+    }) {
         Ok(()) => ExitCode::SUCCESS,
         Err(reason) => {
             eprintln!("sim: {reason}");
@@ -135,7 +163,10 @@ fn main() -> ExitCode {
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "the elapsed time is only printed and does not affect the run")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the elapsed time is only printed and does not affect the run"
+)]
 fn run_seeds(args: &Args) -> Result<(), String> {
     let started = Instant::now();
     let (mut steps, mut breaches) = (0, 0);
@@ -144,8 +175,12 @@ fn run_seeds(args: &Args) -> Result<(), String> {
         let mut options = match args.nodes {
             _ if args.mirror => Options::for_mirror(seed, args.step_count()),
             _ if args.split_roles => Options::with_split_roles(seed, args.step_count()),
-            nodes if args.tiered_storage => Options::for_tiered_storage(seed, args.step_count(), nodes as usize),
-            nodes if args.streams => Options::for_streams_app(seed, args.step_count(), nodes as usize),
+            nodes if args.tiered_storage => {
+                Options::for_tiered_storage(seed, args.step_count(), nodes as usize)
+            }
+            nodes if args.streams => {
+                Options::for_streams_app(seed, args.step_count(), nodes as usize)
+            }
             1 => Options::new(seed, args.step_count()),
             nodes => Options::for_cluster(seed, args.step_count(), nodes as usize),
         };
@@ -159,9 +194,17 @@ fn run_seeds(args: &Args) -> Result<(), String> {
         seen.add(&outcome.counts);
         if args.keep_going && outcome.violation.is_some() {
             breaches += 1;
-            println!("seed {seed}, step {}: {}", outcome.executed_steps, outcome.violation.unwrap_or_default());
+            println!(
+                "seed {seed}, step {}: {}",
+                outcome.executed_steps,
+                outcome.violation.unwrap_or_default()
+            );
         } else if outcome.violation.is_some() {
-            let (options, outcome) = if args.no_shrink { (options, outcome) } else { shrink(&options, outcome) };
+            let (options, outcome) = if args.no_shrink {
+                (options, outcome)
+            } else {
+                shrink(&options, outcome)
+            };
             println!("{}{}", outcome.trace, outcome.logs);
             println!(
                 "seed {seed}: steps {}, clients {:#011b}, {:?}",
@@ -181,14 +224,24 @@ fn run_seeds(args: &Args) -> Result<(), String> {
     }
     let elapsed_secs = started.elapsed().as_secs_f64();
     let rate = steps as f64 / elapsed_secs.max(1e-9);
-    println!("{} seeds, {steps} steps, {elapsed_secs:.1} s, {rate:.0} steps/s", args.seed_count);
+    println!(
+        "{} seeds, {steps} steps, {elapsed_secs:.1} s, {rate:.0} steps/s",
+        args.seed_count
+    );
     println!("{seen:?}");
     if args.is_cluster() {
-        thalweg_simulator::ALL_SCENARIOS
-            .iter()
-            .for_each(|branch| println!("{:>9} times {branch:?}", seen.scenario_counts.count(*branch)));
+        thalweg_simulator::ALL_SCENARIOS.iter().for_each(|branch| {
+            println!(
+                "{:>9} times {branch:?}",
+                seen.scenario_counts.count(*branch)
+            )
+        });
     }
-    if breaches == 0 { Ok(()) } else { Err(format!("{breaches} of {} seeds failed", args.seed_count)) }
+    if breaches == 0 {
+        Ok(())
+    } else {
+        Err(format!("{breaches} of {} seeds failed", args.seed_count))
+    }
 }
 
 fn run_negative_controls(args: &Args) -> Result<(), String> {
@@ -200,12 +253,16 @@ fn run_negative_controls(args: &Args) -> Result<(), String> {
         _ => &CLUSTER_INJECTED_BUGS,
     };
     let mut missed = Vec::new();
-    for control in controls
-        .iter()
-        .copied()
-        .filter(|control| args.control.as_ref().is_none_or(|name| format!("{control:?}") == *name))
-    {
-        match find_detecting_seed(control, args.first_seed..args.first_seed + args.seed_count, args.step_count()) {
+    for control in controls.iter().copied().filter(|control| {
+        args.control
+            .as_ref()
+            .is_none_or(|name| format!("{control:?}") == *name)
+    }) {
+        match find_detecting_seed(
+            control,
+            args.first_seed..args.first_seed + args.seed_count,
+            args.step_count(),
+        ) {
             Some((seed, outcome)) => {
                 println!(
                     "{control:?}: seed {seed}, step {}: {}",
@@ -213,8 +270,15 @@ fn run_negative_controls(args: &Args) -> Result<(), String> {
                     outcome.violation.unwrap_or_default()
                 );
             }
-            None => missed.push(format!("{control:?} was not caught within {} seeds", args.seed_count)),
+            None => missed.push(format!(
+                "{control:?} was not caught within {} seeds",
+                args.seed_count
+            )),
         }
     }
-    if missed.is_empty() { Ok(()) } else { Err(missed.join("; ")) }
+    if missed.is_empty() {
+        Ok(())
+    } else {
+        Err(missed.join("; "))
+    }
 }

@@ -256,7 +256,11 @@ pub struct EventCounts {
 impl EventCounts {
     /// Adds the counts of another run.
     pub fn add(&mut self, other: &EventCounts) {
-        for (sum, more) in self.counters_mut().into_iter().zip((*other).clone().counters_mut()) {
+        for (sum, more) in self
+            .counters_mut()
+            .into_iter()
+            .zip((*other).clone().counters_mut())
+        {
             *sum += *more;
         }
         self.scenario_counts.add(&other.scenario_counts);
@@ -294,7 +298,10 @@ impl EventCounts {
 impl ExpectedStateModel {
     /// Creates the model for a run with `nodes` nodes.
     pub(crate) fn new(nodes: usize) -> ExpectedStateModel {
-        ExpectedStateModel { is_replicated: nodes > 1, ..ExpectedStateModel::default() }
+        ExpectedStateModel {
+            is_replicated: nodes > 1,
+            ..ExpectedStateModel::default()
+        }
     }
 
     /// Records an invariant violation, unless one has already been recorded. Does nothing after disk corruption,
@@ -338,8 +345,13 @@ impl ExpectedStateModel {
     }
 
     /// Returns the damage that a response for partition `key`, which arrives at `now`, may contain.
-    pub(crate) fn damage_in_response(&self, key: PartitionKey, now: MonotonicTime) -> Option<ReplicaDamage> {
-        self.damage.filter(|damage| damage.may_reach_consumer(key, now))
+    pub(crate) fn damage_in_response(
+        &self,
+        key: PartitionKey,
+        now: MonotonicTime,
+    ) -> Option<ReplicaDamage> {
+        self.damage
+            .filter(|damage| damage.may_reach_consumer(key, now))
     }
 
     /// Returns a new unique record value.
@@ -350,7 +362,9 @@ impl ExpectedStateModel {
 
     pub(crate) fn log_model_mut(&mut self, key: PartitionKey) -> &mut LogModel {
         let (is_damaged, is_replicated) = (self.is_corrupt, self.is_replicated);
-        self.logs.entry(key).or_insert_with(|| LogModel::new(is_damaged, is_replicated))
+        self.logs
+            .entry(key)
+            .or_insert_with(|| LogModel::new(is_damaged, is_replicated))
     }
 
     /// Checks the offsets that a node holds internally for each partition. Called after a simulation step.
@@ -362,7 +376,9 @@ impl ExpectedStateModel {
             self.check_offset_order(view);
             // Skip internal topics and repartition topics. A streams application deletes records from its repartition
             // topics without the simulator knowing.
-            if metadata::is_internal_topic(&view.partition.topic) || view.partition.topic.ends_with("-repartition") {
+            if metadata::is_internal_topic(&view.partition.topic)
+                || view.partition.topic.ends_with("-repartition")
+            {
                 continue;
             }
             let key = (view.topic_id, view.partition.partition.0);
@@ -371,7 +387,9 @@ impl ExpectedStateModel {
             }
             let log = self.log_model_mut(key);
             let found = log.check_node_offsets(view.log_start.0, view.high_watermark.0);
-            self.record_if_violation(found.map_err(|reason| format!("{}: {reason}", view.partition)));
+            self.record_if_violation(
+                found.map_err(|reason| format!("{}: {reason}", view.partition)),
+            );
         }
     }
 
@@ -382,34 +400,52 @@ impl ExpectedStateModel {
     }
 
     pub(crate) fn check_offset_order(&mut self, view: &PartitionView) {
-        let PartitionView { log_start, last_stable_offset, high_watermark, log_end, recovery_point, .. } = view;
+        let PartitionView {
+            log_start,
+            last_stable_offset,
+            high_watermark,
+            log_end,
+            recovery_point,
+            ..
+        } = view;
         let in_order = log_start <= last_stable_offset
             && last_stable_offset <= high_watermark
             && high_watermark <= log_end
             && recovery_point <= log_end;
         if !in_order {
-            self.record_violation(format!("log start <= LSO <= HW <= LEO does not hold: {view:?}"));
+            self.record_violation(format!(
+                "log start <= LSO <= HW <= LEO does not hold: {view:?}"
+            ));
         }
     }
 
     /// Checks the state that one cluster node reports for its replicas and for the metadata quorum. Called after a
     /// simulation step.
-    pub(crate) fn check_replicas(&mut self, at: usize, views: &[PartitionView], quorum: &raft_runtime::QuorumStatus) {
+    pub(crate) fn check_replicas(
+        &mut self,
+        at: usize,
+        views: &[PartitionView],
+        quorum: &raft_runtime::QuorumStatus,
+    ) {
         self.scenario_detector.observe_quorum(at, quorum);
         let found = self.replicas.check_quorum(at, quorum);
         self.record_if_violation(found);
         for view in views.iter().filter(|view| !view.is_offline) {
             self.check_offset_order(view);
             let key = (view.topic_id, view.partition.partition.0);
-            if let Some(log) =
-                self.logs.get_mut(&key).filter(|_| self.scenario_detector.was_fully_truncated(at, key, view))
+            if let Some(log) = self
+                .logs
+                .get_mut(&key)
+                .filter(|_| self.scenario_detector.was_fully_truncated(at, key, view))
             {
                 log.full_truncation_offset = log.full_truncation_offset.max(view.log_start.0);
             }
             self.scenario_detector.observe_replica(at, key, view);
             let confirmed = self.logs.get(&key).map_or(0, LogModel::acked_end_offset);
             let found = self.replicas.check_partition(at, key, view, confirmed);
-            self.record_if_violation(found.map_err(|reason| format!("{}: {reason}", view.partition)));
+            self.record_if_violation(
+                found.map_err(|reason| format!("{}: {reason}", view.partition)),
+            );
             if view.is_local_leader && view.leader_epoch.0 == self.replicas.leader_epoch(key) {
                 self.record_if_violation(self.groups.check_against_log_end(
                     &view.partition.topic,
@@ -418,7 +454,8 @@ impl ExpectedStateModel {
                 ));
             }
         }
-        (self.event_counts.controllers, self.event_counts.leaders) = self.replicas.election_counts();
+        (self.event_counts.controllers, self.event_counts.leaders) =
+            self.replicas.election_counts();
         self.event_counts.scenario_counts = self.scenario_detector.counts;
     }
 
@@ -432,15 +469,27 @@ impl ExpectedStateModel {
         snapshot_end: Offset,
     ) {
         let has_truncated = self.committed.check_quorum(node, quorum, snapshot_end);
-        self.scenario_detector.counts.record_if(has_truncated == Ok(true), RiskyScenario::MetadataLogTruncated);
+        self.scenario_detector.counts.record_if(
+            has_truncated == Ok(true),
+            RiskyScenario::MetadataLogTruncated,
+        );
         self.record_if_violation(has_truncated.map(drop));
         for view in views.iter().filter(|view| !view.is_offline) {
             // A replica that copied an already compacted log does not know the leader epochs of the offsets that
             // compaction removed.
-            let Some(epoch) = view.committed_epoch.filter(|_| !is_compacted(&view.partition.topic)) else { continue };
+            let Some(epoch) = view
+                .committed_epoch
+                .filter(|_| !is_compacted(&view.partition.topic))
+            else {
+                continue;
+            };
             let key = (view.topic_id, view.partition.partition.0);
-            let found = self.committed.check_replica(key, view.high_watermark, epoch);
-            self.record_if_violation(found.map_err(|reason| format!("{} on node {node}: {reason}", view.partition)));
+            let found = self
+                .committed
+                .check_replica(key, view.high_watermark, epoch);
+            self.record_if_violation(
+                found.map_err(|reason| format!("{} on node {node}: {reason}", view.partition)),
+            );
         }
     }
 
@@ -453,34 +502,56 @@ impl ExpectedStateModel {
         views: &[PartitionView],
         new_disk: Option<Uuid>,
     ) {
-        let found = self.candidates.check_metadata(at, &node.metadata(), node.quorum_status().high_watermark);
+        let found = self.candidates.check_metadata(
+            at,
+            &node.metadata(),
+            node.quorum_status().high_watermark,
+        );
         self.record_if_violation(found);
         if let Some(damage) = &mut self.damage {
             damage.is_undetected &= self.candidates.is_candidate(damage.machine, damage.key);
         }
         for view in views.iter().filter(|view| !view.is_offline) {
             let key = (view.topic_id, view.partition.partition.0);
-            let is_damage_unknown = self.damage.is_some_and(|damage| damage.is_undetected && damage.affects(at, key));
-            let found = self.candidates.check_replica(at, view, new_disk, is_damage_unknown);
-            self.record_if_violation(found.map_err(|reason| format!("{}: {reason}", view.partition)));
+            let is_damage_unknown = self
+                .damage
+                .is_some_and(|damage| damage.is_undetected && damage.affects(at, key));
+            let found = self
+                .candidates
+                .check_replica(at, view, new_disk, is_damage_unknown);
+            self.record_if_violation(
+                found.map_err(|reason| format!("{}: {reason}", view.partition)),
+            );
         }
     }
 
     /// Checks that acknowledged records are on enough disks. Call after checking all nodes.
     pub(crate) fn check_acked_durability(&mut self) {
         let mut logs = self.logs.iter();
-        let found =
-            logs.try_for_each(|(key, log)| self.candidates.check_acked_durability(*key, log.acked_end_offset()));
+        let found = logs.try_for_each(|(key, log)| {
+            self.candidates
+                .check_acked_durability(*key, log.acked_end_offset())
+        });
         self.record_if_violation(found);
     }
 
     /// Checks that the share group has not skipped any record of a partition before `end`.
-    pub(crate) fn check_share_progress(&mut self, key: PartitionKey, end: i64) -> Result<(), String> {
+    pub(crate) fn check_share_progress(
+        &mut self,
+        key: PartitionKey,
+        end: i64,
+    ) -> Result<(), String> {
         let log = self.log_model_mut(key);
         // Skip the check if the topic has a retention limit. Its log start offset is then unreliable, because segments
         // deleted by retention may reappear after a crash.
-        let start = if log.has_retention { end } else { log.log_start().max(log.delete_records_offset) };
-        self.share_group.check_completed(key, start..end).map_err(|reason| format!("{key:?}: {reason}"))
+        let start = if log.has_retention {
+            end
+        } else {
+            log.log_start().max(log.delete_records_offset)
+        };
+        self.share_group
+            .check_completed(key, start..end)
+            .map_err(|reason| format!("{key:?}: {reason}"))
     }
 
     /// Records a power loss: data that was only in the page cache may be lost.

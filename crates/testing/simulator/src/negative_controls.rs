@@ -125,13 +125,20 @@ pub const MIRROR_INJECTED_BUGS: [InjectedBug; 1] = [InjectedBug::FailoverKeepsAl
 impl InjectedBug {
     /// Returns the number of nodes needed to detect this injected bug.
     pub(crate) fn required_node_count(self) -> usize {
-        if CLUSTER_INJECTED_BUGS.contains(&self) { 3 } else { 1 }
+        if CLUSTER_INJECTED_BUGS.contains(&self) {
+            3
+        } else {
+            1
+        }
     }
 
     /// Returns the faults to inject into the object store until the run's final phase.
     pub(crate) fn store_faults(control: Option<InjectedBug>) -> StoreFaults {
         match control {
-            Some(InjectedBug::UploadsNotPersisted) => StoreFaults { lost_write_percent: 20, ..StoreFaults::default() },
+            Some(InjectedBug::UploadsNotPersisted) => StoreFaults {
+                lost_write_percent: 20,
+                ..StoreFaults::default()
+            },
             _ => StoreFaults {
                 reject_percent: 10,
                 lost_response_percent: 5,
@@ -150,10 +157,15 @@ impl InjectedBug {
         }
         let read = FetchRequest::decode(&mut Reader::new(&request.body), request.version);
         let mut fetch = read.expect("the Fetch request should decode");
-        for partition in fetch.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+        for partition in fetch
+            .topics
+            .iter_mut()
+            .flat_map(|topic| &mut topic.partitions)
+        {
             partition.last_fetched_epoch = -1;
         }
-        PeerRequest::new(&fetch, request.version, request.timeout).expect("the modified Fetch request should encode")
+        PeerRequest::new(&fetch, request.version, request.timeout)
+            .expect("the modified Fetch request should encode")
     }
 
     /// Returns how this injected bug makes the disk fake syncs, if at all.
@@ -170,19 +182,33 @@ impl InjectedBug {
     pub(crate) fn disabled_checks(self) -> DisabledSafetyChecks {
         DisabledSafetyChecks {
             logs: partition_log::DisabledSafetyChecks {
-                skip_index_rebuild: types::NegativeControl::new(self == InjectedBug::IndexNotRebuilt),
-                skip_torn_tail_truncation: types::NegativeControl::new(self == InjectedBug::TornTailAccepted),
-                skip_producer_replay: types::NegativeControl::new(self == InjectedBug::ProducerStateNotRebuilt),
+                skip_index_rebuild: types::NegativeControl::new(
+                    self == InjectedBug::IndexNotRebuilt,
+                ),
+                skip_torn_tail_truncation: types::NegativeControl::new(
+                    self == InjectedBug::TornTailAccepted,
+                ),
+                skip_producer_replay: types::NegativeControl::new(
+                    self == InjectedBug::ProducerStateNotRebuilt,
+                ),
                 skip_aborted_record_check: types::NegativeControl::new(
                     self == InjectedBug::AbortedCompactedAsCommitted,
                 ),
             },
             replicas: replication::DisabledSafetyChecks {
-                skip_pending_isr_members: types::NegativeControl::new(self == InjectedBug::PendingIsrIgnored),
-                skip_catch_up_before_join: types::NegativeControl::new(self == InjectedBug::IsrJoinedTooEarly),
-                skip_durable_high_watermark: types::NegativeControl::new(self == InjectedBug::FollowerAcksBeforeSync),
+                skip_pending_isr_members: types::NegativeControl::new(
+                    self == InjectedBug::PendingIsrIgnored,
+                ),
+                skip_catch_up_before_join: types::NegativeControl::new(
+                    self == InjectedBug::IsrJoinedTooEarly,
+                ),
+                skip_durable_high_watermark: types::NegativeControl::new(
+                    self == InjectedBug::FollowerAcksBeforeSync,
+                ),
             },
-            allow_unsafe_replica_recreate: types::NegativeControl::new(self == InjectedBug::WipedReplicaLeads),
+            allow_unsafe_replica_recreate: types::NegativeControl::new(
+                self == InjectedBug::WipedReplicaLeads,
+            ),
         }
     }
 }

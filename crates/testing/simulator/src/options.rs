@@ -10,7 +10,8 @@ use types::SeededRng;
 ///
 /// The seed selects the layout, and other options depend on the seed modulo 2, 3, 4 or 8. There are five layouts
 /// because 5 is coprime to those numbers, so every layout occurs in combination with each of those options.
-const CLUSTER_LAYOUTS: [(usize, usize, usize); 5] = [(3, 0, 3), (3, 0, 1), (2, 1, 0), (2, 1, 2), (1, 2, 1)];
+const CLUSTER_LAYOUTS: [(usize, usize, usize); 5] =
+    [(3, 0, 3), (3, 0, 1), (2, 1, 0), (2, 1, 2), (1, 2, 1)];
 
 /// The largest cluster in which every node is a controller and holds a replica of every static topic.
 const SMALL_CLUSTER_NODES_MAX: usize = 5;
@@ -74,7 +75,9 @@ impl Degradations {
 
     /// Returns the members of the set.
     pub fn iter(self) -> impl Iterator<Item = Degradation> {
-        Degradation::ALL.into_iter().filter(move |kind| self.contains(*kind))
+        Degradation::ALL
+            .into_iter()
+            .filter(move |kind| self.contains(*kind))
     }
 
     /// Returns the set without `kind`.
@@ -86,7 +89,9 @@ impl Degradations {
 impl FromIterator<Degradation> for Degradations {
     fn from_iter<T: IntoIterator<Item = Degradation>>(kinds: T) -> Self {
         let mut set = Degradations::default();
-        kinds.into_iter().for_each(|kind| set.0[kind as usize] = true);
+        kinds
+            .into_iter()
+            .for_each(|kind| set.0[kind as usize] = true);
         set
     }
 }
@@ -201,14 +206,29 @@ impl Options {
     /// of them as controllers.
     #[must_use]
     pub fn for_cluster(seed: u64, steps: u64, nodes: usize) -> Options {
-        let clients = if seed % 8 == 3 { u32::MAX } else { enabled_clients_mask(0) };
+        let clients = if seed % 8 == 3 {
+            u32::MAX
+        } else {
+            enabled_clients_mask(0)
+        };
         let controllers = if seed % 5 < 3 { 3 } else { 5 };
-        let broker_only_nodes = if nodes > SMALL_CLUSTER_NODES_MAX { nodes - controllers } else { 0 };
-        let mut options = Options { nodes, broker_only_nodes, clients, ..Options::new(seed, steps) };
+        let broker_only_nodes = if nodes > SMALL_CLUSTER_NODES_MAX {
+            nodes - controllers
+        } else {
+            0
+        };
+        let mut options = Options {
+            nodes,
+            broker_only_nodes,
+            clients,
+            ..Options::new(seed, steps)
+        };
         (options.faults.bit_flips, options.faults.missing_log_dirs) = (false, false);
         let mut rng = subsystem_rng(seed, RngSubsystem::Degradations);
-        options.faults.degradations =
-            Degradation::ALL.into_iter().filter(|_| rng.below(RUNS_PER_DEGRADATION) == 0).collect();
+        options.faults.degradations = Degradation::ALL
+            .into_iter()
+            .filter(|_| rng.below(RUNS_PER_DEGRADATION) == 0)
+            .collect();
         options
     }
 
@@ -226,17 +246,31 @@ impl Options {
         let (broker_only_nodes, both, controller_only_nodes) =
             CLUSTER_LAYOUTS[(seed % CLUSTER_LAYOUTS.len() as u64) as usize];
         let nodes = broker_only_nodes + both + controller_only_nodes;
-        Options { broker_only_nodes, controller_only_nodes, ..Options::for_cluster(seed, steps, nodes) }
+        Options {
+            broker_only_nodes,
+            controller_only_nodes,
+            ..Options::for_cluster(seed, steps, nodes)
+        }
     }
 
     /// Returns the options for a run with tiered storage. Faults that permanently damage a disk are disabled; they are
     /// only tested without tiered storage.
     #[must_use]
     pub fn for_tiered_storage(seed: u64, steps: u64, nodes: usize) -> Options {
-        let options = if nodes == 1 { Options::new(seed, steps) } else { Options::for_cluster(seed, steps, nodes) };
-        let mut options = Options { tiered_storage: true, ..options };
+        let options = if nodes == 1 {
+            Options::new(seed, steps)
+        } else {
+            Options::for_cluster(seed, steps, nodes)
+        };
+        let mut options = Options {
+            tiered_storage: true,
+            ..options
+        };
         (options.faults.bit_flips, options.faults.missing_log_dirs) = (false, false);
-        options.faults.degradations = options.faults.degradations.without(Degradation::CorruptReplicas);
+        options.faults.degradations = options
+            .faults
+            .degradations
+            .without(Degradation::CorruptReplicas);
         // Replicas of tiered topics cannot be moved between log dirs.
         options.clients &= !(1 << REPLICA_MOVER_CLIENT_INDEX);
         options
@@ -245,26 +279,47 @@ impl Options {
     /// Returns the options for a run with a streams application instead of the simulated clients.
     #[must_use]
     pub fn for_streams_app(seed: u64, steps: u64, nodes: usize) -> Options {
-        Options { streams: true, clients: 0, ..Options::for_cluster(seed, steps, nodes) }.with_degradations([])
+        Options {
+            streams: true,
+            clients: 0,
+            ..Options::for_cluster(seed, steps, nodes)
+        }
+        .with_degradations([])
     }
 
     /// Returns the options for a run with two clusters and a mirror, which has its own clients and no disk errors.
     #[must_use]
     pub fn for_mirror(seed: u64, steps: u64) -> Options {
-        let mut options = Options::for_cluster(seed, steps, MIRROR_CLUSTER_NODES).with_degradations([]);
+        let mut options =
+            Options::for_cluster(seed, steps, MIRROR_CLUSTER_NODES).with_degradations([]);
         options.faults.disk_errors = false;
-        Options { mirror: true, nodes: 2 * MIRROR_CLUSTER_NODES, clients: 0, ..options }
+        Options {
+            mirror: true,
+            nodes: 2 * MIRROR_CLUSTER_NODES,
+            clients: 0,
+            ..options
+        }
     }
 
     /// Returns the indexes of the machines of each cluster.
     pub(crate) fn clusters(&self) -> impl Iterator<Item = Range<usize>> {
-        let size = if self.mirror { MIRROR_CLUSTER_NODES } else { self.nodes };
-        (0..self.nodes).step_by(size).map(move |first| first..first + size)
+        let size = if self.mirror {
+            MIRROR_CLUSTER_NODES
+        } else {
+            self.nodes
+        };
+        (0..self.nodes)
+            .step_by(size)
+            .map(move |first| first..first + size)
     }
 
     /// Returns the number of the cluster that machine `at` belongs to.
     pub(crate) fn cluster_of(&self, at: usize) -> usize {
-        if self.mirror { at / MIRROR_CLUSTER_NODES } else { 0 }
+        if self.mirror {
+            at / MIRROR_CLUSTER_NODES
+        } else {
+            0
+        }
     }
 
     /// Returns the indexes of the machines that run a broker.
@@ -287,7 +342,11 @@ impl Options {
     /// Returns the number of partition changes that the controller computes at a time. In every seventh cluster run it
     /// is so low that a failover takes several batches.
     pub(crate) fn partition_changes_per_batch(&self) -> usize {
-        if self.nodes > 1 && self.seed % 7 == 6 { 3 } else { server::PARTITION_CHANGES_PER_BATCH }
+        if self.nodes > 1 && self.seed % 7 == 6 {
+            3
+        } else {
+            server::PARTITION_CHANGES_PER_BATCH
+        }
     }
 
     /// Returns the indexes of the machines that run a controller.
@@ -323,14 +382,19 @@ impl Options {
     pub(crate) fn has_disk_wipes(&self) -> bool {
         self.has_dynamic_quorum()
             && self.seed % 2 == 1
-            && !self.faults.degradations.contains(Degradation::CorruptReplicas)
+            && !self
+                .faults
+                .degradations
+                .contains(Degradation::CorruptReplicas)
     }
 }
 
 /// Returns the bitmask of enabled clients. The share group is slow to consume all its records, so it only takes part in
 /// every fourth single-node run and every eighth cluster run.
 fn enabled_clients_mask(seed: u64) -> u32 {
-    let sharers = SHARE_CLIENTS.into_iter().fold(0, |mask, client| mask | 1 << client);
+    let sharers = SHARE_CLIENTS
+        .into_iter()
+        .fold(0, |mask, client| mask | 1 << client);
     if seed % 4 == 3 { u32::MAX } else { !sharers }
 }
 

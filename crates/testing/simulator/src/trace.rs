@@ -19,7 +19,11 @@ pub(crate) struct Trace {
 
 impl Trace {
     pub(crate) fn new() -> Trace {
-        Trace { hash: 0xcbf2_9ce4_8422_2325, step: 0, recent_events: VecDeque::with_capacity(MAX_RECENT_EVENTS) }
+        Trace {
+            hash: 0xcbf2_9ce4_8422_2325,
+            step: 0,
+            recent_events: VecDeque::with_capacity(MAX_RECENT_EVENTS),
+        }
     }
 
     /// Starts a new step.
@@ -68,7 +72,10 @@ impl Trace {
     pub(crate) fn format_recent(&self) -> String {
         let mut text = String::new();
         for (step, name, numbers) in &self.recent_events {
-            let last = numbers.iter().rposition(|number| *number != 0).map_or(0, |at| at + 1);
+            let last = numbers
+                .iter()
+                .rposition(|number| *number != 0)
+                .map_or(0, |at| at + 1);
             let written = writeln!(text, "{step:>7}  {name} {:?}", &numbers[..last]);
             written.expect("writing to a string cannot fail");
         }

@@ -16,8 +16,8 @@ mod txn_topic;
 use crate::application::SimStreamsApplication;
 use crate::client_connections::ClientConnections;
 use crate::clients::{
-    Admin, Client, Consumer, Member, Producer, ReadCommittedConsumer, SimOffsetCommitter, SimReplicaMover,
-    SimShareConsumer, SimTxnProducer, TXN_TOPIC_CLIENT_INDEXES,
+    Admin, Client, Consumer, Member, Producer, ReadCommittedConsumer, SimOffsetCommitter,
+    SimReplicaMover, SimShareConsumer, SimTxnProducer, TXN_TOPIC_CLIENT_INDEXES,
 };
 use crate::clock::SimClock;
 use crate::connection::SimConnection;
@@ -25,7 +25,9 @@ use crate::machine::Machine;
 use crate::machine::peers::{SimNetwork, StandaloneNetwork};
 use crate::model::{EventCounts, ExpectedStateModel, PartitionKey};
 use crate::negative_controls::InjectedBug;
-use crate::options::{Options, REPLICA_MOVER_CLIENT_INDEX, RngSubsystem, SHARE_CLIENTS, instance_rng, subsystem_rng};
+use crate::options::{
+    Options, REPLICA_MOVER_CLIENT_INDEX, RngSubsystem, SHARE_CLIENTS, instance_rng, subsystem_rng,
+};
 use crate::trace::Trace;
 use observations::{AffectedNodes, NodeObservation, NodeObservations};
 use remote_storage::FaultyMemStore;
@@ -111,7 +113,10 @@ struct Simulation {
 /// Panics if the tokio runtime, which uses neither sockets nor threads, cannot be created.
 #[must_use]
 pub fn run(options: &Options) -> RunOutcome {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .start_paused(true)
+        .build();
     let runtime = runtime.expect("the runtime should build");
     let mut world = match Simulation::new(options) {
         Ok(world) => world,
@@ -133,23 +138,37 @@ pub fn run(options: &Options) -> RunOutcome {
     }));
     if let Err(panic) = ran {
         let message = panic.downcast_ref::<String>().cloned();
-        let message =
-            message.or_else(|| panic.downcast_ref::<&str>().map(|message| (*message).to_owned())).unwrap_or_default();
-        world.model.force_record_violation(format!("the node violated an internal invariant: {message}"));
+        let message = message
+            .or_else(|| {
+                panic
+                    .downcast_ref::<&str>()
+                    .map(|message| (*message).to_owned())
+            })
+            .unwrap_or_default();
+        world.model.force_record_violation(format!(
+            "the node violated an internal invariant: {message}"
+        ));
     }
-    world.model.event_counts.reappended_record_partitions =
-        world.model.logs.values().filter(|log| log.has_reappended_deleted_record).count() as u64;
+    world.model.event_counts.reappended_record_partitions = world
+        .model
+        .logs
+        .values()
+        .filter(|log| log.has_reappended_deleted_record)
+        .count() as u64;
     let outcome = RunOutcome {
         seed: options.seed,
         executed_steps: world.trace.step_count(),
         hash: world.trace.hash(),
         violation: world.model.first_violation().map(str::to_owned),
         trace: world.trace.format_recent(),
-        logs: options.logs.as_deref().map_or_else(String::new, |partition| {
-            world.model.scenario_detector.format_quorum_log()
-                + &world.replica_changes.text
-                + &world.format_logs(partition)
-        }),
+        logs: options
+            .logs
+            .as_deref()
+            .map_or_else(String::new, |partition| {
+                world.model.scenario_detector.format_quorum_log()
+                    + &world.replica_changes.text
+                    + &world.format_logs(partition)
+            }),
         counts: world.model.event_counts,
     };
     // Futures hold timers, which must be dropped inside the runtime.
@@ -176,7 +195,10 @@ fn create_clients(options: &Options) -> Vec<Box<dyn Client>> {
         all.push(Box::new(SimTxnProducer::new(number, rng(number))));
     }
     all.push(Box::new(ReadCommittedConsumer::new(reader, rng(reader))));
-    all.push(Box::new(SimReplicaMover::new(options, rng(REPLICA_MOVER_CLIENT_INDEX))));
+    all.push(Box::new(SimReplicaMover::new(
+        options,
+        rng(REPLICA_MOVER_CLIENT_INDEX),
+    )));
     for number in SHARE_CLIENTS {
         all.push(Box::new(SimShareConsumer::new(number, rng(number))));
     }
@@ -188,7 +210,8 @@ impl Simulation {
         let clock = SimClock::default();
         let peer_network = SimNetwork::new(options.control);
         let store = options.tiered_storage.then(|| {
-            let store = FaultyMemStore::new(subsystem_rng(options.seed, RngSubsystem::Store).next_u64());
+            let store =
+                FaultyMemStore::new(subsystem_rng(options.seed, RngSubsystem::Store).next_u64());
             store.set_faults(InjectedBug::store_faults(options.control));
             store
         });
@@ -214,9 +237,14 @@ impl Simulation {
         let machines = machines.collect::<Result<Vec<_>, String>>()?;
         let clients = create_clients(options);
         Ok(Simulation {
-            connections: clients.iter().map(|_| ClientConnections::default()).collect(),
+            connections: clients
+                .iter()
+                .map(|_| ClientConnections::default())
+                .collect(),
             clients,
-            application: options.streams.then(|| SimStreamsApplication::new(options, &peer_network)),
+            application: options
+                .streams
+                .then(|| SimStreamsApplication::new(options, &peer_network)),
             mirror: mirror::MirrorRun::new(options),
             machines,
             peer_network,
@@ -301,11 +329,17 @@ impl Simulation {
             return self.step_with_mirror().await;
         }
         let is_slow = self.is_cluster() || self.options.streams;
-        let steps_per_fault =
-            if is_slow { CLUSTER_STEPS_PER_FAULT[self.options.seed as usize % 4] } else { STEPS_PER_FAULT };
+        let steps_per_fault = if is_slow {
+            CLUSTER_STEPS_PER_FAULT[self.options.seed as usize % 4]
+        } else {
+            STEPS_PER_FAULT
+        };
         let mut affected = AffectedNodes::All;
         if self.may_inject_faults()
-            && self.scheduler_rng.below(steps_per_fault * Options::step_factor(self.options.nodes)) == 0
+            && self
+                .scheduler_rng
+                .below(steps_per_fault * Options::step_factor(self.options.nodes))
+                == 0
         {
             self.inject_random_fault().await;
         } else if let Some(action) = self.choose_action() {
@@ -319,7 +353,11 @@ impl Simulation {
     /// Advances simulated time, usually by a small amount. Cluster runs rarely use large jumps, because a large jump
     /// makes the nodes appear unresponsive to each other.
     async fn advance_time(&mut self) {
-        let kinds = if self.is_cluster() || self.options.streams { 600 } else { 40 };
+        let kinds = if self.is_cluster() || self.options.streams {
+            600
+        } else {
+            40
+        };
         let millis = match self.time.below(kinds) {
             // A sample of a mirror's source takes tens of round trips, which must fit between two faults.
             _ if self.options.mirror => 1 + self.time.below(4),
@@ -331,7 +369,8 @@ impl Simulation {
     }
 
     async fn advance_by(&mut self, millis: u64) {
-        self.trace.record("advance", [millis.cast_signed(), 0, 0, 0]);
+        self.trace
+            .record("advance", [millis.cast_signed(), 0, 0, 0]);
         self.clock.advance(millis);
         tokio::time::advance(Duration::from_millis(millis)).await;
     }
@@ -340,7 +379,8 @@ impl Simulation {
     fn apply_power_losses(&mut self) {
         for at in 0..self.machines.len() {
             if let Some(left) = self.machines[at].disk.take_crashed_disk() {
-                self.trace.record("power loss during step", [at as i64, 0, 0, 0]);
+                self.trace
+                    .record("power loss during step", [at as i64, 0, 0, 0]);
                 self.inject_power_loss(at, left);
             }
         }
@@ -360,16 +400,32 @@ impl Simulation {
     /// `is_due` is set.
     fn check_node(&mut self, at: usize, is_due: bool) {
         let machine = &self.machines[at];
-        let Some((node, observation)) = machine.node.as_ref().zip(self.observations.for_machine(at)) else { return };
-        let NodeObservation { partition_views, quorum, snapshot_end, .. } = observation;
+        let Some((node, observation)) =
+            machine.node.as_ref().zip(self.observations.for_machine(at))
+        else {
+            return;
+        };
+        let NodeObservation {
+            partition_views,
+            quorum,
+            snapshot_end,
+            ..
+        } = observation;
         if let Some(named) = &self.options.logs {
-            self.replica_changes.record_changes(named, self.trace.step_count(), at, partition_views);
+            self.replica_changes.record_changes(
+                named,
+                self.trace.step_count(),
+                at,
+                partition_views,
+            );
         }
         match self.machines.len() {
             1 => self.model.check_node_state(partition_views),
             _ if !is_due => {}
             // The other checks assume one cluster, whose committed records are never truncated.
-            _ if self.options.mirror => partition_views.iter().for_each(|view| self.model.check_offset_order(view)),
+            _ if self.options.mirror => partition_views
+                .iter()
+                .for_each(|view| self.model.check_offset_order(view)),
             _ => {
                 self.model.check_replicas(at, partition_views, quorum);
                 self.model.check_committed(
@@ -384,25 +440,33 @@ impl Simulation {
                     partition_views,
                     machine.was_wiped.then_some(machine.directory),
                 );
-                self.model.scenario_detector.observe_metadata(at, node.metadata());
+                self.model
+                    .scenario_detector
+                    .observe_metadata(at, node.metadata());
             }
         }
         let is_damaged = |view: &server::PartitionView| {
-            self.model.damage.is_some_and(|damage| damage.affects(at, (view.topic_id, view.partition.partition.0)))
+            self.model.damage.is_some_and(|damage| {
+                damage.affects(at, (view.topic_id, view.partition.partition.0))
+            })
         };
-        let is_offline = partition_views.iter().any(|view| view.is_offline && !is_damaged(view));
+        let is_offline = partition_views
+            .iter()
+            .any(|view| view.is_offline && !is_damaged(view));
         if is_offline {
             self.model.event_counts.offline = 1;
         }
         if let Some(reason) = node.halt_reason() {
-            self.model.force_record_violation(format!("node {} halted: {reason}", at + 1));
+            self.model
+                .force_record_violation(format!("node {} halted: {reason}", at + 1));
         }
         let failed = node.failure_reason();
         let is_excused = machine.disk.faults_triggered() > 0 && self.episodes.full_disk != Some(at);
         if (is_offline || failed.is_some()) && !is_excused {
             let node = at + 1;
-            self.model
-                .record_violation(format!("a log dir of node {node} is offline without a disk error: {failed:?}"));
+            self.model.record_violation(format!(
+                "a log dir of node {node} is offline without a disk error: {failed:?}"
+            ));
         }
     }
 }

@@ -29,16 +29,24 @@ const SNAPSHOT_END: Offset = Offset(20);
 #[test]
 fn max_forward_jump_is_remembered_after_clock_is_set_back() {
     let mut jumps = ClockJumps::default();
-    [-20, 30, 0, -40].into_iter().for_each(|skew| jumps.record(skew..=skew));
-    let gained: Vec<i64> = (0..=jumps.count()).map(|count| jumps.max_forward_jump_ms(count)).collect();
+    [-20, 30, 0, -40]
+        .into_iter()
+        .for_each(|skew| jumps.record(skew..=skew));
+    let gained: Vec<i64> = (0..=jumps.count())
+        .map(|count| jumps.max_forward_jump_ms(count))
+        .collect();
     assert_eq!(gained, [50, 50, 0, 0, 0]);
 }
 
 #[test]
 fn max_forward_jump_includes_clock_skew_between_nodes() {
     let mut jumps = ClockJumps::default();
-    [-20..=0, 0..=30, 0..=0].into_iter().for_each(|skews| jumps.record(skews));
-    let gained: Vec<i64> = (0..=jumps.count()).map(|count| jumps.max_forward_jump_ms(count)).collect();
+    [-20..=0, 0..=30, 0..=0]
+        .into_iter()
+        .for_each(|skews| jumps.record(skews));
+    let gained: Vec<i64> = (0..=jumps.count())
+        .map(|count| jumps.max_forward_jump_ms(count))
+        .collect();
     assert_eq!(gained, [50, 50, 30, 0]);
 }
 
@@ -46,7 +54,9 @@ fn max_forward_jump_includes_clock_skew_between_nodes() {
 fn history_check_detects_lost_duplicated_and_reordered_records() {
     let check = |records: &[(i64, u64)]| {
         let mut transcript = HistoryRecorder::default();
-        [7, 8, 9].into_iter().for_each(|value| transcript.on_record_sent(value, RecordSource::Producer(0, 1)));
+        [7, 8, 9]
+            .into_iter()
+            .for_each(|value| transcript.on_record_sent(value, RecordSource::Producer(0, 1)));
         transcript.on_record_sent(6, RecordSource::Record(6));
         transcript.record_ack(0, 7);
         transcript.on_records_read(transcript.now(), 1, &[(0, 7)]);
@@ -56,7 +66,11 @@ fn history_check_detects_lost_duplicated_and_reordered_records() {
     assert!(check(&[]).unwrap_err().contains("Lost"));
     assert!(check(&[(0, 7), (1, 7)]).unwrap_err().contains("Duplicate"));
     assert!(check(&[(0, 7), (1, 9)]).unwrap_err().contains("Skipped"));
-    assert!(check(&[(0, 7), (1, 9), (2, 8)]).unwrap_err().contains("Reordered"));
+    assert!(
+        check(&[(0, 7), (1, 9), (2, 8)])
+            .unwrap_err()
+            .contains("Reordered")
+    );
 }
 
 #[test]
@@ -66,7 +80,13 @@ fn duplicate_record_is_allowed_only_after_replica_discards_its_whole_log() {
         log.on_record_sent(7, (1, 0), 0, true);
         assert_eq!(log.on_acked_all(23, &[7]), Ok(()));
         log.full_truncation_offset = full_truncation_offset;
-        assert_eq!((log.on_acked_all(71, &[7]).is_ok(), log.has_reappended_deleted_record), (is_excused, is_excused));
+        assert_eq!(
+            (
+                log.on_acked_all(71, &[7]).is_ok(),
+                log.has_reappended_deleted_record
+            ),
+            (is_excused, is_excused)
+        );
     }
 }
 
@@ -74,8 +94,12 @@ fn duplicate_record_is_allowed_only_after_replica_discards_its_whole_log() {
 fn committed_records_with_conflicting_leader_epochs_are_detected() {
     let mut committed = CommittedRecords::default();
     let observations = [(6, 0), (20, 1), (20, 0), (23, 0), (10, 2), (16, 0)];
-    let found = observations.map(|(end, epoch)| committed.check_replica((Uuid(1), 0), Offset(end), LeaderEpoch(epoch)));
-    assert_eq!(found.map(|found| found.is_ok()), [true, true, false, false, false, true]);
+    let found = observations
+        .map(|(end, epoch)| committed.check_replica((Uuid(1), 0), Offset(end), LeaderEpoch(epoch)));
+    assert_eq!(
+        found.map(|found| found.is_ok()),
+        [true, true, false, false, false, true]
+    );
 }
 
 /// Returns the status of a three-voter quorum. `epoch` is also used as the leader's node ID.
@@ -108,24 +132,58 @@ fn quorum_check_detects_each_kind_of_safety_violation() {
         (1, quorum_status(1, 4, 9), "regressed"),
         (1, quorum_status(1, 6, 9), "committed 6"),
         (3, quorum_status(3, 0, 4), "ends at 4"),
-        (2, QuorumStatus { log_start: Offset(21), ..quorum_status(1, 21, 21) }, "snapshots end at 20"),
-        (1, QuorumStatus { log_start: Offset(20), ..quorum_status(1, 20, 20) }, "has loaded a snapshot"),
+        (
+            2,
+            QuorumStatus {
+                log_start: Offset(21),
+                ..quorum_status(1, 21, 21)
+            },
+            "snapshots end at 20",
+        ),
+        (
+            1,
+            QuorumStatus {
+                log_start: Offset(20),
+                ..quorum_status(1, 20, 20)
+            },
+            "has loaded a snapshot",
+        ),
     ] {
         let mut committed = CommittedRecords::default();
-        assert_eq!(committed.check_quorum(NodeId(2), quorum_status(1, 0, 5), SNAPSHOT_END), Ok(false));
-        assert_eq!(committed.check_quorum(NodeId(1), quorum_status(1, 5, 9), SNAPSHOT_END), Ok(false));
+        assert_eq!(
+            committed.check_quorum(NodeId(2), quorum_status(1, 0, 5), SNAPSHOT_END),
+            Ok(false)
+        );
+        assert_eq!(
+            committed.check_quorum(NodeId(1), quorum_status(1, 5, 9), SNAPSHOT_END),
+            Ok(false)
+        );
         let found = committed.check_quorum(NodeId(node), next, SNAPSHOT_END);
-        assert!(found.as_ref().is_err_and(|message| message.contains(violation)), "{found:?}");
+        assert!(
+            found
+                .as_ref()
+                .is_err_and(|message| message.contains(violation)),
+            "{found:?}"
+        );
     }
 }
 
 #[test]
 fn quorum_check_accepts_truncation_and_lower_high_watermark_after_restart() {
     let mut committed = CommittedRecords::default();
-    assert_eq!(committed.check_quorum(NodeId(3), quorum_status(1, 5, 9), SNAPSHOT_END), Ok(false));
-    assert_eq!(committed.check_quorum(NodeId(3), quorum_status(2, 5, 7), SNAPSHOT_END), Ok(true));
+    assert_eq!(
+        committed.check_quorum(NodeId(3), quorum_status(1, 5, 9), SNAPSHOT_END),
+        Ok(false)
+    );
+    assert_eq!(
+        committed.check_quorum(NodeId(3), quorum_status(2, 5, 7), SNAPSHOT_END),
+        Ok(true)
+    );
     committed.on_node_exit(NodeId(3));
-    assert_eq!(committed.check_quorum(NodeId(3), quorum_status(2, 0, 6), SNAPSHOT_END), Ok(false));
+    assert_eq!(
+        committed.check_quorum(NodeId(3), quorum_status(2, 0, 6), SNAPSHOT_END),
+        Ok(false)
+    );
 }
 
 #[test]
@@ -135,10 +193,15 @@ fn group_model_detects_invalid_committed_offsets_and_double_assignment() {
     let (rejected, rejected_tag) = groups.on_commit_sent("crew", "alpha", 0, 9, 2);
     groups.on_commit_acked(&accepted, 3);
     groups.on_commit_rejected(&rejected);
-    assert_eq!([6, 7].map(|log_end| groups.check_against_log_end("alpha", 0, log_end).is_ok()), [false, true]);
+    assert_eq!(
+        [6, 7].map(|log_end| groups.check_against_log_end("alpha", 0, log_end).is_ok()),
+        [false, true]
+    );
     let reads = [(7, &*tag), (9, &*rejected_tag), (-1, "")];
     assert_eq!(
-        reads.map(|found| groups.check_fetched_offset("crew", "alpha", 0, found, 4).is_ok()),
+        reads.map(|found| groups
+            .check_fetched_offset("crew", "alpha", 0, found, 4)
+            .is_ok()),
         [true, false, false]
     );
     assert_eq!(

@@ -2,15 +2,18 @@
 //! safety measure to check that the simulator notices.
 
 use thalweg_simulator::{
-    ALL_SCENARIOS, CLUSTER_INJECTED_BUGS, Degradation, EventCounts, InjectedBug, Options, RiskyScenario,
-    SINGLE_NODE_INJECTED_BUGS, STREAMS_INJECTED_BUGS, TIERED_STORAGE_INJECTED_BUGS, find_detecting_seed, run,
+    ALL_SCENARIOS, CLUSTER_INJECTED_BUGS, Degradation, EventCounts, InjectedBug, Options,
+    RiskyScenario, SINGLE_NODE_INJECTED_BUGS, STREAMS_INJECTED_BUGS, TIERED_STORAGE_INJECTED_BUGS,
+    find_detecting_seed, run,
 };
 
 const STEPS: u64 = Options::DEFAULT_STEPS;
 /// Risky situations that occur only once in tens of cluster runs. The test that checks which situations were exercised
 /// does not require them.
-const RARE_SCENARIOS: [RiskyScenario; 2] =
-    [RiskyScenario::FollowerFullyTruncated, RiskyScenario::ActiveControllerRemoved];
+const RARE_SCENARIOS: [RiskyScenario; 2] = [
+    RiskyScenario::FollowerFullyTruncated,
+    RiskyScenario::ActiveControllerRemoved,
+];
 /// The number of cluster runs. Each takes more steps than a single-node run.
 const CLUSTER_SEED_COUNT: u64 = 24;
 const CLUSTER_STEPS: u64 = Options::DEFAULT_CLUSTER_STEPS;
@@ -36,7 +39,10 @@ fn assert_seeds_pass(seeds: std::ops::Range<u64>) -> EventCounts {
     for seed in seeds {
         let outcome = run(&Options::new(seed, STEPS));
         if let Some(violation) = outcome.violation {
-            panic!("{}\nseed {seed}: {violation}\nreplay: cargo xtask sim --seed {seed}", outcome.trace);
+            panic!(
+                "{}\nseed {seed}: {violation}\nreplay: cargo xtask sim --seed {seed}",
+                outcome.trace
+            );
         }
         seen.add(&outcome.counts);
     }
@@ -46,7 +52,10 @@ fn assert_seeds_pass(seeds: std::ops::Range<u64>) -> EventCounts {
 #[test]
 fn the_same_seed_gives_the_same_trace() {
     for seed in 0..12 {
-        let (first, second) = (run(&Options::new(seed, STEPS)), run(&Options::new(seed, STEPS)));
+        let (first, second) = (
+            run(&Options::new(seed, STEPS)),
+            run(&Options::new(seed, STEPS)),
+        );
         assert_eq!(
             (first.hash, first.executed_steps, &first.trace),
             (second.hash, second.executed_steps, &second.trace),
@@ -60,15 +69,33 @@ fn the_same_seed_gives_the_same_trace() {
 fn invariants_hold_for_first_hundred_seeds() {
     let seen = assert_seeds_pass(0..100);
     // Check coverage: a simulation in which nothing happens finds no bugs.
-    assert!(seen.acked_batches > 5_000 && seen.deduplicated_batches > 1_000 && seen.read > 20_000, "{seen:?}");
     assert!(
-        seen.offset_commits > 500 && seen.assignments > 100 && seen.metadata_changes > 150 && seen.deletions > 50,
+        seen.acked_batches > 5_000 && seen.deduplicated_batches > 1_000 && seen.read > 20_000,
         "{seen:?}"
     );
-    assert!(seen.power_losses > 300 && seen.recovery_power_losses > 100 && seen.kills > 100, "{seen:?}");
-    assert!(seen.clean_stops > 50 && seen.disk_faults > 5 && seen.offline > 0, "{seen:?}");
-    assert!(seen.transactions > 150 && seen.read_committed > 500 && seen.compactions > 60, "{seen:?}");
-    assert!(seen.share_acquired > 2_000 && seen.accepted > 500, "{seen:?}");
+    assert!(
+        seen.offset_commits > 500
+            && seen.assignments > 100
+            && seen.metadata_changes > 150
+            && seen.deletions > 50,
+        "{seen:?}"
+    );
+    assert!(
+        seen.power_losses > 300 && seen.recovery_power_losses > 100 && seen.kills > 100,
+        "{seen:?}"
+    );
+    assert!(
+        seen.clean_stops > 50 && seen.disk_faults > 5 && seen.offline > 0,
+        "{seen:?}"
+    );
+    assert!(
+        seen.transactions > 150 && seen.read_committed > 500 && seen.compactions > 60,
+        "{seen:?}"
+    );
+    assert!(
+        seen.share_acquired > 2_000 && seen.accepted > 500,
+        "{seen:?}"
+    );
 }
 
 #[test]
@@ -82,20 +109,44 @@ fn invariants_hold_with_three_nodes() {
     for seed in 0..CLUSTER_SEED_COUNT {
         let outcome = run(&Options::for_cluster(seed, CLUSTER_STEPS, 3));
         if let Some(violation) = outcome.violation {
-            panic!("{}\nseed {seed}: {violation}\nreplay: cargo xtask sim --nodes 3 --seed {seed}", outcome.trace);
+            panic!(
+                "{}\nseed {seed}: {violation}\nreplay: cargo xtask sim --nodes 3 --seed {seed}",
+                outcome.trace
+            );
         }
         seen.add(&outcome.counts);
     }
-    assert!(seen.acked_batches > 800 && seen.deduplicated_batches > 30 && seen.read > 3_000, "{seen:?}");
-    assert!(seen.controllers > 100 && seen.leaders > 500 && seen.network_partitions > 50, "{seen:?}");
-    assert!(seen.power_losses > 150 && seen.kills > 30 && seen.clean_stops > 20, "{seen:?}");
-    assert!(seen.transactions > 5 && seen.offset_commits > 60 && seen.compactions > 15, "{seen:?}");
-    assert!(seen.read_committed > 0 && seen.checked_records > 1_000, "{seen:?}");
-    assert!(seen.false_exit_notifications > 5 && seen.clock_skews > 0, "{seen:?}");
-    assert!(seen.reassignments > 20 && seen.metadata_changes > 25 && seen.deletions > 5, "{seen:?}");
-    let never = ALL_SCENARIOS
-        .into_iter()
-        .filter(|branch| !RARE_SCENARIOS.contains(branch) && seen.scenario_counts.count(*branch) == 0);
+    assert!(
+        seen.acked_batches > 800 && seen.deduplicated_batches > 30 && seen.read > 3_000,
+        "{seen:?}"
+    );
+    assert!(
+        seen.controllers > 100 && seen.leaders > 500 && seen.network_partitions > 50,
+        "{seen:?}"
+    );
+    assert!(
+        seen.power_losses > 150 && seen.kills > 30 && seen.clean_stops > 20,
+        "{seen:?}"
+    );
+    assert!(
+        seen.transactions > 5 && seen.offset_commits > 60 && seen.compactions > 15,
+        "{seen:?}"
+    );
+    assert!(
+        seen.read_committed > 0 && seen.checked_records > 1_000,
+        "{seen:?}"
+    );
+    assert!(
+        seen.false_exit_notifications > 5 && seen.clock_skews > 0,
+        "{seen:?}"
+    );
+    assert!(
+        seen.reassignments > 20 && seen.metadata_changes > 25 && seen.deletions > 5,
+        "{seen:?}"
+    );
+    let never = ALL_SCENARIOS.into_iter().filter(|branch| {
+        !RARE_SCENARIOS.contains(branch) && seen.scenario_counts.count(*branch) == 0
+    });
     assert_eq!(
         never.collect::<Vec<_>>(),
         [],
@@ -108,8 +159,15 @@ fn assert_degraded_seeds_pass(kind: Degradation) -> EventCounts {
     let mut seen = EventCounts::default();
     for seed in 0..DEGRADED_SEED_COUNT {
         let outcome = run(&Options::for_cluster(seed, DEGRADED_STEPS, 3).with_degradations([kind]));
-        let replay = format!("cargo xtask sim --nodes 3 {} --steps {DEGRADED_STEPS} --seed {seed}", kind.switch());
-        assert_eq!(outcome.violation, None, "{}\nreplay: {replay}", outcome.trace);
+        let replay = format!(
+            "cargo xtask sim --nodes 3 {} --steps {DEGRADED_STEPS} --seed {seed}",
+            kind.switch()
+        );
+        assert_eq!(
+            outcome.violation, None,
+            "{}\nreplay: {replay}",
+            outcome.trace
+        );
         seen.add(&outcome.counts);
     }
     assert!(seen.checked_recoveries > 0, "{seen:?}");
@@ -125,7 +183,10 @@ fn followers_make_progress_behind_slow_links() {
 #[test]
 fn cluster_keeps_serving_while_a_disk_is_slow_or_hangs() {
     let seen = assert_degraded_seeds_pass(Degradation::SlowDisks);
-    assert!(seen.slow_syncs > 0 && seen.hung_disk_failovers > 0 && seen.acked_during_hangs > 0, "{seen:?}");
+    assert!(
+        seen.slow_syncs > 0 && seen.hung_disk_failovers > 0 && seen.acked_during_hangs > 0,
+        "{seen:?}"
+    );
 }
 
 #[test]
@@ -137,7 +198,10 @@ fn nodes_survive_full_disks() {
 #[test]
 fn damaged_replicas_are_repaired() {
     let seen = assert_degraded_seeds_pass(Degradation::CorruptReplicas);
-    assert!(seen.corrupted_leaders > 0 && seen.corruptions_in_outages > 0, "{seen:?}");
+    assert!(
+        seen.corrupted_leaders > 0 && seen.corruptions_in_outages > 0,
+        "{seen:?}"
+    );
     assert_eq!(seen.repaired_replicas, seen.corrupted_replicas);
 }
 
@@ -170,10 +234,17 @@ fn invariants_hold_with_separate_process_roles() {
     let mut seen = EventCounts::default();
     for seed in 0..10 {
         let outcome = run(&Options::with_split_roles(seed, CLUSTER_STEPS));
-        assert_eq!(outcome.violation, None, "{}\nreplay: cargo xtask sim --roles --seed {seed}", outcome.trace);
+        assert_eq!(
+            outcome.violation, None,
+            "{}\nreplay: cargo xtask sim --roles --seed {seed}",
+            outcome.trace
+        );
         seen.add(&outcome.counts);
     }
-    assert!(seen.acked_batches > 100 && seen.controllers > 20 && seen.leaders > 100, "{seen:?}");
+    assert!(
+        seen.acked_batches > 100 && seen.controllers > 20 && seen.leaders > 100,
+        "{seen:?}"
+    );
 }
 
 /// Reruns two seeds that once failed:
@@ -201,8 +272,13 @@ const REGRESSION_CLIENT_MASK: u32 = 0x1ff;
 /// - A retry of a batch that retention had deleted.
 ///
 /// In the original runs, no node was started with a missing log directory.
-const REGRESSION_SEEDS: [(u64, bool); 5] =
-    [(61_103, false), (61_402, false), (70_029, false), (2_554, true), (110_618, false)];
+const REGRESSION_SEEDS: [(u64, bool); 5] = [
+    (61_103, false),
+    (61_402, false),
+    (70_029, false),
+    (2_554, true),
+    (110_618, false),
+];
 
 #[test]
 fn single_node_regression_seeds_pass() {
@@ -220,20 +296,32 @@ fn single_node_regression_seeds_pass() {
 fn simulator_detects_each_injected_single_node_bug() {
     for control in SINGLE_NODE_INJECTED_BUGS {
         let caught = find_detecting_seed(control, 0..MAX_SEEDS_TO_DETECT_BUG, STEPS);
-        assert!(caught.is_some(), "{control:?} was not caught within {MAX_SEEDS_TO_DETECT_BUG} seeds");
+        assert!(
+            caught.is_some(),
+            "{control:?} was not caught within {MAX_SEEDS_TO_DETECT_BUG} seeds"
+        );
     }
 }
 
 /// Injected bugs that the cluster test leaves out. Detecting them takes tens or hundreds of seeds, and the exact number
 /// varies with any change to the broker. To run them, use `cargo xtask sim --nodes 3 --controls --seeds 3000`.
-const SLOW_TO_DETECT_BUGS: [InjectedBug; 3] =
-    [InjectedBug::IsrJoinedTooEarly, InjectedBug::VoteNotPersisted, InjectedBug::WipedReplicaLeads];
+const SLOW_TO_DETECT_BUGS: [InjectedBug; 3] = [
+    InjectedBug::IsrJoinedTooEarly,
+    InjectedBug::VoteNotPersisted,
+    InjectedBug::WipedReplicaLeads,
+];
 
 #[test]
 fn simulator_detects_each_injected_cluster_bug() {
-    for control in CLUSTER_INJECTED_BUGS.into_iter().filter(|control| !SLOW_TO_DETECT_BUGS.contains(control)) {
+    for control in CLUSTER_INJECTED_BUGS
+        .into_iter()
+        .filter(|control| !SLOW_TO_DETECT_BUGS.contains(control))
+    {
         let caught = find_detecting_seed(control, 0..MAX_SEEDS_TO_DETECT_BUG, CLUSTER_STEPS);
-        assert!(caught.is_some(), "{control:?} was not caught within {MAX_SEEDS_TO_DETECT_BUG} seeds");
+        assert!(
+            caught.is_some(),
+            "{control:?} was not caught within {MAX_SEEDS_TO_DETECT_BUG} seeds"
+        );
     }
 }
 
@@ -252,14 +340,20 @@ fn invariants_hold_with_tiered_storage() {
         }
         seen.add(&outcome.counts);
     }
-    assert!(seen.remote_segments > 10 && seen.store_faults > 10 && seen.read > 500, "{seen:?}");
+    assert!(
+        seen.remote_segments > 10 && seen.store_faults > 10 && seen.read > 500,
+        "{seen:?}"
+    );
 }
 
 #[test]
 fn object_store_that_loses_acknowledged_objects_is_detected() {
     for control in TIERED_STORAGE_INJECTED_BUGS {
         let caught = find_detecting_seed(control, 0..MAX_SEEDS_TO_DETECT_BUG, STEPS);
-        assert!(caught.is_some(), "{control:?} was not caught within {MAX_SEEDS_TO_DETECT_BUG} seeds");
+        assert!(
+            caught.is_some(),
+            "{control:?} was not caught within {MAX_SEEDS_TO_DETECT_BUG} seeds"
+        );
     }
 }
 
@@ -267,11 +361,18 @@ fn object_store_that_loses_acknowledged_objects_is_detected() {
 fn streams_word_count_stays_exactly_once_when_instances_are_killed() {
     let mut seen = EventCounts::default();
     for seed in 0..STREAMS_SEED_COUNT {
-        let outcome = run(&Options::for_streams_app(seed, STREAMS_STEPS, if seed % 4 == 3 { 3 } else { 1 }));
+        let outcome = run(&Options::for_streams_app(
+            seed,
+            STREAMS_STEPS,
+            if seed % 4 == 3 { 3 } else { 1 },
+        ));
         assert_eq!(outcome.violation, None, "seed {seed}\n{}", outcome.trace);
         seen.add(&outcome.counts);
     }
-    assert!(seen.counted > 200 && seen.streams_instance_exits > 50 && seen.power_losses > 5, "{seen:?}");
+    assert!(
+        seen.counted > 200 && seen.streams_instance_exits > 50 && seen.power_losses > 5,
+        "{seen:?}"
+    );
 }
 
 /// Regression test for a consumer that accepted Fetch responses from both the old and the new leader, and so counted
@@ -282,25 +383,38 @@ fn late_responses_of_a_former_leader_are_not_counted_twice() {
     for seed in [38, 146] {
         let outcome = run(&Options::for_streams_app(seed, STREAMS_STEPS, 3));
         assert_eq!(outcome.violation, None, "seed {seed}\n{}", outcome.trace);
-        assert!(outcome.counts.late_responses > 0, "seed {seed}: {:?}", outcome.counts);
+        assert!(
+            outcome.counts.late_responses > 0,
+            "seed {seed}: {:?}",
+            outcome.counts
+        );
     }
 }
 
 #[test]
 fn streams_application_run_is_deterministic() {
     for seed in 0..2 {
-        let [first, second] = [seed; 2].map(|seed| run(&Options::for_streams_app(seed, STREAMS_STEPS, 1)));
-        assert_eq!((first.hash, first.executed_steps), (second.hash, second.executed_steps), "seed {seed}");
+        let [first, second] =
+            [seed; 2].map(|seed| run(&Options::for_streams_app(seed, STREAMS_STEPS, 1)));
+        assert_eq!(
+            (first.hash, first.executed_steps),
+            (second.hash, second.executed_steps),
+            "seed {seed}"
+        );
     }
 }
 
 #[test]
 fn simulator_detects_wrong_counts_from_non_transactional_streams_app() {
     for control in STREAMS_INJECTED_BUGS {
-        let (seed, outcome) = find_detecting_seed(control, 0..MAX_SEEDS_TO_DETECT_BUG, STREAMS_STEPS)
-            .expect("the control should be detected");
+        let (seed, outcome) =
+            find_detecting_seed(control, 0..MAX_SEEDS_TO_DETECT_BUG, STREAMS_STEPS)
+                .expect("the control should be detected");
         assert!(
-            outcome.violation.as_ref().is_some_and(|reason| reason.contains("counts")),
+            outcome
+                .violation
+                .as_ref()
+                .is_some_and(|reason| reason.contains("counts")),
             "{seed}: {:?}",
             outcome.violation
         );
@@ -313,21 +427,49 @@ fn mirror_is_promoted_and_fails_over_and_back_under_faults() {
     for seed in 0..MIRROR_SEED_COUNT {
         let options = Options::for_mirror(seed, MIRROR_STEPS);
         let outcome = run(&options);
-        assert_eq!(outcome.violation, None, "replay: cargo xtask sim --mirror --steps {MIRROR_STEPS} --seed {seed}");
+        assert_eq!(
+            outcome.violation, None,
+            "replay: cargo xtask sim --mirror --steps {MIRROR_STEPS} --seed {seed}"
+        );
         if outcome.counts.failovers > 0 && outcome.counts.failbacks > 0 {
-            assert_eq!(outcome.hash, run(&options).hash, "seed {seed} is not deterministic");
+            assert_eq!(
+                outcome.hash,
+                run(&options).hash,
+                "seed {seed} is not deterministic"
+            );
         }
         seen.add(&outcome.counts);
     }
-    assert_eq!((seen.promotions, seen.failovers, seen.failbacks), (4, 4, 2), "{seen:?}");
-    assert!(seen.mirrored_commits > 100 && seen.rejected_writes > 0 && seen.producer_id_collisions > 0, "{seen:?}");
-    assert!(seen.rollbacks > 0 && seen.cutover_aborts > 0 && seen.failback_truncations > 0, "{seen:?}");
-    assert!(seen.power_losses > 0 && seen.isolated_brokers > 0, "{seen:?}");
+    assert_eq!(
+        (seen.promotions, seen.failovers, seen.failbacks),
+        (4, 4, 2),
+        "{seen:?}"
+    );
+    assert!(
+        seen.mirrored_commits > 100 && seen.rejected_writes > 0 && seen.producer_id_collisions > 0,
+        "{seen:?}"
+    );
+    assert!(
+        seen.rollbacks > 0 && seen.cutover_aborts > 0 && seen.failback_truncations > 0,
+        "{seen:?}"
+    );
+    assert!(
+        seen.power_losses > 0 && seen.isolated_brokers > 0,
+        "{seen:?}"
+    );
 }
 
 #[test]
 fn simulator_detects_partial_transaction_after_failover_that_keeps_all_records() {
-    let detect = |seed| find_detecting_seed(InjectedBug::FailoverKeepsAll, seed..seed + 1, MIRROR_STEPS)?.1.violation;
+    let detect = |seed| {
+        find_detecting_seed(InjectedBug::FailoverKeepsAll, seed..seed + 1, MIRROR_STEPS)?
+            .1
+            .violation
+    };
     // Seed 0 ends in a promotion.
-    assert!((1..MAX_SEEDS_TO_DETECT_BUG).filter_map(detect).any(|violation| violation.contains("visible in part")));
+    assert!(
+        (1..MAX_SEEDS_TO_DETECT_BUG)
+            .filter_map(detect)
+            .any(|violation| violation.contains("visible in part"))
+    );
 }

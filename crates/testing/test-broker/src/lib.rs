@@ -59,7 +59,10 @@ impl ClusterBuilder {
 
     /// Also starts a schema registry. See [`Cluster::schema_registry_url`].
     pub fn schema_registry(self) -> Self {
-        Self { has_schema_registry: true, ..self }
+        Self {
+            has_schema_registry: true,
+            ..self
+        }
     }
 
     /// Starts the cluster, and waits until it accepts records.
@@ -67,12 +70,28 @@ impl ClusterBuilder {
     /// # Errors
     /// Fails if the executable is not found, or an option is invalid.
     pub fn start(&self) -> Result<Cluster, Error> {
-        let executable = std::env::var_os(EXECUTABLE_VARIABLE).map_or_else(|| "thalweg".into(), PathBuf::from);
-        let services = if self.has_schema_registry { "schema-registry" } else { "none" };
+        let executable =
+            std::env::var_os(EXECUTABLE_VARIABLE).map_or_else(|| "thalweg".into(), PathBuf::from);
+        let services = if self.has_schema_registry {
+            "schema-registry"
+        } else {
+            "none"
+        };
         let mut command = Command::new(&executable);
-        command.args(["dev", "--control", "--temporary", "--free-ports", "--services", services]);
+        command.args([
+            "dev",
+            "--control",
+            "--temporary",
+            "--free-ports",
+            "--services",
+            services,
+        ]);
         command.arg(format!("--nodes={}", self.nodes));
-        command.args(self.configs.iter().map(|(name, value)| format!("--set={name}={value}")));
+        command.args(
+            self.configs
+                .iter()
+                .map(|(name, value)| format!("--set={name}={value}")),
+        );
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().map_err(|error| {
             Error(format!(
                 "cannot run {}: {error}. Put thalweg on the PATH, or set {EXECUTABLE_VARIABLE} to its path",
@@ -81,8 +100,15 @@ impl ClusterBuilder {
         })?;
         let pipes = child.stdin.take().zip(child.stdout.take());
         let (input, output) = pipes.ok_or_else(|| Error("thalweg dev has no pipes".to_owned()))?;
-        let mut process = ControlledProcess { child, input, output: BufReader::new(output) };
-        Ok(Cluster { description: process.read()?, process: Mutex::new(process) })
+        let mut process = ControlledProcess {
+            child,
+            input,
+            output: BufReader::new(output),
+        };
+        Ok(Cluster {
+            description: process.read()?,
+            process: Mutex::new(process),
+        })
     }
 }
 
@@ -104,13 +130,19 @@ impl Cluster {
 
     /// Returns the options of one node with the default configs and no schema registry.
     pub fn builder() -> ClusterBuilder {
-        ClusterBuilder { nodes: 1, configs: BTreeMap::new(), has_schema_registry: false }
+        ClusterBuilder {
+            nodes: 1,
+            configs: BTreeMap::new(),
+            has_schema_registry: false,
+        }
     }
 
     /// Returns the value for a client's `bootstrap.servers`: `HOST:PORT` of each node, separated by commas.
     #[must_use]
     pub fn bootstrap_servers(&self) -> &str {
-        self.description["bootstrap_servers"].as_str().unwrap_or_default()
+        self.description["bootstrap_servers"]
+            .as_str()
+            .unwrap_or_default()
     }
 
     /// Returns the URL of the schema registry, if one was requested.
@@ -159,7 +191,8 @@ impl Cluster {
     /// # Errors
     /// Fails if the partition does not exist, or no majority of the nodes is running.
     pub fn leader(&self, topic: &str, partition: i32) -> Result<Option<i32>, Error> {
-        self.call(&json!({"command": "leader", "topic": topic, "partition": partition})).map(|id| node_id(&id))
+        self.call(&json!({"command": "leader", "topic": topic, "partition": partition}))
+            .map(|id| node_id(&id))
     }
 
     /// Makes node `to`, or else another in-sync replica, the leader of a partition. Returns the new leader's ID.
@@ -167,7 +200,9 @@ impl Cluster {
     /// # Errors
     /// Fails if the partition does not exist or has no such in-sync replica.
     pub fn move_leader(&self, topic: &str, partition: i32, to: Option<i32>) -> Result<i32, Error> {
-        let id = self.call(&json!({"command": "move_leader", "topic": topic, "partition": partition, "to": to}))?;
+        let id = self.call(
+            &json!({"command": "move_leader", "topic": topic, "partition": partition, "to": to}),
+        )?;
         node_id(&id).ok_or_else(|| Error(format!("thalweg dev returned {id} instead of a node ID")))
     }
 
@@ -176,7 +211,8 @@ impl Cluster {
     /// # Errors
     /// Fails if the node does not exist or is not running.
     pub fn kill_node(&self, node: i32) -> Result<(), Error> {
-        self.call(&json!({"command": "kill_node", "node": node})).map(drop)
+        self.call(&json!({"command": "kill_node", "node": node}))
+            .map(drop)
     }
 
     /// Restarts a killed node with its data and port. If a majority is then running, waits until the node is in sync.
@@ -184,7 +220,8 @@ impl Cluster {
     /// # Errors
     /// Fails if the node does not exist, is running, or does not start.
     pub fn restart_node(&self, node: i32) -> Result<(), Error> {
-        self.call(&json!({"command": "restart_node", "node": node})).map(drop)
+        self.call(&json!({"command": "restart_node", "node": node}))
+            .map(drop)
     }
 
     fn call(&self, request: &Value) -> Result<Value, Error> {
@@ -209,17 +246,26 @@ struct ControlledProcess {
 impl ControlledProcess {
     fn write(&mut self, request: &Value) -> Result<(), Error> {
         let written = self.input.write_all(format!("{request}\n").as_bytes());
-        written.map_err(|error| Error(format!("thalweg dev has exited ({error}); see its standard error")))
+        written.map_err(|error| {
+            Error(format!(
+                "thalweg dev has exited ({error}); see its standard error"
+            ))
+        })
     }
 
     fn read(&mut self) -> Result<Value, Error> {
         let mut line = String::new();
         let read = self.output.read_line(&mut line);
         if read.map_err(|error| Error(format!("cannot read from thalweg dev: {error}")))? == 0 {
-            return Err(Error("thalweg dev has exited; see its standard error".to_owned()));
+            return Err(Error(
+                "thalweg dev has exited; see its standard error".to_owned(),
+            ));
         }
-        let response: Value = serde_json::from_str(&line)
-            .map_err(|error| Error(format!("thalweg dev printed invalid JSON ({error}): {line}")))?;
+        let response: Value = serde_json::from_str(&line).map_err(|error| {
+            Error(format!(
+                "thalweg dev printed invalid JSON ({error}): {line}"
+            ))
+        })?;
         match response["error"].as_str() {
             Some(message) => Err(Error(message.to_owned())),
             None => Ok(response),

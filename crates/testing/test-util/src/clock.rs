@@ -30,7 +30,9 @@ pub fn pause_clock() -> PausedClockGuard {
     let (running, ended) = sync_channel::<()>(0);
     // Nothing is ever sent: the task exits when the sender is dropped.
     drop(tokio::task::spawn_blocking(move || ended.recv()));
-    PausedClockGuard { _keep_paused_sender: running }
+    PausedClockGuard {
+        _keep_paused_sender: running,
+    }
 }
 
 #[cfg(test)]
@@ -52,10 +54,16 @@ mod tests {
             (0..10_000).for_each(|_| std::thread::yield_now());
             stream.write_all(b"!").expect("writes");
         });
-        let mut stream = tokio::net::TcpStream::connect(address).await.expect("connects");
-        let read = timeout(Duration::from_secs(600), stream.read_u8()).await.expect("the timeout should not expire");
+        let mut stream = tokio::net::TcpStream::connect(address)
+            .await
+            .expect("connects");
+        let read = timeout(Duration::from_secs(600), stream.read_u8())
+            .await
+            .expect("the timeout should not expire");
         assert_eq!(read.expect("reads"), b'!');
-        peer.expect("the thread should start").join().expect("the thread should not panic");
+        peer.expect("the thread should start")
+            .join()
+            .expect("the thread should not panic");
     }
 
     #[tokio::test]

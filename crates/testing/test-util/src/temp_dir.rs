@@ -39,10 +39,16 @@ impl TempDir {
             match std::fs::create_dir(&path) {
                 Ok(()) => return TempDir(path),
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
-                Err(error) => panic!("failed to create test directory {}: {error}", path.display()),
+                Err(error) => panic!(
+                    "failed to create test directory {}: {error}",
+                    path.display()
+                ),
             }
         }
-        panic!("{} contains {NAMES_MAX} thalweg-{name}-N directories from earlier runs; remove them", parent.display())
+        panic!(
+            "{} contains {NAMES_MAX} thalweg-{name}-N directories from earlier runs; remove them",
+            parent.display()
+        )
     }
 }
 
@@ -84,6 +90,9 @@ mod tests {
         let new = TempDir::new_in(&parent, "x");
         assert!(!new.join("file").exists());
         drop(new);
-        assert!(parent.join("thalweg-x-0/file").exists(), "a directory from another run should not be removed");
+        assert!(
+            parent.join("thalweg-x-0/file").exists(),
+            "a directory from another run should not be removed"
+        );
     }
 }

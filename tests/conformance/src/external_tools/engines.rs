@@ -2,7 +2,8 @@
 //! releases of the mirroring scenarios, and MirrorMaker 2. Their manifests are in `tests/conformance/peers/engines`.
 
 use super::{
-    FETCH_DEADLINE, fetch_maven_jars, get_or_fill_cache_dir, manifests_dir, python_venv, require_binary, skip_on_error,
+    FETCH_DEADLINE, fetch_maven_jars, get_or_fill_cache_dir, manifests_dir, python_venv,
+    require_binary, skip_on_error,
 };
 use crate::error::{ErrorContext, TestError};
 use crate::process::run;
@@ -21,7 +22,9 @@ pub fn manifest(name: &str) -> PathBuf {
 pub fn jars(name: &str) -> Result<PathBuf, TestError> {
     require_binary("java", &["-version"])?;
     let pom = manifest(&format!("{name}.pom.xml"));
-    get_or_fill_cache_dir(&format!("{name}-jars"), std::slice::from_ref(&pom), |dir| fetch_maven_jars(&pom, dir, name))
+    get_or_fill_cache_dir(&format!("{name}-jars"), std::slice::from_ref(&pom), |dir| {
+        fetch_maven_jars(&pom, dir, name)
+    })
 }
 
 /// Returns the `bin` directory of a virtual environment with the packages that `NAME.txt` lists.
@@ -39,10 +42,16 @@ pub fn spark_package_cache() -> Result<PathBuf, TestError> {
     get_or_fill_cache_dir("spark-packages", &[manifest("spark.txt")], |dir| {
         std::fs::write(dir.join("empty.py"), "").context("empty.py")?;
         let mut command = Command::new(bin.join("spark-submit"));
-        command.env("PYSPARK_PYTHON", bin.join("python")).current_dir(dir);
+        command
+            .env("PYSPARK_PYTHON", bin.join("python"))
+            .current_dir(dir);
         // Spark also searches `~/.m2`, and fails if it finds a pom there without its jar.
-        command.arg("--driver-java-options").arg(format!("-Duser.home={}", dir.display()));
-        command.arg("--conf").arg(format!("spark.jars.ivy={}", dir.display()));
+        command
+            .arg("--driver-java-options")
+            .arg(format!("-Duser.home={}", dir.display()));
+        command
+            .arg("--conf")
+            .arg(format!("spark.jars.ivy={}", dir.display()));
         command.args(["--packages", SPARK_KAFKA_PACKAGE, "empty.py"]);
         skip_on_error(run(&mut command, FETCH_DEADLINE), "Spark's Kafka connector")
     })
@@ -54,10 +63,26 @@ pub fn flink_home() -> Result<PathBuf, TestError> {
     let install = |dir: &Path| {
         require_binary("python3", &["--version"])?;
         let mut command = Command::new("python3");
-        command.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile", "--no-deps"]);
-        command.arg("--requirement").arg(&manifests[0]).arg("--target").arg(dir);
+        command.args([
+            "-m",
+            "pip",
+            "install",
+            "--quiet",
+            "--disable-pip-version-check",
+            "--no-compile",
+            "--no-deps",
+        ]);
+        command
+            .arg("--requirement")
+            .arg(&manifests[0])
+            .arg("--target")
+            .arg(dir);
         skip_on_error(run(&mut command, FETCH_DEADLINE), "Flink")?;
-        fetch_maven_jars(&manifests[1], &dir.join("pyflink/opt"), "Flink's SQL gateway")
+        fetch_maven_jars(
+            &manifests[1],
+            &dir.join("pyflink/opt"),
+            "Flink's SQL gateway",
+        )
     };
     Ok(get_or_fill_cache_dir("flink", &manifests, install)?.join("pyflink"))
 }

@@ -32,7 +32,11 @@ pub(super) fn zstd_round_trip(context: &ScenarioContext<'_>) -> Result<(), TestE
 fn check_all_client_pairs(context: &ScenarioContext<'_>, codec: &str) -> Result<(), TestError> {
     let plan = context.launch_config()?;
     let node = plan.start(context)?;
-    let lines: Vec<String> = sample_text::corpus_lines()?.into_iter().step_by(7).take(LINE_COUNT).collect();
+    let lines: Vec<String> = sample_text::corpus_lines()?
+        .into_iter()
+        .step_by(7)
+        .take(LINE_COUNT)
+        .collect();
     let mut expected = lines.join("\n");
     expected.push('\n');
     let file = context.path("lines.txt");
@@ -43,39 +47,72 @@ fn check_all_client_pairs(context: &ScenarioContext<'_>, codec: &str) -> Result<
         let topic = format!("{codec}-{name}");
         if *name != "kcat" {
             context.with_shared_jvm(|java| {
-                java.run_tool("TopicCommand", &["--bootstrap-server", &node.address, "--create", "--topic", &topic])
+                java.run_tool(
+                    "TopicCommand",
+                    &[
+                        "--bootstrap-server",
+                        &node.address,
+                        "--create",
+                        "--topic",
+                        &topic,
+                    ],
+                )
             })?;
         }
-        client.produce(context, &node.address, &topic, codec, &file).context(format!("{name} produces {codec}"))?;
+        client
+            .produce(context, &node.address, &topic, codec, &file)
+            .context(format!("{name} produces {codec}"))?;
     }
     let topic = |producer: &str| format!("{codec}-{producer}");
     for (name, client) in &clients {
-        let readable = clients.iter().filter(|(producer, _)| client.can_read(codec, producer));
+        let readable = clients
+            .iter()
+            .filter(|(producer, _)| client.can_read(codec, producer));
         let topics: Vec<String> = readable.map(|(producer, _)| topic(producer)).collect();
-        let read =
-            client.consume(context, &node.address, &topics, lines.len()).context(format!("{name} reads {codec}"))?;
+        let read = client
+            .consume(context, &node.address, &topics, lines.len())
+            .context(format!("{name} reads {codec}"))?;
         for (topic, got) in topics.iter().zip(read) {
             ensure(got == expected.as_bytes(), || {
-                format!("{name} reads {topic}: {}", first_difference(&got, expected.as_bytes()))
+                format!(
+                    "{name} reads {topic}: {}",
+                    first_difference(&got, expected.as_bytes())
+                )
             })?;
         }
     }
     for topic in clients.iter().map(|(producer, _)| topic(producer)) {
-        let log = plan.data.join(format!("{topic}-0/00000000000000000000.log")).display().to_string();
-        let dumped = context.with_shared_jvm(|java| java.run_tool("DumpLogSegments", &["--files", &log]))?;
+        let log = plan
+            .data
+            .join(format!("{topic}-0/00000000000000000000.log"))
+            .display()
+            .to_string();
+        let dumped =
+            context.with_shared_jvm(|java| java.run_tool("DumpLogSegments", &["--files", &log]))?;
         let stored = format!("compresscodec: {codec}");
-        let batches: Vec<&str> = dumped.lines().filter(|line| line.starts_with("baseOffset:")).collect();
+        let batches: Vec<&str> = dumped
+            .lines()
+            .filter(|line| line.starts_with("baseOffset:"))
+            .collect();
         // Not every batch has to use the codec: librdkafka sends a batch of one or two records uncompressed if
         // compression saves nothing.
         let preserved = batches.iter().any(|batch| batch.contains(&stored))
-            && batches.iter().all(|batch| batch.contains(&stored) || batch.contains("compresscodec: none"));
-        ensure(preserved, || format!("{topic} is not stored as {codec}: {}", last_lines(&dumped)))?;
+            && batches
+                .iter()
+                .all(|batch| batch.contains(&stored) || batch.contains("compresscodec: none"));
+        ensure(preserved, || {
+            format!("{topic} is not stored as {codec}: {}", last_lines(&dumped))
+        })?;
     }
     node.stop()
 }
 
 fn first_difference(got: &[u8], expected: &[u8]) -> String {
-    let at = got.iter().zip(expected).position(|(a, b)| a != b).unwrap_or(got.len().min(expected.len()));
+    let at = got
+        .iter()
+        .zip(expected)
+        .position(|(a, b)| a != b)
+        .unwrap_or(got.len().min(expected.len()));
     let around = |bytes: &[u8]| {
         let excerpt = &bytes[at.saturating_sub(30)..bytes.len().min(at + 50)];
         String::from_utf8_lossy(excerpt).into_owned()
@@ -94,10 +131,25 @@ pub(super) fn keys_headers_and_timestamps(context: &ScenarioContext<'_>) -> Resu
     let node = context.launch_config()?.start(context)?;
     for codec in CODECS {
         let topic = format!("rich-{codec}");
-        let create = ["--bootstrap-server", &node.address, "--create", "--topic", &topic, "--partitions", "3"];
+        let create = [
+            "--bootstrap-server",
+            &node.address,
+            "--create",
+            "--topic",
+            &topic,
+            "--partitions",
+            "3",
+        ];
         context.with_shared_jvm(|java| {
             java.run_tool("TopicCommand", &create)?;
-            java.run_java_client_command(&["produce-rich", &node.address, &topic, "3", "3000", codec])?;
+            java.run_java_client_command(&[
+                "produce-rich",
+                &node.address,
+                &topic,
+                "3",
+                "3000",
+                codec,
+            ])?;
             java.run_java_client_command(&["check-rich", &node.address, &topic, "3", "3000"])
         })?;
     }

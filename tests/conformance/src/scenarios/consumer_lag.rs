@@ -18,9 +18,35 @@ use std::process::Command;
 /// - The client commands that set up the group and topic. `30*WORD` stands for `WORD` repeated thirty times.
 /// - The expected lag.
 const LAG_CASES: &[(&str, &[&str], u64)] = &[
-    ("behind", &["create behind 1", "fill behind 100 10", "reset behind behind 0 40"], 60),
-    ("cut", &["create cut 1", "fill cut 100 10", "reset cut cut 0 50", "cut cut 0 80"], 20),
-    ("emptied", &["create emptied 1", "fill emptied 100 10", "reset emptied emptied 0 50", "cut emptied 0 100"], 0),
+    (
+        "behind",
+        &[
+            "create behind 1",
+            "fill behind 100 10",
+            "reset behind behind 0 40",
+        ],
+        60,
+    ),
+    (
+        "cut",
+        &[
+            "create cut 1",
+            "fill cut 100 10",
+            "reset cut cut 0 50",
+            "cut cut 0 80",
+        ],
+        20,
+    ),
+    (
+        "emptied",
+        &[
+            "create emptied 1",
+            "fill emptied 100 10",
+            "reset emptied emptied 0 50",
+            "cut emptied 0 100",
+        ],
+        0,
+    ),
     (
         "open",
         &[
@@ -34,7 +60,13 @@ const LAG_CASES: &[(&str, &[&str], u64)] = &[
     ),
     (
         "marker",
-        &["create marker 1", "begin m m", "within m marker 10*value=x", "end m commit", "reset marker marker 0 10"],
+        &[
+            "create marker 1",
+            "begin m m",
+            "within m marker 10*value=x",
+            "end m commit",
+            "reset marker marker 0 10",
+        ],
         0,
     ),
     (
@@ -78,7 +110,15 @@ const LAG_CASES: &[(&str, &[&str], u64)] = &[
         ],
         50,
     ),
-    ("ahead", &["create ahead 1", "fill ahead 10 10", "reset ahead ahead 0 100"], 0),
+    (
+        "ahead",
+        &[
+            "create ahead 1",
+            "fill ahead 10 10",
+            "reset ahead ahead 0 100",
+        ],
+        0,
+    ),
     (
         "live",
         &[
@@ -94,31 +134,69 @@ const LAG_CASES: &[(&str, &[&str], u64)] = &[
     ("rewound", &["create rewound 1", "fill rewound 102 10"], 102),
     ("share", &["create share 1", "fill share 100 10"], 60),
     ("streams", &["create streams 1", "fill streams 100 10"], 60),
-    ("streams-gone", &["create streams-gone 1", "fill streams-gone 100 10"], 60),
+    (
+        "streams-gone",
+        &["create streams-gone 1", "fill streams-gone 100 10"],
+        60,
+    ),
 ];
 
 pub(super) fn all_tools_report_correct_lag(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     if context.harness.target == BrokerKind::Kafka {
-        return Err(TestError::Skipped("Apache Kafka computes lag by subtracting offsets".to_owned()));
+        return Err(TestError::Skipped(
+            "Apache Kafka computes lag by subtracting offsets".to_owned(),
+        ));
     }
     external_tools::debian_binary("chromium", "--version")?;
-    let (exe, script) = (thalweg_binary(context)?, external_tools::browser_script("lags.mjs")?);
+    let (exe, script) = (
+        thalweg_binary(context)?,
+        external_tools::browser_script("lags.mjs")?,
+    );
     let [console, metrics] = [(); 2].map(|()| format!("127.0.0.1:{}", context.reserve_port()));
     let mut command = Command::new(&exe);
-    command.args(["server", "--data", "data", "--listen", "127.0.0.1:0", "--console", &console]);
-    command.args(["--set", &format!("thalweg.metrics.listen={metrics}"), "--set", "log.cleaner.backoff.ms=20"]);
+    command.args([
+        "server",
+        "--data",
+        "data",
+        "--listen",
+        "127.0.0.1:0",
+        "--console",
+        &console,
+    ]);
+    command.args([
+        "--set",
+        &format!("thalweg.metrics.listen={metrics}"),
+        "--set",
+        "log.cleaner.backoff.ms=20",
+    ]);
     let node = ChildProcess::start(command.current_dir(&context.dir), &context.path("node.log"))?;
-    let address = node.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
-    let thalweg = |args: &[&str]| run(Command::new(&exe).args(args).args(["-b", &address]), CLIENT_DEADLINE);
+    let address = node.await_line(CLIENT_DEADLINE, |line| {
+        line.strip_prefix("ready ").map(str::to_owned)
+    })?;
+    let thalweg = |args: &[&str]| {
+        run(
+            Command::new(&exe).args(args).args(["-b", &address]),
+            CLIENT_DEADLINE,
+        )
+    };
 
     let mut java = TablePeer::start("java", &address, &[], &context.dir)?;
     for command in LAG_CASES.iter().flat_map(|(_, commands, _)| *commands) {
         let output = java.run_command(&expand_repetitions(command))?;
-        let failure = output.iter().find(|line| line.starts_with("error") || line.starts_with("failed"));
+        let failure = output
+            .iter()
+            .find(|line| line.starts_with("error") || line.starts_with("failed"));
         ensure(failure.is_none(), || format!("{command}: {failure:?}"))?;
     }
-    TablePeer::start("kafkajs", &address, &[], &context.dir)?.run_command("rewind rewound rewound")?;
-    thalweg(&["config", "set", "--group", "share", "share.auto.offset.reset=earliest"])?;
+    TablePeer::start("kafkajs", &address, &[], &context.dir)?
+        .run_command("rewind rewound rewound")?;
+    thalweg(&[
+        "config",
+        "set",
+        "--group",
+        "share",
+        "share.auto.offset.reset=earliest",
+    ])?;
     thalweg(&["consume", "share", "--share", "share", "-n", "40"])?;
     for (group, stays) in [("streams", true), ("streams-gone", false)] {
         send_streams_heartbeat(&address, group, 0)?;
@@ -131,10 +209,15 @@ pub(super) fn all_tools_report_correct_lag(context: &ScenarioContext<'_>) -> Res
 
     let described = |group: &str| {
         let output = thalweg(&["group", "describe", group, "--output", "json"])?;
-        let report =
-            serde_json::from_slice::<Value>(&output.stdout).map_err(|error| TestError::Failed(error.to_string()))?;
+        let report = serde_json::from_slice::<Value>(&output.stdout)
+            .map_err(|error| TestError::Failed(error.to_string()))?;
         let offsets = report["offsets"].as_array().cloned().unwrap_or_default();
-        Ok::<_, TestError>(offsets.iter().filter_map(|offset| offset["lag"].as_u64()).sum::<u64>())
+        Ok::<_, TestError>(
+            offsets
+                .iter()
+                .filter_map(|offset| offset["lag"].as_u64())
+                .sum::<u64>(),
+        )
     };
     let until = now() + CLIENT_DEADLINE;
     while described("compacted")? != 2 {
@@ -142,28 +225,42 @@ pub(super) fn all_tools_report_correct_lag(context: &ScenarioContext<'_>) -> Res
     }
     let (_, text) = super::metrics::http_get(&metrics, "/metrics")?;
     let mut browser = Command::new("node");
-    browser.arg(script).arg(format!("http://{console}")).args(LAG_CASES.iter().map(|(group, ..)| group));
+    browser
+        .arg(script)
+        .arg(format!("http://{console}"))
+        .args(LAG_CASES.iter().map(|(group, ..)| group));
     let pages = run(&mut browser, CLIENT_DEADLINE)?.stdout_text();
     for (group, _, left) in LAG_CASES {
         let series = format!("kafka_consumergroup_lag_sum{{consumergroup=\"{group}\",");
-        let reported = [described(group)?.to_string(), super::metrics::sum_samples(&text, &[&series]).to_string()];
+        let reported = [
+            described(group)?.to_string(),
+            super::metrics::sum_samples(&text, &[&series]).to_string(),
+        ];
         let page = format!("{group} {left}");
-        ensure(reported == [left.to_string(), left.to_string()] && pages.lines().any(|line| line == page), || {
-            format!(
-                "{group} has {left} readable records, but the CLI and the metrics report {reported:?}, and the console reports:\n{pages}"
-            )
-        })?;
+        ensure(
+            reported == [left.to_string(), left.to_string()]
+                && pages.lines().any(|line| line == page),
+            || {
+                format!(
+                    "{group} has {left} readable records, but the CLI and the metrics report {reported:?}, and the console reports:\n{pages}"
+                )
+            },
+        )?;
     }
     drop(java);
     let status = node.terminate(CLIENT_DEADLINE)?;
-    ensure(status.success(), || format!("the node exited with {status}"))
+    ensure(status.success(), || {
+        format!("the node exited with {status}")
+    })
 }
 
 /// Expands repetitions such as `30*WORD` in a command.
 fn expand_repetitions(command: &str) -> String {
     let words = command.split(' ').flat_map(|word| {
-        let (count, one) =
-            word.split_once('*').and_then(|(count, one)| Some((count.parse().ok()?, one))).unwrap_or((1, word));
+        let (count, one) = word
+            .split_once('*')
+            .and_then(|(count, one)| Some((count.parse().ok()?, one)))
+            .unwrap_or((1, word));
         std::iter::repeat_n(one, count)
     });
     words.collect::<Vec<_>>().join(" ")
@@ -173,12 +270,29 @@ fn expand_repetitions(command: &str) -> String {
 /// subscribes to the topic that has the group's name. The request is hand-encoded because Kafka's library only creates
 /// such members inside a full streams application.
 fn send_streams_heartbeat(address: &str, group: &str, epoch: i32) -> Result<(), TestError> {
-    let text = |text: &str| [&[u8::try_from(text.len() + 1).unwrap_or(u8::MAX)], text.as_bytes()].concat();
+    let text = |text: &str| {
+        [
+            &[u8::try_from(text.len() + 1).unwrap_or(u8::MAX)],
+            text.as_bytes(),
+        ]
+        .concat()
+    };
     let number = |number: i32| number.to_be_bytes().to_vec();
     // The compact encodings of null, a one-element list and an empty list.
     let (null, one, none) = (vec![0_u8], vec![2_u8], vec![1_u8]);
-    let reads = [text("0"), one.clone(), text(group), [none.as_slice(); 5].concat(), null.clone()].concat();
-    let topology = if epoch < 0 { vec![0xff] } else { [vec![1], number(0), one, reads, null.clone()].concat() };
+    let reads = [
+        text("0"),
+        one.clone(),
+        text(group),
+        [none.as_slice(); 5].concat(),
+        null.clone(),
+    ]
+    .concat();
+    let topology = if epoch < 0 {
+        vec![0xff]
+    } else {
+        [vec![1], number(0), one, reads, null.clone()].concat()
+    };
     let body = [
         null.clone(),
         text(group),
@@ -195,7 +309,9 @@ fn send_streams_heartbeat(address: &str, group: &str, epoch: i32) -> Result<(), 
         [null.as_slice(); 4].concat(),
     ];
     let mut stream = wire::connect(address)?;
-    stream.write_all(&wire::request_frame(88, 0, 5, &body.concat())).context("sending a heartbeat")?;
+    stream
+        .write_all(&wire::request_frame(88, 0, 5, &body.concat()))
+        .context("sending a heartbeat")?;
     let response = wire::read_frame(&mut stream)?;
     // The error code follows the correlation ID, tagged fields and throttle time.
     ensure(response.get(9..11) == Some(&[0, 0]), || {

@@ -17,12 +17,18 @@ const READY_PHRASE: &str = "Transitioning from RECOVERY to RUNNING";
 /// Returns a command with the variables in `variables`, which are `NAME=VALUE` pairs separated by spaces.
 fn with_variables(program: &Path, variables: &str) -> Command {
     let mut command = Command::new(program);
-    command.envs(variables.split_whitespace().filter_map(|pair| pair.split_once('=')));
+    command.envs(
+        variables
+            .split_whitespace()
+            .filter_map(|pair| pair.split_once('=')),
+    );
     command
 }
 
 fn await_ready(node: ChildProcess) -> Result<ChildProcess, TestError> {
-    node.await_line(CLIENT_DEADLINE, |line| line.contains(READY_PHRASE).then_some(()))?;
+    node.await_line(CLIENT_DEADLINE, |line| {
+        line.contains(READY_PHRASE).then_some(())
+    })?;
     Ok(node)
 }
 
@@ -32,7 +38,9 @@ fn start(context: &ScenarioContext<'_>, command: &mut Command) -> Result<ChildPr
 
 fn expect_failure(command: &mut Command, reason: &str) -> Result<(), TestError> {
     let output = run_unchecked(command, CLIENT_DEADLINE)?;
-    ensure(!output.status.success(), || format!("expected a failure with `{reason}`"))?;
+    ensure(!output.status.success(), || {
+        format!("expected a failure with `{reason}`")
+    })?;
     ensure_contains(&output.stderr, &[reason])
 }
 
@@ -40,8 +48,13 @@ fn write(path: &Path, text: &str) -> Result<(), TestError> {
     std::fs::write(path, text).context(path.display())
 }
 
-pub(super) fn variables_configure_and_format(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let cli = Cli { binary: thalweg_binary(context)?, address: format!("127.0.0.1:{}", context.reserve_port()) };
+pub(super) fn variables_configure_and_format(
+    context: &ScenarioContext<'_>,
+) -> Result<(), TestError> {
+    let cli = Cli {
+        binary: thalweg_binary(context)?,
+        address: format!("127.0.0.1:{}", context.reserve_port()),
+    };
     let file = "process.roles=broker,controller\nnode.id=1\nnum.partitions=2\nlog.retention.hours=2\nlog.roll.hours=2";
     write(&context.path("server.properties"), file)?;
     let server = |more: &str| {
@@ -51,21 +64,54 @@ pub(super) fn variables_configure_and_format(context: &ScenarioContext<'_>) -> R
             cli.address
         );
         let mut command = with_variables(&cli.binary, &variables);
-        command.args(["server", "--config=server.properties", "--set=num.partitions=4"]).current_dir(&context.dir);
+        command
+            .args([
+                "server",
+                "--config=server.properties",
+                "--set=num.partitions=4",
+            ])
+            .current_dir(&context.dir);
         command
     };
     expect_failure(&mut server(""), "format")?;
     let node = start(context, &mut server(&format!("CLUSTER_ID={CLUSTER_ID}")))?;
     let log = node.output_text();
-    ensure_contains(&log, &["KAFKA_NUM_PARTITIONS", "ignoring KAFKA_TYPO", "ignoring KAFKA_HEAP_OPTS"])?;
-    ensure(!log.contains("hunter2") && !log.contains("KAFKA_PORT"), || format!("unexpected text in the log: {log}"))?;
+    ensure_contains(
+        &log,
+        &[
+            "KAFKA_NUM_PARTITIONS",
+            "ignoring KAFKA_TYPO",
+            "ignoring KAFKA_HEAP_OPTS",
+        ],
+    )?;
+    ensure(
+        !log.contains("hunter2") && !log.contains("KAFKA_PORT"),
+        || format!("unexpected text in the log: {log}"),
+    )?;
     let configs = cli.run_for_stdout(&["config", "get", "--broker", "1"])?;
-    let configs = configs.replace('=', " ").split_whitespace().collect::<Vec<_>>().join(" ");
-    ensure_contains(&configs, &["log.roll.hours 2 ", "log.retention.hours 3 ", "num.partitions 4 "])?;
-    ensure_contains(&cli.run_for_stdout(&["cluster", "describe"])?, &[CLUSTER_ID])?;
+    let configs = configs
+        .replace('=', " ")
+        .split_whitespace()
+        .collect::<Vec<_>>()
+        .join(" ");
+    ensure_contains(
+        &configs,
+        &[
+            "log.roll.hours 2 ",
+            "log.retention.hours 3 ",
+            "num.partitions 4 ",
+        ],
+    )?;
+    ensure_contains(
+        &cli.run_for_stdout(&["cluster", "describe"])?,
+        &[CLUSTER_ID],
+    )?;
     cli.run_for_stdout(&["topic", "create", "kept"])?;
     node.terminate(CLIENT_DEADLINE)?;
-    expect_failure(&mut server("CLUSTER_ID=4L6g3nShT-eMCtK--X86sw"), &format!("belongs to cluster {CLUSTER_ID}"))?;
+    expect_failure(
+        &mut server("CLUSTER_ID=4L6g3nShT-eMCtK--X86sw"),
+        &format!("belongs to cluster {CLUSTER_ID}"),
+    )?;
     let _node = start(context, &mut server(&format!("CLUSTER_ID={CLUSTER_ID}")))?;
     cli.run_for_stdout(&["topic", "describe", "kept"]).map(drop)
 }
@@ -76,15 +122,31 @@ pub(super) fn open_listener_needs_opt_in(context: &ScenarioContext<'_>) -> Resul
     let server = |setup: &str, more: &str| {
         let variables = format!("KAFKA_LISTENERS=PLAINTEXT://:9092 {more}");
         let mut command = with_variables(Path::new("unshare"), &variables);
-        command.args(["--net", "sh", "-ec", &format!("ip link set lo up; {setup} exec \"$0\" server --data \"$1\"")]);
+        command.args([
+            "--net",
+            "sh",
+            "-ec",
+            &format!("ip link set lo up; {setup} exec \"$0\" server --data \"$1\""),
+        ]);
         command.arg(&binary).arg(context.path("data"));
         command
     };
     let add_interface = "ip link add one type veth peer name two;";
-    expect_failure(&mut server(add_interface, ""), "set thalweg.insecure.listeners=true")?;
+    expect_failure(
+        &mut server(add_interface, ""),
+        "set thalweg.insecure.listeners=true",
+    )?;
     for (setup, more, expected) in [
-        ("", "", ["ready 127.0.0.1:9092", "only a loopback interface"]),
-        (add_interface, "KAFKA_THALWEG_INSECURE_LISTENERS=true", ["ready ", "listeners require no authentication"]),
+        (
+            "",
+            "",
+            ["ready 127.0.0.1:9092", "only a loopback interface"],
+        ),
+        (
+            add_interface,
+            "KAFKA_THALWEG_INSECURE_LISTENERS=true",
+            ["ready ", "listeners require no authentication"],
+        ),
     ] {
         let node = start(context, &mut server(setup, more))?;
         for text in expected {
@@ -95,28 +157,48 @@ pub(super) fn open_listener_needs_opt_in(context: &ScenarioContext<'_>) -> Resul
     Ok(())
 }
 
-pub(super) fn open_postgres_port_needs_opt_in(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(super) fn open_postgres_port_needs_opt_in(
+    context: &ScenarioContext<'_>,
+) -> Result<(), TestError> {
     ensure_network_tools()?;
     let script = "ip link set lo up; ip address add 10.0.0.1 dev lo
         \"$0\" server --data \"$1\" --sql 127.0.0.1:8088 --postgres 10.0.0.1:5433 & trap 'kill $!; wait' EXIT
         until \"$2\" -h 10.0.0.1 -p 5433 -Atc 'SELECT 6 * 7'; do kill -0 $!; sleep 0.1; done";
-    let (binary, psql) = (thalweg_binary(context)?, conformance::external_tools::psql_binary()?);
+    let (binary, psql) = (
+        thalweg_binary(context)?,
+        conformance::external_tools::psql_binary()?,
+    );
     let query = |variables: &str| {
         let mut command = with_variables(Path::new("unshare"), variables);
-        command.args(["--net", "bash", "-ec", script]).arg(&binary).arg(context.path("data")).arg(&psql);
+        command
+            .args(["--net", "bash", "-ec", script])
+            .arg(&binary)
+            .arg(context.path("data"))
+            .arg(&psql);
         command
     };
     expect_failure(&mut query(""), "set thalweg.insecure.listeners=true")?;
-    let output = run(&mut query("KAFKA_THALWEG_INSECURE_LISTENERS=true"), CLIENT_DEADLINE)?;
+    let output = run(
+        &mut query("KAFKA_THALWEG_INSECURE_LISTENERS=true"),
+        CLIENT_DEADLINE,
+    )?;
     ensure_contains(&output.stdout_text(), &["\n42\n"])
 }
 
 pub(super) fn emptied_voter_rejoins(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let address = || format!("127.0.0.1:{}", context.reserve_port());
-    let (clients, controllers) = ([address(), address(), address()], [address(), address(), address()]);
+    let (clients, controllers) = (
+        [address(), address(), address()],
+        [address(), address(), address()],
+    );
     let directory_id = |id: usize| format!("AAAAAAAAQACAAAAAAAAA{id}A");
-    let voters: Vec<String> = (0..3).map(|id| format!("{id}@{}:{}", controllers[id], directory_id(id))).collect();
-    let cli = Cli { binary: thalweg_binary(context)?, address: clients[0].clone() };
+    let voters: Vec<String> = (0..3)
+        .map(|id| format!("{id}@{}:{}", controllers[id], directory_id(id)))
+        .collect();
+    let cli = Cli {
+        binary: thalweg_binary(context)?,
+        address: clients[0].clone(),
+    };
     let server = |id: usize, more: &str| {
         let variables = format!(
             "KAFKA_NODE_ID={id} KAFKA_PROCESS_ROLES=broker,controller KAFKA_CONTROLLER_LISTENER_NAMES=CONTROLLER \
@@ -126,46 +208,85 @@ pub(super) fn emptied_voter_rejoins(context: &ScenarioContext<'_>) -> Result<(),
             controllers.join(",")
         );
         let mut command = with_variables(&cli.binary, &variables);
-        command.args(["server", "--data"]).arg(context.path(&format!("data-{id}")));
+        command
+            .args(["server", "--data"])
+            .arg(context.path(&format!("data-{id}")));
         command
     };
     expect_failure(&mut server(0, ""), "Set CLUSTER_ID")?;
-    expect_failure(&mut server(0, &format!("CLUSTER_ID={CLUSTER_ID}")), "KAFKA_INITIAL_CONTROLLERS")?;
-    let cluster = format!("CLUSTER_ID={CLUSTER_ID} KAFKA_INITIAL_CONTROLLERS={}", voters.join(","));
-    let launch = |id: usize| ChildProcess::start(&mut server(id, &cluster), &context.path(&format!("node-{id}.log")));
+    expect_failure(
+        &mut server(0, &format!("CLUSTER_ID={CLUSTER_ID}")),
+        "KAFKA_INITIAL_CONTROLLERS",
+    )?;
+    let cluster = format!(
+        "CLUSTER_ID={CLUSTER_ID} KAFKA_INITIAL_CONTROLLERS={}",
+        voters.join(",")
+    );
+    let launch = |id: usize| {
+        ChildProcess::start(
+            &mut server(id, &cluster),
+            &context.path(&format!("node-{id}.log")),
+        )
+    };
     let majority = [launch(0)?, launch(1)?];
-    let majority = majority.into_iter().map(await_ready).collect::<Result<Vec<_>, _>>()?;
+    let majority = majority
+        .into_iter()
+        .map(await_ready)
+        .collect::<Result<Vec<_>, _>>()?;
     // A node that starts late looks like one that lost its disk. Both need a new directory ID.
     let third = await_ready(launch(2)?)?;
     let ensure_new_directory_id = |id: usize| {
-        let meta = std::fs::read_to_string(context.path(&format!("data-{id}/meta.properties"))).context("meta")?;
+        let meta = std::fs::read_to_string(context.path(&format!("data-{id}/meta.properties")))
+            .context("meta")?;
         let is_new = meta.contains("directory.id=") && !meta.contains(&directory_id(id));
-        ensure(is_new, || format!("node {id} reused the listed directory ID"))
+        ensure(is_new, || {
+            format!("node {id} reused the listed directory ID")
+        })
     };
     ensure_new_directory_id(2)?;
     let has_rejoined = || {
         // Until it has joined, the node is listed as an observer, besides the voter with the old directory ID.
         let quorum = cli.run_for_stdout(&["cluster", "quorum"])?;
-        let roles = quorum.lines().filter_map(|line| line.strip_prefix("2 ")?.split_whitespace().next());
+        let roles = quorum
+            .lines()
+            .filter_map(|line| line.strip_prefix("2 ")?.split_whitespace().next());
         Ok(matches!(roles.collect::<Vec<_>>()[..], ["voter" | "leader"]).then_some(()))
     };
-    poll_until(CLIENT_DEADLINE, || "node 2 is not a voter".to_owned(), has_rejoined)?;
+    poll_until(
+        CLIENT_DEADLINE,
+        || "node 2 is not a voter".to_owned(),
+        has_rejoined,
+    )?;
     // Replacing a disk is routine, so the node re-creates its replicas without logging an error.
     cli.run_for_stdout(&["topic", "create", "replicated", "--replication-factor", "3"])?;
     third.terminate(CLIENT_DEADLINE)?;
     std::fs::remove_dir_all(context.path("data-2")).context("data-2")?;
-    let third = await_ready(ChildProcess::start(&mut server(2, &cluster), &context.path("replaced.log"))?)?;
-    third.await_line(CLIENT_DEADLINE, |line| line.contains("re-creating the replica").then_some(()))?;
+    let third = await_ready(ChildProcess::start(
+        &mut server(2, &cluster),
+        &context.path("replaced.log"),
+    )?)?;
+    third.await_line(CLIENT_DEADLINE, |line| {
+        line.contains("re-creating the replica").then_some(())
+    })?;
     let log = third.output_text();
-    ensure(!log.contains(" ERROR ") && !log.contains("unclean shutdown"), || format!("unexpected log: {log}"))?;
+    ensure(
+        !log.contains(" ERROR ") && !log.contains("unclean shutdown"),
+        || format!("unexpected log: {log}"),
+    )?;
     // Without a leader, an emptied voter could help a lagging one win, and committed metadata would be lost.
     drop((majority, third));
     std::fs::remove_dir_all(context.path("data-1")).context("data-1")?;
     let _survivor = launch(0)?;
     let is_listening = || Ok(std::net::TcpStream::connect(&controllers[0]).ok().map(drop));
-    poll_until(CLIENT_DEADLINE, || "node 0 does not listen".to_owned(), is_listening)?;
+    poll_until(
+        CLIENT_DEADLINE,
+        || "node 0 does not listen".to_owned(),
+        is_listening,
+    )?;
     let emptied = ChildProcess::start(&mut server(1, &cluster), &context.path("emptied.log"))?;
-    emptied.await_line(CLIENT_DEADLINE, |line| line.contains("formatted an empty").then_some(()))?;
+    emptied.await_line(CLIENT_DEADLINE, |line| {
+        line.contains("formatted an empty").then_some(())
+    })?;
     ensure_new_directory_id(1)
 }
 
@@ -180,16 +301,24 @@ impl ImageScripts {
     fn copy(context: &ScenarioContext<'_>, variables: String) -> Result<ImageScripts, TestError> {
         let root = context.path("root");
         let source = workspace_root().join("packaging/container/kafka/root");
-        run(Command::new("cp").arg("--recursive").arg(source).arg(&root), CLIENT_DEADLINE)?;
+        run(
+            Command::new("cp").arg("--recursive").arg(source).arg(&root),
+            CLIENT_DEADLINE,
+        )?;
         for dir in ["bin", "etc/kafka/secrets", "mnt/shared/config"] {
             std::fs::create_dir_all(root.join(dir)).context(dir)?;
         }
-        let binary = std::path::absolute(thalweg_binary(context)?).context("resolving the binary's path")?;
+        let binary =
+            std::path::absolute(thalweg_binary(context)?).context("resolving the binary's path")?;
         symlink(binary, root.join("bin/thalweg")).context("thalweg")?;
         let tools = "acls broker-api-versions cluster configs console-consumer console-producer consumer-groups \
                      metadata-quorum storage topics";
         for tool in tools.split(' ') {
-            symlink(root.join("opt/kafka/libexec/kafka-tool"), root.join(format!("bin/kafka-{tool}"))).context(tool)?;
+            symlink(
+                root.join("opt/kafka/libexec/kafka-tool"),
+                root.join(format!("bin/kafka-{tool}")),
+            )
+            .context(tool)?;
         }
         Ok(ImageScripts { root, variables })
     }
@@ -197,8 +326,15 @@ impl ImageScripts {
     /// Returns a command that runs `script` in the copy's root directory.
     fn shell(&self, script: &str) -> Command {
         let mut command = with_variables(Path::new("bash"), &self.variables);
-        let path = format!("{}/bin:{}", self.root.display(), std::env::var("PATH").unwrap_or_default());
-        command.args(["-ec", script]).env("PATH", path).current_dir(&self.root);
+        let path = format!(
+            "{}/bin:{}",
+            self.root.display(),
+            std::env::var("PATH").unwrap_or_default()
+        );
+        command
+            .args(["-ec", script])
+            .env("PATH", path)
+            .current_dir(&self.root);
         command
     }
 
@@ -208,37 +344,81 @@ impl ImageScripts {
     }
 }
 
-pub(super) fn image_scripts_run_kafka_tools(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(super) fn image_scripts_run_kafka_tools(
+    context: &ScenarioContext<'_>,
+) -> Result<(), TestError> {
     let address = format!("127.0.0.1:{}", context.reserve_port());
-    let image =
-        ImageScripts::copy(context, format!("KAFKA_LISTENERS=PLAINTEXT://{address} B=--bootstrap-server={address}"))?;
-    expect_failure(&mut image.shell("KAFKA_ZOOKEEPER_CONNECT=zookeeper:2181 etc/kafka/docker/run"), "uses KRaft")?;
+    let image = ImageScripts::copy(
+        context,
+        format!("KAFKA_LISTENERS=PLAINTEXT://{address} B=--bootstrap-server={address}"),
+    )?;
+    expect_failure(
+        &mut image.shell("KAFKA_ZOOKEEPER_CONNECT=zookeeper:2181 etc/kafka/docker/run"),
+        "uses KRaft",
+    )?;
     let _node = start(context, &mut image.shell("exec etc/kafka/docker/run"))?;
-    ensure(image.root.join("var/lib/kafka/data/meta.properties").exists(), || "the data is elsewhere".to_owned())?;
+    ensure(
+        image
+            .root
+            .join("var/lib/kafka/data/meta.properties")
+            .exists(),
+        || "the data is elsewhere".to_owned(),
+    )?;
     let create = "kafka-topics $B --create --if-not-exists --topic t --partitions 1 --config retention.ms=7000000";
     let keys = "--property key.separator=: --topic t";
     for (script, expected) in [
-        ("kafka-cluster cluster-id $B", "Cluster ID: 5L6g3nShT-eMCtK--X86sw\n"),
+        (
+            "kafka-cluster cluster-id $B",
+            "Cluster ID: 5L6g3nShT-eMCtK--X86sw\n",
+        ),
         ("kafka-broker-api-versions $B", "Produce"),
         ("kafka-metadata-quorum $B describe --status", "eader"),
-        (&format!("{create}; {create}; echo \"[$(kafka-topics $B --list --exclude-internal)]\""), "[t]"),
-        (&format!("echo k:v | kafka-console-producer $B --property parse.key=true {keys}"), ""),
-        ("kafka-console-consumer $B --topic t --from-beginning --max-messages 1 --group g | sed 's/^/=/'", "=v\n"),
-        (&format!("kafka-console-consumer $B --offset 0 --max-messages 1 --property print.key=true {keys}"), "k:v\n"),
+        (
+            &format!("{create}; {create}; echo \"[$(kafka-topics $B --list --exclude-internal)]\""),
+            "[t]",
+        ),
+        (
+            &format!("echo k:v | kafka-console-producer $B --property parse.key=true {keys}"),
+            "",
+        ),
+        (
+            "kafka-console-consumer $B --topic t --from-beginning --max-messages 1 --group g | sed 's/^/=/'",
+            "=v\n",
+        ),
+        (
+            &format!(
+                "kafka-console-consumer $B --offset 0 --max-messages 1 --property print.key=true {keys}"
+            ),
+            "k:v\n",
+        ),
         ("kafka-consumer-groups $B --list", "g\n"),
-        ("kafka-configs $B --alter --entity-type topics --entity-name t --add-config segment.ms=8000000", ""),
+        (
+            "kafka-configs $B --alter --entity-type topics --entity-name t --add-config segment.ms=8000000",
+            "",
+        ),
         ("kafka-configs $B --describe --topic t", "segment.ms"),
-        ("kafka-topics $B --alter --topic t --partitions 2; kafka-topics $B --describe --topic t", "retention.ms"),
-        ("kafka-topics $B --delete --topic t; kafka-topics $B --delete --topic t --if-exists", ""),
+        (
+            "kafka-topics $B --alter --topic t --partitions 2; kafka-topics $B --describe --topic t",
+            "retention.ms",
+        ),
+        (
+            "kafka-topics $B --delete --topic t; kafka-topics $B --delete --topic t --if-exists",
+            "",
+        ),
     ] {
         image.expect_output(script, expected)?;
     }
-    expect_failure(&mut image.shell("kafka-topics $B --describe --unavailable-partitions"), "is not supported")?;
+    expect_failure(
+        &mut image.shell("kafka-topics $B --describe --unavailable-partitions"),
+        "is not supported",
+    )?;
     expect_failure(&mut image.shell("kafka-acls $B --list"), "thalweg acl")
 }
 
 /// Starts the node with the steps of Testcontainers for Go, a mounted config file, and the JAAS file of `KAFKA_OPTS`.
-pub(super) fn image_scripts_read_mounted_files(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(super) fn image_scripts_read_mounted_files(
+    context: &ScenarioContext<'_>,
+) -> Result<(), TestError> {
     let address = format!("127.0.0.1:{}", context.reserve_port());
     let controller = format!("127.0.0.1:{}", context.reserve_port());
     let variables = format!(
@@ -247,17 +427,25 @@ pub(super) fn image_scripts_read_mounted_files(context: &ScenarioContext<'_>) ->
          KAFKA_CONTROLLER_LISTENER_NAMES=CONTROLLER KAFKA_CONTROLLER_QUORUM_VOTERS=1@{controller}"
     );
     let image = ImageScripts::copy(context, variables)?;
-    expect_failure(&mut image.shell("etc/confluent/docker/run"), "which KAFKA_SSL_KEY_CREDENTIALS names")?;
+    expect_failure(
+        &mut image.shell("etc/confluent/docker/run"),
+        "which KAFKA_SSL_KEY_CREDENTIALS names",
+    )?;
     let login = "org.apache.kafka.common.security.plain.PlainLoginModule required username=\"a\" password=\"b}\"";
     let server = "process.roles=broker,controller\nnode.id=1\nlog.dirs=data\nsasl.enabled.mechanisms=PLAIN\n\
                   sasl.mechanism.inter.broker.protocol=PLAIN";
     for (path, text) in [
         ("mnt/shared/config/server.properties", server),
         ("etc/kafka/secrets/password", "back\\slash\n"),
-        ("jaas.conf", &format!("// Users\nKafkaServer {{\n  {login}\n  user_a=\"b}}\";\n}};\nClient {{}};\n")),
+        (
+            "jaas.conf",
+            &format!("// Users\nKafkaServer {{\n  {login}\n  user_a=\"b}}\";\n}};\nClient {{}};\n"),
+        ),
         (
             "client.properties",
-            &format!("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config={login};"),
+            &format!(
+                "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config={login};"
+            ),
         ),
     ] {
         write(&image.root.join(path), text)?;
@@ -266,8 +454,15 @@ pub(super) fn image_scripts_read_mounted_files(context: &ScenarioContext<'_>) ->
         echo 'kafka-storage format --ignore-formatted -t \"$(kafka-storage random-uuid)\" -c etc/kafka/kafka.properties' \
         >> configure; cd -; etc/confluent/docker/configure; exec etc/confluent/docker/launch";
     let node = start(context, &mut image.shell(script))?;
-    ensure(!node.output_text().contains("ignoring"), || node.output_text())?;
-    image.expect_output("cat etc/kafka/kafka.properties", "ssl.key.password=back\\\\slash\n")?;
-    let describe = format!("kafka-cluster cluster-id --bootstrap-server {address} --command-config client.properties");
+    ensure(!node.output_text().contains("ignoring"), || {
+        node.output_text()
+    })?;
+    image.expect_output(
+        "cat etc/kafka/kafka.properties",
+        "ssl.key.password=back\\\\slash\n",
+    )?;
+    let describe = format!(
+        "kafka-cluster cluster-id --bootstrap-server {address} --command-config client.properties"
+    );
     image.expect_output(&describe, CLUSTER_ID)
 }

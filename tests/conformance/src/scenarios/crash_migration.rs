@@ -54,10 +54,13 @@ const STATE_QUERIES: &[&str] = &[
 
 /// Repeatedly kills the broker under load and starts the other implementation on the same data, alternating between the
 /// broker under test and Kafka. If the broker under test is Kafka, every restart uses Kafka.
-pub(super) fn migrates_after_kill_under_load(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let plan = FAST_COMPACTION_CONFIGS
-        .iter()
-        .fold(context.launch_config()?.with_two_log_dirs(), |plan, (key, value)| plan.with_config(key, value));
+pub(super) fn migrates_after_kill_under_load(
+    context: &ScenarioContext<'_>,
+) -> Result<(), TestError> {
+    let plan = FAST_COMPACTION_CONFIGS.iter().fold(
+        context.launch_config()?.with_two_log_dirs(),
+        |plan, (key, value)| plan.with_config(key, value),
+    );
     plan.format_storage(context, &[])?;
     let mut node = plan.start(context)?;
     let mut java = start_java_client(context, &node)?;
@@ -66,9 +69,19 @@ pub(super) fn migrates_after_kill_under_load(context: &ScenarioContext<'_>) -> R
     // producer's last batch. It rejects a retry of an earlier batch as out of order, and the Java producer then resends
     // that batch under a new epoch.
     context.with_shared_jvm(|java| {
-        java.run_java_client_command(&["load-start", &node.address, "load", LOAD_PARTITIONS, RECORDS_PER_SECOND, "1"])
+        java.run_java_client_command(&[
+            "load-start",
+            &node.address,
+            "load",
+            LOAD_PARTITIONS,
+            RECORDS_PER_SECOND,
+            "1",
+        ])
     })?;
-    let mut seen = PreMigrationState { query_results: query_state(&mut java)?, log_dirs: BTreeMap::new() };
+    let mut seen = PreMigrationState {
+        query_results: query_state(&mut java)?,
+        log_dirs: BTreeMap::new(),
+    };
     for round in 0..MIGRATION_COUNT {
         // Vary the number of acknowledgements, so that the kills occur at different points.
         context.with_shared_jvm(|java| {
@@ -76,9 +89,15 @@ pub(super) fn migrates_after_kill_under_load(context: &ScenarioContext<'_>) -> R
         })?;
         node.kill()?;
         seen.check_log_dirs(&plan)?;
-        let kind = if round % 2 == 0 { BrokerKind::Kafka } else { context.harness.target };
+        let kind = if round % 2 == 0 {
+            BrokerKind::Kafka
+        } else {
+            context.harness.target
+        };
         let migrated = plan.for_broker_kind(kind);
-        node = migrated.start(context).context(format!("{kind:?} takes over, round {round}"))?;
+        node = migrated
+            .start(context)
+            .context(format!("{kind:?} takes over, round {round}"))?;
         java = start_java_client(context, &node)?;
         seen.check_query_results(&mut java, &format!("round {round}, {kind:?}"))?;
         apply_changes(&mut java, round)?;
@@ -91,7 +110,9 @@ pub(super) fn migrates_after_kill_under_load(context: &ScenarioContext<'_>) -> R
     node.stop()?;
     seen.check_log_dirs(&plan)?;
     let dirs: BTreeSet<&PathBuf> = seen.log_dirs.values().collect();
-    ensure(dirs.len() == 2, || format!("expected both log dirs to be used: {:?}", seen.log_dirs))
+    ensure(dirs.len() == 2, || {
+        format!("expected both log dirs to be used: {:?}", seen.log_dirs)
+    })
 }
 
 /// The query results and each partition's log directory, as recorded before the most recent migration.
@@ -109,8 +130,14 @@ impl PreMigrationState {
         while results != self.query_results && now() < until {
             results = query_state(java)?;
         }
-        let mismatch = self.query_results.iter().zip(&results).find(|(before, after)| before != after);
-        ensure(results == self.query_results, || format!("{when}: the state before and after differs: {mismatch:?}"))
+        let mismatch = self
+            .query_results
+            .iter()
+            .zip(&results)
+            .find(|(before, after)| before != after);
+        ensure(results == self.query_results, || {
+            format!("{when}: the state before and after differs: {mismatch:?}")
+        })
     }
 
     /// Checks that each partition is in exactly one log directory and has not moved.
@@ -119,12 +146,18 @@ impl PreMigrationState {
         for dir in [&plan.data].into_iter().chain(&plan.second_log_dir) {
             for partition in partition_dir_names(dir)? {
                 let twice = log_dirs.insert(partition.clone(), dir.clone());
-                ensure(twice.is_none(), || format!("{partition} is in both log dirs"))?;
+                ensure(twice.is_none(), || {
+                    format!("{partition} is in both log dirs")
+                })?;
             }
         }
         for (partition, dir) in &self.log_dirs {
             ensure(log_dirs.get(partition) == Some(dir), || {
-                format!("{partition} moved from {} to {:?}", dir.display(), log_dirs.get(partition))
+                format!(
+                    "{partition} moved from {} to {:?}",
+                    dir.display(),
+                    log_dirs.get(partition)
+                )
             })?;
         }
         self.log_dirs = log_dirs;
@@ -138,7 +171,10 @@ fn partition_dir_names(dir: &Path) -> Result<Vec<String>, TestError> {
     for entry in std::fs::read_dir(dir).context(dir.display())? {
         let entry = entry.context(dir.display())?;
         let name = entry.file_name().to_string_lossy().into_owned();
-        if entry.path().is_dir() && !name.ends_with("-delete") && !name.starts_with("__cluster_metadata") {
+        if entry.path().is_dir()
+            && !name.ends_with("-delete")
+            && !name.starts_with("__cluster_metadata")
+        {
             found.push(name);
         }
     }
@@ -154,7 +190,9 @@ fn run_commands(java: &mut TablePeer, commands: &[&str]) -> Result<Vec<String>, 
     let mut all = Vec::new();
     for command in commands {
         let output = java.run_command(command)?;
-        let failed = output.iter().any(|line| line.starts_with("error ") || line.starts_with("failed "));
+        let failed = output
+            .iter()
+            .any(|line| line.starts_with("error ") || line.starts_with("failed "));
         ensure(!failed, || format!("`{command}`: {output:?}"))?;
         if output == ["created"] {
             crate::table::await_leaders(command, [&java.address])?;
@@ -169,10 +207,18 @@ fn run_commands(java: &mut TablePeer, commands: &[&str]) -> Result<Vec<String>, 
 fn query_state(java: &mut TablePeer) -> Result<Vec<String>, TestError> {
     let mut results = run_commands(java, STATE_QUERIES)?;
     let records = run_commands(java, &["offsets compacted 0"])?;
-    let end = records.first().and_then(|line| line.rsplit(' ').next()).unwrap_or("0").to_owned();
+    let end = records
+        .first()
+        .and_then(|line| line.rsplit(' ').next())
+        .unwrap_or("0")
+        .to_owned();
     let mut last = BTreeMap::new();
     for record in run_commands(java, &[&format!("read compacted 0 0 {end}")])? {
-        let key = record.split(' ').find(|word| word.starts_with("key=")).unwrap_or_default().to_owned();
+        let key = record
+            .split(' ')
+            .find(|word| word.starts_with("key="))
+            .unwrap_or_default()
+            .to_owned();
         last.insert(key, record);
     }
     results.push(format!("compacted 0 ends at {end}"));
@@ -184,11 +230,16 @@ fn query_state(java: &mut TablePeer) -> Result<Vec<String>, TestError> {
 /// writes new values for existing keys.
 fn apply_changes(java: &mut TablePeer, round: u32) -> Result<(), TestError> {
     let commands = [
-        format!("create made-{round} 2 retention.ms={}", 999_999_999_990_u64 + u64::from(round)),
+        format!(
+            "create made-{round} 2 retention.ms={}",
+            999_999_999_990_u64 + u64::from(round)
+        ),
         format!("fill made-{round} 20 60"),
         format!("alter configured max.message.bytes={}", 7_654_322 + round),
         format!("reset watchers configured 0 {}", 10 + round),
-        format!("send compacted partition=0;key=a;value=of-{round} partition=0;key=r{round};value=1"),
+        format!(
+            "send compacted partition=0;key=a;value=of-{round} partition=0;key=r{round};value=1"
+        ),
         format!("send compacted partition=0;key=b;value=of-{round}"),
     ];
     run_commands(java, &commands.each_ref().map(String::as_str)).map(|_| ())
@@ -202,14 +253,25 @@ fn await_compacted(java: &mut TablePeer) -> Result<(), TestError> {
         // after `segment.ms` has elapsed starts a new segment.
         let more = run_commands(
             java,
-            &["send compacted partition=0;key=roll;value=x", "digest compacted 1", "offsets compacted 0"],
+            &[
+                "send compacted partition=0;key=roll;value=x",
+                "digest compacted 1",
+                "offsets compacted 0",
+            ],
         )?;
         let count = |prefix: &str, at: usize| -> Option<u64> {
-            more.iter().find(|line| line.starts_with(prefix))?.split(' ').nth(at)?.parse().ok()
+            more.iter()
+                .find(|line| line.starts_with(prefix))?
+                .split(' ')
+                .nth(at)?
+                .parse()
+                .ok()
         };
         if count("digest 0 ", 2) < count("offsets 0 ", 3) {
             return Ok(());
         }
-        ensure(now() < until, || format!("Kafka has not compacted: {more:?}"))?;
+        ensure(now() < until, || {
+            format!("Kafka has not compacted: {more:?}")
+        })?;
     }
 }

@@ -23,22 +23,34 @@ pub(super) fn all_apis_match_transcript(context: &ScenarioContext<'_>) -> Result
         BrokerKind::Kafka => "THALWEG_DIFFERENTIAL_KAFKA",
         BrokerKind::Thalweg => "THALWEG_DIFFERENTIAL_TARGET",
     };
-    let output =
-        run(cargo_test_command().env_remove("THALWEG_DIFFERENTIAL_RECORD").env(variable, &node.address), DEADLINE)?
-            .stdout_text();
+    let output = run(
+        cargo_test_command()
+            .env_remove("THALWEG_DIFFERENTIAL_RECORD")
+            .env(variable, &node.address),
+        DEADLINE,
+    )?
+    .stdout_text();
     // Check that the test really ran, because `cargo test` also succeeds when its filter matches no test.
-    ensure(output.contains(" 1 passed"), || format!("{DIFFERENTIAL_TEST_NAME} did not run: {output}"))?;
+    ensure(output.contains(" 1 passed"), || {
+        format!("{DIFFERENTIAL_TEST_NAME} did not run: {output}")
+    })?;
     node.stop()
 }
 
 /// Sends the differential test's requests to both Thalweg and Kafka. Returns the text of the section on requests in
 /// docs/book/differences.md, together with an error if any difference has no explanation.
-pub(crate) fn compare_brokers(context: &ScenarioContext<'_>) -> Result<(String, Result<(), TestError>), TestError> {
-    let (kafka, ours) =
-        (start_fresh_broker(context, BrokerKind::Kafka)?, start_fresh_broker(context, BrokerKind::Thalweg)?);
+pub(crate) fn compare_brokers(
+    context: &ScenarioContext<'_>,
+) -> Result<(String, Result<(), TestError>), TestError> {
+    let (kafka, ours) = (
+        start_fresh_broker(context, BrokerKind::Kafka)?,
+        start_fresh_broker(context, BrokerKind::Thalweg)?,
+    );
     let page = context.path("requests.md");
     let mut command = cargo_test_command();
-    command.env("THALWEG_DIFFERENTIAL_KAFKA", &kafka.address).env("THALWEG_DIFFERENTIAL_TARGET", &ours.address);
+    command
+        .env("THALWEG_DIFFERENTIAL_KAFKA", &kafka.address)
+        .env("THALWEG_DIFFERENTIAL_TARGET", &ours.address);
     let result = run(command.env("THALWEG_DIFFERENTIAL_PAGE", &page), DEADLINE).map(|_| ());
     kafka.stop()?;
     ours.stop()?;
@@ -53,10 +65,26 @@ pub(crate) fn compare_brokers(context: &ScenarioContext<'_>) -> Result<(String, 
 fn cargo_test_command() -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     // Make the output end with the test's message rather than a backtrace.
-    command.current_dir(workspace_root()).env("RUST_BACKTRACE", "0");
+    command
+        .current_dir(workspace_root())
+        .env("RUST_BACKTRACE", "0");
     // Use the same packages as `cargo xtask test`. Otherwise the features differ and the server is recompiled.
-    command.args(["test", "--quiet", "--workspace", "--exclude", "thalweg-simulator", "--exclude", "fuzz"]);
-    command.args(["--test", "differential", "--", "--exact", DIFFERENTIAL_TEST_NAME]);
+    command.args([
+        "test",
+        "--quiet",
+        "--workspace",
+        "--exclude",
+        "thalweg-simulator",
+        "--exclude",
+        "fuzz",
+    ]);
+    command.args([
+        "--test",
+        "differential",
+        "--",
+        "--exact",
+        DIFFERENTIAL_TEST_NAME,
+    ]);
     command
 }
 
@@ -69,6 +97,9 @@ fn start_fresh_broker(context: &ScenarioContext<'_>, kind: BrokerKind) -> Result
         .with_config("group.initial.rebalance.delay.ms", "0");
     // Disable Eligible Leader Replicas (ELR), because the checked-in Kafka responses came from a cluster without that
     // feature.
-    plan.format_storage(context, &["--feature", "eligible.leader.replicas.version=0"])?;
+    plan.format_storage(
+        context,
+        &["--feature", "eligible.leader.replicas.version=0"],
+    )?;
     plan.start(context)
 }

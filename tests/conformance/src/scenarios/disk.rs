@@ -27,7 +27,10 @@ const INDEX_INTERVAL_BYTES: &str = "index.interval.bytes=1024";
 
 /// Populates a node's log directory, then stops the node. The data includes a topic for each codec, a topic with
 /// deleted records, a topic with added partitions, and consumer groups.
-pub(super) fn populate_log_dir(context: &ScenarioContext<'_>, plan: LaunchConfig) -> Result<LaunchConfig, TestError> {
+pub(super) fn populate_log_dir(
+    context: &ScenarioContext<'_>,
+    plan: LaunchConfig,
+) -> Result<LaunchConfig, TestError> {
     // Members of the consumer protocol learn of rebalances through heartbeats, so keep those frequent.
     let plan = plan
         .with_config("group.initial.rebalance.delay.ms", "100")
@@ -36,7 +39,8 @@ pub(super) fn populate_log_dir(context: &ScenarioContext<'_>, plan: LaunchConfig
     let node = plan.start(context)?;
     let server = ["--bootstrap-server", node.address.as_str()];
     let offsets_file = context.path("cut.json");
-    let offsets_json = r#"{"partitions": [{"topic": "rich-none", "partition": 0, "offset": 100}], "version": 1}"#;
+    let offsets_json =
+        r#"{"partitions": [{"topic": "rich-none", "partition": 0, "offset": 100}], "version": 1}"#;
     std::fs::write(&offsets_file, offsets_json).context(offsets_file.display())?;
     context.with_shared_jvm(|java| {
         for codec in CODECS {
@@ -53,15 +57,30 @@ pub(super) fn populate_log_dir(context: &ScenarioContext<'_>, plan: LaunchConfig
                 INDEX_INTERVAL_BYTES,
             ];
             java.run_tool("TopicCommand", &[&server[..], &create].concat())?;
-            java.run_java_client_command(&["produce-rich", &node.address, &topic, "2", "20000", codec])?;
+            java.run_java_client_command(&[
+                "produce-rich",
+                &node.address,
+                &topic,
+                "2",
+                "20000",
+                codec,
+            ])?;
         }
         java.run_tool(
             "TopicCommand",
-            &[&server[..], &["--alter", "--topic", "rich-gzip", "--partitions", "4"]].concat(),
+            &[
+                &server[..],
+                &["--alter", "--topic", "rich-gzip", "--partitions", "4"],
+            ]
+            .concat(),
         )?;
         java.run_tool(
             "DeleteRecordsCommand",
-            &[&server[..], &["--offset-json-file", &offsets_file.display().to_string()]].concat(),
+            &[
+                &server[..],
+                &["--offset-json-file", &offsets_file.display().to_string()],
+            ]
+            .concat(),
         )?;
         java.run_java_client_command(&["group-script", &node.address])
     })?;
@@ -71,7 +90,11 @@ pub(super) fn populate_log_dir(context: &ScenarioContext<'_>, plan: LaunchConfig
 
 /// Returns the sorted paths of the files whose names end with `suffix`, in all partition directories whose names start
 /// with `dir_prefix`.
-pub(super) fn find_partition_files(data: &Path, dir_prefix: &str, suffix: &str) -> Result<Vec<PathBuf>, TestError> {
+pub(super) fn find_partition_files(
+    data: &Path,
+    dir_prefix: &str,
+    suffix: &str,
+) -> Result<Vec<PathBuf>, TestError> {
     let mut found = Vec::new();
     for dir in std::fs::read_dir(data).context(data.display())? {
         let dir = dir.context(data.display())?;
@@ -90,26 +113,36 @@ pub(super) fn find_partition_files(data: &Path, dir_prefix: &str, suffix: &str) 
 }
 
 pub(super) fn join_paths(files: &[PathBuf]) -> String {
-    files.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(",")
+    files
+        .iter()
+        .map(|path| path.display().to_string())
+        .collect::<Vec<_>>()
+        .join(",")
 }
 
 pub(super) fn ensure_no_dump_errors(description: &str, dumped: &str) -> Result<(), TestError> {
     let complaint = dumped.lines().find(|line| {
         let line = line.to_lowercase();
-        DUMP_ERROR_PHRASES.iter().any(|complaint| line.contains(complaint))
+        DUMP_ERROR_PHRASES
+            .iter()
+            .any(|complaint| line.contains(complaint))
     });
     match complaint {
         None => Ok(()),
-        Some(line) => {
-            fail(format!("{description}: DumpLogSegments reports: {line}\n    end of output: {}", last_lines(dumped)))
-        }
+        Some(line) => fail(format!(
+            "{description}: DumpLogSegments reports: {line}\n    end of output: {}",
+            last_lines(dumped)
+        )),
     }
 }
 
 pub(super) fn kafka_dump_tool_reads_logs(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let plan = populate_log_dir(context, context.launch_config()?)?;
     dump_topic_files(context, &plan.data)?;
-    check_bit_flip_detected(context, &plan.data.join("rich-none-1/00000000000000000000.log"))
+    check_bit_flip_detected(
+        context,
+        &plan.data.join("rich-none-1/00000000000000000000.log"),
+    )
 }
 
 /// Checks that DumpLogSegments reports an error when one bit of a record value is flipped. This proves that the test
@@ -121,43 +154,77 @@ fn check_bit_flip_detected(context: &ScenarioContext<'_>, log: &Path) -> Result<
     let copy = context.path("00000000000000000000.log");
     std::fs::write(&copy, bytes).context(copy.display())?;
     let args = ["--deep-iteration", "--files", &copy.display().to_string()];
-    let output = context.with_shared_jvm(|java| java.run_tool_unchecked("DumpLogSegments", None, &args))?;
-    let noticed = output.code != 0 || ensure_no_dump_errors("a segment with a flipped bit", &output.stdout).is_err();
-    ensure(noticed, || "a segment with a flipped bit was accepted as valid".to_owned())
+    let output =
+        context.with_shared_jvm(|java| java.run_tool_unchecked("DumpLogSegments", None, &args))?;
+    let noticed = output.code != 0
+        || ensure_no_dump_errors("a segment with a flipped bit", &output.stdout).is_err();
+    ensure(noticed, || {
+        "a segment with a flipped bit was accepted as valid".to_owned()
+    })
 }
 
 /// Runs DumpLogSegments on every kind of file in the partitions of the topics whose names start with `rich-`.
-pub(super) fn dump_topic_files(context: &ScenarioContext<'_>, data: &Path) -> Result<(), TestError> {
+pub(super) fn dump_topic_files(
+    context: &ScenarioContext<'_>,
+    data: &Path,
+) -> Result<(), TestError> {
     let logs = find_partition_files(data, "rich-", ".log")?;
-    ensure(logs.len() > 5 * 2, || format!("only {} segments: none has rolled", logs.len()))?;
+    ensure(logs.len() > 5 * 2, || {
+        format!("only {} segments: none has rolled", logs.len())
+    })?;
     let dumped = context.with_shared_jvm(|java| {
-        java.run_tool("DumpLogSegments", &["--deep-iteration", "--files", &join_paths(&logs)])
+        java.run_tool(
+            "DumpLogSegments",
+            &["--deep-iteration", "--files", &join_paths(&logs)],
+        )
     })?;
     ensure_no_dump_errors("segments", &dumped)?;
-    let records = dumped.lines().filter(|line| line.starts_with("| offset:")).count();
-    ensure(records > 5 * 19_000 && records <= 5 * 20_000, || format!("{records} records in the dump"))?;
-    for (suffix, mode) in
-        [(".index", "--verify-index-only"), (".timeindex", "--verify-index-only"), (".index", "--index-sanity-check")]
-    {
+    let records = dumped
+        .lines()
+        .filter(|line| line.starts_with("| offset:"))
+        .count();
+    ensure(records > 5 * 19_000 && records <= 5 * 20_000, || {
+        format!("{records} records in the dump")
+    })?;
+    for (suffix, mode) in [
+        (".index", "--verify-index-only"),
+        (".timeindex", "--verify-index-only"),
+        (".index", "--index-sanity-check"),
+    ] {
         let indexes = find_partition_files(data, "rich-", suffix)?;
         // A partition that has never had a record has an empty segment without indexes.
-        for log in logs.iter().filter(|log| !indexes.contains(&log.with_extension(&suffix[1..]))) {
+        for log in logs
+            .iter()
+            .filter(|log| !indexes.contains(&log.with_extension(&suffix[1..])))
+        {
             let bytes = std::fs::metadata(log).context(log.display())?.len();
-            ensure(bytes == 0, || format!("{} has no {suffix} file", log.display()))?;
+            ensure(bytes == 0, || {
+                format!("{} has no {suffix} file", log.display())
+            })?;
         }
         ensure(indexes.len() <= logs.len(), || {
-            format!("{} {suffix} files for {} segments", indexes.len(), logs.len())
+            format!(
+                "{} {suffix} files for {} segments",
+                indexes.len(),
+                logs.len()
+            )
         })?;
-        let dumped = context
-            .with_shared_jvm(|java| java.run_tool("DumpLogSegments", &[mode, "--files", &join_paths(&indexes)]))?;
+        let dumped = context.with_shared_jvm(|java| {
+            java.run_tool("DumpLogSegments", &[mode, "--files", &join_paths(&indexes)])
+        })?;
         ensure_no_dump_errors(suffix, &dumped)?;
     }
     let snapshots = find_partition_files(data, "rich-", ".snapshot")?;
-    ensure(!snapshots.is_empty(), || "no producer snapshot after a clean shutdown".to_owned())?;
-    let dumped =
-        context.with_shared_jvm(|java| java.run_tool("DumpLogSegments", &["--files", &join_paths(&snapshots)]))?;
+    ensure(!snapshots.is_empty(), || {
+        "no producer snapshot after a clean shutdown".to_owned()
+    })?;
+    let dumped = context.with_shared_jvm(|java| {
+        java.run_tool("DumpLogSegments", &["--files", &join_paths(&snapshots)])
+    })?;
     ensure_no_dump_errors("producer snapshots", &dumped)?;
-    ensure(dumped.contains("producerId: "), || format!("no producer in the snapshots: {}", last_lines(&dumped)))
+    ensure(dumped.contains("producerId: "), || {
+        format!("no producer in the snapshots: {}", last_lines(&dumped))
+    })
 }
 
 pub(super) fn dump_metadata_log(context: &ScenarioContext<'_>) -> Result<(), TestError> {
@@ -171,18 +238,30 @@ pub(super) fn dump_metadata_log(context: &ScenarioContext<'_>) -> Result<(), Tes
         "CONFIG_RECORD",
         "LeaderChange",
     ] {
-        ensure(dumped.contains(word), || format!("no {word} in the metadata log: {}", last_lines(&dumped)))?;
+        ensure(dumped.contains(word), || {
+            format!("no {word} in the metadata log: {}", last_lines(&dumped))
+        })?;
     }
     Ok(())
 }
 
 /// Runs DumpLogSegments with the metadata decoder on the metadata log and its snapshots.
-pub(super) fn dump_metadata_files(context: &ScenarioContext<'_>, data: &Path) -> Result<String, TestError> {
+pub(super) fn dump_metadata_files(
+    context: &ScenarioContext<'_>,
+    data: &Path,
+) -> Result<String, TestError> {
     let mut logs = find_partition_files(data, "__cluster_metadata-0", ".log")?;
     ensure(!logs.is_empty(), || "no metadata log".to_owned())?;
-    logs.extend(find_partition_files(data, "__cluster_metadata-0", ".checkpoint")?);
+    logs.extend(find_partition_files(
+        data,
+        "__cluster_metadata-0",
+        ".checkpoint",
+    )?);
     let dumped = context.with_shared_jvm(|java| {
-        java.run_tool("DumpLogSegments", &["--cluster-metadata-decoder", "--files", &join_paths(&logs)])
+        java.run_tool(
+            "DumpLogSegments",
+            &["--cluster-metadata-decoder", "--files", &join_paths(&logs)],
+        )
     })?;
     ensure_no_dump_errors("metadata log", &dumped)?;
     Ok(dumped)
@@ -199,17 +278,30 @@ pub(super) fn storage_dump_matches_kafka(context: &ScenarioContext<'_>) -> Resul
     };
     let plan = populate_log_dir(context, context.launch_config_for(BrokerKind::Kafka)?)?;
     let dump = |path: &Path| -> Result<String, TestError> {
-        run(Command::new(&binary).args(["storage", "dump", "--records"]).arg(path), CLIENT_DEADLINE)
-            .map(|output| output.stdout_text())
+        run(
+            Command::new(&binary)
+                .args(["storage", "dump", "--records"])
+                .arg(path),
+            CLIENT_DEADLINE,
+        )
+        .map(|output| output.stdout_text())
     };
     for suffix in [".log", ".index", ".timeindex", ".snapshot"] {
         let mut entries = 0;
         for path in find_partition_files(&plan.data, "rich-", suffix)? {
             let ours = dump(&path)?;
-            let theirs = context
-                .with_shared_jvm(|java| java.run_tool("DumpLogSegments", &["--files", &path.display().to_string()]))?;
-            let (ours, theirs) = (parse_thalweg_dump(&ours, suffix), parse_kafka_dump(&theirs, suffix));
-            let differ = ours.iter().zip(&theirs).position(|(a, b)| a != b).unwrap_or(ours.len().min(theirs.len()));
+            let theirs = context.with_shared_jvm(|java| {
+                java.run_tool("DumpLogSegments", &["--files", &path.display().to_string()])
+            })?;
+            let (ours, theirs) = (
+                parse_thalweg_dump(&ours, suffix),
+                parse_kafka_dump(&theirs, suffix),
+            );
+            let differ = ours
+                .iter()
+                .zip(&theirs)
+                .position(|(a, b)| a != b)
+                .unwrap_or(ours.len().min(theirs.len()));
             let output = || {
                 format!(
                     "{}: entry {differ}: {:?}, but Kafka reports {:?}",
@@ -221,17 +313,23 @@ pub(super) fn storage_dump_matches_kafka(context: &ScenarioContext<'_>) -> Resul
             ensure(ours == theirs, output)?;
             entries += ours.len();
         }
-        ensure(entries > 5, || format!("only {entries} entries in all {suffix} files"))?;
+        ensure(entries > 5, || {
+            format!("only {entries} entries in all {suffix} files")
+        })?;
     }
     let first = dump(&plan.data.join("rich-zstd-1/00000000000000000000.log"))?;
-    ensure(first.contains("value 1 ") && first.contains("header "), || {
-        format!("no record 1 in the dump: {}", last_lines(&first))
-    })?;
+    ensure(
+        first.contains("value 1 ") && first.contains("header "),
+        || format!("no record 1 in the dump: {}", last_lines(&first)),
+    )?;
     let metadata = find_partition_files(&plan.data, "__cluster_metadata-0", ".log")?
         .first()
         .map_or_else(|| fail("no metadata log"), |path| dump(path))?;
     ensure(metadata.contains("rich-zstd"), || {
-        format!("no topic in the dump of the metadata log: {}", last_lines(&metadata))
+        format!(
+            "no topic in the dump of the metadata log: {}",
+            last_lines(&metadata)
+        )
     })?;
     check_verify_detects_corruption(&binary, &plan.data)
 }
@@ -247,31 +345,56 @@ fn parse_thalweg_dump(dumped: &str, suffix: &str) -> Vec<Vec<i64>> {
     };
     let entry = |line: &str| match suffix {
         ".timeindex" => numbers_after_labels(line, &[" offset "]),
-        ".log" => {
-            numbers_after_labels(line, &["batch at ", "offsets ", "..", "records, "]).into_iter().take(3).collect()
-        }
+        ".log" => numbers_after_labels(line, &["batch at ", "offsets ", "..", "records, "])
+            .into_iter()
+            .take(3)
+            .collect(),
         ".index" => numbers_after_labels(line, &["offset ", "position "]),
-        _ => numbers_after_labels(line, &["producer ", "epoch ", "last sequence ", "last offset "]),
+        _ => numbers_after_labels(
+            line,
+            &["producer ", "epoch ", "last sequence ", "last offset "],
+        ),
     };
-    dumped.lines().filter(|line| line.starts_with(start)).map(entry).collect()
+    dumped
+        .lines()
+        .filter(|line| line.starts_with(start))
+        .map(entry)
+        .collect()
 }
 
 /// Extracts the same identifying numbers as [`parse_thalweg_dump`] from the output of Kafka's DumpLogSegments.
 fn parse_kafka_dump(dumped: &str, suffix: &str) -> Vec<Vec<i64>> {
     let (start, labels): (&str, &[&str]) = match suffix {
-        ".log" => ("baseOffset: ", &[" position: ", "baseOffset: ", "lastOffset: "]),
+        ".log" => (
+            "baseOffset: ",
+            &[" position: ", "baseOffset: ", "lastOffset: "],
+        ),
         ".index" => ("offset: ", &["offset: ", "position: "]),
         ".timeindex" => ("timestamp: ", &[" offset: "]),
-        _ => ("producerId: ", &["producerId: ", "producerEpoch: ", "lastSequence: ", "lastOffset: "]),
+        _ => (
+            "producerId: ",
+            &[
+                "producerId: ",
+                "producerEpoch: ",
+                "lastSequence: ",
+                "lastOffset: ",
+            ],
+        ),
     };
-    dumped.lines().filter(|line| line.starts_with(start)).map(|line| numbers_after_labels(line, labels)).collect()
+    dumped
+        .lines()
+        .filter(|line| line.starts_with(start))
+        .map(|line| numbers_after_labels(line, labels))
+        .collect()
 }
 
 /// Parses the number after each label.
 fn numbers_after_labels(line: &str, labels: &[&str]) -> Vec<i64> {
     let number = |label: &&str| {
         let (_, rest) = line.split_once(*label)?;
-        let end = rest.find(|c: char| !c.is_ascii_digit() && c != '-').unwrap_or(rest.len());
+        let end = rest
+            .find(|c: char| !c.is_ascii_digit() && c != '-')
+            .unwrap_or(rest.len());
         rest[..end].parse().ok()
     };
     labels.iter().filter_map(number).collect()
@@ -279,14 +402,21 @@ fn numbers_after_labels(line: &str, labels: &[&str]) -> Vec<i64> {
 
 /// Checks that `storage verify` accepts Kafka's files and rejects them after one bit is flipped.
 fn check_verify_detects_corruption(binary: &Path, data: &Path) -> Result<(), TestError> {
-    let verify = || run(Command::new(binary).args(["storage", "verify"]).arg(data), CLIENT_DEADLINE);
+    let verify = || {
+        run(
+            Command::new(binary).args(["storage", "verify"]).arg(data),
+            CLIENT_DEADLINE,
+        )
+    };
     verify().context("verifying what Kafka wrote")?;
     let log = data.join("rich-none-1/00000000000000000000.log");
     let mut bytes = std::fs::read(&log).context(log.display())?;
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
     std::fs::write(&log, bytes).context(log.display())?;
-    ensure(verify().is_err(), || "a segment with a flipped bit passed verification".to_owned())
+    ensure(verify().is_err(), || {
+        "a segment with a flipped bit passed verification".to_owned()
+    })
 }
 
 #[cfg(test)]

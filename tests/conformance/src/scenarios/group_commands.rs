@@ -21,7 +21,12 @@ pub(super) fn check_group_commands(
     cli.expect_failure(&["group", "describe", "absent"])?;
     let versions = wire::api_versions(&mut wire::connect(at)?)?;
     let mut flavours = vec![("java-range", "classic")];
-    flavours.extend(versions.iter().any(|row| row.0 == 68).then_some(("java-consumer", "consumer")));
+    flavours.extend(
+        versions
+            .iter()
+            .any(|row| row.0 == 68)
+            .then_some(("java-consumer", "consumer")),
+    );
     for (name, group_type) in flavours {
         context.with_shared_jvm(|java| {
             java.run_java_client_command(&["create", at, name, "2", "1"])?;
@@ -32,7 +37,10 @@ pub(super) fn check_group_commands(
         match kind {
             BrokerKind::Thalweg => {
                 let moved = format!("{name} 0-1: nobody -> ");
-                ensure_contains(&reason, &["joined as a new member", &moved, "-> nobody", "took "])
+                ensure_contains(
+                    &reason,
+                    &["joined as a new member", &moved, "-> nobody", "took "],
+                )
             }
             BrokerKind::Kafka => ensure_contains(&reason, &["keeps no rebalance history"]),
         }?;
@@ -54,29 +62,53 @@ fn check_active_group(
     group: &'static str,
     group_type: &str,
 ) -> Result<(), TestError> {
-    let member = Member::start(context, &java_variant(group), (&cli.address, group, group), 1, &[])?;
+    let member = Member::start(
+        context,
+        &java_variant(group),
+        (&cli.address, group, group),
+        1,
+        &[],
+    )?;
     let ends: PartitionEndOffsets = [(0, 500), (1, 500)].into();
-    member
-        .wait_until(context, "a commit of the end offsets", |lines| has_committed_to_end(lines, &ends).then_some(()))?;
+    member.wait_until(context, "a commit of the end offsets", |lines| {
+        has_committed_to_end(lines, &ends).then_some(())
+    })?;
     let listed = cli.run_for_stdout(&["group", "list", "--state", "stable", "--output", "json"])?;
     ensure_contains(
         &listed,
         &[
-            &format!("\"group\":\"{group}\",\"type\":\"{}", listed_type(&listed, group_type)),
+            &format!(
+                "\"group\":\"{group}\",\"type\":\"{}",
+                listed_type(&listed, group_type)
+            ),
             "Stable",
             "\"members\":1,\"lag\":0,",
         ],
     )?;
-    ensure(!cli.run_for_stdout(&["group", "list", "--state", "empty"])?.contains(group), || {
-        "a group with a member is listed as empty".to_owned()
-    })?;
+    ensure(
+        !cli.run_for_stdout(&["group", "list", "--state", "empty"])?
+            .contains(group),
+        || "a group with a member is listed as empty".to_owned(),
+    )?;
     let described = cli.run_for_stdout(&["group", "describe", group, "--output", "json"])?;
     let client = format!("\"client\":\"{group}-1\"");
     let partitions = format!("\"partitions\":{{\"{group}\":[0,1]}}");
-    let expected = [client.as_str(), &partitions, "\"state\":\"Stable\"", "\"lag\":0,\"lag_seconds\":0.0"];
+    let expected = [
+        client.as_str(),
+        &partitions,
+        "\"state\":\"Stable\"",
+        "\"lag\":0,\"lag_seconds\":0.0",
+    ];
     ensure_contains(&described, &expected)?;
     ensure_contains(&described, &[&format!("\"type\":\"{group_type}\"")])?;
-    cli.expect_failure(&["group", "reset-offsets", group, "--all-topics", "--to-earliest", "--execute"])?;
+    cli.expect_failure(&[
+        "group",
+        "reset-offsets",
+        group,
+        "--all-topics",
+        "--to-earliest",
+        "--execute",
+    ])?;
     cli.expect_failure(&["group", "delete", group])?;
     member.leave(context)
 }
@@ -85,16 +117,32 @@ fn check_active_group(
 /// (`Classic`); either form is accepted from Thalweg.
 fn listed_type(listed: &str, group_type: &str) -> String {
     let capital = group_type[..1].to_uppercase() + &group_type[1..];
-    if listed.contains(&format!("\"{capital}\"")) { capital } else { group_type.to_owned() }
+    if listed.contains(&format!("\"{capital}\"")) {
+        capital
+    } else {
+        group_type.to_owned()
+    }
 }
 
 /// Checks, on a group that has no members, that offsets are reset as requested and that the reported lag matches the
 /// unread records.
-fn check_offset_resets(context: &ScenarioContext<'_>, cli: &Cli, group: &str) -> Result<(), TestError> {
+fn check_offset_resets(
+    context: &ScenarioContext<'_>,
+    cli: &Cli,
+    group: &str,
+) -> Result<(), TestError> {
     let reset = |strategy: &[&str]| {
-        cli.run_for_stdout(&[&["group", "reset-offsets", group, "--output", "json"], strategy].concat())
+        cli.run_for_stdout(
+            &[
+                &["group", "reset-offsets", group, "--output", "json"],
+                strategy,
+            ]
+            .concat(),
+        )
     };
-    let row = |from: u32, to: u32| format!("\"topic\":\"{group}\",\"partition\":0,\"from\":{from},\"to\":{to}");
+    let row = |from: u32, to: u32| {
+        format!("\"topic\":\"{group}\",\"partition\":0,\"from\":{from},\"to\":{to}")
+    };
     let first = format!("{group}:0");
     let dry = reset(&["--topic", &first, "--to-earliest"])?;
     ensure_contains(&dry, &[&row(500, 0), "\"executed\":false"])?;
@@ -108,27 +156,42 @@ fn check_offset_resets(context: &ScenarioContext<'_>, cli: &Cli, group: &str) ->
         (&["--to-datetime", "@1700000002000"], 500, 100),
     ] {
         let done = reset(&[&["--topic", &first, "--execute"], strategy].concat())?;
-        ensure_contains(&done, &[&row(from, to), "\"executed\":true"]).context(strategy.join(" "))?;
+        ensure_contains(&done, &[&row(from, to), "\"executed\":true"])
+            .context(strategy.join(" "))?;
     }
     let described = cli.run_for_stdout(&["group", "describe", group, "--output", "json"])?;
     let next = "\"lag\":400,\"lag_seconds\":";
     ensure_contains(
         &described,
-        &[next, "\"next\":{\"offset\":100,\"timestamp_ms\":1700000002000}", "\"deleted_unread\":0"],
+        &[
+            next,
+            "\"next\":{\"offset\":100,\"timestamp_ms\":1700000002000}",
+            "\"deleted_unread\":0",
+        ],
     )?;
     // Check that no time lag is reported if the group's unread records have already been deleted.
     let offsets_file = context.path("cut-group.json");
-    let json = format!(r#"{{"partitions": [{{"topic": "{group}", "partition": 0, "offset": 250}}], "version": 1}}"#);
+    let json = format!(
+        r#"{{"partitions": [{{"topic": "{group}", "partition": 0, "offset": 250}}], "version": 1}}"#
+    );
     std::fs::write(&offsets_file, json).context(offsets_file.display())?;
     let offsets_file = offsets_file.display().to_string();
     context.with_shared_jvm(|java| {
         java.run_tool(
             "DeleteRecordsCommand",
-            &["--bootstrap-server", &cli.address, "--offset-json-file", &offsets_file],
+            &[
+                "--bootstrap-server",
+                &cli.address,
+                "--offset-json-file",
+                &offsets_file,
+            ],
         )
     })?;
     let described = cli.run_for_stdout(&["group", "describe", group, "--output", "json"])?;
-    ensure_contains(&described, &["\"lag\":250,", "\"next\":null,\"deleted_unread\":150"])?;
+    ensure_contains(
+        &described,
+        &["\"lag\":250,", "\"next\":null,\"deleted_unread\":150"],
+    )?;
     ensure_contains(
         &cli.run_for_stdout(&["group", "describe", group])?,
         &["the next 150 records were deleted before being read"],

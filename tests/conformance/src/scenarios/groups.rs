@@ -2,8 +2,8 @@
 //! retains.
 
 use crate::members::{
-    ClientVariant, Member, PartitionEndOffsets, check_group, client_variants, has_committed_to_end, java_variant,
-    partitions_read,
+    ClientVariant, Member, PartitionEndOffsets, check_group, client_variants, has_committed_to_end,
+    java_variant, partitions_read,
 };
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
@@ -22,7 +22,9 @@ const CONSUMER_GROUP_HEARTBEAT: i16 = 68;
 
 /// Returns a broker configuration in which groups form quickly, and in which KIP-848 members have the same short
 /// session timeout as classic members.
-pub(super) fn fast_rebalance_config(context: &ScenarioContext<'_>) -> Result<LaunchConfig, TestError> {
+pub(super) fn fast_rebalance_config(
+    context: &ScenarioContext<'_>,
+) -> Result<LaunchConfig, TestError> {
     let plan = context.launch_config()?;
     Ok([
         ("group.initial.rebalance.delay.ms", "100"),
@@ -44,7 +46,13 @@ pub(super) fn supports_consumer_protocol(node: &Node) -> Result<bool, TestError>
 
 fn start_load(context: &ScenarioContext<'_>, node: &Node) -> Result<(), TestError> {
     context.with_shared_jvm(|java| {
-        java.run_java_client_command(&["create", &node.address, TOPIC, &PARTITION_COUNT.to_string(), "1"])?;
+        java.run_java_client_command(&[
+            "create",
+            &node.address,
+            TOPIC,
+            &PARTITION_COUNT.to_string(),
+            "1",
+        ])?;
         java.run_java_client_command(&[
             "load-start",
             &node.address,
@@ -60,11 +68,26 @@ fn start_load(context: &ScenarioContext<'_>, node: &Node) -> Result<(), TestErro
 fn end_load(context: &ScenarioContext<'_>, node: &Node) -> Result<PartitionEndOffsets, TestError> {
     let output = context.with_shared_jvm(|java| {
         let stopped = java.run_java_client_command(&["load-stop"])?;
-        ensure(stopped.trim_end().ends_with("failed 0"), || format!("sends failed: {stopped}"))?;
-        java.run_tool("GetOffsetShell", &["--bootstrap-server", &node.address, "--topic", TOPIC, "--time", "latest"])
+        ensure(stopped.trim_end().ends_with("failed 0"), || {
+            format!("sends failed: {stopped}")
+        })?;
+        java.run_tool(
+            "GetOffsetShell",
+            &[
+                "--bootstrap-server",
+                &node.address,
+                "--topic",
+                TOPIC,
+                "--time",
+                "latest",
+            ],
+        )
     })?;
     let end = |line: &str| {
-        let (partition, end) = line.strip_prefix(TOPIC)?.strip_prefix(':')?.split_once(':')?;
+        let (partition, end) = line
+            .strip_prefix(TOPIC)?
+            .strip_prefix(':')?
+            .split_once(':')?;
         Some((partition.parse().ok()?, end.parse().ok()?))
     };
     let ends: PartitionEndOffsets = output.lines().filter_map(end).collect();
@@ -82,13 +105,17 @@ struct Group {
 
 impl Group {
     fn new(variant: ClientVariant) -> Group {
-        Group { variant, members: Vec::new() }
+        Group {
+            variant,
+            members: Vec::new(),
+        }
     }
 
     fn join(&mut self, context: &ScenarioContext<'_>, node: &Node) -> Result<(), TestError> {
         let number = u32::try_from(self.members.len()).unwrap_or(0) + 1;
         let at = (node.address.as_str(), self.variant.name, TOPIC);
-        self.members.push(Member::start(context, &self.variant, at, number, &[])?);
+        self.members
+            .push(Member::start(context, &self.variant, at, number, &[])?);
         Ok(())
     }
 
@@ -102,16 +129,25 @@ impl Group {
         partitions: usize,
     ) -> Result<(), TestError> {
         let description = format!("reads from {partitions} partitions");
-        self.members[index]
-            .wait_until(context, &description, |lines| (partitions_read(&lines[mark..]) >= partitions).then_some(()))
+        self.members[index].wait_until(context, &description, |lines| {
+            (partitions_read(&lines[mark..]) >= partitions).then_some(())
+        })
     }
 
-    fn check_consumption(&self, ends: &PartitionEndOffsets) -> Result<(u64, PartitionEndOffsets), TestError> {
+    fn check_consumption(
+        &self,
+        ends: &PartitionEndOffsets,
+    ) -> Result<(u64, PartitionEndOffsets), TestError> {
         let lines: Vec<(String, Vec<String>)> = (1..)
             .zip(&self.members)
             .map(|(number, member)| (format!("{}-{number}", self.variant.name), member.lines()))
             .collect();
-        let result = check_group(self.variant.name, &lines, ends, self.variant.commits_only_owned_partitions)?;
+        let result = check_group(
+            self.variant.name,
+            &lines,
+            ends,
+            self.variant.commits_only_owned_partitions,
+        )?;
         Ok((result.reread_count, result.committed))
     }
 }
@@ -124,10 +160,17 @@ pub(super) fn members_join_and_leave(context: &ScenarioContext<'_>) -> Result<()
     let mut groups: Vec<Group> = flavours.into_iter().map(Group::new).collect();
     start_load(context, &node)?;
     for (index, partitions) in [(0, PARTITION_COUNT), (1, 1), (2, 1)] {
-        groups.iter_mut().try_for_each(|group| group.join(context, &node))?;
-        groups.iter().try_for_each(|group| group.await_reads(context, index, 0, partitions))?;
+        groups
+            .iter_mut()
+            .try_for_each(|group| group.join(context, &node))?;
+        groups
+            .iter()
+            .try_for_each(|group| group.await_reads(context, index, 0, partitions))?;
     }
-    groups.iter().try_for_each(|group| group.members[0].leave(context)).context("the first member leaves")?;
+    groups
+        .iter()
+        .try_for_each(|group| group.members[0].leave(context))
+        .context("the first member leaves")?;
     groups
         .iter()
         .try_for_each(|group| group.members[1].stop_without_leaving(context))
@@ -148,8 +191,16 @@ pub(super) fn members_join_and_leave(context: &ScenarioContext<'_>) -> Result<()
     let total: u64 = ends.values().sum();
     for group in &groups {
         let (again, committed) = group.check_consumption(&ends)?;
-        ensure(committed == ends, || format!("{}: committed {committed:?}, end offsets {ends:?}", group.variant.name))?;
-        context.report_measurement(&format!("{}: {total} records, {again} reread", group.variant.name));
+        ensure(committed == ends, || {
+            format!(
+                "{}: committed {committed:?}, end offsets {ends:?}",
+                group.variant.name
+            )
+        })?;
+        context.report_measurement(&format!(
+            "{}: {total} records, {again} reread",
+            group.variant.name
+        ));
     }
     context.report_measurement(&format!(
         "the last member took over all partitions {} ms after another member crashed",
@@ -166,11 +217,17 @@ pub(super) fn groups_survive_broker_crash(context: &ScenarioContext<'_>) -> Resu
     let mut groups: Vec<Group> = flavours.into_iter().map(Group::new).collect();
     start_load(context, &node)?;
     for round in 0..KILL_COUNT {
-        groups.iter_mut().try_for_each(|group| group.join(context, &node))?;
+        groups
+            .iter_mut()
+            .try_for_each(|group| group.join(context, &node))?;
         // Vary the number of acknowledgements to wait for, so that the kill occurs before, during or after the
         // rebalance that the new member triggered.
         context.with_shared_jvm(|java| {
-            java.run_java_client_command(&["load-await", &(40 + 130 * (round % 3)).to_string(), "240"])
+            java.run_java_client_command(&[
+                "load-await",
+                &(40 + 130 * (round % 3)).to_string(),
+                "240",
+            ])
         })?;
         node.kill()?;
         node = plan.start(context)?;
@@ -182,17 +239,29 @@ pub(super) fn groups_survive_broker_crash(context: &ScenarioContext<'_>) -> Resu
     let ends = end_load(context, &node)?;
     for group in &groups {
         let leaving = group.members.iter().rev().skip(1);
-        leaving.into_iter().try_for_each(|member| member.leave(context))?;
+        leaving
+            .into_iter()
+            .try_for_each(|member| member.leave(context))?;
         let (last, group_id) = (&group.members[KILL_COUNT - 1], group.variant.name);
         let committed = || committed_offsets(context, &node.address, group_id);
         let until = now() + conformance::process::CLIENT_DEADLINE;
         while committed()? != ends {
-            ensure(now() < until, || format!("{group_id} did not commit the end offsets {ends:?}"))?;
+            ensure(now() < until, || {
+                format!("{group_id} did not commit the end offsets {ends:?}")
+            })?;
         }
         last.leave(context)?;
         let (again, confirmed) = group.check_consumption(&ends)?;
-        ensure(confirmed.iter().all(|(partition, offset)| ends[partition] >= *offset), || format!("{confirmed:?}"))?;
-        context.report_measurement(&format!("{group_id}: {} records, {again} reread", ends.values().sum::<u64>()));
+        ensure(
+            confirmed
+                .iter()
+                .all(|(partition, offset)| ends[partition] >= *offset),
+            || format!("{confirmed:?}"),
+        )?;
+        context.report_measurement(&format!(
+            "{group_id}: {} records, {again} reread",
+            ends.values().sum::<u64>()
+        ));
     }
     node.stop()
 }
@@ -205,7 +274,9 @@ pub(super) fn clients_share(context: &ScenarioContext<'_>) -> Result<(), TestErr
     let all = client_variants(context, true)?;
     let flavour = |name: &str| all.iter().find(|flavour| flavour.name == name).cloned();
     let Some(confluent) = flavour("confluent-consumer") else {
-        return Err(TestError::Skipped("confluent-kafka is not available".to_owned()));
+        return Err(TestError::Skipped(
+            "confluent-kafka is not available".to_owned(),
+        ));
     };
     start_load(context, &node)?;
     let mut group = Group::new(java_variant("java-range"));
@@ -214,31 +285,55 @@ pub(super) fn clients_share(context: &ScenarioContext<'_>) -> Result<(), TestErr
     for (index, joins) in [(1, java_variant("java-consumer")), (2, confluent)] {
         let mark = group.members[0].line_count(context)?;
         let at = (node.address.as_str(), group.variant.name, TOPIC);
-        group.members.push(Member::start(context, &joins, at, u32::try_from(index).unwrap_or(0) + 1, &[])?);
+        group.members.push(Member::start(
+            context,
+            &joins,
+            at,
+            u32::try_from(index).unwrap_or(0) + 1,
+            &[],
+        )?);
         group.await_reads(context, index, 0, 2)?;
         group.await_reads(context, 0, mark, 2)?;
     }
     let listed = groups_of_type(context, &node.address, "consumer")?;
-    ensure(listed.contains(group.variant.name), || format!("the group is not listed as a consumer group: {listed}"))?;
+    ensure(listed.contains(group.variant.name), || {
+        format!("the group is not listed as a consumer group: {listed}")
+    })?;
     let mark = group.members[2].line_count(context)?;
-    group.members[1].stop_without_leaving(context).context("the Java KIP-848 member crashes")?;
+    group.members[1]
+        .stop_without_leaving(context)
+        .context("the Java KIP-848 member crashes")?;
     group.await_reads(context, 2, mark, 3)?;
     let mark = group.members[0].line_count(context)?;
-    group.members[2].leave(context).context("the last KIP-848 member leaves")?;
+    group.members[2]
+        .leave(context)
+        .context("the last KIP-848 member leaves")?;
     group.await_reads(context, 0, mark, PARTITION_COUNT)?;
     let listed = groups_of_type(context, &node.address, "classic")?;
-    ensure(listed.contains(group.variant.name), || format!("the group is not listed as a classic group: {listed}"))?;
+    ensure(listed.contains(group.variant.name), || {
+        format!("the group is not listed as a classic group: {listed}")
+    })?;
     let ends = end_load(context, &node)?;
-    group.members[0]
-        .wait_until(context, "a commit of the end offsets", |lines| has_committed_to_end(lines, &ends).then_some(()))?;
+    group.members[0].wait_until(context, "a commit of the end offsets", |lines| {
+        has_committed_to_end(lines, &ends).then_some(())
+    })?;
     group.members[0].leave(context)?;
     let (again, committed) = group.check_consumption(&ends)?;
-    ensure(committed == ends, || format!("committed {committed:?}, end offsets {ends:?}"))?;
-    context.report_measurement(&format!("{} records, {again} reread", ends.values().sum::<u64>()));
+    ensure(committed == ends, || {
+        format!("committed {committed:?}, end offsets {ends:?}")
+    })?;
+    context.report_measurement(&format!(
+        "{} records, {again} reread",
+        ends.values().sum::<u64>()
+    ));
     node.stop()
 }
 
-fn groups_of_type(context: &ScenarioContext<'_>, address: &str, kind: &str) -> Result<String, TestError> {
+fn groups_of_type(
+    context: &ScenarioContext<'_>,
+    address: &str,
+    kind: &str,
+) -> Result<String, TestError> {
     let args = ["--bootstrap-server", address, "--list", "--type", kind];
     context.with_shared_jvm(|java| java.run_tool(super::admin::GROUPS_TOOL, &args))
 }
@@ -251,7 +346,11 @@ pub(super) fn brokers_change(context: &ScenarioContext<'_>) -> Result<(), TestEr
     // listen on the same ports.
     first.start(context)?.stop()?;
     let first = first.with_config_file();
-    let other = if first.kind == BrokerKind::Thalweg { BrokerKind::Kafka } else { BrokerKind::Thalweg };
+    let other = if first.kind == BrokerKind::Thalweg {
+        BrokerKind::Kafka
+    } else {
+        BrokerKind::Thalweg
+    };
     let mut node = first.start(context)?;
     start_load(context, &node)?;
     let mut group = Group::new(java_variant("java-consumer"));
@@ -260,13 +359,20 @@ pub(super) fn brokers_change(context: &ScenarioContext<'_>) -> Result<(), TestEr
         group.await_reads(context, index, 0, partitions)?;
     }
     for kind in [other, first.kind] {
-        let marks = [group.members[0].line_count(context)?, group.members[1].line_count(context)?];
+        let marks = [
+            group.members[0].line_count(context)?,
+            group.members[1].line_count(context)?,
+        ];
         node.stop()?;
-        node = first.for_broker_kind(kind).start(context).context(format!("{kind:?} takes over"))?;
+        node = first
+            .for_broker_kind(kind)
+            .start(context)
+            .context(format!("{kind:?} takes over"))?;
         for (index, mark) in marks.into_iter().enumerate() {
             group.await_reads(context, index, mark, PARTITION_COUNT / 2)?;
             let since = group.members[index].lines().split_off(mark);
-            let noticed = ["lost", "revoked", "assigned"].map(|kind| lines_of_kind(&since, kind).len());
+            let noticed =
+                ["lost", "revoked", "assigned"].map(|kind| lines_of_kind(&since, kind).len());
             ensure(noticed == [0; 3], || {
                 format!("after {kind:?} took over, a member's assignment was disrupted: {since:?}")
             })?;
@@ -275,19 +381,37 @@ pub(super) fn brokers_change(context: &ScenarioContext<'_>) -> Result<(), TestEr
     let ends = end_load(context, &node)?;
     for member in &group.members {
         let of_its = |lines: &[String]| {
-            let has: Vec<u32> =
-                lines_of_kind(lines, "assigned").iter().filter_map(|line| line[9..].parse().ok()).collect();
-            let revoked: Vec<u32> =
-                lines_of_kind(lines, "revoked").iter().filter_map(|line| line[8..].parse().ok()).collect();
-            let its = ends.iter().filter(|(partition, _)| has.contains(partition) && !revoked.contains(partition));
-            has_committed_to_end(lines, &its.map(|(partition, end)| (*partition, *end)).collect()).then_some(())
+            let has: Vec<u32> = lines_of_kind(lines, "assigned")
+                .iter()
+                .filter_map(|line| line[9..].parse().ok())
+                .collect();
+            let revoked: Vec<u32> = lines_of_kind(lines, "revoked")
+                .iter()
+                .filter_map(|line| line[8..].parse().ok())
+                .collect();
+            let its = ends
+                .iter()
+                .filter(|(partition, _)| has.contains(partition) && !revoked.contains(partition));
+            has_committed_to_end(
+                lines,
+                &its.map(|(partition, end)| (*partition, *end)).collect(),
+            )
+            .then_some(())
         };
         member.wait_until(context, "a commit of the end offsets", of_its)?;
     }
-    group.members.iter().try_for_each(|member| member.leave(context))?;
+    group
+        .members
+        .iter()
+        .try_for_each(|member| member.leave(context))?;
     let (again, committed) = group.check_consumption(&ends)?;
-    ensure(committed == ends, || format!("committed {committed:?}, end offsets {ends:?}"))?;
-    context.report_measurement(&format!("{} records, {again} reread", ends.values().sum::<u64>()));
+    ensure(committed == ends, || {
+        format!("committed {committed:?}, end offsets {ends:?}")
+    })?;
+    context.report_measurement(&format!(
+        "{} records, {again} reread",
+        ends.values().sum::<u64>()
+    ));
     node.stop()
 }
 
@@ -296,7 +420,13 @@ pub(super) fn brokers_change(context: &ScenarioContext<'_>) -> Result<(), TestEr
 pub(super) fn members_rejoin(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let node = fast_rebalance_config(context)?.start(context)?;
     context.with_shared_jvm(|java| {
-        java.run_java_client_command(&["create", &node.address, TOPIC, &PARTITION_COUNT.to_string(), "1"])?;
+        java.run_java_client_command(&[
+            "create",
+            &node.address,
+            TOPIC,
+            &PARTITION_COUNT.to_string(),
+            "1",
+        ])?;
         java.run_java_client_command(&[
             "produce-rich",
             &node.address,
@@ -320,10 +450,18 @@ pub(super) fn members_rejoin(context: &ScenarioContext<'_>) -> Result<(), TestEr
         })?;
         let lines = member.lines();
         for partition in 0..PARTITION_COUNT {
-            let first = lines.iter().find(|line| line.starts_with(&format!("read {partition} ")));
-            ensure(first.is_some_and(|line| line.starts_with(&format!("read {partition} 100 "))), || {
-                format!("{}: the first read of partition {partition} is {first:?}, expected offset 100", flavour.name)
-            })?;
+            let first = lines
+                .iter()
+                .find(|line| line.starts_with(&format!("read {partition} ")));
+            ensure(
+                first.is_some_and(|line| line.starts_with(&format!("read {partition} 100 "))),
+                || {
+                    format!(
+                        "{}: the first read of partition {partition} is {first:?}, expected offset 100",
+                        flavour.name
+                    )
+                },
+            )?;
         }
         member.leave(context)?;
     }
@@ -332,15 +470,26 @@ pub(super) fn members_rejoin(context: &ScenarioContext<'_>) -> Result<(), TestEr
 
 /// Returns the sorted lines of one kind, such as `assigned`, `revoked` or `generation`.
 fn lines_of_kind<'a>(lines: &'a [String], kind: &str) -> Vec<&'a str> {
-    let mut found: Vec<&str> = lines.iter().map(String::as_str).filter(|line| line.starts_with(kind)).collect();
+    let mut found: Vec<&str> = lines
+        .iter()
+        .map(String::as_str)
+        .filter(|line| line.starts_with(kind))
+        .collect();
     found.sort_unstable();
     found
 }
 
 fn check_static_member(context: &ScenarioContext<'_>, node: &Node) -> Result<(), TestError> {
     let at = (node.address.as_str(), "static", TOPIC);
-    let start =
-        |number: u32, instance: &str| Member::start(context, &java_variant("java-range"), at, number, &[instance]);
+    let start = |number: u32, instance: &str| {
+        Member::start(
+            context,
+            &java_variant("java-range"),
+            at,
+            number,
+            &[instance],
+        )
+    };
     let has = |member: &Member, mark: usize, count: usize| {
         member.wait_until(context, &format!("{count} partitions"), |lines| {
             (lines_of_kind(&lines[mark..], "assigned").len() == count).then_some(())
@@ -357,17 +506,26 @@ fn check_static_member(context: &ScenarioContext<'_>, node: &Node) -> Result<(),
     leaver.leave(context)?;
     let back = start(3, "group.instance.id=goes")?;
     has(&back, 0, PARTITION_COUNT / 2)?;
-    ensure(lines_of_kind(&back.lines(), "assigned") == lines_of_kind(&leaver.lines(), "assigned"), || {
-        format!("the static member had {:?} and rejoined with {:?}", leaver.lines(), back.lines())
-    })?;
-    ensure(lines_of_kind(&back.lines(), "generation") == lines_of_kind(&leaver.lines(), "generation"), || {
-        format!("a static member caused a rebalance: {:?}", back.lines())
-    })?;
+    ensure(
+        lines_of_kind(&back.lines(), "assigned") == lines_of_kind(&leaver.lines(), "assigned"),
+        || {
+            format!(
+                "the static member had {:?} and rejoined with {:?}",
+                leaver.lines(),
+                back.lines()
+            )
+        },
+    )?;
+    ensure(
+        lines_of_kind(&back.lines(), "generation") == lines_of_kind(&leaver.lines(), "generation"),
+        || format!("a static member caused a rebalance: {:?}", back.lines()),
+    )?;
     stays.leave(context)?;
     let since = &stays.lines()[mark..];
-    ensure(lines_of_kind(since, "generation").is_empty() && lines_of_kind(since, "lost").is_empty(), || {
-        format!("the other member's assignment was disrupted: {since:?}")
-    })?;
+    ensure(
+        lines_of_kind(since, "generation").is_empty() && lines_of_kind(since, "lost").is_empty(),
+        || format!("the other member's assignment was disrupted: {since:?}"),
+    )?;
     back.leave(context)
 }
 
@@ -377,12 +535,27 @@ fn check_cooperative_member(context: &ScenarioContext<'_>, node: &Node) -> Resul
     let count = |kind: &'static str, expected: usize| {
         move |lines: &[String]| (lines_of_kind(lines, kind).len() == expected).then_some(())
     };
-    first.wait_until(context, "all partitions", count("assigned", PARTITION_COUNT))?;
+    first.wait_until(
+        context,
+        "all partitions",
+        count("assigned", PARTITION_COUNT),
+    )?;
     let second = Member::start(context, &java_variant("java-cooperative"), at, 2, &[])?;
-    second.wait_until(context, "half of the partitions", count("assigned", PARTITION_COUNT / 2))?;
-    first.wait_until(context, "half of the partitions to be revoked", count("revoked", PARTITION_COUNT / 2))?;
+    second.wait_until(
+        context,
+        "half of the partitions",
+        count("assigned", PARTITION_COUNT / 2),
+    )?;
+    first.wait_until(
+        context,
+        "half of the partitions to be revoked",
+        count("revoked", PARTITION_COUNT / 2),
+    )?;
     first.line_count(context)?;
-    ensure(lines_of_kind(&first.lines(), "assigned").len() == PARTITION_COUNT, || format!("{:?}", first.lines()))?;
+    ensure(
+        lines_of_kind(&first.lines(), "assigned").len() == PARTITION_COUNT,
+        || format!("{:?}", first.lines()),
+    )?;
     second.leave(context)?;
     first.leave(context)
 }
@@ -393,12 +566,22 @@ fn committed_offsets(
     address: &str,
     group: &str,
 ) -> Result<PartitionEndOffsets, TestError> {
-    let args = ["--bootstrap-server", address, "--describe", "--offsets", "--group", group];
+    let args = [
+        "--bootstrap-server",
+        address,
+        "--describe",
+        "--offsets",
+        "--group",
+        group,
+    ];
     let output = context.with_shared_jvm(|java| java.run_tool(super::admin::GROUPS_TOOL, &args))?;
     let offset = |line: &str| {
         let words: Vec<&str> = line.split_whitespace().collect();
         let at = words.iter().position(|word| *word == TOPIC)?;
-        Some((words.get(at + 1)?.parse().ok()?, words.get(at + 2)?.parse().ok()?))
+        Some((
+            words.get(at + 1)?.parse().ok()?,
+            words.get(at + 2)?.parse().ok()?,
+        ))
     };
     Ok(output.lines().filter_map(offset).collect())
 }

@@ -24,8 +24,10 @@ const SETUP_COMMANDS: [&str; 10] = [
     r#"sed 's/"Ride"/"Ride","doc":"by car"/' ride.avsc | thalweg schema register rides-value - -t avro"#,
 ];
 /// The source addresses in the examples of `thalweg mirror`, each with a topic to create there.
-const MIRROR_SOURCES: [(&str, &str); 2] =
-    [("kafka.example.com:9092", "clicks"), ("billing.example.com:9093", "billing-invoices")];
+const MIRROR_SOURCES: [(&str, &str); 2] = [
+    ("kafka.example.com:9092", "clicks"),
+    ("billing.example.com:9093", "billing-invoices"),
+];
 /// The error returned to unauthenticated clients.
 const UNAUTHENTICATED_ERROR: &str = "DELEGATION_TOKEN_REQUEST_NOT_ALLOWED";
 /// The help examples that cannot succeed on this single-node cluster without authentication, each with the error that
@@ -63,8 +65,13 @@ impl Shell {
     fn build_command(&self, line: &str) -> Command {
         let mut command = Command::new("sh");
         command.args(["-c", line]).current_dir(&self.dir);
-        command.env("PATH", &self.path).env("HOME", &self.dir).env("TMPDIR", &self.dir);
-        command.env_remove("XDG_CONFIG_HOME").env("THALWEG_BOOTSTRAP", &self.address);
+        command
+            .env("PATH", &self.path)
+            .env("HOME", &self.dir)
+            .env("TMPDIR", &self.dir);
+        command
+            .env_remove("XDG_CONFIG_HOME")
+            .env("THALWEG_BOOTSTRAP", &self.address);
         command
     }
 
@@ -76,12 +83,20 @@ impl Shell {
     fn collect_help_examples(&self, command: &str) -> Result<Vec<String>, TestError> {
         let help = self.run_for_stdout(&format!("{command} --help"))?;
         let section = |heading: &'static str| {
-            let lines = help.lines().skip_while(move |line| *line != heading).skip(1);
-            lines.take_while(|line| line.starts_with("  ")).filter_map(|line| line.strip_prefix("  "))
+            let lines = help
+                .lines()
+                .skip_while(move |line| *line != heading)
+                .skip(1);
+            lines
+                .take_while(|line| line.starts_with("  "))
+                .filter_map(|line| line.strip_prefix("  "))
         };
         let mut examples: Vec<String> = section("Examples:").map(str::to_owned).collect();
         let names = section("Commands:").filter(|line| !line.starts_with(' '));
-        for name in names.filter_map(|line| line.split(' ').next()).filter(|name| *name != "help") {
+        for name in names
+            .filter_map(|line| line.split(' ').next())
+            .filter(|name| *name != "help")
+        {
             examples.extend(self.collect_help_examples(&format!("{command} {name}"))?);
         }
         Ok(examples)
@@ -102,30 +117,48 @@ pub(super) fn help_examples_print_json(context: &ScenarioContext<'_>) -> Result<
 
 fn run_examples(context: &ScenarioContext<'_>, is_json: bool) -> Result<(), TestError> {
     if context.harness.target == BrokerKind::Kafka {
-        return Err(TestError::Skipped("the examples only apply to Thalweg".to_owned()));
+        return Err(TestError::Skipped(
+            "the examples only apply to Thalweg".to_owned(),
+        ));
     }
     let exe = thalweg_binary(context)?;
-    let mut plan = context.launch_config()?.with_config("group.initial.rebalance.delay.ms", "0");
+    let mut plan = context
+        .launch_config()?
+        .with_config("group.initial.rebalance.delay.ms", "0");
     for setting in AUTHORIZER_CONFIGS {
-        let (name, value) = setting.split_once('=').expect("the setting should be NAME=VALUE");
+        let (name, value) = setting
+            .split_once('=')
+            .expect("the setting should be NAME=VALUE");
         plan = plan.with_config(name, value);
     }
     let node = plan.start(context)?;
     let dir = exe.parent().unwrap_or(Path::new("/")).display().to_string();
     let path = format!("{dir}:{}", std::env::var("PATH").unwrap_or_default());
-    let shell = Shell { dir: context.dir.clone(), path, address: node.address.clone(), is_json };
+    let shell = Shell {
+        dir: context.dir.clone(),
+        path,
+        address: node.address.clone(),
+        is_json,
+    };
     let mut examples = shell.collect_help_examples("thalweg")?;
     examples.retain(|example| !is_json || is_checked_for_json(example));
-    ensure(examples.len() > 70, || format!("only {} examples were found", examples.len()))?;
+    ensure(examples.len() > 70, || {
+        format!("only {} examples were found", examples.len())
+    })?;
     let sources = start_mirror_sources(context, &shell, &mut examples)?;
-    let is_of_files = |line: &str| line.starts_with("thalweg storage") || line.contains("server.properties");
-    let (of_nodes, of_clients): (Vec<String>, Vec<String>) = examples.into_iter().partition(|line| starts_server(line));
-    let (of_files, of_clients): (Vec<String>, Vec<String>) = of_clients.into_iter().partition(|line| is_of_files(line));
+    let is_of_files =
+        |line: &str| line.starts_with("thalweg storage") || line.contains("server.properties");
+    let (of_nodes, of_clients): (Vec<String>, Vec<String>) =
+        examples.into_iter().partition(|line| starts_server(line));
+    let (of_files, of_clients): (Vec<String>, Vec<String>) =
+        of_clients.into_iter().partition(|line| is_of_files(line));
     let seed = SETUP_COMMANDS.join(" && ");
     let mut is_ready = false;
     for example in &of_clients {
         if !is_ready {
-            shell.run_for_stdout(&seed).context(format!("setting up for `{example}`"))?;
+            shell
+                .run_for_stdout(&seed)
+                .context(format!("setting up for `{example}`"))?;
         }
         run_example(&shell, example)?;
         is_ready = preserves_test_data(example);
@@ -133,19 +166,29 @@ fn run_examples(context: &ScenarioContext<'_>, is_json: bool) -> Result<(), Test
     sources.into_iter().try_for_each(Node::kill)?;
     for (_, topic) in MIRROR_SOURCES {
         let write = format!("thalweg topic describe {topic} && echo 21 | thalweg produce {topic}");
-        shell.run_for_stdout(&write).context("writing to a topic that the examples have mirrored and cut over")?;
+        shell
+            .run_for_stdout(&write)
+            .context("writing to a topic that the examples have mirrored and cut over")?;
     }
     write_configuration(context, &shell)?;
-    for example in of_files.iter().filter(|line| line.contains("server.properties")) {
+    for example in of_files
+        .iter()
+        .filter(|line| line.contains("server.properties"))
+    {
         run_example(&shell, example)?;
     }
     node.stop()?;
     let data = shell.dir.join("thalweg-data");
     std::os::unix::fs::symlink(&plan.data, &data).context(data.display())?;
-    for example in of_files.iter().filter(|line| !line.contains("server.properties")) {
+    for example in of_files
+        .iter()
+        .filter(|line| !line.contains("server.properties"))
+    {
         run_example(&shell, example)?;
     }
-    of_nodes.iter().try_for_each(|example| run_server_example(context, &shell, example))
+    of_nodes
+        .iter()
+        .try_for_each(|example| run_server_example(context, &shell, example))
 }
 
 /// Starts a node for each of [`MIRROR_SOURCES`], and puts its address into the examples.
@@ -161,7 +204,9 @@ fn start_mirror_sources(
         shell.run_for_stdout(&format!(
             "thalweg topic create {topic} -b {at} && seq 1 20 | thalweg produce {topic} -b {at}"
         ))?;
-        examples.iter_mut().for_each(|example| *example = example.replace(placeholder, at));
+        examples
+            .iter_mut()
+            .for_each(|example| *example = example.replace(placeholder, at));
         Ok(node)
     };
     MIRROR_SOURCES.into_iter().map(start).collect()
@@ -178,13 +223,26 @@ fn preserves_test_data(example: &str) -> bool {
     const SAFE_SUBCOMMANDS: &str = "list describe get cluster token user acl security profile version debug doctor \
                                     quota bench produce consume offsets verify lag show check diff export completion man \
                                     mirror";
-    example.split(' ').skip(1).take(2).any(|word| SAFE_SUBCOMMANDS.split(' ').any(|safe| safe == word))
+    example
+        .split(' ')
+        .skip(1)
+        .take(2)
+        .any(|word| SAFE_SUBCOMMANDS.split(' ').any(|safe| safe == word))
 }
 
 /// Returns whether an example runs until it is stopped.
 fn starts_server(example: &str) -> bool {
-    let commands = ["dev", "server", "schema-registry", "rest-proxy", "console", "sql-server"];
-    commands.iter().any(|command| example.starts_with(&format!("thalweg {command}")))
+    let commands = [
+        "dev",
+        "server",
+        "schema-registry",
+        "rest-proxy",
+        "console",
+        "sql-server",
+    ];
+    commands
+        .iter()
+        .any(|command| example.starts_with(&format!("thalweg {command}")))
 }
 
 fn run_example(shell: &Shell, example: &str) -> Result<(), TestError> {
@@ -197,23 +255,41 @@ fn run_example(shell: &Shell, example: &str) -> Result<(), TestError> {
     }
     if example.contains(" payments") {
         let ids = shell.run_for_stdout("thalweg transaction list -o json")?;
-        let id = ids.split("\"transactional_id\":\"").nth(1).and_then(|rest| rest.split('"').next());
+        let id = ids
+            .split("\"transactional_id\":\"")
+            .nth(1)
+            .and_then(|rest| rest.split('"').next());
         line = line.replace("payments", id.unwrap_or("no id"));
     }
     // Leave examples unchanged if they choose a format, or if their output goes to a file or another program.
-    let ends_with_thalweg = line.rsplit(" | ").next().is_some_and(|last| last.contains("thalweg "));
-    let has_own_output = [" -o ", " --format ", " -f ", " > "].iter().any(|option| line.contains(option));
+    let ends_with_thalweg = line
+        .rsplit(" | ")
+        .next()
+        .is_some_and(|last| last.contains("thalweg "));
+    let has_own_output = [" -o ", " --format ", " -f ", " > "]
+        .iter()
+        .any(|option| line.contains(option));
     let adds_json = shell.is_json && ends_with_thalweg && !has_own_output;
     if adds_json {
         line.push_str(" -o json");
     }
     let output = run_unchecked(&mut shell.build_command(&line), CLIENT_DEADLINE)?;
-    let is_object = |line: &str| serde_json::from_str::<serde_json::Value>(line).is_ok_and(|value| value.is_object());
-    ensure(!adds_json || output.stdout_text().lines().all(is_object), || {
-        format!("`{line}` does not print JSON lines: {}", last_lines(&output.stdout_text()))
-    })?;
-    let expected_error =
-        EXPECTED_FAILURES.iter().find(|(failing, _)| *failing == example).map(|(_, expected_error)| *expected_error);
+    let is_object = |line: &str| {
+        serde_json::from_str::<serde_json::Value>(line).is_ok_and(|value| value.is_object())
+    };
+    ensure(
+        !adds_json || output.stdout_text().lines().all(is_object),
+        || {
+            format!(
+                "`{line}` does not print JSON lines: {}",
+                last_lines(&output.stdout_text())
+            )
+        },
+    )?;
+    let expected_error = EXPECTED_FAILURES
+        .iter()
+        .find(|(failing, _)| *failing == example)
+        .map(|(_, expected_error)| *expected_error);
     match (output.status.success(), expected_error) {
         (true, None) => Ok(()),
         (false, Some(expected_error)) if output.stderr.contains(expected_error) => Ok(()),
@@ -241,15 +317,30 @@ fn write_configuration(context: &ScenarioContext<'_>, shell: &Shell) -> Result<(
 }
 
 /// Runs an example that starts a server, then stops it. Its default ports are replaced, because they may be in use.
-fn run_server_example(context: &ScenarioContext<'_>, shell: &Shell, example: &str) -> Result<(), TestError> {
+fn run_server_example(
+    context: &ScenarioContext<'_>,
+    shell: &Shell,
+    example: &str,
+) -> Result<(), TestError> {
     const PORTS: [&str; 5] = [":9092", ":8080", ":8081", ":8082", ":8088"];
-    let line =
-        PORTS.iter().fold(example.to_owned(), |line, port| line.replace(port, &format!(":{}", context.reserve_port())));
+    let line = PORTS.iter().fold(example.to_owned(), |line, port| {
+        line.replace(port, &format!(":{}", context.reserve_port()))
+    });
     let needs_ports = example.starts_with("thalweg dev") && !example.contains("--free-ports");
-    let line = format!("exec {line}{}", if needs_ports { " --free-ports" } else { "" });
-    let node = ChildProcess::start(&mut shell.build_command(&line), &context.path("example.log"))?;
-    let is_ready = |line: &str| line.starts_with("ready ") || line.starts_with(r#"{"bootstrap_servers":"#);
-    node.await_line(CLIENT_DEADLINE, |line| is_ready(line).then_some(())).context(example)?;
+    let line = format!(
+        "exec {line}{}",
+        if needs_ports { " --free-ports" } else { "" }
+    );
+    let node = ChildProcess::start(
+        &mut shell.build_command(&line),
+        &context.path("example.log"),
+    )?;
+    let is_ready =
+        |line: &str| line.starts_with("ready ") || line.starts_with(r#"{"bootstrap_servers":"#);
+    node.await_line(CLIENT_DEADLINE, |line| is_ready(line).then_some(()))
+        .context(example)?;
     let status = node.terminate(CLIENT_DEADLINE)?;
-    ensure(status.success(), || format!("`{example}` exited with {status}"))
+    ensure(status.success(), || {
+        format!("`{example}` exited with {status}")
+    })
 }

@@ -19,40 +19,79 @@ const MAX_POLLS: usize = 100;
 /// - Producing must still work after the topic was deleted and re-created.
 pub(super) fn rest_state_outlives_requests(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     if context.harness.target == BrokerKind::Kafka {
-        return Err(TestError::Skipped("Apache Kafka has no REST proxy".to_owned()));
+        return Err(TestError::Skipped(
+            "Apache Kafka has no REST proxy".to_owned(),
+        ));
     }
-    let (exe, proxy) = (thalweg_binary(context)?, super::metrics::reserve_address(context)?);
+    let (exe, proxy) = (
+        thalweg_binary(context)?,
+        super::metrics::reserve_address(context)?,
+    );
     let mut command = Command::new(&exe);
-    command.args(["server", "--data", "data", "--listen", "127.0.0.1:0", "--rest-proxy", &proxy]);
+    command.args([
+        "server",
+        "--data",
+        "data",
+        "--listen",
+        "127.0.0.1:0",
+        "--rest-proxy",
+        &proxy,
+    ]);
     command.args(["--set", "group.initial.rebalance.delay.ms=500"]);
     let node = ChildProcess::start(command.current_dir(&context.dir), &context.path("node.log"))?;
-    let address = node.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
+    let address = node.await_line(CLIENT_DEADLINE, |line| {
+        line.strip_prefix("ready ").map(str::to_owned)
+    })?;
     let request = |path: &str, kind: &str, body: &str| {
         let mut command = Command::new("curl");
         command.args(["-sSf", &format!("http://{proxy}{path}")]);
         if !body.is_empty() {
-            command.args(["-H", &format!("Content-Type: application/vnd.kafka.{kind}"), "-d", body]);
+            command.args([
+                "-H",
+                &format!("Content-Type: application/vnd.kafka.{kind}"),
+                "-d",
+                body,
+            ]);
         }
         run(&mut command, CLIENT_DEADLINE).map(|output| output.stdout_text())
     };
     for value in [1, 2] {
-        let output = request("/topics/rides", "json.v2+json", &format!(r#"{{"records":[{{"value":{value}}}]}}"#))?;
+        let output = request(
+            "/topics/rides",
+            "json.v2+json",
+            &format!(r#"{{"records":[{{"value":{value}}}]}}"#),
+        )?;
         ensure(output.contains(r#""offset":0,"error_code":null"#), || {
             format!("unexpected response for the topic's first record: {output}")
         })?;
         if value == 1 {
-            run(Command::new(&exe).args(["topic", "delete", "rides", "-b", &address]), CLIENT_DEADLINE)?;
+            run(
+                Command::new(&exe).args(["topic", "delete", "rides", "-b", &address]),
+                CLIENT_DEADLINE,
+            )?;
         }
     }
-    request("/consumers/web", "v2+json", r#"{"name":"one","format":"json","auto.offset.reset":"earliest"}"#)?;
-    request("/consumers/web/instances/one/subscription", "v2+json", r#"{"topics":["rides"]}"#)?;
+    request(
+        "/consumers/web",
+        "v2+json",
+        r#"{"name":"one","format":"json","auto.offset.reset":"earliest"}"#,
+    )?;
+    request(
+        "/consumers/web/instances/one/subscription",
+        "v2+json",
+        r#"{"topics":["rides"]}"#,
+    )?;
     for _ in 0..MAX_POLLS {
         let output = request("/consumers/web/instances/one/records?timeout=100", "", "")?;
         if output != "[]" {
             let expected = r#"[{"topic":"rides","key":null,"value":2,"partition":0,"offset":0}]"#;
-            ensure(output == expected, || format!("unexpected records: {output}"))?;
+            ensure(output == expected, || {
+                format!("unexpected records: {output}")
+            })?;
             let status = node.terminate(CLIENT_DEADLINE)?;
-            return ensure(status.success(), || format!("the node exited with {status}"));
+            return ensure(status.success(), || {
+                format!("the node exited with {status}")
+            });
         }
     }
     fail("the consumer received no records".to_owned())
@@ -74,7 +113,9 @@ pub(super) fn user_configs() -> [String; 9] {
         "super.users=User:admin",
         "thalweg.certificate.only.users=User:node",
         "thalweg.audit.log=audit.log",
-        &format!("listener.name.sasl_plaintext.plain.sasl.jaas.config={PLAIN_LOGIN_MODULE} {users};"),
+        &format!(
+            "listener.name.sasl_plaintext.plain.sasl.jaas.config={PLAIN_LOGIN_MODULE} {users};"
+        ),
     ]
     .map(str::to_owned)
 }
@@ -92,13 +133,22 @@ const CONSOLE_REQUESTS: [(&str, &str, ContentTypeAndBody, &str); 8] = [
     ("alice:ali", "/api/topics/fares", None, "403"),
     ("admin:a:dmin", "/api/topics/fares", None, "200"),
     // Rejected because it lacks the anti-CSRF header.
-    ("admin:a:dmin", "/api/topics", Some(("application/json", r#"{"name": "forged"}"#)), "403"),
+    (
+        "admin:a:dmin",
+        "/api/topics",
+        Some(("application/json", r#"{"name": "forged"}"#)),
+        "403",
+    ),
 ];
 
 /// GET requests to the REST proxy: the user, path and expected status. alice may only write to `rides`.
 const PROXY_READS: [(&str, &str, &str); 3] = [
     ("alice:ali", "/topics/fares", "403"),
-    ("alice:ali", "/topics/rides/partitions/0/records?offset=end", "403"),
+    (
+        "alice:ali",
+        "/topics/rides/partitions/0/records?offset=end",
+        "403",
+    ),
     ("admin:a:dmin", "/topics/rides/partitions/0/records", "200"),
 ];
 
@@ -112,7 +162,17 @@ fn http_status(
     ca: &Path,
 ) -> Result<String, TestError> {
     let mut command = Command::new("curl");
-    command.args(["-s", "-o", "/dev/null", "-w", "%{http_code}", &format!("{address}{path}"), "--cacert"]).arg(ca);
+    command
+        .args([
+            "-s",
+            "-o",
+            "/dev/null",
+            "-w",
+            "%{http_code}",
+            &format!("{address}{path}"),
+            "--cacert",
+        ])
+        .arg(ca);
     if user.starts_with("Bearer ") {
         command.args(["-H", &format!("Authorization: {user}")]);
     } else if !user.is_empty() {
@@ -127,17 +187,39 @@ fn http_status(
 
 /// Returns the configs for a key store or trust store in a PEM file.
 fn pem_store_configs(store: &str, file: &Path) -> String {
-    format!("ssl.{store}.type=PEM\nssl.{store}.location={}\n", file.display())
+    format!(
+        "ssl.{store}.type=PEM\nssl.{store}.location={}\n",
+        file.display()
+    )
 }
 
 /// Connects to the Postgres port over TLS as a user who has no Postgres password, and expects authentication to fail.
-fn check_postgres_auth_fails(context: &ScenarioContext<'_>, port: u16, ca: &Path) -> Result<(), TestError> {
-    let Some(psql) = context.tool_or_skip("psql", external_tools::psql_binary())? else { return Ok(()) };
+fn check_postgres_auth_fails(
+    context: &ScenarioContext<'_>,
+    port: u16,
+    ca: &Path,
+) -> Result<(), TestError> {
+    let Some(psql) = context.tool_or_skip("psql", external_tools::psql_binary())? else {
+        return Ok(());
+    };
     let mut psql = Command::new(psql);
-    psql.args(["-h", "localhost", "-p", &port.to_string(), "-U", "alice", "-c", "SELECT 1"]);
-    psql.env("PGPASSWORD", "ali").env("PGSSLMODE", "verify-full").env("PGSSLROOTCERT", ca);
+    psql.args([
+        "-h",
+        "localhost",
+        "-p",
+        &port.to_string(),
+        "-U",
+        "alice",
+        "-c",
+        "SELECT 1",
+    ]);
+    psql.env("PGPASSWORD", "ali")
+        .env("PGSSLMODE", "verify-full")
+        .env("PGSSLROOTCERT", ca);
     let output = run_unchecked(&mut psql, CLIENT_DEADLINE)?.stderr;
-    ensure(output.contains("password authentication failed"), || format!("an unknown user over TLS got: {output}"))
+    ensure(output.contains("password authentication failed"), || {
+        format!("an unknown user over TLS got: {output}")
+    })
 }
 
 /// Starts a node with users, TLS and all HTTP services. Returns its process and address.
@@ -149,30 +231,53 @@ fn start_secure_node(
 ) -> Result<(ChildProcess, String), TestError> {
     let mut command = Command::new(thalweg_binary(context)?);
     let [registry, proxy, console] = services;
-    command.args(["server", "--data", "data", "--schema-registry", registry, "--rest-proxy", proxy]);
-    command.args(["--sql", &format!("https://localhost:{}", context.reserve_port())]);
+    command.args([
+        "server",
+        "--data",
+        "data",
+        "--schema-registry",
+        registry,
+        "--rest-proxy",
+        proxy,
+    ]);
+    command.args([
+        "--sql",
+        &format!("https://localhost:{}", context.reserve_port()),
+    ]);
     command.args(["--postgres", &format!("localhost:{postgres}")]);
     command.args(["--console", console]);
-    for config in pem_store_configs("keystore", key).lines().chain(pem_store_configs("truststore", ca).lines()) {
+    for config in pem_store_configs("keystore", key)
+        .lines()
+        .chain(pem_store_configs("truststore", ca).lines())
+    {
         command.args(["--set", config]);
     }
     for config in user_configs() {
-        let config = config.replace("SASL_PLAINTEXT", "SASL_SSL").replace("sasl_plaintext", "sasl_ssl");
+        let config = config
+            .replace("SASL_PLAINTEXT", "SASL_SSL")
+            .replace("sasl_plaintext", "sasl_ssl");
         let config = config.replace("mechanisms=PLAIN", "mechanisms=PLAIN,OAUTHBEARER");
         command.args(["--set", &config.replace("127.0.0.1", "localhost")]);
     }
     for config in [
         "listener.name.sasl_ssl.oauthbearer.sasl.jaas.config=\
          org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required;",
-        &format!("listener.name.sasl_ssl.oauthbearer.sasl.server.callback.handler.class={OAUTH_VALIDATOR_CLASS}"),
-        &format!("sasl.oauthbearer.jwks.endpoint.url=file://{}", context.path("keys.json").display()),
+        &format!(
+            "listener.name.sasl_ssl.oauthbearer.sasl.server.callback.handler.class={OAUTH_VALIDATOR_CLASS}"
+        ),
+        &format!(
+            "sasl.oauthbearer.jwks.endpoint.url=file://{}",
+            context.path("keys.json").display()
+        ),
         "sasl.oauthbearer.expected.audience=kafka",
         "sasl.oauthbearer.expected.issuer=https://id.example",
     ] {
         command.args(["--set", config]);
     }
     let node = ChildProcess::start(command.current_dir(&context.dir), &context.path("node.log"))?;
-    let address = node.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
+    let address = node.await_line(CLIENT_DEADLINE, |line| {
+        line.strip_prefix("ready ").map(str::to_owned)
+    })?;
     Ok((node, address.replace("127.0.0.1", "localhost")))
 }
 
@@ -180,20 +285,38 @@ fn start_secure_node(
 /// the brokers' TLS settings, and a replaced certificate applies to the next connection.
 pub(super) fn services_use_cluster_auth(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     if context.harness.target == BrokerKind::Kafka {
-        return Err(TestError::Skipped("Apache Kafka has no REST proxy".to_owned()));
+        return Err(TestError::Skipped(
+            "Apache Kafka has no REST proxy".to_owned(),
+        ));
     }
     let exe = thalweg_binary(context)?;
-    let [registry, proxy, console] = [(); 3].map(|()| format!("https://localhost:{}", context.reserve_port()));
+    let [registry, proxy, console] =
+        [(); 3].map(|()| format!("https://localhost:{}", context.reserve_port()));
     let [certs_dir, others] = ["papers", "others"].map(|name| context.path(name));
     for dir in [&certs_dir, &others] {
         let mut init = Command::new(&exe);
-        run(init.args(["security", "init", "--host", "localhost", "--dir"]).arg(dir), CLIENT_DEADLINE)?;
+        run(
+            init.args(["security", "init", "--host", "localhost", "--dir"])
+                .arg(dir),
+            CLIENT_DEADLINE,
+        )?;
     }
     let (ca, key) = (certs_dir.join("ca.pem"), certs_dir.join("node-1.pem"));
-    let token = format!("Bearer {}", create_key_and_token(&context.path("keys.json"))?);
-    let forged = format!("Bearer {}", create_key_and_token(&context.path("forged.json"))?);
+    let token = format!(
+        "Bearer {}",
+        create_key_and_token(&context.path("keys.json"))?
+    );
+    let forged = format!(
+        "Bearer {}",
+        create_key_and_token(&context.path("forged.json"))?
+    );
     let postgres = context.reserve_port();
-    let (node, address) = start_secure_node(context, [&registry, &proxy, &console], postgres, (&ca, &key))?;
+    let (node, address) = start_secure_node(
+        context,
+        [&registry, &proxy, &console],
+        postgres,
+        (&ca, &key),
+    )?;
     check_postgres_auth_fails(context, postgres, &ca)?;
     let admin = context.path("admin.properties");
     let lines = format!(
@@ -204,14 +327,27 @@ pub(super) fn services_use_cluster_auth(context: &ScenarioContext<'_>) -> Result
     std::fs::write(&admin, lines).context("writing the client configuration")?;
     let thalweg = |words: &[&str]| {
         let mut command = Command::new(&exe);
-        run(command.args(words).args(["-b", &address, "--command-config"]).arg(&admin), CLIENT_DEADLINE).map(drop)
+        run(
+            command
+                .args(words)
+                .args(["-b", &address, "--command-config"])
+                .arg(&admin),
+            CLIENT_DEADLINE,
+        )
+        .map(drop)
     };
     thalweg(&["topic", "create", "rides", "fares"])?;
     thalweg(&["acl", "allow", "alice", "produce", "--topic", "rides"])?;
     thalweg(&["sql", "-e", "SHOW QUERIES"])?; // fails unless the shell logs in to the SQL server over TLS
     let schema = Some(("application/json", r#"{"schema": "\"string\""}"#));
-    let records = Some(("application/vnd.kafka.json.v2+json", r#"{"records": [{"value": 1}]}"#));
-    let (rides, fares) = ("/subjects/rides-value/versions", "/subjects/fares-value/versions");
+    let records = Some((
+        "application/vnd.kafka.json.v2+json",
+        r#"{"records": [{"value": 1}]}"#,
+    ));
+    let (rides, fares) = (
+        "/subjects/rides-value/versions",
+        "/subjects/fares-value/versions",
+    );
     for (user, address, path, body, status) in [
         ("", &registry, "/subjects", None, "401"),
         ("alice:wrong", &registry, "/subjects", None, "401"),
@@ -223,7 +359,13 @@ pub(super) fn services_use_cluster_auth(context: &ScenarioContext<'_>) -> Result
         ("alice:ali", &registry, rides, schema, "200"),
         ("alice:ali", &registry, fares, schema, "403"),
         ("alice:ali", &registry, "/schemas/ids/1", None, "200"),
-        ("alice:ali", &registry, "/config", Some(("application/json", "{}")), "405"),
+        (
+            "alice:ali",
+            &registry,
+            "/config",
+            Some(("application/json", "{}")),
+            "405",
+        ),
         ("alice:ali", &registry, "/subjects", None, "403"),
         ("admin:a:dmin", &registry, fares, schema, "200"),
         ("admin:a:dmin", &registry, "/subjects", None, "200"),
@@ -235,32 +377,49 @@ pub(super) fn services_use_cluster_auth(context: &ScenarioContext<'_>) -> Result
     .chain(CONSOLE_REQUESTS.map(|(user, path, body, status)| (user, &console, path, body, status)))
     {
         let output = http_status(user, address, path, body, &ca)?;
-        ensure(output == status, || format!("{user} at {address}{path}: got {output}, expected {status}"))?;
+        ensure(output == status, || {
+            format!("{user} at {address}{path}: got {output}, expected {status}")
+        })?;
     }
     let new_ca = others.join("ca.pem");
-    ensure(http_status("", &registry, "/", None, &new_ca)? == "000", || {
-        "the server's certificate was accepted with the wrong CA".to_owned()
-    })?;
+    ensure(
+        http_status("", &registry, "/", None, &new_ca)? == "000",
+        || "the server's certificate was accepted with the wrong CA".to_owned(),
+    )?;
     std::fs::copy(others.join("node-1.pem"), &key).context("replacing the certificate")?;
     let output = http_status("", &registry, "/", None, &new_ca)?;
-    ensure(output == "401", || format!("after replacing the certificate: {output}"))?;
+    ensure(output == "401", || {
+        format!("after replacing the certificate: {output}")
+    })?;
     let status = node.terminate(CLIENT_DEADLINE)?;
-    ensure(status.success(), || format!("the node exited with {status}"))?;
+    ensure(status.success(), || {
+        format!("the node exited with {status}")
+    })?;
     check_denial_audited(&context.path("audit.log"))
 }
 
 fn check_denial_audited(audit: &Path) -> Result<(), TestError> {
     let audit = std::fs::read_to_string(audit).context("reading the audit log")?;
-    let words = ["User:alice", "SchemaRegistry", "WRITE", "fares", "\"allowed\":false"];
+    let words = [
+        "User:alice",
+        "SchemaRegistry",
+        "WRITE",
+        "fares",
+        "\"allowed\":false",
+    ];
     let is_logged = |line: &str| words.iter().all(|word| line.contains(word));
-    ensure(audit.lines().any(is_logged), || format!("the audit log is missing a denial: {audit}"))
+    ensure(audit.lines().any(is_logged), || {
+        format!("the audit log is missing a denial: {audit}")
+    })
 }
 
 /// A web page can stream a topic as server-sent events and resume where it left off. Each service's OpenAPI document
 /// describes only what it serves.
 pub(super) fn sse_and_openapi(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     if context.harness.target == BrokerKind::Kafka {
-        return Err(TestError::Skipped("Apache Kafka has no REST proxy".to_owned()));
+        return Err(TestError::Skipped(
+            "Apache Kafka has no REST proxy".to_owned(),
+        ));
     }
     let (exe, registry, proxy) = (
         thalweg_binary(context)?,
@@ -271,44 +430,77 @@ pub(super) fn sse_and_openapi(context: &ScenarioContext<'_>) -> Result<(), TestE
     command.args(["server", "--data", "data", "--listen", "127.0.0.1:0"]);
     command.args(["--schema-registry", &registry, "--rest-proxy", &proxy]);
     let node = ChildProcess::start(command.current_dir(&context.dir), &context.path("node.log"))?;
-    let address = node.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
+    let address = node.await_line(CLIENT_DEADLINE, |line| {
+        line.strip_prefix("ready ").map(str::to_owned)
+    })?;
     let curl = |words: &[&str]| {
-        run(Command::new("curl").arg("-s").args(words), CLIENT_DEADLINE).map(|output| output.stdout_text())
+        run(Command::new("curl").arg("-s").args(words), CLIENT_DEADLINE)
+            .map(|output| output.stdout_text())
     };
-    run(Command::new(&exe).args(["topic", "create", "rides", "-p", "1", "-b", &address]), CLIENT_DEADLINE)?;
+    run(
+        Command::new(&exe).args(["topic", "create", "rides", "-p", "1", "-b", &address]),
+        CLIENT_DEADLINE,
+    )?;
     let clusters = parse_json(curl(&[&format!("http://{proxy}/v3/clusters")])?.as_bytes())?;
-    let cluster = clusters["data"][0]["cluster_id"].as_str().unwrap_or_default().to_owned();
+    let cluster = clusters["data"][0]["cluster_id"]
+        .as_str()
+        .unwrap_or_default()
+        .to_owned();
     let topic = format!("http://{proxy}/v3/clusters/{cluster}/topics/rides/records");
     let send = |value: &str| {
-        let record = format!(r#"{{"key": {{"type": "STRING", "data": "lagos"}}, "value": {value}}}"#);
-        curl(&["-H", "Content-Type: application/json", "-d", &record, &topic]).map(drop)
+        let record =
+            format!(r#"{{"key": {{"type": "STRING", "data": "lagos"}}, "value": {value}}}"#);
+        curl(&[
+            "-H",
+            "Content-Type: application/json",
+            "-d",
+            &record,
+            &topic,
+        ])
+        .map(drop)
     };
     send(r#"{"type": "JSON", "data": 1}"#)?;
     let follow = |name: &str, words: &[&str]| {
         let mut command = Command::new("curl");
-        command.args(["-sN", "-H", "Origin: http://localhost:3000", "-D", "-"]).args(words);
+        command
+            .args(["-sN", "-H", "Origin: http://localhost:3000", "-D", "-"])
+            .args(words);
         ChildProcess::start(&mut command, &context.path(name))
     };
     let event = |from: &ChildProcess, id: &str| {
-        from.await_line(CLIENT_DEADLINE, |line| (line == format!("id: {id}")).then_some(()))?;
-        from.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("data: ").map(str::to_owned))
+        from.await_line(CLIENT_DEADLINE, |line| {
+            (line == format!("id: {id}")).then_some(())
+        })?;
+        from.await_line(CLIENT_DEADLINE, |line| {
+            line.strip_prefix("data: ").map(str::to_owned)
+        })
     };
     let first = follow("first.log", &[&format!("{topic}?from=beginning")])?;
     let data = event(&first, "0:1")?;
     let expected = r#""key":{"type":"STRING","data":"lagos"},"value":{"type":"JSON","data":1}}"#;
-    ensure(data.ends_with(expected), || format!("unexpected event data: {data}"))?;
+    ensure(data.ends_with(expected), || {
+        format!("unexpected event data: {data}")
+    })?;
     let output = first.output_text().to_ascii_lowercase();
-    ensure(output.contains("access-control-allow-origin: http://localhost:3000"), || output)?;
+    ensure(
+        output.contains("access-control-allow-origin: http://localhost:3000"),
+        || output,
+    )?;
     first.send_sigkill()?;
     send(r#"{"type": "AVRO", "schema": "\"int\"", "data": 2}"#)?;
     let second = follow("second.log", &["-H", "Last-Event-ID: 0:1", &topic])?;
     let data = event(&second, "0:2")?;
-    let is_next = data.contains(r#""offset":1,"#) && data.ends_with(r#""value":{"type":"AVRO","data":2}}"#);
-    ensure(is_next, || format!("unexpected data in the next event: {data}"))?;
+    let is_next =
+        data.contains(r#""offset":1,"#) && data.ends_with(r#""value":{"type":"AVRO","data":2}}"#);
+    ensure(is_next, || {
+        format!("unexpected data in the next event: {data}")
+    })?;
     second.send_sigkill()?;
     check_openapi_documents(context, &registry, (&proxy, &cluster))?;
     let status = node.terminate(CLIENT_DEADLINE)?;
-    ensure(status.success(), || format!("the node exited with {status}"))
+    ensure(status.success(), || {
+        format!("the node exited with {status}")
+    })
 }
 
 /// Checks that a standard OpenAPI validator accepts both documents, and that every operation in the proxy's document is
@@ -322,32 +514,53 @@ fn check_openapi_documents(
     for address in [registry, proxy] {
         let path = context.path("openapi.json");
         run(
-            Command::new("curl").args(["-sf", "-o"]).arg(&path).arg(format!("http://{address}/openapi.json")),
+            Command::new("curl")
+                .args(["-sf", "-o"])
+                .arg(&path)
+                .arg(format!("http://{address}/openapi.json")),
             CLIENT_DEADLINE,
         )?;
-        run(Command::new(&python).args(["-m", "openapi_spec_validator"]).arg(&path), CLIENT_DEADLINE)
-            .context(format!("validating the OpenAPI document of {address}"))?;
+        run(
+            Command::new(&python)
+                .args(["-m", "openapi_spec_validator"])
+                .arg(&path),
+            CLIENT_DEADLINE,
+        )
+        .context(format!("validating the OpenAPI document of {address}"))?;
     }
-    let document = std::fs::read(context.path("openapi.json")).context("reading the proxy's OpenAPI document")?;
+    let document = std::fs::read(context.path("openapi.json"))
+        .context("reading the proxy's OpenAPI document")?;
     let document = parse_json(&document)?;
     for (path, methods) in document["paths"].as_object().into_iter().flatten() {
-        for method in methods.as_object().into_iter().flatten().map(|(method, _)| method.to_ascii_uppercase()) {
+        for method in methods
+            .as_object()
+            .into_iter()
+            .flatten()
+            .map(|(method, _)| method.to_ascii_uppercase())
+        {
             if path.ends_with("/records") && method == "GET" && path.starts_with("/v3") {
                 // Skip this endpoint: its response never ends, and the server-sent events test already covers it.
                 continue;
             }
-            let path = path.replace("{cluster}", cluster).replace("{topic}", "rides").replace("{partition}", "0");
+            let path = path
+                .replace("{cluster}", cluster)
+                .replace("{topic}", "rides")
+                .replace("{partition}", "0");
             let path = path.replace("{broker}", "1").replace(['{', '}'], "");
             let mut command = Command::new("curl");
             command.args(["-s", "-X", &method, &format!("http://{proxy}{path}")]);
             let output = run(&mut command, CLIENT_DEADLINE)?.stdout_text();
             let is_unknown = output.contains("HTTP 405");
-            ensure(!is_unknown, || format!("{method} {path} is documented but not served: {output}"))?;
+            ensure(!is_unknown, || {
+                format!("{method} {path} is documented but not served: {output}")
+            })?;
         }
     }
     Ok(())
 }
 
 fn parse_json(text: &[u8]) -> Result<Value, TestError> {
-    serde_json::from_slice(text).map_err(std::io::Error::from).context("parsing the response as JSON")
+    serde_json::from_slice(text)
+        .map_err(std::io::Error::from)
+        .context("parsing the response as JSON")
 }

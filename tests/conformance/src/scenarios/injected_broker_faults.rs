@@ -41,7 +41,11 @@ impl ProxiedNode {
         plan.format_storage(context, &[])?;
         let node = plan.start(context)?;
         let proxy = Proxy::start(port, &node.address, mutant)?;
-        Ok(ProxiedNode { node, proxy, data: plan.data })
+        Ok(ProxiedNode {
+            node,
+            proxy,
+            data: plan.data,
+        })
     }
 
     /// Starts a test client for each of the given client libraries that is available.
@@ -61,33 +65,60 @@ impl ProxiedNode {
     }
 
     /// Runs the test case `name` from `tests/conformance/table` with each test client, and returns the results.
-    fn run_scenario_row(&self, name: &str, peers: &mut [TablePeer]) -> Result<ClientResults, TestError> {
+    fn run_scenario_row(
+        &self,
+        name: &str,
+        peers: &mut [TablePeer],
+    ) -> Result<ClientResults, TestError> {
         let rows = table::load_rows()?;
         let row = rows.iter().find(|row| row.name == name);
         let row = row.ok_or_else(|| TestError::Failed(format!("the table has no row {name}")))?;
         // Skip clients that do not support this test case.
-        let peers = peers.iter_mut().filter(|peer| row.skip_reason(peer.client_library).is_none()).collect::<Vec<_>>();
+        let peers = peers
+            .iter_mut()
+            .filter(|peer| row.skip_reason(peer.client_library).is_none())
+            .collect::<Vec<_>>();
         let count = peers.len();
         // Run concurrently, because the clients spend time waiting for the broker and retrying.
         let done = std::thread::scope(|scope| {
             let run = |peer: &mut TablePeer| {
-                (peer.client_library, row.run(peer, &crate::table::TargetNodes::single_node(&self.data)))
+                (
+                    peer.client_library,
+                    row.run(peer, &crate::table::TargetNodes::single_node(&self.data)),
+                )
             };
-            let threads: Vec<_> = peers.into_iter().map(|peer| scope.spawn(move || run(peer))).collect();
-            threads.into_iter().filter_map(|thread| thread.join().ok()).collect::<Vec<_>>()
+            let threads: Vec<_> = peers
+                .into_iter()
+                .map(|peer| scope.spawn(move || run(peer)))
+                .collect();
+            threads
+                .into_iter()
+                .filter_map(|thread| thread.join().ok())
+                .collect::<Vec<_>>()
         });
-        ensure(done.len() == count, || "a peer's thread panicked".to_owned())?;
+        ensure(done.len() == count, || {
+            "a peer's thread panicked".to_owned()
+        })?;
         let describe = |result| match result {
             Ok(()) => Ok(()),
             Err(TestError::Failed(reason) | TestError::Skipped(reason)) => Err(reason),
         };
-        Ok(done.into_iter().map(|(family, result)| (family, describe(result))).collect())
+        Ok(done
+            .into_iter()
+            .map(|(family, result)| (family, describe(result)))
+            .collect())
     }
 
     /// Checks that a test case from `tests/conformance/table` passes with every test client.
-    fn expect_scenario_row_passes(&self, row: &str, peers: &mut [TablePeer]) -> Result<(), TestError> {
+    fn expect_scenario_row_passes(
+        &self,
+        row: &str,
+        peers: &mut [TablePeer],
+    ) -> Result<(), TestError> {
         for (family, result) in self.run_scenario_row(row, peers)? {
-            result.map_err(TestError::Failed).context(format!("{row} by {family} through the proxy"))?;
+            result
+                .map_err(TestError::Failed)
+                .context(format!("{row} by {family} through the proxy"))?;
         }
         Ok(())
     }
@@ -109,12 +140,20 @@ impl ProxiedNode {
     }
 }
 
-fn expect_scenario_row_fails(row: &str, ran: &ClientResults, intended: &[&str]) -> Result<(), TestError> {
+fn expect_scenario_row_fails(
+    row: &str,
+    ran: &ClientResults,
+    intended: &[&str],
+) -> Result<(), TestError> {
     ensure(!ran.is_empty(), || format!("no client supports {row}"))?;
     for (family, result) in ran {
-        let Err(reason) = result else { return fail(format!("{row} by {family} passed on a broken broker")) };
+        let Err(reason) = result else {
+            return fail(format!("{row} by {family} passed on a broken broker"));
+        };
         let matches = intended.iter().all(|part| reason.contains(part));
-        ensure(matches, || format!("{row} by {family} failed for a reason other than {intended:?}: {reason}"))?;
+        ensure(matches, || {
+            format!("{row} by {family} failed for a reason other than {intended:?}: {reason}")
+        })?;
     }
     Ok(())
 }
@@ -146,7 +185,9 @@ pub(super) fn tolerates_lost_responses(context: &ScenarioContext<'_>) -> Result<
     broken.node.stop()
 }
 
-pub(super) fn detects_stripped_producer_ids(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(super) fn detects_stripped_producer_ids(
+    context: &ScenarioContext<'_>,
+) -> Result<(), TestError> {
     let broken = ProxiedNode::start(context, ProxyFault::StrippedProducerIds)?;
     broken.expect_scenario_row_fails(
         context,
@@ -159,14 +200,23 @@ pub(super) fn detects_stripped_producer_ids(context: &ScenarioContext<'_>) -> Re
 
 pub(super) fn detects_shifted_timestamps(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let broken = ProxiedNode::start(context, ProxyFault::ShiftedTimestamps)?;
-    let intended = ["`read", "line 1: `record 0 0 key=~ value=a ts=1700000000002 ", "value=a ts=1700000000001 "];
+    let intended = [
+        "`read",
+        "line 1: `record 0 0 key=~ value=a ts=1700000000002 ",
+        "value=a ts=1700000000001 ",
+    ];
     broken.expect_scenario_row_fails(context, "from_an_offset", CLIENT_LIBRARIES, &intended)?;
     broken.node.stop()
 }
 
 pub(super) fn detects_dropped_headers(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let broken = ProxiedNode::start(context, ProxyFault::DroppedHeaders)?;
-    let intended = ["`read", "line 4: `record 0 3 ", "headers=` where `record 0 3 ", "headers=a:1,b:`"];
+    let intended = [
+        "`read",
+        "line 4: `record 0 3 ",
+        "headers=` where `record 0 3 ",
+        "headers=a:1,b:`",
+    ];
     broken.expect_scenario_row_fails(context, HEADERS_SCENARIO_ROW, CLIENT_LIBRARIES, &intended)?;
     broken.node.stop()
 }
@@ -175,7 +225,11 @@ pub(super) fn detects_dropped_headers(context: &ScenarioContext<'_>) -> Result<(
 /// therefore fail when it reads partition 1.
 pub(super) fn detects_replayed_records(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let broken = ProxiedNode::start(context, ProxyFault::ReplayedRecords)?;
-    let intended = ["`read $t 1 ", "line 1: `record 1 0 key=~ value=a ", "where `record 1 0 key=~ value=b "];
+    let intended = [
+        "`read $t 1 ",
+        "line 1: `record 1 0 key=~ value=a ",
+        "where `record 1 0 key=~ value=b ",
+    ];
     broken.expect_scenario_row_fails(context, IDEMPOTENT_ROW, CLIENT_LIBRARIES, &intended)?;
     broken.node.stop()
 }
@@ -221,7 +275,11 @@ pub(super) fn detects_duplicated_batch(context: &ScenarioContext<'_>) -> Result<
 
 pub(super) fn detects_offsets_off_by_one(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let broken = ProxiedNode::start(context, ProxyFault::OffsetsOffByOne)?;
-    let intended = ["`read", "line 1: `record 0 1 key=~ value=a ", "where `record 0 0 key=~ value=a "];
+    let intended = [
+        "`read",
+        "line 1: `record 0 1 key=~ value=a ",
+        "where `record 0 0 key=~ value=a ",
+    ];
     broken.expect_scenario_row_fails(context, "from_an_offset", CLIENT_LIBRARIES, &intended)?;
     broken.node.stop()
 }
@@ -229,10 +287,13 @@ pub(super) fn detects_offsets_off_by_one(context: &ScenarioContext<'_>) -> Resul
 /// The murmur2 partitioning test case must fail for clients that hash keys differently from the Java client.
 /// librdkafka's default partitioner uses CRC-32, and the Node.js client's default partitioner handles the sign of the
 /// murmur2 hash differently.
-pub(super) fn detects_wrong_partitioner_hash(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(super) fn detects_wrong_partitioner_hash(
+    context: &ScenarioContext<'_>,
+) -> Result<(), TestError> {
     let broken = ProxiedNode::start(context, ProxyFault::NoFault)?;
     let row = "keys_choose_partitions_as_murmur2_does";
-    let mut peers = broken.start_clients(context, &["librdkafka"], &["partitioner=consistent_random"])?;
+    let mut peers =
+        broken.start_clients(context, &["librdkafka"], &["partitioner=consistent_random"])?;
     peers.extend(broken.start_clients(context, &["node"], &["partitioner=default"])?);
     let ran = broken.run_scenario_row(row, &mut peers)?;
     expect_scenario_row_fails(row, &ran, &["`send", "`sent ", "where `sent "])?;
@@ -255,14 +316,20 @@ pub(super) fn detects_stale_generation(context: &ScenarioContext<'_>) -> Result<
 fn check_stale_generation_rejected(broken: &ProxiedNode) -> Result<(), TestError> {
     let mut stream = wire::connect(&broken.proxy.address)?;
     let text = |text: &str| {
-        let mut out = i16::try_from(text.len()).unwrap_or(i16::MAX).to_be_bytes().to_vec();
+        let mut out = i16::try_from(text.len())
+            .unwrap_or(i16::MAX)
+            .to_be_bytes()
+            .to_vec();
         out.extend(text.as_bytes());
         out
     };
     let first = join_and_sync_group(&mut stream, "")?;
     let second = join_and_sync_group(&mut stream, &first.1)?;
     ensure((first.0, second.0) == (1, 2), || {
-        format!("expected generations 1 and 2, got {} and {}", first.0, second.0)
+        format!(
+            "expected generations 1 and 2, got {} and {}",
+            first.0, second.0
+        )
     })?;
     // Encode the group ID, generation and member ID, which start both Heartbeat and OffsetCommit. OffsetCommit
     // continues with the retention time and one topic with one partition, with offset 5 and no metadata.
@@ -281,14 +348,24 @@ fn check_stale_generation_rejected(broken: &ProxiedNode) -> Result<(), TestError
         format!("a heartbeat of generation 1 in generation 2 is answered with {code}")
     })?;
     let response = send_request(&mut stream, OFFSET_COMMIT, 2, &commit)?;
-    let code = response.last_chunk::<2>().map_or(-1, |code| i16::from_be_bytes(*code));
-    ensure(code == ILLEGAL_GENERATION, || format!("a commit of generation 1 in generation 2 is answered with {code}"))
+    let code = response
+        .last_chunk::<2>()
+        .map_or(-1, |code| i16::from_be_bytes(*code));
+    ensure(code == ILLEGAL_GENERATION, || {
+        format!("a commit of generation 1 in generation 2 is answered with {code}")
+    })
 }
 
 /// Sends JoinGroup v2 and SyncGroup v0 as the only member, waiting for the coordinator if needed. Returns the
 /// generation and member ID.
 fn join_and_sync_group(stream: &mut TcpStream, member: &str) -> Result<(i32, String), TestError> {
-    let text = |text: &str| [&i16::try_from(text.len()).unwrap_or(0).to_be_bytes()[..], text.as_bytes()].concat();
+    let text = |text: &str| {
+        [
+            &i16::try_from(text.len()).unwrap_or(0).to_be_bytes()[..],
+            text.as_bytes(),
+        ]
+        .concat()
+    };
     // FindCoordinator creates the offsets topic, which the group coordinator needs.
     while send_request(stream, 10, 0, &text("generations"))?.get(..2) != Some(&[0, 0]) {}
     // Encode the JoinGroup fields: group ID, session and rebalance timeouts, member ID, protocol type, and one
@@ -307,8 +384,17 @@ fn join_and_sync_group(stream: &mut TcpStream, member: &str) -> Result<(i32, Str
         response = send_request(stream, 11, 2, &body)?;
     }
     // The JoinGroup response fields are throttle time, error code, generation, protocol, leader and member ID.
-    ensure(response.get(4..6) == Some(&[0, 0]), || format!("JoinGroup: {response:?}"))?;
-    let int = |at: usize| i32::from_be_bytes([response[at], response[at + 1], response[at + 2], response[at + 3]]);
+    ensure(response.get(4..6) == Some(&[0, 0]), || {
+        format!("JoinGroup: {response:?}")
+    })?;
+    let int = |at: usize| {
+        i32::from_be_bytes([
+            response[at],
+            response[at + 1],
+            response[at + 2],
+            response[at + 3],
+        ])
+    };
     let generation = int(6);
     let mut at = 10;
     let mut word = || {
@@ -326,9 +412,18 @@ fn join_and_sync_group(stream: &mut TcpStream, member: &str) -> Result<(i32, Str
 }
 
 /// Sends a request and returns the response body after the correlation ID.
-fn send_request(stream: &mut TcpStream, key: i16, version: i16, body: &[u8]) -> Result<Vec<u8>, TestError> {
-    stream.write_all(&wire::request_frame(key, version, 3, body)).context(format!("sending API {key}"))?;
+fn send_request(
+    stream: &mut TcpStream,
+    key: i16,
+    version: i16,
+    body: &[u8],
+) -> Result<Vec<u8>, TestError> {
+    stream
+        .write_all(&wire::request_frame(key, version, 3, body))
+        .context(format!("sending API {key}"))?;
     let frame = wire::read_frame(stream).context(format!("API {key}"))?;
-    ensure(frame.len() >= 6, || format!("API {key}: the response has only {} bytes", frame.len()))?;
+    ensure(frame.len() >= 6, || {
+        format!("API {key}: the response has only {} bytes", frame.len())
+    })?;
     Ok(frame[4..].to_vec())
 }

@@ -42,12 +42,29 @@ pub(super) fn kcat_round_trips_large_text(context: &ScenarioContext<'_>) -> Resu
     let produced = now();
     // kcat's output does not fit in memory, so a shell redirects it to the file.
     let mut consume = Command::new("sh");
-    consume.args(["-c", "exec \"$0\" \"$@\" >\"$BACK\""]).env("BACK", &back).arg(&kcat);
-    consume.args(["-C", "-b", &node.address, "-t", "text", "-p", "0", "-o", "beginning", "-e", "-q"]);
+    consume
+        .args(["-c", "exec \"$0\" \"$@\" >\"$BACK\""])
+        .env("BACK", &back)
+        .arg(&kcat);
+    consume.args([
+        "-C",
+        "-b",
+        &node.address,
+        "-t",
+        "text",
+        "-p",
+        "0",
+        "-o",
+        "beginning",
+        "-e",
+        "-q",
+    ]);
     run(&mut consume, DEADLINE).context("consuming with kcat")?;
     let consumed = now();
     let (expected, got) = (sha256(&sent)?, sha256(&back)?);
-    ensure(expected == got, || format!("{mib} MiB came back with sha256 {got}, expected {expected}"))?;
+    ensure(expected == got, || {
+        format!("{mib} MiB came back with sha256 {got}, expected {expected}")
+    })?;
     let rate = |from: Instant, to: Instant| mib as f64 / (to - from).as_secs_f64();
     let (produced_rate, consumed_rate) = (rate(started, produced), rate(produced, consumed));
     context.report_measurement(&format!(
@@ -58,5 +75,9 @@ pub(super) fn kcat_round_trips_large_text(context: &ScenarioContext<'_>) -> Resu
 
 fn sha256(path: &Path) -> Result<String, TestError> {
     let output = run(Command::new("sha256sum").arg(path), DEADLINE)?.stdout_text();
-    Ok(output.split_whitespace().next().unwrap_or_default().to_owned())
+    Ok(output
+        .split_whitespace()
+        .next()
+        .unwrap_or_default()
+        .to_owned())
 }

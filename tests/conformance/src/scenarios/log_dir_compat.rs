@@ -14,10 +14,19 @@ use conformance::wire;
 
 /// Verifies all records, and returns the state that both brokers must report identically: topics with partitions and
 /// configs, log offsets and group offsets.
-fn verify_and_capture_state(context: &ScenarioContext<'_>, address: &str) -> Result<(String, String), TestError> {
+fn verify_and_capture_state(
+    context: &ScenarioContext<'_>,
+    address: &str,
+) -> Result<(String, String), TestError> {
     context.with_shared_jvm(|java| {
         for codec in CODECS.iter().filter(|codec| **codec != "none") {
-            java.run_java_client_command(&["check-rich", address, &format!("rich-{codec}"), "2", "20000"])?;
+            java.run_java_client_command(&[
+                "check-rich",
+                address,
+                &format!("rich-{codec}"),
+                "2",
+                "20000",
+            ])?;
         }
         let server = ["--bootstrap-server", address];
         let mut topics: Vec<String> = java
@@ -26,9 +35,14 @@ fn verify_and_capture_state(context: &ScenarioContext<'_>, address: &str) -> Res
             .map(sort_configs)
             .collect();
         topics.sort();
-        let offsets = java.run_tool("GetOffsetShell", &[&server[..], &["--topic", "rich-.*"]].concat())?;
-        let earliest =
-            java.run_tool("GetOffsetShell", &[&server[..], &["--topic", "rich-.*", "--time", "-2"]].concat())?;
+        let offsets = java.run_tool(
+            "GetOffsetShell",
+            &[&server[..], &["--topic", "rich-.*"]].concat(),
+        )?;
+        let earliest = java.run_tool(
+            "GetOffsetShell",
+            &[&server[..], &["--topic", "rich-.*", "--time", "-2"]].concat(),
+        )?;
         let groups = describe_groups(java, address)?;
         for expected in [
             "scripted script-a 0 4",
@@ -37,7 +51,9 @@ fn verify_and_capture_state(context: &ScenarioContext<'_>, address: &str) -> Res
             "modern Consumer Empty",
             "migrating Classic Empty",
         ] {
-            ensure(groups.contains(expected), || format!("no `{expected}` in {groups}"))?;
+            ensure(groups.contains(expected), || {
+                format!("no `{expected}` in {groups}")
+            })?;
         }
         Ok((topics.join("\n"), format!("{offsets}{earliest}{groups}")))
     })
@@ -45,7 +61,9 @@ fn verify_and_capture_state(context: &ScenarioContext<'_>, address: &str) -> Res
 
 /// Sorts the configs in a topic description line, because each broker orders them differently.
 fn sort_configs(line: &str) -> String {
-    let Some((topic, configs)) = line.split_once("Configs: ") else { return line.to_owned() };
+    let Some((topic, configs)) = line.split_once("Configs: ") else {
+        return line.to_owned();
+    };
     let mut configs: Vec<&str> = configs.split(',').collect();
     configs.sort_unstable();
     format!("{topic}Configs: {}", configs.join(","))
@@ -54,31 +72,72 @@ fn sort_configs(line: &str) -> String {
 /// Returns all groups with their states and committed offsets.
 fn describe_groups(java: &mut JvmProcess, address: &str) -> Result<String, TestError> {
     let server = ["--bootstrap-server", address];
-    let listed = java.run_tool(GROUPS_TOOL, &[&server[..], &["--list", "--state", "--type"]].concat())?;
-    let offsets = java.run_tool(GROUPS_TOOL, &[&server[..], &["--describe", "--all-groups", "--offsets"]].concat())?;
-    let words = |line: &str, count: usize| line.split_whitespace().take(count).collect::<Vec<_>>().join(" ");
-    let rows = offsets.lines().map(|line| words(line, 4)).chain(listed.lines().map(|line| words(line, 3)));
+    let listed = java.run_tool(
+        GROUPS_TOOL,
+        &[&server[..], &["--list", "--state", "--type"]].concat(),
+    )?;
+    let offsets = java.run_tool(
+        GROUPS_TOOL,
+        &[&server[..], &["--describe", "--all-groups", "--offsets"]].concat(),
+    )?;
+    let words = |line: &str, count: usize| {
+        line.split_whitespace()
+            .take(count)
+            .collect::<Vec<_>>()
+            .join(" ")
+    };
+    let rows = offsets
+        .lines()
+        .map(|line| words(line, 4))
+        .chain(listed.lines().map(|line| words(line, 3)));
     let mut rows: Vec<String> = rows.collect();
     rows.sort();
     Ok(rows.join("\n"))
 }
 
-fn ensure_same_state(description: &str, before: &(String, String), after: &(String, String)) -> Result<(), TestError> {
-    ensure(before.0 == after.0, || format!("{description}: topics were\n{}\nand are\n{}", before.0, after.0))?;
-    ensure(before.1 == after.1, || format!("{description}: offsets were\n{}\nand are\n{}", before.1, after.1))
+fn ensure_same_state(
+    description: &str,
+    before: &(String, String),
+    after: &(String, String),
+) -> Result<(), TestError> {
+    ensure(before.0 == after.0, || {
+        format!(
+            "{description}: topics were\n{}\nand are\n{}",
+            before.0, after.0
+        )
+    })?;
+    ensure(before.1 == after.1, || {
+        format!(
+            "{description}: offsets were\n{}\nand are\n{}",
+            before.1, after.1
+        )
+    })
 }
 
 /// Starts `first`, migrates its data to the other broker implementation, writes more data there, and then migrates
 /// back.
-fn migrate_and_roll_back(context: &ScenarioContext<'_>, first: LaunchConfig) -> Result<(), TestError> {
-    let other = if first.kind == BrokerKind::Thalweg { BrokerKind::Kafka } else { context.harness.target };
+fn migrate_and_roll_back(
+    context: &ScenarioContext<'_>,
+    first: LaunchConfig,
+) -> Result<(), TestError> {
+    let other = if first.kind == BrokerKind::Thalweg {
+        BrokerKind::Kafka
+    } else {
+        context.harness.target
+    };
     let node = first.start(context)?;
     let before = verify_and_capture_state(context, &node.address)?;
     node.stop()?;
 
     let second = first.for_broker_kind(other);
-    let node = second.start(context).map_err(|error| error.context(format!("{other:?} takes over")))?;
-    ensure_same_state("after the takeover", &before, &verify_and_capture_state(context, &node.address)?)?;
+    let node = second
+        .start(context)
+        .map_err(|error| error.context(format!("{other:?} takes over")))?;
+    ensure_same_state(
+        "after the takeover",
+        &before,
+        &verify_and_capture_state(context, &node.address)?,
+    )?;
     context.with_shared_jvm(|java| {
         let create = [
             "--bootstrap-server",
@@ -92,7 +151,14 @@ fn migrate_and_roll_back(context: &ScenarioContext<'_>, first: LaunchConfig) -> 
             "segment.ms=777777777",
         ];
         java.run_tool("TopicCommand", &create)?;
-        java.run_java_client_command(&["produce-rich", &node.address, "second", "2", "2000", "lz4"])?;
+        java.run_java_client_command(&[
+            "produce-rich",
+            &node.address,
+            "second",
+            "2",
+            "2000",
+            "lz4",
+        ])?;
         let alter = [
             "--bootstrap-server",
             &node.address,
@@ -105,24 +171,54 @@ fn migrate_and_roll_back(context: &ScenarioContext<'_>, first: LaunchConfig) -> 
             "max.message.bytes=654321",
         ];
         java.run_tool("ConfigCommand", &alter)?;
-        let reset =
-            ["--bootstrap-server", &node.address, "--reset-offsets", "--to-latest", "--execute", "--topic", "second"];
-        java.run_tool(GROUPS_TOOL, &[&reset[..], &["--group", "of-the-second"]].concat())?;
-        java.run_tool(GROUPS_TOOL, &["--bootstrap-server", &node.address, "--delete", "--group", "simple"])
+        let reset = [
+            "--bootstrap-server",
+            &node.address,
+            "--reset-offsets",
+            "--to-latest",
+            "--execute",
+            "--topic",
+            "second",
+        ];
+        java.run_tool(
+            GROUPS_TOOL,
+            &[&reset[..], &["--group", "of-the-second"]].concat(),
+        )?;
+        java.run_tool(
+            GROUPS_TOOL,
+            &[
+                "--bootstrap-server",
+                &node.address,
+                "--delete",
+                "--group",
+                "simple",
+            ],
+        )
     })?;
     let after = verify_and_capture_state(context, &node.address)?;
     node.stop()?;
     disk::dump_topic_files(context, &second.data)?;
     disk::dump_metadata_files(context, &second.data)?;
 
-    let node = first.start(context).map_err(|error| error.context("rolling back to the first broker"))?;
-    ensure_same_state("after the rollback", &after, &verify_and_capture_state(context, &node.address)?)?;
-    ensure(after.1.contains("of-the-second second 1 1000") && !after.1.contains("simple"), || after.1.clone())?;
-    ensure(after.0.contains("segment.ms=777777777") && after.0.contains("max.message.bytes=654321"), || {
-        after.0.clone()
+    let node = first
+        .start(context)
+        .map_err(|error| error.context("rolling back to the first broker"))?;
+    ensure_same_state(
+        "after the rollback",
+        &after,
+        &verify_and_capture_state(context, &node.address)?,
+    )?;
+    ensure(
+        after.1.contains("of-the-second second 1 1000") && !after.1.contains("simple"),
+        || after.1.clone(),
+    )?;
+    ensure(
+        after.0.contains("segment.ms=777777777") && after.0.contains("max.message.bytes=654321"),
+        || after.0.clone(),
+    )?;
+    context.with_shared_jvm(|java| {
+        java.run_java_client_command(&["check-rich", &node.address, "second", "2", "2000"])
     })?;
-    context
-        .with_shared_jvm(|java| java.run_java_client_command(&["check-rich", &node.address, "second", "2", "2000"]))?;
     node.stop()
 }
 
@@ -138,23 +234,32 @@ const FAST_SNAPSHOT_CONFIGS: [(&str, &str); 5] = [
 const FIRST_METADATA_SEGMENT: &str = "__cluster_metadata-0/00000000000000000000.log";
 
 /// Runs the node until the first segment of its metadata log has been deleted.
-fn await_metadata_segment_deleted(context: &ScenarioContext<'_>, plan: &LaunchConfig) -> Result<(), TestError> {
+fn await_metadata_segment_deleted(
+    context: &ScenarioContext<'_>,
+    plan: &LaunchConfig,
+) -> Result<(), TestError> {
     let node = plan.start(context)?;
     let (mut stream, until) = (wire::connect(&node.address)?, now() + CLIENT_DEADLINE);
     while plan.data.join(FIRST_METADATA_SEGMENT).exists() {
-        ensure(now() < until, || "the metadata log still starts at offset 0".to_owned())?;
+        ensure(now() < until, || {
+            "the metadata log still starts at offset 0".to_owned()
+        })?;
         wire::is_leader(&mut stream, "rich-none", 0)?;
     }
     node.stop()
 }
 
 /// Kafka takes over a directory that the node under test formatted automatically.
-pub(super) fn kafka_starts_on_auto_formatted_dir(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(super) fn kafka_starts_on_auto_formatted_dir(
+    context: &ScenarioContext<'_>,
+) -> Result<(), TestError> {
     let plan = context.launch_config()?;
     if plan.kind == BrokerKind::Kafka {
         plan.format_storage(context, &[])?;
     }
-    let plan = FAST_SNAPSHOT_CONFIGS.iter().fold(plan, |plan, (key, value)| plan.with_config(key, value));
+    let plan = FAST_SNAPSHOT_CONFIGS
+        .iter()
+        .fold(plan, |plan, (key, value)| plan.with_config(key, value));
     let plan = disk::populate_log_dir(context, plan)?.with_config_file();
     if plan.kind == BrokerKind::Thalweg {
         await_metadata_segment_deleted(context, &plan)?;
@@ -167,24 +272,36 @@ pub(super) fn kafka_starts_on_auto_formatted_dir(context: &ScenarioContext<'_>) 
 /// Kafka must start on a directory that `thalweg storage format` created and no broker has used yet. The directory is
 /// formatted as a dynamic quorum with one voter, once with the default feature levels and once with those of an older
 /// release.
-pub(super) fn kafka_starts_on_thalweg_formatted_dir(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(super) fn kafka_starts_on_thalweg_formatted_dir(
+    context: &ScenarioContext<'_>,
+) -> Result<(), TestError> {
     if context.harness.target == BrokerKind::Kafka && external_tools::thalweg_binary().is_err() {
         return Err(TestError::Skipped("`thalweg` is not built".to_owned()));
     }
     for (further, expected) in [(&[][..], "4.4"), (&["--release-version", "4.0"], "4.0")] {
-        let ours = context.launch_config_for(BrokerKind::Thalweg)?.with_config_file();
+        let ours = context
+            .launch_config_for(BrokerKind::Thalweg)?
+            .with_config_file();
         ours.format_storage(context, further)?;
         let node = ours.for_broker_kind(BrokerKind::Kafka).start(context)?;
         let address = node.address.as_str();
         let features = context.with_shared_jvm(|java| {
             java.run_java_client_command(&["create", address, "t", "1", "1"])?;
             java.run_java_client_command(&["produce-rich", address, "t", "1", "100", "zstd"])?;
-            java.run_tool("FeatureCommand", &["--bootstrap-server", address, "describe"])
+            java.run_tool(
+                "FeatureCommand",
+                &["--bootstrap-server", address, "describe"],
+            )
         })?;
-        let line = features.lines().find(|line| line.contains("metadata.version")).unwrap_or_default().to_owned();
-        ensure(line.contains(&format!("FinalizedVersionLevel: {expected}")), || {
-            format!("want {expected}: {features}")
-        })?;
+        let line = features
+            .lines()
+            .find(|line| line.contains("metadata.version"))
+            .unwrap_or_default()
+            .to_owned();
+        ensure(
+            line.contains(&format!("FinalizedVersionLevel: {expected}")),
+            || format!("want {expected}: {features}"),
+        )?;
         node.stop()?;
     }
     Ok(())
@@ -205,7 +322,9 @@ pub(super) fn storage_format(context: &ScenarioContext<'_>) -> Result<(), TestEr
 }
 
 /// Takes over a directory created by `kafka-storage format --standalone` and filled by Kafka.
-pub(super) fn starts_on_kafka_formatted_dir(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(super) fn starts_on_kafka_formatted_dir(
+    context: &ScenarioContext<'_>,
+) -> Result<(), TestError> {
     let plan = context.launch_config_for(BrokerKind::Kafka)?;
     plan.format_storage(context, &[])?;
     let plan = disk::populate_log_dir(context, plan)?;

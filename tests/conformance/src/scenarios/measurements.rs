@@ -27,7 +27,15 @@ pub(super) fn startup_time_and_memory(context: &ScenarioContext<'_>) -> Result<(
         idle as f64 / 1024.0
     ));
     let count = PARTITION_COUNT.to_string();
-    let create = ["--bootstrap-server", &node.address, "--create", "--topic", "wide", "--partitions", &count];
+    let create = [
+        "--bootstrap-server",
+        &node.address,
+        "--create",
+        "--topic",
+        "wide",
+        "--partitions",
+        &count,
+    ];
     context.with_shared_jvm(|java| java.run_tool("TopicCommand", &create))?;
     let created = anon_rss_kib(node.child.pid())?;
     node.stop()?;

@@ -8,7 +8,9 @@ pub(super) mod rollback;
 pub(super) mod security;
 
 use super::cli_commands::ensure_contains;
-use applications::{ConsumerGroups, Load, PARTITIONS, check_counts, check_transfers, partial_transfers};
+use applications::{
+    ConsumerGroups, Load, PARTITIONS, check_counts, check_transfers, partial_transfers,
+};
 use cluster::Cluster;
 pub(super) use cluster::KafkaRelease;
 use conformance::error::{TestError, ensure, fail};
@@ -23,8 +25,15 @@ const MISSING_INPUT: &str = "the recovery point lacks input of group counter";
 const MAX_FAILOVERS: usize = 5;
 
 /// Kills each node of both clusters under load, promotes the mirror, and moves all applications.
-pub(super) fn promotion(context: &ScenarioContext<'_>, release: KafkaRelease, nodes: usize) -> Result<(), TestError> {
-    let (mut source, mut destination) = (Cluster::kafka(context, release, nodes)?, Cluster::thalweg(context, nodes)?);
+pub(super) fn promotion(
+    context: &ScenarioContext<'_>,
+    release: KafkaRelease,
+    nodes: usize,
+) -> Result<(), TestError> {
+    let (mut source, mut destination) = (
+        Cluster::kafka(context, release, nodes)?,
+        Cluster::thalweg(context, nodes)?,
+    );
     applications::create_topics(&source)?;
     create_compacted_topic(&source)?;
     let load = Load::start(&source, &ALL_WORKLOADS)?;
@@ -43,9 +52,18 @@ pub(super) fn promotion(context: &ScenarioContext<'_>, release: KafkaRelease, no
     let compare = |topic, partitions| source.compare_batches(&destination, topic, partitions);
     ensure_contains(
         &compare("events", PARTITIONS)?,
-        &["codec: none", "codec: gzip", "codec: snappy", "codec: lz4", "codec: zstd"],
+        &[
+            "codec: none",
+            "codec: gzip",
+            "codec: snappy",
+            "codec: lz4",
+            "codec: zstd",
+        ],
     )?;
-    ensure_contains(&compare("transfers", PARTITIONS)?, &["endTxnMarker: COMMIT", "endTxnMarker: ABORT"])?;
+    ensure_contains(
+        &compare("transfers", PARTITIONS)?,
+        &["endTxnMarker: COMMIT", "endTxnMarker: ABORT"],
+    )?;
     compare("counts", PARTITIONS)?;
     compare("counter-totals-changelog", PARTITIONS)?;
     compare("profiles", 1)?;
@@ -58,13 +76,27 @@ pub(super) fn promotion(context: &ScenarioContext<'_>, release: KafkaRelease, no
 
 /// Creates a topic in which compaction has removed records at the start, between batches and within batches.
 fn create_compacted_topic(source: &Cluster<'_>) -> Result<(), TestError> {
-    let configs = ["-c", "cleanup.policy=compact", "-c", "segment.ms=1", "-c", "min.cleanable.dirty.ratio=0"];
-    source.cli.run_for_stdout(&[&["topic", "create", "profiles"], &configs[..]].concat())?;
+    let configs = [
+        "-c",
+        "cleanup.policy=compact",
+        "-c",
+        "segment.ms=1",
+        "-c",
+        "min.cleanable.dirty.ratio=0",
+    ];
+    source
+        .cli
+        .run_for_stdout(&[&["topic", "create", "profiles"], &configs[..]].concat())?;
     for batch in ["a:1", "b:1\nc:1\nd:1\ne:1", "a:2", "a:3\nc:2\ne:2", "f:1"] {
         source.produce("profiles", batch)?;
     }
-    let is_compacted = || Ok((source.read("profiles", "%o")? == ["1", "3", "6", "7", "8", "9"]).then_some(()));
-    poll_until(CLIENT_DEADLINE, || "the source has not compacted the topic".to_owned(), is_compacted)
+    let is_compacted =
+        || Ok((source.read("profiles", "%o")? == ["1", "3", "6", "7", "8", "9"]).then_some(()));
+    poll_until(
+        CLIENT_DEADLINE,
+        || "the source has not compacted the topic".to_owned(),
+        is_compacted,
+    )
 }
 
 /// Runs the workloads on the destination, and checks their results from both clusters.
@@ -73,7 +105,11 @@ fn continue_applications(
     workloads: &[&'static str],
     is_exact: bool,
 ) -> Result<(), TestError> {
-    let producers: Vec<&str> = workloads.iter().copied().filter(|name| *name != "counts").collect();
+    let producers: Vec<&str> = workloads
+        .iter()
+        .copied()
+        .filter(|name| *name != "counts")
+        .collect();
     let load = Load::start(destination, &producers)?;
     load.await_progress(destination)?;
     load.stop()?;
@@ -87,23 +123,39 @@ fn continue_applications(
 }
 
 /// A Kafka Streams application has exact results after a failover that reports exact group offsets.
-pub(super) fn streams_failover(context: &ScenarioContext<'_>, release: KafkaRelease) -> Result<(), TestError> {
+pub(super) fn streams_failover(
+    context: &ScenarioContext<'_>,
+    release: KafkaRelease,
+) -> Result<(), TestError> {
     for _ in 0..MAX_FAILOVERS {
-        if fail_over(context, release, &["events", "counts"], report_recovery_point_age)? {
+        if fail_over(
+            context,
+            release,
+            &["events", "counts"],
+            report_recovery_point_age,
+        )? {
             return Ok(());
         }
     }
-    fail(format!("none of {MAX_FAILOVERS} failovers reported exact group offsets"))
+    fail(format!(
+        "none of {MAX_FAILOVERS} failovers reported exact group offsets"
+    ))
 }
 
 /// No transaction is visible in part after the source is killed.
-pub(super) fn transactions_failover(context: &ScenarioContext<'_>, release: KafkaRelease) -> Result<(), TestError> {
+pub(super) fn transactions_failover(
+    context: &ScenarioContext<'_>,
+    release: KafkaRelease,
+) -> Result<(), TestError> {
     fail_over(context, release, &["transfers"], report_recovery_point_age).map(drop)
 }
 
 /// Fails over a mirror that is known to have partial transactions, which a kill alone does not always leave. It is also
 /// too far behind for the Kafka Streams application, and must say so.
-pub(super) fn lagging_failover(context: &ScenarioContext<'_>, release: KafkaRelease) -> Result<(), TestError> {
+pub(super) fn lagging_failover(
+    context: &ScenarioContext<'_>,
+    release: KafkaRelease,
+) -> Result<(), TestError> {
     let pause_within_transaction = |mirror: &Mirror, destination: &Cluster<'_>| {
         mirror.run("alter", &["--throttle", "1KiB"])?;
         mirror.await_description(MISSING_INPUT)?;
@@ -117,17 +169,27 @@ pub(super) fn lagging_failover(context: &ScenarioContext<'_>, release: KafkaRele
                 Ok(Some(()))
             }
         };
-        poll_until(CLIENT_DEADLINE, || "the mirror never had a partial transaction".to_owned(), attempt)
+        poll_until(
+            CLIENT_DEADLINE,
+            || "the mirror never had a partial transaction".to_owned(),
+            attempt,
+        )
     };
     fail_over(context, release, &ALL_WORKLOADS, pause_within_transaction).map(drop)
 }
 
 fn report_recovery_point_age(mirror: &Mirror, destination: &Cluster<'_>) -> Result<(), TestError> {
-    let count_transfers = || destination.read("transfers", "%o").map(|records| records.len() / PARTITIONS);
+    let count_transfers = || {
+        destination
+            .read("transfers", "%o")
+            .map(|records| records.len() / PARTITIONS)
+    };
     let (before, started) = (count_transfers()?, now());
     let summary = mirror.measure_recovery_point_age()?;
     let rate = (count_transfers()? - before) as f64 / (now() - started).as_secs_f64();
-    destination.context.report_measurement(&format!("{summary}; {rate:.0} transfers committed per second"));
+    destination.context.report_measurement(&format!(
+        "{summary}; {rate:.0} transfers committed per second"
+    ));
     Ok(())
 }
 
@@ -138,12 +200,20 @@ fn fail_over(
     workloads: &[&'static str],
     before_kill: impl FnOnce(&Mirror, &Cluster<'_>) -> Result<(), TestError>,
 ) -> Result<bool, TestError> {
-    let (mut source, mut destination) = (Cluster::kafka(context, release, 3)?, Cluster::thalweg(context, 3)?);
+    let (mut source, mut destination) = (
+        Cluster::kafka(context, release, 3)?,
+        Cluster::thalweg(context, 3)?,
+    );
     applications::create_topics(&source)?;
     let load = Load::start(&source, workloads)?;
     let mirror = Mirror::create(&destination, &["--source", &source.cli.address])?;
     load.await_progress(&destination)?;
-    let read_all = || workloads.iter().map(|topic| destination.read(topic, "%p %o %s")).collect::<Result<Vec<_>, _>>();
+    let read_all = || {
+        workloads
+            .iter()
+            .map(|topic| destination.read(topic, "%p %o %s"))
+            .collect::<Result<Vec<_>, _>>()
+    };
     let protected = read_all()?;
     mirror.await_new_recovery_point()?;
     before_kill(&mirror, &destination)?;
@@ -154,10 +224,16 @@ fn fail_over(
     let is_exact = report["has_exact_group_offsets"] == true;
     for (before, after) in protected.iter().zip(read_all()?) {
         let lost = before.iter().find(|record| !after.contains(record));
-        ensure(lost.is_none(), || format!("the failover removed {lost:?}, which is older than the recovery point"))?;
+        ensure(lost.is_none(), || {
+            format!("the failover removed {lost:?}, which is older than the recovery point")
+        })?;
     }
     let lacks_input = !is_exact && report["notes"].to_string().contains(MISSING_INPUT);
-    let complete: Vec<&str> = workloads.iter().copied().filter(|name| !(lacks_input && *name == "counts")).collect();
+    let complete: Vec<&str> = workloads
+        .iter()
+        .copied()
+        .filter(|name| !(lacks_input && *name == "counts"))
+        .collect();
     continue_applications(&destination, &complete, is_exact)?;
     rollback::run_kafka_and_return(&mut destination, workloads)?;
     Ok(is_exact)

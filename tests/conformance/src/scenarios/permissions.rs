@@ -33,23 +33,57 @@ struct Node {
 impl Node {
     fn start(context: &ScenarioContext<'_>) -> Result<Node, TestError> {
         if context.harness.target == BrokerKind::Kafka {
-            return Err(TestError::Skipped("Apache Kafka has no HTTP services".to_owned()));
+            return Err(TestError::Skipped(
+                "Apache Kafka has no HTTP services".to_owned(),
+            ));
         }
         let binary_path = thalweg_binary(context)?;
         let [registry, proxy, sql, console, postgres] =
             [(); 5].map(|()| format!("127.0.0.1:{}", context.reserve_port()));
         let mut command = Command::new(&binary_path);
-        command.args(["server", "--data", "data", "--schema-registry", &registry, "--rest-proxy", &proxy]);
-        command.args(["--sql", &sql, "--console", &console, "--set", "group.initial.rebalance.delay.ms=0"]);
+        command.args([
+            "server",
+            "--data",
+            "data",
+            "--schema-registry",
+            &registry,
+            "--rest-proxy",
+            &proxy,
+        ]);
+        command.args([
+            "--sql",
+            &sql,
+            "--console",
+            &console,
+            "--set",
+            "group.initial.rebalance.delay.ms=0",
+        ]);
         command.args(["--postgres", &postgres]);
-        command.args(super::http::user_configs().iter().flat_map(|config| ["--set", config]));
-        let process = ChildProcess::start(command.current_dir(&context.dir), &context.path("node.log"))?;
-        let bootstrap = process.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
+        command.args(
+            super::http::user_configs()
+                .iter()
+                .flat_map(|config| ["--set", config]),
+        );
+        let process =
+            ChildProcess::start(command.current_dir(&context.dir), &context.path("node.log"))?;
+        let bootstrap = process.await_line(CLIENT_DEADLINE, |line| {
+            line.strip_prefix("ready ").map(str::to_owned)
+        })?;
         let login = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config=\
             org.apache.kafka.common.security.plain.PlainLoginModule required username=\"admin\" password=\"a:dmin\";\n";
-        std::fs::write(context.path("admin.properties"), login).context("writing the client configuration")?;
-        let node =
-            Node { binary_path, process, bootstrap, dir: context.dir.clone(), registry, proxy, sql, console, postgres };
+        std::fs::write(context.path("admin.properties"), login)
+            .context("writing the client configuration")?;
+        let node = Node {
+            binary_path,
+            process,
+            bootstrap,
+            dir: context.dir.clone(),
+            registry,
+            proxy,
+            sql,
+            console,
+            postgres,
+        };
         node.run_as_admin("topic create rides fares")?;
         Ok(node)
     }
@@ -57,7 +91,12 @@ impl Node {
     /// Runs a CLI command as the super user.
     fn run_as_admin(&self, words: &str) -> Result<String, TestError> {
         let mut command = Command::new(&self.binary_path);
-        command.args(words.split(' ')).args(["-b", &self.bootstrap, "--command-config", "admin.properties"]);
+        command.args(words.split(' ')).args([
+            "-b",
+            &self.bootstrap,
+            "--command-config",
+            "admin.properties",
+        ]);
         run(command.current_dir(&self.dir), CLIENT_DEADLINE).map(|output| output.stdout_text())
     }
 
@@ -71,13 +110,31 @@ impl Node {
     ) -> Result<String, TestError> {
         let (method, url) = line.split_once(' ').unwrap_or(("GET", line));
         let mut command = Command::new("curl");
-        command.args(["-sS", "-w", "%{http_code}", "--interface", host, "-u", user, "-X", method, url]);
+        command.args([
+            "-sS",
+            "-w",
+            "%{http_code}",
+            "--interface",
+            host,
+            "-u",
+            user,
+            "-X",
+            method,
+            url,
+        ]);
         if !body.is_null() {
-            command.args(["-H", "Content-Type: application/json", "-d", &body.to_string()]);
+            command.args([
+                "-H",
+                "Content-Type: application/json",
+                "-d",
+                &body.to_string(),
+            ]);
         }
         let response = run(&mut command, CLIENT_DEADLINE)?.stdout_text();
         let is_expected = response.ends_with(&status.to_string());
-        ensure(is_expected, || format!("{user} at {host}: {line} {body}: expected {status}, got {response}"))?;
+        ensure(is_expected, || {
+            format!("{user} at {host}: {line} {body}: expected {status}, got {response}")
+        })?;
         Ok(response)
     }
 
@@ -94,22 +151,37 @@ impl Node {
     /// one log entry about a denied request.
     fn stop_and_check_audit_log(self, denials: &[&[&str]]) -> Result<(), TestError> {
         let status = self.process.terminate(CLIENT_DEADLINE)?;
-        ensure(status.success(), || format!("the node exited with {status}"))?;
-        let audit = std::fs::read_to_string(self.dir.join("audit.log")).context("reading the audit log")?;
+        ensure(status.success(), || {
+            format!("the node exited with {status}")
+        })?;
+        let audit =
+            std::fs::read_to_string(self.dir.join("audit.log")).context("reading the audit log")?;
         denials.iter().try_for_each(|words| {
-            let matches = |line: &str| words.iter().chain(&["\"allowed\":false"]).all(|word| line.contains(word));
-            ensure(audit.lines().any(matches), || format!("the audit log has no denial with {words:?}: {audit}"))
+            let matches = |line: &str| {
+                words
+                    .iter()
+                    .chain(&["\"allowed\":false"])
+                    .all(|word| line.contains(word))
+            };
+            ensure(audit.lines().any(matches), || {
+                format!("the audit log has no denial with {words:?}: {audit}")
+            })
         })
     }
 }
 
 pub(super) fn host_acls_apply(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let node = Node::start(context)?;
-    node.run_as_admin(&format!("acl allow alice produce --topic rides --host {CLIENT_HOST}"))?;
+    node.run_as_admin(&format!(
+        "acl allow alice produce --topic rides --host {CLIENT_HOST}"
+    ))?;
     node.run_as_admin("acl allow alice produce --topic fares --host 127.0.0.1")?;
     let schema = json!({ "schema": "\"string\"" });
-    for (host, topic, status) in [(CLIENT_HOST, "rides", 200), (OTHER_HOST, "rides", 403), (CLIENT_HOST, "fares", 403)]
-    {
+    for (host, topic, status) in [
+        (CLIENT_HOST, "rides", 200),
+        (OTHER_HOST, "rides", 403),
+        (CLIENT_HOST, "fares", 403),
+    ] {
         node.expect_status(
             status,
             (ALICE_CREDENTIALS, host),
@@ -126,24 +198,45 @@ pub(super) fn host_acls_apply(context: &ScenarioContext<'_>) -> Result<(), TestE
 }
 
 /// The shell finds the SQL server without any permission on its topic, and the console passes on its user's address.
-pub(super) fn sql_shell_and_console_act_as_user(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(super) fn sql_shell_and_console_act_as_user(
+    context: &ScenarioContext<'_>,
+) -> Result<(), TestError> {
     let node = Node::start(context)?;
     for (topic, host) in [("rides", CLIENT_HOST), ("fares", "127.0.0.1")] {
-        node.run_as_admin(&format!("acl allow alice read --topic {topic} --host {host}"))?;
-        let declare = format!("CREATE STREAM {topic}_s (n INT) WITH (KAFKA_TOPIC='{topic}', VALUE_FORMAT='JSON');");
+        node.run_as_admin(&format!(
+            "acl allow alice read --topic {topic} --host {host}"
+        ))?;
+        let declare = format!(
+            "CREATE STREAM {topic}_s (n INT) WITH (KAFKA_TOPIC='{topic}', VALUE_FORMAT='JSON');"
+        );
         node.run_sql(200, ADMIN_CREDENTIALS, &declare)?;
     }
-    let admin =
-        std::fs::read_to_string(context.path("admin.properties")).context("reading the client configuration")?;
+    let admin = std::fs::read_to_string(context.path("admin.properties"))
+        .context("reading the client configuration")?;
     let alice = admin.replace("a:dmin", "ali").replace("admin", "alice");
-    std::fs::write(context.path("alice.properties"), alice).context("writing the client configuration")?;
+    std::fs::write(context.path("alice.properties"), alice)
+        .context("writing the client configuration")?;
     let mut shell = Command::new(&node.binary_path);
-    shell.args(["sql", "-e", "SHOW STREAMS", "-b", &node.bootstrap, "--command-config", "alice.properties"]);
+    shell.args([
+        "sql",
+        "-e",
+        "SHOW STREAMS",
+        "-b",
+        &node.bootstrap,
+        "--command-config",
+        "alice.properties",
+    ]);
     let listed = run(shell.current_dir(&node.dir), CLIENT_DEADLINE)?.stdout_text();
-    ensure(listed.contains("FARES_S") && !listed.contains("RIDES_S"), || format!("the shell lists {listed}"))?;
+    ensure(
+        listed.contains("FARES_S") && !listed.contains("RIDES_S"),
+        || format!("the shell lists {listed}"),
+    )?;
     let url = format!("{}/api/sql?statement=SHOW+STREAMS", node.console);
     let listed = node.expect_status(200, (ALICE_CREDENTIALS, CLIENT_HOST), &url, &Value::Null)?;
-    ensure(listed.contains("RIDES_S") && !listed.contains("FARES_S"), || format!("the console lists {listed}"))?;
+    ensure(
+        listed.contains("RIDES_S") && !listed.contains("FARES_S"),
+        || format!("the console lists {listed}"),
+    )?;
     node.stop_and_check_audit_log(&[])
 }
 
@@ -153,57 +246,106 @@ pub(super) fn postgres_acls_apply(context: &ScenarioContext<'_>) -> Result<(), T
     let node = Node::start(context)?;
     let psql = external_tools::psql_binary()?;
     let config = context.path("admin.properties").display().to_string();
-    let login = ["--bootstrap-server", &node.bootstrap, "--command-config", &config];
-    let user = ["--alter", "--entity-type", "users", "--entity-name", "alice"];
-    let args = [&login[..], &user, &["--add-config", "SCRAM-SHA-256=[password=ali]"]].concat();
+    let login = [
+        "--bootstrap-server",
+        &node.bootstrap,
+        "--command-config",
+        &config,
+    ];
+    let user = [
+        "--alter",
+        "--entity-type",
+        "users",
+        "--entity-name",
+        "alice",
+    ];
+    let args = [
+        &login[..],
+        &user,
+        &["--add-config", "SCRAM-SHA-256=[password=ali]"],
+    ]
+    .concat();
     context.with_shared_jvm(|java| java.run_tool("org.apache.kafka.tools.ConfigCommand", &args))?;
     for name in ["rides", "fares", "hidden"] {
         let options = format!("KAFKA_TOPIC='{name}', FORMAT='JSON', PARTITIONS=1");
-        let declare = format!("CREATE TABLE {name}_t (id INT PRIMARY KEY, v STRING) WITH ({options});");
-        node.run_sql(200, ADMIN_CREDENTIALS, &format!("{declare} INSERT INTO {name}_t VALUES (1, '{name} row');"))?;
+        let declare =
+            format!("CREATE TABLE {name}_t (id INT PRIMARY KEY, v STRING) WITH ({options});");
+        node.run_sql(
+            200,
+            ADMIN_CREDENTIALS,
+            &format!("{declare} INSERT INTO {name}_t VALUES (1, '{name} row');"),
+        )?;
     }
     node.run_as_admin("acl allow alice read --topic rides")?;
     node.run_as_admin("acl allow alice write --topic fares")?;
     let run_as_alice = |statement: &str| -> Result<String, TestError> {
         let mut command = Command::new(&psql);
         command.args(["-XAt", "-v", "VERBOSITY=verbose", "-c", statement]);
-        command.arg(format!("postgresql://{ALICE_CREDENTIALS}@{}/thalweg", node.postgres));
-        run_unchecked(&mut command, CLIENT_DEADLINE).map(|output| output.stdout_text() + &output.stderr)
+        command.arg(format!(
+            "postgresql://{ALICE_CREDENTIALS}@{}/thalweg",
+            node.postgres
+        ));
+        run_unchecked(&mut command, CLIENT_DEADLINE)
+            .map(|output| output.stdout_text() + &output.stderr)
     };
     let await_output = |statement: &str, expected: &str| {
         let check = || Ok(run_as_alice(statement)?.contains(expected).then_some(()));
-        poll_until(CLIENT_DEADLINE, || format!("{statement} never returned {expected:?}"), check)
+        poll_until(
+            CLIENT_DEADLINE,
+            || format!("{statement} never returned {expected:?}"),
+            check,
+        )
     };
     await_output("INSERT INTO fares_t VALUES (2, 'new')", "INSERT 0 1")?;
     for (statement, expected) in [
         ("SELECT current_user, v FROM rides_t", "alice|rides row"),
         ("SELECT v FROM rides_t WHERE id = 1", "rides row"),
-        ("SELECT relname FROM pg_class WHERE relname LIKE '%s_t' ORDER BY 1", "fares_t\nrides_t\n"),
-        ("SELECT count(*) = 0 FROM pg_class WHERE relname = 'hidden_t'", "t\n"),
+        (
+            "SELECT relname FROM pg_class WHERE relname LIKE '%s_t' ORDER BY 1",
+            "fares_t\nrides_t\n",
+        ),
+        (
+            "SELECT count(*) = 0 FROM pg_class WHERE relname = 'hidden_t'",
+            "t\n",
+        ),
         ("SELECT v FROM hidden_t", "ERROR:  42P01"),
         ("SELECT * FROM hidden", "ERROR:  42P01"),
         ("SELECT v FROM fares_t", DENIED),
         ("SELECT v FROM fares_t WHERE id = 1", DENIED),
         ("SELECT * FROM fares", DENIED),
-        ("SELECT v FROM rides_t WHERE EXISTS (SELECT 1 FROM fares_t)", DENIED),
+        (
+            "SELECT v FROM rides_t WHERE EXISTS (SELECT 1 FROM fares_t)",
+            DENIED,
+        ),
         ("EXPLAIN ANALYZE SELECT v FROM fares_t", DENIED),
         ("SELECT v FROM fares_t EMIT CHANGES LIMIT 1", DENIED),
         ("PRINT fares FROM BEGINNING LIMIT 1", DENIED),
-        ("DECLARE c CURSOR WITH HOLD FOR SELECT v FROM fares_t", DENIED),
+        (
+            "DECLARE c CURSOR WITH HOLD FOR SELECT v FROM fares_t",
+            DENIED,
+        ),
         ("COPY fares_t TO STDOUT", DENIED),
         ("COPY fares_t TO STDOUT (FORMAT parquet)", DENIED),
         ("COPY rides_t TO 'rides.csv'", DENIED),
         ("INSERT INTO rides_t VALUES (2, 'new')", DENIED),
-        ("CREATE MATERIALIZED VIEW mine AS SELECT * FROM rides_t", DENIED),
+        (
+            "CREATE MATERIALIZED VIEW mine AS SELECT * FROM rides_t",
+            DENIED,
+        ),
         ("DROP TABLE rides_t", DENIED),
     ] {
         let output = run_as_alice(statement)?;
-        ensure(output.starts_with(expected), || format!("{statement}: expected {expected:?}, got {output:?}"))?;
+        ensure(output.starts_with(expected), || {
+            format!("{statement}: expected {expected:?}, got {output:?}")
+        })?;
     }
     // The node now has a local copy of the table, which must not outlast the permission.
     node.run_as_admin("acl deny alice read --topic rides")?;
     await_output("SELECT v FROM rides_t WHERE id = 1", "ERROR")?;
-    node.stop_and_check_audit_log(&[&["User:alice", "READ", "TOPIC:fares"], &["User:alice", "WRITE", "TOPIC:rides"]])
+    node.stop_and_check_audit_log(&[
+        &["User:alice", "READ", "TOPIC:fares"],
+        &["User:alice", "WRITE", "TOPIC:rides"],
+    ])
 }
 
 pub(super) fn schema_acls_apply(context: &ScenarioContext<'_>) -> Result<(), TestError> {
@@ -213,7 +355,13 @@ pub(super) fn schema_acls_apply(context: &ScenarioContext<'_>) -> Result<(), Tes
     let reference = json!([{ "name": "Secret", "subject": "fares-value", "version": 1 }]);
     let alias = json!({ "alias": "fares-value" });
     for (status, user, method, path, body) in [
-        (200, ADMIN_CREDENTIALS, "POST", "subjects/fares-value/versions", secret.clone()),
+        (
+            200,
+            ADMIN_CREDENTIALS,
+            "POST",
+            "subjects/fares-value/versions",
+            secret.clone(),
+        ),
         (
             403,
             ALICE_CREDENTIALS,
@@ -221,16 +369,63 @@ pub(super) fn schema_acls_apply(context: &ScenarioContext<'_>) -> Result<(), Tes
             "subjects/rides-value/versions",
             json!({ "schema": "\"Secret\"", "references": reference }),
         ),
-        (403, ALICE_CREDENTIALS, "POST", "subjects/fares-value/versions", json!({ "schema": 7 })),
-        (403, ALICE_CREDENTIALS, "PUT", "mode/rides-value", json!({ "mode": "IMPORT" })),
-        (403, ALICE_CREDENTIALS, "PUT", "config/rides-key", alias.clone()),
-        (200, ALICE_CREDENTIALS, "PUT", "config/rides-key", json!({ "compatibility": "NONE" })),
+        (
+            403,
+            ALICE_CREDENTIALS,
+            "POST",
+            "subjects/fares-value/versions",
+            json!({ "schema": 7 }),
+        ),
+        (
+            403,
+            ALICE_CREDENTIALS,
+            "PUT",
+            "mode/rides-value",
+            json!({ "mode": "IMPORT" }),
+        ),
+        (
+            403,
+            ALICE_CREDENTIALS,
+            "PUT",
+            "config/rides-key",
+            alias.clone(),
+        ),
+        (
+            200,
+            ALICE_CREDENTIALS,
+            "PUT",
+            "config/rides-key",
+            json!({ "compatibility": "NONE" }),
+        ),
         (200, ADMIN_CREDENTIALS, "PUT", "config/rides-key", alias),
-        (403, ALICE_CREDENTIALS, "GET", "subjects/rides-key/versions/1", Value::Null),
-        (403, ALICE_CREDENTIALS, "DELETE", "subjects/rides-key", Value::Null),
-        (200, ALICE_CREDENTIALS, "POST", "subjects/rides-value/versions", json!({ "schema": "\"int\"" })),
+        (
+            403,
+            ALICE_CREDENTIALS,
+            "GET",
+            "subjects/rides-key/versions/1",
+            Value::Null,
+        ),
+        (
+            403,
+            ALICE_CREDENTIALS,
+            "DELETE",
+            "subjects/rides-key",
+            Value::Null,
+        ),
+        (
+            200,
+            ALICE_CREDENTIALS,
+            "POST",
+            "subjects/rides-value/versions",
+            json!({ "schema": "\"int\"" }),
+        ),
     ] {
-        node.expect_status(status, (user, CLIENT_HOST), &format!("{method} {}/{path}", node.registry), &body)?;
+        node.expect_status(
+            status,
+            (user, CLIENT_HOST),
+            &format!("{method} {}/{path}", node.registry),
+            &body,
+        )?;
     }
     // An unauthorized user must not be able to read a schema through SQL either, whether by schema ID or through a
     // schema reference.
@@ -245,16 +440,26 @@ pub(super) fn schema_acls_apply(context: &ScenarioContext<'_>) -> Result<(), Tes
     )?;
     for id in [1, 3] {
         let options = format!("KAFKA_TOPIC='rides', VALUE_FORMAT='AVRO', VALUE_SCHEMA_ID={id}");
-        let response = node.run_sql(400, ALICE_CREDENTIALS, &format!("CREATE STREAM s WITH ({options});"))?;
-        ensure(response.contains("not authorized"), || format!("schema {id}: {response}"))?;
+        let response = node.run_sql(
+            400,
+            ALICE_CREDENTIALS,
+            &format!("CREATE STREAM s WITH ({options});"),
+        )?;
+        ensure(response.contains("not authorized"), || {
+            format!("schema {id}: {response}")
+        })?;
     }
     node.stop_and_check_audit_log(&[&["User:alice", "SchemaRegistry", "DELETE", "TOPIC:fares"]])
 }
 
 pub(super) fn query_acls_apply(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let node = Node::start(context)?;
-    let declare = |name: &str| format!("CREATE STREAM {name} (n INT) WITH (KAFKA_TOPIC='{name}', FORMAT='JSON');");
-    let copy = |from: &str, to: &str| format!("CREATE STREAM {to} WITH (KAFKA_TOPIC='{to}') AS SELECT * FROM {from};");
+    let declare = |name: &str| {
+        format!("CREATE STREAM {name} (n INT) WITH (KAFKA_TOPIC='{name}', FORMAT='JSON');")
+    };
+    let copy = |from: &str, to: &str| {
+        format!("CREATE STREAM {to} WITH (KAFKA_TOPIC='{to}') AS SELECT * FROM {from};")
+    };
     node.run_as_admin("acl allow alice read --topic rides")?;
     node.run_as_admin("acl allow alice describe --topic fares")?;
     node.run_as_admin("acl allow alice write,create --topic mine")?;
@@ -265,19 +470,43 @@ pub(super) fn query_acls_apply(context: &ScenarioContext<'_>) -> Result<(), Test
         (403, ALICE_CREDENTIALS, declare("fares")),
         (200, ADMIN_CREDENTIALS, declare("fares")),
         (403, ALICE_CREDENTIALS, "DROP STREAM fares;".to_owned()),
-        (200, ALICE_CREDENTIALS, "EXPLAIN SELECT * FROM rides;".to_owned()),
-        (403, ALICE_CREDENTIALS, "EXPLAIN ANALYZE SELECT (SELECT MAX(n) FROM fares) FROM rides;".to_owned()),
+        (
+            200,
+            ALICE_CREDENTIALS,
+            "EXPLAIN SELECT * FROM rides;".to_owned(),
+        ),
+        (
+            403,
+            ALICE_CREDENTIALS,
+            "EXPLAIN ANALYZE SELECT (SELECT MAX(n) FROM fares) FROM rides;".to_owned(),
+        ),
         (403, ALICE_CREDENTIALS, "PRINT fares;".to_owned()),
-        (403, ALICE_CREDENTIALS, "INSERT INTO rides VALUES (1);".to_owned()),
-        (403, ALICE_CREDENTIALS, "COPY rides TO 'rides.csv';".to_owned()),
+        (
+            403,
+            ALICE_CREDENTIALS,
+            "INSERT INTO rides VALUES (1);".to_owned(),
+        ),
+        (
+            403,
+            ALICE_CREDENTIALS,
+            "COPY rides TO 'rides.csv';".to_owned(),
+        ),
         (200, ADMIN_CREDENTIALS, copy("fares", "hidden")),
         (403, ALICE_CREDENTIALS, copy("fares", "mine")),
         (403, ALICE_CREDENTIALS, copy("rides", "other")),
         (403, ALICE_CREDENTIALS, copy("rides", "uncreated")),
         (403, ALICE_CREDENTIALS, "TERMINATE ALL;".to_owned()),
-        (403, ALICE_CREDENTIALS, "CREATE STREAM hidden (n INT) WITH (KAFKA_TOPIC='rides', FORMAT='JSON');".to_owned()),
+        (
+            403,
+            ALICE_CREDENTIALS,
+            "CREATE STREAM hidden (n INT) WITH (KAFKA_TOPIC='rides', FORMAT='JSON');".to_owned(),
+        ),
         (200, ALICE_CREDENTIALS, copy("rides", "mine")),
-        (403, ALICE_CREDENTIALS, "DROP STREAM mine DELETE TOPIC;".to_owned()),
+        (
+            403,
+            ALICE_CREDENTIALS,
+            "DROP STREAM mine DELETE TOPIC;".to_owned(),
+        ),
     ] {
         node.run_sql(status, user, &statement)?;
     }
@@ -288,19 +517,37 @@ pub(super) fn query_acls_apply(context: &ScenarioContext<'_>) -> Result<(), Test
     node.run_sql(403, ALICE_CREDENTIALS, &large(41))?;
     node.run_sql(200, ADMIN_CREDENTIALS, &copy("fares", "second"))?;
     let listed = node.run_sql(200, ALICE_CREDENTIALS, "SHOW QUERIES; SHOW STREAMS;")?;
-    ensure(listed.contains("CSAS_MINE") && !listed.contains("HIDDEN"), || format!("alice sees {listed}"))?;
-    let records = format!("POST {}/v3/clusters/{}/topics/_thalweg_sql/records", node.proxy, cluster_id(&node)?);
+    ensure(
+        listed.contains("CSAS_MINE") && !listed.contains("HIDDEN"),
+        || format!("alice sees {listed}"),
+    )?;
+    let records = format!(
+        "POST {}/v3/clusters/{}/topics/_thalweg_sql/records",
+        node.proxy,
+        cluster_id(&node)?
+    );
     let forged = node.expect_status(
         200,
         (ALICE_CREDENTIALS, CLIENT_HOST),
         &records,
         &json!({ "value": { "type": "STRING", "data": "x" } }),
     )?;
-    ensure(forged.contains("403"), || format!("alice wrote to the SQL statements topic: {forged}"))?;
+    ensure(forged.contains("403"), || {
+        format!("alice wrote to the SQL statements topic: {forged}")
+    })?;
 
     let await_state = |state: &str| {
-        let has_state = || Ok(node.run_sql(200, ALICE_CREDENTIALS, "SHOW QUERIES;")?.contains(state).then_some(()));
-        poll_until(CLIENT_DEADLINE, || format!("the query is not in state {state}"), has_state)
+        let has_state = || {
+            Ok(node
+                .run_sql(200, ALICE_CREDENTIALS, "SHOW QUERIES;")?
+                .contains(state)
+                .then_some(()))
+        };
+        poll_until(
+            CLIENT_DEADLINE,
+            || format!("the query is not in state {state}"),
+            has_state,
+        )
     };
     await_state("RUNNING")?;
     node.run_as_admin("acl deny alice read --topic rides")?;
@@ -313,10 +560,17 @@ pub(super) fn query_acls_apply(context: &ScenarioContext<'_>) -> Result<(), Test
 }
 
 fn cluster_id(node: &Node) -> Result<String, TestError> {
-    let info =
-        node.expect_status(200, (ALICE_CREDENTIALS, CLIENT_HOST), &format!("{}/info", node.sql), &Value::Null)?;
+    let info = node.expect_status(
+        200,
+        (ALICE_CREDENTIALS, CLIENT_HOST),
+        &format!("{}/info", node.sql),
+        &Value::Null,
+    )?;
     let info: Value = serde_json::from_str(info.trim_end_matches("200")).unwrap_or_default();
-    Ok(info["KsqlServerInfo"]["kafkaClusterId"].as_str().unwrap_or_default().to_owned())
+    Ok(info["KsqlServerInfo"]["kafkaClusterId"]
+        .as_str()
+        .unwrap_or_default()
+        .to_owned())
 }
 
 pub(super) fn sql_topic_options_apply(context: &ScenarioContext<'_>) -> Result<(), TestError> {
@@ -325,16 +579,36 @@ pub(super) fn sql_topic_options_apply(context: &ScenarioContext<'_>) -> Result<(
         format!("CREATE STREAM s (n INT) WITH (KAFKA_TOPIC='{topic}', FORMAT='JSON', {options});")
     };
     for (topic, options, error) in [
-        ("new", "PARTITIONS=1, REPLICAS=3", "INVALID_REPLICATION_FACTOR"),
-        ("rides", "PARTITIONS=7", "already exists with PARTITIONS = 1"),
+        (
+            "new",
+            "PARTITIONS=1, REPLICAS=3",
+            "INVALID_REPLICATION_FACTOR",
+        ),
+        (
+            "rides",
+            "PARTITIONS=7",
+            "already exists with PARTITIONS = 1",
+        ),
         ("rides", "REPLICAS=2", "already exists with REPLICAS = 1"),
-        ("rides", "RETENTION_MS=5000", "already exists with RETENTION_MS = 604800000"),
+        (
+            "rides",
+            "RETENTION_MS=5000",
+            "already exists with RETENTION_MS = 604800000",
+        ),
     ] {
         let response = node.run_sql(400, ADMIN_CREDENTIALS, &declare(topic, options))?;
-        ensure(response.contains(error), || format!("{options}: {response}"))?;
+        ensure(response.contains(error), || {
+            format!("{options}: {response}")
+        })?;
     }
-    node.run_sql(200, ADMIN_CREDENTIALS, &declare("new", "PARTITIONS=2, REPLICAS=1, RETENTION_MS=123456"))?;
+    node.run_sql(
+        200,
+        ADMIN_CREDENTIALS,
+        &declare("new", "PARTITIONS=2, REPLICAS=1, RETENTION_MS=123456"),
+    )?;
     let described = node.run_as_admin("topic describe new")?;
-    ensure(described.contains("123456"), || format!("the topic does not have the requested retention: {described}"))?;
+    ensure(described.contains("123456"), || {
+        format!("the topic does not have the requested retention: {described}")
+    })?;
     node.stop_and_check_audit_log(&[])
 }

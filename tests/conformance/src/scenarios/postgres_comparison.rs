@@ -13,6 +13,15 @@ const DEADLINE: Duration = Duration::from_secs(900);
 pub(super) fn sample_matches(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let mut command = external_tools::sql_diff_command(&thalweg_binary(context)?)?;
     let ports = [(); 3].map(|()| context.reserve_port().to_string());
-    let output = run_unchecked(command.args(["--queries", "200", "--ports"]).args(ports), DEADLINE)?;
-    ensure(output.status.success(), || format!("the comparison failed:\n{}{}", output.stdout_text(), output.stderr))
+    let output = run_unchecked(
+        command.args(["--queries", "200", "--ports"]).args(ports),
+        DEADLINE,
+    )?;
+    ensure(output.status.success(), || {
+        format!(
+            "the comparison failed:\n{}{}",
+            output.stdout_text(),
+            output.stderr
+        )
+    })
 }

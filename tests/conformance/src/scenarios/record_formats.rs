@@ -25,22 +25,42 @@ impl<'c> Shell<'c> {
         let address = super::metrics::reserve_address(context)?;
         let mut command = cli.build_command(&[service, "--listen", &address]);
         let process = ChildProcess::start(&mut command, &context.path(&format!("{service}.log")))?;
-        process.await_line(CLIENT_DEADLINE, |line| line.starts_with("ready ").then_some(()))?;
-        Ok((Shell { cli, dir: context.dir.clone(), url: format!("http://{address}") }, process))
+        process.await_line(CLIENT_DEADLINE, |line| {
+            line.starts_with("ready ").then_some(())
+        })?;
+        Ok((
+            Shell {
+                cli,
+                dir: context.dir.clone(),
+                url: format!("http://{address}"),
+            },
+            process,
+        ))
     }
 
     fn command(&self, script: &str) -> Result<Command, TestError> {
-        let binary = std::path::absolute(&self.cli.binary).context("resolving the binary's path")?;
+        let binary =
+            std::path::absolute(&self.cli.binary).context("resolving the binary's path")?;
         let mut command = Command::new("bash");
-        command.args(["-eo", "pipefail", "-c", &format!("thalweg() {{ \"$BINARY\" \"$@\"; }}\n{script}")]);
-        command.env("BINARY", binary).env("THALWEG_BOOTSTRAP", &self.cli.address).env("URL", &self.url);
+        command.args([
+            "-eo",
+            "pipefail",
+            "-c",
+            &format!("thalweg() {{ \"$BINARY\" \"$@\"; }}\n{script}"),
+        ]);
+        command
+            .env("BINARY", binary)
+            .env("THALWEG_BOOTSTRAP", &self.cli.address)
+            .env("URL", &self.url);
         command.current_dir(&self.dir);
         Ok(command)
     }
 
     fn run(&self, script: &str) -> Result<CommandOutput, TestError> {
         let output = run_unchecked(&mut self.command(script)?, CLIENT_DEADLINE)?;
-        ensure(output.status.success(), || format!("{script}: {}: {}", output.status, output.stderr))?;
+        ensure(output.status.success(), || {
+            format!("{script}: {}: {}", output.status, output.stderr)
+        })?;
         Ok(output)
     }
 
@@ -48,7 +68,9 @@ impl<'c> Shell<'c> {
     fn expect(&self, script: &str, lines: &[&str]) -> Result<CommandOutput, TestError> {
         let output = self.run(script)?;
         let printed = output.stdout_text();
-        ensure(printed.lines().eq(lines.iter().copied()), || format!("{script} printed {printed:?}, not {lines:?}"))?;
+        ensure(printed.lines().eq(lines.iter().copied()), || {
+            format!("{script} printed {printed:?}, not {lines:?}")
+        })?;
         Ok(output)
     }
 
@@ -60,10 +82,21 @@ impl<'c> Shell<'c> {
 
     /// Copies a topic through JSON, and checks that the copy has the same bytes.
     fn check_copy(&self, topic: &str) -> Result<(), TestError> {
-        self.run(&format!("thalweg consume {topic} -o json | thalweg produce {topic}-copy -i json"))?;
-        let stored = |name: &str| self.run(&format!("thalweg consume {name} --raw -o json | cut -d , -f 2-"));
-        let (original, copy) = (stored(topic)?.stdout_text(), stored(&format!("{topic}-copy"))?.stdout_text());
-        ensure(!copy.is_empty() && original == copy, || format!("the copy of {original} is {copy}"))
+        self.run(&format!(
+            "thalweg consume {topic} -o json | thalweg produce {topic}-copy -i json"
+        ))?;
+        let stored = |name: &str| {
+            self.run(&format!(
+                "thalweg consume {name} --raw -o json | cut -d , -f 2-"
+            ))
+        };
+        let (original, copy) = (
+            stored(topic)?.stdout_text(),
+            stored(&format!("{topic}-copy"))?.stdout_text(),
+        );
+        ensure(!copy.is_empty() && original == copy, || {
+            format!("the copy of {original} is {copy}")
+        })
     }
 }
 
@@ -72,7 +105,9 @@ const VALUE_FIELDS: &str = r#"sed 's/.*,"value":\(.*\),"headers".*/\1/'"#;
 
 pub(super) fn produce_and_consume(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let launch = context.launch_config_for(context.harness.target)?;
-    let node = launch.with_config("group.initial.rebalance.delay.ms", "0").start(context)?;
+    let node = launch
+        .with_config("group.initial.rebalance.delay.ms", "0")
+        .start(context)?;
     let cli = Cli::for_node(context, &node)?;
     let (shell, registry) = Shell::with_service(context, &cli, "schema-registry")?;
     check_options_of_other_tools(&shell).context("options of kcat and rpk")?;
@@ -81,7 +116,8 @@ pub(super) fn produce_and_consume(context: &ScenarioContext<'_>) -> Result<(), T
     check_undecodable_records(&shell).context("undecodable records")?;
     check_stop_positions(&shell).context("--until")?;
     check_filter(&shell).context("--filter")?;
-    check_schema_registered_later(context, &shell).context("a schema that is registered while consuming")?;
+    check_schema_registered_later(context, &shell)
+        .context("a schema that is registered while consuming")?;
     check_schema_commands_use_url(&shell).context("`thalweg schema` with a registry URL")?;
     registry.terminate(CLIENT_DEADLINE)?;
     check_unreachable_registry(&shell).context("an unreachable registry")
@@ -89,12 +125,27 @@ pub(super) fn produce_and_consume(context: &ScenarioContext<'_>) -> Result<(), T
 
 fn check_options_of_other_tools(shell: &Shell<'_>) -> Result<(), TestError> {
     shell.run("echo a:1 | thalweg produce keys -k fixed -H trace:7")?;
-    shell.run(r"printf 'b:2\n\nthree\nc:\n' | thalweg produce -t keys -K : -k other -Z --acks -1")?;
-    shell.expect_error(r"printf 'd:4\nfive\n' | thalweg produce keys -K :", "line 2 was not sent")?;
+    shell
+        .run(r"printf 'b:2\n\nthree\nc:\n' | thalweg produce -t keys -K : -k other -Z --acks -1")?;
+    shell.expect_error(
+        r"printf 'd:4\nfive\n' | thalweg produce keys -K :",
+        "line 2 was not sent",
+    )?;
     shell.run(r"printf 'x\ny' > file; thalweg produce keys file -i whole")?;
-    let all = ["fixed a:1 3 trace=7", "b 2 1 ", "other three 5 ", "c  -1 ", "d 4 1 ", " x", "y 3 "];
+    let all = [
+        "fixed a:1 3 trace=7",
+        "b 2 1 ",
+        "other three 5 ",
+        "c  -1 ",
+        "d 4 1 ",
+        " x",
+        "y 3 ",
+    ];
     shell.expect(r"thalweg consume keys -f '%k %v %S %h\n'", &all)?;
-    shell.expect("thalweg consume -t keys -o 1 -c 2 -e -K =", &["b=2", "other=three"])?;
+    shell.expect(
+        "thalweg consume -t keys -o 1 -c 2 -e -K =",
+        &["b=2", "other=three"],
+    )?;
     shell.expect("thalweg consume keys -o 1:2", &["2"])?;
     shell.expect_error("thalweg produce -t keys file", "--input whole")?;
     shell.expect_error("thalweg consume keys -n 0", "at least 1")?;
@@ -122,10 +173,12 @@ fn check_json_values(shell: &Shell<'_>) -> Result<(), TestError> {
         "null",
         r#"{"a": 1},"value_hex":"7b0a20202261223a20310a7d""#,
     ];
-    shell.expect(&format!("thalweg consume values -o json | {VALUE_FIELDS}"), &values)?;
+    shell.expect(
+        &format!("thalweg consume values -o json | {VALUE_FIELDS}"),
+        &values,
+    )?;
     shell.check_copy("values")?;
-    let edited =
-        r#"thalweg consume values --from -1 -o json | sed 's/"a": 1/"a": 2/' | thalweg produce values -i json"#;
+    let edited = r#"thalweg consume values --from -1 -o json | sed 's/"a": 1/"a": 2/' | thalweg produce values -i json"#;
     shell.expect_error(edited, "remove `value_hex`")
 }
 
@@ -140,12 +193,24 @@ fn check_schemas(shell: &Shell<'_>) -> Result<(), TestError> {
         echo '{"km":7}' | thalweg produce proto --value-schema r.proto"#,
     )?;
     // Each topic now has a schema, which `produce` uses without any option.
-    for (topic, options) in [("avro", "-k x"), ("json", "--schema-registry $URL"), ("proto", "")] {
-        shell.run(&format!(r#"echo '{{"km":2}}' | thalweg produce {topic} {options}"#))?;
-        shell.expect_error(&format!(r#"echo '{{"k":' | thalweg produce {topic} {options}"#), "pass --raw")?;
+    for (topic, options) in [
+        ("avro", "-k x"),
+        ("json", "--schema-registry $URL"),
+        ("proto", ""),
+    ] {
+        shell.run(&format!(
+            r#"echo '{{"km":2}}' | thalweg produce {topic} {options}"#
+        ))?;
+        shell.expect_error(
+            &format!(r#"echo '{{"k":' | thalweg produce {topic} {options}"#),
+            "pass --raw",
+        )?;
     }
     shell.expect_error("echo plain | thalweg produce avro", "subject avro-value")?;
-    shell.expect_error(r#"echo '{"value":"plain"}' | thalweg produce avro -i json"#, "subject avro-value")?;
+    shell.expect_error(
+        r#"echo '{"value":"plain"}' | thalweg produce avro -i json"#,
+        "subject avro-value",
+    )?;
     // An Avro record with its schema in a header, and a Protobuf record of the schema's second message type.
     shell.run(
         r#"guid=$(curl -sf $URL/subjects/avro-value/versions/1 | sed 's/.*"guid":"\([^"]*\)".*/\1/; s/-//g')
@@ -154,7 +219,11 @@ fn check_schemas(shell: &Shell<'_>) -> Result<(), TestError> {
         echo '{"value":{"hex":"000000000402020a0178"}}' | thalweg produce proto -i json"#,
     )?;
     for options in ["", "--schema-registry $URL"] {
-        let avro = [r#""17" {"km":9007199254740993}"#, r#""x" {"km":2}"#, r#" {"km":3}"#];
+        let avro = [
+            r#""17" {"km":9007199254740993}"#,
+            r#""x" {"km":2}"#,
+            r#" {"km":3}"#,
+        ];
         shell.expect(&format!("thalweg consume avro -K ' ' {options}"), &avro)?;
         let json = [r#"{"km":1.0000000000000000000001}"#, r#"{"km":2}"#];
         shell.expect(&format!("thalweg consume json {options}"), &json)?;
@@ -162,17 +231,30 @@ fn check_schemas(shell: &Shell<'_>) -> Result<(), TestError> {
         shell.expect(&format!("thalweg consume proto {options}"), &proto)?;
     }
     let second = "thalweg consume avro --from 1 -n 1 -o json";
-    shell.expect(&format!("{second} | {VALUE_FIELDS}"), &[r#"{"km":2},"value_schema_id":2"#])?;
-    shell.expect(&format!("{second} --raw | {VALUE_FIELDS}"), &[r#"{"hex":"000000000204"}"#])?;
-    ["avro", "json", "proto"].into_iter().try_for_each(|topic| shell.check_copy(topic))?;
-    shell.run(&format!(r#"{second} | sed 's/"km":2/"km":4/' | thalweg produce avro -i json"#))?;
+    shell.expect(
+        &format!("{second} | {VALUE_FIELDS}"),
+        &[r#"{"km":2},"value_schema_id":2"#],
+    )?;
+    shell.expect(
+        &format!("{second} --raw | {VALUE_FIELDS}"),
+        &[r#"{"hex":"000000000204"}"#],
+    )?;
+    ["avro", "json", "proto"]
+        .into_iter()
+        .try_for_each(|topic| shell.check_copy(topic))?;
+    shell.run(&format!(
+        r#"{second} | sed 's/"km":2/"km":4/' | thalweg produce avro -i json"#
+    ))?;
     shell.run("echo plain | thalweg produce avro --raw")?;
-    shell.expect("thalweg consume avro --from -2", &[r#"{"km":4}"#, "plain"]).map(drop)
+    shell
+        .expect("thalweg consume avro --from -2", &[r#"{"km":4}"#, "plain"])
+        .map(drop)
 }
 
 /// With a registry URL, `thalweg schema` needs no broker, and prints what it prints from the `_schemas` topic.
 fn check_schema_commands_use_url(shell: &Shell<'_>) -> Result<(), TestError> {
-    let http = "http() { thalweg schema \"$@\" -b 127.0.0.1:1 --command-config registry.properties; }";
+    let http =
+        "http() { thalweg schema \"$@\" -b 127.0.0.1:1 --command-config registry.properties; }";
     shell.run(&format!(
         r#"{http}; echo "schema.registry.url=http://127.0.0.1:1,$URL" > registry.properties
         echo '"int"' > int.avsc; echo '"long"' > long.avsc
@@ -181,11 +263,27 @@ fn check_schema_commands_use_url(shell: &Shell<'_>) -> Result<(), TestError> {
         http export a/ | sed 's|a/b|copy|' | http import"#
     ))?;
     let listed = shell.run(&format!("{http}; http list"))?.stdout_text();
-    ensure_contains(&listed, &["a/b  AVRO  versions 1,2  ", "NONE", "copy  AVRO  versions 1,2  "])?;
-    for command in
-        ["list", "list --deleted", "list :.other:", "show a/b 1", "show --id 1", "diff a/b", "compatibility", "export"]
-    {
-        shell.run(&format!("{http}; diff <(http {command} 2>&1) <(thalweg schema {command} 2>&1) >&2"))?;
+    ensure_contains(
+        &listed,
+        &[
+            "a/b  AVRO  versions 1,2  ",
+            "NONE",
+            "copy  AVRO  versions 1,2  ",
+        ],
+    )?;
+    for command in [
+        "list",
+        "list --deleted",
+        "list :.other:",
+        "show a/b 1",
+        "show --id 1",
+        "diff a/b",
+        "compatibility",
+        "export",
+    ] {
+        shell.run(&format!(
+            "{http}; diff <(http {command} 2>&1) <(thalweg schema {command} 2>&1) >&2"
+        ))?;
     }
     shell.expect_error(&format!("{http}; http check copy k.avsc"), "incompatible")?;
     shell.expect_error(&format!("{http}; http register copy k.avsc"), "409")
@@ -198,20 +296,27 @@ fn check_undecodable_records(shell: &Shell<'_>) -> Result<(), TestError> {
         echo '{"value":{"hex":"000000000206"}}'; } | thalweg produce binary -i json"#,
     )?;
     for options in ["", "--schema-registry $URL"] {
-        let output = shell.run(&format!("thalweg consume binary -o json {options} | {VALUE_FIELDS}"))?;
+        let output = shell.run(&format!(
+            "thalweg consume binary -o json {options} | {VALUE_FIELDS}"
+        ))?;
         let values = output.stdout_text();
-        ensure(values.matches("hex").count() == 202 && output.stderr.lines().count() == 2, || {
-            format!("unexpected values or warnings: {values} {}", output.stderr)
-        })?;
+        ensure(
+            values.matches("hex").count() == 202 && output.stderr.lines().count() == 2,
+            || format!("unexpected values or warnings: {values} {}", output.stderr),
+        )?;
         ensure_contains(&values, &[r#"{"hex":"0000000002ffff"}"#, r#"{"km":3}"#])?;
     }
     shell.check_copy("binary")
 }
 
-fn check_schema_registered_later(context: &ScenarioContext<'_>, shell: &Shell<'_>) -> Result<(), TestError> {
+fn check_schema_registered_later(
+    context: &ScenarioContext<'_>,
+    shell: &Shell<'_>,
+) -> Result<(), TestError> {
     let mut command = shell.cli.build_command(&["consume", "proto", "--follow"]);
     let follower = ChildProcess::start(&mut command, &context.path("follower.log"))?;
-    let await_value = |value: &str| follower.await_line(CLIENT_DEADLINE, |line| (line == value).then_some(()));
+    let await_value =
+        |value: &str| follower.await_line(CLIENT_DEADLINE, |line| (line == value).then_some(()));
     await_value(r#"{"km":7}"#)?;
     shell.run(
         r#"echo '"double"' > later.avsc; thalweg schema register later later.avsc
@@ -223,11 +328,20 @@ fn check_schema_registered_later(context: &ScenarioContext<'_>, shell: &Shell<'_
 
 fn check_unreachable_registry(shell: &Shell<'_>) -> Result<(), TestError> {
     let consume = "thalweg consume avro --from 1 -n 1 --schema-registry $URL";
-    let output = shell.expect(&format!("{consume} -o json | {VALUE_FIELDS}"), &[r#"{"hex":"000000000204"}"#])?;
+    let output = shell.expect(
+        &format!("{consume} -o json | {VALUE_FIELDS}"),
+        &[r#"{"hex":"000000000204"}"#],
+    )?;
     ensure_contains(&output.stderr, &["failed to look up schemas"])?;
-    shell.expect_error("echo plain | thalweg produce avro --schema-registry $URL", "Pass --raw")?;
+    shell.expect_error(
+        "echo plain | thalweg produce avro --schema-registry $URL",
+        "Pass --raw",
+    )?;
     let filter = "thalweg consume avro -g careful --filter 'value.km = 2'";
-    shell.expect_error(&format!("{filter} --schema-registry $URL"), "does not skip records")?;
+    shell.expect_error(
+        &format!("{filter} --schema-registry $URL"),
+        "does not skip records",
+    )?;
     shell.expect(filter, &[r#"{"km":2}"#]).map(drop)
 }
 
@@ -254,7 +368,10 @@ fn check_stop_positions(shell: &Shell<'_>) -> Result<(), TestError> {
         ("--until +1s -p 0 --from 6", &["6"]),
         ("--until 0", &[]),
         (&format!("--until 5 {committed}"), &["0", "1"]),
-        (&format!("--until 5 --from 2 -p 0 --follow {committed}"), &[]),
+        (
+            &format!("--until 5 --from 2 -p 0 --follow {committed}"),
+            &[],
+        ),
         // A group resumes exactly where --until stopped it.
         ("-g steps --until 1", &["0"]),
         ("-g steps --until @6000 --follow", &["1", "3", "5"]),
@@ -272,26 +389,44 @@ fn check_filter(shell: &Shell<'_>) -> Result<(), TestError> {
         "thalweg consume avro --filter \"value.km > 9007199254740992 or key = 'x'\" -f '%o\\n'",
         &["0", "1", "3"],
     )?;
-    shell.expect("thalweg consume log -g some --filter 'value > 2' -n 2", &["3", "5"])?;
+    shell.expect(
+        "thalweg consume log -g some --filter 'value > 2' -n 2",
+        &["3", "5"],
+    )?;
     shell.expect("thalweg consume log -g some -n 1", &["6"])?;
-    ensure_contains(&shell.expect("thalweg consume log --filter 'value > 99'", &[])?.stderr, &["no record matches"])?;
+    ensure_contains(
+        &shell
+            .expect("thalweg consume log --filter 'value > 99'", &[])?
+            .stderr,
+        &["no record matches"],
+    )?;
     shell.expect_error("thalweg consume log --filter 'km > 1'", "use value.km")?;
-    shell.expect_error("thalweg consume log --share s --filter 'value > 1'", "would be lost")
+    shell.expect_error(
+        "thalweg consume log --share s --filter 'value > 1'",
+        "would be lost",
+    )
 }
 
 pub(super) fn rest_proxy_reads_by_offset(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let node = context.launch_config_for(context.harness.target)?.start(context)?;
+    let node = context
+        .launch_config_for(context.harness.target)?
+        .start(context)?;
     let cli = Cli::for_node(context, &node)?;
     let (shell, proxy) = Shell::with_service(context, &cli, "rest-proxy")?;
     shell.run(TRANSACTIONS_SCRIPT)?;
-    let get = |query: &str| format!("curl -s -w ' %{{http_code}}' \"$URL/topics/log/partitions/{query}\"");
+    let get = |query: &str| {
+        format!("curl -s -w ' %{{http_code}}' \"$URL/topics/log/partitions/{query}\"")
+    };
     let offsets = r#"grep -o '"\(next_\)\?offset":[0-9]*' | cut -d : -f 2"#;
     // Each row lists the offsets of the records, followed by the next offset.
     for (query, expected) in [
         ("0/records", &["0", "1", "3", "5", "6", "7"][..]),
         ("0/records?offset=1&count=2", &["1", "3", "5"]),
         ("0/records?timestamp=1000&max_bytes=1", &["1", "2"]),
-        ("0/records?offset=2&max_bytes=1&isolation_level=read_committed", &["5", "6"]),
+        (
+            "0/records?offset=2&max_bytes=1&isolation_level=read_committed",
+            &["5", "6"],
+        ),
         ("0/records?timestamp=9000000000000", &["7"]),
         ("0/records?offset=end&timeout=50", &["7"]),
         ("1/records?offset=0", &["0"]),
@@ -300,15 +435,28 @@ pub(super) fn rest_proxy_reads_by_offset(context: &ScenarioContext<'_>) -> Resul
     }
     let big = "123456789012345678901234567890";
     let waiting = get("0/records?offset=7&timeout=60000&format=json");
-    let output =
-        shell.run(&format!(r"{waiting} & printf '{big}\nplain\n' | thalweg produce log -p 0 -H a=b; wait $!"))?;
+    let output = shell.run(&format!(
+        r"{waiting} & printf '{big}\nplain\n' | thalweg produce log -p 0 -H a=b; wait $!"
+    ))?;
     let value = format!(r#""value":{big},"partition":0,"offset":7"#);
-    ensure_contains(&output.stdout_text(), &[&value, r#"[{"name":"a","value":"Yg=="}]}],"next_offset":8,"#])?;
+    ensure_contains(
+        &output.stdout_text(),
+        &[
+            &value,
+            r#"[{"name":"a","value":"Yg=="}]}],"next_offset":8,"#,
+        ],
+    )?;
     shell.run("thalweg topic trim log -p 0 --before 1")?;
     for (query, parts) in [
         ("0/records?offset=8", [r#""value":"cGxhaW4=""#, " 200"]),
-        ("0/records?offset=8&format=json", ["continue at offset 9", " 500"]),
-        ("0/records?offset=0", ["beginning offset is 1 and its end offset is 9", " 416"]),
+        (
+            "0/records?offset=8&format=json",
+            ["continue at offset 9", " 500"],
+        ),
+        (
+            "0/records?offset=0",
+            ["beginning offset is 1 and its end offset is 9", " 416"],
+        ),
         ("0/records?offset=10", ["41601", " 416"]),
         ("2/records", ["40402", " 404"]),
         ("0/records?offset=1&timestamp=1", ["only one", " 400"]),

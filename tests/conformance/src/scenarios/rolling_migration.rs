@@ -43,27 +43,49 @@ impl<'s, 'r> Cluster<'s, 'r> {
         ];
         let plan = |kind: &BrokerKind| {
             let plan = ctx.launch_config_for(*kind)?;
-            Ok(configs.iter().fold(plan, |plan, (name, value)| plan.with_config(name, value)))
+            Ok(configs
+                .iter()
+                .fold(plan, |plan, (name, value)| plan.with_config(name, value)))
         };
         let launch_configs: Result<Vec<LaunchConfig>, TestError> = kinds.iter().map(plan).collect();
-        let launch_configs: Vec<LaunchConfig> =
-            LaunchConfig::static_cluster(launch_configs?).into_iter().map(LaunchConfig::with_fast_startup).collect();
+        let launch_configs: Vec<LaunchConfig> = LaunchConfig::static_cluster(launch_configs?)
+            .into_iter()
+            .map(LaunchConfig::with_fast_startup)
+            .collect();
         for plan in &launch_configs {
             // Format with Thalweg's tool even for a Kafka node: both implementations accept the result, and the tool
             // needs no JVM.
-            plan.for_broker_kind(BrokerKind::Thalweg).format_storage(ctx, &[])?;
+            plan.for_broker_kind(BrokerKind::Thalweg)
+                .format_storage(ctx, &[])?;
         }
-        let child: Result<Vec<ChildProcess>, TestError> = launch_configs.iter().map(|plan| plan.launch(ctx)).collect();
-        let serving = child?.into_iter().zip(&launch_configs).map(|(child, plan)| {
-            let address = plan.await_ready(&child)?;
-            Ok(Some(Node { kind: plan.kind, address, child, time_to_first_response: Duration::ZERO }))
-        });
+        let child: Result<Vec<ChildProcess>, TestError> =
+            launch_configs.iter().map(|plan| plan.launch(ctx)).collect();
+        let serving = child?
+            .into_iter()
+            .zip(&launch_configs)
+            .map(|(child, plan)| {
+                let address = plan.await_ready(&child)?;
+                Ok(Some(Node {
+                    kind: plan.kind,
+                    address,
+                    child,
+                    time_to_first_response: Duration::ZERO,
+                }))
+            });
         let nodes = serving.collect::<Result<_, TestError>>()?;
-        Ok(Self { ctx, launch_configs, nodes })
+        Ok(Self {
+            ctx,
+            launch_configs,
+            nodes,
+        })
     }
 
     fn address(&self) -> String {
-        self.launch_configs.iter().map(LaunchConfig::address).collect::<Vec<_>>().join(",")
+        self.launch_configs
+            .iter()
+            .map(LaunchConfig::address)
+            .collect::<Vec<_>>()
+            .join(",")
     }
 
     /// Restarts a stopped node as the given implementation.
@@ -75,7 +97,9 @@ impl<'s, 'r> Cluster<'s, 'r> {
     }
 
     fn take_node(&mut self, id: usize) -> Result<Node, TestError> {
-        self.nodes[id - 1].take().ok_or_else(|| TestError::Failed(format!("node {id} is not running")))
+        self.nodes[id - 1]
+            .take()
+            .ok_or_else(|| TestError::Failed(format!("node {id} is not running")))
     }
 
     /// Runs `thalweg migrate`, which names the next node to migrate, and restarts that node as the broker
@@ -88,25 +112,37 @@ impl<'s, 'r> Cluster<'s, 'r> {
         count: usize,
     ) -> Result<(), TestError> {
         let log = self.ctx.path("migrate.log");
-        let leading = ChildProcess::start(&mut cli.build_command(&[&["migrate"], words].concat()), &log)?;
+        let leading = ChildProcess::start(
+            &mut cli.build_command(&[&["migrate"], words].concat()),
+            &log,
+        )?;
         let mut done = BTreeSet::new();
         for _ in 0..count {
             let next = |line: &str| {
-                let id = line.strip_suffix(" is next. On its machine:")?.strip_prefix("node ")?.split(' ').next()?;
+                let id = line
+                    .strip_suffix(" is next. On its machine:")?
+                    .strip_prefix("node ")?
+                    .split(' ')
+                    .next()?;
                 id.parse::<usize>().ok().filter(|id| !done.contains(id))
             };
             let id = leading.await_line(CLIENT_DEADLINE, next)?;
             self.take_node(id)?.stop()?;
             self.restart_as(id, kind)?;
             let back = format!("node {id} runs ");
-            leading.await_line(CLIENT_DEADLINE, |line| line.starts_with(&back).then_some(()))?;
+            leading.await_line(CLIENT_DEADLINE, |line| {
+                line.starts_with(&back).then_some(())
+            })?;
             done.insert(id);
             self.report_longest_client_stalls(&format!("node {id} restarted as {kind:?}"))?;
         }
         if self.launch_configs.iter().all(|plan| plan.kind == kind) {
             leading.await_exit(CLIENT_DEADLINE)?;
             ensure(leading.output_text().contains("all 3 nodes run "), || {
-                format!("unexpected output from `thalweg migrate`: {}", leading.output_text())
+                format!(
+                    "unexpected output from `thalweg migrate`: {}",
+                    leading.output_text()
+                )
             })?;
         }
         leading.kill()
@@ -119,7 +155,11 @@ impl<'s, 'r> Cluster<'s, 'r> {
             self.take_node(id)?.stop()?;
             self.restart_as(id, kind)?;
             let is_healthy = || Ok(cli.run_for_stdout(&["cluster", "health"]).ok());
-            poll_until(CLIENT_DEADLINE, || format!("node {id} did not catch up"), is_healthy)?;
+            poll_until(
+                CLIENT_DEADLINE,
+                || format!("node {id} did not catch up"),
+                is_healthy,
+            )?;
             self.report_longest_client_stalls(&format!("node {id} restarted as {kind:?}"))?;
         }
         Ok(())
@@ -128,34 +168,63 @@ impl<'s, 'r> Cluster<'s, 'r> {
     /// Prints, for each client, the longest time that it made no progress since the previous call.
     fn report_longest_client_stalls(&self, event: &str) -> Result<(), TestError> {
         self.await_client_progress("20")?;
-        let pauses = self.ctx.with_shared_jvm(|java| java.run_java_client_command(&["bystanders-pauses"]))?;
-        self.ctx.report_measurement(&format!("{event}; longest pauses in ms: {}", pauses.trim()));
+        let pauses = self
+            .ctx
+            .with_shared_jvm(|java| java.run_java_client_command(&["bystanders-pauses"]))?;
+        self.ctx
+            .report_measurement(&format!("{event}; longest pauses in ms: {}", pauses.trim()));
         Ok(())
     }
 
     /// Waits until `records` more records are written and every group has read them.
     fn await_client_progress(&self, records: &str) -> Result<(), TestError> {
         self.ctx
-            .with_shared_jvm(|java| java.run_java_client_command(&["bystanders-await", records, TIMEOUT_SECONDS]))
+            .with_shared_jvm(|java| {
+                java.run_java_client_command(&["bystanders-await", records, TIMEOUT_SECONDS])
+            })
             .map(drop)
     }
 }
 
 /// Migrates the cluster and rolls it back while clients are running. No record may be lost or duplicated, and no group
 /// may lose its position and start over.
-pub(super) fn migrate_and_roll_back_under_load(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let kills = std::env::var("THALWEG_MIGRATION_KILLS").ok().and_then(|kills| kills.parse::<usize>().ok());
-    let first = if kills.is_some() { [BrokerKind::Kafka; 3] } else { [BrokerKind::Thalweg; 3] };
+pub(super) fn migrate_and_roll_back_under_load(
+    context: &ScenarioContext<'_>,
+) -> Result<(), TestError> {
+    let kills = std::env::var("THALWEG_MIGRATION_KILLS")
+        .ok()
+        .and_then(|kills| kills.parse::<usize>().ok());
+    let first = if kills.is_some() {
+        [BrokerKind::Kafka; 3]
+    } else {
+        [BrokerKind::Thalweg; 3]
+    };
     let exe = thalweg_binary(context)?;
     let mut cluster = Cluster::start(context, &first)?;
-    let cli = Cli { binary: exe, address: cluster.address() };
+    let cli = Cli {
+        binary: exe,
+        address: cluster.address(),
+    };
     for topic in ["rides", "copies", "streamed"] {
-        let words = ["create", &cli.address, topic, PARTITION_COUNT, "3", "min.insync.replicas=2"];
+        let words = [
+            "create",
+            &cli.address,
+            topic,
+            PARTITION_COUNT,
+            "3",
+            "min.insync.replicas=2",
+        ];
         context.with_shared_jvm(|java| java.run_java_client_command(&words))?;
     }
     let state = context.path("streams-state").display().to_string();
     context.with_shared_jvm(|java| {
-        java.run_java_client_command(&["bystanders-start", &cli.address, PARTITION_COUNT, RECORDS_PER_SECOND, &state])
+        java.run_java_client_command(&[
+            "bystanders-start",
+            &cli.address,
+            PARTITION_COUNT,
+            RECORDS_PER_SECOND,
+            &state,
+        ])
     })?;
     cluster.report_longest_client_stalls("the clients have started")?;
     if kills.is_some() {
@@ -170,8 +239,11 @@ pub(super) fn migrate_and_roll_back_under_load(context: &ScenarioContext<'_>) ->
         let id = kill % first.len() + 1;
         let node = cluster.take_node(id)?;
         // Occasionally restart a node with the same implementation.
-        let kind =
-            if (node.kind == BrokerKind::Kafka) == (kill % 5 != 4) { BrokerKind::Thalweg } else { BrokerKind::Kafka };
+        let kind = if (node.kind == BrokerKind::Kafka) == (kill % 5 != 4) {
+            BrokerKind::Thalweg
+        } else {
+            BrokerKind::Kafka
+        };
         node.kill()?;
         cluster.restart_as(id, kind)?;
         // Vary the number of records, so that the next kill occurs at a different point of the node's recovery.
@@ -179,8 +251,9 @@ pub(super) fn migrate_and_roll_back_under_load(context: &ScenarioContext<'_>) ->
         cli.run_for_stdout(&["topic", "list"])?;
         println!("kill {kill}: node {id} restarted as {kind:?}");
     }
-    let output =
-        context.with_shared_jvm(|java| java.run_java_client_command(&["bystanders-finish", TIMEOUT_SECONDS]))?;
+    let output = context.with_shared_jvm(|java| {
+        java.run_java_client_command(&["bystanders-finish", TIMEOUT_SECONDS])
+    })?;
     context.report_measurement(output.trim());
     (1..=first.len()).try_for_each(|id| cluster.take_node(id)?.stop())
 }

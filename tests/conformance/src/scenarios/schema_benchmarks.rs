@@ -18,7 +18,9 @@ const RECORDS_PER_REQUEST: usize = 100;
 
 pub(super) fn measure_schemas_and_http(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     if context.harness.target == BrokerKind::Kafka {
-        return Err(TestError::Skipped("Apache Kafka has neither a registry nor a proxy".to_owned()));
+        return Err(TestError::Skipped(
+            "Apache Kafka has neither a registry nor a proxy".to_owned(),
+        ));
     }
     let (exe, registry, proxy) = (
         thalweg_binary(context)?,
@@ -29,13 +31,20 @@ pub(super) fn measure_schemas_and_http(context: &ScenarioContext<'_>) -> Result<
     command.args(["server", "--data", "data", "--listen", "127.0.0.1:0"]);
     command.args(["--schema-registry", &registry, "--rest-proxy", &proxy]);
     let node = ChildProcess::start(command.current_dir(&context.dir), &context.path("node.log"))?;
-    let address = node.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
+    let address = node.await_line(CLIENT_DEADLINE, |line| {
+        line.strip_prefix("ready ").map(str::to_owned)
+    })?;
     // Runs a `thalweg` command and returns the CPU time that the command's process used.
     let thalweg = |line: &str| {
         let line = format!("{} {line} && times", exe.display());
         let mut command = Command::new("bash");
-        let output =
-            run(command.args(["-c", &line]).env("THALWEG_BOOTSTRAP", &address), CLIENT_DEADLINE)?.stdout_text();
+        let output = run(
+            command
+                .args(["-c", &line])
+                .env("THALWEG_BOOTSTRAP", &address),
+            CLIENT_DEADLINE,
+        )?
+        .stdout_text();
         parse_child_cpu_seconds(&output)
     };
     let file = context.path("schemas.json");
@@ -49,7 +58,10 @@ pub(super) fn measure_schemas_and_http(context: &ScenarioContext<'_>) -> Result<
     let before = cpu_seconds(node.pid())?;
     for number in 0..LOOKUP_COUNT {
         client.request(
-            &format!("GET /schemas/ids/{} HTTP/1.1", number * 7 % SCHEMA_COUNT + 1),
+            &format!(
+                "GET /schemas/ids/{} HTTP/1.1",
+                number * 7 % SCHEMA_COUNT + 1
+            ),
             "application/json",
             "",
         )?;
@@ -59,7 +71,10 @@ pub(super) fn measure_schemas_and_http(context: &ScenarioContext<'_>) -> Result<
         "{SCHEMA_COUNT} schemas loaded in {read} ms, including process startup; a lookup by ID takes {lookup_us:.1} us of CPU"
     ));
 
-    let value = format!("{{\"city\":\"lagos\",\"km\":7,\"note\":\"{}\"}}", "x".repeat(66));
+    let value = format!(
+        "{{\"city\":\"lagos\",\"km\":7,\"note\":\"{}\"}}",
+        "x".repeat(66)
+    );
     let lines = context.path("records.txt");
     std::fs::write(&lines, format!("{value}\n").repeat(RECORD_COUNT)).context("writing records")?;
     let before = cpu_seconds(node.pid())?;
@@ -69,7 +84,11 @@ pub(super) fn measure_schemas_and_http(context: &ScenarioContext<'_>) -> Result<
     let (mut client, body) = (Client::new(&proxy)?, format!("{{\"records\":[{records}]}}"));
     let before = cpu_seconds(node.pid())?;
     for _ in 0..RECORD_COUNT / RECORDS_PER_REQUEST {
-        client.request("POST /topics/by-http HTTP/1.1", "application/vnd.kafka.json.v2+json", &body)?;
+        client.request(
+            "POST /topics/by-http HTTP/1.1",
+            "application/vnd.kafka.json.v2+json",
+            &body,
+        )?;
     }
     let by_http = cpu_seconds(node.pid())? - before;
     let rate = |seconds: f64| RECORD_COUNT as f64 / seconds / 1e3;
@@ -81,20 +100,31 @@ pub(super) fn measure_schemas_and_http(context: &ScenarioContext<'_>) -> Result<
         by_client / by_http
     ));
     let status = node.terminate(CLIENT_DEADLINE)?;
-    ensure(status.success(), || format!("the node exited with {status}"))
+    ensure(status.success(), || {
+        format!("the node exited with {status}")
+    })
 }
 
 /// Generates schemas in the format of `thalweg schema export`, each with its own subject and ten fields.
 fn generate_schema_export() -> String {
     let mut lines = String::new();
     for number in 1..=SCHEMA_COUNT {
-        let field =
-            |at: usize| format!(r#"{{\"name\":\"f{at}_{number}\",\"type\":[\"null\",\"string\"],\"default\":null}}"#);
+        let field = |at: usize| {
+            format!(
+                r#"{{\"name\":\"f{at}_{number}\",\"type\":[\"null\",\"string\"],\"default\":null}}"#
+            )
+        };
         let fields: Vec<String> = (0..10).map(field).collect();
-        let schema = format!(r#"{{\"type\":\"record\",\"name\":\"R\",\"fields\":[{}]}}"#, fields.join(","));
+        let schema = format!(
+            r#"{{\"type\":\"record\",\"name\":\"R\",\"fields\":[{}]}}"#,
+            fields.join(",")
+        );
         let prefix = format!(r#"{{"subject":"topic-{number}-value","version":1,"id":{number},"#);
-        writeln!(lines, r#"{prefix}"schemaType":"AVRO","schema":"{schema}"}}"#)
-            .expect("writing to a string cannot fail");
+        writeln!(
+            lines,
+            r#"{prefix}"schemaType":"AVRO","schema":"{schema}"}}"#
+        )
+        .expect("writing to a string cannot fail");
     }
     lines
 }
@@ -105,8 +135,15 @@ fn parse_child_cpu_seconds(output: &str) -> Result<f64, TestError> {
         let (minutes, seconds) = word.strip_suffix('s')?.split_once('m')?;
         Some(minutes.parse::<f64>().ok()? * 60.0 + seconds.parse::<f64>().ok()?)
     };
-    let words = output.lines().last().unwrap_or_default().split_whitespace().map(one);
-    words.sum::<Option<f64>>().ok_or_else(|| TestError::Failed(format!("`times` said {output}")))
+    let words = output
+        .lines()
+        .last()
+        .unwrap_or_default()
+        .split_whitespace()
+        .map(one);
+    words
+        .sum::<Option<f64>>()
+        .ok_or_else(|| TestError::Failed(format!("`times` said {output}")))
 }
 
 /// A keep-alive HTTP connection for sequential requests.
@@ -119,31 +156,50 @@ impl Client {
     pub(super) fn new(host: &str) -> Result<Client, TestError> {
         let stream = TcpStream::connect(host).context(host)?;
         stream.set_nodelay(true).context(host)?;
-        Ok(Client { host: host.to_owned(), stream: BufReader::new(stream) })
+        Ok(Client {
+            host: host.to_owned(),
+            stream: BufReader::new(stream),
+        })
     }
 
     /// Sends a request and returns the response body. Fails unless the status is 200.
-    pub(super) fn request(&mut self, line: &str, content_type: &str, body: &str) -> Result<String, TestError> {
+    pub(super) fn request(
+        &mut self,
+        line: &str,
+        content_type: &str,
+        body: &str,
+    ) -> Result<String, TestError> {
         let Client { host, stream } = self;
-        let head =
-            format!("{line}\r\nHost: {host}\r\nContent-Type: {content_type}\r\nContent-Length: {}\r\n\r\n", body.len());
-        stream.get_mut().write_all(format!("{head}{body}").as_bytes()).context(line)?;
+        let head = format!(
+            "{line}\r\nHost: {host}\r\nContent-Type: {content_type}\r\nContent-Length: {}\r\n\r\n",
+            body.len()
+        );
+        stream
+            .get_mut()
+            .write_all(format!("{head}{body}").as_bytes())
+            .context(line)?;
         let (mut length, mut response) = (0, String::new());
         loop {
             let at = response.len();
             if stream.read_line(&mut response).context(line)? == 0 {
-                return Err(TestError::Failed(format!("{line}: the connection was closed")));
+                return Err(TestError::Failed(format!(
+                    "{line}: the connection was closed"
+                )));
             }
             let field = response[at..].trim_end().to_ascii_lowercase();
             if field.is_empty() {
                 break;
             }
-            length = field.strip_prefix("content-length:").map_or(length, |text| text.trim().parse().unwrap_or(0));
+            length = field
+                .strip_prefix("content-length:")
+                .map_or(length, |text| text.trim().parse().unwrap_or(0));
         }
         let mut bytes = vec![0; length];
         stream.read_exact(&mut bytes).context(line)?;
         let body = String::from_utf8_lossy(&bytes).into_owned();
-        ensure(response.starts_with("HTTP/1.1 200"), || format!("{line}: {response}{body}"))?;
+        ensure(response.starts_with("HTTP/1.1 200"), || {
+            format!("{line}: {response}{body}")
+        })?;
         Ok(body)
     }
 }

@@ -21,28 +21,50 @@ const CLIENT_COUNT: usize = 48;
 /// Each schema gets a unique ID that every surviving registry knows. No ID is assigned twice or lost.
 pub(super) fn concurrent_registrations(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     if context.harness.target == BrokerKind::Kafka {
-        return Err(TestError::Skipped("Apache Kafka has no schema registry".to_owned()));
+        return Err(TestError::Skipped(
+            "Apache Kafka has no schema registry".to_owned(),
+        ));
     }
-    let count =
-        std::env::var(SCHEMA_COUNT_ENV).ok().and_then(|count| count.parse().ok()).unwrap_or(DEFAULT_SCHEMA_COUNT);
-    let registries: Vec<String> = (0..NODE_COUNT).map(|_| format!("127.0.0.1:{}", context.reserve_port())).collect();
+    let count = std::env::var(SCHEMA_COUNT_ENV)
+        .ok()
+        .and_then(|count| count.parse().ok())
+        .unwrap_or(DEFAULT_SCHEMA_COUNT);
+    let registries: Vec<String> = (0..NODE_COUNT)
+        .map(|_| format!("127.0.0.1:{}", context.reserve_port()))
+        .collect();
     // The transaction state topic determines which registry may write schemas. Replicate that topic to all three nodes,
     // so that it stays available when one node is killed.
     let plan = |registry: &String| {
-        let plan = context.launch_config_for(BrokerKind::Thalweg)?.with_args(&["--schema-registry", registry]);
+        let plan = context
+            .launch_config_for(BrokerKind::Thalweg)?
+            .with_args(&["--schema-registry", registry]);
         Ok(plan.with_config("transaction.state.log.replication.factor", "3"))
     };
-    let plans =
-        LaunchConfig::static_cluster(registries.iter().map(plan).collect::<Result<Vec<LaunchConfig>, TestError>>()?);
-    plans.iter().try_for_each(|plan| plan.format_storage(context, &[]))?;
-    let running = plans.iter().map(|plan| plan.launch(context)).collect::<Result<Vec<ChildProcess>, TestError>>()?;
-    plans.iter().zip(&running).try_for_each(|(plan, running)| plan.await_ready(running).map(drop))?;
+    let plans = LaunchConfig::static_cluster(
+        registries
+            .iter()
+            .map(plan)
+            .collect::<Result<Vec<LaunchConfig>, TestError>>()?,
+    );
+    plans
+        .iter()
+        .try_for_each(|plan| plan.format_storage(context, &[]))?;
+    let running = plans
+        .iter()
+        .map(|plan| plan.launch(context))
+        .collect::<Result<Vec<ChildProcess>, TestError>>()?;
+    plans
+        .iter()
+        .zip(&running)
+        .try_for_each(|(plan, running)| plan.await_ready(running).map(drop))?;
 
     let (next, (confirmed, ids)) = (AtomicUsize::new(0), sync_channel(count));
     let assigned_ids = std::thread::scope(|scope| {
         for client in 0..CLIENT_COUNT {
             let (next, confirmed, registries) = (&next, confirmed.clone(), &registries);
-            scope.spawn(move || register_schemas_with_retry((next, count), registries, client, &confirmed));
+            scope.spawn(move || {
+                register_schemas_with_retry((next, count), registries, client, &confirmed)
+            });
         }
         drop(confirmed);
         let mut assigned_ids = BTreeMap::new();
@@ -55,13 +77,21 @@ pub(super) fn concurrent_registrations(context: &ScenarioContext<'_>) -> Result<
         }
         Ok::<_, TestError>(assigned_ids)
     })?;
-    ensure(assigned_ids.len() == count, || format!("{} of {count} schemas have an ID", assigned_ids.len()))?;
-    let by_id: BTreeMap<i64, usize> = assigned_ids.iter().map(|(number, id)| (*id, *number)).collect();
-    ensure(by_id.len() == count, || format!("{count} schemas have {} distinct IDs", by_id.len()))?;
+    ensure(assigned_ids.len() == count, || {
+        format!("{} of {count} schemas have an ID", assigned_ids.len())
+    })?;
+    let by_id: BTreeMap<i64, usize> = assigned_ids
+        .iter()
+        .map(|(number, id)| (*id, *number))
+        .collect();
+    ensure(by_id.len() == count, || {
+        format!("{count} schemas have {} distinct IDs", by_id.len())
+    })?;
     for registry in &registries[..NODE_COUNT - 1] {
         let mut client = Client::new(registry)?;
         for (id, number) in &by_id {
-            let response = client.request(&format!("GET /schemas/ids/{id}/schema HTTP/1.1"), "", "")?;
+            let response =
+                client.request(&format!("GET /schemas/ids/{id}/schema HTTP/1.1"), "", "")?;
             ensure(response == numbered_avro_schema(*number), || {
                 format!("ID {id} belongs to schema {number}, but {registry} returned {response}")
             })?;
@@ -106,14 +136,23 @@ fn register_schemas_with_retry(
     }
 }
 
-pub(super) fn register_schema(client: &mut Option<Client>, registry: &str, number: usize) -> Result<i64, TestError> {
+pub(super) fn register_schema(
+    client: &mut Option<Client>,
+    registry: &str,
+    number: usize,
+) -> Result<i64, TestError> {
     let client = match client {
         Some(client) => client,
         None => client.insert(Client::new(registry)?),
     };
     let line = format!("POST /subjects/s{number}-value/versions HTTP/1.1");
-    let body =
-        client.request(&line, "application/json", &json!({"schema": numbered_avro_schema(number)}).to_string())?;
+    let body = client.request(
+        &line,
+        "application/json",
+        &json!({"schema": numbered_avro_schema(number)}).to_string(),
+    )?;
     let response: Option<Value> = serde_json::from_str(&body).ok();
-    response.and_then(|response| response["id"].as_i64()).ok_or_else(|| TestError::Failed(format!("{line}: {body}")))
+    response
+        .and_then(|response| response["id"].as_i64())
+        .ok_or_else(|| TestError::Failed(format!("{line}: {body}")))
 }

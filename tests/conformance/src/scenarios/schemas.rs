@@ -30,27 +30,49 @@ struct Client {
 fn available_clients(context: &ScenarioContext<'_>) -> Result<Vec<Client>, TestError> {
     type ClientCommandResult = Result<Vec<PathBuf>, TestError>;
     let python = || -> ClientCommandResult {
-        Ok(vec![external_tools::python_with_clients()?, external_tools::manifests_dir().join("python_schemas.py")])
+        Ok(vec![
+            external_tools::python_with_clients()?,
+            external_tools::manifests_dir().join("python_schemas.py"),
+        ])
     };
     let mut found: Vec<(&str, &[&str], ClientCommandResult)> = vec![
         ("python", &FORMATS, python()),
-        ("node", &["avro", "json"], external_tools::node_schemas().map(|script| vec![PathBuf::from("node"), script])),
-        ("go", &["avro", "json"], external_tools::go_binary("schemas").map(|command| vec![command])),
+        (
+            "node",
+            &["avro", "json"],
+            external_tools::node_schemas().map(|script| vec![PathBuf::from("node"), script]),
+        ),
+        (
+            "go",
+            &["avro", "json"],
+            external_tools::go_binary("schemas").map(|command| vec![command]),
+        ),
         ("java", &["avro"], external_tools::java_schemas()),
     ];
     if std::env::var_os(RUST_CLIENT_ENV).is_some() {
-        found.push(("rust", &["avro"], external_tools::rust_schema_client_binary().map(|command| vec![command])));
+        found.push((
+            "rust",
+            &["avro"],
+            external_tools::rust_schema_client_binary().map(|command| vec![command]),
+        ));
     }
     let mut clients = Vec::new();
     for (name, formats, command) in found {
-        clients.extend(context.tool_or_skip(name, command)?.map(|command| Client { name, formats, command }));
+        clients.extend(context.tool_or_skip(name, command)?.map(|command| Client {
+            name,
+            formats,
+            command,
+        }));
     }
     Ok(clients)
 }
 
 impl Client {
     fn topics(&self) -> Vec<String> {
-        self.formats.iter().map(|format| format!("rides-{format}")).collect()
+        self.formats
+            .iter()
+            .map(|format| format!("rides-{format}"))
+            .collect()
     }
 
     fn build_client_command(&self, registry: &str) -> Command {
@@ -63,28 +85,54 @@ impl Client {
 /// Each client writes a record in each of its formats using the node's registry, and reads those of all other clients.
 pub(super) fn all_clients_interoperate(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     if context.harness.target == BrokerKind::Kafka {
-        return Err(TestError::Skipped("Apache Kafka has no schema registry".to_owned()));
+        return Err(TestError::Skipped(
+            "Apache Kafka has no schema registry".to_owned(),
+        ));
     }
     let (exe, clients) = (thalweg_binary(context)?, available_clients(context)?);
     let registry = super::metrics::reserve_address(context)?;
     let mut command = Command::new(&exe);
-    command.args(["server", "--data", "data", "--listen", "127.0.0.1:0", "--schema-registry", &registry]);
+    command.args([
+        "server",
+        "--data",
+        "data",
+        "--listen",
+        "127.0.0.1:0",
+        "--schema-registry",
+        &registry,
+    ]);
     let node = ChildProcess::start(command.current_dir(&context.dir), &context.path("node.log"))?;
-    let address = node.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
+    let address = node.await_line(CLIENT_DEADLINE, |line| {
+        line.strip_prefix("ready ").map(str::to_owned)
+    })?;
     let registry = format!("http://{registry}");
     let thalweg = |line: &str| {
         let line = format!("{} {line}", exe.display());
-        run(Command::new("sh").args(["-c", &line]).env("THALWEG_BOOTSTRAP", &address), CLIENT_DEADLINE)
-            .map(|output| output.stdout_text())
+        run(
+            Command::new("sh")
+                .args(["-c", &line])
+                .env("THALWEG_BOOTSTRAP", &address),
+            CLIENT_DEADLINE,
+        )
+        .map(|output| output.stdout_text())
     };
     let mut records: BTreeMap<String, String> = BTreeMap::new();
     for client in &clients {
         let mut command = client.build_client_command(&registry);
-        let output = run(command.args(["encode", client.name]).args(client.topics()), CLIENT_DEADLINE);
-        for line in output.context(format!("{} writes", client.name))?.stdout_text().lines() {
-            let (topic, hex) =
-                line.split_once(' ').ok_or_else(|| TestError::Failed(format!("{}: {line}", client.name)))?;
-            *records.entry(topic.to_owned()).or_default() += &format!("{{\"value\":{{\"hex\":\"{hex}\"}}}}\n");
+        let output = run(
+            command.args(["encode", client.name]).args(client.topics()),
+            CLIENT_DEADLINE,
+        );
+        for line in output
+            .context(format!("{} writes", client.name))?
+            .stdout_text()
+            .lines()
+        {
+            let (topic, hex) = line
+                .split_once(' ')
+                .ok_or_else(|| TestError::Failed(format!("{}: {line}", client.name)))?;
+            *records.entry(topic.to_owned()).or_default() +=
+                &format!("{{\"value\":{{\"hex\":\"{hex}\"}}}}\n");
         }
     }
     let mut lines = BTreeMap::new();
@@ -98,8 +146,10 @@ pub(super) fn all_clients_interoperate(context: &ScenarioContext<'_>) -> Result<
             format!("unexpected records in {topic}: {ours}")
         })?;
         let stored = thalweg(&format!("consume {topic} --raw -o json"))?;
-        let stored: Result<String, TestError> =
-            stored.lines().map(|line| Ok(format!("{topic} {}\n", value_hex(line)?))).collect();
+        let stored: Result<String, TestError> = stored
+            .lines()
+            .map(|line| Ok(format!("{topic} {}\n", value_hex(line)?)))
+            .collect();
         lines.insert(topic, stored?);
     }
     for client in &clients {
@@ -107,62 +157,105 @@ pub(super) fn all_clients_interoperate(context: &ScenarioContext<'_>) -> Result<
         let all: String = topics.iter().map(|topic| lines[topic].as_str()).collect();
         std::fs::write(&input, all).context("writing the consumed records")?;
         let input = File::open(&input).context("opening the consumed records")?;
-        let output = run(client.build_client_command(&registry).arg("decode").stdin(input), CLIENT_DEADLINE);
-        let output = output.context(format!("{} reads", client.name))?.stdout_text();
-        let expected: Vec<String> = topics.iter().flat_map(|topic| expected_records(&clients, topic)).collect();
-        ensure(output.lines().eq(expected.iter()), || format!("{} reads {output}", client.name))?;
+        let output = run(
+            client
+                .build_client_command(&registry)
+                .arg("decode")
+                .stdin(input),
+            CLIENT_DEADLINE,
+        );
+        let output = output
+            .context(format!("{} reads", client.name))?
+            .stdout_text();
+        let expected: Vec<String> = topics
+            .iter()
+            .flat_map(|topic| expected_records(&clients, topic))
+            .collect();
+        ensure(output.lines().eq(expected.iter()), || {
+            format!("{} reads {output}", client.name)
+        })?;
     }
     let status = node.terminate(CLIENT_DEADLINE)?;
-    ensure(status.success(), || format!("the node exited with {status}"))
+    ensure(status.success(), || {
+        format!("the node exited with {status}")
+    })
 }
 
 /// Returns the expected records of a topic, in write order.
 fn expected_records(clients: &[Client], topic: &str) -> Vec<String> {
-    let writers = clients.iter().filter(|client| client.topics().iter().any(|candidate| candidate == topic));
+    let writers = clients
+        .iter()
+        .filter(|client| client.topics().iter().any(|candidate| candidate == topic));
     let names = writers.map(|client| client.name).chain(["thalweg"]);
-    names.map(|name| format!("{{\"city\":\"{name}\",\"km\":7}}")).collect()
+    names
+        .map(|name| format!("{{\"city\":\"{name}\",\"km\":7}}"))
+        .collect()
 }
 
 /// Returns the hex-encoded value of a record printed by `consume -o json`.
 fn value_hex(line: &str) -> Result<String, TestError> {
-    let record: Value = serde_json::from_str(line).map_err(std::io::Error::from).context("parsing a record as JSON")?;
+    let record: Value = serde_json::from_str(line)
+        .map_err(std::io::Error::from)
+        .context("parsing a record as JSON")?;
     match (&record["value"], &record["value"]["hex"]) {
         (Value::String(text), _) => Ok(text.bytes().map(|byte| format!("{byte:02x}")).collect()),
         (_, Value::String(hex)) => Ok(hex.clone()),
-        _ => Err(TestError::Failed(format!("a record without a value: {line}"))),
+        _ => Err(TestError::Failed(format!(
+            "a record without a value: {line}"
+        ))),
     }
 }
 
 /// The Python client and the CLI read each other's records in every format.
 pub(super) fn python_and_cli_interoperate(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     if context.harness.target == BrokerKind::Kafka {
-        return Err(TestError::Skipped("Apache Kafka has no schema registry".to_owned()));
+        return Err(TestError::Skipped(
+            "Apache Kafka has no schema registry".to_owned(),
+        ));
     }
-    let (exe, python) = (thalweg_binary(context)?, external_tools::python_with_clients()?);
+    let (exe, python) = (
+        thalweg_binary(context)?,
+        external_tools::python_with_clients()?,
+    );
     let registry = super::metrics::reserve_address(context)?;
     let mut command = Command::new(&exe);
-    command.args(["server", "--data", "data", "--listen", "127.0.0.1:0", "--schema-registry", &registry]);
+    command.args([
+        "server",
+        "--data",
+        "data",
+        "--listen",
+        "127.0.0.1:0",
+        "--schema-registry",
+        &registry,
+    ]);
     let node = ChildProcess::start(command.current_dir(&context.dir), &context.path("node.log"))?;
-    let address = node.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
+    let address = node.await_line(CLIENT_DEADLINE, |line| {
+        line.strip_prefix("ready ").map(str::to_owned)
+    })?;
     let peer = |action: &str, topics: &[String]| {
         let mut command = Command::new(&python);
-        command.arg(external_tools::manifests_dir().join("python_schemas.py")).args([
-            &format!("http://{registry}"),
-            action,
-            &address,
-        ]);
+        command
+            .arg(external_tools::manifests_dir().join("python_schemas.py"))
+            .args([&format!("http://{registry}"), action, &address]);
         run(command.args(topics), CLIENT_DEADLINE).map(|output| output.stdout_text())
     };
     let thalweg = |line: &str| {
         let line = format!("{} {line}", exe.display());
-        run(Command::new("sh").args(["-c", &line]).env("THALWEG_BOOTSTRAP", &address), CLIENT_DEADLINE)
-            .map(|output| output.stdout_text())
+        run(
+            Command::new("sh")
+                .args(["-c", &line])
+                .env("THALWEG_BOOTSTRAP", &address),
+            CLIENT_DEADLINE,
+        )
+        .map(|output| output.stdout_text())
     };
     let theirs = FORMATS.map(|format| format!("theirs-{format}"));
     peer("write", &theirs).context("producing with Python")?;
     for topic in &theirs {
         let read = thalweg(&format!("consume {topic}"))?;
-        ensure(read == "{\"city\":\"lagos\",\"km\":7}\n", || format!("unexpected records in {topic}: {read}"))?;
+        ensure(read == "{\"city\":\"lagos\",\"km\":7}\n", || {
+            format!("unexpected records in {topic}: {read}")
+        })?;
     }
     let ours = FORMATS.map(|format| format!("ours-{format}"));
     for (format, topic) in FORMATS.iter().zip(&ours) {
@@ -171,58 +264,103 @@ pub(super) fn python_and_cli_interoperate(context: &ScenarioContext<'_>) -> Resu
         ))?;
     }
     let read = peer("read", &ours).context("consuming with Python")?;
-    ensure(read == "{\"city\": \"oslo\", \"km\": 9}\n".repeat(3), || format!("Python consumed {read}"))?;
+    ensure(
+        read == "{\"city\": \"oslo\", \"km\": 9}\n".repeat(3),
+        || format!("Python consumed {read}"),
+    )?;
     let status = node.terminate(CLIENT_DEADLINE)?;
-    ensure(status.success(), || format!("the node exited with {status}"))
+    ensure(status.success(), || {
+        format!("the node exited with {status}")
+    })
 }
 
 /// A topic with schema validation must accept records that reference one of its schemas, even a schema that was only
 /// just registered. It must reject other records with an explanation.
 pub(super) fn topic_schema_validation(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     if context.harness.target == BrokerKind::Kafka {
-        return Err(TestError::Skipped("Apache Kafka has no schema validation".to_owned()));
+        return Err(TestError::Skipped(
+            "Apache Kafka has no schema validation".to_owned(),
+        ));
     }
-    let (exe, python) = (thalweg_binary(context)?, external_tools::python_with_clients()?);
+    let (exe, python) = (
+        thalweg_binary(context)?,
+        external_tools::python_with_clients()?,
+    );
     let registry = super::metrics::reserve_address(context)?;
     let mut command = Command::new(&exe);
-    command.args(["server", "--data", "data", "--listen", "127.0.0.1:0", "--schema-registry", &registry]);
+    command.args([
+        "server",
+        "--data",
+        "data",
+        "--listen",
+        "127.0.0.1:0",
+        "--schema-registry",
+        &registry,
+    ]);
     let node = ChildProcess::start(command.current_dir(&context.dir), &context.path("node.log"))?;
-    let address = node.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
+    let address = node.await_line(CLIENT_DEADLINE, |line| {
+        line.strip_prefix("ready ").map(str::to_owned)
+    })?;
     let thalweg = |line: &str| {
         let line = format!("{} {line}", exe.display());
-        run_unchecked(Command::new("sh").args(["-c", &line]).env("THALWEG_BOOTSTRAP", &address), CLIENT_DEADLINE)
+        run_unchecked(
+            Command::new("sh")
+                .args(["-c", &line])
+                .env("THALWEG_BOOTSTRAP", &address),
+            CLIENT_DEADLINE,
+        )
     };
     let well = |line: &str| {
         let output = thalweg(line)?;
-        ensure(output.status.success(), || format!("{line}: {}", output.stderr)).map(|()| output.stdout_text())
+        ensure(output.status.success(), || {
+            format!("{line}: {}", output.stderr)
+        })
+        .map(|()| output.stdout_text())
     };
     well("topic create rides-avro other-avro -c confluent.value.schema.validation=true")?;
     let rejected = thalweg("produce rides-avro <<'END'\nplain\nEND")?;
     let is_reported = !rejected.status.success() && rejected.stderr.contains("has no schema ID");
-    ensure(is_reported, || format!("a record without a schema: {}; {}", rejected.status, rejected.stderr))?;
+    ensure(is_reported, || {
+        format!(
+            "a record without a schema: {}; {}",
+            rejected.status, rejected.stderr
+        )
+    })?;
     let mut peer = Command::new(&python);
-    peer.arg(external_tools::manifests_dir().join("python_schemas.py")).args([
-        &format!("http://{registry}"),
-        "write",
-        &address,
-    ]);
-    run(peer.args(["rides-avro", "other-avro"]), CLIENT_DEADLINE).context("producing with Python")?;
+    peer.arg(external_tools::manifests_dir().join("python_schemas.py"))
+        .args([&format!("http://{registry}"), "write", &address]);
+    run(peer.args(["rides-avro", "other-avro"]), CLIENT_DEADLINE)
+        .context("producing with Python")?;
     // A record must be rejected if its schema is registered under another topic's subject.
     let ride = r#"{"city":"oslo","km":9}"#;
     well(&format!(
         "schema register strange-value - --type avro <<'END'\n{}\nEND",
         r#"{"type":"record","name":"Ride","fields":[{"name":"city","type":"string"},{"name":"km","type":"long"}]}"#
     ))?;
-    let rejected = thalweg(&format!("produce rides-avro --value-schema strange-value <<'END'\n{ride}\nEND"))?;
+    let rejected = thalweg(&format!(
+        "produce rides-avro --value-schema strange-value <<'END'\n{ride}\nEND"
+    ))?;
     let is_reported = !rejected.status.success()
-        && rejected.stderr.contains("which is not registered under subject rides-avro-value");
+        && rejected
+            .stderr
+            .contains("which is not registered under subject rides-avro-value");
     ensure(is_reported, || {
-        format!("a record with another subject's schema: {}; {}", rejected.status, rejected.stderr)
+        format!(
+            "a record with another subject's schema: {}; {}",
+            rejected.status, rejected.stderr
+        )
     })?;
     let read = well("consume rides-avro")?;
-    ensure(read == "{\"city\":\"lagos\",\"km\":7}\n", || format!("the topic contains {read}"))?;
+    ensure(read == "{\"city\":\"lagos\",\"km\":7}\n", || {
+        format!("the topic contains {read}")
+    })?;
     let described = well("topic describe rides-avro")?;
-    ensure(described.contains("values are AVRO: id 1, version 1 of rides-avro-value"), || described)?;
+    ensure(
+        described.contains("values are AVRO: id 1, version 1 of rides-avro-value"),
+        || described,
+    )?;
     let status = node.terminate(CLIENT_DEADLINE)?;
-    ensure(status.success(), || format!("the node exited with {status}"))
+    ensure(status.success(), || {
+        format!("the node exited with {status}")
+    })
 }

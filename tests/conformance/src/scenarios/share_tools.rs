@@ -26,20 +26,44 @@ pub(super) fn share_group_tools_work(context: &ScenarioContext<'_>) -> Result<()
     order("rules workers share.auto.offset.reset=earliest", "altered")?;
     order("batch jobs 3 job", "filled 3")?;
     context.with_shared_jvm(|java| {
-        let mut tools = ShareGroupTools { java, address: &node.address };
-        tools.consume(&["--release"], "Offset:0 Delivery:1 job Offset:1 Delivery:1 job Offset:2 Delivery:1 job")?;
-        tools.await_output_row(&["--describe", "--group", "workers", "--state"], &["Empty", "0"])?;
+        let mut tools = ShareGroupTools {
+            java,
+            address: &node.address,
+        };
+        tools.consume(
+            &["--release"],
+            "Offset:0 Delivery:1 job Offset:1 Delivery:1 job Offset:2 Delivery:1 job",
+        )?;
+        tools.await_output_row(
+            &["--describe", "--group", "workers", "--state"],
+            &["Empty", "0"],
+        )?;
         tools.reset_offsets(&["--to-earliest"], "0")?;
-        tools.await_output_row(&["--describe", "--group", "workers"], &["workers", "jobs", "0", "0", "3"])?;
+        tools.await_output_row(
+            &["--describe", "--group", "workers"],
+            &["workers", "jobs", "0", "0", "3"],
+        )?;
         // A reset clears the delivery counts.
-        tools.consume(&[], "Offset:0 Delivery:1 job Offset:1 Delivery:1 job Offset:2 Delivery:1 job")?;
+        tools.consume(
+            &[],
+            "Offset:0 Delivery:1 job Offset:1 Delivery:1 job Offset:2 Delivery:1 job",
+        )?;
         // The tool still shows start offset 0, because the persisted start offset is one write behind the actual one.
         // The consumer lag that the tool shows is already up to date.
-        tools.await_output_row(&["--describe", "--group", "workers"], &["workers", "jobs", "0", "0", "0"])?;
+        tools.await_output_row(
+            &["--describe", "--group", "workers"],
+            &["workers", "jobs", "0", "0", "0"],
+        )?;
         order("share one workers jobs", "joined")?;
         tools.await_output_row(&["--list", "--state"], &["workers", "Stable"])?;
-        tools.await_output_row(&["--describe", "--group", "workers", "--members"], &["rdkafka", "1", "jobs:0"])?;
-        ensure_contains(&tools.run_tool(&["--delete", "--group", "workers"])?, &["not EMPTY"])?;
+        tools.await_output_row(
+            &["--describe", "--group", "workers", "--members"],
+            &["rdkafka", "1", "jobs:0"],
+        )?;
+        ensure_contains(
+            &tools.run_tool(&["--delete", "--group", "workers"])?,
+            &["not EMPTY"],
+        )?;
         order("part one", "left")?;
         tools.await_output_row(&["--list", "--state"], &["workers", "Empty"])?;
         tools.reset_offsets(&["--to-latest"], "3")?;
@@ -48,10 +72,18 @@ pub(super) fn share_group_tools_work(context: &ScenarioContext<'_>) -> Result<()
             &["--delete-offsets", "--group", "workers", "--topic", "jobs"],
             &["jobs", "Successful"],
         )?;
-        ensure_contains(&tools.run_tool(&["--describe", "--group", "workers"])?, &["has no offset information"])?;
-        ensure_contains(&tools.run_tool(&["--delete", "--group", "workers"])?, &["was successful"])?;
+        ensure_contains(
+            &tools.run_tool(&["--describe", "--group", "workers"])?,
+            &["has no offset information"],
+        )?;
+        ensure_contains(
+            &tools.run_tool(&["--delete", "--group", "workers"])?,
+            &["was successful"],
+        )?;
         let left = tools.run_tool(&["--list"])?;
-        ensure(!left.contains("workers"), || format!("a deleted group is listed: {left}"))
+        ensure(!left.contains("workers"), || {
+            format!("a deleted group is listed: {left}")
+        })
     })?;
     node.stop()
 }
@@ -78,24 +110,60 @@ impl ShareGroupTools<'_> {
         let missing = || format!("{args:?} did not print {row:?}:\n{}", last.borrow());
         poll_until(DEADLINE, missing, || {
             last.replace(self.run_tool(args)?);
-            Ok(last.borrow().lines().any(|line| split_words(line).ends_with(row)).then_some(()))
+            Ok(last
+                .borrow()
+                .lines()
+                .any(|line| split_words(line).ends_with(row))
+                .then_some(()))
         })
     }
 
     fn reset_offsets(&mut self, options: &[&str], offset: &str) -> Result<(), TestError> {
-        let args = [&["--reset-offsets", "--group", "workers", "--topic", "jobs", "--execute"], options].concat();
+        let args = [
+            &[
+                "--reset-offsets",
+                "--group",
+                "workers",
+                "--topic",
+                "jobs",
+                "--execute",
+            ],
+            options,
+        ]
+        .concat();
         self.await_output_row(&args, &["workers", "jobs", "0", offset])
     }
 
     /// Reads three records with the console consumer.
     fn consume(&mut self, further: &[&str], expected: &str) -> Result<(), TestError> {
-        let base_args =
-            ["--bootstrap-server", self.address, "--group", "workers", "--topic", "jobs", "--max-messages", "3"];
-        let options = ["--formatter-property", "print.offset=true", "--formatter-property", "print.delivery=true"];
+        let base_args = [
+            "--bootstrap-server",
+            self.address,
+            "--group",
+            "workers",
+            "--topic",
+            "jobs",
+            "--max-messages",
+            "3",
+        ];
+        let options = [
+            "--formatter-property",
+            "print.offset=true",
+            "--formatter-property",
+            "print.delivery=true",
+        ];
         let read = self.java.run_tool(
             CONSOLE_SHARE_CONSUMER,
-            &[&base_args[..], &options, &["--timeout-ms", "30000"], further].concat(),
+            &[
+                &base_args[..],
+                &options,
+                &["--timeout-ms", "30000"],
+                further,
+            ]
+            .concat(),
         )?;
-        ensure(split_words(&read) == split_words(expected), || format!("the console consumer printed:\n{read}"))
+        ensure(split_words(&read) == split_words(expected), || {
+            format!("the console consumer printed:\n{read}")
+        })
     }
 }

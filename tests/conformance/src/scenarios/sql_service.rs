@@ -13,32 +13,70 @@ use std::path::Path;
 use std::process::Command;
 
 /// A query that runs until it is stopped. With a small memory limit, it has spill files for as long as it runs.
-const ENDLESS_SORT: &str =
-    "SELECT n, repeat('x', 200) || n FROM generate_series(1, 1000000000000) AS g(n) ORDER BY n DESC";
+const ENDLESS_SORT: &str = "SELECT n, repeat('x', 200) || n FROM generate_series(1, 1000000000000) AS g(n) ORDER BY n DESC";
 
 /// Starts a node with an export store in the directory `exports`. Returns it with its HTTP and Postgres addresses. The
 /// stream `t` has three rows and one unreadable record.
-pub(super) fn start_node(context: &ScenarioContext<'_>) -> Result<(ChildProcess, String, String), TestError> {
+pub(super) fn start_node(
+    context: &ScenarioContext<'_>,
+) -> Result<(ChildProcess, String, String), TestError> {
     if context.harness.target == BrokerKind::Kafka {
-        return Err(TestError::Skipped("Apache Kafka has no SQL server".to_owned()));
+        return Err(TestError::Skipped(
+            "Apache Kafka has no SQL server".to_owned(),
+        ));
     }
-    let store =
-        format!("storage.backend.class=FileSystemStorage\nstorage.root={}\n", context.path("exports").display());
-    std::fs::write(context.path("export.properties"), store).context("writing the export configuration")?;
-    let export = format!("thalweg.sql.export.config.file={}", context.path("export.properties").display());
+    let store = format!(
+        "storage.backend.class=FileSystemStorage\nstorage.root={}\n",
+        context.path("exports").display()
+    );
+    std::fs::write(context.path("export.properties"), store)
+        .context("writing the export configuration")?;
+    let export = format!(
+        "thalweg.sql.export.config.file={}",
+        context.path("export.properties").display()
+    );
     let [sql, postgres] = [(); 2].map(|()| format!("127.0.0.1:{}", context.reserve_port()));
     let mut command = Command::new(thalweg_binary(context)?);
-    command.args(["server", "--data", "data", "--listen", "127.0.0.1:0", "--sql", &sql, "--postgres", &postgres]);
+    command.args([
+        "server",
+        "--data",
+        "data",
+        "--listen",
+        "127.0.0.1:0",
+        "--sql",
+        &sql,
+        "--postgres",
+        &postgres,
+    ]);
     command.args(["--set", "thalweg.sql.state.dir=sql-state"]);
-    command.args(["--set", &export, "--set", "group.initial.rebalance.delay.ms=0"]).current_dir(&context.dir);
+    command
+        .args([
+            "--set",
+            &export,
+            "--set",
+            "group.initial.rebalance.delay.ms=0",
+        ])
+        .current_dir(&context.dir);
     let node = ChildProcess::start(&mut command, &context.path("node.log"))?;
-    let bootstrap = node.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
+    let bootstrap = node.await_line(CLIENT_DEADLINE, |line| {
+        line.strip_prefix("ready ").map(str::to_owned)
+    })?;
     let create = "CREATE STREAM t (k STRING, n INT) WITH (KAFKA_TOPIC = 't', VALUE_FORMAT = 'JSON', PARTITIONS = 1)";
-    expect_all(create, &post(&sql, &json!({ "sql": create }))?, &["\"end\":true"])?;
+    expect_all(
+        create,
+        &post(&sql, &json!({ "sql": create }))?,
+        &["\"end\":true"],
+    )?;
     let records = "{\"k\":\"a\",\"n\":2000000000}\n{\"k\":\"a\",\"n\":2000000000}\n{}\nnot JSON\n";
     std::fs::write(context.path("records"), records).context("writing records")?;
     let mut produce = Command::new(thalweg_binary(context)?);
-    run(produce.args(["produce", "t"]).arg(context.path("records")).args(["-b", &bootstrap]), CLIENT_DEADLINE)?;
+    run(
+        produce
+            .args(["produce", "t"])
+            .arg(context.path("records"))
+            .args(["-b", &bootstrap]),
+        CLIENT_DEADLINE,
+    )?;
     Ok((node, sql, postgres))
 }
 
@@ -51,12 +89,21 @@ pub(super) fn start_interactive_shell(
     let script = "import os, sys; keyboard, terminal = os.openpty(); os.set_inheritable(keyboard, True); \
         os.write(keyboard, sys.argv[1].encode()); os.dup2(terminal, 0); os.execv(sys.argv[2], sys.argv[2:])";
     let mut command = Command::new(system_python()?);
-    command.args(["-c", script, input]).arg(thalweg_binary(context)?).arg("sql").args(args);
-    ChildProcess::start(command.env("TERM", "dumb").env("HOME", &context.dir), &context.path("shell.log"))
+    command
+        .args(["-c", script, input])
+        .arg(thalweg_binary(context)?)
+        .arg("sql")
+        .args(args);
+    ChildProcess::start(
+        command.env("TERM", "dumb").env("HOME", &context.dir),
+        &context.path("shell.log"),
+    )
 }
 
 pub(super) fn await_output(process: &ChildProcess, expected: &str) -> Result<(), TestError> {
-    process.await_line(CLIENT_DEADLINE, |line| line.contains(expected).then_some(()))
+    process.await_line(CLIENT_DEADLINE, |line| {
+        line.contains(expected).then_some(())
+    })
 }
 
 pub(super) fn post(address: &str, body: &Value) -> Result<String, TestError> {
@@ -68,7 +115,11 @@ fn post_to(url: &str, body: &Value) -> Result<String, TestError> {
     Ok(run(Command::new("curl").args(arguments), CLIENT_DEADLINE)?.stdout_text())
 }
 
-pub(super) fn expect_all(statement: &str, response: &str, expected: &[&str]) -> Result<(), TestError> {
+pub(super) fn expect_all(
+    statement: &str,
+    response: &str,
+    expected: &[&str],
+) -> Result<(), TestError> {
     ensure(expected.iter().all(|part| response.contains(part)), || {
         format!("{statement}: expected {expected:?}, got {response:?}")
     })
@@ -77,27 +128,48 @@ pub(super) fn expect_all(statement: &str, response: &str, expected: &[&str]) -> 
 /// Starts a Postgres session. Returns it with its cancellation key.
 fn connect(address: &str) -> Result<(TcpStream, Vec<u8>), TestError> {
     let mut stream = conformance::wire::connect(address)?;
-    stream.write_all(b"\0\0\0\x10\0\x03\0\0user\0a\0\0").context("sending the startup message")?;
+    stream
+        .write_all(b"\0\0\0\x10\0\x03\0\0user\0a\0\0")
+        .context("sending the startup message")?;
     let mut key = read_through(&mut stream, b'K')?;
     read_through(&mut stream, b'Z')?;
     Ok((stream, key.split_off(key.len() - 8)))
 }
 
 fn send_query(stream: &mut TcpStream, statement: &str) -> Result<(), TestError> {
-    let message = [&b"Q"[..], &(statement.len() as u32 + 5).to_be_bytes(), statement.as_bytes(), &[0]].concat();
+    let message = [
+        &b"Q"[..],
+        &(statement.len() as u32 + 5).to_be_bytes(),
+        statement.as_bytes(),
+        &[0],
+    ]
+    .concat();
     stream.write_all(&message).context("sending a query")
 }
 
 /// Reads the response to a statement, and checks that it contains every expected part.
-fn expect_response(stream: &mut TcpStream, statement: &str, expected: &[&str]) -> Result<(), TestError> {
-    expect_all(statement, &String::from_utf8_lossy(&read_through(stream, b'Z')?), expected)
+fn expect_response(
+    stream: &mut TcpStream,
+    statement: &str,
+    expected: &[&str],
+) -> Result<(), TestError> {
+    expect_all(
+        statement,
+        &String::from_utf8_lossy(&read_through(stream, b'Z')?),
+        expected,
+    )
 }
 
 /// Sends a CancelRequest, and waits until the server has handled it.
 fn cancel(address: &str, key: &[u8]) -> Result<(), TestError> {
     let mut stream = conformance::wire::connect(address)?;
-    stream.write_all(&[b"\0\0\0\x10\x04\xd2\x16\x2e", key].concat()).context("sending a cancel request")?;
-    stream.read_to_end(&mut Vec::new()).context("waiting for the end of a cancel request").map(drop)
+    stream
+        .write_all(&[b"\0\0\0\x10\x04\xd2\x16\x2e", key].concat())
+        .context("sending a cancel request")?;
+    stream
+        .read_to_end(&mut Vec::new())
+        .context("waiting for the end of a cancel request")
+        .map(drop)
 }
 
 /// Returns the bodies of the next messages, up to and including the first one of type `last`.
@@ -105,8 +177,11 @@ fn read_through(stream: &mut TcpStream, last: u8) -> Result<Vec<u8>, TestError> 
     let mut response = Vec::new();
     loop {
         let mut head = [0; 5];
-        stream.read_exact(&mut head).context("reading a message header")?;
-        let mut body = vec![0; u32::from_be_bytes([head[1], head[2], head[3], head[4]]) as usize - 4];
+        stream
+            .read_exact(&mut head)
+            .context("reading a message header")?;
+        let mut body =
+            vec![0; u32::from_be_bytes([head[1], head[2], head[3], head[4]]) as usize - 4];
         stream.read_exact(&mut body).context("reading a message")?;
         response.extend(body);
         if head[0] == last {
@@ -115,33 +190,52 @@ fn read_through(stream: &mut TcpStream, last: u8) -> Result<Vec<u8>, TestError> 
     }
 }
 
-pub(super) fn postgres_port_runs_statements(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(super) fn postgres_port_runs_statements(
+    context: &ScenarioContext<'_>,
+) -> Result<(), TestError> {
     let (node, _, postgres) = start_node(context)?;
     let (mut stream, _) = connect(&postgres)?;
-    let table =
-        "CREATE TABLE p (id INT PRIMARY KEY, v STRING) WITH (KAFKA_TOPIC = 'p', FORMAT = 'JSON', PARTITIONS = 1)";
+    let table = "CREATE TABLE p (id INT PRIMARY KEY, v STRING) WITH (KAFKA_TOPIC = 'p', FORMAT = 'JSON', PARTITIONS = 1)";
     let cases: [(&str, &[&str]); 18] = [
-        ("SELECT SUM(n) FROM t", &["4000000000", "WARNING", "SELECT 1"]),
+        (
+            "SELECT SUM(n) FROM t",
+            &["4000000000", "WARNING", "SELECT 1"],
+        ),
         ("SELECT \"k\" FROM \"t\" GROUP BY k", &["SELECT 2"]),
         (table, &["CREATE TABLE"]),
         ("INSERT INTO p VALUES (7, 'seven')", &["INSERT 0 1"]),
         ("SELECT v FROM p WHERE id = 7", &["seven", "SELECT 1"]),
-        ("SELECT relname FROM pg_class WHERE relname = 'p'", &["SELECT 1"]),
+        (
+            "SELECT relname FROM pg_class WHERE relname = 'p'",
+            &["SELECT 1"],
+        ),
         ("SELECT 1 FROM pg_class, p", &["C0A000"]),
         ("BEGIN; DROP TABLE p", &["C25001"]),
         ("ROLLBACK; DROP TABLE p", &["DROP TABLE"]),
-        ("SELECT relname FROM pg_class WHERE relname = 'p'", &["SELECT 0"]),
+        (
+            "SELECT relname FROM pg_class WHERE relname = 'p'",
+            &["SELECT 0"],
+        ),
         ("EXPLAIN SELECT * FROM t", &["QUERY PLAN", "EXPLAIN"]),
         ("SET TIME ZONE 'Asia/Tokyo'", &["C0A000"]),
-        ("COPY (SELECT k, n FROM t WHERE k = 'a') TO STDOUT (FORMAT csv, HEADER)", &["k,n\na,2000000000\n", "COPY 2"]),
+        (
+            "COPY (SELECT k, n FROM t WHERE k = 'a') TO STDOUT (FORMAT csv, HEADER)",
+            &["k,n\na,2000000000\n", "COPY 2"],
+        ),
         ("COPY t TO STDOUT (FORMAT parquet)", &["PAR1", "COPY 3"]),
         (
             "BEGIN; DECLARE c CURSOR FOR SELECT n FROM t; FETCH 2 FROM c; FETCH 2 FROM c; COMMIT",
             &["FETCH 2", "FETCH 1"],
         ),
-        ("BEGIN; SET LOCAL statement_timeout = '77s'; COMMIT; SHOW statement_timeout", &["\0\0\0\x010"]),
+        (
+            "BEGIN; SET LOCAL statement_timeout = '77s'; COMMIT; SHOW statement_timeout",
+            &["\0\0\0\x010"],
+        ),
         ("SET statement_memory_limit = '100GB'", &["C22023"]),
-        ("SET statement_timeout = 1; SELECT pg_sleep(3600)", &["C57014"]),
+        (
+            "SET statement_timeout = 1; SELECT pg_sleep(3600)",
+            &["C57014"],
+        ),
     ];
     for (statement, expected) in cases {
         send_query(&mut stream, statement)?;
@@ -150,28 +244,58 @@ pub(super) fn postgres_port_runs_statements(context: &ScenarioContext<'_>) -> Re
     node.terminate(CLIENT_DEADLINE).map(drop)
 }
 
-pub(super) fn http_applies_settings_and_exports(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(super) fn http_applies_settings_and_exports(
+    context: &ScenarioContext<'_>,
+) -> Result<(), TestError> {
     let (node, sql, _) = start_node(context)?;
     let export = "COPY (SELECT k, n FROM t WHERE k = 'a') TO 'day/t.csv'";
     let cases: [(&str, &[&str]); 7] = [
-        ("SELECT SUM(n) AS total FROM t", &["[\"TOTAL\"]", "\n[4000000000]\n", "\"warnings\":[\""]),
-        ("SET statement_timeout = '5s'", &["\"properties\":{\"statement_timeout\":\"5s\"}"]),
-        ("COPY (SELECT 'abcde') TO STDOUT", &["{\"data\":\"YWJjZGUK\"}", "\"rowCount\":1"]),
+        (
+            "SELECT SUM(n) AS total FROM t",
+            &["[\"TOTAL\"]", "\n[4000000000]\n", "\"warnings\":[\""],
+        ),
+        (
+            "SET statement_timeout = '5s'",
+            &["\"properties\":{\"statement_timeout\":\"5s\"}"],
+        ),
+        (
+            "COPY (SELECT 'abcde') TO STDOUT",
+            &["{\"data\":\"YWJjZGUK\"}", "\"rowCount\":1"],
+        ),
         (export, &["wrote 2 rows"]),
         (export, &["already exists"]),
         ("COPY t TO '../t.csv'", &["invalid name"]),
         ("SELECT 1; DROP STREAM t", &["several statements"]),
     ];
     for (statement, expected) in cases {
-        expect_all(statement, &post(&sql, &json!({ "sql": statement }))?, expected)?;
+        expect_all(
+            statement,
+            &post(&sql, &json!({ "sql": statement }))?,
+            expected,
+        )?;
     }
-    let file = std::fs::read_to_string(context.path("exports/day/t.csv")).context("reading the exported file")?;
-    ensure(file == "a,2000000000\na,2000000000\n", || format!("the exported file has {file:?}"))?;
+    let file = std::fs::read_to_string(context.path("exports/day/t.csv"))
+        .context("reading the exported file")?;
+    ensure(file == "a,2000000000\na,2000000000\n", || {
+        format!("the exported file has {file:?}")
+    })?;
     for (statement, properties, expected) in [
-        ("SELECT 1", json!({ "statement_memory_limit": "100GB" }), "the server's limit"),
-        ("SELECT * FROM t EMIT CHANGES", json!({ "statement_timeout": 1 }), "statement timeout"),
+        (
+            "SELECT 1",
+            json!({ "statement_memory_limit": "100GB" }),
+            "the server's limit",
+        ),
+        (
+            "SELECT * FROM t EMIT CHANGES",
+            json!({ "statement_timeout": 1 }),
+            "statement timeout",
+        ),
     ] {
-        expect_all(statement, &post(&sql, &json!({ "sql": statement, "properties": properties }))?, &[expected])?;
+        expect_all(
+            statement,
+            &post(&sql, &json!({ "sql": statement, "properties": properties }))?,
+            &[expected],
+        )?;
     }
     check_query_stream_warnings(&sql)?;
     check_push_query_with_full_buffer(&sql)?;
@@ -186,8 +310,15 @@ fn check_query_stream_warnings(sql: &str) -> Result<(), TestError> {
         ("SELECT n FROM t EMIT CHANGES LIMIT 3", 4, None),
     ] {
         let response = post_to(&format!("{sql}/query-stream"), &json!({ "sql": statement }))?;
-        let found = (response.lines().count(), response.lines().position(|line| line.contains("1 unreadable record")));
-        ensure(found == (line_count, expected), || format!("{statement}: line count and warning line are {found:?}"))?;
+        let found = (
+            response.lines().count(),
+            response
+                .lines()
+                .position(|line| line.contains("1 unreadable record")),
+        );
+        ensure(found == (line_count, expected), || {
+            format!("{statement}: line count and warning line are {found:?}")
+        })?;
     }
     Ok(())
 }
@@ -196,24 +327,48 @@ fn check_query_stream_warnings(sql: &str) -> Result<(), TestError> {
 /// wait for its client in the middle of a record batch.
 fn check_push_query_with_full_buffer(sql: &str) -> Result<(), TestError> {
     let statement = "SELECT ROWOFFSET, LPAD('x', 300000, 'x') FROM t EMIT CHANGES LIMIT 3";
-    let response = post(sql, &json!({ "sql": statement, "properties": { "statement_memory_limit": "1MB" } }))?;
-    let starts: Vec<&str> = response.lines().skip(1).filter_map(|line| line.get(..5)).collect();
-    ensure(starts.len() == 4 && starts[..3] == ["[0,\"x", "[1,\"x", "[2,\"x"], || format!("{statement}: {starts:?}"))
+    let response = post(
+        sql,
+        &json!({ "sql": statement, "properties": { "statement_memory_limit": "1MB" } }),
+    )?;
+    let starts: Vec<&str> = response
+        .lines()
+        .skip(1)
+        .filter_map(|line| line.get(..5))
+        .collect();
+    ensure(
+        starts.len() == 4 && starts[..3] == ["[0,\"x", "[1,\"x", "[2,\"x"],
+        || format!("{statement}: {starts:?}"),
+    )
 }
 
 /// Returns whether there is a file under `dir` in a spill directory. Directories can disappear during the search.
 fn has_spill_files(dir: &Path) -> bool {
-    std::fs::read_dir(dir).into_iter().flatten().flatten().any(|entry| {
-        let path = entry.path();
-        if path.is_file() { path.to_string_lossy().contains("/thalweg-spill-") } else { has_spill_files(&path) }
-    })
+    std::fs::read_dir(dir)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .any(|entry| {
+            let path = entry.path();
+            if path.is_file() {
+                path.to_string_lossy().contains("/thalweg-spill-")
+            } else {
+                has_spill_files(&path)
+            }
+        })
 }
 
-pub(super) fn queries_stop_when_canceled_or_abandoned(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(super) fn queries_stop_when_canceled_or_abandoned(
+    context: &ScenarioContext<'_>,
+) -> Result<(), TestError> {
     let (node, sql, postgres) = start_node(context)?;
     let await_spill_files = |expected: bool, when: &str| {
         let check = || Ok((has_spill_files(&context.path("sql-state")) == expected).then_some(()));
-        poll_until(CLIENT_DEADLINE, || format!("{when}: expected spill files to exist: {expected}"), check)
+        poll_until(
+            CLIENT_DEADLINE,
+            || format!("{when}: expected spill files to exist: {expected}"),
+            check,
+        )
     };
     let (mut stream, key) = connect(&postgres)?;
     let waiting = "SELECT n FROM t EMIT CHANGES LIMIT 4";
@@ -221,7 +376,11 @@ pub(super) fn queries_stop_when_canceled_or_abandoned(context: &ScenarioContext<
     read_through(&mut stream, b'D')?;
     cancel(&postgres, &[&key[..7], &[!key[7]]].concat())?;
     post(&sql, &json!({ "sql": "INSERT INTO t VALUES ('b', 1)" }))?;
-    expect_response(&mut stream, "a cancel request with a wrong key", &["SELECT 4"])?;
+    expect_response(
+        &mut stream,
+        "a cancel request with a wrong key",
+        &["SELECT 4"],
+    )?;
 
     let sort = format!("SET statement_memory_limit = '32MB'; {ENDLESS_SORT}");
     send_query(&mut stream, &sort)?;
@@ -237,20 +396,31 @@ pub(super) fn queries_stop_when_canceled_or_abandoned(context: &ScenarioContext<
     drop(stream);
     await_spill_files(false, "after the Postgres client disconnected")?;
 
-    let body = json!({ "sql": ENDLESS_SORT, "properties": { "statement_memory_limit": "32MB" } }).to_string();
+    let body = json!({ "sql": ENDLESS_SORT, "properties": { "statement_memory_limit": "32MB" } })
+        .to_string();
     let mut stream = conformance::wire::connect(&sql)?;
-    write!(stream, "POST /query-stream HTTP/1.1\r\nHost: {sql}\r\nContent-Length: {}\r\n\r\n{body}", body.len())
-        .context("sending a request")?;
+    write!(
+        stream,
+        "POST /query-stream HTTP/1.1\r\nHost: {sql}\r\nContent-Length: {}\r\n\r\n{body}",
+        body.len()
+    )
+    .context("sending a request")?;
     await_spill_files(true, "before the HTTP client disconnects")?;
     drop(stream);
     await_spill_files(false, "after the HTTP client disconnected")?;
 
-    let mut shell = start_interactive_shell(context, &["--server", &format!("http://{sql}")], &format!("{sort};\n"))?;
+    let mut shell = start_interactive_shell(
+        context,
+        &["--server", &format!("http://{sql}")],
+        &format!("{sort};\n"),
+    )?;
     await_spill_files(true, "before Ctrl-C in the shell")?;
     shell.send_signal(Signal::INT)?;
     await_output(&shell, "statement canceled")?;
     await_spill_files(false, "after Ctrl-C in the shell")?;
-    ensure(shell.is_alive(), || "Ctrl-C ended the interactive shell".to_owned())?;
+    ensure(shell.is_alive(), || {
+        "Ctrl-C ended the interactive shell".to_owned()
+    })?;
     shell.kill()?;
     node.terminate(CLIENT_DEADLINE).map(drop)
 }
@@ -258,33 +428,76 @@ pub(super) fn queries_stop_when_canceled_or_abandoned(context: &ScenarioContext<
 pub(super) fn skipped_records_are_reported(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let (node, sql, postgres) = start_node(context)?;
     let await_response = |statement: &str, expected: &str| {
-        let check = || Ok(Some(post(&sql, &json!({ "sql": statement }))?).filter(|text| text.contains(expected)));
-        poll_until(CLIENT_DEADLINE, || format!("{statement} never returned {expected:?}"), check)
+        let check = || {
+            Ok(Some(post(&sql, &json!({ "sql": statement }))?)
+                .filter(|text| text.contains(expected)))
+        };
+        poll_until(
+            CLIENT_DEADLINE,
+            || format!("{statement} never returned {expected:?}"),
+            check,
+        )
     };
     let create = "CREATE TABLE totals AS SELECT k, COUNT(*) AS n FROM t GROUP BY k";
-    expect_all(create, &post(&sql, &json!({ "sql": create }))?, &["\"end\":true"])?;
+    expect_all(
+        create,
+        &post(&sql, &json!({ "sql": create }))?,
+        &["\"end\":true"],
+    )?;
     await_response("SELECT * FROM totals", "[\"a\",2]")?;
     await_response("SHOW QUERIES", "unreadable=1 null_key=1")?;
     let (mut stream, _) = connect(&postgres)?;
     send_query(&mut stream, "SHOW QUERIES")?;
-    expect_response(&mut stream, "SHOW QUERIES", &["RUNNING", "unreadable=1 null_key=1"])?;
+    expect_response(
+        &mut stream,
+        "SHOW QUERIES",
+        &["RUNNING", "unreadable=1 null_key=1"],
+    )?;
 
     let listed = post_to(&format!("{sql}/ksql"), &json!({ "ksql": "SHOW QUERIES" }))?;
-    let listed: Value =
-        serde_json::from_str(&listed).map_err(|error| TestError::Failed(format!("{error}: {listed}")))?;
+    let listed: Value = serde_json::from_str(&listed)
+        .map_err(|error| TestError::Failed(format!("{error}: {listed}")))?;
     let query = &listed[0]["queries"][0];
-    ensure(query["skippedRecords"]["unreadable"] == 1, || format!("SHOW QUERIES returned {query}"))?;
-    let (id, topic) = (query["id"].as_str().unwrap_or_default(), query["deadLetterTopic"].as_str().unwrap_or_default());
-    let metrics = run(Command::new("curl").args(["-sS", &format!("{sql}/metrics")]), CLIENT_DEADLINE)?.stdout_text();
-    let series = format!("thalweg_sql_skipped_records_total{{query=\"{id}\",reason=\"unreadable\"}} 1\n");
+    ensure(query["skippedRecords"]["unreadable"] == 1, || {
+        format!("SHOW QUERIES returned {query}")
+    })?;
+    let (id, topic) = (
+        query["id"].as_str().unwrap_or_default(),
+        query["deadLetterTopic"].as_str().unwrap_or_default(),
+    );
+    let metrics = run(
+        Command::new("curl").args(["-sS", &format!("{sql}/metrics")]),
+        CLIENT_DEADLINE,
+    )?
+    .stdout_text();
+    let series =
+        format!("thalweg_sql_skipped_records_total{{query=\"{id}\",reason=\"unreadable\"}} 1\n");
     expect_all("/metrics", &metrics, &[&series])?;
 
-    let bootstrap = node.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
+    let bootstrap = node.await_line(CLIENT_DEADLINE, |line| {
+        line.strip_prefix("ready ").map(str::to_owned)
+    })?;
     let mut consume = Command::new(thalweg_binary(context)?);
-    consume.args(["consume", topic, "--from", "earliest", "--count", "1", "--output", "json", "-b", &bootstrap]);
+    consume.args([
+        "consume", topic, "--from", "earliest", "--count", "1", "--output", "json", "-b",
+        &bootstrap,
+    ]);
     let record = run(&mut consume, CLIENT_DEADLINE)?.stdout_text();
-    expect_all(topic, &record, &["not JSON", "__streams.errors.offset", "__streams.errors.message"])?;
-    let log = std::fs::read_to_string(context.path("node.log")).context("reading the node's log")?;
-    expect_all("the log", &log, &["the record in t-0 at offset 3", "not valid JSON"])?;
+    expect_all(
+        topic,
+        &record,
+        &[
+            "not JSON",
+            "__streams.errors.offset",
+            "__streams.errors.message",
+        ],
+    )?;
+    let log =
+        std::fs::read_to_string(context.path("node.log")).context("reading the node's log")?;
+    expect_all(
+        "the log",
+        &log,
+        &["the record in t-0 at offset 3", "not valid JSON"],
+    )?;
     node.terminate(CLIENT_DEADLINE).map(drop)
 }

@@ -32,7 +32,9 @@ pub(super) fn run_scenario_table(context: &ScenarioContext<'_>) -> Result<(), Te
     if let Ok(nodes) = std::env::var("THALWEG_CONFORMANCE_NODES") {
         return run_on_cluster(
             context,
-            nodes.parse().map_err(|_| TestError::Failed(format!("{nodes} is not a valid node count")))?,
+            nodes
+                .parse()
+                .map_err(|_| TestError::Failed(format!("{nodes} is not a valid node count")))?,
         );
     }
     let plan = with_table_configs(context.launch_config()?);
@@ -40,7 +42,12 @@ pub(super) fn run_scenario_table(context: &ScenarioContext<'_>) -> Result<(), Te
     if std::env::var_os("THALWEG_CONFORMANCE_RECORD").is_some() {
         return record_expectations(context, &plan, &node);
     }
-    let outcomes = collect_outcomes(context, plan.kind, &node.address, &TargetNodes::single_node(&plan.data))?;
+    let outcomes = collect_outcomes(
+        context,
+        plan.kind,
+        &node.address,
+        &TargetNodes::single_node(&plan.data),
+    )?;
     check_outcomes(context, &outcomes)?;
     let everyone = CLIENT_LIBRARIES
         .iter()
@@ -56,25 +63,48 @@ pub(super) fn run_scenario_table(context: &ScenarioContext<'_>) -> Result<(), Te
 /// replica on each node, and a majority of the replicas must be in sync.
 fn run_on_cluster(context: &ScenarioContext<'_>, nodes: usize) -> Result<(), TestError> {
     let replicated = |plan: LaunchConfig| {
-        let topics = ["offsets.topic", "transaction.state.log", "share.coordinator.state.topic"];
+        let topics = [
+            "offsets.topic",
+            "transaction.state.log",
+            "share.coordinator.state.topic",
+        ];
         let plan = plan.with_config("min.insync.replicas", &(nodes / 2 + 1).to_string());
-        topics
-            .iter()
-            .fold(plan, |plan, topic| plan.with_config(&format!("{topic}.replication.factor"), &nodes.to_string()))
+        topics.iter().fold(plan, |plan, topic| {
+            plan.with_config(&format!("{topic}.replication.factor"), &nodes.to_string())
+        })
     };
-    let plans: Result<Vec<LaunchConfig>, TestError> =
-        (0..nodes).map(|_| context.launch_config().map(with_table_configs).map(replicated)).collect();
+    let plans: Result<Vec<LaunchConfig>, TestError> = (0..nodes)
+        .map(|_| {
+            context
+                .launch_config()
+                .map(with_table_configs)
+                .map(replicated)
+        })
+        .collect();
     let (plans, running) = LaunchConfig::start_cluster(plans?, context)?;
-    let [first, others @ ..] = &plans[..] else { return fail("a cluster needs at least one node") };
-    let site =
-        TargetNodes { data: first.data.clone(), other_addresses: others.iter().map(LaunchConfig::address).collect() };
-    check_outcomes(context, &collect_outcomes(context, first.kind, &first.address(), &site)?)?;
+    let [first, others @ ..] = &plans[..] else {
+        return fail("a cluster needs at least one node");
+    };
+    let site = TargetNodes {
+        data: first.data.clone(),
+        other_addresses: others.iter().map(LaunchConfig::address).collect(),
+    };
+    check_outcomes(
+        context,
+        &collect_outcomes(context, first.kind, &first.address(), &site)?,
+    )?;
     running.into_iter().try_for_each(ChildProcess::kill)
 }
 
-fn check_outcomes(context: &ScenarioContext<'_>, outcomes: &ScenarioRowOutcomes) -> Result<(), TestError> {
+fn check_outcomes(
+    context: &ScenarioContext<'_>,
+    outcomes: &ScenarioRowOutcomes,
+) -> Result<(), TestError> {
     let count = |predicate: fn(&ScenarioRowOutcome) -> bool| {
-        outcomes.iter().filter(|(_, _, outcome)| predicate(outcome)).count()
+        outcomes
+            .iter()
+            .filter(|(_, _, outcome)| predicate(outcome))
+            .count()
     };
     context.report_measurement(&format!(
         "{} client rows matched, {} unsupported by the client, {} need an unsupported API",
@@ -89,7 +119,13 @@ fn check_outcomes(context: &ScenarioContext<'_>, outcomes: &ScenarioRowOutcomes)
             _ => None,
         })
         .collect();
-    ensure(failed.is_empty(), || format!("{} rows differ:\n    {}", failed.len(), failed.join("\n    ")))
+    ensure(failed.is_empty(), || {
+        format!(
+            "{} rows differ:\n    {}",
+            failed.len(),
+            failed.join("\n    ")
+        )
+    })
 }
 
 /// Adds the broker configs that the test cases in `tests/conformance/table` rely on.
@@ -98,7 +134,10 @@ pub(crate) fn with_table_configs(plan: LaunchConfig) -> LaunchConfig {
     plan.with_default_retention()
         .with_config("group.initial.rebalance.delay.ms", "0")
         .with_config("auto.create.topics.enable", "false")
-        .with_config("transaction.abort.timed.out.transaction.cleanup.interval.ms", "100")
+        .with_config(
+            "transaction.abort.timed.out.transaction.cleanup.interval.ms",
+            "100",
+        )
         .with_config("group.consumer.min.heartbeat.interval.ms", "500")
         .with_config("group.consumer.heartbeat.interval.ms", "500")
         .with_config("group.share.min.heartbeat.interval.ms", "200")
@@ -117,7 +156,10 @@ pub(crate) fn collect_outcomes(
     site: &TargetNodes,
 ) -> Result<ScenarioRowOutcomes, TestError> {
     let rows = load_rows()?;
-    let served: Vec<i16> = wire::api_versions(&mut wire::connect(address)?)?.iter().map(|(key, _, _)| *key).collect();
+    let served: Vec<i16> = wire::api_versions(&mut wire::connect(address)?)?
+        .iter()
+        .map(|(key, _, _)| *key)
+        .collect();
     let dir = context.path(&format!("{kind:?}"));
     std::fs::create_dir_all(&dir).context(dir.display())?;
     let mut peers = Vec::new();
@@ -127,12 +169,25 @@ pub(crate) fn collect_outcomes(
     ensure(!peers.is_empty(), || "no client is available".to_owned())?;
     let writers: Vec<&'static str> = peers.iter().map(|peer| peer.client_library).collect();
     let mut outcomes = run_concurrently(&mut peers, |peer| {
-        let mine = rows.iter().filter(|row| row.applies_to(peer.client_library));
-        mine.map(|row| (row.name.clone(), peer.client_library, run_scenario_row(row, peer, &served, site))).collect()
+        let mine = rows
+            .iter()
+            .filter(|row| row.applies_to(peer.client_library));
+        mine.map(|row| {
+            (
+                row.name.clone(),
+                peer.client_library,
+                run_scenario_row(row, peer, &served, site),
+            )
+        })
+        .collect()
     })?;
     outcomes.extend(run_concurrently(&mut peers, |peer| {
-        let shared = rows.iter().filter(|row| row.is_cross_client && row.applies_to(peer.client_library));
-        shared.flat_map(|row| read_other_clients_topics(row, peer, &writers, site)).collect()
+        let shared = rows
+            .iter()
+            .filter(|row| row.is_cross_client && row.applies_to(peer.client_library));
+        shared
+            .flat_map(|row| read_other_clients_topics(row, peer, &writers, site))
+            .collect()
     })?);
     Ok(outcomes)
 }
@@ -144,18 +199,34 @@ fn run_concurrently(
 ) -> Result<ScenarioRowOutcomes, TestError> {
     let work = &work;
     let done = std::thread::scope(|scope| {
-        let threads: Vec<_> = peers.iter_mut().map(|peer| scope.spawn(move || work(peer))).collect();
-        threads.into_iter().map(std::thread::ScopedJoinHandle::join).collect::<Vec<_>>()
+        let threads: Vec<_> = peers
+            .iter_mut()
+            .map(|peer| scope.spawn(move || work(peer)))
+            .collect();
+        threads
+            .into_iter()
+            .map(std::thread::ScopedJoinHandle::join)
+            .collect::<Vec<_>>()
     });
     let mut all = Vec::new();
     for outcomes in done {
-        all.extend(outcomes.map_err(|_| TestError::Failed("the thread of a peer panicked".to_owned()))?);
+        all.extend(
+            outcomes.map_err(|_| TestError::Failed("the thread of a peer panicked".to_owned()))?,
+        );
     }
     Ok(all)
 }
 
-fn run_scenario_row(row: &ScenarioRow, peer: &mut TablePeer, served: &[i16], site: &TargetNodes) -> ScenarioRowOutcome {
-    if row.required_api_key.is_some_and(|key| !served.contains(&key)) {
+fn run_scenario_row(
+    row: &ScenarioRow,
+    peer: &mut TablePeer,
+    served: &[i16],
+    site: &TargetNodes,
+) -> ScenarioRowOutcome {
+    if row
+        .required_api_key
+        .is_some_and(|key| !served.contains(&key))
+    {
         return ScenarioRowOutcome::UnsupportedByBroker;
     }
     let started = now();
@@ -166,10 +237,14 @@ fn run_scenario_row(row: &ScenarioRow, peer: &mut TablePeer, served: &[i16], sit
     if std::env::var_os("THALWEG_CONFORMANCE_VERBOSE").is_some() {
         let elapsed_ms = (now() - started).as_millis();
         let summary = match &outcome {
-            ScenarioRowOutcome::Mismatched(reason) | ScenarioRowOutcome::UnsupportedByClient(reason) => reason.as_str(),
+            ScenarioRowOutcome::Mismatched(reason)
+            | ScenarioRowOutcome::UnsupportedByClient(reason) => reason.as_str(),
             ScenarioRowOutcome::Matched | ScenarioRowOutcome::UnsupportedByBroker => "ok",
         };
-        println!("row {} by {} in {elapsed_ms} ms: {summary}", row.name, peer.client_library);
+        println!(
+            "row {} by {} in {elapsed_ms} ms: {summary}",
+            row.name, peer.client_library
+        );
     }
     outcome
 }
@@ -177,7 +252,9 @@ fn run_scenario_row(row: &ScenarioRow, peer: &mut TablePeer, served: &[i16], sit
 fn to_outcome(ran: Result<(), TestError>) -> ScenarioRowOutcome {
     match ran {
         Ok(()) => ScenarioRowOutcome::Matched,
-        Err(TestError::Failed(reason) | TestError::Skipped(reason)) => ScenarioRowOutcome::Mismatched(reason),
+        Err(TestError::Failed(reason) | TestError::Skipped(reason)) => {
+            ScenarioRowOutcome::Mismatched(reason)
+        }
     }
 }
 
@@ -189,7 +266,9 @@ fn read_other_clients_topics(
 ) -> ScenarioRowOutcomes {
     let mut outcomes = ScenarioRowOutcomes::new();
     let family = reader.client_library;
-    let wrote = |writer: &&&str| **writer != family && row.applies_to(writer) && row.skip_reason(writer).is_none();
+    let wrote = |writer: &&&str| {
+        **writer != family && row.applies_to(writer) && row.skip_reason(writer).is_none()
+    };
     for writer in writers.iter().filter(wrote) {
         let outcome = match row.skip_reason(&format!("{family}<{writer}")) {
             Some(reason) => ScenarioRowOutcome::UnsupportedByClient(reason.to_owned()),
@@ -214,16 +293,22 @@ pub(crate) fn load_rows() -> Result<Vec<ScenarioRow>, TestError> {
     Ok(rows)
 }
 
-fn record_expectations(context: &ScenarioContext<'_>, plan: &LaunchConfig, node: &Node) -> Result<(), TestError> {
+fn record_expectations(
+    context: &ScenarioContext<'_>,
+    plan: &LaunchConfig,
+    node: &Node,
+) -> Result<(), TestError> {
     if plan.kind != BrokerKind::Kafka {
         return fail("expectations are recorded from Kafka: THALWEG_CONFORMANCE_TARGET=kafka");
     }
     let mut java = TablePeer::start("java", &node.address, &[], &context.dir)?;
     for file in TABLE_FILES {
         let path = table_dir().join(file);
-        let mut rows = parse(&std::fs::read_to_string(&path).context(path.display())?).context(file)?;
+        let mut rows =
+            parse(&std::fs::read_to_string(&path).context(path.display())?).context(file)?;
         rows.iter_mut().try_for_each(|row| {
-            row.record_expectations(&mut java, &TargetNodes::single_node(&plan.data)).context(row.name.clone())
+            row.record_expectations(&mut java, &TargetNodes::single_node(&plan.data))
+                .context(row.name.clone())
         })?;
         std::fs::write(&path, serialize_rows(&rows)).context(path.display())?;
     }

@@ -22,10 +22,21 @@ struct Project {
 pub(super) fn packages_work_as_the_guide_shows(ctx: &ScenarioContext<'_>) -> Result<(), TestError> {
     let exe = std::path::absolute(thalweg_binary(ctx)?).context("resolving the binary's path")?;
     build_packages(&exe, &ctx.path("thalweg/target/package"))?;
-    let (python, node, rust) = (python_project(ctx)?, node_project(ctx)?, rust_project(ctx, &exe)?);
+    let (python, node, rust) = (
+        python_project(ctx)?,
+        node_project(ctx)?,
+        rust_project(ctx, &exe)?,
+    );
     let mut output = String::new();
-    for CodeBlock { location, info_string, text, .. } in code_blocks(PAGE)? {
-        let mut shell = |project: &Project| project.run_shell(&text).map(|printed| output = printed);
+    for CodeBlock {
+        location,
+        info_string,
+        text,
+        ..
+    } in code_blocks(PAGE)?
+    {
+        let mut shell =
+            |project: &Project| project.run_shell(&text).map(|printed| output = printed);
         let outcome = match info_string.as_str() {
             "sh pip" => shell(&python),
             "sh npm" => shell(&node),
@@ -40,16 +51,32 @@ pub(super) fn packages_work_as_the_guide_shows(ctx: &ScenarioContext<'_>) -> Res
         outcome.map_err(|error| error.context(&location))?;
     }
     let checks = external_tools::manifests_dir().join("test_broker_checks.py");
-    python.write("test_checks.py", &std::fs::read_to_string(&checks).context(checks.display())?)?;
-    python.run_shell("python -m pytest -q --strict-markers --tb=line test_checks.py").map(drop)
+    python.write(
+        "test_checks.py",
+        &std::fs::read_to_string(&checks).context(checks.display())?,
+    )?;
+    python
+        .run_shell("python -m pytest -q --strict-markers --tb=line test_checks.py")
+        .map(drop)
 }
 
 /// Builds the packages as `cargo xtask package` does, but without compression.
 fn build_packages(exe: &Path, out: &Path) -> Result<(), TestError> {
     let mut command = Command::new(external_tools::system_python()?);
-    command.current_dir(workspace_root()).arg("packaging/test-broker/build.py").arg("--executable").arg(exe);
-    command.args(["--architecture", if IS_ARM { "arm64" } else { "amd64" }, "--version", env!("CARGO_PKG_VERSION")]);
-    command.args(["--license", "LICENSE", "--compression-level", "0", "--out"]).arg(out);
+    command
+        .current_dir(workspace_root())
+        .arg("packaging/test-broker/build.py")
+        .arg("--executable")
+        .arg(exe);
+    command.args([
+        "--architecture",
+        if IS_ARM { "arm64" } else { "amd64" },
+        "--version",
+        env!("CARGO_PKG_VERSION"),
+    ]);
+    command
+        .args(["--license", "LICENSE", "--compression-level", "0", "--out"])
+        .arg(out);
     run(&mut command, CLIENT_DEADLINE).map(drop)
 }
 
@@ -59,7 +86,12 @@ fn python_project(ctx: &ScenarioContext<'_>) -> Result<Project, TestError> {
     let find_packages = ["-c", "import site; print(site.getsitepackages()[0])"];
     let packages = run(Command::new(&python).args(find_packages), CLIENT_DEADLINE)?.stdout_text();
     let venv = ctx.path("python/venv");
-    run(Command::new(&python).args(["-m", "venv", "--without-pip"]).arg(&venv), CLIENT_DEADLINE)?;
+    run(
+        Command::new(&python)
+            .args(["-m", "venv", "--without-pip"])
+            .arg(&venv),
+        CLIENT_DEADLINE,
+    )?;
     let environment = [
         ("PATH", path_with(&venv.join("bin"))),
         ("PYTHONPATH", packages.trim().to_owned()),
@@ -70,10 +102,18 @@ fn python_project(ctx: &ScenarioContext<'_>) -> Result<Project, TestError> {
 
 /// Creates an npm project, whose parent directory provides the client.
 fn node_project(ctx: &ScenarioContext<'_>) -> Result<Project, TestError> {
-    let modules = external_tools::nodejs_client_script("kafkajs.mjs")?.with_file_name("node_modules");
+    let modules =
+        external_tools::nodejs_client_script("kafkajs.mjs")?.with_file_name("node_modules");
     std::os::unix::fs::symlink(&modules, ctx.path("node_modules")).context(modules.display())?;
     let cache = ctx.path("npm-cache").display().to_string();
-    let project = Project::new(ctx, "node", &[("npm_config_offline", "true".to_owned()), ("npm_config_cache", cache)])?;
+    let project = Project::new(
+        ctx,
+        "node",
+        &[
+            ("npm_config_offline", "true".to_owned()),
+            ("npm_config_cache", cache),
+        ],
+    )?;
     project.write("package.json", "{}")?;
     Ok(project)
 }
@@ -83,39 +123,71 @@ fn rust_project(ctx: &ScenarioContext<'_>, exe: &Path) -> Result<Project, TestEr
     external_tools::kcat_binary()?;
     let environment = [
         ("PATH", path_with(exe.parent().unwrap_or(exe))),
-        ("CARGO_TARGET_DIR", ctx.path("rust/target").display().to_string()),
+        (
+            "CARGO_TARGET_DIR",
+            ctx.path("rust/target").display().to_string(),
+        ),
         ("CARGO_NET_OFFLINE", "true".to_owned()),
         ("CARGO_PROFILE_DEV_DEBUG", "false".to_owned()),
     ];
     let project = Project::new(ctx, "rust", &environment)?;
-    project.write("Cargo.toml", "[package]\nname = \"shop\"\nedition = \"2024\"\n\n[workspace]\n")?;
+    project.write(
+        "Cargo.toml",
+        "[package]\nname = \"shop\"\nedition = \"2024\"\n\n[workspace]\n",
+    )?;
     project.write("src/lib.rs", "")?;
-    std::fs::copy(workspace_root().join("Cargo.lock"), project.dir.join("Cargo.lock")).context("Cargo.lock")?;
+    std::fs::copy(
+        workspace_root().join("Cargo.lock"),
+        project.dir.join("Cargo.lock"),
+    )
+    .context("Cargo.lock")?;
     Ok(project)
 }
 
 fn path_with(dir: &Path) -> String {
-    format!("{}:{}", dir.display(), std::env::var("PATH").unwrap_or_default())
+    format!(
+        "{}:{}",
+        dir.display(),
+        std::env::var("PATH").unwrap_or_default()
+    )
 }
 
 impl Project {
-    fn new(ctx: &ScenarioContext<'_>, name: &str, environment: &[(&'static str, String)]) -> Result<Self, TestError> {
+    fn new(
+        ctx: &ScenarioContext<'_>,
+        name: &str,
+        environment: &[(&'static str, String)],
+    ) -> Result<Self, TestError> {
         let dir = ctx.path(name);
         std::fs::create_dir_all(&dir).context(dir.display())?;
-        Ok(Project { dir, environment: environment.to_vec() })
+        Ok(Project {
+            dir,
+            environment: environment.to_vec(),
+        })
     }
 
     fn write(&self, name: &str, text: &str) -> Result<(), TestError> {
         let path = self.dir.join(name);
-        std::fs::create_dir_all(path.with_file_name("")).and_then(|()| std::fs::write(&path, text)).context(name)
+        std::fs::create_dir_all(path.with_file_name(""))
+            .and_then(|()| std::fs::write(&path, text))
+            .context(name)
     }
 
     /// Runs commands of the guide, and returns their standard output.
     fn run_shell(&self, text: &str) -> Result<String, TestError> {
-        let text = if IS_ARM { text.replace("x86_64", "aarch64").replace("x64", "arm64") } else { text.to_owned() };
+        let text = if IS_ARM {
+            text.replace("x86_64", "aarch64").replace("x64", "arm64")
+        } else {
+            text.to_owned()
+        };
         let mut command = Command::new("bash");
-        command.args(["-euo", "pipefail", "-c", &text]).current_dir(&self.dir);
-        command.env_remove("THALWEG_EXECUTABLE").env("TMPDIR", &self.dir).envs(self.environment.iter().cloned());
+        command
+            .args(["-euo", "pipefail", "-c", &text])
+            .current_dir(&self.dir);
+        command
+            .env_remove("THALWEG_EXECUTABLE")
+            .env("TMPDIR", &self.dir)
+            .envs(self.environment.iter().cloned());
         Ok(run(&mut command, CLIENT_DEADLINE)?.stdout_text())
     }
 }

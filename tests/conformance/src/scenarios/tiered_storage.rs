@@ -52,22 +52,33 @@ pub(super) fn works_with(context: &ScenarioContext<'_>, server: S3Server) -> Res
     for (config, expected) in [
         ("rsm.config.storage.aws.checksum.check.enabled=false", None),
         ("rsm.config.storage.aws.checksum.check.enabled=true", None),
-        ("rsm.config.storage.aws.secret.access.key=wrong", Some("403 Forbidden")),
+        (
+            "rsm.config.storage.aws.secret.access.key=wrong",
+            Some("403 Forbidden"),
+        ),
     ] {
         let found = doctor_store_error(context, &[&node[..], &[config.to_owned()]].concat())?;
         let is_expected = match (&found, expected) {
             (Some(found), Some(expected)) => found.contains(expected),
             (found, expected) => found.is_none() && expected.is_none(),
         };
-        ensure(is_expected, || format!("with {config}, doctor reported {found:?} instead of {expected:?}"))?;
+        ensure(is_expected, || {
+            format!("with {config}, doctor reported {found:?} instead of {expected:?}")
+        })?;
     }
     check_tiered_topic(context, &node, &|| store.object_count())?;
     store.stop()
 }
 
 /// Returns the error that `thalweg doctor` reports for the store of a node that has these configs and is not running.
-fn doctor_store_error(context: &ScenarioContext<'_>, store: &[String]) -> Result<Option<String>, TestError> {
-    let (file, address) = (context.path("server.properties"), format!("127.0.0.1:{}", context.reserve_port()));
+fn doctor_store_error(
+    context: &ScenarioContext<'_>,
+    store: &[String],
+) -> Result<Option<String>, TestError> {
+    let (file, address) = (
+        context.path("server.properties"),
+        format!("127.0.0.1:{}", context.reserve_port()),
+    );
     let text = format!(
         "process.roles=broker\nnode.id=1\nlisteners=PLAINTEXT://{address}\ncontroller.listener.names=CONTROLLER\n\
          controller.quorum.bootstrap.servers=127.0.0.1:1\nlog.dirs={}\nremote.log.storage.system.enable=true\n{}\n",
@@ -75,17 +86,28 @@ fn doctor_store_error(context: &ScenarioContext<'_>, store: &[String]) -> Result
         store.join("\n")
     );
     std::fs::write(&file, text).context(file.display())?;
-    let cli = Cli { binary: thalweg_binary(context)?, address };
+    let cli = Cli {
+        binary: thalweg_binary(context)?,
+        address,
+    };
     let mut doctor = cli.build_command(&["doctor", "--timeout", "1", "--config"]);
     let output = run_unchecked(doctor.arg(&file), CLIENT_DEADLINE)?;
     let text = output.stdout_text();
-    ensure(text.contains("error: address"), || format!("doctor did not finish: {text}{}", output.stderr))?;
-    Ok(text.lines().find(|line| line.starts_with("error: object store")).map(str::to_owned))
+    ensure(text.contains("error: address"), || {
+        format!("doctor did not finish: {text}{}", output.stderr)
+    })?;
+    Ok(text
+        .lines()
+        .find(|line| line.starts_with("error: object store"))
+        .map(str::to_owned))
 }
 
 pub(super) fn works_with_azure(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     skip_unless_thalweg(context)?;
-    let (script, port) = (external_tools::azurite_script()?, context.reserve_port().to_string());
+    let (script, port) = (
+        external_tools::azurite_script()?,
+        context.reserve_port().to_string(),
+    );
     let mut command = Command::new("node");
     command.arg(script).args([
         "--silent",
@@ -95,19 +117,26 @@ pub(super) fn works_with_azure(context: &ScenarioContext<'_>) -> Result<(), Test
         "--blobPort",
         &port,
     ]);
-    let azure =
-        ChildProcess::start(command.arg("--location").arg(context.path("azurite")), &context.path("azurite.log"))?;
-    await_port(port.parse().map_err(|_| TestError::Failed("the port is not a number".to_owned()))?)?;
+    let azure = ChildProcess::start(
+        command.arg("--location").arg(context.path("azurite")),
+        &context.path("azurite.log"),
+    )?;
+    await_port(
+        port.parse()
+            .map_err(|_| TestError::Failed("the port is not a number".to_owned()))?,
+    )?;
     let url = format!("http://127.0.0.1:{port}/{AZURITE_ACCOUNT}");
     let request = |action: &str| {
         let mut command = Command::new(external_tools::system_python()?);
-        command.arg(external_tools::manifests_dir().join("stores/azure.py")).args([
-            &url,
-            AZURITE_ACCOUNT,
-            AZURITE_ACCOUNT_KEY,
-            AZURE_CONTAINER,
-            action,
-        ]);
+        command
+            .arg(external_tools::manifests_dir().join("stores/azure.py"))
+            .args([
+                &url,
+                AZURITE_ACCOUNT,
+                AZURITE_ACCOUNT_KEY,
+                AZURE_CONTAINER,
+                action,
+            ]);
         run(&mut command, CLIENT_DEADLINE).map(|output| output.stdout_text())
     };
     request("make")?;
@@ -125,14 +154,20 @@ pub(super) fn works_with_azure(context: &ScenarioContext<'_>) -> Result<(), Test
 
 fn skip_unless_thalweg(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     match context.harness.target {
-        BrokerKind::Kafka => Err(TestError::Skipped("Apache Kafka ships without a remote storage plugin".to_owned())),
+        BrokerKind::Kafka => Err(TestError::Skipped(
+            "Apache Kafka ships without a remote storage plugin".to_owned(),
+        )),
         BrokerKind::Thalweg => Ok(()),
     }
 }
 
 fn await_port(port: u16) -> Result<(), TestError> {
     let connect = || Ok(TcpStream::connect(("127.0.0.1", port)).ok().map(drop));
-    poll_until(CLIENT_DEADLINE, || format!("nothing listens on port {port}"), connect)
+    poll_until(
+        CLIENT_DEADLINE,
+        || format!("nothing listens on port {port}"),
+        connect,
+    )
 }
 
 /// Produces, waits until the local disk is nearly empty, and consumes. Then deletes and restores the topic, and
@@ -144,7 +179,9 @@ fn check_tiered_topic(
 ) -> Result<(), TestError> {
     let exe = thalweg_binary(context)?;
     let mut command = Command::new(&exe);
-    command.args(["server", "--data", "data", "--listen", "127.0.0.1:0"]).current_dir(&context.dir);
+    command
+        .args(["server", "--data", "data", "--listen", "127.0.0.1:0"])
+        .current_dir(&context.dir);
     let configs = [
         "remote.log.storage.system.enable=true",
         "rlmm.config.remote.log.metadata.topic.num.partitions=1",
@@ -157,49 +194,119 @@ fn check_tiered_topic(
         command.args(["--set", config]);
     }
     let node = ChildProcess::start(&mut command, &context.path("node.log"))?;
-    let address = node.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
-    let cli = Cli { binary: exe, address };
+    let address = node.await_line(CLIENT_DEADLINE, |line| {
+        line.strip_prefix("ready ").map(str::to_owned)
+    })?;
+    let cli = Cli {
+        binary: exe,
+        address,
+    };
     let segment = format!("segment.bytes={SEGMENT_BYTES}");
-    let tiered = ["-c", "remote.storage.enable=true", "-c", "local.retention.bytes=1", "-c", &segment];
+    let tiered = [
+        "-c",
+        "remote.storage.enable=true",
+        "-c",
+        "local.retention.bytes=1",
+        "-c",
+        &segment,
+    ];
     cli.run_for_stdout(&[&["topic", "create", TOPIC, "-p", "1"][..], &tiered].concat())?;
-    let lines = |range: std::ops::Range<usize>| range.map(|number| format!("{number:0>1000}\n")).collect::<String>();
+    let lines = |range: std::ops::Range<usize>| {
+        range
+            .map(|number| format!("{number:0>1000}\n"))
+            .collect::<String>()
+    };
     let file = context.path("records.txt");
     std::fs::write(&file, lines(0..RECORD_COUNT)).context(file.display())?;
     cli.run_with_stdin(&["produce", TOPIC], &file)?;
     await_local_segments_deleted(&context.dir.join("data").join(format!("{TOPIC}-0")))?;
     let read = |count: usize| {
-        cli.run_for_stdout(&["consume", TOPIC, "--from", "earliest", "-n", &count.to_string(), "--format", "%s\\n"])
+        cli.run_for_stdout(&[
+            "consume",
+            TOPIC,
+            "--from",
+            "earliest",
+            "-n",
+            &count.to_string(),
+            "--format",
+            "%s\\n",
+        ])
     };
     let same = |text: &str, count| {
         ensure(text.trim_end() == lines(0..count).trim_end(), || {
-            format!("wrote {count} records, but read {} bytes that do not match", text.len())
+            format!(
+                "wrote {count} records, but read {} bytes that do not match",
+                text.len()
+            )
         })
     };
     same(&read(RECORD_COUNT)?, RECORD_COUNT)?;
     same(
-        &String::from_utf8_lossy(&consume_with_java_console(context, &cli.address, TOPIC, RECORD_COUNT)?),
+        &String::from_utf8_lossy(&consume_with_java_console(
+            context,
+            &cli.address,
+            TOPIC,
+            RECORD_COUNT,
+        )?),
         RECORD_COUNT,
     )
     .context("Java")?;
     let mut kcat = Command::new(external_tools::kcat_binary()?);
-    kcat.args(["-b", &cli.address, "-t", TOPIC, "-C", "-e", "-q", "-o", "beginning"]);
-    same(&run(&mut kcat, CLIENT_DEADLINE)?.stdout_text(), RECORD_COUNT).context("librdkafka")?;
+    kcat.args([
+        "-b",
+        &cli.address,
+        "-t",
+        TOPIC,
+        "-C",
+        "-e",
+        "-q",
+        "-o",
+        "beginning",
+    ]);
+    same(
+        &run(&mut kcat, CLIENT_DEADLINE)?.stdout_text(),
+        RECORD_COUNT,
+    )
+    .context("librdkafka")?;
     cli.run_for_stdout(&["topic", "delete", TOPIC])?;
     let deleted = cli.run_for_stdout(&["topic", "list", "--deleted"])?;
-    ensure(deleted.contains(TOPIC), || format!("unexpected list of deleted topics: {deleted}"))?;
+    ensure(deleted.contains(TOPIC), || {
+        format!("unexpected list of deleted topics: {deleted}")
+    })?;
     let back = cli.run_for_stdout(&["topic", "undelete", TOPIC])?;
-    ensure(back.contains(&format!("restored topic {TOPIC} with 1 partition,")), || back)?;
+    ensure(
+        back.contains(&format!("restored topic {TOPIC} with 1 partition,")),
+        || back,
+    )?;
     let described = cli.run_for_stdout(&["topic", "describe", TOPIC])?;
-    ensure(described.contains(&segment) && !described.contains("thalweg.remote.log.restore.source"), || described)?;
+    ensure(
+        described.contains(&segment) && !described.contains("thalweg.remote.log.restore.source"),
+        || described,
+    )?;
     let end = cli.run_for_stdout(&["topic", "offsets", TOPIC, "-o", "json"])?;
     let end: serde_json::Value = serde_json::from_str(end.lines().next().unwrap_or_default())
         .map_err(|error| TestError::Failed(format!("{error}: {end}")))?;
-    let count = end["end"].as_u64().and_then(|end| usize::try_from(end).ok()).unwrap_or(0);
-    ensure(count * 1_000 > 2 * SEGMENT_BYTES as usize, || format!("only {count} records were restored: {end}"))?;
+    let count = end["end"]
+        .as_u64()
+        .and_then(|end| usize::try_from(end).ok())
+        .unwrap_or(0);
+    ensure(count * 1_000 > 2 * SEGMENT_BYTES as usize, || {
+        format!("only {count} records were restored: {end}")
+    })?;
     same(&read(count)?, count)?;
-    cli.run_for_stdout(&["config", "set", "--broker", "default", "thalweg.remote.log.deleted.topic.retention.ms=0"])?;
+    cli.run_for_stdout(&[
+        "config",
+        "set",
+        "--broker",
+        "default",
+        "thalweg.remote.log.deleted.topic.retention.ms=0",
+    ])?;
     cli.run_for_stdout(&["topic", "delete", TOPIC])?;
-    poll_until(CLIENT_DEADLINE, || "objects are left in the store".to_owned(), || Ok((objects()? == 0).then_some(())))?;
+    poll_until(
+        CLIENT_DEADLINE,
+        || "objects are left in the store".to_owned(),
+        || Ok((objects()? == 0).then_some(())),
+    )?;
     node.terminate(CLIENT_DEADLINE).map(drop)
 }
 
@@ -210,7 +317,16 @@ fn await_local_segments_deleted(dir: &Path) -> Result<(), TestError> {
         let logs = files.filter(|file| file.file_name().to_string_lossy().ends_with(".log"));
         Ok((logs.count() <= 2).then_some(()))
     };
-    poll_until(CLIENT_DEADLINE, || format!("{} still has local copies of uploaded segments", dir.display()), is_small)
+    poll_until(
+        CLIENT_DEADLINE,
+        || {
+            format!(
+                "{} still has local copies of uploaded segments",
+                dir.display()
+            )
+        },
+        is_small,
+    )
 }
 
 /// An HTTP proxy that injects a [`ConnectionFault`] into most connections. It runs until this value is dropped.
@@ -222,7 +338,10 @@ struct FaultyProxy {
 impl FaultyProxy {
     fn start(server: u16) -> Result<FaultyProxy, TestError> {
         let listener = TcpListener::bind("127.0.0.1:0").context("binding the proxy listener")?;
-        let port = listener.local_addr().context("binding the proxy listener")?.port();
+        let port = listener
+            .local_addr()
+            .context("binding the proxy listener")?
+            .port();
         let stopping = Arc::new(AtomicBool::new(false));
         let ends = Arc::clone(&stopping);
         let serve = move || {
@@ -238,11 +357,16 @@ impl FaultyProxy {
                 ][number % 4];
                 // If the connection cannot be forwarded, it closes, which is fine.
                 drop(
-                    std::thread::Builder::new().name("proxy".to_owned()).spawn(move || forward(client, server, fault)),
+                    std::thread::Builder::new()
+                        .name("proxy".to_owned())
+                        .spawn(move || forward(client, server, fault)),
                 );
             }
         };
-        std::thread::Builder::new().name("proxy".to_owned()).spawn(serve).context("starting the proxy thread")?;
+        std::thread::Builder::new()
+            .name("proxy".to_owned())
+            .spawn(serve)
+            .context("starting the proxy thread")?;
         Ok(FaultyProxy { port, stopping })
     }
 }
@@ -275,10 +399,12 @@ fn forward(mut client: TcpStream, port: u16, fault: ConnectionFault) -> std::io:
     }
     let mut server = TcpStream::connect(("127.0.0.1", port))?;
     let (mut responses, mut back) = (server.try_clone()?, client.try_clone()?);
-    let answering = std::thread::Builder::new().name("responses".to_owned()).spawn(move || {
-        let _ended = std::io::copy(&mut responses, &mut back);
-        back.shutdown(Shutdown::Both)
-    })?;
+    let answering = std::thread::Builder::new()
+        .name("responses".to_owned())
+        .spawn(move || {
+            let _ended = std::io::copy(&mut responses, &mut back);
+            back.shutdown(Shutdown::Both)
+        })?;
     let mut passed = 0;
     loop {
         let read = client.read(&mut buffer).unwrap_or(0);
@@ -286,11 +412,23 @@ fn forward(mut client: TcpStream, port: u16, fault: ConnectionFault) -> std::io:
         if read == 0 || matches!(fault, ConnectionFault::CloseAfter(bytes) if passed > bytes) {
             break;
         }
-        let chunk = if matches!(fault, ConnectionFault::ForwardInFragments) { FRAGMENT_BYTES } else { read };
-        if buffer[..read].chunks(chunk).any(|chunk| server.write_all(chunk).is_err()) {
+        let chunk = if matches!(fault, ConnectionFault::ForwardInFragments) {
+            FRAGMENT_BYTES
+        } else {
+            read
+        };
+        if buffer[..read]
+            .chunks(chunk)
+            .any(|chunk| server.write_all(chunk).is_err())
+        {
             break;
         }
     }
-    drop((client.shutdown(Shutdown::Both), server.shutdown(Shutdown::Both)));
-    answering.join().map_err(|_| std::io::Error::other("a thread panicked"))?
+    drop((
+        client.shutdown(Shutdown::Both),
+        server.shutdown(Shutdown::Both),
+    ));
+    answering
+        .join()
+        .map_err(|_| std::io::Error::other("a thread panicked"))?
 }

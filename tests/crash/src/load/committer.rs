@@ -18,7 +18,11 @@ pub(super) struct OffsetCommitClient {
 
 impl OffsetCommitClient {
     pub(super) fn new(group: u32, cast: &LoadProfile) -> OffsetCommitClient {
-        OffsetCommitClient { group, partitions: (0..cast.partitions.min(PARTITIONS_MAX)).collect(), next: 1 }
+        OffsetCommitClient {
+            group,
+            partitions: (0..cast.partitions.min(PARTITIONS_MAX)).collect(),
+            next: 1,
+        }
     }
 
     fn commit(
@@ -29,10 +33,18 @@ impl OffsetCommitClient {
     ) -> Result<(), TestError> {
         let (group, offset) = (self.group, self.next);
         self.next += 1;
-        let offsets: Vec<(i32, i64)> = self.partitions.iter().map(|partition| (*partition, offset)).collect();
+        let offsets: Vec<(i32, i64)> = self
+            .partitions
+            .iter()
+            .map(|partition| (*partition, offset))
+            .collect();
         let invoked_at = world.next_logical_time();
         let response = connection
-            .send(&messages::offset_commit(&group_name(group), TOPIC, &offsets))
+            .send(&messages::offset_commit(
+                &group_name(group),
+                TOPIC,
+                &offsets,
+            ))
             .and_then(|()| world.receive_response(connection));
         let completed = world.next_logical_time();
         let codes = response
@@ -41,9 +53,20 @@ impl OffsetCommitClient {
             .and_then(|body| messages::parse_offset_commit_response(body).ok())
             .unwrap_or_default();
         for partition in &self.partitions {
-            let acked = codes.iter().any(|(index, code)| index == partition && *code == 0);
-            let span = OperationInterval { invoked_at, completed_at: if acked { completed } else { Tick::MAX } };
-            events.push(Event::Commit { span, group, partition: *partition, offset, acked });
+            let acked = codes
+                .iter()
+                .any(|(index, code)| index == partition && *code == 0);
+            let span = OperationInterval {
+                invoked_at,
+                completed_at: if acked { completed } else { Tick::MAX },
+            };
+            events.push(Event::Commit {
+                span,
+                group,
+                partition: *partition,
+                offset,
+                acked,
+            });
         }
         response.map(|_| ())
     }
@@ -58,7 +81,12 @@ impl OffsetCommitClient {
         let (span, body) = world.send_timed(connection, &request)?;
         for (partition, (error, offset)) in messages::offsets_read(&body)? {
             if error == 0 {
-                events.push(Event::Committed { span, group: self.group, partition, offset });
+                events.push(Event::Committed {
+                    span,
+                    group: self.group,
+                    partition,
+                    offset,
+                });
             }
         }
         Ok(())

@@ -37,7 +37,11 @@ pub(super) struct ClientPauseGate {
 
 impl ClientPauseGate {
     pub(super) fn new(clients: usize) -> ClientPauseGate {
-        ClientPauseGate { state: Mutex::default(), changed: Condvar::new(), clients }
+        ClientPauseGate {
+            state: Mutex::default(),
+            changed: Condvar::new(),
+            clients,
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -53,7 +57,11 @@ impl ClientPauseGate {
             if left.is_zero() {
                 return false;
             }
-            state = self.changed.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0;
+            state = self
+                .changed
+                .wait_timeout(state, left)
+                .unwrap_or_else(PoisonError::into_inner)
+                .0;
         }
         true
     }
@@ -77,7 +85,10 @@ impl ClientPauseGate {
                 *visits = (visits.0 + 1, None);
                 return Some((state.generation, address));
             }
-            state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
+            state = self
+                .changed
+                .wait(state)
+                .unwrap_or_else(PoisonError::into_inner);
         }
     }
 
@@ -154,7 +165,9 @@ impl ClientPauseGate {
     /// Waits until every client is idle with no unacknowledged requests.
     pub(super) fn await_idle(&self, deadline: Duration) -> bool {
         let clients = self.clients;
-        self.wait(deadline, |state| state.active_clients == 0 && state.idle_clients.len() >= clients)
+        self.wait(deadline, |state| {
+            state.active_clients == 0 && state.idle_clients.len() >= clients
+        })
     }
 
     pub(super) fn shut_down(&self) {

@@ -53,8 +53,12 @@ pub(super) struct IdempotentProducer {
 
 impl IdempotentProducer {
     pub(super) fn new(producer_index: u32, cast: &LoadProfile, seed: u64) -> IdempotentProducer {
-        let queue =
-            |partition| PartitionBatchQueue { partition, next: 0, pending: VecDeque::new(), is_suspended: false };
+        let queue = |partition| PartitionBatchQueue {
+            partition,
+            next: 0,
+            pending: VecDeque::new(),
+            is_suspended: false,
+        };
         IdempotentProducer {
             producer_index,
             id: None,
@@ -72,7 +76,8 @@ impl IdempotentProducer {
         if let Some(id) = self.id {
             return Ok(id);
         }
-        let (error, id, epoch) = messages::producer_id(&connection.call(&messages::init_producer_id())?)?;
+        let (error, id, epoch) =
+            messages::producer_id(&connection.call(&messages::init_producer_id())?)?;
         ensure(error == 0, || format!("InitProducerId: {error}"))?;
         self.id = Some((id, epoch));
         Ok((id, epoch))
@@ -91,17 +96,35 @@ impl IdempotentProducer {
             if queue.is_suspended {
                 continue;
             }
-            let unsent = queue.pending.iter().position(|pending| !pending.is_in_flight);
+            let unsent = queue
+                .pending
+                .iter()
+                .position(|pending| !pending.is_in_flight);
             if unsent.is_none()
-                && (!may_start || queue.pending.len() >= MAX_IN_FLIGHT_PER_PARTITION || queue.next >= SEQUENCE_MAX)
+                && (!may_start
+                    || queue.pending.len() >= MAX_IN_FLIGHT_PER_PARTITION
+                    || queue.next >= SEQUENCE_MAX)
             {
                 continue;
             }
             let unsent = unsent.unwrap_or_else(|| {
                 let count = 1 + self.rng.below(self.batch_records_max);
-                let first = RecordValueId { producer: self.producer_index, send_index: queue.next };
-                let producer = ProducerFields { id, epoch, sequence: i32::try_from(queue.next).unwrap_or(i32::MAX) };
-                let bytes = build_record_batch(first, count, queue.partition, self.max_padding_bytes, producer);
+                let first = RecordValueId {
+                    producer: self.producer_index,
+                    send_index: queue.next,
+                };
+                let producer = ProducerFields {
+                    id,
+                    epoch,
+                    sequence: i32::try_from(queue.next).unwrap_or(i32::MAX),
+                };
+                let bytes = build_record_batch(
+                    first,
+                    count,
+                    queue.partition,
+                    self.max_padding_bytes,
+                    producer,
+                );
                 queue.pending.push_back(PendingBatch {
                     first_send_index: queue.next,
                     count,
@@ -117,7 +140,8 @@ impl IdempotentProducer {
             batches.push((queue.partition, pending.bytes.clone()));
             flight.push(at);
         }
-        self.next_partition = (self.next_partition + self.partitions_per_request) % self.queues.len();
+        self.next_partition =
+            (self.next_partition + self.partitions_per_request) % self.queues.len();
         if flight.is_empty() {
             return None;
         }
@@ -125,22 +149,44 @@ impl IdempotentProducer {
         Some(messages::produce_request(TOPIC, -1, &batches))
     }
 
-    fn handle_response(&mut self, body: &[u8], world: &SharedState, events: &mut Vec<Event>) -> Result<(), TestError> {
+    fn handle_response(
+        &mut self,
+        body: &[u8],
+        world: &SharedState,
+        events: &mut Vec<Event>,
+    ) -> Result<(), TestError> {
         let flight = self.in_flight.pop_front().unwrap_or_default();
         let completed_at = world.next_logical_time();
         let responses = messages::parse_produce_response(body)?;
         ensure(responses.len() == flight.len(), || {
-            format!("{} partition responses for {} batches", responses.len(), flight.len())
+            format!(
+                "{} partition responses for {} batches",
+                responses.len(),
+                flight.len()
+            )
         })?;
         let mut failed = None;
         for (partition, (error, base)) in responses {
-            let at = flight.iter().copied().find(|at| self.queues[*at].partition == partition);
-            let Some(at) = at else { return fail(format!("unexpected response for partition {partition}")) };
+            let at = flight
+                .iter()
+                .copied()
+                .find(|at| self.queues[*at].partition == partition);
+            let Some(at) = at else {
+                return fail(format!("unexpected response for partition {partition}"));
+            };
             let queue = &mut self.queues[at];
             if error == 0 && !queue.is_suspended {
-                let Some(done) = queue.pending.pop_front() else { return fail("a response has no pending batch") };
-                let span = OperationInterval { invoked_at: done.sent_at, completed_at };
-                let first_value = RecordValueId { producer: self.producer_index, send_index: done.first_send_index };
+                let Some(done) = queue.pending.pop_front() else {
+                    return fail("a response has no pending batch");
+                };
+                let span = OperationInterval {
+                    invoked_at: done.sent_at,
+                    completed_at,
+                };
+                let first_value = RecordValueId {
+                    producer: self.producer_index,
+                    send_index: done.first_send_index,
+                };
                 let outcome = ProduceOutcome::Acked { base };
                 events.push(Event::Produced {
                     span,
@@ -161,10 +207,23 @@ impl IdempotentProducer {
                 failed = Some(error);
                 queue.is_suspended = true;
             } else {
-                let span = OperationInterval { invoked_at: completed_at, completed_at };
-                let first_value = queue.pending.front().map_or(0, |pending| pending.first_send_index);
-                let description = format!("Produce of {}#{first_value}: error {error}", self.producer_index);
-                events.push(Event::Rejected { span, partition, description });
+                let span = OperationInterval {
+                    invoked_at: completed_at,
+                    completed_at,
+                };
+                let first_value = queue
+                    .pending
+                    .front()
+                    .map_or(0, |pending| pending.first_send_index);
+                let description = format!(
+                    "Produce of {}#{first_value}: error {error}",
+                    self.producer_index
+                );
+                events.push(Event::Rejected {
+                    span,
+                    partition,
+                    description,
+                });
                 queue.is_suspended = true;
             }
         }
@@ -201,9 +260,15 @@ impl Client for IdempotentProducer {
             for pending in &mut queue.pending {
                 pending.is_in_flight = false;
                 events.push(Event::Produced {
-                    span: OperationInterval { invoked_at: pending.sent_at, completed_at: Tick::MAX },
+                    span: OperationInterval {
+                        invoked_at: pending.sent_at,
+                        completed_at: Tick::MAX,
+                    },
                     partition: queue.partition,
-                    first_value: RecordValueId { producer: self.producer_index, send_index: pending.first_send_index },
+                    first_value: RecordValueId {
+                        producer: self.producer_index,
+                        send_index: pending.first_send_index,
+                    },
                     count: pending.count,
                     acks: Acks::All,
                     outcome: ProduceOutcome::Unknown,

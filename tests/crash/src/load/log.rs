@@ -30,9 +30,16 @@ pub fn read_log(load: &mut LoadGenerator, address: &str, at: NodeState) -> Resul
     let world = std::sync::Arc::clone(&load.shared);
     let mut connection = Connection::open(address)?;
     for partition in 0..world.cast.partitions {
-        let due = if at == NodeState::AfterWrites { acked_end_offset(load.history(), partition) } else { 0 };
-        let read = read_partition(&world, &mut connection, partition, due).context(format!("partition {partition}"))?;
-        ensure(at == NodeState::LogDirOffline || read.is_some(), || format!("partition {partition} is offline"))?;
+        let due = if at == NodeState::AfterWrites {
+            acked_end_offset(load.history(), partition)
+        } else {
+            0
+        };
+        let read = read_partition(&world, &mut connection, partition, due)
+            .context(format!("partition {partition}"))?;
+        ensure(at == NodeState::LogDirOffline || read.is_some(), || {
+            format!("partition {partition} is offline")
+        })?;
         if let Some(read) = read {
             load.record_event(read);
         }
@@ -45,12 +52,22 @@ pub fn read_log(load: &mut LoadGenerator, address: &str, at: NodeState) -> Resul
 fn acked_end_offset(history: &[Event], partition: i32) -> i64 {
     let last_power_loss = history
         .iter()
-        .filter_map(|event| if let Event::PowerLoss(span) = event { Some(span.completed_at) } else { None })
+        .filter_map(|event| {
+            if let Event::PowerLoss(span) = event {
+                Some(span.completed_at)
+            } else {
+                None
+            }
+        })
         .max();
     let end = |event: &Event| match event {
-        Event::Produced { span, partition: sent_partition, count, outcome: ProduceOutcome::Acked { base }, .. }
-            if *sent_partition == partition && Some(span.completed_at) > last_power_loss =>
-        {
+        Event::Produced {
+            span,
+            partition: sent_partition,
+            count,
+            outcome: ProduceOutcome::Acked { base },
+            ..
+        } if *sent_partition == partition && Some(span.completed_at) > last_power_loss => {
             Some(base + i64::try_from(*count).unwrap_or(0))
         }
         _ => None,
@@ -65,29 +82,56 @@ fn read_partition(
     due: i64,
 ) -> Result<Option<Event>, TestError> {
     let invoked_at = world.next_logical_time();
-    let Some(latest) = latest_offset(connection, partition, due)? else { return Ok(None) };
+    let Some(latest) = latest_offset(connection, partition, due)? else {
+        return Ok(None);
+    };
     let start = messages::parse_list_offsets_response(
         &connection.call(&messages::earliest_offsets_request(TOPIC, &[partition]))?,
     )?;
-    let Some((_, (0, start))) = start.first().copied() else { return fail(format!("ListOffsets: {start:?}")) };
+    let Some((_, (0, start))) = start.first().copied() else {
+        return fail(format!("ListOffsets: {start:?}"));
+    };
     let mut at = start;
     let mut runs: Vec<RecordRun> = Vec::new();
     loop {
         let request = messages::fetch_request(TOPIC, &[(partition, at)], 0, PARTITION_BYTES_MAX);
         let mut fetched = messages::parse_fetch_response(&connection.call(&request)?)?;
-        ensure(fetched.len() == 1, || format!("a fetch of one partition returned {} partitions", fetched.len()))?;
+        ensure(fetched.len() == 1, || {
+            format!(
+                "a fetch of one partition returned {} partitions",
+                fetched.len()
+            )
+        })?;
         let (_, fetched) = fetched.remove(0);
         if fetched.error == STORAGE_ERROR {
             return Ok(None);
         }
-        ensure(fetched.error == 0, || format!("reading at {at}: error {}", fetched.error))?;
-        let read = batch::read_record_runs(&fetched.records, at, partition, world.cast.max_padding_bytes)?;
-        let end = read.last().map_or(at, |run| run.offset + i64::try_from(run.count).unwrap_or(0));
+        ensure(fetched.error == 0, || {
+            format!("reading at {at}: error {}", fetched.error)
+        })?;
+        let read = batch::read_record_runs(
+            &fetched.records,
+            at,
+            partition,
+            world.cast.max_padding_bytes,
+        )?;
+        let end = read
+            .last()
+            .map_or(at, |run| run.offset + i64::try_from(run.count).unwrap_or(0));
         runs.extend(read);
         if at >= fetched.high_watermark || end == at {
             let end = fetched.high_watermark.max(latest);
-            let span = OperationInterval { invoked_at, completed_at: world.next_logical_time() };
-            return Ok(Some(Event::Log { span, partition, start, end, runs }));
+            let span = OperationInterval {
+                invoked_at,
+                completed_at: world.next_logical_time(),
+            };
+            return Ok(Some(Event::Log {
+                span,
+                partition,
+                start,
+                end,
+                runs,
+            }));
         }
         at = end;
     }
@@ -96,7 +140,11 @@ fn read_partition(
 /// Returns the partition's latest offset, or `None` if its log directory is offline. `due` is the offset that the log
 /// is expected to have reached. A lower result is retried until the deadline, because records acknowledged with acks=1
 /// may only become visible once they are on disk.
-fn latest_offset(connection: &mut Connection, partition: i32, due: i64) -> Result<Option<i64>, TestError> {
+fn latest_offset(
+    connection: &mut Connection,
+    partition: i32,
+    due: i64,
+) -> Result<Option<i64>, TestError> {
     let until = now() + END_DEADLINE;
     loop {
         let listed = messages::parse_list_offsets_response(

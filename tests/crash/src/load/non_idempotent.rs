@@ -38,7 +38,12 @@ pub(super) struct NonIdempotentProducer {
 }
 
 impl NonIdempotentProducer {
-    pub(super) fn new(producer_index: u32, acks: i16, cast: &LoadProfile, seed: u64) -> NonIdempotentProducer {
+    pub(super) fn new(
+        producer_index: u32,
+        acks: i16,
+        cast: &LoadProfile,
+        seed: u64,
+    ) -> NonIdempotentProducer {
         NonIdempotentProducer {
             producer_index,
             acks: if acks == 0 { Acks::None } else { Acks::Leader },
@@ -55,7 +60,10 @@ impl NonIdempotentProducer {
     fn send(&mut self, connection: &mut Connection, world: &SharedState) -> Result<(), TestError> {
         let at = self.next_partition % self.next.len();
         self.next_partition += 1;
-        let (partition, count) = (i32::try_from(at).unwrap_or(0), 1 + self.rng.below(self.batch_records_max));
+        let (partition, count) = (
+            i32::try_from(at).unwrap_or(0),
+            1 + self.rng.below(self.batch_records_max),
+        );
         let first_send_index = self.next[at];
         self.next[at] += count;
         self.records_sent += count;
@@ -65,8 +73,17 @@ impl NonIdempotentProducer {
             count,
             sent_at: world.next_logical_time(),
         });
-        let value = RecordValueId { producer: self.producer_index, send_index: first_send_index };
-        let batch = build_record_batch(value, count, partition, self.max_padding_bytes, NON_IDEMPOTENT);
+        let value = RecordValueId {
+            producer: self.producer_index,
+            send_index: first_send_index,
+        };
+        let batch = build_record_batch(
+            value,
+            count,
+            partition,
+            self.max_padding_bytes,
+            NON_IDEMPOTENT,
+        );
         if self.acks == Acks::None {
             connection.send_one_way(&messages::produce_request(TOPIC, 0, &[(partition, batch)]))
         } else {
@@ -82,27 +99,47 @@ impl NonIdempotentProducer {
         events: &mut Vec<Event>,
     ) {
         events.push(Event::Produced {
-            span: OperationInterval { invoked_at: flight.sent_at, completed_at },
+            span: OperationInterval {
+                invoked_at: flight.sent_at,
+                completed_at,
+            },
             partition: flight.partition,
-            first_value: RecordValueId { producer: self.producer_index, send_index: flight.first_send_index },
+            first_value: RecordValueId {
+                producer: self.producer_index,
+                send_index: flight.first_send_index,
+            },
             count: flight.count,
             acks: self.acks,
             outcome,
         });
     }
 
-    fn handle_response(&mut self, body: &[u8], world: &SharedState, events: &mut Vec<Event>) -> Result<(), TestError> {
+    fn handle_response(
+        &mut self,
+        body: &[u8],
+        world: &SharedState,
+        events: &mut Vec<Event>,
+    ) -> Result<(), TestError> {
         let completed_at = world.next_logical_time();
         for (partition, (error, base)) in messages::parse_produce_response(body)? {
-            let Some(flight) = self.in_flight.pop_front() else { break };
+            let Some(flight) = self.in_flight.pop_front() else {
+                break;
+            };
             if error == 0 {
                 self.record_outcome(flight, completed_at, ProduceOutcome::Acked { base }, events);
             } else {
                 self.record_outcome(flight, Tick::MAX, ProduceOutcome::Unknown, events);
                 if error != super::STORAGE_ERROR && !RETRIABLE_ERRORS.contains(&error) {
-                    let span = OperationInterval { invoked_at: completed_at, completed_at };
+                    let span = OperationInterval {
+                        invoked_at: completed_at,
+                        completed_at,
+                    };
                     let description = format!("Produce with acks=1: error {error}");
-                    events.push(Event::Rejected { span, partition, description });
+                    events.push(Event::Rejected {
+                        span,
+                        partition,
+                        description,
+                    });
                 }
             }
         }
@@ -118,10 +155,15 @@ impl NonIdempotentProducer {
         events: &mut Vec<Event>,
     ) -> Result<(), TestError> {
         let all: Vec<i32> = (0..i32::try_from(self.next.len()).unwrap_or(0)).collect();
-        let (span, body) = world.send_timed(connection, &messages::latest_offsets_request(TOPIC, &all))?;
+        let (span, body) =
+            world.send_timed(connection, &messages::latest_offsets_request(TOPIC, &all))?;
         for (partition, (error, offset)) in messages::parse_list_offsets_response(&body)? {
             if error == 0 {
-                events.push(Event::LatestOffset { span, partition, offset });
+                events.push(Event::LatestOffset {
+                    span,
+                    partition,
+                    offset,
+                });
             }
         }
         for flight in std::mem::take(&mut self.in_flight) {
@@ -140,7 +182,9 @@ impl Client for NonIdempotentProducer {
     ) -> Result<(), TestError> {
         loop {
             let keep_sending = world.gate.is_open() && !world.is_draining();
-            if keep_sending && self.records_sent > world.gate.acked_count() + MAX_RECORDS_AHEAD_OF_ACKS {
+            if keep_sending
+                && self.records_sent > world.gate.acked_count() + MAX_RECORDS_AHEAD_OF_ACKS
+            {
                 // This client does not wait for the disk, so without throttling it would dominate the load.
                 world.gate.throttle(MAX_RECORDS_AHEAD_OF_ACKS / 8);
             }

@@ -29,18 +29,34 @@ impl TopicChurnClient {
         events: &mut Vec<Event>,
     ) -> Result<(), TestError> {
         let invoked_at = world.next_logical_time();
-        let response = connection.send(request).and_then(|()| world.receive_response(connection));
+        let response = connection
+            .send(request)
+            .and_then(|()| world.receive_response(connection));
         let completed = world.next_logical_time();
-        let done = response.as_deref().ok().and_then(|body| messages::parse_topic_results(body, !deleted).ok());
+        let done = response
+            .as_deref()
+            .ok()
+            .and_then(|body| messages::parse_topic_results(body, !deleted).ok());
         let acked = done.is_some_and(|done| done.iter().all(|(_, error)| *error == 0));
-        let span = OperationInterval { invoked_at, completed_at: if acked { completed } else { Tick::MAX } };
-        events.push(Event::Topic { span, name, deleted, acked });
+        let span = OperationInterval {
+            invoked_at,
+            completed_at: if acked { completed } else { Tick::MAX },
+        };
+        events.push(Event::Topic {
+            span,
+            name,
+            deleted,
+            acked,
+        });
         response.map(|_| ())
     }
 }
 
 /// Lists the node's topics that this client created.
-pub(super) fn list_churn_topics(connection: &mut Connection, world: &SharedState) -> Result<Event, TestError> {
+pub(super) fn list_churn_topics(
+    connection: &mut Connection,
+    world: &SharedState,
+) -> Result<Event, TestError> {
     let (span, body) = world.send_timed(connection, &messages::metadata_request())?;
     let names = messages::parse_metadata_response(&body)?
         .into_iter()

@@ -31,14 +31,26 @@ const NETWORK_FAULTS: [NodeFault; 4] = [
 
 /// Kills nodes under load. Checks that no acknowledged record is lost (I1), replicas match (I5), consumed records never
 /// change (I6), and retries cause no duplicates (I12).
-pub(super) fn survives_kills(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
-    run_fault_series(context, options, NodeIsolation::Process, &[NodeFault::Kill], 2)
+pub(super) fn survives_kills(
+    context: &ScenarioContext<'_>,
+    options: &Options,
+) -> Result<(), TestError> {
+    run_fault_series(
+        context,
+        options,
+        NodeIsolation::Process,
+        &[NodeFault::Kill],
+        2,
+    )
 }
 
 /// Restarts nodes cleanly under load. Checks that no acknowledged record is lost (I1), replicas match (I5), consumed
 /// records never change (I6), and retries cause no duplicates (I12). With `--old-binary`, three restarts upgrade the
 /// nodes and three more downgrade them.
-pub(super) fn survives_restarts(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
+pub(super) fn survives_restarts(
+    context: &ScenarioContext<'_>,
+    options: &Options,
+) -> Result<(), TestError> {
     run_fault_series(
         context,
         options,
@@ -50,31 +62,63 @@ pub(super) fn survives_restarts(context: &ScenarioContext<'_>, options: &Options
 
 /// Cuts nodes off the network or suspends them, which leaves former leaders running. Checks that no acknowledged record
 /// is lost (I1) and that consumed records never change (I6).
-pub(super) fn network_partitions(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
-    run_fault_series(context, options, NodeIsolation::NetworkNamespace, &NETWORK_FAULTS, 1)
+pub(super) fn network_partitions(
+    context: &ScenarioContext<'_>,
+    options: &Options,
+) -> Result<(), TestError> {
+    run_fault_series(
+        context,
+        options,
+        NodeIsolation::NetworkNamespace,
+        &NETWORK_FAULTS,
+        1,
+    )
 }
 
 /// Cuts the power, which loses records that are not on disk. Checks that no acknowledged record is lost (I1), because
 /// each is on the disks of enough replicas (I10).
-pub(super) fn survives_power_losses(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
+pub(super) fn survives_power_losses(
+    context: &ScenarioContext<'_>,
+    options: &Options,
+) -> Result<(), TestError> {
     run_fault_series(context, options, NodeIsolation::Volume, &POWER_LOSSES, 2)
 }
 
 /// Fails disks, starting with the leader's. Checks that no acknowledged record is lost (I1), because each is on the
 /// disks of enough replicas (I10).
-pub(super) fn survives_disk_failures(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
-    run_fault_series(context, options, NodeIsolation::Volume, &[NodeFault::DiskFailure], 2)
+pub(super) fn survives_disk_failures(
+    context: &ScenarioContext<'_>,
+    options: &Options,
+) -> Result<(), TestError> {
+    run_fault_series(
+        context,
+        options,
+        NodeIsolation::Volume,
+        &[NodeFault::DiskFailure],
+        2,
+    )
 }
 
 /// Checks that the test can detect data loss. In the Kafka-style durability mode, acks=all is acknowledged while
 /// records are only in the page cache. After all nodes lose power, the history checker must therefore find lost
 /// records.
-pub(super) fn detects_page_cache_loss(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
-    let mut cluster_run =
-        ClusterRun::start_load(Cluster::start(context, NodeIsolation::Volume)?, "pagecache", options.seed)?;
+pub(super) fn detects_page_cache_loss(
+    context: &ScenarioContext<'_>,
+    options: &Options,
+) -> Result<(), TestError> {
+    let mut cluster_run = ClusterRun::start_load(
+        Cluster::start(context, NodeIsolation::Volume)?,
+        "pagecache",
+        options.seed,
+    )?;
     let result = cluster_run.inject_fault(1, NodeFault::ClusterPowerLoss(JournalLost))?;
-    context.report_measurement(&format!("{} of {} acked records lost", result.lost_records, result.acks_all_records));
-    ensure(result.lost_records > 0, || "a full outage lost no records that were only in the page cache".to_owned())
+    context.report_measurement(&format!(
+        "{} of {} acked records lost",
+        result.lost_records, result.acks_all_records
+    ));
+    ensure(result.lost_records > 0, || {
+        "a full outage lost no records that were only in the page cache".to_owned()
+    })
 }
 
 /// Injects faults by cycling through `faults`. The total number of faults is given by the `--kills` option, or by
@@ -86,13 +130,24 @@ fn run_fault_series(
     faults: &[NodeFault],
     default_count: u32,
 ) -> Result<(), TestError> {
-    let faults: Vec<NodeFault> =
-        faults.iter().copied().cycle().take(options.kill_count.unwrap_or(default_count) as usize).collect();
+    let faults: Vec<NodeFault> = faults
+        .iter()
+        .copied()
+        .cycle()
+        .take(options.kill_count.unwrap_or(default_count) as usize)
+        .collect();
     let (started, mut rng, mut acked) = (now(), Rng::new(options.seed), 0);
     for (number, faults) in (0..).zip(faults.chunks(FAULTS_PER_CLUSTER)) {
-        let older = options.older_binary.as_deref().filter(|_| faults.contains(&NodeFault::Terminate));
-        acked += ClusterRun::start_load(Cluster::start_with_version(context, isolation, older)?, "fsync", rng.next())?
-            .run(faults, number % 2)?;
+        let older = options
+            .older_binary
+            .as_deref()
+            .filter(|_| faults.contains(&NodeFault::Terminate));
+        acked += ClusterRun::start_load(
+            Cluster::start_with_version(context, isolation, older)?,
+            "fsync",
+            rng.next(),
+        )?
+        .run(faults, number % 2)?;
     }
     let (count, seconds, seed) = (faults.len(), (now() - started).as_secs(), options.seed);
     context.report_measurement(&format!(
@@ -109,7 +164,11 @@ struct ClusterRun<'a> {
 }
 
 impl<'a> ClusterRun<'a> {
-    fn start_load(cluster: Cluster<'a>, durability: &str, seed: u64) -> Result<ClusterRun<'a>, TestError> {
+    fn start_load(
+        cluster: Cluster<'a>,
+        durability: &str,
+        seed: u64,
+    ) -> Result<ClusterRun<'a>, TestError> {
         let cast = LoadProfile {
             partitions: 1,
             replicas: 3,
@@ -120,8 +179,15 @@ impl<'a> ClusterRun<'a> {
             ..LoadProfile::default()
         };
         let load = LoadGenerator::start(cast, seed)?;
-        load.create_topic(&cluster.address(1), &[("retention.ms", "-1"), ("durability", durability)])?;
-        let mut cluster_run = ClusterRun { cluster, load, rng: Rng::new(seed) };
+        load.create_topic(
+            &cluster.address(1),
+            &[("retention.ms", "-1"), ("durability", durability)],
+        )?;
+        let mut cluster_run = ClusterRun {
+            cluster,
+            load,
+            rng: Rng::new(seed),
+        };
         cluster_run.read_and_check()?;
         Ok(cluster_run)
     }
@@ -135,8 +201,14 @@ impl<'a> ClusterRun<'a> {
         for (index, fault) in (0..).zip(faults) {
             // Clean restarts never target the leader specifically, because they go through the nodes in rotation.
             let is_aimed = index % 2 == parity && *fault != NodeFault::Terminate;
-            let node = if is_aimed { self.cluster.leader(TOPIC, 0)? } else { 1 + index % 3 };
-            let outcome = self.inject_fault(node, *fault).and_then(|result| ensure_no_anomalies(&result));
+            let node = if is_aimed {
+                self.cluster.leader(TOPIC, 0)?
+            } else {
+                1 + index % 3
+            };
+            let outcome = self
+                .inject_fault(node, *fault)
+                .and_then(|result| ensure_no_anomalies(&result));
             outcome.context(format!("{fault:?} of node {node}"))?;
         }
         self.load.resume_clients(&self.cluster.bootstrap_servers());
@@ -180,7 +252,11 @@ impl<'a> ClusterRun<'a> {
                 .map_err(|error| last_error.replace(Some(error)))
                 .ok())
         };
-        poll_until(CLIENT_DEADLINE, || format!("failed to read the log: {:?}", last_error.borrow()), read)?;
+        poll_until(
+            CLIENT_DEADLINE,
+            || format!("failed to read the log: {:?}", last_error.borrow()),
+            read,
+        )?;
         Ok(check_cluster(self.load.history()))
     }
 }

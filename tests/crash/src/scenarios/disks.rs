@@ -13,7 +13,9 @@ use crate::wire::messages;
 use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::harness::ScenarioContext;
 use conformance::process::{CLIENT_DEADLINE, ChildProcess, now};
-use history_checker::{Event, OperationInterval, ProduceOutcome, RecordValueId, check_single_node_history};
+use history_checker::{
+    Event, OperationInterval, ProduceOutcome, RecordValueId, check_single_node_history,
+};
 use std::path::{Path, PathBuf};
 
 /// The number of records acknowledged before and after the fault.
@@ -55,19 +57,33 @@ impl TwoLogDirNode {
         let node = plan.start()?;
         let load = LoadGenerator::start(cast, 1)?;
         load.create_topic(&node.address, &[("retention.ms", "-1")])?;
-        Ok(TwoLogDirNode { node: Some(node), load, plan, failing_dir: failing.to_owned() })
+        Ok(TwoLogDirNode {
+            node: Some(node),
+            load,
+            plan,
+            failing_dir: failing.to_owned(),
+        })
     }
 
     fn node(&self) -> Result<&Node, TestError> {
-        self.node.as_ref().map_or_else(|| fail("the node is down"), Ok)
+        self.node
+            .as_ref()
+            .map_or_else(|| fail("the node is down"), Ok)
     }
 
     /// Returns the partitions in a log directory.
     fn partitions_in(dir: &Path) -> Result<Vec<i32>, TestError> {
         let mut found = Vec::new();
         for entry in std::fs::read_dir(dir).context(dir.display())? {
-            let name = entry.context(dir.display())?.file_name().to_string_lossy().into_owned();
-            found.extend(name.strip_prefix(&format!("{TOPIC}-")).and_then(|number| number.parse::<i32>().ok()));
+            let name = entry
+                .context(dir.display())?
+                .file_name()
+                .to_string_lossy()
+                .into_owned();
+            found.extend(
+                name.strip_prefix(&format!("{TOPIC}-"))
+                    .and_then(|number| number.parse::<i32>().ok()),
+            );
         }
         Ok(found)
     }
@@ -76,21 +92,20 @@ impl TwoLogDirNode {
     /// Produce.
     fn check_only_one_dir_failed(&self, failed: &[i32]) -> Result<(), TestError> {
         let node = self.node()?;
-        self.load.await_acks(RECORDS_PER_PHASE, CLIENT_DEADLINE).map_err(|err| {
-            err.context(format!(
-                "{}\n    producing to the partitions other than {failed:?} after the fault",
-                node.stall_report()
-            ))
-        })?;
+        self.load
+            .await_acks(RECORDS_PER_PHASE, CLIENT_DEADLINE)
+            .map_err(|err| {
+                err.context(format!(
+                    "{}\n    producing to the partitions other than {failed:?} after the fault",
+                    node.stall_report()
+                ))
+            })?;
         let mut connection = Connection::open(&node.address)?;
         for partition in 0..self.load.profile().partitions {
             let is_failed = failed.contains(&partition);
-            let fetched = messages::parse_fetch_response(&connection.call(&messages::fetch_request(
-                TOPIC,
-                &[(partition, 0)],
-                0,
-                4096,
-            ))?)?;
+            let fetched = messages::parse_fetch_response(
+                &connection.call(&messages::fetch_request(TOPIC, &[(partition, 0)], 0, 4096))?,
+            )?;
             let error = fetched.first().map_or(-1, |(_, fetched)| fetched.error);
             let due = if is_failed { STORAGE_ERROR } else { 0 };
             ensure(error == due, || {
@@ -100,13 +115,20 @@ impl TwoLogDirNode {
                 // Use a record value that no load-generating client writes. If the node wrongly accepted this record,
                 // the history checker would notice it.
                 let batch = build_record_batch(
-                    RecordValueId { producer: 1_000, send_index: 0 },
+                    RecordValueId {
+                        producer: 1_000,
+                        send_index: 0,
+                    },
                     1,
                     partition,
                     0,
                     NON_IDEMPOTENT,
                 );
-                let body = connection.call(&messages::produce_request(TOPIC, -1, &[(partition, batch)]))?;
+                let body = connection.call(&messages::produce_request(
+                    TOPIC,
+                    -1,
+                    &[(partition, batch)],
+                ))?;
                 let produced = messages::parse_produce_response(&body)?;
                 let error = produced.first().map_or(-1, |(_, (error, _))| *error);
                 ensure(error == STORAGE_ERROR, || {
@@ -129,7 +151,9 @@ impl TwoLogDirNode {
         self.load.resume_clients(&self.node()?.address);
         self.load.await_acks(RECORDS_PER_PHASE, CLIENT_DEADLINE)?;
         let threads = strace::find_thread_ids(self.node()?.process.pid(), thread)?;
-        let Some(victim) = threads.last() else { return fail(format!("no thread is named {thread}")) };
+        let Some(victim) = threads.last() else {
+            return fail(format!("no thread is named {thread}"));
+        };
         strace::inject_syscall_error(*victim, call, error, 10, trace)
     }
 
@@ -141,7 +165,10 @@ impl TwoLogDirNode {
             loop {
                 let request = messages::fetch_request(TOPIC, &[(*partition, 0)], 0, 4096);
                 let fetched = messages::parse_fetch_response(&connection.call(&request)?)?;
-                if fetched.first().is_some_and(|(_, fetched)| fetched.error == STORAGE_ERROR) {
+                if fetched
+                    .first()
+                    .is_some_and(|(_, fetched)| fetched.error == STORAGE_ERROR)
+                {
                     break;
                 }
                 ensure(now() < until, || {
@@ -173,8 +200,12 @@ impl TwoLogDirNode {
     }
 
     fn check_history(&self, failed: &[i32], when: &str) -> Result<(), TestError> {
-        let (affected, unaffected): (Vec<Event>, Vec<Event>) =
-            self.load.history().iter().cloned().partition(|event| affects_partitions(event, failed));
+        let (affected, unaffected): (Vec<Event>, Vec<Event>) = self
+            .load
+            .history()
+            .iter()
+            .cloned()
+            .partition(|event| affects_partitions(event, failed));
         check_history(&affected, when)?;
         check_history(&unaffected, when)
     }
@@ -202,14 +233,23 @@ fn load_profile() -> LoadProfile {
 }
 
 /// One log directory's disk loses power while the node is running, so every further access fails.
-pub(super) fn disk_loses_power(context: &ScenarioContext<'_>, _options: &Options) -> Result<(), TestError> {
+pub(super) fn disk_loses_power(
+    context: &ScenarioContext<'_>,
+    _options: &Options,
+) -> Result<(), TestError> {
     let volume = Volume::ext4(&context.dir, "volume", 256, "")?;
-    let mut pair =
-        TwoLogDirNode::start(context, &volume.mount_point.join("data"), &context.path(HEALTHY_DIR), load_profile())?;
+    let mut pair = TwoLogDirNode::start(
+        context,
+        &volume.mount_point.join("data"),
+        &context.path(HEALTHY_DIR),
+        load_profile(),
+    )?;
     pair.load.resume_clients(&pair.node()?.address);
     pair.load.await_acks(RECORDS_PER_PHASE, CLIENT_DEADLINE)?;
     let failed = TwoLogDirNode::partitions_in(&pair.failing_dir)?;
-    ensure(failed.len() == 2, || format!("expected two partitions in the failing log dir, got {failed:?}"))?;
+    ensure(failed.len() == 2, || {
+        format!("expected two partitions in the failing log dir, got {failed:?}")
+    })?;
     let invoked_at = pair.load.shared.next_logical_time();
     pair.load.discard_responses();
     volume.cut_power(PowerLossMode::JournalLost, &[])?;
@@ -219,7 +259,10 @@ pub(super) fn disk_loses_power(context: &ScenarioContext<'_>, _options: &Options
     pair.kill()?;
     // In the history, let the power loss last from the disk failure until now. Until the node was killed, clients could
     // still receive responses that it had sent before it noticed the failure.
-    let span = OperationInterval { invoked_at, completed_at: pair.load.shared.next_logical_time() };
+    let span = OperationInterval {
+        invoked_at,
+        completed_at: pair.load.shared.next_logical_time(),
+    };
     pair.load.record_event(Event::PowerLoss(span));
     volume.remount()?;
     pair.check_recovery(&failed)
@@ -238,8 +281,16 @@ pub(super) fn fsync_fails_on_overcommitted_disk(
     let memory = Tmpfs::new(&context.dir, "memory", TMPFS_AND_IMAGE_MIB.0)?;
     let image = memory.mount_point.join("volume.img");
     let volume = Volume::from_image(image, &context.dir, "volume", TMPFS_AND_IMAGE_MIB.1, "")?;
-    let large = LoadProfile { max_padding_bytes: 16_000, ..load_profile() };
-    let mut pair = TwoLogDirNode::start(context, &volume.mount_point.join("data"), &context.path(HEALTHY_DIR), large)?;
+    let large = LoadProfile {
+        max_padding_bytes: 16_000,
+        ..load_profile()
+    };
+    let mut pair = TwoLogDirNode::start(
+        context,
+        &volume.mount_point.join("data"),
+        &context.path(HEALTHY_DIR),
+        large,
+    )?;
     pair.load.resume_clients(&pair.node()?.address);
     pair.load.await_acks(100, CLIENT_DEADLINE)?;
     let failed = TwoLogDirNode::partitions_in(&pair.failing_dir)?;
@@ -249,17 +300,27 @@ pub(super) fn fsync_fails_on_overcommitted_disk(
     pair.check_only_one_dir_failed(&failed)?;
     pair.kill()?;
     let confirmed = pair.load.history().iter().find(|event| match event {
-        Event::Produced { span, partition, outcome: ProduceOutcome::Acked { .. }, .. } => {
-            failed.contains(partition) && span.invoked_at > failed_at
-        }
+        Event::Produced {
+            span,
+            partition,
+            outcome: ProduceOutcome::Acked { .. },
+            ..
+        } => failed.contains(partition) && span.invoked_at > failed_at,
         _ => false,
     });
-    ensure(confirmed.is_none(), || format!("acknowledged after the log dir had failed: {confirmed:?}"))?;
+    ensure(confirmed.is_none(), || {
+        format!("acknowledged after the log dir had failed: {confirmed:?}")
+    })?;
     volume.remount()?;
     let node = pair.plan.start()?;
     read_log(&mut pair.load, &node.address, NodeState::LogDirOffline)?;
-    let healthy: Vec<Event> =
-        pair.load.history().iter().filter(|event| !affects_partitions(event, &failed)).cloned().collect();
+    let healthy: Vec<Event> = pair
+        .load
+        .history()
+        .iter()
+        .filter(|event| !affects_partitions(event, &failed))
+        .cloned()
+        .collect();
     check_history(&healthy, "in the healthy dir after the restart")?;
     node.kill()
 }
@@ -273,13 +334,19 @@ fn affects_partitions(event: &Event, partitions: &[i32]) -> bool {
         | Event::LatestOffset { partition, .. }
         | Event::Rejected { partition, .. } => partitions.contains(partition),
         Event::PowerLoss(_) => true,
-        Event::Commit { .. } | Event::Committed { .. } | Event::Topic { .. } | Event::Topics { .. } => false,
+        Event::Commit { .. }
+        | Event::Committed { .. }
+        | Event::Topic { .. }
+        | Event::Topics { .. } => false,
     }
 }
 
 /// Makes one system call in one thread fail a single time. A retry would succeed, so this checks that the node takes
 /// the log directory offline instead of retrying.
-pub(super) fn syscall_fails_once(context: &ScenarioContext<'_>, _options: &Options) -> Result<(), TestError> {
+pub(super) fn syscall_fails_once(
+    context: &ScenarioContext<'_>,
+    _options: &Options,
+) -> Result<(), TestError> {
     // Each test case is a thread, a system call, an error and a partition count. With 4 partitions, the failing
     // directory has two segments to sync, and the node syncs them individually. With 12 partitions it has six, and the
     // node syncs the write-ahead file instead.
@@ -291,8 +358,9 @@ pub(super) fn syscall_fails_once(context: &ScenarioContext<'_>, _options: &Optio
         ("loop", "pwritev", "ENOSPC", 4),
     ];
     for (thread, call, error, partitions) in faults {
-        check_injected_failure(context, thread, call, error, partitions)
-            .context(format!("{call} by {thread} fails with {error}, {partitions} partitions"))?;
+        check_injected_failure(context, thread, call, error, partitions).context(format!(
+            "{call} by {thread} fails with {error}, {partitions} partitions"
+        ))?;
     }
     Ok(())
 }
@@ -308,13 +376,27 @@ fn check_injected_failure(
     // An event loop writes to both log directories, so the injected error may hit either one. Keep the metadata log in
     // a third directory, because the node exits if its metadata directory fails.
     let metadata = context.path("metadata");
-    let mut pair = TwoLogDirNode::start(context, &failing, &metadata, LoadProfile { partitions, ..load_profile() })?;
+    let mut pair = TwoLogDirNode::start(
+        context,
+        &failing,
+        &metadata,
+        LoadProfile {
+            partitions,
+            ..load_profile()
+        },
+    )?;
     let trace = context.path(&format!("{thread}-{call}-{error}.strace"));
     let tracer = pair.fail_syscall_under_load(thread, call, error, &trace)?;
     let at = strace::await_injected(&trace, CLIENT_DEADLINE)?;
     let dirs: Vec<PathBuf> = pair.plan.dirs.clone();
-    let hit = dirs.iter().find(|dir| at.contains(&dir.display().to_string()));
-    let Some(hit) = hit else { return fail(format!("the failed system call did not target a log dir: {at}")) };
+    let hit = dirs
+        .iter()
+        .find(|dir| at.contains(&dir.display().to_string()));
+    let Some(hit) = hit else {
+        return fail(format!(
+            "the failed system call did not target a log dir: {at}"
+        ));
+    };
     let failed = TwoLogDirNode::partitions_in(hit)?;
     pair.await_failure(&failed)?;
     pair.check_only_one_dir_failed(&failed)?;
@@ -322,10 +404,19 @@ fn check_injected_failure(
     // whose write failed. It may keep writing to other files in that directory until the disk sync thread learns of the
     // failure. Those writes are never synced, so they are never acknowledged.
     let after = strace::lines_after_injection(&trace)?;
-    let file = at.split_once('<').and_then(|(_, rest)| rest.split_once('>')).map_or("", |(file, _)| file);
-    let location = if thread == FAILING_DIR_SYNC_THREAD { hit.display().to_string() } else { file.to_owned() };
+    let file = at
+        .split_once('<')
+        .and_then(|(_, rest)| rest.split_once('>'))
+        .map_or("", |(file, _)| file);
+    let location = if thread == FAILING_DIR_SYNC_THREAD {
+        hit.display().to_string()
+    } else {
+        file.to_owned()
+    };
     let again = after.iter().find(|line| line.contains(&location));
-    ensure(again.is_none(), || format!("{} after {at}", again.cloned().unwrap_or_default()))?;
+    ensure(again.is_none(), || {
+        format!("{} after {at}", again.cloned().unwrap_or_default())
+    })?;
     tracer.kill()?;
     pair.kill()?;
     pair.check_recovery(&failed)?;
@@ -336,13 +427,23 @@ fn check_injected_failure(
 }
 
 /// If a partition's sync fails in the directory that also holds the metadata log, the node exits and reports why.
-pub(super) fn metadata_dir_failure_exits(context: &ScenarioContext<'_>, _options: &Options) -> Result<(), TestError> {
+pub(super) fn metadata_dir_failure_exits(
+    context: &ScenarioContext<'_>,
+    _options: &Options,
+) -> Result<(), TestError> {
     let failing = context.path("failing");
     let mut pair = TwoLogDirNode::start(context, &failing, &failing, load_profile())?;
-    let tracer =
-        pair.fail_syscall_under_load(FAILING_DIR_SYNC_THREAD, "fdatasync", "EIO", &context.path("sync.strace"))?;
+    let tracer = pair.fail_syscall_under_load(
+        FAILING_DIR_SYNC_THREAD,
+        "fdatasync",
+        "EIO",
+        &context.path("sync.strace"),
+    )?;
     let running = &pair.node()?.process;
-    running.await_line(CLIENT_DEADLINE, |line| line.starts_with("thalweg: the metadata log failed").then_some(()))?;
+    running.await_line(CLIENT_DEADLINE, |line| {
+        line.starts_with("thalweg: the metadata log failed")
+            .then_some(())
+    })?;
     running.await_exit(CLIENT_DEADLINE)?;
     tracer.kill()?;
     pair.kill()?;

@@ -17,7 +17,8 @@ use conformance::harness::ScenarioContext;
 use conformance::network::NetworkPartitionDirection;
 use conformance::process::{CLIENT_DEADLINE, ChildProcess, now, poll_until, run};
 use history_checker::{
-    AnomalyKind, ObservedTxnOutcome, Transaction, TransactionHistory, VisibleRecord, check_transactions,
+    AnomalyKind, ObservedTxnOutcome, Transaction, TransactionHistory, VisibleRecord,
+    check_transactions,
 };
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -44,8 +45,12 @@ enum FaultTarget {
     GroupCoordinator,
 }
 
-const KILL_TARGETS: [FaultTarget; 4] =
-    [FaultTarget::TransactionCoordinator, FaultTarget::Application, FaultTarget::Leader, FaultTarget::GroupCoordinator];
+const KILL_TARGETS: [FaultTarget; 4] = [
+    FaultTarget::TransactionCoordinator,
+    FaultTarget::Application,
+    FaultTarget::Leader,
+    FaultTarget::GroupCoordinator,
+];
 
 /// The faults that are injected in turn when each node has its own network namespace. In a long enough run, each kind
 /// of fault hits each of [`NETWORK_FAULT_TARGETS`].
@@ -57,22 +62,35 @@ const NETWORK_FAULTS: [NodeFault; 5] = [
     NodeFault::Kill,
 ];
 /// The nodes that [`NETWORK_FAULTS`] are injected into, in turn.
-const NETWORK_FAULT_TARGETS: [FaultTarget; 3] =
-    [FaultTarget::Leader, FaultTarget::TransactionCoordinator, FaultTarget::GroupCoordinator];
+const NETWORK_FAULT_TARGETS: [FaultTarget; 3] = [
+    FaultTarget::Leader,
+    FaultTarget::TransactionCoordinator,
+    FaultTarget::GroupCoordinator,
+];
 /// The default number of network partitions and pauses per run. It is low because a client may take a minute to time
 /// out on an unresponsive node.
 const DEFAULT_NETWORK_FAULT_COUNT: u32 = 1;
 
 /// Checks exactly-once processing (I13) while processes are killed.
-pub(super) fn survives_kills(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
+pub(super) fn survives_kills(
+    context: &ScenarioContext<'_>,
+    options: &Options,
+) -> Result<(), TestError> {
     let kills = options.kill_count.unwrap_or(DEFAULT_KILL_COUNT);
-    let faults: Vec<(FaultTarget, NodeFault)> =
-        KILL_TARGETS.into_iter().cycle().take(kills as usize).map(|victim| (victim, NodeFault::Kill)).collect();
+    let faults: Vec<(FaultTarget, NodeFault)> = KILL_TARGETS
+        .into_iter()
+        .cycle()
+        .take(kills as usize)
+        .map(|victim| (victim, NodeFault::Kill))
+        .collect();
     run_and_check(context, &faults, NodeIsolation::Process, options.seed)
 }
 
 /// Checks exactly-once processing (I13) under network partitions and pauses.
-pub(super) fn survives_network_partitions(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
+pub(super) fn survives_network_partitions(
+    context: &ScenarioContext<'_>,
+    options: &Options,
+) -> Result<(), TestError> {
     let count = options.kill_count.unwrap_or(DEFAULT_NETWORK_FAULT_COUNT);
     let faults: Vec<(FaultTarget, NodeFault)> = NETWORK_FAULT_TARGETS
         .into_iter()
@@ -80,11 +98,19 @@ pub(super) fn survives_network_partitions(context: &ScenarioContext<'_>, options
         .zip(NETWORK_FAULTS.into_iter().cycle())
         .take(count as usize)
         .collect();
-    run_and_check(context, &faults, NodeIsolation::NetworkNamespace, options.seed)
+    run_and_check(
+        context,
+        &faults,
+        NodeIsolation::NetworkNamespace,
+        options.seed,
+    )
 }
 
 /// Checks that committed records are durable on enough replicas to survive power losses (I2).
-pub(super) fn survives_power_losses(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
+pub(super) fn survives_power_losses(
+    context: &ScenarioContext<'_>,
+    options: &Options,
+) -> Result<(), TestError> {
     let faults: Vec<(FaultTarget, NodeFault)> = NETWORK_FAULT_TARGETS
         .into_iter()
         .cycle()
@@ -101,15 +127,27 @@ fn run_and_check(
     seed: u64,
 ) -> Result<(), TestError> {
     let (stats, history) = run_with_faults(context, "once", faults, isolation, seed, false)?;
-    let anomalies: Vec<String> = check_transactions(&history).anomalies.iter().map(ToString::to_string).collect();
+    let anomalies: Vec<String> = check_transactions(&history)
+        .anomalies
+        .iter()
+        .map(ToString::to_string)
+        .collect();
     ensure(anomalies.is_empty(), || anomalies.join("; "))?;
-    context.report_measurement(&format!("{stats}; {} transactions checked; seed {seed}", history.transactions.len()));
+    context.report_measurement(&format!(
+        "{stats}; {} transactions checked; seed {seed}",
+        history.transactions.len()
+    ));
     Ok(())
 }
 
 fn expect_anomaly(history: &TransactionHistory, kind: AnomalyKind) -> Result<(), TestError> {
     let result = check_transactions(history);
-    ensure(result.has_anomaly(kind), || format!("the checker reports {:?} instead of {kind:?}", result.anomalies))
+    ensure(result.has_anomaly(kind), || {
+        format!(
+            "the checker reports {:?} instead of {kind:?}",
+            result.anomalies
+        )
+    })
 }
 
 /// Checks that the history checker detects violations of exactly-once processing. If the application commits its
@@ -128,13 +166,19 @@ pub(super) fn detects_non_transactional_commits(
         false,
     )?;
     expect_anomaly(&history, AnomalyKind::Duplicate)?;
-    history.output_records.get_mut("accounts-0").and_then(Vec::pop);
+    history
+        .output_records
+        .get_mut("accounts-0")
+        .and_then(Vec::pop);
     expect_anomaly(&history, AnomalyKind::PartialTransaction)
 }
 
 /// Checks that the history checker detects reads of aborted records. To cause such reads, the consumer ignores the list
 /// of aborted transactions in Fetch responses.
-pub(super) fn detects_aborted_reads(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
+pub(super) fn detects_aborted_reads(
+    context: &ScenarioContext<'_>,
+    options: &Options,
+) -> Result<(), TestError> {
     let (_, history) = run_with_faults(
         context,
         "once",
@@ -159,30 +203,46 @@ fn run_with_faults(
     let mut play = ExactlyOnceRun::start(context, offsets, isolation)?;
     let (mut rng, mut sent, mut longest) = (Rng::new(seed), 0, (Duration::ZERO, String::new()));
     for (victim, fault) in faults {
-        let node = play.find_target_node(*victim).context(format!("{victim:?}"))?;
-        play.run_subcommand(&["fill", &sent.to_string(), &(sent + RECORDS_PER_KILL).to_string()])?;
+        let node = play
+            .find_target_node(*victim)
+            .context(format!("{victim:?}"))?;
+        play.run_subcommand(&[
+            "fill",
+            &sent.to_string(),
+            &(sent + RECORDS_PER_KILL).to_string(),
+        ])?;
         play.await_written(sent + 1 + rng.below(RECORDS_PER_KILL - 1))?;
         let injected_at = now();
-        play.inject_fault(node, *fault).context(format!("{victim:?}, {fault:?}"))?;
+        play.inject_fault(node, *fault)
+            .context(format!("{victim:?}, {fault:?}"))?;
         if matches!(fault, NodeFault::ClusterPowerLoss(_)) {
             play.cluster.recover_all().context("after an outage")?;
         }
-        play.await_written(sent + RECORDS_PER_KILL).context(format!("after {victim:?}, {fault:?}"))?;
+        play.await_written(sent + RECORDS_PER_KILL)
+            .context(format!("after {victim:?}, {fault:?}"))?;
         longest = longest.max((now() - injected_at, format!("{victim:?}, {fault:?}")));
         sent += RECORDS_PER_KILL;
     }
     play.cluster.recover_all()?;
     let history = play.finish_and_read_history(sent, ignores_aborts)?;
-    let partitions = (0..PARTITION_COUNT).flat_map(|index| [("in", index), ("out", index)]).chain([("accounts", 0)]);
-    let equal: usize =
-        partitions.map(|(topic, index)| play.cluster.await_equal_logs(topic, index)).sum::<Result<_, _>>()?;
+    let partitions = (0..PARTITION_COUNT)
+        .flat_map(|index| [("in", index), ("out", index)])
+        .chain([("accounts", 0)]);
+    let equal: usize = partitions
+        .map(|(topic, index)| play.cluster.await_equal_logs(topic, index))
+        .sum::<Result<_, _>>()?;
     let stats = format!(
         "{} faults, {sent} records written exactly once; {equal} bytes identical on all replicas; {} committed reads \
          of the accounts, none with money missing; {} records in aborted transactions; the application exited {} \
          times; {} s, slowest round {} ms, after {}",
         faults.len(),
         play.balance_checks,
-        play.accounts_reader.aborted + play.output_readers.iter().map(|reader| reader.aborted).sum::<usize>(),
+        play.accounts_reader.aborted
+            + play
+                .output_readers
+                .iter()
+                .map(|reader| reader.aborted)
+                .sum::<usize>(),
         play.exit_count,
         (now() - started).as_secs(),
         longest.0.as_millis(),
@@ -255,27 +315,45 @@ impl<'a> ExactlyOnceRun<'a> {
             self.poll()?;
             Ok((self.output_count() >= count).then_some(()))
         });
-        until_then.context(format!("{} of {count} records were written", self.output_count()))
+        until_then.context(format!(
+            "{} of {count} records were written",
+            self.output_count()
+        ))
     }
 
     fn output_count(&self) -> u64 {
-        self.output_readers.iter().map(|reader| reader.values.len() as u64).sum()
+        self.output_readers
+            .iter()
+            .map(|reader| reader.values.len() as u64)
+            .sum()
     }
 
     /// Reads new records, checks the account total, and restarts the application if it is not running.
     fn poll(&mut self) -> Result<(), TestError> {
-        if self.application.as_ref().is_some_and(ChildProcess::has_exited) {
+        if self
+            .application
+            .as_ref()
+            .is_some_and(ChildProcess::has_exited)
+        {
             self.exit_count += 1;
             self.exits_since_last_write += 1;
-            let output = self.application.take().map(|ended| ended.output_text()).unwrap_or_default();
-            ensure(self.exits_since_last_write <= MAX_EXITS_WITHOUT_PROGRESS, || {
-                format!("the application keeps exiting without progress: {output}")
-            })?;
+            let output = self
+                .application
+                .take()
+                .map(|ended| ended.output_text())
+                .unwrap_or_default();
+            ensure(
+                self.exits_since_last_write <= MAX_EXITS_WITHOUT_PROGRESS,
+                || format!("the application keeps exiting without progress: {output}"),
+            )?;
         }
         if self.application.is_none() {
             let log = self.ctx.path("application.log");
             let mut command = self.build_command(&["move", self.offsets]);
-            self.application = Some(ChildProcess::start(command.arg(self.ctx.path("transactions")), &log)?);
+            self.application = Some(ChildProcess::start(
+                command.arg(self.ctx.path("transactions")),
+                &log,
+            )?);
         }
         let written = self.output_count();
         for reader in &mut self.output_readers {
@@ -287,10 +365,14 @@ impl<'a> ExactlyOnceRun<'a> {
         if self.accounts_reader.read(&self.cluster)? {
             self.balance_checks += 1;
             self.uncredited_amount += uncredited_amount(
-                &self.accounts_reader.values[std::mem::replace(&mut self.counted, self.accounts_reader.values.len())..],
+                &self.accounts_reader.values
+                    [std::mem::replace(&mut self.counted, self.accounts_reader.values.len())..],
             )?;
             ensure(self.uncredited_amount == 0, || {
-                format!("an amount of {} is missing from the accounts", self.uncredited_amount)
+                format!(
+                    "an amount of {} is missing from the accounts",
+                    self.uncredited_amount
+                )
             })?;
         }
         Ok(())
@@ -303,7 +385,9 @@ impl<'a> ExactlyOnceRun<'a> {
         let coordinator = match victim {
             FaultTarget::Application => return Ok(None),
             FaultTarget::Leader => None,
-            FaultTarget::TransactionCoordinator => Some(messages::find_transaction_coordinator(APPLICATION_ID)),
+            FaultTarget::TransactionCoordinator => {
+                Some(messages::find_transaction_coordinator(APPLICATION_ID))
+            }
             FaultTarget::GroupCoordinator => Some(messages::find_coordinator(APPLICATION_ID)),
         };
         self.cluster.recover_all()?;
@@ -315,39 +399,69 @@ impl<'a> ExactlyOnceRun<'a> {
 
     /// Injects a fault into a node, or kills the application.
     fn inject_fault(&mut self, node: Option<i32>, fault: NodeFault) -> Result<(), TestError> {
-        let Some(node) = node else { return self.application.take().map_or(Ok(()), ChildProcess::kill) };
-        self.output_readers.iter_mut().chain([&mut self.accounts_reader]).for_each(ReadCommittedConsumer::disconnect);
+        let Some(node) = node else {
+            return self.application.take().map_or(Ok(()), ChildProcess::kill);
+        };
+        self.output_readers
+            .iter_mut()
+            .chain([&mut self.accounts_reader])
+            .for_each(ReadCommittedConsumer::disconnect);
         self.cluster.inject_fault(node, fault)
     }
 
     /// Stops the application, rereads everything, and returns the history.
-    fn finish_and_read_history(&mut self, sent: u64, ignores_aborts: bool) -> Result<TransactionHistory, TestError> {
+    fn finish_and_read_history(
+        &mut self,
+        sent: u64,
+        ignores_aborts: bool,
+    ) -> Result<TransactionHistory, TestError> {
         if let Some(application) = self.application.take() {
             let status = application.terminate(CLIENT_DEADLINE)?;
-            ensure(status.success(), || format!("the application exited with {status} after SIGTERM"))?;
+            ensure(status.success(), || {
+                format!("the application exited with {status} after SIGTERM")
+            })?;
         }
         let log = std::fs::read_to_string(self.ctx.path("transactions"))
             .context("reading the application's transaction log")?;
-        let mut history =
-            TransactionHistory { transactions: parse_transaction_log(&log), ..TransactionHistory::default() };
+        let mut history = TransactionHistory {
+            transactions: parse_transaction_log(&log),
+            ..TransactionHistory::default()
+        };
         for (partition, mut input) in partition_readers("in").into_iter().enumerate() {
             input.read_all(&self.cluster, 0)?;
-            history.expected_input_values.insert(format!("out-{partition}"), input.values);
+            history
+                .expected_input_values
+                .insert(format!("out-{partition}"), input.values);
         }
         let count: usize = history.expected_input_values.values().map(Vec::len).sum();
-        ensure(count as u64 == sent, || format!("the input has {count} records, but {sent} were sent"))?;
-        let outputs = (0..).zip(&self.output_readers).map(|(partition, seen)| ("out", partition, seen));
+        ensure(count as u64 == sent, || {
+            format!("the input has {count} records, but {sent} were sent")
+        })?;
+        let outputs = (0..)
+            .zip(&self.output_readers)
+            .map(|(partition, seen)| ("out", partition, seen));
         for (topic, partition, seen) in outputs.chain([("accounts", 0, &self.accounts_reader)]) {
             let mut reader = ReadCommittedConsumer::new(topic, partition);
             reader.ignores_aborts = ignores_aborts;
             // For each input record, the application writes two account changes: a debit and a credit.
-            reader.read_all(&self.cluster, if topic == "out" { seen.keys.len() } else { 2 * count })?;
-            let is_stable =
-                ignores_aborts || reader.keys.starts_with(&seen.keys) && reader.values.starts_with(&seen.values);
-            ensure(is_stable, || format!("records of {topic}-{partition} changed after they were read as committed"))?;
+            reader.read_all(
+                &self.cluster,
+                if topic == "out" {
+                    seen.keys.len()
+                } else {
+                    2 * count
+                },
+            )?;
+            let is_stable = ignores_aborts
+                || reader.keys.starts_with(&seen.keys) && reader.values.starts_with(&seen.values);
+            ensure(is_stable, || {
+                format!("records of {topic}-{partition} changed after they were read as committed")
+            })?;
             let visible = reader.keys.into_iter().zip(reader.values);
             let visible = visible.map(|(transaction, value)| VisibleRecord { transaction, value });
-            history.output_records.insert(format!("{topic}-{partition}"), visible.collect());
+            history
+                .output_records
+                .insert(format!("{topic}-{partition}"), visible.collect());
         }
         Ok(history)
     }
@@ -357,7 +471,10 @@ impl<'a> ExactlyOnceRun<'a> {
 fn parse_transaction_log(log: &str) -> BTreeMap<String, Transaction> {
     let mut all = BTreeMap::new();
     for (id, word) in log.lines().filter_map(|line| line.split_once(' ')) {
-        let transaction = Transaction { records: word.parse().unwrap_or(0), outcome: ObservedTxnOutcome::Unknown };
+        let transaction = Transaction {
+            records: word.parse().unwrap_or(0),
+            outcome: ObservedTxnOutcome::Unknown,
+        };
         all.entry(id.to_owned()).or_insert(transaction).outcome = match word {
             "committed" => ObservedTxnOutcome::Committed,
             "aborted" => ObservedTxnOutcome::Aborted,
@@ -368,15 +485,24 @@ fn parse_transaction_log(log: &str) -> BTreeMap<String, Transaction> {
 }
 
 fn partition_readers(topic: &'static str) -> Vec<ReadCommittedConsumer> {
-    (0..PARTITION_COUNT).map(|partition| ReadCommittedConsumer::new(topic, partition)).collect()
+    (0..PARTITION_COUNT)
+        .map(|partition| ReadCommittedConsumer::new(topic, partition))
+        .collect()
 }
 
 /// Returns the amount of money missing after these changes, each of the form `ACCOUNT AMOUNT`.
 fn uncredited_amount(changes: &[String]) -> Result<i64, TestError> {
-    let amount = |change: &String| change.split_once(' ').and_then(|(_, amount)| amount.parse::<i64>().ok());
+    let amount = |change: &String| {
+        change
+            .split_once(' ')
+            .and_then(|(_, amount)| amount.parse::<i64>().ok())
+    };
     let amounts: Option<Vec<i64>> = changes.iter().map(amount).collect();
-    let amounts = amounts
-        .ok_or_else(|| TestError::Failed("the accounts topic has a record that is not an account change".to_owned()))?;
+    let amounts = amounts.ok_or_else(|| {
+        TestError::Failed(
+            "the accounts topic has a record that is not an account change".to_owned(),
+        )
+    })?;
     Ok(-amounts.iter().sum::<i64>())
 }
 
@@ -390,8 +516,14 @@ mod tests {
 
     #[test]
     fn missing_amount_is_nonzero_when_transfer_is_only_half_visible() {
-        assert_eq!(uncredited_amount(&to_strings(&["1 -20", "2 20", "3 -5"])).expect("changes"), 5);
-        assert_eq!(uncredited_amount(&to_strings(&["1 -20", "2 20"])).expect("changes"), 0);
+        assert_eq!(
+            uncredited_amount(&to_strings(&["1 -20", "2 20", "3 -5"])).expect("changes"),
+            5
+        );
+        assert_eq!(
+            uncredited_amount(&to_strings(&["1 -20", "2 20"])).expect("changes"),
+            0
+        );
         assert!(uncredited_amount(&to_strings(&["twenty"])).is_err());
     }
 }

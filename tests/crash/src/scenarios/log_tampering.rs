@@ -28,7 +28,12 @@ struct TamperCase {
 }
 
 const CASES: &[TamperCase] = &[
-    TamperCase { name: "nothing", change: |_| {}, resends_last_batch: true, expected_anomalies: &[] },
+    TamperCase {
+        name: "nothing",
+        change: |_| {},
+        resends_last_batch: true,
+        expected_anomalies: &[],
+    },
     TamperCase {
         name: "the last batch is missing",
         change: remove_last,
@@ -69,7 +74,10 @@ const CASES: &[TamperCase] = &[
 
 /// Runs each test case on a separate log: kills the node, edits the log's files, restarts the node, and checks that the
 /// edit is detected.
-pub(super) fn tampering_is_detected(context: &ScenarioContext<'_>, _options: &Options) -> Result<(), TestError> {
+pub(super) fn tampering_is_detected(
+    context: &ScenarioContext<'_>,
+    _options: &Options,
+) -> Result<(), TestError> {
     for (number, tampering) in CASES.iter().enumerate() {
         run_case(&context.path(&number.to_string()), tampering).context(tampering.name)?;
     }
@@ -86,8 +94,13 @@ fn run_case(dir: &Path, tampering: &TamperCase) -> Result<(), TestError> {
     node.kill()?;
     let log = data.join(format!("{TOPIC}-0/00000000000000000000.log"));
     let bytes = std::fs::read(&log).context(log.display())?;
-    let mut batches: Vec<Vec<u8>> = split_batches(&bytes).into_iter().map(<[u8]>::to_vec).collect();
-    ensure(batches.len() as u64 == BATCH_COUNT, || format!("{} batches in the log", batches.len()))?;
+    let mut batches: Vec<Vec<u8>> = split_batches(&bytes)
+        .into_iter()
+        .map(<[u8]>::to_vec)
+        .collect();
+    ensure(batches.len() as u64 == BATCH_COUNT, || {
+        format!("{} batches in the log", batches.len())
+    })?;
     (tampering.change)(&mut batches);
     std::fs::write(&log, batches.concat()).context(log.display())?;
     let node = plan.start()?;
@@ -100,10 +113,15 @@ fn run_case(dir: &Path, tampering: &TamperCase) -> Result<(), TestError> {
     session.read_logs(&node)?;
     let result = check_single_node_history(session.load.history());
     for kind in tampering.expected_anomalies {
-        ensure(result.has_anomaly(*kind), || format!("expected {kind:?}, but found {:?}", result.anomalies))?;
+        ensure(result.has_anomaly(*kind), || {
+            format!("expected {kind:?}, but found {:?}", result.anomalies)
+        })?;
     }
     if tampering.expected_anomalies.is_empty() && !result.anomalies.is_empty() {
-        return fail(format!("anomalies in an unmodified log: {:?}", result.anomalies));
+        return fail(format!(
+            "anomalies in an unmodified log: {:?}",
+            result.anomalies
+        ));
     }
     node.kill()
 }
@@ -122,11 +140,15 @@ fn set_base_offset(batch: &mut [u8], offset: i64) {
 }
 
 fn record_count(batch: &[u8]) -> i64 {
-    i64::from(u32::from_be_bytes([batch[57], batch[58], batch[59], batch[60]]))
+    i64::from(u32::from_be_bytes([
+        batch[57], batch[58], batch[59], batch[60],
+    ]))
 }
 
 fn duplicate_last(batches: &mut Vec<Vec<u8>>) {
-    let Some(mut last) = batches.last().cloned() else { return };
+    let Some(mut last) = batches.last().cloned() else {
+        return;
+    };
     let end = base_offset(&last) + record_count(&last);
     set_base_offset(&mut last, end);
     batches.push(last);
@@ -142,7 +164,9 @@ fn swap_batches(batches: &mut [Vec<u8>]) {
 }
 
 fn corrupt_last(batches: &mut [Vec<u8>]) {
-    let Some(last) = batches.last_mut() else { return };
+    let Some(last) = batches.last_mut() else {
+        return;
+    };
     let at = last.len() - 3;
     last[at] ^= 1;
     write_crc(last);

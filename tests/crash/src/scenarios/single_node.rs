@@ -28,28 +28,47 @@ fn run_fault_series(
         partitions_per_request: options.partitions_per_request(),
         ..LoadProfile::default()
     };
-    let storm =
-        FaultSeries { dir: &context.dir, kind, fault_count, seed: options.seed, cast, wrapper_command: Vec::new() };
+    let storm = FaultSeries {
+        dir: &context.dir,
+        kind,
+        fault_count,
+        seed: options.seed,
+        cast,
+        wrapper_command: Vec::new(),
+    };
     let stats = storm.run()?;
     context.report_measurement(&format!("{}; seed {}", stats.summary(), options.seed));
     Ok(stats)
 }
 
 fn ensure_no_anomalies(stats: &FaultStats) -> Result<(), TestError> {
-    ensure(stats.anomalies.is_empty(), || stats.anomalies.join("\n    "))
+    ensure(stats.anomalies.is_empty(), || {
+        stats.anomalies.join("\n    ")
+    })
 }
 
 /// Tests power losses on ext4, simulated with `EXT4_IOC_SHUTDOWN`. The power losses vary in three ways: whether the
 /// node is suspended first, whether the current journal transaction survives, and whether some unsynced data is written
 /// back to disk.
-pub(super) fn survives_power_losses(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
+pub(super) fn survives_power_losses(
+    context: &ScenarioContext<'_>,
+    options: &Options,
+) -> Result<(), TestError> {
     native_helpers::power_loss_binary()?;
-    ensure_no_anomalies(&run_fault_series(context, options, FaultKind::PowerLosses, options.power_loss_count)?)
+    ensure_no_anomalies(&run_fault_series(
+        context,
+        options,
+        FaultKind::PowerLosses,
+        options.power_loss_count,
+    )?)
 }
 
 /// Kills the node with SIGKILL while many requests are in flight. The page cache survives, so records acknowledged with
 /// acks=1 must survive too.
-pub(super) fn survives_kills(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
+pub(super) fn survives_kills(
+    context: &ScenarioContext<'_>,
+    options: &Options,
+) -> Result<(), TestError> {
     ensure_no_anomalies(&run_fault_series(
         context,
         options,
@@ -60,10 +79,17 @@ pub(super) fn survives_kills(context: &ScenarioContext<'_>, options: &Options) -
 
 /// Injects power losses into a node whose syncs are turned into no-ops. The history checker must find lost records. If
 /// it finds none, the simulated power losses have no effect and the other tests prove nothing.
-pub(super) fn detects_missing_syncs(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
+pub(super) fn detects_missing_syncs(
+    context: &ScenarioContext<'_>,
+    options: &Options,
+) -> Result<(), TestError> {
     native_helpers::power_loss_binary()?;
     let wrapper_command = vec![native_helpers::no_sync_wrapper()?];
-    let cast = LoadProfile { topics: false, groups: 0, ..LoadProfile::default() };
+    let cast = LoadProfile {
+        topics: false,
+        groups: 0,
+        ..LoadProfile::default()
+    };
     let mut summaries = Vec::new();
     for seed in (0..MAX_ATTEMPTS_WITHOUT_FSYNC).map(|n| options.seed + n) {
         let wrapper_command = wrapper_command.clone();
@@ -90,5 +116,8 @@ pub(super) fn detects_missing_syncs(context: &ScenarioContext<'_>, options: &Opt
             Err(skipped) => return Err(skipped),
         }
     }
-    fail(format!("the checker found no lost records after power losses without syncs: {}", summaries.join("; ")))
+    fail(format!(
+        "the checker found no lost records after power losses without syncs: {}",
+        summaries.join("; ")
+    ))
 }

@@ -62,8 +62,13 @@ impl Journal {
                 let (Ok(partition), Ok(offset)) = (partition.parse(), offset.parse()) else {
                     return fail(format!("malformed journal line `{line}`"));
                 };
-                let first = self.reads.entry((partition, offset)).or_insert_with(|| id.to_owned());
-                ensure(first == id, || format!("offset {offset} of events-{partition} changed from {first} to {id}"))?;
+                let first = self
+                    .reads
+                    .entry((partition, offset))
+                    .or_insert_with(|| id.to_owned());
+                ensure(first == id, || {
+                    format!("offset {offset} of events-{partition} changed from {first} to {id}")
+                })?;
             }
             ["error", ..] => self.errors += 1,
             ["stopped", _] => self.stopped_writers += 1,
@@ -91,7 +96,11 @@ impl Client {
         let mut python = Command::new(external_tools::python_with_clients()?);
         python.arg(external_tools::manifests_dir().join("python_soak.py"));
         let jars = external_tools::kafka_jars()?;
-        let mut java = java_command(&jars, Some(&external_tools::java_peer(&jars)?), FAST_STARTUP_FLAGS);
+        let mut java = java_command(
+            &jars,
+            Some(&external_tools::java_peer(&jars)?),
+            FAST_STARTUP_FLAGS,
+        );
         java.args(["-Xmx256m", "Soak"]);
         let go = Command::new(external_tools::go_binary("soak")?);
         let start = |(name, mut command): (&'static str, Command)| {
@@ -99,15 +108,28 @@ impl Client {
             let journal_file = BufReader::new(File::create_new(&path).context(path.display())?);
             command.arg(bootstrap_servers).arg(name).arg(dir);
             let process = ChildProcess::start(&mut command, &dir.join(format!("{name}.log")))?;
-            Ok(Client { name, journal: Journal::default(), process, journal_file, partial_line: String::new() })
+            Ok(Client {
+                name,
+                journal: Journal::default(),
+                process,
+                journal_file,
+                partial_line: String::new(),
+            })
         };
-        [("librdkafka", python), ("franz-go", go), ("java", java)].into_iter().map(start).collect()
+        [("librdkafka", python), ("franz-go", go), ("java", java)]
+            .into_iter()
+            .map(start)
+            .collect()
     }
 
     /// Reads the new lines of the journal. Fails if the process has exited.
     pub fn poll(&mut self) -> Result<(), TestError> {
         ensure(!self.process.has_exited(), || {
-            format!("the {} client exited: {}", self.name, last_lines(&self.process.output_text()))
+            format!(
+                "the {} client exited: {}",
+                self.name,
+                last_lines(&self.process.output_text())
+            )
         })?;
         while self.journal_file.read_line(&mut self.partial_line)? > 0 {
             if let Some(line) = self.partial_line.strip_suffix('\n') {

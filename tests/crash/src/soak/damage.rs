@@ -24,11 +24,22 @@ impl Damage {
         let dir = random_replica_dir(log_dir, topics, rng)?;
         let damaged = match self {
             Damage::MissingDirectory => std::fs::remove_dir_all(&dir),
-            Damage::ZeroedCheckpoint => std::fs::write(dir.join("leader-epoch-checkpoint"), [0; 20]),
+            Damage::ZeroedCheckpoint => {
+                std::fs::write(dir.join("leader-epoch-checkpoint"), [0; 20])
+            }
             Damage::TruncatedTail => {
-                let with_size = |path| std::fs::metadata(&path).ok().map(|metadata| (path, metadata.len()));
-                let last = segment_paths(&dir)?.into_iter().filter_map(with_size).rfind(|(_, size)| *size > 0);
-                last.map_or(Ok(()), |(path, size)| File::options().write(true).open(path)?.set_len(size / 2))
+                let with_size = |path| {
+                    std::fs::metadata(&path)
+                        .ok()
+                        .map(|metadata| (path, metadata.len()))
+                };
+                let last = segment_paths(&dir)?
+                    .into_iter()
+                    .filter_map(with_size)
+                    .rfind(|(_, size)| *size > 0);
+                last.map_or(Ok(()), |(path, size)| {
+                    File::options().write(true).open(path)?.set_len(size / 2)
+                })
             }
         };
         damaged.context(dir.display())
@@ -50,10 +61,14 @@ impl BitRot {
         let mut position = rng.below(original.len() as u64 / 2 + 1);
         original.truncate(usize::try_from(position + 1).unwrap_or(usize::MAX));
         for path in segment_paths(&dir)? {
-            let file = File::options().write(true).open(&path).context(path.display())?;
+            let file = File::options()
+                .write(true)
+                .open(&path)
+                .context(path.display())?;
             let size = file.metadata()?.len();
             if let Some(byte) = original.last().filter(|_| position < size) {
-                file.write_all_at(&[byte ^ (1 << rng.below(8))], position).context(path.display())?;
+                file.write_all_at(&[byte ^ (1 << rng.below(8))], position)
+                    .context(path.display())?;
                 return Ok(BitRot { dir, original });
             }
             position -= size;
@@ -67,14 +82,31 @@ impl BitRot {
     }
 }
 
-fn random_replica_dir(log_dir: &Path, topics: &[&str], rng: &mut Rng) -> Result<PathBuf, TestError> {
+fn random_replica_dir(
+    log_dir: &Path,
+    topics: &[&str],
+    rng: &mut Rng,
+) -> Result<PathBuf, TestError> {
     let is_replica = |name: &String| {
-        name.rsplit_once('-').is_some_and(|(topic, index)| topics.contains(&topic) && index.parse::<u32>().is_ok())
+        name.rsplit_once('-')
+            .is_some_and(|(topic, index)| topics.contains(&topic) && index.parse::<u32>().is_ok())
     };
-    let entries = std::fs::read_dir(log_dir).context(log_dir.display())?.flatten();
-    let mut names: Vec<String> = entries.filter_map(|entry| entry.file_name().into_string().ok()).collect();
+    let entries = std::fs::read_dir(log_dir)
+        .context(log_dir.display())?
+        .flatten();
+    let mut names: Vec<String> = entries
+        .filter_map(|entry| entry.file_name().into_string().ok())
+        .collect();
     names.retain(is_replica);
     names.sort();
     let chosen = rng.choose(&names).map(|name| log_dir.join(name));
-    chosen.map_or_else(|| fail(format!("{} has no replica of {topics:?}", log_dir.display())), Ok)
+    chosen.map_or_else(
+        || {
+            fail(format!(
+                "{} has no replica of {topics:?}",
+                log_dir.display()
+            ))
+        },
+        Ok,
+    )
 }

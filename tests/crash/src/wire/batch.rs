@@ -28,7 +28,11 @@ pub struct ProducerFields {
 }
 
 /// A producer without idempotence.
-pub const NON_IDEMPOTENT: ProducerFields = ProducerFields { id: -1, epoch: -1, sequence: -1 };
+pub const NON_IDEMPOTENT: ProducerFields = ProducerFields {
+    id: -1,
+    epoch: -1,
+    sequence: -1,
+};
 
 /// Encodes a record value: its producer, partition and counter, followed by up to `extra_max` padding bytes derived
 /// from them.
@@ -37,11 +41,20 @@ pub fn value_bytes(value: RecordValueId, partition: i32, extra_max: u64) -> Vec<
     bytes.extend_from_slice(&value.producer.to_be_bytes());
     bytes.extend_from_slice(&partition.to_be_bytes());
     bytes.extend_from_slice(&value.send_index.to_be_bytes());
-    let mut state =
-        splitmix64(u64::from(value.producer) << 32 ^ u64::from(partition.unsigned_abs()) ^ value.send_index << 8);
-    let extra = if extra_max == 0 { 0 } else { state % (extra_max + 1) };
+    let mut state = splitmix64(
+        u64::from(value.producer) << 32
+            ^ u64::from(partition.unsigned_abs())
+            ^ value.send_index << 8,
+    );
+    let extra = if extra_max == 0 {
+        0
+    } else {
+        state % (extra_max + 1)
+    };
     for _ in 0..extra {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        state = state
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1);
         bytes.push(state.to_be_bytes()[0]);
     }
     bytes
@@ -55,11 +68,23 @@ fn splitmix64(mut x: u64) -> u64 {
 
 /// Decodes a value. The producer is `UNKNOWN_PRODUCER` if the bytes are corrupt or not from this harness.
 fn decode_value(bytes: &[u8], partition: i32, extra_max: u64) -> RecordValueId {
-    let foreign = RecordValueId { producer: UNKNOWN_PRODUCER, send_index: 0 };
-    let Some(head) = bytes.get(..VALUE_ID_BYTES) else { return foreign };
+    let foreign = RecordValueId {
+        producer: UNKNOWN_PRODUCER,
+        send_index: 0,
+    };
+    let Some(head) = bytes.get(..VALUE_ID_BYTES) else {
+        return foreign;
+    };
     let word = |at: usize| u32::from_be_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]);
-    let value = RecordValueId { producer: word(0), send_index: u64::from(word(8)) << 32 | u64::from(word(12)) };
-    if value_bytes(value, partition, extra_max) == bytes { value } else { foreign }
+    let value = RecordValueId {
+        producer: word(0),
+        send_index: u64::from(word(8)) << 32 | u64::from(word(12)),
+    };
+    if value_bytes(value, partition, extra_max) == bytes {
+        value
+    } else {
+        foreign
+    }
 }
 
 /// Builds a batch of `count` records, starting with the value `first`.
@@ -72,7 +97,10 @@ pub fn build_record_batch(
 ) -> Vec<u8> {
     let mut records = Vec::new();
     for n in 0..count {
-        let value = RecordValueId { send_index: first.send_index + n, ..first };
+        let value = RecordValueId {
+            send_index: first.send_index + n,
+            ..first
+        };
         let value = value_bytes(value, partition, extra_max);
         let mut body = vec![0];
         put_varint(&mut body, 0);
@@ -117,7 +145,9 @@ pub fn split_batches(bytes: &[u8]) -> Vec<&[u8]> {
     let mut rest = bytes;
     while rest.len() > BATCH_HEADER_BYTES {
         let len = 12 + u32::from_be_bytes([rest[8], rest[9], rest[10], rest[11]]) as usize;
-        let Some((batch, after)) = rest.split_at_checked(len.max(BATCH_HEADER_BYTES)) else { break };
+        let Some((batch, after)) = rest.split_at_checked(len.max(BATCH_HEADER_BYTES)) else {
+            break;
+        };
         batches.push(batch);
         rest = after;
     }
@@ -133,16 +163,31 @@ pub fn base_offset(batch: &[u8]) -> i64 {
 
 /// Returns the last offset of a batch, even if compaction has removed the record at that offset.
 pub fn last_offset(batch: &[u8]) -> i64 {
-    base_offset(batch) + i64::from(i32::from_be_bytes([batch[23], batch[24], batch[25], batch[26]]))
+    base_offset(batch)
+        + i64::from(i32::from_be_bytes([
+            batch[23], batch[24], batch[25], batch[26],
+        ]))
 }
 
 /// Reads the records at or after offset `from` in all complete batches, and merges consecutive records from one
 /// producer into a [`RecordRun`]. Fails on an invalid CRC.
-pub fn read_record_runs(bytes: &[u8], from: i64, partition: i32, extra_max: u64) -> Result<Vec<RecordRun>, TestError> {
+pub fn read_record_runs(
+    bytes: &[u8],
+    from: i64,
+    partition: i32,
+    extra_max: u64,
+) -> Result<Vec<RecordRun>, TestError> {
     let mut runs: Vec<RecordRun> = Vec::new();
     for batch in split_batches(bytes) {
-        for record in parse_records(batch)?.iter().filter(|record| record.offset >= from) {
-            append_to_runs(&mut runs, record.offset, decode_value(record.value, partition, extra_max));
+        for record in parse_records(batch)?
+            .iter()
+            .filter(|record| record.offset >= from)
+        {
+            append_to_runs(
+                &mut runs,
+                record.offset,
+                decode_value(record.value, partition, extra_max),
+            );
         }
     }
     Ok(runs)
@@ -162,11 +207,18 @@ pub struct Record<'a> {
 /// Parses the records of one complete batch. Fails on an invalid CRC.
 pub fn parse_records(batch: &[u8]) -> Result<Vec<Record<'_>>, TestError> {
     let base = base_offset(batch);
-    let crc = u32::from_be_bytes([batch[CRC_POS], batch[CRC_POS + 1], batch[CRC_POS + 2], batch[CRC_POS + 3]]);
+    let crc = u32::from_be_bytes([
+        batch[CRC_POS],
+        batch[CRC_POS + 1],
+        batch[CRC_POS + 2],
+        batch[CRC_POS + 3],
+    ]);
     ensure(crc == crc32c::crc32c(&batch[CRC_DATA_START..]), || {
         format!("the batch at offset {base} has a wrong checksum")
     })?;
-    ensure(batch[22] & 7 == 0, || format!("the batch at offset {base} is compressed"))?;
+    ensure(batch[22] & 7 == 0, || {
+        format!("the batch at offset {base} is compressed")
+    })?;
     let count = u32::from_be_bytes([batch[57], batch[58], batch[59], batch[60]]);
     let mut rest = &batch[BATCH_HEADER_BYTES..];
     (0..count).map(|_| read_record(&mut rest, base)).collect()
@@ -181,14 +233,20 @@ pub fn append_to_runs(runs: &mut Vec<RecordRun>, offset: i64, value: RecordValue
     {
         last.count += 1;
     } else {
-        runs.push(RecordRun { offset, first_value: value, count: 1 });
+        runs.push(RecordRun {
+            offset,
+            first_value: value,
+            count: 1,
+        });
     }
 }
 
 fn read_record<'a>(rest: &mut &'a [u8], base_offset: i64) -> Result<Record<'a>, TestError> {
     let len = read_varint(rest)?;
     let Some((mut record, after)) = rest.split_at_checked(len) else {
-        return fail(format!("a record of the batch at offset {base_offset} is truncated"));
+        return fail(format!(
+            "a record of the batch at offset {base_offset} is truncated"
+        ));
     };
     *rest = after;
     record = record.get(1..).unwrap_or_default();
@@ -197,29 +255,42 @@ fn read_record<'a>(rest: &mut &'a [u8], base_offset: i64) -> Result<Record<'a>, 
     let mut bytes = |field: &str| -> Result<&[u8], TestError> {
         let len = read_varint(&mut record)?;
         let split = record.split_at_checked(len);
-        let (bytes, after) =
-            split.ok_or_else(|| TestError::Failed(format!("the {field} at offset {offset} is truncated")))?;
+        let (bytes, after) = split.ok_or_else(|| {
+            TestError::Failed(format!("the {field} at offset {offset} is truncated"))
+        })?;
         record = after;
         Ok(bytes)
     };
-    Ok(Record { offset, key: bytes("key")?, value: bytes("value")? })
+    Ok(Record {
+        offset,
+        key: bytes("key")?,
+        value: bytes("value")?,
+    })
 }
 
 /// Reads a zigzag varint. Returns 0 for a negative value, because only null lengths are negative here.
 fn read_varint(bytes: &mut &[u8]) -> Result<usize, TestError> {
     let (mut value, mut shift) = (0_u64, 0);
     loop {
-        let Some((byte, rest)) = bytes.split_first() else { return fail("a varint is truncated") };
+        let Some((byte, rest)) = bytes.split_first() else {
+            return fail("a varint is truncated");
+        };
         *bytes = rest;
         value |= u64::from(byte & 0x7f) << shift;
         if byte & 0x80 == 0 {
             break;
         }
         shift += 7;
-        ensure(shift < 64, || "a varint is longer than ten bytes".to_owned())?;
+        ensure(shift < 64, || {
+            "a varint is longer than ten bytes".to_owned()
+        })?;
     }
     let negative = value & 1 == 1;
-    Ok(if negative { 0 } else { usize::try_from(value >> 1).unwrap_or(usize::MAX) })
+    Ok(if negative {
+        0
+    } else {
+        usize::try_from(value >> 1).unwrap_or(usize::MAX)
+    })
 }
 
 fn put_varint(bytes: &mut Vec<u8>, value: i64) {
@@ -234,27 +305,50 @@ fn put_varint(bytes: &mut Vec<u8>, value: i64) {
 #[cfg(test)]
 mod tests {
     use super::{
-        NON_IDEMPOTENT, RecordRun, RecordValueId, UNKNOWN_PRODUCER, build_record_batch, read_record_runs,
-        split_batches, write_crc,
+        NON_IDEMPOTENT, RecordRun, RecordValueId, UNKNOWN_PRODUCER, build_record_batch,
+        read_record_runs, split_batches, write_crc,
     };
 
-    const FIRST_VALUE: RecordValueId = RecordValueId { producer: 3, send_index: 250 };
+    const FIRST_VALUE: RecordValueId = RecordValueId {
+        producer: 3,
+        send_index: 250,
+    };
 
     #[test]
     fn consecutive_batches_are_read_back_as_one_record_run() {
         let mut bytes = build_record_batch(FIRST_VALUE, 4, 7, 100, NON_IDEMPOTENT);
-        let mut next = build_record_batch(RecordValueId { send_index: 254, ..FIRST_VALUE }, 2, 7, 100, NON_IDEMPOTENT);
+        let mut next = build_record_batch(
+            RecordValueId {
+                send_index: 254,
+                ..FIRST_VALUE
+            },
+            2,
+            7,
+            100,
+            NON_IDEMPOTENT,
+        );
         next[7] = 4;
         bytes.extend(next);
         assert_eq!(split_batches(&bytes).len(), 2);
         assert_eq!(
             read_record_runs(&bytes, 0, 7, 100).expect("sound"),
-            [RecordRun { offset: 0, first_value: FIRST_VALUE, count: 6 }]
+            [RecordRun {
+                offset: 0,
+                first_value: FIRST_VALUE,
+                count: 6
+            }]
         );
         let part = read_record_runs(&bytes[..bytes.len() - 1], 2, 7, 100).expect("sound");
         assert_eq!(
             part,
-            [RecordRun { offset: 2, first_value: RecordValueId { send_index: 252, ..FIRST_VALUE }, count: 2 }]
+            [RecordRun {
+                offset: 2,
+                first_value: RecordValueId {
+                    send_index: 252,
+                    ..FIRST_VALUE
+                },
+                count: 2
+            }]
         );
     }
 
@@ -265,8 +359,18 @@ mod tests {
         bytes[last] ^= 1;
         assert!(read_record_runs(&bytes, 0, 7, 100).is_err());
         write_crc(&mut bytes);
-        assert_eq!(read_record_runs(&bytes, 0, 7, 100).expect("sealed")[0].first_value.producer, UNKNOWN_PRODUCER);
+        assert_eq!(
+            read_record_runs(&bytes, 0, 7, 100).expect("sealed")[0]
+                .first_value
+                .producer,
+            UNKNOWN_PRODUCER
+        );
         let elsewhere = build_record_batch(FIRST_VALUE, 1, 7, 100, NON_IDEMPOTENT);
-        assert_eq!(read_record_runs(&elsewhere, 0, 8, 100).expect("sound")[0].first_value.producer, UNKNOWN_PRODUCER);
+        assert_eq!(
+            read_record_runs(&elsewhere, 0, 8, 100).expect("sound")[0]
+                .first_value
+                .producer,
+            UNKNOWN_PRODUCER
+        );
     }
 }

@@ -32,7 +32,8 @@ impl Encoder {
 
     /// Writes a string.
     pub fn string(&mut self, value: &str) -> &mut Encoder {
-        self.i16(i16::try_from(value.len()).unwrap_or(i16::MAX)).raw_bytes(value.as_bytes())
+        self.i16(i16::try_from(value.len()).unwrap_or(i16::MAX))
+            .raw_bytes(value.as_bytes())
     }
 
     /// Writes a null string.
@@ -70,7 +71,10 @@ impl<'a> Decoder<'a> {
                 self.rest = rest;
                 Ok(head)
             }
-            None => fail(format!("a response ends {} bytes early", len - self.rest.len())),
+            None => fail(format!(
+                "a response ends {} bytes early",
+                len - self.rest.len()
+            )),
         }
     }
 

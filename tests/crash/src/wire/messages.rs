@@ -13,7 +13,11 @@ const TIMEOUT_MS: i32 = 60_000;
 type PerPartition<T> = (i32, T);
 
 fn build_request(key: i16, version: i16, body: Encoder) -> Request {
-    Request { key, version, body: body.bytes }
+    Request {
+        key,
+        version,
+        body: body.bytes,
+    }
 }
 
 /// Parses the partitions of all topics in a response. Returns each partition's index, paired with the value that `read`
@@ -32,9 +36,16 @@ fn parse_partitions<T>(
 /// Builds a Produce v8 with one batch for each given partition of `topic`.
 pub fn produce_request(topic: &str, acks: i16, batches: &[PerPartition<Vec<u8>>]) -> Request {
     let mut to = Encoder::default();
-    to.null_string().i16(acks).i32(TIMEOUT_MS).length_prefix(1).string(topic).length_prefix(batches.len());
+    to.null_string()
+        .i16(acks)
+        .i32(TIMEOUT_MS)
+        .length_prefix(1)
+        .string(topic)
+        .length_prefix(batches.len());
     for (partition, batch) in batches {
-        to.i32(*partition).length_prefix(batch.len()).raw_bytes(batch);
+        to.i32(*partition)
+            .length_prefix(batch.len())
+            .raw_bytes(batch);
     }
     build_request(0, 8, to)
 }
@@ -55,13 +66,23 @@ pub fn parse_produce_response(body: &[u8]) -> Result<Vec<PerPartition<(i16, i64)
 }
 
 /// Builds a sessionless Fetch v11 for the given partitions and offsets.
-pub fn fetch_request(topic: &str, from: &[PerPartition<i64>], wait_ms: i32, partition_bytes_max: i32) -> Request {
+pub fn fetch_request(
+    topic: &str,
+    from: &[PerPartition<i64>],
+    wait_ms: i32,
+    partition_bytes_max: i32,
+) -> Request {
     fetch_request_with_isolation(0, topic, from, wait_ms, partition_bytes_max)
 }
 
 /// Like [`fetch_request`], with `read_committed` isolation: it reads up to the last stable offset and lists aborted
 /// transactions.
-pub fn fetch_committed(topic: &str, from: &[PerPartition<i64>], wait_ms: i32, partition_bytes_max: i32) -> Request {
+pub fn fetch_committed(
+    topic: &str,
+    from: &[PerPartition<i64>],
+    wait_ms: i32,
+    partition_bytes_max: i32,
+) -> Request {
     fetch_request_with_isolation(1, topic, from, wait_ms, partition_bytes_max)
 }
 
@@ -84,7 +105,11 @@ fn fetch_request_with_isolation(
         .string(topic)
         .length_prefix(from.len());
     for (partition, offset) in from {
-        to.i32(*partition).i32(-1).i64(*offset).i64(-1).i32(partition_bytes_max);
+        to.i32(*partition)
+            .i32(-1)
+            .i64(*offset)
+            .i64(-1)
+            .i32(partition_bytes_max);
     }
     to.length_prefix(0).string("");
     build_request(1, 11, to)
@@ -112,10 +137,17 @@ pub fn parse_fetch_response(body: &[u8]) -> Result<Vec<PerPartition<FetchedParti
     from.i16()?;
     from.i32()?;
     parse_partitions(&mut from, |from| {
-        let (error, high_watermark, stable, _log_start) = (from.i16()?, from.i64()?, from.i64()?, from.i64()?);
+        let (error, high_watermark, stable, _log_start) =
+            (from.i16()?, from.i64()?, from.i64()?, from.i64()?);
         let aborted = from.read_array(|from| Ok((from.i64()?, from.i64()?)))?;
         from.i32()?;
-        Ok(FetchedPartition { error, high_watermark, stable, aborted, records: from.bytes()?.to_vec() })
+        Ok(FetchedPartition {
+            error,
+            high_watermark,
+            stable,
+            aborted,
+            records: from.bytes()?.to_vec(),
+        })
     })
 }
 
@@ -131,7 +163,11 @@ pub fn earliest_offsets_request(topic: &str, indexes: &[i32]) -> Request {
 
 fn list_offsets(topic: &str, indexes: &[i32], time: i64) -> Request {
     let mut to = Encoder::default();
-    to.i32(-1).i8(0).length_prefix(1).string(topic).length_prefix(indexes.len());
+    to.i32(-1)
+        .i8(0)
+        .length_prefix(1)
+        .string(topic)
+        .length_prefix(indexes.len());
     for partition in indexes {
         to.i32(*partition).i64(time);
     }
@@ -139,7 +175,9 @@ fn list_offsets(topic: &str, indexes: &[i32], time: i64) -> Request {
 }
 
 /// Parses a ListOffsets response into each partition's error code and offset.
-pub fn parse_list_offsets_response(body: &[u8]) -> Result<Vec<PerPartition<(i16, i64)>>, TestError> {
+pub fn parse_list_offsets_response(
+    body: &[u8],
+) -> Result<Vec<PerPartition<(i16, i64)>>, TestError> {
     let mut from = Decoder::new(body);
     from.i32()?;
     parse_partitions(&mut from, |from| {
@@ -152,7 +190,12 @@ pub fn parse_list_offsets_response(body: &[u8]) -> Result<Vec<PerPartition<(i16,
 /// Builds an OffsetCommit v5 for a group without members.
 pub fn offset_commit(group: &str, topic: &str, offsets: &[PerPartition<i64>]) -> Request {
     let mut to = Encoder::default();
-    to.string(group).i32(-1).string("").length_prefix(1).string(topic).length_prefix(offsets.len());
+    to.string(group)
+        .i32(-1)
+        .string("")
+        .length_prefix(1)
+        .string(topic)
+        .length_prefix(offsets.len());
     for (partition, offset) in offsets {
         to.i32(*partition).i64(*offset).string("");
     }
@@ -169,7 +212,10 @@ pub fn parse_offset_commit_response(body: &[u8]) -> Result<Vec<PerPartition<i16>
 /// Builds an OffsetFetch v3.
 pub fn offset_fetch(group: &str, topic: &str, indexes: &[i32]) -> Request {
     let mut to = Encoder::default();
-    to.string(group).length_prefix(1).string(topic).length_prefix(indexes.len());
+    to.string(group)
+        .length_prefix(1)
+        .string(topic)
+        .length_prefix(indexes.len());
     for partition in indexes {
         to.i32(*partition);
     }
@@ -188,7 +234,8 @@ pub fn offsets_read(body: &[u8]) -> Result<Vec<PerPartition<(i16, i64)>>, TestEr
     })?;
     let error = from.i16()?;
     if error != 0 {
-        read.iter_mut().for_each(|(_, (of_partition, _))| *of_partition = error);
+        read.iter_mut()
+            .for_each(|(_, (of_partition, _))| *of_partition = error);
     }
     Ok(read)
 }
@@ -233,9 +280,19 @@ pub fn producer_id(body: &[u8]) -> Result<(i16, i64, i16), TestError> {
 }
 
 /// Builds a CreateTopics v4 for one topic.
-pub fn create_topic(topic: &str, partitions: i32, replicas: i16, configs: &[(&str, &str)]) -> Request {
+pub fn create_topic(
+    topic: &str,
+    partitions: i32,
+    replicas: i16,
+    configs: &[(&str, &str)],
+) -> Request {
     let mut to = Encoder::default();
-    to.length_prefix(1).string(topic).i32(partitions).i16(replicas).length_prefix(0).length_prefix(configs.len());
+    to.length_prefix(1)
+        .string(topic)
+        .i32(partitions)
+        .i16(replicas)
+        .length_prefix(0)
+        .length_prefix(configs.len());
     for (key, value) in configs {
         to.string(key).string(value);
     }
@@ -244,7 +301,10 @@ pub fn create_topic(topic: &str, partitions: i32, replicas: i16, configs: &[(&st
 }
 
 /// Parses the error codes of a CreateTopics v4 or DeleteTopics v3 response.
-pub fn parse_topic_results(body: &[u8], with_message: bool) -> Result<Vec<(String, i16)>, TestError> {
+pub fn parse_topic_results(
+    body: &[u8],
+    with_message: bool,
+) -> Result<Vec<(String, i16)>, TestError> {
     let mut from = Decoder::new(body);
     from.i32()?;
     from.read_array(|from| {
@@ -303,7 +363,9 @@ pub struct PartitionMetadata {
 }
 
 /// Parses a Metadata response into each topic's name and partitions.
-pub fn parse_metadata_response(body: &[u8]) -> Result<Vec<(String, Vec<PartitionMetadata>)>, TestError> {
+pub fn parse_metadata_response(
+    body: &[u8],
+) -> Result<Vec<(String, Vec<PartitionMetadata>)>, TestError> {
     let mut from = Decoder::new(body);
     from.i32()?;
     from.read_array(|from| {
@@ -322,7 +384,11 @@ pub fn parse_metadata_response(body: &[u8]) -> Result<Vec<(String, Vec<Partition
             from.i16()?;
             let (partition, leader) = (from.i32()?, from.i32()?);
             let mut count = || from.read_array(|from| from.i32()).map(|ids| ids.len());
-            Ok(PartitionMetadata { partition, leader, replicas: (count()?, count()?) })
+            Ok(PartitionMetadata {
+                partition,
+                leader,
+                replicas: (count()?, count()?),
+            })
         })?;
         Ok((name, partitions))
     })

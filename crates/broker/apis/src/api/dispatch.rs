@@ -27,19 +27,28 @@ use types::{ApiError, MonotonicTime};
 /// A function that decodes and handles the request body for one API.
 /// The connection argument is absent if another broker forwarded the request. If the request is rejected before it is
 /// handled, the function returns the error reply in `Err`.
-type Handler = fn(&Arc<Broker>, &Caller, OptionalConnection<'_>, &mut Reader<'_>) -> Result<Reply, Reply>;
+type Handler =
+    fn(&Arc<Broker>, &Caller, OptionalConnection<'_>, &mut Reader<'_>) -> Result<Reply, Reply>;
 type OptionalConnection<'a> = Option<&'a mut ConnectionContext<Session>>;
 
 /// Returns the Kafka APIs served on client listeners, with their versions, ordered by key.
 #[must_use]
 pub fn supported_apis() -> Vec<(ApiKey, RangeInclusive<i16>)> {
-    let served = ApiKey::ALL.iter().filter(|key| !key.is_extension() && is_enabled_on_listener(**key, false));
-    served.filter_map(|key| Some((*key, supported_versions(*key)?))).collect()
+    let served = ApiKey::ALL
+        .iter()
+        .filter(|key| !key.is_extension() && is_enabled_on_listener(**key, false));
+    served
+        .filter_map(|key| Some((*key, supported_versions(*key)?)))
+        .collect()
 }
 
 /// Returns whether `key` is served on a listener of this kind.
 pub(crate) fn is_enabled_on_listener(key: ApiKey, controller_listener: bool) -> bool {
-    let belongs = if controller_listener { key.on_controller() } else { key.on_broker() };
+    let belongs = if controller_listener {
+        key.on_controller()
+    } else {
+        key.on_broker()
+    };
     belongs && handler_for(key).is_some()
 }
 
@@ -58,13 +67,21 @@ pub(crate) fn handle_request(
     if let Some(login) = cx.session.sasl().and_then(|sasl| sasl.verified.take()) {
         cx.session.apply_login(login);
     }
-    if cx.session.sasl().is_some_and(|login| login.expects_raw_token()) {
+    if cx
+        .session
+        .sasl()
+        .is_some_and(|login| login.expects_raw_token())
+    {
         return sasl::handle_raw_token(broker, cx, bytes);
     }
     let mut reader = Reader::new(bytes);
     let header = match frame::decode_request_header(&mut reader) {
         Ok(header) => header,
-        Err(HeaderError::UnsupportedVersion { key, correlation_id, .. }) if key == ApiKey::ApiVersions.code() => {
+        Err(HeaderError::UnsupportedVersion {
+            key,
+            correlation_id,
+            ..
+        }) if key == ApiKey::ApiVersions.code() => {
             return api::cluster::api_versions::unsupported_version_reply(correlation_id);
         }
         Err(error) => return Reply::Close(error.to_string()),
@@ -75,34 +92,56 @@ pub(crate) fn handle_request(
     if let Err(reason) = cx.session.check_request_allowed(key, now) {
         return Reply::Close(reason.into());
     }
-    let to = ReplyTo { key, version: header.version, correlation_id: header.correlation_id };
-    let handler = handler_for(key).filter(|_| is_enabled_on_listener(key, cx.session.is_on_controller_listener()));
+    let to = ReplyTo {
+        key,
+        version: header.version,
+        correlation_id: header.correlation_id,
+    };
+    let handler = handler_for(key)
+        .filter(|_| is_enabled_on_listener(key, cx.session.is_on_controller_listener()));
     let Some(handler) = handler else {
-        return Reply::Close(format!("{} is not enabled on listener {}", key.name(), cx.peer.listener));
+        return Reply::Close(format!(
+            "{} is not enabled on listener {}",
+            key.name(),
+            cx.peer.listener
+        ));
     };
     if !supported_versions(key).is_some_and(|versions| versions.contains(&header.version)) {
         if key == ApiKey::ApiVersions {
             return api::cluster::api_versions::unsupported_version_reply(header.correlation_id);
         }
-        return Reply::Close(format!("{} version {} is not supported", key.name(), header.version));
+        return Reply::Close(format!(
+            "{} version {} is not supported",
+            key.name(),
+            header.version
+        ));
     }
     if !broker.context.was_ever_unfenced() && !cx.session.is_on_controller_listener() {
         return Reply::Close(
-            "the broker is not ready for requests: it is still catching up with the cluster".to_owned(),
+            "the broker is not ready for requests: it is still catching up with the cluster"
+                .to_owned(),
         );
     }
     // A broker with a stalled disk may not learn that it has lost its leaderships. It would keep naming itself as the
     // leader and acknowledge `acks=1` records that are later truncated. Closing makes clients ask another broker.
     if broker.context.wants_fencing() && !cx.session.is_on_controller_listener() {
-        return Reply::Close("the broker is out of service: one of its disks has stalled".to_owned());
+        return Reply::Close(
+            "the broker is out of service: one of its disks has stalled".to_owned(),
+        );
     }
-    let caller =
-        cx.session.caller_for_request(header.client_id.as_deref(), to).with_next_request_pending(cx.has_next_frame);
+    let caller = cx
+        .session
+        .caller_for_request(header.client_id.as_deref(), to)
+        .with_next_request_pending(cx.has_next_frame);
     handler(broker, &caller, Some(cx), &mut reader).unwrap_or_else(|reply| reply)
 }
 
 /// Handles a request that another broker forwarded in an Envelope. `body` starts after the request header.
-pub(crate) fn handle_forwarded(broker: &Arc<Broker>, caller: &Caller, body: &mut Reader<'_>) -> Reply {
+pub(crate) fn handle_forwarded(
+    broker: &Arc<Broker>,
+    caller: &Caller,
+    body: &mut Reader<'_>,
+) -> Reply {
     match handler_for(caller.api_key()).filter(|_| is_enabled_on_listener(caller.api_key(), true)) {
         Some(handler) => handler(broker, caller, None, body).unwrap_or_else(|reply| reply),
         None => Reply::Close(format!("{} is not supported", caller.api_key().name())),
@@ -115,7 +154,9 @@ where
     T: Request + Decode<'a>,
     T::Response<'static>: Response,
 {
-    decode_with_error_response(caller, body, |request: &T, error| request.error_response(caller.version(), error))
+    decode_with_error_response(caller, body, |request: &T, error| {
+        request.error_response(caller.version(), error)
+    })
 }
 
 /// Decodes like [`decode`], with a custom response for an unauthorized caller.
@@ -129,11 +170,14 @@ where
     T::Response<'static>: Response,
 {
     let (name, version) = (caller.api_key().name(), caller.version());
-    let request = T::decode(body, version)
-        .map_err(|error| Reply::Close(format!("failed to decode {name} v{version} request: {error}")))?;
-    match required_cluster_operation(caller.api_key())
-        .map_or(Ok(()), |operation| caller.check(operation, Resource::CLUSTER))
-    {
+    let request = T::decode(body, version).map_err(|error| {
+        Reply::Close(format!(
+            "failed to decode {name} v{version} request: {error}"
+        ))
+    })?;
+    match required_cluster_operation(caller.api_key()).map_or(Ok(()), |operation| {
+        caller.check(operation, Resource::CLUSTER)
+    }) {
         Ok(()) => Ok(request),
         Err(api_error) => Err(caller.reply_now(&error_response(&request, &api_error))),
     }
@@ -191,8 +235,14 @@ fn required_cluster_operation(key: ApiKey) -> Option<Operation> {
 }
 
 /// Returns the request's connection. Fails for a forwarded request, which has none.
-fn require_connection<'a>(cx: OptionalConnection<'a>) -> Result<&'a mut ConnectionContext<Session>, Reply> {
-    cx.ok_or_else(|| Reply::Close("a connection-specific request cannot be forwarded by another broker".to_owned()))
+fn require_connection<'a>(
+    cx: OptionalConnection<'a>,
+) -> Result<&'a mut ConnectionContext<Session>, Reply> {
+    cx.ok_or_else(|| {
+        Reply::Close(
+            "a connection-specific request cannot be forwarded by another broker".to_owned(),
+        )
+    })
 }
 
 /// Returns the handler for an API. This is the only list of served APIs.

@@ -33,16 +33,27 @@ pub(crate) fn wrap_request<R: Request + Encode>(
     version: i16,
     request: &R,
 ) -> Result<EnvelopeRequest<'static>, ApiError> {
-    let unwritten = |error| ApiError::new(ErrorCode::InvalidRequest, format!("failed to forward the request: {error}"));
-    let sealed = frame::encode_request(R::KEY, version, 0, Some(caller.client_id()), request).map_err(unwritten)?;
+    let unwritten = |error| {
+        ApiError::new(
+            ErrorCode::InvalidRequest,
+            format!("failed to forward the request: {error}"),
+        )
+    };
+    let sealed = frame::encode_request(R::KEY, version, 0, Some(caller.client_id()), request)
+        .map_err(unwritten)?;
     let principal = DefaultPrincipalData {
         type_: Cow::Borrowed(caller.principal().principal_type),
         name: Cow::Borrowed(caller.principal().name),
         token_authenticated: caller.identity().auth_method == AuthenticationMethod::Token,
         ..DefaultPrincipalData::default()
     };
-    let mut writer = Writer { buf: PRINCIPAL_VERSION.to_be_bytes().to_vec(), ..Writer::default() };
-    principal.encode(&mut writer, PRINCIPAL_VERSION).map_err(unwritten)?;
+    let mut writer = Writer {
+        buf: PRINCIPAL_VERSION.to_be_bytes().to_vec(),
+        ..Writer::default()
+    };
+    principal
+        .encode(&mut writer, PRINCIPAL_VERSION)
+        .map_err(unwritten)?;
     let address = match caller.address() {
         IpAddr::V4(address) => address.octets().to_vec(),
         IpAddr::V6(address) => address.octets().to_vec(),
@@ -64,26 +75,43 @@ pub(crate) fn unwrap_response<R: Request>(
     resp: &EnvelopeResponse<'_>,
 ) -> Result<R::Response<'static>, ApiError> {
     let code = ErrorCode::from_code(resp.error_code).unwrap_or(ErrorCode::UnknownServerError);
-    let Some(response) = resp.response_data.as_deref().filter(|_| code == ErrorCode::None) else {
-        return Err(ApiError::new(code, "the active controller did not process the request"));
+    let Some(response) = resp
+        .response_data
+        .as_deref()
+        .filter(|_| code == ErrorCode::None)
+    else {
+        return Err(ApiError::new(
+            code,
+            "the active controller did not process the request",
+        ));
     };
     let mut reader = Reader::new(response);
     let response = frame::decode_response_header(&mut reader, R::KEY, version)
         .and_then(|_| R::Response::decode(&mut reader, version));
     let unreadable = |error| {
-        ApiError::new(ErrorCode::UnknownServerError, format!("failed to decode the controller's response: {error}"))
+        ApiError::new(
+            ErrorCode::UnknownServerError,
+            format!("failed to decode the controller's response: {error}"),
+        )
     };
     response.map(R::owned).map_err(unreadable)
 }
 
-pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &EnvelopeRequest<'_>) -> Reply {
+pub(crate) fn handle(
+    broker: &Arc<Broker>,
+    caller: &Caller,
+    request: &EnvelopeRequest<'_>,
+) -> Reply {
     match execute_enclosed_request(broker, caller, request) {
         Ok(reply) => {
             let caller = caller.clone();
             Reply::Deferred(Box::pin(async move {
                 let response = await_response(&caller, reply).await?;
                 let response_data = Some(Cow::Borrowed(&response.bytes[SIZE_PREFIX_BYTES..]));
-                caller.encode_delayed(&EnvelopeResponse { response_data, ..EnvelopeResponse::default() })
+                caller.encode_delayed(&EnvelopeResponse {
+                    response_data,
+                    ..EnvelopeResponse::default()
+                })
             }))
         }
         Err(error) => caller.reply_now(&EnvelopeResponse::from_error(&error)),
@@ -97,7 +125,10 @@ fn execute_enclosed_request(
     request: &EnvelopeRequest<'_>,
 ) -> Result<Reply, ApiError> {
     if !broker.context.controller.is_local() {
-        return Err(ApiError::new(ErrorCode::NotController, "this node is not the active controller"));
+        return Err(ApiError::new(
+            ErrorCode::NotController,
+            "this node is not the active controller",
+        ));
     }
     let invalid = |reason: &'static str| ApiError::new(ErrorCode::InvalidRequest, reason);
     let unreadable = |_| {
@@ -107,12 +138,15 @@ fn execute_enclosed_request(
         )
     };
     let (principal, auth_method) =
-        decode_principal(request.request_principal.as_deref().unwrap_or_default()).map_err(unreadable)?;
-    let address = decode_ip_address(&request.client_host_address)
-        .ok_or_else(|| invalid("the client address in the Envelope request is missing or invalid"))?;
+        decode_principal(request.request_principal.as_deref().unwrap_or_default())
+            .map_err(unreadable)?;
+    let address = decode_ip_address(&request.client_host_address).ok_or_else(|| {
+        invalid("the client address in the Envelope request is missing or invalid")
+    })?;
     let mut reader = Reader::new(&request.request_data);
-    let header = frame::decode_request_header(&mut reader)
-        .map_err(|_| invalid("the request header inside the Envelope request is missing or invalid"))?;
+    let header = frame::decode_request_header(&mut reader).map_err(|_| {
+        invalid("the request header inside the Envelope request is missing or invalid")
+    })?;
     let key = ApiKey::from_code(header.key).filter(|key| key.forwardable());
     let key = key.ok_or_else(|| invalid("requests of this type cannot be forwarded"))?;
     let identity = Identity {
@@ -125,8 +159,16 @@ fn execute_enclosed_request(
         is_controller_listener: true,
         forwarded_attempt: RequestAttempt::from_tags(&request.unknown_tags),
     };
-    let to = ReplyTo { key, version: header.version, correlation_id: header.correlation_id };
-    Ok(dispatch::handle_forwarded(broker, &caller.for_embedded_request(identity, to), &mut reader))
+    let to = ReplyTo {
+        key,
+        version: header.version,
+        correlation_id: header.correlation_id,
+    };
+    Ok(dispatch::handle_forwarded(
+        broker,
+        &caller.for_embedded_request(identity, to),
+        &mut reader,
+    ))
 }
 
 /// Decodes the client principal from an Envelope request. The forwarding broker has already authenticated the client,
@@ -135,12 +177,20 @@ fn decode_principal(bytes: &[u8]) -> Result<(Principal, AuthenticationMethod), D
     let mut reader = Reader::new(bytes);
     let version = reader.i16()?;
     let principal = DefaultPrincipalData::decode(&mut reader, version)?;
-    let auth_method =
-        if principal.token_authenticated { AuthenticationMethod::Token } else { AuthenticationMethod::UserCredentials };
-    Ok((Principal::new(principal.type_.into_owned(), principal.name.into_owned()), auth_method))
+    let auth_method = if principal.token_authenticated {
+        AuthenticationMethod::Token
+    } else {
+        AuthenticationMethod::UserCredentials
+    };
+    Ok((
+        Principal::new(principal.type_.into_owned(), principal.name.into_owned()),
+        auth_method,
+    ))
 }
 
 fn decode_ip_address(bytes: &[u8]) -> Option<IpAddr> {
     let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
-    v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok().map(|address| address.to_canonical())
+    v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))
+        .ok()
+        .map(|address| address.to_canonical())
 }

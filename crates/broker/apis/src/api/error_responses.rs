@@ -24,7 +24,10 @@ pub(super) fn elect_leaders(
 ) -> ElectLeadersResponse<'static> {
     // Version 0 has no top-level error code, only per-partition ones.
     let error_code = if version > 0 { error.code.code() } else { 0 };
-    ElectLeadersResponse { error_code, ..request.error_response(0, error) }
+    ElectLeadersResponse {
+        error_code,
+        ..request.error_response(0, error)
+    }
 }
 
 pub(super) fn alter_reassignments(
@@ -33,12 +36,15 @@ pub(super) fn alter_reassignments(
 ) -> AlterPartitionReassignmentsResponse<'static> {
     let (error_code, error_message) = (error.code.code(), Some(error.message.clone()));
     let responses = request.topics.iter().map(|topic| {
-        let partitions = topic.partitions.iter().map(|partition| ReassignablePartitionResponse {
-            partition_index: partition.partition_index,
-            error_code,
-            error_message: error_message.clone(),
-            ..ReassignablePartitionResponse::default()
-        });
+        let partitions = topic
+            .partitions
+            .iter()
+            .map(|partition| ReassignablePartitionResponse {
+                partition_index: partition.partition_index,
+                error_code,
+                error_message: error_message.clone(),
+                ..ReassignablePartitionResponse::default()
+            });
         ReassignableTopicResponse {
             name: Cow::Owned(topic.name.to_string()),
             partitions: partitions.collect(),
@@ -60,11 +66,15 @@ pub(super) fn describe_scram(
     error: &ApiError,
 ) -> DescribeUserScramCredentialsResponse<'static> {
     let (error_code, error_message) = (error.code.code(), Some(error.message.clone()));
-    let results = request.users.iter().flatten().map(|_| DescribeUserScramCredentialsResult {
-        error_code,
-        error_message: error_message.clone(),
-        ..DescribeUserScramCredentialsResult::default()
-    });
+    let results = request
+        .users
+        .iter()
+        .flatten()
+        .map(|_| DescribeUserScramCredentialsResult {
+            error_code,
+            error_message: error_message.clone(),
+            ..DescribeUserScramCredentialsResult::default()
+        });
     DescribeUserScramCredentialsResponse {
         results: results.collect(),
         error_code,
@@ -79,5 +89,8 @@ pub(super) fn describe_quotas(
     request: &DescribeClientQuotasRequest<'_>,
     error: &ApiError,
 ) -> DescribeClientQuotasResponse<'static> {
-    DescribeClientQuotasResponse { entries: None, ..request.error_response(1, error) }
+    DescribeClientQuotasResponse {
+        entries: None,
+        ..request.error_response(1, error)
+    }
 }

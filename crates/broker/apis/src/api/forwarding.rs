@@ -21,8 +21,7 @@ const ELECTION_BACKOFF: Duration = Duration::from_millis(20);
 /// The number of records at which a metadata change counts as large. A large change uses a lot of temporary memory,
 /// which is released once the change is complete.
 const LARGE_CHANGE_MIN_RECORDS: usize = 256;
-const UNCOMMITTED_MESSAGE: &str =
-    "the change was accepted but not committed within the request timeout; it may still take effect";
+const UNCOMMITTED_MESSAGE: &str = "the change was accepted but not committed within the request timeout; it may still take effect";
 
 /// Sends a caller's request to the controller and waits until the result is committed and published. Each change is
 /// logged.
@@ -47,7 +46,10 @@ where
     let mut attempt = first_attempt(context, caller);
     if context.controller.is_local() {
         match execute_locally(context, caller, attempt, version, request, deadline).await {
-            Err(error) if error.code == ErrorCode::NotController && !caller.is_on_controller_listener() => {
+            Err(error)
+                if error.code == ErrorCode::NotController
+                    && !caller.is_on_controller_listener() =>
+            {
                 attempt = attempt.map(RequestAttempt::retry);
             }
             outcome => return outcome,
@@ -64,7 +66,9 @@ fn first_attempt(context: &NodeContext, caller: &Caller) -> Option<RequestAttemp
     } else if caller.is_on_controller_listener() {
         caller.identity().forwarded_attempt
     } else {
-        context.controller.new_attempt(BrokerEpoch(context.epoch.load(Ordering::Acquire)))
+        context
+            .controller
+            .new_attempt(BrokerEpoch(context.epoch.load(Ordering::Acquire)))
     }
 }
 
@@ -83,16 +87,31 @@ where
 {
     let now = context.clock.monotonic();
     let principal = caller.principal().to_string();
-    let spend = |partitions| caller.quota_manager().charge_mutations(caller, now, partitions);
-    let by = RequestCaller { principal: &principal, host: Some(caller.address()), charge_quota: &spend, attempt };
-    let (mut changed, mut warnings, mut record_count) = (Vec::<String>::new(), Vec::<String>::new(), 0_usize);
+    let spend = |partitions| {
+        caller
+            .quota_manager()
+            .charge_mutations(caller, now, partitions)
+    };
+    let by = RequestCaller {
+        principal: &principal,
+        host: Some(caller.address()),
+        charge_quota: &spend,
+        attempt,
+    };
+    let (mut changed, mut warnings, mut record_count) =
+        (Vec::<String>::new(), Vec::<String>::new(), 0_usize);
     let see = |before: &MetadataImage, records: &[_]| {
         changed.extend(change_logging::describe_changes(before, records));
         warnings.extend(change_logging::no_effect_warnings(records));
         record_count += records.len();
     };
-    let decided =
-        tokio::time::timeout_at(deadline, context.controller.submit_and_inspect(by, version, request, see)).await;
+    let decided = tokio::time::timeout_at(
+        deadline,
+        context
+            .controller
+            .submit_and_inspect(by, version, request, see),
+    )
+    .await;
     let timed_out = || {
         let reason = match record_count {
             0 => "timed out while the controller was waiting for its disk; nothing was changed",
@@ -102,27 +121,43 @@ where
     };
     // Clients repeat a request after NOT_CONTROLLER, and without an ID the next controller would execute it again.
     let forbid_repetition = |error: ApiError| {
-        let is_unsafe = error.code == ErrorCode::NotController && record_count > 0 && attempt.is_none();
-        if is_unsafe { unknown_outcome_error() } else { error }
+        let is_unsafe =
+            error.code == ErrorCode::NotController && record_count > 0 && attempt.is_none();
+        if is_unsafe {
+            unknown_outcome_error()
+        } else {
+            error
+        }
     };
-    let (reply, decided) = decided.map_err(|_| timed_out())?.map_err(forbid_repetition)?;
+    let (reply, decided) = decided
+        .map_err(|_| timed_out())?
+        .map_err(forbid_repetition)?;
     change_logging::log_changes(caller, &changed);
-    warnings.iter().for_each(|warning| tracing::warn!(by = %caller, "{warning}"));
-    let committed = tokio::time::timeout_at(deadline, context.controller.wait_for_commit(decided)).await;
+    warnings
+        .iter()
+        .for_each(|warning| tracing::warn!(by = %caller, "{warning}"));
+    let committed =
+        tokio::time::timeout_at(deadline, context.controller.wait_for_commit(decided)).await;
     if decided.records >= LARGE_CHANGE_MIN_RECORDS {
         if matches!(committed, Ok(Ok(()))) {
             // Let this node create its new logs first, so that a client cannot create topics faster than the disks do.
             // The change has succeeded in any case, so leave half of the time left for the response to reach the
             // client.
             let created = context.quorum.wait_for_deferred_work();
-            let _timed_out =
-                tokio::time::timeout(deadline.saturating_duration_since(Instant::now()) / 2, created).await;
+            let _timed_out = tokio::time::timeout(
+                deadline.saturating_duration_since(Instant::now()) / 2,
+                created,
+            )
+            .await;
         }
         (context.release_memory)(true);
     }
     match committed {
         Ok(committed) => committed.map(|()| reply).map_err(forbid_repetition),
-        Err(_) => Err(ApiError::new(ErrorCode::RequestTimedOut, UNCOMMITTED_MESSAGE)),
+        Err(_) => Err(ApiError::new(
+            ErrorCode::RequestTimedOut,
+            UNCOMMITTED_MESSAGE,
+        )),
     }
 }
 
@@ -138,7 +173,15 @@ where
     R: Request + Encode,
     R::Response<'static>: Response,
 {
-    forward_until(context, caller, None, version, request, Instant::now() + timeout).await
+    forward_until(
+        context,
+        caller,
+        None,
+        version,
+        request,
+        Instant::now() + timeout,
+    )
+    .await
 }
 
 /// Forwards a caller's request to the active controller, and retries until `deadline` while there is none.
@@ -156,7 +199,10 @@ where
 {
     // Requests from other nodes are not forwarded: those nodes find the controller themselves.
     if caller.is_on_controller_listener() {
-        return Err(ApiError::new(ErrorCode::NotController, "this node is not the active controller"));
+        return Err(ApiError::new(
+            ErrorCode::NotController,
+            "this node is not the active controller",
+        ));
     }
     let mut was_sent = attempt.is_some_and(RequestAttempt::is_retry);
     loop {
@@ -168,7 +214,9 @@ where
             Ok(response) if was_sent && response.has_error_matching(is_voter_already_changed) => {
                 return Err(unknown_outcome_error());
             }
-            Ok(response) => response.has_error_matching(|code| code == ErrorCode::NotController.code()),
+            Ok(response) => {
+                response.has_error_matching(|code| code == ErrorCode::NotController.code())
+            }
             Err(error) => error.code == ErrorCode::NotController,
         };
         if !is_undecided {
@@ -179,7 +227,11 @@ where
         }
         if Instant::now() + ELECTION_BACKOFF >= deadline {
             // After NOT_CONTROLLER, the client would repeat the request under a new ID.
-            return if was_sent && attempt.is_some() { Err(unknown_outcome_error()) } else { resp };
+            return if was_sent && attempt.is_some() {
+                Err(unknown_outcome_error())
+            } else {
+                resp
+            };
         }
         tokio::time::sleep(ELECTION_BACKOFF).await;
     }
@@ -206,5 +258,8 @@ where
         return context.controller.forward(version, request, timeout).await;
     }
     let envelope = envelope::wrap_request(caller, attempt, version, request)?;
-    envelope::unwrap_response::<R>(version, &context.controller.forward(0, &envelope, timeout).await?)
+    envelope::unwrap_response::<R>(
+        version,
+        &context.controller.forward(0, &envelope, timeout).await?,
+    )
 }

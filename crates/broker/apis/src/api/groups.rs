@@ -42,12 +42,16 @@ pub(super) type ShardResult = Result<group_coordinator::Reply, ApiError>;
 /// Checks that the KIP-848 consumer protocol is enabled. This requires `group.version` 1 or later in the cluster, and
 /// `consumer` in this node's `group.coordinator.rebalance.protocols`.
 fn consumer_protocol(coordinators: &Coordinators) -> Result<(), ApiError> {
-    if coordinators.group_protocols.consumer && coordinators.context.image().feature_level(metadata::GROUP_VERSION) >= 1
+    if coordinators.group_protocols.consumer
+        && coordinators
+            .context
+            .image()
+            .feature_level(metadata::GROUP_VERSION)
+            >= 1
     {
         return Ok(());
     }
-    let reason =
-        "the consumer protocol requires group.version 1 and `consumer` in group.coordinator.rebalance.protocols";
+    let reason = "the consumer protocol requires group.version 1 and `consumer` in group.coordinator.rebalance.protocols";
     Err(ApiError::new(ErrorCode::UnsupportedVersion, reason))
 }
 
@@ -72,17 +76,23 @@ pub(super) fn split_by_authorization<'a>(
 /// config.
 fn streams_protocol(coordinators: &Coordinators) -> Result<(), ApiError> {
     if coordinators.group_protocols.streams
-        && coordinators.context.image().feature_level(metadata::STREAMS_VERSION) >= 1
+        && coordinators
+            .context
+            .image()
+            .feature_level(metadata::STREAMS_VERSION)
+            >= 1
     {
         return Ok(());
     }
-    let reason =
-        "the streams protocol requires streams.version 1 and `streams` in group.coordinator.rebalance.protocols";
+    let reason = "the streams protocol requires streams.version 1 and `streams` in group.coordinator.rebalance.protocols";
     Err(ApiError::new(ErrorCode::UnsupportedVersion, reason))
 }
 
 fn not_coordinator_error() -> ApiError {
-    ApiError::new(ErrorCode::NotCoordinator, "the coordinator moved while the request was pending")
+    ApiError::new(
+        ErrorCode::NotCoordinator,
+        "the coordinator moved while the request was pending",
+    )
 }
 
 /// Returns an index for each key, such that equal keys get the same index. Indexes are assigned in order of first
@@ -123,7 +133,9 @@ pub(super) fn run_on_group<R: Response>(
                     Some(timeout) => caller.timers().timeout(timeout, await_reply(pending)).await,
                     None => Some(await_reply(pending).await),
                 };
-                caller.encode_delayed(&respond(outcome.unwrap_or_else(|| Err(commit_timeout_error()))))
+                caller.encode_delayed(&respond(
+                    outcome.unwrap_or_else(|| Err(commit_timeout_error())),
+                ))
             }))
         }
     }
@@ -131,8 +143,15 @@ pub(super) fn run_on_group<R: Response>(
 
 /// Returns `offsets.commit.timeout.ms` if the request is an OffsetCommit.
 fn commit_timeout(coordinators: &Coordinators, caller: &Caller) -> Option<Duration> {
-    let timeout =
-        || Duration::from_millis(coordinators.context.config.get_i64("offsets.commit.timeout.ms").unsigned_abs());
+    let timeout = || {
+        Duration::from_millis(
+            coordinators
+                .context
+                .config
+                .get_i64("offsets.commit.timeout.ms")
+                .unsigned_abs(),
+        )
+    };
     (caller.api_key() == ApiKey::OffsetCommit).then(timeout)
 }
 
@@ -156,9 +175,12 @@ pub(super) fn run_on_group_detached<R: Response + 'static>(
     match run_or_defer(coordinators, caller, group, decide) {
         Ok(outcome) => caller.reply_now(&respond(outcome)),
         Err(pending) => {
-            let response = tokio::task::spawn_local(async move { respond(await_reply(pending).await) });
+            let response =
+                tokio::task::spawn_local(async move { respond(await_reply(pending).await) });
             let caller = caller.clone();
-            Reply::Deferred(Box::pin(async move { caller.encode_delayed(&response.await.ok()?) }))
+            Reply::Deferred(Box::pin(async move {
+                caller.encode_delayed(&response.await.ok()?)
+            }))
         }
     }
 }
@@ -172,13 +194,20 @@ fn run_or_defer(
     group: &str,
     decide: impl FnOnce(&mut GroupShardState, RequestContext<'_>, &mut Effects<GroupShardState>),
 ) -> Result<ShardResult, ReplyReceiver<GroupShardState>> {
-    let submitted = GroupCoordinator::partition_for(&coordinators.context.image(), group).and_then(|index| {
-        let check = |partition: &Partition| check_writable(caller, partition);
-        let decide = |groups: &mut GroupShardState, now, ticket, effects: &mut Effects<GroupShardState>, ()| {
-            decide(groups, caller.group_request_context(now, ticket), effects);
-        };
-        coordinators.groups.check_and_submit(index, check, decide, None)
-    });
+    let submitted =
+        GroupCoordinator::partition_for(&coordinators.context.image(), group).and_then(|index| {
+            let check = |partition: &Partition| check_writable(caller, partition);
+            let decide = |groups: &mut GroupShardState,
+                          now,
+                          ticket,
+                          effects: &mut Effects<GroupShardState>,
+                          ()| {
+                decide(groups, caller.group_request_context(now, ticket), effects);
+            };
+            coordinators
+                .groups
+                .check_and_submit(index, check, decide, None)
+        });
     match submitted {
         Ok(mut pending) => match pending.try_recv() {
             Ok(outcome) => Ok(outcome),
@@ -196,16 +225,22 @@ fn check_writable(caller: &Caller, partition: &Partition) -> Result<(), ApiError
     if caller.api_key() != ApiKey::OffsetCommit {
         return Ok(());
     }
-    partition.check_min_isr().map_err(|error| ApiError::new(ErrorCode::CoordinatorNotAvailable, error.message))
+    partition
+        .check_min_isr()
+        .map_err(|error| ApiError::new(ErrorCode::CoordinatorNotAvailable, error.message))
 }
 
 async fn await_reply(pending: ReplyReceiver<GroupShardState>) -> ShardResult {
-    pending.await.unwrap_or_else(|_| Err(not_coordinator_error()))
+    pending
+        .await
+        .unwrap_or_else(|_| Err(not_coordinator_error()))
 }
 
 /// Waits for the reply to a request that was submitted to a group coordinator shard. If submitting it failed, returns
 /// that error.
-pub(super) async fn await_submitted_reply(submitted: Result<ReplyReceiver<GroupShardState>, ApiError>) -> ShardResult {
+pub(super) async fn await_submitted_reply(
+    submitted: Result<ReplyReceiver<GroupShardState>, ApiError>,
+) -> ShardResult {
     await_reply(submitted?).await
 }
 
@@ -229,10 +264,20 @@ pub(super) fn run_on_shards<'a, T: 'static>(
         }
     }
     let submit = |(index, ids): (i32, Vec<&str>)| {
-        let pending = coordinators.groups.submit(index, |groups, now, ticket, effects| {
-            decide(groups, caller.group_request_context(now, ticket), &ids, effects);
-        });
-        (ids.into_iter().map(str::to_owned).collect::<Vec<_>>(), pending)
+        let pending = coordinators
+            .groups
+            .submit(index, |groups, now, ticket, effects| {
+                decide(
+                    groups,
+                    caller.group_request_context(now, ticket),
+                    &ids,
+                    effects,
+                );
+            });
+        (
+            ids.into_iter().map(str::to_owned).collect::<Vec<_>>(),
+            pending,
+        )
     };
     let submitted: Vec<_> = shards.into_iter().map(submit).collect();
     Box::pin(async move {
@@ -257,6 +302,9 @@ mod tests {
 
     #[test]
     fn equal_keys_map_to_the_same_index() {
-        assert_eq!(group_indexes(["a", "b", "a", "c", "b"].into_iter()), [0, 1, 0, 2, 1]);
+        assert_eq!(
+            group_indexes(["a", "b", "a", "c", "b"].into_iter()),
+            [0, 1, 0, 2, 1]
+        );
     }
 }

@@ -30,18 +30,28 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Handles another node's request on this node's controller. It is never forwarded: the sender finds the active
 /// controller itself.
-pub(crate) fn handle_on_controller<R>(context: &Arc<NodeContext>, caller: &Caller, request: R) -> Reply
+pub(crate) fn handle_on_controller<R>(
+    context: &Arc<NodeContext>,
+    caller: &Caller,
+    request: R,
+) -> Reply
 where
     R: ControllerRequest + 'static,
     R::Response<'static>: Response,
 {
     let (context, caller) = (Arc::clone(context), caller.clone());
     let mut deciding = Box::pin(async move {
-        let decided = context.controller.submit_local(caller.version(), &request).await;
+        let decided = context
+            .controller
+            .submit_local(caller.version(), &request)
+            .await;
         reply_when_committed(context, caller, request, decided)
     });
     // If the controller is busy, block later requests on this connection so that requests are processed in order.
-    match deciding.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+    match deciding
+        .as_mut()
+        .poll(&mut Context::from_waker(Waker::noop()))
+    {
         Poll::Ready(reply) => reply,
         Poll::Pending => Reply::Blocking(deciding),
     }
@@ -72,7 +82,11 @@ where
     Reply::Deferred(Box::pin(async move {
         let outcome = match decided {
             Ok((reply, decided)) => {
-                let committed = tokio::time::timeout(COMMIT_TIMEOUT, context.controller.wait_for_commit(decided)).await;
+                let committed = tokio::time::timeout(
+                    COMMIT_TIMEOUT,
+                    context.controller.wait_for_commit(decided),
+                )
+                .await;
                 let late = || {
                     ApiError::new(
                         ErrorCode::RequestTimedOut,
@@ -83,22 +97,33 @@ where
             }
             Err(error) => Err(error),
         };
-        caller.encode_delayed(&outcome.unwrap_or_else(|error| request.error_response(caller.version(), &error)))
+        caller.encode_delayed(
+            &outcome.unwrap_or_else(|error| request.error_response(caller.version(), &error)),
+        )
     }))
 }
 
 /// Handles Vote (KIP-595, KIP-996).
-pub(crate) fn handle_vote(context: &Arc<NodeContext>, caller: &Caller, request: &VoteRequest<'_>) -> Reply {
-    let (response, context, caller) = (context.quorum.handle_vote(request), Arc::clone(context), caller.clone());
+pub(crate) fn handle_vote(
+    context: &Arc<NodeContext>,
+    caller: &Caller,
+    request: &VoteRequest<'_>,
+) -> Reply {
+    let (response, context, caller) = (
+        context.quorum.handle_vote(request),
+        Arc::clone(context),
+        caller.clone(),
+    );
     Reply::Deferred(Box::pin(async move {
         let mut response = response.await;
         if caller.version() >= 1 {
-            response.node_endpoints = quorum_leader_endpoints(&context, |node_id, host, port| voted::NodeEndpoint {
-                node_id,
-                host,
-                port,
-                ..voted::NodeEndpoint::default()
-            });
+            response.node_endpoints =
+                quorum_leader_endpoints(&context, |node_id, host, port| voted::NodeEndpoint {
+                    node_id,
+                    host,
+                    port,
+                    ..voted::NodeEndpoint::default()
+                });
         }
         caller.encode_delayed(&response)
     }))
@@ -110,17 +135,21 @@ pub(crate) fn begin_quorum_epoch(
     caller: &Caller,
     request: &BeginQuorumEpochRequest<'_>,
 ) -> Reply {
-    let (response, context, caller) =
-        (context.quorum.handle_begin_quorum_epoch(request), Arc::clone(context), caller.clone());
+    let (response, context, caller) = (
+        context.quorum.handle_begin_quorum_epoch(request),
+        Arc::clone(context),
+        caller.clone(),
+    );
     Reply::Deferred(Box::pin(async move {
         let mut response = response.await;
         if caller.version() >= 1 {
-            response.node_endpoints = quorum_leader_endpoints(&context, |node_id, host, port| begun::NodeEndpoint {
-                node_id,
-                host,
-                port,
-                ..begun::NodeEndpoint::default()
-            });
+            response.node_endpoints =
+                quorum_leader_endpoints(&context, |node_id, host, port| begun::NodeEndpoint {
+                    node_id,
+                    host,
+                    port,
+                    ..begun::NodeEndpoint::default()
+                });
         }
         caller.encode_delayed(&response)
     }))
@@ -132,52 +161,72 @@ pub(crate) fn end_quorum_epoch(
     caller: &Caller,
     request: &EndQuorumEpochRequest<'_>,
 ) -> Reply {
-    let (response, context, caller) = (context.quorum.end_quorum_epoch(request), Arc::clone(context), caller.clone());
+    let (response, context, caller) = (
+        context.quorum.end_quorum_epoch(request),
+        Arc::clone(context),
+        caller.clone(),
+    );
     Reply::Deferred(Box::pin(async move {
         let mut response = response.await;
         if caller.version() >= 1 {
-            response.node_endpoints = quorum_leader_endpoints(&context, |node_id, host, port| ended::NodeEndpoint {
-                node_id,
-                host,
-                port,
-                ..ended::NodeEndpoint::default()
-            });
+            response.node_endpoints =
+                quorum_leader_endpoints(&context, |node_id, host, port| ended::NodeEndpoint {
+                    node_id,
+                    host,
+                    port,
+                    ..ended::NodeEndpoint::default()
+                });
         }
         caller.encode_delayed(&response)
     }))
 }
 
 /// Handles a Fetch of the metadata log.
-pub(crate) fn handle_metadata_fetch(context: &Arc<NodeContext>, caller: &Caller, request: &FetchRequest<'_>) -> Reply {
-    let response = context.quorum.handle_fetch(request, caller.version() >= TOPIC_IDS_MIN_VERSION);
+pub(crate) fn handle_metadata_fetch(
+    context: &Arc<NodeContext>,
+    caller: &Caller,
+    request: &FetchRequest<'_>,
+) -> Reply {
+    let response = context
+        .quorum
+        .handle_fetch(request, caller.version() >= TOPIC_IDS_MIN_VERSION);
     let (context, caller) = (Arc::clone(context), caller.clone());
     Reply::Deferred(Box::pin(async move {
         let mut response = response.await;
         if caller.version() >= 16 {
-            response.node_endpoints = quorum_leader_endpoints(&context, |node_id, host, port| fetched::NodeEndpoint {
-                node_id,
-                host,
-                port: i32::from(port),
-                ..fetched::NodeEndpoint::default()
-            });
+            response.node_endpoints =
+                quorum_leader_endpoints(&context, |node_id, host, port| fetched::NodeEndpoint {
+                    node_id,
+                    host,
+                    port: i32::from(port),
+                    ..fetched::NodeEndpoint::default()
+                });
         }
         caller.encode_delayed(&response)
     }))
 }
 
 /// Handles FetchSnapshot (KIP-630).
-pub(crate) fn fetch_snapshot(context: &Arc<NodeContext>, caller: &Caller, request: FetchSnapshotRequest<'_>) -> Reply {
-    let (response, context, caller) =
-        (context.quorum.fetch_snapshot(request.into_owned()), Arc::clone(context), caller.clone());
+pub(crate) fn fetch_snapshot(
+    context: &Arc<NodeContext>,
+    caller: &Caller,
+    request: FetchSnapshotRequest<'_>,
+) -> Reply {
+    let (response, context, caller) = (
+        context.quorum.fetch_snapshot(request.into_owned()),
+        Arc::clone(context),
+        caller.clone(),
+    );
     Reply::Deferred(Box::pin(async move {
         let mut response = response.await;
         if caller.version() >= 1 {
-            response.node_endpoints = quorum_leader_endpoints(&context, |node_id, host, port| snapshot::NodeEndpoint {
-                node_id,
-                host,
-                port,
-                ..snapshot::NodeEndpoint::default()
-            });
+            response.node_endpoints =
+                quorum_leader_endpoints(&context, |node_id, host, port| snapshot::NodeEndpoint {
+                    node_id,
+                    host,
+                    port,
+                    ..snapshot::NodeEndpoint::default()
+                });
         }
         caller.encode_delayed(&response)
     }))
@@ -190,5 +239,8 @@ fn quorum_leader_endpoints<T>(
     build: impl FnOnce(i32, std::borrow::Cow<'static, str>, u16) -> T,
 ) -> Vec<T> {
     let known = context.quorum.leader_endpoint();
-    known.map(|(node, host, port)| build(node.0, host, port)).into_iter().collect()
+    known
+        .map(|(node, host, port)| build(node.0, host, port))
+        .into_iter()
+        .collect()
 }

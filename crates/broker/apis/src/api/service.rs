@@ -5,7 +5,9 @@ use crate::api::dispatch;
 use crate::request::caller::{AuthenticationMethod, Principal};
 use crate::request::session::{EventLoopState, Session};
 use crate::request::throttle::{QuotaUsage, RequestAccounting};
-use network::{ConnectionContext, ConnectionInfo, ConnectionObserver, PrefetchFuture, Reply, SendFile, Service};
+use network::{
+    ConnectionContext, ConnectionInfo, ConnectionObserver, PrefetchFuture, Reply, SendFile, Service,
+};
 use protocol::ApiKey;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -42,8 +44,12 @@ impl Service for NodeService {
     type Session = Session;
 
     fn create_session(&self, peer: &ConnectionInfo) -> Session {
-        let is_controller =
-            self.broker.context.config.listener(&peer.listener).is_some_and(|listener| listener.is_controller);
+        let is_controller = self
+            .broker
+            .context
+            .config
+            .listener(&peer.listener)
+            .is_some_and(|listener| listener.is_controller);
         let mut session = Session::new(
             Arc::clone(&peer.listener),
             is_controller,
@@ -60,7 +66,9 @@ impl Service for NodeService {
             return session;
         }
         match authentication.user_from_certificate(peer) {
-            Ok(Some(user)) => session.set_principal(Principal::user(user), AuthenticationMethod::UserCredentials),
+            Ok(Some(user)) => {
+                session.set_principal(Principal::user(user), AuthenticationMethod::UserCredentials)
+            }
             Ok(None) => {}
             Err(reason) => session.reject_all(reason.into()),
         }
@@ -68,15 +76,20 @@ impl Service for NodeService {
     }
 
     fn request_bytes_max(&self, session: &Session) -> Option<usize> {
-        session.needs_authentication().then_some(self.broker.authentication.max_unauthenticated_bytes)
+        session
+            .needs_authentication()
+            .then_some(self.broker.authentication.max_unauthenticated_bytes)
     }
 
     fn call(&self, cx: &mut ConnectionContext<Session>, frame: &[u8]) -> Reply {
         let started = self.broker.context.clock.monotonic();
-        let key = frame.first_chunk::<2>().and_then(|key| ApiKey::from_code(i16::from_be_bytes(*key)));
+        let key = frame
+            .first_chunk::<2>()
+            .and_then(|key| ApiKey::from_code(i16::from_be_bytes(*key)));
         let mut reply = dispatch::handle_request(&self.broker, cx, frame, started);
-        if let Some(key) = key.filter(|_| self.broker.throttle.is_enabled() && !cx.session.is_on_controller_listener())
-        {
+        if let Some(key) = key.filter(|_| {
+            self.broker.throttle.is_enabled() && !cx.session.is_on_controller_listener()
+        }) {
             let mut charge = QuotaUsage {
                 accounting: Rc::clone(&self.accounting),
                 identity: Arc::clone(cx.session.identity()),
@@ -93,16 +106,27 @@ impl Service for NodeService {
         with_request_metrics(&self.accounting, key.map(ApiKey::code), started, reply)
     }
 
-    fn prefetch(&self, file: &Arc<dyn SendFile>, position: u64, len: usize) -> Option<PrefetchFuture> {
+    fn prefetch(
+        &self,
+        file: &Arc<dyn SendFile>,
+        position: u64,
+        len: usize,
+    ) -> Option<PrefetchFuture> {
         if file.is_in_memory(position, len) {
             None
         } else {
-            self.broker.replica_manager.prefetcher.prefetch(file, position, len)
+            self.broker
+                .replica_manager
+                .prefetcher
+                .prefetch(file, position, len)
         }
     }
 
     fn offload_send(&self, send: network::OffloadedSend) -> Option<tokio::task::JoinHandle<usize>> {
-        self.broker.remote_log_manager.as_ref()?.send_on_read_thread(send)
+        self.broker
+            .remote_log_manager
+            .as_ref()?
+            .send_on_read_thread(send)
     }
 }
 
@@ -114,7 +138,9 @@ fn with_request_metrics(
     reply: Reply,
 ) -> Reply {
     let count = move |accounting: &RequestAccounting, failed: bool| {
-        accounting.metrics.record_request(key, accounting.clock.monotonic().since(started), failed);
+        accounting
+            .metrics
+            .record_request(key, accounting.clock.monotonic().since(started), failed);
     };
     match reply {
         Reply::Ready(ref outgoing) => count(accounting, outgoing.has_error),
@@ -124,7 +150,10 @@ fn with_request_metrics(
             let accounting = Rc::clone(accounting);
             return Reply::Deferred(Box::pin(async move {
                 let response = pending.await;
-                count(&accounting, response.as_ref().is_none_or(|outgoing| outgoing.has_error));
+                count(
+                    &accounting,
+                    response.as_ref().is_none_or(|outgoing| outgoing.has_error),
+                );
                 response
             }));
         }

@@ -23,14 +23,20 @@ fn share_protocol(image: &MetadataImage) -> Result<(), ApiError> {
     if image.feature_level(metadata::SHARE_VERSION) >= 1 {
         return Ok(());
     }
-    Err(ApiError::new(ErrorCode::UnsupportedVersion, "share groups require share.version 1"))
+    Err(ApiError::new(
+        ErrorCode::UnsupportedVersion,
+        "share groups require share.version 1",
+    ))
 }
 
 fn check_member(member: &str) -> Result<(), ApiError> {
     if (1..=MEMBER_LEN_MAX).contains(&member.len()) {
         return Ok(());
     }
-    Err(ApiError::new(ErrorCode::InvalidRequest, "Invalid member id in the request."))
+    Err(ApiError::new(
+        ErrorCode::InvalidRequest,
+        "Invalid member id in the request.",
+    ))
 }
 
 /// Validates and authorizes the group and member of a ShareFetch or ShareAcknowledge, and returns them.
@@ -41,16 +47,28 @@ fn validate_group_member<'a>(
     member: Option<&'a str>,
 ) -> Result<(&'a str, &'a str), ApiError> {
     share_protocol(&context.quorum.borrow_image())?;
-    let group = group.ok_or_else(|| ApiError::new(ErrorCode::InvalidRequest, "Invalid group id in the request."))?;
+    let group = group.ok_or_else(|| {
+        ApiError::new(
+            ErrorCode::InvalidRequest,
+            "Invalid group id in the request.",
+        )
+    })?;
     caller.check(Operation::Read, Resource::group(group))?;
     let member = member.unwrap_or_default();
     check_member(member).map(|()| (group, member))
 }
 
 /// Checks that the partition exists and that the caller may read it.
-fn check_partition(caller: &Caller, image: &MetadataImage, (topic, index): TopicIdPartition) -> Result<(), ApiError> {
+fn check_partition(
+    caller: &Caller,
+    image: &MetadataImage,
+    (topic, index): TopicIdPartition,
+) -> Result<(), ApiError> {
     let Some(found) = image.topics().by_id(topic) else {
-        return Err(ApiError::new(ErrorCode::UnknownTopicId, format!("topic id {topic} does not exist")));
+        return Err(ApiError::new(
+            ErrorCode::UnknownTopicId,
+            format!("topic id {topic} does not exist"),
+        ));
     };
     caller.check(Operation::Read, Resource::topic(found.name()))?;
     if found.partition(index).is_none() {

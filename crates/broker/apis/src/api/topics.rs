@@ -20,11 +20,20 @@ use std::sync::Arc;
 const FALLBACK_REQUEST_TIMEOUT_MS: i32 = 30_000;
 
 /// Forwards a leader election or partition reassignment request to the controller.
-fn forward_with_fallback_timeout<R>(context: &Arc<NodeContext>, caller: &Caller, timeout_ms: i32, request: R) -> Reply
+fn forward_with_fallback_timeout<R>(
+    context: &Arc<NodeContext>,
+    caller: &Caller,
+    timeout_ms: i32,
+    request: R,
+) -> Reply
 where
     R: ControllerRequest + Encode + 'static,
     R::Response<'static>: Response,
 {
-    let timeout_ms = if timeout_ms > 0 { timeout_ms } else { FALLBACK_REQUEST_TIMEOUT_MS };
+    let timeout_ms = if timeout_ms > 0 {
+        timeout_ms
+    } else {
+        FALLBACK_REQUEST_TIMEOUT_MS
+    };
     crate::api::reply_via_controller(context, caller, timeout_ms, request)
 }

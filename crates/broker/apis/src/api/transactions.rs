@@ -33,12 +33,25 @@ fn error_for_version(code: ErrorCode, version: i16, fenced_since: i16) -> ErrorC
 async fn run_on_shard(
     coordinators: &Coordinators,
     id: &str,
-    decide: impl FnOnce(&mut TransactionShardState, CurrentTime, PendingRequestId, &mut Effects<TransactionShardState>),
+    decide: impl FnOnce(
+        &mut TransactionShardState,
+        CurrentTime,
+        PendingRequestId,
+        &mut Effects<TransactionShardState>,
+    ),
 ) -> Result<txn_coordinator::TxnReply, ApiError> {
     let index = TransactionCoordinator::partition_for(&coordinators.context.image(), id)?;
-    let not_coordinator =
-        |_| ApiError::new(ErrorCode::NotCoordinator, "the coordinator moved while the request was pending");
-    coordinators.transactions.submit(index, decide)?.await.map_err(not_coordinator)?
+    let not_coordinator = |_| {
+        ApiError::new(
+            ErrorCode::NotCoordinator,
+            "the coordinator moved while the request was pending",
+        )
+    };
+    coordinators
+        .transactions
+        .submit(index, decide)?
+        .await
+        .map_err(not_coordinator)?
 }
 
 /// Like [`run_on_shard`], but if the coordinator replies that it needs a new producer ID, allocates one and runs the
@@ -54,8 +67,10 @@ async fn run_with_producer_id(
         &mut Effects<TransactionShardState>,
     ),
 ) -> Result<txn_coordinator::TxnReply, ApiError> {
-    let reply =
-        run_on_shard(coordinators, id, |all, now, ticket, effects| decide(all, None, now, ticket, effects)).await?;
+    let reply = run_on_shard(coordinators, id, |all, now, ticket, effects| {
+        decide(all, None, now, ticket, effects)
+    })
+    .await?;
     if !matches!(reply, txn_coordinator::TxnReply::NeedsProducerId) {
         return Ok(reply);
     }
@@ -63,7 +78,10 @@ async fn run_with_producer_id(
         Some(spare) => spare,
         None => coordinators.next_producer_id().await?,
     };
-    run_on_shard(coordinators, id, |all, now, ticket, effects| decide(all, Some(spare), now, ticket, effects)).await
+    run_on_shard(coordinators, id, |all, now, ticket, effects| {
+        decide(all, Some(spare), now, ticket, effects)
+    })
+    .await
 }
 
 /// Returns the internal error for a coordinator reply whose type does not match the request. This should never happen.
@@ -76,7 +94,10 @@ fn unexpected_reply_error() -> ApiError {
 
 fn check_id(id: &str) -> Result<(), ApiError> {
     if id.is_empty() {
-        return Err(ApiError::new(ErrorCode::InvalidRequest, "transactional ID must not be empty"));
+        return Err(ApiError::new(
+            ErrorCode::InvalidRequest,
+            "transactional ID must not be empty",
+        ));
     }
     Ok(())
 }

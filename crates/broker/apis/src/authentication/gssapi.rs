@@ -18,7 +18,9 @@ impl GssapiConfig {
     pub(super) fn new(config: &NodeConfig, listener: &str) -> Result<GssapiConfig, ConfigError> {
         let value = |name: &str| config.mechanism_value(listener, Mechanism::Gssapi.name(), name);
         let jaas = value("sasl.jaas.config").filter(|jaas| !jaas.is_empty());
-        let login = jaas.map_or(Ok(None), |jaas| KerberosLogin::parse(jaas, value("sasl.kerberos.service.name")))?;
+        let login = jaas.map_or(Ok(None), |jaas| {
+            KerberosLogin::parse(jaas, value("sasl.kerberos.service.name"))
+        })?;
         let login = login.ok_or_else(|| {
             format!(
                 "sasl.enabled.mechanisms: GSSAPI (Kerberos), which is the default, needs a Krb5LoginModule in \
@@ -31,6 +33,9 @@ impl GssapiConfig {
         let rules = config::list_items(value(name).unwrap_or_default());
         let rules = KerberosNameRules::parse(rules, kerberos::default_realm()?);
         let name_rules = Arc::new(rules.map_err(|reason| format!("{name}: {reason}"))?);
-        Ok(GssapiConfig { acceptor: Acceptor::new(&login)?, name_rules })
+        Ok(GssapiConfig {
+            acceptor: Acceptor::new(&login)?,
+            name_rules,
+        })
     }
 }

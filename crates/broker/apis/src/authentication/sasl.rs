@@ -49,15 +49,28 @@ pub(crate) fn handle_handshake(
     let mechanisms: Vec<Mechanism> = broker.authentication.mechanisms(&cx.peer.listener);
     let response = |code: ErrorCode| SaslHandshakeResponse {
         error_code: code.code(),
-        mechanisms: mechanisms.iter().map(|mechanism| Cow::Borrowed(mechanism.name())).collect(),
+        mechanisms: mechanisms
+            .iter()
+            .map(|mechanism| Cow::Borrowed(mechanism.name()))
+            .collect(),
     };
     // As in Kafka, an authenticated connection can re-authenticate only if its session has an expiration time.
-    let login = cx.session.sasl().filter(|login| !login.is_authenticated() || login.reauth_deadline.is_some());
-    let Some(login) = login else { return caller.reply_now(&response(ErrorCode::IllegalSaslState)) };
-    let Some(mechanism) = mechanisms.iter().find(|mechanism| mechanism.name() == request.mechanism) else {
+    let login = cx
+        .session
+        .sasl()
+        .filter(|login| !login.is_authenticated() || login.reauth_deadline.is_some());
+    let Some(login) = login else {
+        return caller.reply_now(&response(ErrorCode::IllegalSaslState));
+    };
+    let Some(mechanism) = mechanisms
+        .iter()
+        .find(|mechanism| mechanism.name() == request.mechanism)
+    else {
         let error_response = caller.encode_delayed(&response(ErrorCode::UnsupportedSaslMechanism));
-        let reason =
-            format!("the client requested SASL mechanism {}, which is not enabled on this listener", request.mechanism);
+        let reason = format!(
+            "the client requested SASL mechanism {}, which is not enabled on this listener",
+            request.mechanism
+        );
         return close_reply(error_response, reason);
     };
     login.exchange.replace(Some(SaslServer::new(*mechanism)));
@@ -72,7 +85,11 @@ pub(crate) fn handle_authenticate(
     cx: &mut ConnectionContext<Session>,
     request: &SaslAuthenticateRequest<'_>,
 ) -> Reply {
-    if cx.session.sasl().is_none_or(|login| login.exchange.borrow().is_none()) {
+    if cx
+        .session
+        .sasl()
+        .is_none_or(|login| login.exchange.borrow().is_none())
+    {
         let detail = "SaslAuthenticate request received after successful authentication";
         return caller.reply_now(&SaslAuthenticateResponse {
             error_code: ErrorCode::IllegalSaslState.code(),
@@ -80,12 +97,26 @@ pub(crate) fn handle_authenticate(
             ..SaslAuthenticateResponse::default()
         });
     }
-    handle_token(broker, caller, cx, &request.auth_bytes, Framing::SaslAuthenticate)
+    handle_token(
+        broker,
+        caller,
+        cx,
+        &request.auth_bytes,
+        Framing::SaslAuthenticate,
+    )
 }
 
 /// Handles a raw SASL token without Kafka request framing. The response is raw too.
-pub(crate) fn handle_raw_token(broker: &Arc<Broker>, cx: &mut ConnectionContext<Session>, message: &[u8]) -> Reply {
-    let to = ReplyTo { key: ApiKey::SaslAuthenticate, version: 0, correlation_id: 0 };
+pub(crate) fn handle_raw_token(
+    broker: &Arc<Broker>,
+    cx: &mut ConnectionContext<Session>,
+    message: &[u8],
+) -> Reply {
+    let to = ReplyTo {
+        key: ApiKey::SaslAuthenticate,
+        version: 0,
+        correlation_id: 0,
+    };
     let caller = cx.session.caller_for_request(None, to);
     handle_token(broker, &caller, cx, message, Framing::Raw)
 }
@@ -131,12 +162,22 @@ fn check_password_on_worker(
     framing: Framing,
 ) -> Reply {
     let (caller, delay) = (caller.clone(), step.accounts.authentication.failure_delay);
-    let invalid = |detail: String| Err(AuthenticationFailure::invalid_credentials(Mechanism::Plain, Some(detail)));
+    let invalid = |detail: String| {
+        Err(AuthenticationFailure::invalid_credentials(
+            Mechanism::Plain,
+            Some(detail),
+        ))
+    };
     if message.len() > QUEUED_MESSAGE_BYTES_MAX {
-        let detail = format!("the user name and password are longer than {QUEUED_MESSAGE_BYTES_MAX} bytes");
+        let detail =
+            format!("the user name and password are longer than {QUEUED_MESSAGE_BYTES_MAX} bytes");
         return token_reply(delay, &caller, framing, invalid(detail));
     }
-    let verified = cx.session.sasl().map(|sasl| Rc::clone(&sasl.verified)).unwrap_or_default();
+    let verified = cx
+        .session
+        .sasl()
+        .map(|sasl| Rc::clone(&sasl.verified))
+        .unwrap_or_default();
     let message = message.to_vec();
     Reply::Blocking(Box::pin(async move {
         let result = match PASSWORD_CHECKS.run(move || step.run(&message)).await {
@@ -147,7 +188,14 @@ fn check_password_on_worker(
             Ok(Ok(StepOutcome::Continue(..))) => invalid("PLAIN has only one message".to_owned()),
             Ok(Err(failure)) => Err(failure),
             // Clients give up after an error response, but reconnect after a disconnect.
-            Err(error) => return close_after_delay(delay, &caller, None, format!("cannot check a password: {error}")),
+            Err(error) => {
+                return close_after_delay(
+                    delay,
+                    &caller,
+                    None,
+                    format!("cannot check a password: {error}"),
+                );
+            }
         };
         token_reply(delay, &caller, framing, result)
     }))
@@ -167,18 +215,38 @@ fn handle_kerberos_ticket(
         return None;
     }
     let listeners = broker.authentication.listeners.load();
-    let gssapi = listeners.get(&*cx.peer.listener)?.mechanisms.get(&Mechanism::Gssapi)?.gssapi.as_ref()?;
-    let (ticket, name_rules) = (gssapi.acceptor.accept(token), Arc::clone(&gssapi.name_rules));
-    let (exchange, caller, delay) = (Rc::clone(exchange), caller.clone(), broker.authentication.failure_delay);
+    let gssapi = listeners
+        .get(&*cx.peer.listener)?
+        .mechanisms
+        .get(&Mechanism::Gssapi)?
+        .gssapi
+        .as_ref()?;
+    let (ticket, name_rules) = (
+        gssapi.acceptor.accept(token),
+        Arc::clone(&gssapi.name_rules),
+    );
+    let (exchange, caller, delay) = (
+        Rc::clone(exchange),
+        caller.clone(),
+        broker.authentication.failure_delay,
+    );
     exchange.replace(None);
     Some(Reply::Blocking(Box::pin(async move {
         let continued = match ticket.await {
             Ok(ticket) => SaslServer::for_kerberos_ticket(ticket, &name_rules),
             // Clients give up after an error response, but reconnect after a disconnect.
             Err(error) if error.is_retriable => {
-                return close_after_delay(delay, &caller, None, format!("authentication failed: {error}"));
+                return close_after_delay(
+                    delay,
+                    &caller,
+                    None,
+                    format!("authentication failed: {error}"),
+                );
             }
-            Err(error) => Err(AuthenticationFailure::invalid_credentials(Mechanism::Gssapi, Some(error.message))),
+            Err(error) => Err(AuthenticationFailure::invalid_credentials(
+                Mechanism::Gssapi,
+                Some(error.message),
+            )),
         };
         let result = continued.map(|(server, challenge)| {
             exchange.replace(Some(server));
@@ -188,7 +256,12 @@ fn handle_kerberos_ticket(
     })))
 }
 
-fn token_reply(failure_delay: Duration, caller: &Caller, framing: Framing, result: TokenResult) -> Reply {
+fn token_reply(
+    failure_delay: Duration,
+    caller: &Caller,
+    framing: Framing,
+    result: TokenResult,
+) -> Reply {
     match (result, framing) {
         (Ok((message, session_lifetime_ms)), Framing::SaslAuthenticate) => {
             caller.reply_now(&SaslAuthenticateResponse {
@@ -200,10 +273,15 @@ fn token_reply(failure_delay: Duration, caller: &Caller, framing: Framing, resul
         (Ok((challenge, _)), Framing::Raw) => {
             // The conversion cannot fail, because a SASL challenge has at most a few hundred bytes.
             let size = u32::try_from(challenge.len()).unwrap_or(0).to_be_bytes();
-            Reply::Ready(OutgoingResponse::from_bytes([&size[..], &challenge].concat()))
+            Reply::Ready(OutgoingResponse::from_bytes(
+                [&size[..], &challenge].concat(),
+            ))
         }
         (Err(AuthenticationFailure { message, detail }), framing) => {
-            let reason = format!("authentication failed: {}", detail.as_ref().unwrap_or(&message));
+            let reason = format!(
+                "authentication failed: {}",
+                detail.as_ref().unwrap_or(&message)
+            );
             let error_response = match framing {
                 Framing::Raw => None,
                 Framing::SaslAuthenticate => caller.encode_delayed(&SaslAuthenticateResponse {
@@ -234,43 +312,98 @@ enum StepOutcome {
 }
 
 fn login_failure(message: impl Into<String>) -> AuthenticationFailure {
-    AuthenticationFailure { message: message.into(), detail: None }
+    AuthenticationFailure {
+        message: message.into(),
+        detail: None,
+    }
 }
 
 impl LoginStep {
     /// Takes the exchange in progress from the connection.
-    fn take_from(broker: &Broker, cx: &mut ConnectionContext<Session>) -> Result<LoginStep, AuthenticationFailure> {
-        let taken = cx.session.sasl().and_then(|sasl| Some((sasl.exchange.take()?, sasl.user.clone())));
-        let (exchange, previous_user) = taken.ok_or_else(|| login_failure("no SASL mechanism was selected"))?;
-        let accounts = broker.authentication.known_users(&broker.context, &cx.peer.listener, exchange.mechanism());
-        let accounts = accounts.ok_or_else(|| login_failure("the SASL mechanism is not enabled on this listener"))?;
-        Ok(LoginStep { exchange, accounts, previous_user, now: broker.context.clock.monotonic() })
+    fn take_from(
+        broker: &Broker,
+        cx: &mut ConnectionContext<Session>,
+    ) -> Result<LoginStep, AuthenticationFailure> {
+        let taken = cx
+            .session
+            .sasl()
+            .and_then(|sasl| Some((sasl.exchange.take()?, sasl.user.clone())));
+        let (exchange, previous_user) =
+            taken.ok_or_else(|| login_failure("no SASL mechanism was selected"))?;
+        let accounts = broker.authentication.known_users(
+            &broker.context,
+            &cx.peer.listener,
+            exchange.mechanism(),
+        );
+        let accounts = accounts
+            .ok_or_else(|| login_failure("the SASL mechanism is not enabled on this listener"))?;
+        Ok(LoginStep {
+            exchange,
+            accounts,
+            previous_user,
+            now: broker.context.clock.monotonic(),
+        })
     }
 
     fn run(self, message: &[u8]) -> Result<StepOutcome, AuthenticationFailure> {
-        let LoginStep { mut exchange, accounts, previous_user, now } = self;
+        let LoginStep {
+            mut exchange,
+            accounts,
+            previous_user,
+            now,
+        } = self;
         let (last_message, client) = match exchange.step(message, &accounts)? {
-            SaslStepResult::Continue(challenge) => return Ok(StepOutcome::Continue(challenge, exchange)),
+            SaslStepResult::Continue(challenge) => {
+                return Ok(StepOutcome::Continue(challenge, exchange));
+            }
             SaslStepResult::Done(last_message, client) => (last_message, client),
         };
-        let AuthenticatedClient { user, credential_expiry_ms, via_delegation_token } = client;
-        if config::is_certificate_only_user(accounts.authentication.config.value(config::CERTIFICATE_ONLY_USERS), &user)
-        {
-            let reason = format!("{user} can log in only with a certificate ({})", config::CERTIFICATE_ONLY_USERS);
+        let AuthenticatedClient {
+            user,
+            credential_expiry_ms,
+            via_delegation_token,
+        } = client;
+        if config::is_certificate_only_user(
+            accounts
+                .authentication
+                .config
+                .value(config::CERTIFICATE_ONLY_USERS),
+            &user,
+        ) {
+            let reason = format!(
+                "{user} can log in only with a certificate ({})",
+                config::CERTIFICATE_ONLY_USERS
+            );
             return Err(login_failure(format!("Authentication failed: {reason}")));
         }
         // Re-authentication must not change the user, because requests still pending on the connection were sent by the
         // previous user (attack S32 in `docs/internals/attacks.md`).
         if let Some(before) = previous_user.filter(|before| *before != user) {
-            let message = format!("Cannot change principals during re-authentication from User.{before}: User.{user}");
+            let message = format!(
+                "Cannot change principals during re-authentication from User.{before}: User.{user}"
+            );
             return Err(login_failure(message));
         }
-        let of_token = credential_expiry_ms.map(|expiry_ms| expiry_ms.saturating_sub(accounts.now_ms).max(0));
-        let lifetime_ms = of_token.into_iter().chain(accounts.mechanism_config().session_ms).min();
-        let method =
-            if via_delegation_token { AuthenticationMethod::Token } else { AuthenticationMethod::UserCredentials };
-        let login = VerifiedLogin { user, method, reauth_deadline: lifetime_ms.map(|millis| now.plus_millis(millis)) };
-        Ok(StepOutcome::Done((last_message, lifetime_ms.unwrap_or(0)), login))
+        let of_token =
+            credential_expiry_ms.map(|expiry_ms| expiry_ms.saturating_sub(accounts.now_ms).max(0));
+        let lifetime_ms = of_token
+            .into_iter()
+            .chain(accounts.mechanism_config().session_ms)
+            .min();
+        let method = if via_delegation_token {
+            AuthenticationMethod::Token
+        } else {
+            AuthenticationMethod::UserCredentials
+        };
+        let login = VerifiedLogin {
+            user,
+            method,
+            reauth_deadline: lifetime_ms.map(|millis| now.plus_millis(millis)),
+        };
+        Ok(StepOutcome::Done(
+            (last_message, lifetime_ms.unwrap_or(0)),
+            login,
+        ))
     }
 }
 
@@ -284,7 +417,10 @@ fn close_after_delay(
 ) -> Reply {
     let caller = caller.clone();
     Reply::Blocking(Box::pin(async move {
-        let _time_is_over = caller.timers().timeout(delay, std::future::pending::<()>()).await;
+        let _time_is_over = caller
+            .timers()
+            .timeout(delay, std::future::pending::<()>())
+            .await;
         close_reply(error_response, reason)
     }))
 }

@@ -34,11 +34,19 @@ enum SigningKeySource {
     /// A file that another process updates, and its modification time when the keys were loaded.
     File(PathBuf, Mutex<Option<SystemTime>>),
     /// The provider's URL, with the refresh interval and the time of the last request.
-    Https { url: String, tls: Arc<TlsClient>, refresh_interval: Duration, last_fetch: Mutex<Option<Instant>> },
+    Https {
+        url: String,
+        tls: Arc<TlsClient>,
+        refresh_interval: Duration,
+        last_fetch: Mutex<Option<Instant>>,
+    },
 }
 
 impl OauthTokenValidator {
-    pub(super) fn new(config: &NodeConfig, listener: &str) -> Result<OauthTokenValidator, ConfigError> {
+    pub(super) fn new(
+        config: &NodeConfig,
+        listener: &str,
+    ) -> Result<OauthTokenValidator, ConfigError> {
         let value = |name: &str| {
             let found = config.mechanism_value(listener, Mechanism::OauthBearer.name(), name);
             found.filter(|value| !value.is_empty())
@@ -72,11 +80,21 @@ impl OauthTokenValidator {
     pub(super) fn refresh_keys(&self) {
         let is_due = match &self.source {
             SigningKeySource::File(path, changed) => modified_time(path) != *changed.lock(),
-            SigningKeySource::Https { refresh_interval, last_fetch, .. } => {
-                let may_be_missing_key = self.may_be_missing_key.load(Ordering::Relaxed) || self.keys.lock().is_none();
-                let after =
-                    if may_be_missing_key { MIN_REFRESH_INTERVAL.min(*refresh_interval) } else { *refresh_interval };
-                last_fetch.lock().is_none_or(|last_fetch| last_fetch.elapsed() >= after)
+            SigningKeySource::Https {
+                refresh_interval,
+                last_fetch,
+                ..
+            } => {
+                let may_be_missing_key =
+                    self.may_be_missing_key.load(Ordering::Relaxed) || self.keys.lock().is_none();
+                let after = if may_be_missing_key {
+                    MIN_REFRESH_INTERVAL.min(*refresh_interval)
+                } else {
+                    *refresh_interval
+                };
+                last_fetch
+                    .lock()
+                    .is_none_or(|last_fetch| last_fetch.elapsed() >= after)
             }
         };
         if !is_due {
@@ -84,7 +102,9 @@ impl OauthTokenValidator {
         }
         match self.load_signing_keys() {
             Ok(()) => tracing::info!("loaded the OAuth signing keys"),
-            Err(error) => tracing::error!(%error, "failed to refresh the OAuth signing keys; using the cached keys"),
+            Err(error) => {
+                tracing::error!(%error, "failed to refresh the OAuth signing keys; using the cached keys")
+            }
         }
     }
 
@@ -94,23 +114,42 @@ impl OauthTokenValidator {
         let text = match &self.source {
             SigningKeySource::File(path, changed) => {
                 *changed.lock() = modified_time(path);
-                std::fs::read(path).map_err(|error| config_error(format!("{}: {error}", path.display())))?
+                std::fs::read(path)
+                    .map_err(|error| config_error(format!("{}: {error}", path.display())))?
             }
-            SigningKeySource::Https { url, tls, last_fetch, .. } => {
+            SigningKeySource::Https {
+                url,
+                tls,
+                last_fetch,
+                ..
+            } => {
                 *last_fetch.lock() = Some(Instant::now());
                 tls.reload_if_changed();
-                let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+                let runtime = tokio::runtime::Builder::new_current_thread()
+                    .enable_all()
+                    .build();
                 let runtime = runtime.map_err(|error| config_error(error.to_string()))?;
                 let keys = runtime.block_on(fetch_from_identity_provider(tls, url, None));
-                keys.map_err(|error| config_error(error.to_string()))?.to_vec()
+                keys.map_err(|error| config_error(error.to_string()))?
+                    .to_vec()
             }
         };
-        *self.keys.lock() = Some(Arc::new(KeySet::parse(&text).map_err(|error| config_error(error.into()))?));
+        *self.keys.lock() = Some(Arc::new(
+            KeySet::parse(&text).map_err(|error| config_error(error.into()))?,
+        ));
         Ok(())
     }
 
-    pub(super) fn validate_token(&self, token: &str, now_ms: i64) -> Result<BearerToken, auth::AuthError> {
-        let keys = self.keys.lock().clone().ok_or("the OAuth provider's signing keys have not been loaded yet")?;
+    pub(super) fn validate_token(
+        &self,
+        token: &str,
+        now_ms: i64,
+    ) -> Result<BearerToken, auth::AuthError> {
+        let keys = self
+            .keys
+            .lock()
+            .clone()
+            .ok_or("the OAuth provider's signing keys have not been loaded yet")?;
         let checked = self.validator.validate_token(token, &keys, now_ms);
         if checked.is_err() {
             self.may_be_missing_key.store(true, Ordering::Relaxed);
@@ -119,7 +158,9 @@ impl OauthTokenValidator {
     }
 }
 
-fn validator_from_config<'c>(value: &dyn Fn(&str) -> Option<&'c str>) -> Result<BearerValidator, ConfigError> {
+fn validator_from_config<'c>(
+    value: &dyn Fn(&str) -> Option<&'c str>,
+) -> Result<BearerValidator, ConfigError> {
     let list = value("sasl.oauthbearer.expected.audience").unwrap_or_default();
     let audiences: Vec<String> = config::list_items(list).map(str::to_owned).collect();
     let issuer = value("sasl.oauthbearer.expected.issuer").map(str::to_owned);
@@ -132,16 +173,21 @@ fn validator_from_config<'c>(value: &dyn Fn(&str) -> Option<&'c str>) -> Result<
     if issuer.is_none() && !allows("sasl.oauthbearer.allow.unverified.issuer") {
         return Err("OAUTHBEARER would accept tokens from any issuer: set sasl.oauthbearer.expected.issuer, or sasl.oauthbearer.allow.unverified.issuer=true".into());
     }
-    let skew = value("sasl.oauthbearer.clock.skew.seconds").and_then(|seconds| seconds.parse().ok());
+    let skew =
+        value("sasl.oauthbearer.clock.skew.seconds").and_then(|seconds| seconds.parse().ok());
     Ok(BearerValidator {
         audiences,
         issuer,
         clock_skew_seconds: skew.unwrap_or(30),
-        subject_claim: value("sasl.oauthbearer.sub.claim.name").unwrap_or("sub").to_owned(),
+        subject_claim: value("sasl.oauthbearer.sub.claim.name")
+            .unwrap_or("sub")
+            .to_owned(),
     })
 }
 
-fn key_source_from_config<'c>(value: &dyn Fn(&str) -> Option<&'c str>) -> Result<SigningKeySource, ConfigError> {
+fn key_source_from_config<'c>(
+    value: &dyn Fn(&str) -> Option<&'c str>,
+) -> Result<SigningKeySource, ConfigError> {
     let url = value("sasl.oauthbearer.jwks.endpoint.url").unwrap_or_default();
     if let Some(path) = url.strip_prefix("file://") {
         return Ok(SigningKeySource::File(path.into(), Mutex::default()));
@@ -150,10 +196,14 @@ fn key_source_from_config<'c>(value: &dyn Fn(&str) -> Option<&'c str>) -> Result
         return Err("OAUTHBEARER requires the provider's signing keys: set sasl.oauthbearer.jwks.endpoint.url to https://HOST/PATH or file:///PATH".into());
     }
     // As in Kafka, the JAAS options configure the trust store. Without any, the default trusted roots are used.
-    let module = value("sasl.jaas.config").map(parse_login_module).transpose();
+    let module = value("sasl.jaas.config")
+        .map(parse_login_module)
+        .transpose();
     let module = module.map_err(|reason| format!("sasl.jaas.config: {reason}"))?;
-    let settings = TlsSettings::from_configs(&|name| Some(module.as_ref()?.option(name)?.to_owned()))?;
-    let every = value("sasl.oauthbearer.jwks.endpoint.refresh.ms").and_then(|millis| millis.parse().ok());
+    let settings =
+        TlsSettings::from_configs(&|name| Some(module.as_ref()?.option(name)?.to_owned()))?;
+    let every =
+        value("sasl.oauthbearer.jwks.endpoint.refresh.ms").and_then(|millis| millis.parse().ok());
     Ok(SigningKeySource::Https {
         url: url.to_owned(),
         tls: Arc::new(TlsClient::new(settings)?),

@@ -63,13 +63,21 @@ impl AuditLog {
     /// # Errors
     /// Fails if the file cannot be written, or if no authorizer is configured.
     pub(crate) fn new(config: &NodeConfig, clock: &Arc<dyn Clock>) -> Result<Self, ConfigError> {
-        let Some(path) = config.value("thalweg.audit.log").filter(|path| !path.is_empty()) else {
+        let Some(path) = config
+            .value("thalweg.audit.log")
+            .filter(|path| !path.is_empty())
+        else {
             return Ok(Self(None));
         };
         if !config.has_authorizer {
-            return Err("thalweg.audit.log records authorizer decisions; also set authorizer.class.name".into());
+            return Err(
+                "thalweg.audit.log records authorizer decisions; also set authorizer.class.name"
+                    .into(),
+            );
         }
-        let allowed = config.value("thalweg.audit.log.allowed").unwrap_or_default();
+        let allowed = config
+            .value("thalweg.audit.log.allowed")
+            .unwrap_or_default();
         let audit = EnabledAuditLog {
             path: PathBuf::from(path),
             logs_changes: allowed != "none",
@@ -78,7 +86,9 @@ impl AuditLog {
             clock: Arc::clone(clock),
             state: Mutex::default(),
         };
-        audit.write(&[]).map_err(|error| format!("failed to write the audit log {path}: {error}"))?;
+        audit
+            .write(&[])
+            .map_err(|error| format!("failed to write the audit log {path}: {error}"))?;
         Ok(Self(Some(audit)))
     }
 
@@ -90,7 +100,13 @@ impl AuditLog {
         resource: Resource<'_>,
         result: &AuthorizationResult<'_>,
     ) {
-        let Some(on) = self.0.as_ref().filter(|on| on.should_log(operation, result.is_allowed)) else { return };
+        let Some(on) = self
+            .0
+            .as_ref()
+            .filter(|on| on.should_log(operation, result.is_allowed))
+        else {
+            return;
+        };
         on.record(&AuditEvent {
             principal: caller.principal(),
             host: caller.address(),
@@ -106,7 +122,11 @@ impl AuditLog {
 
     /// Records a change that the caller has made. Such lines are never merged.
     pub(crate) fn record_change(&self, caller: &Caller, change: &str) {
-        if let Some(on) = self.0.as_ref().filter(|on| on.logs_changes && !caller.is_node()) {
+        if let Some(on) = self
+            .0
+            .as_ref()
+            .filter(|on| on.logs_changes && !caller.is_node())
+        {
             let line = change_line(on.clock.wall_time(), caller, change);
             on.state.lock().buffer_line(&line);
         }
@@ -120,9 +140,17 @@ impl AuditLog {
         resource: Resource<'_>,
         describe: impl FnOnce() -> String,
     ) {
-        let Some(on) = self.0.as_ref().filter(|on| on.logs_changes) else { return };
+        let Some(on) = self.0.as_ref().filter(|on| on.logs_changes) else {
+            return;
+        };
         let (principal, written_at) = (caller.principal(), on.clock.wall_time());
-        let kind = (principal.principal_type, principal.name, caller.address(), caller.api_key().name(), resource.name);
+        let kind = (
+            principal.principal_type,
+            principal.name,
+            caller.address(),
+            caller.api_key().name(),
+            resource.name,
+        );
         let kind = on.hasher.hash_one(kind);
         let mut line = change_line(written_at, caller, &describe());
         line["resource"] = resource.to_string().into();
@@ -137,8 +165,16 @@ impl AuditLog {
     pub fn record_non_kafka_decision(&self, decision: &AuditEvent<'_>) {
         // The console itself authorizes WRITE only to register a schema, which is a change and not routine traffic.
         let is_registration = decision.api == "Console" && decision.operation == Operation::Write;
-        let operation = if is_registration { Operation::Create } else { decision.operation };
-        if let Some(on) = self.0.as_ref().filter(|on| on.should_log(operation, decision.is_allowed)) {
+        let operation = if is_registration {
+            Operation::Create
+        } else {
+            decision.operation
+        };
+        if let Some(on) = self
+            .0
+            .as_ref()
+            .filter(|on| on.should_log(operation, decision.is_allowed))
+        {
             on.record(decision);
         }
     }
@@ -191,7 +227,10 @@ impl EnabledAuditLog {
     fn should_log(&self, operation: Operation, is_allowed: bool) -> bool {
         match operation {
             _ if !is_allowed => true,
-            Operation::Read | Operation::Write | Operation::Describe | Operation::DescribeConfigs => self.logs_reads,
+            Operation::Read
+            | Operation::Write
+            | Operation::Describe
+            | Operation::DescribeConfigs => self.logs_reads,
             // Treat CLUSTER_ACTION operations like reads when deciding whether to audit them, because they include
             // routine traffic such as broker heartbeats.
             Operation::ClusterAction => self.logs_reads,
@@ -200,10 +239,26 @@ impl EnabledAuditLog {
     }
 
     fn record(&self, decision: &AuditEvent<'_>) {
-        let AuditEvent { principal, host, client_id, listener, api, operation, resource, is_allowed, decision_reason } =
-            decision;
-        let kind =
-            (principal.principal_type, principal.name, host, api, operation, resource.resource_type, resource.name);
+        let AuditEvent {
+            principal,
+            host,
+            client_id,
+            listener,
+            api,
+            operation,
+            resource,
+            is_allowed,
+            decision_reason,
+        } = decision;
+        let kind = (
+            principal.principal_type,
+            principal.name,
+            host,
+            api,
+            operation,
+            resource.resource_type,
+            resource.name,
+        );
         let kind = self.hasher.hash_one((kind, is_allowed));
         let mut state = self.state.lock();
         if let Some(known) = state.recent_lines.get_mut(&kind) {
@@ -230,8 +285,13 @@ impl EnabledAuditLog {
         let now = self.clock.wall_time();
         let waiting = {
             let mut state = self.state.lock();
-            let is_over = |known: &RecentAuditLine| stops || now.millis_since(known.written_at) >= DEDUP_WINDOW_MS;
-            let expired: Vec<_> = state.recent_lines.extract_if(|_, known| is_over(known)).collect();
+            let is_over = |known: &RecentAuditLine| {
+                stops || now.millis_since(known.written_at) >= DEDUP_WINDOW_MS
+            };
+            let expired: Vec<_> = state
+                .recent_lines
+                .extract_if(|_, known| is_over(known))
+                .collect();
             for (_, mut known) in expired {
                 if known.repeat_count > 0 {
                     known.line["timestamp"] = now.0.into();
@@ -257,7 +317,11 @@ impl EnabledAuditLog {
     }
 
     fn write(&self, lines: &[u8]) -> std::io::Result<()> {
-        OpenOptions::new().create(true).append(true).open(&self.path)?.write_all(lines)
+        OpenOptions::new()
+            .create(true)
+            .append(true)
+            .open(&self.path)?
+            .write_all(lines)
     }
 }
 
@@ -266,7 +330,14 @@ impl AuditBuffer {
     fn buffer_first_line(&mut self, kind: u64, written_at: Timestamp, line: Value) {
         self.buffer_line(&line);
         if self.recent_lines.len() < MAX_DEDUP_ENTRIES {
-            self.recent_lines.insert(kind, RecentAuditLine { written_at, line, repeat_count: 0 });
+            self.recent_lines.insert(
+                kind,
+                RecentAuditLine {
+                    written_at,
+                    line,
+                    repeat_count: 0,
+                },
+            );
         }
     }
 

@@ -7,7 +7,9 @@
 use crate::request::audit::{AuditEvent, AuditLog};
 use crate::request::caller::{Caller, Identity};
 use arc_swap::ArcSwap;
-use authorizer::{Acl, Action, AuthorizationResult, Authorizer, Operation, Resource, ResourceType, SuperUsers};
+use authorizer::{
+    Acl, Action, AuthorizationResult, Authorizer, Operation, Resource, ResourceType, SuperUsers,
+};
 use config::NodeConfig;
 use group_coordinator::TopicAuthorizer;
 use metadata::MetadataImage;
@@ -44,47 +46,83 @@ impl Authorization {
     /// Fails if `super.users` has an invalid principal, or if the audit log cannot be written.
     pub fn new(config: &NodeConfig, clock: &Arc<dyn Clock>) -> Result<Self, ConfigError> {
         let authorizer = if config.has_authorizer {
-            let super_users = Arc::new(SuperUsers::parse(config.value("super.users").unwrap_or_default())?);
-            let allow_everyone_if_no_acl = config.value("allow.everyone.if.no.acl.found") == Some("true");
+            let super_users = Arc::new(SuperUsers::parse(
+                config.value("super.users").unwrap_or_default(),
+            )?);
+            let allow_everyone_if_no_acl =
+                config.value("allow.everyone.if.no.acl.found") == Some("true");
             let current = Authorizer::new(Arc::clone(&super_users), allow_everyone_if_no_acl, &[]);
             let (current, version) = (ArcSwap::from_pointee(current), AtomicU64::new(0));
-            Some(AuthorizerState { super_users, allow_everyone_if_no_acl, current, version })
+            Some(AuthorizerState {
+                super_users,
+                allow_everyone_if_no_acl,
+                current,
+                version,
+            })
         } else {
             None
         };
-        Ok(Self { authorizer, audit: AuditLog::new(config, clock)? })
+        Ok(Self {
+            authorizer,
+            audit: AuditLog::new(config, clock)?,
+        })
     }
 
     /// Applies the cluster's current ACLs.
     pub fn on_metadata_update(&self, image: &MetadataImage) {
-        let Some(state) = &self.authorizer else { return };
+        let Some(state) = &self.authorizer else {
+            return;
+        };
         let acls = image.acls().filter_map(|r| {
-            let codes = [r.resource_type, r.pattern_type, r.operation, r.permission_type];
+            let codes = [
+                r.resource_type,
+                r.pattern_type,
+                r.operation,
+                r.permission_type,
+            ];
             Acl::from_codes(codes, &r.resource_name, &r.principal, &r.host).map(Arc::new)
         });
         let acls: Vec<Arc<Acl>> = acls.collect();
-        let next = Authorizer::new(Arc::clone(&state.super_users), state.allow_everyone_if_no_acl, &acls);
+        let next = Authorizer::new(
+            Arc::clone(&state.super_users),
+            state.allow_everyone_if_no_acl,
+            &acls,
+        );
         state.current.store(Arc::new(next));
         state.version.fetch_add(1, Ordering::Release);
     }
 
     /// Returns a number that changes after each change of the ACLs.
     pub(crate) fn acl_version(&self) -> u64 {
-        self.authorizer.as_ref().map_or(0, |state| state.version.load(Ordering::Acquire))
+        self.authorizer
+            .as_ref()
+            .map_or(0, |state| state.version.load(Ordering::Acquire))
     }
 
     /// Returns whether `action` is allowed.
     pub fn is_allowed(&self, action: &Action<'_>) -> bool {
-        self.authorizer.as_ref().is_none_or(|state| authorize_action(&state.current.load(), action).is_allowed)
+        self.authorizer
+            .as_ref()
+            .is_none_or(|state| authorize_action(&state.current.load(), action).is_allowed)
     }
 
     /// Authorizes work that the broker does for a user outside of a request, and records the decision in the audit log.
     /// `api` is the API name shown in the log entry.
     pub fn authorize_background_action(&self, api: &str, action: &Action<'_>) -> bool {
-        let Some(state) = &self.authorizer else { return true };
+        let Some(state) = &self.authorizer else {
+            return true;
+        };
         let current = state.current.load();
-        let AuthorizationResult { is_allowed, reason: decision_reason } = authorize_action(&current, action);
-        let Action { principal, host, operation, resource } = *action;
+        let AuthorizationResult {
+            is_allowed,
+            reason: decision_reason,
+        } = authorize_action(&current, action);
+        let Action {
+            principal,
+            host,
+            operation,
+            resource,
+        } = *action;
         let (client_id, listener, decision_reason) = ("", "", &decision_reason);
         self.audit.record_non_kafka_decision(&AuditEvent {
             principal,
@@ -102,7 +140,12 @@ impl Authorization {
 
     fn can_describe_topic(&self, identity: &Identity, topic: &str) -> bool {
         let (principal, host) = (identity.principal.as_borrowed(), identity.address);
-        self.is_allowed(&Action { principal, host, operation: Operation::Describe, resource: Resource::topic(topic) })
+        self.is_allowed(&Action {
+            principal,
+            host,
+            operation: Operation::Describe,
+            resource: Resource::topic(topic),
+        })
     }
 }
 
@@ -118,18 +161,33 @@ impl Caller {
     /// Returns the authorization error for the resource type. The error is the same whether or not the resource exists
     /// (attack S39 in `docs/internals/attacks.md`).
     pub fn check(&self, operation: Operation, resource: Resource<'_>) -> Result<(), ApiError> {
-        let Some(state) = &self.authorization().authorizer else { return Ok(()) };
+        let Some(state) = &self.authorization().authorizer else {
+            return Ok(());
+        };
         let current = state.current.load();
         let result = authorize_caller(&current, self, operation, resource);
-        self.authorization().audit.record(self, operation, resource, &result);
-        if result.is_allowed { Ok(()) } else { Err(authorization_error(self, operation, resource)) }
+        self.authorization()
+            .audit
+            .record(self, operation, resource, &result);
+        if result.is_allowed {
+            Ok(())
+        } else {
+            Err(authorization_error(self, operation, resource))
+        }
     }
 
     /// Like [`Caller::check`], but for a topic identified by ID. Succeeds if the ID is unknown, so that the handler can
     /// report that error itself.
-    pub(crate) fn check_topic_id(&self, operation: Operation, image: &MetadataImage, id: Uuid) -> Result<(), ApiError> {
+    pub(crate) fn check_topic_id(
+        &self,
+        operation: Operation,
+        image: &MetadataImage,
+        id: Uuid,
+    ) -> Result<(), ApiError> {
         match image.topics().by_id(id) {
-            Some(topic) if self.has_authorizer() => self.check(operation, Resource::topic(topic.name())),
+            Some(topic) if self.has_authorizer() => {
+                self.check(operation, Resource::topic(topic.name()))
+            }
             _ => Ok(()),
         }
     }
@@ -137,7 +195,9 @@ impl Caller {
     /// Returns whether the caller may perform `operation` on `resource`, without recording a denial in the audit log.
     /// Use this to filter listings, where the caller did not request the resource by name.
     pub(crate) fn is_authorized(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        let Some(state) = &self.authorization().authorizer else { return true };
+        let Some(state) = &self.authorization().authorizer else {
+            return true;
+        };
         authorize_caller(&state.current.load(), self, operation, resource).is_allowed
     }
 
@@ -148,26 +208,42 @@ impl Caller {
 
     /// Returns whether the caller may perform `operation` on at least one resource of a type (KIP-679).
     pub(crate) fn is_authorized_for_any(&self, operation: Operation, kind: ResourceType) -> bool {
-        let Some(state) = &self.authorization().authorizer else { return true };
-        state.current.load().allows_any_resource(self.principal(), self.address(), operation, kind)
+        let Some(state) = &self.authorization().authorizer else {
+            return true;
+        };
+        state
+            .current
+            .load()
+            .allows_any_resource(self.principal(), self.address(), operation, kind)
     }
 
     /// Returns a filter that accepts the topics that the caller may describe. The filter can outlive the request.
     /// Returns `None` if no authorizer is configured, in which case all topics are allowed.
     pub(crate) fn topic_filter(&self) -> Option<TopicAuthorizer> {
         self.has_authorizer().then(|| {
-            let (authorization, identity) = (Arc::clone(self.authorization()), Arc::clone(self.identity()));
-            TopicAuthorizer(Arc::new(move |topic| authorization.can_describe_topic(&identity, topic)))
+            let (authorization, identity) = (
+                Arc::clone(self.authorization()),
+                Arc::clone(self.identity()),
+            );
+            TopicAuthorizer(Arc::new(move |topic| {
+                authorization.can_describe_topic(&identity, topic)
+            }))
         })
     }
 
     /// Returns the caller's authorized operations on a resource, as a bit set of operation codes (KIP-430).
     pub(crate) fn authorized_operations(&self, resource: Resource<'_>) -> i32 {
         match &self.authorization().authorizer {
-            Some(state) => state.current.load().authorized_operations(self.principal(), self.address(), resource),
-            None => {
-                resource.resource_type.operations().iter().fold(0, |bits, operation| bits | (1 << operation.code()))
-            }
+            Some(state) => state.current.load().authorized_operations(
+                self.principal(),
+                self.address(),
+                resource,
+            ),
+            None => resource
+                .resource_type
+                .operations()
+                .iter()
+                .fold(0, |bits, operation| bits | (1 << operation.code())),
         }
     }
 
@@ -188,14 +264,29 @@ fn authorize_caller<'a>(
     operation: Operation,
     resource: Resource<'a>,
 ) -> AuthorizationResult<'a> {
-    authorize_action(authorizer, &Action { principal: caller.principal(), host: caller.address(), operation, resource })
+    authorize_action(
+        authorizer,
+        &Action {
+            principal: caller.principal(),
+            host: caller.address(),
+            operation,
+            resource,
+        },
+    )
 }
 
-fn authorize_action<'a>(authorizer: &'a Authorizer, action: &Action<'a>) -> AuthorizationResult<'a> {
+fn authorize_action<'a>(
+    authorizer: &'a Authorizer,
+    action: &Action<'a>,
+) -> AuthorizationResult<'a> {
     let result = authorizer.authorize(action);
     // Writing to the SQL topics also requires CLUSTER_ACTION. Their records name the user that a persistent query runs
     // as and report its errors, so anyone who can write them could act as any user or hide a failure.
-    let is_sql_topic = || SQL_TOPICS.into_iter().any(|topic| action.resource == Resource::topic(topic));
+    let is_sql_topic = || {
+        SQL_TOPICS
+            .into_iter()
+            .any(|topic| action.resource == Resource::topic(topic))
+    };
     if result.is_allowed && action.operation == Operation::Write && is_sql_topic() {
         return authorizer.authorize(&Action {
             operation: Operation::ClusterAction,
@@ -208,6 +299,10 @@ fn authorize_action<'a>(authorizer: &'a Authorizer, action: &Action<'a>) -> Auth
 
 fn authorization_error(caller: &Caller, operation: Operation, resource: Resource<'_>) -> ApiError {
     let name = telemetry::truncate_and_escape(resource.name);
-    let reason = format!("{} is not authorized to {operation} {}:{name}", caller.principal(), resource.resource_type);
+    let reason = format!(
+        "{} is not authorized to {operation} {}:{name}",
+        caller.principal(),
+        resource.resource_type
+    );
     ApiError::new(resource.resource_type.denied_error_code(), reason)
 }

@@ -41,7 +41,11 @@ impl AwaitedCommits {
     /// Requests one group commit (a shared fsync) for all added partitions. Waits until each partition's high watermark
     /// has passed the awaited records or can no longer do so, or until the timeout expires.
     pub(crate) async fn wait(&mut self, manager: &ReplicaManager, timers: &TimerPool) {
-        let deadline = manager.context.clock.monotonic().plus_millis(COMMIT_WAIT_MS_MAX);
+        let deadline = manager
+            .context
+            .clock
+            .monotonic()
+            .plus_millis(COMMIT_WAIT_MS_MAX);
         let signal = Arc::new(WakeupSignal::default());
         loop {
             signal.wake_after_notifications(self.open.len());
@@ -75,8 +79,10 @@ impl AwaitedCommits {
         if !self.open.contains_key(&partition.tp) {
             return Ok(());
         }
-        let reason =
-            format!("the latest records of {} were not flushed to disk within {COMMIT_WAIT_MS_MAX} ms", partition.tp);
+        let reason = format!(
+            "the latest records of {} were not flushed to disk within {COMMIT_WAIT_MS_MAX} ms",
+            partition.tp
+        );
         Err(ApiError::new(ErrorCode::RequestTimedOut, reason))
     }
 }

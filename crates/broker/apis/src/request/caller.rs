@@ -30,23 +30,34 @@ pub struct Principal {
 
 impl Principal {
     pub(crate) fn new(kind: String, name: String) -> Self {
-        Self { principal_type: Cow::Owned(kind), name: Cow::Owned(name) }
+        Self {
+            principal_type: Cow::Owned(kind),
+            name: Cow::Owned(name),
+        }
     }
 
     /// The principal that Kafka assigns to every client on a listener without authentication.
-    pub(crate) const ANONYMOUS: Principal =
-        Principal { principal_type: Cow::Borrowed("User"), name: Cow::Borrowed("ANONYMOUS") };
+    pub(crate) const ANONYMOUS: Principal = Principal {
+        principal_type: Cow::Borrowed("User"),
+        name: Cow::Borrowed("ANONYMOUS"),
+    };
 }
 
 impl Principal {
     /// Returns the borrowed form used by the authorizer and by quotas.
     pub(crate) fn as_borrowed(&self) -> authorizer::Principal<'_> {
-        authorizer::Principal { principal_type: &self.principal_type, name: &self.name }
+        authorizer::Principal {
+            principal_type: &self.principal_type,
+            name: &self.name,
+        }
     }
 
     /// Creates the principal of an authenticated user.
     pub fn user(name: String) -> Principal {
-        Principal { principal_type: Cow::Borrowed("User"), name: Cow::Owned(name) }
+        Principal {
+            principal_type: Cow::Borrowed("User"),
+            name: Cow::Owned(name),
+        }
     }
 }
 
@@ -99,13 +110,26 @@ pub struct Caller {
 }
 
 impl Caller {
-    pub(crate) fn new(identity: Arc<Identity>, reply_to: ReplyTo, event_loop_state: Rc<EventLoopState>) -> Self {
-        Self { identity, reply_to, event_loop_state, is_node: false, has_next_request: false }
+    pub(crate) fn new(
+        identity: Arc<Identity>,
+        reply_to: ReplyTo,
+        event_loop_state: Rc<EventLoopState>,
+    ) -> Self {
+        Self {
+            identity,
+            reply_to,
+            event_loop_state,
+            is_node: false,
+            has_next_request: false,
+        }
     }
 
     /// Records whether the connection's next request has started to arrive.
     pub(crate) fn with_next_request_pending(self, has_next_request: bool) -> Caller {
-        Caller { has_next_request, ..self }
+        Caller {
+            has_next_request,
+            ..self
+        }
     }
 
     /// See [`network::ConnectionContext::has_next_frame`].
@@ -123,7 +147,10 @@ impl Caller {
     /// Returns a caller that represents the node itself. Use it for work that this request triggers but that must run
     /// with the node's permissions instead of the client's.
     pub(crate) fn with_node_privileges(&self) -> Caller {
-        Caller { is_node: true, ..self.clone() }
+        Caller {
+            is_node: true,
+            ..self.clone()
+        }
     }
 
     /// Returns the caller for a request that is embedded in this request, such as one forwarded in an Envelope.
@@ -174,9 +201,21 @@ impl Caller {
     }
 
     /// Returns the request context to pass to the group coordinator.
-    pub(crate) fn group_request_context(&self, now: CurrentTime, request_id: PendingRequestId) -> RequestContext<'_> {
-        let Identity { client_id, host, .. } = &*self.identity;
-        RequestContext { now, request_id, version: self.version(), client_id, client_host: host }
+    pub(crate) fn group_request_context(
+        &self,
+        now: CurrentTime,
+        request_id: PendingRequestId,
+    ) -> RequestContext<'_> {
+        let Identity {
+            client_id, host, ..
+        } = &*self.identity;
+        RequestContext {
+            now,
+            request_id,
+            version: self.version(),
+            client_id,
+            client_host: host,
+        }
     }
 
     /// Encodes `response` as an immediate reply.
@@ -187,7 +226,11 @@ impl Caller {
     /// Encodes the response to a delayed request. A return value of `None` means that the connection must be closed.
     pub(crate) fn encode_delayed(&self, response: &impl Response) -> Option<OutgoingResponse> {
         let encoded = self.encode(response, Vec::new());
-        encoded.inspect_err(|reason| tracing::error!(%reason, caller = %self, "failed to encode a response")).ok()
+        encoded
+            .inspect_err(
+                |reason| tracing::error!(%reason, caller = %self, "failed to encode a response"),
+            )
+            .ok()
     }
 
     /// Encodes `response`. If a record set in the response holds only a length, its bytes are sent directly from a
@@ -239,8 +282,22 @@ impl Caller {
 impl fmt::Display for Caller {
     /// Formats the caller for logs: `User:ANONYMOUS (client-7 at 127.0.0.1)`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Identity { principal, client_id, host, .. } = &*self.identity;
-        let client = if client_id.is_empty() { "a client" } else { client_id };
-        write!(f, "{principal} ({} at {})", telemetry::truncate_and_escape(client), host.trim_start_matches('/'))
+        let Identity {
+            principal,
+            client_id,
+            host,
+            ..
+        } = &*self.identity;
+        let client = if client_id.is_empty() {
+            "a client"
+        } else {
+            client_id
+        };
+        write!(
+            f,
+            "{principal} ({} at {})",
+            telemetry::truncate_and_escape(client),
+            host.trim_start_matches('/')
+        )
     }
 }

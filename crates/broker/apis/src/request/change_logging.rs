@@ -36,21 +36,31 @@ pub(crate) fn describe_changes(before: &MetadataImage, records: &[VersionedRecor
     }
     let grown = partitions.iter().filter_map(|(id, count)| {
         let topic = before.topics().by_id(*id)?;
-        Some(format!("increased topic {} to {} partitions", topic.name(), topic.partition_count() + count))
+        Some(format!(
+            "increased topic {} to {} partitions",
+            topic.name(),
+            topic.partition_count() + count
+        ))
     });
-    let others = records.iter().filter_map(|(record, _)| describe_change(before, &partitions, record));
+    let others = records
+        .iter()
+        .filter_map(|(record, _)| describe_change(before, &partitions, record));
     limit_messages(others.chain(grown))
 }
 
 /// Returns a warning for each config that `records` set although it has no effect.
 pub(crate) fn no_effect_warnings(records: &[VersionedRecord]) -> Vec<String> {
     let warnings = records.iter().filter_map(|(record, _)| {
-        let MetadataRecord::Config(config) = record else { return None };
+        let MetadataRecord::Config(config) = record else {
+            return None;
+        };
         let (name, value) = (&*config.name, config.value.as_deref()?);
         let row = match config.resource_type {
             2 => config::topic_row(name),
             4 if name == "unclean.leader.election.enable" && !config.resource_name.is_empty() => {
-                return Some(format!("{name} has no effect on a single broker: set it for a topic or for all brokers"));
+                return Some(format!(
+                    "{name} has no effect on a single broker: set it for a topic or for all brokers"
+                ));
             }
             4 => config::broker_config_def(name),
             32 => config::group_row(name),
@@ -79,63 +89,102 @@ fn describe_change(
     match record {
         MetadataRecord::Topic(topic) => {
             let count = partitions.get(&topic.topic_id).copied().unwrap_or_default();
-            Some(format!("created topic {} with {count} partitions", topic.name))
+            Some(format!(
+                "created topic {} with {count} partitions",
+                topic.name
+            ))
         }
         MetadataRecord::RemoveTopic(removed) => {
             let topic = before.topics().by_id(removed.topic_id)?;
             Some(format!("deleted topic {}", topic.name()))
         }
-        MetadataRecord::Config(config) if config.resource_type == metadata::MIRROR_LINK_RESOURCE_TYPE => None,
+        MetadataRecord::Config(config)
+            if config.resource_type == metadata::MIRROR_LINK_RESOURCE_TYPE =>
+        {
+            None
+        }
         MetadataRecord::Config(config) => Some(describe_config_change(config)),
         MetadataRecord::PartitionChange(change) => describe_reassignment(before, change),
-        MetadataRecord::AccessControlEntry(acl) => Some(format!("created ACL {}", describe_acl(acl)?)),
-        MetadataRecord::RemoveAccessControlEntry(removed) => {
-            Some(format!("deleted ACL {}", describe_acl(before.acl(removed.id)?)?))
+        MetadataRecord::AccessControlEntry(acl) => {
+            Some(format!("created ACL {}", describe_acl(acl)?))
         }
+        MetadataRecord::RemoveAccessControlEntry(removed) => Some(format!(
+            "deleted ACL {}",
+            describe_acl(before.acl(removed.id)?)?
+        )),
         MetadataRecord::ClientQuota(quota) => Some(describe_quota_change(quota)),
-        MetadataRecord::UserScramCredential(credential) => {
-            Some(format!("set a SCRAM credential for user {}", truncate_and_escape(&credential.name)))
-        }
-        MetadataRecord::RemoveUserScramCredential(removed) => {
-            Some(format!("deleted a SCRAM credential of user {}", truncate_and_escape(&removed.name)))
-        }
+        MetadataRecord::UserScramCredential(credential) => Some(format!(
+            "set a SCRAM credential for user {}",
+            truncate_and_escape(&credential.name)
+        )),
+        MetadataRecord::RemoveUserScramCredential(removed) => Some(format!(
+            "deleted a SCRAM credential of user {}",
+            truncate_and_escape(&removed.name)
+        )),
         // It is safe to log the token ID, because only the HMAC derived from it is secret.
         MetadataRecord::DelegationToken(token) => {
-            let (owner, id) = (truncate_and_escape(&token.owner), truncate_and_escape(&token.token_id));
+            let (owner, id) = (
+                truncate_and_escape(&token.owner),
+                truncate_and_escape(&token.token_id),
+            );
             Some(match before.delegation_token(&token.token_id) {
                 None => format!("created delegation token {id} for {owner}"),
                 Some(_) => format!("changed the expiry time of delegation token {id} of {owner}"),
             })
         }
-        MetadataRecord::RemoveDelegationToken(removed) => {
-            Some(format!("removed delegation token {}", truncate_and_escape(&removed.token_id)))
-        }
-        MetadataRecord::FeatureLevel(feature) => {
-            Some(format!("set feature {} to level {}", feature.name, feature.feature_level))
-        }
+        MetadataRecord::RemoveDelegationToken(removed) => Some(format!(
+            "removed delegation token {}",
+            truncate_and_escape(&removed.token_id)
+        )),
+        MetadataRecord::FeatureLevel(feature) => Some(format!(
+            "set feature {} to level {}",
+            feature.name, feature.feature_level
+        )),
         _ => None,
     }
 }
 
 /// Returns `None` for a change of only the leader or the ISR.
 fn describe_reassignment(before: &MetadataImage, change: &PartitionChangeRecord) -> Option<String> {
-    let lists =
-        [("replicas", &change.replicas), ("adding", &change.adding_replicas), ("removing", &change.removing_replicas)];
-    let parts: Vec<String> =
-        lists.into_iter().filter_map(|(label, brokers)| Some(format!("{label} {:?}", brokers.as_ref()?))).collect();
-    let topic = before.topics().by_id(change.topic_id).filter(|_| !parts.is_empty())?;
-    Some(format!("reassigned {}-{}: {}", topic.name(), change.partition_id, parts.join(", ")))
+    let lists = [
+        ("replicas", &change.replicas),
+        ("adding", &change.adding_replicas),
+        ("removing", &change.removing_replicas),
+    ];
+    let parts: Vec<String> = lists
+        .into_iter()
+        .filter_map(|(label, brokers)| Some(format!("{label} {:?}", brokers.as_ref()?)))
+        .collect();
+    let topic = before
+        .topics()
+        .by_id(change.topic_id)
+        .filter(|_| !parts.is_empty())?;
+    Some(format!(
+        "reassigned {}-{}: {}",
+        topic.name(),
+        change.partition_id,
+        parts.join(", ")
+    ))
 }
 
 fn describe_acl(record: &AccessControlEntryRecord<'_>) -> Option<String> {
-    let codes = [record.resource_type, record.pattern_type, record.operation, record.permission_type];
-    let [name, principal, host] = [&record.resource_name, &record.principal, &record.host].map(|text| escape(text));
+    let codes = [
+        record.resource_type,
+        record.pattern_type,
+        record.operation,
+        record.permission_type,
+    ];
+    let [name, principal, host] =
+        [&record.resource_name, &record.principal, &record.host].map(|text| escape(text));
     Acl::from_codes(codes, &name, &principal, &host).map(|acl| acl.to_string())
 }
 
 /// Escapes a name for the log. The limit leaves room for any topic name and for a typical certificate subject.
 fn escape(name: &str) -> String {
-    name.chars().take(256).flat_map(char::escape_debug).collect()
+    name.chars()
+        .take(256)
+        .flat_map(char::escape_debug)
+        .collect()
 }
 
 fn describe_quota_change(quota: &ClientQuotaRecord<'_>) -> String {
@@ -166,7 +215,10 @@ fn describe_config_change(config: &ConfigRecord<'_>) -> String {
     match &config.value {
         None => format!("reset {name} of {resource_label} to its default"),
         Some(_) if is_secret => format!("set {name} of {resource_label}"),
-        Some(value) => format!("set {name} of {resource_label} to {}", truncate_and_escape(value)),
+        Some(value) => format!(
+            "set {name} of {resource_label} to {}",
+            truncate_and_escape(value)
+        ),
     }
 }
 

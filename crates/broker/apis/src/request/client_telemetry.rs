@@ -59,11 +59,20 @@ pub struct ClientTelemetryStore {
 impl ClientTelemetryStore {
     /// Creates a store for at most `max_series` series.
     pub fn new(max_series: usize) -> Self {
-        Self { max_series, clients: Mutex::default() }
+        Self {
+            max_series,
+            clients: Mutex::default(),
+        }
     }
 
     /// Records that a client requested its subscription.
-    pub(crate) fn record_subscription(&self, id: Uuid, name: &str, subscription: Subscription, now: MonotonicTime) {
+    pub(crate) fn record_subscription(
+        &self,
+        id: Uuid,
+        name: &str,
+        subscription: Subscription,
+        now: MonotonicTime,
+    ) {
         let mut clients = self.clients.lock();
         let client = get_or_insert_client(&mut clients, id, name, now);
         client.interval_ms = subscription.interval_ms;
@@ -85,14 +94,21 @@ impl ClientTelemetryStore {
         metrics: &[u8],
     ) -> Result<(), PushTelemetryError> {
         let mut clients = self.clients.lock();
-        let known: usize =
-            clients.iter().filter(|(other, _)| **other != id).map(|(_, client)| client.series.len()).sum();
+        let known: usize = clients
+            .iter()
+            .filter(|(other, _)| **other != id)
+            .map(|(_, client)| client.series.len())
+            .sum();
         let client = get_or_insert_client(&mut clients, id, name, now);
         client.interval_ms = subscription.interval_ms;
         // Reject a push as too early only if less than half the interval has passed, to allow for clock and network
         // jitter.
         let half = i64::from(subscription.interval_ms) / 2;
-        if !is_last && client.last_push.is_some_and(|last| now < last.plus_millis(half)) {
+        if !is_last
+            && client
+                .last_push
+                .is_some_and(|last| now < last.plus_millis(half))
+        {
             return Err(PushTelemetryError::TooEarly);
         }
         client.last_push = Some(now);
@@ -106,9 +122,16 @@ impl ClientTelemetryStore {
             {
                 return;
             }
-            let labels = point.labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
+            let labels = point
+                .labels
+                .iter()
+                .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
             let series: SeriesKey = (point.name.to_owned(), labels.collect());
-            let sum = if point.is_delta { before.get(&series).copied().unwrap_or(0.0) } else { 0.0 };
+            let sum = if point.is_delta {
+                before.get(&series).copied().unwrap_or(0.0)
+            } else {
+                0.0
+            };
             client.series.insert(series, sum + point.value);
         });
         read.map_err(|_| PushTelemetryError::Malformed)
@@ -116,16 +139,32 @@ impl ClientTelemetryStore {
 
     /// Evicts inactive clients and returns every series, grouped by metric and labeled with its client ID and instance
     /// ID.
-    pub fn collect_series(&self, now: MonotonicTime) -> BTreeMap<ClientMetricName, BTreeMap<ClientMetricLabels, f64>> {
+    pub fn collect_series(
+        &self,
+        now: MonotonicTime,
+    ) -> BTreeMap<ClientMetricName, BTreeMap<ClientMetricLabels, f64>> {
         let mut clients = self.clients.lock();
-        clients.retain(|_, client| now < client.last_seen.plus_millis(3 * i64::from(client.interval_ms)));
-        let mut all: BTreeMap<ClientMetricName, BTreeMap<ClientMetricLabels, f64>> = BTreeMap::new();
+        clients.retain(|_, client| {
+            now < client
+                .last_seen
+                .plus_millis(3 * i64::from(client.interval_ms))
+        });
+        let mut all: BTreeMap<ClientMetricName, BTreeMap<ClientMetricLabels, f64>> =
+            BTreeMap::new();
         for (id, client) in &*clients {
             let id = id.to_string();
             for ((name, labels), value) in &client.series {
-                let client_labels = [("client_id", client.name.as_str()), ("client_instance_id", id.as_str())];
-                let labels = labels.iter().map(|(key, value)| (key.as_str(), value.as_str())).chain(client_labels);
-                all.entry(ClientMetricName::new(name)).or_default().insert(ClientMetricLabels::new(labels), *value);
+                let client_labels = [
+                    ("client_id", client.name.as_str()),
+                    ("client_instance_id", id.as_str()),
+                ];
+                let labels = labels
+                    .iter()
+                    .map(|(key, value)| (key.as_str(), value.as_str()))
+                    .chain(client_labels);
+                all.entry(ClientMetricName::new(name))
+                    .or_default()
+                    .insert(ClientMetricLabels::new(labels), *value);
             }
         }
         all
@@ -139,7 +178,10 @@ fn get_or_insert_client<'c>(
     now: MonotonicTime,
 ) -> &'c mut ClientTelemetry {
     if clients.len() >= CLIENTS_MAX && !clients.contains_key(&id) {
-        let oldest = clients.iter().min_by_key(|(_, client)| client.last_seen).map(|(id, _)| *id);
+        let oldest = clients
+            .iter()
+            .min_by_key(|(_, client)| client.last_seen)
+            .map(|(id, _)| *id);
         oldest.map(|oldest| clients.remove(&oldest));
     }
     let new = || ClientTelemetry {
@@ -160,40 +202,81 @@ mod tests {
 
     /// Builds an OTLP message with one gauge, `lag`, that has `points` data points, each with a label `n`.
     fn otlp_gauge(points: u8) -> Vec<u8> {
-        let field = |number: u8, inner: &[u8]| [&[number << 3 | 2, inner.len() as u8][..], inner].concat();
+        let field =
+            |number: u8, inner: &[u8]| [&[number << 3 | 2, inner.len() as u8][..], inner].concat();
         let point = |n: u8| {
-            let label = field(7, &[field(1, b"n"), field(2, &field(1, &[b'0' + n]))].concat());
-            field(1, &[&[4 << 3 | 1][..], &1.5_f64.to_le_bytes(), &label].concat())
+            let label = field(
+                7,
+                &[field(1, b"n"), field(2, &field(1, &[b'0' + n]))].concat(),
+            );
+            field(
+                1,
+                &[&[4 << 3 | 1][..], &1.5_f64.to_le_bytes(), &label].concat(),
+            )
         };
         let points: Vec<u8> = (0..points).flat_map(point).collect();
-        field(1, &field(2, &field(2, &[field(1, b"lag"), field(5, &points)].concat())))
+        field(
+            1,
+            &field(
+                2,
+                &field(2, &[field(1, b"lag"), field(5, &points)].concat()),
+            ),
+        )
     }
 
     #[test]
     fn telemetry_store_caps_series_count_and_evicts_inactive_clients() {
         let pushed = ClientTelemetryStore::new(3);
-        let subscription = Subscription { metrics: vec!["*".to_owned()], interval_ms: 1_000 };
+        let subscription = Subscription {
+            metrics: vec!["*".to_owned()],
+            interval_ms: 1_000,
+        };
         let push = |id: u8, at_ms: i64, metrics: &[u8]| {
             let now = MonotonicTime(0).plus_millis(at_ms);
-            pushed.store_pushed_metrics(Uuid::from_bytes([id; 16]), "c", subscription.clone(), false, now, metrics)
+            pushed.store_pushed_metrics(
+                Uuid::from_bytes([id; 16]),
+                "c",
+                subscription.clone(),
+                false,
+                now,
+                metrics,
+            )
         };
         let count = |at_ms: i64| {
-            pushed.collect_series(MonotonicTime(0).plus_millis(at_ms)).values().map(BTreeMap::len).sum::<usize>()
+            pushed
+                .collect_series(MonotonicTime(0).plus_millis(at_ms))
+                .values()
+                .map(BTreeMap::len)
+                .sum::<usize>()
         };
         assert_eq!(push(1, 0, &otlp_gauge(2)), Ok(()));
         assert_eq!(push(2, 0, &otlp_gauge(2)), Ok(()));
         assert_eq!(count(0), 3);
-        assert_eq!(push(1, 100, &otlp_gauge(2)), Err(PushTelemetryError::TooEarly));
-        assert_eq!(push(2, 1_000, &otlp_gauge(1)[1..]), Err(PushTelemetryError::Malformed));
+        assert_eq!(
+            push(1, 100, &otlp_gauge(2)),
+            Err(PushTelemetryError::TooEarly)
+        );
+        assert_eq!(
+            push(2, 1_000, &otlp_gauge(1)[1..]),
+            Err(PushTelemetryError::Malformed)
+        );
         assert_eq!(push(1, 2_000, &otlp_gauge(1)), Ok(()));
-        assert_eq!(count(4_500), 1, "the inactive second client should be evicted");
+        assert_eq!(
+            count(4_500),
+            1,
+            "the inactive second client should be evicted"
+        );
         assert_eq!(count(5_000), 0);
     }
 
     #[test]
     fn subscription_id_depends_on_metrics_and_interval() {
         let id_of = |metrics: &[&str], interval_ms| {
-            Subscription { metrics: metrics.iter().map(|name| (*name).to_owned()).collect(), interval_ms }.id()
+            Subscription {
+                metrics: metrics.iter().map(|name| (*name).to_owned()).collect(),
+                interval_ms,
+            }
+            .id()
         };
         assert_eq!(id_of(&["a"], 1), id_of(&["a"], 1));
         assert!(id_of(&["a"], 1) != id_of(&["a"], 2) && id_of(&["a"], 1) != id_of(&["b"], 1));

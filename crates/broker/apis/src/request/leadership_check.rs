@@ -63,10 +63,21 @@ pub(crate) struct LeaderEpochSnapshot {
 impl LeaderEpochSnapshot {
     /// Returns the partition's current leader epoch from `image`. Returns `None` if no other node has a replica,
     /// because no other node can then become leader and no confirmation is needed.
-    pub fn from_image(image: &MetadataImage, topic: &'static str, index: i32) -> Option<LeaderEpochSnapshot> {
+    pub fn from_image(
+        image: &MetadataImage,
+        topic: &'static str,
+        index: i32,
+    ) -> Option<LeaderEpochSnapshot> {
         let known = image.topics().by_name(topic)?;
-        let partition = known.partition(index).filter(|partition| partition.replicas.len() > 1)?;
-        Some(LeaderEpochSnapshot { topic, topic_id: known.id(), index, epoch: partition.leader_epoch })
+        let partition = known
+            .partition(index)
+            .filter(|partition| partition.replicas.len() > 1)?;
+        Some(LeaderEpochSnapshot {
+            topic,
+            topic_id: known.id(),
+            index,
+            epoch: partition.leader_epoch,
+        })
     }
 
     async fn is_confirmed(&self, manager: &ReplicaManager) -> bool {
@@ -74,7 +85,10 @@ impl LeaderEpochSnapshot {
         while let Some(candidates) = self.leader_candidates(manager) {
             for node in &candidates - &confirmed {
                 match self.query_replica(manager, node).await[..] {
-                    [ErrorCode::NotLeaderOrFollower, ErrorCode::UnknownLeaderEpoch] => drop(confirmed.insert(node)),
+                    [
+                        ErrorCode::NotLeaderOrFollower,
+                        ErrorCode::UnknownLeaderEpoch,
+                    ] => drop(confirmed.insert(node)),
                     [ErrorCode::FencedLeaderEpoch, _] => return false,
                     // Retry later. The replica is either dead and about to leave the ISR, or has not learned of this
                     // leader epoch yet.
@@ -92,11 +106,19 @@ impl LeaderEpochSnapshot {
     /// Returns the nodes that could be elected as the next leader, or `None` if this node already knows that its leader
     /// epoch has ended.
     fn leader_candidates(&self, manager: &ReplicaManager) -> Option<BTreeSet<NodeId>> {
-        let replica = manager.partitions.get(self.topic_id, self.index)?.view(self.topic_id);
+        let replica = manager
+            .partitions
+            .get(self.topic_id, self.index)?
+            .view(self.topic_id);
         let image = manager.context.quorum.borrow_image();
         let known = image.topics().by_id(self.topic_id)?.partition(self.index)?;
-        let all = known.isr.iter().chain(&known.elr).chain(&replica.maximal_isr);
-        (replica.is_local_leader && replica.leader_epoch == self.epoch).then(|| all.copied().collect())
+        let all = known
+            .isr
+            .iter()
+            .chain(&known.elr)
+            .chain(&replica.maximal_isr);
+        (replica.is_local_leader && replica.leader_epoch == self.epoch)
+            .then(|| all.copied().collect())
     }
 
     /// Sends OffsetForLeaderEpoch to `node` for both this leader epoch and the next one, and returns the two error
@@ -110,11 +132,23 @@ impl LeaderEpochSnapshot {
             leader_epoch: self.epoch.0,
             ..OffsetForLeaderPartition::default()
         };
-        let partitions = vec![partition_request(self.epoch.0), partition_request(self.epoch.0.saturating_add(1))];
-        let topics = vec![OffsetForLeaderTopic { topic: self.topic.into(), partitions, ..Default::default() }];
-        let request =
-            OffsetForLeaderEpochRequest { replica_id: manager.context.node_id.0, topics, ..Default::default() };
-        let Some(address) = manager.context.broker_address(node) else { return Vec::new() };
+        let partitions = vec![
+            partition_request(self.epoch.0),
+            partition_request(self.epoch.0.saturating_add(1)),
+        ];
+        let topics = vec![OffsetForLeaderTopic {
+            topic: self.topic.into(),
+            partitions,
+            ..Default::default()
+        }];
+        let request = OffsetForLeaderEpochRequest {
+            replica_id: manager.context.node_id.0,
+            topics,
+            ..Default::default()
+        };
+        let Some(address) = manager.context.broker_address(node) else {
+            return Vec::new();
+        };
         let result = manager.context.peers.epochs.send_request(
             &address,
             &request,
@@ -122,7 +156,9 @@ impl LeaderEpochSnapshot {
             REPLICA_REQUEST_TIMEOUT,
             |response| {
                 let results = response.topics.iter().flat_map(|topic| &topic.partitions);
-                results.filter_map(|end_offset| ErrorCode::from_code(end_offset.error_code)).collect()
+                results
+                    .filter_map(|end_offset| ErrorCode::from_code(end_offset.error_code))
+                    .collect()
             },
         );
         result.await.unwrap_or_else(|error| {

@@ -72,10 +72,14 @@ impl BrokerWatches {
     pub fn on_metadata_update(&self, image: &MetadataImage) {
         let mut brokers = self.brokers.lock();
         brokers.retain(|node, _| image.broker(*node).is_some());
-        for other in image.brokers().filter(|other| other.node() != self.local_node) {
+        for other in image
+            .brokers()
+            .filter(|other| other.node() != self.local_node)
+        {
             match brokers.get_mut(&other.node()) {
                 Some(watched) if other.is_fenced() => watched.connection = None,
-                Some(watched) if watched.epoch == other.epoch() && watched.connection.is_some() => {}
+                Some(watched) if watched.epoch == other.epoch() && watched.connection.is_some() => {
+                }
                 None if other.is_fenced() => {}
                 Some(_) | None => {
                     brokers.insert(other.node(), self.watch(other));
@@ -91,13 +95,27 @@ impl BrokerWatches {
             let mut lost_at = shared.lock();
             *lost_at = match event {
                 PeerWatchEvent::Connected => None,
-                PeerWatchEvent::Closed | PeerWatchEvent::Refused { .. } => lost_at.or_else(|| Some(clock.monotonic())),
+                PeerWatchEvent::Closed | PeerWatchEvent::Refused { .. } => {
+                    lost_at.or_else(|| Some(clock.monotonic()))
+                }
             };
         };
-        let connection = other.endpoint(&self.inter_broker_listener).map(|(host, port)| {
-            self.transport.watch_for_exit(&PeerAddress { host: host.to_owned(), port }, Box::new(on_event))
-        });
-        WatchedBroker { epoch: other.epoch(), connection, lost_at }
+        let connection = other
+            .endpoint(&self.inter_broker_listener)
+            .map(|(host, port)| {
+                self.transport.watch_for_exit(
+                    &PeerAddress {
+                        host: host.to_owned(),
+                        port,
+                    },
+                    Box::new(on_event),
+                )
+            });
+        WatchedBroker {
+            epoch: other.epoch(),
+            connection,
+            lost_at,
+        }
     }
 
     /// Returns whether a broker that is unfenced in `image` is suspect.
@@ -105,7 +123,9 @@ impl BrokerWatches {
         self.brokers.lock().iter().any(|(node, watched)| {
             let lost_at = *watched.lost_at.lock();
             lost_at.is_some_and(|at| self.clock.monotonic().since(at) < SUSPICION_TIMEOUT)
-                && image.broker(*node).is_some_and(|other| other.epoch() == watched.epoch && !other.is_fenced())
+                && image
+                    .broker(*node)
+                    .is_some_and(|other| other.epoch() == watched.epoch && !other.is_fenced())
         })
     }
 }
@@ -113,12 +133,16 @@ impl BrokerWatches {
 /// Returns whether there are other unfenced brokers that clients may be directed to.
 pub fn has_other_brokers(broker: &Broker) -> bool {
     let image = broker.context.quorum.borrow_image();
-    image.brokers().any(|other| other.node() != broker.context.node_id && !other.is_fenced())
+    image
+        .brokers()
+        .any(|other| other.node() != broker.context.node_id && !other.is_fenced())
 }
 
 /// Returns whether a response that lists brokers should be sent with [`reply_without_suspects`].
 pub(crate) fn has_suspect_brokers(broker: &Broker) -> bool {
-    broker.broker_watches.has_suspects(&broker.context.quorum.borrow_image())
+    broker
+        .broker_watches
+        .has_suspects(&broker.context.quorum.borrow_image())
 }
 
 /// Calls `respond` once no broker is suspect, or after [`FENCING_TIMEOUT`].
@@ -130,7 +154,10 @@ pub(crate) fn reply_without_suspects(
     let (broker, caller) = (Arc::clone(broker), caller.clone());
     Reply::Blocking(Box::pin(async move {
         // After the timeout, an outdated response is better than none.
-        let _in_time = caller.timers().timeout(FENCING_TIMEOUT, wait_for_no_suspects(&broker)).await;
+        let _in_time = caller
+            .timers()
+            .timeout(FENCING_TIMEOUT, wait_for_no_suspects(&broker))
+            .await;
         respond(&broker, &caller)
     }))
 }
@@ -141,7 +168,11 @@ async fn wait_for_no_suspects(broker: &Arc<Broker>) {
         if !has_suspect_brokers(broker) {
             return;
         }
-        if !broker.broker_watches.is_polling.swap(true, Ordering::AcqRel) {
+        if !broker
+            .broker_watches
+            .is_polling
+            .swap(true, Ordering::AcqRel)
+        {
             tokio::task::spawn_local(poll_suspects(Arc::clone(broker)));
         }
         notified.await;
@@ -152,7 +183,10 @@ async fn poll_suspects(broker: Arc<Broker>) {
     while has_suspect_brokers(&broker) {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    broker.broker_watches.is_polling.store(false, Ordering::Release);
+    broker
+        .broker_watches
+        .is_polling
+        .store(false, Ordering::Release);
     broker.broker_watches.no_suspects.notify_waiters();
 }
 
@@ -161,7 +195,8 @@ mod tests {
     use super::BrokerWatches;
     use metadata::{MetadataChanges, MetadataImage};
     use network::{
-        ExitWatchGuard, PeerAddress, PeerExitCallback, PeerRequest, PeerTransport, PeerWatchEvent, ResponseCallback,
+        ExitWatchGuard, PeerAddress, PeerExitCallback, PeerRequest, PeerTransport, PeerWatchEvent,
+        ResponseCallback,
     };
     use parking_lot::Mutex;
     use protocol::messages::register_broker_record::{BrokerEndpoint, RegisterBrokerRecord};
@@ -190,8 +225,16 @@ mod tests {
     }
 
     fn image_with_broker(fenced: bool) -> MetadataImage {
-        let end_points = vec![BrokerEndpoint { name: "PLAINTEXT".into(), ..BrokerEndpoint::default() }];
-        let record = RegisterBrokerRecord { broker_id: 2, fenced, end_points, ..RegisterBrokerRecord::default() };
+        let end_points = vec![BrokerEndpoint {
+            name: "PLAINTEXT".into(),
+            ..BrokerEndpoint::default()
+        }];
+        let record = RegisterBrokerRecord {
+            broker_id: 2,
+            fenced,
+            end_points,
+            ..RegisterBrokerRecord::default()
+        };
         let mut image = MetadataImage::default();
         image.apply(&record.into(), &mut MetadataChanges::default());
         image
@@ -199,7 +242,10 @@ mod tests {
 
     #[test]
     fn broker_is_suspect_until_it_reconnects_is_fenced_or_has_been_unreachable_for_long() {
-        let (transport, clock) = (Arc::new(WatchOnlyTransport::default()), Arc::new(ManualClock::default()));
+        let (transport, clock) = (
+            Arc::new(WatchOnlyTransport::default()),
+            Arc::new(ManualClock::default()),
+        );
         let watches = BrokerWatches::new(
             NodeId(1),
             "PLAINTEXT",
@@ -208,22 +254,35 @@ mod tests {
         );
         let (serving, fenced) = (image_with_broker(false), image_with_broker(true));
         (0..2).for_each(|_| watches.on_metadata_update(&serving));
-        assert_eq!((transport.0.lock().len(), watches.has_suspects(&serving)), (1, false));
+        assert_eq!(
+            (transport.0.lock().len(), watches.has_suspects(&serving)),
+            (1, false)
+        );
         let is_suspect_after = |event| {
             (transport.0.lock()[0])(event);
             watches.has_suspects(&serving)
         };
         assert!(is_suspect_after(PeerWatchEvent::Closed));
         clock.advance(4_999);
-        assert!(is_suspect_after(PeerWatchEvent::Refused { has_listened: true }));
+        assert!(is_suspect_after(PeerWatchEvent::Refused {
+            has_listened: true
+        }));
         clock.advance(1);
-        assert!(!is_suspect_after(PeerWatchEvent::Refused { has_listened: true }));
+        assert!(!is_suspect_after(PeerWatchEvent::Refused {
+            has_listened: true
+        }));
         assert!(!is_suspect_after(PeerWatchEvent::Connected));
         assert!(is_suspect_after(PeerWatchEvent::Closed));
         watches.on_metadata_update(&fenced);
-        assert!(watches.has_suspects(&serving), "responses should wait until the fencing is published");
+        assert!(
+            watches.has_suspects(&serving),
+            "responses should wait until the fencing is published"
+        );
         assert!(!watches.has_suspects(&fenced));
         watches.on_metadata_update(&serving);
-        assert_eq!((transport.0.lock().len(), watches.has_suspects(&serving)), (2, false));
+        assert_eq!(
+            (transport.0.lock().len(), watches.has_suspects(&serving)),
+            (2, false)
+        );
     }
 }

@@ -24,7 +24,11 @@ pub struct RecentlyFencedBrokers {
 impl RecentlyFencedBrokers {
     /// Creates an empty tracker. A fenced broker stays listed in Metadata responses for `retention_ms`.
     pub fn new(clock: Arc<dyn Clock>, retention_ms: i64) -> Self {
-        Self { clock, retention_ms, brokers: Mutex::default() }
+        Self {
+            clock,
+            retention_ms,
+            brokers: Mutex::default(),
+        }
     }
 
     /// Applies a metadata image. Must be called before requests see the image.
@@ -43,7 +47,10 @@ impl RecentlyFencedBrokers {
     /// Returns whether a fenced broker should still be listed in Metadata responses.
     pub(crate) fn is_listed(&self, node: NodeId) -> bool {
         let now = self.clock.monotonic();
-        self.brokers.lock().get(&node).is_some_and(|until| until.is_none_or(|until| now < until))
+        self.brokers
+            .lock()
+            .get(&node)
+            .is_some_and(|until| until.is_none_or(|until| now < until))
     }
 }
 
@@ -64,7 +71,11 @@ mod tests {
 
     fn image_with_broker(fenced: bool) -> MetadataImage {
         let mut image = MetadataImage::default();
-        let record = RegisterBrokerRecord { broker_id: 1, fenced, ..RegisterBrokerRecord::default() };
+        let record = RegisterBrokerRecord {
+            broker_id: 1,
+            fenced,
+            ..RegisterBrokerRecord::default()
+        };
         image.apply(&record.into(), &mut MetadataChanges::default());
         image
     }
@@ -74,7 +85,10 @@ mod tests {
         let clock = Arc::new(ManualClock::default());
         let recently_fenced = RecentlyFencedBrokers::new(Arc::<ManualClock>::clone(&clock), 3_000);
         recently_fenced.on_metadata_update(&image_with_broker(true));
-        assert!(!recently_fenced.is_listed(NodeId(1)), "a broker that was never active should not be listed");
+        assert!(
+            !recently_fenced.is_listed(NodeId(1)),
+            "a broker that was never active should not be listed"
+        );
         recently_fenced.on_metadata_update(&image_with_broker(false));
         clock.advance(10_000);
         recently_fenced.on_metadata_update(&image_with_broker(true));

@@ -31,8 +31,20 @@ impl ReplyTo {
         files: Vec<FileRange>,
     ) -> Result<OutgoingResponse, ProtocolError> {
         let mut writer = Writer::default();
-        frame::encode_response(self.correlation_id, self.key, self.version, response, &mut writer)
-            .map_err(|error| format!("failed to encode the {} v{} response: {error}", self.key.name(), self.version))?;
+        frame::encode_response(
+            self.correlation_id,
+            self.key,
+            self.version,
+            response,
+            &mut writer,
+        )
+        .map_err(|error| {
+            format!(
+                "failed to encode the {} v{} response: {error}",
+                self.key.name(),
+                self.version
+            )
+        })?;
         assert_eq!(
             writer.splices.len(),
             files.len(),
@@ -43,7 +55,12 @@ impl ReplyTo {
                 splice.len, range.len,
                 "each file range should have the same length as the record set that it provides"
             );
-            FileSplice { insert_at: splice.offset, file: range.file, position: range.position, len: range.len }
+            FileSplice {
+                insert_at: splice.offset,
+                file: range.file,
+                position: range.position,
+                len: range.len,
+            }
         });
         Ok(OutgoingResponse {
             files: files.collect(),

@@ -23,7 +23,9 @@ struct SampleRing {
 
 impl SampleRing {
     fn is_due(&self, now_ms: i64, step_ms: i64) -> bool {
-        self.samples.back().is_none_or(|last| last.at_ms / step_ms != now_ms / step_ms)
+        self.samples
+            .back()
+            .is_none_or(|last| last.at_ms / step_ms != now_ms / step_ms)
     }
 }
 
@@ -36,29 +38,46 @@ impl SampleHistory {
     /// Adds a sample to each resolution that has none for the sample's step yet.
     pub fn record(&self, sample: BrokerSample) {
         for (ring, (step_ms, retention_ms)) in self.0.lock().iter_mut().zip(RESOLUTIONS) {
-            let brokers_online = sample.brokers_online.min(ring.min_brokers_online.take().unwrap_or(u64::MAX));
+            let brokers_online = sample
+                .brokers_online
+                .min(ring.min_brokers_online.take().unwrap_or(u64::MAX));
             if !ring.is_due(sample.at_ms, step_ms) {
                 ring.min_brokers_online = Some(brokers_online);
                 continue;
             }
             // This also drops samples from the future, which exist if the clock has moved backward.
             let step = sample.at_ms / step_ms;
-            ring.samples.retain(|old| (step - retention_ms / step_ms..step).contains(&(old.at_ms / step_ms)));
-            ring.samples.push_back(BrokerSample { brokers_online, ..sample });
+            ring.samples.retain(|old| {
+                (step - retention_ms / step_ms..step).contains(&(old.at_ms / step_ms))
+            });
+            ring.samples.push_back(BrokerSample {
+                brokers_online,
+                ..sample
+            });
         }
     }
 
     /// Returns the samples of the last `period_ms`, at the finest resolution that is retained for so long.
     pub(crate) fn last(&self, period_ms: i64) -> BrokerHistory {
-        let covering = RESOLUTIONS.iter().position(|(_, retention_ms)| *retention_ms >= period_ms);
+        let covering = RESOLUTIONS
+            .iter()
+            .position(|(_, retention_ms)| *retention_ms >= period_ms);
         let index = covering.unwrap_or(RESOLUTIONS.len() - 1);
         let step_ms = RESOLUTIONS[index].0;
         let rings = self.0.lock();
         let all = &rings[index].samples;
         // A rate needs the sample before the period too.
         let count = usize::try_from(period_ms / step_ms + 1).unwrap_or(0);
-        let samples = all.iter().skip(all.len().saturating_sub(count)).copied().collect();
-        BrokerHistory { step_ms, latency_bounds_us: telemetry::BUCKET_BOUNDS_US, samples }
+        let samples = all
+            .iter()
+            .skip(all.len().saturating_sub(count))
+            .copied()
+            .collect();
+        BrokerHistory {
+            step_ms,
+            latency_bounds_us: telemetry::BUCKET_BOUNDS_US,
+            samples,
+        }
     }
 }
 
@@ -82,7 +101,11 @@ mod tests {
             produce_latency: [9; _],
             fetch_latency: [10; _],
         };
-        let history = BrokerHistory { step_ms: 5_000, latency_bounds_us: [11; _], samples: vec![sample; 2] };
+        let history = BrokerHistory {
+            step_ms: 5_000,
+            latency_bounds_us: [11; _],
+            samples: vec![sample; 2],
+        };
         let bytes = history.encode();
         assert_eq!(BrokerHistory::decode(&bytes), Some(history));
         assert_eq!(BrokerHistory::decode(&bytes[..bytes.len() - 1]), None);
@@ -93,14 +116,30 @@ mod tests {
         let history = SampleHistory::default();
         for at_ms in (0..2 * DAY_MS).step_by(5_000) {
             let brokers_online = if at_ms == 2 * DAY_MS - 595_000 { 2 } else { 3 };
-            history.record(BrokerSample { at_ms, brokers_online, ..BrokerSample::default() });
+            history.record(BrokerSample {
+                at_ms,
+                brokers_online,
+                ..BrokerSample::default()
+            });
         }
-        let sizes =
-            [900_000, 3_600_000, DAY_MS / 4, i64::MAX, -DAY_MS].map(|period| history.last(period).samples.len());
+        let sizes = [900_000, 3_600_000, DAY_MS / 4, i64::MAX, -DAY_MS]
+            .map(|period| history.last(period).samples.len());
         assert_eq!(sizes, [181, 181, 73, 289, 0]);
-        assert_eq!(history.last(DAY_MS).samples.iter().filter(|sample| sample.brokers_online == 2).count(), 1);
+        assert_eq!(
+            history
+                .last(DAY_MS)
+                .samples
+                .iter()
+                .filter(|sample| sample.brokers_online == 2)
+                .count(),
+            1
+        );
         assert!(!history.is_due(2 * DAY_MS - 1) && history.is_due(2 * DAY_MS));
         history.record(BrokerSample::default());
-        assert_eq!(history.last(DAY_MS).samples.len(), 1, "samples from the future should be dropped");
+        assert_eq!(
+            history.last(DAY_MS).samples.len(),
+            1,
+            "samples from the future should be dropped"
+        );
     }
 }

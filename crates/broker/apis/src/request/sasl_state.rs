@@ -40,15 +40,25 @@ impl SaslSessionState {
     ///
     /// # Errors
     /// Returns the reason to close the connection if the client has not authenticated or its session has expired.
-    pub(crate) fn check_request_allowed(&self, key: ApiKey, now: MonotonicTime) -> Result<(), ProtocolError> {
+    pub(crate) fn check_request_allowed(
+        &self,
+        key: ApiKey,
+        now: MonotonicTime,
+    ) -> Result<(), ProtocolError> {
         if matches!(key, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate) {
             return Ok(());
         }
         if !self.is_authenticated() && key != ApiKey::ApiVersions {
-            return Err(format!("received a {} request before the client authenticated", key.name()).into());
+            return Err(format!(
+                "received a {} request before the client authenticated",
+                key.name()
+            )
+            .into());
         }
         match self.reauth_deadline {
-            Some(ends) if ends <= now => Err("the SASL session expired and the client did not re-authenticate".into()),
+            Some(ends) if ends <= now => {
+                Err("the SASL session expired and the client did not re-authenticate".into())
+            }
             _ => Ok(()),
         }
     }

@@ -35,7 +35,10 @@ impl fmt::Debug for EventLoopState {
 }
 
 impl EventLoopState {
-    pub(crate) fn new(authorization: Arc<Authorization>, throttle: Arc<ClientQuotaManager>) -> Self {
+    pub(crate) fn new(
+        authorization: Arc<Authorization>,
+        throttle: Arc<ClientQuotaManager>,
+    ) -> Self {
         Self {
             validation_buffers: RefCell::default(),
             timers: TimerPool::default(),
@@ -98,7 +101,13 @@ impl Session {
             is_controller_listener,
             forwarded_attempt: None,
         };
-        Self { identity: Arc::new(identity), sasl: None, rejection_reason: None, share_members: None, event_loop_state }
+        Self {
+            identity: Arc::new(identity),
+            sasl: None,
+            rejection_reason: None,
+            share_members: None,
+            event_loop_state,
+        }
     }
 
     /// Requires authentication before any other request is served.
@@ -117,13 +126,24 @@ impl Session {
     }
 
     /// Attributes all further requests on the connection to `principal`.
-    pub(crate) fn set_principal(&mut self, principal: Principal, auth_method: AuthenticationMethod) {
+    pub(crate) fn set_principal(
+        &mut self,
+        principal: Principal,
+        auth_method: AuthenticationMethod,
+    ) {
         let identity = Arc::make_mut(&mut self.identity);
         (identity.principal, identity.auth_method) = (principal, auth_method);
     }
 
     /// Attributes all further requests on the connection to the user of a SASL login.
-    pub(crate) fn apply_login(&mut self, VerifiedLogin { user, method, reauth_deadline }: VerifiedLogin) {
+    pub(crate) fn apply_login(
+        &mut self,
+        VerifiedLogin {
+            user,
+            method,
+            reauth_deadline,
+        }: VerifiedLogin,
+    ) {
         if let Some(sasl) = self.sasl() {
             (sasl.user, sasl.reauth_deadline) = (Some(user.clone()), reauth_deadline);
         }
@@ -135,19 +155,28 @@ impl Session {
     pub(crate) fn impersonate(&mut self, principal: Principal, address: IpAddr) {
         self.set_principal(principal, AuthenticationMethod::Token);
         let identity = Arc::make_mut(&mut self.identity);
-        (identity.address, identity.host) = (address.to_canonical(), format!("/{}", address.to_canonical()));
+        (identity.address, identity.host) = (
+            address.to_canonical(),
+            format!("/{}", address.to_canonical()),
+        );
     }
 
     /// Returns whether the connection still has to authenticate.
     pub(crate) fn needs_authentication(&self) -> bool {
-        self.sasl.as_ref().is_some_and(|login| !login.is_authenticated())
+        self.sasl
+            .as_ref()
+            .is_some_and(|login| !login.is_authenticated())
     }
 
     /// Checks whether a request may be served now.
     ///
     /// # Errors
     /// Returns the reason to close the connection instead.
-    pub(crate) fn check_request_allowed(&self, key: ApiKey, now: MonotonicTime) -> Result<(), ProtocolError> {
+    pub(crate) fn check_request_allowed(
+        &self,
+        key: ApiKey,
+        now: MonotonicTime,
+    ) -> Result<(), ProtocolError> {
         match (&self.rejection_reason, &self.sasl) {
             (Some(reason), _) => Err(reason.to_string().into()),
             (None, Some(login)) => login.check_request_allowed(key, now),
@@ -161,7 +190,9 @@ impl Session {
         coordinators: &Arc<Coordinators>,
     ) -> &mut coordinator_runtime::share_partitions::ConnectionShareSessions {
         self.share_members.get_or_insert_with(|| {
-            Box::new(coordinator_runtime::share_partitions::ConnectionShareSessions::new(coordinators))
+            Box::new(
+                coordinator_runtime::share_partitions::ConnectionShareSessions::new(coordinators),
+            )
         })
     }
 
@@ -182,7 +213,11 @@ impl Session {
         if self.identity.client_id != client_id {
             client_id.clone_into(&mut Arc::make_mut(&mut self.identity).client_id);
         }
-        Caller::new(Arc::clone(&self.identity), to, Rc::clone(&self.event_loop_state))
+        Caller::new(
+            Arc::clone(&self.identity),
+            to,
+            Rc::clone(&self.event_loop_state),
+        )
     }
 }
 
@@ -198,12 +233,27 @@ mod tests {
 
     #[test]
     fn each_request_keeps_its_own_client_id_on_a_shared_connection() {
-        let to = ReplyTo { key: ApiKey::Fetch, version: 11, correlation_id: 7 };
+        let to = ReplyTo {
+            key: ApiKey::Fetch,
+            version: 11,
+            correlation_id: 7,
+        };
         let file = "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://127.0.0.1:9092\nlog.dirs=/d\n";
-        let config = config::NodeConfig::from_properties(&config::Properties::parse(file)).expect("valid").config;
-        let shared = EventLoopState::new(Arc::default(), Arc::new(ClientQuotaManager::new(&config)));
-        let mut session = Session::new("PLAINTEXT".into(), false, [127, 0, 0, 1].into(), Rc::new(shared));
-        let (first, second) = (session.caller_for_request(Some("one"), to), session.caller_for_request(None, to));
+        let config = config::NodeConfig::from_properties(&config::Properties::parse(file))
+            .expect("valid")
+            .config;
+        let shared =
+            EventLoopState::new(Arc::default(), Arc::new(ClientQuotaManager::new(&config)));
+        let mut session = Session::new(
+            "PLAINTEXT".into(),
+            false,
+            [127, 0, 0, 1].into(),
+            Rc::new(shared),
+        );
+        let (first, second) = (
+            session.caller_for_request(Some("one"), to),
+            session.caller_for_request(None, to),
+        );
         assert_eq!(first.to_string(), "User:ANONYMOUS (one at 127.0.0.1)");
         assert_eq!(second.to_string(), "User:ANONYMOUS (a client at 127.0.0.1)");
     }

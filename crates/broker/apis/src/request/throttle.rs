@@ -24,8 +24,11 @@ use types::{ApiError, Clock, ErrorCode, MonotonicTime};
 /// The APIs that count against the `controller_mutation_rate` quota. Each is paired with the first version in which
 /// clients handle THROTTLING_QUOTA_EXCEEDED (KIP-599). Requests with an older version are always executed, and the
 /// client is throttled afterward.
-const CONTROLLER_MUTATION_APIS: [(ApiKey, i16); 3] =
-    [(ApiKey::CreateTopics, 6), (ApiKey::DeleteTopics, 5), (ApiKey::CreatePartitions, 3)];
+const CONTROLLER_MUTATION_APIS: [(ApiKey, i16); 3] = [
+    (ApiKey::CreateTopics, 6),
+    (ApiKey::DeleteTopics, 5),
+    (ApiKey::CreatePartitions, 3),
+];
 
 /// Client quotas and their usage on this node.
 pub struct ClientQuotaManager {
@@ -38,11 +41,17 @@ pub struct ClientQuotaManager {
 pub fn build_quota_table(image: &MetadataImage) -> QuotaTable {
     let mut table = QuotaTable::default();
     for entity in image.quota_entities() {
-        let parts = entity.iter().map(|(kind, name)| Some((EntityKind::from_name(kind)?, name.clone())));
+        let parts = entity
+            .iter()
+            .map(|(kind, name)| Some((EntityKind::from_name(kind)?, name.clone())));
         // Skip quotas with an unknown entity type, which another software version may have written. They cannot match
         // any client of this node.
-        let Some(parts) = parts.collect::<Option<Entity>>() else { continue };
-        image.entity_quotas(entity).for_each(|(name, value)| table.set(&parts, name, value));
+        let Some(parts) = parts.collect::<Option<Entity>>() else {
+            continue;
+        };
+        image
+            .entity_quotas(entity)
+            .for_each(|(name, value)| table.set(&parts, name, value));
     }
     table
 }
@@ -50,7 +59,10 @@ pub fn build_quota_table(image: &MetadataImage) -> QuotaTable {
 impl ClientQuotaManager {
     /// Creates a quota manager with no quotas.
     pub fn new(config: &NodeConfig) -> Self {
-        let meters = QuotaMeters::new(quota_window(config, ""), quota_window(config, "controller."));
+        let meters = QuotaMeters::new(
+            quota_window(config, ""),
+            quota_window(config, "controller."),
+        );
         Self {
             is_enabled: AtomicBool::new(false),
             table: ShardedRwLock::new(QuotaTable::default()),
@@ -60,18 +72,31 @@ impl ClientQuotaManager {
 
     /// Applies the quotas in `image`.
     pub fn on_metadata_update(&self, image: &MetadataImage) {
-        self.is_enabled.store(image.quota_entities().next().is_some(), Ordering::Release);
+        self.is_enabled
+            .store(image.quota_entities().next().is_some(), Ordering::Release);
         let table = build_quota_table(image);
         *self.table.write() = table;
     }
 
     fn client_quota(&self, quota: QuotaType, identity: &Identity) -> Option<EffectiveQuota> {
-        self.table.read().client_quota(quota, identity.principal.as_borrowed().name, &identity.client_id)
+        self.table.read().client_quota(
+            quota,
+            identity.principal.as_borrowed().name,
+            &identity.client_id,
+        )
     }
 
     /// Records a client's usage and returns its throttle time.
-    fn record(&self, now: MonotonicTime, quota: QuotaType, identity: &Identity, amount: f64) -> Duration {
-        let Some(limit) = self.client_quota(quota, identity) else { return Duration::ZERO };
+    fn record(
+        &self,
+        now: MonotonicTime,
+        quota: QuotaType,
+        identity: &Identity,
+        amount: f64,
+    ) -> Duration {
+        let Some(limit) = self.client_quota(quota, identity) else {
+            return Duration::ZERO;
+        };
         self.meters.lock().record(now, quota, limit, amount)
     }
 
@@ -104,14 +129,19 @@ impl ClientQuotaManager {
         if !self.is_enabled() || caller.is_node() {
             return Ok(());
         }
-        let Some(limit) = self.client_quota(QuotaType::ControllerMutationRate, caller.identity()) else {
+        let Some(limit) = self.client_quota(QuotaType::ControllerMutationRate, caller.identity())
+        else {
             return Ok(());
         };
         let mut meters = self.meters.lock();
         let wait = meters.mutation_throttle_time(now, limit.clone());
-        let knows = |(key, since): &(ApiKey, i16)| *key == caller.api_key() && caller.version() >= *since;
+        let knows =
+            |(key, since): &(ApiKey, i16)| *key == caller.api_key() && caller.version() >= *since;
         if !wait.is_zero() && CONTROLLER_MUTATION_APIS.iter().any(knows) {
-            let reason = format!("controller_mutation_rate quota exceeded; throttled for {} ms", wait.as_millis());
+            let reason = format!(
+                "controller_mutation_rate quota exceeded; throttled for {} ms",
+                wait.as_millis()
+            );
             return Err(ApiError::new(ErrorCode::ThrottlingQuotaExceeded, reason));
         }
         meters.record_mutations(now, limit, partitions as f64);
@@ -144,8 +174,12 @@ impl QuotaUsage {
     /// has to wait for the disk. If the bytes were counted only then, further requests on the connection could exceed
     /// the quota in the meantime.
     pub(crate) fn charge_produced_bytes(&mut self, now: MonotonicTime, bytes: usize) {
-        self.produce_throttle_time =
-            self.accounting.quotas.record(now, QuotaType::ProducerByteRate, &self.identity, bytes as f64);
+        self.produce_throttle_time = self.accounting.quotas.record(
+            now,
+            QuotaType::ProducerByteRate,
+            &self.identity,
+            bytes as f64,
+        );
         if !self.produce_throttle_time.is_zero() {
             self.connection_throttle.extend(self.produce_throttle_time);
         }
@@ -190,19 +224,32 @@ impl QuotaUsage {
     }
 
     fn charge_and_throttle(&self, response: Option<&mut OutgoingResponse>) {
-        if response.as_ref().is_some_and(|response| response.is_inter_broker) {
+        if response
+            .as_ref()
+            .is_some_and(|response| response.is_inter_broker)
+        {
             return;
         }
         let (now, quotas) = (self.accounting.clock.monotonic(), &self.accounting.quotas);
-        let count = |quota: QuotaType, amount: f64| quotas.record(now, quota, &self.identity, amount);
-        let for_time = count(QuotaType::RequestPercentage, self.busy_time.as_secs_f64() * 100.0);
+        let count =
+            |quota: QuotaType, amount: f64| quotas.record(now, quota, &self.identity, amount);
+        let for_time = count(
+            QuotaType::RequestPercentage,
+            self.busy_time.as_secs_f64() * 100.0,
+        );
         let for_rest = match self.key {
-            ApiKey::Fetch | ApiKey::ShareFetch => {
-                count(QuotaType::ConsumerByteRate, response.as_ref().map_or(0, |response| response.wire_len()) as f64)
-            }
-            key if CONTROLLER_MUTATION_APIS.iter().any(|(mutation, _)| *mutation == key) => {
+            ApiKey::Fetch | ApiKey::ShareFetch => count(
+                QuotaType::ConsumerByteRate,
+                response.as_ref().map_or(0, |response| response.wire_len()) as f64,
+            ),
+            key if CONTROLLER_MUTATION_APIS
+                .iter()
+                .any(|(mutation, _)| *mutation == key) =>
+            {
                 let limit = quotas.client_quota(QuotaType::ControllerMutationRate, &self.identity);
-                limit.map_or(Duration::ZERO, |limit| quotas.meters.lock().mutation_throttle_time(now, limit))
+                limit.map_or(Duration::ZERO, |limit| {
+                    quotas.meters.lock().mutation_throttle_time(now, limit)
+                })
             }
             _ => Duration::ZERO,
         };
@@ -231,10 +278,15 @@ mod tests {
     #[test]
     fn client_without_a_quota_does_not_lock_the_meters() {
         let file = "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://127.0.0.1:9092\nlog.dirs=/d\n";
-        let config = config::NodeConfig::from_properties(&config::Properties::parse(file)).expect("valid").config;
+        let config = config::NodeConfig::from_properties(&config::Properties::parse(file))
+            .expect("valid")
+            .config;
         let quotas = ClientQuotaManager::new(&config);
         let entity = Entity::from([(EntityKind::User, Some("ann".to_owned()))]);
-        quotas.table.write().set(&entity, "producer_byte_rate", 100.0);
+        quotas
+            .table
+            .write()
+            .set(&entity, "producer_byte_rate", 100.0);
         let produce = |user: &str| {
             let identity = Identity {
                 forwarded_attempt: None,
@@ -246,7 +298,12 @@ mod tests {
                 listener: "PLAINTEXT".into(),
                 is_controller_listener: false,
             };
-            quotas.record(MonotonicTime(0), QuotaType::ProducerByteRate, &identity, 6_000.0)
+            quotas.record(
+                MonotonicTime(0),
+                QuotaType::ProducerByteRate,
+                &identity,
+                6_000.0,
+            )
         };
         assert!(!produce("ann").is_zero());
         let _held_by_another_client = quotas.meters.lock();

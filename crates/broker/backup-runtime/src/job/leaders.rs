@@ -23,14 +23,20 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
 impl BackupJob<'_> {
     /// Updates each partition from its leader. A partition has a problem afterward if that did not succeed in time.
     pub(super) async fn prepare_partitions(&self, tasks: &mut [PartitionTask<'_>]) {
-        tasks.iter_mut().for_each(|task| task.backup.problem = Some("the partition has no leader".to_owned()));
+        tasks
+            .iter_mut()
+            .for_each(|task| task.backup.problem = Some("the partition has no leader".to_owned()));
         let (started, mut pause) = (Instant::now(), Duration::ZERO);
         while started.elapsed() < self.upload_timeout {
             let (image, mut by_leader) = ((self.image)(), BTreeMap::<NodeId, Vec<_>>::new());
             let may_describe = started.elapsed() < DESCRIBE_TIMEOUT;
             for task in tasks.iter_mut() {
-                let is_pending = task.backup.problem.is_some() && (may_describe || task.local_bytes.is_some());
-                let partition = image.topics().by_id(task.topic_id).and_then(|topic| topic.partition(task.index));
+                let is_pending =
+                    task.backup.problem.is_some() && (may_describe || task.local_bytes.is_some());
+                let partition = image
+                    .topics()
+                    .by_id(task.topic_id)
+                    .and_then(|topic| topic.partition(task.index));
                 if let Some(partition) = partition.filter(|_| is_pending) {
                     by_leader.entry(partition.leader).or_default().push(task);
                 }
@@ -43,7 +49,9 @@ impl BackupJob<'_> {
             pause = (2 * pause).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
             join_all(by_leader.into_iter().map(async |(leader, mut tasks)| {
                 if let Err(error) = self.poll_leader(leader, &mut tasks).await {
-                    let problems = tasks.iter_mut().filter_map(|task| task.backup.problem.as_mut());
+                    let problems = tasks
+                        .iter_mut()
+                        .filter_map(|task| task.backup.problem.as_mut());
                     problems.for_each(|problem| *problem = error.to_string());
                 }
             }))
@@ -51,7 +59,11 @@ impl BackupJob<'_> {
         }
     }
 
-    async fn poll_leader(&self, leader: NodeId, tasks: &mut [&mut PartitionTask<'_>]) -> Result<(), BackupError> {
+    async fn poll_leader(
+        &self,
+        leader: NodeId,
+        tasks: &mut [&mut PartitionTask<'_>],
+    ) -> Result<(), BackupError> {
         let (client, context) = (self.admin.client(), format!("broker {leader} failed"));
         for tasks in tasks.chunks_mut(MAX_PARTITIONS_PER_REQUEST) {
             let partitions = tasks.iter().map(|task| BackupPartition {
@@ -60,10 +72,19 @@ impl BackupJob<'_> {
                 upload_offset: task.local_bytes.map_or(-1, |_| task.backup.high_watermark),
                 ..BackupPartition::default()
             });
-            let request = PrepareBackupRequest { partitions: partitions.collect(), ..PrepareBackupRequest::default() };
-            let frame = client.send(&client.channel(PoolId::SHARED, leader.0).await?, &request).await?;
+            let request = PrepareBackupRequest {
+                partitions: partitions.collect(),
+                ..PrepareBackupRequest::default()
+            };
+            let frame = client
+                .send(&client.channel(PoolId::SHARED, leader.0).await?, &request)
+                .await?;
             let response = frame.decode()?;
-            check_response(&context, response.error_code, response.error_message.as_deref())?;
+            check_response(
+                &context,
+                response.error_code,
+                response.error_message.as_deref(),
+            )?;
             for (task, result) in tasks.iter_mut().zip(response.results) {
                 match check_response(&context, result.error_code, result.error_message.as_deref()) {
                     Ok(()) => task.update(result),
@@ -77,20 +98,32 @@ impl BackupJob<'_> {
 
 impl PartitionTask<'_> {
     fn update(&mut self, log: PreparedPartition<'_>) {
-        let epochs = log.epochs.iter().map(|entry| (entry.leader_epoch, entry.start_offset));
-        let has_records = matches!(self.coverage, Coverage::Tiered | Coverage::TieredWithDelay | Coverage::Copied);
-        self.has_lost_records |= has_records && self.backup.truncation_offset(epochs.clone()).is_some();
+        let epochs = log
+            .epochs
+            .iter()
+            .map(|entry| (entry.leader_epoch, entry.start_offset));
+        let has_records = matches!(
+            self.coverage,
+            Coverage::Tiered | Coverage::TieredWithDelay | Coverage::Copied
+        );
+        self.has_lost_records |=
+            has_records && self.backup.truncation_offset(epochs.clone()).is_some();
         // The first response fixes the target, or the backup of a busy partition would never finish.
-        let target = self.local_bytes.map_or(i64::MAX, |_| self.backup.high_watermark);
+        let target = self
+            .local_bytes
+            .map_or(i64::MAX, |_| self.backup.high_watermark);
         let target = target.min(log.high_watermark).max(log.log_start_offset);
         self.local_bytes = Some(log.local_bytes.unsigned_abs());
         (self.backup.log_start, self.backup.high_watermark) = (log.log_start_offset, target);
         self.backup.epochs = epochs.collect();
-        let directories = log.directories.into_iter().map(|directory| SegmentDirectory {
-            prefix: directory.prefix.map(Into::into),
-            path: directory.path.into(),
-            is_read_only: directory.is_read_only,
-        });
+        let directories = log
+            .directories
+            .into_iter()
+            .map(|directory| SegmentDirectory {
+                prefix: directory.prefix.map(Into::into),
+                path: directory.path.into(),
+                is_read_only: directory.is_read_only,
+            });
         self.backup.directories = directories.collect();
         self.backup.problem = (self.coverage == Coverage::Tiered && log.uploaded_end_offset < target).then(|| {
             let from = log.uploaded_end_offset;

@@ -15,23 +15,44 @@ const MAX_CONCURRENT_COPIES: usize = 4;
 impl BackupJob<'_> {
     /// Updates the copies of the compacted partitions that their leaders have described.
     pub(super) async fn copy_logs(&self, name: BackupName, tasks: &mut [PartitionTask<'_>]) {
-        let ready = tasks.iter_mut().filter(|task| task.coverage == Coverage::Copied && task.backup.problem.is_none());
-        let copies = stream::iter(ready).for_each_concurrent(MAX_CONCURRENT_COPIES, async |task| {
-            match self.copy_log(name, task).await {
+        let ready = tasks
+            .iter_mut()
+            .filter(|task| task.coverage == Coverage::Copied && task.backup.problem.is_none());
+        let copies =
+            stream::iter(ready).for_each_concurrent(MAX_CONCURRENT_COPIES, async |task| match self
+                .copy_log(name, task)
+                .await
+            {
                 Ok(copy) => task.backup.copy = copy,
                 Err(error) => task.backup.problem = Some(error.to_string()),
-            }
-        });
+            });
         copies.await;
     }
 
-    async fn copy_log(&self, name: BackupName, task: &PartitionTask<'_>) -> Result<LogCopy, BackupError> {
+    async fn copy_log(
+        &self,
+        name: BackupName,
+        task: &PartitionTask<'_>,
+    ) -> Result<LogCopy, BackupError> {
         self.check_size(task, task.local_bytes.unwrap_or(0))?;
-        let key_pair = self.store.objects.settings().encryption.as_ref().and_then(|keys| keys.active.clone());
-        let from = task.backup.copy_resume_offset(self.time_ms, task.delete_retention_ms);
+        let key_pair = self
+            .store
+            .objects
+            .settings()
+            .encryption
+            .as_ref()
+            .and_then(|keys| keys.active.clone());
+        let from = task
+            .backup
+            .copy_resume_offset(self.time_ms, task.delete_retention_ms);
         let Some(from) = from.filter(|_| task.backup.copy.key_pair == key_pair) else {
             let chunks = self.copy_from(name, task, task.backup.log_start).await?;
-            return Ok(LogCopy { started_at_ms: self.time_ms, key_pair, full_copy_chunks: chunks.len(), chunks });
+            return Ok(LogCopy {
+                started_at_ms: self.time_ms,
+                key_pair,
+                full_copy_chunks: chunks.len(),
+                chunks,
+            });
         };
         let mut copy = task.backup.copy.clone();
         copy.chunks.extend(self.copy_from(name, task, from).await?);
@@ -50,12 +71,16 @@ impl BackupJob<'_> {
             return Ok(chunks);
         }
         let mut consumer = Consumer::new(self.admin.client().clone(), ConsumerOptions::default());
-        consumer.assign(task.topic, task.index, Start::Offset(from)).await?;
+        consumer
+            .assign(task.topic, task.index, Start::Offset(from))
+            .await?;
         let timeout = self.admin.client().options().api_timeout;
         let mut deadline = Instant::now() + timeout;
         while position < end {
             let stalled = |_| BackupError::Rejected(format!("timed out reading offset {position}"));
-            let polled = tokio::time::timeout_at(deadline, consumer.poll()).await.map_err(stalled)??;
+            let polled = tokio::time::timeout_at(deadline, consumer.poll())
+                .await
+                .map_err(stalled)??;
             for records in polled.iter().filter(|records| !records.bytes().is_empty()) {
                 // Follow the high watermark. Compaction may have removed a record because of one above the old value.
                 (position, end) = (records.next_offset(), end.max(records.high_watermark));
@@ -73,20 +98,29 @@ impl BackupJob<'_> {
     }
 
     async fn write_chunk(&self, key: String, batches: &[u8]) -> Result<RecordChunk, BackupError> {
-        let mut chunk = RecordChunk { key, bytes: batches.len() as u64, ..RecordChunk::default() };
+        let mut chunk = RecordChunk {
+            key,
+            bytes: batches.len() as u64,
+            ..RecordChunk::default()
+        };
         for batch in Batches::new(batches) {
             let header = batch.and_then(|batch| batch.verify_crc().map(|()| batch.header));
-            let header = header.map_err(|error| BackupError::Rejected(format!("the log is corrupt: {error}")))?;
+            let header = header
+                .map_err(|error| BackupError::Rejected(format!("the log is corrupt: {error}")))?;
             (chunk.end_offset, chunk.last_epoch) = (header.next_offset().0, header.leader_epoch.0);
             chunk.last_timestamp_ms = header.max_timestamp.0;
         }
-        self.store.write(&chunk.key, batches, self.bytes_per_second).await?;
+        self.store
+            .write(&chunk.key, batches, self.bytes_per_second)
+            .await?;
         Ok(chunk)
     }
 
     fn check_size(&self, task: &PartitionTask<'_>, bytes: u64) -> Result<(), BackupError> {
         if bytes > self.compacted_max_bytes && task.topic != SCHEMAS_TOPIC {
-            let reason = format!("the log has {bytes} bytes; raise thalweg.backup.compacted.max.bytes to back it up");
+            let reason = format!(
+                "the log has {bytes} bytes; raise thalweg.backup.compacted.max.bytes to back it up"
+            );
             return Err(BackupError::Rejected(reason));
         }
         Ok(())

@@ -47,19 +47,34 @@ impl RestorePlan {
             progress: RestorePartitionResponse::default(),
         });
         let mut partitions: Vec<_> = partitions.collect();
-        self.adopt_segments(&partitions, metadata_topic.partitions.len().try_into().unwrap_or(i32::MAX)).await?;
+        self.adopt_segments(
+            &partitions,
+            metadata_topic
+                .partitions
+                .len()
+                .try_into()
+                .unwrap_or(i32::MAX),
+        )
+        .await?;
         self.admin.client().refresh_all().await?;
         // Wait for the followers in a second pass, so that they replicate all partitions concurrently.
         for awaits_replication in [false, true] {
-            let runs = stream::iter(&mut partitions).map(|partition| partition.run(awaits_replication));
-            runs.buffer_unordered(MAX_CONCURRENCY).try_collect::<()>().await?;
+            let runs =
+                stream::iter(&mut partitions).map(|partition| partition.run(awaits_replication));
+            runs.buffer_unordered(MAX_CONCURRENCY)
+                .try_collect::<()>()
+                .await?;
         }
         // A log differs from the plan if an earlier run restored it, and a running source has uploaded more since.
-        let results: Vec<_> = partitions.into_iter().map(|one| ((one.topic.id, one.index), one.progress)).collect();
+        let results: Vec<_> = partitions
+            .into_iter()
+            .map(|one| ((one.topic.id, one.index), one.progress))
+            .collect();
         for (key, restored) in results {
             self.logs.entry(key).and_modify(|log| {
                 (log.start, log.end) = (restored.log_start_offset, restored.recovery_offset);
-                log.segments.retain(|segment| segment.first_offset.0 < restored.recovery_offset);
+                log.segments
+                    .retain(|segment| segment.first_offset.0 < restored.recovery_offset);
             });
         }
         Ok(())
@@ -70,18 +85,32 @@ impl RestorePlan {
         partitions: &[PartitionRestore<'_>],
         metadata_partitions: i32,
     ) -> Result<(), BackupError> {
-        let producer = Producer::new(self.admin.client().clone(), ProducerOptions::default()).await?;
+        let producer =
+            Producer::new(self.admin.client().clone(), ProducerOptions::default()).await?;
         let timestamp_ms = self.options.time_ms;
         for restore in partitions {
             let (topic, topic_id) = (restore.topic.name.clone(), restore.new_topic_id);
-            let tp = TopicIdPartition { topic, topic_id, partition: restore.index };
-            let partition = Some(remote_log::metadata_partition(topic_id, restore.index, metadata_partitions));
+            let tp = TopicIdPartition {
+                topic,
+                topic_id,
+                partition: restore.index,
+            };
+            let partition = Some(remote_log::metadata_partition(
+                topic_id,
+                restore.index,
+                metadata_partitions,
+            ));
             let segments = restore.log.segments.iter().cloned();
-            for event in segments.flat_map(|segment| RemoteLogMetadataEvent::adoption(segment, Timestamp(timestamp_ms)))
-            {
+            for event in segments.flat_map(|segment| {
+                RemoteLogMetadataEvent::adoption(segment, Timestamp(timestamp_ms))
+            }) {
                 let value = remote_log::encode(&tp, &event);
-                let record =
-                    ProducerRecord { partition, value: Some(&value), timestamp_ms, ..ProducerRecord::default() };
+                let record = ProducerRecord {
+                    partition,
+                    value: Some(&value),
+                    timestamp_ms,
+                    ..ProducerRecord::default()
+                };
                 producer.send(METADATA_TOPIC, &record).await?;
             }
         }
@@ -98,7 +127,10 @@ impl PartitionRestore<'_> {
             is_leader_stale = result.is_err();
             let error = match result {
                 Ok(()) if self.progress.is_replicated || !awaits_replication => return Ok(()),
-                Ok(()) => BackupError::Rejected(format!("{}: its followers are not catching up", self.context())),
+                Ok(()) => BackupError::Rejected(format!(
+                    "{}: its followers are not catching up",
+                    self.context()
+                )),
                 Err(BackupError::Cluster(error)) if error.is_retriable() => error.into(),
                 Err(error) => return Err(error),
             };
@@ -122,17 +154,45 @@ impl PartitionRestore<'_> {
         if self.appended_in_epoch != Some(epoch) {
             let (log_start_offset, last) = (self.log.start, self.log.segments.last());
             let last_segment_id = last.map_or(Uuid::ZERO, |segment| segment.id);
-            self.send(leader, &RestorePartitionRequest { log_start_offset, last_segment_id, ..request.clone() })
-                .await?;
+            self.send(
+                leader,
+                &RestorePartitionRequest {
+                    log_start_offset,
+                    last_segment_id,
+                    ..request.clone()
+                },
+            )
+            .await?;
             let log_end = self.progress.log_end_offset;
-            for chunk in self.log.chunks.iter().filter(|chunk| chunk.end_offset > log_end) {
+            for chunk in self
+                .log
+                .chunks
+                .iter()
+                .filter(|chunk| chunk.end_offset > log_end)
+            {
                 let batches = self.plan.store.read(&chunk.key).await?.into();
-                self.send(leader, &RestorePartitionRequest { batches, ..request.clone() }).await?;
+                self.send(
+                    leader,
+                    &RestorePartitionRequest {
+                        batches,
+                        ..request.clone()
+                    },
+                )
+                .await?;
             }
             self.appended_in_epoch = Some(epoch);
         }
-        let (marker_epoch, marker_time) = (self.topic.abort_marker_epoch().0, self.plan.backup.time_ms);
-        self.send(leader, &RestorePartitionRequest { marker_epoch, marker_time, ..request }).await
+        let (marker_epoch, marker_time) =
+            (self.topic.abort_marker_epoch().0, self.plan.backup.time_ms);
+        self.send(
+            leader,
+            &RestorePartitionRequest {
+                marker_epoch,
+                marker_time,
+                ..request
+            },
+        )
+        .await
     }
 
     /// Returns the leader and its epoch.
@@ -142,17 +202,34 @@ impl PartitionRestore<'_> {
             client.refresh_topic(&self.topic.name, false).await?;
         }
         let cluster = client.metadata();
-        let partition = cluster.partition(&self.topic.name, self.index).filter(|partition| partition.leader >= 0);
-        let none =
-            || client::Error::Broker { context: self.context(), code: ErrorCode::LeaderNotAvailable, message: None };
-        partition.map(|partition| (partition.leader, partition.leader_epoch)).ok_or_else(none)
+        let partition = cluster
+            .partition(&self.topic.name, self.index)
+            .filter(|partition| partition.leader >= 0);
+        let none = || client::Error::Broker {
+            context: self.context(),
+            code: ErrorCode::LeaderNotAvailable,
+            message: None,
+        };
+        partition
+            .map(|partition| (partition.leader, partition.leader_epoch))
+            .ok_or_else(none)
     }
 
-    async fn send(&mut self, leader: i32, request: &RestorePartitionRequest<'_>) -> Result<(), BackupError> {
+    async fn send(
+        &mut self,
+        leader: i32,
+        request: &RestorePartitionRequest<'_>,
+    ) -> Result<(), BackupError> {
         let client = self.plan.admin.client();
-        let frame = client.send(&client.channel(PoolId::SHARED, leader).await?, request).await?;
+        let frame = client
+            .send(&client.channel(PoolId::SHARED, leader).await?, request)
+            .await?;
         let response = frame.decode()?;
-        check_response(&self.context(), response.error_code, response.error_message.as_deref())?;
+        check_response(
+            &self.context(),
+            response.error_code,
+            response.error_message.as_deref(),
+        )?;
         self.progress = response.into_owned();
         Ok(())
     }

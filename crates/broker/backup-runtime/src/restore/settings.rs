@@ -34,12 +34,24 @@ impl RestorePlan {
     pub(super) async fn keep_retention_defaults(&mut self) -> Result<(), BackupError> {
         let cluster = self.admin.client().metadata();
         for broker in cluster.brokers.keys() {
-            let configs = self.admin.describe_configs(&ConfigResource::Broker(Some(*broker))).await?;
-            let lookup = |name: &str| configs.iter().find(|config| config.name == name)?.value.clone();
-            let new = backup::retention_defaults(&lookup).map_err(|error| BackupError::Rejected(error.to_string()))?;
+            let configs = self
+                .admin
+                .describe_configs(&ConfigResource::Broker(Some(*broker)))
+                .await?;
+            let lookup = |name: &str| {
+                configs
+                    .iter()
+                    .find(|config| config.name == name)?
+                    .value
+                    .clone()
+            };
+            let new = backup::retention_defaults(&lookup)
+                .map_err(|error| BackupError::Rejected(error.to_string()))?;
             for (name, old) in &self.backup.retention_defaults {
                 if new.get(name) != Some(old) && !self.backup.cluster_configs.contains_key(name) {
-                    self.backup.cluster_configs.insert(name.clone(), old.clone());
+                    self.backup
+                        .cluster_configs
+                        .insert(name.clone(), old.clone());
                     self.warnings.push(format!(
                         "the old cluster's {name}={old} becomes a cluster-wide config, because broker {broker} has \
                          another value"
@@ -53,35 +65,62 @@ impl RestorePlan {
     /// Restores the producer IDs, and the defaults that topics depend on. The topic policy comes later, because it may
     /// be newer than some of the topics.
     pub(super) async fn restore_cluster_defaults(&mut self) -> Result<(), BackupError> {
-        let next_producer_id = self.backup.next_producer_id.saturating_add(ProducerId::RESTORE_GAP);
-        self.restore_metadata(&RestoreMetadataRequest { next_producer_id, ..Default::default() }).await?;
+        let next_producer_id = self
+            .backup
+            .next_producer_id
+            .saturating_add(ProducerId::RESTORE_GAP);
+        self.restore_metadata(&RestoreMetadataRequest {
+            next_producer_id,
+            ..Default::default()
+        })
+        .await?;
         let mut configs = self.backup.cluster_configs.clone();
         configs.retain(|name, _| !name.starts_with(TOPIC_POLICY_PREFIX));
-        self.restore_configs(&ConfigResource::Broker(None), configs).await
+        self.restore_configs(&ConfigResource::Broker(None), configs)
+            .await
     }
 
     pub(super) async fn restore_remaining_configs(&mut self) -> Result<(), BackupError> {
         let mut policy = self.backup.cluster_configs.clone();
         policy.retain(|name, _| name.starts_with(TOPIC_POLICY_PREFIX));
-        self.restore_configs(&ConfigResource::Broker(None), policy).await?;
+        self.restore_configs(&ConfigResource::Broker(None), policy)
+            .await?;
         for (name, configs) in self.backup.client_metrics.clone() {
-            self.restore_configs(&ConfigResource::ClientMetrics(name), configs).await?;
+            self.restore_configs(&ConfigResource::ClientMetrics(name), configs)
+                .await?;
         }
         for (group, mut configs) in self.backup.group_configs.clone() {
             let author = configs.remove(DLQ_AUTHOR_CONFIG).map(Into::into);
-            self.restore_configs(&ConfigResource::Group(group.clone()), configs).await?;
+            self.restore_configs(&ConfigResource::Group(group.clone()), configs)
+                .await?;
             // Otherwise dead-letter records would be written with the permissions of the user who runs the restore.
-            let dead_letter_authors =
-                vec![RestoredDeadLetterAuthor { group_id: group.into(), author, ..Default::default() }];
-            self.restore_metadata(&RestoreMetadataRequest { dead_letter_authors, ..Default::default() }).await?;
+            let dead_letter_authors = vec![RestoredDeadLetterAuthor {
+                group_id: group.into(),
+                author,
+                ..Default::default()
+            }];
+            self.restore_metadata(&RestoreMetadataRequest {
+                dead_letter_authors,
+                ..Default::default()
+            })
+            .await?;
         }
         Ok(())
     }
 
     pub(super) async fn restore_groups(&self) -> Result<(), BackupError> {
-        let names = self.backup.topics.iter().map(|topic| (topic.id, &topic.name)).collect();
-        let restored = stream::iter(&self.backup.groups).map(|(id, group)| self.restore_group(id, group, &names));
-        restored.buffer_unordered(MAX_CONCURRENCY).try_collect().await
+        let names = self
+            .backup
+            .topics
+            .iter()
+            .map(|topic| (topic.id, &topic.name))
+            .collect();
+        let restored = stream::iter(&self.backup.groups)
+            .map(|(id, group)| self.restore_group(id, group, &names));
+        restored
+            .buffer_unordered(MAX_CONCURRENCY)
+            .try_collect()
+            .await
     }
 
     /// Restores users, quotas and ACLs. The ACLs come last, because they may restrict the user who runs the restore.
@@ -96,19 +135,38 @@ impl RestorePlan {
                 server_key: user.server_key.as_slice().into(),
                 ..RestoredCredential::default()
             });
-            self.restore_metadata(&RestoreMetadataRequest { credentials: credentials.collect(), ..Default::default() })
-                .await?;
+            self.restore_metadata(&RestoreMetadataRequest {
+                credentials: credentials.collect(),
+                ..Default::default()
+            })
+            .await?;
         }
         let invalid = |kind| BackupError::Rejected(format!("the backup has an invalid {kind}"));
         for quota in &self.backup.quotas {
-            let values = quota.values.iter().map(|(name, value)| Some((name.clone(), Some(value.parse().ok()?))));
+            let values = quota
+                .values
+                .iter()
+                .map(|(name, value)| Some((name.clone(), Some(value.parse().ok()?))));
             self.admin
-                .alter_quotas(&quota.entity, &values.collect::<Option<_>>().ok_or_else(|| invalid("quota"))?)
+                .alter_quotas(
+                    &quota.entity,
+                    &values
+                        .collect::<Option<_>>()
+                        .ok_or_else(|| invalid("quota"))?,
+                )
                 .await?;
         }
         for acls in self.backup.acls.chunks(MAX_ITEMS_PER_REQUEST) {
-            let acls = acls.iter().map(|acl| Acl::from_codes(acl.codes, &acl.resource, &acl.principal, &acl.host));
-            self.admin.create_acls(&acls.collect::<Option<Vec<_>>>().ok_or_else(|| invalid("ACL"))?).await?;
+            let acls = acls
+                .iter()
+                .map(|acl| Acl::from_codes(acl.codes, &acl.resource, &acl.principal, &acl.host));
+            self.admin
+                .create_acls(
+                    &acls
+                        .collect::<Option<Vec<_>>>()
+                        .ok_or_else(|| invalid("ACL"))?,
+                )
+                .await?;
         }
         Ok(())
     }
@@ -120,43 +178,79 @@ impl RestorePlan {
         names: &BTreeMap<Uuid, &String>,
     ) -> Result<(), BackupError> {
         let offsets = group.offsets.iter().filter_map(|entry| {
-            let offset = self.logs.get(&(entry.topic_id, entry.partition))?.clamp(entry.offset);
-            let committed = CommittedOffset { offset, leader_epoch: -1, metadata: entry.metadata.clone() };
+            let offset = self
+                .logs
+                .get(&(entry.topic_id, entry.partition))?
+                .clamp(entry.offset);
+            let committed = CommittedOffset {
+                offset,
+                leader_epoch: -1,
+                metadata: entry.metadata.clone(),
+            };
             Some(((names[&entry.topic_id].clone(), entry.partition), committed))
         });
         let offsets: BTreeMap<_, _> = offsets.collect();
         let restored = if offsets.is_empty() {
             Ok(())
         } else if group.is_share_group {
-            self.admin.alter_share_offsets(id, &offsets.into_iter().map(|(tp, at)| (tp, at.offset)).collect()).await
+            self.admin
+                .alter_share_offsets(
+                    id,
+                    &offsets
+                        .into_iter()
+                        .map(|(tp, at)| (tp, at.offset))
+                        .collect(),
+                )
+                .await
         } else {
             self.admin.commit_group_offsets(id, &offsets).await
         };
         restored.map_err(|error| match error.code() {
-            Some(ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup) => {
-                BackupError::Rejected(format!("cannot restore the offsets of group {id}: stop its consumers"))
-            }
+            Some(ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup) => BackupError::Rejected(
+                format!("cannot restore the offsets of group {id}: stop its consumers"),
+            ),
             _ => error.into(),
         })
     }
 
-    async fn restore_metadata(&mut self, request: &RestoreMetadataRequest<'_>) -> Result<(), BackupError> {
-        self.warnings.extend(self.admin.restore_metadata(request).await?);
+    async fn restore_metadata(
+        &mut self,
+        request: &RestoreMetadataRequest<'_>,
+    ) -> Result<(), BackupError> {
+        self.warnings
+            .extend(self.admin.restore_metadata(request).await?);
         Ok(())
     }
 
     /// Sets configs together, or else one by one, so that a value that this cluster rejects does not block the restore.
-    async fn restore_configs(&mut self, resource: &ConfigResource, configs: Configs) -> Result<(), BackupError> {
-        let is_invalid =
-            |error: &client::Error| matches!(error.code(), Some(ErrorCode::InvalidConfig | ErrorCode::InvalidRequest));
-        let changes: BTreeMap<_, _> = configs.into_iter().map(|(name, value)| (name, Some(value))).collect();
+    async fn restore_configs(
+        &mut self,
+        resource: &ConfigResource,
+        configs: Configs,
+    ) -> Result<(), BackupError> {
+        let is_invalid = |error: &client::Error| {
+            matches!(
+                error.code(),
+                Some(ErrorCode::InvalidConfig | ErrorCode::InvalidRequest)
+            )
+        };
+        let changes: BTreeMap<_, _> = configs
+            .into_iter()
+            .map(|(name, value)| (name, Some(value)))
+            .collect();
         match self.admin.alter_configs(resource, &changes).await {
             Err(error) if is_invalid(&error) => {}
             altered => return Ok(altered?),
         }
         for (name, value) in changes {
-            match self.admin.alter_configs(resource, &BTreeMap::from([(name.clone(), value)])).await {
-                Err(error) if is_invalid(&error) => self.warnings.push(format!("{name} was not restored: {error}")),
+            match self
+                .admin
+                .alter_configs(resource, &BTreeMap::from([(name.clone(), value)]))
+                .await
+            {
+                Err(error) if is_invalid(&error) => self
+                    .warnings
+                    .push(format!("{name} was not restored: {error}")),
                 altered => altered?,
             }
         }

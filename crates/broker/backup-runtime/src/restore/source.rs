@@ -27,7 +27,11 @@ pub(super) async fn select_backup(
         }
     }
     // The backups of a replaced cluster remain in the store, and may need a key pair that was retired long ago.
-    unreadable.retain(|instance, _| !latest.iter().any(|(_, backup)| backup.predecessors.contains(instance)));
+    unreadable.retain(|instance, _| {
+        !latest
+            .iter()
+            .any(|(_, backup)| backup.predecessors.contains(instance))
+    });
     if let Some((_, error)) = unreadable.pop_first() {
         return Err(error);
     }
@@ -36,17 +40,32 @@ pub(super) async fn select_backup(
         Ok([only]) => return Ok(only),
         Err(none) if none.is_empty() => {
             let which = id.map_or("backup".to_owned(), |id| format!("backup {id}"));
-            (format!("found no intact {which} of another cluster in {location}"), warnings.clone())
+            (
+                format!("found no intact {which} of another cluster in {location}"),
+                warnings.clone(),
+            )
         }
         Err(mut several) => {
             several.sort_by_key(|(_, backup)| std::cmp::Reverse(backup.time_ms));
             let lines = several.iter().map(|(name, backup)| {
-                format!("--backup={} (cluster {}, {} topics)", name.id, backup.cluster_id, backup.topics.len())
+                format!(
+                    "--backup={} (cluster {}, {} topics)",
+                    name.id,
+                    backup.cluster_id,
+                    backup.topics.len()
+                )
             });
-            (format!("{location} has backups of several clusters; choose one of these, newest first:"), lines.collect())
+            (
+                format!(
+                    "{location} has backups of several clusters; choose one of these, newest first:"
+                ),
+                lines.collect(),
+            )
         }
     };
-    Err(BackupError::Rejected([vec![summary], details].concat().join("\n  ")))
+    Err(BackupError::Rejected(
+        [vec![summary], details].concat().join("\n  "),
+    ))
 }
 
 /// Returns `source` and every cluster that shares segments with it through a takeover, once their heartbeats show that
@@ -59,18 +78,33 @@ pub(super) async fn stopped_owners(
     progress: &dyn Fn(&str),
 ) -> Result<BTreeMap<InstanceId, Option<Heartbeat>>, BackupError> {
     let (ownership, mut owners) = (store.read_ownership(source).await?, BTreeMap::new());
-    if let Some(ours) = ownership.as_ref().filter(|ownership| Some(ownership.owner) == target)
+    if let Some(ours) = ownership
+        .as_ref()
+        .filter(|ownership| Some(ownership.owner) == target)
         && store.read_ownership(ours.owner).await?.as_ref() == Some(ours)
     {
         return Ok(owners);
     }
-    let related = ownership.into_iter().flat_map(|ownership| ownership.former.into_keys().chain([ownership.owner]));
-    for instance in related.chain([source]).filter(|instance| Some(*instance) != target) {
+    let related = ownership
+        .into_iter()
+        .flat_map(|ownership| ownership.former.into_keys().chain([ownership.owner]));
+    for instance in related
+        .chain([source])
+        .filter(|instance| Some(*instance) != target)
+    {
         owners.insert(instance, store.read_heartbeat(instance).await?);
     }
-    let wait_ms = owners.values().flatten().map(|heartbeat| heartbeat.observation_ms(now_ms)).max().unwrap_or(0);
+    let wait_ms = owners
+        .values()
+        .flatten()
+        .map(|heartbeat| heartbeat.observation_ms(now_ms))
+        .max()
+        .unwrap_or(0);
     if wait_ms > 0 {
-        progress(&format!("checking for {} s that the old cluster has stopped", wait_ms / 1_000));
+        progress(&format!(
+            "checking for {} s that the old cluster has stopped",
+            wait_ms / 1_000
+        ));
     }
     let deadline = Instant::now() + Duration::from_millis(wait_ms);
     while Instant::now() < deadline {

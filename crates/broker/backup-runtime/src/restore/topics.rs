@@ -21,8 +21,13 @@ use types::{ErrorCode, Uuid};
 const MAX_CREATE_ATTEMPTS: usize = 10;
 const MAX_TOPICS_PER_REQUEST: usize = 1_000;
 /// The configs that are never omitted, because the topic could lose records without them.
-const ESSENTIAL_CONFIGS: [&str; 5] =
-    ["cleanup.policy", "remote.storage.enable", "retention.bytes", "retention.ms", RestoreSource::CONFIG_NAME];
+const ESSENTIAL_CONFIGS: [&str; 5] = [
+    "cleanup.policy",
+    "remote.storage.enable",
+    "retention.bytes",
+    "retention.ms",
+    RestoreSource::CONFIG_NAME,
+];
 
 /// The topics of the new cluster before this run.
 pub(super) struct TargetTopics {
@@ -39,15 +44,28 @@ impl TargetTopics {
         let cluster = admin.client().refresh_all().await?;
         let (mut topics, mut marked) = (cluster.topics.clone(), BTreeMap::new());
         topics.retain(|name, _| backup::is_backed_up(name));
-        for names in topics.keys().map(String::as_str).collect::<Vec<_>>().chunks(MAX_TOPICS_PER_REQUEST) {
-            let sources = admin.describe_topic_config(names, RestoreSource::CONFIG_NAME).await?;
-            marked
-                .extend(sources.into_iter().filter_map(|(name, text)| Some((name, RestoreSource::backup_id(&text)?))));
+        for names in topics
+            .keys()
+            .map(String::as_str)
+            .collect::<Vec<_>>()
+            .chunks(MAX_TOPICS_PER_REQUEST)
+        {
+            let sources = admin
+                .describe_topic_config(names, RestoreSource::CONFIG_NAME)
+                .await?;
+            marked.extend(
+                sources
+                    .into_iter()
+                    .filter_map(|(name, text)| Some((name, RestoreSource::backup_id(&text)?))),
+            );
         }
         for name in topics.keys().filter(|_| marked.is_empty()) {
             check_empty(admin, name).await?;
         }
-        let instance = cluster.topics.get(remote_log::METADATA_TOPIC).map(|topic| InstanceId(topic.id));
+        let instance = cluster
+            .topics
+            .get(remote_log::METADATA_TOPIC)
+            .map(|topic| InstanceId(topic.id));
         Ok(TargetTopics {
             instance,
             topics,
@@ -57,7 +75,10 @@ impl TargetTopics {
     }
 
     /// Returns the backup of an interrupted restore, or else `requested`.
-    pub(super) fn backup_to_restore(&self, requested: Option<Uuid>) -> Result<Option<Uuid>, BackupError> {
+    pub(super) fn backup_to_restore(
+        &self,
+        requested: Option<Uuid>,
+    ) -> Result<Option<Uuid>, BackupError> {
         let selected = requested.or(self.marked.values().next().copied());
         match self.marked.iter().find(|(_, id)| Some(**id) != selected) {
             None => Ok(selected),
@@ -68,7 +89,10 @@ impl TargetTopics {
     }
 
     fn is_opened(&self, topic: &TopicBackup) -> bool {
-        let first = self.topics.get(&topic.name).and_then(|existing| existing.partitions.first());
+        let first = self
+            .topics
+            .get(&topic.name)
+            .and_then(|existing| existing.partitions.first());
         let is_restored = first.is_some_and(|first| first.leader_epoch >= topic.restored_epoch().0);
         is_restored && !self.marked.is_empty() && !self.marked.contains_key(&topic.name)
     }
@@ -78,19 +102,31 @@ impl RestorePlan {
     /// Checks that the cluster accepts the topics, and warns about those that are not restored as they were.
     pub(super) async fn check_topics(&mut self) -> Result<(), BackupError> {
         let (topics, brokers) = (&self.backup.topics, self.target.broker_count);
-        let excluded = topics.iter().filter_map(|topic| Some((&topic.name, topic.coverage.exclusion_reason()?)));
-        self.warnings.extend(excluded.map(|(name, reason)| format!("topic {name}: {reason}")));
-        let reduced = topics.iter().filter(|topic| topic.replication_factor > brokers).count();
+        let excluded = topics
+            .iter()
+            .filter_map(|topic| Some((&topic.name, topic.coverage.exclusion_reason()?)));
+        self.warnings
+            .extend(excluded.map(|(name, reason)| format!("topic {name}: {reason}")));
+        let reduced = topics
+            .iter()
+            .filter(|topic| topic.replication_factor > brokers)
+            .count();
         if reduced > 0 {
             self.warnings.push(format!(
                 "the replication factor of {reduced} of {} topics is reduced to {brokers}, the number of brokers",
                 topics.len()
             ));
         }
-        for topic in topics.iter().filter(|topic| !self.target.topics.contains_key(&topic.name)) {
+        for topic in topics
+            .iter()
+            .filter(|topic| !self.target.topics.contains_key(&topic.name))
+        {
             // The validity of a config can depend on cluster-wide defaults that are not restored yet.
             if let Err(error) = self.admin.create_topic(&self.new_topic(topic), true).await
-                && !matches!(error.code(), Some(ErrorCode::InvalidConfig | ErrorCode::TopicAlreadyExists))
+                && !matches!(
+                    error.code(),
+                    Some(ErrorCode::InvalidConfig | ErrorCode::TopicAlreadyExists)
+                )
             {
                 return Err(error.into());
             }
@@ -99,7 +135,10 @@ impl RestorePlan {
     }
 
     pub(super) fn has_opened_topics(&self) -> bool {
-        self.backup.topics.iter().any(|topic| self.target.is_opened(topic))
+        self.backup
+            .topics
+            .iter()
+            .any(|topic| self.target.is_opened(topic))
     }
 
     /// Creates the missing topics, and returns the new topic IDs by those in the backup.
@@ -107,16 +146,25 @@ impl RestorePlan {
         let warnings = RefCell::default();
         let created = stream::iter(&self.backup.topics)
             .map(async |topic| Ok((topic.id, self.create_topic(topic, &warnings).await?)));
-        let created = created.buffer_unordered(MAX_CONCURRENCY).try_collect().await;
+        let created = created
+            .buffer_unordered(MAX_CONCURRENCY)
+            .try_collect()
+            .await;
         self.warnings.extend(warnings.into_inner());
         created
     }
 
     pub(super) async fn open_topics(&self) -> Result<(), BackupError> {
         let removal = BTreeMap::from([(RestoreSource::CONFIG_NAME.to_owned(), None)]);
-        let opened = stream::iter(&self.backup.topics)
-            .map(async |topic| self.admin.alter_configs(&ConfigResource::Topic(topic.name.clone()), &removal).await);
-        Ok(opened.buffer_unordered(MAX_CONCURRENCY).try_collect().await?)
+        let opened = stream::iter(&self.backup.topics).map(async |topic| {
+            self.admin
+                .alter_configs(&ConfigResource::Topic(topic.name.clone()), &removal)
+                .await
+        });
+        Ok(opened
+            .buffer_unordered(MAX_CONCURRENCY)
+            .try_collect()
+            .await?)
     }
 
     async fn create_topic(
@@ -125,13 +173,24 @@ impl RestorePlan {
         warnings: &RefCell<BTreeSet<String>>,
     ) -> Result<Uuid, BackupError> {
         let name = &topic.name;
-        if let Some(existing) = self.target.topics.get(name).filter(|_| self.target.marked.contains_key(name)) {
+        if let Some(existing) = self
+            .target
+            .topics
+            .get(name)
+            .filter(|_| self.target.marked.contains_key(name))
+        {
             return Ok(existing.id);
         }
         for _ in 0..MAX_CREATE_ATTEMPTS {
             let mut created = self.admin.create_topic(&self.new_topic(topic), false).await;
-            if created.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::InvalidConfig)) {
-                created = self.admin.create_topic(&self.omit_invalid_configs(topic, warnings).await?, false).await;
+            if created
+                .as_ref()
+                .is_err_and(|error| error.code() == Some(ErrorCode::InvalidConfig))
+            {
+                created = self
+                    .admin
+                    .create_topic(&self.omit_invalid_configs(topic, warnings).await?, false)
+                    .await;
             }
             match created {
                 Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => {}
@@ -140,11 +199,14 @@ impl RestorePlan {
             match check_empty(&self.admin, name).await {
                 Ok(()) => self.admin.delete_topic(name).await?,
                 // The topic is so new that the broker does not know it yet.
-                Err(BackupError::Cluster(error)) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {}
+                Err(BackupError::Cluster(error))
+                    if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {}
                 Err(error) => return Err(error),
             }
         }
-        Err(BackupError::Rejected(format!("a client keeps creating topic {name}; stop all clients")))
+        Err(BackupError::Rejected(format!(
+            "a client keeps creating topic {name}; stop all clients"
+        )))
     }
 
     /// Returns the topic without the configs that this cluster rejects, such as those from an older Kafka release.
@@ -154,14 +216,19 @@ impl RestorePlan {
         warnings: &RefCell<BTreeSet<String>>,
     ) -> Result<NewTopic, BackupError> {
         let mut valid = self.new_topic(topic);
-        valid.configs.retain(|name, _| ESSENTIAL_CONFIGS.contains(&name.as_str()));
+        valid
+            .configs
+            .retain(|name, _| ESSENTIAL_CONFIGS.contains(&name.as_str()));
         for (name, value) in &topic.configs {
             let mut extended = valid.clone();
             extended.configs.insert(name.clone(), value.clone());
             match self.admin.create_topic(&extended, true).await {
                 Ok(_) => valid = extended,
                 Err(error) if error.code() == Some(ErrorCode::InvalidConfig) => {
-                    warnings.borrow_mut().insert(format!("topic {}: {name} was not restored: {error}", topic.name));
+                    warnings.borrow_mut().insert(format!(
+                        "topic {}: {name} was not restored: {error}",
+                        topic.name
+                    ));
                 }
                 Err(error) => return Err(error.into()),
             }
@@ -170,8 +237,10 @@ impl RestorePlan {
     }
 
     fn new_topic(&self, topic: &TopicBackup) -> NewTopic {
-        let source =
-            RestoreSource { origin: RestoreOrigin::Backup(self.name.id), leader_epoch: topic.restored_epoch() };
+        let source = RestoreSource {
+            origin: RestoreOrigin::Backup(self.name.id),
+            leader_epoch: topic.restored_epoch(),
+        };
         let mut configs = topic.configs.clone();
         configs.insert(RestoreSource::CONFIG_NAME.to_owned(), source.to_string());
         NewTopic {
@@ -186,7 +255,13 @@ impl RestorePlan {
 
 async fn check_empty(admin: &Admin, topic: &str) -> Result<(), BackupError> {
     for partition in admin.describe_topic(topic).await?.partitions {
-        if admin.client().offset_range(topic, partition.partition, Isolation::ReadUncommitted).await?.1 > 0 {
+        if admin
+            .client()
+            .offset_range(topic, partition.partition, Isolation::ReadUncommitted)
+            .await?
+            .1
+            > 0
+        {
             return Err(BackupError::Rejected(format!(
                 "the cluster is not empty: topic {topic} has been written to or restored already; a backup can only be \
                  restored into a new cluster"

@@ -25,7 +25,10 @@ pub struct PostCommitQueue<M: CoordinatorStateMachine> {
 
 impl<M: CoordinatorStateMachine> PostCommitQueue<M> {
     pub(crate) fn new(waker: Arc<CoordinatorWaker>) -> Self {
-        Self { waker, actions: Mutex::default() }
+        Self {
+            waker,
+            actions: Mutex::default(),
+        }
     }
 
     /// Returns the handle that wakes the coordinator thread.
@@ -37,7 +40,13 @@ impl<M: CoordinatorStateMachine> PostCommitQueue<M> {
         if actions.is_empty() {
             return;
         }
-        self.actions.lock().extend(actions.into_iter().map(|action| QueuedAction { index, epoch, action }));
+        self.actions
+            .lock()
+            .extend(actions.into_iter().map(|action| QueuedAction {
+                index,
+                epoch,
+                action,
+            }));
         self.waker.wake_now();
     }
 

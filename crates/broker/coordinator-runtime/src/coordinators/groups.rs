@@ -4,7 +4,9 @@ use super::{Coordinator, CoordinatorStateMachine, CoordinatorWaker};
 use crate::error::InternalTopicError;
 use config::NodeConfig;
 use coordinator_core::{CurrentTime, Effects};
-use group_coordinator::settings::{BoundedConfig, ConsumerSettings, MigrationPolicy, ShareSettings, StreamsSettings};
+use group_coordinator::settings::{
+    BoundedConfig, ConsumerSettings, MigrationPolicy, ShareSettings, StreamsSettings,
+};
 use group_coordinator::{GroupCounts, GroupShardState, Record, Settings};
 use metadata::MetadataImage;
 use parking_lot::Mutex;
@@ -56,7 +58,10 @@ impl CoordinatorStateMachine for GroupShardState {
     }
 
     fn report_limits(&mut self, metrics: &Metrics) {
-        metrics.limits.record(HardLimit::ClassicGroupRecord, self.take_oversized_assignments());
+        metrics.limits.record(
+            HardLimit::ClassicGroupRecord,
+            self.take_oversized_assignments(),
+        );
     }
 }
 
@@ -85,11 +90,25 @@ impl GroupCoordinator {
     pub fn update_metrics(&self) {
         let counts = self.count_by_state();
         let metrics = &self.metrics.groups;
-        counts.classic.into_iter().for_each(|(state, count)| metrics.classic_groups.set(state, count));
-        counts.consumer.into_iter().for_each(|(state, count)| metrics.consumer_groups.set(state, count));
-        counts.streams.into_iter().for_each(|(state, count)| metrics.streams_groups.set(state, count));
-        counts.share.into_iter().for_each(|(state, count)| metrics.share_groups.set(state, count));
-        metrics.offsets.set(i64::try_from(counts.offsets).unwrap_or(i64::MAX));
+        counts
+            .classic
+            .into_iter()
+            .for_each(|(state, count)| metrics.classic_groups.set(state, count));
+        counts
+            .consumer
+            .into_iter()
+            .for_each(|(state, count)| metrics.consumer_groups.set(state, count));
+        counts
+            .streams
+            .into_iter()
+            .for_each(|(state, count)| metrics.streams_groups.set(state, count));
+        counts
+            .share
+            .into_iter()
+            .for_each(|(state, count)| metrics.share_groups.set(state, count));
+        metrics
+            .offsets
+            .set(i64::try_from(counts.offsets).unwrap_or(i64::MAX));
     }
 
     /// Returns the number of groups in each state. Scans every group.
@@ -117,14 +136,18 @@ pub fn group_settings(config: &NodeConfig) -> Settings {
         classic_initial_rebalance_delay_ms: ms("group.initial.rebalance.delay.ms"),
         classic_size_max: count("group.max.size"),
         offset_metadata_max: count("offset.metadata.max.bytes"),
-        offsets_retention_ms: config.get_i64("offsets.retention.minutes").saturating_mul(60_000),
+        offsets_retention_ms: config
+            .get_i64("offsets.retention.minutes")
+            .saturating_mul(60_000),
         offsets_retention_check_ms: config.get_i64("offsets.retention.check.interval.ms"),
         consumer: ConsumerSettings {
             session_timeout: bounded("consumer", "session.timeout"),
             heartbeat_interval: bounded("consumer", "heartbeat.interval"),
             assignment_interval: bounded("consumer", "assignment.interval"),
             size_max: count("group.consumer.max.size"),
-            assignors: config::consumer_assignor_names(&text("group.consumer.assignors")).map(str::to_owned).collect(),
+            assignors: config::consumer_assignor_names(&text("group.consumer.assignors"))
+                .map(str::to_owned)
+                .collect(),
             migration: MigrationPolicy::from_name(&text("group.consumer.migration.policy"))
                 .unwrap_or(MigrationPolicy::Bidirectional),
             ..ConsumerSettings::default()
@@ -161,7 +184,9 @@ mod tests {
              controller.quorum.bootstrap.servers=localhost:9093\nlisteners=PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093\n\
              group.consumer.assignors={class}\n"
         );
-        let config = config::NodeConfig::from_properties(&config::Properties::parse(&lines)).unwrap().config;
+        let config = config::NodeConfig::from_properties(&config::Properties::parse(&lines))
+            .unwrap()
+            .config;
         assert_eq!(super::group_settings(&config).consumer.assignors, ["range"]);
     }
 }

@@ -2,7 +2,9 @@
 //! and appends its batches to the log.
 
 use super::{CoordinatorStateMachine, PostCommitQueue, ReplyReceiver, load};
-use coordinator_core::{BatchKind, CurrentTime, Effects, PendingRequestId, Shard, StagedBatch, StateMachine};
+use coordinator_core::{
+    BatchKind, CurrentTime, Effects, PendingRequestId, Shard, StagedBatch, StateMachine,
+};
 use metadata::MetadataImage;
 use parking_lot::{Mutex, MutexGuard};
 use partition::partition::{HighWatermarkListener, Partition, WakeupSignal, end_batch};
@@ -132,7 +134,10 @@ fn send_replies<M: CoordinatorStateMachine>(released: ReadyReplies<M>) {
 impl<M: CoordinatorStateMachine> ShardRuntimeInner<M> {
     /// Fails all pending requests with the same error.
     fn fail_pending(&mut self, error: &ApiError) -> ReadyReplies<M> {
-        std::mem::take(&mut self.pending_requests).into_values().map(|waiter| (waiter, Err(error.clone()))).collect()
+        std::mem::take(&mut self.pending_requests)
+            .into_values()
+            .map(|waiter| (waiter, Err(error.clone())))
+            .collect()
     }
 
     /// Flushes the state machine's counters to the metrics, drops the state machine, and changes the shard's state to
@@ -164,7 +169,11 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
             reload_backoff_ms: 0,
         };
         let deadline = AtomicU64::new(0);
-        let pending_metadata = Mutex::new(PendingMetadataUpdate { image, topics: Vec::new(), is_new: false });
+        let pending_metadata = Mutex::new(PendingMetadataUpdate {
+            image,
+            topics: Vec::new(),
+            is_new: false,
+        });
         Arc::new(Self {
             partition,
             epoch,
@@ -188,7 +197,10 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
 
     /// Locks the shard. The high watermark updates that arrive meanwhile are applied when the guard is dropped.
     fn lock(&self) -> ShardGuard<'_, M> {
-        ShardGuard { inner: self.inner.lock(), _after_unlock: AfterUnlock(self) }
+        ShardGuard {
+            inner: self.inner.lock(),
+            _after_unlock: AfterUnlock(self),
+        }
     }
 
     /// Applies the pending high watermark, unless another thread holds the lock. That thread then does so.
@@ -200,10 +212,18 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
             if self.pending_high_watermark.load(Ordering::SeqCst) == Offset::NONE.0 {
                 return;
             }
-            let Some(mut inner) = self.inner.try_lock() else { return };
-            let offset = Offset(self.pending_high_watermark.swap(Offset::NONE.0, Ordering::SeqCst));
+            let Some(mut inner) = self.inner.try_lock() else {
+                return;
+            };
+            let offset = Offset(
+                self.pending_high_watermark
+                    .swap(Offset::NONE.0, Ordering::SeqCst),
+            );
             if let ShardState::Open(shard) = &mut inner.state {
-                let now = CurrentTime { monotonic: self.clock.monotonic(), wall: self.clock.wall_time() };
+                let now = CurrentTime {
+                    monotonic: self.clock.monotonic(),
+                    wall: self.clock.wall_time(),
+                };
                 shard.on_high_watermark(offset);
                 self.record_commit_latency(&mut inner.uncommitted_batches, offset);
                 let released = self.append_and_collect_replies(&mut inner, now);
@@ -216,11 +236,15 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
     /// Returns true once each time that the shard is due to be loaded. The caller must then have it loaded.
     pub(super) fn take_due_load(&self) -> bool {
         // Check the deadline first, so that the coordinator thread does not wait for the lock of a busy shard.
-        if self.next_deadline().is_none_or(|at| at > self.clock.monotonic()) {
+        if self
+            .next_deadline()
+            .is_none_or(|at| at > self.clock.monotonic())
+        {
             return false;
         }
         let mut inner = self.lock();
-        let is_due = matches!(inner.state, ShardState::Loading(Some(at)) if at <= self.clock.monotonic());
+        let is_due =
+            matches!(inner.state, ShardState::Loading(Some(at)) if at <= self.clock.monotonic());
         if is_due {
             inner.state = ShardState::Loading(None);
             self.deadline.store(u64::MAX, Ordering::Release);
@@ -257,11 +281,16 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
         let (image, _) = self.pending_metadata.lock().take();
         let mut shard = Box::new(Shard::new(factory(&image)));
         let mut corrupt_at = None;
-        match (load::replay(&self.partition, &mut shard, &mut corrupt_at), corrupt_at) {
+        match (
+            load::replay(&self.partition, &mut shard, &mut corrupt_at),
+            corrupt_at,
+        ) {
             (Ok(log_end), _) => {
                 shard.finish_loading(now, log_end, self.committed_offset());
                 let elapsed = self.clock.monotonic().since(now.monotonic);
-                M::coordinator_metrics(&self.metrics).load_seconds.observe(elapsed);
+                M::coordinator_metrics(&self.metrics)
+                    .load_seconds
+                    .observe(elapsed);
                 let mut inner = self.lock();
                 if matches!(inner.state, ShardState::Loading(_)) {
                     // Read the high watermark again: updates were not delivered while the shard was loading.
@@ -287,7 +316,8 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
         if inner.reload_backoff_ms < MAX_RELOAD_BACKOFF_MS {
             tracing::error!(partition = %self.partition.tp, %reason, "failed to load coordinator state; retrying until the corrupt batch is repaired");
         }
-        inner.reload_backoff_ms = (2 * inner.reload_backoff_ms).clamp(MAX_RELOAD_BACKOFF_MS, MAX_REPAIR_BACKOFF_MS);
+        inner.reload_backoff_ms =
+            (2 * inner.reload_backoff_ms).clamp(MAX_RELOAD_BACKOFF_MS, MAX_REPAIR_BACKOFF_MS);
         if matches!(inner.state, ShardState::Loading(_)) {
             let reload_at = self.clock.monotonic().plus_millis(inner.reload_backoff_ms);
             inner.state = ShardState::Loading(Some(reload_at));
@@ -320,11 +350,16 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
                 return Err(ApiError::new(ErrorCode::CoordinatorLoadInProgress, reason));
             }
             ShardState::Closed => {
-                return Err(ApiError::new(ErrorCode::NotCoordinator, "the coordinator has shut down"));
+                return Err(ApiError::new(
+                    ErrorCode::NotCoordinator,
+                    "the coordinator has shut down",
+                ));
             }
         }
         inner.next_request_id += 1;
-        inner.pending_requests.insert(ticket, ReplyWaiter { sender, signal });
+        inner
+            .pending_requests
+            .insert(ticket, ReplyWaiter { sender, signal });
         let released = self.append_and_collect_replies(&mut inner, now);
         drop(inner);
         send_replies::<M>(released);
@@ -332,7 +367,11 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
     }
 
     /// Runs an operation on the state machine without producing a reply.
-    pub(super) fn run_operation(&self, now: CurrentTime, decide: impl FnOnce(&mut M, CurrentTime, &mut Effects<M>)) {
+    pub(super) fn run_operation(
+        &self,
+        now: CurrentTime,
+        decide: impl FnOnce(&mut M, CurrentTime, &mut Effects<M>),
+    ) {
         let mut inner = self.lock();
         if let ShardState::Open(shard) = &mut inner.state {
             shard.run_operation(|machine, effects| decide(machine, now, effects));
@@ -350,8 +389,13 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
         }
         let mut inner = self.lock();
         if let ShardState::Open(shard) = &mut inner.state {
-            if self.partition.check_min_isr().is_err() || !self.partition.has_space_for_internal_append() {
-                return self.deadline.store(now.monotonic.plus_millis(MIN_ISR_CHECK_MS).0, Ordering::Release);
+            if self.partition.check_min_isr().is_err()
+                || !self.partition.has_space_for_internal_append()
+            {
+                return self.deadline.store(
+                    now.monotonic.plus_millis(MIN_ISR_CHECK_MS).0,
+                    Ordering::Release,
+                );
             }
             shard.tick(now);
             shard.run_operation(|machine, _| machine.log_timer_events());
@@ -363,13 +407,23 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
 
     /// Appends the batches that the state machine has produced to the log, and collects the replies that are ready to
     /// be sent.
-    fn append_and_collect_replies(&self, inner: &mut ShardRuntimeInner<M>, now: CurrentTime) -> ReadyReplies<M> {
-        let ShardState::Open(shard) = &mut inner.state else { return Vec::new() };
+    fn append_and_collect_replies(
+        &self,
+        inner: &mut ShardRuntimeInner<M>,
+        now: CurrentTime,
+    ) -> ReadyReplies<M> {
+        let ShardState::Open(shard) = &mut inner.state else {
+            return Vec::new();
+        };
         while let Some(batch) = shard.take_batch() {
             let started = self.clock.monotonic();
-            let appended = self.partition.append_internal(&encode_batch::<M>(&batch, now), now.wall);
+            let appended = self
+                .partition
+                .append_internal(&encode_batch::<M>(&batch, now), now.wall);
             let ended = self.clock.monotonic();
-            M::coordinator_metrics(&self.metrics).append_seconds.observe(ended.since(started));
+            M::coordinator_metrics(&self.metrics)
+                .append_seconds
+                .observe(ended.since(started));
             match appended {
                 Ok(log_end) => {
                     shard.on_appended(log_end);
@@ -384,13 +438,24 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
             shard.on_high_watermark(high_watermark);
             self.record_commit_latency(&mut inner.uncommitted_batches, high_watermark);
         }
-        self.deadline.store(shard.next_deadline().map_or(u64::MAX, |at| at.0), Ordering::Release);
-        self.action_queue.push(self.partition.tp.partition.0, self.epoch, shard.take_actions());
+        self.deadline.store(
+            shard.next_deadline().map_or(u64::MAX, |at| at.0),
+            Ordering::Release,
+        );
+        self.action_queue.push(
+            self.partition.tp.partition.0,
+            self.epoch,
+            shard.take_actions(),
+        );
         let releases = shard.take_ready_responses();
         let waiting = &mut inner.pending_requests;
         releases
             .into_iter()
-            .filter_map(|release| waiting.remove(&release.request_id).map(|waiter| (waiter, release.reply)))
+            .filter_map(|release| {
+                waiting
+                    .remove(&release.request_id)
+                    .map(|waiter| (waiter, release.reply))
+            })
             .collect()
     }
 
@@ -399,12 +464,20 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
     /// The partition learns of a leader change before the shard does. After such a change, this function returns zero
     /// so that no further request is acknowledged. The pending requests fail when the shard is closed.
     fn committed_offset(&self) -> Offset {
-        self.partition.high_watermark_in_epoch(self.epoch).unwrap_or(Offset::ZERO)
+        self.partition
+            .high_watermark_in_epoch(self.epoch)
+            .unwrap_or(Offset::ZERO)
     }
 
-    fn record_commit_latency(&self, uncommitted: &mut VecDeque<(Offset, MonotonicTime)>, high_watermark: Offset) {
+    fn record_commit_latency(
+        &self,
+        uncommitted: &mut VecDeque<(Offset, MonotonicTime)>,
+        high_watermark: Offset,
+    ) {
         while let Some((_, since)) = uncommitted.pop_front_if(|(end, _)| *end <= high_watermark) {
-            M::coordinator_metrics(&self.metrics).commit_seconds.observe(self.clock.monotonic().since(since));
+            M::coordinator_metrics(&self.metrics)
+                .commit_seconds
+                .observe(self.clock.monotonic().since(since));
         }
     }
 
@@ -424,15 +497,25 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
             tracing::error!(partition = %self.partition.tp, %error, "coordinator append failed; reloading its state");
         }
         let reload_at = now.monotonic.plus_millis(inner.reload_backoff_ms);
-        inner.reload_backoff_ms = (2 * inner.reload_backoff_ms).clamp(RELOAD_BACKOFF_MS, MAX_RELOAD_BACKOFF_MS);
+        inner.reload_backoff_ms =
+            (2 * inner.reload_backoff_ms).clamp(RELOAD_BACKOFF_MS, MAX_RELOAD_BACKOFF_MS);
         let is_over = error.code == ErrorCode::KafkaStorageError;
         inner.unload_state_machine(
-            if is_over { ShardState::Closed } else { ShardState::Loading(Some(reload_at)) },
+            if is_over {
+                ShardState::Closed
+            } else {
+                ShardState::Loading(Some(reload_at))
+            },
             &self.metrics,
         );
-        self.deadline.store(if is_over { u64::MAX } else { reload_at.0 }, Ordering::Release);
+        self.deadline.store(
+            if is_over { u64::MAX } else { reload_at.0 },
+            Ordering::Release,
+        );
         let code = match error.code {
-            ErrorCode::KafkaStorageError | ErrorCode::NotLeaderOrFollower => ErrorCode::NotCoordinator,
+            ErrorCode::KafkaStorageError | ErrorCode::NotLeaderOrFollower => {
+                ErrorCode::NotCoordinator
+            }
             _ => ErrorCode::CoordinatorNotAvailable,
         };
         inner.fail_pending(&ApiError::new(code, error.message.clone()))
@@ -476,21 +559,31 @@ impl<M: CoordinatorStateMachine> HighWatermarkListener for ShardRuntime<M> {
     /// Never waits for the shard's lock. The caller is a committer or an event loop, and the lock may be held for as
     /// long as an assignor runs.
     fn high_watermark(&self, offset: Offset) {
-        self.pending_high_watermark.fetch_max(offset.0, Ordering::SeqCst);
+        self.pending_high_watermark
+            .fetch_max(offset.0, Ordering::SeqCst);
         self.apply_pending_high_watermark();
     }
 
     fn on_log_failed(&self) {
-        self.close(&ApiError::new(ErrorCode::NotCoordinator, "the coordinator's log directory has failed"));
+        self.close(&ApiError::new(
+            ErrorCode::NotCoordinator,
+            "the coordinator's log directory has failed",
+        ));
     }
 }
 
-fn encode_batch<M: CoordinatorStateMachine>(batch: &StagedBatch<M::Record>, now: CurrentTime) -> Vec<u8> {
+fn encode_batch<M: CoordinatorStateMachine>(
+    batch: &StagedBatch<M::Record>,
+    now: CurrentTime,
+) -> Vec<u8> {
     let options = match batch.kind {
         BatchKind::NonTransactional => BatchOptions::default(),
-        BatchKind::InTransaction((producer_id, producer_epoch)) => {
-            BatchOptions { producer_id, producer_epoch, transactional: true, ..BatchOptions::default() }
-        }
+        BatchKind::InTransaction((producer_id, producer_epoch)) => BatchOptions {
+            producer_id,
+            producer_epoch,
+            transactional: true,
+            ..BatchOptions::default()
+        },
         BatchKind::End(end) => return end_batch(end, now.wall),
     };
     let mut builder = BatchBuilder::new(options);

@@ -25,10 +25,12 @@ pub(super) fn replay<M: CoordinatorStateMachine>(
     let mut at = partition.log_start_offset();
     let mut scratch = CompressionScratch::default();
     while at < end {
-        let bytes = partition.read_internal(at, READ_BYTES).map_err(|api_error| {
-            *corrupt_at = (api_error.code == ErrorCode::CorruptMessage).then_some(at);
-            api_error.to_string()
-        })?;
+        let bytes = partition
+            .read_internal(at, READ_BYTES)
+            .map_err(|api_error| {
+                *corrupt_at = (api_error.code == ErrorCode::CorruptMessage).then_some(at);
+                api_error.to_string()
+            })?;
         // The read can be empty before the log end offset if compaction has removed the last records.
         if bytes.is_empty() {
             break;
@@ -41,7 +43,8 @@ pub(super) fn replay<M: CoordinatorStateMachine>(
                 format!("at offset {at}: {error}")
             })?;
             if batch.header.last_offset() >= at {
-                replay_batch(&batch, &mut scratch, shard).map_err(|error| format!("at offset {at}: {error}"))?;
+                replay_batch(&batch, &mut scratch, shard)
+                    .map_err(|error| format!("at offset {at}: {error}"))?;
             }
             at = batch.header.next_offset();
         }
@@ -61,7 +64,9 @@ fn replay_batch<M: CoordinatorStateMachine>(
     let header = &batch.header;
     let mut first_error = None;
     let is_control = header.is_control();
-    let transaction = header.is_transactional().then_some((header.producer_id, header.producer_epoch));
+    let transaction = header
+        .is_transactional()
+        .then_some((header.producer_id, header.producer_epoch));
     batch
         .for_each_record(scratch, RECORD_BYTES_MAX, |record| {
             let key = record.key.unwrap_or_default();
@@ -77,12 +82,19 @@ fn replay_batch<M: CoordinatorStateMachine>(
                 return ControlFlow::Continue(());
             }
             match M::decode(key, record.value) {
-                Ok(Some(decoded)) => {
-                    shard.replay_record(&decoded, RecordOrigin::Replayed { offset: record.offset, transaction })
-                }
+                Ok(Some(decoded)) => shard.replay_record(
+                    &decoded,
+                    RecordOrigin::Replayed {
+                        offset: record.offset,
+                        transaction,
+                    },
+                ),
                 Ok(None) => {}
                 Err(reason) => {
-                    first_error = Some(format!("invalid record at offset {}: {reason}", record.offset));
+                    first_error = Some(format!(
+                        "invalid record at offset {}: {reason}",
+                        record.offset
+                    ));
                     return ControlFlow::Break(());
                 }
             }

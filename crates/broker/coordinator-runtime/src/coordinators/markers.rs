@@ -58,8 +58,15 @@ pub struct LocalMarkerWrites {
 impl LocalMarkerWrites {
     /// Appends `markers` to their partitions. Use [`LocalMarkerWrites::poll_complete`] to wait until the high
     /// watermarks have passed them.
-    pub fn start(coordinators: &Coordinators, markers: &[TxnMarker], signal: &Arc<WakeupSignal>) -> LocalMarkerWrites {
-        let mut writing = LocalMarkerWrites { open: Vec::new(), codes: vec![ErrorCode::None; markers.len()] };
+    pub fn start(
+        coordinators: &Coordinators,
+        markers: &[TxnMarker],
+        signal: &Arc<WakeupSignal>,
+    ) -> LocalMarkerWrites {
+        let mut writing = LocalMarkerWrites {
+            open: Vec::new(),
+            codes: vec![ErrorCode::None; markers.len()],
+        };
         for (at, marker) in markers.iter().enumerate() {
             match write_marker(coordinators, marker, signal) {
                 Ok(Some(waits)) => writing.open.push((at, waits)),
@@ -99,7 +106,9 @@ impl LocalMarkerWrites {
 
     /// Returns the result for each marker, in order; REQUEST_TIMED_OUT for those still pending.
     pub fn into_error_codes(mut self) -> Vec<ErrorCode> {
-        self.open.iter().for_each(|(at, _)| self.codes[*at] = ErrorCode::RequestTimedOut);
+        self.open
+            .iter()
+            .for_each(|(at, _)| self.codes[*at] = ErrorCode::RequestTimedOut);
         self.codes
     }
 }
@@ -109,10 +118,21 @@ fn write_marker(
     marker: &TxnMarker,
     signal: &Arc<WakeupSignal>,
 ) -> Result<Option<UncommittedMarker>, ApiError> {
-    let TxnMarker { end, is_epoch_bumped, topic, partition } = marker;
+    let TxnMarker {
+        end,
+        is_epoch_bumped,
+        topic,
+        partition,
+    } = marker;
     if **topic != *<GroupShardState as super::CoordinatorStateMachine>::TOPIC {
-        let partition = coordinators.replica_manager.partition_by_name(topic, *partition)?;
-        let awaited = partition.append_marker(*end, *is_epoch_bumped, coordinators.context.clock.wall_time())?;
+        let partition = coordinators
+            .replica_manager
+            .partition_by_name(topic, *partition)?;
+        let awaited = partition.append_marker(
+            *end,
+            *is_epoch_bumped,
+            coordinators.context.clock.wall_time(),
+        )?;
         return Ok(awaited.map(|awaited| UncommittedMarker::Partition(partition, awaited)));
     }
     let reply = coordinators.groups.check_and_submit(
@@ -163,9 +183,18 @@ impl MarkerTransaction {
             };
             list.entry(topic).or_default().insert(partition);
         }
-        coordinators.transactions.run_operation(self.index, |transactions, now, effects| {
-            transactions.on_markers_written(now, &self.id, self.transaction, &written, &failed, effects);
-        });
+        coordinators
+            .transactions
+            .run_operation(self.index, |transactions, now, effects| {
+                transactions.on_markers_written(
+                    now,
+                    &self.id,
+                    self.transaction,
+                    &written,
+                    &failed,
+                    effects,
+                );
+            });
     }
 }
 
@@ -199,18 +228,31 @@ pub fn run_once(coordinators: &Arc<Coordinators>) {
     let mut group = CommitGroup::default();
     let is_done = |in_flight: &mut InFlightTxnMarkers| {
         in_flight.needs_poll.swap(false, Ordering::AcqRel)
-            && in_flight.writes.poll_complete(&in_flight.signal, &mut group)
+            && in_flight
+                .writes
+                .poll_complete(&in_flight.signal, &mut group)
     };
     let done: Vec<InFlightTxnMarkers> = open.extract_if(.., is_done).collect();
     drop((open, group));
-    for InFlightTxnMarkers { transaction, partitions, writes, .. } in done {
+    for InFlightTxnMarkers {
+        transaction,
+        partitions,
+        writes,
+        ..
+    } in done
+    {
         let codes = writes.into_error_codes().into_iter();
         transaction.report_marker_results(
             coordinators,
-            partitions.into_iter().zip(codes).map(|((topic, index), code)| (topic, index, code)),
+            partitions
+                .into_iter()
+                .zip(codes)
+                .map(|((topic, index), code)| (topic, index, code)),
         );
     }
-    elsewhere.into_iter().for_each(|(node, markers)| send_markers(coordinators, node, markers));
+    elsewhere
+        .into_iter()
+        .for_each(|(node, markers)| send_markers(coordinators, node, markers));
 }
 
 /// Writes one transaction's markers to the partitions that this node leads. Markers for partitions led by other nodes
@@ -220,9 +262,21 @@ fn dispatch_markers(
     action: QueuedAction<TransactionShardState>,
     elsewhere: &mut RemoteMarkersByLeader,
 ) -> Option<InFlightTxnMarkers> {
-    let QueuedAction { index, epoch, action: markers } = action;
-    let txn = MarkerTransaction { index, id: markers.id, transaction: markers.transaction };
-    let end = TransactionEnd { transaction: markers.transaction, outcome: markers.outcome, coordinator_epoch: epoch.0 };
+    let QueuedAction {
+        index,
+        epoch,
+        action: markers,
+    } = action;
+    let txn = MarkerTransaction {
+        index,
+        id: markers.id,
+        transaction: markers.transaction,
+    };
+    let end = TransactionEnd {
+        transaction: markers.transaction,
+        outcome: markers.outcome,
+        coordinator_epoch: epoch.0,
+    };
     let image = coordinators.context.image();
     let mut local = Vec::new();
     let mut settled = Vec::new();
@@ -230,20 +284,37 @@ fn dispatch_markers(
     for (topic, partitions) in markers.partitions {
         let found = image.topics().by_name(&topic);
         for partition in partitions {
-            match found.and_then(|found| found.partition(partition)).map(|partition| partition.leader) {
+            match found
+                .and_then(|found| found.partition(partition))
+                .map(|partition| partition.leader)
+            {
                 // Treat the marker as written, because the partition was deleted along with its data.
                 None if is_deleted(coordinators, &topic, partition) => {
                     settled.push((topic.clone(), partition, ErrorCode::None))
                 }
-                None => settled.push((topic.clone(), partition, ErrorCode::UnknownTopicOrPartition)),
-                Some(NodeId::NONE) => settled.push((topic.clone(), partition, ErrorCode::LeaderNotAvailable)),
-                Some(leader) if leader == coordinators.context.node_id => local.push((topic.clone(), partition)),
-                Some(leader) => others.entry(leader).or_default().entry(topic.clone()).or_default().push(partition),
+                None => {
+                    settled.push((topic.clone(), partition, ErrorCode::UnknownTopicOrPartition))
+                }
+                Some(NodeId::NONE) => {
+                    settled.push((topic.clone(), partition, ErrorCode::LeaderNotAvailable))
+                }
+                Some(leader) if leader == coordinators.context.node_id => {
+                    local.push((topic.clone(), partition))
+                }
+                Some(leader) => others
+                    .entry(leader)
+                    .or_default()
+                    .entry(topic.clone())
+                    .or_default()
+                    .push(partition),
             }
         }
     }
     for (node, topics) in others {
-        elsewhere.entry(node).or_default().push((txn.clone(), build_writable_marker(end, markers.version, topics)));
+        elsewhere.entry(node).or_default().push((
+            txn.clone(),
+            build_writable_marker(end, markers.version, topics),
+        ));
     }
     if !settled.is_empty() {
         txn.report_marker_results(coordinators, settled.into_iter());
@@ -286,7 +357,13 @@ fn write_local(
         partition: *partition,
     });
     let writes = LocalMarkerWrites::start(coordinators, &markers.collect::<Vec<_>>(), &signal);
-    InFlightTxnMarkers { transaction, partitions, writes, signal, needs_poll }
+    InFlightTxnMarkers {
+        transaction,
+        partitions,
+        writes,
+        signal,
+        needs_poll,
+    }
 }
 
 fn build_writable_marker(
@@ -294,11 +371,13 @@ fn build_writable_marker(
     version: i16,
     topics: BTreeMap<Box<str>, Vec<i32>>,
 ) -> WritableTxnMarker<'static> {
-    let topics = topics.into_iter().map(|(name, partition_indexes)| WritableTxnMarkerTopic {
-        name: Cow::Owned(name.into()),
-        partition_indexes,
-        ..WritableTxnMarkerTopic::default()
-    });
+    let topics = topics
+        .into_iter()
+        .map(|(name, partition_indexes)| WritableTxnMarkerTopic {
+            name: Cow::Owned(name.into()),
+            partition_indexes,
+            ..WritableTxnMarkerTopic::default()
+        });
     WritableTxnMarker {
         producer_id: end.transaction.0.0,
         producer_epoch: end.transaction.1.0,
@@ -325,14 +404,30 @@ fn send_markers(
         }
     };
     let image = coordinators.context.image();
-    let address = image.broker(node).and_then(|other| other.endpoint(&coordinators.context.inter_broker_listener));
-    let request = WriteTxnMarkersRequest { markers, ..WriteTxnMarkersRequest::default() };
+    let address = image
+        .broker(node)
+        .and_then(|other| other.endpoint(&coordinators.context.inter_broker_listener));
+    let request = WriteTxnMarkersRequest {
+        markers,
+        ..WriteTxnMarkersRequest::default()
+    };
     // The receiving node waits for the markers to be replicated.
-    let timeout =
-        Duration::from_millis(coordinators.context.config.get_i64("request.timeout.ms").max(1).unsigned_abs());
+    let timeout = Duration::from_millis(
+        coordinators
+            .context
+            .config
+            .get_i64("request.timeout.ms")
+            .max(1)
+            .unsigned_abs(),
+    );
     let outbound = PeerRequest::new(&request, WRITE_MARKERS_VERSION, timeout).ok();
-    let (Some((host, port)), Some(outbound)) = (address, outbound) else { return result(None) };
-    let address = PeerAddress { host: host.to_owned(), port };
+    let (Some((host, port)), Some(outbound)) = (address, outbound) else {
+        return result(None);
+    };
+    let address = PeerAddress {
+        host: host.to_owned(),
+        port,
+    };
     coordinators.context.peers.markers.send(
         &address,
         outbound,
@@ -350,7 +445,14 @@ fn send_markers(
 
 fn marker_partitions(marker: &WritableTxnMarker<'_>) -> Vec<(Box<str>, i32)> {
     let topics = marker.topics.iter();
-    topics.flat_map(|topic| topic.partition_indexes.iter().map(|index| (Box::from(&*topic.name), *index))).collect()
+    topics
+        .flat_map(|topic| {
+            topic
+                .partition_indexes
+                .iter()
+                .map(|index| (Box::from(&*topic.name), *index))
+        })
+        .collect()
 }
 
 /// Reports another node's result for each partition. A partition missing from the response counts as failed.
@@ -360,17 +462,26 @@ fn report_results(
     requested: Vec<Vec<(Box<str>, i32)>>,
     response: Option<&WriteTxnMarkersResponse<'_>>,
 ) {
-    let Some(coordinators) = coordinators.upgrade() else { return };
+    let Some(coordinators) = coordinators.upgrade() else {
+        return;
+    };
     for (transactions, requested) in transactions.into_iter().zip(requested) {
         let results = response.iter().flat_map(|response| &response.markers);
         let results = results
             .filter(|marker| marker.producer_id == transactions.transaction.0.0)
             .flat_map(|marker| &marker.topics);
         let codes: BTreeMap<(&str, i32), i16> = results
-            .flat_map(|topic| topic.partitions.iter().map(|one| ((&*topic.name, one.partition_index), one.error_code)))
+            .flat_map(|topic| {
+                topic
+                    .partitions
+                    .iter()
+                    .map(|one| ((&*topic.name, one.partition_index), one.error_code))
+            })
             .collect();
         let outcome = requested.into_iter().map(|(topic, index)| {
-            let code = codes.get(&(&*topic, index)).and_then(|code| ErrorCode::from_code(*code));
+            let code = codes
+                .get(&(&*topic, index))
+                .and_then(|code| ErrorCode::from_code(*code));
             (topic, index, code.unwrap_or(ErrorCode::NetworkException))
         });
         transactions.report_marker_results(&coordinators, outcome);

@@ -41,24 +41,31 @@ impl ShareStatePruner {
         }
         let now = coordinators.context.clock.monotonic();
         let mut state = self.0.lock();
-        state.pending.retain_mut(|prune| match prune.write_result.try_recv() {
-            Err(TryRecvError::Empty) => true,
-            Ok(Ok(_)) => {
-                delete_pruned_records(coordinators, prune);
-                false
-            }
-            // The shard has moved to another node, and the new leader will prune the log.
-            Ok(Err(_)) | Err(TryRecvError::Closed) => false,
-        });
-        let due = state.next_check.unwrap_or_else(|| now.plus_millis(PRUNE_INTERVAL_MS));
+        state
+            .pending
+            .retain_mut(|prune| match prune.write_result.try_recv() {
+                Err(TryRecvError::Empty) => true,
+                Ok(Ok(_)) => {
+                    delete_pruned_records(coordinators, prune);
+                    false
+                }
+                // The shard has moved to another node, and the new leader will prune the log.
+                Ok(Err(_)) | Err(TryRecvError::Closed) => false,
+            });
+        let due = state
+            .next_check
+            .unwrap_or_else(|| now.plus_millis(PRUNE_INTERVAL_MS));
         state.next_check = Some(due);
         if due <= now {
             state.next_check = Some(now.plus_millis(PRUNE_INTERVAL_MS));
-            let new_prunes: Vec<PendingPrune> =
-                indexes.into_iter().filter_map(|index| start_prune(coordinators, index)).collect();
+            let new_prunes: Vec<PendingPrune> = indexes
+                .into_iter()
+                .filter_map(|index| start_prune(coordinators, index))
+                .collect();
             state.pending.extend(new_prunes);
         }
-        let committed = (!state.pending.is_empty()).then(|| now.plus_millis(COMMIT_POLL_INTERVAL_MS));
+        let committed =
+            (!state.pending.is_empty()).then(|| now.plus_millis(COMMIT_POLL_INTERVAL_MS));
         state.next_check.into_iter().chain(committed).min()
     }
 }
@@ -76,19 +83,31 @@ fn start_prune(coordinators: &Coordinators, index: i32) -> Option<PendingPrune> 
         None,
     );
     let write_result = submitted.ok()?;
-    Some(PendingPrune { index, end: prune_offset?, write_result })
+    Some(PendingPrune {
+        index,
+        end: prune_offset?,
+        write_result,
+    })
 }
 
 fn delete_pruned_records(coordinators: &Coordinators, prune: &PendingPrune) {
-    let deleted =
-        coordinators.replica_manager.partition_by_name(ShareStates::TOPIC, prune.index).and_then(|partition| {
+    let deleted = coordinators
+        .replica_manager
+        .partition_by_name(ShareStates::TOPIC, prune.index)
+        .and_then(|partition| {
             partition.delete_records(Some(prune.end))?;
             Ok(partition.log_dir_index())
         });
     match deleted {
         // Do not wait for the new log start offset to be persisted. If any old records remain, the next prune deletes
         // them.
-        Ok(dir) => drop(coordinators.replica_manager.log_dirs[dir].flusher.request_log_start_checkpoint()),
-        Err(error) => tracing::warn!(%error, "failed to prune {}-{}", ShareStates::TOPIC, prune.index),
+        Ok(dir) => drop(
+            coordinators.replica_manager.log_dirs[dir]
+                .flusher
+                .request_log_start_checkpoint(),
+        ),
+        Err(error) => {
+            tracing::warn!(%error, "failed to prune {}-{}", ShareStates::TOPIC, prune.index)
+        }
     }
 }

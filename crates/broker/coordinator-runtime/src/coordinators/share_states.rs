@@ -20,7 +20,8 @@ impl CoordinatorStateMachine for ShareStates {
     }
 
     fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Record>, InternalTopicError> {
-        Record::decode(key, value).map_err(|error| format!("failed to decode the record: {error}").into())
+        Record::decode(key, value)
+            .map_err(|error| format!("failed to decode the record: {error}").into())
     }
 
     fn on_metadata_update(
@@ -66,5 +67,7 @@ impl ShareCoordinator {
 /// Extracts the share coordinator settings from the node config.
 pub fn share_settings(config: &NodeConfig) -> Settings {
     let updates = config.get_i64("share.coordinator.snapshot.update.records.per.snapshot");
-    Settings { updates_per_snapshot: u32::try_from(updates).unwrap_or(0) }
+    Settings {
+        updates_per_snapshot: u32::try_from(updates).unwrap_or(0),
+    }
 }

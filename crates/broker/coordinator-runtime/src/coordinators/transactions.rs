@@ -20,10 +20,17 @@ impl CoordinatorStateMachine for TransactionShardState {
     }
 
     fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Record>, InternalTopicError> {
-        Record::decode(key, value).map_err(|error| format!("failed to decode the record: {error}").into())
+        Record::decode(key, value)
+            .map_err(|error| format!("failed to decode the record: {error}").into())
     }
 
-    fn on_metadata_update(&mut self, _: CurrentTime, image: &MetadataImage, _: &[Uuid], _: &mut Effects<Self>) {
+    fn on_metadata_update(
+        &mut self,
+        _: CurrentTime,
+        image: &MetadataImage,
+        _: &[Uuid],
+        _: &mut Effects<Self>,
+    ) {
         self.set_version(image.feature_level(TRANSACTION_VERSION));
     }
 
@@ -39,7 +46,12 @@ impl CoordinatorStateMachine for TransactionShardState {
     }
 
     fn log_timer_events(&mut self) {
-        for TimedOutTransaction { id, producer: (producer_id, epoch), timeout_ms } in self.take_timed_out() {
+        for TimedOutTransaction {
+            id,
+            producer: (producer_id, epoch),
+            timeout_ms,
+        } in self.take_timed_out()
+        {
             let id = telemetry::truncate_and_escape(&id);
             tracing::warn!(transactional_id = %id, %producer_id, %epoch, timeout_ms, "aborting a transaction that exceeded transaction.timeout.ms");
         }
@@ -58,14 +70,16 @@ impl TransactionCoordinator {
         settings: Settings,
         driver: &Arc<CoordinatorWaker>,
     ) -> Arc<Self> {
-        let factory =
-            move |image: &MetadataImage| TransactionShardState::new(settings, image.feature_level(TRANSACTION_VERSION));
+        let factory = move |image: &MetadataImage| {
+            TransactionShardState::new(settings, image.feature_level(TRANSACTION_VERSION))
+        };
         Coordinator::new(clock, partitions, metrics, Box::new(factory), driver)
     }
 
     /// Returns the number of transactional IDs in each state. Scans all of them.
     pub fn count_txns_by_state(&self) -> BTreeMap<&'static str, u64> {
-        let mut counts: BTreeMap<&'static str, u64> = State::ALL.map(|state| (state.name(), 0)).into();
+        let mut counts: BTreeMap<&'static str, u64> =
+            State::ALL.map(|state| (state.name(), 0)).into();
         self.collect_metrics(|transactions| {
             for (_, entry) in transactions.entries() {
                 *counts.entry(entry.state.name()).or_default() += 1;
@@ -77,15 +91,19 @@ impl TransactionCoordinator {
     /// Updates the transaction metrics.
     pub fn update_txn_metrics(&self) {
         let metrics = Arc::clone(&self.metrics);
-        self.count_txns_by_state().into_iter().for_each(|(state, count)| metrics.transactions.ids.set(state, count));
+        self.count_txns_by_state()
+            .into_iter()
+            .for_each(|(state, count)| metrics.transactions.ids.set(state, count));
     }
 }
 
 /// Extracts the transaction coordinator settings from the node config.
 pub fn transaction_settings(config: &NodeConfig) -> Settings {
     Settings {
-        timeout_ms_max: i32::try_from(config.get_i64("transaction.max.timeout.ms")).unwrap_or(i32::MAX),
+        timeout_ms_max: i32::try_from(config.get_i64("transaction.max.timeout.ms"))
+            .unwrap_or(i32::MAX),
         expiration_ms: config.get_i64("transactional.id.expiration.ms"),
-        expiry_check_ms: config.get_i64("transaction.remove.expired.transaction.cleanup.interval.ms"),
+        expiry_check_ms: config
+            .get_i64("transaction.remove.expired.transaction.cleanup.interval.ms"),
     }
 }

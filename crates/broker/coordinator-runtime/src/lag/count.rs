@@ -11,7 +11,9 @@ use group_coordinator::rebalance_history::PartitionOwners;
 use network::{PeerRequest, ResponseBody};
 use node_context::YieldBudget;
 use protocol::custom_tagged_fields::GROUP_LAG;
-use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use protocol::messages::list_offsets_request::{
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+};
 use protocol::messages::list_offsets_response::ListOffsetsResponse;
 use protocol::wire::{Decode, Reader, UnknownTags};
 use share_coordinator::SharePartitionKey;
@@ -56,7 +58,10 @@ pub struct GroupPartitionLag {
 }
 
 /// Returns the groups that this node coordinates and that match `filter`, sorted by ID.
-pub fn matching_groups(coordinators: &Coordinators, filter: impl Fn(&str) -> bool) -> Vec<(Arc<str>, GroupLagView)> {
+pub fn matching_groups(
+    coordinators: &Coordinators,
+    filter: impl Fn(&str) -> bool,
+) -> Vec<(Arc<str>, GroupLagView)> {
     let mut found = Vec::new();
     coordinators.groups.for_each_shard(|_, groups| {
         let filter = groups.group_ids().filter(|id| filter(id));
@@ -71,11 +76,14 @@ pub(super) fn group_and_partition_owners(
     coordinators: &Coordinators,
     id: &str,
 ) -> Option<(GroupLagView, PartitionOwners)> {
-    let index = GroupCoordinator::partition_for(&coordinators.context.quorum.borrow_image(), id).ok()?;
+    let index =
+        GroupCoordinator::partition_for(&coordinators.context.quorum.borrow_image(), id).ok()?;
     let mut found = None;
-    coordinators
-        .groups
-        .with_shard(index, |groups| found = groups.lag_view(id).map(|reading| (reading, groups.partition_owners(id))));
+    coordinators.groups.with_shard(index, |groups| {
+        found = groups
+            .lag_view(id)
+            .map(|reading| (reading, groups.partition_owners(id)))
+    });
     found
 }
 
@@ -85,17 +93,20 @@ pub fn consumed_partitions<'a>(
     reading: &'a GroupLagView,
 ) -> impl Iterator<Item = GroupPartitionLag> + 'a {
     reading.topics.iter().flat_map(move |topic| {
-        topic.partitions.iter().map(move |partition| GroupPartitionLag {
-            group: Arc::clone(id),
-            topic: Arc::clone(&topic.name),
-            id: topic.id,
-            partition: *partition,
-            committed: topic.committed.get(partition).copied(),
-            is_share: reading.group_type == "share",
-            completed_records: 0,
-            log: None,
-            count: PartitionLag::UNREACHABLE,
-        })
+        topic
+            .partitions
+            .iter()
+            .map(move |partition| GroupPartitionLag {
+                group: Arc::clone(id),
+                topic: Arc::clone(&topic.name),
+                id: topic.id,
+                partition: *partition,
+                committed: topic.committed.get(partition).copied(),
+                is_share: reading.group_type == "share",
+                completed_records: 0,
+                log: None,
+                count: PartitionLag::UNREACHABLE,
+            })
     })
 }
 
@@ -116,18 +127,36 @@ pub async fn compute_lag(
     let mut budget = YieldBudget::new(&coordinators.context.clock);
     for entry in entries {
         budget.yield_if_needed().await;
-        match coordinators.context.partition_leader(entry.id, &entry.topic, entry.partition) {
+        match coordinators
+            .context
+            .partition_leader(entry.id, &entry.topic, entry.partition)
+        {
             Some((leader, _)) if leader == coordinators.context.node_id => {
                 let offset = entry.committed.unwrap_or(NO_COMMITTED_OFFSET);
-                let result = local_results.entry((entry.id, entry.partition, offset)).or_insert_with(|| {
-                    let partition = coordinators.replica_manager.partitions.get(entry.id, entry.partition)?;
-                    // This fails if the leader has just changed. The partition is then reported as unreachable.
-                    leader::handle_lag_query(&partition, &LagRequest { needs_exact_timestamp, offsets: vec![offset] })
+                let result = local_results
+                    .entry((entry.id, entry.partition, offset))
+                    .or_insert_with(|| {
+                        let partition = coordinators
+                            .replica_manager
+                            .partitions
+                            .get(entry.id, entry.partition)?;
+                        // This fails if the leader has just changed. The partition is then reported as unreachable.
+                        leader::handle_lag_query(
+                            &partition,
+                            &LagRequest {
+                                needs_exact_timestamp,
+                                offsets: vec![offset],
+                            },
+                        )
                         .ok()
-                });
-                result.iter().for_each(|result| entry.apply_response(result, 0));
+                    });
+                result
+                    .iter()
+                    .for_each(|result| entry.apply_response(result, 0));
             }
-            Some((leader, _)) if leader != NodeId::NONE => elsewhere.entry(leader).or_default().push(entry),
+            Some((leader, _)) if leader != NodeId::NONE => {
+                elsewhere.entry(leader).or_default().push(entry)
+            }
             Some(_) | None => {}
         }
     }
@@ -148,7 +177,11 @@ impl GroupPartitionLag {
 
 /// Fetches a share group's position: its first unfinished record, and how many later records are complete.
 async fn fetch_share_position(coordinators: &Arc<Coordinators>, entry: &mut GroupPartitionLag) {
-    let key = SharePartitionKey { group: Arc::clone(&entry.group), topic: entry.id, partition: entry.partition };
+    let key = SharePartitionKey {
+        group: Arc::clone(&entry.group),
+        topic: entry.id,
+        partition: entry.partition,
+    };
     match persister::read_summary(coordinators, &key).await {
         Ok(Said::Summary(summary)) if summary.start >= 0 => {
             entry.committed = Some(summary.start);
@@ -156,12 +189,15 @@ async fn fetch_share_position(coordinators: &Arc<Coordinators>, entry: &mut Grou
         }
         // No member has consumed from this partition yet.
         Ok(_) => {}
-        Err(error) => tracing::warn!(share = %key, %error, "failed to read the state summary of a share group"),
+        Err(error) => {
+            tracing::warn!(share = %key, %error, "failed to read the state summary of a share group")
+        }
     }
 }
 
 /// The lag entries that need a query to one leader, grouped by partition and then by committed offset.
-type LagQueriesByPartition<'p> = BTreeMap<(Arc<str>, i32), BTreeMap<i64, Vec<&'p mut GroupPartitionLag>>>;
+type LagQueriesByPartition<'p> =
+    BTreeMap<(Arc<str>, i32), BTreeMap<i64, Vec<&'p mut GroupPartitionLag>>>;
 
 /// Queries all remote leaders concurrently, with one request per leader for all of its partitions. Sends further
 /// requests if a partition has more distinct committed offsets than fit in one query.
@@ -171,11 +207,16 @@ async fn query_leaders(
     is_exact: bool,
 ) {
     while !elsewhere.is_empty() {
-        let (mut responses, mut left) = (Vec::new(), BTreeMap::<NodeId, Vec<&mut GroupPartitionLag>>::new());
+        let (mut responses, mut left) = (
+            Vec::new(),
+            BTreeMap::<NodeId, Vec<&mut GroupPartitionLag>>::new(),
+        );
         for (leader, entries) in elsewhere {
             let mut queries = LagQueriesByPartition::new();
             for entry in entries {
-                let offsets = queries.entry((Arc::clone(&entry.topic), entry.partition)).or_default();
+                let offsets = queries
+                    .entry((Arc::clone(&entry.topic), entry.partition))
+                    .or_default();
                 let offset = entry.committed.unwrap_or(NO_COMMITTED_OFFSET);
                 if offsets.len() < OFFSETS_MAX || offsets.contains_key(&offset) {
                     offsets.entry(offset).or_default().push(entry);
@@ -193,7 +234,9 @@ async fn query_leaders(
                 Ok(Err(error)) => {
                     tracing::warn!(%leader, %error, "group lag is unknown: no response from the partition leader");
                 }
-                Err(_) => tracing::debug!(%leader, "group lag is unknown: the node is shutting down"),
+                Err(_) => {
+                    tracing::debug!(%leader, "group lag is unknown: the node is shutting down")
+                }
             }
         }
         elsewhere = left;
@@ -212,7 +255,10 @@ fn send_list_offsets(
     let address = coordinators.context.broker_address(leader)?;
     let mut topics: Vec<ListOffsetsTopic<'_>> = Vec::new();
     for ((topic, partition), offsets) in queries {
-        let question = LagRequest { needs_exact_timestamp, offsets: offsets.keys().copied().collect() };
+        let question = LagRequest {
+            needs_exact_timestamp,
+            offsets: offsets.keys().copied().collect(),
+        };
         let partition = ListOffsetsPartition {
             partition_index: *partition,
             timestamp: LATEST_TIMESTAMP,
@@ -238,26 +284,44 @@ fn send_list_offsets(
         .expect("the request should be encodable in this version");
     let (tx, rx) = oneshot::channel();
     // The receiver may have been dropped.
-    coordinators.context.peers.metrics_queries.send(&address, outbound, Box::new(|outcome| drop(tx.send(outcome))));
+    coordinators.context.peers.metrics_queries.send(
+        &address,
+        outbound,
+        Box::new(|outcome| drop(tx.send(outcome))),
+    );
     Some(rx)
 }
 
 /// Updates the lag entries from a partition leader's response. An Apache Kafka leader reports only its end offset,
 /// which gives an upper bound on the lag.
 fn apply_response(body: &[u8], mut queries: LagQueriesByPartition<'_>) {
-    let Ok(response) = ListOffsetsResponse::decode(&mut Reader::new(body), LIST_OFFSETS_VERSION) else { return };
+    let Ok(response) = ListOffsetsResponse::decode(&mut Reader::new(body), LIST_OFFSETS_VERSION)
+    else {
+        return;
+    };
     for topic in response.topics {
         let name: Arc<str> = (*topic.name).into();
         for one in topic.partitions.iter().filter(|one| one.error_code == 0) {
-            let Some(offsets) = queries.remove(&(Arc::clone(&name), one.partition_index)) else { continue };
-            let reported = one.unknown_tags.get(GROUP_LAG).and_then(LagResponse::decode);
+            let Some(offsets) = queries.remove(&(Arc::clone(&name), one.partition_index)) else {
+                continue;
+            };
+            let reported = one
+                .unknown_tags
+                .get(GROUP_LAG)
+                .and_then(LagResponse::decode);
             let only_end = || LagResponse {
-                log: LogOffsets { start: 0, stable_end: one.offset, end: one.offset },
+                log: LogOffsets {
+                    start: 0,
+                    stable_end: one.offset,
+                    end: one.offset,
+                },
                 readable_records: Vec::new(),
             };
             let result = reported.unwrap_or_else(only_end);
             for (at, entries) in offsets.into_values().enumerate() {
-                entries.into_iter().for_each(|entry| entry.apply_response(&result, at));
+                entries
+                    .into_iter()
+                    .for_each(|entry| entry.apply_response(&result, at));
             }
         }
     }

@@ -59,7 +59,9 @@ pub fn encode_latest_sample(
 ) -> Option<Vec<u8>> {
     let report = coordinators
         .lag_histories
-        .with_history(group, |history| report::summary_report(history, has_members, &may_know))
+        .with_history(group, |history| {
+            report::summary_report(history, has_members, &may_know)
+        })
         .flatten();
     report.map(|report| report.to_string().into_bytes())
 }
@@ -90,7 +92,8 @@ async fn build_lag_report(
     reading.topics.retain(|topic| may_know(&topic.name));
     let hidden = all - reading.topics.len();
     let id: Arc<str> = group.into();
-    let mut counted: Vec<count::GroupPartitionLag> = count::consumed_partitions(&id, &reading).collect();
+    let mut counted: Vec<count::GroupPartitionLag> =
+        count::consumed_partitions(&id, &reading).collect();
     count::compute_lag(coordinators, &mut counted, true).await;
     let partitions: Vec<PartitionLagEntry<'_>> = counted
         .iter()
@@ -100,23 +103,34 @@ async fn build_lag_report(
             committed: lag.committed,
             log: lag.log,
             count: lag.count,
-            member: owners.get(&(Arc::clone(&lag.topic), lag.partition)).map(|member| &**member),
+            member: owners
+                .get(&(Arc::clone(&lag.topic), lag.partition))
+                .map(|member| &**member),
         })
         .collect();
     let now = coordinators.context.clock.wall_time();
-    let mut recent = coordinators.lag_histories.with_history(group, GroupLagHistory::clone).unwrap_or_default();
+    let mut recent = coordinators
+        .lag_histories
+        .with_history(group, GroupLagHistory::clone)
+        .unwrap_or_default();
     let mut history = Vec::new();
     if options.history_ms > 0 {
         let mut chunks = recent.open_chunks().to_vec();
         chunks.extend(read_stored_chunks(coordinators, group).await);
-        history = consumer_lag::history::build_series(&chunks, now.0, options.history_ms, options.topic.as_deref());
+        history = consumer_lag::history::build_series(
+            &chunks,
+            now.0,
+            options.history_ms,
+            options.topic.as_deref(),
+        );
         history.retain(|series| may_know(&series.topic));
     }
     if hidden > 0 {
         // The recent totals include the hidden topics.
         recent = GroupLagHistory::default();
     }
-    let mut report = report::detailed_report(now, &partitions, &recent, reading.members > 0, &history);
+    let mut report =
+        report::detailed_report(now, &partitions, &recent, reading.members > 0, &history);
     if hidden > 0 {
         // Report how many topics were hidden because the caller may not describe them. Kafka omits such topics
         // silently, so a user who resets "all" offsets misses some without knowing.
@@ -128,7 +142,9 @@ async fn build_lag_report(
 /// Reads a group's stored lag history from the history topic.
 async fn read_stored_chunks(coordinators: &Coordinators, group: &str) -> Vec<LagHistoryChunk> {
     let image = coordinators.context.image();
-    let Ok(shard) = GroupCoordinator::partition_for(&image, group) else { return Vec::new() };
+    let Ok(shard) = GroupCoordinator::partition_for(&image, group) else {
+        return Vec::new();
+    };
     if !log::topic_exists(&image) {
         return Vec::new();
     }
@@ -136,8 +152,8 @@ async fn read_stored_chunks(coordinators: &Coordinators, group: &str) -> Vec<Lag
     let mut see = |key: &[u8], value: Option<&[u8]>| {
         // Check the end of the key before decoding the record, because most records belong to other groups.
         if key.ends_with(group.as_bytes())
-            && let Some((_, chunk)) =
-                LagHistoryChunk::decode_record(key, value).filter(|(chunk_group, _)| *chunk_group == group)
+            && let Some((_, chunk)) = LagHistoryChunk::decode_record(key, value)
+                .filter(|(chunk_group, _)| *chunk_group == group)
         {
             found.insert(key.to_vec(), chunk);
         }
@@ -157,14 +173,23 @@ mod tests {
         let parsed = |text: &str| LagReportOptions::parse(text.as_bytes());
         assert_eq!(parsed(""), Ok(LagReportOptions::default()));
         let topic = Some("rides".to_owned());
-        assert_eq!(parsed(r#"{"since_ms": 5, "topic": "rides"}"#), Ok(LagReportOptions { history_ms: 5, topic }));
+        assert_eq!(
+            parsed(r#"{"since_ms": 5, "topic": "rides"}"#),
+            Ok(LagReportOptions {
+                history_ms: 5,
+                topic
+            })
+        );
         for (text, reason) in [
             ("{", "not valid JSON"),
             (r#"{"since_ms": "1h"}"#, "since_ms"),
             (r#"{"since_ms": -1}"#, "since_ms"),
             (r#"{"topic": 3}"#, "topic"),
         ] {
-            assert!(parsed(text).is_err_and(|message| message.contains(reason)), "{text}");
+            assert!(
+                parsed(text).is_err_and(|message| message.contains(reason)),
+                "{text}"
+            );
         }
     }
 }

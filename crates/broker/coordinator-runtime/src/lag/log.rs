@@ -16,7 +16,9 @@ use protocol::messages::create_topics_request::{
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::wire::Records;
-use record::{BatchBuilder, BatchOptions, Batches, Codec, Compression, CompressionScratch, NewRecord};
+use record::{
+    BatchBuilder, BatchOptions, Batches, Codec, Compression, CompressionScratch, NewRecord,
+};
 use std::borrow::Cow;
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -49,15 +51,20 @@ pub(super) fn topic_exists(image: &MetadataImage) -> bool {
 
 /// Creates the topic with the same partition count and replica assignment as `__consumer_offsets`, so that a group's
 /// coordinator usually leads both partitions.
-pub(super) async fn create_history_topic(coordinators: &Coordinators) -> Result<(), InternalTopicError> {
+pub(super) async fn create_history_topic(
+    coordinators: &Coordinators,
+) -> Result<(), InternalTopicError> {
     let image = coordinators.context.image();
-    let Some(offsets) = image.topics().by_name(GroupShardState::TOPIC) else { return Ok(()) };
-    let assignment =
-        |(partition_index, partition): (i32, &metadata::PartitionRegistration)| CreatableReplicaAssignment {
+    let Some(offsets) = image.topics().by_name(GroupShardState::TOPIC) else {
+        return Ok(());
+    };
+    let assignment = |(partition_index, partition): (i32, &metadata::PartitionRegistration)| {
+        CreatableReplicaAssignment {
             partition_index,
             broker_ids: partition.replicas.iter().map(|node| node.0).collect(),
             ..CreatableReplicaAssignment::default()
-        };
+        }
+    };
     let config = |(name, value): (&'static str, &'static str)| CreatableTopicConfig {
         name: Cow::Borrowed(name),
         value: Some(Cow::Borrowed(value)),
@@ -71,20 +78,36 @@ pub(super) async fn create_history_topic(coordinators: &Coordinators) -> Result<
         configs: HISTORY_TOPIC_CONFIGS.into_iter().map(config).collect(),
         ..CreatableTopic::default()
     };
-    let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
-    let result = coordinators.context.controller.send_request(CREATE_TOPICS_VERSION, &request, REQUEST_TIMEOUT).await;
+    let request = CreateTopicsRequest {
+        topics: vec![topic],
+        ..CreateTopicsRequest::default()
+    };
+    let result = coordinators
+        .context
+        .controller
+        .send_request(CREATE_TOPICS_VERSION, &request, REQUEST_TIMEOUT)
+        .await;
     let response = result.map_err(|error| error.to_string())?;
-    let Some(topic) = response.topics.first() else { return Err("the controller returned an empty response".into()) };
+    let Some(topic) = response.topics.first() else {
+        return Err("the controller returned an empty response".into());
+    };
     match ErrorCode::from_code(topic.error_code) {
         // Another node may have created it first.
         Some(ErrorCode::None | ErrorCode::TopicAlreadyExists) => Ok(()),
-        code => Err(format!("{code:?}: {}", topic.error_message.as_deref().unwrap_or_default()).into()),
+        code => Err(format!(
+            "{code:?}: {}",
+            topic.error_message.as_deref().unwrap_or_default()
+        )
+        .into()),
     }
 }
 
 /// Returns the leader of a partition, or `None` if the partition does not exist.
 fn history_partition_leader(coordinators: &Coordinators, index: i32) -> Option<NodeId> {
-    coordinators.context.partition_leader(types::Uuid::ZERO, TOPIC, index).map(|(leader, _)| leader)
+    coordinators
+        .context
+        .partition_leader(types::Uuid::ZERO, TOPIC, index)
+        .map(|(leader, _)| leader)
 }
 
 /// Writes records to a partition.
@@ -101,7 +124,8 @@ pub(super) async fn write(
             bytes += record.key.len() + record.value.as_ref().map_or(0, Vec::len);
             has_capacity
         };
-        let (batch, after) = rest.split_at(rest.iter().take_while(|record| fits(record)).count().max(1));
+        let (batch, after) =
+            rest.split_at(rest.iter().take_while(|record| fits(record)).count().max(1));
         rest = after;
         append(coordinators, index, encode_batch(coordinators, batch)).await?;
     }
@@ -109,35 +133,74 @@ pub(super) async fn write(
 }
 
 fn encode_batch(coordinators: &Coordinators, records: &[LagHistoryRecord]) -> Vec<u8> {
-    let compression = Compression { codec: Codec::Zstd, level: None };
-    let mut batch = BatchBuilder::new(BatchOptions { compression, ..BatchOptions::default() });
+    let compression = Compression {
+        codec: Codec::Zstd,
+        level: None,
+    };
+    let mut batch = BatchBuilder::new(BatchOptions {
+        compression,
+        ..BatchOptions::default()
+    });
     let timestamp = coordinators.context.clock.wall_time();
     for LagHistoryRecord { key, value } in records {
-        batch.append(&NewRecord { timestamp, key: Some(key), value: value.as_deref(), ..NewRecord::default() });
+        batch.append(&NewRecord {
+            timestamp,
+            key: Some(key),
+            value: value.as_deref(),
+            ..NewRecord::default()
+        });
     }
     batch.build()
 }
 
-async fn append(coordinators: &Coordinators, index: i32, batch: Vec<u8>) -> Result<(), InternalTopicError> {
-    let leader = history_partition_leader(coordinators, index).ok_or("the partition does not exist")?;
+async fn append(
+    coordinators: &Coordinators,
+    index: i32,
+    batch: Vec<u8>,
+) -> Result<(), InternalTopicError> {
+    let leader =
+        history_partition_leader(coordinators, index).ok_or("the partition does not exist")?;
     if leader == coordinators.context.node_id {
-        let partition =
-            coordinators.replica_manager.partition_by_name(TOPIC, index).map_err(|api_error| api_error.to_string())?;
+        let partition = coordinators
+            .replica_manager
+            .partition_by_name(TOPIC, index)
+            .map_err(|api_error| api_error.to_string())?;
         let appended = partition.append_internal(&batch, coordinators.context.clock.wall_time());
-        return Ok(appended.map(drop).map_err(|api_error| api_error.to_string())?);
+        return Ok(appended
+            .map(drop)
+            .map_err(|api_error| api_error.to_string())?);
     }
-    let address = coordinators.context.broker_address(leader).ok_or("the partition leader is unreachable")?;
+    let address = coordinators
+        .context
+        .broker_address(leader)
+        .ok_or("the partition leader is unreachable")?;
     let records = Records::Bytes(batch.into());
-    let data = PartitionProduceData { index, records, ..PartitionProduceData::default() };
-    let topic = TopicProduceData { name: TOPIC.into(), partition_data: vec![data], ..TopicProduceData::default() };
-    let request = ProduceRequest { acks: 1, timeout_ms: 5_000, topic_data: vec![topic], ..ProduceRequest::default() };
+    let data = PartitionProduceData {
+        index,
+        records,
+        ..PartitionProduceData::default()
+    };
+    let topic = TopicProduceData {
+        name: TOPIC.into(),
+        partition_data: vec![data],
+        ..TopicProduceData::default()
+    };
+    let request = ProduceRequest {
+        acks: 1,
+        timeout_ms: 5_000,
+        topic_data: vec![topic],
+        ..ProduceRequest::default()
+    };
     let result = coordinators.context.peers.metrics_queries.send_request(
         &address,
         &request,
         PRODUCE_VERSION,
         REQUEST_TIMEOUT,
         |response| {
-            let mut results = response.responses.iter().flat_map(|topic| &topic.partition_responses);
+            let mut results = response
+                .responses
+                .iter()
+                .flat_map(|topic| &topic.partition_responses);
             results.next().map(|one| one.error_code)
         },
     );
@@ -156,8 +219,11 @@ pub(super) async fn read(
     index: i32,
     see: &mut KeyValueVisitor<'_>,
 ) -> Result<(), InternalTopicError> {
-    let (mut at, mut scratch, mut budget) =
-        (Offset(0), CompressionScratch::default(), YieldBudget::new(&coordinators.context.clock));
+    let (mut at, mut scratch, mut budget) = (
+        Offset(0),
+        CompressionScratch::default(),
+        YieldBudget::new(&coordinators.context.clock),
+    );
     loop {
         let bytes = read_next(coordinators, index, &mut at).await?;
         let before = at;
@@ -178,41 +244,72 @@ pub(super) async fn read(
 
 /// Reads the next chunk of partition `index`, starting at offset `at`. Returns no bytes at the end of the log. If `at`
 /// is below the log start offset, reads from the log start offset.
-async fn read_next(coordinators: &Coordinators, index: i32, at: &mut Offset) -> Result<Vec<u8>, InternalTopicError> {
-    let leader = history_partition_leader(coordinators, index).ok_or("the partition does not exist")?;
+async fn read_next(
+    coordinators: &Coordinators,
+    index: i32,
+    at: &mut Offset,
+) -> Result<Vec<u8>, InternalTopicError> {
+    let leader =
+        history_partition_leader(coordinators, index).ok_or("the partition does not exist")?;
     if leader == coordinators.context.node_id {
-        let partition =
-            coordinators.replica_manager.partition_by_name(TOPIC, index).map_err(|api_error| api_error.to_string())?;
+        let partition = coordinators
+            .replica_manager
+            .partition_by_name(TOPIC, index)
+            .map_err(|api_error| api_error.to_string())?;
         *at = partition.log_start_offset().max(*at);
         if *at >= partition.log_end() {
             return Ok(Vec::new());
         }
-        return Ok(partition.read_internal(*at, READ_BYTES).map_err(|api_error| api_error.to_string())?);
+        return Ok(partition
+            .read_internal(*at, READ_BYTES)
+            .map_err(|api_error| api_error.to_string())?);
     }
-    let address = coordinators.context.broker_address(leader).ok_or("the partition leader is unreachable")?;
+    let address = coordinators
+        .context
+        .broker_address(leader)
+        .ok_or("the partition leader is unreachable")?;
     let fetch_partition = FetchPartition {
         partition: index,
         fetch_offset: at.0,
         partition_max_bytes: READ_BYTES as i32,
         ..FetchPartition::default()
     };
-    let topic = FetchTopic { topic: TOPIC.into(), partitions: vec![fetch_partition], ..FetchTopic::default() };
-    let request = FetchRequest { max_bytes: READ_BYTES as i32, topics: vec![topic], ..FetchRequest::default() };
+    let topic = FetchTopic {
+        topic: TOPIC.into(),
+        partitions: vec![fetch_partition],
+        ..FetchTopic::default()
+    };
+    let request = FetchRequest {
+        max_bytes: READ_BYTES as i32,
+        topics: vec![topic],
+        ..FetchRequest::default()
+    };
     let result = coordinators.context.peers.metrics_queries.send_request(
         &address,
         &request,
         FETCH_VERSION,
         REQUEST_TIMEOUT,
         |response| {
-            let mut results = response.responses.into_iter().flat_map(|topic| topic.partitions);
+            let mut results = response
+                .responses
+                .into_iter()
+                .flat_map(|topic| topic.partitions);
             results.next().map(|one| {
-                let bytes = if let Records::Bytes(bytes) = &one.records { bytes.to_vec() } else { Vec::new() };
+                let bytes = if let Records::Bytes(bytes) = &one.records {
+                    bytes.to_vec()
+                } else {
+                    Vec::new()
+                };
                 (one.error_code, bytes)
             })
         },
     );
     match result.await.map_err(|error| error.to_string())? {
         Some((0, bytes)) => Ok(bytes),
-        other => Err(format!("the partition leader returned error code {:?}", other.map(|(code, _)| code)).into()),
+        other => Err(format!(
+            "the partition leader returned error code {:?}",
+            other.map(|(code, _)| code)
+        )
+        .into()),
     }
 }

@@ -67,15 +67,28 @@ impl GroupLagHistories {
     /// Returns the total lag, in records, in the latest samples of the groups that this node coordinates.
     pub fn total_records(&self) -> u64 {
         let state = self.0.lock();
-        let groups = state.shards.values().flat_map(|shard| shard.groups.values());
+        let groups = state
+            .shards
+            .values()
+            .flat_map(|shard| shard.groups.values());
         let topics = groups.flat_map(|history| history.last_sample().topics.values());
-        topics.filter_map(|topic| topic.lag.records).fold(0, u64::saturating_add)
+        topics
+            .filter_map(|topic| topic.lag.records)
+            .fold(0, u64::saturating_add)
     }
 
     /// Calls `see` with a group's history, if this node has one.
-    pub(super) fn with_history<T>(&self, group: &str, see: impl FnOnce(&GroupLagHistory) -> T) -> Option<T> {
+    pub(super) fn with_history<T>(
+        &self,
+        group: &str,
+        see: impl FnOnce(&GroupLagHistory) -> T,
+    ) -> Option<T> {
         let state = self.0.lock();
-        state.shards.values().find_map(|shard| shard.groups.get(group)).map(see)
+        state
+            .shards
+            .values()
+            .find_map(|shard| shard.groups.get(group))
+            .map(see)
     }
 }
 
@@ -95,8 +108,13 @@ pub async fn run(coordinators: Arc<Coordinators>, ended: oneshot::Receiver<()>) 
     // minutes of history.
     if log::topic_exists(&coordinators.context.image()) {
         coordinators.lag_histories.0.lock().close_shards(|_| true);
-        if tokio::time::timeout(FLUSH_MAX, write_buffered_records(&coordinators)).await.is_err() {
-            tracing::warn!("timed out writing the last minutes of group lag history during shutdown");
+        if tokio::time::timeout(FLUSH_MAX, write_buffered_records(&coordinators))
+            .await
+            .is_err()
+        {
+            tracing::warn!(
+                "timed out writing the last minutes of group lag history during shutdown"
+            );
         }
     }
 }
@@ -104,20 +122,32 @@ pub async fn run(coordinators: Arc<Coordinators>, ended: oneshot::Receiver<()>) 
 /// Samples the lag of the groups that are due, and writes any history chunks that are full to the history topic.
 async fn sample_due_groups(coordinators: &Arc<Coordinators>) {
     let now = coordinators.context.clock.wall_time();
-    let (due, unread) = coordinators.lag_histories.0.lock().find_due(coordinators, now);
+    let (due, unread) = coordinators
+        .lag_histories
+        .0
+        .lock()
+        .find_due(coordinators, now);
     for shard in unread {
         load_history(coordinators, shard, now).await;
     }
-    let mut entries: Vec<GroupPartitionLag> =
-        due.iter().flat_map(|due| count::consumed_partitions(&due.id, &due.lag_view)).collect();
+    let mut entries: Vec<GroupPartitionLag> = due
+        .iter()
+        .flat_map(|due| count::consumed_partitions(&due.id, &due.lag_view))
+        .collect();
     count::compute_lag(coordinators, &mut entries, false).await;
     let mut counts: BTreeMap<Arc<str>, BTreeMap<Arc<str>, Vec<PartitionLag>>> = BTreeMap::new();
     for entry in entries {
-        counts.entry(entry.group).or_default().entry(entry.topic).or_default().push(entry.count);
+        counts
+            .entry(entry.group)
+            .or_default()
+            .entry(entry.topic)
+            .or_default()
+            .push(entry.count);
     }
     {
         let mut state = coordinators.lag_histories.0.lock();
-        due.iter().for_each(|due| state.sample(due, now, &counts.remove(&due.id).unwrap_or_default()));
+        due.iter()
+            .for_each(|due| state.sample(due, now, &counts.remove(&due.id).unwrap_or_default()));
     }
     write_buffered_records(coordinators).await;
 }
@@ -125,8 +155,9 @@ async fn sample_due_groups(coordinators: &Arc<Coordinators>) {
 /// Returns a group's most recent scheduled sample time. Groups are spread over the minute by a hash of their ID.
 fn last_sample_time(id: &str, now: Timestamp) -> i64 {
     // Use FNV-1a, which gives well-separated hashes even for group IDs that differ only in their last characters.
-    let hash =
-        id.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3));
+    let hash = id.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
+        (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)
+    });
     let offset_ms = (hash % STAGGER_WINDOW_MS.unsigned_abs()).cast_signed();
     (now.0 - offset_ms).div_euclid(MINUTE_MS) * MINUTE_MS + offset_ms
 }
@@ -134,16 +165,27 @@ fn last_sample_time(id: &str, now: Timestamp) -> i64 {
 impl SamplerState {
     /// Returns the groups that are due for a lag sample, and the `__consumer_offsets` partitions whose stored lag
     /// history must be loaded. Also stops tracking the groups and partitions that this node no longer coordinates.
-    fn find_due(&mut self, coordinators: &Coordinators, now: Timestamp) -> (Vec<GroupToSample>, Vec<i32>) {
+    fn find_due(
+        &mut self,
+        coordinators: &Coordinators,
+        now: Timestamp,
+    ) -> (Vec<GroupToSample>, Vec<i32>) {
         let (mut due, mut local_groups) = (Vec::new(), BTreeSet::new());
         coordinators.groups.for_each_shard(|index, groups| {
             local_groups.insert(index);
             let shard = self.shards.entry(index).or_default();
-            for (id, _) in shard.groups.extract_if(.., |id, _| groups.group(id).is_none()) {
-                self.buffered_records.extend(history_tombstones(&id).map(|record| (index, record)));
+            for (id, _) in shard
+                .groups
+                .extract_if(.., |id, _| groups.group(id).is_none())
+            {
+                self.buffered_records
+                    .extend(history_tombstones(&id).map(|record| (index, record)));
             }
             for id in groups.group_ids() {
-                let last = shard.groups.get(id).map(|history| history.last_sample().sampled_at);
+                let last = shard
+                    .groups
+                    .get(id)
+                    .map(|history| history.last_sample().sampled_at);
                 if due.len() < MAX_GROUPS_PER_ITERATION
                     && last.is_none_or(|last| last.0 < last_sample_time(id, now) || last > now)
                 {
@@ -156,7 +198,11 @@ impl SamplerState {
             }
         });
         self.close_shards(|index| !local_groups.contains(&index));
-        let unread = self.shards.iter().filter(|(_, shard)| !shard.is_read).map(|(index, _)| *index);
+        let unread = self
+            .shards
+            .iter()
+            .filter(|(_, shard)| !shard.is_read)
+            .map(|(index, _)| *index);
         (due, unread.collect())
     }
 
@@ -165,17 +211,37 @@ impl SamplerState {
     fn close_shards(&mut self, is_over: impl Fn(i32) -> bool) {
         for (index, shard) in self.shards.extract_if(.., |index, _| is_over(*index)) {
             for (id, history) in shard.groups {
-                self.buffered_records.extend(history.open_chunks().iter().map(|chunk| (index, chunk.to_record(&id))));
+                self.buffered_records.extend(
+                    history
+                        .open_chunks()
+                        .iter()
+                        .map(|chunk| (index, chunk.to_record(&id))),
+                );
             }
         }
     }
 
-    fn sample(&mut self, due: &GroupToSample, now: Timestamp, topics: &BTreeMap<Arc<str>, Vec<PartitionLag>>) {
+    fn sample(
+        &mut self,
+        due: &GroupToSample,
+        now: Timestamp,
+        topics: &BTreeMap<Arc<str>, Vec<PartitionLag>>,
+    ) {
         // Skip the sample if the stored lag history has not been loaded yet, because the sample would overwrite it.
-        let Some(shard) = self.shards.get_mut(&due.shard).filter(|shard| shard.is_read) else { return };
+        let Some(shard) = self
+            .shards
+            .get_mut(&due.shard)
+            .filter(|shard| shard.is_read)
+        else {
+            return;
+        };
         let history = shard.groups.entry(Arc::clone(&due.id)).or_default();
         let chunks = history.record_sample(now, topics);
-        self.buffered_records.extend(chunks.iter().map(|chunk| (due.shard, chunk.to_record(&due.id))));
+        self.buffered_records.extend(
+            chunks
+                .iter()
+                .map(|chunk| (due.shard, chunk.to_record(&due.id))),
+        );
     }
 }
 
@@ -183,11 +249,15 @@ impl SamplerState {
 async fn load_history(coordinators: &Coordinators, index: i32, now: Timestamp) {
     let mut records: BTreeMap<Vec<u8>, Option<Vec<u8>>> = BTreeMap::new();
     if log::topic_exists(&coordinators.context.quorum.committed_image()) {
-        let mut see = |key: &[u8], value: Option<&[u8]>| drop(records.insert(key.to_vec(), value.map(<[u8]>::to_vec)));
+        let mut see = |key: &[u8], value: Option<&[u8]>| {
+            drop(records.insert(key.to_vec(), value.map(<[u8]>::to_vec)))
+        };
         if let Err(reason) = log::read(coordinators, index, &mut see).await {
             tracing::debug!(index, %reason, "failed to read group lag history");
             let mut state = coordinators.lag_histories.0.lock();
-            let Some(shard) = state.shards.get_mut(&index) else { return };
+            let Some(shard) = state.shards.get_mut(&index) else {
+                return;
+            };
             shard.read_failures += 1;
             if shard.read_failures >= MAX_READ_ATTEMPTS {
                 tracing::warn!(index, %reason, "failed to read group lag history; starting a new history");
@@ -199,20 +269,34 @@ async fn load_history(coordinators: &Coordinators, index: i32, now: Timestamp) {
     let mut chunks: BTreeMap<&str, Vec<LagHistoryChunk>> = BTreeMap::new();
     for (key, value) in records.iter().filter(|(_, value)| value.is_some()) {
         if let Some((group, chunk)) = LagHistoryChunk::decode_record(key, value.as_deref()) {
-            chunks.entry(group).or_default().extend(chunk.filter(|chunk| chunk.is_current_or_previous(now)));
+            chunks
+                .entry(group)
+                .or_default()
+                .extend(chunk.filter(|chunk| chunk.is_current_or_previous(now)));
         }
     }
     let mut known: Option<BTreeSet<Arc<str>>> = None;
-    coordinators.groups.with_shard(index, |groups| known = Some(groups.group_ids().cloned().collect()));
+    coordinators.groups.with_shard(index, |groups| {
+        known = Some(groups.group_ids().cloned().collect())
+    });
     let mut state = coordinators.lag_histories.0.lock();
-    let SamplerState { shards, buffered_records } = &mut *state;
+    let SamplerState {
+        shards,
+        buffered_records,
+    } = &mut *state;
     // If the coordinator moved to another node while the lag history was being read, the list of its groups is
     // unavailable. Return early, so that the groups are not mistaken for deleted ones.
-    let Some((shard, known)) = shards.get_mut(&index).zip(known) else { return };
+    let Some((shard, known)) = shards.get_mut(&index).zip(known) else {
+        return;
+    };
     shard.is_read = true;
     for (id, chunks) in chunks {
         match known.get(id) {
-            Some(id) => shard.groups.entry(Arc::clone(id)).or_default().restore_from_chunks(&chunks, now),
+            Some(id) => shard
+                .groups
+                .entry(Arc::clone(id))
+                .or_default()
+                .restore_from_chunks(&chunks, now),
             // Delete the group's stored lag history, because the group was deleted while no node was sampling it.
             None => buffered_records.extend(history_tombstones(id).map(|record| (index, record))),
         }
@@ -234,21 +318,33 @@ async fn write_buffered_records(coordinators: &Coordinators) {
         }
         // The creation is expected to fail while the whole cluster shuts down.
         if let Err(reason) = log::create_history_topic(coordinators).await
-            && !coordinators.context.image().brokers().all(|broker| broker.is_shutting_down())
+            && !coordinators
+                .context
+                .image()
+                .brokers()
+                .all(|broker| broker.is_shutting_down())
         {
             tracing::warn!(%reason, "failed to create the group lag history topic");
         }
     }
     let mut by_shard: BTreeMap<i32, Vec<LagHistoryRecord>> = BTreeMap::new();
-    unwritten.into_iter().for_each(|(shard, record)| by_shard.entry(shard).or_default().push(record));
+    unwritten
+        .into_iter()
+        .for_each(|(shard, record)| by_shard.entry(shard).or_default().push(record));
     for (shard, records) in by_shard {
         if let Err(reason) = log::write(coordinators, shard, &records).await {
             tracing::debug!(shard, %reason, "failed to write group lag history");
             let mut state = coordinators.lag_histories.0.lock();
             // Put the failed records back at the front of the queue. If they were written after newer samples with the
             // same key, they would overwrite those samples.
-            records.into_iter().rev().for_each(|record| state.buffered_records.push_front((shard, record)));
-            let excess = state.buffered_records.len().saturating_sub(MAX_BUFFERED_RECORDS);
+            records
+                .into_iter()
+                .rev()
+                .for_each(|record| state.buffered_records.push_front((shard, record)));
+            let excess = state
+                .buffered_records
+                .len()
+                .saturating_sub(MAX_BUFFERED_RECORDS);
             state.buffered_records.drain(..excess);
             if excess > 0 {
                 tracing::warn!(shard, %reason, records = excess, "failed to write group lag history; dropped the oldest samples");
@@ -268,12 +364,21 @@ mod tests {
     fn lag_sample_times_are_spread_over_the_minute_and_repeat_every_minute() {
         let now = 1_766_448_000_000;
         let ids: Vec<String> = (0..1_000).map(|at| format!("group-{at}")).collect();
-        let seconds: BTreeSet<i64> =
-            ids.iter().map(|id| last_sample_time(id, Timestamp(now)).rem_euclid(60_000) / 1_000).collect();
-        assert!(seconds.len() > 40 && seconds.iter().all(|second| *second < STAGGER_WINDOW_MS / 1_000), "{seconds:?}");
+        let seconds: BTreeSet<i64> = ids
+            .iter()
+            .map(|id| last_sample_time(id, Timestamp(now)).rem_euclid(60_000) / 1_000)
+            .collect();
+        assert!(
+            seconds.len() > 40
+                && seconds
+                    .iter()
+                    .all(|second| *second < STAGGER_WINDOW_MS / 1_000),
+            "{seconds:?}"
+        );
         for id in &ids {
-            let sample_times: BTreeSet<i64> =
-                (0..600).map(|second| last_sample_time(id, Timestamp(now + second * 1_000))).collect();
+            let sample_times: BTreeSet<i64> = (0..600)
+                .map(|second| last_sample_time(id, Timestamp(now + second * 1_000)))
+                .collect();
             assert_eq!(sample_times.len(), 11, "{id}");
         }
     }

@@ -37,15 +37,25 @@ impl ConnectionShareSessions {
 
 impl Drop for ConnectionShareSessions {
     fn drop(&mut self) {
-        let Some(coordinators) = self.coordinators.upgrade() else { return };
+        let Some(coordinators) = self.coordinators.upgrade() else {
+            return;
+        };
         for (group, member) in &self.members {
-            coordinators.share_partitions.end_member_session(&coordinators, group, member, Some(self.connection_id));
+            coordinators.share_partitions.end_member_session(
+                &coordinators,
+                group,
+                member,
+                Some(self.connection_id),
+            );
         }
     }
 }
 
 impl fmt::Debug for ConnectionShareSessions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Connection").field("number", &self.connection_id).field("members", &self.members).finish()
+        f.debug_struct("Connection")
+            .field("number", &self.connection_id)
+            .field("members", &self.members)
+            .finish()
     }
 }

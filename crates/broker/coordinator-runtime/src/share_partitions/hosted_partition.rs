@@ -7,7 +7,9 @@ use crate::Coordinators;
 use parking_lot::Mutex;
 use partition::partition::{Partition, WakeupSignal};
 use share_coordinator::coordinator::{Reply, UNINITIALIZED_START_OFFSET};
-use share_coordinator::{LeaderEpochStarts, SharePartition, SharePartitionKey, StateUpdate, StateWrite};
+use share_coordinator::{
+    LeaderEpochStarts, SharePartition, SharePartitionKey, StateUpdate, StateWrite,
+};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use types::{ApiError, ErrorCode, LeaderEpoch, MonotonicTime, Timestamp};
@@ -29,7 +31,9 @@ struct LockedSharePartitionState {
 
 impl LockedSharePartitionState {
     fn wake_waiters(&mut self) {
-        self.waiters.drain(..).for_each(|signal| signal.notify_one());
+        self.waiters
+            .drain(..)
+            .for_each(|signal| signal.notify_one());
     }
 }
 
@@ -47,9 +51,23 @@ pub struct HostedSharePartition {
 }
 
 impl HostedSharePartition {
-    pub(super) fn new(key: SharePartitionKey, partition: Arc<Partition>, epoch: LeaderEpoch) -> Self {
-        let state = LockedSharePartitionState { state: LoadState::Loading, state_epoch: 0, waiters: Vec::new() };
-        Self { key, partition, epoch, state: Mutex::new(state), deadline: AtomicU64::new(u64::MAX) }
+    pub(super) fn new(
+        key: SharePartitionKey,
+        partition: Arc<Partition>,
+        epoch: LeaderEpoch,
+    ) -> Self {
+        let state = LockedSharePartitionState {
+            state: LoadState::Loading,
+            state_epoch: 0,
+            waiters: Vec::new(),
+        };
+        Self {
+            key,
+            partition,
+            epoch,
+            state: Mutex::new(state),
+            deadline: AtomicU64::new(u64::MAX),
+        }
     }
 
     pub(super) fn matches_partition(&self, partition: &Arc<Partition>, epoch: LeaderEpoch) -> bool {
@@ -76,7 +94,10 @@ impl HostedSharePartition {
 
     /// Unregisters `signal`, so that it is no longer notified when records are released.
     pub fn unwatch(&self, signal: &Arc<WakeupSignal>) {
-        self.state.lock().waiters.retain(|known| !Arc::ptr_eq(known, signal));
+        self.state
+            .lock()
+            .waiters
+            .retain(|known| !Arc::ptr_eq(known, signal));
     }
 
     /// Runs `change` on the share partition. Returns `None` while it is loading. If `change` reports that more records
@@ -97,7 +118,8 @@ impl HostedSharePartition {
         };
         let (result, is_free) = change(share);
         let deadline = share.next_deadline();
-        self.deadline.store(deadline.map_or(u64::MAX, |at| at.0), Ordering::Release);
+        self.deadline
+            .store(deadline.map_or(u64::MAX, |at| at.0), Ordering::Release);
         if is_free {
             state.wake_waiters();
         }
@@ -133,16 +155,38 @@ impl HostedSharePartition {
 
     /// Releases the records acquired by a member that has left.
     pub(super) fn release_member(self: &Arc<Self>, coordinators: &Arc<Coordinators>, member: &str) {
-        let limits = coordinators.share_partitions.settings(&coordinators.context.image(), &self.key.group).limits;
-        self.release_records(coordinators, |share| share.release_member_records(&limits, member));
+        let limits = coordinators
+            .share_partitions
+            .settings(&coordinators.context.image(), &self.key.group)
+            .limits;
+        self.release_records(coordinators, |share| {
+            share.release_member_records(&limits, member)
+        });
     }
 
     /// Releases the records whose acquisition locks have expired.
-    pub(super) fn release_expired_locks(self: &Arc<Self>, coordinators: &Arc<Coordinators>, now: MonotonicTime) {
-        let limits = coordinators.share_partitions.settings(&coordinators.context.image(), &self.key.group).limits;
-        if let Some(write) = self.release_records(coordinators, |share| share.release_expired_locks(now, &limits)) {
-            let records = write.batches.iter().map(|batch| batch.last_offset.abs_diff(batch.first_offset) + 1);
-            coordinators.context.metrics.share_groups.expired_locks.add(records.sum());
+    pub(super) fn release_expired_locks(
+        self: &Arc<Self>,
+        coordinators: &Arc<Coordinators>,
+        now: MonotonicTime,
+    ) {
+        let limits = coordinators
+            .share_partitions
+            .settings(&coordinators.context.image(), &self.key.group)
+            .limits;
+        if let Some(write) = self.release_records(coordinators, |share| {
+            share.release_expired_locks(now, &limits)
+        }) {
+            let records = write
+                .batches
+                .iter()
+                .map(|batch| batch.last_offset.abs_diff(batch.first_offset) + 1);
+            coordinators
+                .context
+                .metrics
+                .share_groups
+                .expired_locks
+                .add(records.sum());
         }
     }
 
@@ -160,13 +204,20 @@ impl HostedSharePartition {
         });
         let write = released.ok().flatten().flatten()?;
         persister::send_update_detached(coordinators, &self.key, self.build_state_update(&write));
-        coordinators.share_partitions.dead_letter_queue.add(coordinators, self, write.dead_letters.iter().copied());
+        coordinators.share_partitions.dead_letter_queue.add(
+            coordinators,
+            self,
+            write.dead_letters.iter().copied(),
+        );
         Some(write)
     }
 }
 
 /// Reads a share partition's state from the share coordinator and opens it.
-pub(super) async fn load_share_partition(coordinators: Arc<Coordinators>, share_partition: Arc<HostedSharePartition>) {
+pub(super) async fn load_share_partition(
+    coordinators: Arc<Coordinators>,
+    share_partition: Arc<HostedSharePartition>,
+) {
     match read_persisted_state(&coordinators, &share_partition).await {
         Ok((state_epoch, share)) => {
             let limits = coordinators
@@ -176,11 +227,17 @@ pub(super) async fn load_share_partition(coordinators: Arc<Coordinators>, share_
             // Write the pending dead-letter records again, because the previous leader may not have written them.
             let dying = share.pending_dead_letters(&limits);
             share_partition.open(state_epoch, share);
-            coordinators.share_partitions.dead_letter_queue.add(&coordinators, &share_partition, dying);
+            coordinators.share_partitions.dead_letter_queue.add(
+                &coordinators,
+                &share_partition,
+                dying,
+            );
         }
         Err(error) => {
             tracing::warn!(share = %share_partition.key, %error, "failed to load share partition state");
-            coordinators.share_partitions.evict(&share_partition, &to_client_error(error));
+            coordinators
+                .share_partitions
+                .evict(&share_partition, &to_client_error(error));
         }
     }
 }
@@ -190,11 +247,19 @@ async fn read_persisted_state(
     share_partition: &HostedSharePartition,
 ) -> Result<(i32, SharePartition), ApiError> {
     // The epoch history is incomplete while the log waits to be restored from tiered storage.
-    share_partition.partition.check_epoch(share_partition.epoch)?;
+    share_partition
+        .partition
+        .check_epoch(share_partition.epoch)?;
     let epochs = LeaderEpochStarts::new(share_partition.partition.epoch_history().0.entries());
-    let request = ShareStateRequest::Read { leader_epoch: share_partition.epoch.0, epochs };
-    let Reply::Read { state_epoch, start, batches } =
-        persister::send_with_retry(coordinators, &share_partition.key, &request).await?
+    let request = ShareStateRequest::Read {
+        leader_epoch: share_partition.epoch.0,
+        epochs,
+    };
+    let Reply::Read {
+        state_epoch,
+        start,
+        batches,
+    } = persister::send_with_retry(coordinators, &share_partition.key, &request).await?
     else {
         return Err(persister::unexpected_reply_error());
     };
@@ -210,32 +275,61 @@ async fn read_persisted_state(
             complete_count: 0,
             batches: Vec::new(),
         };
-        persister::send_with_retry(coordinators, &share_partition.key, &ShareStateRequest::Write(written)).await?;
+        persister::send_with_retry(
+            coordinators,
+            &share_partition.key,
+            &ShareStateRequest::Write(written),
+        )
+        .await?;
         start
     } else {
         start
     };
     let share = SharePartition::new(start, &batches).map_err(|reason| {
-        let reason = format!("the share coordinator's state for {} is inconsistent: {reason}", share_partition.key);
+        let reason = format!(
+            "the share coordinator's state for {} is inconsistent: {reason}",
+            share_partition.key
+        );
         ApiError::new(ErrorCode::UnknownServerError, reason)
     })?;
     Ok((state_epoch, share))
 }
 
 /// Returns the start offset for a group that has not consumed anything (`share.auto.offset.reset`).
-fn initial_start_offset(coordinators: &Coordinators, share_partition: &HostedSharePartition) -> Result<i64, ApiError> {
-    let settings = coordinators.share_partitions.settings(&coordinators.context.image(), &share_partition.key.group);
-    let latest =
-        || share_partition.partition.latest_offset(share_partition.epoch, settings.isolation).map(|found| found.offset);
+fn initial_start_offset(
+    coordinators: &Coordinators,
+    share_partition: &HostedSharePartition,
+) -> Result<i64, ApiError> {
+    let settings = coordinators
+        .share_partitions
+        .settings(&coordinators.context.image(), &share_partition.key.group);
+    let latest = || {
+        share_partition
+            .partition
+            .latest_offset(share_partition.epoch, settings.isolation)
+            .map(|found| found.offset)
+    };
     match settings.reset {
         ShareAutoOffsetReset::Latest => latest(),
-        ShareAutoOffsetReset::Earliest => {
-            share_partition.partition.earliest_offset(share_partition.epoch).map(|found| found.offset)
-        }
+        ShareAutoOffsetReset::Earliest => share_partition
+            .partition
+            .earliest_offset(share_partition.epoch)
+            .map(|found| found.offset),
         ShareAutoOffsetReset::ByDuration(ms) => {
-            let since = Timestamp(coordinators.context.clock.wall_time().0.saturating_sub(ms).max(0));
-            let found =
-                share_partition.partition.offset_for_timestamp(since, share_partition.epoch, settings.isolation)?;
+            let since = Timestamp(
+                coordinators
+                    .context
+                    .clock
+                    .wall_time()
+                    .0
+                    .saturating_sub(ms)
+                    .max(0),
+            );
+            let found = share_partition.partition.offset_for_timestamp(
+                since,
+                share_partition.epoch,
+                settings.isolation,
+            )?;
             found.map_or_else(latest, |found| Ok(found.offset))
         }
     }
@@ -256,7 +350,9 @@ pub async fn persist(
         &ShareStateRequest::Write(share_partition.build_state_update(&write)),
     )
     .await;
-    let settings = coordinators.share_partitions.settings(&coordinators.context.image(), &share_partition.key.group);
+    let settings = coordinators
+        .share_partitions
+        .settings(&coordinators.context.image(), &share_partition.key.group);
     let now = coordinators.context.clock.monotonic();
     // Ignore the error if the share partition was closed during the write, because there is then nothing to update.
     //
@@ -276,7 +372,10 @@ pub async fn persist(
     written.map(drop).map_err(|error| {
         let code = error.code;
         let error = to_client_error(error);
-        if matches!(code, ErrorCode::FencedLeaderEpoch | ErrorCode::FencedStateEpoch | ErrorCode::GroupIdNotFound) {
+        if matches!(
+            code,
+            ErrorCode::FencedLeaderEpoch | ErrorCode::FencedStateEpoch | ErrorCode::GroupIdNotFound
+        ) {
             coordinators.share_partitions.evict(share_partition, &error);
         }
         error
@@ -288,10 +387,12 @@ pub async fn persist(
 fn to_client_error(error: ApiError) -> ApiError {
     let code = match error.code {
         code if crate::coordinators::is_transient_error(code) => ErrorCode::CoordinatorNotAvailable,
-        ErrorCode::FencedLeaderEpoch | ErrorCode::FencedStateEpoch => ErrorCode::NotLeaderOrFollower,
-        code @ (ErrorCode::GroupIdNotFound | ErrorCode::UnknownTopicOrPartition | ErrorCode::NotLeaderOrFollower) => {
-            code
+        ErrorCode::FencedLeaderEpoch | ErrorCode::FencedStateEpoch => {
+            ErrorCode::NotLeaderOrFollower
         }
+        code @ (ErrorCode::GroupIdNotFound
+        | ErrorCode::UnknownTopicOrPartition
+        | ErrorCode::NotLeaderOrFollower) => code,
         ErrorCode::KafkaStorageError => ErrorCode::KafkaStorageError,
         _ => ErrorCode::UnknownServerError,
     };
@@ -306,6 +407,9 @@ mod tests {
     #[test]
     fn unreachable_share_coordinator_is_a_retriable_error() {
         let error = ApiError::new(ErrorCode::NetworkException, "the request timed out");
-        assert_eq!(to_client_error(error).code, ErrorCode::CoordinatorNotAvailable);
+        assert_eq!(
+            to_client_error(error).code,
+            ErrorCode::CoordinatorNotAvailable
+        );
     }
 }

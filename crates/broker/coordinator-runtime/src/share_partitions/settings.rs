@@ -30,7 +30,10 @@ impl BoundedConfig {
     }
 
     fn parse_clamped(self, value: &str) -> i32 {
-        value.trim().parse().map_or(self.default, |value: i32| value.max(self.min).min(self.max))
+        value
+            .trim()
+            .parse()
+            .map_or(self.default, |value: i32| value.max(self.min).min(self.max))
     }
 }
 
@@ -79,7 +82,8 @@ impl ShareGroupDefaults {
             limits: SharePartitionConfig {
                 lock_ms: self.lock_ms.default,
                 max_record_locks: i64::from(self.max_record_locks.default),
-                max_deliveries: i16::try_from(self.delivery_count_limit.default).unwrap_or(i16::MAX),
+                max_deliveries: i16::try_from(self.delivery_count_limit.default)
+                    .unwrap_or(i16::MAX),
                 renew_enabled: true,
                 has_dlq: false,
             },
@@ -92,23 +96,33 @@ impl ShareGroupDefaults {
         let limits = &mut settings.limits;
         for (name, value) in image.configs(GROUP_CONFIGS, group) {
             match name {
-                "share.record.lock.duration.ms" => limits.lock_ms = self.lock_ms.parse_clamped(value),
+                "share.record.lock.duration.ms" => {
+                    limits.lock_ms = self.lock_ms.parse_clamped(value)
+                }
                 "share.partition.max.record.locks" => {
                     limits.max_record_locks = i64::from(self.max_record_locks.parse_clamped(value))
                 }
                 "share.delivery.count.limit" => {
                     limits.max_deliveries =
-                        i16::try_from(self.delivery_count_limit.parse_clamped(value)).unwrap_or(i16::MAX);
+                        i16::try_from(self.delivery_count_limit.parse_clamped(value))
+                            .unwrap_or(i16::MAX);
                 }
                 "share.renew.acknowledge.enable" => limits.renew_enabled = value.trim() != "false",
                 "share.isolation.level" if value.trim() == "read_committed" => {
                     settings.isolation = Isolation::ReadCommitted;
                 }
                 "share.key.order.enable" => settings.preserves_key_order = value.trim() == "true",
-                "errors.deadletterqueue.topic.name" => topic = Some(value.trim()).filter(|topic| !topic.is_empty()),
-                "errors.deadletterqueue.copy.record.enable" => copies_payload = value.trim() == "true",
+                "errors.deadletterqueue.topic.name" => {
+                    topic = Some(value.trim()).filter(|topic| !topic.is_empty())
+                }
+                "errors.deadletterqueue.copy.record.enable" => {
+                    copies_payload = value.trim() == "true"
+                }
                 "share.auto.offset.reset" => {
-                    let ago = value.trim().strip_prefix("by_duration:").and_then(config::duration_ms);
+                    let ago = value
+                        .trim()
+                        .strip_prefix("by_duration:")
+                        .and_then(config::duration_ms);
                     settings.reset = match (value.trim(), ago) {
                         (_, Some(ms)) => ShareAutoOffsetReset::ByDuration(ms),
                         ("earliest", None) => ShareAutoOffsetReset::Earliest,
@@ -120,7 +134,10 @@ impl ShareGroupDefaults {
         }
         // Dead-letter topics require `share.version` 2.
         let topic = topic.filter(|_| image.feature_level(metadata::SHARE_VERSION) >= 2);
-        settings.dead_letter_target = topic.map(|topic| DeadLetterTarget { topic: topic.into(), copies_payload });
+        settings.dead_letter_target = topic.map(|topic| DeadLetterTarget {
+            topic: topic.into(),
+            copies_payload,
+        });
         settings.limits.has_dlq = settings.dead_letter_target.is_some();
         settings
     }

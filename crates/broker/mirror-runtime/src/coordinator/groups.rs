@@ -57,30 +57,45 @@ impl MirrorTask {
         for (id, group) in &self.core.stored.groups {
             listing.groups.insert(
                 id.clone(),
-                ListedGroup { coordinator: None, is_share_group: group.is_share_group, has_members: false },
+                ListedGroup {
+                    coordinator: None,
+                    is_share_group: group.is_share_group,
+                    has_members: false,
+                },
             );
         }
         let list = async |node: &i32| {
-            let response = source.send(*node, &ListGroupsRequest::default()).await?.decode()?.into_owned();
+            let response = source
+                .send(*node, &ListGroupsRequest::default())
+                .await?
+                .decode()?
+                .into_owned();
             check_code("ListGroups", response.error_code).map(|()| response.groups)
         };
         let brokers = source.brokers();
         for (node, result) in brokers.iter().zip(join_all(brokers.iter().map(list)).await) {
             listing.problems.extend(
-                result.as_ref().err().map(|error| format!("cannot list the groups of source broker {node}: {error}")),
+                result.as_ref().err().map(|error| {
+                    format!("cannot list the groups of source broker {node}: {error}")
+                }),
             );
             for group in result.into_iter().flatten() {
                 let is_share_group = group.group_type.eq_ignore_ascii_case("share");
                 let has_members = !["", "Empty", "Dead"].contains(&&*group.group_state);
                 listing.groups.insert(
                     group.group_id.into_owned(),
-                    ListedGroup { coordinator: Some(*node), is_share_group, has_members },
+                    ListedGroup {
+                        coordinator: Some(*node),
+                        is_share_group,
+                        has_members,
+                    },
                 );
             }
         }
         // Without a complete list, looking up each missing group would wait for the same broker again.
         listing.groups.retain(|id, group| {
-            self.config.groups.matches(id) && (group.coordinator.is_some() || listing.problems.is_empty())
+            self.config.groups.matches(id)
+                && (group.coordinator.is_some() || listing.problems.is_empty())
         });
         listing
     }
@@ -92,25 +107,56 @@ impl MirrorTask {
         listing: GroupListing,
         sample: &mut SourceSample,
     ) -> Vec<String> {
-        let GroupListing { groups, mut problems } = listing;
-        let read =
-            async |(id, group): (&String, &ListedGroup)| match group.coordinator.filter(|_| !group.is_share_group) {
-                Some(node) => fetch_stable_offsets(source, node, id).await,
-                None => Ok((fetch_offsets(source, id, group.is_share_group).await?, group.is_share_group)),
-            };
-        let results: Vec<_> = stream::iter(&groups).map(read).buffered(MAX_CONCURRENT_GROUPS).collect().await;
+        let GroupListing {
+            groups,
+            mut problems,
+        } = listing;
+        let read = async |(id, group): (&String, &ListedGroup)| match group
+            .coordinator
+            .filter(|_| !group.is_share_group)
+        {
+            Some(node) => fetch_stable_offsets(source, node, id).await,
+            None => Ok((
+                fetch_offsets(source, id, group.is_share_group).await?,
+                group.is_share_group,
+            )),
+        };
+        let results: Vec<_> = stream::iter(&groups)
+            .map(read)
+            .buffered(MAX_CONCURRENT_GROUPS)
+            .collect()
+            .await;
         sample.has_stable_groups = true;
-        for ((id, ListedGroup { is_share_group, has_members, .. }), result) in groups.into_iter().zip(results) {
+        for (
+            (
+                id,
+                ListedGroup {
+                    is_share_group,
+                    has_members,
+                    ..
+                },
+            ),
+            result,
+        ) in groups.into_iter().zip(results)
+        {
             match result {
                 Ok((mut offsets, is_stable)) => {
                     offsets.retain(|name, _| sample.partitions.contains_key(name));
                     if !offsets.is_empty() {
                         sample.has_stable_groups &= is_stable;
                         sample.active_groups.extend(has_members.then(|| id.clone()));
-                        sample.groups.insert(id, GroupOffsets { is_share_group, offsets });
+                        sample.groups.insert(
+                            id,
+                            GroupOffsets {
+                                is_share_group,
+                                offsets,
+                            },
+                        );
                     }
                 }
-                Err(error) => problems.push(format!("cannot read the offsets of group {id} at the source: {error}")),
+                Err(error) => problems.push(format!(
+                    "cannot read the offsets of group {id} at the source: {error}"
+                )),
             }
         }
         sample.has_all_groups = problems.is_empty();
@@ -125,16 +171,26 @@ impl MirrorTask {
         }
         let rewound = self.rewind_truncated_groups().await;
         self.messages.problems.extend(
-            rewound.as_ref().err().map(|error| format!("cannot rewind the groups of truncated partitions: {error}")),
+            rewound
+                .as_ref()
+                .err()
+                .map(|error| format!("cannot rewind the groups of truncated partitions: {error}")),
         );
         let mut targets = self.core.group_targets(&self.mirror);
         let rechecks = is_stopping || self.cycles.is_multiple_of(RECHECK_CYCLES);
-        self.groups.applied.retain(|id, applied| !rechecks && targets.get(id) == Some(applied));
+        self.groups
+            .applied
+            .retain(|id, applied| !rechecks && targets.get(id) == Some(applied));
         targets.retain(|id, _| !self.groups.applied.contains_key(id));
-        let fetches = stream::iter(&targets).map(|(id, group)| fetch_offsets(&self.local, id, group.is_share_group));
+        let fetches = stream::iter(&targets)
+            .map(|(id, group)| fetch_offsets(&self.local, id, group.is_share_group));
         let current: Vec<_> = fetches.buffered(MAX_CONCURRENT_GROUPS).collect().await;
         let plans = targets.iter().zip(current).map(|((id, group), current)| {
-            Ok((id, self.core.plan_group_commit(id, group, &current?, self.config.is_failback)))
+            Ok((
+                id,
+                self.core
+                    .plan_group_commit(id, group, &current?, self.config.is_failback),
+            ))
         });
         let plans: Vec<Result<_, client::Error>> = plans.collect();
         self.store().await?;
@@ -160,15 +216,41 @@ impl MirrorTask {
             return Ok(());
         }
         self.groups.applied.clear();
-        for group in Admin::new(self.local.client.clone()).list_groups(&[], &[]).await? {
+        for group in Admin::new(self.local.client.clone())
+            .list_groups(&[], &[])
+            .await?
+        {
             let is_share_group = group.group_type.eq_ignore_ascii_case("share");
             let lower = |(name, current): (PartitionName, GroupOffset)| {
-                let offset = *self.core.stored.truncations.get(&name).filter(|end| **end < current.offset)?;
-                Some((name, GroupOffset { offset, leader_epoch: -1, ..current }))
+                let offset = *self
+                    .core
+                    .stored
+                    .truncations
+                    .get(&name)
+                    .filter(|end| **end < current.offset)?;
+                Some((
+                    name,
+                    GroupOffset {
+                        offset,
+                        leader_epoch: -1,
+                        ..current
+                    },
+                ))
             };
-            let offsets =
-                fetch_offsets(&self.local, &group.id, is_share_group).await?.into_iter().filter_map(lower).collect();
-            if let Err(error) = commit_offsets(&self.local, &group.id, GroupOffsets { is_share_group, offsets }).await
+            let offsets = fetch_offsets(&self.local, &group.id, is_share_group)
+                .await?
+                .into_iter()
+                .filter_map(lower)
+                .collect();
+            if let Err(error) = commit_offsets(
+                &self.local,
+                &group.id,
+                GroupOffsets {
+                    is_share_group,
+                    offsets,
+                },
+            )
+            .await
                 && self.report_commit_error(&group.id, &error)
             {
                 return Err(error);
@@ -180,10 +262,15 @@ impl MirrorTask {
 
     /// Reports a failed commit, and returns whether the error is temporary.
     fn report_commit_error(&mut self, group: &str, error: &client::Error) -> bool {
-        let is_active = error.code().is_some_and(|code| ACTIVE_GROUP_ERRORS.contains(&code));
-        let is_temporary = !is_active && (error.is_retriable() || matches!(error, client::Error::Deadline { .. }));
+        let is_active = error
+            .code()
+            .is_some_and(|code| ACTIVE_GROUP_ERRORS.contains(&code));
+        let is_temporary =
+            !is_active && (error.is_retriable() || matches!(error, client::Error::Deadline { .. }));
         let message = match is_active {
-            true => format!("group {group} has members on this cluster, so the mirror cannot set its offsets"),
+            true => format!(
+                "group {group} has members on this cluster, so the mirror cannot set its offsets"
+            ),
             false => format!("cannot copy the offsets of group {group}: {error}"),
         };
         if self.mirror.state == MirrorState::Stopping
@@ -201,56 +288,134 @@ impl MirrorTask {
 }
 
 /// Returns a group's committed offsets, and whether no transaction had pending ones.
-async fn fetch_stable_offsets(source: &Cluster, node: i32, group: &str) -> Result<(Offsets, bool), MirrorError> {
+async fn fetch_stable_offsets(
+    source: &Cluster,
+    node: i32,
+    group: &str,
+) -> Result<(Offsets, bool), MirrorError> {
     let channel = source.channel(node).await?;
-    let version = channel.negotiate_version::<OffsetFetchRequest<'_>>(2..=STABLE_OFFSETS_VERSION)?;
+    let version =
+        channel.negotiate_version::<OffsetFetchRequest<'_>>(2..=STABLE_OFFSETS_VERSION)?;
     let require_stable = version == STABLE_OFFSETS_VERSION;
-    let mut request = OffsetFetchRequest { group_id: group.into(), topics: None, require_stable, ..Default::default() };
+    let mut request = OffsetFetchRequest {
+        group_id: group.into(),
+        topics: None,
+        require_stable,
+        ..Default::default()
+    };
     'request: loop {
         let (frame, mut offsets) = (channel.send(&request, version).await?, Offsets::new());
         let response = frame.decode()?;
         check_code("OffsetFetch", response.error_code)?;
-        for (topic, one) in
-            response.topics.iter().flat_map(|topic| std::iter::repeat(&topic.name).zip(&topic.partitions))
+        for (topic, one) in response
+            .topics
+            .iter()
+            .flat_map(|topic| std::iter::repeat(&topic.name).zip(&topic.partitions))
         {
-            if one.error_code == ErrorCode::UnstableOffsetCommit.code() && std::mem::take(&mut request.require_stable) {
+            if one.error_code == ErrorCode::UnstableOffsetCommit.code()
+                && std::mem::take(&mut request.require_stable)
+            {
                 continue 'request;
             }
             check_code("OffsetFetch", one.error_code)?;
             let metadata = one.metadata.as_deref().unwrap_or_default().to_owned();
-            let offset =
-                GroupOffset { offset: one.committed_offset, leader_epoch: one.committed_leader_epoch, metadata };
-            offsets.extend((offset.offset >= 0).then(|| ((topic.to_string(), one.partition_index), offset)));
+            let offset = GroupOffset {
+                offset: one.committed_offset,
+                leader_epoch: one.committed_leader_epoch,
+                metadata,
+            };
+            offsets.extend(
+                (offset.offset >= 0).then(|| ((topic.to_string(), one.partition_index), offset)),
+            );
         }
         return Ok((offsets, request.require_stable));
     }
 }
 
-async fn fetch_offsets(cluster: &Cluster, group: &str, is_share_group: bool) -> Result<Offsets, client::Error> {
+async fn fetch_offsets(
+    cluster: &Cluster,
+    group: &str,
+    is_share_group: bool,
+) -> Result<Offsets, client::Error> {
     let admin = Admin::new(cluster.client.clone());
     let offsets = if is_share_group {
         let offsets = admin.share_offsets(group).await;
-        offsets.map(|all| all.into_iter().filter_map(|(name, one)| Some((name, GroupOffset::at(one.start?)))).collect())
+        offsets.map(|all| {
+            all.into_iter()
+                .filter_map(|(name, one)| Some((name, GroupOffset::at(one.start?))))
+                .collect()
+        })
     } else {
-        let convert = |(name, CommittedOffset { offset, leader_epoch, metadata })| {
-            (name, GroupOffset { offset, leader_epoch, metadata })
+        let convert = |(
+            name,
+            CommittedOffset {
+                offset,
+                leader_epoch,
+                metadata,
+            },
+        )| {
+            (
+                name,
+                GroupOffset {
+                    offset,
+                    leader_epoch,
+                    metadata,
+                },
+            )
         };
-        admin.group_offsets(group, Isolation::ReadUncommitted).await.map(|all| all.into_iter().map(convert).collect())
+        admin
+            .group_offsets(group, Isolation::ReadUncommitted)
+            .await
+            .map(|all| all.into_iter().map(convert).collect())
     };
-    offsets
-        .or_else(|error| if error.code() == Some(ErrorCode::GroupIdNotFound) { Ok(Offsets::new()) } else { Err(error) })
+    offsets.or_else(|error| {
+        if error.code() == Some(ErrorCode::GroupIdNotFound) {
+            Ok(Offsets::new())
+        } else {
+            Err(error)
+        }
+    })
 }
 
-async fn commit_offsets(cluster: &Cluster, id: &str, group: GroupOffsets) -> Result<(), client::Error> {
+async fn commit_offsets(
+    cluster: &Cluster,
+    id: &str,
+    group: GroupOffsets,
+) -> Result<(), client::Error> {
     let admin = Admin::new(cluster.client.clone());
     if group.offsets.is_empty() {
         Ok(())
     } else if group.is_share_group {
-        admin.alter_share_offsets(id, &group.offsets.into_iter().map(|(name, one)| (name, one.offset)).collect()).await
+        admin
+            .alter_share_offsets(
+                id,
+                &group
+                    .offsets
+                    .into_iter()
+                    .map(|(name, one)| (name, one.offset))
+                    .collect(),
+            )
+            .await
     } else {
-        let convert = |(name, GroupOffset { offset, leader_epoch, metadata })| {
-            (name, CommittedOffset { offset, leader_epoch, metadata })
+        let convert = |(
+            name,
+            GroupOffset {
+                offset,
+                leader_epoch,
+                metadata,
+            },
+        )| {
+            (
+                name,
+                CommittedOffset {
+                    offset,
+                    leader_epoch,
+                    metadata,
+                },
+            )
         };
-        admin.commit_group_offsets(id, &group.offsets.into_iter().map(convert).collect()).await
+        admin
+            .commit_group_offsets(id, &group.offsets.into_iter().map(convert).collect())
+            .await
     }
 }

@@ -5,7 +5,9 @@ use crate::cluster::{Cluster, MirrorError, OffsetKind, check_code, send};
 use client::TopicMetadata;
 use metadata::{MetadataImage, TopicImage};
 use mirror_coordinator::{SourceConfig, SourceSample, SourceTopic, TopicPlan, TopicPlanner};
-use protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
+use protocol::messages::describe_configs_request::{
+    DescribeConfigsRequest, DescribeConfigsResource,
+};
 use protocol::mirror::MirrorTopicAction;
 use std::collections::{BTreeMap, BTreeSet};
 use types::ErrorCode;
@@ -36,18 +38,36 @@ impl MirrorTask {
         sample: &mut SourceSample,
     ) -> Result<(), MirrorError> {
         let unavailable = self.read_source_topics(source, image).await?;
-        self.core.set_source_topics(sample.time, source.client.metadata().topics.keys());
+        self.core
+            .set_source_topics(sample.time, source.client.metadata().topics.keys());
         self.read_source_configs(source, rereads_configs).await?;
-        let TopicPlan { changes, orphans, problems, notes } = self.plan_topics(image).await;
+        let TopicPlan {
+            changes,
+            orphans,
+            problems,
+            notes,
+        } = self.plan_topics(image).await;
         let lacks_partitions = |(local, _): (&TopicImage, _)| {
-            let source = self.topics.sources.get(&**local.name()).filter(|_| !orphans.contains(&**local.name()));
+            let source = self
+                .topics
+                .sources
+                .get(&**local.name())
+                .filter(|_| !orphans.contains(&**local.name()));
             source.is_some_and(|source| source.partition_count > local.partition_count())
         };
         sample.is_consistent &= unavailable == 0
             && orphans == self.topics.orphans
-            && !image.mirrored_topics(&self.mirror.name).any(lacks_partitions);
-        sample.partitions.retain(|(topic, _), _| !orphans.contains(topic));
-        sample.groups.values_mut().for_each(|group| group.offsets.retain(|(topic, _), _| !orphans.contains(topic)));
+            && !image
+                .mirrored_topics(&self.mirror.name)
+                .any(lacks_partitions);
+        sample
+            .partitions
+            .retain(|(topic, _), _| !orphans.contains(topic));
+        sample.groups.values_mut().for_each(|group| {
+            group
+                .offsets
+                .retain(|(topic, _), _| !orphans.contains(topic))
+        });
         self.topics.orphans = orphans;
         self.messages.problems.extend(problems);
         self.messages.notes.extend(notes);
@@ -55,51 +75,90 @@ impl MirrorTask {
             sample.is_consistent &= changes.is_empty();
             return Ok(());
         }
-        let (count, attaches) =
-            (changes.len(), changes.iter().any(|one| one.action == MirrorTopicAction::Attach.name()));
+        let (count, attaches) = (
+            changes.len(),
+            changes
+                .iter()
+                .any(|one| one.action == MirrorTopicAction::Attach.name()),
+        );
         self.core.stored.has_attached_topics |=
             !attaches && self.topics.sources.values().all(|one| one.configs.is_ok());
         // ACLs go first, so that a new topic is protected from the start.
-        if rereads_configs || changes.iter().any(|one| !self.topics.failures.contains_key(&*one.name)) {
-            self.acl_problem =
-                self.sync_acls(source, image).await.err().map(|error| format!("cannot copy ACLs: {error}"));
+        if rereads_configs
+            || changes
+                .iter()
+                .any(|one| !self.topics.failures.contains_key(&*one.name))
+        {
+            self.acl_problem = self
+                .sync_acls(source, image)
+                .await
+                .err()
+                .map(|error| format!("cannot copy ACLs: {error}"));
         }
         let failures = match self.change_topics(changes).await {
             Ok(failures) => failures,
             Err(error) => {
-                self.messages.problems.push(format!("cannot change the mirrored topics: {error}"));
+                self.messages
+                    .problems
+                    .push(format!("cannot change the mirrored topics: {error}"));
                 sample.is_consistent = false;
                 return Ok(());
             }
         };
         // A first failure may only mean that this node's metadata was behind.
-        let repeated: Vec<_> = failures.iter().filter(|(topic, _)| self.topics.failures.contains_key(*topic)).collect();
+        let repeated: Vec<_> = failures
+            .iter()
+            .filter(|(topic, _)| self.topics.failures.contains_key(*topic))
+            .collect();
         self.topics.has_changed = count > repeated.len();
         sample.is_consistent &= !self.topics.has_changed;
-        self.messages.problems.extend(repeated.iter().map(|(topic, reason)| format!("topic {topic}: {reason}")));
+        self.messages.problems.extend(
+            repeated
+                .iter()
+                .map(|(topic, reason)| format!("topic {topic}: {reason}")),
+        );
         self.topics.failures = failures;
         Ok(())
     }
 
     /// Updates the source topics that are selected or already mirrored. Returns how many could not be described.
-    async fn read_source_topics(&mut self, source: &Cluster, image: &MetadataImage) -> Result<usize, MirrorError> {
+    async fn read_source_topics(
+        &mut self,
+        source: &Cluster,
+        image: &MetadataImage,
+    ) -> Result<usize, MirrorError> {
         let mut errors = source.refresh(None).await?;
-        let mirrored: BTreeSet<&str> =
-            image.mirrored_topics(&self.mirror.name).map(|(topic, _)| &**topic.name()).collect();
+        let mirrored: BTreeSet<&str> = image
+            .mirrored_topics(&self.mirror.name)
+            .map(|(topic, _)| &**topic.name())
+            .collect();
         // A list of all topics also omits those that the mirror may no longer describe.
-        let missing: Vec<&str> =
-            mirrored.iter().copied().filter(|name| !source.client.metadata().topics.contains_key(*name)).collect();
+        let missing: Vec<&str> = mirrored
+            .iter()
+            .copied()
+            .filter(|name| !source.client.metadata().topics.contains_key(*name))
+            .collect();
         if !missing.is_empty() {
             errors.extend(source.refresh(Some(&missing)).await?);
         }
         let is_wanted = |name: &str| mirrored.contains(name) || self.config.topics.matches(name);
         let mut before = std::mem::take(&mut self.topics.sources);
-        for topic in source.client.metadata().topics.values().filter(|topic| !topic.internal && is_wanted(&topic.name))
+        for topic in source
+            .client
+            .metadata()
+            .topics
+            .values()
+            .filter(|topic| !topic.internal && is_wanted(&topic.name))
         {
-            let known = before.remove(&topic.name).filter(|known| known.id == topic.id);
-            self.topics.sources.insert(topic.name.clone(), source_topic(topic, known));
+            let known = before
+                .remove(&topic.name)
+                .filter(|known| known.id == topic.id);
+            self.topics
+                .sources
+                .insert(topic.name.clone(), source_topic(topic, known));
         }
-        errors.retain(|(name, code)| *code != ErrorCode::UnknownTopicOrPartition && is_wanted(name));
+        errors
+            .retain(|(name, code)| *code != ErrorCode::UnknownTopicOrPartition && is_wanted(name));
         for (name, code) in &errors {
             let configs = Err(format!("Metadata failed with {}", code.name()));
             let topic = SourceTopic {
@@ -114,28 +173,51 @@ impl MirrorTask {
         Ok(errors.len())
     }
 
-    async fn read_source_configs(&mut self, source: &Cluster, rereads_all: bool) -> Result<(), MirrorError> {
-        let due = self
-            .topics
-            .sources
-            .iter()
-            .filter(|(_, topic)| topic.partition_count > 0 && (rereads_all || topic.configs.is_err()));
+    async fn read_source_configs(
+        &mut self,
+        source: &Cluster,
+        rereads_all: bool,
+    ) -> Result<(), MirrorError> {
+        let due = self.topics.sources.iter().filter(|(_, topic)| {
+            topic.partition_count > 0 && (rereads_all || topic.configs.is_err())
+        });
         let resource = |(name, _): (&String, _)| DescribeConfigsResource {
             resource_type: TOPIC_RESOURCE_TYPE,
             resource_name: name.clone().into(),
             configuration_keys: None,
             ..DescribeConfigsResource::default()
         };
-        for resources in due.map(resource).collect::<Vec<_>>().chunks(TOPICS_PER_REQUEST) {
-            let request = DescribeConfigsRequest { resources: resources.to_vec(), ..Default::default() };
-            for result in send(&source.last_refreshed().await?, &request).await?.decode()?.results {
-                let Some(topic) = self.topics.sources.get_mut(&*result.resource_name) else { continue };
+        for resources in due
+            .map(resource)
+            .collect::<Vec<_>>()
+            .chunks(TOPICS_PER_REQUEST)
+        {
+            let request = DescribeConfigsRequest {
+                resources: resources.to_vec(),
+                ..Default::default()
+            };
+            for result in send(&source.last_refreshed().await?, &request)
+                .await?
+                .decode()?
+                .results
+            {
+                let Some(topic) = self.topics.sources.get_mut(&*result.resource_name) else {
+                    continue;
+                };
                 let configs = result.configs.into_iter().filter_map(|config| {
                     let is_override = config.config_source == TOPIC_CONFIG_SOURCE;
-                    Some((config.name.into_owned(), SourceConfig { value: config.value?.into_owned(), is_override }))
+                    Some((
+                        config.name.into_owned(),
+                        SourceConfig {
+                            value: config.value?.into_owned(),
+                            is_override,
+                        },
+                    ))
                 });
                 let checked = check_code("DescribeConfigs", result.error_code);
-                topic.configs = checked.map(|()| configs.collect()).map_err(|error| error.to_string());
+                topic.configs = checked
+                    .map(|()| configs.collect())
+                    .map_err(|error| error.to_string());
             }
         }
         Ok(())
@@ -144,17 +226,36 @@ impl MirrorTask {
     async fn plan_topics(&self, image: &MetadataImage) -> TopicPlan {
         let is_writable = |topic: &TopicImage| image.mirror_of_topic(topic.name()).is_none();
         let names_of = |topic: &TopicImage| -> Vec<_> {
-            topic.partitions_from(0).map(|(index, _)| (topic.name().to_string(), index)).collect()
+            topic
+                .partitions_from(0)
+                .map(|(index, _)| (topic.name().to_string(), index))
+                .collect()
         };
-        let existing = self.topics.sources.keys().filter_map(|name| image.topics().by_name(name));
-        let writable: Vec<_> = existing.filter(|topic| is_writable(topic)).flat_map(names_of).collect();
+        let existing = self
+            .topics
+            .sources
+            .keys()
+            .filter_map(|name| image.topics().by_name(name));
+        let writable: Vec<_> = existing
+            .filter(|topic| is_writable(topic))
+            .flat_map(names_of)
+            .collect();
         // Without offsets, the plan reports these topics as unavailable.
         let ends = match !writable.is_empty() && self.local.refresh(None).await.is_ok() {
-            true => self.local.list_offsets(&mut self.local.by_leader(&writable), OffsetKind::HighWatermark).await,
+            true => {
+                self.local
+                    .list_offsets(
+                        &mut self.local.by_leader(&writable),
+                        OffsetKind::HighWatermark,
+                    )
+                    .await
+            }
             false => BTreeMap::new(),
         };
         let is_empty = |topic: &TopicImage| match is_writable(topic) {
-            true => names_of(topic).iter().try_fold(true, |is_empty, name| Some(is_empty & (*ends.get(name)? == 0))),
+            true => names_of(topic).iter().try_fold(true, |is_empty, name| {
+                Some(is_empty & (*ends.get(name)? == 0))
+            }),
             false => self.core.is_empty(topic),
         };
         let context = &self.manager.replicas.context;
@@ -163,7 +264,9 @@ impl MirrorTask {
             mirror: &self.mirror.name,
             config: &self.config,
             image,
-            defaults: &defaults.filter_map(|entry| Some((entry.name.into_owned(), entry.value?))).collect(),
+            defaults: &defaults
+                .filter_map(|entry| Some((entry.name.into_owned(), entry.value?)))
+                .collect(),
             has_tiered_storage: context.config.tiered_storage.is_some(),
             may_fail_back: self.config.is_failback && !self.core.stored.has_attached_topics,
             is_empty: &is_empty,
@@ -174,12 +277,25 @@ impl MirrorTask {
 
 fn source_topic(topic: &TopicMetadata, known: Option<SourceTopic>) -> SourceTopic {
     // A partition that is being reassigned lists more replicas than the topic has.
-    let replicas = topic.partitions.iter().map(|partition| partition.replicas.len()).min().unwrap_or(1);
+    let replicas = topic
+        .partitions
+        .iter()
+        .map(|partition| partition.replicas.len())
+        .min()
+        .unwrap_or(1);
     SourceTopic {
         id: topic.id,
         partition_count: topic.partitions.len(),
         replication_factor: i16::try_from(replicas).unwrap_or(i16::MAX),
-        leader_epoch: topic.partitions.iter().map(|partition| partition.leader_epoch).max().unwrap_or(0),
-        configs: known.map_or_else(|| Err("the source has not returned its configs".to_owned()), |known| known.configs),
+        leader_epoch: topic
+            .partitions
+            .iter()
+            .map(|partition| partition.leader_epoch)
+            .max()
+            .unwrap_or(0),
+        configs: known.map_or_else(
+            || Err("the source has not returned its configs".to_owned()),
+            |known| known.configs,
+        ),
     }
 }

@@ -43,11 +43,27 @@ pub(super) async fn align_all(
     max_truncated_records: i64,
 ) -> Vec<Assignment> {
     let align = async |assignment: Assignment| {
-        (Alignment { channel, assignment: &assignment, max_truncated_records }.find_repair().await, assignment)
+        (
+            Alignment {
+                channel,
+                assignment: &assignment,
+                max_truncated_records,
+            }
+            .find_repair()
+            .await,
+            assignment,
+        )
     };
-    let results: Vec<_> = stream::iter(assignments).map(align).buffered(MAX_CONCURRENT_ALIGNMENTS).collect().await;
+    let results: Vec<_> = stream::iter(assignments)
+        .map(align)
+        .buffered(MAX_CONCURRENT_ALIGNMENTS)
+        .collect()
+        .await;
     let (mut aligned, mut truncations, mut truncated) = (Vec::new(), Vec::new(), Vec::new());
-    for (result, assignment) in results.into_iter().filter(|(_, assignment)| assignment.is_current()) {
+    for (result, assignment) in results
+        .into_iter()
+        .filter(|(_, assignment)| assignment.is_current())
+    {
         let leader = &assignment.leader;
         match result {
             Ok(None) => aligned.push(assignment),
@@ -63,14 +79,18 @@ pub(super) async fn align_all(
         }
     }
     for (result, (Assignment { leader, .. }, incident)) in
-        truncate_all(&manager.replicas, &truncations).into_iter().zip(truncated)
+        truncate_all(&manager.replicas, &truncations)
+            .into_iter()
+            .zip(truncated)
     {
         match result {
             Ok(()) => leader.on_truncated(incident),
             Err(error) => leader.retry(error.into()),
         }
     }
-    aligned.iter().for_each(|one| one.leader.state.borrow_mut().is_verified = true);
+    aligned
+        .iter()
+        .for_each(|one| one.leader.state.borrow_mut().is_verified = true);
     aligned
 }
 
@@ -83,14 +103,22 @@ struct Alignment<'a> {
 impl Alignment<'_> {
     async fn find_repair(&self) -> Result<Option<Repair>, Problem> {
         let leader = &self.assignment.leader;
-        let (log, source_start) = (leader.partition.mirrored_log(leader.epoch)?, self.source_log_start().await?);
+        let (log, source_start) = (
+            leader.partition.mirrored_log(leader.epoch)?,
+            self.source_log_start().await?,
+        );
         let (end, restart) = (log.log_end, TruncationTarget::Restart(source_start));
         let last_epoch = log.epochs.epoch_for_offset(end.plus(-1));
         leader.state.borrow_mut().last_epoch = last_epoch.unwrap_or(LeaderEpoch(0));
         if end < source_start {
-            let incident =
-                format!("skipped offsets {end} to {}, which the source had already deleted", source_start.plus(-1));
-            return Ok(Some((restart, (end > Offset::ZERO).then_some((incident, Offset::NONE)))));
+            let incident = format!(
+                "skipped offsets {end} to {}, which the source had already deleted",
+                source_start.plus(-1)
+            );
+            return Ok(Some((
+                restart,
+                (end > Offset::ZERO).then_some((incident, Offset::NONE)),
+            )));
         }
         if log.epochs.latest().is_none() || end == Offset::ZERO {
             return Ok((end != source_start).then_some((restart, None)));
@@ -98,12 +126,20 @@ impl Alignment<'_> {
         let Some(common_end) = self.find_divergence(&log, source_start).await? else {
             // In a failback, the source's cutover cannot have ended a transaction whose records it never had.
             let is_failback = leader.link.is_failback
-                && last_epoch.is_some_and(|last| self.assignment.source.epoch.is_past_cluster_gap(last));
-            let is_unknown = leader.partition.open_transactions().iter().any(|open| open.last_offset < source_start.0);
+                && last_epoch
+                    .is_some_and(|last| self.assignment.source.epoch.is_past_cluster_gap(last));
+            let is_unknown = leader
+                .partition
+                .open_transactions()
+                .iter()
+                .any(|open| open.last_offset < source_start.0);
             return Ok((is_failback && is_unknown).then_some((restart, None)));
         };
         let range = format!("offsets {common_end} to {}", end.plus(-1));
-        let incident = Some((format!("removed {range}, which the source does not have"), common_end));
+        let incident = Some((
+            format!("removed {range}, which the source does not have"),
+            common_end,
+        ));
         // A source that has lost much of its log is the disaster that the mirror is for.
         if !(leader.link.is_failback && leader.state.borrow().caught_up_time()? < 0) {
             if common_end.max(source_start) <= log.log_start && log.log_start < end {
@@ -125,31 +161,52 @@ impl Alignment<'_> {
             return Ok(Some((restart, incident)));
         }
         if common_end <= log.local_start {
-            return Err(mismatch(&format!("from offset {common_end}, which is already in tiered storage")));
+            return Err(mismatch(&format!(
+                "from offset {common_end}, which is already in tiered storage"
+            )));
         }
-        Ok(Some((TruncationTarget::Divergence(LeaderEpoch::NONE, common_end), incident)))
+        Ok(Some((
+            TruncationTarget::Divergence(LeaderEpoch::NONE, common_end),
+            incident,
+        )))
     }
 
     /// Returns the offset from which the local records are not the source's, if there is one.
-    async fn find_divergence(&self, log: &MirroredLog, source_start: Offset) -> Result<Option<Offset>, Problem> {
+    async fn find_divergence(
+        &self,
+        log: &MirroredLog,
+        source_start: Offset,
+    ) -> Result<Option<Offset>, Problem> {
         let Assignment { leader, source } = self.assignment;
-        let is_same_topic = source.topic_id == leader.link.source_topic_id && source.topic_id != Uuid::ZERO;
+        let is_same_topic =
+            source.topic_id == leader.link.source_topic_id && source.topic_id != Uuid::ZERO;
         let by_epochs = self.common_end_by_epochs(log).await?;
         if by_epochs == Some(log.log_end) && is_same_topic && leader.state.borrow().is_verified {
             return Ok(None);
         }
         let common_end = by_epochs.filter(|offset| *offset < log.log_end);
-        match (self.compare_before(log, log.log_end, source_start).await?, common_end) {
+        match (
+            self.compare_before(log, log.log_end, source_start).await?,
+            common_end,
+        ) {
             (Comparison::Same, _) | (Comparison::Unknown, None) => Ok(None),
-            (Comparison::Uncommitted, None) => Err("the source's high watermark is below the mirrored records".into()),
-            (Comparison::Different, None) => Err(mismatch(&format!("at offset {}", log.log_end.plus(-1)))),
+            (Comparison::Uncommitted, None) => {
+                Err("the source's high watermark is below the mirrored records".into())
+            }
+            (Comparison::Different, None) => {
+                Err(mismatch(&format!("at offset {}", log.log_end.plus(-1))))
+            }
             // The logs diverged in records that this one has deleted, so the source may not even reach `offset`.
             (_, Some(offset)) if is_same_topic && offset <= log.log_start => Ok(Some(offset)),
             (_, Some(offset)) => match self.compare_before(log, offset, source_start).await? {
                 Comparison::Same => Ok(Some(offset)),
                 Comparison::Unknown if is_same_topic => Ok(Some(offset)),
-                Comparison::Uncommitted => Err("the source's high watermark is below the mirrored records".into()),
-                Comparison::Unknown | Comparison::Different => Err(mismatch(&format!("at or before offset {offset}"))),
+                Comparison::Uncommitted => {
+                    Err("the source's high watermark is below the mirrored records".into())
+                }
+                Comparison::Unknown | Comparison::Different => {
+                    Err(mismatch(&format!("at or before offset {offset}")))
+                }
             },
         }
     }
@@ -165,16 +222,23 @@ impl Alignment<'_> {
             if entry.epoch > bound {
                 continue;
             }
-            let Some((epoch, source_end)) = self.source_epoch_end(entry.epoch).await? else { return Ok(None) };
+            let Some((epoch, source_end)) = self.source_epoch_end(entry.epoch).await? else {
+                return Ok(None);
+            };
             if epoch >= entry.epoch {
-                return Ok(Some(source_end.min(entries.get(at + 1).map_or(log.log_end, |next| next.start))));
+                return Ok(Some(
+                    source_end.min(entries.get(at + 1).map_or(log.log_end, |next| next.start)),
+                ));
             }
             bound = epoch;
         }
         Ok(Some(log.log_start.min(log.log_end.plus(-1))))
     }
 
-    async fn source_epoch_end(&self, epoch: LeaderEpoch) -> Result<Option<(LeaderEpoch, Offset)>, Problem> {
+    async fn source_epoch_end(
+        &self,
+        epoch: LeaderEpoch,
+    ) -> Result<Option<(LeaderEpoch, Offset)>, Problem> {
         let tp = &self.assignment.leader.partition.tp;
         let partition = OffsetForLeaderPartition {
             partition: tp.partition.0,
@@ -182,14 +246,29 @@ impl Alignment<'_> {
             leader_epoch: epoch.0,
             ..OffsetForLeaderPartition::default()
         };
-        let topic =
-            OffsetForLeaderTopic { topic: (*tp.topic).into(), partitions: vec![partition], ..Default::default() };
-        let request = OffsetForLeaderEpochRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
-        let Ok(version) = self.channel.negotiate_version::<OffsetForLeaderEpochRequest<'_>>(0..=i16::MAX) else {
+        let topic = OffsetForLeaderTopic {
+            topic: (*tp.topic).into(),
+            partitions: vec![partition],
+            ..Default::default()
+        };
+        let request = OffsetForLeaderEpochRequest {
+            replica_id: -1,
+            topics: vec![topic],
+            ..Default::default()
+        };
+        let Ok(version) = self
+            .channel
+            .negotiate_version::<OffsetForLeaderEpochRequest<'_>>(0..=i16::MAX)
+        else {
             return Ok(None);
         };
         let frame = self.channel.send(&request, version).await?;
-        let found = frame.decode()?.topics.pop().and_then(|mut topic| topic.partitions.pop()).ok_or(EMPTY_RESPONSE)?;
+        let found = frame
+            .decode()?
+            .topics
+            .pop()
+            .and_then(|mut topic| topic.partitions.pop())
+            .ok_or(EMPTY_RESPONSE)?;
         // Before Kafka 2.3, this request needs the ClusterAction permission.
         if found.error_code == ErrorCode::ClusterAuthorizationFailed.code() {
             return Ok(None);
@@ -201,9 +280,22 @@ impl Alignment<'_> {
 
     async fn source_log_start(&self) -> Result<Offset, Problem> {
         let tp = &self.assignment.leader.partition.tp;
-        let topics = [(&*tp.topic, vec![(tp.partition.0, self.assignment.source.epoch.0)])].into();
-        let frame = send(self.channel, &list_offsets_request(&topics, OffsetKind::LogStart)).await?;
-        let found = frame.decode()?.topics.pop().and_then(|mut topic| topic.partitions.pop()).ok_or(EMPTY_RESPONSE)?;
+        let topics = [(
+            &*tp.topic,
+            vec![(tp.partition.0, self.assignment.source.epoch.0)],
+        )]
+        .into();
+        let frame = send(
+            self.channel,
+            &list_offsets_request(&topics, OffsetKind::LogStart),
+        )
+        .await?;
+        let found = frame
+            .decode()?
+            .topics
+            .pop()
+            .and_then(|mut topic| topic.partitions.pop())
+            .ok_or(EMPTY_RESPONSE)?;
         check_code("ListOffsets", found.error_code)?;
         Ok((0..MAX_OFFSET)
             .contains(&found.offset)
@@ -223,56 +315,89 @@ impl Alignment<'_> {
             return Ok(Comparison::Unknown);
         }
         let mut topic = fetch_topic(self.assignment);
-        topic.partitions.push(fetch_partition(self.assignment, offset, 1));
+        topic
+            .partitions
+            .push(fetch_partition(self.assignment, offset, 1));
         // The wait gives the source time to read from tiered storage.
-        let request =
-            FetchRequest { max_wait_ms: 500, min_bytes: 1, max_bytes: 1, topics: vec![topic], ..Default::default() };
+        let request = FetchRequest {
+            max_wait_ms: 500,
+            min_bytes: 1,
+            max_bytes: 1,
+            topics: vec![topic],
+            ..Default::default()
+        };
         let frame = self
             .channel
-            .send(&request, fetch_version(self.channel, self.assignment.source.topic_id != Uuid::ZERO)?)
+            .send(
+                &request,
+                fetch_version(self.channel, self.assignment.source.topic_id != Uuid::ZERO)?,
+            )
             .await?;
         let mut response = frame.decode()?;
         check_code("Fetch", response.error_code)?;
-        let data = response.responses.pop().and_then(|mut topic| topic.partitions.pop()).ok_or(EMPTY_RESPONSE)?;
-        if data.error_code == ErrorCode::OffsetOutOfRange.code() && self.source_log_start().await? <= offset {
+        let data = response
+            .responses
+            .pop()
+            .and_then(|mut topic| topic.partitions.pop())
+            .ok_or(EMPTY_RESPONSE)?;
+        if data.error_code == ErrorCode::OffsetOutOfRange.code()
+            && self.source_log_start().await? <= offset
+        {
             return Ok(Comparison::Different);
         }
         check_code("Fetch", data.error_code)?;
-        let Some(theirs) = first_batch_from(records_of(&data), offset) else { return Ok(Comparison::Uncommitted) };
+        let Some(theirs) = first_batch_from(records_of(&data), offset) else {
+            return Ok(Comparison::Uncommitted);
+        };
         let ours = if offset < log.local_start {
             None
         } else {
             first_batch_from(&partition.read_internal(offset, 1)?, offset)
         };
-        let Some(ours) = ours.filter(|ours| ours.base_offset.max(theirs.base_offset) <= offset) else {
+        let Some(ours) = ours.filter(|ours| ours.base_offset.max(theirs.base_offset) <= offset)
+        else {
             return Ok(Comparison::Unknown);
         };
-        let identity = |one: &BatchHeader| (one.base_offset, one.last_offset_delta, one.producer_id, one.base_sequence);
-        Ok(if identity(&ours) != identity(&theirs) || theirs.leader_epoch > ours.leader_epoch {
-            Comparison::Different
-        } else if ours.crc == theirs.crc {
-            // A producer's retry can put the same batch at the same offset of two logs that have diverged.
-            if (0..ours.leader_epoch.0).contains(&theirs.leader_epoch.0) {
+        let identity = |one: &BatchHeader| {
+            (
+                one.base_offset,
+                one.last_offset_delta,
+                one.producer_id,
+                one.base_sequence,
+            )
+        };
+        Ok(
+            if identity(&ours) != identity(&theirs) || theirs.leader_epoch > ours.leader_epoch {
+                Comparison::Different
+            } else if ours.crc == theirs.crc {
+                // A producer's retry can put the same batch at the same offset of two logs that have diverged.
+                if (0..ours.leader_epoch.0).contains(&theirs.leader_epoch.0) {
+                    Comparison::Unknown
+                } else {
+                    Comparison::Same
+                }
+            } else if (ours.record_count, ours.attributes)
+                != (theirs.record_count, theirs.attributes)
+                || ours.has_delete_horizon()
+                || ours.record_count <= ours.last_offset_delta
+            {
                 Comparison::Unknown
             } else {
-                Comparison::Same
-            }
-        } else if (ours.record_count, ours.attributes) != (theirs.record_count, theirs.attributes)
-            || ours.has_delete_horizon()
-            || ours.record_count <= ours.last_offset_delta
-        {
-            Comparison::Unknown
-        } else {
-            Comparison::Different
-        })
+                Comparison::Different
+            },
+        )
     }
 }
 
 const EMPTY_RESPONSE: &str = "the source's response does not include the partition";
 
 fn first_batch_from(bytes: &[u8], offset: Offset) -> Option<BatchHeader> {
-    let headers = Batches::new(bytes).map_while(Result::ok).map(|batch| batch.header);
-    headers.take_while(is_in_range).find(|header| header.last_offset() >= offset)
+    let headers = Batches::new(bytes)
+        .map_while(Result::ok)
+        .map(|batch| batch.header);
+    headers
+        .take_while(is_in_range)
+        .find(|header| header.last_offset() >= offset)
 }
 
 fn mismatch(location: &str) -> Problem {

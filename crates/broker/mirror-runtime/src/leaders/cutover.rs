@@ -13,13 +13,18 @@ use types::{Offset, Timestamp};
 const SCAN_CHUNK_BYTES: usize = 1 << 20;
 
 /// Takes the next step in each partition.
-pub(super) async fn advance(manager: &MirrorManager, partitions: &[(Rc<MirrorLeader>, &MirrorReplicaDirective)]) {
+pub(super) async fn advance(
+    manager: &MirrorManager,
+    partitions: &[(Rc<MirrorLeader>, &MirrorReplicaDirective)],
+) {
     let (mut truncations, mut truncated) = (Vec::new(), Vec::new());
     for (leader, directive) in partitions {
         // A reserved topic has no records from the source.
         leader.state.borrow_mut().is_cut_over |= leader.link.is_reserved;
         let is_due = !leader.state.borrow().is_cut_over && !leader.was_truncated();
-        let Some(cutover) = directive.cutover.as_ref().filter(|_| is_due) else { continue };
+        let Some(cutover) = directive.cutover.as_ref().filter(|_| is_due) else {
+            continue;
+        };
         let ended = match find_truncation(leader, directive, cutover).await {
             Ok(Some(offset)) => {
                 let target = TruncationTarget::Rollback(offset);
@@ -28,8 +33,13 @@ pub(super) async fn advance(manager: &MirrorManager, partitions: &[(Rc<MirrorLea
                     leader_epoch: leader.epoch,
                     target,
                 });
-                truncated
-                    .push((leader, format!("rolled back offsets {offset} to {}", leader.partition.log_end().plus(-1))));
+                truncated.push((
+                    leader,
+                    format!(
+                        "rolled back offsets {offset} to {}",
+                        leader.partition.log_end().plus(-1)
+                    ),
+                ));
                 continue;
             }
             Ok(None) => leader
@@ -41,7 +51,10 @@ pub(super) async fn advance(manager: &MirrorManager, partitions: &[(Rc<MirrorLea
         let mut state = leader.state.borrow_mut();
         (state.is_cut_over, state.problem) = (ended.is_ok(), ended.err());
     }
-    for (result, (leader, incident)) in truncate_all(&manager.replicas, &truncations).into_iter().zip(truncated) {
+    for (result, (leader, incident)) in truncate_all(&manager.replicas, &truncations)
+        .into_iter()
+        .zip(truncated)
+    {
         match result {
             Ok(()) => leader.on_truncated(Some((incident, leader.partition.log_end()))),
             Err(error) => leader.state.borrow_mut().problem = Some(error.into()),
@@ -59,21 +72,34 @@ async fn find_truncation(
     directive: &MirrorReplicaDirective,
     cutover: &MirrorCutover,
 ) -> Result<Option<Offset>, Problem> {
-    let (log, from) = (leader.partition.mirrored_log(leader.epoch)?, Offset(directive.rollback_offset));
+    let (log, from) = (
+        leader.partition.mirrored_log(leader.epoch)?,
+        Offset(directive.rollback_offset),
+    );
     if !cutover.roll_back || !(directive.has_transactions || log.has_transactions) {
         return Ok(None);
     }
-    let (mut next, is_compacted) = (from.max(log.local_start), leader.partition.configs().0.is_compacted);
+    let (mut next, is_compacted) = (
+        from.max(log.local_start),
+        leader.partition.configs().0.is_compacted,
+    );
     while next < log.log_end {
-        let (bytes, before) = (leader.partition.read_internal(next, SCAN_CHUNK_BYTES)?, next);
+        let (bytes, before) = (
+            leader.partition.read_internal(next, SCAN_CHUNK_BYTES)?,
+            next,
+        );
         for batch in Batches::new(&bytes).map_while(Result::ok) {
             let is_from_source = leader.epoch.is_past_cluster_gap(batch.header.leader_epoch);
-            let has_gap =
-                batch.header.base_offset > next || batch.header.record_count <= batch.header.last_offset_delta;
+            let has_gap = batch.header.base_offset > next
+                || batch.header.record_count <= batch.header.last_offset_delta;
             if is_from_source && is_compacted && has_gap {
                 return Ok(Some(next));
             }
-            if is_from_source && batch.transaction_marker().is_some_and(|(_, commits)| commits) {
+            if is_from_source
+                && batch
+                    .transaction_marker()
+                    .is_some_and(|(_, commits)| commits)
+            {
                 return Ok(Some(batch.header.base_offset));
             }
             next = batch.header.next_offset();

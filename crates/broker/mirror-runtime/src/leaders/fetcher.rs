@@ -65,14 +65,25 @@ impl Fetchers {
     /// Starts fetching aligned partitions.
     pub(super) fn add(self: &Rc<Self>, assignments: Vec<Assignment>) {
         for assignment in assignments {
-            let index =
-                self.added_partitions.replace(self.added_partitions.get().wrapping_add(1)) % self.config.fetchers;
-            let id = (assignment.source.address.clone(), index, assignment.source.topic_id != Uuid::ZERO);
+            let index = self
+                .added_partitions
+                .replace(self.added_partitions.get().wrapping_add(1))
+                % self.config.fetchers;
+            let id = (
+                assignment.source.address.clone(),
+                index,
+                assignment.source.topic_id != Uuid::ZERO,
+            );
             let start = |id: &FetcherId| {
-                self.manager.spawn(Fetcher::new(Rc::clone(self), id.clone()).run());
+                self.manager
+                    .spawn(Fetcher::new(Rc::clone(self), id.clone()).run());
                 Vec::new()
             };
-            self.mailboxes.borrow_mut().entry(id).or_insert_with_key(start).push(assignment);
+            self.mailboxes
+                .borrow_mut()
+                .entry(id)
+                .or_insert_with_key(start)
+                .push(assignment);
         }
     }
 }
@@ -98,9 +109,16 @@ struct Fetcher {
 impl Fetcher {
     fn new(shared: Rc<Fetchers>, id: FetcherId) -> Self {
         // Small responses keep a throttled transfer smooth.
-        let throttled = shared.config.throttled_rate.and_then(|rate| usize::try_from(rate.div_ceil(8)).ok());
+        let throttled = shared
+            .config
+            .throttled_rate
+            .and_then(|rate| usize::try_from(rate.div_ceil(8)).ok());
         Self {
-            response_limit: ResponseLimit::new(1, 64 << 10, throttled.unwrap_or(usize::MAX).min(MAX_RESPONSE_BYTES)),
+            response_limit: ResponseLimit::new(
+                1,
+                64 << 10,
+                throttled.unwrap_or(usize::MAX).min(MAX_RESPONSE_BYTES),
+            ),
             shared,
             id,
             partitions: BTreeMap::new(),
@@ -116,10 +134,19 @@ impl Fetcher {
     /// Fetches until the connection fails or no partition is left.
     async fn run(mut self) {
         let result = self.fetch_while_assigned().await;
-        let queued = self.shared.mailboxes.borrow_mut().remove(&self.id).unwrap_or_default();
+        let queued = self
+            .shared
+            .mailboxes
+            .borrow_mut()
+            .remove(&self.id)
+            .unwrap_or_default();
         if let Err(error) = result {
             tracing::warn!(source = self.id.0, %error, "mirror fetch failed; retrying");
-            self.partitions.values().map(|(one, _)| one).chain(&queued).for_each(|one| one.retry(error.clone().into()));
+            self.partitions
+                .values()
+                .map(|(one, _)| one)
+                .chain(&queued)
+                .for_each(|one| one.retry(error.clone().into()));
         }
     }
 
@@ -138,16 +165,29 @@ impl Fetcher {
             }
             // A new partition counts as mirroring from its first response, so do not let the source delay that.
             let request = self.next_request(if has_new { Duration::ZERO } else { MAX_WAIT });
-            let frame =
-                channel.send_with_timeout(&request, version, MAX_WAIT + self.shared.config.request_timeout).await?;
+            let frame = channel
+                .send_with_timeout(
+                    &request,
+                    version,
+                    MAX_WAIT + self.shared.config.request_timeout,
+                )
+                .await?;
             let (elapsed, response) = (started_at.elapsed(), frame.decode()?);
             let bytes = self.process_response(&response, version)?;
             self.response_limit.on_response(bytes, elapsed, MAX_WAIT);
             // A source that enforces a quota stops reading from the connection for this long (KIP-219).
-            let mut delay = Duration::from_millis(response.throttle_time_ms.clamp(0, 60_000).unsigned_abs().into());
+            let mut delay = Duration::from_millis(
+                response
+                    .throttle_time_ms
+                    .clamp(0, 60_000)
+                    .unsigned_abs()
+                    .into(),
+            );
             if let Some(rate) = self.shared.config.throttled_rate {
                 let cost = Duration::from_secs_f64(bytes as f64 / rate as f64);
-                self.shared.throttled_until.set(self.shared.throttled_until.get().max(started_at) + cost);
+                self.shared
+                    .throttled_until
+                    .set(self.shared.throttled_until.get().max(started_at) + cost);
                 // Queue behind the other fetchers, which share the throttle.
                 delay = delay.max(cost.min(MAX_WAIT) + Duration::from_millis(2));
             }
@@ -165,10 +205,19 @@ impl Fetcher {
 
     /// Adds new partitions and removes those that are no longer assigned. Returns whether there were new ones.
     fn update_partitions(&mut self, version: i16) -> bool {
-        let added = self.shared.mailboxes.borrow_mut().get_mut(&self.id).map(std::mem::take).unwrap_or_default();
+        let added = self
+            .shared
+            .mailboxes
+            .borrow_mut()
+            .get_mut(&self.id)
+            .map(std::mem::take)
+            .unwrap_or_default();
         let has_new = !added.is_empty();
         for assignment in added.into_iter().filter(Assignment::is_current) {
-            let (tp, offset) = (&assignment.leader.partition.tp, assignment.leader.partition.log_end());
+            let (tp, offset) = (
+                &assignment.leader.partition.tp,
+                assignment.leader.partition.log_end(),
+            );
             let key = match version >= TOPIC_IDS_MIN_VERSION {
                 true => (assignment.source.topic_id, Arc::default(), tp.partition.0),
                 false => (Uuid::ZERO, Arc::clone(&tp.topic), tp.partition.0),
@@ -179,15 +228,22 @@ impl Fetcher {
         }
         if self.pruned_at.elapsed() >= PRUNE_INTERVAL {
             self.pruned_at = Instant::now();
-            self.changed.extend(self.partitions.extract_if(.., |_, (one, _)| !one.is_current()).map(|(key, _)| key));
+            self.changed.extend(
+                self.partitions
+                    .extract_if(.., |_, (one, _)| !one.is_current())
+                    .map(|(key, _)| key),
+            );
         }
         has_new
     }
 
     fn next_request(&mut self, max_wait: Duration) -> FetchRequest<'static> {
         let changed = std::mem::take(&mut self.changed);
-        let mut keys: Vec<&SessionKey> =
-            if self.session.1 == 0 { self.partitions.keys().collect() } else { changed.iter().collect() };
+        let mut keys: Vec<&SessionKey> = if self.session.1 == 0 {
+            self.partitions.keys().collect()
+        } else {
+            changed.iter().collect()
+        };
         let served = keys.partition_point(|key| Some(*key) <= self.last_served.as_ref());
         keys.rotate_left(served);
         let (mut topics, mut forgotten_topics_data) = (Vec::new(), Vec::new());
@@ -226,28 +282,51 @@ impl Fetcher {
     }
 
     /// Appends the records directly from the response buffer, and returns their size.
-    fn process_response(&mut self, response: &FetchResponse<'_>, version: i16) -> Result<usize, MirrorError> {
-        let is_session_lost = [ErrorCode::FetchSessionIdNotFound, ErrorCode::InvalidFetchSessionEpoch]
-            .map(ErrorCode::code)
-            .contains(&response.error_code);
+    fn process_response(
+        &mut self,
+        response: &FetchResponse<'_>,
+        version: i16,
+    ) -> Result<usize, MirrorError> {
+        let is_session_lost = [
+            ErrorCode::FetchSessionIdNotFound,
+            ErrorCode::InvalidFetchSessionEpoch,
+        ]
+        .map(ErrorCode::code)
+        .contains(&response.error_code);
         if is_session_lost && self.session.1 != 0 {
             self.session.1 = 0;
             return Ok(0);
         }
         check_code("Fetch", response.error_code)?;
         let has_session = response.session_id != 0 && version >= SESSIONS_MIN_VERSION;
-        self.session = (response.session_id, if has_session { self.session.1.checked_add(1).unwrap_or(1) } else { 0 });
+        self.session = (
+            response.session_id,
+            if has_session {
+                self.session.1.checked_add(1).unwrap_or(1)
+            } else {
+                0
+            },
+        );
         let (mut bytes, now) = (0, self.shared.manager.replicas.context.clock.wall_time());
         for topic in &response.responses {
             let name: Arc<str> = (*topic.topic).into();
             for data in &topic.partitions {
-                let (key, records) = ((topic.topic_id, Arc::clone(&name), data.partition_index), records_of(data));
-                let Some((assignment, offset)) = self.partitions.get_mut(&key) else { continue };
+                let (key, records) = (
+                    (topic.topic_id, Arc::clone(&name), data.partition_index),
+                    records_of(data),
+                );
+                let Some((assignment, offset)) = self.partitions.get_mut(&key) else {
+                    continue;
+                };
                 let before = *offset;
                 bytes += records.len();
                 if assignment.is_current() {
                     let checked = check_code("Fetch", data.error_code).map_err(Problem::from);
-                    match checked.and_then(|()| assignment.leader.append(*offset, records, data.high_watermark, now)) {
+                    match checked.and_then(|()| {
+                        assignment
+                            .leader
+                            .append(*offset, records, data.high_watermark, now)
+                    }) {
                         Ok(log_end) => *offset = log_end,
                         Err(problem) => assignment.retry(problem),
                     }
@@ -271,14 +350,24 @@ impl Fetcher {
             return;
         }
         self.window_bytes = 0;
-        let ends = self.partitions.values().map(|(Assignment { leader, .. }, end)| {
-            (Arc::clone(&leader.partition), AwaitedOffset { end: *end, epoch: leader.epoch })
-        });
+        let ends = self
+            .partitions
+            .values()
+            .map(|(Assignment { leader, .. }, end)| {
+                (
+                    Arc::clone(&leader.partition),
+                    AwaitedOffset {
+                        end: *end,
+                        epoch: leader.epoch,
+                    },
+                )
+            });
         let signal = Arc::new(WakeupSignal::default());
         for (partition, awaited) in std::mem::replace(&mut self.window_start, ends.collect()) {
             // A partition that cannot commit rejects its next append, and must not hold up the others.
             while partition.check_min_isr().is_ok()
-                && partition.wait_committed(awaited, &signal, &mut CommitGroup::default()) == Ok(false)
+                && partition.wait_committed(awaited, &signal, &mut CommitGroup::default())
+                    == Ok(false)
             {
                 let _timed_out = tokio::time::timeout(MAX_WAIT, signal.notified()).await;
                 partition.unwatch(&signal);
@@ -288,15 +377,29 @@ impl Fetcher {
 }
 
 pub(super) fn fetch_version(channel: &Channel, has_topic_ids: bool) -> Result<i16, ChannelError> {
-    channel.negotiate_version::<FetchRequest<'_>>(0..=if has_topic_ids { i16::MAX } else { TOPIC_IDS_MIN_VERSION - 1 })
+    channel.negotiate_version::<FetchRequest<'_>>(
+        0..=if has_topic_ids {
+            i16::MAX
+        } else {
+            TOPIC_IDS_MIN_VERSION - 1
+        },
+    )
 }
 
 pub(super) fn fetch_topic(assignment: &Assignment) -> FetchTopic<'static> {
     let topic = assignment.leader.partition.tp.topic.to_string().into();
-    FetchTopic { topic, topic_id: assignment.source.topic_id, ..FetchTopic::default() }
+    FetchTopic {
+        topic,
+        topic_id: assignment.source.topic_id,
+        ..FetchTopic::default()
+    }
 }
 
-pub(super) fn fetch_partition(assignment: &Assignment, offset: Offset, bytes_max: usize) -> FetchPartition {
+pub(super) fn fetch_partition(
+    assignment: &Assignment,
+    offset: Offset,
+    bytes_max: usize,
+) -> FetchPartition {
     FetchPartition {
         partition: assignment.leader.partition.tp.partition.0,
         current_leader_epoch: assignment.source.epoch.0,

@@ -106,7 +106,9 @@ pub(super) struct LeaderState {
 impl LeaderState {
     /// Returns when the partition last had all of the source's records, or -1 if it never had.
     pub(super) fn caught_up_time(&self) -> Result<i64, Problem> {
-        Ok(self.caught_up_time.ok_or("waiting for the mirror coordinator")?)
+        Ok(self
+            .caught_up_time
+            .ok_or("waiting for the mirror coordinator")?)
     }
 }
 
@@ -118,7 +120,9 @@ pub(super) struct Assignment {
 
 impl Assignment {
     pub(super) fn is_current(&self) -> bool {
-        self.leader.source().is_some_and(|current| Rc::ptr_eq(&current, &self.source))
+        self.leader
+            .source()
+            .is_some_and(|current| Rc::ptr_eq(&current, &self.source))
     }
 
     /// Sends the partition back to routing, unless it has been assigned again.
@@ -139,7 +143,9 @@ impl MirrorLeader {
     ) -> Self {
         previous.into_iter().for_each(MirrorLeader::unassign);
         let state = LeaderState {
-            phase: Phase::Unassigned { retry_at: Instant::now() },
+            phase: Phase::Unassigned {
+                retry_at: Instant::now(),
+            },
             backoff: INITIAL_BACKOFF,
             problem: Some("connecting to the source".into()),
             last_incident: previous
@@ -153,34 +159,58 @@ impl MirrorLeader {
             caught_up_time: None,
             copy_start_time: 0,
             compacted_source_end: (!partition.configs().0.is_compacted).then_some(0),
-            transactions: TransactionTracker::new(partition.log_end().0, partition.open_transactions()),
+            transactions: TransactionTracker::new(
+                partition.log_end().0,
+                partition.open_transactions(),
+            ),
         };
-        Self { partition, epoch, link, state: RefCell::new(state) }
+        Self {
+            partition,
+            epoch,
+            link,
+            state: RefCell::new(state),
+        }
     }
 
     pub(super) fn needs_routing(&self, now: Instant) -> bool {
-        !self.link.is_reserved && matches!(self.state.borrow().phase, Phase::Unassigned { retry_at } if retry_at <= now)
+        !self.link.is_reserved
+            && matches!(self.state.borrow().phase, Phase::Unassigned { retry_at } if retry_at <= now)
     }
 
     pub(super) fn source(&self) -> Option<Rc<SourceLeader>> {
-        if let Phase::Assigned(source) = &self.state.borrow().phase { Some(Rc::clone(source)) } else { None }
+        if let Phase::Assigned(source) = &self.state.borrow().phase {
+            Some(Rc::clone(source))
+        } else {
+            None
+        }
     }
 
     pub(super) fn awaited_epoch(&self) -> Option<LeaderEpoch> {
-        if let Phase::AwaitingEpoch(epoch) = self.state.borrow().phase { Some(epoch) } else { None }
+        if let Phase::AwaitingEpoch(epoch) = self.state.borrow().phase {
+            Some(epoch)
+        } else {
+            None
+        }
     }
 
     pub(super) fn assign(self: &Rc<Self>, source: SourceLeader) -> Assignment {
         let source = Rc::new(source);
         self.state.borrow_mut().phase = Phase::Assigned(Rc::clone(&source));
-        Assignment { leader: Rc::clone(self), source }
+        Assignment {
+            leader: Rc::clone(self),
+            source,
+        }
     }
 
     pub(super) fn unassign(&self) {
         if self.awaited_epoch().is_none() {
             let mut state = self.state.borrow_mut();
-            state.phase = Phase::Unassigned { retry_at: Instant::now() };
-            state.problem.get_or_insert_with(|| "connecting to the source".into());
+            state.phase = Phase::Unassigned {
+                retry_at: Instant::now(),
+            };
+            state
+                .problem
+                .get_or_insert_with(|| "connecting to the source".into());
         }
     }
 
@@ -206,13 +236,24 @@ impl MirrorLeader {
     /// Routes the partition again after a backoff. A failure stays visible until a fetch succeeds.
     pub(super) fn retry(&self, problem: Problem) {
         let (mut state, partition) = (self.state.borrow_mut(), &self.partition.tp);
-        let (is_failure, is_new) = (matches!(problem, Problem::Failure(_)), state.problem.as_ref() != Some(&problem));
-        state.phase =
-            Phase::Unassigned { retry_at: Instant::now() + if is_failure { FAILURE_BACKOFF } else { state.backoff } };
+        let (is_failure, is_new) = (
+            matches!(problem, Problem::Failure(_)),
+            state.problem.as_ref() != Some(&problem),
+        );
+        state.phase = Phase::Unassigned {
+            retry_at: Instant::now()
+                + if is_failure {
+                    FAILURE_BACKOFF
+                } else {
+                    state.backoff
+                },
+        };
         state.backoff = MAX_BACKOFF.min(state.backoff * 2);
         state.is_verified &= !is_failure;
         match &problem {
-            Problem::Failure(reason) if is_new => tracing::error!(%partition, reason, "stopped mirroring a partition"),
+            Problem::Failure(reason) if is_new => {
+                tracing::error!(%partition, reason, "stopped mirroring a partition")
+            }
             Problem::Temporary(reason) if is_new => {
                 tracing::debug!(%partition, reason, "mirror fetch failed; retrying")
             }
@@ -229,15 +270,26 @@ impl MirrorLeader {
         mirror: MirrorState,
         directive: &MirrorReplicaDirective,
     ) -> Option<MirrorLeaderStatus<'static>> {
-        let (log, mut state) = (self.partition.mirrored_log(self.epoch).ok()?, self.state.borrow_mut());
+        let (log, mut state) = (
+            self.partition.mirrored_log(self.epoch).ok()?,
+            self.state.borrow_mut(),
+        );
         state.caught_up_time = Some(directive.caught_up_time);
-        state.transactions.forget_before(directive.transactions_from);
+        state
+            .transactions
+            .forget_before(directive.transactions_from);
         if state.is_verified {
-            self.partition.follow_source_log_start(self.epoch, Offset(directive.log_start_offset));
+            self.partition
+                .follow_source_log_start(self.epoch, Offset(directive.log_start_offset));
         }
         let (partition_state, reason) = match &state.problem {
-            _ if state.is_cut_over && log.is_fully_replicated => (MirrorPartitionState::Stopped, ""),
-            _ if state.is_cut_over => (MirrorPartitionState::Waiting, "waiting for enough replicas to be in sync"),
+            _ if state.is_cut_over && log.is_fully_replicated => {
+                (MirrorPartitionState::Stopped, "")
+            }
+            _ if state.is_cut_over => (
+                MirrorPartitionState::Waiting,
+                "waiting for enough replicas to be in sync",
+            ),
             _ if mirror == MirrorState::FailingOver => (MirrorPartitionState::Paused, ""),
             Some(Problem::Failure(reason)) => (MirrorPartitionState::Failed, &**reason),
             _ if mirror == MirrorState::Paused => (MirrorPartitionState::Paused, ""),
@@ -259,7 +311,10 @@ impl MirrorLeader {
             source_end_offset: state.source_end,
             last_timestamp: state.last_timestamp,
             has_transactions: log.has_transactions,
-            transactions_from: state.transactions.start().max(state.compacted_source_end.unwrap_or(i64::MAX)),
+            transactions_from: state
+                .transactions
+                .start()
+                .max(state.compacted_source_end.unwrap_or(i64::MAX)),
             transactions: state.transactions.fragments().cloned().collect(),
             ..MirrorLeaderStatus::default()
         })
@@ -273,7 +328,10 @@ impl MirrorLeader {
         source_end: i64,
         now: Timestamp,
     ) -> Result<Offset, Problem> {
-        let known_epoch = self.source().map(|source| source.epoch).filter(|epoch| (1..MAX_EPOCH.0).contains(&epoch.0));
+        let known_epoch = self
+            .source()
+            .map(|source| source.epoch)
+            .filter(|epoch| (1..MAX_EPOCH.0).contains(&epoch.0));
         let epochs = self.state.borrow().last_epoch..=known_epoch.unwrap_or(MAX_EPOCH);
         let checked = check_batches(bytes, fetch_offset..Offset(source_end), epochs)?;
         if !self.epoch.is_past_cluster_gap(checked.last_epoch) {
@@ -292,16 +350,23 @@ impl MirrorLeader {
             if checked.has_gap {
                 self.check_no_missed_tombstones(&state, now)?;
             }
-            let appended = self.partition.append_mirrored(self.epoch, &checked.bytes, now);
+            let appended = self
+                .partition
+                .append_mirrored(self.epoch, &checked.bytes, now);
             log_end = self.partition.log_end();
             let batches = Batches::new(&checked.bytes).map_while(Result::ok);
-            for batch in batches.take_while(|batch| log_end > fetch_offset && batch.header.base_offset < log_end) {
+            for batch in batches
+                .take_while(|batch| log_end > fetch_offset && batch.header.base_offset < log_end)
+            {
                 let traffic = &self.partition.topic_traffic_stats;
                 traffic.produced_batches.add(1);
                 traffic.produced_bytes.add(batch.header.size as u64);
-                traffic.produced_records.add(batch.header.record_count.unsigned_abs().into());
+                traffic
+                    .produced_records
+                    .add(batch.header.record_count.unsigned_abs().into());
                 state.transactions.on_batch(&batch);
-                (state.last_epoch, state.last_timestamp) = (batch.header.leader_epoch, batch.header.max_timestamp.0);
+                (state.last_epoch, state.last_timestamp) =
+                    (batch.header.leader_epoch, batch.header.max_timestamp.0);
             }
             appended.map_err(|error| match error.code == ErrorCode::CorruptMessage {
                 true => Problem::Failure(error.message.into_owned()),
@@ -309,14 +374,21 @@ impl MirrorLeader {
             })?;
         }
         // An empty response for a partition that is behind only means that other partitions filled it.
-        if log_end > fetch_offset || log_end.0 >= source_end || !matches!(state.problem, Some(Problem::Failure(_))) {
+        if log_end > fetch_offset
+            || log_end.0 >= source_end
+            || !matches!(state.problem, Some(Problem::Failure(_)))
+        {
             (state.problem, state.backoff) = (None, INITIAL_BACKOFF);
         }
         Ok(log_end)
     }
 
     /// Fails if compaction at the source may have removed a tombstone or transaction marker for records in this log.
-    fn check_no_missed_tombstones(&self, state: &LeaderState, now: Timestamp) -> Result<(), Problem> {
+    fn check_no_missed_tombstones(
+        &self,
+        state: &LeaderState,
+        now: Timestamp,
+    ) -> Result<(), Problem> {
         let config = self.partition.configs().0;
         if !config.is_compacted {
             return Ok(());
@@ -324,10 +396,14 @@ impl MirrorLeader {
         let mut caught_up_time = state.caught_up_time()?;
         if caught_up_time < 0 && self.link.is_failback && state.copy_start_time == 0 {
             // The records predate the mirror, so only their timestamps say since when tombstones can be missing.
-            let last = self.partition.read_internal(self.partition.log_end().plus(-1), 1)?;
-            caught_up_time = BatchHeader::parse(&last).map_or(0, |header| header.max_timestamp.0.max(0));
+            let last = self
+                .partition
+                .read_internal(self.partition.log_end().plus(-1), 1)?;
+            caught_up_time =
+                BatchHeader::parse(&last).map_or(0, |header| header.max_timestamp.0.max(0));
         }
-        if caught_up_time < state.copy_start_time || now.0.saturating_sub(caught_up_time) <= config.delete_retention_ms
+        if caught_up_time < state.copy_start_time
+            || now.0.saturating_sub(caught_up_time) <= config.delete_retention_ms
         {
             return Ok(());
         }
@@ -373,7 +449,9 @@ fn check_batches(
         }
         // Compaction leaves gaps, but so does a corrupt base offset.
         let overlaps = end > start && header.base_offset < next;
-        if overlaps || (header.base_offset > next && (header.base_offset >= offsets.end || (start > 0 && start == end)))
+        if overlaps
+            || (header.base_offset > next
+                && (header.base_offset >= offsets.end || (start > 0 && start == end)))
         {
             return Err(invalid_batch(offsets.start, None));
         }
@@ -381,13 +459,21 @@ fn check_batches(
             replaced_epochs.push((end - start, last_epoch));
         }
         has_gap |= header.base_offset > next || header.record_count <= header.last_offset_delta;
-        (end, next, last_epoch) = (end + header.size, header.next_offset(), last_epoch.max(header.leader_epoch));
+        (end, next, last_epoch) = (
+            end + header.size,
+            header.next_offset(),
+            last_epoch.max(header.leader_epoch),
+        );
     }
     let mut bytes = Cow::Borrowed(&bytes[start..end]);
     for (position, epoch) in replaced_epochs {
         bytes.to_mut()[position..][LEADER_EPOCH_FIELD].copy_from_slice(&epoch.0.to_be_bytes());
     }
-    Ok(CheckedBatches { bytes, last_epoch, has_gap })
+    Ok(CheckedBatches {
+        bytes,
+        last_epoch,
+        has_gap,
+    })
 }
 
 pub(super) fn is_in_range(header: &BatchHeader) -> bool {
@@ -401,7 +487,9 @@ fn invalid_batch(offset: Offset, error: Option<BatchError>) -> Problem {
              once the source has deleted those records"
         ),
         Some(error) => format!("the source sent an invalid batch at offset {offset}: {error}"),
-        None => format!("the source sent a batch with an impossible offset or leader epoch after offset {offset}"),
+        None => format!(
+            "the source sent a batch with an impossible offset or leader epoch after offset {offset}"
+        ),
     })
 }
 
@@ -417,7 +505,13 @@ mod tests {
             let mut builder = BatchBuilder::new(BatchOptions::default());
             builder.append(&NewRecord::default());
             let bytes = builder.build();
-            [&offset.to_be_bytes(), &bytes[8..12], &epoch.to_be_bytes(), &bytes[16..]].concat()
+            [
+                &offset.to_be_bytes(),
+                &bytes[8..12],
+                &epoch.to_be_bytes(),
+                &bytes[16..],
+            ]
+            .concat()
         };
         offsets_and_epochs.iter().flat_map(batch).collect()
     }
@@ -425,17 +519,37 @@ mod tests {
     #[test]
     fn earlier_and_partial_batches_are_dropped_without_copying() {
         let bytes = batches(&[(4, 1), (5, 1), (6, 3), (9, 3)]);
-        let checked =
-            check_batches(&bytes[..bytes.len() - 1], Offset(5)..Offset(10), LeaderEpoch(1)..=LeaderEpoch(3)).unwrap();
+        let checked = check_batches(
+            &bytes[..bytes.len() - 1],
+            Offset(5)..Offset(10),
+            LeaderEpoch(1)..=LeaderEpoch(3),
+        )
+        .unwrap();
         assert!(matches!(checked.bytes, Cow::Borrowed(kept) if kept == batches(&[(5, 1), (6, 3)])));
-        assert_eq!((checked.last_epoch, checked.has_gap), (LeaderEpoch(3), false));
-        assert!(check_batches(&bytes, Offset(5)..Offset(10), LeaderEpoch(1)..=LeaderEpoch(3)).unwrap().has_gap);
+        assert_eq!(
+            (checked.last_epoch, checked.has_gap),
+            (LeaderEpoch(3), false)
+        );
+        assert!(
+            check_batches(
+                &bytes,
+                Offset(5)..Offset(10),
+                LeaderEpoch(1)..=LeaderEpoch(3)
+            )
+            .unwrap()
+            .has_gap
+        );
     }
 
     #[test]
     fn missing_epochs_are_replaced() {
         let bytes = batches(&[(0, -1), (1, 2), (2, -1)]);
-        let checked = check_batches(&bytes, Offset(0)..Offset(10), LeaderEpoch(0)..=LeaderEpoch(3)).unwrap();
+        let checked = check_batches(
+            &bytes,
+            Offset(0)..Offset(10),
+            LeaderEpoch(0)..=LeaderEpoch(3),
+        )
+        .unwrap();
         assert_eq!(checked.bytes, batches(&[(0, 0), (1, 2), (2, 2)]));
         Batches::new(&checked.bytes).for_each(|batch| batch.unwrap().verify_crc().unwrap());
     }
@@ -444,12 +558,27 @@ mod tests {
     fn old_formats_and_impossible_offsets_stop_the_partition() {
         let mut old = batches(&[(0, 0)]);
         old[16] = 1;
-        let corrupt: [&[_]; 4] = [&[(i64::MAX, 0)], &[(0, 0), (65, 0)], &[(0, 0), (5, 0), (2, 0)], &[(0, 4)]];
-        for (bytes, expected) in
-            corrupt.map(|one| (batches(one), "impossible")).into_iter().chain([(old, "message format v1")])
+        let corrupt: [&[_]; 4] = [
+            &[(i64::MAX, 0)],
+            &[(0, 0), (65, 0)],
+            &[(0, 0), (5, 0), (2, 0)],
+            &[(0, 4)],
+        ];
+        for (bytes, expected) in corrupt
+            .map(|one| (batches(one), "impossible"))
+            .into_iter()
+            .chain([(old, "message format v1")])
         {
-            let problem = check_batches(&bytes, Offset(0)..Offset(10), LeaderEpoch(0)..=LeaderEpoch(3)).err();
-            assert!(matches!(&problem, Some(Problem::Failure(reason)) if reason.contains(expected)), "{problem:?}");
+            let problem = check_batches(
+                &bytes,
+                Offset(0)..Offset(10),
+                LeaderEpoch(0)..=LeaderEpoch(3),
+            )
+            .err();
+            assert!(
+                matches!(&problem, Some(Problem::Failure(reason)) if reason.contains(expected)),
+                "{problem:?}"
+            );
         }
     }
 }

@@ -29,12 +29,19 @@ impl PausedCompactions {
 
     /// Returns whether the log still lacks the space that its last compaction needed.
     pub(super) fn is_paused(&self, tp: &TopicPartition, budget: &DiskSpaceBudget) -> bool {
-        self.0.lock().get(tp).is_some_and(|(needed_bytes, _)| !budget.has_space(disk_writer(tp), *needed_bytes))
+        self.0
+            .lock()
+            .get(tp)
+            .is_some_and(|(needed_bytes, _)| !budget.has_space(disk_writer(tp), *needed_bytes))
     }
 }
 
 fn disk_writer(tp: &TopicPartition) -> DiskWriter {
-    if may_use_reserve(&tp.topic) { DiskWriter::InternalCompaction } else { DiskWriter::Compaction }
+    if may_use_reserve(&tp.topic) {
+        DiskWriter::InternalCompaction
+    } else {
+        DiskWriter::Compaction
+    }
 }
 
 /// The next step of a compaction.
@@ -61,20 +68,34 @@ impl<'a> CleanerDiskSpace<'a> {
         tp: &'a TopicPartition,
         throttle: &'a dyn CompactionThrottle,
     ) -> Self {
-        Self { manager, handle, tp, throttle, reservation: RefCell::default() }
+        Self {
+            manager,
+            handle,
+            tp,
+            throttle,
+            reservation: RefCell::default(),
+        }
     }
 
     /// Reserves space for the next segment of `cleaning`, and writes that segment.
-    pub(super) fn write_next_segment(&self, cleaning: &mut CompactionRun<'_>) -> Result<NextSegment, ReadError> {
-        let (budget, writer): (&'a DiskSpaceBudget, _) = (&self.handle.space_budget, disk_writer(self.tp));
+    pub(super) fn write_next_segment(
+        &self,
+        cleaning: &mut CompactionRun<'_>,
+    ) -> Result<NextSegment, ReadError> {
+        let (budget, writer): (&'a DiskSpaceBudget, _) =
+            (&self.handle.space_budget, disk_writer(self.tp));
         // An estimate can be far too high, so it may take only half of the space that producers could use.
         let spare_bytes = budget.available_bytes(DiskWriter::Producer) / 2;
-        let Some(needed_bytes) = cleaning.next_segment_bytes(spare_bytes)? else { return Ok(NextSegment::Finished) };
+        let Some(needed_bytes) = cleaning.next_segment_bytes(spare_bytes)? else {
+            return Ok(NextSegment::Finished);
+        };
         if needed_bytes > spare_bytes {
             self.throttle.before_disk_io();
             self.handle.reclaim_deleted_files();
         }
-        let Some(reservation) = budget.try_reserve(writer, needed_bytes) else { return Ok(self.pause(needed_bytes)) };
+        let Some(reservation) = budget.try_reserve(writer, needed_bytes) else {
+            return Ok(self.pause(needed_bytes));
+        };
         self.reservation.replace(Some(reservation));
         let written = cleaning.next_segment();
         self.reservation.take();
@@ -89,10 +110,23 @@ impl<'a> CleanerDiskSpace<'a> {
     }
 
     fn pause(&self, needed_bytes: u64) -> NextSegment {
-        let retry_at = self.manager.context.clock.monotonic().plus_millis(RETRY_INTERVAL_MS);
+        let retry_at = self
+            .manager
+            .context
+            .clock
+            .monotonic()
+            .plus_millis(RETRY_INTERVAL_MS);
         let paused = &self.manager.partitions.paused_compactions;
-        if paused.0.lock().insert(self.tp.clone(), (needed_bytes, retry_at)).is_none() {
-            let available_bytes = self.handle.space_budget.available_bytes(disk_writer(self.tp));
+        if paused
+            .0
+            .lock()
+            .insert(self.tp.clone(), (needed_bytes, retry_at))
+            .is_none()
+        {
+            let available_bytes = self
+                .handle
+                .space_budget
+                .available_bytes(disk_writer(self.tp));
             tracing::warn!(partition = %self.tp, needed_bytes, available_bytes, "compaction paused: not enough disk space for the next compacted segment");
         }
         NextSegment::Paused

@@ -41,7 +41,12 @@ pub(super) struct ClaimedLog<'a> {
 impl CleanerQueues {
     pub(crate) fn new(log_dirs: usize) -> Self {
         let dirs = (0..log_dirs).map(|_| DirQueue::default()).collect();
-        Self { topics: Mutex::default(), dirs, running: Mutex::default(), running_count: AtomicUsize::new(0) }
+        Self {
+            topics: Mutex::default(),
+            dirs,
+            running: Mutex::default(),
+            running_count: AtomicUsize::new(0),
+        }
     }
 
     pub(super) fn workers(&self, at: usize) -> &WorkerPool {
@@ -56,7 +61,10 @@ impl CleanerQueues {
 
 /// Claims the next log of directory `at`. Starts a new pass if the current one has no log left.
 pub(super) fn claim_next_log(manager: &ReplicaManager, at: usize) -> Option<ClaimedLog<'_>> {
-    manager.partitions.paused_compactions.expire(manager.context.clock.monotonic());
+    manager
+        .partitions
+        .paused_compactions
+        .expire(manager.context.clock.monotonic());
     let mut dirty = manager.partitions.cleaner_queues.dirs[at].dirty.lock();
     claim_from(manager, at, &mut dirty).or_else(|| {
         *dirty = rank_dirty_logs(manager, at);
@@ -65,11 +73,16 @@ pub(super) fn claim_next_log(manager: &ReplicaManager, at: usize) -> Option<Clai
 }
 
 /// Removes logs from the end of `dirty` until it can claim one that still needs compaction.
-fn claim_from<'a>(manager: &'a ReplicaManager, at: usize, dirty: &mut Vec<Weak<Partition>>) -> Option<ClaimedLog<'a>> {
+fn claim_from<'a>(
+    manager: &'a ReplicaManager,
+    at: usize,
+    dirty: &mut Vec<Weak<Partition>>,
+) -> Option<ClaimedLog<'a>> {
     let queues = &manager.partitions.cleaner_queues;
     let ranked = std::iter::from_fn(|| dirty.pop()).filter_map(|log| log.upgrade());
     let mut still_dirty = ranked.filter(|partition| dirty_stats(manager, at, partition).is_some());
-    let partition = still_dirty.find(|partition| queues.running.lock().insert(partition.tp.clone()))?;
+    let partition =
+        still_dirty.find(|partition| queues.running.lock().insert(partition.tp.clone()))?;
     queues.running_count.fetch_add(1, Ordering::Relaxed);
     Some(ClaimedLog { partition, manager })
 }
@@ -79,9 +92,15 @@ fn claim_from<'a>(manager: &'a ReplicaManager, at: usize, dirty: &mut Vec<Weak<P
 fn rank_dirty_logs(manager: &ReplicaManager, at: usize) -> Vec<Weak<Partition>> {
     let topics = manager.partitions.cleaner_queues.topics.lock().clone();
     let mut ranked = Vec::new();
-    for partition in topics.into_iter().flat_map(|topic| partitions_of(manager, topic)) {
+    for partition in topics
+        .into_iter()
+        .flat_map(|topic| partitions_of(manager, topic))
+    {
         if let Some(stats) = dirty_stats(manager, at, &partition) {
-            ranked.push(((stats.is_overdue, stats.dirty_ratio_ppm()), Arc::downgrade(&partition)));
+            ranked.push((
+                (stats.is_overdue, stats.dirty_ratio_ppm()),
+                Arc::downgrade(&partition),
+            ));
         }
     }
     ranked.sort_by_key(|(rank, _)| *rank);
@@ -90,16 +109,26 @@ fn rank_dirty_logs(manager: &ReplicaManager, at: usize) -> Vec<Weak<Partition>> 
 
 fn partitions_of(manager: &ReplicaManager, topic: Uuid) -> Vec<Arc<Partition>> {
     let by_id = manager.partitions.by_id.read();
-    by_id.range((topic, 0)..=(topic, i32::MAX)).map(|(_, partition)| Arc::clone(partition)).collect()
+    by_id
+        .range((topic, 0)..=(topic, i32::MAX))
+        .map(|(_, partition)| Arc::clone(partition))
+        .collect()
 }
 
 /// Returns the statistics of a log if it is in directory `at`, needs compaction and does not wait for disk space.
-fn dirty_stats(manager: &ReplicaManager, at: usize, partition: &Partition) -> Option<CleanableStats> {
+fn dirty_stats(
+    manager: &ReplicaManager,
+    at: usize,
+    partition: &Partition,
+) -> Option<CleanableStats> {
     if partition.log_dir_index() != at {
         return None;
     }
     let stats = partition.cleanable_stats(manager.context.clock.wall_time())?;
-    let is_paused = manager.partitions.paused_compactions.is_paused(&partition.tp, &manager.log_dirs[at].space_budget);
+    let is_paused = manager
+        .partitions
+        .paused_compactions
+        .is_paused(&partition.tp, &manager.log_dirs[at].space_budget);
     (!is_paused).then_some(stats)
 }
 
@@ -108,7 +137,12 @@ impl Drop for ClaimedLog<'_> {
         // Compacting the same log again would repeat the panic.
         if std::thread::panicking() {
             self.partition.set_uncleanable();
-            self.manager.context.metrics.cleaner.uncleanable_partitions.add(1);
+            self.manager
+                .context
+                .metrics
+                .cleaner
+                .uncleanable_partitions
+                .add(1);
         }
         let queues = &self.manager.partitions.cleaner_queues;
         queues.running.lock().remove(&self.partition.tp);

@@ -49,13 +49,21 @@ pub(super) struct CleanerThrottle<'a> {
 impl<'a> CleanerThrottle<'a> {
     pub(super) fn new(manager: &'a ReplicaManager, thread: CleanerThreadControl<'a>) -> Self {
         let context = &manager.context;
-        let limit = || DynamicConfig::new(&context.config, &context.quorum.borrow_image()).cleaner_bytes_per_second();
+        let limit = || {
+            DynamicConfig::new(&context.config, &context.quorum.borrow_image())
+                .cleaner_bytes_per_second()
+        };
         let mut throttle = Self::with_rate_limit(context.clock.as_ref(), thread, limit);
-        throttle.running_compactions = Box::new(move || manager.partitions.cleaner_queues.running_count());
+        throttle.running_compactions =
+            Box::new(move || manager.partitions.cleaner_queues.running_count());
         throttle
     }
 
-    fn with_rate_limit(clock: &'a dyn Clock, thread: CleanerThreadControl<'a>, limit: impl Fn() -> f64 + 'a) -> Self {
+    fn with_rate_limit(
+        clock: &'a dyn Clock,
+        thread: CleanerThreadControl<'a>,
+        limit: impl Fn() -> f64 + 'a,
+    ) -> Self {
         let now = clock.monotonic();
         Self {
             clock,
@@ -74,12 +82,14 @@ impl<'a> CleanerThrottle<'a> {
     /// Records that `bytes` more bytes were read or written, and sleeps as needed to stay within the cleaner's CPU and
     /// I/O limits.
     fn throttle_io(&self, bytes: u64) {
-        self.bytes.set(self.bytes.get() + bytes * (self.running_compactions)() as u64);
+        self.bytes
+            .set(self.bytes.get() + bytes * (self.running_compactions)() as u64);
         let worked = self.clock.monotonic().since(self.last_sleep_end.get());
         let mut should_continue = (self.thread.sleep)(worked.min(MAX_CPU_THROTTLE_SLEEP));
         while should_continue {
             let left = self.rate_limit_delay();
-            should_continue = (self.thread.sleep)(left.min(MAX_THROTTLE_SLEEP)) && left > MAX_THROTTLE_SLEEP;
+            should_continue =
+                (self.thread.sleep)(left.min(MAX_THROTTLE_SLEEP)) && left > MAX_THROTTLE_SLEEP;
         }
         self.last_sleep_end.set(self.clock.monotonic());
     }
@@ -91,14 +101,17 @@ impl<'a> CleanerThrottle<'a> {
             self.started_at.set(now);
             self.bytes.set(0);
         }
-        let min_elapsed = Duration::try_from_secs_f64(self.bytes.get() as f64 / limit).unwrap_or(Duration::MAX);
+        let min_elapsed =
+            Duration::try_from_secs_f64(self.bytes.get() as f64 / limit).unwrap_or(Duration::MAX);
         min_elapsed.saturating_sub(now.since(self.started_at.get()))
     }
 }
 
 impl CompactionThrottle for CleanerThrottle<'_> {
     fn before_disk_io(&self) {
-        let Some(since) = self.idle_priority_since.take() else { return };
+        let Some(since) = self.idle_priority_since.take() else {
+            return;
+        };
         (self.thread.set_idle_priority)(false);
         if self.clock.monotonic().since(since) > STARVATION_THRESHOLD {
             self.normal_priority_phases_left.set(NORMAL_PRIORITY_PHASES);
@@ -109,7 +122,8 @@ impl CompactionThrottle for CleanerThrottle<'_> {
         self.throttle_io(bytes);
         match self.normal_priority_phases_left.get() {
             0 => {
-                self.idle_priority_since.set(Some(self.last_sleep_end.get()));
+                self.idle_priority_since
+                    .set(Some(self.last_sleep_end.get()));
                 (self.thread.set_idle_priority)(true);
             }
             left => self.normal_priority_phases_left.set(left - 1),
@@ -147,7 +161,10 @@ mod tests {
         };
         let throttle = CleanerThrottle::with_rate_limit(
             &clock,
-            CleanerThreadControl { sleep: &pause, set_idle_priority: &|_| () },
+            CleanerThreadControl {
+                sleep: &pause,
+                set_idle_priority: &|_| (),
+            },
             || bytes_per_second,
         );
         for ms in work_ms {
@@ -181,8 +198,14 @@ mod tests {
             clock.advance(time.as_millis() as u64);
             true
         };
-        let thread = CleanerThreadControl { sleep: &pause, set_idle_priority: &|_| () };
-        let (mut throttle, started) = (CleanerThrottle::with_rate_limit(&clock, thread, || 1_000.0), clock.monotonic());
+        let thread = CleanerThreadControl {
+            sleep: &pause,
+            set_idle_priority: &|_| (),
+        };
+        let (mut throttle, started) = (
+            CleanerThrottle::with_rate_limit(&clock, thread, || 1_000.0),
+            clock.monotonic(),
+        );
         throttle.running_compactions = Box::new(|| 4);
         throttle.maybe_throttle(1_000);
         assert_eq!(clock.monotonic().since(started), Duration::from_secs(4));
@@ -198,8 +221,14 @@ mod tests {
             }
             true
         };
-        let thread = CleanerThreadControl { sleep: &pause, set_idle_priority: &|_| () };
-        let (throttle, started) = (CleanerThrottle::with_rate_limit(&clock, thread, || limit.get()), clock.monotonic());
+        let thread = CleanerThreadControl {
+            sleep: &pause,
+            set_idle_priority: &|_| (),
+        };
+        let (throttle, started) = (
+            CleanerThrottle::with_rate_limit(&clock, thread, || limit.get()),
+            clock.monotonic(),
+        );
         throttle.maybe_throttle(1_000);
         assert_eq!(clock.monotonic().since(started), Duration::from_secs(1));
         throttle.maybe_throttle(1_000);
@@ -215,7 +244,10 @@ mod tests {
         };
         let throttle = CleanerThrottle::with_rate_limit(
             &clock,
-            CleanerThreadControl { sleep: &pause, set_idle_priority: &|_| () },
+            CleanerThreadControl {
+                sleep: &pause,
+                set_idle_priority: &|_| (),
+            },
             || 0.001,
         );
         throttle.maybe_throttle(1_000);
@@ -228,7 +260,10 @@ mod tests {
         let in_spare_time = |only| priorities.borrow_mut().push(only);
         let throttle = CleanerThrottle::with_rate_limit(
             &clock,
-            CleanerThreadControl { sleep: &|_| true, set_idle_priority: &in_spare_time },
+            CleanerThreadControl {
+                sleep: &|_| true,
+                set_idle_priority: &in_spare_time,
+            },
             || f64::MAX,
         );
         let stretch = |ms: u64| {
@@ -238,13 +273,23 @@ mod tests {
             std::mem::take(&mut *priorities.borrow_mut())
         };
         assert_eq!(stretch(1), [true, false]);
-        assert_eq!(stretch(STARVATION_THRESHOLD.as_millis() as u64 + 1), [true, false]);
+        assert_eq!(
+            stretch(STARVATION_THRESHOLD.as_millis() as u64 + 1),
+            [true, false]
+        );
         for _ in 0..NORMAL_PRIORITY_PHASES {
-            assert!(stretch(1).is_empty(), "a starved cleaner should stay at normal priority");
+            assert!(
+                stretch(1).is_empty(),
+                "a starved cleaner should stay at normal priority"
+            );
         }
         assert_eq!(stretch(1), [true, false]);
         throttle.maybe_throttle(1_000);
         drop(throttle);
-        assert_eq!(priorities.take(), [true, false], "normal priority should be restored after compaction");
+        assert_eq!(
+            priorities.take(),
+            [true, false],
+            "normal priority should be restored after compaction"
+        );
     }
 }

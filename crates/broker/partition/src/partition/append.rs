@@ -6,7 +6,10 @@ use coordinator_core::{ProducerIdAndEpoch, TransactionEnd, TransactionOutcome};
 use log_dirs::DiskWriter;
 use partition_log::{AppendError, AppendInfo, Log, ProducerStateError, TxnVerificationGuard};
 use record::control::{ControlRecord, EndTxnMarker, end_txn_batch};
-use record::{BatchValidationConfig, Codec, Compression, MAX_DECOMPRESSED_BATCH_BYTES, TimestampType, ValidBatch};
+use record::{
+    BatchValidationConfig, Codec, Compression, MAX_DECOMPRESSED_BATCH_BYTES, TimestampType,
+    ValidBatch,
+};
 use std::sync::Arc;
 use types::{ApiError, AwaitedOffset, ErrorCode, LeaderEpoch, Offset, Timestamp};
 
@@ -37,9 +40,19 @@ pub struct AppendOutcome {
 }
 
 impl AppendOutcome {
-    fn new(append_info: AppendInfo, epoch: LeaderEpoch, state: &LockedPartitionState) -> AppendOutcome {
-        let (high_watermark, is_buffered) = (state.replica.high_watermark(), state.log.has_buffered_batches());
-        let awaited = AwaitedOffset { end: append_info.last_offset.plus(1), epoch };
+    fn new(
+        append_info: AppendInfo,
+        epoch: LeaderEpoch,
+        state: &LockedPartitionState,
+    ) -> AppendOutcome {
+        let (high_watermark, is_buffered) = (
+            state.replica.high_watermark(),
+            state.log.has_buffered_batches(),
+        );
+        let awaited = AwaitedOffset {
+            end: append_info.last_offset.plus(1),
+            epoch,
+        };
         let has_earlier_uncommitted = append_info.first_offset > high_watermark;
         AppendOutcome {
             append_info,
@@ -97,7 +110,10 @@ impl Partition {
         let state = self.lock();
         state.check_can_serve(LeaderEpoch::NONE)?;
         self.check_writable(&state)?;
-        Ok(state.log.producers().new_transaction(id, epoch, own_epoch)?)
+        Ok(state
+            .log
+            .producers()
+            .new_transaction(id, epoch, own_epoch)?)
     }
 
     /// Repeats the check of [`Partition::new_transaction`] after the coordinator has verified the transaction. `new` is
@@ -123,7 +139,10 @@ impl Partition {
     pub fn needs_txn_marker(&self, end: TransactionEnd, raised: bool) -> Result<bool, ApiError> {
         let (id, epoch) = end.transaction;
         let state = self.lock();
-        Ok(state.log.producers().check_marker(id, epoch, end.coordinator_epoch, raised)?)
+        Ok(state
+            .log
+            .producers()
+            .check_marker(id, epoch, end.coordinator_epoch, raised)?)
     }
 
     /// Appends a producer's validated batch, unless the disk is nearly full.
@@ -187,7 +206,10 @@ impl Partition {
         new: Option<TxnVerificationGuard>,
         now: Timestamp,
     ) -> Result<AppendOutcome, ApiError> {
-        self.dir_context.load().disk_space.claim(self.disk_writer(DiskWriter::Producer), batch.header().size)?;
+        self.dir_context
+            .load()
+            .disk_space
+            .claim(self.disk_writer(DiskWriter::Producer), batch.header().size)?;
         let check = |log: &Log| match batch.header().is_transactional() {
             true => log.producers().check_transaction(batch.header(), new),
             false => Ok(()),
@@ -207,15 +229,31 @@ impl Partition {
         raised: bool,
         now: Timestamp,
     ) -> Result<Option<AwaitedOffset>, ApiError> {
-        let TransactionEnd { transaction: (id, epoch), coordinator_epoch, .. } = end;
+        let TransactionEnd {
+            transaction: (id, epoch),
+            coordinator_epoch,
+            ..
+        } = end;
         let bytes = end_batch(end, now);
         self.claim_internal_space(DiskWriter::TransactionMarker, bytes.len())?;
         let mut is_repeated = false;
         let check = |log: &Log| {
-            is_repeated = !log.producers().check_marker(id, epoch, coordinator_epoch, raised)?;
-            if is_repeated { Err(ProducerStateError::NoTransaction { id }) } else { Ok(()) }
+            is_repeated = !log
+                .producers()
+                .check_marker(id, epoch, coordinator_epoch, raised)?;
+            if is_repeated {
+                Err(ProducerStateError::NoTransaction { id })
+            } else {
+                Ok(())
+            }
         };
-        match self.append(&validate_internal_batch(&bytes)?, -1, CommitRequester::Caller, check, now) {
+        match self.append(
+            &validate_internal_batch(&bytes)?,
+            -1,
+            CommitRequester::Caller,
+            check,
+            now,
+        ) {
             Ok(written) => Ok(written.required_offset),
             Err(_) if is_repeated => Ok(self.uncommitted_end_offset()),
             // A mirrored log has no records of local transactions. An error would make the coordinator retry forever.
@@ -228,7 +266,10 @@ impl Partition {
     /// are committed.
     fn uncommitted_end_offset(&self) -> Option<AwaitedOffset> {
         let state = self.lock();
-        let awaited = AwaitedOffset { end: state.log.log_end(), epoch: state.replica.leader_and_epoch().1 };
+        let awaited = AwaitedOffset {
+            end: state.log.log_end(),
+            epoch: state.replica.leader_and_epoch().1,
+        };
         (awaited.end > state.replica.high_watermark()).then_some(awaited)
     }
 
@@ -266,8 +307,11 @@ impl Partition {
             state.replica.check_min_isr()?;
         }
         if batch.size() as u64 > config.segment_bytes {
-            let reason =
-                format!("batch size of {} bytes exceeds segment.bytes ({})", batch.size(), config.segment_bytes);
+            let reason = format!(
+                "batch size of {} bytes exceeds segment.bytes ({})",
+                batch.size(),
+                config.segment_bytes
+            );
             return Err(ApiError::new(ErrorCode::RecordListTooLarge, reason));
         }
         // Request the check before writing, so that it also reveals a write that hangs on the disk.
@@ -275,11 +319,12 @@ impl Partition {
         let (_, epoch) = state.replica.leader_and_epoch();
         // Buffer the batch only with `fsync` durability. With `pagecache` durability, a record counts toward the high
         // watermark as soon as it is appended, so it must be written to the file immediately.
-        let appended =
-            match (acks == -1 || requester == CommitRequester::CallerWithBuffering) && state.replica.requires_fsync() {
-                true => state.log.append_buffered(now, batch, epoch),
-                false => state.log.append(now, batch, epoch),
-            };
+        let appended = match (acks == -1 || requester == CommitRequester::CallerWithBuffering)
+            && state.replica.requires_fsync()
+        {
+            true => state.log.append_buffered(now, batch, epoch),
+            false => state.log.append(now, batch, epoch),
+        };
         let appended = match appended {
             Ok(appended) => appended,
             Err(error) => {
@@ -291,14 +336,22 @@ impl Partition {
             }
         };
         if appended.is_duplicate {
-            let epoch = state.log.epochs().epoch_for_offset(appended.last_offset).unwrap_or(epoch);
+            let epoch = state
+                .log
+                .epochs()
+                .epoch_for_offset(appended.last_offset)
+                .unwrap_or(epoch);
             return Ok(AppendOutcome::new(appended, epoch, &state));
         }
         let end = state.log.log_end();
         self.apply_flush_policy(&mut state, end.0 - appended.first_offset.0);
         // Do not notify the high watermark listener here, because it reads the high watermark itself after each of its
         // appends.
-        let mut woken = if state.replica.on_appended(end) { state.take_ready_waiters() } else { Vec::new() };
+        let mut woken = if state.replica.on_appended(end) {
+            state.take_ready_waiters()
+        } else {
+            Vec::new()
+        };
         if !state.is_delaying_commit() {
             woken.extend(state.take_follower_waiters());
         }
@@ -321,22 +374,37 @@ impl Partition {
 
     /// Appends a batch that the node itself produced and returns the new log end offset. Returns the same errors as a
     /// produce with acks=all, except that a nearly full disk is reported as NOT_ENOUGH_REPLICAS.
-    pub fn append_internal(self: &Arc<Self>, bytes: &[u8], now: Timestamp) -> Result<Offset, ApiError> {
+    pub fn append_internal(
+        self: &Arc<Self>,
+        bytes: &[u8],
+        now: Timestamp,
+    ) -> Result<Offset, ApiError> {
         self.claim_internal_space(self.disk_writer(DiskWriter::Producer), bytes.len())?;
-        let written = self.append(&validate_internal_batch(bytes)?, -1, CommitRequester::Append, |_| Ok(()), now)?;
+        let written = self.append(
+            &validate_internal_batch(bytes)?,
+            -1,
+            CommitRequester::Append,
+            |_| Ok(()),
+            now,
+        )?;
         Ok(written.append_info.last_offset.plus(1))
     }
 }
 
 pub(super) fn validate_internal_batch(bytes: &[u8]) -> Result<ValidBatch<'_>, ApiError> {
     ValidBatch::from_internal_batch(bytes).map_err(|error| {
-        ApiError::new(ErrorCode::UnknownServerError, format!("the node built an invalid batch: {error}"))
+        ApiError::new(
+            ErrorCode::UnknownServerError,
+            format!("the node built an invalid batch: {error}"),
+        )
     })
 }
 
 /// Builds the control batch that ends a transaction.
 pub fn end_batch(end: TransactionEnd, now: Timestamp) -> Vec<u8> {
-    let marker = EndTxnMarker { coordinator_epoch: end.coordinator_epoch };
+    let marker = EndTxnMarker {
+        coordinator_epoch: end.coordinator_epoch,
+    };
     let record = match end.outcome {
         TransactionOutcome::Commit => ControlRecord::Commit(marker),
         TransactionOutcome::Abort => ControlRecord::Abort(marker),
@@ -351,7 +419,9 @@ pub(super) fn map_append_error(error: AppendError) -> ApiError {
         AppendError::Producer(api_error) => api_error.into(),
         // Report corruption as KAFKA_STORAGE_ERROR. UNKNOWN_SERVER_ERROR would make a retrying producer reset its
         // sequence numbers.
-        damaged @ AppendError::CorruptLog(_) => ApiError::new(ErrorCode::KafkaStorageError, damaged.to_string()),
+        damaged @ AppendError::CorruptLog(_) => {
+            ApiError::new(ErrorCode::KafkaStorageError, damaged.to_string())
+        }
         other => ApiError::new(ErrorCode::UnknownServerError, other.to_string()),
     }
 }
@@ -359,8 +429,9 @@ pub(super) fn map_append_error(error: AppendError) -> ApiError {
 fn to_record_compression(kind: &CompressionType) -> Option<Compression> {
     match kind {
         CompressionType::Producer => None,
-        CompressionType::Codec { name, level } => {
-            Codec::from_name(name).map(|codec| Compression { codec, level: *level })
-        }
+        CompressionType::Codec { name, level } => Codec::from_name(name).map(|codec| Compression {
+            codec,
+            level: *level,
+        }),
     }
 }

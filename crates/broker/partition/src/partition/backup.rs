@@ -32,7 +32,11 @@ pub struct RemoteLogEnd<'a> {
 impl LockedPartitionState {
     /// Returns the batches that abort all open transactions, with the offsets that follow the log end offset.
     pub(super) fn abort_markers(&self, leader_epoch: LeaderEpoch, time: Timestamp) -> Vec<u8> {
-        let open = self.log.producers().iter().filter(|(_, producer)| producer.txn_first_offset.is_some());
+        let open = self
+            .log
+            .producers()
+            .iter()
+            .filter(|(_, producer)| producer.txn_first_offset.is_some());
         let mut markers = Vec::new();
         for ((id, producer), offset) in open.zip(self.log.log_end().0..) {
             let end = TransactionEnd {
@@ -41,8 +45,16 @@ impl LockedPartitionState {
                 coordinator_epoch: producer.coordinator_epoch.max(0),
             };
             let batch = end_batch(end, time);
-            let header = BatchHeader::parse(&batch).expect("a new marker should have a valid header");
-            markers.extend(BatchHeader { base_offset: Offset(offset), leader_epoch, ..header }.to_bytes());
+            let header =
+                BatchHeader::parse(&batch).expect("a new marker should have a valid header");
+            markers.extend(
+                BatchHeader {
+                    base_offset: Offset(offset),
+                    leader_epoch,
+                    ..header
+                }
+                .to_bytes(),
+            );
             markers.extend(&batch[BATCH_OVERHEAD..]);
         }
         markers
@@ -60,7 +72,10 @@ impl Partition {
         if state.log.active_segment_base() >= offset {
             return Ok(());
         }
-        self.dir_context.load().disk_space.claim(DiskWriter::TieredState, ROLL_BYTES)?;
+        self.dir_context
+            .load()
+            .disk_space
+            .claim(DiskWriter::TieredState, ROLL_BYTES)?;
         let rolled = state.log.roll();
         drop(state);
         rolled.map_err(|error| {
@@ -98,8 +113,10 @@ impl Partition {
         let end = remote.map_or(log_start, |remote| remote.offset);
         let needs_reset = |state: &LockedPartitionState| {
             // A reset writes the leader epochs last, so they are missing if a crash interrupted it.
-            let lacks_epochs = remote.is_some() && state.log.epochs().epoch_for_offset(end.plus(-1)).is_none();
-            state.log.size_bytes() == 0 && (state.log.log_end() < end || (state.log.log_end() == end && lacks_epochs))
+            let lacks_epochs =
+                remote.is_some() && state.log.epochs().epoch_for_offset(end.plus(-1)).is_none();
+            state.log.size_bytes() == 0
+                && (state.log.log_end() < end || (state.log.log_end() == end && lacks_epochs))
         };
         let mut state = self.lock_for_restore(epoch)?;
         if needs_reset(&state) && state.log.log_end() > Offset::ZERO {
@@ -110,14 +127,23 @@ impl Partition {
         }
         state.awaits_remote_state = false;
         if !needs_reset(&state) {
-            state.requested_log_start = state.requested_log_start.max(log_start.min(state.replica.high_watermark()));
+            state.requested_log_start = state
+                .requested_log_start
+                .max(log_start.min(state.replica.high_watermark()));
             return Ok(());
         }
         state.check_prepared_for_truncation(Offset::ZERO)?;
         let state_bytes = remote.map_or(0, |remote| remote.epochs.len() + remote.producers.len());
-        self.dir_context.load().disk_space.claim(DiskWriter::TieredState, ROLL_BYTES + state_bytes)?;
+        self.dir_context
+            .load()
+            .disk_space
+            .claim(DiskWriter::TieredState, ROLL_BYTES + state_bytes)?;
         let done = match remote {
-            Some(remote) => state.log.reset_from_remote(end, log_start, remote.epochs, remote.producers),
+            Some(remote) => {
+                state
+                    .log
+                    .reset_from_remote(end, log_start, remote.epochs, remote.producers)
+            }
             None => state.log.truncate_fully(end),
         };
         state.log.start_epoch(epoch);
@@ -164,8 +190,16 @@ impl Partition {
         let state = self.lock_for_restore(epoch)?;
         let (replica, start, end) = (&state.replica, state.log.log_start(), state.log.log_end());
         // Restarting the log raises the high watermark before any follower has restarted its own.
-        let mut followers = replica.maximal_isr().into_iter().filter_map(|node| replica.follower_offsets(node));
-        let markers = state.log.epochs().entries().iter().find(|entry| entry.epoch == marker_epoch);
+        let mut followers = replica
+            .maximal_isr()
+            .into_iter()
+            .filter_map(|node| replica.follower_offsets(node));
+        let markers = state
+            .log
+            .epochs()
+            .entries()
+            .iter()
+            .find(|entry| entry.epoch == marker_epoch);
         Ok(RestorePartitionResponse {
             log_start_offset: start.0,
             log_end_offset: end.0,
@@ -178,17 +212,25 @@ impl Partition {
         })
     }
 
-    fn lock_for_restore(&self, epoch: LeaderEpoch) -> Result<MutexGuard<'_, LockedPartitionState>, ApiError> {
+    fn lock_for_restore(
+        &self,
+        epoch: LeaderEpoch,
+    ) -> Result<MutexGuard<'_, LockedPartitionState>, ApiError> {
         let state = self.lock();
         state.check_exists()?;
         if let Some(error) = state.log.offline_error() {
             return Err(offline_error(error));
         }
         // A negative epoch would match any epoch.
-        state.replica.check_leader_epoch(epoch.max(LeaderEpoch(0)))?;
+        state
+            .replica
+            .check_leader_epoch(epoch.max(LeaderEpoch(0)))?;
         match self.is_restoring() {
             true => Ok(state),
-            false => Err(ApiError::new(ErrorCode::InvalidRequest, "the topic is not being restored")),
+            false => Err(ApiError::new(
+                ErrorCode::InvalidRequest,
+                "the topic is not being restored",
+            )),
         }
     }
 
@@ -199,16 +241,28 @@ impl Partition {
         now: Timestamp,
     ) -> Result<(), ApiError> {
         let (before, epoch) = (state.log.log_end(), state.replica.leader_and_epoch().1);
-        let headers = || Batches::new(batches).map_while(Result::ok).map(|batch| batch.header);
-        if complete_batches_len(batches) < batches.len() || headers().any(|header| header.leader_epoch >= epoch) {
+        let headers = || {
+            Batches::new(batches)
+                .map_while(Result::ok)
+                .map(|batch| batch.header)
+        };
+        if complete_batches_len(batches) < batches.len()
+            || headers().any(|header| header.leader_epoch >= epoch)
+        {
             let reason = "a restored batch is incomplete, or its leader epoch is not older than the partition's";
             return Err(ApiError::new(ErrorCode::InvalidRecord, reason));
         }
-        let skipped: usize = headers().take_while(|header| header.next_offset() <= before).map(|one| one.size).sum();
+        let skipped: usize = headers()
+            .take_while(|header| header.next_offset() <= before)
+            .map(|one| one.size)
+            .sum();
         if skipped == batches.len() {
             return Ok(());
         }
-        self.dir_context.load().disk_space.claim(self.disk_writer(DiskWriter::Producer), batches.len() - skipped)?;
+        self.dir_context.load().disk_space.claim(
+            self.disk_writer(DiskWriter::Producer),
+            batches.len() - skipped,
+        )?;
         self.append_with_offsets(state, &batches[skipped..], now)
     }
 
@@ -232,7 +286,11 @@ impl Partition {
         state.log.start_epoch(epoch);
         let end = state.log.log_end();
         self.apply_flush_policy(&mut state, end.0 - before.0);
-        let mut woken = if state.replica.on_appended(end) { state.take_ready_waiters() } else { Vec::new() };
+        let mut woken = if state.replica.on_appended(end) {
+            state.take_ready_waiters()
+        } else {
+            Vec::new()
+        };
         woken.extend(state.take_follower_waiters());
         let enqueue = state.raise_commit_urgency(CommitQueueStatus::Immediate);
         drop(state);

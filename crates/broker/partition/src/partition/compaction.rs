@@ -2,7 +2,9 @@
 //! rules that coordinate compaction between replicas are in `crates/broker/replication/src/replica/compaction.rs`.
 
 use super::{LockedPartitionState, Partition, offline_error, wake_all};
-use partition_log::{CleanableStats, CleanedSegment, CleaningPlan, DelayedDeletion, DiskError, ReadError};
+use partition_log::{
+    CleanableStats, CleanedSegment, CleaningPlan, DelayedDeletion, DiskError, ReadError,
+};
 use replication::LeaderCompactionState;
 use std::sync::atomic::Ordering;
 use types::{ApiError, LeaderEpoch, MonotonicTime, NodeId, Offset, Timestamp};
@@ -11,7 +13,9 @@ impl LockedPartitionState {
     /// Returns the offset below which the log is on disk. With `durability=pagecache`, this offset advances only when
     /// the log is flushed.
     fn synced_end_offset(&self) -> Offset {
-        self.replica.durable_end_offset().max(self.log.recovery_point())
+        self.replica
+            .durable_end_offset()
+            .max(self.log.recovery_point())
     }
 
     fn has_unsynced_closed_segment(&self) -> bool {
@@ -21,19 +25,24 @@ impl LockedPartitionState {
     /// Returns the offset below which tombstones and markers may be removed, given the other replicas and a future log.
     fn tombstone_removal_bound(&self) -> Offset {
         let bound = self.replica.tombstone_removal_bound();
-        self.future_log_end.as_deref().map_or(bound, |copied| bound.min(*copied))
+        self.future_log_end
+            .as_deref()
+            .map_or(bound, |copied| bound.min(*copied))
     }
 
     /// Returns the tombstone removal offset to report to followers, or `None` if compaction does not concern them.
     pub(super) fn reported_removal_offset(&self) -> Option<Offset> {
-        Some(self.log.tombstone_removal_offset()).filter(|offset| self.log.config().is_compacted || offset.0 > 0)
+        Some(self.log.tombstone_removal_offset())
+            .filter(|offset| self.log.config().is_compacted || offset.0 > 0)
     }
 
     /// Returns the time from which compaction computes the age of records, or `None` if it must wait for the leader.
     fn compaction_time(&self, now: MonotonicTime, wall: Timestamp) -> Option<Timestamp> {
         // A follower that has not heard from its leader removes no tombstones. Without a minimum compaction lag, its
         // own clock therefore cannot make it remove anything early.
-        self.replica.leader_wall_time(now, wall).or((self.log.config().min_compaction_lag_ms == 0).then_some(wall))
+        self.replica
+            .leader_wall_time(now, wall)
+            .or((self.log.config().min_compaction_lag_ms == 0).then_some(wall))
     }
 }
 
@@ -50,12 +59,15 @@ impl Partition {
         // Compaction stays one record below, so that a truncation leaves a segment with the producer state. A tiered
         // log keeps that state anyway, and a backup needs its last record uploaded.
         let margin = i64::from(!self.is_tiered());
-        state.rollback_offset().map_or(end, |rollback| end.min(rollback.max(Offset(margin)).plus(-margin)))
+        state.rollback_offset().map_or(end, |rollback| {
+            end.min(rollback.max(Offset(margin)).plus(-margin))
+        })
     }
 
     /// Returns whether compaction or tiered storage is waiting for a flush of this log.
     pub(crate) fn has_segment_awaiting_flush(&self) -> bool {
-        (self.config.load().is_compacted || self.is_tiered()) && self.lock().has_unsynced_closed_segment()
+        (self.config.load().is_compacted || self.is_tiered())
+            && self.lock().has_unsynced_closed_segment()
     }
 
     /// Returns statistics on the uncompacted part of the log, or `None` if the log is not worth compacting yet.
@@ -64,15 +76,30 @@ impl Partition {
             return None;
         }
         let mut state = self.lock();
-        let (now, bound) = (state.compaction_time(self.now(), wall)?, self.cleanable_end_offset(&state));
-        if state.deleted { None } else { state.log.cleanable_stats(now, bound).ok().flatten() }
+        let (now, bound) = (
+            state.compaction_time(self.now(), wall)?,
+            self.cleanable_end_offset(&state),
+        );
+        if state.deleted {
+            None
+        } else {
+            state.log.cleanable_stats(now, bound).ok().flatten()
+        }
     }
 
     /// Returns a compaction plan, if there is anything to compact.
     pub(crate) fn plan_cleaning(&self, wall: Timestamp) -> Result<Option<CleaningPlan>, ReadError> {
         let mut state = self.lock();
-        let Some(now) = state.compaction_time(self.now(), wall).filter(|_| !state.deleted) else { return Ok(None) };
-        let (bound, removal_bound) = (self.cleanable_end_offset(&state), state.tombstone_removal_bound());
+        let Some(now) = state
+            .compaction_time(self.now(), wall)
+            .filter(|_| !state.deleted)
+        else {
+            return Ok(None);
+        };
+        let (bound, removal_bound) = (
+            self.cleanable_end_offset(&state),
+            state.tombstone_removal_bound(),
+        );
         state.log.plan_cleaning(now, bound, removal_bound)
     }
 
@@ -91,7 +118,11 @@ impl Partition {
     ) -> Result<Option<DelayedDeletion>, DiskError> {
         let mut state = self.lock();
         let removal_bound = state.tombstone_removal_bound();
-        let swapped = if state.deleted { Ok(None) } else { state.log.swap_in_cleaned(plan, segment, removal_bound) };
+        let swapped = if state.deleted {
+            Ok(None)
+        } else {
+            state.log.swap_in_cleaned(plan, segment, removal_bound)
+        };
         // Followers must learn the new tombstone removal offset.
         let followers = state.take_follower_waiters();
         drop(state);
@@ -111,7 +142,8 @@ impl Partition {
     /// checkpoint must be written.
     pub fn reset_cleaner_offset(&self) -> bool {
         let mut state = self.lock();
-        let was_cleaned = state.log.config().is_compacted && state.log.cleaner_offset() > Offset::ZERO;
+        let was_cleaned =
+            state.log.config().is_compacted && state.log.cleaner_offset() > Offset::ZERO;
         if was_cleaned {
             state.log.set_cleaner_offset(Offset::ZERO);
         }
@@ -125,7 +157,10 @@ impl Partition {
             return None;
         }
         let state = self.lock();
-        state.replica.slowest_follower().filter(|(_, end)| *end < state.log.cleaner_offset())
+        state
+            .replica
+            .slowest_follower()
+            .filter(|(_, end)| *end < state.log.cleaner_offset())
     }
 
     /// Applies the compaction state in a fetch response from the leader of `epoch`. Call this before appending the
@@ -148,12 +183,17 @@ impl Partition {
         state.check_is_follower(epoch)?;
         let log_end = state.log.log_end();
         let is_empty = state.log.log_start() >= log_end && state.log.producers().is_empty();
-        if !state.replica.on_leader_compaction_state(self.now(), report, high_watermark, is_empty) {
+        if !state
+            .replica
+            .on_leader_compaction_state(self.now(), report, high_watermark, is_empty)
+        {
             return Ok(false);
         }
         // The records that are about to be copied have the same gaps as the leader's.
         if let Some(report) = report.filter(|report| report.removal_offset > log_end)
-            && let Err(error) = state.log.raise_tombstone_removal_offset(report.removal_offset)
+            && let Err(error) = state
+                .log
+                .raise_tombstone_removal_offset(report.removal_offset)
         {
             drop(state);
             self.dir_context.load().committer.report_failure(&error);

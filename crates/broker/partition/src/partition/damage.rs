@@ -32,9 +32,14 @@ pub enum ReplicaDamage {
 impl std::fmt::Display for ReplicaDamage {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Corrupt { offset, reason } => write!(out, "the log is corrupt at offset {offset}: {reason}"),
+            Self::Corrupt { offset, reason } => {
+                write!(out, "the log is corrupt at offset {offset}: {reason}")
+            }
             Self::Unreadable(reason) => write!(out, "the log failed to open: {reason}"),
-            Self::Rebuilding(reason) => write!(out, "the replica is being rebuilt from the leader: {reason}"),
+            Self::Rebuilding(reason) => write!(
+                out,
+                "the replica is being rebuilt from the leader: {reason}"
+            ),
         }
     }
 }
@@ -90,8 +95,12 @@ impl LockedPartitionState {
 
     /// Returns the corrupt batches that are still part of the log.
     fn corruptions(&mut self) -> &[Corruption] {
-        let Some(damage) = self.rare.as_mut().and_then(|rare| rare.damage.as_mut()) else { return &[] };
-        damage.corruptions.retain(|corruption| !self.deleted && self.log.has_corruption(corruption));
+        let Some(damage) = self.rare.as_mut().and_then(|rare| rare.damage.as_mut()) else {
+            return &[];
+        };
+        damage
+            .corruptions
+            .retain(|corruption| !self.deleted && self.log.has_corruption(corruption));
         damage.needs_rebuild &= !damage.corruptions.is_empty();
         &damage.corruptions
     }
@@ -102,9 +111,16 @@ impl Partition {
     pub fn damage(&self) -> Option<ReplicaDamage> {
         let mut state = self.lock();
         if let Some(Corruption { offset, reason, .. }) = state.corruptions().first() {
-            return Some(ReplicaDamage::Corrupt { offset: *offset, reason: reason.clone() });
+            return Some(ReplicaDamage::Corrupt {
+                offset: *offset,
+                reason: reason.clone(),
+            });
         }
-        state.damage()?.rebuilding.clone().map(ReplicaDamage::Rebuilding)
+        state
+            .damage()?
+            .rebuilding
+            .clone()
+            .map(ReplicaDamage::Rebuilding)
     }
 
     /// Returns the first corrupt batch of each corrupt segment.
@@ -117,7 +133,9 @@ impl Partition {
     pub(crate) fn request_verification(self: &Arc<Self>, extent: VerificationExtent) {
         let (context, this) = (self.dir_context.load(), Arc::downgrade(self));
         let mut requests = context.verification_requests.0.lock();
-        let is_pending = requests.iter().any(|(other, pending)| other.ptr_eq(&this) && *pending == extent);
+        let is_pending = requests
+            .iter()
+            .any(|(other, pending)| other.ptr_eq(&this) && *pending == extent);
         if !is_pending && requests.len() < MAX_VERIFICATION_REQUESTS {
             requests.push((this, extent));
         }
@@ -129,20 +147,33 @@ impl Partition {
     }
 
     /// Starts verifying the segment that contains `from`. Returns `None` at the end of the log.
-    pub(crate) fn start_verification(&self, from: Offset) -> Result<Option<SegmentScan>, DiskError> {
+    pub(crate) fn start_verification(
+        &self,
+        from: Offset,
+    ) -> Result<Option<SegmentScan>, DiskError> {
         let mut state = self.lock();
-        if state.deleted { Ok(None) } else { state.log.start_verification(from) }
+        if state.deleted {
+            Ok(None)
+        } else {
+            state.log.start_verification(from)
+        }
     }
 
     /// Records a corrupt batch. Returns false if it was already known or is no longer part of the log.
     pub(crate) fn record_corruption(&self, corruption: &Corruption) -> bool {
         let mut state = self.lock();
         let known = state.corruptions();
-        let Err(at) = known.binary_search_by_key(&corruption.segment, |known| known.segment) else { return false };
-        if known.len() >= MAX_CORRUPTIONS || state.deleted || !state.log.has_corruption(corruption) {
+        let Err(at) = known.binary_search_by_key(&corruption.segment, |known| known.segment) else {
+            return false;
+        };
+        if known.len() >= MAX_CORRUPTIONS || state.deleted || !state.log.has_corruption(corruption)
+        {
             return false;
         }
-        state.damage_mut().corruptions.insert(at, corruption.clone());
+        state
+            .damage_mut()
+            .corruptions
+            .insert(at, corruption.clone());
         true
     }
 
@@ -150,20 +181,30 @@ impl Partition {
     ///
     /// # Errors
     /// Fails on a disk error, which takes the log directory offline.
-    pub fn patch(self: &Arc<Self>, corruption: &Corruption, fetched: &[u8]) -> Result<PatchOutcome, DiskError> {
+    pub fn patch(
+        self: &Arc<Self>,
+        corruption: &Corruption,
+        fetched: &[u8],
+    ) -> Result<PatchOutcome, DiskError> {
         let mut state = self.lock();
         if state.deleted {
             return Ok(PatchOutcome::Mismatch);
         }
         let outcome = state.log.patch(corruption, fetched);
         if let Ok(PatchOutcome::Patched(_)) = &outcome {
-            state.damage_mut().corruptions.retain(|known| known != corruption);
+            state
+                .damage_mut()
+                .corruptions
+                .retain(|known| known != corruption);
         }
         drop(state);
         match &outcome {
             // The scan stopped at this batch, so the rest of the segment has not been verified.
-            Ok(PatchOutcome::Patched(1..)) => self.request_verification(VerificationExtent::From(corruption.offset)),
-            Ok(PatchOutcome::Patched(0) | PatchOutcome::Mismatch | PatchOutcome::SourceCorrupt) => {}
+            Ok(PatchOutcome::Patched(1..)) => {
+                self.request_verification(VerificationExtent::From(corruption.offset))
+            }
+            Ok(PatchOutcome::Patched(0) | PatchOutcome::Mismatch | PatchOutcome::SourceCorrupt) => {
+            }
             Err(error) => self.dir_context.load().committer.report_failure(error),
         }
         outcome
@@ -201,13 +242,18 @@ impl Partition {
     /// Returns whether the log has, or had before retention deleted it, the record of `epoch` just below offset `end`.
     pub(crate) fn has_records_up_to(&self, (epoch, end): (LeaderEpoch, Offset)) -> bool {
         let log = &self.lock().log;
-        log.log_start() >= end || log.log_end() >= end && log.epochs().epoch_for_offset(end.plus(-1)) == Some(epoch)
+        log.log_start() >= end
+            || log.log_end() >= end && log.epochs().epoch_for_offset(end.plus(-1)) == Some(epoch)
     }
 
     /// Describes the log for the controller.
     pub(crate) fn log_report(&self, topic_id: Uuid) -> LogReport {
         let mut state = self.lock();
-        let condition = if state.corruptions().is_empty() { LogCondition::Intact } else { LogCondition::Corrupt };
+        let condition = if state.corruptions().is_empty() {
+            LogCondition::Intact
+        } else {
+            LogCondition::Corrupt
+        };
         let (log_end, entries) = (state.log.log_end(), state.log.epochs().entries());
         let written = &entries[..entries.partition_point(|entry| entry.start < log_end)];
         let latest = &written[written.len().saturating_sub(MAX_REPORTED_EPOCHS.into())..];
@@ -218,7 +264,10 @@ impl Partition {
             log_start: state.log.log_start(),
             log_end,
             high_watermark: state.replica.high_watermark(),
-            epochs: latest.iter().map(|entry| (entry.epoch, entry.start)).collect(),
+            epochs: latest
+                .iter()
+                .map(|entry| (entry.epoch, entry.start))
+                .collect(),
         }
     }
 }

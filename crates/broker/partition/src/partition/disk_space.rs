@@ -28,7 +28,11 @@ impl Partition {
 
     /// Claims disk space for `bytes` of fetched records. Returns false, and pauses the replica, if they do not fit.
     pub fn claim_replication_space(&self, bytes: usize) -> bool {
-        let fits = self.dir_context.load().disk_space.try_claim(self.disk_writer(DiskWriter::Follower), bytes as u64);
+        let fits = self
+            .dir_context
+            .load()
+            .disk_space
+            .try_claim(self.disk_writer(DiskWriter::Follower), bytes as u64);
         self.is_replication_paused.store(!fits, Ordering::Relaxed);
         fits
     }
@@ -36,7 +40,11 @@ impl Partition {
     /// Ends the replica's pause if there is enough disk space again.
     pub fn resume_if_space_is_available(&self) {
         if self.is_replication_paused.load(Ordering::Relaxed)
-            && self.dir_context.load().disk_space.can_resume(self.disk_writer(DiskWriter::Follower))
+            && self
+                .dir_context
+                .load()
+                .disk_space
+                .can_resume(self.disk_writer(DiskWriter::Follower))
         {
             self.is_replication_paused.store(false, Ordering::Relaxed);
         }
@@ -49,12 +57,19 @@ impl Partition {
 
     /// Returns whether the disk has space for [`Partition::append_internal`].
     pub fn has_space_for_internal_append(&self) -> bool {
-        self.dir_context.load().disk_space.can_resume(self.disk_writer(DiskWriter::Producer))
+        self.dir_context
+            .load()
+            .disk_space
+            .can_resume(self.disk_writer(DiskWriter::Producer))
     }
 
     /// Returns the writer that appends to this partition: `regular`, unless the topic may use the reserve.
     pub(super) fn disk_writer(&self, regular: DiskWriter) -> DiskWriter {
-        if self.may_use_reserve { DiskWriter::InternalTopic } else { regular }
+        if self.may_use_reserve {
+            DiskWriter::InternalTopic
+        } else {
+            regular
+        }
     }
 
     /// Claims disk space for a batch that the node itself wrote.
@@ -62,7 +77,11 @@ impl Partition {
     /// # Errors
     /// Returns NOT_ENOUGH_REPLICAS, which coordinators treat as temporary. They treat KAFKA_STORAGE_ERROR as a failed
     /// log.
-    pub(super) fn claim_internal_space(&self, writer: DiskWriter, bytes: usize) -> Result<(), ApiError> {
+    pub(super) fn claim_internal_space(
+        &self,
+        writer: DiskWriter,
+        bytes: usize,
+    ) -> Result<(), ApiError> {
         let claimed = self.dir_context.load().disk_space.claim(writer, bytes);
         claimed.map_err(|error| ApiError::new(ErrorCode::NotEnoughReplicas, error.message))
     }

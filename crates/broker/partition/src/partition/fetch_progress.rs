@@ -45,7 +45,11 @@ pub(super) struct FetchProgress {
 
 impl FetchProgress {
     fn new(now: MonotonicTime) -> Box<FetchProgress> {
-        Box::new(FetchProgress { problem: None, last_progress: now, samples: None })
+        Box::new(FetchProgress {
+            problem: None,
+            last_progress: now,
+            samples: None,
+        })
     }
 
     fn on_success(&mut self, now: MonotonicTime, bytes: usize, lag_records: i64) {
@@ -54,41 +58,77 @@ impl FetchProgress {
             self.last_progress = now;
         }
         let Some([previous, current, last]) = &mut self.samples else {
-            self.samples = Some([Sample { at: now, bytes: 0, lag_records }; 3]);
+            self.samples = Some(
+                [Sample {
+                    at: now,
+                    bytes: 0,
+                    lag_records,
+                }; 3],
+            );
             return;
         };
         // Start a window only at a response with records. A throttled follower gets many empty responses in between.
         let starts_window = bytes > 0 && now.since(current.at) >= RATE_WINDOW;
-        *last = Sample { at: now, bytes: last.bytes.saturating_add_unsigned(bytes as u64), lag_records };
+        *last = Sample {
+            at: now,
+            bytes: last.bytes.saturating_add_unsigned(bytes as u64),
+            lag_records,
+        };
         if starts_window {
             (*previous, *current) = (*current, *last);
         }
     }
 
     /// Records a problem. Returns whether it is due to be logged.
-    fn on_problem(&mut self, now: MonotonicTime, state: ReplicaCondition, detail: Arc<str>) -> bool {
-        let due_at = self.problem.as_ref().map_or(now.plus_millis(FIRST_LOG_DELAY_MS), |known| known.log_at);
-        let log_at = if due_at <= now { now.plus_millis(LOG_INTERVAL_MS) } else { due_at };
-        self.problem = Some(Problem { state, detail, log_at });
+    fn on_problem(
+        &mut self,
+        now: MonotonicTime,
+        state: ReplicaCondition,
+        detail: Arc<str>,
+    ) -> bool {
+        let due_at = self
+            .problem
+            .as_ref()
+            .map_or(now.plus_millis(FIRST_LOG_DELAY_MS), |known| known.log_at);
+        let log_at = if due_at <= now {
+            now.plus_millis(LOG_INTERVAL_MS)
+        } else {
+            due_at
+        };
+        self.problem = Some(Problem {
+            state,
+            detail,
+            log_at,
+        });
         due_at <= now
     }
 
     fn status(&self, now: MonotonicTime) -> ReplicaStatus {
         let millis_since = |at| i64::try_from(now.since(at).as_millis()).unwrap_or(i64::MAX);
-        let mut progress = ReplicaProgress { idle_ms: millis_since(self.last_progress), ..ReplicaProgress::default() };
+        let mut progress = ReplicaProgress {
+            idle_ms: millis_since(self.last_progress),
+            ..ReplicaProgress::default()
+        };
         if let Some([first, _, last]) = self.samples {
             let elapsed_ms = millis_since(first.at).max(1);
             progress.lag_records = last.lag_records;
-            progress.bytes_per_second = (last.bytes - first.bytes).saturating_mul(1_000) / elapsed_ms;
+            progress.bytes_per_second =
+                (last.bytes - first.bytes).saturating_mul(1_000) / elapsed_ms;
             progress.lag_decrease_per_minute =
                 (first.lag_records - last.lag_records).saturating_mul(60_000) / elapsed_ms;
         }
         let (state, detail) = match &self.problem {
             Some(problem) => (problem.state, &*problem.detail),
-            None if self.samples.is_some() && progress.lag_records == 0 => (ReplicaCondition::CaughtUp, ""),
+            None if self.samples.is_some() && progress.lag_records == 0 => {
+                (ReplicaCondition::CaughtUp, "")
+            }
             None => (ReplicaCondition::CatchingUp, ""),
         };
-        ReplicaStatus { state, progress, detail: detail.to_owned() }
+        ReplicaStatus {
+            state,
+            progress,
+            detail: detail.to_owned(),
+        }
     }
 }
 
@@ -117,12 +157,24 @@ impl LockedPartitionState {
 
 impl Partition {
     /// Records a fetch response without an error, of which `appended_bytes` were appended, and clears any problem.
-    pub fn on_fetch_success(&self, now: MonotonicTime, appended_bytes: usize, leader_high_watermark: Offset) {
+    pub fn on_fetch_success(
+        &self,
+        now: MonotonicTime,
+        appended_bytes: usize,
+        leader_high_watermark: Offset,
+    ) {
         let mut state = self.lock();
-        let lag_records = leader_high_watermark.0.saturating_sub(state.log.log_end().0).max(0);
+        let lag_records = leader_high_watermark
+            .0
+            .saturating_sub(state.log.log_end().0)
+            .max(0);
         if lag_records == 0 && state.replica.is_in_isr() {
             state.take_fetch_progress();
-        } else if let Some(progress) = state.rare.as_mut().and_then(|rare| rare.fetch_progress.as_mut()) {
+        } else if let Some(progress) = state
+            .rare
+            .as_mut()
+            .and_then(|rare| rare.fetch_progress.as_mut())
+        {
             progress.on_success(now, appended_bytes, lag_records);
         }
     }
@@ -150,7 +202,12 @@ impl Partition {
     /// Returns the follower's state and progress, or `None` if this replica is the leader or is in sync and has no
     /// problem. The state reflects only the fetches, and not throttles, disk space or damage to this log.
     pub fn fetch_status(&self, now: MonotonicTime) -> Option<ReplicaStatus> {
-        self.lock().rare.as_ref()?.fetch_progress.as_ref().map(|progress| progress.status(now))
+        self.lock()
+            .rare
+            .as_ref()?
+            .fetch_progress
+            .as_ref()
+            .map(|progress| progress.status(now))
     }
 }
 
@@ -170,9 +227,16 @@ mod tests {
             progress.on_success(at_second(second), bytes, 1_000 - 10 * second);
         }
         let status = progress.status(at_second(60));
-        let expected =
-            ReplicaProgress { lag_records: 400, bytes_per_second: 1_000, lag_decrease_per_minute: 600, idle_ms: 0 };
-        assert_eq!((status.state, status.progress), (ReplicaCondition::CatchingUp, expected));
+        let expected = ReplicaProgress {
+            lag_records: 400,
+            bytes_per_second: 1_000,
+            lag_decrease_per_minute: 600,
+            idle_ms: 0,
+        };
+        assert_eq!(
+            (status.state, status.progress),
+            (ReplicaCondition::CatchingUp, expected)
+        );
         progress.on_success(at_second(100), 0, 400);
         assert_eq!(progress.status(at_second(100)).progress.idle_ms, 40_000);
     }
@@ -180,11 +244,22 @@ mod tests {
     #[test]
     fn fetch_problem_is_logged_only_if_it_lasts_and_is_cleared_by_success() {
         let mut progress = FetchProgress::new(at_second(0));
-        let is_logged =
-            |second: &i64| progress.on_problem(at_second(*second), ReplicaCondition::DiskFull, "full".into());
+        let is_logged = |second: &i64| {
+            progress.on_problem(
+                at_second(*second),
+                ReplicaCondition::DiskFull,
+                "full".into(),
+            )
+        };
         assert_eq!((0..100).filter(is_logged).collect::<Vec<_>>(), [2, 62]);
-        assert_eq!(progress.status(at_second(100)).state, ReplicaCondition::DiskFull);
+        assert_eq!(
+            progress.status(at_second(100)).state,
+            ReplicaCondition::DiskFull
+        );
         progress.on_success(at_second(100), 1, 5);
-        assert_eq!(progress.status(at_second(100)).state, ReplicaCondition::CatchingUp);
+        assert_eq!(
+            progress.status(at_second(100)).state,
+            ReplicaCondition::CatchingUp
+        );
     }
 }

@@ -20,12 +20,20 @@ pub(super) struct FlushProgress {
 
 impl Partition {
     /// Requests or schedules a sync after `records` records were appended, if the topic has a flush policy.
-    pub(super) fn apply_flush_policy(self: &Arc<Self>, state: &mut LockedPartitionState, records: i64) {
+    pub(super) fn apply_flush_policy(
+        self: &Arc<Self>,
+        state: &mut LockedPartitionState,
+        records: i64,
+    ) {
         if state.replica.requires_fsync() || records == 0 {
             return;
         }
-        let Some(policy) = self.config.load().flush else { return };
-        let (dir, member) = (self.dir_context.load(), || Arc::clone(self) as Arc<dyn GroupCommitMember>);
+        let Some(policy) = self.config.load().flush else {
+            return;
+        };
+        let (dir, member) = (self.dir_context.load(), || {
+            Arc::clone(self) as Arc<dyn GroupCommitMember>
+        });
         let progress = state.rare_mut().flush_progress.get_or_insert_default();
         progress.records += records;
         if progress.records >= policy.messages {
@@ -38,7 +46,10 @@ impl Partition {
             let now = dir.committer.now();
             let deadline = now.plus_millis(policy.interval_ms.min(MAX_FLUSH_INTERVAL_MS));
             // A sync that is already scheduled before the deadline covers these records too.
-            if !progress.scheduled_at.is_some_and(|at| now < at && at <= deadline) {
+            if !progress
+                .scheduled_at
+                .is_some_and(|at| now < at && at <= deadline)
+            {
                 progress.scheduled_at = Some(deadline);
                 dir.committer.enqueue_at(deadline, member());
             }

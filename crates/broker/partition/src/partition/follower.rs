@@ -32,7 +32,11 @@ impl Partition {
         }
         let log_end = state.log.log_end();
         let has_records = log_end > state.log.log_start();
-        let last = if has_records { state.log.epochs().epoch_for_offset(Offset(log_end.0 - 1)) } else { None };
+        let last = if has_records {
+            state.log.epochs().epoch_for_offset(Offset(log_end.0 - 1))
+        } else {
+            None
+        };
         Some(FetchPosition {
             next: state.replica.fetch_offset(),
             log_end,
@@ -80,18 +84,25 @@ impl Partition {
         let end = state.log.log_end();
         state.replica.on_appended(end);
         self.apply_flush_policy(&mut state, end.0 - before.0);
-        let woken =
-            if state.replica.on_fetch_response(high_watermark) { state.take_ready_waiters() } else { Vec::new() };
+        let woken = if state.replica.on_fetch_response(high_watermark) {
+            state.take_ready_waiters()
+        } else {
+            Vec::new()
+        };
         // Request the deletion of the records below the leader's log start offset.
         let start = log_start.min(state.replica.high_watermark());
         state.requested_log_start = state.requested_log_start.max(start);
         // Normally the replica fetcher requests the disk sync. While the follower is catching up, request it here after
         // every append instead, because small, frequent syncs keep the disk available to other partitions.
         let enqueues = state.replica.fetch_offset() == end
-            && state.raise_commit_urgency(CommitQueueStatus::Immediate) == CommitQueueStatus::Immediate;
+            && state.raise_commit_urgency(CommitQueueStatus::Immediate)
+                == CommitQueueStatus::Immediate;
         drop(state);
         if enqueues {
-            self.dir_context.load().committer.enqueue_background(Arc::clone(self) as Arc<dyn GroupCommitMember>);
+            self.dir_context
+                .load()
+                .committer
+                .enqueue_background(Arc::clone(self) as Arc<dyn GroupCommitMember>);
         }
         wake_all(woken);
         match invalid {
@@ -112,7 +123,11 @@ impl Partition {
     ///
     /// # Errors
     /// Returns NOT_LEADER_OR_FOLLOWER if `epoch` is stale.
-    pub fn prepare_truncation(&self, epoch: LeaderEpoch, shared: (LeaderEpoch, Offset)) -> Result<Offset, ApiError> {
+    pub fn prepare_truncation(
+        &self,
+        epoch: LeaderEpoch,
+        shared: (LeaderEpoch, Offset),
+    ) -> Result<Offset, ApiError> {
         let mut state = self.lock();
         state.check_may_truncate(epoch)?;
         let log_end = state.log.log_end();
@@ -143,15 +158,17 @@ impl Partition {
         if let Ok(Some(from)) = corruption {
             drop(state);
             self.request_verification(VerificationExtent::From(from));
-            let reason = format!("cannot truncate the log to offset {to} until a corrupt batch is repaired");
+            let reason =
+                format!("cannot truncate the log to offset {to} until a corrupt batch is repaired");
             return Err(ApiError::new(ErrorCode::CorruptMessage, reason));
         }
         let (log_end, high_watermark) = (state.log.log_end(), state.replica.high_watermark());
         if to < high_watermark && !state.is_mirrored {
             tracing::warn!(partition = %self.tp, %to, %high_watermark, "truncating committed records: an out-of-sync replica became the leader");
         }
-        let done =
-            corruption.and_then(|_| state.log.truncate_to(to)).and_then(|()| Ok(state.log.sync_after_truncation()?));
+        let done = corruption
+            .and_then(|_| state.log.truncate_to(to))
+            .and_then(|()| Ok(state.log.sync_after_truncation()?));
         self.finish_truncation(state, done, |replica, end| {
             replica.on_truncated(end);
             replica.on_durable(end);
@@ -165,7 +182,11 @@ impl Partition {
     ///
     /// # Errors
     /// Returns the errors of [`Partition::prepare_truncation`], or a storage error.
-    pub fn truncate_fully_and_start_at(&self, epoch: LeaderEpoch, start: Offset) -> Result<(), ApiError> {
+    pub fn truncate_fully_and_start_at(
+        &self,
+        epoch: LeaderEpoch,
+        start: Offset,
+    ) -> Result<(), ApiError> {
         let mut state = self.lock();
         state.check_may_truncate(epoch)?;
         state.check_prepared_for_truncation(Offset::ZERO)?;
@@ -184,9 +205,9 @@ impl Partition {
         if let Err(error) = done {
             let error = match error {
                 LogError::Disk(error) => error,
-                other => DiskError::context("truncate", self.tp.to_string().as_ref())(std::io::Error::other(
-                    other.to_string(),
-                )),
+                other => DiskError::context("truncate", self.tp.to_string().as_ref())(
+                    std::io::Error::other(other.to_string()),
+                ),
             };
             // A partly truncated log is inconsistent and may have no segment, so nothing may use it again.
             state.log.mark_offline(error.clone());
@@ -210,20 +231,33 @@ impl Partition {
 ///
 /// If `log` is empty, the first batch may begin before the log start offset. This happens when DeleteRecords has put
 /// the source's log start offset in the middle of a batch.
-pub(super) fn append_batches(log: &mut Log, now: Timestamp, bytes: &[u8]) -> Result<(), AppendError> {
+pub(super) fn append_batches(
+    log: &mut Log,
+    now: Timestamp,
+    bytes: &[u8],
+) -> Result<(), AppendError> {
     let is_empty = log.log_start() >= log.log_end();
-    let first = Batches::new(bytes).next().and_then(Result::ok).map(|batch| batch.header);
-    let contains_log_end =
-        |first: &BatchHeader| first.base_offset < log.log_end() && first.next_offset() > log.log_end();
+    let first = Batches::new(bytes)
+        .next()
+        .and_then(Result::ok)
+        .map(|batch| batch.header);
+    let contains_log_end = |first: &BatchHeader| {
+        first.base_offset < log.log_end() && first.next_offset() > log.log_end()
+    };
     if let Some(first) = first.filter(|first| is_empty && contains_log_end(first)) {
-        log.rewind_below_log_start(first.base_offset).map_err(AppendError::Offline)?;
+        log.rewind_below_log_start(first.base_offset)
+            .map_err(AppendError::Offline)?;
     }
     log.append_with_gaps(now, &bytes[..complete_batches_len(bytes)])
 }
 
 /// Checks the fields of fetched batches that their CRC does not cover. Returns the batches before the first implausible
 /// one, and what is wrong with it. `log_end` is the follower's log end offset, and `epoch` is the current leader epoch.
-fn split_at_implausible_batch(bytes: &[u8], log_end: Offset, epoch: LeaderEpoch) -> (&[u8], Option<String>) {
+fn split_at_implausible_batch(
+    bytes: &[u8],
+    log_end: Offset,
+    epoch: LeaderEpoch,
+) -> (&[u8], Option<String>) {
     let (mut len, mut next_offset, mut after_gap) = (0, log_end, None);
     for batch in Batches::new(bytes) {
         let header = match batch {
@@ -232,12 +266,18 @@ fn split_at_implausible_batch(bytes: &[u8], log_end: Offset, epoch: LeaderEpoch)
             Err(error) => return (&bytes[..len], Some(error.to_string())),
         };
         if header.leader_epoch > epoch {
-            let reason = format!("its leader epoch {} is newer than the current epoch {epoch}", header.leader_epoch);
+            let reason = format!(
+                "its leader epoch {} is newer than the current epoch {epoch}",
+                header.leader_epoch
+            );
             return (&bytes[..len], Some(reason));
         }
         // Compaction leaves gaps, but a batch after a gap that overlaps the next batch has a corrupt base offset.
         if let Some(previous) = after_gap.filter(|_| header.base_offset < next_offset) {
-            return (&bytes[..previous], Some("its offsets overlap those of the next batch".to_owned()));
+            return (
+                &bytes[..previous],
+                Some("its offsets overlap those of the next batch".to_owned()),
+            );
         }
         after_gap = (header.base_offset > next_offset).then_some(len);
         (len, next_offset) = (len + header.size, header.next_offset());
@@ -247,7 +287,10 @@ fn split_at_implausible_batch(bytes: &[u8], log_end: Offset, epoch: LeaderEpoch)
 
 /// Returns the total size of the complete batches at the start of `bytes`.
 pub(super) fn complete_batches_len(bytes: &[u8]) -> usize {
-    Batches::new(bytes).map_while(Result::ok).map(|batch| batch.bytes().len()).sum()
+    Batches::new(bytes)
+        .map_while(Result::ok)
+        .map(|batch| batch.bytes().len())
+        .sum()
 }
 
 impl super::LockedPartitionState {

@@ -5,7 +5,9 @@ use super::append::map_append_error;
 use super::follower::{append_batches, complete_batches_len};
 use super::{LogDirContext, Partition, offline_error};
 use log_dirs::{Committer, LogDirHandle};
-use partition_log::{AppendError, DiskError, Log, LogConfig, PartitionDirPath, ProducerStates, ReleasedFiles};
+use partition_log::{
+    AppendError, DiskError, Log, LogConfig, PartitionDirPath, ProducerStates, ReleasedFiles,
+};
 use record::Batches;
 use std::sync::Arc;
 use types::{ApiError, ErrorCode, Offset, Timestamp, Uuid};
@@ -75,7 +77,11 @@ impl Partition {
     /// # Errors
     /// Fails if the future log is unusable, because this log was truncated or no longer has records that the future log
     /// still needs.
-    pub(crate) fn read_for_future_log(&self, from: Option<Offset>, bytes_max: usize) -> Result<BatchChunk, ApiError> {
+    pub(crate) fn read_for_future_log(
+        &self,
+        from: Option<Offset>,
+        bytes_max: usize,
+    ) -> Result<BatchChunk, ApiError> {
         let mut state = self.lock();
         state.check_exists()?;
         if let Some(error) = state.log.offline_error() {
@@ -93,7 +99,10 @@ impl Partition {
             .log
             .read(at, upper.max(at), bytes_max, true)
             .map_err(|error| super::read::log_and_map_read_error(self, error))?;
-        let bytes = state.log.read_slice(&slice).map_err(|error| offline_error(&error))?;
+        let bytes = state
+            .log
+            .read_slice(&slice)
+            .map_err(|error| offline_error(&error))?;
         let chunk = complete_batches(bytes, at, upper);
         state.future_log_end = Some(Box::new(chunk.end_offset));
         Ok(chunk)
@@ -101,7 +110,10 @@ impl Partition {
 
     /// Records that the future log has rejected the batch at `offset`, and asks the scrubber to verify that batch.
     pub(crate) fn on_corrupt_chunk(self: &Arc<Self>, offset: Offset) {
-        self.lock().future_log_end.iter_mut().for_each(|end| **end = offset);
+        self.lock()
+            .future_log_end
+            .iter_mut()
+            .for_each(|end| **end = offset);
         self.report_invalid_batch(offset);
     }
 
@@ -132,8 +144,13 @@ impl Partition {
             return Err((LogDirMoveError::NotCaughtUp, Box::new(copy)));
         }
         let (end, log_end) = (copy.log_end(), state.log.log_end());
-        let rest = state.log.read(end, log_end, MAX_BYTES_COPIED_UNDER_LOCK, false);
-        let rest = rest.ok().and_then(|slice| state.log.read_slice(&slice).ok()).unwrap_or_default();
+        let rest = state
+            .log
+            .read(end, log_end, MAX_BYTES_COPIED_UNDER_LOCK, false);
+        let rest = rest
+            .ok()
+            .and_then(|slice| state.log.read_slice(&slice).ok())
+            .unwrap_or_default();
         if let Err(AppendError::Offline(error)) = append_batches(&mut copy, now, &rest) {
             return Err((LogDirMoveError::Failed(error), Box::new(copy)));
         }
@@ -142,11 +159,18 @@ impl Partition {
             return Err((LogDirMoveError::NotCaughtUp, Box::new(copy)));
         }
         let inherited = copy.raise_tombstone_removal_offset(state.log.tombstone_removal_offset());
-        let synced = inherited.and_then(|()| copy.prepare_sync()).and_then(|ticket| {
-            partition_log::commit_pending_syncs(to.dir.disk().as_ref(), to.dir.path(), None, ticket.as_slice())?;
-            to.wal.await_commit_and_check_failure()?;
-            exchange(&copy)
-        });
+        let synced = inherited
+            .and_then(|()| copy.prepare_sync())
+            .and_then(|ticket| {
+                partition_log::commit_pending_syncs(
+                    to.dir.disk().as_ref(),
+                    to.dir.path(),
+                    None,
+                    ticket.as_slice(),
+                )?;
+                to.wal.await_commit_and_check_failure()?;
+                exchange(&copy)
+            });
         let dir = match synced {
             Ok(dir) => dir,
             Err(error) => return Err((LogDirMoveError::Failed(error), Box::new(copy))),
@@ -159,8 +183,13 @@ impl Partition {
         let before = state.replica.high_watermark();
         state.replica.on_durable(log_end);
         let mut moved = state.high_watermark_wakeups(before);
-        moved.waiters.extend(state.take_waiters(super::PartitionEvent::DurableOffsetAdvanced));
-        let retired = (old.release_for_deletion(), old.config().file_delete_delay_ms);
+        moved
+            .waiters
+            .extend(state.take_waiters(super::PartitionEvent::DurableOffsetAdvanced));
+        let retired = (
+            old.release_for_deletion(),
+            old.config().file_delete_delay_ms,
+        );
         drop(state);
         moved.notify();
         Ok(retired)
@@ -181,7 +210,12 @@ fn complete_batches(mut bytes: Vec<u8>, at: Offset, upper: Offset) -> BatchChunk
     bytes.truncate(complete_batches_len(&bytes));
     let mut batches = Batches::new(&bytes).map_while(Result::ok);
     let Some(first) = batches.next().map(|batch| batch.header) else {
-        return BatchChunk { bytes, base_offset: at, end_offset: at, is_last: true };
+        return BatchChunk {
+            bytes,
+            base_offset: at,
+            end_offset: at,
+            is_last: true,
+        };
     };
     let last = batches.last().map_or(first, |batch| batch.header);
     BatchChunk {

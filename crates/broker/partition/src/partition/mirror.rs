@@ -39,8 +39,11 @@ impl LockedPartitionState {
     /// have no records, so they end at the log end offset.
     pub(super) fn epoch_end(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
         let (epochs, log_end) = (self.log.epochs(), self.log.log_end());
-        let is_local = self.is_mirrored && (0..=self.replica.leader_and_epoch().1.0).contains(&epoch.0);
-        epochs.end_offset_for(epoch, log_end).or(is_local.then(|| (epochs.latest().unwrap_or(epoch), log_end)))
+        let is_local =
+            self.is_mirrored && (0..=self.replica.leader_and_epoch().1.0).contains(&epoch.0);
+        epochs
+            .end_offset_for(epoch, log_end)
+            .or(is_local.then(|| (epochs.latest().unwrap_or(epoch), log_end)))
     }
 
     /// Makes the log's epoch history match the replica's role. Only a leader that writes its own records starts an
@@ -51,7 +54,8 @@ impl LockedPartitionState {
         } else {
             self.log.remove_empty_epoch();
             if !self.is_mirrored {
-                self.log.forget_producers_of_previous_cluster(self.replica.leader_and_epoch().1);
+                self.log
+                    .forget_producers_of_previous_cluster(self.replica.leader_and_epoch().1);
             }
         }
     }
@@ -61,13 +65,17 @@ impl LockedPartitionState {
     pub(super) fn rollback_offset(&self) -> Option<Offset> {
         let reported = self.rare.as_ref().and_then(|rare| rare.rollback_offset);
         let (offset, had_transactions) = reported.unwrap_or((Offset::ZERO, true));
-        (self.is_mirrored && (had_transactions || self.log.producers().has_transactions())).then_some(offset)
+        (self.is_mirrored && (had_transactions || self.log.producers().has_transactions()))
+            .then_some(offset)
     }
 
     pub(super) fn check_is_mirror_leader(&self, epoch: LeaderEpoch) -> Result<(), ApiError> {
         self.check_can_serve(epoch)?;
         if !self.is_mirrored {
-            return Err(ApiError::new(ErrorCode::NotLeaderOrFollower, "the partition is no longer mirrored"));
+            return Err(ApiError::new(
+                ErrorCode::NotLeaderOrFollower,
+                "the partition is no longer mirrored",
+            ));
         }
         Ok(())
     }
@@ -79,8 +87,12 @@ impl Partition {
         if !state.is_mirrored {
             return Ok(());
         }
-        let (topic, mirror) = (&self.tp.topic, self.config.load().mirror.clone().unwrap_or_default());
-        let reason = format!("topic {topic} is read-only until mirror {mirror} is promoted or fails over");
+        let (topic, mirror) = (
+            &self.tp.topic,
+            self.config.load().mirror.clone().unwrap_or_default(),
+        );
+        let reason =
+            format!("topic {topic} is read-only until mirror {mirror} is promoted or fails over");
         Err(ApiError::new(ErrorCode::PolicyViolation, reason))
     }
 
@@ -91,13 +103,19 @@ impl Partition {
     pub fn mirrored_log(&self, epoch: LeaderEpoch) -> Result<MirroredLog, ApiError> {
         let state = self.lock();
         state.check_is_mirror_leader(epoch)?;
-        let first_local = state.log.epochs().entries().iter().find(|entry| !epoch.is_past_cluster_gap(entry.epoch));
+        let first_local = state
+            .log
+            .epochs()
+            .entries()
+            .iter()
+            .find(|entry| !epoch.is_past_cluster_gap(entry.epoch));
         let high_watermark = state.replica.high_watermark();
         Ok(MirroredLog {
             log_start: state.log.log_start(),
             local_start: state.log.local_start(),
             log_end: state.log.log_end(),
-            mirrored_end: first_local.map_or(high_watermark, |entry| entry.start.min(high_watermark)),
+            mirrored_end: first_local
+                .map_or(high_watermark, |entry| entry.start.min(high_watermark)),
             cleaner_offset: state.log.cleaner_offset(),
             epochs: state.log.epochs().clone(),
             has_transactions: state.log.producers().has_transactions(),
@@ -111,8 +129,16 @@ impl Partition {
     /// # Errors
     /// Returns the errors of a produce with acks=all. Returns CORRUPT_MESSAGE if a batch is invalid; the batches before
     /// it are appended.
-    pub fn append_mirrored(self: &Arc<Self>, epoch: LeaderEpoch, bytes: &[u8], now: Timestamp) -> Result<(), ApiError> {
-        self.dir_context.load().disk_space.claim(DiskWriter::Producer, bytes.len())?;
+    pub fn append_mirrored(
+        self: &Arc<Self>,
+        epoch: LeaderEpoch,
+        bytes: &[u8],
+        now: Timestamp,
+    ) -> Result<(), ApiError> {
+        self.dir_context
+            .load()
+            .disk_space
+            .claim(DiskWriter::Producer, bytes.len())?;
         let mut state = self.lock();
         state.check_is_mirror_leader(epoch)?;
         state.replica.check_min_isr()?;
@@ -126,7 +152,11 @@ impl Partition {
         }
         let end = state.log.log_end();
         self.apply_flush_policy(&mut state, end.0 - before.0);
-        let mut woken = if state.replica.on_appended(end) { state.take_ready_waiters() } else { Vec::new() };
+        let mut woken = if state.replica.on_appended(end) {
+            state.take_ready_waiters()
+        } else {
+            Vec::new()
+        };
         woken.extend(state.take_follower_waiters());
         state.report_append_to_consumers();
         let enqueue = state.raise_commit_urgency(CommitQueueStatus::Immediate);
@@ -148,7 +178,12 @@ impl Partition {
         if state.check_is_mirror_leader(epoch).is_ok() && start > state.log.log_start() {
             state.requested_log_start = state.requested_log_start.max(start);
             drop(state);
-            drop(self.dir_context.load().flusher.request_log_start_checkpoint());
+            drop(
+                self.dir_context
+                    .load()
+                    .flusher
+                    .request_log_start_checkpoint(),
+            );
         }
     }
 
@@ -161,8 +196,13 @@ impl Partition {
     /// Returns the cleaner offset if the records before `end` predate a failback, and zero otherwise. A cutover and a
     /// failback each add a [`LeaderEpoch::CLUSTER_GAP`] between those records and the leader epoch `epoch`.
     pub(crate) fn cleaner_offset_before_failback(&self, epoch: LeaderEpoch, end: Offset) -> Offset {
-        let (state, before_failback) = (self.lock(), LeaderEpoch(epoch.0 - LeaderEpoch::CLUSTER_GAP));
-        let retained = state.log.epochs().epoch_for_offset(end.plus(-1)).filter(|_| state.log.config().is_compacted);
+        let (state, before_failback) =
+            (self.lock(), LeaderEpoch(epoch.0 - LeaderEpoch::CLUSTER_GAP));
+        let retained = state
+            .log
+            .epochs()
+            .epoch_for_offset(end.plus(-1))
+            .filter(|_| state.log.config().is_compacted);
         if retained.is_some_and(|retained| before_failback.is_past_cluster_gap(retained)) {
             state.log.cleaner_offset()
         } else {
@@ -175,9 +215,18 @@ impl Partition {
         let state = self.lock();
         let open = state.log.producers().iter().filter_map(|(id, entry)| {
             let first_offset = entry.txn_first_offset?.0;
-            let last_offset = entry.batches.back().map_or(first_offset, |batch| batch.last_offset.0);
+            let last_offset = entry
+                .batches
+                .back()
+                .map_or(first_offset, |batch| batch.last_offset.0);
             let (producer_id, producer_epoch) = (id.0, entry.epoch.0);
-            Some(TransactionFragment { producer_id, producer_epoch, first_offset, last_offset, ..Default::default() })
+            Some(TransactionFragment {
+                producer_id,
+                producer_epoch,
+                first_offset,
+                last_offset,
+                ..Default::default()
+            })
         });
         open.collect()
     }
@@ -195,16 +244,34 @@ impl Partition {
         let state = self.lock();
         let open = state.log.producers().iter().filter_map(|(id, entry)| {
             let is_committed = commits.contains(&entry.txn_first_offset?.0);
-            let outcome = if is_committed { TransactionOutcome::Commit } else { TransactionOutcome::Abort };
+            let outcome = if is_committed {
+                TransactionOutcome::Commit
+            } else {
+                TransactionOutcome::Abort
+            };
             let coordinator_epoch = entry.coordinator_epoch.max(0);
-            Some(end_batch(TransactionEnd { transaction: (id, entry.epoch), coordinator_epoch, outcome }, now))
+            Some(end_batch(
+                TransactionEnd {
+                    transaction: (id, entry.epoch),
+                    coordinator_epoch,
+                    outcome,
+                },
+                now,
+            ))
         });
         let markers: Vec<Vec<u8>> = open.collect();
         drop(state);
         markers.iter().try_for_each(|marker| {
             self.claim_internal_space(DiskWriter::TransactionMarker, marker.len())?;
             let check = |state: &LockedPartitionState| state.check_is_mirror_leader(epoch);
-            self.append_if(&validate_internal_batch(marker)?, -1, CommitRequester::Append, check, now).map(drop)
+            self.append_if(
+                &validate_internal_batch(marker)?,
+                -1,
+                CommitRequester::Append,
+                check,
+                now,
+            )
+            .map(drop)
         })
     }
 }

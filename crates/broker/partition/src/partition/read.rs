@@ -1,15 +1,16 @@
 //! Reading a partition: batches by offset, offsets by timestamp, and epoch end offsets.
 
 use super::{
-    CommitQueueStatus, EventWaiter, HighWatermarkWakeups, Isolation, LockedPartitionState, Partition, PartitionEvent,
-    WakeupSignal, offline_error,
+    CommitQueueStatus, EventWaiter, HighWatermarkWakeups, Isolation, LockedPartitionState,
+    Partition, PartitionEvent, WakeupSignal, offline_error,
 };
 use partition_log::{ReadError, SegmentSlice, TxnEntry};
 use remote_storage::RemoteRecords;
 use replication::{FetchPurpose, FollowerIdentity};
 use std::sync::Arc;
 use types::{
-    ApiError, AwaitedOffset, ErrorCode, LeaderEpoch, MonotonicTime, NodeId, Offset, Timestamp, TopicPartition, Uuid,
+    ApiError, AwaitedOffset, ErrorCode, LeaderEpoch, MonotonicTime, NodeId, Offset, Timestamp,
+    TopicPartition, Uuid,
 };
 
 /// The fetch parameters for one partition.
@@ -92,7 +93,10 @@ pub struct ReadOutcome {
 
 impl ReadOutcome {
     /// Returns the size of the batches in bytes.
-    #[expect(clippy::len_without_is_empty, reason = "callers only add the length to a byte budget")]
+    #[expect(
+        clippy::len_without_is_empty,
+        reason = "callers only add the length to a byte budget"
+    )]
     pub fn len(&self) -> usize {
         match (&self.slice, &self.fetched) {
             (Some(slice), _) => slice.len,
@@ -109,7 +113,9 @@ impl LockedPartitionState {
         self.log
             .producers()
             .first_unstable_offset(high_watermark)
-            .map_or(high_watermark, |first| first.max(self.log.log_start()).min(high_watermark))
+            .map_or(high_watermark, |first| {
+                first.max(self.log.log_start()).min(high_watermark)
+            })
     }
 
     fn visible_end_offset(&self, isolation: Isolation) -> Offset {
@@ -151,8 +157,17 @@ impl LockedPartitionState {
     }
 
     /// Records that a follower fetched from `offset`, and therefore has all earlier records if the fetch acknowledges.
-    fn record_follower_fetch(&mut self, fetch: FollowerFetch, offset: Offset) -> HighWatermarkWakeups {
-        let FollowerFetch { identity, time, log_start, purpose } = fetch;
+    fn record_follower_fetch(
+        &mut self,
+        fetch: FollowerFetch,
+        offset: Offset,
+    ) -> HighWatermarkWakeups {
+        let FollowerFetch {
+            identity,
+            time,
+            log_start,
+            purpose,
+        } = fetch;
         let Some((known_start, known_end)) = self.replica.follower_offsets(identity.node) else {
             return HighWatermarkWakeups::default();
         };
@@ -167,17 +182,28 @@ impl LockedPartitionState {
         // The fetch may be a delayed one from a closed connection. The follower's session must then correct it. A fetch
         // that was ignored must wake nothing, because it would wake itself each time that it is retried.
         let recorded = self.replica.follower_offsets(identity.node);
-        let has_regressed = recorded.is_some_and(|(start, end)| end < known_end || start < known_start);
-        let sessions = if has_regressed { self.take_follower_waiters() } else { Vec::new() };
+        let has_regressed =
+            recorded.is_some_and(|(start, end)| end < known_end || start < known_start);
+        let sessions = if has_regressed {
+            self.take_follower_waiters()
+        } else {
+            Vec::new()
+        };
         let mut moved = self.high_watermark_wakeups(before);
         moved.waiters.extend(sessions);
         if has_deleted {
-            moved.waiters.extend(self.take_waiters(PartitionEvent::Deleted));
+            moved
+                .waiters
+                .extend(self.take_waiters(PartitionEvent::Deleted));
         }
         moved
     }
 
-    fn read_into(&mut self, request: &ReadRequest, outcome: &mut ReadOutcome) -> Result<(), ApiError> {
+    fn read_into(
+        &mut self,
+        request: &ReadRequest,
+        outcome: &mut ReadOutcome,
+    ) -> Result<(), ApiError> {
         if (self.log.log_start()..self.log.local_start()).contains(&request.offset) {
             if request.follower.is_some() {
                 let reason = format!(
@@ -192,7 +218,10 @@ impl LockedPartitionState {
         // Only the leader knows whether such an offset exists. OFFSET_OUT_OF_RANGE would make a consumer with stale
         // metadata reset its position.
         if !self.replica.is_leader() && request.offset > self.log.log_end() {
-            let reason = format!("this follower has not replicated offset {} yet", request.offset);
+            let reason = format!(
+                "this follower has not replicated offset {} yet",
+                request.offset
+            );
             return Err(ApiError::new(ErrorCode::OffsetNotAvailable, reason));
         }
         let upper = self.visible_end_offset(request.isolation);
@@ -201,11 +230,20 @@ impl LockedPartitionState {
             outcome.aborted = (request.isolation == Isolation::ReadCommitted).then(Vec::new);
             return Ok(());
         }
-        let slice =
-            self.log.read(request.offset, upper, request.bytes_max, request.min_one_batch).map_err(map_read_error)?;
+        let slice = self
+            .log
+            .read(
+                request.offset,
+                upper,
+                request.bytes_max,
+                request.min_one_batch,
+            )
+            .map_err(map_read_error)?;
         if request.isolation == Isolation::ReadCommitted {
-            let aborted =
-                self.log.aborted_transactions(request.offset, upper).map_err(|error| offline_error(&error))?;
+            let aborted = self
+                .log
+                .aborted_transactions(request.offset, upper)
+                .map_err(|error| offline_error(&error))?;
             outcome.aborted = Some(aborted);
         }
         outcome.slice = (slice.len > 0).then_some(slice);
@@ -213,7 +251,11 @@ impl LockedPartitionState {
     }
 
     /// Returns the result of a read that finds no records.
-    fn empty_outcome(&self, request: &ReadRequest, diverging: Option<(LeaderEpoch, Offset)>) -> ReadOutcome {
+    fn empty_outcome(
+        &self,
+        request: &ReadRequest,
+        diverging: Option<(LeaderEpoch, Offset)>,
+    ) -> ReadOutcome {
         ReadOutcome {
             high_watermark: self.replica.high_watermark(),
             last_stable_offset: self.last_stable_offset(),
@@ -226,9 +268,13 @@ impl LockedPartitionState {
                 && (self.replica.high_watermark()..self.log.log_end()).contains(&request.offset),
             aborted: None,
             diverging,
-            can_join_isr: request.follower.is_some_and(|fetch| self.replica.can_join_isr(fetch.identity.node)),
+            can_join_isr: request
+                .follower
+                .is_some_and(|fetch| self.replica.can_join_isr(fetch.identity.node)),
             preferred_read_replica: None,
-            tombstone_removal_offset: request.follower.and_then(|_| self.reported_removal_offset()),
+            tombstone_removal_offset: request
+                .follower
+                .and_then(|_| self.reported_removal_offset()),
             is_idle: false,
         }
     }
@@ -246,7 +292,10 @@ impl LockedPartitionState {
             && follower.is_none_or(|node| self.replica.is_fully_caught_up(node));
         let is_waiting = outcome.len() < watch.bytes_wanted;
         if is_waiting || outcome.is_idle {
-            let event = follower.map_or(PartitionEvent::RecordsVisible, PartitionEvent::FollowerUpdate);
+            let event = follower.map_or(
+                PartitionEvent::RecordsVisible,
+                PartitionEvent::FollowerUpdate,
+            );
             self.add_fetch_waiter(EventWaiter::new(watch.signal, event, Some(watch.token)));
         }
         match is_waiting && follower.is_none() {
@@ -257,7 +306,9 @@ impl LockedPartitionState {
 
     /// Returns OFFSET_NOT_AVAILABLE until the high watermark reaches the start of the leader's epoch.
     fn check_offset_available(&self, isolation: Isolation) -> Result<(), ApiError> {
-        if isolation != Isolation::LogEnd && self.replica.epoch_start() > self.replica.high_watermark() {
+        if isolation != Isolation::LogEnd
+            && self.replica.epoch_start() > self.replica.high_watermark()
+        {
             let reason = "the high watermark has not reached the start of the leader's epoch yet";
             return Err(ApiError::new(ErrorCode::OffsetNotAvailable, reason));
         }
@@ -269,7 +320,9 @@ impl LockedPartitionState {
 /// scrubber then logs it with its location.
 fn map_read_error(error: ReadError) -> ApiError {
     match error {
-        ReadError::OutOfRange { .. } => ApiError::new(ErrorCode::OffsetOutOfRange, error.to_string()),
+        ReadError::OutOfRange { .. } => {
+            ApiError::new(ErrorCode::OffsetOutOfRange, error.to_string())
+        }
         ReadError::Disk(error) => {
             tracing::error!(%error, "failed to read a log");
             offline_error(&error)
@@ -334,15 +387,16 @@ impl Partition {
     /// Returns a snapshot of the partition's state.
     pub fn view(&self, topic_id: Uuid) -> PartitionView {
         let state = self.lock();
-        let last_committed =
-            Some(Offset(state.replica.high_watermark().0 - 1)).filter(|last| *last >= state.log.log_start());
+        let last_committed = Some(Offset(state.replica.high_watermark().0 - 1))
+            .filter(|last| *last >= state.log.log_start());
         PartitionView {
             partition: self.tp.clone(),
             topic_id,
             log_start: state.log.log_start(),
             last_stable_offset: state.last_stable_offset(),
             high_watermark: state.replica.high_watermark(),
-            committed_epoch: last_committed.and_then(|last| state.log.epochs().epoch_for_offset(last)),
+            committed_epoch: last_committed
+                .and_then(|last| state.log.epochs().epoch_for_offset(last)),
             log_end: state.log.log_end(),
             recovery_point: state.log.recovery_point(),
             is_offline: state.log.offline_error().is_some(),
@@ -370,7 +424,11 @@ impl Partition {
         state.check_can_serve(LeaderEpoch::NONE)?;
         self.check_not_restoring()?;
         let (start, stable_end) = (state.log.log_start().0, state.last_stable_offset().0);
-        Ok(consumer_lag::LogOffsets { start, stable_end, end: state.replica.high_watermark().0 })
+        Ok(consumer_lag::LogOffsets {
+            start,
+            stable_end,
+            end: state.replica.high_watermark().0,
+        })
     }
 
     /// Returns whether some offsets may have no consumable record, because of transaction markers, aborted records or
@@ -404,7 +462,11 @@ impl Partition {
             let reason = format!("replica {node} is not assigned to this partition");
             return Err(ApiError::new(ErrorCode::NotLeaderOrFollower, reason));
         }
-        let diverging = if request.last_fetched_epoch.0 >= 0 { find_diverging_epoch(&state, request)? } else { None };
+        let diverging = if request.last_fetched_epoch.0 >= 0 {
+            find_diverging_epoch(&state, request)?
+        } else {
+            None
+        };
         // The fetch offset counts as follower progress only if the follower's log is a prefix of this one.
         let is_prefix = diverging.is_none() && request.offset <= state.log.log_end();
         let waited = state.commit_waiters.len();
@@ -414,15 +476,22 @@ impl Partition {
         };
         self.start_commit_delay(&mut state, waited);
         let is_follower = request.follower.is_some();
-        let is_new = (state.replica.high_watermark()..=state.log.log_end()).contains(&request.offset);
+        let is_new =
+            (state.replica.high_watermark()..=state.log.log_end()).contains(&request.offset);
         let is_delayed = is_follower && is_new && state.is_delaying_commit();
         let log_start = state.log.log_start();
         state.replica.on_log_start(log_start);
         let mut outcome = state.empty_outcome(request, diverging);
-        let read = if diverging.is_some() || is_delayed { Ok(()) } else { state.read_into(request, &mut outcome) };
+        let read = if diverging.is_some() || is_delayed {
+            Ok(())
+        } else {
+            state.read_into(request, &mut outcome)
+        };
         let is_suspicious = match (&read, request.follower) {
             (Err(error), _) => error.code == ErrorCode::CorruptMessage,
-            (Ok(()), Some(fetch)) => outcome.slice.is_some() && state.replica.on_records_sent(fetch.identity.node),
+            (Ok(()), Some(fetch)) => {
+                outcome.slice.is_some() && state.replica.on_records_sent(fetch.identity.node)
+            }
             (Ok(()), None) => false,
         };
         let enqueue = match watch.filter(|_| read.is_ok() && diverging.is_none()) {
@@ -446,7 +515,10 @@ impl Partition {
     pub fn unsynced_end_offset(&self) -> Option<AwaitedOffset> {
         let state = self.lock();
         let (_, epoch) = state.replica.leader_and_epoch();
-        state.replica.has_unsynced_records().then(|| AwaitedOffset { end: state.log.log_end(), epoch })
+        state.replica.has_unsynced_records().then(|| AwaitedOffset {
+            end: state.log.log_end(),
+            epoch,
+        })
     }
 
     /// Reads bytes for internal use, starting at the batch that contains `from`. The last batch may be partial.
@@ -457,8 +529,14 @@ impl Partition {
             return Err(offline_error(error));
         }
         let end = state.log.log_end();
-        let slice = state.log.read(from, end, bytes_max, true).map_err(map_read_error)?;
-        state.log.read_slice(&slice).map_err(|error| offline_error(&error))
+        let slice = state
+            .log
+            .read(from, end, bytes_max, true)
+            .map_err(map_read_error)?;
+        state
+            .log
+            .read_slice(&slice)
+            .map_err(|error| offline_error(&error))
     }
 
     /// Returns the in-sync followers that have the record at `offset`.
@@ -472,7 +550,11 @@ impl Partition {
     }
 
     /// Returns the latest offset for the given isolation level.
-    pub fn latest_offset(&self, epoch: LeaderEpoch, isolation: Isolation) -> Result<FoundOffset, ApiError> {
+    pub fn latest_offset(
+        &self,
+        epoch: LeaderEpoch,
+        isolation: Isolation,
+    ) -> Result<FoundOffset, ApiError> {
         let state = self.lock();
         state.check_can_serve(epoch)?;
         if isolation != Isolation::LogEnd {
@@ -493,8 +575,14 @@ impl Partition {
         state.check_can_serve(epoch)?;
         let start = state.log.log_start();
         let first = state.log.epochs().entries().first();
-        let epoch = first.filter(|entry| entry.start <= start).and_then(|_| state.log.epochs().epoch_for_offset(start));
-        Ok(FoundOffset { timestamp: Timestamp::NONE, offset: start.0, epoch })
+        let epoch = first
+            .filter(|entry| entry.start <= start)
+            .and_then(|_| state.log.epochs().epoch_for_offset(start));
+        Ok(FoundOffset {
+            timestamp: Timestamp::NONE,
+            offset: start.0,
+            epoch,
+        })
     }
 
     /// Returns the offset of the record with the largest timestamp, if that record is visible at the caller's isolation
@@ -507,7 +595,10 @@ impl Partition {
         let mut state = self.lock();
         state.check_can_serve(epoch)?;
         self.check_not_restoring()?;
-        let found = state.log.max_timestamp().map_err(|error| log_and_map_read_error(self, error))?;
+        let found = state
+            .log
+            .max_timestamp()
+            .map_err(|error| log_and_map_read_error(self, error))?;
         filter_visible(&state, isolation, found)
     }
 
@@ -522,7 +613,10 @@ impl Partition {
         let mut state = self.lock();
         state.check_can_serve(epoch)?;
         self.check_not_restoring()?;
-        let found = state.log.offset_for_timestamp(time).map_err(|error| log_and_map_read_error(self, error))?;
+        let found = state
+            .log
+            .offset_for_timestamp(time)
+            .map_err(|error| log_and_map_read_error(self, error))?;
         filter_visible(&state, isolation, found)
     }
 
@@ -545,9 +639,12 @@ fn find_diverging_epoch(
 ) -> Result<Option<(LeaderEpoch, Offset)>, ApiError> {
     let requested_epoch = request.last_fetched_epoch;
     // A mirrored leader that has restarted its log has no record in common with a follower.
-    let is_restarted = state.is_mirrored && request.follower.is_some() && state.log.epochs().latest().is_none();
+    let is_restarted =
+        state.is_mirrored && request.follower.is_some() && state.log.epochs().latest().is_none();
     match state.epoch_end(requested_epoch) {
-        Some((epoch, end)) if is_restarted || epoch < requested_epoch || end < request.offset => Ok(Some((epoch, end))),
+        Some((epoch, end)) if is_restarted || epoch < requested_epoch || end < request.offset => {
+            Ok(Some((epoch, end)))
+        }
         Some(_) => Ok(None),
         None => {
             let reason = format!(

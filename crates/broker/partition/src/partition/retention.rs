@@ -32,12 +32,21 @@ impl Partition {
     ///
     /// # Errors
     /// Fails if this node is no longer the leader or the topic is deleted.
-    pub fn wait_deleted(&self, start: Offset, signal: &Arc<WakeupSignal>) -> Result<Option<Offset>, ApiError> {
+    pub fn wait_deleted(
+        &self,
+        start: Offset,
+        signal: &Arc<WakeupSignal>,
+    ) -> Result<Option<Offset>, ApiError> {
         let mut state = self.lock();
         state.check_can_serve(LeaderEpoch::NONE)?;
-        let reached = state.replica.low_watermark(state.log.log_start()).filter(|lowest| *lowest >= start);
+        let reached = state
+            .replica
+            .low_watermark(state.log.log_start())
+            .filter(|lowest| *lowest >= start);
         if reached.is_none() {
-            state.event_waiters.push(EventWaiter::new(signal, PartitionEvent::Deleted, None));
+            state
+                .event_waiters
+                .push(EventWaiter::new(signal, PartitionEvent::Deleted, None));
         }
         Ok(reached)
     }
@@ -46,7 +55,9 @@ impl Partition {
     /// yet.
     pub fn has_pending_log_start(&self) -> bool {
         let state = self.lock();
-        state.requested_log_start > state.log.log_start() && state.log.offline_error().is_none() && !state.deleted
+        state.requested_log_start > state.log.log_start()
+            && state.log.offline_error().is_none()
+            && !state.deleted
     }
 
     /// Applies the log start offset in `checkpoint`, which is now on disk, and drops the segments below it.
@@ -67,7 +78,11 @@ impl Partition {
             tracing::error!(partition = %self.tp, %api_error, "failed to advance the log start offset");
         }
         let dropped = state.log.drop_deleted();
-        let woken = if state.log.log_start() > before { state.take_fetch_waiters() } else { Vec::new() };
+        let woken = if state.log.log_start() > before {
+            state.take_fetch_waiters()
+        } else {
+            Vec::new()
+        };
         drop(state);
         wake_all(woken);
         dropped.unwrap_or_else(|error| {
@@ -110,7 +125,11 @@ impl Partition {
         let woken = state.take_fetch_waiters();
         drop(state);
         wake_all(woken);
-        let segments = deletion.paths.iter().filter(|path| path.to_string_lossy().ends_with(".log.deleted")).count();
+        let segments = deletion
+            .paths
+            .iter()
+            .filter(|path| path.to_string_lossy().ends_with(".log.deleted"))
+            .count();
         tracing::info!(partition = %self.tp, segments, %log_start, retention_ms, retention_bytes, "deleted old segments due to retention");
         Some(deletion)
     }

@@ -13,8 +13,15 @@ use telemetry::ReplicaMetrics;
 use types::{LeaderEpoch, MonotonicTime, NodeId, Offset, Timestamp, TopicPartition};
 
 /// Creates a partition of topic `t` that this node leads, on an in-memory disk.
-pub fn new_leader_partition(disk: &FaultyMemDisk, committer: &Arc<Committer>, index: i32) -> Arc<Partition> {
-    let topic = Arc::new(TopicConfig::resolve(&|_| None, &BTreeMap::new()).expect("the test fixture should be valid"));
+pub fn new_leader_partition(
+    disk: &FaultyMemDisk,
+    committer: &Arc<Committer>,
+    index: i32,
+) -> Arc<Partition> {
+    let topic = Arc::new(
+        TopicConfig::resolve(&|_| None, &BTreeMap::new())
+            .expect("the test fixture should be valid"),
+    );
     let options = LogOptions {
         partition_dir: Path::new("/d").join(format!("t-{index}")).into(),
         config: log_config(&topic, 86_400_000).into(),
@@ -23,7 +30,8 @@ pub fn new_leader_partition(disk: &FaultyMemDisk, committer: &Arc<Committer>, in
         first_dirty_offset: Offset::ZERO,
         had_clean_shutdown: false,
     };
-    let log = Log::create(Arc::new(disk.clone()), options).expect("the test fixture should be valid");
+    let log =
+        Log::create(Arc::new(disk.clone()), options).expect("the test fixture should be valid");
     let replica = Replica::new(NodeId(1), true, Offset::ZERO, Offset::ZERO);
     let dir_context = Arc::new(LogDirContext {
         dir: 0,
@@ -33,14 +41,26 @@ pub fn new_leader_partition(disk: &FaultyMemDisk, committer: &Arc<Committer>, in
         disk_space: Arc::new(DiskSpaceBudget::new(0)),
         isr_check_requests: parking_lot::Mutex::default(),
     });
-    let partition = Partition::new(TopicPartition::new("t", index), dir_context, log, replica, topic, Arc::default());
+    let partition = Partition::new(
+        TopicPartition::new("t", index),
+        dir_context,
+        log,
+        replica,
+        topic,
+        Arc::default(),
+    );
     let partition = Arc::new(partition);
     elect_leader(&partition, 1, 0, (1, 1));
     partition
 }
 
 /// Simulates a leader election with the given epoch, replica count and ISR size.
-pub(crate) fn elect_leader(partition: &Arc<Partition>, leader: i32, epoch: i32, (replicas, isr): (i32, i32)) {
+pub(crate) fn elect_leader(
+    partition: &Arc<Partition>,
+    leader: i32,
+    epoch: i32,
+    (replicas, isr): (i32, i32),
+) {
     let decision = LeaderAndIsr {
         leader: NodeId(leader),
         leader_epoch: LeaderEpoch(epoch),
@@ -56,9 +76,12 @@ pub(crate) fn elect_leader(partition: &Arc<Partition>, leader: i32, epoch: i32, 
 pub fn replace_log(partition: &Arc<Partition>) {
     let epoch = LeaderEpoch(1);
     elect_leader(partition, 2, epoch.0, (2, 2));
-    let to =
-        partition.prepare_truncation(epoch, (LeaderEpoch(0), Offset::ZERO)).expect("the test fixture should be valid");
-    partition.truncate_to(epoch, to).expect("the test fixture should be valid");
+    let to = partition
+        .prepare_truncation(epoch, (LeaderEpoch(0), Offset::ZERO))
+        .expect("the test fixture should be valid");
+    partition
+        .truncate_to(epoch, to)
+        .expect("the test fixture should be valid");
     let mut copied = sample_batch();
     // Overwrite the batch's leader epoch, which follows the base offset and the length. The checksum does not cover
     // this field.
@@ -72,13 +95,20 @@ pub fn replace_log(partition: &Arc<Partition>) {
 /// directory would.
 pub fn drain_commits(disk: &FaultyMemDisk, committer: &Committer, all: &[Arc<Partition>]) {
     committer.close();
-    committer.run(&|tickets| commit_pending_syncs(disk, Path::new("/d"), None, tickets), &|error| {
-        all.iter().for_each(|partition| partition.mark_offline(error));
-    });
+    committer.run(
+        &|tickets| commit_pending_syncs(disk, Path::new("/d"), None, tickets),
+        &|error| {
+            all.iter()
+                .for_each(|partition| partition.mark_offline(error));
+        },
+    );
 }
 
 pub(crate) fn sample_batch() -> Vec<u8> {
     let mut builder = BatchBuilder::new(BatchOptions::default());
-    builder.append(&NewRecord { value: Some(b"v"), ..NewRecord::default() });
+    builder.append(&NewRecord {
+        value: Some(b"v"),
+        ..NewRecord::default()
+    });
     builder.build()
 }

@@ -16,14 +16,22 @@ impl LockedPartitionState {
     }
 
     fn epoch_history(&self) -> LeaderEpochHistory {
-        LeaderEpochHistory::new(self.log.epochs().entries().iter().map(|entry| (entry.epoch, entry.start)).collect())
+        LeaderEpochHistory::new(
+            self.log
+                .epochs()
+                .entries()
+                .iter()
+                .map(|entry| (entry.epoch, entry.start))
+                .collect(),
+        )
     }
 }
 
 impl Partition {
     /// Returns the offset after the last record in remote storage.
     pub fn remote_end_offset(&self) -> Offset {
-        self.latest_tiered_offset(types::LeaderEpoch::NONE).map_or(Offset::ZERO, |found| Offset(found.offset + 1))
+        self.latest_tiered_offset(types::LeaderEpoch::NONE)
+            .map_or(Offset::ZERO, |found| Offset(found.offset + 1))
     }
 
     /// Returns whether the topic is tiered.
@@ -49,7 +57,9 @@ impl Partition {
     /// Fails on disk errors or corruption.
     pub fn tiering_snapshot(&self) -> Result<Option<(LocalLog, TieringPolicy)>, ReadError> {
         let config = self.config.load();
-        let Some(remote_log_config) = config.remote_log else { return Ok(None) };
+        let Some(remote_log_config) = config.remote_log else {
+            return Ok(None);
+        };
         let mut state = self.lock();
         if !state.replica.is_leader() || state.deleted || state.log.offline_error().is_some() {
             return Ok(None);
@@ -57,12 +67,16 @@ impl Partition {
         // An upload cannot be undone, so upload only records that can no longer change: they must not be part of an
         // open transaction, and they must be on disk.
         let bound = self.cleanable_end_offset(&state);
-        let segments = state.log.closed_segments(bound)?.into_iter().map(|one| LocalSegment {
-            first_offset: one.base_offset,
-            last_offset: one.last_offset,
-            bytes: one.bytes,
-            max_timestamp: one.max_timestamp,
-        });
+        let segments = state
+            .log
+            .closed_segments(bound)?
+            .into_iter()
+            .map(|one| LocalSegment {
+                first_offset: one.base_offset,
+                last_offset: one.last_offset,
+                bytes: one.bytes,
+                max_timestamp: one.max_timestamp,
+            });
         let local = LocalLog {
             segments: segments.collect(),
             log_start: state.log.log_start(),
@@ -84,7 +98,11 @@ impl Partition {
     /// Returns the files of a closed segment, or `None` if it no longer exists.
     pub fn segment_files(&self, first: Offset) -> Result<Option<SegmentFiles>, DiskError> {
         let mut state = self.lock();
-        if state.deleted { Ok(None) } else { state.log.segment_files(first) }
+        if state.deleted {
+            Ok(None)
+        } else {
+            state.log.segment_files(first)
+        }
     }
 
     /// Tells the log which offsets are stored in remote segments. Local retention may delete only records that are
@@ -93,9 +111,18 @@ impl Partition {
     /// The log start offset advances past every remote segment that the metadata records as deleted, even if a former
     /// leader deleted it. It does not advance past records whose remote metadata is merely missing. Reading such
     /// records fails until the metadata is restored or the records are deleted.
-    pub fn on_remote_log_update(&self, remote: &RemoteLog, deleted_end: Offset, is_store_readable: bool) {
+    pub fn on_remote_log_update(
+        &self,
+        remote: &RemoteLog,
+        deleted_end: Offset,
+        is_store_readable: bool,
+    ) {
         let mut state = self.lock();
-        let (start, local, epochs) = (state.log.log_start(), state.log.local_start(), state.epoch_history());
+        let (start, local, epochs) = (
+            state.log.log_start(),
+            state.log.local_start(),
+            state.epoch_history(),
+        );
         let readable = remote.contiguous_start_offset(start, local, &epochs);
         let from = readable.min(deleted_end).max(start);
         // Report missing remote metadata only on the leader. On a follower, the apparent gap may just mean that it has
@@ -113,7 +140,11 @@ impl Partition {
         state.log.set_tiered(from, to);
         state.log.keep_uploaded_segments(!is_store_readable);
         state.are_remote_segments_known = true;
-        let woken = if state.log.log_start() > start { state.take_fetch_waiters() } else { Vec::new() };
+        let woken = if state.log.log_start() > start {
+            state.take_fetch_waiters()
+        } else {
+            Vec::new()
+        };
         drop(state);
         wake_all(woken);
     }
@@ -165,7 +196,10 @@ impl Partition {
         if !state.are_remote_segments_known || !self.is_tiered() {
             return Ok(OFFSET_NOT_FOUND);
         }
-        Ok(found_offset_at(&state, state.log.remote_end_offset().max(state.log.log_start())))
+        Ok(found_offset_at(
+            &state,
+            state.log.remote_end_offset().max(state.log.log_start()),
+        ))
     }
 
     /// Returns whether some records exist only in tiered storage. If so, a lookup by timestamp must search there first.
@@ -189,9 +223,14 @@ impl Partition {
         // State that is smaller than the deleted records needs no additional space.
         let state_bytes = epochs.len() + producers.len();
         if state_bytes as u64 > state.log.size_bytes() {
-            self.dir_context.load().disk_space.claim(DiskWriter::TieredState, state_bytes)?;
+            self.dir_context
+                .load()
+                .disk_space
+                .claim(DiskWriter::TieredState, state_bytes)?;
         }
-        let done: Result<(), LogError> = state.log.reset_from_remote(offset, log_start, epochs, producers);
+        let done: Result<(), LogError> = state
+            .log
+            .reset_from_remote(offset, log_start, epochs, producers);
         self.finish_truncation(state, done, replication::Replica::on_truncated_fully)
     }
 }
@@ -233,9 +272,14 @@ impl Partition {
             return Ok(());
         }
         // An abort marker is less than twice the size of its producer's entry in the snapshot.
-        self.dir_context.load().disk_space.claim(DiskWriter::TieredState, epochs.len() + 3 * producers.len())?;
+        self.dir_context
+            .load()
+            .disk_space
+            .claim(DiskWriter::TieredState, epochs.len() + 3 * producers.len())?;
         state.awaits_remote_state = false;
-        let done = state.log.reset_from_remote(offset, log_start, epochs, producers);
+        let done = state
+            .log
+            .reset_from_remote(offset, log_start, epochs, producers);
         state.update_log_epoch();
         let markers = state.abort_markers(state.replica.leader_and_epoch().1, now);
         if done.is_err() || markers.is_empty() || state.is_mirrored {
@@ -247,9 +291,16 @@ impl Partition {
 }
 
 /// The result for "no such offset".
-const OFFSET_NOT_FOUND: FoundOffset =
-    FoundOffset { timestamp: Timestamp::NONE, offset: -1, epoch: Some(LeaderEpoch::NONE) };
+const OFFSET_NOT_FOUND: FoundOffset = FoundOffset {
+    timestamp: Timestamp::NONE,
+    offset: -1,
+    epoch: Some(LeaderEpoch::NONE),
+};
 
 fn found_offset_at(state: &LockedPartitionState, offset: Offset) -> FoundOffset {
-    FoundOffset { timestamp: Timestamp::NONE, offset: offset.0, epoch: state.log.epochs().epoch_for_offset(offset) }
+    FoundOffset {
+        timestamp: Timestamp::NONE,
+        offset: offset.0,
+        epoch: state.log.epochs().epoch_for_offset(offset),
+    }
 }

@@ -38,8 +38,16 @@ pub(super) struct EventWaiter {
 }
 
 impl EventWaiter {
-    pub(super) fn new(signal: &Arc<WakeupSignal>, event: PartitionEvent, token: Option<usize>) -> Self {
-        Self { signal: Arc::clone(signal), event, token }
+    pub(super) fn new(
+        signal: &Arc<WakeupSignal>,
+        event: PartitionEvent,
+        token: Option<usize>,
+    ) -> Self {
+        Self {
+            signal: Arc::clone(signal),
+            event,
+            token,
+        }
     }
 
     fn is_closed(&self) -> bool {
@@ -56,7 +64,8 @@ impl EventWaiter {
 impl LockedPartitionState {
     /// Adds a waiter for a fetch. Removes the signal's previous waiter, and the waiters of closed signals.
     pub(super) fn add_fetch_waiter(&mut self, waiter: EventWaiter) {
-        self.event_waiters.retain(|known| !Arc::ptr_eq(&known.signal, &waiter.signal) && !known.is_closed());
+        self.event_waiters
+            .retain(|known| !Arc::ptr_eq(&known.signal, &waiter.signal) && !known.is_closed());
         self.event_waiters.push(waiter);
     }
 
@@ -78,19 +87,28 @@ impl LockedPartitionState {
         woken
     }
 
-    pub(super) fn take_matching_waiters(&mut self, matches: impl Fn(PartitionEvent) -> bool) -> Vec<Arc<WakeupSignal>> {
+    pub(super) fn take_matching_waiters(
+        &mut self,
+        matches: impl Fn(PartitionEvent) -> bool,
+    ) -> Vec<Arc<WakeupSignal>> {
         let into_signal = |mut waiter: EventWaiter| {
             waiter.report_change();
             waiter.signal
         };
-        self.event_waiters.extract_if(.., |waiter| matches(waiter.event)).map(into_signal).collect()
+        self.event_waiters
+            .extract_if(.., |waiter| matches(waiter.event))
+            .map(into_signal)
+            .collect()
     }
 
     /// Updates the progress of the followers whose fetches have skipped this partition since they last read it.
     pub(super) fn record_waiting_followers(&mut self) {
         for waiter in &self.event_waiters {
             if let PartitionEvent::FollowerUpdate(node) = waiter.event {
-                self.replica.on_follower_waiting(node, MonotonicTime(waiter.signal.last_fetch.load(Ordering::Relaxed)));
+                self.replica.on_follower_waiting(
+                    node,
+                    MonotonicTime(waiter.signal.last_fetch.load(Ordering::Relaxed)),
+                );
             }
         }
     }
@@ -112,7 +130,10 @@ impl LockedPartitionState {
 impl WakeupSignal {
     /// Creates a signal that invokes `calls` instead of waking a request. It is invoked with no lock held.
     pub fn with_callback(calls: impl Fn() + Send + Sync + 'static) -> WakeupSignal {
-        WakeupSignal { callback: Some(Box::new(calls)), ..WakeupSignal::default() }
+        WakeupSignal {
+            callback: Some(Box::new(calls)),
+            ..WakeupSignal::default()
+        }
     }
 
     /// Makes the signal wake its request only after `times` more notifications. Earlier notifications are not counted.
@@ -123,7 +144,9 @@ impl WakeupSignal {
     /// Delivers one notification.
     pub fn notify_one(&self) {
         let less = |awaited: usize| Some(awaited.saturating_sub(1));
-        let before = self.remaining_notifications.fetch_update(Ordering::AcqRel, Ordering::Acquire, less);
+        let before =
+            self.remaining_notifications
+                .fetch_update(Ordering::AcqRel, Ordering::Acquire, less);
         if before.is_ok_and(|awaited| awaited <= 1) {
             match &self.callback {
                 Some(calls) => calls(),
@@ -147,7 +170,8 @@ impl WakeupSignal {
     /// is satisfied.
     pub fn is_fulfilled(&self) -> bool {
         // A partition sets `needs_recheck` before it notifies, so the count must be read first.
-        self.remaining_notifications.load(Ordering::Acquire) == 0 && !self.needs_recheck.load(Ordering::Acquire)
+        self.remaining_notifications.load(Ordering::Acquire) == 0
+            && !self.needs_recheck.load(Ordering::Acquire)
     }
 
     /// Returns and clears the tokens of the watched partitions that have changed, in ascending order.
@@ -217,12 +241,23 @@ impl Partition {
 
     /// Requests a disk sync through `group`, and notifies `signal` when more of the log has been synced. Returns false
     /// if the whole log is already on disk.
-    pub fn watch_for_sync(self: &Arc<Self>, signal: &Arc<WakeupSignal>, group: &mut CommitGroup) -> bool {
+    pub fn watch_for_sync(
+        self: &Arc<Self>,
+        signal: &Arc<WakeupSignal>,
+        group: &mut CommitGroup,
+    ) -> bool {
         let mut state = self.lock();
-        if !state.replica.has_unsynced_records() || state.deleted || state.log.offline_error().is_some() {
+        if !state.replica.has_unsynced_records()
+            || state.deleted
+            || state.log.offline_error().is_some()
+        {
             return false;
         }
-        state.event_waiters.push(EventWaiter::new(signal, PartitionEvent::DurableOffsetAdvanced, None));
+        state.event_waiters.push(EventWaiter::new(
+            signal,
+            PartitionEvent::DurableOffsetAdvanced,
+            None,
+        ));
         let enqueue = state.raise_commit_urgency(CommitQueueStatus::Immediate);
         drop(state);
         if enqueue != CommitQueueStatus::NotQueued {
@@ -234,8 +269,12 @@ impl Partition {
     /// Removes `signal` from all waiter lists.
     pub fn unwatch(&self, signal: &Arc<WakeupSignal>) {
         let mut state = self.lock();
-        state.event_waiters.retain(|known| !Arc::ptr_eq(&known.signal, signal));
-        state.commit_waiters.retain(|(_, known)| !Arc::ptr_eq(known, signal));
+        state
+            .event_waiters
+            .retain(|known| !Arc::ptr_eq(&known.signal, signal));
+        state
+            .commit_waiters
+            .retain(|(_, known)| !Arc::ptr_eq(known, signal));
     }
 }
 
@@ -251,11 +290,16 @@ impl CommitGroup {
     /// Adds a partition to the set. The caller must already have marked the partition as queued for a disk sync.
     pub(super) fn add(&mut self, partition: &Arc<Partition>) {
         let dir_context = partition.dir_context.load();
-        if self.committer.as_ref().is_none_or(|committer| !Arc::ptr_eq(committer, &dir_context.committer)) {
+        if self
+            .committer
+            .as_ref()
+            .is_none_or(|committer| !Arc::ptr_eq(committer, &dir_context.committer))
+        {
             self.request_commit();
             self.committer = Some(Arc::clone(&dir_context.committer));
         }
-        self.members.push(Arc::clone(partition) as Arc<dyn GroupCommitMember>);
+        self.members
+            .push(Arc::clone(partition) as Arc<dyn GroupCommitMember>);
     }
 
     /// Returns the partitions for which no disk sync has been requested yet, so that the caller can sync them itself.

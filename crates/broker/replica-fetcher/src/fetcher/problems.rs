@@ -29,11 +29,19 @@ impl Fetcher {
             return self.report_problem(partition, detail);
         };
         // A response that arrives after a leader change or topic deletion is not an error.
-        if !matches!(error.code, ErrorCode::NotLeaderOrFollower | ErrorCode::UnknownTopicOrPartition) {
+        if !matches!(
+            error.code,
+            ErrorCode::NotLeaderOrFollower | ErrorCode::UnknownTopicOrPartition
+        ) {
             tracing::error!(partition = %partition.tp, %error, "replica fetch failed");
         }
         let now = self.deps.context.clock.monotonic();
-        partition.on_fetch_problem(now, self.leader, ReplicaCondition::FetchFailed, Arc::from(&*error.message));
+        partition.on_fetch_problem(
+            now,
+            self.leader,
+            ReplicaCondition::FetchFailed,
+            Arc::from(&*error.message),
+        );
     }
 
     /// Records a failed Fetch request on every partition in the session, and logs one line for all of them.
@@ -44,9 +52,15 @@ impl Fetcher {
             None => error.to_string().into(),
         };
         let (mut partitions, mut is_due) = (0_usize, false);
-        for followed in self.partitions.values().filter(|followed| followed.session_position.is_some()) {
+        for followed in self
+            .partitions
+            .values()
+            .filter(|followed| followed.session_position.is_some())
+        {
             partitions += 1;
-            is_due |= followed.partition.on_fetch_problem(now, leader, cause, Arc::clone(&detail));
+            is_due |= followed
+                .partition
+                .on_fetch_problem(now, leader, cause, Arc::clone(&detail));
         }
         if is_due {
             tracing::warn!(%leader, partitions, error = %detail, "cannot fetch from the leader");

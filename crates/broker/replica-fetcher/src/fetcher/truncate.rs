@@ -9,7 +9,9 @@ use partition::partition::{FetchPosition, Partition};
 use partition::truncation::{Truncation, TruncationTarget, prepare_restart, truncate_all};
 use protocol::custom_tagged_fields::LEADER_COMPACTION_TAG;
 use protocol::messages::fetch_response::PartitionData;
-use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use protocol::messages::list_offsets_request::{
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+};
 use protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
@@ -47,10 +49,13 @@ impl Fetcher {
         partition: &Partition,
     ) -> Result<Option<TruncationTarget>, Option<ApiError>> {
         let (start, end) = (
-            self.list_leader_offset(partition, EARLIEST_TIMESTAMP).await?,
+            self.list_leader_offset(partition, EARLIEST_TIMESTAMP)
+                .await?,
             self.list_leader_offset(partition, LATEST_TIMESTAMP).await?,
         );
-        let Some(copied) = partition.fetch_position() else { return Ok(None) };
+        let Some(copied) = partition.fetch_position() else {
+            return Ok(None);
+        };
         if copied.log_end > end {
             return Ok(Some(TruncationTarget::Divergence(copied.last_epoch, end)));
         }
@@ -77,8 +82,17 @@ impl Fetcher {
         // replica's records below `start` therefore match the leader's.
         let is_electable = {
             let image = self.deps.context.quorum.borrow_image();
-            let known = image.topics().by_id(key.0).and_then(|topic| topic.partition(key.1));
-            known.is_some_and(|known| known.isr.iter().chain(&known.elr).any(|node| *node == self.deps.context.node_id))
+            let known = image
+                .topics()
+                .by_id(key.0)
+                .and_then(|topic| topic.partition(key.1));
+            known.is_some_and(|known| {
+                known
+                    .isr
+                    .iter()
+                    .chain(&known.elr)
+                    .any(|node| *node == self.deps.context.node_id)
+            })
         };
         !is_electable && partition.checkpoints().high_watermark < start
     }
@@ -91,8 +105,15 @@ impl Fetcher {
         position: FetchPosition,
         data: &PartitionData<'_>,
     ) -> Option<FetchOutcome> {
-        let report = data.unknown_tags.get(LEADER_COMPACTION_TAG).and_then(LeaderCompactionState::from_bytes);
-        match partition.on_leader_compaction_state(position.leader_epoch, report, Offset(data.high_watermark)) {
+        let report = data
+            .unknown_tags
+            .get(LEADER_COMPACTION_TAG)
+            .and_then(LeaderCompactionState::from_bytes);
+        match partition.on_leader_compaction_state(
+            position.leader_epoch,
+            report,
+            Offset(data.high_watermark),
+        ) {
             Ok(true) => None,
             Ok(false) => {
                 tracing::warn!(
@@ -101,7 +122,9 @@ impl Fetcher {
                      partition again from the start"
                 );
                 self.deps.context.metrics.cleaner.replica_resets.add(1);
-                Some(FetchOutcome::MissedTombstones(Offset(data.log_start_offset)))
+                Some(FetchOutcome::MissedTombstones(Offset(
+                    data.log_start_offset,
+                )))
             }
             Err(error) => {
                 self.report_local_error(partition, Some(&error));
@@ -122,14 +145,23 @@ impl Fetcher {
         epoch: LeaderEpoch,
     ) -> Result<(), Option<ApiError>> {
         let remote_logs = self.deps.remote_logs.as_ref().ok_or_else(|| {
-            let reason = "the leader moved its records to tiered storage, which is disabled on this node";
+            let reason =
+                "the leader moved its records to tiered storage, which is disabled on this node";
             ApiError::new(ErrorCode::KafkaStorageError, reason)
         })?;
-        let is_late = DynamicConfig::new(&self.deps.context.config, &self.deps.context.quorum.borrow_image())
-            .follower_starts_at_last_tiered_offset();
-        let timestamp = if is_late { EARLIEST_PENDING_UPLOAD_TIMESTAMP } else { EARLIEST_LOCAL_TIMESTAMP };
+        let is_late = DynamicConfig::new(
+            &self.deps.context.config,
+            &self.deps.context.quorum.borrow_image(),
+        )
+        .follower_starts_at_last_tiered_offset();
+        let timestamp = if is_late {
+            EARLIEST_PENDING_UPLOAD_TIMESTAMP
+        } else {
+            EARLIEST_LOCAL_TIMESTAMP
+        };
         let (log_start, timestamp) = (
-            self.list_leader_offset(partition, EARLIEST_TIMESTAMP).await?,
+            self.list_leader_offset(partition, EARLIEST_TIMESTAMP)
+                .await?,
             self.list_leader_offset(partition, timestamp).await?,
         );
         let before = Offset(timestamp.0 - 1);
@@ -149,7 +181,11 @@ impl Fetcher {
     }
 
     /// Returns the end offset of an epoch in the leader's log, or -1 if the leader does not have it.
-    async fn epoch_end(&self, partition: &Partition, epoch: LeaderEpoch) -> Result<Offset, Option<ApiError>> {
+    async fn epoch_end(
+        &self,
+        partition: &Partition,
+        epoch: LeaderEpoch,
+    ) -> Result<Offset, Option<ApiError>> {
         let address = self.deps.context.broker_address(self.leader).ok_or(None)?;
         let requested = OffsetForLeaderPartition {
             partition: partition.tp.partition.0,
@@ -168,16 +204,27 @@ impl Fetcher {
             ..OffsetForLeaderEpochRequest::default()
         };
         let peers = &self.peers;
-        let end = peers.send_request(&address, &request, EPOCHS_VERSION, self.request_timeout, |response| {
-            let one = response.topics.first()?.partitions.first()?;
-            let is_same = one.error_code == ErrorCode::None.code() && one.leader_epoch == epoch.0;
-            Some(Offset(if is_same { one.end_offset } else { -1 }))
-        });
+        let end = peers.send_request(
+            &address,
+            &request,
+            EPOCHS_VERSION,
+            self.request_timeout,
+            |response| {
+                let one = response.topics.first()?.partitions.first()?;
+                let is_same =
+                    one.error_code == ErrorCode::None.code() && one.leader_epoch == epoch.0;
+                Some(Offset(if is_same { one.end_offset } else { -1 }))
+            },
+        );
         end.await.ok().flatten().ok_or(None)
     }
 
     /// Looks up an offset in the leader's log with ListOffsets.
-    async fn list_leader_offset(&self, partition: &Partition, timestamp: i64) -> Result<Offset, Option<ApiError>> {
+    async fn list_leader_offset(
+        &self,
+        partition: &Partition,
+        timestamp: i64,
+    ) -> Result<Offset, Option<ApiError>> {
         let address = self.deps.context.broker_address(self.leader).ok_or(None)?;
         let requested = ListOffsetsPartition {
             partition_index: partition.tp.partition.0,
@@ -190,13 +237,23 @@ impl Fetcher {
             partitions: vec![requested],
             ..ListOffsetsTopic::default()
         };
-        let request =
-            ListOffsetsRequest { replica_id: self.deps.context.node_id.0, topics: vec![topic], ..Default::default() };
+        let request = ListOffsetsRequest {
+            replica_id: self.deps.context.node_id.0,
+            topics: vec![topic],
+            ..Default::default()
+        };
         let peers = &self.peers;
-        let offset = peers.send_request(&address, &request, LIST_OFFSETS_VERSION, self.request_timeout, |response| {
-            let one = response.topics.first()?.partitions.first()?;
-            (one.error_code == ErrorCode::None.code() && one.offset >= 0).then_some(Offset(one.offset))
-        });
+        let offset = peers.send_request(
+            &address,
+            &request,
+            LIST_OFFSETS_VERSION,
+            self.request_timeout,
+            |response| {
+                let one = response.topics.first()?.partitions.first()?;
+                (one.error_code == ErrorCode::None.code() && one.offset >= 0)
+                    .then_some(Offset(one.offset))
+            },
+        );
         offset.await.ok().flatten().ok_or(None)
     }
 }

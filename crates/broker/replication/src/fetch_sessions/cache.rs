@@ -85,8 +85,14 @@ impl<S> FetchSessionCache<S> {
         Self {
             sessions: BTreeMap::new(),
             max_sessions,
-            consumer_partitions: PartitionBudget { used: 0, max: SESSION_PARTITIONS_MAX },
-            follower_partitions: PartitionBudget { used: 0, max: SESSION_PARTITIONS_MAX },
+            consumer_partitions: PartitionBudget {
+                used: 0,
+                max: SESSION_PARTITIONS_MAX,
+            },
+            follower_partitions: PartitionBudget {
+                used: 0,
+                max: SESSION_PARTITIONS_MAX,
+            },
             counters: SessionCounters::default(),
             rng,
         }
@@ -123,7 +129,13 @@ impl<S> FetchSessionCache<S> {
     }
 
     /// Adds a session with `partitions` partitions, and returns its ID. Returns `None` if there is no room.
-    pub fn insert(&mut self, now: MonotonicTime, client: FetchClient, partitions: usize, session: S) -> Option<i32> {
+    pub fn insert(
+        &mut self,
+        now: MonotonicTime,
+        client: FetchClient,
+        partitions: usize,
+        session: S,
+    ) -> Option<i32> {
         let is_follower = client != FetchClient::Consumer;
         if self.max_sessions == 0 {
             return None;
@@ -132,13 +144,17 @@ impl<S> FetchSessionCache<S> {
         // Check the partitions first, so that no active consumer loses its slot to a session that is then denied.
         while partitions > self.budget(is_follower).remaining() {
             let can_fit = partitions <= self.budget(is_follower).max;
-            if !(can_fit && self.evict_oldest(|other| other.is_follower == is_follower && other.is_stale(now))) {
+            if !(can_fit
+                && self
+                    .evict_oldest(|other| other.is_follower == is_follower && other.is_stale(now)))
+            {
                 self.counters.partition_denials += 1;
                 return None;
             }
         }
         if self.sessions.len() >= self.max_sessions
-            && !self.evict_oldest(|other| other.is_stale(now) || (is_follower && !other.is_follower))
+            && !self
+                .evict_oldest(|other| other.is_stale(now) || (is_follower && !other.is_follower))
         {
             self.counters.slot_denials += 1;
             return None;
@@ -150,15 +166,31 @@ impl<S> FetchSessionCache<S> {
             }
         };
         self.budget(is_follower).used += partitions;
-        self.sessions.insert(id, CacheEntry { session, last_used: now, is_follower, partitions });
+        self.sessions.insert(
+            id,
+            CacheEntry {
+                session,
+                last_used: now,
+                is_follower,
+                partitions,
+            },
+        );
         Some(id)
     }
 
     /// Records that a session now has `partitions` partitions. If the added ones do not fit even without the stale
     /// sessions, evicts the session. Returns whether the session is in the cache.
-    pub fn resize(&mut self, now: MonotonicTime, id: i32, client: FetchClient, partitions: usize) -> bool {
+    pub fn resize(
+        &mut self,
+        now: MonotonicTime,
+        id: i32,
+        client: FetchClient,
+        partitions: usize,
+    ) -> bool {
         self.update_follower_limit(client);
-        let Some(mut entry) = self.remove_entry(id) else { return false };
+        let Some(mut entry) = self.remove_entry(id) else {
+            return false;
+        };
         let is_follower = entry.is_follower;
         while partitions > entry.partitions && partitions > self.budget(is_follower).remaining() {
             if !self.evict_oldest(|other| other.is_follower == is_follower && other.is_stale(now)) {
@@ -185,18 +217,31 @@ impl<S> FetchSessionCache<S> {
 
     fn update_follower_limit(&mut self, client: FetchClient) {
         if let FetchClient::Follower { local_replicas } = client {
-            self.follower_partitions.max = SESSION_PARTITIONS_MAX + FOLLOWER_PARTITIONS_PER_REPLICA * local_replicas;
+            self.follower_partitions.max =
+                SESSION_PARTITIONS_MAX + FOLLOWER_PARTITIONS_PER_REPLICA * local_replicas;
         }
     }
 
     fn budget(&mut self, is_follower: bool) -> &mut PartitionBudget {
-        if is_follower { &mut self.follower_partitions } else { &mut self.consumer_partitions }
+        if is_follower {
+            &mut self.follower_partitions
+        } else {
+            &mut self.consumer_partitions
+        }
     }
 
     /// Evicts the least recently used session for which `is_evictable` holds. Returns false if there is none.
     fn evict_oldest(&mut self, is_evictable: impl Fn(&CacheEntry<S>) -> bool) -> bool {
-        let evictable = self.sessions.iter().filter(|(_, session)| is_evictable(session));
-        let Some(id) = evictable.min_by_key(|(_, session)| session.last_used).map(|(id, _)| *id) else { return false };
+        let evictable = self
+            .sessions
+            .iter()
+            .filter(|(_, session)| is_evictable(session));
+        let Some(id) = evictable
+            .min_by_key(|(_, session)| session.last_used)
+            .map(|(id, _)| *id)
+        else {
+            return false;
+        };
         self.remove(id);
         self.counters.evictions += 1;
         true
@@ -205,7 +250,10 @@ impl<S> FetchSessionCache<S> {
 
 #[cfg(test)]
 mod tests {
-    use super::{FetchClient, FetchSessionCache, MIN_EVICTION_AGE_MS, SESSION_PARTITIONS_MAX, SessionCounters};
+    use super::{
+        FetchClient, FetchSessionCache, MIN_EVICTION_AGE_MS, SESSION_PARTITIONS_MAX,
+        SessionCounters,
+    };
     use types::{MonotonicTime, SeededRng};
 
     const CONSUMER: FetchClient = FetchClient::Consumer;
@@ -222,7 +270,10 @@ mod tests {
         cache.get(at(1), ids[0]).unwrap();
         assert_eq!(cache.insert(at(119_999), CONSUMER, 1, ()), None);
         assert!(cache.insert(at(120_000), CONSUMER, 1, ()).is_some());
-        assert_eq!(ids.map(|id| cache.sessions.contains_key(&id)), [true, false]);
+        assert_eq!(
+            ids.map(|id| cache.sessions.contains_key(&id)),
+            [true, false]
+        );
     }
 
     /// Covers attack S48 of `docs/internals/attacks.md`.
@@ -234,7 +285,10 @@ mod tests {
         cache.insert(at(0), CONSUMER, 5, ()).unwrap();
         assert_eq!(cache.insert(at(0), CONSUMER, 2, ()), None);
         // A session may grow while there is room. Beyond that, the client has to start over.
-        assert_eq!([5, 6].map(|partitions| cache.resize(at(0), id, CONSUMER, partitions)), [true, false]);
+        assert_eq!(
+            [5, 6].map(|partitions| cache.resize(at(0), id, CONSUMER, partitions)),
+            [true, false]
+        );
         assert_eq!((cache.len(), cache.cached_partitions()), (1, 5));
         // Closing a session, removing its partitions or evicting it frees capacity.
         let other = cache.insert(at(0), CONSUMER, 5, ()).unwrap();
@@ -245,7 +299,14 @@ mod tests {
         assert!(cache.resize(later, last, CONSUMER, 8));
         assert_eq!((cache.len(), cache.cached_partitions()), (1, 8));
         assert_eq!(cache.insert(later, CONSUMER, 11, ()), None);
-        assert_eq!(cache.take_counters(), SessionCounters { evictions: 3, slot_denials: 0, partition_denials: 2 });
+        assert_eq!(
+            cache.take_counters(),
+            SessionCounters {
+                evictions: 3,
+                slot_denials: 0,
+                partition_denials: 2
+            }
+        );
     }
 
     #[test]
@@ -256,12 +317,34 @@ mod tests {
             .map(|(now_ms, client)| cache.insert(at(now_ms), client, 1, ()).unwrap());
         assert_eq!(cache.insert(at(3), CONSUMER, 1, ()), None);
         assert!(cache.insert(at(4), follower, 1, ()).is_some());
-        assert_eq!(ids.map(|id| cache.sessions.contains_key(&id)), [true, false, true]);
+        assert_eq!(
+            ids.map(|id| cache.sessions.contains_key(&id)),
+            [true, false, true]
+        );
         assert!(cache.insert(at(5), follower, 1, ()).is_some());
-        assert_eq!([CONSUMER, follower].map(|client| cache.insert(at(6), client, 1, ())), [None, None]);
-        assert_eq!(cache.take_counters(), SessionCounters { evictions: 2, slot_denials: 3, partition_denials: 0 });
-        assert!(cache.insert(at(120_000), CONSUMER, 1, ()).is_some(), "an unused follower is evictable");
-        assert_eq!((cache.consumer_partitions.used, cache.follower_partitions.used), (1, 2));
+        assert_eq!(
+            [CONSUMER, follower].map(|client| cache.insert(at(6), client, 1, ())),
+            [None, None]
+        );
+        assert_eq!(
+            cache.take_counters(),
+            SessionCounters {
+                evictions: 2,
+                slot_denials: 3,
+                partition_denials: 0
+            }
+        );
+        assert!(
+            cache.insert(at(120_000), CONSUMER, 1, ()).is_some(),
+            "an unused follower is evictable"
+        );
+        assert_eq!(
+            (
+                cache.consumer_partitions.used,
+                cache.follower_partitions.used
+            ),
+            (1, 2)
+        );
     }
 
     #[test]
@@ -277,6 +360,13 @@ mod tests {
         assert!(cache.insert(at(0), follower(2), 1, ()).is_some());
         // A limit that has fallen below the number in use does not end a session that adds nothing.
         assert!(cache.resize(at(0), id, follower(0), 3));
-        assert_eq!(cache.take_counters(), SessionCounters { evictions: 0, slot_denials: 0, partition_denials: 1 });
+        assert_eq!(
+            cache.take_counters(),
+            SessionCounters {
+                evictions: 0,
+                slot_denials: 0,
+                partition_denials: 1
+            }
+        );
     }
 }

@@ -1,11 +1,15 @@
 use super::{
-    FetchContext, FetchSession, PartitionKey, PartitionRequest, PartitionResponseSummary, PartitionToRead,
-    SessionRequest, SessionTopic,
+    FetchContext, FetchSession, PartitionKey, PartitionRequest, PartitionResponseSummary,
+    PartitionToRead, SessionRequest, SessionTopic,
 };
 use crate::{FetchPurpose, Isolation};
 use types::{ErrorCode, Uuid};
 
-const CONTEXT: FetchContext = FetchContext { follower: None, isolation: Isolation::ReadUncommitted, acl_version: 0 };
+const CONTEXT: FetchContext = FetchContext {
+    follower: None,
+    isolation: Isolation::ReadUncommitted,
+    acl_version: 0,
+};
 const UNCHANGED: PartitionResponseSummary = PartitionResponseSummary {
     high_watermark: 0,
     log_start: 0,
@@ -14,8 +18,14 @@ const UNCHANGED: PartitionResponseSummary = PartitionResponseSummary {
     failed: false,
     is_idle: false,
 };
-const IDLE: PartitionResponseSummary = PartitionResponseSummary { is_idle: true, ..UNCHANGED };
-const WITH_RECORDS: PartitionResponseSummary = PartitionResponseSummary { must_respond: true, ..UNCHANGED };
+const IDLE: PartitionResponseSummary = PartitionResponseSummary {
+    is_idle: true,
+    ..UNCHANGED
+};
+const WITH_RECORDS: PartitionResponseSummary = PartitionResponseSummary {
+    must_respond: true,
+    ..UNCHANGED
+};
 
 fn partition_key(partition: i32) -> PartitionKey {
     (SessionTopic::Id(Uuid(9)), partition)
@@ -32,7 +42,10 @@ fn request(epoch: i32, partitions: &[i32], forgotten: &[i32]) -> SessionRequest 
     };
     SessionRequest {
         epoch,
-        partitions: partitions.iter().map(|index| (partition_key(*index), requested)).collect(),
+        partitions: partitions
+            .iter()
+            .map(|index| (partition_key(*index), requested))
+            .collect(),
         forgotten_partitions: forgotten.iter().copied().map(partition_key).collect(),
         uses_topic_ids: true,
         context: CONTEXT,
@@ -42,7 +55,9 @@ fn request(epoch: i32, partitions: &[i32], forgotten: &[i32]) -> SessionRequest 
 /// Opens a session with the partitions `0..count`, whose tokens equal their indexes.
 fn open_session(count: i32, response: PartitionResponseSummary) -> FetchSession {
     let mut session = FetchSession::new(true, CONTEXT);
-    for partition in session.add_initial_partitions(request(0, &Vec::from_iter(0..count), &[]).partitions) {
+    for partition in
+        session.add_initial_partitions(request(0, &Vec::from_iter(0..count), &[]).partitions)
+    {
         session.record_response(partition.token, response);
     }
     session
@@ -62,8 +77,21 @@ fn fetch(session: &mut FetchSession, request: SessionRequest) -> Vec<i32> {
 fn incremental_response_contains_only_changed_partitions() {
     let mut session = open_session(3, UNCHANGED);
     assert_eq!(fetch(&mut session, request(1, &[], &[])), [0, 1, 2]);
-    let responses = [(0, UNCHANGED), (1, PartitionResponseSummary { high_watermark: 5, ..IDLE }), (2, WITH_RECORDS)];
-    assert_eq!(responses.map(|(token, response)| session.record_response(token, response)), [false, true, true]);
+    let responses = [
+        (0, UNCHANGED),
+        (
+            1,
+            PartitionResponseSummary {
+                high_watermark: 5,
+                ..IDLE
+            },
+        ),
+        (2, WITH_RECORDS),
+    ];
+    assert_eq!(
+        responses.map(|(token, response)| session.record_response(token, response)),
+        [false, true, true]
+    );
 }
 
 /// Regression test from the simulator: a follower's high watermark stayed too low until the next record arrived.
@@ -73,23 +101,38 @@ fn fetch_response_resends_partition_offsets_after_leader_epoch_change() {
     let mut next = request(1, &[0, 1], &[]);
     next.partitions[1].1.current_leader_epoch = 4;
     fetch(&mut session, next);
-    assert_eq!([0, 1].map(|token| session.record_response(token, UNCHANGED)), [false, true]);
+    assert_eq!(
+        [0, 1].map(|token| session.record_response(token, UNCHANGED)),
+        [false, true]
+    );
 }
 
 #[test]
 fn incremental_fetch_updates_the_partitions_in_its_session() {
     let mut session = open_session(2, UNCHANGED);
     assert_eq!(fetch(&mut session, request(1, &[2], &[0])), [1, 2]);
-    assert_eq!(session.update(request(2, &[], &[0, 1, 2])).unwrap(), [1, 2].map(partition_key));
+    assert_eq!(
+        session.update(request(2, &[], &[0, 1, 2])).unwrap(),
+        [1, 2].map(partition_key)
+    );
     assert_eq!(session.partition_count(), 0);
 }
 
 #[test]
 fn fetch_that_does_not_match_its_session_is_rejected() {
     let mut session = open_session(1, UNCHANGED);
-    assert_eq!(session.update(request(7, &[], &[])), Err(ErrorCode::InvalidFetchSessionEpoch));
-    let named = SessionRequest { uses_topic_ids: false, ..request(1, &[], &[]) };
-    assert_eq!(session.update(named), Err(ErrorCode::FetchSessionTopicIdError));
+    assert_eq!(
+        session.update(request(7, &[], &[])),
+        Err(ErrorCode::InvalidFetchSessionEpoch)
+    );
+    let named = SessionRequest {
+        uses_topic_ids: false,
+        ..request(1, &[], &[])
+    };
+    assert_eq!(
+        session.update(named),
+        Err(ErrorCode::FetchSessionTopicIdError)
+    );
     assert_eq!(session.epoch(), 1);
 }
 
@@ -104,17 +147,35 @@ fn busy_partitions_do_not_starve_the_others() {
 fn idle_partition_is_skipped_until_it_changes_or_is_requested() {
     let mut session = open_session(4, IDLE);
     assert_eq!(fetch(&mut session, request(1, &[3], &[])), [3]);
-    assert_eq!(indexes(&session.activate(&[1, 1, 3, 9])), [1], "partition 3 is already in the waiting fetch");
+    assert_eq!(
+        indexes(&session.activate(&[1, 1, 3, 9])),
+        [1],
+        "partition 3 is already in the waiting fetch"
+    );
     assert_eq!(fetch(&mut session, request(2, &[0, 4], &[])), [0, 1, 3, 4]);
-    assert_eq!(fetch(&mut session, request(3, &[], &[0])), [1, 3, 4], "partition 2 should stay idle");
-    assert_eq!(indexes(&session.activate(&[0])), [], "a forgotten partition should not come back");
+    assert_eq!(
+        fetch(&mut session, request(3, &[], &[0])),
+        [1, 3, 4],
+        "partition 2 should stay idle"
+    );
+    assert_eq!(
+        indexes(&session.activate(&[0])),
+        [],
+        "a forgotten partition should not come back"
+    );
 }
 
 #[test]
 fn idle_partitions_are_read_again_after_the_acls_change() {
     let mut session = open_session(2, IDLE);
     assert_eq!(fetch(&mut session, request(1, &[], &[])), []);
-    let next = SessionRequest { context: FetchContext { acl_version: 1, ..CONTEXT }, ..request(2, &[], &[]) };
+    let next = SessionRequest {
+        context: FetchContext {
+            acl_version: 1,
+            ..CONTEXT
+        },
+        ..request(2, &[], &[])
+    };
     assert_eq!(fetch(&mut session, next), [0, 1]);
 }
 
@@ -122,9 +183,16 @@ fn idle_partitions_are_read_again_after_the_acls_change() {
 fn forgotten_partitions_are_compacted_only_when_they_are_the_majority() {
     let mut session = open_session(8, IDLE);
     for forgotten in 0..4 {
-        assert_eq!(fetch(&mut session, request(forgotten + 1, &[], &[forgotten])), []);
+        assert_eq!(
+            fetch(&mut session, request(forgotten + 1, &[], &[forgotten])),
+            []
+        );
     }
     assert_eq!(session.partitions.len(), 8);
-    assert_eq!(fetch(&mut session, request(5, &[], &[4])), [5, 6, 7], "the partitions must get their new tokens");
+    assert_eq!(
+        fetch(&mut session, request(5, &[], &[4])),
+        [5, 6, 7],
+        "the partitions must get their new tokens"
+    );
     assert_eq!(session.partitions.len(), 3);
 }

@@ -25,7 +25,11 @@ impl LeaderCompactionState {
     /// Encodes the state as the value of a tagged field.
     #[must_use]
     pub fn to_bytes(self) -> Vec<u8> {
-        [self.removal_offset.0.to_be_bytes(), self.wall_time.0.to_be_bytes()].concat()
+        [
+            self.removal_offset.0.to_be_bytes(),
+            self.wall_time.0.to_be_bytes(),
+        ]
+        .concat()
     }
 
     /// Decodes the result of [`LeaderCompactionState::to_bytes`]. Returns `None` if `bytes` is too short, and ignores
@@ -34,7 +38,10 @@ impl LeaderCompactionState {
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (offset, rest) = bytes.split_first_chunk()?;
         let wall_time = Timestamp(i64::from_be_bytes(*rest.first_chunk()?));
-        Some(Self { removal_offset: Offset(i64::from_be_bytes(*offset)), wall_time })
+        Some(Self {
+            removal_offset: Offset(i64::from_be_bytes(*offset)),
+            wall_time,
+        })
     }
 }
 
@@ -51,14 +58,20 @@ impl Replica {
     /// Returns the offset below which this replica may remove expired tombstones and transaction markers.
     #[must_use]
     pub fn tombstone_removal_bound(&self) -> Offset {
-        let Some(others) = &self.peers else { return self.high_watermark };
+        let Some(others) = &self.peers else {
+            return self.high_watermark;
+        };
         if self.is_leader() {
-            return self.slowest_follower().map_or(self.high_watermark, |(_, end)| end.min(self.high_watermark));
+            return self
+                .slowest_follower()
+                .map_or(self.high_watermark, |(_, end)| end.min(self.high_watermark));
         }
         match others.compaction.as_ref().map(|known| known.report) {
             Some(Some((report, _))) => report.removal_offset.min(self.high_watermark),
             // Without reports, the ISR is the only evidence that the other replicas have the committed records.
-            Some(None) if others.replicas.iter().all(|node| others.isr.contains(node)) => self.high_watermark,
+            Some(None) if others.replicas.iter().all(|node| others.isr.contains(node)) => {
+                self.high_watermark
+            }
             Some(None) | None => Offset::ZERO,
         }
     }
@@ -67,17 +80,31 @@ impl Replica {
     /// has not fetched in this epoch. Returns `None` if this replica is not the leader or has no followers.
     #[must_use]
     pub fn slowest_follower(&self) -> Option<(NodeId, Offset)> {
-        let known = self.peers.iter().filter(|_| self.is_leader()).flat_map(|others| &others.progress);
-        known.map(|progress| (progress.node, progress.end)).min_by_key(|(_, end)| *end)
+        let known = self
+            .peers
+            .iter()
+            .filter(|_| self.is_leader())
+            .flat_map(|others| &others.progress);
+        known
+            .map(|progress| (progress.node, progress.end))
+            .min_by_key(|(_, end)| *end)
     }
 
     /// Returns the time on the leader's clock at `now`. `wall` is the time on this node's clock, which is used if the
     /// leader does not report its own. Returns `None` on a follower that has not heard from its leader yet.
     #[must_use]
     pub fn leader_wall_time(&self, now: MonotonicTime, wall: Timestamp) -> Option<Timestamp> {
-        let Some(others) = self.peers.as_ref().filter(|_| !self.is_leader()) else { return Some(wall) };
-        let Some((report, received_at)) = others.compaction.as_ref()?.report else { return Some(wall) };
-        Some(report.wall_time.plus_millis(i64::try_from(now.since(received_at).as_millis()).unwrap_or(0)))
+        let Some(others) = self.peers.as_ref().filter(|_| !self.is_leader()) else {
+            return Some(wall);
+        };
+        let Some((report, received_at)) = others.compaction.as_ref()?.report else {
+            return Some(wall);
+        };
+        Some(
+            report
+                .wall_time
+                .plus_millis(i64::try_from(now.since(received_at).as_millis()).unwrap_or(0)),
+        )
     }
 
     /// Applies the compaction state and the high watermark of a fetch response, before its records are appended.
@@ -93,10 +120,13 @@ impl Replica {
         high_watermark: Offset,
         is_log_empty: bool,
     ) -> bool {
-        let Some(others) = &mut self.peers else { return true };
+        let Some(others) = &mut self.peers else {
+            return true;
+        };
         let known = others.compaction.get_or_insert_default();
         known.report = report.map(|report| (report, now));
         known.was_empty |= is_log_empty;
-        known.was_empty || report.is_none_or(|report| self.log_end >= report.removal_offset.min(high_watermark))
+        known.was_empty
+            || report.is_none_or(|report| self.log_end >= report.removal_offset.min(high_watermark))
     }
 }

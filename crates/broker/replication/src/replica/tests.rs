@@ -21,9 +21,19 @@ fn sole_replica(fsync: bool) -> Replica {
     let mut replica = Replica::new(NodeId(1), fsync, Offset(10), Offset(0));
     let only = vec![NodeId(1)];
     let (leader_epoch, partition_epoch) = (LeaderEpoch(3), 1);
-    let decision = LeaderAndIsr { leader: NodeId(1), leader_epoch, partition_epoch, replicas: only.clone(), isr: only };
+    let decision = LeaderAndIsr {
+        leader: NodeId(1),
+        leader_epoch,
+        partition_epoch,
+        replicas: only.clone(),
+        isr: only,
+    };
     assert!(replica.apply_leader_and_isr(MonotonicTime(0), &decision));
-    assert_eq!(replica.high_watermark(), Offset(10), "everything found on disk should be committed");
+    assert_eq!(
+        replica.high_watermark(),
+        Offset(10),
+        "everything found on disk should be committed"
+    );
     replica
 }
 
@@ -39,7 +49,10 @@ fn at_ms(ms: i64) -> MonotonicTime {
 }
 
 fn follower(node: i32) -> FollowerIdentity {
-    FollowerIdentity { node: NodeId(node), broker_epoch: BrokerEpoch(50) }
+    FollowerIdentity {
+        node: NodeId(node),
+        broker_epoch: BrokerEpoch(50),
+    }
 }
 
 #[test]
@@ -67,7 +80,11 @@ fn high_watermark_never_decreases_on_durability_change() {
     assert!(!replica.has_unsynced_records());
     assert!(!replica.reconfigure(true, 1) && replica.has_unsynced_records());
     assert!(!replica.on_appended(Offset(30)));
-    assert_eq!(replica.high_watermark(), Offset(20), "visible records should stay visible");
+    assert_eq!(
+        replica.high_watermark(),
+        Offset(20),
+        "visible records should stay visible"
+    );
     assert!(!replica.on_durable(Offset(15)));
     assert!(replica.on_durable(Offset(25)));
     assert!(replica.reconfigure(false, 1));
@@ -77,15 +94,29 @@ fn high_watermark_never_decreases_on_durability_change() {
 #[test]
 fn request_with_older_or_newer_leader_epoch_is_rejected() {
     let mut replica = leader_replica(&[1, 2, 3]);
-    let code = |replica: &Replica, epoch| replica.check_leader_epoch(LeaderEpoch(epoch)).map_err(|error| error.code);
+    let code = |replica: &Replica, epoch| {
+        replica
+            .check_leader_epoch(LeaderEpoch(epoch))
+            .map_err(|error| error.code)
+    };
     assert_eq!(code(&replica, 3), Err(ErrorCode::FencedLeaderEpoch));
     assert_eq!(code(&replica, 5), Err(ErrorCode::UnknownLeaderEpoch));
     assert_eq!((code(&replica, 4), code(&replica, -1)), (Ok(()), Ok(())));
     assert!(
-        !replica.apply_leader_and_isr(at_ms(1), &LeaderAndIsr { leader: NodeId(2), ..leader_and_isr(0, &[2]) }),
+        !replica.apply_leader_and_isr(
+            at_ms(1),
+            &LeaderAndIsr {
+                leader: NodeId(2),
+                ..leader_and_isr(0, &[2])
+            }
+        ),
         "a stale state should be ignored"
     );
-    let moved = LeaderAndIsr { leader: NodeId::NONE, leader_epoch: LeaderEpoch(5), ..leader_and_isr(2, &[1]) };
+    let moved = LeaderAndIsr {
+        leader: NodeId::NONE,
+        leader_epoch: LeaderEpoch(5),
+        ..leader_and_isr(2, &[1])
+    };
     assert!(replica.apply_leader_and_isr(at_ms(1), &moved));
     assert_eq!(code(&replica, -1), Err(ErrorCode::NotLeaderOrFollower));
 }
@@ -96,17 +127,28 @@ fn min_isr_is_capped_at_replication_factor() {
     replica.reconfigure(true, 3);
     assert_eq!(replica.check_min_isr(), Ok(()));
     let replica = leader_replica(&[1]);
-    assert_eq!(replica.check_min_isr().map_err(|error| error.code), Err(ErrorCode::NotEnoughReplicas));
+    assert_eq!(
+        replica.check_min_isr().map_err(|error| error.code),
+        Err(ErrorCode::NotEnoughReplicas)
+    );
 }
 
 #[test]
 fn record_is_committed_when_whole_isr_has_it_on_disk() {
     let mut replica = leader_replica(&[1, 2, 3]);
-    assert_eq!(replica.high_watermark(), Offset(7), "the followers' progress is not known yet");
+    assert_eq!(
+        replica.high_watermark(),
+        Offset(7),
+        "the followers' progress is not known yet"
+    );
     assert!(!replica.on_appended(Offset(20)));
     assert!(!replica.on_follower_fetch(at_ms(1), follower(2), Offset(20)));
     assert!(replica.on_follower_fetch(at_ms(1), follower(3), Offset(12)));
-    assert_eq!(replica.high_watermark(), Offset(10), "the high watermark should not exceed the leader's durable end");
+    assert_eq!(
+        replica.high_watermark(),
+        Offset(10),
+        "the high watermark should not exceed the leader's durable end"
+    );
     assert!(replica.on_durable(Offset(20)));
     assert_eq!(replica.high_watermark(), Offset(12));
 }
@@ -133,13 +175,30 @@ fn leader_has_at_most_one_isr_proposal_pending() {
     );
     replica.on_follower_fetch(at_ms(3), follower(2), Offset(15));
     replica.on_follower_fetch(at_ms(3), follower(3), Offset(15));
-    let proposal =
-        IsrProposal { followers: vec![follower(2), follower(3)], leader_epoch: LeaderEpoch(4), partition_epoch: 1 };
-    assert_eq!(replica.propose_isr(at_ms(3), LAG_MAX_MS, |_| true), Some(proposal));
-    assert_eq!(replica.propose_isr(at_ms(3), LAG_MAX_MS, |_| true), None, "a proposal is already pending");
+    let proposal = IsrProposal {
+        followers: vec![follower(2), follower(3)],
+        leader_epoch: LeaderEpoch(4),
+        partition_epoch: 1,
+    };
+    assert_eq!(
+        replica.propose_isr(at_ms(3), LAG_MAX_MS, |_| true),
+        Some(proposal)
+    );
+    assert_eq!(
+        replica.propose_isr(at_ms(3), LAG_MAX_MS, |_| true),
+        None,
+        "a proposal is already pending"
+    );
     replica.on_follower_fetch(at_ms(4), follower(2), Offset(20));
-    assert_eq!(replica.high_watermark(), Offset(15), "r08: node 3 may already be in the ISR");
-    assert!(!replica.on_proposal_rejected(0), "the rejection of an earlier proposal should be ignored");
+    assert_eq!(
+        replica.high_watermark(),
+        Offset(15),
+        "r08: node 3 may already be in the ISR"
+    );
+    assert!(
+        !replica.on_proposal_rejected(0),
+        "the rejection of an earlier proposal should be ignored"
+    );
     assert!(replica.on_proposal_rejected(1));
     assert_eq!(replica.high_watermark(), Offset(20));
     assert!(replica.apply_leader_and_isr(at_ms(5), &leader_and_isr(2, &[1, 2, 3])));
@@ -165,15 +224,34 @@ fn follower_must_apply_delete_records_before_joining_isr() {
     replica.on_log_start(Offset(5));
     assert_eq!(replica.low_watermark(Offset(5)), Some(Offset(0)));
     assert!(
-        replica.on_follower_log_start(NodeId(2), Offset(5)) && !replica.on_follower_log_start(NodeId(2), Offset(5))
+        replica.on_follower_log_start(NodeId(2), Offset(5))
+            && !replica.on_follower_log_start(NodeId(2), Offset(5))
     );
-    assert_eq!(replica.low_watermark(Offset(5)), Some(Offset(5)), "node 3 is not in sync");
-    assert!(!replica.can_join_isr(NodeId(3)) && replica.propose_isr(at_ms(1), LAG_MAX_MS, |_| true).is_none());
+    assert_eq!(
+        replica.low_watermark(Offset(5)),
+        Some(Offset(5)),
+        "node 3 is not in sync"
+    );
+    assert!(
+        !replica.can_join_isr(NodeId(3))
+            && replica
+                .propose_isr(at_ms(1), LAG_MAX_MS, |_| true)
+                .is_none()
+    );
     replica.on_follower_log_start(NodeId(3), Offset(5));
-    assert!(replica.can_join_isr(NodeId(3)) && replica.propose_isr(at_ms(1), LAG_MAX_MS, |_| true).is_some());
+    assert!(
+        replica.can_join_isr(NodeId(3))
+            && replica
+                .propose_isr(at_ms(1), LAG_MAX_MS, |_| true)
+                .is_some()
+    );
     assert_eq!(replica.low_watermark(Offset(6)), Some(Offset(5)));
     replica.on_follower_log_start(NodeId(2), Offset(6));
-    assert_eq!(replica.low_watermark(Offset(6)), Some(Offset(5)), "node 3 may already be in the ISR");
+    assert_eq!(
+        replica.low_watermark(Offset(6)),
+        Some(Offset(5)),
+        "node 3 may already be in the ISR"
+    );
 }
 
 #[test]
@@ -183,12 +261,22 @@ fn follower_high_watermark_is_capped_at_its_log_end() {
     assert!(replica.on_fetch_response(Offset(5)) && replica.on_fetch_response(Offset(12)));
     assert_eq!(replica.high_watermark(), Offset(10));
     replica.on_appended(Offset(12));
-    assert_eq!(replica.fetch_offset(), Offset(10), "the fetch offset should cover only what is on disk");
+    assert_eq!(
+        replica.fetch_offset(),
+        Offset(10),
+        "the fetch offset should cover only what is on disk"
+    );
     replica.on_durable(Offset(12));
     assert_eq!(replica.fetch_offset(), Offset(12));
-    assert_eq!(replica.propose_isr(at_ms(99_999), LAG_MAX_MS, |_| true), None);
+    assert_eq!(
+        replica.propose_isr(at_ms(99_999), LAG_MAX_MS, |_| true),
+        None
+    );
     replica.on_truncated(Offset(11));
-    assert_eq!((replica.fetch_offset(), replica.high_watermark()), (Offset(11), Offset(10)));
+    assert_eq!(
+        (replica.fetch_offset(), replica.high_watermark()),
+        (Offset(11), Offset(10))
+    );
 }
 
 /// A consumer may read from a follower only if that follower is in sync and has the record (KIP-392).
@@ -198,7 +286,10 @@ fn read_replica_must_be_in_sync_and_have_the_record() {
     for node in [2, 3] {
         replica.on_follower_fetch(at_ms(1), follower(node), Offset(9));
     }
-    assert_eq!(replica.read_replicas(Offset(8)).collect::<Vec<_>>(), [NodeId(2)]);
+    assert_eq!(
+        replica.read_replicas(Offset(8)).collect::<Vec<_>>(),
+        [NodeId(2)]
+    );
     assert_eq!(replica.read_replicas(Offset(9)).count(), 0);
     assert_eq!(replica.max_follower_lag(), 1);
     replica.on_follower_log_start(NodeId(2), Offset(5));
@@ -219,9 +310,17 @@ fn follower_fetches_ahead_of_its_synced_offset_only_while_catching_up() {
     let mut elsewhere = replica.clone();
     assert!(elsewhere.apply_leader_and_isr(
         at_ms(0),
-        &LeaderAndIsr { leader: NodeId(3), leader_epoch: LeaderEpoch(5), ..leader_and_isr(2, &[3]) }
+        &LeaderAndIsr {
+            leader: NodeId(3),
+            leader_epoch: LeaderEpoch(5),
+            ..leader_and_isr(2, &[3])
+        }
     ));
-    assert_eq!(elsewhere.fetch_offset(), Offset(10), "another leader may have a lower high watermark");
+    assert_eq!(
+        elsewhere.fetch_offset(),
+        Offset(10),
+        "another leader may have a lower high watermark"
+    );
     replica.on_appended(Offset(50));
     assert_eq!(
         replica.fetch_offset(),
@@ -236,7 +335,10 @@ fn follower_fetches_ahead_of_its_synced_offset_only_while_catching_up() {
 fn follower_is_fully_caught_up_only_if_in_sync_and_all_records_committed() {
     let mut replica = leader_replica(&[1, 2]);
     replica.on_follower_fetch(at_ms(0), follower(3), Offset(10));
-    assert!(!replica.is_fully_caught_up(NodeId(2)), "node 2 has not fetched yet");
+    assert!(
+        !replica.is_fully_caught_up(NodeId(2)),
+        "node 2 has not fetched yet"
+    );
     replica.on_follower_fetch(at_ms(0), follower(2), Offset(10));
     assert!(
         replica.is_fully_caught_up(NodeId(2)) && !replica.is_fully_caught_up(NodeId(3)),
@@ -244,7 +346,10 @@ fn follower_is_fully_caught_up_only_if_in_sync_and_all_records_committed() {
     );
     replica.on_appended(Offset(11));
     replica.on_follower_fetch(at_ms(0), follower(2), Offset(11));
-    assert!(!replica.is_fully_caught_up(NodeId(2)), "node 2 has not learned yet that the record is committed");
+    assert!(
+        !replica.is_fully_caught_up(NodeId(2)),
+        "node 2 has not learned yet that the record is committed"
+    );
     replica.on_durable(Offset(11));
     assert!(replica.is_fully_caught_up(NodeId(2)));
 }
@@ -258,7 +363,11 @@ fn dead_caught_up_follower_does_not_block_isr_expansion() {
     replica.on_follower_fetch(at_ms(1), follower(2), Offset(10));
     replica.on_follower_fetch(at_ms(1), follower(3), Offset(10));
     let proposed_isr = |replica: &Replica, now, fenced| {
-        let proposal = replica.clone().propose_isr(at_ms(now), LAG_MAX_MS, |follower| follower.node != NodeId(fenced));
+        let proposal = replica
+            .clone()
+            .propose_isr(at_ms(now), LAG_MAX_MS, |follower| {
+                follower.node != NodeId(fenced)
+            });
         proposal.map(|proposal| proposal.followers)
     };
     assert_eq!(proposed_isr(&replica, 2, 3), Some(vec![follower(2)]));
@@ -273,21 +382,31 @@ fn dead_caught_up_follower_does_not_block_isr_expansion() {
 #[test]
 fn paused_follower_leaves_the_isr_immediately_and_stays_out_until_it_resumes() {
     let mut replica = leader_replica(&[1, 2, 3]);
-    let proposed = |replica: &mut Replica| replica.propose_isr(at_ms(2), LAG_MAX_MS, |_| true).map(|isr| isr.followers);
+    let proposed = |replica: &mut Replica| {
+        replica
+            .propose_isr(at_ms(2), LAG_MAX_MS, |_| true)
+            .map(|isr| isr.followers)
+    };
     for node in [2, 3] {
         replica.on_follower_fetch(at_ms(1), follower(node), Offset(10));
     }
     replica.on_follower_paused(follower(3));
     assert_eq!(proposed(&mut replica), Some(vec![follower(2)]));
     replica.apply_leader_and_isr(at_ms(2), &leader_and_isr(2, &[1, 2]));
-    assert_eq!(proposed(&mut replica), None, "having all committed records should not readmit a paused follower");
+    assert_eq!(
+        proposed(&mut replica),
+        None,
+        "having all committed records should not readmit a paused follower"
+    );
     replica.on_follower_fetch(at_ms(2), follower(3), Offset(10));
     assert_eq!(proposed(&mut replica), Some(vec![follower(2), follower(3)]));
 }
 
 /// Returns the followers of the ISR that `replica` proposes at `ms`, or `None` if it proposes no change.
 fn proposed_followers(replica: &mut Replica, ms: i64) -> Option<Vec<FollowerIdentity>> {
-    replica.propose_isr(at_ms(ms), LAG_MAX_MS, |_| true).map(|proposal| proposal.followers)
+    replica
+        .propose_isr(at_ms(ms), LAG_MAX_MS, |_| true)
+        .map(|proposal| proposal.followers)
 }
 
 #[test]
@@ -295,6 +414,11 @@ fn waiting_follower_stays_in_the_isr_only_if_it_has_all_records() {
     let mut replica = leader_replica(&[1, 2, 3]);
     replica.on_follower_fetch(at_ms(0), follower(2), Offset(10));
     replica.on_follower_fetch(at_ms(0), follower(3), Offset(9));
-    [2, 3].into_iter().for_each(|node| replica.on_follower_waiting(NodeId(node), at_ms(50_000)));
-    assert_eq!(proposed_followers(&mut replica, 60_000), Some(vec![follower(2)]));
+    [2, 3]
+        .into_iter()
+        .for_each(|node| replica.on_follower_waiting(NodeId(node), at_ms(50_000)));
+    assert_eq!(
+        proposed_followers(&mut replica, 60_000),
+        Some(vec![follower(2)])
+    );
 }

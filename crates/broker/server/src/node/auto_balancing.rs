@@ -5,7 +5,9 @@
 use super::background_requests::BackgroundRequests;
 use apis::Broker;
 use balancer::{DiskUsage, OnlineLogDir, PlannedReassignment};
-use controller::{AutoBalancer, BalancerChange, BalancerEvent, BalancerSettings, LoadReport, PauseReason};
+use controller::{
+    AutoBalancer, BalancerChange, BalancerEvent, BalancerSettings, LoadReport, PauseReason,
+};
 use node_context::{DynamicConfig, NodeContext};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -47,7 +49,9 @@ pub(super) struct LoadReporter {
 impl LoadReporter {
     /// Returns whether the node has to report its load.
     pub(super) fn is_needed(broker: &Broker) -> bool {
-        broker.context.config.roles.broker && broker.context.is_ready() && is_enabled(&broker.context)
+        broker.context.config.roles.broker
+            && broker.context.is_ready()
+            && is_enabled(&broker.context)
     }
 
     /// Sends a report if one is due. Returns the delay until the next call.
@@ -56,8 +60,13 @@ impl LoadReporter {
         if !Self::is_needed(broker) {
             return IDLE_TICK_INTERVAL;
         }
-        let (now, interval_ms) = (broker.context.clock.monotonic(), current_settings(&broker.context).interval_ms);
-        let is_due = self.last_sent_at.is_none_or(|at| now >= at.plus_millis(interval_ms));
+        let (now, interval_ms) = (
+            broker.context.clock.monotonic(),
+            current_settings(&broker.context).interval_ms,
+        );
+        let is_due = self
+            .last_sent_at
+            .is_none_or(|at| now >= at.plus_millis(interval_ms));
         if !is_due || Arc::strong_count(&self.in_flight) > 1 {
             return BUSY_TICK_INTERVAL;
         }
@@ -66,14 +75,26 @@ impl LoadReporter {
         let request = measure_load(broker).build_request(broker.context.node_id, epoch);
         let (broker, in_flight) = (Arc::clone(broker), Arc::clone(&self.in_flight));
         self.requests.add(async move {
-            use ErrorCode::{BrokerIdNotRegistered, NotController, RequestTimedOut, StaleBrokerEpoch};
-            let code = match broker.context.controller.send_request(0, &request, REPORT_TIMEOUT).await {
-                Ok(response) => ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError),
+            use ErrorCode::{
+                BrokerIdNotRegistered, NotController, RequestTimedOut, StaleBrokerEpoch,
+            };
+            let code = match broker
+                .context
+                .controller
+                .send_request(0, &request, REPORT_TIMEOUT)
+                .await
+            {
+                Ok(response) => ErrorCode::from_code(response.error_code)
+                    .unwrap_or(ErrorCode::UnknownServerError),
                 Err(error) => error.code,
             };
             match code {
                 // The next report replaces a lost one.
-                ErrorCode::None | NotController | RequestTimedOut | StaleBrokerEpoch | BrokerIdNotRegistered => {}
+                ErrorCode::None
+                | NotController
+                | RequestTimedOut
+                | StaleBrokerEpoch
+                | BrokerIdNotRegistered => {}
                 _ => tracing::warn!(?code, "the controller rejected this broker's load report"),
             }
             drop(in_flight);
@@ -85,18 +106,36 @@ impl LoadReporter {
 fn measure_load(broker: &Broker) -> LoadReport {
     let (manager, mut dirs) = (&broker.replica_manager, Vec::new());
     let cordoned = manager.cordoned_dirs();
-    for handle in manager.log_dirs.iter().filter(|handle| !handle.is_offline()) {
+    for handle in manager
+        .log_dirs
+        .iter()
+        .filter(|handle| !handle.is_offline())
+    {
         // A separate metadata log directory holds no replicas.
-        if broker.context.config.log_dirs.iter().any(|path| path == handle.dir.path()) {
+        if broker
+            .context
+            .config
+            .log_dirs
+            .iter()
+            .any(|path| path == handle.dir.path())
+        {
             dirs.push(OnlineLogDir {
                 disk: handle
                     .disk_space()
                     .map(|space| DiskUsage::from_free_space(space.total_bytes, space.usable_bytes)),
-                is_cordoned: handle.dir.meta().directory_id.is_some_and(|id| cordoned.contains(&id)),
+                is_cordoned: handle
+                    .dir
+                    .meta()
+                    .directory_id
+                    .is_some_and(|id| cordoned.contains(&id)),
             });
         }
     }
-    let sizes = manager.partitions.all_with_keys().into_iter().map(|(key, partition)| (key, partition.size_bytes()));
+    let sizes = manager
+        .partitions
+        .all_with_keys()
+        .into_iter()
+        .map(|(key, partition)| (key, partition.size_bytes()));
     LoadReport::new(&dirs, sizes.collect())
 }
 
@@ -121,7 +160,10 @@ impl BalancerTask {
         let context: &NodeContext = &broker.context;
         let epoch = context.quorum.is_active().then(|| context.quorum.epoch());
         if epoch != self.epoch {
-            *self = Self { epoch, ..Self::default() };
+            *self = Self {
+                epoch,
+                ..Self::default()
+            };
         }
         if self.balancer.is_none() && Self::is_needed(broker) {
             self.balancer = Some(AutoBalancer::default());
@@ -131,21 +173,33 @@ impl BalancerTask {
         }
         let (metrics, balancer) = (&context.metrics.replicas, self.balancer.as_ref());
         let pending_moves = balancer.map_or(0, AutoBalancer::pending_moves);
-        metrics.balancer_pending_moves.set(i64::try_from(pending_moves).unwrap_or(i64::MAX));
-        metrics.balancer_paused.set(i64::from(balancer.and_then(AutoBalancer::pause_reason).is_some()));
-        if balancer.is_some() { BUSY_TICK_INTERVAL } else { IDLE_TICK_INTERVAL }
+        metrics
+            .balancer_pending_moves
+            .set(i64::try_from(pending_moves).unwrap_or(i64::MAX));
+        metrics.balancer_paused.set(i64::from(
+            balancer.and_then(AutoBalancer::pause_reason).is_some(),
+        ));
+        if balancer.is_some() {
+            BUSY_TICK_INTERVAL
+        } else {
+            IDLE_TICK_INTERVAL
+        }
     }
 
     fn step(&mut self, context: &NodeContext) -> Result<(), ApiError> {
         self.apply_changes(context)?;
-        let Some(balancer) = self.balancer.as_mut().filter(|_| self.unapplied.is_empty()) else { return Ok(()) };
+        let Some(balancer) = self.balancer.as_mut().filter(|_| self.unapplied.is_empty()) else {
+            return Ok(());
+        };
         // The controller's image includes the uncommitted changes of the last step. Cloning it copies no partition.
         let mut input = None;
         context.quorum.try_append(|controller| {
             input = Some((controller.image().clone(), controller.take_load_reports()));
             Vec::new()
         })?;
-        let Some((image, reports)) = input else { return Ok(()) };
+        let Some((image, reports)) = input else {
+            return Ok(());
+        };
         let settings = current_settings(context);
         let output = balancer.step(context.clock.monotonic(), &image, &settings, reports);
         if !settings.is_enabled {
@@ -183,16 +237,28 @@ fn partition_name(planned: &PlannedReassignment) -> String {
 }
 
 fn log_change(metrics: &ReplicaMetrics, change: &BalancerChange, result: Result<(), ApiError>) {
-    let PlannedReassignment { current, target_replicas: to, reason } = change.planned();
-    let (partition, from, bytes) = (partition_name(change.planned()), &current.replicas, current.size_bytes);
+    let PlannedReassignment {
+        current,
+        target_replicas: to,
+        reason,
+    } = change.planned();
+    let (partition, from, bytes) = (
+        partition_name(change.planned()),
+        &current.replicas,
+        current.size_bytes,
+    );
     match (change, result) {
         (BalancerChange::Start(_), Ok(())) => {
             metrics.balancer_moves_started.add(1);
             tracing::info!(%partition, ?from, ?to, bytes, %reason, "balancer started a move");
         }
-        (BalancerChange::Cancel(_), Ok(())) => tracing::info!(%partition, ?from, ?to, "balancer canceled a move"),
+        (BalancerChange::Cancel(_), Ok(())) => {
+            tracing::info!(%partition, ?from, ?to, "balancer canceled a move")
+        }
         (BalancerChange::Elect(_), Ok(())) => {}
-        (BalancerChange::Start(_), Err(error)) => tracing::info!(%partition, %error, "balancer skipped a move"),
+        (BalancerChange::Start(_), Err(error)) => {
+            tracing::info!(%partition, %error, "balancer skipped a move")
+        }
         (BalancerChange::Cancel(_), Err(error)) => {
             tracing::warn!(%partition, %error, "balancer failed to cancel a move; see `thalweg cluster moves`");
         }
@@ -216,7 +282,10 @@ fn log_event(metrics: &ReplicaMetrics, event: &BalancerEvent) {
              can take them; start the broker or add one"
         ),
         BalancerEvent::OutOfSpace(moves) => {
-            tracing::warn!(moves, "balancer dropped moves whose targets lack disk space; add a broker or free space");
+            tracing::warn!(
+                moves,
+                "balancer dropped moves whose targets lack disk space; add a broker or free space"
+            );
         }
         BalancerEvent::Completed(planned) => {
             metrics.balancer_moves_completed.add(1);
@@ -230,7 +299,9 @@ fn log_event(metrics: &ReplicaMetrics, event: &BalancerEvent) {
             "a move of the balancer has run for an hour; check that thalweg.balancer.throttle.bytes.per.second is \
              above the produce rate, and that the target broker has disk space"
         ),
-        BalancerEvent::Paused(reason @ PauseReason::MissingReport(_)) => tracing::warn!(%reason, "balancer paused"),
+        BalancerEvent::Paused(reason @ PauseReason::MissingReport(_)) => {
+            tracing::warn!(%reason, "balancer paused")
+        }
         BalancerEvent::Paused(reason) => tracing::info!(%reason, "balancer paused"),
         BalancerEvent::Resumed => tracing::info!("balancer resumed"),
     }

@@ -17,13 +17,22 @@ impl BackgroundRequests {
     /// Starts a request immediately.
     pub(crate) fn add(&mut self, request: impl Future<Output = ()> + Send + 'static) {
         let mut request: BackgroundRequest = Box::pin(request);
-        if request.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
+        if request
+            .as_mut()
+            .poll(&mut Context::from_waker(Waker::noop()))
+            .is_pending()
+        {
             self.0.push(request);
         }
     }
 
     /// Polls all pending requests.
     pub(crate) fn poll_all(&mut self) {
-        self.0.retain_mut(|request| request.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        self.0.retain_mut(|request| {
+            request
+                .as_mut()
+                .poll(&mut Context::from_waker(Waker::noop()))
+                .is_pending()
+        });
     }
 }

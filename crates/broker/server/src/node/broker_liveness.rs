@@ -25,7 +25,10 @@ struct ExitDetector {
 
 impl ExitDetector {
     fn new(should_listen: bool) -> Self {
-        Self { has_listened: AtomicBool::new(false), should_listen: AtomicBool::new(should_listen) }
+        Self {
+            has_listened: AtomicBool::new(false),
+            should_listen: AtomicBool::new(should_listen),
+        }
     }
 
     /// Returns whether a refused connection means that the broker's process has exited. `has_listened` is true if the
@@ -61,15 +64,27 @@ impl BrokerLivenessWatches {
         let image = broker.context.image();
         let is_first = self.0.is_none();
         let all = self.0.get_or_insert_default();
-        all.retain(|node, watched| image.broker(*node).is_some_and(|other| other.epoch() == watched.epoch));
-        for other in image.brokers().filter(|other| other.node() != broker.context.node_id) {
+        all.retain(|node, watched| {
+            image
+                .broker(*node)
+                .is_some_and(|other| other.epoch() == watched.epoch)
+        });
+        for other in image
+            .brokers()
+            .filter(|other| other.node() != broker.context.node_id)
+        {
             let watched = all.entry(other.node()).or_insert_with(|| {
                 // If a broker was already unfenced when this controller took over, expect it to be listening. It may
                 // have died together with the previous controller. A Thalweg broker listens before it is unfenced.
                 let has_served = is_first && !other.is_fenced();
                 let listens = has_served || is_thalweg_incarnation(other.record.incarnation_id);
-                let detector = ExitDetector::new(listens && inter_broker_endpoint(broker, other).is_some());
-                WatchedBroker { epoch: other.epoch(), exit_detector: Arc::new(detector), watch: None }
+                let detector =
+                    ExitDetector::new(listens && inter_broker_endpoint(broker, other).is_some());
+                WatchedBroker {
+                    epoch: other.epoch(),
+                    exit_detector: Arc::new(detector),
+                    watch: None,
+                }
             });
             if other.is_fenced() {
                 watched.watch = None;
@@ -82,35 +97,65 @@ impl BrokerLivenessWatches {
 
 /// Returns the inter-broker endpoint of broker `other`. A controller-only node has no inter-broker listener of its own,
 /// so it knows that listener's name only if the name is configured.
-fn inter_broker_endpoint<'r>(broker: &Broker, other: &'r BrokerRegistration) -> Option<(&'r str, u16)> {
-    let configured = || other.endpoint(&broker.context.config.configured_inter_broker_listener().to_ascii_uppercase());
-    other.endpoint(&broker.context.inter_broker_listener).or_else(configured)
+fn inter_broker_endpoint<'r>(
+    broker: &Broker,
+    other: &'r BrokerRegistration,
+) -> Option<(&'r str, u16)> {
+    let configured = || {
+        other.endpoint(
+            &broker
+                .context
+                .config
+                .configured_inter_broker_listener()
+                .to_ascii_uppercase(),
+        )
+    };
+    other
+        .endpoint(&broker.context.inter_broker_listener)
+        .or_else(configured)
 }
 
 /// Starts watching broker `other`, and fences it when its process exits. Returns `None` if the broker has no listener.
 /// If the broker's inter-broker listener is unknown, its first listener is watched instead. The controller may be
 /// unable to reach that listener at all, so a refused connection then counts as an exit only if an earlier connection
 /// succeeded.
-fn watch_broker(broker: &Broker, other: &BrokerRegistration, detector: Arc<ExitDetector>) -> Option<ExitWatchGuard> {
-    let first = || other.record.end_points.first().map(|first| (&*first.host, first.port));
+fn watch_broker(
+    broker: &Broker,
+    other: &BrokerRegistration,
+    detector: Arc<ExitDetector>,
+) -> Option<ExitWatchGuard> {
+    let first = || {
+        other
+            .record
+            .end_points
+            .first()
+            .map(|first| (&*first.host, first.port))
+    };
     let (host, port) = inter_broker_endpoint(broker, other).or_else(first)?;
-    let (node, epoch, quorum) = (other.node(), other.epoch(), Arc::downgrade(&broker.context.quorum));
+    let (node, epoch, quorum) = (
+        other.node(),
+        other.epoch(),
+        Arc::downgrade(&broker.context.quorum),
+    );
     let on_refused = move |event: PeerWatchEvent| {
-        if !matches!(event, PeerWatchEvent::Refused { has_listened } if detector.has_exited(has_listened)) {
+        if !matches!(event, PeerWatchEvent::Refused { has_listened } if detector.has_exited(has_listened))
+        {
             return;
         }
-        let Some(quorum) = quorum.upgrade() else { return };
+        let Some(quorum) = quorum.upgrade() else {
+            return;
+        };
         if let Err(error) = quorum.fence_exited_broker(node, epoch) {
             tracing::error!(%error, "failed to fence an exited broker");
         }
     };
-    Some(
-        broker
-            .context
-            .peers
-            .liveness_probes
-            .watch_for_exit(&PeerAddress { host: host.to_owned(), port }, Box::new(on_refused)),
-    )
+    Some(broker.context.peers.liveness_probes.watch_for_exit(
+        &PeerAddress {
+            host: host.to_owned(),
+            port,
+        },
+        Box::new(on_refused),
+    ))
 }
 
 #[cfg(test)]
@@ -131,12 +176,18 @@ mod tests {
     #[test]
     fn refused_connection_counts_as_broker_exit_after_an_earlier_connection_succeeded() {
         let detector = ExitDetector::new(false);
-        assert_eq!([false, true, false, false].map(|seen| detector.has_exited(seen)), [false, true, true, true]);
+        assert_eq!(
+            [false, true, false, false].map(|seen| detector.has_exited(seen)),
+            [false, true, true, true]
+        );
     }
 
     #[test]
     fn unreachable_broker_is_fenced_at_most_once() {
         let detector = ExitDetector::new(true);
-        assert_eq!([false; 3].map(|seen| detector.has_exited(seen)), [true, false, false]);
+        assert_eq!(
+            [false; 3].map(|seen| detector.has_exited(seen)),
+            [true, false, false]
+        );
     }
 }

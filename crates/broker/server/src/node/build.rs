@@ -19,8 +19,8 @@ use config::{Endpoint, Listener, NodeConfig};
 use controller::{Controller, DelegationTokenConfig, LogReport, Settings};
 use coordinator_runtime::coordinators::markers::PendingTxnMarkers;
 use coordinator_runtime::coordinators::{
-    CoordinatorWaker, GroupCoordinator, ProducerIds, ShareCoordinator, ShareStatePruner, TransactionCoordinator,
-    group_settings, share_settings, transaction_settings,
+    CoordinatorWaker, GroupCoordinator, ProducerIds, ShareCoordinator, ShareStatePruner,
+    TransactionCoordinator, group_settings, share_settings, transaction_settings,
 };
 use coordinator_runtime::lag::GroupLagHistories;
 use coordinator_runtime::share_partitions::SharePartitionManager;
@@ -32,7 +32,9 @@ use node_context::{HaltReason, NodeContext, NodeEndpoint, PeerConnections, lifec
 use parking_lot::Mutex;
 use partition::{PartitionRegistry, Preloader, ReplicaManager};
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
-use protocol::messages::broker_registration_request::{self as registration, BrokerRegistrationRequest};
+use protocol::messages::broker_registration_request::{
+    self as registration, BrokerRegistrationRequest,
+};
 use protocol::messages::controller_registration_request::{self, ControllerRegistrationRequest};
 use raft_runtime::{ControllerClient, ControllerConnections, MetadataQuorum, QuorumDependencies};
 use remote_log_runtime::RemoteLogManager;
@@ -73,7 +75,8 @@ pub(super) fn build_node(
     let built = assemble_node(&Arc::new(config), environment, progress, dirs, &mut rng);
     // If the node could not be built, drop the queued syncs and release the log directories. Otherwise the metadata log
     // could wait forever for a sync that will never run, and keep the directories locked.
-    let built = built.inspect_err(|_| handles.iter().for_each(LogDirHandle::release_without_flush))?;
+    let built =
+        built.inspect_err(|_| handles.iter().for_each(LogDirHandle::release_without_flush))?;
     progress.log_summary();
     Ok(built)
 }
@@ -88,16 +91,31 @@ fn build_partitions(
     rng: SeededRng,
 ) -> Arc<PartitionRegistry> {
     let (handles, found) = (&dirs.handles, std::mem::take(&mut dirs.partition_dirs));
-    let preloader = Preloader::new(Arc::clone(&environment.startup_runner), Arc::clone(progress));
+    let preloader = Preloader::new(
+        Arc::clone(&environment.startup_runner),
+        Arc::clone(progress),
+    );
     let clock = Arc::clone(&environment.clock);
-    let partitions =
-        PartitionRegistry::new(config, Arc::clone(handles), found, preloader, environment.disabled_checks, clock, rng);
+    let partitions = PartitionRegistry::new(
+        config,
+        Arc::clone(handles),
+        found,
+        preloader,
+        environment.disabled_checks,
+        clock,
+        rng,
+    );
     let partitions = Arc::new(partitions);
     for (at, handle) in handles.iter().enumerate() {
         let partitions = Arc::downgrade(&partitions);
         handle.set_on_offline(move |error| {
-            let in_dir = partitions.upgrade().map(|partitions| partitions.in_dir(at)).unwrap_or_default();
-            in_dir.iter().for_each(|partition| partition.mark_offline(error));
+            let in_dir = partitions
+                .upgrade()
+                .map(|partitions| partitions.in_dir(at))
+                .unwrap_or_default();
+            in_dir
+                .iter()
+                .for_each(|partition| partition.mark_offline(error));
         });
     }
     partitions
@@ -108,8 +126,14 @@ fn init_auth_and_tiering(
     config: &Arc<NodeConfig>,
     environment: &NodeEnvironment,
 ) -> Result<(Arc<Authentication>, Option<Arc<RemoteLogManager>>), ConfigError> {
-    let objects = environment.tiered_storage.as_ref().map(|tiering| Arc::clone(&tiering.object_store));
-    Ok((Authentication::new(config)?, RemoteLogManager::open(config, objects)?))
+    let objects = environment
+        .tiered_storage
+        .as_ref()
+        .map(|tiering| Arc::clone(&tiering.object_store));
+    Ok((
+        Authentication::new(config)?,
+        RemoteLogManager::open(config, objects)?,
+    ))
 }
 
 fn assemble_node(
@@ -121,22 +145,54 @@ fn assemble_node(
 ) -> Result<UnstartedNode, StartError> {
     let (clock, metrics) = (&environment.clock, Arc::clone(progress.metrics()));
     let loaded = load_metadata(config, environment, progress, &dirs, rng)?;
-    let partitions = build_partitions(config, environment, progress, &mut dirs, SeededRng::new(rng.next_u64()));
-    let (authentication, remote_log_manager) = init_auth_and_tiering(config, environment).map_err(invalid)?;
+    let partitions = build_partitions(
+        config,
+        environment,
+        progress,
+        &mut dirs,
+        SeededRng::new(rng.next_u64()),
+    );
+    let (authentication, remote_log_manager) =
+        init_auth_and_tiering(config, environment).map_err(invalid)?;
     let peers = peer_connections(config, environment, &authentication);
     let replicas = ReplicaFetcherManager::new(config, Arc::clone(&peers.replicas));
     let coordinators = CoordinatorParts::new(config, clock, &partitions, &metrics, rng);
-    let policies = MetadataDerivedSettings::new(config, clock, &peers, &replicas, &authentication).map_err(invalid)?;
-    let updater = new_metadata_subscriber(config, environment, &partitions, &replicas, &coordinators, policies.clone());
-    let quorum = MetadataQuorum::new(loaded, quorum_dependencies(config, &dirs, clock, &peers, &metrics), updater);
+    let policies = MetadataDerivedSettings::new(config, clock, &peers, &replicas, &authentication)
+        .map_err(invalid)?;
+    let updater = new_metadata_subscriber(
+        config,
+        environment,
+        &partitions,
+        &replicas,
+        &coordinators,
+        policies.clone(),
+    );
+    let quorum = MetadataQuorum::new(
+        loaded,
+        quorum_dependencies(config, &dirs, clock, &peers, &metrics),
+        updater,
+    );
     let is_cluster = !quorum.is_sole_voter();
     let controller = build_controller_link(&quorum, clock, &partitions, &peers);
-    let (incarnation, memory) = (controller::new_incarnation_id(rng), RequestMemory::new(config.request_memory_bytes));
+    let (incarnation, memory) = (
+        controller::new_incarnation_id(rng),
+        RequestMemory::new(config.request_memory_bytes),
+    );
     join_cluster(config, &quorum, &partitions, &controller, incarnation)?;
-    let (addresses, sockets) =
-        bind_listeners(config, environment.network, &authentication, &metrics, &policies.quotas, &memory)?;
+    let (addresses, sockets) = bind_listeners(
+        config,
+        environment.network,
+        &authentication,
+        &metrics,
+        &policies.quotas,
+        &memory,
+    )?;
     let registration = build_registration(config, &dirs, &addresses, incarnation);
-    let epoch = if is_cluster { BrokerEpoch::NONE } else { register_locally(&controller, &registration, &partitions)? };
+    let epoch = if is_cluster {
+        BrokerEpoch::NONE
+    } else {
+        register_locally(&controller, &registration, &partitions)?
+    };
     let sessions = FetchSessions::new(config.fetch_session_slots, SeededRng::new(rng.next_u64()));
     let context = Arc::new(NodeContext {
         node_id: NodeId(config.node_id),
@@ -151,17 +207,33 @@ fn assemble_node(
         inter_broker_listener: config.inter_broker_listener().to_owned(),
         controllers: controller_endpoints(config, &addresses),
         epoch: AtomicI64::new(epoch.0),
-        lifecycle_stage: AtomicU8::new(if is_cluster { lifecycle_stage::STARTING } else { lifecycle_stage::SERVING }),
+        lifecycle_stage: AtomicU8::new(if is_cluster {
+            lifecycle_stage::STARTING
+        } else {
+            lifecycle_stage::SERVING
+        }),
         ready: AtomicBool::new(false),
         wants_fencing: AtomicBool::new(false),
         halt: HaltReason::default(),
         release_memory: environment.release_memory,
     });
-    let (log_dirs, prefetcher) = (dirs.handles, ColdReadPrefetcher::new(environment.memory_usage));
-    let replica_manager = Arc::new(ReplicaManager { context: Arc::clone(&context), partitions, log_dirs, prefetcher });
+    let (log_dirs, prefetcher) = (
+        dirs.handles,
+        ColdReadPrefetcher::new(environment.memory_usage),
+    );
+    let replica_manager = Arc::new(ReplicaManager {
+        context: Arc::clone(&context),
+        partitions,
+        log_dirs,
+        prefetcher,
+    });
     let broker = Arc::new(Broker {
-        coordinators: coordinators.connect_subsystems(&replica_manager, Arc::clone(&policies.authorization)),
-        mirrors: mirror_runtime::MirrorManager::new(Arc::clone(&replica_manager), environment.mirror_transport.clone()),
+        coordinators: coordinators
+            .connect_subsystems(&replica_manager, Arc::clone(&policies.authorization)),
+        mirrors: mirror_runtime::MirrorManager::new(
+            Arc::clone(&replica_manager),
+            environment.mirror_transport.clone(),
+        ),
         context,
         replica_manager,
         replicas,
@@ -180,7 +252,14 @@ fn assemble_node(
         sql_server_url: OnceLock::new(),
         sample_history: SampleHistory::default(),
     });
-    Ok(UnstartedNode { broker, addresses, sockets, connection_quotas: policies.quotas, registration, is_cluster })
+    Ok(UnstartedNode {
+        broker,
+        addresses,
+        sockets,
+        connection_quotas: policies.quotas,
+        registration,
+        is_cluster,
+    })
 }
 
 fn invalid(error: ConfigError) -> StartError {
@@ -196,8 +275,16 @@ fn load_metadata(
     rng: &mut SeededRng,
 ) -> Result<raft_runtime::LoadedMetadata, StartError> {
     let controller = build_controller(config, environment, &dirs.cluster_id, rng);
-    let loaded = raft_runtime::load(&environment.disk, config, &dirs.metadata, controller, progress)?;
-    loaded.check_quorum_config(config).map_err(|error| StartError::Configuration(error.into()))?;
+    let loaded = raft_runtime::load(
+        &environment.disk,
+        config,
+        &dirs.metadata,
+        controller,
+        progress,
+    )?;
+    loaded
+        .check_quorum_config(config)
+        .map_err(|error| StartError::Configuration(error.into()))?;
     Ok(loaded)
 }
 
@@ -228,7 +315,12 @@ fn build_controller_link(
         internal: Arc::clone(&connections.controller),
         forwarding_transport: Arc::clone(&connections.forwarded_requests),
     };
-    ControllerClient::new(Arc::clone(quorum), Arc::clone(clock), Arc::clone(partitions) as _, controller_connections)
+    ControllerClient::new(
+        Arc::clone(quorum),
+        Arc::clone(clock),
+        Arc::clone(partitions) as _,
+        controller_connections,
+    )
 }
 
 /// The group, transaction and share coordinators, before they are connected to the other subsystems. They all run on
@@ -243,7 +335,11 @@ struct CoordinatorParts {
 
 impl CoordinatorParts {
     /// Builds the coordinators from these parts and from the subsystems that are created later in startup.
-    fn connect_subsystems(self, manager: &Arc<ReplicaManager>, authorization: Arc<Authorization>) -> Arc<Coordinators> {
+    fn connect_subsystems(
+        self,
+        manager: &Arc<ReplicaManager>,
+        authorization: Arc<Authorization>,
+    ) -> Arc<Coordinators> {
         Arc::new(Coordinators {
             context: Arc::clone(&manager.context),
             replica_manager: Arc::clone(manager),
@@ -271,14 +367,25 @@ impl CoordinatorParts {
         rng: &mut SeededRng,
     ) -> CoordinatorParts {
         let waker = Arc::new(CoordinatorWaker::default());
-        let parts = || (Arc::clone(clock), Arc::clone(partitions), Arc::clone(metrics));
+        let parts = || {
+            (
+                Arc::clone(clock),
+                Arc::clone(partitions),
+                Arc::clone(metrics),
+            )
+        };
         let ((clock, partitions, metrics), rng) = (parts(), SeededRng::new(rng.next_u64()));
         let settings = group_settings(config);
-        let groups = GroupCoordinator::new_group_coordinator(clock, partitions, metrics, settings, rng, &waker);
+        let groups = GroupCoordinator::new_group_coordinator(
+            clock, partitions, metrics, settings, rng, &waker,
+        );
         let ((clock, partitions, metrics), settings) = (parts(), transaction_settings(config));
-        let transactions = TransactionCoordinator::new_txn_coordinator(clock, partitions, metrics, settings, &waker);
+        let transactions = TransactionCoordinator::new_txn_coordinator(
+            clock, partitions, metrics, settings, &waker,
+        );
         let ((clock, partitions, metrics), settings) = (parts(), share_settings(config));
-        let share_states = ShareCoordinator::new_share_coordinator(clock, partitions, metrics, settings, &waker);
+        let share_states =
+            ShareCoordinator::new_share_coordinator(clock, partitions, metrics, settings, &waker);
         CoordinatorParts {
             waker,
             groups,
@@ -297,14 +404,31 @@ fn quorum_dependencies(
     connections: &PeerConnections,
     metrics: &Arc<Metrics>,
 ) -> QuorumDependencies {
-    let metadata_dir = dirs.handles.iter().find(|handle| handle.dir.path() == config.metadata_log_dir);
-    let metadata_dir = metadata_dir.expect("the metadata directory should be one of the node's log directories");
-    let (committer, wal) = (Arc::clone(&metadata_dir.committer), Arc::clone(&metadata_dir.wal));
-    let (peer_transport, voter_change_transport) =
-        (Arc::clone(&connections.quorum), Arc::clone(&connections.forwarded_requests));
+    let metadata_dir = dirs
+        .handles
+        .iter()
+        .find(|handle| handle.dir.path() == config.metadata_log_dir);
+    let metadata_dir =
+        metadata_dir.expect("the metadata directory should be one of the node's log directories");
+    let (committer, wal) = (
+        Arc::clone(&metadata_dir.committer),
+        Arc::clone(&metadata_dir.wal),
+    );
+    let (peer_transport, voter_change_transport) = (
+        Arc::clone(&connections.quorum),
+        Arc::clone(&connections.forwarded_requests),
+    );
     let disk_space = Arc::clone(&metadata_dir.space_budget);
     let (clock, metrics) = (Arc::clone(clock), Arc::clone(metrics));
-    QuorumDependencies { committer, wal, disk_space, clock, peer_transport, voter_change_transport, metrics }
+    QuorumDependencies {
+        committer,
+        wal,
+        disk_space,
+        clock,
+        peer_transport,
+        voter_change_transport,
+        metrics,
+    }
 }
 
 /// Creates the connections to the other nodes.
@@ -320,9 +444,17 @@ fn peer_connections(
         return injected.clone();
     }
     let id = config.node_id;
-    let (controller_security, broker_security) =
-        (authentication.controller_security.as_ref(), authentication.inter_broker_security.as_ref());
-    let controllers = || sockets::peer_options(config, controller_security, Some("controller.socket.timeout.ms"));
+    let (controller_security, broker_security) = (
+        authentication.controller_security.as_ref(),
+        authentication.inter_broker_security.as_ref(),
+    );
+    let controllers = || {
+        sockets::peer_options(
+            config,
+            controller_security,
+            Some("controller.socket.timeout.ms"),
+        )
+    };
     let brokers = || sockets::peer_options(config, broker_security, Some("request.timeout.ms"));
     // Quorum requests have their own timeout config, and a forwarded request has its client's timeout.
     let own_timeouts = || sockets::peer_options(config, controller_security, None);
@@ -331,7 +463,8 @@ fn peer_connections(
     PeerConnections {
         heartbeats: quorum.with_separate_connections(format!("{id}-heartbeats"), controllers()),
         controller: quorum.with_separate_connections(format!("{id}-controller"), controllers()),
-        forwarded_requests: quorum.with_separate_connections(format!("{id}-clients"), own_timeouts()),
+        forwarded_requests: quorum
+            .with_separate_connections(format!("{id}-clients"), own_timeouts()),
         liveness_probes: quorum.with_separate_connections(format!("{id}-signs"), brokers()),
         epochs: quorum.with_separate_connections(format!("{id}-epochs"), brokers()),
         transactions: quorum.with_separate_connections(format!("{id}-transactions"), brokers()),
@@ -347,13 +480,22 @@ fn peer_connections(
 }
 
 fn client_telemetry_store(config: &NodeConfig) -> ClientTelemetryStore {
-    ClientTelemetryStore::new(usize::try_from(config.get_i64("thalweg.metrics.series.max")).unwrap_or(0))
+    ClientTelemetryStore::new(
+        usize::try_from(config.get_i64("thalweg.metrics.series.max")).unwrap_or(0),
+    )
 }
 
 fn group_protocols(config: &NodeConfig) -> GroupProtocols {
-    let protocols = config.value("group.coordinator.rebalance.protocols").unwrap_or_default();
-    let has = |protocol: &str| config::list_items(protocols).any(|name| name.eq_ignore_ascii_case(protocol));
-    GroupProtocols { consumer: has("consumer"), streams: has("streams") }
+    let protocols = config
+        .value("group.coordinator.rebalance.protocols")
+        .unwrap_or_default();
+    let has = |protocol: &str| {
+        config::list_items(protocols).any(|name| name.eq_ignore_ascii_case(protocol))
+    };
+    GroupProtocols {
+        consumer: has("consumer"),
+        streams: has("streams"),
+    }
 }
 
 fn build_controller(
@@ -404,10 +546,17 @@ fn assign_directories(
 ) -> Result<(), StartError> {
     // A broker that is not in the metadata yet has no broker epoch, which AssignReplicasToDirs requires. Its log
     // directory assignments stay pending and are sent after it has registered.
-    let Some(known) = quorum.image().broker(NodeId(config.node_id)).map(|broker| broker.epoch().0) else {
+    let Some(known) = quorum
+        .image()
+        .broker(NodeId(config.node_id))
+        .map(|broker| broker.epoch().0)
+    else {
         return Ok(());
     };
-    for request in partitions.assignments.build_requests(NodeId(config.node_id), known) {
+    for request in partitions
+        .assignments
+        .build_requests(NodeId(config.node_id), known)
+    {
         controller.submit_and_sync(0, &request)?;
         partitions.assignments.mark_processed(&request);
     }
@@ -415,7 +564,9 @@ fn assign_directories(
 }
 
 fn controller_endpoints(config: &NodeConfig, addresses: &BoundListeners) -> Vec<NodeEndpoint> {
-    let controllers = addresses.iter().filter(|(listener, _)| listener.is_controller);
+    let controllers = addresses
+        .iter()
+        .filter(|(listener, _)| listener.is_controller);
     let endpoint = |(listener, address): &(Listener, SocketAddr)| NodeEndpoint {
         node: NodeId(config.node_id),
         listener: listener.name.clone(),
@@ -452,10 +603,13 @@ fn bind_listeners(
         options.response_memory = Arc::clone(&reply_memory);
         options.idle_max = u64::try_from(idle_ms).ok().map(Duration::from_millis);
         options.observer = Arc::new(ConnectionMetrics(Arc::clone(metrics)));
-        let (opened, local) =
-            bind_listener_socket(&listener.bind_endpoint, network, options).map_err(|source| StartError::Bind {
+        let (opened, local) = bind_listener_socket(&listener.bind_endpoint, network, options)
+            .map_err(|source| StartError::Bind {
                 listener: listener.name.clone(),
-                address: format!("{}:{}", listener.bind_endpoint.host, listener.bind_endpoint.port),
+                address: format!(
+                    "{}:{}",
+                    listener.bind_endpoint.host, listener.bind_endpoint.port
+                ),
                 source,
             })?;
         addresses.push((listener.clone(), local));
@@ -474,8 +628,12 @@ fn bind_listener_socket(
     let opened = match network {
         NetworkMode::Frames if all => return Ok((None, (Ipv4Addr::UNSPECIFIED, bind.port).into())),
         NetworkMode::Frames => return Ok((None, resolve_bind_address(bind)?)),
-        NetworkMode::Sockets if all => network::Listener::bind_wildcard_without_listening(bind.port, options)?,
-        NetworkMode::Sockets => network::Listener::bind_without_listening(resolve_bind_address(bind)?, options)?,
+        NetworkMode::Sockets if all => {
+            network::Listener::bind_wildcard_without_listening(bind.port, options)?
+        }
+        NetworkMode::Sockets => {
+            network::Listener::bind_without_listening(resolve_bind_address(bind)?, options)?
+        }
     };
     let local = opened.local_addr()?;
     Ok((Some(opened), local))
@@ -483,7 +641,9 @@ fn bind_listener_socket(
 
 fn resolve_bind_address(bind: &Endpoint) -> std::io::Result<SocketAddr> {
     let mut found = (bind.host.as_str(), bind.port).to_socket_addrs()?;
-    found.next().ok_or_else(|| std::io::Error::other("the host name did not resolve to any address"))
+    found
+        .next()
+        .ok_or_else(|| std::io::Error::other("the host name did not resolve to any address"))
 }
 
 fn advertised_host(listener: &Listener, bound: SocketAddr) -> String {
@@ -498,11 +658,19 @@ fn advertised_host(listener: &Listener, bound: SocketAddr) -> String {
 
 fn hostname() -> String {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    if name.trim().is_empty() { "localhost".to_owned() } else { name.trim().to_owned() }
+    if name.trim().is_empty() {
+        "localhost".to_owned()
+    } else {
+        name.trim().to_owned()
+    }
 }
 
 fn advertised_port(listener: &Listener, bound: SocketAddr) -> u16 {
-    if listener.advertised_endpoint.port == 0 { bound.port() } else { listener.advertised_endpoint.port }
+    if listener.advertised_endpoint.port == 0 {
+        bound.port()
+    } else {
+        listener.advertised_endpoint.port
+    }
 }
 
 /// Builds the registration that this node sends to the controller.
@@ -546,8 +714,10 @@ fn build_registration(
             .collect(),
         ..BrokerRegistrationRequest::default()
     });
-    let controller =
-        config.roles.controller.then(|| controller_registration(config.node_id, incarnation_id, addresses));
+    let controller = config
+        .roles
+        .controller
+        .then(|| controller_registration(config.node_id, incarnation_id, addresses));
     RegistrationRequests { broker, controller }
 }
 
@@ -559,17 +729,29 @@ fn register_locally(
     partitions: &PartitionRegistry,
 ) -> Result<BrokerEpoch, StartError> {
     let Some(request) = &registration.broker else {
-        registration.controller.as_ref().map(|request| controller.submit_and_sync(0, request)).transpose()?;
+        registration
+            .controller
+            .as_ref()
+            .map(|request| controller.submit_and_sync(0, request))
+            .transpose()?;
         return Ok(BrokerEpoch::NONE);
     };
-    let broker_epoch = controller.submit_without_sync(REGISTRATION_VERSION, request)?.broker_epoch;
+    let broker_epoch = controller
+        .submit_without_sync(REGISTRATION_VERSION, request)?
+        .broker_epoch;
     if let Some(request) = &registration.controller {
         controller.submit_without_sync(0, request)?;
     }
     // Report damaged logs before the broker is unfenced, so that they are not elected.
     while partitions.log_reports.has_unsent() {
-        let reports = partitions.log_reports.next_batch(types::LeaderEpoch::NONE, BrokerEpoch(broker_epoch));
-        let request = LogReport::build_request(NodeId(request.broker_id), BrokerEpoch(broker_epoch), &reports);
+        let reports = partitions
+            .log_reports
+            .next_batch(types::LeaderEpoch::NONE, BrokerEpoch(broker_epoch));
+        let request = LogReport::build_request(
+            NodeId(request.broker_id),
+            BrokerEpoch(broker_epoch),
+            &reports,
+        );
         controller.submit_without_sync(0, &request)?;
         partitions.log_reports.mark_processed(&reports);
     }
@@ -591,18 +773,22 @@ fn controller_registration(
     incarnation_id: Uuid,
     addresses: &BoundListeners,
 ) -> ControllerRegistrationRequest<'static> {
-    let listeners = addresses.iter().filter(|(listener, _)| listener.is_controller);
+    let listeners = addresses
+        .iter()
+        .filter(|(listener, _)| listener.is_controller);
     ControllerRegistrationRequest {
         controller_id,
         incarnation_id,
         listeners: listeners
-            .map(|(listener, address)| controller_registration_request::Listener {
-                name: Cow::Owned(listener.name.clone()),
-                host: Cow::Owned(advertised_host(listener, *address)),
-                port: advertised_port(listener, *address),
-                security_protocol: listener.protocol.id(),
-                ..Default::default()
-            })
+            .map(
+                |(listener, address)| controller_registration_request::Listener {
+                    name: Cow::Owned(listener.name.clone()),
+                    host: Cow::Owned(advertised_host(listener, *address)),
+                    port: advertised_port(listener, *address),
+                    security_protocol: listener.protocol.id(),
+                    ..Default::default()
+                },
+            )
             .collect(),
         features: metadata::SUPPORTED_FEATURES
             .iter()

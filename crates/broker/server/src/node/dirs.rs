@@ -5,7 +5,9 @@ use crate::node::environment::NodeEnvironment;
 use config::NodeConfig;
 use log_dirs::LogDirHandle;
 use partition::{FoundPartitionDir, FoundPartitionDirs, LeftoverFutureLog};
-use partition_log::{DiskError, LogDir, LogDirState, LogError, OffsetCheckpoint, PartitionDir, WriteAheadLog};
+use partition_log::{
+    DiskError, LogDir, LogDirState, LogError, OffsetCheckpoint, PartitionDir, WriteAheadLog,
+};
 use raft_runtime::{METADATA_DIR, METADATA_TOPIC};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -39,7 +41,8 @@ impl LockedLogDirs {
             paths.push(config.metadata_log_dir.clone());
         }
         let opened = paths.iter().map(|path| {
-            LogDir::open(Arc::clone(&environment.disk), path).or_dir_failure(path == &config.metadata_log_dir)
+            LogDir::open(Arc::clone(&environment.disk), path)
+                .or_dir_failure(path == &config.metadata_log_dir)
         });
         let opened = opened.collect::<Result<Vec<_>, LogError>>()?;
         let last_epoch = previous_broker_epoch(&opened);
@@ -65,7 +68,12 @@ impl LockedLogDirs {
                 let (disk, area_bytes) = (Arc::clone(dir.disk()), environment.wal_half_bytes);
                 let wal = WriteAheadLog::with_region_bytes(disk, dir.path(), rng, area_bytes)
                     .with_runner(Arc::clone(&environment.startup_runner));
-                LogDirHandle::new(dir, Arc::clone(&environment.clock), wal, config.disk_reserve_bytes)
+                LogDirHandle::new(
+                    dir,
+                    Arc::clone(&environment.clock),
+                    wal,
+                    config.disk_reserve_bytes,
+                )
             };
             handles.push(match opened {
                 Ok((mut dir, state)) => {
@@ -80,13 +88,19 @@ impl LockedLogDirs {
                 }
                 Err(error) => {
                     let disk = Arc::clone(&environment.disk);
-                    let handle = handle(LogDir::offline_placeholder(disk, path, &dirs.cluster_id, config.node_id), rng);
+                    let handle = handle(
+                        LogDir::offline_placeholder(disk, path, &dirs.cluster_id, config.node_id),
+                        rng,
+                    );
                     handle.mark_offline_at_startup(&error);
                     handle
                 }
             });
         }
-        handles.iter().filter(|handle| !handle.is_offline()).for_each(LogDirHandle::measure_free_space);
+        handles
+            .iter()
+            .filter(|handle| !handle.is_offline())
+            .for_each(LogDirHandle::measure_free_space);
         dirs.handles = Arc::new(handles);
         match all_log_dirs_failed_error(config, &dirs.handles) {
             Some(reason) => Err(StartError::Configuration(reason)),
@@ -94,15 +108,23 @@ impl LockedLogDirs {
         }
     }
 
-    fn add_log_dir(&mut self, config: &NodeConfig, at: usize, handle: &LogDirHandle, state: &LogDirState) {
+    fn add_log_dir(
+        &mut self,
+        config: &NodeConfig,
+        at: usize,
+        handle: &LogDirHandle,
+        state: &LogDirState,
+    ) {
         let dir = &handle.dir;
         let is_clean_shutdown = state.clean_shutdown.is_some();
-        let offset_in =
-            |checkpoint: &OffsetCheckpoint, tp: &TopicPartition| checkpoint.0.get(tp).copied().unwrap_or(Offset::ZERO);
+        let offset_in = |checkpoint: &OffsetCheckpoint, tp: &TopicPartition| {
+            checkpoint.0.get(tp).copied().unwrap_or(Offset::ZERO)
+        };
         let point = |tp: &TopicPartition| offset_in(&state.recovery_points, tp);
         if dir.path() == config.metadata_log_dir {
             let id = dir.meta().directory_id.unwrap_or(Uuid::ZERO);
-            (self.metadata.directory_id, self.metadata.was_clean_shutdown) = (id, is_clean_shutdown);
+            (self.metadata.directory_id, self.metadata.was_clean_shutdown) =
+                (id, is_clean_shutdown);
             self.metadata.recovery_point = point(&TopicPartition::new(METADATA_TOPIC, 0));
         }
         for (name, partition) in &state.partitions {
@@ -112,9 +134,12 @@ impl LockedLogDirs {
                     tracing::warn!(name, dir = %dir.path().display(), "ignoring a directory that does not belong to a partition");
                 }
                 PartitionDir::Live(tp) => {
-                    let (log_start, cleaner_offset) =
-                        (offset_in(&state.log_start_offsets, tp), offset_in(&state.cleaner_offsets, tp));
-                    let (recovery_point, high_watermark) = (point(tp), offset_in(&state.high_watermarks, tp));
+                    let (log_start, cleaner_offset) = (
+                        offset_in(&state.log_start_offsets, tp),
+                        offset_in(&state.cleaner_offsets, tp),
+                    );
+                    let (recovery_point, high_watermark) =
+                        (point(tp), offset_in(&state.high_watermarks, tp));
                     let found = FoundPartitionDir {
                         dir: at,
                         recovery_point,
@@ -151,14 +176,26 @@ impl LockedLogDirs {
         // topic's deletion and the next checkpoint.
         let live: BTreeSet<&TopicPartition> = live_partitions(state).collect();
         handle.mark_partitions_compacted(state.cleaner_offsets.0.keys());
-        for (tp, offset) in state.recovery_points.0.iter().chain(&state.high_watermarks.0) {
+        for (tp, offset) in state
+            .recovery_points
+            .0
+            .iter()
+            .chain(&state.high_watermarks.0)
+        {
             if *offset > Offset::ZERO && !live.contains(tp) {
                 self.partition_dirs.missing.insert(tp.clone(), *offset);
             }
         }
-        let all = [&state.recovery_points, &state.high_watermarks, &state.log_start_offsets, &state.cleaner_offsets];
+        let all = [
+            &state.recovery_points,
+            &state.high_watermarks,
+            &state.log_start_offsets,
+            &state.cleaner_offsets,
+        ];
         let checkpointed = all.into_iter().flat_map(|checkpoint| checkpoint.0.keys());
-        checkpointed.filter(|tp| !live.contains(tp)).for_each(|tp| handle.mark_partition_removed(tp));
+        checkpointed
+            .filter(|tp| !live.contains(tp))
+            .for_each(|tp| handle.mark_partition_removed(tp));
     }
 }
 
@@ -180,7 +217,9 @@ fn live_partitions(state: &LogDirState) -> impl Iterator<Item = &TopicPartition>
 fn check_unique_dir_ids<'d>(dirs: impl Iterator<Item = &'d LogDir>) -> Result<(), StartError> {
     let mut seen: BTreeMap<Uuid, &Path> = BTreeMap::new();
     for dir in dirs {
-        let Some(id) = dir.meta().directory_id else { continue };
+        let Some(id) = dir.meta().directory_id else {
+            continue;
+        };
         if let Some(other) = seen.insert(id, dir.path()) {
             let reason = format!(
                 "{} and {} have the same directory.id, {id}: one meta.properties is a copy of the other. Remove the \
@@ -198,7 +237,9 @@ fn check_unique_dir_ids<'d>(dirs: impl Iterator<Item = &'d LogDir>) -> Result<()
 /// acknowledged records.
 /// Two directories with different topic IDs are allowed. One of them belongs to an older topic, and is renamed as a
 /// stray once the metadata is loaded.
-fn check_no_duplicate_partitions<'d>(dirs: impl Iterator<Item = &'d (LogDir, LogDirState)>) -> Result<(), StartError> {
+fn check_no_duplicate_partitions<'d>(
+    dirs: impl Iterator<Item = &'d (LogDir, LogDirState)>,
+) -> Result<(), StartError> {
     let mut directories: BTreeMap<&TopicPartition, Vec<&LogDir>> = BTreeMap::new();
     for (dir, state) in dirs {
         live_partitions(state).for_each(|tp| directories.entry(tp).or_default().push(dir));
@@ -213,7 +254,9 @@ fn check_no_duplicate_partitions<'d>(dirs: impl Iterator<Item = &'d (LogDir, Log
                 continue;
             }
             // An unreadable directory is reported when its log is opened.
-            let Ok(id) = partition_log::topic_id(dir.disk().as_ref(), &path) else { continue };
+            let Ok(id) = partition_log::topic_id(dir.disk().as_ref(), &path) else {
+                continue;
+            };
             if let Some(other) = seen.insert(id, path.clone()) {
                 let reason = format!(
                     "partition {tp} exists in two places, {} and {}: move the outdated copy out of its log dir and \
@@ -250,18 +293,32 @@ impl<T> OrLogDirFailure<T> for Result<T, LogError> {
 /// Returns the broker epoch recorded at the last clean shutdown. Returns -1 if a log directory is missing, or if the
 /// log directories recorded different epochs.
 fn previous_broker_epoch(opened: &[Result<(LogDir, LogDirState), DiskError>]) -> BrokerEpoch {
-    let mut epochs = opened.iter().map(|dir| dir.as_ref().ok()?.1.clean_shutdown.map(|clean| clean.broker_epoch));
+    let mut epochs = opened.iter().map(|dir| {
+        dir.as_ref()
+            .ok()?
+            .1
+            .clean_shutdown
+            .map(|clean| clean.broker_epoch)
+    });
     let first = epochs.next().flatten();
-    first.filter(|epoch| epochs.all(|other| other == Some(*epoch))).map_or(BrokerEpoch::NONE, BrokerEpoch)
+    first
+        .filter(|epoch| epochs.all(|other| other == Some(*epoch)))
+        .map_or(BrokerEpoch::NONE, BrokerEpoch)
 }
 
 /// Returns the cluster ID, checking that all directories belong to the same cluster and to this node.
-fn cluster_id<'d>(config: &NodeConfig, dirs: impl Iterator<Item = &'d LogDir>) -> Result<String, StartError> {
+fn cluster_id<'d>(
+    config: &NodeConfig,
+    dirs: impl Iterator<Item = &'d LogDir>,
+) -> Result<String, StartError> {
     let mut cluster_id = String::new();
     for dir in dirs {
         let (path, meta) = (dir.path().display(), dir.meta());
         if meta.node_id != config.node_id {
-            let reason = format!("{path} belongs to node {}, but this is node {}", meta.node_id, config.node_id);
+            let reason = format!(
+                "{path} belongs to node {}, but this is node {}",
+                meta.node_id, config.node_id
+            );
             return Err(StartError::Configuration(reason));
         }
         if !cluster_id.is_empty() && cluster_id != meta.cluster_id {
@@ -285,7 +342,9 @@ fn prepare_log_dir(
 ) -> Result<(), LogError> {
     // Let startup use the emergency space that the previous run allocated, in case the disk is completely full.
     if config.disk_reserve_bytes > 0 {
-        dir.disk().set_aside_space(dir.path(), 0).map_err(DiskError::context("open", dir.path()))?;
+        dir.disk()
+            .set_aside_space(dir.path(), 0)
+            .map_err(DiskError::context("open", dir.path()))?;
     }
     for error in &state.discarded_checkpoints {
         tracing::warn!(%error, "discarded a malformed checkpoint file; it will be rebuilt");
@@ -309,7 +368,12 @@ fn replay_wal(dir: &LogDir, clean: bool) -> Result<(), LogError> {
         }
         return Ok(());
     }
-    let partition_log::WalReplayStats { block_count, bytes, segments, skipped_segments } = dir.replay_wal()?;
+    let partition_log::WalReplayStats {
+        block_count,
+        bytes,
+        segments,
+        skipped_segments,
+    } = dir.replay_wal()?;
     if block_count > 0 {
         tracing::info!(dir = %dir_path, block_count, bytes, segments, "recovered records from the write-ahead file");
     }

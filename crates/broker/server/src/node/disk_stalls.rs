@@ -25,11 +25,26 @@ pub(super) struct DiskStallMonitor {
 
 impl DiskStallMonitor {
     pub(super) fn new(broker: &Broker) -> Self {
-        let timeout_ms = broker.context.config.get_i64("thalweg.disk.stall.timeout.ms");
-        let (timeout, now) = (Duration::from_millis(timeout_ms.unsigned_abs()), broker.context.clock.monotonic());
-        let watched = broker.replica_manager.log_dirs.iter().filter(|_| !timeout.is_zero());
+        let timeout_ms = broker
+            .context
+            .config
+            .get_i64("thalweg.disk.stall.timeout.ms");
+        let (timeout, now) = (
+            Duration::from_millis(timeout_ms.unsigned_abs()),
+            broker.context.clock.monotonic(),
+        );
+        let watched = broker
+            .replica_manager
+            .log_dirs
+            .iter()
+            .filter(|_| !timeout.is_zero());
         let detectors = watched.map(|_| StallDetector::new(timeout)).collect();
-        Self { timeout, detectors, last_check: now, next_resignation: now }
+        Self {
+            timeout,
+            detectors,
+            last_check: now,
+            next_resignation: now,
+        }
     }
 
     /// Samples the disks, and updates whether the node takes part in the cluster.
@@ -37,7 +52,11 @@ impl DiskStallMonitor {
         let (context, elapsed) = (&broker.context, now.since(self.last_check));
         self.last_check = now;
         let mut stalled_dirs = 0;
-        for (detector, handle) in self.detectors.iter_mut().zip(broker.replica_manager.log_dirs.iter()) {
+        for (detector, handle) in self
+            .detectors
+            .iter_mut()
+            .zip(broker.replica_manager.log_dirs.iter())
+        {
             let (dir, timeout_ms) = (handle.dir.path().display(), self.timeout.as_millis());
             match detector.observe(elapsed, handle.operations_in_progress()) {
                 Some(StallEvent::Slow) => {
@@ -56,9 +75,18 @@ impl DiskStallMonitor {
         }
         context.metrics.stalled_log_dirs.set(stalled_dirs);
         // Fencing the only broker would also make its cached records and its other disks unavailable.
-        let has_peers = || context.quorum.borrow_image().brokers().any(|other| other.node() != context.node_id);
-        context.wants_fencing.store(stalled_dirs > 0 && has_peers(), Ordering::Relaxed);
-        if stalled_dirs > 0 && now >= self.next_resignation && context.quorum.request_resignation() {
+        let has_peers = || {
+            context
+                .quorum
+                .borrow_image()
+                .brokers()
+                .any(|other| other.node() != context.node_id)
+        };
+        context
+            .wants_fencing
+            .store(stalled_dirs > 0 && has_peers(), Ordering::Relaxed);
+        if stalled_dirs > 0 && now >= self.next_resignation && context.quorum.request_resignation()
+        {
             tracing::warn!("resigning as the active controller because a disk has stalled");
             self.next_resignation = now.plus(self.timeout);
         }

@@ -148,18 +148,31 @@ struct RealClock {
 }
 
 impl RealClock {
-    #[expect(clippy::disallowed_methods, reason = "this is the only place where the node's clock is created")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "this is the only place where the node's clock is created"
+    )]
     fn start() -> Self {
-        let nanos = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| u64::from(since.subsec_nanos()));
-        Self { start: Instant::now(), start_nanos: nanos }
+        let nanos = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .map_or(0, |since| u64::from(since.subsec_nanos()));
+        Self {
+            start: Instant::now(),
+            start_nanos: nanos,
+        }
     }
 }
 
 impl Clock for RealClock {
-    #[expect(clippy::disallowed_methods, reason = "this is the node's real clock implementation")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "this is the node's real clock implementation"
+    )]
     fn wall_time(&self) -> Timestamp {
         let since = SystemTime::now().duration_since(UNIX_EPOCH);
-        Timestamp(since.map_or(0, |since| i64::try_from(since.as_millis()).unwrap_or(i64::MAX)))
+        Timestamp(since.map_or(0, |since| {
+            i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+        }))
     }
 
     fn monotonic(&self) -> MonotonicTime {

@@ -41,19 +41,29 @@ pub(super) struct HeartbeatThreadState {
 }
 
 impl HeartbeatThreadState {
-    pub(super) fn new(broker: Arc<Broker>, registration: RegistrationRequests, listeners: PendingListeners) -> Self {
+    pub(super) fn new(
+        broker: Arc<Broker>,
+        registration: RegistrationRequests,
+        listeners: PendingListeners,
+    ) -> Self {
         let (now, config) = (broker.context.clock.monotonic(), &broker.context.config);
         let every = |interval_ms| IntervalTimer::new(now, interval_ms);
         let balance_ms = match config.value("auto.leader.rebalance.enable") {
-            Some("true") => config.get_i64("leader.imbalance.check.interval.seconds").saturating_mul(1_000),
+            Some("true") => config
+                .get_i64("leader.imbalance.check.interval.seconds")
+                .saturating_mul(1_000),
             _ => 0,
         };
         Self {
             controller_tasks: [
-                (every(config.get_i64("metadata.max.idle.interval.ms")), |controller, _| {
-                    vec![controller.no_op_record()]
-                }),
-                (every(config.get_i64("delegation.token.expiry.check.interval.ms")), Controller::remove_expired_tokens),
+                (
+                    every(config.get_i64("metadata.max.idle.interval.ms")),
+                    |controller, _| vec![controller.no_op_record()],
+                ),
+                (
+                    every(config.get_i64("delegation.token.expiry.check.interval.ms")),
+                    Controller::remove_expired_tokens,
+                ),
             ],
             leader_rebalance: every(balance_ms),
             lifecycle: BrokerLifecycle::new(Arc::clone(&broker), registration, listeners),
@@ -74,7 +84,11 @@ impl HeartbeatThreadState {
         self.assign_replicas();
         self.log_reports.send(&self.broker, &mut self.requests);
         self.requests.poll_all();
-        self.lifecycle.step(now, &self.broker.replica_manager.offline_dirs(), &mut self.requests);
+        self.lifecycle.step(
+            now,
+            &self.broker.replica_manager.offline_dirs(),
+            &mut self.requests,
+        );
         self.liveness_watches.update(&self.broker);
         if let Err(error) = self.run_controller_tasks(now) {
             tracing::error!(%error, "the controller failed to append to the metadata log");
@@ -82,7 +96,10 @@ impl HeartbeatThreadState {
     }
 
     fn run_controller_tasks(&mut self, now: MonotonicTime) -> Result<(), ApiError> {
-        let (quorum, wall) = (&self.broker.context.quorum, self.broker.context.clock.wall_time());
+        let (quorum, wall) = (
+            &self.broker.context.quorum,
+            self.broker.context.clock.wall_time(),
+        );
         quorum.fence_brokers()?;
         recover_partitions(&self.broker, now)?;
         for (interval, task) in &mut self.controller_tasks {
@@ -109,12 +126,19 @@ impl HeartbeatThreadState {
         if epoch < 0 || Arc::strong_count(&self.dir_assignment_token) > 1 {
             return;
         }
-        let requests =
-            self.broker.replica_manager.partitions.assignments.build_requests(self.broker.context.node_id, epoch);
+        let requests = self
+            .broker
+            .replica_manager
+            .partitions
+            .assignments
+            .build_requests(self.broker.context.node_id, epoch);
         if requests.is_empty() {
             return;
         }
-        let (broker, assigning) = (Arc::clone(&self.broker), Arc::clone(&self.dir_assignment_token));
+        let (broker, assigning) = (
+            Arc::clone(&self.broker),
+            Arc::clone(&self.dir_assignment_token),
+        );
         self.requests.add(async move {
             for request in &requests {
                 send_assignments(&broker, request).await;
@@ -141,18 +165,30 @@ fn rebalance_leaders_if_due(
 /// sent again on a later tick.
 async fn send_assignments(broker: &Broker, request: &AssignReplicasToDirsRequest) {
     use ErrorCode::{BrokerIdNotRegistered, NotController, RequestTimedOut, StaleBrokerEpoch};
-    let code = match broker.context.controller.send_request(0, request, ASSIGN_TIMEOUT).await {
-        Ok(response) => ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError),
+    let code = match broker
+        .context
+        .controller
+        .send_request(0, request, ASSIGN_TIMEOUT)
+        .await
+    {
+        Ok(response) => {
+            ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError)
+        }
         Err(error) => error.code,
     };
     match code {
         NotController | RequestTimedOut | StaleBrokerEpoch | BrokerIdNotRegistered => {}
         // Treat UNSUPPORTED_VERSION as success. It means that the cluster's `metadata.version` does not record log
         // directories.
-        ErrorCode::None | ErrorCode::UnsupportedVersion => {
-            broker.replica_manager.partitions.assignments.mark_processed(request)
-        }
-        _ => tracing::error!(?code, "the controller rejected the assignment of replicas to log dirs"),
+        ErrorCode::None | ErrorCode::UnsupportedVersion => broker
+            .replica_manager
+            .partitions
+            .assignments
+            .mark_processed(request),
+        _ => tracing::error!(
+            ?code,
+            "the controller rejected the assignment of replicas to log dirs"
+        ),
     }
 }
 
@@ -165,7 +201,13 @@ mod tests {
     fn full_pass_of_leader_elections_is_followed_by_another_on_the_next_tick() {
         let start = MonotonicTime(0);
         let mut timer = IntervalTimer::new(start, 1_000);
-        let mut results = [Some(MAX_ELECTIONS_PER_PASS), None, Some(MAX_ELECTIONS_PER_PASS - 1), Some(0)].into_iter();
+        let mut results = [
+            Some(MAX_ELECTIONS_PER_PASS),
+            None,
+            Some(MAX_ELECTIONS_PER_PASS - 1),
+            Some(0),
+        ]
+        .into_iter();
         let mut passes_ms = Vec::new();
         for now_ms in (0..3_000_i64).step_by(100) {
             let run_pass = || {

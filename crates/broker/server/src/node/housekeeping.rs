@@ -32,24 +32,38 @@ const PRODUCER_EXPIRATION_MIN_INTERVAL_MS: i64 = 500;
 /// Removes the files of deleted segments and topics whose deletion delay has passed. Stops early if `should_continue`
 /// returns false.
 pub(crate) fn remove_deleted_files(broker: &Broker, should_continue: &dyn Fn() -> bool) {
-    for handle in broker.replica_manager.log_dirs.iter().filter(|handle| !handle.is_offline()) {
-        handle.deletions.remove_due(&handle.dir, !handle.space_budget.is_full(), should_continue);
+    for handle in broker
+        .replica_manager
+        .log_dirs
+        .iter()
+        .filter(|handle| !handle.is_offline())
+    {
+        handle
+            .deletions
+            .remove_due(&handle.dir, !handle.space_budget.is_full(), should_continue);
     }
 }
 
 /// Returns whether a log directory has space for a periodic checkpoint. Skipping one is safe, because the previous
 /// checkpoint stays valid.
 fn can_checkpoint(handle: &LogDirHandle) -> bool {
-    handle.space_budget.has_space(DiskWriter::PeriodicCheckpoint, 0)
+    handle
+        .space_budget
+        .has_space(DiskWriter::PeriodicCheckpoint, 0)
 }
 
 /// Reads the counters and gauges of the broker's sample history.
 fn take_sample(broker: &Broker, wall: Timestamp) -> BrokerSample {
     const PRODUCE_API_KEY: usize = 0;
     let metrics = &broker.context.metrics;
-    let online_dirs = broker.replica_manager.log_dirs.iter().filter(|handle| !handle.is_offline());
+    let online_dirs = broker
+        .replica_manager
+        .log_dirs
+        .iter()
+        .filter(|handle| !handle.is_offline());
     let disks = online_dirs.filter_map(|handle| handle.maintenance.track(|| handle.disk_space()));
-    let used_fractions = disks.map(|disk| 1.0 - disk.usable_bytes as f64 / disk.total_bytes.max(1) as f64);
+    let used_fractions =
+        disks.map(|disk| 1.0 - disk.usable_bytes as f64 / disk.total_bytes.max(1) as f64);
     BrokerSample {
         at_ms: wall.0,
         bytes_in: metrics.produced_bytes.get(),
@@ -58,10 +72,19 @@ fn take_sample(broker: &Broker, wall: Timestamp) -> BrokerSample {
         records_out: metrics.fetched_records.get() + metrics.share_groups.deliveries.get(),
         lag_records: broker.coordinators.lag_histories.total_records(),
         disk_used_ppm: (used_fractions.fold(0.0, f64::max) * 1e6) as u64,
-        brokers_online: broker.context.image().brokers().filter(|broker| !broker.is_fenced()).count() as u64,
+        brokers_online: broker
+            .context
+            .image()
+            .brokers()
+            .filter(|broker| !broker.is_fenced())
+            .count() as u64,
         // The counts wrap around, and readers use only their differences.
-        produce_latency: metrics.request_latency_counts(PRODUCE_API_KEY).map(|count| count as u32),
-        fetch_latency: metrics.consumer_fetch_latency_counts().map(|count| count as u32),
+        produce_latency: metrics
+            .request_latency_counts(PRODUCE_API_KEY)
+            .map(|count| count as u32),
+        fetch_latency: metrics
+            .consumer_fetch_latency_counts()
+            .map(|count| count as u32),
     }
 }
 
@@ -97,7 +120,10 @@ impl HousekeepingState {
             wal_retire_interval: IntervalTimer::new(now, WAL_RETIRE_INTERVAL_MS),
             memory_release_interval: IntervalTimer::new(now, MEMORY_RELEASE_INTERVAL_MS),
             cache_allowance_interval: IntervalTimer::new(now, CACHE_ALLOWANCE_INTERVAL_MS),
-            isr_check_interval: IntervalTimer::new(now, broker.context.config.get_i64("replica.lag.time.max.ms") / 2),
+            isr_check_interval: IntervalTimer::new(
+                now,
+                broker.context.config.get_i64("replica.lag.time.max.ms") / 2,
+            ),
             isr_checker: IsrChecker::default(),
             broker,
         }
@@ -105,7 +131,10 @@ impl HousekeepingState {
 
     /// Runs the tasks that are due.
     pub(crate) fn tick(&mut self, now: MonotonicTime, wall: Timestamp) {
-        if self.is_starting && self.broker.context.lifecycle_stage.load(Ordering::Acquire) == lifecycle_stage::SERVING {
+        if self.is_starting
+            && self.broker.context.lifecycle_stage.load(Ordering::Acquire)
+                == lifecycle_stage::SERVING
+        {
             self.finish_startup();
         }
         self.broker
@@ -114,17 +143,27 @@ impl HousekeepingState {
             .iter()
             .filter(|handle| !handle.is_offline())
             .for_each(|handle| handle.maintenance.track(|| handle.measure_free_space()));
-        let creatable = self.broker.replica_manager.partitions.take_creatable_topics();
+        let creatable = self
+            .broker
+            .replica_manager
+            .partitions
+            .take_creatable_topics();
         if !creatable.is_empty() {
             self.broker.context.quorum.republish_topics(creatable);
         }
         self.broker.authorization.audit.flush(false);
         if !self.is_starting && self.broker.sample_history.is_due(wall.0) {
-            self.broker.sample_history.record(take_sample(&self.broker, wall));
+            self.broker
+                .sample_history
+                .record(take_sample(&self.broker, wall));
         }
         let dirs = self.broker.replica_manager.log_dirs.iter();
         let evictions = dirs.map(|handle| handle.dir.disk().take_segment_evictions());
-        self.broker.context.metrics.limits.record(HardLimit::OpenSegments, evictions.sum());
+        self.broker
+            .context
+            .metrics
+            .limits
+            .record(HardLimit::OpenSegments, evictions.sum());
         // Followers cannot fetch from a broker that is out of service, so their lag says nothing about them.
         if self.isr_check_interval.is_due(now) && !self.broker.context.wants_fencing() {
             self.maybe_shrink_isrs(now);
@@ -133,7 +172,12 @@ impl HousekeepingState {
             self.checkpoint_high_watermarks();
         }
         if self.recovery_points.is_due(now) {
-            let with_space = self.broker.replica_manager.log_dirs.iter().filter(|handle| can_checkpoint(handle));
+            let with_space = self
+                .broker
+                .replica_manager
+                .log_dirs
+                .iter()
+                .filter(|handle| can_checkpoint(handle));
             with_space.for_each(|handle| handle.flusher.request_checkpoint());
             self.maybe_snapshot_metadata(wall);
         }
@@ -141,13 +185,25 @@ impl HousekeepingState {
             (self.broker.context.release_memory)(false);
         }
         if self.cache_allowance_interval.is_due(now) {
-            self.broker.replica_manager.prefetcher.renew_cache_allowance();
+            self.broker
+                .replica_manager
+                .prefetcher
+                .renew_cache_allowance();
         }
         if self.wal_retire_interval.is_due(now) {
-            let due = self.broker.replica_manager.log_dirs.iter().filter(|handle| handle.wal.on_retirement_interval());
+            let due = self
+                .broker
+                .replica_manager
+                .log_dirs
+                .iter()
+                .filter(|handle| handle.wal.on_retirement_interval());
             due.for_each(|handle| handle.flusher.request_wal_reclaim());
         }
-        self.broker.replica_manager.log_dirs.iter().for_each(|handle| handle.flusher.request_due_batch(now));
+        self.broker
+            .replica_manager
+            .log_dirs
+            .iter()
+            .for_each(|handle| handle.flusher.request_due_batch(now));
         let is_retention_due = self.retention.is_due(now);
         if is_retention_due {
             self.enforce_retention(now, wall);
@@ -156,7 +212,11 @@ impl HousekeepingState {
         self.maybe_expire_producers(now);
         let partitions = &self.broker.replica_manager.partitions;
         if !self.is_starting && (is_retention_due || partitions.has_unchecked_strays()) {
-            let retention_ms = self.broker.context.config.get_i64("thalweg.stray.replica.retention.ms");
+            let retention_ms = self
+                .broker
+                .context
+                .config
+                .get_i64("thalweg.stray.replica.retention.ms");
             partitions.expire_strays(wall, now.since(self.started_at), retention_ms);
         }
     }
@@ -165,11 +225,20 @@ impl HousekeepingState {
     /// adds work only if that config is short.
     fn maybe_expire_producers(&mut self, now: MonotonicTime) {
         let context = &self.broker.context;
-        let expiration_ms =
-            DynamicConfig::new(&context.config, &context.quorum.borrow_image()).producer_id_expiration_ms();
-        if now >= self.producers_expired_at.plus_millis((expiration_ms / 10).max(PRODUCER_EXPIRATION_MIN_INTERVAL_MS)) {
+        let expiration_ms = DynamicConfig::new(&context.config, &context.quorum.borrow_image())
+            .producer_id_expiration_ms();
+        if now
+            >= self
+                .producers_expired_at
+                .plus_millis((expiration_ms / 10).max(PRODUCER_EXPIRATION_MIN_INTERVAL_MS))
+        {
             self.producers_expired_at = now;
-            self.broker.replica_manager.partitions.all().iter().for_each(|partition| partition.expire_producers(now));
+            self.broker
+                .replica_manager
+                .partitions
+                .all()
+                .iter()
+                .for_each(|partition| partition.expire_producers(now));
         }
     }
 
@@ -177,7 +246,10 @@ impl HousekeepingState {
     /// Stray directories cannot be identified earlier, because the broker must first catch up with the metadata.
     fn finish_startup(&mut self) {
         self.is_starting = false;
-        self.broker.replica_manager.partitions.retire_stray_dirs(&self.broker.context.image());
+        self.broker
+            .replica_manager
+            .partitions
+            .retire_stray_dirs(&self.broker.context.image());
         self.broker.context.ready.store(true, Ordering::Release);
         tracing::info!("node is ready to serve requests");
     }
@@ -203,27 +275,41 @@ impl HousekeepingState {
     fn maybe_shrink_isrs(&mut self, now: MonotonicTime) {
         let broker = &self.broker;
         let lag_max_ms = broker.context.config.get_i64("replica.lag.time.max.ms");
-        self.isr_checker.run(&broker.replica_manager, |key, partition| {
-            let image = broker.context.quorum.borrow_image();
-            broker.replicas.alter_partition_queue.maybe_propose(key, partition, &image, now, lag_max_ms)
-        });
+        self.isr_checker
+            .run(&broker.replica_manager, |key, partition| {
+                let image = broker.context.quorum.borrow_image();
+                broker
+                    .replicas
+                    .alter_partition_queue
+                    .maybe_propose(key, partition, &image, now, lag_max_ms)
+            });
     }
 
     fn maybe_snapshot_metadata(&self, wall: Timestamp) {
         let policy = SnapshotConfig::from_config(&self.broker.context.config);
         let mut dirs = self.broker.replica_manager.log_dirs.iter();
-        let handle = dirs.find(|handle| handle.dir.path() == self.broker.context.config.metadata_log_dir);
-        let handle = handle.expect("the metadata directory should be one of the node's log directories");
-        if let Err(error) = self.broker.context.quorum.snapshot_if_due(wall, &policy, &handle.maintenance) {
+        let handle =
+            dirs.find(|handle| handle.dir.path() == self.broker.context.config.metadata_log_dir);
+        let handle =
+            handle.expect("the metadata directory should be one of the node's log directories");
+        if let Err(error) =
+            self.broker
+                .context
+                .quorum
+                .snapshot_if_due(wall, &policy, &handle.maintenance)
+        {
             tracing::error!(%error, "failed to write a metadata snapshot");
         }
     }
 
     fn enforce_retention(&self, now: MonotonicTime, wall: Timestamp) {
         for partition in self.broker.replica_manager.partitions.all() {
-            let maintenance = &self.broker.replica_manager.log_dirs[partition.log_dir_index()].maintenance;
+            let maintenance =
+                &self.broker.replica_manager.log_dirs[partition.log_dir_index()].maintenance;
             if let Some(deletion) = maintenance.track(|| partition.run_maintenance(now, wall)) {
-                self.broker.replica_manager.log_dirs[partition.log_dir_index()].deletions.add(deletion);
+                self.broker.replica_manager.log_dirs[partition.log_dir_index()]
+                    .deletions
+                    .add(deletion);
             }
             partition.release_files();
         }

@@ -10,7 +10,10 @@ pub(super) struct IntervalTimer {
 
 impl IntervalTimer {
     pub(super) fn new(now: MonotonicTime, interval_ms: i64) -> Self {
-        Self { interval_ms, next: now.plus_millis(interval_ms) }
+        Self {
+            interval_ms,
+            next: now.plus_millis(interval_ms),
+        }
     }
 
     /// Returns whether the work is due, and if so starts the next interval.

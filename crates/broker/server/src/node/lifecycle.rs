@@ -89,12 +89,23 @@ pub(crate) struct BrokerLifecycle {
 impl BrokerLifecycle {
     /// Creates the broker lifecycle state machine. If the broker already has an epoch, it starts in the registered
     /// stage.
-    pub(super) fn new(broker: Arc<Broker>, registration: RegistrationRequests, listeners: PendingListeners) -> Self {
+    pub(super) fn new(
+        broker: Arc<Broker>,
+        registration: RegistrationRequests,
+        listeners: PendingListeners,
+    ) -> Self {
         let is_known = broker.context.epoch.load(Ordering::Acquire) >= 0;
         Self {
-            stage: if is_known { LifecycleStage::Registered } else { LifecycleStage::New },
+            stage: if is_known {
+                LifecycleStage::Registered
+            } else {
+                LifecycleStage::New
+            },
             next: broker.context.clock.monotonic(),
-            interval_ms: broker.context.config.get_i64("broker.heartbeat.interval.ms"),
+            interval_ms: broker
+                .context
+                .config
+                .get_i64("broker.heartbeat.interval.ms"),
             reported_offline_dir_count: 0,
             reported_metadata_offset: -1,
             last_error: None,
@@ -108,7 +119,12 @@ impl BrokerLifecycle {
     }
 
     /// Handles any response that has arrived and sends the requests that are due.
-    pub(crate) fn step(&mut self, now: MonotonicTime, offline: &[Uuid], requests: &mut BackgroundRequests) {
+    pub(crate) fn step(
+        &mut self,
+        now: MonotonicTime,
+        offline: &[Uuid],
+        requests: &mut BackgroundRequests,
+    ) {
         let reached = self.broker.context.lifecycle_stage.load(Ordering::Acquire);
         if reached == lifecycle_stage::SHUTDOWN_APPROVED {
             // The controller has fenced the broker and approved its shutdown, so stop sending heartbeats. Another
@@ -116,8 +132,14 @@ impl BrokerLifecycle {
             return;
         }
         self.report_failure(now, reached == lifecycle_stage::STARTING);
-        if let Some(request) = self.registration.controller.as_ref().filter(|_| reached == lifecycle_stage::SERVING) {
-            self.registrar.ensure_registered(now, &self.broker, request, requests);
+        if let Some(request) = self
+            .registration
+            .controller
+            .as_ref()
+            .filter(|_| reached == lifecycle_stage::SERVING)
+        {
+            self.registrar
+                .ensure_registered(now, &self.broker, request, requests);
         }
         let is_leaving = reached == lifecycle_stage::CONTROLLED_SHUTDOWN;
         let is_awaited = self.blocks_peer_shutdown();
@@ -130,16 +152,23 @@ impl BrokerLifecycle {
             LifecycleStage::AwaitingHeartbeat(response) => match response.try_recv() {
                 Ok(response) => self.on_heartbeat_response(now, response),
                 Err(oneshot::error::TryRecvError::Empty) => {}
-                Err(oneshot::error::TryRecvError::Closed) => self.stage = LifecycleStage::Registered,
+                Err(oneshot::error::TryRecvError::Closed) => {
+                    self.stage = LifecycleStage::Registered
+                }
             },
             LifecycleStage::New if now >= self.next => self.register(now, requests),
             // Report a failed log directory immediately, as Kafka does, so that clients find another leader.
             LifecycleStage::Registered
-                if now >= self.next || offline.len() != self.reported_offline_dir_count || is_leaving || is_awaited =>
+                if now >= self.next
+                    || offline.len() != self.reported_offline_dir_count
+                    || is_leaving
+                    || is_awaited =>
             {
                 self.send_heartbeat(now, offline, is_leaving, requests);
             }
-            LifecycleStage::New | LifecycleStage::Registered | LifecycleStage::ControllerRegistered => {}
+            LifecycleStage::New
+            | LifecycleStage::Registered
+            | LifecycleStage::ControllerRegistered => {}
         }
         if reached == lifecycle_stage::SERVING {
             self.maybe_broadcast_heartbeat(now, offline);
@@ -159,10 +188,14 @@ impl BrokerLifecycle {
         let is_overdue = match self.stage {
             LifecycleStage::AwaitingHeartbeat(_) => now >= self.next,
             LifecycleStage::Registered => false,
-            LifecycleStage::New | LifecycleStage::Registering(_) | LifecycleStage::ControllerRegistered => return,
+            LifecycleStage::New
+            | LifecycleStage::Registering(_)
+            | LifecycleStage::ControllerRegistered => return,
         };
         if now >= self.next_broadcast_at
-            && (is_overdue || self.last_error.is_some() || self.broker.context.quorum.is_lock_held())
+            && (is_overdue
+                || self.last_error.is_some()
+                || self.broker.context.quorum.is_lock_held())
         {
             self.next_broadcast_at = now.plus_millis(self.interval_ms);
             self.broker.context.controller.broadcast_heartbeat(
@@ -176,22 +209,35 @@ impl BrokerLifecycle {
     /// Reports repeated registration or heartbeat failures. Logs a warning if the node has not reached a controller for
     /// a while. During startup, halts the node if the controller keeps rejecting it with a permanent error.
     fn report_failure(&mut self, now: MonotonicTime, is_starting: bool) {
-        let Some(failure) = self.broker.context.quorum.no_leader_error().or_else(|| self.last_error.clone()) else {
+        let Some(failure) = self
+            .broker
+            .context
+            .quorum
+            .no_leader_error()
+            .or_else(|| self.last_error.clone())
+        else {
             self.deadlines = RegistrationDeadlines::default();
             return;
         };
-        let limit_ms =
-            is_starting.then(|| self.broker.context.config.get_i64("initial.broker.registration.timeout.ms"));
+        let limit_ms = is_starting.then(|| {
+            self.broker
+                .context
+                .config
+                .get_i64("initial.broker.registration.timeout.ms")
+        });
         match self.deadlines.on_failure(now, failure.code, limit_ms) {
             FailureAction::Wait => {}
             // The first nodes of a new cluster are expected to wait for the others.
             FailureAction::Warn if self.has_never_found_a_controller() => {
                 tracing::info!(why = %failure.message, "waiting for the controller")
             }
-            FailureAction::Warn => tracing::warn!(why = %failure.message, "waiting for the controller"),
-            FailureAction::GiveUp => {
-                self.broker.context.halt.set(format!("the node failed to join the cluster: {}", failure.message))
+            FailureAction::Warn => {
+                tracing::warn!(why = %failure.message, "waiting for the controller")
             }
+            FailureAction::GiveUp => self.broker.context.halt.set(format!(
+                "the node failed to join the cluster: {}",
+                failure.message
+            )),
         }
     }
 
@@ -226,7 +272,9 @@ impl BrokerLifecycle {
     fn blocks_peer_shutdown(&self) -> bool {
         let image = self.broker.context.quorum.borrow_image();
         let leaves = |other: &BrokerRegistration| {
-            other.is_shutting_down() && !other.is_fenced() && other.node() != self.broker.context.node_id
+            other.is_shutting_down()
+                && !other.is_fenced()
+                && other.node() != self.broker.context.node_id
         };
         image.provenance().offset.0 > self.reported_metadata_offset && image.brokers().any(leaves)
     }
@@ -265,7 +313,9 @@ impl BrokerLifecycle {
         self.next = self.retry_at(now);
         let code = match &resp {
             Ok(None) => ErrorCode::None,
-            Ok(Some(response)) => ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError),
+            Ok(Some(response)) => {
+                ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError)
+            }
             Err(error) => error.code,
         };
         self.last_error = self.explain_error(code, resp.as_ref().err());
@@ -275,12 +325,23 @@ impl BrokerLifecycle {
                 self.start_serving();
             }
             (Ok(Some(response)), ErrorCode::None) => {
-                tracing::info!(epoch = response.broker_epoch, "broker registered with the controller");
-                self.broker.context.epoch.store(response.broker_epoch, Ordering::Release);
+                tracing::info!(
+                    epoch = response.broker_epoch,
+                    "broker registered with the controller"
+                );
+                self.broker
+                    .context
+                    .epoch
+                    .store(response.broker_epoch, Ordering::Release);
                 self.stage = LifecycleStage::Registered;
             }
             // There is no controller yet, or it still has a session for a previous incarnation of this broker.
-            (_, ErrorCode::NotController | ErrorCode::DuplicateBrokerRegistration | ErrorCode::RequestTimedOut) => {
+            (
+                _,
+                ErrorCode::NotController
+                | ErrorCode::DuplicateBrokerRegistration
+                | ErrorCode::RequestTimedOut,
+            ) => {
                 self.stage = LifecycleStage::New;
             }
             (resp, code) => {
@@ -300,12 +361,19 @@ impl BrokerLifecycle {
         requests: &mut BackgroundRequests,
     ) {
         self.reported_offline_dir_count = offline.len();
-        let mut request =
-            BrokerHeartbeatRequest { want_shut_down, ..self.broker.replica_manager.build_heartbeat_request(offline) };
+        let mut request = BrokerHeartbeatRequest {
+            want_shut_down,
+            ..self.broker.replica_manager.build_heartbeat_request(offline)
+        };
         // Stay fenced until the controller knows which logs are damaged, so that it cannot elect them. The logs were
         // opened before the metadata offset in the request was published, so their reports are already queued.
-        request.want_fence |=
-            !self.broker.context.was_ever_unfenced() && self.broker.replica_manager.partitions.log_reports.has_unsent();
+        request.want_fence |= !self.broker.context.was_ever_unfenced()
+            && self
+                .broker
+                .replica_manager
+                .partitions
+                .log_reports
+                .has_unsent();
         self.reported_metadata_offset = request.current_metadata_offset;
         let can_unfence = request.current_metadata_offset >= request.broker_epoch;
         if can_unfence && let Err(error) = self.listeners.listen() {
@@ -314,25 +382,40 @@ impl BrokerLifecycle {
         let (sender, receiver) = oneshot::channel();
         let broker = Arc::clone(&self.broker);
         requests.add(async move {
-            drop(sender.send(
-                broker.context.controller.heartbeat(HEARTBEAT_VERSION, &request, CONTROLLER_REQUEST_TIMEOUT).await,
-            ));
+            drop(
+                sender.send(
+                    broker
+                        .context
+                        .controller
+                        .heartbeat(HEARTBEAT_VERSION, &request, CONTROLLER_REQUEST_TIMEOUT)
+                        .await,
+                ),
+            );
         });
         self.stage = LifecycleStage::AwaitingHeartbeat(receiver);
         self.next = now.plus_millis(self.interval_ms);
     }
 
-    fn on_heartbeat_response(&mut self, now: MonotonicTime, resp: Result<BrokerHeartbeatResponse, ApiError>) {
+    fn on_heartbeat_response(
+        &mut self,
+        now: MonotonicTime,
+        resp: Result<BrokerHeartbeatResponse, ApiError>,
+    ) {
         self.stage = LifecycleStage::Registered;
         let code = match &resp {
-            Ok(response) => ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError),
+            Ok(response) => {
+                ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError)
+            }
             Err(error) => error.code,
         };
         self.last_error = self.explain_error(code, resp.as_ref().err());
         match (resp, code) {
             (Ok(response), ErrorCode::None) => {
                 if response.should_shut_down {
-                    self.broker.context.lifecycle_stage.store(lifecycle_stage::SHUTDOWN_APPROVED, Ordering::Release);
+                    self.broker
+                        .context
+                        .lifecycle_stage
+                        .store(lifecycle_stage::SHUTDOWN_APPROVED, Ordering::Release);
                 } else if response.is_fenced {
                     self.next = self.retry_at(now);
                 } else {
@@ -343,11 +426,16 @@ impl BrokerLifecycle {
             // The controller has no registration for this broker. During startup, it may instead have accepted a
             // delayed registration request from this broker's previous process.
             (_, ErrorCode::StaleBrokerEpoch | ErrorCode::BrokerIdNotRegistered) => {
-                tracing::warn!(?code, "the controller does not recognize this broker; registering again");
+                tracing::warn!(
+                    ?code,
+                    "the controller does not recognize this broker; registering again"
+                );
                 self.stage = LifecycleStage::New;
                 self.next = now;
             }
-            (_, ErrorCode::NotController | ErrorCode::RequestTimedOut) => self.next = self.retry_at(now),
+            (_, ErrorCode::NotController | ErrorCode::RequestTimedOut) => {
+                self.next = self.retry_at(now)
+            }
             (resp, code) => {
                 let reason = resp.err().map(|error| error.message).unwrap_or_default();
                 tracing::error!(?code, %reason, "the controller rejected a heartbeat");
@@ -366,7 +454,12 @@ impl BrokerLifecycle {
     fn halt_if_replaced(&self) {
         let context = &self.broker.context;
         let (node, epoch) = (context.node_id, context.epoch.load(Ordering::Acquire));
-        if context.quorum.borrow_image().broker(node).is_none_or(|registered| registered.epoch().0 > epoch) {
+        if context
+            .quorum
+            .borrow_image()
+            .broker(node)
+            .is_none_or(|registered| registered.epoch().0 > epoch)
+        {
             context.halt.set_replaced(format!(
                 "broker {node} has been replaced: the controller no longer accepts its epoch {epoch}, because another \
                  process registered with node.id {node} or the broker was unregistered. Do not restart this node while \

@@ -17,8 +17,8 @@
 use super::{StartError, metrics_scrape};
 use apis::Broker;
 use http_server::{
-    Body, ListenError, Listener, ListenerLimits, ListenerOptions, Request, Response, ResponseWithHeaders,
-    RunningService,
+    Body, ListenError, Listener, ListenerLimits, ListenerOptions, Request, Response,
+    ResponseWithHeaders, RunningService,
 };
 use log_dirs::RecoveryProgress;
 use node_context::NodeContext;
@@ -55,26 +55,48 @@ pub(super) fn start_metrics_listener(
     };
     // Allow unauthenticated connections from other machines. The listener does not need to check this itself, because
     // config validation has already checked which ports other machines can reach.
-    let options = ListenerOptions { allow_unauthenticated_remote: true, limits, ..ListenerOptions::default() };
+    let options = ListenerOptions {
+        allow_unauthenticated_remote: true,
+        limits,
+        ..ListenerOptions::default()
+    };
     let listener = Listener::open(address, &options).map_err(|error| match error {
         ListenError::Bind(address, source) | ListenError::Address(address, source) => {
-            StartError::Bind { listener: "thalweg.metrics.listen".into(), address, source }
+            StartError::Bind {
+                listener: "thalweg.metrics.listen".into(),
+                address,
+                source,
+            }
         }
         error => StartError::Configuration(format!("thalweg.metrics.listen: {error}")),
     })?;
-    let serve = move |listener| http_server::serve(listener, move |request| Arc::clone(&observed).respond(request));
-    RunningService::start("observation", listener.allowing_any_host(), serve).map(Some).map_err(StartError::Threads)
+    let serve = move |listener| {
+        http_server::serve(listener, move |request| {
+            Arc::clone(&observed).respond(request)
+        })
+    };
+    RunningService::start("observation", listener.allowing_any_host(), serve)
+        .map(Some)
+        .map_err(StartError::Threads)
 }
 
 impl MonitoredNode {
     pub(crate) fn new(recovery_progress: Arc<RecoveryProgress>) -> MonitoredNode {
-        MonitoredNode { recovery_progress, broker: OnceLock::new(), services: Mutex::default() }
+        MonitoredNode {
+            recovery_progress,
+            broker: OnceLock::new(),
+            services: Mutex::default(),
+        }
     }
 
     async fn respond(self: Arc<Self>, mut request: Request) -> ResponseWithHeaders {
-        let services: Vec<ServiceStatus> = self.services.lock().iter().map(|status| status()).collect();
+        let services: Vec<ServiceStatus> =
+            self.services.lock().iter().map(|status| status()).collect();
         let report = |is_ok: bool, summary: &str| {
-            let lines: String = services.iter().map(|service| format!("\n{service}")).collect();
+            let lines: String = services
+                .iter()
+                .map(|service| format!("\n{service}"))
+                .collect();
             Response::text(if is_ok { 200 } else { 503 }, &format!("{summary}{lines}"))
         };
         let broker = self.broker.get();
@@ -84,16 +106,24 @@ impl MonitoredNode {
                 Ok(()) => self.metrics_response(&services).await,
                 Err(rejected) => rejected.into(),
             },
-            "/healthz" => match broker.and_then(|broker| broker.replica_manager.unhealthy_reason()) {
+            "/healthz" => match broker.and_then(|broker| broker.replica_manager.unhealthy_reason())
+            {
                 None => report(true, "ok"),
                 Some(reason) => report(false, &reason),
             },
-            "/healthz/services" if services.iter().all(|service| service.is_up) => report(true, "ok"),
+            "/healthz/services" if services.iter().all(|service| service.is_up) => {
+                report(true, "ok")
+            }
             "/healthz/services" => report(false, "a service is down"),
             path @ ("/readyz" | "/readyz/in-sync") => match broker {
-                Some(broker) if broker.context.wants_fencing() => Response::text(503, "a disk has stalled"),
+                Some(broker) if broker.context.wants_fencing() => {
+                    Response::text(503, "a disk has stalled")
+                }
                 Some(broker) if broker.context.is_ready() => {
-                    match (path != "/readyz").then(|| out_of_sync_reason(&broker.context)).flatten() {
+                    match (path != "/readyz")
+                        .then(|| out_of_sync_reason(&broker.context))
+                        .flatten()
+                    {
                         Some(reason) => Response::text(503, &reason),
                         None => Response::text(200, "ready"),
                     }
@@ -101,9 +131,15 @@ impl MonitoredNode {
                 Some(_) => Response::text(503, "not ready"),
                 None => Response::text(503, &self.recovery_progress.status_line()),
             },
-            _ => Response::text(404, "try /metrics, /healthz, /healthz/services, /readyz or /readyz/in-sync"),
+            _ => Response::text(
+                404,
+                "try /metrics, /healthz, /healthz/services, /readyz or /readyz/in-sync",
+            ),
         };
-        ResponseWithHeaders { response, headers: vec![("connection", "close".to_owned())] }
+        ResponseWithHeaders {
+            response,
+            headers: vec![("connection", "close".to_owned())],
+        }
     }
 
     async fn metrics_response(&self, services: &[ServiceStatus]) -> Response {
@@ -111,7 +147,11 @@ impl MonitoredNode {
             Some(broker) => metrics_scrape::render_all(broker, services).await,
             None => metrics_scrape::render_metrics(self.recovery_progress.metrics()),
         };
-        Response { status: 200, content_type: Some("text/plain; version=0.0.4".to_owned()), body: Body::from(text) }
+        Response {
+            status: 200,
+            content_type: Some("text/plain; version=0.0.4".to_owned()),
+            body: Body::from(text),
+        }
     }
 }
 
@@ -125,11 +165,18 @@ fn out_of_sync_reason(context: &NodeContext) -> Option<String> {
     }
     let (image, node) = (context.image(), context.node_id);
     let nodes = [node];
-    let mut behind = image.topics().partitions_on(&nodes).filter(|(_, _, partition)| {
-        partition.leader != types::NodeId::NONE && !partition.isr.contains(&node) && !partition.adding.contains(&node)
-    });
+    let mut behind = image
+        .topics()
+        .partitions_on(&nodes)
+        .filter(|(_, _, partition)| {
+            partition.leader != types::NodeId::NONE
+                && !partition.isr.contains(&node)
+                && !partition.adding.contains(&node)
+        });
     // The response names no partition, because this listener does not authenticate its clients.
-    behind.next().map(|_| format!("out-of-sync replicas: {}", 1 + behind.count()))
+    behind
+        .next()
+        .map(|_| format!("out-of-sync replicas: {}", 1 + behind.count()))
 }
 
 #[cfg(test)]
@@ -148,17 +195,32 @@ mod tests {
             .expect("the listener should be running");
         let mut idle_connections = Vec::new();
         for _ in 0..2 * CONNECTIONS_MAX {
-            idle_connections.push(TcpStream::connect(service.address()).await.expect("connects"));
+            idle_connections.push(
+                TcpStream::connect(service.address())
+                    .await
+                    .expect("connects"),
+            );
         }
-        let mut probe = TcpStream::connect(service.address()).await.expect("connects");
-        probe.write_all(b"GET /healthz HTTP/1.1\r\n\r\n").await.expect("sends");
+        let mut probe = TcpStream::connect(service.address())
+            .await
+            .expect("connects");
+        probe
+            .write_all(b"GET /healthz HTTP/1.1\r\n\r\n")
+            .await
+            .expect("sends");
         let mut response = String::new();
-        probe.read_to_string(&mut response).await.expect("the probe should get a response");
+        probe
+            .read_to_string(&mut response)
+            .await
+            .expect("the probe should get a response");
         assert!(response.starts_with("HTTP/1.1 200 OK"), "{response}");
         // The newest idle connection is still open. This shows that the health probe was served without waiting for the
         // idle connections to time out.
         let last = idle_connections.last().expect("many").try_read(&mut [0]);
-        assert_eq!(last.map_err(|error| error.kind()), Err(std::io::ErrorKind::WouldBlock));
+        assert_eq!(
+            last.map_err(|error| error.kind()),
+            Err(std::io::ErrorKind::WouldBlock)
+        );
         assert_eq!(
             idle_connections[0].read(&mut [0]).await.ok().unwrap_or(0),
             0,

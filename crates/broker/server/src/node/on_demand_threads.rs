@@ -38,13 +38,19 @@ impl OnDemandThread {
     /// Starts the thread if it is now needed. Halts the node if the thread cannot be spawned.
     pub(super) fn start_if_needed(&self, broker: &Broker) {
         let mut state = self.0.lock();
-        let ThreadState::NotStarted { is_needed, .. } = &mut *state else { return };
+        let ThreadState::NotStarted { is_needed, .. } = &mut *state else {
+            return;
+        };
         if is_needed(broker)
-            && let ThreadState::NotStarted { name, body, .. } = std::mem::replace(&mut *state, ThreadState::Finished)
+            && let ThreadState::NotStarted { name, body, .. } =
+                std::mem::replace(&mut *state, ThreadState::Finished)
         {
             match std::thread::Builder::new().name(name.clone()).spawn(body) {
                 Ok(thread) => *state = ThreadState::Running(thread),
-                Err(error) => broker.context.halt.set(format!("failed to start thread {name}: {error}")),
+                Err(error) => broker
+                    .context
+                    .halt
+                    .set(format!("failed to start thread {name}: {error}")),
             }
         }
     }

@@ -20,9 +20,14 @@ pub(super) struct PendingListeners {
 impl PendingListeners {
     /// Adds a listener whose socket is bound but not yet listening.
     pub(super) fn add(&mut self, name: &str, listener: &Listener) -> Result<(), StartError> {
-        let address = listener.local_addr().map_or_else(|_| String::new(), |address| address.to_string());
-        let opener = listener.listen_handle().map_err(|source| bind_error(name, &address, source))?;
-        self.reserved_sockets.push((name.to_owned(), address, opener));
+        let address = listener
+            .local_addr()
+            .map_or_else(|_| String::new(), |address| address.to_string());
+        let opener = listener
+            .listen_handle()
+            .map_err(|source| bind_error(name, &address, source))?;
+        self.reserved_sockets
+            .push((name.to_owned(), address, opener));
         Ok(())
     }
 
@@ -34,8 +39,11 @@ impl PendingListeners {
     /// Starts listening. Does nothing on later calls.
     pub(super) fn listen(&mut self) -> Result<(), StartError> {
         let mut reserved = self.reserved_sockets.drain(..);
-        reserved
-            .try_for_each(|(name, address, opener)| opener.listen().map_err(|error| bind_error(&name, &address, error)))
+        reserved.try_for_each(|(name, address, opener)| {
+            opener
+                .listen()
+                .map_err(|error| bind_error(&name, &address, error))
+        })
     }
 
     /// Starts accepting connections, listening first if necessary.
@@ -47,5 +55,9 @@ impl PendingListeners {
 }
 
 fn bind_error(listener: &str, address: &str, source: std::io::Error) -> StartError {
-    StartError::Bind { listener: listener.to_owned(), address: address.to_owned(), source }
+    StartError::Bind {
+        listener: listener.to_owned(),
+        address: address.to_owned(),
+        source,
+    }
 }

@@ -24,10 +24,14 @@ impl ServiceHost {
     pub fn config(&self) -> Arc<NodeConfig> {
         let config = &self.broker.context.config;
         let dynamic = dynamic_configs(config, &self.broker.context.image());
-        let pairs = dynamic.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        let pairs = dynamic
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.as_str()));
         // If the dynamic configs are invalid, fall back to the static configuration. The error is not logged here,
         // because the node already logs it (and keeps its previous settings).
-        let changed = (!dynamic.is_empty()).then(|| config.with_dynamic_configs(pairs).ok()).flatten();
+        let changed = (!dynamic.is_empty())
+            .then(|| config.with_dynamic_configs(pairs).ok())
+            .flatten();
         changed.map_or_else(|| Arc::clone(config), Arc::new)
     }
 
@@ -35,10 +39,20 @@ impl ServiceHost {
     /// because the TLS certificate names that host. The port is the one that the listener is bound to.
     #[must_use]
     pub fn listener_address(&self, listener: &str) -> String {
-        let found = self.bound_addrs.iter().find(|(name, _)| name == listener).or(self.bound_addrs.first());
-        let advertised =
-            self.broker.context.config.listener(listener).map(|listener| listener.advertised_endpoint.host.as_str());
-        let host = advertised.filter(|host| !host.is_empty()).unwrap_or("localhost");
+        let found = self
+            .bound_addrs
+            .iter()
+            .find(|(name, _)| name == listener)
+            .or(self.bound_addrs.first());
+        let advertised = self
+            .broker
+            .context
+            .config
+            .listener(listener)
+            .map(|listener| listener.advertised_endpoint.host.as_str());
+        let host = advertised
+            .filter(|host| !host.is_empty())
+            .unwrap_or("localhost");
         format!("{host}:{}", found.map_or(0, |(_, address)| address.port()))
     }
 
@@ -56,11 +70,32 @@ impl ServiceHost {
     /// Records in the audit log that a service, such as the REST proxy, allowed or denied `action`. `api` is the name
     /// of the service.
     pub fn audit(&self, api: &str, action: &Action<'_>, is_allowed: bool) {
-        let Action { principal, host, operation, resource } = *action;
-        let (client_id, listener, decision_reason) = ("", "HTTP", &"decided by the ACLs on the topic or the cluster");
-        let decision =
-            AuditEvent { principal, host, client_id, listener, api, operation, resource, is_allowed, decision_reason };
-        self.broker.authorization.audit.record_non_kafka_decision(&decision);
+        let Action {
+            principal,
+            host,
+            operation,
+            resource,
+        } = *action;
+        let (client_id, listener, decision_reason) = (
+            "",
+            "HTTP",
+            &"decided by the ACLs on the topic or the cluster",
+        );
+        let decision = AuditEvent {
+            principal,
+            host,
+            client_id,
+            listener,
+            api,
+            operation,
+            resource,
+            is_allowed,
+            decision_reason,
+        };
+        self.broker
+            .authorization
+            .audit
+            .record_non_kafka_decision(&decision);
     }
 
     /// Returns a user's SCRAM credential.

@@ -18,12 +18,22 @@ impl Node {
         let broker = &*self.broker;
         let mut lines = vec![summarize_node(broker)];
         lines.extend(
-            self.bound_addrs.iter().map(|(name, address): &(String, SocketAddr)| format!("listener {name}: {address}")),
+            self.bound_addrs
+                .iter()
+                .map(|(name, address): &(String, SocketAddr)| {
+                    format!("listener {name}: {address}")
+                }),
         );
         lines.push(summarize_requests(broker));
         lines.push(summarize_partitions(broker));
-        lines
-            .extend(broker.replica_manager.log_dirs.iter().enumerate().map(|(at, handle)| log_dir(broker, at, handle)));
+        lines.extend(
+            broker
+                .replica_manager
+                .log_dirs
+                .iter()
+                .enumerate()
+                .map(|(at, handle)| log_dir(broker, at, handle)),
+        );
         lines.push(summarize_groups(broker));
         lines.push(summarize_transactions(broker));
         lines.push(summarize_threads(Path::new(PROC_TASK_DIR)));
@@ -32,12 +42,18 @@ impl Node {
 }
 
 fn summarize_node(broker: &Broker) -> String {
-    let health = match (broker.replica_manager.unhealthy_reason(), broker.context.is_ready()) {
+    let health = match (
+        broker.replica_manager.unhealthy_reason(),
+        broker.context.is_ready(),
+    ) {
         (Some(reason), _) => reason,
         (None, true) => "ready".to_owned(),
         (None, false) => "not ready".to_owned(),
     };
-    let (epoch, metadata) = (broker.context.epoch.load(Ordering::Acquire), broker.context.image().provenance().offset);
+    let (epoch, metadata) = (
+        broker.context.epoch.load(Ordering::Acquire),
+        broker.context.image().provenance().offset,
+    );
     format!(
         "node {} of cluster {}: {health}, epoch {epoch}, metadata offset {metadata}",
         broker.context.node_id, broker.context.cluster_id
@@ -45,7 +61,10 @@ fn summarize_node(broker: &Broker) -> String {
 }
 
 fn summarize_requests(broker: &Broker) -> String {
-    let (memory, limit) = (&broker.request_memory, broker.context.config.request_memory_bytes);
+    let (memory, limit) = (
+        &broker.request_memory,
+        broker.context.config.request_memory_bytes,
+    );
     format!(
         "connections: {}; incoming request memory: {} of {limit} bytes, {} waiting for memory",
         broker.context.metrics.connections.get(),
@@ -57,9 +76,15 @@ fn summarize_requests(broker: &Broker) -> String {
 fn summarize_partitions(broker: &Broker) -> String {
     let all = broker.replica_manager.partitions.snapshots();
     let offline = all.iter().filter(|view| view.is_offline).count();
-    let uncommitted = all.iter().filter(|view| view.high_watermark < view.log_end).count();
+    let uncommitted = all
+        .iter()
+        .filter(|view| view.high_watermark < view.log_end)
+        .count();
     let topics = broker.context.image().topics().len();
-    format!("partitions: {} in {topics} topics; offline: {offline}; with uncommitted records: {uncommitted}", all.len())
+    format!(
+        "partitions: {} in {topics} topics; offline: {offline}; with uncommitted records: {uncommitted}",
+        all.len()
+    )
 }
 
 fn log_dir(broker: &Broker, at: usize, handle: &LogDirHandle) -> String {
@@ -69,18 +94,34 @@ fn log_dir(broker: &Broker, at: usize, handle: &LogDirHandle) -> String {
         (false, false) => "online",
     };
     let partitions = broker.replica_manager.partitions.in_dir(at);
-    let bytes: u64 = partitions.iter().map(|partition| partition.size_bytes()).sum();
-    format!("log dir {}: {state}, {} partitions with {bytes} bytes", handle.dir.path().display(), partitions.len())
+    let bytes: u64 = partitions
+        .iter()
+        .map(|partition| partition.size_bytes())
+        .sum();
+    format!(
+        "log dir {}: {state}, {} partitions with {bytes} bytes",
+        handle.dir.path().display(),
+        partitions.len()
+    )
 }
 
 fn format_state_counts(all: &BTreeMap<&'static str, u64>) -> String {
     let some = all.iter().filter(|(_, count)| **count > 0);
-    let words: Vec<String> = some.map(|(state, count)| format!("{count} {state}")).collect();
-    if words.is_empty() { "none".to_owned() } else { words.join(", ") }
+    let words: Vec<String> = some
+        .map(|(state, count)| format!("{count} {state}"))
+        .collect();
+    if words.is_empty() {
+        "none".to_owned()
+    } else {
+        words.join(", ")
+    }
 }
 
 fn summarize_transactions(broker: &Broker) -> String {
-    format!("transactional ids: {}", format_state_counts(&broker.coordinators.transactions.count_txns_by_state()))
+    format!(
+        "transactional ids: {}",
+        format_state_counts(&broker.coordinators.transactions.count_txns_by_state())
+    )
 }
 
 fn summarize_groups(broker: &Broker) -> String {
@@ -90,7 +131,10 @@ fn summarize_groups(broker: &Broker) -> String {
         format_state_counts(&counts.consumer),
         format_state_counts(&counts.streams),
     );
-    format!("groups: classic {classic}; consumer {consumer}; streams {streams}; committed offsets {}", counts.offsets)
+    format!(
+        "groups: classic {classic}; consumer {consumer}; streams {streams}; committed offsets {}",
+        counts.offsets
+    )
 }
 
 /// Lists each thread with its Linux state: R (running), S (sleeping) or D (waiting for disk).
@@ -102,7 +146,14 @@ fn summarize_threads(dir: &Path) -> String {
         all.extend(format_thread_state(&stat));
     }
     all.sort();
-    format!("threads: {}", if all.is_empty() { "not available on this system".to_owned() } else { all.join(", ") })
+    format!(
+        "threads: {}",
+        if all.is_empty() {
+            "not available on this system".to_owned()
+        } else {
+            all.join(", ")
+        }
+    )
 }
 
 /// Formats `17 (loop-0) S 1 ..` as `loop-0 S`.
@@ -116,8 +167,14 @@ fn format_thread_state(stat: &str) -> Option<String> {
 mod tests {
     #[test]
     fn parses_thread_name_and_state() {
-        assert_eq!(super::format_thread_state("17 (loop-0) S 1 17 0").as_deref(), Some("loop-0 S"));
-        assert_eq!(super::format_thread_state("17 (a) b (c) R 1").as_deref(), Some("a) b (c R"));
+        assert_eq!(
+            super::format_thread_state("17 (loop-0) S 1 17 0").as_deref(),
+            Some("loop-0 S")
+        );
+        assert_eq!(
+            super::format_thread_state("17 (a) b (c) R 1").as_deref(),
+            Some("a) b (c R")
+        );
         assert_eq!(super::format_thread_state(""), None);
     }
 }

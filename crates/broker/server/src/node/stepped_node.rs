@@ -5,7 +5,9 @@
 //! makes no scheduling decisions. Timeouts use tokio, so futures must be polled within a runtime.
 
 use super::build::{BoundListeners, UnstartedNode, build_node};
-use super::{StartError, can_transfer_leadership, close_logs_cleanly, failure_reason, request_fencing};
+use super::{
+    StartError, can_transfer_leadership, close_logs_cleanly, failure_reason, request_fencing,
+};
 use crate::node::auto_balancing::{BalancerTask, LoadReporter};
 use crate::node::environment::NodeEnvironment;
 use crate::node::heartbeat::HeartbeatThreadState;
@@ -16,11 +18,14 @@ use apis::Broker;
 use apis::api::service::NodeService;
 use apis::request::session::Session;
 use config::NodeConfig;
-use coordinator_runtime::coordinators::{CoordinatorStateMachine, GroupCoordinator, TransactionCoordinator};
+use coordinator_runtime::coordinators::{
+    CoordinatorStateMachine, GroupCoordinator, TransactionCoordinator,
+};
 use log_dirs::{GroupCommit, LogDirHandle, RecoveryProgress};
 use metadata::MetadataImage;
 use network::{
-    ClientSoftware, ConnectionContext, ConnectionInfo, ConnectionThrottle, PrefetchFuture, Reply, SendFile, Service,
+    ClientSoftware, ConnectionContext, ConnectionInfo, ConnectionThrottle, PrefetchFuture, Reply,
+    SendFile, Service,
 };
 use node_context::lifecycle_stage;
 use partition::flush::sync_group_commit;
@@ -76,7 +81,10 @@ impl Wake for TaskReadyFlag {
 
 impl BackgroundTasks {
     fn new() -> Rc<Self> {
-        Rc::new(Self { set: RefCell::default(), task_ready: Arc::new(TaskReadyFlag(AtomicBool::new(true))) })
+        Rc::new(Self {
+            set: RefCell::default(),
+            task_ready: Arc::new(TaskReadyFlag(AtomicBool::new(true))),
+        })
     }
 }
 
@@ -92,10 +100,21 @@ impl SteppedNode {
     ///
     /// # Errors
     /// See [`StartError`].
-    pub fn start(config: NodeConfig, environment: &NodeEnvironment) -> Result<SteppedNode, StartError> {
-        let progress = Arc::new(RecoveryProgress::new(Arc::clone(&environment.clock), Arc::default()));
-        let UnstartedNode { broker, addresses, registration, is_cluster, .. } =
-            build_node(config, environment, &progress)?;
+    pub fn start(
+        config: NodeConfig,
+        environment: &NodeEnvironment,
+    ) -> Result<SteppedNode, StartError> {
+        let progress = Arc::new(RecoveryProgress::new(
+            Arc::clone(&environment.clock),
+            Arc::default(),
+        ));
+        let UnstartedNode {
+            broker,
+            addresses,
+            registration,
+            is_cluster,
+            ..
+        } = build_node(config, environment, &progress)?;
         let tasks = BackgroundTasks::new();
         if is_cluster {
             broker.context.quorum.start()?;
@@ -103,7 +122,10 @@ impl SteppedNode {
             broker.context.ready.store(true, Ordering::Release);
         }
         if is_cluster || !broker.context.controllers.is_empty() {
-            let (replicas, manager) = (Arc::clone(&broker.replicas), Arc::clone(&broker.replica_manager));
+            let (replicas, manager) = (
+                Arc::clone(&broker.replicas),
+                Arc::clone(&broker.replica_manager),
+            );
             tasks.set.borrow().spawn_local(replicas.run(
                 manager,
                 broker.remote_log_manager.clone(),
@@ -111,29 +133,55 @@ impl SteppedNode {
                 None,
             ));
         }
-        let for_clients = addresses.iter().find(|(listener, _)| !listener.is_controller);
-        let bootstrap = for_clients.map(|(_, address)| address.to_string()).unwrap_or_default();
+        let for_clients = addresses
+            .iter()
+            .find(|(listener, _)| !listener.is_controller);
+        let bootstrap = for_clients
+            .map(|(_, address)| address.to_string())
+            .unwrap_or_default();
         if environment.mirror_transport.is_some() && broker.context.config.roles.broker {
-            tasks.set.borrow().spawn_local(Arc::clone(&broker.mirrors).run_leaders());
-            tasks.set.borrow().spawn_local(Arc::clone(&broker.mirrors).run_coordinator(bootstrap.clone(), None));
+            tasks
+                .set
+                .borrow()
+                .spawn_local(Arc::clone(&broker.mirrors).run_leaders());
+            tasks
+                .set
+                .borrow()
+                .spawn_local(Arc::clone(&broker.mirrors).run_coordinator(bootstrap.clone(), None));
         }
-        if let Some((remote_logs, outside)) = broker.remote_log_manager.clone().zip(environment.tiered_storage.as_ref())
+        if let Some((remote_logs, outside)) = broker
+            .remote_log_manager
+            .clone()
+            .zip(environment.tiered_storage.as_ref())
         {
             remote_logs.serve_reads_on_current_runtime();
-            let cluster =
-                LocalClusterAccess { bootstrap, security: None, transport: Some(Arc::clone(&outside.transport)) };
-            tasks.set.borrow().spawn_local(tiers::run(Arc::clone(&broker.replica_manager), remote_logs, cluster));
+            let cluster = LocalClusterAccess {
+                bootstrap,
+                security: None,
+                transport: Some(Arc::clone(&outside.transport)),
+            };
+            tasks.set.borrow().spawn_local(tiers::run(
+                Arc::clone(&broker.replica_manager),
+                remote_logs,
+                cluster,
+            ));
         }
         Ok(SteppedNode {
             addresses,
             registration: registration.clone(),
             service: Rc::new(NodeService::new(Arc::clone(&broker))),
             tasks,
-            heartbeat: HeartbeatThreadState::new(Arc::clone(&broker), registration, PendingListeners::default()),
+            heartbeat: HeartbeatThreadState::new(
+                Arc::clone(&broker),
+                registration,
+                PendingListeners::default(),
+            ),
             housekeeping: HousekeepingState::new(Arc::clone(&broker)),
             scrubber: Scrubber::new(&broker.replica_manager),
             balancing: (LoadReporter::default(), BalancerTask::default()),
-            pending_commits: (0..broker.replica_manager.log_dirs.len() * COMMITTERS_PER_DIR).map(|_| None).collect(),
+            pending_commits: (0..broker.replica_manager.log_dirs.len() * COMMITTERS_PER_DIR)
+                .map(|_| None)
+                .collect(),
             connections: 0,
             broker,
         })
@@ -144,13 +192,22 @@ impl SteppedNode {
     /// # Panics
     /// Panics if the node is not a broker.
     pub fn connect(&mut self, remote: SocketAddr) -> SteppedConnection {
-        let for_clients = self.addresses.iter().position(|(listener, _)| !listener.is_controller);
-        self.connect_to_listener(for_clients.expect("a broker should have a client listener"), remote)
+        let for_clients = self
+            .addresses
+            .iter()
+            .position(|(listener, _)| !listener.is_controller);
+        self.connect_to_listener(
+            for_clients.expect("a broker should have a client listener"),
+            remote,
+        )
     }
 
     /// Opens a connection from `remote` on the listener with this port. Returns `None` if there is no such listener.
     pub fn connect_to_port(&mut self, port: u16, remote: SocketAddr) -> Option<SteppedConnection> {
-        let listener = self.addresses.iter().position(|(_, address)| address.port() == port)?;
+        let listener = self
+            .addresses
+            .iter()
+            .position(|(_, address)| address.port() == port)?;
         Some(self.connect_to_listener(listener, remote))
     }
 
@@ -172,7 +229,11 @@ impl SteppedNode {
             throttle: ConnectionThrottle::default(),
             has_next_frame: false,
         };
-        SteppedConnection { tasks: Rc::clone(&self.tasks), service: Rc::clone(&self.service), cx }
+        SteppedConnection {
+            tasks: Rc::clone(&self.tasks),
+            service: Rc::clone(&self.service),
+            cx,
+        }
     }
 
     /// Runs one iteration of the metadata quorum's event loop.
@@ -186,7 +247,8 @@ impl SteppedNode {
             return false;
         }
         let waker = Waker::from(Arc::clone(&self.tasks.task_ready));
-        let _all_done = Pin::new(&mut *self.tasks.set.borrow_mut()).poll(&mut Context::from_waker(&waker));
+        let _all_done =
+            Pin::new(&mut *self.tasks.set.borrow_mut()).poll(&mut Context::from_waker(&waker));
         true
     }
 
@@ -208,8 +270,14 @@ impl SteppedNode {
     pub fn coordinator_partition(&self, is_transactional: bool, key: &str) -> Option<(Uuid, i32)> {
         let image = self.broker.context.image();
         let (topic, shard) = match is_transactional {
-            true => (txn_coordinator::TransactionShardState::TOPIC, TransactionCoordinator::partition_for(&image, key)),
-            false => (group_coordinator::GroupShardState::TOPIC, GroupCoordinator::partition_for(&image, key)),
+            true => (
+                txn_coordinator::TransactionShardState::TOPIC,
+                TransactionCoordinator::partition_for(&image, key),
+            ),
+            false => (
+                group_coordinator::GroupShardState::TOPIC,
+                GroupCoordinator::partition_for(&image, key),
+            ),
         };
         Some((image.topics().by_name(topic)?.id(), shard.ok()?))
     }
@@ -227,9 +295,13 @@ impl SteppedNode {
         let (image, node) = (self.broker.context.image(), self.broker.context.node_id);
         let RegistrationRequests { broker, controller } = &self.registration;
         image.broker(node).map(|known| known.record.incarnation_id)
-            == broker.as_ref().map(|registration| registration.incarnation_id)
+            == broker
+                .as_ref()
+                .map(|registration| registration.incarnation_id)
             && image.controller(node).map(|known| known.incarnation_id)
-                == controller.as_ref().map(|registration| registration.incarnation_id)
+                == controller
+                    .as_ref()
+                    .map(|registration| registration.incarnation_id)
     }
 
     /// Starts a controlled shutdown by asking the controller to move this node's leaderships. The node keeps serving
@@ -248,7 +320,8 @@ impl SteppedNode {
     #[must_use]
     pub fn can_stop(&self) -> bool {
         !self.broker.context.config.roles.broker
-            || self.broker.context.lifecycle_stage.load(Ordering::Acquire) != lifecycle_stage::CONTROLLED_SHUTDOWN
+            || self.broker.context.lifecycle_stage.load(Ordering::Acquire)
+                != lifecycle_stage::CONTROLLED_SHUTDOWN
     }
 
     /// Resigns quorum leadership, if this node is the leader and there is a successor.
@@ -288,7 +361,12 @@ impl SteppedNode {
             let broker = &self.broker;
             let handle = &broker.replica_manager.log_dirs[dir];
             round.sync(&|tickets: &[PendingLogSync]| {
-                sync_group_commit(handle, &broker.context.metrics, broker.context.clock.as_ref(), tickets)
+                sync_group_commit(
+                    handle,
+                    &broker.context.metrics,
+                    broker.context.clock.as_ref(),
+                    tickets,
+                )
             });
         }
     }
@@ -297,7 +375,9 @@ impl SteppedNode {
     pub fn finish_commit(&mut self, committer: usize) {
         if let Some(round) = self.pending_commits[committer].take() {
             let handle = &self.broker.replica_manager.log_dirs[committer % self.log_dirs()];
-            handle.committer.finish_commit(round, &|error| handle.set_offline(error));
+            handle
+                .committer
+                .finish_commit(round, &|error| handle.set_offline(error));
         }
     }
 
@@ -316,12 +396,22 @@ impl SteppedNode {
     /// scrub, and log flushing.
     pub fn run_housekeeping(&mut self) {
         self.heartbeat.tick(self.broker.context.clock.monotonic());
-        self.housekeeping.tick(self.broker.context.clock.monotonic(), self.broker.context.clock.wall_time());
+        self.housekeeping.tick(
+            self.broker.context.clock.monotonic(),
+            self.broker.context.clock.wall_time(),
+        );
         remove_deleted_files(&self.broker, &|| true);
         self.scrub();
-        self.broker.replica_manager.log_dirs.iter().enumerate().for_each(|(at, handle)| {
-            handle.flusher.run_once(|tasks| flush::run_flush(&self.broker.replica_manager, at, tasks))
-        });
+        self.broker
+            .replica_manager
+            .log_dirs
+            .iter()
+            .enumerate()
+            .for_each(|(at, handle)| {
+                handle
+                    .flusher
+                    .run_once(|tasks| flush::run_flush(&self.broker.replica_manager, at, tasks))
+            });
     }
 
     /// Runs one iteration of the heartbeat thread, while the housekeeping thread stays blocked on the first log
@@ -359,19 +449,29 @@ impl SteppedNode {
         cleaner::clean_dirtiest_log(
             &self.broker.replica_manager,
             dir,
-            cleaner::CleanerThreadControl { sleep: &|_| true, set_idle_priority: &|_| () },
+            cleaner::CleanerThreadControl {
+                sleep: &|_| true,
+                set_idle_priority: &|_| (),
+            },
         )
     }
 
     /// Runs the next step of one replica move between log directories. Returns false if there is nothing to do.
     pub fn move_replicas(&mut self) -> bool {
-        self.broker.replica_manager.partitions.run_move_step(&self.broker.replica_manager)
+        self.broker
+            .replica_manager
+            .partitions
+            .run_move_step(&self.broker.replica_manager)
     }
 
     /// Runs one iteration of the coordinators, including the loads that are due, and returns when the next is due.
     pub fn step_coordinators(&mut self) -> Option<MonotonicTime> {
         let next = self.step_coordinator_thread();
-        if self.load_coordinator_shards() { self.step_coordinator_thread() } else { next }
+        if self.load_coordinator_shards() {
+            self.step_coordinator_thread()
+        } else {
+            next
+        }
     }
 
     /// Runs one iteration of the coordinator thread, which only queues shards for loading, and returns when the next is
@@ -383,7 +483,10 @@ impl SteppedNode {
     /// Loads the queued coordinator shards. Returns false if there was none.
     pub fn load_coordinator_shards(&mut self) -> bool {
         let (all, mut has_loaded) = (&self.broker.coordinators, false);
-        while all.groups.load_next_shard() || all.transactions.load_next_shard() || all.share_states.load_next_shard() {
+        while all.groups.load_next_shard()
+            || all.transactions.load_next_shard()
+            || all.share_states.load_next_shard()
+        {
             has_loaded = true;
         }
         has_loaded
@@ -402,7 +505,10 @@ impl SteppedNode {
         self.tasks
             .set
             .borrow()
-            .spawn_local(coordinator_runtime::lag::run(Arc::clone(&self.broker.coordinators), stopped));
+            .spawn_local(coordinator_runtime::lag::run(
+                Arc::clone(&self.broker.coordinators),
+                stopped,
+            ));
         stop
     }
 
@@ -413,8 +519,14 @@ impl SteppedNode {
 
     /// Returns the remote segments that this node knows about.
     #[must_use]
-    pub fn remote_segments(&self) -> Vec<(remote_log::TopicIdPartition, remote_log::RemoteSegment)> {
-        self.broker.remote_log_manager.as_ref().map(|remote_logs| remote_logs.all_segments()).unwrap_or_default()
+    pub fn remote_segments(
+        &self,
+    ) -> Vec<(remote_log::TopicIdPartition, remote_log::RemoteSegment)> {
+        self.broker
+            .remote_log_manager
+            .as_ref()
+            .map(|remote_logs| remote_logs.all_segments())
+            .unwrap_or_default()
     }
 
     /// Returns the reason the node has failed, if it has.
@@ -452,7 +564,11 @@ impl SteppedNode {
         if self.broker.context.quorum.is_sole_voter() && self.broker.context.quorum.is_active() {
             request_fencing(&self.broker)?;
         }
-        self.broker.replica_manager.log_dirs.iter().for_each(|handle| handle.committer.close());
+        self.broker
+            .replica_manager
+            .log_dirs
+            .iter()
+            .for_each(|handle| handle.committer.close());
         for committer in 0..self.committers() {
             while self.begin_commit(committer) {
                 self.sync_commit(committer);
@@ -467,7 +583,11 @@ impl SteppedNode {
 impl Drop for SteppedNode {
     /// Abandons the log directories without a clean shutdown, which simulates a crash.
     fn drop(&mut self) {
-        self.broker.replica_manager.log_dirs.iter().for_each(LogDirHandle::release_without_flush);
+        self.broker
+            .replica_manager
+            .log_dirs
+            .iter()
+            .for_each(LogDirHandle::release_without_flush);
     }
 }
 
@@ -497,7 +617,12 @@ impl SteppedConnection {
     /// Returns a future that loads a file range from disk so that it can be sent, or `None` if the range is already in
     /// memory.
     #[must_use]
-    pub fn prefetch_for_send(&self, file: &Arc<dyn SendFile>, position: u64, len: usize) -> Option<PrefetchFuture> {
+    pub fn prefetch_for_send(
+        &self,
+        file: &Arc<dyn SendFile>,
+        position: u64,
+        len: usize,
+    ) -> Option<PrefetchFuture> {
         self.service.prefetch(file, position, len)
     }
 }

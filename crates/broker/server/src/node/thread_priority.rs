@@ -28,7 +28,10 @@ struct SchedAttr {
 
 /// Sets the calling thread's scheduling attributes. Returns false if the kernel or a sandbox rejects the call.
 fn set_sched_attr(attributes: SchedAttr) -> bool {
-    let attributes = SchedAttr { size: size_of::<SchedAttr>() as u32, ..attributes };
+    let attributes = SchedAttr {
+        size: size_of::<SchedAttr>() as u32,
+        ..attributes
+    };
     // SAFETY: the pointer refers to a live value with the layout that the kernel documents and with its size field set.
     // The kernel does not retain it. PID 0 is the calling thread.
     unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0_u32) == 0 }
@@ -37,8 +40,13 @@ fn set_sched_attr(attributes: SchedAttr) -> bool {
 /// Lowers the calling thread's priority below that of the threads that serve clients.
 pub(crate) fn lower_priority() {
     // Keep the current nice value if it is already higher, as it is when the whole process was started at low priority.
-    let nice = rustix::process::getpriority_process(None).map_or(BACKGROUND_NICE, |nice| nice.max(BACKGROUND_NICE));
-    if !set_sched_attr(SchedAttr { nice, runtime: BACKGROUND_TIME_SLICE.as_nanos() as u64, ..SchedAttr::default() }) {
+    let nice = rustix::process::getpriority_process(None)
+        .map_or(BACKGROUND_NICE, |nice| nice.max(BACKGROUND_NICE));
+    if !set_sched_attr(SchedAttr {
+        nice,
+        runtime: BACKGROUND_TIME_SLICE.as_nanos() as u64,
+        ..SchedAttr::default()
+    }) {
         // Fall back to `setpriority` if `sched_setattr` is rejected. If that fails too, this thread keeps the same
         // priority as all others.
         let _ = rustix::process::setpriority_process(None, nice);
@@ -52,12 +60,19 @@ pub(super) fn set_idle_priority(only: bool) {
     if !can_leave_sched_idle() {
         return;
     }
-    if only { enter_sched_idle() } else { lower_priority() }
+    if only {
+        enter_sched_idle()
+    } else {
+        lower_priority()
+    }
 }
 
 fn enter_sched_idle() {
     // On failure the priority is unchanged.
-    let _ = set_sched_attr(SchedAttr { policy: libc::SCHED_IDLE as u32, ..SchedAttr::default() });
+    let _ = set_sched_attr(SchedAttr {
+        policy: libc::SCHED_IDLE as u32,
+        ..SchedAttr::default()
+    });
 }
 
 /// Returns whether a thread can return from `SCHED_IDLE` to normal scheduling, which needs privileges or a sufficient
@@ -70,7 +85,10 @@ fn can_leave_sched_idle() -> bool {
     static CAN_LEAVE_IDLE: OnceLock<bool> = OnceLock::new();
     let tried = || {
         enter_sched_idle();
-        set_sched_attr(SchedAttr { nice: BACKGROUND_NICE, ..SchedAttr::default() })
+        set_sched_attr(SchedAttr {
+            nice: BACKGROUND_NICE,
+            ..SchedAttr::default()
+        })
     };
     *CAN_LEAVE_IDLE.get_or_init(|| std::thread::spawn(tried).join().unwrap_or(false))
 }
@@ -87,8 +105,16 @@ mod tests {
         let stat = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
         // Skip the thread name (field 2), which may contain spaces and parentheses. The first element of `fields` is
         // therefore field 3.
-        let fields: Vec<&str> = stat.rsplit_once(')').unwrap().1.split_whitespace().collect();
-        (fields[41 - 3].parse().unwrap(), fields[19 - 3].parse().unwrap())
+        let fields: Vec<&str> = stat
+            .rsplit_once(')')
+            .unwrap()
+            .1
+            .split_whitespace()
+            .collect();
+        (
+            fields[41 - 3].parse().unwrap(),
+            fields[19 - 3].parse().unwrap(),
+        )
     }
 
     #[test]
@@ -104,11 +130,20 @@ mod tests {
             set_idle_priority(true);
             let in_spare_time_only = current_policy_and_nice();
             set_idle_priority(false);
-            [start, lowered, in_spare_time_only, current_policy_and_nice()]
+            [
+                start,
+                lowered,
+                in_spare_time_only,
+                current_policy_and_nice(),
+            ]
         });
         let [(ordinary, nice), lowered, in_spare_time_only, back] = seen.join().unwrap();
         assert_eq!(lowered, (ordinary, nice.max(BACKGROUND_NICE)));
-        let expected = if can_leave_sched_idle() { libc::SCHED_IDLE as u32 } else { ordinary };
+        let expected = if can_leave_sched_idle() {
+            libc::SCHED_IDLE as u32
+        } else {
+            ordinary
+        };
         assert_eq!((in_spare_time_only.0, back), (expected, lowered));
     }
 }

@@ -43,15 +43,24 @@ impl Node {
     ///
     /// Controller listeners get a dedicated event loop, because the loops that serve clients write to the data disks,
     /// and a slow write must not delay heartbeats or votes.
-    pub(super) fn start_network(&mut self, sockets: Vec<network::Listener>) -> Result<PendingListeners, StartError> {
+    pub(super) fn start_network(
+        &mut self,
+        sockets: Vec<network::Listener>,
+    ) -> Result<PendingListeners, StartError> {
         let config = Arc::clone(&self.broker.context.config);
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let client_loops = if config.threads == 0 { cores } else { config.threads };
+        let client_loops = if config.threads == 0 {
+            cores
+        } else {
+            config.threads
+        };
         let (trigger, shutdown) = ShutdownTrigger::new();
         self.shutdown_trigger = Some(trigger);
         let sockets = config.listeners.iter().zip(sockets);
-        let (for_controllers, for_clients) = sockets.partition(|(listener, _)| listener.is_controller);
-        self.start_event_loops(CONTROLLER_LOOP_NAME, 1, for_controllers, &shutdown)?.start_accepting()?;
+        let (for_controllers, for_clients) =
+            sockets.partition(|(listener, _)| listener.is_controller);
+        self.start_event_loops(CONTROLLER_LOOP_NAME, 1, for_controllers, &shutdown)?
+            .start_accepting()?;
         let mut listeners = self.start_event_loops("loop", client_loops, for_clients, &shutdown)?;
         if self.broker.context.was_ever_unfenced() {
             listeners.start_accepting()?;
@@ -73,9 +82,16 @@ impl Node {
             pending.add(&listener.name, &socket)?;
             let (acceptor, shares) = socket.split(count);
             acceptors.push((acceptor, pending.subscribe_to_accepting()));
-            loops.iter_mut().zip(shares).for_each(|(all, share)| all.push(share));
+            loops
+                .iter_mut()
+                .zip(shares)
+                .for_each(|(all, share)| all.push(share));
         }
-        for (at, shares) in loops.into_iter().enumerate().filter(|(_, shares)| !shares.is_empty()) {
+        for (at, shares) in loops
+            .into_iter()
+            .enumerate()
+            .filter(|(_, shares)| !shares.is_empty())
+        {
             let (acceptors, shutdown) = (std::mem::take(&mut acceptors), shutdown.clone());
             let body = move |broker: &Arc<Broker>| {
                 if name == CONTROLLER_LOOP_NAME {
@@ -83,8 +99,10 @@ impl Node {
                 }
                 run_event_loop(broker, shares, acceptors, &shutdown);
             };
-            self.event_loops
-                .push(self.spawn_critical_thread(format!("{name}-{at}"), body).map_err(StartError::Threads)?);
+            self.event_loops.push(
+                self.spawn_critical_thread(format!("{name}-{at}"), body)
+                    .map_err(StartError::Threads)?,
+            );
         }
         Ok(pending)
     }
@@ -106,7 +124,9 @@ impl Node {
             drop(first_pass.take());
             CREDENTIALS_INTERVAL
         });
-        std::thread::Builder::new().name("credentials".into()).spawn(body)?;
+        std::thread::Builder::new()
+            .name("credentials".into())
+            .spawn(body)?;
         let _disconnected = passed.recv();
         Ok(())
     }
@@ -114,9 +134,15 @@ impl Node {
     /// Starts two threads for each log directory: a disk sync thread (`Committer`) and the background flush thread
     /// (`Flusher`). Prepares further disk sync threads, which start once commits could run concurrently.
     pub(super) fn start_committers(&mut self) -> std::io::Result<()> {
-        let threads = self.broker.context.config.get_i64("thalweg.log.sync.threads.per.data.dir");
+        let threads = self
+            .broker
+            .context
+            .config
+            .get_i64("thalweg.log.sync.threads.per.data.dir");
         for at in 0..self.broker.replica_manager.log_dirs.len() {
-            let first = self.spawn_critical_thread(format!("committer-{at}"), move |broker| run_committer(broker, at));
+            let first = self.spawn_critical_thread(format!("committer-{at}"), move |broker| {
+                run_committer(broker, at)
+            });
             self.committers.push(first?);
             for number in 1..usize::try_from(threads).unwrap_or(1) {
                 let broker = Arc::clone(&self.broker);
@@ -124,23 +150,32 @@ impl Node {
                     let _panic_guard = broker.context.halt.panic_guard("a disk sync thread");
                     run_committer(&broker, at);
                 };
-                let is_needed =
-                    move |broker: &Broker| broker.replica_manager.log_dirs[at].committer.wanted_threads() > number;
-                let thread = OnDemandThread::new(format!("committer-{at}-{number}"), is_needed, body);
+                let is_needed = move |broker: &Broker| {
+                    broker.replica_manager.log_dirs[at]
+                        .committer
+                        .wanted_threads()
+                        > number
+                };
+                let thread =
+                    OnDemandThread::new(format!("committer-{at}-{number}"), is_needed, body);
                 self.on_demand_committers.push(Arc::new(thread));
             }
-            self.flushers.push(self.spawn_critical_thread(format!("flusher-{at}"), move |broker| {
-                broker.replica_manager.log_dirs[at]
-                    .flusher
-                    .run(|tasks| flush::run_flush(&broker.replica_manager, at, tasks));
-            })?);
+            self.flushers.push(self.spawn_critical_thread(
+                format!("flusher-{at}"),
+                move |broker| {
+                    broker.replica_manager.log_dirs[at]
+                        .flusher
+                        .run(|tasks| flush::run_flush(&broker.replica_manager, at, tasks));
+                },
+            )?);
         }
         Ok(())
     }
 
     pub(super) fn start_publisher(&mut self) -> std::io::Result<()> {
-        self.publisher_thread =
-            Some(self.spawn_critical_thread("metadata".into(), |broker| broker.context.quorum.run_publisher())?);
+        self.publisher_thread = Some(self.spawn_critical_thread("metadata".into(), |broker| {
+            broker.context.quorum.run_publisher()
+        })?);
         Ok(())
     }
 
@@ -148,15 +183,22 @@ impl Node {
         if is_cluster {
             self.broker.context.quorum.start()?;
         }
-        let thread = self.spawn_critical_thread("quorum".into(), |broker| broker.context.quorum.run_event_loop());
+        let thread = self.spawn_critical_thread("quorum".into(), |broker| {
+            broker.context.quorum.run_event_loop()
+        });
         self.cluster.push(thread.map_err(StartError::Threads)?);
         Ok(())
     }
 
     pub(super) fn start_replicas(&mut self) -> std::io::Result<()> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
         let (end, ended) = oneshot::channel::<()>();
-        let (broker, cores) = (Arc::clone(&self.broker), std::thread::available_parallelism().map_or(1, usize::from));
+        let (broker, cores) = (
+            Arc::clone(&self.broker),
+            std::thread::available_parallelism().map_or(1, usize::from),
+        );
         let body = move || {
             let tasks = tokio::task::LocalSet::new();
             tasks.block_on(&runtime, async move {
@@ -166,7 +208,11 @@ impl Node {
                 }
             });
         };
-        self.cluster.push(std::thread::Builder::new().name("replicas".into()).spawn(body)?);
+        self.cluster.push(
+            std::thread::Builder::new()
+                .name("replicas".into())
+                .spawn(body)?,
+        );
         self.replication_shutdown = Some(end);
         Ok(())
     }
@@ -174,13 +220,25 @@ impl Node {
     /// Starts the two tiered storage threads. One uploads segments and the other serves consumer reads, so neither
     /// blocks the other.
     pub(super) fn start_tiered_storage(&mut self) -> Result<(), StartError> {
-        let Some(remote_logs) = self.broker.remote_log_manager.clone() else { return Ok(()) };
+        let Some(remote_logs) = self.broker.remote_log_manager.clone() else {
+            return Ok(());
+        };
         let (bootstrap, security) = self.internal_client_config()?;
-        let (broker, cluster) =
-            (Arc::clone(&self.broker), tiers::LocalClusterAccess { bootstrap, security, transport: None });
+        let (broker, cluster) = (
+            Arc::clone(&self.broker),
+            tiers::LocalClusterAccess {
+                bootstrap,
+                security,
+                transport: None,
+            },
+        );
         let copying = Arc::clone(&remote_logs);
         self.start_tiering_thread("tier-copies", async move || {
-            tiers::start_backups(Arc::clone(&broker.context), Arc::clone(&copying), cluster.clone());
+            tiers::start_backups(
+                Arc::clone(&broker.context),
+                Arc::clone(&copying),
+                cluster.clone(),
+            );
             tiers::run(Arc::clone(&broker.replica_manager), copying, cluster).await
         })?;
         self.start_tiering_thread("tier-reads", async move || {
@@ -197,8 +255,15 @@ impl Node {
             return;
         }
         let coordinators = Arc::clone(&self.broker.coordinators);
-        let has_groups =
-            |broker: &Broker| broker.context.quorum.borrow_image().topics().by_name(GroupShardState::TOPIC).is_some();
+        let has_groups = |broker: &Broker| {
+            broker
+                .context
+                .quorum
+                .borrow_image()
+                .topics()
+                .by_name(GroupShardState::TOPIC)
+                .is_some()
+        };
         self.register_event_loop_thread("lag", has_groups, async move |ended| {
             thread_priority::lower_priority();
             lag::run(coordinators, ended).await;
@@ -207,7 +272,10 @@ impl Node {
 
     /// Prepares the two threads of cluster mirroring, which start once the cluster has a mirror.
     pub(super) fn register_mirror_threads(&mut self) {
-        let (is_needed, broker) = (|broker: &Broker| broker.mirrors.is_needed(), Arc::clone(&self.broker));
+        let (is_needed, broker) = (
+            |broker: &Broker| broker.mirrors.is_needed(),
+            Arc::clone(&self.broker),
+        );
         self.register_event_loop_thread("mirror-fetch", is_needed, async move |ended| {
             let _panic_guard = broker.context.halt.panic_guard("the mirror fetchers");
             tokio::select! {
@@ -241,7 +309,9 @@ impl Node {
         let (end, ended) = oneshot::channel::<()>();
         let (runtime_sender, runtime) = std::sync::mpsc::sync_channel::<tokio::runtime::Runtime>(1);
         let body = move || {
-            let runtime = runtime.recv().expect("the runtime is built before the thread starts");
+            let runtime = runtime
+                .recv()
+                .expect("the runtime is built before the thread starts");
             tokio::task::LocalSet::new().block_on(&runtime, work(ended));
         };
         // Building a runtime fails while the process has no free file descriptor, so retry it on each tick.
@@ -249,13 +319,18 @@ impl Node {
             if !is_needed(broker) {
                 return false;
             }
-            let built = tokio::runtime::Builder::new_current_thread().enable_all().build();
+            let built = tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build();
             if let Err(error) = &built {
                 tracing::warn!(thread = name, %error, "failed to start a thread; retrying");
             }
             built.is_ok_and(|runtime| runtime_sender.try_send(runtime).is_ok())
         };
-        self.on_demand_event_loops.push((end, Arc::new(OnDemandThread::new(name.into(), can_start, body))));
+        self.on_demand_event_loops.push((
+            end,
+            Arc::new(OnDemandThread::new(name.into(), can_start, body)),
+        ));
     }
 
     /// Runs `work` on a dedicated thread until the node stops.
@@ -282,7 +357,10 @@ impl Node {
                 }
             });
         };
-        let thread = std::thread::Builder::new().name(name.into()).spawn(body).map_err(StartError::Threads)?;
+        let thread = std::thread::Builder::new()
+            .name(name.into())
+            .spawn(body)
+            .map_err(StartError::Threads)?;
         self.tiering_threads.push((end, thread));
         Ok(())
     }
@@ -303,20 +381,40 @@ impl Node {
         let body = self.tick_loop(move |_| {
             let _panic_guard = broker.context.halt.panic_guard("housekeeping");
             // Start these first, because the tick may wait for the disk.
-            committers.iter().for_each(|thread| thread.start_if_needed(&broker));
-            background.tick(broker.context.clock.monotonic(), broker.context.clock.wall_time());
-            prepared.iter().for_each(|thread| thread.start_if_needed(&broker));
+            committers
+                .iter()
+                .for_each(|thread| thread.start_if_needed(&broker));
+            background.tick(
+                broker.context.clock.monotonic(),
+                broker.context.clock.wall_time(),
+            );
+            prepared
+                .iter()
+                .for_each(|thread| thread.start_if_needed(&broker));
             pools.tick(&broker);
-            if broker.context.is_ready() { TICK_INTERVAL } else { short_tick }
+            if broker.context.is_ready() {
+                TICK_INTERVAL
+            } else {
+                short_tick
+            }
         });
-        self.housekeeping_threads.push(std::thread::Builder::new().name("housekeeping".into()).spawn(body)?);
+        self.housekeeping_threads.push(
+            std::thread::Builder::new()
+                .name("housekeeping".into())
+                .spawn(body)?,
+        );
         self.start_log_dir_mover()
     }
 
     /// Returns the tick interval of a node that waits for the controller: [`SHORT_TICK_INTERVAL`], or the heartbeat
     /// interval if that is shorter.
     fn short_tick_interval(&self) -> Duration {
-        let heartbeat_ms = self.broker.context.config.get_i64("broker.heartbeat.interval.ms").max(1);
+        let heartbeat_ms = self
+            .broker
+            .context
+            .config
+            .get_i64("broker.heartbeat.interval.ms")
+            .max(1);
         SHORT_TICK_INTERVAL.min(Duration::from_millis(heartbeat_ms.unsigned_abs()))
     }
 
@@ -339,7 +437,11 @@ impl Node {
                 short_tick
             }
         });
-        self.housekeeping_threads.push(std::thread::Builder::new().name("heartbeat".into()).spawn(body)?);
+        self.housekeeping_threads.push(
+            std::thread::Builder::new()
+                .name("heartbeat".into())
+                .spawn(body)?,
+        );
         Ok(())
     }
 
@@ -352,9 +454,18 @@ impl Node {
             remove_deleted_files(&broker, should_continue);
             TICK_INTERVAL
         });
-        let has_deleted =
-            |broker: &Broker| broker.replica_manager.log_dirs.iter().any(|handle| !handle.deletions.is_empty());
-        self.on_demand_threads.push(Arc::new(OnDemandThread::new("deletions".into(), has_deleted, body)));
+        let has_deleted = |broker: &Broker| {
+            broker
+                .replica_manager
+                .log_dirs
+                .iter()
+                .any(|handle| !handle.deletions.is_empty())
+        };
+        self.on_demand_threads.push(Arc::new(OnDemandThread::new(
+            "deletions".into(),
+            has_deleted,
+            body,
+        )));
         self.register_scrubber_thread();
         self.register_balancing_threads();
     }
@@ -373,23 +484,36 @@ impl Node {
             let _panic_guard = broker.context.halt.panic_guard("the balancer");
             task.tick(&broker)
         });
-        self.on_demand_threads.push(Arc::new(OnDemandThread::new("balancer".into(), BalancerTask::is_needed, body)));
+        self.on_demand_threads.push(Arc::new(OnDemandThread::new(
+            "balancer".into(),
+            BalancerTask::is_needed,
+            body,
+        )));
     }
 
     /// Prepares the thread that verifies the checksums of the logs.
     fn register_scrubber_thread(&mut self) {
         let broker = Arc::clone(&self.broker);
-        let (mut scrubber, schedule) = (Scrubber::new(&broker.replica_manager), Scrubber::new(&broker.replica_manager));
+        let (mut scrubber, schedule) = (
+            Scrubber::new(&broker.replica_manager),
+            Scrubber::new(&broker.replica_manager),
+        );
         let mut is_new = true;
         let body = self.tick_loop(move |_| {
             let _panic_guard = broker.context.halt.panic_guard("the scrubber");
             if std::mem::take(&mut is_new) {
                 thread_priority::lower_priority();
             }
-            scrubber.step(&broker.replica_manager).unwrap_or(SCRUBBER_IDLE_INTERVAL)
+            scrubber
+                .step(&broker.replica_manager)
+                .unwrap_or(SCRUBBER_IDLE_INTERVAL)
         });
         let is_needed = move |broker: &Broker| schedule.is_needed(&broker.replica_manager);
-        self.on_demand_threads.push(Arc::new(OnDemandThread::new("scrubber".into(), is_needed, body)));
+        self.on_demand_threads.push(Arc::new(OnDemandThread::new(
+            "scrubber".into(),
+            is_needed,
+            body,
+        )));
     }
 
     /// Starts the thread that moves replicas between log directories, if there are several.
@@ -398,12 +522,21 @@ impl Node {
             return Ok(());
         }
         let broker = Arc::clone(&self.broker);
-        let body =
-            self.tick_loop(move |_| match broker.replica_manager.partitions.run_move_step(&broker.replica_manager) {
+        let body = self.tick_loop(move |_| {
+            match broker
+                .replica_manager
+                .partitions
+                .run_move_step(&broker.replica_manager)
+            {
                 true => Duration::ZERO,
                 false => partition::IDLE_SLEEP,
-            });
-        self.housekeeping_threads.push(std::thread::Builder::new().name("log-dir-moves".into()).spawn(body)?);
+            }
+        });
+        self.housekeeping_threads.push(
+            std::thread::Builder::new()
+                .name("log-dir-moves".into())
+                .spawn(body)?,
+        );
         Ok(())
     }
 
@@ -429,7 +562,12 @@ impl Node {
 
     pub(super) fn start_coordinators(&mut self) -> std::io::Result<()> {
         let body = |broker: &Arc<Broker>| {
-            broker.coordinators.waker.run(broker.context.clock.as_ref(), || broker.coordinators.run_once())
+            broker
+                .coordinators
+                .waker
+                .run(broker.context.clock.as_ref(), || {
+                    broker.coordinators.run_once()
+                })
         };
         self.coordinators = Some(self.spawn_critical_thread("coordinators".into(), body)?);
         Ok(())
@@ -453,9 +591,16 @@ impl Node {
 fn run_committer(broker: &Broker, at: usize) {
     let handle = &broker.replica_manager.log_dirs[at];
     let sync = |tickets: &[PendingLogSync]| {
-        sync_group_commit(handle, &broker.context.metrics, broker.context.clock.as_ref(), tickets)
+        sync_group_commit(
+            handle,
+            &broker.context.metrics,
+            broker.context.clock.as_ref(),
+            tickets,
+        )
     };
-    handle.committer.run(&sync, &|error| handle.set_offline(error));
+    handle
+        .committer
+        .run(&sync, &|error| handle.set_offline(error));
 }
 
 /// Runs one event loop. Each acceptor is paired with a `watch` receiver, and starts accepting connections when the
@@ -466,14 +611,24 @@ fn run_event_loop(
     acceptors: Vec<(network::Acceptor, watch::Receiver<bool>)>,
     shutdown: &ShutdownSignal,
 ) {
-    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+    let runtime = match tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+    {
         Ok(runtime) => runtime,
-        Err(error) => return broker.context.halt.set(format!("failed to create an event loop: {error}")),
+        Err(error) => {
+            return broker
+                .context
+                .halt
+                .set(format!("failed to create an event loop: {error}"));
+        }
     };
     let tasks = tokio::task::LocalSet::new();
     let service = Rc::new(NodeService::new(Arc::clone(broker)));
-    let all: Vec<_> =
-        shares.into_iter().map(|share| tasks.spawn_local(share.run(Rc::clone(&service), shutdown.clone()))).collect();
+    let all: Vec<_> = shares
+        .into_iter()
+        .map(|share| tasks.spawn_local(share.run(Rc::clone(&service), shutdown.clone())))
+        .collect();
     for (acceptor, mut accepting) in acceptors {
         let shutdown = shutdown.clone();
         tasks.spawn_local(async move {
@@ -486,7 +641,9 @@ fn run_event_loop(
     tasks.block_on(&runtime, async {
         for task in all {
             if let Err(error) = task.await {
-                broker.context.halt.set(format!("an event loop stopped serving one of the listeners: {error}"));
+                broker.context.halt.set(format!(
+                    "an event loop stopped serving one of the listeners: {error}"
+                ));
             }
         }
     });

@@ -23,29 +23,48 @@ impl LogReportSender {
             return;
         }
         let controller_epoch = broker.context.quorum.epoch();
-        let reports = broker.replica_manager.partitions.log_reports.next_batch(controller_epoch, epoch);
+        let reports = broker
+            .replica_manager
+            .partitions
+            .log_reports
+            .next_batch(controller_epoch, epoch);
         if reports.is_empty() {
             return;
         }
         let (broker, in_flight) = (Arc::clone(broker), Arc::clone(&self.0));
         requests.add(async move {
             use ErrorCode::{
-                BrokerIdNotRegistered, KafkaStorageError, NotController, RequestTimedOut, StaleBrokerEpoch,
+                BrokerIdNotRegistered, KafkaStorageError, NotController, RequestTimedOut,
+                StaleBrokerEpoch,
             };
             let request = LogReport::build_request(broker.context.node_id, epoch, &reports);
-            let code = match broker.context.controller.send_request(0, &request, REQUEST_TIMEOUT).await {
-                Ok(response) => ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError),
+            let code = match broker
+                .context
+                .controller
+                .send_request(0, &request, REQUEST_TIMEOUT)
+                .await
+            {
+                Ok(response) => ErrorCode::from_code(response.error_code)
+                    .unwrap_or(ErrorCode::UnknownServerError),
                 Err(error) => error.code,
             };
             match code {
-                NotController | RequestTimedOut | StaleBrokerEpoch | BrokerIdNotRegistered | KafkaStorageError => {
+                NotController
+                | RequestTimedOut
+                | StaleBrokerEpoch
+                | BrokerIdNotRegistered
+                | KafkaStorageError => {
                     return;
                 }
                 // A Kafka controller returns UNSUPPORTED_VERSION if the metadata does not record log directories.
                 ErrorCode::None | ErrorCode::UnsupportedVersion => {}
                 _ => tracing::error!(?code, "the controller rejected this broker's log reports"),
             }
-            broker.replica_manager.partitions.log_reports.mark_processed(&reports);
+            broker
+                .replica_manager
+                .partitions
+                .log_reports
+                .mark_processed(&reports);
             drop(in_flight);
         });
     }
@@ -60,11 +79,22 @@ pub(super) fn recover_partitions(broker: &Broker, now: MonotonicTime) -> Result<
         events = result.response;
         result.records
     })?;
-    let elected = events.iter().filter(|(_, event)| matches!(event, RecoveryEvent::Elected { .. })).count();
-    broker.context.metrics.replicas.unclean_recoveries.add(elected as u64);
+    let elected = events
+        .iter()
+        .filter(|(_, event)| matches!(event, RecoveryEvent::Elected { .. }))
+        .count();
+    broker
+        .context
+        .metrics
+        .replicas
+        .unclean_recoveries
+        .add(elected as u64);
     for (partition, event) in &events {
         match event {
-            RecoveryEvent::Elected { leader, log_end_offsets } => {
+            RecoveryEvent::Elected {
+                leader,
+                log_end_offsets,
+            } => {
                 tracing::warn!(%partition, %leader, ?log_end_offsets, "no in-sync replica is available; elected the replica with the most complete log");
             }
             RecoveryEvent::Blocked(reason) => {

@@ -13,40 +13,74 @@ use types::MonotonicTime;
 impl Node {
     /// Gives each pool its job.
     pub(super) fn start_worker_pools(&self) {
-        let (context, manager) = (&self.broker.context, Arc::clone(&self.broker.replica_manager));
+        let (context, manager) = (
+            &self.broker.context,
+            Arc::clone(&self.broker.replica_manager),
+        );
         let threads = DynamicConfig::new(&context.config, &context.image()).cold_read_threads();
-        self.broker.replica_manager.prefetcher.workers.start("cold-reads".to_owned(), threads, move || {
-            let _panic_guard = manager.context.halt.panic_guard("a cold read thread");
-            manager.prefetcher.read_next_range();
-        });
+        self.broker.replica_manager.prefetcher.workers.start(
+            "cold-reads".to_owned(),
+            threads,
+            move || {
+                let _panic_guard = manager.context.halt.panic_guard("a cold read thread");
+                manager.prefetcher.read_next_range();
+            },
+        );
         (0..self.broker.replica_manager.log_dirs.len()).for_each(|at| self.start_cleaners(at));
         let coordinators = &self.broker.coordinators;
-        self.start_loaders("group-loader", "group.coordinator.threads", &coordinators.groups);
-        self.start_loaders("txn-loader", "group.coordinator.threads", &coordinators.transactions);
-        self.start_loaders("share-loader", "share.coordinator.threads", &coordinators.share_states);
+        self.start_loaders(
+            "group-loader",
+            "group.coordinator.threads",
+            &coordinators.groups,
+        );
+        self.start_loaders(
+            "txn-loader",
+            "group.coordinator.threads",
+            &coordinators.transactions,
+        );
+        self.start_loaders(
+            "share-loader",
+            "share.coordinator.threads",
+            &coordinators.share_states,
+        );
     }
 
     fn start_cleaners(&self, at: usize) {
-        let (manager, stop) = (Arc::clone(&self.broker.replica_manager), Arc::clone(&self.stop_signal));
+        let (manager, stop) = (
+            Arc::clone(&self.broker.replica_manager),
+            Arc::clone(&self.stop_signal),
+        );
         let threads = cleaner::threads_per_dir(&manager);
-        cleaner::workers(&self.broker.replica_manager, at).start(format!("cleaner-{at}"), threads, move || {
-            let sleep = |time: Duration| {
-                let mut is_stopping = stop.0.lock();
-                if !*is_stopping && !time.is_zero() {
-                    let _timed_out = stop.1.wait_for(&mut is_stopping, time);
+        cleaner::workers(&self.broker.replica_manager, at).start(
+            format!("cleaner-{at}"),
+            threads,
+            move || {
+                let sleep = |time: Duration| {
+                    let mut is_stopping = stop.0.lock();
+                    if !*is_stopping && !time.is_zero() {
+                        let _timed_out = stop.1.wait_for(&mut is_stopping, time);
+                    }
+                    !*is_stopping
+                };
+                if sleep(Duration::ZERO) {
+                    thread_priority::lower_priority();
+                    let set_idle_priority = &thread_priority::set_idle_priority;
+                    let thread = cleaner::CleanerThreadControl {
+                        sleep: &sleep,
+                        set_idle_priority,
+                    };
+                    cleaner::clean_dirtiest_log(&manager, at, thread);
                 }
-                !*is_stopping
-            };
-            if sleep(Duration::ZERO) {
-                thread_priority::lower_priority();
-                let set_idle_priority = &thread_priority::set_idle_priority;
-                let thread = cleaner::CleanerThreadControl { sleep: &sleep, set_idle_priority };
-                cleaner::clean_dirtiest_log(&manager, at, thread);
-            }
-        });
+            },
+        );
     }
 
-    fn start_loaders<M: CoordinatorStateMachine>(&self, name: &str, size_config: &str, shards: &Arc<Coordinator<M>>) {
+    fn start_loaders<M: CoordinatorStateMachine>(
+        &self,
+        name: &str,
+        size_config: &str,
+        shards: &Arc<Coordinator<M>>,
+    ) {
         let (context, coordinator) = (Arc::clone(&self.broker.context), Arc::clone(shards));
         let threads = usize::try_from(context.config.get_i64(size_config)).unwrap_or(1);
         shards.loaders.start(name.to_owned(), threads, move || {
@@ -81,9 +115,14 @@ impl PoolSchedule {
     pub(super) fn tick(&mut self, broker: &Broker) {
         let (manager, image) = (&broker.replica_manager, broker.context.image());
         let config = DynamicConfig::new(&broker.context.config, &image);
-        manager.prefetcher.workers.set_max_threads(config.cold_read_threads());
+        manager
+            .prefetcher
+            .workers
+            .set_max_threads(config.cold_read_threads());
         let now = broker.context.clock.monotonic();
-        let is_due = self.cleaners_woken_at.is_none_or(|last| now.since(last) >= config.cleaner_backoff());
+        let is_due = self
+            .cleaners_woken_at
+            .is_none_or(|last| now.since(last) >= config.cleaner_backoff());
         if is_due {
             self.cleaners_woken_at = Some(now);
         }

@@ -16,7 +16,8 @@ const METADATA_LOG: &str = "__cluster_metadata-0/00000000000000000000.log";
 
 /// Starts a cluster in which nodes 1, 2 and 3 are voters and the others are observers.
 async fn start_three_voters(name: &str, nodes: i32) -> (Cluster, Admin) {
-    let cluster = Cluster::start_with_quorum(name, nodes, QuorumLayout::Dynamic, &LONG_FETCH_TIMEOUT);
+    let cluster =
+        Cluster::start_with_quorum(name, nodes, QuorumLayout::Dynamic, &LONG_FETCH_TIMEOUT);
     cluster.wait_ready().await;
     let admin = Admin::new(crate::connect_client(&cluster).await);
     wait_until_registered(&admin, nodes).await;
@@ -28,22 +29,28 @@ async fn start_three_voters(name: &str, nodes: i32) -> (Cluster, Admin) {
 
 async fn wait_until_registered(admin: &Admin, nodes: i32) {
     let all: Vec<i32> = (1..=nodes).collect();
-    wait_until("all controllers are registered", async || describe_quorum(admin).await.controllers.keys().eq(&all))
-        .await;
+    wait_until("all controllers are registered", async || {
+        describe_quorum(admin).await.controllers.keys().eq(&all)
+    })
+    .await;
 }
 
 async fn add_voter(admin: &Admin, node: i32) {
     let votes = async || {
         let now = describe_quorum(admin).await;
         replica_ids(&now.voters).contains(&node)
-            || admin.add_controller(&find_quorum_replica(&now, node), &now.controllers[&node]).await.is_ok()
+            || admin
+                .add_controller(&find_quorum_replica(&now, node), &now.controllers[&node])
+                .await
+                .is_ok()
     };
     wait_until("the controller becomes a voter", votes).await;
 }
 
 fn find_quorum_replica(quorum: &QuorumDescription, node: i32) -> QuorumReplica {
     let mut all = quorum.voters.iter().chain(&quorum.observers);
-    *all.find(|replica| replica.node_id == node).expect("the quorum description should list the node")
+    *all.find(|replica| replica.node_id == node)
+        .expect("the quorum description should list the node")
 }
 
 /// Waits until the nodes have reached the high watermark and were last caught up after `since_ms`.
@@ -65,17 +72,40 @@ async fn stopped_voter_and_observer_lag_until_restarted() {
     wait_until_caught_up(&admin, &[1, 2, 3, 4], 0).await;
     cluster.stop(3).await;
     cluster.stop(4).await;
-    let topic = NewTopic { name: "missed".to_owned(), replication_factor: Some(1), ..NewTopic::default() };
-    admin.create_topic(&topic, false).await.expect("two voters should be enough to create a topic");
+    let topic = NewTopic {
+        name: "missed".to_owned(),
+        replication_factor: Some(1),
+        ..NewTopic::default()
+    };
+    admin
+        .create_topic(&topic, false)
+        .await
+        .expect("two voters should be enough to create a topic");
     let since_ms = find_quorum_replica(&describe_quorum(&admin).await, 1).last_fetch_ms;
     wait_until_caught_up(&admin, &[1, 2], since_ms).await;
 
     let seen = describe_quorum(&admin).await;
-    assert_eq!((seen.leader_id, replica_ids(&seen.voters), replica_ids(&seen.observers)), (1, vec![1, 2, 3], vec![4]));
+    assert_eq!(
+        (
+            seen.leader_id,
+            replica_ids(&seen.voters),
+            replica_ids(&seen.observers)
+        ),
+        (1, vec![1, 2, 3], vec![4])
+    );
     for stopped in [find_quorum_replica(&seen, 3), find_quorum_replica(&seen, 4)] {
-        assert!((1..seen.high_watermark).contains(&stopped.log_end_offset), "{seen:?}");
-        assert!((1..=stopped.last_fetch_ms).contains(&stopped.last_caught_up_ms), "{seen:?}");
-        assert!(stopped.last_fetch_ms < find_quorum_replica(&seen, 2).last_caught_up_ms, "{seen:?}");
+        assert!(
+            (1..seen.high_watermark).contains(&stopped.log_end_offset),
+            "{seen:?}"
+        );
+        assert!(
+            (1..=stopped.last_fetch_ms).contains(&stopped.last_caught_up_ms),
+            "{seen:?}"
+        );
+        assert!(
+            stopped.last_fetch_ms < find_quorum_replica(&seen, 2).last_caught_up_ms,
+            "{seen:?}"
+        );
     }
 
     cluster.start_node(3);
@@ -97,20 +127,37 @@ async fn voter_that_changed_its_port_can_be_removed_and_unregistered() {
     // metadata log to confirm that UpdateRaftVoter was applied.
     let moved = describe_quorum(&admin).await;
     let record = voters_record(&moved, &[1, 2, 3]);
-    wait_until("the voters record has the new port", async || has_record(&cluster, 2, &record)).await;
+    wait_until("the voters record has the new port", async || {
+        has_record(&cluster, 2, &record)
+    })
+    .await;
 
     cluster.stop(3).await;
     let is_removed = async || {
         !replica_ids(&describe_quorum(&admin).await.voters).contains(&3)
-            || admin.remove_controller(&find_quorum_replica(&moved, 3)).await.is_ok()
+            || admin
+                .remove_controller(&find_quorum_replica(&moved, 3))
+                .await
+                .is_ok()
     };
     wait_until("node 3 is no longer a voter", is_removed).await;
     wait_for_voters(&admin, &[1, 2]).await;
-    assert!(describe_quorum(&admin).await.controllers.contains_key(&3), "node 3 should still be registered");
-    assert_eq!(unregister_controller(admin.client(), 3).await, ErrorCode::None.code());
-    wait_until("node 3 is no longer listed", async || describe_quorum(&admin).await.controllers.keys().eq(&[1, 2]))
-        .await;
-    assert_eq!(unregister_controller(admin.client(), 3).await, ErrorCode::ControllerIdNotRegistered.code());
+    assert!(
+        describe_quorum(&admin).await.controllers.contains_key(&3),
+        "node 3 should still be registered"
+    );
+    assert_eq!(
+        unregister_controller(admin.client(), 3).await,
+        ErrorCode::None.code()
+    );
+    wait_until("node 3 is no longer listed", async || {
+        describe_quorum(&admin).await.controllers.keys().eq(&[1, 2])
+    })
+    .await;
+    assert_eq!(
+        unregister_controller(admin.client(), 3).await,
+        ErrorCode::ControllerIdNotRegistered.code()
+    );
 }
 
 /// Node 3 is added as a voter, and the leader is killed when only one of the two other nodes has replicated that
@@ -136,17 +183,26 @@ async fn election_succeeds_when_one_voter_has_not_replicated_the_latest_voter_se
         add_voter(&admin, 3).await;
         wait_for_voters(&admin, &[1, 2, 3]).await;
         cluster.kill(1).await;
-        assert_eq!([2, 3].map(|node| has_record(&cluster, node, &record)), [lagging_node != 2, lagging_node != 3]);
+        assert_eq!(
+            [2, 3].map(|node| has_record(&cluster, node, &record)),
+            [lagging_node != 2, lagging_node != 3]
+        );
         peers.set_drop_filter(FetchDropFilter::Nothing);
         wait_until("another node is the leader", async || {
-            admin.describe_quorum().await.is_ok_and(|now| now.leader_id > 1)
+            admin
+                .describe_quorum()
+                .await
+                .is_ok_and(|now| now.leader_id > 1)
         })
         .await;
     }
 }
 
 fn has_record(cluster: &Cluster, node: usize, record: &[u8]) -> bool {
-    cluster.read_bytes(node, METADATA_LOG).windows(record.len()).any(|bytes| bytes == record)
+    cluster
+        .read_bytes(node, METADATA_LOG)
+        .windows(record.len())
+        .any(|bytes| bytes == record)
 }
 
 /// Returns the value of the voters control record for these nodes, with the endpoints in `quorum`.
@@ -156,26 +212,46 @@ fn voters_record(quorum: &QuorumDescription, nodes: &[i32]) -> Vec<u8> {
         Voter {
             node: NodeId(node),
             directory_id: find_quorum_replica(quorum, node).directory_id,
-            endpoints: vec![VoterEndpoint { name: at.listener, host: at.host, port: at.port }],
+            endpoints: vec![VoterEndpoint {
+                name: at.listener,
+                host: at.host,
+                port: at.port,
+            }],
             min_kraft_version: 0,
             max_kraft_version: 1,
         }
     };
-    Voters { voters: nodes.iter().copied().map(voter).collect() }.encode()
+    Voters {
+        voters: nodes.iter().copied().map(voter).collect(),
+    }
+    .encode()
 }
 
 async fn unregister_controller(client: &Client, controller_id: i32) -> i16 {
-    let request = UnregisterControllerRequest { controller_id, ..Default::default() };
-    let channel = client.any_channel().await.expect("the connection should open");
-    let frame = client.send(&channel, &request).await.expect("the request should get a response");
-    frame.decode().expect("the UnregisterController response should decode").error_code
+    let request = UnregisterControllerRequest {
+        controller_id,
+        ..Default::default()
+    };
+    let channel = client
+        .any_channel()
+        .await
+        .expect("the connection should open");
+    let frame = client
+        .send(&channel, &request)
+        .await
+        .expect("the request should get a response");
+    frame
+        .decode()
+        .expect("the UnregisterController response should decode")
+        .error_code
 }
 
 /// As in Apache Kafka 4.4.0, an auto-created topic uses the defaults of the broker that received the request.
 /// Regression test: such topics got the controller's defaults instead, and therefore only one replica.
 #[tokio::test]
 async fn auto_created_topic_uses_defaults_of_the_receiving_broker() {
-    let mut cluster = Cluster::start_with_quorum("broker-defaults", 3, QuorumLayout::DedicatedController, &[]);
+    let mut cluster =
+        Cluster::start_with_quorum("broker-defaults", 3, QuorumLayout::DedicatedController, &[]);
     cluster.wait_ready().await;
     cluster.stop(2).await;
     cluster.add_configs(&[("num.partitions", "4"), ("default.replication.factor", "2")]);
@@ -183,17 +259,46 @@ async fn auto_created_topic_uses_defaults_of_the_receiving_broker() {
     cluster.wait_ready().await;
     let admin = Admin::new(crate::connect_client(&cluster).await);
     wait_until("both brokers are listed", async || {
-        admin.client().refresh_all().await.is_ok_and(|all| all.brokers.len() == 2)
+        admin
+            .client()
+            .refresh_all()
+            .await
+            .is_ok_and(|all| all.brokers.len() == 2)
     })
     .await;
     for (node, name, expected) in [(2, "set", (4, 2)), (3, "unset", (1, 1))] {
-        let topics = Some(vec![MetadataRequestTopic { name: Some(name.into()), ..Default::default() }]);
-        let request = MetadataRequest { topics, allow_auto_topic_creation: true, ..Default::default() };
-        let channel = admin.client().channel(client::PoolId::SHARED, node).await.expect("the connection should open");
-        channel.send(&request, 12).await.expect("the request should get a response");
-        wait_until("the topic exists", async || admin.describe_topic(name).await.is_ok()).await;
-        let partitions = admin.describe_topic(name).await.expect("the topic should exist").partitions;
-        assert_eq!((partitions.len(), partitions[0].replicas.len()), expected, "{name}");
+        let topics = Some(vec![MetadataRequestTopic {
+            name: Some(name.into()),
+            ..Default::default()
+        }]);
+        let request = MetadataRequest {
+            topics,
+            allow_auto_topic_creation: true,
+            ..Default::default()
+        };
+        let channel = admin
+            .client()
+            .channel(client::PoolId::SHARED, node)
+            .await
+            .expect("the connection should open");
+        channel
+            .send(&request, 12)
+            .await
+            .expect("the request should get a response");
+        wait_until("the topic exists", async || {
+            admin.describe_topic(name).await.is_ok()
+        })
+        .await;
+        let partitions = admin
+            .describe_topic(name)
+            .await
+            .expect("the topic should exist")
+            .partitions;
+        assert_eq!(
+            (partitions.len(), partitions[0].replicas.len()),
+            expected,
+            "{name}"
+        );
     }
 }
 
@@ -201,13 +306,21 @@ async fn auto_created_topic_uses_defaults_of_the_receiving_broker() {
 /// controller's process has exited.
 #[tokio::test]
 async fn killed_active_controller_is_replaced_without_fetch_timeout() {
-    let mut cluster = Cluster::start_with("no-timeout", 3, 3, &[("controller.quorum.fetch.timeout.ms", "3600000")]);
+    let mut cluster = Cluster::start_with(
+        "no-timeout",
+        3,
+        3,
+        &[("controller.quorum.fetch.timeout.ms", "3600000")],
+    );
     cluster.wait_ready().await;
     let admin = Admin::new(crate::connect_client(&cluster).await);
     let killed = describe_quorum(&admin).await.leader_id;
     cluster.kill(killed).await;
     wait_until("another node is the leader", async || {
-        admin.describe_quorum().await.is_ok_and(|now| now.leader_id != killed)
+        admin
+            .describe_quorum()
+            .await
+            .is_ok_and(|now| now.leader_id != killed)
     })
     .await;
     crate::create_topic(admin.client(), "made-by-another", 1).await;
@@ -224,14 +337,18 @@ async fn node_fetches_snapshot_after_metadata_log_is_trimmed() {
     let (mut cluster, client, producer) =
         crate::setup_topic_and_producer(Cluster::start_with("snapshot", 3, 1, &configs), 1).await;
     crate::produce(&producer, "t", 0..3).await;
-    wait_until("the controller has deleted the start of its metadata log", async || {
-        !cluster.log_dir_contains_file(1, METADATA_LOG)
-    })
+    wait_until(
+        "the controller has deleted the start of its metadata log",
+        async || !cluster.log_dir_contains_file(1, METADATA_LOG),
+    )
     .await;
     cluster.kill(3).await;
     cluster.replace_disk(3);
     cluster.start_node(3);
     cluster.wait_ready().await;
-    wait_until("node 3 has replicated the topic", async || cluster.log_bytes(3, "t-0") > 0).await;
+    wait_until("node 3 has replicated the topic", async || {
+        cluster.log_bytes(3, "t-0") > 0
+    })
+    .await;
     assert_eq!(crate::consume_values(&client, "t", 3).await, [0, 1, 2]);
 }

@@ -18,7 +18,11 @@ use types::Timestamp;
 
 macro_rules! store_path {
     ($name:literal) => {
-        concat!(env!("CARGO_MANIFEST_DIR"), "/../../security/auth/testdata/stores/", $name)
+        concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../../security/auth/testdata/stores/",
+            $name
+        )
     };
 }
 
@@ -32,7 +36,10 @@ const KERBEROS_JAAS_CONFIG: &str = concat!(
 const STATIC_CONFIGS: &[(&str, &str)] = &[
     ("log.durability", "pagecache"),
     ("inter.broker.listener.name", "SECURE"),
-    ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,SECURE:SASL_SSL,CONTROLLER:PLAINTEXT"),
+    (
+        "listener.security.protocol.map",
+        "PLAINTEXT:PLAINTEXT,SECURE:SASL_SSL,CONTROLLER:PLAINTEXT",
+    ),
     ("sasl.enabled.mechanisms", "PLAIN"),
     ("sasl.mechanism.inter.broker.protocol", "PLAIN"),
     ("sasl.jaas.config", PLAIN_JAAS_CONFIG),
@@ -144,15 +151,47 @@ fn changes_read_on_use() -> Vec<Entry> {
 
 fn topic_policy_changes() -> Vec<Entry> {
     vec![
-        ("thalweg.topic.policy.exempt.pattern", "exempt", "text: \"exempt\""),
-        ("thalweg.topic.policy.max.partitions", "101", "max: Some(101)"),
-        ("thalweg.topic.policy.max.replication.factor", "102", "max: Some(102)"),
-        ("thalweg.topic.policy.max.retention.bytes", "103", "max: Some(103)"),
-        ("thalweg.topic.policy.max.retention.ms", "104", "max: Some(104)"),
-        ("thalweg.topic.policy.min.insync.replicas", "5", "min: Some(5)"),
-        ("thalweg.topic.policy.min.replication.factor", "6", "min: Some(6)"),
+        (
+            "thalweg.topic.policy.exempt.pattern",
+            "exempt",
+            "text: \"exempt\"",
+        ),
+        (
+            "thalweg.topic.policy.max.partitions",
+            "101",
+            "max: Some(101)",
+        ),
+        (
+            "thalweg.topic.policy.max.replication.factor",
+            "102",
+            "max: Some(102)",
+        ),
+        (
+            "thalweg.topic.policy.max.retention.bytes",
+            "103",
+            "max: Some(103)",
+        ),
+        (
+            "thalweg.topic.policy.max.retention.ms",
+            "104",
+            "max: Some(104)",
+        ),
+        (
+            "thalweg.topic.policy.min.insync.replicas",
+            "5",
+            "min: Some(5)",
+        ),
+        (
+            "thalweg.topic.policy.min.replication.factor",
+            "6",
+            "min: Some(6)",
+        ),
         ("thalweg.topic.policy.min.retention.ms", "7", "min: Some(7)"),
-        ("thalweg.topic.policy.name.pattern", "allowed", "text: \"allowed\""),
+        (
+            "thalweg.topic.policy.name.pattern",
+            "allowed",
+            "text: \"allowed\"",
+        ),
     ]
 }
 
@@ -204,13 +243,25 @@ fn security_changes() -> Vec<(Observer, Vec<Entry>)> {
 }
 
 fn plain_partition(node: &Node) -> String {
-    let partition = node.broker().replica_manager.partition_by_name("plain", 0).expect("the partition should exist");
+    let partition = node
+        .broker()
+        .replica_manager
+        .partition_by_name("plain", 0)
+        .expect("the partition should exist");
     let ((topic, log), policy) = (partition.configs(), partition.produce_policy(Timestamp(0)));
-    format!("min_isr: {}, {:?}, {log:?}, {policy:?}", partition.effective_min_isr(), topic.flush)
+    format!(
+        "min_isr: {}, {:?}, {log:?}, {policy:?}",
+        partition.effective_min_isr(),
+        topic.flush
+    )
 }
 
 fn tiered_partition(node: &Node) -> String {
-    let partition = node.broker().replica_manager.partition_by_name("tiered", 0).expect("the partition should exist");
+    let partition = node
+        .broker()
+        .replica_manager
+        .partition_by_name("tiered", 0)
+        .expect("the partition should exist");
     let (topic, log) = partition.configs();
     format!("{:?}, {log:?}", topic.remote_log)
 }
@@ -218,20 +269,37 @@ fn tiered_partition(node: &Node) -> String {
 fn group_coordinator(node: &Node) -> String {
     let mut intervals = None;
     let groups = &node.broker().coordinators.groups;
-    groups.run_operation(0, |groups, _, _| intervals = Some(groups.assignment_intervals_ms("g")));
+    groups.run_operation(0, |groups, _, _| {
+        intervals = Some(groups.assignment_intervals_ms("g"))
+    });
     format!("{intervals:?}")
 }
 
 fn replication_throttle(node: &Node) -> String {
-    let limit = |role| format!("{role:?}: {:?}", node.broker().replicas.throttle.bytes_per_second(role));
-    [ReplicationRole::Leader, ReplicationRole::Follower].map(limit).join(", ")
+    let limit = |role| {
+        format!(
+            "{role:?}: {:?}",
+            node.broker().replicas.throttle.bytes_per_second(role)
+        )
+    };
+    [ReplicationRole::Leader, ReplicationRole::Follower]
+        .map(limit)
+        .join(", ")
 }
 
 fn controller(node: &Node) -> String {
     let mut state = String::new();
     let inspected = node.broker().context.quorum.try_append(|controller| {
-        let topic = controller.image().topics().by_name("plain").expect("the topic should exist");
-        state = format!("unclean: {}, {:?}", controller.allows_unclean_election(topic), controller.topic_policy());
+        let topic = controller
+            .image()
+            .topics()
+            .by_name("plain")
+            .expect("the topic should exist");
+        state = format!(
+            "unclean: {}, {:?}",
+            controller.allows_unclean_election(topic),
+            controller.topic_policy()
+        );
         Vec::new()
     });
     inspected.expect("the controller should be active");
@@ -240,7 +308,10 @@ fn controller(node: &Node) -> String {
 
 fn heartbeat(node: &Node) -> String {
     let request = node.broker().replica_manager.build_heartbeat_request(&[]);
-    format!("cordoned: {}", request.cordoned_log_dirs.unwrap_or_default().len())
+    format!(
+        "cordoned: {}",
+        request.cordoned_log_dirs.unwrap_or_default().len()
+    )
 }
 
 fn tls_listener(node: &Node) -> String {
@@ -269,9 +340,12 @@ fn values_read_on_use(node: &Node) -> String {
 
 /// Returns the configs that the configuration reference lists as dynamic and supported.
 fn dynamic_rows() -> impl Iterator<Item = &'static ConfigDef> {
-    let rows = config::node_rows().iter().chain(config::dynamic_only_rows());
+    let rows = config::node_rows()
+        .iter()
+        .chain(config::dynamic_only_rows());
     rows.filter(|row| {
-        row.supported_update_mode() != DynamicUpdateMode::ReadOnly && row.support == ConfigSupport::Implemented
+        row.supported_update_mode() != DynamicUpdateMode::ReadOnly
+            && row.support == ConfigSupport::Implemented
     })
 }
 
@@ -282,19 +356,40 @@ fn definition(name: &str) -> &'static ConfigDef {
 /// Applies a change, waits for its effects, reverts it, and waits until the effects are gone.
 async fn check_change(node: &Node, admin: &Admin, observe: Observer, entries: &[Entry]) {
     let broker = (definition(entries[0].0).update == DynamicUpdateMode::PerBroker).then_some(1);
-    let (image, resource_name) = (node.broker().context.image(), broker.map(|id: i32| id.to_string()));
-    let before: BTreeMap<_, _> = image.configs(BROKER_CONFIGS, resource_name.as_deref().unwrap_or_default()).collect();
+    let (image, resource_name) = (
+        node.broker().context.image(),
+        broker.map(|id: i32| id.to_string()),
+    );
+    let before: BTreeMap<_, _> = image
+        .configs(BROKER_CONFIGS, resource_name.as_deref().unwrap_or_default())
+        .collect();
     for (name, _, effect) in entries {
-        assert!(!observe(node).contains(effect), "`{effect}` should be absent before {name} is set");
+        assert!(
+            !observe(node).contains(effect),
+            "`{effect}` should be absent before {name} is set"
+        );
     }
     for is_set in [true, false] {
         let values = entries.iter().map(|(name, value, _)| {
-            ((*name).to_owned(), if is_set { Some(*value) } else { before.get(name).copied() }.map(str::to_owned))
+            (
+                (*name).to_owned(),
+                if is_set {
+                    Some(*value)
+                } else {
+                    before.get(name).copied()
+                }
+                .map(str::to_owned),
+            )
         });
-        let altered = admin.alter_configs(&ConfigResource::Broker(broker), &values.collect()).await;
+        let altered = admin
+            .alter_configs(&ConfigResource::Broker(broker), &values.collect())
+            .await;
         altered.unwrap_or_else(|error| panic!("failed to alter {entries:?}: {error}"));
         for (name, _, effect) in entries {
-            let description = format!("{name} takes effect (set: {is_set}, expected: {effect}): {}", observe(node));
+            let description = format!(
+                "{name} takes effect (set: {is_set}, expected: {effect}): {}",
+                observe(node)
+            );
             wait_until(&description, async || {
                 let state = observe(node);
                 !state.is_empty() && state.contains(effect) == is_set
@@ -307,20 +402,42 @@ async fn check_change(node: &Node, admin: &Admin, observe: Observer, entries: &[
 #[tokio::test]
 async fn every_dynamic_broker_config_takes_effect() {
     let changes = config_changes();
-    let tested = changes.iter().flat_map(|(_, entries)| entries).map(|(name, ..)| definition(name).name);
-    let (tested, dynamic): (BTreeSet<_>, BTreeSet<_>) =
-        (tested.collect(), dynamic_rows().map(|row| row.name).collect());
+    let tested = changes
+        .iter()
+        .flat_map(|(_, entries)| entries)
+        .map(|(name, ..)| definition(name).name);
+    let (tested, dynamic): (BTreeSet<_>, BTreeSet<_>) = (
+        tested.collect(),
+        dynamic_rows().map(|row| row.name).collect(),
+    );
     let mismatched: Vec<_> = tested.symmetric_difference(&dynamic).collect();
-    assert!(mismatched.is_empty(), "the table should list exactly the dynamic configs, but differs in {mismatched:?}");
+    assert!(
+        mismatched.is_empty(),
+        "the table should list exactly the dynamic configs, but differs in {mismatched:?}"
+    );
 
     let store = TempDir::new_in(Path::new(env!("CARGO_TARGET_TMPDIR")), "dynamic-store");
-    let configs = [&tiered_storage_configs(&store)[..], &SINGLE_NODE_CONFIGS[..], STATIC_CONFIGS].concat();
+    let configs = [
+        &tiered_storage_configs(&store)[..],
+        &SINGLE_NODE_CONFIGS[..],
+        STATIC_CONFIGS,
+    ]
+    .concat();
     let cluster = Cluster::start_with("dynamic", 1, 1, &configs);
     cluster.wait_ready().await;
     let client = crate::connect_client(&cluster).await;
-    let tiered = [("remote.storage.enable", "true"), ("cleanup.policy", "delete")];
-    for (topic, configs) in [("plain", &[][..]), ("tiered", &tiered), ("__consumer_offsets", &[])] {
-        crate::create(&client, topic, configs).await.expect("the topic should be created");
+    let tiered = [
+        ("remote.storage.enable", "true"),
+        ("cleanup.policy", "delete"),
+    ];
+    for (topic, configs) in [
+        ("plain", &[][..]),
+        ("tiered", &tiered),
+        ("__consumer_offsets", &[]),
+    ] {
+        crate::create(&client, topic, configs)
+            .await
+            .expect("the topic should be created");
     }
     let admin = Admin::new(client);
     for (observe, entries) in &changes {
@@ -331,13 +448,15 @@ async fn every_dynamic_broker_config_takes_effect() {
 /// A component that reads a dynamic config from `NodeConfig` sees only the value in the properties file.
 #[test]
 fn no_broker_component_reads_a_dynamic_config_from_the_properties_file() {
-    let reads =
-        dynamic_rows().flat_map(|row| ["config.value", "get_i64"].map(|get| format!("{get}(\"{}\")", row.name)));
+    let reads = dynamic_rows()
+        .flat_map(|row| ["config.value", "get_i64"].map(|get| format!("{get}(\"{}\")", row.name)));
     let reads: Vec<String> = reads.collect();
     let (mut paths, mut file_count) = (vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("..")], 0);
     while let Some(path) = paths.pop() {
         if let Ok(entries) = std::fs::read_dir(&path) {
-            paths.extend(entries.map(|entry| entry.expect("the directory should be readable").path()));
+            paths.extend(
+                entries.map(|entry| entry.expect("the directory should be readable").path()),
+            );
         } else if path.extension().is_some_and(|extension| extension == "rs") {
             let source = std::fs::read_to_string(&path).expect("the file should be readable");
             let found = reads.iter().find(|read| source.contains(*read));
@@ -345,7 +464,10 @@ fn no_broker_component_reads_a_dynamic_config_from_the_properties_file() {
             file_count += 1;
         }
     }
-    assert!(file_count > 100, "the broker's source files should be found");
+    assert!(
+        file_count > 100,
+        "the broker's source files should be found"
+    );
 }
 
 /// Regression test: producer IDs expired only in the retention check, up to ten minutes late.
@@ -354,14 +476,33 @@ async fn short_producer_id_expiration_does_not_wait_for_the_retention_check() {
     let cluster = Cluster::start("producer-expiration", 1);
     cluster.wait_ready().await;
     let client = crate::connect_client(&cluster).await;
-    crate::create(&client, "t", &[]).await.expect("the topic should be created");
+    crate::create(&client, "t", &[])
+        .await
+        .expect("the topic should be created");
     let producer = Producer::new(client.clone(), ProducerOptions::default()).await;
-    crate::produce(&producer.expect("the producer should be created"), "t", 0..1).await;
-    let partition = cluster.running_node(1).broker().replica_manager.partition_by_name("t", 0);
+    crate::produce(
+        &producer.expect("the producer should be created"),
+        "t",
+        0..1,
+    )
+    .await;
+    let partition = cluster
+        .running_node(1)
+        .broker()
+        .replica_manager
+        .partition_by_name("t", 0);
     let partition = partition.expect("the partition should exist");
     assert_eq!(partition.active_producers().len(), 1);
-    let altered =
-        crate::set_config(&client, &ConfigResource::Broker(None), "producer.id.expiration.ms", Some("1")).await;
+    let altered = crate::set_config(
+        &client,
+        &ConfigResource::Broker(None),
+        "producer.id.expiration.ms",
+        Some("1"),
+    )
+    .await;
     altered.expect("the config should be set");
-    wait_until("the producer ID expires", async || partition.active_producers().is_empty()).await;
+    wait_until("the producer ID expires", async || {
+        partition.active_producers().is_empty()
+    })
+    .await;
 }

@@ -19,8 +19,16 @@ async fn start_cluster_with_topic(name: &str, min_in_sync: &str) -> (Cluster, Ad
     let admin = Admin::new(crate::connect_client(&cluster).await);
     let configs = BTreeMap::from([("min.insync.replicas".to_owned(), min_in_sync.to_owned())]);
     let assignments = BTreeMap::from([(0, vec![2, 3])]);
-    let topic = NewTopic { name: "t".to_owned(), assignments, configs, ..NewTopic::default() };
-    admin.create_topic(&topic, false).await.expect("the topic should be created");
+    let topic = NewTopic {
+        name: "t".to_owned(),
+        assignments,
+        configs,
+        ..NewTopic::default()
+    };
+    admin
+        .create_topic(&topic, false)
+        .await
+        .expect("the topic should be created");
     let producer = Producer::new(admin.client().clone(), ProducerOptions::default())
         .await
         .expect("the producer should be created");
@@ -29,7 +37,12 @@ async fn start_cluster_with_topic(name: &str, min_in_sync: &str) -> (Cluster, Ad
 }
 
 async fn wait_for_leader(admin: &Admin, leader: i32) {
-    let leads = async || admin.describe_topic("t").await.is_ok_and(|topic| topic.partitions[0].leader == leader);
+    let leads = async || {
+        admin
+            .describe_topic("t")
+            .await
+            .is_ok_and(|topic| topic.partitions[0].leader == leader)
+    };
     wait_until(&format!("the leader is {leader}"), leads).await;
 }
 
@@ -58,11 +71,20 @@ async fn producer_resumes_on_offline_partition_once_unclean_election_is_enabled(
     cluster.start_node(3);
     cluster.wait_ready().await;
     wait_for_leader(&admin, -1).await;
-    let allowed = BTreeMap::from([("unclean.leader.election.enable".to_owned(), Some("true".to_owned()))]);
-    admin.alter_configs(&ConfigResource::Topic("t".to_owned()), &allowed).await.expect("the config should be set");
+    let allowed = BTreeMap::from([(
+        "unclean.leader.election.enable".to_owned(),
+        Some("true".to_owned()),
+    )]);
+    admin
+        .alter_configs(&ConfigResource::Topic("t".to_owned()), &allowed)
+        .await
+        .expect("the config should be set");
     wait_for_leader(&admin, 3).await;
     produce(&producer, "t", 3..6).await;
-    assert_eq!(consume_values(admin.client(), "t", 6).await, (0..6).collect::<Vec<_>>());
+    assert_eq!(
+        consume_values(admin.client(), "t", 6).await,
+        (0..6).collect::<Vec<_>>()
+    );
 }
 
 /// The new leader writes more records than were lost, so the group's start offset is not beyond the log end offset.
@@ -72,8 +94,14 @@ async fn share_group_receives_the_records_written_after_an_unclean_election() {
     let consume = async |count| {
         let mut member = new_share_consumer(admin.client(), "workers");
         let received = consume_and_acknowledge(&mut member, count, false).await;
-        member.leave().await.expect("the member should leave the group");
-        received.into_iter().map(|(value, _)| value).collect::<Vec<_>>()
+        member
+            .leave()
+            .await
+            .expect("the member should leave the group");
+        received
+            .into_iter()
+            .map(|(value, _)| value)
+            .collect::<Vec<_>>()
     };
     set_offset_reset_earliest(admin.client(), "workers").await;
     assert_eq!(consume(3).await, [0, 1, 2]);
@@ -84,7 +112,9 @@ async fn share_group_receives_the_records_written_after_an_unclean_election() {
     wait_for_leader(&admin, -1).await;
     cluster.start_node(3);
     cluster.wait_ready().await;
-    let failures = admin.elect_leaders(Some(&[("t".to_owned(), 0)]), true).await;
+    let failures = admin
+        .elect_leaders(Some(&[("t".to_owned(), 0)]), true)
+        .await;
     assert!(failures.expect("the controller should respond").is_empty());
     produce(&producer, "t", 3..8).await;
     assert_eq!(consume(5).await, [3, 4, 5, 6, 7]);

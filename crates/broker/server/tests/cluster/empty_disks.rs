@@ -21,33 +21,62 @@ async fn restart_with_empty_disk(cluster: &mut Cluster, node: i32) {
 /// Regression test: after a node's disk was replaced, its replicas waited forever for the old disk to come back.
 #[tokio::test]
 async fn node_with_replaced_disk_can_become_leader_after_catching_up() {
-    let (mut cluster, client, producer) = setup_topic_and_producer(Cluster::start_with("new-disk", 3, 1, &[]), 1).await;
+    let (mut cluster, client, producer) =
+        setup_topic_and_producer(Cluster::start_with("new-disk", 3, 1, &[]), 1).await;
     produce(&producer, "t", 0..10).await;
     restart_with_empty_disk(&mut cluster, 3).await;
     restart_with_empty_disk(&mut cluster, 2).await;
-    let errors = Admin::new(client.clone()).reassign(&[("t".to_owned(), 0, Some(vec![3, 2]))]).await;
+    let errors = Admin::new(client.clone())
+        .reassign(&[("t".to_owned(), 0, Some(vec![3, 2]))])
+        .await;
     assert!(
         errors.expect("the controller should respond").is_empty(),
         "the reassignment to the new disks should succeed"
     );
     cluster.wait_in_sync("t", 2).await;
-    assert_eq!(consume_values(&client, "t", 10).await, (0..10).collect::<Vec<_>>());
+    assert_eq!(
+        consume_values(&client, "t", 10).await,
+        (0..10).collect::<Vec<_>>()
+    );
 }
 
 /// Regression test, found by the simulator: deleted records in a new replica's first batch reappeared after a power
 /// loss.
 #[tokio::test]
 async fn new_replica_persists_log_start_offset_before_joining_isr() {
-    let (mut cluster, client, _) = setup_topic_and_producer(Cluster::start_with("new-start", 3, 1, &[]), 1).await;
-    let in_one_batch = ProducerOptions { linger: WAIT_TIMEOUT, ..ProducerOptions::default() };
-    let producer = Producer::new(client.clone(), in_one_batch).await.expect("the producer should be created");
+    let (mut cluster, client, _) =
+        setup_topic_and_producer(Cluster::start_with("new-start", 3, 1, &[]), 1).await;
+    let in_one_batch = ProducerOptions {
+        linger: WAIT_TIMEOUT,
+        ..ProducerOptions::default()
+    };
+    let producer = Producer::new(client.clone(), in_one_batch)
+        .await
+        .expect("the producer should be created");
     for _ in 0..10 {
-        drop(producer.send("t", &ProducerRecord::default()).await.expect("the record should be buffered"));
+        drop(
+            producer
+                .send("t", &ProducerRecord::default())
+                .await
+                .expect("the record should be buffered"),
+        );
     }
-    producer.flush().await.expect("all records should be acknowledged");
-    assert_eq!(Admin::new(client).delete_records("t", 0, 7).await.expect("the records should be deleted"), 7);
+    producer
+        .flush()
+        .await
+        .expect("all records should be acknowledged");
+    assert_eq!(
+        Admin::new(client)
+            .delete_records("t", 0, 7)
+            .await
+            .expect("the records should be deleted"),
+        7
+    );
     restart_with_empty_disk(&mut cluster, 3).await;
-    assert_eq!(cluster.read_text(3, "log-start-offset-checkpoint"), "0\n1\nt 0 7\n");
+    assert_eq!(
+        cluster.read_text(3, "log-start-offset-checkpoint"),
+        "0\n1\nt 0 7\n"
+    );
 }
 
 /// A disk that is slow to flush appended data from the page cache. It tracks the largest number of unflushed bytes that
@@ -85,7 +114,8 @@ impl DiskFileWrapper for SlowFile {
     /// Simulates a slow flush by syncing the file once for each page in the range.
     fn write_back(&self, position: u64, len: u64) -> io::Result<()> {
         (0..len / 4_096).try_for_each(|_| self.file.sync_data())?;
-        self.max_unsynced_bytes.fetch_max(self.file.len()? - position, Ordering::Relaxed);
+        self.max_unsynced_bytes
+            .fetch_max(self.file.len()? - position, Ordering::Relaxed);
         Ok(())
     }
 }
@@ -94,11 +124,24 @@ impl DiskFileWrapper for SlowFile {
 /// megabytes and delayed every other sync on the disk.
 #[tokio::test]
 async fn catching_up_follower_bounds_its_unsynced_bytes() {
-    let (mut cluster, _, producer) = setup_topic_and_producer(Cluster::start_with("ahead", 3, 1, &[]), 1).await;
+    let (mut cluster, _, producer) =
+        setup_topic_and_producer(Cluster::start_with("ahead", 3, 1, &[]), 1).await;
     let value = vec![7; 500 << 10];
     for _ in 0..48 {
-        let delivery = producer.send("t", &ProducerRecord { value: Some(&value), ..ProducerRecord::default() }).await;
-        delivery.expect("the record should be buffered").wait().await.expect("the record should be acknowledged");
+        let delivery = producer
+            .send(
+                "t",
+                &ProducerRecord {
+                    value: Some(&value),
+                    ..ProducerRecord::default()
+                },
+            )
+            .await;
+        delivery
+            .expect("the record should be buffered")
+            .wait()
+            .await
+            .expect("the record should be acknowledged");
     }
     cluster.kill(3).await;
     cluster.replace_disk(3);
@@ -107,5 +150,8 @@ async fn catching_up_follower_bounds_its_unsynced_bytes() {
     cluster.wait_ready().await;
     cluster.wait_in_sync("t", 3).await;
     let max_unsynced = disk.max_unsynced_bytes.load(Ordering::Relaxed);
-    assert!((1..=13 << 20).contains(&max_unsynced), "{max_unsynced} bytes");
+    assert!(
+        (1..=13 << 20).contains(&max_unsynced),
+        "{max_unsynced} bytes"
+    );
 }

@@ -1,10 +1,13 @@
 //! Transactions, groups and share groups work at every feature level that a node accepts, and survive a restart.
 
-use super::nodes::{Cluster, FeatureLevels, QuorumLayout, SINGLE_NODE_CONFIGS, features_at, parse_record_values};
+use super::nodes::{
+    Cluster, FeatureLevels, QuorumLayout, SINGLE_NODE_CONFIGS, features_at, parse_record_values,
+};
 use super::{share_groups, transactions};
 use crate::{WAIT_TIMEOUT, connect_client, create, read_partition_values};
 use client::{
-    Admin, Client, GroupConsumer, GroupConsumerEvent, GroupConsumerOptions, Isolation, NewTopic, ProducerRecord,
+    Admin, Client, GroupConsumer, GroupConsumerEvent, GroupConsumerOptions, Isolation, NewTopic,
+    ProducerRecord,
 };
 use metadata::{MetadataVersion, SHARE_VERSION, SUPPORTED_FEATURES, TRANSACTION_VERSION};
 use protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
@@ -12,11 +15,24 @@ use std::collections::BTreeMap;
 use types::ErrorCode;
 
 async fn start_with_features(features: FeatureLevels) -> (Cluster, Client) {
-    let mut cluster = Cluster::format("features", 1, QuorumLayout::Static(1), &SINGLE_NODE_CONFIGS, features);
+    let mut cluster = Cluster::format(
+        "features",
+        1,
+        QuorumLayout::Static(1),
+        &SINGLE_NODE_CONFIGS,
+        features,
+    );
     cluster.start_node(1);
     let client = connect_client(&cluster).await;
-    let topic = NewTopic { name: "t".to_owned(), partitions: Some(3), ..NewTopic::default() };
-    Admin::new(client.clone()).create_topic(&topic, false).await.expect("the topic should be created");
+    let topic = NewTopic {
+        name: "t".to_owned(),
+        partitions: Some(3),
+        ..NewTopic::default()
+    };
+    Admin::new(client.clone())
+        .create_topic(&topic, false)
+        .await
+        .expect("the topic should be created");
     (cluster, client)
 }
 
@@ -33,20 +49,32 @@ async fn consume_in_group(client: &Client, count: usize) -> Vec<u32> {
         topics: vec!["t".to_owned()],
         ..GroupConsumerOptions::default()
     };
-    let (mut member, mut read, mut offsets) = (GroupConsumer::new(client.clone(), options), vec![], BTreeMap::new());
+    let (mut member, mut read, mut offsets) = (
+        GroupConsumer::new(client.clone(), options),
+        vec![],
+        BTreeMap::new(),
+    );
     while read.len() < count {
         let polled = tokio::time::timeout(WAIT_TIMEOUT, member.poll())
             .await
             .expect("the poll should not time out")
             .expect("the poll should succeed");
-        let GroupConsumerEvent::Records(polled) = polled else { continue };
+        let GroupConsumerEvent::Records(polled) = polled else {
+            continue;
+        };
         for records in polled {
             read.extend(parse_record_values(&records));
             offsets.insert(("t".to_owned(), records.partition), records.next_offset());
         }
     }
-    member.commit(&offsets).await.expect("the offsets should be committed");
-    member.leave().await.expect("the member should leave the group");
+    member
+        .commit(&offsets)
+        .await
+        .expect("the offsets should be committed");
+    member
+        .leave()
+        .await
+        .expect("the member should leave the group");
     read.sort_unstable();
     read
 }
@@ -61,7 +89,10 @@ async fn join_consumer_group(client: &Client) -> i16 {
         topic_partitions: Some(Vec::new()),
         ..ConsumerGroupHeartbeatRequest::default()
     };
-    let channel = client.any_channel().await.expect("the connection should open");
+    let channel = client
+        .any_channel()
+        .await
+        .expect("the connection should open");
     client
         .send(&channel, &request)
         .await
@@ -79,8 +110,15 @@ async fn exercise_coordinators(features: FeatureLevels) {
         let producer = transactions::transactional_producer(&client).await;
         transactions::write_in_transaction(&producer, round, true).await;
         transactions::write_in_transaction(&producer, round + 1, false).await;
-        assert_eq!(consume_in_group(&client, 6).await, [round, round, round, round + 1, round + 1, round + 1]);
-        let expected = if level(metadata::GROUP_VERSION) > 0 { ErrorCode::None } else { ErrorCode::UnsupportedVersion };
+        assert_eq!(
+            consume_in_group(&client, 6).await,
+            [round, round, round, round + 1, round + 1, round + 1]
+        );
+        let expected = if level(metadata::GROUP_VERSION) > 0 {
+            ErrorCode::None
+        } else {
+            ErrorCode::UnsupportedVersion
+        };
         assert_eq!(join_consumer_group(&client).await, expected.code());
         share_groups::set_offset_reset_earliest(&client, "workers").await;
         let mut member = share_groups::new_share_consumer(&client, "workers");
@@ -89,18 +127,33 @@ async fn exercise_coordinators(features: FeatureLevels) {
             received.sort_unstable();
             received.dedup();
             assert_eq!(received, [(round, 1), (round + 1, 1)]);
-            member.leave().await.expect("the member should leave the group");
+            member
+                .leave()
+                .await
+                .expect("the member should leave the group");
         } else {
-            assert_eq!(member.poll().await.err().and_then(|error| error.code()), Some(ErrorCode::UnsupportedVersion));
+            assert_eq!(
+                member.poll().await.err().and_then(|error| error.code()),
+                Some(ErrorCode::UnsupportedVersion)
+            );
         }
         client = restart(&mut cluster).await;
     }
-    assert_eq!(read_partition_values(&client, Isolation::ReadCommitted, "t", 2, 2).await, [0, 10]);
+    assert_eq!(
+        read_partition_values(&client, Isolation::ReadCommitted, "t", 2, 2).await,
+        [0, 10]
+    );
     let offsets = Admin::new(client)
         .group_offsets("movers", Isolation::ReadCommitted)
         .await
         .expect("the group's offsets should be fetched");
-    assert_eq!(offsets.values().map(|committed| committed.offset).collect::<Vec<_>>(), [11]);
+    assert_eq!(
+        offsets
+            .values()
+            .map(|committed| committed.offset)
+            .collect::<Vec<_>>(),
+        [11]
+    );
 }
 
 #[tokio::test]
@@ -116,10 +169,21 @@ async fn coordinators_work_at_every_metadata_version() {
 #[tokio::test]
 async fn coordinators_work_at_older_feature_levels() {
     let latest = features_at(MetadataVersion::LATEST);
-    let is_optional = |name: &str| name != metadata::METADATA_VERSION && name != metadata::KRAFT_VERSION;
-    for feature in SUPPORTED_FEATURES.iter().filter(|feature| is_optional(feature.name)) {
+    let is_optional =
+        |name: &str| name != metadata::METADATA_VERSION && name != metadata::KRAFT_VERSION;
+    for feature in SUPPORTED_FEATURES
+        .iter()
+        .filter(|feature| is_optional(feature.name))
+    {
         for level in feature.min..feature.max {
-            exercise_coordinators(latest.clone().into_iter().chain([(feature.name, level)]).collect()).await;
+            exercise_coordinators(
+                latest
+                    .clone()
+                    .into_iter()
+                    .chain([(feature.name, level)])
+                    .collect(),
+            )
+            .await;
         }
     }
 }
@@ -131,14 +195,27 @@ async fn coordinators_work_at_older_feature_levels() {
 #[tokio::test]
 async fn transaction_version_can_change_while_a_transaction_is_open() {
     for (from, to) in [(2, 0), (2, 1), (1, 0), (0, 2)] {
-        let features = features_at(MetadataVersion::LATEST).into_iter().chain([(TRANSACTION_VERSION, from)]);
+        let features = features_at(MetadataVersion::LATEST)
+            .into_iter()
+            .chain([(TRANSACTION_VERSION, from)]);
         let (mut cluster, client) = start_with_features(features.collect()).await;
-        create(&client, "abandoned", &[]).await.expect("the topic should be created");
+        create(&client, "abandoned", &[])
+            .await
+            .expect("the topic should be created");
         let producer = transactions::transactional_producer(&client).await;
         let open = async |topic: &str, value: &[u8]| {
-            producer.begin_transaction().expect("no transaction should be open");
-            let record = ProducerRecord { partition: Some(0), value: Some(value), ..ProducerRecord::default() };
-            producer.send(topic, &record).await.expect("the record should be buffered");
+            producer
+                .begin_transaction()
+                .expect("no transaction should be open");
+            let record = ProducerRecord {
+                partition: Some(0),
+                value: Some(value),
+                ..ProducerRecord::default()
+            };
+            producer
+                .send(topic, &record)
+                .await
+                .expect("the record should be buffered");
             producer.flush().await.expect("the flush should succeed");
         };
         open("t", b"1").await;
@@ -147,10 +224,18 @@ async fn transaction_version_can_change_while_a_transaction_is_open() {
             .update_features(&levels, to < from, false)
             .await
             .expect("the feature level should be updated");
-        producer.commit().await.expect("the open transaction should commit");
+        producer
+            .commit()
+            .await
+            .expect("the open transaction should commit");
         open("abandoned", b"2").await;
         let client = restart(&mut cluster).await;
-        transactions::write_in_transaction(&transactions::transactional_producer(&client).await, 3, true).await;
+        transactions::write_in_transaction(
+            &transactions::transactional_producer(&client).await,
+            3,
+            true,
+        )
+        .await;
         let client = restart(&mut cluster).await;
         assert_eq!(
             read_partition_values(&client, Isolation::ReadCommitted, "t", 0, 2).await,

@@ -29,7 +29,10 @@ struct HangingSyncDisk {
 impl HangingSyncDisk {
     /// Makes the next disk sync on the thread named `thread` hang. The returned future completes once that sync is
     /// blocked.
-    fn hang_next_sync(&self, thread: &'static str) -> impl Future<Output = BlockedSyncGuard> + use<> {
+    fn hang_next_sync(
+        &self,
+        thread: &'static str,
+    ) -> impl Future<Output = BlockedSyncGuard> + use<> {
         let (test, hangs) = oneshot::channel();
         *self.pending_hang.lock() = Some((thread, test));
         async {
@@ -47,12 +50,18 @@ impl DiskWrapper for HangingSyncDisk {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        let is_target =
-            |name| path.ends_with(raft_runtime::METADATA_DIR) && std::thread::current().name() == Some(name);
-        let armed = self.pending_hang.lock().take_if(|(name, _)| is_target(*name));
+        let is_target = |name| {
+            path.ends_with(raft_runtime::METADATA_DIR)
+                && std::thread::current().name() == Some(name)
+        };
+        let armed = self
+            .pending_hang
+            .lock()
+            .take_if(|(name, _)| is_target(*name));
         if let Some((_, test)) = armed {
             let (guard, ended) = mpsc::sync_channel(0);
-            test.send(guard).expect("the test should be waiting for the guard");
+            test.send(guard)
+                .expect("the test should be waiting for the guard");
             let Err(mpsc::RecvError) = ended.recv();
         }
         self.disk.sync_dir(path)
@@ -62,8 +71,10 @@ impl DiskWrapper for HangingSyncDisk {
 /// Blocks a disk sync on the only controller's thread named `thread`. While it is blocked, checks that a client can
 /// still create a topic, produce to it and describe the quorum.
 async fn assert_progress_while_blocked(thread: &'static str) {
-    let often =
-        [("log.flush.offset.checkpoint.interval.ms", "100"), ("metadata.log.max.record.bytes.between.snapshots", "1")];
+    let often = [
+        ("log.flush.offset.checkpoint.interval.ms", "100"),
+        ("metadata.log.max.record.bytes.between.snapshots", "1"),
+    ];
     let mut cluster = Cluster::start_with(&format!("hanging-{thread}"), 3, 1, &often);
     cluster.stop(1).await;
     let disk = Arc::new(HangingSyncDisk::default());
@@ -74,7 +85,14 @@ async fn assert_progress_while_blocked(thread: &'static str) {
     let _guard = hangs.await;
     create_topic(&client, "meanwhile", 1).await;
     produce(&producer, "meanwhile", 0..3).await;
-    assert_eq!(Admin::new(client).describe_quorum().await.expect("DescribeQuorum should succeed").leader_id, 1);
+    assert_eq!(
+        Admin::new(client)
+            .describe_quorum()
+            .await
+            .expect("DescribeQuorum should succeed")
+            .leader_id,
+        1
+    );
 }
 
 /// Regression test: flushing the metadata log held the locks of the quorum and of the disk sync thread. Every
@@ -105,21 +123,46 @@ async fn persisting_a_vote_does_not_block_event_loops() {
     let guard = hangs.await;
 
     let partitions = vec![FetchPartition::default()];
-    let topics = vec![FetchTopic { topic_id: Uuid::METADATA_TOPIC, partitions, ..FetchTopic::default() }];
-    let fetch = FetchRequest { topics, ..FetchRequest::default() };
-    let options =
-        ChannelOptions { connect_timeout: WAIT_TIMEOUT, request_timeout: WAIT_TIMEOUT, ..ChannelOptions::default() };
+    let topics = vec![FetchTopic {
+        topic_id: Uuid::METADATA_TOPIC,
+        partitions,
+        ..FetchTopic::default()
+    }];
+    let fetch = FetchRequest {
+        topics,
+        ..FetchRequest::default()
+    };
+    let options = ChannelOptions {
+        connect_timeout: WAIT_TIMEOUT,
+        request_timeout: WAIT_TIMEOUT,
+        ..ChannelOptions::default()
+    };
     let (address, mut waiting) = (cluster.controller_address(3), Vec::new());
     // Connections are assigned to event loops round-robin. Open more connections than there are loops, so that one of
     // them shares a loop with a pending fetch.
-    for _ in 0..=std::thread::available_parallelism().expect("the number of cores should be available").get() {
-        let channel =
-            Channel::connect(&address, options.clone()).await.expect("the event loop should respond to ApiVersions");
-        let response =
-            channel.send(&BrokerHeartbeatRequest::default(), 1).await.expect("the request should get a response");
-        assert_eq!(response.decode().expect("the response should decode").error_code, ErrorCode::NotController.code());
+    for _ in 0..=std::thread::available_parallelism()
+        .expect("the number of cores should be available")
+        .get()
+    {
+        let channel = Channel::connect(&address, options.clone())
+            .await
+            .expect("the event loop should respond to ApiVersions");
+        let response = channel
+            .send(&BrokerHeartbeatRequest::default(), 1)
+            .await
+            .expect("the request should get a response");
+        assert_eq!(
+            response
+                .decode()
+                .expect("the response should decode")
+                .error_code,
+            ErrorCode::NotController.code()
+        );
         waiting.push((
-            channel.start_request(&fetch, 17, WAIT_TIMEOUT).await.expect("the request should be sent"),
+            channel
+                .start_request(&fetch, 17, WAIT_TIMEOUT)
+                .await
+                .expect("the request should be sent"),
             channel,
         ));
     }

@@ -2,7 +2,9 @@
 //! it asks for that, after `thalweg.disk.stall.timeout.ms`.
 
 use super::nodes::{Cluster, QuorumLayout, features_at, wait_until};
-use crate::{WAIT_TIMEOUT, connect_client, consume_values, create, produce, setup_topic_and_producer};
+use crate::{
+    WAIT_TIMEOUT, connect_client, consume_values, create, produce, setup_topic_and_producer,
+};
 use client::{Admin, Client, ClientOptions, Producer, ProducerOptions, ProducerRecord};
 use metadata::MetadataVersion;
 use parking_lot::{Condvar, Mutex};
@@ -34,7 +36,8 @@ impl Gate {
     }
 
     fn wait_until_open(&self) {
-        self.opened.wait_while(&mut self.is_closed.lock(), |is_closed| *is_closed);
+        self.opened
+            .wait_while(&mut self.is_closed.lock(), |is_closed| *is_closed);
     }
 }
 
@@ -70,7 +73,11 @@ impl DiskWrapper for GatedDisk {
 
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let file = self.inner_disk().open(path, mode)?;
-        Ok(Arc::new(GatedFile { file, io_gate: Arc::clone(&self.io_gate), sync_gate: Arc::clone(&self.sync_gate) }))
+        Ok(Arc::new(GatedFile {
+            file,
+            io_gate: Arc::clone(&self.io_gate),
+            sync_gate: Arc::clone(&self.sync_gate),
+        }))
     }
 
     fn disk_space(&self, path: &Path) -> io::Result<DiskSpace> {
@@ -100,29 +107,55 @@ fn start_with_gated_disk(cluster: &mut Cluster, node: i32) -> Arc<GatedDisk> {
 /// Returns the leader epoch of each partition of topic `t`. Each broker leads one partition, so fencing any broker
 /// increases one of the epochs.
 async fn leader_epochs(client: &Client) -> Vec<i32> {
-    let topic = Admin::new(client.clone()).describe_topic("t").await.expect("the topic should be described");
-    topic.partitions.iter().map(|partition| partition.leader_epoch).collect()
+    let topic = Admin::new(client.clone())
+        .describe_topic("t")
+        .await
+        .expect("the topic should be described");
+    topic
+        .partitions
+        .iter()
+        .map(|partition| partition.leader_epoch)
+        .collect()
 }
 
 /// Hangs some nodes' disks while records are produced, and asserts that no broker is fenced. A node's disk hangs if
 /// `hangs(node_id, active_controller_id)` returns true.
 async fn assert_no_broker_fenced(mut cluster: Cluster, hangs: impl Fn(i32, i32) -> bool) {
-    let disks: Vec<_> = (1..=3).map(|node| start_with_gated_disk(&mut cluster, node)).collect();
+    let disks: Vec<_> = (1..=3)
+        .map(|node| start_with_gated_disk(&mut cluster, node))
+        .collect();
     let (cluster, client, producer) = setup_topic_and_producer(cluster, 3).await;
     produce(&producer, "t", 0..1).await;
     let before = leader_epochs(&client).await;
-    let active = Admin::new(client.clone()).describe_quorum().await.expect("DescribeQuorum should succeed").leader_id;
+    let active = Admin::new(client.clone())
+        .describe_quorum()
+        .await
+        .expect("DescribeQuorum should succeed")
+        .leader_id;
     let other = crate::connect_client(&cluster).await;
 
-    let hanging = disks.iter().zip(1..).filter(|(_, node)| hangs(*node, active));
+    let hanging = disks
+        .iter()
+        .zip(1..)
+        .filter(|(_, node)| hangs(*node, active));
     let closed: Vec<ClosedGateGuard> = hanging.map(|(disk, _)| disk.io_gate.close()).collect();
     let since = Instant::now();
     for partition in 0..3 {
-        let record = ProducerRecord { partition: Some(partition), value: Some(b"1"), ..ProducerRecord::default() };
-        producer.send("t", &record).await.expect("the record should be buffered");
+        let record = ProducerRecord {
+            partition: Some(partition),
+            value: Some(b"1"),
+            ..ProducerRecord::default()
+        };
+        producer
+            .send("t", &record)
+            .await
+            .expect("the record should be buffered");
     }
     let hang = async {
-        wait_until("the disks have hung long enough", async || since.elapsed() >= HANG_DURATION).await;
+        wait_until("the disks have hung long enough", async || {
+            since.elapsed() >= HANG_DURATION
+        })
+        .await;
         drop(closed);
     };
     // This topic is created only to keep the controller busy. Ignore the result, because the request may or may not
@@ -134,13 +167,28 @@ async fn assert_no_broker_fenced(mut cluster: Cluster, hangs: impl Fn(i32, i32) 
         .expect("the flush should not time out")
         .expect("the records should be acknowledged");
     // Create a topic as a barrier: once it appears in the metadata, any earlier fencing of a broker is visible too.
-    create(&client, "after", &[]).await.expect("the controller should create the topic");
-    client.refresh_topic("after", true).await.expect("the new topic should be published");
+    create(&client, "after", &[])
+        .await
+        .expect("the controller should create the topic");
+    client
+        .refresh_topic("after", true)
+        .await
+        .expect("the new topic should be published");
     assert_eq!(leader_epochs(&client).await, before);
 }
 
-fn format_three_node_cluster(name: &str, voters: usize, configs: &[(&'static str, &'static str)]) -> Cluster {
-    Cluster::format(name, 3, QuorumLayout::Static(voters), configs, features_at(MetadataVersion::LATEST))
+fn format_three_node_cluster(
+    name: &str,
+    voters: usize,
+    configs: &[(&'static str, &'static str)],
+) -> Cluster {
+    Cluster::format(
+        name,
+        3,
+        QuorumLayout::Static(voters),
+        configs,
+        features_at(MetadataVersion::LATEST),
+    )
 }
 
 #[tokio::test]
@@ -154,17 +202,32 @@ async fn no_broker_is_fenced_while_every_disk_hangs() {
 #[tokio::test]
 async fn no_broker_is_fenced_while_the_disks_of_some_nodes_hang() {
     tokio::join!(
-        assert_no_broker_fenced(format_three_node_cluster("hang-active", 3, &[]), |node, active| node == active),
-        assert_no_broker_fenced(format_three_node_cluster("hang-others", 3, &[]), |node, active| node != active),
+        assert_no_broker_fenced(
+            format_three_node_cluster("hang-active", 3, &[]),
+            |node, active| node == active
+        ),
+        assert_no_broker_fenced(
+            format_three_node_cluster("hang-others", 3, &[]),
+            |node, active| node != active
+        ),
     );
 }
 
 #[tokio::test]
 async fn no_broker_is_fenced_while_the_oauth_provider_and_the_disks_hang() {
     let provider = TcpListener::bind("127.0.0.1:0").expect("a port should be free");
-    let url = format!("https://{}/keys", provider.local_addr().expect("the listener should have an address")).leak();
+    let url = format!(
+        "https://{}/keys",
+        provider
+            .local_addr()
+            .expect("the listener should have an address")
+    )
+    .leak();
     let configs = [
-        ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,OAUTH:SASL_PLAINTEXT"),
+        (
+            "listener.security.protocol.map",
+            "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,OAUTH:SASL_PLAINTEXT",
+        ),
         ("sasl.enabled.mechanisms", "OAUTHBEARER"),
         ("sasl.oauthbearer.jwks.endpoint.url", url),
         ("sasl.oauthbearer.jwks.endpoint.refresh.ms", "1"),
@@ -177,7 +240,9 @@ async fn no_broker_is_fenced_while_the_oauth_provider_and_the_disks_hang() {
         provider.incoming().take(3).for_each(drop);
         provider
     };
-    let provider = std::thread::Builder::new().spawn(fail_first).expect("the thread should spawn");
+    let provider = std::thread::Builder::new()
+        .spawn(fail_first)
+        .expect("the thread should spawn");
     let mut cluster = format_three_node_cluster("hang-oauth", 3, &configs);
     cluster.add_listener("OAUTH");
     assert_no_broker_fenced(cluster, |_, _| true).await;
@@ -195,37 +260,78 @@ async fn a_controller_with_a_hanging_data_disk_still_fences_an_unresponsive_brok
     cluster.start_node(3);
     cluster.wait_ready().await;
     let client = connect_client(&cluster).await;
-    let is_fenced = async || client.refresh_all().await.is_ok_and(|cluster| !cluster.brokers.contains_key(&3));
+    let is_fenced = async || {
+        client
+            .refresh_all()
+            .await
+            .is_ok_and(|cluster| !cluster.brokers.contains_key(&3))
+    };
     wait_until("broker 3 is fenced", is_fenced).await;
 }
 
 /// Closes `gate` on the disk of a partition leader, which is also the active controller if `is_controller` is set.
 /// Asserts that the other nodes take over, and that the node rejoins the ISR without a restart once the gate opens.
-async fn assert_failover_and_recovery(name: &str, is_controller: bool, gate: fn(&GatedDisk) -> &Arc<Gate>) {
+async fn assert_failover_and_recovery(
+    name: &str,
+    is_controller: bool,
+    gate: fn(&GatedDisk) -> &Arc<Gate>,
+) {
     // The maximum lag is so long that only fencing can remove the node from an ISR.
-    let configs = [("thalweg.disk.stall.timeout.ms", "1500"), ("replica.lag.time.max.ms", "3600000")];
+    let configs = [
+        ("thalweg.disk.stall.timeout.ms", "1500"),
+        ("replica.lag.time.max.ms", "3600000"),
+    ];
     let mut cluster = format_three_node_cluster(name, 3, &configs);
-    let disks: Vec<_> = (1..=3).map(|node| start_with_gated_disk(&mut cluster, node)).collect();
+    let disks: Vec<_> = (1..=3)
+        .map(|node| start_with_gated_disk(&mut cluster, node))
+        .collect();
     let (cluster, client, producer) = setup_topic_and_producer(cluster, 3).await;
     produce(&producer, "t", 0..1).await;
     let admin = Admin::new(client.clone());
-    let active = admin.describe_quorum().await.expect("DescribeQuorum should succeed").leader_id;
-    let hung = if is_controller { active } else { active % 3 + 1 };
+    let active = admin
+        .describe_quorum()
+        .await
+        .expect("DescribeQuorum should succeed")
+        .leader_id;
+    let hung = if is_controller {
+        active
+    } else {
+        active % 3 + 1
+    };
     let servers = cluster.bootstrap_servers();
-    let healthy = servers.split(',').nth(hung as usize % 3).expect("there should be three brokers");
+    let healthy = servers
+        .split(',')
+        .nth(hung as usize % 3)
+        .expect("there should be three brokers");
 
     let closed = gate(&disks[hung as usize - 1]).close();
     // A client that is connected to the hung node could wait for its request timeout, so each attempt uses a new one.
     let has_failed_over = async || {
-        let admin = Admin::new(Client::connect(healthy, ClientOptions::default()).await.ok()?);
-        let (topic, quorum) = (admin.describe_topic("t").await.ok()?, admin.describe_quorum().await.ok()?);
-        let is_out = topic.partitions.iter().all(|one| one.isr.len() == 2 && !one.isr.contains(&hung));
+        let admin = Admin::new(
+            Client::connect(healthy, ClientOptions::default())
+                .await
+                .ok()?,
+        );
+        let (topic, quorum) = (
+            admin.describe_topic("t").await.ok()?,
+            admin.describe_quorum().await.ok()?,
+        );
+        let is_out = topic
+            .partitions
+            .iter()
+            .all(|one| one.isr.len() == 2 && !one.isr.contains(&hung));
         (is_out && quorum.leader_id != hung).then_some(())
     };
-    let attempt = async || tokio::time::timeout(Duration::from_secs(1), has_failed_over()).await == Ok(Some(()));
+    let attempt = async || {
+        tokio::time::timeout(Duration::from_secs(1), has_failed_over()).await == Ok(Some(()))
+    };
     wait_until("the other nodes have taken over", attempt).await;
-    let client = Client::connect(healthy, ClientOptions::default()).await.expect("the client should connect");
-    let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("the producer should start");
+    let client = Client::connect(healthy, ClientOptions::default())
+        .await
+        .expect("the client should connect");
+    let producer = Producer::new(client.clone(), ProducerOptions::default())
+        .await
+        .expect("the producer should start");
     produce(&producer, "t", 1..3).await;
 
     drop(closed);

@@ -65,7 +65,9 @@ struct AdvanceableClock(Arc<dyn Clock>, Arc<AtomicI64>);
 
 impl Clock for AdvanceableClock {
     fn wall_time(&self) -> Timestamp {
-        self.0.wall_time().plus_millis(self.1.load(Ordering::Relaxed))
+        self.0
+            .wall_time()
+            .plus_millis(self.1.load(Ordering::Relaxed))
     }
     fn monotonic(&self) -> MonotonicTime {
         self.0.monotonic()
@@ -91,7 +93,10 @@ pub(crate) type FeatureLevels = BTreeMap<&'static str, i16>;
 
 /// Returns the feature levels of a new cluster at `version`.
 pub(crate) fn features_at(version: MetadataVersion) -> FeatureLevels {
-    version.initial_features().chain([(metadata::METADATA_VERSION, version.level())]).collect()
+    version
+        .initial_features()
+        .chain([(metadata::METADATA_VERSION, version.level())])
+        .collect()
 }
 
 impl Cluster {
@@ -110,7 +115,9 @@ impl Cluster {
         Self::start_with_quorum(
             name,
             nodes,
-            QuorumLayout::Static(usize::try_from(controllers).expect("the controller count should not be negative")),
+            QuorumLayout::Static(
+                usize::try_from(controllers).expect("the controller count should not be negative"),
+            ),
             configs,
         )
     }
@@ -121,15 +128,30 @@ impl Cluster {
         quorum: QuorumLayout,
         configs: &[(&'static str, &'static str)],
     ) -> Cluster {
-        let mut cluster = Self::format(name, nodes, quorum, configs, features_at(MetadataVersion::LATEST));
+        let mut cluster = Self::format(
+            name,
+            nodes,
+            quorum,
+            configs,
+            features_at(MetadataVersion::LATEST),
+        );
         (1..=nodes).for_each(|id| cluster.start_node(id));
         cluster
     }
 
     /// Starts a cluster with another cluster ID and other topic IDs. Node 1 is its only controller.
-    pub(crate) fn start_second(name: &str, nodes: i32, configs: &[(&'static str, &'static str)]) -> Cluster {
-        let mut cluster =
-            Self::format(name, nodes, QuorumLayout::Static(1), configs, features_at(MetadataVersion::LATEST));
+    pub(crate) fn start_second(
+        name: &str,
+        nodes: i32,
+        configs: &[(&'static str, &'static str)],
+    ) -> Cluster {
+        let mut cluster = Self::format(
+            name,
+            nodes,
+            QuorumLayout::Static(1),
+            configs,
+            features_at(MetadataVersion::LATEST),
+        );
         for id in 1..=nodes {
             cluster.node_mut(id).cluster = 1;
             cluster.replace_disk(id);
@@ -147,7 +169,10 @@ impl Cluster {
         features: FeatureLevels,
     ) -> Cluster {
         let member = |id: i32| {
-            let dir = TempDir::new_in(Path::new(env!("CARGO_TARGET_TMPDIR")), &format!("{name}-{id}"));
+            let dir = TempDir::new_in(
+                Path::new(env!("CARGO_TARGET_TMPDIR")),
+                &format!("{name}-{id}"),
+            );
             let (client_port, controller_port) = (ReservedPort::new(), ReservedPort::new());
             let inter_broker_port = ReservedPort::new();
             let member = ClusterNode {
@@ -185,7 +210,9 @@ impl Cluster {
 
     /// Gives the nodes other random seeds, so that clusters with different `number`s generate different IDs.
     pub(crate) fn vary_seeds(&mut self, number: u64) {
-        self.members.iter_mut().for_each(|member| member.start_count += number * 100);
+        self.members
+            .iter_mut()
+            .for_each(|member| member.start_count += number * 100);
     }
 
     /// Adds a second listener for nodes started from now on.
@@ -199,7 +226,12 @@ impl Cluster {
         let member = self.node_mut(id);
         std::fs::remove_dir_all(&*member.dir).expect("the directory should be removed");
         std::fs::create_dir(&*member.dir).expect("the directory should be created");
-        member.format(id, Uuid(initial_directory_id(id).0 + 1_000), quorum, &features);
+        member.format(
+            id,
+            Uuid(initial_directory_id(id).0 + 1_000),
+            quorum,
+            &features,
+        );
     }
 
     /// Assigns a new port to a stopped controller and returns it.
@@ -215,7 +247,10 @@ impl Cluster {
 
     /// Returns a running node.
     pub(crate) fn running_node(&self, id: usize) -> &Node {
-        self.members[id - 1].node.as_ref().expect("the node should be running")
+        self.members[id - 1]
+            .node
+            .as_ref()
+            .expect("the node should be running")
     }
 
     /// Starts a node.
@@ -225,36 +260,65 @@ impl Cluster {
 
     /// Starts a node that accesses its files through `disk`.
     pub(crate) fn start_node_on_disk(&mut self, id: i32, disk: Arc<dyn partition_log::Disk>) {
-        self.start_node_in_env(id, NodeEnvironment { disk, ..NodeEnvironment::real() });
+        self.start_node_in_env(
+            id,
+            NodeEnvironment {
+                disk,
+                ..NodeEnvironment::real()
+            },
+        );
     }
 
     /// Starts a node with the given environment, replacing its random seed and clock with those of the test cluster.
     pub(crate) fn start_node_in_env(&mut self, id: i32, real: NodeEnvironment) {
         let properties = self.properties(id);
-        let startup = NodeConfig::from_properties(&properties).expect("the configuration should be valid");
+        let startup =
+            NodeConfig::from_properties(&properties).expect("the configuration should be valid");
         let clock_offset = Arc::clone(&self.clock_offset_ms);
         let member = self.node_mut(id);
         member.start_count += 1;
-        let seed = u64::try_from(id).expect("small") * 1_000 + member.start_count + member.cluster as u64 * 1_000_000;
-        let environment =
-            NodeEnvironment { seed, clock: Arc::new(AdvanceableClock(Arc::clone(&real.clock), clock_offset)), ..real };
-        member.node = Some(Node::start(startup.config, environment).expect("the node should start"));
+        let seed = u64::try_from(id).expect("small") * 1_000
+            + member.start_count
+            + member.cluster as u64 * 1_000_000;
+        let environment = NodeEnvironment {
+            seed,
+            clock: Arc::new(AdvanceableClock(Arc::clone(&real.clock), clock_offset)),
+            ..real
+        };
+        member.node =
+            Some(Node::start(startup.config, environment).expect("the node should start"));
     }
 
     fn properties(&self, id: i32) -> Properties {
         let member = &self.members[usize::try_from(id - 1).expect("node IDs should start at 1")];
-        let (clients, controllers) = (member.client_port.address(), member.controller_port.address());
-        let both = ("broker,controller", format!("PLAINTEXT://{clients},CONTROLLER://{controllers}"));
+        let (clients, controllers) = (
+            member.client_port.address(),
+            member.controller_port.address(),
+        );
+        let both = (
+            "broker,controller",
+            format!("PLAINTEXT://{clients},CONTROLLER://{controllers}"),
+        );
         let (roles, mut listeners) = match self.quorum {
             QuorumLayout::Static(count) if usize::try_from(id).is_ok_and(|id| id <= count) => both,
             QuorumLayout::Dynamic => both,
             QuorumLayout::Standalone => ("broker,controller", format!("PLAINTEXT://{clients}")),
-            QuorumLayout::DedicatedController if id == 1 => ("controller", format!("CONTROLLER://{controllers}")),
-            QuorumLayout::Static(_) | QuorumLayout::DedicatedController => ("broker", format!("PLAINTEXT://{clients}")),
+            QuorumLayout::DedicatedController if id == 1 => {
+                ("controller", format!("CONTROLLER://{controllers}"))
+            }
+            QuorumLayout::Static(_) | QuorumLayout::DedicatedController => {
+                ("broker", format!("PLAINTEXT://{clients}"))
+            }
         };
-        let inter_broker = self.configs.iter().find(|(key, _)| *key == "inter.broker.listener.name");
+        let inter_broker = self
+            .configs
+            .iter()
+            .find(|(key, _)| *key == "inter.broker.listener.name");
         if let Some(name) = inter_broker.map(|(_, name)| *name).or(self.second_listener) {
-            listeners = format!("{listeners},{name}://{}", member.inter_broker_port.address());
+            listeners = format!(
+                "{listeners},{name}://{}",
+                member.inter_broker_port.address()
+            );
         }
         let mut properties = Properties::default();
         for (name, value) in [
@@ -264,21 +328,35 @@ impl Cluster {
             ("listeners", listeners),
             (
                 "controller.listener.names",
-                if self.quorum == QuorumLayout::Standalone { "" } else { "CONTROLLER" }.to_owned(),
+                if self.quorum == QuorumLayout::Standalone {
+                    ""
+                } else {
+                    "CONTROLLER"
+                }
+                .to_owned(),
             ),
             ("log.dirs", member.dir.display().to_string()),
             ("group.initial.rebalance.delay.ms", "0".to_owned()),
         ] {
             properties.set(name, value);
         }
-        self.configs.iter().for_each(|(name, value)| properties.set(*name, *value));
+        self.configs
+            .iter()
+            .for_each(|(name, value)| properties.set(*name, *value));
         properties
     }
 
     fn quorum_config(&self) -> (&'static str, String) {
-        let addresses = self.members.iter().map(|member| member.controller_port.address());
+        let addresses = self
+            .members
+            .iter()
+            .map(|member| member.controller_port.address());
         let voters = |count: usize| {
-            let voters = addresses.clone().take(count).zip(1..).map(|(address, id)| format!("{id}@{address}"));
+            let voters = addresses
+                .clone()
+                .take(count)
+                .zip(1..)
+                .map(|(address, id)| format!("{id}@{address}"));
             voters.collect::<Vec<_>>().join(",")
         };
         match self.quorum {
@@ -286,7 +364,10 @@ impl Cluster {
             QuorumLayout::DedicatedController => ("controller.quorum.voters", voters(1)),
             QuorumLayout::Standalone => ("controller.quorum.voters", String::new()),
             QuorumLayout::Dynamic => {
-                let all: Vec<String> = addresses.clone().map(|address| address.to_string()).collect();
+                let all: Vec<String> = addresses
+                    .clone()
+                    .map(|address| address.to_string())
+                    .collect();
                 ("controller.quorum.bootstrap.servers", all.join(","))
             }
         }
@@ -294,25 +375,41 @@ impl Cluster {
 
     /// Advances the wall clock of all nodes.
     pub(crate) fn advance_minutes(&self, minutes: i64) {
-        self.clock_offset_ms.fetch_add(minutes * 60_000, Ordering::Relaxed);
+        self.clock_offset_ms
+            .fetch_add(minutes * 60_000, Ordering::Relaxed);
     }
 
     /// Returns the concatenated `/metrics` output of all running nodes. Requires `thalweg.metrics.listen`.
     pub(crate) async fn scrape_all_metrics(&self) -> String {
-        let nodes = self.members.iter().filter_map(|member| member.node.as_ref());
+        let nodes = self
+            .members
+            .iter()
+            .filter_map(|member| member.node.as_ref());
         let mut all = String::new();
-        for address in nodes.map(|node| node.metrics_addr().expect("the node should have a metrics listener")) {
-            let mut stream =
-                tokio::net::TcpStream::connect(address).await.expect("the metrics listener should accept connections");
-            stream.write_all(b"GET /metrics HTTP/1.1\r\n\r\n").await.expect("the request should be sent");
-            stream.read_to_string(&mut all).await.expect("the response should be read");
+        for address in nodes.map(|node| {
+            node.metrics_addr()
+                .expect("the node should have a metrics listener")
+        }) {
+            let mut stream = tokio::net::TcpStream::connect(address)
+                .await
+                .expect("the metrics listener should accept connections");
+            stream
+                .write_all(b"GET /metrics HTTP/1.1\r\n\r\n")
+                .await
+                .expect("the request should be sent");
+            stream
+                .read_to_string(&mut all)
+                .await
+                .expect("the response should be read");
         }
         all
     }
 
     /// Returns the addresses of all brokers.
     pub(crate) fn bootstrap_servers(&self) -> String {
-        let brokers = self.members.iter().skip(usize::from(self.quorum == QuorumLayout::DedicatedController));
+        let brokers = self.members.iter().skip(usize::from(
+            self.quorum == QuorumLayout::DedicatedController,
+        ));
         let addresses = brokers.map(|member| member.client_port.address().to_string());
         addresses.collect::<Vec<_>>().join(",")
     }
@@ -324,13 +421,18 @@ impl Cluster {
 
     /// Returns the addresses of the inter-broker listeners.
     pub(crate) fn inter_broker_addresses(&self) -> String {
-        let addresses = self.members.iter().map(|member| member.inter_broker_port.address().to_string());
+        let addresses = self
+            .members
+            .iter()
+            .map(|member| member.inter_broker_port.address().to_string());
         addresses.collect::<Vec<_>>().join(",")
     }
 
     /// Returns the extension and length of each file in a partition's directory on a node.
     fn partition_files(&self, id: usize, partition: &str) -> Vec<(String, u64)> {
-        let entries = std::fs::read_dir(self.members[id - 1].dir.join(partition)).into_iter().flatten();
+        let entries = std::fs::read_dir(self.members[id - 1].dir.join(partition))
+            .into_iter()
+            .flatten();
         let files = entries.flatten().filter_map(|entry| {
             let kind = entry.path().extension()?.to_str()?.to_owned();
             Some((kind, entry.metadata().ok()?.len()))
@@ -369,8 +471,11 @@ impl Cluster {
 
     /// Returns whether a node's log directory has an entry whose name starts with `prefix`.
     pub(crate) fn has_entry_with_prefix(&self, id: usize, prefix: &str) -> bool {
-        let entries = std::fs::read_dir(&*self.members[id - 1].dir).expect("the log directory should exist");
-        entries.flatten().any(|entry| entry.file_name().to_string_lossy().starts_with(prefix))
+        let entries =
+            std::fs::read_dir(&*self.members[id - 1].dir).expect("the log directory should exist");
+        entries
+            .flatten()
+            .any(|entry| entry.file_name().to_string_lossy().starts_with(prefix))
     }
 
     /// Returns the bytes of a file in a node's log directory.
@@ -380,12 +485,18 @@ impl Cluster {
 
     /// Returns the total size of a partition's segments on a node.
     pub(crate) fn log_bytes(&self, id: usize, partition: &str) -> u64 {
-        self.partition_files(id, partition).into_iter().filter(|(kind, _)| kind == "log").map(|(_, len)| len).sum()
+        self.partition_files(id, partition)
+            .into_iter()
+            .filter(|(kind, _)| kind == "log")
+            .map(|(_, len)| len)
+            .sum()
     }
 
     /// Returns whether a partition's directory on a node has a file with this extension.
     pub(crate) fn has_file(&self, id: usize, partition: &str, kind: &str) -> bool {
-        self.partition_files(id, partition).iter().any(|(found, _)| found == kind)
+        self.partition_files(id, partition)
+            .iter()
+            .any(|(found, _)| found == kind)
     }
 
     /// Returns whether a node's log directory has the clean shutdown marker.
@@ -395,25 +506,48 @@ impl Cluster {
 
     /// Stops a node as if it were killed.
     pub(crate) async fn kill(&mut self, id: i32) {
-        let node = self.node_mut(id).node.take().expect("the node should be running");
+        let node = self
+            .node_mut(id)
+            .node
+            .take()
+            .expect("the node should be running");
         run_on_thread(move || drop(node)).await;
     }
 
     /// Returns the address and credentials with which a running node's own clients connect.
-    pub(crate) fn internal_client_config(&mut self, id: i32) -> (String, Option<Arc<network::ClientSecurity>>) {
-        let node = self.node_mut(id).node.as_ref().expect("the node should be running");
-        node.internal_client_config().expect("the node should be able to connect to itself")
+    pub(crate) fn internal_client_config(
+        &mut self,
+        id: i32,
+    ) -> (String, Option<Arc<network::ClientSecurity>>) {
+        let node = self
+            .node_mut(id)
+            .node
+            .as_ref()
+            .expect("the node should be running");
+        node.internal_client_config()
+            .expect("the node should be able to connect to itself")
     }
 
     /// Stops a node cleanly.
     pub(crate) async fn stop(&mut self, id: i32) {
-        let node = self.node_mut(id).node.take().expect("the node should be running");
-        run_on_thread(move || node.shutdown()).await.expect("the node should stop cleanly");
+        let node = self
+            .node_mut(id)
+            .node
+            .take()
+            .expect("the node should be running");
+        run_on_thread(move || node.shutdown())
+            .await
+            .expect("the node should stop cleanly");
     }
 
     /// Waits until every running node is ready.
     pub(crate) async fn wait_ready(&self) {
-        let all = || self.members.iter().filter_map(|member| member.node.as_ref()).all(Node::is_ready);
+        let all = || {
+            self.members
+                .iter()
+                .filter_map(|member| member.node.as_ref())
+                .all(Node::is_ready)
+        };
         wait_until("all nodes are ready", async || all()).await;
     }
 
@@ -425,7 +559,12 @@ impl Cluster {
         let admin = Admin::new(client);
         let are_in_sync = async || {
             let described = admin.describe_topic(topic).await;
-            described.is_ok_and(|topic| topic.partitions.iter().all(|partition| partition.isr.len() == replicas))
+            described.is_ok_and(|topic| {
+                topic
+                    .partitions
+                    .iter()
+                    .all(|partition| partition.isr.len() == replicas)
+            })
         };
         wait_until("all replicas are in sync", are_in_sync).await;
     }
@@ -460,10 +599,19 @@ fn initial_directory_id(id: i32) -> Uuid {
 impl ClusterNode {
     /// Writes the same files as the `storage format` command. In a dynamic quorum, the first voter is formatted as with
     /// `--standalone`, and every other node as with `--no-initial-controllers`.
-    fn format(&self, node_id: i32, directory_id: Uuid, quorum: QuorumLayout, features: &FeatureLevels) {
+    fn format(
+        &self,
+        node_id: i32,
+        directory_id: Uuid,
+        quorum: QuorumLayout,
+        features: &FeatureLevels,
+    ) {
         let address = self.controller_port.address();
-        let endpoint =
-            VoterEndpoint { name: "CONTROLLER".into(), host: address.ip().to_string(), port: address.port() };
+        let endpoint = VoterEndpoint {
+            name: "CONTROLLER".into(),
+            host: address.ip().to_string(),
+            port: address.port(),
+        };
         let founder = Voter {
             node: NodeId(node_id),
             directory_id,
@@ -471,18 +619,33 @@ impl ClusterNode {
             min_kraft_version: 0,
             max_kraft_version: 1,
         };
-        let is_founder = matches!(quorum, QuorumLayout::Dynamic | QuorumLayout::Standalone) && node_id == 1;
-        let voters = is_founder.then(|| Voters { voters: vec![founder] });
+        let is_founder =
+            matches!(quorum, QuorumLayout::Dynamic | QuorumLayout::Standalone) && node_id == 1;
+        let voters = is_founder.then(|| Voters {
+            voters: vec![founder],
+        });
         let now = Timestamp(1_790_000_000_000);
         let mut levels: Vec<_> = features.iter().filter(|(_, level)| **level > 0).collect();
         levels.sort_by_key(|(name, _)| **name != metadata::METADATA_VERSION);
-        let levels: Vec<_> =
-            levels.into_iter().map(|(name, level)| raft_runtime::feature_level(name, *level)).collect();
-        let written = raft_runtime::write_bootstrap(&RealDisk::new(), &self.dir, now, &levels, voters.as_ref());
+        let levels: Vec<_> = levels
+            .into_iter()
+            .map(|(name, level)| raft_runtime::feature_level(name, *level))
+            .collect();
+        let written = raft_runtime::write_bootstrap(
+            &RealDisk::new(),
+            &self.dir,
+            now,
+            &levels,
+            voters.as_ref(),
+        );
         written.expect("the bootstrap snapshot should be written");
-        let meta =
-            MetaProperties { cluster_id: CLUSTER_IDS[self.cluster].into(), node_id, directory_id: Some(directory_id) };
-        meta.store(&RealDisk::new(), &self.dir).expect("meta.properties");
+        let meta = MetaProperties {
+            cluster_id: CLUSTER_IDS[self.cluster].into(),
+            node_id,
+            directory_id: Some(directory_id),
+        };
+        meta.store(&RealDisk::new(), &self.dir)
+            .expect("meta.properties");
     }
 }
 
@@ -494,6 +657,8 @@ pub(crate) fn parse_record_values(records: &PartitionRecords) -> Vec<u32> {
         values.push(number(record.value).expect("the value should be a number"));
         ControlFlow::Continue(())
     };
-    records.for_each(&mut visit).expect("the records should decode");
+    records
+        .for_each(&mut visit)
+        .expect("the records should decode");
     values
 }

@@ -2,8 +2,8 @@
 
 use super::nodes::Cluster;
 use network::{
-    ExitWatchGuard, PeerAddress, PeerError, PeerExitCallback, PeerOptions, PeerRequest, PeerTransport, ResponseBody,
-    ResponseCallback, SocketPeerTransport,
+    ExitWatchGuard, PeerAddress, PeerError, PeerExitCallback, PeerOptions, PeerRequest,
+    PeerTransport, ResponseBody, ResponseCallback, SocketPeerTransport,
 };
 use parking_lot::Mutex;
 use protocol::ApiKey;
@@ -40,7 +40,10 @@ type RequestInterceptor = (ApiKey, mpsc::Sender<ResponseCallback>);
 /// Starts a node and intercepts all of its connections to other nodes. Returns the connection pool that the node uses
 /// for the metadata quorum. The pools share their fault settings, so a fault injected through the returned pool affects
 /// all of them.
-pub(crate) fn start_intercepted(cluster: &mut Cluster, node: i32) -> Arc<InterceptingPeerTransport> {
+pub(crate) fn start_intercepted(
+    cluster: &mut Cluster,
+    node: i32,
+) -> Arc<InterceptingPeerTransport> {
     let sockets = SocketPeerTransport::new_lazy(node.to_string(), PeerOptions::default());
     let (lost, trap, lost_response) = (Arc::default(), Arc::default(), Arc::default());
     let new_pool = || {
@@ -67,7 +70,13 @@ pub(crate) fn start_intercepted(cluster: &mut Cluster, node: i32) -> Arc<Interce
         liveness_probes: new_pool(),
         epochs: new_pool(),
     };
-    cluster.start_node_in_env(node, NodeEnvironment { peer_connections: Some(connections), ..NodeEnvironment::real() });
+    cluster.start_node_in_env(
+        node,
+        NodeEnvironment {
+            peer_connections: Some(connections),
+            ..NodeEnvironment::real()
+        },
+    );
     quorum
 }
 
@@ -97,9 +106,9 @@ impl FetchDropFilter {
         match self {
             FetchDropFilter::Nothing => false,
             FetchDropFilter::All => true,
-            FetchDropFilter::Containing(bytes) => {
-                outcome.as_ref().is_ok_and(|body| body.windows(bytes.len()).any(|part| part == bytes))
-            }
+            FetchDropFilter::Containing(bytes) => outcome
+                .as_ref()
+                .is_ok_and(|body| body.windows(bytes.len()).any(|part| part == bytes)),
         }
     }
 }
@@ -107,22 +116,45 @@ impl FetchDropFilter {
 impl PeerTransport for InterceptingPeerTransport {
     fn send(&self, to: &PeerAddress, request: PeerRequest, on_response: ResponseCallback) {
         self.destinations.lock().insert(to.to_string());
-        if let Some((_, test)) = self.interceptor.lock().take_if(|(key, _)| *key == request.key) {
-            return test.try_send(on_response).expect("the test should be waiting for the request");
+        if let Some((_, test)) = self
+            .interceptor
+            .lock()
+            .take_if(|(key, _)| *key == request.key)
+        {
+            return test
+                .try_send(on_response)
+                .expect("the test should be waiting for the request");
         }
-        if self.lost_response.lock().take_if(|key| *key == request.key).is_some() {
-            let broken = Err(PeerError::Disconnected("the connection was reset".to_owned()));
-            return self.sockets.send(to, request, Box::new(move |_| on_response(broken)));
+        if self
+            .lost_response
+            .lock()
+            .take_if(|key| *key == request.key)
+            .is_some()
+        {
+            let broken = Err(PeerError::Disconnected(
+                "the connection was reset".to_owned(),
+            ));
+            return self
+                .sockets
+                .send(to, request, Box::new(move |_| on_response(broken)));
         }
         let (is_fetch, lost) = (request.key == ApiKey::Fetch, Arc::clone(&self.drop_filter));
         let pass = move |outcome| {
             let is_lost = is_fetch && lost.lock().should_drop(&outcome);
-            on_response(if is_lost { Err(PeerError::TimedOut) } else { outcome });
+            on_response(if is_lost {
+                Err(PeerError::TimedOut)
+            } else {
+                outcome
+            });
         };
         self.sockets.send(to, request, Box::new(pass));
     }
 
-    fn watch_for_exit(&self, address: &PeerAddress, on_refused: PeerExitCallback) -> ExitWatchGuard {
+    fn watch_for_exit(
+        &self,
+        address: &PeerAddress,
+        on_refused: PeerExitCallback,
+    ) -> ExitWatchGuard {
         self.destinations.lock().insert(address.to_string());
         self.sockets.watch_for_exit(address, on_refused)
     }

@@ -5,7 +5,8 @@ use super::nodes::{Cluster, wait_until};
 use super::peer_interception::{FetchDropFilter, InterceptingPeerTransport, start_intercepted};
 use crate::produce;
 use client::{
-    Acks, Admin, Client, ClientOptions, CommittedOffset, NewTopic, PoolId, Producer, ProducerOptions, ProducerRecord,
+    Acks, Admin, Client, ClientOptions, CommittedOffset, NewTopic, PoolId, Producer,
+    ProducerOptions, ProducerRecord,
 };
 use network::{Channel, ChannelOptions};
 use protocol::ApiKey;
@@ -14,7 +15,9 @@ use protocol::messages::assign_replicas_to_dirs_request::{
 };
 use protocol::messages::assign_replicas_to_dirs_response::AssignReplicasToDirsResponse;
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
-use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
+use protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
+};
 use protocol::messages::describe_topic_partitions_request::DescribeTopicPartitionsRequest;
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use protocol::messages::find_coordinator_request::FindCoordinatorRequest;
@@ -44,23 +47,54 @@ async fn start_intercepted_cluster(
 
 async fn create_topic(admin: &Admin, name: &str, replicas: &[i32]) {
     let assignments = BTreeMap::from([(0, replicas.to_vec())]);
-    let topic = NewTopic { name: name.to_owned(), assignments, ..NewTopic::default() };
-    admin.create_topic(&topic, false).await.expect("the topic should be created");
+    let topic = NewTopic {
+        name: name.to_owned(),
+        assignments,
+        ..NewTopic::default()
+    };
+    admin
+        .create_topic(&topic, false)
+        .await
+        .expect("the topic should be created");
 }
 
 async fn commit_offset(admin: &Admin, offset: i64) {
-    let committed = CommittedOffset { offset, leader_epoch: -1, metadata: String::new() };
+    let committed = CommittedOffset {
+        offset,
+        leader_epoch: -1,
+        metadata: String::new(),
+    };
     let offsets = BTreeMap::from([(("t".into(), 0), committed)]);
-    admin.commit_group_offsets("g", &offsets).await.expect("the offsets should be committed");
+    admin
+        .commit_group_offsets("g", &offsets)
+        .await
+        .expect("the offsets should be committed");
 }
 
 /// Returns the group's committed offset as reported by `node`, or the error code.
 async fn committed_offset_on(client: &Client, node: i32, require_stable: bool) -> Result<i64, i16> {
-    let request = OffsetFetchRequest { group_id: "g".into(), topics: None, require_stable, ..Default::default() };
-    let channel = client.channel(PoolId::SHARED, node).await.expect("the connection should open");
-    let frame = channel.send(&request, 7).await.expect("the request should get a response");
-    let response = frame.decode().expect("the OffsetFetch response should decode");
-    response.topics.first().map(|topic| topic.partitions[0].committed_offset).ok_or(response.error_code)
+    let request = OffsetFetchRequest {
+        group_id: "g".into(),
+        topics: None,
+        require_stable,
+        ..Default::default()
+    };
+    let channel = client
+        .channel(PoolId::SHARED, node)
+        .await
+        .expect("the connection should open");
+    let frame = channel
+        .send(&request, 7)
+        .await
+        .expect("the request should get a response");
+    let response = frame
+        .decode()
+        .expect("the OffsetFetch response should decode");
+    response
+        .topics
+        .first()
+        .map(|topic| topic.partitions[0].committed_offset)
+        .ok_or(response.error_code)
 }
 
 #[tokio::test]
@@ -96,12 +130,18 @@ async fn reassign_unknown_to_node_3(name: &str, before: &[i32], after: &[i32]) {
             .expect("the request should get a response");
         assert!(errors.is_empty(), "{errors:?}");
     }
-    wait_until("node 1 is the coordinator", async || committed_offset_on(admin.client(), 1, true).await == Ok(5)).await;
+    wait_until("node 1 is the coordinator", async || {
+        committed_offset_on(admin.client(), 1, true).await == Ok(5)
+    })
+    .await;
     commit_offset(&admin, 9).await;
     assert_eq!(committed_offset_on(admin.client(), 1, true).await, Ok(9));
     // For comparison, a read without `require_stable` is served from node 3's stale state.
     assert_eq!(committed_offset_on(admin.client(), 3, false).await, Ok(5));
-    assert_eq!(committed_offset_on(admin.client(), 3, true).await, Err(ErrorCode::NotCoordinator.code()));
+    assert_eq!(
+        committed_offset_on(admin.client(), 3, true).await,
+        Err(ErrorCode::NotCoordinator.code())
+    );
 }
 
 #[tokio::test]
@@ -116,12 +156,31 @@ async fn stable_offsets_are_returned_when_a_follower_is_dead() {
 
 /// Sends DeleteRecords to node 1 without waiting for followers. Returns the error code and the low watermark.
 async fn delete_records_before(client: &Client, offset: i64) -> (i16, i64) {
-    let partitions = vec![DeleteRecordsPartition { offset, ..Default::default() }];
-    let topics = vec![DeleteRecordsTopic { name: "t".into(), partitions, ..Default::default() }];
-    let channel = client.channel(PoolId::SHARED, 1).await.expect("the connection should open");
-    let request = DeleteRecordsRequest { topics, timeout_ms: 0, ..Default::default() };
-    let frame = channel.send(&request, 2).await.expect("the request should get a response");
-    let response = frame.decode().expect("the DeleteRecords response should decode");
+    let partitions = vec![DeleteRecordsPartition {
+        offset,
+        ..Default::default()
+    }];
+    let topics = vec![DeleteRecordsTopic {
+        name: "t".into(),
+        partitions,
+        ..Default::default()
+    }];
+    let channel = client
+        .channel(PoolId::SHARED, 1)
+        .await
+        .expect("the connection should open");
+    let request = DeleteRecordsRequest {
+        topics,
+        timeout_ms: 0,
+        ..Default::default()
+    };
+    let frame = channel
+        .send(&request, 2)
+        .await
+        .expect("the request should get a response");
+    let response = frame
+        .decode()
+        .expect("the DeleteRecords response should decode");
     let result = &response.topics[0].partitions[0];
     (result.error_code, result.low_watermark)
 }
@@ -139,13 +198,24 @@ async fn low_watermark_is_the_lowest_log_start_offset_in_the_isr() {
         .await
         .expect("the producer should be created");
     produce(&producer, "t", 0..9).await;
-    assert_eq!(admin.delete_records("t", 0, 2).await.expect("both replicas should delete the records"), 2);
+    assert_eq!(
+        admin
+            .delete_records("t", 0, 2)
+            .await
+            .expect("both replicas should delete the records"),
+        2
+    );
     peers.set_drop_filter(FetchDropFilter::All);
-    assert_eq!(delete_records_before(admin.client(), 7).await, (ErrorCode::RequestTimedOut.code(), -1));
+    assert_eq!(
+        delete_records_before(admin.client(), 7).await,
+        (ErrorCode::RequestTimedOut.code(), -1)
+    );
     assert_eq!(delete_records_before(admin.client(), 1).await, (0, 2));
     peers.set_drop_filter(FetchDropFilter::Nothing);
-    wait_until("node 3 has deleted the records too", async || delete_records_before(admin.client(), 1).await == (0, 7))
-        .await;
+    wait_until("node 3 has deleted the records too", async || {
+        delete_records_before(admin.client(), 1).await == (0, 7)
+    })
+    .await;
 }
 
 /// Checks that replicas agree on every committed offset (invariant I5 in `docs/internals/invariants.md`). The leader
@@ -160,8 +230,14 @@ async fn follower_drops_uncommitted_records_below_leader_log_start_offset() {
     let producer = Producer::new(admin.client().clone(), ProducerOptions::default())
         .await
         .expect("the producer should be created");
-    let hasty = ProducerOptions { acks: Acks::Leader, idempotent: false, ..ProducerOptions::default() };
-    let hasty = Producer::new(admin.client().clone(), hasty).await.expect("the producer should be created");
+    let hasty = ProducerOptions {
+        acks: Acks::Leader,
+        idempotent: false,
+        ..ProducerOptions::default()
+    };
+    let hasty = Producer::new(admin.client().clone(), hasty)
+        .await
+        .expect("the producer should be created");
     let topics = [("ends-there", 2), ("ends-later", 3)];
     for (topic, _) in topics {
         create_topic(&admin, topic, &[2, 3]).await;
@@ -173,7 +249,10 @@ async fn follower_drops_uncommitted_records_below_leader_log_start_offset() {
             let written = || cluster.log_bytes(2, &format!("{topic}-0"));
             let before = written();
             produce(&hasty, topic, value..value + 1).await;
-            wait_until("the record has left the leader's buffer", async || written() > before).await;
+            wait_until("the record has left the leader's buffer", async || {
+                written() > before
+            })
+            .await;
         }
     }
     cluster.kill(2).await;
@@ -183,7 +262,11 @@ async fn follower_drops_uncommitted_records_below_leader_log_start_offset() {
         // 1 MiB.
         let value = vec![0; 600_000];
         for _ in 1..3 {
-            let record = ProducerRecord { partition: Some(0), value: Some(&value), ..ProducerRecord::default() };
+            let record = ProducerRecord {
+                partition: Some(0),
+                value: Some(&value),
+                ..ProducerRecord::default()
+            };
             producer
                 .send(topic, &record)
                 .await
@@ -192,10 +275,17 @@ async fn follower_drops_uncommitted_records_below_leader_log_start_offset() {
                 .await
                 .expect("the record should be acknowledged");
         }
-        assert_eq!(admin.delete_records(topic, 0, 3).await.expect("node 3 should delete the records"), 3);
-        wait_until("the segment of the deleted records is removed", async || {
-            cluster.log_bytes(3, &format!("{topic}-0")) == 0
-        })
+        assert_eq!(
+            admin
+                .delete_records(topic, 0, 3)
+                .await
+                .expect("node 3 should delete the records"),
+            3
+        );
+        wait_until(
+            "the segment of the deleted records is removed",
+            async || cluster.log_bytes(3, &format!("{topic}-0")) == 0,
+        )
         .await;
         produce(&producer, topic, 3..6).await;
     }
@@ -207,7 +297,10 @@ async fn follower_drops_uncommitted_records_below_leader_log_start_offset() {
     }
     cluster.kill(3).await;
     for (topic, _) in topics {
-        assert_eq!(crate::consume_values(admin.client(), topic, 3).await, [3, 4, 5]);
+        assert_eq!(
+            crate::consume_values(admin.client(), topic, 3).await,
+            [3, 4, 5]
+        );
     }
 }
 
@@ -217,11 +310,21 @@ async fn follower_drops_uncommitted_records_below_leader_log_start_offset() {
 #[tokio::test]
 async fn liveness_probes_do_not_use_controller_security_settings() {
     let (cluster, _, peers) = start_intercepted_cluster("signs", &[]).await;
-    let brokers: Vec<String> = cluster.bootstrap_servers().split(',').map(str::to_owned).collect();
-    let client =
-        Client::connect(&brokers[2], ClientOptions::default()).await.expect("the client should connect to node 3");
-    wait_until("node 3 lists all brokers", async || client.refresh_all().await.is_ok_and(|all| all.brokers.len() == 3))
-        .await;
+    let brokers: Vec<String> = cluster
+        .bootstrap_servers()
+        .split(',')
+        .map(str::to_owned)
+        .collect();
+    let client = Client::connect(&brokers[2], ClientOptions::default())
+        .await
+        .expect("the client should connect to node 3");
+    wait_until("node 3 lists all brokers", async || {
+        client
+            .refresh_all()
+            .await
+            .is_ok_and(|all| all.brokers.len() == 3)
+    })
+    .await;
     let destinations = peers.destinations();
     assert!(
         !destinations.is_empty() && brokers.iter().all(|broker| !destinations.contains(broker)),
@@ -232,8 +335,13 @@ async fn liveness_probes_do_not_use_controller_security_settings() {
 /// Opens a connection to node 3.
 async fn connect_to_third_node(cluster: &Cluster) -> Channel {
     let servers = cluster.bootstrap_servers();
-    let address = servers.rsplit(',').next().expect("the bootstrap list should not be empty");
-    Channel::connect(address, ChannelOptions::default()).await.expect("the connection should open")
+    let address = servers
+        .rsplit(',')
+        .next()
+        .expect("the bootstrap list should not be empty");
+    Channel::connect(address, ChannelOptions::default())
+        .await
+        .expect("the connection should open")
 }
 
 #[tokio::test]
@@ -241,9 +349,18 @@ async fn healthy_cluster_lists_brokers_without_probing_them() {
     let (cluster, _, peers) = start_intercepted_cluster("no-probes", &[]).await;
     let channel = connect_to_third_node(&cluster).await;
     let probes = peers.intercept_next(ApiKey::ApiVersions);
-    channel.send(&MetadataRequest::default(), 12).await.expect("Metadata should get a response");
-    channel.send(&FindCoordinatorRequest::default(), 4).await.expect("FindCoordinator should get a response");
-    channel.send(&DescribeTopicPartitionsRequest::default(), 0).await.expect("the description should get a response");
+    channel
+        .send(&MetadataRequest::default(), 12)
+        .await
+        .expect("Metadata should get a response");
+    channel
+        .send(&FindCoordinatorRequest::default(), 4)
+        .await
+        .expect("FindCoordinator should get a response");
+    channel
+        .send(&DescribeTopicPartitionsRequest::default(), 0)
+        .await
+        .expect("the description should get a response");
     assert!(probes.is_empty());
 }
 
@@ -253,11 +370,26 @@ async fn forwarded_request_whose_response_is_lost_is_executed_once() {
     let (cluster, _, peers) = start_intercepted_cluster("lost-response", &[]).await;
     let channel = connect_to_third_node(&cluster).await;
     peers.lose_next_response(ApiKey::Envelope);
-    let topic = CreatableTopic { name: "t".into(), num_partitions: 1, replication_factor: 1, ..Default::default() };
-    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, ..Default::default() };
+    let topic = CreatableTopic {
+        name: "t".into(),
+        num_partitions: 1,
+        replication_factor: 1,
+        ..Default::default()
+    };
+    let request = CreateTopicsRequest {
+        topics: vec![topic],
+        timeout_ms: 60_000,
+        ..Default::default()
+    };
     for expected in [ErrorCode::None, ErrorCode::TopicAlreadyExists] {
-        let frame = channel.send(&request, 7).await.expect("the request should get a response");
-        assert_eq!(frame.decode().expect("the response should decode").topics[0].error_code, expected.code());
+        let frame = channel
+            .send(&request, 7)
+            .await
+            .expect("the request should get a response");
+        assert_eq!(
+            frame.decode().expect("the response should decode").topics[0].error_code,
+            expected.code()
+        );
     }
 }
 
@@ -270,21 +402,54 @@ async fn request_to_frozen_controller_is_retried_on_its_successor() {
     cluster.stop(4).await;
     let peers = start_intercepted(&mut cluster, 4);
     cluster.wait_ready().await;
-    let address =
-        cluster.bootstrap_servers().rsplit(',').next().expect("the bootstrap list should not be empty").to_owned();
-    let client =
-        Client::connect(&address, ClientOptions::default()).await.expect("the client should connect to node 4");
-    let active =
-        Admin::new(client.clone()).describe_quorum().await.expect("the request should get a response").leader_id;
+    let address = cluster
+        .bootstrap_servers()
+        .rsplit(',')
+        .next()
+        .expect("the bootstrap list should not be empty")
+        .to_owned();
+    let client = Client::connect(&address, ClientOptions::default())
+        .await
+        .expect("the client should connect to node 4");
+    let active = Admin::new(client.clone())
+        .describe_quorum()
+        .await
+        .expect("the request should get a response")
+        .leader_id;
     let mut unanswered = peers.intercept_next(ApiKey::Envelope);
-    let topic = CreatableTopic { name: "t".into(), num_partitions: 1, replication_factor: 1, ..Default::default() };
-    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, ..Default::default() };
-    let channel = client.any_channel().await.expect("the connection should open");
-    let pending = channel.start_request(&request, 7, crate::WAIT_TIMEOUT).await.expect("the request should be sent");
+    let topic = CreatableTopic {
+        name: "t".into(),
+        num_partitions: 1,
+        replication_factor: 1,
+        ..Default::default()
+    };
+    let request = CreateTopicsRequest {
+        topics: vec![topic],
+        timeout_ms: 60_000,
+        ..Default::default()
+    };
+    let channel = client
+        .any_channel()
+        .await
+        .expect("the connection should open");
+    let pending = channel
+        .start_request(&request, 7, crate::WAIT_TIMEOUT)
+        .await
+        .expect("the request should be sent");
     let _dropped_request = unanswered.recv().await;
     cluster.kill(active).await;
-    let frame = pending.response().await.expect("the request should get a response");
-    assert_eq!(frame.decode().expect("the CreateTopics response should decode").topics[0].error_code, 0);
+    let frame = pending
+        .response()
+        .await
+        .expect("the request should get a response");
+    assert_eq!(
+        frame
+            .decode()
+            .expect("the CreateTopics response should decode")
+            .topics[0]
+            .error_code,
+        0
+    );
 }
 
 /// Regression test: the broker did not retry AssignReplicasToDirs after a storage error, so the replicas on its new
@@ -303,15 +468,20 @@ async fn assign_replicas_to_dirs_is_retried_after_storage_error() {
     let peers = start_intercepted(&mut cluster, 3);
     let mut caught = peers.intercept_next(ApiKey::AssignReplicasToDirs);
     cluster.start_node(1);
-    let error_response =
-        AssignReplicasToDirsResponse { error_code: ErrorCode::KafkaStorageError.code(), ..Default::default() };
+    let error_response = AssignReplicasToDirsResponse {
+        error_code: ErrorCode::KafkaStorageError.code(),
+        ..Default::default()
+    };
     let mut writer = Writer::default();
-    error_response.encode(&mut writer, 0).expect("the response should encode");
+    error_response
+        .encode(&mut writer, 0)
+        .expect("the response should encode");
     // Fail three AssignReplicasToDirs requests. Without retries the broker would send at most two (one to mark the
     // replica as lost and one for its new directory), so the third request must be a retry.
     for is_last in [false, false, true] {
-        let responder =
-            tokio::time::timeout(crate::WAIT_TIMEOUT, caught.recv()).await.expect("the request should be retried");
+        let responder = tokio::time::timeout(crate::WAIT_TIMEOUT, caught.recv())
+            .await
+            .expect("the request should be retried");
         if !is_last {
             caught = peers.intercept_next(ApiKey::AssignReplicasToDirs);
         }
@@ -326,43 +496,98 @@ async fn assign_replicas_to_dirs_is_retried_after_storage_error() {
 async fn late_report_of_a_lost_replica_is_corrected() {
     let cluster = Cluster::start_with("late-loss", 3, 1, &[]);
     cluster.wait_ready().await;
-    create_topic(&Admin::new(crate::connect_client(&cluster).await), "t", &[2, 3]).await;
+    create_topic(
+        &Admin::new(crate::connect_client(&cluster).await),
+        "t",
+        &[2, 3],
+    )
+    .await;
     let image_on = |node: usize| cluster.running_node(node).broker().context.image();
     let replica_on = |node: usize| image_on(node).topics().by_name("t")?.partition(0).cloned();
-    let is_placed = || replica_on(1).is_some_and(|known| !known.directory_of(NodeId(3)).is_reserved_dir());
+    let is_placed =
+        || replica_on(1).is_some_and(|known| !known.directory_of(NodeId(3)).is_reserved_dir());
     wait_until("the replica has a log directory", async || is_placed()).await;
     let (image, partitions) = (image_on(1), vec![PartitionData::default()]);
     let topic_id = image.topics().by_name("t").expect("the topic exists").id();
-    let topics = vec![TopicData { topic_id, partitions, ..TopicData::default() }];
+    let topics = vec![TopicData {
+        topic_id,
+        partitions,
+        ..TopicData::default()
+    }];
     let request = AssignReplicasToDirsRequest {
         broker_id: 3,
-        broker_epoch: image.broker(NodeId(3)).expect("the broker is registered").epoch().0,
-        directories: vec![DirectoryData { id: Uuid::LOST_DIR, topics, ..DirectoryData::default() }],
+        broker_epoch: image
+            .broker(NodeId(3))
+            .expect("the broker is registered")
+            .epoch()
+            .0,
+        directories: vec![DirectoryData {
+            id: Uuid::LOST_DIR,
+            topics,
+            ..DirectoryData::default()
+        }],
         ..AssignReplicasToDirsRequest::default()
     };
-    let controller = Channel::connect(&cluster.controller_address(1), ChannelOptions::default()).await;
-    let frame = controller.expect("the controller is running").send(&request, 0).await.expect("it should respond");
+    let controller =
+        Channel::connect(&cluster.controller_address(1), ChannelOptions::default()).await;
+    let frame = controller
+        .expect("the controller is running")
+        .send(&request, 0)
+        .await
+        .expect("it should respond");
     assert_eq!(
-        frame.decode().expect("the response should decode").directories[0].topics[0].partitions[0].error_code,
+        frame
+            .decode()
+            .expect("the response should decode")
+            .directories[0]
+            .topics[0]
+            .partitions[0]
+            .error_code,
         0
     );
-    let has_rejoined = async || is_placed() && replica_on(1).is_some_and(|known| known.isr.len() == 2);
+    let has_rejoined =
+        async || is_placed() && replica_on(1).is_some_and(|known| known.isr.len() == 2);
     wait_until("the replica has rejoined the ISR", has_rejoined).await;
 }
 
 #[tokio::test]
 async fn follower_serves_nothing_beyond_its_high_watermark() {
     let (cluster, admin, peers) =
-        start_intercepted_cluster("follower-reads", &[("replica.lag.time.max.ms", "3600000")]).await;
+        start_intercepted_cluster("follower-reads", &[("replica.lag.time.max.ms", "3600000")])
+            .await;
     create_topic(&admin, "t", &[1, 2, 3]).await;
-    let options = ProducerOptions { acks: Acks::Leader, ..ProducerOptions::default() };
-    let producer = Producer::new(admin.client().clone(), options).await.expect("the producer should be created");
-    let follower = admin.client().channel(PoolId::SHARED, 2).await.expect("the connection should open");
-    let partitions = vec![FetchPartition { partition_max_bytes: 1 << 20, ..FetchPartition::default() }];
-    let topics = vec![FetchTopic { topic: "t".into(), partitions, ..FetchTopic::default() }];
-    let fetch = FetchRequest { replica_id: -1, session_epoch: -1, topics, ..FetchRequest::default() };
+    let options = ProducerOptions {
+        acks: Acks::Leader,
+        ..ProducerOptions::default()
+    };
+    let producer = Producer::new(admin.client().clone(), options)
+        .await
+        .expect("the producer should be created");
+    let follower = admin
+        .client()
+        .channel(PoolId::SHARED, 2)
+        .await
+        .expect("the connection should open");
+    let partitions = vec![FetchPartition {
+        partition_max_bytes: 1 << 20,
+        ..FetchPartition::default()
+    }];
+    let topics = vec![FetchTopic {
+        topic: "t".into(),
+        partitions,
+        ..FetchTopic::default()
+    }];
+    let fetch = FetchRequest {
+        replica_id: -1,
+        session_epoch: -1,
+        topics,
+        ..FetchRequest::default()
+    };
     let visible = async || {
-        let frame = follower.send(&fetch, 11).await.expect("the request should get a response");
+        let frame = follower
+            .send(&fetch, 11)
+            .await
+            .expect("the request should get a response");
         let response = frame.decode().expect("the Fetch response should decode");
         let data = &response.responses[0].partitions[0];
         (data.error_code, data.records.len() as u64)
@@ -370,14 +595,28 @@ async fn follower_serves_nothing_beyond_its_high_watermark() {
     // Node 3 stays in the ISR but replicates nothing, so nothing is committed.
     peers.set_drop_filter(FetchDropFilter::All);
     produce(&producer, "t", 0..1).await;
-    wait_until("node 2 has the record", async || cluster.log_bytes(2, "t-0") > 0).await;
+    wait_until("node 2 has the record", async || {
+        cluster.log_bytes(2, "t-0") > 0
+    })
+    .await;
     assert_eq!(visible().await, (0, 0));
     // A consumer may have read further on the leader, so the follower must not make it reset its position.
     let mut ahead = fetch.clone();
     ahead.topics[0].partitions[0].fetch_offset = 5;
-    let frame = follower.send(&ahead, 11).await.expect("the request should get a response");
-    let code = frame.decode().expect("the Fetch response should decode").responses[0].partitions[0].error_code;
+    let frame = follower
+        .send(&ahead, 11)
+        .await
+        .expect("the request should get a response");
+    let code = frame
+        .decode()
+        .expect("the Fetch response should decode")
+        .responses[0]
+        .partitions[0]
+        .error_code;
     assert_eq!(code, ErrorCode::OffsetNotAvailable.code());
     peers.set_drop_filter(FetchDropFilter::Nothing);
-    wait_until("node 2 exposes the record", async || visible().await == (0, cluster.log_bytes(2, "t-0"))).await;
+    wait_until("node 2 exposes the record", async || {
+        visible().await == (0, cluster.log_bytes(2, "t-0"))
+    })
+    .await;
 }

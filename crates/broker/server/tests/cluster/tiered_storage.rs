@@ -3,11 +3,14 @@
 use super::nodes::{Cluster, wait_until};
 use crate::{WAIT_TIMEOUT, connect_client, consume_values, read_partition_values};
 use client::{
-    Admin, Client, ConfigResource, Isolation, NewTopic, Producer, ProducerOptions, ProducerRecord, TransactionOptions,
+    Admin, Client, ConfigResource, Isolation, NewTopic, Producer, ProducerOptions, ProducerRecord,
+    TransactionOptions,
 };
 use parking_lot::Mutex;
 use partition_log::{Disk, DiskWrapper, RealDisk};
-use protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
+use protocol::messages::describe_configs_request::{
+    DescribeConfigsRequest, DescribeConfigsResource,
+};
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use protocol::wire::Records;
 use std::collections::BTreeMap;
@@ -30,11 +33,17 @@ pub(super) fn tiered_storage_configs(store: &Path) -> Vec<(&'static str, &'stati
     let store: &'static str = Box::leak(store.display().to_string().into_boxed_str());
     vec![
         ("remote.log.storage.system.enable", "true"),
-        ("rsm.config.storage.backend.class", "io.aiven.kafka.tieredstorage.storage.filesystem.FileSystemStorage"),
+        (
+            "rsm.config.storage.backend.class",
+            "io.aiven.kafka.tieredstorage.storage.filesystem.FileSystemStorage",
+        ),
         ("rsm.config.storage.root", store),
         ("rsm.config.chunk.size", "100000"),
         ("rlmm.config.remote.log.metadata.topic.num.partitions", "3"),
-        ("rlmm.config.remote.log.metadata.topic.replication.factor", "1"),
+        (
+            "rlmm.config.remote.log.metadata.topic.replication.factor",
+            "1",
+        ),
         ("remote.log.manager.task.interval.ms", "50"),
         ("log.retention.check.interval.ms", "50"),
         ("offsets.topic.replication.factor", "1"),
@@ -45,22 +54,38 @@ pub(super) fn tiered_storage_configs(store: &Path) -> Vec<(&'static str, &'stati
 /// The config for how long deleted topics can be restored.
 const DELETED_RETENTION_CONFIG: &str = "thalweg.remote.log.deleted.topic.retention.ms";
 
-pub(super) async fn create_tiered_topic(client: &Client, assignments: BTreeMap<i32, Vec<i32>>, more: &[(&str, &str)]) {
+pub(super) async fn create_tiered_topic(
+    client: &Client,
+    assignments: BTreeMap<i32, Vec<i32>>,
+    more: &[(&str, &str)],
+) {
     let configs = [
         ("remote.storage.enable", "true"),
         ("segment.bytes", "1048576"),
         ("local.retention.bytes", "1"),
         ("message.timestamp.after.max.ms", "9223372036854775807"),
     ];
-    let configs = configs.iter().chain(more).map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-    let topic = NewTopic { name: "t".to_owned(), assignments, configs: configs.collect(), ..NewTopic::default() };
-    Admin::new(client.clone()).create_topic(&topic, false).await.expect("the topic should be created");
+    let configs = configs
+        .iter()
+        .chain(more)
+        .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+    let topic = NewTopic {
+        name: "t".to_owned(),
+        assignments,
+        configs: configs.collect(),
+        ..NewTopic::default()
+    };
+    Admin::new(client.clone())
+        .create_topic(&topic, false)
+        .await
+        .expect("the topic should be created");
 }
 
 /// Produces numbers padded to 1 KB. Each timestamp is `FIRST_TIMESTAMP_MS` plus the number.
 pub(super) async fn produce_range(client: &Client, values: std::ops::Range<u32>) {
-    let producer =
-        Producer::new(client.clone(), ProducerOptions::default()).await.expect("the producer should be created");
+    let producer = Producer::new(client.clone(), ProducerOptions::default())
+        .await
+        .expect("the producer should be created");
     for value in values {
         let text = format!("{value:0>VALUE_BYTES$}");
         let timestamp_ms = FIRST_TIMESTAMP_MS + i64::from(value);
@@ -70,7 +95,10 @@ pub(super) async fn produce_range(client: &Client, values: std::ops::Range<u32>)
             timestamp_ms,
             ..ProducerRecord::default()
         };
-        producer.send("t", &record).await.expect("the record should be buffered");
+        producer
+            .send("t", &record)
+            .await
+            .expect("the record should be buffered");
     }
     tokio::time::timeout(WAIT_TIMEOUT, producer.flush())
         .await
@@ -79,14 +107,28 @@ pub(super) async fn produce_range(client: &Client, values: std::ops::Range<u32>)
 }
 
 async fn offset_for_timestamp(client: &Client, timestamp: i64) -> i64 {
-    let found = client.list_offset("t", 0, timestamp, Isolation::ReadUncommitted).await;
+    let found = client
+        .list_offset("t", 0, timestamp, Isolation::ReadUncommitted)
+        .await;
     found.expect("ListOffsets should succeed").0
 }
 
 /// Lists all objects under a directory.
 pub(super) fn list_objects(dir: &Path) -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
-    entries.flat_map(|path| if path.is_dir() { list_objects(&path) } else { vec![path] }).collect()
+    let entries = std::fs::read_dir(dir)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path());
+    entries
+        .flat_map(|path| {
+            if path.is_dir() {
+                list_objects(&path)
+            } else {
+                vec![path]
+            }
+        })
+        .collect()
 }
 
 #[tokio::test]
@@ -111,31 +153,53 @@ async fn locally_deleted_records_are_read_from_tiered_storage() {
     assert!(consume_values(&first, "t", 6_000).await == all);
     assert!(read_partition_values(&first, Isolation::ReadCommitted, "t", 0, 6_000).await == all);
     for at in [0, 1_234, 5_999] {
-        assert_eq!(offset_for_timestamp(&first, FIRST_TIMESTAMP_MS + at).await, at);
+        assert_eq!(
+            offset_for_timestamp(&first, FIRST_TIMESTAMP_MS + at).await,
+            at
+        );
     }
     // Delete records up to the middle of a segment that exists only in tiered storage. After such a deletion, Kafka 4.4
     // reports an offset from which it cannot serve records.
-    let low_watermark = Admin::new(first.clone()).delete_records("t", 0, 1_500).await;
+    let low_watermark = Admin::new(first.clone())
+        .delete_records("t", 0, 1_500)
+        .await;
     assert_eq!(low_watermark.expect("the records should be deleted"), 1_500);
     // Restart the node, so that the following requests reach it before it has loaded any remote log metadata.
     cluster.kill(1).await;
     cluster.start_node(1);
     cluster.wait_ready().await;
     let second = connect_client(&cluster).await;
-    assert_eq!(offset_for_timestamp(&second, EARLIEST_TIMESTAMP).await, 1_500);
+    assert_eq!(
+        offset_for_timestamp(&second, EARLIEST_TIMESTAMP).await,
+        1_500
+    );
     assert!(consume_values(&second, "t", 4_500).await == all[1_500..]);
-    Admin::new(second.clone()).delete_topic("t").await.expect("the topic should be deleted");
-    wait_until("the remote store is empty", async || list_objects(&store).is_empty()).await;
+    Admin::new(second.clone())
+        .delete_topic("t")
+        .await
+        .expect("the topic should be deleted");
+    wait_until("the remote store is empty", async || {
+        list_objects(&store).is_empty()
+    })
+    .await;
 }
 
 #[tokio::test]
 async fn a_topic_with_page_cache_durability_is_tiered() {
     let store = TempDir::new("tiers-pagecache");
-    let configs =
-        [tiered_storage_configs(&store), vec![("log.flush.offset.checkpoint.interval.ms", "3600000")]].concat();
+    let configs = [
+        tiered_storage_configs(&store),
+        vec![("log.flush.offset.checkpoint.interval.ms", "3600000")],
+    ]
+    .concat();
     let cluster = Cluster::start_with("tiered-pagecache", 1, 1, &configs);
     let client = connect_client(&cluster).await;
-    create_tiered_topic(&client, BTreeMap::from([(0, vec![1])]), &[("durability", "pagecache")]).await;
+    create_tiered_topic(
+        &client,
+        BTreeMap::from([(0, vec![1])]),
+        &[("durability", "pagecache")],
+    )
+    .await;
     produce_range(&client, 0..4_000).await;
     wait_until("old segments are deleted locally", async || {
         offset_for_timestamp(&client, EARLIEST_LOCAL_TIMESTAMP).await > 2_000
@@ -158,7 +222,9 @@ async fn missing_remote_log_metadata_does_not_move_the_log_start_offset() {
     })
     .await;
     cluster.stop(1).await;
-    (0..3).for_each(|partition| cluster.remove_partition_dir(1, &format!("__remote_log_metadata-{partition}")));
+    (0..3).for_each(|partition| {
+        cluster.remove_partition_dir(1, &format!("__remote_log_metadata-{partition}"))
+    });
     cluster.start_node(1);
     let second = connect_client(&cluster).await;
     produce_range(&second, 4_000..7_000).await;
@@ -212,10 +278,15 @@ async fn new_replica_does_not_fetch_records_that_are_only_in_tiered_storage() {
         offset_for_timestamp(&first, EARLIEST_LOCAL_TIMESTAMP).await > 4_000
     })
     .await;
-    let moved = Admin::new(first.clone()).reassign(&[("t".to_owned(), 0, Some(vec![1, 3]))]).await;
+    let moved = Admin::new(first.clone())
+        .reassign(&[("t".to_owned(), 0, Some(vec![1, 3]))])
+        .await;
     assert!(moved.expect("the controller should respond").is_empty());
     cluster.wait_in_sync("t", 2).await;
-    assert!(cluster.log_bytes(3, "t-0") < 3 << 20, "older records should be in remote storage only");
+    assert!(
+        cluster.log_bytes(3, "t-0") < 3 << 20,
+        "older records should be in remote storage only"
+    );
     produce_range(&first, 6_000..6_100).await;
     cluster.kill(1).await;
     let second = connect_client(&cluster).await;
@@ -236,16 +307,29 @@ async fn new_replica_does_not_fetch_records_that_are_only_in_tiered_storage() {
 async fn read_committed_skips_aborted_records_in_tiered_storage() {
     let store = TempDir::new("tiers-aborted");
     let mut configs = tiered_storage_configs(&store);
-    configs.extend([("transaction.state.log.replication.factor", "1"), ("transaction.state.log.min.isr", "1")]);
+    configs.extend([
+        ("transaction.state.log.replication.factor", "1"),
+        ("transaction.state.log.min.isr", "1"),
+    ]);
     let cluster = Cluster::start_with("tiered-aborted", 1, 1, &configs);
     cluster.wait_ready().await;
     let client = connect_client(&cluster).await;
     create_tiered_topic(&client, BTreeMap::from([(0, vec![1])]), &[]).await;
     produce_range(&client, 0..100).await;
-    let transactional = Some(TransactionOptions { id: "t".to_owned(), timeout: WAIT_TIMEOUT });
-    let options = ProducerOptions { transactional, ..ProducerOptions::default() };
-    let producer = Producer::new(client.clone(), options).await.expect("the producer should be created");
-    producer.begin_transaction().expect("the transaction should begin");
+    let transactional = Some(TransactionOptions {
+        id: "t".to_owned(),
+        timeout: WAIT_TIMEOUT,
+    });
+    let options = ProducerOptions {
+        transactional,
+        ..ProducerOptions::default()
+    };
+    let producer = Producer::new(client.clone(), options)
+        .await
+        .expect("the producer should be created");
+    producer
+        .begin_transaction()
+        .expect("the transaction should begin");
     for value in 900_000..902_500 {
         let text = format!("{value:0>VALUE_BYTES$}");
         let record = ProducerRecord {
@@ -254,10 +338,16 @@ async fn read_committed_skips_aborted_records_in_tiered_storage() {
             timestamp_ms: FIRST_TIMESTAMP_MS,
             ..ProducerRecord::default()
         };
-        producer.send("t", &record).await.expect("the record should be buffered");
+        producer
+            .send("t", &record)
+            .await
+            .expect("the record should be buffered");
     }
     producer.flush().await.expect("the flush should succeed");
-    producer.abort().await.expect("the transaction should abort");
+    producer
+        .abort()
+        .await
+        .expect("the transaction should abort");
     produce_range(&client, 100..4_000).await;
     wait_until("old segments are deleted locally", async || {
         offset_for_timestamp(&client, EARLIEST_LOCAL_TIMESTAMP).await > 4_000
@@ -265,7 +355,12 @@ async fn read_committed_skips_aborted_records_in_tiered_storage() {
     .await;
     let committed = read_partition_values(&client, Isolation::ReadCommitted, "t", 0, 4_000).await;
     assert!(committed == (0..4_000).collect::<Vec<u32>>());
-    assert_eq!(read_partition_values(&client, Isolation::ReadUncommitted, "t", 0, 6_500).await.len(), 6_500);
+    assert_eq!(
+        read_partition_values(&client, Isolation::ReadUncommitted, "t", 0, 6_500)
+            .await
+            .len(),
+        6_500
+    );
 }
 
 #[tokio::test]
@@ -281,9 +376,15 @@ async fn remote_segments_are_deleted_by_size_retention_or_when_tiering_is_disabl
     })
     .await;
     let set = async |changes: &[(&str, &str)]| {
-        let changes = changes.iter().map(|(name, value)| ((*name).to_owned(), Some((*value).to_owned()))).collect();
+        let changes = changes
+            .iter()
+            .map(|(name, value)| ((*name).to_owned(), Some((*value).to_owned())))
+            .collect();
         let topic = ConfigResource::Topic("t".to_owned());
-        Admin::new(client.clone()).alter_configs(&topic, &changes).await.expect("the config should be changed");
+        Admin::new(client.clone())
+            .alter_configs(&topic, &changes)
+            .await
+            .expect("the config should be changed");
     };
     // `retention.bytes` limits the combined size of local and remote data. This value keeps some of each.
     set(&[("retention.bytes", "3500000")]).await;
@@ -291,13 +392,23 @@ async fn remote_segments_are_deleted_by_size_retention_or_when_tiering_is_disabl
         offset_for_timestamp(&client, EARLIEST_TIMESTAMP).await >= 2_048
     })
     .await;
-    wait_until("three segments are left", async || list_objects(&store).len() <= 9).await;
-    let start =
-        u32::try_from(offset_for_timestamp(&client, EARLIEST_TIMESTAMP).await).expect("the offset should fit in a u32");
+    wait_until("three segments are left", async || {
+        list_objects(&store).len() <= 9
+    })
+    .await;
+    let start = u32::try_from(offset_for_timestamp(&client, EARLIEST_TIMESTAMP).await)
+        .expect("the offset should fit in a u32");
     let left = consume_values(&client, "t", 6_000 - start as usize).await;
     assert!(left == (start..6_000).collect::<Vec<u32>>());
-    set(&[("remote.storage.enable", "false"), ("remote.log.delete.on.disable", "true")]).await;
-    wait_until("the remote store is empty", async || list_objects(&store).is_empty()).await;
+    set(&[
+        ("remote.storage.enable", "false"),
+        ("remote.log.delete.on.disable", "true"),
+    ])
+    .await;
+    wait_until("the remote store is empty", async || {
+        list_objects(&store).is_empty()
+    })
+    .await;
     assert_eq!(
         offset_for_timestamp(&client, EARLIEST_TIMESTAMP).await,
         offset_for_timestamp(&client, EARLIEST_LOCAL_TIMESTAMP).await
@@ -318,9 +429,11 @@ async fn deleted_topic_is_restored_with_three_replicas() {
 async fn delete_and_restore_topic(nodes: i32) {
     let store = TempDir::new("tiers-undelete");
     let mut configs = tiered_storage_configs(&store);
-    configs
-        .retain(|(name, _)| *name != DELETED_RETENTION_CONFIG && (nodes == 1 || !name.ends_with("replication.factor")));
-    let mut cluster = Cluster::start_with(&format!("tiered-undelete-{nodes}"), nodes, nodes, &configs);
+    configs.retain(|(name, _)| {
+        *name != DELETED_RETENTION_CONFIG && (nodes == 1 || !name.ends_with("replication.factor"))
+    });
+    let mut cluster =
+        Cluster::start_with(&format!("tiered-undelete-{nodes}"), nodes, nodes, &configs);
     cluster.wait_ready().await;
     let first = connect_client(&cluster).await;
     let replicas = BTreeMap::from([(0, (1..=nodes).collect::<Vec<i32>>())]);
@@ -339,10 +452,22 @@ async fn delete_and_restore_topic(nodes: i32) {
         .expect("the offset should fit in a u32")
         + 1;
     let admin = Admin::new(second.clone());
-    let old = admin.describe_topic("t").await.expect("the topic should exist").id;
+    let old = admin
+        .describe_topic("t")
+        .await
+        .expect("the topic should exist")
+        .id;
     let object_count = list_objects(&store).len();
-    admin.delete_topic("t").await.expect("the topic should be deleted");
-    create_tiered_topic(&second, replicas, &[("thalweg.remote.log.restore.source", &format!("{old}@9"))]).await;
+    admin
+        .delete_topic("t")
+        .await
+        .expect("the topic should be deleted");
+    create_tiered_topic(
+        &second,
+        replicas,
+        &[("thalweg.remote.log.restore.source", &format!("{old}@9"))],
+    )
+    .await;
     cluster.kill(1).await;
     cluster.start_node(1);
     cluster.wait_ready().await;
@@ -357,13 +482,27 @@ async fn delete_and_restore_topic(nodes: i32) {
         + 1;
     produce_range(&third, copied..7_000).await;
     assert!(consume_values(&third, "t", 7_000).await == (0..7_000).collect::<Vec<u32>>());
-    cluster.wait_in_sync("t", nodes.unsigned_abs() as usize).await;
-    assert!(list_objects(&store).len() >= object_count, "no remote object should have been deleted");
+    cluster
+        .wait_in_sync("t", nodes.unsigned_abs() as usize)
+        .await;
+    assert!(
+        list_objects(&store).len() >= object_count,
+        "no remote object should have been deleted"
+    );
     let admin = Admin::new(third.clone());
     let at_once = BTreeMap::from([(DELETED_RETENTION_CONFIG.to_owned(), Some("0".to_owned()))]);
-    admin.alter_configs(&ConfigResource::Broker(None), &at_once).await.expect("the config should be changed");
-    admin.delete_topic("t").await.expect("the topic should be deleted");
-    wait_until("the remote store is empty", async || list_objects(&store).is_empty()).await;
+    admin
+        .alter_configs(&ConfigResource::Broker(None), &at_once)
+        .await
+        .expect("the config should be changed");
+    admin
+        .delete_topic("t")
+        .await
+        .expect("the topic should be deleted");
+    wait_until("the remote store is empty", async || {
+        list_objects(&store).is_empty()
+    })
+    .await;
 }
 
 /// A disk that blocks the creation of `blocked_dir` until the sender paired with `unblock_rx` is dropped.
@@ -401,7 +540,11 @@ async fn partition_is_restored_while_its_topic_is_still_being_created() {
     let (guard, release) = mpsc::sync_channel(0);
     cluster.start_node_on_disk(
         1,
-        Arc::new(BlockingMkdirDisk { disk: RealDisk::new(), blocked_dir: "t-512", unblock_rx: Mutex::new(release) }),
+        Arc::new(BlockingMkdirDisk {
+            disk: RealDisk::new(),
+            blocked_dir: "t-512",
+            unblock_rx: Mutex::new(release),
+        }),
     );
     cluster.wait_ready().await;
     let client = connect_client(&cluster).await;
@@ -412,17 +555,33 @@ async fn partition_is_restored_while_its_topic_is_still_being_created() {
     })
     .await;
     let admin = Admin::new(client.clone());
-    let origin = format!("{}@9", admin.describe_topic("t").await.expect("the topic should exist").id);
-    admin.delete_topic("t").await.expect("the topic should be deleted");
+    let origin = format!(
+        "{}@9",
+        admin
+            .describe_topic("t")
+            .await
+            .expect("the topic should exist")
+            .id
+    );
+    admin
+        .delete_topic("t")
+        .await
+        .expect("the topic should be deleted");
     // Partitions are opened in groups of 512. With 513 partitions, partition 0 is already being served while the
     // creation of partition 512 is blocked.
-    let (replicas, origin) =
-        ((0..=512).map(|index| (index, vec![1])).collect(), [("thalweg.remote.log.restore.source", &*origin)]);
-    assert!(!cluster.has_file(1, "t-0", "snapshot"), "the old partition directory should be gone");
+    let (replicas, origin) = (
+        (0..=512).map(|index| (index, vec![1])).collect(),
+        [("thalweg.remote.log.restore.source", &*origin)],
+    );
+    assert!(
+        !cluster.has_file(1, "t-0", "snapshot"),
+        "the old partition directory should be gone"
+    );
     let restore = async {
-        wait_until("the first partition has restored its producer snapshot", async || {
-            cluster.has_file(1, "t-0", "snapshot")
-        })
+        wait_until(
+            "the first partition has restored its producer snapshot",
+            async || cluster.has_file(1, "t-0", "snapshot"),
+        )
         .await;
         drop(guard);
     };
@@ -430,23 +589,50 @@ async fn partition_is_restored_while_its_topic_is_still_being_created() {
     let copied = u32::try_from(offset_for_timestamp(&client, EARLIEST_LOCAL_TIMESTAMP).await)
         .expect("the offset should fit in a u32");
     assert!(copied > 0);
-    assert!(consume_values(&client, "t", copied as usize).await == (0..copied).collect::<Vec<u32>>());
+    assert!(
+        consume_values(&client, "t", copied as usize).await == (0..copied).collect::<Vec<u32>>()
+    );
 }
 
 /// Returns the number of record bytes that one Fetch at this offset returns.
 async fn fetched_bytes(client: &Client, offset: i64) -> usize {
-    let topic_id = client.refresh_topic("t", false).await.expect("the topic should exist").id;
-    let partition = FetchPartition { fetch_offset: offset, partition_max_bytes: 100_000, ..FetchPartition::default() };
-    let topics = vec![FetchTopic { topic_id, partitions: vec![partition], ..FetchTopic::default() }];
-    let channel = client.any_channel().await.expect("the connection should open");
+    let topic_id = client
+        .refresh_topic("t", false)
+        .await
+        .expect("the topic should exist")
+        .id;
+    let partition = FetchPartition {
+        fetch_offset: offset,
+        partition_max_bytes: 100_000,
+        ..FetchPartition::default()
+    };
+    let topics = vec![FetchTopic {
+        topic_id,
+        partitions: vec![partition],
+        ..FetchTopic::default()
+    }];
+    let channel = client
+        .any_channel()
+        .await
+        .expect("the connection should open");
     let frame = client
-        .send(&channel, &FetchRequest { topics, ..FetchRequest::default() })
+        .send(
+            &channel,
+            &FetchRequest {
+                topics,
+                ..FetchRequest::default()
+            },
+        )
         .await
         .expect("the controller should respond");
     let response = frame.decode().expect("the response should decode");
     let data = &response.responses[0].partitions[0];
     assert_eq!(data.error_code, 0);
-    if let Records::Bytes(bytes) = &data.records { bytes.len() } else { 0 }
+    if let Records::Bytes(bytes) = &data.records {
+        bytes.len()
+    } else {
+        0
+    }
 }
 
 /// Tests the remote fetch quota (KIP-956).
@@ -454,7 +640,11 @@ async fn fetched_bytes(client: &Client, offset: i64) -> usize {
 async fn remote_fetch_quota_does_not_throttle_local_reads() {
     const FETCH_RATE_LIMIT_CONFIG: &str = "remote.log.manager.fetch.max.bytes.per.second";
     let store = TempDir::new("tiers-limit");
-    let configs = [tiered_storage_configs(&store), vec![(FETCH_RATE_LIMIT_CONFIG, "1")]].concat();
+    let configs = [
+        tiered_storage_configs(&store),
+        vec![(FETCH_RATE_LIMIT_CONFIG, "1")],
+    ]
+    .concat();
     let cluster = Cluster::start_with("tiered-limit", 1, 1, &configs);
     cluster.wait_ready().await;
     let client = connect_client(&cluster).await;
@@ -464,10 +654,16 @@ async fn remote_fetch_quota_does_not_throttle_local_reads() {
         offset_for_timestamp(&client, EARLIEST_LOCAL_TIMESTAMP).await > 0
     })
     .await;
-    wait_until("a read has used up a day of the remote fetch quota", async || fetched_bytes(&client, 0).await == 0)
-        .await;
+    wait_until(
+        "a read has used up a day of the remote fetch quota",
+        async || fetched_bytes(&client, 0).await == 0,
+    )
+    .await;
     assert!(fetched_bytes(&client, 2_999).await > 0);
-    let lifted = BTreeMap::from([(FETCH_RATE_LIMIT_CONFIG.to_owned(), Some("1000000000".to_owned()))]);
+    let lifted = BTreeMap::from([(
+        FETCH_RATE_LIMIT_CONFIG.to_owned(),
+        Some("1000000000".to_owned()),
+    )]);
     Admin::new(client.clone())
         .alter_configs(&ConfigResource::Broker(None), &lifted)
         .await
@@ -483,11 +679,24 @@ async fn store_error(client: &Client) -> String {
         configuration_keys: Some(vec![remote_storage::STORE_STATUS_CONFIG.into()]),
         ..DescribeConfigsResource::default()
     };
-    let request = DescribeConfigsRequest { resources: vec![resource], ..DescribeConfigsRequest::default() };
-    let channel = client.any_channel().await.expect("the connection should open");
-    let frame = client.send(&channel, &request).await.expect("the broker should respond");
+    let request = DescribeConfigsRequest {
+        resources: vec![resource],
+        ..DescribeConfigsRequest::default()
+    };
+    let channel = client
+        .any_channel()
+        .await
+        .expect("the connection should open");
+    let frame = client
+        .send(&channel, &request)
+        .await
+        .expect("the broker should respond");
     let response = frame.decode().expect("the response should decode");
-    response.results[0].configs[0].value.as_deref().expect("the status should have a value").to_owned()
+    response.results[0].configs[0]
+        .value
+        .as_deref()
+        .expect("the status should have a value")
+        .to_owned()
 }
 
 /// Regression test: a segment that could not be deleted stopped all uploads and deletions of its partition (KIP-950).
@@ -499,18 +708,30 @@ async fn failing_deletion_blocks_neither_uploads_nor_other_deletions() {
     create_tiered_topic(&client, BTreeMap::from([(0, vec![1])]), &[]).await;
     produce_range(&client, 0..2_500).await;
     let uploaded_to = async || offset_for_timestamp(&client, LATEST_TIERED_TIMESTAMP).await;
-    wait_until("two segments are uploaded", async || uploaded_to().await > 1_500).await;
+    wait_until("two segments are uploaded", async || {
+        uploaded_to().await > 1_500
+    })
+    .await;
     let mut logs = list_objects(&store);
     logs.retain(|path| path.extension().is_some_and(|suffix| suffix == "log"));
     logs.sort();
     // The store cannot delete an object that is a directory.
     std::fs::remove_file(&logs[0]).expect("the object should exist");
     std::fs::create_dir(&logs[0]).expect("the directory should be created");
-    Admin::new(client.clone()).delete_records("t", 0, 2_500).await.expect("the records should be deleted");
+    Admin::new(client.clone())
+        .delete_records("t", 0, 2_500)
+        .await
+        .expect("the records should be deleted");
     wait_until("the second segment is deleted", async || !logs[1].exists()).await;
     produce_range(&client, 2_500..5_000).await;
-    wait_until("new segments are uploaded", async || uploaded_to().await > 3_500).await;
-    wait_until("the failure is reported", async || store_error(&client).await.contains("deletion task of t-0")).await;
+    wait_until("new segments are uploaded", async || {
+        uploaded_to().await > 3_500
+    })
+    .await;
+    wait_until("the failure is reported", async || {
+        store_error(&client).await.contains("deletion task of t-0")
+    })
+    .await;
 }
 
 /// Regression test: each failed upload added three records to `__remote_log_metadata`, which is retained forever.
@@ -520,33 +741,58 @@ async fn retries_of_a_failing_upload_add_no_metadata_records() {
     let cluster = Cluster::start_with("tiered-retried", 1, 1, &tiered_storage_configs(&store));
     let client = connect_client(&cluster).await;
     create_tiered_topic(&client, BTreeMap::from([(0, vec![1])]), &[]).await;
-    let topic_id = client.refresh_topic("t", false).await.expect("the topic should exist").id;
+    let topic_id = client
+        .refresh_topic("t", false)
+        .await
+        .expect("the topic should exist")
+        .id;
     // A file in place of the topic's directory fails its uploads, but not the store check.
     let blocker = store.join(format!("t-{topic_id}"));
     std::fs::write(&blocker, "").expect("the file should be written");
     produce_range(&client, 0..1_500).await;
-    wait_until("the failure is reported", async || store_error(&client).await.contains("upload task of t-0")).await;
+    wait_until("the failure is reported", async || {
+        store_error(&client).await.contains("upload task of t-0")
+    })
+    .await;
     std::fs::remove_file(&blocker).expect("the file should exist");
     wait_until("the segment is deleted locally", async || {
         offset_for_timestamp(&client, EARLIEST_LOCAL_TIMESTAMP).await > 0
     })
     .await;
     let partition = remote_log::metadata_partition(topic_id, 0, 3);
-    let records = client.offset_range(remote_log::METADATA_TOPIC, partition, Isolation::ReadUncommitted).await;
-    assert_eq!(records.expect("ListOffsets should succeed"), (0, 2), "the upload should start once and finish once");
+    let records = client
+        .offset_range(
+            remote_log::METADATA_TOPIC,
+            partition,
+            Isolation::ReadUncommitted,
+        )
+        .await;
+    assert_eq!(
+        records.expect("ListOffsets should succeed"),
+        (0, 2),
+        "the upload should start once and finish once"
+    );
     assert!(consume_values(&client, "t", 1_500).await == (0..1_500).collect::<Vec<u32>>());
-    wait_until("the failure is no longer reported", async || store_error(&client).await.is_empty()).await;
+    wait_until("the failure is no longer reported", async || {
+        store_error(&client).await.is_empty()
+    })
+    .await;
 }
 
 #[tokio::test]
 async fn local_segments_are_served_and_kept_until_the_store_check_passes() {
     let store = TempDir::new("tiers-checked");
     let mut cluster = Cluster::start_with("tiered-checked", 1, 1, &tiered_storage_configs(&store));
-    let described = Admin::new(connect_client(&cluster).await).describe_cluster().await;
+    let described = Admin::new(connect_client(&cluster).await)
+        .describe_cluster()
+        .await;
     let cluster_id = described.expect("the broker should respond").cluster_id;
     cluster.stop(1).await;
     // A file in place of the check's directory fails the check, but not the uploads.
-    let blocker = store.join(format!("{}{cluster_id}-1", remote_storage::CHECK_DIR_PREFIX));
+    let blocker = store.join(format!(
+        "{}{cluster_id}-1",
+        remote_storage::CHECK_DIR_PREFIX
+    ));
     if blocker.exists() {
         std::fs::remove_dir_all(&blocker).expect("the interrupted check should be removed");
     }
@@ -563,8 +809,15 @@ async fn local_segments_are_served_and_kept_until_the_store_check_passes() {
         .await;
     }
     assert!(consume_values(&client, "t", 2_500).await == (0..2_500).collect::<Vec<u32>>());
-    assert!(store_error(&client).await.starts_with("multipart upload failed"));
-    assert_eq!(offset_for_timestamp(&client, EARLIEST_LOCAL_TIMESTAMP).await, 0);
+    assert!(
+        store_error(&client)
+            .await
+            .starts_with("multipart upload failed")
+    );
+    assert_eq!(
+        offset_for_timestamp(&client, EARLIEST_LOCAL_TIMESTAMP).await,
+        0
+    );
     std::fs::remove_file(&blocker).expect("the file should exist");
     wait_until("segments are deleted locally", async || {
         offset_for_timestamp(&client, EARLIEST_LOCAL_TIMESTAMP).await > 0

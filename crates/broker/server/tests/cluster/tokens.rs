@@ -27,8 +27,14 @@ const NODE_AND_ALICE_JAAS_CONFIG: &str = "org.apache.kafka.common.security.plain
 const JAAS_CONFIG: &str = "PlainLoginModule required username=\"node\" password=\"node-secret\" \
                          user_node=\"node-secret\" user_alice=\"alice-secret\" user_bob=\"bob-secret\";";
 const SASL_CONFIGS: &[(&str, &str)] = &[
-    ("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT"),
-    ("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512"),
+    (
+        "listener.security.protocol.map",
+        "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
+    ),
+    (
+        "sasl.enabled.mechanisms",
+        "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512",
+    ),
     ("sasl.mechanism.inter.broker.protocol", "PLAIN"),
     ("sasl.jaas.config", NODE_AND_ALICE_JAAS_CONFIG),
     ("delegation.token.secret.key", "key"),
@@ -36,9 +42,14 @@ const SASL_CONFIGS: &[(&str, &str)] = &[
 ];
 
 async fn create_token(client: &Client, node: i32) -> CreateDelegationTokenResponse<'static> {
-    let channel = client.channel(PoolId::SHARED, node).await.expect("the connection should open");
-    let request =
-        CreateDelegationTokenRequest { owner_principal_name: None, ..CreateDelegationTokenRequest::default() };
+    let channel = client
+        .channel(PoolId::SHARED, node)
+        .await
+        .expect("the connection should open");
+    let request = CreateDelegationTokenRequest {
+        owner_principal_name: None,
+        ..CreateDelegationTokenRequest::default()
+    };
     client
         .send(&channel, &request)
         .await
@@ -54,12 +65,16 @@ fn token_credentials(mechanism: &str, id: &str, secret: &str) -> Arc<ClientSecur
             "security.protocol" => "SASL_PLAINTEXT".to_owned(),
             "sasl.mechanism" => mechanism.to_owned(),
             "sasl.jaas.config" => {
-                format!("Module required username=\"{id}\" password=\"{secret}\" tokenauth=\"true\";")
+                format!(
+                    "Module required username=\"{id}\" password=\"{secret}\" tokenauth=\"true\";"
+                )
             }
             _ => return None,
         })
     };
-    ClientSecurity::read(&value).expect("the security configs should be valid").expect("TLS or SASL should be enabled")
+    ClientSecurity::read(&value)
+        .expect("the security configs should be valid")
+        .expect("TLS or SASL should be enabled")
 }
 
 /// A token authenticates as its owner on every node until it expires. It cannot create other tokens, and is useless
@@ -70,51 +85,122 @@ async fn delegation_token_authenticates_on_every_node_until_it_expires() {
     let cluster = Cluster::start_with("tokens", 3, 3, SASL_CONFIGS);
     cluster.wait_ready().await;
     let bootstrap = cluster.bootstrap_servers();
-    let alice = client_options(client_security("SASL_PLAINTEXT", "PLAIN", "alice", "alice-secret"));
-    let alice = Client::connect(&bootstrap, alice).await.expect("alice should authenticate");
+    let alice = client_options(client_security(
+        "SASL_PLAINTEXT",
+        "PLAIN",
+        "alice",
+        "alice-secret",
+    ));
+    let alice = Client::connect(&bootstrap, alice)
+        .await
+        .expect("alice should authenticate");
     // Create a token through each node. The two nodes that are not the active controller must forward the request with
     // alice's principal.
     let mut tokens = Vec::new();
     for node in 1..=3 {
         let token = create_token(&alice, node).await;
         assert_eq!((token.error_code, &*token.principal_name), (0, "alice"));
-        tokens.push((token.token_id.to_string(), STANDARD.encode(&token.hmac), token.hmac.to_vec()));
+        tokens.push((
+            token.token_id.to_string(),
+            STANDARD.encode(&token.hmac),
+            token.hmac.to_vec(),
+        ));
     }
     let (id, secret, hmac) = &tokens[0];
     let mut client = None;
     for mechanism in ["SCRAM-SHA-256", "SCRAM-SHA-512"] {
-        let connect =
-            async || Client::connect(&bootstrap, client_options(token_credentials(mechanism, id, secret))).await;
+        let connect = async || {
+            Client::connect(
+                &bootstrap,
+                client_options(token_credentials(mechanism, id, secret)),
+            )
+            .await
+        };
         wait_until("the token is accepted", async || connect().await.is_ok()).await;
         client = connect().await.ok();
     }
     let client = client.expect("the token is accepted");
     for node in 1..=3 {
-        wait_until("every node accepts the token", async || client.channel(PoolId::SHARED, node).await.is_ok()).await;
-        assert_eq!(create_token(&client, node).await.error_code, ErrorCode::DelegationTokenRequestNotAllowed.code());
+        wait_until("every node accepts the token", async || {
+            client.channel(PoolId::SHARED, node).await.is_ok()
+        })
+        .await;
+        assert_eq!(
+            create_token(&client, node).await.error_code,
+            ErrorCode::DelegationTokenRequestNotAllowed.code()
+        );
     }
-    for (id, secret) in [(&**id, "guess"), ("unknown", &**secret), (&*tokens[1].0, &**secret)] {
-        let bad_login =
-            Client::connect(&bootstrap, client_options(token_credentials("SCRAM-SHA-256", id, secret))).await;
+    for (id, secret) in [
+        (&**id, "guess"),
+        ("unknown", &**secret),
+        (&*tokens[1].0, &**secret),
+    ] {
+        let bad_login = Client::connect(
+            &bootstrap,
+            client_options(token_credentials("SCRAM-SHA-256", id, secret)),
+        )
+        .await;
         assert!(bad_login.is_err(), "{id} with {secret}");
     }
     // The token is not valid as an ordinary user name and password.
-    let as_user = client_options(client_security("SASL_PLAINTEXT", "SCRAM-SHA-256", id, secret));
+    let as_user = client_options(client_security(
+        "SASL_PLAINTEXT",
+        "SCRAM-SHA-256",
+        id,
+        secret,
+    ));
     assert!(Client::connect(&bootstrap, as_user).await.is_err());
 
-    let channel = alice.channel(PoolId::SHARED, 2).await.expect("the connection should open");
-    let described = DescribeDelegationTokenRequest { owners: None, ..DescribeDelegationTokenRequest::default() };
-    let seen = async || {
-        let frame = alice.send(&channel, &described).await.expect("the request should get a response");
-        frame.decode().expect("the response should decode").tokens.len()
+    let channel = alice
+        .channel(PoolId::SHARED, 2)
+        .await
+        .expect("the connection should open");
+    let described = DescribeDelegationTokenRequest {
+        owners: None,
+        ..DescribeDelegationTokenRequest::default()
     };
-    wait_until("the node lists all three tokens", async || seen().await == 3).await;
-    let at_once = ExpireDelegationTokenRequest { hmac: hmac.into(), expiry_time_period_ms: -1, ..Default::default() };
-    let frame = alice.send(&channel, &at_once).await.expect("the request should get a response");
-    assert_eq!(frame.decode().expect("the response should decode").error_code, 0);
-    wait_until("the node lists the two remaining tokens", async || seen().await == 2).await;
+    let seen = async || {
+        let frame = alice
+            .send(&channel, &described)
+            .await
+            .expect("the request should get a response");
+        frame
+            .decode()
+            .expect("the response should decode")
+            .tokens
+            .len()
+    };
+    wait_until("the node lists all three tokens", async || {
+        seen().await == 3
+    })
+    .await;
+    let at_once = ExpireDelegationTokenRequest {
+        hmac: hmac.into(),
+        expiry_time_period_ms: -1,
+        ..Default::default()
+    };
+    let frame = alice
+        .send(&channel, &at_once)
+        .await
+        .expect("the request should get a response");
+    assert_eq!(
+        frame
+            .decode()
+            .expect("the response should decode")
+            .error_code,
+        0
+    );
+    wait_until("the node lists the two remaining tokens", async || {
+        seen().await == 2
+    })
+    .await;
     wait_until("the expired token is rejected", async || {
-        Client::connect(&bootstrap, client_options(token_credentials("SCRAM-SHA-256", id, secret))).await.is_err()
+        Client::connect(
+            &bootstrap,
+            client_options(token_credentials("SCRAM-SHA-256", id, secret)),
+        )
+        .await
+        .is_err()
     })
     .await;
 }
@@ -124,26 +210,62 @@ async fn delegation_token_authenticates_on_every_node_until_it_expires() {
 async fn token_authenticated_session_expires_with_the_token() {
     let cluster = Cluster::start_with("token-ends", 1, 1, SASL_CONFIGS);
     cluster.wait_ready().await;
-    let alice = client_options(client_security("SASL_PLAINTEXT", "PLAIN", "alice", "alice-secret"));
-    let alice = Client::connect(&cluster.bootstrap_servers(), alice).await.expect("alice should authenticate");
-    let channel = alice.channel(PoolId::SHARED, 1).await.expect("the connection should open");
-    let short = CreateDelegationTokenRequest { max_lifetime_ms: 3_600_000, ..CreateDelegationTokenRequest::default() };
-    let frame = alice.send(&channel, &short).await.expect("the request should get a response");
-    let token = frame.decode().expect("the response should decode").into_owned();
+    let alice = client_options(client_security(
+        "SASL_PLAINTEXT",
+        "PLAIN",
+        "alice",
+        "alice-secret",
+    ));
+    let alice = Client::connect(&cluster.bootstrap_servers(), alice)
+        .await
+        .expect("alice should authenticate");
+    let channel = alice
+        .channel(PoolId::SHARED, 1)
+        .await
+        .expect("the connection should open");
+    let short = CreateDelegationTokenRequest {
+        max_lifetime_ms: 3_600_000,
+        ..CreateDelegationTokenRequest::default()
+    };
+    let frame = alice
+        .send(&channel, &short)
+        .await
+        .expect("the request should get a response");
+    let token = frame
+        .decode()
+        .expect("the response should decode")
+        .into_owned();
     let channel = Channel::connect(&cluster.bootstrap_servers(), ChannelOptions::default())
         .await
         .expect("the connection should open");
-    let (user, password) = (token.token_id.to_string(), Secret::new(STANDARD.encode(&token.hmac)));
-    let lifetime_ms = scram_login(&channel, &Credentials::Password { user, password, is_token: true }).await;
+    let (user, password) = (
+        token.token_id.to_string(),
+        Secret::new(STANDARD.encode(&token.hmac)),
+    );
+    let lifetime_ms = scram_login(
+        &channel,
+        &Credentials::Password {
+            user,
+            password,
+            is_token: true,
+        },
+    )
+    .await;
     let lifetime_ms = lifetime_ms.expect("the token should be accepted");
-    assert!((3_000_000..=3_600_000).contains(&lifetime_ms), "{lifetime_ms}");
+    assert!(
+        (3_000_000..=3_600_000).contains(&lifetime_ms),
+        "{lifetime_ms}"
+    );
 }
 
 /// Alice's ACLs on other users' tokens, as `(type, name, operation)`. A `!` before the operation means deny.
 type TokenAcls<'a> = &'a [(ResourceType, &'a str, &'a str)];
 
 async fn replace_token_acls(admin: &Client, acls: TokenAcls<'_>) {
-    let channel = admin.channel(PoolId::SHARED, 1).await.expect("the connection should open");
+    let channel = admin
+        .channel(PoolId::SHARED, 1)
+        .await
+        .expect("the connection should open");
     let all = DeleteAclsFilter {
         resource_type_filter: 1,
         resource_name_filter: None,
@@ -154,14 +276,29 @@ async fn replace_token_acls(admin: &Client, acls: TokenAcls<'_>) {
         permission_type: 1,
         ..DeleteAclsFilter::default()
     };
-    let request = DeleteAclsRequest { filters: vec![all], ..DeleteAclsRequest::default() };
-    let frame = admin.send(&channel, &request).await.expect("the request should get a response");
-    assert_eq!(frame.decode().expect("the response should decode").filter_results[0].error_code, 0);
+    let request = DeleteAclsRequest {
+        filters: vec![all],
+        ..DeleteAclsRequest::default()
+    };
+    let frame = admin
+        .send(&channel, &request)
+        .await
+        .expect("the request should get a response");
+    assert_eq!(
+        frame
+            .decode()
+            .expect("the response should decode")
+            .filter_results[0]
+            .error_code,
+        0
+    );
     let creation = |(kind, name, operation): &(ResourceType, &str, &str)| {
         let denied = operation.strip_prefix('!');
         let required = denied.unwrap_or(operation);
-        let operation =
-            Operation::ALL.iter().find(|one| one.name() == required).expect("the operation name should be valid");
+        let operation = Operation::ALL
+            .iter()
+            .find(|one| one.name() == required)
+            .expect("the operation name should be valid");
         AclCreation {
             resource_type: kind.code(),
             resource_name: (*name).to_owned().into(),
@@ -173,19 +310,38 @@ async fn replace_token_acls(admin: &Client, acls: TokenAcls<'_>) {
             ..AclCreation::default()
         }
     };
-    let request = CreateAclsRequest { creations: acls.iter().map(creation).collect(), ..CreateAclsRequest::default() };
-    let frame = admin.send(&channel, &request).await.expect("the request should get a response");
-    assert!(frame.decode().expect("the response should decode").results.iter().all(|result| result.error_code == 0));
+    let request = CreateAclsRequest {
+        creations: acls.iter().map(creation).collect(),
+        ..CreateAclsRequest::default()
+    };
+    let frame = admin
+        .send(&channel, &request)
+        .await
+        .expect("the request should get a response");
+    assert!(
+        frame
+            .decode()
+            .expect("the response should decode")
+            .results
+            .iter()
+            .all(|result| result.error_code == 0)
+    );
 }
 
 async fn create_token_for(client: &Client, owner: &'static str) -> (ErrorCode, String, Vec<u8>) {
-    let channel = client.channel(PoolId::SHARED, 1).await.expect("the connection should open");
+    let channel = client
+        .channel(PoolId::SHARED, 1)
+        .await
+        .expect("the connection should open");
     let request = CreateDelegationTokenRequest {
         owner_principal_type: Some("User".into()),
         owner_principal_name: Some(owner.into()),
         ..CreateDelegationTokenRequest::default()
     };
-    let frame = client.send(&channel, &request).await.expect("the request should get a response");
+    let frame = client
+        .send(&channel, &request)
+        .await
+        .expect("the request should get a response");
     let token = frame.decode().expect("the response should decode");
     let code = ErrorCode::from_code(token.error_code).expect("the error code should be known");
     (code, token.token_id.to_string(), token.hmac.to_vec())
@@ -193,18 +349,31 @@ async fn create_token_for(client: &Client, owner: &'static str) -> (ErrorCode, S
 
 /// Returns the distinct owners of the tokens that a client can describe.
 async fn visible_token_owners(client: &Client, owner_filter: Option<&'static str>) -> String {
-    let channel = client.channel(PoolId::SHARED, 1).await.expect("the connection should open");
+    let channel = client
+        .channel(PoolId::SHARED, 1)
+        .await
+        .expect("the connection should open");
     let owner = |name: &'static str| DescribeDelegationTokenOwner {
         principal_type: "User".into(),
         principal_name: name.into(),
         ..DescribeDelegationTokenOwner::default()
     };
     let owners = owner_filter.map(|name| vec![owner(name)]);
-    let request = DescribeDelegationTokenRequest { owners, ..DescribeDelegationTokenRequest::default() };
-    let frame = client.send(&channel, &request).await.expect("the request should get a response");
+    let request = DescribeDelegationTokenRequest {
+        owners,
+        ..DescribeDelegationTokenRequest::default()
+    };
+    let frame = client
+        .send(&channel, &request)
+        .await
+        .expect("the request should get a response");
     let response = frame.decode().expect("the response should decode");
     assert_eq!(response.error_code, 0);
-    let owners: BTreeSet<String> = response.tokens.iter().map(|token| token.principal_name.to_string()).collect();
+    let owners: BTreeSet<String> = response
+        .tokens
+        .iter()
+        .map(|token| token.principal_name.to_string())
+        .collect();
     owners.into_iter().collect::<Vec<_>>().join(",")
 }
 
@@ -220,7 +389,10 @@ async fn token_create_and_describe_require_same_acls_as_kafka() {
     let configs = [
         SASL_CONFIGS,
         &[
-            ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
+            (
+                "authorizer.class.name",
+                "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+            ),
             ("super.users", "User:node;User:ANONYMOUS"),
             ("sasl.jaas.config", JAAS_CONFIG),
         ],
@@ -233,17 +405,31 @@ async fn token_create_and_describe_require_same_acls_as_kafka() {
             .await
             .expect("the user should authenticate")
     };
-    let (admin, alice, bob) = (connect("node").await, connect("alice").await, connect("bob").await);
+    let (admin, alice, bob) = (
+        connect("node").await,
+        connect("alice").await,
+        connect("bob").await,
+    );
     for (acls, expected) in [
         (&[][..], Denied),
         (&[(User, "User:carol", "CREATE_TOKENS")], Allowed),
         (&[(User, "User:carol", "ALL")], Allowed),
         (&[(User, "User:bob", "CREATE_TOKENS")], Denied),
-        (&[(User, "*", "CREATE_TOKENS"), (User, "User:carol", "!CREATE_TOKENS")], Denied),
+        (
+            &[
+                (User, "*", "CREATE_TOKENS"),
+                (User, "User:carol", "!CREATE_TOKENS"),
+            ],
+            Denied,
+        ),
         (&[(User, "*", "CREATE_TOKENS")], Allowed),
     ] {
         replace_token_acls(&admin, acls).await;
-        assert_eq!(create_token_for(&alice, "carol").await.0, expected, "{acls:?}");
+        assert_eq!(
+            create_token_for(&alice, "carol").await.0,
+            expected,
+            "{acls:?}"
+        );
         assert_eq!(create_token_for(&alice, "").await.0, Allowed);
     }
     assert_eq!(create_token_for(&admin, "").await.0, Allowed);
@@ -252,24 +438,48 @@ async fn token_create_and_describe_require_same_acls_as_kafka() {
         (&[][..], "alice,carol", ""),
         (&[(Token, &*id, "DESCRIBE")], "alice,bob,carol", "bob"),
         (&[(Token, &*id, "ALL")], "alice,bob,carol", "bob"),
-        (&[(User, "User:bob", "DESCRIBE_TOKENS")], "alice,bob,carol", "bob"),
+        (
+            &[(User, "User:bob", "DESCRIBE_TOKENS")],
+            "alice,bob,carol",
+            "bob",
+        ),
         (&[(User, "User:bob", "ALL")], "alice,bob,carol", "bob"),
         (&[(Token, "*", "DESCRIBE")], "alice,bob,carol,node", "bob"),
-        (&[(Token, "*", "DESCRIBE"), (Token, &*id, "!DESCRIBE")], "alice,carol,node", ""),
+        (
+            &[(Token, "*", "DESCRIBE"), (Token, &*id, "!DESCRIBE")],
+            "alice,carol,node",
+            "",
+        ),
     ] {
         replace_token_acls(&admin, acls).await;
         assert_eq!(
-            (&*visible_token_owners(&alice, None).await, &*visible_token_owners(&alice, Some("bob")).await),
+            (
+                &*visible_token_owners(&alice, None).await,
+                &*visible_token_owners(&alice, Some("bob")).await
+            ),
             (all, bobs),
             "{acls:?}"
         );
     }
     // Not even a super user can renew another user's token.
-    let renew = RenewDelegationTokenRequest { hmac: hmac.into(), renew_period_ms: -1, ..Default::default() };
+    let renew = RenewDelegationTokenRequest {
+        hmac: hmac.into(),
+        renew_period_ms: -1,
+        ..Default::default()
+    };
     for client in [&admin, &alice] {
-        let channel = client.channel(PoolId::SHARED, 1).await.expect("the connection should open");
-        let frame = client.send(&channel, &renew).await.expect("the request should get a response");
-        let code = frame.decode().expect("the response should decode").error_code;
+        let channel = client
+            .channel(PoolId::SHARED, 1)
+            .await
+            .expect("the connection should open");
+        let frame = client
+            .send(&channel, &renew)
+            .await
+            .expect("the request should get a response");
+        let code = frame
+            .decode()
+            .expect("the response should decode")
+            .error_code;
         assert_eq!(code, ErrorCode::DelegationTokenOwnerMismatch.code());
     }
 }
@@ -278,12 +488,26 @@ async fn token_create_and_describe_require_same_acls_as_kafka() {
 #[tokio::test]
 async fn the_size_of_a_token_is_limited() {
     let cluster = Cluster::start_with("token-size", 1, 1, SASL_CONFIGS);
-    let alice = client_options(client_security("SASL_PLAINTEXT", "PLAIN", "alice", "alice-secret"));
+    let alice = client_options(client_security(
+        "SASL_PLAINTEXT",
+        "PLAIN",
+        "alice",
+        "alice-secret",
+    ));
     let admin = client::Admin::new(
-        Client::connect(&cluster.bootstrap_servers(), alice).await.expect("alice should authenticate"),
+        Client::connect(&cluster.bootstrap_servers(), alice)
+            .await
+            .expect("alice should authenticate"),
     );
-    let renewers = |count: usize| (0..count).map(|number| format!("renewer-{number}")).collect::<Vec<_>>();
-    admin.create_token(None, &renewers(20), None).await.expect("a token with 20 renewers should be created");
+    let renewers = |count: usize| {
+        (0..count)
+            .map(|number| format!("renewer-{number}"))
+            .collect::<Vec<_>>()
+    };
+    admin
+        .create_token(None, &renewers(20), None)
+        .await
+        .expect("a token with 20 renewers should be created");
     let rejected = admin
         .create_token(None, &renewers(10_000), None)
         .await

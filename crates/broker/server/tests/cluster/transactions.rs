@@ -4,8 +4,8 @@
 use super::nodes::{Cluster, parse_record_values};
 use crate::{WAIT_TIMEOUT, connect_client, create_topic, read_partition_values};
 use client::{
-    Admin, Client, CommittedOffset, Consumer, ConsumerOptions, GroupMetadata, Isolation, Producer, ProducerOptions,
-    ProducerRecord, Start, TransactionOptions,
+    Admin, Client, CommittedOffset, Consumer, ConsumerOptions, GroupMetadata, Isolation, Producer,
+    ProducerOptions, ProducerRecord, Start, TransactionOptions,
 };
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,32 +14,58 @@ use types::ErrorCode;
 const PARTITIONS: i32 = 3;
 
 pub(super) async fn transactional_producer(client: &Client) -> Producer {
-    let transactional = TransactionOptions { id: "mover".to_owned(), timeout: Duration::from_secs(60) };
-    let options = ProducerOptions { transactional: Some(transactional), ..ProducerOptions::default() };
-    Producer::new(client.clone(), options).await.expect("the producer should be created")
+    let transactional = TransactionOptions {
+        id: "mover".to_owned(),
+        timeout: Duration::from_secs(60),
+    };
+    let options = ProducerOptions {
+        transactional: Some(transactional),
+        ..ProducerOptions::default()
+    };
+    Producer::new(client.clone(), options)
+        .await
+        .expect("the producer should be created")
 }
 
 /// Writes `value` to every partition and commits the group's offset, in one transaction. The transaction is committed
 /// only if `commits` is true.
 pub(super) async fn write_in_transaction(producer: &Producer, value: u32, commits: bool) {
-    producer.begin_transaction().expect("no transaction should be open");
+    producer
+        .begin_transaction()
+        .expect("no transaction should be open");
     let text = value.to_string();
     for partition in 0..PARTITIONS {
-        let record =
-            ProducerRecord { partition: Some(partition), value: Some(text.as_bytes()), ..ProducerRecord::default() };
-        producer.send("t", &record).await.expect("the record should be buffered");
+        let record = ProducerRecord {
+            partition: Some(partition),
+            value: Some(text.as_bytes()),
+            ..ProducerRecord::default()
+        };
+        producer
+            .send("t", &record)
+            .await
+            .expect("the record should be buffered");
     }
-    let committed = CommittedOffset { offset: i64::from(value) + 1, leader_epoch: -1, metadata: String::new() };
+    let committed = CommittedOffset {
+        offset: i64::from(value) + 1,
+        leader_epoch: -1,
+        metadata: String::new(),
+    };
     let offsets = BTreeMap::from([(("t".to_owned(), 0), committed)]);
     producer
         .commit_offsets(&GroupMetadata::without_members("movers"), &offsets)
         .await
         .expect("the group coordinator should accept the offsets");
     if commits {
-        producer.commit().await.expect("the transaction should commit");
+        producer
+            .commit()
+            .await
+            .expect("the transaction should commit");
     } else {
         producer.flush().await.expect("the flush should succeed");
-        producer.abort().await.expect("the transaction should abort");
+        producer
+            .abort()
+            .await
+            .expect("the transaction should abort");
     }
 }
 
@@ -70,14 +96,23 @@ async fn transactions_stay_atomic_when_any_node_dies() {
         cluster.wait_in_sync("t", 3).await;
     }
     for partition in 0..PARTITIONS {
-        assert_eq!(read_committed_values(&client, partition, expected.len()).await, expected, "partition {partition}");
+        assert_eq!(
+            read_committed_values(&client, partition, expected.len()).await,
+            expected,
+            "partition {partition}"
+        );
     }
     let offsets = Admin::new(client.clone())
         .group_offsets("movers", Isolation::ReadCommitted)
         .await
         .expect("the group's offsets should be fetched");
     let last = expected.last().map(|value| i64::from(*value) + 1);
-    assert_eq!(offsets.get(&("t".to_owned(), 0)).map(|committed| committed.offset), last);
+    assert_eq!(
+        offsets
+            .get(&("t".to_owned(), 0))
+            .map(|committed| committed.offset),
+        last
+    );
 }
 
 /// Checks that a new producer with the same transactional ID prevents the old producer from writing, whichever node is
@@ -89,13 +124,31 @@ async fn new_producer_with_same_transactional_id_fences_the_old_one() {
     let client = connect_client(&cluster).await;
     create_topic(&client, "t", PARTITIONS).await;
     let first = transactional_producer(&client).await;
-    first.begin_transaction().expect("no transaction should be open");
-    let record = ProducerRecord { partition: Some(0), value: Some(b"1"), ..ProducerRecord::default() };
-    first.send("t", &record).await.expect("the record should be buffered");
+    first
+        .begin_transaction()
+        .expect("no transaction should be open");
+    let record = ProducerRecord {
+        partition: Some(0),
+        value: Some(b"1"),
+        ..ProducerRecord::default()
+    };
+    first
+        .send("t", &record)
+        .await
+        .expect("the record should be buffered");
     first.flush().await.expect("the flush should succeed");
     let second = transactional_producer(&client).await;
-    let error = first.commit().await.expect_err("the fenced producer's commit should fail");
-    assert!(matches!(error.code(), Some(ErrorCode::ProducerFenced | ErrorCode::InvalidProducerEpoch)), "{error}");
+    let error = first
+        .commit()
+        .await
+        .expect_err("the fenced producer's commit should fail");
+    assert!(
+        matches!(
+            error.code(),
+            Some(ErrorCode::ProducerFenced | ErrorCode::InvalidProducerEpoch)
+        ),
+        "{error}"
+    );
     write_in_transaction(&second, 2, true).await;
     assert_eq!(read_committed_values(&client, 0, 1).await, [2]);
 }
@@ -108,31 +161,60 @@ const TXNS_BETWEEN_KILLS: u32 = 10;
 const RESTART_AT_TXN: u32 = 6;
 
 /// Reads from `in` at the group's offset and writes the records to `out` in one transaction.
-async fn consume_and_produce(client: &Client, producer: &Producer, ends: TxnOutcome) -> Result<bool, client::Error> {
+async fn consume_and_produce(
+    client: &Client,
+    producer: &Producer,
+    ends: TxnOutcome,
+) -> Result<bool, client::Error> {
     let tp = ("in".to_owned(), 0);
-    let offsets = Admin::new(client.clone()).group_offsets("movers", Isolation::ReadCommitted).await?;
+    let offsets = Admin::new(client.clone())
+        .group_offsets("movers", Isolation::ReadCommitted)
+        .await?;
     let from = offsets.get(&tp).map_or(0, |committed| committed.offset);
     let mut consumer = Consumer::new(client.clone(), ConsumerOptions::default());
     consumer.assign("in", 0, Start::Offset(from)).await?;
-    let end = client.offset_range("in", 0, Isolation::ReadCommitted).await?.1;
+    let end = client
+        .offset_range("in", 0, Isolation::ReadCommitted)
+        .await?
+        .1;
     if from == end {
         return Ok(false);
     }
     let mut read: Vec<u32> = Vec::new();
     while read.is_empty() {
-        consumer.poll().await?.iter().for_each(|records| read.extend(parse_record_values(records)));
+        consumer
+            .poll()
+            .await?
+            .iter()
+            .for_each(|records| read.extend(parse_record_values(records)));
     }
     read.truncate(20);
     producer.begin_transaction()?;
     for value in &read {
         let (value, partition) = (value.to_string(), Some((value % 3).cast_signed()));
         producer
-            .send("out", &ProducerRecord { partition, value: Some(value.as_bytes()), ..ProducerRecord::default() })
+            .send(
+                "out",
+                &ProducerRecord {
+                    partition,
+                    value: Some(value.as_bytes()),
+                    ..ProducerRecord::default()
+                },
+            )
             .await?;
     }
     let offset = from + i64::try_from(read.len()).expect("the count should fit in an i64");
-    let next = CommittedOffset { offset, leader_epoch: -1, metadata: String::new() };
-    producer.commit_offsets(&GroupMetadata::without_members("movers"), &BTreeMap::from([(tp, next)])).await?;
+    let next = CommittedOffset {
+        offset,
+        leader_epoch: -1,
+        metadata: String::new(),
+    };
+    producer
+        .commit_offsets(
+            &GroupMetadata::without_members("movers"),
+            &BTreeMap::from([(tp, next)]),
+        )
+        .await?;
     match ends {
         TxnOutcome::Commit => producer.commit().await?,
         TxnOutcome::Abort => producer.abort().await?,
@@ -159,11 +241,19 @@ async fn consume_transform_produce_is_exactly_once_despite_crashes() {
     create_topic(&client, "in", 1).await;
     create_topic(&client, "out", 3).await;
     let count = KILL_COUNT * TXNS_BETWEEN_KILLS * 20;
-    let source =
-        Producer::new(client.clone(), ProducerOptions::default()).await.expect("the producer should be created");
+    let source = Producer::new(client.clone(), ProducerOptions::default())
+        .await
+        .expect("the producer should be created");
     for value in (0..count).map(|value| value.to_string()) {
-        let record = ProducerRecord { partition: Some(0), value: Some(value.as_bytes()), ..ProducerRecord::default() };
-        source.send("in", &record).await.expect("the record should be buffered");
+        let record = ProducerRecord {
+            partition: Some(0),
+            value: Some(value.as_bytes()),
+            ..ProducerRecord::default()
+        };
+        source
+            .send("in", &record)
+            .await
+            .expect("the record should be buffered");
     }
     source.flush().await.expect("the flush should succeed");
     // Create both coordinators' topics while all nodes are up.
@@ -201,8 +291,14 @@ async fn consume_transform_produce_is_exactly_once_despite_crashes() {
     let mut found = Vec::new();
     for partition in 0..3_u32 {
         let expected = (0..count).filter(|value| value % 3 == partition).count();
-        let of_partition =
-            read_partition_values(&client, Isolation::ReadCommitted, "out", partition.cast_signed(), expected).await;
+        let of_partition = read_partition_values(
+            &client,
+            Isolation::ReadCommitted,
+            "out",
+            partition.cast_signed(),
+            expected,
+        )
+        .await;
         let out_of_order = of_partition.windows(2).find(|pair| pair[0] >= pair[1]);
         assert_eq!(out_of_order, None, "partition {partition}");
         found.extend(of_partition);
@@ -220,7 +316,10 @@ async fn topics_with_three_replicas_are_created_while_a_node_is_down() {
     cluster.stop(3).await;
     let client = connect_client(&cluster).await;
     create_topic(&client, "t", 1).await;
-    Admin::new(client.clone()).create_partitions("t", PARTITIONS, false).await.expect("the partitions should be added");
+    Admin::new(client.clone())
+        .create_partitions("t", PARTITIONS, false)
+        .await
+        .expect("the partitions should be added");
     write_in_transaction(&transactional_producer(&client).await, 7, true).await;
     cluster.start_node(3);
     cluster.wait_ready().await;

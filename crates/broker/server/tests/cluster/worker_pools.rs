@@ -29,7 +29,11 @@ impl Rendezvous {
         dirs.extend(file.parent().map(Path::to_path_buf));
         self.arrived.notify_all();
         // The timeout lets the node stop after the test has failed.
-        let _timed_out = self.arrived.wait_while_for(&mut dirs, |dirs| dirs.len() < TOPICS.len(), 2 * WAIT_TIMEOUT);
+        let _timed_out = self.arrived.wait_while_for(
+            &mut dirs,
+            |dirs| dirs.len() < TOPICS.len(),
+            2 * WAIT_TIMEOUT,
+        );
     }
 }
 
@@ -46,11 +50,21 @@ impl DiskWrapper for RendezvousDisk {
     }
 
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        if path.extension().is_some_and(|extension| extension == "cleaned") {
+        if path
+            .extension()
+            .is_some_and(|extension| extension == "cleaned")
+        {
             self.rendezvous.wait(path);
         }
-        let (file, rendezvous) = (Disk::open(&self.disk, path, mode)?, Arc::clone(&self.rendezvous));
-        Ok(Arc::new(RendezvousFile { file, path: path.to_path_buf(), rendezvous }))
+        let (file, rendezvous) = (
+            Disk::open(&self.disk, path, mode)?,
+            Arc::clone(&self.rendezvous),
+        );
+        Ok(Arc::new(RendezvousFile {
+            file,
+            path: path.to_path_buf(),
+            rendezvous,
+        }))
     }
 }
 
@@ -76,7 +90,11 @@ impl DiskFileWrapper for RendezvousFile {
 
 /// Fills the topics, starts background work on each by setting `topic_config`, and waits until all of it is in progress
 /// at the same time.
-async fn assert_concurrent(name: &str, node_configs: &[(&'static str, &'static str)], topic_config: (&str, &str)) {
+async fn assert_concurrent(
+    name: &str,
+    node_configs: &[(&'static str, &'static str)],
+    topic_config: (&str, &str),
+) {
     let features = features_at(MetadataVersion::LATEST);
     let mut cluster = Cluster::format(name, 1, QuorumLayout::Static(1), node_configs, features);
     let disk = Arc::new(RendezvousDisk::default());
@@ -85,22 +103,33 @@ async fn assert_concurrent(name: &str, node_configs: &[(&'static str, &'static s
     let client = connect_client(&cluster).await;
     for topic in TOPICS {
         // The records have timestamp 0, so the default retention would delete them instead of uploading them.
-        create(&client, topic, &[("segment.bytes", "1048576"), ("retention.ms", "-1")])
-            .await
-            .expect("the topic should be created");
+        create(
+            &client,
+            topic,
+            &[("segment.bytes", "1048576"), ("retention.ms", "-1")],
+        )
+        .await
+        .expect("the topic should be created");
         fill_segments(&client, topic, 2).await;
     }
     for topic in TOPICS {
         let resource = ConfigResource::Topic(topic.to_owned());
-        set_config(&client, &resource, topic_config.0, Some(topic_config.1)).await.expect("the config should be set");
+        set_config(&client, &resource, topic_config.0, Some(topic_config.1))
+            .await
+            .expect("the config should be set");
     }
-    wait_until("all topics are in progress", async || disk.rendezvous.partition_dirs.lock().len() == TOPICS.len())
-        .await;
+    wait_until("all topics are in progress", async || {
+        disk.rendezvous.partition_dirs.lock().len() == TOPICS.len()
+    })
+    .await;
 }
 
 #[tokio::test]
 async fn cleaner_threads_compact_logs_of_one_log_dir_concurrently() {
-    let configs = [("log.cleaner.threads", "3"), ("log.cleaner.backoff.ms", "20")];
+    let configs = [
+        ("log.cleaner.threads", "3"),
+        ("log.cleaner.backoff.ms", "20"),
+    ];
     assert_concurrent("cleaner-pool", &configs, ("cleanup.policy", "compact")).await;
 }
 

@@ -46,11 +46,17 @@ fn default_delete_filter() -> DeleteAclsFilter<'static> {
 }
 
 fn create_acls_request(creations: &[AclCreation<'static>]) -> CreateAclsRequest<'static> {
-    CreateAclsRequest { creations: creations.to_vec(), ..CreateAclsRequest::default() }
+    CreateAclsRequest {
+        creations: creations.to_vec(),
+        ..CreateAclsRequest::default()
+    }
 }
 
 fn delete_acls_request(filters: &[DeleteAclsFilter<'static>]) -> DeleteAclsRequest<'static> {
-    DeleteAclsRequest { filters: filters.to_vec(), ..DeleteAclsRequest::default() }
+    DeleteAclsRequest {
+        filters: filters.to_vec(),
+        ..DeleteAclsRequest::default()
+    }
 }
 
 /// Sends the ACL test requests to either a broker or a controller listener, and records the responses.
@@ -78,7 +84,10 @@ fn describe_steps(script: &mut RequestScript) {
         pattern_type_filter: 99,
         ..describe_all_request()
     });
-    script.step_all_versions("unknown-operation", |_| DescribeAclsRequest { operation: 0, ..describe_all_request() });
+    script.step_all_versions("unknown-operation", |_| DescribeAclsRequest {
+        operation: 0,
+        ..describe_all_request()
+    });
     script.step_all_versions("unknown-permission", |_| DescribeAclsRequest {
         permission_type: -1,
         ..describe_all_request()
@@ -90,33 +99,57 @@ fn create_steps(script: &mut RequestScript) {
     script.step_all_versions("two", |_| {
         create_acls_request(&[
             default_acl_creation(),
-            AclCreation { resource_name: "u".into(), ..default_acl_creation() },
+            AclCreation {
+                resource_name: "u".into(),
+                ..default_acl_creation()
+            },
         ])
     });
     script.step_all_versions("none", |_| create_acls_request(&[]));
     script.step_all_versions("no-principal", |_| {
-        create_acls_request(&[AclCreation { principal: "alice".into(), ..default_acl_creation() }])
+        create_acls_request(&[AclCreation {
+            principal: "alice".into(),
+            ..default_acl_creation()
+        }])
     });
     script.step_all_versions("any-resource", |_| {
-        create_acls_request(&[AclCreation { resource_type: FILTER_ANY, ..default_acl_creation() }])
+        create_acls_request(&[AclCreation {
+            resource_type: FILTER_ANY,
+            ..default_acl_creation()
+        }])
     });
     script.step_all_versions("any-pattern", |_| {
-        create_acls_request(&[AclCreation { resource_pattern_type: FILTER_ANY, ..default_acl_creation() }])
+        create_acls_request(&[AclCreation {
+            resource_pattern_type: FILTER_ANY,
+            ..default_acl_creation()
+        }])
     });
     script.step_all_versions("unknown-resource", |_| {
-        create_acls_request(&[AclCreation { resource_type: 0, ..default_acl_creation() }])
+        create_acls_request(&[AclCreation {
+            resource_type: 0,
+            ..default_acl_creation()
+        }])
     });
     script.step_all_versions("unknown-pattern", |_| {
         create_acls_request(&[
             default_acl_creation(),
-            AclCreation { resource_pattern_type: 0, ..default_acl_creation() },
+            AclCreation {
+                resource_pattern_type: 0,
+                ..default_acl_creation()
+            },
         ])
     });
     script.step_all_versions("unknown-operation", |_| {
-        create_acls_request(&[AclCreation { operation: 99, ..default_acl_creation() }])
+        create_acls_request(&[AclCreation {
+            operation: 99,
+            ..default_acl_creation()
+        }])
     });
     script.step_all_versions("unknown-permission", |_| {
-        create_acls_request(&[AclCreation { permission_type: 0, ..default_acl_creation() }])
+        create_acls_request(&[AclCreation {
+            permission_type: 0,
+            ..default_acl_creation()
+        }])
     });
 }
 
@@ -125,23 +158,38 @@ fn delete_steps(script: &mut RequestScript) {
     script.step_all_versions("two", |_| {
         delete_acls_request(&[
             default_delete_filter(),
-            DeleteAclsFilter { resource_type_filter: RESOURCE_TYPE_TOPIC, ..default_delete_filter() },
+            DeleteAclsFilter {
+                resource_type_filter: RESOURCE_TYPE_TOPIC,
+                ..default_delete_filter()
+            },
         ])
     });
     script.step_all_versions("none", |_| delete_acls_request(&[]));
     script.step_all_versions("unknown-resource", |_| {
-        delete_acls_request(&[DeleteAclsFilter { resource_type_filter: 0, ..default_delete_filter() }])
+        delete_acls_request(&[DeleteAclsFilter {
+            resource_type_filter: 0,
+            ..default_delete_filter()
+        }])
     });
     script.step_all_versions("unknown-pattern", |_| {
         delete_acls_request(&[
             default_delete_filter(),
-            DeleteAclsFilter { pattern_type_filter: 0, ..default_delete_filter() },
+            DeleteAclsFilter {
+                pattern_type_filter: 0,
+                ..default_delete_filter()
+            },
         ])
     });
     script.step_all_versions("unknown-operation", |_| {
-        delete_acls_request(&[DeleteAclsFilter { operation: 0, ..default_delete_filter() }])
+        delete_acls_request(&[DeleteAclsFilter {
+            operation: 0,
+            ..default_delete_filter()
+        }])
     });
     script.step_all_versions("unknown-permission", |_| {
-        delete_acls_request(&[DeleteAclsFilter { permission_type: 0, ..default_delete_filter() }])
+        delete_acls_request(&[DeleteAclsFilter {
+            permission_type: 0,
+            ..default_delete_filter()
+        }])
     });
 }

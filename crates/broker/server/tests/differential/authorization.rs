@@ -36,7 +36,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const ADMIN_HOST: &str = "127.0.0.1";
 pub(crate) const CLIENT_HOST: &str = "127.0.0.2";
 pub(crate) const ANONYMOUS: &str = "User:ANONYMOUS";
-pub(crate) const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+pub(crate) const STANDARD_AUTHORIZER: &str =
+    "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
 /// A test case from the `.tsv` files that record Kafka's response to each request under each set of ACLs.
 #[derive(Clone)]
@@ -54,7 +55,9 @@ struct TableRow {
 /// version.
 fn parse_table(table: &str) -> Vec<TableRow> {
     let of_line = |line: &str| {
-        let [api, versions, request, acls, seen] = line.split('\t').collect::<Vec<_>>()[..] else { panic!("{line}") };
+        let [api, versions, request, acls, seen] = line.split('\t').collect::<Vec<_>>()[..] else {
+            panic!("{line}")
+        };
         let number = |text: &str| text.parse::<i16>().expect("the version should be a number");
         let range = |range: &str| {
             let (first, last) = range.split_once('-').unwrap_or((range, range));
@@ -66,7 +69,11 @@ fn parse_table(table: &str) -> Vec<TableRow> {
             acls: acls.to_owned(),
             kafka_response: seen.to_owned(),
         };
-        versions.split(',').flat_map(range).map(of_version).collect::<Vec<_>>()
+        versions
+            .split(',')
+            .flat_map(range)
+            .map(of_version)
+            .collect::<Vec<_>>()
     };
     table.lines().skip(1).flat_map(of_line).collect()
 }
@@ -77,19 +84,29 @@ fn parse_table(table: &str) -> Vec<TableRow> {
 fn load_recorded_table() -> Vec<TableRow> {
     let first = parse_table(include_str!("authorization/kafka-4.4.0.tsv"));
     let mut tested: BTreeMap<(&str, &str), BTreeSet<i16>> = BTreeMap::new();
-    for TableRow { request_key: (api, version, request), .. } in &first {
+    for TableRow {
+        request_key: (api, version, request),
+        ..
+    } in &first
+    {
         tested.entry((api, request)).or_default().insert(*version);
     }
-    let others = parse_table(include_str!("authorization/every-version.tsv")).into_iter().filter_map(|mut line| {
-        let (api, version, request) = &mut line.request_key;
-        let known = tested.get(&(api.as_str(), request.as_str())).into_iter().flatten().copied();
-        let nearest = known.min_by_key(|known| known.abs_diff(*version));
-        if nearest == Some(*version) {
-            return None;
-        }
-        *version = nearest.unwrap_or(*version);
-        Some(line)
-    });
+    let others = parse_table(include_str!("authorization/every-version.tsv"))
+        .into_iter()
+        .filter_map(|mut line| {
+            let (api, version, request) = &mut line.request_key;
+            let known = tested
+                .get(&(api.as_str(), request.as_str()))
+                .into_iter()
+                .flatten()
+                .copied();
+            let nearest = known.min_by_key(|known| known.abs_diff(*version));
+            if nearest == Some(*version) {
+                return None;
+            }
+            *version = nearest.unwrap_or(*version);
+            Some(line)
+        });
     let others: Vec<TableRow> = others.collect();
     [first, others].concat()
 }
@@ -101,8 +118,13 @@ type AclSpec = String;
 /// `A:X + B:Y|Z any; C:V` yields three sets. A `None` entry stands for a super user.
 fn expand_acl_sets(acls: &str) -> Vec<Option<BTreeSet<AclSpec>>> {
     let expand = |part: &str| -> Vec<AclSpec> {
-        let (start, operations) = part.rsplit_once(':').expect("the ACL should have a resource type and operations");
-        operations.split('|').map(|operation| format!("{start}:{operation}")).collect()
+        let (start, operations) = part
+            .rsplit_once(':')
+            .expect("the ACL should have a resource type and operations");
+        operations
+            .split('|')
+            .map(|operation| format!("{start}:{operation}"))
+            .collect()
     };
     let one = |alternative: &str| -> Vec<Option<BTreeSet<AclSpec>>> {
         match alternative {
@@ -120,7 +142,9 @@ fn expand_acl_sets(acls: &str) -> Vec<Option<BTreeSet<AclSpec>>> {
                     };
                     sets = sets.iter().flat_map(with).collect();
                 }
-                sets.into_iter().map(|set| Some(propagate_any_suffix(set))).collect()
+                sets.into_iter()
+                    .map(|set| Some(propagate_any_suffix(set)))
+                    .collect()
             }
         }
     };
@@ -130,10 +154,19 @@ fn expand_acl_sets(acls: &str) -> Vec<Option<BTreeSet<AclSpec>>> {
 /// If any allow ACL in `set` is a wildcard ACL (suffix `any`), turns all allow ACLs in `set` into wildcard ACLs.
 fn propagate_any_suffix(set: BTreeSet<AclSpec>) -> BTreeSet<AclSpec> {
     let is_any = |right: &AclSpec| right.ends_with(" any");
-    if !set.iter().any(|right| !right.starts_with("deny ") && is_any(right)) {
+    if !set
+        .iter()
+        .any(|right| !right.starts_with("deny ") && is_any(right))
+    {
         return set;
     }
-    let wide = |right: AclSpec| if right.starts_with("deny ") || is_any(&right) { right } else { right + " any" };
+    let wide = |right: AclSpec| {
+        if right.starts_with("deny ") || is_any(&right) {
+            right
+        } else {
+            right + " any"
+        }
+    };
     set.into_iter().map(wide).collect()
 }
 
@@ -163,13 +196,20 @@ fn authorized_names(kind: ResourceType) -> &'static [&'static str] {
 }
 
 fn acl_creations(right: &str) -> Vec<AclCreation<'static>> {
-    let (right, permission_type) = right.strip_prefix("deny ").map_or((right, 3), |right| (right, 2));
+    let (right, permission_type) = right
+        .strip_prefix("deny ")
+        .map_or((right, 3), |right| (right, 2));
     let mut words = right.split([':', ' ']);
     let mut word = || words.next().unwrap_or_default();
     let (kind, operation, pattern) = (word(), word(), word());
-    let kind = *ResourceType::ALL.iter().find(|one| one.name() == kind).expect("the resource type should be valid");
-    let operation =
-        Operation::ALL.iter().find(|one| one.name() == operation).expect("the operation name should be valid");
+    let kind = *ResourceType::ALL
+        .iter()
+        .find(|one| one.name() == kind)
+        .expect("the resource type should be valid");
+    let operation = Operation::ALL
+        .iter()
+        .find(|one| one.name() == operation)
+        .expect("the operation name should be valid");
     let (names, resource_pattern_type): (&[&str], i8) = match pattern {
         _ if kind == ResourceType::Cluster => (authorized_names(kind), 3),
         "any" => (&["*"], 3),
@@ -193,10 +233,13 @@ fn acl_creations(right: &str) -> Vec<AclCreation<'static>> {
 pub(crate) fn replace_acls(admin: &mut RequestScript, acls: &BTreeSet<AclSpec>) {
     delete_acls(admin, None);
     let creations: Vec<_> = acls.iter().flat_map(|right| acl_creations(right)).collect();
-    let request = CreateAclsRequest { creations, ..CreateAclsRequest::default() };
-    assert!(
-        admin.send_unrecorded(3, &request, |response| response.results.iter().all(|result| result.error_code == 0))
-    );
+    let request = CreateAclsRequest {
+        creations,
+        ..CreateAclsRequest::default()
+    };
+    assert!(admin.send_unrecorded(3, &request, |response| {
+        response.results.iter().all(|result| result.error_code == 0)
+    }));
 }
 
 /// Deletes the client's ACLs on resources with this name.
@@ -215,8 +258,15 @@ fn delete_acls(admin: &mut RequestScript, name: Option<&str>) {
         permission_type: 1,
         ..DeleteAclsFilter::default()
     };
-    let request = DeleteAclsRequest { filters: vec![filter], ..DeleteAclsRequest::default() };
-    assert_eq!(admin.send_unrecorded(3, &request, |response| response.filter_results[0].error_code), 0);
+    let request = DeleteAclsRequest {
+        filters: vec![filter],
+        ..DeleteAclsRequest::default()
+    };
+    assert_eq!(
+        admin.send_unrecorded(3, &request, |response| response.filter_results[0]
+            .error_code),
+        0
+    );
 }
 
 /// Returns the bootstrap metadata records that create the ACLs of the admin client.
@@ -224,7 +274,11 @@ pub(crate) fn bootstrap_acls() -> Vec<controller::VersionedRecord> {
     let right = |kind: &ResourceType| AccessControlEntryRecord {
         id: types::Uuid(kind.code() as u128 + 1),
         resource_type: kind.code(),
-        resource_name: if *kind == ResourceType::Cluster { "kafka-cluster".into() } else { "*".into() },
+        resource_name: if *kind == ResourceType::Cluster {
+            "kafka-cluster".into()
+        } else {
+            "*".into()
+        },
         pattern_type: 3,
         principal: ANONYMOUS.into(),
         host: ADMIN_HOST.into(),
@@ -232,23 +286,36 @@ pub(crate) fn bootstrap_acls() -> Vec<controller::VersionedRecord> {
         permission_type: 3,
         ..AccessControlEntryRecord::default()
     };
-    ResourceType::ALL.iter().map(|kind| (MetadataRecord::from(right(kind)), 0)).collect()
+    ResourceType::ALL
+        .iter()
+        .map(|kind| (MetadataRecord::from(right(kind)), 0))
+        .collect()
 }
 
 /// Covers attack S38 of `docs/internals/attacks.md`.
 #[test]
 fn every_api_matches_kafka_under_every_acl() {
-    let node =
-        ThalwegTestNode::start_with("rights", &[("authorizer.class.name", STANDARD_AUTHORIZER)], &bootstrap_acls());
-    let (mut admin, mut client) =
-        (RequestScript::new(&node.address()), ReconnectingConnection::with_source_host(&node.address(), CLIENT_HOST));
+    let node = ThalwegTestNode::start_with(
+        "rights",
+        &[("authorizer.class.name", STANDARD_AUTHORIZER)],
+        &bootstrap_acls(),
+    );
+    let (mut admin, mut client) = (
+        RequestScript::new(&node.address()),
+        ReconnectingConnection::with_source_host(&node.address(), CLIENT_HOST),
+    );
     let mut world = TestResources::create(&mut admin);
     // Apply each ACL set once, and send all relevant requests under it.
     let table = load_recorded_table();
-    let mut by_acls: BTreeMap<Option<BTreeSet<AclSpec>>, Vec<(&TableRow, AuthorizationProbe)>> = BTreeMap::new();
+    let mut by_acls: BTreeMap<Option<BTreeSet<AclSpec>>, Vec<(&TableRow, AuthorizationProbe)>> =
+        BTreeMap::new();
     for line in &table {
-        let Some(question) = requests::probe_for(&line.request_key) else { continue };
-        expand_acl_sets(&line.acls).into_iter().for_each(|set| by_acls.entry(set).or_default().push((line, question)));
+        let Some(question) = requests::probe_for(&line.request_key) else {
+            continue;
+        };
+        expand_acl_sets(&line.acls)
+            .into_iter()
+            .for_each(|set| by_acls.entry(set).or_default().push((line, question)));
     }
     let (mut mismatches, mut tested) = (Vec::new(), BTreeSet::new());
     for (acls, lines) in by_acls {
@@ -269,16 +336,33 @@ fn every_api_matches_kafka_under_every_acl() {
             );
             if actual != kafka {
                 let (api, _, request) = &line.request_key;
-                let acls = acls.as_ref().map_or("super user".to_owned(), |acls| format!("{acls:?}"));
-                mismatches.push(format!("{api} {} {request} {acls}\n  kafka {kafka}\n  ours  {actual}", line.version));
+                let acls = acls
+                    .as_ref()
+                    .map_or("super user".to_owned(), |acls| format!("{acls:?}"));
+                mismatches.push(format!(
+                    "{api} {} {request} {acls}\n  kafka {kafka}\n  ours  {actual}",
+                    line.version
+                ));
             }
         }
     }
-    assert!(mismatches.is_empty(), "{} responses differ:\n{}", mismatches.len(), mismatches.join("\n"));
+    assert!(
+        mismatches.is_empty(),
+        "{} responses differ:\n{}",
+        mismatches.len(),
+        mismatches.join("\n")
+    );
     let served = thalweg_server::supported_apis()
         .into_iter()
         .filter(|(key, _)| !requests::APIS_TESTED_ELSEWHERE.contains(&key.name()));
-    let versions = served.flat_map(|(key, versions)| versions.map(move |version| (key.name(), version)));
-    let unasked: Vec<_> = versions.filter(|version| !tested.contains(version)).collect();
-    assert_eq!(unasked, [], "every version of every supported API should be tested");
+    let versions =
+        served.flat_map(|(key, versions)| versions.map(move |version| (key.name(), version)));
+    let unasked: Vec<_> = versions
+        .filter(|version| !tested.contains(version))
+        .collect();
+    assert_eq!(
+        unasked,
+        [],
+        "every version of every supported API should be tested"
+    );
 }

@@ -16,7 +16,10 @@ pub(crate) fn build_batch(options: BatchOptions, count: usize) -> Vec<u8> {
 pub(crate) fn batch_with_timestamp(options: BatchOptions, count: usize, first: i64) -> Vec<u8> {
     let mut builder = BatchBuilder::new(options);
     for at in 0..count {
-        let (key, value) = (format!("key-{at}"), format!("value-{at}-{}", "x".repeat(20)));
+        let (key, value) = (
+            format!("key-{at}"),
+            format!("value-{at}-{}", "x".repeat(20)),
+        );
         builder.append(&NewRecord {
             timestamp: Timestamp(first + 10 * at as i64),
             key: Some(key.as_bytes()),
@@ -36,14 +39,25 @@ pub(crate) fn plain_batch(count: usize) -> Vec<u8> {
 pub(crate) fn batch_with_null_keys() -> Vec<u8> {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     for key in [Some(&b"k"[..]), None, None] {
-        builder.append(&NewRecord { timestamp: Timestamp(FIRST_TIMESTAMP_MS), key, value: Some(b"v"), headers: &[] });
+        builder.append(&NewRecord {
+            timestamp: Timestamp(FIRST_TIMESTAMP_MS),
+            key,
+            value: Some(b"v"),
+            headers: &[],
+        });
     }
     builder.build()
 }
 
 /// Builds a compressed batch.
 pub(crate) fn compressed_batch(codec: Codec) -> Vec<u8> {
-    build_batch(BatchOptions { compression: Compression::new(codec), ..BatchOptions::default() }, 3)
+    build_batch(
+        BatchOptions {
+            compression: Compression::new(codec),
+            ..BatchOptions::default()
+        },
+        3,
+    )
 }
 
 /// Builds a batch from an idempotent producer.
@@ -58,7 +72,10 @@ pub(crate) fn idempotent_batch(producer: i64, epoch: i16, sequence: i32, count: 
 }
 
 /// Modifies a batch's header and recomputes its CRC.
-pub(crate) fn with_modified_header(bytes: Vec<u8>, change: impl FnOnce(&mut BatchHeader)) -> Vec<u8> {
+pub(crate) fn with_modified_header(
+    bytes: Vec<u8>,
+    change: impl FnOnce(&mut BatchHeader),
+) -> Vec<u8> {
     let mut header = BatchHeader::parse(&bytes).expect("the batch header should parse");
     change(&mut header);
     let mut out = header.to_bytes().to_vec();
@@ -70,7 +87,13 @@ pub(crate) fn with_modified_header(bytes: Vec<u8>, change: impl FnOnce(&mut Batc
 
 /// Builds a batch with the given base offset.
 pub(crate) fn batch_with_base_offset(offset: i64) -> Vec<u8> {
-    build_batch(BatchOptions { base_offset: Offset(offset), ..BatchOptions::default() }, 2)
+    build_batch(
+        BatchOptions {
+            base_offset: Offset(offset),
+            ..BatchOptions::default()
+        },
+        2,
+    )
 }
 
 /// Builds one message in format 1, as producers before Kafka 0.11 sent.

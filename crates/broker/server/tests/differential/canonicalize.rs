@@ -19,19 +19,31 @@ pub(crate) enum DebugValue {
 pub(crate) fn parse_debug(debug: &str) -> DebugValue {
     let mut parser = Parser { rest: debug };
     let value = parser.parse_value();
-    assert!(parser.rest.trim().is_empty(), "unparsed input: {}", parser.rest);
+    assert!(
+        parser.rest.trim().is_empty(),
+        "unparsed input: {}",
+        parser.rest
+    );
     value
 }
 
 /// Converts `Debug` output to its canonical line.
 pub(crate) fn canonical_line(debug: &str, version: i16) -> String {
     let mut value = parse_debug(debug);
-    if let Some((_, lists)) = UNORDERED_LISTS.iter().find(|(api, _)| debug.starts_with(&format!("{api}Response "))) {
+    if let Some((_, lists)) = UNORDERED_LISTS
+        .iter()
+        .find(|(api, _)| debug.starts_with(&format!("{api}Response ")))
+    {
         sort_unordered("", &mut value, lists);
     }
     let mut out = String::new();
     render(&value, &mut out);
-    mask_version_suffix(&OMITTED_DEFAULTS.iter().fold(out, |out, field| out.replace(field, "")), version)
+    mask_version_suffix(
+        &OMITTED_DEFAULTS
+            .iter()
+            .fold(out, |out, field| out.replace(field, "")),
+        version,
+    )
 }
 
 /// Fields that are omitted when they have these default values.
@@ -54,7 +66,11 @@ pub(crate) fn mask_version_suffix(text: &str, version: i16) -> String {
     while let Some(at) = rest.find(&tag) {
         let after = &rest[at + tag.len()..];
         out.push_str(&rest[..at]);
-        out.push_str(if after.starts_with(|c: char| c.is_ascii_digit()) { &tag } else { "-vN" });
+        out.push_str(if after.starts_with(|c: char| c.is_ascii_digit()) {
+            &tag
+        } else {
+            "-vN"
+        });
         rest = after;
     }
     out + rest
@@ -74,7 +90,10 @@ impl Parser<'_> {
 
     fn parse_word(&mut self) -> String {
         self.rest = self.rest.trim_start();
-        let end = self.rest.find(|c: char| "{}[]():,\" ".contains(c)).unwrap_or(self.rest.len());
+        let end = self
+            .rest
+            .find(|c: char| "{}[]():,\" ".contains(c))
+            .unwrap_or(self.rest.len());
         let (word, rest) = self.rest.split_at(end);
         self.rest = rest;
         word.to_owned()
@@ -97,7 +116,11 @@ impl Parser<'_> {
         let mut fields = Vec::new();
         while !self.eat('}') {
             let field = self.parse_word();
-            assert!(self.eat(':'), "expected ':' after field {field}: {}", self.rest);
+            assert!(
+                self.eat(':'),
+                "expected ':' after field {field}: {}",
+                self.rest
+            );
             fields.push((field, self.parse_value()));
             self.eat(',');
         }
@@ -139,12 +162,16 @@ fn render(value: &DebugValue, out: &mut String) {
             for (name, value) in fields.iter().filter(|field| !is_empty_unknown_tags(field)) {
                 out.push_str(if first { "" } else { " " });
                 first = false;
-                out.push_str(&render_special_field(name, value).unwrap_or_else(|| render_field(name, value)));
+                out.push_str(
+                    &render_special_field(name, value).unwrap_or_else(|| render_field(name, value)),
+                );
             }
             out.push('}');
         }
         DebugValue::List(values) => render_list(values, out),
-        DebugValue::Tuple(name, values) if name == "Some" && values.len() == 1 => render(&values[0], out),
+        DebugValue::Tuple(name, values) if name == "Some" && values.len() == 1 => {
+            render(&values[0], out)
+        }
         DebugValue::Tuple(name, values) if name == "Uuid" => {
             let zero = values == &[DebugValue::Atom("AAAAAAAAAAAAAAAAAAAAAA".into())];
             out.push_str(if zero { "0" } else { "<id>" });
@@ -164,7 +191,8 @@ fn render(value: &DebugValue, out: &mut String) {
 
 /// Returns whether this is an empty `unknown_tags` field.
 fn is_empty_unknown_tags((name, value): &(String, DebugValue)) -> bool {
-    name == "unknown_tags" && matches!(value, DebugValue::Tuple(_, tags) if tags == &[DebugValue::Atom("None".into())])
+    name == "unknown_tags"
+        && matches!(value, DebugValue::Tuple(_, tags) if tags == &[DebugValue::Atom("None".into())])
 }
 
 fn render_field(name: &str, value: &DebugValue) -> String {
@@ -199,10 +227,16 @@ const UNORDERED_LISTS: &[(&str, &[&str])] = &[
 /// Sorts the fields named in `lists`. `name` is the name of the field that holds `value`.
 fn sort_unordered(name: &str, value: &mut DebugValue, lists: &[&str]) {
     match value {
-        DebugValue::Struct(fields) => fields.iter_mut().for_each(|(name, value)| sort_unordered(name, value, lists)),
-        DebugValue::Tuple(_, values) => values.iter_mut().for_each(|value| sort_unordered("", value, lists)),
+        DebugValue::Struct(fields) => fields
+            .iter_mut()
+            .for_each(|(name, value)| sort_unordered(name, value, lists)),
+        DebugValue::Tuple(_, values) => values
+            .iter_mut()
+            .for_each(|value| sort_unordered("", value, lists)),
         DebugValue::List(values) => {
-            values.iter_mut().for_each(|value| sort_unordered("", value, lists));
+            values
+                .iter_mut()
+                .for_each(|value| sort_unordered("", value, lists));
             if lists.contains(&name) {
                 values.sort_by_cached_key(render_to_string);
             }
@@ -228,7 +262,11 @@ fn render_list(values: &[DebugValue], out: &mut String) {
         "share.key.order.enable",
         "thalweg.remote.log.restore.source",
     ];
-    rendered.retain(|config| !ours.iter().any(|name| config.starts_with(&format!("{{name=\"{name}\" value="))));
+    rendered.retain(|config| {
+        !ours
+            .iter()
+            .any(|name| config.starts_with(&format!("{{name=\"{name}\" value=")))
+    });
     out.push('[');
     out.push_str(&rendered.join(" "));
     out.push(']');
@@ -243,17 +281,24 @@ fn render_special_field(name: &str, value: &DebugValue) -> Option<String> {
     let hidden = |word: &str| Some(format!("{name}=<{word}>"));
     match (name, number) {
         ("error_code" | "topic_config_error_code", Some(code)) => {
-            let code = ErrorCode::from_code(code as i16).map_or(format!("{code}"), |code| format!("{code:?}"));
+            let code = ErrorCode::from_code(code as i16)
+                .map_or(format!("{code}"), |code| format!("{code:?}"));
             Some(format!("{name}={code}"))
         }
         // Mask timestamps that were generated during this test run.
-        (_, Some(ms)) if (1_700_000_000_000..4_000_000_000_000).contains(&ms) && name != "timestamp" => hidden("time"),
+        (_, Some(ms))
+            if (1_700_000_000_000..4_000_000_000_000).contains(&ms) && name != "timestamp" =>
+        {
+            hidden("time")
+        }
         ("timestamp", Some(ms)) if ms > 1_780_000_000_000 => hidden("time"),
         ("port" | "producer_id" | "session_id", Some(n)) if n > 0 => hidden(name),
         ("producer_id", Some(0)) => hidden(name),
         // Mask the subscription ID, because Kafka derives it from the client's random ID.
         ("subscription_id", Some(_)) => hidden("id"),
-        ("total_bytes" | "usable_bytes" | "finalized_features_epoch", Some(n)) if n > 0 => hidden("number"),
+        ("total_bytes" | "usable_bytes" | "finalized_features_epoch", Some(n)) if n > 0 => {
+            hidden("number")
+        }
         // Mask values that depend on the broker's address or file paths.
         ("value", _) if matches!(value, DebugValue::Tuple(_, inside) if matches!(&inside[..], [DebugValue::Text(text)] if text.contains("127.0.0.1:") || text.starts_with('/'))) => {
             hidden("place")
@@ -270,7 +315,9 @@ fn render_special_field(name: &str, value: &DebugValue) -> Option<String> {
         },
         // Message wording may differ from Kafka's; only its presence is compared.
         ("error_message" | "batch_index_error_message" | "documentation", _) => match value {
-            DebugValue::Tuple(_, inside) if matches!(&inside[..], [DebugValue::Text(text)] if text.is_empty()) => None,
+            DebugValue::Tuple(_, inside) if matches!(&inside[..], [DebugValue::Text(text)] if text.is_empty()) => {
+                None
+            }
             DebugValue::Tuple(..) => Some(format!("{name}=<text>")),
             _ => Some(format!("{name}=null")),
         },
@@ -287,7 +334,8 @@ fn render_special_field(name: &str, value: &DebugValue) -> Option<String> {
 #[test]
 fn list_order_is_compared_only_where_kafka_defines_it() {
     let is_same = |api: &str| {
-        let line = |topics: &str| canonical_line(&format!("{api}Response {{ topics: [{topics}] }}"), 0);
+        let line =
+            |topics: &str| canonical_line(&format!("{api}Response {{ topics: [{topics}] }}"), 0);
         line("1, 2") == line("2, 1")
     };
     assert_eq!(["ListOffsets", "Metadata"].map(is_same), [false, true]);

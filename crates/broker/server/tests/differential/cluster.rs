@@ -7,9 +7,15 @@ use crate::read::{INFINITE_RETENTION, append_unrecorded};
 use crate::script::RequestScript;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::messages::describe_cluster_request::DescribeClusterRequest;
-use protocol::messages::describe_log_dirs_request::{DescribableLogDirTopic, DescribeLogDirsRequest};
-use protocol::messages::describe_quorum_request::{DescribeQuorumRequest, PartitionData, TopicData};
-use protocol::messages::describe_topic_partitions_request::{Cursor, DescribeTopicPartitionsRequest, TopicRequest};
+use protocol::messages::describe_log_dirs_request::{
+    DescribableLogDirTopic, DescribeLogDirsRequest,
+};
+use protocol::messages::describe_quorum_request::{
+    DescribeQuorumRequest, PartitionData, TopicData,
+};
+use protocol::messages::describe_topic_partitions_request::{
+    Cursor, DescribeTopicPartitionsRequest, TopicRequest,
+};
 use protocol::messages::list_config_resources_request::ListConfigResourcesRequest;
 use protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use protocol::messages::update_features_request::{FeatureUpdateKey, UpdateFeaturesRequest};
@@ -20,18 +26,24 @@ const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
 /// The APIs that are compared in the recorded ApiVersions response. Add a newly implemented API here the next time
 /// Kafka's responses are recorded.
 const RECORDED_APIS: &[i16] = &[
-    0, 1, 2, 3, 8, 9, 10, 11, 12, 13, 14, 15, 16, 18, 19, 20, 21, 22, 23, 29, 30, 31, 32, 33, 35, 37, 42, 43, 44, 45,
-    46, 47, 55, 57, 60, 61, 64, 68, 69, 74, 75,
+    0, 1, 2, 3, 8, 9, 10, 11, 12, 13, 14, 15, 16, 18, 19, 20, 21, 22, 23, 29, 30, 31, 32, 33, 35,
+    37, 42, 43, 44, 45, 46, 47, 55, 57, 60, 61, 64, 68, 69, 74, 75,
 ];
 
 /// Formats an ApiVersions response, keeping only the APIs in `RECORDED_APIS` and the metadata and quorum features.
 /// Kafka's other APIs and features are dropped because Thalweg does not implement them yet.
 fn versions_line(version: i16, frame: &[u8]) -> String {
     let mut response = decode_response_body::<ApiVersionsRequest<'_>>(version, frame);
-    response.api_keys.retain(|row| RECORDED_APIS.contains(&row.api_key));
+    response
+        .api_keys
+        .retain(|row| RECORDED_APIS.contains(&row.api_key));
     response.api_keys.sort_by_key(|row| row.api_key);
-    response.supported_features.retain(|feature| feature.name == "metadata.version" || feature.name == "kraft.version");
-    response.finalized_features.retain(|feature| feature.name == "metadata.version" || feature.name == "kraft.version");
+    response
+        .supported_features
+        .retain(|feature| feature.name == "metadata.version" || feature.name == "kraft.version");
+    response
+        .finalized_features
+        .retain(|feature| feature.name == "metadata.version" || feature.name == "kraft.version");
     canonical_line(&format!("{response:?}"), version)
 }
 
@@ -66,12 +78,51 @@ pub(crate) fn api_versions(script: &mut RequestScript) {
         ("odd-software", software("a b", "1.0")),
         ("odd-version", software("rig", "-1")),
         ("long-software", software(&"x".repeat(300), "1.0")),
-        ("other-cluster", ApiVersionsRequest { cluster_id: Some("other".into()), ..software("rig", "1") }),
-        ("other-node", ApiVersionsRequest { node_id: 9, ..software("rig", "1") }),
-        ("this-node", ApiVersionsRequest { node_id: 1, ..software("rig", "1") }),
-        ("right", ApiVersionsRequest { node_id: 1, cluster_id: Some(CLUSTER_ID.into()), ..software("rig", "1") }),
-        ("wrong-node", ApiVersionsRequest { node_id: 9, cluster_id: Some(CLUSTER_ID.into()), ..software("rig", "1") }),
-        ("wrong-cluster", ApiVersionsRequest { node_id: 1, cluster_id: Some("other".into()), ..software("rig", "1") }),
+        (
+            "other-cluster",
+            ApiVersionsRequest {
+                cluster_id: Some("other".into()),
+                ..software("rig", "1")
+            },
+        ),
+        (
+            "other-node",
+            ApiVersionsRequest {
+                node_id: 9,
+                ..software("rig", "1")
+            },
+        ),
+        (
+            "this-node",
+            ApiVersionsRequest {
+                node_id: 1,
+                ..software("rig", "1")
+            },
+        ),
+        (
+            "right",
+            ApiVersionsRequest {
+                node_id: 1,
+                cluster_id: Some(CLUSTER_ID.into()),
+                ..software("rig", "1")
+            },
+        ),
+        (
+            "wrong-node",
+            ApiVersionsRequest {
+                node_id: 9,
+                cluster_id: Some(CLUSTER_ID.into()),
+                ..software("rig", "1")
+            },
+        ),
+        (
+            "wrong-cluster",
+            ApiVersionsRequest {
+                node_id: 1,
+                cluster_id: Some("other".into()),
+                ..software("rig", "1")
+            },
+        ),
     ];
     for (label, request) in cases {
         for v in 0..=5 {
@@ -85,7 +136,9 @@ pub(crate) fn api_versions(script: &mut RequestScript) {
         }
     }
     // KIP-511: an unknown future version gets a version 0 response.
-    script.connection.send_frame(&[0, 0, 0, 11, 0, 18, 0, 99, 0, 0, 0, 9, 255, 255, 0]);
+    script
+        .connection
+        .send_frame(&[0, 0, 0, 11, 0, 18, 0, 99, 0, 0, 0, 9, 255, 255, 0]);
     let RequestOutcome::Frame(frame) = script.connection.receive() else {
         panic!("an unknown ApiVersions version should get a response")
     };
@@ -93,15 +146,26 @@ pub(crate) fn api_versions(script: &mut RequestScript) {
 }
 
 fn topic_by_name(name: impl Into<String>) -> MetadataRequestTopic<'static> {
-    MetadataRequestTopic { name: Some(name.into().into()), ..MetadataRequestTopic::default() }
+    MetadataRequestTopic {
+        name: Some(name.into().into()),
+        ..MetadataRequestTopic::default()
+    }
 }
 
 fn topic_by_id(topic_id: Uuid) -> MetadataRequestTopic<'static> {
-    MetadataRequestTopic { topic_id, name: None, ..MetadataRequestTopic::default() }
+    MetadataRequestTopic {
+        topic_id,
+        name: None,
+        ..MetadataRequestTopic::default()
+    }
 }
 
 fn metadata_request(topics: Vec<MetadataRequestTopic<'static>>) -> MetadataRequest<'static> {
-    MetadataRequest { topics: Some(topics), allow_auto_topic_creation: false, ..MetadataRequest::default() }
+    MetadataRequest {
+        topics: Some(topics),
+        allow_auto_topic_creation: false,
+        ..MetadataRequest::default()
+    }
 }
 
 pub(crate) fn metadata_steps(script: &mut RequestScript) {
@@ -109,14 +173,22 @@ pub(crate) fn metadata_steps(script: &mut RequestScript) {
     script.step_all_versions("one", |_| metadata_request(vec![topic_by_name("m")]));
     // In version 0, an empty topic list means all topics, and auto-creation cannot be disabled.
     script.step_versions("none", 1..=13, |_| metadata_request(vec![]));
-    script.step_versions("unknown", 4..=13, |_| metadata_request(vec![topic_by_name("absent"), topic_by_name("m")]));
-    script.step_versions("invalid-name", 4..=13, |_| metadata_request(vec![topic_by_name("a b")]));
-    script.step_versions("empty-name", 4..=13, |_| metadata_request(vec![topic_by_name("")]));
+    script.step_versions("unknown", 4..=13, |_| {
+        metadata_request(vec![topic_by_name("absent"), topic_by_name("m")])
+    });
+    script.step_versions("invalid-name", 4..=13, |_| {
+        metadata_request(vec![topic_by_name("a b")])
+    });
+    script.step_versions("empty-name", 4..=13, |_| {
+        metadata_request(vec![topic_by_name("")])
+    });
     script.step_all_versions("invalid-name-auto", |_| MetadataRequest {
         allow_auto_topic_creation: true,
         ..metadata_request(vec![topic_by_name("a b")])
     });
-    script.step_versions("twice", 4..=13, |_| metadata_request(vec![topic_by_name("m"), topic_by_name("m")]));
+    script.step_versions("twice", 4..=13, |_| {
+        metadata_request(vec![topic_by_name("m"), topic_by_name("m")])
+    });
     script.step_versions("colliding-auto", 4..=13, |_| MetadataRequest {
         allow_auto_topic_creation: true,
         ..metadata_request(vec![topic_by_name("col_lide")])
@@ -145,31 +217,44 @@ pub(crate) fn metadata_steps(script: &mut RequestScript) {
         ..metadata_request(vec![topic_by_name("m")])
     });
     script.step_versions("id", 10..=13, |_| metadata_request(vec![topic_by_id(id)]));
-    script.step_versions("unknown-id", 10..=13, |_| metadata_request(vec![topic_by_id(Uuid(99))]));
-    script.step_versions("zero-id-and-no-name", 10..=13, |_| metadata_request(vec![topic_by_id(Uuid::ZERO)]));
-    script.step_versions("id-and-name", 10..=13, |_| {
-        metadata_request(vec![MetadataRequestTopic { topic_id: id, ..topic_by_name("other") }])
+    script.step_versions("unknown-id", 10..=13, |_| {
+        metadata_request(vec![topic_by_id(Uuid(99))])
     });
-    script.step_versions("ids-and-names", 12..=13, |_| metadata_request(vec![topic_by_id(id), topic_by_name("m")]));
+    script.step_versions("zero-id-and-no-name", 10..=13, |_| {
+        metadata_request(vec![topic_by_id(Uuid::ZERO)])
+    });
+    script.step_versions("id-and-name", 10..=13, |_| {
+        metadata_request(vec![MetadataRequestTopic {
+            topic_id: id,
+            ..topic_by_name("other")
+        }])
+    });
+    script.step_versions("ids-and-names", 12..=13, |_| {
+        metadata_request(vec![topic_by_id(id), topic_by_name("m")])
+    });
 }
 
 pub(crate) fn describe_topic_partitions(script: &mut RequestScript) {
     for name in ["dtp-a", "dtp-b", "dtp-c"] {
         script.create_topic(name, 3, &[]);
     }
-    let request = |names: &[&str], limit, cursor: Option<(&str, i32)>| DescribeTopicPartitionsRequest {
-        topics: names
-            .iter()
-            .map(|name| TopicRequest { name: (*name).to_owned().into(), ..TopicRequest::default() })
-            .collect(),
-        response_partition_limit: limit,
-        cursor: cursor.map(|(name, partition_index)| Cursor {
-            topic_name: name.to_owned().into(),
-            partition_index,
-            ..Cursor::default()
-        }),
-        ..DescribeTopicPartitionsRequest::default()
-    };
+    let request =
+        |names: &[&str], limit, cursor: Option<(&str, i32)>| DescribeTopicPartitionsRequest {
+            topics: names
+                .iter()
+                .map(|name| TopicRequest {
+                    name: (*name).to_owned().into(),
+                    ..TopicRequest::default()
+                })
+                .collect(),
+            response_partition_limit: limit,
+            cursor: cursor.map(|(name, partition_index)| Cursor {
+                topic_name: name.to_owned().into(),
+                partition_index,
+                ..Cursor::default()
+            }),
+            ..DescribeTopicPartitionsRequest::default()
+        };
     let all: &[&str] = &["dtp-c", "dtp-a", "dtp-b"];
     type Case<'a> = (&'a str, &'a [&'a str], i32, Option<(&'a str, i32)>);
     let cases: [Case<'_>; 17] = [
@@ -203,9 +288,11 @@ pub(crate) fn describe_cluster(script: &mut RequestScript) {
         ..DescribeClusterRequest::default()
     });
     for endpoint_type in [0, 2, 3, -1] {
-        script.step_all_versions(&format!("endpoint-{endpoint_type}"), |_| DescribeClusterRequest {
-            endpoint_type,
-            ..DescribeClusterRequest::default()
+        script.step_all_versions(&format!("endpoint-{endpoint_type}"), |_| {
+            DescribeClusterRequest {
+                endpoint_type,
+                ..DescribeClusterRequest::default()
+            }
         });
     }
     script.step_versions("fenced-too", 2..=2, |_| DescribeClusterRequest {
@@ -216,8 +303,10 @@ pub(crate) fn describe_cluster(script: &mut RequestScript) {
 
 pub(crate) fn describe_quorum(script: &mut RequestScript) {
     let build_request = |name: &str, indexes: &[i32]| {
-        let partitions =
-            indexes.iter().map(|index| PartitionData { partition_index: *index, ..PartitionData::default() });
+        let partitions = indexes.iter().map(|index| PartitionData {
+            partition_index: *index,
+            ..PartitionData::default()
+        });
         DescribeQuorumRequest {
             topics: vec![TopicData {
                 topic_name: name.to_owned().into(),
@@ -231,8 +320,15 @@ pub(crate) fn describe_quorum(script: &mut RequestScript) {
         let request = build_request("__cluster_metadata", &[0]);
         let line = script.send_unrecorded(v, &request, |response| {
             let mut response = response.clone();
-            for partition in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
-                assert!(partition.high_watermark > 0 && partition.leader_epoch > 0, "{partition:?}");
+            for partition in response
+                .topics
+                .iter_mut()
+                .flat_map(|topic| &mut topic.partitions)
+            {
+                assert!(
+                    partition.high_watermark > 0 && partition.leader_epoch > 0,
+                    "{partition:?}"
+                );
                 (partition.high_watermark, partition.leader_epoch) = (1, 1);
                 for replica in &mut partition.current_voters {
                     assert!(replica.log_end_offset >= 0, "{replica:?}");
@@ -244,12 +340,22 @@ pub(crate) fn describe_quorum(script: &mut RequestScript) {
         script.record_response_line::<DescribeQuorumRequest<'_>>("plain", v, line);
     }
     script.step_all_versions("unknown-topic", |_| build_request("absent", &[0]));
-    script.step_all_versions("unknown-partition", |_| build_request("__cluster_metadata", &[1]));
-    script.step_all_versions("negative-partition", |_| build_request("__cluster_metadata", &[-1]));
-    script.step_all_versions("same-partition-twice", |_| build_request("__cluster_metadata", &[1, 1]));
+    script.step_all_versions("unknown-partition", |_| {
+        build_request("__cluster_metadata", &[1])
+    });
+    script.step_all_versions("negative-partition", |_| {
+        build_request("__cluster_metadata", &[-1])
+    });
+    script.step_all_versions("same-partition-twice", |_| {
+        build_request("__cluster_metadata", &[1, 1])
+    });
     script.step_all_versions("empty-name", |_| build_request("", &[0]));
-    script.step_all_versions("two-partitions", |_| build_request("__cluster_metadata", &[0, 1]));
-    script.step_all_versions("no-partitions", |_| build_request("__cluster_metadata", &[]));
+    script.step_all_versions("two-partitions", |_| {
+        build_request("__cluster_metadata", &[0, 1])
+    });
+    script.step_all_versions("no-partitions", |_| {
+        build_request("__cluster_metadata", &[])
+    });
     script.step_all_versions("none", |_| DescribeQuorumRequest::default());
 }
 
@@ -257,17 +363,24 @@ pub(crate) fn describe_log_dirs(script: &mut RequestScript) {
     script.create_topic("held", 2, INFINITE_RETENTION);
     append_unrecorded(script, "held", 0, plain_batch(3));
     let request = |topics: &[(&str, &[i32])]| {
-        let topics = topics.iter().map(|(name, partitions)| DescribableLogDirTopic {
-            topic: (*name).to_owned().into(),
-            partitions: partitions.to_vec(),
-            ..DescribableLogDirTopic::default()
-        });
-        DescribeLogDirsRequest { topics: Some(topics.collect()), ..DescribeLogDirsRequest::default() }
+        let topics = topics
+            .iter()
+            .map(|(name, partitions)| DescribableLogDirTopic {
+                topic: (*name).to_owned().into(),
+                partitions: partitions.to_vec(),
+                ..DescribableLogDirTopic::default()
+            });
+        DescribeLogDirsRequest {
+            topics: Some(topics.collect()),
+            ..DescribeLogDirsRequest::default()
+        }
     };
     script.step_all_versions("both", |_| request(&[("held", &[0, 1])]));
     script.step_all_versions("one", |_| request(&[("held", &[0])]));
     script.step_all_versions("same-partition-twice", |_| request(&[("held", &[0, 0])]));
-    script.step_all_versions("same-topic-twice", |_| request(&[("held", &[0]), ("held", &[0])]));
+    script.step_all_versions("same-topic-twice", |_| {
+        request(&[("held", &[0]), ("held", &[0])])
+    });
     script.step_all_versions("negative-partition", |_| request(&[("held", &[-1])]));
     script.step_all_versions("invalid-name", |_| request(&[("a b", &[0])]));
     script.step_all_versions("empty-name", |_| request(&[("", &[0])]));
@@ -279,13 +392,15 @@ pub(crate) fn describe_log_dirs(script: &mut RequestScript) {
 
 pub(crate) fn update_features(script: &mut RequestScript) {
     let request = |v: i16, updates: &[(&str, i16, i8)]| {
-        let updates = updates.iter().map(|(feature, level, kind)| FeatureUpdateKey {
-            feature: (*feature).to_owned().into(),
-            max_version_level: *level,
-            allow_downgrade: v == 0 && *kind != 1,
-            upgrade_type: if v == 0 { 1 } else { *kind },
-            ..FeatureUpdateKey::default()
-        });
+        let updates = updates
+            .iter()
+            .map(|(feature, level, kind)| FeatureUpdateKey {
+                feature: (*feature).to_owned().into(),
+                max_version_level: *level,
+                allow_downgrade: v == 0 && *kind != 1,
+                upgrade_type: if v == 0 { 1 } else { *kind },
+                ..FeatureUpdateKey::default()
+            });
         UpdateFeaturesRequest {
             feature_updates: updates.collect(),
             timeout_ms: 30_000,
@@ -307,15 +422,20 @@ pub(crate) fn update_features(script: &mut RequestScript) {
         ("empty-name", &[("", 1, 1)]),
         ("kind-0", &[("metadata.version", 33, 0)]),
         ("kind-9", &[("metadata.version", 33, 9)]),
-        ("twice", &[("metadata.version", 33, 1), ("metadata.version", 33, 1)]),
+        (
+            "twice",
+            &[("metadata.version", 33, 1), ("metadata.version", 33, 1)],
+        ),
         ("kraft-same", &[("kraft.version", 1, 1)]),
         ("kraft-too-high", &[("kraft.version", 9, 1)]),
     ];
     for (label, updates) in cases {
         script.step_all_versions(label, |v| request(v, updates));
-        script.step_versions(&format!("{label}-validate-only"), 1..=2, |v| UpdateFeaturesRequest {
-            validate_only: true,
-            ..request(v, updates)
+        script.step_versions(&format!("{label}-validate-only"), 1..=2, |v| {
+            UpdateFeaturesRequest {
+                validate_only: true,
+                ..request(v, updates)
+            }
         });
     }
 }

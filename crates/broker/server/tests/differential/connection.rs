@@ -36,12 +36,20 @@ pub(crate) struct ReconnectingConnection {
 
 impl ReconnectingConnection {
     pub(crate) fn new(address: &str) -> Self {
-        Self { address: address.to_owned(), host: None, open: None, correlation_id: 0 }
+        Self {
+            address: address.to_owned(),
+            host: None,
+            open: None,
+            correlation_id: 0,
+        }
     }
 
     /// Connects from a different local address, to appear as another client.
     pub(crate) fn with_source_host(address: &str, host: &str) -> Self {
-        Self { host: Some(host.parse().expect("the host should be an IP address")), ..Self::new(address) }
+        Self {
+            host: Some(host.parse().expect("the host should be an IP address")),
+            ..Self::new(address)
+        }
     }
 
     fn stream(&mut self) -> &mut TcpStream {
@@ -51,14 +59,20 @@ impl ReconnectingConnection {
                 None => TcpStream::connect(&self.address),
             };
             let stream = stream.expect("the broker should accept connections");
-            stream.set_read_timeout(Some(RESPONSE_TIMEOUT)).expect("the read timeout should be set");
+            stream
+                .set_read_timeout(Some(RESPONSE_TIMEOUT))
+                .expect("the read timeout should be set");
             stream.set_nodelay(true).expect("TCP_NODELAY should be set");
             stream
         })
     }
 
     /// Sends a request and waits for its response.
-    pub(crate) fn send_and_receive<R: Request + Encode>(&mut self, version: i16, request: &R) -> RequestOutcome {
+    pub(crate) fn send_and_receive<R: Request + Encode>(
+        &mut self,
+        version: i16,
+        request: &R,
+    ) -> RequestOutcome {
         if !self.send(version, request) {
             return RequestOutcome::Unencodable;
         }
@@ -76,13 +90,22 @@ impl ReconnectingConnection {
 
     /// Returns whether a request on this connection gets a response.
     pub(crate) fn is_responsive(&mut self) -> bool {
-        matches!(self.send_and_receive(0, &ApiVersionsRequest::default()), RequestOutcome::Frame(_))
+        matches!(
+            self.send_and_receive(0, &ApiVersionsRequest::default()),
+            RequestOutcome::Frame(_)
+        )
     }
 
     /// Sends a request. Returns false if this version cannot encode it.
     pub(crate) fn send<R: Request + Encode>(&mut self, version: i16, request: &R) -> bool {
         self.correlation_id += 1;
-        let frame = encode_request(R::KEY, version, self.correlation_id, Some("differential"), request);
+        let frame = encode_request(
+            R::KEY,
+            version,
+            self.correlation_id,
+            Some("differential"),
+            request,
+        );
         frame.map(|frame| self.send_frame(&frame)).is_ok()
     }
 
@@ -102,7 +125,12 @@ impl ReconnectingConnection {
         });
         match read {
             Ok(frame) => RequestOutcome::Frame(frame),
-            Err(error) if matches!(error.kind(), std::io::ErrorKind::WouldBlock | std::io::ErrorKind::TimedOut) => {
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    std::io::ErrorKind::WouldBlock | std::io::ErrorKind::TimedOut
+                ) =>
+            {
                 self.open = None;
                 RequestOutcome::TimedOut
             }
@@ -117,7 +145,12 @@ impl ReconnectingConnection {
 fn connect_from(host: IpAddr, address: &str) -> std::io::Result<TcpStream> {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
     socket.bind(&SocketAddr::new(host, 0).into())?;
-    socket.connect(&address.parse::<SocketAddr>().expect("the host should be an IP address").into())?;
+    socket.connect(
+        &address
+            .parse::<SocketAddr>()
+            .expect("the host should be an IP address")
+            .into(),
+    )?;
     Ok(socket.into())
 }
 
@@ -137,10 +170,19 @@ pub(crate) fn build_request_frame(key: ApiKey, version: i16, body: &[u8]) -> Vec
 }
 
 /// Decodes the body of a response frame.
-pub(crate) fn decode_response_body<'f, R: Request>(version: i16, frame: &'f [u8]) -> R::Response<'f> {
+pub(crate) fn decode_response_body<'f, R: Request>(
+    version: i16,
+    frame: &'f [u8],
+) -> R::Response<'f> {
     let mut reader = Reader::new(frame);
-    decode_response_header(&mut reader, R::KEY, version).expect("the response header should decode");
-    let response = R::Response::decode(&mut reader, version).expect("the response should decode in this version");
-    assert!(reader.remaining() == 0, "{} v{version} has trailing bytes", R::NAME);
+    decode_response_header(&mut reader, R::KEY, version)
+        .expect("the response header should decode");
+    let response = R::Response::decode(&mut reader, version)
+        .expect("the response should decode in this version");
+    assert!(
+        reader.remaining() == 0,
+        "{} v{version} has trailing bytes",
+        R::NAME
+    );
     response
 }

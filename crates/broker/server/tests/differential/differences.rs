@@ -5,26 +5,28 @@
 
 /// The reason given for differences caused by a Kafka bug: Kafka throws an uncaught exception, and then returns
 /// UNKNOWN_SERVER_ERROR or no response at all.
-const KAFKA_UNCAUGHT_EXCEPTION: &str =
-    "Kafka fails with an uncaught exception; Thalweg serves the request or returns a specific error";
-const STRICTER_VALIDATION: &str = "rejected: no client sends this, and the stored data would be incorrect";
+const KAFKA_UNCAUGHT_EXCEPTION: &str = "Kafka fails with an uncaught exception; Thalweg serves the request or returns a specific error";
+const STRICTER_VALIDATION: &str =
+    "rejected: no client sends this, and the stored data would be incorrect";
 const AUTO_CREATED_TOPIC_RETURNED: &str =
     "an auto-created topic is returned immediately, which saves the client a second lookup";
-const UNKNOWN_CONFIG_REJECTED: &str =
-    "Kafka accepts any config name for broker plugins; Thalweg has no plugins and rejects unknown names";
-const NO_CROSS_CONFIG_VALIDATION: &str =
-    "broker configs for tiered storage and plugins are validated individually, not against other configs";
+const UNKNOWN_CONFIG_REJECTED: &str = "Kafka accepts any config name for broker plugins; Thalweg has no plugins and rejects unknown names";
+const NO_CROSS_CONFIG_VALIDATION: &str = "broker configs for tiered storage and plugins are validated individually, not against other configs";
 const TOPOLOGY_DESCRIPTION_BUILT_IN: &str =
     "the coordinator stores the application's topology description; Kafka needs a plugin for this";
-const ONE_CLEANER_PER_DIR: &str =
-    "each log directory has its own cleaner, whose configs are not validated against a thread count";
+const ONE_CLEANER_PER_DIR: &str = "each log directory has its own cleaner, whose configs are not validated against a thread count";
 const THALWEG_ONLY_CONFIG: &str = "a Thalweg-only config";
-const HIDDEN_AUTHORIZER_CONFIG: &str = "in Kafka, this config is private to the authorizer and is never shown";
+const HIDDEN_AUTHORIZER_CONFIG: &str =
+    "in Kafka, this config is private to the authorizer and is never shown";
 const DIFFERENT_LOG_LEVEL: &str = "the two brokers were started with different log levels";
-const FASTER_FAILURE_DETECTION: &str = "an unresponsive host is detected within 3 s; Kafka takes 9 s";
-const LARGER_REPLICA_FETCHES: &str = "a long round trip must not limit a partition to 1 MiB per trip";
-const FASTER_RECONNECTION: &str = "a node retries sooner; its timeouts do not limit a transfer that makes progress";
-const ADAPTIVE_SOCKET_BUFFERS: &str = "the operating system sizes socket buffers, which is faster than a fixed size";
+const FASTER_FAILURE_DETECTION: &str =
+    "an unresponsive host is detected within 3 s; Kafka takes 9 s";
+const LARGER_REPLICA_FETCHES: &str =
+    "a long round trip must not limit a partition to 1 MiB per trip";
+const FASTER_RECONNECTION: &str =
+    "a node retries sooner; its timeouts do not limit a transfer that makes progress";
+const ADAPTIVE_SOCKET_BUFFERS: &str =
+    "the operating system sizes socket buffers, which is faster than a fixed size";
 const DUPLICATES_PROCESSED_REASON: &str =
     "Kafka silently drops one of the duplicates; Thalweg appends or reads both, in order";
 const KAFKA_RETRIES_FIRST_REASON: &str =
@@ -123,9 +125,24 @@ pub(crate) fn find_expected_difference(label: &str) -> Option<(usize, &'static s
 
 /// The test requests for which Kafka delays its response and Thalweg does not, each with the reason.
 pub(crate) const FASTER_THAN_KAFKA: &[(&str, &str)] = &[
-    ("DescribeShareGroupOffsets.named", KAFKA_RETRIES_FIRST_REASON),
-    ("DescribeShareGroupOffsets.reads-v1", KAFKA_RETRIES_FIRST_REASON),
-    ("DescribeShareGroupOffsets.reads-v2", KAFKA_RETRIES_FIRST_REASON),
-    ("IncrementalAlterConfigs.operation-9", KAFKA_UNCAUGHT_EXCEPTION),
-    ("IncrementalAlterConfigs.operation-negative", KAFKA_UNCAUGHT_EXCEPTION),
+    (
+        "DescribeShareGroupOffsets.named",
+        KAFKA_RETRIES_FIRST_REASON,
+    ),
+    (
+        "DescribeShareGroupOffsets.reads-v1",
+        KAFKA_RETRIES_FIRST_REASON,
+    ),
+    (
+        "DescribeShareGroupOffsets.reads-v2",
+        KAFKA_RETRIES_FIRST_REASON,
+    ),
+    (
+        "IncrementalAlterConfigs.operation-9",
+        KAFKA_UNCAUGHT_EXCEPTION,
+    ),
+    (
+        "IncrementalAlterConfigs.operation-negative",
+        KAFKA_UNCAUGHT_EXCEPTION,
+    ),
 ];

@@ -20,11 +20,16 @@ fn differences_page_path() -> PathBuf {
 }
 
 /// Checks that `docs/book/differences.md` is up to date, or rewrites it if `THALWEG_DIFFERENTIAL_UPDATE` is set.
-pub(crate) fn check_or_update_page(kafka: &BrokerResponses, ours: &BrokerResponses, we_serve: &AdvertisedApis) {
+pub(crate) fn check_or_update_page(
+    kafka: &BrokerResponses,
+    ours: &BrokerResponses,
+    we_serve: &AdvertisedApis,
+) {
     let current = std::fs::read_to_string(differences_page_path()).expect("the page should exist");
+    let expected = regenerate(&current, &kafka.lines, &ours.lines, we_serve)
+        .expect("the page should have a Requests section");
     let expected =
-        regenerate(&current, &kafka.lines, &ours.lines, we_serve).expect("the page should have a Requests section");
-    let expected = expected + &response_details::render_detail_sections(&kafka.details, &ours.details);
+        expected + &response_details::render_detail_sections(&kafka.details, &ours.details);
     if std::env::var_os("THALWEG_DIFFERENTIAL_UPDATE").is_some() {
         std::fs::write(differences_page_path(), expected).expect("the page should be writable");
         return;
@@ -35,10 +40,21 @@ pub(crate) fn check_or_update_page(kafka: &BrokerResponses, ours: &BrokerRespons
 }
 
 /// Returns the page with its Requests section regenerated.
-fn regenerate(page: &str, kafka: &ResponseLines, ours: &ResponseLines, we_serve: &AdvertisedApis) -> Option<String> {
+fn regenerate(
+    page: &str,
+    kafka: &ResponseLines,
+    ours: &ResponseLines,
+    we_serve: &AdvertisedApis,
+) -> Option<String> {
     let at = page.find(SECTION_HEADING)?;
     Some(
-        page[..at].to_owned() + &report::render_requests_section(kafka, ours, &parse_kafka_apis(&page[at..]), we_serve),
+        page[..at].to_owned()
+            + &report::render_requests_section(
+                kafka,
+                ours,
+                &parse_kafka_apis(&page[at..]),
+                we_serve,
+            ),
     )
 }
 
@@ -49,7 +65,10 @@ fn parse_kafka_apis(part: &str) -> AdvertisedApis {
     for line in part.lines().filter_map(|line| line.strip_prefix("| ")) {
         let mut cells = line.split('|').map(str::trim);
         let name = cells.next().unwrap_or_default();
-        let Some(key) = (0..=i16::from(u8::MAX)).filter_map(ApiKey::from_code).find(|key| key.name() == name) else {
+        let Some(key) = (0..=i16::from(u8::MAX))
+            .filter_map(ApiKey::from_code)
+            .find(|key| key.name() == name)
+        else {
             continue;
         };
         for (version, _) in (0_i16..).zip(cells).filter(|(_, cell)| !cell.is_empty()) {
@@ -68,7 +87,11 @@ fn first_difference(current: &str, expected: &str) -> Option<String> {
             (old, new) if old == new => {}
             (old, new) => {
                 let line = |line: Option<&str>| line.unwrap_or("nothing").to_owned();
-                return Some(format!("line {number}\n  actual   {}\n  expected {}", line(old), line(new)));
+                return Some(format!(
+                    "line {number}\n  actual   {}\n  expected {}",
+                    line(old),
+                    line(new)
+                ));
             }
         }
     }
@@ -79,32 +102,64 @@ fn first_difference(current: &str, expected: &str) -> Option<String> {
 #[test]
 fn stale_differences_page_is_detected() {
     let lines = |lines: &[(&str, i16, &str)]| -> ResponseLines {
-        lines.iter().map(|(label, version, line)| (((*label).to_owned(), *version), (*line).to_owned())).collect()
+        lines
+            .iter()
+            .map(|(label, version, line)| (((*label).to_owned(), *version), (*line).to_owned()))
+            .collect()
     };
-    let kafka = lines(&[("Produce.null", 9, "a"), ("Fetch.plain", 4, "c"), ("Fetch.plain", 5, "c")]);
-    let ours = lines(&[("Produce.null", 9, "x"), ("Fetch.plain", 4, "c"), ("Fetch.plain", 5, "c")]);
+    let kafka = lines(&[
+        ("Produce.null", 9, "a"),
+        ("Fetch.plain", 4, "c"),
+        ("Fetch.plain", 5, "c"),
+    ]);
+    let ours = lines(&[
+        ("Produce.null", 9, "x"),
+        ("Fetch.plain", 4, "c"),
+        ("Fetch.plain", 5, "c"),
+    ]);
     let (kafka_serves, we_serve) = (
         AdvertisedApis::from([(0, (9, 9)), (1, (4, 5)), (24, (0, 1))]),
         AdvertisedApis::from([(0, (9, 9)), (1, (4, 5))]),
     );
     let page = "# Title\n\n## Clients\n\n".to_owned()
         + &report::render_requests_section(&kafka, &ours, &kafka_serves, &we_serve);
-    let stale = |page: &str, kafka: &ResponseLines, ours: &ResponseLines, we_serve: &AdvertisedApis| {
-        first_difference(
-            page,
-            &regenerate(page, kafka, ours, we_serve).expect("the page should have a Requests section"),
-        )
-        .is_some()
-    };
-    assert!(!stale(&page, &kafka, &ours, &we_serve), "an up-to-date page should not be reported as stale");
-    let fixed = lines(&[("Produce.null", 9, "a"), ("Fetch.plain", 4, "c"), ("Fetch.plain", 5, "c")]);
-    let broken = lines(&[("Produce.null", 9, "x"), ("Fetch.plain", 4, "c"), ("Fetch.plain", 5, "d")]);
+    let stale =
+        |page: &str, kafka: &ResponseLines, ours: &ResponseLines, we_serve: &AdvertisedApis| {
+            first_difference(
+                page,
+                &regenerate(page, kafka, ours, we_serve)
+                    .expect("the page should have a Requests section"),
+            )
+            .is_some()
+        };
+    assert!(
+        !stale(&page, &kafka, &ours, &we_serve),
+        "an up-to-date page should not be reported as stale"
+    );
+    let fixed = lines(&[
+        ("Produce.null", 9, "a"),
+        ("Fetch.plain", 4, "c"),
+        ("Fetch.plain", 5, "c"),
+    ]);
+    let broken = lines(&[
+        ("Produce.null", 9, "x"),
+        ("Fetch.plain", 4, "c"),
+        ("Fetch.plain", 5, "d"),
+    ]);
     assert!(stale(&page, &kafka, &fixed, &we_serve) && stale(&page, &kafka, &broken, &we_serve));
     let mut more = we_serve.clone();
     more.insert(24, (0, 1));
-    assert!(stale(&page, &kafka, &ours, &more), "a newly supported API should make the page stale");
     assert!(
-        stale(&page.replace("Kafka fails with an uncaught exception", "Kafka trips"), &kafka, &ours, &we_serve),
+        stale(&page, &kafka, &ours, &more),
+        "a newly supported API should make the page stale"
+    );
+    assert!(
+        stale(
+            &page.replace("Kafka fails with an uncaught exception", "Kafka trips"),
+            &kafka,
+            &ours,
+            &we_serve
+        ),
         "a changed reason should make the page stale"
     );
     assert!(stale(&page.replace("≠1", "="), &kafka, &ours, &we_serve));

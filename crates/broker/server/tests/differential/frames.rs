@@ -18,11 +18,14 @@ const BODY_BYTES: usize = 61;
 
 /// Sends bodies that a broker cannot decode, or that decode to a request it must reject.
 pub(crate) fn malformed_frame_steps(script: &mut RequestScript) {
-    for (key, versions) in
-        thalweg_server::supported_apis().into_iter().filter(|(key, _)| !crate::UNRECORDED_APIS.contains(key))
+    for (key, versions) in thalweg_server::supported_apis()
+        .into_iter()
+        .filter(|(key, _)| !crate::UNRECORDED_APIS.contains(key))
     {
         for version in versions.clone() {
-            let bodies = malformed_bodies().into_iter().chain(zero_body_variants(key, version));
+            let bodies = malformed_bodies()
+                .into_iter()
+                .chain(zero_body_variants(key, version));
             for (label, body) in bodies.filter(|(label, _)| !is_skipped(key, version, label)) {
                 raw_frame_step(script, key, version, label, &body);
             }
@@ -49,12 +52,20 @@ fn malformed_bodies() -> Vec<(&'static str, Vec<u8>)> {
 /// the same body one byte too long.
 fn zero_body_variants(key: ApiKey, version: i16) -> Vec<(&'static str, Vec<u8>)> {
     let Some(zeroes) = zero_body(key, version) else {
-        assert!(APIS_WITHOUT_ZERO_BODY.contains(&key), "{} v{version} has no all-zero body", key.name());
+        assert!(
+            APIS_WITHOUT_ZERO_BODY.contains(&key),
+            "{} v{version} has no all-zero body",
+            key.name()
+        );
         return Vec::new();
     };
     let truncated = zeroes[..zeroes.len().saturating_sub(1)].to_vec();
     let trailing = [&zeroes[..], &[0]].concat();
-    vec![("cut", truncated), ("zeroes", zeroes), ("trailing-byte", trailing)]
+    vec![
+        ("cut", truncated),
+        ("zeroes", zeroes),
+        ("trailing-byte", trailing),
+    ]
 }
 
 /// APIs for which no all-zero request body can be built, because even their first version has more than one
@@ -72,13 +83,19 @@ const APIS_WITHOUT_ZERO_BODY: [ApiKey; 4] = [
 fn zero_body(key: ApiKey, version: i16) -> Option<Vec<u8>> {
     let codec = find_codec(key, "Request");
     let older = (codec.min_version..=version).rev();
-    let mut zeroes = older.filter_map(|older| (codec.transcode)(&[0; BODY_BYTES], older, version).ok()?.ok());
+    let mut zeroes = older.filter_map(|older| {
+        (codec.transcode)(&[0; BODY_BYTES], older, version)
+            .ok()?
+            .ok()
+    });
     let with_lengths = |at: usize, count: usize| {
         let mut empty = [0; BODY_BYTES];
         empty.get_mut(at..at + count)?.fill(1);
         (codec.round_trip)(&empty, version).ok()
     };
-    zeroes.next().or_else(|| (1..=3).find_map(|count| (0..BODY_BYTES).find_map(|at| with_lengths(at, count))))
+    zeroes.next().or_else(|| {
+        (1..=3).find_map(|count| (0..BODY_BYTES).find_map(|at| with_lengths(at, count)))
+    })
 }
 
 /// Returns whether to skip a malformed request because Kafka's response to it cannot be compared. There are two main
@@ -102,16 +119,21 @@ fn is_skipped(key: ApiKey, version: i16, label: &str) -> bool {
 }
 
 fn find_codec(key: ApiKey, end: &str) -> &'static Codec {
-    let codec = CODECS.iter().find(|codec| codec.name.strip_suffix(end) == Some(key.name()));
+    let codec = CODECS
+        .iter()
+        .find(|codec| codec.name.strip_suffix(end) == Some(key.name()));
     codec.expect("every API should have a request and a response codec")
 }
 
 fn raw_frame_step(script: &mut RequestScript, key: ApiKey, version: i16, label: &str, body: &[u8]) {
-    script.connection.send_frame(&build_request_frame(key, version, body));
+    script
+        .connection
+        .send_frame(&build_request_frame(key, version, body));
     let line = match script.connection.receive() {
         RequestOutcome::Frame(frame) => {
             let mut reader = Reader::new(&frame);
-            decode_response_header(&mut reader, key, version).expect("the response header should decode");
+            decode_response_header(&mut reader, key, version)
+                .expect("the response header should decode");
             let debug = (find_codec(key, "Response").describe)(reader.rest(), version)
                 .expect("the response should decode in this version");
             canonical_line(&debug, version)
@@ -120,5 +142,7 @@ fn raw_frame_step(script: &mut RequestScript, key: ApiKey, version: i16, label: 
         RequestOutcome::TimedOut => "silent".to_owned(),
         RequestOutcome::Unencodable => unreachable!("raw frames are not encoded"),
     };
-    script.lines.push((format!("{}.frame.{label}", key.name()), version, line));
+    script
+        .lines
+        .push((format!("{}.frame.{label}", key.name()), version, line));
 }

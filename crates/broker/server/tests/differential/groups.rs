@@ -6,7 +6,9 @@
 use crate::read::INFINITE_RETENTION;
 use crate::script::RequestScript;
 use protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
-use protocol::messages::consumer_group_heartbeat_request::{ConsumerGroupHeartbeatRequest, TopicPartitions};
+use protocol::messages::consumer_group_heartbeat_request::{
+    ConsumerGroupHeartbeatRequest, TopicPartitions,
+};
 use protocol::messages::delete_groups_request::DeleteGroupsRequest;
 use protocol::messages::describe_groups_request::DescribeGroupsRequest;
 use protocol::messages::find_coordinator_request::FindCoordinatorRequest;
@@ -47,13 +49,20 @@ pub(crate) fn group_steps(script: &mut RequestScript) {
 }
 
 fn wait_for_coordinator(script: &mut RequestScript) {
-    let request = FindCoordinatorRequest { key: "any".into(), ..FindCoordinatorRequest::default() };
+    let request = FindCoordinatorRequest {
+        key: "any".into(),
+        ..FindCoordinatorRequest::default()
+    };
     while script.send_unrecorded(3, &request, |response| response.error_code) != 0 {}
     let fetch = offset_fetch_request("any", None);
     while script.send_unrecorded(7, &fetch, |response| response.error_code) != 0 {}
 }
 
-fn find_coordinator_request(v: i16, keys: &[&str], key_type: i8) -> FindCoordinatorRequest<'static> {
+fn find_coordinator_request(
+    v: i16,
+    keys: &[&str],
+    key_type: i8,
+) -> FindCoordinatorRequest<'static> {
     if v < 4 {
         FindCoordinatorRequest {
             key: keys[0].to_owned().into(),
@@ -62,7 +71,11 @@ fn find_coordinator_request(v: i16, keys: &[&str], key_type: i8) -> FindCoordina
         }
     } else {
         let coordinator_keys = keys.iter().map(|key| (*key).to_owned().into()).collect();
-        FindCoordinatorRequest { key_type, coordinator_keys, ..FindCoordinatorRequest::default() }
+        FindCoordinatorRequest {
+            key_type,
+            coordinator_keys,
+            ..FindCoordinatorRequest::default()
+        }
     }
 }
 
@@ -70,20 +83,33 @@ fn find_coordinator_request(v: i16, keys: &[&str], key_type: i8) -> FindCoordina
 /// makes Kafka create an internal topic.
 pub(crate) fn txn_and_share_coordinator_steps(script: &mut RequestScript) {
     let not_yet = types::ErrorCode::CoordinatorNotAvailable.code();
-    while script.send_unrecorded(3, &find_coordinator_request(3, &["some"], 1), |response| response.error_code)
-        == not_yet
+    while script.send_unrecorded(3, &find_coordinator_request(3, &["some"], 1), |response| {
+        response.error_code
+    }) == not_yet
     {}
-    script.step_versions("transaction", 1..=6, |v| find_coordinator_request(v, &["some"], 1));
-    script.step_versions("share", 1..=6, |v| find_coordinator_request(v, &["some"], 2));
+    script.step_versions("transaction", 1..=6, |v| {
+        find_coordinator_request(v, &["some"], 1)
+    });
+    script.step_versions("share", 1..=6, |v| {
+        find_coordinator_request(v, &["some"], 2)
+    });
 }
 
 fn find_coordinator(script: &mut RequestScript) {
     script.step_all_versions("group", |v| find_coordinator_request(v, &["some"], 0));
     script.step_all_versions("empty-key", |v| find_coordinator_request(v, &[""], 0));
-    script.step_versions("key-type-7", 1..=6, |v| find_coordinator_request(v, &["some"], 7));
-    script.step_versions("key-type-negative", 1..=6, |v| find_coordinator_request(v, &["some"], -1));
-    script.step_versions("two-keys", 4..=6, |v| find_coordinator_request(v, &["some", "other"], 0));
-    script.step_versions("same-key-twice", 4..=6, |v| find_coordinator_request(v, &["some", "some"], 0));
+    script.step_versions("key-type-7", 1..=6, |v| {
+        find_coordinator_request(v, &["some"], 7)
+    });
+    script.step_versions("key-type-negative", 1..=6, |v| {
+        find_coordinator_request(v, &["some"], -1)
+    });
+    script.step_versions("two-keys", 4..=6, |v| {
+        find_coordinator_request(v, &["some", "other"], 0)
+    });
+    script.step_versions("same-key-twice", 4..=6, |v| {
+        find_coordinator_request(v, &["some", "some"], 0)
+    });
     script.step_versions("no-keys", 4..=6, |v| find_coordinator_request(v, &[], 0));
 }
 
@@ -126,7 +152,9 @@ fn rejected_join_steps(script: &mut RequestScript) {
         protocol_type: "".into(),
         ..join_group_request("refused", "")
     });
-    script.step_all_versions("unknown-member", |_| join_group_request("refused", "nobody"));
+    script.step_all_versions("unknown-member", |_| {
+        join_group_request("refused", "nobody")
+    });
     script.step_versions("unknown-static-member", 5..=9, |_| JoinGroupRequest {
         group_instance_id: Some("one".into()),
         ..join_group_request("refused", "nobody")
@@ -153,13 +181,22 @@ fn member_lifecycle_steps(script: &mut RequestScript, v: i16) {
     script.step(
         "other-protocol-type",
         v,
-        &JoinGroupRequest { protocol_type: "other".into(), ..join_group_request(&group, "") },
+        &JoinGroupRequest {
+            protocol_type: "other".into(),
+            ..join_group_request(&group, "")
+        },
     );
-    let other = JoinGroupRequestProtocol { name: "another".into(), ..JoinGroupRequestProtocol::default() };
+    let other = JoinGroupRequestProtocol {
+        name: "another".into(),
+        ..JoinGroupRequestProtocol::default()
+    };
     script.step(
         "no-protocol-in-common",
         v,
-        &JoinGroupRequest { protocols: vec![other], ..join_group_request(&group, "") },
+        &JoinGroupRequest {
+            protocols: vec![other],
+            ..join_group_request(&group, "")
+        },
     );
     sync_group_steps(script, v.min(5), &group, &member);
     if v <= 4 {
@@ -168,16 +205,35 @@ fn member_lifecycle_steps(script: &mut RequestScript, v: i16) {
     if (2..=9).contains(&v) {
         offset_commit_steps(script, v, &group, &member);
     }
-    script.step(&format!("stable.{group}"), v.min(6), &describe_groups_request(&[&group]));
+    script.step(
+        &format!("stable.{group}"),
+        v.min(6),
+        &describe_groups_request(&[&group]),
+    );
     if v <= 3 {
         let names = vec![group.clone().into()];
-        script.step("not-empty", v, &DeleteGroupsRequest { groups_names: names, ..DeleteGroupsRequest::default() });
+        script.step(
+            "not-empty",
+            v,
+            &DeleteGroupsRequest {
+                groups_names: names,
+                ..DeleteGroupsRequest::default()
+            },
+        );
     }
     if v == 0 {
-        script.step("subscribed-or-not", 0, &deleted_offsets(&group, TOPIC, &[0]));
+        script.step(
+            "subscribed-or-not",
+            0,
+            &deleted_offsets(&group, TOPIC, &[0]),
+        );
     }
     leave_group_steps(script, v.min(5), &group, &member);
-    script.step(&format!("left.{group}"), v.min(6), &describe_groups_request(&[&group]));
+    script.step(
+        &format!("left.{group}"),
+        v.min(6),
+        &describe_groups_request(&[&group]),
+    );
 }
 
 fn sync_group_steps(script: &mut RequestScript, v: i16, group: &str, member: &str) {
@@ -197,19 +253,57 @@ fn sync_group_steps(script: &mut RequestScript, v: i16, group: &str, member: &st
     // Include the group name in each request's label to keep it unique. Once `v` exceeds an API's highest version,
     // several calls send that API at the same version, so they would otherwise record the same label and version.
     let label = |name: &str| format!("{name}.{group}");
-    script.step(&label("unknown-group"), v, &SyncGroupRequest { group_id: "absent".into(), ..sync(1, member) });
-    script.step(&label("empty-group"), v, &SyncGroupRequest { group_id: "".into(), ..sync(1, member) });
+    script.step(
+        &label("unknown-group"),
+        v,
+        &SyncGroupRequest {
+            group_id: "absent".into(),
+            ..sync(1, member)
+        },
+    );
+    script.step(
+        &label("empty-group"),
+        v,
+        &SyncGroupRequest {
+            group_id: "".into(),
+            ..sync(1, member)
+        },
+    );
     script.step(&label("unknown-member"), v, &sync(1, "nobody"));
     script.step(&label("generation-7"), v, &sync(7, member));
     script.step(&label("generation-minus-1"), v, &sync(-1, member));
-    let other = SyncGroupRequest { protocol_name: Some("other".into()), ..sync(1, member) };
+    let other = SyncGroupRequest {
+        protocol_name: Some("other".into()),
+        ..sync(1, member)
+    };
     if v >= 5 {
         script.step(&label("other-protocol"), v, &other);
-        script.step(&label("other-type"), v, &SyncGroupRequest { protocol_type: Some("x".into()), ..sync(1, member) });
-        script.step(&label("no-protocol"), v, &SyncGroupRequest { protocol_name: None, ..sync(1, member) });
+        script.step(
+            &label("other-type"),
+            v,
+            &SyncGroupRequest {
+                protocol_type: Some("x".into()),
+                ..sync(1, member)
+            },
+        );
+        script.step(
+            &label("no-protocol"),
+            v,
+            &SyncGroupRequest {
+                protocol_name: None,
+                ..sync(1, member)
+            },
+        );
     }
     script.step(&label("leader"), v, &sync(1, member));
-    script.step(&label("again"), v, &SyncGroupRequest { assignments: vec![], ..sync(1, member) });
+    script.step(
+        &label("again"),
+        v,
+        &SyncGroupRequest {
+            assignments: vec![],
+            ..sync(1, member)
+        },
+    );
 }
 
 fn heartbeat_steps(script: &mut RequestScript, v: i16, group: &str, member: &str) {
@@ -228,7 +322,10 @@ fn heartbeat_steps(script: &mut RequestScript, v: i16, group: &str, member: &str
     script.step("unknown-group", v, &heartbeat("absent", 1, member));
     script.step("empty-group", v, &heartbeat("", 1, member));
     if v >= 3 {
-        let named = HeartbeatRequest { group_instance_id: Some("one".into()), ..heartbeat(group, 1, member) };
+        let named = HeartbeatRequest {
+            group_instance_id: Some("one".into()),
+            ..heartbeat(group, 1, member)
+        };
         script.step("not-static", v, &named);
     }
 }
@@ -247,7 +344,11 @@ pub(crate) fn offset_commit_request(
     };
     let topic = OffsetCommitRequestTopic {
         name: if v < 10 { TOPIC.into() } else { "".into() },
-        topic_id: if v < 10 { Uuid::ZERO } else { script.topic_id(TOPIC) },
+        topic_id: if v < 10 {
+            Uuid::ZERO
+        } else {
+            script.topic_id(TOPIC)
+        },
         partitions: offsets.iter().map(partition).collect(),
         ..OffsetCommitRequestTopic::default()
     };
@@ -276,10 +377,16 @@ fn offset_commit_steps(script: &mut RequestScript, v: i16, group: &str, member: 
     script.step("by-nobody", v, &request);
     let request = by(script, -1, "");
     script.step("by-no-member", v, &request);
-    let request = OffsetCommitRequest { group_id: "absent".into(), ..by(script, 1, member) };
+    let request = OffsetCommitRequest {
+        group_id: "absent".into(),
+        ..by(script, 1, member)
+    };
     script.step("unknown-group", v, &request);
     if v >= 7 {
-        let request = OffsetCommitRequest { group_instance_id: Some("one".into()), ..by(script, 1, member) };
+        let request = OffsetCommitRequest {
+            group_instance_id: Some("one".into()),
+            ..by(script, 1, member)
+        };
         script.step("not-static", v, &request);
     }
 }
@@ -300,7 +407,10 @@ fn simple_commit_steps(script: &mut RequestScript) {
         script.step("same-partition-twice", v, &request);
         let request = offset_commit_request(script, v, &group, &[]);
         script.step("no-partitions", v, &request);
-        let request = OffsetCommitRequest { topics: vec![], ..offset_commit_request(script, v, &group, &[]) };
+        let request = OffsetCommitRequest {
+            topics: vec![],
+            ..offset_commit_request(script, v, &group, &[])
+        };
         script.step("no-topics", v, &request);
         let mut request = offset_commit_request(script, v, &group, &[(0, 8)]);
         request.topics[0].partitions[0].committed_metadata = Some("x".repeat(5_000).into());
@@ -320,7 +430,10 @@ fn simple_commit_steps(script: &mut RequestScript) {
 }
 
 /// Builds an OffsetFetch request for versions below 8. `None` requests all of the group's offsets.
-fn offset_fetch_request(group: &str, topics: Option<&[(&str, &[i32])]>) -> OffsetFetchRequest<'static> {
+fn offset_fetch_request(
+    group: &str,
+    topics: Option<&[(&str, &[i32])]>,
+) -> OffsetFetchRequest<'static> {
     let topic = |(name, partitions): &(&str, &[i32])| OffsetFetchRequestTopic {
         name: (*name).to_owned().into(),
         partition_indexes: partitions.to_vec(),
@@ -340,7 +453,11 @@ fn offset_fetch_steps(script: &mut RequestScript) {
             return offset_fetch_request(groups[0], topics);
         }
         let topic = |(name, partitions): &(&str, &[i32])| OffsetFetchRequestTopics {
-            name: if v < 10 { (*name).to_owned().into() } else { "".into() },
+            name: if v < 10 {
+                (*name).to_owned().into()
+            } else {
+                "".into()
+            },
             topic_id: match *name {
                 _ if v < 10 => Uuid::ZERO,
                 TOPIC => id,
@@ -354,22 +471,43 @@ fn offset_fetch_steps(script: &mut RequestScript) {
             topics: topics.map(|topics| topics.iter().map(topic).collect()),
             ..OffsetFetchRequestGroup::default()
         };
-        OffsetFetchRequest { groups: groups.iter().map(group).collect(), ..OffsetFetchRequest::default() }
+        OffsetFetchRequest {
+            groups: groups.iter().map(group).collect(),
+            ..OffsetFetchRequest::default()
+        }
     };
     let known: &[&str] = &["simple-v7"];
-    script.step_all_versions("committed", |v| request(v, known, Some(&[(TOPIC, &[0, 1])])));
+    script.step_all_versions("committed", |v| {
+        request(v, known, Some(&[(TOPIC, &[0, 1])]))
+    });
     script.step_versions("all", 2..=10, |v| request(v, known, None));
-    script.step_all_versions("unknown-group", |v| request(v, &["absent"], Some(&[(TOPIC, &[0])])));
-    script.step_versions("all-of-unknown-group", 2..=10, |v| request(v, &["absent"], None));
+    script.step_all_versions("unknown-group", |v| {
+        request(v, &["absent"], Some(&[(TOPIC, &[0])]))
+    });
+    script.step_versions("all-of-unknown-group", 2..=10, |v| {
+        request(v, &["absent"], None)
+    });
     script.step_all_versions("empty-group", |v| request(v, &[""], Some(&[(TOPIC, &[0])])));
-    script.step_all_versions("unknown-topic", |v| request(v, known, Some(&[("absent", &[0])])));
-    script.step_all_versions("odd-partitions", |v| request(v, known, Some(&[(TOPIC, &[9, -1])])));
-    script.step_all_versions("same-partition-twice", |v| request(v, known, Some(&[(TOPIC, &[0, 0])])));
-    script.step_all_versions("no-partitions", |v| request(v, known, Some(&[(TOPIC, &[])])));
+    script.step_all_versions("unknown-topic", |v| {
+        request(v, known, Some(&[("absent", &[0])]))
+    });
+    script.step_all_versions("odd-partitions", |v| {
+        request(v, known, Some(&[(TOPIC, &[9, -1])]))
+    });
+    script.step_all_versions("same-partition-twice", |v| {
+        request(v, known, Some(&[(TOPIC, &[0, 0])]))
+    });
+    script.step_all_versions("no-partitions", |v| {
+        request(v, known, Some(&[(TOPIC, &[])]))
+    });
     script.step_all_versions("no-topics", |v| request(v, known, Some(&[])));
-    script.step_versions("two-groups", 8..=10, |v| request(v, &["simple-v7", "absent"], Some(&[(TOPIC, &[0])])));
+    script.step_versions("two-groups", 8..=10, |v| {
+        request(v, &["simple-v7", "absent"], Some(&[(TOPIC, &[0])]))
+    });
     script.step_versions("no-groups", 8..=10, |v| request(v, &[], None));
-    script.step_versions("same-group-twice", 8..=10, |v| request(v, &["simple-v7", "simple-v7"], None));
+    script.step_versions("same-group-twice", 8..=10, |v| {
+        request(v, &["simple-v7", "simple-v7"], None)
+    });
     script.step_versions("by-nobody", 9..=10, |v| {
         let mut req = request(v, known, None);
         req.groups[0].member_id = Some("nobody".into());
@@ -379,8 +517,14 @@ fn offset_fetch_steps(script: &mut RequestScript) {
 }
 
 pub(crate) fn describe_groups_request(groups: &[&str]) -> DescribeGroupsRequest<'static> {
-    let groups = groups.iter().map(|group| (*group).to_owned().into()).collect();
-    DescribeGroupsRequest { groups, ..DescribeGroupsRequest::default() }
+    let groups = groups
+        .iter()
+        .map(|group| (*group).to_owned().into())
+        .collect();
+    DescribeGroupsRequest {
+        groups,
+        ..DescribeGroupsRequest::default()
+    }
 }
 
 fn describe_and_list_steps(script: &mut RequestScript) {
@@ -388,13 +532,18 @@ fn describe_and_list_steps(script: &mut RequestScript) {
     script.step_all_versions("unknown", |_| describe_groups_request(&["absent"]));
     script.step_all_versions("empty-name", |_| describe_groups_request(&[""]));
     script.step_all_versions("none", |_| describe_groups_request(&[]));
-    script.step_all_versions("same-twice", |_| describe_groups_request(&["absent", "absent"]));
+    script.step_all_versions("same-twice", |_| {
+        describe_groups_request(&["absent", "absent"])
+    });
     script.step_versions("operations", 3..=6, |_| DescribeGroupsRequest {
         include_authorized_operations: true,
         ..describe_groups_request(&["simple-v7"])
     });
     let listed = |states: &[&str], types: &[&str]| ListGroupsRequest {
-        states_filter: states.iter().map(|state| (*state).to_owned().into()).collect(),
+        states_filter: states
+            .iter()
+            .map(|state| (*state).to_owned().into())
+            .collect(),
         types_filter: types.iter().map(|kind| (*kind).to_owned().into()).collect(),
         ..ListGroupsRequest::default()
     };
@@ -408,12 +557,17 @@ fn describe_and_list_steps(script: &mut RequestScript) {
 }
 
 fn deleted_offsets(group: &str, topic: &str, partitions: &[i32]) -> OffsetDeleteRequest<'static> {
-    let partition = |index: &i32| OffsetDeleteRequestPartition { partition_index: *index };
+    let partition = |index: &i32| OffsetDeleteRequestPartition {
+        partition_index: *index,
+    };
     let topic = OffsetDeleteRequestTopic {
         name: topic.to_owned().into(),
         partitions: partitions.iter().map(partition).collect(),
     };
-    OffsetDeleteRequest { group_id: group.to_owned().into(), topics: vec![topic] }
+    OffsetDeleteRequest {
+        group_id: group.to_owned().into(),
+        topics: vec![topic],
+    }
 }
 
 fn leave_group_steps(script: &mut RequestScript, v: i16, group: &str, member: &str) {
@@ -421,7 +575,11 @@ fn leave_group_steps(script: &mut RequestScript, v: i16, group: &str, member: &s
         if v < 3 {
             return LeaveGroupRequest {
                 group_id: group.to_owned().into(),
-                member_id: members.first().map_or("", |(member, _)| *member).to_owned().into(),
+                member_id: members
+                    .first()
+                    .map_or("", |(member, _)| *member)
+                    .to_owned()
+                    .into(),
                 ..LeaveGroupRequest::default()
             };
         }
@@ -437,13 +595,29 @@ fn leave_group_steps(script: &mut RequestScript, v: i16, group: &str, member: &s
         }
     };
     let label = |name: &str| format!("{name}.{group}");
-    script.step(&label("unknown-group"), v, &leave("absent", &[(member, None)]));
+    script.step(
+        &label("unknown-group"),
+        v,
+        &leave("absent", &[(member, None)]),
+    );
     script.step(&label("empty-group"), v, &leave("", &[(member, None)]));
-    script.step(&label("unknown-member"), v, &leave(group, &[("nobody", None)]));
+    script.step(
+        &label("unknown-member"),
+        v,
+        &leave(group, &[("nobody", None)]),
+    );
     script.step(&label("no-member"), v, &leave(group, &[]));
     if v >= 3 {
-        script.step(&label("unknown-instance"), v, &leave(group, &[("", Some("one"))]));
-        script.step(&label("one-of-two"), v, &leave(group, &[(member, None), ("nobody", None)]));
+        script.step(
+            &label("unknown-instance"),
+            v,
+            &leave(group, &[("", Some("one"))]),
+        );
+        script.step(
+            &label("one-of-two"),
+            v,
+            &leave(group, &[(member, None), ("nobody", None)]),
+        );
     } else {
         script.step(&label("member"), v, &leave(group, &[(member, None)]));
     }
@@ -453,18 +627,44 @@ fn leave_group_steps(script: &mut RequestScript, v: i16, group: &str, member: &s
 fn deletion_steps(script: &mut RequestScript) {
     script.step("plain", 0, &deleted_offsets("simple-v7", TOPIC, &[0]));
     script.step("again", 0, &deleted_offsets("simple-v7", TOPIC, &[0, 9]));
-    script.step("same-partition-twice", 0, &deleted_offsets("simple-v7", TOPIC, &[1, 1]));
-    script.step("negative-partition", 0, &deleted_offsets("simple-v7", TOPIC, &[-1]));
-    script.step("invalid-topic", 0, &deleted_offsets("simple-v7", "a b", &[0]));
+    script.step(
+        "same-partition-twice",
+        0,
+        &deleted_offsets("simple-v7", TOPIC, &[1, 1]),
+    );
+    script.step(
+        "negative-partition",
+        0,
+        &deleted_offsets("simple-v7", TOPIC, &[-1]),
+    );
+    script.step(
+        "invalid-topic",
+        0,
+        &deleted_offsets("simple-v7", "a b", &[0]),
+    );
     script.step("empty-topic", 0, &deleted_offsets("simple-v7", "", &[0]));
-    script.step("unknown-topic", 0, &deleted_offsets("simple-v7", "absent", &[0]));
+    script.step(
+        "unknown-topic",
+        0,
+        &deleted_offsets("simple-v7", "absent", &[0]),
+    );
     script.step("unknown-group", 0, &deleted_offsets("absent", TOPIC, &[0]));
     script.step("empty-group", 0, &deleted_offsets("", TOPIC, &[0]));
-    script.step("no-partitions", 0, &deleted_offsets("simple-v7", TOPIC, &[]));
-    let none = OffsetDeleteRequest { topics: vec![], ..deleted_offsets("simple-v7", TOPIC, &[]) };
+    script.step(
+        "no-partitions",
+        0,
+        &deleted_offsets("simple-v7", TOPIC, &[]),
+    );
+    let none = OffsetDeleteRequest {
+        topics: vec![],
+        ..deleted_offsets("simple-v7", TOPIC, &[])
+    };
     script.step("no-topics", 0, &none);
     let deleted = |groups: &[&str]| DeleteGroupsRequest {
-        groups_names: groups.iter().map(|group| (*group).to_owned().into()).collect(),
+        groups_names: groups
+            .iter()
+            .map(|group| (*group).to_owned().into())
+            .collect(),
         ..DeleteGroupsRequest::default()
     };
     for v in 0..=2 {
@@ -478,7 +678,11 @@ fn deletion_steps(script: &mut RequestScript) {
     script.step_all_versions("same-twice", |_| deleted(&["absent", "absent"]));
 }
 
-fn heartbeat_request(group: &str, member: &str, member_epoch: i32) -> ConsumerGroupHeartbeatRequest<'static> {
+fn heartbeat_request(
+    group: &str,
+    member: &str,
+    member_epoch: i32,
+) -> ConsumerGroupHeartbeatRequest<'static> {
     ConsumerGroupHeartbeatRequest {
         group_id: group.to_owned().into(),
         member_id: member.to_owned().into(),
@@ -502,7 +706,11 @@ fn consumer_groups(script: &mut RequestScript) {
     rejected_consumer_join_steps(script);
     let id = script.topic_id(TOPIC);
     let owned = |partitions: &[i32]| {
-        Some(vec![TopicPartitions { topic_id: id, partitions: partitions.to_vec(), ..TopicPartitions::default() }])
+        Some(vec![TopicPartitions {
+            topic_id: id,
+            partitions: partitions.to_vec(),
+            ..TopicPartitions::default()
+        }])
     };
     for v in 0..=1 {
         let group = format!("new-v{v}");
@@ -512,9 +720,16 @@ fn consumer_groups(script: &mut RequestScript) {
         script.step(
             "beat",
             v,
-            &ConsumerGroupHeartbeatRequest { topic_partitions: owned(&[0, 1]), ..heartbeat_request(&group, member, 1) },
+            &ConsumerGroupHeartbeatRequest {
+                topic_partitions: owned(&[0, 1]),
+                ..heartbeat_request(&group, member, 1)
+            },
         );
-        script.step("beat-without-change", v, &heartbeat_request(&group, member, 1));
+        script.step(
+            "beat-without-change",
+            v,
+            &heartbeat_request(&group, member, 1),
+        );
         script.step("older-epoch", v, &heartbeat_request(&group, member, 0));
         script.step("later-epoch", v, &heartbeat_request(&group, member, 9));
         script.step("unknown-member", v, &heartbeat_request(&group, "nobody", 1));
@@ -529,7 +744,10 @@ fn consumer_groups(script: &mut RequestScript) {
             script.step(
                 "consumer-not-empty",
                 2,
-                &DeleteGroupsRequest { groups_names: names, ..DeleteGroupsRequest::default() },
+                &DeleteGroupsRequest {
+                    groups_names: names,
+                    ..DeleteGroupsRequest::default()
+                },
             );
         }
         script.step("leave", v, &heartbeat_request(&group, member, -1));
@@ -548,19 +766,37 @@ fn rejected_consumer_join_steps(script: &mut RequestScript) {
     let changes: [(&str, HeartbeatMutation); 12] = [
         ("empty-group", |request| request.group_id = "".into()),
         ("blank-group", |request| request.group_id = " ".into()),
-        ("no-rebalance-timeout", |request| request.rebalance_timeout_ms = -1),
-        ("rebalance-timeout-0", |request| request.rebalance_timeout_ms = 0),
-        ("no-subscription", |request| request.subscribed_topic_names = None),
-        ("empty-subscription", |request| request.subscribed_topic_names = Some(vec![])),
+        ("no-rebalance-timeout", |request| {
+            request.rebalance_timeout_ms = -1
+        }),
+        ("rebalance-timeout-0", |request| {
+            request.rebalance_timeout_ms = 0
+        }),
+        ("no-subscription", |request| {
+            request.subscribed_topic_names = None
+        }),
+        ("empty-subscription", |request| {
+            request.subscribed_topic_names = Some(vec![])
+        }),
         ("no-partitions", |request| request.topic_partitions = None),
         ("owns-already", |request| {
-            let owned = TopicPartitions { topic_id: Uuid(77), partitions: vec![0], ..TopicPartitions::default() };
+            let owned = TopicPartitions {
+                topic_id: Uuid(77),
+                partitions: vec![0],
+                ..TopicPartitions::default()
+            };
             request.topic_partitions = Some(vec![owned]);
         }),
-        ("unknown-assignor", |request| request.server_assignor = Some("mine".into())),
-        ("empty-instance", |request| request.instance_id = Some("".into())),
+        ("unknown-assignor", |request| {
+            request.server_assignor = Some("mine".into())
+        }),
+        ("empty-instance", |request| {
+            request.instance_id = Some("".into())
+        }),
         ("empty-rack", |request| request.rack_id = Some("".into())),
-        ("leave-as-static-without-instance", |request| request.member_epoch = -2),
+        ("leave-as-static-without-instance", |request| {
+            request.member_epoch = -2
+        }),
     ];
     for (label, change) in changes {
         script.step_all_versions(label, |_| {
@@ -569,13 +805,17 @@ fn rejected_consumer_join_steps(script: &mut RequestScript) {
             request
         });
     }
-    script.step_versions("no-member-id", 1..=1, |_| first_heartbeat_request("refused-new", ""));
+    script.step_versions("no-member-id", 1..=1, |_| {
+        first_heartbeat_request("refused-new", "")
+    });
     script.step_versions("bad-regex", 1..=1, |_| ConsumerGroupHeartbeatRequest {
         subscribed_topic_names: None,
         subscribed_topic_regex: Some("(".into()),
         ..first_heartbeat_request("refused-new", "a-member-of-its-own")
     });
-    script.step_versions("of-a-classic-group", 1..=1, |_| first_heartbeat_request("simple-v7", "a-member-of-its-own"));
+    script.step_versions("of-a-classic-group", 1..=1, |_| {
+        first_heartbeat_request("simple-v7", "a-member-of-its-own")
+    });
 }
 
 /// From OffsetCommit and OffsetFetch version 9, requests from a consumer protocol member are validated against its
@@ -599,13 +839,22 @@ fn commit_by_epoch_steps(script: &mut RequestScript, group: &str, member: &str) 
                 member_epoch: epoch,
                 ..OffsetFetchRequestGroup::default()
             };
-            let request = OffsetFetchRequest { groups: vec![req], ..OffsetFetchRequest::default() };
+            let request = OffsetFetchRequest {
+                groups: vec![req],
+                ..OffsetFetchRequest::default()
+            };
             script.step(&format!("epoch-{epoch}"), v, &request);
         }
     }
 }
 
 fn describe_consumer(groups: &[&str]) -> ConsumerGroupDescribeRequest<'static> {
-    let group_ids = groups.iter().map(|group| (*group).to_owned().into()).collect();
-    ConsumerGroupDescribeRequest { group_ids, ..ConsumerGroupDescribeRequest::default() }
+    let group_ids = groups
+        .iter()
+        .map(|group| (*group).to_owned().into())
+        .collect();
+    ConsumerGroupDescribeRequest {
+        group_ids,
+        ..ConsumerGroupDescribeRequest::default()
+    }
 }

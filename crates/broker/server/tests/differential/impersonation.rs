@@ -1,7 +1,9 @@
 //! Authorization tests: clients that impersonate others, and topics that a user may not describe.
 
 use crate::authorization::streams::join_request;
-use crate::authorization::{CLIENT_HOST, STANDARD_AUTHORIZER, bootstrap_acls, init_producer, replace_acls};
+use crate::authorization::{
+    CLIENT_HOST, STANDARD_AUTHORIZER, bootstrap_acls, init_producer, replace_acls,
+};
 use crate::batches::build_batch;
 use crate::connection::ReconnectingConnection;
 use crate::limits::send_and_map;
@@ -31,9 +33,15 @@ fn acl_set(entries: &[&str]) -> BTreeSet<String> {
 }
 
 fn start_secured_node(name: &str) -> (ThalwegTestNode, RequestScript, ReconnectingConnection) {
-    let node = ThalwegTestNode::start_with(name, &[("authorizer.class.name", STANDARD_AUTHORIZER)], &bootstrap_acls());
-    let (admin, client) =
-        (RequestScript::new(&node.address()), ReconnectingConnection::with_source_host(&node.address(), CLIENT_HOST));
+    let node = ThalwegTestNode::start_with(
+        name,
+        &[("authorizer.class.name", STANDARD_AUTHORIZER)],
+        &bootstrap_acls(),
+    );
+    let (admin, client) = (
+        RequestScript::new(&node.address()),
+        ReconnectingConnection::with_source_host(&node.address(), CLIENT_HOST),
+    );
     (node, admin, client)
 }
 
@@ -44,10 +52,23 @@ fn non_broker_cannot_fetch_as_replica() {
     let (_node, mut admin, mut client) = start_secured_node("s24");
     admin.create_topic("own", 1, &[]);
     let mut as_replica = |replica_id: i32| {
-        let partition = FetchPartition { partition_max_bytes: 1 << 20, ..FetchPartition::default() };
-        let topic = FetchTopic { topic: "own".into(), partitions: vec![partition], ..FetchTopic::default() };
-        let request = FetchRequest { replica_id, topics: vec![topic], ..FetchRequest::default() };
-        send_and_map(&mut client, 12, &request, |response| response.responses[0].partitions[0].error_code)
+        let partition = FetchPartition {
+            partition_max_bytes: 1 << 20,
+            ..FetchPartition::default()
+        };
+        let topic = FetchTopic {
+            topic: "own".into(),
+            partitions: vec![partition],
+            ..FetchTopic::default()
+        };
+        let request = FetchRequest {
+            replica_id,
+            topics: vec![topic],
+            ..FetchRequest::default()
+        };
+        send_and_map(&mut client, 12, &request, |response| {
+            response.responses[0].partitions[0].error_code
+        })
     };
     replace_acls(&mut admin, &acl_set(&["TOPIC:READ"]));
     assert_eq!(
@@ -64,8 +85,14 @@ fn non_broker_cannot_fetch_as_replica() {
 fn guessed_producer_id_cannot_be_used_without_access_to_its_transactional_id() {
     let (_node, mut admin, mut client) = start_secured_node("s25");
     admin.create_topic("own", 1, &[]);
-    let (victims, attacker_producer) = (init_producer(&mut admin, "other"), init_producer(&mut admin, "own"));
-    replace_acls(&mut admin, &acl_set(&["TOPIC:WRITE", "TRANSACTIONAL_ID:WRITE"]));
+    let (victims, attacker_producer) = (
+        init_producer(&mut admin, "other"),
+        init_producer(&mut admin, "own"),
+    );
+    replace_acls(
+        &mut admin,
+        &acl_set(&["TOPIC:WRITE", "TRANSACTIONAL_ID:WRITE"]),
+    );
     let mut end = |id: &'static str, (producer_id, producer_epoch): (i64, i16)| {
         let request = EndTxnRequest {
             transactional_id: id.into(),
@@ -78,7 +105,10 @@ fn guessed_producer_id_cannot_be_used_without_access_to_its_transactional_id() {
     };
     assert_eq!(end("other", victims), TXN_ID_AUTHORIZATION_FAILED);
     assert_eq!(end("own", victims), INVALID_PRODUCER_ID_MAPPING);
-    assert_eq!(end("own", (attacker_producer.0, attacker_producer.1 + 1)), PRODUCER_FENCED);
+    assert_eq!(
+        end("own", (attacker_producer.0, attacker_producer.1 + 1)),
+        PRODUCER_FENCED
+    );
     // Produce with the victim's producer ID twice: once with the victim's transactional ID and once with the
     // attacker's.
     let mut write = |id: &'static str| {
@@ -90,8 +120,15 @@ fn guessed_producer_id_cannot_be_used_without_access_to_its_transactional_id() {
             ..BatchOptions::default()
         };
         let records = Records::Bytes(build_batch(options, 1).into());
-        let data = PartitionProduceData { records, ..PartitionProduceData::default() };
-        let topic = TopicProduceData { name: "own".into(), partition_data: vec![data], ..TopicProduceData::default() };
+        let data = PartitionProduceData {
+            records,
+            ..PartitionProduceData::default()
+        };
+        let topic = TopicProduceData {
+            name: "own".into(),
+            partition_data: vec![data],
+            ..TopicProduceData::default()
+        };
         let request = ProduceRequest {
             transactional_id: Some(id.into()),
             acks: -1,
@@ -99,7 +136,9 @@ fn guessed_producer_id_cannot_be_used_without_access_to_its_transactional_id() {
             topic_data: vec![topic],
             ..ProduceRequest::default()
         };
-        send_and_map(&mut client, 11, &request, |response| response.responses[0].partition_responses[0].error_code)
+        send_and_map(&mut client, 11, &request, |response| {
+            response.responses[0].partition_responses[0].error_code
+        })
     };
     assert_eq!(write("other"), TXN_ID_AUTHORIZATION_FAILED);
     assert_ne!(write("own"), 0);
@@ -112,16 +151,30 @@ fn group_description_reports_how_many_topics_are_hidden_by_acls() {
     let (_node, mut admin, mut client) = start_secured_node("half-a-group");
     let topics = ["own", "other", "third"].map(|name| {
         admin.create_topic(name, 1, &[]);
-        let partitions =
-            vec![OffsetCommitRequestPartition { committed_offset: 0, ..OffsetCommitRequestPartition::default() }];
-        OffsetCommitRequestTopic { name: name.into(), partitions, ..OffsetCommitRequestTopic::default() }
+        let partitions = vec![OffsetCommitRequestPartition {
+            committed_offset: 0,
+            ..OffsetCommitRequestPartition::default()
+        }];
+        OffsetCommitRequestTopic {
+            name: name.into(),
+            partitions,
+            ..OffsetCommitRequestTopic::default()
+        }
     });
-    let request =
-        OffsetCommitRequest { group_id: "own".into(), topics: topics.to_vec(), ..OffsetCommitRequest::default() };
-    while admin.send_unrecorded(9, &request, |response| response.topics[0].partitions[0].error_code) != 0 {
+    let request = OffsetCommitRequest {
+        group_id: "own".into(),
+        topics: topics.to_vec(),
+        ..OffsetCommitRequest::default()
+    };
+    while admin.send_unrecorded(9, &request, |response| {
+        response.topics[0].partitions[0].error_code
+    }) != 0
+    {
         // The first FindCoordinator creates the offsets topic.
-        let request =
-            FindCoordinatorRequest { coordinator_keys: vec!["own".into()], ..FindCoordinatorRequest::default() };
+        let request = FindCoordinatorRequest {
+            coordinator_keys: vec!["own".into()],
+            ..FindCoordinatorRequest::default()
+        };
         admin.send_unrecorded(6, &request, |_| ());
     }
     replace_acls(&mut admin, &acl_set(&["GROUP:DESCRIBE", "TOPIC:DESCRIBE"]));
@@ -131,11 +184,16 @@ fn group_description_reports_how_many_topics_are_hidden_by_acls() {
         ..DescribeGroupsRequest::default()
     };
     let report = send_and_map(&mut client, 6, &describe, |response| {
-        response.groups[0].unknown_tags.get(GROUP_LAG).map(|report| String::from_utf8_lossy(report).into_owned())
+        response.groups[0]
+            .unknown_tags
+            .get(GROUP_LAG)
+            .map(|report| String::from_utf8_lossy(report).into_owned())
     });
     let report = report.expect("the response should include a report");
     assert!(
-        report.contains("\"hidden_topics\":2") && report.contains("\"own\"") && !report.contains("third"),
+        report.contains("\"hidden_topics\":2")
+            && report.contains("\"own\"")
+            && !report.contains("third"),
         "{report}"
     );
 }
@@ -157,9 +215,19 @@ fn missing_create_acl_is_reported_in_streams_heartbeat_status() {
         };
         admin.send_unrecorded(6, &request, |_| ());
         last_status = send_and_map(&mut client, 1, &joins, |response| {
-            let statuses = response.status.iter().flatten().map(|status| status.status_detail.to_string());
+            let statuses = response
+                .status
+                .iter()
+                .flatten()
+                .map(|status| status.status_detail.to_string());
             (response.error_code, statuses.collect::<Vec<_>>().join("; "))
         });
     }
-    assert!(last_status.1.contains("Unauthorized to CREATE on topics own.new"), "{}", last_status.1);
+    assert!(
+        last_status
+            .1
+            .contains("Unauthorized to CREATE on topics own.new"),
+        "{}",
+        last_status.1
+    );
 }

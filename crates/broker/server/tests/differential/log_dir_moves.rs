@@ -16,7 +16,11 @@ use protocol::messages::unregister_controller_request::UnregisterControllerReque
 
 const TIMEOUT_MS: i32 = 30_000;
 
-fn elect_leaders_request(election_type: i8, topic: &str, partitions: &[i32]) -> ElectLeadersRequest<'static> {
+fn elect_leaders_request(
+    election_type: i8,
+    topic: &str,
+    partitions: &[i32],
+) -> ElectLeadersRequest<'static> {
     let named = TopicPartitions {
         topic: topic.to_owned().into(),
         partitions: partitions.to_vec(),
@@ -30,11 +34,22 @@ fn elect_leaders_request(election_type: i8, topic: &str, partitions: &[i32]) -> 
     }
 }
 
-fn reassign_request(topic: &str, replicas: Option<Vec<i32>>) -> AlterPartitionReassignmentsRequest<'static> {
-    let partitions = vec![ReassignablePartition { partition_index: 0, replicas, ..ReassignablePartition::default() }];
+fn reassign_request(
+    topic: &str,
+    replicas: Option<Vec<i32>>,
+) -> AlterPartitionReassignmentsRequest<'static> {
+    let partitions = vec![ReassignablePartition {
+        partition_index: 0,
+        replicas,
+        ..ReassignablePartition::default()
+    }];
     AlterPartitionReassignmentsRequest {
         timeout_ms: TIMEOUT_MS,
-        topics: vec![ReassignableTopic { name: topic.to_owned().into(), partitions, ..ReassignableTopic::default() }],
+        topics: vec![ReassignableTopic {
+            name: topic.to_owned().into(),
+            partitions,
+            ..ReassignableTopic::default()
+        }],
         ..AlterPartitionReassignmentsRequest::default()
     }
 }
@@ -42,16 +57,28 @@ fn reassign_request(topic: &str, replicas: Option<Vec<i32>>) -> AlterPartitionRe
 pub(crate) fn reassignment_steps(script: &mut RequestScript) {
     script.create_topic("moves", 2, &[]);
     script.step_all_versions("preferred", |_| elect_leaders_request(0, "moves", &[0, 1]));
-    script.step_all_versions("unknown-partition", |_| elect_leaders_request(0, "moves", &[7]));
-    script.step_all_versions("unknown-topic", |_| elect_leaders_request(0, "absent", &[0]));
-    script.step_versions("unclean", 1..=2, |_| elect_leaders_request(1, "moves", &[0]));
-    script.step_versions("unknown-type", 1..=2, |_| elect_leaders_request(7, "moves", &[0]));
+    script.step_all_versions("unknown-partition", |_| {
+        elect_leaders_request(0, "moves", &[7])
+    });
+    script.step_all_versions("unknown-topic", |_| {
+        elect_leaders_request(0, "absent", &[0])
+    });
+    script.step_versions("unclean", 1..=2, |_| {
+        elect_leaders_request(1, "moves", &[0])
+    });
+    script.step_versions("unknown-type", 1..=2, |_| {
+        elect_leaders_request(7, "moves", &[0])
+    });
     script.step_all_versions("same", |_| reassign_request("moves", Some(vec![1])));
     script.step_all_versions("cancel-nothing", |_| reassign_request("moves", None));
-    script.step_all_versions("unknown-broker", |_| reassign_request("moves", Some(vec![9])));
+    script.step_all_versions("unknown-broker", |_| {
+        reassign_request("moves", Some(vec![9]))
+    });
     script.step_all_versions("twice", |_| reassign_request("moves", Some(vec![1, 1])));
     script.step_all_versions("no-replicas", |_| reassign_request("moves", Some(vec![])));
-    script.step_all_versions("unknown-topic", |_| reassign_request("absent", Some(vec![1])));
+    script.step_all_versions("unknown-topic", |_| {
+        reassign_request("absent", Some(vec![1]))
+    });
     script.step_all_versions("all", |_| ListPartitionReassignmentsRequest {
         topics: None,
         timeout_ms: TIMEOUT_MS,
@@ -64,13 +91,20 @@ pub(crate) fn reassignment_steps(script: &mut RequestScript) {
             ..ListPartitionReassignmentsTopics::default()
         };
         let topics = Some(vec![named("moves"), named("absent")]);
-        ListPartitionReassignmentsRequest { topics, timeout_ms: TIMEOUT_MS, ..Default::default() }
+        ListPartitionReassignmentsRequest {
+            topics,
+            timeout_ms: TIMEOUT_MS,
+            ..Default::default()
+        }
     });
     script.step_all_versions("unknown", |_| UnregisterBrokerRequest {
         broker_id: 9,
         ..UnregisterBrokerRequest::default()
     });
-    script.step_all_versions("unknown", |_| UnregisterControllerRequest { controller_id: 9, ..Default::default() });
+    script.step_all_versions("unknown", |_| UnregisterControllerRequest {
+        controller_id: 9,
+        ..Default::default()
+    });
     let cluster_id = Some("another".into());
     script.step_all_versions("another-cluster", |_| AddRaftVoterRequest {
         cluster_id: cluster_id.clone(),

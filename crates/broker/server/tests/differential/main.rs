@@ -55,8 +55,7 @@ use std::path::PathBuf;
 
 const TRANSCRIPT_FILE: &str = "kafka-4.4.0.txt";
 const DETAILS_FILE: &str = "kafka-4.4.0-heard.txt";
-const TRANSCRIPT_HEADER: &str =
-    "# Apache Kafka 4.4.0's responses to the steps in this directory. Do not edit; see main.rs to record them.\n";
+const TRANSCRIPT_HEADER: &str = "# Apache Kafka 4.4.0's responses to the steps in this directory. Do not edit; see main.rs to record them.\n";
 
 /// All responses from one broker.
 struct BrokerResponses {
@@ -67,12 +66,17 @@ struct BrokerResponses {
 impl BrokerResponses {
     fn collect_from_broker(address: &str) -> BrokerResponses {
         let script = run_script(address);
-        BrokerResponses { lines: parse_transcript(&format_transcript(&script.lines)), details: script.details }
+        BrokerResponses {
+            lines: parse_transcript(&format_transcript(&script.lines)),
+            details: script.details,
+        }
     }
 
     fn load_recorded() -> BrokerResponses {
-        let read =
-            |name| std::fs::read_to_string(golden_path(name)).expect("Kafka's recorded responses should be checked in");
+        let read = |name| {
+            std::fs::read_to_string(golden_path(name))
+                .expect("Kafka's recorded responses should be checked in")
+        };
         BrokerResponses {
             lines: parse_transcript(&read(TRANSCRIPT_FILE)),
             details: response_details::parse_recording(&read(DETAILS_FILE)),
@@ -84,7 +88,10 @@ fn record_kafka_transcript(kafka: &str) {
     let script = run_script(kafka);
     for (name, text) in [
         (TRANSCRIPT_FILE, format_transcript(&script.lines)),
-        (DETAILS_FILE, response_details::format_recording(&script.details)),
+        (
+            DETAILS_FILE,
+            response_details::format_recording(&script.details),
+        ),
     ] {
         std::fs::write(golden_path(name), TRANSCRIPT_HEADER.to_owned() + &text)
             .expect("Kafka's responses should be written");
@@ -133,7 +140,9 @@ fn run_script(address: &str) -> RequestScript {
 }
 
 fn golden_path(name: &str) -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/differential").join(name)
+    PathBuf::from(env!("CARGO_MANIFEST_DIR"))
+        .join("tests/differential")
+        .join(name)
 }
 
 #[test]
@@ -152,14 +161,20 @@ fn every_api_and_version_responds_as_kafka_does() {
         );
         return;
     }
-    let query_broker =
-        |address: &str| (BrokerResponses::collect_from_broker(address), report::query_advertised_apis(address));
+    let query_broker = |address: &str| {
+        (
+            BrokerResponses::collect_from_broker(address),
+            report::query_advertised_apis(address),
+        )
+    };
     let (ours, we_serve) = match std::env::var("THALWEG_DIFFERENTIAL_TARGET") {
         Ok(address) => query_broker(&address),
         Err(_) => query_broker(&node::ThalwegTestNode::start("differential").address()),
     };
     if std::env::var_os("THALWEG_DIFFERENTIAL_UPDATE").is_some() {
-        pinned_responses::rewrite_pinned_responses(&compare_responses(&kafka.lines, &ours.lines).expected);
+        pinned_responses::rewrite_pinned_responses(
+            &compare_responses(&kafka.lines, &ours.lines).expected,
+        );
     }
     assert_compatible(&kafka, &ours);
     differences_page::check_or_update_page(&kafka, &ours, &we_serve);
@@ -168,9 +183,17 @@ fn every_api_and_version_responds_as_kafka_does() {
 /// Compares a running Thalweg node with a running Kafka broker and writes the differences page. Run it on an idle
 /// machine, because a response that arrives late also fails the comparison.
 fn compare_live_brokers(page: &str) {
-    let address = |name: &str| std::env::var(name).expect("the variable should hold the address of a fresh broker");
-    let (kafka, target) = (address("THALWEG_DIFFERENTIAL_KAFKA"), address("THALWEG_DIFFERENTIAL_TARGET"));
-    let (theirs, ours) = (BrokerResponses::collect_from_broker(&kafka), BrokerResponses::collect_from_broker(&target));
+    let address = |name: &str| {
+        std::env::var(name).expect("the variable should hold the address of a fresh broker")
+    };
+    let (kafka, target) = (
+        address("THALWEG_DIFFERENTIAL_KAFKA"),
+        address("THALWEG_DIFFERENTIAL_TARGET"),
+    );
+    let (theirs, ours) = (
+        BrokerResponses::collect_from_broker(&kafka),
+        BrokerResponses::collect_from_broker(&target),
+    );
     let text = report::render_requests_section(
         &theirs.lines,
         &ours.lines,
@@ -180,22 +203,43 @@ fn compare_live_brokers(page: &str) {
     std::fs::write(page, text).expect("the page should be writable");
     assert_compatible(&theirs, &ours);
     let late = response_details::steps_delayed_only_by(&ours.details, &theirs.details);
-    assert!(late.is_empty(), "these responses are delayed, but Kafka sends them immediately: {late:?}");
+    assert!(
+        late.is_empty(),
+        "these responses are delayed, but Kafka sends them immediately: {late:?}"
+    );
 }
 
 /// Asserts that Thalweg's responses differ from Kafka's only where expected. Also asserts that every expected
 /// difference occurs, with the response saved in `thalweg.txt`.
 fn assert_compatible(kafka: &BrokerResponses, ours: &BrokerResponses) {
-    let ResponseComparison { unexpected, matched_difference_indexes, expected } =
-        compare_responses(&kafka.lines, &ours.lines);
-    let stale: Vec<_> =
-        (0..differences::EXPECTED_DIFFERENCES.len()).filter(|at| !matched_difference_indexes.contains(at)).collect();
-    let stale: Vec<_> = stale.iter().map(|at| differences::EXPECTED_DIFFERENCES[*at].0).collect();
-    assert!(unexpected.is_empty(), "{} steps differ:\n{}", unexpected.len(), unexpected.join("\n"));
-    assert!(stale.is_empty(), "these differences no longer occur; remove them from the list: {stale:?}");
+    let ResponseComparison {
+        unexpected,
+        matched_difference_indexes,
+        expected,
+    } = compare_responses(&kafka.lines, &ours.lines);
+    let stale: Vec<_> = (0..differences::EXPECTED_DIFFERENCES.len())
+        .filter(|at| !matched_difference_indexes.contains(at))
+        .collect();
+    let stale: Vec<_> = stale
+        .iter()
+        .map(|at| differences::EXPECTED_DIFFERENCES[*at].0)
+        .collect();
+    assert!(
+        unexpected.is_empty(),
+        "{} steps differ:\n{}",
+        unexpected.len(),
+        unexpected.join("\n")
+    );
+    assert!(
+        stale.is_empty(),
+        "these differences no longer occur; remove them from the list: {stale:?}"
+    );
     pinned_responses::check_pinned_responses(&expected);
     let too_soon = response_details::unexpectedly_fast_steps(&kafka.details, &ours.details);
-    assert!(too_soon.is_empty(), "these responses are immediate, but Kafka delays them: {too_soon:?}");
+    assert!(
+        too_soon.is_empty(),
+        "these responses are immediate, but Kafka delays them: {too_soon:?}"
+    );
 }
 
 /// Returns whether Thalweg's response differs from Kafka's only by including an error message where Kafka returns just
@@ -203,7 +247,10 @@ fn assert_compatible(kafka: &BrokerResponses, ours: &BrokerResponses) {
 fn only_adds_error_message(theirs: &str, ours: &str) -> bool {
     let same = |(theirs, ours): (&str, &str)| {
         let wordless = ["error_message=null", "error_message=\"\""];
-        theirs == ours || wordless.iter().any(|field| theirs.replacen(field, "error_message=<text>", 1) == ours)
+        theirs == ours
+            || wordless
+                .iter()
+                .any(|field| theirs.replacen(field, "error_message=<text>", 1) == ours)
     };
     let (theirs, ours): (Vec<_>, Vec<_>) = (theirs.split(' ').collect(), ours.split(' ').collect());
     theirs.len() == ours.len() && theirs.into_iter().zip(ours).all(same)
@@ -216,13 +263,17 @@ const UNRECORDED_APIS: [protocol::ApiKey; 1] = [protocol::ApiKey::AlterReplicaLo
 #[test]
 fn differential_tests_cover_every_version_of_every_api() {
     let kafka = BrokerResponses::load_recorded().lines;
-    for (key, versions) in
-        thalweg_server::supported_apis().into_iter().filter(|(key, _)| !UNRECORDED_APIS.contains(key))
+    for (key, versions) in thalweg_server::supported_apis()
+        .into_iter()
+        .filter(|(key, _)| !UNRECORDED_APIS.contains(key))
     {
         let (named, frames) = (format!("{}.", key.name()), format!("{}.frame.", key.name()));
         let is_of = |label: &str| label.starts_with(&named) && !label.starts_with(&frames);
         for version in versions {
-            let steps = kafka.keys().filter(|(label, step_version)| *step_version == version && is_of(label)).count();
+            let steps = kafka
+                .keys()
+                .filter(|(label, step_version)| *step_version == version && is_of(label))
+                .count();
             assert!(steps > 0, "{} v{version} has no step", key.name());
         }
     }
@@ -251,7 +302,9 @@ fn compare_responses(
     for key in keys {
         let (theirs, our_line) = (kafka.get(key), ours.get(key));
         if theirs == our_line
-            || theirs.zip(our_line).is_some_and(|(theirs, our_line)| only_adds_error_message(theirs, our_line))
+            || theirs
+                .zip(our_line)
+                .is_some_and(|(theirs, our_line)| only_adds_error_message(theirs, our_line))
         {
             continue;
         }

@@ -54,7 +54,13 @@ impl ThalwegTestNode {
         let clock = Arc::new(FixedDateClock(NodeEnvironment::real().clock));
         let dir = TempDir::new_in(Path::new(env!("CARGO_TARGET_TMPDIR")), name);
         format_storage(&dir, records);
-        let mut test_node = ThalwegTestNode { node: None, dir, clock, start_count: 0, settings };
+        let mut test_node = ThalwegTestNode {
+            node: None,
+            dir,
+            clock,
+            start_count: 0,
+            settings,
+        };
         test_node.start_node();
         test_node
     }
@@ -64,21 +70,35 @@ impl ThalwegTestNode {
         // Disable consumer lag history. Its internal topic is created at a time that depends on the wall clock, so the
         // topic would appear in the responses of some test runs but not others.
         properties.set("thalweg.group.lag.history", "false");
-        self.settings.iter().for_each(|(name, value)| properties.set(*name, *value));
-        let startup = NodeConfig::from_properties(&properties).expect("the configuration should be valid");
+        self.settings
+            .iter()
+            .for_each(|(name, value)| properties.set(*name, *value));
+        let startup =
+            NodeConfig::from_properties(&properties).expect("the configuration should be valid");
         self.start_count += 1;
-        let environment =
-            NodeEnvironment { clock: Arc::clone(&self.clock), seed: self.start_count, ..NodeEnvironment::real() };
+        let environment = NodeEnvironment {
+            clock: Arc::clone(&self.clock),
+            seed: self.start_count,
+            ..NodeEnvironment::real()
+        };
         self.node = Some(Node::start(startup.config, environment).expect("the node should start"));
     }
 
     pub(crate) fn address(&self) -> String {
-        self.node.as_ref().expect("the node should be running").bound_addr().to_string()
+        self.node
+            .as_ref()
+            .expect("the node should be running")
+            .bound_addr()
+            .to_string()
     }
 
     /// Stops the node cleanly and restarts it.
     pub(crate) fn restart(&mut self) {
-        self.node.take().expect("the node should be running").shutdown().expect("the node should stop cleanly");
+        self.node
+            .take()
+            .expect("the node should be running")
+            .shutdown()
+            .expect("the node should stop cleanly");
         self.start_node();
     }
 
@@ -97,7 +117,10 @@ pub(crate) fn node_properties(dir: &Path) -> Properties {
         ("process.roles", "broker,controller"),
         ("node.id", "1"),
         ("controller.quorum.bootstrap.servers", "127.0.0.1:0"),
-        ("listeners", "PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0"),
+        (
+            "listeners",
+            "PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0",
+        ),
         ("advertised.listeners", "PLAINTEXT://127.0.0.1:0"),
         ("controller.listener.names", "CONTROLLER"),
         ("log.dirs", &dir.display().to_string()),
@@ -118,7 +141,11 @@ pub(crate) fn node_properties(dir: &Path) -> Properties {
 /// Writes the files that `storage format --standalone` writes.
 pub(crate) fn format_storage(dir: &Path, further: &[VersionedRecord]) {
     let directory_id = Uuid(0x1234_5678_9abc_def0_1234_5678_9abc_def0);
-    let endpoint = VoterEndpoint { name: "CONTROLLER".into(), host: "127.0.0.1".into(), port: 9093 };
+    let endpoint = VoterEndpoint {
+        name: "CONTROLLER".into(),
+        host: "127.0.0.1".into(),
+        port: 9093,
+    };
     let voter = Voter {
         node: types::NodeId(1),
         directory_id,
@@ -134,11 +161,20 @@ pub(crate) fn format_storage(dir: &Path, further: &[VersionedRecord]) {
         ("streams.version", 1),
         ("transaction.version", 2),
     ];
-    let mut records = levels.map(|(name, level)| raft_runtime::feature_level(name, level)).to_vec();
+    let mut records = levels
+        .map(|(name, level)| raft_runtime::feature_level(name, level))
+        .to_vec();
     records.extend_from_slice(further);
-    let voters = Voters { voters: vec![voter] };
-    let written = raft_runtime::write_bootstrap(&RealDisk::new(), dir, START_TIME, &records, Some(&voters));
+    let voters = Voters {
+        voters: vec![voter],
+    };
+    let written =
+        raft_runtime::write_bootstrap(&RealDisk::new(), dir, START_TIME, &records, Some(&voters));
     written.expect("the bootstrap snapshot should be written");
-    let meta = MetaProperties { cluster_id: CLUSTER_ID.into(), node_id: 1, directory_id: Some(directory_id) };
+    let meta = MetaProperties {
+        cluster_id: CLUSTER_ID.into(),
+        node_id: 1,
+        directory_id: Some(directory_id),
+    };
     meta.store(&RealDisk::new(), dir).expect("meta.properties");
 }

@@ -1,8 +1,8 @@
 //! Produce, InitProducerId and DescribeProducers: accepted batches, and every way a batch can be rejected.
 
 use crate::batches::{
-    FIRST_TIMESTAMP_MS, batch_with_base_offset, batch_with_null_keys, batch_with_timestamp, compressed_batch,
-    idempotent_batch, legacy_v1_message, plain_batch, with_modified_header,
+    FIRST_TIMESTAMP_MS, batch_with_base_offset, batch_with_null_keys, batch_with_timestamp,
+    compressed_batch, idempotent_batch, legacy_v1_message, plain_batch, with_modified_header,
 };
 use crate::connection::RequestOutcome;
 use crate::read::INFINITE_RETENTION;
@@ -23,18 +23,28 @@ pub(crate) fn produce_request(
     topic: &str,
     partitions: Vec<(i32, Option<Vec<u8>>)>,
 ) -> ProduceRequest<'static> {
-    let partition_data = partitions.into_iter().map(|(index, bytes)| PartitionProduceData {
-        index,
-        records: bytes.map_or(Records::Null, |bytes| Records::Bytes(bytes.into())),
-        ..PartitionProduceData::default()
-    });
-    let mut data = TopicProduceData { partition_data: partition_data.collect(), ..TopicProduceData::default() };
+    let partition_data = partitions
+        .into_iter()
+        .map(|(index, bytes)| PartitionProduceData {
+            index,
+            records: bytes.map_or(Records::Null, |bytes| Records::Bytes(bytes.into())),
+            ..PartitionProduceData::default()
+        });
+    let mut data = TopicProduceData {
+        partition_data: partition_data.collect(),
+        ..TopicProduceData::default()
+    };
     if v >= 13 {
         data.topic_id = script.topic_id(topic);
     } else {
         data.name = topic.to_owned().into();
     }
-    ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data: vec![data], ..ProduceRequest::default() }
+    ProduceRequest {
+        acks: -1,
+        timeout_ms: 30_000,
+        topic_data: vec![data],
+        ..ProduceRequest::default()
+    }
 }
 
 /// Produces `bytes` to partition 0 once in each Produce version, using a separate topic for each version.
@@ -84,11 +94,18 @@ fn accepted_batches(script: &mut RequestScript) {
     produce_step(script, "three-records", &|| plain_batch(3));
     produce_step(script, "two-more", &|| plain_batch(2));
     for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
-        produce_step(script, &format!("{codec:?}").to_lowercase(), &|| compressed_batch(codec));
+        produce_step(script, &format!("{codec:?}").to_lowercase(), &|| {
+            compressed_batch(codec)
+        });
     }
     for v in PRODUCE_VERSIONS {
         let topic = format!("p-v{v}");
-        let both = produce_request(script, v, &topic, vec![(1, Some(plain_batch(1))), (0, Some(plain_batch(1)))]);
+        let both = produce_request(
+            script,
+            v,
+            &topic,
+            vec![(1, Some(plain_batch(1))), (0, Some(plain_batch(1)))],
+        );
         script.step("two-partitions", v, &both);
         let twice = produce_request(
             script,
@@ -104,7 +121,10 @@ fn acks_steps(script: &mut RequestScript) {
     for v in PRODUCE_VERSIONS {
         let topic = format!("p-v{v}");
         for acks in [1, 2, -2, i16::MAX] {
-            let req = ProduceRequest { acks, ..produce_request(script, v, &topic, vec![(0, Some(plain_batch(1)))]) };
+            let req = ProduceRequest {
+                acks,
+                ..produce_request(script, v, &topic, vec![(0, Some(plain_batch(1)))])
+            };
             script.step(&format!("acks-{acks}"), v, &req);
         }
         for timeout_ms in [0, -1] {
@@ -115,12 +135,21 @@ fn acks_steps(script: &mut RequestScript) {
             };
             script.step(&format!("timeout-{timeout_ms}"), v, &req);
         }
-        let req = ProduceRequest { acks: 0, ..produce_request(script, v, &topic, vec![(0, Some(plain_batch(1)))]) };
+        let req = ProduceRequest {
+            acks: 0,
+            ..produce_request(script, v, &topic, vec![(0, Some(plain_batch(1)))])
+        };
         send_without_response(script, "acks-0", v, &req);
-        let req = ProduceRequest { acks: 0, ..produce_request(script, v, "absent", vec![(0, Some(plain_batch(1)))]) };
+        let req = ProduceRequest {
+            acks: 0,
+            ..produce_request(script, v, "absent", vec![(0, Some(plain_batch(1)))])
+        };
         send_without_response(script, "acks-0-unknown-topic", v, &req);
         // Not tested: acks=0 without records, after which Kafka stops serving the connection.
-        let req = ProduceRequest { topic_data: vec![], ..produce_request(script, v, &topic, vec![]) };
+        let req = ProduceRequest {
+            topic_data: vec![],
+            ..produce_request(script, v, &topic, vec![])
+        };
         script.step("no-topics", v, &req);
         let req = produce_request(script, v, &topic, vec![]);
         script.step("no-partitions", v, &req);
@@ -133,7 +162,12 @@ fn acks_steps(script: &mut RequestScript) {
 }
 
 /// Sends a request that gets no response, then sends another to see whether the connection is still open.
-fn send_without_response(script: &mut RequestScript, label: &str, v: i16, request: &ProduceRequest<'_>) {
+fn send_without_response(
+    script: &mut RequestScript,
+    label: &str,
+    v: i16,
+    request: &ProduceRequest<'_>,
+) {
     let line = if script.connection.send(v, request) {
         script.connection.send(0, &ApiVersionsRequest::default());
         match script.connection.receive() {
@@ -163,7 +197,9 @@ fn topic_partition_steps(script: &mut RequestScript) {
         }
         script.step("odd-topic", v, &req);
         let mut req = produce_request(script, v, &topic, vec![(0, Some(plain_batch(1)))]);
-        req.topic_data.extend(produce_request(script, v, "absent", vec![(0, Some(plain_batch(1)))]).topic_data);
+        req.topic_data.extend(
+            produce_request(script, v, "absent", vec![(0, Some(plain_batch(1)))]).topic_data,
+        );
         script.step("one-of-two-unknown", v, &req);
     }
 }
@@ -185,8 +221,12 @@ fn malformed_batch_steps(script: &mut RequestScript) {
         bytes.truncate(bytes.len() - 1);
         bytes
     });
-    stricter_than_kafka_step(script, "trailing-byte", &|| [plain_batch(3), vec![0]].concat());
-    produce_step(script, "two-batches", &|| [plain_batch(1), plain_batch(1)].concat());
+    stricter_than_kafka_step(script, "trailing-byte", &|| {
+        [plain_batch(3), vec![0]].concat()
+    });
+    produce_step(script, "two-batches", &|| {
+        [plain_batch(1), plain_batch(1)].concat()
+    });
     produce_step(script, "format-1", &legacy_v1_message);
     produce_step(script, "format-0", &|| {
         let mut bytes = plain_batch(3);
@@ -203,27 +243,45 @@ fn malformed_batch_steps(script: &mut RequestScript) {
         bytes[8..12].copy_from_slice(&(-1_i32).to_be_bytes());
         bytes
     });
-    produce_step(script, "garbled-gzip", &|| with_modified_header(plain_batch(3), |header| header.attributes = 1));
-    produce_step(script, "garbled-zstd", &|| with_modified_header(plain_batch(3), |header| header.attributes = 4));
-    produce_step(script, "codec-7", &|| with_modified_header(plain_batch(3), |header| header.attributes = 7));
+    produce_step(script, "garbled-gzip", &|| {
+        with_modified_header(plain_batch(3), |header| header.attributes = 1)
+    });
+    produce_step(script, "garbled-zstd", &|| {
+        with_modified_header(plain_batch(3), |header| header.attributes = 4)
+    });
+    produce_step(script, "codec-7", &|| {
+        with_modified_header(plain_batch(3), |header| header.attributes = 7)
+    });
 }
 
 fn batch_header_steps(script: &mut RequestScript) {
     produce_step(script, "base-offset-5", &|| batch_with_base_offset(5));
     produce_step(script, "leader-epoch-9", &|| {
-        with_modified_header(plain_batch(1), |header| header.leader_epoch = types::LeaderEpoch(9))
+        with_modified_header(plain_batch(1), |header| {
+            header.leader_epoch = types::LeaderEpoch(9)
+        })
     });
-    produce_step(script, "count-too-large", &|| with_modified_header(plain_batch(3), |header| header.record_count = 4));
-    produce_step(script, "count-too-small", &|| with_modified_header(plain_batch(3), |header| header.record_count = 2));
-    produce_step(script, "count-zero", &|| with_modified_header(plain_batch(3), |header| header.record_count = 0));
-    produce_step(script, "count-negative", &|| with_modified_header(plain_batch(3), |header| header.record_count = -1));
+    produce_step(script, "count-too-large", &|| {
+        with_modified_header(plain_batch(3), |header| header.record_count = 4)
+    });
+    produce_step(script, "count-too-small", &|| {
+        with_modified_header(plain_batch(3), |header| header.record_count = 2)
+    });
+    produce_step(script, "count-zero", &|| {
+        with_modified_header(plain_batch(3), |header| header.record_count = 0)
+    });
+    produce_step(script, "count-negative", &|| {
+        with_modified_header(plain_batch(3), |header| header.record_count = -1)
+    });
     produce_step(script, "last-offset-delta-too-large", &|| {
         with_modified_header(plain_batch(3), |header| header.last_offset_delta = 7)
     });
     produce_step(script, "last-offset-delta-negative", &|| {
         with_modified_header(plain_batch(3), |header| header.last_offset_delta = -1)
     });
-    produce_step(script, "control", &|| with_modified_header(plain_batch(1), |header| header.attributes = 0x20));
+    produce_step(script, "control", &|| {
+        with_modified_header(plain_batch(1), |header| header.attributes = 0x20)
+    });
     produce_step(script, "transactional-without-producer", &|| {
         with_modified_header(plain_batch(1), |header| header.attributes = 0x10)
     });
@@ -241,8 +299,12 @@ fn batch_header_steps(script: &mut RequestScript) {
             header.max_timestamp = types::Timestamp(FIRST_TIMESTAMP_MS + 1_000_000)
         })
     });
-    produce_step(script, "timestamp-negative", &|| batch_with_timestamp(record::BatchOptions::default(), 1, -1));
-    produce_step(script, "timestamp-very-negative", &|| batch_with_timestamp(record::BatchOptions::default(), 1, -5));
+    produce_step(script, "timestamp-negative", &|| {
+        batch_with_timestamp(record::BatchOptions::default(), 1, -1)
+    });
+    produce_step(script, "timestamp-very-negative", &|| {
+        batch_with_timestamp(record::BatchOptions::default(), 1, -5)
+    });
     produce_step(script, "timestamp-far-future", &|| {
         batch_with_timestamp(record::BatchOptions::default(), 2, 4_000_000_000_000)
     });
@@ -253,7 +315,9 @@ fn batch_header_steps(script: &mut RequestScript) {
         with_modified_header(plain_batch(1), |header| header.base_sequence = 5)
     });
     produce_step(script, "epoch-without-producer", &|| {
-        with_modified_header(plain_batch(1), |header| header.producer_epoch = ProducerEpoch(5))
+        with_modified_header(plain_batch(1), |header| {
+            header.producer_epoch = ProducerEpoch(5)
+        })
     });
 }
 
@@ -264,15 +328,24 @@ fn topic_config_steps(script: &mut RequestScript) {
         ("too-large", "small", || plain_batch(9)),
         ("just-small", "small", || plain_batch(1)),
         ("append-time", "append-time", || plain_batch(2)),
-        ("append-time-compressed", "append-time", || compressed_batch(Codec::Gzip)),
+        ("append-time-compressed", "append-time", || {
+            compressed_batch(Codec::Gzip)
+        }),
         ("recompressed", "zstd", || plain_batch(2)),
-        ("recompressed-from-gzip", "zstd", || compressed_batch(Codec::Gzip)),
+        ("recompressed-from-gzip", "zstd", || {
+            compressed_batch(Codec::Gzip)
+        }),
         ("too-old", "strict", || plain_batch(2)),
         ("more-in-sync-than-replicas", "insync", || plain_batch(2)),
     ];
     for (label, topic, bytes) in cases {
         for v in PRODUCE_VERSIONS {
-            let req = produce_request(script, v, &format!("{topic}-v{v}"), vec![(0, Some(bytes()))]);
+            let req = produce_request(
+                script,
+                v,
+                &format!("{topic}-v{v}"),
+                vec![(0, Some(bytes()))],
+            );
             script.step(label, v, &req);
         }
     }
@@ -280,38 +353,76 @@ fn topic_config_steps(script: &mut RequestScript) {
 
 fn sequence_number_steps(script: &mut RequestScript) {
     // Brokers do not check that a producer ID was ever allocated, so the first batch with this made-up ID is accepted.
-    produce_step(script, "sequence-first", &|| idempotent_batch(7_000, 0, 0, 2));
-    produce_step(script, "sequence-next", &|| idempotent_batch(7_000, 0, 2, 3));
-    produce_step(script, "sequence-repeated", &|| idempotent_batch(7_000, 0, 2, 3));
-    produce_step(script, "sequence-repeated-older", &|| idempotent_batch(7_000, 0, 0, 2));
-    produce_step(script, "sequence-repeated-in-part", &|| idempotent_batch(7_000, 0, 2, 2));
+    produce_step(script, "sequence-first", &|| {
+        idempotent_batch(7_000, 0, 0, 2)
+    });
+    produce_step(script, "sequence-next", &|| {
+        idempotent_batch(7_000, 0, 2, 3)
+    });
+    produce_step(script, "sequence-repeated", &|| {
+        idempotent_batch(7_000, 0, 2, 3)
+    });
+    produce_step(script, "sequence-repeated-older", &|| {
+        idempotent_batch(7_000, 0, 0, 2)
+    });
+    produce_step(script, "sequence-repeated-in-part", &|| {
+        idempotent_batch(7_000, 0, 2, 2)
+    });
     produce_step(script, "sequence-gap", &|| idempotent_batch(7_000, 0, 9, 1));
-    produce_step(script, "sequence-backwards", &|| idempotent_batch(7_000, 0, 4, 1));
-    produce_step(script, "epoch-new-not-from-0", &|| idempotent_batch(7_000, 1, 5, 1));
+    produce_step(script, "sequence-backwards", &|| {
+        idempotent_batch(7_000, 0, 4, 1)
+    });
+    produce_step(script, "epoch-new-not-from-0", &|| {
+        idempotent_batch(7_000, 1, 5, 1)
+    });
     produce_step(script, "epoch-new", &|| idempotent_batch(7_000, 1, 0, 1));
     produce_step(script, "epoch-old", &|| idempotent_batch(7_000, 0, 5, 1));
-    stricter_than_kafka_step(script, "epoch-negative", &|| idempotent_batch(7_001, -1, 0, 1));
-    produce_step(script, "sequence-negative", &|| idempotent_batch(7_001, 0, -1, 1));
-    produce_step(script, "sequence-first-not-0", &|| idempotent_batch(7_002, 0, 3, 1));
-    produce_step(script, "sequence-first-not-0-next", &|| idempotent_batch(7_002, 0, 4, 1));
-    produce_step(script, "sequence-wraps", &|| idempotent_batch(7_003, 0, i32::MAX, 1));
-    produce_step(script, "sequence-wrapped", &|| idempotent_batch(7_003, 0, 0, 1));
+    stricter_than_kafka_step(script, "epoch-negative", &|| {
+        idempotent_batch(7_001, -1, 0, 1)
+    });
+    produce_step(script, "sequence-negative", &|| {
+        idempotent_batch(7_001, 0, -1, 1)
+    });
+    produce_step(script, "sequence-first-not-0", &|| {
+        idempotent_batch(7_002, 0, 3, 1)
+    });
+    produce_step(script, "sequence-first-not-0-next", &|| {
+        idempotent_batch(7_002, 0, 4, 1)
+    });
+    produce_step(script, "sequence-wraps", &|| {
+        idempotent_batch(7_003, 0, i32::MAX, 1)
+    });
+    produce_step(script, "sequence-wrapped", &|| {
+        idempotent_batch(7_003, 0, 0, 1)
+    });
     produce_step(script, "transactional-not-in-transaction", &|| {
-        with_modified_header(idempotent_batch(7_004, 0, 0, 1), |header| header.attributes = 0x10)
+        with_modified_header(idempotent_batch(7_004, 0, 0, 1), |header| {
+            header.attributes = 0x10
+        })
     });
 }
 
 fn describe_producers(script: &mut RequestScript) {
     let req = |name: &str, partition_indexes: Vec<i32>| DescribeProducersRequest {
-        topics: vec![TopicRequest { name: name.to_owned().into(), partition_indexes, ..TopicRequest::default() }],
+        topics: vec![TopicRequest {
+            name: name.to_owned().into(),
+            partition_indexes,
+            ..TopicRequest::default()
+        }],
         ..DescribeProducersRequest::default()
     };
     script.step_all_versions("plain", |_| req("p-v9", vec![1]));
     script.step_all_versions("one-producer", |_| req("one-producer", vec![0]));
     script.create_topic("one-producer", 1, INFINITE_RETENTION);
-    let first = produce_request(script, 9, "one-producer", vec![(0, Some(idempotent_batch(7_100, 3, 0, 4)))]);
-    script
-        .send_unrecorded(9, &first, |response| assert_eq!(response.responses[0].partition_responses[0].error_code, 0));
+    let first = produce_request(
+        script,
+        9,
+        "one-producer",
+        vec![(0, Some(idempotent_batch(7_100, 3, 0, 4)))],
+    );
+    script.send_unrecorded(9, &first, |response| {
+        assert_eq!(response.responses[0].partition_responses[0].error_code, 0)
+    });
     script.step_all_versions("after-a-batch", |_| req("one-producer", vec![0]));
     script.step_all_versions("unknown-partition", |_| req("one-producer", vec![5, -1]));
     script.step_all_versions("unknown-topic", |_| req("absent", vec![0]));
@@ -345,7 +456,10 @@ pub(crate) fn init_producer_id(script: &mut RequestScript) {
     ] {
         script.step_versions(label, 3..=6, |_| req(None, id, epoch));
     }
-    script.step_all_versions("timeout-0", |_| InitProducerIdRequest { transaction_timeout_ms: 0, ..req(None, -1, -1) });
+    script.step_all_versions("timeout-0", |_| InitProducerIdRequest {
+        transaction_timeout_ms: 0,
+        ..req(None, -1, -1)
+    });
     script.step_all_versions("timeout-negative", |_| InitProducerIdRequest {
         transaction_timeout_ms: -1,
         ..req(None, -1, -1)

@@ -1,11 +1,19 @@
 //! Fetch, ListOffsets, OffsetForLeaderEpoch and DeleteRecords on a log with known offsets.
 
-use crate::batches::{FIRST_TIMESTAMP_MS, batch_with_timestamp, compressed_batch, idempotent_batch, plain_batch};
+use crate::batches::{
+    FIRST_TIMESTAMP_MS, batch_with_timestamp, compressed_batch, idempotent_batch, plain_batch,
+};
 use crate::script::RequestScript;
-use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
-use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState};
+use protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
+};
+use protocol::messages::fetch_request::{
+    FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState,
+};
 use protocol::messages::fetch_response::FetchResponse;
-use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use protocol::messages::list_offsets_request::{
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+};
 use protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
@@ -18,15 +26,28 @@ use types::Uuid;
 pub(crate) const INFINITE_RETENTION: &[(&str, &str)] = &[("retention.ms", "-1")];
 
 /// Appends a batch as test setup. The response is not recorded for comparison with Kafka.
-pub(crate) fn append_unrecorded(script: &mut RequestScript, topic: &str, index: i32, bytes: Vec<u8>) {
-    let partition =
-        PartitionProduceData { index, records: Records::Bytes(bytes.into()), ..PartitionProduceData::default() };
+pub(crate) fn append_unrecorded(
+    script: &mut RequestScript,
+    topic: &str,
+    index: i32,
+    bytes: Vec<u8>,
+) {
+    let partition = PartitionProduceData {
+        index,
+        records: Records::Bytes(bytes.into()),
+        ..PartitionProduceData::default()
+    };
     let topic = TopicProduceData {
         name: topic.to_owned().into(),
         partition_data: vec![partition],
         ..TopicProduceData::default()
     };
-    let request = ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data: vec![topic], ..ProduceRequest::default() };
+    let request = ProduceRequest {
+        acks: -1,
+        timeout_ms: 30_000,
+        topic_data: vec![topic],
+        ..ProduceRequest::default()
+    };
     script.send_unrecorded(9, &request, |response| {
         let partition_response = &response.responses[0].partition_responses[0];
         assert_eq!(partition_response.error_code, 0, "{partition_response:?}");
@@ -44,8 +65,14 @@ fn fill_topic(script: &mut RequestScript, topic: &str) {
 
 fn format_fetched_records(response: &FetchResponse<'_>) -> String {
     let mut out = String::new();
-    for partition in response.responses.iter().flat_map(|topic| &topic.partitions) {
-        let Records::Bytes(bytes) = &partition.records else { continue };
+    for partition in response
+        .responses
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+    {
+        let Records::Bytes(bytes) = &partition.records else {
+            continue;
+        };
         for batch in Batches::new(bytes) {
             let Ok(batch) = batch else {
                 out.push_str(" | a part of a batch");
@@ -78,13 +105,26 @@ fn single_partition_fetch(
     fetch_request(script, v, &[(topic, vec![partition])])
 }
 
-fn fetch_request(script: &RequestScript, v: i16, topics: &[(&str, Vec<FetchPartition>)]) -> FetchRequest<'static> {
+fn fetch_request(
+    script: &RequestScript,
+    v: i16,
+    topics: &[(&str, Vec<FetchPartition>)],
+) -> FetchRequest<'static> {
     let topics = topics.iter().map(|(name, partitions)| {
-        let topic = FetchTopic { partitions: partitions.clone(), ..FetchTopic::default() };
+        let topic = FetchTopic {
+            partitions: partitions.clone(),
+            ..FetchTopic::default()
+        };
         if v >= 13 {
-            FetchTopic { topic_id: script.topic_id(name), ..topic }
+            FetchTopic {
+                topic_id: script.topic_id(name),
+                ..topic
+            }
         } else {
-            FetchTopic { topic: (*name).to_owned().into(), ..topic }
+            FetchTopic {
+                topic: (*name).to_owned().into(),
+                ..topic
+            }
         }
     });
     FetchRequest {
@@ -97,7 +137,11 @@ fn fetch_request(script: &RequestScript, v: i16, topics: &[(&str, Vec<FetchParti
 }
 
 fn fetch_partition_at(fetch_offset: i64) -> FetchPartition {
-    FetchPartition { fetch_offset, partition_max_bytes: 1 << 20, ..FetchPartition::default() }
+    FetchPartition {
+        fetch_offset,
+        partition_max_bytes: 1 << 20,
+        ..FetchPartition::default()
+    }
 }
 
 const FETCH_VERSIONS: std::ops::RangeInclusive<i16> = 4..=18;
@@ -109,17 +153,29 @@ pub(crate) fn fetch_steps(script: &mut RequestScript) {
         fetch_limit_steps(script, v);
         fetch_epoch_steps(script, v);
         for isolation_level in [1, 2, -1] {
-            let request =
-                FetchRequest { isolation_level, ..single_partition_fetch(script, v, "f", fetch_partition_at(6)) };
-            script.step_with(&format!("isolation-{isolation_level}"), v, &request, format_fetched_records);
+            let request = FetchRequest {
+                isolation_level,
+                ..single_partition_fetch(script, v, "f", fetch_partition_at(6))
+            };
+            script.step_with(
+                &format!("isolation-{isolation_level}"),
+                v,
+                &request,
+                format_fetched_records,
+            );
         }
-        let request =
-            FetchRequest { rack_id: "r1".into(), ..single_partition_fetch(script, v, "f", fetch_partition_at(11)) };
+        let request = FetchRequest {
+            rack_id: "r1".into(),
+            ..single_partition_fetch(script, v, "f", fetch_partition_at(11))
+        };
         script.step("rack", v, &request);
         for replica_id in [1, 7, -2] {
             let mut request = single_partition_fetch(script, v, "f", fetch_partition_at(11));
             if v >= 15 {
-                request.replica_state = ReplicaState { replica_id, ..ReplicaState::default() };
+                request.replica_state = ReplicaState {
+                    replica_id,
+                    ..ReplicaState::default()
+                };
             } else {
                 request.replica_id = replica_id;
             }
@@ -150,8 +206,20 @@ fn fetch_offset_steps(script: &mut RequestScript, v: i16) {
         let request = single_partition_fetch(script, v, "f", fetch_partition_at(offset));
         script.step_with(label, v, &request, format_fetched_records);
     }
-    for (label, partition) in [("empty-partition", 1), ("unknown-partition", 9), ("negative-partition", -1)] {
-        let request = single_partition_fetch(script, v, "f", FetchPartition { partition, ..fetch_partition_at(0) });
+    for (label, partition) in [
+        ("empty-partition", 1),
+        ("unknown-partition", 9),
+        ("negative-partition", -1),
+    ] {
+        let request = single_partition_fetch(
+            script,
+            v,
+            "f",
+            FetchPartition {
+                partition,
+                ..fetch_partition_at(0)
+            },
+        );
         script.step_with(label, v, &request, format_fetched_records);
     }
     let request = single_partition_fetch(script, v, "absent", fetch_partition_at(0));
@@ -163,10 +231,20 @@ fn fetch_offset_steps(script: &mut RequestScript, v: i16) {
         request.topics[0].topic = "a b".into();
     }
     script.step("odd-topic", v, &request);
-    let request =
-        fetch_request(script, v, &[("f", vec![fetch_partition_at(6)]), ("absent", vec![fetch_partition_at(0)])]);
+    let request = fetch_request(
+        script,
+        v,
+        &[
+            ("f", vec![fetch_partition_at(6)]),
+            ("absent", vec![fetch_partition_at(0)]),
+        ],
+    );
     script.step_with("one-of-two-unknown", v, &request, format_fetched_records);
-    let request = fetch_request(script, v, &[("f", vec![fetch_partition_at(6), fetch_partition_at(6)])]);
+    let request = fetch_request(
+        script,
+        v,
+        &[("f", vec![fetch_partition_at(6), fetch_partition_at(6)])],
+    );
     script.step_with("same-partition-twice", v, &request, format_fetched_records);
     let request = fetch_request(script, v, &[]);
     script.step("no-topics", v, &request);
@@ -175,17 +253,32 @@ fn fetch_offset_steps(script: &mut RequestScript, v: i16) {
 }
 
 fn fetch_limit_steps(script: &mut RequestScript, v: i16) {
-    for (label, max_bytes) in
-        [("max-bytes-1", 1), ("max-bytes-0", 0), ("max-bytes-negative", -1), ("max-bytes-200", 200)]
-    {
-        let request = FetchRequest { max_bytes, ..single_partition_fetch(script, v, "f", fetch_partition_at(0)) };
+    for (label, max_bytes) in [
+        ("max-bytes-1", 1),
+        ("max-bytes-0", 0),
+        ("max-bytes-negative", -1),
+        ("max-bytes-200", 200),
+    ] {
+        let request = FetchRequest {
+            max_bytes,
+            ..single_partition_fetch(script, v, "f", fetch_partition_at(0))
+        };
         script.step_with(label, v, &request, format_fetched_records);
     }
-    for (label, partition_max_bytes) in
-        [("partition-max-bytes-1", 1), ("partition-max-bytes-0", 0), ("partition-max-bytes-negative", -1)]
-    {
-        let request =
-            single_partition_fetch(script, v, "f", FetchPartition { partition_max_bytes, ..fetch_partition_at(0) });
+    for (label, partition_max_bytes) in [
+        ("partition-max-bytes-1", 1),
+        ("partition-max-bytes-0", 0),
+        ("partition-max-bytes-negative", -1),
+    ] {
+        let request = single_partition_fetch(
+            script,
+            v,
+            "f",
+            FetchPartition {
+                partition_max_bytes,
+                ..fetch_partition_at(0)
+            },
+        );
         script.step_with(label, v, &request, format_fetched_records);
     }
     let request = FetchRequest {
@@ -200,7 +293,10 @@ fn fetch_limit_steps(script: &mut RequestScript, v: i16) {
         ..single_partition_fetch(script, v, "f", fetch_partition_at(11))
     };
     script.step_with("min-bytes-negative", v, &request, format_fetched_records);
-    let request = FetchRequest { max_wait_ms: -1, ..single_partition_fetch(script, v, "f", fetch_partition_at(11)) };
+    let request = FetchRequest {
+        max_wait_ms: -1,
+        ..single_partition_fetch(script, v, "f", fetch_partition_at(11))
+    };
     script.step_with("max-wait-negative", v, &request, format_fetched_records);
 }
 
@@ -209,25 +305,71 @@ fn fetch_limit_steps(script: &mut RequestScript, v: i16) {
 fn fetch_wait_steps(script: &mut RequestScript, v: i16) {
     const SHORT_WAIT_MS: i32 = 400;
     const INFINITE_WAIT_MS: i32 = i32::MAX;
-    let unknown = FetchPartition { partition: 9, ..fetch_partition_at(0) };
-    let newer = FetchPartition { partition: 1, current_leader_epoch: 5, ..fetch_partition_at(0) };
+    let unknown = FetchPartition {
+        partition: 9,
+        ..fetch_partition_at(0)
+    };
+    let newer = FetchPartition {
+        partition: 1,
+        current_leader_epoch: 5,
+        ..fetch_partition_at(0)
+    };
     let cases: [(&str, i32, &[(&str, Vec<FetchPartition>)]); 8] = [
-        ("at-end", SHORT_WAIT_MS, &[("f", vec![fetch_partition_at(11)])]),
+        (
+            "at-end",
+            SHORT_WAIT_MS,
+            &[("f", vec![fetch_partition_at(11)])],
+        ),
         (
             "beside-unknown-topic",
             SHORT_WAIT_MS,
-            &[("f", vec![fetch_partition_at(11)]), ("absent", vec![fetch_partition_at(0)])],
+            &[
+                ("f", vec![fetch_partition_at(11)]),
+                ("absent", vec![fetch_partition_at(0)]),
+            ],
         ),
-        ("beside-unknown-partition", SHORT_WAIT_MS, &[("f", vec![fetch_partition_at(11), unknown.clone()])]),
-        ("with-records", INFINITE_WAIT_MS, &[("f", vec![fetch_partition_at(6)])]),
-        ("only-unknown-topic", INFINITE_WAIT_MS, &[("absent", vec![fetch_partition_at(0)])]),
-        ("only-unknown-partition", INFINITE_WAIT_MS, &[("f", vec![unknown])]),
-        ("after-end", INFINITE_WAIT_MS, &[("f", vec![fetch_partition_at(12)])]),
-        ("beside-newer-epoch", INFINITE_WAIT_MS, &[("f", vec![fetch_partition_at(11), newer])]),
+        (
+            "beside-unknown-partition",
+            SHORT_WAIT_MS,
+            &[("f", vec![fetch_partition_at(11), unknown.clone()])],
+        ),
+        (
+            "with-records",
+            INFINITE_WAIT_MS,
+            &[("f", vec![fetch_partition_at(6)])],
+        ),
+        (
+            "only-unknown-topic",
+            INFINITE_WAIT_MS,
+            &[("absent", vec![fetch_partition_at(0)])],
+        ),
+        (
+            "only-unknown-partition",
+            INFINITE_WAIT_MS,
+            &[("f", vec![unknown])],
+        ),
+        (
+            "after-end",
+            INFINITE_WAIT_MS,
+            &[("f", vec![fetch_partition_at(12)])],
+        ),
+        (
+            "beside-newer-epoch",
+            INFINITE_WAIT_MS,
+            &[("f", vec![fetch_partition_at(11), newer])],
+        ),
     ];
     for (label, max_wait_ms, topics) in cases {
-        let request = FetchRequest { max_wait_ms, ..fetch_request(script, v, topics) };
-        script.step_with(&format!("wait-{label}"), v, &request, format_fetched_records);
+        let request = FetchRequest {
+            max_wait_ms,
+            ..fetch_request(script, v, topics)
+        };
+        script.step_with(
+            &format!("wait-{label}"),
+            v,
+            &request,
+            format_fetched_records,
+        );
     }
     let request = FetchRequest {
         min_bytes: 1_000_000,
@@ -239,9 +381,21 @@ fn fetch_wait_steps(script: &mut RequestScript, v: i16) {
 
 fn fetch_epoch_steps(script: &mut RequestScript, v: i16) {
     for current_leader_epoch in [0, 5, -2] {
-        let request =
-            single_partition_fetch(script, v, "f", FetchPartition { current_leader_epoch, ..fetch_partition_at(6) });
-        script.step_with(&format!("leader-epoch-{current_leader_epoch}"), v, &request, format_fetched_records);
+        let request = single_partition_fetch(
+            script,
+            v,
+            "f",
+            FetchPartition {
+                current_leader_epoch,
+                ..fetch_partition_at(6)
+            },
+        );
+        script.step_with(
+            &format!("leader-epoch-{current_leader_epoch}"),
+            v,
+            &request,
+            format_fetched_records,
+        );
     }
     for (label, last_fetched_epoch, offset) in [
         ("fetched-epoch-0", 0, 6),
@@ -249,55 +403,116 @@ fn fetch_epoch_steps(script: &mut RequestScript, v: i16) {
         ("fetched-epoch-4", 4, 6),
         ("fetched-epoch-4-at-end", 4, 11),
     ] {
-        let request =
-            single_partition_fetch(script, v, "f", FetchPartition { last_fetched_epoch, ..fetch_partition_at(offset) });
+        let request = single_partition_fetch(
+            script,
+            v,
+            "f",
+            FetchPartition {
+                last_fetched_epoch,
+                ..fetch_partition_at(offset)
+            },
+        );
         script.step_with(label, v, &request, format_fetched_records);
     }
 }
 
 /// Opens a fetch session with both partitions of `s` and returns its ID.
 fn open_session(script: &mut RequestScript, v: i16) -> i32 {
-    let second = FetchPartition { partition: 1, ..fetch_partition_at(0) };
-    let request =
-        FetchRequest { session_epoch: 0, ..fetch_request(script, v, &[("s", vec![fetch_partition_at(0), second])]) };
+    let second = FetchPartition {
+        partition: 1,
+        ..fetch_partition_at(0)
+    };
+    let request = FetchRequest {
+        session_epoch: 0,
+        ..fetch_request(script, v, &[("s", vec![fetch_partition_at(0), second])])
+    };
     script.send_unrecorded(v, &request, |response| response.session_id)
 }
 
 fn fetch_session_steps(script: &mut RequestScript, v: i16) {
-    let second = FetchPartition { partition: 1, ..fetch_partition_at(0) };
-    let request =
-        FetchRequest { session_epoch: 0, ..fetch_request(script, v, &[("s", vec![fetch_partition_at(6), second])]) };
+    let second = FetchPartition {
+        partition: 1,
+        ..fetch_partition_at(0)
+    };
+    let request = FetchRequest {
+        session_epoch: 0,
+        ..fetch_request(script, v, &[("s", vec![fetch_partition_at(6), second])])
+    };
     script.step_with("session-open", v, &request, format_fetched_records);
-    let request = FetchRequest { session_epoch: 0, ..fetch_request(script, v, &[]) };
+    let request = FetchRequest {
+        session_epoch: 0,
+        ..fetch_request(script, v, &[])
+    };
     script.step("session-open-empty", v, &request);
     let id = open_session(script, v);
-    let next = |script: &RequestScript, epoch, topics: &[(&str, Vec<FetchPartition>)]| FetchRequest {
-        session_id: id,
-        session_epoch: epoch,
-        ..fetch_request(script, v, topics)
-    };
+    let next =
+        |script: &RequestScript, epoch, topics: &[(&str, Vec<FetchPartition>)]| FetchRequest {
+            session_id: id,
+            session_epoch: epoch,
+            ..fetch_request(script, v, topics)
+        };
     let request = next(script, 1, &[]);
     script.step_with("session-next", v, &request, format_fetched_records);
     let request = next(script, 2, &[("s", vec![fetch_partition_at(11)])]);
     script.step_with("session-moved-to-end", v, &request, format_fetched_records);
-    let request = next(script, 3, &[("s", vec![FetchPartition { partition: 7, ..fetch_partition_at(0) }])]);
-    script.step_with("session-unknown-partition", v, &request, format_fetched_records);
+    let request = next(
+        script,
+        3,
+        &[(
+            "s",
+            vec![FetchPartition {
+                partition: 7,
+                ..fetch_partition_at(0)
+            }],
+        )],
+    );
+    script.step_with(
+        "session-unknown-partition",
+        v,
+        &request,
+        format_fetched_records,
+    );
     let request = next(script, 4, &[]);
-    script.step_with("session-unknown-partition-again", v, &request, format_fetched_records);
+    script.step_with(
+        "session-unknown-partition-again",
+        v,
+        &request,
+        format_fetched_records,
+    );
     let forgotten = |script: &RequestScript, partitions: Vec<i32>| {
-        let topic = ForgottenTopic { partitions, ..ForgottenTopic::default() };
+        let topic = ForgottenTopic {
+            partitions,
+            ..ForgottenTopic::default()
+        };
         if v >= 13 {
-            vec![ForgottenTopic { topic_id: script.topic_id("s"), ..topic }]
+            vec![ForgottenTopic {
+                topic_id: script.topic_id("s"),
+                ..topic
+            }]
         } else {
-            vec![ForgottenTopic { topic: "s".into(), ..topic }]
+            vec![ForgottenTopic {
+                topic: "s".into(),
+                ..topic
+            }]
         }
     };
-    let request = FetchRequest { forgotten_topics_data: forgotten(script, vec![7]), ..next(script, 5, &[]) };
+    let request = FetchRequest {
+        forgotten_topics_data: forgotten(script, vec![7]),
+        ..next(script, 5, &[])
+    };
     script.step_with("session-forget", v, &request, format_fetched_records);
-    let request = FetchRequest { forgotten_topics_data: forgotten(script, vec![0, 1]), ..next(script, 6, &[]) };
+    let request = FetchRequest {
+        forgotten_topics_data: forgotten(script, vec![0, 1]),
+        ..next(script, 6, &[])
+    };
     script.step_with("session-forget-all", v, &request, format_fetched_records);
     let request = next(script, 7, &[("s", vec![fetch_partition_at(0)])]);
-    script.step_with("session-after-all-forgotten", v, &request, format_fetched_records);
+    script.step_with(
+        "session-after-all-forgotten",
+        v,
+        &request,
+        format_fetched_records,
+    );
 }
 
 fn invalid_session_steps(script: &mut RequestScript, v: i16) {
@@ -310,7 +525,11 @@ fn invalid_session_steps(script: &mut RequestScript, v: i16) {
         ("session-negative", -1, 1),
     ];
     for (label, session_id, session_epoch) in cases {
-        let request = FetchRequest { session_id, session_epoch, ..fetch_request(script, v, &[]) };
+        let request = FetchRequest {
+            session_id,
+            session_epoch,
+            ..fetch_request(script, v, &[])
+        };
         script.step(label, v, &request);
     }
     let request = FetchRequest {
@@ -319,7 +538,11 @@ fn invalid_session_steps(script: &mut RequestScript, v: i16) {
         ..fetch_request(script, v, &[("s", vec![fetch_partition_at(11)])])
     };
     script.step_with("session-close", v, &request, format_fetched_records);
-    let request = FetchRequest { session_id: id, session_epoch: 1, ..fetch_request(script, v, &[]) };
+    let request = FetchRequest {
+        session_id: id,
+        session_epoch: 1,
+        ..fetch_request(script, v, &[])
+    };
     script.step("session-closed", v, &request);
     let id = open_session(script, v);
     let request = FetchRequest {
@@ -328,7 +551,11 @@ fn invalid_session_steps(script: &mut RequestScript, v: i16) {
         ..fetch_request(script, v, &[("s", vec![fetch_partition_at(11)])])
     };
     script.step("session-replaced", v, &request);
-    let request = FetchRequest { session_id: id, session_epoch: 1, ..fetch_request(script, v, &[]) };
+    let request = FetchRequest {
+        session_id: id,
+        session_epoch: 1,
+        ..fetch_request(script, v, &[])
+    };
     script.step("session-replaced-old", v, &request);
     let id = open_session(script, v);
     let mut request = FetchRequest {
@@ -344,14 +571,28 @@ fn invalid_session_steps(script: &mut RequestScript, v: i16) {
     script.step("session-unknown-topic", v, &request);
 }
 
-fn list_offsets_request(topic: &str, partition: ListOffsetsPartition) -> ListOffsetsRequest<'static> {
-    let topic =
-        ListOffsetsTopic { name: topic.to_owned().into(), partitions: vec![partition], ..ListOffsetsTopic::default() };
-    ListOffsetsRequest { replica_id: -1, topics: vec![topic], timeout_ms: 10_000, ..ListOffsetsRequest::default() }
+fn list_offsets_request(
+    topic: &str,
+    partition: ListOffsetsPartition,
+) -> ListOffsetsRequest<'static> {
+    let topic = ListOffsetsTopic {
+        name: topic.to_owned().into(),
+        partitions: vec![partition],
+        ..ListOffsetsTopic::default()
+    };
+    ListOffsetsRequest {
+        replica_id: -1,
+        topics: vec![topic],
+        timeout_ms: 10_000,
+        ..ListOffsetsRequest::default()
+    }
 }
 
 fn list_offsets_partition(timestamp: i64) -> ListOffsetsPartition {
-    ListOffsetsPartition { timestamp, ..ListOffsetsPartition::default() }
+    ListOffsetsPartition {
+        timestamp,
+        ..ListOffsetsPartition::default()
+    }
 }
 
 pub(crate) fn list_offsets(script: &mut RequestScript) {
@@ -361,7 +602,11 @@ pub(crate) fn list_offsets(script: &mut RequestScript) {
         script,
         "l",
         0,
-        batch_with_timestamp(record::BatchOptions::default(), 2, FIRST_TIMESTAMP_MS + 1_000),
+        batch_with_timestamp(
+            record::BatchOptions::default(),
+            2,
+            FIRST_TIMESTAMP_MS + 1_000,
+        ),
     );
     append_unrecorded(
         script,
@@ -372,13 +617,21 @@ pub(crate) fn list_offsets(script: &mut RequestScript) {
     list_offsets_by_timestamp(script);
     for current_leader_epoch in [0, 5, -2] {
         script.step_all_versions(&format!("leader-epoch-{current_leader_epoch}"), |_| {
-            list_offsets_request("l", ListOffsetsPartition { current_leader_epoch, ..list_offsets_partition(-1) })
+            list_offsets_request(
+                "l",
+                ListOffsetsPartition {
+                    current_leader_epoch,
+                    ..list_offsets_partition(-1)
+                },
+            )
         });
     }
     for isolation_level in [1, 2] {
-        script.step_all_versions(&format!("isolation-{isolation_level}"), |_| ListOffsetsRequest {
-            isolation_level,
-            ..list_offsets_request("l", list_offsets_partition(-1))
+        script.step_all_versions(&format!("isolation-{isolation_level}"), |_| {
+            ListOffsetsRequest {
+                isolation_level,
+                ..list_offsets_request("l", list_offsets_partition(-1))
+            }
         });
     }
     for replica_id in [1, -2, 9] {
@@ -387,9 +640,15 @@ pub(crate) fn list_offsets(script: &mut RequestScript) {
             ..list_offsets_request("l", list_offsets_partition(-1))
         });
     }
-    script.step_all_versions("unknown-topic", |_| list_offsets_request("absent", list_offsets_partition(-1)));
-    script.step_all_versions("invalid-name", |_| list_offsets_request("a b", list_offsets_partition(-1)));
-    script.step_all_versions("empty-name", |_| list_offsets_request("", list_offsets_partition(-1)));
+    script.step_all_versions("unknown-topic", |_| {
+        list_offsets_request("absent", list_offsets_partition(-1))
+    });
+    script.step_all_versions("invalid-name", |_| {
+        list_offsets_request("a b", list_offsets_partition(-1))
+    });
+    script.step_all_versions("empty-name", |_| {
+        list_offsets_request("", list_offsets_partition(-1))
+    });
     script.step_all_versions("same-topic-twice", |_| {
         let one = list_offsets_request("l", list_offsets_partition(-1)).topics;
         ListOffsetsRequest {
@@ -403,14 +662,28 @@ pub(crate) fn list_offsets(script: &mut RequestScript) {
         request
     });
     script.step_all_versions("unknown-partition", |_| {
-        list_offsets_request("l", ListOffsetsPartition { partition_index: 9, ..list_offsets_partition(-1) })
+        list_offsets_request(
+            "l",
+            ListOffsetsPartition {
+                partition_index: 9,
+                ..list_offsets_partition(-1)
+            },
+        )
     });
     script.step_all_versions("negative-partition", |_| {
-        list_offsets_request("l", ListOffsetsPartition { partition_index: -1, ..list_offsets_partition(-1) })
+        list_offsets_request(
+            "l",
+            ListOffsetsPartition {
+                partition_index: -1,
+                ..list_offsets_partition(-1)
+            },
+        )
     });
     script.step_all_versions("twice", |_| {
         let mut request = list_offsets_request("l", list_offsets_partition(-1));
-        request.topics[0].partitions.push(list_offsets_partition(-2));
+        request.topics[0]
+            .partitions
+            .push(list_offsets_partition(-2));
         request
     });
     script.step_all_versions("none", |_| ListOffsetsRequest {
@@ -452,7 +725,13 @@ fn list_offsets_by_timestamp(script: &mut RequestScript) {
             list_offsets_request("l", list_offsets_partition(timestamp))
         });
         script.step_all_versions(&format!("empty-partition-time-{formatted}"), |_| {
-            list_offsets_request("l", ListOffsetsPartition { partition_index: 1, ..list_offsets_partition(timestamp) })
+            list_offsets_request(
+                "l",
+                ListOffsetsPartition {
+                    partition_index: 1,
+                    ..list_offsets_partition(timestamp)
+                },
+            )
         });
     }
 }
@@ -471,7 +750,11 @@ pub(crate) fn leader_epochs(script: &mut RequestScript) {
             partitions: vec![partition],
             ..OffsetForLeaderTopic::default()
         };
-        OffsetForLeaderEpochRequest { replica_id: -2, topics: vec![topic], ..OffsetForLeaderEpochRequest::default() }
+        OffsetForLeaderEpochRequest {
+            replica_id: -2,
+            topics: vec![topic],
+            ..OffsetForLeaderEpochRequest::default()
+        }
     };
     for (label, partition, current, epoch) in [
         ("epoch-0", 0, -1, 0),
@@ -492,15 +775,24 @@ pub(crate) fn leader_epochs(script: &mut RequestScript) {
     script.step_all_versions("empty-name", |_| req("", 0, -1, 0));
     script.step_all_versions("same-topic-twice", |_| {
         let one = req("e", 0, -1, 0).topics;
-        OffsetForLeaderEpochRequest { topics: [one.clone(), one].concat(), ..req("e", 0, -1, 0) }
+        OffsetForLeaderEpochRequest {
+            topics: [one.clone(), one].concat(),
+            ..req("e", 0, -1, 0)
+        }
     });
     script.step_all_versions("no-partitions", |_| {
         let mut request = req("e", 0, -1, 0);
         request.topics[0].partitions.clear();
         request
     });
-    script.step_all_versions("replica-1", |_| OffsetForLeaderEpochRequest { replica_id: 1, ..req("e", 0, -1, 0) });
-    script.step_all_versions("none", |_| OffsetForLeaderEpochRequest { topics: vec![], ..req("e", 0, -1, 0) });
+    script.step_all_versions("replica-1", |_| OffsetForLeaderEpochRequest {
+        replica_id: 1,
+        ..req("e", 0, -1, 0)
+    });
+    script.step_all_versions("none", |_| OffsetForLeaderEpochRequest {
+        topics: vec![],
+        ..req("e", 0, -1, 0)
+    });
 }
 
 pub(crate) fn delete_records(script: &mut RequestScript) {
@@ -508,14 +800,24 @@ pub(crate) fn delete_records(script: &mut RequestScript) {
         fill_topic(script, &format!("d-v{v}"));
     }
     let request = |name: String, partitions: &[(i32, i64)]| {
-        let partitions = partitions.iter().map(|(partition_index, offset)| DeleteRecordsPartition {
-            partition_index: *partition_index,
-            offset: *offset,
-            ..DeleteRecordsPartition::default()
-        });
-        let topic =
-            DeleteRecordsTopic { name: name.into(), partitions: partitions.collect(), ..DeleteRecordsTopic::default() };
-        DeleteRecordsRequest { topics: vec![topic], timeout_ms: 30_000, ..DeleteRecordsRequest::default() }
+        let partitions =
+            partitions
+                .iter()
+                .map(|(partition_index, offset)| DeleteRecordsPartition {
+                    partition_index: *partition_index,
+                    offset: *offset,
+                    ..DeleteRecordsPartition::default()
+                });
+        let topic = DeleteRecordsTopic {
+            name: name.into(),
+            partitions: partitions.collect(),
+            ..DeleteRecordsTopic::default()
+        };
+        DeleteRecordsRequest {
+            topics: vec![topic],
+            timeout_ms: 30_000,
+            ..DeleteRecordsRequest::default()
+        }
     };
     let cases: [(&str, &[(i32, i64)]); 9] = [
         ("before-2", &[(0, 2)]),
@@ -534,8 +836,12 @@ pub(crate) fn delete_records(script: &mut RequestScript) {
     script.step_all_versions("unknown-topic", |_| request("absent".into(), &[(0, 0)]));
     script.step_all_versions("invalid-name", |_| request("a b".into(), &[(0, 0)]));
     script.step_all_versions("empty-name", |_| request(String::new(), &[(0, 0)]));
-    script.step_all_versions("far-below", |v| request(format!("d-v{v}"), &[(0, i64::MIN)]));
-    script.step_all_versions("far-above", |v| request(format!("d-v{v}"), &[(0, i64::MAX)]));
+    script.step_all_versions("far-below", |v| {
+        request(format!("d-v{v}"), &[(0, i64::MIN)])
+    });
+    script.step_all_versions("far-above", |v| {
+        request(format!("d-v{v}"), &[(0, i64::MAX)])
+    });
     script.step_all_versions("none", |_| DeleteRecordsRequest::default());
     script.step_all_versions("no-partitions", |v| request(format!("d-v{v}"), &[]));
     script.step_all_versions("timeout-0", |v| DeleteRecordsRequest {

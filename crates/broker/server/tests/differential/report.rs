@@ -20,11 +20,17 @@ pub(crate) fn query_advertised_apis(address: &str) -> AdvertisedApis {
         client_software_version: "1".into(),
         ..ApiVersionsRequest::default()
     };
-    let RequestOutcome::Frame(frame) = ReconnectingConnection::new(address).send_and_receive(4, &software) else {
+    let RequestOutcome::Frame(frame) =
+        ReconnectingConnection::new(address).send_and_receive(4, &software)
+    else {
         panic!("ApiVersions got no response")
     };
     let response = decode_response_body::<ApiVersionsRequest<'_>>(4, &frame);
-    response.api_keys.iter().map(|row| (row.api_key, (row.min_version, row.max_version))).collect()
+    response
+        .api_keys
+        .iter()
+        .map(|row| (row.api_key, (row.min_version, row.max_version)))
+        .collect()
 }
 
 /// Renders the Requests section of `docs/book/differences.md`.
@@ -38,26 +44,56 @@ pub(crate) fn render_requests_section(
         .keys()
         .chain(ours.keys())
         .filter(|key| !responses_match(kafka, ours, key))
-        .map(|key| (key, differences::find_expected_difference(&key.0).map_or("not explained", |(_, reason)| reason)))
+        .map(|key| {
+            (
+                key,
+                differences::find_expected_difference(&key.0)
+                    .map_or("not explained", |(_, reason)| reason),
+            )
+        })
         .collect();
     let steps: BTreeSet<&(String, i16)> = kafka.keys().chain(ours.keys()).collect();
     let mut out = format!(
         "## Requests\n\n{} requests in {} steps were sent to both brokers. {} responses differ, for the reasons listed below.\n\n",
         steps.len(),
-        steps.iter().map(|(label, _)| label).collect::<BTreeSet<_>>().len(),
+        steps
+            .iter()
+            .map(|(label, _)| label)
+            .collect::<BTreeSet<_>>()
+            .len(),
         differing.len()
     );
-    out.push_str(&render_version_table(&steps, &differing, kafka_serves, we_serve));
+    out.push_str(&render_version_table(
+        &steps,
+        &differing,
+        kafka_serves,
+        we_serve,
+    ));
     out.push_str("\n### Response differences\n\nEach row shows the part of the response that differs, for the highest version listed.\n\n| request | versions | Kafka | Thalweg | reason |\n|---|---|---|---|---|\n");
     let mut labels: BTreeMap<&str, (Vec<i16>, &str)> = BTreeMap::new();
     for ((label, version), reason) in &differing {
-        labels.entry(label).or_insert((Vec::new(), reason)).0.push(*version);
+        labels
+            .entry(label)
+            .or_insert((Vec::new(), reason))
+            .0
+            .push(*version);
     }
     for (label, (versions, reason)) in labels {
-        let last = (label.to_owned(), versions.last().copied().unwrap_or_default());
-        let line = |lines: &ResponseLines| lines.get(&last).cloned().unwrap_or_else(|| "nothing".to_owned());
+        let last = (
+            label.to_owned(),
+            versions.last().copied().unwrap_or_default(),
+        );
+        let line = |lines: &ResponseLines| {
+            lines
+                .get(&last)
+                .cloned()
+                .unwrap_or_else(|| "nothing".to_owned())
+        };
         let (theirs, our_part) = differing_parts(&line(kafka), &line(ours));
-        out.push_str(&format!("| `{label}` | {} | `{theirs}` | `{our_part}` | {reason} |\n", format_ranges(&versions)));
+        out.push_str(&format!(
+            "| `{label}` | {} | `{theirs}` | `{our_part}` | {reason} |\n",
+            format_ranges(&versions)
+        ));
     }
     out
 }
@@ -65,7 +101,11 @@ pub(crate) fn render_requests_section(
 /// Returns whether both responses are equal, apart from extra error messages in ours.
 fn responses_match(kafka: &ResponseLines, ours: &ResponseLines, key: &(String, i16)) -> bool {
     let one = |lines: &ResponseLines| {
-        lines.get(key).map(|line| (key.clone(), line.clone())).into_iter().collect::<ResponseLines>()
+        lines
+            .get(key)
+            .map(|line| (key.clone(), line.clone()))
+            .into_iter()
+            .collect::<ResponseLines>()
     };
     let compared = compare_responses(&one(kafka), &one(ours));
     compared.unexpected.is_empty() && compared.expected.is_empty()
@@ -78,7 +118,11 @@ fn render_version_table(
     kafka_serves: &AdvertisedApis,
     we_serve: &AdvertisedApis,
 ) -> String {
-    let last = kafka_serves.values().map(|(_, last)| *last).max().unwrap_or(0);
+    let last = kafka_serves
+        .values()
+        .map(|(_, last)| *last)
+        .max()
+        .unwrap_or(0);
     let mut out = "`=` all responses match; `≠N` N responses differ; `-` supported by Kafka but not by Thalweg; `+` supported but not compared, or always rejected; \
                    empty: the version does not exist.\n\n| API |"
         .to_owned();
@@ -87,17 +131,27 @@ fn render_version_table(
     out.extend((0..=last).map(|_| "---|"));
     out.push('\n');
     for (code, (first, end)) in kafka_serves {
-        let name = ApiKey::from_code(*code).map_or_else(|| code.to_string(), |key| key.name().to_owned());
+        let name =
+            ApiKey::from_code(*code).map_or_else(|| code.to_string(), |key| key.name().to_owned());
         let of_api = |label: &str| {
             let label = label.strip_prefix("Controller.").unwrap_or(label);
-            label.strip_prefix(&name).is_some_and(|rest| rest.starts_with('.'))
+            label
+                .strip_prefix(&name)
+                .is_some_and(|rest| rest.starts_with('.'))
         };
         out.push_str(&format!("| {name} |"));
         for version in 0..=last {
-            let total = steps.iter().filter(|(label, step_version)| *step_version == version && of_api(label)).count();
-            let differ =
-                differing.keys().filter(|(label, step_version)| *step_version == version && of_api(label)).count();
-            let served = we_serve.get(code).is_some_and(|(first, last)| (*first..=*last).contains(&version));
+            let total = steps
+                .iter()
+                .filter(|(label, step_version)| *step_version == version && of_api(label))
+                .count();
+            let differ = differing
+                .keys()
+                .filter(|(label, step_version)| *step_version == version && of_api(label))
+                .count();
+            let served = we_serve
+                .get(code)
+                .is_some_and(|(first, last)| (*first..=*last).contains(&version));
             let cell = match () {
                 () if !(*first..=*end).contains(&version) => String::new(),
                 () if !served => "-".to_owned(),
@@ -114,10 +168,20 @@ fn render_version_table(
 
 /// Returns the words of two lines that remain after removing their common prefix and suffix.
 fn differing_parts(theirs: &str, ours: &str) -> (String, String) {
-    let (theirs, ours): (Vec<&str>, Vec<&str>) = (theirs.split(' ').collect(), ours.split(' ').collect());
+    let (theirs, ours): (Vec<&str>, Vec<&str>) =
+        (theirs.split(' ').collect(), ours.split(' ').collect());
     let shorter = theirs.len().min(ours.len());
-    let before = theirs.iter().zip(&ours).take_while(|(one, other)| one == other).count();
-    let after = theirs.iter().rev().zip(ours.iter().rev()).take_while(|(one, other)| one == other).count();
+    let before = theirs
+        .iter()
+        .zip(&ours)
+        .take_while(|(one, other)| one == other)
+        .count();
+    let after = theirs
+        .iter()
+        .rev()
+        .zip(ours.iter().rev())
+        .take_while(|(one, other)| one == other)
+        .count();
     let after = after.min(shorter - before);
     let words = |line: &[&str]| table_cell(&line[before..line.len() - after].join(" "));
     (words(&theirs), words(&ours))
@@ -146,20 +210,51 @@ fn format_ranges(versions: &[i16]) -> String {
 #[test]
 fn differences_page_marks_each_version_as_equal_different_or_unsupported() {
     let lines = |lines: &[(&str, i16, &str)]| -> ResponseLines {
-        lines.iter().map(|(label, version, line)| (((*label).to_owned(), *version), (*line).to_owned())).collect()
+        lines
+            .iter()
+            .map(|(label, version, line)| (((*label).to_owned(), *version), (*line).to_owned()))
+            .collect()
     };
-    let kafka =
-        lines(&[("Produce.null", 9, "a"), ("Produce.plain", 9, "b"), ("Fetch.plain", 4, "c"), ("Fetch.plain", 5, "c")]);
-    let ours =
-        lines(&[("Produce.null", 9, "x"), ("Produce.plain", 9, "b"), ("Fetch.plain", 4, "c"), ("Fetch.plain", 5, "d")]);
+    let kafka = lines(&[
+        ("Produce.null", 9, "a"),
+        ("Produce.plain", 9, "b"),
+        ("Fetch.plain", 4, "c"),
+        ("Fetch.plain", 5, "c"),
+    ]);
+    let ours = lines(&[
+        ("Produce.null", 9, "x"),
+        ("Produce.plain", 9, "b"),
+        ("Fetch.plain", 4, "c"),
+        ("Fetch.plain", 5, "d"),
+    ]);
     let served = AdvertisedApis::from([(0, (9, 9)), (1, (4, 5)), (24, (0, 1))]);
-    let page = render_requests_section(&kafka, &ours, &served, &AdvertisedApis::from([(0, (9, 9)), (1, (4, 5))]));
-    assert!(page.contains("| Produce |  |  |  |  |  |  |  |  |  | ≠1 |"), "{page}");
-    assert!(page.contains("| Fetch |  |  |  |  | = | ≠1 |  |  |  |  |"), "{page}");
+    let page = render_requests_section(
+        &kafka,
+        &ours,
+        &served,
+        &AdvertisedApis::from([(0, (9, 9)), (1, (4, 5))]),
+    );
+    assert!(
+        page.contains("| Produce |  |  |  |  |  |  |  |  |  | ≠1 |"),
+        "{page}"
+    );
+    assert!(
+        page.contains("| Fetch |  |  |  |  | = | ≠1 |  |  |  |  |"),
+        "{page}"
+    );
     assert!(page.contains("| AddPartitionsToTxn | - | - |"), "{page}");
-    assert!(page.contains("| `Produce.null` | 9 | `a` | `x` | Kafka fails with an uncaught exception"), "{page}");
-    assert!(page.contains("| `Fetch.plain` | 5 | `c` | `d` | not explained |"), "{page}");
+    assert!(
+        page.contains("| `Produce.null` | 9 | `a` | `x` | Kafka fails with an uncaught exception"),
+        "{page}"
+    );
+    assert!(
+        page.contains("| `Fetch.plain` | 5 | `c` | `d` | not explained |"),
+        "{page}"
+    );
     assert_eq!(format_ranges(&[0, 1, 2, 5]), "0-2, 5");
-    assert_eq!(differing_parts("{a=1 b=2 c=3}", "{a=1 b=7 x c=3}"), ("b=2".into(), "b=7 x".into()));
+    assert_eq!(
+        differing_parts("{a=1 b=2 c=3}", "{a=1 b=7 x c=3}"),
+        ("b=2".into(), "b=7 x".into())
+    );
     assert_eq!(differing_parts("a a", "a a a"), (String::new(), "a".into()));
 }

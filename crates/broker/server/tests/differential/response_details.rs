@@ -30,7 +30,10 @@ impl ResponseDetails {
         collect_error_messages(&parse_debug(debug), &mut texts);
         ResponseDetails {
             latency,
-            error_messages: texts.iter().map(|text| mask_version_suffix(text, version)).collect(),
+            error_messages: texts
+                .iter()
+                .map(|text| mask_version_suffix(text, version))
+                .collect(),
         }
     }
 }
@@ -53,9 +56,9 @@ fn collect_error_messages(value: &DebugValue, found: &mut Vec<String>) {
                 }
             }
         }
-        DebugValue::Tuple(_, values) | DebugValue::List(values) => {
-            values.iter().for_each(|value| collect_error_messages(value, found))
-        }
+        DebugValue::Tuple(_, values) | DebugValue::List(values) => values
+            .iter()
+            .for_each(|value| collect_error_messages(value, found)),
         DebugValue::Text(_) | DebugValue::Atom(_) => {}
     }
 }
@@ -63,11 +66,25 @@ fn collect_error_messages(value: &DebugValue, found: &mut Vec<String>) {
 /// Formats the responses that were delayed or have error messages, in the format of `kafka-4.4.0-heard.txt`. Messages
 /// are separated by tabs.
 pub(crate) fn format_recording(all: &DetailsByStep) -> String {
-    let has_text = |details: &ResponseDetails| details.error_messages.iter().any(|text| !text.is_empty());
-    let notable = all.iter().filter(|(_, details)| details.latency > DELAYED_THRESHOLD || has_text(details));
+    let has_text =
+        |details: &ResponseDetails| details.error_messages.iter().any(|text| !text.is_empty());
+    let notable = all
+        .iter()
+        .filter(|(_, details)| details.latency > DELAYED_THRESHOLD || has_text(details));
     let lines = notable.map(|((label, version), details)| {
-        let when = if details.latency > DELAYED_THRESHOLD { "waited" } else { "at-once" };
-        (label.clone(), *version, details.error_messages.iter().fold(when.to_owned(), |line, text| line + "\t" + text))
+        let when = if details.latency > DELAYED_THRESHOLD {
+            "waited"
+        } else {
+            "at-once"
+        };
+        (
+            label.clone(),
+            *version,
+            details
+                .error_messages
+                .iter()
+                .fold(when.to_owned(), |line, text| line + "\t" + text),
+        )
     });
     format_transcript(&lines.collect::<Vec<_>>())
 }
@@ -76,24 +93,49 @@ pub(crate) fn format_recording(all: &DetailsByStep) -> String {
 pub(crate) fn parse_recording(text: &str) -> DetailsByStep {
     let details = |line: String| {
         let mut cells = line.split('\t');
-        let latency = if cells.next() == Some("waited") { 2 * DELAYED_THRESHOLD } else { Duration::ZERO };
-        ResponseDetails { latency, error_messages: cells.map(str::to_owned).collect() }
+        let latency = if cells.next() == Some("waited") {
+            2 * DELAYED_THRESHOLD
+        } else {
+            Duration::ZERO
+        };
+        ResponseDetails {
+            latency,
+            error_messages: cells.map(str::to_owned).collect(),
+        }
     };
-    parse_transcript(text).into_iter().map(|(step, line)| (step, details(line))).collect()
+    parse_transcript(text)
+        .into_iter()
+        .map(|(step, line)| (step, details(line)))
+        .collect()
 }
 
 /// Returns the labels of the test requests whose response was delayed in `slow` but immediate in `quick`.
-pub(crate) fn steps_delayed_only_by<'a>(slow: &'a DetailsByStep, quick: &DetailsByStep) -> BTreeSet<&'a str> {
-    let is_quick = |step| quick.get(step).is_some_and(|details| details.latency < IMMEDIATE_THRESHOLD);
-    let steps = slow.iter().filter(|(step, details)| details.latency > DELAYED_THRESHOLD && is_quick(step));
+pub(crate) fn steps_delayed_only_by<'a>(
+    slow: &'a DetailsByStep,
+    quick: &DetailsByStep,
+) -> BTreeSet<&'a str> {
+    let is_quick = |step| {
+        quick
+            .get(step)
+            .is_some_and(|details| details.latency < IMMEDIATE_THRESHOLD)
+    };
+    let steps = slow
+        .iter()
+        .filter(|(step, details)| details.latency > DELAYED_THRESHOLD && is_quick(step));
     steps.map(|((label, _), _)| label.as_str()).collect()
 }
 
 /// Returns the labels of the test requests for which Kafka delays its response but Thalweg responds immediately.
 /// Requests listed in `FASTER_THAN_KAFKA` are left out.
-pub(crate) fn unexpectedly_fast_steps<'a>(kafka: &'a DetailsByStep, ours: &DetailsByStep) -> Vec<&'a str> {
+pub(crate) fn unexpectedly_fast_steps<'a>(
+    kafka: &'a DetailsByStep,
+    ours: &DetailsByStep,
+) -> Vec<&'a str> {
     let has_reason = |label: &&str| FASTER_THAN_KAFKA.iter().any(|(step, _)| step == label);
-    steps_delayed_only_by(kafka, ours).into_iter().filter(|label| !has_reason(label)).collect()
+    steps_delayed_only_by(kafka, ours)
+        .into_iter()
+        .filter(|label| !has_reason(label))
+        .collect()
 }
 
 /// Renders the sections of `docs/book/differences.md` on response timing and error messages.
@@ -101,19 +143,38 @@ pub(crate) fn render_detail_sections(kafka: &DetailsByStep, ours: &DetailsByStep
     let mut out = "\n### Response timing\n\nIf Kafka delays a response by more than 300 ms, Thalweg does too, \
         except for these requests.\n\n| request | reason |\n|---|---|\n"
         .to_owned();
-    out.extend(FASTER_THAN_KAFKA.iter().map(|(label, reason)| format!("| `{label}` | {reason} |\n")));
-    let both = kafka
-        .iter()
-        .filter_map(|(step, theirs)| Some(theirs.error_messages.iter().zip(&ours.get(step)?.error_messages)));
-    let texts: BTreeSet<_> =
-        both.flatten().filter(|(theirs, our_text)| theirs != our_text && !theirs.is_empty()).collect();
+    out.extend(
+        FASTER_THAN_KAFKA
+            .iter()
+            .map(|(label, reason)| format!("| `{label}` | {reason} |\n")),
+    );
+    let both = kafka.iter().filter_map(|(step, theirs)| {
+        Some(
+            theirs
+                .error_messages
+                .iter()
+                .zip(&ours.get(step)?.error_messages),
+        )
+    });
+    let texts: BTreeSet<_> = both
+        .flatten()
+        .filter(|(theirs, our_text)| theirs != our_text && !theirs.is_empty())
+        .collect();
     out.push_str(&format!(
         "\n### Error messages\n\n{} messages differ. Clients display the message but act on the error code.\n\n\
          | Kafka | Thalweg |\n|---|---|\n",
         texts.len()
     ));
-    let cell = |text: &str| text.replace('|', "\\|").replace("\\n", " ").replace("\\\"", "\"");
-    out.extend(texts.iter().map(|(theirs, our_text)| format!("| {} | {} |\n", cell(theirs), cell(our_text))));
+    let cell = |text: &str| {
+        text.replace('|', "\\|")
+            .replace("\\n", " ")
+            .replace("\\\"", "\"")
+    };
+    out.extend(
+        texts
+            .iter()
+            .map(|(theirs, our_text)| format!("| {} | {} |\n", cell(theirs), cell(our_text))),
+    );
     out
 }
 
@@ -130,7 +191,10 @@ fn early_response_or_changed_error_message_is_detected() {
     let kafka = parse_recording(&format_recording(&details("No such topic.", 505)));
     let (same, other) = (details("No such topic.", 502), details("topic is gone", 1));
     assert_eq!(
-        [unexpectedly_fast_steps(&kafka, &same), unexpectedly_fast_steps(&kafka, &other)],
+        [
+            unexpectedly_fast_steps(&kafka, &same),
+            unexpectedly_fast_steps(&kafka, &other)
+        ],
         [vec![], vec!["Fetch.deleted-topic"]]
     );
     assert!(render_detail_sections(&kafka, &same).contains("0 messages differ"));

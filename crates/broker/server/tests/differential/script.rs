@@ -4,7 +4,9 @@
 use crate::canonicalize::canonical_line;
 use crate::connection::{ReconnectingConnection, RequestOutcome, decode_response_body};
 use crate::response_details::{self, ResponseDetails};
-use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
+use protocol::messages::create_topics_request::{
+    CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
+};
 use protocol::wire::{Encode, Request};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -37,7 +39,9 @@ impl RequestScript {
         R: Request + Encode,
         for<'r> R::Response<'r>: Debug,
     {
-        let versions = R::KEY.stable_versions().expect("the API should be supported");
+        let versions = R::KEY
+            .stable_versions()
+            .expect("the API should be supported");
         self.step_versions(label, versions, build_request);
     }
 
@@ -101,13 +105,23 @@ impl RequestScript {
     }
 
     /// Records `line` as the response to the test request with this label and version.
-    pub(crate) fn record_response_line<R: Request>(&mut self, label: &str, version: i16, line: String) {
+    pub(crate) fn record_response_line<R: Request>(
+        &mut self,
+        label: &str,
+        version: i16,
+        line: String,
+    ) {
         let name = R::KEY.name();
         self.lines.push((format!("{name}.{label}"), version, line));
     }
 
     /// Creates a topic as test setup and returns its ID. The response is not recorded for comparison with Kafka.
-    pub(crate) fn create_topic(&mut self, name: &str, partitions: i32, configs: &[(&str, &str)]) -> Uuid {
+    pub(crate) fn create_topic(
+        &mut self,
+        name: &str,
+        partitions: i32,
+        configs: &[(&str, &str)],
+    ) -> Uuid {
         let configs = configs.iter().map(|(name, value)| CreatableTopicConfig {
             name: (*name).into(),
             value: Some((*value).into()),
@@ -120,7 +134,10 @@ impl RequestScript {
             configs: configs.collect(),
             ..CreatableTopic::default()
         };
-        let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
+        let request = CreateTopicsRequest {
+            topics: vec![topic],
+            ..CreateTopicsRequest::default()
+        };
         let id = self.send_unrecorded(7, &request, |response| {
             assert_eq!(response.topics[0].error_code, 0, "{:?}", response.topics[0]);
             response.topics[0].topic_id
@@ -154,12 +171,28 @@ impl RequestScript {
 
     /// Waits until a partition has a leader. A broker may acknowledge a new topic before all its partitions are online.
     fn wait_for_leader(&mut self, name: &str, partition_index: i32) {
-        use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
-        let partition = ListOffsetsPartition { partition_index, timestamp: -1, ..ListOffsetsPartition::default() };
-        let topic = ListOffsetsTopic { name: name.into(), partitions: vec![partition], ..ListOffsetsTopic::default() };
-        let request = ListOffsetsRequest { topics: vec![topic], ..ListOffsetsRequest::default() };
+        use protocol::messages::list_offsets_request::{
+            ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+        };
+        let partition = ListOffsetsPartition {
+            partition_index,
+            timestamp: -1,
+            ..ListOffsetsPartition::default()
+        };
+        let topic = ListOffsetsTopic {
+            name: name.into(),
+            partitions: vec![partition],
+            ..ListOffsetsTopic::default()
+        };
+        let request = ListOffsetsRequest {
+            topics: vec![topic],
+            ..ListOffsetsRequest::default()
+        };
         for _ in 0..1_000_000 {
-            if self.send_unrecorded(7, &request, |response| response.topics[0].partitions[0].error_code) == 0 {
+            if self.send_unrecorded(7, &request, |response| {
+                response.topics[0].partitions[0].error_code
+            }) == 0
+            {
                 return;
             }
         }
@@ -183,7 +216,11 @@ pub(crate) fn format_transcript(lines: &[(String, i16, String)]) -> String {
     for (label, versions) in steps {
         for same in versions.chunk_by(|one, next| one.1 == next.1 && one.0 + 1 == next.0) {
             let ((first, line), (last, _)) = (same[0], same[same.len() - 1]);
-            let formatted = if first == last { first.to_string() } else { format!("{first}-{last}") };
+            let formatted = if first == last {
+                first.to_string()
+            } else {
+                format!("{first}-{last}")
+            };
             out.push_str(&format!("{label} v{formatted} {line}\n"));
         }
     }
@@ -194,8 +231,12 @@ pub(crate) fn format_transcript(lines: &[(String, i16, String)]) -> String {
 pub(crate) fn parse_transcript(transcript: &str) -> BTreeMap<(String, i16), String> {
     let mut all = BTreeMap::new();
     for line in transcript.lines().filter(|line| !line.starts_with('#')) {
-        let (label, rest) = line.split_once(" v").expect("the line should have a label and versions");
-        let (versions, line) = rest.split_once(' ').expect("the line should have versions and a response");
+        let (label, rest) = line
+            .split_once(" v")
+            .expect("the line should have a label and versions");
+        let (versions, line) = rest
+            .split_once(' ')
+            .expect("the line should have versions and a response");
         let (first, last) = versions.split_once('-').unwrap_or((versions, versions));
         let (first, last): (i16, i16) = (
             first.parse().expect("the version should be a number"),

@@ -10,35 +10,67 @@ use protocol::messages::create_topics_request::{
 use protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
 use types::Uuid;
 
-fn creatable_topic(name: impl Into<String>, num_partitions: i32, replication_factor: i16) -> CreatableTopic<'static> {
-    CreatableTopic { name: name.into().into(), num_partitions, replication_factor, ..CreatableTopic::default() }
+fn creatable_topic(
+    name: impl Into<String>,
+    num_partitions: i32,
+    replication_factor: i16,
+) -> CreatableTopic<'static> {
+    CreatableTopic {
+        name: name.into().into(),
+        num_partitions,
+        replication_factor,
+        ..CreatableTopic::default()
+    }
 }
 
 fn create_topics_request(topics: Vec<CreatableTopic<'static>>) -> CreateTopicsRequest<'static> {
-    CreateTopicsRequest { topics, timeout_ms: 30_000, ..CreateTopicsRequest::default() }
+    CreateTopicsRequest {
+        topics,
+        timeout_ms: 30_000,
+        ..CreateTopicsRequest::default()
+    }
 }
 
-fn topic_with_assignments(name: impl Into<String>, replicas: &[(i32, &[i32])]) -> CreatableTopic<'static> {
-    let assignments = replicas.iter().map(|(partition_index, broker_ids)| CreatableReplicaAssignment {
-        partition_index: *partition_index,
-        broker_ids: broker_ids.to_vec(),
-        ..CreatableReplicaAssignment::default()
-    });
-    CreatableTopic { assignments: assignments.collect(), ..creatable_topic(name, -1, -1) }
+fn topic_with_assignments(
+    name: impl Into<String>,
+    replicas: &[(i32, &[i32])],
+) -> CreatableTopic<'static> {
+    let assignments =
+        replicas
+            .iter()
+            .map(|(partition_index, broker_ids)| CreatableReplicaAssignment {
+                partition_index: *partition_index,
+                broker_ids: broker_ids.to_vec(),
+                ..CreatableReplicaAssignment::default()
+            });
+    CreatableTopic {
+        assignments: assignments.collect(),
+        ..creatable_topic(name, -1, -1)
+    }
 }
 
-fn topic_with_configs(name: impl Into<String>, configs: &[(&str, Option<&str>)]) -> CreatableTopic<'static> {
+fn topic_with_configs(
+    name: impl Into<String>,
+    configs: &[(&str, Option<&str>)],
+) -> CreatableTopic<'static> {
     let configs = configs.iter().map(|(name, value)| CreatableTopicConfig {
         name: (*name).to_owned().into(),
         value: value.map(|value| value.to_owned().into()),
         ..CreatableTopicConfig::default()
     });
-    CreatableTopic { configs: configs.collect(), ..creatable_topic(name, 1, 1) }
+    CreatableTopic {
+        configs: configs.collect(),
+        ..creatable_topic(name, 1, 1)
+    }
 }
 
 pub(crate) fn create_topics(script: &mut RequestScript) {
-    script.step_all_versions("plain", |v| create_topics_request(vec![creatable_topic(format!("plain-v{v}"), 2, 1)]));
-    script.step_all_versions("again", |v| create_topics_request(vec![creatable_topic(format!("plain-v{v}"), 2, 1)]));
+    script.step_all_versions("plain", |v| {
+        create_topics_request(vec![creatable_topic(format!("plain-v{v}"), 2, 1)])
+    });
+    script.step_all_versions("again", |v| {
+        create_topics_request(vec![creatable_topic(format!("plain-v{v}"), 2, 1)])
+    });
     script.step_all_versions("validate-only", |v| CreateTopicsRequest {
         validate_only: true,
         ..create_topics_request(vec![
@@ -68,7 +100,11 @@ pub(crate) fn create_topics(script: &mut RequestScript) {
         ("factor-default", 1, -1),
     ] {
         script.step_all_versions(label, |v| {
-            create_topics_request(vec![creatable_topic(format!("{label}-v{v}"), partitions, factor)])
+            create_topics_request(vec![creatable_topic(
+                format!("{label}-v{v}"),
+                partitions,
+                factor,
+            )])
         });
     }
     for (label, name) in [
@@ -89,7 +125,9 @@ pub(crate) fn create_topics(script: &mut RequestScript) {
         });
     }
     script.create_topic("col.lide", 1, &[]);
-    script.step_all_versions("name-collides", |_| create_topics_request(vec![creatable_topic("col_lide", 1, 1)]));
+    script.step_all_versions("name-collides", |_| {
+        create_topics_request(vec![creatable_topic("col_lide", 1, 1)])
+    });
     script.step_all_versions("names-collide-in-request", |v| {
         create_topics_request(vec![
             creatable_topic(format!("a.b-v{v}"), 1, 1),
@@ -97,10 +135,12 @@ pub(crate) fn create_topics(script: &mut RequestScript) {
         ])
     });
     for timeout_ms in [0, -1] {
-        script.step_versions(&format!("timeout-{timeout_ms}"), 7..=7, |v| CreateTopicsRequest {
-            timeout_ms,
-            validate_only: true,
-            ..create_topics_request(vec![creatable_topic(format!("late-v{v}"), 1, 1)])
+        script.step_versions(&format!("timeout-{timeout_ms}"), 7..=7, |v| {
+            CreateTopicsRequest {
+                timeout_ms,
+                validate_only: true,
+                ..create_topics_request(vec![creatable_topic(format!("late-v{v}"), 1, 1)])
+            }
         });
     }
     assignment_steps(script);
@@ -109,7 +149,10 @@ pub(crate) fn create_topics(script: &mut RequestScript) {
 
 fn assignment_steps(script: &mut RequestScript) {
     script.step_all_versions("assigned", |v| {
-        create_topics_request(vec![topic_with_assignments(format!("assigned-v{v}"), &[(0, &[1]), (1, &[1])])])
+        create_topics_request(vec![topic_with_assignments(
+            format!("assigned-v{v}"),
+            &[(0, &[1]), (1, &[1])],
+        )])
     });
     let invalid: [(&str, &[(i32, &[i32])]); 8] = [
         ("assigned-gap", &[(0, &[1]), (2, &[1])]),
@@ -123,7 +166,10 @@ fn assignment_steps(script: &mut RequestScript) {
     ];
     for (label, replicas) in invalid {
         script.step_all_versions(label, |v| {
-            create_topics_request(vec![topic_with_assignments(format!("{label}-v{v}"), replicas)])
+            create_topics_request(vec![topic_with_assignments(
+                format!("{label}-v{v}"),
+                replicas,
+            )])
         });
     }
     script.step_all_versions("assigned-and-counted", |v| {
@@ -144,7 +190,10 @@ fn create_configs(script: &mut RequestScript) {
     script.step_all_versions("configs", |v| {
         create_topics_request(vec![topic_with_configs(
             format!("configs-v{v}"),
-            &[("retention.ms", Some("3600000")), ("cleanup.policy", Some("compact,delete"))],
+            &[
+                ("retention.ms", Some("3600000")),
+                ("cleanup.policy", Some("compact,delete")),
+            ],
         )])
     });
     let invalid: [(&str, &[(&str, Option<&str>)]); 13] = [
@@ -155,12 +204,33 @@ fn create_configs(script: &mut RequestScript) {
         ("config-empty", &[("retention.ms", Some(""))]),
         ("config-empty-list", &[("cleanup.policy", Some(""))]),
         ("config-bad-choice", &[("cleanup.policy", Some("shred"))]),
-        ("config-twice", &[("retention.ms", Some("1000")), ("retention.ms", Some("2000"))]),
+        (
+            "config-twice",
+            &[
+                ("retention.ms", Some("1000")),
+                ("retention.ms", Some("2000")),
+            ],
+        ),
         ("config-of-a-broker", &[("log.dirs", Some("/tmp"))]),
         ("config-empty-name", &[("", Some("x"))]),
-        ("config-local-retention", &[("local.retention.ms", Some("100")), ("retention.ms", Some("10"))]),
-        ("config-remote-storage", &[("remote.storage.enable", Some("true"))]),
-        ("config-lag-above-max", &[("min.compaction.lag.ms", Some("100")), ("max.compaction.lag.ms", Some("10"))]),
+        (
+            "config-local-retention",
+            &[
+                ("local.retention.ms", Some("100")),
+                ("retention.ms", Some("10")),
+            ],
+        ),
+        (
+            "config-remote-storage",
+            &[("remote.storage.enable", Some("true"))],
+        ),
+        (
+            "config-lag-above-max",
+            &[
+                ("min.compaction.lag.ms", Some("100")),
+                ("max.compaction.lag.ms", Some("10")),
+            ],
+        ),
     ];
     for (label, configs) in invalid {
         script.step_all_versions(label, |v| {
@@ -168,13 +238,20 @@ fn create_configs(script: &mut RequestScript) {
         });
     }
     script.step_all_versions("config-padded", |v| {
-        create_topics_request(vec![topic_with_configs(format!("padded-v{v}"), &[("retention.ms", Some(" 77 "))])])
+        create_topics_request(vec![topic_with_configs(
+            format!("padded-v{v}"),
+            &[("retention.ms", Some(" 77 "))],
+        )])
     });
 }
 
 fn delete_topics_request(topic_names: Vec<String>) -> DeleteTopicsRequest<'static> {
     let topic_names = topic_names.into_iter().map(Into::into).collect();
-    DeleteTopicsRequest { topic_names, timeout_ms: 30_000, ..DeleteTopicsRequest::default() }
+    DeleteTopicsRequest {
+        topic_names,
+        timeout_ms: 30_000,
+        ..DeleteTopicsRequest::default()
+    }
 }
 
 fn delete_states(states: Vec<(Option<String>, Uuid)>) -> DeleteTopicsRequest<'static> {
@@ -183,7 +260,11 @@ fn delete_states(states: Vec<(Option<String>, Uuid)>) -> DeleteTopicsRequest<'st
         topic_id,
         ..DeleteTopicState::default()
     });
-    DeleteTopicsRequest { topics: topics.collect(), timeout_ms: 30_000, ..DeleteTopicsRequest::default() }
+    DeleteTopicsRequest {
+        topics: topics.collect(),
+        timeout_ms: 30_000,
+        ..DeleteTopicsRequest::default()
+    }
 }
 
 pub(crate) fn delete_topics(script: &mut RequestScript) {
@@ -191,7 +272,12 @@ pub(crate) fn delete_topics(script: &mut RequestScript) {
     // encode.
     let by_name = |v: i16, names: Vec<String>| {
         if v >= 6 {
-            delete_states(names.into_iter().map(|name| (Some(name), Uuid::ZERO)).collect())
+            delete_states(
+                names
+                    .into_iter()
+                    .map(|name| (Some(name), Uuid::ZERO))
+                    .collect(),
+            )
         } else {
             delete_topics_request(names)
         }
@@ -201,7 +287,14 @@ pub(crate) fn delete_topics(script: &mut RequestScript) {
         script.create_topic(&format!("gone-too-v{v}"), 1, &[]);
     }
     script.step_all_versions("two", |v| {
-        by_name(v, vec![format!("gone-v{v}"), format!("gone-too-v{v}"), "absent".into()])
+        by_name(
+            v,
+            vec![
+                format!("gone-v{v}"),
+                format!("gone-too-v{v}"),
+                "absent".into(),
+            ],
+        )
     });
     script.step_all_versions("again", |v| by_name(v, vec![format!("gone-v{v}")]));
     script.step_all_versions("none", |v| by_name(v, vec![]));
@@ -217,9 +310,17 @@ pub(crate) fn delete_topics(script: &mut RequestScript) {
     let unknown = Uuid(77);
     script.step("unknown-id", 6, &delete_states(vec![(None, unknown)]));
     script.step("zero-id", 6, &delete_states(vec![(None, Uuid::ZERO)]));
-    script.step("name-and-id", 6, &delete_states(vec![(Some("by-id".into()), id)]));
+    script.step(
+        "name-and-id",
+        6,
+        &delete_states(vec![(Some("by-id".into()), id)]),
+    );
     script.step("id-twice", 6, &delete_states(vec![(None, id), (None, id)]));
-    script.step("id-and-its-name", 6, &delete_states(vec![(None, id), (Some("by-id".into()), Uuid::ZERO)]));
+    script.step(
+        "id-and-its-name",
+        6,
+        &delete_states(vec![(None, id), (Some("by-id".into()), Uuid::ZERO)]),
+    );
     let id = script.create_topic("by-id-2", 1, &[]);
     script.step("by-id", 6, &delete_states(vec![(None, id)]));
     script.step("by-id-again", 6, &delete_states(vec![(None, id)]));
@@ -230,8 +331,10 @@ fn partition_increase(
     count: i32,
     assignments: Option<&[&[i32]]>,
 ) -> CreatePartitionsTopic<'static> {
-    let assigned =
-        |ids: &&[i32]| CreatePartitionsAssignment { broker_ids: ids.to_vec(), ..CreatePartitionsAssignment::default() };
+    let assigned = |ids: &&[i32]| CreatePartitionsAssignment {
+        broker_ids: ids.to_vec(),
+        ..CreatePartitionsAssignment::default()
+    };
     CreatePartitionsTopic {
         name: name.into().into(),
         count,
@@ -240,8 +343,14 @@ fn partition_increase(
     }
 }
 
-fn create_partitions_request(topics: Vec<CreatePartitionsTopic<'static>>) -> CreatePartitionsRequest<'static> {
-    CreatePartitionsRequest { topics, timeout_ms: 30_000, ..CreatePartitionsRequest::default() }
+fn create_partitions_request(
+    topics: Vec<CreatePartitionsTopic<'static>>,
+) -> CreatePartitionsRequest<'static> {
+    CreatePartitionsRequest {
+        topics,
+        timeout_ms: 30_000,
+        ..CreatePartitionsRequest::default()
+    }
 }
 
 pub(crate) fn create_partitions(script: &mut RequestScript) {
@@ -270,9 +379,15 @@ pub(crate) fn create_partitions(script: &mut RequestScript) {
     script.step_all_versions("too-many", |v| {
         create_partitions_request(vec![partition_increase(format!("grow-v{v}"), 20_000, None)])
     });
-    script.step_all_versions("unknown", |_| create_partitions_request(vec![partition_increase("absent", 3, None)]));
-    script.step_all_versions("invalid-name", |_| create_partitions_request(vec![partition_increase("a b", 3, None)]));
-    script.step_all_versions("empty-name", |_| create_partitions_request(vec![partition_increase("", 3, None)]));
+    script.step_all_versions("unknown", |_| {
+        create_partitions_request(vec![partition_increase("absent", 3, None)])
+    });
+    script.step_all_versions("invalid-name", |_| {
+        create_partitions_request(vec![partition_increase("a b", 3, None)])
+    });
+    script.step_all_versions("empty-name", |_| {
+        create_partitions_request(vec![partition_increase("", 3, None)])
+    });
     script.step_all_versions("none", |_| create_partitions_request(vec![]));
     script.step_all_versions("twice-in-one-request", |v| {
         create_partitions_request(vec![
@@ -290,11 +405,19 @@ pub(crate) fn create_partitions(script: &mut RequestScript) {
     ];
     for (label, replicas) in invalid {
         script.step_all_versions(label, |v| {
-            create_partitions_request(vec![partition_increase(format!("grow-v{v}"), 4, Some(replicas))])
+            create_partitions_request(vec![partition_increase(
+                format!("grow-v{v}"),
+                4,
+                Some(replicas),
+            )])
         });
     }
     script.step_all_versions("assigned", |v| {
-        create_partitions_request(vec![partition_increase(format!("grow-v{v}"), 4, Some(&[&[1]]))])
+        create_partitions_request(vec![partition_increase(
+            format!("grow-v{v}"),
+            4,
+            Some(&[&[1]]),
+        )])
     });
     script.step_all_versions("timeout-0", |v| CreatePartitionsRequest {
         timeout_ms: 0,

@@ -55,9 +55,16 @@ fn init_producer_request(
 /// Initializes a producer for a transactional ID, retrying until its coordinator is available.
 fn init_producer(script: &mut RequestScript, id: &str) -> ProducerIdAndEpoch {
     loop {
-        let (code, producer) = script.send_unrecorded(4, &init_producer_request(id, 60_000, (-1, -1)), |response| {
-            (response.error_code, (response.producer_id, response.producer_epoch))
-        });
+        let (code, producer) = script.send_unrecorded(
+            4,
+            &init_producer_request(id, 60_000, (-1, -1)),
+            |response| {
+                (
+                    response.error_code,
+                    (response.producer_id, response.producer_epoch),
+                )
+            },
+        );
         if code == 0 {
             return producer;
         }
@@ -66,15 +73,26 @@ fn init_producer(script: &mut RequestScript, id: &str) -> ProducerIdAndEpoch {
 
 fn init_producer_id_steps(script: &mut RequestScript) {
     init_producer(script, "first");
-    script.step_all_versions("transactional", |v| init_producer_request(&format!("init-v{v}"), 60_000, (-1, -1)));
-    script.step_all_versions("transactional-again", |v| init_producer_request(&format!("init-v{v}"), 60_000, (-1, -1)));
-    script.step_all_versions("transactional-timeout-0", |_| init_producer_request("refused", 0, (-1, -1)));
-    script
-        .step_all_versions("transactional-timeout-too-long", |_| init_producer_request("refused", i32::MAX, (-1, -1)));
+    script.step_all_versions("transactional", |v| {
+        init_producer_request(&format!("init-v{v}"), 60_000, (-1, -1))
+    });
+    script.step_all_versions("transactional-again", |v| {
+        init_producer_request(&format!("init-v{v}"), 60_000, (-1, -1))
+    });
+    script.step_all_versions("transactional-timeout-0", |_| {
+        init_producer_request("refused", 0, (-1, -1))
+    });
+    script.step_all_versions("transactional-timeout-too-long", |_| {
+        init_producer_request("refused", i32::MAX, (-1, -1))
+    });
     for version in 3..=6 {
         let (id, epoch) = init_producer(script, &format!("known-v{version}"));
         for label in ["transactional-goes-on", "transactional-goes-on-again"] {
-            script.step(label, version, &init_producer_request(&format!("known-v{version}"), 60_000, (id, epoch)));
+            script.step(
+                label,
+                version,
+                &init_producer_request(&format!("known-v{version}"), 60_000, (id, epoch)),
+            );
         }
         script.step(
             "transactional-other-producer",
@@ -119,24 +137,36 @@ fn add_partitions_request(
         topics: vec![topic],
         ..AddPartitionsToTxnTransaction::default()
     };
-    AddPartitionsToTxnRequest { transactions: vec![transaction], ..AddPartitionsToTxnRequest::default() }
+    AddPartitionsToTxnRequest {
+        transactions: vec![transaction],
+        ..AddPartitionsToTxnRequest::default()
+    }
 }
 
 fn add_partitions(script: &mut RequestScript) {
     for version in 0..=5 {
         let id = format!("add-v{version}");
         let (producer, epoch) = init_producer(script, &id);
-        let mut step =
-            |label: &str, producer: ProducerIdAndEpoch, topic: &str, partitions: &[i32], verify_only: bool| {
-                script.step(
-                    label,
-                    version,
-                    &add_partitions_request(version, &id, producer, topic, partitions, verify_only),
-                );
-            };
+        let mut step = |label: &str,
+                        producer: ProducerIdAndEpoch,
+                        topic: &str,
+                        partitions: &[i32],
+                        verify_only: bool| {
+            script.step(
+                label,
+                version,
+                &add_partitions_request(version, &id, producer, topic, partitions, verify_only),
+            );
+        };
         step("added", (producer, epoch), TOPIC, &[0], false);
         step("added-again", (producer, epoch), TOPIC, &[0], false);
-        step("no-such-partition", (producer, epoch), TOPIC, &[1, 99], false);
+        step(
+            "no-such-partition",
+            (producer, epoch),
+            TOPIC,
+            &[1, 99],
+            false,
+        );
         step("no-such-topic", (producer, epoch), "nowhere", &[0], false);
         step("other-producer", (producer + 1, epoch), TOPIC, &[0], false);
         step("other-epoch", (producer, epoch + 1), TOPIC, &[0], false);
@@ -148,7 +178,11 @@ fn add_partitions(script: &mut RequestScript) {
             version,
             &add_partitions_request(version, "nobody", (producer, epoch), TOPIC, &[0], false),
         );
-        script.step("empty-id", version, &add_partitions_request(version, "", (producer, epoch), TOPIC, &[0], false));
+        script.step(
+            "empty-id",
+            version,
+            &add_partitions_request(version, "", (producer, epoch), TOPIC, &[0], false),
+        );
     }
 }
 
@@ -190,21 +224,46 @@ fn txn_produce_steps(script: &mut RequestScript) {
         let id = format!("produce-v{version}");
         let producer = init_producer(script, &id);
         if version < 12 {
-            script.step("transaction-not-begun", version, &produce_request(script, &id, producer, 0));
+            script.step(
+                "transaction-not-begun",
+                version,
+                &produce_request(script, &id, producer, 0),
+            );
             let add = add_partitions_request(0, &id, producer, TOPIC, &[1], false);
             assert_eq!(
-                script.send_unrecorded(0, &add, |response| response.results_by_topic_v3_and_below[0]
-                    .results_by_partition[0]
+                script.send_unrecorded(0, &add, |response| response.results_by_topic_v3_and_below
+                    [0]
+                .results_by_partition[0]
                     .partition_error_code),
                 0
             );
         }
-        script.step("transaction", version, &produce_request(script, &id, producer, 0));
-        script.step("transaction-next", version, &produce_request(script, &id, producer, 1));
-        script.step("transaction-gap", version, &produce_request(script, &id, producer, 9));
-        script.step("transaction-of-another", version, &produce_request(script, &id, (producer.0 + 1, 0), 0));
+        script.step(
+            "transaction",
+            version,
+            &produce_request(script, &id, producer, 0),
+        );
+        script.step(
+            "transaction-next",
+            version,
+            &produce_request(script, &id, producer, 1),
+        );
+        script.step(
+            "transaction-gap",
+            version,
+            &produce_request(script, &id, producer, 9),
+        );
+        script.step(
+            "transaction-of-another",
+            version,
+            &produce_request(script, &id, (producer.0 + 1, 0), 0),
+        );
         abort_txn(script, &id, producer);
-        script.step("transaction-over", version, &produce_request(script, &id, producer, 2));
+        script.step(
+            "transaction-over",
+            version,
+            &produce_request(script, &id, producer, 2),
+        );
     }
 }
 
@@ -229,13 +288,20 @@ fn wait_for_markers(script: &mut RequestScript, id: &str) {
         ..DescribeTransactionsRequest::default()
     };
     while !script.send_unrecorded(0, &request, |response| {
-        response.transaction_states[0].transaction_state.starts_with("Complete")
+        response.transaction_states[0]
+            .transaction_state
+            .starts_with("Complete")
     }) {}
 }
 
 /// Aborts the transaction, so that later test requests read a log with no open transaction.
 fn abort_txn(script: &mut RequestScript, id: &str, producer: ProducerIdAndEpoch) {
-    assert_eq!(script.send_unrecorded(5, &end_txn_request(id, producer, false), |response| response.error_code), 0);
+    assert_eq!(
+        script.send_unrecorded(5, &end_txn_request(id, producer, false), |response| {
+            response.error_code
+        }),
+        0
+    );
     wait_for_markers(script, id);
 }
 
@@ -265,23 +331,25 @@ fn commit_offsets(script: &mut RequestScript, version: i16) {
     let id = format!("offsets-v{version}");
     let producer = init_producer(script, &id);
     let topic_id = script.topic_id(TOPIC);
-    let request = |topic: &str, partition_index, producer: ProducerIdAndEpoch, generation| TxnOffsetCommitRequest {
-        transactional_id: id.clone().into(),
-        group_id: "of-transactions".into(),
-        producer_id: producer.0,
-        producer_epoch: producer.1,
-        generation_id_or_member_epoch: generation,
-        topics: vec![TxnOffsetCommitRequestTopic {
-            name: topic.to_owned().into(),
-            topic_id,
-            partitions: vec![TxnOffsetCommitRequestPartition {
-                partition_index,
-                committed_offset: 1,
-                ..TxnOffsetCommitRequestPartition::default()
+    let request = |topic: &str, partition_index, producer: ProducerIdAndEpoch, generation| {
+        TxnOffsetCommitRequest {
+            transactional_id: id.clone().into(),
+            group_id: "of-transactions".into(),
+            producer_id: producer.0,
+            producer_epoch: producer.1,
+            generation_id_or_member_epoch: generation,
+            topics: vec![TxnOffsetCommitRequestTopic {
+                name: topic.to_owned().into(),
+                topic_id,
+                partitions: vec![TxnOffsetCommitRequestPartition {
+                    partition_index,
+                    committed_offset: 1,
+                    ..TxnOffsetCommitRequestPartition::default()
+                }],
+                ..TxnOffsetCommitRequestTopic::default()
             }],
-            ..TxnOffsetCommitRequestTopic::default()
-        }],
-        ..TxnOffsetCommitRequest::default()
+            ..TxnOffsetCommitRequest::default()
+        }
     };
     if version < 5 {
         script.step("not-added", version, &request(TOPIC, 0, producer, -1));
@@ -292,12 +360,23 @@ fn commit_offsets(script: &mut RequestScript, version: i16) {
             group_id: "of-transactions".into(),
             ..AddOffsetsToTxnRequest::default()
         };
-        assert_eq!(script.send_unrecorded(0, &add, |response| response.error_code), 0);
+        assert_eq!(
+            script.send_unrecorded(0, &add, |response| response.error_code),
+            0
+        );
     }
     script.step("committed", version, &request(TOPIC, 0, producer, -1));
-    script.step("no-such-partition", version, &request(TOPIC, 99, producer, -1));
+    script.step(
+        "no-such-partition",
+        version,
+        &request(TOPIC, 99, producer, -1),
+    );
     if version < 6 {
-        script.step("no-such-topic", version, &request("nowhere", 0, producer, -1));
+        script.step(
+            "no-such-topic",
+            version,
+            &request("nowhere", 0, producer, -1),
+        );
     }
     if version >= 3 {
         script.step("not-a-member", version, &request(TOPIC, 0, producer, 3));
@@ -310,25 +389,54 @@ fn end_txn_steps(script: &mut RequestScript) {
     for version in 0..=5 {
         let id = format!("end-v{version}");
         let producer = init_producer(script, &id);
-        script.step("commit-of-nothing", version, &end_txn_request(&id, producer, true));
+        script.step(
+            "commit-of-nothing",
+            version,
+            &end_txn_request(&id, producer, true),
+        );
         let add = add_partitions_request(0, &id, producer, TOPIC, &[0], false);
         assert_eq!(
-            script
-                .send_unrecorded(0, &add, |response| response.results_by_topic_v3_and_below[0].results_by_partition[0]
-                    .partition_error_code),
+            script.send_unrecorded(0, &add, |response| response.results_by_topic_v3_and_below
+                [0]
+            .results_by_partition[0]
+                .partition_error_code),
             0
         );
-        script.step("other-epoch", version, &end_txn_request(&id, (producer.0, producer.1 + 1), true));
-        script.step("other-producer", version, &end_txn_request(&id, (producer.0 + 1, producer.1), true));
+        script.step(
+            "other-epoch",
+            version,
+            &end_txn_request(&id, (producer.0, producer.1 + 1), true),
+        );
+        script.step(
+            "other-producer",
+            version,
+            &end_txn_request(&id, (producer.0 + 1, producer.1), true),
+        );
         script.step("committed", version, &end_txn_request(&id, producer, true));
         wait_for_markers(script, &id);
-        script.step("committed-again", version, &end_txn_request(&id, producer, true));
-        script.step("aborted-after-commit", version, &end_txn_request(&id, producer, false));
-        script.step("unknown-id", version, &end_txn_request("nobody", producer, true));
+        script.step(
+            "committed-again",
+            version,
+            &end_txn_request(&id, producer, true),
+        );
+        script.step(
+            "aborted-after-commit",
+            version,
+            &end_txn_request(&id, producer, false),
+        );
+        script.step(
+            "unknown-id",
+            version,
+            &end_txn_request("nobody", producer, true),
+        );
         script.step("empty-id", version, &end_txn_request("", producer, true));
         let id = format!("abort-v{version}");
         let producer = init_producer(script, &id);
-        script.step("abort-of-nothing", version, &end_txn_request(&id, producer, false));
+        script.step(
+            "abort-of-nothing",
+            version,
+            &end_txn_request(&id, producer, false),
+        );
     }
 }
 
@@ -344,17 +452,29 @@ fn txn_marker_steps(script: &mut RequestScript) {
         coordinator_epoch,
         ..WritableTxnMarker::default()
     };
-    let request = |markers| WriteTxnMarkersRequest { markers, ..WriteTxnMarkersRequest::default() };
+    let request = |markers| WriteTxnMarkersRequest {
+        markers,
+        ..WriteTxnMarkersRequest::default()
+    };
     script.step_all_versions("of-nobody", |_| request(vec![marker(TOPIC, false, 5)]));
-    script.step_all_versions("of-an-older-coordinator", |_| request(vec![marker(TOPIC, false, 4)]));
-    script.step_all_versions("no-such-topic", |_| request(vec![marker("nowhere", true, 5)]));
+    script.step_all_versions("of-an-older-coordinator", |_| {
+        request(vec![marker(TOPIC, false, 4)])
+    });
+    script.step_all_versions("no-such-topic", |_| {
+        request(vec![marker("nowhere", true, 5)])
+    });
     script.step_all_versions("none", |_| request(Vec::new()));
 }
 
 fn describe_txn_steps(script: &mut RequestScript) {
     let producer = init_producer(script, "described");
     let add = add_partitions_request(0, "described", producer, TOPIC, &[0], false);
-    assert_eq!(script.send_unrecorded(0, &add, |response| response.results_by_topic_v3_and_below.len()), 1);
+    assert_eq!(
+        script.send_unrecorded(0, &add, |response| response
+            .results_by_topic_v3_and_below
+            .len()),
+        1
+    );
     let request = |ids: &[&str]| DescribeTransactionsRequest {
         transactional_ids: ids.iter().map(|id| (*id).to_owned().into()).collect(),
         ..DescribeTransactionsRequest::default()
@@ -363,7 +483,10 @@ fn describe_txn_steps(script: &mut RequestScript) {
     script.step_all_versions("unknown-and-empty", |_| request(&["nobody", ""]));
     script.step_all_versions("none", |_| request(&[]));
     let list = |states: &[&str], producer| ListTransactionsRequest {
-        state_filters: states.iter().map(|state| (*state).to_owned().into()).collect(),
+        state_filters: states
+            .iter()
+            .map(|state| (*state).to_owned().into())
+            .collect(),
         producer_id_filters: vec![producer],
         ..ListTransactionsRequest::default()
     };
@@ -374,7 +497,11 @@ fn describe_txn_steps(script: &mut RequestScript) {
         duration_filter: 1_000_000,
         ..list(&[], producer.0)
     });
-    for (label, pattern) in [("pattern", "desc.*"), ("other-pattern", "desc"), ("bad-pattern", "(")] {
+    for (label, pattern) in [
+        ("pattern", "desc.*"),
+        ("other-pattern", "desc"),
+        ("bad-pattern", "("),
+    ] {
         script.step_versions(label, 2..=2, |_| ListTransactionsRequest {
             transactional_id_pattern: Some(pattern.into()),
             ..list(&[], producer.0)

@@ -2,9 +2,13 @@
 //!
 //! All requests are validate-only, so they do not affect the rest of the test.
 
-use crate::configs::{BROKER_RESOURCE, GROUP_RESOURCE, OP_SET, TOPIC_RESOURCE, incremental_alter_request};
+use crate::configs::{
+    BROKER_RESOURCE, GROUP_RESOURCE, OP_SET, TOPIC_RESOURCE, incremental_alter_request,
+};
 use crate::script::RequestScript;
-use config::{ConfigDef, ConfigSupport, ConfigType, DynamicUpdateMode, group_rows, node_rows, topic_rows};
+use config::{
+    ConfigDef, ConfigSupport, ConfigType, DynamicUpdateMode, group_rows, node_rows, topic_rows,
+};
 use protocol::messages::incremental_alter_configs_request::IncrementalAlterConfigsRequest;
 use types::ErrorCode;
 
@@ -80,25 +84,37 @@ pub(crate) fn config_value_steps(script: &mut RequestScript) {
         try_config_values(script, "topic", TOPIC_RESOURCE, "valued", row);
     }
     // Skip `share.key.order.enable`, because Kafka does not have that config.
-    for row in group_rows().iter().filter(|row| row.name != "share.key.order.enable") {
+    for row in group_rows()
+        .iter()
+        .filter(|row| row.name != "share.key.order.enable")
+    {
         try_config_values(script, "group", GROUP_RESOURCE, "valued", row);
     }
     // Skip the unsupported security-related configs, because Thalweg rejects them whatever their value. All other
     // dynamic configs are validated as in Kafka.
-    let dynamic =
-        |row: &&ConfigDef| row.update == DynamicUpdateMode::ClusterWide && row.support != ConfigSupport::UnsafeToIgnore;
+    let dynamic = |row: &&ConfigDef| {
+        row.update == DynamicUpdateMode::ClusterWide && row.support != ConfigSupport::UnsafeToIgnore
+    };
     for row in node_rows().iter().filter(dynamic).filter(is_kafkas) {
         try_config_values(script, "broker", BROKER_RESOURCE, "", row);
     }
 }
 
-fn try_config_values(script: &mut RequestScript, label: &str, kind: i8, name: &str, row: &ConfigDef) {
+fn try_config_values(
+    script: &mut RequestScript,
+    label: &str,
+    kind: i8,
+    name: &str,
+    row: &ConfigDef,
+) {
     let values = match row.config_type {
         ConfigType::Int | ConfigType::Short | ConfigType::Long => INTEGER_VALUES,
         ConfigType::Double => FLOAT_VALUES,
-        ConfigType::Boolean | ConfigType::String | ConfigType::List | ConfigType::Class | ConfigType::Password => {
-            STRING_VALUES
-        }
+        ConfigType::Boolean
+        | ConfigType::String
+        | ConfigType::List
+        | ConfigType::Class
+        | ConfigType::Password => STRING_VALUES,
     };
     let mut rejected: Vec<String> = Vec::new();
     for value in values {
@@ -108,7 +124,8 @@ fn try_config_values(script: &mut RequestScript, label: &str, kind: i8, name: &s
         };
         let code = script.send_unrecorded(1, &request, |response| response.responses[0].error_code);
         if code != 0 {
-            let code = ErrorCode::from_code(code).map_or(format!("{code}"), |code| format!("{code:?}"));
+            let code =
+                ErrorCode::from_code(code).map_or(format!("{code}"), |code| format!("{code:?}"));
             rejected.push(format!("{value:?}={code}"));
         }
     }

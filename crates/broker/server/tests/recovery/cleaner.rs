@@ -13,8 +13,15 @@ async fn cleaner_ranks_the_logs_once_per_pass() {
     let mut fixture = SteppedNodeFixture::start(Arc::new(disk), &["/d1"]);
     let mut request = create_topic_request("idle", 100);
     let (name, value) = ("cleanup.policy".into(), Some("compact".into()));
-    request.topics[0].configs = vec![CreatableTopicConfig { name, value, ..Default::default() }];
-    assert_eq!(fixture.send(7, &request, |response| response.topics[0].error_code), 0);
+    request.topics[0].configs = vec![CreatableTopicConfig {
+        name,
+        value,
+        ..Default::default()
+    }];
+    assert_eq!(
+        fixture.send(7, &request, |response| response.topics[0].error_code),
+        0
+    );
     create_compacted_topic(&mut fixture, "first", 2);
     create_compacted_topic(&mut fixture, "second", 2);
     let [first, second] = [(); 2].map(|()| {
@@ -22,6 +29,9 @@ async fn cleaner_ranks_the_logs_once_per_pass() {
         assert!(fixture.node.compact_one_log(0));
         thalweg_server::partition_lock_count() - before
     });
-    assert!(first >= second + 90, "only the first compaction should visit the idle logs: {first} and {second} locks");
+    assert!(
+        first >= second + 90,
+        "only the first compaction should visit the idle logs: {first} and {second} locks"
+    );
     assert!(!fixture.node.compact_one_log(0));
 }

@@ -10,11 +10,19 @@ const NOT_LEADER: i16 = 6;
 fn start(disk: &FaultyMemDisk, seed: u64) -> SteppedNodeFixture {
     let clock = Arc::new(ManualClock::default());
     let partition_dirs_per_step = NonZeroUsize::new(2).expect("2 is not zero");
-    let environment =
-        NodeEnvironment { seed, partition_dirs_per_step, ..test_environment(Arc::new(disk.clone()), &clock) };
-    let mut node = SteppedNode::start(node_config(&["/d1"], &[]), &environment).expect("the node should start");
+    let environment = NodeEnvironment {
+        seed,
+        partition_dirs_per_step,
+        ..test_environment(Arc::new(disk.clone()), &clock)
+    };
+    let mut node = SteppedNode::start(node_config(&["/d1"], &[]), &environment)
+        .expect("the node should start");
     let connection = node.connect("127.0.0.1:1".parse().expect("the address should parse"));
-    SteppedNodeFixture { node, connection, clock }
+    SteppedNodeFixture {
+        node,
+        connection,
+        clock,
+    }
 }
 
 fn start_formatted() -> (FaultyMemDisk, SteppedNodeFixture) {
@@ -35,20 +43,41 @@ fn commit_and_step(fixture: &mut SteppedNodeFixture) {
 /// Creates a topic. This runs one step of deferred work.
 fn create(fixture: &mut SteppedNodeFixture, topic: &str, partitions: i32) {
     let request = create_topic_request(topic, partitions);
-    assert_eq!(fixture.send_with(7, &request, commit_and_step, |response| response.topics[0].error_code), 0);
+    assert_eq!(
+        fixture.send_with(7, &request, commit_and_step, |response| response.topics[0]
+            .error_code),
+        0
+    );
 }
 
 /// Deletes a topic. This runs one step of deferred work.
 fn delete(fixture: &mut SteppedNodeFixture, topic: &str) {
-    let topics = vec![DeleteTopicState { name: Some(topic.to_owned().into()), ..DeleteTopicState::default() }];
-    let request = DeleteTopicsRequest { topics, timeout_ms: 60_000, ..DeleteTopicsRequest::default() };
-    assert_eq!(fixture.send_with(6, &request, commit_and_step, |response| response.responses[0].error_code), 0);
+    let topics = vec![DeleteTopicState {
+        name: Some(topic.to_owned().into()),
+        ..DeleteTopicState::default()
+    }];
+    let request = DeleteTopicsRequest {
+        topics,
+        timeout_ms: 60_000,
+        ..DeleteTopicsRequest::default()
+    };
+    assert_eq!(
+        fixture.send_with(6, &request, commit_and_step, |response| response.responses
+            [0]
+        .error_code),
+        0
+    );
 }
 
 /// Counts the directories of topic `t` whose names end with `suffix`.
 fn count_dirs(disk: &FaultyMemDisk, suffix: &str) -> usize {
-    let names = disk.list_names(Path::new("/d1")).expect("the directory should be listed");
-    names.iter().filter(|(name, _)| name.starts_with("t-") && name.ends_with(suffix)).count()
+    let names = disk
+        .list_names(Path::new("/d1"))
+        .expect("the directory should be listed");
+    names
+        .iter()
+        .filter(|(name, _)| name.starts_with("t-") && name.ends_with(suffix))
+        .count()
 }
 
 #[tokio::test]
@@ -58,7 +87,13 @@ async fn newer_metadata_overtakes_the_creation_of_a_large_topic() {
     assert_eq!(fixture.offset_ranges("t").len(), 2);
     assert_eq!(fixture.produce_to("t", 8..9, -1), [NOT_LEADER]);
     create(&mut fixture, "small", 2);
-    assert_eq!((fixture.offset_ranges("small").len(), fixture.offset_ranges("t").len()), (2, 4));
+    assert_eq!(
+        (
+            fixture.offset_ranges("small").len(),
+            fixture.offset_ranges("t").len()
+        ),
+        (2, 4)
+    );
     assert!(fixture.node.publish_metadata());
     assert_eq!(fixture.produce("t", 9, -1), [0; 9]);
     assert!(!fixture.node.step_publisher());
@@ -71,19 +106,21 @@ async fn deferred_small_topic_does_not_wait_for_a_large_one() {
     // One of these topics uses up the metadata update's two directories, so the other is deferred.
     let mut request = create_topic_request("a", 2);
     request.topics.extend(create_topic_request("b", 2).topics);
-    assert!(
-        fixture.send_with(7, &request, commit_and_step, |response| response
-            .topics
-            .iter()
-            .all(|topic| topic.error_code == 0))
+    assert!(fixture.send_with(7, &request, commit_and_step, |response| {
+        response.topics.iter().all(|topic| topic.error_code == 0)
+    }));
+    assert_eq!(
+        ["a", "b", "t"].map(|topic| fixture.offset_ranges(topic).len()),
+        [2, 2, 2]
     );
-    assert_eq!(["a", "b", "t"].map(|topic| fixture.offset_ranges(topic).len()), [2, 2, 2]);
 }
 
 #[tokio::test]
 async fn large_create_topics_request_waits_for_the_local_logs() {
     let (_, mut fixture) = start_formatted();
-    let Reply::Deferred(mut pending) = fixture.start_create_topic("t", 256) else { panic!("no deferred response") };
+    let Reply::Deferred(mut pending) = fixture.start_create_topic("t", 256) else {
+        panic!("no deferred response")
+    };
     let mut cx = Context::from_waker(Waker::noop());
     commit_and_step(&mut fixture);
     assert!(fixture.node.metadata().topics().by_name("t").is_some());
@@ -99,7 +136,14 @@ async fn topic_that_is_deleted_during_its_creation_gets_no_more_directories() {
     create(&mut fixture, "t", 9);
     delete(&mut fixture, "t");
     fixture.node.publish_metadata();
-    assert_eq!((fixture.offset_ranges("t").len(), count_dirs(&disk, ""), count_dirs(&disk, "-delete")), (0, 2, 2));
+    assert_eq!(
+        (
+            fixture.offset_ranges("t").len(),
+            count_dirs(&disk, ""),
+            count_dirs(&disk, "-delete")
+        ),
+        (0, 2, 2)
+    );
 }
 
 #[tokio::test]
@@ -112,11 +156,23 @@ async fn topic_is_recreated_empty_while_the_old_directories_are_being_renamed() 
         fixture.create_topic("a", 9);
         delete(&mut fixture, "a");
         delete(&mut fixture, "t");
-        assert_eq!((fixture.offset_ranges("t").len(), count_dirs(&disk, "-delete")), (0, 0));
+        assert_eq!(
+            (
+                fixture.offset_ranges("t").len(),
+                count_dirs(&disk, "-delete")
+            ),
+            (0, 0)
+        );
         create(&mut fixture, "t", partitions);
         fixture.node.publish_metadata();
-        assert_eq!(fixture.offset_ranges("t"), vec![(0, 0); partitions as usize]);
-        assert_eq!((count_dirs(&disk, "-delete"), count_dirs(&disk, "-stray")), (9, 0));
+        assert_eq!(
+            fixture.offset_ranges("t"),
+            vec![(0, 0); partitions as usize]
+        );
+        assert_eq!(
+            (count_dirs(&disk, "-delete"), count_dirs(&disk, "-stray")),
+            (9, 0)
+        );
     }
 }
 
@@ -134,7 +190,11 @@ async fn startup_completes_the_steps_that_a_crash_interrupted() {
         }
         drop(fixture);
         let mut fixture = start(&disk.crash(), 6);
-        assert_eq!(fixture.offset_ranges("t"), [(0, 0); 9], "after {steps} steps");
+        assert_eq!(
+            fixture.offset_ranges("t"),
+            [(0, 0); 9],
+            "after {steps} steps"
+        );
         assert_eq!(fixture.produce("t", 9, -1), [0; 9], "after {steps} steps");
     }
 }

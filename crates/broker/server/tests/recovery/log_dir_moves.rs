@@ -21,10 +21,23 @@ fn start_node(disk: &FaultyMemDisk) -> SteppedNodeFixture {
 }
 
 pub(super) fn request_move(fixture: &mut SteppedNodeFixture, to: &'static str) -> i16 {
-    let topic = AlterReplicaLogDirTopic { name: "t".into(), partitions: vec![0], ..Default::default() };
-    let dirs = vec![AlterReplicaLogDir { path: to.into(), topics: vec![topic], ..Default::default() }];
-    let request = AlterReplicaLogDirsRequest { dirs, ..AlterReplicaLogDirsRequest::default() };
-    fixture.send(2, &request, |response| response.results[0].partitions[0].error_code)
+    let topic = AlterReplicaLogDirTopic {
+        name: "t".into(),
+        partitions: vec![0],
+        ..Default::default()
+    };
+    let dirs = vec![AlterReplicaLogDir {
+        path: to.into(),
+        topics: vec![topic],
+        ..Default::default()
+    }];
+    let request = AlterReplicaLogDirsRequest {
+        dirs,
+        ..AlterReplicaLogDirsRequest::default()
+    };
+    fixture.send(2, &request, |response| {
+        response.results[0].partitions[0].error_code
+    })
 }
 
 /// Returns the partition's directories in all log directories, including those whose name has a suffix such as
@@ -36,7 +49,10 @@ pub(super) fn partition_dirs(disk: &FaultyMemDisk) -> Vec<String> {
             .expect("the directory should be listed")
             .into_iter()
             .map(|entry| entry.name);
-        names.filter(|name| name.starts_with("t-0")).map(|name| format!("{dir}/{name}")).collect::<Vec<_>>()
+        names
+            .filter(|name| name.starts_with("t-0"))
+            .map(|name| format!("{dir}/{name}"))
+            .collect::<Vec<_>>()
     };
     DIRS.iter().flat_map(list_dir).collect()
 }
@@ -51,7 +67,11 @@ fn start_move(disk: &FaultyMemDisk) -> (SteppedNodeFixture, &'static str) {
         fixture.advance_millis(2_000);
     }
     assert_eq!(fixture.offset_ranges("t"), [(2, 5)]);
-    let to = if partition_dirs(disk) == ["/d1/t-0"] { "/d2" } else { "/d1" };
+    let to = if partition_dirs(disk) == ["/d1/t-0"] {
+        "/d2"
+    } else {
+        "/d1"
+    };
     assert_eq!(request_move(&mut fixture, to), 0);
     (fixture, to)
 }
@@ -67,16 +87,33 @@ async fn replica_moves_between_log_dirs_during_writes() {
     let disk = FaultyMemDisk::new(1);
     let (mut fixture, to) = start_move(&disk);
     fixture.node.move_replicas();
-    let futures = fixture.send(4, &DescribeLogDirsRequest { topics: None, ..Default::default() }, |response| {
-        let partitions = response.results.iter().flat_map(|dir| &dir.topics).flat_map(|topic| &topic.partitions);
-        partitions.filter(|partition| partition.is_future_key).count()
-    });
+    let futures = fixture.send(
+        4,
+        &DescribeLogDirsRequest {
+            topics: None,
+            ..Default::default()
+        },
+        |response| {
+            let partitions = response
+                .results
+                .iter()
+                .flat_map(|dir| &dir.topics)
+                .flat_map(|topic| &topic.partitions);
+            partitions
+                .filter(|partition| partition.is_future_key)
+                .count()
+        },
+    );
     assert_eq!(futures, 1);
     let mut written = 5;
     while partition_dirs(&disk).len() != 1 || !partition_dirs(&disk)[0].starts_with(to) {
         assert_eq!(fixture.produce("t", 1, -1), [0]);
         written += 1;
-        assert!(written < 100, "the replica did not move: {:?}", partition_dirs(&disk));
+        assert!(
+            written < 100,
+            "the replica did not move: {:?}",
+            partition_dirs(&disk)
+        );
         step_move(&mut fixture);
         if written > 20 {
             fixture.advance_millis(60_000);
@@ -92,17 +129,35 @@ async fn replica_moves_between_log_dirs_during_writes() {
     drop(fixture);
     let disk = disk.crash();
     let mut fixture = start_node(&disk);
-    assert_eq!((fixture.produce("t", 1, -1), fixture.offset_ranges("t")), (vec![0], vec![(2, written + 2)]));
+    assert_eq!(
+        (fixture.produce("t", 1, -1), fixture.offset_ranges("t")),
+        (vec![0], vec![(2, written + 2)])
+    );
     let topic = |path: &'static str| AlterReplicaLogDir {
         path: path.into(),
-        topics: vec![AlterReplicaLogDirTopic { name: "t".into(), partitions: vec![0, 9], ..Default::default() }],
+        topics: vec![AlterReplicaLogDirTopic {
+            name: "t".into(),
+            partitions: vec![0, 9],
+            ..Default::default()
+        }],
         ..AlterReplicaLogDir::default()
     };
-    let request = AlterReplicaLogDirsRequest { dirs: vec![topic("/d3"), topic("/d1")], ..Default::default() };
+    let request = AlterReplicaLogDirsRequest {
+        dirs: vec![topic("/d3"), topic("/d1")],
+        ..Default::default()
+    };
     let codes = fixture.send(2, &request, |response| {
-        response.results[0].partitions.iter().map(|partition| partition.error_code).collect::<Vec<_>>()
+        response.results[0]
+            .partitions
+            .iter()
+            .map(|partition| partition.error_code)
+            .collect::<Vec<_>>()
     });
-    assert_eq!(codes, [57, 57, 0, 3], "LOG_DIR_NOT_FOUND, UNKNOWN_TOPIC_OR_PARTITION");
+    assert_eq!(
+        codes,
+        [57, 57, 0, 3],
+        "LOG_DIR_NOT_FOUND, UNKNOWN_TOPIC_OR_PARTITION"
+    );
 }
 
 /// Cuts the power before disk operation number `at` of the move. Returns false if the move finished first.
@@ -127,7 +182,11 @@ fn lose_power_at_operation(at: u64) -> bool {
         assert_eq!(codes, [0]);
         confirmed += 1;
         steps += 1;
-        assert!(steps < 200, "the move did not finish: {:?}", partition_dirs(&disk));
+        assert!(
+            steps < 200,
+            "the move did not finish: {:?}",
+            partition_dirs(&disk)
+        );
         step_move(&mut fixture);
         if steps > 20 {
             fixture.advance_millis(60_000);
@@ -161,9 +220,14 @@ fn lose_power_at_operation(at: u64) -> bool {
 async fn power_loss_at_any_point_of_a_move_loses_nothing() {
     // Disable tokio's cooperative scheduling budget. The whole loop runs within a single poll, so it would use up the
     // budget and responses would then stall.
-    let crash_points =
-        tokio::task::unconstrained(async { (0..).take_while(|at| lose_power_at_operation(*at)).count() }).await;
-    assert!(crash_points > 50, "a move should take more than {crash_points} disk operations");
+    let crash_points = tokio::task::unconstrained(async {
+        (0..).take_while(|at| lose_power_at_operation(*at)).count()
+    })
+    .await;
+    assert!(
+        crash_points > 50,
+        "a move should take more than {crash_points} disk operations"
+    );
 }
 
 /// Checks that a retried batch is appended only once, even after a crash (invariant I12 in
@@ -176,26 +240,44 @@ async fn replica_move_keeps_state_of_producers_whose_records_were_deleted() {
     format_storage(&disk, &DIRS);
     let mut fixture = start_node(&disk);
     fixture.create_topic("t", 1);
-    assert_eq!([7, 8].map(|producer| produce_record(&mut fixture, producer, 0, 1_000)), [(0, 0), (0, 1)]);
+    assert_eq!(
+        [7, 8].map(|producer| produce_record(&mut fixture, producer, 0, 1_000)),
+        [(0, 0), (0, 1)]
+    );
     if fixture.delete_records("t", 1).is_pending() {
         fixture.advance_millis(2_000);
     }
-    let to = if partition_dirs(&disk) == ["/d1/t-0"] { "/d2" } else { "/d1" };
+    let to = if partition_dirs(&disk) == ["/d1/t-0"] {
+        "/d2"
+    } else {
+        "/d1"
+    };
     assert_eq!(request_move(&mut fixture, to), 0);
     (0..20).for_each(|_| step_move(&mut fixture));
-    assert!(partition_dirs(&disk).contains(&format!("{to}/t-0")), "{:?}", partition_dirs(&disk));
+    assert!(
+        partition_dirs(&disk).contains(&format!("{to}/t-0")),
+        "{:?}",
+        partition_dirs(&disk)
+    );
     let left = disk.crash();
     drop(fixture);
     let mut fixture = start_node(&left);
-    assert_eq!([7, 8].map(|producer| produce_record(&mut fixture, producer, 0, 1_000)), [(0, 0), (0, 1)]);
+    assert_eq!(
+        [7, 8].map(|producer| produce_record(&mut fixture, producer, 0, 1_000)),
+        [(0, 0), (0, 1)]
+    );
     assert_eq!(fixture.offset_ranges("t"), [(1, 2)]);
 }
 
 /// Creates a partition in `/d2` with many small segments. The metadata log is in `/d1`.
 fn start_with_many_segments(disk: &FaultyMemDisk) -> SteppedNodeFixture {
     format_storage(disk, &DIRS);
-    let small = [("log.index.interval.bytes", "50"), ("log.index.size.max.bytes", "32")];
-    let mut fixture = SteppedNodeFixture::start_with(Arc::new(disk.clone()), node_config(&DIRS, &small), 5);
+    let small = [
+        ("log.index.interval.bytes", "50"),
+        ("log.index.size.max.bytes", "32"),
+    ];
+    let mut fixture =
+        SteppedNodeFixture::start_with(Arc::new(disk.clone()), node_config(&DIRS, &small), 5);
     fixture.create_topic("t", 1);
     assert_eq!(request_move(&mut fixture, "/d2"), 0);
     (0..20).for_each(|_| step_move(&mut fixture));
@@ -227,7 +309,10 @@ async fn replica_is_assigned_to_new_log_dir_only_after_it_is_fully_copied() {
         step_move(&mut fixture);
         assigned_dir_id(&fixture) == directory_id(1)
     });
-    assert!((5..100).contains(&steps.count()), "each step should copy one segment");
+    assert!(
+        (5..100).contains(&steps.count()),
+        "each step should copy one segment"
+    );
     disk.inject_fault(DiskFault::Write, 0);
     assert_ne!(fixture.produce("t", 1, -1), [0]);
     disk.clear_faults();
@@ -241,14 +326,32 @@ async fn throttled_move_resumes_when_the_throttle_is_raised() {
     let mut fixture = start_with_many_segments(&disk);
     for (rate, log_dir) in [("1", 1), ("1000000000", 0)] {
         let name = "replica.alter.log.dirs.io.max.bytes.per.second".into();
-        let configs = vec![AlterableConfig { name, value: Some(rate.into()), ..Default::default() }];
-        let broker =
-            AlterConfigsResource { resource_type: 4, resource_name: "1".into(), configs, ..Default::default() };
-        let request = IncrementalAlterConfigsRequest { resources: vec![broker], ..Default::default() };
-        assert_eq!(fixture.send(1, &request, |response| response.responses[0].error_code), 0);
+        let configs = vec![AlterableConfig {
+            name,
+            value: Some(rate.into()),
+            ..Default::default()
+        }];
+        let broker = AlterConfigsResource {
+            resource_type: 4,
+            resource_name: "1".into(),
+            configs,
+            ..Default::default()
+        };
+        let request = IncrementalAlterConfigsRequest {
+            resources: vec![broker],
+            ..Default::default()
+        };
+        assert_eq!(
+            fixture.send(1, &request, |response| response.responses[0].error_code),
+            0
+        );
         assert_eq!(request_move(&mut fixture, "/d1"), 0);
         (0..100).for_each(|_| step_move(&mut fixture));
-        assert_eq!(assigned_dir_id(&fixture), directory_id(log_dir), "at {rate} bytes per second");
+        assert_eq!(
+            assigned_dir_id(&fixture),
+            directory_id(log_dir),
+            "at {rate} bytes per second"
+        );
     }
 }
 
@@ -258,7 +361,12 @@ async fn move_waits_for_the_repair_of_a_corrupt_batch() {
     let disk = FaultyMemDisk::new(1);
     let (mut fixture, to) = start_move(&disk);
     let segment = Path::new(&partition_dirs(&disk)[0]).join("00000000000000000000.log");
-    let last_byte = disk.read(&segment).expect("the read should succeed").expect("the segment exists").len() - 1;
+    let last_byte = disk
+        .read(&segment)
+        .expect("the read should succeed")
+        .expect("the segment exists")
+        .len()
+        - 1;
     let target = directory_id(usize::from(to == "/d2"));
     for is_repaired in [false, true] {
         disk.flip_bit(&segment, last_byte, 0);

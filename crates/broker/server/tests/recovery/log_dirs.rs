@@ -2,8 +2,8 @@
 //! with the same name.
 
 use super::{
-    CLUSTER_ID, ManualClock, STORAGE_ERROR, SteppedNodeFixture, directory_id, format_storage, format_storage_with,
-    node_config, test_environment,
+    CLUSTER_ID, ManualClock, STORAGE_ERROR, SteppedNodeFixture, directory_id, format_storage,
+    format_storage_with, node_config, test_environment,
 };
 use partition_log::{Disk, DiskWrapper, FaultyMemDisk, MetaProperties, OpenMode};
 use protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
@@ -28,10 +28,18 @@ fn start_node(disk: &FaultyMemDisk, dirs: &[&str]) -> SteppedNodeFixture {
 /// again.
 fn start_seeded(disk: &FaultyMemDisk, dirs: &[&str], seed: u64) -> SteppedNodeFixture {
     let clock = Arc::new(ManualClock::default());
-    let environment = NodeEnvironment { seed, ..test_environment(Arc::new(disk.clone()), &clock) };
-    let mut node = SteppedNode::start(node_config(dirs, &[METADATA_DIR]), &environment).expect("the node should start");
+    let environment = NodeEnvironment {
+        seed,
+        ..test_environment(Arc::new(disk.clone()), &clock)
+    };
+    let mut node = SteppedNode::start(node_config(dirs, &[METADATA_DIR]), &environment)
+        .expect("the node should start");
     let connection = node.connect("127.0.0.1:1".parse().expect("the address should parse"));
-    SteppedNodeFixture { node, connection, clock }
+    SteppedNodeFixture {
+        node,
+        connection,
+        clock,
+    }
 }
 
 fn dir_exists(disk: &FaultyMemDisk, dir: &str) -> bool {
@@ -40,17 +48,28 @@ fn dir_exists(disk: &FaultyMemDisk, dir: &str) -> bool {
 
 /// Returns which partitions of `t` are in `dir`.
 fn partitions_in_dir(disk: &FaultyMemDisk, dir: &str, partitions: i32) -> Vec<bool> {
-    (0..partitions).map(|index| dir_exists(disk, &format!("{dir}/t-{index}"))).collect()
+    (0..partitions)
+        .map(|index| dir_exists(disk, &format!("{dir}/t-{index}")))
+        .collect()
 }
 
 /// Returns the number of offline replicas that Metadata reports for each partition of `t`.
 fn offline_replicas(fixture: &mut SteppedNodeFixture) -> Vec<usize> {
-    let topic = MetadataRequestTopic { name: Some("t".into()), ..MetadataRequestTopic::default() };
-    let request = MetadataRequest { topics: Some(vec![topic]), ..MetadataRequest::default() };
+    let topic = MetadataRequestTopic {
+        name: Some("t".into()),
+        ..MetadataRequestTopic::default()
+    };
+    let request = MetadataRequest {
+        topics: Some(vec![topic]),
+        ..MetadataRequest::default()
+    };
     fixture.send(12, &request, |response| {
         let mut partitions: Vec<_> = response.topics[0].partitions.iter().collect();
         partitions.sort_by_key(|partition| partition.partition_index);
-        partitions.iter().map(|partition| partition.offline_replicas.len()).collect()
+        partitions
+            .iter()
+            .map(|partition| partition.offline_replicas.len())
+            .collect()
     })
 }
 
@@ -61,16 +80,26 @@ fn copy_dir(disk: &FaultyMemDisk, from: &str, to: &str) {
 
 /// Copies a directory and its files to another disk.
 fn copy_dir_to_disk(disk: &FaultyMemDisk, from: &str, other: &FaultyMemDisk, to: &str) {
-    other.create_dir(Path::new(to)).expect("the directory should be created");
-    for entry in disk.list_entries(Path::new(from)).expect("the directory should be listed") {
+    other
+        .create_dir(Path::new(to))
+        .expect("the directory should be created");
+    for entry in disk
+        .list_entries(Path::new(from))
+        .expect("the directory should be listed")
+    {
         let bytes = disk
             .read(&Path::new(from).join(&entry.name))
             .expect("the read should succeed")
             .expect("the file should exist");
-        let file = other.open(&Path::new(to).join(&entry.name), OpenMode::Truncate).expect("the file should exist");
-        file.write_all_at(&[&bytes], 0).expect("the write should succeed");
+        let file = other
+            .open(&Path::new(to).join(&entry.name), OpenMode::Truncate)
+            .expect("the file should exist");
+        file.write_all_at(&[&bytes], 0)
+            .expect("the write should succeed");
     }
-    other.sync_filesystem(Path::new("/")).expect("the sync should succeed");
+    other
+        .sync_filesystem(Path::new("/"))
+        .expect("the sync should succeed");
 }
 
 /// Creates a topic with four partitions across two log directories, each with five acknowledged records. Also returns
@@ -91,7 +120,11 @@ fn start_with_four_partitions(disk: &FaultyMemDisk) -> (SteppedNodeFixture, Vec<
 async fn stopped_node_releases_log_dirs_while_still_referenced() {
     let disk = FaultyMemDisk::new(1);
     format_storage(&disk, &["/d1"]);
-    let SteppedNodeFixture { node, connection: still_held, .. } = start_node(&disk, &["/d1"]);
+    let SteppedNodeFixture {
+        node,
+        connection: still_held,
+        ..
+    } = start_node(&disk, &["/d1"]);
     drop(node);
     let mut next = start_node(&disk, &["/d1"]);
     next.create_topic("t", 1);
@@ -109,7 +142,10 @@ async fn partitions_of_omitted_log_dir_are_offline_until_it_returns() {
         }
         drop(fixture);
         let mut disk = disk.crash();
-        let expected: Vec<i16> = in_second.iter().map(|second| if *second { STORAGE_ERROR } else { 0 }).collect();
+        let expected: Vec<i16> = in_second
+            .iter()
+            .map(|second| if *second { STORAGE_ERROR } else { 0 })
+            .collect();
         // Start twice without `/d2`. By the second start, only the cluster metadata still refers to that directory.
         for _ in 0..2 {
             let mut fixture = start_seeded(&disk, &["/d1"], 6);
@@ -119,7 +155,10 @@ async fn partitions_of_omitted_log_dir_are_offline_until_it_returns() {
                 "lost partitions should not be re-created (controller notified: {controller_was_notified})"
             );
             assert_eq!(fixture.offset_ranges("t").len(), 2);
-            let offline: Vec<bool> = offline_replicas(&mut fixture).iter().map(|count| *count == 1).collect();
+            let offline: Vec<bool> = offline_replicas(&mut fixture)
+                .iter()
+                .map(|count| *count == 1)
+                .collect();
             assert_eq!(offline, in_second);
             fixture.create_topic("another", 2);
             assert_eq!(
@@ -134,7 +173,10 @@ async fn partitions_of_omitted_log_dir_are_offline_until_it_returns() {
         for order in [["/d1", "/d2"], ["/d2", "/d1"]] {
             let disk = disk.crash();
             let mut fixture = start_node(&disk, &order);
-            let ends: Vec<(i64, i64)> = in_second.iter().map(|second| (0, if *second { 5 } else { 7 })).collect();
+            let ends: Vec<(i64, i64)> = in_second
+                .iter()
+                .map(|second| (0, if *second { 5 } else { 7 }))
+                .collect();
             assert_eq!(fixture.offset_ranges("t"), ends, "{order:?}");
             assert_eq!(fixture.produce("t", 4, -1), [0; 4]);
             assert_eq!(offline_replicas(&mut fixture), [0; 4]);
@@ -163,8 +205,17 @@ async fn topic_in_omitted_log_dir_can_be_deleted_and_recreated() {
             .expect("the directory should be listed")
             .into_iter()
             .filter(|(name, _)| name.ends_with("-delete"));
-        assert_eq!(strays.count(), 2, "the old topic's partitions in the second log dir should be deleted");
-        assert!(partitions_in_dir(&disk, "/d1", 4).iter().all(|exists| *exists), "{in_second:?}");
+        assert_eq!(
+            strays.count(),
+            2,
+            "the old topic's partitions in the second log dir should be deleted"
+        );
+        assert!(
+            partitions_in_dir(&disk, "/d1", 4)
+                .iter()
+                .all(|exists| *exists),
+            "{in_second:?}"
+        );
     }
 }
 
@@ -191,8 +242,12 @@ impl DiskWrapper for FailingRenameDisk {
 async fn topic_id_decides_between_partition_directories_with_the_same_name() {
     let disk = FaultyMemDisk::new(1);
     format_storage(&disk, &["/d1", "/d2"]);
-    let failing_disk = Arc::new(FailingRenameDisk { inner: disk.clone(), fail_renames: AtomicBool::new(true) });
-    let mut fixture = SteppedNodeFixture::start(Arc::clone(&failing_disk) as Arc<dyn Disk>, &["/d1", "/d2"]);
+    let failing_disk = Arc::new(FailingRenameDisk {
+        inner: disk.clone(),
+        fail_renames: AtomicBool::new(true),
+    });
+    let mut fixture =
+        SteppedNodeFixture::start(Arc::clone(&failing_disk) as Arc<dyn Disk>, &["/d1", "/d2"]);
     fixture.create_topic("x", 1);
     fixture.create_topic("t", 1);
     assert!(dir_exists(&disk, "/d2/t-0"));
@@ -218,20 +273,40 @@ async fn topic_id_decides_between_partition_directories_with_the_same_name() {
 async fn duplicate_partition_directories_fail_startup_without_changes() {
     let disk = FaultyMemDisk::new(1);
     let (fixture, in_second) = start_with_four_partitions(&disk);
-    let SteppedNodeFixture { node, connection, .. } = fixture;
+    let SteppedNodeFixture {
+        node, connection, ..
+    } = fixture;
     drop(connection);
     node.stop().expect("the node should stop cleanly");
-    let index = in_second.iter().position(|second| !second).expect("a partition should be in the first log dir");
+    let index = in_second
+        .iter()
+        .position(|second| !second)
+        .expect("a partition should be in the first log dir");
     copy_dir(&disk, &format!("/d1/t-{index}"), &format!("/d2/t-{index}"));
     let clock = Arc::new(ManualClock::default());
-    let result =
-        SteppedNode::start(node_config(&["/d1", "/d2"], &[]), &test_environment(Arc::new(disk.clone()), &clock));
+    let result = SteppedNode::start(
+        node_config(&["/d1", "/d2"], &[]),
+        &test_environment(Arc::new(disk.clone()), &clock),
+    );
     let reason = result.err().expect("refused").to_string();
-    assert!(reason.contains(&format!("/d1/t-{index} and /d2/t-{index}")), "{reason}");
-    let marker = |dir: &str| disk.read(&Path::new(dir).join(".kafka_cleanshutdown")).expect("the read should succeed");
-    assert!(marker("/d1").is_some() && marker("/d2").is_some(), "the next start should not need recovery");
-    disk.remove_dir_all(Path::new(&format!("/d2/t-{index}"))).expect("the duplicate directory should be removed");
-    assert_eq!(start_node(&disk, &["/d1", "/d2"]).offset_ranges("t"), [(0, 5); 4]);
+    assert!(
+        reason.contains(&format!("/d1/t-{index} and /d2/t-{index}")),
+        "{reason}"
+    );
+    let marker = |dir: &str| {
+        disk.read(&Path::new(dir).join(".kafka_cleanshutdown"))
+            .expect("the read should succeed")
+    };
+    assert!(
+        marker("/d1").is_some() && marker("/d2").is_some(),
+        "the next start should not need recovery"
+    );
+    disk.remove_dir_all(Path::new(&format!("/d2/t-{index}")))
+        .expect("the duplicate directory should be removed");
+    assert_eq!(
+        start_node(&disk, &["/d1", "/d2"]).offset_ranges("t"),
+        [(0, 5); 4]
+    );
 }
 
 #[tokio::test]
@@ -243,9 +318,11 @@ async fn metadata_is_updated_when_a_partition_is_moved_manually_to_another_log_d
     let disk = disk.crash();
     for (index, _) in in_second.iter().enumerate().filter(|(_, second)| **second) {
         copy_dir(&disk, &format!("/d2/t-{index}"), &format!("/d1/t-{index}"));
-        disk.remove_dir_all(Path::new(&format!("/d2/t-{index}"))).expect("the directory should be removed");
+        disk.remove_dir_all(Path::new(&format!("/d2/t-{index}")))
+            .expect("the directory should be removed");
     }
-    disk.sync_filesystem(Path::new("/")).expect("the sync should succeed");
+    disk.sync_filesystem(Path::new("/"))
+        .expect("the sync should succeed");
     drop(start_node(&disk, &["/d1", "/d2"]));
     let disk = disk.crash();
     let mut fixture = start_node(&disk, &["/d1"]);
@@ -260,12 +337,22 @@ async fn partitions_of_a_reformatted_log_dir_stay_offline_instead_of_being_recre
     fixture.advance_millis(2_000);
     drop(fixture);
     let disk = disk.crash();
-    disk.remove_dir_all(Path::new("/d2")).expect("the directory should be removed");
-    disk.create_dir(Path::new("/d2")).expect("the directory should be created");
-    let meta = MetaProperties { cluster_id: CLUSTER_ID.into(), node_id: 1, directory_id: Some(Uuid(1 << 100)) };
-    meta.store(&disk, Path::new("/d2")).expect("meta.properties");
+    disk.remove_dir_all(Path::new("/d2"))
+        .expect("the directory should be removed");
+    disk.create_dir(Path::new("/d2"))
+        .expect("the directory should be created");
+    let meta = MetaProperties {
+        cluster_id: CLUSTER_ID.into(),
+        node_id: 1,
+        directory_id: Some(Uuid(1 << 100)),
+    };
+    meta.store(&disk, Path::new("/d2"))
+        .expect("meta.properties");
     let mut fixture = start_node(&disk, &["/d1", "/d2"]);
-    let expected: Vec<i16> = in_second.iter().map(|second| if *second { STORAGE_ERROR } else { 0 }).collect();
+    let expected: Vec<i16> = in_second
+        .iter()
+        .map(|second| if *second { STORAGE_ERROR } else { 0 })
+        .collect();
     assert_eq!(fixture.produce("t", 4, -1), expected);
 }
 
@@ -273,15 +360,25 @@ async fn partitions_of_a_reformatted_log_dir_stay_offline_instead_of_being_recre
 async fn failed_rename_of_deleted_partition_takes_log_dir_offline() {
     let disk = FaultyMemDisk::new(1);
     format_storage(&disk, &["/d1", "/d2"]);
-    let failing_disk = Arc::new(FailingRenameDisk { inner: disk.clone(), fail_renames: AtomicBool::new(true) });
-    let mut fixture = SteppedNodeFixture::start(Arc::clone(&failing_disk) as Arc<dyn Disk>, &["/d1", "/d2"]);
-    ["x", "t", "y", "z"].iter().for_each(|topic| fixture.create_topic(topic, 1));
+    let failing_disk = Arc::new(FailingRenameDisk {
+        inner: disk.clone(),
+        fail_renames: AtomicBool::new(true),
+    });
+    let mut fixture =
+        SteppedNodeFixture::start(Arc::clone(&failing_disk) as Arc<dyn Disk>, &["/d1", "/d2"]);
+    ["x", "t", "y", "z"]
+        .iter()
+        .for_each(|topic| fixture.create_topic(topic, 1));
     assert!(dir_exists(&disk, "/d2/t-0") && dir_exists(&disk, "/d2/z-0"));
     fixture.delete_topic("t");
     fixture.run_group_commits();
     assert_eq!(fixture.produce("z", 1, -1), [STORAGE_ERROR]);
     assert_eq!(fixture.produce("y", 1, -1), [0]);
-    assert_eq!(fixture.node.failure_reason(), None, "the node should keep running on the remaining log dir");
+    assert_eq!(
+        fixture.node.failure_reason(),
+        None,
+        "the node should keep running on the remaining log dir"
+    );
     fixture.create_topic("t", 1);
     assert!(dir_exists(&disk, "/d1/t-0"));
 }
@@ -297,13 +394,21 @@ async fn existing_directory_with_the_name_of_a_new_partition_is_marked_stray() {
     fixture.create_topic("t", 1);
     assert_eq!(fixture.produce("t", 1, -1), [0]);
     assert_eq!(fixture.offset_ranges("t"), [(0, 1)]);
-    let names = disk.list_names(Path::new("/d1")).expect("the directory should be listed");
+    let names = disk
+        .list_names(Path::new("/d1"))
+        .expect("the directory should be listed");
     let stray = names
         .iter()
         .find(|(name, _)| name.starts_with("t-0.") && name.ends_with("-stray"))
         .expect("the directory should be marked stray");
-    let log = Path::new("/d1").join(&stray.0).join("00000000000000000000.log");
-    assert_eq!(disk.file_len(&log).ok(), disk.file_len(Path::new("/d1/x-0/00000000000000000000.log")).ok());
+    let log = Path::new("/d1")
+        .join(&stray.0)
+        .join("00000000000000000000.log");
+    assert_eq!(
+        disk.file_len(&log).ok(),
+        disk.file_len(Path::new("/d1/x-0/00000000000000000000.log"))
+            .ok()
+    );
 }
 
 /// A disk that fails to create the directories of `t-0` and `t-1`.
@@ -316,7 +421,11 @@ impl DiskWrapper for FailingMkdirDisk {
     }
     fn create_dir(&self, path: &Path) -> io::Result<()> {
         let is_of_t = path.ends_with("t-0") || path.ends_with("t-1");
-        if is_of_t { Err(io::Error::other("input/output error")) } else { self.0.create_dir(path) }
+        if is_of_t {
+            Err(io::Error::other("input/output error"))
+        } else {
+            self.0.create_dir(path)
+        }
     }
 }
 
@@ -324,12 +433,17 @@ impl DiskWrapper for FailingMkdirDisk {
 async fn failed_partition_creation_takes_log_dir_offline() {
     let disk = FaultyMemDisk::new(1);
     format_storage(&disk, &["/d1", "/d2"]);
-    let mut fixture = SteppedNodeFixture::start(Arc::new(FailingMkdirDisk(disk.clone())), &["/d1", "/d2"]);
-    ["x", "t"].iter().for_each(|topic| fixture.create_topic(topic, 1));
+    let mut fixture =
+        SteppedNodeFixture::start(Arc::new(FailingMkdirDisk(disk.clone())), &["/d1", "/d2"]);
+    ["x", "t"]
+        .iter()
+        .for_each(|topic| fixture.create_topic(topic, 1));
     fixture.run_group_commits();
     assert_eq!(fixture.produce("t", 1, -1), [STORAGE_ERROR]);
     assert_eq!(fixture.produce("x", 1, -1), [0]);
-    ["y", "z"].iter().for_each(|topic| fixture.create_topic(topic, 1));
+    ["y", "z"]
+        .iter()
+        .for_each(|topic| fixture.create_topic(topic, 1));
     assert!(
         dir_exists(&disk, "/d1/y-0") && dir_exists(&disk, "/d1/z-0"),
         "the second log dir should get no new partitions"
@@ -340,8 +454,11 @@ async fn failed_partition_creation_takes_log_dir_offline() {
 async fn partition_whose_creation_failed_is_created_when_its_log_dir_returns() {
     let disk = FaultyMemDisk::new(1);
     format_storage(&disk, &["/d1", "/d2"]);
-    let mut fixture = SteppedNodeFixture::start(Arc::new(FailingMkdirDisk(disk.clone())), &["/d1", "/d2"]);
-    ["x", "t"].iter().for_each(|topic| fixture.create_topic(topic, 1));
+    let mut fixture =
+        SteppedNodeFixture::start(Arc::new(FailingMkdirDisk(disk.clone())), &["/d1", "/d2"]);
+    ["x", "t"]
+        .iter()
+        .for_each(|topic| fixture.create_topic(topic, 1));
     assert!(dir_exists(&disk, "/d1/x-0") && !dir_exists(&disk, "/d2/t-0"));
     drop(fixture);
     let mut disk = disk.crash();
@@ -379,10 +496,14 @@ async fn partition_without_a_directory_is_not_marked_lost_after_a_leader_epoch_b
     let in_second = partitions_in_dir(&disk, "/d2", 2);
     for (index, is_second) in in_second.iter().enumerate() {
         let dir = format!("/d{}/t-{index}", 1 + usize::from(*is_second));
-        disk.remove_dir_all(Path::new(&dir)).expect("the directory should be removed");
+        disk.remove_dir_all(Path::new(&dir))
+            .expect("the directory should be removed");
     }
     let mut fixture = start_seeded(&disk, &["/d1"], 7);
-    let expected: Vec<i16> = in_second.iter().map(|is_second| if *is_second { STORAGE_ERROR } else { 0 }).collect();
+    let expected: Vec<i16> = in_second
+        .iter()
+        .map(|is_second| if *is_second { STORAGE_ERROR } else { 0 })
+        .collect();
     assert_eq!(fixture.produce("t", 2, -1), expected);
     drop(fixture);
     let mut fixture = start_seeded(&disk.crash(), &["/d1", "/d2"], 8);
@@ -395,7 +516,8 @@ async fn partition_without_a_directory_is_not_marked_lost_after_a_leader_epoch_b
 async fn partition_created_while_all_log_dirs_are_offline_works_once_they_return() {
     let disk = FaultyMemDisk::new(1);
     format_storage(&disk, &["/d1", "/d2"]);
-    let mut fixture = SteppedNodeFixture::start(Arc::new(FailingMkdirDisk(disk.clone())), &["/d1", "/d2"]);
+    let mut fixture =
+        SteppedNodeFixture::start(Arc::new(FailingMkdirDisk(disk.clone())), &["/d1", "/d2"]);
     fixture.create_topic("t", 2);
     assert_eq!(fixture.produce("t", 2, -1), [STORAGE_ERROR; 2]);
     let pending = fixture.start_create_topic("x", 2);
@@ -412,10 +534,16 @@ async fn concurrently_created_partitions_are_spread_over_log_dirs() {
     let disk = FaultyMemDisk::new(1);
     format_storage(&disk, &["/d1", "/d2"]);
     let mut fixture = start_node(&disk, &["/d1", "/d2"]);
-    let pending: Vec<_> = ["t", "x"].iter().map(|topic| fixture.start_create_topic(topic, 1)).collect();
+    let pending: Vec<_> = ["t", "x"]
+        .iter()
+        .map(|topic| fixture.start_create_topic(topic, 1))
+        .collect();
     fixture.run_group_commits();
     let in_first = ["/d1/t-0", "/d1/x-0"].map(|dir| dir_exists(&disk, dir));
-    assert_ne!(in_first[0], in_first[1], "placement should count the first partition before its directory exists");
+    assert_ne!(
+        in_first[0], in_first[1],
+        "placement should count the first partition before its directory exists"
+    );
     assert!(dir_exists(&disk, "/d2/t-0") != dir_exists(&disk, "/d2/x-0"));
     drop(pending);
 }
@@ -435,12 +563,25 @@ fn disk_with_unassigned_partitions() -> FaultyMemDisk {
         ..PartitionRecord::default()
     };
     let log_dirs = vec![directory_id(0), directory_id(1)];
-    let broker = RegisterBrokerRecord { broker_id: 1, log_dirs, ..RegisterBrokerRecord::default() };
-    let topic = TopicRecord { name: "t".into(), topic_id, ..TopicRecord::default() };
+    let broker = RegisterBrokerRecord {
+        broker_id: 1,
+        log_dirs,
+        ..RegisterBrokerRecord::default()
+    };
+    let topic = TopicRecord {
+        name: "t".into(),
+        topic_id,
+        ..TopicRecord::default()
+    };
     format_storage_with(
         &disk,
         &["/d1", "/d2"],
-        &[(broker.into(), 3), (topic.into(), 0), (partition(0).into(), 1), (partition(1).into(), 1)],
+        &[
+            (broker.into(), 3),
+            (topic.into(), 0),
+            (partition(0).into(), 1),
+            (partition(1).into(), 1),
+        ],
     );
     disk
 }
@@ -457,7 +598,10 @@ async fn partition_with_unknown_log_dir_is_not_created_while_a_log_dir_is_missin
     let filled = disk.crash();
     drop(fixture);
     let in_second = partitions_in_dir(&filled, "/d2", 2);
-    let second = in_second.iter().position(|second| *second).expect("a partition should be in the second log dir");
+    let second = in_second
+        .iter()
+        .position(|second| *second)
+        .expect("a partition should be in the second log dir");
     for has_dir in [false, true] {
         let mut disk = disk_with_unassigned_partitions();
         if has_dir {
@@ -476,13 +620,18 @@ async fn partition_with_unknown_log_dir_is_not_created_while_a_log_dir_is_missin
         }
         let mut fixture = start_node(&disk, &["/d1", "/d2"]);
         let is_found = |at| has_dir && at == second;
-        let expected: Vec<i16> = (0..2).map(|at| if is_found(at) { 0 } else { STORAGE_ERROR }).collect();
+        let expected: Vec<i16> = (0..2)
+            .map(|at| if is_found(at) { 0 } else { STORAGE_ERROR })
+            .collect();
         assert_eq!(
             fixture.produce("t", 2, -1),
             expected,
             "unassigned partitions should not be created once the original log dirs are unknown"
         );
-        assert_eq!(fixture.offset_ranges("t"), if has_dir { vec![(0, 2)] } else { Vec::new() });
+        assert_eq!(
+            fixture.offset_ranges("t"),
+            if has_dir { vec![(0, 2)] } else { Vec::new() }
+        );
     }
 }
 

@@ -14,16 +14,26 @@ const METADATA_LOG_DIR: &str = "/d1/__cluster_metadata-0";
 const TOPIC_COUNT: usize = 40;
 const CREATE_INTERVAL_MS: u64 = 3_000;
 /// Configs for frequent snapshots and segment rolls.
-const FREQUENT_SNAPSHOTS: [(&str, &str); 2] =
-    [("metadata.log.max.record.bytes.between.snapshots", "1500"), ("metadata.log.segment.ms", "5000")];
+const FREQUENT_SNAPSHOTS: [(&str, &str); 2] = [
+    ("metadata.log.max.record.bytes.between.snapshots", "1500"),
+    ("metadata.log.segment.ms", "5000"),
+];
 
-fn try_start_node(disk: &FaultyMemDisk, retention: &[(&str, &str)]) -> Result<SteppedNodeFixture, String> {
+fn try_start_node(
+    disk: &FaultyMemDisk,
+    retention: &[(&str, &str)],
+) -> Result<SteppedNodeFixture, String> {
     let clock = Arc::new(ManualClock::default());
     let more = [&FREQUENT_SNAPSHOTS[..], retention].concat();
     let environment = test_environment(Arc::new(disk.clone()), &clock);
-    let mut node = SteppedNode::start(node_config(&["/d1"], &more), &environment).map_err(|error| error.to_string())?;
+    let mut node = SteppedNode::start(node_config(&["/d1"], &more), &environment)
+        .map_err(|error| error.to_string())?;
     let connection = node.connect("127.0.0.1:1".parse().expect("the address should parse"));
-    Ok(SteppedNodeFixture { node, connection, clock })
+    Ok(SteppedNodeFixture {
+        node,
+        connection,
+        clock,
+    })
 }
 
 /// Returns a disk on which a node created all topics in sequence and then lost power.
@@ -42,7 +52,10 @@ fn disk_with_all_topics(retention: &[(&str, &str)]) -> FaultyMemDisk {
 /// Returns the segment base offsets, the snapshot end offsets, and their total size in bytes.
 fn retained_offsets_and_size(disk: &FaultyMemDisk) -> (Vec<i64>, Vec<i64>, u64) {
     let (mut segments, mut snapshots, mut bytes) = (Vec::new(), Vec::new(), 0);
-    for (name, _) in disk.list_names(Path::new(METADATA_LOG_DIR)).expect("the directory should be listed") {
+    for (name, _) in disk
+        .list_names(Path::new(METADATA_LOG_DIR))
+        .expect("the directory should be listed")
+    {
         let snapshot = SnapshotId::parse(&name).filter(|id| *id != SnapshotId::BOOTSTRAP);
         if let Some((base, "log")) = parse_file_name(&name) {
             segments.push(base.0);
@@ -51,7 +64,9 @@ fn retained_offsets_and_size(disk: &FaultyMemDisk) -> (Vec<i64>, Vec<i64>, u64) 
         } else {
             continue;
         }
-        bytes += disk.file_len(&Path::new(METADATA_LOG_DIR).join(name)).expect("the file length should be readable");
+        bytes += disk
+            .file_len(&Path::new(METADATA_LOG_DIR).join(name))
+            .expect("the file length should be readable");
     }
     segments.sort_unstable();
     snapshots.sort_unstable();
@@ -60,12 +75,21 @@ fn retained_offsets_and_size(disk: &FaultyMemDisk) -> (Vec<i64>, Vec<i64>, u64) 
 
 fn assert_all_topics_recovered(disk: &FaultyMemDisk, retention: &[(&str, &str)]) {
     let fixture = try_start_node(disk, retention).expect("the node should start");
-    (0..TOPIC_COUNT).for_each(|topic| assert_eq!(fixture.offset_ranges(&format!("t{topic}")), [(0, 0)], "t{topic}"));
+    (0..TOPIC_COUNT).for_each(|topic| {
+        assert_eq!(
+            fixture.offset_ranges(&format!("t{topic}")),
+            [(0, 0)],
+            "t{topic}"
+        )
+    });
 }
 
 #[tokio::test]
 async fn unlimited_retention_keeps_the_whole_metadata_log() {
-    let unlimited = [("metadata.max.retention.ms", "-1"), ("metadata.max.retention.bytes", "-1")];
+    let unlimited = [
+        ("metadata.max.retention.ms", "-1"),
+        ("metadata.max.retention.bytes", "-1"),
+    ];
     let disk = disk_with_all_topics(&unlimited);
     let (segments, snapshots, _) = retained_offsets_and_size(&disk);
     assert!(segments.len() > 10 && segments[0] == 0, "{segments:?}");
@@ -75,39 +99,63 @@ async fn unlimited_retention_keeps_the_whole_metadata_log() {
 
 #[tokio::test]
 async fn time_retention_deletes_data_covered_by_newer_snapshots() {
-    let ten_seconds = [("metadata.max.retention.ms", "10000"), ("metadata.max.retention.bytes", "-1")];
+    let ten_seconds = [
+        ("metadata.max.retention.ms", "10000"),
+        ("metadata.max.retention.bytes", "-1"),
+    ];
     let disk = disk_with_all_topics(&ten_seconds);
     let (segments, snapshots, _) = retained_offsets_and_size(&disk);
     assert!(segments[0] > 0 && segments.len() < 10, "{segments:?}");
-    assert!(snapshots.len() < 8 && segments[0] <= snapshots[0], "{snapshots:?} of {segments:?}");
+    assert!(
+        snapshots.len() < 8 && segments[0] <= snapshots[0],
+        "{snapshots:?} of {segments:?}"
+    );
     assert_all_topics_recovered(&disk, &ten_seconds);
 }
 
 #[tokio::test]
 async fn size_retention_deletes_data_covered_by_newer_snapshots() {
-    let few_bytes = [("metadata.max.retention.ms", "-1"), ("metadata.max.retention.bytes", "20000")];
+    let few_bytes = [
+        ("metadata.max.retention.ms", "-1"),
+        ("metadata.max.retention.bytes", "20000"),
+    ];
     let disk = disk_with_all_topics(&few_bytes);
     let (segments, snapshots, bytes) = retained_offsets_and_size(&disk);
-    assert!(segments[0] > 0 && segments[0] <= snapshots[0], "{snapshots:?} of {segments:?}");
+    assert!(
+        segments[0] > 0 && segments[0] <= snapshots[0],
+        "{snapshots:?} of {segments:?}"
+    );
     // Allow more than the 20,000-byte limit, because size retention does not count records written after the last
     // snapshot until the next snapshot is taken.
-    assert!(bytes < 25_000, "{bytes} bytes: {segments:?} and {snapshots:?}");
+    assert!(
+        bytes < 25_000,
+        "{bytes} bytes: {segments:?} and {snapshots:?}"
+    );
     assert_all_topics_recovered(&disk, &few_bytes);
 }
 
 #[tokio::test]
 async fn missing_snapshot_for_trimmed_log_prevents_startup() {
-    let ten_seconds = [("metadata.max.retention.ms", "10000"), ("metadata.max.retention.bytes", "-1")];
+    let ten_seconds = [
+        ("metadata.max.retention.ms", "10000"),
+        ("metadata.max.retention.bytes", "-1"),
+    ];
     let disk = disk_with_all_topics(&ten_seconds);
-    for (name, _) in disk.list_names(Path::new(METADATA_LOG_DIR)).expect("the directory should be listed") {
+    for (name, _) in disk
+        .list_names(Path::new(METADATA_LOG_DIR))
+        .expect("the directory should be listed")
+    {
         if SnapshotId::parse(&name).is_some_and(|id| id != SnapshotId::BOOTSTRAP) {
-            disk.remove_file(&Path::new(METADATA_LOG_DIR).join(name)).expect("the file should be removed");
+            disk.remove_file(&Path::new(METADATA_LOG_DIR).join(name))
+                .expect("the file should be removed");
         }
     }
-    let reason =
-        try_start_node(&disk, &ten_seconds).err().expect("the node should refuse to start without the snapshots");
+    let reason = try_start_node(&disk, &ten_seconds)
+        .err()
+        .expect("the node should refuse to start without the snapshots");
     assert!(
-        reason.contains("earlier records are missing") && reason.contains("restore the .checkpoint files"),
+        reason.contains("earlier records are missing")
+            && reason.contains("restore the .checkpoint files"),
         "{reason}"
     );
 }
@@ -119,9 +167,14 @@ async fn each_start_registers_the_controller() {
     format_storage(&disk, &["/d1"]);
     let mut incarnations = Vec::new();
     for start_count in 1..=2 {
-        let environment =
-            NodeEnvironment { seed: start_count as u64, ..test_environment(Arc::new(disk.clone()), &Arc::default()) };
-        drop(SteppedNode::start(node_config(&["/d1"], &[]), &environment).expect("the node should start"));
+        let environment = NodeEnvironment {
+            seed: start_count as u64,
+            ..test_environment(Arc::new(disk.clone()), &Arc::default())
+        };
+        drop(
+            SteppedNode::start(node_config(&["/d1"], &[]), &environment)
+                .expect("the node should start"),
+        );
         let log = disk
             .read(&Path::new(METADATA_LOG_DIR).join("00000000000000000000.log"))
             .expect("the read should succeed")
@@ -133,13 +186,24 @@ async fn each_start_registers_the_controller() {
             .filter(|batch| !batch.header.is_control())
         {
             for record in batch.records(&mut scratch, 1 << 20).expect("records") {
-                let frame = record.expect("the record should decode").value.expect("the record should have a value");
-                if let Ok((MetadataRecord::RegisterController(registration), 0)) = MetadataRecord::decode_frame(frame) {
+                let frame = record
+                    .expect("the record should decode")
+                    .value
+                    .expect("the record should have a value");
+                if let Ok((MetadataRecord::RegisterController(registration), 0)) =
+                    MetadataRecord::decode_frame(frame)
+                {
                     assert_eq!(
-                        (registration.controller_id, registration.end_points[0].name.as_ref()),
+                        (
+                            registration.controller_id,
+                            registration.end_points[0].name.as_ref()
+                        ),
                         (1, "CONTROLLER")
                     );
-                    assert_eq!(registration.features.len(), metadata::SUPPORTED_FEATURES.len());
+                    assert_eq!(
+                        registration.features.len(),
+                        metadata::SUPPORTED_FEATURES.len()
+                    );
                     incarnations.push(registration.incarnation_id);
                 }
             }

@@ -24,23 +24,43 @@ fn start_with_uncommitted_batch(disk: &FaultyMemDisk) -> SteppedNodeFixture {
 }
 
 fn segment_bytes(disk: &FaultyMemDisk) -> u64 {
-    disk.file_len(Path::new("/d1/t-0/00000000000000000000.log")).expect("the segment should exist")
+    disk.file_len(Path::new("/d1/t-0/00000000000000000000.log"))
+        .expect("the segment should exist")
 }
 
 /// Sends a one-record batch with `acks=1`, and polls its response once, as a connection would. `is_followed` simulates
 /// a client whose next request has already started to arrive.
 fn send_batch(fixture: &mut SteppedNodeFixture, is_followed: bool) -> Reply {
     let mut builder = BatchBuilder::new(BatchOptions::default());
-    builder.append(&NewRecord { value: Some(&[7; 100]), ..NewRecord::default() });
-    let data = PartitionProduceData { records: Records::Bytes(builder.build().into()), ..Default::default() };
-    let topic = TopicProduceData { name: "t".into(), partition_data: vec![data], ..TopicProduceData::default() };
-    let request = ProduceRequest { acks: 1, topic_data: vec![topic], ..ProduceRequest::default() };
-    let frame =
-        encode_request(ProduceRequest::KEY, PRODUCE_VERSION, 7, None, &request).expect("the request should encode");
+    builder.append(&NewRecord {
+        value: Some(&[7; 100]),
+        ..NewRecord::default()
+    });
+    let data = PartitionProduceData {
+        records: Records::Bytes(builder.build().into()),
+        ..Default::default()
+    };
+    let topic = TopicProduceData {
+        name: "t".into(),
+        partition_data: vec![data],
+        ..TopicProduceData::default()
+    };
+    let request = ProduceRequest {
+        acks: 1,
+        topic_data: vec![topic],
+        ..ProduceRequest::default()
+    };
+    let frame = encode_request(ProduceRequest::KEY, PRODUCE_VERSION, 7, None, &request)
+        .expect("the request should encode");
     fixture.connection.set_pipelined(is_followed);
     let mut reply = fixture.connection.send_frame(&frame[4..]);
     if let Reply::Deferred(pending) = &mut reply {
-        assert!(pending.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        assert!(
+            pending
+                .as_mut()
+                .poll(&mut Context::from_waker(Waker::noop()))
+                .is_pending()
+        );
     }
     reply
 }
@@ -49,7 +69,10 @@ fn send_batch(fixture: &mut SteppedNodeFixture, is_followed: bool) -> Reply {
 fn poll_response(reply: Reply) -> (i16, i64) {
     let outgoing = match reply {
         Reply::Ready(outgoing) => outgoing,
-        Reply::Deferred(mut pending) => match pending.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+        Reply::Deferred(mut pending) => match pending
+            .as_mut()
+            .poll(&mut Context::from_waker(Waker::noop()))
+        {
             Poll::Ready(outgoing) => outgoing.expect("the request should get a response"),
             Poll::Pending => panic!("an acks=1 response should not wait"),
         },
@@ -58,7 +81,8 @@ fn poll_response(reply: Reply) -> (i16, i64) {
     let mut reader = Reader::new(&outgoing.bytes[4..]);
     decode_response_header(&mut reader, ProduceRequest::KEY, PRODUCE_VERSION)
         .expect("the response header should decode");
-    let response = ProduceResponse::decode(&mut reader, PRODUCE_VERSION).expect("the response should decode");
+    let response =
+        ProduceResponse::decode(&mut reader, PRODUCE_VERSION).expect("the response should decode");
     let partition = &response.responses[0].partition_responses[0];
     (partition.error_code, partition.base_offset)
 }
@@ -69,7 +93,11 @@ async fn buffered_batch_is_written_before_it_is_acknowledged() {
     let mut fixture = start_with_uncommitted_batch(&disk);
     let batch_bytes = segment_bytes(&disk);
     let [first, second] = [(); 2].map(|()| send_batch(&mut fixture, true));
-    assert_eq!(segment_bytes(&disk), batch_bytes, "both batches should still be buffered");
+    assert_eq!(
+        segment_bytes(&disk),
+        batch_bytes,
+        "both batches should still be buffered"
+    );
     assert_eq!(poll_response(first), (0, 1));
     assert_eq!(segment_bytes(&disk), 3 * batch_bytes);
     assert_eq!(poll_response(second), (0, 2));
@@ -84,8 +112,13 @@ async fn failed_shared_write_acknowledges_none_of_its_batches() {
             let disk = FaultyMemDisk::new(1);
             let mut fixture = start_with_uncommitted_batch(&disk);
             disk.inject_fault(fault, 0);
-            let replies = [true, true, is_last_followed].map(|is_followed| send_batch(&mut fixture, is_followed));
-            assert_eq!(replies.map(poll_response), [(STORAGE_ERROR, -1); 3], "{fault:?}, {is_last_followed}");
+            let replies = [true, true, is_last_followed]
+                .map(|is_followed| send_batch(&mut fixture, is_followed));
+            assert_eq!(
+                replies.map(poll_response),
+                [(STORAGE_ERROR, -1); 3],
+                "{fault:?}, {is_last_followed}"
+            );
             fixture.advance_millis(1);
             assert!(fixture.node.partitions().iter().all(|view| view.is_offline));
         }

@@ -27,9 +27,18 @@ fn disk_with_topics(topics: &[&str]) -> FaultyMemDisk {
 
 /// Returns the partition directories in `/d2`, without the random part of their names.
 fn partition_dirs(disk: &FaultyMemDisk) -> Vec<String> {
-    let names = disk.list_names(Path::new("/d2")).expect("the directory should be listed");
-    let shorten = |name: String| name.split_once('.').map_or(name.clone(), |(tp, rest)| format!("{tp}{}", &rest[32..]));
-    names.into_iter().filter(|(_, is_dir)| *is_dir).map(|(name, _)| shorten(name)).collect()
+    let names = disk
+        .list_names(Path::new("/d2"))
+        .expect("the directory should be listed");
+    let shorten = |name: String| {
+        name.split_once('.')
+            .map_or(name.clone(), |(tp, rest)| format!("{tp}{}", &rest[32..]))
+    };
+    names
+        .into_iter()
+        .filter(|(_, is_dir)| *is_dir)
+        .map(|(name, _)| shorten(name))
+        .collect()
 }
 
 #[tokio::test]
@@ -44,29 +53,52 @@ async fn replica_of_a_topic_deleted_while_its_log_dir_was_absent_is_deleted() {
 #[tokio::test]
 async fn unexplained_replica_is_reported_and_deleted_after_the_retention_time_across_restarts() {
     let disk = disk_with_topics(&["t"]);
-    disk.create_dir(Path::new("/d2/u-0")).expect("the directory should be created");
+    disk.create_dir(Path::new("/d2/u-0"))
+        .expect("the directory should be created");
     let mut fixture = start(&disk, "/d2", 6);
-    assert!(fixture.node.scrape_metrics().await.contains("\nthalweg_stray_replicas 1\n"));
+    assert!(
+        fixture
+            .node
+            .scrape_metrics()
+            .await
+            .contains("\nthalweg_stray_replicas 1\n")
+    );
     fixture.advance_millis(6 * DAY_MS);
     assert_eq!(partition_dirs(&disk), ["t-0", "u-0-stray"]);
-    let SteppedNodeFixture { node, connection, clock } = fixture;
+    let SteppedNodeFixture {
+        node,
+        connection,
+        clock,
+    } = fixture;
     drop((node, connection));
     clock.advance(2 * DAY_MS);
     let config = node_config(&["/d2"], &[("metadata.log.dir", "/d1")]);
-    let environment = NodeEnvironment { seed: 7, ..test_environment(Arc::new(disk.clone()), &clock) };
+    let environment = NodeEnvironment {
+        seed: 7,
+        ..test_environment(Arc::new(disk.clone()), &clock)
+    };
     let mut node = SteppedNode::start(config, &environment).expect("the node should start");
     for (millis, expected) in [(600_000, &["t-0", "u-0-stray"][..]), (3_600_000, &["t-0"])] {
         clock.advance(millis);
         node.run_housekeeping();
-        assert_eq!(partition_dirs(&disk), expected, "the stray should expire only after an hour of uptime");
+        assert_eq!(
+            partition_dirs(&disk),
+            expected,
+            "the stray should expire only after an hour of uptime"
+        );
     }
-    assert!(node.scrape_metrics().await.contains("\nthalweg_stray_replicas 0\n"));
+    assert!(
+        node.scrape_metrics()
+            .await
+            .contains("\nthalweg_stray_replicas 0\n")
+    );
 }
 
 #[tokio::test]
 async fn replicas_are_kept_forever_after_the_metadata_was_wiped() {
     let disk = disk_with_topics(&["t", "u"]);
-    disk.remove_dir_all(Path::new("/d1")).expect("the directory should be removed");
+    disk.remove_dir_all(Path::new("/d1"))
+        .expect("the directory should be removed");
     format_storage(&disk, &["/d1"]);
     start(&disk, "/d2", 6).create_topic("t", 1);
     // At this startup, the metadata knows a topic on this node again.
@@ -80,9 +112,16 @@ async fn replicas_are_kept_forever_after_the_metadata_was_wiped() {
 async fn stray_that_was_not_marked_to_expire_is_kept() {
     let disk = disk_with_topics(&["t"]);
     let stray = format!("/d2/u-0.{}-stray", "a".repeat(32));
-    disk.create_dir(Path::new(&stray)).expect("the directory should be created");
+    disk.create_dir(Path::new(&stray))
+        .expect("the directory should be created");
     let mut fixture = start(&disk, "/d2", 6);
     fixture.advance_millis(30 * DAY_MS);
-    assert!(fixture.node.scrape_metrics().await.contains("\nthalweg_stray_replicas 1\n"));
+    assert!(
+        fixture
+            .node
+            .scrape_metrics()
+            .await
+            .contains("\nthalweg_stray_replicas 1\n")
+    );
     assert_eq!(partition_dirs(&disk), ["t-0", "u-0-stray"]);
 }

@@ -39,8 +39,8 @@ pub async fn find_server(
     let metadata = client.refresh_topics(&[CATALOG_TOPIC]).await?;
     let report = request_report(&client.any_channel().await?).await?;
     // The topic is invisible to a user who may not describe it, so Thalweg's brokers report whether it exists.
-    let has_catalog =
-        metadata.topics.contains_key(CATALOG_TOPIC) || report.as_ref().is_some_and(|report| report.has_catalog);
+    let has_catalog = metadata.topics.contains_key(CATALOG_TOPIC)
+        || report.as_ref().is_some_and(|report| report.has_catalog);
     if report.is_none() && !has_catalog {
         return Ok(None);
     }
@@ -49,7 +49,9 @@ pub async fn find_server(
     for broker in metadata.brokers.values() {
         attempts.push(async move {
             match server_url(client, broker).await {
-                Ok(Some(url)) => Some(connect(client, (&url, broker), cluster_id, config, credentials).await),
+                Ok(Some(url)) => {
+                    Some(connect(client, (&url, broker), cluster_id, config, credentials).await)
+                }
                 Ok(None) => None,
                 Err(error) => has_catalog.then(|| Err(format!("broker {}: {error}", broker.id))),
             }
@@ -67,28 +69,46 @@ pub async fn find_server(
         return Ok(None);
     }
     if reasons.is_empty() {
-        reasons.push(format!("the topic {CATALOG_TOPIC} exists, but no running broker was started with --sql"));
+        reasons.push(format!(
+            "the topic {CATALOG_TOPIC} exists, but no running broker was started with --sql"
+        ));
     }
     reasons.sort();
-    Err(Failure::msg(format!("cannot use the cluster's SQL server: {}", reasons.join("; "))))
+    Err(Failure::msg(format!(
+        "cannot use the cluster's SQL server: {}",
+        reasons.join("; ")
+    )))
 }
 
 /// Returns `None` if the broker is not a Thalweg node, or is too old to report its SQL server.
 async fn request_report(channel: &Channel) -> Result<Option<BrokerReport>, ChannelError> {
     // Brokers before Kafka 2.8 do not support DescribeCluster.
-    let Ok(version) = channel.negotiate_version::<DescribeClusterRequest>(0..=i16::MAX) else { return Ok(None) };
+    let Ok(version) = channel.negotiate_version::<DescribeClusterRequest>(0..=i16::MAX) else {
+        return Ok(None);
+    };
     let unknown_tags = UnknownTags::single(SQL_SERVER_TAG, Vec::new());
-    let request = DescribeClusterRequest { unknown_tags, ..DescribeClusterRequest::default() };
+    let request = DescribeClusterRequest {
+        unknown_tags,
+        ..DescribeClusterRequest::default()
+    };
     let frame = channel.send(&request, version).await?;
     let response = frame.decode()?;
-    let value = response.unknown_tags.get(SQL_SERVER_TAG).and_then(<[u8]>::split_first);
-    Ok(value
-        .map(|(flag, url)| BrokerReport { has_catalog: *flag != 0, url: String::from_utf8_lossy(url).into_owned() }))
+    let value = response
+        .unknown_tags
+        .get(SQL_SERVER_TAG)
+        .and_then(<[u8]>::split_first);
+    Ok(value.map(|(flag, url)| BrokerReport {
+        has_catalog: *flag != 0,
+        url: String::from_utf8_lossy(url).into_owned(),
+    }))
 }
 
 async fn server_url(client: &Client, broker: &BrokerNode) -> Result<Option<String>, ChannelError> {
     let channel = Channel::connect(&broker.address(), client.options().channel.clone()).await?;
-    Ok(request_report(&channel).await?.map(|report| report.url).filter(|url| !url.is_empty()))
+    Ok(request_report(&channel)
+        .await?
+        .map(|report| report.url)
+        .filter(|url| !url.is_empty()))
 }
 
 /// Checks that the server that `broker` reported responds, and that it belongs to the cluster.
@@ -101,17 +121,35 @@ async fn connect(
 ) -> Result<SqlServer, String> {
     let is_broker_local = is_local(&broker.host);
     // Without TLS, anyone on the network can replace the URL. SCRAM would not have revealed the password to them.
-    let uses_tls = client.options().channel.security.as_ref().is_some_and(|security| security.uses_tls());
+    let uses_tls = client
+        .options()
+        .channel
+        .security
+        .as_ref()
+        .is_some_and(|security| security.uses_tls());
     if credentials.is_some() && !uses_tls && !is_broker_local {
-        return Err(format!("broker {} reported {reported_url} without TLS, so the URL cannot be trusted", broker.id));
+        return Err(format!(
+            "broker {} reported {reported_url} without TLS, so the URL cannot be trusted",
+            broker.id
+        ));
     }
-    let url = usable_url(reported_url, &broker.host, is_broker_local, credentials.is_some())?;
+    let url = usable_url(
+        reported_url,
+        &broker.host,
+        is_broker_local,
+        credentials.is_some(),
+    )?;
     let server = SqlServer::new(&url, config, credentials).map_err(Failure::into_message)?;
     let timeout = client.options().api_timeout;
     let found = tokio::time::timeout(timeout, server.cluster_id()).await;
-    let found = found.map_err(|_| format!("{url} did not respond within {} s", timeout.as_secs()))?;
+    let found =
+        found.map_err(|_| format!("{url} did not respond within {} s", timeout.as_secs()))?;
     let found = found.map_err(|error| error.message)?;
-    if found.is_empty() || found == cluster_id { Ok(server) } else { Err(format!("{url} belongs to another cluster")) }
+    if found.is_empty() || found == cluster_id {
+        Ok(server)
+    } else {
+        Err(format!("{url} belongs to another cluster"))
+    }
 }
 
 /// Returns the URL at which this client reaches a reported server, unless a request to it could expose credentials.
@@ -121,22 +159,33 @@ fn usable_url(
     is_broker_local: bool,
     has_credentials: bool,
 ) -> Result<String, String> {
-    let uri: Uri =
-        reported.parse().map_err(|error| format!("broker {broker_host} reported an invalid URL: {error}"))?;
-    let (scheme, host) = (uri.scheme_str().unwrap_or_default(), uri.host().unwrap_or_default());
-    let url = match parse_ip(host).filter(IpAddr::is_unspecified).and(uri.port_u16()) {
+    let uri: Uri = reported
+        .parse()
+        .map_err(|error| format!("broker {broker_host} reported an invalid URL: {error}"))?;
+    let (scheme, host) = (
+        uri.scheme_str().unwrap_or_default(),
+        uri.host().unwrap_or_default(),
+    );
+    let url = match parse_ip(host)
+        .filter(IpAddr::is_unspecified)
+        .and(uri.port_u16())
+    {
         Some(port) if broker_host.contains(':') => format!("{scheme}://[{broker_host}]:{port}"),
         Some(port) => format!("{scheme}://{broker_host}:{port}"),
         None => reported.to_owned(),
     };
     // On the client's machine, any user could be listening at the broker's loopback address.
     if is_loopback(host) && !is_broker_local {
-        return Err(format!("{url} accepts connections only from {broker_host} itself"));
+        return Err(format!(
+            "{url} accepts connections only from {broker_host} itself"
+        ));
     }
     // A broker that is reached through a tunnel has a local address, but its SQL server does not.
     let is_server_local = is_broker_local && is_local(host);
     if has_credentials && scheme != "https" && !is_server_local {
-        return Err(format!("{url} does not use TLS, so your credentials would be sent in cleartext"));
+        return Err(format!(
+            "{url} does not use TLS, so your credentials would be sent in cleartext"
+        ));
     }
     Ok(url)
 }
@@ -160,13 +209,23 @@ mod tests {
 
     #[test]
     fn server_on_all_interfaces_is_reached_at_the_brokers_host() {
-        assert_eq!(usable_url("https://0.0.0.0:8088", "one", false, true).as_deref(), Ok("https://one:8088"));
-        assert_eq!(usable_url("http://[::]:8088", "fd00::1", false, false).as_deref(), Ok("http://[fd00::1]:8088"));
-        assert_eq!(usable_url("https://sql:8088", "one", false, true).as_deref(), Ok("https://sql:8088"));
+        assert_eq!(
+            usable_url("https://0.0.0.0:8088", "one", false, true).as_deref(),
+            Ok("https://one:8088")
+        );
+        assert_eq!(
+            usable_url("http://[::]:8088", "fd00::1", false, false).as_deref(),
+            Ok("http://[fd00::1]:8088")
+        );
+        assert_eq!(
+            usable_url("https://sql:8088", "one", false, true).as_deref(),
+            Ok("https://sql:8088")
+        );
     }
 
     #[test]
-    fn credentials_go_neither_to_another_machines_loopback_address_nor_over_the_network_in_cleartext() {
+    fn credentials_go_neither_to_another_machines_loopback_address_nor_over_the_network_in_cleartext()
+     {
         assert!(usable_url("http://127.0.0.1:8088", "one", true, true).is_ok());
         assert!(usable_url("https://localhost:8088", "one", false, true).is_err());
         assert!(usable_url("http://127.0.0.1:8088", "one", false, false).is_err());

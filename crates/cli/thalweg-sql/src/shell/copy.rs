@@ -26,11 +26,17 @@ impl CopyToFile {
             depth += i32::from(token.is("(")) - i32::from(token.is(")"));
             depth == 0 && token.is("TO")
         });
-        let target = to.and_then(|_| tokens.next()).filter(|target| target.kind == ScriptTokenKind::Text);
-        let Some(target) = target else { return Ok(None) };
+        let target = to
+            .and_then(|_| tokens.next())
+            .filter(|target| target.kind == ScriptTokenKind::Text);
+        let Some(target) = target else {
+            return Ok(None);
+        };
         let (name, target_end) = (target.unquoted(), target.pos + target.text.len());
         if name.contains("${") {
-            return Err(Failure::msg("variables are not substituted in the file name of a COPY statement"));
+            return Err(Failure::msg(
+                "variables are not substituted in the file name of a COPY statement",
+            ));
         }
         let path = PathBuf::from(name);
         let options: Vec<ScriptToken<'_>> = tokens.collect();
@@ -43,12 +49,20 @@ impl CopyToFile {
             }
         }
         rewritten.replace_range(target.pos..target_end, " STDOUT ");
-        Ok(Some(CopyToFile { path, statement: rewritten }))
+        Ok(Some(CopyToFile {
+            path,
+            statement: rewritten,
+        }))
     }
 }
 
 fn format_of(path: &Path) -> Result<&'static str, Failure> {
-    match path.extension().and_then(|extension| extension.to_str()).map(str::to_ascii_lowercase).as_deref() {
+    match path
+        .extension()
+        .and_then(|extension| extension.to_str())
+        .map(str::to_ascii_lowercase)
+        .as_deref()
+    {
         Some("parquet") => Ok("parquet"),
         Some("csv") => Ok("csv"),
         Some("json" | "jsonl" | "ndjson") => Ok("json"),
@@ -72,13 +86,18 @@ struct PartialFile {
 impl CopyOutput {
     /// Starts writing the file `target`, or standard output if there is none.
     pub(super) fn create(target: Option<&Path>) -> Result<CopyOutput, Failure> {
-        let create = |target: &Path| PartialFile::create(target).map_err(|error| write_failure(target, &error));
+        let create = |target: &Path| {
+            PartialFile::create(target).map_err(|error| write_failure(target, &error))
+        };
         Ok(CopyOutput(target.map(create).transpose()?))
     }
 
     pub(super) fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         match &mut self.0 {
-            Some(partial) => partial.file.write_all(bytes).map_err(|error| write_failure(&partial.target, &error)),
+            Some(partial) => partial
+                .file
+                .write_all(bytes)
+                .map_err(|error| write_failure(&partial.target, &error)),
             None => Ok(io::stdout().write_all(bytes)?),
         }
     }
@@ -89,21 +108,41 @@ impl CopyOutput {
             io::stdout().flush()?;
             return Ok(String::new());
         };
-        let renamed = partial.file.sync_all().and_then(|()| std::fs::rename(&partial.path, &partial.target));
+        let renamed = partial
+            .file
+            .sync_all()
+            .and_then(|()| std::fs::rename(&partial.path, &partial.target));
         renamed.map_err(|error| write_failure(&partial.target, &error))?;
-        Ok(format!("wrote {} to {}", output::format_count(row_count, "row"), partial.target.display()))
+        Ok(format!(
+            "wrote {} to {}",
+            output::format_count(row_count, "row"),
+            partial.target.display()
+        ))
     }
 }
 
 impl PartialFile {
     fn create(target: &Path) -> io::Result<PartialFile> {
         let existing = std::fs::metadata(target).ok();
-        if existing.as_ref().is_some_and(|existing| !existing.is_file()) {
-            return Err(io::Error::other("it is not a regular file; use COPY .. TO STDOUT"));
+        if existing
+            .as_ref()
+            .is_some_and(|existing| !existing.is_file())
+        {
+            return Err(io::Error::other(
+                "it is not a regular file; use COPY .. TO STDOUT",
+            ));
         }
-        let target = if target.is_symlink() { target.canonicalize()? } else { target.to_owned() };
+        let target = if target.is_symlink() {
+            target.canonicalize()?
+        } else {
+            target.to_owned()
+        };
         let path = target.with_file_name(format!(".thalweg-copy-{}", network::random_hex()));
-        let partial = PartialFile { file: File::create_new(&path)?, path, target };
+        let partial = PartialFile {
+            file: File::create_new(&path)?,
+            path,
+            target,
+        };
         if let Some(existing) = existing {
             partial.file.set_permissions(existing.permissions())?;
         }
@@ -132,19 +171,39 @@ mod tests {
     #[test]
     fn only_the_target_of_a_copy_statement_is_rewritten() {
         for (statement, path, rewritten) in [
-            ("copy t to 'a.CSV';", "a.CSV", "copy t to  STDOUT  (FORMAT csv);"),
-            ("COPY t TO 'it''s' (FORMAT json)", "it's", "COPY t TO  STDOUT  (FORMAT json)"),
-            ("COPY t TO 'a.csv' WITH (HEADER)", "a.csv", "COPY t TO  STDOUT  WITH (FORMAT csv, HEADER)"),
+            (
+                "copy t to 'a.CSV';",
+                "a.CSV",
+                "copy t to  STDOUT  (FORMAT csv);",
+            ),
+            (
+                "COPY t TO 'it''s' (FORMAT json)",
+                "it's",
+                "COPY t TO  STDOUT  (FORMAT json)",
+            ),
+            (
+                "COPY t TO 'a.csv' WITH (HEADER)",
+                "a.csv",
+                "COPY t TO  STDOUT  WITH (FORMAT csv, HEADER)",
+            ),
             (
                 "/* TO 'b' */ COPY (SELECT ')' SIMILAR TO 'c') TO 'a.parquet'",
                 "a.parquet",
                 "/* TO 'b' */ COPY (SELECT ')' SIMILAR TO 'c') TO  STDOUT  (FORMAT parquet)",
             ),
         ] {
-            let expected = CopyToFile { path: path.into(), statement: rewritten.to_owned() };
+            let expected = CopyToFile {
+                path: path.into(),
+                statement: rewritten.to_owned(),
+            };
             assert_eq!(CopyToFile::parse(statement).unwrap(), Some(expected));
         }
-        for other in ["COPY t TO STDOUT", "COPY t TO STORE 'a.csv'", "SELECT a SIMILAR TO 'b.csv'", "COPY t TO '"] {
+        for other in [
+            "COPY t TO STDOUT",
+            "COPY t TO STORE 'a.csv'",
+            "SELECT a SIMILAR TO 'b.csv'",
+            "COPY t TO '",
+        ] {
             assert_eq!(CopyToFile::parse(other).unwrap(), None, "{other}");
         }
         assert!(CopyToFile::parse("COPY t TO 'a.xlsx'").is_err());
@@ -162,7 +221,10 @@ mod tests {
         };
         drop(start());
         assert_eq!(std::fs::read_to_string(&path).unwrap(), "old");
-        assert_eq!(std::fs::read_dir(path.with_file_name("")).unwrap().count(), 1);
+        assert_eq!(
+            std::fs::read_dir(path.with_file_name("")).unwrap().count(),
+            1
+        );
         start().finish(1).unwrap();
         assert_eq!(std::fs::read_to_string(&path).unwrap(), "new");
     }

@@ -12,7 +12,8 @@ use http_server::{Listener, ListenerLimits, ListenerOptions};
 use schema_registry::ClusterConnectionConfig;
 use sql_planner::{Catalog, PersistentQuery, QueryControl, StatementOutcome, Type, Value};
 use sql_server::{
-    BuiltInRegistry, Error, Query, QueryRunner, QueryTimeouts, RemoteRegistry, RowSink, Session, StatementResult,
+    BuiltInRegistry, Error, Query, QueryRunner, QueryTimeouts, RemoteRegistry, RowSink, Session,
+    StatementResult,
 };
 use std::io;
 use std::sync::Arc;
@@ -40,32 +41,48 @@ impl LocalSession {
             bootstrap: connection.bootstrap_servers()?,
             security: connection.client_security()?,
         };
-        let timeouts =
-            QueryTimeouts { stall_timeout: connection.timeout(), push_idle_timeout: connection.explicit_timeout() };
-        let catalog = Catalog::new(now_ms).with_schema_lookup(Arc::new(BuiltInRegistry::new(cluster.clone())));
+        let timeouts = QueryTimeouts {
+            stall_timeout: connection.timeout(),
+            push_idle_timeout: connection.explicit_timeout(),
+        };
+        let catalog = Catalog::new(now_ms)
+            .with_schema_lookup(Arc::new(BuiltInRegistry::new(cluster.clone())));
         let mut session = Session::new(client, catalog, timeouts);
         let settings = connection.load_client_config()?;
         let config = |name: &str| settings.get(name).map(str::to_owned);
         if let Some(url) = schema_registry.or_else(|| settings.get("schema.registry.url")) {
-            session = session.with_registry(RemoteRegistry::new(url, &config).map_err(Failure::msg)?);
+            session =
+                session.with_registry(RemoteRegistry::new(url, &config).map_err(Failure::msg)?);
         }
-        Ok(LocalSession { session, format: connection.output, cluster, queries: None, started_query_count: 0 })
+        Ok(LocalSession {
+            session,
+            format: connection.output,
+            cluster,
+            queries: None,
+            started_query_count: 0,
+        })
     }
 
     pub(super) async fn execute(&mut self, statement: &Statement<'_>) -> Result<(), Failure> {
         let catalog_before = self.session.catalog.clone();
         let result = match self.session.execute(statement.text.as_str()).await {
-            Err(Error::InvalidStatement(error)) => return Err(statement.text.error_at(error.pos, error.message)),
+            Err(Error::InvalidStatement(error)) => {
+                return Err(statement.text.error_at(error.pos, error.message));
+            }
             result => result?,
         };
         self.terminate_queries_of_dropped_outputs().await?;
         match result {
-            StatementResult::Done { message, warnings, .. } => {
+            StatementResult::Done {
+                message, warnings, ..
+            } => {
                 print_message(self.format, &message);
                 print_warnings(&warnings);
                 Ok(())
             }
-            StatementResult::Listing { columns, rows } => print_listing(self.format, &columns, &rows),
+            StatementResult::Listing { columns, rows } => {
+                print_listing(self.format, &columns, &rows)
+            }
             StatementResult::Rows(query) => print_rows(query, self.format).await,
             StatementResult::Copy(mut copy) => {
                 let mut output = CopyOutput::create(statement.file)?;
@@ -90,10 +107,14 @@ impl LocalSession {
     /// Terminates the queries that write to a stream or table that has been dropped. This deletes their
     /// offsets, so that creating the stream or table again processes the whole input.
     async fn terminate_queries_of_dropped_outputs(&mut self) -> Result<(), Failure> {
-        let Some(queries) = &mut self.queries else { return Ok(()) };
+        let Some(queries) = &mut self.queries else {
+            return Ok(());
+        };
         for query in queries.list() {
             if self.session.catalog.source(&query.into).is_none() {
-                queries.apply_control_action(QueryControl::Terminate, Some(&query.id)).await?;
+                queries
+                    .apply_control_action(QueryControl::Terminate, Some(&query.id))
+                    .await?;
             }
         }
         Ok(())
@@ -112,7 +133,8 @@ impl LocalSession {
     /// Serves Postgres clients until the process receives a shutdown signal.
     pub(super) async fn serve_postgres(&self, port: u16) -> Result<(), Failure> {
         let session = self.session.clone();
-        let cannot = |error: io::Error| Failure::msg(format!("cannot listen on port {port}: {error}"));
+        let cannot =
+            |error: io::Error| Failure::msg(format!("cannot listen on port {port}: {error}"));
         let options = ListenerOptions {
             limits: sql_server::postgres_limits(&ListenerLimits::default()),
             ..ListenerOptions::default()
@@ -129,7 +151,9 @@ impl LocalSession {
 
     /// Waits until all persistent queries have stopped, or the process receives a shutdown signal.
     pub(super) async fn wait_for_queries(&mut self) -> Result<(), Failure> {
-        let Some(queries) = &mut self.queries else { return Ok(()) };
+        let Some(queries) = &mut self.queries else {
+            return Ok(());
+        };
         let mut endings = ShutdownSignals::new()?;
         tokio::select! {
             () = endings.next() => {}
@@ -140,7 +164,9 @@ impl LocalSession {
 
     /// Stops the persistent queries. Fails if one of them has failed.
     pub(super) async fn stop_queries(self) -> Result<(), Failure> {
-        let Some(mut queries) = self.queries else { return Ok(()) };
+        let Some(mut queries) = self.queries else {
+            return Ok(());
+        };
         Ok(queries.stop_all().await?)
     }
 
@@ -149,54 +175,100 @@ impl LocalSession {
         match outcome {
             StatementOutcome::SourceDeclared(source) => {
                 self.session.prepare_topic(&source).await?;
-                print_message(format, &format!("declared {} until this process exits", source.name));
+                print_message(
+                    format,
+                    &format!("declared {} until this process exits", source.name),
+                );
                 Ok(())
             }
-            StatementOutcome::DeleteTopic(topic) => {
-                Ok(Admin::new(self.session.client.clone()).delete_topic(&topic).await?)
-            }
+            StatementOutcome::DeleteTopic(topic) => Ok(Admin::new(self.session.client.clone())
+                .delete_topic(&topic)
+                .await?),
             StatementOutcome::StartPersistentQuery(query) => self.start_query(query).await,
             StatementOutcome::Queries => {
                 let row = |query: &sql_server::QuerySummary| {
                     let state = query.state.ksql_name().to_owned();
-                    vec![query.id.clone(), state, query.into.clone(), query.topic.clone(), query.skipped.to_string()]
+                    vec![
+                        query.id.clone(),
+                        state,
+                        query.into.clone(),
+                        query.topic.clone(),
+                        query.skipped.to_string(),
+                    ]
                 };
-                let rows: Vec<Vec<String>> =
-                    self.queries.iter().flat_map(QueryRunner::list).map(|query| row(&query)).collect();
-                print_listing(format, &["Query", "State", "Writes", "Topic", "Skipped"].map(str::to_owned), &rows)
+                let rows: Vec<Vec<String>> = self
+                    .queries
+                    .iter()
+                    .flat_map(QueryRunner::list)
+                    .map(|query| row(&query))
+                    .collect();
+                print_listing(
+                    format,
+                    &["Query", "State", "Writes", "Topic", "Skipped"].map(str::to_owned),
+                    &rows,
+                )
             }
             StatementOutcome::ControlQuery { action, query } => {
-                let none = || Failure::msg("no query is running; SHOW QUERIES lists the queries of this process");
-                let steered =
-                    self.queries.as_mut().ok_or_else(none)?.apply_control_action(action, query.as_deref()).await?;
-                output::print_empty_notice(format, &format!("applied the statement to {}", steered.join(", ")));
+                let none = || {
+                    Failure::msg(
+                        "no query is running; SHOW QUERIES lists the queries of this process",
+                    )
+                };
+                let steered = self
+                    .queries
+                    .as_mut()
+                    .ok_or_else(none)?
+                    .apply_control_action(action, query.as_deref())
+                    .await?;
+                output::print_empty_notice(
+                    format,
+                    &format!("applied the statement to {}", steered.join(", ")),
+                );
                 Ok(())
             }
             StatementOutcome::ExplainQuery(id) => {
-                let none =
-                    || Failure::msg("no query is running; to see the plan of a new query, use EXPLAIN SELECT ...");
+                let none = || {
+                    Failure::msg(
+                        "no query is running; to see the plan of a new query, use EXPLAIN SELECT ...",
+                    )
+                };
                 output::print_line(self.queries.as_ref().ok_or_else(none)?.explain(&id)?)
             }
-            _ => Err(Failure::msg("this statement is not supported without a SQL server")),
+            _ => Err(Failure::msg(
+                "this statement is not supported without a SQL server",
+            )),
         }
     }
 
     /// Starts a persistent query. If the same statement has run before, the query resumes where it last stopped.
     async fn start_query(&mut self, query: Arc<PersistentQuery>) -> Result<(), Failure> {
         let id_prefix = format!("{}_{}_", query.kind, query.into.name);
-        let running = self.queries.as_ref().map(QueryRunner::list).unwrap_or_default();
+        let running = self
+            .queries
+            .as_ref()
+            .map(QueryRunner::list)
+            .unwrap_or_default();
         if query.kind != "INSERTQUERY"
-            && let Some(replaced) =
-                running.iter().find(|known| known.into == query.into.name && known.id.starts_with(&id_prefix))
+            && let Some(replaced) = running
+                .iter()
+                .find(|known| known.into == query.into.name && known.id.starts_with(&id_prefix))
         {
             let advice = "drop its stream or table and create it again";
-            return Err(Failure::msg(format!("replacing query {} requires a SQL server; {advice}", replaced.id)));
+            return Err(Failure::msg(format!(
+                "replacing query {} requires a SQL server; {advice}",
+                replaced.id
+            )));
         }
         let application = format!("sql-{}", to_file_name(&query.id));
-        let (query, application) = self.session.prepare_standalone_query(&query, &application).await?;
+        let (query, application) = self
+            .session
+            .prepare_standalone_query(&query, &application)
+            .await?;
         if self.queries.is_none() {
             let options = query_streams_options(&self.session.client, &self.cluster).await?;
-            let report = |id: &str, error: &sql_server::Error| eprintln!("thalweg: query {id} has stopped: {error}");
+            let report = |id: &str, error: &sql_server::Error| {
+                eprintln!("thalweg: query {id} has stopped: {error}")
+            };
             self.queries = Some(QueryRunner::new(&self.cluster, options, report)?);
         }
         self.started_query_count += 1;
@@ -213,7 +285,11 @@ impl LocalSession {
 
 async fn print_rows(query: Query, format: OutputFormat) -> Result<(), Failure> {
     let (names, types): (Vec<String>, Vec<Type>) = query.columns().into_iter().unzip();
-    let mut rows = ValuePrinter { printer: RowPrinter::new(names, format, query.is_continuous()), types, format };
+    let mut rows = ValuePrinter {
+        printer: RowPrinter::new(names, format, query.is_continuous()),
+        types,
+        format,
+    };
     let warnings = match query.run(&mut rows).await {
         Err(Error::Disconnected) => return Err(Failure::BrokenPipe),
         warnings => warnings?,
@@ -257,11 +333,19 @@ fn output_error(error: io::Error) -> Error {
 }
 
 /// Returns the options for queries run by this process.
-async fn query_streams_options(client: &Client, cluster: &ClusterConnectionConfig) -> Result<StreamsOptions, Failure> {
+async fn query_streams_options(
+    client: &Client,
+    cluster: &ClusterConnectionConfig,
+) -> Result<StreamsOptions, Failure> {
     let mut options = StreamsOptions::with_bootstrap(&cluster.bootstrap);
     options.client.channel.security = cluster.security.clone();
     // Keep state per cluster, because another cluster may have topics with the same names.
-    let id = client.refresh_all().await?.cluster_id.clone().unwrap_or_default();
+    let id = client
+        .refresh_all()
+        .await?
+        .cluster_id
+        .clone()
+        .unwrap_or_default();
     options.state_dir = options.state_dir.join(to_file_name(&id));
     Ok(options)
 }
@@ -269,5 +353,13 @@ async fn query_streams_options(client: &Client, cluster: &ClusterConnectionConfi
 /// Converts a name to one that is valid for a topic or directory, by replacing special characters with `-`. A quoted
 /// SQL identifier may contain such characters.
 fn to_file_name(name: &str) -> String {
-    name.chars().map(|c| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' }).collect()
+    name.chars()
+        .map(|c| {
+            if c.is_ascii_alphanumeric() || c == '_' {
+                c
+            } else {
+                '-'
+            }
+        })
+        .collect()
 }

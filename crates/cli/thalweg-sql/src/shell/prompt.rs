@@ -109,18 +109,28 @@ pub(super) enum PromptInput {
 
 impl Prompt {
     pub(super) fn new() -> Result<Prompt, Failure> {
-        let config = Config::builder().completion_type(CompletionType::List).history_ignore_space(true).build();
+        let config = Config::builder()
+            .completion_type(CompletionType::List)
+            .history_ignore_space(true)
+            .build();
         let mut editor = Editor::with_config(config).map_err(prompt_failure)?;
         let history_path = std::env::home_dir().map(|home| home.join(HISTORY_FILE));
-        if let Some(history_path) = history_path.as_ref().filter(|history_path| history_path.exists()) {
+        if let Some(history_path) = history_path
+            .as_ref()
+            .filter(|history_path| history_path.exists())
+        {
             editor.load_history(history_path).map_err(prompt_failure)?;
         }
-        Ok(Prompt { editor, history_path })
+        Ok(Prompt {
+            editor,
+            history_path,
+        })
     }
 
     /// Sets the names of streams, tables and columns that tab completion offers.
     pub(super) fn set_names(&mut self, names: Vec<String>) {
-        self.editor.set_helper(Some(CompletionWords::with_names(names)));
+        self.editor
+            .set_helper(Some(CompletionWords::with_names(names)));
     }
 
     /// Reads input from the prompt until a semicolon ends the statement.
@@ -132,10 +142,14 @@ impl Prompt {
             Err(error) => return Err(prompt_failure(error)),
         };
         if !text.trim().is_empty() {
-            self.editor.add_history_entry(text.trim_end()).map_err(prompt_failure)?;
+            self.editor
+                .add_history_entry(text.trim_end())
+                .map_err(prompt_failure)?;
             if let Some(history) = &self.history_path {
                 // Save immediately, because the terminal may be closed at any time.
-                self.editor.append_history(history).map_err(prompt_failure)?;
+                self.editor
+                    .append_history(history)
+                    .map_err(prompt_failure)?;
             }
         }
         Ok(PromptInput::Text(text))
@@ -154,7 +168,9 @@ impl CompletionWords {
     fn with_names(names: Vec<String>) -> CompletionWords {
         let mut words: BTreeSet<String> = KEYWORDS.iter().map(|word| (*word).to_owned()).collect();
         words.extend(names);
-        if let Ok(StatementOutcome::Table { rows, .. }) = Catalog::new(|| 0).execute("SHOW FUNCTIONS") {
+        if let Ok(StatementOutcome::Table { rows, .. }) =
+            Catalog::new(|| 0).execute("SHOW FUNCTIONS")
+        {
             words.extend(rows.into_iter().filter_map(|row| row.into_iter().next()));
         }
         CompletionWords(words)
@@ -162,16 +178,37 @@ impl CompletionWords {
 
     /// Returns the start of the word before the cursor and its completions, in the letter case the user typed.
     fn completions(&self, text: &str) -> (usize, Vec<String>) {
-        let start = text.rfind(|c: char| !c.is_alphanumeric() && c != '_').map_or(0, |at| at + 1);
+        let start = text
+            .rfind(|c: char| !c.is_alphanumeric() && c != '_')
+            .map_or(0, |at| at + 1);
         // The separator before the word may be a multi-byte character, so advance to the next character boundary.
-        let start = (start..=text.len()).find(|at| text.is_char_boundary(*at)).unwrap_or(text.len());
+        let start = (start..=text.len())
+            .find(|at| text.is_char_boundary(*at))
+            .unwrap_or(text.len());
         let prefix = &text[start..];
         if prefix.is_empty() {
             return (start, Vec::new());
         }
-        let (upper, is_small) = (prefix.to_uppercase(), prefix.chars().any(char::is_lowercase));
-        let known = self.0.iter().filter(|word| word.to_uppercase().starts_with(&upper));
-        (start, known.map(|word| if is_small { word.to_lowercase() } else { word.clone() }).collect())
+        let (upper, is_small) = (
+            prefix.to_uppercase(),
+            prefix.chars().any(char::is_lowercase),
+        );
+        let known = self
+            .0
+            .iter()
+            .filter(|word| word.to_uppercase().starts_with(&upper));
+        (
+            start,
+            known
+                .map(|word| {
+                    if is_small {
+                        word.to_lowercase()
+                    } else {
+                        word.clone()
+                    }
+                })
+                .collect(),
+        )
     }
 }
 
@@ -186,7 +223,12 @@ impl Hinter for CompletionWords {
 impl Completer for CompletionWords {
     type Candidate = String;
 
-    fn complete(&self, line: &str, pos: usize, _: &Context<'_>) -> rustyline::Result<(usize, Vec<String>)> {
+    fn complete(
+        &self,
+        line: &str,
+        pos: usize,
+        _: &Context<'_>,
+    ) -> rustyline::Result<(usize, Vec<String>)> {
         Ok(self.completions(&line[..pos]))
     }
 }
@@ -195,7 +237,11 @@ impl Validator for CompletionWords {
     fn validate(&self, context: &mut ValidationContext<'_>) -> rustyline::Result<ValidationResult> {
         let text = context.input().trim_end();
         let is_complete = text.is_empty() || text.ends_with(';');
-        Ok(if is_complete { ValidationResult::Valid(None) } else { ValidationResult::Incomplete })
+        Ok(if is_complete {
+            ValidationResult::Valid(None)
+        } else {
+            ValidationResult::Incomplete
+        })
     }
 }
 
@@ -205,7 +251,8 @@ mod tests {
 
     #[test]
     fn completion_preserves_typed_letter_case() {
-        let words = CompletionWords::with_names(["RIDES", "CITY", "KM"].map(str::to_owned).to_vec());
+        let words =
+            CompletionWords::with_names(["RIDES", "CITY", "KM"].map(str::to_owned).to_vec());
         for (text, start, expected) in [
             ("SEL", 0, vec!["SELECT"]),
             ("select ci", 7, vec!["city"]),
@@ -214,7 +261,11 @@ mod tests {
             ("SELECT '\u{e4}' AS a, KM", 18, vec!["KM"]),
             ("SELECT ", 7, vec![]),
         ] {
-            assert_eq!(words.completions(text), (start, expected.into_iter().map(str::to_owned).collect()), "{text}");
+            assert_eq!(
+                words.completions(text),
+                (start, expected.into_iter().map(str::to_owned).collect()),
+                "{text}"
+            );
         }
     }
 }

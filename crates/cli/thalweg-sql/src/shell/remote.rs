@@ -54,7 +54,14 @@ impl RemoteSession {
         connection: &ConnectionArgs,
     ) -> RemoteSession {
         let (format, idle_timeout) = (connection.output, connection.explicit_timeout());
-        RemoteSession { server, discovery, format, idle_timeout, properties: json!({}), variables: json!({}) }
+        RemoteSession {
+            server,
+            discovery,
+            format,
+            idle_timeout,
+            properties: json!({}),
+            variables: json!({}),
+        }
     }
 
     pub(super) fn url(&self) -> &str {
@@ -73,19 +80,30 @@ impl RemoteSession {
             response = self.send(text, has_text_cells).await;
         }
         let mut response = response.map_err(|error| rejection(statement.text, error))?;
-        let kind = response.header["kind"].as_str().unwrap_or_default().to_owned();
+        let kind = response.header["kind"]
+            .as_str()
+            .unwrap_or_default()
+            .to_owned();
         let end = match kind.as_str() {
             "rows" => self.print_rows(&mut response).await?,
-            "copy" => self.copy(&mut response, CopyOutput::create(statement.file)?).await?,
+            "copy" => {
+                self.copy(&mut response, CopyOutput::create(statement.file)?)
+                    .await?
+            }
             "listing" => {
                 let (rows, end) = read_listing(&mut response).await?;
-                print_listing(self.format, &strings(&response.header["columnNames"]), &rows)?;
+                print_listing(
+                    self.format,
+                    &strings(&response.header["columnNames"]),
+                    &rows,
+                )?;
                 end
             }
             _ => {
                 let (_, end) = read_listing(&mut response).await?;
                 print_message(self.format, end["message"].as_str().unwrap_or_default());
-                (self.properties, self.variables) = (end["properties"].clone(), end["sessionVariables"].clone());
+                (self.properties, self.variables) =
+                    (end["properties"].clone(), end["sessionVariables"].clone());
                 end
             }
         };
@@ -99,19 +117,32 @@ impl RemoteSession {
         sources.extend(self.first_column("SHOW TABLES").await?);
         let mut names = Vec::new();
         for source in sources.iter().take(MAX_DESCRIBED_SOURCES) {
-            names.extend(self.first_column(&format!("DESCRIBE `{}`", source.replace('`', "``"))).await?);
+            names.extend(
+                self.first_column(&format!("DESCRIBE `{}`", source.replace('`', "``")))
+                    .await?,
+            );
         }
         names.extend(sources);
         Ok(names)
     }
 
     async fn first_column(&self, statement: &str) -> Result<Vec<String>, Failure> {
-        let mut response = self.send(statement, true).await.map_err(|error| Failure::msg(error.message))?;
+        let mut response = self
+            .send(statement, true)
+            .await
+            .map_err(|error| Failure::msg(error.message))?;
         let (rows, _) = read_listing(&mut response).await?;
-        Ok(rows.into_iter().filter_map(|row| row.into_iter().next()).collect())
+        Ok(rows
+            .into_iter()
+            .filter_map(|row| row.into_iter().next())
+            .collect())
     }
 
-    async fn send(&self, statement: &str, has_text_cells: bool) -> Result<StatementResponse, StatementError> {
+    async fn send(
+        &self,
+        statement: &str,
+        has_text_cells: bool,
+    ) -> Result<StatementResponse, StatementError> {
         let mut request = json!({"sql": statement, "properties": self.properties, "sessionVariables": self.variables});
         if has_text_cells {
             request["cells"] = json!("text");
@@ -122,7 +153,11 @@ impl RemoteSession {
     /// Prints the rows of a query, and returns the last line of the response.
     async fn print_rows(&self, response: &mut StatementResponse) -> Result<Json, Failure> {
         let is_continuous = !response.header["queryId"].is_null();
-        let mut rows = RowPrinter::new(strings(&response.header["columnNames"]), self.format, is_continuous);
+        let mut rows = RowPrinter::new(
+            strings(&response.header["columnNames"]),
+            self.format,
+            is_continuous,
+        );
         let end = loop {
             if !response.has_buffered_part() {
                 rows.pause()?;
@@ -138,7 +173,9 @@ impl RemoteSession {
                 Ok(ResultPart::Row(row)) if self.format == OutputFormat::Json => {
                     rows.push(json_cells(&row).as_slice())?
                 }
-                Ok(ResultPart::Row(row)) => rows.push(text_cells(&row).map_err(Failure::msg)?.as_slice())?,
+                Ok(ResultPart::Row(row)) => {
+                    rows.push(text_cells(&row).map_err(Failure::msg)?.as_slice())?
+                }
                 Ok(ResultPart::Data(_)) => return Err(unexpected_part()),
                 Ok(ResultPart::End(end)) => break end,
                 Err(message) => {
@@ -151,13 +188,20 @@ impl RemoteSession {
     }
 
     /// Writes the result of a `COPY`, and returns the last line of the response.
-    async fn copy(&self, response: &mut StatementResponse, mut output: CopyOutput) -> Result<Json, Failure> {
+    async fn copy(
+        &self,
+        response: &mut StatementResponse,
+        mut output: CopyOutput,
+    ) -> Result<Json, Failure> {
         loop {
             match response.next_part().await.map_err(Failure::msg)? {
                 ResultPart::Data(bytes) => output.write(&bytes)?,
                 ResultPart::Row(_) => return Err(unexpected_part()),
                 ResultPart::End(end) => {
-                    print_message(self.format, &output.finish(end["rowCount"].as_u64().unwrap_or(0))?);
+                    print_message(
+                        self.format,
+                        &output.finish(end["rowCount"].as_u64().unwrap_or(0))?,
+                    );
                     return Ok(end);
                 }
             }
@@ -173,7 +217,9 @@ fn rejection(text: StatementText<'_>, error: StatementError) -> Failure {
 }
 
 /// Returns the rows of a listing, and the last line of the response.
-async fn read_listing(response: &mut StatementResponse) -> Result<(Vec<Vec<String>>, Json), Failure> {
+async fn read_listing(
+    response: &mut StatementResponse,
+) -> Result<(Vec<Vec<String>>, Json), Failure> {
     let mut rows = Vec::new();
     loop {
         match response.next_part().await.map_err(Failure::msg)? {

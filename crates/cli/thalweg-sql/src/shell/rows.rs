@@ -24,14 +24,26 @@ pub(super) struct RowPrinter {
 impl RowPrinter {
     pub(super) fn new(names: Vec<String>, format: OutputFormat, is_continuous: bool) -> RowPrinter {
         let (buffered_rows, out) = (Vec::new(), String::new());
-        RowPrinter { names, format, is_continuous, buffered_rows, widths: None, out, count: 0 }
+        RowPrinter {
+            names,
+            format,
+            is_continuous,
+            buffered_rows,
+            widths: None,
+            out,
+            count: 0,
+        }
     }
 
     /// Adds a row. Each cell is a JSON value if the output format is JSON, and plain text otherwise.
     pub(super) fn push(&mut self, cells: &[impl AsRef<str>]) -> io::Result<()> {
         self.count += 1;
         if self.format == OutputFormat::Json {
-            let fields = self.names.iter().zip(cells).map(|(name, cell)| format!("{}:{}", json!(name), cell.as_ref()));
+            let fields = self
+                .names
+                .iter()
+                .zip(cells)
+                .map(|(name, cell)| format!("{}:{}", json!(name), cell.as_ref()));
             let line = format!("{{{}}}\n", fields.collect::<Vec<_>>().join(","));
             self.out.push_str(&line);
         } else {
@@ -41,14 +53,23 @@ impl RowPrinter {
                 None => self.buffered_rows.push(cells),
             }
         }
-        let is_full = self.buffered_rows.len() >= WIDTH_SAMPLE_ROWS || self.out.len() > OUTPUT_BUFFER_BYTES;
-        if is_full { self.write_buffered() } else { Ok(()) }
+        let is_full =
+            self.buffered_rows.len() >= WIDTH_SAMPLE_ROWS || self.out.len() > OUTPUT_BUFFER_BYTES;
+        if is_full {
+            self.write_buffered()
+        } else {
+            Ok(())
+        }
     }
 
     /// Shows the rows of a continuous query while it waits for more. Does nothing for a bounded query, so that its
     /// column widths do not depend on how its rows arrive.
     pub(super) fn pause(&mut self) -> io::Result<()> {
-        if self.is_continuous { self.write_buffered() } else { Ok(()) }
+        if self.is_continuous {
+            self.write_buffered()
+        } else {
+            Ok(())
+        }
     }
 
     pub(super) fn finish(&mut self) -> Result<(), Failure> {
@@ -67,7 +88,10 @@ impl RowPrinter {
         let mut line = String::new();
         for (cell, width) in cells.iter().zip(widths) {
             line.push_str(cell);
-            line.extend(std::iter::repeat_n(' ', width.saturating_sub(cell.chars().count()) + 2));
+            line.extend(std::iter::repeat_n(
+                ' ',
+                width.saturating_sub(cell.chars().count()) + 2,
+            ));
         }
         self.out.push_str(line.trim_end());
         self.out.push('\n');
@@ -79,7 +103,11 @@ impl RowPrinter {
             let heads = sanitize_all(self.names.as_slice());
             let rows = std::mem::take(&mut self.buffered_rows);
             let width = |at: usize| {
-                rows.iter().chain([&heads]).filter_map(|row| row.get(at)).map(|cell| cell.chars().count()).max()
+                rows.iter()
+                    .chain([&heads])
+                    .filter_map(|row| row.get(at))
+                    .map(|cell| cell.chars().count())
+                    .max()
             };
             self.widths = Some((0..heads.len()).map(|at| width(at).unwrap_or(0)).collect());
             self.push_line(&heads);
@@ -93,16 +121,29 @@ impl RowPrinter {
 }
 
 fn sanitize_all(cells: &[impl AsRef<str>]) -> Vec<String> {
-    cells.iter().map(|cell| sanitize_for_terminal(cell.as_ref()).into_owned()).collect()
+    cells
+        .iter()
+        .map(|cell| sanitize_for_terminal(cell.as_ref()).into_owned())
+        .collect()
 }
 
 /// Prints the result of a statement such as `SHOW` or `DESCRIBE`.
-pub(super) fn print_listing(format: OutputFormat, columns: &[String], rows: &[Vec<String>]) -> Result<(), Failure> {
+pub(super) fn print_listing(
+    format: OutputFormat,
+    columns: &[String],
+    rows: &[Vec<String>],
+) -> Result<(), Failure> {
     if format == OutputFormat::Text {
-        return output::print_table(&columns.iter().map(String::as_str).collect::<Vec<_>>(), rows);
+        return output::print_table(
+            &columns.iter().map(String::as_str).collect::<Vec<_>>(),
+            rows,
+        );
     }
     for row in rows {
-        let fields = columns.iter().zip(row).map(|(column, cell)| (column.clone(), json!(cell)));
+        let fields = columns
+            .iter()
+            .zip(row)
+            .map(|(column, cell)| (column.clone(), json!(cell)));
         output::print_json_line(&serde_json::Value::Object(fields.collect()))?;
     }
     Ok(())

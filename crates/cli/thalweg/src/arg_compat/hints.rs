@@ -3,13 +3,22 @@
 /// Other tools and their Thalweg equivalents. `docs/book/from-kafka-tools.md` lists the same tools.
 pub(super) const TOOL_EQUIVALENTS: &[(&str, &str)] = &[
     ("kafka-acls", "`thalweg acl`"),
-    ("kafka-broker-api-versions", "`thalweg cluster api-versions`"),
-    ("kafka-client-metrics", "`thalweg config set --client-metrics NAME`"),
+    (
+        "kafka-broker-api-versions",
+        "`thalweg cluster api-versions`",
+    ),
+    (
+        "kafka-client-metrics",
+        "`thalweg config set --client-metrics NAME`",
+    ),
     ("kafka-cluster", "`thalweg cluster describe`"),
     ("kafka-configs", "`thalweg config` and `thalweg user`"),
     ("kafka-console-consumer", "`thalweg consume`"),
     ("kafka-console-producer", "`thalweg produce`"),
-    ("kafka-console-share-consumer", "`thalweg consume TOPIC --share GROUP`"),
+    (
+        "kafka-console-share-consumer",
+        "`thalweg consume TOPIC --share GROUP`",
+    ),
     ("kafka-consumer-groups", "`thalweg group`"),
     ("kafka-consumer-perf-test", "`thalweg bench consume`"),
     ("kafka-delegation-tokens", "`thalweg token`"),
@@ -29,38 +38,50 @@ pub(super) const TOOL_EQUIVALENTS: &[(&str, &str)] = &[
     ("kafka-replica-verification", "`thalweg topic verify`"),
     ("kafka-server-start", "`thalweg server`"),
     ("kafka-server-stop", "a signal to the node: `kill PID`"),
-    ("kafka-share-consumer-perf-test", "not available yet: Kafka's tool works with Thalweg unchanged"),
+    (
+        "kafka-share-consumer-perf-test",
+        "not available yet: Kafka's tool works with Thalweg unchanged",
+    ),
     ("kafka-share-groups", "`thalweg group`"),
     ("kafka-storage", "`thalweg storage`"),
     ("kafka-streams-application-reset", "`thalweg streams reset`"),
     ("kafka-streams-groups", "`thalweg group`"),
     ("kafka-topics", "`thalweg topic`"),
     ("kafka-transactions", "`thalweg transaction`"),
-    ("kafka-verifiable-consumer", "`thalweg consume --output json`"),
+    (
+        "kafka-verifiable-consumer",
+        "`thalweg consume --output json`",
+    ),
     ("kafka-verifiable-producer", "`thalweg bench produce`"),
     ("rpk", "`thalweg`"),
-    ("kcat", "`thalweg consume`, `thalweg produce` and `thalweg cluster describe`"),
+    (
+        "kcat",
+        "`thalweg consume`, `thalweg produce` and `thalweg cluster describe`",
+    ),
 ];
 
 /// Returns the Thalweg equivalent of another tool.
 pub(super) fn tool_equivalent(word: &str) -> Option<&'static str> {
     let name = word.trim_end_matches(".sh").trim_end_matches(".bat");
-    TOOL_EQUIVALENTS.iter().find(|(tool, _)| *tool == name).map(|(_, ours)| *ours)
+    TOOL_EQUIVALENTS
+        .iter()
+        .find(|(tool, _)| *tool == name)
+        .map(|(_, ours)| *ours)
 }
 
 const COMMAND_CONFIG_HINT: &str = "put TLS and authentication settings in a file and pass --command-config FILE; other settings have their own \
      options";
-const TOPIC_PATTERN_HINT: &str = "pass the pattern in place of the topic name: `thalweg consume 'rides.*'`";
-const DECODE_HINT: &str =
-    "omit this option: records with a schema are decoded by default, and --raw prints the stored bytes";
+const TOPIC_PATTERN_HINT: &str =
+    "pass the pattern in place of the topic name: `thalweg consume 'rides.*'`";
+const DECODE_HINT: &str = "omit this option: records with a schema are decoded by default, and --raw prints the stored bytes";
 const SCHEMA_HINT: &str = "the topic's latest schema is used by default; select another with --value-schema or --key-schema SUBJECT[:VERSION]";
-const ZOOKEEPER_HINT: &str =
-    "ZooKeeper was removed in Kafka 4.0; specify a broker instead: `thalweg topic list --bootstrap HOST:PORT`";
-const GROUP_DESCRIBE_HINT: &str = "`thalweg group describe` shows members, offsets and state together";
-const ENTITY_HINT: &str =
-    "specify the resource: `thalweg config get --topic NAME`, or --broker ID, --group NAME, --broker-loggers ID";
+const ZOOKEEPER_HINT: &str = "ZooKeeper was removed in Kafka 4.0; specify a broker instead: `thalweg topic list --bootstrap HOST:PORT`";
+const GROUP_DESCRIBE_HINT: &str =
+    "`thalweg group describe` shows members, offsets and state together";
+const ENTITY_HINT: &str = "specify the resource: `thalweg config get --topic NAME`, or --broker ID, --group NAME, --broker-loggers ID";
 const HEALTH_HINT: &str = "`thalweg cluster health` lists every unhealthy partition and the cause";
-const KEY_SEPARATOR_HINT: &str = "`thalweg produce TOPIC --key-separator :` splits a line into key and value";
+const KEY_SEPARATOR_HINT: &str =
+    "`thalweg produce TOPIC --key-separator :` splits a line into key and value";
 const ACL_HINT: &str = "`thalweg acl` manages permissions, and `thalweg quota` manages quotas";
 
 /// Hints for common argument mistakes, as (top-level subcommand, mistaken argument, hint).
@@ -158,5 +179,8 @@ pub(super) const ARGUMENT_HINTS: &[(&str, &str, &str)] = &[
 
 /// Returns the hint for a mistaken argument.
 pub(super) fn argument_hint(command: &str, word: &str) -> Option<&'static str> {
-    ARGUMENT_HINTS.iter().find(|(at, mistake, _)| *at == command && *mistake == word).map(|(_, _, right)| *right)
+    ARGUMENT_HINTS
+        .iter()
+        .find(|(at, mistake, _)| *at == command && *mistake == word)
+        .map(|(_, _, right)| *right)
 }

@@ -124,11 +124,28 @@ impl ResourceArgs {
             Some(prefix) if !prefix.is_empty() => (kind, Box::from(prefix), PatternType::Prefixed),
             _ => (kind, Box::from(name.as_str()), PatternType::Literal),
         };
-        let topics = self.topic.iter().map(|name| named(ResourceType::Topic, name));
-        let groups = self.group.iter().map(|name| named(ResourceType::Group, name));
-        let ids = self.transactional_id.iter().map(|name| named(ResourceType::TransactionalId, name));
-        let cluster = (ResourceType::Cluster, Box::from("kafka-cluster"), PatternType::Literal);
-        topics.chain(groups).chain(ids).chain(self.whole_cluster.then_some(cluster)).collect()
+        let topics = self
+            .topic
+            .iter()
+            .map(|name| named(ResourceType::Topic, name));
+        let groups = self
+            .group
+            .iter()
+            .map(|name| named(ResourceType::Group, name));
+        let ids = self
+            .transactional_id
+            .iter()
+            .map(|name| named(ResourceType::TransactionalId, name));
+        let cluster = (
+            ResourceType::Cluster,
+            Box::from("kafka-cluster"),
+            PatternType::Literal,
+        );
+        topics
+            .chain(groups)
+            .chain(ids)
+            .chain(self.whole_cluster.then_some(cluster))
+            .collect()
     }
 }
 
@@ -152,16 +169,43 @@ pub(crate) async fn run(command: AclCommand) -> Result<(), Failure> {
     }
     let admin = Admin::new(command.connection().connect().await?);
     match command {
-        AclCommand::List { user, resources, .. } => {
+        AclCommand::List {
+            user, resources, ..
+        } => {
             let acls = admin.acls(&AclFilter::MATCH_ALL).await?;
-            print_acls(acls, user.as_deref().map(to_principal).as_deref(), &resources.resources(), format)
+            print_acls(
+                acls,
+                user.as_deref().map(to_principal).as_deref(),
+                &resources.resources(),
+                format,
+            )
         }
         AclCommand::Allow(change) => add_acls(&admin, change, Permission::Allow).await,
         AclCommand::Deny(change) => add_acls(&admin, change, Permission::Deny).await,
-        AclCommand::Remove { user, operations: permission_args, resources, confirm, .. } => {
-            remove_acls(&admin, &to_principal(&user), &permission_args, &resources.resources(), confirm, format).await
+        AclCommand::Remove {
+            user,
+            operations: permission_args,
+            resources,
+            confirm,
+            ..
+        } => {
+            remove_acls(
+                &admin,
+                &to_principal(&user),
+                &permission_args,
+                &resources.resources(),
+                confirm,
+                format,
+            )
+            .await
         }
-        AclCommand::Why { user, operation: permission_args, resources, host, .. } => {
+        AclCommand::Why {
+            user,
+            operation: permission_args,
+            resources,
+            host,
+            ..
+        } => {
             explain::explain_authorization(
                 &admin,
                 &to_principal(&user),
@@ -178,22 +222,52 @@ pub(crate) async fn run(command: AclCommand) -> Result<(), Failure> {
 
 /// Expands a bare user name to a principal: `alice` becomes `User:alice`.
 fn to_principal(user: &str) -> String {
-    if user.contains(':') { user.to_owned() } else { format!("User:{user}") }
+    if user.contains(':') {
+        user.to_owned()
+    } else {
+        format!("User:{user}")
+    }
 }
 
-async fn add_acls(admin: &Admin, change: AclChangeArgs, permission: Permission) -> Result<(), Failure> {
-    let AclChangeArgs { user, operations: permission_args, resources, host, connection } = change;
+async fn add_acls(
+    admin: &Admin,
+    change: AclChangeArgs,
+    permission: Permission,
+) -> Result<(), Failure> {
+    let AclChangeArgs {
+        user,
+        operations: permission_args,
+        resources,
+        host,
+        connection,
+    } = change;
     let principal = to_principal(&user);
     let mut acls = BTreeSet::new();
     for (resource_type, name, pattern) in require_resources(resources.resources())? {
-        for operation in permission_args.iter().flat_map(|permission_arg| permission_arg.operations_for(resource_type))
+        for operation in permission_args
+            .iter()
+            .flat_map(|permission_arg| permission_arg.operations_for(resource_type))
         {
-            let (name, principal, host) = (name.clone(), principal.as_str().into(), host.as_str().into());
-            acls.insert(Acl { resource_type, name, pattern, principal, host, operation, permission });
+            let (name, principal, host) = (
+                name.clone(),
+                principal.as_str().into(),
+                host.as_str().into(),
+            );
+            acls.insert(Acl {
+                resource_type,
+                name,
+                pattern,
+                principal,
+                host,
+                operation,
+                permission,
+            });
         }
     }
     if acls.is_empty() {
-        return Err(Failure::msg("none of these operations apply to these resources; see `thalweg acl roles`"));
+        return Err(Failure::msg(
+            "none of these operations apply to these resources; see `thalweg acl roles`",
+        ));
     }
     let acls: Vec<Acl> = acls.into_iter().collect();
     admin.create_acls(&acls).await?;
@@ -208,9 +282,13 @@ async fn add_acls(admin: &Admin, change: AclChangeArgs, permission: Permission) 
     }
 }
 
-fn require_resources(resources: Vec<AclResourcePattern>) -> Result<Vec<AclResourcePattern>, Failure> {
+fn require_resources(
+    resources: Vec<AclResourcePattern>,
+) -> Result<Vec<AclResourcePattern>, Failure> {
     if resources.is_empty() {
-        return Err(Failure::msg("no resource specified: use --topic, --group, --transactional-id or --whole-cluster"));
+        return Err(Failure::msg(
+            "no resource specified: use --topic, --group, --transactional-id or --whole-cluster",
+        ));
     }
     Ok(resources)
 }
@@ -223,7 +301,10 @@ async fn remove_acls(
     confirm: ConfirmArgs,
     format: OutputFormat,
 ) -> Result<(), Failure> {
-    let of_user = AclFilter { principal: Some(principal.into()), ..AclFilter::MATCH_ALL };
+    let of_user = AclFilter {
+        principal: Some(principal.into()),
+        ..AclFilter::MATCH_ALL
+    };
     let mut filters = Vec::new();
     let on = |(kind, name, pattern): &AclResourcePattern| AclFilter {
         resource_type: Some(*kind),
@@ -235,20 +316,37 @@ async fn remove_acls(
         ([], []) => filters.push(of_user.clone()),
         (resources, []) => filters.extend(resources.iter().map(on)),
         (resources, permission_args) => {
-            let all = ResourceType::ALL.iter().map(|kind| AclFilter { resource_type: Some(*kind), ..of_user.clone() });
-            let on: Vec<AclFilter> =
-                if resources.is_empty() { all.collect() } else { resources.iter().map(on).collect() };
+            let all = ResourceType::ALL.iter().map(|kind| AclFilter {
+                resource_type: Some(*kind),
+                ..of_user.clone()
+            });
+            let on: Vec<AclFilter> = if resources.is_empty() {
+                all.collect()
+            } else {
+                resources.iter().map(on).collect()
+            };
             for filter in on {
-                let kind = filter.resource_type.expect("every filter should have a resource type");
-                let operations = permission_args.iter().flat_map(|permission_arg| permission_arg.operations_for(kind));
-                filters.extend(operations.map(|operation| AclFilter { operation: Some(operation), ..filter.clone() }));
+                let kind = filter
+                    .resource_type
+                    .expect("every filter should have a resource type");
+                let operations = permission_args
+                    .iter()
+                    .flat_map(|permission_arg| permission_arg.operations_for(kind));
+                filters.extend(operations.map(|operation| AclFilter {
+                    operation: Some(operation),
+                    ..filter.clone()
+                }));
             }
         }
     }
     if resources.is_empty() {
         let mut matching = admin.acls(&of_user).await?;
         matching.retain(|acl| filters.iter().any(|filter| filter.matches(acl)));
-        confirm.ask("remove", "ACL", &matching.iter().map(Acl::to_string).collect::<Vec<_>>())?;
+        confirm.ask(
+            "remove",
+            "ACL",
+            &matching.iter().map(Acl::to_string).collect::<Vec<_>>(),
+        )?;
         // Remove only the ACLs that were confirmed, and none that were added in the meantime.
         filters = matching.into_iter().map(exact_filter).collect();
     }
@@ -259,10 +357,15 @@ async fn remove_acls(
     match format {
         OutputFormat::Json => output::print_json_line(&json!({ "removed": removed.len() })),
         OutputFormat::Text if removed.is_empty() => {
-            output::print_empty_notice(format, "no matching ACL found; run `thalweg acl list` to see existing ACLs");
+            output::print_empty_notice(
+                format,
+                "no matching ACL found; run `thalweg acl list` to see existing ACLs",
+            );
             Ok(())
         }
-        OutputFormat::Text => removed.iter().try_for_each(|acl| output::print_line(format_args!("removed: {acl}"))),
+        OutputFormat::Text => removed
+            .iter()
+            .try_for_each(|acl| output::print_line(format_args!("removed: {acl}"))),
     }
 }
 
@@ -290,8 +393,11 @@ fn print_acls(
             && (resources.is_empty()
                 || resources.iter().any(|(resource_type, name, pattern)| {
                     // Include every ACL that applies to this name, including matching prefix and wildcard patterns.
-                    let pattern =
-                        if *pattern == PatternType::Literal { PatternFilter::Match } else { PatternFilter::Any };
+                    let pattern = if *pattern == PatternType::Literal {
+                        PatternFilter::Match
+                    } else {
+                        PatternFilter::Any
+                    };
                     AclFilter {
                         resource_type: Some(*resource_type),
                         name: Some(name.clone()),
@@ -303,16 +409,30 @@ fn print_acls(
     };
     let mut rows: BTreeMap<_, BTreeSet<Operation>> = BTreeMap::new();
     for acl in acls.into_iter().filter(matches_filter) {
-        let Acl { resource_type, name, pattern, principal, host, operation, permission } = acl;
-        rows.entry((principal, resource_type, name, pattern, permission, host)).or_default().insert(operation);
+        let Acl {
+            resource_type,
+            name,
+            pattern,
+            principal,
+            host,
+            operation,
+            permission,
+        } = acl;
+        rows.entry((principal, resource_type, name, pattern, permission, host))
+            .or_default()
+            .insert(operation);
     }
     if rows.is_empty() {
         output::print_empty_notice(format, "no matching ACLs");
         return Ok(());
     }
-    let formatted =
-        rows.into_iter().map(|((principal, resource_type, name, pattern, permission, host), operations)| {
-            let name = if pattern == PatternType::Prefixed { format!("{name}*") } else { name.into_string() };
+    let formatted = rows.into_iter().map(
+        |((principal, resource_type, name, pattern, permission, host), operations)| {
+            let name = if pattern == PatternType::Prefixed {
+                format!("{name}*")
+            } else {
+                name.into_string()
+            };
             (
                 principal,
                 permission,
@@ -320,7 +440,8 @@ fn print_acls(
                 format!("{resource_type}:{name}"),
                 host,
             )
-        });
+        },
+    );
     if format == OutputFormat::Json {
         return formatted.into_iter().try_for_each(|(principal, permission, ops, resource, host)| {
             output::print_json_line(&json!({
@@ -331,8 +452,17 @@ fn print_acls(
     }
     let rows: Vec<Vec<String>> = formatted
         .map(|(principal, permission, ops, resource, host)| {
-            vec![principal.into(), permission.to_string(), ops, resource, host.into()]
+            vec![
+                principal.into(),
+                permission.to_string(),
+                ops,
+                resource,
+                host.into(),
+            ]
         })
         .collect();
-    output::print_table(&["PRINCIPAL", "PERMISSION", "OPERATIONS", "RESOURCE", "HOST"], &rows)
+    output::print_table(
+        &["PRINCIPAL", "PERMISSION", "OPERATIONS", "RESOURCE", "HOST"],
+        &rows,
+    )
 }

@@ -8,7 +8,12 @@ use std::ffi::OsString;
 
 /// A Kafka-compatible distributed log: the node and its tools.
 #[derive(Parser)]
-#[command(name = "thalweg", version, max_term_width = 100, propagate_version = true)]
+#[command(
+    name = "thalweg",
+    version,
+    max_term_width = 100,
+    propagate_version = true
+)]
 #[command(styles = cli_common::style::HELP_STYLES)]
 pub(crate) struct Args {
     #[command(subcommand)]
@@ -21,7 +26,12 @@ impl Args {
     /// command, a help request or invalid arguments.
     pub(crate) fn parse_server_args(words: &[OsString]) -> Option<Args> {
         fn parse<T: clap::Args>(name: &'static str, words: &[OsString]) -> Option<T> {
-            T::from_arg_matches(&T::augment_args(clap::Command::new(name)).try_get_matches_from(words).ok()?).ok()
+            T::from_arg_matches(
+                &T::augment_args(clap::Command::new(name))
+                    .try_get_matches_from(words)
+                    .ok()?,
+            )
+            .ok()
         }
         let words = words.get(1..)?;
         let command = match words.first()?.to_str()? {

@@ -76,7 +76,11 @@ pub(crate) enum BenchCommand {
 
 fn parse_record_size(text: &str) -> Result<usize, String> {
     let size = cli_common::units::parse_size(text)?;
-    if size <= MAX_RECORD_BYTES { Ok(size) } else { Err("a record can be at most 256MiB".to_owned()) }
+    if size <= MAX_RECORD_BYTES {
+        Ok(size)
+    } else {
+        Err("a record can be at most 256MiB".to_owned())
+    }
 }
 
 impl BenchCommand {
@@ -104,26 +108,62 @@ pub(crate) async fn run(command: BenchCommand) -> Result<(), Failure> {
     let (format, timeout) = (command.connection().output, command.connection().timeout());
     let client = command.connection().connect().await?;
     let result = match command {
-        BenchCommand::Produce { topic, records, size, rate, producer_args, .. } => {
-            let load = produce::ProduceWorkload { topic: &topic, records, size, rate };
-            produce::run(client, &load, producer_args.producer_options(BATCH_BYTES, timeout)?).await?
+        BenchCommand::Produce {
+            topic,
+            records,
+            size,
+            rate,
+            producer_args,
+            ..
+        } => {
+            let load = produce::ProduceWorkload {
+                topic: &topic,
+                records,
+                size,
+                rate,
+            };
+            produce::run(
+                client,
+                &load,
+                producer_args.producer_options(BATCH_BYTES, timeout)?,
+            )
+            .await?
         }
-        BenchCommand::Consume { topic, records, .. } => consume::run(client, &topic, records, timeout).await?,
-        BenchCommand::Latency { topic, records, size, .. } => round_trip::run(client, &topic, records, size).await?,
+        BenchCommand::Consume { topic, records, .. } => {
+            consume::run(client, &topic, records, timeout).await?
+        }
+        BenchCommand::Latency {
+            topic,
+            records,
+            size,
+            ..
+        } => round_trip::run(client, &topic, records, size).await?,
     };
     print_result(&result, format)
 }
 
 fn print_result(result: &BenchResult, format: OutputFormat) -> Result<(), Failure> {
-    let BenchResult { records, bytes, elapsed, latencies, latency_label } = result;
+    let BenchResult {
+        records,
+        bytes,
+        elapsed,
+        latencies,
+        latency_label,
+    } = result;
     let seconds = elapsed.as_secs_f64().max(1e-9);
-    let (records_per_second, bytes_per_second) = (*records as f64 / seconds, *bytes as f64 / seconds);
+    let (records_per_second, bytes_per_second) =
+        (*records as f64 / seconds, *bytes as f64 / seconds);
     let quantiles = [("50%", 0.5), ("95%", 0.95), ("99%", 0.99), ("99.9%", 0.999)];
     let millis = |quantile| latencies.quantile_us(quantile) as f64 / 1_000.0;
-    let (mean, longest) = (latencies.mean_us() / 1_000.0, latencies.max_us() as f64 / 1_000.0);
+    let (mean, longest) = (
+        latencies.mean_us() / 1_000.0,
+        latencies.max_us() as f64 / 1_000.0,
+    );
     if format == OutputFormat::Json {
-        let shares: serde_json::Map<_, _> =
-            quantiles.iter().map(|(name, quantile)| ((*name).to_owned(), json!(millis(*quantile)))).collect();
+        let shares: serde_json::Map<_, _> = quantiles
+            .iter()
+            .map(|(name, quantile)| ((*name).to_owned(), json!(millis(*quantile))))
+            .collect();
         return output::print_json_line(&json!({
             "records": records, "bytes": bytes, "seconds": seconds, "records_per_second": records_per_second,
             "bytes_per_second": bytes_per_second, "latency_ms": shares, "latency_ms_mean": mean,
@@ -137,7 +177,12 @@ fn print_result(result: &BenchResult, format: OutputFormat) -> Result<(), Failur
         format_thousands(records_per_second as u64),
         format_bytes(bytes_per_second as u64),
     ))?;
-    let shares: Vec<String> =
-        quantiles.iter().map(|(name, quantile)| format!("{name} {:.2}", millis(*quantile))).collect();
-    output::print_line(format_args!("{latency_label} in ms: {}, mean {mean:.2}, max {longest:.2}", shares.join(", ")))
+    let shares: Vec<String> = quantiles
+        .iter()
+        .map(|(name, quantile)| format!("{name} {:.2}", millis(*quantile)))
+        .collect();
+    output::print_line(format_args!(
+        "{latency_label} in ms: {}, mean {mean:.2}, max {longest:.2}",
+        shares.join(", ")
+    ))
 }

@@ -190,7 +190,8 @@ pub(crate) enum ClusterCommand {
 
 /// Parses a Kafka release number or a `metadata.version` name.
 fn parse_release(text: &str) -> Result<MetadataVersion, String> {
-    MetadataVersion::from_name(text).ok_or_else(|| "expected a Kafka release from 3.3 to 4.4".to_owned())
+    MetadataVersion::from_name(text)
+        .ok_or_else(|| "expected a Kafka release from 3.3 to 4.4".to_owned())
 }
 
 impl ClusterCommand {
@@ -223,25 +224,47 @@ pub(crate) async fn run(command: ClusterCommand) -> Result<(), Failure> {
     match command {
         ClusterCommand::Describe { .. } => describe::run(&admin, format).await,
         ClusterCommand::Health { .. } => health::run(&admin, format).await,
-        ClusterCommand::Drain { broker, execution, .. } => {
-            reassignment::balance_or_drain(&admin, Some(broker), &execution, format).await
-        }
+        ClusterCommand::Drain {
+            broker, execution, ..
+        } => reassignment::balance_or_drain(&admin, Some(broker), &execution, format).await,
         ClusterCommand::Balance { execution, .. } => {
             reassignment::balance_or_drain(&admin, None, &execution, format).await
         }
-        ClusterCommand::Move { topic, partition, to, execute, .. } => {
-            reassignment::move_partitions(&admin, &topic, partition, &to, execute, format).await
+        ClusterCommand::Move {
+            topic,
+            partition,
+            to,
+            execute,
+            ..
+        } => reassignment::move_partitions(&admin, &topic, partition, &to, execute, format).await,
+        ClusterCommand::Moves { cancel, .. } => {
+            reassignment::list_or_cancel(&admin, cancel, format).await
         }
-        ClusterCommand::Moves { cancel, .. } => reassignment::list_or_cancel(&admin, cancel, format).await,
-        ClusterCommand::Elect { topic, partition, unclean, .. } => {
-            reassignment::elect_leaders(&admin, topic, partition, unclean, format).await
-        }
-        ClusterCommand::LogDirs { broker, replicas, .. } => inspect::log_dirs(&admin, &broker, replicas, format).await,
+        ClusterCommand::Elect {
+            topic,
+            partition,
+            unclean,
+            ..
+        } => reassignment::elect_leaders(&admin, topic, partition, unclean, format).await,
+        ClusterCommand::LogDirs {
+            broker, replicas, ..
+        } => inspect::log_dirs(&admin, &broker, replicas, format).await,
         ClusterCommand::Quorum { .. } => inspect::print_quorum_status(&admin, format).await,
-        ClusterCommand::Features { release, set, downgrade, dry_run, .. } => {
+        ClusterCommand::Features {
+            release,
+            set,
+            downgrade,
+            dry_run,
+            ..
+        } => {
             inspect::show_or_update_features(
                 &admin,
-                inspect::FeatureChange { release, set, downgrade, dry_run },
+                inspect::FeatureChange {
+                    release,
+                    set,
+                    downgrade,
+                    dry_run,
+                },
                 format,
             )
             .await
@@ -255,17 +278,33 @@ pub(crate) async fn run(command: ClusterCommand) -> Result<(), Failure> {
         ClusterCommand::RemoveController { controller, .. } => {
             controllers::remove_controller(&admin, controller, format).await
         }
-        ClusterCommand::Unregister { broker, .. } => unregister_broker(&admin, broker, format).await,
+        ClusterCommand::Unregister { broker, .. } => {
+            unregister_broker(&admin, broker, format).await
+        }
     }
 }
 
-async fn unregister_broker(admin: &Admin, broker: i32, format: OutputFormat) -> Result<(), Failure> {
-    if admin.describe_cluster().await?.brokers.iter().any(|(node, is_fenced)| node.id == broker && !is_fenced) {
-        return Err(Failure::msg(format!("broker {broker} is still active: drain and stop it first")));
+async fn unregister_broker(
+    admin: &Admin,
+    broker: i32,
+    format: OutputFormat,
+) -> Result<(), Failure> {
+    if admin
+        .describe_cluster()
+        .await?
+        .brokers
+        .iter()
+        .any(|(node, is_fenced)| node.id == broker && !is_fenced)
+    {
+        return Err(Failure::msg(format!(
+            "broker {broker} is still active: drain and stop it first"
+        )));
     }
     admin.unregister_broker(broker).await?;
     match format {
-        OutputFormat::Json => output::print_json_line(&json!({"broker": broker, "unregistered": true})),
+        OutputFormat::Json => {
+            output::print_json_line(&json!({"broker": broker, "unregistered": true}))
+        }
         OutputFormat::Text => output::print_line(format_args!("unregistered broker {broker}")),
     }
 }
@@ -273,8 +312,18 @@ async fn unregister_broker(admin: &Admin, broker: i32, format: OutputFormat) -> 
 const FEATURE_HEADINGS: [&str; 3] = ["FEATURE", "FINALIZED", "SUPPORTED"];
 
 fn feature_row(feature: &FeatureLevel) -> Vec<String> {
-    let supported = feature.supported.map(|(min, max)| format!("{min}-{max}")).unwrap_or_default();
-    vec![feature.name.clone(), feature.finalized.map(|level| level.to_string()).unwrap_or_default(), supported]
+    let supported = feature
+        .supported
+        .map(|(min, max)| format!("{min}-{max}"))
+        .unwrap_or_default();
+    vec![
+        feature.name.clone(),
+        feature
+            .finalized
+            .map(|level| level.to_string())
+            .unwrap_or_default(),
+        supported,
+    ]
 }
 
 fn feature_to_json(feature: &FeatureLevel) -> Value {

@@ -51,14 +51,17 @@ pub(crate) struct ManArgs {
 /// Writes the man pages.
 pub(crate) fn write_man_pages(command: &ManArgs) -> Result<(), Failure> {
     if command.markdown {
-        return Ok(io::stdout().lock().write_all(markdown_reference().as_bytes())?);
+        return Ok(io::stdout()
+            .lock()
+            .write_all(markdown_reference().as_bytes())?);
     }
     let Some(dir) = &command.dir else {
         let mut page = Vec::new();
         clap_mangen::Man::new(Root::command()).render(&mut page)?;
         return Ok(io::stdout().lock().write_all(&page)?);
     };
-    let written = std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(Root::command(), dir));
+    let written =
+        std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(Root::command(), dir));
     written.map_err(|error| Failure::msg(format!("cannot write to {}: {error}", dir.display())))?;
     output::print_line(format_args!("wrote man pages to {}", dir.display()))
 }
@@ -77,20 +80,40 @@ fn markdown_reference() -> String {
 /// Appends a section for `command` and for each of its subcommands.
 fn append_help(page: &mut String, command: &clap::Command) {
     let name = command.get_bin_name().unwrap_or(command.get_name());
-    let heading = if name.split(' ').count() > 2 { "###" } else { "##" };
+    let heading = if name.split(' ').count() > 2 {
+        "###"
+    } else {
+        "##"
+    };
     // A fixed width keeps the page independent of the terminal.
-    let help = command.clone().term_width(100).render_long_help().to_string();
+    let help = command
+        .clone()
+        .term_width(100)
+        .render_long_help()
+        .to_string();
     let lines: Vec<&str> = help.trim_end().lines().map(str::trim_end).collect();
-    page.push_str(&format!("\n{heading} {name}\n\n```text\n{}\n```\n", lines.join("\n")));
-    command.get_subcommands().filter(|sub| !sub.is_hide_set()).for_each(|sub| append_help(page, sub));
+    page.push_str(&format!(
+        "\n{heading} {name}\n\n```text\n{}\n```\n",
+        lines.join("\n")
+    ));
+    command
+        .get_subcommands()
+        .filter(|sub| !sub.is_hide_set())
+        .for_each(|sub| append_help(page, sub));
 }
 
 #[cfg(test)]
 mod tests {
     #[test]
     fn cli_reference_is_up_to_date() {
-        let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/book/cli.md"));
+        let page = std::fs::read_to_string(concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../../../docs/book/cli.md"
+        ));
         let is_current = page.expect("the page should exist") == super::markdown_reference();
-        assert!(is_current, "docs/book/cli.md is stale: run `cargo xtask book`");
+        assert!(
+            is_current,
+            "docs/book/cli.md is stale: run `cargo xtask book`"
+        );
     }
 }

@@ -88,10 +88,13 @@ impl ConfigResourceArgs {
     fn to_config_resource(&self) -> Result<ConfigResource, Failure> {
         let named = [
             self.topic.clone().map(ConfigResource::Topic),
-            self.broker.map(|BrokerIdOrDefault(id)| ConfigResource::Broker(id)),
+            self.broker
+                .map(|BrokerIdOrDefault(id)| ConfigResource::Broker(id)),
             self.group.clone().map(ConfigResource::Group),
             self.broker_loggers.map(ConfigResource::BrokerLoggers),
-            self.client_metrics.clone().map(ConfigResource::ClientMetrics),
+            self.client_metrics
+                .clone()
+                .map(ConfigResource::ClientMetrics),
         ];
         named.into_iter().flatten().next().ok_or_else(|| {
             Failure::msg("no resource specified: use --topic, --broker, --group, --broker-loggers or --client-metrics")
@@ -102,7 +105,9 @@ impl ConfigResourceArgs {
 impl ConfigCommand {
     pub(crate) fn connection(&self) -> &ConnectionArgs {
         match self {
-            ConfigCommand::Get { connection, .. } | ConfigCommand::Set { connection, .. } => connection,
+            ConfigCommand::Get { connection, .. } | ConfigCommand::Set { connection, .. } => {
+                connection
+            }
         }
     }
 }
@@ -111,25 +116,43 @@ pub(crate) async fn run(command: ConfigCommand) -> Result<(), Failure> {
     let format = command.connection().output;
     let admin = Admin::new(command.connection().connect().await?);
     match command {
-        ConfigCommand::Get { resource, name, all, .. } => {
-            print_configs(&admin, &resource.to_config_resource()?, &name, all, format).await
-        }
-        ConfigCommand::Set { resource, set, unset, .. } => {
+        ConfigCommand::Get {
+            resource,
+            name,
+            all,
+            ..
+        } => print_configs(&admin, &resource.to_config_resource()?, &name, all, format).await,
+        ConfigCommand::Set {
+            resource,
+            set,
+            unset,
+            ..
+        } => {
             let resource = resource.to_config_resource()?;
             // Brokers accept log levels only in uppercase.
             let capitals = matches!(resource, ConfigResource::BrokerLoggers(_));
-            let value = |value: String| if capitals { value.to_ascii_uppercase() } else { value };
-            let mut changes: BTreeMap<String, Option<String>> =
-                set.into_iter().map(|(name, set)| (name, Some(value(set)))).collect();
+            let value = |value: String| {
+                if capitals {
+                    value.to_ascii_uppercase()
+                } else {
+                    value
+                }
+            };
+            let mut changes: BTreeMap<String, Option<String>> = set
+                .into_iter()
+                .map(|(name, set)| (name, Some(value(set))))
+                .collect();
             changes.extend(unset.into_iter().map(|name| (name, None)));
             if changes.is_empty() {
-                return Err(Failure::msg("nothing to change: specify NAME=VALUE or --unset NAME"));
+                return Err(Failure::msg(
+                    "nothing to change: specify NAME=VALUE or --unset NAME",
+                ));
             }
             alter_configs(&admin, &resource, &changes).await?;
             match format {
-                OutputFormat::Json => {
-                    output::print_json_line(&json!({"resource": resource.to_string(), "changed": changes.len()}))
-                }
+                OutputFormat::Json => output::print_json_line(
+                    &json!({"resource": resource.to_string(), "changed": changes.len()}),
+                ),
                 OutputFormat::Text => output::print_line(format_args!(
                     "changed {} of {resource}",
                     output::format_count(changes.len(), "config")
@@ -146,7 +169,9 @@ pub(crate) async fn alter_configs(
     changes: &BTreeMap<String, Option<String>>,
 ) -> Result<(), Failure> {
     admin.alter_configs(resource, changes).await?;
-    let set = changes.iter().filter_map(|(name, value)| Some((&**name, value.as_deref()?)));
+    let set = changes
+        .iter()
+        .filter_map(|(name, value)| Some((&**name, value.as_deref()?)));
     unimplemented_configs::warn_if_unimplemented(admin, resource, set).await
 }
 
@@ -158,7 +183,10 @@ async fn print_configs(
     format: OutputFormat,
 ) -> Result<(), Failure> {
     let entries = admin.describe_configs(resource).await?;
-    if let Some(unknown) = names.iter().find(|name| !entries.iter().any(|entry| entry.name == **name)) {
+    if let Some(unknown) = names
+        .iter()
+        .find(|name| !entries.iter().any(|entry| entry.name == **name))
+    {
         return Err(Failure::msg(format!("{resource} has no config {unknown}")));
     }
     let is_selected = |entry: &&client::ConfigEntry| match names.is_empty() {
@@ -185,8 +213,16 @@ async fn print_configs(
     let rows: Vec<Vec<String>> = entries
         .iter()
         .map(|entry| {
-            let value = if entry.sensitive { "(hidden)" } else { entry.value.as_deref().unwrap_or("(not set)") };
-            vec![entry.name.clone(), annotate_config_value(&entry.name, value), entry.source.name().to_owned()]
+            let value = if entry.sensitive {
+                "(hidden)"
+            } else {
+                entry.value.as_deref().unwrap_or("(not set)")
+            };
+            vec![
+                entry.name.clone(),
+                annotate_config_value(&entry.name, value),
+                entry.source.name().to_owned(),
+            ]
         })
         .collect();
     output::print_table(&["NAME", "VALUE", "SOURCE"], &rows)

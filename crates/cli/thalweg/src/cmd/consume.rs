@@ -99,13 +99,17 @@ enum IsolationArg {
 }
 
 fn parse_filter(text: &str) -> Result<Arc<RecordFilter>, String> {
-    RecordFilter::parse(text).map(Arc::new).map_err(|error| error.to_string())
+    RecordFilter::parse(text)
+        .map(Arc::new)
+        .map_err(|error| error.to_string())
 }
 
 /// Parses a record count. Zero is rejected, because it means no limit in rpk.
 fn parse_count(text: &str) -> Result<u64, String> {
     let count = text.parse().ok().filter(|count| *count > 0);
-    count.ok_or_else(|| "expected a number of at least 1; omit the option to read all records".to_owned())
+    count.ok_or_else(|| {
+        "expected a number of at least 1; omit the option to read all records".to_owned()
+    })
 }
 
 impl ConsumeArgs {
@@ -118,17 +122,24 @@ impl ConsumeArgs {
 
     fn layout(&self) -> Result<Layout, Failure> {
         let separator = self.key_separator.as_deref();
-        let has_text_option = self.format.is_some() || self.print_key || self.print_headers || separator.is_some();
+        let has_text_option =
+            self.format.is_some() || self.print_key || self.print_headers || separator.is_some();
         match (self.connection.output, &self.format) {
             (OutputFormat::Json, _) if has_text_option => Err(Failure::msg(
                 "--output json always prints keys and headers: omit --format, --print-key, --print-headers and \
                  --key-separator",
             )),
-            (OutputFormat::Json, _) => Ok(Layout::Json { nests_values: !self.decoding.raw }),
+            (OutputFormat::Json, _) => Ok(Layout::Json {
+                nests_values: !self.decoding.raw,
+            }),
             (OutputFormat::Text, Some(format)) => Layout::from_format(format).map_err(Failure::msg),
             (OutputFormat::Text, None) => {
                 let has_key = self.print_key || (separator.is_some() && !self.print_headers);
-                Ok(Layout::for_lines(self.print_headers, has_key, separator.unwrap_or("\t")))
+                Ok(Layout::for_lines(
+                    self.print_headers,
+                    has_key,
+                    separator.unwrap_or("\t"),
+                ))
             }
         }
     }
@@ -146,12 +157,19 @@ pub(crate) async fn run(mut command: ConsumeArgs) -> Result<(), Failure> {
     let client = command.connection.connect().await?;
     let mut printer = RecordPrinter {
         layout,
-        decoder: command.decoding.build_decoder(&command.connection, &client)?,
+        decoder: command
+            .decoding
+            .build_decoder(&command.connection, &client)?,
         filter: command.filter.clone(),
         requires_registry: command.filter.is_some() && command.group.is_some(),
     };
     match &command.share {
         Some(group) => share_group::run(&client, &command, group, &mut printer).await,
-        None => ConsumeLoop::start(&client, &command).await?.run(&mut printer).await,
+        None => {
+            ConsumeLoop::start(&client, &command)
+                .await?
+                .run(&mut printer)
+                .await
+        }
     }
 }

@@ -5,7 +5,9 @@
 
 mod archive;
 
-use crate::redaction::{client_config_value, hidden_values, node_config_value, redact_text, redact_urls};
+use crate::redaction::{
+    client_config_value, hidden_values, node_config_value, redact_text, redact_urls,
+};
 use archive::{Archive, Collected};
 use clap::{Args, Subcommand};
 use cli_common::examples;
@@ -76,19 +78,34 @@ pub(crate) struct BundleArgs {
 
 fn parse_max_size(text: &str) -> Result<usize, String> {
     let size = parse_size(text)?;
-    if MAX_SIZE_RANGE.contains(&size) { Ok(size) } else { Err("expected a size from 1KiB to 1GiB".to_owned()) }
+    if MAX_SIZE_RANGE.contains(&size) {
+        Ok(size)
+    } else {
+        Err("expected a size from 1KiB to 1GiB".to_owned())
+    }
 }
 
 pub(crate) async fn run(args: BundleArgs) -> Result<(), Failure> {
     let created = format_millis(now_ms());
-    let default_name = || format!("thalweg-debug-{}.tar.gz", created.replace(['-', ':', '.'], "")).into();
+    let default_name = || {
+        format!(
+            "thalweg-debug-{}.tar.gz",
+            created.replace(['-', ':', '.'], "")
+        )
+        .into()
+    };
     let path = args.file.clone().unwrap_or_else(default_name);
     let secrets = known_secrets(&args);
     let mut archive = Archive::create(&path, args.max_size, &secrets)?;
     let file_limit = args.max_size / 4;
     let commands = plan_commands(&args, &mut archive).await?;
-    let progress = Progress::bar("collecting", commands.len() + args.log.len() + args.metrics.len());
-    let outputs = commands.iter().map(async |(name, words)| (name, run_command(&args, words, file_limit).await));
+    let progress = Progress::bar(
+        "collecting",
+        commands.len() + args.log.len() + args.metrics.len(),
+    );
+    let outputs = commands
+        .iter()
+        .map(async |(name, words)| (name, run_command(&args, words, file_limit).await));
     let mut outputs = futures_util::stream::iter(outputs).buffered(CONCURRENT_COMMANDS);
     while let Some((name, collected)) = outputs.next().await {
         archive.add(name, collected)?;
@@ -98,13 +115,22 @@ pub(crate) async fn run(args: BundleArgs) -> Result<(), Failure> {
         archive.add("local/server.properties", read_config(config))?;
     }
     for (number, address) in (1..).zip(&args.metrics) {
-        archive.add(&format!("metrics/{number}.txt"), fetch_metrics(address, file_limit).await)?;
+        archive.add(
+            &format!("metrics/{number}.txt"),
+            fetch_metrics(address, file_limit).await,
+        )?;
         progress.add(1);
     }
     for (number, log) in (1..).zip(&args.log) {
         let tail = read_tail(log, file_limit.min(archive.remaining_bytes()), &secrets);
-        let name = format!("logs/{number}-{}", log.file_name().unwrap_or_default().display());
-        archive.add(&name, tail.unwrap_or_else(|error| Collected::failed(format!("{}: {error}", log.display()))))?;
+        let name = format!(
+            "logs/{number}-{}",
+            log.file_name().unwrap_or_default().display()
+        );
+        archive.add(
+            &name,
+            tail.unwrap_or_else(|error| Collected::failed(format!("{}: {error}", log.display()))),
+        )?;
         progress.add(1);
     }
     drop(progress);
@@ -119,7 +145,11 @@ pub(crate) async fn run(args: BundleArgs) -> Result<(), Failure> {
     output::print_result(
         args.connection.output,
         json!({"path": path.display().to_string(), "bytes": bytes, "problems": problems}),
-        format_args!("wrote {} ({}); review it before you share it", path.display(), format_bytes(bytes)),
+        format_args!(
+            "wrote {} ({}); review it before you share it",
+            path.display(),
+            format_bytes(bytes)
+        ),
     )
 }
 
@@ -127,16 +157,36 @@ pub(crate) async fn run(args: BundleArgs) -> Result<(), Failure> {
 /// is skipped here, and reported when its own file is collected.
 fn known_secrets(args: &BundleArgs) -> Vec<String> {
     let client = args.connection.load_client_config().unwrap_or_default();
-    let node = args.config.as_deref().and_then(|path| load_properties(path).ok()).unwrap_or_default();
+    let node = args
+        .config
+        .as_deref()
+        .and_then(|path| load_properties(path).ok())
+        .unwrap_or_default();
     let node = network::resolve_placeholders(&node).unwrap_or(node);
-    [hidden_values(&client, client_config_value), hidden_values(&node, node_config_value)].concat()
+    [
+        hidden_values(&client, client_config_value),
+        hidden_values(&node, node_config_value),
+    ]
+    .concat()
 }
 
 /// Returns each file's name and command. Omits the cluster's files if it is unreachable, since each would time out.
-async fn plan_commands(args: &BundleArgs, archive: &mut Archive<'_>) -> Result<Vec<(String, Vec<OsString>)>, Failure> {
-    let command = |name: &str, line: &str| (name.to_owned(), line.split(' ').map(OsString::from).collect::<Vec<_>>());
+async fn plan_commands(
+    args: &BundleArgs,
+    archive: &mut Archive<'_>,
+) -> Result<Vec<(String, Vec<OsString>)>, Failure> {
+    let command = |name: &str, line: &str| {
+        (
+            name.to_owned(),
+            line.split(' ').map(OsString::from).collect::<Vec<_>>(),
+        )
+    };
     let mut doctor = command("doctor.json", "doctor");
-    doctor.1.extend(args.config.iter().flat_map(|path| ["--config".into(), path.into()]));
+    doctor.1.extend(
+        args.config
+            .iter()
+            .flat_map(|path| ["--config".into(), path.into()]),
+    );
     let _connecting = Progress::spinner("connecting");
     match args.connection.connect().await {
         Err(failure) => {
@@ -147,8 +197,10 @@ async fn plan_commands(args: &BundleArgs, archive: &mut Archive<'_>) -> Result<V
             let mut commands = vec![command("version.json", "version"), doctor];
             commands.extend(CLUSTER_FILES.map(|(name, line)| command(name, line)));
             for id in client.metadata().brokers.keys() {
-                commands
-                    .push(command(&format!("configs/broker-{id}.json"), &format!("config get --broker {id} --all")));
+                commands.push(command(
+                    &format!("configs/broker-{id}.json"),
+                    &format!("config get --broker {id} --all"),
+                ));
             }
             Ok(commands)
         }
@@ -160,14 +212,28 @@ async fn run_command(args: &BundleArgs, words: &[OsString], limit: usize) -> Col
     let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
     let child = async {
         let mut command = tokio::process::Command::new(std::env::current_exe()?);
-        command.args(words).args(args.connection.to_args()).args(["--output", "json"]).env("NO_COLOR", "1");
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command
+            .args(words)
+            .args(args.connection.to_args())
+            .args(["--output", "json"])
+            .env("NO_COLOR", "1");
+        command
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
         let mut child = command.kill_on_drop(true).spawn()?;
-        let (out, mut err) = child.stdout.take().zip(child.stderr.take()).expect("both streams are piped");
+        let (out, mut err) = child
+            .stdout
+            .take()
+            .zip(child.stderr.take())
+            .expect("both streams are piped");
         // Closing the pipe at the limit ends the command, as `head` would.
         let read_stdout = async { out.take(limit as u64 + 1).read_to_end(&mut stdout).await };
         let read_stderr = async {
-            (&mut err).take(MAX_STDERR_BYTES).read_to_end(&mut stderr).await?;
+            (&mut err)
+                .take(MAX_STDERR_BYTES)
+                .read_to_end(&mut stderr)
+                .await?;
             tokio::io::copy(&mut err, &mut tokio::io::sink()).await
         };
         tokio::try_join!(read_stdout, read_stderr)?;
@@ -182,16 +248,25 @@ async fn run_command(args: &BundleArgs, words: &[OsString], limit: usize) -> Col
     let stderr = String::from_utf8_lossy(&stderr);
     let messages: Vec<&str> = stderr.lines().chain(failure.as_deref()).collect();
     let error = (!messages.is_empty()).then(|| messages.join("; "));
-    let mut collected = Collected { content: stdout, error, is_truncated: false };
+    let mut collected = Collected {
+        content: stdout,
+        error,
+        is_truncated: false,
+    };
     collected.truncate(limit);
-    Collected { content: redact_urls(&collected.content), ..collected }
+    Collected {
+        content: redact_urls(&collected.content),
+        ..collected
+    }
 }
 
 /// Reads a node's config. Comments are dropped, because they may hold old passwords.
 fn read_config(path: &Path) -> Collected {
     let line = |(name, value): (&str, &str)| format!("{name}={}\n", node_config_value(name, value));
     match load_properties(path) {
-        Ok(properties) => Collected::complete(properties.iter().map(line).collect::<String>().into_bytes()),
+        Ok(properties) => {
+            Collected::complete(properties.iter().map(line).collect::<String>().into_bytes())
+        }
         Err(failure) => Collected::failed(failure.into_message()),
     }
 }
@@ -199,11 +274,15 @@ fn read_config(path: &Path) -> Collected {
 async fn fetch_metrics(address: &str, limit: usize) -> Collected {
     let url = format!("http://{address}/metrics");
     let fetched = match hyper::Request::get(&url).body(String::new()) {
-        Ok(request) => network::fetch(None, request, limit).await.map_err(|error| error.to_string()),
+        Ok(request) => network::fetch(None, request, limit)
+            .await
+            .map_err(|error| error.to_string()),
         Err(error) => Err(error.to_string()),
     };
     match fetched {
-        Ok(response) if response.status().is_success() => Collected::complete(redact_urls(response.body())),
+        Ok(response) if response.status().is_success() => {
+            Collected::complete(redact_urls(response.body()))
+        }
         Ok(response) => Collected::failed(format!("{url}: {}", response.status())),
         Err(reason) => Collected::failed(format!("{url}: {reason}")),
     }
@@ -221,10 +300,21 @@ fn read_tail(path: &Path, limit: usize, secrets: &[String]) -> io::Result<Collec
     file.take(limit as u64).read_to_end(&mut tail)?;
     // Segments are also named `*.log`. Every record batch has NUL bytes, and text has none.
     if tail.contains(&0) || path.with_extension("timeindex").exists() {
-        return Err(io::Error::other("not a text file; segments are left out because they hold record data"));
+        return Err(io::Error::other(
+            "not a text file; segments are left out because they hold record data",
+        ));
     }
     if start > 0 {
-        tail.drain(..tail.iter().position(|byte| *byte == b'\n').map_or(tail.len(), |at| at + 1));
+        tail.drain(
+            ..tail
+                .iter()
+                .position(|byte| *byte == b'\n')
+                .map_or(tail.len(), |at| at + 1),
+        );
     }
-    Ok(Collected { content: redact_text(&tail, secrets), error: None, is_truncated: start > 0 })
+    Ok(Collected {
+        content: redact_text(&tail, secrets),
+        error: None,
+        is_truncated: start > 0,
+    })
 }

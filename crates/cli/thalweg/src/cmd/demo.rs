@@ -101,9 +101,14 @@ pub(crate) fn run(command: &DemoArgs) -> Result<(), Failure> {
     if command.tiered {
         return run_tiered(command, &data.path);
     }
-    match command.nodes.unwrap_or(if command.listen.is_some() { 1 } else { 3 }) {
+    match command
+        .nodes
+        .unwrap_or(if command.listen.is_some() { 1 } else { 3 })
+    {
         1 => run_single_node(command, &data.path),
-        2 => Err(Failure::msg("a two-node cluster cannot survive a node failure: use one node, or three or more")),
+        2 => Err(Failure::msg(
+            "a two-node cluster cannot survive a node failure: use one node, or three or more",
+        )),
         count => run_multi_node(command, count, &data.path),
     }
 }
@@ -113,12 +118,22 @@ fn run_single_node(command: &DemoArgs, data: &Path) -> Result<(), Failure> {
     let bootstrap = node.bound_addr().to_string();
     print_line(format_args!("a node is running at {bootstrap}\n"))?;
     let plan = build_demo_plan(command, &bootstrap);
-    let job = async { run_on_thread("demo", move || run_scenarios(&plan))?.await.map_err(nodes::internal_error)? };
+    let job = async {
+        run_on_thread("demo", move || run_scenarios(&plan))?
+            .await
+            .map_err(nodes::internal_error)?
+    };
     let played = super::server::run_until_signal(|| super::server::log_state(&node), job);
-    let outcome =
-        played.and_then(|played| print_results(&played.ok_or_else(|| Failure::msg(INTERRUPTED_MESSAGE))??, None));
+    let outcome = played.and_then(|played| {
+        print_results(
+            &played.ok_or_else(|| Failure::msg(INTERRUPTED_MESSAGE))??,
+            None,
+        )
+    });
     if outcome.is_err() || command.once {
-        let stopped = node.shutdown().map_err(|error| Failure::msg(format!("the node did not stop cleanly: {error}")));
+        let stopped = node
+            .shutdown()
+            .map_err(|error| Failure::msg(format!("the node did not stop cleanly: {error}")));
         return outcome.and(stopped);
     }
     let (console, url) = start_demo_console(&bootstrap)?;
@@ -129,23 +144,45 @@ fn run_single_node(command: &DemoArgs, data: &Path) -> Result<(), Failure> {
 /// Runs the demo on a node with tiered storage, which keeps only the newest records on local disk.
 fn run_tiered(command: &DemoArgs, data: &Path) -> Result<(), Failure> {
     let store = data.join("store");
-    let node = start_node_with(command, &data.join("node"), |properties| tiered::set_store(properties, &store))?;
+    let node = start_node_with(command, &data.join("node"), |properties| {
+        tiered::set_store(properties, &store)
+    })?;
     let bootstrap = node.bound_addr().to_string();
-    print_line(format_args!("a node with tiered storage is running at {bootstrap}\n"))?;
-    let plan = DemoPlan { configs: tiered::TIERED_TOPIC_CONFIGS, ..build_demo_plan(command, &bootstrap) };
-    let job =
-        async { run_on_thread("demo", move || tiered::run(&plan, &store))?.await.map_err(nodes::internal_error)? };
+    print_line(format_args!(
+        "a node with tiered storage is running at {bootstrap}\n"
+    ))?;
+    let plan = DemoPlan {
+        configs: tiered::TIERED_TOPIC_CONFIGS,
+        ..build_demo_plan(command, &bootstrap)
+    };
+    let job = async {
+        run_on_thread("demo", move || tiered::run(&plan, &store))?
+            .await
+            .map_err(nodes::internal_error)?
+    };
     let played = super::server::run_until_signal(|| super::server::log_state(&node), job);
-    let outcome = played.and_then(|played| played.ok_or_else(|| Failure::msg(INTERRUPTED_MESSAGE))?);
+    let outcome =
+        played.and_then(|played| played.ok_or_else(|| Failure::msg(INTERRUPTED_MESSAGE))?);
     if outcome.is_err() || command.once {
-        let stopped = node.shutdown().map_err(|error| Failure::msg(format!("the node did not stop cleanly: {error}")));
+        let stopped = node
+            .shutdown()
+            .map_err(|error| Failure::msg(format!("the node did not stop cleanly: {error}")));
         return outcome.and(stopped);
     }
-    let at = if bootstrap == DEFAULT_ADDRESS { String::new() } else { format!(" -b {bootstrap}") };
-    let (thalweg, topic) = (shell_command::current_exe_command(), shell_command::shell_quote(&command.topic));
+    let at = if bootstrap == DEFAULT_ADDRESS {
+        String::new()
+    } else {
+        format!(" -b {bootstrap}")
+    };
+    let (thalweg, topic) = (
+        shell_command::current_exe_command(),
+        shell_command::shell_quote(&command.topic),
+    );
     print_line("\nThe node is still running. Try one of these in another terminal:")?;
     print_line(format_args!("  {thalweg} topic describe {topic}{at}"))?;
-    print_line(format_args!("  {thalweg} consume {topic} --count 5 --print-key{at}"))?;
+    print_line(format_args!(
+        "  {thalweg} consume {topic} --count 5 --print-key{at}"
+    ))?;
     print_line("Press Ctrl-C to stop.")?;
     super::server::serve(node, || {})
 }
@@ -161,22 +198,44 @@ fn run_surge(command: &DemoArgs) -> Result<(), Failure> {
         None => Some(start_node(command, &topics)?),
     };
     let local_address = node.as_ref().map(|node| node.bound_addr().to_string());
-    let bootstrap = command.bootstrap.clone().or(local_address).unwrap_or_default();
-    print_line(format_args!("computing prices from the topics at {bootstrap}; press Ctrl-C to stop\n"))?;
-    let flags = [("--sql", command.sql), ("--once", command.once)].into_iter().filter(|(_, is_set)| *is_set);
+    let bootstrap = command
+        .bootstrap
+        .clone()
+        .or(local_address)
+        .unwrap_or_default();
+    print_line(format_args!(
+        "computing prices from the topics at {bootstrap}; press Ctrl-C to stop\n"
+    ))?;
+    let flags = [("--sql", command.sql), ("--once", command.once)]
+        .into_iter()
+        .filter(|(_, is_set)| *is_set);
     let mut application = tokio::process::Command::new(&executable);
-    application.arg("surge-demo").arg(&bootstrap).arg(&state).args(flags.map(|(flag, _)| flag)).kill_on_drop(true);
+    application
+        .arg("surge-demo")
+        .arg(&bootstrap)
+        .arg(&state)
+        .args(flags.map(|(flag, _)| flag))
+        .kill_on_drop(true);
     let job = async {
         match application.status().await {
-            Ok(status) if status.success() || status.signal() == Some(Signal::INT.as_raw()) => Ok(()),
-            Ok(status) => Err(Failure::msg(format!("the surge application failed ({status})"))),
-            Err(error) => Err(Failure::msg(format!("cannot run {}: {error}", executable.display()))),
+            Ok(status) if status.success() || status.signal() == Some(Signal::INT.as_raw()) => {
+                Ok(())
+            }
+            Ok(status) => Err(Failure::msg(format!(
+                "the surge application failed ({status})"
+            ))),
+            Err(error) => Err(Failure::msg(format!(
+                "cannot run {}: {error}",
+                executable.display()
+            ))),
         }
     };
     let log_status = || node.iter().for_each(super::server::log_state);
-    let outcome = super::server::run_until_signal(log_status, job).and_then(|ended| ended.unwrap_or(Ok(())));
+    let outcome =
+        super::server::run_until_signal(log_status, job).and_then(|ended| ended.unwrap_or(Ok(())));
     let stopped = node.map_or(Ok(()), |node| {
-        node.shutdown().map_err(|error| Failure::msg(format!("the node did not stop cleanly: {error}")))
+        node.shutdown()
+            .map_err(|error| Failure::msg(format!("the node did not stop cleanly: {error}")))
     });
     outcome.and(stopped)
 }
@@ -191,7 +250,10 @@ fn run_multi_node(command: &DemoArgs, count: i32, data: &Path) -> Result<(), Fai
 fn run_on_cluster(command: &DemoArgs, cluster: &mut LocalCluster) -> Result<(), Failure> {
     let (count, bootstrap) = (cluster.nodes().len(), cluster.bootstrap());
     print_line(format_args!("{count} nodes are running at {bootstrap}\n"))?;
-    let plan = DemoPlan { replicas: 3, ..build_demo_plan(command, &bootstrap) };
+    let plan = DemoPlan {
+        replicas: 3,
+        ..build_demo_plan(command, &bootstrap)
+    };
     let log_status = || tracing::info!("the demo nodes are running, each in its own process");
     let job = async {
         let (rides, killed) = nodes::run_with_node_kill(cluster, &plan).await?;
@@ -225,23 +287,46 @@ fn run_scenarios(plan: &DemoPlan) -> Result<DemoResults, Failure> {
     run_scenarios_after_rides(plan, rides::run(plan)?)
 }
 
-fn run_scenarios_after_rides(plan: &DemoPlan, rides_report: RidesReport) -> Result<DemoResults, Failure> {
+fn run_scenarios_after_rides(
+    plan: &DemoPlan,
+    rides_report: RidesReport,
+) -> Result<DemoResults, Failure> {
     plan.progress.set_message("rebalancing a group");
     let group = group::run(plan)?;
     plan.progress.set_message("running transactions");
     let accounts_report = accounts::run(plan)?;
     plan.progress.finish_and_clear();
-    Ok(DemoResults { rides_report, event: plan.first_event(), group, accounts_report })
+    Ok(DemoResults {
+        rides_report,
+        event: plan.first_event(),
+        group,
+        accounts_report,
+    })
 }
 
 fn print_next_steps(topic: &str, bootstrap: &str, console_url: &str) -> Result<(), Failure> {
-    print_line(format_args!("\nThe cluster is still running. Web console: {console_url}"))?;
+    print_line(format_args!(
+        "\nThe cluster is still running. Web console: {console_url}"
+    ))?;
     print_line("Or try one of these in another terminal:")?;
-    let (thalweg, topic) = (shell_command::current_exe_command(), shell_command::shell_quote(topic));
-    let at = if bootstrap == DEFAULT_ADDRESS { String::new() } else { format!(" -b {bootstrap}") };
-    print_line(format_args!("  {thalweg} group describe {topic}-pricing --why{at}"))?;
-    print_line(format_args!("  {thalweg} consume {topic} --count 5 --print-key{at}"))?;
-    print_line(format_args!("  echo hello | {thalweg} produce greetings{at}"))?;
+    let (thalweg, topic) = (
+        shell_command::current_exe_command(),
+        shell_command::shell_quote(topic),
+    );
+    let at = if bootstrap == DEFAULT_ADDRESS {
+        String::new()
+    } else {
+        format!(" -b {bootstrap}")
+    };
+    print_line(format_args!(
+        "  {thalweg} group describe {topic}-pricing --why{at}"
+    ))?;
+    print_line(format_args!(
+        "  {thalweg} consume {topic} --count 5 --print-key{at}"
+    ))?;
+    print_line(format_args!(
+        "  echo hello | {thalweg} produce greetings{at}"
+    ))?;
     print_line("Press Ctrl-C to stop.")
 }
 
@@ -249,16 +334,28 @@ fn start_node(command: &DemoArgs, data: &Path) -> Result<Node, Failure> {
     start_node_with(command, data, |_| {})
 }
 
-fn start_node_with(command: &DemoArgs, data: &Path, set: impl FnOnce(&mut Properties)) -> Result<Node, Failure> {
+fn start_node_with(
+    command: &DemoArgs,
+    data: &Path,
+    set: impl FnOnce(&mut Properties),
+) -> Result<Node, Failure> {
     let mut properties = super::server::single_node_config();
-    let listen = command.listen.as_deref().or(command.once.then_some("127.0.0.1:0"));
+    let listen = command
+        .listen
+        .as_deref()
+        .or(command.once.then_some("127.0.0.1:0"));
     if let Some(listen) = listen {
         super::server::set_listen(&mut properties, listen)?;
     }
     super::server::set_data(&mut properties, data);
     set(&mut properties);
-    command.set.iter().for_each(|(name, value)| properties.set(name.as_str(), value.as_str()));
-    let config = super::storage::check_config(&properties, "the demo", |warning| tracing::warn!("{warning}"))?;
+    command
+        .set
+        .iter()
+        .for_each(|(name, value)| properties.set(name.as_str(), value.as_str()));
+    let config = super::storage::check_config(&properties, "the demo", |warning| {
+        tracing::warn!("{warning}")
+    })?;
     super::storage::format_empty(&config)?;
     super::server::start_node(config, partition_log::RealDisk::new())
 }
@@ -280,15 +377,23 @@ fn build_demo_plan(command: &DemoArgs, bootstrap: &str) -> DemoPlan {
 
 /// Creates the progress bar for sent events. It is drawn only if standard error is a terminal.
 fn progress_bar(records: u64) -> ProgressBar {
-    let style = ProgressStyle::with_template("{msg:<22} {wide_bar} {human_pos}/{human_len} rides  {elapsed}");
+    let style = ProgressStyle::with_template(
+        "{msg:<22} {wide_bar} {human_pos}/{human_len} rides  {elapsed}",
+    );
     let bar = ProgressBar::new(records).with_style(style.expect("the template should be valid"));
     bar.enable_steady_tick(std::time::Duration::from_millis(200));
-    bar.with_message("sending and verifying").with_finish(indicatif::ProgressFinish::AndClear)
+    bar.with_message("sending and verifying")
+        .with_finish(indicatif::ProgressFinish::AndClear)
 }
 
 /// Prints the results, one line each.
 fn print_results(
-    DemoResults { rides_report, event: (key, value), group, accounts_report }: &DemoResults,
+    DemoResults {
+        rides_report,
+        event: (key, value),
+        group,
+        accounts_report,
+    }: &DemoResults,
     killed: Option<&NodeKillReport>,
 ) -> Result<(), Failure> {
     let print_row = |label: &str, text: String| print_line(format_args!("{label:<10} {text}"));
@@ -299,13 +404,24 @@ fn print_results(
             "{} rides in {:.2} s: {} per second, {}/s",
             format_thousands(rides_report.records),
             rides_report.produce_seconds,
-            format_thousands(per_second(rides_report.records, rides_report.produce_seconds)),
+            format_thousands(per_second(
+                rides_report.records,
+                rides_report.produce_seconds
+            )),
             format_bytes(per_second(rides_report.bytes, rides_report.produce_seconds))
         ),
     )?;
     print_row("sample", format!("{key}: {value}"))?;
-    if let Some(NodeKillReport { node, events_before_kill, max_ack_gap }) = killed {
-        let (events_before_kill, max_ack_gap) = (format_thousands(*events_before_kill), max_ack_gap.as_millis());
+    if let Some(NodeKillReport {
+        node,
+        events_before_kill,
+        max_ack_gap,
+    }) = killed
+    {
+        let (events_before_kill, max_ack_gap) = (
+            format_thousands(*events_before_kill),
+            max_ack_gap.as_millis(),
+        );
         print_row(
             "killed",
             format!(
@@ -317,7 +433,14 @@ fn print_results(
         "verified {} records in {:.2} s: all intact and in order",
         rides_report.records, rides_report.consume_seconds
     );
-    print_row("read", if killed.is_some() { read + ", none lost" } else { read })?;
+    print_row(
+        "read",
+        if killed.is_some() {
+            read + ", none lost"
+        } else {
+            read
+        },
+    )?;
     print_row(
         "lag",
         format!(

@@ -5,7 +5,9 @@ mod operations;
 mod sample_data;
 mod services;
 
-use crate::cmd::local_cluster::{DataDir, LocalCluster, NODES_MAX, NodeSpec, RESERVED_CONFIGS, ReservedPort};
+use crate::cmd::local_cluster::{
+    DataDir, LocalCluster, NODES_MAX, NodeSpec, RESERVED_CONFIGS, ReservedPort,
+};
 use clap::Args;
 use cli_common::examples;
 use cli_common::options::{OutputFormat, parse_name_value};
@@ -36,8 +38,10 @@ const DEFAULT_CONFIGS: [(&str, &str); 8] = [
     ("transaction.state.log.num.partitions", "3"),
 ];
 /// Configs with which nodes that never wait for a disk sync find each other sooner.
-const TEMPORARY_CONFIGS: [(&str, &str); 2] =
-    [("broker.heartbeat.interval.ms", "2"), ("controller.quorum.election.backoff.max.ms", "12")];
+const TEMPORARY_CONFIGS: [(&str, &str); 2] = [
+    ("broker.heartbeat.interval.ms", "2"),
+    ("controller.quorum.election.backoff.max.ms", "12"),
+];
 /// The configs that are set to the number of nodes, or to 3 if there are more.
 const REPLICATION_FACTOR_CONFIGS: [&str; 4] = [
     "default.replication.factor",
@@ -106,8 +110,13 @@ async fn run_cluster(args: &DevArgs, is_ready: &mut bool) -> Result<(), Failure>
     // Under `--control`, nodes are killed, and the schema registry must not go down with one of them.
     let mut services = Services::reserve(args.services.as_deref(), args.free_ports, args.control)?;
     let data = DataDir::new((!args.temporary).then_some(&*args.data), "dev")?;
-    let mut specs: Vec<NodeSpec> =
-        ports.into_iter().map(|port| NodeSpec { port, configs: node_configs(args) }).collect();
+    let mut specs: Vec<NodeSpec> = ports
+        .into_iter()
+        .map(|port| NodeSpec {
+            port,
+            configs: node_configs(args),
+        })
+        .collect();
     services.configure(&mut specs[0].configs);
     let mut cluster = LocalCluster::prepare(&data.path, specs, args.temporary)?;
     let serve = async {
@@ -123,7 +132,11 @@ async fn run_cluster(args: &DevArgs, is_ready: &mut bool) -> Result<(), Failure>
             print_summary(args, &cluster, &services, &data.path)?;
         }
         *is_ready = true;
-        if args.control { control::serve(&mut cluster).await } else { report_exits(&mut cluster).await }
+        if args.control {
+            control::serve(&mut cluster).await
+        } else {
+            report_exits(&mut cluster).await
+        }
     };
     let outcome = tokio::select! {
         outcome = serve => outcome,
@@ -142,10 +155,19 @@ async fn run_cluster(args: &DevArgs, is_ready: &mut bool) -> Result<(), Failure>
 
 fn check_args(args: &DevArgs) -> Result<(), Failure> {
     if !(1..=NODES_MAX).contains(&args.nodes) {
-        return Err(Failure::msg(format!("cannot start {} nodes: specify a number from 1 to {NODES_MAX}", args.nodes)));
+        return Err(Failure::msg(format!(
+            "cannot start {} nodes: specify a number from 1 to {NODES_MAX}",
+            args.nodes
+        )));
     }
-    let is_reserved = |name: &str| RESERVED_CONFIGS.contains(&name) || ENDPOINTS.iter().any(|one| one.config == name);
-    match args.set.iter().find(|(name, _)| is_reserved(name) || name == "metadata.log.dir") {
+    let is_reserved = |name: &str| {
+        RESERVED_CONFIGS.contains(&name) || ENDPOINTS.iter().any(|one| one.config == name)
+    };
+    match args
+        .set
+        .iter()
+        .find(|(name, _)| is_reserved(name) || name == "metadata.log.dir")
+    {
         Some((name, _)) => Err(Failure::msg(format!(
             "cannot set {name}: `thalweg dev` chooses the IDs, addresses and directories. Use --port, --services or \
              --data, or run `thalweg server`"
@@ -174,9 +196,16 @@ fn reserve_node_ports(args: &DevArgs) -> Result<Vec<ReservedPort>, Failure> {
 fn node_configs(args: &DevArgs) -> Properties {
     let mut configs = Properties::default();
     let temporary = TEMPORARY_CONFIGS.into_iter().filter(|_| args.temporary);
-    DEFAULT_CONFIGS.into_iter().chain(temporary).for_each(|(name, value)| configs.set(name, value));
-    REPLICATION_FACTOR_CONFIGS.into_iter().for_each(|name| configs.set(name, args.nodes.min(3).to_string()));
-    args.set.iter().for_each(|(name, value)| configs.set(name, value));
+    DEFAULT_CONFIGS
+        .into_iter()
+        .chain(temporary)
+        .for_each(|(name, value)| configs.set(name, value));
+    REPLICATION_FACTOR_CONFIGS
+        .into_iter()
+        .for_each(|name| configs.set(name, args.nodes.min(3).to_string()));
+    args.set
+        .iter()
+        .for_each(|(name, value)| configs.set(name, value));
     configs
 }
 
@@ -195,8 +224,11 @@ async fn report_exits(cluster: &mut LocalCluster) -> Result<(), Failure> {
 /// Returns the JSON description of a cluster that is ready. The URL of a service that does not run is null.
 fn describe(cluster: &LocalCluster, services: &Services, data: &Path) -> Value {
     let nodes = cluster.nodes().iter();
-    let nodes = nodes.map(|node| json!({"id": node.id, "address": node.address().to_string(), "pid": node.pid()}));
-    let mut description = json!({"bootstrap_servers": cluster.bootstrap(), "nodes": nodes.collect::<Value>()});
+    let nodes = nodes.map(
+        |node| json!({"id": node.id, "address": node.address().to_string(), "pid": node.pid()}),
+    );
+    let mut description =
+        json!({"bootstrap_servers": cluster.bootstrap(), "nodes": nodes.collect::<Value>()});
     for endpoint in &ENDPOINTS {
         description[endpoint.json_key] = services.url(endpoint).into();
     }
@@ -204,24 +236,57 @@ fn describe(cluster: &LocalCluster, services: &Services, data: &Path) -> Value {
     description
 }
 
-fn print_summary(args: &DevArgs, cluster: &LocalCluster, services: &Services, data: &Path) -> Result<(), Failure> {
+fn print_summary(
+    args: &DevArgs,
+    cluster: &LocalCluster,
+    services: &Services,
+    data: &Path,
+) -> Result<(), Failure> {
     let print_row = |label: &str, text: &str| print_line(format_args!("{label:<16} {text}"));
     let first = &cluster.nodes()[0];
     print_row("Kafka", &cluster.bootstrap())?;
     for endpoint in &ENDPOINTS {
-        services.summary(endpoint).map_or(Ok(()), |text| print_row(endpoint.label, &text))?;
+        services
+            .summary(endpoint)
+            .map_or(Ok(()), |text| print_row(endpoint.label, &text))?;
     }
-    print_row("Data", &format!("{}{}", data.display(), if args.temporary { " (deleted on exit)" } else { "" }))?;
+    print_row(
+        "Data",
+        &format!(
+            "{}{}",
+            data.display(),
+            if args.temporary {
+                " (deleted on exit)"
+            } else {
+                ""
+            }
+        ),
+    )?;
     print_row("Log", &first.log_file().display().to_string())?;
     let thalweg = current_exe_command();
-    let at = if first.address().port() == DEFAULT_PORT { String::new() } else { format!(" -b {}", first.address()) };
+    let at = if first.address().port() == DEFAULT_PORT {
+        String::new()
+    } else {
+        format!(" -b {}", first.address())
+    };
     print_line("\nTry this in another terminal:")?;
     if args.sample_data {
-        print_line(format_args!("  {thalweg} consume {} --count 5{at}", sample_data::ORDERS_TOPIC))?;
-        print_line(format_args!("  {thalweg} group describe {}{at}", sample_data::GROUP))?;
+        print_line(format_args!(
+            "  {thalweg} consume {} --count 5{at}",
+            sample_data::ORDERS_TOPIC
+        ))?;
+        print_line(format_args!(
+            "  {thalweg} group describe {}{at}",
+            sample_data::GROUP
+        ))?;
     } else {
-        print_line(format_args!("  echo hello | {thalweg} produce greetings{at}"))?;
+        print_line(format_args!(
+            "  echo hello | {thalweg} produce greetings{at}"
+        ))?;
         print_line(format_args!("  {thalweg} consume greetings{at}"))?;
     }
-    print_line(format_args!("Press Ctrl-C to stop.\nready {}", first.address()))
+    print_line(format_args!(
+        "Press Ctrl-C to stop.\nready {}",
+        first.address()
+    ))
 }

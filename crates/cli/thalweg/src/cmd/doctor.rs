@@ -51,12 +51,28 @@ struct Finding {
 }
 
 impl Finding {
-    fn error(subject: impl Into<String>, cause: impl Into<String>, fix: impl Into<String>) -> Finding {
-        Finding { severity: FindingSeverity::Error, subject: subject.into(), cause: cause.into(), fix: fix.into() }
+    fn error(
+        subject: impl Into<String>,
+        cause: impl Into<String>,
+        fix: impl Into<String>,
+    ) -> Finding {
+        Finding {
+            severity: FindingSeverity::Error,
+            subject: subject.into(),
+            cause: cause.into(),
+            fix: fix.into(),
+        }
     }
 
-    fn warning(subject: impl Into<String>, cause: impl Into<String>, fix: impl Into<String>) -> Finding {
-        Finding { severity: FindingSeverity::Warning, ..Finding::error(subject, cause, fix) }
+    fn warning(
+        subject: impl Into<String>,
+        cause: impl Into<String>,
+        fix: impl Into<String>,
+    ) -> Finding {
+        Finding {
+            severity: FindingSeverity::Warning,
+            ..Finding::error(subject, cause, fix)
+        }
     }
 }
 
@@ -77,7 +93,11 @@ pub(crate) async fn run(command: DoctorArgs) -> Result<(), Failure> {
     match command.connection.connect().await {
         Ok(client) => findings.extend(check_cluster(&client, &bootstrap).await?),
         // Do not report this error, because `findings` already lists the addresses that are unreachable.
-        Err(Failure::Message(reason)) if findings.iter().any(|finding| finding.subject.starts_with("address ")) => {
+        Err(Failure::Message(reason))
+            if findings
+                .iter()
+                .any(|finding| finding.subject.starts_with("address ")) =>
+        {
             tracing::debug!(reason, "skipping the cluster checks");
         }
         Err(failure) => return Err(failure),
@@ -88,24 +108,38 @@ pub(crate) async fn run(command: DoctorArgs) -> Result<(), Failure> {
 
 async fn check_cluster(client: &Client, bootstrap: &str) -> Result<Vec<Finding>, Failure> {
     let admin = Admin::new(client.clone());
-    let mut findings =
-        reachability::check_advertised_listeners(&admin, &client.options().channel.security, bootstrap).await?;
-    let is_reached = findings.iter().all(|finding| finding.severity != FindingSeverity::Error);
+    let mut findings = reachability::check_advertised_listeners(
+        &admin,
+        &client.options().channel.security,
+        bootstrap,
+    )
+    .await?;
+    let is_reached = findings
+        .iter()
+        .all(|finding| finding.severity != FindingSeverity::Error);
     let health = match admin.check_health_with_mirrors().await {
         Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
             let fix = "run the command as a user with the Describe and DescribeConfigs permissions on the cluster";
-            findings.push(Finding::warning("cluster", format!("not checked: {error}"), fix));
+            findings.push(Finding::warning(
+                "cluster",
+                format!("not checked: {error}"),
+                fix,
+            ));
             return Ok(findings);
         }
         health => health?,
     };
-    findings.extend(HealthFinding::group(&health.problems).into_iter().map(|finding| {
-        let cause = finding.text();
-        match finding.severity == HealthSeverity::Recovering {
-            true => Finding::warning(finding.subject, cause, finding.fix),
-            false => Finding::error(finding.subject, cause, finding.fix),
-        }
-    }));
+    findings.extend(
+        HealthFinding::group(&health.problems)
+            .into_iter()
+            .map(|finding| {
+                let cause = finding.text();
+                match finding.severity == HealthSeverity::Recovering {
+                    true => Finding::warning(finding.subject, cause, finding.fix),
+                    false => Finding::error(finding.subject, cause, finding.fix),
+                }
+            }),
+    );
     if health.quorum.is_some() {
         findings.extend(check_clock_skew(&admin).await?);
     }
@@ -124,8 +158,13 @@ async fn check_clock_skew(admin: &Admin) -> Result<Option<Finding>, Failure> {
     let sent_ms = now_ms();
     let quorum = admin.describe_quorum().await?;
     let received_ms = now_ms();
-    let leader = quorum.voters.iter().find(|voter| voter.node_id == quorum.leader_id && voter.last_fetch_ms > 0);
-    let Some(leader) = leader else { return Ok(None) };
+    let leader = quorum
+        .voters
+        .iter()
+        .find(|voter| voter.node_id == quorum.leader_id && voter.last_fetch_ms > 0);
+    let Some(leader) = leader else {
+        return Ok(None);
+    };
     let skew_ms = clock_skew_ms(sent_ms, received_ms, leader.last_fetch_ms);
     Ok((skew_ms.abs() > MAX_CLOCK_SKEW_MS).then(|| {
         let direction = if skew_ms > 0 { "ahead of" } else { "behind" };
@@ -148,13 +187,22 @@ fn clock_skew_ms(sent_ms: i64, received_ms: i64, theirs: i64) -> i64 {
 
 async fn check_disks(admin: &Admin) -> Result<Vec<Finding>, Failure> {
     let mut findings = Vec::new();
-    for (node, _) in admin.describe_cluster().await?.brokers.iter().filter(|(_, is_fenced)| !is_fenced) {
+    for (node, _) in admin
+        .describe_cluster()
+        .await?
+        .brokers
+        .iter()
+        .filter(|(_, is_fenced)| !is_fenced)
+    {
         for dir in admin.describe_log_dirs(node.id).await? {
             let subject = format!("log dir {} of broker {}", dir.path, node.id);
             if let Some(error) = dir.error {
-                let fix = "check the node's log and the disk, fix the problem, and restart the node";
+                let fix =
+                    "check the node's log and the disk, fix the problem, and restart the node";
                 findings.push(Finding::error(subject, format!("offline: {error}"), fix));
-            } else if dir.total_bytes > 0 && (dir.usable_bytes as f64) < MIN_FREE_DISK_RATIO * dir.total_bytes as f64 {
+            } else if dir.total_bytes > 0
+                && (dir.usable_bytes as f64) < MIN_FREE_DISK_RATIO * dir.total_bytes as f64
+            {
                 findings.push(nearly_full_disk_finding(
                     subject,
                     dir.usable_bytes.unsigned_abs(),
@@ -178,8 +226,17 @@ fn nearly_full_disk_finding(subject: String, free: u64, total: u64) -> Finding {
 }
 
 fn print_findings(findings: &[Finding], format: OutputFormat) -> Result<(), Failure> {
-    let errors = findings.iter().filter(|finding| finding.severity == FindingSeverity::Error).count();
-    for Finding { severity, subject, cause, fix } in findings {
+    let errors = findings
+        .iter()
+        .filter(|finding| finding.severity == FindingSeverity::Error)
+        .count();
+    for Finding {
+        severity,
+        subject,
+        cause,
+        fix,
+    } in findings
+    {
         let (severity, style) = match severity {
             FindingSeverity::Error => ("error", Style::Bad),
             FindingSeverity::Warning => ("warning", Style::Warning),
@@ -202,11 +259,14 @@ fn print_findings(findings: &[Finding], format: OutputFormat) -> Result<(), Fail
         }
     }
     match (errors, findings.len()) {
-        (0, 0) if format == OutputFormat::Text => {
-            output::print_line("no problems found: checked addresses, brokers, partitions, clocks, disks and configs")
-        }
+        (0, 0) if format == OutputFormat::Text => output::print_line(
+            "no problems found: checked addresses, brokers, partitions, clocks, disks and configs",
+        ),
         (0, _) => Ok(()),
-        (errors, all) => Err(Failure::msg(format!("{errors} errors and {} warnings", all - errors))),
+        (errors, all) => Err(Failure::msg(format!(
+            "{errors} errors and {} warnings",
+            all - errors
+        ))),
     }
 }
 
@@ -217,17 +277,28 @@ mod tests {
     #[test]
     fn request_latency_is_not_reported_as_clock_skew() {
         assert_eq!(
-            (clock_skew_ms(100, 140, 100), clock_skew_ms(100, 140, 120), clock_skew_ms(100, 140, 140)),
+            (
+                clock_skew_ms(100, 140, 100),
+                clock_skew_ms(100, 140, 120),
+                clock_skew_ms(100, 140, 140)
+            ),
             (0, 0, 0)
         );
-        assert_eq!((clock_skew_ms(100, 140, 5_140), clock_skew_ms(100, 140, 50)), (5_000, -50));
+        assert_eq!(
+            (clock_skew_ms(100, 140, 5_140), clock_skew_ms(100, 140, 50)),
+            (5_000, -50)
+        );
         // The local clock was set back during the request.
         assert_eq!(clock_skew_ms(100, 40, 100), 0);
     }
 
     #[test]
     fn nearly_full_disk_finding_shows_human_readable_sizes() {
-        let finding = nearly_full_disk_finding("log dir /d of broker 1".to_owned(), 1 << 30, 100 << 30);
-        assert_eq!(finding.cause, "only 1.0 GiB of 100.0 GiB is free; produce requests fail when the disk is full");
+        let finding =
+            nearly_full_disk_finding("log dir /d of broker 1".to_owned(), 1 << 30, 100 << 30);
+        assert_eq!(
+            finding.cause,
+            "only 1.0 GiB of 100.0 GiB is free; produce requests fail when the disk is full"
+        );
     }
 }

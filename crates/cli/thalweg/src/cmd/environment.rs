@@ -49,20 +49,35 @@ impl Environment {
         Environment::parse(std::env::vars_os())
     }
 
-    fn parse(variables: impl Iterator<Item = (OsString, OsString)>) -> Result<Environment, Failure> {
+    fn parse(
+        variables: impl Iterator<Item = (OsString, OsString)>,
+    ) -> Result<Environment, Failure> {
         let mut environment = Environment::default();
         for (name, value) in variables {
             let name = name.to_string_lossy().into_owned();
             let key = match name.as_str() {
                 CLUSTER_ID | BITNAMI_CLUSTER_ID => CLUSTER_ID.to_owned(),
                 INITIAL_CONTROLLERS => name.clone(),
-                _ => match name.strip_prefix(BITNAMI_PREFIX).or_else(|| name.strip_prefix(PREFIX)) {
-                    Some(rest) => rest.to_ascii_lowercase().replace('_', ".").replace("...", "-").replace("..", "_"),
+                _ => match name
+                    .strip_prefix(BITNAMI_PREFIX)
+                    .or_else(|| name.strip_prefix(PREFIX))
+                {
+                    Some(rest) => rest
+                        .to_ascii_lowercase()
+                        .replace('_', ".")
+                        .replace("...", "-")
+                        .replace("..", "_"),
                     None => continue,
                 },
             };
-            let value = value.into_string().map_err(|_| Failure::msg(format!("{name} is not valid UTF-8")))?;
-            if let Some(other) = environment.variables.get(&key).filter(|other| other.value != value) {
+            let value = value
+                .into_string()
+                .map_err(|_| Failure::msg(format!("{name} is not valid UTF-8")))?;
+            if let Some(other) = environment
+                .variables
+                .get(&key)
+                .filter(|other| other.value != value)
+            {
                 return Err(Failure::msg(format!(
                     "{} and {name} set {key} to different values: unset one",
                     other.name
@@ -74,7 +89,8 @@ impl Environment {
             let variable = environment.variables.remove(key)?;
             Some(variable.value.trim().to_owned()).filter(|value| !value.is_empty())
         };
-        (environment.cluster_id, environment.initial_controllers) = (take(CLUSTER_ID), take(INITIAL_CONTROLLERS));
+        (environment.cluster_id, environment.initial_controllers) =
+            (take(CLUSTER_ID), take(INITIAL_CONTROLLERS));
         Ok(environment)
     }
 
@@ -85,10 +101,21 @@ impl Environment {
 
     /// Overrides `properties` with the variables, and returns the names of those that it applied. Calls `warn` for each
     /// other variable, unless Kubernetes injected it.
-    pub(crate) fn apply(&self, properties: &mut Properties, mut warn: impl FnMut(&str)) -> Vec<&str> {
+    pub(crate) fn apply(
+        &self,
+        properties: &mut Properties,
+        mut warn: impl FnMut(&str),
+    ) -> Vec<&str> {
         let plugin_prefixes = PLUGIN_PREFIXES.map(|(name, default)| {
-            let variable = self.variables.get(name).map(|variable| variable.value.as_str());
-            variable.or_else(|| properties.get(name)).unwrap_or(default).trim().to_owned()
+            let variable = self
+                .variables
+                .get(name)
+                .map(|variable| variable.value.as_str());
+            variable
+                .or_else(|| properties.get(name))
+                .unwrap_or(default)
+                .trim()
+                .to_owned()
         });
         let mut applied = Vec::new();
         for (key, Variable { name, value }) in &self.variables {
@@ -102,7 +129,9 @@ impl Environment {
             } else if let Some(reason) = jvm_only_reason(name) {
                 warn(&format!("ignoring {name}: {reason}"));
             } else if !is_service_link(name, value) {
-                warn(&format!("ignoring {name}: {key} is not a known Kafka 4.4 or Thalweg config"));
+                warn(&format!(
+                    "ignoring {name}: {key} is not a known Kafka 4.4 or Thalweg config"
+                ));
             }
         }
         applied
@@ -128,7 +157,8 @@ fn is_service_link(name: &str, value: &str) -> bool {
     name.ends_with("_SERVICE_HOST")
         || name.contains("_SERVICE_PORT")
         || (name.ends_with("_PORT") && value.contains("://"))
-        || port_suffix.is_some_and(|suffix| suffix.starts_with(|first: char| first.is_ascii_digit()))
+        || port_suffix
+            .is_some_and(|suffix| suffix.starts_with(|first: char| first.is_ascii_digit()))
 }
 
 #[cfg(test)]
@@ -136,7 +166,9 @@ mod tests {
     use super::*;
 
     fn parse(lines: &str) -> Result<Environment, Failure> {
-        let pairs = lines.split_whitespace().filter_map(|line| line.split_once('='));
+        let pairs = lines
+            .split_whitespace()
+            .filter_map(|line| line.split_once('='));
         Environment::parse(pairs.map(|(name, value)| (name.into(), value.into())))
     }
 
@@ -148,7 +180,12 @@ mod tests {
         )
         .expect("the variables should be valid");
         let mut properties = Properties::parse("num.partitions=1\nlog.dirs=/d");
-        assert_eq!(environment.apply(&mut properties, |warning| panic!("{warning}")).len(), 4);
+        assert_eq!(
+            environment
+                .apply(&mut properties, |warning| panic!("{warning}"))
+                .len(),
+            4
+        );
         let expected = "num.partitions=6\nlog.dirs=/d\nnode.id=2\nrsm.config.bucket=b\n\
                         listener.name.a_b.scram-sha-512.sasl.jaas.config=x";
         assert_eq!(properties, Properties::parse(expected));
@@ -163,9 +200,14 @@ mod tests {
         )
         .expect("the variables should be valid");
         let mut warnings = Vec::new();
-        let applied = environment.apply(&mut Properties::default(), |warning| warnings.push(warning.to_owned()));
+        let applied = environment.apply(&mut Properties::default(), |warning| {
+            warnings.push(warning.to_owned())
+        });
         assert!(applied.is_empty());
-        let named: Vec<_> = warnings.iter().filter_map(|warning| warning.split([' ', ':']).nth(1)).collect();
+        let named: Vec<_> = warnings
+            .iter()
+            .filter_map(|warning| warning.split([' ', ':']).nth(1))
+            .collect();
         assert_eq!(named, ["KAFKA_HEAP_OPTS", "KAFKA_JMX_PORT", "KAFKA_TYPO"]);
         assert!(!warnings.concat().contains("secret"));
     }

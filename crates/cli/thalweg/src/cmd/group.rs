@@ -17,7 +17,8 @@ use client::Admin;
 use serde_json::json;
 use types::ErrorCode;
 
-const NO_GROUPS_MESSAGE: &str = "no groups yet; create one with `thalweg consume TOPIC --group NAME`";
+const NO_GROUPS_MESSAGE: &str =
+    "no groups yet; create one with `thalweg consume TOPIC --group NAME`";
 
 #[derive(Subcommand)]
 pub(crate) enum GroupCommand {
@@ -100,14 +101,26 @@ pub(crate) enum GroupCommand {
 
 /// Group states across all group types and Kafka versions. Validated here because a broker returns an empty list for an
 /// unknown state, which would hide a typo.
-const GROUP_STATES: [&str; 8] =
-    ["Empty", "PreparingRebalance", "CompletingRebalance", "Stable", "Assigning", "Reconciling", "NotReady", "Dead"];
+const GROUP_STATES: [&str; 8] = [
+    "Empty",
+    "PreparingRebalance",
+    "CompletingRebalance",
+    "Stable",
+    "Assigning",
+    "Reconciling",
+    "NotReady",
+    "Dead",
+];
 const GROUP_TYPES: [&str; 4] = ["classic", "consumer", "share", "streams"];
 
 /// Returns the name in `known` that matches `text`, ignoring case.
 pub(crate) fn parse_one_of(known: &[&str], text: &str) -> Result<String, String> {
-    let found = known.iter().find(|name| name.eq_ignore_ascii_case(text.trim()));
-    found.map(|name| (*name).to_owned()).ok_or_else(|| format!("expected one of {}", known.join(", ")))
+    let found = known
+        .iter()
+        .find(|name| name.eq_ignore_ascii_case(text.trim()));
+    found
+        .map(|name| (*name).to_owned())
+        .ok_or_else(|| format!("expected one of {}", known.join(", ")))
 }
 
 fn parse_group_state(text: &str) -> Result<String, String> {
@@ -135,39 +148,84 @@ pub(crate) async fn run(command: GroupCommand) -> Result<(), Failure> {
     let format = command.connection().output;
     let admin = Admin::new(command.connection().connect().await?);
     match command {
-        GroupCommand::List { state, types, names: true, .. } => {
-            admin.list_groups(&state, &types).await?.iter().try_for_each(|group| {
-                output::print_result(format, json!({"group": group.id}), output::sanitize_for_terminal(&group.id))
-            })
+        GroupCommand::List {
+            state,
+            types,
+            names: true,
+            ..
+        } => admin
+            .list_groups(&state, &types)
+            .await?
+            .iter()
+            .try_for_each(|group| {
+                output::print_result(
+                    format,
+                    json!({"group": group.id}),
+                    output::sanitize_for_terminal(&group.id),
+                )
+            }),
+        GroupCommand::List {
+            state,
+            types,
+            connection,
+            ..
+        } => {
+            list::run(
+                &BrokerQueries::new(admin.client(), connection.explicit_timeout()),
+                &state,
+                &types,
+                format,
+            )
+            .await
         }
-        GroupCommand::List { state, types, connection, .. } => {
-            list::run(&BrokerQueries::new(admin.client(), connection.explicit_timeout()), &state, &types, format).await
-        }
-        GroupCommand::Describe { group, why: reason, .. } => describe::run(&admin, &group, reason, format).await,
+        GroupCommand::Describe {
+            group, why: reason, ..
+        } => describe::run(&admin, &group, reason, format).await,
         GroupCommand::Lag(args) => lag::run(&admin, &args, format).await,
         GroupCommand::ResetOffsets(reset) => reset::run(&admin, &reset, format).await,
-        GroupCommand::DeleteOffsets { group, topic, .. } => delete_offsets(&admin, &group, &topic, format).await,
-        GroupCommand::Delete { group, if_exists, regex: true, confirm, .. } => {
+        GroupCommand::DeleteOffsets { group, topic, .. } => {
+            delete_offsets(&admin, &group, &topic, format).await
+        }
+        GroupCommand::Delete {
+            group,
+            if_exists,
+            regex: true,
+            confirm,
+            ..
+        } => {
             let groups = groups_matching(&admin, &group, if_exists).await?;
             confirm.ask("delete", "group", &groups)?;
             delete_groups(&admin, &groups, if_exists, format).await
         }
-        GroupCommand::Delete { group, if_exists, .. } => delete_groups(&admin, &group, if_exists, format).await,
+        GroupCommand::Delete {
+            group, if_exists, ..
+        } => delete_groups(&admin, &group, if_exists, format).await,
     }
 }
 
 /// Returns the sorted names of the groups that match any of `patterns`. A pattern that matches no group is an error
 /// unless `lenient` is true.
-async fn groups_matching(admin: &Admin, patterns: &[String], lenient: bool) -> Result<Vec<String>, Failure> {
+async fn groups_matching(
+    admin: &Admin,
+    patterns: &[String],
+    lenient: bool,
+) -> Result<Vec<String>, Failure> {
     let all = admin.list_groups(&[], &[]).await?;
     let mut found = std::collections::BTreeSet::new();
     for word in patterns {
         let shown = word.escape_debug();
         let pattern = names::parse_pattern(word);
-        let pattern = pattern.map_err(|_| Failure::msg(format!("`{shown}` is not a valid regular expression")))?;
-        let mut matching = all.iter().map(|group| &group.id).filter(|id| pattern.is_match(id)).peekable();
+        let pattern = pattern
+            .map_err(|_| Failure::msg(format!("`{shown}` is not a valid regular expression")))?;
+        let mut matching = all
+            .iter()
+            .map(|group| &group.id)
+            .filter(|id| pattern.is_match(id))
+            .peekable();
         if matching.peek().is_none() && !lenient {
-            return Err(Failure::msg(format!("no group matches the regular expression `{shown}`")));
+            return Err(Failure::msg(format!(
+                "no group matches the regular expression `{shown}`"
+            )));
         }
         found.extend(matching.cloned());
     }
@@ -183,7 +241,10 @@ async fn delete_offsets(
     if reset::is_share(admin, group).await? {
         return delete_share_offsets(admin, group, topics, format).await;
     }
-    let partitions: Vec<client::TopicPartition> = reset::resolve_partitions(admin, topics).await?.into_iter().collect();
+    let partitions: Vec<client::TopicPartition> = reset::resolve_partitions(admin, topics)
+        .await?
+        .into_iter()
+        .collect();
     admin.delete_group_offsets(group, &partitions).await.map_err(|error| match error.code() {
         Some(ErrorCode::GroupSubscribedToTopic) => Failure::msg(format_args!(
             "group {group} has members subscribed to the topic: stop them first, or wait for their sessions to expire"
@@ -191,7 +252,9 @@ async fn delete_offsets(
         _ => explain_group_error(group, error),
     })?;
     match format {
-        OutputFormat::Json => output::print_json_line(&json!({"group": group, "deleted_offsets": partitions.len()})),
+        OutputFormat::Json => {
+            output::print_json_line(&json!({"group": group, "deleted_offsets": partitions.len()}))
+        }
         OutputFormat::Text => output::print_line(format_args!(
             "deleted the offsets of {}",
             output::format_count(partitions.len(), "partition")
@@ -215,16 +278,27 @@ async fn delete_share_offsets(
             "{group} is a share group: offsets can only be deleted for whole topics, not partitions"
         )));
     };
-    admin.delete_share_offsets(group, &names).await.map_err(|error| explain_group_error(group, error))?;
+    admin
+        .delete_share_offsets(group, &names)
+        .await
+        .map_err(|error| explain_group_error(group, error))?;
     match format {
-        OutputFormat::Json => output::print_json_line(&json!({"group": group, "deleted_topics": names.len()})),
-        OutputFormat::Text => {
-            output::print_line(format_args!("deleted the offsets of {}", output::format_count(names.len(), "topic")))
+        OutputFormat::Json => {
+            output::print_json_line(&json!({"group": group, "deleted_topics": names.len()}))
         }
+        OutputFormat::Text => output::print_line(format_args!(
+            "deleted the offsets of {}",
+            output::format_count(names.len(), "topic")
+        )),
     }
 }
 
-async fn delete_groups(admin: &Admin, groups: &[String], lenient: bool, format: OutputFormat) -> Result<(), Failure> {
+async fn delete_groups(
+    admin: &Admin,
+    groups: &[String],
+    lenient: bool,
+    format: OutputFormat,
+) -> Result<(), Failure> {
     for group in groups {
         let deleted = match admin.delete_group(group).await {
             Ok(()) => true,
@@ -233,9 +307,15 @@ async fn delete_groups(admin: &Admin, groups: &[String], lenient: bool, format: 
         };
         let shown = output::sanitize_for_terminal(group);
         match (format, deleted) {
-            (OutputFormat::Json, _) => output::print_json_line(&json!({"group": group, "deleted": deleted}))?,
-            (OutputFormat::Text, true) => output::print_line(format_args!("deleted group {shown}"))?,
-            (OutputFormat::Text, false) => output::print_line(format_args!("group {shown} does not exist"))?,
+            (OutputFormat::Json, _) => {
+                output::print_json_line(&json!({"group": group, "deleted": deleted}))?
+            }
+            (OutputFormat::Text, true) => {
+                output::print_line(format_args!("deleted group {shown}"))?
+            }
+            (OutputFormat::Text, false) => {
+                output::print_line(format_args!("group {shown} does not exist"))?
+            }
         }
     }
     Ok(())
@@ -245,7 +325,9 @@ async fn delete_groups(admin: &Admin, groups: &[String], lenient: bool, format: 
 fn explain_group_error(group: &str, error: client::Error) -> Failure {
     let group = output::sanitize_for_terminal(group);
     match error.code() {
-        Some(ErrorCode::GroupIdNotFound) => Failure::msg(format_args!("group {group} does not exist")),
+        Some(ErrorCode::GroupIdNotFound) => {
+            Failure::msg(format_args!("group {group} does not exist"))
+        }
         Some(ErrorCode::NonEmptyGroup | ErrorCode::UnknownMemberId) => Failure::msg(format_args!(
             "group {group} has active members: stop them first, or wait for their sessions to expire"
         )),

@@ -25,7 +25,12 @@ use telemetry::LogLevels;
 #[command(after_help = examples!("thalweg schema-registry --bootstrap-server 127.0.0.1:9092 --listen 127.0.0.1:8081"))]
 pub(crate) struct SchemaRegistry {
     /// The address to listen on, with https:// for TLS; port 0 picks a free port
-    #[arg(long, short, value_name = "HOST:PORT", default_value = "127.0.0.1:8081")]
+    #[arg(
+        long,
+        short,
+        value_name = "HOST:PORT",
+        default_value = "127.0.0.1:8081"
+    )]
     listen: String,
     #[command(flatten)]
     standalone: StandaloneServiceArgs,
@@ -35,7 +40,12 @@ pub(crate) struct SchemaRegistry {
 #[command(after_help = examples!("thalweg rest-proxy --bootstrap-server 127.0.0.1:9092 --listen 127.0.0.1:8082"))]
 pub(crate) struct RestProxyArgs {
     /// The address to listen on, with https:// for TLS; port 0 picks a free port
-    #[arg(long, short, value_name = "HOST:PORT", default_value = "127.0.0.1:8082")]
+    #[arg(
+        long,
+        short,
+        value_name = "HOST:PORT",
+        default_value = "127.0.0.1:8082"
+    )]
     listen: String,
     #[command(flatten)]
     standalone: StandaloneServiceArgs,
@@ -50,7 +60,12 @@ pub(crate) struct RestProxyArgs {
 ))]
 pub(crate) struct ConsoleArgs {
     /// The address to listen on, with https:// for TLS; port 0 picks a free port
-    #[arg(long, short, value_name = "HOST:PORT", default_value = "127.0.0.1:8080")]
+    #[arg(
+        long,
+        short,
+        value_name = "HOST:PORT",
+        default_value = "127.0.0.1:8080"
+    )]
     listen: String,
     /// The URL of the SQL server. With a `thalweg sql-server`, all console users act as that server's Kafka user
     /// [default: the server that the brokers report]
@@ -86,7 +101,13 @@ impl StandaloneServiceArgs {
         self.log.init(LogLevels::default());
         let access = self.connection.service_access(&self.http)?;
         let listener = self.http.listen(address, &access)?;
-        Ok((ServiceLauncher { auth_config: access.auth_config()?, access }, listener))
+        Ok((
+            ServiceLauncher {
+                auth_config: access.auth_config()?,
+                access,
+            },
+            listener,
+        ))
     }
 }
 
@@ -113,7 +134,11 @@ impl RestProxyArgs {
 impl ConsoleArgs {
     pub(crate) fn run(&self) -> Result<(), Failure> {
         self.standalone.log.init(LogLevels::default());
-        let (listener, clusters) = if self.clusters.is_empty() { self.one_cluster()? } else { self.named_clusters()? };
+        let (listener, clusters) = if self.clusters.is_empty() {
+            self.one_cluster()?
+        } else {
+            self.named_clusters()?
+        };
         let url = listener.to_string();
         serve_until_shutdown(&[start_console(listener, clusters)?], || {
             announce_ready(self.standalone.connection.output, url)
@@ -121,13 +146,18 @@ impl ConsoleArgs {
     }
 
     fn one_cluster(&self) -> Result<(Listener, Vec<console::Cluster>), Failure> {
-        let StandaloneServiceArgs { http, connection, .. } = &self.standalone;
+        let StandaloneServiceArgs {
+            http, connection, ..
+        } = &self.standalone;
         let mut settings = standalone_settings(&connection.load_client_config()?, &self.options)?;
         if let Some(url) = &self.sql_server {
             settings.set(SQL_SERVER_SETTING, url);
         }
         let access = connection.service_access(http)?;
-        Ok((http.listen(&self.listen, &access)?, vec![console_cluster(&access, &settings)?]))
+        Ok((
+            http.listen(&self.listen, &access)?,
+            vec![console_cluster(&access, &settings)?],
+        ))
     }
 
     fn named_clusters(&self) -> Result<(Listener, Vec<console::Cluster>), Failure> {
@@ -135,7 +165,10 @@ impl ConsoleArgs {
         let (mut names, mut clusters, mut weakest) = (BTreeSet::new(), Vec::new(), None);
         for option in &self.clusters {
             if !names.insert(&option.name) {
-                return Err(Failure::msg(format!("--cluster {} is given twice; use different names", option.name)));
+                return Err(Failure::msg(format!(
+                    "--cluster {} is given twice; use different names",
+                    option.name
+                )));
             }
             let (access, cluster) = option.load(&self.options, http)?;
             clusters.push(cluster);
@@ -146,7 +179,9 @@ impl ConsoleArgs {
         }
         let (name, access) = weakest.expect("there is at least one cluster");
         match Listener::open(&self.listen, &http.listener_options(&access)?) {
-            Err(error @ ListenError::Unauthenticated(_)) => Err(Failure::msg(format!("--cluster {name}: {error}"))),
+            Err(error @ ListenError::Unauthenticated(_)) => {
+                Err(Failure::msg(format!("--cluster {name}: {error}")))
+            }
             listener => Ok((listener?, clusters)),
         }
     }
@@ -157,8 +192,15 @@ pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
     log.init(LogLevels::default());
     let mut child = SupervisedProcess::attach_to_parent()?;
     let mut settings = Properties::default();
-    child.launch_config.settings.iter().for_each(|(name, value)| settings.set(name, value));
-    let services = ServiceLauncher { access: child.launch_config.access.clone(), auth_config: child.auth_config()? };
+    child
+        .launch_config
+        .settings
+        .iter()
+        .for_each(|(name, value)| settings.set(name, value));
+    let services = ServiceLauncher {
+        access: child.launch_config.access.clone(),
+        auth_config: child.auth_config()?,
+    };
     let mut take = |port| child.take_listener(port, child.limits());
     let running = [
         take(ServicePort::SchemaRegistry)?.map(|listener| services.schema_registry(listener)),
@@ -166,7 +208,13 @@ pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
         take(ServicePort::Console)?.map(|listener| {
             // The node's `auth_config` also connects the console to the audit log.
             let cluster = console_cluster(&services.access, &settings)?;
-            start_console(listener, vec![console::Cluster { auth_config: services.auth_config.clone(), ..cluster }])
+            start_console(
+                listener,
+                vec![console::Cluster {
+                    auth_config: services.auth_config.clone(),
+                    ..cluster
+                }],
+            )
         }),
     ];
     let running: Vec<RunningService> = running.into_iter().flatten().collect::<Result<_, _>>()?;
@@ -196,7 +244,10 @@ impl ServiceLauncher {
     }
 }
 
-fn start_console(listener: Listener, clusters: Vec<console::Cluster>) -> Result<RunningService, Failure> {
+fn start_console(
+    listener: Listener,
+    clusters: Vec<console::Cluster>,
+) -> Result<RunningService, Failure> {
     let serve = |listener| {
         // Lower the priority of the console's thread, because a record search can keep a core busy for minutes. On
         // Linux, `nice` affects only the calling thread.

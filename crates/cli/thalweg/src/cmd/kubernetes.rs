@@ -26,7 +26,11 @@ pub(crate) enum KubernetesCommand {
 pub(crate) fn run(command: &KubernetesCommand) -> Result<(), Failure> {
     match command {
         KubernetesCommand::Prepare(args) => client_command(0, prepare::run(args)),
-        KubernetesCommand::Drain(args) => client_command(args.size.connection.verbose, resize::drain(args)),
-        KubernetesCommand::Finish(args) => client_command(args.size.connection.verbose, resize::finish(args)),
+        KubernetesCommand::Drain(args) => {
+            client_command(args.size.connection.verbose, resize::drain(args))
+        }
+        KubernetesCommand::Finish(args) => {
+            client_command(args.size.connection.verbose, resize::finish(args))
+        }
     }
 }

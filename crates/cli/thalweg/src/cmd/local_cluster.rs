@@ -84,27 +84,47 @@ impl LocalCluster {
     /// `skips_syncs` is true, the nodes never sync their files, so the data does not survive a power loss.
     ///
     /// Fails if a config is invalid, or if `data` is in use or contains a cluster of another size.
-    pub(crate) fn prepare(data: &Path, specs: Vec<NodeSpec>, skips_syncs: bool) -> Result<LocalCluster, Failure> {
+    pub(crate) fn prepare(
+        data: &Path,
+        specs: Vec<NodeSpec>,
+        skips_syncs: bool,
+    ) -> Result<LocalCluster, Failure> {
         // No other node connects to a single node's controller, so it needs no port.
         let controller_count = if specs.len() == 1 { 0 } else { specs.len() };
-        let controller_ports: Vec<ReservedPort> =
-            (0..controller_count).map(|_| ReservedPort::any()).collect::<Result<_, _>>()?;
+        let controller_ports: Vec<ReservedPort> = (0..controller_count)
+            .map(|_| ReservedPort::any())
+            .collect::<Result<_, _>>()?;
         let mut checked = Vec::new();
         for (id, spec) in (1..).zip(specs) {
-            let node =
-                NodeProcess { id, port: spec.port, dir: data.join(format!("node-{id}")), skips_syncs, process: None };
+            let node = NodeProcess {
+                id,
+                port: spec.port,
+                dir: data.join(format!("node-{id}")),
+                skips_syncs,
+                process: None,
+            };
             let mut properties = node.base_config(&controller_ports);
-            spec.configs.iter().for_each(|(name, value)| properties.set(name, value));
+            spec.configs
+                .iter()
+                .for_each(|(name, value)| properties.set(name, value));
             // All nodes would report the same warnings.
             let warn = |warning: &str| {
                 if id == 1 {
                     eprintln!("thalweg: {warning}");
                 }
             };
-            checked.push((check_config(&properties, "the configuration", warn)?, properties, node));
+            checked.push((
+                check_config(&properties, "the configuration", warn)?,
+                properties,
+                node,
+            ));
         }
         let lock = ClusterLock::acquire(data, checked.len())?;
-        let disk = if skips_syncs { RealDisk::without_syncs() } else { RealDisk::new() };
+        let disk = if skips_syncs {
+            RealDisk::without_syncs()
+        } else {
+            RealDisk::new()
+        };
         let mut nodes = Vec::new();
         for (config, properties, node) in checked {
             std::fs::create_dir_all(&node.dir).map_err(path_error(&node.dir))?;
@@ -113,7 +133,11 @@ impl LocalCluster {
             std::fs::write(&file, properties_text(&properties)).map_err(path_error(&file))?;
             nodes.push(node);
         }
-        Ok(LocalCluster { nodes, _controller_ports: controller_ports, _lock: lock })
+        Ok(LocalCluster {
+            nodes,
+            _controller_ports: controller_ports,
+            _lock: lock,
+        })
     }
 
     /// Starts all nodes, and waits until they are ready.
@@ -127,17 +151,25 @@ impl LocalCluster {
     pub(crate) async fn restart(&mut self, id: i32) -> Result<(), Failure> {
         let node = self.node_mut(id)?;
         if node.is_running() {
-            return Err(Failure::msg(format!("cannot restart node {id}: it is running; kill it first")));
+            return Err(Failure::msg(format!(
+                "cannot restart node {id}: it is running; kill it first"
+            )));
         }
         node.spawn()?;
-        if self.has_majority() { self.wait_until_ready().await } else { Ok(()) }
+        if self.has_majority() {
+            self.wait_until_ready().await
+        } else {
+            Ok(())
+        }
     }
 
     /// Sends SIGKILL to a running node, and waits for it to exit.
     pub(crate) fn kill(&mut self, id: i32) -> Result<(), Failure> {
         let node = self.node_mut(id)?;
         if !node.is_running() {
-            return Err(Failure::msg(format!("cannot kill node {id}: it is not running")));
+            return Err(Failure::msg(format!(
+                "cannot kill node {id}: it is not running"
+            )));
         }
         node.kill()
     }
@@ -174,13 +206,24 @@ impl LocalCluster {
 
     /// Returns the addresses of all nodes, separated by commas.
     pub(crate) fn bootstrap(&self) -> String {
-        self.nodes.iter().map(|node| node.address().to_string()).collect::<Vec<_>>().join(",")
+        self.nodes
+            .iter()
+            .map(|node| node.address().to_string())
+            .collect::<Vec<_>>()
+            .join(",")
     }
 
     fn node_mut(&mut self, id: i32) -> Result<&mut NodeProcess, Failure> {
         let count = self.nodes.len();
-        let unknown = || Failure::msg(format!("node {id} does not exist: node IDs range from 1 to {count}"));
-        self.nodes.iter_mut().find(|node| node.id == id).ok_or_else(unknown)
+        let unknown = || {
+            Failure::msg(format!(
+                "node {id} does not exist: node IDs range from 1 to {count}"
+            ))
+        };
+        self.nodes
+            .iter_mut()
+            .find(|node| node.id == id)
+            .ok_or_else(unknown)
     }
 
     /// Waits for the `ready` line of each starting node. Fails as soon as one exits, because the others might then
@@ -188,22 +231,42 @@ impl LocalCluster {
     async fn wait_until_ready(&mut self) -> Result<(), Failure> {
         let mut lines = tokio::task::JoinSet::new();
         for node in &mut self.nodes {
-            let Some(output) = node.process.as_mut().and_then(|process| process.stdout.take()) else { continue };
-            let output = tokio::process::ChildStdout::from_std(output).map_err(path_error(&node.dir))?;
+            let Some(output) = node
+                .process
+                .as_mut()
+                .and_then(|process| process.stdout.take())
+            else {
+                continue;
+            };
+            let output =
+                tokio::process::ChildStdout::from_std(output).map_err(path_error(&node.dir))?;
             let id = node.id;
             lines.spawn(async move {
                 let mut line = String::new();
-                let read = BufReader::new(output.take(READY_LINE_BYTES_MAX)).read_line(&mut line).await;
+                let read = BufReader::new(output.take(READY_LINE_BYTES_MAX))
+                    .read_line(&mut line)
+                    .await;
                 (id, read.is_ok() && line.starts_with("ready"))
             });
         }
         let deadline = Instant::now() + START_TIMEOUT;
-        let late = |_| Failure::msg(format!("the nodes were not ready after {} s", START_TIMEOUT.as_secs()));
-        while let Some(joined) = tokio::time::timeout_at(deadline, lines.join_next()).await.map_err(late)? {
+        let late = |_| {
+            Failure::msg(format!(
+                "the nodes were not ready after {} s",
+                START_TIMEOUT.as_secs()
+            ))
+        };
+        while let Some(joined) = tokio::time::timeout_at(deadline, lines.join_next())
+            .await
+            .map_err(late)?
+        {
             if let (id, false) = joined.map_err(Failure::msg)? {
                 let node = self.node_mut(id)?;
                 node.kill()?;
-                return Err(Failure::msg(format!("node {id} failed to start: {}", node.last_log_line())));
+                return Err(Failure::msg(format!(
+                    "node {id} failed to start: {}",
+                    node.last_log_line()
+                )));
             }
         }
         Ok(())
@@ -231,12 +294,18 @@ impl NodeProcess {
 
     /// Returns the configs that make this node a member of the cluster whose controllers listen at `controllers`.
     fn base_config(&self, controllers: &[ReservedPort]) -> Properties {
-        let mut properties = if controllers.is_empty() { single_node_config() } else { Properties::default() };
+        let mut properties = if controllers.is_empty() {
+            single_node_config()
+        } else {
+            Properties::default()
+        };
         let mut listeners = format!("PLAINTEXT://{}", self.address());
         let voters = || (1..).zip(controllers.iter().map(ReservedPort::address));
         if let Some((_, controller)) = voters().find(|(id, _)| *id == self.id) {
             listeners += &format!(",CONTROLLER://{controller}");
-            let voters: Vec<String> = voters().map(|(id, address)| format!("{id}@{address}")).collect();
+            let voters: Vec<String> = voters()
+                .map(|(id, address)| format!("{id}@{address}"))
+                .collect();
             properties.set("controller.quorum.voters", voters.join(","));
             properties.set("controller.listener.names", "CONTROLLER");
         }
@@ -251,33 +320,55 @@ impl NodeProcess {
 
     fn spawn(&mut self) -> Result<(), Failure> {
         let log = self.log_file();
-        let log = File::options().create(true).append(true).open(&log).map_err(path_error(&log))?;
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .open(&log)
+            .map_err(path_error(&log))?;
         let executable = std::env::current_exe().map_err(path_error(Path::new("thalweg")))?;
         let mut command = Command::new(&executable);
-        command.arg("server").arg("--config").arg(self.dir.join("server.properties"));
-        command.arg(format!("--parent-pid={}", std::process::id())).args(self.skips_syncs.then_some("--no-sync"));
+        command
+            .arg("server")
+            .arg("--config")
+            .arg(self.dir.join("server.properties"));
+        command
+            .arg(format!("--parent-pid={}", std::process::id()))
+            .args(self.skips_syncs.then_some("--no-sync"));
         // These variables are meant for other programs, but would override the node's configuration.
-        for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"KAFKA_")) {
+        for (name, _) in
+            std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"KAFKA_"))
+        {
             command.env_remove(name);
         }
         command.env_remove("CLUSTER_ID").env_remove("NOTIFY_SOCKET");
         // Use a separate process group, so terminal signals reach only this process, which then stops its nodes.
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log).process_group(0);
+        command
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(log)
+            .process_group(0);
         self.process = Some(command.spawn().map_err(path_error(&executable))?);
         Ok(())
     }
 
     fn kill(&mut self) -> Result<(), Failure> {
-        let Some(mut process) = self.process.take() else { return Ok(()) };
+        let Some(mut process) = self.process.take() else {
+            return Ok(());
+        };
         let killed = process.kill().and_then(|()| process.wait());
-        killed.map(drop).map_err(|error| Failure::msg(format!("failed to kill node {}: {error}", self.id)))
+        killed
+            .map(drop)
+            .map_err(|error| Failure::msg(format!("failed to kill node {}: {error}", self.id)))
     }
 
     /// Returns the exit status if the process has exited since the last call.
     fn try_wait(&mut self) -> Result<Option<ExitStatus>, Failure> {
-        let Some(process) = &mut self.process else { return Ok(None) };
+        let Some(process) = &mut self.process else {
+            return Ok(None);
+        };
         let status = process.try_wait();
-        let status = status.map_err(|error| Failure::msg(format!("failed to check node {}: {error}", self.id)))?;
+        let status = status
+            .map_err(|error| Failure::msg(format!("failed to check node {}: {error}", self.id)))?;
         if status.is_some() {
             self.process = None;
         }
@@ -294,7 +385,9 @@ impl NodeProcess {
                 None if Instant::now() >= deadline => {
                     self.kill()?;
                     let (id, seconds) = (self.id, STOP_TIMEOUT.as_secs());
-                    return Err(Failure::msg(format!("node {id} did not stop within {seconds} s and was killed")));
+                    return Err(Failure::msg(format!(
+                        "node {id} did not stop within {seconds} s and was killed"
+                    )));
                 }
                 None => tokio::time::sleep(STOP_POLL_INTERVAL).await,
             }
@@ -304,14 +397,23 @@ impl NodeProcess {
 
     fn describe_exit(&self, status: ExitStatus) -> String {
         match status.code() {
-            Some(1..) => format!("node {} failed ({status}): {}", self.id, self.last_log_line()),
+            Some(1..) => format!(
+                "node {} failed ({status}): {}",
+                self.id,
+                self.last_log_line()
+            ),
             _ => format!("node {} exited ({status})", self.id),
         }
     }
 
     fn last_log_line(&self) -> String {
         match std::fs::read_to_string(self.log_file()) {
-            Ok(log) => log.lines().last().unwrap_or("no log output").trim_start_matches("thalweg: ").to_owned(),
+            Ok(log) => log
+                .lines()
+                .last()
+                .unwrap_or("no log output")
+                .trim_start_matches("thalweg: ")
+                .to_owned(),
             Err(error) => format!("cannot read {}: {error}", self.log_file().display()),
         }
     }
@@ -326,7 +428,11 @@ impl Drop for NodeProcess {
 }
 
 async fn stop_together(nodes: &mut [NodeProcess]) -> Result<(), Failure> {
-    for pid in nodes.iter().filter_map(|node| node.process.as_ref()).map(Pid::from_child) {
+    for pid in nodes
+        .iter()
+        .filter_map(|node| node.process.as_ref())
+        .map(Pid::from_child)
+    {
         // A node that has already exited needs no signal.
         let _has_ended = kill_process(pid, Signal::TERM);
     }
@@ -339,8 +445,15 @@ async fn stop_together(nodes: &mut [NodeProcess]) -> Result<(), Failure> {
 
 /// Formats `properties` as a properties file.
 fn properties_text(properties: &Properties) -> String {
-    let escape = |text: &str| text.replace('\\', r"\\").replace('\n', r"\n").replace('\r', r"\r");
-    properties.iter().map(|(name, value)| format!("{}={}\n", escape(name), escape(value))).collect()
+    let escape = |text: &str| {
+        text.replace('\\', r"\\")
+            .replace('\n', r"\n")
+            .replace('\r', r"\r")
+    };
+    properties
+        .iter()
+        .map(|(name, value)| format!("{}={}\n", escape(name), escape(value)))
+        .collect()
 }
 
 #[cfg(test)]

@@ -42,7 +42,11 @@ pub(crate) struct MigrationArgs {
 pub(crate) async fn run(command: MigrationArgs) -> Result<(), Failure> {
     let (format, target) = (
         command.connection.output,
-        if command.rollback { NodeImplementation::Kafka } else { NodeImplementation::Thalweg },
+        if command.rollback {
+            NodeImplementation::Kafka
+        } else {
+            NodeImplementation::Thalweg
+        },
     );
     let admin = Admin::new(command.connection.connect().await?);
     let mut inventory = ClusterInventory::collect(&admin).await?;
@@ -67,7 +71,10 @@ pub(crate) async fn run(command: MigrationArgs) -> Result<(), Failure> {
         match format {
             OutputFormat::Json => output::print_json_line(&json!({"replaced": next.id}))?,
             OutputFormat::Text => {
-                output::print_line(format_args!("node {} runs {target}, and every replica is in sync\n", next.id))?;
+                output::print_line(format_args!(
+                    "node {} runs {target}, and every replica is in sync\n",
+                    next.id
+                ))?;
             }
         }
         match inventory.next_node_to_migrate(target) {
@@ -83,16 +90,31 @@ fn print_migration_complete(
     format: OutputFormat,
 ) -> Result<(), Failure> {
     match format {
-        OutputFormat::Json => output::print_json_line(&json!({"done": true, "nodes": inventory.members.len()})),
-        OutputFormat::Text => output::print_line(format_args!("all {} nodes run {target}", inventory.members.len())),
+        OutputFormat::Json => {
+            output::print_json_line(&json!({"done": true, "nodes": inventory.members.len()}))
+        }
+        OutputFormat::Text => output::print_line(format_args!(
+            "all {} nodes run {target}",
+            inventory.members.len()
+        )),
     }
 }
 
 /// Prints all failed preflight checks with their fixes.
-fn report_preflight_failures(failures: &[PreflightFailure], format: OutputFormat) -> Result<Failure, Failure> {
-    for PreflightFailure { subject, reason, fix } in failures {
+fn report_preflight_failures(
+    failures: &[PreflightFailure],
+    format: OutputFormat,
+) -> Result<Failure, Failure> {
+    for PreflightFailure {
+        subject,
+        reason,
+        fix,
+    } in failures
+    {
         match format {
-            OutputFormat::Json => output::print_json_line(&json!({"subject": subject, "reason": reason, "fix": fix}))?,
+            OutputFormat::Json => {
+                output::print_json_line(&json!({"subject": subject, "reason": reason, "fix": fix}))?
+            }
             OutputFormat::Text => {
                 output::print_line(format_args!(
                     "{}: {}",
@@ -103,16 +125,29 @@ fn report_preflight_failures(failures: &[PreflightFailure], format: OutputFormat
             }
         }
     }
-    Ok(Failure::msg(format!("{} preflight checks failed; nothing was changed", failures.len())))
+    Ok(Failure::msg(format!(
+        "{} preflight checks failed; nothing was changed",
+        failures.len()
+    )))
 }
 
-fn print_instructions(next: &NodeInfo, target: NodeImplementation, format: OutputFormat) -> Result<(), Failure> {
+fn print_instructions(
+    next: &NodeInfo,
+    target: NodeImplementation,
+    format: OutputFormat,
+) -> Result<(), Failure> {
     let (id, address, now) = (next.id, &next.address, target.other());
     if format == OutputFormat::Json {
-        return output::print_json_line(&json!({"next": id, "address": address, "program": target.to_string()}));
+        return output::print_json_line(
+            &json!({"next": id, "address": address, "program": target.to_string()}),
+        );
     }
-    output::print_line(format_args!("node {id} at {address} is next. On its machine:"))?;
-    output::print_line(format_args!("  1. stop {now} and wait for it to exit; it transfers its leaderships first"))?;
+    output::print_line(format_args!(
+        "node {id} at {address} is next. On its machine:"
+    ))?;
+    output::print_line(format_args!(
+        "  1. stop {now} and wait for it to exit; it transfers its leaderships first"
+    ))?;
     output::print_line(match target {
         NodeImplementation::Thalweg => {
             "  2. thalweg server --config server.properties    # reuse Kafka's config file and OS user"
@@ -125,12 +160,20 @@ fn print_instructions(next: &NodeInfo, target: NodeImplementation, format: Outpu
 
 /// Waits until the node runs the `target` implementation and the cluster is healthy. Requests may fail while the node
 /// is down, and are retried.
-async fn wait_until_replaced(admin: &Admin, node: i32, target: NodeImplementation) -> ClusterInventory {
-    let _progress = Progress::spinner(format!("waiting for node {node} to run {target} and catch up"));
+async fn wait_until_replaced(
+    admin: &Admin,
+    node: i32,
+    target: NodeImplementation,
+) -> ClusterInventory {
+    let _progress = Progress::spinner(format!(
+        "waiting for node {node} to run {target} and catch up"
+    ));
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         match ClusterInventory::collect(admin).await {
-            Ok(inventory) if inventory.node_runs(node, target) && inventory.problems.is_empty() => return inventory,
+            Ok(inventory) if inventory.node_runs(node, target) && inventory.problems.is_empty() => {
+                return inventory;
+            }
             Ok(_) => {}
             Err(error) => tracing::debug!(%error, "failed to inspect the cluster"),
         }

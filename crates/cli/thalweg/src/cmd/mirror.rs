@@ -183,21 +183,35 @@ pub(crate) struct SettingArgs {
 }
 
 fn parse_throttle(text: &str) -> Result<i64, String> {
-    if text == "none" { Ok(-1) } else { parse_size(text.strip_suffix("/s").unwrap_or(text)) }
+    if text == "none" {
+        Ok(-1)
+    } else {
+        parse_size(text.strip_suffix("/s").unwrap_or(text))
+    }
 }
 
 impl SettingArgs {
     fn into_settings(self) -> Result<BTreeMap<String, String>, Failure> {
-        let file = self.source_config.as_deref().map(load_properties).transpose()?.unwrap_or_default();
+        let file = self
+            .source_config
+            .as_deref()
+            .map(load_properties)
+            .transpose()?
+            .unwrap_or_default();
         let options = [
             ("bootstrap.servers", self.source),
             ("topics.include", self.topics),
             ("topics.exclude", self.exclude_topics),
             ("groups.include", self.groups),
             ("groups.exclude", self.exclude_groups),
-            ("mirror.replication.throttled.rate", self.throttle.map(|rate| rate.to_string())),
+            (
+                "mirror.replication.throttled.rate",
+                self.throttle.map(|rate| rate.to_string()),
+            ),
         ];
-        let options = options.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
+        let options = options
+            .into_iter()
+            .filter_map(|(name, value)| Some((name.to_owned(), value?)));
         Ok(file
             .iter()
             .map(|(name, value)| (name.to_owned(), value.to_owned()))
@@ -210,19 +224,40 @@ impl SettingArgs {
 pub(crate) async fn run(command: MirrorCommand) -> Result<(), Failure> {
     let connection = command.connection().clone();
     let (admin, format) = (Admin::new(connection.connect().await?), connection.output);
-    if admin.client().any_channel().await?.broker_versions(protocol::ApiKey::AlterMirror).is_none() {
+    if admin
+        .client()
+        .any_channel()
+        .await?
+        .broker_versions(protocol::ApiKey::AlterMirror)
+        .is_none()
+    {
         return Err(Failure::msg(
             "this cluster cannot host mirrors; connect to the destination, which must run Thalweg",
         ));
     }
     let apply = async |name: &str, change: MirrorChange, done: &str| {
         admin.alter_mirror(name, &change).await?;
-        output::print_result(format, json!({ "name": name, done: true }), format_args!("{done} mirror {name}"))
+        output::print_result(
+            format,
+            json!({ "name": name, done: true }),
+            format_args!("{done} mirror {name}"),
+        )
     };
     match command {
-        MirrorCommand::Create { name, settings, failback, discard_cutover, confirm, .. } => {
+        MirrorCommand::Create {
+            name,
+            settings,
+            failback,
+            discard_cutover,
+            confirm,
+            ..
+        } => {
             let mut settings = settings.into_settings()?;
-            let mode = if discard_cutover { "discard-cutover" } else { "true" };
+            let mode = if discard_cutover {
+                "discard-cutover"
+            } else {
+                "true"
+            };
             settings.extend(failback.then(|| ("failback".to_owned(), mode.to_owned())));
             if settings.get("failback").is_some_and(|mode| mode != "false") {
                 confirm.ask(
@@ -233,13 +268,25 @@ pub(crate) async fn run(command: MirrorCommand) -> Result<(), Failure> {
             }
             create(&admin, &name, settings, format).await
         }
-        MirrorCommand::List { .. } => report::print_list(&admin.describe_mirrors(None).await?, format),
-        MirrorCommand::Describe { name, partitions, .. } => {
-            report::print_mirror(&find_mirror(&admin, &name).await?, partitions, format)
+        MirrorCommand::List { .. } => {
+            report::print_list(&admin.describe_mirrors(None).await?, format)
         }
-        MirrorCommand::Alter { name, settings, unset, .. } => {
-            let set = settings.into_settings()?.into_iter().map(|(name, value)| (name, Some(value)));
-            let changes: BTreeMap<_, _> = set.chain(unset.into_iter().map(|name| (name, None))).collect();
+        MirrorCommand::Describe {
+            name, partitions, ..
+        } => report::print_mirror(&find_mirror(&admin, &name).await?, partitions, format),
+        MirrorCommand::Alter {
+            name,
+            settings,
+            unset,
+            ..
+        } => {
+            let set = settings
+                .into_settings()?
+                .into_iter()
+                .map(|(name, value)| (name, Some(value)));
+            let changes: BTreeMap<_, _> = set
+                .chain(unset.into_iter().map(|name| (name, None)))
+                .collect();
             if changes.is_empty() {
                 return Err(Failure::msg(
                     "nothing to change: specify a setting, such as --throttle or --set NAME=VALUE",
@@ -251,19 +298,47 @@ pub(crate) async fn run(command: MirrorCommand) -> Result<(), Failure> {
             admin.alter_mirror(&name, &MirrorChange::Pause).await?;
             let paused = wait_for_progress(&admin, &name, |progress| {
                 progress.state == MirrorState::Paused.name()
-                    && progress.partitions().all(|(_, one)| one.state != MirrorPartitionState::Mirroring.name())
+                    && progress
+                        .partitions()
+                        .all(|(_, one)| one.state != MirrorPartitionState::Mirroring.name())
             });
             let _unconfirmed = tokio::time::timeout(Duration::from_secs(2), paused).await;
-            output::print_result(format, json!({ "name": name, "paused": true }), format_args!("paused mirror {name}"))
+            output::print_result(
+                format,
+                json!({ "name": name, "paused": true }),
+                format_args!("paused mirror {name}"),
+            )
         }
         MirrorCommand::Resume { name, .. } => apply(&name, MirrorChange::Resume, "resumed").await,
         MirrorCommand::Promote { name, .. } => cutover::promote(&admin, &name, &connection).await,
-        MirrorCommand::Failover { name, transactions, dry_run, confirm, .. } => {
-            cutover::fail_over(&admin, &name, transactions, (!dry_run).then_some(confirm), &connection).await
+        MirrorCommand::Failover {
+            name,
+            transactions,
+            dry_run,
+            confirm,
+            ..
+        } => {
+            cutover::fail_over(
+                &admin,
+                &name,
+                transactions,
+                (!dry_run).then_some(confirm),
+                &connection,
+            )
+            .await
         }
-        MirrorCommand::Delete { name, delete_topics, confirm, .. } => {
+        MirrorCommand::Delete {
+            name,
+            delete_topics,
+            confirm,
+            ..
+        } => {
             if delete_topics {
-                confirm.ask("delete the read-only topics of", "mirror", std::slice::from_ref(&name))?;
+                confirm.ask(
+                    "delete the read-only topics of",
+                    "mirror",
+                    std::slice::from_ref(&name),
+                )?;
             }
             apply(&name, MirrorChange::Delete { delete_topics }, "deleted").await
         }
@@ -280,19 +355,30 @@ async fn create(
         .get("bootstrap.servers")
         .cloned()
         .ok_or_else(|| Failure::msg("specify the source with --source HOST:PORT"))?;
-    admin.alter_mirror(name, &MirrorChange::Create(settings)).await?;
+    admin
+        .alter_mirror(name, &MirrorChange::Create(settings))
+        .await?;
     let first_sync = wait_for_progress(admin, name, |progress| progress.has_synced_topics);
     let mirror = match tokio::time::timeout(FIRST_SYNC_TIMEOUT, first_sync).await {
         Ok(mirror) => mirror?,
         Err(_) => find_mirror(admin, name).await?,
     };
     let progress = mirror.progress.clone().unwrap_or_default();
-    let (topics, groups) = (format_count(progress.topics.len(), "topic"), format_count(progress.group_count, "group"));
+    let (topics, groups) = (
+        format_count(progress.topics.len(), "topic"),
+        format_count(progress.group_count, "group"),
+    );
     let sentence = match progress.has_synced_topics {
         true => format!("created mirror {name}: copying {topics} and {groups} from {source}"),
-        false => format!("created mirror {name}: still starting; `thalweg mirror describe {name}` shows its progress"),
+        false => format!(
+            "created mirror {name}: still starting; `thalweg mirror describe {name}` shows its progress"
+        ),
     };
     output::print_result(format, client::mirror_to_json(&mirror), sentence)?;
-    progress.problems.iter().chain(&progress.notes).for_each(output::print_warning);
+    progress
+        .problems
+        .iter()
+        .chain(&progress.notes)
+        .for_each(output::print_warning);
     Ok(())
 }

@@ -100,9 +100,10 @@ enum TargetPartition {
 fn parse_target_partition(text: &str) -> Result<TargetPartition, String> {
     match text {
         "same" => Ok(TargetPartition::FromInput),
-        number => {
-            number.parse().map(TargetPartition::Fixed).map_err(|_| "expected a partition number or `same`".to_owned())
-        }
+        number => number
+            .parse()
+            .map(TargetPartition::Fixed)
+            .map_err(|_| "expected a partition number or `same`".to_owned()),
     }
 }
 
@@ -130,10 +131,14 @@ impl ProduceArgs {
             InputFormat::Whole if self.key_separator.is_some() => {
                 "--key-separator cannot be used with --input whole: use --key"
             }
-            InputFormat::Text | InputFormat::Whole if self.partition == Some(TargetPartition::FromInput) => {
+            InputFormat::Text | InputFormat::Whole
+                if self.partition == Some(TargetPartition::FromInput) =>
+            {
                 "keeping each record's original partition requires --input json"
             }
-            _ if self.key_separator.as_ref().is_some_and(String::is_empty) => "the key separator is empty",
+            _ if self.key_separator.as_ref().is_some_and(String::is_empty) => {
+                "the key separator is empty"
+            }
             _ => return Ok(()),
         };
         Err(Failure::msg(reason))
@@ -143,16 +148,37 @@ impl ProduceArgs {
 pub(crate) async fn run(command: ProduceArgs) -> Result<(), Failure> {
     command.check_input_options()?;
     let separator = command.key_separator.as_deref().map(unescape);
-    let options = command.producer_args.producer_options(BATCH_BYTES, command.connection.timeout())?;
+    let options = command
+        .producer_args
+        .producer_options(BATCH_BYTES, command.connection.timeout())?;
     let client = command.connection.connect().await?;
-    let options = ProducerOptions { transactional: command.transaction.then(unique_transaction_options), ..options };
-    let encoder = command.encoding.build_encoder(&command.connection, &client, &command.topic).await?;
+    let options = ProducerOptions {
+        transactional: command.transaction.then(unique_transaction_options),
+        ..options
+    };
+    let encoder = command
+        .encoding
+        .build_encoder(&command.connection, &client, &command.topic)
+        .await?;
     let producer = Producer::new(client, options).await?;
     let interactive = command.file.as_os_str() == "-" && io::stdin().is_terminal();
     let mut progress = ProgressReporter::new("sent", !interactive);
-    let headers = command.header.iter().map(|(key, value)| Header { key, value: Some(value.as_bytes()) }).collect();
+    let headers = command
+        .header
+        .iter()
+        .map(|(key, value)| Header {
+            key,
+            value: Some(value.as_bytes()),
+        })
+        .collect();
     let separator = separator.as_deref();
-    let mut lines = LineSender { command: &command, encoder, separator, headers, line_number: 0 };
+    let mut lines = LineSender {
+        command: &command,
+        encoder,
+        separator,
+        headers,
+        line_number: 0,
+    };
     let sending = lines.send_all(&producer, &mut progress);
     if command.transaction {
         run_in_transaction(&producer, sending).await?;
@@ -201,7 +227,10 @@ async fn run_in_transaction(
 /// Returns a transactional ID unique to this process, so that concurrent commands do not fence each other.
 fn unique_transaction_options() -> TransactionOptions {
     let id = format!("thalweg-produce-{}-{}", now_ms(), std::process::id());
-    TransactionOptions { id, timeout: TRANSACTION_TIMEOUT }
+    TransactionOptions {
+        id,
+        timeout: TRANSACTION_TIMEOUT,
+    }
 }
 
 struct LineSender<'a> {
@@ -216,12 +245,21 @@ struct LineSender<'a> {
 
 impl LineSender<'_> {
     /// Sends all input lines and waits until they are appended.
-    async fn send_all(&mut self, producer: &Producer, progress: &mut ProgressReporter) -> Result<(), Failure> {
+    async fn send_all(
+        &mut self,
+        producer: &Producer,
+        progress: &mut ProgressReporter,
+    ) -> Result<(), Failure> {
         let file = &self.command.file;
         let mut blocks = spawn_reader(file, self.command.input)?;
         while let Some(block) = blocks.recv().await {
-            let block = block.map_err(|error| Failure::msg(format!("cannot read {}: {error}", file.display())))?;
-            let lines = block.strip_suffix(b"\n").unwrap_or(&block).split(|byte| *byte == b'\n');
+            let block = block.map_err(|error| {
+                Failure::msg(format!("cannot read {}: {error}", file.display()))
+            })?;
+            let lines = block
+                .strip_suffix(b"\n")
+                .unwrap_or(&block)
+                .split(|byte| *byte == b'\n');
             let records = match self.command.input {
                 InputFormat::Text => self.send_text(producer, lines).await,
                 InputFormat::Json => self.send_json(producer, lines).await,
@@ -238,7 +276,10 @@ impl LineSender<'_> {
                         (_, true) => " (the transaction is aborted)",
                         (_, false) => " (the lines before it were)",
                     };
-                    return Err(Failure::msg(format!("line {} was not sent{earlier}: {reason}", self.line_number)));
+                    return Err(Failure::msg(format!(
+                        "line {} was not sent{earlier}: {reason}",
+                        self.line_number
+                    )));
                 }
             }
         }
@@ -266,17 +307,32 @@ impl LineSender<'_> {
                 Some(None) if default_key.is_none() => {
                     let separator = self.command.key_separator.as_deref().unwrap_or_default();
                     let fix = "add it, or pass --key to give such lines a key";
-                    return Err(SendError::InvalidLine(format!("it has no key separator `{separator}`; {fix}")));
+                    return Err(SendError::InvalidLine(format!(
+                        "it has no key separator `{separator}`; {fix}"
+                    )));
                 }
                 Some(None) | None => (default_key, line),
             };
-            let key = key.filter(is_present).map(|key| self.encoder.encode_text(Field::Key, key));
-            let value = Some(value).filter(is_present).map(|value| self.encoder.encode_text(Field::Value, value));
+            let key = key
+                .filter(is_present)
+                .map(|key| self.encoder.encode_text(Field::Key, key));
+            let value = Some(value)
+                .filter(is_present)
+                .map(|value| self.encoder.encode_text(Field::Value, value));
             let key = key.transpose().map_err(SendError::InvalidLine)?;
             let value = value.transpose().map_err(SendError::InvalidLine)?;
             let (key, value) = (key.as_deref(), value.as_deref());
-            let record = ProducerRecord { partition, key, value, headers: &self.headers, timestamp_ms: now };
-            producer.send(&self.command.topic, &record).await.map_err(SendError::Producer)?;
+            let record = ProducerRecord {
+                partition,
+                key,
+                value,
+                headers: &self.headers,
+                timestamp_ms: now,
+            };
+            producer
+                .send(&self.command.topic, &record)
+                .await
+                .map_err(SendError::Producer)?;
             records += 1;
         }
         Ok(records)
@@ -294,12 +350,21 @@ impl LineSender<'_> {
                 continue;
             }
             let read = json::parse_json_record(line).map_err(SendError::InvalidLine)?;
-            let mut headers: Vec<Header<'_>> =
-                read.headers.iter().map(|(key, value)| Header { key, value: value.as_deref() }).collect();
+            let mut headers: Vec<Header<'_>> = read
+                .headers
+                .iter()
+                .map(|(key, value)| Header {
+                    key,
+                    value: value.as_deref(),
+                })
+                .collect();
             let mut encoded = [None, None];
             for (field, input) in [(Field::Key, read.key), (Field::Value, read.value)] {
                 let name = field.schema_header();
-                let original = headers.iter().find(|header| header.key == name).and_then(|header| header.value);
+                let original = headers
+                    .iter()
+                    .find(|header| header.key == name)
+                    .and_then(|header| header.value);
                 let mut kept = original;
                 let bytes = self.encoder.encode_input(field, input, &mut kept).await;
                 encoded[field as usize] = bytes.map_err(SendError::InvalidLine)?;
@@ -317,7 +382,10 @@ impl LineSender<'_> {
                 headers: &headers,
                 timestamp_ms: read.timestamp_ms.unwrap_or_else(now_ms),
             };
-            producer.send(&self.command.topic, &record).await.map_err(SendError::Producer)?;
+            producer
+                .send(&self.command.topic, &record)
+                .await
+                .map_err(SendError::Producer)?;
             records += 1;
         }
         Ok(records)
@@ -331,13 +399,19 @@ enum SendError {
 }
 
 fn split_once<'a>(line: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
-    let at = line.windows(separator.len()).position(|window| window == separator)?;
+    let at = line
+        .windows(separator.len())
+        .position(|window| window == separator)?;
     Some((&line[..at], &line[at + separator.len()..]))
 }
 
 /// Expands `\t`, `\n`, `\r`, `\0`, `\xNN` and `\\`, since these characters are hard to type in a shell.
 pub(crate) fn unescape(text: &str) -> Vec<u8> {
-    let hex = |digit: u8| char::from(digit).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
+    let hex = |digit: u8| {
+        char::from(digit)
+            .to_digit(16)
+            .and_then(|digit| u8::try_from(digit).ok())
+    };
     let (mut out, mut rest) = (Vec::with_capacity(text.len()), text.as_bytes());
     loop {
         let (byte, length) = match *rest {
@@ -346,9 +420,9 @@ pub(crate) fn unescape(text: &str) -> Vec<u8> {
             [b'\\', b'n', ..] => (b'\n', 2),
             [b'\\', b'r', ..] => (b'\r', 2),
             [b'\\', b'0', ..] => (0, 2),
-            [b'\\', b'x', high, low, ..] => {
-                hex(high).zip(hex(low)).map_or((b'x', 2), |(high, low)| (high << 4 | low, 4))
-            }
+            [b'\\', b'x', high, low, ..] => hex(high)
+                .zip(hex(low))
+                .map_or((b'x', 2), |(high, low)| (high << 4 | low, 4)),
             [b'\\', other, ..] => (other, 2),
             [other, ..] => (other, 1),
         };
@@ -360,12 +434,18 @@ pub(crate) fn unescape(text: &str) -> Vec<u8> {
 type LineBlockResult = io::Result<Vec<u8>>;
 
 /// Starts a thread that reads blocks of complete lines, or the whole input as one block.
-fn spawn_reader(file: &PathBuf, format: InputFormat) -> Result<mpsc::Receiver<LineBlockResult>, Failure> {
-    let input: Box<dyn Read + Send> = if file.as_os_str() == "-" {
-        Box::new(io::stdin())
-    } else {
-        Box::new(File::open(file).map_err(|error| Failure::msg(format!("cannot open {}: {error}", file.display())))?)
-    };
+fn spawn_reader(
+    file: &PathBuf,
+    format: InputFormat,
+) -> Result<mpsc::Receiver<LineBlockResult>, Failure> {
+    let input: Box<dyn Read + Send> =
+        if file.as_os_str() == "-" {
+            Box::new(io::stdin())
+        } else {
+            Box::new(File::open(file).map_err(|error| {
+                Failure::msg(format!("cannot open {}: {error}", file.display()))
+            })?)
+        };
     let (sender, receiver) = mpsc::channel(MAX_QUEUED_LINE_BLOCKS);
     let send = move |block| sender.blocking_send(block).is_ok();
     std::thread::Builder::new()
@@ -381,9 +461,14 @@ fn spawn_reader(file: &PathBuf, format: InputFormat) -> Result<mpsc::Receiver<Li
 
 fn read_whole(input: impl Read) -> LineBlockResult {
     let mut bytes = Vec::new();
-    match input.take(MAX_LINE_BYTES as u64 + 1).read_to_end(&mut bytes)? {
+    match input
+        .take(MAX_LINE_BYTES as u64 + 1)
+        .read_to_end(&mut bytes)?
+    {
         ..=MAX_LINE_BYTES => Ok(bytes),
-        _ => Err(io::Error::other(format!("the input is longer than {MAX_LINE_BYTES} bytes"))),
+        _ => Err(io::Error::other(format!(
+            "the input is longer than {MAX_LINE_BYTES} bytes"
+        ))),
     }
 }
 
@@ -410,7 +495,9 @@ fn read_line_blocks(mut input: impl Read, mut send: impl FnMut(LineBlockResult) 
                 }
             }
             None if buffer.len() + read > MAX_LINE_BYTES => {
-                send(Err(io::Error::other(format!("a line is longer than {MAX_LINE_BYTES} bytes"))));
+                send(Err(io::Error::other(format!(
+                    "a line is longer than {MAX_LINE_BYTES} bytes"
+                ))));
                 return;
             }
             None => buffer.extend_from_slice(&chunk[..read]),
@@ -447,7 +534,9 @@ mod tests {
                 true
             });
             assert_eq!(blocks.concat(), text);
-            let (last, others) = blocks.split_last().expect("there should be at least one block");
+            let (last, others) = blocks
+                .split_last()
+                .expect("there should be at least one block");
             assert!(others.iter().all(|block| block.ends_with(b"\n")));
             assert_eq!(*last, b"last without an end");
         }
@@ -455,17 +544,28 @@ mod tests {
 
     #[test]
     fn headers_are_accepted_as_kcat_and_rpk_write_them() {
-        for (text, name, value) in [("a=b", "a", "b"), ("a:b:c", "a", "b:c"), ("url=http://h", "url", "http://h")] {
+        for (text, name, value) in [
+            ("a=b", "a", "b"),
+            ("a:b:c", "a", "b:c"),
+            ("url=http://h", "url", "http://h"),
+        ] {
             assert_eq!(parse_header(text), Ok((name.to_owned(), value.to_owned())));
         }
-        assert!(["a", "=b", "token:YQ=="].iter().all(|text| parse_header(text).is_err()));
+        assert!(
+            ["a", "=b", "token:YQ=="]
+                .iter()
+                .all(|text| parse_header(text).is_err())
+        );
     }
 
     #[test]
     fn key_separator_supports_backslash_escapes() {
         assert_eq!(unescape(r"\t\x1f\xff"), b"\t\x1f\xff");
         assert_eq!(unescape(r"a\\b\0"), b"a\\b\0");
-        assert_eq!(split_once(b"k::v::w", b"::"), Some((&b"k"[..], &b"v::w"[..])));
+        assert_eq!(
+            split_once(b"k::v::w", b"::"),
+            Some((&b"k"[..], &b"v::w"[..]))
+        );
         assert_eq!(split_once(b"k", b"::"), None);
     }
 }

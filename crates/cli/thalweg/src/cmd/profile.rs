@@ -87,19 +87,36 @@ pub(crate) fn run(command: ProfileCommand) -> Result<(), Failure> {
         ProfileCommand::List(format) => list(&profiles, format.output),
         ProfileCommand::Use { name, format, .. } => {
             profiles.set_current(name.as_deref())?;
-            let is_set = |variable: &&str| std::env::var_os(variable).is_some_and(|value| !value.is_empty());
-            for variable in
-                ["THALWEG_BOOTSTRAP", "THALWEG_PROFILE", "THALWEG_COMMAND_CONFIG"].into_iter().filter(is_set)
+            let is_set =
+                |variable: &&str| std::env::var_os(variable).is_some_and(|value| !value.is_empty());
+            for variable in [
+                "THALWEG_BOOTSTRAP",
+                "THALWEG_PROFILE",
+                "THALWEG_COMMAND_CONFIG",
+            ]
+            .into_iter()
+            .filter(is_set)
             {
-                output::print_warning(format_args!("{variable} is set, and takes precedence over the current profile"));
+                output::print_warning(format_args!(
+                    "{variable} is set, and takes precedence over the current profile"
+                ));
             }
-            let sentence =
-                name.as_ref().map_or("no profile is current".to_owned(), |name| format!("using profile {name}"));
+            let sentence = name
+                .as_ref()
+                .map_or("no profile is current".to_owned(), |name| {
+                    format!("using profile {name}")
+                });
             print_result(format.output, json!({"current": name}), sentence)
         }
         ProfileCommand::Show { name, format } => {
-            let none = || Failure::msg("no profile is current; name one, or run `thalweg profile use NAME`");
-            show(&profiles, &name.or(profiles.current()?).ok_or_else(none)?, format.output)
+            let none = || {
+                Failure::msg("no profile is current; name one, or run `thalweg profile use NAME`")
+            };
+            show(
+                &profiles,
+                &name.or(profiles.current()?).ok_or_else(none)?,
+                format.output,
+            )
         }
         ProfileCommand::Delete { name, format } => {
             profiles.delete(&name)?;
@@ -115,27 +132,47 @@ pub(crate) fn run(command: ProfileCommand) -> Result<(), Failure> {
 fn create(profiles: &Profiles, args: &CreateArgs) -> Result<(), Failure> {
     let (name, path) = (&args.name, profiles.path(&args.name)?);
     if path.exists() && !args.replace {
-        return Err(Failure::msg(format!("profile {name} already exists; add --replace to overwrite it")));
+        return Err(Failure::msg(format!(
+            "profile {name} already exists; add --replace to overwrite it"
+        )));
     }
-    let mut given = args.command_config.as_deref().map(load_properties).transpose()?.unwrap_or_default();
-    args.set.iter().for_each(|(name, value)| given.set(name, value));
-    args.bootstrap.iter().for_each(|addresses| given.set(BOOTSTRAP_SERVERS, addresses));
-    args.schema_registry.iter().for_each(|url| given.set(SCHEMA_REGISTRY_URL, url));
+    let mut given = args
+        .command_config
+        .as_deref()
+        .map(load_properties)
+        .transpose()?
+        .unwrap_or_default();
+    args.set
+        .iter()
+        .for_each(|(name, value)| given.set(name, value));
+    args.bootstrap
+        .iter()
+        .for_each(|addresses| given.set(BOOTSTRAP_SERVERS, addresses));
+    args.schema_registry
+        .iter()
+        .for_each(|url| given.set(SCHEMA_REGISTRY_URL, url));
     let settings = with_absolute_paths(&given)?;
-    validate(&settings).map_err(|reason| Failure::msg(format!("cannot create profile {name}: {reason}")))?;
+    validate(&settings)
+        .map_err(|reason| Failure::msg(format!("cannot create profile {name}: {reason}")))?;
     profiles.save(name, &settings)?;
     print_result(
         args.format.output,
         json!({"profile": name, "created": true, "path": path.display().to_string()}),
-        format_args!("created profile {name}; select it with `--profile {name}` or `thalweg profile use {name}`"),
+        format_args!(
+            "created profile {name}; select it with `--profile {name}` or `thalweg profile use {name}`"
+        ),
     )
 }
 
 /// Makes the paths of key stores and trust stores absolute, so that the profile works in any directory.
 fn with_absolute_paths(given: &Properties) -> Result<Properties, Failure> {
     let mut settings = given.clone();
-    for (name, path) in given.iter().filter(|(name, path)| name.ends_with(".location") && !path.starts_with("${")) {
-        let path = std::path::absolute(path).map_err(|error| Failure::msg(format!("invalid {name}: {error}")))?;
+    for (name, path) in given
+        .iter()
+        .filter(|(name, path)| name.ends_with(".location") && !path.starts_with("${"))
+    {
+        let path = std::path::absolute(path)
+            .map_err(|error| Failure::msg(format!("invalid {name}: {error}")))?;
         settings.set(name, path.display().to_string());
     }
     Ok(settings)
@@ -143,15 +180,27 @@ fn with_absolute_paths(given: &Properties) -> Result<Properties, Failure> {
 
 fn validate(settings: &Properties) -> Result<(), String> {
     let settings = network::resolve_placeholders(settings).map_err(|error| error.to_string())?;
-    let addresses = settings.get(BOOTSTRAP_SERVERS).ok_or("it has no bootstrap servers; add -b HOST:PORT")?;
-    let has_port = |address: &&str| address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
-    if let Some(invalid) = addresses.split(',').map(str::trim).find(|address| !has_port(address)) {
+    let addresses = settings
+        .get(BOOTSTRAP_SERVERS)
+        .ok_or("it has no bootstrap servers; add -b HOST:PORT")?;
+    let has_port = |address: &&str| {
+        address
+            .rsplit_once(':')
+            .is_some_and(|(_, port)| port.parse::<u16>().is_ok())
+    };
+    if let Some(invalid) = addresses
+        .split(',')
+        .map(str::trim)
+        .find(|address| !has_port(address))
+    {
         return Err(format!("`{}` is not HOST:PORT", invalid.escape_debug()));
     }
     if let Some(url) = settings.get(SCHEMA_REGISTRY_URL) {
         RegistryClient::new(url, &|name| settings.get(name).map(str::to_owned))?;
     }
-    ClientSecurity::read(&|name| settings.get(name).map(str::to_owned)).map(drop).map_err(|error| error.to_string())
+    ClientSecurity::read(&|name| settings.get(name).map(str::to_owned))
+        .map(drop)
+        .map_err(|error| error.to_string())
 }
 
 fn list(profiles: &Profiles, format: OutputFormat) -> Result<(), Failure> {
@@ -165,7 +214,11 @@ fn list(profiles: &Profiles, format: OutputFormat) -> Result<(), Failure> {
     let mut rows = Vec::new();
     for name in names {
         let settings = profiles.load(&name)?;
-        let shown = |name: &str| settings.get(name).map(|value| client_config_value(name, value));
+        let shown = |name: &str| {
+            settings
+                .get(name)
+                .map(|value| client_config_value(name, value))
+        };
         let protocol = shown("security.protocol").unwrap_or_else(|| "PLAINTEXT".to_owned());
         let (bootstrap, is_current) = (shown(BOOTSTRAP_SERVERS), current.as_ref() == Some(&name));
         match format {
@@ -175,20 +228,42 @@ fn list(profiles: &Profiles, format: OutputFormat) -> Result<(), Failure> {
             }))?,
             OutputFormat::Text => {
                 let current = if is_current { "yes" } else { "no" };
-                rows.push(vec![name, current.to_owned(), protocol, bootstrap.unwrap_or_else(|| "-".to_owned())]);
+                rows.push(vec![
+                    name,
+                    current.to_owned(),
+                    protocol,
+                    bootstrap.unwrap_or_else(|| "-".to_owned()),
+                ]);
             }
         }
     }
-    if rows.is_empty() { Ok(()) } else { output::print_table(&["PROFILE", "CURRENT", "SECURITY", "BOOTSTRAP"], &rows) }
+    if rows.is_empty() {
+        Ok(())
+    } else {
+        output::print_table(&["PROFILE", "CURRENT", "SECURITY", "BOOTSTRAP"], &rows)
+    }
 }
 
 fn show(profiles: &Profiles, name: &str, format: OutputFormat) -> Result<(), Failure> {
-    let (settings, path) = (profiles.load(name)?, profiles.path(name)?.display().to_string());
-    let shown = settings.iter().map(|(name, value)| (name.to_owned(), client_config_value(name, value)));
+    let (settings, path) = (
+        profiles.load(name)?,
+        profiles.path(name)?.display().to_string(),
+    );
+    let shown = settings
+        .iter()
+        .map(|(name, value)| (name.to_owned(), client_config_value(name, value)));
     if format == OutputFormat::Json {
-        let settings: Map<String, Value> = shown.map(|(name, value)| (name, value.into())).collect();
-        return output::print_json_line(&json!({"profile": name, "path": path, "settings": settings}));
+        let settings: Map<String, Value> =
+            shown.map(|(name, value)| (name, value.into())).collect();
+        return output::print_json_line(
+            &json!({"profile": name, "path": path, "settings": settings}),
+        );
     }
     output::print_line(format_args!("profile {name}, stored in {path}"))?;
-    output::print_table(&["NAME", "VALUE"], &shown.map(|(name, value)| vec![name, value]).collect::<Vec<_>>())
+    output::print_table(
+        &["NAME", "VALUE"],
+        &shown
+            .map(|(name, value)| vec![name, value])
+            .collect::<Vec<_>>(),
+    )
 }

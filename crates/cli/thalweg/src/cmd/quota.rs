@@ -60,15 +60,26 @@ pub(crate) struct QuotaEntityArgs {
 
 impl QuotaEntityArgs {
     fn entity(self) -> QuotaEntity {
-        let parts = [("user", self.user), ("client-id", self.client_id), ("ip", self.ip)];
-        let named = parts.into_iter().filter_map(|(kind, name)| Some((kind.to_owned(), name?)));
-        named.map(|(kind, name)| (kind, Some(name).filter(|name| name != DEFAULT_ENTITY_NAME))).collect()
+        let parts = [
+            ("user", self.user),
+            ("client-id", self.client_id),
+            ("ip", self.ip),
+        ];
+        let named = parts
+            .into_iter()
+            .filter_map(|(kind, name)| Some((kind.to_owned(), name?)));
+        named
+            .map(|(kind, name)| (kind, Some(name).filter(|name| name != DEFAULT_ENTITY_NAME)))
+            .collect()
     }
 }
 
 fn parse_name_number(text: &str) -> Result<(String, f64), String> {
     let (name, value) = parse_config(text)?;
-    let value = value.trim().parse().map_err(|_| format!("the value in `{text}` is not a number"))?;
+    let value = value
+        .trim()
+        .parse()
+        .map_err(|_| format!("the value in `{text}` is not a number"))?;
     Ok((name, value))
 }
 
@@ -85,28 +96,39 @@ pub(crate) async fn run(command: QuotaCommand) -> Result<(), Failure> {
     let admin = Admin::new(command.connection().connect().await?);
     match command {
         QuotaCommand::List { .. } => list_quotas(&admin, format).await,
-        QuotaCommand::Set { entity: entity_spec, set, unset, .. } => {
+        QuotaCommand::Set {
+            entity: entity_spec,
+            set,
+            unset,
+            ..
+        } => {
             let set = set.into_iter().map(|(name, value)| (name, Some(value)));
-            let changes: BTreeMap<String, Option<f64>> =
-                set.chain(unset.into_iter().map(|name| (name, None))).collect();
+            let changes: BTreeMap<String, Option<f64>> = set
+                .chain(unset.into_iter().map(|name| (name, None)))
+                .collect();
             if changes.is_empty() {
-                return Err(Failure::msg("nothing to change: specify NAME=VALUE or --unset NAME"));
+                return Err(Failure::msg(
+                    "nothing to change: specify NAME=VALUE or --unset NAME",
+                ));
             }
             let entity = entity_spec.entity();
             admin.alter_quotas(&entity, &changes).await?;
             match format {
                 OutputFormat::Json => output::print_json_line(&json!({ "changed": changes.len() })),
-                OutputFormat::Text => {
-                    output::print_line(format_args!("changed {} quotas for {}", changes.len(), format_entity(&entity)))
-                }
+                OutputFormat::Text => output::print_line(format_args!(
+                    "changed {} quotas for {}",
+                    changes.len(),
+                    format_entity(&entity)
+                )),
             }
         }
     }
 }
 
 pub(super) fn format_entity(entity: &QuotaEntity) -> String {
-    let part =
-        |(kind, name): &(String, Option<String>)| format!("{kind} {}", name.as_deref().unwrap_or(DEFAULT_ENTITY_NAME));
+    let part = |(kind, name): &(String, Option<String>)| {
+        format!("{kind} {}", name.as_deref().unwrap_or(DEFAULT_ENTITY_NAME))
+    };
     entity.iter().map(part).collect::<Vec<_>>().join(", ")
 }
 
@@ -114,8 +136,10 @@ async fn list_quotas(admin: &Admin, format: OutputFormat) -> Result<(), Failure>
     let quotas = admin.quotas().await?;
     if format == OutputFormat::Json {
         return quotas.iter().try_for_each(|(entity, values)| {
-            let entity_json: Map<String, Value> =
-                entity.iter().map(|(kind, name)| (kind.clone(), json!(name))).collect();
+            let entity_json: Map<String, Value> = entity
+                .iter()
+                .map(|(kind, name)| (kind.clone(), json!(name)))
+                .collect();
             output::print_json_line(&json!({ "entity": entity_json, "quotas": values }))
         });
     }
@@ -125,8 +149,15 @@ async fn list_quotas(admin: &Admin, format: OutputFormat) -> Result<(), Failure>
     }
     let rows = quotas.iter().flat_map(|(entity, values)| {
         values.iter().map(|(name, value)| {
-            vec![format_entity(entity), name.clone(), annotate_config_value(name, &value.to_string())]
+            vec![
+                format_entity(entity),
+                name.clone(),
+                annotate_config_value(name, &value.to_string()),
+            ]
         })
     });
-    output::print_table(&["ENTITY", "QUOTA", "PER SECOND"], &rows.collect::<Vec<_>>())
+    output::print_table(
+        &["ENTITY", "QUOTA", "PER SECOND"],
+        &rows.collect::<Vec<_>>(),
+    )
 }

@@ -15,7 +15,9 @@ use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure, print_line};
 use client::Client;
 use files::SchemaFileArgs;
-use schema_formats::registry::{ListFilter, RegistryChange, RegistryError, RegistryState, VersionSelector};
+use schema_formats::registry::{
+    ListFilter, RegistryChange, RegistryError, RegistryState, VersionSelector,
+};
 use schema_registry::SchemaStore;
 use serde_json::{Value, json};
 use std::path::PathBuf;
@@ -152,15 +154,25 @@ pub(crate) async fn run(command: SchemaCommand) -> Result<(), Failure> {
     let registry = Backend::connect(command.connection()).await?;
     let format = command.connection().output;
     match command {
-        SchemaCommand::List { prefix, deleted, .. } => list_subjects(&registry, prefix, deleted, format).await,
-        SchemaCommand::Show { subject, which, id, .. } => {
+        SchemaCommand::List {
+            prefix, deleted, ..
+        } => list_subjects(&registry, prefix, deleted, format).await,
+        SchemaCommand::Show {
+            subject, which, id, ..
+        } => {
             let state = match id {
                 Some(id) => registry.load_id(id).await?,
-                None => registry.load_subjects(subject.iter().cloned().collect()).await?,
+                None => {
+                    registry
+                        .load_subjects(subject.iter().cloned().collect())
+                        .await?
+                }
             };
             let found = match (id, subject) {
                 (Some(id), _) => state.schema_by_id(id, None),
-                (None, subject) => state.find_version(subject.as_deref().unwrap_or_default(), which, false),
+                (None, subject) => {
+                    state.find_version(subject.as_deref().unwrap_or_default(), which, false)
+                }
             };
             let found = found.map_err(to_failure)?;
             match format {
@@ -174,28 +186,54 @@ pub(crate) async fn run(command: SchemaCommand) -> Result<(), Failure> {
         }
         SchemaCommand::Register { source, .. } => {
             let (subject, schema) = (source.subject.clone(), source.read()?);
-            let reply =
-                registry.apply(RegistryChange::Register { subject, schema, normalize: source.normalize }).await?;
+            let reply = registry
+                .apply(RegistryChange::Register {
+                    subject,
+                    schema,
+                    normalize: source.normalize,
+                })
+                .await?;
             match format {
-                OutputFormat::Text => {
-                    print_line(format_args!("{} version {} has id {}", source.subject, reply["version"], reply["id"]))
-                }
+                OutputFormat::Text => print_line(format_args!(
+                    "{} version {} has id {}",
+                    source.subject, reply["version"], reply["id"]
+                )),
                 OutputFormat::Json => output::print_json_line(&reply),
             }
         }
-        SchemaCommand::Check { source, .. } => {
-            check_compatibility(&registry.load_subjects(source.subjects()).await?, &source, format)
-        }
-        SchemaCommand::Diff { subject, old, new, .. } => {
-            diff::run(&registry.load_subjects(vec![subject.clone()]).await?, &subject, old, new, format)
-        }
+        SchemaCommand::Check { source, .. } => check_compatibility(
+            &registry.load_subjects(source.subjects()).await?,
+            &source,
+            format,
+        ),
+        SchemaCommand::Diff {
+            subject, old, new, ..
+        } => diff::run(
+            &registry.load_subjects(vec![subject.clone()]).await?,
+            &subject,
+            old,
+            new,
+            format,
+        ),
         SchemaCommand::Compatibility { subject, level, .. } => {
             get_or_set_compatibility(&registry, subject, level, format).await
         }
-        SchemaCommand::Delete { subject, which, permanent, .. } => {
+        SchemaCommand::Delete {
+            subject,
+            which,
+            permanent,
+            ..
+        } => {
             let change_to = match which {
-                Some(version) => RegistryChange::DeleteVersion { subject: subject.clone(), version, permanent },
-                None => RegistryChange::DeleteSubject { subject: subject.clone(), permanent },
+                Some(version) => RegistryChange::DeleteVersion {
+                    subject: subject.clone(),
+                    version,
+                    permanent,
+                },
+                None => RegistryChange::DeleteSubject {
+                    subject: subject.clone(),
+                    permanent,
+                },
             };
             let reply = registry.apply(change_to).await?;
             let value = json!({"subject": subject, "deleted": reply, "permanent": permanent});
@@ -204,17 +242,30 @@ pub(crate) async fn run(command: SchemaCommand) -> Result<(), Failure> {
         SchemaCommand::Export { prefix, .. } => files::export(&registry.load().await?, prefix),
         SchemaCommand::Import { file, .. } => {
             let changes = files::read_exported_schemas(&file)?;
-            let count = changes.iter().filter(|change| matches!(change, RegistryChange::Register { .. })).count();
+            let count = changes
+                .iter()
+                .filter(|change| matches!(change, RegistryChange::Register { .. }))
+                .count();
             registry.apply_all(changes).await?;
-            output::print_result(format, json!({"imported": count}), format_args!("imported {count} schemas"))
+            output::print_result(
+                format,
+                json!({"imported": count}),
+                format_args!("imported {count} schemas"),
+            )
         }
     }
 }
 
 /// Writes a change to the `_schemas` topic in the same way that a schema registry would.
-pub(crate) async fn write_registry_change(client: &Client, change: RegistryChange) -> Result<Value, Failure> {
+pub(crate) async fn write_registry_change(
+    client: &Client,
+    change: RegistryChange,
+) -> Result<Value, Failure> {
     let client = client.clone();
-    LocalSet::new().run_until(async { SchemaStore::open(client).apply_change(change).await }).await.map_err(to_failure)
+    LocalSet::new()
+        .run_until(async { SchemaStore::open(client).apply_change(change).await })
+        .await
+        .map_err(to_failure)
 }
 
 fn to_failure(error: RegistryError) -> Failure {
@@ -228,21 +279,42 @@ async fn list_subjects(
     format: OutputFormat,
 ) -> Result<(), Failure> {
     let mut state = registry.load().await?;
-    let subjects = state.subjects_json(&ListFilter { prefix, deleted, ..ListFilter::default() });
-    let subjects: Vec<&str> = subjects.as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+    let subjects = state.subjects_json(&ListFilter {
+        prefix,
+        deleted,
+        ..ListFilter::default()
+    });
+    let subjects: Vec<&str> = subjects
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(Value::as_str)
+        .collect();
     if subjects.is_empty() {
         output::print_empty_notice(format, "no schemas found");
     }
     for subject in subjects {
         registry.load_config(&mut state, Some(subject)).await?;
-        let versions: Vec<_> = state.versions(subject).filter(|version| deleted || !version.is_deleted).collect();
-        let Some(last) = versions.last() else { continue };
+        let versions: Vec<_> = state
+            .versions(subject)
+            .filter(|version| deleted || !version.is_deleted)
+            .collect();
+        let Some(last) = versions.last() else {
+            continue;
+        };
         let numbers: Vec<i32> = versions.iter().map(|version| version.version).collect();
-        let (kind, level) = (last.kind.name(), state.compatibility_level(Some(subject)).name());
+        let (kind, level) = (
+            last.kind.name(),
+            state.compatibility_level(Some(subject)).name(),
+        );
         match format {
             OutputFormat::Text => {
                 let numbers: Vec<String> = numbers.iter().map(i32::to_string).collect();
-                print_line(format_args!("{subject}  {kind}  versions {}  id {}  {level}", numbers.join(","), last.id))?;
+                print_line(format_args!(
+                    "{subject}  {kind}  versions {}  id {}  {level}",
+                    numbers.join(","),
+                    last.id
+                ))?;
             }
             OutputFormat::Json => output::print_json_line(
                 &json!({"subject": subject, "type": kind, "versions": numbers, "id": last.id, "compatibility": level}),
@@ -252,19 +324,30 @@ async fn list_subjects(
     Ok(())
 }
 
-fn check_compatibility(state: &RegistryState, source: &SchemaFileArgs, format: OutputFormat) -> Result<(), Failure> {
-    let conflict =
-        state.test_compatibility(&source.subject, None, &source.read()?, source.normalize).map_err(to_failure)?;
+fn check_compatibility(
+    state: &RegistryState,
+    source: &SchemaFileArgs,
+    format: OutputFormat,
+) -> Result<(), Failure> {
+    let conflict = state
+        .test_compatibility(&source.subject, None, &source.read()?, source.normalize)
+        .map_err(to_failure)?;
     let level = state.compatibility_level(Some(&source.subject)).name();
     if format == OutputFormat::Json {
-        let reasons = conflict.as_ref().map(|conflict| conflict.readable_messages()).unwrap_or_default();
+        let reasons = conflict
+            .as_ref()
+            .map(|conflict| conflict.readable_messages())
+            .unwrap_or_default();
         output::print_json_line(&json!({
             "subject": source.subject, "compatibility": level, "compatible": conflict.is_none(), "reasons": reasons,
         }))?;
     }
     match conflict {
         None if format == OutputFormat::Json => Ok(()),
-        None => print_line(format_args!("the schema is compatible with {} ({level})", source.subject)),
+        None => print_line(format_args!(
+            "the schema is compatible with {} ({level})",
+            source.subject
+        )),
         Some(conflict) => {
             let reasons: Vec<String> = conflict.readable_messages();
             let number = conflict.version.version;
@@ -285,17 +368,27 @@ async fn get_or_set_compatibility(
 ) -> Result<(), Failure> {
     // If the only argument is a compatibility level, treat it as the level for all subjects instead of as a subject
     // name.
-    let is_level = |word: &String| schema_formats::registry::CompatibilityLevel::parse(word).is_some();
+    let is_level =
+        |word: &String| schema_formats::registry::CompatibilityLevel::parse(word).is_some();
     let (subject, level) = match (subject, level) {
         (Some(word), None) if is_level(&word) => (None, Some(word)),
         other => other,
     };
     if let Some(level) = level {
         let config = serde_json::Map::from_iter([("compatibility".to_owned(), json!(level))]);
-        registry.apply(RegistryChange::SetConfig { subject: subject.clone(), config }).await?;
+        registry
+            .apply(RegistryChange::SetConfig {
+                subject: subject.clone(),
+                config,
+            })
+            .await?;
     }
     let mut state = registry.load_subjects(Vec::new()).await?;
     registry.load_config(&mut state, subject.as_deref()).await?;
     let level = state.compatibility_level(subject.as_deref()).name();
-    output::print_result(format, json!({"subject": subject, "compatibility": level}), level)
+    output::print_result(
+        format,
+        json!({"subject": subject, "compatibility": level}),
+        level,
+    )
 }

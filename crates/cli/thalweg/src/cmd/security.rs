@@ -58,10 +58,13 @@ fn issue_user_certificate(dir: &Path, name: &str) -> Result<PathBuf, Failure> {
     let authority = CertificateAuthority::load(dir)?;
     let dir = absolute_path(dir)?;
     let bootstrap = files::read(&dir.join(files::BOOTSTRAP_FILE))?;
-    let (key, config) = (dir.join(format!("{name}.pem")), dir.join(format!("{name}.properties")));
+    let (key, config) = (
+        dir.join(format!("{name}.pem")),
+        dir.join(format!("{name}.properties")),
+    );
     write_secret(&key, &authority.issue(name, None)?)?;
-    let [key, trusted] =
-        [key, dir.join(certificate_authority::CA_CERT_FILE)].map(|path| escape_property(&path.to_string_lossy()));
+    let [key, trusted] = [key, dir.join(certificate_authority::CA_CERT_FILE)]
+        .map(|path| escape_property(&path.to_string_lossy()));
     let text = format!(
         "bootstrap.servers={}\nsecurity.protocol=SSL\nssl.keystore.type=PEM\nssl.keystore.location={key}\n\
          ssl.truststore.type=PEM\nssl.truststore.location={trusted}\n",

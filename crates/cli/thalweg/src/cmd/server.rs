@@ -112,12 +112,23 @@ pub(crate) fn run(command: &ServerArgs) -> Result<(), Failure> {
         ("thalweg.sql.listen", &command.sql),
         ("thalweg.sql.postgres.listen", &command.postgres),
     ] {
-        address.iter().for_each(|address| properties.set(name, address));
+        address
+            .iter()
+            .for_each(|address| properties.set(name, address));
     }
     command.console_options.apply(&mut properties)?;
     fit_to_memory_limit(&mut properties);
-    let source = command.config.as_ref().map_or("the configuration".to_owned(), |path| path.display().to_string());
-    let source = if has_variables { format!("{source} with the KAFKA_* variables") } else { source };
+    let source = command
+        .config
+        .as_ref()
+        .map_or("the configuration".to_owned(), |path| {
+            path.display().to_string()
+        });
+    let source = if has_variables {
+        format!("{source} with the KAFKA_* variables")
+    } else {
+        source
+    };
     let config = open_listeners::check_or_bind_to_loopback(&properties, &source)?;
     let default_id = match (&command.default_cluster_id, &command.config) {
         (Some(id), _) => DefaultClusterId::Fixed(id),
@@ -129,7 +140,14 @@ pub(crate) fn run(command: &ServerArgs) -> Result<(), Failure> {
         open_listeners::warn_if_open(&config);
     }
     let node_id = config.node_id;
-    let node = start_node(config, if command.no_sync { RealDisk::without_syncs() } else { RealDisk::new() })?;
+    let node = start_node(
+        config,
+        if command.no_sync {
+            RealDisk::without_syncs()
+        } else {
+            RealDisk::new()
+        },
+    )?;
     let children = child_processes::start_service_processes(&node, &command.log)?;
     let on_ready = || {
         if has_variables {
@@ -141,7 +159,11 @@ pub(crate) fn run(command: &ServerArgs) -> Result<(), Failure> {
 
 /// Returns the configuration to which the variables are applied if there is no config file.
 fn default_config(environment: &Environment) -> Properties {
-    let describes_cluster = ["process.roles", "controller.quorum.voters", "controller.quorum.bootstrap.servers"];
+    let describes_cluster = [
+        "process.roles",
+        "controller.quorum.voters",
+        "controller.quorum.bootstrap.servers",
+    ];
     // Variables that describe a cluster get Kafka's defaults, and not a single node's replication factors of 1.
     let mut properties = if describes_cluster.iter().any(|name| environment.sets(name)) {
         Properties::parse("log.dirs=thalweg-data")
@@ -159,7 +181,10 @@ fn apply_environment(environment: &Environment, properties: &mut Properties) -> 
     const AUTO_JOIN: &str = "controller.quorum.auto.join.enable";
     let applied = environment.apply(properties, |warning| tracing::warn!("{warning}"));
     if !applied.is_empty() {
-        tracing::info!(variables = applied.join(","), "applied environment variables");
+        tracing::info!(
+            variables = applied.join(","),
+            "applied environment variables"
+        );
     }
     // A listed controller that starts late, or on a new disk, becomes a voter only by joining.
     if environment.initial_controllers.is_some() && properties.get(AUTO_JOIN).is_none() {
@@ -191,8 +216,16 @@ fn fit_to_memory_limit(properties: &mut Properties) {
     let memory_bytes = telemetry::memory_limit_bytes();
     let lowered = config::fit_defaults_to_memory(properties, memory_bytes);
     if !lowered.is_empty() {
-        let configs = lowered.iter().map(|(name, bytes)| format!("{name}={bytes}")).collect::<Vec<_>>().join(" ");
-        tracing::info!(memory_bytes, configs, "lowered default configs to fit the memory limit");
+        let configs = lowered
+            .iter()
+            .map(|(name, bytes)| format!("{name}={bytes}"))
+            .collect::<Vec<_>>()
+            .join(" ");
+        tracing::info!(
+            memory_bytes,
+            configs,
+            "lowered default configs to fit the memory limit"
+        );
     }
 }
 
@@ -204,18 +237,29 @@ pub(crate) fn single_node_config() -> Properties {
     properties.set("node.id", "1");
     properties.set("log.dirs", "thalweg-data");
     // Set the replication factor of the internal topics to 1, because there is only one node.
-    for name in ["offsets.topic", "transaction.state.log", "share.coordinator.state.topic"] {
+    for name in [
+        "offsets.topic",
+        "transaction.state.log",
+        "share.coordinator.state.topic",
+    ] {
         properties.set(format!("{name}.replication.factor"), "1");
     }
     properties.set("transaction.state.log.min.isr", "1");
     properties.set("share.coordinator.state.topic.min.isr", "1");
-    properties.set("rlmm.config.remote.log.metadata.topic.replication.factor", "1");
+    properties.set(
+        "rlmm.config.remote.log.metadata.topic.replication.factor",
+        "1",
+    );
     set_addresses(&mut properties, "127.0.0.1", 9092);
     properties
 }
 
 fn set_addresses(properties: &mut Properties, host: &str, port: u16) {
-    let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
+    let host = if host.contains(':') {
+        format!("[{host}]")
+    } else {
+        host.to_owned()
+    };
     properties.set("listeners", format!("PLAINTEXT://{host}:{port}"));
     if is_wildcard_address(&host) {
         // Clients cannot connect to a wildcard address, so advertise an empty host, which means this machine's host
@@ -231,31 +275,50 @@ fn is_wildcard_address(host: &str) -> bool {
 /// Replaces the client listener in `properties` with one at the address `listen`. Controller listeners from a config
 /// file are kept.
 pub(crate) fn set_listen(properties: &mut Properties, listen: &str) -> Result<(), Failure> {
-    let parsed = listen.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
+    let parsed = listen
+        .rsplit_once(':')
+        .and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
     let invalid = || Failure::msg(format!("`{}` is not HOST:PORT", listen.escape_debug()));
     let (host, port) = parsed.ok_or_else(invalid)?;
     let host = host.trim_start_matches('[').trim_end_matches(']');
-    let names: Vec<String> = config::list_items(properties.get("controller.listener.names").unwrap_or_default())
-        .map(str::to_ascii_uppercase)
-        .collect();
+    let names: Vec<String> = config::list_items(
+        properties
+            .get("controller.listener.names")
+            .unwrap_or_default(),
+    )
+    .map(str::to_ascii_uppercase)
+    .collect();
     let listeners = properties.get("listeners").unwrap_or_default().to_owned();
     let is_controller = |listener: &&str| {
-        listener.split_once("://").is_some_and(|(name, _)| names.contains(&name.trim().to_ascii_uppercase()))
+        listener
+            .split_once("://")
+            .is_some_and(|(name, _)| names.contains(&name.trim().to_ascii_uppercase()))
     };
-    let (controllers, clients): (Vec<&str>, Vec<&str>) = config::list_items(&listeners).partition(is_controller);
+    let (controllers, clients): (Vec<&str>, Vec<&str>) =
+        config::list_items(&listeners).partition(is_controller);
     if *properties == single_node_config() {
         set_addresses(properties, host, port);
         return Ok(());
     }
     // Keep the name of the first configured client listener, because a listener's name determines its security
     // protocol.
-    let name = clients.first().and_then(|first| first.split_once("://")).map_or("PLAINTEXT", |(name, _)| name);
+    let name = clients
+        .first()
+        .and_then(|first| first.split_once("://"))
+        .map_or("PLAINTEXT", |(name, _)| name);
     let mut all = vec![format!("{name}://{listen}")];
     all.extend(controllers.into_iter().map(str::to_owned));
     properties.set("listeners", all.join(","));
     let every = is_wildcard_address(listen.rsplit_once(':').map_or("", |(host, _)| host));
     properties.set("inter.broker.listener.name", "");
-    properties.set("advertised.listeners", if every { format!("{name}://:{port}") } else { String::new() });
+    properties.set(
+        "advertised.listeners",
+        if every {
+            format!("{name}://:{port}")
+        } else {
+            String::new()
+        },
+    );
     Ok(())
 }
 
@@ -276,7 +339,10 @@ pub(crate) fn start_node(config: NodeConfig, disk: RealDisk) -> Result<Node, Fai
     // Enable schema validation only if the node can connect to itself as a client, which it must do to read the
     // registered schemas.
     if let Ok((bootstrap, security)) = node.internal_client_config() {
-        node.set_schema_source(Arc::new(RegisteredSchemas::new(ClusterConnectionConfig { bootstrap, security })));
+        node.set_schema_source(Arc::new(RegisteredSchemas::new(ClusterConnectionConfig {
+            bootstrap,
+            security,
+        })));
     }
     Ok(node)
 }
@@ -292,7 +358,11 @@ pub(crate) fn serve(node: Node, stop: impl FnOnce()) -> Result<(), Failure> {
 }
 
 /// Serves like [`serve`], and calls `on_ready` once the node serves clients.
-fn serve_with_hook(node: Node, on_ready: impl FnOnce(), stop: impl FnOnce()) -> Result<(), Failure> {
+fn serve_with_hook(
+    node: Node,
+    on_ready: impl FnOnce(),
+    stop: impl FnOnce(),
+) -> Result<(), Failure> {
     let bound: SocketAddr = node.bound_addr();
     let ended = wait_for_shutdown(&node, || announce_ready(bound).map(|()| on_ready()));
     if let Some(reason) = node.failure_reason().filter(|_| node.has_halted()) {
@@ -313,7 +383,9 @@ fn serve_with_hook(node: Node, on_ready: impl FnOnce(), stop: impl FnOnce()) -> 
     match (ended, stopped) {
         (Err(failure), _) => Err(failure),
         (Ok(Some(reason)), _) => Err(Failure::msg(reason)),
-        (Ok(None), Err(error)) => Err(Failure::msg(format!("the node did not stop cleanly: {error}"))),
+        (Ok(None), Err(error)) => Err(Failure::msg(format!(
+            "the node did not stop cleanly: {error}"
+        ))),
         (Ok(None), Ok(())) => Ok(()),
     }
 }
@@ -336,7 +408,10 @@ fn announce_ready(bound: SocketAddr) -> Result<(), Failure> {
 /// Calls `ready` once both of these conditions hold:
 /// - The signal handlers are installed, so a parent process can stop the node as soon as it sees the `ready` line.
 /// - The node is serving clients. In a cluster, this requires a majority of the controllers to be running.
-fn wait_for_shutdown(node: &Node, ready: impl FnOnce() -> Result<(), Failure>) -> Result<Option<String>, Failure> {
+fn wait_for_shutdown(
+    node: &Node,
+    ready: impl FnOnce() -> Result<(), Failure>,
+) -> Result<Option<String>, Failure> {
     let failed = async {
         while !node.is_ready() {
             tokio::time::sleep(READY_CHECK).await;
@@ -357,16 +432,25 @@ fn wait_for_shutdown(node: &Node, ready: impl FnOnce() -> Result<(), Failure>) -
 
 /// Logs the node's current state.
 pub(crate) fn log_state(node: &Node) {
-    node.state_summary().iter().for_each(|line| tracing::info!(target: STATE_DUMP_LOG_TARGET, "{line}"));
+    node.state_summary()
+        .iter()
+        .for_each(|line| tracing::info!(target: STATE_DUMP_LOG_TARGET, "{line}"));
 }
 
 /// Runs `job` and returns its result, or `None` if a shutdown signal arrives first. `job` starts only after the signal
 /// handlers are installed.
 ///
 /// SIGQUIT does not interrupt the job. On that signal, `on_sigquit` is called to log the current state.
-pub(crate) fn run_until_signal<T>(on_sigquit: impl Fn(), job: impl Future<Output = T>) -> Result<Option<T>, Failure> {
-    let cannot = |error: std::io::Error| Failure::msg(format!("failed to install signal handlers: {error}"));
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(cannot)?;
+pub(crate) fn run_until_signal<T>(
+    on_sigquit: impl Fn(),
+    job: impl Future<Output = T>,
+) -> Result<Option<T>, Failure> {
+    let cannot =
+        |error: std::io::Error| Failure::msg(format!("failed to install signal handlers: {error}"));
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(cannot)?;
     runtime.block_on(async {
         let mut endings = ShutdownSignals::new()?;
         let mut quit = signal(SignalKind::quit()).map_err(cannot)?;
@@ -384,11 +468,17 @@ pub(crate) fn run_until_signal<T>(on_sigquit: impl Fn(), job: impl Future<Output
 /// Prevents SIGQUIT from terminating the process during startup. SIGQUIT normally logs the node's state, but a starting
 /// node has no state to report yet, and its log already shows its progress.
 fn ignore_sigquit() -> Result<(), Failure> {
-    let cannot = |error: std::io::Error| Failure::msg(format!("failed to install signal handlers: {error}"));
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(cannot)?;
+    let cannot =
+        |error: std::io::Error| Failure::msg(format!("failed to install signal handlers: {error}"));
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(cannot)?;
     // The signal stream can be dropped immediately, because Tokio keeps the handler installed for the life of the
     // process.
-    runtime.block_on(async { signal(SignalKind::quit()).map(drop) }).map_err(cannot)
+    runtime
+        .block_on(async { signal(SignalKind::quit()).map(drop) })
+        .map_err(cannot)
 }
 
 #[cfg(test)]
@@ -400,7 +490,10 @@ mod tests {
     fn single_node_listens_only_on_the_given_port() {
         let mut properties = single_node_config();
         set_listen(&mut properties, "0.0.0.0:7000").expect("the address should be valid");
-        assert_eq!(properties.get("listeners"), Some("PLAINTEXT://0.0.0.0:7000"));
+        assert_eq!(
+            properties.get("listeners"),
+            Some("PLAINTEXT://0.0.0.0:7000")
+        );
         assert!(check_config(&properties, "test", |warning| panic!("{warning}")).is_err());
         properties.set("thalweg.insecure.listeners", "true");
         assert!(check_config(&properties, "test", |warning| panic!("{warning}")).is_ok());
@@ -418,21 +511,35 @@ mod tests {
             properties.set("thalweg.insecure.listeners", "true");
             for (listen, bind) in [("0.0.0.0:7000", "0.0.0.0"), ("[::]:7000", "::")] {
                 set_listen(&mut properties, listen).expect("the address should be valid");
-                let config = check_config(&properties, "test", |_| {}).expect("the configuration should be valid");
-                let listener = config.listener("PLAINTEXT").expect("the listener should exist");
-                assert_eq!((&*listener.bind_endpoint.host, listener.bind_endpoint.port), (bind, 7000));
+                let config = check_config(&properties, "test", |_| {})
+                    .expect("the configuration should be valid");
+                let listener = config
+                    .listener("PLAINTEXT")
+                    .expect("the listener should exist");
+                assert_eq!(
+                    (&*listener.bind_endpoint.host, listener.bind_endpoint.port),
+                    (bind, 7000)
+                );
                 // An empty host means the machine's host name.
-                assert_eq!((&*listener.advertised_endpoint.host, listener.advertised_endpoint.port), ("", 7000));
+                assert_eq!(
+                    (
+                        &*listener.advertised_endpoint.host,
+                        listener.advertised_endpoint.port
+                    ),
+                    ("", 7000)
+                );
             }
         }
     }
 
     #[test]
     fn listen_option_does_not_replace_the_configured_controller_listener() {
-        let text =
-            "process.roles=broker,controller\nlisteners=PLAINTEXT://a:1,CTL://b:2\ncontroller.listener.names=CTL\n";
+        let text = "process.roles=broker,controller\nlisteners=PLAINTEXT://a:1,CTL://b:2\ncontroller.listener.names=CTL\n";
         let mut properties = Properties::parse(text);
         set_listen(&mut properties, "127.0.0.1:5").expect("the address should be valid");
-        assert_eq!(properties.get("listeners"), Some("PLAINTEXT://127.0.0.1:5,CTL://b:2"));
+        assert_eq!(
+            properties.get("listeners"),
+            Some("PLAINTEXT://127.0.0.1:5,CTL://b:2")
+        );
     }
 }

@@ -80,8 +80,17 @@ pub(crate) fn run(command: StorageCommand) -> Result<(), Failure> {
             cli_common::hardening::restrict_umask();
             format::run(&args)
         }
-        StorageCommand::Info { config, dir, output } => info::run(config.as_deref(), dir.as_deref(), output),
-        StorageCommand::Dump { file, records, decode_as, output } => dump::run(&file, records, decode_as, output),
+        StorageCommand::Info {
+            config,
+            dir,
+            output,
+        } => info::run(config.as_deref(), dir.as_deref(), output),
+        StorageCommand::Dump {
+            file,
+            records,
+            decode_as,
+            output,
+        } => dump::run(&file, records, decode_as, output),
         StorageCommand::Verify { path, output } => verify::run(&path, output),
         StorageCommand::RandomUuid(args) => {
             let uuid = types::Uuid::random(&mut format::os_seeded_rng()?).to_string();
@@ -94,14 +103,22 @@ pub(crate) fn run(command: StorageCommand) -> Result<(), Failure> {
 pub(crate) fn load_config(path: &Path, set: &[(String, String)]) -> Result<NodeConfig, Failure> {
     let mut properties = load_properties(path)?;
     Environment::read()?.apply(&mut properties, |warning| eprintln!("thalweg: {warning}"));
-    set.iter().for_each(|(name, value)| properties.set(name.as_str(), value.as_str()));
-    check_config(&properties, &path.display().to_string(), |warning| eprintln!("thalweg: {warning}"))
+    set.iter()
+        .for_each(|(name, value)| properties.set(name.as_str(), value.as_str()));
+    check_config(&properties, &path.display().to_string(), |warning| {
+        eprintln!("thalweg: {warning}")
+    })
 }
 
 /// Validates `properties` and builds a node configuration. `source` names their origin in error messages.
-pub(crate) fn check_config(properties: &Properties, source: &str, warn: impl Fn(&str)) -> Result<NodeConfig, Failure> {
+pub(crate) fn check_config(
+    properties: &Properties,
+    source: &str,
+    warn: impl Fn(&str),
+) -> Result<NodeConfig, Failure> {
     let startup = NodeConfig::from_properties(&resolve_placeholders(properties, source)?);
-    let startup = startup.map_err(|errors| Failure::msg(format!("{source}: {}", errors.join("; "))))?;
+    let startup =
+        startup.map_err(|errors| Failure::msg(format!("{source}: {}", errors.join("; "))))?;
     startup.warnings.iter().for_each(|warning| warn(&warning.0));
     Ok(startup.config)
 }

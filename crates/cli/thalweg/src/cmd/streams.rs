@@ -33,16 +33,31 @@ impl StreamsCommand {
 }
 
 pub(crate) async fn run(command: StreamsCommand) -> Result<(), Failure> {
-    let StreamsCommand::Reset { application, execute, connection } = command;
+    let StreamsCommand::Reset {
+        application,
+        execute,
+        connection,
+    } = command;
     let admin = Admin::new(connection.connect().await?);
     let topics = admin.streams_internal_topics(&application).await?;
     if execute {
         admin.reset_streams_application(&application).await?;
     }
     if connection.output == OutputFormat::Json {
-        return output::print_json_line(&json!({ "application": application, "topics": topics, "executed": execute }));
+        return output::print_json_line(
+            &json!({ "application": application, "topics": topics, "executed": execute }),
+        );
     }
-    let status = if execute { "deleted" } else { "would be deleted (run with --execute to delete them)" };
-    output::print_line(format_args!("the offsets of {application} and {} topics {status}", topics.len()))?;
-    topics.iter().try_for_each(|topic| output::print_line(format_args!("  {topic}")))
+    let status = if execute {
+        "deleted"
+    } else {
+        "would be deleted (run with --execute to delete them)"
+    };
+    output::print_line(format_args!(
+        "the offsets of {application} and {} topics {status}",
+        topics.len()
+    ))?;
+    topics
+        .iter()
+        .try_for_each(|topic| output::print_line(format_args!("  {topic}")))
 }

@@ -200,7 +200,12 @@ pub(crate) enum TopicCommand {
 pub(crate) struct ReplicaAssignmentArg(BTreeMap<i32, Vec<i32>>);
 
 fn parse_assignment(text: &str) -> Result<ReplicaAssignmentArg, String> {
-    let brokers = |partition: &str| partition.split(':').map(|id| id.trim().parse().ok()).collect::<Option<Vec<i32>>>();
+    let brokers = |partition: &str| {
+        partition
+            .split(':')
+            .map(|id| id.trim().parse().ok())
+            .collect::<Option<Vec<i32>>>()
+    };
     let partitions: Option<Vec<_>> = text.split(',').map(brokers).collect();
     let partitions = partitions.ok_or_else(|| "expected broker IDs such as 1:2,2:3".to_owned())?;
     Ok(ReplicaAssignmentArg((0..).zip(partitions).collect()))
@@ -237,36 +242,74 @@ pub(crate) async fn run(command: TopicCommand) -> Result<(), Failure> {
             ..
         } => {
             let configs: BTreeMap<String, String> = config.into_iter().collect();
-            let assignments = replica_assignment.map(|assignment| assignment.0).unwrap_or_default();
+            let assignments = replica_assignment
+                .map(|assignment| assignment.0)
+                .unwrap_or_default();
             for name in topic {
                 let (assignments, configs) = (assignments.clone(), configs.clone());
-                let new = NewTopic { name, partitions, replication_factor, assignments, configs };
+                let new = NewTopic {
+                    name,
+                    partitions,
+                    replication_factor,
+                    assignments,
+                    configs,
+                };
                 create_topic(&admin, &new, if_not_exists, validate_only, format).await?;
             }
             Ok(())
         }
-        TopicCommand::List { topic, deleted: true, .. } => undelete::list_deleted_topics(&admin, &topic, format).await,
-        TopicCommand::List { topic, internal, names, connection, .. } => {
-            list_topics(&admin, &topic, internal, names, &connection).await
+        TopicCommand::List {
+            topic,
+            deleted: true,
+            ..
+        } => undelete::list_deleted_topics(&admin, &topic, format).await,
+        TopicCommand::List {
+            topic,
+            internal,
+            names,
+            connection,
+            ..
+        } => list_topics(&admin, &topic, internal, names, &connection).await,
+        TopicCommand::Describe { topic, prices, .. } => {
+            describe::run(&admin, &topic, prices, format).await
         }
-        TopicCommand::Describe { topic, prices, .. } => describe::run(&admin, &topic, prices, format).await,
-        TopicCommand::Offsets { topic, partition, at, .. } => {
-            offsets::run(&admin, &topic, &partition, at, format).await
-        }
-        TopicCommand::Alter { topic, partitions, config, unset, .. } => {
-            let mut changes: BTreeMap<String, Option<String>> =
-                config.into_iter().map(|(name, value)| (name, Some(value))).collect();
+        TopicCommand::Offsets {
+            topic,
+            partition,
+            at,
+            ..
+        } => offsets::run(&admin, &topic, &partition, at, format).await,
+        TopicCommand::Alter {
+            topic,
+            partitions,
+            config,
+            unset,
+            ..
+        } => {
+            let mut changes: BTreeMap<String, Option<String>> = config
+                .into_iter()
+                .map(|(name, value)| (name, Some(value)))
+                .collect();
             changes.extend(unset.into_iter().map(|name| (name, None)));
             for topic in names::resolve_topic_args(&admin, &topic).await? {
                 alter_topic(&admin, &topic.name, partitions, &changes, format).await?;
             }
             Ok(())
         }
-        TopicCommand::Trim { topic, partition, before, confirm, .. } => {
-            trim::run(&admin, &topic, &partition, before, confirm, format).await
-        }
+        TopicCommand::Trim {
+            topic,
+            partition,
+            before,
+            confirm,
+            ..
+        } => trim::run(&admin, &topic, &partition, before, confirm, format).await,
         TopicCommand::Verify { topic, .. } => verify::run(&admin, &topic, format).await,
-        TopicCommand::Delete { topic, if_exists, confirm, .. } => {
+        TopicCommand::Delete {
+            topic,
+            if_exists,
+            confirm,
+            ..
+        } => {
             let found = names::topics_to_delete(&admin, &topic, if_exists).await?;
             if !topic.iter().all(|word| names::is_name(word)) {
                 confirm.ask("delete", "topic", &found)?;
@@ -278,16 +321,31 @@ pub(crate) async fn run(command: TopicCommand) -> Result<(), Failure> {
 }
 
 /// Resolves topic arguments. With no names, returns all non-internal topics.
-async fn resolve_topics(admin: &Admin, names: &[String]) -> Result<Vec<client::TopicMetadata>, Failure> {
+async fn resolve_topics(
+    admin: &Admin,
+    names: &[String],
+) -> Result<Vec<client::TopicMetadata>, Failure> {
     match names.is_empty() {
-        true => Ok(admin.list_topics().await?.into_iter().filter(|topic| !topic.internal).collect()),
+        true => Ok(admin
+            .list_topics()
+            .await?
+            .into_iter()
+            .filter(|topic| !topic.internal)
+            .collect()),
         false => names::resolve_topic_args(admin, names).await,
     }
 }
 
 /// Returns the selected partitions of a topic, or all of them if `partitions` is empty. Fails if one does not exist.
-pub(crate) fn select_partitions(topic: &client::TopicMetadata, partitions: &[i32]) -> Result<Vec<i32>, Failure> {
-    let all: Vec<i32> = topic.partitions.iter().map(|partition| partition.partition).collect();
+pub(crate) fn select_partitions(
+    topic: &client::TopicMetadata,
+    partitions: &[i32],
+) -> Result<Vec<i32>, Failure> {
+    let all: Vec<i32> = topic
+        .partitions
+        .iter()
+        .map(|partition| partition.partition)
+        .collect();
     match partitions.iter().find(|partition| !all.contains(partition)) {
         Some(unknown) => Err(Failure::msg(format!(
             "topic {} has {} partitions; partition {unknown} does not exist",
@@ -330,7 +388,11 @@ async fn create_topic(
         "topic": new.name, "created": !validate_only, "id": created.id.to_string(),
         "partitions": created.partitions, "replication_factor": created.replication_factor,
     });
-    let verb = if validate_only { "would create" } else { "created" };
+    let verb = if validate_only {
+        "would create"
+    } else {
+        "created"
+    };
     let shape = match created.partitions {
         0.. => format!(
             " with {}, replication factor {}",
@@ -358,9 +420,16 @@ async fn list_topics(
         output::print_empty_notice(format, NO_TOPICS_HINT);
     }
     if only_names {
-        return topics.iter().try_for_each(|topic| print_result(format, json!({"topic": topic.name}), &topic.name));
+        return topics
+            .iter()
+            .try_for_each(|topic| print_result(format, json!({"topic": topic.name}), &topic.name));
     }
-    list::print_topics(&BrokerQueries::new(admin.client(), connection.explicit_timeout()), &topics, format).await
+    list::print_topics(
+        &BrokerQueries::new(admin.client(), connection.explicit_timeout()),
+        &topics,
+        format,
+    )
+    .await
 }
 
 async fn alter_topic(
@@ -371,21 +440,37 @@ async fn alter_topic(
     format: OutputFormat,
 ) -> Result<(), Failure> {
     if partitions.is_none() && changes.is_empty() {
-        return Err(Failure::msg("nothing to change: specify --partitions, --config or --unset"));
+        return Err(Failure::msg(
+            "nothing to change: specify --partitions, --config or --unset",
+        ));
     }
     if !changes.is_empty() {
-        super::config::alter_configs(admin, &ConfigResource::Topic(topic.to_owned()), changes).await?;
+        super::config::alter_configs(admin, &ConfigResource::Topic(topic.to_owned()), changes)
+            .await?;
     }
     if let Some(count) = partitions {
         admin.create_partitions(topic, count, false).await?;
     }
-    print_result(format, json!({"topic": topic, "altered": true}), format!("altered topic {topic}"))
+    print_result(
+        format,
+        json!({"topic": topic, "altered": true}),
+        format!("altered topic {topic}"),
+    )
 }
 
-async fn delete_topics(admin: &Admin, topics: &[String], lenient: bool, format: OutputFormat) -> Result<(), Failure> {
+async fn delete_topics(
+    admin: &Admin,
+    topics: &[String],
+    lenient: bool,
+    format: OutputFormat,
+) -> Result<(), Failure> {
     for topic in topics {
         match admin.delete_topic(topic).await {
-            Ok(()) => print_result(format, json!({"topic": topic, "deleted": true}), format!("deleted topic {topic}"))?,
+            Ok(()) => print_result(
+                format,
+                json!({"topic": topic, "deleted": true}),
+                format!("deleted topic {topic}"),
+            )?,
             Err(error) if lenient && error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
                 print_result(
                     format,

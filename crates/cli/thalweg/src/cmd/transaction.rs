@@ -107,17 +107,26 @@ pub(crate) async fn run(command: TransactionCommand) -> Result<(), Failure> {
     match command {
         TransactionCommand::List { state, .. } => list_transactions(&admin, &state, format).await,
         TransactionCommand::Describe { id, .. } => print_transaction(&admin, &id, format).await,
-        TransactionCommand::Terminate { id, .. } => force_terminate_transaction(&admin, &id, format).await,
-        TransactionCommand::Producers { topic, partition, .. } => {
-            print_producers(&admin, &topic, partition, format).await
+        TransactionCommand::Terminate { id, .. } => {
+            force_terminate_transaction(&admin, &id, format).await
         }
-        TransactionCommand::Hanging { topic, older_than, abort, .. } => {
-            find_hanging_transactions(&admin, topic.as_deref(), older_than, abort, format).await
-        }
+        TransactionCommand::Producers {
+            topic, partition, ..
+        } => print_producers(&admin, &topic, partition, format).await,
+        TransactionCommand::Hanging {
+            topic,
+            older_than,
+            abort,
+            ..
+        } => find_hanging_transactions(&admin, topic.as_deref(), older_than, abort, format).await,
     }
 }
 
-async fn list_transactions(admin: &Admin, states: &[String], format: OutputFormat) -> Result<(), Failure> {
+async fn list_transactions(
+    admin: &Admin,
+    states: &[String],
+    format: OutputFormat,
+) -> Result<(), Failure> {
     let listed = admin.list_transactions(states).await?;
     if format == OutputFormat::Json {
         return listed.iter().try_for_each(|one| {
@@ -132,7 +141,12 @@ async fn list_transactions(admin: &Admin, states: &[String], format: OutputForma
         return Ok(());
     }
     let row = |one: &client::ListedTransaction| {
-        vec![one.id.clone(), one.state.clone(), one.producer_id.to_string(), one.coordinator.to_string()]
+        vec![
+            one.id.clone(),
+            one.state.clone(),
+            one.producer_id.to_string(),
+            one.coordinator.to_string(),
+        ]
     };
     output::print_table(
         &["TRANSACTIONAL ID", "STATE", "PRODUCER", "COORDINATOR"],
@@ -142,38 +156,70 @@ async fn list_transactions(admin: &Admin, states: &[String], format: OutputForma
 
 fn transaction_failure(id: &str, error: client::Error) -> Failure {
     match error.code() {
-        Some(ErrorCode::TransactionalIdNotFound) => Failure::msg(format_args!("transactional ID {id} does not exist")),
+        Some(ErrorCode::TransactionalIdNotFound) => {
+            Failure::msg(format_args!("transactional ID {id} does not exist"))
+        }
         _ => error.into(),
     }
 }
 
 async fn print_transaction(admin: &Admin, id: &str, format: OutputFormat) -> Result<(), Failure> {
-    let known = admin.describe_transaction(id).await.map_err(|error| transaction_failure(id, error))?;
+    let known = admin
+        .describe_transaction(id)
+        .await
+        .map_err(|error| transaction_failure(id, error))?;
     let started_ms = (known.started_ms >= 0).then_some(known.started_ms);
     if format == OutputFormat::Json {
-        let partition = |(topic, partition): &(String, i32)| json!({"topic": topic, "partition": partition});
+        let partition =
+            |(topic, partition): &(String, i32)| json!({"topic": topic, "partition": partition});
         return output::print_json_line(&json!({
             "transactional_id": id, "state": known.state, "producer_id": known.producer_id,
             "producer_epoch": known.producer_epoch, "coordinator": known.coordinator, "timeout_ms": known.timeout_ms,
             "started_ms": started_ms, "partitions": known.partitions.iter().map(partition).collect::<Vec<Value>>(),
         }));
     }
-    output::print_line(format_args!("transactional id  {}", output::sanitize_for_terminal(id)))?;
+    output::print_line(format_args!(
+        "transactional id  {}",
+        output::sanitize_for_terminal(id)
+    ))?;
     output::print_line(format_args!("state             {}", known.state))?;
-    output::print_line(format_args!("producer          {} with epoch {}", known.producer_id, known.producer_epoch))?;
+    output::print_line(format_args!(
+        "producer          {} with epoch {}",
+        known.producer_id, known.producer_epoch
+    ))?;
     output::print_line(format_args!("coordinator       node {}", known.coordinator))?;
     output::print_line(format_args!("timeout           {} ms", known.timeout_ms))?;
     if let Some(started_ms) = started_ms {
-        output::print_line(format_args!("started           {}", format_millis(started_ms)))?;
+        output::print_line(format_args!(
+            "started           {}",
+            format_millis(started_ms)
+        ))?;
     }
-    let rows: Vec<_> = known.partitions.iter().map(|(topic, one)| vec![topic.clone(), one.to_string()]).collect();
-    if rows.is_empty() { Ok(()) } else { output::print_table(&["TOPIC", "PARTITION"], &rows) }
+    let rows: Vec<_> = known
+        .partitions
+        .iter()
+        .map(|(topic, one)| vec![topic.clone(), one.to_string()])
+        .collect();
+    if rows.is_empty() {
+        Ok(())
+    } else {
+        output::print_table(&["TOPIC", "PARTITION"], &rows)
+    }
 }
 
-async fn force_terminate_transaction(admin: &Admin, id: &str, format: OutputFormat) -> Result<(), Failure> {
-    admin.terminate_transaction(id).await.map_err(|error| transaction_failure(id, error))?;
+async fn force_terminate_transaction(
+    admin: &Admin,
+    id: &str,
+    format: OutputFormat,
+) -> Result<(), Failure> {
+    admin
+        .terminate_transaction(id)
+        .await
+        .map_err(|error| transaction_failure(id, error))?;
     match format {
-        OutputFormat::Json => output::print_json_line(&json!({"transactional_id": id, "terminated": true})),
+        OutputFormat::Json => {
+            output::print_json_line(&json!({"transactional_id": id, "terminated": true}))
+        }
         OutputFormat::Text => output::print_line(format_args!(
             "transactional id {} has no open transaction, and its producer is fenced",
             output::sanitize_for_terminal(id)
@@ -181,7 +227,12 @@ async fn force_terminate_transaction(admin: &Admin, id: &str, format: OutputForm
     }
 }
 
-async fn print_producers(admin: &Admin, topic: &str, partition: i32, format: OutputFormat) -> Result<(), Failure> {
+async fn print_producers(
+    admin: &Admin,
+    topic: &str,
+    partition: i32,
+    format: OutputFormat,
+) -> Result<(), Failure> {
     let producers = admin.describe_producers(topic, partition).await?;
     if format == OutputFormat::Json {
         return producers.iter().try_for_each(|one| {
@@ -193,7 +244,10 @@ async fn print_producers(admin: &Admin, topic: &str, partition: i32, format: Out
         });
     }
     if producers.is_empty() {
-        output::print_empty_notice(format, "the partition has no idempotent or transactional producer state");
+        output::print_empty_notice(
+            format,
+            "the partition has no idempotent or transactional producer state",
+        );
         return Ok(());
     }
     let row = |one: &ProducerDescription| {
@@ -203,10 +257,20 @@ async fn print_producers(admin: &Admin, topic: &str, partition: i32, format: Out
             one.producer_epoch.to_string(),
             one.last_sequence.to_string(),
             format_millis(one.last_timestamp_ms),
-            if open < 0 { "-".to_owned() } else { open.to_string() },
+            if open < 0 {
+                "-".to_owned()
+            } else {
+                open.to_string()
+            },
         ]
     };
-    let headings = ["PRODUCER", "EPOCH", "LAST SEQUENCE", "LAST WRITE", "TRANSACTION START OFFSET"];
+    let headings = [
+        "PRODUCER",
+        "EPOCH",
+        "LAST SEQUENCE",
+        "LAST WRITE",
+        "TRANSACTION START OFFSET",
+    ];
     output::print_table(&headings, &producers.iter().map(row).collect::<Vec<_>>())
 }
 
@@ -221,23 +285,41 @@ async fn find_hanging_transactions(
     if let Some(topic) = topic.filter(|topic| !metadata.topics.contains_key(*topic)) {
         return Err(Failure::msg(format_args!("topic {topic} does not exist")));
     }
-    let topics = metadata.topics.iter().filter(|(name, _)| topic.is_none_or(|topic| topic == *name));
+    let topics = metadata
+        .topics
+        .iter()
+        .filter(|(name, _)| topic.is_none_or(|topic| topic == *name));
     let partitions = topics.flat_map(|(name, topic)| {
-        topic.partitions.iter().map(|partition| (name.clone(), partition.partition)).collect::<Vec<_>>()
+        topic
+            .partitions
+            .iter()
+            .map(|partition| (name.clone(), partition.partition))
+            .collect::<Vec<_>>()
     });
     let partitions: Vec<(String, i32)> = partitions.collect();
-    let found = admin.find_hanging_transactions(&partitions, now_ms() - older_ms).await?;
+    let found = admin
+        .find_hanging_transactions(&partitions, now_ms() - older_ms)
+        .await?;
     for one in found.iter().filter(|_| abort) {
         admin.abort_in_partition(one).await?;
     }
     if format == OutputFormat::Json {
-        return found.iter().try_for_each(|one| output::print_json_line(&hanging_to_json(one, abort)));
+        return found
+            .iter()
+            .try_for_each(|one| output::print_json_line(&hanging_to_json(one, abort)));
     }
     if found.is_empty() {
         return output::print_line("no hanging transactions found");
     }
     output::print_table(
-        &["TOPIC", "PARTITION", "PRODUCER", "EPOCH", "FIRST OFFSET", "LAST WRITE"],
+        &[
+            "TOPIC",
+            "PARTITION",
+            "PRODUCER",
+            "EPOCH",
+            "FIRST OFFSET",
+            "LAST WRITE",
+        ],
         &found.iter().map(hanging_row).collect::<Vec<_>>(),
     )?;
     if abort {
@@ -248,8 +330,13 @@ async fn find_hanging_transactions(
 }
 
 fn hanging_to_json(one: &HangingTransaction, aborted: bool) -> Value {
-    let ProducerDescription { producer_id, producer_epoch, last_timestamp_ms, transaction_start_offset, .. } =
-        &one.producer;
+    let ProducerDescription {
+        producer_id,
+        producer_epoch,
+        last_timestamp_ms,
+        transaction_start_offset,
+        ..
+    } = &one.producer;
     json!({
         "topic": one.topic, "partition": one.partition, "producer_id": producer_id, "producer_epoch": producer_epoch,
         "first_offset": transaction_start_offset, "last_write_ms": last_timestamp_ms, "aborted": aborted,

@@ -11,14 +11,19 @@ pub(crate) async fn warn_if_unimplemented(
     resource: &ConfigResource,
     set: impl Iterator<Item = (&str, &str)>,
 ) -> Result<(), Failure> {
-    let idle: Vec<String> = set.filter_map(|(name, value)| no_effect_warning(resource, name, value)).collect();
+    let idle: Vec<String> = set
+        .filter_map(|(name, value)| no_effect_warning(resource, name, value))
+        .collect();
     let broker = admin.client().metadata().brokers.keys().next().copied();
     if idle.is_empty() || broker.is_none() {
         return Ok(());
     }
-    let configs = admin.describe_configs(&ConfigResource::Broker(broker)).await?;
+    let configs = admin
+        .describe_configs(&ConfigResource::Broker(broker))
+        .await?;
     if configs.iter().any(|entry| entry.name == "log.durability") {
-        idle.iter().for_each(|sentence| eprintln!("thalweg: {sentence}"));
+        idle.iter()
+            .for_each(|sentence| eprintln!("thalweg: {sentence}"));
     }
     Ok(())
 }
@@ -45,16 +50,27 @@ mod tests {
         let group = || ConfigResource::Group("g".to_owned());
         for (resource, name, value) in [
             (topic(), "preallocate", "true"),
-            (ConfigResource::Broker(Some(1)), "log.cleaner.io.buffer.size", "2"),
+            (
+                ConfigResource::Broker(Some(1)),
+                "log.cleaner.io.buffer.size",
+                "2",
+            ),
             (ConfigResource::Broker(None), "num.network.threads", "4"),
             (group(), "streams.assignor.name", "mine"),
         ] {
             let sentence = no_effect_warning(&resource, name, value);
-            assert!(sentence.is_some_and(|sentence| sentence.contains(name)), "{name}={value}");
+            assert!(
+                sentence.is_some_and(|sentence| sentence.contains(name)),
+                "{name}={value}"
+            );
         }
         for (resource, name, value) in [
             (topic(), "cleanup.policy", "delete, compact"),
-            (ConfigResource::Broker(None), "log.cleanup.policy", "compact"),
+            (
+                ConfigResource::Broker(None),
+                "log.cleanup.policy",
+                "compact",
+            ),
             (topic(), "preallocate", "false"),
             (topic(), "retention.ms", "7"),
             (topic(), "no.such", "1"),
@@ -63,7 +79,11 @@ mod tests {
             (group(), "share.session.timeout.ms", "50000"),
             (ConfigResource::BrokerLoggers(1), "thalweg_server", "DEBUG"),
         ] {
-            assert_eq!(no_effect_warning(&resource, name, value), None, "{name}={value}");
+            assert_eq!(
+                no_effect_warning(&resource, name, value),
+                None,
+                "{name}={value}"
+            );
         }
     }
 }

@@ -74,7 +74,9 @@ fn parse_name(text: &str) -> Result<String, String> {
 }
 
 fn parse_mechanism(text: &str) -> Result<ScramHash, String> {
-    let found = ALL_HASHES.into_iter().find(|hash| mechanism_name(*hash).eq_ignore_ascii_case(text));
+    let found = ALL_HASHES
+        .into_iter()
+        .find(|hash| mechanism_name(*hash).eq_ignore_ascii_case(text));
     found.ok_or_else(|| "expected SCRAM-SHA-256 or SCRAM-SHA-512".to_owned())
 }
 
@@ -104,7 +106,9 @@ pub(crate) async fn run(command: UserCommand) -> Result<(), Failure> {
             }
             set_password(&admin, args, &[]).await
         }
-        UserCommand::SetPassword(args) => set_password(&admin, args, &existing_hashes(&admin, &args.name).await?).await,
+        UserCommand::SetPassword(args) => {
+            set_password(&admin, args, &existing_hashes(&admin, &args.name).await?).await
+        }
         UserCommand::List { .. } => list(&admin, format).await,
         UserCommand::Delete { name, .. } => delete(&admin, name, format).await,
     }
@@ -113,47 +117,85 @@ pub(crate) async fn run(command: UserCommand) -> Result<(), Failure> {
 async fn existing_hashes(admin: &Admin, name: &str) -> Result<Vec<ScramHash>, Failure> {
     let hashes = admin.scram_hashes(name).await?;
     if hashes.is_empty() {
-        return Err(Failure::msg(format!("user {name} does not exist; see `thalweg user list`")));
+        return Err(Failure::msg(format!(
+            "user {name} does not exist; see `thalweg user list`"
+        )));
     }
     Ok(hashes)
 }
 
 /// Replaces the user's credentials for the mechanisms `previous`, which is empty for a new user.
-async fn set_password(admin: &Admin, args: &CredentialArgs, previous: &[ScramHash]) -> Result<(), Failure> {
+async fn set_password(
+    admin: &Admin,
+    args: &CredentialArgs,
+    previous: &[ScramHash],
+) -> Result<(), Failure> {
     let name = &args.name;
-    let default = if previous.is_empty() { &ALL_HASHES[..] } else { previous };
-    let hashes = args.mechanism.map_or_else(|| default.to_vec(), |hash| vec![hash]);
+    let default = if previous.is_empty() {
+        &ALL_HASHES[..]
+    } else {
+        previous
+    };
+    let hashes = args
+        .mechanism
+        .map_or_else(|| default.to_vec(), |hash| vec![hash]);
     let password = args.password.read(name, args.client_files.is_some())?;
     // Write the files first, so that a full disk cannot lose a generated password.
     if let Some(dir) = &args.client_files {
         write_client_files(args, dir, &password, &hashes)?;
     }
-    if let Err(error) = admin.replace_scram_password(name, &password, &hashes, previous).await {
-        let files = args.client_files.as_ref().map(|dir| format!("; delete {} before you retry", dir.display()));
-        return Err(Failure::msg(format!("{error}{}", files.unwrap_or_default())));
+    if let Err(error) = admin
+        .replace_scram_password(name, &password, &hashes, previous)
+        .await
+    {
+        let files = args
+            .client_files
+            .as_ref()
+            .map(|dir| format!("; delete {} before you retry", dir.display()));
+        return Err(Failure::msg(format!(
+            "{error}{}",
+            files.unwrap_or_default()
+        )));
     }
     let mechanisms: Vec<&str> = hashes.into_iter().map(mechanism_name).collect();
-    let verb = if previous.is_empty() { "created" } else { "changed the password of" };
+    let verb = if previous.is_empty() {
+        "created"
+    } else {
+        "changed the password of"
+    };
     let mut text = format!("{verb} user {name} ({})", mechanisms.join(", "));
     let mut value = json!({ "user": name, "mechanisms": mechanisms });
     if let Some(dir) = &args.client_files {
-        text += &format!("\nclient files: {}\npassword: in {}", dir.display(), dir.join(PASSWORD_FILE).display());
+        text += &format!(
+            "\nclient files: {}\npassword: in {}",
+            dir.display(),
+            dir.join(PASSWORD_FILE).display()
+        );
         value["client_files"] = json!(dir);
     } else if args.password.generate {
-        text += &format!("\npassword: {password}\nStore the password now. It cannot be shown again.");
+        text +=
+            &format!("\npassword: {password}\nStore the password now. It cannot be shown again.");
         value["password"] = json!(password);
     }
     output::print_result(args.connection.output, value, text)
 }
 
-fn write_client_files(args: &CredentialArgs, dir: &Path, password: &str, hashes: &[ScramHash]) -> Result<(), Failure> {
+fn write_client_files(
+    args: &CredentialArgs,
+    dir: &Path,
+    password: &str,
+    hashes: &[ScramHash],
+) -> Result<(), Failure> {
     if std::fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some()) {
         return Err(Failure::msg(format!(
             "{} is not empty, and client files are never overwritten: specify a new directory",
             dir.display()
         )));
     }
-    let (config, bootstrap) = (args.connection.load_client_config()?, args.connection.bootstrap_servers()?);
+    let (config, bootstrap) = (
+        args.connection.load_client_config()?,
+        args.connection.bootstrap_servers()?,
+    );
     ClientSettings::from_client_config(&config, bootstrap)?.write(dir, &args.name, password, hashes)
 }
 
@@ -161,35 +203,55 @@ async fn list(admin: &Admin, format: OutputFormat) -> Result<(), Failure> {
     let mut users = admin.scram_users().await?;
     users.sort();
     if format == OutputFormat::Json {
-        let mut values = users.iter().map(|(user, mechanisms)| json!({ "user": user, "mechanisms": mechanisms }));
+        let mut values = users
+            .iter()
+            .map(|(user, mechanisms)| json!({ "user": user, "mechanisms": mechanisms }));
         return values.try_for_each(|value| output::print_json_line(&value));
     }
     if users.is_empty() {
-        output::print_empty_notice(format, "no users have a password; create one with `thalweg user create`");
+        output::print_empty_notice(
+            format,
+            "no users have a password; create one with `thalweg user create`",
+        );
         return Ok(());
     }
-    let rows: Vec<Vec<String>> = users.into_iter().map(|(user, mechanisms)| vec![user, mechanisms.join(",")]).collect();
+    let rows: Vec<Vec<String>> = users
+        .into_iter()
+        .map(|(user, mechanisms)| vec![user, mechanisms.join(",")])
+        .collect();
     output::print_table(&["USER", "MECHANISMS"], &rows)
 }
 
 async fn delete(admin: &Admin, name: &str, format: OutputFormat) -> Result<(), Failure> {
     let hashes = existing_hashes(admin, name).await?;
     // Look these up first, because users who delete themselves cannot open another connection.
-    let (acls, quotas) = (remaining_acls(admin, name).await, remaining_quotas(admin, name).await);
+    let (acls, quotas) = (
+        remaining_acls(admin, name).await,
+        remaining_quotas(admin, name).await,
+    );
     for hash in hashes {
         admin.delete_scram_credential(name, hash).await?;
     }
-    let mut lines = vec![format!("deleted user {name}; open connections stay authenticated until they close")];
+    let mut lines = vec![format!(
+        "deleted user {name}; open connections stay authenticated until they close"
+    )];
     let mut value = json!({ "deleted": name });
-    for (key, title, command, found) in
-        [("acls", "ACLs", "thalweg acl remove", acls), ("quotas", "quotas", "thalweg quota set --unset", quotas)]
-    {
+    for (key, title, command, found) in [
+        ("acls", "ACLs", "thalweg acl remove", acls),
+        ("quotas", "quotas", "thalweg quota set --unset", quotas),
+    ] {
         value[key] = json!(found.as_ref().ok());
         match found {
             Ok(items) if items.is_empty() => {}
             Ok(items) => {
-                lines.push(format!("These {title} remain and would apply to a new user {name}; see `{command}`:"));
-                lines.extend(items.iter().map(|item| format!("  {}", sanitize_for_terminal(item))));
+                lines.push(format!(
+                    "These {title} remain and would apply to a new user {name}; see `{command}`:"
+                ));
+                lines.extend(
+                    items
+                        .iter()
+                        .map(|item| format!("  {}", sanitize_for_terminal(item))),
+                );
             }
             Err(error) => output::print_warning(format!("{title} of {name} may remain: {error}")),
         }
@@ -198,7 +260,10 @@ async fn delete(admin: &Admin, name: &str, format: OutputFormat) -> Result<(), F
 }
 
 async fn remaining_acls(admin: &Admin, name: &str) -> Result<Vec<String>, client::Error> {
-    let filter = AclFilter { principal: Some(format!("User:{name}").into()), ..AclFilter::MATCH_ALL };
+    let filter = AclFilter {
+        principal: Some(format!("User:{name}").into()),
+        ..AclFilter::MATCH_ALL
+    };
     match admin.acls(&filter).await {
         Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => Ok(Vec::new()),
         acls => Ok(acls?.iter().map(ToString::to_string).collect()),
@@ -207,9 +272,18 @@ async fn remaining_acls(admin: &Admin, name: &str) -> Result<Vec<String>, client
 
 async fn remaining_quotas(admin: &Admin, name: &str) -> Result<Vec<String>, client::Error> {
     let mut quotas = admin.quotas().await?;
-    quotas.retain(|(entity, _)| entity.iter().any(|(kind, user)| kind == "user" && user.as_deref() == Some(name)));
+    quotas.retain(|(entity, _)| {
+        entity
+            .iter()
+            .any(|(kind, user)| kind == "user" && user.as_deref() == Some(name))
+    });
     let lines = quotas.iter().flat_map(|(entity, values)| {
-        values.iter().map(|(quota, value)| format!("{}: {quota}={value}", crate::cmd::quota::format_entity(entity)))
+        values.iter().map(|(quota, value)| {
+            format!(
+                "{}: {quota}={value}",
+                crate::cmd::quota::format_entity(entity)
+            )
+        })
     });
     Ok(lines.collect())
 }

@@ -30,17 +30,31 @@ pub(crate) struct VersionArgs {
 /// Prints the client's version even if the cluster is unreachable. That is an error only if the user selected a
 /// cluster.
 pub(crate) async fn run(args: VersionArgs) -> Result<(), Failure> {
-    let libc = if cfg!(target_env = "musl") { "musl" } else { "gnu" };
+    let libc = if cfg!(target_env = "musl") {
+        "musl"
+    } else {
+        "gnu"
+    };
     let target = format!("{}-{}-{libc}", std::env::consts::ARCH, std::env::consts::OS);
-    let build = if cfg!(debug_assertions) { "debug" } else { "release" };
+    let build = if cfg!(debug_assertions) {
+        "debug"
+    } else {
+        "release"
+    };
     if args.connection.output == OutputFormat::Text {
         output::print_line(format_args!("thalweg {VERSION} ({target}, {build} build)"))?;
     }
-    let cluster = if args.client { Ok(None) } else { describe_cluster(&args.connection).await };
+    let cluster = if args.client {
+        Ok(None)
+    } else {
+        describe_cluster(&args.connection).await
+    };
     let found = cluster.as_ref().ok().and_then(Option::as_ref);
     match (args.connection.output, found) {
         (OutputFormat::Json, _) => {
-            output::print_json_line(&json!({"version": VERSION, "target": target, "build": build, "cluster": found}))?;
+            output::print_json_line(
+                &json!({"version": VERSION, "target": target, "build": build, "cluster": found}),
+            )?;
         }
         (OutputFormat::Text, Some(cluster)) => print_cluster(cluster)?,
         (OutputFormat::Text, None) => {}
@@ -54,40 +68,71 @@ async fn connect(connection: &ConnectionArgs) -> Result<Option<Client>, Failure>
     }
     // It is normal that no node runs on this machine, so the error is dropped.
     let timeout = connection.explicit_timeout().unwrap_or(LOCAL_PROBE_TIMEOUT);
-    Ok(tokio::time::timeout(timeout, connection.connect()).await.ok().and_then(Result::ok))
+    Ok(tokio::time::timeout(timeout, connection.connect())
+        .await
+        .ok()
+        .and_then(Result::ok))
 }
 
 async fn describe_cluster(connection: &ConnectionArgs) -> Result<Option<Value>, Failure> {
-    let Some(client) = connect(connection).await? else { return Ok(None) };
+    let Some(client) = connect(connection).await? else {
+        return Ok(None);
+    };
     let features = Admin::new(client.clone()).features().await?;
-    let level = features.iter().find(|feature| feature.name == METADATA_VERSION).and_then(|feature| feature.finalized);
+    let level = features
+        .iter()
+        .find(|feature| feature.name == METADATA_VERSION)
+        .and_then(|feature| feature.finalized);
     let release = level.map(|level| {
-        MetadataVersion::from_level(level).map_or(format!("level {level}"), |version| version.name().to_owned())
+        MetadataVersion::from_level(level).map_or(format!("level {level}"), |version| {
+            version.name().to_owned()
+        })
     });
-    let (metadata, queries) = (client.metadata(), BrokerQueries::new(&client, connection.explicit_timeout()));
+    let (metadata, queries) = (
+        client.metadata(),
+        BrokerQueries::new(&client, connection.explicit_timeout()),
+    );
     let query = async |_: i32, channel: &Channel| thalweg_version(channel).await;
-    let versions = queries.on_each("versions", metadata.brokers.keys().copied(), query).await;
+    let versions = queries
+        .on_each("versions", metadata.brokers.keys().copied(), query)
+        .await;
     queries.print_warnings();
     let brokers = metadata.brokers.values().map(|broker| {
         let version = versions.get(&broker.id);
         json!({"id": broker.id, "address": broker.address(), "reachable": version.is_some(), "thalweg_version": version})
     });
-    Ok(Some(json!({"id": metadata.cluster_id, "metadata_version": release, "brokers": brokers.collect::<Vec<_>>()})))
+    Ok(Some(
+        json!({"id": metadata.cluster_id, "metadata_version": release, "brokers": brokers.collect::<Vec<_>>()}),
+    ))
 }
 
 /// Returns `None` for other implementations, because Kafka's protocol has no field for a broker's version.
 async fn thalweg_version(channel: &Channel) -> Result<Option<String>, Error> {
     // Brokers before Kafka 2.8 do not support DescribeCluster.
-    let Ok(version) = channel.negotiate_version::<DescribeClusterRequest>(0..=i16::MAX) else { return Ok(None) };
+    let Ok(version) = channel.negotiate_version::<DescribeClusterRequest>(0..=i16::MAX) else {
+        return Ok(None);
+    };
     let unknown_tags = UnknownTags::single(NODE_VERSION_TAG, Vec::new());
-    let frame = channel.send(&DescribeClusterRequest { unknown_tags, ..Default::default() }, version).await?;
+    let frame = channel
+        .send(
+            &DescribeClusterRequest {
+                unknown_tags,
+                ..Default::default()
+            },
+            version,
+        )
+        .await?;
     let response = frame.decode()?;
     check_code("cannot describe the cluster", response.error_code)?;
-    Ok(response.unknown_tags.get(NODE_VERSION_TAG).map(|text| String::from_utf8_lossy(text).into_owned()))
+    Ok(response
+        .unknown_tags
+        .get(NODE_VERSION_TAG)
+        .map(|text| String::from_utf8_lossy(text).into_owned()))
 }
 
 fn print_cluster(cluster: &Value) -> Result<(), Failure> {
-    let text = |value: &Value| sanitize_for_terminal(value.as_str().unwrap_or("unknown")).into_owned();
+    let text =
+        |value: &Value| sanitize_for_terminal(value.as_str().unwrap_or("unknown")).into_owned();
     let (id, release) = (text(&cluster["id"]), text(&cluster["metadata_version"]));
     output::print_line(format_args!("cluster {id}, {METADATA_VERSION} {release}"))?;
     let row = |broker: &Value| {
@@ -98,6 +143,11 @@ fn print_cluster(cluster: &Value) -> Result<(), Failure> {
         };
         vec![broker["id"].to_string(), text(&broker["address"]), version]
     };
-    let rows: Vec<Vec<String>> = cluster["brokers"].as_array().into_iter().flatten().map(row).collect();
+    let rows: Vec<Vec<String>> = cluster["brokers"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .map(row)
+        .collect();
     output::print_table(&["BROKER", "ADDRESS", "VERSION"], &rows)
 }

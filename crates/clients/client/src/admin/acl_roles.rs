@@ -18,7 +18,10 @@ pub const ACL_ROLES: &[AclRole] = &[
     AclRole {
         name: "consume",
         description: "read topics as a member of a group",
-        permissions: &[(ResourceType::Topic, &[Operation::Read]), (ResourceType::Group, &[Operation::Read])],
+        permissions: &[
+            (ResourceType::Topic, &[Operation::Read]),
+            (ResourceType::Group, &[Operation::Read]),
+        ],
     },
     AclRole {
         name: "produce",
@@ -32,9 +35,18 @@ pub const ACL_ROLES: &[AclRole] = &[
         name: "observe",
         description: "view resources and their configs, without reading records",
         permissions: &[
-            (ResourceType::Topic, &[Operation::Describe, Operation::DescribeConfigs]),
-            (ResourceType::Group, &[Operation::Describe, Operation::DescribeConfigs]),
-            (ResourceType::Cluster, &[Operation::Describe, Operation::DescribeConfigs]),
+            (
+                ResourceType::Topic,
+                &[Operation::Describe, Operation::DescribeConfigs],
+            ),
+            (
+                ResourceType::Group,
+                &[Operation::Describe, Operation::DescribeConfigs],
+            ),
+            (
+                ResourceType::Cluster,
+                &[Operation::Describe, Operation::DescribeConfigs],
+            ),
             (ResourceType::TransactionalId, &[Operation::Describe]),
         ],
     },
@@ -53,10 +65,22 @@ pub const ACL_ROLES: &[AclRole] = &[
                     Operation::AlterConfigs,
                 ],
             ),
-            (ResourceType::Group, &[Operation::Delete, Operation::Describe, Operation::AlterConfigs]),
+            (
+                ResourceType::Group,
+                &[
+                    Operation::Delete,
+                    Operation::Describe,
+                    Operation::AlterConfigs,
+                ],
+            ),
             (
                 ResourceType::Cluster,
-                &[Operation::Create, Operation::Alter, Operation::Describe, Operation::AlterConfigs],
+                &[
+                    Operation::Create,
+                    Operation::Alter,
+                    Operation::Describe,
+                    Operation::AlterConfigs,
+                ],
             ),
         ],
     },

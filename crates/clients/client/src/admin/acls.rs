@@ -42,10 +42,14 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if no broker responds.
-    pub async fn topic_authorized_operations(&self, names: &[&str]) -> Result<Vec<AuthorizedOperations>, Error> {
-        let topics = names
-            .iter()
-            .map(|name| MetadataRequestTopic { name: Some(Cow::Borrowed(*name)), ..MetadataRequestTopic::default() });
+    pub async fn topic_authorized_operations(
+        &self,
+        names: &[&str],
+    ) -> Result<Vec<AuthorizedOperations>, Error> {
+        let topics = names.iter().map(|name| MetadataRequestTopic {
+            name: Some(Cow::Borrowed(*name)),
+            ..MetadataRequestTopic::default()
+        });
         let request = MetadataRequest {
             topics: Some(topics.collect()),
             include_topic_authorized_operations: true,
@@ -59,12 +63,17 @@ impl Admin {
             let frame = channel.send(&request, version).await?;
             let response = frame.decode()?;
             let request_topic = |name: &&str| {
-                let found = response.topics.iter().find(|topic| topic.name.as_deref() == Some(*name));
+                let found = response
+                    .topics
+                    .iter()
+                    .find(|topic| topic.name.as_deref() == Some(*name));
                 AuthorizedOperations(found.map_or(0, |topic| topic.topic_authorized_operations))
             };
             Ok(names.iter().map(request_topic).collect())
         };
-        self.client.with_retries("cannot describe authorized operations", attempt).await
+        self.client
+            .with_retries("cannot describe authorized operations", attempt)
+            .await
     }
 
     /// Returns this client's authorized operations on the cluster.
@@ -72,10 +81,15 @@ impl Admin {
     /// # Errors
     /// Fails if no broker responds.
     pub async fn cluster_authorized_operations(&self) -> Result<AuthorizedOperations, Error> {
-        let request =
-            DescribeClusterRequest { include_cluster_authorized_operations: true, ..DescribeClusterRequest::default() };
+        let request = DescribeClusterRequest {
+            include_cluster_authorized_operations: true,
+            ..DescribeClusterRequest::default()
+        };
         let attempt = async || {
-            let frame = self.client.send(&self.client.any_channel().await?, &request).await?;
+            let frame = self
+                .client
+                .send(&self.client.any_channel().await?, &request)
+                .await?;
             let response = frame.decode()?;
             Error::check_error_code(
                 "cannot describe authorized operations",
@@ -84,7 +98,9 @@ impl Admin {
             )?;
             Ok(AuthorizedOperations(response.cluster_authorized_operations))
         };
-        self.client.with_retries("cannot describe authorized operations", attempt).await
+        self.client
+            .with_retries("cannot describe authorized operations", attempt)
+            .await
     }
 
     /// Lists the SCRAM users and the mechanisms that each can authenticate with (KIP-554).
@@ -93,7 +109,10 @@ impl Admin {
     /// Fails if the broker rejects the request.
     pub async fn scram_users(&self) -> Result<Vec<(String, Vec<String>)>, Error> {
         // Both null and an empty list select all users, but Kafka reports a denial only for the empty list.
-        let request = DescribeUserScramCredentialsRequest { users: Some(Vec::new()), ..Default::default() };
+        let request = DescribeUserScramCredentialsRequest {
+            users: Some(Vec::new()),
+            ..Default::default()
+        };
         let context = "cannot list users";
         let mechanism = |info: &CredentialInfo| match info.mechanism {
             1 => "SCRAM-SHA-256".to_owned(),
@@ -101,12 +120,24 @@ impl Admin {
             other => format!("mechanism {other}"),
         };
         let attempt = async || {
-            let frame = self.client.send(&self.client.any_channel().await?, &request).await?;
+            let frame = self
+                .client
+                .send(&self.client.any_channel().await?, &request)
+                .await?;
             let response = frame.decode()?;
-            Error::check_error_code(context, response.error_code, response.error_message.as_deref())?;
+            Error::check_error_code(
+                context,
+                response.error_code,
+                response.error_message.as_deref(),
+            )?;
             let users = response.results.iter();
             Ok(users
-                .map(|user| (user.user.to_string(), user.credential_infos.iter().map(mechanism).collect()))
+                .map(|user| {
+                    (
+                        user.user.to_string(),
+                        user.credential_infos.iter().map(mechanism).collect(),
+                    )
+                })
                 .collect())
         };
         self.client.with_retries(context, attempt).await
@@ -130,13 +161,26 @@ impl Admin {
         };
         let context = "cannot describe ACLs";
         let attempt = async || {
-            let frame = self.client.send(&self.client.any_channel().await?, &request).await?;
+            let frame = self
+                .client
+                .send(&self.client.any_channel().await?, &request)
+                .await?;
             let response = frame.decode()?;
-            Error::check_error_code(context, response.error_code, response.error_message.as_deref())?;
+            Error::check_error_code(
+                context,
+                response.error_code,
+                response.error_message.as_deref(),
+            )?;
             let resources = response.resources.iter();
-            let acls = resources.flat_map(|resource| resource.acls.iter().map(move |acl| (resource, acl)));
+            let acls =
+                resources.flat_map(|resource| resource.acls.iter().map(move |acl| (resource, acl)));
             let acls = acls.filter_map(|(resource, acl)| {
-                let codes = [resource.resource_type, resource.pattern_type, acl.operation, acl.permission_type];
+                let codes = [
+                    resource.resource_type,
+                    resource.pattern_type,
+                    acl.operation,
+                    acl.permission_type,
+                ];
                 Acl::from_codes(codes, &resource.resource_name, &acl.principal, &acl.host)
             });
             Ok(acls.collect())
@@ -151,16 +195,28 @@ impl Admin {
     /// # Errors
     /// Fails if the broker rejects the request or has no authorizer.
     pub async fn build_authorizer(&self) -> Result<(Authorizer, bool), Error> {
-        let acls: Vec<Arc<Acl>> = self.acls(&AclFilter::MATCH_ALL).await?.into_iter().map(Arc::new).collect();
+        let acls: Vec<Arc<Acl>> = self
+            .acls(&AclFilter::MATCH_ALL)
+            .await?
+            .into_iter()
+            .map(Arc::new)
+            .collect();
         let node = self.client.metadata().brokers.keys().next().copied();
         let configs = self.describe_configs(&ConfigResource::Broker(node)).await?;
-        let value =
-            |name: &str| configs.iter().find(|entry| entry.name == name).and_then(|entry| entry.value.as_deref());
+        let value = |name: &str| {
+            configs
+                .iter()
+                .find(|entry| entry.name == name)
+                .and_then(|entry| entry.value.as_deref())
+        };
         let super_users = value("super.users");
-        let parsed =
-            SuperUsers::parse(super_users.unwrap_or_default()).map_err(|error| Error::Invalid(error.into()))?;
+        let parsed = SuperUsers::parse(super_users.unwrap_or_default())
+            .map_err(|error| Error::Invalid(error.into()))?;
         let allow_if_no_acl = value("allow.everyone.if.no.acl.found") == Some("true");
-        Ok((Authorizer::new(Arc::new(parsed), allow_if_no_acl, &acls), super_users.is_some()))
+        Ok((
+            Authorizer::new(Arc::new(parsed), allow_if_no_acl, &acls),
+            super_users.is_some(),
+        ))
     }
 
     /// Creates ACLs. Those that already exist are unchanged.
@@ -178,11 +234,16 @@ impl Admin {
             permission_type: acl.permission.code(),
             ..AclCreation::default()
         };
-        let request =
-            CreateAclsRequest { creations: acls.iter().map(creation).collect(), ..CreateAclsRequest::default() };
+        let request = CreateAclsRequest {
+            creations: acls.iter().map(creation).collect(),
+            ..CreateAclsRequest::default()
+        };
         let context = "cannot create the ACL";
         let attempt = async || {
-            let frame = self.client.send(&self.client.controller_channel().await?, &request).await?;
+            let frame = self
+                .client
+                .send(&self.client.controller_channel().await?, &request)
+                .await?;
             let response = frame.decode()?;
             let mut results = response.results.iter();
             results.try_for_each(|result| {
@@ -197,18 +258,37 @@ impl Admin {
     /// # Errors
     /// Fails if the broker rejects the request.
     pub async fn delete_acls(&self, filter: &AclFilter) -> Result<Vec<Acl>, Error> {
-        let request =
-            DeleteAclsRequest { filters: vec![to_delete_acls_filter(filter)], ..DeleteAclsRequest::default() };
+        let request = DeleteAclsRequest {
+            filters: vec![to_delete_acls_filter(filter)],
+            ..DeleteAclsRequest::default()
+        };
         let context = "cannot delete ACLs";
         let attempt = async || {
-            let frame = self.client.send(&self.client.controller_channel().await?, &request).await?;
+            let frame = self
+                .client
+                .send(&self.client.controller_channel().await?, &request)
+                .await?;
             let response = frame.decode()?;
             let mut removed = Vec::new();
             for result in &response.filter_results {
-                Error::check_error_code(context, result.error_code, result.error_message.as_deref())?;
+                Error::check_error_code(
+                    context,
+                    result.error_code,
+                    result.error_message.as_deref(),
+                )?;
                 for acl in &result.matching_acls {
-                    let codes = [acl.resource_type, acl.pattern_type, acl.operation, acl.permission_type];
-                    removed.extend(Acl::from_codes(codes, &acl.resource_name, &acl.principal, &acl.host));
+                    let codes = [
+                        acl.resource_type,
+                        acl.pattern_type,
+                        acl.operation,
+                        acl.permission_type,
+                    ];
+                    removed.extend(Acl::from_codes(
+                        codes,
+                        &acl.resource_name,
+                        &acl.principal,
+                        &acl.host,
+                    ));
                 }
             }
             Ok(removed)
@@ -224,13 +304,26 @@ impl Admin {
         let context = "cannot describe quotas";
         let attempt = async || {
             let request = DescribeClientQuotasRequest::default();
-            let frame = self.client.send(&self.client.any_channel().await?, &request).await?;
+            let frame = self
+                .client
+                .send(&self.client.any_channel().await?, &request)
+                .await?;
             let response = frame.decode()?;
-            Error::check_error_code(context, response.error_code, response.error_message.as_deref())?;
+            Error::check_error_code(
+                context,
+                response.error_code,
+                response.error_message.as_deref(),
+            )?;
             let entries = response.entries.into_iter().flatten().map(|entry| {
                 let name = |name: Cow<'_, str>| name.into_owned();
-                let entity = entry.entity.into_iter().map(|part| (name(part.entity_type), part.entity_name.map(name)));
-                let values = entry.values.into_iter().map(|value| (name(value.key), value.value));
+                let entity = entry
+                    .entity
+                    .into_iter()
+                    .map(|part| (name(part.entity_type), part.entity_name.map(name)));
+                let values = entry
+                    .values
+                    .into_iter()
+                    .map(|value| (name(value.key), value.value));
                 (entity.collect(), values.collect())
             });
             Ok(entries.collect())
@@ -263,10 +356,16 @@ impl Admin {
             ops: changes.iter().map(change).collect(),
             ..quota::EntryData::default()
         };
-        let request = AlterClientQuotasRequest { entries: vec![entry], ..AlterClientQuotasRequest::default() };
+        let request = AlterClientQuotasRequest {
+            entries: vec![entry],
+            ..AlterClientQuotasRequest::default()
+        };
         let context = "cannot alter the quota";
         let attempt = async || {
-            let frame = self.client.send(&self.client.controller_channel().await?, &request).await?;
+            let frame = self
+                .client
+                .send(&self.client.controller_channel().await?, &request)
+                .await?;
             let response = frame.decode()?;
             let mut entries = response.entries.iter();
             entries.try_for_each(|entry| {
@@ -281,13 +380,19 @@ impl Admin {
 fn to_delete_acls_filter(filter: &AclFilter) -> DeleteAclsFilter<'_> {
     const MATCH_ANY: i8 = 1;
     DeleteAclsFilter {
-        resource_type_filter: filter.resource_type.map_or(MATCH_ANY, authorizer::ResourceType::code),
+        resource_type_filter: filter
+            .resource_type
+            .map_or(MATCH_ANY, authorizer::ResourceType::code),
         resource_name_filter: filter.name.as_deref().map(to_cow),
         pattern_type_filter: filter.pattern.code(),
         principal_filter: filter.principal.as_deref().map(to_cow),
         host_filter: filter.host.as_deref().map(to_cow),
-        operation: filter.operation.map_or(MATCH_ANY, authorizer::Operation::code),
-        permission_type: filter.permission.map_or(MATCH_ANY, authorizer::Permission::code),
+        operation: filter
+            .operation
+            .map_or(MATCH_ANY, authorizer::Operation::code),
+        permission_type: filter
+            .permission
+            .map_or(MATCH_ANY, authorizer::Permission::code),
         ..DeleteAclsFilter::default()
     }
 }

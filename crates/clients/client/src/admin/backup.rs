@@ -17,20 +17,49 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if tiered storage is disabled, or if the user lacks Describe (with `start`, Alter) on the cluster.
-    pub async fn cluster_backup(&self, start: bool) -> Result<ClusterBackupResponse<'static>, Error> {
-        let context = if start { "cannot start a backup" } else { "cannot describe the cluster's backups" };
+    pub async fn cluster_backup(
+        &self,
+        start: bool,
+    ) -> Result<ClusterBackupResponse<'static>, Error> {
+        let context = if start {
+            "cannot start a backup"
+        } else {
+            "cannot describe the cluster's backups"
+        };
         let attempt = async || {
             let send = async |channel, start| {
-                let request = ClusterBackupRequest { start, ..ClusterBackupRequest::default() };
-                let response = self.client.send(&channel, &request).await?.decode()?.into_owned();
-                Error::check_error_code(context, response.error_code, response.error_message.as_deref())?;
+                let request = ClusterBackupRequest {
+                    start,
+                    ..ClusterBackupRequest::default()
+                };
+                let response = self
+                    .client
+                    .send(&channel, &request)
+                    .await?
+                    .decode()?
+                    .into_owned();
+                Error::check_error_code(
+                    context,
+                    response.error_code,
+                    response.error_message.as_deref(),
+                )?;
                 Ok::<_, Error>(response)
             };
-            let coordinator = send(self.client.any_channel().await?, false).await?.coordinator_id;
-            let response = send(self.client.channel(PoolId::SHARED, coordinator).await?, start).await?;
+            let coordinator = send(self.client.any_channel().await?, false)
+                .await?
+                .coordinator_id;
+            let response = send(
+                self.client.channel(PoolId::SHARED, coordinator).await?,
+                start,
+            )
+            .await?;
             match response.coordinator_id == coordinator {
                 true => Ok(response),
-                false => Err(Error::broker(context, ErrorCode::NotCoordinator.code(), None)),
+                false => Err(Error::broker(
+                    context,
+                    ErrorCode::NotCoordinator.code(),
+                    None,
+                )),
             }
         };
         self.client.with_retries(context, attempt).await
@@ -47,8 +76,13 @@ impl Admin {
             tokio::time::sleep(POLL_INTERVAL).await;
             status = self.cluster_backup(false).await?;
         }
-        let was_interrupted = status.coordinator_id != before.coordinator_id || status.latest == before.latest;
-        match status.failure.as_deref().or(was_interrupted.then_some("its broker has stopped or changed; try again")) {
+        let was_interrupted =
+            status.coordinator_id != before.coordinator_id || status.latest == before.latest;
+        match status
+            .failure
+            .as_deref()
+            .or(was_interrupted.then_some("its broker has stopped or changed; try again"))
+        {
             Some(reason) => Err(Error::Invalid(format!("the backup failed: {reason}"))),
             None => Ok(status),
         }
@@ -58,12 +92,22 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if the user lacks ClusterAction on the cluster.
-    pub async fn restore_metadata(&self, request: &RestoreMetadataRequest<'_>) -> Result<Vec<String>, Error> {
+    pub async fn restore_metadata(
+        &self,
+        request: &RestoreMetadataRequest<'_>,
+    ) -> Result<Vec<String>, Error> {
         let context = "cannot restore the cluster's metadata";
         let attempt = async || {
-            let frame = self.client.send(&self.client.controller_channel().await?, request).await?;
+            let frame = self
+                .client
+                .send(&self.client.controller_channel().await?, request)
+                .await?;
             let response = frame.decode()?;
-            Error::check_error_code(context, response.error_code, response.error_message.as_deref())?;
+            Error::check_error_code(
+                context,
+                response.error_code,
+                response.error_message.as_deref(),
+            )?;
             Ok(response.warnings.into_iter().map(Cow::into_owned).collect())
         };
         self.client.with_retries(context, attempt).await

@@ -30,13 +30,22 @@ impl Admin {
         };
         let mut unknown_tags = UnknownTags::single(NODE_VERSION_TAG, Vec::new());
         unknown_tags.push(BROKER_HISTORY_TAG, period_ms.to_be_bytes().to_vec());
-        let request = DescribeClusterRequest { unknown_tags, ..DescribeClusterRequest::default() };
+        let request = DescribeClusterRequest {
+            unknown_tags,
+            ..DescribeClusterRequest::default()
+        };
         let frame = channel.send(&request, version).await?;
         let response = frame.decode()?;
-        Error::check_error_code("cannot describe the cluster", response.error_code, response.error_message.as_deref())?;
+        Error::check_error_code(
+            "cannot describe the cluster",
+            response.error_code,
+            response.error_message.as_deref(),
+        )?;
         let tags = &response.unknown_tags;
         Ok(BrokerStatus {
-            version: tags.get(NODE_VERSION_TAG).map(|text| String::from_utf8_lossy(text).into_owned()),
+            version: tags
+                .get(NODE_VERSION_TAG)
+                .map(|text| String::from_utf8_lossy(text).into_owned()),
             history: tags.get(BROKER_HISTORY_TAG).and_then(BrokerHistory::decode),
         })
     }

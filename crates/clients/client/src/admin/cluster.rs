@@ -10,7 +10,9 @@ use protocol::custom_tagged_fields::UNCLEANABLE_PARTITION_TAG;
 use protocol::messages::add_raft_voter_request::{self, AddRaftVoterRequest};
 use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::messages::describe_cluster_request::DescribeClusterRequest;
-use protocol::messages::describe_log_dirs_request::{DescribableLogDirTopic, DescribeLogDirsRequest};
+use protocol::messages::describe_log_dirs_request::{
+    DescribableLogDirTopic, DescribeLogDirsRequest,
+};
 use protocol::messages::describe_producers_request::{DescribeProducersRequest, TopicRequest};
 use protocol::messages::describe_quorum_request::{self, DescribeQuorumRequest};
 use protocol::messages::describe_quorum_response::{self, ReplicaState};
@@ -166,12 +168,18 @@ impl Admin {
                 return Ok(ClusterDescription {
                     cluster_id: metadata.cluster_id.clone().unwrap_or_default(),
                     controller_id: metadata.controller_id,
-                    brokers: metadata.brokers.values().map(|broker| (broker.clone(), false)).collect(),
+                    brokers: metadata
+                        .brokers
+                        .values()
+                        .map(|broker| (broker.clone(), false))
+                        .collect(),
                 });
             }
             let version = channel.negotiate_version::<DescribeClusterRequest>(0..=i16::MAX)?;
-            let request =
-                DescribeClusterRequest { include_fenced_brokers: version >= 2, ..DescribeClusterRequest::default() };
+            let request = DescribeClusterRequest {
+                include_fenced_brokers: version >= 2,
+                ..DescribeClusterRequest::default()
+            };
             let frame = channel.send(&request, version).await?;
             let response = frame.decode()?;
             Error::check_error_code(
@@ -179,15 +187,18 @@ impl Admin {
                 response.error_code,
                 response.error_message.as_deref(),
             )?;
-            let broker = |broker: protocol::messages::describe_cluster_response::DescribeClusterBroker<'_>| {
-                let node = BrokerNode {
-                    id: broker.broker_id,
-                    host: broker.host.into_owned(),
-                    port: broker.port,
-                    rack: broker.rack.map(Cow::into_owned),
+            let broker =
+                |broker: protocol::messages::describe_cluster_response::DescribeClusterBroker<
+                    '_,
+                >| {
+                    let node = BrokerNode {
+                        id: broker.broker_id,
+                        host: broker.host.into_owned(),
+                        port: broker.port,
+                        rack: broker.rack.map(Cow::into_owned),
+                    };
+                    (node, broker.is_fenced)
                 };
-                (node, broker.is_fenced)
-            };
             let mut brokers: Vec<_> = response.brokers.into_iter().map(broker).collect();
             brokers.sort_by_key(|(node, _)| node.id);
             Ok(ClusterDescription {
@@ -196,7 +207,9 @@ impl Admin {
                 brokers,
             })
         };
-        self.client.with_retries("cannot describe the cluster", attempt).await
+        self.client
+            .with_retries("cannot describe the cluster", attempt)
+            .await
     }
 
     /// Returns the supported and finalized feature levels, sorted by name.
@@ -216,18 +229,28 @@ impl Admin {
             let response = frame.decode()?;
             Error::check_error_code("cannot describe the features", response.error_code, None)?;
             let mut features = BTreeMap::<String, FeatureLevel>::new();
-            let named = |name: &str| FeatureLevel { name: name.to_owned(), supported: None, finalized: None };
+            let named = |name: &str| FeatureLevel {
+                name: name.to_owned(),
+                supported: None,
+                finalized: None,
+            };
             for known in &response.supported_features {
-                let feature = features.entry(known.name.to_string()).or_insert_with(|| named(&known.name));
+                let feature = features
+                    .entry(known.name.to_string())
+                    .or_insert_with(|| named(&known.name));
                 feature.supported = Some((known.min_version, known.max_version));
             }
             for known in &response.finalized_features {
-                let feature = features.entry(known.name.to_string()).or_insert_with(|| named(&known.name));
+                let feature = features
+                    .entry(known.name.to_string())
+                    .or_insert_with(|| named(&known.name));
                 feature.finalized = Some(known.max_version_level);
             }
             Ok(features.into_values().collect())
         };
-        self.client.with_retries("cannot describe the features", attempt).await
+        self.client
+            .with_retries("cannot describe the features", attempt)
+            .await
     }
 
     /// Atomically sets the cluster's feature levels. A level can be lowered only if `downgrade` is true.
@@ -258,11 +281,23 @@ impl Admin {
             let version = channel.negotiate_version::<UpdateFeaturesRequest<'_>>(1..=i16::MAX)?;
             let frame = channel.send(&request, version).await?;
             let response = frame.decode()?;
-            if let Some(result) = response.results.iter().find(|result| result.error_code != 0) {
+            if let Some(result) = response
+                .results
+                .iter()
+                .find(|result| result.error_code != 0)
+            {
                 let context = format!("{context}, {}", result.feature);
-                Error::check_error_code(context, result.error_code, result.error_message.as_deref())?;
+                Error::check_error_code(
+                    context,
+                    result.error_code,
+                    result.error_message.as_deref(),
+                )?;
             }
-            Error::check_error_code(context, response.error_code, response.error_message.as_deref())
+            Error::check_error_code(
+                context,
+                response.error_code,
+                response.error_message.as_deref(),
+            )
         };
         self.client.with_retries(context, attempt).await
     }
@@ -270,12 +305,19 @@ impl Admin {
     /// Unregisters a broker that has been permanently removed from the cluster.
     pub async fn unregister_broker(&self, broker_id: i32) -> Result<(), Error> {
         let context = format!("cannot unregister broker {broker_id}");
-        let request = UnregisterBrokerRequest { broker_id, ..UnregisterBrokerRequest::default() };
+        let request = UnregisterBrokerRequest {
+            broker_id,
+            ..UnregisterBrokerRequest::default()
+        };
         let attempt = async || {
             let channel = self.client.controller_channel().await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
-            Error::check_error_code(&*context, response.error_code, response.error_message.as_deref())
+            Error::check_error_code(
+                &*context,
+                response.error_code,
+                response.error_message.as_deref(),
+            )
         };
         self.client.with_retries(&context, attempt).await
     }
@@ -308,7 +350,11 @@ impl Admin {
         let channel = self.client.controller_channel().await?;
         let frame = self.client.send(&channel, &request).await?;
         let response = frame.decode()?;
-        Error::check_error_code(&*context, response.error_code, response.error_message.as_deref())
+        Error::check_error_code(
+            &*context,
+            response.error_code,
+            response.error_message.as_deref(),
+        )
     }
 
     /// Removes a voter from the metadata quorum (KIP-853).
@@ -326,7 +372,11 @@ impl Admin {
         let channel = self.client.controller_channel().await?;
         let frame = self.client.send(&channel, &request).await?;
         let response = frame.decode()?;
-        Error::check_error_code(&*context, response.error_code, response.error_message.as_deref())
+        Error::check_error_code(
+            &*context,
+            response.error_code,
+            response.error_message.as_deref(),
+        )
     }
 
     /// Returns the API versions that a broker supports, limited to APIs known to Kafka 4.4.
@@ -366,10 +416,15 @@ impl Admin {
     ) -> Result<Vec<LogDirDescription>, Error> {
         let topic = |topic: &TopicMetadata| DescribableLogDirTopic {
             topic: Cow::Owned(topic.name.clone()),
-            partitions: topic.partitions.iter().map(|partition| partition.partition).collect(),
+            partitions: topic
+                .partitions
+                .iter()
+                .map(|partition| partition.partition)
+                .collect(),
             ..DescribableLogDirTopic::default()
         };
-        self.log_dirs(node, Some(topics.iter().map(topic).collect())).await
+        self.log_dirs(node, Some(topics.iter().map(topic).collect()))
+            .await
     }
 
     async fn log_dirs(
@@ -377,7 +432,10 @@ impl Admin {
         node: i32,
         topics: Option<Vec<DescribableLogDirTopic<'static>>>,
     ) -> Result<Vec<LogDirDescription>, Error> {
-        let request = DescribeLogDirsRequest { topics, ..DescribeLogDirsRequest::default() };
+        let request = DescribeLogDirsRequest {
+            topics,
+            ..DescribeLogDirsRequest::default()
+        };
         let attempt = async || {
             let channel = self.client.channel(PoolId::SHARED, node).await?;
             let frame = self.client.send(&channel, &request).await?;
@@ -389,17 +447,31 @@ impl Admin {
             )?;
             Ok(response.results.into_iter().map(log_dir).collect())
         };
-        self.client.with_retries(&format!("cannot describe the log dirs of broker {node}"), attempt).await
+        self.client
+            .with_retries(
+                &format!("cannot describe the log dirs of broker {node}"),
+                attempt,
+            )
+            .await
     }
 
     /// Returns the active idempotent producers of a partition.
     ///
     /// # Errors
     /// Fails if the leader rejects the request.
-    pub async fn describe_producers(&self, topic: &str, partition: i32) -> Result<Vec<ProducerDescription>, Error> {
+    pub async fn describe_producers(
+        &self,
+        topic: &str,
+        partition: i32,
+    ) -> Result<Vec<ProducerDescription>, Error> {
         let context = format!("cannot describe the producers of {topic}-{partition}");
-        let send = async |channel| self.try_describe_producers(&channel, topic, partition).await;
-        self.client.send_to_leader(&context, topic, partition, send).await
+        let send = async |channel| {
+            self.try_describe_producers(&channel, topic, partition)
+                .await
+        };
+        self.client
+            .send_to_leader(&context, topic, partition, send)
+            .await
     }
 
     /// Sends one DescribeProducers request to the partition leader, without the retries that
@@ -411,22 +483,38 @@ impl Admin {
         partition: i32,
     ) -> Result<Vec<ProducerDescription>, Error> {
         let context = format!("cannot describe the producers of {topic}-{partition}");
-        let topic_request =
-            TopicRequest { name: Cow::Borrowed(topic), partition_indexes: vec![partition], ..TopicRequest::default() };
-        let request = DescribeProducersRequest { topics: vec![topic_request], ..DescribeProducersRequest::default() };
+        let topic_request = TopicRequest {
+            name: Cow::Borrowed(topic),
+            partition_indexes: vec![partition],
+            ..TopicRequest::default()
+        };
+        let request = DescribeProducersRequest {
+            topics: vec![topic_request],
+            ..DescribeProducersRequest::default()
+        };
         let frame = self.client.send(channel, &request).await?;
         let response = frame.decode()?;
-        let result = response.topics.first().and_then(|topic| topic.partitions.first());
+        let result = response
+            .topics
+            .first()
+            .and_then(|topic| topic.partitions.first());
         let result = result.ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
-        Error::check_error_code(&*context, result.error_code, result.error_message.as_deref())?;
-        let producers = result.active_producers.iter().map(|producer| ProducerDescription {
-            producer_id: producer.producer_id,
-            producer_epoch: producer.producer_epoch,
-            last_sequence: producer.last_sequence,
-            last_timestamp_ms: producer.last_timestamp,
-            coordinator_epoch: producer.coordinator_epoch,
-            transaction_start_offset: producer.current_txn_start_offset,
-        });
+        Error::check_error_code(
+            &*context,
+            result.error_code,
+            result.error_message.as_deref(),
+        )?;
+        let producers = result
+            .active_producers
+            .iter()
+            .map(|producer| ProducerDescription {
+                producer_id: producer.producer_id,
+                producer_epoch: producer.producer_epoch,
+                last_sequence: producer.last_sequence,
+                last_timestamp_ms: producer.last_timestamp,
+                coordinator_epoch: producer.coordinator_epoch,
+                transaction_start_offset: producer.current_txn_start_offset,
+            });
         Ok(producers.collect())
     }
 
@@ -441,14 +529,25 @@ impl Admin {
             partitions: vec![describe_quorum_request::PartitionData::default()],
             ..describe_quorum_request::TopicData::default()
         };
-        let request = DescribeQuorumRequest { topics: vec![topic_data], ..DescribeQuorumRequest::default() };
+        let request = DescribeQuorumRequest {
+            topics: vec![topic_data],
+            ..DescribeQuorumRequest::default()
+        };
         let attempt = async || {
             let channel = self.client.any_channel().await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
-            Error::check_error_code(context, response.error_code, response.error_message.as_deref())?;
-            let quorum = response.topics.first().and_then(|topic| topic.partitions.first());
-            let quorum = quorum.ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
+            Error::check_error_code(
+                context,
+                response.error_code,
+                response.error_message.as_deref(),
+            )?;
+            let quorum = response
+                .topics
+                .first()
+                .and_then(|topic| topic.partitions.first());
+            let quorum =
+                quorum.ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
             Error::check_error_code(context, quorum.error_code, quorum.error_message.as_deref())?;
             Ok(QuorumDescription {
                 leader_id: quorum.leader_id,
@@ -459,20 +558,29 @@ impl Admin {
                 controllers: response.nodes.iter().map(controller_endpoints).collect(),
             })
         };
-        self.client.with_retries("cannot describe the metadata quorum", attempt).await
+        self.client
+            .with_retries("cannot describe the metadata quorum", attempt)
+            .await
     }
 }
 
-fn log_dir(dir: protocol::messages::describe_log_dirs_response::DescribeLogDirsResult<'_>) -> LogDirDescription {
+fn log_dir(
+    dir: protocol::messages::describe_log_dirs_response::DescribeLogDirsResult<'_>,
+) -> LogDirDescription {
     let mut replicas = Vec::new();
     for topic in dir.topics {
-        replicas.extend(topic.partitions.iter().map(|partition| LogDirReplica {
-            topic: topic.name.to_string(),
-            partition: partition.partition_index,
-            size_bytes: partition.partition_size,
-            offset_lag: partition.offset_lag,
-            is_future: partition.is_future_key,
-            is_uncleanable: partition.unknown_tags.get(UNCLEANABLE_PARTITION_TAG).is_some(),
+        replicas.extend(topic.partitions.iter().map(|partition| {
+            LogDirReplica {
+                topic: topic.name.to_string(),
+                partition: partition.partition_index,
+                size_bytes: partition.partition_size,
+                offset_lag: partition.offset_lag,
+                is_future: partition.is_future_key,
+                is_uncleanable: partition
+                    .unknown_tags
+                    .get(UNCLEANABLE_PARTITION_TAG)
+                    .is_some(),
+            }
         }));
     }
     LogDirDescription {
@@ -488,7 +596,9 @@ fn log_dir(dir: protocol::messages::describe_log_dirs_response::DescribeLogDirsR
     }
 }
 
-fn controller_endpoints(node: &describe_quorum_response::Node<'_>) -> (i32, Vec<ControllerEndpoint>) {
+fn controller_endpoints(
+    node: &describe_quorum_response::Node<'_>,
+) -> (i32, Vec<ControllerEndpoint>) {
     let endpoint = |listener: &describe_quorum_response::Listener<'_>| ControllerEndpoint {
         listener: listener.name.to_string(),
         host: listener.host.to_string(),

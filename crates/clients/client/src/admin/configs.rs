@@ -6,7 +6,9 @@ use crate::error::Error;
 use network::Channel;
 use protocol::ApiKey;
 use protocol::messages::alter_configs_request::{self as legacy, AlterConfigsRequest};
-use protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
+use protocol::messages::describe_configs_request::{
+    DescribeConfigsRequest, DescribeConfigsResource,
+};
 use protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 use protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
@@ -137,11 +139,20 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if the broker rejects the request.
-    pub async fn describe_configs(&self, resource: &ConfigResource) -> Result<Vec<ConfigEntry>, Error> {
+    pub async fn describe_configs(
+        &self,
+        resource: &ConfigResource,
+    ) -> Result<Vec<ConfigEntry>, Error> {
         let context = format!("cannot describe the configs of {resource}");
-        let attempt = async || self.try_describe_configs(&self.config_channel(resource).await?, resource).await;
-        let unknown = |error: &Error| error.code() == Some(types::ErrorCode::UnknownTopicOrPartition);
-        self.client.with_retries_unless(&context, attempt, unknown).await
+        let attempt = async || {
+            self.try_describe_configs(&self.config_channel(resource).await?, resource)
+                .await
+        };
+        let unknown =
+            |error: &Error| error.code() == Some(types::ErrorCode::UnknownTopicOrPartition);
+        self.client
+            .with_retries_unless(&context, attempt, unknown)
+            .await
     }
 
     /// Returns the value of the config `key` for each of `topics`, using one request. Omits topics that do not exist or
@@ -149,9 +160,16 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if no broker responds, or if the broker reports any other error for a topic.
-    pub async fn describe_topic_config(&self, topics: &[&str], key: &str) -> Result<BTreeMap<String, String>, Error> {
+    pub async fn describe_topic_config(
+        &self,
+        topics: &[&str],
+        key: &str,
+    ) -> Result<BTreeMap<String, String>, Error> {
         use types::ErrorCode::{TopicAuthorizationFailed, UnknownTopicOrPartition};
-        let Some(first) = topics.first().map(|name| ConfigResource::Topic((*name).to_owned())) else {
+        let Some(first) = topics
+            .first()
+            .map(|name| ConfigResource::Topic((*name).to_owned()))
+        else {
             return Ok(BTreeMap::new());
         };
         let (resource_type, _) = first.type_and_name();
@@ -161,17 +179,37 @@ impl Admin {
             configuration_keys: Some(vec![Cow::Borrowed(key)]),
             ..DescribeConfigsResource::default()
         });
-        let request = DescribeConfigsRequest { resources: resources.collect(), ..DescribeConfigsRequest::default() };
+        let request = DescribeConfigsRequest {
+            resources: resources.collect(),
+            ..DescribeConfigsRequest::default()
+        };
         let context = format!("cannot describe the topic config {key}");
         let attempt = async || {
-            let frame = self.client.send(&self.config_channel(&first).await?, &request).await?;
+            let frame = self
+                .client
+                .send(&self.config_channel(&first).await?, &request)
+                .await?;
             let mut values = BTreeMap::new();
             for result in frame.decode()?.results {
-                if [TopicAuthorizationFailed.code(), UnknownTopicOrPartition.code()].contains(&result.error_code) {
+                if [
+                    TopicAuthorizationFailed.code(),
+                    UnknownTopicOrPartition.code(),
+                ]
+                .contains(&result.error_code)
+                {
                     continue;
                 }
-                Error::check_error_code(&*context, result.error_code, result.error_message.as_deref())?;
-                if let Some(value) = result.configs.into_iter().find(|one| one.name == key).and_then(|one| one.value) {
+                Error::check_error_code(
+                    &*context,
+                    result.error_code,
+                    result.error_message.as_deref(),
+                )?;
+                if let Some(value) = result
+                    .configs
+                    .into_iter()
+                    .find(|one| one.name == key)
+                    .and_then(|one| one.value)
+                {
                     values.insert(result.resource_name.into_owned(), value.into_owned());
                 }
             }
@@ -192,7 +230,8 @@ impl Admin {
     ) -> Result<Vec<ConfigEntry>, Error> {
         let address = format!("{}:{}", at.host, at.port);
         let channel = Channel::connect(&address, self.client.options().channel.clone()).await?;
-        self.try_describe_configs(&channel, &ConfigResource::Broker(Some(node))).await
+        self.try_describe_configs(&channel, &ConfigResource::Broker(Some(node)))
+            .await
     }
 
     async fn try_describe_configs(
@@ -217,7 +256,11 @@ impl Admin {
         let response = frame.decode()?;
         let result = response.results.into_iter().next();
         let result = result.ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
-        Error::check_error_code(&*context, result.error_code, result.error_message.as_deref())?;
+        Error::check_error_code(
+            &*context,
+            result.error_code,
+            result.error_message.as_deref(),
+        )?;
         let mut entries: Vec<_> = result.configs.into_iter().map(to_config_entry).collect();
         entries.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(entries)
@@ -240,7 +283,10 @@ impl Admin {
                 }
                 _ => self.client.controller_channel().await?,
             };
-            if channel.broker_versions(ApiKey::IncrementalAlterConfigs).is_some() {
+            if channel
+                .broker_versions(ApiKey::IncrementalAlterConfigs)
+                .is_some()
+            {
                 let change = |(name, value): (&String, &Option<String>)| AlterableConfig {
                     name: Cow::Owned(name.clone()),
                     config_operation: i8::from(value.is_none()),
@@ -248,13 +294,18 @@ impl Admin {
                     ..AlterableConfig::default()
                 };
                 let configs = changes.iter().map(change).collect();
-                self.incremental_alter_configs(&channel, resource, configs, &context).await
+                self.incremental_alter_configs(&channel, resource, configs, &context)
+                    .await
             } else {
-                self.legacy_alter_configs(&channel, resource, changes, &context).await
+                self.legacy_alter_configs(&channel, resource, changes, &context)
+                    .await
             }
         };
-        let unknown = |error: &Error| error.code() == Some(types::ErrorCode::UnknownTopicOrPartition);
-        self.client.with_retries_unless(&context, attempt, unknown).await
+        let unknown =
+            |error: &Error| error.code() == Some(types::ErrorCode::UnknownTopicOrPartition);
+        self.client
+            .with_retries_unless(&context, attempt, unknown)
+            .await
     }
 
     /// Adds or removes the comma-separated `items` in a list config of a topic. Unlike setting the whole list, this
@@ -276,10 +327,14 @@ impl Admin {
                 value: Some(Cow::Owned(items.to_owned())),
                 ..AlterableConfig::default()
             };
-            self.incremental_alter_configs(&channel, &resource, vec![change], &context).await
+            self.incremental_alter_configs(&channel, &resource, vec![change], &context)
+                .await
         };
-        let unknown = |error: &Error| error.code() == Some(types::ErrorCode::UnknownTopicOrPartition);
-        self.client.with_retries_unless(&context, attempt, unknown).await
+        let unknown =
+            |error: &Error| error.code() == Some(types::ErrorCode::UnknownTopicOrPartition);
+        self.client
+            .with_retries_unless(&context, attempt, unknown)
+            .await
     }
 
     async fn incremental_alter_configs(
@@ -296,11 +351,16 @@ impl Admin {
             configs,
             ..AlterConfigsResource::default()
         };
-        let request =
-            IncrementalAlterConfigsRequest { resources: vec![altered], ..IncrementalAlterConfigsRequest::default() };
+        let request = IncrementalAlterConfigsRequest {
+            resources: vec![altered],
+            ..IncrementalAlterConfigsRequest::default()
+        };
         let frame = self.client.send(channel, &request).await?;
         let response = frame.decode()?;
-        let result = response.responses.first().ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
+        let result = response
+            .responses
+            .first()
+            .ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
         Error::check_error_code(context, result.error_code, result.error_message.as_deref())
     }
 
@@ -345,10 +405,16 @@ impl Admin {
             configs: configs.into_iter().map(config).collect(),
             ..legacy::AlterConfigsResource::default()
         };
-        let request = AlterConfigsRequest { resources: vec![altered], ..AlterConfigsRequest::default() };
+        let request = AlterConfigsRequest {
+            resources: vec![altered],
+            ..AlterConfigsRequest::default()
+        };
         let frame = self.client.send(channel, &request).await?;
         let response = frame.decode()?;
-        let result = response.responses.first().ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
+        let result = response
+            .responses
+            .first()
+            .ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
         Error::check_error_code(context, result.error_code, result.error_message.as_deref())
     }
 
@@ -392,8 +458,12 @@ mod tests {
             |_| {},
             async |client, _| {
                 let started = tokio::time::Instant::now();
-                let error = Admin::new(client).describe_configs(&ConfigResource::Broker(Some(9))).await;
-                let reason = error.expect_err("an unknown broker should be rejected").to_string();
+                let error = Admin::new(client)
+                    .describe_configs(&ConfigResource::Broker(Some(9)))
+                    .await;
+                let reason = error
+                    .expect_err("an unknown broker should be rejected")
+                    .to_string();
                 assert_eq!(reason, "broker 9 does not exist; the cluster has brokers 1");
                 assert_eq!(started.elapsed(), std::time::Duration::ZERO);
             },

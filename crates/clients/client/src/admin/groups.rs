@@ -94,7 +94,11 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if a broker does not respond, or is too old to support a requested filter.
-    pub async fn list_groups(&self, states: &[String], types: &[String]) -> Result<Vec<ListedGroup>, Error> {
+    pub async fn list_groups(
+        &self,
+        states: &[String],
+        types: &[String],
+    ) -> Result<Vec<ListedGroup>, Error> {
         self.list_groups_with_lag(states, types, false).await
     }
 
@@ -109,36 +113,57 @@ impl Admin {
         types: &[String],
         lag: bool,
     ) -> Result<Vec<ListedGroup>, Error> {
-        let names = |all: &[String]| all.iter().map(|name| Cow::Owned(name.clone())).collect::<Vec<_>>();
+        let names = |all: &[String]| {
+            all.iter()
+                .map(|name| Cow::Owned(name.clone()))
+                .collect::<Vec<_>>()
+        };
         let request = ListGroupsRequest {
             states_filter: names(states),
             types_filter: names(types),
             ..ListGroupsRequest::default()
         };
-        let with_lag =
-            ListGroupsRequest { unknown_tags: UnknownTags::single(GROUP_LAG, Vec::new()), ..request.clone() };
+        let with_lag = ListGroupsRequest {
+            unknown_tags: UnknownTags::single(GROUP_LAG, Vec::new()),
+            ..request.clone()
+        };
         let oldest = match (states.is_empty(), types.is_empty()) {
             (_, false) => TYPE_FILTER_MIN_VERSION,
             (false, true) => STATE_FILTER_MIN_VERSION,
             (true, true) => 0,
         };
-        let brokers: Vec<i32> = self.client.refresh_topics(&[]).await?.brokers.keys().copied().collect();
+        let brokers: Vec<i32> = self
+            .client
+            .refresh_topics(&[])
+            .await?
+            .brokers
+            .keys()
+            .copied()
+            .collect();
         let mut groups = BTreeMap::new();
         for node in brokers {
             let context = format!("cannot list the groups of broker {node}");
             let attempt = async || {
                 let channel = self.client.channel(PoolId::SHARED, node).await?;
-                let version = channel.negotiate_version::<ListGroupsRequest<'_>>(oldest..=i16::MAX)?;
+                let version =
+                    channel.negotiate_version::<ListGroupsRequest<'_>>(oldest..=i16::MAX)?;
                 let has_tags = version >= TAGGED_FIELDS_MIN_VERSION;
-                let frame = channel.send(if lag && has_tags { &with_lag } else { &request }, version).await?;
+                let frame = channel
+                    .send(if lag && has_tags { &with_lag } else { &request }, version)
+                    .await?;
                 let response = frame.decode()?;
                 Error::check_error_code(&*context, response.error_code, None)?;
-                let listed = |group: protocol::messages::list_groups_response::ListedGroup<'_>| ListedGroup {
-                    id: group.group_id.into_owned(),
-                    group_type: group.group_type.into_owned(),
-                    protocol_type: group.protocol_type.into_owned(),
-                    state: group.group_state.into_owned(),
-                    lag: group.unknown_tags.get(GROUP_LAG).and_then(|json| String::from_utf8(json.to_vec()).ok()),
+                let listed = |group: protocol::messages::list_groups_response::ListedGroup<'_>| {
+                    ListedGroup {
+                        id: group.group_id.into_owned(),
+                        group_type: group.group_type.into_owned(),
+                        protocol_type: group.protocol_type.into_owned(),
+                        state: group.group_state.into_owned(),
+                        lag: group
+                            .unknown_tags
+                            .get(GROUP_LAG)
+                            .and_then(|json| String::from_utf8(json.to_vec()).ok()),
+                    }
                 };
                 Ok(response.groups.into_iter().map(listed).collect::<Vec<_>>())
             };
@@ -150,7 +175,10 @@ impl Admin {
 
     /// Returns a connection to a group's coordinator, and the coordinator's node ID.
     async fn connect_to_coordinator(&self, group: &str) -> Result<(Channel, i32), Error> {
-        let node = self.client.find_coordinator(CoordinatorKind::Group, group).await?;
+        let node = self
+            .client
+            .find_coordinator(CoordinatorKind::Group, group)
+            .await?;
         Ok((self.client.channel(PoolId::SHARED, node).await?, node))
     }
 
@@ -169,13 +197,24 @@ impl Admin {
         let context = format!("cannot fetch the offsets of group {group}");
         let attempt = async || {
             let (channel, _) = self.connect_to_coordinator(group).await?;
-            let version = channel.negotiate_version::<OffsetFetchRequest<'_>>(2..=TOPIC_NAMES_MAX_VERSION)?;
+            let version =
+                channel.negotiate_version::<OffsetFetchRequest<'_>>(2..=TOPIC_NAMES_MAX_VERSION)?;
             // Versions before 7 do not support `require_stable`.
-            let require_stable = isolation == Isolation::ReadCommitted && version >= REQUIRE_STABLE_MIN_VERSION;
-            let mut request = OffsetFetchRequest { require_stable, ..OffsetFetchRequest::default() };
+            let require_stable =
+                isolation == Isolation::ReadCommitted && version >= REQUIRE_STABLE_MIN_VERSION;
+            let mut request = OffsetFetchRequest {
+                require_stable,
+                ..OffsetFetchRequest::default()
+            };
             if version >= MULTI_GROUP_MIN_VERSION {
-                let all = OffsetFetchRequestGroup { topics: None, ..OffsetFetchRequestGroup::default() };
-                request.groups.push(OffsetFetchRequestGroup { group_id: Cow::Borrowed(group), ..all });
+                let all = OffsetFetchRequestGroup {
+                    topics: None,
+                    ..OffsetFetchRequestGroup::default()
+                };
+                request.groups.push(OffsetFetchRequestGroup {
+                    group_id: Cow::Borrowed(group),
+                    ..all
+                });
             } else {
                 request.group_id = Cow::Borrowed(group);
                 request.topics = None;
@@ -195,7 +234,8 @@ impl Admin {
         group: &str,
         offsets: &BTreeMap<TopicPartition, CommittedOffset>,
     ) -> Result<(), Error> {
-        self.commit_member_offsets(&GroupMetadata::without_members(group), offsets).await
+        self.commit_member_offsets(&GroupMetadata::without_members(group), offsets)
+            .await
     }
 
     /// Commits offsets as a group member.
@@ -209,18 +249,21 @@ impl Admin {
     ) -> Result<(), Error> {
         let group = &*member.group;
         let context = format!("cannot commit offsets of group {group}");
-        let partition = |(partition, committed): (i32, &CommittedOffset)| OffsetCommitRequestPartition {
-            partition_index: partition,
-            committed_offset: committed.offset,
-            committed_leader_epoch: committed.leader_epoch,
-            committed_metadata: Some(Cow::Owned(committed.metadata.clone())),
-            ..OffsetCommitRequestPartition::default()
-        };
-        let topics = group_by_topic(offsets).into_iter().map(|(topic, partitions)| OffsetCommitRequestTopic {
-            name: Cow::Borrowed(topic),
-            partitions: partitions.into_iter().map(partition).collect(),
-            ..OffsetCommitRequestTopic::default()
-        });
+        let partition =
+            |(partition, committed): (i32, &CommittedOffset)| OffsetCommitRequestPartition {
+                partition_index: partition,
+                committed_offset: committed.offset,
+                committed_leader_epoch: committed.leader_epoch,
+                committed_metadata: Some(Cow::Owned(committed.metadata.clone())),
+                ..OffsetCommitRequestPartition::default()
+            };
+        let topics = group_by_topic(offsets)
+            .into_iter()
+            .map(|(topic, partitions)| OffsetCommitRequestTopic {
+                name: Cow::Borrowed(topic),
+                partitions: partitions.into_iter().map(partition).collect(),
+                ..OffsetCommitRequestTopic::default()
+            });
         let request = OffsetCommitRequest {
             group_id: Cow::Borrowed(group),
             generation_id_or_member_epoch: member.generation,
@@ -231,7 +274,8 @@ impl Admin {
         };
         let attempt = async || {
             let (channel, _) = self.connect_to_coordinator(group).await?;
-            let version = channel.negotiate_version::<OffsetCommitRequest<'_>>(2..=TOPIC_NAMES_MAX_VERSION)?;
+            let version = channel
+                .negotiate_version::<OffsetCommitRequest<'_>>(2..=TOPIC_NAMES_MAX_VERSION)?;
             let frame = channel.send(&request, version).await?;
             let response = frame.decode()?;
             check_partition_errors(
@@ -249,16 +293,27 @@ impl Admin {
     ///
     /// # Errors
     /// Returns GROUP_SUBSCRIBED_TO_TOPIC if a member subscribes to one of the topics, or GROUP_ID_NOT_FOUND.
-    pub async fn delete_group_offsets(&self, group: &str, topic_partitions: &[TopicPartition]) -> Result<(), Error> {
+    pub async fn delete_group_offsets(
+        &self,
+        group: &str,
+        topic_partitions: &[TopicPartition],
+    ) -> Result<(), Error> {
         let context = format!("cannot delete offsets of group {group}");
         let mut topics: BTreeMap<&str, Vec<OffsetDeleteRequestPartition>> = BTreeMap::new();
         for (topic, partition) in topic_partitions {
-            let partition = OffsetDeleteRequestPartition { partition_index: *partition };
+            let partition = OffsetDeleteRequestPartition {
+                partition_index: *partition,
+            };
             topics.entry(topic).or_default().push(partition);
         }
-        let topic = |(name, partitions)| OffsetDeleteRequestTopic { name: Cow::Borrowed(name), partitions };
-        let request =
-            OffsetDeleteRequest { group_id: Cow::Borrowed(group), topics: topics.into_iter().map(topic).collect() };
+        let topic = |(name, partitions)| OffsetDeleteRequestTopic {
+            name: Cow::Borrowed(name),
+            partitions,
+        };
+        let request = OffsetDeleteRequest {
+            group_id: Cow::Borrowed(group),
+            topics: topics.into_iter().map(topic).collect(),
+        };
         let attempt = async || {
             let (channel, _) = self.connect_to_coordinator(group).await?;
             let frame = self.client.send(&channel, &request).await?;
@@ -281,15 +336,23 @@ impl Admin {
     /// Returns GROUP_ID_NOT_FOUND, or NON_EMPTY_GROUP if the group has members.
     pub async fn delete_group(&self, group: &str) -> Result<(), Error> {
         let context = format!("cannot delete group {group}");
-        let request =
-            DeleteGroupsRequest { groups_names: vec![Cow::Borrowed(group)], ..DeleteGroupsRequest::default() };
+        let request = DeleteGroupsRequest {
+            groups_names: vec![Cow::Borrowed(group)],
+            ..DeleteGroupsRequest::default()
+        };
         let attempt = async || {
             let (channel, _) = self.connect_to_coordinator(group).await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
-            let result =
-                response.results.first().ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
-            Error::check_error_code(&*context, result.error_code, result.error_message.as_deref())
+            let result = response
+                .results
+                .first()
+                .ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
+            Error::check_error_code(
+                &*context,
+                result.error_code,
+                result.error_message.as_deref(),
+            )
         };
         self.client.with_retries(&context, attempt).await
     }
@@ -316,18 +379,23 @@ fn extract_committed_offsets(
 ) -> Result<BTreeMap<TopicPartition, CommittedOffset>, Error> {
     Error::check_error_code(context, response.error_code, None)?;
     let mut offsets = BTreeMap::new();
-    let mut take = |topic: &str, partition: i32, code: i16, committed: CommittedOffset| -> Result<(), Error> {
-        Error::check_error_code(format!("{context}, {topic}-{partition}"), code, None)?;
-        if committed.offset >= 0 {
-            offsets.insert((topic.to_owned(), partition), committed);
-        }
-        Ok(())
-    };
+    let mut take =
+        |topic: &str, partition: i32, code: i16, committed: CommittedOffset| -> Result<(), Error> {
+            Error::check_error_code(format!("{context}, {topic}-{partition}"), code, None)?;
+            if committed.offset >= 0 {
+                offsets.insert((topic.to_owned(), partition), committed);
+            }
+            Ok(())
+        };
     for topic in &response.topics {
         for one in &topic.partitions {
             let metadata = one.metadata.as_deref().unwrap_or_default().to_owned();
             let (offset, leader_epoch) = (one.committed_offset, one.committed_leader_epoch);
-            let committed = CommittedOffset { offset, leader_epoch, metadata };
+            let committed = CommittedOffset {
+                offset,
+                leader_epoch,
+                metadata,
+            };
             take(&topic.name, one.partition_index, one.error_code, committed)?;
         }
     }
@@ -340,11 +408,18 @@ fn extract_committed_offsets(
         }
         groups.extend(group.topics);
     }
-    for OffsetFetchResponseTopics { name, partitions, .. } in &groups {
+    for OffsetFetchResponseTopics {
+        name, partitions, ..
+    } in &groups
+    {
         for one in partitions {
             let metadata = one.metadata.as_deref().unwrap_or_default().to_owned();
             let (offset, leader_epoch) = (one.committed_offset, one.committed_leader_epoch);
-            let committed = CommittedOffset { offset, leader_epoch, metadata };
+            let committed = CommittedOffset {
+                offset,
+                leader_epoch,
+                metadata,
+            };
             take(name, one.partition_index, one.error_code, committed)?;
         }
     }

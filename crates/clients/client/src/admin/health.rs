@@ -75,7 +75,15 @@ impl HealthProblem {
         fix: impl Into<String>,
     ) -> HealthProblem {
         let (subject, reason, fix) = (subject.into(), reason.into(), fix.into());
-        HealthProblem { severity, subject, topic: None, reason, detail: None, progress: None, fix }
+        HealthProblem {
+            severity,
+            subject,
+            topic: None,
+            reason,
+            detail: None,
+            progress: None,
+            fix,
+        }
     }
 
     /// Returns the problem to report when there is no active controller. In that state, the cluster metadata cannot
@@ -127,17 +135,39 @@ impl Admin {
             Ok(quorum) => Some(quorum?),
         };
         problems.extend(quorum.iter().flat_map(lagging_voter_problems));
-        let (fenced, facts) =
-            tokio::join!(self.probe_fenced_brokers(&cluster.brokers), self.collect_facts(&cluster.brokers, &topics));
-        problems.extend(fenced.into_iter().map(|(node, probe)| fenced_broker_problem(&node, probe)));
-        problems.extend(facts.full_dirs.iter().map(|(broker, path)| full_disk_problem(*broker, path)));
+        let (fenced, facts) = tokio::join!(
+            self.probe_fenced_brokers(&cluster.brokers),
+            self.collect_facts(&cluster.brokers, &topics)
+        );
+        problems.extend(
+            fenced
+                .into_iter()
+                .map(|(node, probe)| fenced_broker_problem(&node, probe)),
+        );
+        problems.extend(
+            facts
+                .full_dirs
+                .iter()
+                .map(|(broker, path)| full_disk_problem(*broker, path)),
+        );
         problems.sort_by(|a, b| a.subject.cmp(&b.subject));
         for topic in &topics {
-            problems.extend(topic.partitions.iter().filter_map(|partition| facts.diagnose(&topic.name, partition)));
+            problems.extend(
+                topic
+                    .partitions
+                    .iter()
+                    .filter_map(|partition| facts.diagnose(&topic.name, partition)),
+            );
         }
         problems.sort_by_key(|problem| problem.severity);
         let partitions = topics.iter().map(|topic| topic.partitions.len()).sum();
-        Ok(ClusterHealth { problems, brokers: facts.serving.len(), topics: topics.len(), partitions, quorum })
+        Ok(ClusterHealth {
+            problems,
+            brokers: facts.serving.len(),
+            topics: topics.len(),
+            partitions,
+            quorum,
+        })
     }
 
     /// Checks mirrors in addition to [`Admin::check_health`]. Their problems often originate in another cluster, so
@@ -149,8 +179,16 @@ impl Admin {
         let (health, mirrors) = tokio::join!(self.check_health(), self.describe_mirrors(None));
         let mut health = health?;
         // Apache Kafka has no mirrors.
-        let mirrors = mirrors.or_else(|error| if error.is_unsupported() { Ok(Vec::new()) } else { Err(error) })?;
-        health.problems.extend(mirrors.iter().flat_map(mirrors::diagnose));
+        let mirrors = mirrors.or_else(|error| {
+            if error.is_unsupported() {
+                Ok(Vec::new())
+            } else {
+                Err(error)
+            }
+        })?;
+        health
+            .problems
+            .extend(mirrors.iter().flat_map(mirrors::diagnose));
         health.problems.sort_by_key(|problem| problem.severity);
         Ok(health)
     }
@@ -159,19 +197,37 @@ impl Admin {
 /// Describes a fenced broker. `probe` is the result of connecting to it.
 fn fenced_broker_problem(node: &BrokerNode, probe: Result<(), ChannelError>) -> HealthProblem {
     let (reason, fix) = match &probe {
-        Ok(()) => ("is running but fenced", "check its log, and its connection to the active controller"),
-        Err(ChannelError::Connect { is_connection_refused: true, .. }) => {
-            ("is stopped or still starting", "start the broker")
-        }
+        Ok(()) => (
+            "is running but fenced",
+            "check its log, and its connection to the active controller",
+        ),
+        Err(ChannelError::Connect {
+            is_connection_refused: true,
+            ..
+        }) => ("is stopped or still starting", "start the broker"),
         Err(ChannelError::Closed { .. }) => (
             "is fenced and closes connections: one of its disks has stalled, or it is still starting",
             "check its log and its disks",
         ),
-        Err(_) => ("is fenced and does not respond", "check its machine and the network"),
+        Err(_) => (
+            "is fenced and does not respond",
+            "check its machine and the network",
+        ),
     };
-    let fix = format!("{fix}; if it is gone permanently, run `thalweg cluster drain {} --execute`", node.id);
-    let problem = HealthProblem::new(HealthSeverity::Degraded, format!("broker {}", node.id), reason, fix);
-    HealthProblem { detail: probe.err().map(|error| error.to_string()), ..problem }
+    let fix = format!(
+        "{fix}; if it is gone permanently, run `thalweg cluster drain {} --execute`",
+        node.id
+    );
+    let problem = HealthProblem::new(
+        HealthSeverity::Degraded,
+        format!("broker {}", node.id),
+        reason,
+        fix,
+    );
+    HealthProblem {
+        detail: probe.err().map(|error| error.to_string()),
+        ..problem
+    }
 }
 
 fn full_disk_problem(broker: i32, path: &str) -> HealthProblem {
@@ -188,17 +244,40 @@ fn lagging_voter_problems(quorum: &QuorumDescription) -> Vec<HealthProblem> {
         return vec![HealthProblem::no_active_controller()];
     }
     let fix = "run `thalweg cluster quorum` for details, and check the controllers' logs and the network between them";
-    let newest = quorum.voters.iter().map(|voter| voter.last_caught_up_ms).max().unwrap_or(0);
-    let behind = quorum.voters.iter().filter(|voter| newest - voter.last_caught_up_ms > LAG_MAX_MS);
+    let newest = quorum
+        .voters
+        .iter()
+        .map(|voter| voter.last_caught_up_ms)
+        .max()
+        .unwrap_or(0);
+    let behind = quorum
+        .voters
+        .iter()
+        .filter(|voter| newest - voter.last_caught_up_ms > LAG_MAX_MS);
     let problems = behind.map(|voter| {
         let (severity, reason) = match voter.last_fetch_ms {
-            ..=0 => (HealthSeverity::Degraded, "has not fetched from the active controller".to_owned()),
-            at if newest - at > LAG_MAX_MS => {
-                (HealthSeverity::Degraded, format!("has not fetched the metadata log for {} s", (newest - at) / 1_000))
-            }
-            _ => (HealthSeverity::Recovering, "is catching up with the metadata log".to_owned()),
+            ..=0 => (
+                HealthSeverity::Degraded,
+                "has not fetched from the active controller".to_owned(),
+            ),
+            at if newest - at > LAG_MAX_MS => (
+                HealthSeverity::Degraded,
+                format!(
+                    "has not fetched the metadata log for {} s",
+                    (newest - at) / 1_000
+                ),
+            ),
+            _ => (
+                HealthSeverity::Recovering,
+                "is catching up with the metadata log".to_owned(),
+            ),
         };
-        HealthProblem::new(severity, format!("controller {}", voter.node_id), reason, fix)
+        HealthProblem::new(
+            severity,
+            format!("controller {}", voter.node_id),
+            reason,
+            fix,
+        )
     });
     problems.collect()
 }

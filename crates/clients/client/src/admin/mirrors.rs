@@ -44,7 +44,10 @@ impl Admin {
     /// Returns INVALID_CONFIG if a setting is invalid or the source cannot be reached with it, RESOURCE_NOT_FOUND or
     /// DUPLICATE_RESOURCE for a wrong name, and INVALID_REQUEST if the mirror's state forbids the change.
     pub async fn alter_mirror(&self, name: &str, change: &MirrorChange) -> Result<(), Error> {
-        let mut request = AlterMirrorRequest { name: name.into(), ..AlterMirrorRequest::default() };
+        let mut request = AlterMirrorRequest {
+            name: name.into(),
+            ..AlterMirrorRequest::default()
+        };
         let setting = |name: &String, value: Option<&String>| MirrorSetting {
             name: name.clone().into(),
             value: value.cloned().map(Into::into),
@@ -52,11 +55,17 @@ impl Admin {
         };
         let operation = match change {
             MirrorChange::Create(settings) => {
-                request.settings = settings.iter().map(|(name, value)| setting(name, Some(value))).collect();
+                request.settings = settings
+                    .iter()
+                    .map(|(name, value)| setting(name, Some(value)))
+                    .collect();
                 MirrorOperation::Create
             }
             MirrorChange::Alter(settings) => {
-                request.settings = settings.iter().map(|(name, value)| setting(name, value.as_ref())).collect();
+                request.settings = settings
+                    .iter()
+                    .map(|(name, value)| setting(name, value.as_ref()))
+                    .collect();
                 MirrorOperation::Alter
             }
             MirrorChange::Pause => MirrorOperation::Pause,
@@ -72,11 +81,21 @@ impl Admin {
             }
         };
         request.operation = operation.name().into();
-        let context = format!("cannot {} mirror {name}", operation.name().replace("failover", "fail over"));
+        let context = format!(
+            "cannot {} mirror {name}",
+            operation.name().replace("failover", "fail over")
+        );
         let attempt = async || {
-            let frame = self.client.send(&self.client.controller_channel().await?, &request).await?;
+            let frame = self
+                .client
+                .send(&self.client.controller_channel().await?, &request)
+                .await?;
             let response = frame.decode()?;
-            Error::check_error_code(&*context, response.error_code, response.error_message.as_deref())
+            Error::check_error_code(
+                &*context,
+                response.error_code,
+                response.error_message.as_deref(),
+            )
         };
         self.client.with_retries(&context, attempt).await
     }
@@ -87,20 +106,42 @@ impl Admin {
     /// # Errors
     ///
     /// Fails if no broker responds, or with an [unsupported](Error::is_unsupported) error on Apache Kafka.
-    pub async fn describe_mirrors(&self, name: Option<&str>) -> Result<Vec<DescribedMirror<'static>>, Error> {
-        let (request, context) =
-            (DescribeMirrorsRequest { name: name.map(Into::into), ..Default::default() }, "cannot describe mirrors");
+    pub async fn describe_mirrors(
+        &self,
+        name: Option<&str>,
+    ) -> Result<Vec<DescribedMirror<'static>>, Error> {
+        let (request, context) = (
+            DescribeMirrorsRequest {
+                name: name.map(Into::into),
+                ..Default::default()
+            },
+            "cannot describe mirrors",
+        );
         let describe = async |channel: Result<Channel, Error>| -> Result<DescribeMirrorsResponse<'static>, Error> {
             let response = self.client.send(&channel?, &request).await?.decode()?.into_owned();
             Error::check_error_code(context, response.error_code, response.error_message.as_deref()).map(|()| response)
         };
-        let first = self.client.with_retries(context, async || describe(self.client.any_channel().await).await).await?;
-        if first.coordinator_id < 0 || first.mirrors.iter().all(|mirror| mirror.progress.is_some()) {
+        let first = self
+            .client
+            .with_retries(context, async || {
+                describe(self.client.any_channel().await).await
+            })
+            .await?;
+        if first.coordinator_id < 0 || first.mirrors.iter().all(|mirror| mirror.progress.is_some())
+        {
             return Ok(first.mirrors);
         }
-        let from_coordinator =
-            async { describe(self.client.channel_to_known_broker(first.coordinator_id).await).await };
-        let Ok(from_coordinator) = tokio::time::timeout(COORDINATOR_TIMEOUT, from_coordinator).await else {
+        let from_coordinator = async {
+            describe(
+                self.client
+                    .channel_to_known_broker(first.coordinator_id)
+                    .await,
+            )
+            .await
+        };
+        let Ok(from_coordinator) =
+            tokio::time::timeout(COORDINATOR_TIMEOUT, from_coordinator).await
+        else {
             return Ok(first.mirrors);
         };
         Ok(from_coordinator
@@ -124,8 +165,10 @@ pub fn mirror_to_json(mirror: &DescribedMirror<'_>) -> Value {
         })
     };
     let topic = |one: &MirroredTopic<'_>| {
-        let (lag, partitions) =
-            (MirrorLag::of(&one.partitions), one.partitions.iter().map(partition).collect::<Value>());
+        let (lag, partitions) = (
+            MirrorLag::of(&one.partitions),
+            one.partitions.iter().map(partition).collect::<Value>(),
+        );
         json!({ "name": one.name, "lag": lag.records, "time_lag_ms": lag.time_ms, "partitions": partitions })
     };
     let progress = |one: &MirrorProgress<'_>| {

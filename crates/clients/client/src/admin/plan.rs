@@ -7,8 +7,8 @@ mod throttle;
 use super::{Admin, LogDirDescription};
 use crate::error::Error;
 pub use balancer::{
-    Broker, ClusterLoad, DISK_CEILING_PERCENT, DiskUsage, OnlineLogDir, PlannedReassignment, Reason, ReplicaAssignment,
-    Schedule, plan_balance, plan_drain,
+    Broker, ClusterLoad, DISK_CEILING_PERCENT, DiskUsage, OnlineLogDir, PlannedReassignment,
+    Reason, ReplicaAssignment, Schedule, plan_balance, plan_drain,
 };
 pub use execution::ExecutionOptions;
 use std::collections::BTreeMap;
@@ -24,7 +24,11 @@ impl Admin {
         let mut sizes: BTreeMap<(String, i32), i64> = BTreeMap::new();
         let described = self.describe_cluster().await?;
         for (node, is_fenced) in described.brokers {
-            let dirs = if is_fenced { Vec::new() } else { self.describe_log_dirs(node.id).await? };
+            let dirs = if is_fenced {
+                Vec::new()
+            } else {
+                self.describe_log_dirs(node.id).await?
+            };
             brokers.insert(node.id, broker_from_log_dirs(node.rack, &dirs));
             for replica in dirs.into_iter().flat_map(|dir| dir.replicas) {
                 // A replica that is catching up will grow to the size of the largest one.
@@ -37,7 +41,11 @@ impl Admin {
             let size = sizes.get(&(assignment.topic.clone(), assignment.partition));
             assignment.size_bytes = size.map_or(0, |size| size.unsigned_abs());
         }
-        Ok(ClusterLoad { brokers, assignments, ..ClusterLoad::default() })
+        Ok(ClusterLoad {
+            brokers,
+            assignments,
+            ..ClusterLoad::default()
+        })
     }
 
     /// Returns all partition assignments, without their sizes. A partition being reassigned is reported with its target
@@ -49,15 +57,28 @@ impl Admin {
         // List reassignments before fetching the topic metadata. If a reassignment completes between the two requests,
         // the metadata then already shows its new replicas.
         let moves = self.reassignments().await?;
-        let moves: BTreeMap<_, _> = moves.iter().map(|one| ((&one.topic, one.partition), one)).collect();
+        let moves: BTreeMap<_, _> = moves
+            .iter()
+            .map(|one| ((&one.topic, one.partition), one))
+            .collect();
         let topics = self.list_topics().await?;
         let assignments = topics.iter().flat_map(|topic| {
             let assignment = |partition: &crate::metadata::PartitionMetadata| {
                 let replicas = match moves.get(&(&topic.name, partition.partition)) {
-                    Some(one) => one.replicas.iter().copied().filter(|node| !one.removing.contains(node)).collect(),
+                    Some(one) => one
+                        .replicas
+                        .iter()
+                        .copied()
+                        .filter(|node| !one.removing.contains(node))
+                        .collect(),
                     None => partition.replicas.clone(),
                 };
-                ReplicaAssignment { topic: topic.name.clone(), partition: partition.partition, replicas, size_bytes: 0 }
+                ReplicaAssignment {
+                    topic: topic.name.clone(),
+                    partition: partition.partition,
+                    replicas,
+                    size_bytes: 0,
+                }
             };
             topic.partitions.iter().map(assignment).collect::<Vec<_>>()
         });
@@ -67,9 +88,14 @@ impl Admin {
 
 fn broker_from_log_dirs(rack: Option<String>, dirs: &[LogDirDescription]) -> Broker {
     let online = dirs.iter().filter(|dir| dir.error.is_none()).map(|dir| {
-        let space = u64::try_from(dir.total_bytes).ok().zip(u64::try_from(dir.usable_bytes).ok());
+        let space = u64::try_from(dir.total_bytes)
+            .ok()
+            .zip(u64::try_from(dir.usable_bytes).ok());
         let disk = space.map(|(total, usable)| DiskUsage::from_free_space(total, usable));
-        OnlineLogDir { disk, is_cordoned: dir.is_cordoned }
+        OnlineLogDir {
+            disk,
+            is_cordoned: dir.is_cordoned,
+        }
     });
     Broker::from_log_dirs(rack, &online.collect::<Vec<_>>())
 }
@@ -80,16 +106,38 @@ mod tests {
 
     fn log_dir(total_bytes: i64, usable_bytes: i64) -> LogDirDescription {
         let (path, replicas) = (String::new(), Vec::new());
-        LogDirDescription { path, error: None, total_bytes, usable_bytes, is_cordoned: false, replicas }
+        LogDirDescription {
+            path,
+            error: None,
+            total_bytes,
+            usable_bytes,
+            is_cordoned: false,
+            replicas,
+        }
     }
 
     #[test]
     fn only_usable_log_dirs_provide_space() {
-        let offline = LogDirDescription { error: Some("KAFKA_STORAGE_ERROR".to_owned()), ..log_dir(-1, -1) };
-        let cordoned = LogDirDescription { is_cordoned: true, ..log_dir(100, 90) };
+        let offline = LogDirDescription {
+            error: Some("KAFKA_STORAGE_ERROR".to_owned()),
+            ..log_dir(-1, -1)
+        };
+        let cordoned = LogDirDescription {
+            is_cordoned: true,
+            ..log_dir(100, 90)
+        };
         let dirs = [offline, cordoned, log_dir(100, 70)];
         let broker = broker_from_log_dirs(None, &dirs);
-        assert_eq!((broker.is_eligible, broker.disk), (true, Some(DiskUsage { total_bytes: 110, used_bytes: 40 })));
+        assert_eq!(
+            (broker.is_eligible, broker.disk),
+            (
+                true,
+                Some(DiskUsage {
+                    total_bytes: 110,
+                    used_bytes: 40
+                })
+            )
+        );
         assert!(!broker_from_log_dirs(None, &dirs[..2]).is_eligible);
         let unreported = broker_from_log_dirs(None, &[log_dir(-1, -1)]);
         assert_eq!((unreported.is_eligible, unreported.disk), (true, None));

@@ -46,7 +46,10 @@ impl PartitionFailure {
         match failures.into_iter().next() {
             None => Ok(()),
             Some(first) if others == 0 => Err(first.error),
-            Some(first) => Err(Error::Invalid(format!("{}, and {others} others", first.error))),
+            Some(first) => Err(Error::Invalid(format!(
+                "{}, and {others} others",
+                first.error
+            ))),
         }
     }
 }
@@ -54,7 +57,8 @@ impl PartitionFailure {
 /// Groups partitions by topic.
 fn group_by_topic<T>(all: impl IntoIterator<Item = (String, T)>) -> BTreeMap<String, Vec<T>> {
     let mut topics: BTreeMap<String, Vec<T>> = BTreeMap::new();
-    all.into_iter().for_each(|(topic, one)| topics.entry(topic).or_default().push(one));
+    all.into_iter()
+        .for_each(|(topic, one)| topics.entry(topic).or_default().push(one));
     topics
 }
 
@@ -95,14 +99,20 @@ impl Admin {
             for topic in &response.replica_election_results {
                 for result in &topic.partition_result {
                     let subject = format!("{context} of {}-{}", topic.topic, result.partition_id);
-                    let Err(error) =
-                        Error::check_error_code(&*subject, result.error_code, result.error_message.as_deref())
-                    else {
+                    let Err(error) = Error::check_error_code(
+                        &*subject,
+                        result.error_code,
+                        result.error_message.as_deref(),
+                    ) else {
                         continue;
                     };
                     if error.code() != Some(types::ErrorCode::ElectionNotNeeded) {
                         let topic = topic.topic.to_string();
-                        failures.push(PartitionFailure { topic, partition: result.partition_id, error });
+                        failures.push(PartitionFailure {
+                            topic,
+                            partition: result.partition_id,
+                            error,
+                        });
                     }
                 }
             }
@@ -116,10 +126,20 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if the controller rejects the whole request.
-    pub async fn reassign(&self, moves: &[(String, i32, Option<Vec<i32>>)]) -> Result<Vec<PartitionFailure>, Error> {
+    pub async fn reassign(
+        &self,
+        moves: &[(String, i32, Option<Vec<i32>>)],
+    ) -> Result<Vec<PartitionFailure>, Error> {
         let partition = |(topic, partition_index, replicas): &(String, i32, Option<Vec<i32>>)| {
             let (partition_index, replicas) = (*partition_index, replicas.clone());
-            (topic.clone(), ReassignablePartition { partition_index, replicas, ..ReassignablePartition::default() })
+            (
+                topic.clone(),
+                ReassignablePartition {
+                    partition_index,
+                    replicas,
+                    ..ReassignablePartition::default()
+                },
+            )
         };
         let topic = |(name, partitions)| ReassignableTopic {
             name: Cow::Owned(name),
@@ -128,7 +148,10 @@ impl Admin {
         };
         let request = AlterPartitionReassignmentsRequest {
             timeout_ms: self.timeout_ms(),
-            topics: group_by_topic(moves.iter().map(partition)).into_iter().map(topic).collect(),
+            topics: group_by_topic(moves.iter().map(partition))
+                .into_iter()
+                .map(topic)
+                .collect(),
             ..AlterPartitionReassignmentsRequest::default()
         };
         let context = "cannot reassign partitions";
@@ -136,16 +159,27 @@ impl Admin {
             let channel = self.client.controller_channel().await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
-            Error::check_error_code(context, response.error_code, response.error_message.as_deref())?;
+            Error::check_error_code(
+                context,
+                response.error_code,
+                response.error_message.as_deref(),
+            )?;
             let mut failures = Vec::new();
             for topic in &response.responses {
                 for result in &topic.partitions {
-                    let subject = format!("cannot reassign {}-{}", topic.name, result.partition_index);
-                    if let Err(error) =
-                        Error::check_error_code(&*subject, result.error_code, result.error_message.as_deref())
-                    {
+                    let subject =
+                        format!("cannot reassign {}-{}", topic.name, result.partition_index);
+                    if let Err(error) = Error::check_error_code(
+                        &*subject,
+                        result.error_code,
+                        result.error_message.as_deref(),
+                    ) {
                         let topic = topic.name.to_string();
-                        failures.push(PartitionFailure { topic, partition: result.partition_index, error });
+                        failures.push(PartitionFailure {
+                            topic,
+                            partition: result.partition_index,
+                            error,
+                        });
                     }
                 }
             }
@@ -169,7 +203,11 @@ impl Admin {
             let channel = self.client.controller_channel().await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
-            Error::check_error_code(context, response.error_code, response.error_message.as_deref())?;
+            Error::check_error_code(
+                context,
+                response.error_code,
+                response.error_message.as_deref(),
+            )?;
             let mut moves = Vec::new();
             for topic in &response.topics {
                 moves.extend(topic.partitions.iter().map(|partition| Reassignment {

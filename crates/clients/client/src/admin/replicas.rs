@@ -50,12 +50,25 @@ impl Admin {
         topic: &TopicMetadata,
         partition: &PartitionMetadata,
     ) -> Result<Vec<(i32, ReplicaComparison)>, Error> {
-        let (start, end) =
-            self.client.offset_range(&topic.name, partition.partition, crate::Isolation::ReadUncommitted).await?;
+        let (start, end) = self
+            .client
+            .offset_range(
+                &topic.name,
+                partition.partition,
+                crate::Isolation::ReadUncommitted,
+            )
+            .await?;
         let mut found = Vec::new();
-        let others = partition.replicas.iter().filter(|node| **node != partition.leader);
+        let others = partition
+            .replicas
+            .iter()
+            .filter(|node| **node != partition.leader);
         for node in others {
-            found.push((*node, self.compare_replica(topic, partition, *node, start..end).await?));
+            found.push((
+                *node,
+                self.compare_replica(topic, partition, *node, start..end)
+                    .await?,
+            ));
         }
         Ok(found)
     }
@@ -69,16 +82,28 @@ impl Admin {
     ) -> Result<ReplicaComparison, Error> {
         let mut next = offsets.start;
         while next < offsets.end {
-            let ours = self.fetch_fingerprints(partition.leader, topic, partition.partition, next).await?;
-            let theirs = self.fetch_fingerprints(node, topic, partition.partition, next).await?;
+            let ours = self
+                .fetch_fingerprints(partition.leader, topic, partition.partition, next)
+                .await?;
+            let theirs = self
+                .fetch_fingerprints(node, topic, partition.partition, next)
+                .await?;
             if theirs.is_empty() {
                 return Ok(ReplicaComparison::Behind(next));
             }
             let Some(last) = ours.last() else { break };
-            if let Some((mark, _)) = ours.iter().zip(&theirs).find(|(ours, theirs)| ours != theirs) {
+            if let Some((mark, _)) = ours
+                .iter()
+                .zip(&theirs)
+                .find(|(ours, theirs)| ours != theirs)
+            {
                 return Ok(ReplicaComparison::DivergesAt(mark.base_offset));
             }
-            next = 1 + last.last_offset.min(theirs.last().map_or(last.last_offset, |mark| mark.last_offset));
+            next = 1 + last.last_offset.min(
+                theirs
+                    .last()
+                    .map_or(last.last_offset, |mark| mark.last_offset),
+            );
         }
         Ok(ReplicaComparison::Identical)
     }
@@ -113,18 +138,28 @@ impl Admin {
             }],
             ..FetchRequest::default()
         };
-        let newest = if topic.id == Uuid::ZERO { TOPIC_NAMES_MAX_VERSION } else { i16::MAX };
+        let newest = if topic.id == Uuid::ZERO {
+            TOPIC_NAMES_MAX_VERSION
+        } else {
+            i16::MAX
+        };
         let attempt = async || {
             let channel = self.client.channel(PoolId::SHARED, node).await?;
-            let version = channel.negotiate_version::<FetchRequest<'_>>(FOLLOWER_FETCH_MIN_VERSION..=newest)?;
+            let version = channel
+                .negotiate_version::<FetchRequest<'_>>(FOLLOWER_FETCH_MIN_VERSION..=newest)?;
             let frame = channel.send(&request, version).await?;
             let response = frame.decode()?;
             Error::check_error_code(&*context, response.error_code, None)?;
-            let data = response.responses.first().and_then(|topic| topic.partitions.first());
+            let data = response
+                .responses
+                .first()
+                .and_then(|topic| topic.partitions.first());
             let data = data.ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
             match ErrorCode::from_code(data.error_code) {
                 // A lagging follower does not have this offset yet.
-                Some(ErrorCode::OffsetOutOfRange | ErrorCode::OffsetNotAvailable) => return Ok(Vec::new()),
+                Some(ErrorCode::OffsetOutOfRange | ErrorCode::OffsetNotAvailable) => {
+                    return Ok(Vec::new());
+                }
                 _ => Error::check_error_code(&*context, data.error_code, None)?,
             }
             let mut rest: &[u8] = match &data.records {

@@ -31,10 +31,20 @@ impl Admin {
     /// # Errors
     /// Fails if no broker responds.
     pub async fn streams_internal_topics(&self, application: &str) -> Result<Vec<String>, Error> {
-        let topics = self.list_topics().await?.into_iter().map(|topic| topic.name);
+        let topics = self
+            .list_topics()
+            .await?
+            .into_iter()
+            .map(|topic| topic.name);
         let is_internal = |name: &String| {
-            let rest = name.strip_prefix(application).and_then(|rest| rest.strip_prefix('-'));
-            rest.is_some_and(|rest| INTERNAL_TOPIC_SUFFIXES.iter().any(|suffix| rest.ends_with(suffix)))
+            let rest = name
+                .strip_prefix(application)
+                .and_then(|rest| rest.strip_prefix('-'));
+            rest.is_some_and(|rest| {
+                INTERNAL_TOPIC_SUFFIXES
+                    .iter()
+                    .any(|suffix| rest.ends_with(suffix))
+            })
         };
         Ok(topics.filter(is_internal).collect())
     }

@@ -2,7 +2,9 @@
 
 use super::Admin;
 use crate::error::Error;
-use protocol::messages::create_delegation_token_request::{CreatableRenewers, CreateDelegationTokenRequest};
+use protocol::messages::create_delegation_token_request::{
+    CreatableRenewers, CreateDelegationTokenRequest,
+};
 use protocol::messages::describe_delegation_token_request::{
     DescribeDelegationTokenOwner, DescribeDelegationTokenRequest,
 };
@@ -37,7 +39,10 @@ pub struct DelegationToken {
 
 impl fmt::Debug for DelegationToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("DelegationToken").field("id", &self.id).field("owner", &self.owner).finish_non_exhaustive()
+        f.debug_struct("DelegationToken")
+            .field("id", &self.id)
+            .field("owner", &self.owner)
+            .finish_non_exhaustive()
     }
 }
 
@@ -66,9 +71,16 @@ impl Admin {
             ..CreateDelegationTokenRequest::default()
         };
         // Do not retry this request. If only the response was lost, a retry would create a second token.
-        let frame = self.client.send(&self.client.any_channel().await?, &request).await?;
+        let frame = self
+            .client
+            .send(&self.client.any_channel().await?, &request)
+            .await?;
         let response = frame.decode()?;
-        Error::check_error_code("cannot create a delegation token", response.error_code, None)?;
+        Error::check_error_code(
+            "cannot create a delegation token",
+            response.error_code,
+            None,
+        )?;
         Ok(DelegationToken {
             id: response.token_id.into_owned(),
             hmac: response.hmac.into_owned(),
@@ -97,7 +109,10 @@ impl Admin {
         };
         let context = "cannot describe delegation tokens";
         let attempt = async || {
-            let frame = self.client.send(&self.client.any_channel().await?, &request).await?;
+            let frame = self
+                .client
+                .send(&self.client.any_channel().await?, &request)
+                .await?;
             let response = frame.decode()?;
             Error::check_error_code(context, response.error_code, None)?;
             let tokens = response.tokens.into_iter().map(|token| DelegationToken {
@@ -105,7 +120,11 @@ impl Admin {
                 hmac: token.hmac.into_owned(),
                 owner: token.principal_name.into_owned(),
                 requester: token.token_requester_principal_name.into_owned(),
-                renewers: token.renewers.into_iter().map(|renewer| renewer.principal_name.into_owned()).collect(),
+                renewers: token
+                    .renewers
+                    .into_iter()
+                    .map(|renewer| renewer.principal_name.into_owned())
+                    .collect(),
                 issue_timestamp_ms: token.issue_timestamp,
                 expiry_timestamp_ms: token.expiry_timestamp,
                 max_timestamp_ms: token.max_timestamp,
@@ -127,9 +146,13 @@ impl Admin {
         };
         let context = "cannot renew the delegation token";
         let attempt = async || {
-            let frame = self.client.send(&self.client.any_channel().await?, &request).await?;
+            let frame = self
+                .client
+                .send(&self.client.any_channel().await?, &request)
+                .await?;
             let response = frame.decode()?;
-            Error::check_error_code(context, response.error_code, None).map(|()| response.expiry_timestamp_ms)
+            Error::check_error_code(context, response.error_code, None)
+                .map(|()| response.expiry_timestamp_ms)
         };
         self.client.with_retries(context, attempt).await
     }
@@ -146,7 +169,10 @@ impl Admin {
         };
         let context = "cannot expire the delegation token";
         let attempt = async || {
-            let frame = self.client.send(&self.client.any_channel().await?, &request).await?;
+            let frame = self
+                .client
+                .send(&self.client.any_channel().await?, &request)
+                .await?;
             Error::check_error_code(context, frame.decode()?.error_code, None)
         };
         self.client.with_retries(context, attempt).await

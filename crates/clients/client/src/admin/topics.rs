@@ -3,11 +3,15 @@
 use super::Admin;
 use crate::error::Error;
 use crate::metadata::TopicMetadata;
-use protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
+use protocol::messages::create_partitions_request::{
+    CreatePartitionsRequest, CreatePartitionsTopic,
+};
 use protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
-use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
+use protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
+};
 use protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -44,7 +48,11 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if the broker rejects the request.
-    pub async fn create_topic(&self, topic: &NewTopic, validate_only: bool) -> Result<CreatedTopic, Error> {
+    pub async fn create_topic(
+        &self,
+        topic: &NewTopic,
+        validate_only: bool,
+    ) -> Result<CreatedTopic, Error> {
         let assignment = |(partition, brokers): (&i32, &Vec<i32>)| CreatableReplicaAssignment {
             partition_index: *partition,
             broker_ids: brokers.clone(),
@@ -74,8 +82,15 @@ impl Admin {
             let channel = self.client.controller_channel().await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
-            let result = response.topics.first().ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
-            Error::check_error_code(&*context, result.error_code, result.error_message.as_deref())?;
+            let result = response
+                .topics
+                .first()
+                .ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
+            Error::check_error_code(
+                &*context,
+                result.error_code,
+                result.error_message.as_deref(),
+            )?;
             Ok(CreatedTopic {
                 id: result.topic_id,
                 partitions: result.num_partitions,
@@ -94,22 +109,35 @@ impl Admin {
         let attempt = async || {
             let channel = self.client.controller_channel().await?;
             let version = channel.negotiate_version::<DeleteTopicsRequest<'_>>(0..=i16::MAX)?;
-            let mut request = DeleteTopicsRequest { timeout_ms: self.timeout_ms(), ..DeleteTopicsRequest::default() };
+            let mut request = DeleteTopicsRequest {
+                timeout_ms: self.timeout_ms(),
+                ..DeleteTopicsRequest::default()
+            };
             if version >= 6 {
-                request
-                    .topics
-                    .push(DeleteTopicState { name: Some(Cow::Borrowed(name)), ..DeleteTopicState::default() });
+                request.topics.push(DeleteTopicState {
+                    name: Some(Cow::Borrowed(name)),
+                    ..DeleteTopicState::default()
+                });
             } else {
                 request.topic_names.push(Cow::Borrowed(name));
             }
             let frame = channel.send(&request, version).await?;
             let response = frame.decode()?;
-            let result =
-                response.responses.first().ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
-            Error::check_error_code(&*context, result.error_code, result.error_message.as_deref())
+            let result = response
+                .responses
+                .first()
+                .ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
+            Error::check_error_code(
+                &*context,
+                result.error_code,
+                result.error_message.as_deref(),
+            )
         };
-        let unknown = |error: &Error| error.code() == Some(types::ErrorCode::UnknownTopicOrPartition);
-        self.client.with_retries_unless(&context, attempt, unknown).await?;
+        let unknown =
+            |error: &Error| error.code() == Some(types::ErrorCode::UnknownTopicOrPartition);
+        self.client
+            .with_retries_unless(&context, attempt, unknown)
+            .await?;
         self.client.invalidate_topic(name);
         Ok(())
     }
@@ -119,7 +147,14 @@ impl Admin {
     /// # Errors
     /// Fails if no broker responds.
     pub async fn list_topics(&self) -> Result<Vec<TopicMetadata>, Error> {
-        Ok(self.client.refresh_all().await?.topics.values().cloned().collect())
+        Ok(self
+            .client
+            .refresh_all()
+            .await?
+            .topics
+            .values()
+            .cloned()
+            .collect())
     }
 
     /// Returns the metadata of one topic.
@@ -134,10 +169,22 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if the broker rejects the request, such as when `count` would reduce the number.
-    pub async fn create_partitions(&self, name: &str, count: i32, validate_only: bool) -> Result<(), Error> {
-        let topic = CreatePartitionsTopic { name: Cow::Borrowed(name), count, ..CreatePartitionsTopic::default() };
+    pub async fn create_partitions(
+        &self,
+        name: &str,
+        count: i32,
+        validate_only: bool,
+    ) -> Result<(), Error> {
+        let topic = CreatePartitionsTopic {
+            name: Cow::Borrowed(name),
+            count,
+            ..CreatePartitionsTopic::default()
+        };
         let request = CreatePartitionsRequest {
-            topics: vec![CreatePartitionsTopic { assignments: None, ..topic }],
+            topics: vec![CreatePartitionsTopic {
+                assignments: None,
+                ..topic
+            }],
             timeout_ms: self.timeout_ms(),
             validate_only,
             ..CreatePartitionsRequest::default()
@@ -147,12 +194,21 @@ impl Admin {
             let channel = self.client.controller_channel().await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
-            let result =
-                response.results.first().ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
-            Error::check_error_code(&*context, result.error_code, result.error_message.as_deref())
+            let result = response
+                .results
+                .first()
+                .ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
+            Error::check_error_code(
+                &*context,
+                result.error_code,
+                result.error_message.as_deref(),
+            )
         };
-        let unknown = |error: &Error| error.code() == Some(types::ErrorCode::UnknownTopicOrPartition);
-        self.client.with_retries_unless(&context, attempt, unknown).await
+        let unknown =
+            |error: &Error| error.code() == Some(types::ErrorCode::UnknownTopicOrPartition);
+        self.client
+            .with_retries_unless(&context, attempt, unknown)
+            .await
     }
 
     /// Deletes a partition's records before `offset`, or before the high watermark if `offset` is -1. Returns the new
@@ -160,9 +216,17 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if the broker rejects the request.
-    pub async fn delete_records(&self, topic: &str, partition: i32, offset: i64) -> Result<i64, Error> {
-        let partitions =
-            vec![DeleteRecordsPartition { partition_index: partition, offset, ..DeleteRecordsPartition::default() }];
+    pub async fn delete_records(
+        &self,
+        topic: &str,
+        partition: i32,
+        offset: i64,
+    ) -> Result<i64, Error> {
+        let partitions = vec![DeleteRecordsPartition {
+            partition_index: partition,
+            offset,
+            ..DeleteRecordsPartition::default()
+        }];
         let request = DeleteRecordsRequest {
             topics: vec![DeleteRecordsTopic {
                 name: Cow::Borrowed(topic),
@@ -176,11 +240,17 @@ impl Admin {
         let send = async |channel| {
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
-            let result = response.topics.first().and_then(|topic| topic.partitions.first());
-            let result = result.ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
+            let result = response
+                .topics
+                .first()
+                .and_then(|topic| topic.partitions.first());
+            let result =
+                result.ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
             Error::check_error_code(&*context, result.error_code, None)?;
             Ok(result.low_watermark)
         };
-        self.client.send_to_leader(&context, topic, partition, send).await
+        self.client
+            .send_to_leader(&context, topic, partition, send)
+            .await
     }
 }

@@ -65,12 +65,25 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if a broker does not respond or is older than Kafka 3.0.
-    pub async fn list_transactions(&self, states: &[String]) -> Result<Vec<ListedTransaction>, Error> {
+    pub async fn list_transactions(
+        &self,
+        states: &[String],
+    ) -> Result<Vec<ListedTransaction>, Error> {
         let request = ListTransactionsRequest {
-            state_filters: states.iter().map(|state| Cow::Owned(state.clone())).collect(),
+            state_filters: states
+                .iter()
+                .map(|state| Cow::Owned(state.clone()))
+                .collect(),
             ..ListTransactionsRequest::default()
         };
-        let brokers: Vec<i32> = self.client.refresh_all().await?.brokers.keys().copied().collect();
+        let brokers: Vec<i32> = self
+            .client
+            .refresh_all()
+            .await?
+            .brokers
+            .keys()
+            .copied()
+            .collect();
         let mut found = BTreeMap::new();
         for node in brokers {
             let context = format!("cannot list the transactions of broker {node}");
@@ -84,12 +97,16 @@ impl Admin {
                         "broker {node} does not recognize the transaction state {unknown}"
                     )));
                 }
-                let listed = response.transaction_states.into_iter().map(|listed| ListedTransaction {
-                    id: listed.transactional_id.into_owned(),
-                    coordinator: node,
-                    producer_id: listed.producer_id,
-                    state: listed.transaction_state.into_owned(),
-                });
+                let listed =
+                    response
+                        .transaction_states
+                        .into_iter()
+                        .map(|listed| ListedTransaction {
+                            id: listed.transactional_id.into_owned(),
+                            coordinator: node,
+                            producer_id: listed.producer_id,
+                            state: listed.transaction_state.into_owned(),
+                        });
                 Ok(listed.collect::<Vec<_>>())
             };
             let listed = self.client.with_retries(&context, attempt).await?;
@@ -105,7 +122,10 @@ impl Admin {
     pub async fn describe_transaction(&self, id: &str) -> Result<TransactionDescription, Error> {
         let context = format!("cannot describe transactional id {id}");
         let attempt = async || {
-            let node = self.client.find_coordinator(CoordinatorKind::Transactions, id).await?;
+            let node = self
+                .client
+                .find_coordinator(CoordinatorKind::Transactions, id)
+                .await?;
             let channel = self.client.channel(PoolId::SHARED, node).await?;
             let request = DescribeTransactionsRequest {
                 transactional_ids: vec![Cow::Borrowed(id)],
@@ -114,11 +134,17 @@ impl Admin {
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
             let state = response.transaction_states.into_iter().next();
-            let state = state.ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
+            let state =
+                state.ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
             Error::check_error_code(&*context, state.error_code, None)?;
-            let of_topic = |topic: &protocol::messages::describe_transactions_response::TopicData<'_>| {
-                topic.partitions.iter().map(|partition| (topic.topic.to_string(), *partition)).collect::<Vec<_>>()
-            };
+            let of_topic =
+                |topic: &protocol::messages::describe_transactions_response::TopicData<'_>| {
+                    topic
+                        .partitions
+                        .iter()
+                        .map(|partition| (topic.topic.to_string(), *partition))
+                        .collect::<Vec<_>>()
+                };
             Ok(TransactionDescription {
                 coordinator: node,
                 partitions: state.topics.iter().flat_map(of_topic).collect(),
@@ -147,38 +173,71 @@ impl Admin {
         let context = format!("cannot abort the transaction of transactional ID {id}");
         // The coordinator responds with CONCURRENT_TRANSACTIONS, which is retried, until the abort is complete.
         let attempt = async || {
-            let node = self.client.find_coordinator(CoordinatorKind::Transactions, id).await?;
-            let frame = self.client.send(&self.client.channel(PoolId::SHARED, node).await?, &request).await?;
+            let node = self
+                .client
+                .find_coordinator(CoordinatorKind::Transactions, id)
+                .await?;
+            let frame = self
+                .client
+                .send(&self.client.channel(PoolId::SHARED, node).await?, &request)
+                .await?;
             Error::check_error_code(&*context, frame.decode()?.error_code, None)
         };
         self.client.with_retries(&context, attempt).await
     }
 
     /// Returns the partitions for which their leaders report no open transaction, with one request per leader.
-    async fn partitions_without_transactions(&self, partitions: &[(String, i32)]) -> BTreeSet<(String, i32)> {
+    async fn partitions_without_transactions(
+        &self,
+        partitions: &[(String, i32)],
+    ) -> BTreeSet<(String, i32)> {
         let metadata = self.client.metadata();
         let mut by_leader: BTreeMap<i32, BTreeMap<&str, Vec<i32>>> = BTreeMap::new();
         for (topic, partition) in partitions {
             let index = usize::try_from(*partition).unwrap_or(usize::MAX);
-            if let Some(found) = metadata.topics.get(topic).and_then(|topic| topic.partitions.get(index)) {
-                by_leader.entry(found.leader).or_default().entry(topic).or_default().push(*partition);
+            if let Some(found) = metadata
+                .topics
+                .get(topic)
+                .and_then(|topic| topic.partitions.get(index))
+            {
+                by_leader
+                    .entry(found.leader)
+                    .or_default()
+                    .entry(topic)
+                    .or_default()
+                    .push(*partition);
             }
         }
         let mut idle = BTreeSet::new();
         for (leader, topics) in by_leader.into_iter().filter(|(leader, _)| *leader >= 0) {
-            let topics = topics.into_iter().map(|(name, partition_indexes)| TopicRequest {
-                name: Cow::Borrowed(name),
-                partition_indexes,
-                ..TopicRequest::default()
-            });
-            let request = DescribeProducersRequest { topics: topics.collect(), ..DescribeProducersRequest::default() };
+            let topics = topics
+                .into_iter()
+                .map(|(name, partition_indexes)| TopicRequest {
+                    name: Cow::Borrowed(name),
+                    partition_indexes,
+                    ..TopicRequest::default()
+                });
+            let request = DescribeProducersRequest {
+                topics: topics.collect(),
+                ..DescribeProducersRequest::default()
+            };
             // The caller describes each partition that is not returned on its own, and so retries or reports an error.
-            let Ok(channel) = self.client.channel(PoolId::SHARED, leader).await else { continue };
-            let Ok(frame) = self.client.send(&channel, &request).await else { continue };
-            let Ok(response) = frame.decode() else { continue };
+            let Ok(channel) = self.client.channel(PoolId::SHARED, leader).await else {
+                continue;
+            };
+            let Ok(frame) = self.client.send(&channel, &request).await else {
+                continue;
+            };
+            let Ok(response) = frame.decode() else {
+                continue;
+            };
             for topic in &response.topics {
                 let found = topic.partitions.iter().filter(|one| {
-                    one.error_code == 0 && one.active_producers.iter().all(|state| state.current_txn_start_offset < 0)
+                    one.error_code == 0
+                        && one
+                            .active_producers
+                            .iter()
+                            .all(|state| state.current_txn_start_offset < 0)
                 });
                 idle.extend(found.map(|one| (topic.name.to_string(), one.partition_index)));
             }
@@ -199,16 +258,24 @@ impl Admin {
     ) -> Result<Vec<HangingTransaction>, Error> {
         let mut open = Vec::new();
         let idle = self.partitions_without_transactions(partitions).await;
-        for (topic, partition) in partitions.iter().filter(|partition| !idle.contains(*partition)) {
+        for (topic, partition) in partitions
+            .iter()
+            .filter(|partition| !idle.contains(*partition))
+        {
             let producers = self.describe_producers(topic, *partition).await?;
             let is_old = |producer: &ProducerDescription| {
                 producer.transaction_start_offset >= 0 && producer.last_timestamp_ms < before_ms
             };
-            open.extend(producers.into_iter().filter(is_old).map(|producer| HangingTransaction {
-                topic: topic.clone(),
-                partition: *partition,
-                producer,
-            }));
+            open.extend(
+                producers
+                    .into_iter()
+                    .filter(is_old)
+                    .map(|producer| HangingTransaction {
+                        topic: topic.clone(),
+                        partition: *partition,
+                        producer,
+                    }),
+            );
         }
         if open.is_empty() {
             return Ok(open);
@@ -216,7 +283,9 @@ impl Admin {
         let known = self.list_transactions(&[]).await?;
         let mut hanging = Vec::new();
         for one in open {
-            let id = known.iter().find(|listed| listed.producer_id == one.producer.producer_id);
+            let id = known
+                .iter()
+                .find(|listed| listed.producer_id == one.producer.producer_id);
             if match id {
                 Some(listed) => !self.is_in_open_transaction(&listed.id, &one).await?,
                 None => true,
@@ -229,11 +298,18 @@ impl Admin {
 
     /// Returns whether the suspected hanging transaction `found` matches the transaction that the coordinator has open
     /// for transactional ID `id`.
-    async fn is_in_open_transaction(&self, id: &str, found: &HangingTransaction) -> Result<bool, Error> {
+    async fn is_in_open_transaction(
+        &self,
+        id: &str,
+        found: &HangingTransaction,
+    ) -> Result<bool, Error> {
         match self.describe_transaction(id).await {
             Ok(known) => {
-                let has = |(topic, partition): &(String, i32)| *topic == found.topic && *partition == found.partition;
-                Ok(known.producer_id == found.producer.producer_id && known.partitions.iter().any(has))
+                let has = |(topic, partition): &(String, i32)| {
+                    *topic == found.topic && *partition == found.partition
+                };
+                Ok(known.producer_id == found.producer.producer_id
+                    && known.partitions.iter().any(has))
             }
             Err(error) if error.code() == Some(ErrorCode::TransactionalIdNotFound) => Ok(false),
             Err(error) => Err(error),
@@ -246,9 +322,15 @@ impl Admin {
     /// Fails if the leader rejects the marker. The error is INVALID_PRODUCER_EPOCH if the producer has written with a
     /// newer epoch.
     pub async fn abort_in_partition(&self, hanging: &HangingTransaction) -> Result<(), Error> {
-        let HangingTransaction { topic, partition, producer } = hanging;
-        let context =
-            format!("cannot abort the transaction of producer {} in {topic}-{partition}", producer.producer_id);
+        let HangingTransaction {
+            topic,
+            partition,
+            producer,
+        } = hanging;
+        let context = format!(
+            "cannot abort the transaction of producer {} in {topic}-{partition}",
+            producer.producer_id
+        );
         let marker = WritableTxnMarker {
             producer_id: producer.producer_id,
             producer_epoch: i16::try_from(producer.producer_epoch).unwrap_or(i16::MAX),
@@ -263,15 +345,21 @@ impl Admin {
             coordinator_epoch: producer.coordinator_epoch.max(0),
             ..WritableTxnMarker::default()
         };
-        let request = WriteTxnMarkersRequest { markers: vec![marker], ..WriteTxnMarkersRequest::default() };
+        let request = WriteTxnMarkersRequest {
+            markers: vec![marker],
+            ..WriteTxnMarkersRequest::default()
+        };
         let send = async |channel| {
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
             let topics = response.markers.iter().flat_map(|marker| &marker.topics);
             let result = topics.flat_map(|topic| &topic.partitions).next();
-            let result = result.ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
+            let result =
+                result.ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
             Error::check_error_code(&*context, result.error_code, None)
         };
-        self.client.send_to_leader(&context, topic, *partition, send).await
+        self.client
+            .send_to_leader(&context, topic, *partition, send)
+            .await
     }
 }

@@ -9,7 +9,8 @@ use protocol::messages::alter_user_scram_credentials_request::{
 use std::num::NonZeroU32;
 
 /// The PBKDF2 iteration count of new credentials, which is also the default of Kafka's tools.
-const ITERATIONS: NonZeroU32 = NonZeroU32::new(ITERATIONS_MIN.unsigned_abs()).expect("the minimum is positive");
+const ITERATIONS: NonZeroU32 =
+    NonZeroU32::new(ITERATIONS_MIN.unsigned_abs()).expect("the minimum is positive");
 
 impl Admin {
     /// Returns the mechanisms for which a user has credentials; empty if the user does not exist.
@@ -18,9 +19,20 @@ impl Admin {
     /// Fails if this client may not describe the cluster.
     pub async fn scram_hashes(&self, user: &str) -> Result<Vec<ScramHash>, Error> {
         let users = self.scram_users().await?;
-        let names = users.into_iter().find(|(name, _)| name == user).map(|(_, names)| names).unwrap_or_default();
-        let has_credential = |hash: &ScramHash| names.iter().any(|name| name == Mechanism::Scram(*hash).name());
-        Ok([ScramHash::Sha256, ScramHash::Sha512].into_iter().filter(has_credential).collect())
+        let names = users
+            .into_iter()
+            .find(|(name, _)| name == user)
+            .map(|(_, names)| names)
+            .unwrap_or_default();
+        let has_credential = |hash: &ScramHash| {
+            names
+                .iter()
+                .any(|name| name == Mechanism::Scram(*hash).name())
+        };
+        Ok([ScramHash::Sha256, ScramHash::Sha512]
+            .into_iter()
+            .filter(has_credential)
+            .collect())
     }
 
     /// Sets a user's password for the mechanisms `hashes`, and deletes the other credentials among `previous`, which
@@ -49,7 +61,12 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if this client may not alter the cluster, or if the user name is empty or reserved.
-    pub async fn set_scram_password(&self, user: &str, hash: ScramHash, password: &str) -> Result<(), Error> {
+    pub async fn set_scram_password(
+        &self,
+        user: &str,
+        hash: ScramHash,
+        password: &str,
+    ) -> Result<(), Error> {
         let salt = network::random_hex().into_bytes();
         let upsertion = ScramCredentialUpsertion {
             name: user.into(),
@@ -59,8 +76,12 @@ impl Admin {
             salt: salt.into(),
             ..ScramCredentialUpsertion::default()
         };
-        let request = AlterUserScramCredentialsRequest { upsertions: vec![upsertion], ..Default::default() };
-        self.alter_scram_credentials("cannot set the password", &request).await
+        let request = AlterUserScramCredentialsRequest {
+            upsertions: vec![upsertion],
+            ..Default::default()
+        };
+        self.alter_scram_credentials("cannot set the password", &request)
+            .await
     }
 
     /// Deletes a user's credential for one SCRAM mechanism. The user's open connections, ACLs and quotas remain.
@@ -68,9 +89,17 @@ impl Admin {
     /// # Errors
     /// Fails if this client may not alter the cluster, and with `RESOURCE_NOT_FOUND` if there is no such credential.
     pub async fn delete_scram_credential(&self, user: &str, hash: ScramHash) -> Result<(), Error> {
-        let deletion = ScramCredentialDeletion { name: user.into(), mechanism: hash.code(), ..Default::default() };
-        let request = AlterUserScramCredentialsRequest { deletions: vec![deletion], ..Default::default() };
-        self.alter_scram_credentials("cannot delete the user's credential", &request).await
+        let deletion = ScramCredentialDeletion {
+            name: user.into(),
+            mechanism: hash.code(),
+            ..Default::default()
+        };
+        let request = AlterUserScramCredentialsRequest {
+            deletions: vec![deletion],
+            ..Default::default()
+        };
+        self.alter_scram_credentials("cannot delete the user's credential", &request)
+            .await
     }
 
     async fn alter_scram_credentials(
@@ -79,7 +108,10 @@ impl Admin {
         request: &AlterUserScramCredentialsRequest<'_>,
     ) -> Result<(), Error> {
         let attempt = async || {
-            let frame = self.client.send(&self.client.controller_channel().await?, request).await?;
+            let frame = self
+                .client
+                .send(&self.client.controller_channel().await?, request)
+                .await?;
             let response = frame.decode()?;
             let mut results = response.results.iter();
             results.try_for_each(|result| {

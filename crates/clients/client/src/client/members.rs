@@ -35,7 +35,9 @@ impl HeartbeatScheduler {
     /// Returns a member's heartbeat interval, which is between 1/15 and 1/3 of its session timeout.
     fn heartbeat_interval(&self, session: Duration) -> Duration {
         let count = u32::try_from(self.count.load(Ordering::Relaxed)).unwrap_or(u32::MAX);
-        min_heartbeat_interval(session).max(MIN_HEARTBEAT_SPACING.saturating_mul(count)).min(session / 3)
+        min_heartbeat_interval(session)
+            .max(MIN_HEARTBEAT_SPACING.saturating_mul(count))
+            .min(session / 3)
     }
 
     /// Returns when a member should send its next heartbeat, given that it sent the previous one at `last`.
@@ -44,16 +46,23 @@ impl HeartbeatScheduler {
     /// together. This saves thread wake-ups, which cost more than the heartbeats themselves.
     pub(crate) fn schedule_next_heartbeat(&self, last: Instant, session: Duration) -> Instant {
         let interval = self.heartbeat_interval(session);
-        let between_bunches = interval.saturating_sub(min_heartbeat_interval(session)) / HEARTBEAT_BATCHES_PER_INTERVAL;
-        let since_first = (last + interval).duration_since(*self.schedule_origin.get_or_init(|| last));
-        let after_bunch = since_first.as_nanos().checked_rem(between_bunches.as_nanos()).unwrap_or(0);
+        let between_bunches = interval.saturating_sub(min_heartbeat_interval(session))
+            / HEARTBEAT_BATCHES_PER_INTERVAL;
+        let since_first =
+            (last + interval).duration_since(*self.schedule_origin.get_or_init(|| last));
+        let after_bunch = since_first
+            .as_nanos()
+            .checked_rem(between_bunches.as_nanos())
+            .unwrap_or(0);
         last + interval - Duration::from_nanos_u128(after_bunch)
     }
 
     /// Returns how often a group leader checks for new partitions. The interval grows with the number of members.
     pub(crate) fn metadata_refresh_interval(&self) -> Duration {
         let count = u32::try_from(self.count.load(Ordering::Relaxed)).unwrap_or(u32::MAX);
-        MIN_METADATA_AGE.max((MIN_HEARTBEAT_SPACING * 2).saturating_mul(count)).min(MAX_METADATA_AGE)
+        MIN_METADATA_AGE
+            .max((MIN_HEARTBEAT_SPACING * 2).saturating_mul(count))
+            .min(MAX_METADATA_AGE)
     }
 
     /// Tells all group members on this client that one of them has seen a rebalance. Their groups may be rebalancing
@@ -65,7 +74,12 @@ impl HeartbeatScheduler {
 
     /// Returns when a member should send its next heartbeat. This is normally `planned`, but is earlier if any member
     /// has seen a rebalance since this member's previous heartbeat at `last`.
-    pub(crate) fn heartbeat_due_at(&self, planned: Instant, last: Instant, session: Duration) -> Instant {
+    pub(crate) fn heartbeat_due_at(
+        &self,
+        planned: Instant,
+        last: Instant,
+        session: Duration,
+    ) -> Instant {
         match *self.rebalanced_at.lock() {
             Some(at) if at > last => planned.min(at.max(last + min_heartbeat_interval(session))),
             _ => planned,
@@ -86,14 +100,20 @@ pub(crate) struct MemberCountGuard(Client);
 
 impl MemberCountGuard {
     pub(crate) fn new(client: Client) -> MemberCountGuard {
-        client.heartbeat_scheduler().count.fetch_add(1, Ordering::Relaxed);
+        client
+            .heartbeat_scheduler()
+            .count
+            .fetch_add(1, Ordering::Relaxed);
         MemberCountGuard(client)
     }
 }
 
 impl Drop for MemberCountGuard {
     fn drop(&mut self) {
-        self.0.heartbeat_scheduler().count.fetch_sub(1, Ordering::Relaxed);
+        self.0
+            .heartbeat_scheduler()
+            .count
+            .fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -109,7 +129,11 @@ mod tests {
         let members = HeartbeatScheduler::default();
         for (count, seconds) in [(1, 3), (20, 3), (50, 7), (100, 15), (100_000, 15)] {
             members.count.store(count, Ordering::Relaxed);
-            assert_eq!(members.heartbeat_interval(SESSION_TIMEOUT).as_secs(), seconds, "{count} members");
+            assert_eq!(
+                members.heartbeat_interval(SESSION_TIMEOUT).as_secs(),
+                seconds,
+                "{count} members"
+            );
         }
     }
 
@@ -117,14 +141,20 @@ mod tests {
     fn heartbeat_batching_never_delays_a_heartbeat() {
         let (members, started) = (HeartbeatScheduler::default(), Instant::now());
         let lasts = || (0..1_000).map(|member| started + Duration::from_millis(15) * member);
-        assert!(
-            lasts().all(|last| members.schedule_next_heartbeat(last, SESSION_TIMEOUT) == last + Duration::from_secs(3))
-        );
+        assert!(lasts().all(
+            |last| members.schedule_next_heartbeat(last, SESSION_TIMEOUT)
+                == last + Duration::from_secs(3)
+        ));
         members.count.store(1_000, Ordering::Relaxed);
         let waits = Duration::from_secs(13)..=Duration::from_secs(15);
-        assert!(lasts().all(|last| waits.contains(&(members.schedule_next_heartbeat(last, SESSION_TIMEOUT) - last))));
+        assert!(lasts().all(|last| {
+            waits.contains(&(members.schedule_next_heartbeat(last, SESSION_TIMEOUT) - last))
+        }));
         assert_eq!(
-            lasts().map(|last| members.schedule_next_heartbeat(last, SESSION_TIMEOUT)).collect::<BTreeSet<_>>().len(),
+            lasts()
+                .map(|last| members.schedule_next_heartbeat(last, SESSION_TIMEOUT))
+                .collect::<BTreeSet<_>>()
+                .len(),
             10
         );
     }
@@ -133,13 +163,25 @@ mod tests {
     async fn rebalance_triggers_early_heartbeat() {
         let (members, last) = (HeartbeatScheduler::default(), Instant::now());
         let planned = last + Duration::from_secs(15);
-        assert_eq!(members.heartbeat_due_at(planned, last, SESSION_TIMEOUT), planned);
+        assert_eq!(
+            members.heartbeat_due_at(planned, last, SESSION_TIMEOUT),
+            planned
+        );
         tokio::time::advance(Duration::from_secs(1)).await;
         members.notify_rebalance();
-        assert_eq!(members.heartbeat_due_at(planned, last, SESSION_TIMEOUT), last + Duration::from_secs(3));
+        assert_eq!(
+            members.heartbeat_due_at(planned, last, SESSION_TIMEOUT),
+            last + Duration::from_secs(3)
+        );
         tokio::time::advance(Duration::from_secs(4)).await;
         members.notify_rebalance();
-        assert_eq!(members.heartbeat_due_at(planned, last, SESSION_TIMEOUT), Instant::now());
-        assert_eq!(members.heartbeat_due_at(planned, Instant::now(), SESSION_TIMEOUT), planned);
+        assert_eq!(
+            members.heartbeat_due_at(planned, last, SESSION_TIMEOUT),
+            Instant::now()
+        );
+        assert_eq!(
+            members.heartbeat_due_at(planned, Instant::now(), SESSION_TIMEOUT),
+            planned
+        );
     }
 }

@@ -45,9 +45,15 @@ pub(crate) struct SharedLongPolls(pub(crate) Mutex<BTreeMap<SharedFetchKey, Shar
 impl SharedLongPolls {
     /// Returns the offsets to request in the next shared fetch. For each partition, this is the lowest position among
     /// the waiting consumers. Returns `None` if no consumer is waiting.
-    pub(crate) fn next_fetch_positions(&self, group: SharedFetchKey) -> Option<BTreeMap<TopicPartitionKey, i64>> {
+    pub(crate) fn next_fetch_positions(
+        &self,
+        group: SharedFetchKey,
+    ) -> Option<BTreeMap<TopicPartitionKey, i64>> {
         let mut groups = self.0.lock();
-        let waiters = groups.get(&group).map(|waiters| &waiters.by_id).filter(|by_id| !by_id.is_empty());
+        let waiters = groups
+            .get(&group)
+            .map(|waiters| &waiters.by_id)
+            .filter(|by_id| !by_id.is_empty());
         let Some(waiters) = waiters else {
             groups.remove(&group);
             return None;
@@ -64,7 +70,11 @@ impl SharedLongPolls {
     }
 
     /// Notifies each waiting consumer whose position in some partition is below that partition's end offset in `ends`.
-    pub(crate) fn notify_new_data(&self, group: SharedFetchKey, ends: &BTreeMap<TopicPartitionKey, i64>) {
+    pub(crate) fn notify_new_data(
+        &self,
+        group: SharedFetchKey,
+        ends: &BTreeMap<TopicPartitionKey, i64>,
+    ) {
         let has_new_data = |waiter: &LongPollWaiter| {
             let mut positions = waiter.positions.iter();
             positions.any(|(key, position)| ends.get(key).is_some_and(|end| end > position))
@@ -78,7 +88,9 @@ impl SharedLongPolls {
 
     fn notify_matching(&self, group: SharedFetchKey, predicate: impl Fn(&LongPollWaiter) -> bool) {
         let mut groups = self.0.lock();
-        let Some(waiters) = groups.get_mut(&group) else { return };
+        let Some(waiters) = groups.get_mut(&group) else {
+            return;
+        };
         waiters.by_id.retain(|_, waiter| {
             let is_notified = predicate(waiter);
             if is_notified {

@@ -55,18 +55,29 @@ impl Assignor for RangeAssignor {
         members: &BTreeMap<String, Subscription>,
         counts: &BTreeMap<String, i32>,
     ) -> BTreeMap<String, Assignment> {
-        let mut shares: BTreeMap<String, Assignment> =
-            members.keys().map(|member| (member.clone(), Assignment::default())).collect();
+        let mut shares: BTreeMap<String, Assignment> = members
+            .keys()
+            .map(|member| (member.clone(), Assignment::default()))
+            .collect();
         for (topic, count) in counts {
-            let reads = |(_, subscription): &(&String, &Subscription)| subscription.topics.contains(topic);
-            let readers: Vec<&String> = members.iter().filter(reads).map(|(member, _)| member).collect();
-            let Ok(number) = i32::try_from(readers.len()) else { continue };
+            let reads =
+                |(_, subscription): &(&String, &Subscription)| subscription.topics.contains(topic);
+            let readers: Vec<&String> = members
+                .iter()
+                .filter(reads)
+                .map(|(member, _)| member)
+                .collect();
+            let Ok(number) = i32::try_from(readers.len()) else {
+                continue;
+            };
             let mut next = 0;
             for (at, reader) in (0..).zip(readers) {
                 let len = count / number + i32::from(at < count % number);
                 if len > 0 {
                     let share = shares.entry(reader.clone()).or_default();
-                    share.partitions.insert(topic.clone(), (next..next + len).collect());
+                    share
+                        .partitions
+                        .insert(topic.clone(), (next..next + len).collect());
                 }
                 next += len;
             }
@@ -90,13 +101,30 @@ mod tests {
             ("b".to_owned(), reads(&["x"])),
             ("c".to_owned(), reads(&["x", "gone"])),
         ]);
-        let counts = BTreeMap::from([("x".to_owned(), 7), ("y".to_owned(), 1), ("gone".to_owned(), 0)]);
+        let counts = BTreeMap::from([
+            ("x".to_owned(), 7),
+            ("y".to_owned(), 1),
+            ("gone".to_owned(), 0),
+        ]);
         let shares = RangeAssignor.assign(&members, &counts);
-        let assigned = |member: &str, topic: &str| shares[member].partitions.get(topic).cloned().unwrap_or_default();
+        let assigned = |member: &str, topic: &str| {
+            shares[member]
+                .partitions
+                .get(topic)
+                .cloned()
+                .unwrap_or_default()
+        };
         assert_eq!(
             (assigned("a", "x"), assigned("b", "x"), assigned("c", "x")),
             (vec![0, 1, 2], vec![3, 4], vec![5, 6])
         );
-        assert_eq!((assigned("a", "y"), assigned("b", "y"), assigned("c", "gone")), (vec![0], vec![], vec![]));
+        assert_eq!(
+            (
+                assigned("a", "y"),
+                assigned("b", "y"),
+                assigned("c", "gone")
+            ),
+            (vec![0], vec![], vec![])
+        );
     }
 }

@@ -36,12 +36,19 @@ impl IdleWaitRegistration {
         let waiters = groups.entry(group).or_default();
         let id = waiters.next_id;
         waiters.next_id += 1;
-        waiters.by_id.insert(id, LongPollWaiter { positions, stage });
+        waiters
+            .by_id
+            .insert(id, LongPollWaiter { positions, stage });
         if is_first {
             tokio::spawn(run_shared_fetch(client.clone(), group));
         }
         drop(groups);
-        IdleWaitRegistration { client: client.clone(), group, id, stage: stages }
+        IdleWaitRegistration {
+            client: client.clone(),
+            group,
+            id,
+            stage: stages,
+        }
     }
 
     /// Returns whether the shared fetch that is in flight includes this consumer's partitions. If so, the consumer does
@@ -56,14 +63,22 @@ impl IdleWaitRegistration {
         async move {
             // Ignore the error, which only means that the shared wait has ended. The consumer should fetch again in
             // that case too.
-            let _ = stage.wait_for(|stage| *stage == LongPollStage::DataAvailable).await;
+            let _ = stage
+                .wait_for(|stage| *stage == LongPollStage::DataAvailable)
+                .await;
         }
     }
 }
 
 impl Drop for IdleWaitRegistration {
     fn drop(&mut self) {
-        if let Some(waiters) = self.client.shared_long_polls().0.lock().get_mut(&self.group) {
+        if let Some(waiters) = self
+            .client
+            .shared_long_polls()
+            .0
+            .lock()
+            .get_mut(&self.group)
+        {
             waiters.by_id.remove(&self.id);
         }
     }
@@ -76,7 +91,11 @@ pub(crate) async fn run_shared_fetch(client: Client, group: SharedFetchKey) {
     while let Some(positions) = client.shared_long_polls().next_fetch_positions(group) {
         let pause = FETCH_DELAY_PER_PARTITION * u32::try_from(positions.len()).unwrap_or(u32::MAX);
         let (topics, ids) = fetch_topics(&client, &positions, 1);
-        let options = ConsumerOptions { isolation, max_bytes: 1, ..ConsumerOptions::default() };
+        let options = ConsumerOptions {
+            isolation,
+            max_bytes: 1,
+            ..ConsumerOptions::default()
+        };
         let request = fetch_request(&options, topics, MAX_FETCH_WAIT);
         let response = send_fetch(&client, *pool, node, request, MAX_FETCH_WAIT).await;
         match response.and_then(|frame| parse_end_offsets(&frame, &ids, isolation)) {
@@ -105,10 +124,18 @@ pub(crate) fn parse_end_offsets(
     };
     let mut ends = BTreeMap::new();
     for topic in &response.responses {
-        let name =
-            if topic.topic.is_empty() { ids.get(&topic.topic_id).cloned() } else { Some(Arc::from(&*topic.topic)) };
+        let name = if topic.topic.is_empty() {
+            ids.get(&topic.topic_id).cloned()
+        } else {
+            Some(Arc::from(&*topic.topic))
+        };
         let Some(name) = name else { continue };
-        ends.extend(topic.partitions.iter().map(|data| ((Arc::clone(&name), data.partition_index), end(data))));
+        ends.extend(
+            topic
+                .partitions
+                .iter()
+                .map(|data| ((Arc::clone(&name), data.partition_index), end(data))),
+        );
     }
     Ok(ends)
 }

@@ -10,7 +10,9 @@ use crate::coordinator::CoordinatorKind;
 use crate::error::Error;
 use network::Channel;
 use protocol::consumer_protocol;
-use protocol::messages::consumer_protocol_assignment::{ConsumerProtocolAssignment, TopicPartition};
+use protocol::messages::consumer_protocol_assignment::{
+    ConsumerProtocolAssignment, TopicPartition,
+};
 use protocol::messages::consumer_protocol_subscription::ConsumerProtocolSubscription;
 use protocol::messages::heartbeat_request::HeartbeatRequest;
 use protocol::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};
@@ -61,7 +63,12 @@ impl GroupMetadata {
     /// Creates metadata for committing offsets to a group that has no active members.
     #[must_use]
     pub fn without_members(group: impl Into<String>) -> GroupMetadata {
-        GroupMetadata { group: group.into(), member: String::new(), generation: -1, instance: None }
+        GroupMetadata {
+            group: group.into(),
+            member: String::new(),
+            generation: -1,
+            instance: None,
+        }
     }
 }
 
@@ -89,7 +96,11 @@ pub struct Membership {
 impl Membership {
     /// Creates a member with dedicated connections on `client`. Call [`Membership::join`] first.
     #[must_use]
-    pub fn new(client: Client, options: MembershipOptions, assignor: Box<dyn Assignor>) -> Membership {
+    pub fn new(
+        client: Client,
+        options: MembershipOptions,
+        assignor: Box<dyn Assignor>,
+    ) -> Membership {
         let now = Instant::now();
         Membership {
             pool: client.new_pool(),
@@ -222,8 +233,10 @@ impl Membership {
         }
         let channel = self.coordinator_channel(PoolId::HEARTBEATS).await?;
         let version = channel.negotiate_version::<LeaveGroupRequest<'_>>(0..=i16::MAX)?;
-        let mut request =
-            LeaveGroupRequest { group_id: Cow::Borrowed(&self.options.group), ..LeaveGroupRequest::default() };
+        let mut request = LeaveGroupRequest {
+            group_id: Cow::Borrowed(&self.options.group),
+            ..LeaveGroupRequest::default()
+        };
         if version >= BATCH_LEAVE_MIN_VERSION {
             request.members.push(MemberIdentity {
                 member_id: Cow::Borrowed(&self.member),
@@ -235,7 +248,10 @@ impl Membership {
         }
         let frame = channel.send(&request, version).await?;
         let response = frame.decode()?;
-        let code = response.members.first().map_or(response.error_code, |member| member.error_code);
+        let code = response
+            .members
+            .first()
+            .map_or(response.error_code, |member| member.error_code);
         match ErrorCode::from_code(code) {
             // The member's session has already expired, so it is no longer in the group.
             Some(ErrorCode::UnknownMemberId) => Ok(()),
@@ -257,7 +273,11 @@ impl Membership {
         // the next call looks the coordinator up again.
         let node = match self.coordinator.take() {
             Some(node) => node,
-            None => self.client.find_coordinator(CoordinatorKind::Group, &self.options.group).await?,
+            None => {
+                self.client
+                    .find_coordinator(CoordinatorKind::Group, &self.options.group)
+                    .await?
+            }
         };
         let channel = self.client.channel(pool, node).await?;
         self.coordinator = Some(node);
@@ -289,12 +309,25 @@ impl Membership {
     }
 
     fn join_request(&self) -> Result<JoinGroupRequest<'static>, Error> {
-        let topics = self.options.topics.iter().map(|topic| Cow::Borrowed(topic.as_str())).collect();
-        let user_data = Some(self.assignor.user_data()).filter(|bytes| !bytes.is_empty()).map(Cow::Owned);
-        let subscription =
-            ConsumerProtocolSubscription { topics, user_data, ..ConsumerProtocolSubscription::default() };
-        let metadata = consumer_protocol::subscription_bytes(&subscription, CONSUMER_PROTOCOL_VERSION)
-            .map_err(|error| Error::Invalid(format!("{}: {error}", self.error_context("join"))))?;
+        let topics = self
+            .options
+            .topics
+            .iter()
+            .map(|topic| Cow::Borrowed(topic.as_str()))
+            .collect();
+        let user_data = Some(self.assignor.user_data())
+            .filter(|bytes| !bytes.is_empty())
+            .map(Cow::Owned);
+        let subscription = ConsumerProtocolSubscription {
+            topics,
+            user_data,
+            ..ConsumerProtocolSubscription::default()
+        };
+        let metadata =
+            consumer_protocol::subscription_bytes(&subscription, CONSUMER_PROTOCOL_VERSION)
+                .map_err(|error| {
+                    Error::Invalid(format!("{}: {error}", self.error_context("join")))
+                })?;
         let millis = |duration: Duration| i32::try_from(duration.as_millis()).unwrap_or(i32::MAX);
         Ok(JoinGroupRequest {
             group_id: Cow::Owned(self.options.group.clone()),
@@ -320,8 +353,11 @@ impl Membership {
         self.has_sent_join = true;
         let version = channel.negotiate_version::<JoinGroupRequest<'_>>(1..=i16::MAX)?;
         // The coordinator responds only after all other members have joined.
-        let timeout = self.client.options().channel.request_timeout + self.options.rebalance_timeout;
-        let frame = channel.send_with_timeout(&request, version, timeout).await?;
+        let timeout =
+            self.client.options().channel.request_timeout + self.options.rebalance_timeout;
+        let frame = channel
+            .send_with_timeout(&request, version, timeout)
+            .await?;
         let response = frame.decode()?;
         if !response.member_id.is_empty() {
             self.member = response.member_id.to_string();
@@ -354,8 +390,11 @@ impl Membership {
             ..SyncGroupRequest::default()
         };
         let version = channel.negotiate_version::<SyncGroupRequest<'_>>(0..=i16::MAX)?;
-        let timeout = self.client.options().channel.request_timeout + self.options.rebalance_timeout;
-        let frame = channel.send_with_timeout(&request, version, timeout).await?;
+        let timeout =
+            self.client.options().channel.request_timeout + self.options.rebalance_timeout;
+        let frame = channel
+            .send_with_timeout(&request, version, timeout)
+            .await?;
         let response = frame.decode()?;
         Error::check_error_code(self.error_context("join"), response.error_code, None)?;
         if response.assignment.is_empty() {
@@ -367,10 +406,15 @@ impl Membership {
                 self.error_context("join")
             ))
         })?;
-        let partitions =
-            assigned.assigned_partitions.into_iter().map(|topic| (topic.topic.into_owned(), topic.partitions));
+        let partitions = assigned
+            .assigned_partitions
+            .into_iter()
+            .map(|topic| (topic.topic.into_owned(), topic.partitions));
         let user_data = assigned.user_data.map(Cow::into_owned).unwrap_or_default();
-        Ok(Assignment { partitions: partitions.collect(), user_data })
+        Ok(Assignment {
+            partitions: partitions.collect(),
+            user_data,
+        })
     }
 
     /// Runs the assignor over the partitions of all subscribed topics. Called on the group leader.
@@ -379,7 +423,11 @@ impl Membership {
         response: &JoinGroupResponse<'_>,
     ) -> Result<Vec<SyncGroupRequestAssignment<'static>>, Error> {
         let members = self.decode_subscriptions(response)?;
-        let topics: BTreeSet<String> = members.values().flat_map(|member| &member.topics).cloned().collect();
+        let topics: BTreeSet<String> = members
+            .values()
+            .flat_map(|member| &member.topics)
+            .cloned()
+            .collect();
         let counts = self.count_partitions(topics).await?;
         // The coordinator tells a restarted static leader to skip the assignment (KIP-814). The leader then keeps the
         // current assignment, but still records the partition counts so that it notices new partitions.
@@ -392,25 +440,42 @@ impl Membership {
     }
 
     /// Decodes the subscriptions of all members.
-    fn decode_subscriptions(&self, response: &JoinGroupResponse<'_>) -> Result<BTreeMap<String, Subscription>, Error> {
+    fn decode_subscriptions(
+        &self,
+        response: &JoinGroupResponse<'_>,
+    ) -> Result<BTreeMap<String, Subscription>, Error> {
         let mut members = BTreeMap::new();
         for member in &response.members {
-            let subscription = consumer_protocol::subscription(&member.metadata).map_err(|error| {
-                let id = &member.member_id;
-                Error::Invalid(format!(
-                    "{}: failed to decode the subscription of member {id}: {error}",
-                    self.error_context("join")
-                ))
-            })?;
-            let topics = subscription.topics.into_iter().map(Cow::into_owned).collect();
-            let user_data = subscription.user_data.map(Cow::into_owned).unwrap_or_default();
-            members.insert(member.member_id.to_string(), Subscription { topics, user_data });
+            let subscription =
+                consumer_protocol::subscription(&member.metadata).map_err(|error| {
+                    let id = &member.member_id;
+                    Error::Invalid(format!(
+                        "{}: failed to decode the subscription of member {id}: {error}",
+                        self.error_context("join")
+                    ))
+                })?;
+            let topics = subscription
+                .topics
+                .into_iter()
+                .map(Cow::into_owned)
+                .collect();
+            let user_data = subscription
+                .user_data
+                .map(Cow::into_owned)
+                .unwrap_or_default();
+            members.insert(
+                member.member_id.to_string(),
+                Subscription { topics, user_data },
+            );
         }
         Ok(members)
     }
 
     /// Returns the partition count of each topic, with 0 for a topic that does not exist.
-    async fn count_partitions(&self, topics: impl IntoIterator<Item = String>) -> Result<BTreeMap<String, i32>, Error> {
+    async fn count_partitions(
+        &self,
+        topics: impl IntoIterator<Item = String>,
+    ) -> Result<BTreeMap<String, i32>, Error> {
         let mut counts = BTreeMap::new();
         for topic in topics {
             let count = match self.client.refresh_topic(&topic, false).await {
@@ -433,13 +498,24 @@ impl Membership {
             ..HeartbeatRequest::default()
         };
         let frame = self.client.send(&channel, &request).await?;
-        Error::check_error_code(self.error_context("send a heartbeat to"), frame.decode()?.error_code, None)
+        Error::check_error_code(
+            self.error_context("send a heartbeat to"),
+            frame.decode()?.error_code,
+            None,
+        )
     }
 
     /// Returns whether a topic's partition count has changed since the assignment. Only the group leader checks.
     async fn has_partition_count_changed(&mut self) -> Result<bool, Error> {
-        let Some((counts, at)) = &self.subscribed_partition_counts else { return Ok(false) };
-        if at.elapsed() < self.client.heartbeat_scheduler().metadata_refresh_interval() {
+        let Some((counts, at)) = &self.subscribed_partition_counts else {
+            return Ok(false);
+        };
+        if at.elapsed()
+            < self
+                .client
+                .heartbeat_scheduler()
+                .metadata_refresh_interval()
+        {
             return Ok(false);
         }
         let found = self.count_partitions(counts.keys().cloned()).await?;
@@ -453,12 +529,29 @@ impl Membership {
 fn encode_member_assignment(
     (member, share): (String, Assignment),
 ) -> Result<SyncGroupRequestAssignment<'static>, Error> {
-    let to_topic_partition = |(topic, partitions)| TopicPartition { topic: Cow::Owned(topic), partitions };
-    let assigned_partitions = share.partitions.into_iter().map(to_topic_partition).collect();
-    let user_data = Some(share.user_data).filter(|bytes| !bytes.is_empty()).map(Cow::Owned);
-    let value = ConsumerProtocolAssignment { assigned_partitions, user_data };
-    let bytes = consumer_protocol::assignment_bytes(&value, CONSUMER_PROTOCOL_VERSION)
-        .map_err(|error| Error::Invalid(format!("failed to encode the assignment of member {member}: {error}")))?;
+    let to_topic_partition = |(topic, partitions)| TopicPartition {
+        topic: Cow::Owned(topic),
+        partitions,
+    };
+    let assigned_partitions = share
+        .partitions
+        .into_iter()
+        .map(to_topic_partition)
+        .collect();
+    let user_data = Some(share.user_data)
+        .filter(|bytes| !bytes.is_empty())
+        .map(Cow::Owned);
+    let value = ConsumerProtocolAssignment {
+        assigned_partitions,
+        user_data,
+    };
+    let bytes = consumer_protocol::assignment_bytes(&value, CONSUMER_PROTOCOL_VERSION).map_err(
+        |error| {
+            Error::Invalid(format!(
+                "failed to encode the assignment of member {member}: {error}"
+            ))
+        },
+    )?;
     Ok(SyncGroupRequestAssignment {
         member_id: Cow::Owned(member),
         assignment: Cow::Owned(bytes),

@@ -3,7 +3,9 @@
 use crate::client::{Client, PoolId};
 use crate::error::Error;
 use crate::fetch_types::Isolation;
-use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use protocol::messages::list_offsets_request::{
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
@@ -28,15 +30,26 @@ impl Client {
         isolation: Isolation,
     ) -> Result<(i64, i64), Error> {
         let context = format!("cannot look up an offset of {topic}-{partition}");
-        let partitions =
-            vec![ListOffsetsPartition { partition_index: partition, timestamp, ..ListOffsetsPartition::default() }];
-        let topics = vec![ListOffsetsTopic { name: Cow::Borrowed(topic), partitions, ..ListOffsetsTopic::default() }];
+        let partitions = vec![ListOffsetsPartition {
+            partition_index: partition,
+            timestamp,
+            ..ListOffsetsPartition::default()
+        }];
+        let topics = vec![ListOffsetsTopic {
+            name: Cow::Borrowed(topic),
+            partitions,
+            ..ListOffsetsTopic::default()
+        }];
         let request = self.list_offsets_request(topics, isolation);
         let send = async |channel| {
             let frame = self.send(&channel, &request).await?;
             let response = frame.decode()?;
-            let result = response.topics.first().and_then(|topic| topic.partitions.first());
-            let result = result.ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
+            let result = response
+                .topics
+                .first()
+                .and_then(|topic| topic.partitions.first());
+            let result =
+                result.ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
             Error::check_error_code(&*context, result.error_code, None)?;
             Ok((result.offset, result.timestamp))
         };
@@ -57,12 +70,18 @@ impl Client {
     ) -> Result<BTreeMap<(&'p str, i32), i64>, Error> {
         let mut by_leader: BTreeMap<i32, Vec<(&'p str, i32)>> = BTreeMap::new();
         for tp in partitions {
-            by_leader.entry(self.leader(tp.0, tp.1).await?).or_default().push(*tp);
+            by_leader
+                .entry(self.leader(tp.0, tp.1).await?)
+                .or_default()
+                .push(*tp);
         }
         let mut found = BTreeMap::new();
         for (node, mut topic_partitions) in by_leader {
             topic_partitions.sort_unstable();
-            match self.request_offsets(node, &topic_partitions, timestamp, isolation).await {
+            match self
+                .request_offsets(node, &topic_partitions, timestamp, isolation)
+                .await
+            {
                 Ok(offsets) => found.extend(offsets),
                 Err(error) if error.is_retriable() => {
                     tracing::debug!(%error, "batched offset lookup failed; retrying per partition")
@@ -72,7 +91,10 @@ impl Client {
         }
         for tp in partitions {
             if !found.contains_key(tp) {
-                found.insert(*tp, self.list_offset(tp.0, tp.1, timestamp, isolation).await?.0);
+                found.insert(
+                    *tp,
+                    self.list_offset(tp.0, tp.1, timestamp, isolation).await?.0,
+                );
             }
         }
         Ok(found)
@@ -89,8 +111,11 @@ impl Client {
     ) -> Result<Vec<((&'p str, i32), i64)>, Error> {
         let mut topics: Vec<ListOffsetsTopic<'_>> = Vec::new();
         for (topic, partition) in topic_partitions {
-            let request_partition =
-                ListOffsetsPartition { partition_index: *partition, timestamp, ..ListOffsetsPartition::default() };
+            let request_partition = ListOffsetsPartition {
+                partition_index: *partition,
+                timestamp,
+                ..ListOffsetsPartition::default()
+            };
             match topics.last_mut().filter(|last| last.name == *topic) {
                 Some(last) => last.partitions.push(request_partition),
                 None => topics.push(ListOffsetsTopic {
@@ -107,9 +132,13 @@ impl Client {
         let mut found = Vec::new();
         for topic in &response.topics {
             for one in topic.partitions.iter().filter(|one| one.error_code == 0) {
-                let request_partition =
-                    topic_partitions.binary_search_by(|known| known.cmp(&(&*topic.name, one.partition_index)));
-                found.extend(request_partition.ok().map(|at| (topic_partitions[at], one.offset)));
+                let request_partition = topic_partitions
+                    .binary_search_by(|known| known.cmp(&(&*topic.name, one.partition_index)));
+                found.extend(
+                    request_partition
+                        .ok()
+                        .map(|at| (topic_partitions[at], one.offset)),
+                );
             }
         }
         Ok(found)
@@ -124,7 +153,8 @@ impl Client {
             replica_id: -1,
             isolation_level: i8::from(isolation == Isolation::ReadCommitted),
             topics,
-            timeout_ms: i32::try_from(self.options().channel.request_timeout.as_millis()).unwrap_or(i32::MAX),
+            timeout_ms: i32::try_from(self.options().channel.request_timeout.as_millis())
+                .unwrap_or(i32::MAX),
             ..ListOffsetsRequest::default()
         }
     }
@@ -134,8 +164,21 @@ impl Client {
     /// # Errors
     ///
     /// See [`Client::list_offset`].
-    pub async fn offset_range(&self, topic: &str, partition: i32, isolation: Isolation) -> Result<(i64, i64), Error> {
-        let start = self.list_offset(topic, partition, EARLIEST_TIMESTAMP, isolation).await?.0;
-        Ok((start, self.list_offset(topic, partition, LATEST_TIMESTAMP, isolation).await?.0))
+    pub async fn offset_range(
+        &self,
+        topic: &str,
+        partition: i32,
+        isolation: Isolation,
+    ) -> Result<(i64, i64), Error> {
+        let start = self
+            .list_offset(topic, partition, EARLIEST_TIMESTAMP, isolation)
+            .await?
+            .0;
+        Ok((
+            start,
+            self.list_offset(topic, partition, LATEST_TIMESTAMP, isolation)
+                .await?
+                .0,
+        ))
     }
 }

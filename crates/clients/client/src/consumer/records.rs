@@ -56,17 +56,26 @@ impl PartitionRecords {
         if complete_len == 0 && !rest.is_empty() {
             // The response has bytes but no complete batch. Since KIP-74, a broker always returns the first batch in
             // full, so the data must be corrupt.
-            let reason =
-                BatchHeader::parse(rest).err().map_or("the batch is truncated".to_owned(), |error| error.to_string());
+            let reason = BatchHeader::parse(rest)
+                .err()
+                .map_or("the batch is truncated".to_owned(), |error| {
+                    error.to_string()
+                });
             return Err(corruption_error(fetched.key, fetched.position, reason));
         }
         let body = fetched.frame.body().as_ptr() as usize;
-        let start = if complete_len == 0 { 0 } else { fetched.bytes.as_ptr() as usize - body };
+        let start = if complete_len == 0 {
+            0
+        } else {
+            fetched.bytes.as_ptr() as usize - body
+        };
         let aborted = match options.isolation {
             Isolation::ReadUncommitted => Vec::new(),
             Isolation::ReadCommitted => {
                 let aborted = fetched.data.aborted_transactions.iter().flatten();
-                let mut aborted: Vec<_> = aborted.map(|txn| (txn.first_offset, txn.producer_id)).collect();
+                let mut aborted: Vec<_> = aborted
+                    .map(|txn| (txn.first_offset, txn.producer_id))
+                    .collect();
                 aborted.sort_unstable();
                 aborted
             }
@@ -103,7 +112,10 @@ impl PartitionRecords {
     /// # Errors
     ///
     /// Fails if a batch is corrupt.
-    pub fn for_each(&self, visit: &mut impl FnMut(&RecordView<'_>) -> ControlFlow<()>) -> Result<(), Error> {
+    pub fn for_each(
+        &self,
+        visit: &mut impl FnMut(&RecordView<'_>) -> ControlFlow<()>,
+    ) -> Result<(), Error> {
         let mut scratch = Vec::new();
         self.visit_data_batches(|batch| {
             for record in batch.records(&mut scratch, self.max_decompressed_bytes)? {
@@ -142,15 +154,19 @@ impl PartitionRecords {
         let mut aborted = self.aborted.iter().peekable();
         let mut aborting = BTreeSet::new();
         while !rest.is_empty() {
-            let (batch, after) =
-                BatchView::parse(rest).map_err(|error| corruption_error(&key, self.position, error.to_string()))?;
+            let (batch, after) = BatchView::parse(rest)
+                .map_err(|error| corruption_error(&key, self.position, error.to_string()))?;
             rest = after;
             let header = &batch.header;
-            let damaged = |error: record::BatchError| corruption_error(&key, header.base_offset.0, error.to_string());
+            let damaged = |error: record::BatchError| {
+                corruption_error(&key, header.base_offset.0, error.to_string())
+            };
             if self.check_crcs {
                 batch.verify_crc().map_err(damaged)?;
             }
-            while let Some((_, producer)) = aborted.next_if(|(first, _)| *first <= header.last_offset().0) {
+            while let Some((_, producer)) =
+                aborted.next_if(|(first, _)| *first <= header.last_offset().0)
+            {
                 aborting.insert(*producer);
             }
             if header.is_control() {
@@ -170,11 +186,20 @@ impl PartitionRecords {
     }
 }
 
-fn is_abort(batch: &BatchView<'_>, scratch: &mut Vec<u8>, bytes_max: usize) -> Result<bool, record::BatchError> {
+fn is_abort(
+    batch: &BatchView<'_>,
+    scratch: &mut Vec<u8>,
+    bytes_max: usize,
+) -> Result<bool, record::BatchError> {
     let first = batch.records(scratch, bytes_max)?.next().transpose()?;
     Ok(first.and_then(|record| ControlType::from_key(record.key?)) == Some(ControlType::Abort))
 }
 
 fn corruption_error(key: &TopicPartitionKey, offset: i64, reason: String) -> Error {
-    Error::Corrupt { topic: key.0.to_string(), partition: key.1, offset, reason }
+    Error::Corrupt {
+        topic: key.0.to_string(),
+        partition: key.1,
+        offset,
+        reason,
+    }
 }

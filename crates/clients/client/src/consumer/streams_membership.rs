@@ -13,7 +13,9 @@ use network::Channel;
 use protocol::messages::streams_group_heartbeat_request::{
     StreamsGroupHeartbeatRequest, TaskIds, TaskOffset, Topology,
 };
-use protocol::messages::streams_group_heartbeat_response::{self as response, StreamsGroupHeartbeatResponse};
+use protocol::messages::streams_group_heartbeat_response::{
+    self as response, StreamsGroupHeartbeatResponse,
+};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::{Duration, Instant};
@@ -113,7 +115,12 @@ impl StreamsMembership {
     #[must_use]
     pub fn metadata(&self) -> GroupMetadata {
         let StreamsMembershipOptions { group, member, .. } = &self.options;
-        GroupMetadata { group: group.clone(), member: member.clone(), generation: self.epoch, instance: None }
+        GroupMetadata {
+            group: group.clone(),
+            member: member.clone(),
+            generation: self.epoch,
+            instance: None,
+        }
     }
 
     /// Returns when [`StreamsMembership::heartbeat`] must be called next.
@@ -138,15 +145,23 @@ impl StreamsMembership {
     ///
     /// Returns GROUP_ID_NOT_FOUND if the group has members of another type, INVALID_REQUEST if it has a different
     /// topology, and UNSUPPORTED_VERSION or [`Error::is_unsupported`] if the cluster does not support streams groups.
-    pub async fn join(&mut self, stored: &BTreeMap<StreamsTask, i64>) -> Result<StreamsAssignment, Error> {
+    pub async fn join(
+        &mut self,
+        stored: &BTreeMap<StreamsTask, i64>,
+    ) -> Result<StreamsAssignment, Error> {
         let mut retry = self.client.new_retry_state();
         loop {
-            if std::mem::take(&mut self.has_missed_response) || self.epoch == JOIN_GROUP_MEMBER_EPOCH {
-                (self.epoch, self.assigned) = (JOIN_GROUP_MEMBER_EPOCH, StreamsAssignment::default());
+            if std::mem::take(&mut self.has_missed_response)
+                || self.epoch == JOIN_GROUP_MEMBER_EPOCH
+            {
+                (self.epoch, self.assigned) =
+                    (JOIN_GROUP_MEMBER_EPOCH, StreamsAssignment::default());
             }
             self.owned.clone_from(&self.assigned);
             match self.send_heartbeat(Some(stored)).await {
-                Ok(()) if self.epoch != JOIN_GROUP_MEMBER_EPOCH && self.assigned == self.owned => break,
+                Ok(()) if self.epoch != JOIN_GROUP_MEMBER_EPOCH && self.assigned == self.owned => {
+                    break;
+                }
                 Ok(()) => {}
                 Err(error) => retry.back_off(&self.error_context("join"), error).await?,
             }
@@ -191,7 +206,13 @@ impl StreamsMembership {
         }
         self.epoch = JOIN_GROUP_MEMBER_EPOCH;
         let channel = self.coordinator_channel().await?;
-        let frame = self.client.send(&channel, &self.base_heartbeat_request(LEAVE_GROUP_MEMBER_EPOCH)).await?;
+        let frame = self
+            .client
+            .send(
+                &channel,
+                &self.base_heartbeat_request(LEAVE_GROUP_MEMBER_EPOCH),
+            )
+            .await?;
         let response = frame.decode()?;
         match ErrorCode::from_code(response.error_code) {
             // The member is already out of the group, because its session has expired or it never joined.
@@ -206,10 +227,15 @@ impl StreamsMembership {
 
     fn plan_heartbeat(&mut self) {
         let now = Instant::now();
-        let is_eager =
-            self.is_assignment_delayed || self.topology_not_ready_since.is_some() || now < self.fast_heartbeats_until;
-        self.next_heartbeat_at =
-            now + if is_eager { self.interval.min(FAST_HEARTBEAT_INTERVAL) } else { self.interval };
+        let is_eager = self.is_assignment_delayed
+            || self.topology_not_ready_since.is_some()
+            || now < self.fast_heartbeats_until;
+        self.next_heartbeat_at = now
+            + if is_eager {
+                self.interval.min(FAST_HEARTBEAT_INTERVAL)
+            } else {
+                self.interval
+            };
     }
 
     fn error_context(&self, action: &str) -> String {
@@ -221,7 +247,11 @@ impl StreamsMembership {
         // the next call looks the coordinator up again.
         let node = match self.coordinator.take() {
             Some(node) => node,
-            None => self.client.find_coordinator(CoordinatorKind::Group, &self.options.group).await?,
+            None => {
+                self.client
+                    .find_coordinator(CoordinatorKind::Group, &self.options.group)
+                    .await?
+            }
         };
         let channel = self.client.channel(PoolId::HEARTBEATS, node).await?;
         self.coordinator = Some(node);
@@ -230,27 +260,44 @@ impl StreamsMembership {
 
     /// Sends a heartbeat and applies the response. Resets the epoch to [`JOIN_GROUP_MEMBER_EPOCH`] if the coordinator
     /// has removed the member.
-    async fn send_heartbeat(&mut self, stored: Option<&BTreeMap<StreamsTask, i64>>) -> Result<(), Error> {
+    async fn send_heartbeat(
+        &mut self,
+        stored: Option<&BTreeMap<StreamsTask, i64>>,
+    ) -> Result<(), Error> {
         let channel = self.coordinator_channel().await?;
         let request = self.heartbeat_request(stored);
         self.has_sent_heartbeat = true;
         // Assume the worst until a response arrives: mark the response as missed and clear the cached coordinator. Both
         // fields are restored after a successful response.
-        let before = (std::mem::replace(&mut self.has_missed_response, true), self.coordinator.take());
+        let before = (
+            std::mem::replace(&mut self.has_missed_response, true),
+            self.coordinator.take(),
+        );
         let frame = self.client.send(&channel, &request).await?;
         let response = frame.decode()?;
         let code = ErrorCode::from_code(response.error_code);
         let is_fenced = matches!(
             code,
-            Some(ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch | ErrorCode::GroupIdNotFound)
+            Some(
+                ErrorCode::UnknownMemberId
+                    | ErrorCode::FencedMemberEpoch
+                    | ErrorCode::GroupIdNotFound
+            )
         );
         if is_fenced && self.epoch != JOIN_GROUP_MEMBER_EPOCH {
             self.epoch = JOIN_GROUP_MEMBER_EPOCH;
             return Ok(());
         }
-        let context =
-            self.error_context(if self.epoch == JOIN_GROUP_MEMBER_EPOCH { "join" } else { "send a heartbeat to" });
-        Error::check_error_code(context, response.error_code, response.error_message.as_deref())?;
+        let context = self.error_context(if self.epoch == JOIN_GROUP_MEMBER_EPOCH {
+            "join"
+        } else {
+            "send a heartbeat to"
+        });
+        Error::check_error_code(
+            context,
+            response.error_code,
+            response.error_message.as_deref(),
+        )?;
         (self.has_missed_response, self.coordinator) = before;
         self.apply_response(&response)
     }
@@ -264,7 +311,10 @@ impl StreamsMembership {
         }
     }
 
-    fn heartbeat_request(&self, stored: Option<&BTreeMap<StreamsTask, i64>>) -> StreamsGroupHeartbeatRequest<'static> {
+    fn heartbeat_request(
+        &self,
+        stored: Option<&BTreeMap<StreamsTask, i64>>,
+    ) -> StreamsGroupHeartbeatRequest<'static> {
         let offset = |((subtopology, partition), offset): (&StreamsTask, &i64)| TaskOffset {
             subtopology_id: Cow::Owned(subtopology.clone()),
             partition: *partition,
@@ -288,7 +338,10 @@ impl StreamsMembership {
         request
     }
 
-    fn apply_response(&mut self, response: &StreamsGroupHeartbeatResponse<'_>) -> Result<(), Error> {
+    fn apply_response(
+        &mut self,
+        response: &StreamsGroupHeartbeatResponse<'_>,
+    ) -> Result<(), Error> {
         self.epoch = response.member_epoch;
         self.interval = Duration::from_millis(response.heartbeat_interval_ms.unsigned_abs().into());
         // Null task lists mean that the assignment is unchanged.
@@ -306,18 +359,26 @@ impl StreamsMembership {
     /// returns an error only once that status has lasted longer than the API timeout. The status may be temporary,
     /// because the coordinator may not know about a newly created topic yet.
     fn apply_status(&mut self, all: &[response::Status<'_>]) -> Result<(), Error> {
-        self.is_assignment_delayed = all.iter().any(|status| status.status_code == STATUS_ASSIGNMENT_DELAYED);
-        let shutdown = all.iter().find(|status| status.status_code == SHUTDOWN_APPLICATION);
-        let unready = all
+        self.is_assignment_delayed = all
             .iter()
-            .find(|status| (STATUS_STALE_TOPOLOGY..=STATUS_MISSING_INTERNAL_TOPICS).contains(&status.status_code));
-        self.topology_not_ready_since = unready.map(|_| self.topology_not_ready_since.unwrap_or_else(Instant::now));
-        let has_lasted =
-            self.topology_not_ready_since.is_some_and(|since| since.elapsed() > self.client.options().api_timeout);
+            .any(|status| status.status_code == STATUS_ASSIGNMENT_DELAYED);
+        let shutdown = all
+            .iter()
+            .find(|status| status.status_code == SHUTDOWN_APPLICATION);
+        let unready = all.iter().find(|status| {
+            (STATUS_STALE_TOPOLOGY..=STATUS_MISSING_INTERNAL_TOPICS).contains(&status.status_code)
+        });
+        self.topology_not_ready_since =
+            unready.map(|_| self.topology_not_ready_since.unwrap_or_else(Instant::now));
+        let has_lasted = self
+            .topology_not_ready_since
+            .is_some_and(|since| since.elapsed() > self.client.options().api_timeout);
         match shutdown.or(unready.filter(|_| has_lasted)) {
-            Some(status) => {
-                Err(Error::Invalid(format!("{}: {}", self.error_context("run tasks in"), status.status_detail)))
-            }
+            Some(status) => Err(Error::Invalid(format!(
+                "{}: {}",
+                self.error_context("run tasks in"),
+                status.status_detail
+            ))),
             None => Ok(()),
         }
     }
@@ -325,7 +386,9 @@ impl StreamsMembership {
 
 fn to_task_ids(tasks: &BTreeSet<StreamsTask>) -> Vec<TaskIds<'static>> {
     let mut listed: BTreeMap<&String, Vec<i32>> = BTreeMap::new();
-    tasks.iter().for_each(|(subtopology, partition)| listed.entry(subtopology).or_default().push(*partition));
+    tasks.iter().for_each(|(subtopology, partition)| {
+        listed.entry(subtopology).or_default().push(*partition)
+    });
     let to_task_ids = |(id, partitions): (&String, _)| TaskIds {
         subtopology_id: Cow::Owned(id.clone()),
         partitions,
@@ -338,7 +401,10 @@ fn tasks_from_ids(listed: Option<&[response::TaskIds<'_>]>) -> BTreeSet<StreamsT
     let listed = listed.unwrap_or_default().iter();
     listed
         .flat_map(|task_ids| {
-            task_ids.partitions.iter().map(|partition| (task_ids.subtopology_id.to_string(), *partition))
+            task_ids
+                .partitions
+                .iter()
+                .map(|partition| (task_ids.subtopology_id.to_string(), *partition))
         })
         .collect()
 }

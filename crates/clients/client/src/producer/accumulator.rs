@@ -67,17 +67,23 @@ impl ProducerBatch {
     /// Returns the encoded batch, encoding and compressing it on the first call. This work is deferred until now so
     /// that it does not run while a lock is held.
     pub(super) fn build(&mut self) -> Arc<Vec<u8>> {
-        Arc::clone(self.bytes.get_or_insert_with(|| Arc::new(self.builder.build())))
+        Arc::clone(
+            self.bytes
+                .get_or_insert_with(|| Arc::new(self.builder.build())),
+        )
     }
 
     /// Returns whether this batch comes after `other` in the partition's order.
     fn is_after(&self, other: &ProducerBatch) -> bool {
-        self.opened_at > other.opened_at || (self.opened_at == other.opened_at && self.sequence > other.sequence)
+        self.opened_at > other.opened_at
+            || (self.opened_at == other.opened_at && self.sequence > other.sequence)
     }
 
     /// Returns the size in bytes: uncompressed until the batch is built, encoded afterwards.
     pub(super) fn size_in_bytes(&self) -> usize {
-        self.bytes.as_ref().map_or(self.builder.uncompressed_size(), |bytes| bytes.len())
+        self.bytes
+            .as_ref()
+            .map_or(self.builder.uncompressed_size(), |bytes| bytes.len())
     }
 }
 
@@ -138,7 +144,11 @@ pub(super) struct RecordAccumulator {
 }
 
 impl RecordAccumulator {
-    pub(super) fn new(options: ProducerOptions, producer_id: ProducerId, producer_epoch: ProducerEpoch) -> Self {
+    pub(super) fn new(
+        options: ProducerOptions,
+        producer_id: ProducerId,
+        producer_epoch: ProducerEpoch,
+    ) -> Self {
         Self {
             options,
             producer_id,
@@ -158,11 +168,14 @@ impl RecordAccumulator {
         if count == 0 {
             return Err(Error::Invalid(format!("topic {topic} has no partitions")));
         }
-        let known = self.topics.entry(Arc::from(topic)).or_insert_with(|| TopicQueues {
-            partitions: Vec::new(),
-            sticky_partition: 0,
-            sticky_bytes: 0,
-        });
+        let known = self
+            .topics
+            .entry(Arc::from(topic))
+            .or_insert_with(|| TopicQueues {
+                partitions: Vec::new(),
+                sticky_partition: 0,
+                sticky_bytes: 0,
+            });
         let count = count.max(known.partitions.len());
         known.partitions.resize_with(count, PartitionQueue::default);
         Ok(())
@@ -177,10 +190,15 @@ impl RecordAccumulator {
         if let Some(error) = &self.fatal_error {
             return Err(error.clone());
         }
-        let Some(known) = self.topics.get_mut(topic) else { return Ok(RecordAppendResult::Unknown) };
+        let Some(known) = self.topics.get_mut(topic) else {
+            return Ok(RecordAppendResult::Unknown);
+        };
         let index = match (partition, record.key) {
             (Some(partition), _) => {
-                match usize::try_from(partition).ok().filter(|index| *index < known.partitions.len()) {
+                match usize::try_from(partition)
+                    .ok()
+                    .filter(|index| *index < known.partitions.len())
+                {
                     Some(index) => index,
                     None => return Ok(RecordAppendResult::Unknown),
                 }
@@ -191,45 +209,68 @@ impl RecordAccumulator {
         let count = known.partitions.len();
         let queue = &mut known.partitions[index];
         let mut should_wake_sender = false;
-        if queue.open.as_ref().is_some_and(|batch| batch.builder.size_after_append(record) > self.options.batch_bytes) {
+        if queue
+            .open
+            .as_ref()
+            .is_some_and(|batch| batch.builder.size_after_append(record) > self.options.batch_bytes)
+        {
             queue.ready.extend(queue.open.take());
             should_wake_sender = true;
         }
         let needed = match &queue.open {
-            Some(batch) => batch.builder.size_after_append(record) - batch.builder.uncompressed_size(),
+            Some(batch) => {
+                batch.builder.size_after_append(record) - batch.builder.uncompressed_size()
+            }
             None => BatchBuilder::new(BatchOptions::default()).size_after_append(record),
         };
         if needed > self.options.request_bytes_max {
             let limit = self.options.request_bytes_max;
-            let message = format!("a record of {needed} bytes exceeds the limit of {limit} (max.request.size)");
+            let message = format!(
+                "a record of {needed} bytes exceeds the limit of {limit} (max.request.size)"
+            );
             // Report MESSAGE_TOO_LARGE, the error that a broker would return for this record, as the Java producer
             // does.
-            return Err(Error::broker(message, types::ErrorCode::MessageTooLarge.code(), None));
+            return Err(Error::broker(
+                message,
+                types::ErrorCode::MessageTooLarge.code(),
+                None,
+            ));
         }
         if self.buffered_bytes > 0 && self.buffered_bytes + needed > self.options.buffer_bytes {
             return Ok(RecordAppendResult::BufferFull);
         }
         if queue.open.is_none() {
             let epoch = queue.epoch.unwrap_or(self.producer_epoch);
-            let options = batch_options(&self.options, self.producer_id, epoch, queue.next_sequence);
+            let options =
+                batch_options(&self.options, self.producer_id, epoch, queue.next_sequence);
             queue.open = Some(new_batch(options));
             self.outstanding_batches += 1;
             should_wake_sender = true;
         }
-        let batch = queue.open.as_mut().expect("a batch should have been opened above");
+        let batch = queue
+            .open
+            .as_mut()
+            .expect("a batch should have been opened above");
         let delta = batch.builder.append(record);
         batch.buffered_bytes += needed;
         self.buffered_bytes += needed;
         queue.next_sequence = increment_sequence(queue.next_sequence, 1);
-        let delivery =
-            Delivery { outcome: Arc::clone(&batch.outcome), partition: index as i32, index: i64::from(delta) };
+        let delivery = Delivery {
+            outcome: Arc::clone(&batch.outcome),
+            partition: index as i32,
+            index: i64::from(delta),
+        };
         if partition.is_none() && record.key.is_none() {
             known.sticky_bytes += needed;
             if known.sticky_bytes >= self.options.batch_bytes {
-                (known.sticky_partition, known.sticky_bytes) = ((known.sticky_partition + 1) % count, 0);
+                (known.sticky_partition, known.sticky_bytes) =
+                    ((known.sticky_partition + 1) % count, 0);
             }
         }
-        Ok(RecordAppendResult::Appended { delivery, should_wake_sender })
+        Ok(RecordAppendResult::Appended {
+            delivery,
+            should_wake_sender,
+        })
     }
 
     /// Starts a flush. Batches ignore `linger.ms` and are ready to send immediately until all outstanding batches have
@@ -260,9 +301,15 @@ impl RecordAccumulator {
     }
 
     /// Returns the partitions that have a batch to send now, and when the next batch becomes ready.
-    pub(super) fn ready_partitions(&mut self, now: Instant) -> (Vec<(Arc<str>, i32)>, Option<Instant>) {
-        let per_partition_max =
-            if self.options.idempotent || self.options.acks.code() == 0 { self.options.max_in_flight } else { 1 };
+    pub(super) fn ready_partitions(
+        &mut self,
+        now: Instant,
+    ) -> (Vec<(Arc<str>, i32)>, Option<Instant>) {
+        let per_partition_max = if self.options.idempotent || self.options.acks.code() == 0 {
+            self.options.max_in_flight
+        } else {
+            1
+        };
         let urgent = self.is_flushing || self.buffered_bytes >= self.options.buffer_bytes / 2;
         let mut ready = Vec::new();
         let mut next: Option<Instant> = None;
@@ -271,7 +318,10 @@ impl RecordAccumulator {
             for (index, queue) in topic.partitions.iter_mut().enumerate() {
                 let blocked = queue.in_flight_batches >= per_partition_max
                     || (queue.is_draining_for_retry && queue.in_flight_batches > 0);
-                let due = queue.open.as_ref().map(|batch| batch.opened_at + self.options.linger);
+                let due = queue
+                    .open
+                    .as_ref()
+                    .map(|batch| batch.opened_at + self.options.linger);
                 if urgent || due.is_some_and(|due| due <= now) {
                     queue.ready.extend(queue.open.take());
                 }
@@ -290,7 +340,12 @@ impl RecordAccumulator {
 
     /// Takes the partition's first ready batch and counts it as in flight. Returns `None` if no batch is ready or the
     /// first one is larger than `size_max` bytes.
-    pub(super) fn take_batch(&mut self, topic: &str, partition: i32, size_max: usize) -> Option<ProducerBatch> {
+    pub(super) fn take_batch(
+        &mut self,
+        topic: &str,
+        partition: i32,
+        size_max: usize,
+    ) -> Option<ProducerBatch> {
         let queue = self.partition_queue_mut(topic, partition)?;
         if queue.ready.front()?.size_in_bytes() > size_max {
             return None;
@@ -301,21 +356,42 @@ impl RecordAccumulator {
     }
 
     fn partition_queue_mut(&mut self, topic: &str, partition: i32) -> Option<&mut PartitionQueue> {
-        self.topics.get_mut(topic)?.partitions.get_mut(usize::try_from(partition).ok()?)
+        self.topics
+            .get_mut(topic)?
+            .partitions
+            .get_mut(usize::try_from(partition).ok()?)
     }
 
     /// Requeues a batch for a retry at `retry_at`, ahead of all later batches.
-    pub(super) fn requeue(&mut self, topic: &str, partition: i32, batch: ProducerBatch, retry_at: Instant) {
-        let Some(queue) = self.partition_queue_mut(topic, partition) else { return };
+    pub(super) fn requeue(
+        &mut self,
+        topic: &str,
+        partition: i32,
+        batch: ProducerBatch,
+        retry_at: Instant,
+    ) {
+        let Some(queue) = self.partition_queue_mut(topic, partition) else {
+            return;
+        };
         queue.in_flight_batches -= 1;
         queue.is_draining_for_retry = true;
         queue.retry_at = Some(retry_at);
-        let at = queue.ready.iter().position(|other| other.is_after(&batch)).unwrap_or(queue.ready.len());
+        let at = queue
+            .ready
+            .iter()
+            .position(|other| other.is_after(&batch))
+            .unwrap_or(queue.ready.len());
         queue.ready.insert(at, batch);
     }
 
     /// Completes a batch that was appended at `base_offset`.
-    pub(super) fn complete_batch(&mut self, topic: &str, partition: i32, batch: &ProducerBatch, base_offset: i64) {
+    pub(super) fn complete_batch(
+        &mut self,
+        topic: &str,
+        partition: i32,
+        batch: &ProducerBatch,
+        base_offset: i64,
+    ) {
         if let Some(queue) = self.partition_queue_mut(topic, partition) {
             queue.in_flight_batches -= 1;
             queue.is_draining_for_retry &= queue.in_flight_batches > 0;
@@ -325,7 +401,13 @@ impl RecordAccumulator {
     }
 
     /// Fails a batch. With idempotence this is fatal, because later batches would have a sequence gap.
-    pub(super) fn fail_batch(&mut self, topic: &str, partition: i32, batch: &ProducerBatch, error: Error) {
+    pub(super) fn fail_batch(
+        &mut self,
+        topic: &str,
+        partition: i32,
+        batch: &ProducerBatch,
+        error: Error,
+    ) {
         if let Some(queue) = self.partition_queue_mut(topic, partition) {
             queue.in_flight_batches -= 1;
         }
@@ -345,14 +427,27 @@ impl RecordAccumulator {
                 waiting.extend(queue.open.take());
             }
         }
-        waiting.iter().for_each(|batch| self.finish_batch(batch, Err(error.clone())));
+        waiting
+            .iter()
+            .for_each(|batch| self.finish_batch(batch, Err(error.clone())));
     }
 
     /// Returns whether the in-flight `batch` may have overtaken an earlier batch of the same partition. This is
     /// possible while an earlier batch is waiting for a retry or is still in flight to the previous leader.
-    pub(super) fn may_be_out_of_order(&mut self, topic: &str, partition: i32, batch: &ProducerBatch) -> bool {
-        let waits = |queue: &PartitionQueue| queue.ready.front().is_some_and(|first| batch.is_after(first));
-        self.partition_queue_mut(topic, partition).is_some_and(|queue| queue.in_flight_batches > 1 || waits(queue))
+    pub(super) fn may_be_out_of_order(
+        &mut self,
+        topic: &str,
+        partition: i32,
+        batch: &ProducerBatch,
+    ) -> bool {
+        let waits = |queue: &PartitionQueue| {
+            queue
+                .ready
+                .front()
+                .is_some_and(|first| batch.is_after(first))
+        };
+        self.partition_queue_mut(topic, partition)
+            .is_some_and(|queue| queue.in_flight_batches > 1 || waits(queue))
     }
 
     /// Bumps a partition's producer epoch and renumbers its pending batches from sequence 0, after the leader has lost
@@ -368,10 +463,15 @@ impl RecordAccumulator {
         known: &[ProducerDescription],
     ) -> bool {
         let (id, epoch) = (self.producer_id, self.producer_epoch);
-        let Some(known) = known.iter().find(|known| known.producer_id == id.0) else { return false };
-        let Some(queue) = self.partition_queue_mut(topic, partition) else { return false };
+        let Some(known) = known.iter().find(|known| known.producer_id == id.0) else {
+            return false;
+        };
+        let Some(queue) = self.partition_queue_mut(topic, partition) else {
+            return false;
+        };
         let epoch = queue.epoch.unwrap_or(epoch).0;
-        let missing = increment_sequence(first.sequence, -increment_sequence(known.last_sequence, 1));
+        let missing =
+            increment_sequence(first.sequence, -increment_sequence(known.last_sequence, 1));
         let is_missing_records = match known.producer_epoch.cmp(&epoch.into()) {
             Ordering::Less => true,
             // `missing` is the number of records that the leader lacks, modulo 2^31. If the leader is actually ahead of
@@ -380,9 +480,19 @@ impl RecordAccumulator {
             Ordering::Equal => (1..i32::MAX / 2).contains(&missing),
             Ordering::Greater => false,
         };
-        let Some(epoch) = epoch.checked_add(1).filter(|_| is_missing_records).map(ProducerEpoch) else { return false };
+        let Some(epoch) = epoch
+            .checked_add(1)
+            .filter(|_| is_missing_records)
+            .map(ProducerEpoch)
+        else {
+            return false;
+        };
         (queue.epoch, queue.next_sequence) = (Some(epoch), 0);
-        for batch in [first].into_iter().chain(&mut queue.ready).chain(&mut queue.open) {
+        for batch in [first]
+            .into_iter()
+            .chain(&mut queue.ready)
+            .chain(&mut queue.open)
+        {
             batch.builder.set_producer_state(epoch, queue.next_sequence);
             (batch.sequence, batch.bytes) = (queue.next_sequence, None);
             queue.next_sequence = increment_sequence(queue.next_sequence, batch.record_count());
@@ -410,7 +520,10 @@ impl RecordAccumulator {
     pub(super) fn reset_after_transaction(&mut self, producer: (ProducerId, ProducerEpoch)) {
         if producer != (self.producer_id, self.producer_epoch) {
             (self.producer_id, self.producer_epoch) = producer;
-            let queues = self.topics.values_mut().flat_map(|topic| &mut topic.partitions);
+            let queues = self
+                .topics
+                .values_mut()
+                .flat_map(|topic| &mut topic.partitions);
             queues.for_each(|queue| queue.next_sequence = 0);
         }
         (self.fatal_error, self.error) = (None, None);
@@ -438,7 +551,12 @@ fn new_batch(options: BatchOptions) -> ProducerBatch {
     }
 }
 
-fn batch_options(options: &ProducerOptions, id: ProducerId, epoch: ProducerEpoch, sequence: i32) -> BatchOptions {
+fn batch_options(
+    options: &ProducerOptions,
+    id: ProducerId,
+    epoch: ProducerEpoch,
+    sequence: i32,
+) -> BatchOptions {
     BatchOptions {
         compression: options.compression,
         producer_id: id,

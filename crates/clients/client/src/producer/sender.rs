@@ -9,7 +9,9 @@ use crate::client::{Client, INITIAL_BACKOFF, OwnedConnectionPool, PoolId};
 use crate::error::Error;
 use network::{Channel, InFlightRequest, ResponseFrame};
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use protocol::messages::produce_response::{PartitionProduceResponse, ProduceResponse, TopicProduceResponse};
+use protocol::messages::produce_response::{
+    PartitionProduceResponse, ProduceResponse, TopicProduceResponse,
+};
 use protocol::wire::Records;
 use record::Codec;
 use std::borrow::Cow;
@@ -67,7 +69,11 @@ type CompletionReceiver = mpsc::Receiver<Box<ProduceCompletion>>;
 type CompletionSender = mpsc::Sender<Box<ProduceCompletion>>;
 
 impl Sender {
-    pub(super) fn new(client: Client, shared: Arc<SharedProducerState>, options: ProducerOptions) -> Sender {
+    pub(super) fn new(
+        client: Client,
+        shared: Arc<SharedProducerState>,
+        options: ProducerOptions,
+    ) -> Sender {
         let pool = client.new_pool();
         let (completion_tx, completion_rx) = mpsc::channel(64);
         Sender {
@@ -116,13 +122,22 @@ impl Sender {
     /// Kafka broker returns the same error for a retried batch that it has already appended, and bumping the epoch
     /// would then duplicate that batch.
     async fn recover_from_data_loss(&self, mut sent: PartitionBatch, rejection: &Error) {
-        let recovered = match tokio::time::timeout(DESCRIBE_TIMEOUT, self.describe_producers(&sent)).await {
+        let recovered = match tokio::time::timeout(DESCRIBE_TIMEOUT, self.describe_producers(&sent))
+            .await
+        {
             Ok(Ok(known)) => {
                 let tp = (&*sent.topic, sent.partition);
-                let is_renumbered =
-                    self.shared.accumulator.lock().bump_epoch_and_resequence(tp, &mut sent.batch, &known);
+                let is_renumbered = self.shared.accumulator.lock().bump_epoch_and_resequence(
+                    tp,
+                    &mut sent.batch,
+                    &known,
+                );
                 if is_renumbered {
-                    tracing::warn!("the leader of {}-{} has lost acknowledged records", tp.0, tp.1);
+                    tracing::warn!(
+                        "the leader of {}-{} has lost acknowledged records",
+                        tp.0,
+                        tp.1
+                    );
                 }
                 is_renumbered
             }
@@ -135,21 +150,36 @@ impl Sender {
         self.handle_failed_batches(vec![sent], rejection, recovered);
     }
 
-    async fn describe_producers(&self, sent: &PartitionBatch) -> Result<Vec<ProducerDescription>, Error> {
-        let leader = self.client.try_find_leader(&sent.topic, sent.partition).await?;
+    async fn describe_producers(
+        &self,
+        sent: &PartitionBatch,
+    ) -> Result<Vec<ProducerDescription>, Error> {
+        let leader = self
+            .client
+            .try_find_leader(&sent.topic, sent.partition)
+            .await?;
         let channel = self.client.channel(PoolId::SHARED, leader).await?;
-        Admin::new(self.client.clone()).try_describe_producers(&channel, &sent.topic, sent.partition).await
+        Admin::new(self.client.clone())
+            .try_describe_producers(&channel, &sent.topic, sent.partition)
+            .await
     }
 
     /// Sends the ready batches to each broker that has fewer requests in flight than the limit. Returns the time at
     /// which the sender should check for ready batches again.
     async fn send_ready(&mut self) -> Option<Instant> {
         loop {
-            let (ready, next) = self.shared.accumulator.lock().ready_partitions(Instant::now());
+            let (ready, next) = self
+                .shared
+                .accumulator
+                .lock()
+                .ready_partitions(Instant::now());
             let (by_node, again) = self.group_by_leader(ready).await;
             let mut sent = false;
             for (node, partitions) in by_node {
-                let in_flight = self.nodes.get(&node).map_or(0, |node| node.in_flight_requests);
+                let in_flight = self
+                    .nodes
+                    .get(&node)
+                    .map_or(0, |node| node.in_flight_requests);
                 if in_flight < self.options.max_in_flight {
                     sent |= self.send_to_node(node, &partitions).await;
                 }
@@ -168,8 +198,16 @@ impl Sender {
     ) -> (BTreeMap<i32, Vec<(Arc<str>, i32)>>, Option<Instant>) {
         let (mut by_node, mut again) = (BTreeMap::<i32, Vec<_>>::new(), None);
         for (topic, partition) in ready {
-            let known = self.client.metadata().partition(&topic, partition).map_or(-1, |partition| partition.leader);
-            let leader = if known >= 0 { Ok(known) } else { self.client.try_find_leader(&topic, partition).await };
+            let known = self
+                .client
+                .metadata()
+                .partition(&topic, partition)
+                .map_or(-1, |partition| partition.leader);
+            let leader = if known >= 0 {
+                Ok(known)
+            } else {
+                self.client.try_find_leader(&topic, partition).await
+            };
             match leader {
                 Ok(leader) => by_node.entry(leader).or_default().push((topic, partition)),
                 Err(error) => {
@@ -200,12 +238,28 @@ impl Sender {
         let mut batches = Vec::new();
         let mut remaining_bytes = self.options.request_bytes_max.max(self.options.batch_bytes);
         for (topic, partition) in partitions {
-            let size_max = if batches.is_empty() { usize::MAX } else { remaining_bytes };
-            let next_batch = self.shared.accumulator.lock().take_batch(topic, *partition, size_max);
+            let size_max = if batches.is_empty() {
+                usize::MAX
+            } else {
+                remaining_bytes
+            };
+            let next_batch = self
+                .shared
+                .accumulator
+                .lock()
+                .take_batch(topic, *partition, size_max);
             let Some(batch) = next_batch else { continue };
             remaining_bytes = remaining_bytes.saturating_sub(batch.size_in_bytes());
-            let topic_id = metadata.topics.get(&**topic).map_or(Uuid::ZERO, |topic| topic.id);
-            batches.push(PartitionBatch { topic: Arc::clone(topic), topic_id, partition: *partition, batch });
+            let topic_id = metadata
+                .topics
+                .get(&**topic)
+                .map_or(Uuid::ZERO, |topic| topic.id);
+            batches.push(PartitionBatch {
+                topic: Arc::clone(topic),
+                topic_id,
+                partition: *partition,
+                batch,
+            });
         }
         if batches.is_empty() {
             return false;
@@ -221,7 +275,10 @@ impl Sender {
                 completion_tx: self.completion_tx.clone(),
             };
             tokio::spawn(worker.run(receiver));
-            BrokerQueue { requests, in_flight_requests: 0 }
+            BrokerQueue {
+                requests,
+                in_flight_requests: 0,
+            }
         });
         known.in_flight_requests += 1;
         if known.requests.send(batches).await.is_err() {
@@ -237,10 +294,9 @@ impl Sender {
         match completion.response {
             Ok(None) => {
                 let mut accumulator = self.shared.accumulator.lock();
-                completion
-                    .batches
-                    .iter()
-                    .for_each(|sent| accumulator.complete_batch(&sent.topic, sent.partition, &sent.batch, -1));
+                completion.batches.iter().for_each(|sent| {
+                    accumulator.complete_batch(&sent.topic, sent.partition, &sent.batch, -1)
+                });
             }
             Ok(Some(frame)) => match frame.decode() {
                 Ok(response) => {
@@ -256,17 +312,27 @@ impl Sender {
         self.shared.caller_wakeup.notify_waiters();
     }
 
-    fn handle_partition_response(&mut self, sent: PartitionBatch, result: Option<&PartitionProduceResponse<'_>>) {
+    fn handle_partition_response(
+        &mut self,
+        sent: PartitionBatch,
+        result: Option<&PartitionProduceResponse<'_>>,
+    ) {
         let context = || format!("cannot produce to {}-{}", sent.topic, sent.partition);
         let Some(result) = result else {
-            let error = Error::Invalid(format!("{}: the response does not include the partition", context()));
+            let error = Error::Invalid(format!(
+                "{}: the response does not include the partition",
+                context()
+            ));
             return self.retry_or_fail(vec![sent], &error);
         };
         let mut accumulator = self.shared.accumulator.lock();
         match ErrorCode::from_code(result.error_code) {
-            Some(ErrorCode::None) => {
-                accumulator.complete_batch(&sent.topic, sent.partition, &sent.batch, result.base_offset)
-            }
+            Some(ErrorCode::None) => accumulator.complete_batch(
+                &sent.topic,
+                sent.partition,
+                &sent.batch,
+                result.base_offset,
+            ),
             // An earlier attempt appended the batch, but its response was lost.
             Some(ErrorCode::DuplicateSequenceNumber) => {
                 accumulator.complete_batch(&sent.topic, sent.partition, &sent.batch, -1)
@@ -276,18 +342,35 @@ impl Sender {
                 if accumulator.may_be_out_of_order(&sent.topic, sent.partition, &sent.batch) =>
             {
                 drop(accumulator);
-                let error =
-                    Error::broker(context(), result.error_code, Some("an earlier batch has not been appended yet"));
+                let error = Error::broker(
+                    context(),
+                    result.error_code,
+                    Some("an earlier batch has not been appended yet"),
+                );
                 self.handle_failed_batches(vec![sent], &error, true);
             }
             _ => {
                 drop(accumulator);
-                let mut message = result.error_message.as_deref().unwrap_or_default().to_owned();
+                let mut message = result
+                    .error_message
+                    .as_deref()
+                    .unwrap_or_default()
+                    .to_owned();
                 for record in result.record_errors.iter().take(3) {
-                    let text = record.batch_index_error_message.as_deref().unwrap_or("invalid");
-                    message.push_str(&format!("; record {} of the batch: {text}", record.batch_index));
+                    let text = record
+                        .batch_index_error_message
+                        .as_deref()
+                        .unwrap_or("invalid");
+                    message.push_str(&format!(
+                        "; record {} of the batch: {text}",
+                        record.batch_index
+                    ));
                 }
-                let error = Error::broker(context(), result.error_code, Some(message.trim_start_matches("; ")));
+                let error = Error::broker(
+                    context(),
+                    result.error_code,
+                    Some(message.trim_start_matches("; ")),
+                );
                 let has_own_epochs = self.options.idempotent && self.shared.transactions.is_none();
                 if has_own_epochs && error.code() == Some(ErrorCode::OutOfOrderSequenceNumber) {
                     self.out_of_order_batches.push((sent, error));
@@ -302,7 +385,12 @@ impl Sender {
         self.handle_failed_batches(batches, error, error.is_retriable());
     }
 
-    fn handle_failed_batches(&self, batches: Vec<PartitionBatch>, error: &Error, is_retriable: bool) {
+    fn handle_failed_batches(
+        &self,
+        batches: Vec<PartitionBatch>,
+        error: &Error,
+        is_retriable: bool,
+    ) {
         let now = Instant::now();
         for sent in batches {
             let in_time = sent.batch.opened_at + self.options.delivery_timeout > now;
@@ -310,7 +398,12 @@ impl Sender {
             let mut accumulator = self.shared.accumulator.lock();
             if is_retriable && in_time && accumulator.fatal_error().is_none() {
                 tracing::debug!(%error, "retrying a batch for {}-{}", sent.topic, sent.partition);
-                accumulator.requeue(&sent.topic, sent.partition, sent.batch, now + INITIAL_BACKOFF);
+                accumulator.requeue(
+                    &sent.topic,
+                    sent.partition,
+                    sent.batch,
+                    now + INITIAL_BACKOFF,
+                );
             } else {
                 accumulator.fail_batch(&sent.topic, sent.partition, &sent.batch, error.clone());
             }
@@ -324,10 +417,16 @@ fn find_partition_response<'a, 'r>(
     version: i16,
 ) -> Option<&'a PartitionProduceResponse<'r>> {
     let is_topic = |topic: &&TopicProduceResponse<'_>| {
-        if version >= TOPIC_IDS_MIN_VERSION { topic.topic_id == sent.topic_id } else { *topic.name == *sent.topic }
+        if version >= TOPIC_IDS_MIN_VERSION {
+            topic.topic_id == sent.topic_id
+        } else {
+            *topic.name == *sent.topic
+        }
     };
     let topics = response.responses.iter().filter(is_topic);
-    topics.flat_map(|topic| &topic.partition_responses).find(|result| result.index == sent.partition)
+    topics
+        .flat_map(|topic| &topic.partition_responses)
+        .find(|result| result.index == sent.partition)
 }
 
 /// Sends Produce requests to one broker, in order.
@@ -350,7 +449,13 @@ impl BrokerSender {
                         let response = in_flight.response().await.map(Some).map_err(Error::from);
                         // Ignore a send error. The receiver is dropped only when the producer is dropped, and then
                         // nobody needs the result.
-                        let _ = completed.send(Box::new(ProduceCompletion { node, batches, response })).await;
+                        let _ = completed
+                            .send(Box::new(ProduceCompletion {
+                                node,
+                                batches,
+                                response,
+                            }))
+                            .await;
                     });
                 }
                 Ok(None) => self.report_completion(batches, Ok(None)).await,
@@ -359,8 +464,19 @@ impl BrokerSender {
         }
     }
 
-    async fn report_completion(&self, batches: Vec<PartitionBatch>, response: Result<Option<ProduceFrame>, Error>) {
-        let _ = self.completion_tx.send(Box::new(ProduceCompletion { node: self.node, batches, response })).await;
+    async fn report_completion(
+        &self,
+        batches: Vec<PartitionBatch>,
+        response: Result<Option<ProduceFrame>, Error>,
+    ) {
+        let _ = self
+            .completion_tx
+            .send(Box::new(ProduceCompletion {
+                node: self.node,
+                batches,
+                response,
+            }))
+            .await;
     }
 
     async fn start_produce_request(
@@ -370,7 +486,10 @@ impl BrokerSender {
         let channel = self.client.channel(self.pool, self.node).await?;
         let version = self.select_produce_version(&channel, batches)?;
         if let Some(transactions) = &self.transactions {
-            let partitions: Vec<_> = batches.iter().map(|sent| (Arc::clone(&sent.topic), sent.partition)).collect();
+            let partitions: Vec<_> = batches
+                .iter()
+                .map(|sent| (Arc::clone(&sent.topic), sent.partition))
+                .collect();
             transactions.add_partitions(&partitions).await?;
         }
         let timeout = self.client.options().channel.request_timeout;
@@ -378,8 +497,15 @@ impl BrokerSender {
         let mut topic_data: Vec<TopicProduceData<'_>> = Vec::new();
         for (sent, bytes) in batches.iter().zip(&built) {
             let records = Records::Bytes(Cow::Borrowed(bytes.as_slice()));
-            let data = PartitionProduceData { index: sent.partition, records, ..PartitionProduceData::default() };
-            match topic_data.last_mut().filter(|topic| topic.name == *sent.topic) {
+            let data = PartitionProduceData {
+                index: sent.partition,
+                records,
+                ..PartitionProduceData::default()
+            };
+            match topic_data
+                .last_mut()
+                .filter(|topic| topic.name == *sent.topic)
+            {
                 Some(topic) => topic.partition_data.push(data),
                 None => topic_data.push(TopicProduceData {
                     name: Cow::Borrowed(&sent.topic),
@@ -390,7 +516,10 @@ impl BrokerSender {
             }
         }
         let request = ProduceRequest {
-            transactional_id: self.transactions.as_ref().map(|transactions| Cow::Borrowed(transactions.id())),
+            transactional_id: self
+                .transactions
+                .as_ref()
+                .map(|transactions| Cow::Borrowed(transactions.id())),
             acks: self.options.acks.code(),
             timeout_ms: i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX),
             topic_data,
@@ -400,15 +529,35 @@ impl BrokerSender {
             channel.send_one_way(&request, version).await?;
             return Ok(None);
         }
-        Ok(Some(channel.start_request(&request, version, timeout).await?.rebind_lifetime()))
+        Ok(Some(
+            channel
+                .start_request(&request, version, timeout)
+                .await?
+                .rebind_lifetime(),
+        ))
     }
 
-    fn select_produce_version(&self, channel: &Channel, batches: &[PartitionBatch]) -> Result<i16, Error> {
+    fn select_produce_version(
+        &self,
+        channel: &Channel,
+        batches: &[PartitionBatch],
+    ) -> Result<i16, Error> {
         let with_ids = batches.iter().all(|sent| sent.topic_id != Uuid::ZERO);
-        let allowed = self.transactions.as_ref().map_or(i16::MAX, |transactions| transactions.produce_version_max());
-        let newest = if with_ids { allowed } else { allowed.min(TOPIC_IDS_MIN_VERSION - 1) };
+        let allowed = self
+            .transactions
+            .as_ref()
+            .map_or(i16::MAX, |transactions| transactions.produce_version_max());
+        let newest = if with_ids {
+            allowed
+        } else {
+            allowed.min(TOPIC_IDS_MIN_VERSION - 1)
+        };
         // Version 3 is the first to support message format v2, and version 7 the first to support zstd (KIP-110).
-        let oldest = if self.options.compression.codec == Codec::Zstd { 7 } else { 3 };
+        let oldest = if self.options.compression.codec == Codec::Zstd {
+            7
+        } else {
+            3
+        };
         Ok(channel.negotiate_version::<ProduceRequest<'_>>(oldest..=newest)?)
     }
 }

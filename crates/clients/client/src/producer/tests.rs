@@ -8,14 +8,25 @@ use std::rc::Rc;
 
 /// Returns options with one record per batch, so that many requests are in flight.
 fn one_record_per_batch_options() -> ProducerOptions {
-    ProducerOptions { batch_bytes: 1, linger: Duration::ZERO, ..ProducerOptions::default() }
+    ProducerOptions {
+        batch_bytes: 1,
+        linger: Duration::ZERO,
+        ..ProducerOptions::default()
+    }
 }
 
 async fn send_numbers(producer: &Producer, from: u32, to: u32) {
     for i in from..to {
         let value = i.to_string();
-        let record = ProducerRecord { partition: Some(0), value: Some(value.as_bytes()), ..ProducerRecord::default() };
-        producer.send(TOPIC, &record).await.expect("the record should be accepted");
+        let record = ProducerRecord {
+            partition: Some(0),
+            value: Some(value.as_bytes()),
+            ..ProducerRecord::default()
+        };
+        producer
+            .send(TOPIC, &record)
+            .await
+            .expect("the record should be accepted");
     }
 }
 
@@ -43,12 +54,17 @@ async fn records_are_appended_once_and_in_order_despite_faults() {
         CloseAfterAppend,
         Code(ErrorCode::RequestTimedOut),
     ];
-    let prepare = |state: &mut crate::testing::MockBrokerState| state.faults = VecDeque::from(faults);
+    let prepare =
+        |state: &mut crate::testing::MockBrokerState| state.faults = VecDeque::from(faults);
     with_broker(1, prepare, async |client, broker| {
-        let producer =
-            Producer::new(client, one_record_per_batch_options()).await.expect("the producer should be created");
+        let producer = Producer::new(client, one_record_per_batch_options())
+            .await
+            .expect("the producer should be created");
         send_numbers(&producer, 0, 100).await;
-        producer.flush().await.expect("all records should be appended");
+        producer
+            .flush()
+            .await
+            .expect("all records should be appended");
         assert_eq!(partition_values(&broker, 0), expected_numbers(100));
         assert_eq!(producer.acknowledged_count(), 100);
         assert!(broker.state.borrow().faults.is_empty());
@@ -61,27 +77,53 @@ async fn records_are_appended_once_and_in_order_despite_faults() {
 /// This can happen only while an earlier batch is still pending.
 #[tokio::test]
 async fn batch_can_overtake_only_a_pending_earlier_batch() {
-    let mut accumulator = RecordAccumulator::new(one_record_per_batch_options(), ProducerId(77), ProducerEpoch(0));
-    accumulator.set_partitions(TOPIC, 1).expect("the partition count should be accepted");
+    let mut accumulator = RecordAccumulator::new(
+        one_record_per_batch_options(),
+        ProducerId(77),
+        ProducerEpoch(0),
+    );
+    accumulator
+        .set_partitions(TOPIC, 1)
+        .expect("the partition count should be accepted");
     for value in [b"a", b"b"] {
-        let record = ProducerRecord { partition: Some(0), value: Some(value), ..ProducerRecord::default() };
-        accumulator.append(TOPIC, Some(0), &record.to_new_record()).expect("the record should be accepted");
+        let record = ProducerRecord {
+            partition: Some(0),
+            value: Some(value),
+            ..ProducerRecord::default()
+        };
+        accumulator
+            .append(TOPIC, Some(0), &record.to_new_record())
+            .expect("the record should be accepted");
     }
     accumulator.begin_flush();
     accumulator.ready_partitions(tokio::time::Instant::now());
     let take = |accumulator: &mut RecordAccumulator| {
-        accumulator.take_batch(TOPIC, 0, usize::MAX).expect("a batch should be ready")
+        accumulator
+            .take_batch(TOPIC, 0, usize::MAX)
+            .expect("a batch should be ready")
     };
     let (first, second) = (take(&mut accumulator), take(&mut accumulator));
-    assert!(accumulator.may_be_out_of_order(TOPIC, 0, &second), "the first batch is still in flight");
+    assert!(
+        accumulator.may_be_out_of_order(TOPIC, 0, &second),
+        "the first batch is still in flight"
+    );
     accumulator.requeue(TOPIC, 0, first, tokio::time::Instant::now());
-    assert!(accumulator.may_be_out_of_order(TOPIC, 0, &second), "the first batch is awaiting a retry");
+    assert!(
+        accumulator.may_be_out_of_order(TOPIC, 0, &second),
+        "the first batch is awaiting a retry"
+    );
     accumulator.requeue(TOPIC, 0, second, tokio::time::Instant::now());
     let first = take(&mut accumulator);
-    assert!(!accumulator.may_be_out_of_order(TOPIC, 0, &first), "the only queued batch comes after this one");
+    assert!(
+        !accumulator.may_be_out_of_order(TOPIC, 0, &first),
+        "the only queued batch comes after this one"
+    );
     accumulator.complete_batch(TOPIC, 0, &first, 0);
     let second = take(&mut accumulator);
-    assert!(!accumulator.may_be_out_of_order(TOPIC, 0, &second), "the batch was the only one in flight");
+    assert!(
+        !accumulator.may_be_out_of_order(TOPIC, 0, &second),
+        "the batch was the only one in flight"
+    );
 }
 
 #[tokio::test]
@@ -97,10 +139,14 @@ async fn non_idempotent_producer_keeps_order_with_one_batch_in_flight() {
         state.unsupported_apis = vec![ApiKey::InitProducerId];
     };
     with_broker(1, prepare, async |client, broker| {
-        let producer =
-            Producer::new(client, one_record_per_batch_options()).await.expect("the producer should be created");
+        let producer = Producer::new(client, one_record_per_batch_options())
+            .await
+            .expect("the producer should be created");
         send_numbers(&producer, 0, 20).await;
-        producer.flush().await.expect("all records should be appended");
+        producer
+            .flush()
+            .await
+            .expect("all records should be appended");
         assert_eq!(partition_values(&broker, 0), expected_numbers(20));
     })
     .await;
@@ -109,21 +155,42 @@ async fn non_idempotent_producer_keeps_order_with_one_batch_in_flight() {
 #[tokio::test]
 async fn non_retriable_error_puts_the_producer_in_a_fatal_state() {
     let prepare = |state: &mut crate::testing::MockBrokerState| {
-        state.faults = VecDeque::from([ProduceFault::None, ProduceFault::Code(ErrorCode::TopicAuthorizationFailed)]);
+        state.faults = VecDeque::from([
+            ProduceFault::None,
+            ProduceFault::Code(ErrorCode::TopicAuthorizationFailed),
+        ]);
     };
     with_broker(1, prepare, async |client, broker| {
-        let producer =
-            Producer::new(client, one_record_per_batch_options()).await.expect("the producer should be created");
+        let producer = Producer::new(client, one_record_per_batch_options())
+            .await
+            .expect("the producer should be created");
         let mut deliveries = Vec::new();
         for value in ["a", "b", "c", "d"] {
-            let record = ProducerRecord { value: Some(value.as_bytes()), ..ProducerRecord::default() };
-            deliveries.push(producer.send(TOPIC, &record).await.expect("the record should be accepted"));
+            let record = ProducerRecord {
+                value: Some(value.as_bytes()),
+                ..ProducerRecord::default()
+            };
+            deliveries.push(
+                producer
+                    .send(TOPIC, &record)
+                    .await
+                    .expect("the record should be accepted"),
+            );
         }
-        let error = producer.flush().await.expect_err("the flush should report the failed batch");
+        let error = producer
+            .flush()
+            .await
+            .expect_err("the flush should report the failed batch");
         assert_eq!(error.code(), Some(ErrorCode::TopicAuthorizationFailed));
         let mut outcomes = Vec::new();
         for delivery in deliveries {
-            outcomes.push(delivery.wait().await.map(|metadata| metadata.offset).map_err(|error| error.code()));
+            outcomes.push(
+                delivery
+                    .wait()
+                    .await
+                    .map(|metadata| metadata.offset)
+                    .map_err(|error| error.code()),
+            );
         }
         assert_eq!(outcomes[0], Ok(0));
         assert!(outcomes[1..].iter().all(Result::is_err), "{outcomes:?}");
@@ -140,25 +207,44 @@ async fn non_retriable_error_puts_the_producer_in_a_fatal_state() {
 
 #[tokio::test]
 async fn send_blocks_when_buffer_is_full() {
-    let prepare =
-        |state: &mut crate::testing::MockBrokerState| state.faults = VecDeque::from([ProduceFault::NoResponse; 5]);
+    let prepare = |state: &mut crate::testing::MockBrokerState| {
+        state.faults = VecDeque::from([ProduceFault::NoResponse; 5])
+    };
     with_broker(1, prepare, async |client, broker| {
-        let options = ProducerOptions { buffer_bytes: 2000, ..one_record_per_batch_options() };
-        let producer = Producer::new(client, options).await.expect("the producer should be created");
+        let options = ProducerOptions {
+            buffer_bytes: 2000,
+            ..one_record_per_batch_options()
+        };
+        let producer = Producer::new(client, options)
+            .await
+            .expect("the producer should be created");
         let value = [b'x'; 500];
-        let record = ProducerRecord { partition: Some(0), value: Some(&value), ..ProducerRecord::default() };
+        let record = ProducerRecord {
+            partition: Some(0),
+            value: Some(&value),
+            ..ProducerRecord::default()
+        };
         // Send the first record without a timeout, because it also has to connect.
-        producer.send(TOPIC, &record).await.expect("the record should be accepted");
+        producer
+            .send(TOPIC, &record)
+            .await
+            .expect("the record should be accepted");
         let mut accepted = 1;
         let send_all = async {
             loop {
-                producer.send(TOPIC, &record).await.expect("the record should be accepted");
+                producer
+                    .send(TOPIC, &record)
+                    .await
+                    .expect("the record should be accepted");
                 accepted += 1;
             }
         };
         let waits = tokio::time::timeout(Duration::from_millis(200), send_all).await;
         assert!(waits.is_err());
-        assert!((1..=4).contains(&accepted), "a 2000-byte buffer accepted {accepted} records of 500 bytes");
+        assert!(
+            (1..=4).contains(&accepted),
+            "a 2000-byte buffer accepted {accepted} records of 500 bytes"
+        );
         assert!(broker.state.borrow().produce_count <= accepted);
     })
     .await;
@@ -166,13 +252,18 @@ async fn send_blocks_when_buffer_is_full() {
 
 #[tokio::test(start_paused = true)]
 async fn timed_out_request_is_retried_and_appended_once() {
-    let prepare =
-        |state: &mut crate::testing::MockBrokerState| state.faults = VecDeque::from([ProduceFault::NoResponse]);
+    let prepare = |state: &mut crate::testing::MockBrokerState| {
+        state.faults = VecDeque::from([ProduceFault::NoResponse])
+    };
     with_broker(1, prepare, async |client, broker| {
-        let producer =
-            Producer::new(client, one_record_per_batch_options()).await.expect("the producer should be created");
+        let producer = Producer::new(client, one_record_per_batch_options())
+            .await
+            .expect("the producer should be created");
         send_numbers(&producer, 0, 3).await;
-        producer.flush().await.expect("all records should be appended");
+        producer
+            .flush()
+            .await
+            .expect("all records should be appended");
         assert_eq!(partition_values(&broker, 0), expected_numbers(3));
     })
     .await;
@@ -180,13 +271,21 @@ async fn timed_out_request_is_retried_and_appended_once() {
 
 #[tokio::test]
 async fn leaderless_partition_does_not_block_sends_to_other_partitions() {
-    let prepare = |state: &mut crate::testing::MockBrokerState| state.partitions[0].is_leaderless = true;
+    let prepare =
+        |state: &mut crate::testing::MockBrokerState| state.partitions[0].is_leaderless = true;
     with_broker(2, prepare, async |client, broker| {
-        let producer =
-            Producer::new(client, one_record_per_batch_options()).await.expect("the producer should be created");
-        let record =
-            |partition| ProducerRecord { partition: Some(partition), value: Some(b"a"), ..ProducerRecord::default() };
-        let waiting = producer.send(TOPIC, &record(0)).await.expect("the record should be accepted");
+        let producer = Producer::new(client, one_record_per_batch_options())
+            .await
+            .expect("the producer should be created");
+        let record = |partition| ProducerRecord {
+            partition: Some(partition),
+            value: Some(b"a"),
+            ..ProducerRecord::default()
+        };
+        let waiting = producer
+            .send(TOPIC, &record(0))
+            .await
+            .expect("the record should be accepted");
         producer
             .send(TOPIC, &record(1))
             .await
@@ -194,9 +293,15 @@ async fn leaderless_partition_does_not_block_sends_to_other_partitions() {
             .wait()
             .await
             .expect("the partition with a leader should accept the record");
-        assert!(waiting.try_result().is_none(), "the record should wait for a leader");
+        assert!(
+            waiting.try_result().is_none(),
+            "the record should wait for a leader"
+        );
         broker.state.borrow_mut().partitions[0].is_leaderless = false;
-        waiting.wait().await.expect("the record should be appended once there is a leader");
+        waiting
+            .wait()
+            .await
+            .expect("the record should be appended once there is a leader");
     })
     .await;
 }
@@ -207,8 +312,9 @@ async fn key_partitioning_matches_java_producer() {
         5,
         |_| {},
         async |client, broker| {
-            let producer =
-                Producer::new(client, ProducerOptions::default()).await.expect("the producer should be created");
+            let producer = Producer::new(client, ProducerOptions::default())
+                .await
+                .expect("the producer should be created");
             for i in 0..50 {
                 let key = format!("key-{i}");
                 let record = ProducerRecord {
@@ -216,25 +322,49 @@ async fn key_partitioning_matches_java_producer() {
                     value: Some(key.as_bytes()),
                     ..ProducerRecord::default()
                 };
-                producer.send(TOPIC, &record).await.expect("the record should be accepted");
+                producer
+                    .send(TOPIC, &record)
+                    .await
+                    .expect("the record should be accepted");
             }
-            producer.flush().await.expect("all records should be appended");
+            producer
+                .flush()
+                .await
+                .expect("all records should be appended");
             for partition in 0..5 {
                 for key in partition_values(&broker, partition) {
                     assert_eq!(partition_for_key(key.as_bytes(), 5), partition as i32);
                 }
             }
             let result = producer
-                .send(TOPIC, &ProducerRecord { partition: Some(5), ..ProducerRecord::default() })
+                .send(
+                    TOPIC,
+                    &ProducerRecord {
+                        partition: Some(5),
+                        ..ProducerRecord::default()
+                    },
+                )
                 .await
                 .map(drop);
             assert_eq!(
-                result.expect_err("the partition should not exist").to_string(),
+                result
+                    .expect_err("the partition should not exist")
+                    .to_string(),
                 "topic t has 5 partitions; partition 5 does not exist"
             );
-            broker.state.borrow_mut().partitions.push(crate::testing::MockPartition::default());
+            broker
+                .state
+                .borrow_mut()
+                .partitions
+                .push(crate::testing::MockPartition::default());
             producer
-                .send(TOPIC, &ProducerRecord { partition: Some(5), ..ProducerRecord::default() })
+                .send(
+                    TOPIC,
+                    &ProducerRecord {
+                        partition: Some(5),
+                        ..ProducerRecord::default()
+                    },
+                )
                 .await
                 .expect("the new partition should be found");
         },
@@ -245,13 +375,23 @@ async fn key_partitioning_matches_java_producer() {
 #[tokio::test]
 async fn negotiates_versions_with_kafka_2_1_broker() {
     let newest = [(0, 7), (1, 10), (2, 4), (3, 7), (18, 2), (22, 1)];
-    let prepare = |state: &mut crate::testing::MockBrokerState| state.max_versions = newest.into_iter().collect();
+    let prepare = |state: &mut crate::testing::MockBrokerState| {
+        state.max_versions = newest.into_iter().collect()
+    };
     with_broker(1, prepare, async |client, broker| {
         let compression = Compression::new(Codec::Zstd);
-        let options = ProducerOptions { compression, ..ProducerOptions::default() };
-        let producer = Producer::new(client, options).await.expect("the producer should be created");
+        let options = ProducerOptions {
+            compression,
+            ..ProducerOptions::default()
+        };
+        let producer = Producer::new(client, options)
+            .await
+            .expect("the producer should be created");
         send_numbers(&producer, 0, 10).await;
-        producer.flush().await.expect("all records should be appended");
+        producer
+            .flush()
+            .await
+            .expect("all records should be appended");
         assert_eq!(partition_values(&broker, 0), expected_numbers(10));
         let seen = broker.state.borrow().versions_seen.clone();
         assert_eq!((seen[&0], seen[&3], seen[&18], seen[&22]), (7, 7, 2, 1));
@@ -265,8 +405,13 @@ async fn flush_with_acks_0_waits_until_records_are_sent() {
         1,
         |_| {},
         async |client, broker| {
-            let options = ProducerOptions { acks: Acks::None, ..one_record_per_batch_options() };
-            let producer = Producer::new(client, options).await.expect("the producer should be created");
+            let options = ProducerOptions {
+                acks: Acks::None,
+                ..one_record_per_batch_options()
+            };
+            let producer = Producer::new(client, options)
+                .await
+                .expect("the producer should be created");
             send_numbers(&producer, 0, 50).await;
             producer.flush().await.expect("all records should be sent");
             while broker.state.borrow().produce_count < 50 {
@@ -284,13 +429,21 @@ async fn flush_with_acks_0_waits_until_records_are_sent() {
 async fn persistent_out_of_order_sequence_is_fatal() {
     let out_of_order = ProduceFault::Code(ErrorCode::OutOfOrderSequenceNumber);
     let prepare = |state: &mut crate::testing::MockBrokerState| {
-        state.faults = VecDeque::from([ProduceFault::Code(ErrorCode::NotLeaderOrFollower), out_of_order, out_of_order]);
+        state.faults = VecDeque::from([
+            ProduceFault::Code(ErrorCode::NotLeaderOrFollower),
+            out_of_order,
+            out_of_order,
+        ]);
     };
     with_broker(1, prepare, async |client, broker| {
-        let producer =
-            Producer::new(client, one_record_per_batch_options()).await.expect("the producer should be created");
+        let producer = Producer::new(client, one_record_per_batch_options())
+            .await
+            .expect("the producer should be created");
         send_numbers(&producer, 0, 1).await;
-        let error = producer.flush().await.expect_err("the batch should fail to append");
+        let error = producer
+            .flush()
+            .await
+            .expect_err("the batch should fail to append");
         assert_eq!(error.code(), Some(ErrorCode::OutOfOrderSequenceNumber));
         assert_eq!(broker.state.borrow().produce_count, 2);
     })
@@ -301,11 +454,15 @@ async fn persistent_out_of_order_sequence_is_fatal() {
 async fn producer_continues_after_unclean_election_loses_records() {
     let prepare = |_: &mut crate::testing::MockBrokerState| {};
     with_broker(1, prepare, async |client, broker| {
-        let producer =
-            Producer::new(client, one_record_per_batch_options()).await.expect("the producer should be created");
+        let producer = Producer::new(client, one_record_per_batch_options())
+            .await
+            .expect("the producer should be created");
         let send = async |from, to| {
             send_numbers(&producer, from, to).await;
-            producer.flush().await.expect("all records should be appended");
+            producer
+                .flush()
+                .await
+                .expect("all records should be appended");
         };
         send(0, 3).await;
         let behind = broker.state.borrow().partitions[0].clone();
@@ -326,14 +483,20 @@ async fn producer_continues_after_unclean_election_loses_records() {
 #[tokio::test]
 async fn retried_batch_rejected_as_out_of_order_is_not_appended_twice() {
     let prepare = |state: &mut crate::testing::MockBrokerState| {
-        state.faults =
-            VecDeque::from([ProduceFault::CloseAfterAppend, ProduceFault::Code(ErrorCode::OutOfOrderSequenceNumber)]);
+        state.faults = VecDeque::from([
+            ProduceFault::CloseAfterAppend,
+            ProduceFault::Code(ErrorCode::OutOfOrderSequenceNumber),
+        ]);
     };
     with_broker(1, prepare, async |client, broker| {
-        let producer =
-            Producer::new(client, one_record_per_batch_options()).await.expect("the producer should be created");
+        let producer = Producer::new(client, one_record_per_batch_options())
+            .await
+            .expect("the producer should be created");
         send_numbers(&producer, 0, 1).await;
-        let error = producer.flush().await.expect_err("a batch with an unknown outcome should fail");
+        let error = producer
+            .flush()
+            .await
+            .expect_err("a batch with an unknown outcome should fail");
         assert_eq!(error.code(), Some(ErrorCode::OutOfOrderSequenceNumber));
         assert_eq!(partition_values(&broker, 0), expected_numbers(1));
     })

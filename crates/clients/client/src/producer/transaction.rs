@@ -13,7 +13,9 @@ use crate::error::Error;
 use network::ResponseFrame;
 use parking_lot::Mutex;
 use protocol::messages::add_offsets_to_txn_request::AddOffsetsToTxnRequest;
-use protocol::messages::add_partitions_to_txn_request::{AddPartitionsToTxnRequest, AddPartitionsToTxnTopic};
+use protocol::messages::add_partitions_to_txn_request::{
+    AddPartitionsToTxnRequest, AddPartitionsToTxnTopic,
+};
 use protocol::messages::end_txn_request::EndTxnRequest;
 use protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use protocol::messages::txn_offset_commit_request::{
@@ -77,9 +79,15 @@ pub(super) struct TransactionManager {
 
 impl TransactionManager {
     /// Initializes the transactional ID, fencing its previous producer.
-    pub(super) async fn start(client: &Client, options: TransactionOptions) -> Result<TransactionManager, Error> {
-        let is_transaction_v2 =
-            client.any_channel().await?.feature_level(TRANSACTION_VERSION_FEATURE) >= TRANSACTION_V2_LEVEL;
+    pub(super) async fn start(
+        client: &Client,
+        options: TransactionOptions,
+    ) -> Result<TransactionManager, Error> {
+        let is_transaction_v2 = client
+            .any_channel()
+            .await?
+            .feature_level(TRANSACTION_VERSION_FEATURE)
+            >= TRANSACTION_V2_LEVEL;
         let state = TransactionState {
             producer: (ProducerId::NONE, ProducerEpoch::NONE),
             coordinator: None,
@@ -88,7 +96,13 @@ impl TransactionManager {
             partitions: BTreeSet::new(),
         };
         let (client, pool) = (client.clone(), client.new_pool());
-        let transactions = TransactionManager { client, pool, options, is_transaction_v2, state: Mutex::new(state) };
+        let transactions = TransactionManager {
+            client,
+            pool,
+            options,
+            is_transaction_v2,
+            state: Mutex::new(state),
+        };
         transactions.bump_epoch().await?;
         Ok(transactions)
     }
@@ -103,7 +117,11 @@ impl TransactionManager {
 
     /// Returns the highest Produce version that the protocol in use allows.
     pub(super) fn produce_version_max(&self) -> i16 {
-        if self.is_transaction_v2 { i16::MAX } else { TV1_MAX_PRODUCE_VERSION }
+        if self.is_transaction_v2 {
+            i16::MAX
+        } else {
+            TV1_MAX_PRODUCE_VERSION
+        }
     }
 
     /// Returns whether the producer must bump its epoch explicitly after a gap in its sequence numbers. This is the
@@ -115,7 +133,9 @@ impl TransactionManager {
     pub(super) fn begin(&self) -> Result<(), Error> {
         let mut state = self.state.lock();
         if state.is_open {
-            return Err(Error::Invalid("a transaction is already open: commit or abort it first".to_owned()));
+            return Err(Error::Invalid(
+                "a transaction is already open: commit or abort it first".to_owned(),
+            ));
         }
         state.is_open = true;
         Ok(())
@@ -125,7 +145,9 @@ impl TransactionManager {
     pub(super) fn mark_transaction_started(&self) -> Result<(), Error> {
         let mut state = self.state.lock();
         if !state.is_open {
-            return Err(Error::Invalid("no transaction is open: begin one first".to_owned()));
+            return Err(Error::Invalid(
+                "no transaction is open: begin one first".to_owned(),
+            ));
         }
         state.is_started |= self.is_transaction_v2;
         Ok(())
@@ -133,20 +155,35 @@ impl TransactionManager {
 
     /// Sends InitProducerId with the current ID and epoch to obtain a new epoch.
     pub(super) async fn bump_epoch(&self) -> Result<(), Error> {
-        let context = format!("cannot get a producer ID for transactional ID {}", self.options.id);
+        let context = format!(
+            "cannot get a producer ID for transactional ID {}",
+            self.options.id
+        );
         let (id, epoch) = self.producer_id_and_epoch();
         let attempt = async || {
             let request = |version: i16| InitProducerIdRequest {
                 transactional_id: Some(Cow::Borrowed(&*self.options.id)),
-                transaction_timeout_ms: i32::try_from(self.options.timeout.as_millis()).unwrap_or(i32::MAX),
-                producer_id: if version >= INIT_PID_BUMP_MIN_VERSION { id.0 } else { ProducerId::NONE.0 },
-                producer_epoch: if version >= INIT_PID_BUMP_MIN_VERSION { epoch.0 } else { ProducerEpoch::NONE.0 },
+                transaction_timeout_ms: i32::try_from(self.options.timeout.as_millis())
+                    .unwrap_or(i32::MAX),
+                producer_id: if version >= INIT_PID_BUMP_MIN_VERSION {
+                    id.0
+                } else {
+                    ProducerId::NONE.0
+                },
+                producer_epoch: if version >= INIT_PID_BUMP_MIN_VERSION {
+                    epoch.0
+                } else {
+                    ProducerEpoch::NONE.0
+                },
                 ..InitProducerIdRequest::default()
             };
             let frame = self.send_to_coordinator(i16::MAX, request).await?;
             let response = frame.decode()?;
             self.check_coordinator_error(&context, response.error_code)?;
-            Ok((ProducerId(response.producer_id), ProducerEpoch(response.producer_epoch)))
+            Ok((
+                ProducerId(response.producer_id),
+                ProducerEpoch(response.producer_epoch),
+            ))
         };
         let producer = self.client.with_retries(&context, attempt).await?;
         self.state.lock().producer = producer;
@@ -162,7 +199,8 @@ impl TransactionManager {
         let (new, (id, epoch)) = {
             let mut state = self.state.lock();
             let is_new = |tp: &&(Arc<str>, i32)| !state.partitions.contains(*tp);
-            let new: BTreeSet<(Arc<str>, i32)> = partitions.iter().filter(is_new).cloned().collect();
+            let new: BTreeSet<(Arc<str>, i32)> =
+                partitions.iter().filter(is_new).cloned().collect();
             state.is_started |= !new.is_empty();
             (new, state.producer)
         };
@@ -187,10 +225,15 @@ impl TransactionManager {
             v3_and_below_topics: topics,
             ..AddPartitionsToTxnRequest::default()
         };
-        let frame = self.send_to_coordinator(TV1_MAX_ADD_PARTITIONS_VERSION, |_| request).await?;
+        let frame = self
+            .send_to_coordinator(TV1_MAX_ADD_PARTITIONS_VERSION, |_| request)
+            .await?;
         for topic in &frame.decode()?.results_by_topic_v3_and_below {
             for one in &topic.results_by_partition {
-                let context = format!("cannot add {}-{} to the transaction", topic.name, one.partition_index);
+                let context = format!(
+                    "cannot add {}-{} to the transaction",
+                    topic.name, one.partition_index
+                );
                 self.check_coordinator_error(&context, one.partition_error_code)?;
             }
         }
@@ -212,9 +255,16 @@ impl TransactionManager {
             if !self.is_transaction_v2 {
                 self.include_group(group, &context).await?;
             }
-            let node = self.client.find_coordinator(CoordinatorKind::Group, group).await?;
+            let node = self
+                .client
+                .find_coordinator(CoordinatorKind::Group, group)
+                .await?;
             let channel = self.client.channel(*self.pool, node).await?;
-            let newest = if self.is_transaction_v2 { TOPIC_NAMES_MAX_VERSION } else { TV1_MAX_OFFSET_COMMIT_VERSION };
+            let newest = if self.is_transaction_v2 {
+                TOPIC_NAMES_MAX_VERSION
+            } else {
+                TV1_MAX_OFFSET_COMMIT_VERSION
+            };
             let version = channel.negotiate_version::<TxnOffsetCommitRequest<'_>>(0..=newest)?;
             let request = TxnOffsetCommitRequest {
                 transactional_id: Cow::Borrowed(&*self.options.id),
@@ -265,7 +315,11 @@ impl TransactionManager {
             }
             (state.is_started, state.producer)
         };
-        let next = if is_started { self.send_end_txn(id, epoch, committed).await? } else { (id, epoch) };
+        let next = if is_started {
+            self.send_end_txn(id, epoch, committed).await?
+        } else {
+            (id, epoch)
+        };
         let mut state = self.state.lock();
         (state.is_open, state.is_started, state.producer) = (false, false, next);
         state.partitions.clear();
@@ -279,8 +333,16 @@ impl TransactionManager {
         epoch: ProducerEpoch,
         committed: bool,
     ) -> Result<ProducerIdAndEpoch, Error> {
-        let context = if committed { "cannot commit the transaction" } else { "cannot abort the transaction" };
-        let newest = if self.is_transaction_v2 { i16::MAX } else { TV1_MAX_END_TXN_VERSION };
+        let context = if committed {
+            "cannot commit the transaction"
+        } else {
+            "cannot abort the transaction"
+        };
+        let newest = if self.is_transaction_v2 {
+            i16::MAX
+        } else {
+            TV1_MAX_END_TXN_VERSION
+        };
         let attempt = async || {
             let request = EndTxnRequest {
                 transactional_id: Cow::Borrowed(&*self.options.id),
@@ -293,7 +355,10 @@ impl TransactionManager {
             let response = frame.decode()?;
             self.check_coordinator_error(context, response.error_code)?;
             let has_new_epoch = response.producer_id != ProducerId::NONE.0;
-            let next = (ProducerId(response.producer_id), ProducerEpoch(response.producer_epoch));
+            let next = (
+                ProducerId(response.producer_id),
+                ProducerEpoch(response.producer_epoch),
+            );
             Ok(if has_new_epoch { next } else { (id, epoch) })
         };
         self.client.with_retries(context, attempt).await
@@ -309,7 +374,11 @@ impl TransactionManager {
         let known = self.state.lock().coordinator.take();
         let node = match known {
             Some(node) => node,
-            None => self.client.find_coordinator(CoordinatorKind::Transactions, &self.options.id).await?,
+            None => {
+                self.client
+                    .find_coordinator(CoordinatorKind::Transactions, &self.options.id)
+                    .await?
+            }
         };
         let channel = self.client.channel(*self.pool, node).await?;
         let version = channel.negotiate_version::<R>(0..=newest)?;
@@ -328,18 +397,23 @@ impl TransactionManager {
     }
 }
 
-fn offset_topics(offsets: &BTreeMap<TopicPartition, CommittedOffset>) -> Vec<TxnOffsetCommitRequestTopic<'_>> {
-    let partition = |(partition, committed): (i32, &'_ CommittedOffset)| TxnOffsetCommitRequestPartition {
-        partition_index: partition,
-        committed_offset: committed.offset,
-        committed_leader_epoch: committed.leader_epoch,
-        committed_metadata: Some(Cow::Owned(committed.metadata.clone())),
-        ..TxnOffsetCommitRequestPartition::default()
-    };
-    let topic = |(name, partitions): (&'_ str, Vec<(i32, &'_ CommittedOffset)>)| TxnOffsetCommitRequestTopic {
-        name: Cow::Owned(name.to_owned()),
-        partitions: partitions.into_iter().map(partition).collect(),
-        ..TxnOffsetCommitRequestTopic::default()
+fn offset_topics(
+    offsets: &BTreeMap<TopicPartition, CommittedOffset>,
+) -> Vec<TxnOffsetCommitRequestTopic<'_>> {
+    let partition =
+        |(partition, committed): (i32, &'_ CommittedOffset)| TxnOffsetCommitRequestPartition {
+            partition_index: partition,
+            committed_offset: committed.offset,
+            committed_leader_epoch: committed.leader_epoch,
+            committed_metadata: Some(Cow::Owned(committed.metadata.clone())),
+            ..TxnOffsetCommitRequestPartition::default()
+        };
+    let topic = |(name, partitions): (&'_ str, Vec<(i32, &'_ CommittedOffset)>)| {
+        TxnOffsetCommitRequestTopic {
+            name: Cow::Owned(name.to_owned()),
+            partitions: partitions.into_iter().map(partition).collect(),
+            ..TxnOffsetCommitRequestTopic::default()
+        }
     };
     group_by_topic(offsets).into_iter().map(topic).collect()
 }

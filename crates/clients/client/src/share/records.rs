@@ -42,8 +42,16 @@ impl ShareRecords {
         data: &PartitionData<'_>,
         max_decompressed_bytes: usize,
     ) -> Self {
-        let bytes: &[u8] = if let Records::Bytes(bytes) = &data.records { bytes } else { &[] };
-        let start = if bytes.is_empty() { 0 } else { bytes.as_ptr() as usize - frame.body().as_ptr() as usize };
+        let bytes: &[u8] = if let Records::Bytes(bytes) = &data.records {
+            bytes
+        } else {
+            &[]
+        };
+        let start = if bytes.is_empty() {
+            0
+        } else {
+            bytes.as_ptr() as usize - frame.body().as_ptr() as usize
+        };
         let acquired = data.acquired_records.iter().map(|range| AcquiredRange {
             first_offset: range.first_offset,
             last_offset: range.last_offset,
@@ -64,7 +72,10 @@ impl ShareRecords {
     /// Returns the number of acquired offsets.
     #[must_use]
     pub fn count(&self) -> u64 {
-        self.acquired.iter().map(|range| (range.last_offset - range.first_offset + 1).unsigned_abs()).sum()
+        self.acquired
+            .iter()
+            .map(|range| (range.last_offset - range.first_offset + 1).unsigned_abs())
+            .sum()
     }
 
     /// Calls `visit` with each record and its delivery count, stopping early if `visit` returns `ControlFlow::Break`.
@@ -72,22 +83,34 @@ impl ShareRecords {
     /// # Errors
     ///
     /// Fails if a batch is corrupt.
-    pub fn for_each(&self, visit: &mut impl FnMut(&RecordView<'_>, i16) -> ControlFlow<()>) -> Result<(), Error> {
+    pub fn for_each(
+        &self,
+        visit: &mut impl FnMut(&RecordView<'_>, i16) -> ControlFlow<()>,
+    ) -> Result<(), Error> {
         let mut rest = &self.frame.body()[self.range.clone()];
         let mut scratch = Vec::new();
         while !rest.is_empty() {
-            let (batch, after) = BatchView::parse(rest).map_err(|error| self.corruption_error(-1, &error))?;
+            let (batch, after) =
+                BatchView::parse(rest).map_err(|error| self.corruption_error(-1, &error))?;
             rest = after;
-            let damaged = |error: record::BatchError| self.corruption_error(batch.header.base_offset.0, &error);
+            let damaged = |error: record::BatchError| {
+                self.corruption_error(batch.header.base_offset.0, &error)
+            };
             batch.verify_crc().map_err(damaged)?;
             if batch.header.is_control() {
                 continue;
             }
-            for record in batch.records(&mut scratch, self.max_decompressed_bytes).map_err(damaged)? {
+            for record in batch
+                .records(&mut scratch, self.max_decompressed_bytes)
+                .map_err(damaged)?
+            {
                 let record = record.map_err(damaged)?;
-                let is_in =
-                    |range: &&AcquiredRange| (range.first_offset..=range.last_offset).contains(&record.offset.0);
-                let Some(range) = self.acquired.iter().find(is_in) else { continue };
+                let is_in = |range: &&AcquiredRange| {
+                    (range.first_offset..=range.last_offset).contains(&record.offset.0)
+                };
+                let Some(range) = self.acquired.iter().find(is_in) else {
+                    continue;
+                };
                 if visit(&record, range.delivery_count).is_break() {
                     return Ok(());
                 }
@@ -98,6 +121,11 @@ impl ShareRecords {
 
     fn corruption_error(&self, offset: i64, error: &record::BatchError) -> Error {
         let (topic, partition) = (self.topic.to_string(), self.partition);
-        Error::Corrupt { topic, partition, offset, reason: error.to_string() }
+        Error::Corrupt {
+            topic,
+            partition,
+            offset,
+            reason: error.to_string(),
+        }
     }
 }

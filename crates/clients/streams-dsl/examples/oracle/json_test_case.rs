@@ -11,16 +11,17 @@
 //! record comes with the index of the input that caused it. `topology` holds the topology description.
 
 use crate::named_functions::{
-    NullableString, append_to_aggregate, join_values, mapper_by_name, parse_number, predicate_by_name,
-    reducer_for_step, split_words, str_or_null_text,
+    NullableString, append_to_aggregate, join_values, mapper_by_name, parse_number,
+    predicate_by_name, reducer_for_step, split_words, str_or_null_text,
 };
 use serde_json::{Map, Value as Json, json};
 use std::time::Duration;
 use thalweg_streams_dsl::{
-    BranchedKStream, EmitStrategy, GlobalKTable, Headers, Invalid, JoinWindows, KGroupedStream, KGroupedTable, KStream,
-    KTable, KeyValueStore, Materialized, Processor, ProcessorContext, Punctuation, PunctuationType, Record, Schedule,
-    SessionWindowedKStream, SessionWindows, SlidingWindows, StreamsBuilder, Suppressed, TestDriver, TestRecord,
-    TimeWindowedKStream, TimeWindows, Topology, Windowed, Windows,
+    BranchedKStream, EmitStrategy, GlobalKTable, Headers, Invalid, JoinWindows, KGroupedStream,
+    KGroupedTable, KStream, KTable, KeyValueStore, Materialized, Processor, ProcessorContext,
+    Punctuation, PunctuationType, Record, Schedule, SessionWindowedKStream, SessionWindows,
+    SlidingWindows, StreamsBuilder, Suppressed, TestDriver, TestRecord, TimeWindowedKStream,
+    TimeWindows, Topology, Windowed, Windows,
 };
 
 /// The stream, table or other DSL object that one step of a test case produces.
@@ -80,7 +81,10 @@ fn try_run_case(case: &Json, fault: InjectedFault) -> Result<Json, String> {
     let mut formats = std::collections::BTreeMap::new();
     let mut failure = None;
     let topology = Topology::build("app", |builder| {
-        let mut steps = StepBuilder { builder, outputs: Vec::new() };
+        let mut steps = StepBuilder {
+            builder,
+            outputs: Vec::new(),
+        };
         for step in case["topology"].as_array().into_iter().flatten() {
             match steps.add_step(step) {
                 Ok(Some((topic, format))) => {
@@ -108,7 +112,10 @@ fn try_run_case(case: &Json, fault: InjectedFault) -> Result<Json, String> {
     for (by, input) in case["in"].as_array().into_iter().flatten().enumerate() {
         let fed = match input["advance"].as_u64() {
             Some(millis) => driver.advance_wall_clock(Duration::from_millis(millis)),
-            None => driver.pipe_record(input[0].as_str().unwrap_or_default(), record_from_json(input)),
+            None => driver.pipe_record(
+                input[0].as_str().unwrap_or_default(),
+                record_from_json(input),
+            ),
         };
         fed.map_err(|cause| cause.to_string())?;
         if fault == InjectedFault::RestartAfterEachRecord {
@@ -117,22 +124,52 @@ fn try_run_case(case: &Json, fault: InjectedFault) -> Result<Json, String> {
         for topic in driver.topics_with_output() {
             let format = formats.get(&*topic);
             let records = driver.read_records(&topic);
-            let records = records.iter().map(|record| record_to_json(&topic, by, record, format));
-            if topic.starts_with("app-") { internal.extend(records) } else { out.extend(records) }
+            let records = records
+                .iter()
+                .map(|record| record_to_json(&topic, by, record, format));
+            if topic.starts_with("app-") {
+                internal.extend(records)
+            } else {
+                out.extend(records)
+            }
         }
     }
-    Ok(json!({"out": out, "internal": internal, "dropped": driver.dropped_records(), "topology": topology.to_string()}))
+    Ok(
+        json!({"out": out, "internal": internal, "dropped": driver.dropped_records(), "topology": topology.to_string()}),
+    )
 }
 
 fn record_from_json(input: &Json) -> TestRecord {
     let bytes = |value: &Json| value.as_str().map(|text| text.as_bytes().to_vec());
-    let header = |header: &Json| (header[0].as_str().unwrap_or_default().to_owned(), bytes(&header[1]));
-    let headers = Headers(input[4].as_array().into_iter().flatten().map(header).collect());
+    let header = |header: &Json| {
+        (
+            header[0].as_str().unwrap_or_default().to_owned(),
+            bytes(&header[1]),
+        )
+    };
+    let headers = Headers(
+        input[4]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .map(header)
+            .collect(),
+    );
     let timestamp = types::Timestamp(input[3].as_i64().unwrap_or_default());
-    TestRecord { key: bytes(&input[1]), value: bytes(&input[2]), timestamp, headers }
+    TestRecord {
+        key: bytes(&input[1]),
+        value: bytes(&input[2]),
+        timestamp,
+        headers,
+    }
 }
 
-fn record_to_json(topic: &str, by: usize, record: &TestRecord, format: Option<&OutputFormat>) -> Json {
+fn record_to_json(
+    topic: &str,
+    by: usize,
+    record: &TestRecord,
+    format: Option<&OutputFormat>,
+) -> Json {
     let mut entry = json!({"t": topic, "by": by});
     match format {
         None => {
@@ -144,12 +181,20 @@ fn record_to_json(topic: &str, by: usize, record: &TestRecord, format: Option<&O
             if let (Some(window), Some(bytes)) = (format.window, key) {
                 let times = if window.is_some() { 8 } else { 16 };
                 let (bytes, times) = bytes.split_at(bytes.len() - times);
-                let time = |at: usize| i64::from_be_bytes(times[at..at + 8].try_into().expect("8 bytes"));
-                entry["w"] = window.map_or_else(|| json!([time(8), time(0)]), |size| json!([time(0), time(0) + size]));
+                let time =
+                    |at: usize| i64::from_be_bytes(times[at..at + 8].try_into().expect("8 bytes"));
+                entry["w"] = window.map_or_else(
+                    || json!([time(8), time(0)]),
+                    |size| json!([time(0), time(0) + size]),
+                );
                 key = Some(bytes);
             }
             entry["k"] = text_json(key);
-            let number = |value: &[u8]| json!(i64::from_be_bytes(value.try_into().expect("a count should be 8 bytes")));
+            let number = |value: &[u8]| {
+                json!(i64::from_be_bytes(
+                    value.try_into().expect("a count should be 8 bytes")
+                ))
+            };
             entry["v"] = if format.is_number {
                 record.value.as_deref().map_or(Json::Null, number)
             } else {
@@ -157,9 +202,17 @@ fn record_to_json(topic: &str, by: usize, record: &TestRecord, format: Option<&O
             };
         }
     }
-    entry["ts"] = if record.timestamp == types::Timestamp::NONE { Json::Null } else { json!(record.timestamp.0) };
+    entry["ts"] = if record.timestamp == types::Timestamp::NONE {
+        Json::Null
+    } else {
+        json!(record.timestamp.0)
+    };
     if !record.headers.0.is_empty() {
-        let headers = record.headers.0.iter().map(|(name, value)| json!([name, hex_json(value.as_deref())]));
+        let headers = record
+            .headers
+            .0
+            .iter()
+            .map(|(name, value)| json!([name, hex_json(value.as_deref())]));
         entry["h"] = headers.collect();
     }
     entry
@@ -170,7 +223,14 @@ fn text_json(bytes: Option<&[u8]>) -> Json {
 }
 
 fn hex_json(bytes: Option<&[u8]>) -> Json {
-    bytes.map_or(Json::Null, |bytes| json!(bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>()))
+    bytes.map_or(Json::Null, |bytes| {
+        json!(
+            bytes
+                .iter()
+                .map(|byte| format!("{byte:02x}"))
+                .collect::<String>()
+        )
+    })
 }
 
 struct StepBuilder<'b> {
@@ -184,13 +244,23 @@ impl StepBuilder<'_> {
     /// Adds the operator that one JSON `step` of a test case describes to the topology. Returns the topic that the
     /// operator writes to, if any.
     fn add_step(&mut self, step: &Json) -> Result<SinkTopicAndFormat, String> {
-        let (op, name) = (str_field(step, "op"), step["as"].as_str().unwrap_or(str_field(step, "op")).to_owned());
+        let (op, name) = (
+            str_field(step, "op"),
+            step["as"]
+                .as_str()
+                .unwrap_or(str_field(step, "op"))
+                .to_owned(),
+        );
         let Some(from) = step["from"].as_str() else {
             let output = self.source_step(op, step)?;
             self.outputs.push((name, output, OutputFormat::default()));
             return Ok(None);
         };
-        let (above, from, format) = (from, self.resolve_step_output(from)?, self.output_format(from));
+        let (above, from, format) = (
+            from,
+            self.resolve_step_output(from)?,
+            self.output_format(from),
+        );
         if op == "to" {
             let topic = str_field(step, "topic");
             match from {
@@ -202,15 +272,24 @@ impl StepBuilder<'_> {
             }
             return Ok(Some((topic.to_owned(), format)));
         }
-        let with = step["with"].as_str().map(|with| self.resolve_step_output(with)).transpose()?;
+        let with = step["with"]
+            .as_str()
+            .map(|with| self.resolve_step_output(with))
+            .transpose()?;
         let format = format_after_step(op, step, format);
         let output = match from {
             StepOutput::Stream(stream) => self.stream_step(stream, op, step, with)?,
-            StepOutput::Branched(split) if op == "default_branch" => StepOutput::Stream(split.default_branch()),
+            StepOutput::Branched(split) if op == "default_branch" => {
+                StepOutput::Stream(split.default_branch())
+            }
             StepOutput::Branched(split) => {
                 let test = predicate_by_name(str_field(step, "if"));
                 let branch = split.branch(move |key, value| test(key, value.as_ref()));
-                self.outputs.push((above.to_owned(), StepOutput::Branched(split), format.clone()));
+                self.outputs.push((
+                    above.to_owned(),
+                    StepOutput::Branched(split),
+                    format.clone(),
+                ));
                 StepOutput::Stream(branch)
             }
             StepOutput::Table(table) => table_step(table, op, step, with)?,
@@ -218,8 +297,12 @@ impl StepBuilder<'_> {
             StepOutput::Rows(rows) => grouped_table_step(rows, op, step)?,
             StepOutput::TimeWindowedStream(windows) => time_windowed_step(windows, op, step)?,
             StepOutput::Sessions(sessions) => session_windowed_step(sessions, op, step)?,
-            StepOutput::NumberTable(table) if op == "to_stream" => StepOutput::NumberStream(table.to_stream()),
-            StepOutput::WindowTable(table) if op == "to_stream" => StepOutput::Windows(table.to_stream()),
+            StepOutput::NumberTable(table) if op == "to_stream" => {
+                StepOutput::NumberStream(table.to_stream())
+            }
+            StepOutput::WindowTable(table) if op == "to_stream" => {
+                StepOutput::Windows(table.to_stream())
+            }
             StepOutput::WindowedNumberTable(table) if op == "to_stream" => {
                 StepOutput::WindowedNumberStream(table.to_stream())
             }
@@ -246,17 +329,25 @@ impl StepBuilder<'_> {
     /// Returns the stream, table or other DSL object that the test case defined under `name`. Windowed groupings and
     /// splits can be used only once, so they are moved out instead of cloned.
     fn resolve_step_output(&mut self, name: &str) -> Result<StepOutput, String> {
-        let found = self.outputs.iter_mut().rev().find(|(known, ..)| known == name);
+        let found = self
+            .outputs
+            .iter_mut()
+            .rev()
+            .find(|(known, ..)| known == name);
         let (_, output, _) = found.ok_or_else(|| format!("no step named {name}"))?;
         Ok(match output {
             StepOutput::Stream(stream) => StepOutput::Stream(stream.clone()),
             StepOutput::NumberStream(stream) => StepOutput::NumberStream(stream.clone()),
             StepOutput::Windows(stream) => StepOutput::Windows(stream.clone()),
-            StepOutput::WindowedNumberStream(stream) => StepOutput::WindowedNumberStream(stream.clone()),
+            StepOutput::WindowedNumberStream(stream) => {
+                StepOutput::WindowedNumberStream(stream.clone())
+            }
             StepOutput::Table(table) => StepOutput::Table(table.clone()),
             StepOutput::NumberTable(table) => StepOutput::NumberTable(table.clone()),
             StepOutput::WindowTable(table) => StepOutput::WindowTable(table.clone()),
-            StepOutput::WindowedNumberTable(table) => StepOutput::WindowedNumberTable(table.clone()),
+            StepOutput::WindowedNumberTable(table) => {
+                StepOutput::WindowedNumberTable(table.clone())
+            }
             StepOutput::Global(table) => StepOutput::Global(table.clone()),
             StepOutput::Group(group) => StepOutput::Group(group.clone()),
             output => std::mem::replace(output, StepOutput::NoOutput),
@@ -267,11 +358,15 @@ impl StepBuilder<'_> {
         let topic = str_field(step, "topic");
         Ok(match (op, step["store"].as_str()) {
             ("stream", _) => StepOutput::Stream(self.builder.stream(topic)),
-            ("table", Some(store)) => StepOutput::Table(self.builder.materialized_table(topic, store)),
-            ("table", None) => StepOutput::Table(self.builder.table(topic)),
-            ("versioned_table", Some(store)) => {
-                StepOutput::Table(self.builder.versioned_table(topic, store, duration_field(step, "history")))
+            ("table", Some(store)) => {
+                StepOutput::Table(self.builder.materialized_table(topic, store))
             }
+            ("table", None) => StepOutput::Table(self.builder.table(topic)),
+            ("versioned_table", Some(store)) => StepOutput::Table(self.builder.versioned_table(
+                topic,
+                store,
+                duration_field(step, "history"),
+            )),
             ("global_table", _) => StepOutput::Global(self.builder.global_table(topic)),
             _ => return Err(format!("unknown source operator: {op}")),
         })
@@ -295,7 +390,8 @@ impl StepBuilder<'_> {
             }
             "map" => {
                 let (select, map) = (apply("key"), apply("fn"));
-                stream.map(move |key, value| (select(key, value.as_ref()), map(key, value.as_ref())))
+                stream
+                    .map(move |key, value| (select(key, value.as_ref()), map(key, value.as_ref())))
             }
             "select_key" => {
                 let select = apply("key");
@@ -311,20 +407,29 @@ impl StepBuilder<'_> {
                 None => stream.repartition(),
             },
             "process" => {
-                let seen = self.builder.key_value_store::<String, i64>(str_field(step, "store"));
+                let seen = self
+                    .builder
+                    .key_value_store::<String, i64>(str_field(step, "store"));
                 let every = step["every"].as_u64().map(Duration::from_millis);
-                let by =
-                    if step["by"] == "wall" { PunctuationType::WallClockTime } else { PunctuationType::StreamTime };
+                let by = if step["by"] == "wall" {
+                    PunctuationType::WallClockTime
+                } else {
+                    PunctuationType::StreamTime
+                };
                 let schedule = every.map(|every| Schedule::every(every, by));
-                stream
-                    .process(&[str_field(step, "store")], move || NumberingProcessor { counts: seen.clone(), schedule })
+                stream.process(&[str_field(step, "store")], move || NumberingProcessor {
+                    counts: seen.clone(),
+                    schedule,
+                })
             }
             "join" => return join_stream(&stream, step, with),
             "to_table" => return Ok(StepOutput::Table(stream.to_table(Materialized::unnamed()))),
             "group_by_key" => return Ok(StepOutput::Group(stream.group_by_key())),
             "group_by" => {
                 let select = apply("key");
-                return Ok(StepOutput::Group(stream.group_by(move |key, value| select(key, value.as_ref()))));
+                return Ok(StepOutput::Group(
+                    stream.group_by(move |key, value| select(key, value.as_ref())),
+                ));
             }
             "split" => return Ok(StepOutput::Branched(stream.split())),
             _ => return Err(format!("unknown stream operator: {op}")),
@@ -350,7 +455,13 @@ impl Processor<String, NullableString> for NumberingProcessor {
         let Some(key) = record.key else { return Ok(()) };
         let number = context.get(&self.counts, key)?.unwrap_or(0) + 1;
         context.put(&self.counts, key, Some(&number));
-        context.forward(&Some(key.clone()), &Some(format!("{}#{number}", str_or_null_text(record.value.as_ref()))))
+        context.forward(
+            &Some(key.clone()),
+            &Some(format!(
+                "{}#{number}",
+                str_or_null_text(record.value.as_ref())
+            )),
+        )
     }
 
     fn schedules(&self) -> Vec<Schedule> {
@@ -363,7 +474,10 @@ impl Processor<String, NullableString> for NumberingProcessor {
         punctuation: Punctuation,
     ) -> Result<(), thalweg_streams_dsl::TaskError> {
         for (key, number) in context.all(&self.counts)? {
-            context.forward(&Some(key), &Some(format!("{number}@{}", punctuation.time.0)))?;
+            context.forward(
+                &Some(key),
+                &Some(format!("{number}@{}", punctuation.time.0)),
+            )?;
         }
         Ok(())
     }
@@ -372,12 +486,27 @@ impl Processor<String, NullableString> for NumberingProcessor {
 fn format_after_step(op: &str, step: &Json, format: OutputFormat) -> OutputFormat {
     let OutputFormat { window, is_number } = format;
     match step["windows"].as_str().unwrap_or(op) {
-        "tumbling" | "hopping" | "sliding" => OutputFormat { window: Some(step["size"].as_i64()), is_number: false },
-        "session" => OutputFormat { window: Some(None), is_number: false },
-        "count" => OutputFormat { window, is_number: true },
-        "reduce" | "aggregate" | "map_values" | "join" | "cogroup" => OutputFormat { window, is_number: false },
+        "tumbling" | "hopping" | "sliding" => OutputFormat {
+            window: Some(step["size"].as_i64()),
+            is_number: false,
+        },
+        "session" => OutputFormat {
+            window: Some(None),
+            is_number: false,
+        },
+        "count" => OutputFormat {
+            window,
+            is_number: true,
+        },
+        "reduce" | "aggregate" | "map_values" | "join" | "cogroup" => OutputFormat {
+            window,
+            is_number: false,
+        },
         "map" | "select_key" | "process" => OutputFormat::default(),
-        "group_by" => OutputFormat { window: None, is_number },
+        "group_by" => OutputFormat {
+            window: None,
+            is_number,
+        },
         _ => OutputFormat { window, is_number },
     }
 }
@@ -393,13 +522,18 @@ fn join_stream(
             let select = mapper_by_name(str_field(step, "key"));
             let select = move |key: Option<&String>, value: &String| select(key, Some(value));
             match kind {
-                "left" => stream.left_join_global_table(&table, select, |a, b| join_values(Some(a), b)),
+                "left" => {
+                    stream.left_join_global_table(&table, select, |a, b| join_values(Some(a), b))
+                }
                 _ => stream.join_global_table(&table, select, |a, b| join_values(Some(a), Some(b))),
             }
         }
         Some(StepOutput::Table(table)) => {
-            let table =
-                if step["grace"].is_u64() { table.grace(duration_field(step, "grace")) } else { (&table).into() };
+            let table = if step["grace"].is_u64() {
+                table.grace(duration_field(step, "grace"))
+            } else {
+                (&table).into()
+            };
             match kind {
                 "left" => stream.left_join_table(table, |a, b| join_values(Some(a), b)),
                 _ => stream.join_table(table, |a, b| join_values(Some(a), Some(b))),
@@ -451,13 +585,15 @@ fn table_step(
         "to_stream" => return Ok(StepOutput::Stream(table.to_stream())),
         "group_by" => {
             let select = mapper_by_name(str_field(step, "key"));
-            return Ok(StepOutput::Rows(
-                table.group_by(move |key, value| (select(Some(key), Some(value)), value.clone())),
-            ));
+            return Ok(StepOutput::Rows(table.group_by(move |key, value| {
+                (select(Some(key), Some(value)), value.clone())
+            })));
         }
         "suppress" => {
             let limit = Suppressed::until_time_limit(duration_field(step, "limit"));
-            let records = step["records"].as_u64().and_then(|records| u32::try_from(records).ok());
+            let records = step["records"]
+                .as_u64()
+                .and_then(|records| u32::try_from(records).ok());
             table.suppress(records.map_or(limit, |records| limit.max_records(records)))
         }
         "join" => {
@@ -469,8 +605,10 @@ fn table_step(
                     let select = mapper_by_name(key);
                     let select = move |_: &String, value: &String| select(None, Some(value));
                     match kind {
-                        Some("left") => table.left_join_foreign_key(&other, select, |a, b| join_values(Some(a), b)),
-                        _ => table.join_foreign_key(&other, select, |a, b| join_values(Some(a), Some(b))),
+                        Some("left") => table
+                            .left_join_foreign_key(&other, select, |a, b| join_values(Some(a), b)),
+                        _ => table
+                            .join_foreign_key(&other, select, |a, b| join_values(Some(a), Some(b))),
                     }
                 }
                 (None, Some("left")) => table.left_join(&other, |a, b| join_values(Some(a), b)),
@@ -492,12 +630,17 @@ fn parse_windows(kind: &str, step: &Json) -> Option<WindowDefinition> {
     Some(match kind {
         "tumbling" => WindowDefinition::FixedSize(TimeWindows::of_size(size).grace(grace).into()),
         "hopping" => WindowDefinition::FixedSize(
-            TimeWindows::of_size(size).grace(grace).advance_by(duration_field(step, "advance")).into(),
+            TimeWindows::of_size(size)
+                .grace(grace)
+                .advance_by(duration_field(step, "advance"))
+                .into(),
         ),
-        "sliding" => WindowDefinition::FixedSize(SlidingWindows::of_time_difference(size).grace(grace).into()),
-        "session" => {
-            WindowDefinition::Sessions(SessionWindows::of_inactivity_gap(duration_field(step, "gap")).grace(grace))
-        }
+        "sliding" => WindowDefinition::FixedSize(
+            SlidingWindows::of_time_difference(size).grace(grace).into(),
+        ),
+        "session" => WindowDefinition::Sessions(
+            SessionWindows::of_inactivity_gap(duration_field(step, "gap")).grace(grace),
+        ),
         _ => return None,
     })
 }
@@ -510,43 +653,72 @@ fn grouped_stream_step(
 ) -> Result<StepOutput, String> {
     Ok(match op {
         "count" => StepOutput::NumberTable(group.count(parse_materialized(step))),
-        "reduce" => StepOutput::Table(group.reduce(reducer_for_step(step), parse_materialized(step))),
-        "aggregate" => StepOutput::Table(group.aggregate(String::new, append_to_aggregate, parse_materialized(step))),
+        "reduce" => {
+            StepOutput::Table(group.reduce(reducer_for_step(step), parse_materialized(step)))
+        }
+        "aggregate" => StepOutput::Table(group.aggregate(
+            String::new,
+            append_to_aggregate,
+            parse_materialized(step),
+        )),
         "cogroup" => {
             let Some(StepOutput::Group(other)) = with else {
-                return Err("a grouped stream can only be cogrouped with a grouped stream".to_owned());
+                return Err(
+                    "a grouped stream can only be cogrouped with a grouped stream".to_owned(),
+                );
             };
-            let both =
-                group.cogroup(append_to_aggregate).cogroup(&other, |_, value: &NullableString, so_far: String| {
+            let both = group.cogroup(append_to_aggregate).cogroup(
+                &other,
+                |_, value: &NullableString, so_far: String| {
                     format!("{so_far}*{}", str_or_null_text(value.as_ref()))
-                });
+                },
+            );
             let merge = |_: &String, a: String, b: String| format!("{a}|{b}");
             match parse_windows(step["windows"].as_str().unwrap_or_default(), step) {
-                Some(WindowDefinition::FixedSize(windows)) => {
-                    StepOutput::WindowTable(both.windowed_by(windows).aggregate(String::new, parse_materialized(step)))
-                }
-                Some(WindowDefinition::Sessions(windows)) => StepOutput::WindowTable(
-                    both.windowed_by_session(windows).aggregate(String::new, merge, parse_materialized(step)),
+                Some(WindowDefinition::FixedSize(windows)) => StepOutput::WindowTable(
+                    both.windowed_by(windows)
+                        .aggregate(String::new, parse_materialized(step)),
                 ),
+                Some(WindowDefinition::Sessions(windows)) => {
+                    StepOutput::WindowTable(both.windowed_by_session(windows).aggregate(
+                        String::new,
+                        merge,
+                        parse_materialized(step),
+                    ))
+                }
                 None => StepOutput::Table(both.aggregate(String::new, parse_materialized(step))),
             }
         }
         _ => match parse_windows(op, step) {
-            Some(WindowDefinition::FixedSize(windows)) => StepOutput::TimeWindowedStream(group.windowed_by(windows)),
-            Some(WindowDefinition::Sessions(windows)) => StepOutput::Sessions(group.windowed_by_session(windows)),
+            Some(WindowDefinition::FixedSize(windows)) => {
+                StepOutput::TimeWindowedStream(group.windowed_by(windows))
+            }
+            Some(WindowDefinition::Sessions(windows)) => {
+                StepOutput::Sessions(group.windowed_by_session(windows))
+            }
             None => return Err(format!("unknown grouped stream operator: {op}")),
         },
     })
 }
 
-fn grouped_table_step(rows: KGroupedTable<String, String>, op: &str, step: &Json) -> Result<StepOutput, String> {
+fn grouped_table_step(
+    rows: KGroupedTable<String, String>,
+    op: &str,
+    step: &Json,
+) -> Result<StepOutput, String> {
     let is_sum = str_field(step, "fn") == "sum";
     let reduce = reducer_for_step(step);
     Ok(match op {
         "count" => StepOutput::NumberTable(rows.count(parse_materialized(step))),
         "reduce" => StepOutput::Table(rows.reduce(
             move |a, b| reduce(a, &Some(b.clone())),
-            move |a, b| if is_sum { (parse_number(a) - parse_number(b)).to_string() } else { format!("{a}-{b}") },
+            move |a, b| {
+                if is_sum {
+                    (parse_number(a) - parse_number(b)).to_string()
+                } else {
+                    format!("{a}-{b}")
+                }
+            },
             parse_materialized(step),
         )),
         "aggregate" => StepOutput::Table(rows.aggregate(
@@ -567,10 +739,14 @@ fn time_windowed_step(
     let windows = windows.emit_strategy(parse_emit_strategy(step));
     Ok(match op {
         "count" => StepOutput::WindowedNumberTable(windows.count(parse_materialized(step))),
-        "reduce" => StepOutput::WindowTable(windows.reduce(reducer_for_step(step), parse_materialized(step))),
-        "aggregate" => {
-            StepOutput::WindowTable(windows.aggregate(String::new, append_to_aggregate, parse_materialized(step)))
-        }
+        "reduce" => StepOutput::WindowTable(
+            windows.reduce(reducer_for_step(step), parse_materialized(step)),
+        ),
+        "aggregate" => StepOutput::WindowTable(windows.aggregate(
+            String::new,
+            append_to_aggregate,
+            parse_materialized(step),
+        )),
         _ => return Err(format!("unknown time window operator: {op}")),
     })
 }
@@ -584,7 +760,9 @@ fn session_windowed_step(
     let merge = |_: &String, a: String, b: String| format!("{a}|{b}");
     Ok(match op {
         "count" => StepOutput::WindowedNumberTable(sessions.count(parse_materialized(step))),
-        "reduce" => StepOutput::WindowTable(sessions.reduce(reducer_for_step(step), parse_materialized(step))),
+        "reduce" => StepOutput::WindowTable(
+            sessions.reduce(reducer_for_step(step), parse_materialized(step)),
+        ),
         "aggregate" => StepOutput::WindowTable(sessions.aggregate(
             String::new,
             append_to_aggregate,
@@ -596,11 +774,17 @@ fn session_windowed_step(
 }
 
 fn parse_emit_strategy(step: &Json) -> EmitStrategy {
-    if step["emit"] == "final" { EmitStrategy::OnWindowClose } else { EmitStrategy::OnWindowUpdate }
+    if step["emit"] == "final" {
+        EmitStrategy::OnWindowClose
+    } else {
+        EmitStrategy::OnWindowUpdate
+    }
 }
 
 fn parse_materialized(step: &Json) -> Materialized {
-    step["store"].as_str().map_or_else(Materialized::with_serdes, Materialized::from)
+    step["store"]
+        .as_str()
+        .map_or_else(Materialized::with_serdes, Materialized::from)
 }
 
 fn str_field<'a>(step: &'a Json, field: &str) -> &'a str {

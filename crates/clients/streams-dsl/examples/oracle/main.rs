@@ -17,7 +17,11 @@ fn main() -> std::io::Result<()> {
         let line = line?;
         if !line.trim().is_empty() {
             let case = serde_json::from_str(&line).map_err(std::io::Error::from)?;
-            writeln!(out, "{}", json_test_case::run_case(&case, json_test_case::InjectedFault::None))?;
+            writeln!(
+                out,
+                "{}",
+                json_test_case::run_case(&case, json_test_case::InjectedFault::None)
+            )?;
         }
     }
     out.flush()

@@ -27,18 +27,25 @@ pub fn parse_number(text: &str) -> i64 {
 
 /// Splits a value into words.
 pub fn split_words(value: Option<&str>) -> Vec<NullableString> {
-    let Some(value) = value else { return Vec::new() };
+    let Some(value) = value else {
+        return Vec::new();
+    };
     let mut words: Vec<&str> = value.split(' ').collect();
     while words.len() > 1 && words.last() == Some(&"") {
         words.pop();
     }
-    words.into_iter().map(|word| Some(word.to_owned())).collect()
+    words
+        .into_iter()
+        .map(|word| Some(word.to_owned()))
+        .collect()
 }
 
 /// Returns the filter predicate that a test case selects with `name`. The supported names are `null`, `not_null`,
 /// `has:TEXT` (the value contains the text), `key:TEXT` (the key equals the text) and `over:NUMBER` (the value is
 /// greater than the number).
-pub fn predicate_by_name(name: &str) -> impl Fn(Option<&String>, Option<&String>) -> bool + Send + Sync + 'static {
+pub fn predicate_by_name(
+    name: &str,
+) -> impl Fn(Option<&String>, Option<&String>) -> bool + Send + Sync + 'static {
     let (name, argument) = name.split_once(':').unwrap_or((name, ""));
     let (name, argument) = (name.to_owned(), argument.to_owned());
     move |key, value| match &name[..] {
@@ -73,7 +80,9 @@ pub fn mapper_by_name(
 }
 
 /// Returns the reducer function named in a topology step of the test case.
-pub fn reducer_for_step(step: &Json) -> impl Fn(&String, &NullableString) -> NullableString + Send + Sync + 'static {
+pub fn reducer_for_step(
+    step: &Json,
+) -> impl Fn(&String, &NullableString) -> NullableString + Send + Sync + 'static {
     let name = step["fn"].as_str().unwrap_or("concat").to_owned();
     move |a, b| match &name[..] {
         "sum" => Some((parse_number(a) + parse_number(b.as_deref()?)).to_string()),

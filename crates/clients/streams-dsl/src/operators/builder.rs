@@ -66,12 +66,17 @@ impl Materialized {
     /// `count` skips one number, which changes the generated names of its store and of all later operators.
     #[must_use]
     pub fn with_serdes() -> Materialized {
-        Materialized { name: None, count_skips_name_index: true }
+        Materialized {
+            name: None,
+            count_skips_name_index: true,
+        }
     }
 
     /// Returns the explicit store name, or generates one from `prefix`.
     pub(crate) fn name_or_generate(&self, graph: &mut OperatorGraph, prefix: &str) -> String {
-        self.name.clone().unwrap_or_else(|| graph.generate_name(&format!("{prefix}STATE-STORE-")))
+        self.name
+            .clone()
+            .unwrap_or_else(|| graph.generate_name(&format!("{prefix}STATE-STORE-")))
     }
 
     /// Returns the store name for a `count` operator. May skip a number in the sequence of generated names, as Kafka
@@ -90,19 +95,27 @@ impl Materialized {
 
 impl From<&str> for Materialized {
     fn from(name: &str) -> Materialized {
-        Materialized { name: Some(name.to_owned()), count_skips_name_index: false }
+        Materialized {
+            name: Some(name.to_owned()),
+            count_skips_name_index: false,
+        }
     }
 }
 
 impl From<String> for Materialized {
     fn from(name: String) -> Materialized {
-        Materialized { name: Some(name), count_skips_name_index: false }
+        Materialized {
+            name: Some(name),
+            count_skips_name_index: false,
+        }
     }
 }
 
 impl StreamsBuilder {
     pub(crate) fn new() -> StreamsBuilder {
-        StreamsBuilder { graph: Rc::new(RefCell::new(OperatorGraph::new())) }
+        StreamsBuilder {
+            graph: Rc::new(RefCell::new(OperatorGraph::new())),
+        }
     }
 
     /// Reads a topic as a stream of events. Use `Option<V>` as the value type to accept null values; otherwise they are
@@ -110,17 +123,32 @@ impl StreamsBuilder {
     #[must_use]
     pub fn stream<K: Datum, V: Value>(&self, topic: &str) -> KStream<K, V> {
         let mut graph = self.graph.borrow_mut();
-        let (name, source) = (graph.generate_name("KSTREAM-SOURCE-"), graph.register_topic(topic, false));
-        let traits = OperatorProperties { source_topic: Some(topic.to_owned()), ..OperatorProperties::default() };
+        let (name, source) = (
+            graph.generate_name("KSTREAM-SOURCE-"),
+            graph.register_topic(topic, false),
+        );
+        let traits = OperatorProperties {
+            source_topic: Some(topic.to_owned()),
+            ..OperatorProperties::default()
+        };
         let keys = default_key_codec::<K>();
         let operator = graph.add_operator(&[ROOT_OPERATOR_INDEX], &name, traits, {
             let (name, keys) = (name.clone(), keys.clone());
             move |writer| {
-                let factory = move |next: &[usize]| Box::new(TypedSource::<K, V>::new(keys.clone(), next)) as Box<_>;
+                let factory = move |next: &[usize]| {
+                    Box::new(TypedSource::<K, V>::new(keys.clone(), next)) as Box<_>
+                };
                 writer.add_source(&name, source, Box::new(factory));
             }
         });
-        KStream::new(&self.graph, operator, name.clone(), BTreeSet::from([name]), keys, false)
+        KStream::new(
+            &self.graph,
+            operator,
+            name.clone(),
+            BTreeSet::from([name]),
+            keys,
+            false,
+        )
     }
 
     /// Reads all topics whose full name matches a regular expression, including topics created later. Excludes topics
@@ -131,7 +159,9 @@ impl StreamsBuilder {
         let topic_index = graph.register_topic(&name, false);
         match Regex::new(pattern).and_then(|_| Regex::new(&format!("^(?:{pattern})$"))) {
             Ok(regex) => drop(graph.source_patterns.insert(topic_index, regex)),
-            Err(error) => graph.set_invalid(format!("the topic pattern is not a valid regular expression: {error}")),
+            Err(error) => graph.set_invalid(format!(
+                "the topic pattern is not a valid regular expression: {error}"
+            )),
         }
         drop(graph);
         self.stream(&name)
@@ -145,7 +175,11 @@ impl StreamsBuilder {
 
     /// Reads a topic as a table with a named, queryable store.
     #[must_use]
-    pub fn materialized_table<K: Datum, V: Datum>(&self, topic: &str, store: impl Into<Materialized>) -> KTable<K, V> {
+    pub fn materialized_table<K: Datum, V: Datum>(
+        &self,
+        topic: &str,
+        store: impl Into<Materialized>,
+    ) -> KTable<K, V> {
         let store = store.into();
         let mut graph = self.graph.borrow_mut();
         let name = store.name_or_generate(&mut graph, &format!("{topic}-"));
@@ -158,7 +192,12 @@ impl StreamsBuilder {
     /// matches each stream event with the version that was valid at the event's timestamp. Out-of-order updates do not
     /// replace newer rows.
     #[must_use]
-    pub fn versioned_table<K: Datum, V: Datum>(&self, topic: &str, store: &str, history: Duration) -> KTable<K, V> {
+    pub fn versioned_table<K: Datum, V: Datum>(
+        &self,
+        topic: &str,
+        store: &str,
+        history: Duration,
+    ) -> KTable<K, V> {
         let rows = VersionedState::new(
             &mut self.graph.borrow_mut(),
             store,
@@ -176,21 +215,36 @@ impl StreamsBuilder {
     ) -> KTable<K, V> {
         let mut graph = self.graph.borrow_mut();
         let source = graph.generate_name("KSTREAM-SOURCE-");
-        let (name, topic) = (graph.generate_name("KTABLE-SOURCE-"), graph.register_topic(topic, false));
+        let (name, topic) = (
+            graph.generate_name("KTABLE-SOURCE-"),
+            graph.register_topic(topic, false),
+        );
         let keys = default_key_codec::<K>();
         let table = Rc::new(SourceTable::new(table_store, is_queried));
-        let traits = OperatorProperties { is_versioned: Some(table.is_versioned()), ..OperatorProperties::default() };
+        let traits = OperatorProperties {
+            is_versioned: Some(table.is_versioned()),
+            ..OperatorProperties::default()
+        };
         let operator = graph.add_operator(&[ROOT_OPERATOR_INDEX], &name, traits, {
-            let (name, source, keys, table) = (name.clone(), source.clone(), keys.clone(), table.clone());
+            let (name, source, keys, table) =
+                (name.clone(), source.clone(), keys.clone(), table.clone());
             move |writer| {
                 // The topic may contain tombstones, so values are decoded as nullable.
-                let factory =
-                    move |next: &[usize]| Box::new(TypedSource::<K, Option<V>>::new(keys.clone(), next)) as Box<_>;
+                let factory = move |next: &[usize]| {
+                    Box::new(TypedSource::<K, Option<V>>::new(keys.clone(), next)) as Box<_>
+                };
                 writer.add_source(&source, topic, Box::new(factory));
                 table.write_node::<Option<V>>(writer, &name, &[source]);
             }
         });
-        KTable::new(&self.graph, operator, name, BTreeSet::from([source]), keys, table)
+        KTable::new(
+            &self.graph,
+            operator,
+            name,
+            BTreeSet::from([source]),
+            keys,
+            table,
+        )
     }
 
     /// Reads a topic as a global table. Every application instance has all rows, so streams can be joined with it on
@@ -208,15 +262,27 @@ impl StreamsBuilder {
         store: impl Into<Materialized>,
     ) -> GlobalKTable<K, V> {
         let mut graph = self.graph.borrow_mut();
-        let name = store.into().name_or_generate(&mut graph, &format!("{topic}-"));
+        let name = store
+            .into()
+            .name_or_generate(&mut graph, &format!("{topic}-"));
         let rows = KeyValueState::<K, V>::new(&mut graph, &name, default_key_codec::<K>());
         let source = graph.generate_name("KSTREAM-SOURCE-");
-        let (name, topic, store) =
-            (graph.generate_name("KTABLE-SOURCE-"), graph.register_topic(topic, false), rows.store);
-        graph.add_operator(&[ROOT_OPERATOR_INDEX], &name.clone(), OperatorProperties::default(), move |writer| {
-            writer.global_table(&source, &name, topic, store);
-        });
-        GlobalKTable { view: Arc::new(GlobalState(rows)) }
+        let (name, topic, store) = (
+            graph.generate_name("KTABLE-SOURCE-"),
+            graph.register_topic(topic, false),
+            rows.store,
+        );
+        graph.add_operator(
+            &[ROOT_OPERATOR_INDEX],
+            &name.clone(),
+            OperatorProperties::default(),
+            move |writer| {
+                writer.global_table(&source, &name, topic, store);
+            },
+        );
+        GlobalKTable {
+            view: Arc::new(GlobalState(rows)),
+        }
     }
 
     /// Sets the timestamp extractor for a topic or pattern. `extract` receives the value and the record's timestamp and
@@ -224,10 +290,18 @@ impl StreamsBuilder {
     ///
     /// A record with a null value keeps its timestamp. A negative time or a value of the wrong type is treated as a
     /// decoding error.
-    pub fn timestamp_extractor<V: Datum>(&self, topic: &str, extract: impl Fn(&V, i64) -> i64 + Send + Sync + 'static) {
-        let extract =
-            move |value: &[u8], Timestamp(record_time)| Ok(Timestamp(extract(&V::decode(value)?, record_time)));
-        self.graph.borrow_mut().timestamp_extractors.insert(topic.to_owned(), Arc::new(extract));
+    pub fn timestamp_extractor<V: Datum>(
+        &self,
+        topic: &str,
+        extract: impl Fn(&V, i64) -> i64 + Send + Sync + 'static,
+    ) {
+        let extract = move |value: &[u8], Timestamp(record_time)| {
+            Ok(Timestamp(extract(&V::decode(value)?, record_time)))
+        };
+        self.graph
+            .borrow_mut()
+            .timestamp_extractors
+            .insert(topic.to_owned(), Arc::new(extract));
     }
 
     /// Closes windows by a watermark instead of the highest timestamp seen. Kafka Streams has no equivalent.
@@ -249,7 +323,12 @@ impl StreamsBuilder {
     pub fn key_value_store<K: Datum, V: Datum>(&self, name: &str) -> crate::KeyValueStore<K, V> {
         let mut graph = self.graph.borrow_mut();
         let rows = KeyValueState::new(&mut graph, name, default_key_codec::<K>());
-        graph.add_operator(&[ROOT_OPERATOR_INDEX], name, OperatorProperties::default(), |_| {});
+        graph.add_operator(
+            &[ROOT_OPERATOR_INDEX],
+            name,
+            OperatorProperties::default(),
+            |_| {},
+        );
         crate::KeyValueStore(rows)
     }
 }

@@ -2,12 +2,16 @@
 
 use crate::datum::{Datum, Key, SharedKeyCodec, Value};
 use crate::operators::builder::Materialized;
-use crate::operators::grouped::{AggregateFunctions, AggregatedTable, KGroupedStream, StreamAggregate};
+use crate::operators::grouped::{
+    AggregateFunctions, AggregatedTable, KGroupedStream, StreamAggregate,
+};
 use crate::operators::ktable::KTable;
 use crate::operators::windowed::session::session_merger;
 use crate::operators::windowed::{WindowDefinition, WindowTable, Windows};
 use crate::record::Change;
-use crate::runtime::context::{ChangeForwarder, ProcessResult, TaskContext, TypeErasedOperator, change_operator};
+use crate::runtime::context::{
+    ChangeForwarder, ProcessResult, TaskContext, TypeErasedOperator, change_operator,
+};
 use crate::runtime::graph::{OperatorGraph, OperatorProperties};
 use crate::runtime::state::KeyValueState;
 use crate::window::{EmitStrategy, SessionWindows, Windowed};
@@ -47,7 +51,11 @@ enum CogroupStore<'a, K, A> {
 trait TypeErasedCogroupInput<K, A> {
     /// Repartitions the stream if its key was changed. Returns the operator that the aggregation should read from, and
     /// the names of that operator's source nodes.
-    fn repartition_if_needed(&self, graph: &mut OperatorGraph, store: &str) -> (usize, BTreeSet<String>);
+    fn repartition_if_needed(
+        &self,
+        graph: &mut OperatorGraph,
+        store: &str,
+    ) -> (usize, BTreeSet<String>);
 
     /// Adds the operator that aggregates this stream. `above` is the index of its parent operator.
     fn add_aggregation(
@@ -78,7 +86,12 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
         add: impl Fn(&K, &V, A) -> R + Send + Sync + 'static,
     ) -> CogroupedKStream<K, A> {
         let (graph, keys) = (self.stream.graph.clone(), self.stream.keys.clone());
-        CogroupedKStream { graph, keys, groups: Vec::new() }.cogroup(self, add)
+        CogroupedKStream {
+            graph,
+            keys,
+            groups: Vec::new(),
+        }
+        .cogroup(self, add)
     }
 }
 
@@ -93,7 +106,10 @@ impl<K: Key, A: Datum> CogroupedKStream<K, A> {
         let add = move |key: &K, value: &V, so_far: Option<A>| {
             add(key, value, so_far.expect(INITIALIZED_EXPECT_MESSAGE)).into_non_null()
         };
-        self.groups.push(Box::new(CogroupInput { stream: group.clone(), add: Arc::new(add) }));
+        self.groups.push(Box::new(CogroupInput {
+            stream: group.clone(),
+            add: Arc::new(add),
+        }));
         self
     }
 
@@ -105,25 +121,47 @@ impl<K: Key, A: Datum> CogroupedKStream<K, A> {
         store: impl Into<Materialized>,
     ) -> KTable<K, A> {
         let mut graph = self.graph.borrow_mut();
-        let store = store.into().name_or_generate(&mut graph, AGGREGATE_NAME_PREFIX);
+        let store = store
+            .into()
+            .name_or_generate(&mut graph, AGGREGATE_NAME_PREFIX);
         let rows = KeyValueState::<K, A>::new(&mut graph, &store, self.keys.clone());
         let table = Rc::new(AggregatedTable::new(Arc::new(rows.clone()), rows.store));
         let start: Initializer<A> = Arc::new(move || Some(start()));
-        let (operator, name) =
-            self.merge_aggregations::<K>(&mut graph, &store, &start, &CogroupStore::Rows(&rows, &table));
-        KTable::new(&self.graph, operator, name.clone(), BTreeSet::from([name]), self.keys.clone(), table)
+        let (operator, name) = self.merge_aggregations::<K>(
+            &mut graph,
+            &store,
+            &start,
+            &CogroupStore::Rows(&rows, &table),
+        );
+        KTable::new(
+            &self.graph,
+            operator,
+            name.clone(),
+            BTreeSet::from([name]),
+            self.keys.clone(),
+            table,
+        )
     }
 
     /// Groups the events into fixed-size windows.
     #[must_use]
     pub fn windowed_by(self, windows: impl Into<Windows>) -> TimeWindowedCogroupedKStream<K, A> {
-        TimeWindowedCogroupedKStream { groups: self, windows: windows.into() }
+        TimeWindowedCogroupedKStream {
+            groups: self,
+            windows: windows.into(),
+        }
     }
 
     /// Groups the events into sessions separated by an inactivity gap.
     #[must_use]
-    pub fn windowed_by_session(self, windows: SessionWindows) -> SessionWindowedCogroupedKStream<K, A> {
-        SessionWindowedCogroupedKStream { groups: self, windows }
+    pub fn windowed_by_session(
+        self,
+        windows: SessionWindows,
+    ) -> SessionWindowedCogroupedKStream<K, A> {
+        SessionWindowedCogroupedKStream {
+            groups: self,
+            windows,
+        }
     }
 
     fn aggregate_windows(
@@ -136,8 +174,12 @@ impl<K: Key, A: Datum> CogroupedKStream<K, A> {
         let store = store.name_or_generate(&mut graph, AGGREGATE_NAME_PREFIX);
         let windowing = (windowing, EmitStrategy::OnWindowUpdate);
         let windows = WindowTable::new(&mut graph, &store, self.keys.clone(), windowing);
-        let (operator, name) =
-            self.merge_aggregations::<Windowed<K>>(&mut graph, &store, start, &CogroupStore::Windows(&windows));
+        let (operator, name) = self.merge_aggregations::<Windowed<K>>(
+            &mut graph,
+            &store,
+            start,
+            &CogroupStore::Windows(&windows),
+        );
         windows.downstream_table(&self.graph, operator, name.clone(), BTreeSet::from([name]))
     }
 
@@ -150,21 +192,38 @@ impl<K: Key, A: Datum> CogroupedKStream<K, A> {
         start: &Initializer<A>,
         cogroup_store: &CogroupStore<'_, K, A>,
     ) -> (usize, String) {
-        let settled: Vec<_> = self.groups.iter().map(|group| group.repartition_if_needed(graph, store)).collect();
-        graph.copartition_groups.push(settled.iter().flat_map(|(_, sources)| sources.clone()).collect());
+        let settled: Vec<_> = self
+            .groups
+            .iter()
+            .map(|group| group.repartition_if_needed(graph, store))
+            .collect();
+        graph.copartition_groups.push(
+            settled
+                .iter()
+                .flat_map(|(_, sources)| sources.clone())
+                .collect(),
+        );
         let groups = self.groups.iter().zip(&settled);
-        let added: Vec<usize> =
-            groups.map(|(group, (above, _))| group.add_aggregation(graph, *above, start, cogroup_store)).collect();
+        let added: Vec<usize> = groups
+            .map(|(group, (above, _))| group.add_aggregation(graph, *above, start, cogroup_store))
+            .collect();
         let name = graph.generate_name("COGROUPKSTREAM-MERGE-");
-        let traits = OperatorProperties { is_versioned: Some(false), ..OperatorProperties::default() };
+        let traits = OperatorProperties {
+            is_versioned: Some(false),
+            ..OperatorProperties::default()
+        };
         let operator = graph.add_operator(&added, &name, traits, {
             let name = name.clone();
             move |writer| {
                 writer.add_processor(&name, &writer.parent_names(), &[], |next| {
                     let next = ChangeForwarder::<R, A>::new(next);
-                    change_operator(move |context: &mut TaskContext<'_>, change: Change<'_, R, A>| -> ProcessResult {
-                        next.forward(context, change)
-                    })
+                    change_operator(
+                        move |context: &mut TaskContext<'_>,
+                              change: Change<'_, R, A>|
+                              -> ProcessResult {
+                            next.forward(context, change)
+                        },
+                    )
                 });
             }
         });
@@ -181,7 +240,8 @@ impl<K: Key, A: Datum> TimeWindowedCogroupedKStream<K, A> {
         store: impl Into<Materialized>,
     ) -> KTable<Windowed<K>, A> {
         let start: Initializer<A> = Arc::new(move || Some(start()));
-        self.groups.aggregate_windows(WindowDefinition::Fixed(self.windows), &start, store.into())
+        self.groups
+            .aggregate_windows(WindowDefinition::Fixed(self.windows), &start, store.into())
     }
 }
 
@@ -196,13 +256,19 @@ impl<K: Key, A: Datum> SessionWindowedCogroupedKStream<K, A> {
         store: impl Into<Materialized>,
     ) -> KTable<Windowed<K>, A> {
         let start: Initializer<A> = Arc::new(move || Some(start()));
-        let windowing = WindowDefinition::Sessions(self.windows, session_merger(start.clone(), join));
-        self.groups.aggregate_windows(windowing, &start, store.into())
+        let windowing =
+            WindowDefinition::Sessions(self.windows, session_merger(start.clone(), join));
+        self.groups
+            .aggregate_windows(windowing, &start, store.into())
     }
 }
 
 impl<K: Key, V: Value, A: Datum> TypeErasedCogroupInput<K, A> for CogroupInput<K, V, A> {
-    fn repartition_if_needed(&self, graph: &mut OperatorGraph, store: &str) -> (usize, BTreeSet<String>) {
+    fn repartition_if_needed(
+        &self,
+        graph: &mut OperatorGraph,
+        store: &str,
+    ) -> (usize, BTreeSet<String>) {
         self.stream.repartition_if_needed(graph, store)
     }
 
@@ -214,16 +280,29 @@ impl<K: Key, V: Value, A: Datum> TypeErasedCogroupInput<K, A> for CogroupInput<K
         cogroup_store: &CogroupStore<'_, K, A>,
     ) -> usize {
         let name = graph.generate_name(AGGREGATE_NAME_PREFIX);
-        let functions = AggregateFunctions { start: start.clone(), add: self.add.clone(), index: None };
+        let functions = AggregateFunctions {
+            start: start.clone(),
+            add: self.add.clone(),
+            index: None,
+        };
         let (rows, table) = match *cogroup_store {
             CogroupStore::Rows(rows, table) => (rows.clone(), table.clone()),
-            CogroupStore::Windows(windows) => return windows.add_aggregation(graph, above, &name, functions),
+            CogroupStore::Windows(windows) => {
+                return windows.add_aggregation(graph, above, &name, functions);
+            }
         };
-        let traits = OperatorProperties { is_versioned: Some(false), ..OperatorProperties::default() };
+        let traits = OperatorProperties {
+            is_versioned: Some(false),
+            ..OperatorProperties::default()
+        };
         graph.add_operator(&[above], &name.clone(), traits, move |writer| {
             let sends_old_values = table.sends_old_values.get();
             writer.add_processor(&name, &writer.parent_names(), &[rows.store], move |next| {
-                let (rows, functions, next) = (rows.clone(), functions.clone(), Arc::new(ChangeForwarder::new(next)));
+                let (rows, functions, next) = (
+                    rows.clone(),
+                    functions.clone(),
+                    Arc::new(ChangeForwarder::new(next)),
+                );
                 TypeErasedOperator::from_record_operator::<K, V>(StreamAggregate {
                     rows,
                     functions,

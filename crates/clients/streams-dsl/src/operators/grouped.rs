@@ -9,7 +9,8 @@ use crate::operators::windowed::index::WindowIndex;
 use crate::output::RecordEnvelope;
 use crate::record::{Change, Record};
 use crate::runtime::context::{
-    ChangeForwarder, ChangeOperator, ProcessResult, RecordOperator, TaskContext, TypeErasedOperator, change_operator,
+    ChangeForwarder, ChangeOperator, ProcessResult, RecordOperator, TaskContext,
+    TypeErasedOperator, change_operator,
 };
 use crate::runtime::graph::{NodeWriter, OperatorGraph, OperatorProperties};
 use crate::runtime::source::{InputRecord, SourceOperator};
@@ -33,7 +34,12 @@ pub struct KGroupedStream<K, V> {
 
 impl<K, V> Clone for KGroupedStream<K, V> {
     fn clone(&self) -> Self {
-        let KGroupedStream { stream, topic, repartition_node, explicit_name } = self;
+        let KGroupedStream {
+            stream,
+            topic,
+            repartition_node,
+            explicit_name,
+        } = self;
         KGroupedStream {
             stream: stream.clone(),
             topic: topic.clone(),
@@ -56,7 +62,11 @@ type Aggregator<K, V, A> = Arc<dyn Fn(&K, &V, Option<A>) -> Option<A> + Send + S
 
 impl<K, V, A> Clone for AggregateFunctions<K, V, A> {
     fn clone(&self) -> Self {
-        AggregateFunctions { start: self.start.clone(), add: self.add.clone(), index: self.index.clone() }
+        AggregateFunctions {
+            start: self.start.clone(),
+            add: self.add.clone(),
+            index: self.index.clone(),
+        }
     }
 }
 
@@ -76,7 +86,11 @@ impl<K, V: Value> AggregateFunctions<K, V, V::NonNull> {
             Some(so_far) => reduce(&so_far, value).into_non_null(),
             None => value.as_non_null().cloned(),
         };
-        AggregateFunctions { start: Arc::new(|| None), add: Arc::new(add), index: None }
+        AggregateFunctions {
+            start: Arc::new(|| None),
+            add: Arc::new(add),
+            index: None,
+        }
     }
 }
 
@@ -90,25 +104,39 @@ impl<K, V, A: Datum> AggregateFunctions<K, V, A> {
         let add = move |key: &K, value: &V, so_far: Option<A>| {
             add(key, value, so_far.unwrap_or_else(|| first())).into_non_null()
         };
-        AggregateFunctions { start: Arc::new(move || Some(start())), add: Arc::new(add), index: None }
+        AggregateFunctions {
+            start: Arc::new(move || Some(start())),
+            add: Arc::new(add),
+            index: None,
+        }
     }
 }
 
 impl<K: Key, V: Value> KGroupedStream<K, V> {
     pub(crate) fn new(stream: KStream<K, V>, topic: Option<String>) -> KGroupedStream<K, V> {
-        KGroupedStream { stream, topic, repartition_node: Rc::default(), explicit_name: None }
+        KGroupedStream {
+            stream,
+            topic,
+            repartition_node: Rc::default(),
+            explicit_name: None,
+        }
     }
 
     /// Sets the name of the next operator added to this grouped stream.
     #[must_use]
     pub fn named(&self, name: &str) -> KGroupedStream<K, V> {
-        KGroupedStream { explicit_name: Some(name.to_owned()), ..self.clone() }
+        KGroupedStream {
+            explicit_name: Some(name.to_owned()),
+            ..self.clone()
+        }
     }
 
     /// Counts the events of each key. Events with a null key or value are dropped.
     #[must_use]
     pub fn count(&self, store: impl Into<Materialized>) -> KTable<K, i64> {
-        let name = store.into().count_store_name(&mut self.stream.graph.borrow_mut(), "KSTREAM-AGGREGATE-");
+        let name = store
+            .into()
+            .count_store_name(&mut self.stream.graph.borrow_mut(), "KSTREAM-AGGREGATE-");
         self.add_aggregation("KSTREAM-AGGREGATE-", &name, AggregateFunctions::count())
     }
 
@@ -119,7 +147,9 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
         reduce: impl Fn(&V::NonNull, &V) -> V + Send + Sync + 'static,
         store: impl Into<Materialized>,
     ) -> KTable<K, V::NonNull> {
-        let name = store.into().name_or_generate(&mut self.stream.graph.borrow_mut(), "KSTREAM-REDUCE-");
+        let name = store
+            .into()
+            .name_or_generate(&mut self.stream.graph.borrow_mut(), "KSTREAM-REDUCE-");
         self.add_aggregation("KSTREAM-REDUCE-", &name, AggregateFunctions::reduce(reduce))
     }
 
@@ -132,8 +162,14 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
         add: impl Fn(&K, &V, A) -> R + Send + Sync + 'static,
         store: impl Into<Materialized>,
     ) -> KTable<K, A> {
-        let name = store.into().name_or_generate(&mut self.stream.graph.borrow_mut(), "KSTREAM-AGGREGATE-");
-        self.add_aggregation("KSTREAM-AGGREGATE-", &name, AggregateFunctions::aggregate(start, add))
+        let name = store
+            .into()
+            .name_or_generate(&mut self.stream.graph.borrow_mut(), "KSTREAM-AGGREGATE-");
+        self.add_aggregation(
+            "KSTREAM-AGGREGATE-",
+            &name,
+            AggregateFunctions::aggregate(start, add),
+        )
     }
 
     fn add_aggregation<A: Datum>(
@@ -147,14 +183,20 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
         let rows = KeyValueState::<K, A>::new(&mut graph, store, self.stream.keys.clone());
         let (above, sources) = self.repartition_if_needed(&mut graph, store);
         let table = Rc::new(AggregatedTable::new(Arc::new(rows.clone()), rows.store));
-        let traits = OperatorProperties { is_versioned: Some(false), ..OperatorProperties::default() };
+        let traits = OperatorProperties {
+            is_versioned: Some(false),
+            ..OperatorProperties::default()
+        };
         let operator = graph.add_operator(&[above], &name, traits, {
             let (name, table) = (name.clone(), table.clone());
             move |writer| {
                 let sends_old_values = table.sends_old_values.get();
                 writer.add_processor(&name, &writer.parent_names(), &[rows.store], move |next| {
-                    let (rows, functions, next) =
-                        (rows.clone(), functions.clone(), Arc::new(ChangeForwarder::new(next)));
+                    let (rows, functions, next) = (
+                        rows.clone(),
+                        functions.clone(),
+                        Arc::new(ChangeForwarder::new(next)),
+                    );
                     TypeErasedOperator::from_record_operator(StreamAggregate {
                         rows,
                         functions,
@@ -164,12 +206,23 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
                 });
             }
         });
-        KTable::new(&self.stream.graph, operator, name, sources, self.stream.keys.clone(), table)
+        KTable::new(
+            &self.stream.graph,
+            operator,
+            name,
+            sources,
+            self.stream.keys.clone(),
+            table,
+        )
     }
 
     /// Repartitions the stream if its key was changed. Returns the operator that an aggregation should read from, and
     /// the names of that operator's source nodes.
-    pub(crate) fn repartition_if_needed(&self, graph: &mut OperatorGraph, store: &str) -> (usize, BTreeSet<String>) {
+    pub(crate) fn repartition_if_needed(
+        &self,
+        graph: &mut OperatorGraph,
+        store: &str,
+    ) -> (usize, BTreeSet<String>) {
         let stream = &self.stream;
         if !stream.repartition_required {
             return (stream.operator_index, stream.source_node_names.clone());
@@ -184,7 +237,10 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
             None => names.add_to_graph::<K, V>(graph, stream.operator_index, &stream.keys),
         };
         self.repartition_node.set(Some(operator));
-        (operator, BTreeSet::from([graph.operators[operator].name.clone()]))
+        (
+            operator,
+            BTreeSet::from([graph.operators[operator].name.clone()]),
+        )
     }
 
     pub(crate) fn explicit_name(&self) -> Option<&str> {
@@ -201,7 +257,11 @@ pub(crate) struct AggregatedTable<K, A> {
 
 impl<K, A> AggregatedTable<K, A> {
     pub(crate) fn new(view: Arc<dyn TableView<K, A>>, store: usize) -> AggregatedTable<K, A> {
-        AggregatedTable { view, store, sends_old_values: Cell::new(false) }
+        AggregatedTable {
+            view,
+            store,
+            sends_old_values: Cell::new(false),
+        }
     }
 }
 
@@ -228,8 +288,17 @@ pub(crate) struct StreamAggregate<K, V, A> {
 }
 
 impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for StreamAggregate<K, V, A> {
-    fn process(&mut self, context: &mut TaskContext<'_>, record: Record<'_, K, V>) -> ProcessResult {
-        let Record { value, timestamp, headers, .. } = record;
+    fn process(
+        &mut self,
+        context: &mut TaskContext<'_>,
+        record: Record<'_, K, V>,
+    ) -> ProcessResult {
+        let Record {
+            value,
+            timestamp,
+            headers,
+            ..
+        } = record;
         let (Some(key), Some(_)) = (record.key, value.as_non_null()) else {
             context.drop_record();
             context.report_null_key(record);
@@ -241,11 +310,23 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for StreamAggregate<K, V, 
         let timestamp = at.map_or(timestamp, |at| at.max(timestamp));
         // If the key has no aggregate yet, report the initializer's value as the old value, as Kafka Streams does.
         let was = was.or_else(|| (self.functions.start)());
-        let old = if self.sends_old_values { was.clone() } else { None };
+        let old = if self.sends_old_values {
+            was.clone()
+        } else {
+            None
+        };
         let new = (self.functions.add)(key, value, was);
         self.rows.put_cached(context, &row, new.as_ref(), timestamp);
-        let change = Change { key, new: new.as_ref(), old: old.as_ref(), is_latest: true, timestamp, headers };
-        self.next.emit(context, self.rows.store, || row, timestamp, change)
+        let change = Change {
+            key,
+            new: new.as_ref(),
+            old: old.as_ref(),
+            is_latest: true,
+            timestamp,
+            headers,
+        };
+        self.next
+            .emit(context, self.rows.store, || row, timestamp, change)
     }
 }
 
@@ -267,18 +348,24 @@ impl<K: Datum, V: Datum> KGroupedTable<K, V> {
         let select = Arc::new(select);
         let mut graph = table.graph.borrow_mut();
         let name = graph.name_or_generate(table.explicit_name.as_deref(), "KTABLE-SELECT-");
-        let operator_index =
-            graph.add_operator(&[table.operator_index], &name.clone(), OperatorProperties::default(), move |writer| {
+        let operator_index = graph.add_operator(
+            &[table.operator_index],
+            &name.clone(),
+            OperatorProperties::default(),
+            move |writer| {
                 let parents = writer.parent_names();
                 let only_latest = writer.is_versioned(&parents[0]);
                 writer.add_processor(&name, &parents, &[], move |next| {
                     let (select, next) = (select.clone(), ChangeForwarder::<K, V>::new(next));
-                    change_operator(move |context, change: Change<'_, K0, V0>| match only_latest && !change.is_latest {
-                        true => Ok(()),
-                        false => forward_regrouped_change(context, change, &*select, &next),
+                    change_operator(move |context, change: Change<'_, K0, V0>| {
+                        match only_latest && !change.is_latest {
+                            true => Ok(()),
+                            false => forward_regrouped_change(context, change, &*select, &next),
+                        }
                     })
                 });
-            });
+            },
+        );
         drop(graph);
         table.table.enable_old_values(true);
         let (graph, topic) = (table.graph.clone(), table.explicit_name.clone());
@@ -295,7 +382,11 @@ impl<K: Datum, V: Datum> KGroupedTable<K, V> {
     /// Sets the name of the next operator added to this grouped table.
     #[must_use]
     pub fn named(&self, name: &str) -> KGroupedTable<K, V> {
-        let (graph, topic, repartition_node) = (self.graph.clone(), self.topic.clone(), self.repartition_node.clone());
+        let (graph, topic, repartition_node) = (
+            self.graph.clone(),
+            self.topic.clone(),
+            self.repartition_node.clone(),
+        );
         let explicit_name = Some(name.to_owned());
         KGroupedTable {
             graph,
@@ -310,7 +401,12 @@ impl<K: Datum, V: Datum> KGroupedTable<K, V> {
     /// Counts the rows of each key.
     #[must_use]
     pub fn count(&self, store: impl Into<Materialized>) -> KTable<K, i64> {
-        self.aggregate(|| 0, |_, _, count| count + 1, |_, _, count| count - 1, store)
+        self.aggregate(
+            || 0,
+            |_, _, count| count + 1,
+            |_, _, count| count - 1,
+            store,
+        )
     }
 
     /// Combines the values of each key with `add`. `remove` subtracts a value that was updated or deleted.
@@ -325,8 +421,14 @@ impl<K: Datum, V: Datum> KGroupedTable<K, V> {
             Some(so_far) => add(&so_far, value).into_non_null(),
             None => Some(value.clone()),
         };
-        let remove = move |_: &K, value: &V, so_far: Option<V>| remove(&so_far?, value).into_non_null();
-        self.add_aggregation("KTABLE-REDUCE-", store.into(), Arc::new(add), Arc::new(remove))
+        let remove =
+            move |_: &K, value: &V, so_far: Option<V>| remove(&so_far?, value).into_non_null();
+        self.add_aggregation(
+            "KTABLE-REDUCE-",
+            store.into(),
+            Arc::new(add),
+            Arc::new(remove),
+        )
     }
 
     /// Aggregates the values of each key. `remove` subtracts a value that was updated or deleted.
@@ -338,7 +440,9 @@ impl<K: Datum, V: Datum> KGroupedTable<K, V> {
         remove: impl Fn(&K, &V, A) -> S + Send + Sync + 'static,
         store: impl Into<Materialized>,
     ) -> KTable<K, A> {
-        let remove = move |key: &K, value: &V, so_far: Option<A>| remove(key, value, so_far?).into_non_null();
+        let remove = move |key: &K, value: &V, so_far: Option<A>| {
+            remove(key, value, so_far?).into_non_null()
+        };
         self.add_aggregation(
             "KTABLE-AGGREGATE-",
             store.into(),
@@ -367,19 +471,28 @@ impl<K: Datum, V: Datum> KGroupedTable<K, V> {
                 graph.add_parent(self.operator_index, operator);
                 operator
             }
-            None => add_repartition_topic::<K, V>(&mut graph, self.operator_index, topic, sink, source),
+            None => {
+                add_repartition_topic::<K, V>(&mut graph, self.operator_index, topic, sink, source)
+            }
         };
         self.repartition_node.set(Some(above));
         let rows = KeyValueState::<K, A>::new(&mut graph, &store, default_key_codec::<K>());
         let table = Rc::new(AggregatedTable::new(Arc::new(rows.clone()), rows.store));
-        let traits = OperatorProperties { is_versioned: Some(false), ..OperatorProperties::default() };
+        let traits = OperatorProperties {
+            is_versioned: Some(false),
+            ..OperatorProperties::default()
+        };
         let operator = graph.add_operator(&[above], &name, traits, {
             let (name, table) = (name.clone(), table.clone());
             move |writer| {
                 let send_old_values = table.sends_old_values.get();
                 writer.add_processor(&name, &writer.parent_names(), &[rows.store], move |next| {
-                    let (rows, add, remove, next) =
-                        (rows.clone(), add.clone(), remove.clone(), Arc::new(ChangeForwarder::new(next)));
+                    let (rows, add, remove, next) = (
+                        rows.clone(),
+                        add.clone(),
+                        remove.clone(),
+                        Arc::new(ChangeForwarder::new(next)),
+                    );
                     TypeErasedOperator::from_change_operator(TableAggregate {
                         rows,
                         add,
@@ -391,7 +504,14 @@ impl<K: Datum, V: Datum> KGroupedTable<K, V> {
             }
         });
         let sources = BTreeSet::from([graph.operators[above].name.clone()]);
-        KTable::new(&self.graph, operator, name, sources, default_key_codec::<K>(), table)
+        KTable::new(
+            &self.graph,
+            operator,
+            name,
+            sources,
+            default_key_codec::<K>(),
+            table,
+        )
     }
 }
 
@@ -412,9 +532,25 @@ fn forward_regrouped_change<K0: 'static, V0, K: Datum, V: Datum, R: Value<NonNul
     if change.new.is_some() && new.is_none() {
         context.report_skip(crate::SkipReason::NullKey);
     }
-    let Change { is_latest, timestamp, headers, .. } = change;
-    let mut forward =
-        |key: &K, new, old| next.forward(context, Change { key, new, old, is_latest, timestamp, headers });
+    let Change {
+        is_latest,
+        timestamp,
+        headers,
+        ..
+    } = change;
+    let mut forward = |key: &K, new, old| {
+        next.forward(
+            context,
+            Change {
+                key,
+                new,
+                old,
+                is_latest,
+                timestamp,
+                headers,
+            },
+        )
+    };
     match (&new, &old) {
         (Some((key, new)), Some((old_key, old))) if encode_datum(key) == encode_datum(old_key) => {
             forward(key, Some(new), Some(old))
@@ -423,7 +559,8 @@ fn forward_regrouped_change<K0: 'static, V0, K: Datum, V: Datum, R: Value<NonNul
             if let Some((key, old)) = old {
                 forward(key, None, Some(old))?;
             }
-            new.as_ref().map_or(Ok(()), |(key, new)| forward(key, Some(new), None))
+            new.as_ref()
+                .map_or(Ok(()), |(key, new)| forward(key, Some(new), None))
         }
     }
 }
@@ -443,19 +580,46 @@ fn add_repartition_topic<K: Datum, V: Datum>(
     sink: String,
     source: String,
 ) -> usize {
-    graph.add_operator(&[above], &source.clone(), OperatorProperties::default(), move |writer: &mut NodeWriter<'_>| {
-        writer.add_sink(&sink, &writer.parent_names(), topic, move |_| {
-            change_operator(move |context: &mut TaskContext<'_>, change: Change<'_, K, V>| -> ProcessResult {
-                let Change { key, new, old, timestamp, headers, .. } = change;
-                let envelope = RecordEnvelope { topic, partition: None, timestamp, headers };
-                let key = |bytes: &mut Vec<u8>| key.encode(bytes);
-                context.output.push(envelope, Some(key), Some(|bytes: &mut Vec<u8>| encode_change(new, old, bytes)));
-                Ok(())
-            })
-        });
-        let factory = |next: &[usize]| Box::new(ChangeSource::<K, V>(ChangeForwarder::new(next))) as Box<_>;
-        writer.add_source(&source, topic, Box::new(factory));
-    })
+    graph.add_operator(
+        &[above],
+        &source.clone(),
+        OperatorProperties::default(),
+        move |writer: &mut NodeWriter<'_>| {
+            writer.add_sink(&sink, &writer.parent_names(), topic, move |_| {
+                change_operator(
+                    move |context: &mut TaskContext<'_>,
+                          change: Change<'_, K, V>|
+                          -> ProcessResult {
+                        let Change {
+                            key,
+                            new,
+                            old,
+                            timestamp,
+                            headers,
+                            ..
+                        } = change;
+                        let envelope = RecordEnvelope {
+                            topic,
+                            partition: None,
+                            timestamp,
+                            headers,
+                        };
+                        let key = |bytes: &mut Vec<u8>| key.encode(bytes);
+                        context.output.push(
+                            envelope,
+                            Some(key),
+                            Some(|bytes: &mut Vec<u8>| encode_change(new, old, bytes)),
+                        );
+                        Ok(())
+                    },
+                )
+            });
+            let factory = |next: &[usize]| {
+                Box::new(ChangeSource::<K, V>(ChangeForwarder::new(next))) as Box<_>
+            };
+            writer.add_source(&source, topic, Box::new(factory));
+        },
+    )
 }
 
 /// Encodes a table change in the Kafka Streams format. A change with only one value is encoded as that value and a byte
@@ -500,9 +664,17 @@ fn decode_change<V: Datum>(bytes: &[u8]) -> Result<(Option<V>, Option<V>), Deser
         0 => Ok((None, Some(V::decode(rows)?))),
         1 => Ok((Some(V::decode(rows)?), None)),
         2 => {
-            let end = rows.iter().take(5).position(|byte| byte & 0x80 == 0).ok_or_else(unknown)?;
+            let end = rows
+                .iter()
+                .take(5)
+                .position(|byte| byte & 0x80 == 0)
+                .ok_or_else(unknown)?;
             let (length, rows) = rows.split_at(end + 1);
-            let length = length.iter().rev().fold(0, |length, byte| length << 7 | usize::from(byte & 0x7f)) >> 1;
+            let length = length
+                .iter()
+                .rev()
+                .fold(0, |length, byte| length << 7 | usize::from(byte & 0x7f))
+                >> 1;
             let (new, old) = rows.split_at_checked(length).ok_or_else(unknown)?;
             Ok((Some(V::decode(new)?), Some(V::decode(old)?)))
         }
@@ -513,16 +685,30 @@ fn decode_change<V: Datum>(bytes: &[u8]) -> Result<(Option<V>, Option<V>), Deser
 struct ChangeSource<K, V>(ChangeForwarder<K, V>);
 
 impl<K: Datum, V: Datum> SourceOperator for ChangeSource<K, V> {
-    fn process(&mut self, context: &mut TaskContext<'_>, incoming: InputRecord<'_>) -> ProcessResult {
-        let InputRecord { timestamp, headers, .. } = incoming;
+    fn process(
+        &mut self,
+        context: &mut TaskContext<'_>,
+        incoming: InputRecord<'_>,
+    ) -> ProcessResult {
+        let InputRecord {
+            timestamp, headers, ..
+        } = incoming;
         let missing = || {
             TaskError::Record(DeserializationError(
                 "corrupt table change in a repartition topic: the key or value is null".to_owned(),
             ))
         };
         let key = K::decode(incoming.key.ok_or_else(missing)?).map_err(TaskError::Record)?;
-        let (new, old) = decode_change::<V>(incoming.value.ok_or_else(missing)?).map_err(TaskError::Record)?;
-        let change = Change { key: &key, new: new.as_ref(), old: old.as_ref(), is_latest: true, timestamp, headers };
+        let (new, old) =
+            decode_change::<V>(incoming.value.ok_or_else(missing)?).map_err(TaskError::Record)?;
+        let change = Change {
+            key: &key,
+            new: new.as_ref(),
+            old: old.as_ref(),
+            is_latest: true,
+            timestamp,
+            headers,
+        };
         self.0.forward(context, change)
     }
 }
@@ -536,11 +722,19 @@ struct TableAggregate<K, V, A> {
 }
 
 impl<K: Datum, V: Datum, A: Datum> ChangeOperator<K, V> for TableAggregate<K, V, A> {
-    fn process(&mut self, context: &mut TaskContext<'_>, change: Change<'_, K, V>) -> ProcessResult {
+    fn process(
+        &mut self,
+        context: &mut TaskContext<'_>,
+        change: Change<'_, K, V>,
+    ) -> ProcessResult {
         let Change { key, .. } = change;
         let row = self.rows.encode_key(key);
         let (was, at) = self.rows.read_row(context, &row)?.unzip();
-        let old = if self.sends_old_values { was.clone() } else { None };
+        let old = if self.sends_old_values {
+            was.clone()
+        } else {
+            None
+        };
         let mut new = match change.old {
             Some(removed) => (self.remove)(key, removed, was),
             None => was,
@@ -550,7 +744,10 @@ impl<K: Datum, V: Datum, A: Datum> ChangeOperator<K, V> for TableAggregate<K, V,
         }
         let timestamp = at.map_or(change.timestamp, |at| at.max(change.timestamp));
         self.rows.put_cached(context, &row, new.as_ref(), timestamp);
-        let change = change.with_values(new.as_ref(), old.as_ref()).with_timestamp(timestamp);
-        self.next.emit(context, self.rows.store, || row, timestamp, change)
+        let change = change
+            .with_values(new.as_ref(), old.as_ref())
+            .with_timestamp(timestamp);
+        self.next
+            .emit(context, self.rows.store, || row, timestamp, change)
     }
 }

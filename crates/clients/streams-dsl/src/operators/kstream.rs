@@ -96,7 +96,10 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
     /// internal topics and nodes.
     #[must_use]
     pub fn named(&self, name: &str) -> KStream<K, V> {
-        KStream { explicit_name: Some(name.to_owned()), ..self.clone() }
+        KStream {
+            explicit_name: Some(name.to_owned()),
+            ..self.clone()
+        }
     }
 
     /// Adds a downstream operator that consists of a single processor node. `factory` creates an instance of that node
@@ -106,33 +109,61 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         prefix: &str,
         keys: SharedKeyCodec<K2>,
         is_rekeyed: bool,
-        factory: impl Fn(&[usize]) -> crate::runtime::context::TypeErasedOperator + Send + Sync + 'static,
+        factory: impl Fn(&[usize]) -> crate::runtime::context::TypeErasedOperator
+        + Send
+        + Sync
+        + 'static,
     ) -> KStream<K2, V2> {
         let mut graph = self.graph.borrow_mut();
         let name = graph.name_or_generate(self.explicit_name.as_deref(), prefix);
-        let operator = graph.add_operator(&[self.operator_index], &name, OperatorProperties::default(), {
-            let name = name.clone();
-            move |writer| writer.add_processor(&name, &writer.parent_names(), &[], factory)
-        });
-        KStream::new(&self.graph, operator, name, self.source_node_names.clone(), keys, is_rekeyed)
+        let operator = graph.add_operator(
+            &[self.operator_index],
+            &name,
+            OperatorProperties::default(),
+            {
+                let name = name.clone();
+                move |writer| writer.add_processor(&name, &writer.parent_names(), &[], factory)
+            },
+        );
+        KStream::new(
+            &self.graph,
+            operator,
+            name,
+            self.source_node_names.clone(),
+            keys,
+            is_rekeyed,
+        )
     }
 
     /// Keeps the events for which `test` returns `true`.
     #[must_use]
-    pub fn filter(&self, test: impl Fn(Option<&K>, &V) -> bool + Send + Sync + 'static) -> KStream<K, V> {
+    pub fn filter(
+        &self,
+        test: impl Fn(Option<&K>, &V) -> bool + Send + Sync + 'static,
+    ) -> KStream<K, V> {
         let test = Arc::new(test);
-        self.add_operator("KSTREAM-FILTER-", self.keys.clone(), self.repartition_required, move |next| {
-            let (test, next) = (test.clone(), RecordForwarder::<K, V>::new(next));
-            record_operator(move |context, record: Record<'_, K, V>| match test(record.key, record.value) {
-                true => next.forward(context, record),
-                false => Ok(()),
-            })
-        })
+        self.add_operator(
+            "KSTREAM-FILTER-",
+            self.keys.clone(),
+            self.repartition_required,
+            move |next| {
+                let (test, next) = (test.clone(), RecordForwarder::<K, V>::new(next));
+                record_operator(move |context, record: Record<'_, K, V>| {
+                    match test(record.key, record.value) {
+                        true => next.forward(context, record),
+                        false => Ok(()),
+                    }
+                })
+            },
+        )
     }
 
     /// Keeps the events for which `test` returns `false`.
     #[must_use]
-    pub fn filter_not(&self, test: impl Fn(Option<&K>, &V) -> bool + Send + Sync + 'static) -> KStream<K, V> {
+    pub fn filter_not(
+        &self,
+        test: impl Fn(Option<&K>, &V) -> bool + Send + Sync + 'static,
+    ) -> KStream<K, V> {
         self.filter(move |key, value| !test(key, value))
     }
 
@@ -140,26 +171,35 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
     #[must_use]
     pub fn peek(&self, action: impl Fn(Option<&K>, &V) + Send + Sync + 'static) -> KStream<K, V> {
         let action = Arc::new(action);
-        self.add_operator("KSTREAM-PEEK-", self.keys.clone(), self.repartition_required, move |next| {
-            let (action, next) = (action.clone(), RecordForwarder::<K, V>::new(next));
-            record_operator(move |context, record: Record<'_, K, V>| {
-                action(record.key, record.value);
-                next.forward(context, record)
-            })
-        })
+        self.add_operator(
+            "KSTREAM-PEEK-",
+            self.keys.clone(),
+            self.repartition_required,
+            move |next| {
+                let (action, next) = (action.clone(), RecordForwarder::<K, V>::new(next));
+                record_operator(move |context, record: Record<'_, K, V>| {
+                    action(record.key, record.value);
+                    next.forward(context, record)
+                })
+            },
+        )
     }
 
     /// Calls `act` for each event. This is a terminal operation.
     pub fn for_each(&self, act: impl Fn(Option<&K>, &V) + Send + Sync + 'static) {
         let act = Arc::new(act);
-        let _end: KStream<K, V> =
-            self.add_operator("KSTREAM-FOREACH-", self.keys.clone(), self.repartition_required, move |_| {
+        let _end: KStream<K, V> = self.add_operator(
+            "KSTREAM-FOREACH-",
+            self.keys.clone(),
+            self.repartition_required,
+            move |_| {
                 let act = act.clone();
                 record_operator(move |_, record: Record<'_, K, V>| {
                     act(record.key, record.value);
                     Ok(())
                 })
-            });
+            },
+        );
     }
 
     /// Maps each value, keeping the key.
@@ -169,12 +209,17 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         map: impl Fn(Option<&K>, &V) -> R + Send + Sync + 'static,
     ) -> KStream<K, R> {
         let map = Arc::new(map);
-        self.add_operator("KSTREAM-MAPVALUES-", self.keys.clone(), self.repartition_required, move |next| {
-            let (map, next) = (map.clone(), RecordForwarder::<K, R>::new(next));
-            record_operator(move |context, record: Record<'_, K, V>| {
-                next.forward(context, record.with_value(&map(record.key, record.value)))
-            })
-        })
+        self.add_operator(
+            "KSTREAM-MAPVALUES-",
+            self.keys.clone(),
+            self.repartition_required,
+            move |next| {
+                let (map, next) = (map.clone(), RecordForwarder::<K, R>::new(next));
+                record_operator(move |context, record: Record<'_, K, V>| {
+                    next.forward(context, record.with_value(&map(record.key, record.value)))
+                })
+            },
+        )
     }
 
     /// Maps each value to any number of values, keeping the key.
@@ -184,13 +229,18 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         map: impl Fn(Option<&K>, &V) -> I + Send + Sync + 'static,
     ) -> KStream<K, I::Item> {
         let map = Arc::new(map);
-        self.add_operator("KSTREAM-FLATMAPVALUES-", self.keys.clone(), self.repartition_required, move |next| {
-            let (map, next) = (map.clone(), RecordForwarder::<K, I::Item>::new(next));
-            record_operator(move |context, record: Record<'_, K, V>| {
-                let mut values = map(record.key, record.value).into_iter();
-                values.try_for_each(|value| next.forward(context, record.with_value(&value)))
-            })
-        })
+        self.add_operator(
+            "KSTREAM-FLATMAPVALUES-",
+            self.keys.clone(),
+            self.repartition_required,
+            move |next| {
+                let (map, next) = (map.clone(), RecordForwarder::<K, I::Item>::new(next));
+                record_operator(move |context, record: Record<'_, K, V>| {
+                    let mut values = map(record.key, record.value).into_iter();
+                    values.try_for_each(|value| next.forward(context, record.with_value(&value)))
+                })
+            },
+        )
     }
 
     /// Maps each event to a new key and value. A downstream stateful operator or join triggers repartitioning.
@@ -211,20 +261,34 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         self.add_key_changing_operator("KSTREAM-FLATMAP-", map)
     }
 
-    fn add_key_changing_operator<R: Value, V2: Send + Sync + 'static, I: IntoIterator<Item = (R, V2)>>(
+    fn add_key_changing_operator<
+        R: Value,
+        V2: Send + Sync + 'static,
+        I: IntoIterator<Item = (R, V2)>,
+    >(
         &self,
         prefix: &str,
         map: impl Fn(Option<&K>, &V) -> I + Send + Sync + 'static,
     ) -> KStream<R::NonNull, V2> {
         let map = Arc::new(map);
-        self.add_operator(prefix, default_key_codec::<R::NonNull>(), true, move |next| {
-            let (map, next) = (map.clone(), RecordForwarder::<R::NonNull, V2>::new(next));
-            record_operator(move |context, record: Record<'_, K, V>| {
-                map(record.key, record.value).into_iter().try_for_each(|(key, value)| {
-                    next.forward(context, record.with_key(key.as_non_null()).with_value(&value))
+        self.add_operator(
+            prefix,
+            default_key_codec::<R::NonNull>(),
+            true,
+            move |next| {
+                let (map, next) = (map.clone(), RecordForwarder::<R::NonNull, V2>::new(next));
+                record_operator(move |context, record: Record<'_, K, V>| {
+                    map(record.key, record.value)
+                        .into_iter()
+                        .try_for_each(|(key, value)| {
+                            next.forward(
+                                context,
+                                record.with_key(key.as_non_null()).with_value(&value),
+                            )
+                        })
                 })
-            })
-        })
+            },
+        )
     }
 
     /// Sets a new key for each event.
@@ -234,12 +298,20 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         select: impl Fn(Option<&K>, &V) -> R + Send + Sync + 'static,
     ) -> KStream<R::NonNull, V> {
         let select = Arc::new(select);
-        self.add_operator("KSTREAM-KEY-SELECT-", default_key_codec::<R::NonNull>(), true, move |next| {
-            let (select, next) = (select.clone(), RecordForwarder::<R::NonNull, V>::new(next));
-            record_operator(move |context, record: Record<'_, K, V>| {
-                next.forward(context, record.with_key(select(record.key, record.value).as_non_null()))
-            })
-        })
+        self.add_operator(
+            "KSTREAM-KEY-SELECT-",
+            default_key_codec::<R::NonNull>(),
+            true,
+            move |next| {
+                let (select, next) = (select.clone(), RecordForwarder::<R::NonNull, V>::new(next));
+                record_operator(move |context, record: Record<'_, K, V>| {
+                    next.forward(
+                        context,
+                        record.with_key(select(record.key, record.value).as_non_null()),
+                    )
+                })
+            },
+        )
     }
 
     /// Merges the events of both streams.
@@ -247,11 +319,22 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
     pub fn merge(&self, other: &KStream<K, V>) -> KStream<K, V> {
         let mut graph = self.graph.borrow_mut();
         let name = graph.name_or_generate(self.explicit_name.as_deref(), "KSTREAM-MERGE-");
-        let operator =
-            graph.add_operator(&[self.operator_index, other.operator_index], &name, OperatorProperties::default(), {
+        let operator = graph.add_operator(
+            &[self.operator_index, other.operator_index],
+            &name,
+            OperatorProperties::default(),
+            {
                 let name = name.clone();
-                move |writer| writer.add_processor(&name, &writer.parent_names(), &[], pass_through_operator::<K, V>)
-            });
+                move |writer| {
+                    writer.add_processor(
+                        &name,
+                        &writer.parent_names(),
+                        &[],
+                        pass_through_operator::<K, V>,
+                    )
+                }
+            },
+        );
         let sources = &self.source_node_names | &other.source_node_names;
         KStream::new(
             &self.graph,
@@ -269,28 +352,40 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         let tests = Rc::new(RefCell::new(Vec::new()));
         let mut graph = self.graph.borrow_mut();
         let name = graph.name_or_generate(self.explicit_name.as_deref(), "KSTREAM-BRANCH-");
-        let split_operator_index = graph.add_operator(&[self.operator_index], &name, OperatorProperties::default(), {
-            let (name, tests) = (name.clone(), tests.clone());
-            move |writer| {
-                let tests: BranchPredicates<K, V> = tests.take().into();
-                writer.add_processor(&name, &writer.parent_names(), &[], move |next| {
-                    let (tests, next) = (tests.clone(), RecordForwarder::<K, V>::new(next));
-                    record_operator(move |context, record: Record<'_, K, V>| {
-                        match tests.iter().position(|test| test(record.key, record.value)) {
-                            Some(branch) => next.forward_to_child(branch, context, record),
-                            None => Ok(()),
-                        }
-                    })
-                });
-            }
-        });
+        let split_operator_index = graph.add_operator(
+            &[self.operator_index],
+            &name,
+            OperatorProperties::default(),
+            {
+                let (name, tests) = (name.clone(), tests.clone());
+                move |writer| {
+                    let tests: BranchPredicates<K, V> = tests.take().into();
+                    writer.add_processor(&name, &writer.parent_names(), &[], move |next| {
+                        let (tests, next) = (tests.clone(), RecordForwarder::<K, V>::new(next));
+                        record_operator(move |context, record: Record<'_, K, V>| {
+                            match tests.iter().position(|test| test(record.key, record.value)) {
+                                Some(branch) => next.forward_to_child(branch, context, record),
+                                None => Ok(()),
+                            }
+                        })
+                    });
+                }
+            },
+        );
         drop(graph);
-        BranchedKStream { upstream: self.clone(), split_operator_index, name, tests }
+        BranchedKStream {
+            upstream: self.clone(),
+            split_operator_index,
+            name,
+            tests,
+        }
     }
 }
 
 /// Creates an operator that forwards records unchanged.
-fn pass_through_operator<K: 'static, V: 'static>(next: &[usize]) -> crate::runtime::context::TypeErasedOperator {
+fn pass_through_operator<K: 'static, V: 'static>(
+    next: &[usize],
+) -> crate::runtime::context::TypeErasedOperator {
     let next = RecordForwarder::<K, V>::new(next);
     record_operator(move |context, record: Record<'_, K, V>| next.forward(context, record))
 }
@@ -309,7 +404,10 @@ pub struct BranchedKStream<K, V> {
 impl<K: 'static, V: Send + Sync + 'static> BranchedKStream<K, V> {
     /// Adds a branch for the events that match `test` and no earlier branch.
     #[must_use]
-    pub fn branch(&self, test: impl Fn(Option<&K>, &V) -> bool + Send + Sync + 'static) -> KStream<K, V> {
+    pub fn branch(
+        &self,
+        test: impl Fn(Option<&K>, &V) -> bool + Send + Sync + 'static,
+    ) -> KStream<K, V> {
         let number = self.tests.borrow().len() + 1;
         self.add_branch(&number.to_string(), Box::new(test))
     }
@@ -326,10 +424,22 @@ impl<K: 'static, V: Send + Sync + 'static> BranchedKStream<K, V> {
         let mut graph = self.upstream.graph.borrow_mut();
         // Kafka Streams generates a name here without using it, which shifts the numbers of later names.
         graph.generate_name("");
-        let operator = graph.add_operator(&[self.split_operator_index], &name, OperatorProperties::default(), {
-            let name = name.clone();
-            move |writer| writer.add_processor(&name, &writer.parent_names(), &[], pass_through_operator::<K, V>)
-        });
+        let operator = graph.add_operator(
+            &[self.split_operator_index],
+            &name,
+            OperatorProperties::default(),
+            {
+                let name = name.clone();
+                move |writer| {
+                    writer.add_processor(
+                        &name,
+                        &writer.parent_names(),
+                        &[],
+                        pass_through_operator::<K, V>,
+                    )
+                }
+            },
+        );
         let above = &self.upstream;
         KStream::new(
             &above.graph,
@@ -351,9 +461,16 @@ impl<K: Key, V: Value> KStream<K, V> {
             graph.register_topic(topic, false),
         );
         let keys = self.keys.clone();
-        graph.add_operator(&[self.operator_index], &name.clone(), OperatorProperties::default(), move |writer| {
-            writer.add_sink(&name, &writer.parent_names(), topic, move |_| sink_operator::<K, V>(topic, keys.clone()));
-        });
+        graph.add_operator(
+            &[self.operator_index],
+            &name.clone(),
+            OperatorProperties::default(),
+            move |writer| {
+                writer.add_sink(&name, &writer.parent_names(), topic, move |_| {
+                    sink_operator::<K, V>(topic, keys.clone())
+                });
+            },
+        );
     }
 
     /// Repartitions the events by key through an internal topic.
@@ -362,10 +479,21 @@ impl<K: Key, V: Value> KStream<K, V> {
     #[must_use]
     pub fn repartition(&self) -> KStream<K, V> {
         let mut graph = self.graph.borrow_mut();
-        let name = self.explicit_name.clone().unwrap_or_else(|| graph.generate_name("KSTREAM-REPARTITION-"));
-        let (operator, source) = add_repartition_topic::<K, V>(&mut graph, self.operator_index, &name, &self.keys);
+        let name = self
+            .explicit_name
+            .clone()
+            .unwrap_or_else(|| graph.generate_name("KSTREAM-REPARTITION-"));
+        let (operator, source) =
+            add_repartition_topic::<K, V>(&mut graph, self.operator_index, &name, &self.keys);
         drop(graph);
-        KStream::new(&self.graph, operator, source.clone(), BTreeSet::from([source]), self.keys.clone(), false)
+        KStream::new(
+            &self.graph,
+            operator,
+            source.clone(),
+            BTreeSet::from([source]),
+            self.keys.clone(),
+            false,
+        )
     }
 
     /// Prepares this stream for a join by repartitioning it if its key was changed.
@@ -386,7 +514,14 @@ impl<K: Key, V: Value> KStream<K, V> {
         self.repartition_node.set(Some(operator));
         let sources = BTreeSet::from([graph.operators[operator].name.clone()]);
         drop(graph);
-        KStream::new(&self.graph, operator, source, sources, self.keys.clone(), false)
+        KStream::new(
+            &self.graph,
+            operator,
+            source,
+            sources,
+            self.keys.clone(),
+            false,
+        )
     }
 
     /// Converts the stream to a table of the latest value for each key.
@@ -399,25 +534,48 @@ impl<K: Key, V: Value> KStream<K, V> {
         let rows = KeyValueState::new(&mut graph, &store_name, self.keys.clone());
         let (above, sources) = match self.repartition_required {
             true => {
-                let (operator, source) =
-                    add_repartition_topic::<K, V>(&mut graph, self.operator_index, &name, &self.keys);
+                let (operator, source) = add_repartition_topic::<K, V>(
+                    &mut graph,
+                    self.operator_index,
+                    &name,
+                    &self.keys,
+                );
                 (operator, BTreeSet::from([source]))
             }
             false => (self.operator_index, self.source_node_names.clone()),
         };
-        let table = Rc::new(SourceTable::new(SourceTableStore::Rows(rows), store.is_named()));
-        let traits = OperatorProperties { is_versioned: Some(false), ..OperatorProperties::default() };
+        let table = Rc::new(SourceTable::new(
+            SourceTableStore::Rows(rows),
+            store.is_named(),
+        ));
+        let traits = OperatorProperties {
+            is_versioned: Some(false),
+            ..OperatorProperties::default()
+        };
         let operator = graph.add_operator(&[above], &name, traits, {
             let (name, table) = (name.clone(), table.clone());
             move |writer| table.write_node::<V>(writer, &name, &writer.parent_names())
         });
-        KTable::new(&self.graph, operator, name, sources, self.keys.clone(), table)
+        KTable::new(
+            &self.graph,
+            operator,
+            name,
+            sources,
+            self.keys.clone(),
+            table,
+        )
     }
 
     /// Groups the events by their existing keys for aggregation.
     #[must_use]
     pub fn group_by_key(&self) -> KGroupedStream<K, V> {
-        KGroupedStream::new(KStream { explicit_name: None, ..self.clone() }, self.explicit_name.clone())
+        KGroupedStream::new(
+            KStream {
+                explicit_name: None,
+                ..self.clone()
+            },
+            self.explicit_name.clone(),
+        )
     }
 
     /// Groups the events for aggregation by the key that `select` returns.
@@ -435,13 +593,31 @@ pub(crate) fn sink_operator<K: 'static, V: Value>(
     topic: usize,
     keys: SharedKeyCodec<K>,
 ) -> crate::runtime::context::TypeErasedOperator {
-    record_operator(move |context: &mut TaskContext<'_>, record: Record<'_, K, V>| -> ProcessResult {
-        let Record { timestamp, headers, .. } = record;
-        let key = record.key.map(|key| |bytes: &mut Vec<u8>| keys.encode(key, bytes));
-        let value = record.value.as_non_null().map(|value| |bytes: &mut Vec<u8>| value.encode(bytes));
-        context.output.push(RecordEnvelope { topic, partition: None, timestamp, headers }, key, value);
-        context.output.check_size()
-    })
+    record_operator(
+        move |context: &mut TaskContext<'_>, record: Record<'_, K, V>| -> ProcessResult {
+            let Record {
+                timestamp, headers, ..
+            } = record;
+            let key = record
+                .key
+                .map(|key| |bytes: &mut Vec<u8>| keys.encode(key, bytes));
+            let value = record
+                .value
+                .as_non_null()
+                .map(|value| |bytes: &mut Vec<u8>| value.encode(bytes));
+            context.output.push(
+                RecordEnvelope {
+                    topic,
+                    partition: None,
+                    timestamp,
+                    headers,
+                },
+                key,
+                value,
+            );
+            context.output.check_size()
+        },
+    )
 }
 
 /// The names of a repartition topic and of its filter, sink and source nodes.
@@ -453,15 +629,27 @@ pub(crate) struct RepartitionNodes {
 }
 
 impl RepartitionNodes {
-    pub(crate) fn with_generated_names(graph: &mut OperatorGraph, prefix: &str) -> RepartitionNodes {
-        let topic = if prefix.ends_with("-repartition") { prefix.to_owned() } else { format!("{prefix}-repartition") };
-        let numbered =
-            ["KSTREAM-SINK-", "KSTREAM-FILTER-", "KSTREAM-SOURCE-"].map(|prefix| graph.generate_name(prefix));
+    pub(crate) fn with_generated_names(
+        graph: &mut OperatorGraph,
+        prefix: &str,
+    ) -> RepartitionNodes {
+        let topic = if prefix.ends_with("-repartition") {
+            prefix.to_owned()
+        } else {
+            format!("{prefix}-repartition")
+        };
+        let numbered = ["KSTREAM-SINK-", "KSTREAM-FILTER-", "KSTREAM-SOURCE-"]
+            .map(|prefix| graph.generate_name(prefix));
         let [sink, filter, source] = match is_generated_name(prefix) {
             true => numbered,
             false => ["sink", "filter", "source"].map(|suffix| format!("{topic}-{suffix}")),
         };
-        RepartitionNodes { topic: graph.register_topic(&topic, true), sink, filter, source }
+        RepartitionNodes {
+            topic: graph.register_topic(&topic, true),
+            sink,
+            filter,
+            source,
+        }
     }
 
     /// Adds the operator that writes records to the repartition topic and reads them back.
@@ -471,7 +659,15 @@ impl RepartitionNodes {
         above: usize,
         keys: &SharedKeyCodec<K>,
     ) -> usize {
-        let (RepartitionNodes { topic, sink: sink_name, filter, source }, keys) = (self, keys.clone());
+        let (
+            RepartitionNodes {
+                topic,
+                sink: sink_name,
+                filter,
+                source,
+            },
+            keys,
+        ) = (self, keys.clone());
         graph.add_operator(
             &[above],
             &source.clone(),
@@ -491,8 +687,12 @@ impl RepartitionNodes {
                     })
                 });
                 let sink_keys = keys.clone();
-                writer.add_sink(&sink_name, &[filter], topic, move |_| sink_operator::<K, V>(topic, sink_keys.clone()));
-                let factory = move |next: &[usize]| Box::new(TypedSource::<K, V>::new(keys.clone(), next)) as Box<_>;
+                writer.add_sink(&sink_name, &[filter], topic, move |_| {
+                    sink_operator::<K, V>(topic, sink_keys.clone())
+                });
+                let factory = move |next: &[usize]| {
+                    Box::new(TypedSource::<K, V>::new(keys.clone(), next)) as Box<_>
+                };
                 writer.add_source(&source, topic, Box::new(factory));
             },
         )
@@ -514,5 +714,7 @@ pub(crate) fn add_repartition_topic<K: 'static, V: Value>(
 /// Returns whether `name` has the form of a name generated by Kafka Streams.
 fn is_generated_name(name: &str) -> bool {
     let digits = name.rsplit_once('-').map_or("", |(_, digits)| digits);
-    name.starts_with("KSTREAM") && digits.len() == 10 && digits.bytes().all(|digit| digit.is_ascii_digit())
+    name.starts_with("KSTREAM")
+        && digits.len() == 10
+        && digits.bytes().all(|digit| digit.is_ascii_digit())
 }

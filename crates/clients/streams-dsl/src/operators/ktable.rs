@@ -6,7 +6,8 @@ use crate::operators::grouped::KGroupedTable;
 use crate::operators::kstream::KStream;
 use crate::record::{Change, Record};
 use crate::runtime::context::{
-    ChangeForwarder, ProcessResult, RecordForwarder, TaskContext, TypeErasedOperator, change_operator,
+    ChangeForwarder, ProcessResult, RecordForwarder, TaskContext, TypeErasedOperator,
+    change_operator,
 };
 use crate::runtime::graph::{OperatorGraph, OperatorProperties};
 use crate::runtime::state::{KeyValueState, TableView};
@@ -29,7 +30,12 @@ pub(crate) trait UpstreamTable<K, V> {
     fn store_indexes(&self) -> Vec<usize>;
 
     /// Materializes the table in a store with this name. Returns `false` if this kind of table does not support that.
-    fn materialize_as(&self, _graph: &mut OperatorGraph, _name: &str, _keys: &SharedKeyCodec<K>) -> bool {
+    fn materialize_as(
+        &self,
+        _graph: &mut OperatorGraph,
+        _name: &str,
+        _keys: &SharedKeyCodec<K>,
+    ) -> bool {
         false
     }
 }
@@ -91,7 +97,9 @@ pub struct GlobalKTable<K, V> {
 
 impl<K, V> Clone for GlobalKTable<K, V> {
     fn clone(&self) -> Self {
-        GlobalKTable { view: self.view.clone() }
+        GlobalKTable {
+            view: self.view.clone(),
+        }
     }
 }
 
@@ -104,14 +112,25 @@ impl<K: Key, V: Datum> KTable<K, V> {
         keys: SharedKeyCodec<K>,
         table: Rc<dyn UpstreamTable<K, V>>,
     ) -> KTable<K, V> {
-        KTable { graph: graph.clone(), operator_index, name, source_node_names, keys, table, explicit_name: None }
+        KTable {
+            graph: graph.clone(),
+            operator_index,
+            name,
+            source_node_names,
+            keys,
+            table,
+            explicit_name: None,
+        }
     }
 
     /// Sets the name of the next operator added to this table. The name is also used as the prefix of that operator's
     /// internal topics and nodes.
     #[must_use]
     pub fn named(&self, name: &str) -> KTable<K, V> {
-        KTable { explicit_name: Some(name.to_owned()), ..self.clone() }
+        KTable {
+            explicit_name: Some(name.to_owned()),
+            ..self.clone()
+        }
     }
 
     /// Materializes the table in a store with this name. Applies to the results of `filter`, `map_values` and `join`;
@@ -137,33 +156,45 @@ impl<K: Key, V: Datum> KTable<K, V> {
         let (for_view, test) = Arc::new(test).into_pair();
         let map = Arc::new(move |key: &K, value: V| for_view(key, &value).then_some(value));
         let derived = DerivedTable::new(&self.table, map, self.table.enable_old_values(false));
-        self.add_derived_table("KTABLE-FILTER-", derived, move |keeper, next, is_versioned| {
-            let test = test.clone();
-            change_operator(move |context, change: Change<'_, K, V>| {
-                let passes = |row: Option<&V>| row.is_some_and(|row| test(change.key, row));
-                let new = change.new.filter(|_| passes(change.new));
-                let stored = keeper.old_value(context, change.key)?;
-                let old = match &stored {
-                    Some(stored) => stored.as_ref(),
-                    None => change.old.filter(|_| keeper.sends_old_values && passes(change.old)),
-                };
-                if !is_versioned && keeper.sends_old_values && new.is_none() && old.is_none() {
-                    return Ok(());
-                }
-                keeper.store_and_forward(context, change.with_values(new, old), &next)
-            })
-        })
+        self.add_derived_table(
+            "KTABLE-FILTER-",
+            derived,
+            move |keeper, next, is_versioned| {
+                let test = test.clone();
+                change_operator(move |context, change: Change<'_, K, V>| {
+                    let passes = |row: Option<&V>| row.is_some_and(|row| test(change.key, row));
+                    let new = change.new.filter(|_| passes(change.new));
+                    let stored = keeper.old_value(context, change.key)?;
+                    let old = match &stored {
+                        Some(stored) => stored.as_ref(),
+                        None => change
+                            .old
+                            .filter(|_| keeper.sends_old_values && passes(change.old)),
+                    };
+                    if !is_versioned && keeper.sends_old_values && new.is_none() && old.is_none() {
+                        return Ok(());
+                    }
+                    keeper.store_and_forward(context, change.with_values(new, old), &next)
+                })
+            },
+        )
     }
 
     /// Keeps the rows for which `test` returns `false`.
     #[must_use]
-    pub fn filter_not(&self, test: impl Fn(&K, &V) -> bool + Send + Sync + 'static) -> KTable<K, V> {
+    pub fn filter_not(
+        &self,
+        test: impl Fn(&K, &V) -> bool + Send + Sync + 'static,
+    ) -> KTable<K, V> {
         self.filter(move |key, value| !test(key, value))
     }
 
     /// Maps each value, keeping the key. Returning `None` omits the row.
     #[must_use]
-    pub fn map_values<R: Value>(&self, map: impl Fn(&K, &V) -> R + Send + Sync + 'static) -> KTable<K, R::NonNull> {
+    pub fn map_values<R: Value>(
+        &self,
+        map: impl Fn(&K, &V) -> R + Send + Sync + 'static,
+    ) -> KTable<K, R::NonNull> {
         let (for_view, map) = Arc::new(map).into_pair();
         let for_view = Arc::new(move |key: &K, value: V| for_view(key, &value).into_non_null());
         self.add_derived_table(
@@ -172,14 +203,19 @@ impl<K: Key, V: Datum> KTable<K, V> {
             move |keeper, next, _| {
                 let map = map.clone();
                 change_operator(move |context, change: Change<'_, K, V>| {
-                    let mapped = |row: Option<&V>| row.and_then(|row| map(change.key, row).into_non_null());
+                    let mapped =
+                        |row: Option<&V>| row.and_then(|row| map(change.key, row).into_non_null());
                     let new = mapped(change.new);
                     let old = match keeper.old_value(context, change.key)? {
                         Some(stored) => stored,
                         None if keeper.sends_old_values => mapped(change.old),
                         None => None,
                     };
-                    keeper.store_and_forward(context, change.with_values(new.as_ref(), old.as_ref()), &next)
+                    keeper.store_and_forward(
+                        context,
+                        change.with_values(new.as_ref(), old.as_ref()),
+                        &next,
+                    )
                 })
             },
         )
@@ -190,27 +226,52 @@ impl<K: Key, V: Datum> KTable<K, V> {
         &self,
         prefix: &str,
         derived: DerivedTable<K, V, R>,
-        factory: impl Fn(OptionalTableStore<K, R>, Arc<ChangeForwarder<K, R>>, bool) -> TypeErasedOperator
+        factory: impl Fn(
+            OptionalTableStore<K, R>,
+            Arc<ChangeForwarder<K, R>>,
+            bool,
+        ) -> TypeErasedOperator
         + Send
         + Sync
         + 'static,
     ) -> KTable<K, R> {
         let mut graph = self.graph.borrow_mut();
-        let (name, derived) = (graph.name_or_generate(self.explicit_name.as_deref(), prefix), Rc::new(derived));
-        let operator = graph.add_operator(&[self.operator_index], &name, OperatorProperties::default(), {
-            let (name, derived) = (name.clone(), derived.clone());
-            move |writer| {
-                let parents = writer.parent_names();
-                let is_versioned = writer.is_versioned(&parents[0]);
-                let keeper =
-                    OptionalTableStore { rows: derived.rows.take(), sends_old_values: derived.sends_old_values.get() };
-                let stores: Vec<usize> = keeper.rows.iter().map(|rows| rows.store).collect();
-                writer.add_processor(&name, &parents, &stores, move |next| {
-                    factory(keeper.clone(), Arc::new(ChangeForwarder::new(next)), is_versioned)
-                });
-            }
-        });
-        KTable::new(&self.graph, operator, name, self.source_node_names.clone(), self.keys.clone(), derived)
+        let (name, derived) = (
+            graph.name_or_generate(self.explicit_name.as_deref(), prefix),
+            Rc::new(derived),
+        );
+        let operator = graph.add_operator(
+            &[self.operator_index],
+            &name,
+            OperatorProperties::default(),
+            {
+                let (name, derived) = (name.clone(), derived.clone());
+                move |writer| {
+                    let parents = writer.parent_names();
+                    let is_versioned = writer.is_versioned(&parents[0]);
+                    let keeper = OptionalTableStore {
+                        rows: derived.rows.take(),
+                        sends_old_values: derived.sends_old_values.get(),
+                    };
+                    let stores: Vec<usize> = keeper.rows.iter().map(|rows| rows.store).collect();
+                    writer.add_processor(&name, &parents, &stores, move |next| {
+                        factory(
+                            keeper.clone(),
+                            Arc::new(ChangeForwarder::new(next)),
+                            is_versioned,
+                        )
+                    });
+                }
+            },
+        );
+        KTable::new(
+            &self.graph,
+            operator,
+            name,
+            self.source_node_names.clone(),
+            self.keys.clone(),
+            derived,
+        )
     }
 
     /// Converts the table's changes to a stream. A deletion becomes a null value.
@@ -218,11 +279,30 @@ impl<K: Key, V: Datum> KTable<K, V> {
     pub fn to_stream(&self) -> KStream<K, Option<V>> {
         let mut graph = self.graph.borrow_mut();
         let name = graph.name_or_generate(self.explicit_name.as_deref(), "KTABLE-TOSTREAM-");
-        let operator = graph.add_operator(&[self.operator_index], &name, OperatorProperties::default(), {
-            let name = name.clone();
-            move |writer| writer.add_processor(&name, &writer.parent_names(), &[], to_stream_operator::<K, V>)
-        });
-        KStream::new(&self.graph, operator, name, self.source_node_names.clone(), self.keys.clone(), false)
+        let operator = graph.add_operator(
+            &[self.operator_index],
+            &name,
+            OperatorProperties::default(),
+            {
+                let name = name.clone();
+                move |writer| {
+                    writer.add_processor(
+                        &name,
+                        &writer.parent_names(),
+                        &[],
+                        to_stream_operator::<K, V>,
+                    )
+                }
+            },
+        );
+        KStream::new(
+            &self.graph,
+            operator,
+            name,
+            self.source_node_names.clone(),
+            self.keys.clone(),
+            false,
+        )
     }
 
     /// Regroups the rows for aggregation. `select` returns the new key and value; a null key omits the row.
@@ -237,10 +317,25 @@ impl<K: Key, V: Datum> KTable<K, V> {
 
 fn to_stream_operator<K: 'static, V: Datum>(next: &[usize]) -> TypeErasedOperator {
     let next = RecordForwarder::<K, Option<V>>::new(next);
-    change_operator(move |context: &mut TaskContext<'_>, change: Change<'_, K, V>| -> ProcessResult {
-        let Change { key, timestamp, headers, .. } = change;
-        next.forward(context, Record { key: Some(key), value: &change.new.cloned(), timestamp, headers })
-    })
+    change_operator(
+        move |context: &mut TaskContext<'_>, change: Change<'_, K, V>| -> ProcessResult {
+            let Change {
+                key,
+                timestamp,
+                headers,
+                ..
+            } = change;
+            next.forward(
+                context,
+                Record {
+                    key: Some(key),
+                    value: &change.new.cloned(),
+                    timestamp,
+                    headers,
+                },
+            )
+        },
+    )
 }
 
 /// Splits an `Arc` into two handles, so that a table's operator and its [`TableView`] can both call the same user
@@ -274,8 +369,18 @@ impl<K, V, R> DerivedTable<K, V, R> {
         map: RowMapper<K, V, R>,
         sends_old_values: bool,
     ) -> DerivedTable<K, V, R> {
-        let (rows, store, sends_old_values) = (RefCell::default(), Cell::default(), Cell::new(sends_old_values));
-        DerivedTable { upstream: above.clone(), map, rows, store, sends_old_values }
+        let (rows, store, sends_old_values) = (
+            RefCell::default(),
+            Cell::default(),
+            Cell::new(sends_old_values),
+        );
+        DerivedTable {
+            upstream: above.clone(),
+            map,
+            rows,
+            store,
+            sends_old_values,
+        }
     }
 }
 
@@ -290,15 +395,25 @@ impl<K: Send + Sync + 'static, V: Datum, R: Datum> UpstreamTable<K, R> for Deriv
     fn view(&self) -> Arc<dyn TableView<K, R>> {
         match &*self.rows.borrow() {
             Some(rows) => Arc::new(rows.clone()),
-            None => Arc::new(DerivedView { upstream: self.upstream.view(), map: self.map.clone() }),
+            None => Arc::new(DerivedView {
+                upstream: self.upstream.view(),
+                map: self.map.clone(),
+            }),
         }
     }
 
     fn store_indexes(&self) -> Vec<usize> {
-        self.store.get().map_or_else(|| self.upstream.store_indexes(), |store| vec![store])
+        self.store
+            .get()
+            .map_or_else(|| self.upstream.store_indexes(), |store| vec![store])
     }
 
-    fn materialize_as(&self, graph: &mut OperatorGraph, name: &str, keys: &SharedKeyCodec<K>) -> bool {
+    fn materialize_as(
+        &self,
+        graph: &mut OperatorGraph,
+        name: &str,
+        keys: &SharedKeyCodec<K>,
+    ) -> bool {
         let rows = KeyValueState::new(graph, name, keys.clone());
         self.store.set(Some(rows.store));
         self.rows.replace(Some(rows));
@@ -336,15 +451,24 @@ pub(crate) struct OptionalTableStore<K, V> {
 
 impl<K, V> Clone for OptionalTableStore<K, V> {
     fn clone(&self) -> Self {
-        OptionalTableStore { rows: self.rows.clone(), sends_old_values: self.sends_old_values }
+        OptionalTableStore {
+            rows: self.rows.clone(),
+            sends_old_values: self.sends_old_values,
+        }
     }
 }
 
 impl<K: Key, V: Datum> OptionalTableStore<K, V> {
     /// Returns the value currently stored for `key`, or `Some(None)` if the key has none. Returns `None` if the table
     /// has no store or does not emit old values.
-    fn old_value(&self, context: &TaskContext<'_>, key: &K) -> Result<Option<Option<V>>, TaskError> {
-        let Some(rows) = self.rows.as_ref().filter(|_| self.sends_old_values) else { return Ok(None) };
+    fn old_value(
+        &self,
+        context: &TaskContext<'_>,
+        key: &K,
+    ) -> Result<Option<Option<V>>, TaskError> {
+        let Some(rows) = self.rows.as_ref().filter(|_| self.sends_old_values) else {
+            return Ok(None);
+        };
         Ok(Some(rows.get(context, key)?.map(|(value, _)| value)))
     }
 
@@ -355,7 +479,9 @@ impl<K: Key, V: Datum> OptionalTableStore<K, V> {
         change: Change<'_, K, V>,
         next: &Arc<ChangeForwarder<K, V>>,
     ) -> ProcessResult {
-        let Some(rows) = &self.rows else { return next.forward(context, change) };
+        let Some(rows) = &self.rows else {
+            return next.forward(context, change);
+        };
         let row = rows.encode_key(change.key);
         rows.put_cached(context, &row, change.new, change.timestamp);
         next.emit(context, rows.store, || row, change.timestamp, change)

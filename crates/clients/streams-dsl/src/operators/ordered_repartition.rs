@@ -8,7 +8,9 @@ use crate::datum::{Datum, DeserializationError, Key};
 use crate::operators::kstream::KStream;
 use crate::record::Record;
 use crate::runtime::changelog_format::ChangelogFormat;
-use crate::runtime::context::{ProcessResult, RecordForwarder, STREAM_TIME, TaskContext, record_operator};
+use crate::runtime::context::{
+    ProcessResult, RecordForwarder, STREAM_TIME, TaskContext, record_operator,
+};
 use crate::runtime::event_time::{Precedence, ReorderBuffer, split_timed_value};
 use crate::runtime::graph::{OperatorProperties, StoreKind};
 use types::Timestamp;
@@ -32,7 +34,10 @@ impl<T: Datum> Datum for TimedValue<T> {
 
     fn decode(bytes: &[u8]) -> Result<Self, DeserializationError> {
         let (event_time, value) = split_timed_value(bytes)?;
-        Ok(TimedValue { event_time, value: value.map(T::decode).transpose()? })
+        Ok(TimedValue {
+            event_time,
+            value: value.map(T::decode).transpose()?,
+        })
     }
 }
 
@@ -46,22 +51,41 @@ impl<K: Key, T: Datum> KStream<K, Option<T>> {
     ///
     /// Requires [`StreamsBuilder::track_event_time`](crate::StreamsBuilder::track_event_time).
     #[must_use]
-    pub fn repartition_in_order(&self, name: &str, precedence: Precedence) -> KStream<K, Option<T>> {
-        let timed: KStream<K, TimedValue<T>> = self.add_operator("KSTREAM-ORDER-", self.keys.clone(), true, |next| {
-            let next = RecordForwarder::<K, TimedValue<T>>::new(next);
-            record_operator(move |context: &mut TaskContext<'_>, record: Record<'_, K, Option<T>>| -> ProcessResult {
-                let value = TimedValue { event_time: record.timestamp, value: record.value.clone() };
-                let order_time = Timestamp(context.operator_clocks[STREAM_TIME].max(0));
-                next.forward(context, record.with_value(&value).with_timestamp(order_time))
-            })
-        });
+    pub fn repartition_in_order(
+        &self,
+        name: &str,
+        precedence: Precedence,
+    ) -> KStream<K, Option<T>> {
+        let timed: KStream<K, TimedValue<T>> =
+            self.add_operator("KSTREAM-ORDER-", self.keys.clone(), true, |next| {
+                let next = RecordForwarder::<K, TimedValue<T>>::new(next);
+                record_operator(
+                    move |context: &mut TaskContext<'_>,
+                          record: Record<'_, K, Option<T>>|
+                          -> ProcessResult {
+                        let value = TimedValue {
+                            event_time: record.timestamp,
+                            value: record.value.clone(),
+                        };
+                        let order_time = Timestamp(context.operator_clocks[STREAM_TIME].max(0));
+                        next.forward(
+                            context,
+                            record.with_value(&value).with_timestamp(order_time),
+                        )
+                    },
+                )
+            });
         let moved = timed.named(&format!("{name}-repartition")).repartition();
         let mut graph = self.graph.borrow_mut();
         let topic = graph.register_topic(&format!("{name}-repartition"), true);
         let node = format!("{name}-buffer");
         let store = graph.register_store(&node, StoreKind::KeyValue);
         graph.stores[store].changelog_format = ChangelogFormat::Plain;
-        graph.reorder_buffers.push(ReorderBuffer { topic, store, precedence });
+        graph.reorder_buffers.push(ReorderBuffer {
+            topic,
+            store,
+            precedence,
+        });
         let operator = graph.add_operator(&[moved.operator_index], &node, OperatorProperties::default(), {
             let node = node.clone();
             move |writer| {
@@ -75,6 +99,13 @@ impl<K: Key, T: Datum> KStream<K, Option<T>> {
             }
         });
         drop(graph);
-        KStream::new(&self.graph, operator, node, moved.source_node_names.clone(), self.keys.clone(), false)
+        KStream::new(
+            &self.graph,
+            operator,
+            node,
+            moved.source_node_names.clone(),
+            self.keys.clone(),
+            false,
+        )
     }
 }

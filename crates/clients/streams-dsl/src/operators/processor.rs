@@ -5,7 +5,8 @@ use crate::error::TaskError;
 use crate::operators::kstream::KStream;
 use crate::record::{Headers, Record};
 use crate::runtime::context::{
-    ProcessResult, Punctuation, RecordForwarder, RecordOperator, STREAM_TIME, Schedule, TaskContext, TypeErasedOperator,
+    ProcessResult, Punctuation, RecordForwarder, RecordOperator, STREAM_TIME, Schedule,
+    TaskContext, TypeErasedOperator,
 };
 use crate::runtime::graph::OperatorProperties;
 use crate::runtime::state::{KeyValueState, decode_error, decode_timestamped};
@@ -74,7 +75,15 @@ impl<K: Value, V: 'static> ProcessorContext<'_, '_, K, V> {
     /// Fails if a downstream operator fails.
     pub fn forward(&mut self, key: &K, value: &V) -> Result<(), TaskError> {
         let (timestamp, headers) = (self.now, self.headers);
-        self.next.forward(self.context, Record { key: key.as_non_null(), value, timestamp, headers })
+        self.next.forward(
+            self.context,
+            Record {
+                key: key.as_non_null(),
+                value,
+                timestamp,
+                headers,
+            },
+        )
     }
 
     /// Forwards an event with the given timestamp and headers.
@@ -104,7 +113,15 @@ impl<K: Value, V: 'static> ProcessorContext<'_, '_, K, V> {
         timestamp: Timestamp,
         headers: &Headers,
     ) -> Result<(), TaskError> {
-        self.next.forward(self.context, Record { key, value, timestamp, headers })
+        self.next.forward(
+            self.context,
+            Record {
+                key,
+                value,
+                timestamp,
+                headers,
+            },
+        )
     }
 
     /// Reports that the processor leaves the current record out of its results.
@@ -121,8 +138,15 @@ impl<K: Value, V: 'static> ProcessorContext<'_, '_, K, V> {
     /// # Panics
     ///
     /// Panics if the store was not listed when the processor was added.
-    pub fn get<SK, SV: Datum>(&self, store: &KeyValueStore<SK, SV>, key: &SK) -> Result<Option<SV>, TaskError> {
-        Ok(store.0.read_row(self.context, &store.0.encode_key(key))?.map(|(value, _)| value))
+    pub fn get<SK, SV: Datum>(
+        &self,
+        store: &KeyValueStore<SK, SV>,
+        key: &SK,
+    ) -> Result<Option<SV>, TaskError> {
+        Ok(store
+            .0
+            .read_row(self.context, &store.0.encode_key(key))?
+            .map(|(value, _)| value))
     }
 
     /// Sets the value of a key, or deletes it if `value` is `None`.
@@ -130,8 +154,15 @@ impl<K: Value, V: 'static> ProcessorContext<'_, '_, K, V> {
     /// # Panics
     ///
     /// Panics if the store was not listed when the processor was added.
-    pub fn put<SK, SV: Datum>(&mut self, store: &KeyValueStore<SK, SV>, key: &SK, value: Option<&SV>) {
-        store.0.put(self.context, &store.0.encode_key(key), value, self.now);
+    pub fn put<SK, SV: Datum>(
+        &mut self,
+        store: &KeyValueStore<SK, SV>,
+        key: &SK,
+        value: Option<&SV>,
+    ) {
+        store
+            .0
+            .put(self.context, &store.0.encode_key(key), value, self.now);
     }
 
     /// Returns all keys and values, ordered by the serialized keys.
@@ -143,17 +174,29 @@ impl<K: Value, V: 'static> ProcessorContext<'_, '_, K, V> {
     /// # Panics
     ///
     /// Panics if the store was not listed when the processor was added.
-    pub fn all<SK, SV: Datum>(&self, store: &KeyValueStore<SK, SV>) -> Result<Vec<(SK, SV)>, TaskError> {
+    pub fn all<SK, SV: Datum>(
+        &self,
+        store: &KeyValueStore<SK, SV>,
+    ) -> Result<Vec<(SK, SV)>, TaskError> {
         let rows = self.context.store_at(store.0.store).scan(Bound::Unbounded);
-        rows.map(|(key, row)| Ok((store.0.keys.decode(&key).map_err(decode_error)?, decode_timestamped(&row)?.0)))
-            .collect()
+        rows.map(|(key, row)| {
+            Ok((
+                store.0.keys.decode(&key).map_err(decode_error)?,
+                decode_timestamped(&row)?.0,
+            ))
+        })
+        .collect()
     }
 
     /// Returns the time by which the task closes windows: its watermark if it tracks event time, and otherwise the
     /// stream time. Use it to expire state that belongs to a window.
     #[must_use]
     pub fn window_time(&self) -> Timestamp {
-        let clock = self.context.operator_time.clocks().map_or(STREAM_TIME, |clocks| clocks.watermark());
+        let clock = self
+            .context
+            .operator_time
+            .clocks()
+            .map_or(STREAM_TIME, |clocks| clocks.watermark());
         Timestamp(self.context.operator_clocks[clock])
     }
 
@@ -171,10 +214,16 @@ impl<K: Value, V: 'static> ProcessorContext<'_, '_, K, V> {
         after: Option<&[u8]>,
         limit: usize,
     ) -> Vec<crate::store::Row> {
-        let rows = self.context.store_at(store.0.store).scan(after.map_or(Bound::Included(prefix), Bound::Excluded));
-        let rows = rows.take(limit).take_while(|(key, _)| key.starts_with(prefix));
+        let rows = self
+            .context
+            .store_at(store.0.store)
+            .scan(after.map_or(Bound::Included(prefix), Bound::Excluded));
+        let rows = rows
+            .take(limit)
+            .take_while(|(key, _)| key.starts_with(prefix));
         // A stored value starts with its timestamp.
-        rows.map(|(key, row)| (key.into_owned(), row[size_of::<i64>()..].to_vec())).collect()
+        rows.map(|(key, row)| (key.into_owned(), row[size_of::<i64>()..].to_vec()))
+            .collect()
     }
 
     /// Returns the timestamp of the current event, or the punctuation time during a punctuation.
@@ -214,30 +263,42 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         supplier: impl Fn() -> P + Send + Sync + 'static,
     ) -> KStream<<P::Key as Value>::NonNull, P::Value> {
         let mut graph = self.graph.borrow_mut();
-        let name = self.explicit_name.clone().unwrap_or_else(|| graph.generate_name("KSTREAM-PROCESSOR-"));
+        let name = self
+            .explicit_name
+            .clone()
+            .unwrap_or_else(|| graph.generate_name("KSTREAM-PROCESSOR-"));
         let mut ids = Vec::new();
         for store in stores {
             match graph.stores.iter().position(|known| known.name == *store) {
                 Some(id) => ids.push(id),
-                None => {
-                    graph.set_invalid(format!("{name} uses state store {store}, which does not exist; create it first"))
-                }
+                None => graph.set_invalid(format!(
+                    "{name} uses state store {store}, which does not exist; create it first"
+                )),
             }
         }
         let schedules = supplier().schedules().into_iter();
-        let schedules: Vec<(Schedule, usize)> = schedules.map(|schedule| (schedule, graph.allocate_clock())).collect();
-        let operator = graph.add_operator(&[self.operator_index], &name, OperatorProperties::default(), {
-            let name = name.clone();
-            move |writer| {
-                writer.add_processor(&name, &writer.parent_names(), &ids, move |next| {
-                    TypeErasedOperator::from_record_operator::<K, V>(ProcessorAdapter {
-                        processor: supplier(),
-                        next: RecordForwarder::new(next),
-                    })
-                });
-                schedules.into_iter().for_each(|(schedule, next)| writer.schedule_punctuation(schedule, next));
-            }
-        });
+        let schedules: Vec<(Schedule, usize)> = schedules
+            .map(|schedule| (schedule, graph.allocate_clock()))
+            .collect();
+        let operator = graph.add_operator(
+            &[self.operator_index],
+            &name,
+            OperatorProperties::default(),
+            {
+                let name = name.clone();
+                move |writer| {
+                    writer.add_processor(&name, &writer.parent_names(), &ids, move |next| {
+                        TypeErasedOperator::from_record_operator::<K, V>(ProcessorAdapter {
+                            processor: supplier(),
+                            next: RecordForwarder::new(next),
+                        })
+                    });
+                    schedules
+                        .into_iter()
+                        .for_each(|(schedule, next)| writer.schedule_punctuation(schedule, next));
+                }
+            },
+        );
         drop(graph);
         KStream::new(
             &self.graph,
@@ -255,14 +316,40 @@ struct ProcessorAdapter<K: Value, V, P> {
     next: RecordForwarder<K::NonNull, V>,
 }
 
-impl<K: 'static, V: 'static, P: Processor<K, V>> RecordOperator<K, V> for ProcessorAdapter<P::Key, P::Value, P> {
-    fn process(&mut self, context: &mut TaskContext<'_>, record: Record<'_, K, V>) -> ProcessResult {
+impl<K: 'static, V: 'static, P: Processor<K, V>> RecordOperator<K, V>
+    for ProcessorAdapter<P::Key, P::Value, P>
+{
+    fn process(
+        &mut self,
+        context: &mut TaskContext<'_>,
+        record: Record<'_, K, V>,
+    ) -> ProcessResult {
         let (now, headers) = (record.timestamp, record.headers);
-        self.processor.process(&mut ProcessorContext { context, next: &self.next, now, headers }, record)
+        self.processor.process(
+            &mut ProcessorContext {
+                context,
+                next: &self.next,
+                now,
+                headers,
+            },
+            record,
+        )
     }
 
-    fn punctuate(&mut self, context: &mut TaskContext<'_>, punctuation: Punctuation) -> ProcessResult {
+    fn punctuate(
+        &mut self,
+        context: &mut TaskContext<'_>,
+        punctuation: Punctuation,
+    ) -> ProcessResult {
         let (now, headers) = (punctuation.time, Headers::NONE);
-        self.processor.punctuate(&mut ProcessorContext { context, next: &self.next, now, headers }, punctuation)
+        self.processor.punctuate(
+            &mut ProcessorContext {
+                context,
+                next: &self.next,
+                now,
+                headers,
+            },
+            punctuation,
+        )
     }
 }

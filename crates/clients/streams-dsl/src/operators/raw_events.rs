@@ -59,32 +59,61 @@ impl KStream<Vec<u8>, Option<Vec<u8>>> {
     #[must_use]
     pub fn try_decode<K: Datum, V: Send + Sync + 'static>(
         &self,
-        decode: impl Fn(&RawEvent<'_>) -> Result<Option<(Option<K>, V, Timestamp)>, TaskError> + Send + Sync + 'static,
+        decode: impl Fn(&RawEvent<'_>) -> Result<Option<(Option<K>, V, Timestamp)>, TaskError>
+        + Send
+        + Sync
+        + 'static,
     ) -> KStream<K, V> {
         let decode = Arc::new(decode);
-        self.add_operator("KSTREAM-MAPVALUES-", default_key_codec::<K>(), self.repartition_required, move |next| {
-            let (decode, next) = (decode.clone(), RecordForwarder::<K, V>::new(next));
-            record_operator(
-                move |context: &mut TaskContext<'_>, record: Record<'_, Vec<u8>, Option<Vec<u8>>>| -> ProcessResult {
-                    let Record { key, value, timestamp, headers } = record;
-                    let (key, value) = (key.map(Vec::as_slice), value.as_deref());
-                    let (partition, offset) = (context.partition, context.origin.offset);
-                    let mut decode = |raw: &RawEvent<'_>| report_event_time(context, raw, decode(raw));
-                    let raw = RawEvent { key, value, timestamp, headers, partition, offset };
-                    match decode(&raw) {
-                        Ok(Some((key, value, timestamp))) => {
-                            next.forward(context, Record { key: key.as_ref(), value: &value, timestamp, headers })
+        self.add_operator(
+            "KSTREAM-MAPVALUES-",
+            default_key_codec::<K>(),
+            self.repartition_required,
+            move |next| {
+                let (decode, next) = (decode.clone(), RecordForwarder::<K, V>::new(next));
+                record_operator(
+                    move |context: &mut TaskContext<'_>,
+                          record: Record<'_, Vec<u8>, Option<Vec<u8>>>|
+                          -> ProcessResult {
+                        let Record {
+                            key,
+                            value,
+                            timestamp,
+                            headers,
+                        } = record;
+                        let (key, value) = (key.map(Vec::as_slice), value.as_deref());
+                        let (partition, offset) = (context.partition, context.origin.offset);
+                        let mut decode =
+                            |raw: &RawEvent<'_>| report_event_time(context, raw, decode(raw));
+                        let raw = RawEvent {
+                            key,
+                            value,
+                            timestamp,
+                            headers,
+                            partition,
+                            offset,
+                        };
+                        match decode(&raw) {
+                            Ok(Some((key, value, timestamp))) => next.forward(
+                                context,
+                                Record {
+                                    key: key.as_ref(),
+                                    value: &value,
+                                    timestamp,
+                                    headers,
+                                },
+                            ),
+                            Ok(None) => Ok(()),
+                            Err(TaskError::Record(error)) => {
+                                context.output.report_unreadable(error.0);
+                                Ok(())
+                            }
+                            Err(error) => Err(error),
                         }
-                        Ok(None) => Ok(()),
-                        Err(TaskError::Record(error)) => {
-                            context.output.report_unreadable(error.0);
-                            Ok(())
-                        }
-                        Err(error) => Err(error),
-                    }
-                },
-            )
-        })
+                    },
+                )
+            },
+        )
     }
 }
 
@@ -93,13 +122,20 @@ type Decoded<K, V> = Result<Option<(Option<K>, V, Timestamp)>, TaskError>;
 
 /// Reports the event time of a decoded record to a task that tracks event time, and rejects a time that is too large to
 /// compute windows. If several operators decode the record, the earliest time applies.
-fn report_event_time<K, V>(context: &mut TaskContext<'_>, raw: &RawEvent<'_>, decoded: Decoded<K, V>) -> Decoded<K, V> {
+fn report_event_time<K, V>(
+    context: &mut TaskContext<'_>,
+    raw: &RawEvent<'_>,
+    decoded: Decoded<K, V>,
+) -> Decoded<K, V> {
     if context.operator_time.clocks().is_none() {
         return decoded;
     }
     let decoded = match decoded {
         Ok(Some((_, _, time))) if time > TIMESTAMP_MAX => {
-            let reason = format!("invalid event time {}: expected milliseconds since the Unix epoch", time.0);
+            let reason = format!(
+                "invalid event time {}: expected milliseconds since the Unix epoch",
+                time.0
+            );
             Err(TaskError::Record(DeserializationError(reason)))
         }
         decoded => decoded,
@@ -109,6 +145,10 @@ fn report_event_time<K, V>(context: &mut TaskContext<'_>, raw: &RawEvent<'_>, de
         Ok(Some((_, _, time))) if raw.value.is_some() => *time,
         _ => Timestamp::NONE,
     };
-    context.decoded_time = Some(context.decoded_time.map_or(time, |earlier| earlier.min(time)));
+    context.decoded_time = Some(
+        context
+            .decoded_time
+            .map_or(time, |earlier| earlier.min(time)),
+    );
     decoded
 }

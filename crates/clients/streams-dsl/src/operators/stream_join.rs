@@ -8,7 +8,8 @@ use crate::operators::kstream::KStream;
 use crate::record::{Headers, Record};
 use crate::runtime::changelog_format::{ChangelogFormat, WindowChangelogFormat};
 use crate::runtime::context::{
-    ProcessResult, Punctuation, RecordForwarder, RecordOperator, TaskContext, TypeErasedOperator, record_operator,
+    ProcessResult, Punctuation, RecordForwarder, RecordOperator, TaskContext, TypeErasedOperator,
+    record_operator,
 };
 use crate::runtime::event_time::OperatorTime;
 use crate::runtime::graph::{OperatorGraph, OperatorProperties, StoreKind};
@@ -43,11 +44,17 @@ impl<K: Key, A: Value> KStream<K, A> {
         windows: JoinWindows,
     ) -> KStream<K, R> {
         let join = move |a: Option<&A::NonNull>, b: Option<&B::NonNull>| {
-            join(a.expect(BOTH_VALUES_EXPECT_MESSAGE), b.expect(BOTH_VALUES_EXPECT_MESSAGE))
+            join(
+                a.expect(BOTH_VALUES_EXPECT_MESSAGE),
+                b.expect(BOTH_VALUES_EXPECT_MESSAGE),
+            )
         };
         self.join_streams(
             other,
-            JoinKind { emits_unmatched_left: false, emits_unmatched_right: false },
+            JoinKind {
+                emits_unmatched_left: false,
+                emits_unmatched_right: false,
+            },
             Arc::new(join),
             windows,
         )
@@ -62,10 +69,15 @@ impl<K: Key, A: Value> KStream<K, A> {
         join: impl Fn(&A::NonNull, Option<&B::NonNull>) -> R + Send + Sync + 'static,
         windows: JoinWindows,
     ) -> KStream<K, R> {
-        let join = move |a: Option<&A::NonNull>, b: Option<&B::NonNull>| join(a.expect(LEFT_VALUE_EXPECT_MESSAGE), b);
+        let join = move |a: Option<&A::NonNull>, b: Option<&B::NonNull>| {
+            join(a.expect(LEFT_VALUE_EXPECT_MESSAGE), b)
+        };
         self.join_streams(
             other,
-            JoinKind { emits_unmatched_left: true, emits_unmatched_right: false },
+            JoinKind {
+                emits_unmatched_left: true,
+                emits_unmatched_right: false,
+            },
             Arc::new(join),
             windows,
         )
@@ -82,7 +94,10 @@ impl<K: Key, A: Value> KStream<K, A> {
     ) -> KStream<K, R> {
         self.join_streams(
             other,
-            JoinKind { emits_unmatched_left: true, emits_unmatched_right: true },
+            JoinKind {
+                emits_unmatched_left: true,
+                emits_unmatched_right: true,
+            },
             Arc::new(join),
             windows,
         )
@@ -112,15 +127,41 @@ impl<K: Key, A: Value> KStream<K, A> {
         };
         let keys = self.keys.clone();
         let [left_node, right_node] = &names.windowed_nodes;
-        add_window_store_node::<K, A>(&mut graph, left.operator_index, left_node, join_stores.left, keys.clone());
-        add_window_store_node::<K, B>(&mut graph, right.operator_index, right_node, join_stores.right, keys.clone());
-        let traits = OperatorProperties { keeps_null_keys: kind.emits_unmatched_left, ..OperatorProperties::default() };
+        add_window_store_node::<K, A>(
+            &mut graph,
+            left.operator_index,
+            left_node,
+            join_stores.left,
+            keys.clone(),
+        );
+        add_window_store_node::<K, B>(
+            &mut graph,
+            right.operator_index,
+            right_node,
+            join_stores.right,
+            keys.clone(),
+        );
+        let traits = OperatorProperties {
+            keeps_null_keys: kind.emits_unmatched_left,
+            ..OperatorProperties::default()
+        };
         let merge_node = names.merge_node.clone();
-        let operator =
-            graph.add_operator(&[left.operator_index, right.operator_index], &merge_node, traits, move |writer| {
-                let StreamJoinNames { windowed_nodes: [this_above, other_above], join_nodes, merge_node, .. } = names;
+        let operator = graph.add_operator(
+            &[left.operator_index, right.operator_index],
+            &merge_node,
+            traits,
+            move |writer| {
+                let StreamJoinNames {
+                    windowed_nodes: [this_above, other_above],
+                    join_nodes,
+                    merge_node,
+                    ..
+                } = names;
                 let [this, other] = &join_nodes;
-                let unmatched = join_stores.unmatched_store.iter().map(|unmatched| unmatched.store);
+                let unmatched = join_stores
+                    .unmatched_store
+                    .iter()
+                    .map(|unmatched| unmatched.store);
                 let reversed: Joiner<B::NonNull, A::NonNull, R> = {
                     let join = join.clone();
                     Arc::new(move |b, a| join(a, b))
@@ -141,20 +182,40 @@ impl<K: Key, A: Value> KStream<K, A> {
                     reversed,
                     keys,
                 );
-                let stores: Vec<usize> = [join_stores.right.store].into_iter().chain(unmatched.clone()).collect();
+                let stores: Vec<usize> = [join_stores.right.store]
+                    .into_iter()
+                    .chain(unmatched.clone())
+                    .collect();
                 writer.add_processor(this, &[this_above], &stores, left_side.into_factory());
                 // Both sides share the store of unmatched events, so the delay is counted once.
-                writer.follow_watermark(join_stores.unmatched_store.map_or(0, |_| windows.retention_ms()));
-                let stores: Vec<usize> = [join_stores.left.store].into_iter().chain(unmatched).collect();
+                writer.follow_watermark(
+                    join_stores
+                        .unmatched_store
+                        .map_or(0, |_| windows.retention_ms()),
+                );
+                let stores: Vec<usize> = [join_stores.left.store]
+                    .into_iter()
+                    .chain(unmatched)
+                    .collect();
                 writer.add_processor(other, &[other_above], &stores, right_side.into_factory());
                 writer.follow_watermark(0);
                 writer.add_processor(&merge_node, &join_nodes, &[], |next| {
                     let next = RecordForwarder::<K, R>::new(next);
-                    record_operator(move |context, record: Record<'_, K, R>| next.forward(context, record))
+                    record_operator(move |context, record: Record<'_, K, R>| {
+                        next.forward(context, record)
+                    })
                 });
-            });
+            },
+        );
         drop(graph);
-        KStream::new(&self.graph, operator, merge_node, sources, self.keys.clone(), false)
+        KStream::new(
+            &self.graph,
+            operator,
+            merge_node,
+            sources,
+            self.keys.clone(),
+            false,
+        )
     }
 }
 
@@ -170,16 +231,30 @@ struct StreamJoinNames {
 }
 
 impl StreamJoinNames {
-    fn new(graph: &mut OperatorGraph, explicit_name: Option<&str>, kind: JoinKind) -> StreamJoinNames {
+    fn new(
+        graph: &mut OperatorGraph,
+        explicit_name: Option<&str>,
+        kind: JoinKind,
+    ) -> StreamJoinNames {
         let windowed_nodes = ["-this-windowed", "-other-windowed"]
             .map(|suffix| graph.name_with_suffix(explicit_name, suffix, "KSTREAM-WINDOWED-"));
-        let this =
-            if kind.emits_unmatched_right { ("OUTERTHIS", "-outer-this-join") } else { ("JOINTHIS", "-this-join") };
-        let other =
-            if kind.emits_unmatched_left { ("OUTEROTHER", "-outer-other-join") } else { ("JOINOTHER", "-other-join") };
-        let generated_join_node_names = [this, other].map(|(name, _)| graph.generate_name(&format!("KSTREAM-{name}-")));
+        let this = if kind.emits_unmatched_right {
+            ("OUTERTHIS", "-outer-this-join")
+        } else {
+            ("JOINTHIS", "-this-join")
+        };
+        let other = if kind.emits_unmatched_left {
+            ("OUTEROTHER", "-outer-other-join")
+        } else {
+            ("JOINOTHER", "-other-join")
+        };
+        let generated_join_node_names =
+            [this, other].map(|(name, _)| graph.generate_name(&format!("KSTREAM-{name}-")));
         let named = |at: usize, suffix| {
-            explicit_name.map_or_else(|| generated_join_node_names[at].clone(), |name| format!("{name}{suffix}"))
+            explicit_name.map_or_else(
+                || generated_join_node_names[at].clone(),
+                |name| format!("{name}{suffix}"),
+            )
         };
         let join_nodes = [named(0, this.1), named(1, other.1)];
         StreamJoinNames {
@@ -190,7 +265,12 @@ impl StreamJoinNames {
         }
     }
 
-    fn add_window_store(&self, graph: &mut OperatorGraph, side: usize, windows: JoinWindows) -> JoinWindowStore {
+    fn add_window_store(
+        &self,
+        graph: &mut OperatorGraph,
+        side: usize,
+        windows: JoinWindows,
+    ) -> JoinWindowStore {
         let name = format!("{}-store", self.generated_join_node_names[side]);
         let sequence_counter = graph.allocate_clock();
         JoinWindowStore {
@@ -198,7 +278,9 @@ impl StreamJoinNames {
                 graph,
                 &name,
                 windows.retention_ms(),
-                WindowChangelogFormat::Events { sequence_clock: sequence_counter },
+                WindowChangelogFormat::Events {
+                    sequence_clock: sequence_counter,
+                },
             ),
             sequence_counter,
         }
@@ -240,33 +322,44 @@ fn add_window_store_node<K: Key, V: Value>(
     keys: SharedKeyCodec<K>,
 ) {
     let name = name.to_owned();
-    graph.add_operator(&[above], &name.clone(), OperatorProperties::default(), move |writer| {
-        writer.add_processor(&name, &writer.parent_names(), &[store.store], move |next| {
-            let (keys, next) = (keys.clone(), RecordForwarder::<K, V>::new(next));
-            record_operator(move |context: &mut TaskContext<'_>, record: Record<'_, K, V>| -> ProcessResult {
-                next.forward(context, record)?;
-                let Some(key) = record.key else { return Ok(()) };
-                let (mut row, mut bytes) = (Vec::new(), Vec::new());
-                keys.encode(key, &mut row);
-                let value = record.value.as_non_null().map(|value| {
-                    value.encode(&mut bytes);
-                    (&[][..], &bytes[..])
-                });
-                // Match the sequence numbers of Kafka Streams: they start at 1, and an event with a null value uses up
-                // a number even though it is not stored.
-                let number = (context.operator_clocks[store.sequence_counter].max(0) + 1) & i64::from(i32::MAX);
-                context.operator_clocks[store.sequence_counter] = number;
-                let number = (number as u32).to_be_bytes();
-                if value.is_some() && record.timestamp.0 < store.min_retained_time(context) {
-                    context.report_skip(crate::SkipReason::Late);
-                }
-                let at = (record.timestamp, record.headers);
-                store.put(context, (&row, record.timestamp.0, &number), value, at);
-                store.drop_expired_segments(context, i64::MAX);
-                Ok(())
-            })
-        });
-    });
+    graph.add_operator(
+        &[above],
+        &name.clone(),
+        OperatorProperties::default(),
+        move |writer| {
+            writer.add_processor(&name, &writer.parent_names(), &[store.store], move |next| {
+                let (keys, next) = (keys.clone(), RecordForwarder::<K, V>::new(next));
+                record_operator(
+                    move |context: &mut TaskContext<'_>,
+                          record: Record<'_, K, V>|
+                          -> ProcessResult {
+                        next.forward(context, record)?;
+                        let Some(key) = record.key else { return Ok(()) };
+                        let (mut row, mut bytes) = (Vec::new(), Vec::new());
+                        keys.encode(key, &mut row);
+                        let value = record.value.as_non_null().map(|value| {
+                            value.encode(&mut bytes);
+                            (&[][..], &bytes[..])
+                        });
+                        // Match the sequence numbers of Kafka Streams: they start at 1, and an event with a null value uses up
+                        // a number even though it is not stored.
+                        let number = (context.operator_clocks[store.sequence_counter].max(0) + 1)
+                            & i64::from(i32::MAX);
+                        context.operator_clocks[store.sequence_counter] = number;
+                        let number = (number as u32).to_be_bytes();
+                        if value.is_some() && record.timestamp.0 < store.min_retained_time(context)
+                        {
+                            context.report_skip(crate::SkipReason::Late);
+                        }
+                        let at = (record.timestamp, record.headers);
+                        store.put(context, (&row, record.timestamp.0, &number), value, at);
+                        store.drop_expired_segments(context, i64::MAX);
+                        Ok(())
+                    },
+                )
+            });
+        },
+    );
 }
 
 /// The store for events of a left or outer join that have no match yet. A store key consists of a timestamp, a join
@@ -290,7 +383,10 @@ const UNKNOWN_TIMESTAMP: i64 = -1;
 impl OuterJoinStore {
     fn new(graph: &mut OperatorGraph, join: &str) -> OuterJoinStore {
         let number = join.rsplit_once('-').map_or("", |(_, number)| number);
-        let store = graph.register_store(&format!("KSTREAM-OUTERSHARED-{number}-store"), StoreKind::KeyValue);
+        let store = graph.register_store(
+            &format!("KSTREAM-OUTERSHARED-{number}-store"),
+            StoreKind::KeyValue,
+        );
         graph.stores[store].changelog_format = ChangelogFormat::Plain;
         OuterJoinStore {
             store,
@@ -312,23 +408,35 @@ impl OuterJoinStore {
         at: Timestamp,
     ) {
         const EMPTY_SERIALIZED_LIST: [u8; 5] = [1, 0, 0, 0, 0];
-        let mut list =
-            context.store_at(self.store).get(row).map_or(EMPTY_SERIALIZED_LIST.to_vec(), |list| list.into_owned());
-        let count: &mut [u8; 4] = (&mut list[1..5]).try_into().expect("a list should start with its length");
+        let mut list = context
+            .store_at(self.store)
+            .get(row)
+            .map_or(EMPTY_SERIALIZED_LIST.to_vec(), |list| list.into_owned());
+        let count: &mut [u8; 4] = (&mut list[1..5])
+            .try_into()
+            .expect("a list should start with its length");
         *count = (u32::from_be_bytes(*count) + 1).to_be_bytes();
         let start = list.len();
         list.extend_from_slice(&[0, 0, 0, 0, u8::from(is_left)]);
         value.encode(&mut list);
-        let length = u32::try_from(list.len() - start - 4).expect("a value should be smaller than 4 GiB");
+        let length =
+            u32::try_from(list.len() - start - 4).expect("a value should be smaller than 4 GiB");
         list[start..start + 4].copy_from_slice(&length.to_be_bytes());
         self.put(context, row, Some(&list), at);
         let oldest = &mut context.operator_clocks[self.oldest_timestamp_clock_index];
-        *oldest = if *oldest == UNKNOWN_TIMESTAMP { at.0 } else { at.0.min(*oldest) };
+        *oldest = if *oldest == UNKNOWN_TIMESTAMP {
+            at.0
+        } else {
+            at.0.min(*oldest)
+        };
     }
 
     fn put(self, context: &mut TaskContext<'_>, row: &[u8], list: Option<&[u8]>, at: Timestamp) {
         context.write_changelog(self.changelog, row, list, at, Headers::NONE);
-        context.store_at_mut(self.store).put(row, list.map(|list| [list]).as_ref().map(|parts| &parts[..]));
+        context.store_at_mut(self.store).put(
+            row,
+            list.map(|list| [list]).as_ref().map(|parts| &parts[..]),
+        );
     }
 
     /// Removes an event that has found a match.
@@ -382,7 +490,11 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> JoinSide<K, M, O, R> 
             true => (stores.right.rows, (windows.before_ms, windows.after_ms)),
             false => (stores.left.rows, (windows.after_ms, windows.before_ms)),
         };
-        let JoinStores { unmatched_store: outer_join_store, stream_time_clock, .. } = stores;
+        let JoinStores {
+            unmatched_store: outer_join_store,
+            stream_time_clock,
+            ..
+        } = stores;
         JoinSide {
             other_store,
             outer_join_store,
@@ -411,7 +523,11 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> JoinSide<K, M, O, R> 
                 types,
                 ..
             } = self;
-            let (keys, join, next) = (self.keys.clone(), self.join.clone(), RecordForwarder::new(next));
+            let (keys, join, next) = (
+                self.keys.clone(),
+                self.join.clone(),
+                RecordForwarder::new(next),
+            );
             TypeErasedOperator::from_record_operator(JoinSide {
                 other_store,
                 outer_join_store,
@@ -445,16 +561,26 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> JoinSide<K, M, O, R> 
         context.operator_clocks[unmatched.oldest_timestamp_clock_index] = UNKNOWN_TIMESTAMP;
         let mut from = Bound::Unbounded;
         let mut is_open = [false; 2];
-        while let Some((row, list)) = context.store_at(unmatched.store).first_row_from(from.as_ref().map(Vec::as_slice))
+        while let Some((row, list)) = context
+            .store_at(unmatched.store)
+            .first_row_from(from.as_ref().map(Vec::as_slice))
         {
-            let (at, rest) = row.split_first_chunk().expect("a buffered event's key starts with its timestamp");
+            let (at, rest) = row
+                .split_first_chunk()
+                .expect("a buffered event's key starts with its timestamp");
             let at = i64::from_be_bytes(*at);
             let is_left = rest[0] == 1;
             context.operator_clocks[unmatched.oldest_timestamp_clock_index] = at;
-            if is_open == [true; 2] || is_exact && at + self.span.0.min(self.span.1) + grace_ms >= now {
+            if is_open == [true; 2]
+                || is_exact && at + self.span.0.min(self.span.1) + grace_ms >= now
+            {
                 break;
             }
-            let wait_ms = if is_left { self.windows.after_ms } else { self.windows.before_ms };
+            let wait_ms = if is_left {
+                self.windows.after_ms
+            } else {
+                self.windows.before_ms
+            };
             if at + wait_ms + grace_ms >= now {
                 is_open[usize::from(is_left)] = true;
                 if is_open == [true; 2] && unmatched_values(&list).nth(1).is_some() {
@@ -485,21 +611,43 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> JoinSide<K, M, O, R> 
         timestamp: Timestamp,
     ) -> ProcessResult {
         let joined = match is_left == self.is_left {
-            true => (self.join)(Some(&M::NonNull::decode(value).map_err(decode_error)?), None),
-            false => (self.join)(None, Some(&O::NonNull::decode(value).map_err(decode_error)?)),
+            true => (self.join)(
+                Some(&M::NonNull::decode(value).map_err(decode_error)?),
+                None,
+            ),
+            false => (self.join)(
+                None,
+                Some(&O::NonNull::decode(value).map_err(decode_error)?),
+            ),
         };
-        self.next.forward(context, Record { key: Some(key), value: &joined, timestamp, headers: Headers::NONE })
+        self.next.forward(
+            context,
+            Record {
+                key: Some(key),
+                value: &joined,
+                timestamp,
+                headers: Headers::NONE,
+            },
+        )
     }
 }
 
-impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> RecordOperator<K, M> for JoinSide<K, M, O, R> {
-    fn process(&mut self, context: &mut TaskContext<'_>, record: Record<'_, K, M>) -> ProcessResult {
+impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> RecordOperator<K, M>
+    for JoinSide<K, M, O, R>
+{
+    fn process(
+        &mut self,
+        context: &mut TaskContext<'_>,
+        record: Record<'_, K, M>,
+    ) -> ProcessResult {
         let at = record.timestamp;
         let now = context.advance_window_time(self.stream_time_clock, at);
         let (key, value) = match (record.key, record.value.as_non_null()) {
             (Some(key), Some(value)) => (key, value),
             (None, Some(value)) if self.emits_unmatched => {
-                return self.next.forward(context, record.with_value(&(self.join)(Some(value), None)));
+                return self
+                    .next
+                    .forward(context, record.with_value(&(self.join)(Some(value), None)));
             }
             _ => {
                 context.drop_record();
@@ -512,15 +660,29 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> RecordOperator<K, M> 
         }
         let mut row = Vec::new();
         self.keys.encode(key, &mut row);
-        let partners = self.other_store.fetch(context, &row, (at.0 - self.span.0).max(0), at.0 + self.span.1);
+        let partners = self.other_store.fetch(
+            context,
+            &row,
+            (at.0 - self.span.0).max(0),
+            at.0 + self.span.1,
+        );
         for (partner, other) in &partners {
             let (_, time, _) = split_row_key(partner);
             if let Some(unmatched) = self.outer_join_store {
-                unmatched.remove(context, &OuterJoinStore::row_key(time, !self.is_left, &row), at);
+                unmatched.remove(
+                    context,
+                    &OuterJoinStore::row_key(time, !self.is_left, &row),
+                    at,
+                );
             }
             let other = O::NonNull::decode(other).map_err(decode_error)?;
             let joined = (self.join)(Some(value), Some(&other));
-            self.next.forward(context, record.with_value(&joined).with_timestamp(at.max(Timestamp(time))))?;
+            self.next.forward(
+                context,
+                record
+                    .with_value(&joined)
+                    .with_timestamp(at.max(Timestamp(time))),
+            )?;
         }
         if !self.emits_unmatched || !partners.is_empty() {
             return Ok(());
@@ -536,11 +698,17 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> RecordOperator<K, M> 
                 );
                 Ok(())
             }
-            None => self.next.forward(context, record.with_value(&(self.join)(Some(value), None))),
+            None => self
+                .next
+                .forward(context, record.with_value(&(self.join)(Some(value), None))),
         }
     }
 
-    fn punctuate(&mut self, context: &mut TaskContext<'_>, watermark: Punctuation) -> ProcessResult {
+    fn punctuate(
+        &mut self,
+        context: &mut TaskContext<'_>,
+        watermark: Punctuation,
+    ) -> ProcessResult {
         let now = context.advance_window_time(self.stream_time_clock, watermark.time);
         self.other_store.drop_expired_segments(context, i64::MAX);
         match self.outer_join_store {

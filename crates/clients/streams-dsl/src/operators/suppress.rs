@@ -18,7 +18,9 @@ use crate::operators::ktable::{KTable, UpstreamTable};
 use crate::output::{Output, RecordEnvelope};
 use crate::record::{Change, Headers};
 use crate::runtime::changelog_format::ChangelogFormat;
-use crate::runtime::context::{ChangeForwarder, ChangeOperator, ProcessResult, TaskContext, TypeErasedOperator};
+use crate::runtime::context::{
+    ChangeForwarder, ChangeOperator, ProcessResult, TaskContext, TypeErasedOperator,
+};
 use crate::runtime::graph::{OperatorProperties, StoreKind, StoreSpec};
 use crate::runtime::state::{TableView, decode_error};
 use crate::store::TransactionalStore;
@@ -42,19 +44,29 @@ impl Suppressed {
     /// the latest change.
     #[must_use]
     pub fn until_time_limit(limit: Duration) -> Suppressed {
-        Suppressed { wait_ms: to_clamped_millis(limit), records_max: i64::MAX, bytes_max: i64::MAX }
+        Suppressed {
+            wait_ms: to_clamped_millis(limit),
+            records_max: i64::MAX,
+            bytes_max: i64::MAX,
+        }
     }
 
     /// Emits the oldest changes early when more than `records` rows are buffered.
     #[must_use]
     pub fn max_records(self, records: u32) -> Suppressed {
-        Suppressed { records_max: i64::from(records), ..self }
+        Suppressed {
+            records_max: i64::from(records),
+            ..self
+        }
     }
 
     /// Emits the oldest changes early when more than `bytes` bytes are buffered.
     #[must_use]
     pub fn max_bytes(self, bytes: u32) -> Suppressed {
-        Suppressed { bytes_max: i64::from(bytes), ..self }
+        Suppressed {
+            bytes_max: i64::from(bytes),
+            ..self
+        }
     }
 }
 
@@ -69,34 +81,66 @@ impl<K: Key, V: Datum> KTable<K, V> {
         self.add_suppressor(suppressed, None)
     }
 
-    fn add_suppressor(&self, limits: Suppressed, buffer_time: Option<BufferTimeFn<K>>) -> KTable<K, V> {
+    fn add_suppressor(
+        &self,
+        limits: Suppressed,
+        buffer_time: Option<BufferTimeFn<K>>,
+    ) -> KTable<K, V> {
         self.table.enable_old_values(true);
         let mut graph = self.graph.borrow_mut();
-        let name = self.explicit_name.clone().unwrap_or_else(|| graph.generate_name("KTABLE-SUPPRESS-"));
+        let name = self
+            .explicit_name
+            .clone()
+            .unwrap_or_else(|| graph.generate_name("KTABLE-SUPPRESS-"));
         let store = match &self.explicit_name {
             Some(name) => format!("{name}-store"),
             None => graph.generate_name("KTABLE-SUPPRESS-STATE-STORE-"),
         };
         let store = graph.register_store(&store, StoreKind::Suppressed);
         graph.stores[store].changelog_format = ChangelogFormat::SuppressionBuffer;
-        let buffer = SuppressionBuffer { store, stream_time_clock: graph.allocate_clock() };
-        let traits = OperatorProperties { is_versioned: Some(false), ..OperatorProperties::default() };
+        let buffer = SuppressionBuffer {
+            store,
+            stream_time_clock: graph.allocate_clock(),
+        };
+        let traits = OperatorProperties {
+            is_versioned: Some(false),
+            ..OperatorProperties::default()
+        };
         let operator = graph.add_operator(&[self.operator_index], &name, traits, {
             let (name, keys) = (name.clone(), self.keys.clone());
             move |writer| {
                 let parents = writer.parent_names();
                 if writer.is_versioned(&parents[0]) {
-                    writer.set_invalid(format!("{name}: updates of a versioned table cannot be suppressed"));
+                    writer.set_invalid(format!(
+                        "{name}: updates of a versioned table cannot be suppressed"
+                    ));
                 }
                 writer.add_processor(&name, &parents, &[store], move |next| {
                     let (keys, next) = (keys.clone(), ChangeForwarder::<K, V>::new(next));
-                    TypeErasedOperator::from_change_operator(Suppressor { buffer, limits, buffer_time, keys, next })
+                    TypeErasedOperator::from_change_operator(Suppressor {
+                        buffer,
+                        limits,
+                        buffer_time,
+                        keys,
+                        next,
+                    })
                 });
             }
         });
         drop(graph);
-        let table = Rc::new(SuppressedTable { upstream: self.table.clone(), buffer, keys: self.keys.clone() });
-        KTable::new(&self.graph, operator, name, self.source_node_names.clone(), self.keys.clone(), table)
+        let table = Rc::new(SuppressedTable {
+            upstream: self.table.clone(),
+            buffer,
+            keys: self.keys.clone(),
+        });
+        KTable::new(
+            &self.graph,
+            operator,
+            name,
+            self.source_node_names.clone(),
+            self.keys.clone(),
+            table,
+        )
     }
 }
 
@@ -115,7 +159,11 @@ impl<K: Key, V: Datum> KTable<Windowed<K>, V> {
             ));
         }
         drop(graph);
-        let limits = Suppressed { wait_ms: grace_ms.unwrap_or(0), records_max: i64::MAX, bytes_max: i64::MAX };
+        let limits = Suppressed {
+            wait_ms: grace_ms.unwrap_or(0),
+            records_max: i64::MAX,
+            bytes_max: i64::MAX,
+        };
         self.add_suppressor(limits, Some(|window| window.end))
     }
 }
@@ -137,21 +185,40 @@ fn time_index_key(time: &[u8], key: &[u8]) -> Vec<u8> {
 }
 
 impl SuppressionBuffer {
-    fn get(self, context: &TaskContext<'_>, key: &[u8]) -> Result<Option<(Vec<u8>, BufferedChange)>, TaskError> {
+    fn get(
+        self,
+        context: &TaskContext<'_>,
+        key: &[u8],
+    ) -> Result<Option<(Vec<u8>, BufferedChange)>, TaskError> {
         let rows = context.store_at(self.store);
-        let Some(time) = rows.get(&key_index_key(key)) else { return Ok(None) };
-        let buffered = rows.get(&time_index_key(&time, key)).expect("every indexed change exists");
-        Ok(Some((time.to_vec(), BufferedChange::decode(&buffered).map_err(decode_error)?)))
+        let Some(time) = rows.get(&key_index_key(key)) else {
+            return Ok(None);
+        };
+        let buffered = rows
+            .get(&time_index_key(&time, key))
+            .expect("every indexed change exists");
+        Ok(Some((
+            time.to_vec(),
+            BufferedChange::decode(&buffered).map_err(decode_error)?,
+        )))
     }
 
-    fn put(self, context: &mut TaskContext<'_>, key: &[u8], order: Timestamp, buffered: &BufferedChange) {
+    fn put(
+        self,
+        context: &mut TaskContext<'_>,
+        key: &[u8],
+        order: Timestamp,
+        buffered: &BufferedChange,
+    ) {
         let row = buffered.encode(context.partition, order);
         put_buffered_change(context.store_at_mut(self.store), key, &row);
     }
 }
 
 fn put_buffered_change(rows: &mut TransactionalStore, key: &[u8], change: &[u8]) {
-    let order = change.last_chunk::<8>().expect("a change ends with its ordering timestamp");
+    let order = change
+        .last_chunk::<8>()
+        .expect("a change ends with its ordering timestamp");
     rows.put(&key_index_key(key), Some(&[order]));
     rows.put(&time_index_key(order, key), Some(&[change]));
 }
@@ -161,14 +228,24 @@ const BUFFER_COUNTS_KEY: &[u8] = &[2];
 /// Returns the number of buffered changes and bytes.
 fn count_and_bytes(rows: &TransactionalStore) -> (i64, i64) {
     let counts = rows.get(BUFFER_COUNTS_KEY).map(|counts| {
-        u128::from_be_bytes(counts[..].try_into().expect("the counts row should hold two 8-byte numbers"))
+        u128::from_be_bytes(
+            counts[..]
+                .try_into()
+                .expect("the counts row should hold two 8-byte numbers"),
+        )
     });
     counts.map_or((0, 0), |counts| ((counts >> 64) as i64, counts as i64))
 }
 
 fn adjust_buffer_counts(rows: &mut TransactionalStore, changes: i64, bytes: i64) {
     let (old_changes, old_bytes) = count_and_bytes(rows);
-    rows.put(BUFFER_COUNTS_KEY, Some(&[&(old_changes + changes).to_be_bytes(), &(old_bytes + bytes).to_be_bytes()]));
+    rows.put(
+        BUFFER_COUNTS_KEY,
+        Some(&[
+            &(old_changes + changes).to_be_bytes(),
+            &(old_bytes + bytes).to_be_bytes(),
+        ]),
+    );
 }
 
 /// Restores a change from the changelog.
@@ -177,15 +254,23 @@ pub(crate) fn restore_buffered_change(
     key: &[u8],
     change: Option<&[u8]>,
 ) -> Result<(), DeserializationError> {
-    if let Some(time) = rows.get(&key_index_key(key)).map(std::borrow::Cow::into_owned) {
+    if let Some(time) = rows
+        .get(&key_index_key(key))
+        .map(std::borrow::Cow::into_owned)
+    {
         let row = time_index_key(&time, key);
-        let buffered = BufferedChange::decode(&rows.get(&row).expect("every indexed change exists"))?;
+        let buffered =
+            BufferedChange::decode(&rows.get(&row).expect("every indexed change exists"))?;
         adjust_buffer_counts(rows, -1, -buffered_change_bytes(key, &buffered));
         rows.put(&row, None);
         rows.put(&key_index_key(key), None);
     }
     if let Some(change) = change {
-        adjust_buffer_counts(rows, 1, buffered_change_bytes(key, &BufferedChange::decode(change)?));
+        adjust_buffer_counts(
+            rows,
+            1,
+            buffered_change_bytes(key, &BufferedChange::decode(change)?),
+        );
         put_buffered_change(rows, key, change);
     }
     Ok(())
@@ -200,7 +285,11 @@ struct Suppressor<K, V> {
 }
 
 impl<K: 'static, V: Datum> ChangeOperator<K, V> for Suppressor<K, V> {
-    fn process(&mut self, context: &mut TaskContext<'_>, change: Change<'_, K, V>) -> ProcessResult {
+    fn process(
+        &mut self,
+        context: &mut TaskContext<'_>,
+        change: Change<'_, K, V>,
+    ) -> ProcessResult {
         let now = context.advance_clock(self.buffer.stream_time_clock, change.timestamp);
         let mut key = Vec::new();
         self.keys.encode(change.key, &mut key);
@@ -216,12 +305,28 @@ impl<K: 'static, V: Datum> ChangeOperator<K, V> for Suppressor<K, V> {
         // emitted.
         let waiting = self.buffer.get(context, &key)?;
         let (order, last_emitted_value) = match &waiting {
-            Some((time, buffered)) => (i64::decode(time).map_err(decode_error)?, buffered.last_emitted_value.clone()),
-            None => (self.buffer_time.map_or(change.timestamp, |order| order(change.key)).0, old_value.clone()),
+            Some((time, buffered)) => (
+                i64::decode(time).map_err(decode_error)?,
+                buffered.last_emitted_value.clone(),
+            ),
+            None => (
+                self.buffer_time
+                    .map_or(change.timestamp, |order| order(change.key))
+                    .0,
+                old_value.clone(),
+            ),
         };
         let (timestamp, headers) = (change.timestamp, change.headers.clone());
         let (topic, offset) = (context.topic().to_owned(), context.origin.offset);
-        let buffered = BufferedChange { timestamp, topic, offset, headers, last_emitted_value, old_value, new };
+        let buffered = BufferedChange {
+            timestamp,
+            topic,
+            offset,
+            headers,
+            last_emitted_value,
+            old_value,
+            new,
+        };
         let before = waiting.map_or(0, |(_, buffered)| buffered_change_bytes(&key, &buffered));
         let is_new = i64::from(before == 0);
         adjust_buffer_counts(
@@ -237,8 +342,17 @@ impl<K: 'static, V: Datum> ChangeOperator<K, V> for Suppressor<K, V> {
 /// Returns the size of a buffered change in bytes, as Kafka Streams counts it.
 fn buffered_change_bytes(key: &[u8], buffered: &BufferedChange) -> i64 {
     let length = |value: &Option<Vec<u8>>| value.as_ref().map_or(0, Vec::len);
-    let headers: usize = buffered.headers.0.iter().map(|(name, value)| name.len() + length(value)).sum();
-    let old = if buffered.old_value == buffered.last_emitted_value { 0 } else { length(&buffered.old_value) };
+    let headers: usize = buffered
+        .headers
+        .0
+        .iter()
+        .map(|(name, value)| name.len() + length(value))
+        .sum();
+    let old = if buffered.old_value == buffered.last_emitted_value {
+        0
+    } else {
+        length(&buffered.old_value)
+    };
     let all = 28
         + key.len()
         + length(&buffered.last_emitted_value)
@@ -254,10 +368,14 @@ impl<K: 'static, V: Datum> Suppressor<K, V> {
     /// limits, also emits the oldest remaining changes until it fits.
     fn emit_due(&self, context: &mut TaskContext<'_>, until: i64) -> ProcessResult {
         let store = self.buffer.store;
-        while let Some((row, value)) =
-            context.store_at(store).first_row_from(Bound::Included(&[1])).filter(|(row, _)| row[0] == 1)
+        while let Some((row, value)) = context
+            .store_at(store)
+            .first_row_from(Bound::Included(&[1]))
+            .filter(|(row, _)| row[0] == 1)
         {
-            let (time, key) = row[1..].split_first_chunk().expect("a row's timestamp precedes its key");
+            let (time, key) = row[1..]
+                .split_first_chunk()
+                .expect("a row's timestamp precedes its key");
             let (changes, bytes) = count_and_bytes(context.store_at(store));
             let is_over = changes > self.limits.records_max || bytes > self.limits.bytes_max;
             if i64::from_be_bytes(*time) > until && !is_over {
@@ -273,17 +391,37 @@ impl<K: 'static, V: Datum> Suppressor<K, V> {
         Ok(())
     }
 
-    fn forward(&self, context: &mut TaskContext<'_>, key: &[u8], buffered: &BufferedChange) -> ProcessResult {
+    fn forward(
+        &self,
+        context: &mut TaskContext<'_>,
+        key: &[u8],
+        buffered: &BufferedChange,
+    ) -> ProcessResult {
         // Do not emit a tombstone for a window that was deleted before it closed, because downstream operators never
         // saw that window.
         if buffered.new.is_none() && self.buffer_time.is_some() {
             return Ok(());
         }
-        let decode = |row: &Option<Vec<u8>>| row.as_deref().map(V::decode).transpose().map_err(decode_error);
-        let (key, new, old) =
-            (self.keys.decode(key).map_err(decode_error)?, decode(&buffered.new)?, decode(&buffered.old_value)?);
+        let decode = |row: &Option<Vec<u8>>| {
+            row.as_deref()
+                .map(V::decode)
+                .transpose()
+                .map_err(decode_error)
+        };
+        let (key, new, old) = (
+            self.keys.decode(key).map_err(decode_error)?,
+            decode(&buffered.new)?,
+            decode(&buffered.old_value)?,
+        );
         let (timestamp, headers) = (buffered.timestamp, &buffered.headers);
-        let change = Change { key: &key, new: new.as_ref(), old: old.as_ref(), is_latest: true, timestamp, headers };
+        let change = Change {
+            key: &key,
+            new: new.as_ref(),
+            old: old.as_ref(),
+            is_latest: true,
+            timestamp,
+            headers,
+        };
         context.with_origin(buffered, |context| self.next.forward(context, change))
     }
 }
@@ -303,11 +441,24 @@ pub(crate) fn flush_buffer_to_changelog(
     for (row, time) in rows.uncommitted_with_prefix(&[0]) {
         let key = &row[1..];
         let value = time.and_then(|time| rows.get(&time_index_key(time, key)));
-        let headers = if value.is_some() { &version } else { Headers::NONE };
+        let headers = if value.is_some() {
+            &version
+        } else {
+            Headers::NONE
+        };
         let (topic, partition) = (spec.changelog, Some(partition));
-        let envelope = RecordEnvelope { topic, partition, timestamp: Timestamp::NONE, headers };
+        let envelope = RecordEnvelope {
+            topic,
+            partition,
+            timestamp: Timestamp::NONE,
+            headers,
+        };
         let key = |bytes: &mut Vec<u8>| bytes.extend_from_slice(key);
-        output.push(envelope, Some(key), value.map(|value| move |bytes: &mut Vec<u8>| bytes.extend_from_slice(&value)));
+        output.push(
+            envelope,
+            Some(key),
+            value.map(|value| move |bytes: &mut Vec<u8>| bytes.extend_from_slice(&value)),
+        );
     }
 }
 
@@ -330,7 +481,11 @@ impl<K: 'static, V: Datum> UpstreamTable<K, V> for SuppressedTable<K, V> {
     }
 
     fn view(&self) -> Arc<dyn TableView<K, V>> {
-        Arc::new(SuppressedView { upstream: self.upstream.view(), buffer: self.buffer, keys: self.keys.clone() })
+        Arc::new(SuppressedView {
+            upstream: self.upstream.view(),
+            buffer: self.buffer,
+            keys: self.keys.clone(),
+        })
     }
 
     fn store_indexes(&self) -> Vec<usize> {
@@ -344,7 +499,12 @@ impl<K, V: Datum> TableView<K, V> for SuppressedView<K, V> {
         self.keys.encode(key, &mut bytes);
         match self.buffer.get(context, &bytes)? {
             Some((_, buffered)) => {
-                let prior = buffered.last_emitted_value.as_deref().map(V::decode).transpose().map_err(decode_error)?;
+                let prior = buffered
+                    .last_emitted_value
+                    .as_deref()
+                    .map(V::decode)
+                    .transpose()
+                    .map_err(decode_error)?;
                 Ok(prior.map(|prior| (prior, Timestamp::NONE)))
             }
             None => self.upstream.get(context, key),

@@ -5,7 +5,8 @@ use crate::error::TaskError;
 use crate::operators::ktable::{KTable, OptionalTableStore, UpstreamTable};
 use crate::record::Change;
 use crate::runtime::context::{
-    ChangeForwarder, ChangeOperator, ProcessResult, TaskContext, TypeErasedOperator, change_operator,
+    ChangeForwarder, ChangeOperator, ProcessResult, TaskContext, TypeErasedOperator,
+    change_operator,
 };
 use crate::runtime::graph::{OperatorGraph, OperatorProperties};
 use crate::runtime::state::{KeyValueState, TableView};
@@ -35,7 +36,11 @@ impl<K: Key, A: Datum> KTable<K, A> {
         join: impl Fn(&A, &B) -> R + Send + Sync + 'static,
     ) -> KTable<K, R::NonNull> {
         let join = move |a: Option<&A>, b: Option<&B>| {
-            join(a.expect(BOTH_ROWS_EXPECT_MESSAGE), b.expect(BOTH_ROWS_EXPECT_MESSAGE)).into_non_null()
+            join(
+                a.expect(BOTH_ROWS_EXPECT_MESSAGE),
+                b.expect(BOTH_ROWS_EXPECT_MESSAGE),
+            )
+            .into_non_null()
         };
         self.join_by_key(other, JoinKind::Inner, Arc::new(join))
     }
@@ -47,7 +52,9 @@ impl<K: Key, A: Datum> KTable<K, A> {
         other: &KTable<K, B>,
         join: impl Fn(&A, Option<&B>) -> R + Send + Sync + 'static,
     ) -> KTable<K, R::NonNull> {
-        let join = move |a: Option<&A>, b: Option<&B>| join(a.expect(LEFT_ROW_EXPECT_MESSAGE), b).into_non_null();
+        let join = move |a: Option<&A>, b: Option<&B>| {
+            join(a.expect(LEFT_ROW_EXPECT_MESSAGE), b).into_non_null()
+        };
         self.join_by_key(other, JoinKind::Left, Arc::new(join))
     }
 
@@ -82,22 +89,45 @@ impl<K: Key, A: Datum> KTable<K, A> {
         if kind == JoinKind::Outer {
             other.table.enable_old_values(true);
         }
-        let names = [("-join-this", "KTABLE-JOINTHIS-"), ("-join-other", "KTABLE-JOINOTHER-")]
-            .map(|(suffix, prefix)| graph.name_with_suffix(explicit_name, suffix, prefix));
+        let names = [
+            ("-join-this", "KTABLE-JOINTHIS-"),
+            ("-join-other", "KTABLE-JOINOTHER-"),
+        ]
+        .map(|(suffix, prefix)| graph.name_with_suffix(explicit_name, suffix, prefix));
         let joined = Rc::new(JoinedTable {
             left: self.table.clone(),
             right: other.table.clone(),
-            view: JoinedView { left: self.table.view(), right: other.table.view(), kind, join },
+            view: JoinedView {
+                left: self.table.view(),
+                right: other.table.view(),
+                kind,
+                join,
+            },
             rows: RefCell::default(),
             sends_old_values: Cell::default(),
         });
-        let traits = OperatorProperties { is_versioned: Some(false), ..OperatorProperties::default() };
-        let operator = graph.add_operator(&[self.operator_index, other.operator_index], &name, traits, {
-            let (name, joined) = (name.clone(), joined.clone());
-            let parents = [self.name.clone(), other.name.clone()];
-            move |writer| joined.write_nodes(writer, &name, names, parents)
-        });
-        KTable::new(&self.graph, operator, name, sources, self.keys.clone(), joined)
+        let traits = OperatorProperties {
+            is_versioned: Some(false),
+            ..OperatorProperties::default()
+        };
+        let operator = graph.add_operator(
+            &[self.operator_index, other.operator_index],
+            &name,
+            traits,
+            {
+                let (name, joined) = (name.clone(), joined.clone());
+                let parents = [self.name.clone(), other.name.clone()];
+                move |writer| joined.write_nodes(writer, &name, names, parents)
+            },
+        );
+        KTable::new(
+            &self.graph,
+            operator,
+            name,
+            sources,
+            self.keys.clone(),
+            joined,
+        )
     }
 }
 
@@ -118,7 +148,12 @@ impl<K: Key, A: Datum, B: Datum, R: Datum> JoinedTable<K, A, B, R> {
         parents: [String; 2],
     ) {
         let [this, other] = &names;
-        let JoinedView { left: left_view, right: right_view, kind, join: join_rows } = self.view.clone();
+        let JoinedView {
+            left: left_view,
+            right: right_view,
+            kind,
+            join: join_rows,
+        } = self.view.clone();
         let sends_old_values = self.sends_old_values.get();
         let is_versioned = parents.each_ref().map(|parent| writer.is_versioned(parent));
         let [left, right] = parents;
@@ -146,11 +181,16 @@ impl<K: Key, A: Datum, B: Datum, R: Datum> JoinedTable<K, A, B, R> {
                 next: ChangeForwarder::new(next),
             })
         });
-        let keeper = OptionalTableStore { rows: self.rows.borrow().clone(), sends_old_values };
+        let keeper = OptionalTableStore {
+            rows: self.rows.borrow().clone(),
+            sends_old_values,
+        };
         let stores: Vec<usize> = keeper.rows.iter().map(|rows| rows.store).collect();
         writer.add_processor(name, &names, &stores, move |next| {
             let (keeper, next) = (keeper.clone(), Arc::new(ChangeForwarder::new(next)));
-            change_operator(move |context, change: Change<'_, K, R>| keeper.store_and_forward(context, change, &next))
+            change_operator(move |context, change: Change<'_, K, R>| {
+                keeper.store_and_forward(context, change, &next)
+            })
         });
     }
 }
@@ -177,8 +217,14 @@ impl<K: Key, A: Datum, B: Datum, R: Datum> UpstreamTable<K, R> for JoinedTable<K
         }
     }
 
-    fn materialize_as(&self, graph: &mut OperatorGraph, name: &str, keys: &SharedKeyCodec<K>) -> bool {
-        self.rows.replace(Some(KeyValueState::new(graph, name, keys.clone())));
+    fn materialize_as(
+        &self,
+        graph: &mut OperatorGraph,
+        name: &str,
+        keys: &SharedKeyCodec<K>,
+    ) -> bool {
+        self.rows
+            .replace(Some(KeyValueState::new(graph, name, keys.clone())));
         true
     }
 }
@@ -198,7 +244,11 @@ struct JoinSide<K, M, O, R> {
 }
 
 impl<K: 'static, M, O, R: 'static> ChangeOperator<K, M> for JoinSide<K, M, O, R> {
-    fn process(&mut self, context: &mut TaskContext<'_>, change: Change<'_, K, M>) -> ProcessResult {
+    fn process(
+        &mut self,
+        context: &mut TaskContext<'_>,
+        change: Change<'_, K, M>,
+    ) -> ProcessResult {
         if self.skip_out_of_order && !change.is_latest {
             context.drop_record();
             return Ok(());
@@ -208,14 +258,36 @@ impl<K: 'static, M, O, R: 'static> ChangeOperator<K, M> for JoinSide<K, M, O, R>
         // If the other table has no row with this key, skip the change in two cases: the join needs such a row, or the
         // change has neither an old nor a new value. Forward all other changes, even redundant tombstones, as Kafka
         // Streams does.
-        if other.is_none() && (self.requires_other_row || change.new.is_none() && change.old.is_none()) {
+        if other.is_none()
+            && (self.requires_other_row || change.new.is_none() && change.old.is_none())
+        {
             return Ok(());
         }
         let stays = self.emits_unmatched_other && other.is_some();
-        let join = |mine: Option<&M>| if mine.is_some() || stays { (self.join)(mine, other) } else { None };
-        let (new, old) = (join(change.new), if self.sends_old_values { join(change.old) } else { None });
-        let at = row.as_ref().map_or(change.timestamp, |(_, at)| change.timestamp.max(*at));
-        self.next.forward(context, change.with_values(new.as_ref(), old.as_ref()).with_timestamp(at))
+        let join = |mine: Option<&M>| {
+            if mine.is_some() || stays {
+                (self.join)(mine, other)
+            } else {
+                None
+            }
+        };
+        let (new, old) = (
+            join(change.new),
+            if self.sends_old_values {
+                join(change.old)
+            } else {
+                None
+            },
+        );
+        let at = row
+            .as_ref()
+            .map_or(change.timestamp, |(_, at)| change.timestamp.max(*at));
+        self.next.forward(
+            context,
+            change
+                .with_values(new.as_ref(), old.as_ref())
+                .with_timestamp(at),
+        )
     }
 }
 
@@ -230,7 +302,12 @@ struct JoinedView<K, A, B, R> {
 impl<K, A, B, R> Clone for JoinedView<K, A, B, R> {
     fn clone(&self) -> Self {
         let (left, right) = (self.left.clone(), self.right.clone());
-        JoinedView { left, right, kind: self.kind, join: self.join.clone() }
+        JoinedView {
+            left,
+            right,
+            kind: self.kind,
+            join: self.join.clone(),
+        }
     }
 }
 
@@ -245,8 +322,14 @@ impl<K, A, B, R> TableView<K, R> for JoinedView<K, A, B, R> {
         if !has_result {
             return Ok(None);
         }
-        let at = left.as_ref().map(|(_, at)| *at).max(right.as_ref().map(|(_, at)| *at));
-        let joined = (self.join)(left.as_ref().map(|(a, _)| a), right.as_ref().map(|(b, _)| b));
+        let at = left
+            .as_ref()
+            .map(|(_, at)| *at)
+            .max(right.as_ref().map(|(_, at)| *at));
+        let joined = (self.join)(
+            left.as_ref().map(|(a, _)| a),
+            right.as_ref().map(|(b, _)| b),
+        );
         Ok(joined.zip(at))
     }
 }

@@ -3,7 +3,9 @@
 use crate::datum::{Datum, Key, Value};
 use crate::operators::ktable::UpstreamTable;
 use crate::record::{Change, Record};
-use crate::runtime::context::{ChangeForwarder, ProcessResult, RecordOperator, TaskContext, TypeErasedOperator};
+use crate::runtime::context::{
+    ChangeForwarder, ProcessResult, RecordOperator, TaskContext, TypeErasedOperator,
+};
 use crate::runtime::graph::NodeWriter;
 use crate::runtime::state::{KeyValueState, TableView, VersionedState};
 use std::cell::Cell;
@@ -34,7 +36,11 @@ pub(crate) struct SourceTable<K, V> {
 
 impl<K: Key, V: Datum> SourceTable<K, V> {
     pub(crate) fn new(table_store: SourceTableStore<K, V>, is_stored: bool) -> SourceTable<K, V> {
-        SourceTable { table_store, is_stored: Cell::new(is_stored), sends_old_values: Cell::new(false) }
+        SourceTable {
+            table_store,
+            is_stored: Cell::new(is_stored),
+            sends_old_values: Cell::new(false),
+        }
     }
 
     pub(crate) fn is_versioned(&self) -> bool {
@@ -55,9 +61,16 @@ impl<K: Key, V: Datum> SourceTable<K, V> {
         name: &str,
         parents: &[String],
     ) {
-        let (table_store, sends_old_values) =
-            (self.is_stored.get().then(|| self.table_store.clone()), self.sends_old_values.get());
-        let stores: Vec<usize> = self.is_stored.get().then(|| self.store_index()).into_iter().collect();
+        let (table_store, sends_old_values) = (
+            self.is_stored.get().then(|| self.table_store.clone()),
+            self.sends_old_values.get(),
+        );
+        let stores: Vec<usize> = self
+            .is_stored
+            .get()
+            .then(|| self.store_index())
+            .into_iter()
+            .collect();
         writer.add_processor(name, parents, &stores, move |next| {
             TypeErasedOperator::from_record_operator::<K, E>(TableSourceOperator {
                 table_store: table_store.clone(),
@@ -98,8 +111,17 @@ struct TableSourceOperator<K, V> {
 }
 
 impl<K: Key, V: Datum, E: Value<NonNull = V>> RecordOperator<K, E> for TableSourceOperator<K, V> {
-    fn process(&mut self, context: &mut TaskContext<'_>, record: Record<'_, K, E>) -> ProcessResult {
-        let Record { value, timestamp, headers, .. } = record;
+    fn process(
+        &mut self,
+        context: &mut TaskContext<'_>,
+        record: Record<'_, K, E>,
+    ) -> ProcessResult {
+        let Record {
+            value,
+            timestamp,
+            headers,
+            ..
+        } = record;
         let (Some(key), new) = (record.key, value.as_non_null()) else {
             context.drop_record();
             context.report_null_key(record);
@@ -109,16 +131,33 @@ impl<K: Key, V: Datum, E: Value<NonNull = V>> RecordOperator<K, E> for TableSour
             None => (None, true),
             Some(SourceTableStore::Rows(rows)) => {
                 let row = rows.encode_key(key);
-                let old = if self.sends_old_values { rows.read_row(context, &row)? } else { None };
+                let old = if self.sends_old_values {
+                    rows.read_row(context, &row)?
+                } else {
+                    None
+                };
                 // This store is not versioned, so an out-of-order update overwrites a row that has a newer timestamp,
                 // as in Kafka Streams.
                 rows.put_cached(context, &row, new, timestamp);
                 let old = old.as_ref().map(|(old, _)| old);
-                let change = Change { key, new, old, is_latest: true, timestamp, headers };
-                return self.next.emit(context, rows.store, || row, timestamp, change);
+                let change = Change {
+                    key,
+                    new,
+                    old,
+                    is_latest: true,
+                    timestamp,
+                    headers,
+                };
+                return self
+                    .next
+                    .emit(context, rows.store, || row, timestamp, change);
             }
             Some(SourceTableStore::Versions(versions)) => {
-                let old = if self.sends_old_values { versions.get(context, key)? } else { None };
+                let old = if self.sends_old_values {
+                    versions.get(context, key)?
+                } else {
+                    None
+                };
                 let Some(is_latest) = versions.put(context, key, new, timestamp) else {
                     context.drop_record();
                     context.report_skip(crate::SkipReason::Late);
@@ -128,6 +167,16 @@ impl<K: Key, V: Datum, E: Value<NonNull = V>> RecordOperator<K, E> for TableSour
             }
         };
         let old = old.as_ref().map(|(old, _)| old);
-        self.next.forward(context, Change { key, new, old, is_latest, timestamp, headers })
+        self.next.forward(
+            context,
+            Change {
+                key,
+                new,
+                old,
+                is_latest,
+                timestamp,
+                headers,
+            },
+        )
     }
 }

@@ -20,7 +20,8 @@ use crate::runtime::context::{ChangeForwarder, ProcessResult, TaskContext, TypeE
 use crate::runtime::graph::{OperatorGraph, OperatorProperties};
 use crate::runtime::state::{SegmentedStore, TableView, decode_timestamped, split_row_key};
 use crate::window::{
-    EmitStrategy, SessionWindows, SlidingWindows, TimeWindows, Windowed, session_keys, time_window_keys,
+    EmitStrategy, SessionWindows, SlidingWindows, TimeWindows, Windowed, session_keys,
+    time_window_keys,
 };
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -78,7 +79,11 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
     /// Groups the events into sessions separated by an inactivity gap.
     #[must_use]
     pub fn windowed_by_session(&self, windows: SessionWindows) -> SessionWindowedKStream<K, V> {
-        SessionWindowedKStream { group: self.clone(), windows, emit_strategy: EmitStrategy::OnWindowUpdate }
+        SessionWindowedKStream {
+            group: self.clone(),
+            windows,
+            emit_strategy: EmitStrategy::OnWindowUpdate,
+        }
     }
 }
 
@@ -86,7 +91,10 @@ impl<K: Key, V: Value> TimeWindowedKStream<K, V> {
     /// Sets when results are emitted.
     #[must_use]
     pub fn emit_strategy(self, emit_strategy: EmitStrategy) -> TimeWindowedKStream<K, V> {
-        TimeWindowedKStream { emit_strategy, ..self }
+        TimeWindowedKStream {
+            emit_strategy,
+            ..self
+        }
     }
 
     /// Counts the events of each key and window. Null values are counted, except in sliding windows.
@@ -108,7 +116,9 @@ impl<K: Key, V: Value> TimeWindowedKStream<K, V> {
         reduce: impl Fn(&V::NonNull, &V) -> V + Send + Sync + 'static,
         store: impl Into<Materialized>,
     ) -> KTable<Windowed<K>, V::NonNull> {
-        let name = store.into().name_or_generate(&mut self.group.stream.graph.borrow_mut(), "KSTREAM-REDUCE-");
+        let name = store
+            .into()
+            .name_or_generate(&mut self.group.stream.graph.borrow_mut(), "KSTREAM-REDUCE-");
         self.add_aggregation("KSTREAM-REDUCE-", &name, AggregateFunctions::reduce(reduce))
     }
 
@@ -134,12 +144,19 @@ impl<K: Key, V: Value> TimeWindowedKStream<K, V> {
         store: impl Into<Materialized>,
     ) -> KTable<Windowed<K>, A> {
         let mut graph = self.group.stream.graph.borrow_mut();
-        let name = store.into().name_or_generate(&mut graph, "KSTREAM-AGGREGATE-");
+        let name = store
+            .into()
+            .name_or_generate(&mut graph, "KSTREAM-AGGREGATE-");
         if index.is_some() && matches!(self.windows, Windows::Sliding(_)) {
-            graph.set_invalid(format!("{name} has sliding windows, which do not support a window index"));
+            graph.set_invalid(format!(
+                "{name} has sliding windows, which do not support a window index"
+            ));
         }
         drop(graph);
-        let fold = AggregateFunctions { index, ..AggregateFunctions::aggregate(start, add) };
+        let fold = AggregateFunctions {
+            index,
+            ..AggregateFunctions::aggregate(start, add)
+        };
         self.add_aggregation("KSTREAM-AGGREGATE-", &name, fold)
     }
 
@@ -149,7 +166,12 @@ impl<K: Key, V: Value> TimeWindowedKStream<K, V> {
         store: &str,
         fold: AggregateFunctions<K, V, A>,
     ) -> KTable<Windowed<K>, A> {
-        self.group.aggregate_windows(prefix, store, (WindowDefinition::Fixed(self.windows), self.emit_strategy), fold)
+        self.group.aggregate_windows(
+            prefix,
+            store,
+            (WindowDefinition::Fixed(self.windows), self.emit_strategy),
+            fold,
+        )
     }
 }
 
@@ -157,15 +179,26 @@ impl<K: Key, V: Value> SessionWindowedKStream<K, V> {
     /// Sets when results are emitted.
     #[must_use]
     pub fn emit_strategy(self, emit_strategy: EmitStrategy) -> SessionWindowedKStream<K, V> {
-        SessionWindowedKStream { emit_strategy, ..self }
+        SessionWindowedKStream {
+            emit_strategy,
+            ..self
+        }
     }
 
     /// Counts the events of each key and session, including null values.
     #[must_use]
     pub fn count(&self, store: impl Into<Materialized>) -> KTable<Windowed<K>, i64> {
-        let name = store.into().count_store_name(&mut self.group.stream.graph.borrow_mut(), "KSTREAM-AGGREGATE-");
+        let name = store.into().count_store_name(
+            &mut self.group.stream.graph.borrow_mut(),
+            "KSTREAM-AGGREGATE-",
+        );
         let add = |_: &K, so_far: Option<i64>, count: i64| Some(so_far.unwrap_or(0) + count);
-        self.add_aggregation("KSTREAM-AGGREGATE-", &name, AggregateFunctions::count(), Arc::new(add))
+        self.add_aggregation(
+            "KSTREAM-AGGREGATE-",
+            &name,
+            AggregateFunctions::count(),
+            Arc::new(add),
+        )
     }
 
     /// Combines the values of each key and session with `reduce`.
@@ -175,7 +208,9 @@ impl<K: Key, V: Value> SessionWindowedKStream<K, V> {
         reduce: impl Fn(&V::NonNull, &V) -> V + Send + Sync + 'static,
         store: impl Into<Materialized>,
     ) -> KTable<Windowed<K>, V::NonNull> {
-        let name = store.into().name_or_generate(&mut self.group.stream.graph.borrow_mut(), "KSTREAM-REDUCE-");
+        let name = store
+            .into()
+            .name_or_generate(&mut self.group.stream.graph.borrow_mut(), "KSTREAM-REDUCE-");
         let reduce = Arc::new(reduce);
         let fold = AggregateFunctions::reduce({
             let reduce = reduce.clone();
@@ -211,8 +246,14 @@ impl<K: Key, V: Value> SessionWindowedKStream<K, V> {
         index: Option<WindowIndex<V, A>>,
         store: impl Into<Materialized>,
     ) -> KTable<Windowed<K>, A> {
-        let name = store.into().name_or_generate(&mut self.group.stream.graph.borrow_mut(), "KSTREAM-AGGREGATE-");
-        let fold = AggregateFunctions { index, ..AggregateFunctions::aggregate(start, add) };
+        let name = store.into().name_or_generate(
+            &mut self.group.stream.graph.borrow_mut(),
+            "KSTREAM-AGGREGATE-",
+        );
+        let fold = AggregateFunctions {
+            index,
+            ..AggregateFunctions::aggregate(start, add)
+        };
         let merge = session_merger(fold.start.clone(), join);
         self.add_aggregation("KSTREAM-AGGREGATE-", &name, fold, merge)
     }
@@ -227,7 +268,10 @@ impl<K: Key, V: Value> SessionWindowedKStream<K, V> {
         self.group.aggregate_windows(
             prefix,
             store,
-            (WindowDefinition::Sessions(self.windows, merge), self.emit_strategy),
+            (
+                WindowDefinition::Sessions(self.windows, merge),
+                self.emit_strategy,
+            ),
             fold,
         )
     }
@@ -260,7 +304,9 @@ impl<K, A> Clone for WindowDefinition<K, A> {
     fn clone(&self) -> Self {
         match self {
             WindowDefinition::Fixed(windows) => WindowDefinition::Fixed(*windows),
-            WindowDefinition::Sessions(windows, merge) => WindowDefinition::Sessions(*windows, merge.clone()),
+            WindowDefinition::Sessions(windows, merge) => {
+                WindowDefinition::Sessions(*windows, merge.clone())
+            }
         }
     }
 }
@@ -283,12 +329,13 @@ impl<K: Key, A: Datum> WindowTable<K, A> {
         (windowing, emit_strategy): (WindowDefinition<K, A>, EmitStrategy),
     ) -> WindowTable<K, A> {
         let (retention_ms, grace_ms) = match windowing {
-            WindowDefinition::Fixed(Windows::Time(TimeWindows { size_ms, grace_ms, .. })) => {
-                (size_ms + grace_ms, grace_ms)
-            }
-            WindowDefinition::Fixed(Windows::Sliding(SlidingWindows { difference_ms, grace_ms })) => {
-                (2 * difference_ms + grace_ms, grace_ms)
-            }
+            WindowDefinition::Fixed(Windows::Time(TimeWindows {
+                size_ms, grace_ms, ..
+            })) => (size_ms + grace_ms, grace_ms),
+            WindowDefinition::Fixed(Windows::Sliding(SlidingWindows {
+                difference_ms,
+                grace_ms,
+            })) => (2 * difference_ms + grace_ms, grace_ms),
             WindowDefinition::Sessions(SessionWindows { gap_ms, grace_ms }, _) => {
                 (gap_ms + grace_ms, gap_ms + grace_ms)
             }
@@ -298,9 +345,21 @@ impl<K: Key, A: Datum> WindowTable<K, A> {
             WindowDefinition::Sessions(..) => (true, WindowChangelogFormat::Sessions),
         };
         let rows = SegmentedStore::new(graph, store, retention_ms, form);
-        let view = Arc::new(WindowView { rows, keys: keys.clone(), has_sessions, values: PhantomData });
+        let view = Arc::new(WindowView {
+            rows,
+            keys: keys.clone(),
+            has_sessions,
+            values: PhantomData,
+        });
         let table = Rc::new(AggregatedTable::new(view, rows.store));
-        WindowTable { windowing, emit_strategy, grace_ms, keys, rows, table }
+        WindowTable {
+            windowing,
+            emit_strategy,
+            grace_ms,
+            keys,
+            rows,
+            table,
+        }
     }
 
     /// Adds an operator that aggregates the events of the parent operator `above` into their windows.
@@ -316,14 +375,32 @@ impl<K: Key, A: Datum> WindowTable<K, A> {
             grace_ms: Some(self.grace_ms),
             ..OperatorProperties::default()
         };
-        let (stream_time_clock, emitted_until_clock_index) = (graph.allocate_clock(), graph.allocate_clock());
-        let WindowTable { windowing, emit_strategy, keys, rows, table, .. } = self;
-        let (windowing, emit_strategy, keys, rows, table) =
-            (windowing.clone(), *emit_strategy, keys.clone(), *rows, table.clone());
+        let (stream_time_clock, emitted_until_clock_index) =
+            (graph.allocate_clock(), graph.allocate_clock());
+        let WindowTable {
+            windowing,
+            emit_strategy,
+            keys,
+            rows,
+            table,
+            ..
+        } = self;
+        let (windowing, emit_strategy, keys, rows, table) = (
+            windowing.clone(),
+            *emit_strategy,
+            keys.clone(),
+            *rows,
+            table.clone(),
+        );
         let node = name.to_owned();
         graph.add_operator(&[above], name, traits, move |writer| {
             let sends_old_values = table.sends_old_values.get();
-            let stores: Vec<usize> = functions.index.iter().map(|index| index.store).chain([rows.store]).collect();
+            let stores: Vec<usize> = functions
+                .index
+                .iter()
+                .map(|index| index.store)
+                .chain([rows.store])
+                .collect();
             let parts = WindowAggregateCommon {
                 rows,
                 keys,
@@ -337,10 +414,18 @@ impl<K: Key, A: Datum> WindowTable<K, A> {
                 let (parts, next) = (parts.clone(), Arc::new(ChangeForwarder::new(next)));
                 match windowing.clone() {
                     WindowDefinition::Fixed(Windows::Time(windows)) => {
-                        TypeErasedOperator::from_record_operator(TimeWindowAggregate { windows, parts, next })
+                        TypeErasedOperator::from_record_operator(TimeWindowAggregate {
+                            windows,
+                            parts,
+                            next,
+                        })
                     }
                     WindowDefinition::Fixed(Windows::Sliding(windows)) => {
-                        TypeErasedOperator::from_record_operator(SlidingWindowAggregate { windows, parts, next })
+                        TypeErasedOperator::from_record_operator(SlidingWindowAggregate {
+                            windows,
+                            parts,
+                            next,
+                        })
                     }
                     WindowDefinition::Sessions(windows, merger) => {
                         TypeErasedOperator::from_record_operator(SessionWindowAggregate {
@@ -366,8 +451,12 @@ impl<K: Key, A: Datum> WindowTable<K, A> {
     ) -> KTable<Windowed<K>, A> {
         let keys = self.keys.clone();
         let keys = match self.windowing {
-            WindowDefinition::Fixed(Windows::Time(windows)) => time_window_keys(keys, windows.size_ms),
-            WindowDefinition::Fixed(Windows::Sliding(windows)) => time_window_keys(keys, windows.difference_ms),
+            WindowDefinition::Fixed(Windows::Time(windows)) => {
+                time_window_keys(keys, windows.size_ms)
+            }
+            WindowDefinition::Fixed(Windows::Sliding(windows)) => {
+                time_window_keys(keys, windows.difference_ms)
+            }
             WindowDefinition::Sessions(..) => session_keys(keys),
         };
         KTable::new(graph, operator, name, sources, keys, self.table.clone())
@@ -391,7 +480,12 @@ pub(crate) struct WindowAggregateCommon<K, V, A> {
 impl<K, V, A> Clone for WindowAggregateCommon<K, V, A> {
     fn clone(&self) -> Self {
         let WindowAggregateCommon {
-            rows, emit, stream_time_clock, emitted_until_clock_index, sends_old_values, ..
+            rows,
+            emit,
+            stream_time_clock,
+            emitted_until_clock_index,
+            sends_old_values,
+            ..
         } = *self;
         WindowAggregateCommon {
             rows,
@@ -435,18 +529,43 @@ impl<K: Key, V: Value, A: Datum> WindowAggregateCommon<K, V, A> {
         next: &Arc<ChangeForwarder<Windowed<K>, A>>,
         update: WindowUpdate<A>,
     ) -> ProcessResult {
-        let WindowUpdate { start, end, previous } = update;
+        let WindowUpdate {
+            start,
+            end,
+            previous,
+        } = update;
         let (previous, at) = previous.unzip();
         let at = at.map_or(record.timestamp, |at| at.max(record.timestamp));
         let previous = previous.or_else(|| (self.functions.start)());
-        let old = if self.sends_old_values { previous.clone() } else { None };
+        let old = if self.sends_old_values {
+            previous.clone()
+        } else {
+            None
+        };
         let mut new = (self.functions.add)(key, record.value, previous);
         self.update_index(context, record, new.as_mut(), start)?;
         self.put(context, row, start, new.as_ref(), at);
-        let key = Windowed { key: key.clone(), start: Timestamp(start), end: Timestamp(end) };
+        let key = Windowed {
+            key: key.clone(),
+            start: Timestamp(start),
+            end: Timestamp(end),
+        };
         let (new, old, headers) = (new.as_ref(), old.as_ref(), record.headers);
-        let change = Change { key: &key, new, old, is_latest: true, timestamp: at, headers };
-        self.emit_update(context, next, (row, start, ZERO_SEQUENCE_SUFFIX), at, change)
+        let change = Change {
+            key: &key,
+            new,
+            old,
+            is_latest: true,
+            timestamp: at,
+            headers,
+        };
+        self.emit_update(
+            context,
+            next,
+            (row, start, ZERO_SEQUENCE_SUFFIX),
+            at,
+            change,
+        )
     }
 
     /// Applies the index, if there is one, to a window's new aggregate. `time` is the timestamp that the window is
@@ -458,13 +577,30 @@ impl<K: Key, V: Value, A: Datum> WindowAggregateCommon<K, V, A> {
         aggregate: Option<&mut A>,
         time: i64,
     ) -> ProcessResult {
-        let (Some(index), Some(aggregate)) = (&self.functions.index, aggregate) else { return Ok(()) };
+        let (Some(index), Some(aggregate)) = (&self.functions.index, aggregate) else {
+            return Ok(());
+        };
         let oldest_retained = self.rows.segment_of(self.rows.min_retained_time(context));
-        let segments = WindowSegments { current: self.rows.segment_of(time), oldest_retained };
-        index.apply(context, (record.value, record.timestamp), aggregate, segments)
+        let segments = WindowSegments {
+            current: self.rows.segment_of(time),
+            oldest_retained,
+        };
+        index.apply(
+            context,
+            (record.value, record.timestamp),
+            aggregate,
+            segments,
+        )
     }
 
-    pub(crate) fn put(&self, context: &mut TaskContext<'_>, key: &[u8], start: i64, new: Option<&A>, at: Timestamp) {
+    pub(crate) fn put(
+        &self,
+        context: &mut TaskContext<'_>,
+        key: &[u8],
+        start: i64,
+        new: Option<&A>,
+        at: Timestamp,
+    ) {
         let (time, mut bytes) = (at.0.to_be_bytes(), Vec::new());
         let value = new.map(|new| {
             new.encode(&mut bytes);
@@ -500,7 +636,13 @@ impl<K: Key, V: Value, A: Datum> WindowAggregateCommon<K, V, A> {
         if self.emit == EmitStrategy::OnWindowClose {
             return Ok(());
         }
-        next.emit(context, self.rows.store, || self.rows.row_key(key, time, rest), logged_at, change)
+        next.emit(
+            context,
+            self.rows.store,
+            || self.rows.row_key(key, time, rest),
+            logged_at,
+            change,
+        )
     }
 
     /// Emits the final results of the closed windows that start between `first` and `last`.
@@ -518,10 +660,23 @@ impl<K: Key, V: Value, A: Datum> WindowAggregateCommon<K, V, A> {
         for (row, value) in self.rows.fetch_all(context, first, last) {
             let (key, start, _) = split_row_key(&row);
             let (new, timestamp) = decode_timestamped::<A>(&value)?;
-            let key = self.keys.decode(key).map_err(crate::runtime::state::decode_error)?;
-            let key = Windowed { key, start: Timestamp(start), end: Timestamp(start + size_ms) };
-            let change =
-                Change { key: &key, new: Some(&new), old: None, is_latest: true, timestamp, headers: Headers::NONE };
+            let key = self
+                .keys
+                .decode(key)
+                .map_err(crate::runtime::state::decode_error)?;
+            let key = Windowed {
+                key,
+                start: Timestamp(start),
+                end: Timestamp(start + size_ms),
+            };
+            let change = Change {
+                key: &key,
+                new: Some(&new),
+                old: None,
+                is_latest: true,
+                timestamp,
+                headers: Headers::NONE,
+            };
             next.forward(context, change)?;
         }
         Ok(())
@@ -539,7 +694,11 @@ struct WindowView<K, A> {
 }
 
 impl<K, A: Datum> TableView<Windowed<K>, A> for WindowView<K, A> {
-    fn get(&self, context: &TaskContext<'_>, windowed: &Windowed<K>) -> Result<Option<(A, Timestamp)>, TaskError> {
+    fn get(
+        &self,
+        context: &TaskContext<'_>,
+        windowed: &Windowed<K>,
+    ) -> Result<Option<(A, Timestamp)>, TaskError> {
         let mut key = Vec::new();
         self.keys.encode(&windowed.key, &mut key);
         if !self.has_sessions {
@@ -549,8 +708,15 @@ impl<K, A: Datum> TableView<Windowed<K>, A> for WindowView<K, A> {
                 .map(|row| decode_timestamped(&row))
                 .transpose();
         }
-        let row = self.rows.get(context, &key, windowed.end.0, &windowed.start.0.to_be_bytes());
-        let value = row.map(|row| A::decode(&row).map_err(crate::runtime::state::decode_error)).transpose()?;
+        let row = self.rows.get(
+            context,
+            &key,
+            windowed.end.0,
+            &windowed.start.0.to_be_bytes(),
+        );
+        let value = row
+            .map(|row| A::decode(&row).map_err(crate::runtime::state::decode_error))
+            .transpose()?;
         Ok(value.map(|value| (value, windowed.end)))
     }
 }

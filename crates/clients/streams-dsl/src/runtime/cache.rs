@@ -30,7 +30,11 @@ struct StoreCache {
 
 impl StoreCache {
     fn find(&mut self, row: &[u8]) -> Option<&mut PendingChange> {
-        let index = self.indexes.get(row)??.try_into().expect("a stored index should be the size of a usize");
+        let index = self
+            .indexes
+            .get(row)??
+            .try_into()
+            .expect("a stored index should be the size of a usize");
         Some(&mut self.pending[usize::from_ne_bytes(index)])
     }
 }
@@ -66,10 +70,25 @@ struct CachedChange<K, V> {
 
 impl<K: Key, V: Datum> TypeErasedCachedChange for CachedChange<K, V> {
     fn emit(&self, context: &mut TaskContext<'_>) -> ProcessResult {
-        let CachedChange { key, timestamp, headers, .. } = self;
+        let CachedChange {
+            key,
+            timestamp,
+            headers,
+            ..
+        } = self;
         let (new, old, timestamp) = (self.new.as_ref(), self.old.as_ref(), *timestamp);
         context.origin = self.origin;
-        self.next.forward(context, Change { key, new, old, is_latest: true, timestamp, headers })
+        self.next.forward(
+            context,
+            Change {
+                key,
+                new,
+                old,
+                is_latest: true,
+                timestamp,
+                headers,
+            },
+        )
     }
 
     fn is_deletion(&self) -> bool {
@@ -96,7 +115,11 @@ impl RecordCache {
         let StoreCache { indexes, pending } = self.stores.entry(store).or_default();
         if indexes.get(row).is_none() {
             indexes.insert(row, Some(&pending.len().to_ne_bytes()));
-            pending.push(PendingChange { existed_before: exists(), sequence: 0, change: None });
+            pending.push(PendingChange {
+                existed_before: exists(),
+                sequence: 0,
+                change: None,
+            });
         }
     }
 }
@@ -104,16 +127,45 @@ impl RecordCache {
 /// Flushes all cached changes, including further changes that the flush causes downstream. Stores are flushed one at a
 /// time, each in the order in which its changes arrived.
 pub(crate) fn flush_cached_changes(context: &mut TaskContext<'_>) -> ProcessResult {
-    while let Some((store, of_store)) = context.cache.as_mut().and_then(|cache| cache.stores.pop_first()) {
-        let mut changes: Vec<_> = of_store.indexes.iter().map(|(row, _)| row).zip(of_store.pending).collect();
+    while let Some((store, of_store)) = context
+        .cache
+        .as_mut()
+        .and_then(|cache| cache.stores.pop_first())
+    {
+        let mut changes: Vec<_> = of_store
+            .indexes
+            .iter()
+            .map(|(row, _)| row)
+            .zip(of_store.pending)
+            .collect();
         changes.sort_by_key(|(_, waiting)| waiting.sequence);
-        for (row, PendingChange { existed_before, change, .. }) in changes {
+        for (
+            row,
+            PendingChange {
+                existed_before,
+                change,
+                ..
+            },
+        ) in changes
+        {
             // Skip a row that was created and deleted again, since nothing downstream has seen it.
-            let Some(change) = change.filter(|change| existed_before || !change.is_deletion()) else { continue };
-            let stored = context.store_at(store).get(row).map(std::borrow::Cow::into_owned);
+            let Some(change) = change.filter(|change| existed_before || !change.is_deletion())
+            else {
+                continue;
+            };
+            let stored = context
+                .store_at(store)
+                .get(row)
+                .map(std::borrow::Cow::into_owned);
             let spec = &context.store_specs[store];
             let (key, value) = to_changelog_record(spec, row, stored.as_deref());
-            context.write_changelog(spec.changelog, &key, value, change.changelog_timestamp(), Headers::NONE);
+            context.write_changelog(
+                spec.changelog,
+                &key,
+                value,
+                change.changelog_timestamp(),
+                Headers::NONE,
+            );
             change.emit(context)?;
         }
     }
@@ -131,15 +183,32 @@ impl<K: Key, V: Datum> ChangeForwarder<K, V> {
         changelog_timestamp: Timestamp,
         change: Change<'_, K, V>,
     ) -> ProcessResult {
-        let Some(cache) = &mut context.cache else { return self.forward(context, change) };
+        let Some(cache) = &mut context.cache else {
+            return self.forward(context, change);
+        };
         cache.sequence += 1;
-        let waiting = cache.stores.get_mut(&store).and_then(|store| store.find(&row()));
+        let waiting = cache
+            .stores
+            .get_mut(&store)
+            .and_then(|store| store.find(&row()));
         let waiting = waiting.expect("a row is cached before it changes");
         waiting.sequence = cache.sequence;
-        let Change { key, new, old, timestamp, headers, .. } = change;
+        let Change {
+            key,
+            new,
+            old,
+            timestamp,
+            headers,
+            ..
+        } = change;
         let origin = context.origin;
-        let previous = waiting.change.as_deref_mut().map(|before| before as &mut dyn Any);
-        if let Some(cached) = previous.and_then(|before| before.downcast_mut::<CachedChange<K, V>>()) {
+        let previous = waiting
+            .change
+            .as_deref_mut()
+            .map(|before| before as &mut dyn Any);
+        if let Some(cached) =
+            previous.and_then(|before| before.downcast_mut::<CachedChange<K, V>>())
+        {
             // Reuse the allocations, because a frequent key changes many times between flushes.
             match (&mut cached.new, new) {
                 (Some(value), Some(new)) => value.clone_from(new),
@@ -148,7 +217,8 @@ impl<K: Key, V: Datum> ChangeForwarder<K, V> {
             cached.key.clone_from(key);
             cached.headers.clone_from(headers);
             cached.next.clone_from(self);
-            (cached.timestamp, cached.changelog_timestamp, cached.origin) = (timestamp, changelog_timestamp, origin);
+            (cached.timestamp, cached.changelog_timestamp, cached.origin) =
+                (timestamp, changelog_timestamp, origin);
             return Ok(());
         }
         // This is the first change to this key since the last flush. If the key did not exist before, report no old
@@ -156,8 +226,16 @@ impl<K: Key, V: Datum> ChangeForwarder<K, V> {
         // have never seen.
         let old = old.filter(|_| waiting.existed_before).cloned();
         let (key, new, headers, next) = (key.clone(), new.cloned(), headers.clone(), self.clone());
-        waiting.change =
-            Some(Box::new(CachedChange { key, new, old, timestamp, changelog_timestamp, headers, origin, next }));
+        waiting.change = Some(Box::new(CachedChange {
+            key,
+            new,
+            old,
+            timestamp,
+            changelog_timestamp,
+            headers,
+            origin,
+            next,
+        }));
         Ok(())
     }
 }

@@ -45,10 +45,17 @@ pub(crate) fn to_changelog_record<'r>(
         ChangelogFormat::Segments(_, form) => {
             let (key, time, rest) = split_row_key(row);
             let key = [key, &time.to_be_bytes(), rest].concat();
-            (key, if matches!(form, WindowChangelogFormat::Windows) { value.map(after_time) } else { value })
+            (
+                key,
+                if matches!(form, WindowChangelogFormat::Windows) {
+                    value.map(after_time)
+                } else {
+                    value
+                },
+            )
         }
-        ChangelogFormat::Plain | ChangelogFormat::Versions { .. } | ChangelogFormat::SuppressionBuffer => {
-            (row.to_vec(), value)
-        }
+        ChangelogFormat::Plain
+        | ChangelogFormat::Versions { .. }
+        | ChangelogFormat::SuppressionBuffer => (row.to_vec(), value),
     }
 }

@@ -58,17 +58,23 @@ pub(crate) struct RecordOrigin {
 
 impl TaskContext<'_> {
     pub(crate) fn store_at(&self, store: usize) -> &TransactionalStore {
-        self.stores[store].as_ref().expect("a task has the stores that its operators are connected to")
+        self.stores[store]
+            .as_ref()
+            .expect("a task has the stores that its operators are connected to")
     }
 
     pub(crate) fn store_at_mut(&mut self, store: usize) -> &mut TransactionalStore {
-        self.stores[store].as_mut().expect("a task has the stores that its operators are connected to")
+        self.stores[store]
+            .as_mut()
+            .expect("a task has the stores that its operators are connected to")
     }
 
     /// Sets the value of the store key `row` to the concatenation of `parts`, or deletes the key if `parts` is `None`.
     /// The caller must then emit the change with [`ChangeForwarder::emit`].
     pub(crate) fn set_row(&mut self, store: usize, row: &[u8], parts: Option<&[&[u8]]>) {
-        let rows = self.stores[store].as_mut().expect("a task has the stores that its operators are connected to");
+        let rows = self.stores[store]
+            .as_mut()
+            .expect("a task has the stores that its operators are connected to");
         if let Some(cache) = &mut self.cache {
             cache.track_row(store, row, || rows.get(row).is_some());
         }
@@ -87,8 +93,17 @@ impl TaskContext<'_> {
         buffered: &BufferedChange,
         work: impl FnOnce(&mut Self) -> ProcessResult,
     ) -> ProcessResult {
-        let topic = self.topics.iter().position(|topic| **topic == *buffered.topic);
-        let origin = std::mem::replace(&mut self.origin, RecordOrigin { topic, offset: buffered.offset });
+        let topic = self
+            .topics
+            .iter()
+            .position(|topic| **topic == *buffered.topic);
+        let origin = std::mem::replace(
+            &mut self.origin,
+            RecordOrigin {
+                topic,
+                offset: buffered.offset,
+            },
+        );
         let outcome = work(self);
         self.origin = origin;
         outcome
@@ -106,7 +121,9 @@ impl TaskContext<'_> {
     pub(crate) fn advance_window_time(&mut self, clock: usize, seen: Timestamp) -> i64 {
         match self.operator_time {
             OperatorTime::Highest => self.advance_clock(clock, seen),
-            OperatorTime::SinglePartition(_) if is_future(seen, self.wall_clock) => self.operator_clocks[clock],
+            OperatorTime::SinglePartition(_) if is_future(seen, self.wall_clock) => {
+                self.operator_clocks[clock]
+            }
             OperatorTime::SinglePartition(clocks) => {
                 self.advance_clock(clocks.watermark(), seen);
                 self.advance_clock(clock, seen)
@@ -144,7 +161,12 @@ impl TaskContext<'_> {
         timestamp: Timestamp,
         headers: &'a Headers,
     ) -> RecordEnvelope<'a> {
-        RecordEnvelope { topic, partition: Some(self.partition), timestamp, headers }
+        RecordEnvelope {
+            topic,
+            partition: Some(self.partition),
+            timestamp,
+            headers,
+        }
     }
 
     /// Writes a change of a store to its changelog.
@@ -158,23 +180,33 @@ impl TaskContext<'_> {
     ) {
         let envelope = self.changelog_envelope(topic, timestamp, headers);
         let key = |bytes: &mut Vec<u8>| bytes.extend_from_slice(key);
-        self.output.push(envelope, Some(key), value.map(|value| |bytes: &mut Vec<u8>| bytes.extend_from_slice(value)));
+        self.output.push(
+            envelope,
+            Some(key),
+            value.map(|value| |bytes: &mut Vec<u8>| bytes.extend_from_slice(value)),
+        );
     }
 }
 
 /// An operator that processes events.
 pub(crate) trait RecordOperator<K, V>: Send {
-    fn process(&mut self, context: &mut TaskContext<'_>, record: Record<'_, K, V>) -> ProcessResult;
+    fn process(&mut self, context: &mut TaskContext<'_>, record: Record<'_, K, V>)
+    -> ProcessResult;
 
     /// Called when a scheduled punctuation is due.
-    fn punctuate(&mut self, _context: &mut TaskContext<'_>, _punctuation: Punctuation) -> ProcessResult {
+    fn punctuate(
+        &mut self,
+        _context: &mut TaskContext<'_>,
+        _punctuation: Punctuation,
+    ) -> ProcessResult {
         Ok(())
     }
 }
 
 /// An operator that processes table changes.
 pub(crate) trait ChangeOperator<K, V>: Send {
-    fn process(&mut self, context: &mut TaskContext<'_>, change: Change<'_, K, V>) -> ProcessResult;
+    fn process(&mut self, context: &mut TaskContext<'_>, change: Change<'_, K, V>)
+    -> ProcessResult;
 }
 
 /// A type-erased operator.
@@ -188,7 +220,8 @@ type BoxedChangeOperator<K, V> = Box<dyn ChangeOperator<K, V>>;
 
 const MATCHING_TYPES_EXPECT_MESSAGE: &str =
     "the DSL ensures that an operator's output type matches its children's input type";
-const ACYCLIC_EXPECT_MESSAGE: &str = "operator should not be reentered, because a topology has no cycles";
+const ACYCLIC_EXPECT_MESSAGE: &str =
+    "operator should not be reentered, because a topology has no cycles";
 
 impl TypeErasedOperator {
     pub(crate) fn from_record_operator<K: 'static, V: 'static>(
@@ -201,14 +234,20 @@ impl TypeErasedOperator {
                 .expect(MATCHING_TYPES_EXPECT_MESSAGE)
                 .punctuate(context, punctuation)
         };
-        TypeErasedOperator { operator: Box::new(typed), punctuate }
+        TypeErasedOperator {
+            operator: Box::new(typed),
+            punctuate,
+        }
     }
 
     pub(crate) fn from_change_operator<K: 'static, V: 'static>(
         operator: impl ChangeOperator<K, V> + 'static,
     ) -> TypeErasedOperator {
         let typed: BoxedChangeOperator<K, V> = Box::new(operator);
-        TypeErasedOperator { operator: Box::new(typed), punctuate: |_, _, _| Ok(()) }
+        TypeErasedOperator {
+            operator: Box::new(typed),
+            punctuate: |_, _, _| Ok(()),
+        }
     }
 }
 
@@ -220,14 +259,18 @@ impl TaskContext<'_> {
         slot: usize,
         work: impl FnOnce(&mut TypeErasedOperator, &mut Self) -> ProcessResult,
     ) -> ProcessResult {
-        let mut op = self.operator_slots[slot].take().expect(ACYCLIC_EXPECT_MESSAGE);
+        let mut op = self.operator_slots[slot]
+            .take()
+            .expect(ACYCLIC_EXPECT_MESSAGE);
         let outcome = work(&mut op, self);
         self.operator_slots[slot] = Some(op);
         outcome
     }
 
     pub(crate) fn punctuate(&mut self, slot: usize, punctuation: Punctuation) -> ProcessResult {
-        self.with_operator(slot, |op, context| (op.punctuate)(op.operator.as_mut(), context, punctuation))
+        self.with_operator(slot, |op, context| {
+            (op.punctuate)(op.operator.as_mut(), context, punctuation)
+        })
     }
 }
 
@@ -239,11 +282,19 @@ pub(crate) struct RecordForwarder<K, V> {
 
 impl<K: 'static, V: 'static> RecordForwarder<K, V> {
     pub(crate) fn new(slots: &[usize]) -> RecordForwarder<K, V> {
-        RecordForwarder { child_slots: slots.into(), types: PhantomData }
+        RecordForwarder {
+            child_slots: slots.into(),
+            types: PhantomData,
+        }
     }
 
-    pub(crate) fn forward(&self, context: &mut TaskContext<'_>, record: Record<'_, K, V>) -> ProcessResult {
-        (0..self.child_slots.len()).try_for_each(|child| self.forward_to_child(child, context, record))
+    pub(crate) fn forward(
+        &self,
+        context: &mut TaskContext<'_>,
+        record: Record<'_, K, V>,
+    ) -> ProcessResult {
+        (0..self.child_slots.len())
+            .try_for_each(|child| self.forward_to_child(child, context, record))
     }
 
     /// Forwards the record to one downstream operator.
@@ -270,10 +321,17 @@ pub(crate) struct ChangeForwarder<K, V> {
 
 impl<K: 'static, V: 'static> ChangeForwarder<K, V> {
     pub(crate) fn new(slots: &[usize]) -> ChangeForwarder<K, V> {
-        ChangeForwarder { child_slots: slots.into(), types: PhantomData }
+        ChangeForwarder {
+            child_slots: slots.into(),
+            types: PhantomData,
+        }
     }
 
-    pub(crate) fn forward(&self, context: &mut TaskContext<'_>, change: Change<'_, K, V>) -> ProcessResult {
+    pub(crate) fn forward(
+        &self,
+        context: &mut TaskContext<'_>,
+        change: Change<'_, K, V>,
+    ) -> ProcessResult {
         self.child_slots.iter().try_for_each(|&slot| {
             context.with_operator(slot, |slot, context| {
                 slot.operator
@@ -287,18 +345,26 @@ impl<K: 'static, V: 'static> ChangeForwarder<K, V> {
 
 struct ClosureOperator<F>(F);
 
-impl<K, V, F: FnMut(&mut TaskContext<'_>, Record<'_, K, V>) -> ProcessResult + Send> RecordOperator<K, V>
-    for ClosureOperator<F>
+impl<K, V, F: FnMut(&mut TaskContext<'_>, Record<'_, K, V>) -> ProcessResult + Send>
+    RecordOperator<K, V> for ClosureOperator<F>
 {
-    fn process(&mut self, context: &mut TaskContext<'_>, record: Record<'_, K, V>) -> ProcessResult {
+    fn process(
+        &mut self,
+        context: &mut TaskContext<'_>,
+        record: Record<'_, K, V>,
+    ) -> ProcessResult {
         (self.0)(context, record)
     }
 }
 
-impl<K, V, F: FnMut(&mut TaskContext<'_>, Change<'_, K, V>) -> ProcessResult + Send> ChangeOperator<K, V>
-    for ClosureOperator<F>
+impl<K, V, F: FnMut(&mut TaskContext<'_>, Change<'_, K, V>) -> ProcessResult + Send>
+    ChangeOperator<K, V> for ClosureOperator<F>
 {
-    fn process(&mut self, context: &mut TaskContext<'_>, change: Change<'_, K, V>) -> ProcessResult {
+    fn process(
+        &mut self,
+        context: &mut TaskContext<'_>,
+        change: Change<'_, K, V>,
+    ) -> ProcessResult {
         (self.0)(context, change)
     }
 }
@@ -341,7 +407,10 @@ impl Schedule {
     /// Creates a schedule that fires every `interval`. Several missed intervals result in a single call.
     #[must_use]
     pub fn every(interval: Duration, time_type: PunctuationType) -> Schedule {
-        Schedule { time_type, interval_ms: to_clamped_millis(interval).max(1) }
+        Schedule {
+            time_type,
+            interval_ms: to_clamped_millis(interval).max(1),
+        }
     }
 }
 

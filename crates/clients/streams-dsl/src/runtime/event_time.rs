@@ -69,11 +69,17 @@ pub(crate) struct ReorderBuffer {
 }
 
 /// Splits the value of a record in an ordered repartition topic into the event's time and its serialized value.
-pub(crate) fn split_timed_value(bytes: &[u8]) -> Result<(Timestamp, Option<&[u8]>), DeserializationError> {
-    let truncated = || DeserializationError("a record of an ordered repartition topic is truncated".to_owned());
+pub(crate) fn split_timed_value(
+    bytes: &[u8],
+) -> Result<(Timestamp, Option<&[u8]>), DeserializationError> {
+    let truncated =
+        || DeserializationError("a record of an ordered repartition topic is truncated".to_owned());
     let (time, rest) = bytes.split_first_chunk::<8>().ok_or_else(truncated)?;
     let (has_value, rest) = rest.split_first().ok_or_else(truncated)?;
-    Ok((Timestamp(i64::from_be_bytes(*time)), (*has_value != 0).then_some(rest)))
+    Ok((
+        Timestamp(i64::from_be_bytes(*time)),
+        (*has_value != 0).then_some(rest),
+    ))
 }
 
 /// Decides between records with equal times in the inputs of a join. See

@@ -157,17 +157,28 @@ impl OperatorGraph {
 
     /// Returns `explicit_name` plus `suffix` if the name is set, and otherwise generates a name from `prefix`. The name
     /// counter advances in both cases.
-    pub(crate) fn name_with_suffix(&mut self, explicit_name: Option<&str>, suffix: &str, prefix: &str) -> String {
+    pub(crate) fn name_with_suffix(
+        &mut self,
+        explicit_name: Option<&str>,
+        suffix: &str,
+        prefix: &str,
+    ) -> String {
         let numbered = self.generate_name(prefix);
         explicit_name.map_or(numbered, |name| format!("{name}{suffix}"))
     }
 
     pub(crate) fn register_topic(&mut self, name: &str, internal: bool) -> usize {
-        let topic = TopologyTopic { name: name.to_owned(), internal };
-        self.topics.iter().position(|known| *known == topic).unwrap_or_else(|| {
-            self.topics.push(topic);
-            self.topics.len() - 1
-        })
+        let topic = TopologyTopic {
+            name: name.to_owned(),
+            internal,
+        };
+        self.topics
+            .iter()
+            .position(|known| *known == topic)
+            .unwrap_or_else(|| {
+                self.topics.push(topic);
+                self.topics.len() - 1
+            })
     }
 
     pub(crate) fn register_store(&mut self, name: &str, kind: StoreKind) -> usize {
@@ -228,14 +239,20 @@ impl OperatorGraph {
     fn merge_sources(&mut self) {
         let mut first = BTreeMap::new();
         for source in self.operators[ROOT_OPERATOR_INDEX].children.clone() {
-            let Some(topic) = self.operators[source].properties.source_topic.clone() else { continue };
+            let Some(topic) = self.operators[source].properties.source_topic.clone() else {
+                continue;
+            };
             let main = *first.entry(topic).or_insert(source);
             if main == source {
                 continue;
             }
-            self.operators[ROOT_OPERATOR_INDEX].children.retain(|&child| child != source);
+            self.operators[ROOT_OPERATOR_INDEX]
+                .children
+                .retain(|&child| child != source);
             for child in std::mem::take(&mut self.operators[source].children) {
-                self.operators[child].parents.retain(|&parent| parent != source);
+                self.operators[child]
+                    .parents
+                    .retain(|&parent| parent != source);
                 self.add_child(main, child);
             }
         }
@@ -263,7 +280,10 @@ impl OperatorGraph {
         operator.properties.is_versioned.unwrap_or_else(|| {
             id != ROOT_OPERATOR_INDEX
                 && !operator.parents.is_empty()
-                && operator.parents.iter().all(|&parent| self.is_versioned(parent))
+                && operator
+                    .parents
+                    .iter()
+                    .all(|&parent| self.is_versioned(parent))
         })
     }
 
@@ -274,16 +294,25 @@ impl OperatorGraph {
         if operator.properties.grace_ms.is_some() {
             return operator.properties.grace_ms;
         }
-        let above: Option<Vec<i64>> = operator.parents.iter().map(|&parent| self.grace_ms(parent)).collect();
+        let above: Option<Vec<i64>> = operator
+            .parents
+            .iter()
+            .map(|&parent| self.grace_ms(parent))
+            .collect();
         above?.into_iter().max()
     }
 
     /// Converts the logical operators into runtime nodes, which is the second pass of building a topology. Operators
     /// are converted in the order of the DSL calls, except that each comes after all its parents.
-    pub(crate) fn write_nodes(&mut self) -> Result<(Vec<ProcessorNode>, Vec<PunctuatedNode>), Invalid> {
+    pub(crate) fn write_nodes(
+        &mut self,
+    ) -> Result<(Vec<ProcessorNode>, Vec<PunctuatedNode>), Invalid> {
         self.merge_sources();
-        let mut writes: Vec<Option<WriteNodesFn>> =
-            self.operators.iter_mut().map(|operator| operator.write.take()).collect();
+        let mut writes: Vec<Option<WriteNodesFn>> = self
+            .operators
+            .iter_mut()
+            .map(|operator| operator.write.take())
+            .collect();
         let invalid = self.invalid.take();
         let mut writer = NodeWriter {
             graph: self,
@@ -306,7 +335,10 @@ impl OperatorGraph {
             }
             let operators = &writer.graph.operators;
             next.extend(
-                operators[id].children.iter().map(|&child| Reverse((operators[child].build_priority + 1, child))),
+                operators[id]
+                    .children
+                    .iter()
+                    .map(|&child| Reverse((operators[child].build_priority + 1, child))),
             );
         }
         match writer.invalid {
@@ -374,7 +406,11 @@ impl NodeWriter<'_> {
     /// Returns the names of this operator's parent nodes.
     pub(crate) fn parent_names(&self) -> Vec<String> {
         let operators = &self.graph.operators;
-        operators[self.current_operator_index].parents.iter().map(|&parent| operators[parent].name.clone()).collect()
+        operators[self.current_operator_index]
+            .parents
+            .iter()
+            .map(|&parent| operators[parent].name.clone())
+            .collect()
     }
 
     /// Returns whether this operator must forward records with null keys.
@@ -385,7 +421,10 @@ impl NodeWriter<'_> {
     /// Returns whether the named parent emits rows from a versioned store.
     pub(crate) fn is_versioned(&self, parent: &str) -> bool {
         let operators = &self.graph.operators;
-        let named = operators[self.current_operator_index].parents.iter().find(|&&id| operators[id].name == parent);
+        let named = operators[self.current_operator_index]
+            .parents
+            .iter()
+            .find(|&&id| operators[id].name == parent);
         named.is_some_and(|&id| self.graph.is_versioned(id))
     }
 
@@ -403,7 +442,9 @@ impl NodeWriter<'_> {
 
     fn check_source(&mut self, topic: usize) {
         let is_duplicate = |node: &ProcessorNode| match &node.role {
-            NodeRole::Source { topic: other, .. } | NodeRole::GlobalSource { topic: other } => *other == topic,
+            NodeRole::Source { topic: other, .. } | NodeRole::GlobalSource { topic: other } => {
+                *other == topic
+            }
             NodeRole::Processor(_) | NodeRole::GlobalTable | NodeRole::Sink { .. } => false,
         };
         if self.nodes.iter().any(is_duplicate) {
@@ -421,18 +462,30 @@ impl NodeWriter<'_> {
         stores: &[usize],
         factory: impl Fn(&[usize]) -> TypeErasedOperator + Send + Sync + 'static,
     ) {
-        self.add_node(name, parents, stores, NodeRole::Processor(Box::new(factory)));
+        self.add_node(
+            name,
+            parents,
+            stores,
+            NodeRole::Processor(Box::new(factory)),
+        );
     }
 
     /// Schedules punctuation for the most recently added node. `next` is the index of the entry in
     /// `TaskContext::operator_clocks` that will hold the time of the next punctuation.
     pub(crate) fn schedule_punctuation(&mut self, schedule: Schedule, next: usize) {
-        self.schedules.push(PunctuatedNode { node: self.nodes.len() - 1, schedule, next });
+        self.schedules.push(PunctuatedNode {
+            node: self.nodes.len() - 1,
+            schedule,
+            next,
+        });
     }
 
     /// Makes the most recently added node follow the watermark. See [`ProcessorNode::watermark_delay_ms`].
     pub(crate) fn follow_watermark(&mut self, delay_ms: i64) {
-        self.nodes.last_mut().expect("a node should have been added").watermark_delay_ms = Some(delay_ms);
+        self.nodes
+            .last_mut()
+            .expect("a node should have been added")
+            .watermark_delay_ms = Some(delay_ms);
     }
 
     pub(crate) fn add_sink(
@@ -442,12 +495,22 @@ impl NodeWriter<'_> {
         topic: usize,
         factory: impl Fn(&[usize]) -> TypeErasedOperator + Send + Sync + 'static,
     ) {
-        self.add_node(name, parents, &[], NodeRole::Sink { topic, factory: Box::new(factory) });
+        self.add_node(
+            name,
+            parents,
+            &[],
+            NodeRole::Sink {
+                topic,
+                factory: Box::new(factory),
+            },
+        );
     }
 
     fn add_node(&mut self, name: &str, parents: &[String], stores: &[usize], role: NodeRole) {
         if self.nodes.iter().any(|node| node.name == name) {
-            self.set_invalid(format!("two operators are named {name}; rename one of them"));
+            self.set_invalid(format!(
+                "two operators are named {name}; rename one of them"
+            ));
         }
         let id = self.nodes.len();
         let find = |parent: &String| self.nodes.iter().position(|node| node.name == *parent);

@@ -29,7 +29,11 @@ pub(crate) type TimestampExtractor =
 
 /// The operator that reads a topic.
 pub(crate) trait SourceOperator: Send {
-    fn process(&mut self, context: &mut TaskContext<'_>, incoming: InputRecord<'_>) -> ProcessResult;
+    fn process(
+        &mut self,
+        context: &mut TaskContext<'_>,
+        incoming: InputRecord<'_>,
+    ) -> ProcessResult;
 }
 
 /// A source that decodes keys and values into a stream's types.
@@ -41,20 +45,52 @@ pub(crate) struct TypedSource<K, V> {
 
 impl<K: 'static, V: Value> TypedSource<K, V> {
     pub(crate) fn new(keys: SharedKeyCodec<K>, children: &[usize]) -> TypedSource<K, V> {
-        TypedSource { keys, next: RecordForwarder::new(children), types: PhantomData }
+        TypedSource {
+            keys,
+            next: RecordForwarder::new(children),
+            types: PhantomData,
+        }
     }
 }
 
 impl<K: 'static, V: Value> SourceOperator for TypedSource<K, V> {
-    fn process(&mut self, context: &mut TaskContext<'_>, incoming: InputRecord<'_>) -> ProcessResult {
-        let InputRecord { timestamp, headers, .. } = incoming;
-        let unreadable = |DeserializationError(reason)| TaskError::Record(DeserializationError(reason));
-        let key = incoming.key.map(|key| self.keys.decode(key)).transpose().map_err(unreadable)?;
-        let value = incoming.value.map(V::NonNull::decode).transpose().map_err(unreadable)?;
+    fn process(
+        &mut self,
+        context: &mut TaskContext<'_>,
+        incoming: InputRecord<'_>,
+    ) -> ProcessResult {
+        let InputRecord {
+            timestamp, headers, ..
+        } = incoming;
+        let unreadable =
+            |DeserializationError(reason)| TaskError::Record(DeserializationError(reason));
+        let key = incoming
+            .key
+            .map(|key| self.keys.decode(key))
+            .transpose()
+            .map_err(unreadable)?;
+        let value = incoming
+            .value
+            .map(V::NonNull::decode)
+            .transpose()
+            .map_err(unreadable)?;
         let null = || {
-            DeserializationError("the value is null; use an Option value type to read nulls from the topic".to_owned())
+            DeserializationError(
+                "the value is null; use an Option value type to read nulls from the topic"
+                    .to_owned(),
+            )
         };
-        let value = V::from_nullable(value).ok_or_else(null).map_err(unreadable)?;
-        self.next.forward(context, Record { key: key.as_ref(), value: &value, timestamp, headers })
+        let value = V::from_nullable(value)
+            .ok_or_else(null)
+            .map_err(unreadable)?;
+        self.next.forward(
+            context,
+            Record {
+                key: key.as_ref(),
+                value: &value,
+                timestamp,
+                headers,
+            },
+        )
     }
 }

@@ -53,14 +53,28 @@ pub(crate) struct KeyValueState<K, V> {
 
 impl<K, V> Clone for KeyValueState<K, V> {
     fn clone(&self) -> Self {
-        KeyValueState { store: self.store, changelog: self.changelog, keys: self.keys.clone(), values: PhantomData }
+        KeyValueState {
+            store: self.store,
+            changelog: self.changelog,
+            keys: self.keys.clone(),
+            values: PhantomData,
+        }
     }
 }
 
 impl<K, V: Datum> KeyValueState<K, V> {
-    pub(crate) fn new(graph: &mut OperatorGraph, name: &str, keys: SharedKeyCodec<K>) -> KeyValueState<K, V> {
+    pub(crate) fn new(
+        graph: &mut OperatorGraph,
+        name: &str,
+        keys: SharedKeyCodec<K>,
+    ) -> KeyValueState<K, V> {
         let store = graph.register_store(name, StoreKind::KeyValue);
-        KeyValueState { store, changelog: graph.stores[store].changelog, keys, values: PhantomData }
+        KeyValueState {
+            store,
+            changelog: graph.stores[store].changelog,
+            keys,
+            values: PhantomData,
+        }
     }
 
     pub(crate) fn encode_key(&self, key: &K) -> Vec<u8> {
@@ -69,14 +83,28 @@ impl<K, V: Datum> KeyValueState<K, V> {
         bytes
     }
 
-    pub(crate) fn read_row(&self, context: &TaskContext<'_>, key: &[u8]) -> Result<Option<(V, Timestamp)>, TaskError> {
-        context.store_at(self.store).get(key).map(|row| decode_timestamped(&row)).transpose()
+    pub(crate) fn read_row(
+        &self,
+        context: &TaskContext<'_>,
+        key: &[u8],
+    ) -> Result<Option<(V, Timestamp)>, TaskError> {
+        context
+            .store_at(self.store)
+            .get(key)
+            .map(|row| decode_timestamped(&row))
+            .transpose()
     }
 
     /// Sets or deletes a row. The caller must then emit the change with
     /// [`crate::runtime::context::ChangeForwarder::emit`]. If the record cache is enabled, the changelog write is
     /// deferred until the cache is flushed.
-    pub(crate) fn put_cached(&self, context: &mut TaskContext<'_>, key: &[u8], value: Option<&V>, at: Timestamp) {
+    pub(crate) fn put_cached(
+        &self,
+        context: &mut TaskContext<'_>,
+        key: &[u8],
+        value: Option<&V>,
+        at: Timestamp,
+    ) {
         if context.cache.is_none() {
             return self.put(context, key, value, at);
         }
@@ -91,7 +119,13 @@ impl<K, V: Datum> KeyValueState<K, V> {
     }
 
     /// Sets or deletes a row and writes the change to the changelog.
-    pub(crate) fn put(&self, context: &mut TaskContext<'_>, key: &[u8], value: Option<&V>, at: Timestamp) {
+    pub(crate) fn put(
+        &self,
+        context: &mut TaskContext<'_>,
+        key: &[u8],
+        value: Option<&V>,
+        at: Timestamp,
+    ) {
         self.put_with_headers(context, key, value, at, Headers::NONE);
     }
 
@@ -106,8 +140,14 @@ impl<K, V: Datum> KeyValueState<K, V> {
     ) {
         let envelope = context.changelog_envelope(self.changelog, at, headers);
         let value = value.map(|value| |bytes: &mut Vec<u8>| value.encode(bytes));
-        let value = context.output.push(envelope, Some(|bytes: &mut Vec<u8>| bytes.extend_from_slice(key)), value);
-        let rows = context.stores[self.store].as_mut().expect("an operator's stores exist");
+        let value = context.output.push(
+            envelope,
+            Some(|bytes: &mut Vec<u8>| bytes.extend_from_slice(key)),
+            value,
+        );
+        let rows = context.stores[self.store]
+            .as_mut()
+            .expect("an operator's stores exist");
         match value {
             Some(value) => rows.put(key, Some(&[&at.0.to_be_bytes(), value])),
             None => rows.put(key, None),
@@ -117,8 +157,13 @@ impl<K, V: Datum> KeyValueState<K, V> {
 
 /// Decodes a row that consists of a timestamp followed by a value.
 pub(crate) fn decode_timestamped<V: Datum>(row: &[u8]) -> Result<(V, Timestamp), TaskError> {
-    let (time, value) = row.split_first_chunk().expect("a row should start with an 8-byte timestamp");
-    Ok((V::decode(value).map_err(decode_error)?, Timestamp(i64::from_be_bytes(*time))))
+    let (time, value) = row
+        .split_first_chunk()
+        .expect("a row should start with an 8-byte timestamp");
+    Ok((
+        V::decode(value).map_err(decode_error)?,
+        Timestamp(i64::from_be_bytes(*time)),
+    ))
 }
 
 impl<K, V: Datum> TableView<K, V> for KeyValueState<K, V> {
@@ -132,8 +177,12 @@ pub(crate) struct GlobalState<K, V>(pub(crate) KeyValueState<K, V>);
 
 impl<K, V: Datum> TableView<K, V> for GlobalState<K, V> {
     fn get(&self, context: &TaskContext<'_>, key: &K) -> Result<Option<(V, Timestamp)>, TaskError> {
-        let rows = context.global_stores[self.0.store].as_ref().expect("a global table's store exists");
-        rows.get(&self.0.encode_key(key)).map(|row| decode_timestamped(&row)).transpose()
+        let rows = context.global_stores[self.0.store]
+            .as_ref()
+            .expect("a global table's store exists");
+        rows.get(&self.0.encode_key(key))
+            .map(|row| decode_timestamped(&row))
+            .transpose()
     }
 }
 
@@ -164,7 +213,8 @@ impl SegmentedStore {
         windows: WindowChangelogFormat,
     ) -> SegmentedStore {
         let store = graph.register_store(name, StoreKind::Windowed { retention_ms });
-        let (changelog, max_timestamp_clock) = (graph.stores[store].changelog, graph.allocate_clock());
+        let (changelog, max_timestamp_clock) =
+            (graph.stores[store].changelog, graph.allocate_clock());
         // Each segment covers half of the retention period, so two or three segments exist at a time, as in Kafka
         // Streams.
         let segments = SegmentedStore {
@@ -189,7 +239,11 @@ impl SegmentedStore {
     pub(crate) fn row_key(self, key: &[u8], time: i64, rest: &[u8]) -> Vec<u8> {
         let mut row = Vec::with_capacity(ROW_KEY_PREFIX_BYTES + key.len() + 8 + rest.len());
         row.extend_from_slice(&self.segment_prefix(time));
-        row.extend_from_slice(&u32::try_from(key.len()).expect("a key is smaller than 4 GiB").to_be_bytes());
+        row.extend_from_slice(
+            &u32::try_from(key.len())
+                .expect("a key is smaller than 4 GiB")
+                .to_be_bytes(),
+        );
         row.extend_from_slice(key);
         row.extend_from_slice(&time.to_be_bytes());
         row.extend_from_slice(rest);
@@ -210,7 +264,9 @@ impl SegmentedStore {
         let highest = context.operator_clocks[self.max_timestamp_clock];
         let now = match context.operator_time {
             OperatorTime::Highest => highest,
-            OperatorTime::SinglePartition(clocks) => highest.min(context.operator_clocks[clocks.watermark()]),
+            OperatorTime::SinglePartition(clocks) => {
+                highest.min(context.operator_clocks[clocks.watermark()])
+            }
             // More events can arrive whose timestamp equals the watermark.
             OperatorTime::Watermark(clocks) => context.operator_clocks[clocks.watermark()] - 1,
         };
@@ -222,10 +278,23 @@ impl SegmentedStore {
         self.retention_ms
     }
 
-    pub(crate) fn get(self, context: &TaskContext<'_>, key: &[u8], time: i64, rest: &[u8]) -> Option<Vec<u8>> {
+    pub(crate) fn get(
+        self,
+        context: &TaskContext<'_>,
+        key: &[u8],
+        time: i64,
+        rest: &[u8],
+    ) -> Option<Vec<u8>> {
         let row = self.row_key(key, time, rest);
         let is_retained = time >= self.min_retained_time(context);
-        is_retained.then(|| context.store_at(self.store).get(&row).map(std::borrow::Cow::into_owned)).flatten()
+        is_retained
+            .then(|| {
+                context
+                    .store_at(self.store)
+                    .get(&row)
+                    .map(std::borrow::Cow::into_owned)
+            })
+            .flatten()
     }
 
     /// Sets or deletes a row and writes a changelog record with timestamp `at`. `value` is a pair of a prefix and a
@@ -238,13 +307,21 @@ impl SegmentedStore {
         (at, headers): (Timestamp, &Headers),
     ) {
         let logged = [key, &time.to_be_bytes(), rest].concat();
-        context.write_changelog(self.changelog, &logged, value.map(|(_, value)| value), at, headers);
+        context.write_changelog(
+            self.changelog,
+            &logged,
+            value.map(|(_, value)| value),
+            at,
+            headers,
+        );
         let row = self.row_key(key, time, rest);
         if value.is_some() {
             context.advance_clock(self.max_timestamp_clock, Timestamp(time));
         }
         match value {
-            Some((before, value)) => context.store_at_mut(self.store).put(&row, Some(&[before, value])),
+            Some((before, value)) => context
+                .store_at_mut(self.store)
+                .put(&row, Some(&[before, value])),
             None => context.store_at_mut(self.store).put(&row, None),
         }
     }
@@ -273,19 +350,32 @@ impl SegmentedStore {
     }
 
     /// Returns a key's rows with timestamps from `from` to `to` inclusive, in time order.
-    pub(crate) fn fetch(self, context: &TaskContext<'_>, key: &[u8], from: i64, to: i64) -> Vec<Row> {
+    pub(crate) fn fetch(
+        self,
+        context: &TaskContext<'_>,
+        key: &[u8],
+        from: i64,
+        to: i64,
+    ) -> Vec<Row> {
         let to = to.min(context.operator_clocks[self.max_timestamp_clock]);
         let mut found = Vec::new();
         let mut start = from.max(self.min_retained_time(context));
         while start <= to {
-            let next_segment = (start / self.interval_ms).saturating_add(1).saturating_mul(self.interval_ms);
-            let (low, high) = (self.row_key(key, start, &[]), self.row_key(key, to.min(next_segment - 1), &[0xff; 8]));
+            let next_segment = (start / self.interval_ms)
+                .saturating_add(1)
+                .saturating_mul(self.interval_ms);
+            let (low, high) = (
+                self.row_key(key, start, &[]),
+                self.row_key(key, to.min(next_segment - 1), &[0xff; 8]),
+            );
             found.extend(context.store_at(self.store).range(&low, &high));
             start = next_segment;
             // Rows far ahead of the watermark leave many empty segments in between, so jump to the next row.
             if (to - start) / self.interval_ms > MAX_PROBED_SEGMENTS {
                 let prefix = self.segment_prefix(start);
-                let next = context.store_at(self.store).first_row_from(Bound::Included(&prefix[..]));
+                let next = context
+                    .store_at(self.store)
+                    .first_row_from(Bound::Included(&prefix[..]));
                 let Some((row, _)) = next else { break };
                 start = start.max(split_row_key(&row).1 / self.interval_ms * self.interval_ms);
             }
@@ -304,7 +394,8 @@ impl SegmentedStore {
         let mut rows = context.store_at(self.store).range(&low, &high);
         rows.retain(|(row, _)| (from..=to).contains(&split_row_key(row).1));
         rows.sort_by(|(a, _), (b, _)| {
-            let ((key_a, time_a, rest_a), (key_b, time_b, rest_b)) = (split_row_key(a), split_row_key(b));
+            let ((key_a, time_a, rest_a), (key_b, time_b, rest_b)) =
+                (split_row_key(a), split_row_key(b));
             (time_a, rest_a, key_a).cmp(&(time_b, rest_b, key_b))
         });
         rows
@@ -320,15 +411,21 @@ impl SegmentedStore {
 
 /// Splits a row's key into record key, timestamp and suffix.
 pub(crate) fn split_row_key(row: &[u8]) -> (&[u8], i64, &[u8]) {
-    let (length, rest) = row[8..].split_first_chunk().expect("a row contains its key length");
+    let (length, rest) = row[8..]
+        .split_first_chunk()
+        .expect("a row contains its key length");
     let (key, rest) = rest.split_at(u32::from_be_bytes(*length) as usize);
-    let (time, rest) = rest.split_first_chunk().expect("a row has a timestamp after its key");
+    let (time, rest) = rest
+        .split_first_chunk()
+        .expect("a row has a timestamp after its key");
     (key, i64::from_be_bytes(*time), rest)
 }
 
 /// Builds the store key for the version of `key` with timestamp `at` in a versioned store.
 pub(crate) fn version_row_key(key: &[u8], at: Timestamp) -> Vec<u8> {
-    let length = u32::try_from(key.len()).expect("a key is smaller than 4 GiB").to_be_bytes();
+    let length = u32::try_from(key.len())
+        .expect("a key is smaller than 4 GiB")
+        .to_be_bytes();
     [&length[..], key, &at.0.to_be_bytes()].concat()
 }
 
@@ -367,9 +464,14 @@ impl<K, V: Datum> VersionedState<K, V> {
         let rows = KeyValueState::new(graph, name, keys);
         let max_timestamp_clock = graph.allocate_clock();
         graph.stores[rows.store].kind = StoreKind::Versioned { history_ms };
-        graph.stores[rows.store].changelog_format =
-            ChangelogFormat::Versions { observed_time_clock_index: max_timestamp_clock };
-        VersionedState { rows, max_timestamp_clock, history_ms }
+        graph.stores[rows.store].changelog_format = ChangelogFormat::Versions {
+            observed_time_clock_index: max_timestamp_clock,
+        };
+        VersionedState {
+            rows,
+            max_timestamp_clock,
+            history_ms,
+        }
     }
 
     pub(crate) fn store_index(&self) -> usize {
@@ -389,39 +491,67 @@ impl<K, V: Datum> VersionedState<K, V> {
         key: &K,
         at: Timestamp,
     ) -> Result<Option<(V, Timestamp)>, TaskError> {
-        let versions = context
-            .store_at(self.rows.store)
-            .range(&self.version_row_key(key, Timestamp(0)), &self.version_row_key(key, at));
-        let Some((row, version)) = versions.last() else { return Ok(None) };
+        let versions = context.store_at(self.rows.store).range(
+            &self.version_row_key(key, Timestamp(0)),
+            &self.version_row_key(key, at),
+        );
+        let Some((row, version)) = versions.last() else {
+            return Ok(None);
+        };
         let time = row.last_chunk().expect("a version ends with its timestamp");
-        let value = version.split_first().map(|(_, value)| V::decode(value)).transpose().map_err(decode_error)?;
+        let value = version
+            .split_first()
+            .map(|(_, value)| V::decode(value))
+            .transpose()
+            .map_err(decode_error)?;
         Ok(value.map(|value| (value, Timestamp(i64::from_be_bytes(*time)))))
     }
 
     /// Stores `value` as the version of `key` with timestamp `at`, and returns whether it is now the key's latest
     /// version. Returns `None` if `at` is older than the store's history retention.
-    pub(crate) fn put(&self, context: &mut TaskContext<'_>, key: &K, value: Option<&V>, at: Timestamp) -> Option<bool> {
+    pub(crate) fn put(
+        &self,
+        context: &mut TaskContext<'_>,
+        key: &K,
+        value: Option<&V>,
+        at: Timestamp,
+    ) -> Option<bool> {
         let horizon = context.advance_clock(self.max_timestamp_clock, at) - self.history_ms;
         let logged = value.map(|value| {
             let mut bytes = Vec::new();
             value.encode(&mut bytes);
             bytes
         });
-        context.write_changelog(self.rows.changelog, &self.rows.encode_key(key), logged.as_deref(), at, Headers::NONE);
+        context.write_changelog(
+            self.rows.changelog,
+            &self.rows.encode_key(key),
+            logged.as_deref(),
+            at,
+            Headers::NONE,
+        );
         if at.0 < horizon {
             return None;
         }
         let version = encode_version(logged.as_deref());
-        let (first, last) = (self.version_row_key(key, Timestamp(0)), self.version_row_key(key, Timestamp(i64::MAX)));
+        let (first, last) = (
+            self.version_row_key(key, Timestamp(0)),
+            self.version_row_key(key, Timestamp(i64::MAX)),
+        );
         let row = self.version_row_key(key, at);
         let rows = context.store_at_mut(self.rows.store);
         rows.put(&row, Some(&[&version]));
         let versions = rows.range(&first, &last);
         // Delete the versions that are older than the history retention, except the newest of them. That one was still
         // the current version when the retention period began.
-        let is_old = |(row, _): &&Row| row.last_chunk().is_some_and(|time| i64::from_be_bytes(*time) <= horizon);
+        let is_old = |(row, _): &&Row| {
+            row.last_chunk()
+                .is_some_and(|time| i64::from_be_bytes(*time) <= horizon)
+        };
         let old = versions.iter().take_while(is_old).count();
-        versions.iter().take(old.saturating_sub(1)).for_each(|(row, _)| rows.put(row, None));
+        versions
+            .iter()
+            .take(old.saturating_sub(1))
+            .for_each(|(row, _)| rows.put(row, None));
         Some(versions.last().is_some_and(|(newest, _)| *newest == row))
     }
 }

@@ -6,7 +6,9 @@ use crate::error::TaskError;
 use crate::output::RecordEnvelope;
 use crate::record::Headers;
 use crate::runtime::context::{Punctuation, PunctuationType, RecordOrigin};
-use crate::runtime::event_time::{EventTimeClocks, OperatorTime, ReorderBuffer, is_future, split_timed_value};
+use crate::runtime::event_time::{
+    EventTimeClocks, OperatorTime, ReorderBuffer, is_future, split_timed_value,
+};
 use crate::runtime::source::InputRecord;
 use crate::runtime::state::decode_error;
 use crate::skipped::Skipped;
@@ -30,13 +32,18 @@ pub(super) struct EventTimeState {
 
 impl EventTimeState {
     pub(super) fn abort(&mut self) {
-        self.buffers.iter_mut().for_each(|(_, lowest)| *lowest = BufferKey::default());
+        self.buffers
+            .iter_mut()
+            .for_each(|(_, lowest)| *lowest = BufferKey::default());
         self.held_watermark = None;
     }
 }
 
 fn order_time(key: &[u8]) -> i64 {
-    i64::from_be_bytes(*key.first_chunk::<8>().expect("a buffered record's key starts with its order time"))
+    i64::from_be_bytes(
+        *key.first_chunk::<8>()
+            .expect("a buffered record's key starts with its order time"),
+    )
 }
 
 impl Task {
@@ -46,12 +53,23 @@ impl Task {
     /// If `is_single_partition` is set, all of the task's events come from one source partition. Windows then close as
     /// in Kafka Streams, without waiting for a watermark, except that future timestamps are ignored.
     pub fn track_event_time(&mut self, is_single_partition: bool) {
-        let Some(clocks) = self.topology.event_time_clocks else { return };
-        self.operator_time =
-            if is_single_partition { OperatorTime::SinglePartition(clocks) } else { OperatorTime::Watermark(clocks) };
-        let own = self.topology.reorder_buffers.iter().filter(|buffer| self.stores[buffer.store].is_some());
+        let Some(clocks) = self.topology.event_time_clocks else {
+            return;
+        };
+        self.operator_time = if is_single_partition {
+            OperatorTime::SinglePartition(clocks)
+        } else {
+            OperatorTime::Watermark(clocks)
+        };
+        let own = self
+            .topology
+            .reorder_buffers
+            .iter()
+            .filter(|buffer| self.stores[buffer.store].is_some());
         self.event_time.buffers = own.map(|buffer| (*buffer, BufferKey::default())).collect();
-        self.event_time.buffers.sort_by_key(|(buffer, _)| buffer.precedence);
+        self.event_time
+            .buffers
+            .sort_by_key(|(buffer, _)| buffer.precedence);
     }
 
     /// Returns and clears the event time of the last source record that advances time. Records that were skipped or
@@ -84,25 +102,55 @@ impl Task {
         now: Timestamp,
         on_skip: &mut dyn FnMut(usize, InputRecord<'_>, Skipped),
     ) -> Result<usize, TaskError> {
-        let (Some(clocks), Some(_)) = (self.operator_time.clocks(), self.newest_buffered()) else { return Ok(0) };
-        let mut heads: Vec<Option<Row>> = (0..self.event_time.buffers.len()).map(|at| self.oldest_row(at)).collect();
+        let (Some(clocks), Some(_)) = (self.operator_time.clocks(), self.newest_buffered()) else {
+            return Ok(0);
+        };
+        let mut heads: Vec<Option<Row>> = (0..self.event_time.buffers.len())
+            .map(|at| self.oldest_row(at))
+            .collect();
         let mut count = 0;
         while count < limit {
-            let times = heads.iter().enumerate().filter_map(|(at, head)| Some((order_time(&head.as_ref()?.0), at)));
-            let Some((_, at)) = times.min().filter(|(time, _)| *time <= until.0) else { break };
+            let times = heads
+                .iter()
+                .enumerate()
+                .filter_map(|(at, head)| Some((order_time(&head.as_ref()?.0), at)));
+            let Some((_, at)) = times.min().filter(|(time, _)| *time <= until.0) else {
+                break;
+            };
             let (row, bytes) = heads[at].take().expect("the oldest head should exist");
             let (buffer, lowest) = &mut self.event_time.buffers[at];
             lowest.copy_from_slice(&row);
             let buffer = *buffer;
             self.write_buffer(buffer, &row, None);
-            let BufferedChange { timestamp, offset, headers, old_value: key, new: value, .. } =
-                BufferedChange::decode(&bytes).map_err(decode_error)?;
+            let BufferedChange {
+                timestamp,
+                offset,
+                headers,
+                old_value: key,
+                new: value,
+                ..
+            } = BufferedChange::decode(&bytes).map_err(decode_error)?;
             let (key, value) = (key.as_deref(), value.as_deref());
-            let incoming = InputRecord { offset, timestamp, key, value, headers: &headers };
+            let incoming = InputRecord {
+                offset,
+                timestamp,
+                key,
+                value,
+                headers: &headers,
+            };
             self.run_operators(globals, buffer.topic, incoming, now)?;
             if let Some(skipped) = self.output.take_skipped() {
-                let (timestamp, value) = split_timed_value(value.unwrap_or_default()).map_err(decode_error)?;
-                on_skip(buffer.topic, InputRecord { timestamp, value, ..incoming }, skipped);
+                let (timestamp, value) =
+                    split_timed_value(value.unwrap_or_default()).map_err(decode_error)?;
+                on_skip(
+                    buffer.topic,
+                    InputRecord {
+                        timestamp,
+                        value,
+                        ..incoming
+                    },
+                    skipped,
+                );
             }
             heads[at] = self.oldest_row(at);
             count += 1;
@@ -127,19 +175,30 @@ impl Task {
         watermark: Timestamp,
         now: Timestamp,
     ) -> Result<bool, TaskError> {
-        let Some(clocks) = self.operator_time.clocks() else { return Ok(false) };
-        let Some(watermark) = self.hold_for_buffers(watermark.0) else { return Ok(false) };
+        let Some(clocks) = self.operator_time.clocks() else {
+            return Ok(false);
+        };
+        let Some(watermark) = self.hold_for_buffers(watermark.0) else {
+            return Ok(false);
+        };
         if watermark <= self.operator_clocks[clocks.watermark()] {
             return Ok(false);
         }
         self.operator_clocks[clocks.watermark()] = watermark;
         if self.operator_time == OperatorTime::Watermark(clocks) {
             let topology = self.topology.clone();
-            let origin = RecordOrigin { topic: None, offset: Offset::NONE };
-            let punctuation = Punctuation { time_type: PunctuationType::StreamTime, time: Timestamp(watermark) };
+            let origin = RecordOrigin {
+                topic: None,
+                offset: Offset::NONE,
+            };
+            let punctuation = Punctuation {
+                time_type: PunctuationType::StreamTime,
+                time: Timestamp(watermark),
+            };
             for node in topology.nodes_of(self.subtopology) {
                 if topology.nodes[node].watermark_delay_ms.is_some() {
-                    self.processing_context(globals, origin, now).punctuate(node, punctuation)?;
+                    self.processing_context(globals, origin, now)
+                        .punctuate(node, punctuation)?;
                 }
             }
         }
@@ -149,19 +208,37 @@ impl Task {
     /// Returns the newest watermark that no buffered record precedes.
     fn hold_for_buffers(&mut self, watermark: i64) -> Option<i64> {
         let held = self.event_time.held_watermark.take();
-        let Some(newest) = self.newest_buffered() else { return Some(watermark) };
+        let Some(newest) = self.newest_buffered() else {
+            return Some(watermark);
+        };
         let (held, until) = held.unwrap_or((watermark, newest.0));
         let mut oldest = (0..self.event_time.buffers.len()).filter_map(|at| self.oldest_row(at));
         let is_released = oldest.all(|(row, _)| order_time(&row) > until);
-        self.event_time.held_watermark = Some(if is_released { (watermark, newest.0) } else { (held, until) });
+        self.event_time.held_watermark = Some(if is_released {
+            (watermark, newest.0)
+        } else {
+            (held, until)
+        });
         is_released.then_some(held)
     }
 
     /// Stores a record if its topic has a reorder buffer. Returns whether it did.
     pub(super) fn buffer_if_ordered(&mut self, topic: usize, incoming: InputRecord<'_>) -> bool {
-        let found = self.event_time.buffers.iter_mut().find(|(buffer, _)| buffer.topic == topic);
-        let (Some((buffer, lowest)), Some(clocks)) = (found, self.operator_time.clocks()) else { return false };
-        let InputRecord { offset, timestamp, key, value, headers } = incoming;
+        let found = self
+            .event_time
+            .buffers
+            .iter_mut()
+            .find(|(buffer, _)| buffer.topic == topic);
+        let (Some((buffer, lowest)), Some(clocks)) = (found, self.operator_time.clocks()) else {
+            return false;
+        };
+        let InputRecord {
+            offset,
+            timestamp,
+            key,
+            value,
+            headers,
+        } = incoming;
         let mut row = BufferKey::default();
         row[..8].copy_from_slice(&timestamp.0.to_be_bytes());
         row[8..].copy_from_slice(&offset.0.to_be_bytes());
@@ -202,7 +279,9 @@ impl Task {
 
     fn oldest_row(&self, at: usize) -> Option<Row> {
         let (buffer, lowest) = &self.event_time.buffers[at];
-        self.stores[buffer.store].as_ref()?.first_row_from(Bound::Included(&lowest[..]))
+        self.stores[buffer.store]
+            .as_ref()?
+            .first_row_from(Bound::Included(&lowest[..]))
     }
 
     fn write_buffer(&mut self, buffer: ReorderBuffer, row: &[u8], value: Option<&[u8]>) {
@@ -214,8 +293,14 @@ impl Task {
             headers: Headers::NONE,
         };
         let key = |bytes: &mut Vec<u8>| bytes.extend_from_slice(row);
-        self.output.push(envelope, Some(key), value.map(|value| |bytes: &mut Vec<u8>| bytes.extend_from_slice(value)));
-        let rows = self.stores[buffer.store].as_mut().expect("a task has the stores of its reorder buffers");
+        self.output.push(
+            envelope,
+            Some(key),
+            value.map(|value| |bytes: &mut Vec<u8>| bytes.extend_from_slice(value)),
+        );
+        let rows = self.stores[buffer.store]
+            .as_mut()
+            .expect("a task has the stores of its reorder buffers");
         match value {
             Some(value) => rows.put(row, Some(&[value])),
             None => rows.put(row, None),

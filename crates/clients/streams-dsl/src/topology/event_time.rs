@@ -6,15 +6,23 @@ use crate::runtime::graph::{Invalid, OperatorGraph, StoreKind};
 use std::collections::BTreeSet;
 
 /// Allocates the event-time clocks if the topology tracks event time.
-pub(super) fn allocate_clocks(graph: &mut OperatorGraph) -> Result<Option<EventTimeClocks>, Invalid> {
+pub(super) fn allocate_clocks(
+    graph: &mut OperatorGraph,
+) -> Result<Option<EventTimeClocks>, Invalid> {
     if graph.lookup_topics.is_none() {
         return match graph.reorder_buffers.is_empty() {
             true => Ok(None),
-            false => Err(Invalid("`repartition_in_order` needs event time; call `track_event_time`".to_owned())),
+            false => Err(Invalid(
+                "`repartition_in_order` needs event time; call `track_event_time`".to_owned(),
+            )),
         };
     }
-    let unsupported =
-        graph.stores.iter().find(|store| matches!(store.kind, StoreKind::Suppressed | StoreKind::Versioned { .. }));
+    let unsupported = graph.stores.iter().find(|store| {
+        matches!(
+            store.kind,
+            StoreKind::Suppressed | StoreKind::Versioned { .. }
+        )
+    });
     if let Some(store) = unsupported {
         return Err(Invalid(format!(
             "store {} belongs to a suppression or a versioned table, which cannot follow a watermark; remove it or \
@@ -22,7 +30,9 @@ pub(super) fn allocate_clocks(graph: &mut OperatorGraph) -> Result<Option<EventT
             store.name
         )));
     }
-    let clocks = EventTimeClocks { first: graph.clock_count };
+    let clocks = EventTimeClocks {
+        first: graph.clock_count,
+    };
     graph.clock_count = clocks.source(graph.topics.len());
     Ok(Some(clocks))
 }
@@ -37,7 +47,11 @@ impl Topology {
     /// Returns whether the topic at this index is a source topic whose event time counts for the watermark.
     #[must_use]
     pub fn drives_event_time(&self, topic: usize) -> bool {
-        !self.is_internal(topic) && !self.lookup_topics.iter().any(|name| **name == *self.topics[topic])
+        !self.is_internal(topic)
+            && !self
+                .lookup_topics
+                .iter()
+                .any(|name| **name == *self.topics[topic])
     }
 
     /// Returns the IDs of the subtopologies that have windows, each after those upstream of it. Each ID is paired with
@@ -46,11 +60,15 @@ impl Topology {
     #[must_use]
     pub fn windowed_subtopologies(&self) -> Vec<(usize, i64)> {
         let upstream = self.upstream_subtopologies();
-        let mut ids: Vec<usize> = (0..upstream.len()).filter(|&id| self.watermark_delay_ms(id).is_some()).collect();
+        let mut ids: Vec<usize> = (0..upstream.len())
+            .filter(|&id| self.watermark_delay_ms(id).is_some())
+            .collect();
         ids.sort_by_key(|&id| upstream[id].len());
         let delay = |id: usize| {
             let others = upstream[id].iter().filter(|&&other| other != id);
-            others.filter_map(|&other| self.watermark_delay_ms(other)).fold(0, i64::saturating_add)
+            others
+                .filter_map(|&other| self.watermark_delay_ms(other))
+                .fold(0, i64::saturating_add)
         };
         ids.into_iter().map(|id| (id, delay(id))).collect()
     }
@@ -58,7 +76,9 @@ impl Topology {
     /// Returns how far the timestamps of a subtopology's results can trail its watermark, or `None` if it has no
     /// windows.
     pub(crate) fn watermark_delay_ms(&self, subtopology: usize) -> Option<i64> {
-        self.nodes_of(subtopology).filter_map(|node| self.nodes[node].watermark_delay_ms).reduce(i64::saturating_add)
+        self.nodes_of(subtopology)
+            .filter_map(|node| self.nodes[node].watermark_delay_ms)
+            .reduce(i64::saturating_add)
     }
 
     /// Returns for each subtopology the subtopologies whose output reaches it through internal topics. A subtopology in
@@ -81,8 +101,17 @@ impl Topology {
     pub(crate) fn direct_writers(&self) -> Vec<Vec<usize>> {
         let parts = self.subtopologies();
         let writes_to = |writer: usize, reader: usize| {
-            parts[writer].sinks.iter().any(|&topic| self.is_internal(topic) && parts[reader].sources.contains(&topic))
+            parts[writer]
+                .sinks
+                .iter()
+                .any(|&topic| self.is_internal(topic) && parts[reader].sources.contains(&topic))
         };
-        (0..parts.len()).map(|reader| (0..parts.len()).filter(|&writer| writes_to(writer, reader)).collect()).collect()
+        (0..parts.len())
+            .map(|reader| {
+                (0..parts.len())
+                    .filter(|&writer| writes_to(writer, reader))
+                    .collect()
+            })
+            .collect()
     }
 }

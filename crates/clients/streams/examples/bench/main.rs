@@ -27,16 +27,29 @@ fn build_topology(operation: &str, builder: &StreamsBuilder) {
     let is_restart = operation.starts_with(RESTART_BENCH_NAME_PREFIX);
     let records = builder.stream::<String, String>(if is_restart { operation } else { TOPICS[0] });
     match if is_restart { "count" } else { operation } {
-        "map" => records.map_values(|_, value| value.to_uppercase()).to(TOPICS[2]),
-        "count" => records.group_by_key().count("counts").to_stream().to(TOPICS[2]),
+        "map" => records
+            .map_values(|_, value| value.to_uppercase())
+            .to(TOPICS[2]),
+        "count" => records
+            .group_by_key()
+            .count("counts")
+            .to_stream()
+            .to(TOPICS[2]),
         "windowed" => {
             let windows = TimeWindows::of_size(Duration::from_secs(10));
-            let counts = records.group_by_key().windowed_by(windows).count("counts").to_stream();
+            let counts = records
+                .group_by_key()
+                .windowed_by(windows)
+                .count("counts")
+                .to_stream();
             counts.to(TOPICS[2]);
         }
         "join" => {
-            let rows = builder.materialized_table::<String, String>(TOPICS[1], Materialized::from("rows"));
-            records.join_table(&rows, |left, right| format!("{left}{right}")).to(TOPICS[2]);
+            let rows =
+                builder.materialized_table::<String, String>(TOPICS[1], Materialized::from("rows"));
+            records
+                .join_table(&rows, |left, right| format!("{left}{right}"))
+                .to(TOPICS[2]);
         }
         other => panic!("unknown operation {other}: expected map, count, windowed or join"),
     }
@@ -58,8 +71,17 @@ async fn main() -> Result<(), Error> {
                 "at_least_once" => ProcessingGuarantee::AtLeastOnce,
                 _ => ProcessingGuarantee::ExactlyOnce,
             };
-            let options = StreamsOptions { guarantee, ..StreamsOptions::with_bootstrap(bootstrap) };
-            App::new(application, |builder| build_topology(operation, builder), options)?.run().await
+            let options = StreamsOptions {
+                guarantee,
+                ..StreamsOptions::with_bootstrap(bootstrap)
+            };
+            App::new(
+                application,
+                |builder| build_topology(operation, builder),
+                options,
+            )?
+            .run()
+            .await
         }
         ["measure", bootstrap, operation, records, ref command @ ..] if !command.is_empty() => {
             let records = records.parse().map_err(|_| usage_error())?;

@@ -10,21 +10,31 @@ use tokio::time::Instant;
 
 pub(crate) async fn run(bootstrap: &str, rows: u64, command: &[&str]) -> Result<(), Error> {
     let client = Client::connect(bootstrap, ClientOptions::default()).await?;
-    let (topic, group) = (format!("{RESTART_BENCH_NAME_PREFIX}{rows}"), new_group("restart"));
+    let (topic, group) = (
+        format!("{RESTART_BENCH_NAME_PREFIX}{rows}"),
+        new_group("restart"),
+    );
     fill_topic(&client, &topic, rows, rows).await?;
     fill_topic(&client, TOPICS[2], 0, 1).await?;
     let mut process = MeasuredProcess::start(command, bootstrap, &topic, &group)?;
-    process.wait_until_consumed(&Admin::new(client.clone()), &topic).await?;
+    process
+        .wait_until_consumed(&Admin::new(client.clone()), &topic)
+        .await?;
     let before = process.kill_and_report_usage()?;
     let mut results = ResultConsumer::consume_from_latest(&client).await?;
     produce_records(&client, &topic, 0..1, rows).await?;
     let started = Instant::now();
     let process = MeasuredProcess::start(command, bootstrap, &topic, &group)?;
     let count = results.next_result_value().await;
-    let (first, cost) = (started.elapsed().as_millis(), process.kill_and_report_usage()?);
+    let (first, cost) = (
+        started.elapsed().as_millis(),
+        process.kill_and_report_usage()?,
+    );
     // Every run of this benchmark appends one more record with the first key, so the expected count is derived from the
     // topic's end offset.
-    let (_, end) = client.offset_range(&topic, 0, Isolation::ReadUncommitted).await?;
+    let (_, end) = client
+        .offset_range(&topic, 0, Isolation::ReadUncommitted)
+        .await?;
     let expected = end.unsigned_abs() - rows + 1;
     if count? != expected.to_be_bytes() {
         return Err(Error::Invalid(format!(

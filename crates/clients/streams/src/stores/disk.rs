@@ -35,7 +35,9 @@ pub(crate) struct StateDatabase {
 
 impl StateDatabase {
     pub(crate) fn open(dir: &Path, memory: MemoryBudget) -> Result<StateDatabase, Error> {
-        let database = Database::builder(dir).cache_size(memory.block_cache_bytes() as u64).worker_threads(1);
+        let database = Database::builder(dir)
+            .cache_size(memory.block_cache_bytes() as u64)
+            .worker_threads(1);
         let database = database.open().map_err(|error| disk_error(dir, &error))?;
         Ok(StateDatabase {
             database,
@@ -46,22 +48,38 @@ impl StateDatabase {
 
     /// Deletes all stores whose names start with `prefix`.
     pub(crate) fn delete_stores_with_prefix(&self, prefix: &str) -> Result<(), Error> {
-        let forget = |name: &str| self.database.delete_keyspace(self.database.keyspace(name, keyspace_options)?);
+        let forget = |name: &str| {
+            self.database
+                .delete_keyspace(self.database.keyspace(name, keyspace_options)?)
+        };
         let names = self.database.list_keyspace_names();
-        let forgotten = names.iter().filter(|name| name.starts_with(prefix)).try_for_each(|name| forget(name));
+        let forgotten = names
+            .iter()
+            .filter(|name| name.starts_with(prefix))
+            .try_for_each(|name| forget(name));
         forgotten.map_err(|error| disk_error(&self.dir, &error))
     }
 
     /// Opens a store's keyspace and returns it with the store's changelog offsets. Existing rows are deleted if they
     /// came from a different topic ID, or if the store's offsets exceed the topic's end offsets, `ends`.
-    fn open_keyspace(&self, name: &str, topic: Uuid, ends: &[Offset]) -> fjall::Result<(Keyspace, ChangelogProgress)> {
+    fn open_keyspace(
+        &self,
+        name: &str,
+        topic: Uuid,
+        ends: &[Offset],
+    ) -> fjall::Result<(Keyspace, ChangelogProgress)> {
         let mut rows = self.database.keyspace(name, keyspace_options)?;
         let mut progress = match ChangelogProgress::read(&rows)? {
             Some(known) if known.is_valid_for(topic, ends) => known,
-            _ => ChangelogProgress { topic, offsets: Vec::new() },
+            _ => ChangelogProgress {
+                topic,
+                offsets: Vec::new(),
+            },
         };
         if progress.offsets.is_empty() && !rows.is_empty()? {
-            tracing::info!("state store {name} does not match its changelog; rebuilding it from the changelog");
+            tracing::info!(
+                "state store {name} does not match its changelog; rebuilding it from the changelog"
+            );
             self.database.delete_keyspace(rows)?;
             rows = self.database.keyspace(name, keyspace_options)?;
         }
@@ -81,31 +99,65 @@ pub(super) struct DiskStores {
 }
 
 impl DiskStores {
-    pub(super) fn new(files: StateDatabase, prefix: String, disk_error: &DiskErrorSlot) -> DiskStores {
-        DiskStores { files, prefix, open: Mutex::default(), disk_error: disk_error.clone() }
+    pub(super) fn new(
+        files: StateDatabase,
+        prefix: String,
+        disk_error: &DiskErrorSlot,
+    ) -> DiskStores {
+        DiskStores {
+            files,
+            prefix,
+            open: Mutex::default(),
+            disk_error: disk_error.clone(),
+        }
     }
 
     /// Opens a store that is filled from a topic. `ends` has the end offset of each partition that it reads.
-    pub(super) fn open_store(&self, name: &str, topic: Uuid, ends: &[Offset]) -> Result<OpenStore, Error> {
+    pub(super) fn open_store(
+        &self,
+        name: &str,
+        topic: Uuid,
+        ends: &[Offset],
+    ) -> Result<OpenStore, Error> {
         let name = format!("{}{name}", self.prefix);
         let StateDatabase { dir, budget, .. } = &self.files;
-        let (rows, progress) = self.files.open_keyspace(&name, topic, ends).map_err(|error| disk_error(dir, &error))?;
-        let store = SharedStore::new(DiskStore::new(rows, progress, budget.clone(), self.disk_error.clone()));
+        let (rows, progress) = self
+            .files
+            .open_keyspace(&name, topic, ends)
+            .map_err(|error| disk_error(dir, &error))?;
+        let store = SharedStore::new(DiskStore::new(
+            rows,
+            progress,
+            budget.clone(),
+            self.disk_error.clone(),
+        ));
         budget.register_store(store.downgrade());
         self.open.lock().insert(name, store.downgrade());
-        Ok(OpenStore { store, partition: 0, budget: budget.clone() })
+        Ok(OpenStore {
+            store,
+            partition: 0,
+            budget: budget.clone(),
+        })
     }
 
     /// Returns the committed value of `key` in the named store, if that store is open.
     pub(super) fn read_committed_row(&self, name: &str, key: &[u8]) -> Option<Vec<u8>> {
-        let store = self.open.lock().get(&format!("{}{name}", self.prefix))?.upgrade()?;
+        let store = self
+            .open
+            .lock()
+            .get(&format!("{}{name}", self.prefix))?
+            .upgrade()?;
         store.get(key).map(Cow::into_owned)
     }
 
     /// Flushes the buffered changes of all open stores.
     pub(super) fn flush(&self) {
-        let open: Vec<SharedStore<DiskStore>> =
-            self.open.lock().values().filter_map(WeakSharedStore::upgrade).collect();
+        let open: Vec<SharedStore<DiskStore>> = self
+            .open
+            .lock()
+            .values()
+            .filter_map(WeakSharedStore::upgrade)
+            .collect();
         open.iter().for_each(|store| store.write().flush());
     }
 
@@ -113,8 +165,12 @@ impl DiskStores {
         let StateDatabase { database, dir, .. } = &self.files;
         let mut stored = TaskOffsetSums::new();
         for name in database.list_keyspace_names() {
-            let Some(task) = name.strip_prefix(&self.prefix).and_then(read_task) else { continue };
-            let progress = database.keyspace(&name, keyspace_options).and_then(|rows| ChangelogProgress::read(&rows));
+            let Some(task) = name.strip_prefix(&self.prefix).and_then(read_task) else {
+                continue;
+            };
+            let progress = database
+                .keyspace(&name, keyspace_options)
+                .and_then(|rows| ChangelogProgress::read(&rows));
             if let Some(progress) = progress.map_err(|error| disk_error(dir, &error))? {
                 *stored.entry(task).or_default() += progress.offset_sum();
             }
@@ -134,7 +190,11 @@ pub(super) struct OpenStore {
 impl OpenStore {
     /// Returns a handle to the same rows that tracks another partition's offset.
     pub(super) fn for_partition(&self, partition: usize) -> OpenStore {
-        OpenStore { store: self.store.clone(), partition, budget: self.budget.clone() }
+        OpenStore {
+            store: self.store.clone(),
+            partition,
+            budget: self.budget.clone(),
+        }
     }
 }
 
@@ -148,7 +208,9 @@ impl StateStore for OpenStore {
     }
 
     fn apply(&mut self, changes: StoreChanges, changelog: Offset) {
-        self.store.write().apply_for_partition(self.partition, changes, changelog);
+        self.store
+            .write()
+            .apply_for_partition(self.partition, changes, changelog);
         self.budget.enforce();
     }
 
@@ -184,33 +246,52 @@ fn disk_error(dir: &Path, error: &fjall::Error) -> Error {
 fn read_task(name: &str) -> Option<TaskId> {
     let (task, _) = name.split_once('/')?;
     let (subtopology, partition) = task.split_once('_')?;
-    Some(TaskId { subtopology: subtopology.parse().ok()?, partition: partition.parse().ok()? })
+    Some(TaskId {
+        subtopology: subtopology.parse().ok()?,
+        partition: partition.parse().ok()?,
+    })
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{DiskErrorSlot, DiskStores, MemoryBudget, Offset, StateDatabase, StateStore, StoreChanges, Uuid};
+    use super::{
+        DiskErrorSlot, DiskStores, MemoryBudget, Offset, StateDatabase, StateStore, StoreChanges,
+        Uuid,
+    };
     use test_util::TempDir;
 
     /// Three stores share one memory limit. Each in turn is filled with more data than the limit allows, and then goes
     /// idle.
     #[test]
     fn stores_share_memory_limit_without_losing_rows() {
-        let (scratch, memory) = (TempDir::new("budget"), MemoryBudget { bytes_max: 256 * 1024, threads: 1 });
+        let (scratch, memory) = (
+            TempDir::new("budget"),
+            MemoryBudget {
+                bytes_max: 256 * 1024,
+                threads: 1,
+            },
+        );
         let files = StateDatabase::open(&scratch, memory).expect("the database should open");
         let disk = DiskStores::new(files.clone(), String::new(), &DiskErrorSlot::default());
-        let mut stores =
-            ["a", "b", "c"].map(|name| disk.open_store(name, Uuid::ONE, &[Offset(0)]).expect("the store should open"));
+        let mut stores = ["a", "b", "c"].map(|name| {
+            disk.open_store(name, Uuid::ONE, &[Offset(0)])
+                .expect("the store should open")
+        });
         for store in &mut stores {
             for key in 0..=u8::MAX {
                 let mut changes = StoreChanges::default();
                 changes.rows.insert(&[key], Some(&[key; 1024]));
                 store.apply(changes, Offset(i64::from(key) + 1));
-                assert!(files.budget.used_bytes() <= memory.rows_bytes(), "{} bytes", files.budget.used_bytes());
+                assert!(
+                    files.budget.used_bytes() <= memory.rows_bytes(),
+                    "{} bytes",
+                    files.budget.used_bytes()
+                );
             }
         }
-        let has_all =
-            |store: &dyn StateStore| (0..=u8::MAX).all(|key| store.get(&[key]).as_deref() == Some(&[key; 1024]));
+        let has_all = |store: &dyn StateStore| {
+            (0..=u8::MAX).all(|key| store.get(&[key]).as_deref() == Some(&[key; 1024]))
+        };
         assert!(stores.iter().all(|store| has_all(store)));
         assert!(files.budget.used_bytes() > 0);
         drop(stores);

@@ -56,7 +56,10 @@ impl<S> WeakSharedStore<S> {
 
 impl<S: StateStore + Sync> StateStore for SharedStore<S> {
     fn get(&self, key: &[u8]) -> Option<Cow<'_, [u8]>> {
-        self.0.read().get(key).map(|value| Cow::Owned(value.into_owned()))
+        self.0
+            .read()
+            .get(key)
+            .map(|value| Cow::Owned(value.into_owned()))
     }
 
     fn scan<'a>(&'a self, from: Bound<&[u8]>) -> RowIter<'a> {
@@ -69,10 +72,14 @@ impl<S: StateStore + Sync> StateStore for SharedStore<S> {
                 let store = self.0.read();
                 let read = store.scan(next.as_ref().map(|key| &key[..])).take(count);
                 rows.extend(read.map(|(key, value)| (key.into_owned(), value.into_owned())));
-                from = rows.back().filter(|_| rows.len() == count).map(|(key, _)| Bound::Excluded(key.clone()));
+                from = rows
+                    .back()
+                    .filter(|_| rows.len() == count)
+                    .map(|(key, _)| Bound::Excluded(key.clone()));
                 count = SCAN_BATCH_ROWS;
             }
-            rows.pop_front().map(|(key, value)| (Cow::Owned(key), Cow::Owned(value)))
+            rows.pop_front()
+                .map(|(key, value)| (Cow::Owned(key), Cow::Owned(value)))
         }))
     }
 

@@ -10,7 +10,8 @@ use crate::options::ProcessingGuarantee;
 use crate::task_id::TaskId;
 use crate::{offset_metadata, time, topics};
 use client::{
-    Admin, Client, CommittedOffset, Producer, ProducerOptions, ProducerRecord, TopicPartition, TransactionOptions,
+    Admin, Client, CommittedOffset, Producer, ProducerOptions, ProducerRecord, TopicPartition,
+    TransactionOptions,
 };
 use record::Header;
 use std::collections::BTreeMap;
@@ -24,13 +25,24 @@ const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl SharedAppState {
     /// Creates a producer with this transactional ID, fencing the previous one.
-    pub(super) async fn new_producer(&self, client: &Client, id: String) -> Result<Producer, Error> {
+    pub(super) async fn new_producer(
+        &self,
+        client: &Client,
+        id: String,
+    ) -> Result<Producer, Error> {
         let transactional = match self.options.guarantee {
-            ProcessingGuarantee::ExactlyOnce => Some(TransactionOptions { id, timeout: TRANSACTION_TIMEOUT }),
+            ProcessingGuarantee::ExactlyOnce => Some(TransactionOptions {
+                id,
+                timeout: TRANSACTION_TIMEOUT,
+            }),
             ProcessingGuarantee::AtLeastOnce => None,
         };
         let buffer_bytes = self.options.memory_budget().producer_bytes();
-        let options = ProducerOptions { transactional, buffer_bytes, ..ProducerOptions::default() };
+        let options = ProducerOptions {
+            transactional,
+            buffer_bytes,
+            ..ProducerOptions::default()
+        };
         Ok(Producer::new(client.clone(), options).await?)
     }
 
@@ -49,7 +61,9 @@ impl SharedAppState {
 impl Worker {
     /// Sends a task's pending output.
     pub(super) async fn send_task_output(&mut self, id: TaskId) -> Result<(), Error> {
-        let Some(task) = self.tasks.get_mut(&id) else { return Ok(()) };
+        let Some(task) = self.tasks.get_mut(&id) else {
+            return Ok(());
+        };
         task.count_deferred_skips();
         if task.task.output().records().len() == 0 && task.dead_letters.is_empty() {
             return Ok(());
@@ -58,15 +72,26 @@ impl Worker {
         self.shared.stores.check_disk_error()?;
         self.begin_txn_if_needed()?;
         self.send_dead_letters(id).await?;
-        let Some(task) = self.tasks.get_mut(&id) else { return Ok(()) };
+        let Some(task) = self.tasks.get_mut(&id) else {
+            return Ok(());
+        };
         let (topics, now) = (self.shared.topology.topics(), time::now());
         for record in task.task.output().records() {
-            let headers = record.headers.0.iter().map(|(key, value)| Header { key, value: value.as_deref() });
+            let headers = record.headers.0.iter().map(|(key, value)| Header {
+                key,
+                value: value.as_deref(),
+            });
             let headers: Vec<Header<'_>> = headers.collect();
             let timestamp = match record.timestamp {
                 Timestamp(..0) => now,
                 ahead if ahead > now && self.shared.options.accepts_future_timestamps => {
-                    Box::pin(self.timestamp_limits.apply(&self.client, &topics[record.topic], ahead, now)).await
+                    Box::pin(self.timestamp_limits.apply(
+                        &self.client,
+                        &topics[record.topic],
+                        ahead,
+                        now,
+                    ))
+                    .await
                 }
                 timestamp => timestamp,
             };
@@ -78,8 +103,14 @@ impl Worker {
                 timestamp_ms: timestamp.0,
             };
             let delivery = self.producer.send(&topics[record.topic], &to_send).await?;
-            if self.shared.resolved_topology.subtopology_by_changelog.contains_key(&record.topic) {
-                task.last_changelog_deliveries.insert(record.topic, delivery);
+            if self
+                .shared
+                .resolved_topology
+                .subtopology_by_changelog
+                .contains_key(&record.topic)
+            {
+                task.last_changelog_deliveries
+                    .insert(record.topic, delivery);
             }
         }
         task.task.output().clear();
@@ -89,12 +120,19 @@ impl Worker {
 
     /// Flushes a task's cached changes and sends them.
     pub(super) async fn flush_task(&mut self, id: TaskId) -> Result<(), Error> {
-        let Some(task) = self.tasks.get_mut(&id) else { return Ok(()) };
+        let Some(task) = self.tasks.get_mut(&id) else {
+            return Ok(());
+        };
         let dropped = task.task.dropped_records();
         self.failure_tracker.catch_panic(id, || {
-            task.task.flush(&self.global_stores, time::now()).map_err(|error| task.task_error(error))
+            task.task
+                .flush(&self.global_stores, time::now())
+                .map_err(|error| task.task_error(error))
         })?;
-        self.shared.counters.dropped.add(task.task.dropped_records() - dropped);
+        self.shared
+            .counters
+            .dropped
+            .add(task.task.dropped_records() - dropped);
         self.send_task_output(id).await
     }
 
@@ -109,9 +147,16 @@ impl Worker {
 
     /// Applies the error policy to a task's records that were late or could not be decoded or processed.
     async fn send_dead_letters(&mut self, id: TaskId) -> Result<(), Error> {
-        let Some(task) = self.tasks.get_mut(&id) else { return Ok(()) };
+        let Some(task) = self.tasks.get_mut(&id) else {
+            return Ok(());
+        };
         let shared = Arc::clone(&self.shared);
-        let SharedAppState { application, options, counters, .. } = &*shared;
+        let SharedAppState {
+            application,
+            options,
+            counters,
+            ..
+        } = &*shared;
         for dead_letter in std::mem::take(&mut task.dead_letters) {
             let policy = match dead_letter.kind {
                 FailureKind::Decoding => {
@@ -122,26 +167,44 @@ impl Worker {
                     counters.failed.add(1);
                     &options.failed
                 }
-                FailureKind::Late => options.on_late_record.as_ref().unwrap_or(&ErrorPolicy::Skip),
+                FailureKind::Late => options
+                    .on_late_record
+                    .as_ref()
+                    .unwrap_or(&ErrorPolicy::Skip),
             };
-            let DeadLetter { topic, partition, offset, reason: message, .. } = &dead_letter;
+            let DeadLetter {
+                topic,
+                partition,
+                offset,
+                reason: message,
+                ..
+            } = &dead_letter;
             if *policy == ErrorPolicy::Stop {
                 let (topic, message) = (topic.clone(), message.clone());
-                return Err(Error::Record { topic, partition: *partition, offset: *offset, message });
+                return Err(Error::Record {
+                    topic,
+                    partition: *partition,
+                    offset: *offset,
+                    message,
+                });
             }
             let destination = match policy.dead_letter_topic(application) {
                 Some(name) => self.ensure_dead_letter_topic(&name).await?.then_some(name),
                 None => None,
             };
             let Some(name) = destination else {
-                tracing::warn!("skipping the record in {topic}-{partition} at offset {offset}: {message}");
+                tracing::warn!(
+                    "skipping the record in {topic}-{partition} at offset {offset}: {message}"
+                );
                 continue;
             };
             tracing::warn!(
                 "sending the record in {topic}-{partition} at offset {offset} to dead-letter topic {name}: {message}"
             );
             let dead_letter = shared.with_readable_value(dead_letter);
-            dead_letter.send(&self.producer, &name, options.dead_letters.copies_records).await?;
+            dead_letter
+                .send(&self.producer, &name, options.dead_letters.copies_records)
+                .await?;
         }
         Ok(())
     }
@@ -154,7 +217,14 @@ impl Worker {
         }
         let options = &self.shared.options;
         let configs = &options.dead_letters.topic_configs;
-        let exists = match topics::ensure_single_partition_topic(&self.client, name, configs, options).await {
+        let exists = match topics::ensure_single_partition_topic(
+            &self.client,
+            name,
+            configs,
+            options,
+        )
+        .await
+        {
             Ok(()) => true,
             Err(error) if options.dead_letters.is_topic_optional && !error.is_recoverable() => {
                 tracing::warn!(%error, "failed to create dead-letter topic {name}; skipped records are only logged");
@@ -170,16 +240,28 @@ impl Worker {
     /// uncommitted work is reached.
     pub(super) fn is_commit_due(&self) -> bool {
         let interval = self.shared.options.commit_interval;
-        let bytes: usize = self.tasks.values().map(|task| task.task.uncommitted_bytes()).sum();
+        let bytes: usize = self
+            .tasks
+            .values()
+            .map(|task| task.task.uncommitted_bytes())
+            .sum();
         let is_full = bytes > self.shared.options.memory_budget().max_uncommitted_bytes()
             || self.failure_tracker.records_left_before_commit() == 0;
-        (is_full || self.last_committed_at.is_none_or(|at| at.elapsed() >= interval))
+        (is_full
+            || self
+                .last_committed_at
+                .is_none_or(|at| at.elapsed() >= interval))
             && self.tasks.values().any(|task| task.is_dirty)
     }
 
     /// Commits all processed records.
     pub(super) async fn commit(&mut self) -> Result<(), Error> {
-        let dirty: Vec<TaskId> = self.tasks.values().filter(|task| task.is_dirty).map(|task| task.id).collect();
+        let dirty: Vec<TaskId> = self
+            .tasks
+            .values()
+            .filter(|task| task.is_dirty)
+            .map(|task| task.id)
+            .collect();
         if dirty.is_empty() {
             return Ok(());
         }
@@ -198,12 +280,19 @@ impl Worker {
             }
             ProcessingGuarantee::AtLeastOnce => {
                 self.producer.flush().await?;
-                Admin::new(self.client.clone()).commit_member_offsets(&member, &offsets).await?;
+                Admin::new(self.client.clone())
+                    .commit_member_offsets(&member, &offsets)
+                    .await?;
             }
         }
-        self.tasks.values_mut().filter(|task| task.is_dirty).for_each(|task| task.commit_local_state());
+        self.tasks
+            .values_mut()
+            .filter(|task| task.is_dirty)
+            .for_each(|task| task.commit_local_state());
         if let Some(counters) = &self.shared.options.skip_counters {
-            self.tasks.values_mut().for_each(|task| counters.merge(&task.take_skip_counts()));
+            self.tasks
+                .values_mut()
+                .for_each(|task| counters.merge(&task.take_skip_counts()));
         }
         self.failure_tracker.on_commit(&self.tasks);
         self.shared.counters.commits.add(1);
@@ -241,7 +330,10 @@ impl Worker {
         self.repartition_purged_at = Instant::now();
         let mut done = Vec::new();
         for task in self.tasks.values() {
-            let ours = task.inputs.iter().filter(|input| self.shared.topology.is_internal(input.topic));
+            let ours = task
+                .inputs
+                .iter()
+                .filter(|input| self.shared.topology.is_internal(input.topic));
             done.extend(ours.map(|input| (input.name.clone(), task.id.partition, input.committed)));
         }
         let admin = Admin::new(self.client.clone());

@@ -12,8 +12,8 @@ use crate::task_id::TaskId;
 use client::{Admin, Isolation};
 use std::collections::{BTreeMap, VecDeque};
 use streams_dsl::{
-    GlobalStores, IDLE_TIMEOUT_MS, InputPartitionId, PartitionProgress, ProgressTracker, TaskError, TimeBounds,
-    Topology,
+    GlobalStores, IDLE_TIMEOUT_MS, InputPartitionId, PartitionProgress, ProgressTracker, TaskError,
+    TimeBounds, Topology,
 };
 use tokio::time::{Duration, Instant};
 use types::Timestamp;
@@ -65,17 +65,32 @@ impl EventTimeProgress {
         is_internal: impl Fn(usize) -> bool,
     ) {
         for task in tasks {
-            let Some(barriers) = self.tasks.get_mut(&task.id) else { continue };
-            let TimeBounds { watermark, complete_until } = bounds[task.id.subtopology];
-            let newest = std::mem::replace(&mut barriers.newest_buffered, task.task.newest_buffered());
+            let Some(barriers) = self.tasks.get_mut(&task.id) else {
+                continue;
+            };
+            let TimeBounds {
+                watermark,
+                complete_until,
+            } = bounds[task.id.subtopology];
+            let newest =
+                std::mem::replace(&mut barriers.newest_buffered, task.task.newest_buffered());
             let snapshot = self.tracker.snapshot();
-            let internal = task.inputs.iter().map(|input| input.topic).filter(|&topic| is_internal(topic));
-            let ends: Option<Vec<(usize, i64)>> =
-                internal.map(|topic| Some((topic, snapshot.get(&(topic, task.id.partition))?.end))).collect();
+            let internal = task
+                .inputs
+                .iter()
+                .map(|input| input.topic)
+                .filter(|&topic| is_internal(topic));
+            let ends: Option<Vec<(usize, i64)>> = internal
+                .map(|topic| Some((topic, snapshot.get(&(topic, task.id.partition))?.end)))
+                .collect();
             if let Some(ends) = ends {
                 barriers.pending.truncate(MAX_BARRIERS - 1);
                 let release_until = complete_until.min(newest.unwrap_or(Timestamp::NONE));
-                barriers.pending.push_back(Barrier { ends, watermark, release_until });
+                barriers.pending.push_back(Barrier {
+                    ends,
+                    watermark,
+                    release_until,
+                });
             }
         }
     }
@@ -91,21 +106,36 @@ impl EventTimeProgress {
         now: Timestamp,
     ) -> Result<usize, TaskError> {
         // Other tasks compare the committed offset with the end offset, so it must also move past transaction markers.
-        task.is_dirty |= task.inputs.iter().any(|input| input.committable_offset() > input.committed);
-        let Some(barriers) = self.tasks.get_mut(&task.id) else { return Ok(0) };
+        task.is_dirty |= task
+            .inputs
+            .iter()
+            .any(|input| input.committable_offset() > input.committed);
+        let Some(barriers) = self.tasks.get_mut(&task.id) else {
+            return Ok(0);
+        };
         let mut released = 0;
         while let Some(barrier) = barriers.pending.front() {
             let is_read = |&(topic, end): &(usize, i64)| {
-                task.inputs.iter().any(|input| input.topic == topic && input.committable_offset() >= end)
+                task.inputs
+                    .iter()
+                    .any(|input| input.topic == topic && input.committable_offset() >= end)
             };
             if !barrier.ends.iter().all(is_read) {
                 break;
             }
-            released += task.release_buffered(topology, globals, barrier.release_until, limit - released, now)?;
+            released += task.release_buffered(
+                topology,
+                globals,
+                barrier.release_until,
+                limit - released,
+                now,
+            )?;
             if released == limit {
                 break;
             }
-            task.is_dirty |= task.task.advance_watermark(globals, barrier.watermark, now)?;
+            task.is_dirty |= task
+                .task
+                .advance_watermark(globals, barrier.watermark, now)?;
             barriers.pending.pop_front();
         }
         task.is_dirty |= released > 0;
@@ -122,14 +152,29 @@ impl Worker {
         }
         let counts = self.input_partition_counts().await?;
         let count = |topic: usize| counts.get(&topic).copied().unwrap_or(0);
-        let Some(tracker) = ProgressTracker::new(&self.shared.topology, count) else { return Ok(()) };
+        let Some(tracker) = ProgressTracker::new(&self.shared.topology, count) else {
+            return Ok(());
+        };
         for task in self.tasks.values_mut() {
-            task.task.track_event_time(tracker.is_single_partition(task.id.subtopology));
+            task.task
+                .track_event_time(tracker.is_single_partition(task.id.subtopology));
         }
         if tracker.is_needed() {
-            let following = self.tasks.keys().filter(|id| tracker.has_watermark(id.subtopology));
-            let (tasks, now) = (following.map(|id| (*id, TaskBarriers::default())).collect(), Instant::now());
-            let progress = EventTimeProgress { tracker, tasks, started_at: now, polled_at: now, changed_at: now };
+            let following = self
+                .tasks
+                .keys()
+                .filter(|id| tracker.has_watermark(id.subtopology));
+            let (tasks, now) = (
+                following.map(|id| (*id, TaskBarriers::default())).collect(),
+                Instant::now(),
+            );
+            let progress = EventTimeProgress {
+                tracker,
+                tasks,
+                started_at: now,
+                polled_at: now,
+                changed_at: now,
+            };
             self.event_time = Some(Box::new(progress));
         }
         Ok(())
@@ -137,10 +182,19 @@ impl Worker {
 
     /// Returns when the next snapshot is due, or `None` if no task of this thread needs one.
     pub(super) fn next_progress_poll(&self) -> Option<Instant> {
-        let progress = self.event_time.as_ref().filter(|progress| !progress.tasks.is_empty())?;
-        let has_changed = self.last_committed_at.is_some_and(|at| at > progress.polled_at)
+        let progress = self
+            .event_time
+            .as_ref()
+            .filter(|progress| !progress.tasks.is_empty())?;
+        let has_changed = self
+            .last_committed_at
+            .is_some_and(|at| at > progress.polled_at)
             || progress.polled_at.duration_since(progress.changed_at) < SETTLING_TIME;
-        let interval = match self.tasks.values().any(|task| task.task.newest_buffered().is_some()) {
+        let interval = match self
+            .tasks
+            .values()
+            .any(|task| task.task.newest_buffered().is_some())
+        {
             true => BUFFERED_INTERVAL,
             false if has_changed => ACTIVE_INTERVAL,
             false => IDLE_INTERVAL,
@@ -151,7 +205,9 @@ impl Worker {
     /// Takes a snapshot of the application's progress and queues the resulting barriers.
     pub(super) async fn poll_progress(&mut self) -> Result<(), Error> {
         let snapshot = self.fetch_progress().await?;
-        let Some(progress) = &mut self.event_time else { return Ok(()) };
+        let Some(progress) = &mut self.event_time else {
+            return Ok(());
+        };
         progress.polled_at = Instant::now();
         if snapshot != *progress.tracker.snapshot() {
             progress.changed_at = progress.polled_at;
@@ -159,15 +215,25 @@ impl Worker {
         let now_ms = i64::try_from(progress.started_at.elapsed().as_millis()).unwrap_or(i64::MAX);
         let bounds = progress.tracker.update(snapshot, now_ms);
         let topology = &self.shared.topology;
-        progress.add_barriers(self.tasks.values().map(|task| &**task), &bounds, |topic| topology.is_internal(topic));
+        progress.add_barriers(self.tasks.values().map(|task| &**task), &bounds, |topic| {
+            topology.is_internal(topic)
+        });
         Ok(())
     }
 
     /// Returns the current partition count of each source and repartition topic, by topic index.
     async fn input_partition_counts(&self) -> Result<BTreeMap<usize, usize>, Error> {
-        let (layout, topics) = (&self.shared.resolved_topology, self.shared.topology.topics());
-        let with_tasks = layout.subtopologies.iter().filter(|subtopology| !subtopology.is_global);
-        let inputs: Vec<usize> = with_tasks.flat_map(|subtopology| subtopology.sources.iter().copied()).collect();
+        let (layout, topics) = (
+            &self.shared.resolved_topology,
+            self.shared.topology.topics(),
+        );
+        let with_tasks = layout
+            .subtopologies
+            .iter()
+            .filter(|subtopology| !subtopology.is_global);
+        let inputs: Vec<usize> = with_tasks
+            .flat_map(|subtopology| subtopology.sources.iter().copied())
+            .collect();
         let names: Vec<&str> = inputs.iter().map(|&topic| &*topics[topic]).collect();
         let metadata = self.client.refresh_topics(&names).await?;
         let mut counts = BTreeMap::new();
@@ -175,7 +241,12 @@ impl Worker {
             let count = match metadata.topics.get(name) {
                 Some(found) => found.partitions.len(),
                 // Leaving the topic out would let the watermark overtake it.
-                None => self.client.refresh_topic(name, false).await?.partitions.len(),
+                None => self
+                    .client
+                    .refresh_topic(name, false)
+                    .await?
+                    .partitions
+                    .len(),
             };
             counts.insert(topic, count);
         }
@@ -187,17 +258,31 @@ impl Worker {
         let counts = self.input_partition_counts().await?;
         // The last completed commit is a valid lower bound, so there is no need to wait for pending ones.
         let admin = Admin::new(self.client.clone());
-        let committed = admin.group_offsets(&self.shared.application, Isolation::ReadUncommitted).await?;
+        let committed = admin
+            .group_offsets(&self.shared.application, Isolation::ReadUncommitted)
+            .await?;
         let mut snapshot = BTreeMap::new();
         // A repartition topic is listed up to its high watermark, because the commit of a transaction's offsets can
         // become visible before that of its records.
-        for (is_internal, isolation) in [(true, Isolation::ReadUncommitted), (false, self.shared.options.isolation())] {
+        for (is_internal, isolation) in [
+            (true, Isolation::ReadUncommitted),
+            (false, self.shared.options.isolation()),
+        ] {
             let mut ids: Vec<InputPartitionId> = Vec::new();
-            for (&topic, &count) in counts.iter().filter(|(topic, _)| topology.is_internal(**topic) == is_internal) {
+            for (&topic, &count) in counts
+                .iter()
+                .filter(|(topic, _)| topology.is_internal(**topic) == is_internal)
+            {
                 ids.extend((0..).take(count).map(|partition| (topic, partition)));
             }
-            let named: Vec<(&str, i32)> = ids.iter().map(|id| (&*topology.topics()[id.0], id.1)).collect();
-            let ends = self.client.list_offsets(&named, LATEST_TIMESTAMP, isolation).await?;
+            let named: Vec<(&str, i32)> = ids
+                .iter()
+                .map(|id| (&*topology.topics()[id.0], id.1))
+                .collect();
+            let ends = self
+                .client
+                .list_offsets(&named, LATEST_TIMESTAMP, isolation)
+                .await?;
             for (id, partition) in ids.iter().zip(&named) {
                 let known = committed.get(&(partition.0.to_owned(), partition.1));
                 let metadata = known.map_or("", |known| known.metadata.as_str());

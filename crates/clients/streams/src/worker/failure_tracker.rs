@@ -48,25 +48,40 @@ impl FailureTracker {
     }
 
     /// Runs a task's operators, converting a panic into an error unless the policy is to stop.
-    pub(super) fn catch_panic<T>(&self, task: TaskId, run: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
+    pub(super) fn catch_panic<T>(
+        &self,
+        task: TaskId,
+        run: impl FnOnce() -> Result<T, Error>,
+    ) -> Result<T, Error> {
         if self.stop_on_failure {
             return run();
         }
         // Any state that the operators left inconsistent is dropped with the task.
         catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
-            let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref().copied());
-            Err(Error::Panic { task, message: text.unwrap_or("no panic message").to_owned() })
+            let text = panic
+                .downcast_ref::<String>()
+                .map(String::as_str)
+                .or_else(|| panic.downcast_ref().copied());
+            Err(Error::Panic {
+                task,
+                message: text.unwrap_or("no panic message").to_owned(),
+            })
         })
     }
 
     /// Returns how many more records may be processed before the next commit.
     pub(super) fn records_left_before_commit(&self) -> usize {
-        self.max_records_per_commit.saturating_sub(self.uncommitted_record_count)
+        self.max_records_per_commit
+            .saturating_sub(self.uncommitted_record_count)
     }
 
     /// Updates the tracker after a task has processed records. `outcome` is the number of records processed or the
     /// error, and `last` identifies the last record that the task attempted.
-    pub(super) fn record_outcome(&mut self, outcome: &Result<usize, Error>, last: Option<RecordPosition>) {
+    pub(super) fn record_outcome(
+        &mut self,
+        outcome: &Result<usize, Error>,
+        last: Option<RecordPosition>,
+    ) {
         match outcome {
             Ok(0) => {}
             Ok(count) => {
@@ -83,12 +98,18 @@ impl FailureTracker {
         (self.uncommitted_record_count, self.max_records_per_commit) =
             (0, self.max_records_per_commit.saturating_mul(2));
         self.has_clock_results = false;
-        self.records_to_skip.retain(|position, _| tasks.values().any(|task| task.is_record_unprocessed(*position)));
+        self.records_to_skip.retain(|position, _| {
+            tasks
+                .values()
+                .any(|task| task.is_record_unprocessed(*position))
+        });
     }
 
     /// Returns whether the thread can resume from its last commit after this error.
     pub(super) fn can_recover_from(&mut self, error: &Error) -> bool {
-        let last = self.last_uncommitted_record.filter(|_| !self.has_clock_results);
+        let last = self
+            .last_uncommitted_record
+            .filter(|_| !self.has_clock_results);
         self.has_clock_results = false;
         match (std::mem::take(&mut self.uncommitted_record_count), last) {
             _ if error.is_recoverable() => true,
@@ -110,7 +131,11 @@ impl FailureTracker {
         // Offsets that differ by 2 also count as consecutive, because a transaction marker may lie between the two
         // records.
         (*before, *count) = (offset, if offset - *before <= 2 { *count + 1 } else { 1 });
-        *count <= MAX_CONSECUTIVE_FAILURES && self.records_to_skip.insert(position, error.to_string()).is_none()
+        *count <= MAX_CONSECUTIVE_FAILURES
+            && self
+                .records_to_skip
+                .insert(position, error.to_string())
+                .is_none()
     }
 }
 
@@ -119,7 +144,13 @@ mod tests {
     use super::{Error, ErrorPolicy, FailureTracker, MAX_CONSECUTIVE_FAILURES, TaskId};
 
     fn panic_error() -> Error {
-        Error::Panic { task: TaskId { subtopology: 0, partition: 0 }, message: "as planned".to_owned() }
+        Error::Panic {
+            task: TaskId {
+                subtopology: 0,
+                partition: 0,
+            },
+            message: "as planned".to_owned(),
+        }
     }
 
     fn recovers_after_failure(failures: &mut FailureTracker, offset: i64) -> bool {
@@ -129,13 +160,21 @@ mod tests {
 
     #[test]
     fn application_stops_if_every_record_fails() {
-        let (mut every, mut some) = (FailureTracker::new(&ErrorPolicy::Skip), FailureTracker::new(&ErrorPolicy::Skip));
+        let (mut every, mut some) = (
+            FailureTracker::new(&ErrorPolicy::Skip),
+            FailureTracker::new(&ErrorPolicy::Skip),
+        );
         assert_eq!(
-            (0..1_000).take_while(|offset| recovers_after_failure(&mut every, *offset)).count(),
+            (0..1_000)
+                .take_while(|offset| recovers_after_failure(&mut every, *offset))
+                .count(),
             MAX_CONSECUTIVE_FAILURES
         );
         assert!((0..1_000).all(|number| recovers_after_failure(&mut some, number * 10)));
-        assert!(!recovers_after_failure(&mut FailureTracker::new(&ErrorPolicy::Stop), 0));
+        assert!(!recovers_after_failure(
+            &mut FailureTracker::new(&ErrorPolicy::Stop),
+            0
+        ));
     }
 
     #[test]

@@ -6,7 +6,9 @@ use crate::error::Error;
 use crate::resolved_topology::ResolvedTopology;
 use crate::stores::{GlobalStore, StoreManager};
 use crate::worker::SharedAppState;
-use client::{Client, Consumer, ConsumerOptions, Isolation, OffsetResetPolicy, PartitionRecords, Start};
+use client::{
+    Client, Consumer, ConsumerOptions, Isolation, OffsetResetPolicy, PartitionRecords, Start,
+};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::ops::ControlFlow;
@@ -43,17 +45,37 @@ impl GlobalTables {
     ) -> Result<GlobalTables, Error> {
         let mut tables = BTreeMap::new();
         for part in layout.subtopologies.iter().filter(|part| part.is_global) {
-            let (topic, name) = (topology.topics()[part.sources[0]].clone(), &part.stores[0].name);
+            let (topic, name) = (
+                topology.topics()[part.sources[0]].clone(),
+                &part.stores[0].name,
+            );
             let described = client.refresh_topic(&topic, false).await?;
-            let partitions: Vec<(&str, i32)> =
-                described.partitions.iter().map(|one| (&*topic, one.partition)).collect();
-            let startup_end_offsets = client.list_offsets(&partitions, LATEST_TIMESTAMP, isolation).await?;
-            let startup_end_offsets: Vec<Offset> =
-                partitions.iter().map(|tp| Offset(startup_end_offsets[tp])).collect();
+            let partitions: Vec<(&str, i32)> = described
+                .partitions
+                .iter()
+                .map(|one| (&*topic, one.partition))
+                .collect();
+            let startup_end_offsets = client
+                .list_offsets(&partitions, LATEST_TIMESTAMP, isolation)
+                .await?;
+            let startup_end_offsets: Vec<Offset> = partitions
+                .iter()
+                .map(|tp| Offset(startup_end_offsets[tp]))
+                .collect();
             let store = stores.open_global(name, described.id, &startup_end_offsets)?;
-            tables.insert(name.clone(), GlobalTable { topic, store, startup_end_offsets });
+            tables.insert(
+                name.clone(),
+                GlobalTable {
+                    topic,
+                    store,
+                    startup_end_offsets,
+                },
+            );
         }
-        Ok(GlobalTables { is_read: watch::Sender::new(tables.is_empty()), tables })
+        Ok(GlobalTables {
+            is_read: watch::Sender::new(tables.is_empty()),
+            tables,
+        })
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -63,7 +85,11 @@ impl GlobalTables {
     /// Waits until the tables have reached the end offsets seen at startup, and returns the stores for a thread's
     /// tasks.
     pub(crate) async fn wait_until_restored(&self, topology: &Topology) -> GlobalStores {
-        self.is_read.subscribe().wait_for(|is_read| *is_read).await.expect("self owns the sender");
+        self.is_read
+            .subscribe()
+            .wait_for(|is_read| *is_read)
+            .await
+            .expect("self owns the sender");
         self.stores_for_partition(topology, 0)
     }
 
@@ -74,34 +100,59 @@ impl GlobalTables {
 
     /// Returns the global stores, set up to apply records from the given partition of their topics.
     fn stores_for_partition(&self, topology: &Topology, partition: usize) -> GlobalStores {
-        GlobalStores::new(topology, |name| self.tables[name].store.for_partition(partition))
+        GlobalStores::new(topology, |name| {
+            self.tables[name].store.for_partition(partition)
+        })
     }
 }
 
 /// Keeps the global tables up to date, forever.
-pub(crate) async fn update_global_tables(shared: &SharedAppState, client: Client) -> Result<Infallible, Error> {
-    let options = ConsumerOptions { offset_reset: OffsetResetPolicy::Earliest, ..shared.consumer_options() };
+pub(crate) async fn update_global_tables(
+    shared: &SharedAppState,
+    client: Client,
+) -> Result<Infallible, Error> {
+    let options = ConsumerOptions {
+        offset_reset: OffsetResetPolicy::Earliest,
+        ..shared.consumer_options()
+    };
     let mut consumer = Consumer::new(client, options);
     let mut behind = Vec::new();
-    for GlobalTable { topic, store, startup_end_offsets } in shared.global_tables.tables.values() {
+    for GlobalTable {
+        topic,
+        store,
+        startup_end_offsets,
+    } in shared.global_tables.tables.values()
+    {
         for ((at, end), partition) in startup_end_offsets.iter().enumerate().zip(0..) {
-            let start =
-                Some(store.resume_offset(at).0).filter(|offset| *offset > 0).map_or(Start::Earliest, Start::Offset);
+            let start = Some(store.resume_offset(at).0)
+                .filter(|offset| *offset > 0)
+                .map_or(Start::Earliest, Start::Offset);
             consumer.assign(topic, partition, start).await?;
             behind.push((topic, partition, end.0));
         }
     }
     let mut writers = BTreeMap::new();
     loop {
-        behind.retain(|(topic, partition, end)| consumer.position(topic, *partition).is_some_and(|at| at < *end));
+        behind.retain(|(topic, partition, end)| {
+            consumer
+                .position(topic, *partition)
+                .is_some_and(|at| at < *end)
+        });
         if behind.is_empty() {
             shared.global_tables.is_read.send_replace(true);
         }
         for records in poll_with_retries(&mut consumer).await? {
             let open = || {
-                shared.global_tables.stores_for_partition(&shared.topology, records.partition.unsigned_abs() as usize)
+                shared.global_tables.stores_for_partition(
+                    &shared.topology,
+                    records.partition.unsigned_abs() as usize,
+                )
             };
-            apply_records(shared, writers.entry(records.partition).or_insert_with(open), &records)?;
+            apply_records(
+                shared,
+                writers.entry(records.partition).or_insert_with(open),
+                &records,
+            )?;
         }
     }
 }
@@ -119,11 +170,25 @@ async fn poll_with_retries(consumer: &mut Consumer) -> Result<Vec<PartitionRecor
     }
 }
 
-fn apply_records(shared: &SharedAppState, stores: &mut GlobalStores, records: &PartitionRecords) -> Result<(), Error> {
+fn apply_records(
+    shared: &SharedAppState,
+    stores: &mut GlobalStores,
+    records: &PartitionRecords,
+) -> Result<(), Error> {
     let (topic, mut count) = (shared.resolved_topology.topic_indexes[&records.topic], 0);
     records.for_each(&mut |record| {
-        let (offset, timestamp, key, value) = (record.offset, record.timestamp, record.key, record.value);
-        stores.process(topic, InputRecord { offset, timestamp, key, value, headers: &copy_headers(record) });
+        let (offset, timestamp, key, value) =
+            (record.offset, record.timestamp, record.key, record.value);
+        stores.process(
+            topic,
+            InputRecord {
+                offset,
+                timestamp,
+                key,
+                value,
+                headers: &copy_headers(record),
+            },
+        );
         count += 1;
         ControlFlow::Continue(())
     })?;

@@ -79,7 +79,10 @@ impl Handle {
     /// Waits until the application has all required topics and has opened its state.
     pub async fn wait_until_started(&self) {
         let mut started_rx = self.started_tx.subscribe();
-        started_rx.wait_for(|started_rx| *started_rx).await.expect("self owns the sender");
+        started_rx
+            .wait_for(|started_rx| *started_rx)
+            .await
+            .expect("self owns the sender");
     }
 
     /// Stops processing records until [`Handle::resume`]. The process stays in the group and keeps its tasks.
@@ -102,7 +105,10 @@ impl Handle {
     /// Returns this process's metrics. They remain available after the application has stopped.
     #[must_use]
     pub fn metrics(&self) -> Metrics {
-        self.counters.snapshot(self.try_running_app().map_or(0, |shared| shared.running_tasks.lock().len()))
+        self.counters.snapshot(
+            self.try_running_app()
+                .map_or(0, |shared| shared.running_tasks.lock().len()),
+        )
     }
 
     fn try_running_app(&self) -> Option<Arc<SharedAppState>> {
@@ -134,19 +140,35 @@ impl Handle {
     ///
     /// Returns [`Error::TaskNotLocal`] if no instance responds within the client's `api_timeout`. See also
     /// [`Handle::get`].
-    pub async fn query<K: Datum, V: Datum>(&self, store: &str, key: &K) -> Result<Option<V>, Error> {
+    pub async fn query<K: Datum, V: Datum>(
+        &self,
+        store: &str,
+        key: &K,
+    ) -> Result<Option<V>, Error> {
         let until = Instant::now() + self.running_app()?.options.client.api_timeout;
         loop {
             match self.get(store, key) {
                 Err(Error::TaskNotLocal { .. }) if Instant::now() < until => {}
                 known => return known,
             }
-            let sender = self.running_app()?.remote_queries.as_ref().map(|channel| channel.sender.clone());
+            let sender = self
+                .running_app()?
+                .remote_queries
+                .as_ref()
+                .map(|channel| channel.sender.clone());
             let off = || {
-                Error::Invalid("querying other instances requires store.queries.enable=true on all instances".into())
+                Error::Invalid(
+                    "querying other instances requires store.queries.enable=true on all instances"
+                        .into(),
+                )
             };
-            let (sender, (response_tx, response_rx)) = (sender.ok_or_else(off)?, oneshot::channel());
-            let question = RemoteQuery { store: store.to_owned(), key: encode_key(key), response_tx };
+            let (sender, (response_tx, response_rx)) =
+                (sender.ok_or_else(off)?, oneshot::channel());
+            let question = RemoteQuery {
+                store: store.to_owned(),
+                key: encode_key(key),
+                response_tx,
+            };
             let again = Instant::now() + QUERY_RETRY_INTERVAL;
             let exchange = async { sender.send(question).await.ok().and(response_rx.await.ok()) };
             match tokio::time::timeout_at(again, exchange).await {
@@ -157,7 +179,8 @@ impl Handle {
     }
 
     fn running_app(&self) -> Result<Arc<SharedAppState>, Error> {
-        self.try_running_app().ok_or_else(|| Error::State("the application is not running".to_owned()))
+        self.try_running_app()
+            .ok_or_else(|| Error::State("the application is not running".to_owned()))
     }
 }
 
@@ -169,17 +192,34 @@ fn encode_key(key: &impl Datum) -> Vec<u8> {
 
 fn decode_row<V: Datum>(store: &str, row: Option<Vec<u8>>) -> Result<Option<V>, Error> {
     // A stored row starts with its 8-byte timestamp.
-    let value = row.as_ref().and_then(|row| row.get(8..)).map(V::decode).transpose();
-    value.map_err(|reason| Error::Invalid(format!("the row in store {store} has a different type: {reason}")))
+    let value = row
+        .as_ref()
+        .and_then(|row| row.get(8..))
+        .map(V::decode)
+        .transpose();
+    value.map_err(|reason| {
+        Error::Invalid(format!(
+            "the row in store {store} has a different type: {reason}"
+        ))
+    })
 }
 
 /// Returns the committed value of `key` in the named store, as held by the task that owns the key.
-pub(crate) fn read_committed_row(shared: &SharedAppState, store: &str, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
-    let (subtopology, partitions) = shared
-        .resolved_topology
-        .find_store(store)
-        .ok_or_else(|| Error::Invalid(format!("the application has no key-value store named {store}")))?;
-    let task = TaskId { subtopology, partition: partition_for_key(key, partitions) };
+pub(crate) fn read_committed_row(
+    shared: &SharedAppState,
+    store: &str,
+    key: &[u8],
+) -> Result<Option<Vec<u8>>, Error> {
+    let (subtopology, partitions) =
+        shared.resolved_topology.find_store(store).ok_or_else(|| {
+            Error::Invalid(format!(
+                "the application has no key-value store named {store}"
+            ))
+        })?;
+    let task = TaskId {
+        subtopology,
+        partition: partition_for_key(key, partitions),
+    };
     if !shared.running_tasks.lock().contains(&task) {
         return Err(Error::TaskNotLocal { task });
     }

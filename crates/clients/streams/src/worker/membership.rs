@@ -22,13 +22,15 @@
 //! tasks until its member epoch changes.
 
 use super::{
-    PROTOCOL_SWITCH_BACKOFF, PROTOCOL_SWITCH_TIMEOUT, REBALANCE_TIMEOUT, SharedAppState, Worker, wait_for_stop,
+    PROTOCOL_SWITCH_BACKOFF, PROTOCOL_SWITCH_TIMEOUT, REBALANCE_TIMEOUT, SharedAppState, Worker,
+    wait_for_stop,
 };
 use crate::error::Error;
 use crate::options::{GroupProtocol, ProcessingGuarantee};
 use crate::task_id::TaskId;
 use client::{
-    Admin, Assignment, Client, GroupMember, GroupMetadata, Membership, MembershipOptions, Producer, StreamsMembership,
+    Admin, Assignment, Client, GroupMember, GroupMetadata, Membership, MembershipOptions, Producer,
+    StreamsMembership,
 };
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -50,7 +52,10 @@ pub(super) enum ThreadAssignment {
     /// All tasks.
     All,
     /// The active and standby tasks assigned by a streams group.
-    Tasks { active: BTreeSet<TaskId>, standbys: BTreeSet<TaskId> },
+    Tasks {
+        active: BTreeSet<TaskId>,
+        standbys: BTreeSet<TaskId>,
+    },
     /// The partitions assigned by a classic group.
     Assigned(Assignment),
 }
@@ -88,7 +93,9 @@ impl SharedAppState {
             .filter(|(_, reader)| !self.resolved_topology.subtopologies[**reader].is_global);
         let options = MembershipOptions {
             group: self.application.clone(),
-            topics: topics.map(|(&topic, _)| self.topology.topics()[topic].to_string()).collect(),
+            topics: topics
+                .map(|(&topic, _)| self.topology.topics()[topic].to_string())
+                .collect(),
             instance: Some(self.thread_id(number)),
             session_timeout: self.options.session_timeout,
             rebalance_timeout: REBALANCE_TIMEOUT,
@@ -98,23 +105,35 @@ impl SharedAppState {
 
     /// Checks whether this thread is the group's only member. If so, returns a producer with which the thread can run
     /// all tasks before its first assignment arrives. The producer uses the transactional ID from `sole_member_txn_id`.
-    pub(super) async fn sole_member_producer(&self, client: &Client, number: usize) -> Option<Producer> {
+    pub(super) async fn sole_member_producer(
+        &self,
+        client: &Client,
+        number: usize,
+    ) -> Option<Producer> {
         self.try_sole_member_producer(client, number).await.unwrap_or_else(|error| {
             tracing::debug!(%error, "thread {number} could not determine whether it is the group's only member; waiting for its assignment");
             None
         })
     }
 
-    async fn try_sole_member_producer(&self, client: &Client, number: usize) -> Result<Option<Producer>, Error> {
+    async fn try_sole_member_producer(
+        &self,
+        client: &Client,
+        number: usize,
+    ) -> Result<Option<Producer>, Error> {
         let producer = self.new_producer(client, self.sole_member_txn_id()).await?;
         let (admin, thread_id) = (Admin::new(client.clone()), self.thread_id(number));
         for _ in 0..MAX_JOIN_RECEIVED_CHECKS {
             match admin.describe_group(&self.application, false).await {
                 Ok(group) if !group.members.is_empty() => {
-                    let is_own = |member: &GroupMember| *member.instance_id.as_ref().unwrap_or(&member.id) == thread_id;
+                    let is_own = |member: &GroupMember| {
+                        *member.instance_id.as_ref().unwrap_or(&member.id) == thread_id
+                    };
                     return Ok(group.members.iter().all(is_own).then_some(producer));
                 }
-                Err(error) if error.code() != Some(ErrorCode::GroupIdNotFound) => return Err(error.into()),
+                Err(error) if error.code() != Some(ErrorCode::GroupIdNotFound) => {
+                    return Err(error.into());
+                }
                 _ => tokio::time::sleep(JOIN_CHECK_INTERVAL).await,
             }
         }
@@ -123,11 +142,16 @@ impl SharedAppState {
 }
 
 impl ThreadMembership {
-    pub(super) fn new(shared: &SharedAppState, client: &Client, number: usize) -> Result<ThreadMembership, Error> {
+    pub(super) fn new(
+        shared: &SharedAppState,
+        client: &Client,
+        number: usize,
+    ) -> Result<ThreadMembership, Error> {
         // A thread that is the group's only member may run all tasks before its first assignment arrives. Allow this
         // only with exactly-once processing and a single thread. The threads of a process share its stores, so one of
         // several threads must not take all tasks.
-        let is_new = shared.options.guarantee == ProcessingGuarantee::ExactlyOnce && shared.options.threads <= 1;
+        let is_new = shared.options.guarantee == ProcessingGuarantee::ExactlyOnce
+            && shared.options.threads <= 1;
         Ok(ThreadMembership {
             streams: None,
             membership: shared.new_classic_membership(client, number)?,
@@ -193,7 +217,8 @@ impl ThreadMembership {
     /// restarted, and a JoinGroup request from before the restart reaches the coordinator late. Rejoining is safe
     /// because no other live process can have the same instance ID.
     pub(super) fn recover_if_fenced(&mut self, error: &Error) {
-        if matches!(error, Error::Client(error) if error.code() == Some(ErrorCode::FencedInstanceId)) {
+        if matches!(error, Error::Client(error) if error.code() == Some(ErrorCode::FencedInstanceId))
+        {
             self.membership.reset_member_id();
         }
     }
@@ -244,7 +269,10 @@ impl Worker {
             let join = self
                 .membership
                 .background_join
-                .insert(BackgroundJoin::start(self.shared.new_classic_membership(&self.client, self.thread_index)?));
+                .insert(BackgroundJoin::start(
+                    self.shared
+                        .new_classic_membership(&self.client, self.thread_index)?,
+                ));
             let producer = tokio::select! {
                 biased;
                 () = join.wait_for_response() => None,
@@ -272,7 +300,9 @@ impl Worker {
                 joined => return Ok(Some(ThreadAssignment::Assigned(joined?))),
             }
         }
-        self.membership.membership.set_assignor(self.shared.assignor()?);
+        self.membership
+            .membership
+            .set_assignor(self.shared.assignor()?);
         tokio::select! {
             biased;
             share = self.join_group() => share.map(Some),
@@ -294,7 +324,9 @@ impl Worker {
                              with a different topology or group.protocol: stop them first"
                         )));
                     }
-                    tracing::info!("group {group} has incompatible members; waiting for their sessions to expire");
+                    tracing::info!(
+                        "group {group} has incompatible members; waiting for their sessions to expire"
+                    );
                     tokio::time::sleep(PROTOCOL_SWITCH_BACKOFF).await;
                     if self.shared.options.group_protocol == GroupProtocol::Auto {
                         self.membership.is_classic = false;
@@ -312,7 +344,9 @@ impl Worker {
     /// Fences any thread that is still processing all tasks because it believes that it is the group's only member.
     pub(super) async fn fence_sole_member(&self) -> Result<(), Error> {
         if self.shared.options.guarantee == ProcessingGuarantee::ExactlyOnce {
-            self.shared.new_producer(&self.client, self.shared.sole_member_txn_id()).await?;
+            self.shared
+                .new_producer(&self.client, self.shared.sole_member_txn_id())
+                .await?;
         }
         Ok(())
     }
@@ -350,7 +384,12 @@ impl BackgroundJoin {
             responded_tx.send_replace(true);
             Some((membership, joined))
         });
-        BackgroundJoin { join_task, has_response: responded_rx, cancel, started_at: Instant::now() }
+        BackgroundJoin {
+            join_task,
+            has_response: responded_rx,
+            cancel,
+            started_at: Instant::now(),
+        }
     }
 
     /// Waits until the coordinator has responded.

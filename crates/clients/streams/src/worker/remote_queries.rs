@@ -9,7 +9,10 @@ use crate::error::Error;
 use crate::topics;
 use crate::worker::SharedAppState;
 use crate::worker::handle::{RawQueryResult, RemoteQuery, read_committed_row};
-use client::{Client, Consumer, ConsumerOptions, OffsetResetPolicy, Producer, ProducerOptions, ProducerRecord, Start};
+use client::{
+    Client, Consumer, ConsumerOptions, OffsetResetPolicy, Producer, ProducerOptions,
+    ProducerRecord, Start,
+};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::ops::ControlFlow;
@@ -20,8 +23,11 @@ use types::ErrorCode;
 /// Suffix of the query topic's name, which starts with the application ID.
 pub(crate) const QUERY_TOPIC_SUFFIX: &str = client::STORE_QUERIES_SUFFIX;
 /// Configs of the query topic, whose records are needed only briefly.
-const TOPIC_CONFIGS: [(&str, &str); 3] =
-    [("retention.ms", "60000"), ("segment.ms", "60000"), ("message.timestamp.type", "LogAppendTime")];
+const TOPIC_CONFIGS: [(&str, &str); 3] = [
+    ("retention.ms", "60000"),
+    ("segment.ms", "60000"),
+    ("message.timestamp.type", "LogAppendTime"),
+];
 /// The size limit of two queues: the queries that have not been sent yet, and those that are waiting for a response. A
 /// query that does not fit is retried later.
 const MAX_PENDING_QUERIES: usize = 1_024;
@@ -40,7 +46,10 @@ pub(crate) struct RemoteQueryChannel {
 impl RemoteQueryChannel {
     pub(crate) fn new() -> RemoteQueryChannel {
         let (sender, unsent) = mpsc::channel(MAX_PENDING_QUERIES);
-        RemoteQueryChannel { sender, receiver: Mutex::new(unsent) }
+        RemoteQueryChannel {
+            sender,
+            receiver: Mutex::new(unsent),
+        }
     }
 }
 
@@ -70,13 +79,29 @@ async fn serve_until_error(
 ) -> Result<Infallible, Error> {
     let topic = query_topic_name(&shared.application);
     topics::ensure_single_partition_topic(client, &topic, &TOPIC_CONFIGS, &shared.options).await?;
-    let producer =
-        Producer::new(client.clone(), ProducerOptions { linger: Duration::ZERO, ..Default::default() }).await?;
-    let options = ConsumerOptions { offset_reset: OffsetResetPolicy::Latest, ..ConsumerOptions::default() };
+    let producer = Producer::new(
+        client.clone(),
+        ProducerOptions {
+            linger: Duration::ZERO,
+            ..Default::default()
+        },
+    )
+    .await?;
+    let options = ConsumerOptions {
+        offset_reset: OffsetResetPolicy::Latest,
+        ..ConsumerOptions::default()
+    };
     let mut consumer = Consumer::new(client.clone(), options);
     let start_offset = consumer.assign(&topic, 0, Start::Latest).await?;
-    let id_prefix = [&shared.state_dir.process_id().to_bytes()[..], &start_offset.to_be_bytes()].concat();
-    let (mut waiting, mut number) = (BTreeMap::<Vec<u8>, oneshot::Sender<RawQueryResult>>::new(), 0_u64);
+    let id_prefix = [
+        &shared.state_dir.process_id().to_bytes()[..],
+        &start_offset.to_be_bytes(),
+    ]
+    .concat();
+    let (mut waiting, mut number) = (
+        BTreeMap::<Vec<u8>, oneshot::Sender<RawQueryResult>>::new(),
+        0_u64,
+    );
     loop {
         let mut to_send: Vec<(Vec<u8>, Option<Vec<u8>>)> = Vec::new();
         tokio::select! {
@@ -110,7 +135,14 @@ async fn serve_until_error(
         }
         for (id, value) in to_send {
             match producer
-                .send(&topic, &ProducerRecord { key: Some(&id), value: value.as_deref(), ..ProducerRecord::default() })
+                .send(
+                    &topic,
+                    &ProducerRecord {
+                        key: Some(&id),
+                        value: value.as_deref(),
+                        ..ProducerRecord::default()
+                    },
+                )
                 .await
             {
                 Err(error) if error.code() == Some(ErrorCode::MessageTooLarge) => {
@@ -127,5 +159,7 @@ async fn serve_until_error(
 fn respond_to_query(shared: &SharedAppState, id: &[u8]) -> Option<Vec<u8>> {
     let named = id.get(ID_BYTES..)?;
     let (store, key) = named.split_at(named.iter().position(|byte| *byte == 0)?);
-    read_committed_row(shared, str::from_utf8(store).ok()?, &key[1..]).ok().map(Option::unwrap_or_default)
+    read_committed_row(shared, str::from_utf8(store).ok()?, &key[1..])
+        .ok()
+        .map(Option::unwrap_or_default)
 }

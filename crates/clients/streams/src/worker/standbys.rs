@@ -14,15 +14,27 @@ pub(super) struct StandbyTasks {
 
 impl StandbyTasks {
     pub(super) fn new(client: &Client, shared: &SharedAppState) -> StandbyTasks {
-        let options = ConsumerOptions { offset_reset: OffsetResetPolicy::Earliest, ..shared.consumer_options() };
-        StandbyTasks { tasks: ActiveTasks::new(), consumer: Consumer::new(client.clone(), options) }
+        let options = ConsumerOptions {
+            offset_reset: OffsetResetPolicy::Earliest,
+            ..shared.consumer_options()
+        };
+        StandbyTasks {
+            tasks: ActiveTasks::new(),
+            consumer: Consumer::new(client.clone(), options),
+        }
     }
 
     /// Starts following a task's changelogs.
-    pub(super) async fn add(&mut self, shared: &SharedAppState, task: ActiveTask) -> Result<(), Error> {
+    pub(super) async fn add(
+        &mut self,
+        shared: &SharedAppState,
+        task: ActiveTask,
+    ) -> Result<(), Error> {
         for (&changelog, from) in &task.changelog_end_offsets {
             let name = &shared.topology.topics()[changelog];
-            self.consumer.assign(name, task.id.partition, Start::Offset(from.0)).await?;
+            self.consumer
+                .assign(name, task.id.partition, Start::Offset(from.0))
+                .await?;
         }
         self.tasks.insert(task.id, Box::new(task));
         Ok(())

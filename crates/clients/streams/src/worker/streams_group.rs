@@ -20,13 +20,22 @@ impl Worker {
     /// Joins the streams group and returns the thread's tasks, or `None` if it must use a classic group instead.
     pub(super) async fn join_streams_group(&mut self) -> Result<Option<ThreadAssignment>, Error> {
         let assigned = match self.request_assignment().await {
-            Err(Error::Client(error)) if is_streams_group_rejected(&error) => return self.fall_back_to_classic(&error),
+            Err(Error::Client(error)) if is_streams_group_rejected(&error) => {
+                return self.fall_back_to_classic(&error);
+            }
             assigned => assigned?,
         };
-        let is_delayed = self.membership.streams.as_ref().is_some_and(|member| member.is_assignment_delayed());
+        let is_delayed = self
+            .membership
+            .streams
+            .as_ref()
+            .is_some_and(|member| member.is_assignment_delayed());
         if std::mem::take(&mut self.membership.is_new)
             && is_delayed
-            && let Some(producer) = self.shared.sole_member_producer(&self.client, self.thread_index).await
+            && let Some(producer) = self
+                .shared
+                .sole_member_producer(&self.client, self.thread_index)
+                .await
         {
             (self.producer, self.membership.is_sole_streams_member) = (producer, true);
             return Ok(Some(ThreadAssignment::All));
@@ -42,7 +51,9 @@ impl Worker {
     }
 
     async fn request_assignment(&mut self) -> Result<StreamsAssignment, Error> {
-        let named = |(task, offset): (TaskId, i64)| ((task.subtopology.to_string(), task.partition), offset);
+        let named = |(task, offset): (TaskId, i64)| {
+            ((task.subtopology.to_string(), task.partition), offset)
+        };
         let stored = self
             .shared
             .stores
@@ -50,8 +61,12 @@ impl Worker {
             .into_iter()
             .filter(|(task, _)| self.shared.resolved_topology.has_state(*task));
         let stored: BTreeMap<StreamsTask, i64> = stored.map(named).collect();
-        let new =
-            || Box::new(StreamsMembership::new(self.client.clone(), self.shared.membership_options(self.thread_index)));
+        let new = || {
+            Box::new(StreamsMembership::new(
+                self.client.clone(),
+                self.shared.membership_options(self.thread_index),
+            ))
+        };
         let member = self.membership.streams.get_or_insert_with(new);
         match member.join(&stored).await {
             // The coordinator rejects a join if another member has a different topology. The other member may be this
@@ -65,7 +80,10 @@ impl Worker {
         }
     }
 
-    fn fall_back_to_classic(&mut self, error: &client::Error) -> Result<Option<ThreadAssignment>, Error> {
+    fn fall_back_to_classic(
+        &mut self,
+        error: &client::Error,
+    ) -> Result<Option<ThreadAssignment>, Error> {
         self.membership.streams = None;
         if self.shared.options.group_protocol == GroupProtocol::Streams {
             return Err(Error::Invalid(format!(
@@ -73,20 +91,32 @@ impl Worker {
                  other instances, or unset group.protocol"
             )));
         }
-        tracing::info!("thread {} is falling back to a classic group: {error}", self.thread_index);
+        tracing::info!(
+            "thread {} is falling back to a classic group: {error}",
+            self.thread_index
+        );
         Ok(None)
     }
 
-    fn task_ids<'t>(&self, tasks: impl Iterator<Item = &'t StreamsTask>) -> Result<BTreeSet<TaskId>, Error> {
+    fn task_ids<'t>(
+        &self,
+        tasks: impl Iterator<Item = &'t StreamsTask>,
+    ) -> Result<BTreeSet<TaskId>, Error> {
         let known = |(name, partition): &StreamsTask| {
-            let subtopology = name.parse().ok().filter(|id| *id < self.shared.resolved_topology.subtopologies.len());
+            let subtopology = name
+                .parse()
+                .ok()
+                .filter(|id| *id < self.shared.resolved_topology.subtopologies.len());
             let unknown = || {
                 let group = &self.shared.application;
                 Error::Invalid(format!(
                     "group {group} assigned a task of subtopology {name}, which does not exist in this application's topology; reset the group"
                 ))
             };
-            Ok(TaskId { subtopology: subtopology.ok_or_else(unknown)?, partition: *partition })
+            Ok(TaskId {
+                subtopology: subtopology.ok_or_else(unknown)?,
+                partition: *partition,
+            })
         };
         tasks.map(known).collect()
     }
@@ -97,7 +127,10 @@ impl Worker {
 fn is_streams_group_rejected(error: &client::Error) -> bool {
     use ErrorCode::{GroupIdNotFound, InvalidRequest, StreamsInvalidTopology, UnsupportedVersion};
     error.is_unsupported()
-        || matches!(error.code(), Some(UnsupportedVersion | GroupIdNotFound | InvalidRequest | StreamsInvalidTopology))
+        || matches!(
+            error.code(),
+            Some(UnsupportedVersion | GroupIdNotFound | InvalidRequest | StreamsInvalidTopology)
+        )
 }
 
 impl SharedAppState {
@@ -127,15 +160,29 @@ struct TopologyDescriber<'a> {
 
 impl TopologyDescriber<'_> {
     fn describe_topology(&self) -> wire::Topology<'static> {
-        let with_tasks = self.resolved_topology.subtopologies.iter().enumerate().filter(|(_, part)| !part.is_global);
-        let subtopologies = with_tasks.map(|(id, part)| self.describe_subtopology(id, part)).collect();
-        wire::Topology { epoch: 0, subtopologies, ..wire::Topology::default() }
+        let with_tasks = self
+            .resolved_topology
+            .subtopologies
+            .iter()
+            .enumerate()
+            .filter(|(_, part)| !part.is_global);
+        let subtopologies = with_tasks
+            .map(|(id, part)| self.describe_subtopology(id, part))
+            .collect();
+        wire::Topology {
+            epoch: 0,
+            subtopologies,
+            ..wire::Topology::default()
+        }
     }
 
     fn describe_subtopology(&self, id: usize, part: &Subtopology) -> wire::Subtopology<'static> {
-        let (ours, external): (Vec<usize>, Vec<usize>) =
-            self.sorted_by_name(part.sources.iter().copied()).partition(|&topic| self.topology.is_internal(topic));
-        let sinks = self.sorted_by_name(part.sinks.iter().copied()).filter(|&topic| self.topology.is_internal(topic));
+        let (ours, external): (Vec<usize>, Vec<usize>) = self
+            .sorted_by_name(part.sources.iter().copied())
+            .partition(|&topic| self.topology.is_internal(topic));
+        let sinks = self
+            .sorted_by_name(part.sinks.iter().copied())
+            .filter(|&topic| self.topology.is_internal(topic));
         let changelogs = self.sorted_by_name(part.stores.iter().map(|store| store.changelog));
         let copartitioned = |together: &Vec<usize>| wire::CopartitionGroup {
             source_topics: indexes_of_selected(&external, together),
@@ -144,10 +191,18 @@ impl TopologyDescriber<'_> {
         };
         wire::Subtopology {
             subtopology_id: Cow::Owned(id.to_string()),
-            source_topics: external.iter().map(|&topic| self.topic_name(topic)).collect(),
-            state_changelog_topics: changelogs.map(|topic| self.describe_internal_topic(topic)).collect(),
+            source_topics: external
+                .iter()
+                .map(|&topic| self.topic_name(topic))
+                .collect(),
+            state_changelog_topics: changelogs
+                .map(|topic| self.describe_internal_topic(topic))
+                .collect(),
             repartition_sink_topics: sinks.map(|topic| self.topic_name(topic)).collect(),
-            repartition_source_topics: ours.iter().map(|&topic| self.describe_internal_topic(topic)).collect(),
+            repartition_source_topics: ours
+                .iter()
+                .map(|&topic| self.describe_internal_topic(topic))
+                .collect(),
             copartition_groups: part.copartitioned.iter().map(copartitioned).collect(),
             ..wire::Subtopology::default()
         }
@@ -160,10 +215,17 @@ impl TopologyDescriber<'_> {
     /// it from the source topics, and would stop assigning tasks when partitions are added to one of them.
     fn describe_internal_topic(&self, topic: usize) -> wire::TopicInfo<'static> {
         let name = self.topic_name(topic);
-        let internal = self.resolved_topology.internal.iter().find(|internal| *internal.name == *name);
+        let internal = self
+            .resolved_topology
+            .internal
+            .iter()
+            .find(|internal| *internal.name == *name);
         let internal = internal.expect("the resolved topology should list every internal topic");
         let configs = internal.configs_with_overrides(&self.options.topic_configs);
-        let is_repartition_topic = self.resolved_topology.subtopology_by_source.contains_key(&topic);
+        let is_repartition_topic = self
+            .resolved_topology
+            .subtopology_by_source
+            .contains_key(&topic);
         let is_fixed = is_repartition_topic && self.topology.tracks_event_time();
         let config = |(key, value): (String, String)| wire::KeyValue {
             key: Cow::Owned(key),
@@ -184,13 +246,20 @@ impl TopologyDescriber<'_> {
     }
 
     fn sorted_by_name(&self, topics: impl Iterator<Item = usize>) -> impl Iterator<Item = usize> {
-        topics.map(|topic| (self.topic_name(topic), topic)).collect::<BTreeMap<_, _>>().into_values()
+        topics
+            .map(|topic| (self.topic_name(topic), topic))
+            .collect::<BTreeMap<_, _>>()
+            .into_values()
     }
 }
 
 /// Returns the positions of those elements of `topics` that also occur in `selected`.
 fn indexes_of_selected(topics: &[usize], selected: &[usize]) -> Vec<i16> {
-    (0..).zip(topics).filter(|(_, topic)| selected.contains(topic)).map(|(index, _)| index).collect()
+    (0..)
+        .zip(topics)
+        .filter(|(_, topic)| selected.contains(topic))
+        .map(|(index, _)| index)
+        .collect()
 }
 
 #[cfg(test)]
@@ -201,15 +270,23 @@ mod tests {
     fn repartition_topic_keeps_its_partition_count_after_a_source_grows() {
         let topology = Topology::build("app", |builder| {
             builder.track_event_time(Vec::new());
-            let _counts = builder.stream::<String, String>("events").group_by(|_, value| value.clone()).count("counts");
+            let _counts = builder
+                .stream::<String, String>("events")
+                .group_by(|_, value| value.clone())
+                .count("counts");
         });
         let topology = topology.expect("the topology should be valid");
         let count = |topic: &str| Some(if topic == "events" { 6 } else { 2 });
         let layout = ResolvedTopology::new(&topology, count).expect("the topology should resolve");
-        let described =
-            TopologyDescriber { topology: &topology, resolved_topology: &layout, options: &StreamsOptions::default() }
-                .describe_topology();
-        let [_, counts] = &described.subtopologies[..] else { panic!("{described:?}") };
+        let described = TopologyDescriber {
+            topology: &topology,
+            resolved_topology: &layout,
+            options: &StreamsOptions::default(),
+        }
+        .describe_topology();
+        let [_, counts] = &described.subtopologies[..] else {
+            panic!("{described:?}")
+        };
         assert_eq!(counts.repartition_source_topics[0].partitions, 2);
         // A coordinator rejects a changelog topic that has a partition count.
         assert_eq!(counts.state_changelog_topics[0].partitions, 0);
@@ -219,24 +296,60 @@ mod tests {
     fn join_topology_is_described_to_coordinator_with_internal_topics() {
         let topology = Topology::build("app", |builder| {
             let rows = builder.materialized_table::<String, String>("rows", "kept");
-            let events = builder.stream::<String, String>("events").select_key(|_, value| value.clone());
-            events.join_table(&rows, |event, row| format!("{event}{row}")).to("out");
+            let events = builder
+                .stream::<String, String>("events")
+                .select_key(|_, value| value.clone());
+            events
+                .join_table(&rows, |event, row| format!("{event}{row}"))
+                .to("out");
         });
         let topology = topology.expect("the topology should be valid");
-        let layout = ResolvedTopology::new(&topology, |_| Some(2)).expect("the topology should resolve");
-        let described =
-            TopologyDescriber { topology: &topology, resolved_topology: &layout, options: &StreamsOptions::default() }
-                .describe_topology();
-        let [join, select] = &described.subtopologies[..] else { panic!("{described:?}") };
-        assert_eq!((&*join.source_topics[0], &*select.source_topics[0]), ("rows", "events"));
-        assert_eq!(select.repartition_sink_topics, [join.repartition_source_topics[0].name.clone()]);
-        let (together, changelog) = (&join.copartition_groups[0], &join.state_changelog_topics[0]);
-        assert_eq!((&together.source_topics[..], &together.repartition_source_topics[..]), (&[0][..], &[0][..]));
+        let layout =
+            ResolvedTopology::new(&topology, |_| Some(2)).expect("the topology should resolve");
+        let described = TopologyDescriber {
+            topology: &topology,
+            resolved_topology: &layout,
+            options: &StreamsOptions::default(),
+        }
+        .describe_topology();
+        let [join, select] = &described.subtopologies[..] else {
+            panic!("{described:?}")
+        };
         assert_eq!(
-            (&*changelog.name, changelog.partitions, changelog.replication_factor),
+            (&*join.source_topics[0], &*select.source_topics[0]),
+            ("rows", "events")
+        );
+        assert_eq!(
+            select.repartition_sink_topics,
+            [join.repartition_source_topics[0].name.clone()]
+        );
+        let (together, changelog) = (&join.copartition_groups[0], &join.state_changelog_topics[0]);
+        assert_eq!(
+            (
+                &together.source_topics[..],
+                &together.repartition_source_topics[..]
+            ),
+            (&[0][..], &[0][..])
+        );
+        assert_eq!(
+            (
+                &*changelog.name,
+                changelog.partitions,
+                changelog.replication_factor
+            ),
             ("app-kept-changelog", 0, -1)
         );
-        let configs: Vec<_> = changelog.topic_configs.iter().map(|config| (&*config.key, &*config.value)).collect();
-        assert_eq!(configs, [("cleanup.policy", "compact"), ("message.timestamp.type", "CreateTime")]);
+        let configs: Vec<_> = changelog
+            .topic_configs
+            .iter()
+            .map(|config| (&*config.key, &*config.value))
+            .collect();
+        assert_eq!(
+            configs,
+            [
+                ("cleanup.policy", "compact"),
+                ("message.timestamp.type", "CreateTime")
+            ]
+        );
     }
 }

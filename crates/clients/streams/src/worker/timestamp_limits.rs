@@ -28,9 +28,15 @@ impl TimestampLimits {
         now: Timestamp,
     ) -> Timestamp {
         if !self.topics.contains_key(topic) {
-            self.topics.insert(topic.to_owned(), (describe_limit(client, topic).await, false));
+            self.topics.insert(
+                topic.to_owned(),
+                (describe_limit(client, topic).await, false),
+            );
         }
-        let (limit_ms, is_logged) = self.topics.get_mut(topic).expect("the topic's limit was just stored");
+        let (limit_ms, is_logged) = self
+            .topics
+            .get_mut(topic)
+            .expect("the topic's limit was just stored");
         if timestamp.0 - now.0 <= limit_ms.saturating_sub(CLOCK_SKEW_MS) {
             return timestamp;
         }
@@ -47,11 +53,18 @@ impl TimestampLimits {
 }
 
 async fn describe_limit(client: &Client, topic: &str) -> i64 {
-    match Admin::new(client.clone()).describe_configs(&ConfigResource::Topic(topic.to_owned())).await {
+    match Admin::new(client.clone())
+        .describe_configs(&ConfigResource::Topic(topic.to_owned()))
+        .await
+    {
         Ok(configs) => {
-            let limit = configs.into_iter().find(|config| config.name == TIMESTAMP_LIMIT_CONFIG);
+            let limit = configs
+                .into_iter()
+                .find(|config| config.name == TIMESTAMP_LIMIT_CONFIG);
             // Brokers before Kafka 3.6 do not have this limit.
-            limit.and_then(|config| config.value?.parse().ok()).unwrap_or(i64::MAX)
+            limit
+                .and_then(|config| config.value?.parse().ok())
+                .unwrap_or(i64::MAX)
         }
         Err(error) => {
             tracing::warn!(topic, %error, "failed to read {TIMESTAMP_LIMIT_CONFIG}; assuming the default");

@@ -85,7 +85,12 @@ struct ReceiveProgress {
 
 impl ReceiveProgress {
     fn starting_at(now: Instant) -> ReceiveProgress {
-        ReceiveProgress { memory_held_since: now, received_bytes: 0, last_received_at: now, memory_wait_since: None }
+        ReceiveProgress {
+            memory_held_since: now,
+            received_bytes: 0,
+            last_received_at: now,
+            memory_wait_since: None,
+        }
     }
 }
 
@@ -111,11 +116,17 @@ impl<P: ReadBufferSource> ReceiveBuffer<P> {
 
     /// Returns the size of the first frame, once its four-byte prefix has arrived.
     fn first_frame_size(&self) -> Result<Option<usize>, ProtocolError> {
-        let Some((size, _)) = self.buffer[self.start..].split_first_chunk::<SIZE_BYTES>() else { return Ok(None) };
+        let Some((size, _)) = self.buffer[self.start..].split_first_chunk::<SIZE_BYTES>() else {
+            return Ok(None);
+        };
         let size = i32::from_be_bytes(*size);
         match usize::try_from(size) {
             Ok(bytes) if bytes > 0 && bytes <= self.frame_bytes_max => Ok(Some(bytes)),
-            _ => Err(format!("invalid frame size {size}: must be between 1 and {} bytes", self.frame_bytes_max).into()),
+            _ => Err(format!(
+                "invalid frame size {size}: must be between 1 and {} bytes",
+                self.frame_bytes_max
+            )
+            .into()),
         }
     }
 
@@ -126,7 +137,9 @@ impl<P: ReadBufferSource> ReceiveBuffer<P> {
 
     /// Consumes the next complete frame and returns its range, excluding the size prefix.
     pub(crate) fn next_frame(&mut self) -> Result<Option<Range<usize>>, ProtocolError> {
-        let Some(bytes) = self.first_frame_size()? else { return Ok(None) };
+        let Some(bytes) = self.first_frame_size()? else {
+            return Ok(None);
+        };
         let body_start = self.start + SIZE_BYTES;
         if self.buffer.len() - body_start < bytes {
             return Ok(None);
@@ -159,11 +172,13 @@ impl<P: ReadBufferSource> ReceiveBuffer<P> {
             self.start = 0;
         }
         let sparse = self.buffer.capacity() > SHRINK_THRESHOLD_BYTES && left > 0;
-        if left <= BUFFER_BYTES && (sparse || (self.share.bytes() > 0 && self.share.has_waiters())) {
+        if left <= BUFFER_BYTES && (sparse || (self.share.bytes() > 0 && self.share.has_waiters()))
+        {
             let mut small = Vec::with_capacity(if left > 0 { BUFFER_BYTES } else { 0 });
             small.extend_from_slice(&self.buffer[self.start..]);
             self.start = 0;
-            self.pool.release(std::mem::replace(&mut self.buffer, small));
+            self.pool
+                .release(std::mem::replace(&mut self.buffer, small));
             self.share.shrink(0);
         }
     }
@@ -181,9 +196,12 @@ impl<P: ReadBufferSource> ReceiveBuffer<P> {
         if self.share.bytes() == 0 || self.share.is_waiting() {
             return None;
         }
-        let earned = Duration::from_secs(self.receive_progress.received_bytes / MIN_CONTENDED_BYTES_PER_SECOND);
+        let earned = Duration::from_secs(
+            self.receive_progress.received_bytes / MIN_CONTENDED_BYTES_PER_SECOND,
+        );
         Some(
-            (self.receive_progress.memory_held_since + earned).min(self.receive_progress.last_received_at)
+            (self.receive_progress.memory_held_since + earned)
+                .min(self.receive_progress.last_received_at)
                 + CONTENDED_GRACE_PERIOD,
         )
     }
@@ -205,7 +223,11 @@ impl<P: ReadBufferSource> ReceiveBuffer<P> {
 
     /// Reads from the socket once. If no data is available and the receive buffer is empty, releases the buffer to the
     /// pool.
-    pub(crate) fn receive(&mut self, transport: &mut Transport, cx: &mut Context<'_>) -> io::Result<ReceiveOutcome> {
+    pub(crate) fn receive(
+        &mut self,
+        transport: &mut Transport,
+        cx: &mut Context<'_>,
+    ) -> io::Result<ReceiveOutcome> {
         // Checking socket readiness is enough only for plaintext. With TLS, data may also be buffered in the TLS layer,
         // which only a read reveals.
         if let Transport::Plain(stream) = transport
@@ -214,7 +236,9 @@ impl<P: ReadBufferSource> ReceiveBuffer<P> {
             self.release_if_empty();
             return Ok(ReceiveOutcome::WouldBlock);
         }
-        let Some(space) = self.reserve_for_read(cx)? else { return Ok(ReceiveOutcome::WaitingForMemory) };
+        let Some(space) = self.reserve_for_read(cx)? else {
+            return Ok(ReceiveOutcome::WaitingForMemory);
+        };
         let mut limited = (&mut self.buffer).limit(space);
         // Use `read_buf` rather than `try_read_buf`. After a short read, `read_buf` treats the socket as drained, which
         // saves a system call that would return no data.
@@ -227,7 +251,8 @@ impl<P: ReadBufferSource> ReceiveBuffer<P> {
             Poll::Ready(Ok(0)) => Ok(ReceiveOutcome::End),
             Poll::Ready(Ok(bytes)) => {
                 self.adapt_read_size(bytes, space);
-                self.partial_frame_started_at.get_or_insert_with(Instant::now);
+                self.partial_frame_started_at
+                    .get_or_insert_with(Instant::now);
                 if self.share.bytes() > 0 {
                     self.receive_progress.received_bytes += bytes as u64;
                     self.receive_progress.last_received_at = Instant::now();
@@ -236,7 +261,9 @@ impl<P: ReadBufferSource> ReceiveBuffer<P> {
             }
             // Treat a close without TLS's close_notify as a normal end of stream. This is safe because frames are
             // length-prefixed, so a truncated frame cannot be mistaken for a complete one.
-            Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(ReceiveOutcome::End),
+            Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                Ok(ReceiveOutcome::End)
+            }
             Poll::Ready(Err(error)) => Err(error),
             Poll::Pending => {
                 self.release_if_empty();
@@ -291,13 +318,21 @@ impl<P: ReadBufferSource> ReceiveBuffer<P> {
         }
         // `next_frame` has already validated the frame size. If the size prefix has not fully arrived, treat the size
         // as 0, because only a little space is needed to read it.
-        let frame = SIZE_BYTES + self.first_frame_size().map_err(io::Error::other)?.unwrap_or(0);
+        let frame = SIZE_BYTES
+            + self
+                .first_frame_size()
+                .map_err(io::Error::other)?
+                .unwrap_or(0);
         let missing = frame.saturating_sub(buffered);
         let space = missing.max(self.read_bytes);
         let spare = self.buffer.capacity() - self.buffer.len();
         let is_short = missing <= self.read_bytes;
         if is_short && spare < self.read_bytes || spare == 0 {
-            let more = if is_short { self.read_bytes } else { missing.min(buffered.max(BUFFER_BYTES)) };
+            let more = if is_short {
+                self.read_bytes
+            } else {
+                missing.min(buffered.max(BUFFER_BYTES))
+            };
             // Wait for memory only if the buffer is full. Otherwise, the rest of the frame may still fit in the
             // existing capacity.
             let wait = (spare == 0).then_some(cx);
@@ -313,9 +348,15 @@ impl<P: ReadBufferSource> ReceiveBuffer<P> {
     fn reserve_for_one_frame(&mut self) -> io::Result<usize> {
         self.buffer.drain(..std::mem::take(&mut self.start));
         let buffered = self.buffer.len();
-        let frame = SIZE_BYTES + self.first_frame_size().map_err(io::Error::other)?.unwrap_or(0);
+        let frame = SIZE_BYTES
+            + self
+                .first_frame_size()
+                .map_err(io::Error::other)?
+                .unwrap_or(0);
         let desired = frame.clamp(BUFFER_BYTES, MAX_PREALLOCATED_BYTES.max(2 * buffered));
-        if self.buffer.capacity() < desired.min(MAX_PREALLOCATED_BYTES) || self.buffer.capacity() == buffered {
+        if self.buffer.capacity() < desired.min(MAX_PREALLOCATED_BYTES)
+            || self.buffer.capacity() == buffered
+        {
             // Reserve one extra byte so that the frame's last read does not fill the buffer. Tokio treats such a short
             // read as having drained the socket, which saves a system call.
             self.buffer.reserve_exact(desired + 1 - buffered);
@@ -344,7 +385,12 @@ impl<P: ReadBufferSource> ReceiveBuffer<P> {
 
     /// Reserves request memory for the part of `capacity` that exceeds `BUFFER_BYTES`, which every connection may use
     /// without a reservation.
-    fn reserve_request_memory(&mut self, capacity: usize, frame: usize, wait: Option<&Context<'_>>) -> ReserveOutcome {
+    fn reserve_request_memory(
+        &mut self,
+        capacity: usize,
+        frame: usize,
+        wait: Option<&Context<'_>>,
+    ) -> ReserveOutcome {
         let bytes = capacity.saturating_sub(BUFFER_BYTES);
         if bytes <= self.share.bytes() {
             return ReserveOutcome::Granted;
@@ -356,9 +402,14 @@ impl<P: ReadBufferSource> ReceiveBuffer<P> {
             ReserveOutcome::Granted => {
                 // Extend the peer's deadlines by the time that this connection spent waiting for memory, because it
                 // could not receive anything during that time.
-                let starved =
-                    self.receive_progress.memory_wait_since.take().map_or(Duration::ZERO, |since| now - since);
-                self.partial_frame_started_at = self.partial_frame_started_at.map(|partial| partial + starved);
+                let starved = self
+                    .receive_progress
+                    .memory_wait_since
+                    .take()
+                    .map_or(Duration::ZERO, |since| now - since);
+                self.partial_frame_started_at = self
+                    .partial_frame_started_at
+                    .map(|partial| partial + starved);
                 if had_reservation {
                     self.receive_progress.memory_held_since += starved;
                     self.receive_progress.last_received_at += starved;
@@ -395,7 +446,11 @@ fn read_records(
 
 /// Reads data that the kernel has decrypted. A short read may stop before an alert, so it does not mean that the socket
 /// is drained.
-fn read_ktls(socket: &TcpStream, space: &mut Limit<&mut Vec<u8>>, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+fn read_ktls(
+    socket: &TcpStream,
+    space: &mut Limit<&mut Vec<u8>>,
+    cx: &mut Context<'_>,
+) -> Poll<io::Result<usize>> {
     loop {
         ready!(socket.poll_read_ready(cx))?;
         match socket.try_read_buf(space) {

@@ -57,7 +57,10 @@ pub(crate) enum SendOutcome {
     NoProgress,
     /// Some bytes were sent. Large file ranges are sent in slices, and `completes_file_slice` is `true` if this send
     /// finished such a slice.
-    Sent { bytes: usize, completes_file_slice: bool },
+    Sent {
+        bytes: usize,
+        completes_file_slice: bool,
+    },
 }
 
 /// The queue of outgoing responses.
@@ -130,14 +133,19 @@ impl SendQueue {
         cx: &mut Context<'_>,
     ) -> Result<SendOutcome, Option<String>> {
         if let Some(offloaded) = &mut self.offloaded_send {
-            let Poll::Ready(sent) = Pin::new(offloaded).poll(cx) else { return Ok(SendOutcome::NoProgress) };
+            let Poll::Ready(sent) = Pin::new(offloaded).poll(cx) else {
+                return Ok(SendOutcome::NoProgress);
+            };
             self.offloaded_send = None;
             match sent {
                 Ok(0) => {}
                 Ok(bytes) => {
                     self.advance_file_bytes(bytes);
                     count_tls_key_usage(transport, bytes)?;
-                    return Ok(SendOutcome::Sent { bytes, completes_file_slice: true });
+                    return Ok(SendOutcome::Sent {
+                        bytes,
+                        completes_file_slice: true,
+                    });
                 }
                 // The offloaded send was canceled before it started.
                 Err(error) if error.is_cancelled() => {}
@@ -152,11 +160,17 @@ impl SendQueue {
             let sent = match transport {
                 Transport::Plain(_) | Transport::KernelTls(_) => {
                     let stream = transport.socket();
-                    let Poll::Ready(ready) = stream.poll_write_ready(cx) else { return Ok(SendOutcome::NoProgress) };
+                    let Poll::Ready(ready) = stream.poll_write_ready(cx) else {
+                        return Ok(SendOutcome::NoProgress);
+                    };
                     ready.map_err(|_| None)?;
                     // After each send, forget which file data was known to be in memory. The socket may stay full for a
                     // long time, and the data may be evicted in the meantime.
-                    let sent = if in_file { self.send_file(stream) } else { self.send_bytes(stream) };
+                    let sent = if in_file {
+                        self.send_file(stream)
+                    } else {
+                        self.send_bytes(stream)
+                    };
                     if let Ok(bytes) = sent {
                         self.reset_resident_file_bytes();
                         count_tls_key_usage(transport, bytes)?;
@@ -195,20 +209,35 @@ impl SendQueue {
     /// Offloads the next send to another thread if the next bytes are a large range held in this process's memory. That
     /// thread sends as much as the socket accepts and reports no errors. The event loop makes the following send, and
     /// thereby detects a full socket or a disconnected peer.
-    fn offload_send(&self, stream: &TcpStream, service: &impl Service) -> Option<JoinHandle<usize>> {
-        let range = self.is_sending_file().then(|| &self.queue[0].files[self.ranges_sent])?;
+    fn offload_send(
+        &self,
+        stream: &TcpStream,
+        service: &impl Service,
+    ) -> Option<JoinHandle<usize>> {
+        let range = self
+            .is_sending_file()
+            .then(|| &self.queue[0].files[self.ranges_sent])?;
         let position = range.position + self.range_bytes_sent as u64;
-        let len = range.file.bytes_in_memory(position)?.len().min(range.len - self.range_bytes_sent);
+        let len = range
+            .file
+            .bytes_in_memory(position)?
+            .len()
+            .min(range.len - self.range_bytes_sent);
         if len < MIN_OFFLOAD_BYTES {
             return None;
         }
         // Duplicate the socket's file descriptor, because the connection may close during the offloaded send and the
         // descriptor number could then be reused.
-        let (socket, file) = (stream.as_fd().try_clone_to_owned().ok()?, Arc::clone(&range.file));
+        let (socket, file) = (
+            stream.as_fd().try_clone_to_owned().ok()?,
+            Arc::clone(&range.file),
+        );
         service.offload_send(Box::new(move || {
             send_until_full(
                 socket.as_fd(),
-                file.bytes_in_memory(position).and_then(|bytes| bytes.get(..len)).unwrap_or_default(),
+                file.bytes_in_memory(position)
+                    .and_then(|bytes| bytes.get(..len))
+                    .unwrap_or_default(),
             )
         }))
     }
@@ -226,7 +255,10 @@ impl SendQueue {
     /// Returns whether the next unsent byte of the first queued response comes from a file.
     fn is_at_file_range(&self) -> bool {
         let front = &self.queue[0];
-        front.files.get(self.ranges_sent).is_some_and(|range| range.insert_at == self.bytes_sent)
+        front
+            .files
+            .get(self.ranges_sent)
+            .is_some_and(|range| range.insert_at == self.bytes_sent)
     }
 
     fn poll_file_resident(&mut self, service: &impl Service, cx: &mut Context<'_>) -> bool {
@@ -268,7 +300,11 @@ impl SendQueue {
             let mut slices = [IoSlice::new(&[]); MAX_IO_SLICES];
             let (count, _) = self.gather_io_slices(&mut slices);
             let written = ready!(transport.poll_write(cx, &slices[..count]));
-            return Poll::Ready(written.map_err(socket_error).inspect(|sent| self.advance_memory_bytes(*sent)));
+            return Poll::Ready(
+                written
+                    .map_err(socket_error)
+                    .inspect(|sent| self.advance_memory_bytes(*sent)),
+            );
         }
         // Flush before reading the file, because the read would have to be repeated if the socket is full.
         if let Err(error) = ready!(transport.poll_flush(cx)) {
@@ -290,7 +326,11 @@ impl SendQueue {
                 Err(error) => Poll::Ready(Err(file_read_error(position, &error))),
             }
         }));
-        let more = if transport.has_buffered_output() { 0 } else { self.extra_tls_bytes + COPY_BUFFER_BYTES };
+        let more = if transport.has_buffered_output() {
+            0
+        } else {
+            self.extra_tls_bytes + COPY_BUFFER_BYTES
+        };
         self.extra_tls_bytes = more.min(MAX_TLS_CHUNK_BYTES - COPY_BUFFER_BYTES);
         Poll::Ready(sent.inspect(|sent| self.advance_file_bytes(*sent)))
     }
@@ -307,7 +347,8 @@ impl SendQueue {
                 break;
             }
             let end = outgoing.files.get(next_range).map(|range| range.insert_at);
-            slices[count] = IoSlice::new(&outgoing.bytes[start..end.unwrap_or(outgoing.bytes.len())]);
+            slices[count] =
+                IoSlice::new(&outgoing.bytes[start..end.unwrap_or(outgoing.bytes.len())]);
             count += 1;
             if end.is_some() {
                 more = true;
@@ -324,12 +365,18 @@ impl SendQueue {
             _ => &mut [IoSlice::new(&[]); MAX_IO_SLICES],
         };
         let (count, more) = self.gather_io_slices(slices);
-        let flags = if more { SendFlags::MORE | SendFlags::NOSIGNAL } else { SendFlags::NOSIGNAL };
+        let flags = if more {
+            SendFlags::MORE | SendFlags::NOSIGNAL
+        } else {
+            SendFlags::NOSIGNAL
+        };
         let sent = stream.try_io(Interest::WRITABLE, || {
             let sent = match &slices[..count] {
                 // A single buffer does not need sendmsg.
                 [one] => rustix::net::send(stream, one, flags),
-                many => rustix::net::sendmsg(stream, many, &mut SendAncillaryBuffer::default(), flags),
+                many => {
+                    rustix::net::sendmsg(stream, many, &mut SendAncillaryBuffer::default(), flags)
+                }
             };
             sent.map_err(io::Error::from)
         });
@@ -341,8 +388,13 @@ impl SendQueue {
     fn advance_memory_bytes(&mut self, mut sent: usize) {
         self.unsent_bytes -= sent;
         loop {
-            let Some(front) = self.queue.front() else { return };
-            let end = front.files.get(self.ranges_sent).map_or(front.bytes.len(), |range| range.insert_at);
+            let Some(front) = self.queue.front() else {
+                return;
+            };
+            let end = front
+                .files
+                .get(self.ranges_sent)
+                .map_or(front.bytes.len(), |range| range.insert_at);
             let consumed = sent.min(end - self.bytes_sent);
             self.bytes_sent += consumed;
             sent -= consumed;
@@ -354,7 +406,10 @@ impl SendQueue {
     }
 
     fn finish_front_response(&mut self) {
-        self.memory_bytes -= self.queue.pop_front().map_or(0, |sent| sent.bytes_in_memory());
+        self.memory_bytes -= self
+            .queue
+            .pop_front()
+            .map_or(0, |sent| sent.bytes_in_memory());
         (self.bytes_sent, self.ranges_sent, self.range_bytes_sent) = (0, 0, 0);
     }
 
@@ -366,21 +421,32 @@ impl SendQueue {
         let by_the_kernel = range.file.with_fd(&mut |fd| {
             let (mut position, slice) = (position, left.min(MAX_FILE_BYTES_BEFORE_YIELD));
             stream.try_io(Interest::WRITABLE, || {
-                rustix::fs::sendfile(stream, fd, Some(&mut position), slice).map_err(io::Error::from)
+                rustix::fs::sendfile(stream, fd, Some(&mut position), slice)
+                    .map_err(io::Error::from)
             })
         });
         let sent = by_the_kernel.unwrap_or_else(|| {
             // Set MSG_MORE if more bytes of this response follow, so that the kernel does not send a small TCP segment
             // early.
             let more = |len: usize| {
-                if left > len || front.bytes.len() > self.bytes_sent { SendFlags::MORE } else { SendFlags::empty() }
+                if left > len || front.bytes.len() > self.bytes_sent {
+                    SendFlags::MORE
+                } else {
+                    SendFlags::empty()
+                }
             };
             match range.file.bytes_in_memory(position) {
                 Some(bytes) => {
                     let bytes = &bytes[..bytes.len().min(left).min(MAX_MEMORY_BYTES_BEFORE_YIELD)];
                     send_with_flags(stream, bytes, more(bytes.len()))
                 }
-                None => send_by_copy(stream, &*range.file, position, left, more(COPY_BUFFER_BYTES)),
+                None => send_by_copy(
+                    stream,
+                    &*range.file,
+                    position,
+                    left,
+                    more(COPY_BUFFER_BYTES),
+                ),
             }
         });
         let sent = match sent {
@@ -425,24 +491,39 @@ enum SendError {
 /// With kernel TLS, adds `bytes` to the amount of data encrypted with the current key, which must stay below the key's
 /// usage limit.
 fn count_tls_key_usage(transport: &mut Transport, bytes: usize) -> Result<(), String> {
-    if let Transport::KernelTls(tls) = transport { tls.record_sent_bytes(bytes) } else { Ok(()) }
+    if let Transport::KernelTls(tls) = transport {
+        tls.record_sent_bytes(bytes)
+    } else {
+        Ok(())
+    }
 }
 
 fn unexpected_eof_error(position: u64, left: usize) -> SendError {
-    SendError::File(format!("unexpected end of file at position {position}: the response needs {left} more bytes"))
+    SendError::File(format!(
+        "unexpected end of file at position {position}: the response needs {left} more bytes"
+    ))
 }
 
 fn file_read_error(position: u64, error: &io::Error) -> SendError {
-    SendError::File(format!("failed to read a file at position {position} for a response: {error}"))
+    SendError::File(format!(
+        "failed to read a file at position {position} for a response: {error}"
+    ))
 }
 
 fn socket_error(error: io::Error) -> SendError {
-    if error.kind() == io::ErrorKind::WouldBlock { SendError::SocketFull } else { SendError::Peer }
+    if error.kind() == io::ErrorKind::WouldBlock {
+        SendError::SocketFull
+    } else {
+        SendError::Peer
+    }
 }
 
 fn is_disconnect(error: &io::Error) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, NotConnected, TimedOut};
-    matches!(error.kind(), BrokenPipe | ConnectionAborted | ConnectionReset | NotConnected | TimedOut)
+    matches!(
+        error.kind(),
+        BrokenPipe | ConnectionAborted | ConnectionReset | NotConnected | TimedOut
+    )
 }
 
 fn send_by_copy(
@@ -461,7 +542,8 @@ fn send_with_flags(stream: &TcpStream, bytes: &[u8], more: SendFlags) -> io::Res
     if bytes.is_empty() {
         return Ok(0);
     }
-    let send = || rustix::net::send(stream, bytes, more | SendFlags::NOSIGNAL).map_err(io::Error::from);
+    let send =
+        || rustix::net::send(stream, bytes, more | SendFlags::NOSIGNAL).map_err(io::Error::from);
     stream.try_io(Interest::WRITABLE, send)
 }
 
@@ -470,7 +552,11 @@ fn send_with_flags(stream: &TcpStream, bytes: &[u8], more: SendFlags) -> io::Res
 fn send_until_full(socket: BorrowedFd<'_>, bytes: &[u8]) -> usize {
     let mut sent = 0;
     for slice in bytes.chunks(MAX_MEMORY_BYTES_BEFORE_YIELD) {
-        let more = if sent + slice.len() < bytes.len() { SendFlags::MORE } else { SendFlags::empty() };
+        let more = if sent + slice.len() < bytes.len() {
+            SendFlags::MORE
+        } else {
+            SendFlags::empty()
+        };
         let written = rustix::net::send(socket, slice, more | SendFlags::NOSIGNAL).unwrap_or(0);
         sent += written;
         if written < slice.len() {
@@ -481,7 +567,11 @@ fn send_until_full(socket: BorrowedFd<'_>, bytes: &[u8]) -> usize {
 }
 
 fn are_files_resident(outgoing: &OutgoingResponse, service: &impl Service) -> bool {
-    outgoing.files.iter().all(|range| service.prefetch(&range.file, range.position, range.len).is_none())
+    outgoing.files.iter().all(|range| {
+        service
+            .prefetch(&range.file, range.position, range.len)
+            .is_none()
+    })
 }
 
 /// Returns the response as one buffer with its file ranges copied in. Returns `None` if a file cannot be read; the
@@ -496,7 +586,10 @@ fn inline_file_ranges(outgoing: &OutgoingResponse) -> Option<Vec<u8>> {
         bytes.resize(start + range.len, 0);
         let mut filled = 0;
         while filled < range.len {
-            match range.file.read_at(range.position + filled as u64, &mut bytes[start + filled..]) {
+            match range
+                .file
+                .read_at(range.position + filled as u64, &mut bytes[start + filled..])
+            {
                 Ok(read) if read > 0 => filled += read,
                 _ => return None,
             }

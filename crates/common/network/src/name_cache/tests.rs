@@ -9,26 +9,47 @@ fn address(last: u8) -> SocketAddr {
 fn scripted_cache() -> (Arc<NameCache>, SyncSender<io::Result<Vec<SocketAddr>>>) {
     let (results, receiver) = sync_channel(1);
     let receiver = Mutex::new(receiver);
-    (NameCache::new(Box::new(move |_| receiver.lock().recv().map_err(io::Error::other)?)), results)
+    (
+        NameCache::new(Box::new(move |_| {
+            receiver.lock().recv().map_err(io::Error::other)?
+        })),
+        results,
+    )
 }
 
 /// Waits until the lookup in progress, if any, has finished.
 async fn wait_for_lookup(cache: &NameCache) {
-    let finished = cache.state.lock().names["node"].in_progress.as_ref().map(|(_, finished)| finished.subscribe());
+    let finished = cache.state.lock().names["node"]
+        .in_progress
+        .as_ref()
+        .map(|(_, finished)| finished.subscribe());
     if let Some(mut finished) = finished {
-        finished.changed().await.expect_err("the sender should only be dropped");
+        finished
+            .changed()
+            .await
+            .expect_err("the sender should only be dropped");
     }
 }
 
 fn expire_result(cache: &NameCache) {
-    cache.state.lock().names.get_mut("node").unwrap().finished_at = None;
+    cache
+        .state
+        .lock()
+        .names
+        .get_mut("node")
+        .unwrap()
+        .finished_at = None;
 }
 
 #[tokio::test]
 async fn callers_share_one_lookup_that_outlives_them() {
     let (cache, results) = scripted_cache();
     for _ in 0..3 {
-        assert!(tokio::time::timeout(Duration::from_millis(1), cache.resolve("node")).await.is_err());
+        assert!(
+            tokio::time::timeout(Duration::from_millis(1), cache.resolve("node"))
+                .await
+                .is_err()
+        );
     }
     assert_eq!(cache.state.lock().threads, 1);
     results.send(Ok(vec![address(1)])).unwrap();
@@ -41,8 +62,14 @@ async fn cached_addresses_are_used_while_lookups_are_slow_or_fail() {
     results.send(Ok(vec![address(1)])).unwrap();
     cache.resolve("node").await.unwrap();
     expire_result(&cache);
-    assert_eq!(cache.resolve("node").await.unwrap(), [address(1)], "the second lookup is still blocked");
-    results.send(Err(io::Error::other("no name server"))).unwrap();
+    assert_eq!(
+        cache.resolve("node").await.unwrap(),
+        [address(1)],
+        "the second lookup is still blocked"
+    );
+    results
+        .send(Err(io::Error::other("no name server")))
+        .unwrap();
     wait_for_lookup(&cache).await;
     expire_result(&cache);
     assert_eq!(cache.resolve("node").await.unwrap(), [address(1)]);
@@ -67,8 +94,17 @@ fn full_cache_evicts_the_oldest_name() {
     let (mut state, now) = (CacheState::default(), Instant::now());
     for index in 0..MAX_NAMES {
         let finished_at = Some(now + Duration::from_secs(u64::from(index != 7)));
-        state.names.insert(index.to_string(), CachedName { finished_at, ..CachedName::default() });
+        state.names.insert(
+            index.to_string(),
+            CachedName {
+                finished_at,
+                ..CachedName::default()
+            },
+        );
     }
     state.make_room_for("new").unwrap();
-    assert_eq!((state.names.len(), state.names.contains_key("7")), (MAX_NAMES - 1, false));
+    assert_eq!(
+        (state.names.len(), state.names.contains_key("7")),
+        (MAX_NAMES - 1, false)
+    );
 }

@@ -13,7 +13,9 @@ mod versions;
 
 use crate::dial::{DialOptions, dial, split_address};
 use crate::name_cache::NameCache;
-use crate::outbound::channel::task::{CompletionSender, ConnectionState, ConnectionTask, SendCommand};
+use crate::outbound::channel::task::{
+    CompletionSender, ConnectionState, ConnectionTask, SendCommand,
+};
 use crate::outbound::client_security::ClientSecurity;
 use crate::outbound::peers::{PeerAddress, PeerRequest, PeerTransport};
 use crate::outbound::spawner::Spawner;
@@ -152,7 +154,9 @@ pub enum ChannelError {
         error: DecodeError,
     },
     /// The broker and this client support no common version of the API.
-    #[error("{address} supports {api} {broker_versions}, but this client supports {client_versions}")]
+    #[error(
+        "{address} supports {api} {broker_versions}, but this client supports {client_versions}"
+    )]
     UnsupportedVersion {
         /// The broker.
         address: SocketAddr,
@@ -203,7 +207,11 @@ impl Channel {
     }
 
     /// Connects like [`Channel::connect`], and spawns the connection's task with `spawner`.
-    pub(super) fn connect_with(address: &str, options: ChannelOptions, spawner: Spawner) -> ChannelFuture<'_, Channel> {
+    pub(super) fn connect_with(
+        address: &str,
+        options: ChannelOptions,
+        spawner: Spawner,
+    ) -> ChannelFuture<'_, Channel> {
         Box::pin(Channel::connect_and_authenticate(address, options, spawner))
     }
 
@@ -229,11 +237,13 @@ impl Channel {
             receive_buffer_bytes: options.receive_buffer_bytes,
         };
         let names = NameCache::system();
-        let stream = dial(names, (host, port), dial_options).await.map_err(|error| ChannelError::Connect {
-            address: address.to_owned(),
-            reason: error.to_string(),
-            is_connection_refused: error.kind() == std::io::ErrorKind::ConnectionRefused,
-        })?;
+        let stream = dial(names, (host, port), dial_options)
+            .await
+            .map_err(|error| ChannelError::Connect {
+                address: address.to_owned(),
+                reason: error.to_string(),
+                is_connection_refused: error.kind() == std::io::ErrorKind::ConnectionRefused,
+            })?;
         let remote = stream.peer_addr();
         let channel = Channel::handshake(address, host, stream, options, spawner).await;
         if let (Err(_), Ok(remote)) = (&channel, remote) {
@@ -260,8 +270,13 @@ impl Channel {
         let transport = match &security {
             None => Transport::Plain(stream),
             Some(security) => {
-                let protected = tokio::time::timeout(options.connect_timeout, security.connect_tls(host, stream)).await;
-                let protected = protected.map_err(|_| failed("TLS handshake timed out".to_owned()))?;
+                let protected = tokio::time::timeout(
+                    options.connect_timeout,
+                    security.connect_tls(host, stream),
+                )
+                .await;
+                let protected =
+                    protected.map_err(|_| failed("TLS handshake timed out".to_owned()))?;
                 protected.map_err(|error| failed(format!("TLS failed: {error}")))?
             }
         };
@@ -293,9 +308,16 @@ impl Channel {
     }
 
     /// Creates a channel that sends through `peers` instead of a socket.
-    fn from_peer_transport(peers: Arc<dyn PeerTransport>, address: &str, options: ChannelOptions) -> Option<Channel> {
+    fn from_peer_transport(
+        peers: Arc<dyn PeerTransport>,
+        address: &str,
+        options: ChannelOptions,
+    ) -> Option<Channel> {
         let socket_address: SocketAddr = address.parse().ok()?;
-        let to = PeerAddress { host: socket_address.ip().to_string(), port: socket_address.port() };
+        let to = PeerAddress {
+            host: socket_address.ip().to_string(),
+            port: socket_address.port(),
+        };
         let (commands, receiver) = mpsc::channel(COMMAND_QUEUE_CAPACITY);
         let state = Arc::new(ConnectionState::default());
         tokio::spawn(peer_transport_relay::relay_requests(
@@ -329,7 +351,11 @@ impl Channel {
         }
     }
 
-    fn from_transport(transport: Transport, options: ChannelOptions, spawner: Spawner) -> std::io::Result<Channel> {
+    fn from_transport(
+        transport: Transport,
+        options: ChannelOptions,
+        spawner: Spawner,
+    ) -> std::io::Result<Channel> {
         let address = transport.socket().peer_addr()?;
         let (commands, receiver) = mpsc::channel(COMMAND_QUEUE_CAPACITY);
         let state = Arc::new(ConnectionState::default());
@@ -356,7 +382,8 @@ impl Channel {
     /// Returns whether a response has started to arrive and is not complete yet. If it stalls, its request times out.
     #[must_use]
     pub fn is_receiving(&self) -> bool {
-        self.shared.state.is_receiving.load(Ordering::Relaxed) && self.shared.state.close_reason.get().is_none()
+        self.shared.state.is_receiving.load(Ordering::Relaxed)
+            && self.shared.state.close_reason.get().is_none()
     }
 
     /// Waits until the connection has closed.
@@ -368,15 +395,26 @@ impl Channel {
     #[must_use]
     pub fn broker_versions(&self, key: ApiKey) -> Option<VersionRange> {
         let served = self.shared.supported_apis.get()?;
-        served.apis.iter().find(|(code, _)| *code == key.code()).map(|(_, range)| *range)
+        served
+            .apis
+            .iter()
+            .find(|(code, _)| *code == key.code())
+            .map(|(_, range)| *range)
     }
 
     /// Returns the finalized level that the broker reported for a feature when this channel connected, or 0 if it
     /// reported none.
     #[must_use]
     pub fn feature_level(&self, name: &str) -> i16 {
-        let features = self.shared.supported_apis.get().map_or(&[][..], |served| &served.features);
-        features.iter().find(|(known, _)| **known == *name).map_or(0, |(_, level)| *level)
+        let features = self
+            .shared
+            .supported_apis
+            .get()
+            .map_or(&[][..], |served| &served.features);
+        features
+            .iter()
+            .find(|(known, _)| **known == *name)
+            .map_or(0, |(_, level)| *level)
     }
 
     /// Returns the highest version of `R` within `requested` that both sides support.
@@ -384,9 +422,17 @@ impl Channel {
     /// # Errors
     ///
     /// Returns [`ChannelError::UnsupportedVersion`] if there is none.
-    pub fn negotiate_version<R: Request>(&self, requested: RangeInclusive<i16>) -> Result<i16, ChannelError> {
-        let ours = R::KEY.stable_versions().unwrap_or(R::MIN_VERSION..=R::MAX_VERSION);
-        let (low, high) = (*ours.start().max(requested.start()), *ours.end().min(requested.end()));
+    pub fn negotiate_version<R: Request>(
+        &self,
+        requested: RangeInclusive<i16>,
+    ) -> Result<i16, ChannelError> {
+        let ours = R::KEY
+            .stable_versions()
+            .unwrap_or(R::MIN_VERSION..=R::MAX_VERSION);
+        let (low, high) = (
+            *ours.start().max(requested.start()),
+            *ours.end().min(requested.end()),
+        );
         let theirs = self.broker_versions(R::KEY);
         if let Some(theirs) = theirs {
             let version = high.min(theirs.max);
@@ -397,8 +443,9 @@ impl Channel {
         Err(ChannelError::UnsupportedVersion {
             address: self.shared.address,
             api: R::KEY.name(),
-            broker_versions: theirs
-                .map_or("in no version".to_owned(), |theirs| format!("in versions {}-{}", theirs.min, theirs.max)),
+            broker_versions: theirs.map_or("in no version".to_owned(), |theirs| {
+                format!("in versions {}-{}", theirs.min, theirs.max)
+            }),
             client_versions: format!("versions {low}-{high}"),
         })
     }
@@ -408,8 +455,13 @@ impl Channel {
     /// # Errors
     ///
     /// See [`ChannelError`].
-    pub async fn send<R: Request + Encode>(&self, request: &R, version: i16) -> Result<ResponseFrame<R>, ChannelError> {
-        self.send_with_timeout(request, version, self.shared.options.request_timeout).await
+    pub async fn send<R: Request + Encode>(
+        &self,
+        request: &R,
+        version: i16,
+    ) -> Result<ResponseFrame<R>, ChannelError> {
+        self.send_with_timeout(request, version, self.shared.options.request_timeout)
+            .await
     }
 
     /// Sends a request like [`Channel::send`], with the given timeout.
@@ -423,12 +475,27 @@ impl Channel {
         version: i16,
         timeout: Duration,
     ) -> Result<ResponseFrame<R>, ChannelError> {
-        let body = self.send_frame(self.encode_frame(R::KEY, request, version)?, timeout).await?;
-        Ok(ResponseFrame { body, version, request: PhantomData })
+        let body = self
+            .send_frame(self.encode_frame(R::KEY, request, version)?, timeout)
+            .await?;
+        Ok(ResponseFrame {
+            body,
+            version,
+            request: PhantomData,
+        })
     }
 
-    fn send_frame(&self, frame: RequestFrame, timeout: Duration) -> ChannelFuture<'_, ResponseBody> {
-        Box::pin(async move { self.start_frame(frame, timeout, None).await?.response().await })
+    fn send_frame(
+        &self,
+        frame: RequestFrame,
+        timeout: Duration,
+    ) -> ChannelFuture<'_, ResponseBody> {
+        Box::pin(async move {
+            self.start_frame(frame, timeout, None)
+                .await?
+                .response()
+                .await
+        })
     }
 
     /// Enqueues a request and returns without waiting for the response. Requests are sent in the order in which they
@@ -444,15 +511,21 @@ impl Channel {
         timeout: Duration,
     ) -> Result<InFlightRequest<R>, ChannelError> {
         Ok(InFlightRequest {
-            raw: self.start_frame(self.encode_frame(R::KEY, request, version)?, timeout, None).await?,
+            raw: self
+                .start_frame(self.encode_frame(R::KEY, request, version)?, timeout, None)
+                .await?,
             request: PhantomData,
         })
     }
 
     /// Enqueues a request for another node.
-    pub(crate) async fn start_peer_request(&self, request: PeerRequest) -> Result<RawInFlightRequest, ChannelError> {
+    pub(crate) async fn start_peer_request(
+        &self,
+        request: PeerRequest,
+    ) -> Result<RawInFlightRequest, ChannelError> {
         let frame = self.encode_frame(request.key, &EncodedBody(&request.body), request.version)?;
-        self.start_frame(frame, request.timeout, request.on_progress).await
+        self.start_frame(frame, request.timeout, request.on_progress)
+            .await
     }
 
     async fn start_frame(
@@ -463,9 +536,18 @@ impl Channel {
     ) -> Result<RawInFlightRequest, ChannelError> {
         let (reply, response) = oneshot::channel();
         let (key, version, correlation_id) = (frame.key, frame.version, frame.correlation_id);
-        self.enqueue(frame, CompletionSender::OnResponse(reply, on_progress)).await?;
+        self.enqueue(frame, CompletionSender::OnResponse(reply, on_progress))
+            .await?;
         let deadline = tokio::time::Instant::now() + timeout;
-        Ok(RawInFlightRequest { channel: self.clone(), response, key, version, correlation_id, deadline, timeout })
+        Ok(RawInFlightRequest {
+            channel: self.clone(),
+            response,
+            key,
+            version,
+            correlation_id,
+            deadline,
+            timeout,
+        })
     }
 
     /// Sends a request that has no response (Produce with `acks=0`). Waits until the whole request has been written to
@@ -474,23 +556,57 @@ impl Channel {
     /// # Errors
     ///
     /// See [`ChannelError`].
-    pub async fn send_one_way<R: Request + Encode>(&self, request: &R, version: i16) -> Result<(), ChannelError> {
+    pub async fn send_one_way<R: Request + Encode>(
+        &self,
+        request: &R,
+        version: i16,
+    ) -> Result<(), ChannelError> {
         let (written, is_written) = oneshot::channel();
-        self.enqueue(self.encode_frame(R::KEY, request, version)?, CompletionSender::OnWrite(written)).await?;
+        self.enqueue(
+            self.encode_frame(R::KEY, request, version)?,
+            CompletionSender::OnWrite(written),
+        )
+        .await?;
         is_written.await.map_err(|_| self.closed_error())
     }
 
-    fn encode_frame(&self, key: ApiKey, body: &impl Encode, version: i16) -> Result<RequestFrame, ChannelError> {
+    fn encode_frame(
+        &self,
+        key: ApiKey,
+        body: &impl Encode,
+        version: i16,
+    ) -> Result<RequestFrame, ChannelError> {
         let correlation_id = self.shared.correlation.fetch_add(1, Ordering::Relaxed) & i32::MAX;
         let client_id = Some(self.shared.options.client_id.as_str());
-        let bytes = frame::encode_request(key, version, correlation_id, client_id, body)
-            .map_err(|error| ChannelError::Encode { api: key.name(), error })?;
-        Ok(RequestFrame { key, version, correlation_id, bytes })
+        let bytes = frame::encode_request(key, version, correlation_id, client_id, body).map_err(
+            |error| ChannelError::Encode {
+                api: key.name(),
+                error,
+            },
+        )?;
+        Ok(RequestFrame {
+            key,
+            version,
+            correlation_id,
+            bytes,
+        })
     }
 
-    async fn enqueue(&self, frame: RequestFrame, completion: CompletionSender) -> Result<(), ChannelError> {
-        let command = SendCommand { frame: frame.bytes, correlation_id: frame.correlation_id, completion };
-        self.shared.commands.send(command).await.map_err(|_| self.closed_error())
+    async fn enqueue(
+        &self,
+        frame: RequestFrame,
+        completion: CompletionSender,
+    ) -> Result<(), ChannelError> {
+        let command = SendCommand {
+            frame: frame.bytes,
+            correlation_id: frame.correlation_id,
+            completion,
+        };
+        self.shared
+            .commands
+            .send(command)
+            .await
+            .map_err(|_| self.closed_error())
     }
 
     fn closed_error(&self) -> ChannelError {
@@ -501,7 +617,10 @@ impl Channel {
             .get()
             .cloned()
             .unwrap_or_else(|| Arc::from("the connection task has stopped"));
-        ChannelError::Closed { address: self.shared.address, reason }
+        ChannelError::Closed {
+            address: self.shared.address,
+            reason,
+        }
     }
 }
 
@@ -545,14 +664,28 @@ impl RawInFlightRequest {
                 let bytes = received.map_err(|_| self.channel.closed_error())?;
                 return ResponseBody::new(bytes, self.key, self.version, self.correlation_id);
             }
-            match self.channel.shared.state.last_progress_at().map(|at| at + self.timeout) {
+            match self
+                .channel
+                .shared
+                .state
+                .last_progress_at()
+                .map(|at| at + self.timeout)
+            {
                 Some(extended) if extended > self.deadline => self.deadline = extended,
                 _ => break,
             }
         }
-        let (address, api, millis) = (self.channel.shared.address, self.key.name(), self.timeout.as_millis());
+        let (address, api, millis) = (
+            self.channel.shared.address,
+            self.key.name(),
+            self.timeout.as_millis(),
+        );
         self.channel.shared.state.abort.notify_one();
-        Err(ChannelError::Timeout { address, api, millis })
+        Err(ChannelError::Timeout {
+            address,
+            api,
+            millis,
+        })
     }
 }
 
@@ -564,11 +697,23 @@ pub struct ResponseBody {
 }
 
 impl ResponseBody {
-    fn new(bytes: Vec<u8>, key: ApiKey, version: i16, correlation_id: i32) -> Result<Self, ChannelError> {
+    fn new(
+        bytes: Vec<u8>,
+        key: ApiKey,
+        version: i16,
+        correlation_id: i32,
+    ) -> Result<Self, ChannelError> {
         let mut reader = Reader::new(&bytes[task::SIZE_BYTES..]);
-        let read = frame::decode_response_header(&mut reader, key, version)
-            .map_err(|error| ChannelError::Decode { api: key.name(), error })?;
-        assert_eq!(read, correlation_id, "the connection task should match responses to requests");
+        let read = frame::decode_response_header(&mut reader, key, version).map_err(|error| {
+            ChannelError::Decode {
+                api: key.name(),
+                error,
+            }
+        })?;
+        assert_eq!(
+            read, correlation_id,
+            "the connection task should match responses to requests"
+        );
         let body_offset = bytes.len() - reader.remaining();
         Ok(Self { bytes, body_offset })
     }
@@ -576,7 +721,10 @@ impl ResponseBody {
 
 impl From<Vec<u8>> for ResponseBody {
     fn from(bytes: Vec<u8>) -> Self {
-        Self { bytes, body_offset: 0 }
+        Self {
+            bytes,
+            body_offset: 0,
+        }
     }
 }
 
@@ -602,8 +750,16 @@ impl<R> InFlightRequest<R> {
     where
         R: Request,
     {
-        assert!(R::KEY == S::KEY, "cannot convert a {} request to {}", S::NAME, R::NAME);
-        InFlightRequest { raw: self.raw, request: PhantomData }
+        assert!(
+            R::KEY == S::KEY,
+            "cannot convert a {} request to {}",
+            S::NAME,
+            R::NAME
+        );
+        InFlightRequest {
+            raw: self.raw,
+            request: PhantomData,
+        }
     }
 }
 
@@ -614,7 +770,11 @@ impl<R: Request> InFlightRequest<R> {
     /// See [`ChannelError`].
     pub async fn response(self) -> Result<ResponseFrame<R>, ChannelError> {
         let version = self.raw.version;
-        Ok(ResponseFrame { body: self.raw.response().await?, version, request: PhantomData })
+        Ok(ResponseFrame {
+            body: self.raw.response().await?,
+            version,
+            request: PhantomData,
+        })
     }
 }
 
@@ -639,8 +799,12 @@ impl<R: Request> ResponseFrame<R> {
     /// Returns [`ChannelError::Decode`] if it is malformed.
     pub fn decode(&self) -> Result<R::Response<'_>, ChannelError> {
         use protocol::wire::Decode;
-        R::Response::decode(&mut Reader::new(&self.body), self.version)
-            .map_err(|error| ChannelError::Decode { api: R::KEY.name(), error })
+        R::Response::decode(&mut Reader::new(&self.body), self.version).map_err(|error| {
+            ChannelError::Decode {
+                api: R::KEY.name(),
+                error,
+            }
+        })
     }
 
     /// Returns the response's bytes after the header.

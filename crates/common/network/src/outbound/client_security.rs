@@ -72,24 +72,42 @@ impl TokenEndpoint {
     /// Returns a new OAuth token. If the identity provider is slow or fails, returns the previous token as long as it
     /// is still valid. This lets nodes stay connected to each other during an outage of the provider.
     async fn token(&self) -> Result<Secret, String> {
-        let last =
-            self.cached_token.lock().clone().filter(|(_, expires)| Instant::now() + TOKEN_REFRESH_TIMEOUT < *expires);
-        let Some((last, _)) = last else { return self.fetch_token().await };
+        let last = self
+            .cached_token
+            .lock()
+            .clone()
+            .filter(|(_, expires)| Instant::now() + TOKEN_REFRESH_TIMEOUT < *expires);
+        let Some((last, _)) = last else {
+            return self.fetch_token().await;
+        };
         let fetched = tokio::time::timeout(TOKEN_REFRESH_TIMEOUT, self.fetch_token()).await;
         Ok(fetched.ok().and_then(Result::ok).unwrap_or(last))
     }
 
     async fn fetch_token(&self) -> Result<Secret, String> {
-        let (form, requested) =
-            (PostForm { authorization: self.authorization.expose_secret(), body: &self.body }, Instant::now());
-        let response =
-            fetch_from_identity_provider_with_timeouts(&self.tls, &self.url, Some(form), self.timeouts).await;
-        let response = response.map_err(|error| format!("failed to get a token from {}: {error}", self.url))?;
+        let (form, requested) = (
+            PostForm {
+                authorization: self.authorization.expose_secret(),
+                body: &self.body,
+            },
+            Instant::now(),
+        );
+        let response = fetch_from_identity_provider_with_timeouts(
+            &self.tls,
+            &self.url,
+            Some(form),
+            self.timeouts,
+        )
+        .await;
+        let response = response
+            .map_err(|error| format!("failed to get a token from {}: {error}", self.url))?;
         let response: serde_json::Value = serde_json::from_slice(&response).unwrap_or_default();
         let token = response["access_token"]
             .as_str()
             .ok_or_else(|| format!("the response from {} has no access_token", self.url))?;
-        let expires = response["expires_in"].as_u64().and_then(|secs| requested.checked_add(Duration::from_secs(secs)));
+        let expires = response["expires_in"]
+            .as_u64()
+            .and_then(|secs| requested.checked_add(Duration::from_secs(secs)));
         *self.cached_token.lock() = expires.map(|expires| (Secret::new(token), expires));
         Ok(Secret::new(token))
     }
@@ -102,8 +120,12 @@ impl ClientSecurity {
     /// # Errors
     ///
     /// Fails if a config is invalid or missing. The error message names the config and its accepted values.
-    pub fn read(get_config: &dyn Fn(&str) -> Option<String>) -> Result<Option<Arc<ClientSecurity>>, ConfigError> {
-        ClientSecurity::from_properties_with_sasl(get_config, &|| SaslLogin::from_configs(get_config))
+    pub fn read(
+        get_config: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<Option<Arc<ClientSecurity>>, ConfigError> {
+        ClientSecurity::from_properties_with_sasl(get_config, &|| {
+            SaslLogin::from_configs(get_config)
+        })
     }
 
     fn from_properties_with_sasl(
@@ -129,17 +151,27 @@ impl ClientSecurity {
                 // In Kafka, an empty value disables hostname verification.
                 let any_host = get_config("ssl.endpoint.identification.algorithm")
                     .is_some_and(|algorithm| algorithm.trim().is_empty());
-                Some(TlsClient::new(if any_host { settings.skip_hostname_verification() } else { settings })?)
+                Some(TlsClient::new(if any_host {
+                    settings.skip_hostname_verification()
+                } else {
+                    settings
+                })?)
             }
             false => None,
         };
         let login = if has_login { Some(login()?) } else { None };
-        Ok(Some(Arc::new(ClientSecurity(ArcSwap::from_pointee(SecuritySettings { tls, login })))))
+        Ok(Some(Arc::new(ClientSecurity(ArcSwap::from_pointee(
+            SecuritySettings { tls, login },
+        )))))
     }
 
     /// Reloads the TLS files if any has changed.
     pub fn reload_if_changed(&self) {
-        self.0.load().tls.iter().for_each(TlsClient::reload_if_changed);
+        self.0
+            .load()
+            .tls
+            .iter()
+            .for_each(TlsClient::reload_if_changed);
     }
 
     /// Replaces these security settings with those of `other`. The change affects only new connections.
@@ -161,7 +193,9 @@ impl ClientSecurity {
     /// Returns a message if an OAuth token cannot be read or fetched.
     pub async fn credentials(&self) -> Result<Option<Credentials>, String> {
         let settings = self.0.load_full();
-        let Some(login) = &settings.login else { return Ok(None) };
+        let Some(login) = &settings.login else {
+            return Ok(None);
+        };
         login.current_credentials().await
     }
 
@@ -174,7 +208,11 @@ impl ClientSecurity {
     }
 
     /// Authenticates to the broker on `host` with SASL, if configured, and returns how long the session may be used.
-    pub(crate) async fn authenticate(&self, channel: &Channel, host: &str) -> Result<Option<Duration>, ChannelError> {
+    pub(crate) async fn authenticate(
+        &self,
+        channel: &Channel,
+        host: &str,
+    ) -> Result<Option<Duration>, ChannelError> {
         match &self.0.load_full().login {
             None => Ok(None),
             Some(login) => login.authenticate(channel, host).await,
@@ -198,7 +236,10 @@ impl UserLoginConfig {
     /// `configs`.
     #[must_use]
     pub fn new(mechanism: Mechanism, configs: ConfigValues) -> UserLoginConfig {
-        UserLoginConfig { mechanism, value: configs }
+        UserLoginConfig {
+            mechanism,
+            value: configs,
+        }
     }
 
     /// Returns whether users authenticate with a name and password rather than a token.
@@ -212,9 +253,16 @@ impl UserLoginConfig {
     /// # Errors
     ///
     /// See [`ClientSecurity::read`].
-    pub fn for_credentials(&self, credentials: &Credentials) -> Result<Option<Arc<ClientSecurity>>, ConfigError> {
-        let login =
-            || Ok(SaslLogin { mechanism: self.mechanism, credentials: CredentialSource::Static(credentials.clone()) });
+    pub fn for_credentials(
+        &self,
+        credentials: &Credentials,
+    ) -> Result<Option<Arc<ClientSecurity>>, ConfigError> {
+        let login = || {
+            Ok(SaslLogin {
+                mechanism: self.mechanism,
+                credentials: CredentialSource::Static(credentials.clone()),
+            })
+        };
         ClientSecurity::from_properties_with_sasl(&*self.value, &login)
     }
 }
@@ -222,16 +270,25 @@ impl UserLoginConfig {
 impl SaslLogin {
     fn from_configs(get_config: &dyn Fn(&str) -> Option<String>) -> Result<SaslLogin, ConfigError> {
         let mechanism = get_config("sasl.mechanism").unwrap_or_else(|| "GSSAPI".to_owned());
-        let mechanism = Mechanism::parse(mechanism.trim()).map_err(|reason| format!("sasl.mechanism: {reason}"))?;
+        let mechanism = Mechanism::parse(mechanism.trim())
+            .map_err(|reason| format!("sasl.mechanism: {reason}"))?;
         let jaas = get_config("sasl.jaas.config").filter(|text| !text.trim().is_empty());
         if mechanism == Mechanism::OauthBearer {
-            return Ok(SaslLogin { mechanism, credentials: token_source(get_config, jaas.as_deref())? });
+            return Ok(SaslLogin {
+                mechanism,
+                credentials: token_source(get_config, jaas.as_deref())?,
+            });
         }
         if mechanism == Mechanism::Gssapi {
-            return Ok(SaslLogin { mechanism, credentials: kerberos_source(get_config, jaas.as_deref())? });
+            return Ok(SaslLogin {
+                mechanism,
+                credentials: kerberos_source(get_config, jaas.as_deref())?,
+            });
         }
-        let jaas = jaas.ok_or("sasl.jaas.config is missing: it must specify the user name and password")?;
-        let module = parse_login_module(&jaas).map_err(|reason| format!("sasl.jaas.config: {reason}"))?;
+        let jaas =
+            jaas.ok_or("sasl.jaas.config is missing: it must specify the user name and password")?;
+        let module =
+            parse_login_module(&jaas).map_err(|reason| format!("sasl.jaas.config: {reason}"))?;
         let option = |name: &str| {
             module
                 .option(name)
@@ -239,10 +296,16 @@ impl SaslLogin {
                 .ok_or_else(|| format!("sasl.jaas.config is missing the {name} option"))
         };
         let (user, password) = (option("username")?, Secret::new(option("password")?));
-        let is_token = module.option("tokenauth").is_some_and(|flag| flag.eq_ignore_ascii_case("true"));
+        let is_token = module
+            .option("tokenauth")
+            .is_some_and(|flag| flag.eq_ignore_ascii_case("true"));
         Ok(SaslLogin {
             mechanism,
-            credentials: CredentialSource::Static(Credentials::Password { user, password, is_token }),
+            credentials: CredentialSource::Static(Credentials::Password {
+                user,
+                password,
+                is_token,
+            }),
         })
     }
 
@@ -252,22 +315,35 @@ impl SaslLogin {
             CredentialSource::Static(credentials) => Ok(Some(credentials.clone())),
             CredentialSource::TokenFile(path) => {
                 let token = std::fs::read_to_string(path);
-                let token = token.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+                let token =
+                    token.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
                 Ok(Some(Credentials::Bearer(Secret::new(token.trim()))))
             }
-            CredentialSource::Endpoint(endpoint) => Ok(Some(Credentials::Bearer(endpoint.token().await?))),
+            CredentialSource::Endpoint(endpoint) => {
+                Ok(Some(Credentials::Bearer(endpoint.token().await?)))
+            }
             CredentialSource::Kerberos(_) => Ok(None),
         }
     }
 
-    async fn authenticate(&self, channel: &Channel, host: &str) -> Result<Option<Duration>, ChannelError> {
+    async fn authenticate(
+        &self,
+        channel: &Channel,
+        host: &str,
+    ) -> Result<Option<Duration>, ChannelError> {
         if let CredentialSource::Kerberos(initiator) = &self.credentials {
-            return self.authenticate_with_kerberos(channel, initiator, host).await;
+            return self
+                .authenticate_with_kerberos(channel, initiator, host)
+                .await;
         }
         let failed = |reason: &str| authentication_failed(channel, reason);
-        let credentials = self.current_credentials().await.map_err(|reason| failed(&reason))?;
+        let credentials = self
+            .current_credentials()
+            .await
+            .map_err(|reason| failed(&reason))?;
         let credentials = credentials.expect("every login except Kerberos has a password or token");
-        let mut login = SaslClient::new(self.mechanism, &credentials, &random_hex()).map_err(|error| failed(&error))?;
+        let mut login = SaslClient::new(self.mechanism, &credentials, &random_hex())
+            .map_err(|error| failed(&error))?;
         self.send_sasl_handshake(channel).await?;
         let mut message = login.first_message();
         loop {
@@ -313,13 +389,18 @@ impl SaslLogin {
         // requests. Every broker since Kafka 1.0 supports version 1.
         let version = channel.negotiate_version::<SaslHandshakeRequest<'_>>(1..=i16::MAX)?;
         let mechanism = Cow::Borrowed(self.mechanism.name());
-        let frame = channel.send(&SaslHandshakeRequest { mechanism }, version).await?;
+        let frame = channel
+            .send(&SaslHandshakeRequest { mechanism }, version)
+            .await?;
         let response = frame.decode()?;
         if response.error_code == ErrorCode::None.code() {
             return Ok(());
         }
         let reason = match response.mechanisms.is_empty() {
-            true => format!("SaslHandshake failed with {}", error_name(response.error_code)),
+            true => format!(
+                "SaslHandshake failed with {}",
+                error_name(response.error_code)
+            ),
             false => format!(
                 "the broker does not support SASL mechanism {}; enabled mechanisms: {}",
                 self.mechanism,
@@ -331,21 +412,38 @@ impl SaslLogin {
 }
 
 /// Sends a SASL message. Returns the broker's message, and how long the session may be used if the exchange ends here.
-async fn exchange_message(channel: &Channel, message: &[u8]) -> Result<(Vec<u8>, Option<Duration>), ChannelError> {
+async fn exchange_message(
+    channel: &Channel,
+    message: &[u8],
+) -> Result<(Vec<u8>, Option<Duration>), ChannelError> {
     let version = channel.negotiate_version::<SaslAuthenticateRequest<'_>>(0..=i16::MAX)?;
-    let request = SaslAuthenticateRequest { auth_bytes: Cow::Borrowed(message), ..SaslAuthenticateRequest::default() };
+    let request = SaslAuthenticateRequest {
+        auth_bytes: Cow::Borrowed(message),
+        ..SaslAuthenticateRequest::default()
+    };
     let frame = channel.send(&request, version).await?;
     let response = frame.decode()?;
     if response.error_code != ErrorCode::None.code() {
-        let reason = response.error_message.as_deref().unwrap_or_else(|| error_name(response.error_code));
+        let reason = response
+            .error_message
+            .as_deref()
+            .unwrap_or_else(|| error_name(response.error_code));
         return Err(authentication_failed(channel, reason));
     }
-    let lifetime = u64::try_from(response.session_lifetime_ms).ok().filter(|millis| *millis > 0);
-    Ok((response.auth_bytes.to_vec(), lifetime.map(|millis| Duration::from_millis(millis).mul_f64(SESSION_SHARE))))
+    let lifetime = u64::try_from(response.session_lifetime_ms)
+        .ok()
+        .filter(|millis| *millis > 0);
+    Ok((
+        response.auth_bytes.to_vec(),
+        lifetime.map(|millis| Duration::from_millis(millis).mul_f64(SESSION_SHARE)),
+    ))
 }
 
 fn authentication_failed(channel: &Channel, reason: &str) -> ChannelError {
-    ChannelError::AuthenticationFailed { address: channel.address(), reason: Arc::from(reason) }
+    ChannelError::AuthenticationFailed {
+        address: channel.address(),
+        reason: Arc::from(reason),
+    }
 }
 
 /// Reads the Kerberos login from a client's configs.
@@ -354,12 +452,16 @@ fn kerberos_source(
     jaas: Option<&str>,
 ) -> Result<CredentialSource, ConfigError> {
     let service_name = get_config("sasl.kerberos.service.name");
-    let login = jaas.map_or(Ok(None), |jaas| KerberosLogin::parse(jaas, service_name.as_deref().map(str::trim)))?;
+    let login = jaas.map_or(Ok(None), |jaas| {
+        KerberosLogin::parse(jaas, service_name.as_deref().map(str::trim))
+    })?;
     let login = login.ok_or(
         "sasl.mechanism: GSSAPI (Kerberos), which is the default, needs a Krb5LoginModule in sasl.jaas.config. Without \
          Kerberos, set the mechanism to SCRAM-SHA-512, OAUTHBEARER or PLAIN",
     )?;
-    Ok(CredentialSource::Kerberos(Arc::new(Initiator::new(login, get_config)?)))
+    Ok(CredentialSource::Kerberos(Arc::new(Initiator::new(
+        login, get_config,
+    )?)))
 }
 
 /// Reads the OAuth token source from a client's configs.
@@ -377,32 +479,53 @@ fn token_source(
                 .into(),
         );
     }
-    let module = jaas.map(parse_login_module).transpose().map_err(|reason| format!("sasl.jaas.config: {reason}"))?;
+    let module = jaas
+        .map(parse_login_module)
+        .transpose()
+        .map_err(|reason| format!("sasl.jaas.config: {reason}"))?;
     let option = |name: &str| Some(module.as_ref()?.option(name)?.to_owned());
     // Kafka 4.1 added dedicated configs for the OAuth client settings (KIP-1139). Fall back to the older JAAS options
     // if those configs are not set.
     let either = |config: &str, older: &str| {
-        get_config(config).filter(|get_config| !get_config.is_empty()).or_else(|| option(older))
+        get_config(config)
+            .filter(|get_config| !get_config.is_empty())
+            .or_else(|| option(older))
     };
     let id = either("sasl.oauthbearer.client.credentials.client.id", "clientId");
-    let secret = either("sasl.oauthbearer.client.credentials.client.secret", "clientSecret");
+    let secret = either(
+        "sasl.oauthbearer.client.credentials.client.secret",
+        "clientSecret",
+    );
     let (Some(id), Some(secret)) = (id, secret) else {
         return Err("set both sasl.oauthbearer.client.credentials.client.id and sasl.oauthbearer.client.credentials.client.secret".into());
     };
     let scope = either("sasl.oauthbearer.scope", "scope").map(|scope| ("scope", scope));
     let tls = Arc::new(TlsClient::new(TlsSettings::from_configs(&option)?)?);
-    let authorization = Secret::new(format!("Basic {}", STANDARD.encode(format!("{id}:{secret}"))));
+    let authorization = Secret::new(format!(
+        "Basic {}",
+        STANDARD.encode(format!("{id}:{secret}"))
+    ));
     let mut form = form_urlencoded::Serializer::new(String::new());
-    let body = form.append_pair("grant_type", "client_credentials").extend_pairs(scope).finish();
-    let timeout = |name: &str, default: Duration| match get_config(name).filter(|millis| !millis.trim().is_empty()) {
+    let body = form
+        .append_pair("grant_type", "client_credentials")
+        .extend_pairs(scope)
+        .finish();
+    let timeout = |name: &str, default: Duration| match get_config(name)
+        .filter(|millis| !millis.trim().is_empty())
+    {
         None => Ok(default),
         Some(millis) => match millis.trim().parse::<u32>() {
             Ok(millis @ 1..) => Ok(Duration::from_millis(millis.into())),
-            _ => Err(format!("{name} is {millis}: expected a positive number of milliseconds")),
+            _ => Err(format!(
+                "{name} is {millis}: expected a positive number of milliseconds"
+            )),
         },
     };
     let timeouts = HttpTimeouts {
-        connect: timeout("sasl.login.connect.timeout.ms", HttpTimeouts::default().connect)?,
+        connect: timeout(
+            "sasl.login.connect.timeout.ms",
+            HttpTimeouts::default().connect,
+        )?,
         read: timeout("sasl.login.read.timeout.ms", HttpTimeouts::default().read)?,
     };
     Ok(CredentialSource::Endpoint(Box::new(TokenEndpoint {
@@ -426,7 +549,10 @@ fn error_name(code: i16) -> &'static str {
 /// Panics if the system has no secure random generator.
 #[must_use]
 pub fn random_hex() -> String {
-    random_bytes::<16>().iter().map(|byte| format!("{byte:02x}")).collect()
+    random_bytes::<16>()
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect()
 }
 
 /// Returns bytes from the operating system's secure random generator.
@@ -436,7 +562,9 @@ pub fn random_hex() -> String {
 #[must_use]
 pub fn random_bytes<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
-    SystemRandom::new().fill(&mut bytes).expect("the system random number generator should be available");
+    SystemRandom::new()
+        .fill(&mut bytes)
+        .expect("the system random number generator should be available");
     bytes
 }
 
@@ -446,7 +574,10 @@ mod tests {
 
     fn is_security_configured(configs: &[(&str, &str)]) -> Result<bool, String> {
         let get_config = |name: &str| {
-            configs.iter().find(|(known, _)| *known == name).map(|(_, get_config)| (*get_config).to_owned())
+            configs
+                .iter()
+                .find(|(known, _)| *known == name)
+                .map(|(_, get_config)| (*get_config).to_owned())
         };
         Ok(ClientSecurity::read(&get_config).map(|security| security.is_some())?)
     }
@@ -454,29 +585,63 @@ mod tests {
     #[test]
     fn parses_kafka_client_security_configs() {
         assert_eq!(is_security_configured(&[]), Ok(false));
-        let jaas =
-            "org.apache.kafka.common.security.scram.ScramLoginModule required username=\"a\" password=\"s3cret\";";
-        let scram =
-            [("security.protocol", "sasl_plaintext"), ("sasl.mechanism", "SCRAM-SHA-256"), ("sasl.jaas.config", jaas)];
+        let jaas = "org.apache.kafka.common.security.scram.ScramLoginModule required username=\"a\" password=\"s3cret\";";
+        let scram = [
+            ("security.protocol", "sasl_plaintext"),
+            ("sasl.mechanism", "SCRAM-SHA-256"),
+            ("sasl.jaas.config", jaas),
+        ];
         assert_eq!(is_security_configured(&scram), Ok(true));
         for (configs, reason) in [
-            (vec![("security.protocol", "TLS")], "expected PLAINTEXT, SSL"),
-            (vec![("security.protocol", "SASL_PLAINTEXT")], "needs a Krb5LoginModule"),
+            (
+                vec![("security.protocol", "TLS")],
+                "expected PLAINTEXT, SSL",
+            ),
+            (
+                vec![("security.protocol", "SASL_PLAINTEXT")],
+                "needs a Krb5LoginModule",
+            ),
             (vec![scram[0], scram[1]], "sasl.jaas.config is missing"),
-            (vec![scram[0], scram[1], ("sasl.jaas.config", "C required username=\"a\";")], "missing the password"),
-            (vec![("security.protocol", "SSL"), ("ssl.truststore.location", "/none")], "ssl.truststore.location /none"),
-            (vec![("security.protocol", "SSL"), ("ssl.enabled.protocols", "TLSv1")], "ssl.enabled.protocols"),
-            (vec![scram[0], ("sasl.mechanism", "OAUTHBEARER")], "file:///PATH"),
+            (
+                vec![
+                    scram[0],
+                    scram[1],
+                    ("sasl.jaas.config", "C required username=\"a\";"),
+                ],
+                "missing the password",
+            ),
+            (
+                vec![
+                    ("security.protocol", "SSL"),
+                    ("ssl.truststore.location", "/none"),
+                ],
+                "ssl.truststore.location /none",
+            ),
+            (
+                vec![
+                    ("security.protocol", "SSL"),
+                    ("ssl.enabled.protocols", "TLSv1"),
+                ],
+                "ssl.enabled.protocols",
+            ),
+            (
+                vec![scram[0], ("sasl.mechanism", "OAUTHBEARER")],
+                "file:///PATH",
+            ),
             (
                 vec![
                     scram[0],
                     ("sasl.mechanism", "OAUTHBEARER"),
-                    ("sasl.oauthbearer.token.endpoint.url", "https://id.example/token"),
+                    (
+                        "sasl.oauthbearer.token.endpoint.url",
+                        "https://id.example/token",
+                    ),
                 ],
                 "client.id",
             ),
         ] {
-            let message = is_security_configured(&configs).expect_err("the config should be rejected");
+            let message =
+                is_security_configured(&configs).expect_err("the config should be rejected");
             assert!(message.contains(reason), "{message}");
         }
     }

@@ -5,7 +5,9 @@
 
 use crate::dial::{DialOptions, dial, split_address};
 use crate::name_cache::NameCache;
-use crate::outbound::channel::{Channel, ChannelError, ChannelOptions, EncodedBody, ProgressCallback, ResponseBody};
+use crate::outbound::channel::{
+    Channel, ChannelError, ChannelOptions, EncodedBody, ProgressCallback, ResponseBody,
+};
 use crate::outbound::client_security::ClientSecurity;
 use crate::outbound::spawner::Spawner;
 use parking_lot::Mutex;
@@ -75,10 +77,20 @@ impl PeerRequest {
     /// # Errors
     ///
     /// Fails if the request cannot be encoded in this version.
-    pub fn new<R: Request + Encode>(request: &R, version: i16, timeout: Duration) -> Result<Self, EncodeError> {
+    pub fn new<R: Request + Encode>(
+        request: &R,
+        version: i16,
+        timeout: Duration,
+    ) -> Result<Self, EncodeError> {
         let mut writer = Writer::default();
         request.encode(&mut writer, version)?;
-        Ok(Self { key: R::KEY, version, body: writer.buf, timeout, on_progress: None })
+        Ok(Self {
+            key: R::KEY,
+            version,
+            body: writer.buf,
+            timeout,
+            on_progress: None,
+        })
     }
 
     /// Returns the request as a complete frame, including the size prefix.
@@ -86,8 +98,18 @@ impl PeerRequest {
     /// # Errors
     ///
     /// Fails if it exceeds the maximum frame size.
-    pub fn encode_frame(&self, correlation_id: i32, client_id: &str) -> Result<Vec<u8>, EncodeError> {
-        frame::encode_request(self.key, self.version, correlation_id, Some(client_id), &EncodedBody(&self.body))
+    pub fn encode_frame(
+        &self,
+        correlation_id: i32,
+        client_id: &str,
+    ) -> Result<Vec<u8>, EncodeError> {
+        frame::encode_request(
+            self.key,
+            self.version,
+            correlation_id,
+            Some(client_id),
+            &EncodedBody(&self.body),
+        )
     }
 }
 
@@ -164,7 +186,9 @@ impl dyn PeerTransport {
         timeout: Duration,
         see: impl FnOnce(R::Response<'_>) -> T,
     ) -> Result<T, PeerError> {
-        self.start_request(to, request, version, timeout)?.response(see).await
+        self.start_request(to, request, version, timeout)?
+            .response(see)
+            .await
     }
 
     /// Sends a request immediately and returns a handle to its pending response, so that the caller can await something
@@ -182,8 +206,16 @@ impl dyn PeerTransport {
     ) -> Result<PendingResponse<R>, PeerError> {
         let outbound = PeerRequest::new(request, version, timeout).map_err(disconnected_error)?;
         let (on_response, receiver) = oneshot::channel();
-        self.send(to, outbound, Box::new(|outcome| drop(on_response.send(outcome))));
-        Ok(PendingResponse { receiver, version, request: PhantomData })
+        self.send(
+            to,
+            outbound,
+            Box::new(|outcome| drop(on_response.send(outcome))),
+        );
+        Ok(PendingResponse {
+            receiver,
+            version,
+            request: PhantomData,
+        })
     }
 }
 
@@ -202,8 +234,15 @@ impl<R: Request> PendingResponse<R> {
     ///
     /// See [`PeerError`].
     pub async fn response<T>(self, see: impl FnOnce(R::Response<'_>) -> T) -> Result<T, PeerError> {
-        let body = self.receiver.await.map_err(|_| disconnected_error("the node is shutting down"))??;
-        Ok(see(R::Response::decode(&mut Reader::new(&body), self.version).map_err(disconnected_error)?))
+        let body = self
+            .receiver
+            .await
+            .map_err(|_| disconnected_error("the node is shutting down"))??;
+        Ok(see(R::Response::decode(
+            &mut Reader::new(&body),
+            self.version,
+        )
+        .map_err(disconnected_error)?))
     }
 }
 
@@ -263,7 +302,9 @@ struct PeerQueue {
 
 impl fmt::Debug for SocketPeerTransport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SocketPeerTransport").field("nodes", &self.nodes.lock().keys().collect::<Vec<_>>()).finish()
+        f.debug_struct("SocketPeerTransport")
+            .field("nodes", &self.nodes.lock().keys().collect::<Vec<_>>())
+            .finish()
     }
 }
 
@@ -279,12 +320,20 @@ struct TransportRuntime {
 impl TransportRuntime {
     /// Starts a dedicated thread with its own runtime.
     fn start(name: &str) -> std::io::Result<TransportRuntime> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
         let handle = runtime.handle().clone();
         let (until_dropped, dropped) = oneshot::channel::<()>();
         let body = move || drop(runtime.block_on(dropped));
-        std::thread::Builder::new().name(format!("peers-{name}")).spawn(body)?;
-        Ok(TransportRuntime { handle, local_thread: None, _stop_on_drop: Some(until_dropped) })
+        std::thread::Builder::new()
+            .name(format!("peers-{name}"))
+            .spawn(body)?;
+        Ok(TransportRuntime {
+            handle,
+            local_thread: None,
+            _stop_on_drop: Some(until_dropped),
+        })
     }
 }
 
@@ -304,8 +353,16 @@ impl SocketPeerTransport {
         Self::with_runtime(Arc::clone(&self.runtime), client_id, options)
     }
 
-    fn with_runtime(runtime: Arc<OnceLock<TransportRuntime>>, client_id: String, options: PeerOptions) -> Arc<Self> {
-        let PeerOptions { connect_timeout_max, request_timeout_max, .. } = options;
+    fn with_runtime(
+        runtime: Arc<OnceLock<TransportRuntime>>,
+        client_id: String,
+        options: PeerOptions,
+    ) -> Arc<Self> {
+        let PeerOptions {
+            connect_timeout_max,
+            request_timeout_max,
+            ..
+        } = options;
         let defaults = ChannelOptions::default();
         let options = ChannelOptions {
             client_id,
@@ -316,14 +373,24 @@ impl SocketPeerTransport {
             security: options.security,
             ..defaults
         };
-        Arc::new(Self { runtime, options, connect_timeout_max, request_timeout_max, nodes: Mutex::default() })
+        Arc::new(Self {
+            runtime,
+            options,
+            connect_timeout_max,
+            request_timeout_max,
+            nodes: Mutex::default(),
+        })
     }
 
     /// Creates a transport like [`SocketPeerTransport::new_lazy`], on an event loop that the caller runs.
     #[must_use]
     pub fn new(runtime: Handle, client_id: String) -> Arc<Self> {
         let peers = Self::new_lazy(client_id, PeerOptions::default());
-        peers.runtime.get_or_init(|| TransportRuntime { handle: runtime, local_thread: None, _stop_on_drop: None });
+        peers.runtime.get_or_init(|| TransportRuntime {
+            handle: runtime,
+            local_thread: None,
+            _stop_on_drop: None,
+        });
         peers
     }
 
@@ -337,16 +404,30 @@ impl SocketPeerTransport {
         Ok(&self.runtime.get_or_init(|| started).handle)
     }
 
-    fn request_sender_for(&self, to: &PeerAddress) -> std::io::Result<mpsc::Sender<QueuedPeerRequest>> {
+    fn request_sender_for(
+        &self,
+        to: &PeerAddress,
+    ) -> std::io::Result<mpsc::Sender<QueuedPeerRequest>> {
         let (mut nodes, now) = (self.nodes.lock(), Instant::now());
         if let Some(known) = nodes.get_mut(to).filter(|known| !known.sender.is_closed()) {
             known.last_used_at = now;
             return Ok(known.sender.clone());
         }
         let (runtime, (sender, receiver)) = (self.runtime()?, mpsc::channel(MAX_QUEUED_REQUESTS));
-        let is_local = self.runtime.get().and_then(|running| running.local_thread) == Some(std::thread::current().id());
-        let spawner = if is_local { Spawner::LocalSet } else { Spawner::Runtime };
-        let task = run_connection(to.to_string(), self.options.clone(), self.connect_timeout_max, receiver, spawner);
+        let is_local = self.runtime.get().and_then(|running| running.local_thread)
+            == Some(std::thread::current().id());
+        let spawner = if is_local {
+            Spawner::LocalSet
+        } else {
+            Spawner::Runtime
+        };
+        let task = run_connection(
+            to.to_string(),
+            self.options.clone(),
+            self.connect_timeout_max,
+            receiver,
+            spawner,
+        );
         if is_local {
             spawner.spawn(task);
         } else {
@@ -354,19 +435,37 @@ impl SocketPeerTransport {
         }
         // Forget the addresses that nodes no longer have. Requests that are in flight keep their connection open.
         nodes.retain(|_, known| now - known.last_used_at < UNUSED_ADDRESS_TIMEOUT);
-        nodes.insert(to.clone(), PeerQueue { sender: sender.clone(), last_used_at: now });
+        nodes.insert(
+            to.clone(),
+            PeerQueue {
+                sender: sender.clone(),
+                last_used_at: now,
+            },
+        );
         Ok(sender)
     }
 }
 
 impl PeerTransport for SocketPeerTransport {
     fn send(&self, to: &PeerAddress, mut request: PeerRequest, on_response: ResponseCallback) {
-        request.timeout = request.timeout.min(self.request_timeout_max.unwrap_or(Duration::MAX));
+        request.timeout = request
+            .timeout
+            .min(self.request_timeout_max.unwrap_or(Duration::MAX));
         let result = match self.request_sender_for(to) {
-            Ok(sender) => sender.try_send(QueuedPeerRequest { request, on_response }),
-            Err(error) => return on_response(Err(disconnected_error(format!("failed to start a thread: {error}")))),
+            Ok(sender) => sender.try_send(QueuedPeerRequest {
+                request,
+                on_response,
+            }),
+            Err(error) => {
+                return on_response(Err(disconnected_error(format!(
+                    "failed to start a thread: {error}"
+                ))));
+            }
         };
-        if let Err(mpsc::error::TrySendError::Full(command) | mpsc::error::TrySendError::Closed(command)) = result {
+        if let Err(
+            mpsc::error::TrySendError::Full(command) | mpsc::error::TrySendError::Closed(command),
+        ) = result
+        {
             (command.on_response)(Err(PeerError::Disconnected(format!(
                 "{MAX_QUEUED_REQUESTS} requests are already queued for {to}"
             ))));
@@ -376,7 +475,11 @@ impl PeerTransport for SocketPeerTransport {
     fn watch_for_exit(&self, address: &PeerAddress, on_exit: PeerExitCallback) -> ExitWatchGuard {
         match self.runtime() {
             Ok(runtime) => {
-                let task = runtime.spawn(watch_for_peer_exit(address.to_string(), self.options.clone(), on_exit));
+                let task = runtime.spawn(watch_for_peer_exit(
+                    address.to_string(),
+                    self.options.clone(),
+                    on_exit,
+                ));
                 Box::new(WatchTaskGuard(task.abort_handle()))
             }
             Err(error) => {
@@ -388,11 +491,20 @@ impl PeerTransport for SocketPeerTransport {
 
     fn use_current_runtime(&self) {
         let local_thread = Some(std::thread::current().id());
-        self.runtime.get_or_init(|| TransportRuntime { handle: Handle::current(), local_thread, _stop_on_drop: None });
+        self.runtime.get_or_init(|| TransportRuntime {
+            handle: Handle::current(),
+            local_thread,
+            _stop_on_drop: None,
+        });
     }
 
     fn new_connection_pool(&self, _index: usize) -> Option<Arc<dyn PeerTransport>> {
-        let pool = Self { runtime: Arc::default(), options: self.options.clone(), nodes: Mutex::default(), ..*self };
+        let pool = Self {
+            runtime: Arc::default(),
+            options: self.options.clone(),
+            nodes: Mutex::default(),
+            ..*self
+        };
         pool.use_current_runtime();
         Some(Arc::new(pool))
     }
@@ -420,7 +532,9 @@ impl RequestQueue {
     }
 
     async fn receive_next(&mut self) -> bool {
-        let Some(command) = self.commands.recv().await else { return false };
+        let Some(command) = self.commands.recv().await else {
+            return false;
+        };
         self.queued.push_back((Instant::now(), command));
         true
     }
@@ -434,7 +548,10 @@ impl RequestQueue {
         mut connecting: impl Future<Output = T> + Unpin,
     ) -> T {
         loop {
-            let deadlines = self.queued.iter().map(|(arrived_at, one)| *arrived_at + one.request.timeout.min(wait_max));
+            let deadlines = self
+                .queued
+                .iter()
+                .map(|(arrived_at, one)| *arrived_at + one.request.timeout.min(wait_max));
             let first = deadlines.zip(0..).min();
             let (deadline, at) = first.unwrap_or_else(|| (Instant::now(), 0));
             let has_capacity = self.queued.len() < MAX_QUEUED_REQUESTS;
@@ -462,7 +579,10 @@ async fn run_connection(
     spawner: Spawner,
 ) {
     let mut channel: Option<Channel> = None;
-    let mut waiting = RequestQueue { commands, queued: VecDeque::new() };
+    let mut waiting = RequestQueue {
+        commands,
+        queued: VecDeque::new(),
+    };
     let initial_timeout = options.connect_timeout;
     let mut connect_timeout = initial_timeout;
     while waiting.wait_for_request().await {
@@ -470,27 +590,54 @@ async fn run_connection(
             Ok(open)
         } else {
             // A longer attempt must not delay failover, so requests wait for it only as long as for the first attempt.
-            let wait_max = if connect_timeout > initial_timeout { initial_timeout } else { Duration::MAX };
+            let wait_max = if connect_timeout > initial_timeout {
+                initial_timeout
+            } else {
+                Duration::MAX
+            };
             let started_at = Instant::now();
-            let connecting =
-                Channel::connect_with(&address, ChannelOptions { connect_timeout, ..options.clone() }, spawner);
+            let connecting = Channel::connect_with(
+                &address,
+                ChannelOptions {
+                    connect_timeout,
+                    ..options.clone()
+                },
+                spawner,
+            );
             let open = waiting.expire_while_connecting(wait_max, connecting).await;
             connect_timeout = match open.is_err() && started_at.elapsed() >= connect_timeout {
-                true => (2 * connect_timeout).min(connect_timeout_max).max(initial_timeout),
+                true => (2 * connect_timeout)
+                    .min(connect_timeout_max)
+                    .max(initial_timeout),
                 false => initial_timeout,
             };
             open
         };
         if let Err(error) = &open
             && (options.security.is_some() || matches!(error, ChannelError::Connect { .. }))
-            && !matches!(error, ChannelError::Connect { is_connection_refused: true, .. })
+            && !matches!(
+                error,
+                ChannelError::Connect {
+                    is_connection_refused: true,
+                    ..
+                }
+            )
         {
             // Log the failure here. A wrong host name, certificate or password prevents the cluster from starting,
             // and no other code would log the cause.
             tracing::warn!(%error, "failed to connect to another node");
         }
         channel = open.as_ref().ok().cloned();
-        let Some((_, QueuedPeerRequest { request, on_response })) = waiting.queued.pop_front() else { continue };
+        let Some((
+            _,
+            QueuedPeerRequest {
+                request,
+                on_response,
+            },
+        )) = waiting.queued.pop_front()
+        else {
+            continue;
+        };
         let send_result = match open {
             Ok(open) => start_request(&open, request).await,
             Err(error) => Err(error),
@@ -515,7 +662,10 @@ async fn start_request(
     request: PeerRequest,
 ) -> Result<crate::outbound::channel::RawInFlightRequest, ChannelError> {
     let PeerRequest { key, version, .. } = request;
-    if !channel.broker_versions(key).is_some_and(|range| (range.min..=range.max).contains(&version)) {
+    if !channel
+        .broker_versions(key)
+        .is_some_and(|range| (range.min..=range.max).contains(&version))
+    {
         return Err(ChannelError::UnsupportedVersion {
             address: channel.address(),
             api: key.name(),
@@ -530,19 +680,31 @@ async fn start_request(
 /// refused connection shows that the peer's process has exited.
 async fn peer_error(address: &str, connect_timeout: Duration, error: ChannelError) -> PeerError {
     match error {
-        ChannelError::Connect { is_connection_refused: true, .. } => PeerError::PeerExited,
+        ChannelError::Connect {
+            is_connection_refused: true,
+            ..
+        } => PeerError::PeerExited,
         ChannelError::Timeout { .. } => PeerError::TimedOut,
-        ChannelError::Closed { .. } if is_connection_refused(address, connect_timeout).await => PeerError::PeerExited,
+        ChannelError::Closed { .. } if is_connection_refused(address, connect_timeout).await => {
+            PeerError::PeerExited
+        }
         error => PeerError::Disconnected(error.to_string()),
     }
 }
 
 async fn is_connection_refused(address: &str, timeout: Duration) -> bool {
-    connect_tcp(address, timeout).await.is_err_and(|error| error.kind() == std::io::ErrorKind::ConnectionRefused)
+    connect_tcp(address, timeout)
+        .await
+        .is_err_and(|error| error.kind() == std::io::ErrorKind::ConnectionRefused)
 }
 
 async fn connect_tcp(address: &str, timeout: Duration) -> std::io::Result<TcpStream> {
-    dial(NameCache::system(), split_address(address)?, DialOptions::with_timeout(timeout)).await
+    dial(
+        NameCache::system(),
+        split_address(address)?,
+        DialOptions::with_timeout(timeout),
+    )
+    .await
 }
 
 /// Keeps an idle connection to a peer open, reconnecting whenever it closes. A refused connection means that the peer's
@@ -566,9 +728,10 @@ async fn watch_for_peer_exit(address: String, options: ChannelOptions, on_exit: 
                     on_exit(PeerWatchEvent::Closed);
                     continue;
                 }
-                Err(ChannelError::Connect { is_connection_refused: true, .. }) => {
-                    on_exit(PeerWatchEvent::Refused { has_listened })
-                }
+                Err(ChannelError::Connect {
+                    is_connection_refused: true,
+                    ..
+                }) => on_exit(PeerWatchEvent::Refused { has_listened }),
                 Err(_) => {}
             }
             tokio::time::sleep(EXIT_WATCH_BACKOFF).await;

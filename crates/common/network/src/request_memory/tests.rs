@@ -28,12 +28,17 @@ struct FakeConnection {
 
 impl FakeConnection {
     fn new(memory: &Arc<RequestMemory>, frame: usize) -> FakeConnection {
-        FakeConnection { share: RequestReservation::new(memory), frame, flag: Arc::default() }
+        FakeConnection {
+            share: RequestReservation::new(memory),
+            frame,
+            flag: Arc::default(),
+        }
     }
 
     fn grow(&mut self, bytes: usize) -> ReserveOutcome {
         let waker = Waker::from(Arc::clone(&self.flag));
-        self.share.grow(bytes, self.frame, Some(&Context::from_waker(&waker)))
+        self.share
+            .grow(bytes, self.frame, Some(&Context::from_waker(&waker)))
     }
 }
 
@@ -48,7 +53,10 @@ fn waiters_are_served_in_arrival_order() {
         FakeConnection::new(&memory, LARGE_FRAME_BYTES),
     );
     assert_eq!(holder.grow(80), ReserveOutcome::Granted);
-    assert_eq!((first.grow(40), second.grow(20)), (ReserveOutcome::Unavailable, ReserveOutcome::Unavailable));
+    assert_eq!(
+        (first.grow(40), second.grow(20)),
+        (ReserveOutcome::Unavailable, ReserveOutcome::Unavailable)
+    );
     assert_eq!(
         (memory.used_bytes(), memory.waiter_count()),
         (80, 2),
@@ -76,21 +84,32 @@ fn small_frame_has_priority_over_large_ones() {
         FakeConnection::new(&memory, LARGE_FRAME_BYTES),
         FakeConnection::new(&memory, 1 << 20),
     );
-    assert_eq!((holder.grow(90), large.grow(50)), (ReserveOutcome::Granted, ReserveOutcome::Unavailable));
+    assert_eq!(
+        (holder.grow(90), large.grow(50)),
+        (ReserveOutcome::Granted, ReserveOutcome::Unavailable)
+    );
     assert_eq!(small.grow(5), ReserveOutcome::Granted);
     assert_eq!(small.grow(20), ReserveOutcome::Unavailable);
     holder.share.shrink(0);
     large.flag.take_woken();
     assert!(small.flag.take_woken());
-    assert_eq!((small.grow(20), large.grow(50)), (ReserveOutcome::Granted, ReserveOutcome::Granted));
+    assert_eq!(
+        (small.grow(20), large.grow(50)),
+        (ReserveOutcome::Granted, ReserveOutcome::Granted)
+    );
 }
 
 #[test]
 fn one_connection_may_exceed_memory_limit_to_avoid_deadlock() {
     let memory = RequestMemory::new(100);
-    let (mut one, mut other) =
-        (FakeConnection::new(&memory, LARGE_FRAME_BYTES), FakeConnection::new(&memory, LARGE_FRAME_BYTES));
-    assert_eq!((one.grow(50), other.grow(50)), (ReserveOutcome::Granted, ReserveOutcome::Granted));
+    let (mut one, mut other) = (
+        FakeConnection::new(&memory, LARGE_FRAME_BYTES),
+        FakeConnection::new(&memory, LARGE_FRAME_BYTES),
+    );
+    assert_eq!(
+        (one.grow(50), other.grow(50)),
+        (ReserveOutcome::Granted, ReserveOutcome::Granted)
+    );
     assert_eq!(
         one.grow(60),
         ReserveOutcome::Unavailable,
@@ -103,12 +122,19 @@ fn one_connection_may_exceed_memory_limit_to_avoid_deadlock() {
         (ReserveOutcome::Granted, ReserveOutcome::Granted),
         "the limit may be exceeded until the frame is complete"
     );
-    assert_eq!(other.grow(60), ReserveOutcome::Unavailable, "only one connection at a time may exceed the limit");
+    assert_eq!(
+        other.grow(60),
+        ReserveOutcome::Unavailable,
+        "only one connection at a time may exceed the limit"
+    );
     one.share.on_frame_complete();
     other.flag.take_woken();
     one.share.shrink(0);
     assert!(other.flag.take_woken());
-    assert_eq!((other.grow(60), memory.used_bytes()), (ReserveOutcome::Granted, 60));
+    assert_eq!(
+        (other.grow(60), memory.used_bytes()),
+        (ReserveOutcome::Granted, 60)
+    );
 }
 
 #[test]
@@ -116,15 +142,24 @@ fn dropped_reservation_releases_memory_and_queue_position() {
     let memory = RequestMemory::new(100);
     let mut holder = FakeConnection::new(&memory, LARGE_FRAME_BYTES);
     assert_eq!(holder.grow(90), ReserveOutcome::Granted);
-    let (mut first, mut second) =
-        (FakeConnection::new(&memory, LARGE_FRAME_BYTES), FakeConnection::new(&memory, LARGE_FRAME_BYTES));
+    let (mut first, mut second) = (
+        FakeConnection::new(&memory, LARGE_FRAME_BYTES),
+        FakeConnection::new(&memory, LARGE_FRAME_BYTES),
+    );
     assert_eq!(
         (first.grow(10), first.grow(20), second.grow(10)),
-        (ReserveOutcome::Granted, ReserveOutcome::Unavailable, ReserveOutcome::Unavailable)
+        (
+            ReserveOutcome::Granted,
+            ReserveOutcome::Unavailable,
+            ReserveOutcome::Unavailable
+        )
     );
     drop(first);
     assert!(second.flag.take_woken());
-    assert_eq!((second.grow(10), memory.used_bytes(), memory.waiter_count()), (ReserveOutcome::Granted, 100, 0));
+    assert_eq!(
+        (second.grow(10), memory.used_bytes(), memory.waiter_count()),
+        (ReserveOutcome::Granted, 100, 0)
+    );
     drop((holder, second));
     assert_eq!((memory.used_bytes(), memory.state.lock().active), (0, 0));
 }
@@ -167,8 +202,9 @@ fn all_frames_complete_and_memory_overshoot_is_at_most_one_frame() {
                 memory.used_bytes()
             );
             beyond = beyond.max(memory.used_bytes());
-            let woken =
-                (0..20).filter(|at| connections[*at].flag.take_woken() && !ready.contains(at)).collect::<Vec<_>>();
+            let woken = (0..20)
+                .filter(|at| connections[*at].flag.take_woken() && !ready.contains(at))
+                .collect::<Vec<_>>();
             ready.extend(woken.into_iter().filter(|at| frames_left[*at] > 0));
         }
         assert_eq!(
@@ -179,5 +215,8 @@ fn all_frames_complete_and_memory_overshoot_is_at_most_one_frame() {
         );
         assert_eq!((memory.used_bytes(), memory.waiter_count()), (0, 0));
     }
-    assert!(beyond > MEMORY_LIMIT_BYTES, "the test never exercised exceeding the limit");
+    assert!(
+        beyond > MEMORY_LIMIT_BYTES,
+        "the test never exercised exceeding the limit"
+    );
 }

@@ -12,7 +12,10 @@ fn idle_count(timers: &TimerPool) -> usize {
 
 /// Completes after `time`.
 async fn sleep_for(time: Duration) {
-    assert_eq!(TimerPool::default().timeout(time, pending::<()>()).await, None);
+    assert_eq!(
+        TimerPool::default().timeout(time, pending::<()>()).await,
+        None
+    );
 }
 
 /// Returns how long a wait takes to time out.
@@ -25,14 +28,29 @@ async fn measure_timeout(timers: &TimerPool, time: Duration) -> Duration {
 #[tokio::test(start_paused = true)]
 async fn timeout_uses_new_deadline_when_timer_is_reused() {
     let timers = TimerPool::default();
-    for time in [SECOND, 3 * SECOND, 30 * SECOND, SECOND / 2, SECOND, Duration::ZERO, SECOND] {
+    for time in [
+        SECOND,
+        3 * SECOND,
+        30 * SECOND,
+        SECOND / 2,
+        SECOND,
+        Duration::ZERO,
+        SECOND,
+    ] {
         assert_eq!(measure_timeout(&timers, time).await, time);
         // Reuse a timer that is still running from an earlier wait. Its deadline may be later or earlier than that of
         // the new wait.
-        assert_eq!(timers.timeout(10 * SECOND, sleep_for(SECOND)).await, Some(()));
+        assert_eq!(
+            timers.timeout(10 * SECOND, sleep_for(SECOND)).await,
+            Some(())
+        );
         assert_eq!(measure_timeout(&timers, time).await, time);
     }
-    assert_eq!(idle_count(&timers), 1, "each wait should reuse the same timer");
+    assert_eq!(
+        idle_count(&timers),
+        1,
+        "each wait should reuse the same timer"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -71,18 +89,27 @@ async fn pool_keeps_bounded_number_of_timers_after_many_concurrent_waits() {
     let timers = TimerPool::default();
     let mut cx = Context::from_waker(Waker::noop());
     {
-        let mut waits: Vec<_> =
-            (0..2 * MAX_IDLE_TIMERS).map(|_| Box::pin(timers.timeout(SECOND, pending::<()>()))).collect();
+        let mut waits: Vec<_> = (0..2 * MAX_IDLE_TIMERS)
+            .map(|_| Box::pin(timers.timeout(SECOND, pending::<()>())))
+            .collect();
         for wait in &mut waits {
             assert_eq!(wait.as_mut().poll(&mut cx), Poll::Pending);
         }
         assert_eq!(idle_count(&timers), 0);
     }
-    assert_eq!(idle_count(&timers), MAX_IDLE_TIMERS, "canceled waits should return their timers to the pool");
+    assert_eq!(
+        idle_count(&timers),
+        MAX_IDLE_TIMERS,
+        "canceled waits should return their timers to the pool"
+    );
     let mut wait = pin!(timers.timeout(2 * SECOND, pending::<()>()));
     assert_eq!(wait.as_mut().poll(&mut cx), Poll::Pending);
     tokio::time::advance(SECOND + Duration::from_millis(1)).await;
-    assert_eq!(wait.as_mut().poll(&mut cx), Poll::Pending, "a timer that fires too early should be reset");
+    assert_eq!(
+        wait.as_mut().poll(&mut cx),
+        Poll::Pending,
+        "a timer that fires too early should be reset"
+    );
     tokio::time::advance(SECOND).await;
     assert_eq!(wait.as_mut().poll(&mut cx), Poll::Ready(None));
 }

@@ -56,7 +56,9 @@ type FileState = (PathBuf, Option<(u64, SystemTime)>);
 
 impl<C> fmt::Debug for ReloadableTlsConfig<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ReloadableTlsConfig").field("settings", &self.settings).finish_non_exhaustive()
+        f.debug_struct("ReloadableTlsConfig")
+            .field("settings", &self.settings)
+            .finish_non_exhaustive()
     }
 }
 
@@ -67,7 +69,13 @@ impl<C> ReloadableTlsConfig<C> {
     ) -> Result<Self, ConfigError> {
         let file_states = Mutex::new(read_file_states(&settings));
         let config = ArcSwap::from_pointee(build_config(&settings)?);
-        Ok(Self { settings, build_config, config, file_states, retry_at: Mutex::default() })
+        Ok(Self {
+            settings,
+            build_config,
+            config,
+            file_states,
+            retry_at: Mutex::default(),
+        })
     }
 
     /// Reloads the files if any has changed.
@@ -98,13 +106,20 @@ impl<C> ReloadableTlsConfig<C> {
 fn read_file_states(settings: &TlsSettings) -> Vec<FileState> {
     let state = |path: &PathBuf| {
         let found = std::fs::metadata(path).ok();
-        (path.clone(), found.and_then(|found| Some((found.len(), found.modified().ok()?))))
+        (
+            path.clone(),
+            found.and_then(|found| Some((found.len(), found.modified().ok()?))),
+        )
     };
     settings.store_paths().map(state).collect()
 }
 
 fn format_paths(files: &[FileState]) -> String {
-    files.iter().map(|(path, _)| path.display().to_string()).collect::<Vec<_>>().join(", ")
+    files
+        .iter()
+        .map(|(path, _)| path.display().to_string())
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 /// The TLS configuration of a listener.
@@ -145,25 +160,43 @@ impl TlsServer {
     ///
     /// Fails if the handshake is incompatible with the settings or times out.
     pub async fn accept(&self, stream: TcpStream) -> io::Result<TlsSocket> {
-        self.handshake(ReadAheadSocket::new(stream)).await.map(TlsStream::Server)
+        self.handshake(ReadAheadSocket::new(stream))
+            .await
+            .map(TlsStream::Server)
     }
 
     /// Runs [`TlsServer::accept`], and then switches to kernel TLS if that is enabled and available.
     pub(crate) async fn accept_transport(&self, stream: TcpStream) -> io::Result<Transport> {
         if !self.0.load().settings.kernel_tls_enabled {
-            return self.accept(stream).await.map(|stream| Transport::Tls(Box::new(stream)));
+            return self
+                .accept(stream)
+                .await
+                .map(|stream| Transport::Tls(Box::new(stream)));
         }
-        let mut stream = self.handshake(ReadAheadSocket::reading_one_record_at_a_time(stream)).await?;
+        let mut stream = self
+            .handshake(ReadAheadSocket::reading_one_record_at_a_time(stream))
+            .await?;
         let (below, connection) = stream.get_mut();
-        let has_read_on = connection.process_new_packets().map_err(io::Error::other)?.plaintext_bytes_to_read() > 0;
-        if below.enable_read_ahead() && !has_read_on && kernel_tls::try_enable_kernel_tls(below.socket()) {
+        let has_read_on = connection
+            .process_new_packets()
+            .map_err(io::Error::other)?
+            .plaintext_bytes_to_read()
+            > 0;
+        if below.enable_read_ahead()
+            && !has_read_on
+            && kernel_tls::try_enable_kernel_tls(below.socket())
+        {
             let (below, connection) = stream.into_inner();
-            return KernelTls::from_handshake(below, connection).map(|tls| Transport::KernelTls(Box::new(tls)));
+            return KernelTls::from_handshake(below, connection)
+                .map(|tls| Transport::KernelTls(Box::new(tls)));
         }
         Ok(Transport::Tls(Box::new(TlsStream::Server(stream))))
     }
 
-    async fn handshake(&self, below: ReadAheadSocket) -> io::Result<server::TlsStream<ReadAheadSocket>> {
+    async fn handshake(
+        &self,
+        below: ReadAheadSocket,
+    ) -> io::Result<server::TlsStream<ReadAheadSocket>> {
         let config = self.0.load().config.load_full();
         let shaken = async {
             let hello = LazyConfigAcceptor::new(Acceptor::default(), below).await?;
@@ -180,7 +213,10 @@ impl TlsServer {
 
 /// Returns the certificate that the peer presented.
 pub(crate) fn peer_certificate(connection: &CommonState) -> Option<Arc<[u8]>> {
-    connection.peer_certificates()?.first().map(|certificate| Arc::from(certificate.as_ref()))
+    connection
+        .peer_certificates()?
+        .first()
+        .map(|certificate| Arc::from(certificate.as_ref()))
 }
 
 /// The TLS configuration of a client.
@@ -209,9 +245,16 @@ impl TlsClient {
     /// # Errors
     ///
     /// Fails if the server's certificate is rejected or the handshake is incompatible with the settings.
-    pub async fn connect(&self, host: &str, stream: TcpStream) -> io::Result<TlsStream<ReadAheadSocket>> {
+    pub async fn connect(
+        &self,
+        host: &str,
+        stream: TcpStream,
+    ) -> io::Result<TlsStream<ReadAheadSocket>> {
         self.reload_if_changed();
-        let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
+        let host = host
+            .trim_start_matches('[')
+            .trim_end_matches(']')
+            .to_owned();
         let name = ServerName::try_from(host).map_err(io::Error::other)?;
         TlsConnector::from(self.0.config.load_full())
             .connect(name, ReadAheadSocket::new(stream))

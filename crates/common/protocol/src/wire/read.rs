@@ -60,14 +60,28 @@ pub enum DecodeError {
 impl fmt::Display for DecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            DecodeError::Truncated { needed_bytes, remaining_bytes } => {
-                write!(f, "truncated input: need {needed_bytes} bytes, but only {remaining_bytes} remain")
+            DecodeError::Truncated {
+                needed_bytes,
+                remaining_bytes,
+            } => {
+                write!(
+                    f,
+                    "truncated input: need {needed_bytes} bytes, but only {remaining_bytes} remain"
+                )
             }
-            DecodeError::InvalidLength(length) => write!(f, "invalid length {length} for this field"),
+            DecodeError::InvalidLength(length) => {
+                write!(f, "invalid length {length} for this field")
+            }
             DecodeError::TooManyElements(n) => {
-                write!(f, "an array of {n} elements exceeds the limit of {MAX_ARRAY_ELEMENTS}")
+                write!(
+                    f,
+                    "an array of {n} elements exceeds the limit of {MAX_ARRAY_ELEMENTS}"
+                )
             }
-            DecodeError::TooManyTags(n) => write!(f, "{n} tagged fields exceed the limit of {MAX_TAGGED_FIELDS}"),
+            DecodeError::TooManyTags(n) => write!(
+                f,
+                "{n} tagged fields exceed the limit of {MAX_TAGGED_FIELDS}"
+            ),
             DecodeError::UnorderedTag(tag) => write!(f, "tag {tag} is not in ascending order"),
             DecodeError::TrailingBytes(n) => write!(f, "{n} bytes follow the end of the value"),
             DecodeError::InvalidVarint => f.write_str("a variable-length integer is too long"),
@@ -75,8 +89,12 @@ impl fmt::Display for DecodeError {
             DecodeError::AllocationLimit => {
                 f.write_str("decoding the message would use far more memory than its encoded size")
             }
-            DecodeError::UnsupportedVersion(version) => write!(f, "unsupported message version {version}"),
-            DecodeError::UnknownRecord(id) => write!(f, "unknown record type or frame version {id}"),
+            DecodeError::UnsupportedVersion(version) => {
+                write!(f, "unsupported message version {version}")
+            }
+            DecodeError::UnknownRecord(id) => {
+                write!(f, "unknown record type or frame version {id}")
+            }
         }
     }
 }
@@ -111,7 +129,10 @@ impl<'a> Reader<'a> {
     pub fn new(bytes: &'a [u8]) -> Self {
         let dense = bytes.len().min(HIGH_ALLOC_BUDGET_PREFIX_LEN);
         let further = (bytes.len() - dense).saturating_mul(ALLOC_BUDGET_PER_TAIL_BYTE);
-        Self { rest: bytes, alloc_budget: dense * ALLOC_BUDGET_PER_BYTE + further + BASE_ALLOC_BUDGET }
+        Self {
+            rest: bytes,
+            alloc_budget: dense * ALLOC_BUDGET_PER_BYTE + further + BASE_ALLOC_BUDGET,
+        }
     }
 
     /// Returns the unread bytes.
@@ -137,7 +158,10 @@ impl<'a> Reader<'a> {
                 self.rest = rest;
                 Ok(head)
             }
-            None => Err(DecodeError::Truncated { needed_bytes: len, remaining_bytes: self.rest.len() }),
+            None => Err(DecodeError::Truncated {
+                needed_bytes: len,
+                remaining_bytes: self.rest.len(),
+            }),
         }
     }
 
@@ -148,7 +172,10 @@ impl<'a> Reader<'a> {
                 self.rest = rest;
                 Ok(*chunk)
             }
-            None => Err(DecodeError::Truncated { needed_bytes: N, remaining_bytes: self.rest.len() }),
+            None => Err(DecodeError::Truncated {
+                needed_bytes: N,
+                remaining_bytes: self.rest.len(),
+            }),
         }
     }
 
@@ -211,7 +238,9 @@ impl<'a> Reader<'a> {
         let len = self.i32()?;
         match len {
             -1 => Ok(None),
-            _ => usize::try_from(len).map(Some).map_err(|_| DecodeError::InvalidLength(i64::from(len))),
+            _ => usize::try_from(len)
+                .map(Some)
+                .map_err(|_| DecodeError::InvalidLength(i64::from(len))),
         }
     }
 
@@ -228,7 +257,9 @@ impl<'a> Reader<'a> {
             let len = self.i16()?;
             match len {
                 -1 => None,
-                _ => Some(usize::try_from(len).map_err(|_| DecodeError::InvalidLength(i64::from(len)))?),
+                _ => Some(
+                    usize::try_from(len).map_err(|_| DecodeError::InvalidLength(i64::from(len)))?,
+                ),
             }
         };
         let Some(len) = len else { return Ok(None) };
@@ -246,7 +277,8 @@ impl<'a> Reader<'a> {
     /// See [`Reader::nullable_string`]. A null yields [`DecodeError::InvalidLength`].
     #[inline]
     pub fn string(&mut self, compact: bool) -> Result<Cow<'a, str>, DecodeError> {
-        self.nullable_string(compact)?.ok_or(DecodeError::InvalidLength(-1))
+        self.nullable_string(compact)?
+            .ok_or(DecodeError::InvalidLength(-1))
     }
 
     /// Reads nullable bytes.
@@ -269,7 +301,8 @@ impl<'a> Reader<'a> {
     /// See [`Reader::nullable_bytes`]. A null yields [`DecodeError::InvalidLength`].
     #[inline]
     pub fn bytes(&mut self, compact: bool) -> Result<Cow<'a, [u8]>, DecodeError> {
-        self.nullable_bytes(compact)?.ok_or(DecodeError::InvalidLength(-1))
+        self.nullable_bytes(compact)?
+            .ok_or(DecodeError::InvalidLength(-1))
     }
 
     /// Reads a nullable array, calling `element` for each element.
@@ -284,12 +317,17 @@ impl<'a> Reader<'a> {
         compact: bool,
         mut element: impl FnMut(&mut Self) -> Result<T, DecodeError>,
     ) -> Result<Option<Vec<T>>, DecodeError> {
-        let Some(count) = self.read_length_prefix(compact)? else { return Ok(None) };
+        let Some(count) = self.read_length_prefix(compact)? else {
+            return Ok(None);
+        };
         self.charge_allocation(count, size_of::<T>())?;
         // Every element takes at least one byte, so a count greater than the number of remaining bytes is invalid.
         // Kafka makes the same check.
         if count > self.remaining() {
-            return Err(DecodeError::Truncated { needed_bytes: count, remaining_bytes: self.remaining() });
+            return Err(DecodeError::Truncated {
+                needed_bytes: count,
+                remaining_bytes: self.remaining(),
+            });
         }
         // Allocate the full capacity up front. It has already been charged to the allocation budget, and growing the
         // vector instead would briefly use up to three times as much memory.
@@ -311,7 +349,8 @@ impl<'a> Reader<'a> {
         compact: bool,
         element: impl FnMut(&mut Self) -> Result<T, DecodeError>,
     ) -> Result<Vec<T>, DecodeError> {
-        self.nullable_array(compact, element)?.ok_or(DecodeError::InvalidLength(-1))
+        self.nullable_array(compact, element)?
+            .ok_or(DecodeError::InvalidLength(-1))
     }
 
     /// Deducts the memory for `count` elements of `size` bytes each from the amount that decoding may still allocate.
@@ -319,7 +358,9 @@ impl<'a> Reader<'a> {
         if count > MAX_ARRAY_ELEMENTS {
             return Err(DecodeError::TooManyElements(count));
         }
-        let left = self.alloc_budget.checked_sub(count.saturating_mul(size.max(1)));
+        let left = self
+            .alloc_budget
+            .checked_sub(count.saturating_mul(size.max(1)));
         self.alloc_budget = left.ok_or(DecodeError::AllocationLimit)?;
         Ok(())
     }
@@ -361,7 +402,10 @@ impl<'a> Reader<'a> {
             }
             previous = Some(tag);
             let size = self.uvarint()? as usize;
-            let mut value = Reader { rest: self.take(size)?, alloc_budget: self.alloc_budget };
+            let mut value = Reader {
+                rest: self.take(size)?,
+                alloc_budget: self.alloc_budget,
+            };
             if known(&mut value, tag)? {
                 if value.remaining() > 0 {
                     return Err(DecodeError::TrailingBytes(value.remaining()));

@@ -25,7 +25,9 @@ impl UnknownTags {
     /// Returns the value of a tag.
     #[must_use]
     pub fn get(&self, tag: u32) -> Option<&[u8]> {
-        self.iter().find(|(known, _)| *known == tag).map(|(_, value)| value)
+        self.iter()
+            .find(|(known, _)| *known == tag)
+            .map(|(_, value)| value)
     }
 
     /// Adds a field. Tags must be added in ascending order.
@@ -35,7 +37,9 @@ impl UnknownTags {
 
     /// Iterates over the fields in ascending tag order.
     pub fn iter(&self) -> impl Iterator<Item = (u32, &[u8])> {
-        self.0.iter().flat_map(|fields| fields.iter().map(|(tag, value)| (*tag, value.as_slice())))
+        self.0
+            .iter()
+            .flat_map(|fields| fields.iter().map(|(tag, value)| (*tag, value.as_slice())))
     }
 
     /// Returns the number of fields.

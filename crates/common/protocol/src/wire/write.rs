@@ -35,9 +35,13 @@ impl fmt::Display for EncodeError {
             EncodeError::UnsupportedField { field, version } => {
                 write!(f, "field {field} is not supported in version {version}")
             }
-            EncodeError::NotNullable { field, version } => write!(f, "{field} may not be null in version {version}"),
+            EncodeError::NotNullable { field, version } => {
+                write!(f, "{field} may not be null in version {version}")
+            }
             EncodeError::TooLong(len) => write!(f, "length {len} exceeds the field's maximum"),
-            EncodeError::UnsupportedVersion(version) => write!(f, "unsupported message version {version}"),
+            EncodeError::UnsupportedVersion(version) => {
+                write!(f, "unsupported message version {version}")
+            }
         }
     }
 }
@@ -206,7 +210,11 @@ pub trait Sink {
     /// # Errors
     ///
     /// [`EncodeError::TooLong`].
-    fn unknown_tags_in(&mut self, tags: &UnknownTags, range: impl RangeBounds<u32>) -> Result<(), EncodeError> {
+    fn unknown_tags_in(
+        &mut self,
+        tags: &UnknownTags,
+        range: impl RangeBounds<u32>,
+    ) -> Result<(), EncodeError> {
         for (tag, value) in tags.iter().filter(|(tag, _)| range.contains(tag)) {
             self.tag(tag, value.len())?;
             self.put(value);
@@ -222,7 +230,10 @@ pub struct LengthSink(usize);
 impl LengthSink {
     /// Returns the number of bytes counted, including bytes that will be sent directly from a file.
     #[must_use]
-    #[expect(clippy::len_without_is_empty, reason = "this is a byte count, not a container")]
+    #[expect(
+        clippy::len_without_is_empty,
+        reason = "this is a byte count, not a container"
+    )]
     pub fn len(self) -> usize {
         self.0
     }
@@ -275,7 +286,10 @@ impl Sink for Writer {
     }
     #[inline]
     fn mark_splice(&mut self, len: usize) {
-        self.splices.push(Splice { offset: self.buf.len(), len });
+        self.splices.push(Splice {
+            offset: self.buf.len(),
+            len,
+        });
     }
     #[inline]
     fn throttle_time_ms(&mut self, ms: i32) {

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeSet;
 use thalweg_protocol::consumer_protocol::{
-    assigned_partitions, assignment, assignment_bytes, subscribed_topics, subscription, subscription_bytes, version,
+    assigned_partitions, assignment, assignment_bytes, subscribed_topics, subscription,
+    subscription_bytes, version,
 };
 use thalweg_protocol::messages::consumer_protocol_assignment::ConsumerProtocolAssignment;
 use thalweg_protocol::messages::consumer_protocol_subscription::ConsumerProtocolSubscription;
@@ -22,8 +23,12 @@ struct Vector {
 
 fn vectors() -> Vec<Vector> {
     let lines = VECTORS.lines().map(|line| {
-        let (head, values) = line.split_once(" = ").expect("the line should be `bytes = values`");
-        let [kind, version, hex] = head.split(' ').collect::<Vec<_>>()[..] else { panic!("{line}") };
+        let (head, values) = line
+            .split_once(" = ")
+            .expect("the line should be `bytes = values`");
+        let [kind, version, hex] = head.split(' ').collect::<Vec<_>>()[..] else {
+            panic!("{line}")
+        };
         let byte = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).expect("hex");
         Vector {
             is_subscription: kind == "subscription",
@@ -36,7 +41,11 @@ fn vectors() -> Vec<Vector> {
 }
 
 fn dash_if_empty(text: String) -> String {
-    if text.is_empty() { "-".to_owned() } else { text }
+    if text.is_empty() {
+        "-".to_owned()
+    } else {
+        text
+    }
 }
 
 fn topic(name: &str, partitions: &[i32]) -> String {
@@ -45,28 +54,57 @@ fn topic(name: &str, partitions: &[i32]) -> String {
 }
 
 fn data(bytes: Option<&[u8]>) -> String {
-    bytes
-        .map_or_else(|| "~".to_owned(), |bytes| dash_if_empty(bytes.iter().map(|byte| format!("{byte:02x}")).collect()))
+    bytes.map_or_else(
+        || "~".to_owned(),
+        |bytes| dash_if_empty(bytes.iter().map(|byte| format!("{byte:02x}")).collect()),
+    )
 }
 
 fn subscription_text(read: &ConsumerProtocolSubscription<'_>) -> String {
-    let owned: Vec<String> = read.owned_partitions.iter().map(|entry| topic(&entry.topic, &entry.partitions)).collect();
-    let rack = read.rack_id.as_ref().map_or_else(|| "~".to_owned(), |rack| dash_if_empty(rack.to_string()));
-    let (topics, owned) = (dash_if_empty(read.topics.join(",")), dash_if_empty(owned.join(";")));
-    format!("{topics} {owned} {} {rack} {}", read.generation_id, data(read.user_data.as_deref()))
+    let owned: Vec<String> = read
+        .owned_partitions
+        .iter()
+        .map(|entry| topic(&entry.topic, &entry.partitions))
+        .collect();
+    let rack = read
+        .rack_id
+        .as_ref()
+        .map_or_else(|| "~".to_owned(), |rack| dash_if_empty(rack.to_string()));
+    let (topics, owned) = (
+        dash_if_empty(read.topics.join(",")),
+        dash_if_empty(owned.join(";")),
+    );
+    format!(
+        "{topics} {owned} {} {rack} {}",
+        read.generation_id,
+        data(read.user_data.as_deref())
+    )
 }
 
 fn assignment_text(read: &ConsumerProtocolAssignment<'_>) -> String {
-    let assigned: Vec<String> =
-        read.assigned_partitions.iter().map(|entry| topic(&entry.topic, &entry.partitions)).collect();
-    format!("{} {}", dash_if_empty(assigned.join(";")), data(read.user_data.as_deref()))
+    let assigned: Vec<String> = read
+        .assigned_partitions
+        .iter()
+        .map(|entry| topic(&entry.topic, &entry.partitions))
+        .collect();
+    format!(
+        "{} {}",
+        dash_if_empty(assigned.join(";")),
+        data(read.user_data.as_deref())
+    )
 }
 
 #[test]
 fn decoding_matches_kafka() {
     let vectors = vectors();
     assert!(vectors.len() > 150, "the file has too few test vectors");
-    for Vector { is_subscription, version: expected, bytes, values } in &vectors {
+    for Vector {
+        is_subscription,
+        version: expected,
+        bytes,
+        values,
+    } in &vectors
+    {
         assert_eq!(version(bytes), Ok(*expected));
         if *is_subscription {
             let read = subscription(bytes).expect("Kafka's bytes should decode");
@@ -76,8 +114,10 @@ fn decoding_matches_kafka() {
         } else {
             let read = assignment(bytes).expect("Kafka's bytes should decode");
             assert_eq!(assignment_text(&read), *values, "{bytes:02x?}");
-            let assigned =
-                read.assigned_partitions.iter().map(|entry| (entry.topic.to_string(), entry.partitions.clone()));
+            let assigned = read
+                .assigned_partitions
+                .iter()
+                .map(|entry| (entry.topic.to_string(), entry.partitions.clone()));
             assert_eq!(assigned_partitions(bytes), Ok(assigned.collect()));
         }
     }
@@ -85,17 +125,33 @@ fn decoding_matches_kafka() {
 
 #[test]
 fn encoding_matches_kafka() {
-    for Vector { is_subscription, version, bytes, .. } in vectors() {
+    for Vector {
+        is_subscription,
+        version,
+        bytes,
+        ..
+    } in vectors()
+    {
         let written = if is_subscription {
-            subscription_bytes(&subscription(&bytes).expect("Kafka's bytes should decode"), version)
+            subscription_bytes(
+                &subscription(&bytes).expect("Kafka's bytes should decode"),
+                version,
+            )
         } else {
-            assignment_bytes(&assignment(&bytes).expect("Kafka's bytes should decode"), version)
+            assignment_bytes(
+                &assignment(&bytes).expect("Kafka's bytes should decode"),
+                version,
+            )
         };
         let written = written.expect("the decoded value should encode");
         if version <= 3 {
             assert_eq!(written, bytes);
         } else {
-            assert_eq!(written[..2], [0, 3], "a newer version should be written as the latest known one");
+            assert_eq!(
+                written[..2],
+                [0, 3],
+                "a newer version should be written as the latest known one"
+            );
             assert_eq!(written[2..], bytes[2..written.len()]);
         }
     }
@@ -103,11 +159,21 @@ fn encoding_matches_kafka() {
 
 #[test]
 fn truncated_input_and_negative_versions_are_rejected() {
-    for Vector { is_subscription, version: number, mut bytes, .. } in vectors() {
+    for Vector {
+        is_subscription,
+        version: number,
+        mut bytes,
+        ..
+    } in vectors()
+    {
         for length in (0..bytes.len()).filter(|_| number <= 3) {
             let part = &bytes[..length];
             assert!(
-                if is_subscription { subscription(part).is_err() } else { assignment(part).is_err() },
+                if is_subscription {
+                    subscription(part).is_err()
+                } else {
+                    assignment(part).is_err()
+                },
                 "{part:02x?}"
             );
         }
@@ -119,8 +185,14 @@ fn truncated_input_and_negative_versions_are_rejected() {
         assert_eq!(version(&bytes), Err(error));
     }
     let error = Err(EncodeError::UnsupportedVersion(-1));
-    assert_eq!(subscription_bytes(&ConsumerProtocolSubscription::default(), -1), error);
-    assert_eq!(assignment_bytes(&ConsumerProtocolAssignment::default(), -1), error);
+    assert_eq!(
+        subscription_bytes(&ConsumerProtocolSubscription::default(), -1),
+        error
+    );
+    assert_eq!(
+        assignment_bytes(&ConsumerProtocolAssignment::default(), -1),
+        error
+    );
 }
 
 /// Group members can send arbitrary bytes as a subscription or assignment. Such bytes must either fail to decode, or
@@ -142,7 +214,11 @@ fn corrupt_bytes_either_fail_to_decode_or_round_trip() {
             }
             if let Ok(read) = assignment(&damaged) {
                 let again = assignment_bytes(&read, 3).expect("the decoded value should encode");
-                assert_eq!(assignment(&again).expect("the encoded value should decode"), read, "{damaged:02x?}");
+                assert_eq!(
+                    assignment(&again).expect("the encoded value should decode"),
+                    read,
+                    "{damaged:02x?}"
+                );
             }
         }
     }

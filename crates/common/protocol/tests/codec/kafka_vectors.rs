@@ -35,14 +35,23 @@ pub(super) struct TestVector {
 }
 
 fn parse_version_range(text: &str) -> RangeInclusive<i16> {
-    let (low, high) = text.split_once('-').expect("the range should have the form LOW-HIGH");
+    let (low, high) = text
+        .split_once('-')
+        .expect("the range should have the form LOW-HIGH");
     let version = |text: &str| text.parse().expect("the version should be a number");
     version(low)..=version(high)
 }
 
 fn unhex(text: &str) -> Vec<u8> {
-    let digits = if matches!(text, "-" | "refused") { "" } else { text };
-    (0..digits.len()).step_by(2).map(|at| u8::from_str_radix(&digits[at..at + 2], 16).expect("hex")).collect()
+    let digits = if matches!(text, "-" | "refused") {
+        ""
+    } else {
+        text
+    };
+    (0..digits.len())
+        .step_by(2)
+        .map(|at| u8::from_str_radix(&digits[at..at + 2], 16).expect("hex"))
+        .collect()
 }
 
 /// Returns all vectors, and Kafka's version range for each message.
@@ -80,7 +89,10 @@ pub(super) fn codec_for_message(name: &str) -> &'static Codec {
 #[test]
 fn every_message_and_version_has_vectors() {
     let (vectors, kafka) = load_vectors();
-    let ours: BTreeMap<_, _> = CODECS.iter().map(|codec| (codec.name, codec.min_version..=codec.max_version)).collect();
+    let ours: BTreeMap<_, _> = CODECS
+        .iter()
+        .map(|codec| (codec.name, codec.min_version..=codec.max_version))
+        .collect();
     assert_eq!(ours, kafka);
     let mut covered = BTreeSet::new();
     for vector in &vectors {
@@ -95,8 +107,16 @@ fn every_message_and_version_has_vectors() {
     for codec in CODECS {
         for version in codec.min_version..=codec.max_version {
             let kinds = ["default", "filled", "older"];
-            for kind in &kinds[..if codec.min_version < codec.max_version { 3 } else { 2 }] {
-                assert!(covered.contains(&(codec.name, version, *kind)), "no {kind} vector: {} v{version}", codec.name);
+            for kind in &kinds[..if codec.min_version < codec.max_version {
+                3
+            } else {
+                2
+            }] {
+                assert!(
+                    covered.contains(&(codec.name, version, *kind)),
+                    "no {kind} vector: {} v{version}",
+                    codec.name
+                );
             }
         }
     }
@@ -106,14 +126,26 @@ fn every_message_and_version_has_vectors() {
 /// with a list of all failures.
 fn check_each_vector(mut check: impl FnMut(&TestVector, i16, &Codec) -> Result<(), String>) {
     let mut mismatches = Vec::new();
-    for vector in load_vectors().0.into_iter().filter(|vector| !vector.rejected_by_kafka) {
+    for vector in load_vectors()
+        .0
+        .into_iter()
+        .filter(|vector| !vector.rejected_by_kafka)
+    {
         for version in vector.versions.clone() {
             if let Err(reason) = check(&vector, version, codec_for_message(vector.message)) {
-                mismatches.push(format!("{} v{version} {}: {reason}", vector.message, vector.kind));
+                mismatches.push(format!(
+                    "{} v{version} {}: {reason}",
+                    vector.message, vector.kind
+                ));
             }
         }
     }
-    assert!(mismatches.is_empty(), "{} vectors differ:\n{}", mismatches.len(), mismatches.join("\n"));
+    assert!(
+        mismatches.is_empty(),
+        "{} vectors differ:\n{}",
+        mismatches.len(),
+        mismatches.join("\n")
+    );
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -124,11 +156,16 @@ fn hex(bytes: &[u8]) -> String {
 #[test]
 fn kafka_vectors_round_trip() {
     check_each_vector(|vector, version, codec| {
-        let written = (codec.round_trip)(&vector.bytes, version).map_err(|error| error.to_string())?;
+        let written =
+            (codec.round_trip)(&vector.bytes, version).map_err(|error| error.to_string())?;
         if written == vector.bytes {
             return Ok(());
         }
-        Err(format!("Kafka writes\n  {}, we write\n  {}", hex(&vector.bytes), hex(&written)))
+        Err(format!(
+            "Kafka writes\n  {}, we write\n  {}",
+            hex(&vector.bytes),
+            hex(&written)
+        ))
     });
 }
 
@@ -140,11 +177,15 @@ fn kafka_vectors_round_trip() {
 #[test]
 fn decoded_field_values_match_kafka() {
     check_each_vector(|vector, version, codec| {
-        let values = canonicalize(&(codec.describe)(&vector.bytes, version).map_err(|error| error.to_string())?);
+        let values = canonicalize(
+            &(codec.describe)(&vector.bytes, version).map_err(|error| error.to_string())?,
+        );
         if fnv1a(&values) == vector.values {
             Ok(())
         } else {
-            Err(format!("Kafka decodes different values than ours: {values}"))
+            Err(format!(
+                "Kafka decodes different values than ours: {values}"
+            ))
         }
     });
 }
@@ -156,12 +197,19 @@ fn fields_missing_from_older_version_are_handled_as_in_kafka() {
     let (vectors, kafka) = load_vectors();
     let older = || vectors.iter().filter(|vector| vector.kind == "older");
     let newest = older().filter(|vector| vector.versions.contains(kafka[vector.message].end()));
-    let newest: BTreeMap<_, _> = newest.map(|vector| (vector.message, &vector.bytes)).collect();
+    let newest: BTreeMap<_, _> = newest
+        .map(|vector| (vector.message, &vector.bytes))
+        .collect();
     let (mut mismatches, mut rejected) = (Vec::new(), 0);
     for vector in older() {
         for version in vector.versions.clone() {
             let transcode = codec_for_message(vector.message).transcode;
-            let written = transcode(newest[vector.message], *kafka[vector.message].end(), version).unwrap();
+            let written = transcode(
+                newest[vector.message],
+                *kafka[vector.message].end(),
+                version,
+            )
+            .unwrap();
             let same = match &written {
                 Ok(bytes) => !vector.rejected_by_kafka && *bytes == vector.bytes,
                 Err(EncodeError::UnsupportedField { .. }) => vector.rejected_by_kafka,
@@ -173,12 +221,20 @@ fn fields_missing_from_older_version_are_handled_as_in_kafka() {
                 } else {
                     format!("writes {}", hex(&vector.bytes))
                 };
-                mismatches.push(format!("{} v{version}: Kafka {kafka}, we have {written:02x?}", vector.message));
+                mismatches.push(format!(
+                    "{} v{version}: Kafka {kafka}, we have {written:02x?}",
+                    vector.message
+                ));
             }
             rejected += usize::from(vector.rejected_by_kafka);
         }
     }
-    assert!(mismatches.is_empty(), "{} mismatches:\n{}", mismatches.len(), mismatches.join("\n"));
+    assert!(
+        mismatches.is_empty(),
+        "{} mismatches:\n{}",
+        mismatches.len(),
+        mismatches.join("\n")
+    );
     assert!(rejected > 100, "only {rejected} vectors were rejected");
 }
 
@@ -218,10 +274,17 @@ fn framed_metadata_records_round_trip() {
                 frame.uvarint(id);
                 frame.uvarint(u32::try_from(version).unwrap());
                 frame.put(&vector.bytes);
-                let Ok((record, read)) = MetadataRecord::decode_frame(&frame.buf) else { continue };
+                let Ok((record, read)) = MetadataRecord::decode_frame(&frame.buf) else {
+                    continue;
+                };
                 if record.name() == vector.message {
                     assert_eq!(read, version);
-                    assert_eq!(record.encode_frame(version).as_ref(), Ok(&frame.buf), "{} v{version}", vector.message);
+                    assert_eq!(
+                        record.encode_frame(version).as_ref(),
+                        Ok(&frame.buf),
+                        "{} v{version}",
+                        vector.message
+                    );
                     types.insert((i32::from(record.id()), vector.message));
                 }
             }

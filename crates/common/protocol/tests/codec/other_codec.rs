@@ -39,7 +39,10 @@ const KNOWN_DEVIATIONS: &[(&str, i16, CodecDeviation)] = &[
 ];
 
 fn known_deviation(message: &str, version: i16) -> Option<CodecDeviation> {
-    KNOWN_DEVIATIONS.iter().find(|known| (known.0, known.1) == (message, version)).map(|known| known.2)
+    KNOWN_DEVIATIONS
+        .iter()
+        .find(|known| (known.0, known.1) == (message, version))
+        .map(|known| known.2)
 }
 
 /// Returns the message's API key and whether it is a request. Returns `None` unless both Thalweg and the
@@ -49,38 +52,72 @@ fn api_supported_by_both(message: &str, version: i16) -> Option<(TheirKey, bool)
         Some(api) => (api, true),
         None => (message.strip_suffix("Response")?, false),
     };
-    let key = (0..1_000).filter_map(ApiKey::from_code).find(|key| key.name() == api)?;
+    let key = (0..1_000)
+        .filter_map(ApiKey::from_code)
+        .find(|key| key.name() == api)?;
     let theirs = TheirKey::try_from(key.code()).ok()?;
     let versions = theirs.valid_versions();
-    (versions.min..=versions.max).contains(&version).then_some((theirs, is_request))
+    (versions.min..=versions.max)
+        .contains(&version)
+        .then_some((theirs, is_request))
 }
 
 /// Decodes and re-encodes `bytes` with the `kafka-protocol` crate.
-fn other_codec_round_trip(api: (TheirKey, bool), bytes: &[u8], version: i16) -> Result<Vec<u8>, String> {
+fn other_codec_round_trip(
+    api: (TheirKey, bool),
+    bytes: &[u8],
+    version: i16,
+) -> Result<Vec<u8>, String> {
     let (mut read, mut written) = (Bytes::copy_from_slice(bytes), BytesMut::new());
     let done = match api {
-        (key, true) => RequestKind::decode(key, &mut read, version).and_then(|r| r.encode(&mut written, version)),
-        (key, false) => ResponseKind::decode(key, &mut read, version).and_then(|r| r.encode(&mut written, version)),
+        (key, true) => RequestKind::decode(key, &mut read, version)
+            .and_then(|r| r.encode(&mut written, version)),
+        (key, false) => ResponseKind::decode(key, &mut read, version)
+            .and_then(|r| r.encode(&mut written, version)),
     };
     done.map_err(|error| error.to_string())?;
-    if read.is_empty() { Ok(written.to_vec()) } else { Err(format!("{} bytes left", read.len())) }
+    if read.is_empty() {
+        Ok(written.to_vec())
+    } else {
+        Err(format!("{} bytes left", read.len()))
+    }
 }
 
 /// Runs `check` on the test vectors of every message version that both Thalweg and the `kafka-protocol` crate support.
-fn check_shared_vectors(mut check: impl FnMut(&TestVector, i16, &Codec, (TheirKey, bool)) -> Result<(), String>) {
+fn check_shared_vectors(
+    mut check: impl FnMut(&TestVector, i16, &Codec, (TheirKey, bool)) -> Result<(), String>,
+) {
     let mut mismatches = Vec::new();
     let mut seen = BTreeSet::new();
-    for vector in load_vectors().0.iter().filter(|vector| !vector.rejected_by_kafka) {
+    for vector in load_vectors()
+        .0
+        .iter()
+        .filter(|vector| !vector.rejected_by_kafka)
+    {
         for version in vector.versions.clone() {
-            let Some(api) = api_supported_by_both(vector.message, version) else { continue };
+            let Some(api) = api_supported_by_both(vector.message, version) else {
+                continue;
+            };
             seen.insert((vector.message, version));
             if let Err(reason) = check(vector, version, codec_for_message(vector.message), api) {
-                mismatches.push(format!("{} v{version} {}: {reason}", vector.message, vector.kind));
+                mismatches.push(format!(
+                    "{} v{version} {}: {reason}",
+                    vector.message, vector.kind
+                ));
             }
         }
     }
-    assert!(mismatches.is_empty(), "{} mismatches:\n{}", mismatches.len(), mismatches.join("\n"));
-    assert!(seen.len() > 500, "only {} message versions are supported by both codecs", seen.len());
+    assert!(
+        mismatches.is_empty(),
+        "{} mismatches:\n{}",
+        mismatches.len(),
+        mismatches.join("\n")
+    );
+    assert!(
+        seen.len() > 500,
+        "only {} message versions are supported by both codecs",
+        seen.len()
+    );
 }
 
 #[test]
@@ -92,7 +129,9 @@ fn bytes_encoded_by_kafka_protocol_crate_round_trip_unchanged() {
         let written = other_codec_round_trip(api, &vector.bytes, version)?;
         match (codec.round_trip)(&written, version) {
             Ok(ours) if ours == written => Ok(()),
-            ours => Err(format!("the other codec writes {written:02x?}, ours writes {ours:02x?}")),
+            ours => Err(format!(
+                "the other codec writes {written:02x?}, ours writes {ours:02x?}"
+            )),
         }
     });
 }
@@ -110,7 +149,10 @@ fn encoding_of_mutated_messages_matches_kafka_protocol_crate() {
             let mut bytes = vector.bytes.clone();
             for _ in 0..=rng.below(3) {
                 let at = rng.below(bytes.len().max(1) as u64) as usize;
-                bytes[at..].iter_mut().take(1).for_each(|byte| *byte = rng.next_u64() as u8);
+                bytes[at..]
+                    .iter_mut()
+                    .take(1)
+                    .for_each(|byte| *byte = rng.next_u64() as u8);
             }
             // The `kafka-protocol` crate does not validate lengths, so pass it only input that Thalweg's codec accepts.
             if (codec.describe)(&bytes, version).is_err() {
@@ -123,16 +165,21 @@ fn encoding_of_mutated_messages_matches_kafka_protocol_crate() {
                 // byte.
                 bytes.clone_from(&ours);
             }
-            let written =
-                other_codec_round_trip(api, &bytes, version).map_err(|reason| format!("{reason}: {bytes:02x?}"))?;
+            let written = other_codec_round_trip(api, &bytes, version)
+                .map_err(|reason| format!("{reason}: {bytes:02x?}"))?;
             if ours != written {
-                return Err(format!("{bytes:02x?}: the other codec writes {written:02x?}, ours writes {ours:02x?}"));
+                return Err(format!(
+                    "{bytes:02x?}: the other codec writes {written:02x?}, ours writes {ours:02x?}"
+                ));
             }
             compared += 1;
         }
         Ok(())
     });
-    assert!(compared > 10_000, "only {compared} mutations were valid messages");
+    assert!(
+        compared > 10_000,
+        "only {compared} mutations were valid messages"
+    );
 }
 
 #[test]
@@ -142,9 +189,9 @@ fn listed_deviations_of_kafka_protocol_crate_still_exist() {
         let api = api_supported_by_both(message, version)
             .unwrap_or_else(|| panic!("{message} v{version} is not supported by both codecs"));
         let vectors = load_vectors().0;
-        let mut filled = vectors
-            .iter()
-            .filter(|one| !one.rejected_by_kafka && one.message == message && one.versions.contains(&version));
+        let mut filled = vectors.iter().filter(|one| {
+            !one.rejected_by_kafka && one.message == message && one.versions.contains(&version)
+        });
         let is_fixed = match differs {
             CodecDeviation::RejectsRequestVersion => {
                 filled.any(|one| other_codec_round_trip(api, &one.bytes, version).is_ok())
@@ -153,17 +200,27 @@ fn listed_deviations_of_kafka_protocol_crate_still_exist() {
                 // Find the byte that marks a nullable struct as present, by changing each byte whose value is 1 to 2,
                 // one at a time. Changing that marker makes no difference to Thalweg's codec, but makes the
                 // `kafka-protocol` crate decode the message differently.
-                let changed = (0..one.bytes.len()).filter(|&at| one.bytes[at] == 1).map(|at| {
-                    let mut bytes = one.bytes.clone();
-                    bytes[at] = 2;
-                    bytes
-                });
+                let changed = (0..one.bytes.len())
+                    .filter(|&at| one.bytes[at] == 1)
+                    .map(|at| {
+                        let mut bytes = one.bytes.clone();
+                        bytes[at] = 2;
+                        bytes
+                    });
                 changed
-                    .filter(|bytes| (codec.round_trip)(bytes, version).is_ok_and(|ours| ours == one.bytes))
-                    .any(|bytes| other_codec_round_trip(api, &bytes, version).ok().as_ref() != Some(&one.bytes))
+                    .filter(|bytes| {
+                        (codec.round_trip)(bytes, version).is_ok_and(|ours| ours == one.bytes)
+                    })
+                    .any(|bytes| {
+                        other_codec_round_trip(api, &bytes, version).ok().as_ref()
+                            != Some(&one.bytes)
+                    })
             }),
         };
-        assert!(!is_fixed, "{message} v{version}: the deviation {differs:?} no longer exists");
+        assert!(
+            !is_fixed,
+            "{message} v{version}: the deviation {differs:?} no longer exists"
+        );
     }
 }
 
@@ -171,8 +228,8 @@ fn listed_deviations_of_kafka_protocol_crate_still_exist() {
 fn header_versions_match_kafka_protocol_crate() {
     let mut compared = 0;
     for theirs in (0..1_000).filter_map(|code| TheirKey::try_from(code).ok()) {
-        let ours =
-            ApiKey::from_code(theirs as i16).unwrap_or_else(|| panic!("API {theirs:?} is missing from this codec"));
+        let ours = ApiKey::from_code(theirs as i16)
+            .unwrap_or_else(|| panic!("API {theirs:?} is missing from this codec"));
         let versions = theirs.valid_versions();
         for version in versions.min..=versions.max {
             assert_eq!(
@@ -188,5 +245,8 @@ fn header_versions_match_kafka_protocol_crate() {
             compared += 1;
         }
     }
-    assert!(compared > 250, "only {compared} versions are supported by both codecs");
+    assert!(
+        compared > 250,
+        "only {compared} versions are supported by both codecs"
+    );
 }

@@ -6,7 +6,10 @@
 
 /// Converts a message's `Debug` output to the text format that the test vector generator uses for field values.
 pub(super) fn canonicalize(debug: &str) -> String {
-    let mut parser = Parser { rest: debug, out: String::new() };
+    let mut parser = Parser {
+        rest: debug,
+        out: String::new(),
+    };
     parser.parse_value();
     assert_eq!(parser.rest, "", "unexpected text after the value: {debug}");
     parser.out
@@ -33,12 +36,18 @@ impl<'a> Parser<'a> {
     }
 
     fn expect(&mut self, token: &str) {
-        assert!(self.eat(token), "expected `{token}` before `{:.60}`", self.rest);
+        assert!(
+            self.eat(token),
+            "expected `{token}` before `{:.60}`",
+            self.rest
+        );
     }
 
     /// Consumes the input up to the first character for which `ends` returns `true`.
     fn take_until(&mut self, ends: impl Fn(char) -> bool) -> &'a str {
-        let (head, rest) = self.rest.split_at(self.rest.find(ends).unwrap_or(self.rest.len()));
+        let (head, rest) = self
+            .rest
+            .split_at(self.rest.find(ends).unwrap_or(self.rest.len()));
         self.rest = rest;
         head
     }
@@ -49,7 +58,10 @@ impl<'a> Parser<'a> {
             Some('"') => {
                 self.expect("\"");
                 let text = self.take_until(|c| c == '"');
-                assert!(!text.contains('\\'), "vectors should not contain text that Debug escapes: {text}");
+                assert!(
+                    !text.contains('\\'),
+                    "vectors should not contain text that Debug escapes: {text}"
+                );
                 self.out.extend(["\"", text, "\""]);
                 self.expect("\"");
             }
@@ -101,7 +113,10 @@ impl<'a> Parser<'a> {
         self.out.push('{');
         let mut comma = "";
         while !self.eat(" }") {
-            let name = self.take_until(|c| c == ':').replace('_', "").to_lowercase();
+            let name = self
+                .take_until(|c| c == ':')
+                .replace('_', "")
+                .to_lowercase();
             self.expect(": ");
             if name == "unknowntags" {
                 self.unknown_tags(comma);
@@ -139,7 +154,6 @@ impl<'a> Parser<'a> {
 fn debug_text_converts_to_generator_format() {
     let debug = "A { group_id: Some(\"é\"), type_: None, list: [B { x: -1, ok: true }, B], id: Uuid(AAAAAAAAAAAAAAAAAAAAAA), \
                  records: Bytes([1, 2]), unknown_tags: UnknownTags(Some([(7, [1]), (9, [])])) }";
-    let expected =
-        "{groupid=\"é\",type=null,list=[{x=-1,ok=true},{}],id=AAAAAAAAAAAAAAAAAAAAAA,records=[1,2],tag7=[1],tag9=[]}";
+    let expected = "{groupid=\"é\",type=null,list=[{x=-1,ok=true},{}],id=AAAAAAAAAAAAAAAAAAAAAA,records=[1,2],tag7=[1],tag9=[]}";
     assert_eq!(canonicalize(debug), expected);
 }

@@ -1,12 +1,15 @@
 //! Tests of the primitive types: the input that they reject, and how much memory decoding may allocate.
 
 use codec_table::CODECS;
-use thalweg_protocol::messages::fetch_response::{FetchResponse, FetchableTopicResponse, PartitionData};
+use thalweg_protocol::messages::fetch_response::{
+    FetchResponse, FetchableTopicResponse, PartitionData,
+};
 use thalweg_protocol::messages::metadata_request::MetadataRequest;
 use thalweg_protocol::messages::partition_change_record::PartitionChangeRecord;
 use thalweg_protocol::wire::{Decode, Encode};
 use thalweg_protocol::wire::{
-    DecodeError, LengthSink, MAX_ARRAY_ELEMENTS, MAX_TAGGED_FIELDS, Reader, Records, Sink, UnknownTags, Writer,
+    DecodeError, LengthSink, MAX_ARRAY_ELEMENTS, MAX_TAGGED_FIELDS, Reader, Records, Sink,
+    UnknownTags, Writer,
 };
 use types::{SeededRng, Uuid};
 
@@ -21,24 +24,52 @@ fn padded_request(head: &[u8], fill: u8, tail: usize) -> Vec<u8> {
 #[test]
 fn lengths_beyond_frame_are_rejected_before_allocation() {
     let huge = i32::MAX.to_be_bytes();
-    assert_eq!(Reader::new(&huge).array(false, |r| r.i8()), Err(DecodeError::TooManyElements(i32::MAX as usize)));
-    assert!(matches!(Reader::new(&huge).bytes(false), Err(DecodeError::Truncated { .. })));
-    assert!(matches!(Reader::new(&[0x7f, 0xff]).string(false), Err(DecodeError::Truncated { .. })));
+    assert_eq!(
+        Reader::new(&huge).array(false, |r| r.i8()),
+        Err(DecodeError::TooManyElements(i32::MAX as usize))
+    );
+    assert!(matches!(
+        Reader::new(&huge).bytes(false),
+        Err(DecodeError::Truncated { .. })
+    ));
+    assert!(matches!(
+        Reader::new(&[0x7f, 0xff]).string(false),
+        Err(DecodeError::Truncated { .. })
+    ));
     let million = (MAX_ARRAY_ELEMENTS as i32).to_be_bytes();
-    assert_eq!(Reader::new(&million).array(false, |r| r.i64()), Err(DecodeError::AllocationLimit));
+    assert_eq!(
+        Reader::new(&million).array(false, |r| r.i64()),
+        Err(DecodeError::AllocationLimit)
+    );
 }
 
 /// Covers attack S07 of `docs/internals/attacks.md`.
 #[test]
 fn allocation_budget_per_byte_drops_from_16_to_4_after_first_mib() {
     let element = |r: &mut Reader<'_>| r.i8().map(|_| [0_u8; 24]);
-    let frame = |count: usize, further: usize| padded_request(&(count as i32).to_be_bytes(), 0, count + further);
+    let frame = |count: usize, further: usize| {
+        padded_request(&(count as i32).to_be_bytes(), 0, count + further)
+    };
     // Each element takes one byte on the wire but 24 bytes in memory. Decoding therefore exceeds the allocation budget,
     // unless the frame is padded with enough extra bytes to raise the budget.
-    assert_eq!(Reader::new(&frame(900_000, 0)).array(false, element), Err(DecodeError::AllocationLimit));
-    assert!(Reader::new(&frame(900_000, 2 << 20)).array(false, element).is_ok());
-    assert_eq!(Reader::new(&frame(1_000_000, 1 << 20)).array(false, element), Err(DecodeError::AllocationLimit));
-    assert!(Reader::new(&frame(1_000_000, 2 << 20)).array(false, element).is_ok());
+    assert_eq!(
+        Reader::new(&frame(900_000, 0)).array(false, element),
+        Err(DecodeError::AllocationLimit)
+    );
+    assert!(
+        Reader::new(&frame(900_000, 2 << 20))
+            .array(false, element)
+            .is_ok()
+    );
+    assert_eq!(
+        Reader::new(&frame(1_000_000, 1 << 20)).array(false, element),
+        Err(DecodeError::AllocationLimit)
+    );
+    assert!(
+        Reader::new(&frame(1_000_000, 2 << 20))
+            .array(false, element)
+            .is_ok()
+    );
 }
 
 /// Covers attack S04 of `docs/internals/attacks.md`.
@@ -49,7 +80,16 @@ fn array_length_beyond_remaining_bytes_is_rejected_early() {
         read += 1;
         r.i8()
     });
-    assert_eq!((result, read), (Err(DecodeError::Truncated { needed_bytes: 5, remaining_bytes: 4 }), 0));
+    assert_eq!(
+        (result, read),
+        (
+            Err(DecodeError::Truncated {
+                needed_bytes: 5,
+                remaining_bytes: 4
+            }),
+            0
+        )
+    );
 }
 
 /// Covers attack S04 of `docs/internals/attacks.md`.
@@ -60,28 +100,63 @@ fn compact_string_has_same_length_limit_as_plain_string() {
         writer.uvarint(len as u32 + 1);
         padded_request(&writer.buf, b'x', len)
     };
-    assert_eq!(Reader::new(&text(0x7fff)).string(true).map(|text| text.len()), Ok(0x7fff));
-    assert_eq!(Reader::new(&text(0x8000)).string(true), Err(DecodeError::InvalidLength(0x8000)));
+    assert_eq!(
+        Reader::new(&text(0x7fff))
+            .string(true)
+            .map(|text| text.len()),
+        Ok(0x7fff)
+    );
+    assert_eq!(
+        Reader::new(&text(0x8000)).string(true),
+        Err(DecodeError::InvalidLength(0x8000))
+    );
 }
 
 /// Covers attack S04 of `docs/internals/attacks.md`.
 #[test]
 fn unexpected_null_and_negative_lengths_are_rejected() {
-    assert_eq!(Reader::new(&[0xff, 0xff]).string(false), Err(DecodeError::InvalidLength(-1)));
-    assert_eq!(Reader::new(&[0xff, 0xfe]).nullable_string(false), Err(DecodeError::InvalidLength(-2)));
-    assert_eq!(Reader::new(&[0xff; 4]).array(false, |r| r.i8()), Err(DecodeError::InvalidLength(-1)));
-    assert_eq!(Reader::new(&[0xff, 0xff, 0xff, 0xfe]).nullable_bytes(false), Err(DecodeError::InvalidLength(-2)));
-    assert_eq!(Reader::new(&[0]).string(true), Err(DecodeError::InvalidLength(-1)));
+    assert_eq!(
+        Reader::new(&[0xff, 0xff]).string(false),
+        Err(DecodeError::InvalidLength(-1))
+    );
+    assert_eq!(
+        Reader::new(&[0xff, 0xfe]).nullable_string(false),
+        Err(DecodeError::InvalidLength(-2))
+    );
+    assert_eq!(
+        Reader::new(&[0xff; 4]).array(false, |r| r.i8()),
+        Err(DecodeError::InvalidLength(-1))
+    );
+    assert_eq!(
+        Reader::new(&[0xff, 0xff, 0xff, 0xfe]).nullable_bytes(false),
+        Err(DecodeError::InvalidLength(-2))
+    );
+    assert_eq!(
+        Reader::new(&[0]).string(true),
+        Err(DecodeError::InvalidLength(-1))
+    );
     assert_eq!(Reader::new(&[0]).nullable_string(true), Ok(None));
 }
 
 /// Covers attack S05 of `docs/internals/attacks.md`.
 #[test]
 fn overlong_varints_are_rejected() {
-    assert_eq!(Reader::new(&[0xff, 0xff, 0xff, 0xff, 0x0f]).uvarint(), Ok(u32::MAX));
-    assert_eq!(Reader::new(&[0xff, 0xff, 0xff, 0xff, 0x1f]).uvarint(), Err(DecodeError::InvalidVarint));
-    assert_eq!(Reader::new(&[0x80; 10]).uvarint(), Err(DecodeError::InvalidVarint));
-    assert!(matches!(Reader::new(&[0x80]).uvarint(), Err(DecodeError::Truncated { .. })));
+    assert_eq!(
+        Reader::new(&[0xff, 0xff, 0xff, 0xff, 0x0f]).uvarint(),
+        Ok(u32::MAX)
+    );
+    assert_eq!(
+        Reader::new(&[0xff, 0xff, 0xff, 0xff, 0x1f]).uvarint(),
+        Err(DecodeError::InvalidVarint)
+    );
+    assert_eq!(
+        Reader::new(&[0x80; 10]).uvarint(),
+        Err(DecodeError::InvalidVarint)
+    );
+    assert!(matches!(
+        Reader::new(&[0x80]).uvarint(),
+        Err(DecodeError::Truncated { .. })
+    ));
 }
 
 fn decode_tags(bytes: &[u8]) -> Result<UnknownTags, DecodeError> {
@@ -93,15 +168,34 @@ fn decode_tags(bytes: &[u8]) -> Result<UnknownTags, DecodeError> {
 /// Covers attack S06 of `docs/internals/attacks.md`.
 #[test]
 fn tagged_fields_with_invalid_count_order_or_size_are_rejected() {
-    assert_eq!(decode_tags(&[2, 1, 1, 7, 3, 0]).unwrap().iter().collect::<Vec<_>>(), [(1, &[7_u8][..]), (3, &[])]);
-    assert_eq!(decode_tags(&[2, 3, 0, 3, 0]), Err(DecodeError::UnorderedTag(3)));
-    assert_eq!(decode_tags(&[2, 3, 0, 1, 0]), Err(DecodeError::UnorderedTag(1)));
+    assert_eq!(
+        decode_tags(&[2, 1, 1, 7, 3, 0])
+            .unwrap()
+            .iter()
+            .collect::<Vec<_>>(),
+        [(1, &[7_u8][..]), (3, &[])]
+    );
+    assert_eq!(
+        decode_tags(&[2, 3, 0, 3, 0]),
+        Err(DecodeError::UnorderedTag(3))
+    );
+    assert_eq!(
+        decode_tags(&[2, 3, 0, 1, 0]),
+        Err(DecodeError::UnorderedTag(1))
+    );
     let mut flood = Writer::default();
     flood.uvarint(MAX_TAGGED_FIELDS + 1);
-    assert_eq!(decode_tags(&flood.buf), Err(DecodeError::TooManyTags(MAX_TAGGED_FIELDS + 1)));
-    assert!(matches!(decode_tags(&[1, 0, 5, 1]), Err(DecodeError::Truncated { .. })));
+    assert_eq!(
+        decode_tags(&flood.buf),
+        Err(DecodeError::TooManyTags(MAX_TAGGED_FIELDS + 1))
+    );
+    assert!(matches!(
+        decode_tags(&[1, 0, 5, 1]),
+        Err(DecodeError::Truncated { .. })
+    ));
     let mut reader = Reader::new(&[1, 0, 2, 9, 9]);
-    let longer_than_its_value = reader.tagged(&mut UnknownTags::default(), |r, _| r.i8().map(|_| true));
+    let longer_than_its_value =
+        reader.tagged(&mut UnknownTags::default(), |r, _| r.i8().map(|_| true));
     assert_eq!(longer_than_its_value, Err(DecodeError::TrailingBytes(1)));
 }
 
@@ -111,7 +205,10 @@ fn array_of_many_tiny_elements_exceeds_allocation_budget() {
     // An empty topic name takes one byte on the wire, so a million of them would make the decoder allocate 48 MB for 1
     // MB of input.
     let bytes = padded_request(&[0xc0, 0x84, 0x3d], 1, 1 << 20);
-    assert_eq!(MetadataRequest::decode(&mut Reader::new(&bytes), 9), Err(DecodeError::AllocationLimit));
+    assert_eq!(
+        MetadataRequest::decode(&mut Reader::new(&bytes), 9),
+        Err(DecodeError::AllocationLimit)
+    );
 }
 
 /// Covers attack S05 of `docs/internals/attacks.md`.
@@ -123,9 +220,18 @@ fn tiny_request_that_declares_huge_array_is_rejected() {
 
 #[test]
 fn records_sent_from_file_count_toward_encoded_length() {
-    let partition = PartitionData { records: Records::FileRegionLen(1_000), ..PartitionData::default() };
-    let topic = FetchableTopicResponse { partitions: vec![partition], ..FetchableTopicResponse::default() };
-    let response = FetchResponse { responses: vec![topic], ..FetchResponse::default() };
+    let partition = PartitionData {
+        records: Records::FileRegionLen(1_000),
+        ..PartitionData::default()
+    };
+    let topic = FetchableTopicResponse {
+        partitions: vec![partition],
+        ..FetchableTopicResponse::default()
+    };
+    let response = FetchResponse {
+        responses: vec![topic],
+        ..FetchResponse::default()
+    };
     for version in [4, 11, 12, 18] {
         let mut writer = Writer::default();
         response.encode(&mut writer, version).unwrap();
@@ -159,7 +265,9 @@ fn unknown_tags_are_written_in_tag_order() {
             ..PartitionChangeRecord::default()
         };
         let mut writer = Writer::default();
-        record.encode(&mut writer, version).expect("every field should be valid in this version");
+        record
+            .encode(&mut writer, version)
+            .expect("every field should be valid in this version");
         let bytes = writer.buf;
         let again = PartitionChangeRecord::decode(&mut Reader::new(&bytes), version);
         assert_eq!(again, Ok(record), "tag {tag} in version {version}");
@@ -181,7 +289,9 @@ fn random_bytes_round_trip_or_fail_for_every_message() {
                 let spread = [1, 2, 3, 5, 256][(round % 5) as usize];
                 let mut bytes: Vec<u8> = (0..len).map(|_| rng.below(spread) as u8).collect();
                 bytes.resize(len + 3_000, if round % 2 == 0 { 0 } else { 1 });
-                let Ok(first) = (codec.round_trip)(&bytes, version) else { continue };
+                let Ok(first) = (codec.round_trip)(&bytes, version) else {
+                    continue;
+                };
                 let second = (codec.round_trip)(&first, version);
                 assert_eq!(second.as_ref(), Ok(&first), "{} v{version}", codec.name);
                 decoded += 1;
@@ -196,14 +306,22 @@ fn random_bytes_round_trip_or_fail_for_every_message() {
             );
         }
     }
-    assert!(decoded > 5_000, "only {decoded} messages decoded: the bytes are too random to prove anything");
+    assert!(
+        decoded > 5_000,
+        "only {decoded} messages decoded: the bytes are too random to prove anything"
+    );
 }
 
 #[test]
 fn has_error_finds_top_level_and_nested_errors() {
-    use thalweg_protocol::messages::describe_configs_response::{DescribeConfigsResponse, DescribeConfigsResult};
+    use thalweg_protocol::messages::describe_configs_response::{
+        DescribeConfigsResponse, DescribeConfigsResult,
+    };
     use thalweg_protocol::wire::Response;
-    let partition = |error_code| PartitionData { error_code, ..PartitionData::default() };
+    let partition = |error_code| PartitionData {
+        error_code,
+        ..PartitionData::default()
+    };
     let response = |top_level, of_partition| FetchResponse {
         error_code: top_level,
         responses: vec![FetchableTopicResponse {
@@ -215,7 +333,10 @@ fn has_error_finds_top_level_and_nested_errors() {
     assert!(!response(0, 0).has_error());
     assert!(response(70, 0).has_error() && response(0, 3).has_error());
     let of_result = |error_code| DescribeConfigsResponse {
-        results: vec![DescribeConfigsResult { error_code, ..DescribeConfigsResult::default() }],
+        results: vec![DescribeConfigsResult {
+            error_code,
+            ..DescribeConfigsResult::default()
+        }],
         ..DescribeConfigsResponse::default()
     };
     assert!(of_result(40).has_error() && !of_result(0).has_error());
@@ -223,15 +344,30 @@ fn has_error_finds_top_level_and_nested_errors() {
 
 #[test]
 fn error_response_uses_top_level_field_if_version_has_one() {
-    use thalweg_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
+    use thalweg_protocol::messages::delete_topics_request::{
+        DeleteTopicState, DeleteTopicsRequest,
+    };
     use thalweg_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
     use thalweg_protocol::wire::Request;
     let error = types::ApiError::new(types::ErrorCode::RequestTimedOut, "too late");
     let code = error.code.code();
-    let partition = FetchPartition { partition: 3, ..FetchPartition::default() };
-    let topic = FetchTopic { topic: "t".into(), partitions: vec![partition], ..FetchTopic::default() };
-    let fetch = FetchRequest { topics: vec![topic], ..FetchRequest::default() };
-    let (older, newer) = (fetch.error_response(6, &error), fetch.error_response(7, &error));
+    let partition = FetchPartition {
+        partition: 3,
+        ..FetchPartition::default()
+    };
+    let topic = FetchTopic {
+        topic: "t".into(),
+        partitions: vec![partition],
+        ..FetchTopic::default()
+    };
+    let fetch = FetchRequest {
+        topics: vec![topic],
+        ..FetchRequest::default()
+    };
+    let (older, newer) = (
+        fetch.error_response(6, &error),
+        fetch.error_response(7, &error),
+    );
     let partition_response = &older.responses[0].partitions[0];
     assert_eq!(
         (
@@ -243,13 +379,34 @@ fn error_response_uses_top_level_field_if_version_has_one() {
         (0, "t", 3, code)
     );
     assert_eq!((newer.error_code, newer.responses.len()), (code, 0));
-    let by_name = DeleteTopicsRequest { topic_names: vec!["a".into()], ..DeleteTopicsRequest::default() };
-    let state = DeleteTopicState { topic_id: types::Uuid(7), ..DeleteTopicState::default() };
-    let by_id = DeleteTopicsRequest { topics: vec![state], ..DeleteTopicsRequest::default() };
-    let (by_name, by_id) = (by_name.error_response(5, &error), by_id.error_response(6, &error));
-    assert_eq!((by_name.responses[0].name.as_deref(), by_name.responses[0].error_code), (Some("a"), code));
+    let by_name = DeleteTopicsRequest {
+        topic_names: vec!["a".into()],
+        ..DeleteTopicsRequest::default()
+    };
+    let state = DeleteTopicState {
+        topic_id: types::Uuid(7),
+        ..DeleteTopicState::default()
+    };
+    let by_id = DeleteTopicsRequest {
+        topics: vec![state],
+        ..DeleteTopicsRequest::default()
+    };
+    let (by_name, by_id) = (
+        by_name.error_response(5, &error),
+        by_id.error_response(6, &error),
+    );
     assert_eq!(
-        (by_id.responses[0].topic_id, by_id.responses[0].error_message.as_deref()),
+        (
+            by_name.responses[0].name.as_deref(),
+            by_name.responses[0].error_code
+        ),
+        (Some("a"), code)
+    );
+    assert_eq!(
+        (
+            by_id.responses[0].topic_id,
+            by_id.responses[0].error_message.as_deref()
+        ),
         (types::Uuid(7), Some("too late"))
     );
 }

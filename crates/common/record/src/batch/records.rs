@@ -6,7 +6,9 @@ mod rewrite;
 
 pub use rewrite::{DeleteHorizon, FilterResult, RecordFilter};
 
-use crate::compress::{Codec, CompressError, CompressionScratch, MAX_DECOMPRESSED_BATCH_BYTES, Reader};
+use crate::compress::{
+    Codec, CompressError, CompressionScratch, MAX_DECOMPRESSED_BATCH_BYTES, Reader,
+};
 use crate::header::{BatchError, BatchHeader, TimestampType};
 use crate::varint::{get_i32, get_i64};
 use std::borrow::Cow;
@@ -32,7 +34,10 @@ impl<'a> RecordView<'a> {
     /// Returns the headers in order. Keys may repeat.
     #[must_use]
     pub fn headers(&self) -> HeaderIter<'a> {
-        HeaderIter { rest: FieldCursor(self.headers), remaining_headers: self.header_count }
+        HeaderIter {
+            rest: FieldCursor(self.headers),
+            remaining_headers: self.header_count,
+        }
     }
 
     /// Returns the total size of the key, value and headers in bytes.
@@ -54,7 +59,14 @@ impl<'a> RecordView<'a> {
         let headers = fields.0;
         fields.check_headers(header_count)?;
         let (timestamp, offset) = timestamp_and_offset(header, timestamp_delta, offset_delta);
-        Ok(RecordView { offset, timestamp, key, value, headers, header_count })
+        Ok(RecordView {
+            offset,
+            timestamp,
+            key,
+            value,
+            headers,
+            header_count,
+        })
     }
 }
 
@@ -89,7 +101,11 @@ pub struct RecordIter<'a> {
 
 impl<'a> RecordIter<'a> {
     pub(crate) fn new(header: &BatchHeader, payload: &'a [u8]) -> Self {
-        Self { header: *header, rest: FieldCursor(payload), index: 0 }
+        Self {
+            header: *header,
+            rest: FieldCursor(payload),
+            index: 0,
+        }
     }
 
     /// Returns the number of unread bytes.
@@ -119,8 +135,15 @@ impl<'a> Iterator for RecordIter<'a> {
                 reason: "unexpected bytes after the last record",
             }));
         }
-        let record = self.read_record().map_err(|reason| BatchError::Record { index: self.index, reason });
-        self.index = if record.is_ok() { self.index + 1 } else { i32::MAX };
+        let record = self.read_record().map_err(|reason| BatchError::Record {
+            index: self.index,
+            reason,
+        });
+        self.index = if record.is_ok() {
+            self.index + 1
+        } else {
+            i32::MAX
+        };
         if record.is_err() {
             self.rest = FieldCursor(&[]);
         }
@@ -146,11 +169,21 @@ pub(crate) fn visit_records(
         }
         return Ok(());
     }
-    let source = scratch.contexts.reader(codec, payload, MAX_DECOMPRESSED_BATCH_BYTES)?;
-    let mut stream = DecompressionWindow { source, window: &mut scratch.window, start: 0, end: 0, consumed_bytes: 0 };
+    let source = scratch
+        .contexts
+        .reader(codec, payload, MAX_DECOMPRESSED_BATCH_BYTES)?;
+    let mut stream = DecompressionWindow {
+        source,
+        window: &mut scratch.window,
+        start: 0,
+        end: 0,
+        consumed_bytes: 0,
+    };
     for index in 0..header.record_count {
         let malformed = |reason| BatchError::Record { index, reason };
-        let body = stream.next_record_bytes(record_bytes_max)?.map_err(malformed)?;
+        let body = stream
+            .next_record_bytes(record_bytes_max)?
+            .map_err(malformed)?;
         if visit(&RecordView::read(header, body).map_err(malformed)?).is_break() {
             return Ok(());
         }
@@ -184,11 +217,21 @@ pub(crate) fn visit_timestamps(
         }
         return Ok(());
     }
-    let source = scratch.contexts.reader(codec, payload, MAX_DECOMPRESSED_BATCH_BYTES)?;
-    let mut stream = DecompressionWindow { source, window: &mut scratch.window, start: 0, end: 0, consumed_bytes: 0 };
+    let source = scratch
+        .contexts
+        .reader(codec, payload, MAX_DECOMPRESSED_BATCH_BYTES)?;
+    let mut stream = DecompressionWindow {
+        source,
+        window: &mut scratch.window,
+        start: 0,
+        end: 0,
+        consumed_bytes: 0,
+    };
     for index in 0..header.record_count {
         let malformed = |reason| BatchError::Record { index, reason };
-        let (timestamp_delta, offset_delta) = stream.read_next_record_deltas(record_bytes_max)?.map_err(malformed)?;
+        let (timestamp_delta, offset_delta) = stream
+            .read_next_record_deltas(record_bytes_max)?
+            .map_err(malformed)?;
         let (timestamp, offset) = timestamp_and_offset(header, timestamp_delta, offset_delta);
         if visit(timestamp, offset).is_break() {
             break;
@@ -199,12 +242,21 @@ pub(crate) fn visit_timestamps(
 
 /// Computes a record's timestamp and offset from its deltas.
 #[inline(always)]
-fn timestamp_and_offset(header: &BatchHeader, timestamp_delta: i64, offset_delta: i32) -> (Timestamp, Offset) {
+fn timestamp_and_offset(
+    header: &BatchHeader,
+    timestamp_delta: i64,
+    offset_delta: i32,
+) -> (Timestamp, Offset) {
     let timestamp = match header.timestamp_type() {
         TimestampType::LogAppendTime => header.max_timestamp,
-        TimestampType::CreateTime => Timestamp(header.base_timestamp.0.wrapping_add(timestamp_delta)),
+        TimestampType::CreateTime => {
+            Timestamp(header.base_timestamp.0.wrapping_add(timestamp_delta))
+        }
     };
-    (timestamp, Offset(header.base_offset.0.saturating_add(i64::from(offset_delta))))
+    (
+        timestamp,
+        Offset(header.base_offset.0.saturating_add(i64::from(offset_delta))),
+    )
 }
 
 /// Maximum size of a record's leading fields: length, attributes, timestamp delta and offset delta.
@@ -220,10 +272,17 @@ struct DecompressionWindow<'a, 'w> {
 }
 
 impl DecompressionWindow<'_, '_> {
-    fn next_record_bytes(&mut self, record_bytes_max: usize) -> Result<Result<&[u8], &'static str>, CompressError> {
+    fn next_record_bytes(
+        &mut self,
+        record_bytes_max: usize,
+    ) -> Result<Result<&[u8], &'static str>, CompressError> {
         self.fill_at_least(5)?;
-        let Some((length, len)) = get_i32(&self.window[self.start..self.end]) else { return Ok(Err(BAD_VARINT)) };
-        let Ok(length) = usize::try_from(length) else { return Ok(Err("a negative length")) };
+        let Some((length, len)) = get_i32(&self.window[self.start..self.end]) else {
+            return Ok(Err(BAD_VARINT));
+        };
+        let Ok(length) = usize::try_from(length) else {
+            return Ok(Err("a negative length"));
+        };
         if length > record_bytes_max {
             return Err(CompressError::TooLarge(record_bytes_max));
         }
@@ -242,13 +301,19 @@ impl DecompressionWindow<'_, '_> {
     ) -> Result<Result<(i64, i32), &'static str>, CompressError> {
         self.fill_at_least(MAX_RECORD_PREFIX_BYTES)?;
         let window = &self.window[self.start..self.end];
-        let Some((length, len)) = get_i32(window) else { return Ok(Err(BAD_VARINT)) };
-        let Ok(length) = usize::try_from(length) else { return Ok(Err("a negative length")) };
+        let Some((length, len)) = get_i32(window) else {
+            return Ok(Err(BAD_VARINT));
+        };
+        let Ok(length) = usize::try_from(length) else {
+            return Ok(Err("a negative length"));
+        };
         if length > record_bytes_max {
             return Err(CompressError::TooLarge(record_bytes_max));
         }
         let mut head = FieldCursor(&window[len..window.len().min(len + length)]);
-        let deltas = head.take(1).and_then(|_| Ok((head.read_varlong()?, head.read_varint()?)));
+        let deltas = head
+            .take(1)
+            .and_then(|_| Ok((head.read_varlong()?, head.read_varint()?)));
         if !self.discard(len + length)? {
             return Ok(Err("a length exceeds the remaining bytes"));
         }
@@ -316,7 +381,10 @@ impl<'a> FieldCursor<'a> {
 
     #[inline(always)]
     pub(crate) fn take(&mut self, len: usize) -> Result<&'a [u8], &'static str> {
-        let (head, rest) = self.0.split_at_checked(len).ok_or("a length exceeds the remaining bytes")?;
+        let (head, rest) = self
+            .0
+            .split_at_checked(len)
+            .ok_or("a length exceeds the remaining bytes")?;
         self.0 = rest;
         Ok(head)
     }
@@ -326,7 +394,9 @@ impl<'a> FieldCursor<'a> {
     pub(crate) fn read_nullable_bytes(&mut self) -> Result<Option<&'a [u8]>, &'static str> {
         match self.read_varint()? {
             -1 => Ok(None),
-            len => Ok(Some(self.take(usize::try_from(len).map_err(|_| "a negative length")?)?)),
+            len => Ok(Some(
+                self.take(usize::try_from(len).map_err(|_| "a negative length")?)?,
+            )),
         }
     }
 
@@ -343,11 +413,19 @@ impl<'a> FieldCursor<'a> {
                 self.read_header()?;
             }
         }
-        if self.0.is_empty() { Ok(()) } else { Err("unexpected bytes after the last header") }
+        if self.0.is_empty() {
+            Ok(())
+        } else {
+            Err("unexpected bytes after the last header")
+        }
     }
 
     fn read_header(&mut self) -> Result<(&'a [u8], Option<&'a [u8]>), &'static str> {
-        Ok((self.read_nullable_bytes()?.ok_or("a header without a key")?, self.read_nullable_bytes()?))
+        Ok((
+            self.read_nullable_bytes()?
+                .ok_or("a header without a key")?,
+            self.read_nullable_bytes()?,
+        ))
     }
 }
 

@@ -24,13 +24,25 @@ pub(super) struct GzipContexts {
 
 impl GzipContexts {
     pub(super) fn reader<'a>(&'a mut self, input: &'a [u8]) -> Reader<'a> {
-        let decompressor = self.decompressor.get_or_insert_with(|| Decompress::new(false));
-        Reader { rest: input, decompressor, checksum: &mut self.checksum, in_member: false, members: 0 }
+        let decompressor = self
+            .decompressor
+            .get_or_insert_with(|| Decompress::new(false));
+        Reader {
+            rest: input,
+            decompressor,
+            checksum: &mut self.checksum,
+            in_member: false,
+            members: 0,
+        }
     }
 
     pub(super) fn writer(&mut self, level: i32, out: &mut Vec<u8>) -> Writer<'_> {
         out.extend_from_slice(&GZIP_HEADER);
-        if self.compressor.as_ref().is_some_and(|(cached_level, _)| *cached_level != level) {
+        if self
+            .compressor
+            .as_ref()
+            .is_some_and(|(cached_level, _)| *cached_level != level)
+        {
             self.compressor = None;
         }
         let (_, compressor) = self.compressor.get_or_insert_with(|| {
@@ -39,7 +51,10 @@ impl GzipContexts {
         });
         compressor.reset();
         self.checksum = MemberChecksum::default();
-        Writer { compressor, checksum: &mut self.checksum }
+        Writer {
+            compressor,
+            checksum: &mut self.checksum,
+        }
     }
 }
 
@@ -51,7 +66,10 @@ struct MemberChecksum {
 
 impl Default for MemberChecksum {
     fn default() -> Self {
-        Self { crc: Digest::new(CrcAlgorithm::Crc32IsoHdlc), size: 0 }
+        Self {
+            crc: Digest::new(CrcAlgorithm::Crc32IsoHdlc),
+            size: 0,
+        }
     }
 }
 
@@ -64,7 +82,9 @@ impl MemberChecksum {
     fn trailer(&self) -> [u8; 8] {
         let crc = (self.crc.finalize() as u32).to_le_bytes();
         let size = self.size.to_le_bytes();
-        [crc[0], crc[1], crc[2], crc[3], size[0], size[1], size[2], size[3]]
+        [
+            crc[0], crc[1], crc[2], crc[3], size[0], size[1], size[2], size[3],
+        ]
     }
 }
 
@@ -91,15 +111,21 @@ impl Reader<'_> {
                 *self.checksum = MemberChecksum::default();
                 self.in_member = true;
             }
-            let (read_before, written_before) = (self.decompressor.total_in(), self.decompressor.total_out());
-            let status =
-                self.decompressor.decompress(self.rest, out, FlushDecompress::None).map_err(|_| CORRUPT_GZIP_ERROR)?;
+            let (read_before, written_before) =
+                (self.decompressor.total_in(), self.decompressor.total_out());
+            let status = self
+                .decompressor
+                .decompress(self.rest, out, FlushDecompress::None)
+                .map_err(|_| CORRUPT_GZIP_ERROR)?;
             let read = (self.decompressor.total_in() - read_before) as usize;
             let written = (self.decompressor.total_out() - written_before) as usize;
             self.rest = &self.rest[read..];
             self.checksum.add(&out[..written]);
             if status == Status::StreamEnd {
-                let (trailer, rest) = self.rest.split_first_chunk::<8>().ok_or(CORRUPT_GZIP_ERROR)?;
+                let (trailer, rest) = self
+                    .rest
+                    .split_first_chunk::<8>()
+                    .ok_or(CORRUPT_GZIP_ERROR)?;
                 if *trailer != self.checksum.trailer() {
                     return Err(CORRUPT_GZIP_ERROR);
                 }
@@ -132,7 +158,11 @@ fn skip_header(bytes: &[u8]) -> Option<&[u8]> {
             rest = &rest[end + 1..];
         }
     }
-    if flags & FLAG_HEADER_CRC != 0 { rest.get(2..) } else { Some(rest) }
+    if flags & FLAG_HEADER_CRC != 0 {
+        rest.get(2..)
+    } else {
+        Some(rest)
+    }
 }
 
 pub(crate) struct Writer<'a> {
@@ -155,7 +185,10 @@ impl Writer<'_> {
         loop {
             out.reserve(CHUNK_BYTES.min(input.len() / 2 + 64));
             let before = self.compressor.total_in();
-            let status = self.compressor.compress_vec(input, out, flush).expect("deflate should accept any input");
+            let status = self
+                .compressor
+                .compress_vec(input, out, flush)
+                .expect("deflate should accept any input");
             input = &input[(self.compressor.total_in() - before) as usize..];
             let full = out.len() == out.capacity();
             let done = match flush {

@@ -30,20 +30,36 @@ pub(crate) struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    pub(super) fn new(level: i32, block: &'a mut Vec<u8>, compressed: &'a mut Vec<u8>, out: &mut Vec<u8>) -> Self {
+    pub(super) fn new(
+        level: i32,
+        block: &'a mut Vec<u8>,
+        compressed: &'a mut Vec<u8>,
+        out: &mut Vec<u8>,
+    ) -> Self {
         out.extend_from_slice(&FRAME_HEADER);
-        compressed.resize(compressed.len().max(lz4_flex::block::get_maximum_output_size(BLOCK_BYTES)), 0);
-        Self { level, blocks: BlockSplitter::new(BLOCK_BYTES, block), compressed }
+        compressed.resize(
+            compressed
+                .len()
+                .max(lz4_flex::block::get_maximum_output_size(BLOCK_BYTES)),
+            0,
+        );
+        Self {
+            level,
+            blocks: BlockSplitter::new(BLOCK_BYTES, block),
+            compressed,
+        }
     }
 
     pub(super) fn write(&mut self, input: &[u8], out: &mut Vec<u8>) {
         let (level, packed) = (self.level, &mut *self.compressed);
-        self.blocks.write(input, |block| put_block(level, block, packed, out));
+        self.blocks
+            .write(input, |block| put_block(level, block, packed, out));
     }
 
     pub(super) fn finish(self, out: &mut Vec<u8>) {
         let (level, packed) = (self.level, self.compressed);
-        self.blocks.finish(|block| put_block(level, block, packed, out));
+        self.blocks
+            .finish(|block| put_block(level, block, packed, out));
         out.extend_from_slice(&[0; 4]);
     }
 }
@@ -80,7 +96,16 @@ pub(crate) struct Reader<'a> {
 impl<'a> Reader<'a> {
     pub(super) fn new(input: &'a [u8], block: &'a mut Vec<u8>) -> Result<Self, CompressError> {
         let (flags, block_max, rest) = parse_frame_header(input).ok_or(CORRUPT_LZ4_ERROR)?;
-        Ok(Self { rest, flags, block_max, block, stored: &[], start: 0, end: 0, finished: false })
+        Ok(Self {
+            rest,
+            flags,
+            block_max,
+            block,
+            stored: &[],
+            start: 0,
+            end: 0,
+            finished: false,
+        })
     }
 
     pub(super) fn read(&mut self, out: &mut [u8]) -> Result<usize, CompressError> {
@@ -94,7 +119,11 @@ impl<'a> Reader<'a> {
                 return Ok(n);
             }
             if self.finished {
-                return if self.rest.is_empty() { Ok(0) } else { Err(CORRUPT_LZ4_ERROR) };
+                return if self.rest.is_empty() {
+                    Ok(0)
+                } else {
+                    Err(CORRUPT_LZ4_ERROR)
+                };
             }
             self.next_block().ok_or(CORRUPT_LZ4_ERROR)?;
         }
@@ -128,7 +157,9 @@ impl<'a> Reader<'a> {
         }
         // Limit the allocation by the bytes actually received instead of trusting the declared block size. One byte of
         // LZ4 data expands to at most 255 bytes.
-        let capacity = self.block_max.min(len.saturating_mul(255).saturating_add(64));
+        let capacity = self
+            .block_max
+            .min(len.saturating_mul(255).saturating_add(64));
         if self.block.len() < capacity {
             self.block.resize(capacity, 0);
         }
@@ -158,7 +189,11 @@ fn parse_frame_header(input: &[u8]) -> Option<(u8, usize, &[u8])> {
         0x70 => 4 * 1024 * 1024,
         _ => return None,
     };
-    let len = if flags & FLAG_CONTENT_SIZE != 0 { 10 } else { 2 };
+    let len = if flags & FLAG_CONTENT_SIZE != 0 {
+        10
+    } else {
+        2
+    };
     let (described, rest) = descriptor.split_at_checked(len)?;
     let (&sum, rest) = rest.split_first()?;
     (sum == (XxHash32::oneshot(0, described) >> 8) as u8).then_some((flags, block_max, rest))

@@ -57,7 +57,10 @@ impl CompressionScratch {
         bytes_max: usize,
         out: &mut Vec<u8>,
     ) -> Result<(), CompressError> {
-        let done = self.contexts.reader(codec, input, bytes_max).and_then(|source| read_to_end(source, bytes_max, out));
+        let done = self
+            .contexts
+            .reader(codec, input, bytes_max)
+            .and_then(|source| read_to_end(source, bytes_max, out));
         self.trim();
         done
     }
@@ -82,7 +85,11 @@ impl CompressionScratch {
     }
 }
 
-fn read_to_end(mut source: Reader<'_>, bytes_max: usize, out: &mut Vec<u8>) -> Result<(), CompressError> {
+fn read_to_end(
+    mut source: Reader<'_>,
+    bytes_max: usize,
+    out: &mut Vec<u8>,
+) -> Result<(), CompressError> {
     let start = out.len();
     let mut chunk = CHUNK_BYTES;
     loop {
@@ -126,7 +133,9 @@ impl CodecContexts {
         Ok(match codec {
             Codec::None => Reader::None(input),
             Codec::Gzip => Reader::Gzip(self.gzip.reader(input)),
-            Codec::Snappy => Reader::Snappy(xerial::Reader::new(input, bytes_max, &mut self.block)?),
+            Codec::Snappy => {
+                Reader::Snappy(xerial::Reader::new(input, bytes_max, &mut self.block)?)
+            }
             Codec::Lz4 => Reader::Lz4(lz4::Reader::new(input, &mut self.block)?),
             Codec::Zstd => Reader::Zstd(self.zstd.reader(input)?),
         })
@@ -134,19 +143,42 @@ impl CodecContexts {
 
     /// Returns a compressing writer and immediately writes the stream header to `out`. If `size` is given, it must be
     /// the exact number of uncompressed bytes that will be written.
-    pub(crate) fn writer(&mut self, compression: Compression, size: Option<usize>, out: &mut Vec<u8>) -> Writer<'_> {
+    pub(crate) fn writer(
+        &mut self,
+        compression: Compression,
+        size: Option<usize>,
+        out: &mut Vec<u8>,
+    ) -> Writer<'_> {
         match compression.codec {
             Codec::None => Writer::None,
-            Codec::Gzip => Writer::Gzip(self.gzip.writer(compression.level_or(gzip::LEVEL_DEFAULT), out)),
+            Codec::Gzip => Writer::Gzip(
+                self.gzip
+                    .writer(compression.level_or(gzip::LEVEL_DEFAULT), out),
+            ),
             Codec::Snappy => {
-                let encoder = self.snappy.get_or_insert_with(|| Box::new(snap::raw::Encoder::new()));
-                Writer::Snappy(xerial::Writer::new(encoder, &mut self.block, &mut self.compressed_block, out))
+                let encoder = self
+                    .snappy
+                    .get_or_insert_with(|| Box::new(snap::raw::Encoder::new()));
+                Writer::Snappy(xerial::Writer::new(
+                    encoder,
+                    &mut self.block,
+                    &mut self.compressed_block,
+                    out,
+                ))
             }
             Codec::Lz4 => {
                 let level = compression.level_or(lz4::LEVEL_DEFAULT);
-                Writer::Lz4(lz4::Writer::new(level, &mut self.block, &mut self.compressed_block, out))
+                Writer::Lz4(lz4::Writer::new(
+                    level,
+                    &mut self.block,
+                    &mut self.compressed_block,
+                    out,
+                ))
             }
-            Codec::Zstd => Writer::Zstd(self.zstd.writer(compression.level_or(zstandard::LEVEL_DEFAULT), size)),
+            Codec::Zstd => Writer::Zstd(
+                self.zstd
+                    .writer(compression.level_or(zstandard::LEVEL_DEFAULT), size),
+            ),
         }
     }
 

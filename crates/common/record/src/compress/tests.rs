@@ -29,18 +29,43 @@ proptest! {
 #[test]
 fn compression_level_affects_compressed_size() {
     let mut rng = types::SeededRng::new(3);
-    let input: Vec<u8> = (0..30_000).flat_map(|_| format!("zone {} ", rng.below(500)).into_bytes()).collect();
+    let input: Vec<u8> = (0..30_000)
+        .flat_map(|_| format!("zone {} ", rng.below(500)).into_bytes())
+        .collect();
     let size = |codec, level| {
         let mut packed = Vec::new();
-        compress(Compression { codec, level: Some(level) }, &input, &mut packed);
-        round_trip(Compression { codec, level: Some(level) }, &input);
+        compress(
+            Compression {
+                codec,
+                level: Some(level),
+            },
+            &input,
+            &mut packed,
+        );
+        round_trip(
+            Compression {
+                codec,
+                level: Some(level),
+            },
+            &input,
+        );
         packed.len()
     };
     assert!(size(Codec::Gzip, 9) < size(Codec::Gzip, 1));
-    assert!(size(Codec::Zstd, 19) < size(Codec::Zstd, 1) && size(Codec::Zstd, 1) < size(Codec::Zstd, -7));
+    assert!(
+        size(Codec::Zstd, 19) < size(Codec::Zstd, 1)
+            && size(Codec::Zstd, 1) < size(Codec::Zstd, -7)
+    );
     assert!(size(Codec::Lz4, 12) < size(Codec::Lz4, 1));
-    assert!(size(Codec::Lz4, 3) < size(Codec::Lz4, 9), "level 9 should select the fast compressor, as in Kafka");
-    assert_eq!(size(Codec::Gzip, -1), size(Codec::Gzip, 6), "level -1 should select gzip's default");
+    assert!(
+        size(Codec::Lz4, 3) < size(Codec::Lz4, 9),
+        "level 9 should select the fast compressor, as in Kafka"
+    );
+    assert_eq!(
+        size(Codec::Gzip, -1),
+        size(Codec::Gzip, 6),
+        "level -1 should select gzip's default"
+    );
     // Out-of-range levels are clamped.
     assert_eq!(size(Codec::Gzip, 99), size(Codec::Gzip, 9));
     assert_eq!(size(Codec::Lz4, 99), size(Codec::Lz4, 17));
@@ -58,9 +83,16 @@ fn contexts_are_reusable_across_codecs() {
                 scratch.compress(Compression { codec, level }, &input, &mut packed);
                 // Decompress a truncated stream, which leaves the codec contexts in mid-stream. This must not affect
                 // the next stream.
-                let _ = scratch.decompress(codec, &packed[6..packed.len() - 3], 1 << 20, &mut Vec::new());
+                let _ = scratch.decompress(
+                    codec,
+                    &packed[6..packed.len() - 3],
+                    1 << 20,
+                    &mut Vec::new(),
+                );
                 let _ = scratch.decompress(codec, &packed[6..], 1_000, &mut Vec::new());
-                scratch.decompress(codec, &packed[6..], 1 << 20, &mut out).unwrap();
+                scratch
+                    .decompress(codec, &packed[6..], 1 << 20, &mut out)
+                    .unwrap();
                 assert!(packed.starts_with(b"before") && out.starts_with(b"kept"));
                 assert!(out[4..] == input, "{codec:?} {level:?}");
             }
@@ -78,7 +110,10 @@ fn truncated_stream_is_an_error() {
             let mut out = Vec::new();
             let done = decompress(codec, &packed[..len], 1 << 20, &mut out);
             // A Snappy frame has no end marker, so truncation at a block boundary leaves a valid stream.
-            assert!(done.is_err() || codec == Codec::Snappy && out.len() % (32 * 1024) == 0, "{codec:?} {len}");
+            assert!(
+                done.is_err() || codec == Codec::Snappy && out.len() % (32 * 1024) == 0,
+                "{codec:?} {len}"
+            );
         }
     }
 }
@@ -93,7 +128,10 @@ fn concatenated_streams_decompress_as_one() {
         decompress(codec, &packed, 100, &mut out).unwrap();
         assert_eq!(out, b"first,second", "{codec:?}");
         packed.push(7);
-        assert!(decompress(codec, &packed, 100, &mut out).is_err(), "{codec:?}: trailing bytes should be rejected");
+        assert!(
+            decompress(codec, &packed, 100, &mut out).is_err(),
+            "{codec:?}: trailing bytes should be rejected"
+        );
     }
     let mut packed = Vec::new();
     compress(Compression::new(Codec::Lz4), b"first,", &mut packed);
@@ -178,14 +216,24 @@ fn decompression_bomb_stops_at_limit() {
     for &codec in &[Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
         let (mut packed, mut out) = (Vec::new(), Vec::new());
         compress(Compression::new(codec), &zeros, &mut packed);
-        assert_eq!(decompress(codec, &packed, 1 << 20, &mut out), Err(CompressError::TooLarge(1 << 20)), "{codec:?}");
-        assert!(out.capacity() <= 4 << 20, "{codec:?} took {}", out.capacity());
+        assert_eq!(
+            decompress(codec, &packed, 1 << 20, &mut out),
+            Err(CompressError::TooLarge(1 << 20)),
+            "{codec:?}"
+        );
+        assert!(
+            out.capacity() <= 4 << 20,
+            "{codec:?} took {}",
+            out.capacity()
+        );
     }
 }
 
 #[test]
 fn snappy_without_xerial_framing_is_decompressed() {
-    let raw = snap::raw::Encoder::new().compress_vec(b"hello hello hello").unwrap();
+    let raw = snap::raw::Encoder::new()
+        .compress_vec(b"hello hello hello")
+        .unwrap();
     let mut out = Vec::new();
     decompress(Codec::Snappy, &raw, 100, &mut out).unwrap();
     assert_eq!(out, b"hello hello hello");

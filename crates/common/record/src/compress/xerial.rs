@@ -30,21 +30,29 @@ impl<'a> Writer<'a> {
     ) -> Self {
         out.extend_from_slice(HEADER);
         compressed_block.resize(compressed_block.len().max(max_compress_len(BLOCK_BYTES)), 0);
-        Self { encoder, blocks: BlockSplitter::new(BLOCK_BYTES, block), compressed_block }
+        Self {
+            encoder,
+            blocks: BlockSplitter::new(BLOCK_BYTES, block),
+            compressed_block,
+        }
     }
 
     pub(super) fn write(&mut self, input: &[u8], out: &mut Vec<u8>) {
         let (encoder, packed) = (&mut *self.encoder, &mut *self.compressed_block);
-        self.blocks.write(input, |block| put_block(encoder, block, packed, out));
+        self.blocks
+            .write(input, |block| put_block(encoder, block, packed, out));
     }
 
     pub(super) fn finish(self, out: &mut Vec<u8>) {
-        self.blocks.finish(|block| put_block(self.encoder, block, self.compressed_block, out));
+        self.blocks
+            .finish(|block| put_block(self.encoder, block, self.compressed_block, out));
     }
 }
 
 fn put_block(encoder: &mut Encoder, block: &[u8], packed: &mut [u8], out: &mut Vec<u8>) {
-    let len = encoder.compress(block, packed).expect("the buffer should be large enough for any block");
+    let len = encoder
+        .compress(block, packed)
+        .expect("the buffer should be large enough for any block");
     out.extend_from_slice(&(len as u32).to_be_bytes());
     out.extend_from_slice(&packed[..len]);
 }
@@ -60,8 +68,19 @@ pub(crate) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(input: &'a [u8], bytes_max: usize, block: &'a mut Vec<u8>) -> Result<Self, CompressError> {
-        let mut reader = Self { rest: &[], bytes_max, block, block_start: 0, block_end: 0, decoder: Decoder::new() };
+    pub(super) fn new(
+        input: &'a [u8],
+        bytes_max: usize,
+        block: &'a mut Vec<u8>,
+    ) -> Result<Self, CompressError> {
+        let mut reader = Self {
+            rest: &[],
+            bytes_max,
+            block,
+            block_start: 0,
+            block_end: 0,
+            decoder: Decoder::new(),
+        };
         if input.starts_with(MAGIC) {
             reader.rest = input.get(HEADER.len()..).ok_or(CORRUPT_SNAPPY_ERROR)?;
         } else {
@@ -81,9 +100,13 @@ impl<'a> Reader<'a> {
                 self.rest = self.rest.get(HEADER.len()..).ok_or(CORRUPT_SNAPPY_ERROR)?;
                 continue;
             }
-            let (len, rest) = self.rest.split_first_chunk::<4>().ok_or(CORRUPT_SNAPPY_ERROR)?;
-            let (compressed, rest) =
-                rest.split_at_checked(u32::from_be_bytes(*len) as usize).ok_or(CORRUPT_SNAPPY_ERROR)?;
+            let (len, rest) = self
+                .rest
+                .split_first_chunk::<4>()
+                .ok_or(CORRUPT_SNAPPY_ERROR)?;
+            let (compressed, rest) = rest
+                .split_at_checked(u32::from_be_bytes(*len) as usize)
+                .ok_or(CORRUPT_SNAPPY_ERROR)?;
             self.rest = rest;
             self.decode(compressed)?;
         }
@@ -94,7 +117,12 @@ impl<'a> Reader<'a> {
 
     fn decode(&mut self, compressed: &[u8]) -> Result<(), CompressError> {
         let len = decompress_len(compressed).map_err(|_| CORRUPT_SNAPPY_ERROR)?;
-        if len > compressed.len().saturating_mul(MAX_COMPRESSION_RATIO).saturating_add(64) {
+        if len
+            > compressed
+                .len()
+                .saturating_mul(MAX_COMPRESSION_RATIO)
+                .saturating_add(64)
+        {
             return Err(CORRUPT_SNAPPY_ERROR);
         }
         if len > self.bytes_max {
@@ -103,8 +131,10 @@ impl<'a> Reader<'a> {
         if self.block.len() < len {
             self.block.resize(len, 0);
         }
-        self.block_end =
-            self.decoder.decompress(compressed, &mut self.block[..len]).map_err(|_| CORRUPT_SNAPPY_ERROR)?;
+        self.block_end = self
+            .decoder
+            .decompress(compressed, &mut self.block[..len])
+            .map_err(|_| CORRUPT_SNAPPY_ERROR)?;
         self.block_start = 0;
         Ok(())
     }

@@ -2,7 +2,9 @@
 
 use super::CompressError;
 use super::blocks::CHUNK_BYTES;
-use zstd::zstd_safe::{CCtx, CParameter, DCtx, DParameter, InBuffer, OutBuffer, ResetDirective, get_error_name};
+use zstd::zstd_safe::{
+    CCtx, CParameter, DCtx, DParameter, InBuffer, OutBuffer, ResetDirective, get_error_name,
+};
 
 pub(super) const LEVEL_DEFAULT: i32 = zstd::DEFAULT_COMPRESSION_LEVEL;
 /// The base-2 logarithm of the maximum zstd window size. It equals the limit of Kafka's decoder, and is also the window
@@ -19,9 +21,17 @@ pub(super) struct ZstdContexts {
 impl ZstdContexts {
     pub(super) fn reader<'a>(&'a mut self, input: &'a [u8]) -> Result<Reader<'a>, CompressError> {
         let context = self.decompressor.get_or_insert_with(DCtx::create);
-        context.reset(ResetDirective::SessionAndParameters).map_err(|_| CORRUPT_ZSTD_ERROR)?;
-        context.set_parameter(DParameter::WindowLogMax(WINDOW_LOG_MAX)).map_err(|_| CORRUPT_ZSTD_ERROR)?;
-        Ok(Reader { context, input: InBuffer::around(input), in_frame: true })
+        context
+            .reset(ResetDirective::SessionAndParameters)
+            .map_err(|_| CORRUPT_ZSTD_ERROR)?;
+        context
+            .set_parameter(DParameter::WindowLogMax(WINDOW_LOG_MAX))
+            .map_err(|_| CORRUPT_ZSTD_ERROR)?;
+        Ok(Reader {
+            context,
+            input: InBuffer::around(input),
+            in_frame: true,
+        })
     }
 
     pub(super) fn writer(&mut self, level: i32, size: Option<usize>) -> Writer<'_> {
@@ -35,13 +45,16 @@ impl ZstdContexts {
 
     #[cfg(test)]
     pub(super) fn allocated_bytes(&self) -> usize {
-        self.decompressor.as_ref().map_or(0, DCtx::sizeof) + self.compressor.as_ref().map_or(0, CCtx::sizeof)
+        self.decompressor.as_ref().map_or(0, DCtx::sizeof)
+            + self.compressor.as_ref().map_or(0, CCtx::sizeof)
     }
 
     /// Frees any zstd context that uses more than `bytes_max` bytes, which happens only at high compression levels.
     pub(super) fn trim(&mut self, bytes_max: usize) {
-        self.decompressor.take_if(|context| context.sizeof() > bytes_max);
-        self.compressor.take_if(|context| context.sizeof() > bytes_max);
+        self.decompressor
+            .take_if(|context| context.sizeof() > bytes_max);
+        self.compressor
+            .take_if(|context| context.sizeof() > bytes_max);
     }
 }
 
@@ -60,7 +73,10 @@ impl Reader<'_> {
             }
             let before = self.input.pos;
             let mut output = OutBuffer::around(&mut *out);
-            let hint = self.context.decompress_stream(&mut output, &mut self.input).map_err(|_| CORRUPT_ZSTD_ERROR)?;
+            let hint = self
+                .context
+                .decompress_stream(&mut output, &mut self.input)
+                .map_err(|_| CORRUPT_ZSTD_ERROR)?;
             self.in_frame = hint != 0;
             let written = output.pos();
             if written > 0 {
@@ -83,7 +99,10 @@ impl Writer<'_> {
         while input.pos < input.src.len() {
             out.reserve(CHUNK_BYTES.min((input.src.len() - input.pos) / 2 + 64));
             let at = out.len();
-            expect_ok(self.context.compress_stream(&mut OutBuffer::around_pos(out, at), &mut input));
+            expect_ok(
+                self.context
+                    .compress_stream(&mut OutBuffer::around_pos(out, at), &mut input),
+            );
         }
     }
 

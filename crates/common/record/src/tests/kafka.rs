@@ -2,12 +2,12 @@
 //! `testdata/BatchVectors.java`.
 
 use crate::control::{
-    self, ControlRecord, EndTxnMarker, KRaftVersion, LeaderChange, LeaderVoter, SnapshotFooter, SnapshotHeader, Voter,
-    VoterEndpoint, Voters,
+    self, ControlRecord, EndTxnMarker, KRaftVersion, LeaderChange, LeaderVoter, SnapshotFooter,
+    SnapshotHeader, Voter, VoterEndpoint, Voters,
 };
 use crate::{
-    BatchBuilder, BatchOptions, BatchValidationConfig, BatchView, Codec, CompressionScratch, Header,
-    MAX_DECOMPRESSED_BATCH_BYTES, NewRecord, RecordView, TimestampType, validate,
+    BatchBuilder, BatchOptions, BatchValidationConfig, BatchView, Codec, CompressionScratch,
+    Header, MAX_DECOMPRESSED_BATCH_BYTES, NewRecord, RecordView, TimestampType, validate,
 };
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -18,14 +18,18 @@ const DIRECTORY_ID: Uuid = Uuid(0x0102_0304_0506_0708_1112_1314_1516_1718);
 
 fn load_kafka_batches() -> BTreeMap<&'static str, Vec<u8>> {
     let lines = include_str!("../../testdata/kafka-batches.txt").lines();
-    lines.map(|line| line.split_once(' ').unwrap()).map(|(name, text)| (name, decode_base64(text))).collect()
+    lines
+        .map(|line| line.split_once(' ').unwrap())
+        .map(|(name, text)| (name, decode_base64(text)))
+        .collect()
 }
 
 fn decode_base64(text: &str) -> Vec<u8> {
     const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let (mut out, mut bits, mut bit_count) = (Vec::new(), 0_u32, 0);
     for byte in text.bytes() {
-        bits = bits << 6 | u32::try_from(ALPHABET.iter().position(|&c| c == byte).unwrap()).unwrap();
+        bits =
+            bits << 6 | u32::try_from(ALPHABET.iter().position(|&c| c == byte).unwrap()).unwrap();
         bit_count += 6;
         if bit_count >= 8 {
             bit_count -= 8;
@@ -35,12 +39,29 @@ fn decode_base64(text: &str) -> Vec<u8> {
     out
 }
 
-type OwnedRecord = (i64, i64, Option<Vec<u8>>, Option<Vec<u8>>, Vec<(String, Option<Vec<u8>>)>);
+type OwnedRecord = (
+    i64,
+    i64,
+    Option<Vec<u8>>,
+    Option<Vec<u8>>,
+    Vec<(String, Option<Vec<u8>>)>,
+);
 
 fn to_owned_record(record: &RecordView<'_>) -> OwnedRecord {
-    let headers = record.headers().map(|(key, value)| (key.into_owned(), value.map(<[u8]>::to_vec)));
-    let (key, value) = (record.key.map(<[u8]>::to_vec), record.value.map(<[u8]>::to_vec));
-    (record.offset.0, record.timestamp.0, key, value, headers.collect())
+    let headers = record
+        .headers()
+        .map(|(key, value)| (key.into_owned(), value.map(<[u8]>::to_vec)));
+    let (key, value) = (
+        record.key.map(<[u8]>::to_vec),
+        record.value.map(<[u8]>::to_vec),
+    );
+    (
+        record.offset.0,
+        record.timestamp.0,
+        key,
+        value,
+        headers.collect(),
+    )
 }
 
 /// Reads a batch's records with each of `BatchView`'s three record-reading methods, asserts that the results agree, and
@@ -50,8 +71,11 @@ fn read_records_all_ways(name: &str, bytes: &[u8]) -> Vec<OwnedRecord> {
     batch.verify_crc().unwrap();
     assert!(rest.is_empty(), "{name}");
     let mut scratch = CompressionScratch::default();
-    let all_records: Vec<_> =
-        batch.records(&mut Vec::new(), 1 << 20).unwrap().map(|record| to_owned_record(&record.unwrap())).collect();
+    let all_records: Vec<_> = batch
+        .records(&mut Vec::new(), 1 << 20)
+        .unwrap()
+        .map(|record| to_owned_record(&record.unwrap()))
+        .collect();
     let again: Vec<_> = batch
         .records_with_scratch(&mut scratch, 1 << 20)
         .unwrap()
@@ -70,16 +94,30 @@ fn read_records_all_ways(name: &str, bytes: &[u8]) -> Vec<OwnedRecord> {
 fn small_records(append_time: bool) -> Vec<OwnedRecord> {
     let bytes = |text: &str| Some(text.as_bytes().to_vec());
     let at = |delta: i64| if append_time { NOW.0 } else { NOW.0 + delta };
-    let headers = vec![("trace".to_owned(), bytes("1")), ("trace".to_owned(), None), (String::new(), bytes(""))];
+    let headers = vec![
+        ("trace".to_owned(), bytes("1")),
+        ("trace".to_owned(), None),
+        (String::new(), bytes("")),
+    ];
     vec![
         (5, at(0), bytes("key"), bytes("value"), headers),
         (6, at(-1_000_000_000), None, bytes(""), vec![]),
-        (7, at(86_400_000), bytes(""), None, vec![("\u{e4}\u{1f680}".to_owned(), Some(vec![0, 255]))]),
+        (
+            7,
+            at(86_400_000),
+            bytes(""),
+            None,
+            vec![("\u{e4}\u{1f680}".to_owned(), Some(vec![0, 255]))],
+        ),
     ]
 }
 
 fn large_records() -> Vec<OwnedRecord> {
-    let value = |i: i32| (0..60).map(|word| format!("zone {};", (i * 7 + word) % 13)).collect::<String>();
+    let value = |i: i32| {
+        (0..60)
+            .map(|word| format!("zone {};", (i * 7 + word) % 13))
+            .collect::<String>()
+    };
     let record = |i: i32| {
         (
             5 + i64::from(i),
@@ -125,17 +163,34 @@ fn kafka_batches_pass_validation_unchanged() {
     };
     let mut scratch = CompressionScratch::default();
     for (name, mut bytes) in load_kafka_batches() {
-        if !["small", "large", "transactional"].iter().any(|kind| name.starts_with(kind)) {
+        if !["small", "large", "transactional"]
+            .iter()
+            .any(|kind| name.starts_with(kind))
+        {
             continue;
         }
         bytes[..8].fill(0);
         let valid = validate(&bytes, &policy, &mut scratch).unwrap();
-        assert_eq!(valid.stamped_header(Offset(0), LeaderEpoch(9))[..], bytes[..61], "{name}");
+        assert_eq!(
+            valid.stamped_header(Offset(0), LeaderEpoch(9))[..],
+            bytes[..61],
+            "{name}"
+        );
         assert_eq!(valid.payload(), &bytes[61..], "{name}");
-        let newest =
-            if name.starts_with("large") { (NOW.plus_millis(159), 159) } else { (NOW.plus_millis(86_400_000), 2) };
-        assert_eq!(valid.time_index_entry(Offset(10)), (newest.0, Offset(10 + newest.1)), "{name}");
-        let found = BatchView::parse(&bytes).unwrap().0.offset_of_max_timestamp(&mut scratch, 1 << 20);
+        let newest = if name.starts_with("large") {
+            (NOW.plus_millis(159), 159)
+        } else {
+            (NOW.plus_millis(86_400_000), 2)
+        };
+        assert_eq!(
+            valid.time_index_entry(Offset(10)),
+            (newest.0, Offset(10 + newest.1)),
+            "{name}"
+        );
+        let found = BatchView::parse(&bytes)
+            .unwrap()
+            .0
+            .offset_of_max_timestamp(&mut scratch, 1 << 20);
         assert_eq!(found, Ok(Some(Offset(newest.1))), "{name}");
     }
 }
@@ -143,12 +198,28 @@ fn kafka_batches_pass_validation_unchanged() {
 #[test]
 fn uncompressed_batch_matches_kafka_byte_for_byte() {
     let headers = [
-        Header { key: "trace", value: Some(b"1") },
-        Header { key: "trace", value: None },
-        Header { key: "", value: Some(b"") },
+        Header {
+            key: "trace",
+            value: Some(b"1"),
+        },
+        Header {
+            key: "trace",
+            value: None,
+        },
+        Header {
+            key: "",
+            value: Some(b""),
+        },
     ];
-    let rocket = [Header { key: "\u{e4}\u{1f680}", value: Some(&[0, 255]) }];
-    let plain = BatchOptions { base_offset: Offset(5), leader_epoch: LeaderEpoch(9), ..BatchOptions::default() };
+    let rocket = [Header {
+        key: "\u{e4}\u{1f680}",
+        value: Some(&[0, 255]),
+    }];
+    let plain = BatchOptions {
+        base_offset: Offset(5),
+        leader_epoch: LeaderEpoch(9),
+        ..BatchOptions::default()
+    };
     let transactional = BatchOptions {
         producer_id: ProducerId(77),
         producer_epoch: ProducerEpoch(3),
@@ -158,20 +229,39 @@ fn uncompressed_batch_matches_kafka_byte_for_byte() {
     };
     for (name, options) in [("small-none", plain), ("transactional", transactional)] {
         let mut builder = BatchBuilder::new(options);
-        builder.append(&NewRecord { timestamp: NOW, key: Some(b"key"), value: Some(b"value"), headers: &headers });
+        builder.append(&NewRecord {
+            timestamp: NOW,
+            key: Some(b"key"),
+            value: Some(b"value"),
+            headers: &headers,
+        });
         let earlier = NOW.plus_millis(-1_000_000_000);
-        builder.append(&NewRecord { timestamp: earlier, key: None, value: Some(b""), headers: &[] });
+        builder.append(&NewRecord {
+            timestamp: earlier,
+            key: None,
+            value: Some(b""),
+            headers: &[],
+        });
         let later = NOW.plus_millis(86_400_000);
-        builder.append(&NewRecord { timestamp: later, key: Some(b""), value: None, headers: &rocket });
+        builder.append(&NewRecord {
+            timestamp: later,
+            key: Some(b""),
+            value: None,
+            headers: &rocket,
+        });
         assert_eq!(builder.build(), load_kafka_batches()[name], "{name}");
     }
-    let (batch, _) =
-        BatchView::parse(&load_kafka_batches()["transactional"]).map(|(batch, _)| (batch.header, ())).unwrap();
+    let (batch, _) = BatchView::parse(&load_kafka_batches()["transactional"])
+        .map(|(batch, _)| (batch.header, ()))
+        .unwrap();
     assert_eq!((batch.last_sequence(), batch.is_transactional()), (0, true));
 }
 
 fn leader_change(version: i16, one: Uuid, two: Uuid) -> LeaderChange {
-    let voter = |node, directory_id| LeaderVoter { node: NodeId(node), directory_id };
+    let voter = |node, directory_id| LeaderVoter {
+        node: NodeId(node),
+        directory_id,
+    };
     LeaderChange {
         version,
         leader: NodeId(2),
@@ -185,28 +275,66 @@ fn control_batches_match_kafka_byte_for_byte() {
     let voter = Voter {
         node: NodeId(1),
         directory_id: DIRECTORY_ID,
-        endpoints: vec![VoterEndpoint { name: "CONTROLLER".into(), host: "localhost".into(), port: 65_000 }],
+        endpoints: vec![VoterEndpoint {
+            name: "CONTROLLER".into(),
+            host: "localhost".into(),
+            port: 65_000,
+        }],
         min_kraft_version: 0,
         max_kraft_version: 1,
     };
-    let header = SnapshotHeader { last_contained_log_timestamp: NOW.plus_millis(-5) };
+    let header = SnapshotHeader {
+        last_contained_log_timestamp: NOW.plus_millis(-5),
+    };
     let cases = [
-        ("leader-change-0", 42, ControlRecord::LeaderChange(leader_change(0, Uuid::ZERO, Uuid::ZERO))),
+        (
+            "leader-change-0",
+            42,
+            ControlRecord::LeaderChange(leader_change(0, Uuid::ZERO, Uuid::ZERO)),
+        ),
         ("snapshot-header", 0, ControlRecord::SnapshotHeader(header)),
-        ("snapshot-footer", 1, ControlRecord::SnapshotFooter(SnapshotFooter)),
-        ("kraft-version", 2, ControlRecord::KRaftVersion(KRaftVersion { level: 1 })),
-        ("voters", 3, ControlRecord::KRaftVoters(Voters { voters: vec![voter] })),
+        (
+            "snapshot-footer",
+            1,
+            ControlRecord::SnapshotFooter(SnapshotFooter),
+        ),
+        (
+            "kraft-version",
+            2,
+            ControlRecord::KRaftVersion(KRaftVersion { level: 1 }),
+        ),
+        (
+            "voters",
+            3,
+            ControlRecord::KRaftVoters(Voters {
+                voters: vec![voter],
+            }),
+        ),
     ];
     let vectors = load_kafka_batches();
     for (name, offset, record) in cases {
-        let built =
-            control::build_metadata_control_batch(Offset(offset), LeaderEpoch(9), NOW, std::slice::from_ref(&record));
+        let built = control::build_metadata_control_batch(
+            Offset(offset),
+            LeaderEpoch(9),
+            NOW,
+            std::slice::from_ref(&record),
+        );
         assert_eq!(built, vectors[name], "{name}");
         assert_eq!(decode_control_batch(&vectors[name]), [record], "{name}");
     }
     for (name, record) in [
-        ("commit", ControlRecord::Commit(EndTxnMarker { coordinator_epoch: 12 })),
-        ("abort", ControlRecord::Abort(EndTxnMarker { coordinator_epoch: -1 })),
+        (
+            "commit",
+            ControlRecord::Commit(EndTxnMarker {
+                coordinator_epoch: 12,
+            }),
+        ),
+        (
+            "abort",
+            ControlRecord::Abort(EndTxnMarker {
+                coordinator_epoch: -1,
+            }),
+        ),
     ] {
         let built = control::end_txn_batch(ProducerId(77), ProducerEpoch(3), NOW, &record);
         assert_eq!(
@@ -225,5 +353,7 @@ fn decode_control_batch(bytes: &[u8]) -> Vec<ControlRecord> {
     assert!(batch.header.is_control());
     let mut scratch = Vec::new();
     let records = batch.records(&mut scratch, 1 << 20).unwrap();
-    records.map(|record| ControlRecord::decode(&record.unwrap()).unwrap().unwrap()).collect()
+    records
+        .map(|record| ControlRecord::decode(&record.unwrap()).unwrap().unwrap())
+        .collect()
 }

@@ -1,9 +1,10 @@
 //! Property tests which check that validation accepts a batch only if every record-reading method can read it.
 
 use crate::{
-    BATCH_OVERHEAD, BatchBuilder, BatchError, BatchHeader, BatchOptions, BatchValidationConfig, BatchView, Batches,
-    Codec, Compression, CompressionScratch, Header, MAX_DECOMPRESSED_BATCH_BYTES, NewRecord, RecordView, TimestampType,
-    compress, crc32c, decompress, validate,
+    BATCH_OVERHEAD, BatchBuilder, BatchError, BatchHeader, BatchOptions, BatchValidationConfig,
+    BatchView, Batches, Codec, Compression, CompressionScratch, Header,
+    MAX_DECOMPRESSED_BATCH_BYTES, NewRecord, RecordView, TimestampType, compress, crc32c,
+    decompress, validate,
 };
 use proptest::prelude::*;
 use std::ops::ControlFlow;
@@ -23,7 +24,10 @@ impl OwnedRecord {
             timestamp: record.timestamp.0,
             key: record.key.map(<[u8]>::to_vec),
             value: record.value.map(<[u8]>::to_vec),
-            headers: record.headers().map(|(key, value)| (key.into_owned(), value.map(<[u8]>::to_vec))).collect(),
+            headers: record
+                .headers()
+                .map(|(key, value)| (key.into_owned(), value.map(<[u8]>::to_vec)))
+                .collect(),
         }
     }
 }
@@ -37,22 +41,48 @@ fn nullable_bytes_strategy() -> impl Strategy<Value = Option<Vec<u8>>> {
 }
 
 fn record_strategy() -> impl Strategy<Value = OwnedRecord> {
-    let headers =
-        proptest::collection::vec((".{0,6}", proptest::option::of(proptest::collection::vec(any::<u8>(), 0..9))), 0..3);
-    (-1_i64..i64::from(i32::MAX), nullable_bytes_strategy(), nullable_bytes_strategy(), headers)
-        .prop_map(|(timestamp, key, value, headers)| OwnedRecord { timestamp, key, value, headers })
+    let headers = proptest::collection::vec(
+        (
+            ".{0,6}",
+            proptest::option::of(proptest::collection::vec(any::<u8>(), 0..9)),
+        ),
+        0..3,
+    );
+    (
+        -1_i64..i64::from(i32::MAX),
+        nullable_bytes_strategy(),
+        nullable_bytes_strategy(),
+        headers,
+    )
+        .prop_map(|(timestamp, key, value, headers)| OwnedRecord {
+            timestamp,
+            key,
+            value,
+            headers,
+        })
 }
 
 fn compression_strategy() -> impl Strategy<Value = Compression> {
-    (0..Codec::ALL.len(), proptest::option::of(-3_i32..13))
-        .prop_map(|(codec, level)| Compression { codec: Codec::ALL[codec], level })
+    (0..Codec::ALL.len(), proptest::option::of(-3_i32..13)).prop_map(|(codec, level)| Compression {
+        codec: Codec::ALL[codec],
+        level,
+    })
 }
 
 fn build_batch(compression: Compression, records: &[OwnedRecord]) -> Vec<u8> {
-    let mut builder = BatchBuilder::new(BatchOptions { compression, ..BatchOptions::default() });
+    let mut builder = BatchBuilder::new(BatchOptions {
+        compression,
+        ..BatchOptions::default()
+    });
     for record in records {
-        let headers: Vec<_> =
-            record.headers.iter().map(|(key, value)| Header { key, value: value.as_deref() }).collect();
+        let headers: Vec<_> = record
+            .headers
+            .iter()
+            .map(|(key, value)| Header {
+                key,
+                value: value.as_deref(),
+            })
+            .collect();
         builder.append(&NewRecord {
             timestamp: Timestamp(record.timestamp),
             key: record.key.as_deref(),
@@ -78,7 +108,10 @@ fn validation_config(compression: Option<Compression>) -> BatchValidationConfig 
 }
 
 /// Returns all records of the batch, or the first error.
-fn read_all(bytes: &[u8], scratch: &mut CompressionScratch) -> Result<Vec<OwnedRecord>, BatchError> {
+fn read_all(
+    bytes: &[u8],
+    scratch: &mut CompressionScratch,
+) -> Result<Vec<OwnedRecord>, BatchError> {
     let (batch, _) = BatchView::parse(bytes)?;
     batch
         .records_with_scratch(scratch, 64 << 20)?
@@ -86,12 +119,17 @@ fn read_all(bytes: &[u8], scratch: &mut CompressionScratch) -> Result<Vec<OwnedR
         .collect()
 }
 
-fn read_streaming(bytes: &[u8], scratch: &mut CompressionScratch) -> Result<Vec<OwnedRecord>, BatchError> {
+fn read_streaming(
+    bytes: &[u8],
+    scratch: &mut CompressionScratch,
+) -> Result<Vec<OwnedRecord>, BatchError> {
     let mut records = Vec::new();
-    BatchView::parse(bytes)?.0.for_each_record(scratch, 8 << 20, |record| {
-        records.push(OwnedRecord::from_view(record));
-        ControlFlow::Continue(())
-    })?;
+    BatchView::parse(bytes)?
+        .0
+        .for_each_record(scratch, 8 << 20, |record| {
+            records.push(OwnedRecord::from_view(record));
+            ControlFlow::Continue(())
+        })?;
     Ok(records)
 }
 
@@ -107,7 +145,10 @@ fn fix_length_and_crc(mut bytes: Vec<u8>) -> Vec<u8> {
 
 /// Runs validation on the batch and returns whether it was accepted. If it was, also checks that every record-reading
 /// method can read the batch and finds the number of records that its header declares.
-fn check_readable_if_accepted(bytes: &[u8], scratch: &mut CompressionScratch) -> Result<bool, TestCaseError> {
+fn check_readable_if_accepted(
+    bytes: &[u8],
+    scratch: &mut CompressionScratch,
+) -> Result<bool, TestCaseError> {
     let Ok(valid) = validate(bytes, &validation_config(None), scratch) else {
         return Ok(false);
     };
@@ -116,7 +157,11 @@ fn check_readable_if_accepted(bytes: &[u8], scratch: &mut CompressionScratch) ->
     let records = read_all(bytes, scratch);
     prop_assert_eq!(records.as_ref().map(Vec::len), Ok(count));
     prop_assert_eq!(&read_streaming(bytes, scratch), &records);
-    let newest = records.iter().flatten().map(|record| record.timestamp).max();
+    let newest = records
+        .iter()
+        .flatten()
+        .map(|record| record.timestamp)
+        .max();
     prop_assert_eq!(newest.map(|newest| newest.max(-1)), Some(max_timestamp));
     Ok(true)
 }
@@ -202,7 +247,12 @@ proptest! {
 /// the key, as Java does.
 #[test]
 fn batch_with_non_utf8_header_key_is_accepted_and_readable() {
-    let record = OwnedRecord { timestamp: 1, key: None, value: None, headers: vec![("ab".into(), None)] };
+    let record = OwnedRecord {
+        timestamp: 1,
+        key: None,
+        value: None,
+        headers: vec![("ab".into(), None)],
+    };
     let mut bytes = build_batch(Compression::NONE, &[record]);
     let at = bytes.len() - 3;
     assert_eq!(&bytes[at..at + 2], b"ab");
@@ -210,7 +260,10 @@ fn batch_with_non_utf8_header_key_is_accepted_and_readable() {
     let bytes = fix_length_and_crc(bytes);
     let mut scratch = CompressionScratch::default();
     assert!(validate(&bytes, &validation_config(None), &mut scratch).is_ok());
-    assert_eq!(read_all(&bytes, &mut scratch).unwrap()[0].headers[0].0, "\u{fffd}b");
+    assert_eq!(
+        read_all(&bytes, &mut scratch).unwrap()[0].headers[0].0,
+        "\u{fffd}b"
+    );
 }
 
 /// Validation must reject a length varint that has more bytes than Kafka's reader accepts, because Java consumers could
@@ -218,7 +271,12 @@ fn batch_with_non_utf8_header_key_is_accepted_and_readable() {
 /// Covers attack S17 of `docs/internals/attacks.md`.
 #[test]
 fn overlong_length_varint_is_rejected() {
-    let record = OwnedRecord { timestamp: 1, key: None, value: Some(b"v".to_vec()), headers: vec![] };
+    let record = OwnedRecord {
+        timestamp: 1,
+        key: None,
+        value: Some(b"v".to_vec()),
+        headers: vec![],
+    };
     for &codec in Codec::ALL {
         let mut bytes = build_batch(Compression::new(codec), std::slice::from_ref(&record));
         let mut plain = Vec::new();
@@ -227,7 +285,12 @@ fn overlong_length_varint_is_rejected() {
         bytes.truncate(BATCH_OVERHEAD);
         compress(Compression::new(codec), &plain, &mut bytes);
         assert!(
-            validate(&fix_length_and_crc(bytes), &validation_config(None), &mut CompressionScratch::default()).is_err(),
+            validate(
+                &fix_length_and_crc(bytes),
+                &validation_config(None),
+                &mut CompressionScratch::default()
+            )
+            .is_err(),
             "{codec:?}"
         );
     }

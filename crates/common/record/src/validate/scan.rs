@@ -62,13 +62,17 @@ pub(super) fn scan_slice(
             each(walk);
             rest = after;
         } else {
-            let (walk, after) =
-                read_record_slow(rest, index).map_err(|reason| (index, RecordScanError::Malformed(reason)))?;
+            let (walk, after) = read_record_slow(rest, index)
+                .map_err(|reason| (index, RecordScanError::Malformed(reason)))?;
             each(walk);
             rest = after;
         }
     }
-    if rest.is_empty() { Ok(()) } else { Err((count, RecordScanError::Malformed(TRAILING_DATA_MESSAGE))) }
+    if rest.is_empty() {
+        Ok(())
+    } else {
+        Err((count, RecordScanError::Malformed(TRAILING_DATA_MESSAGE)))
+    }
 }
 
 /// Parses the record at the start of `bytes` on a fast path, and returns it along with the remaining bytes. The fast
@@ -87,12 +91,21 @@ fn read_record_fast(bytes: &[u8], index: i32) -> Option<(ScannedRecord, &[u8])> 
     let (record, after) = bytes.split_at_checked(body + decode_len(length)?)?;
     let value_at = at + decode_nullable_len(key)?;
     let (value, at) = read_short_varint(bytes.get(value_at..)?.first_chunk::<3>()?, 0)?;
-    let headers_at = value_at.wrapping_add(at).wrapping_add(decode_nullable_len(value)?);
+    let headers_at = value_at
+        .wrapping_add(at)
+        .wrapping_add(decode_nullable_len(value)?);
     if offset != index.cast_unsigned() << 1 || record.get(headers_at..)? != [0] {
         return None;
     }
     let timestamp_delta = i64::from(timestamp >> 1) ^ -i64::from(timestamp & 1);
-    Some((ScannedRecord { index, timestamp_delta, has_key: key != ZIGZAG_NULL }, after))
+    Some((
+        ScannedRecord {
+            index,
+            timestamp_delta,
+            has_key: key != ZIGZAG_NULL,
+        },
+        after,
+    ))
 }
 
 /// The zigzag encoding of -1.
@@ -147,7 +160,11 @@ fn read_record_body(body: &[u8], index: i32) -> Result<ScannedRecord, &'static s
     fields.read_nullable_bytes()?;
     let headers = fields.read_varint()?;
     fields.check_headers(headers)?;
-    Ok(ScannedRecord { index, timestamp_delta, has_key })
+    Ok(ScannedRecord {
+        index,
+        timestamp_delta,
+        has_key,
+    })
 }
 
 /// Limits on the decompressed size, in bytes, of each record and of the whole stream.
@@ -193,9 +210,14 @@ struct StreamScanner<'a, 'w> {
 }
 
 impl StreamScanner<'_, '_> {
-    fn scan(&mut self, count: i32, each: &mut impl FnMut(ScannedRecord)) -> Result<(), (i32, RecordScanError)> {
+    fn scan(
+        &mut self,
+        count: i32,
+        each: &mut impl FnMut(ScannedRecord),
+    ) -> Result<(), (i32, RecordScanError)> {
         for index in 0..count {
-            self.scan_record(index, each).map_err(|error| (index, error))?;
+            self.scan_record(index, each)
+                .map_err(|error| (index, error))?;
         }
         match self.at_end() {
             Ok(true) => Ok(()),
@@ -204,7 +226,11 @@ impl StreamScanner<'_, '_> {
         }
     }
 
-    fn scan_record(&mut self, index: i32, each: &mut impl FnMut(ScannedRecord)) -> Result<(), RecordScanError> {
+    fn scan_record(
+        &mut self,
+        index: i32,
+        each: &mut impl FnMut(ScannedRecord),
+    ) -> Result<(), RecordScanError> {
         let bytes = &self.window[self.window_start..self.window_end];
         if let Some((walk, after)) = read_record_fast(bytes, index)
             && bytes.len() - after.len() <= self.limits.record
@@ -245,7 +271,11 @@ impl StreamScanner<'_, '_> {
         if self.record_bytes_left != 0 {
             return Err("unexpected bytes after the last header".into());
         }
-        each(ScannedRecord { index, timestamp_delta, has_key });
+        each(ScannedRecord {
+            index,
+            timestamp_delta,
+            has_key,
+        });
         Ok(())
     }
 
@@ -266,8 +296,10 @@ impl StreamScanner<'_, '_> {
     }
 
     fn consume_record_bytes(&mut self, len: usize) -> Result<(), RecordScanError> {
-        self.record_bytes_left =
-            self.record_bytes_left.checked_sub(len).ok_or("its fields are longer than its declared length")?;
+        self.record_bytes_left = self
+            .record_bytes_left
+            .checked_sub(len)
+            .ok_or("its fields are longer than its declared length")?;
         self.window_start += len;
         Ok(())
     }
@@ -284,8 +316,10 @@ impl StreamScanner<'_, '_> {
     }
 
     fn skip(&mut self, mut len: usize) -> Result<(), RecordScanError> {
-        self.record_bytes_left =
-            self.record_bytes_left.checked_sub(len).ok_or("its fields are longer than its declared length")?;
+        self.record_bytes_left = self
+            .record_bytes_left
+            .checked_sub(len)
+            .ok_or("its fields are longer than its declared length")?;
         loop {
             let available = len.min(self.window_end - self.window_start);
             self.window_start += available;
@@ -309,7 +343,8 @@ impl StreamScanner<'_, '_> {
     /// Reads more decompressed data into the buffer, after the bytes that are still unread. Returns `false` at the end
     /// of the stream.
     fn fill(&mut self) -> Result<bool, RecordScanError> {
-        self.window.copy_within(self.window_start..self.window_end, 0);
+        self.window
+            .copy_within(self.window_start..self.window_end, 0);
         (self.window_start, self.window_end) = (0, self.window_end - self.window_start);
         if self.window_end == self.window.len() {
             return Ok(false);
@@ -336,7 +371,12 @@ mod tests {
 
     /// Encodes a record without headers and appends the unrelated bytes in `following`. `lengths` holds the key length
     /// and the value length, where -1 means null.
-    fn encode_record(timestamp_delta: i32, index: i32, lengths: [i32; 2], following: &[u8]) -> Vec<u8> {
+    fn encode_record(
+        timestamp_delta: i32,
+        index: i32,
+        lengths: [i32; 2],
+        following: &[u8],
+    ) -> Vec<u8> {
         let (mut body, mut bytes) = (vec![0], Vec::new());
         put_i32(&mut body, timestamp_delta);
         put_i32(&mut body, index);

@@ -1,7 +1,8 @@
 use super::{BatchValidationConfig, CompressionScratch, MAX_DECOMPRESSED_BATCH_BYTES, validate};
 use crate::varint::put_i64;
 use crate::{
-    BatchBuilder, BatchHeader, BatchOptions, BatchView, Codec, Compression, NewRecord, TimestampType, compress, crc32c,
+    BatchBuilder, BatchHeader, BatchOptions, BatchView, Codec, Compression, NewRecord,
+    TimestampType, compress, crc32c,
 };
 use proptest::prelude::*;
 use types::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
@@ -27,13 +28,21 @@ fn build_batch(options: BatchOptions, count: i64) -> Vec<u8> {
     for i in 0..count {
         let value = format!("value {i}");
         let key = (i != 1).then_some(&b"key"[..]);
-        builder.append(&NewRecord { timestamp: NOW.plus_millis(i), key, value: Some(value.as_bytes()), headers: &[] });
+        builder.append(&NewRecord {
+            timestamp: NOW.plus_millis(i),
+            key,
+            value: Some(value.as_bytes()),
+            headers: &[],
+        });
     }
     builder.build()
 }
 
 fn batch_options(codec: Codec) -> BatchOptions {
-    BatchOptions { compression: Compression::new(codec), ..BatchOptions::default() }
+    BatchOptions {
+        compression: Compression::new(codec),
+        ..BatchOptions::default()
+    }
 }
 
 /// Returns the batch with `change` applied to its header and the checksum recomputed.
@@ -48,7 +57,9 @@ fn with_modified_header(bytes: &[u8], change: impl FnOnce(&mut BatchHeader)) -> 
 }
 
 fn rejection_code(bytes: &[u8], policy: &BatchValidationConfig) -> ErrorCode {
-    validate(bytes, policy, &mut CompressionScratch::default()).unwrap_err().code
+    validate(bytes, policy, &mut CompressionScratch::default())
+        .unwrap_err()
+        .code
 }
 
 #[test]
@@ -61,8 +72,15 @@ fn storing_valid_batch_changes_only_base_offset_and_leader_epoch() {
         stored.extend_from_slice(valid.payload());
         let (view, _) = BatchView::parse(&stored).unwrap();
         view.verify_crc().unwrap();
-        assert_eq!((view.header.base_offset, view.header.leader_epoch), (Offset(7), LeaderEpoch(2)));
-        assert_eq!(stored[17..], bytes[17..], "{codec:?}: only the offset and epoch should differ");
+        assert_eq!(
+            (view.header.base_offset, view.header.leader_epoch),
+            (Offset(7), LeaderEpoch(2))
+        );
+        assert_eq!(
+            stored[17..],
+            bytes[17..],
+            "{codec:?}: only the offset and epoch should differ"
+        );
     }
 }
 
@@ -81,7 +99,10 @@ fn wrong_record_counts_and_offset_deltas_are_rejected() {
     ];
     for corruption in corruptions {
         assert_eq!(
-            rejection_code(&with_modified_header(&good, corruption), &validation_config()),
+            rejection_code(
+                &with_modified_header(&good, corruption),
+                &validation_config()
+            ),
             ErrorCode::InvalidRecord
         );
     }
@@ -89,7 +110,9 @@ fn wrong_record_counts_and_offset_deltas_are_rejected() {
 
 #[test]
 fn wrong_max_timestamp_is_corrected() {
-    let bytes = with_modified_header(&build_batch(BatchOptions::default(), 3), |h| h.max_timestamp = Timestamp(5));
+    let bytes = with_modified_header(&build_batch(BatchOptions::default(), 3), |h| {
+        h.max_timestamp = Timestamp(5)
+    });
     let mut scratch = CompressionScratch::default();
     let valid = validate(&bytes, &validation_config(), &mut scratch).unwrap();
     assert_eq!(valid.header().max_timestamp, NOW.plus_millis(2));
@@ -103,19 +126,40 @@ fn wrong_max_timestamp_is_corrected() {
 fn bad_checksum_is_rejected_with_corrupt_message() {
     let mut bytes = build_batch(BatchOptions::default(), 3);
     *bytes.last_mut().unwrap() ^= 0x40;
-    assert_eq!(rejection_code(&bytes, &validation_config()), ErrorCode::CorruptMessage);
+    assert_eq!(
+        rejection_code(&bytes, &validation_config()),
+        ErrorCode::CorruptMessage
+    );
 }
 
 /// Covers attack S19 of `docs/internals/attacks.md`.
 #[test]
 fn control_batches_and_bad_producer_fields_are_rejected() {
-    let control = BatchOptions { control: true, ..BatchOptions::default() };
-    assert_eq!(rejection_code(&build_batch(control, 1), &validation_config()), ErrorCode::InvalidRecord);
-    let transactional = BatchOptions { transactional: true, ..BatchOptions::default() };
-    assert_eq!(rejection_code(&build_batch(transactional, 1), &validation_config()), ErrorCode::InvalidRecord);
-    let no_sequence =
-        BatchOptions { producer_id: ProducerId(1), producer_epoch: ProducerEpoch(0), ..BatchOptions::default() };
-    assert_eq!(rejection_code(&build_batch(no_sequence, 1), &validation_config()), ErrorCode::InvalidRecord);
+    let control = BatchOptions {
+        control: true,
+        ..BatchOptions::default()
+    };
+    assert_eq!(
+        rejection_code(&build_batch(control, 1), &validation_config()),
+        ErrorCode::InvalidRecord
+    );
+    let transactional = BatchOptions {
+        transactional: true,
+        ..BatchOptions::default()
+    };
+    assert_eq!(
+        rejection_code(&build_batch(transactional, 1), &validation_config()),
+        ErrorCode::InvalidRecord
+    );
+    let no_sequence = BatchOptions {
+        producer_id: ProducerId(1),
+        producer_epoch: ProducerEpoch(0),
+        ..BatchOptions::default()
+    };
+    assert_eq!(
+        rejection_code(&build_batch(no_sequence, 1), &validation_config()),
+        ErrorCode::InvalidRecord
+    );
 }
 
 /// Covers attack S20 of `docs/internals/attacks.md`.
@@ -123,33 +167,73 @@ fn control_batches_and_bad_producer_fields_are_rejected() {
 fn two_batches_for_one_partition_are_rejected() {
     let mut bytes = build_batch(BatchOptions::default(), 1);
     bytes.extend(build_batch(BatchOptions::default(), 1));
-    assert_eq!(rejection_code(&bytes, &validation_config()), ErrorCode::InvalidRecord);
+    assert_eq!(
+        rejection_code(&bytes, &validation_config()),
+        ErrorCode::InvalidRecord
+    );
 }
 
 /// Covers attack S21 of `docs/internals/attacks.md`.
 #[test]
 fn out_of_range_timestamps_are_reported_per_record() {
     let bytes = build_batch(BatchOptions::default(), 3);
-    let early = BatchValidationConfig { now: NOW.plus_millis(-3_600_001), ..validation_config() };
+    let early = BatchValidationConfig {
+        now: NOW.plus_millis(-3_600_001),
+        ..validation_config()
+    };
     let rejection = validate(&bytes, &early, &mut CompressionScratch::default()).unwrap_err();
     assert_eq!(rejection.code, ErrorCode::InvalidTimestamp);
-    assert_eq!(rejection.record_errors.iter().map(|(index, _)| *index).collect::<Vec<_>>(), [0, 1, 2]);
-    assert_eq!(rejection.message, "One or more records have been rejected due to invalid timestamp");
+    assert_eq!(
+        rejection
+            .record_errors
+            .iter()
+            .map(|(index, _)| *index)
+            .collect::<Vec<_>>(),
+        [0, 1, 2]
+    );
+    assert_eq!(
+        rejection.message,
+        "One or more records have been rejected due to invalid timestamp"
+    );
     let words = "of message with offset 2 is out of range. The timestamp should be within [";
-    assert!(rejection.record_errors[2].1.contains(words), "{rejection:?}");
-    let late = BatchValidationConfig { timestamp_before_max_ms: 10, now: NOW.plus_millis(12), ..validation_config() };
+    assert!(
+        rejection.record_errors[2].1.contains(words),
+        "{rejection:?}"
+    );
+    let late = BatchValidationConfig {
+        timestamp_before_max_ms: 10,
+        now: NOW.plus_millis(12),
+        ..validation_config()
+    };
     let rejection = validate(&bytes, &late, &mut CompressionScratch::default()).unwrap_err();
-    assert_eq!(rejection.record_errors.iter().map(|(index, _)| *index).collect::<Vec<_>>(), [0, 1]);
+    assert_eq!(
+        rejection
+            .record_errors
+            .iter()
+            .map(|(index, _)| *index)
+            .collect::<Vec<_>>(),
+        [0, 1]
+    );
     let claims = with_modified_header(&bytes, |h| h.attributes |= 8);
-    assert_eq!(rejection_code(&claims, &validation_config()), ErrorCode::InvalidTimestamp);
+    assert_eq!(
+        rejection_code(&claims, &validation_config()),
+        ErrorCode::InvalidTimestamp
+    );
 }
 
 /// Covers attack S22 of `docs/internals/attacks.md`.
 #[test]
 fn compacted_topic_requires_keys() {
-    let compacted = BatchValidationConfig { is_compacted_topic: true, ..validation_config() };
-    let rejection =
-        validate(&build_batch(BatchOptions::default(), 3), &compacted, &mut CompressionScratch::default()).unwrap_err();
+    let compacted = BatchValidationConfig {
+        is_compacted_topic: true,
+        ..validation_config()
+    };
+    let rejection = validate(
+        &build_batch(BatchOptions::default(), 3),
+        &compacted,
+        &mut CompressionScratch::default(),
+    )
+    .unwrap_err();
     assert_eq!(rejection.code, ErrorCode::InvalidRecord);
     assert_eq!(rejection.record_errors.len(), 1);
     assert_eq!(rejection.record_errors[0].0, 1);
@@ -176,7 +260,9 @@ fn raw_batch(codec: Codec, count: i32, payload: &[u8]) -> Vec<u8> {
     bytes.truncate(61);
     compress(Compression::new(codec), payload, &mut bytes);
     let size = bytes.len();
-    with_modified_header(&bytes, |h| (h.size, h.record_count, h.last_offset_delta) = (size, count, count - 1))
+    with_modified_header(&bytes, |h| {
+        (h.size, h.record_count, h.last_offset_delta) = (size, count, count - 1)
+    })
 }
 
 /// Checks that every kind of malformed record is rejected. Each kind is tested with record values both smaller and
@@ -195,21 +281,63 @@ fn malformed_records_are_rejected() {
             ("a first offset delta above 0", [good(1), good(2)].concat()),
             ("backwards", [good(1), good(0)].concat()),
             ("a negative delta", second(good(-1))),
-            ("bytes after the last record", [second(good(1)), vec![0]].concat()),
+            (
+                "bytes after the last record",
+                [second(good(1)), vec![0]].concat(),
+            ),
             ("a third record", [second(good(1)), good(2)].concat()),
             ("only one record", good(0)),
-            ("a record that swallows the next", raw_record(0, -1, &value, len, &[&[0][..], &good(1)].concat())),
-            ("bytes after the headers", second(raw_record(1, -1, &value, len, &[0, 0]))),
-            ("a key of length -2", second(raw_record(1, -2, &value, len, &[0]))),
-            ("a value of length -2", second(raw_record(1, -1, &value, -2, &[0]))),
-            ("a value longer than the record", second(raw_record(1, -1, &value, len + 9, &[0]))),
-            ("a missing header count", second(raw_record(1, -1, &value, len, &[]))),
+            (
+                "a record that swallows the next",
+                raw_record(0, -1, &value, len, &[&[0][..], &good(1)].concat()),
+            ),
+            (
+                "bytes after the headers",
+                second(raw_record(1, -1, &value, len, &[0, 0])),
+            ),
+            (
+                "a key of length -2",
+                second(raw_record(1, -2, &value, len, &[0])),
+            ),
+            (
+                "a value of length -2",
+                second(raw_record(1, -1, &value, -2, &[0])),
+            ),
+            (
+                "a value longer than the record",
+                second(raw_record(1, -1, &value, len + 9, &[0])),
+            ),
+            (
+                "a missing header count",
+                second(raw_record(1, -1, &value, len, &[])),
+            ),
             ("-1 headers", second(raw_record(1, -1, &value, len, &[1]))),
-            ("2^31-1 headers", second(raw_record(1, -1, &value, len, &[0xfe, 0xff, 0xff, 0xff, 0x0f]))),
-            ("fewer headers than declared", second(raw_record(1, -1, &value, len, &[4, 0, 0]))),
-            ("a header without a key", second(raw_record(1, -1, &value, len, &[2, 1, 0, 0]))),
-            ("a header's value past the end", second(raw_record(1, -1, &value, len, &[2, 0, 8]))),
-            ("a length past the end", second(good(1))[..2 * size].to_vec()),
+            (
+                "2^31-1 headers",
+                second(raw_record(
+                    1,
+                    -1,
+                    &value,
+                    len,
+                    &[0xfe, 0xff, 0xff, 0xff, 0x0f],
+                )),
+            ),
+            (
+                "fewer headers than declared",
+                second(raw_record(1, -1, &value, len, &[4, 0, 0])),
+            ),
+            (
+                "a header without a key",
+                second(raw_record(1, -1, &value, len, &[2, 1, 0, 0])),
+            ),
+            (
+                "a header's value past the end",
+                second(raw_record(1, -1, &value, len, &[2, 0, 8])),
+            ),
+            (
+                "a length past the end",
+                second(good(1))[..2 * size].to_vec(),
+            ),
         ];
         for &codec in Codec::ALL {
             assert!(
@@ -222,9 +350,17 @@ fn malformed_records_are_rejected() {
             );
             for (corruption, payload) in &cases {
                 let bytes = raw_batch(codec, 2, payload);
-                let outcome = validate(&bytes, &validation_config(), &mut CompressionScratch::default());
+                let outcome = validate(
+                    &bytes,
+                    &validation_config(),
+                    &mut CompressionScratch::default(),
+                );
                 let code = outcome.map(|_| ()).map_err(|rejection| rejection.code);
-                assert_eq!(code, Err(ErrorCode::InvalidRecord), "{codec:?}, {size}: {corruption}");
+                assert_eq!(
+                    code,
+                    Err(ErrorCode::InvalidRecord),
+                    "{codec:?}, {size}: {corruption}"
+                );
             }
         }
     }
@@ -235,30 +371,76 @@ fn malformed_records_are_rejected() {
 /// Covers attack S22 of `docs/internals/attacks.md`.
 #[test]
 fn invalid_timestamp_error_takes_precedence_over_missing_key_error() {
-    let both = BatchValidationConfig { is_compacted_topic: true, timestamp_after_max_ms: 1, ..validation_config() };
-    let rejection =
-        validate(&build_batch(BatchOptions::default(), 3), &both, &mut CompressionScratch::default()).unwrap_err();
+    let both = BatchValidationConfig {
+        is_compacted_topic: true,
+        timestamp_after_max_ms: 1,
+        ..validation_config()
+    };
+    let rejection = validate(
+        &build_batch(BatchOptions::default(), 3),
+        &both,
+        &mut CompressionScratch::default(),
+    )
+    .unwrap_err();
     assert_eq!(rejection.code, ErrorCode::InvalidTimestamp);
-    assert_eq!(rejection.record_errors.iter().map(|(index, _)| *index).collect::<Vec<_>>(), [1, 2]);
-    assert!(rejection.record_errors[0].1.contains("without key"), "{rejection:?}");
+    assert_eq!(
+        rejection
+            .record_errors
+            .iter()
+            .map(|(index, _)| *index)
+            .collect::<Vec<_>>(),
+        [1, 2]
+    );
+    assert!(
+        rejection.record_errors[0].1.contains("without key"),
+        "{rejection:?}"
+    );
 }
 
 /// Covers attack S21 of `docs/internals/attacks.md`.
 #[test]
 fn timestamp_range_check_skips_only_the_no_timestamp_value() {
-    let strict = BatchValidationConfig { timestamp_before_max_ms: 0, timestamp_after_max_ms: 0, ..validation_config() };
+    let strict = BatchValidationConfig {
+        timestamp_before_max_ms: 0,
+        timestamp_after_max_ms: 0,
+        ..validation_config()
+    };
     let none = |timestamp| {
         let mut builder = BatchBuilder::new(BatchOptions::default());
-        builder.append(&NewRecord { timestamp: Timestamp(timestamp), ..NewRecord::default() });
+        builder.append(&NewRecord {
+            timestamp: Timestamp(timestamp),
+            ..NewRecord::default()
+        });
         builder.build()
     };
     let (bytes, mut scratch) = (none(-1), CompressionScratch::default());
-    assert_eq!(validate(&bytes, &strict, &mut scratch).unwrap().header().max_timestamp, Timestamp::NONE);
-    assert_eq!(rejection_code(&none(-2), &strict), ErrorCode::InvalidTimestamp);
-    assert_eq!(rejection_code(&none(i64::MIN), &strict), ErrorCode::InvalidTimestamp);
+    assert_eq!(
+        validate(&bytes, &strict, &mut scratch)
+            .unwrap()
+            .header()
+            .max_timestamp,
+        Timestamp::NONE
+    );
+    assert_eq!(
+        rejection_code(&none(-2), &strict),
+        ErrorCode::InvalidTimestamp
+    );
+    assert_eq!(
+        rejection_code(&none(i64::MIN), &strict),
+        ErrorCode::InvalidTimestamp
+    );
     let bytes = none(-5);
-    assert_eq!(validate(&bytes, &validation_config(), &mut scratch).unwrap().header().max_timestamp, Timestamp::NONE);
-    let append_time = BatchValidationConfig { timestamp_type: TimestampType::LogAppendTime, ..strict };
+    assert_eq!(
+        validate(&bytes, &validation_config(), &mut scratch)
+            .unwrap()
+            .header()
+            .max_timestamp,
+        Timestamp::NONE
+    );
+    let append_time = BatchValidationConfig {
+        timestamp_type: TimestampType::LogAppendTime,
+        ..strict
+    };
     assert!(
         validate(&bytes, &append_time, &mut scratch).is_ok(),
         "timestamp bounds should not apply with LogAppendTime"
@@ -282,13 +464,30 @@ fn rejections_use_kafka_error_codes() {
         (with(16, 3), ErrorCode::CorruptMessage),
         (with(11, 3), ErrorCode::CorruptMessage),
         (with(7, 1), ErrorCode::InvalidRecord),
-        (with_modified_header(&good, |h| h.attributes = 5), ErrorCode::UnsupportedCompressionType),
-        (with_modified_header(&good, |h| h.attributes = 7), ErrorCode::UnsupportedCompressionType),
-        (with_modified_header(&good, |h| h.attributes = 1), ErrorCode::InvalidRecord),
-        (with_modified_header(&good, |h| h.attributes = 0x40), ErrorCode::InvalidRecord),
+        (
+            with_modified_header(&good, |h| h.attributes = 5),
+            ErrorCode::UnsupportedCompressionType,
+        ),
+        (
+            with_modified_header(&good, |h| h.attributes = 7),
+            ErrorCode::UnsupportedCompressionType,
+        ),
+        (
+            with_modified_header(&good, |h| h.attributes = 1),
+            ErrorCode::InvalidRecord,
+        ),
+        (
+            with_modified_header(&good, |h| h.attributes = 0x40),
+            ErrorCode::InvalidRecord,
+        ),
     ];
     for (bytes, code) in cases {
-        assert_eq!(rejection_code(&bytes, &validation_config()), code, "{:?}", BatchHeader::parse(&bytes));
+        assert_eq!(
+            rejection_code(&bytes, &validation_config()),
+            code,
+            "{:?}",
+            BatchHeader::parse(&bytes)
+        );
     }
 }
 
@@ -300,23 +499,41 @@ fn decompression_bomb_is_scanned_in_constant_memory() {
     for &codec in &Codec::ALL[1..] {
         let mut builder = BatchBuilder::new(batch_options(codec));
         for _ in 0..4 {
-            builder.append(&NewRecord { timestamp: NOW, key: None, value: Some(&value), headers: &[] });
+            builder.append(&NewRecord {
+                timestamp: NOW,
+                key: None,
+                value: Some(&value),
+                headers: &[],
+            });
         }
         let bytes = builder.build();
         let mut scratch = CompressionScratch::default();
-        let roomy = BatchValidationConfig { batch_bytes_max: 1 << 30, ..validation_config() };
+        let roomy = BatchValidationConfig {
+            batch_bytes_max: 1 << 30,
+            ..validation_config()
+        };
         validate(&bytes, &roomy, &mut scratch).unwrap();
-        assert!(scratch.retained_bytes() < 3 << 20, "{codec:?} keeps {}", scratch.retained_bytes());
+        assert!(
+            scratch.retained_bytes() < 3 << 20,
+            "{codec:?} keeps {}",
+            scratch.retained_bytes()
+        );
         // Looking up an offset by timestamp must also use constant memory, so the lookup must not buffer entire
         // records.
         let (view, _) = BatchView::parse(&bytes).unwrap();
-        assert_eq!(view.offset_of_max_timestamp(&mut scratch, i32::MAX as usize), Ok(Some(Offset(0))));
+        assert_eq!(
+            view.offset_of_max_timestamp(&mut scratch, i32::MAX as usize),
+            Ok(Some(Offset(0)))
+        );
         assert!(
             scratch.retained_bytes() < 3 << 20,
             "{codec:?} retains {} bytes after a lookup",
             scratch.retained_bytes()
         );
-        let unpacked = BatchValidationConfig { compression: Some(Compression::NONE), ..validation_config() };
+        let unpacked = BatchValidationConfig {
+            compression: Some(Compression::NONE),
+            ..validation_config()
+        };
         assert_eq!(
             rejection_code(&bytes, &unpacked),
             ErrorCode::MessageTooLarge,
@@ -330,7 +547,12 @@ fn recompression_stops_at_the_size_limit() {
     let mut rng = types::SeededRng::new(7);
     let noise: Vec<u8> = (0..400_000).map(|_| rng.next_u64() as u8).collect();
     let mut builder = BatchBuilder::new(BatchOptions::default());
-    builder.append(&NewRecord { timestamp: NOW, key: None, value: Some(&noise), headers: &[] });
+    builder.append(&NewRecord {
+        timestamp: NOW,
+        key: None,
+        value: Some(&noise),
+        headers: &[],
+    });
     let bytes = builder.build();
     for &codec in &Codec::ALL[1..] {
         let tight = BatchValidationConfig {
@@ -349,7 +571,10 @@ fn recompression_stops_at_the_size_limit() {
 #[test]
 fn oversized_batch_is_rejected() {
     let bytes = build_batch(BatchOptions::default(), 100);
-    let small = BatchValidationConfig { batch_bytes_max: bytes.len() - 1, ..validation_config() };
+    let small = BatchValidationConfig {
+        batch_bytes_max: bytes.len() - 1,
+        ..validation_config()
+    };
     assert_eq!(rejection_code(&bytes, &small), ErrorCode::MessageTooLarge);
 }
 
@@ -361,15 +586,35 @@ fn record_over_decompressed_size_limit_is_rejected() {
     for &codec in &Codec::ALL[1..] {
         let mut builder = BatchBuilder::new(batch_options(codec));
         for value in [&value[..10], &value, &value[..10]] {
-            builder.append(&NewRecord { timestamp: NOW, key: None, value: Some(value), headers: &[] });
+            builder.append(&NewRecord {
+                timestamp: NOW,
+                key: None,
+                value: Some(value),
+                headers: &[],
+            });
         }
         let bytes = builder.build();
-        let bounded = BatchValidationConfig { max_decompressed_record_bytes: 100_000, ..validation_config() };
+        let bounded = BatchValidationConfig {
+            max_decompressed_record_bytes: 100_000,
+            ..validation_config()
+        };
         let rejection = validate(&bytes, &bounded, &mut CompressionScratch::default()).unwrap_err();
         assert_eq!(rejection.code, ErrorCode::InvalidRecord, "{codec:?}");
-        assert!(rejection.message.starts_with("record 1 decompresses to 1000"), "{}", rejection.message);
-        let roomy = BatchValidationConfig { max_decompressed_record_bytes: 100_100, ..validation_config() };
-        assert!(validate(&bytes, &roomy, &mut CompressionScratch::default()).is_ok(), "{codec:?}");
+        assert!(
+            rejection
+                .message
+                .starts_with("record 1 decompresses to 1000"),
+            "{}",
+            rejection.message
+        );
+        let roomy = BatchValidationConfig {
+            max_decompressed_record_bytes: 100_100,
+            ..validation_config()
+        };
+        assert!(
+            validate(&bytes, &roomy, &mut CompressionScratch::default()).is_ok(),
+            "{codec:?}"
+        );
     }
 }
 
@@ -381,28 +626,50 @@ fn batch_is_rejected_when_request_exceeds_decompression_limit() {
     for &codec in &Codec::ALL[1..] {
         let mut builder = BatchBuilder::new(batch_options(codec));
         for _ in 0..3 {
-            builder.append(&NewRecord { timestamp: NOW, key: None, value: Some(&[0; 100_000]), headers: &[] });
+            builder.append(&NewRecord {
+                timestamp: NOW,
+                key: None,
+                value: Some(&[0; 100_000]),
+                headers: &[],
+            });
         }
         let bytes = builder.build();
         let mut scratch = CompressionScratch::default();
         assert!(validate(&bytes, &validation_config(), &mut scratch).is_ok());
         let total_bytes = scratch.take_decompressed_byte_count();
         assert!(
-            (300_000..300_100).contains(&total_bytes) && scratch.take_decompressed_byte_count() == 0,
+            (300_000..300_100).contains(&total_bytes)
+                && scratch.take_decompressed_byte_count() == 0,
             "{codec:?}: {total_bytes}"
         );
-        let enough = BatchValidationConfig { max_decompressed_batch_bytes: total_bytes, ..validation_config() };
+        let enough = BatchValidationConfig {
+            max_decompressed_batch_bytes: total_bytes,
+            ..validation_config()
+        };
         assert!(validate(&bytes, &enough, &mut scratch).is_ok(), "{codec:?}");
         scratch.take_decompressed_byte_count();
-        let less = BatchValidationConfig { max_decompressed_batch_bytes: total_bytes - 1, ..validation_config() };
-        assert_eq!(validate(&bytes, &less, &mut scratch).unwrap_err().code, ErrorCode::MessageTooLarge, "{codec:?}");
-        assert!(scratch.take_decompressed_byte_count() > 200_000, "{codec:?}");
+        let less = BatchValidationConfig {
+            max_decompressed_batch_bytes: total_bytes - 1,
+            ..validation_config()
+        };
+        assert_eq!(
+            validate(&bytes, &less, &mut scratch).unwrap_err().code,
+            ErrorCode::MessageTooLarge,
+            "{codec:?}"
+        );
+        assert!(
+            scratch.take_decompressed_byte_count() > 200_000,
+            "{codec:?}"
+        );
     }
 }
 
 #[test]
 fn log_append_time_is_set_with_valid_checksum() {
-    let stamped = BatchValidationConfig { timestamp_type: TimestampType::LogAppendTime, ..validation_config() };
+    let stamped = BatchValidationConfig {
+        timestamp_type: TimestampType::LogAppendTime,
+        ..validation_config()
+    };
     let bytes = build_batch(BatchOptions::default(), 3);
     let mut scratch = CompressionScratch::default();
     let valid = validate(&bytes, &stamped, &mut scratch).unwrap();
@@ -410,16 +677,27 @@ fn log_append_time_is_set_with_valid_checksum() {
     stored.extend_from_slice(valid.payload());
     let (view, _) = BatchView::parse(&stored).unwrap();
     view.verify_crc().unwrap();
-    assert_eq!((view.header.timestamp_type(), view.header.max_timestamp), (TimestampType::LogAppendTime, NOW));
+    assert_eq!(
+        (view.header.timestamp_type(), view.header.max_timestamp),
+        (TimestampType::LogAppendTime, NOW)
+    );
 }
 
 #[test]
 fn batch_is_recompressed_to_the_topic_codec() {
     for &from in Codec::ALL {
         for &to in Codec::ALL {
-            let target = BatchValidationConfig { compression: Some(Compression::new(to)), ..validation_config() };
-            let bytes =
-                build_batch(BatchOptions { compression: Compression::new(from), ..BatchOptions::default() }, 50);
+            let target = BatchValidationConfig {
+                compression: Some(Compression::new(to)),
+                ..validation_config()
+            };
+            let bytes = build_batch(
+                BatchOptions {
+                    compression: Compression::new(from),
+                    ..BatchOptions::default()
+                },
+                50,
+            );
             let mut scratch = CompressionScratch::default();
             let valid = validate(&bytes, &target, &mut scratch).unwrap();
             assert_eq!(valid.codec(), to);
@@ -428,8 +706,11 @@ fn batch_is_recompressed_to_the_topic_codec() {
             let (view, _) = BatchView::parse(&stored).unwrap();
             view.verify_crc().unwrap();
             let mut scratch = Vec::new();
-            let values: Vec<_> =
-                view.records(&mut scratch, 1 << 20).unwrap().map(|r| r.unwrap().value.unwrap().to_vec()).collect();
+            let values: Vec<_> = view
+                .records(&mut scratch, 1 << 20)
+                .unwrap()
+                .map(|r| r.unwrap().value.unwrap().to_vec())
+                .collect();
             assert_eq!(values.len(), 50);
             assert_eq!(values[49], b"value 49");
         }

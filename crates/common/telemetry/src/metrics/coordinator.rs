@@ -21,10 +21,20 @@ pub struct CoordinatorMetrics {
 impl CoordinatorMetrics {
     /// Writes the metric defined by `row` to `out`, if its name is `prefix` followed by the name of one of this
     /// struct's metrics. Returns whether the metric was written.
-    pub(super) fn render_metric(&self, out: &mut String, row: &MetricDefinition, prefix: &str) -> bool {
+    pub(super) fn render_metric(
+        &self,
+        out: &mut String,
+        row: &MetricDefinition,
+        prefix: &str,
+    ) -> bool {
         match row.name.strip_prefix(prefix) {
-            Some("partitions") => self.partitions.render(out, row.name, row.label.unwrap_or_default()),
-            Some("waiting_requests") => write_sample(out, row.name, "", self.waiting_requests.get()),
+            Some("partitions") => {
+                self.partitions
+                    .render(out, row.name, row.label.unwrap_or_default())
+            }
+            Some("waiting_requests") => {
+                write_sample(out, row.name, "", self.waiting_requests.get())
+            }
             Some("load_seconds") => self.load_seconds.render(out, row.name, ""),
             Some("append_seconds") => self.append_seconds.render(out, row.name, ""),
             Some("commit_seconds") => self.commit_seconds.render(out, row.name, ""),
@@ -38,7 +48,11 @@ impl CoordinatorMetrics {
     pub(super) fn set_all_nonzero(&self) {
         self.partitions.set("active", 7);
         self.waiting_requests.set(7);
-        for histogram in [&self.load_seconds, &self.append_seconds, &self.commit_seconds] {
+        for histogram in [
+            &self.load_seconds,
+            &self.append_seconds,
+            &self.commit_seconds,
+        ] {
             histogram.observe(std::time::Duration::from_millis(7));
         }
     }

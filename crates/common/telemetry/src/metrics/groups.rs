@@ -60,10 +60,20 @@ impl GroupMetrics {
                     write_sample(out, row.name, &format!("{label}=\"{name}\""), count.get());
                 }
             }
-            "thalweg_offset_commits_total" => write_sample(out, row.name, "", self.offset_commits.get()),
-            "thalweg_offset_expirations_total" => write_sample(out, row.name, "", self.offset_expirations.get()),
-            "thalweg_offset_deletions_total" => write_sample(out, row.name, "", self.offset_deletions.get()),
-            _ => return self.coordinator.render_metric(out, row, "thalweg_group_coordinator_"),
+            "thalweg_offset_commits_total" => {
+                write_sample(out, row.name, "", self.offset_commits.get())
+            }
+            "thalweg_offset_expirations_total" => {
+                write_sample(out, row.name, "", self.offset_expirations.get())
+            }
+            "thalweg_offset_deletions_total" => {
+                write_sample(out, row.name, "", self.offset_deletions.get())
+            }
+            _ => {
+                return self
+                    .coordinator
+                    .render_metric(out, row, "thalweg_group_coordinator_");
+            }
         }
         true
     }
@@ -71,7 +81,12 @@ impl GroupMetrics {
     /// Sets every metric to a nonzero value, so that a test can check that it is rendered.
     #[cfg(test)]
     pub(super) fn set_all_nonzero(&self) {
-        for gauges in [&self.classic_groups, &self.consumer_groups, &self.streams_groups, &self.share_groups] {
+        for gauges in [
+            &self.classic_groups,
+            &self.consumer_groups,
+            &self.streams_groups,
+            &self.share_groups,
+        ] {
             gauges.set("Stable", 7);
         }
         self.offsets.set(7);

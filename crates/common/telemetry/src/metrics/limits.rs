@@ -96,7 +96,9 @@ impl HardLimit {
                 "a request lists too many topics or partitions; closing its connection. Spread the partitions over \
                  more clients or brokers"
             }
-            Self::MetricSeries => "omitted topic and group series from the metrics. Raise thalweg.metrics.series.max",
+            Self::MetricSeries => {
+                "omitted topic and group series from the metrics. Raise thalweg.metrics.series.max"
+            }
         }
     }
 }
@@ -119,14 +121,22 @@ impl LimitMetrics {
         // A node can stay at a limit for days, so even a rate-limited warning would fill its log.
         if !self.has_warned[limit as usize].swap(true, Ordering::Relaxed) {
             let warning = limit.warning();
-            tracing::warn!(limit = limit.label(), "{warning}. Repeats are only counted, in thalweg_limit_hits_total");
+            tracing::warn!(
+                limit = limit.label(),
+                "{warning}. Repeats are only counted, in thalweg_limit_hits_total"
+            );
         }
     }
 
     pub(super) fn render(&self, out: &mut String, row: &MetricDefinition) {
         let label = row.label.unwrap_or_default();
         for limit in HardLimit::ALL {
-            write_sample(out, row.name, &format!("{label}=\"{}\"", limit.label()), self.hits[limit as usize].get());
+            write_sample(
+                out,
+                row.name,
+                &format!("{label}=\"{}\"", limit.label()),
+                self.hits[limit as usize].get(),
+            );
         }
     }
 }
@@ -142,7 +152,9 @@ mod tests {
     #[test]
     fn each_limit_warns_once() {
         let (mut reader, writer) = pipe().unwrap();
-        let lines = tracing_subscriber::fmt::layer().with_ansi(false).with_writer(Arc::new(writer));
+        let lines = tracing_subscriber::fmt::layer()
+            .with_ansi(false)
+            .with_writer(Arc::new(writer));
         tracing::subscriber::with_default(tracing_subscriber::registry().with(lines), || {
             // Another test's thread may have reached the statement first and cached that no subscriber wants it.
             Metrics::default().limits.record(HardLimit::RequestItems, 1);
@@ -155,16 +167,25 @@ mod tests {
         });
         let mut log = String::new();
         reader.read_to_string(&mut log).unwrap();
-        assert_eq!(["open_segments", "quorum_events"].map(|label| log.matches(label).count()), [1, 1], "{log}");
+        assert_eq!(
+            ["open_segments", "quorum_events"].map(|label| log.matches(label).count()),
+            [1, 1],
+            "{log}"
+        );
     }
 
     #[test]
     fn each_limit_has_its_own_series() {
         let metrics = Metrics::default();
-        (0..).zip(HardLimit::ALL).for_each(|(times, limit)| metrics.limits.record(limit, times));
+        (0..)
+            .zip(HardLimit::ALL)
+            .for_each(|(times, limit)| metrics.limits.record(limit, times));
         let text = metrics.render(&|_| None);
         for (times, limit) in HardLimit::ALL.into_iter().enumerate() {
-            let line = format!("\nthalweg_limit_hits_total{{limit=\"{}\"}} {times}\n", limit.label());
+            let line = format!(
+                "\nthalweg_limit_hits_total{{limit=\"{}\"}} {times}\n",
+                limit.label()
+            );
             assert!(text.contains(&line), "{line} is missing:\n{text}");
         }
     }

@@ -84,11 +84,25 @@ impl ReplicaMetrics {
 
     #[cfg(test)]
     pub(super) fn set_all_nonzero(&self) {
-        [&self.corruptions, &self.repairs, &self.unclean_recoveries].iter().for_each(|counter| counter.add(7));
-        [&self.scrubbed_bytes, &self.scrub_passes, &self.scrub_errors].iter().for_each(|counter| counter.add(7));
+        [&self.corruptions, &self.repairs, &self.unclean_recoveries]
+            .iter()
+            .for_each(|counter| counter.add(7));
+        [&self.scrubbed_bytes, &self.scrub_passes, &self.scrub_errors]
+            .iter()
+            .for_each(|counter| counter.add(7));
         self.damaged_replicas.set(7);
-        [&self.isr_expansions, &self.isr_shrinks, &self.leader_elections].iter().for_each(|counter| counter.add(7));
-        for counter in [&self.balancer_plans, &self.balancer_moves_started, &self.balancer_moves_completed] {
+        [
+            &self.isr_expansions,
+            &self.isr_shrinks,
+            &self.leader_elections,
+        ]
+        .iter()
+        .for_each(|counter| counter.add(7));
+        for counter in [
+            &self.balancer_plans,
+            &self.balancer_moves_started,
+            &self.balancer_moves_completed,
+        ] {
             counter.add(7);
         }
         for gauge in [

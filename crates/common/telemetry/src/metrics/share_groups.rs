@@ -32,16 +32,31 @@ impl ShareMetrics {
         let label = row.label.unwrap_or_default();
         match row.name {
             "thalweg_share_sessions" => write_sample(out, row.name, "", self.sessions.get()),
-            "thalweg_share_deliveries_total" => write_sample(out, row.name, "", self.deliveries.get()),
-            "thalweg_share_acknowledgements_total" => write_sample(out, row.name, "", self.acknowledgements.get()),
-            "thalweg_share_expired_locks_total" => write_sample(out, row.name, "", self.expired_locks.get()),
-            "thalweg_share_partition_rewinds_total" => write_sample(out, row.name, "", self.rewinds.get()),
+            "thalweg_share_deliveries_total" => {
+                write_sample(out, row.name, "", self.deliveries.get())
+            }
+            "thalweg_share_acknowledgements_total" => {
+                write_sample(out, row.name, "", self.acknowledgements.get())
+            }
+            "thalweg_share_expired_locks_total" => {
+                write_sample(out, row.name, "", self.expired_locks.get())
+            }
+            "thalweg_share_partition_rewinds_total" => {
+                write_sample(out, row.name, "", self.rewinds.get())
+            }
             "thalweg_share_dead_letters_total" => {
-                for (name, count) in [("written", &self.dead_letters_written), ("lost", &self.dead_letters_lost)] {
+                for (name, count) in [
+                    ("written", &self.dead_letters_written),
+                    ("lost", &self.dead_letters_lost),
+                ] {
                     write_sample(out, row.name, &format!("{label}=\"{name}\""), count.get());
                 }
             }
-            _ => return self.coordinator.render_metric(out, row, "thalweg_share_coordinator_"),
+            _ => {
+                return self
+                    .coordinator
+                    .render_metric(out, row, "thalweg_share_coordinator_");
+            }
         }
         true
     }

@@ -64,9 +64,14 @@ impl TieredStorageMetrics {
             read_failures,
             ..
         } = self;
-        for counter in
-            [uploaded_segments, uploaded_bytes, deleted_segments, upload_or_delete_failures, read_bytes, read_failures]
-        {
+        for counter in [
+            uploaded_segments,
+            uploaded_bytes,
+            deleted_segments,
+            upload_or_delete_failures,
+            read_bytes,
+            read_failures,
+        ] {
             counter.add(7);
         }
         self.bytes.set(7);

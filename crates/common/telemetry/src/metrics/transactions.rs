@@ -31,8 +31,16 @@ impl TransactionMetrics {
                     write_sample(out, row.name, &format!("{label}=\"{name}\""), count.get());
                 }
             }
-            "thalweg_transaction_timeouts_total" => write_sample(out, row.name, "", self.timeouts.get()),
-            _ => return self.coordinator.render_metric(out, row, "thalweg_transaction_coordinator_"),
+            "thalweg_transaction_timeouts_total" => {
+                write_sample(out, row.name, "", self.timeouts.get())
+            }
+            _ => {
+                return self.coordinator.render_metric(
+                    out,
+                    row,
+                    "thalweg_transaction_coordinator_",
+                );
+            }
         }
         true
     }
@@ -42,6 +50,8 @@ impl TransactionMetrics {
     pub(super) fn set_all_nonzero(&self) {
         self.coordinator.set_all_nonzero();
         self.ids.set("Ongoing", 7);
-        [&self.commits, &self.aborts, &self.timeouts].iter().for_each(|counter| counter.add(7));
+        [&self.commits, &self.aborts, &self.timeouts]
+            .iter()
+            .for_each(|counter| counter.add(7));
     }
 }

@@ -24,7 +24,13 @@ fn random_ids_round_trip() {
 
 #[test]
 fn invalid_text_is_rejected() {
-    for text in ["", "short", "MkU3OEVBNTcwNTJENDM2Q!", "MkU3OEVBNTcwNTJENDM2QgXX", "ééééééééééé"] {
+    for text in [
+        "",
+        "short",
+        "MkU3OEVBNTcwNTJENDM2Q!",
+        "MkU3OEVBNTcwNTJENDM2QgXX",
+        "ééééééééééé",
+    ] {
         assert!(text.parse::<Uuid>().is_err(), "{text}");
     }
 }

@@ -34,7 +34,11 @@ pub enum ChunkKind {
 
 impl ChunkKind {
     /// All chunk kinds, ordered from the shortest period to the longest.
-    pub const ALL: [ChunkKind; 3] = [ChunkKind::PerMinuteByPartition, ChunkKind::PerMinuteByTopic, ChunkKind::Hourly];
+    pub const ALL: [ChunkKind; 3] = [
+        ChunkKind::PerMinuteByPartition,
+        ChunkKind::PerMinuteByTopic,
+        ChunkKind::Hourly,
+    ];
 
     fn name(self) -> &'static str {
         match self {
@@ -102,7 +106,11 @@ impl LagHistoryChunk {
     /// Creates the empty chunk that contains `minute`.
     pub(super) fn for_minute(kind: ChunkKind, minute: i64) -> LagHistoryChunk {
         let sequence = minute.div_euclid(kind.step_minutes() * kind.samples_per_row() as i64);
-        LagHistoryChunk { kind, sequence, topics: BTreeMap::new() }
+        LagHistoryChunk {
+            kind,
+            sequence,
+            topics: BTreeMap::new(),
+        }
     }
 
     /// Returns the chunk's kind.
@@ -125,7 +133,8 @@ impl LagHistoryChunk {
     /// in-memory history from such chunks.
     #[must_use]
     pub fn is_current_or_previous(&self, now: Timestamp) -> bool {
-        self.sequence >= LagHistoryChunk::for_minute(self.kind, now.0.div_euclid(MINUTE_MS)).sequence - 1
+        self.sequence
+            >= LagHistoryChunk::for_minute(self.kind, now.0.div_euclid(MINUTE_MS)).sequence - 1
     }
 
     pub(super) fn has_same_period(&self, other: &LagHistoryChunk) -> bool {
@@ -150,27 +159,47 @@ impl LagHistoryChunk {
         self.put_sample(minute, topic, self.topic_row(), measure);
     }
 
-    pub(super) fn put_partition(&mut self, minute: i64, topic: &Arc<str>, partition: usize, measure: LagMeasurement) {
+    pub(super) fn put_partition(
+        &mut self,
+        minute: i64,
+        topic: &Arc<str>,
+        partition: usize,
+        measure: LagMeasurement,
+    ) {
         self.put_sample(minute, topic, self.partition_row(partition), measure);
     }
 
     /// Stores a lag sample. If several samples fall into the same sampling interval (a minute or an hour), the maximum
     /// is kept.
-    fn put_sample(&mut self, minute: i64, topic: &Arc<str>, row: Option<usize>, measure: LagMeasurement) {
+    fn put_sample(
+        &mut self,
+        minute: i64,
+        topic: &Arc<str>,
+        row: Option<usize>,
+        measure: LagMeasurement,
+    ) {
         let Some(row) = row else { return };
         let length = self.kind.samples_per_row();
-        let Some(step) = usize::try_from(minute.div_euclid(self.kind.step_minutes()) - self.first_sample_interval())
-            .ok()
-            .filter(|at| *at < length)
-        else {
+        let Some(step) = usize::try_from(
+            minute.div_euclid(self.kind.step_minutes()) - self.first_sample_interval(),
+        )
+        .ok()
+        .filter(|at| *at < length) else {
             return;
         };
         if !self.topics.contains_key(topic) {
-            self.topics.insert(Arc::clone(topic), TopicSamples::default());
+            self.topics
+                .insert(Arc::clone(topic), TopicSamples::default());
         }
-        let cells = self.topics.get_mut(topic).expect("the topic was just inserted");
+        let cells = self
+            .topics
+            .get_mut(topic)
+            .expect("the topic was just inserted");
         let waiting = measure.time_lag_ms.map(|ms| ms / TIME_LAG_UNIT_MS);
-        for (levels, number) in [(&mut cells.records, measure.records), (&mut cells.time_lags, waiting)] {
+        for (levels, number) in [
+            (&mut cells.records, measure.records),
+            (&mut cells.time_lags, waiting),
+        ] {
             if levels.len() < (row + 1) * length {
                 levels.resize((row + 1) * length, 0);
             }
@@ -183,9 +212,14 @@ impl LagHistoryChunk {
     pub(super) fn merge(&mut self, other: &LagHistoryChunk) {
         for (topic, from) in &other.topics {
             let to = self.topics.entry(Arc::clone(topic)).or_default();
-            for (to, from) in [(&mut to.records, &from.records), (&mut to.time_lags, &from.time_lags)] {
+            for (to, from) in [
+                (&mut to.records, &from.records),
+                (&mut to.time_lags, &from.time_lags),
+            ] {
                 to.resize(to.len().max(from.len()), 0);
-                to.iter_mut().zip(from).for_each(|(to, from)| *to = *from.max(to));
+                to.iter_mut()
+                    .zip(from)
+                    .for_each(|(to, from)| *to = *from.max(to));
             }
         }
     }
@@ -206,13 +240,21 @@ impl LagHistoryChunk {
     /// on the chunk's sampling interval.
     pub(super) fn rows(
         &self,
-    ) -> impl Iterator<Item = (&Arc<str>, Option<usize>, impl Iterator<Item = (i64, LagMeasurement)>)> {
+    ) -> impl Iterator<
+        Item = (
+            &Arc<str>,
+            Option<usize>,
+            impl Iterator<Item = (i64, LagMeasurement)>,
+        ),
+    > {
         let (first, length) = (self.first_sample_interval(), self.kind.samples_per_row());
         let before = self.partition_row(0);
         self.topics.iter().flat_map(move |(topic, cells)| {
             (0..cells.records.len() / length).map(move |row| {
                 let partition = before.and_then(|before| row.checked_sub(before));
-                let measures = (0..length).zip(first..).map(move |(at, step)| (step, cells.lag_at(row * length + at)));
+                let measures = (0..length)
+                    .zip(first..)
+                    .map(move |(at, step)| (step, cells.lag_at(row * length + at)));
                 (topic, partition, measures)
             })
         })
@@ -226,11 +268,19 @@ impl LagHistoryChunk {
         for (topic, cells) in &self.topics {
             level::write_varint(topic.len() as u64, &mut value);
             value.extend(topic.as_bytes());
-            level::write_varint((cells.records.len() / self.kind.samples_per_row()) as u64, &mut value);
-            level::encode_levels(cells.records.iter().chain(&cells.time_lags).copied(), &mut value);
+            level::write_varint(
+                (cells.records.len() / self.kind.samples_per_row()) as u64,
+                &mut value,
+            );
+            level::encode_levels(
+                cells.records.iter().chain(&cells.time_lags).copied(),
+                &mut value,
+            );
         }
         LagHistoryRecord {
-            key: self.kind.record_key(self.sequence.rem_euclid(self.kind.retained_chunks()), group),
+            key: self
+                .kind
+                .record_key(self.sequence.rem_euclid(self.kind.retained_chunks()), group),
             value: Some(value),
         }
     }
@@ -239,13 +289,20 @@ impl LagHistoryChunk {
     /// `None`. The whole result is `None` if the record is corrupt, has a different format version, or does not hold a
     /// chunk.
     #[must_use]
-    pub fn decode_record<'k>(key: &'k [u8], value: Option<&[u8]>) -> Option<(&'k str, Option<LagHistoryChunk>)> {
+    pub fn decode_record<'k>(
+        key: &'k [u8],
+        value: Option<&[u8]>,
+    ) -> Option<(&'k str, Option<LagHistoryChunk>)> {
         let mut parts = std::str::from_utf8(key).ok()?.splitn(3, '/');
         let name = parts.next()?;
-        let kind = ChunkKind::ALL.into_iter().find(|kind| kind.name() == name)?;
+        let kind = ChunkKind::ALL
+            .into_iter()
+            .find(|kind| kind.name() == name)?;
         let _slot: i64 = parts.next()?.parse().ok()?;
         let group = parts.next()?;
-        let Some(value) = value else { return Some((group, None)) };
+        let Some(value) = value else {
+            return Some((group, None));
+        };
         let (version, mut rest) = value.split_first()?;
         if *version != FORMAT_VERSION {
             return None;
@@ -262,18 +319,37 @@ impl LagHistoryChunk {
             let mut levels = vec![0; 2 * cells];
             level::decode_levels(&mut rest, &mut levels)?;
             let time_lags = levels.split_off(cells);
-            topics.insert(std::str::from_utf8(topic).ok()?.into(), TopicSamples { records: levels, time_lags });
+            topics.insert(
+                std::str::from_utf8(topic).ok()?.into(),
+                TopicSamples {
+                    records: levels,
+                    time_lags,
+                },
+            );
         }
         // Reject a sequence number so large that multiplying it by the period length could overflow.
-        (sequence < i64::from(u32::MAX)).then_some((group, Some(LagHistoryChunk { kind, sequence, topics })))
+        (sequence < i64::from(u32::MAX)).then_some((
+            group,
+            Some(LagHistoryChunk {
+                kind,
+                sequence,
+                topics,
+            }),
+        ))
     }
 }
 
 impl TopicSamples {
     fn lag_at(&self, at: usize) -> LagMeasurement {
-        let waiting = self.time_lags.get(at).and_then(|level| level::dequantize(*level));
+        let waiting = self
+            .time_lags
+            .get(at)
+            .and_then(|level| level::dequantize(*level));
         LagMeasurement {
-            records: self.records.get(at).and_then(|level| level::dequantize(*level)),
+            records: self
+                .records
+                .get(at)
+                .and_then(|level| level::dequantize(*level)),
             time_lag_ms: waiting.map(|units| units.saturating_mul(TIME_LAG_UNIT_MS)),
         }
     }

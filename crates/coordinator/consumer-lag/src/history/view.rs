@@ -32,22 +32,44 @@ type SeriesKey<'a> = (&'a Arc<str>, Option<usize>);
 /// past `since_ms` milliseconds. They have one sample per minute if per-minute samples are retained for that long, and
 /// one per hour otherwise.
 #[must_use]
-pub fn build_series(chunks: &[LagHistoryChunk], now_ms: i64, since_ms: i64, topic: Option<&str>) -> Vec<LagSeries> {
+pub fn build_series(
+    chunks: &[LagHistoryChunk],
+    now_ms: i64,
+    since_ms: i64,
+    topic: Option<&str>,
+) -> Vec<LagSeries> {
     let since_ms = since_ms.clamp(0, MONTH_MS);
-    let topics = if since_ms <= DAY_MS { ChunkKind::PerMinuteByTopic } else { ChunkKind::Hourly };
-    let partitions = if since_ms <= HOUR_MS { ChunkKind::PerMinuteByPartition } else { ChunkKind::Hourly };
-    let mut found: BTreeMap<SeriesKey<'_>, (ChunkKind, BTreeMap<i64, LagMeasurement>)> = BTreeMap::new();
+    let topics = if since_ms <= DAY_MS {
+        ChunkKind::PerMinuteByTopic
+    } else {
+        ChunkKind::Hourly
+    };
+    let partitions = if since_ms <= HOUR_MS {
+        ChunkKind::PerMinuteByPartition
+    } else {
+        ChunkKind::Hourly
+    };
+    let mut found: BTreeMap<SeriesKey<'_>, (ChunkKind, BTreeMap<i64, LagMeasurement>)> =
+        BTreeMap::new();
     for chunk in chunks {
         for (row_topic, partition, measures) in chunk.rows() {
-            let kind = if partition.is_some() { partitions } else { topics };
+            let kind = if partition.is_some() {
+                partitions
+            } else {
+                topics
+            };
             if chunk.kind() != kind || (partition.is_some() && topic != Some(row_topic)) {
                 continue;
             }
-            let range = (now_ms - since_ms).div_euclid(kind.step_ms()) + 1..=now_ms.div_euclid(kind.step_ms());
-            let known =
-                measures.filter(|(step, measure)| range.contains(step) && *measure != LagMeasurement::default());
+            let range = (now_ms - since_ms).div_euclid(kind.step_ms()) + 1
+                ..=now_ms.div_euclid(kind.step_ms());
+            let known = measures.filter(|(step, measure)| {
+                range.contains(step) && *measure != LagMeasurement::default()
+            });
             for (step, measure) in known {
-                let (_, steps) = found.entry((row_topic, partition)).or_insert_with(|| (kind, BTreeMap::new()));
+                let (_, steps) = found
+                    .entry((row_topic, partition))
+                    .or_insert_with(|| (kind, BTreeMap::new()));
                 // The same sample may be seen twice, because `chunks` can contain both the copy of a chunk from the log
                 // and the copy from memory.
                 let before = steps.entry(step).or_default();
@@ -56,15 +78,19 @@ pub fn build_series(chunks: &[LagHistoryChunk], now_ms: i64, since_ms: i64, topi
             }
         }
     }
-    let series = found.into_iter().filter_map(|((topic, partition), (kind, steps))| {
-        let (first, last) = (*steps.keys().next()?, *steps.keys().next_back()?);
-        Some(LagSeries {
-            topic: Arc::clone(topic),
-            partition,
-            start_ms: first * kind.step_ms(),
-            step_ms: kind.step_ms(),
-            samples: (first..=last).map(|step| steps.get(&step).copied().unwrap_or_default()).collect(),
-        })
-    });
+    let series = found
+        .into_iter()
+        .filter_map(|((topic, partition), (kind, steps))| {
+            let (first, last) = (*steps.keys().next()?, *steps.keys().next_back()?);
+            Some(LagSeries {
+                topic: Arc::clone(topic),
+                partition,
+                start_ms: first * kind.step_ms(),
+                step_ms: kind.step_ms(),
+                samples: (first..=last)
+                    .map(|step| steps.get(&step).copied().unwrap_or_default())
+                    .collect(),
+            })
+        });
     series.collect()
 }

@@ -7,19 +7,36 @@ use types::{Offset, ProducerEpoch, ProducerId, Timestamp};
 /// `base`, and records are 10 ms apart.
 fn producer_batch(base: i64, producer: i64, records: usize) -> Vec<u8> {
     let (producer_id, transactional) = (ProducerId(producer), producer >= 0);
-    let mut builder = BatchBuilder::new(BatchOptions { producer_id, transactional, ..BatchOptions::default() });
+    let mut builder = BatchBuilder::new(BatchOptions {
+        producer_id,
+        transactional,
+        ..BatchOptions::default()
+    });
     for at in 0..records {
-        let timestamp = Timestamp(base + 10 * i64::try_from(at).expect("the record index should fit in an i64"));
-        builder.append(&NewRecord { timestamp, value: Some(b"x"), ..NewRecord::default() });
+        let timestamp = Timestamp(
+            base + 10 * i64::try_from(at).expect("the record index should fit in an i64"),
+        );
+        builder.append(&NewRecord {
+            timestamp,
+            value: Some(b"x"),
+            ..NewRecord::default()
+        });
     }
     with_base_offset(base, builder.build())
 }
 
 fn abort_marker_batch(base: i64, producer: i64) -> Vec<u8> {
-    let marker = ControlRecord::Abort(EndTxnMarker { coordinator_epoch: 0 });
+    let marker = ControlRecord::Abort(EndTxnMarker {
+        coordinator_epoch: 0,
+    });
     with_base_offset(
         base,
-        record::control::end_txn_batch(ProducerId(producer), ProducerEpoch(0), Timestamp(0), &marker),
+        record::control::end_txn_batch(
+            ProducerId(producer),
+            ProducerEpoch(0),
+            Timestamp(0),
+            &marker,
+        ),
     )
 }
 
@@ -40,7 +57,10 @@ fn count_readable(bytes: &[u8], aborted: &[(i64, i64)], from: i64, end: i64) -> 
 fn markers_and_aborted_records_are_not_counted() {
     // When a group has consumed all records of a transaction, its committed offset points at the transaction marker,
     // which must not count as lag.
-    assert_eq!(count_readable(&abort_marker_batch(10, 7), &[], 10, 11), ReadableRecords::default());
+    assert_eq!(
+        count_readable(&abort_marker_batch(10, 7), &[], 10, 11),
+        ReadableRecords::default()
+    );
     let log = [
         producer_batch(0, -1, 4),
         producer_batch(4, 7, 30),
@@ -62,25 +82,43 @@ fn markers_and_aborted_records_are_not_counted() {
 #[test]
 fn each_unscanned_offset_is_counted_as_one_record() {
     let log = [producer_batch(0, -1, 4), producer_batch(4, -1, 4)].concat();
-    let expected = ReadableRecords { records: 8, is_upper_bound: false, oldest_timestamp: Some(Timestamp(0)) };
+    let expected = ReadableRecords {
+        records: 8,
+        is_upper_bound: false,
+        oldest_timestamp: Some(Timestamp(0)),
+    };
     assert_eq!(count_readable(&log, &[], 0, 8), expected);
     assert_eq!(
         count_readable(&log[..log.len() - 1], &[], 0, 8),
         expected,
         "the batch header should be enough to count records"
     );
-    assert_eq!(count_readable(&[], &[], 0, 8), ReadableRecords { oldest_timestamp: None, ..expected });
+    assert_eq!(
+        count_readable(&[], &[], 0, 8),
+        ReadableRecords {
+            oldest_timestamp: None,
+            ..expected
+        }
+    );
     let with_marker = [producer_batch(0, 7, 4), abort_marker_batch(4, 7)].concat();
     assert_eq!(
         count_readable(&with_marker, &[], 0, 100),
-        ReadableRecords { records: 99, is_upper_bound: true, ..expected }
+        ReadableRecords {
+            records: 99,
+            is_upper_bound: true,
+            ..expected
+        }
     );
 }
 
 #[test]
 fn scan_starting_inside_batch_reports_timestamp_of_first_unread_record() {
     let log = producer_batch(100, -1, 5);
-    let expected = ReadableRecords { records: 2, is_upper_bound: false, oldest_timestamp: Some(Timestamp(130)) };
+    let expected = ReadableRecords {
+        records: 2,
+        is_upper_bound: false,
+        oldest_timestamp: Some(Timestamp(130)),
+    };
     assert_eq!(count_readable(&log, &[], 103, 105), expected);
     assert_eq!(
         count_readable(&log[..61], &[], 103, 105),

@@ -40,7 +40,10 @@ impl MemberLoadBalancer {
     pub(super) fn new(members: &[usize], loads: &MemberLoads) -> Option<Self> {
         let mut sorted_members = members.to_vec();
         sorted_members.sort_unstable_by_key(|member| (loads[*member], *member));
-        let (low, high) = (load_to_i64(loads[*sorted_members.first()?]), load_to_i64(loads[*sorted_members.last()?]));
+        let (low, high) = (
+            load_to_i64(loads[*sorted_members.first()?]),
+            load_to_i64(loads[*sorted_members.last()?]),
+        );
         Some(Self {
             low_end: 0,
             low_next: 0,
@@ -86,10 +89,13 @@ impl MemberLoadBalancer {
             match self.high_start.checked_sub(1) {
                 // All of the most loaded members have been excluded, because none of them has a partition to give up.
                 // Continue with the next most loaded member, even if its load is much lower.
-                Some(below) if is_empty => self.high_level = load_to_i64(loads[self.sorted_members[below]]),
+                Some(below) if is_empty => {
+                    self.high_level = load_to_i64(loads[self.sorted_members[below]])
+                }
                 _ => self.high_level -= 1,
             }
-            while self.high_start > 0 && load_to_i64(loads[self.sorted_members[self.high_start - 1]]) == self.high_level
+            while self.high_start > 0
+                && load_to_i64(loads[self.sorted_members[self.high_start - 1]]) == self.high_level
             {
                 self.high_start -= 1;
             }

@@ -18,16 +18,25 @@ struct TopicRangeState {
 }
 
 pub(super) fn assign(group: &GroupSpec<'_>) -> GroupAssignment {
-    let mut members: Vec<(&str, &MemberSpec<'_>)> = group.members.iter().map(|(id, member)| (*id, member)).collect();
-    members.sort_by(|(a_id, a), (b_id, b)| match (a.instance_id, b.instance_id) {
-        (Some(a), Some(b)) => cmp_utf16(a, b),
-        (Some(_), None) => Ordering::Less,
-        (None, Some(_)) => Ordering::Greater,
-        (None, None) => cmp_utf16(a_id, b_id),
-    });
+    let mut members: Vec<(&str, &MemberSpec<'_>)> = group
+        .members
+        .iter()
+        .map(|(id, member)| (*id, member))
+        .collect();
+    members.sort_by(
+        |(a_id, a), (b_id, b)| match (a.instance_id, b.instance_id) {
+            (Some(a), Some(b)) => cmp_utf16(a, b),
+            (Some(_), None) => Ordering::Less,
+            (None, Some(_)) => Ordering::Greater,
+            (None, None) => cmp_utf16(a_id, b_id),
+        },
+    );
     let mut subscribers: BTreeMap<Uuid, usize> = BTreeMap::new();
     for (_, member) in &members {
-        member.topics.iter().for_each(|topic| *subscribers.entry(*topic).or_default() += 1);
+        member
+            .topics
+            .iter()
+            .for_each(|topic| *subscribers.entry(*topic).or_default() += 1);
     }
     let mut deals: BTreeMap<Uuid, TopicRangeState> = subscribers
         .into_iter()
@@ -35,19 +44,26 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> GroupAssignment {
             let partitions = group.partition_count(topic);
             (
                 topic,
-                TopicRangeState { min_quota: partitions / count, extra_partitions_left: partitions % count, next: 0 },
+                TopicRangeState {
+                    min_quota: partitions / count,
+                    extra_partitions_left: partitions % count,
+                    next: 0,
+                },
             )
         })
         .collect();
     let assignments = members.into_iter().map(|(id, member)| {
         let mut assigned = TopicPartitions::new();
         for topic in member.topics {
-            let Some(topic_state) = deals.get_mut(topic) else { continue };
+            let Some(topic_state) = deals.get_mut(topic) else {
+                continue;
+            };
             let share = topic_state.min_quota + usize::from(topic_state.extra_partitions_left > 0);
             topic_state.extra_partitions_left = topic_state.extra_partitions_left.saturating_sub(1);
             if share > 0 {
                 assigned.insert(*topic, (topic_state.next..).take(share).collect());
-                topic_state.next += i32::try_from(share).expect("a partition count should fit in an i32");
+                topic_state.next +=
+                    i32::try_from(share).expect("a partition count should fit in an i32");
             }
         }
         (id.to_owned(), assigned)

@@ -15,7 +15,9 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> GroupAssignment {
     }
     let mut free: Vec<UnassignedPartition> = Vec::new();
     for (topic, holders) in &holders {
-        let unheld = (0_i32..).zip(holders).filter(|(_, holder)| holder.is_none());
+        let unheld = (0_i32..)
+            .zip(holders)
+            .filter(|(_, holder)| holder.is_none());
         free.extend(unheld.map(|(partition, _)| (*topic, partition)));
     }
     let count = group.members.len();
@@ -26,7 +28,8 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> GroupAssignment {
     for (index, member) in group.members.values().enumerate() {
         let may_have_extra = extra > 0;
         let quota = least + usize::from(may_have_extra);
-        let (retained, left) = retain_partitions(index, member.assigned, quota, &holders, &mut free);
+        let (retained, left) =
+            retain_partitions(index, member.assigned, quota, &holders, &mut free);
         members.push(retained);
         // If the partitions do not divide evenly, some members get one extra partition. Prefer to give it to members
         // that already own enough partitions to fill the larger quota. Any other member leaves the extra partition to a
@@ -44,21 +47,36 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> GroupAssignment {
             members[index].entry(topic).or_default().insert(partition);
         }
     }
-    group.members.keys().map(|id| (*id).to_owned()).zip(members).collect()
+    group
+        .members
+        .keys()
+        .map(|id| (*id).to_owned())
+        .zip(members)
+        .collect()
 }
 
 /// Returns, for each topic, the member index of each partition's current owner. If two members hold the same partition,
 /// the first is the owner. This can happen after an upgrade from a classic group, whose leader may have assigned the
 /// partition twice.
 fn current_owners(group: &GroupSpec<'_>) -> BTreeMap<Uuid, Vec<Option<usize>>> {
-    let topics = group.members.values().next().into_iter().flat_map(|member| member.topics);
-    let mut holders: BTreeMap<Uuid, Vec<Option<usize>>> =
-        topics.map(|topic| (*topic, vec![None; group.partition_count(*topic)])).collect();
+    let topics = group
+        .members
+        .values()
+        .next()
+        .into_iter()
+        .flat_map(|member| member.topics);
+    let mut holders: BTreeMap<Uuid, Vec<Option<usize>>> = topics
+        .map(|topic| (*topic, vec![None; group.partition_count(*topic)]))
+        .collect();
     for (index, member) in group.members.values().enumerate() {
         for (topic, partitions) in member.assigned {
-            let Some(of_topic) = holders.get_mut(topic) else { continue };
+            let Some(of_topic) = holders.get_mut(topic) else {
+                continue;
+            };
             for partition in partitions {
-                let holder = usize::try_from(*partition).ok().and_then(|at| of_topic.get_mut(at));
+                let holder = usize::try_from(*partition)
+                    .ok()
+                    .and_then(|at| of_topic.get_mut(at));
                 if let Some(holder @ None) = holder {
                     *holder = Some(index);
                 }
@@ -79,9 +97,14 @@ fn retain_partitions(
 ) -> (TopicPartitions, usize) {
     let mut retained = TopicPartitions::new();
     for (topic, partitions) in assigned {
-        let Some(holders) = holders.get(topic) else { continue };
+        let Some(holders) = holders.get(topic) else {
+            continue;
+        };
         let is_owned = |partition: &i32| {
-            usize::try_from(*partition).ok().and_then(|at| holders.get(at)).is_some_and(|holder| *holder == Some(index))
+            usize::try_from(*partition)
+                .ok()
+                .and_then(|at| holders.get(at))
+                .is_some_and(|holder| *holder == Some(index))
         };
         let mut owned = partitions.iter().copied().filter(is_owned);
         let retained_ids: BTreeSet<i32> = owned.by_ref().take(quota).collect();

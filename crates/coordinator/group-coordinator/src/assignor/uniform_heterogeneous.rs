@@ -35,8 +35,13 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> GroupAssignment {
         return GroupAssignment::new();
     }
     builder.retain_current(group);
-    builder.topics.sort_unstable_by(cmp_partitions_per_subscriber);
-    builder.topics.iter_mut().for_each(|topic| assign_unassigned(topic, &mut builder.member_loads));
+    builder
+        .topics
+        .sort_unstable_by(cmp_partitions_per_subscriber);
+    builder
+        .topics
+        .iter_mut()
+        .for_each(|topic| assign_unassigned(topic, &mut builder.member_loads));
     builder.balance();
     builder.finish()
 }
@@ -46,13 +51,18 @@ impl<'a> AssignmentBuilder<'a> {
     fn new(group: &GroupSpec<'a>) -> Self {
         let mut subscribers: BTreeMap<Uuid, Vec<usize>> = BTreeMap::new();
         for (index, member) in group.members.values().enumerate() {
-            member.topics.iter().for_each(|topic| subscribers.entry(*topic).or_default().push(index));
+            member
+                .topics
+                .iter()
+                .for_each(|topic| subscribers.entry(*topic).or_default().push(index));
         }
-        let topics = subscribers.into_iter().map(|(id, subscribers)| TopicAssignmentState {
-            id,
-            subscribers,
-            owners: vec![None; group.partition_count(id)],
-        });
+        let topics = subscribers
+            .into_iter()
+            .map(|(id, subscribers)| TopicAssignmentState {
+                id,
+                subscribers,
+                owners: vec![None; group.partition_count(id)],
+            });
         Self {
             ids: group.members.keys().copied().collect(),
             member_loads: vec![0; group.members.len()],
@@ -65,12 +75,20 @@ impl<'a> AssignmentBuilder<'a> {
     /// assigned the partition twice.
     fn retain_current(&mut self, group: &GroupSpec<'_>) {
         for (index, member) in group.members.values().enumerate() {
-            for (topic, partitions) in member.assigned.iter().filter(|(topic, _)| member.topics.contains(*topic)) {
-                let Ok(at) = self.topics.binary_search_by(|known| known.id.cmp(topic)) else { continue };
+            for (topic, partitions) in member
+                .assigned
+                .iter()
+                .filter(|(topic, _)| member.topics.contains(*topic))
+            {
+                let Ok(at) = self.topics.binary_search_by(|known| known.id.cmp(topic)) else {
+                    continue;
+                };
                 for partition in partitions {
                     let owner = usize::try_from(*partition)
                         .ok()
-                        .and_then(|partition_index| self.topics[at].owners.get_mut(partition_index));
+                        .and_then(|partition_index| {
+                            self.topics[at].owners.get_mut(partition_index)
+                        });
                     if let Some(owner @ None) = owner {
                         *owner = Some(index);
                         self.member_loads[index] += 1;
@@ -82,8 +100,13 @@ impl<'a> AssignmentBuilder<'a> {
 
     fn balance(&mut self) {
         for _ in 0..MAX_BALANCE_PASSES {
-            let shared = self.topics.iter_mut().filter(|topic| topic.subscribers.len() > 1);
-            let moved: usize = shared.map(|topic| balance_topic(topic, &mut self.member_loads)).sum();
+            let shared = self
+                .topics
+                .iter_mut()
+                .filter(|topic| topic.subscribers.len() > 1);
+            let moved: usize = shared
+                .map(|topic| balance_topic(topic, &mut self.member_loads))
+                .sum();
             if moved == 0 {
                 return;
             }
@@ -91,21 +114,32 @@ impl<'a> AssignmentBuilder<'a> {
     }
 
     fn finish(self) -> GroupAssignment {
-        let mut members: Vec<TopicPartitions> = self.ids.iter().map(|_| TopicPartitions::new()).collect();
+        let mut members: Vec<TopicPartitions> =
+            self.ids.iter().map(|_| TopicPartitions::new()).collect();
         for topic in self.topics {
             for (partition, owner) in (0_i32..).zip(topic.owners) {
                 if let Some(owner) = owner {
-                    members[owner].entry(topic.id).or_default().insert(partition);
+                    members[owner]
+                        .entry(topic.id)
+                        .or_default()
+                        .insert(partition);
                 }
             }
         }
-        self.ids.into_iter().map(str::to_owned).zip(members).collect()
+        self.ids
+            .into_iter()
+            .map(str::to_owned)
+            .zip(members)
+            .collect()
     }
 }
 
 fn cmp_partitions_per_subscriber(a: &TopicAssignmentState, b: &TopicAssignmentState) -> Ordering {
     // Compare partitions per subscriber by cross-multiplying, to avoid a division.
-    let (of_a, of_b) = (a.owners.len() * b.subscribers.len(), b.owners.len() * a.subscribers.len());
+    let (of_a, of_b) = (
+        a.owners.len() * b.subscribers.len(),
+        b.owners.len() * a.subscribers.len(),
+    );
     of_b.cmp(&of_a)
         .then(a.subscribers.len().cmp(&b.subscribers.len()))
         .then(java_uuid_sort_key(a.id).cmp(&java_uuid_sort_key(b.id)))
@@ -119,7 +153,9 @@ fn java_uuid_sort_key(id: Uuid) -> (i64, i64) {
 
 /// Assigns a topic's unassigned partitions to its least loaded subscribers.
 fn assign_unassigned(topic: &mut TopicAssignmentState, loads: &mut [usize]) {
-    let Some(mut levels) = MemberLoadBalancer::new(&topic.subscribers, loads) else { return };
+    let Some(mut levels) = MemberLoadBalancer::new(&topic.subscribers, loads) else {
+        return;
+    };
     for owner in topic.owners.iter_mut().filter(|owner| owner.is_none()) {
         let to = levels.next_low(loads);
         *owner = Some(to);
@@ -131,14 +167,20 @@ fn assign_unassigned(topic: &mut TopicAssignmentState, loads: &mut [usize]) {
 /// Returns the number moved.
 fn balance_topic(topic: &mut TopicAssignmentState, loads: &mut [usize]) -> usize {
     let of_subscribers = || topic.subscribers.iter().map(|member| loads[*member]);
-    let (Some(low), Some(high)) = (of_subscribers().min(), of_subscribers().max()) else { return 0 };
+    let (Some(low), Some(high)) = (of_subscribers().min(), of_subscribers().max()) else {
+        return 0;
+    };
     if high - low <= 1 {
         return 0;
     }
-    let Some(mut levels) = MemberLoadBalancer::new(&topic.subscribers, loads) else { return 0 };
+    let Some(mut levels) = MemberLoadBalancer::new(&topic.subscribers, loads) else {
+        return 0;
+    };
     let mut owned: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
     for (partition, owner) in topic.owners.iter().enumerate() {
-        owner.iter().for_each(|owner| owned.entry(*owner).or_default().push(partition));
+        owner
+            .iter()
+            .for_each(|owner| owned.entry(*owner).or_default().push(partition));
     }
     let mut moved = 0;
     while let Some((from, partition)) = next_partition_to_move(&mut levels, &mut owned, loads) {

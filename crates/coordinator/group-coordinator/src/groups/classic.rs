@@ -73,7 +73,12 @@ pub enum State {
 
 impl State {
     /// All states.
-    pub const ALL: [State; 4] = [State::Empty, State::PreparingRebalance, State::CompletingRebalance, State::Stable];
+    pub const ALL: [State; 4] = [
+        State::Empty,
+        State::PreparingRebalance,
+        State::CompletingRebalance,
+        State::Stable,
+    ];
 
     /// Returns Kafka's name for the state.
     #[must_use]
@@ -137,7 +142,8 @@ pub(crate) struct OperationContext<'a> {
 
 impl OperationContext<'_> {
     fn schedule_timer(&mut self, at: MonotonicTime) {
-        self.effects.schedule_timer(Timer::Group(GroupId::clone(&self.id)), at);
+        self.effects
+            .schedule_timer(Timer::Group(GroupId::clone(&self.id)), at);
     }
 
     fn deadline_after_ms(&self, ms: i32) -> MonotonicTime {
@@ -152,7 +158,10 @@ impl OperationContext<'_> {
 impl ClassicGroup {
     /// Creates an empty group for a first JoinGroup request.
     pub(crate) fn new(now: CurrentTime) -> Self {
-        Self { state_timestamp: now.wall.0, ..Self::new_simple() }
+        Self {
+            state_timestamp: now.wall.0,
+            ..Self::new_simple()
+        }
     }
 
     /// Creates a simple group: one that has no members and only stores committed offsets. Its clients assign partitions
@@ -181,7 +190,11 @@ impl ClassicGroup {
     /// Restores a group from its log record.
     pub(crate) fn from_record(value: &GroupMetadataValue<'_>) -> Self {
         let mut group = Self {
-            state: if value.members.is_empty() { State::Empty } else { State::Stable },
+            state: if value.members.is_empty() {
+                State::Empty
+            } else {
+                State::Stable
+            },
             state_timestamp: value.current_state_timestamp,
             generation: value.generation,
             protocol_type: Some(value.protocol_type.to_string()).filter(|name| !name.is_empty()),
@@ -190,7 +203,10 @@ impl ClassicGroup {
             ..Self::new_simple()
         };
         for member in &value.members {
-            group.insert_member(member.member_id.to_string(), Member::from_record(member, value.protocol.as_deref()));
+            group.insert_member(
+                member.member_id.to_string(),
+                Member::from_record(member, value.protocol.as_deref()),
+            );
         }
         group.subscribed = group.compute_subscribed_topics();
         group
@@ -213,8 +229,13 @@ impl ClassicGroup {
     /// Removes a member. If it was the leader, another member becomes leader.
     fn remove_member(&mut self, id: &str) -> Option<Member> {
         let member = self.members.remove(id);
-        member.iter().for_each(|member| self.supported.remove(member));
-        if let Some(instance) = member.as_ref().and_then(|member| member.instance_id.as_ref()) {
+        member
+            .iter()
+            .for_each(|member| self.supported.remove(member));
+        if let Some(instance) = member
+            .as_ref()
+            .and_then(|member| member.instance_id.as_ref())
+        {
             self.static_members.remove(instance);
         }
         if self.leader.as_deref() == Some(id) {
@@ -232,15 +253,26 @@ impl ClassicGroup {
     }
 
     fn joined_count(&self) -> usize {
-        self.members.values().filter(|member| member.awaiting_join.is_some()).count()
+        self.members
+            .values()
+            .filter(|member| member.awaiting_join.is_some())
+            .count()
     }
 
     fn has_all_joined(&self) -> bool {
-        self.pending_joins.is_empty() && self.members.values().all(|member| member.awaiting_join.is_some())
+        self.pending_joins.is_empty()
+            && self
+                .members
+                .values()
+                .all(|member| member.awaiting_join.is_some())
     }
 
     fn rebalance_timeout_ms(&self) -> i32 {
-        self.members.values().map(|member| member.rebalance_timeout_ms).max().unwrap_or(0)
+        self.members
+            .values()
+            .map(|member| member.rebalance_timeout_ms)
+            .max()
+            .unwrap_or(0)
     }
 
     fn is_leader(&self, id: &str) -> bool {
@@ -265,18 +297,27 @@ impl ClassicGroup {
     fn select_protocol(&self) -> Option<String> {
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
         for member in self.members.values() {
-            let vote = member.protocols.iter().map(|(name, _)| name.as_str()).find(|name| self.is_candidate(name));
+            let vote = member
+                .protocols
+                .iter()
+                .map(|(name, _)| name.as_str())
+                .find(|name| self.is_candidate(name));
             *votes.entry(vote?).or_default() += 1;
         }
         let most = votes.values().max().copied()?;
-        votes.into_iter().find(|(_, count)| *count == most).map(|(name, _)| name.to_owned())
+        votes
+            .into_iter()
+            .find(|(_, count)| *count == most)
+            .map(|(name, _)| name.to_owned())
     }
 
     fn compute_subscribed_topics(&self) -> Option<BTreeSet<String>> {
         if self.protocol_type.as_deref() != Some(CONSUMER_PROTOCOL_TYPE) {
             return None;
         }
-        let Some(protocol) = &self.protocol else { return self.members.is_empty().then(BTreeSet::new) };
+        let Some(protocol) = &self.protocol else {
+            return self.members.is_empty().then(BTreeSet::new);
+        };
         let mut topics = BTreeSet::new();
         for member in self.members.values() {
             topics.extend(consumer_protocol::subscribed_topics(member.metadata(protocol)).ok()?);
@@ -292,15 +333,22 @@ impl ClassicGroup {
     /// Returns the owner of each partition, if the members are consumers and their assignments can be parsed.
     pub(crate) fn partition_owners(&self) -> PartitionOwners {
         let mut owners = PartitionOwners::new();
-        for (id, member) in self.members.iter().filter(|_| self.uses_consumer_protocol()) {
+        for (id, member) in self
+            .members
+            .iter()
+            .filter(|_| self.uses_consumer_protocol())
+        {
             let id: Arc<str> = id.as_str().into();
             let Ok(assigned) = consumer_protocol::assigned_partitions(&member.assignment) else {
                 return PartitionOwners::new();
             };
             for (topic, partitions) in assigned {
                 let topic: Arc<str> = topic.into();
-                owners
-                    .extend(partitions.into_iter().map(|partition| ((Arc::clone(&topic), partition), Arc::clone(&id))));
+                owners.extend(
+                    partitions
+                        .into_iter()
+                        .map(|partition| ((Arc::clone(&topic), partition), Arc::clone(&id))),
+                );
             }
         }
         owners
@@ -311,11 +359,17 @@ impl ClassicGroup {
         if let Some(instance) = instance {
             match self.static_members.get(instance) {
                 None => return Err(error_from_code(ErrorCode::UnknownMemberId)),
-                Some(known) if known != id => return Err(error_from_code(ErrorCode::FencedInstanceId)),
+                Some(known) if known != id => {
+                    return Err(error_from_code(ErrorCode::FencedInstanceId));
+                }
                 Some(_) => {}
             }
         }
-        if self.members.contains_key(id) { Ok(()) } else { Err(error_from_code(ErrorCode::UnknownMemberId)) }
+        if self.members.contains_key(id) {
+            Ok(())
+        } else {
+            Err(error_from_code(ErrorCode::UnknownMemberId))
+        }
     }
 
     /// Returns the group's metadata record.
@@ -328,7 +382,9 @@ impl ClassicGroup {
             rebalance_timeout: member.rebalance_timeout_ms,
             session_timeout: member.session_timeout_ms,
             subscription: Cow::Owned(
-                self.protocol.as_deref().map_or_else(Vec::new, |name| member.metadata(name).to_vec()),
+                self.protocol
+                    .as_deref()
+                    .map_or_else(Vec::new, |name| member.metadata(name).to_vec()),
             ),
             assignment: Cow::Owned(member.assignment.clone()),
             ..MemberMetadata::default()
@@ -342,7 +398,12 @@ impl ClassicGroup {
             members: members.collect(),
             ..GroupMetadataValue::default()
         };
-        Record::Classic(GroupMetadataKey { group: Cow::Owned(id.to_owned()) }, Some(value))
+        Record::Classic(
+            GroupMetadataKey {
+                group: Cow::Owned(id.to_owned()),
+            },
+            Some(value),
+        )
     }
 
     /// Returns whether the group's metadata record is within the maximum record size.
@@ -358,12 +419,22 @@ impl ClassicGroup {
             current_state_timestamp: self.state_timestamp,
             ..GroupMetadataValue::default()
         };
-        Record::Classic(GroupMetadataKey { group: Cow::Owned(id.to_owned()) }, Some(value))
+        Record::Classic(
+            GroupMetadataKey {
+                group: Cow::Owned(id.to_owned()),
+            },
+            Some(value),
+        )
     }
 
     /// Returns the tombstone that deletes the group.
     pub(crate) fn tombstone(id: &str) -> Record {
-        Record::Classic(GroupMetadataKey { group: Cow::Owned(id.to_owned()) }, None)
+        Record::Classic(
+            GroupMetadataKey {
+                group: Cow::Owned(id.to_owned()),
+            },
+            None,
+        )
     }
 }
 
@@ -415,7 +486,11 @@ impl ClassicGroup {
     /// subscribed to every topic.
     #[must_use]
     pub fn is_subscribed_to(&self, topic: &str) -> bool {
-        self.subscribed.as_ref().map_or(self.uses_consumer_protocol(), |topics| topics.contains(topic))
+        self.subscribed
+            .as_ref()
+            .map_or(self.uses_consumer_protocol(), |topics| {
+                topics.contains(topic)
+            })
     }
 
     /// Returns the time at which the retention period starts for an offset committed at `commit_timestamp`. Returns
@@ -428,7 +503,9 @@ impl ClassicGroup {
         match self.state {
             State::Empty if self.state_timestamp >= 0 => Some(self.state_timestamp),
             State::Empty => Some(commit_timestamp),
-            State::Stable if self.uses_consumer_protocol() && self.subscribed.is_some() => Some(commit_timestamp),
+            State::Stable if self.uses_consumer_protocol() && self.subscribed.is_some() => {
+                Some(commit_timestamp)
+            }
             _ => None,
         }
     }
@@ -478,12 +555,20 @@ impl ClassicGroup {
             return Ok(());
         }
         self.check_member(member_id, instance)?;
-        if generation == self.generation { Ok(()) } else { Err(error_from_code(ErrorCode::IllegalGeneration)) }
+        if generation == self.generation {
+            Ok(())
+        } else {
+            Err(error_from_code(ErrorCode::IllegalGeneration))
+        }
     }
 
     /// Checks that the group can be deleted.
     pub(crate) fn check_delete(&self) -> Result<(), ApiError> {
-        if self.is_empty() { Ok(()) } else { Err(error_from_code(ErrorCode::NonEmptyGroup)) }
+        if self.is_empty() {
+            Ok(())
+        } else {
+            Err(error_from_code(ErrorCode::NonEmptyGroup))
+        }
     }
 
     /// Checks that the group allows OffsetDelete: it must be empty or have the protocol type `consumer`.

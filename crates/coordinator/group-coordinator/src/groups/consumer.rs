@@ -124,7 +124,12 @@ pub enum State {
 
 impl State {
     /// All states.
-    pub const ALL: [State; 4] = [State::Empty, State::Assigning, State::Reconciling, State::Stable];
+    pub const ALL: [State; 4] = [
+        State::Empty,
+        State::Assigning,
+        State::Reconciling,
+        State::Stable,
+    ];
 
     /// Returns Kafka's name for the state.
     #[must_use]
@@ -170,7 +175,11 @@ impl ConsumerGroup {
             State::Empty
         } else if self.epoch > self.target_epoch {
             State::Assigning
-        } else if self.members.values().any(|member| !member.is_reconciled_to(self.target_epoch)) {
+        } else if self
+            .members
+            .values()
+            .any(|member| !member.is_reconciled_to(self.target_epoch))
+        {
             State::Reconciling
         } else {
             State::Stable
@@ -186,40 +195,60 @@ impl ConsumerGroup {
     /// Returns whether any member subscribes to `topic`.
     #[must_use]
     pub fn is_subscribed_to(&self, topic: &str) -> bool {
-        self.members.values().any(|member| member.topics.contains(topic))
-            || self.resolved_regexes.values().any(|resolved| resolved.topics.contains(topic))
+        self.members
+            .values()
+            .any(|member| member.topics.contains(topic))
+            || self
+                .resolved_regexes
+                .values()
+                .any(|resolved| resolved.topics.contains(topic))
     }
 
     /// Returns whether any member subscribes to one of `topics`.
     pub(crate) fn is_subscribed_to_any(&self, topics: &BTreeSet<String>) -> bool {
-        self.members.values().any(|member| !member.topics.is_disjoint(topics))
-            || self.resolved_regexes.values().any(|resolved| !resolved.topics.is_disjoint(topics))
+        self.members
+            .values()
+            .any(|member| !member.topics.is_disjoint(topics))
+            || self
+                .resolved_regexes
+                .values()
+                .any(|resolved| !resolved.topics.is_disjoint(topics))
     }
 
     /// Returns the topics that members subscribe to by name or by regular expression.
     pub(crate) fn subscribed_topics(&self) -> BTreeSet<&str> {
         let by_name = self.members.values().flat_map(|member| &member.topics);
         by_name
-            .chain(self.resolved_regexes.values().flat_map(|resolved| &resolved.topics))
+            .chain(
+                self.resolved_regexes
+                    .values()
+                    .flat_map(|resolved| &resolved.topics),
+            )
             .map(String::as_str)
             .collect()
     }
 
     /// Returns the topics that a member subscribes to by name or by regular expression.
     fn subscribed_topics_of<'a>(&'a self, member: &'a Member) -> impl Iterator<Item = &'a str> {
-        let resolved = member.subscribed_regex().and_then(|regex| self.resolved_regexes.get(regex));
+        let resolved = member
+            .subscribed_regex()
+            .and_then(|regex| self.resolved_regexes.get(regex));
         let by_regex = resolved.into_iter().flat_map(|resolved| &resolved.topics);
         member.topics.iter().chain(by_regex).map(String::as_str)
     }
 
     /// Returns the IDs of the member's subscribed topics that exist.
     fn topic_ids_of(&self, member: &Member, image: &MetadataImage) -> BTreeSet<Uuid> {
-        self.subscribed_topics_of(member).filter_map(|name| Some(image.topics().by_name(name)?.id())).collect()
+        self.subscribed_topics_of(member)
+            .filter_map(|name| Some(image.topics().by_name(name)?.id()))
+            .collect()
     }
 
     fn static_member(&self, instance: &str) -> Option<(&str, &Member)> {
         let id = self.static_members.get(instance)?;
-        self.members.get_key_value(id).map(|(id, member)| (id.as_str(), member))
+        self.members
+            .get_key_value(id)
+            .map(|(id, member)| (id.as_str(), member))
     }
 
     /// Returns the epoch of a partition's owner, or -1 if it has none.
@@ -230,10 +259,16 @@ impl ConsumerGroup {
     /// Returns the assignor that most members request, or `None` if no member requests one. Ties are broken by name.
     pub(crate) fn preferred_assignor(&self) -> Option<&str> {
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
-        let names = self.members.values().filter_map(|member| member.assignor.as_deref());
+        let names = self
+            .members
+            .values()
+            .filter_map(|member| member.assignor.as_deref());
         names.for_each(|name| *votes.entry(name).or_default() += 1);
         let most = votes.values().max().copied()?;
-        votes.into_iter().find(|(_, count)| *count == most).map(|(name, _)| name)
+        votes
+            .into_iter()
+            .find(|(_, count)| *count == most)
+            .map(|(name, _)| name)
     }
 
     fn regex_subscriber_count(&self, regex: &str) -> usize {
@@ -257,12 +292,22 @@ impl ConsumerGroup {
     /// Returns the tombstones that delete the group, in Kafka's order.
     pub(crate) fn tombstones(&self, id: &str) -> Vec<Record> {
         let members = self.members.keys();
-        let mut all: Vec<Record> =
-            members.clone().map(|member| records::current_assignment_tombstone(id, member)).collect();
-        all.extend(members.clone().map(|member| records::target_assignment_tombstone(id, member)));
+        let mut all: Vec<Record> = members
+            .clone()
+            .map(|member| records::current_assignment_tombstone(id, member))
+            .collect();
+        all.extend(
+            members
+                .clone()
+                .map(|member| records::target_assignment_tombstone(id, member)),
+        );
         all.push(records::target_epoch_tombstone(id));
         all.extend(members.map(|member| records::member_tombstone(id, member)));
-        all.extend(self.resolved_regexes.keys().map(|regex| records::regex_tombstone(id, regex)));
+        all.extend(
+            self.resolved_regexes
+                .keys()
+                .map(|regex| records::regex_tombstone(id, regex)),
+        );
         all.push(records::partition_metadata_tombstone(id));
         all.push(records::group_epoch_tombstone(id));
         all
@@ -321,7 +366,10 @@ impl ConsumerGroup {
         let member = self.members.remove(id)?;
         self.release_partitions(&member);
         if let Some(instance) = &member.instance_id
-            && self.static_members.get(instance).is_some_and(|owner| owner == id)
+            && self
+                .static_members
+                .get(instance)
+                .is_some_and(|owner| owner == id)
         {
             self.static_members.remove(instance);
         }

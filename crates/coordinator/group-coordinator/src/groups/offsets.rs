@@ -55,9 +55,13 @@ impl PartialEq for Offsets {
     fn eq(&self, other: &Self) -> bool {
         let plain = |offsets: &Self| {
             let mut by_group = offsets.by_group.clone();
-            by_group.values_mut().flat_map(BTreeMap::values_mut).flat_map(BTreeMap::values_mut).for_each(|committed| {
-                committed.sequence = 0;
-            });
+            by_group
+                .values_mut()
+                .flat_map(BTreeMap::values_mut)
+                .flat_map(BTreeMap::values_mut)
+                .for_each(|committed| {
+                    committed.sequence = 0;
+                });
             by_group
         };
         plain(self) == plain(other)
@@ -72,7 +76,9 @@ impl Offsets {
         origin: RecordOrigin,
     ) {
         self.applied += 1;
-        let Some(value) = value else { return self.remove(&key.group, &key.topic, key.partition) };
+        let Some(value) = value else {
+            return self.remove(&key.group, &key.topic, key.partition);
+        };
         let committed = CommittedOffset {
             offset: value.offset,
             leader_epoch: value.leader_epoch,
@@ -85,7 +91,10 @@ impl Offsets {
         match origin.transaction() {
             Some((producer, _)) => {
                 let offset_key = ((&*key.group).into(), (&*key.topic).into(), key.partition);
-                self.pending.entry(producer).or_default().insert(offset_key, committed);
+                self.pending
+                    .entry(producer)
+                    .or_default()
+                    .insert(offset_key, committed);
             }
             None => self.put(&key.group, &key.topic, key.partition, committed),
         }
@@ -110,7 +119,9 @@ impl Offsets {
             pending.retain(|(g, t, p), _| !(**g == *group && **t == *topic && *p == partition));
         }
         self.pending.retain(|_, pending| !pending.is_empty());
-        let Entry::Occupied(mut topics) = self.by_group.entry(group.into()) else { return };
+        let Entry::Occupied(mut topics) = self.by_group.entry(group.into()) else {
+            return;
+        };
         if let Some(partitions) = topics.get_mut().get_mut(topic) {
             partitions.remove(&partition);
             if partitions.is_empty() {
@@ -123,7 +134,9 @@ impl Offsets {
     }
 
     pub(crate) fn end_transaction(&mut self, producer: ProducerId, outcome: TransactionOutcome) {
-        let Some(pending) = self.pending.remove(&producer) else { return };
+        let Some(pending) = self.pending.remove(&producer) else {
+            return;
+        };
         if outcome == TransactionOutcome::Abort {
             return;
         }
@@ -143,7 +156,11 @@ impl Offsets {
 
     /// Returns the number of committed offsets.
     pub(crate) fn count(&self) -> u64 {
-        self.by_group.values().flat_map(BTreeMap::values).map(|partitions| partitions.len() as u64).sum()
+        self.by_group
+            .values()
+            .flat_map(BTreeMap::values)
+            .map(|partitions| partitions.len() as u64)
+            .sum()
     }
 
     /// Returns all committed offsets of a group.
@@ -155,13 +172,17 @@ impl Offsets {
     /// Returns whether an open transaction has a pending offset for this partition (KIP-447).
     #[must_use]
     pub fn is_unstable(&self, group: &str, topic: &str, partition: i32) -> bool {
-        self.pending
-            .values()
-            .any(|pending| pending.keys().any(|(g, t, p)| **g == *group && **t == *topic && *p == partition))
+        self.pending.values().any(|pending| {
+            pending
+                .keys()
+                .any(|(g, t, p)| **g == *group && **t == *topic && *p == partition)
+        })
     }
 
     pub(crate) fn has_open_transaction(&self, group: &str) -> bool {
-        self.pending.values().any(|pending| pending.keys().any(|(g, ..)| **g == *group))
+        self.pending
+            .values()
+            .any(|pending| pending.keys().any(|(g, ..)| **g == *group))
     }
 
     /// Returns the partitions for which a group has offsets, including those in open transactions.
@@ -170,27 +191,43 @@ impl Offsets {
         for (topic, partitions) in self.by_group.get(group).into_iter().flatten() {
             topic_partitions.extend(partitions.keys().map(|partition| (&**topic, *partition)));
         }
-        let pending = self.pending.values().flat_map(BTreeMap::keys).filter(|(g, ..)| **g == *group);
+        let pending = self
+            .pending
+            .values()
+            .flat_map(BTreeMap::keys)
+            .filter(|(g, ..)| **g == *group);
         topic_partitions.extend(pending.map(|(_, topic, partition)| (&**topic, *partition)));
         topic_partitions
     }
 
     /// Returns tombstones for all offsets of a group, including those in open transactions.
     pub(crate) fn group_tombstones(&self, group: &str) -> Vec<Record> {
-        self.group_partitions(group).into_iter().map(|(topic, partition)| tombstone(group, topic, partition)).collect()
+        self.group_partitions(group)
+            .into_iter()
+            .map(|(topic, partition)| tombstone(group, topic, partition))
+            .collect()
     }
 
     /// Returns tombstones for all committed offsets of a deleted topic. Offsets committed with a different topic ID get
     /// no tombstone, because they belong to another topic with the same name.
     pub(crate) fn topic_tombstones(&self, id: Uuid, topic: &str) -> impl Iterator<Item = Record> {
         let mut records = Vec::new();
-        let is_its = |committed: &CommittedOffset| committed.topic_id == Uuid::ZERO || committed.topic_id == id;
+        let is_its = |committed: &CommittedOffset| {
+            committed.topic_id == Uuid::ZERO || committed.topic_id == id
+        };
         for (group, topics) in &self.by_group {
-            let partitions = topics.get(topic).into_iter().flatten().filter(|(_, committed)| is_its(committed));
+            let partitions = topics
+                .get(topic)
+                .into_iter()
+                .flatten()
+                .filter(|(_, committed)| is_its(committed));
             records.extend(partitions.map(|(partition, _)| tombstone(group, topic, *partition)));
         }
         for ((group, pending_topic, partition), committed) in self.pending.values().flatten() {
-            if **pending_topic == *topic && is_its(committed) && self.get(group, topic, *partition).is_none() {
+            if **pending_topic == *topic
+                && is_its(committed)
+                && self.get(group, topic, *partition).is_none()
+            {
                 records.push(tombstone(group, topic, *partition));
             }
         }
@@ -200,7 +237,11 @@ impl Offsets {
 
 /// Returns the tombstone that deletes an offset.
 pub(crate) fn tombstone(group: &str, topic: &str, partition: i32) -> Record {
-    let key = OffsetCommitKey { group: Cow::Owned(group.to_owned()), topic: Cow::Owned(topic.to_owned()), partition };
+    let key = OffsetCommitKey {
+        group: Cow::Owned(group.to_owned()),
+        topic: Cow::Owned(topic.to_owned()),
+        partition,
+    };
     Record::Offset(key, None)
 }
 

@@ -45,7 +45,8 @@ impl<C> OperationContext<'_, C> {
     }
 
     pub(crate) fn record_rebalance_event(&mut self, event: String) {
-        self.rebalance_history.record_event(&self.id, self.now, event);
+        self.rebalance_history
+            .record_event(&self.id, self.now, event);
     }
 
     /// Returns the age of `timestamp` in ms.
@@ -54,11 +55,14 @@ impl<C> OperationContext<'_, C> {
     /// caught up. Such a timestamp occurs if this node's clock was set back or the previous coordinator's clock was
     /// ahead.
     pub(crate) fn age_ms(&self, timestamp: i64) -> i64 {
-        Some(self.now.wall.0.saturating_sub(timestamp)).filter(|age| *age >= 0).unwrap_or(i64::MAX)
+        Some(self.now.wall.0.saturating_sub(timestamp))
+            .filter(|age| *age >= 0)
+            .unwrap_or(i64::MAX)
     }
 
     pub(crate) fn set_timer(&mut self, at: MonotonicTime) {
-        self.effects.schedule_timer(Timer::Group(GroupId::clone(&self.id)), at);
+        self.effects
+            .schedule_timer(Timer::Group(GroupId::clone(&self.id)), at);
     }
 
     pub(crate) fn deadline_in_ms(&self, ms: i32) -> MonotonicTime {

@@ -119,7 +119,11 @@ impl ShareGroup {
     /// Returns the group's state.
     #[must_use]
     pub fn state(&self) -> State {
-        if self.is_empty() { State::Empty } else { State::Stable }
+        if self.is_empty() {
+            State::Empty
+        } else {
+            State::Stable
+        }
     }
 
     /// Returns whether the group has no members.
@@ -131,32 +135,52 @@ impl ShareGroup {
     /// Returns whether any member subscribes to `topic`.
     #[must_use]
     pub fn is_subscribed_to(&self, topic: &str) -> bool {
-        self.members.values().any(|member| member.topics.contains(topic))
+        self.members
+            .values()
+            .any(|member| member.topics.contains(topic))
     }
 
     /// Returns whether any member subscribes to one of `topics`.
     pub(crate) fn is_subscribed_to_any(&self, topics: &BTreeSet<String>) -> bool {
-        self.members.values().any(|member| !member.topics.is_disjoint(topics))
+        self.members
+            .values()
+            .any(|member| !member.topics.is_disjoint(topics))
     }
 
     /// Returns the topics that a member subscribes to, plus those for which the share coordinator holds state for this
     /// group.
     pub(crate) fn subscribed_or_state_topics(&self) -> BTreeSet<&str> {
-        let with_states =
-            self.states.iter().flat_map(|states| states.initialized.values()).map(|(name, _)| name.as_str());
-        self.subscribed_topics().into_iter().chain(with_states).collect()
+        let with_states = self
+            .states
+            .iter()
+            .flat_map(|states| states.initialized.values())
+            .map(|(name, _)| name.as_str());
+        self.subscribed_topics()
+            .into_iter()
+            .chain(with_states)
+            .collect()
     }
 
     fn subscribed_topics(&self) -> BTreeSet<&str> {
-        self.members.values().flat_map(|member| &member.topics).map(String::as_str).collect()
+        self.members
+            .values()
+            .flat_map(|member| &member.topics)
+            .map(String::as_str)
+            .collect()
     }
 
     /// Returns the tombstones that delete the group, in Kafka's order.
     pub(crate) fn tombstones(&self, id: &str) -> Vec<Record> {
         let members = self.members.keys();
-        let mut all: Vec<Record> =
-            members.clone().map(|member| records::current_assignment_tombstone(id, member)).collect();
-        all.extend(members.clone().map(|member| records::target_assignment_tombstone(id, member)));
+        let mut all: Vec<Record> = members
+            .clone()
+            .map(|member| records::current_assignment_tombstone(id, member))
+            .collect();
+        all.extend(
+            members
+                .clone()
+                .map(|member| records::target_assignment_tombstone(id, member)),
+        );
         all.push(records::target_epoch_tombstone(id));
         all.extend(members.map(|member| records::member_tombstone(id, member)));
         all.push(records::state_metadata_tombstone(id));
@@ -176,7 +200,10 @@ fn not_found_error(found: Option<&Group>, id: &str) -> ApiError {
 
 /// Returns the error for an offset commit or fetch on a share group, which has no committed offsets.
 pub(crate) fn not_consumer_group_error(id: &str) -> ApiError {
-    ApiError::new(ErrorCode::GroupIdNotFound, format!("Group {id} is not a consumer group."))
+    ApiError::new(
+        ErrorCode::GroupIdNotFound,
+        format!("Group {id} is not a consumer group."),
+    )
 }
 
 #[cfg(test)]

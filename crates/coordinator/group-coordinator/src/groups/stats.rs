@@ -45,10 +45,22 @@ impl Default for GroupCounts {
     /// Returns a count of zero for every state.
     fn default() -> Self {
         Self {
-            classic: classic::State::ALL.iter().map(|state| (state.name(), 0)).collect(),
-            consumer: consumer::State::ALL.iter().map(|state| (state.name(), 0)).collect(),
-            streams: streams::State::ALL.iter().map(|state| (state.name(), 0)).collect(),
-            share: share::State::ALL.iter().map(|state| (state.name(), 0)).collect(),
+            classic: classic::State::ALL
+                .iter()
+                .map(|state| (state.name(), 0))
+                .collect(),
+            consumer: consumer::State::ALL
+                .iter()
+                .map(|state| (state.name(), 0))
+                .collect(),
+            streams: streams::State::ALL
+                .iter()
+                .map(|state| (state.name(), 0))
+                .collect(),
+            share: share::State::ALL
+                .iter()
+                .map(|state| (state.name(), 0))
+                .collect(),
             offsets: 0,
         }
     }

@@ -80,7 +80,10 @@ impl Default for StreamsGroup {
     /// Creates a group without records. As in Kafka, it starts at epoch 1 with an empty target for that epoch.
     fn default() -> Self {
         Self {
-            metadata: StreamsGroupMetadataValue { epoch: 1, ..StreamsGroupMetadataValue::default() },
+            metadata: StreamsGroupMetadataValue {
+                epoch: 1,
+                ..StreamsGroupMetadataValue::default()
+            },
             target_epoch: 1,
             target_timestamp: 0,
             topology: None,
@@ -107,7 +110,13 @@ pub enum State {
 
 impl State {
     /// All states.
-    pub const ALL: [State; 5] = [State::Empty, State::NotReady, State::Assigning, State::Reconciling, State::Stable];
+    pub const ALL: [State; 5] = [
+        State::Empty,
+        State::NotReady,
+        State::Assigning,
+        State::Reconciling,
+        State::Stable,
+    ];
 
     /// Returns Kafka's name for the state.
     #[must_use]
@@ -152,11 +161,19 @@ impl StreamsGroup {
     pub fn state(&self) -> State {
         if self.members.is_empty() {
             State::Empty
-        } else if self.topology.as_ref().is_none_or(|known| known.epoch != self.metadata.validated_topology_epoch) {
+        } else if self
+            .topology
+            .as_ref()
+            .is_none_or(|known| known.epoch != self.metadata.validated_topology_epoch)
+        {
             State::NotReady
         } else if self.epoch() > self.target_epoch {
             State::Assigning
-        } else if self.members.values().any(|member| !member.has_reconciled_to(self.target_epoch)) {
+        } else if self
+            .members
+            .values()
+            .any(|member| !member.has_reconciled_to(self.target_epoch))
+        {
             State::Reconciling
         } else {
             State::Stable
@@ -177,33 +194,52 @@ impl StreamsGroup {
 
     /// Returns the topology's input topics.
     pub(crate) fn input_topics(&self) -> impl Iterator<Item = &str> {
-        self.topology.iter().flat_map(|topology| &topology.subtopologies).flat_map(topology::subtopology_inputs)
+        self.topology
+            .iter()
+            .flat_map(|topology| &topology.subtopologies)
+            .flat_map(topology::subtopology_inputs)
     }
 
     /// Returns the subtopologies that consume `topic`.
     fn subtopologies_reading(&self, topic: &str) -> impl Iterator<Item = &str> {
-        let subtopologies = self.topology.iter().flat_map(|topology| &topology.subtopologies);
-        let readers = subtopologies
-            .filter(move |subtopology| topology::subtopology_inputs(subtopology).any(|input| input == topic));
+        let subtopologies = self
+            .topology
+            .iter()
+            .flat_map(|topology| &topology.subtopologies);
+        let readers = subtopologies.filter(move |subtopology| {
+            topology::subtopology_inputs(subtopology).any(|input| input == topic)
+        });
         readers.map(|subtopology| &*subtopology.subtopology_id)
     }
 
     /// Returns whether the topology requires one of `topics`, so that a change to them can affect the group's tasks.
     pub(crate) fn topology_depends_on_any(&self, topics: &BTreeSet<String>) -> bool {
-        self.topology.iter().flat_map(topology::required_topics).any(|topic| topics.contains(topic))
+        self.topology
+            .iter()
+            .flat_map(topology::required_topics)
+            .any(|topic| topics.contains(topic))
     }
 
     fn static_member(&self, instance: &str) -> Option<(&str, &Member)> {
-        let mut members = self.members.iter().map(|(id, member)| (id.as_str(), member));
+        let mut members = self
+            .members
+            .iter()
+            .map(|(id, member)| (id.as_str(), member));
         members.find(|(_, member)| member.metadata.instance_id.as_deref() == Some(instance))
     }
 
     /// Returns the tombstones that delete the group, in Kafka's order.
     pub(crate) fn tombstones(&self, id: &str) -> Vec<Record> {
         let members = self.members.keys();
-        let mut all: Vec<Record> =
-            members.clone().map(|member| records::current_assignment_tombstone(id, member)).collect();
-        all.extend(members.clone().map(|member| records::target_assignment_tombstone(id, member)));
+        let mut all: Vec<Record> = members
+            .clone()
+            .map(|member| records::current_assignment_tombstone(id, member))
+            .collect();
+        all.extend(
+            members
+                .clone()
+                .map(|member| records::target_assignment_tombstone(id, member)),
+        );
         all.push(records::target_epoch_tombstone(id));
         all.extend(members.map(|member| records::member_tombstone(id, member)));
         all.push(records::group_epoch_tombstone(id));

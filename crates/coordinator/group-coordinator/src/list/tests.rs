@@ -10,7 +10,9 @@ fn repeated_group_is_described_only_once() {
     let mut world = Harness::new(Settings::default());
     world.join_new(&join_request(""));
     let ids = ["g", "absent", "g", "absent", "g"];
-    let ticket = world.send_request(6, |groups, cx, effects| groups.describe(cx, &ids, true, effects));
+    let ticket = world.send_request(6, |groups, cx, effects| {
+        groups.describe(cx, &ids, true, effects)
+    });
     let Some(Ok(Reply::Describe(described))) = world.take_reply(ticket) else {
         panic!("expected an immediate DescribeGroups response")
     };
@@ -21,8 +23,12 @@ fn repeated_group_is_described_only_once() {
         "a missing group should be reported once per occurrence, as in Kafka"
     );
     let mut world = Harness::new(Settings::default());
-    world.consumer_heartbeat(&join_heartbeat("m")).expect("the group should be created");
-    let ticket = world.send_request(1, |groups, cx, effects| groups.describe_consumer_groups(cx, &ids, true, effects));
+    world
+        .consumer_heartbeat(&join_heartbeat("m"))
+        .expect("the group should be created");
+    let ticket = world.send_request(1, |groups, cx, effects| {
+        groups.describe_consumer_groups(cx, &ids, true, effects)
+    });
     let Some(Ok(Reply::ConsumerDescribe(described))) = world.take_reply(ticket) else {
         panic!("expected an immediate DescribeGroups response")
     };

@@ -89,7 +89,11 @@ fn range_protocol() -> m::join_group_request::JoinGroupRequestProtocol<'static> 
 }
 
 fn set_topic_partitions(image: &mut MetadataImage, partitions: i32) {
-    let topic = m::topic_record::TopicRecord { name: "t".into(), topic_id: Uuid(1), ..Default::default() };
+    let topic = m::topic_record::TopicRecord {
+        name: "t".into(),
+        topic_id: Uuid(1),
+        ..Default::default()
+    };
     image.apply(&topic.into(), &mut MetadataChanges::default());
     for partition_id in 0..partitions {
         let partition = m::partition_record::PartitionRecord {
@@ -103,7 +107,10 @@ fn set_topic_partitions(image: &mut MetadataImage, partitions: i32) {
         image.apply(&partition.into(), &mut MetadataChanges::default());
     }
     let offset = Offset(image.provenance().offset.0 + 1);
-    image.set_provenance(MetadataProvenance { offset, ..image.provenance() });
+    image.set_provenance(MetadataProvenance {
+        offset,
+        ..image.provenance()
+    });
 }
 
 impl ConsumerDriver {
@@ -125,13 +132,19 @@ impl ConsumerDriver {
             // Once a client has reported that it does not own a partition, it must not start consuming that partition
             // until the partition is assigned to it again. The coordinator may give the partition to another member in
             // the meantime.
-            client.received_assignment.retain(|tp| client.has.contains(tp));
+            client
+                .received_assignment
+                .retain(|tp| client.has.contains(tp));
         }
         let partitions: Vec<i32> = client.has.iter().map(|(_, partition)| *partition).collect();
         let owned = if partitions.is_empty() {
             Vec::new()
         } else {
-            vec![TopicPartitions { topic_id: Uuid(1), partitions, ..Default::default() }]
+            vec![TopicPartitions {
+                topic_id: Uuid(1),
+                partitions,
+                ..Default::default()
+            }]
         };
         ConsumerGroupHeartbeatRequest {
             group_id: "g".into(),
@@ -139,7 +152,8 @@ impl ConsumerDriver {
             member_epoch: client.epoch,
             instance_id: (at == STATIC_CLIENT_INDEX).then_some(Cow::Borrowed("fixed")),
             rebalance_timeout_ms: if is_full { 20_000 } else { -1 },
-            subscribed_topic_names: (is_full && at != REGEX_CLIENT).then(|| vec![Cow::Borrowed("t")]),
+            subscribed_topic_names: (is_full && at != REGEX_CLIENT)
+                .then(|| vec![Cow::Borrowed("t")]),
             subscribed_topic_regex: (is_full && at == REGEX_CLIENT).then_some(Cow::Borrowed("t.*")),
             topic_partitions: is_full.then_some(owned),
             ..Default::default()
@@ -164,7 +178,8 @@ impl ConsumerDriver {
                     session_timeout_ms: 10_000,
                     rebalance_timeout_ms: 20_000,
                     member_id: member_id(),
-                    group_instance_id: (at == STATIC_CLIENT_INDEX).then_some(Cow::Borrowed("fixed")),
+                    group_instance_id: (at == STATIC_CLIENT_INDEX)
+                        .then_some(Cow::Borrowed("fixed")),
                     protocol_type: "consumer".into(),
                     protocols: vec![protocol],
                     ..Default::default()
@@ -175,25 +190,30 @@ impl ConsumerDriver {
             }
             NextClassicRequest::Sync => {
                 let count = client.members_if_leader.len().max(1);
-                let shares = client.members_if_leader.iter().enumerate().map(|(index, id)| {
-                    let partitions =
-                        (0..self.partitions).filter(|one| usize::try_from(*one).expect("few") % count == index);
-                    let topic = m::consumer_protocol_assignment::TopicPartition {
-                        topic: "t".into(),
-                        partitions: partitions.collect(),
-                    };
-                    let assignment = m::consumer_protocol_assignment::ConsumerProtocolAssignment {
-                        assigned_partitions: vec![topic],
-                        ..Default::default()
-                    };
-                    let bytes =
-                        consumer_protocol::assignment_bytes(&assignment, 3).expect("the subscription should encode");
-                    m::sync_group_request::SyncGroupRequestAssignment {
-                        member_id: Cow::Owned(id.clone()),
-                        assignment: bytes.into(),
-                        ..Default::default()
-                    }
-                });
+                let shares = client
+                    .members_if_leader
+                    .iter()
+                    .enumerate()
+                    .map(|(index, id)| {
+                        let partitions = (0..self.partitions)
+                            .filter(|one| usize::try_from(*one).expect("few") % count == index);
+                        let topic = m::consumer_protocol_assignment::TopicPartition {
+                            topic: "t".into(),
+                            partitions: partitions.collect(),
+                        };
+                        let assignment =
+                            m::consumer_protocol_assignment::ConsumerProtocolAssignment {
+                                assigned_partitions: vec![topic],
+                                ..Default::default()
+                            };
+                        let bytes = consumer_protocol::assignment_bytes(&assignment, 3)
+                            .expect("the subscription should encode");
+                        m::sync_group_request::SyncGroupRequestAssignment {
+                            member_id: Cow::Owned(id.clone()),
+                            assignment: bytes.into(),
+                            ..Default::default()
+                        }
+                    });
                 let request = m::sync_group_request::SyncGroupRequest {
                     group_id: "g".into(),
                     generation_id: client.epoch,
@@ -218,14 +238,20 @@ impl ConsumerDriver {
     /// Handles a response to a classic member.
     fn on_classic_response(&mut self, at: usize, reply: Reply) {
         let client = &mut self.clients[at];
-        let lost = Client { is_classic: true, ..Client::default() };
+        let lost = Client {
+            is_classic: true,
+            ..Client::default()
+        };
         match reply {
             Reply::Join(joined) => match joined.error_code {
                 0 => {
                     client.id = joined.member_id.to_string();
                     client.epoch = joined.generation_id;
-                    client.members_if_leader =
-                        joined.members.iter().map(|member| member.member_id.to_string()).collect();
+                    client.members_if_leader = joined
+                        .members
+                        .iter()
+                        .map(|member| member.member_id.to_string())
+                        .collect();
                     client.next = NextClassicRequest::Sync;
                 }
                 MEMBER_ID_REQUIRED => client.id = joined.member_id.to_string(),
@@ -236,8 +262,11 @@ impl ConsumerDriver {
                 0 => {
                     let topics = consumer_protocol::assigned_partitions(&synced.assignment)
                         .expect("the assignment should decode");
-                    client.has =
-                        topics.into_iter().flat_map(|(_, partitions)| partitions).map(|one| (Uuid(1), one)).collect();
+                    client.has = topics
+                        .into_iter()
+                        .flat_map(|(_, partitions)| partitions)
+                        .map(|one| (Uuid(1), one))
+                        .collect();
                     client.next = NextClassicRequest::Heartbeat;
                 }
                 REBALANCE_IN_PROGRESS => client.next = NextClassicRequest::Join,
@@ -252,14 +281,22 @@ impl ConsumerDriver {
         }
     }
 
-    fn offset_commit_request(&self, at: usize, offset: i64) -> m::offset_commit_request::OffsetCommitRequest<'static> {
+    fn offset_commit_request(
+        &self,
+        at: usize,
+        offset: i64,
+    ) -> m::offset_commit_request::OffsetCommitRequest<'static> {
         use m::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
         let client = &self.clients[at];
-        let partitions = client.has.iter().map(|(_, partition_index)| OffsetCommitRequestPartition {
-            partition_index: *partition_index,
-            committed_offset: offset,
-            ..Default::default()
-        });
+        let partitions =
+            client
+                .has
+                .iter()
+                .map(|(_, partition_index)| OffsetCommitRequestPartition {
+                    partition_index: *partition_index,
+                    committed_offset: offset,
+                    ..Default::default()
+                });
         m::offset_commit_request::OffsetCommitRequest {
             group_id: "g".into(),
             generation_id_or_member_epoch: client.epoch,
@@ -281,7 +318,9 @@ impl ConsumerDriver {
         if client.has.is_subset(&client.received_assignment) {
             client.has.clone_from(&client.received_assignment);
         } else {
-            client.has.retain(|partition| client.received_assignment.contains(partition));
+            client
+                .has
+                .retain(|partition| client.received_assignment.contains(partition));
         }
         self.check_owners(groups);
     }
@@ -305,7 +344,12 @@ impl ConsumerDriver {
             Some(Group::Streams(..) | Group::Share(..)) | None => false,
         };
         let mut owners: BTreeMap<(Uuid, i32), usize> = BTreeMap::new();
-        for (at, client) in self.clients.iter().enumerate().filter(|(_, client)| is_member(&client.id)) {
+        for (at, client) in self
+            .clients
+            .iter()
+            .enumerate()
+            .filter(|(_, client)| is_member(&client.id))
+        {
             for partition in &client.has {
                 assert_eq!(
                     owners.insert(*partition, at),
@@ -332,7 +376,11 @@ impl TestDriver for ConsumerDriver {
         settings.classic_initial_rebalance_delay_ms = 100;
         // Use a new seed, so that generated member IDs do not repeat after a coordinator move.
         self.machines_created += 1;
-        GroupShardState::new(Arc::new(settings), self.image.clone(), SeededRng::new(self.machines_created))
+        GroupShardState::new(
+            Arc::new(settings),
+            self.image.clone(),
+            SeededRng::new(self.machines_created),
+        )
     }
 
     fn send_random_request(
@@ -345,7 +393,13 @@ impl TestDriver for ConsumerDriver {
     ) {
         self.count_migrations(groups);
         let at = usize::try_from(rng.below(CLIENT_COUNT as u64)).expect("few");
-        let cx = RequestContext { now, request_id, version: 9, client_id: "c", client_host: "/::1" };
+        let cx = RequestContext {
+            now,
+            request_id,
+            version: 9,
+            client_id: "c",
+            client_host: "/::1",
+        };
         if self.clients[at].in_flight.is_some() || rng.below(40) == 0 {
             // Instead of a request from this client, send a random admin request or add a partition to the topic.
             match rng.below(4) {
@@ -357,7 +411,11 @@ impl TestDriver for ConsumerDriver {
                     groups.on_metadata(now, self.image.clone(), &[Uuid(1)], effects);
                     effects.reply(request_id, Ok(Reply::Done));
                 }
-                _ => groups.list(cx, &thalweg_group_coordinator::ListGroupsFilter::default(), effects),
+                _ => groups.list(
+                    cx,
+                    &thalweg_group_coordinator::ListGroupsFilter::default(),
+                    effects,
+                ),
             }
             return;
         }
@@ -394,7 +452,11 @@ impl TestDriver for ConsumerDriver {
         }
         let mut heartbeat = self.build_heartbeat(rng, at);
         if self.clients[at].epoch > 0 && rng.below(15) == 0 {
-            heartbeat.member_epoch = if at == STATIC_CLIENT_INDEX && rng.below(2) == 0 { -2 } else { -1 };
+            heartbeat.member_epoch = if at == STATIC_CLIENT_INDEX && rng.below(2) == 0 {
+                -2
+            } else {
+                -1
+            };
             // The client stops consuming and later rejoins as a new member.
             self.clients[at] = Client::default();
             self.client_by_request.remove(&request_id);
@@ -405,13 +467,22 @@ impl TestDriver for ConsumerDriver {
     }
 
     fn on_response(&mut self, ticket: PendingRequestId, reply: Result<Reply, ApiError>) {
-        let Some(at) = self.client_by_request.remove(&ticket) else { return };
+        let Some(at) = self.client_by_request.remove(&ticket) else {
+            return;
+        };
         let client = &mut self.clients[at];
         if client.in_flight == Some(ticket) {
             client.in_flight = None;
         }
-        if client.is_classic && matches!(reply, Ok(Reply::Join(_) | Reply::Sync(_) | Reply::Heartbeat(_))) {
-            return reply.into_iter().for_each(|reply| self.on_classic_response(at, reply));
+        if client.is_classic
+            && matches!(
+                reply,
+                Ok(Reply::Join(_) | Reply::Sync(_) | Reply::Heartbeat(_))
+            )
+        {
+            return reply
+                .into_iter()
+                .for_each(|reply| self.on_classic_response(at, reply));
         }
         match reply {
             Ok(Reply::ConsumerHeartbeat(response)) => {
@@ -419,7 +490,12 @@ impl TestDriver for ConsumerDriver {
                 if let Some(assignment) = response.assignment {
                     let topics = assignment.topic_partitions.into_iter();
                     client.received_assignment = topics
-                        .flat_map(|topic| topic.partitions.into_iter().map(move |one| (topic.topic_id, one)))
+                        .flat_map(|topic| {
+                            topic
+                                .partitions
+                                .into_iter()
+                                .map(move |one| (topic.topic_id, one))
+                        })
                         .collect();
                 }
             }
@@ -438,38 +514,61 @@ impl TestDriver for ConsumerDriver {
 
     fn on_restart(&mut self) {
         self.client_by_request.clear();
-        self.clients.iter_mut().for_each(|client| client.in_flight = None);
+        self.clients
+            .iter_mut()
+            .for_each(|client| client.in_flight = None);
     }
 
-    fn check_same_state(&self, live: &GroupShardState, folded: &GroupShardState) -> Result<(), String> {
+    fn check_same_state(
+        &self,
+        live: &GroupShardState,
+        folded: &GroupShardState,
+    ) -> Result<(), String> {
         if live.offsets() != folded.offsets() {
-            return Err(format!("live offsets are {:?}, but the log gives {:?}", live.offsets(), folded.offsets()));
+            return Err(format!(
+                "live offsets are {:?}, but the log gives {:?}",
+                live.offsets(),
+                folded.offsets()
+            ));
         }
         match (live.group("g"), folded.group("g")) {
             (None, None) => Ok(()),
-            (Some(Group::Consumer(live, _)), Some(Group::Consumer(folded, _))) if live == folded => {
+            (Some(Group::Consumer(live, _)), Some(Group::Consumer(folded, _)))
+                if live == folded =>
+            {
                 let is_true = match live.state() {
                     State::Empty => live.members().is_empty(),
                     State::Assigning => live.epoch() > live.target_epoch(),
                     State::Reconciling | State::Stable => live.epoch() == live.target_epoch(),
                 };
-                is_true.then_some(()).ok_or_else(|| format!("{live:?} is {:?}", live.state()))
+                is_true
+                    .then_some(())
+                    .ok_or_else(|| format!("{live:?} is {:?}", live.state()))
             }
             (Some(Group::Classic(live)), Some(Group::Classic(folded))) => {
                 let summarize = |group: &classic::ClassicGroup| {
                     let members = group.members().iter();
-                    let members: Vec<_> = members.map(|(id, member)| (id.clone(), member.assignment.clone())).collect();
+                    let members: Vec<_> = members
+                        .map(|(id, member)| (id.clone(), member.assignment.clone()))
+                        .collect();
                     (group.state().name(), group.generation(), members)
                 };
                 // Compare the in-memory group with the group rebuilt from the log only when no rebalance is in
                 // progress. During a rebalance, the log still holds the previous generation.
-                let is_settled = matches!(live.state(), classic::State::Stable | classic::State::Empty);
+                let is_settled =
+                    matches!(live.state(), classic::State::Stable | classic::State::Empty);
                 let is_same = !is_settled || summarize(live) == summarize(folded);
                 is_same.then_some(()).ok_or_else(|| {
-                    format!("the live group is {:?}, but the log gives {:?}", summarize(live), summarize(folded))
+                    format!(
+                        "the live group is {:?}, but the log gives {:?}",
+                        summarize(live),
+                        summarize(folded)
+                    )
                 })
             }
-            (live, folded) => Err(format!("the live group is {live:?}, but the log gives {folded:?}")),
+            (live, folded) => Err(format!(
+                "the live group is {live:?}, but the log gives {folded:?}"
+            )),
         }
     }
 }
@@ -485,9 +584,15 @@ fn consumer_groups_keep_invariants_under_random_operations() {
 fn mixed_protocol_groups_keep_invariants_under_random_operations() {
     let mut migrations = 0;
     for seed in 0..150 {
-        let mut consumers = ConsumerDriver { has_classic_members: true, ..ConsumerDriver::default() };
+        let mut consumers = ConsumerDriver {
+            has_classic_members: true,
+            ..ConsumerDriver::default()
+        };
         run_random_steps(&mut consumers, seed, 800);
         migrations += consumers.migrations;
     }
-    assert!(migrations > 300, "only {migrations} online migrations occurred");
+    assert!(
+        migrations > 300,
+        "only {migrations} online migrations occurred"
+    );
 }

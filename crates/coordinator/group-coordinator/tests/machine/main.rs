@@ -36,7 +36,11 @@ const CLIENT_COUNT: usize = 6;
 const STATIC_CLIENT_INDEX: usize = 5;
 
 fn group_id_for_client(client: usize) -> &'static str {
-    if client.is_multiple_of(2) { "even" } else { "odd" }
+    if client.is_multiple_of(2) {
+        "even"
+    } else {
+        "odd"
+    }
 }
 
 impl ClassicDriver {
@@ -58,11 +62,14 @@ impl ClassicDriver {
 
     fn sync_request(&self, client: usize) -> m::sync_group_request::SyncGroupRequest<'static> {
         let one = &self.clients[client];
-        let assignments = one.group_members.iter().map(|id| m::sync_group_request::SyncGroupRequestAssignment {
-            member_id: Cow::Owned(id.clone()),
-            assignment: Cow::Owned(id.clone().into_bytes()),
-            ..Default::default()
-        });
+        let assignments =
+            one.group_members
+                .iter()
+                .map(|id| m::sync_group_request::SyncGroupRequestAssignment {
+                    member_id: Cow::Owned(id.clone()),
+                    assignment: Cow::Owned(id.clone().into_bytes()),
+                    ..Default::default()
+                });
         m::sync_group_request::SyncGroupRequest {
             group_id: Cow::Borrowed(group_id_for_client(client)),
             generation_id: one.generation,
@@ -102,8 +109,15 @@ impl TestDriver for ClassicDriver {
 
     fn new_machine(&mut self) -> GroupShardState {
         self.clients.resize(CLIENT_COUNT, Client::default());
-        let settings = Settings { classic_initial_rebalance_delay_ms: 100, ..Settings::default() };
-        GroupShardState::new(Arc::new(settings), MetadataImage::default(), SeededRng::new(1))
+        let settings = Settings {
+            classic_initial_rebalance_delay_ms: 100,
+            ..Settings::default()
+        };
+        GroupShardState::new(
+            Arc::new(settings),
+            MetadataImage::default(),
+            SeededRng::new(1),
+        )
     }
 
     fn send_random_request(
@@ -115,8 +129,15 @@ impl TestDriver for ClassicDriver {
         effects: &mut Effects<GroupShardState>,
     ) {
         let client = usize::try_from(rng.below(CLIENT_COUNT as u64)).expect("few");
-        self.client_by_request.insert(request_id, (client, self.clients[client].id.clone()));
-        let cx = RequestContext { now, request_id, version: 5, client_id: "c", client_host: "/::1" };
+        self.client_by_request
+            .insert(request_id, (client, self.clients[client].id.clone()));
+        let cx = RequestContext {
+            now,
+            request_id,
+            version: 5,
+            client_id: "c",
+            client_host: "/::1",
+        };
         let one = &self.clients[client];
         match rng.below(20) {
             0 => groups.leave(
@@ -134,7 +155,8 @@ impl TestDriver for ClassicDriver {
             1 => groups.delete(cx, &[group_id_for_client(client)], effects),
             2..6 => groups.commit_offsets(
                 cx,
-                &self.offset_commit_request(client, i64::try_from(rng.below(1_000)).expect("small")),
+                &self
+                    .offset_commit_request(client, i64::try_from(rng.below(1_000)).expect("small")),
                 effects,
             ),
             6..10 => groups.heartbeat(
@@ -160,7 +182,11 @@ impl TestDriver for ClassicDriver {
         match reply {
             Ok(Reply::Join(joined)) => match joined.error_code {
                 0 => {
-                    let group_members = joined.members.iter().map(|member| member.member_id.to_string()).collect();
+                    let group_members = joined
+                        .members
+                        .iter()
+                        .map(|member| member.member_id.to_string())
+                        .collect();
                     *one = Client {
                         id: joined.member_id.to_string(),
                         generation: joined.generation_id,
@@ -192,12 +218,22 @@ impl TestDriver for ClassicDriver {
         self.client_by_request.clear();
     }
 
-    fn check_same_state(&self, live: &GroupShardState, folded: &GroupShardState) -> Result<(), String> {
+    fn check_same_state(
+        &self,
+        live: &GroupShardState,
+        folded: &GroupShardState,
+    ) -> Result<(), String> {
         if live.offsets() != folded.offsets() {
-            return Err(format!("live offsets are {:?}, but the log gives {:?}", live.offsets(), folded.offsets()));
+            return Err(format!(
+                "live offsets are {:?}, but the log gives {:?}",
+                live.offsets(),
+                folded.offsets()
+            ));
         }
         for id in live.group_ids() {
-            let (Some(Group::Classic(live)), Some(Group::Classic(folded))) = (live.group(id), folded.group(id)) else {
+            let (Some(Group::Classic(live)), Some(Group::Classic(folded))) =
+                (live.group(id), folded.group(id))
+            else {
                 return Err(format!("{id} is not in the log"));
             };
             // During a rebalance, the log still holds the previous generation, so do not compare the in-memory group
@@ -209,7 +245,13 @@ impl TestDriver for ClassicDriver {
                 let members: Vec<_> = group
                     .members()
                     .iter()
-                    .map(|(id, member)| (id.clone(), member.assignment.clone(), member.instance_id.clone()))
+                    .map(|(id, member)| {
+                        (
+                            id.clone(),
+                            member.assignment.clone(),
+                            member.instance_id.clone(),
+                        )
+                    })
                     .collect();
                 (group.state().name(), group.generation(), members)
             };

@@ -56,7 +56,11 @@ const TOPICS: [&str; 3] = ["text", "by-word", "counts"];
 
 fn set_topic_partitions(image: &mut MetadataImage, partitions: i32) {
     for (name, id) in TOPICS.iter().zip(1..) {
-        let topic = m::topic_record::TopicRecord { name: (*name).into(), topic_id: Uuid(id), ..Default::default() };
+        let topic = m::topic_record::TopicRecord {
+            name: (*name).into(),
+            topic_id: Uuid(id),
+            ..Default::default()
+        };
         image.apply(&topic.into(), &mut MetadataChanges::default());
         for partition_id in 0..partitions {
             let partition = m::partition_record::PartitionRecord {
@@ -71,11 +75,17 @@ fn set_topic_partitions(image: &mut MetadataImage, partitions: i32) {
         }
     }
     let offset = Offset(image.provenance().offset.0 + 1);
-    image.set_provenance(MetadataProvenance { offset, ..image.provenance() });
+    image.set_provenance(MetadataProvenance {
+        offset,
+        ..image.provenance()
+    });
 }
 
 fn topology() -> request::Topology<'static> {
-    let topic = |name: &'static str| request::TopicInfo { name: name.into(), ..Default::default() };
+    let topic = |name: &'static str| request::TopicInfo {
+        name: name.into(),
+        ..Default::default()
+    };
     let reads = request::Subtopology {
         subtopology_id: "0".into(),
         source_topics: vec!["text".into()],
@@ -88,7 +98,10 @@ fn topology() -> request::Topology<'static> {
         state_changelog_topics: vec![topic("counts")],
         ..Default::default()
     };
-    request::Topology { subtopologies: vec![reads, counts], ..Default::default() }
+    request::Topology {
+        subtopologies: vec![reads, counts],
+        ..Default::default()
+    }
 }
 
 fn to_task_ids(tasks: &Tasks) -> Vec<request::TaskIds<'static>> {
@@ -101,7 +114,11 @@ fn to_task_ids(tasks: &Tasks) -> Vec<request::TaskIds<'static>> {
 }
 
 impl StreamsDriver {
-    fn build_heartbeat(&mut self, rng: &mut SeededRng, at: usize) -> request::StreamsGroupHeartbeatRequest<'static> {
+    fn build_heartbeat(
+        &mut self,
+        rng: &mut SeededRng,
+        at: usize,
+    ) -> request::StreamsGroupHeartbeatRequest<'static> {
         if self.clients[at].id.is_empty() {
             self.members_created += 1;
             self.clients[at].id = format!("m{at}-{}", self.members_created);
@@ -151,16 +168,31 @@ impl StreamsDriver {
     fn check_owners(&self, groups: &GroupShardState) {
         // Check only clients that are still members. A removed client keeps running its tasks, because it does not
         // learn of its removal until its next request.
-        let Some(Group::Streams(group, _)) = groups.group("g") else { return };
+        let Some(Group::Streams(group, _)) = groups.group("g") else {
+            return;
+        };
         let (mut active, mut of_process) = (BTreeMap::new(), BTreeMap::new());
-        let members = self.clients.iter().enumerate().filter(|(_, client)| group.members().contains_key(&client.id));
+        let members = self
+            .clients
+            .iter()
+            .enumerate()
+            .filter(|(_, client)| group.members().contains_key(&client.id));
         for (at, client) in members {
             for task in &client.has[0] {
-                assert_eq!(active.insert(task, at), None, "two members process {task:?}: {:?}", self.clients);
+                assert_eq!(
+                    active.insert(task, at),
+                    None,
+                    "two members process {task:?}: {:?}",
+                    self.clients
+                );
             }
             for task in client.has.iter().flatten() {
                 let before = of_process.insert((process_for_client(at), task), at);
-                assert_eq!(before, None, "a process holds {task:?} twice: {:?}", self.clients);
+                assert_eq!(
+                    before, None,
+                    "a process holds {task:?} twice: {:?}",
+                    self.clients
+                );
             }
         }
     }
@@ -191,14 +223,25 @@ impl TestDriver for StreamsDriver {
         effects: &mut Effects<GroupShardState>,
     ) {
         let at = usize::try_from(rng.below(CLIENT_COUNT as u64)).expect("few");
-        let cx = RequestContext { now, request_id, version: 1, client_id: "c", client_host: "/::1" };
+        let cx = RequestContext {
+            now,
+            request_id,
+            version: 1,
+            client_id: "c",
+            client_host: "/::1",
+        };
         if self.clients[at].in_flight_request.is_some() || rng.below(60) == 0 {
             match rng.below(3) {
                 0 => groups.delete(cx, &["g"], effects),
                 1 if self.partitions < 6 => {
                     self.partitions += 1;
                     set_topic_partitions(&mut self.image, self.partitions);
-                    groups.on_metadata(now, self.image.clone(), &[Uuid(1), Uuid(2), Uuid(3)], effects);
+                    groups.on_metadata(
+                        now,
+                        self.image.clone(),
+                        &[Uuid(1), Uuid(2), Uuid(3)],
+                        effects,
+                    );
                     effects.reply(request_id, Ok(Reply::Done));
                 }
                 _ => groups.describe_streams(
@@ -215,7 +258,11 @@ impl TestDriver for StreamsDriver {
         }
         let mut heartbeat = self.build_heartbeat(rng, at);
         if self.clients[at].epoch > 0 && rng.below(25) == 0 {
-            heartbeat.member_epoch = if at == STATIC_CLIENT_INDEX && rng.below(2) == 0 { -2 } else { -1 };
+            heartbeat.member_epoch = if at == STATIC_CLIENT_INDEX && rng.below(2) == 0 {
+                -2
+            } else {
+                -1
+            };
             // The client stops and later rejoins as a new member.
             self.clients[at] = Client::default();
         } else {
@@ -223,20 +270,31 @@ impl TestDriver for StreamsDriver {
             self.client_by_request.insert(request_id, at);
         }
         groups.streams_heartbeat(cx, &heartbeat, effects);
-        let Some(Group::Streams(group, _)) = groups.group("g") else { return };
-        let active = group.members().values().map(|member| member.assigned.active.len()).sum::<usize>();
+        let Some(Group::Streams(group, _)) = groups.group("g") else {
+            return;
+        };
+        let active = group
+            .members()
+            .values()
+            .map(|member| member.assigned.active.len())
+            .sum::<usize>();
         let tasks = usize::try_from(2 * self.partitions).expect("few");
         self.stable_count += u32::from(group.state() == State::Stable && active == tasks);
     }
 
     fn on_response(&mut self, ticket: PendingRequestId, reply: Result<Reply, ApiError>) {
-        let Some(at) = self.client_by_request.remove(&ticket) else { return };
+        let Some(at) = self.client_by_request.remove(&ticket) else {
+            return;
+        };
         let client = &mut self.clients[at];
         client.in_flight_request = None;
         match reply {
             Ok(Reply::StreamsHeartbeat(response)) => {
                 client.epoch = response.response.member_epoch;
-                let lists = [response.response.active_tasks, response.response.standby_tasks];
+                let lists = [
+                    response.response.active_tasks,
+                    response.response.standby_tasks,
+                ];
                 for (assigned, list) in client.received_tasks.iter_mut().zip(lists) {
                     let Some(list) = list else { continue };
                     let tasks = list.into_iter().flat_map(|ids| {
@@ -258,14 +316,24 @@ impl TestDriver for StreamsDriver {
 
     fn on_restart(&mut self) {
         self.client_by_request.clear();
-        self.clients.iter_mut().for_each(|client| client.in_flight_request = None);
+        self.clients
+            .iter_mut()
+            .for_each(|client| client.in_flight_request = None);
     }
 
-    fn check_same_state(&self, live: &GroupShardState, folded: &GroupShardState) -> Result<(), String> {
+    fn check_same_state(
+        &self,
+        live: &GroupShardState,
+        folded: &GroupShardState,
+    ) -> Result<(), String> {
         match (live.group("g"), folded.group("g")) {
             (None, None) => Ok(()),
-            (Some(Group::Streams(live, _)), Some(Group::Streams(folded, _))) if live == folded => Ok(()),
-            (live, folded) => Err(format!("the live group is {live:?}, but the log gives {folded:?}")),
+            (Some(Group::Streams(live, _)), Some(Group::Streams(folded, _))) if live == folded => {
+                Ok(())
+            }
+            (live, folded) => Err(format!(
+                "the live group is {live:?}, but the log gives {folded:?}"
+            )),
         }
     }
 }
@@ -278,5 +346,8 @@ fn streams_groups_keep_invariants_under_random_operations() {
         run_random_steps(&mut threads, seed, 800);
         settled += threads.stable_count;
     }
-    assert!(settled > 400, "the group was stable with all tasks assigned only {settled} times");
+    assert!(
+        settled > 400,
+        "the group was stable with all tasks assigned only {settled} times"
+    );
 }

@@ -12,20 +12,31 @@ use protocol::mirror::{CutoverKind, MirrorPartitionState, MirrorTopicAction};
 const REQUIRED_IDLE_MS: i64 = 2_000;
 
 /// Describes one difference between two consecutive samples.
-pub(super) fn find_change(previous: Option<&SourceSample>, sample: &SourceSample) -> Option<String> {
-    let Some(previous) = previous else { return Some("the source has not been idle for long enough".to_owned()) };
+pub(super) fn find_change(
+    previous: Option<&SourceSample>,
+    sample: &SourceSample,
+) -> Option<String> {
+    let Some(previous) = previous else {
+        return Some("the source has not been idle for long enough".to_owned());
+    };
     let written = sample
         .partitions
         .iter()
         .find(|(name, now)| previous.partitions.get(*name).map(|was| was.end()) != Some(now.end()));
-    let committed = || sample.groups.iter().find(|(id, now)| previous.groups.get(*id) != Some(now));
+    let committed = || {
+        sample
+            .groups
+            .iter()
+            .find(|(id, now)| previous.groups.get(*id) != Some(now))
+    };
     written
         .map(|((topic, index), _)| {
             format!("{topic}-{index} is still receiving records at the source; stop its producers")
         })
         .or_else(|| {
-            committed()
-                .map(|(id, _)| format!("group {id} is still committing offsets at the source; stop its consumers"))
+            committed().map(|(id, _)| {
+                format!("group {id} is still committing offsets at the source; stop its consumers")
+            })
         })
 }
 
@@ -33,25 +44,45 @@ impl MirrorCoordinator {
     /// Returns the reasons why a promotion now could leave records behind.
     #[must_use]
     pub fn promotion_blockers(&self) -> Vec<String> {
-        let Some(sample) = &self.latest else { return vec!["the source does not respond".to_owned()] };
+        let Some(sample) = &self.latest else {
+            return vec!["the source does not respond".to_owned()];
+        };
         let mut blockers = Vec::new();
         if (0..REQUIRED_IDLE_MS).contains(&(sample.time - self.last_change.0)) {
             blockers.push(self.last_change.1.clone());
         }
         for (name @ (topic, index), sampled) in &sample.partitions {
-            match (self.leader_in_state(name, MirrorPartitionState::Mirroring), sampled.end()) {
+            match (
+                self.leader_in_state(name, MirrorPartitionState::Mirroring),
+                sampled.end(),
+            ) {
                 (Err(reason), _) => blockers.push(reason),
-                (Ok(_), None) => blockers.push(format!("{topic}-{index} is unavailable at the source")),
-                (Ok(leader), Some(end)) if (leader.mirrored_end_offset, leader.log_end_offset) != (end, end) => {
-                    blockers.push(format!("{topic}-{index} is at offset {} of {end}", leader.mirrored_end_offset));
+                (Ok(_), None) => {
+                    blockers.push(format!("{topic}-{index} is unavailable at the source"))
+                }
+                (Ok(leader), Some(end))
+                    if (leader.mirrored_end_offset, leader.log_end_offset) != (end, end) =>
+                {
+                    blockers.push(format!(
+                        "{topic}-{index} is at offset {} of {end}",
+                        leader.mirrored_end_offset
+                    ));
                 }
                 (Ok(_), end) if sampled.stable_end != end => {
-                    blockers.push(format!("{topic}-{index} has an open transaction at the source"));
+                    blockers.push(format!(
+                        "{topic}-{index} has an open transaction at the source"
+                    ));
                 }
                 (Ok(_), _) => {}
             }
         }
-        if blockers.is_empty() && self.stored.recovery_point.as_ref().is_none_or(|point| point.time != sample.time) {
+        if blockers.is_empty()
+            && self
+                .stored
+                .recovery_point
+                .as_ref()
+                .is_none_or(|point| point.time != sample.time)
+        {
             blockers.push("the source's offsets have not been confirmed yet".to_owned());
         }
         blockers
@@ -68,7 +99,12 @@ impl MirrorCoordinator {
             return vec![reason.to_owned()];
         }
         let partitions = self.stored.partitions.keys();
-        partitions.filter_map(|name| self.leader_in_state(name, MirrorPartitionState::Paused).err()).collect()
+        partitions
+            .filter_map(|name| {
+                self.leader_in_state(name, MirrorPartitionState::Paused)
+                    .err()
+            })
+            .collect()
     }
 
     /// Returns the change that makes a topic writable.
@@ -78,15 +114,24 @@ impl MirrorCoordinator {
     /// Describes a partition whose cutover is not complete.
     pub fn release(&self, topic: &TopicImage) -> Result<MirrorTopicChange<'static>, String> {
         let stopped = |(partition_index, _)| {
-            let leader =
-                self.leader_in_state(&(topic.name().to_string(), partition_index), MirrorPartitionState::Stopped)?;
-            Ok(MirrorPartitionEpoch { partition_index, leader_epoch: leader.leader_epoch, ..Default::default() })
+            let leader = self.leader_in_state(
+                &(topic.name().to_string(), partition_index),
+                MirrorPartitionState::Stopped,
+            )?;
+            Ok(MirrorPartitionEpoch {
+                partition_index,
+                leader_epoch: leader.leader_epoch,
+                ..Default::default()
+            })
         };
         Ok(MirrorTopicChange {
             name: topic.name().to_string().into(),
             action: MirrorTopicAction::Release.name().into(),
             topic_id: topic.id(),
-            partitions: topic.partitions_from(0).map(stopped).collect::<Result<_, String>>()?,
+            partitions: topic
+                .partitions_from(0)
+                .map(stopped)
+                .collect::<Result<_, String>>()?,
             ..MirrorTopicChange::default()
         })
     }
@@ -99,7 +144,9 @@ impl MirrorCoordinator {
         let (topic, index) = name;
         match self.leaders.get(name) {
             Some(leader) if leader.state == state.name() => Ok(leader),
-            Some(leader) if leader.reason.is_empty() => Err(format!("{topic}-{index} is still {}", leader.state)),
+            Some(leader) if leader.reason.is_empty() => {
+                Err(format!("{topic}-{index} is still {}", leader.state))
+            }
             Some(leader) => Err(format!("{topic}-{index}: {}", leader.reason)),
             None => Err(format!("{topic}-{index} has no leader on this cluster")),
         }

@@ -1,7 +1,9 @@
 //! Turns samples of the source into recovery points, once the local partitions have reached them.
 
 use super::MirrorCoordinator;
-use crate::atomic_cut::{PartitionCut, PartitionHistory, Undecided, find_cut, is_idle_in_first_gap};
+use crate::atomic_cut::{
+    PartitionCut, PartitionHistory, Undecided, find_cut, is_idle_in_first_gap,
+};
 use crate::sample::SourceSample;
 use crate::stored::{PartitionName, PartitionRecoveryPoint, RecoveryPoint};
 use protocol::messages::sync_mirror_replicas_response::TransactionFragment;
@@ -30,38 +32,74 @@ type Cut = (BTreeMap<PartitionName, PartitionCut>, bool);
 impl PendingSample {
     /// Returns a partition that has not reached the sample.
     fn lagging_partition(&self) -> Option<&PartitionName> {
-        self.sample.partitions.keys().find(|name| !self.fragments.contains_key(*name))
+        self.sample
+            .partitions
+            .keys()
+            .find(|name| !self.fragments.contains_key(*name))
     }
 
     /// Returns the first offset of the transactions that overlap the sample in a partition.
     fn first_unstable_offset(&self, name: &PartitionName) -> Option<i64> {
-        self.fragments.get(name)?.iter().map(|fragment| fragment.first_offset).min()
+        self.fragments
+            .get(name)?
+            .iter()
+            .map(|fragment| fragment.first_offset)
+            .min()
     }
 
     fn cut(&self) -> Result<Cut, String> {
         let sample = &self.sample;
-        let active = self.fragments.iter().filter(|(_, fragments)| !fragments.is_empty());
+        let active = self
+            .fragments
+            .iter()
+            .filter(|(_, fragments)| !fragments.is_empty());
         let (names, histories): (Vec<PartitionName>, Vec<_>) = active
             .map(|(name, fragments)| {
-                (name.clone(), PartitionHistory { ends: &sample.partitions[name].ends, fragments })
+                (
+                    name.clone(),
+                    PartitionHistory {
+                        ends: &sample.partitions[name].ends,
+                        fragments,
+                    },
+                )
             })
             .unzip();
         let has_stable_groups = sample.has_all_groups && sample.has_stable_groups;
         if names.is_empty() {
             return Ok((BTreeMap::new(), has_stable_groups));
         }
-        if sample.ongoing.len() < 2 || histories.iter().any(|one| one.ends.len() <= sample.ongoing.len()) {
+        if sample.ongoing.len() < 2
+            || histories
+                .iter()
+                .any(|one| one.ends.len() <= sample.ongoing.len())
+        {
             return Err("a partition has just received its first transaction".to_owned());
         }
         if is_idle_in_first_gap(&histories, &sample.ongoing[0]) {
-            let cuts = histories.iter().map(|one| PartitionCut { offset: one.ends[1], commits: Vec::new() });
+            let cuts = histories.iter().map(|one| PartitionCut {
+                offset: one.ends[1],
+                commits: Vec::new(),
+            });
             return Ok((names.into_iter().zip(cuts).collect(), has_stable_groups));
         }
         // Start after the group offsets were read, so that the cut includes every transaction that they include.
-        let later: Vec<_> = histories.iter().map(|one| PartitionHistory { ends: &one.ends[1..], ..*one }).collect();
+        let later: Vec<_> = histories
+            .iter()
+            .map(|one| PartitionHistory {
+                ends: &one.ends[1..],
+                ..*one
+            })
+            .collect();
         match find_cut(&later, &sample.ongoing[1..]) {
-            Ok(cuts) => Ok((names.into_iter().zip(cuts).collect(), sample.has_all_groups && sample.groups.is_empty())),
-            Err(Undecided { partition, producer_id, first_offset }) => {
+            Ok(cuts) => Ok((
+                names.into_iter().zip(cuts).collect(),
+                sample.has_all_groups && sample.groups.is_empty(),
+            )),
+            Err(Undecided {
+                partition,
+                producer_id,
+                first_offset,
+            }) => {
                 let (topic, index) = &names[partition];
                 Err(format!(
                     "the transaction of producer {producer_id} at offset {first_offset} of {topic}-{index} cannot be \
@@ -78,8 +116,16 @@ impl MirrorCoordinator {
     #[must_use]
     pub fn should_check_producers(&self, now: i64, name: &PartitionName) -> bool {
         self.lag_targets.contains_key(name)
-            && self.stored.recovery_point.as_ref().is_some_and(|point| now - point.time < EXPIRATION_MS)
-            && self.stored.partitions.get(name).is_some_and(|one| one.recovery.is_some() && !one.has_transactions)
+            && self
+                .stored
+                .recovery_point
+                .as_ref()
+                .is_some_and(|point| now - point.time < EXPIRATION_MS)
+            && self
+                .stored
+                .partitions
+                .get(name)
+                .is_some_and(|one| one.recovery.is_some() && !one.has_transactions)
     }
 
     /// Counts the time between two consecutive samples toward the recovery point's expiration.
@@ -95,49 +141,89 @@ impl MirrorCoordinator {
     /// Discards the recovery point and the pending samples, unless they are older than `time`.
     pub(super) fn discard_recovery_points_from(&mut self, time: i64) {
         self.pending.retain(|pending| pending.sample.time < time);
-        self.stored.recovery_point.take_if(|point| point.time >= time);
+        self.stored
+            .recovery_point
+            .take_if(|point| point.time >= time);
     }
 
     /// Returns a partition's log start offset in the oldest pending sample.
     pub(super) fn oldest_pending_start(&self, name: &PartitionName) -> Option<i64> {
-        self.pending.iter().find_map(|pending| pending.sample.partitions.get(name)?.start)
+        self.pending
+            .iter()
+            .find_map(|pending| pending.sample.partitions.get(name)?.start)
     }
 
     /// Removes the partitions' offsets of a recovery point that has been discarded.
     pub(super) fn clear_discarded_offsets(&mut self) {
         if self.stored.recovery_point.is_none() {
-            self.stored.partitions.values_mut().for_each(|partition| partition.recovery = None);
+            self.stored
+                .partitions
+                .values_mut()
+                .for_each(|partition| partition.recovery = None);
         }
     }
 
     pub(super) fn add_pending_sample(&mut self, sample: &SourceSample) {
-        self.pending.retain(|pending| sample.time - pending.sample.time <= EXPIRATION_MS);
+        self.pending
+            .retain(|pending| sample.time - pending.sample.time <= EXPIRATION_MS);
         if !sample.is_consistent {
             return;
         }
-        let exempt = sample.partitions.iter().filter(|(_, partition)| partition.has_no_transactions);
+        let exempt = sample
+            .partitions
+            .iter()
+            .filter(|(_, partition)| partition.has_no_transactions);
         let fragments = exempt.map(|(name, _)| (name.clone(), Vec::new())).collect();
-        self.pending.push(PendingSample { sample: sample.clone(), fragments });
+        self.pending.push(PendingSample {
+            sample: sample.clone(),
+            fragments,
+        });
         if self.pending.len() > MAX_PENDING_SAMPLES {
             // Keep the samples evenly spaced, so that a mirror with a steady lag reaches one regularly.
-            let gap_without = |at: &usize| self.pending[at + 1].sample.time - self.pending[at - 1].sample.time;
-            let closest = (1..MAX_PENDING_SAMPLES).min_by_key(gap_without).expect("the range is not empty");
+            let gap_without =
+                |at: &usize| self.pending[at + 1].sample.time - self.pending[at - 1].sample.time;
+            let closest = (1..MAX_PENDING_SAMPLES)
+                .min_by_key(gap_without)
+                .expect("the range is not empty");
             self.pending.remove(closest);
         }
     }
 
     /// Returns a partition's lowest offset in the pending samples, or only in those that it has not reached.
-    pub(super) fn oldest_pending_offset(&self, name: &PartitionName, only_unreached: bool) -> Option<i64> {
-        let samples = self.pending.iter().filter(|pending| !(only_unreached && pending.fragments.contains_key(name)));
-        samples.filter_map(|pending| pending.sample.partitions.get(name)?.ends.first().copied()).min()
+    pub(super) fn oldest_pending_offset(
+        &self,
+        name: &PartitionName,
+        only_unreached: bool,
+    ) -> Option<i64> {
+        let samples = self
+            .pending
+            .iter()
+            .filter(|pending| !(only_unreached && pending.fragments.contains_key(name)));
+        samples
+            .filter_map(|pending| pending.sample.partitions.get(name)?.ends.first().copied())
+            .min()
     }
 
     /// Returns the offset below which no future recovery point changes a record of the partition.
     pub(super) fn next_stable_offset(&self, name: &PartitionName) -> i64 {
-        let Some(leader) = self.leaders.get(name) else { return 0 };
-        let sampled = self.pending.iter().filter_map(|pending| pending.first_unstable_offset(name));
-        let unstable = sampled.chain(leader.transactions.iter().map(|fragment| fragment.first_offset));
-        unstable.fold(self.oldest_pending_offset(name, false).unwrap_or(leader.mirrored_end_offset), i64::min)
+        let Some(leader) = self.leaders.get(name) else {
+            return 0;
+        };
+        let sampled = self
+            .pending
+            .iter()
+            .filter_map(|pending| pending.first_unstable_offset(name));
+        let unstable = sampled.chain(
+            leader
+                .transactions
+                .iter()
+                .map(|fragment| fragment.first_offset),
+        );
+        unstable.fold(
+            self.oldest_pending_offset(name, false)
+                .unwrap_or(leader.mirrored_end_offset),
+            i64::min,
+        )
     }
 
     pub(super) fn advance_recovery_point(&mut self) {
@@ -160,15 +246,31 @@ impl MirrorCoordinator {
     /// Takes the fragments of the partitions that have reached a sample. Returns false if some are no longer known.
     fn collect_fragments(&self, pending: &mut PendingSample) -> bool {
         for (name, sampled) in &pending.sample.partitions {
-            let (Some(first), Some(last)) = (sampled.ends.first().copied(), sampled.end()) else { return false };
-            let has_reached = self.leaders.get(name).filter(|one| one.is_verified && one.mirrored_end_offset >= last);
-            let Some(leader) = has_reached.filter(|_| !pending.fragments.contains_key(name)) else { continue };
+            let (Some(first), Some(last)) = (sampled.ends.first().copied(), sampled.end()) else {
+                return false;
+            };
+            let has_reached = self
+                .leaders
+                .get(name)
+                .filter(|one| one.is_verified && one.mirrored_end_offset >= last);
+            let Some(leader) = has_reached.filter(|_| !pending.fragments.contains_key(name)) else {
+                continue;
+            };
             if leader.has_transactions && leader.transactions_from > first {
                 return false;
             }
-            let overlaps =
-                |one: &&TransactionFragment| one.first_offset < last && !(0..first).contains(&one.marker_offset);
-            pending.fragments.insert(name.clone(), leader.transactions.iter().filter(overlaps).cloned().collect());
+            let overlaps = |one: &&TransactionFragment| {
+                one.first_offset < last && !(0..first).contains(&one.marker_offset)
+            };
+            pending.fragments.insert(
+                name.clone(),
+                leader
+                    .transactions
+                    .iter()
+                    .filter(overlaps)
+                    .cloned()
+                    .collect(),
+            );
         }
         true
     }
@@ -187,29 +289,64 @@ impl MirrorCoordinator {
         for (name, partition) in &mut self.stored.partitions {
             let sampled = sample.partitions.get(name);
             // A partition whose topic was deleted at the source keeps all its records.
-            let offset = sampled.and_then(|sampled| sampled.end()).unwrap_or(partition.mirrored_end);
-            let PartitionCut { offset, commits } =
-                cuts.remove(name).unwrap_or(PartitionCut { offset, commits: Vec::new() });
-            let stable_offset = pending.first_unstable_offset(name).map_or(offset, |first| first.min(offset));
+            let offset = sampled
+                .and_then(|sampled| sampled.end())
+                .unwrap_or(partition.mirrored_end);
+            let PartitionCut { offset, commits } = cuts.remove(name).unwrap_or(PartitionCut {
+                offset,
+                commits: Vec::new(),
+            });
+            let stable_offset = pending
+                .first_unstable_offset(name)
+                .map_or(offset, |first| first.min(offset));
             // A replica that started inside a transaction would not know its first offset.
-            let source_start = sampled.and_then(|sampled| sampled.start).map(|start| start.min(stable_offset));
+            let source_start = sampled
+                .and_then(|sampled| sampled.start)
+                .map(|start| start.min(stable_offset));
             let is_covered = sampled.is_some() || sample.deleted_topics.contains(&name.0);
-            partition.recovery =
-                is_covered.then_some(PartitionRecoveryPoint { offset, stable_offset, commits, source_start });
+            partition.recovery = is_covered.then_some(PartitionRecoveryPoint {
+                offset,
+                stable_offset,
+                commits,
+                source_start,
+            });
         }
         let SourceSample { time, groups, .. } = pending.sample;
-        self.stored.recovery_point = Some(RecoveryPoint { time, outdated_ms: 0, groups, has_exact_groups });
+        self.stored.recovery_point = Some(RecoveryPoint {
+            time,
+            outdated_ms: 0,
+            groups,
+            has_exact_groups,
+        });
     }
 
     pub(super) fn stale_recovery_point_reason(&self) -> Option<String> {
-        let now = self.latest.as_ref().filter(|_| self.has_transactions())?.time;
-        if self.stored.recovery_point.as_ref().is_some_and(|point| now - point.time < STALE_AFTER_MS) {
+        let now = self
+            .latest
+            .as_ref()
+            .filter(|_| self.has_transactions())?
+            .time;
+        if self
+            .stored
+            .recovery_point
+            .as_ref()
+            .is_some_and(|point| now - point.time < STALE_AFTER_MS)
+        {
             return None;
         }
-        let lagging = self.pending.first().and_then(PendingSample::lagging_partition);
+        let lagging = self
+            .pending
+            .first()
+            .and_then(PendingSample::lagging_partition);
         let reason = match self.latest.as_ref()?.is_consistent {
-            true => self.undecided.clone().or(lagging.map(|(topic, index)| format!("{topic}-{index} is behind")))?,
-            false => "a broker or partition of the source is unavailable, or its topics are changing".to_owned(),
+            true => self
+                .undecided
+                .clone()
+                .or(lagging.map(|(topic, index)| format!("{topic}-{index} is behind")))?,
+            false => {
+                "a broker or partition of the source is unavailable, or its topics are changing"
+                    .to_owned()
+            }
         };
         Some(format!("the recovery point cannot advance: {reason}"))
     }

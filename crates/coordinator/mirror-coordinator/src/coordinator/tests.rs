@@ -11,13 +11,24 @@ use types::Uuid;
 const HOUR_MS: i64 = 3_600_000;
 
 fn new_coordinator() -> MirrorCoordinator {
-    let partitions = (0..2).map(|index| (("t".to_owned(), index), StoredPartition::default())).collect();
-    MirrorCoordinator::new(StoredMirror { partitions, ..StoredMirror::default() })
+    let partitions = (0..2)
+        .map(|index| (("t".to_owned(), index), StoredPartition::default()))
+        .collect();
+    MirrorCoordinator::new(StoredMirror {
+        partitions,
+        ..StoredMirror::default()
+    })
 }
 
 fn sample(time: i64, end: i64) -> SourceSample {
-    let partition = SampledPartition { start: Some(end / 2), ends: vec![end; 2], ..SampledPartition::default() };
-    let partitions = (0..2).map(|index| (("t".to_owned(), index), partition.clone())).collect();
+    let partition = SampledPartition {
+        start: Some(end / 2),
+        ends: vec![end; 2],
+        ..SampledPartition::default()
+    };
+    let partitions = (0..2)
+        .map(|index| (("t".to_owned(), index), partition.clone()))
+        .collect();
     SourceSample {
         time,
         partitions,
@@ -47,14 +58,26 @@ fn cycle(
 ) -> Option<i64> {
     coordinator.on_sample(MirrorState::Mirroring, sample);
     coordinator.on_leaders(MirrorState::Mirroring, leaders);
-    coordinator.stored.recovery_point.as_ref().map(|point| point.time)
+    coordinator
+        .stored
+        .recovery_point
+        .as_ref()
+        .map(|point| point.time)
 }
 
 /// Returns the rollback offset and the log start offset that partition 0 is given.
 fn directive(coordinator: &MirrorCoordinator) -> (i64, i64) {
     let (name, source_cluster_id, settings) = Default::default();
     let (state, cutover) = (MirrorState::Mirroring, CutoverKind::Promotion);
-    let mirror = Mirror { name, id: Uuid::ZERO, version: 1, state, cutover, source_cluster_id, settings };
+    let mirror = Mirror {
+        name,
+        id: Uuid::ZERO,
+        version: 1,
+        state,
+        cutover,
+        source_cluster_id,
+        settings,
+    };
     let first = coordinator.directives(&mirror).next().unwrap();
     (first.rollback_offset, first.log_start_offset)
 }
@@ -62,42 +85,91 @@ fn directive(coordinator: &MirrorCoordinator) -> (i64, i64) {
 #[test]
 fn sample_is_used_once_all_partitions_have_reached_it() {
     let coordinator = &mut new_coordinator();
-    assert_eq!(cycle(coordinator, Some(sample(1, 10)), leaders([50, 9])), None);
-    assert_eq!(directive(coordinator), (10, 5), "compaction must not pass a possible recovery point");
-    assert_eq!(cycle(coordinator, Some(sample(2, 60)), leaders([60, 10])), Some(1));
-    assert_eq!(directive(coordinator), (10, 5), "the input of transactions that may be rolled back must remain");
+    assert_eq!(
+        cycle(coordinator, Some(sample(1, 10)), leaders([50, 9])),
+        None
+    );
+    assert_eq!(
+        directive(coordinator),
+        (10, 5),
+        "compaction must not pass a possible recovery point"
+    );
+    assert_eq!(
+        cycle(coordinator, Some(sample(2, 60)), leaders([60, 10])),
+        Some(1)
+    );
+    assert_eq!(
+        directive(coordinator),
+        (10, 5),
+        "the input of transactions that may be rolled back must remain"
+    );
 
     coordinator.on_leaders(MirrorState::Stopping, leaders([60, 60]));
-    assert_eq!(directive(coordinator), (10, 5), "a cutover freezes the recovery point");
+    assert_eq!(
+        directive(coordinator),
+        (10, 5),
+        "a cutover freezes the recovery point"
+    );
     assert_eq!(cycle(coordinator, None, leaders([60, 60])), Some(2));
 }
 
 #[test]
 fn recovery_point_is_not_exact_once_a_groups_input_was_skipped() {
     let coordinator = &mut new_coordinator();
-    for (time, ends, log_start, is_exact) in
-        [(10, [10, 10], 10, true), (20, [20, 10], 15, false), (30, [30, 30], 15, true)]
-    {
+    for (time, ends, log_start, is_exact) in [
+        (10, [10, 10], 10, true),
+        (20, [20, 10], 15, false),
+        (30, [30, 30], 15, true),
+    ] {
         let (mut sample, mut leaders) = (sample(time, time), leaders(ends));
         let offsets = [(("t".to_owned(), 0), GroupOffset::at(time))].into();
-        sample.groups.insert("g".to_owned(), GroupOffsets { is_share_group: false, offsets });
+        sample.groups.insert(
+            "g".to_owned(),
+            GroupOffsets {
+                is_share_group: false,
+                offsets,
+            },
+        );
         leaders[0].log_start_offset = log_start;
         cycle(coordinator, Some(sample), leaders);
-        assert_eq!(coordinator.stored.recovery_point.as_ref().unwrap().has_exact_groups, is_exact);
+        assert_eq!(
+            coordinator
+                .stored
+                .recovery_point
+                .as_ref()
+                .unwrap()
+                .has_exact_groups,
+            is_exact
+        );
         assert_eq!(coordinator.stored.cutover_notes.is_empty(), is_exact);
     }
 }
 
 #[test]
 fn incomplete_evidence_gives_no_recovery_point() {
-    let inconsistent = SourceSample { is_consistent: false, ..sample(1, 10) };
-    assert_eq!(cycle(&mut new_coordinator(), Some(inconsistent), leaders([20, 20])), None);
-    let changes: [fn(&mut MirrorLeaderStatus<'_>); 2] =
-        [|leader| leader.is_verified = false, |leader| leader.transactions_from = 11];
+    let inconsistent = SourceSample {
+        is_consistent: false,
+        ..sample(1, 10)
+    };
+    assert_eq!(
+        cycle(
+            &mut new_coordinator(),
+            Some(inconsistent),
+            leaders([20, 20])
+        ),
+        None
+    );
+    let changes: [fn(&mut MirrorLeaderStatus<'_>); 2] = [
+        |leader| leader.is_verified = false,
+        |leader| leader.transactions_from = 11,
+    ];
     for change in changes {
         let mut reports = leaders([20, 20]);
         change(&mut reports[0]);
-        assert_eq!(cycle(&mut new_coordinator(), Some(sample(1, 10)), reports), None);
+        assert_eq!(
+            cycle(&mut new_coordinator(), Some(sample(1, 10)), reports),
+            None
+        );
     }
 }
 
@@ -106,18 +178,35 @@ fn lagging_partition_without_transactions_does_not_delay_the_recovery_point() {
     let (coordinator, plain) = (&mut new_coordinator(), ("t".to_owned(), 1));
     cycle(coordinator, Some(sample(1, 10)), leaders([10, 10]));
     cycle(coordinator, Some(sample(2, 20)), leaders([20, 10]));
-    assert!(coordinator.should_check_producers(3, &plain) && !coordinator.should_check_producers(2 * HOUR_MS, &plain));
+    assert!(
+        coordinator.should_check_producers(3, &plain)
+            && !coordinator.should_check_producers(2 * HOUR_MS, &plain)
+    );
     let mut checked = sample(3, 30);
-    checked.partitions.get_mut(&plain).unwrap().has_no_transactions = true;
-    assert_eq!(cycle(coordinator, Some(checked), leaders([30, 10])), Some(3));
+    checked
+        .partitions
+        .get_mut(&plain)
+        .unwrap()
+        .has_no_transactions = true;
+    assert_eq!(
+        cycle(coordinator, Some(checked), leaders([30, 10])),
+        Some(3)
+    );
 }
 
 #[test]
 fn mirror_with_a_steady_lag_keeps_getting_recovery_points() {
     let coordinator = &mut new_coordinator();
     for time in 1_000..5_000 {
-        let point = cycle(coordinator, Some(sample(time, time)), leaders([time - 600; 2]));
-        assert!(time < 1_600 || point >= Some(time - 700), "{point:?} at {time}");
+        let point = cycle(
+            coordinator,
+            Some(sample(time, time)),
+            leaders([time - 600; 2]),
+        );
+        assert!(
+            time < 1_600 || point >= Some(time - 700),
+            "{point:?} at {time}"
+        );
         assert!(coordinator.pending.len() <= 16);
     }
 }
@@ -128,10 +217,22 @@ fn recovery_point_expires_only_after_holding_back_new_records_for_an_hour() {
     cycle(coordinator, Some(sample(1, 10)), leaders([10, 10]));
     cycle(coordinator, Some(sample(2, 20)), leaders([20, 10]));
     for minute in 0..300 {
-        assert_eq!(cycle(coordinator, Some(sample(3 + minute * 60_000, 20)), leaders([20, 10])), Some(1));
+        assert_eq!(
+            cycle(
+                coordinator,
+                Some(sample(3 + minute * 60_000, 20)),
+                leaders([20, 10])
+            ),
+            Some(1)
+        );
     }
-    let mut points = (0..=61)
-        .map(|minute| cycle(coordinator, Some(sample(5 * HOUR_MS + minute * 60_000, 30)), leaders([30 + minute, 10])));
+    let mut points = (0..=61).map(|minute| {
+        cycle(
+            coordinator,
+            Some(sample(5 * HOUR_MS + minute * 60_000, 30)),
+            leaders([30 + minute, 10]),
+        )
+    });
     assert_eq!((points.nth(59), points.last()), (Some(Some(1)), Some(None)));
     assert_eq!(directive(coordinator), (30, 15));
 }
@@ -139,10 +240,21 @@ fn recovery_point_expires_only_after_holding_back_new_records_for_an_hour() {
 #[test]
 fn exact_group_offsets_are_preferred_for_five_seconds() {
     let coordinator = &mut new_coordinator();
-    let inexact = |time| Some(SourceSample { has_stable_groups: false, ..sample(time, 20) });
+    let inexact = |time| {
+        Some(SourceSample {
+            has_stable_groups: false,
+            ..sample(time, 20)
+        })
+    };
     cycle(coordinator, Some(sample(0, 10)), leaders([10, 10]));
-    assert_eq!(cycle(coordinator, inexact(4_999), leaders([20, 20])), Some(0));
-    assert_eq!(cycle(coordinator, inexact(5_000), leaders([20, 20])), Some(5_000));
+    assert_eq!(
+        cycle(coordinator, inexact(4_999), leaders([20, 20])),
+        Some(0)
+    );
+    assert_eq!(
+        cycle(coordinator, inexact(5_000), leaders([20, 20])),
+        Some(5_000)
+    );
 }
 
 #[test]
@@ -159,12 +271,39 @@ fn truncation_below_the_recovery_point_discards_it() {
 fn compaction_stays_below_a_transaction_that_a_rollback_would_abort() {
     let (coordinator, mut spanned) = (&mut new_coordinator(), sample(1, 10));
     spanned.ongoing = vec![[7].into(); 2];
-    spanned.partitions.values_mut().for_each(|partition| partition.ends.push(10));
+    spanned
+        .partitions
+        .values_mut()
+        .for_each(|partition| partition.ends.push(10));
     let mut reports = leaders([20, 9]);
     let (producer_id, first_offset, last_offset, marker_offset) = (7, 4, 12, 15);
-    let fragment = TransactionFragment { producer_id, first_offset, last_offset, marker_offset, ..Default::default() };
+    let fragment = TransactionFragment {
+        producer_id,
+        first_offset,
+        last_offset,
+        marker_offset,
+        ..Default::default()
+    };
     reports[0].transactions.push(fragment);
-    assert_eq!((cycle(coordinator, Some(spanned), reports), directive(coordinator).0), (None, 4));
-    assert_eq!((cycle(coordinator, None, leaders([20, 9])), directive(coordinator).0), (None, 4));
-    assert_eq!((cycle(coordinator, None, leaders([20, 10])), directive(coordinator).0), (Some(1), 4));
+    assert_eq!(
+        (
+            cycle(coordinator, Some(spanned), reports),
+            directive(coordinator).0
+        ),
+        (None, 4)
+    );
+    assert_eq!(
+        (
+            cycle(coordinator, None, leaders([20, 9])),
+            directive(coordinator).0
+        ),
+        (None, 4)
+    );
+    assert_eq!(
+        (
+            cycle(coordinator, None, leaders([20, 10])),
+            directive(coordinator).0
+        ),
+        (Some(1), 4)
+    );
 }

@@ -30,17 +30,32 @@ impl Record {
     pub fn encode(&self) -> (Vec<u8>, Option<Vec<u8>>) {
         match self {
             Record::Snapshot(key, value) => {
-                let (group_id, topic_id, partition) = (Cow::Borrowed(&*key.group), key.topic, key.partition);
-                let key = ShareSnapshotKey { group_id, topic_id, partition };
+                let (group_id, topic_id, partition) =
+                    (Cow::Borrowed(&*key.group), key.topic, key.partition);
+                let key = ShareSnapshotKey {
+                    group_id,
+                    topic_id,
+                    partition,
+                };
                 (
                     encode_with_prefix(SNAPSHOT_RECORD_TYPE, &key),
-                    value.as_ref().map(|value| encode_with_prefix(RECORD_VERSION, value)),
+                    value
+                        .as_ref()
+                        .map(|value| encode_with_prefix(RECORD_VERSION, value)),
                 )
             }
             Record::Update(key, value) => {
-                let (group_id, topic_id, partition) = (Cow::Borrowed(&*key.group), key.topic, key.partition);
+                let (group_id, topic_id, partition) =
+                    (Cow::Borrowed(&*key.group), key.topic, key.partition);
                 (
-                    encode_with_prefix(UPDATE_RECORD_TYPE, &ShareUpdateKey { group_id, topic_id, partition }),
+                    encode_with_prefix(
+                        UPDATE_RECORD_TYPE,
+                        &ShareUpdateKey {
+                            group_id,
+                            topic_id,
+                            partition,
+                        },
+                    ),
                     Some(encode_with_prefix(RECORD_VERSION, value)),
                 )
             }
@@ -81,7 +96,10 @@ impl Record {
                 let Some(value) = value else { return Ok(None) };
                 let mut reader = Reader::new(value);
                 let version = reader.i16()?;
-                Ok(Some(Record::Update(key, ShareUpdateValue::decode(&mut reader, version)?)))
+                Ok(Some(Record::Update(
+                    key,
+                    ShareUpdateValue::decode(&mut reader, version)?,
+                )))
             }
             _ => Ok(None),
         }
@@ -90,9 +108,12 @@ impl Record {
     /// Returns the record's approximate size in a batch, in bytes.
     pub(super) fn size(&self) -> usize {
         let (key, value) = match self {
-            Record::Snapshot(key, value) => {
-                (key, value.as_ref().map_or(0, |value| value.encoded_len(RECORD_VERSION).unwrap_or(0)))
-            }
+            Record::Snapshot(key, value) => (
+                key,
+                value
+                    .as_ref()
+                    .map_or(0, |value| value.encoded_len(RECORD_VERSION).unwrap_or(0)),
+            ),
             Record::Update(key, value) => (key, value.encoded_len(RECORD_VERSION).unwrap_or(0)),
         };
         key.group.len() + value + 40
@@ -100,14 +121,29 @@ impl Record {
 }
 
 fn encode_with_prefix(prefix: i16, body: &impl Encode) -> Vec<u8> {
-    let mut writer = Writer { buf: prefix.to_be_bytes().to_vec(), ..Writer::default() };
-    body.encode(&mut writer, RECORD_VERSION).expect("a record should encode in its version");
+    let mut writer = Writer {
+        buf: prefix.to_be_bytes().to_vec(),
+        ..Writer::default()
+    };
+    body.encode(&mut writer, RECORD_VERSION)
+        .expect("a record should encode in its version");
     writer.buf
 }
 
 pub(super) fn batch_from_snapshot(batch: &snapshot::StateBatch) -> StateBatch {
-    let snapshot::StateBatch { first_offset, last_offset, delivery_state, delivery_count, .. } = *batch;
-    StateBatch { first_offset, last_offset, state: delivery_state, count: delivery_count }
+    let snapshot::StateBatch {
+        first_offset,
+        last_offset,
+        delivery_state,
+        delivery_count,
+        ..
+    } = *batch;
+    StateBatch {
+        first_offset,
+        last_offset,
+        state: delivery_state,
+        count: delivery_count,
+    }
 }
 
 pub(super) fn batch_to_snapshot(batch: &StateBatch) -> snapshot::StateBatch {
@@ -121,8 +157,19 @@ pub(super) fn batch_to_snapshot(batch: &StateBatch) -> snapshot::StateBatch {
 }
 
 pub(super) fn batch_from_update(batch: &update::StateBatch) -> StateBatch {
-    let update::StateBatch { first_offset, last_offset, delivery_state, delivery_count, .. } = *batch;
-    StateBatch { first_offset, last_offset, state: delivery_state, count: delivery_count }
+    let update::StateBatch {
+        first_offset,
+        last_offset,
+        delivery_state,
+        delivery_count,
+        ..
+    } = *batch;
+    StateBatch {
+        first_offset,
+        last_offset,
+        state: delivery_state,
+        count: delivery_count,
+    }
 }
 
 pub(super) fn batch_to_update(batch: &StateBatch) -> update::StateBatch {

@@ -2,8 +2,8 @@
 //! acquisition lock expires.
 
 use super::{
-    AcquisitionLock, DeadLetterRange, DeliveryState, InFlightRange, RangeState, SharePartition, SharePartitionConfig,
-    StateWrite, state_after_release,
+    AcquisitionLock, DeadLetterRange, DeliveryState, InFlightRange, RangeState, SharePartition,
+    SharePartitionConfig, StateWrite, state_after_release,
 };
 use crate::StateBatch;
 use std::sync::Arc;
@@ -78,13 +78,23 @@ impl SharePartition {
         member: &Arc<str>,
         all: &[Acknowledgement],
     ) -> Result<Option<StateWrite>, ApiError> {
-        let mut deciding = AckChanges { write_id: self.write_count + 1, ..AckChanges::default() };
+        let mut deciding = AckChanges {
+            write_id: self.write_count + 1,
+            ..AckChanges::default()
+        };
         let start = self.start;
         for one in all.iter().filter(|one| one.last_offset >= start) {
             let result = self.check_delivered(one).and_then(|()| {
                 let mut parts = one.ranges_by_type().into_iter();
                 parts.try_for_each(|(first, last, ack_type)| {
-                    self.apply_ack(now, limits, member, (first.max(start), last), ack_type, &mut deciding)
+                    self.apply_ack(
+                        now,
+                        limits,
+                        member,
+                        (first.max(start), last),
+                        ack_type,
+                        &mut deciding,
+                    )
                 })
             });
             if let Err(error) = result {
@@ -93,7 +103,11 @@ impl SharePartition {
                 return Err(error);
             }
         }
-        let AckChanges { batches, dead_letters, .. } = deciding;
+        let AckChanges {
+            batches,
+            dead_letters,
+            ..
+        } = deciding;
         // If a new leader could redeliver records below the start offset, acknowledging them persists that offset.
         let is_late = all.iter().any(|one| one.first_offset < start);
         let needs_write = !batches.is_empty() || (is_late && self.has_unpersisted_archives);
@@ -108,12 +122,20 @@ impl SharePartition {
                 "Batch record not found. The request batch offsets are not found in the cache.",
             ));
         }
-        let end = self.ranges.range(..=one.last_offset).next_back().map_or(self.start, |(_, run)| run.original_range.1);
+        let end = self
+            .ranges
+            .range(..=one.last_offset)
+            .next_back()
+            .map_or(self.start, |(_, run)| run.original_range.1);
         if end < one.first_offset {
-            return invalid("Batch record not found. The first offset in request is past acquired records.");
+            return invalid(
+                "Batch record not found. The first offset in request is past acquired records.",
+            );
         }
         if end < one.last_offset {
-            return invalid("Batch record not found. The last offset in request is past acquired records.");
+            return invalid(
+                "Batch record not found. The last offset in request is past acquired records.",
+            );
         }
         Ok(())
     }
@@ -132,11 +154,15 @@ impl SharePartition {
         }
         self.check_acquired_by(member, first_offset, last_offset)?;
         if ack_type == ack_type::ACK_TYPE_RENEW && !limits.renew_enabled {
-            return Err(invalid_record_state("Renewing acquisition locks is not enabled for the group."));
+            return Err(invalid_record_state(
+                "Renewing acquisition locks is not enabled for the group.",
+            ));
         }
         let number = deciding.write_id;
         for (first_offset, run) in self.ranges_within(first_offset, last_offset) {
-            let RangeState::Acquired(lock) = &mut run.state else { continue };
+            let RangeState::Acquired(lock) = &mut run.state else {
+                continue;
+            };
             let outcome = match ack_type {
                 ack_type::ACK_TYPE_RENEW => {
                     lock.expires_at = now.plus_millis(i64::from(limits.lock_ms));
@@ -155,7 +181,12 @@ impl SharePartition {
             };
             let (last_offset, count) = (run.last_offset, run.count);
             run.state = RangeState::PendingWrite(outcome, lock.clone(), number);
-            deciding.batches.push(StateBatch { first_offset, last_offset, state: outcome.code(), count });
+            deciding.batches.push(StateBatch {
+                first_offset,
+                last_offset,
+                state: outcome.code(),
+                count,
+            });
             if outcome == DeliveryState::Archiving {
                 deciding.dead_letters.push(DeadLetterRange {
                     first_offset,
@@ -170,19 +201,27 @@ impl SharePartition {
 
     /// Checks that the member holds all of these records.
     fn check_acquired_by(&self, member: &Arc<str>, first: i64, last: i64) -> Result<(), ApiError> {
-        let around = self.ranges.range(..=first).next_back().filter(|(_, run)| run.last_offset >= first);
+        let around = self
+            .ranges
+            .range(..=first)
+            .next_back()
+            .filter(|(_, run)| run.last_offset >= first);
         let from = around.map_or(first, |(first, _)| *first);
         let mut at = from;
         for (start, run) in self.ranges.range(from..=last) {
             if *start > at {
-                return Err(invalid_record_state("The offset cannot be acknowledged. The offset is not acquired."));
+                return Err(invalid_record_state(
+                    "The offset cannot be acknowledged. The offset is not acquired.",
+                ));
             }
             at = run.last_offset + 1;
             let is_full_range = (*start, run.last_offset) == run.original_range;
             match (&run.state, is_full_range) {
                 (RangeState::Acquired(lock), _) if lock.member == *member => {}
                 (RangeState::Acquired(_), true) => {
-                    return Err(invalid_record_state("Member is not the owner of batch record"));
+                    return Err(invalid_record_state(
+                        "Member is not the owner of batch record",
+                    ));
                 }
                 (RangeState::Acquired(_), false) => {
                     return Err(invalid_record_state("Member is not the owner of offset"));
@@ -193,7 +232,9 @@ impl SharePartition {
                     ));
                 }
                 (RangeState::Is(_) | RangeState::PendingWrite(..), false) => {
-                    return Err(invalid_record_state("The offset cannot be acknowledged. The offset is not acquired."));
+                    return Err(invalid_record_state(
+                        "The offset cannot be acknowledged. The offset is not acquired.",
+                    ));
                 }
             }
         }
@@ -213,16 +254,24 @@ impl SharePartition {
         let start = self.start;
         let (mut is_free, mut earliest_expiry) = (false, self.next_lock_expiry);
         for batch in &write.batches {
-            for (_, run) in self.ranges.range_mut(batch.first_offset..=batch.last_offset) {
-                let RangeState::PendingWrite(outcome, lock, number) = &run.state else { continue };
+            for (_, run) in self
+                .ranges
+                .range_mut(batch.first_offset..=batch.last_offset)
+            {
+                let RangeState::PendingWrite(outcome, lock, number) = &run.state else {
+                    continue;
+                };
                 if *number != write.write_id {
                     continue;
                 }
                 run.state = match is_written {
                     true => RangeState::Is(*outcome),
-                    false if lock.expires_at <= now => RangeState::Is(state_after_release(run.count, limits)),
+                    false if lock.expires_at <= now => {
+                        RangeState::Is(state_after_release(run.count, limits))
+                    }
                     false => {
-                        earliest_expiry = earliest_expiry.into_iter().chain([lock.expires_at]).min();
+                        earliest_expiry =
+                            earliest_expiry.into_iter().chain([lock.expires_at]).min();
                         RangeState::Acquired(lock.clone())
                     }
                 };
@@ -236,12 +285,20 @@ impl SharePartition {
     }
 
     /// Releases all records held by a member that has left.
-    pub fn release_member_records(&mut self, limits: &SharePartitionConfig, member: &str) -> Option<StateWrite> {
+    pub fn release_member_records(
+        &mut self,
+        limits: &SharePartitionConfig,
+        member: &str,
+    ) -> Option<StateWrite> {
         self.release_locks_where(limits, |lock| *lock.member == *member)
     }
 
     /// Releases records whose lock has expired.
-    pub fn release_expired_locks(&mut self, now: MonotonicTime, limits: &SharePartitionConfig) -> Option<StateWrite> {
+    pub fn release_expired_locks(
+        &mut self,
+        now: MonotonicTime,
+        limits: &SharePartitionConfig,
+    ) -> Option<StateWrite> {
         let write = self.release_locks_where(limits, |lock| lock.expires_at <= now);
         let locks = self.ranges.values().filter_map(|run| match &run.state {
             RangeState::Acquired(lock) => Some(lock.expires_at),
@@ -258,18 +315,35 @@ impl SharePartition {
     ) -> Option<StateWrite> {
         let (mut batches, mut dead) = (Vec::new(), Vec::new());
         for (first_offset, run) in &mut self.ranges {
-            let InFlightRange { last_offset, count, state, .. } = run;
+            let InFlightRange {
+                last_offset,
+                count,
+                state,
+                ..
+            } = run;
             let (first_offset, last_offset, count) = (*first_offset, *last_offset, *count);
-            let RangeState::Acquired(lock) = state else { continue };
+            let RangeState::Acquired(lock) = state else {
+                continue;
+            };
             if !is_over(lock) {
                 continue;
             }
             let outcome = state_after_release(count, limits);
             *state = RangeState::Is(outcome);
             self.has_unpersisted_archives |= outcome != DeliveryState::Available;
-            batches.push(StateBatch { first_offset, last_offset, state: outcome.code(), count });
+            batches.push(StateBatch {
+                first_offset,
+                last_offset,
+                state: outcome.code(),
+                count,
+            });
             if outcome == DeliveryState::Archiving {
-                dead.push(DeadLetterRange { first_offset, last_offset, count, is_rejected: false });
+                dead.push(DeadLetterRange {
+                    first_offset,
+                    last_offset,
+                    count,
+                    is_rejected: false,
+                });
             }
         }
         if batches.is_empty() {
@@ -287,7 +361,12 @@ impl SharePartition {
             if run.state == RangeState::Is(DeliveryState::Archiving) {
                 run.state = RangeState::Is(DeliveryState::Archived);
                 let state = DeliveryState::Archived.code();
-                batches.push(StateBatch { first_offset, last_offset: run.last_offset, state, count: run.count });
+                batches.push(StateBatch {
+                    first_offset,
+                    last_offset: run.last_offset,
+                    state,
+                    count: run.count,
+                });
             }
         }
         if batches.is_empty() {

@@ -1,7 +1,9 @@
 //! Acquires records for a share group member. Released records are redelivered first, followed by records that were
 //! never delivered.
 
-use super::{AcquisitionLock, DeliveryState, InFlightRange, RangeState, SharePartition, SharePartitionConfig};
+use super::{
+    AcquisitionLock, DeliveryState, InFlightRange, RangeState, SharePartition, SharePartitionConfig,
+};
 use std::sync::Arc;
 use types::MonotonicTime;
 
@@ -67,7 +69,11 @@ struct AcquisitionProgress<'a> {
 impl AcquisitionProgress<'_> {
     fn add_acquired(&mut self, first_offset: i64, last_offset: i64, count: i16) {
         self.remaining_records -= last_offset - first_offset + 1;
-        self.acquired.push(AcquiredRange { first_offset, last_offset, count });
+        self.acquired.push(AcquiredRange {
+            first_offset,
+            last_offset,
+            count,
+        });
     }
 }
 
@@ -76,7 +82,11 @@ impl SharePartition {
     /// starts at the first available offset. Returns `None` if no records can be acquired until some in-flight records
     /// are acknowledged.
     #[must_use]
-    pub fn fetch_range(&self, limits: &SharePartitionConfig, records_max: i64) -> Option<(i64, i64)> {
+    pub fn fetch_range(
+        &self,
+        limits: &SharePartitionConfig,
+        records_max: i64,
+    ) -> Option<(i64, i64)> {
         let (mut from, mut left) = (None, records_max);
         for (first, last) in self.available_ranges() {
             from.get_or_insert(first);
@@ -87,7 +97,10 @@ impl SharePartition {
         }
         let capacity = limits.max_record_locks - self.in_flight_count();
         if capacity > 0 {
-            return Some((from.unwrap_or(self.next), self.next + left.min(capacity) - 1));
+            return Some((
+                from.unwrap_or(self.next),
+                self.next + left.min(capacity) - 1,
+            ));
         }
         from.map(|from| (from, self.next - 1))
     }
@@ -99,7 +112,8 @@ impl SharePartition {
         self.ranges.iter().flat_map(move |(first, run)| {
             let hole = (at < *first).then(|| (at, first - 1));
             at = run.last_offset + 1;
-            hole.into_iter().chain(run.is_available().then_some((*first, run.last_offset)))
+            hole.into_iter()
+                .chain(run.is_available().then_some((*first, run.last_offset)))
         })
     }
 
@@ -114,7 +128,9 @@ impl SharePartition {
         from: i64,
         log: &[LogBatch],
     ) -> Vec<AcquiredRange> {
-        let (Some(first), Some(last)) = (log.first(), log.last()) else { return Vec::new() };
+        let (Some(first), Some(last)) = (log.first(), log.last()) else {
+            return Vec::new();
+        };
         if last.last_offset_in_batch < self.start || request.records_max <= 0 {
             return Vec::new();
         }
@@ -122,19 +138,36 @@ impl SharePartition {
         let (remaining_records, last) = match capacity {
             1.. => (request.records_max.min(capacity), last.last_offset_in_batch),
             // The limit on in-flight records is reached, so only released records can be acquired and no new ones.
-            _ => (request.records_max.min(self.next - from), last.last_offset_in_batch.min(self.next - 1)),
+            _ => (
+                request.records_max.min(self.next - from),
+                last.last_offset_in_batch.min(self.next - 1),
+            ),
         };
         // Another request may have advanced the start offset while the log was read.
         self.archive_compacted_offsets(from.max(self.start), first.first_offset);
         let expires_at = now.plus_millis(i64::from(limits.lock_ms));
-        let lock = AcquisitionLock { member: Arc::clone(&request.member), expires_at };
-        let mut acquisition =
-            AcquisitionProgress { lock, limits, request, log, remaining_records, acquired: Vec::new() };
+        let lock = AcquisitionLock {
+            member: Arc::clone(&request.member),
+            expires_at,
+        };
+        let mut acquisition = AcquisitionProgress {
+            lock,
+            limits,
+            request,
+            log,
+            remaining_records,
+            acquired: Vec::new(),
+        };
         let mut at = first.first_offset.max(self.start);
         while at <= last && acquisition.remaining_records > 0 {
-            let around = self.ranges.range(..=at).next_back().filter(|(_, run)| run.last_offset >= at);
-            let next =
-                around.or_else(|| self.ranges.range(at..).next()).map(|(first, run)| (*first, run.original_range));
+            let around = self
+                .ranges
+                .range(..=at)
+                .next_back()
+                .filter(|(_, run)| run.last_offset >= at);
+            let next = around
+                .or_else(|| self.ranges.range(at..).next())
+                .map(|(first, run)| (*first, run.original_range));
             at = match next {
                 Some((first, (_, end))) if first <= at => {
                     let end = end.min(last);
@@ -149,7 +182,10 @@ impl SharePartition {
         }
         let acquired = self.filter_aborted(acquisition.acquired, log);
         if !acquired.is_empty() {
-            self.next_lock_expiry = Some(self.next_lock_expiry.map_or(expires_at, |known| known.min(expires_at)));
+            self.next_lock_expiry = Some(
+                self.next_lock_expiry
+                    .map_or(expires_at, |known| known.min(expires_at)),
+            );
         }
         acquired
     }
@@ -167,20 +203,34 @@ impl SharePartition {
         }
         let mut at = from;
         while at < to {
-            let next = self.ranges.range(at..).next().map(|(first, run)| (*first, run.last_offset));
+            let next = self
+                .ranges
+                .range(at..)
+                .next()
+                .map(|(first, run)| (*first, run.last_offset));
             let (first, last_offset) = next.unwrap_or((to, to));
             if first > at {
                 let last_offset = first.min(to) - 1;
                 let state = RangeState::Is(DeliveryState::Archived);
-                self.ranges
-                    .insert(at, InFlightRange { last_offset, count: 0, state, original_range: (at, last_offset) });
+                self.ranges.insert(
+                    at,
+                    InFlightRange {
+                        last_offset,
+                        count: 0,
+                        state,
+                        original_range: (at, last_offset),
+                    },
+                );
                 at = last_offset + 1;
             } else {
                 at = last_offset + 1;
             }
         }
         self.next = self.next.max(to);
-        for (_, run) in self.ranges_within(from, to - 1).filter(|(_, run)| run.is_available()) {
+        for (_, run) in self
+            .ranges_within(from, to - 1)
+            .filter(|(_, run)| run.is_available())
+        {
             run.state = RangeState::Is(DeliveryState::Archived);
         }
         self.advance_start_offset();
@@ -188,12 +238,24 @@ impl SharePartition {
 
     /// Acquires never-delivered records from offset `first` up to at most `last`. Returns the last offset that was
     /// processed.
-    fn acquire_new(&mut self, acquisition: &mut AcquisitionProgress<'_>, first: i64, last: i64) -> i64 {
+    fn acquire_new(
+        &mut self,
+        acquisition: &mut AcquisitionProgress<'_>,
+        first: i64,
+        last: i64,
+    ) -> i64 {
         let end = if acquisition.remaining_records < last - first + 1 {
             // Extend the range to the end of the batch that contains the last requested record.
             let target_last = first + acquisition.remaining_records - 1;
-            let batch = acquisition.log.iter().rfind(|batch| batch.first_offset <= target_last);
-            batch.map_or(target_last, |batch| batch.last_offset_in_batch.max(target_last)).min(last)
+            let batch = acquisition
+                .log
+                .iter()
+                .rfind(|batch| batch.first_offset <= target_last);
+            batch
+                .map_or(target_last, |batch| {
+                    batch.last_offset_in_batch.max(target_last)
+                })
+                .min(last)
         } else {
             last
         };
@@ -207,7 +269,12 @@ impl SharePartition {
                 if end - first + 1 > request.batch_size {
                     for batch in log.iter().take_while(|batch| batch.first_offset <= end) {
                         if batch.first_offset - from >= request.batch_size {
-                            self.lock_new(acquisition, from, batch.first_offset - 1, batch.first_offset - 1);
+                            self.lock_new(
+                                acquisition,
+                                from,
+                                batch.first_offset - 1,
+                                batch.first_offset - 1,
+                            );
                             from = batch.first_offset;
                         }
                     }
@@ -225,7 +292,13 @@ impl SharePartition {
 
     /// Starts tracking the never-delivered records from `first` to `last_offset`. Records up to `last_locked` are
     /// acquired, and later records stay available.
-    fn lock_new(&mut self, acquisition: &mut AcquisitionProgress<'_>, first: i64, last_offset: i64, last_locked: i64) {
+    fn lock_new(
+        &mut self,
+        acquisition: &mut AcquisitionProgress<'_>,
+        first: i64,
+        last_offset: i64,
+        last_locked: i64,
+    ) {
         let original_range = (first, last_offset);
         let locked = InFlightRange {
             last_offset: last_locked,
@@ -251,7 +324,12 @@ impl SharePartition {
     ///
     /// Records with a high delivery count are handed out in progressively smaller groups, and one at a time on the last
     /// attempt. This keeps a poison record from using up the delivery attempts of the records around it.
-    fn acquire_for_redelivery(&mut self, acquisition: &mut AcquisitionProgress<'_>, first: i64, last: i64) -> bool {
+    fn acquire_for_redelivery(
+        &mut self,
+        acquisition: &mut AcquisitionProgress<'_>,
+        first: i64,
+        last: i64,
+    ) -> bool {
         let limit = acquisition.limits.max_deliveries;
         let throttled_from = REDELIVERY_THROTTLE_THRESHOLD.max(limit.saturating_add(1) / 2);
         let free: Vec<(i64, i16)> = self
@@ -284,8 +362,13 @@ impl SharePartition {
             self.split_range_at(first + allowed);
             self.lock_range_for_redelivery(acquisition, first);
             acquired += allowed;
-            let is_full = acquisition.request.mode == AcquireMode::RecordLimit && acquisition.remaining_records <= 0;
-            if allowed < len || is_last_attempt || is_full || part.is_some_and(|part| acquired >= part) {
+            let is_full = acquisition.request.mode == AcquireMode::RecordLimit
+                && acquisition.remaining_records <= 0;
+            if allowed < len
+                || is_last_attempt
+                || is_full
+                || part.is_some_and(|part| acquired >= part)
+            {
                 break;
             }
         }
@@ -293,7 +376,9 @@ impl SharePartition {
     }
 
     fn lock_range_for_redelivery(&mut self, acquisition: &mut AcquisitionProgress<'_>, first: i64) {
-        let Some(run) = self.ranges.get_mut(&first) else { return };
+        let Some(run) = self.ranges.get_mut(&first) else {
+            return;
+        };
         run.count = run.count.saturating_add(1);
         run.state = RangeState::Acquired(acquisition.lock.clone());
         let (last, count) = (run.last_offset, run.count);
@@ -311,21 +396,33 @@ impl SharePartition {
     }
 
     /// Archives records of aborted transactions and removes them from `acquired`.
-    fn filter_aborted(&mut self, acquired: Vec<AcquiredRange>, log: &[LogBatch]) -> Vec<AcquiredRange> {
+    fn filter_aborted(
+        &mut self,
+        acquired: Vec<AcquiredRange>,
+        log: &[LogBatch],
+    ) -> Vec<AcquiredRange> {
         let mut left = acquired;
         for batch in log.iter().filter(|batch| batch.is_aborted) {
             let mut rest = Vec::with_capacity(left.len() + 1);
             for one in left {
-                let (first, last) =
-                    (one.first_offset.max(batch.first_offset), one.last_offset.min(batch.last_offset_in_batch));
+                let (first, last) = (
+                    one.first_offset.max(batch.first_offset),
+                    one.last_offset.min(batch.last_offset_in_batch),
+                );
                 if first > last {
                     rest.push(one);
                     continue;
                 }
                 self.ranges_within(first, last)
                     .for_each(|(_, run)| run.state = RangeState::Is(DeliveryState::Archived));
-                rest.extend((one.first_offset < first).then(|| AcquiredRange { last_offset: first - 1, ..one }));
-                rest.extend((last < one.last_offset).then(|| AcquiredRange { first_offset: last + 1, ..one }));
+                rest.extend((one.first_offset < first).then(|| AcquiredRange {
+                    last_offset: first - 1,
+                    ..one
+                }));
+                rest.extend((last < one.last_offset).then(|| AcquiredRange {
+                    first_offset: last + 1,
+                    ..one
+                }));
             }
             left = rest;
         }

@@ -2,8 +2,8 @@
 //! that key, and no record is delivered before an earlier one with the same key.
 
 use super::{
-    AcquireRequest, AcquiredRange, AcquisitionLock, DeliveryState, InFlightRange, RangeState, SharePartition,
-    SharePartitionConfig,
+    AcquireRequest, AcquiredRange, AcquisitionLock, DeliveryState, InFlightRange, RangeState,
+    SharePartition, SharePartitionConfig,
 };
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,10 +31,15 @@ impl SharePartition {
     /// includes all in-flight records, because their keys determine which later records can be acquired. Returns `None`
     /// if the in-flight limit is reached and no released record is available.
     #[must_use]
-    pub fn key_ordered_fetch_range(&self, limits: &SharePartitionConfig, records_max: i64) -> Option<(i64, i64)> {
+    pub fn key_ordered_fetch_range(
+        &self,
+        limits: &SharePartitionConfig,
+        records_max: i64,
+    ) -> Option<(i64, i64)> {
         let capacity = limits.max_record_locks - self.in_flight_count();
         let is_free = self.available_ranges().next().is_some();
-        (capacity > 0 || is_free).then(|| (self.start, self.next + records_max.min(capacity.max(0)) - 1))
+        (capacity > 0 || is_free)
+            .then(|| (self.start, self.next + records_max.min(capacity.max(0)) - 1))
     }
 
     /// Like [`SharePartition::acquire`], but preserves per-key order. `records` must hold all log records from the
@@ -48,12 +53,21 @@ impl SharePartition {
         end: i64,
     ) -> Vec<AcquiredRange> {
         let expires_at = now.plus_millis(i64::from(limits.lock_ms));
-        let lock = AcquisitionLock { member: Arc::clone(&request.member), expires_at };
-        let last = end.min(self.start + limits.max_record_locks - 1).max(self.next - 1).min(end);
+        let lock = AcquisitionLock {
+            member: Arc::clone(&request.member),
+            expires_at,
+        };
+        let last = end
+            .min(self.start + limits.max_record_locks - 1)
+            .max(self.next - 1)
+            .min(end);
         let (mut acquired, mut left): (Vec<AcquiredRange>, i64) = (Vec::new(), request.records_max);
         let mut closed: BTreeSet<u64> = BTreeSet::new();
         let (start, mut at, mut is_full) = (self.start, self.start, false);
-        for record in records.iter().filter(|record| (start..=last).contains(&record.offset)) {
+        for record in records
+            .iter()
+            .filter(|record| (start..=last).contains(&record.offset))
+        {
             self.archive_gap(at, record.offset - 1);
             at = record.offset + 1;
             let is_closed = record.key.is_some_and(|key| closed.contains(&key));
@@ -61,10 +75,15 @@ impl SharePartition {
                 RecordAvailability::Complete | RecordAvailability::HeldByMember => {}
                 RecordAvailability::Available(count) if !is_closed && left > 0 => {
                     left -= 1;
-                    self.set_record_state(record.offset, count.saturating_add(1), RangeState::Acquired(lock.clone()));
+                    self.set_record_state(
+                        record.offset,
+                        count.saturating_add(1),
+                        RangeState::Acquired(lock.clone()),
+                    );
                     match acquired.last_mut() {
                         Some(before)
-                            if before.last_offset + 1 == record.offset && before.count == count.saturating_add(1) =>
+                            if before.last_offset + 1 == record.offset
+                                && before.count == count.saturating_add(1) =>
                         {
                             before.last_offset = record.offset;
                         }
@@ -83,7 +102,11 @@ impl SharePartition {
                         break;
                     }
                     if let RecordAvailability::Available(count) = availability {
-                        self.set_record_state(record.offset, count, RangeState::Is(DeliveryState::Available));
+                        self.set_record_state(
+                            record.offset,
+                            count,
+                            RangeState::Is(DeliveryState::Available),
+                        );
                     }
                     closed.extend(record.key);
                 }
@@ -93,7 +116,10 @@ impl SharePartition {
             self.archive_gap(at, last);
         }
         if !acquired.is_empty() {
-            self.next_lock_expiry = Some(self.next_lock_expiry.map_or(expires_at, |known| known.min(expires_at)));
+            self.next_lock_expiry = Some(
+                self.next_lock_expiry
+                    .map_or(expires_at, |known| known.min(expires_at)),
+            );
         }
         self.advance_start_offset();
         acquired
@@ -109,18 +135,28 @@ impl SharePartition {
     }
 
     fn availability(&self, offset: i64, member: &str) -> RecordAvailability {
-        let run =
-            self.ranges.range(..=offset).next_back().filter(|(_, run)| run.last_offset >= offset).map(|(_, run)| run);
+        let run = self
+            .ranges
+            .range(..=offset)
+            .next_back()
+            .filter(|(_, run)| run.last_offset >= offset)
+            .map(|(_, run)| run);
         match run {
             None if offset < self.start => RecordAvailability::Complete,
             None => RecordAvailability::Available(0),
             Some(run) => match &run.state {
-                RangeState::Is(DeliveryState::Available) => RecordAvailability::Available(run.count),
+                RangeState::Is(DeliveryState::Available) => {
+                    RecordAvailability::Available(run.count)
+                }
                 RangeState::Is(_) => RecordAvailability::Complete,
-                RangeState::Acquired(lock) if *lock.member == *member => RecordAvailability::HeldByMember,
+                RangeState::Acquired(lock) if *lock.member == *member => {
+                    RecordAvailability::HeldByMember
+                }
                 // A record with a pending acknowledgement still counts as held, because the write that persists the
                 // acknowledgement can fail.
-                RangeState::Acquired(_) | RangeState::PendingWrite(..) => RecordAvailability::HeldByOther,
+                RangeState::Acquired(_) | RangeState::PendingWrite(..) => {
+                    RecordAvailability::HeldByOther
+                }
             },
         }
     }
@@ -128,8 +164,15 @@ impl SharePartition {
     fn set_record_state(&mut self, offset: i64, count: i16, state: RangeState) {
         self.split_range_at(offset);
         self.split_range_at(offset + 1);
-        self.ranges
-            .insert(offset, InFlightRange { last_offset: offset, count, state, original_range: (offset, offset) });
+        self.ranges.insert(
+            offset,
+            InFlightRange {
+                last_offset: offset,
+                count,
+                state,
+                original_range: (offset, offset),
+            },
+        );
         self.next = self.next.max(offset + 1);
     }
 }
@@ -171,12 +214,20 @@ mod tests {
             batch_size: records_max,
         };
         let end = log.last().map_or(-1, |last| last.offset);
-        let acquired = partition.acquire_in_key_order(MonotonicTime(0), &LIMITS, &request, log, end);
-        acquired.into_iter().map(|acquired| (acquired.first_offset, acquired.last_offset, acquired.count)).collect()
+        let acquired =
+            partition.acquire_in_key_order(MonotonicTime(0), &LIMITS, &request, log, end);
+        acquired
+            .into_iter()
+            .map(|acquired| (acquired.first_offset, acquired.last_offset, acquired.count))
+            .collect()
     }
 
     fn acknowledge(partition: &mut SharePartition, member: &str, offset: i64, ack: i8) {
-        let ack = [Acknowledgement { first_offset: offset, last_offset: offset, ack_types: vec![ack] }];
+        let ack = [Acknowledgement {
+            first_offset: offset,
+            last_offset: offset,
+            ack_types: vec![ack],
+        }];
         let write = partition
             .acknowledge(MonotonicTime(0), &LIMITS, &member.into(), &ack)
             .expect("the member should hold the record");
@@ -194,7 +245,10 @@ mod tests {
         let mut partition = SharePartition::new(0, &[]).unwrap();
         assert_eq!(acquire(&mut partition, "one", 1, &log), [(0, 0, 1)]);
         // Another member holds key `a`. Records without a key can go to any member.
-        assert_eq!(acquire(&mut partition, "other", 9, &log), [(1, 1, 1), (3, 5, 1)]);
+        assert_eq!(
+            acquire(&mut partition, "other", 9, &log),
+            [(1, 1, 1), (3, 5, 1)]
+        );
         assert_eq!(acquire(&mut partition, "third", 9, &log), []);
         assert_eq!(acquire(&mut partition, "one", 1, &log), [(2, 2, 1)]);
         acknowledge(&mut partition, "one", 0, 1);
@@ -215,7 +269,10 @@ mod tests {
     fn offsets_without_records_are_skipped() {
         let log = keyed_records(". a . . b");
         let mut partition = SharePartition::new(0, &[]).unwrap();
-        assert_eq!(acquire(&mut partition, "one", 9, &log), [(1, 1, 1), (4, 4, 1)]);
+        assert_eq!(
+            acquire(&mut partition, "one", 9, &log),
+            [(1, 1, 1), (4, 4, 1)]
+        );
         acknowledge(&mut partition, "one", 1, 1);
         assert_eq!(partition.start_offset(), 4);
         acknowledge(&mut partition, "one", 4, 1);
@@ -236,10 +293,22 @@ mod tests {
     fn new_leader_redelivers_unacknowledged_records_even_at_in_flight_limit() {
         // Offsets 0 to 6 were acquired under the previous leader. Acquisitions are not persisted, so the new leader has
         // no state for those offsets.
-        let acknowledged =
-            crate::StateBatch { first_offset: 7, last_offset: 7, state: DeliveryState::Acknowledged.code(), count: 1 };
+        let acknowledged = crate::StateBatch {
+            first_offset: 7,
+            last_offset: 7,
+            state: DeliveryState::Acknowledged.code(),
+            count: 1,
+        };
         let mut partition = SharePartition::new(0, &[acknowledged]).unwrap();
         assert_eq!(partition.key_ordered_fetch_range(&LIMITS, 99), Some((0, 7)));
-        assert_eq!(acquire(&mut partition, "one", 99, &keyed_records("a a a a a a a a a a")), [(0, 6, 1)]);
+        assert_eq!(
+            acquire(
+                &mut partition,
+                "one",
+                99,
+                &keyed_records("a a a a a a a a a a")
+            ),
+            [(0, 6, 1)]
+        );
     }
 }

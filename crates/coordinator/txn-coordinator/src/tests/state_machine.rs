@@ -5,11 +5,13 @@
 
 use super::producer;
 use crate::{
-    AddPartitionsParams, EndTxnParams, InitProducerIdParams, Partitions, Settings, TransactionShardState,
-    TxnMarkerWrite, TxnReply,
+    AddPartitionsParams, EndTxnParams, InitProducerIdParams, Partitions, Settings,
+    TransactionShardState, TxnMarkerWrite, TxnReply,
 };
 use coordinator_core::testing::{TestDriver, run_random_steps};
-use coordinator_core::{CurrentTime, Effects, PendingRequestId, ProducerIdAndEpoch, TransactionOutcome};
+use coordinator_core::{
+    CurrentTime, Effects, PendingRequestId, ProducerIdAndEpoch, TransactionOutcome,
+};
 use std::collections::BTreeMap;
 use types::{ApiError, ProducerId, SeededRng};
 
@@ -26,7 +28,11 @@ struct ProducerDriver {
 const PRODUCER_COUNT: usize = 4;
 
 fn transactional_id(client: usize) -> &'static str {
-    if client.is_multiple_of(2) { "even" } else { "odd" }
+    if client.is_multiple_of(2) {
+        "even"
+    } else {
+        "odd"
+    }
 }
 
 impl TestDriver for ProducerDriver {
@@ -56,23 +62,44 @@ impl TestDriver for ProducerDriver {
                 machine.init_producer_id(
                     now,
                     ticket,
-                    InitProducerIdParams { id: id.into(), timeout_ms: 5_000, current_producer, new_producer_id },
+                    InitProducerIdParams {
+                        id: id.into(),
+                        timeout_ms: 5_000,
+                        current_producer,
+                        new_producer_id,
+                    },
                     effects,
                 );
             }
             2..6 => {
                 let partition = i32::try_from(rng.below(3)).expect("few");
                 let (verify_only, partitions) = (rng.below(3) == 0, vec![("t".into(), partition)]);
-                let add = AddPartitionsParams { id: id.into(), producer, partitions, verify_only, client_version: 2 };
+                let add = AddPartitionsParams {
+                    id: id.into(),
+                    producer,
+                    partitions,
+                    verify_only,
+                    client_version: 2,
+                };
                 machine.add_partitions(now, ticket, add, effects);
             }
             6..8 => {
                 self.pending_requests.insert(ticket, client);
-                let outcome = if rng.below(2) == 0 { TransactionOutcome::Commit } else { TransactionOutcome::Abort };
+                let outcome = if rng.below(2) == 0 {
+                    TransactionOutcome::Commit
+                } else {
+                    TransactionOutcome::Abort
+                };
                 machine.end_txn(
                     now,
                     ticket,
-                    &EndTxnParams { id: id.into(), producer, outcome, client_version: 2, new_producer_id },
+                    &EndTxnParams {
+                        id: id.into(),
+                        producer,
+                        outcome,
+                        client_version: 2,
+                        new_producer_id,
+                    },
                     effects,
                 );
             }
@@ -90,7 +117,14 @@ impl TestDriver for ProducerDriver {
                     if rng.below(4) > 0 {
                         self.markers.remove(at);
                     }
-                    machine.on_markers_written(now, &markers.id, markers.transaction, &written, &failed, effects);
+                    machine.on_markers_written(
+                        now,
+                        &markers.id,
+                        markers.transaction,
+                        &written,
+                        &failed,
+                        effects,
+                    );
                 }
                 effects.reply(ticket, Ok(TxnReply::NeedsProducerId));
             }
@@ -98,7 +132,9 @@ impl TestDriver for ProducerDriver {
     }
 
     fn on_response(&mut self, ticket: PendingRequestId, reply: Result<TxnReply, ApiError>) {
-        if let (Some(client), Ok(TxnReply::Producer(producer))) = (self.pending_requests.remove(&ticket), reply) {
+        if let (Some(client), Ok(TxnReply::Producer(producer))) =
+            (self.pending_requests.remove(&ticket), reply)
+        {
             self.producers[client] = producer;
         }
     }
@@ -106,7 +142,10 @@ impl TestDriver for ProducerDriver {
     fn on_action(&mut self, markers: TxnMarkerWrite) {
         let one = (markers.id.to_string(), markers.transaction);
         let known = *self.outcomes.entry(one).or_insert(markers.outcome);
-        assert_eq!(known, markers.outcome, "{markers:?} has two different outcomes");
+        assert_eq!(
+            known, markers.outcome,
+            "{markers:?} has two different outcomes"
+        );
         self.markers.push(markers);
     }
 
@@ -114,15 +153,29 @@ impl TestDriver for ProducerDriver {
         self.pending_requests.clear();
     }
 
-    fn check_same_state(&self, live: &TransactionShardState, folded: &TransactionShardState) -> Result<(), String> {
+    fn check_same_state(
+        &self,
+        live: &TransactionShardState,
+        folded: &TransactionShardState,
+    ) -> Result<(), String> {
         let summarize = |machine: &TransactionShardState| -> Vec<_> {
             let all = machine.entries();
-            all.map(|(id, entry)| (id.clone(), entry.producer, entry.state, entry.partitions.clone())).collect()
+            all.map(|(id, entry)| {
+                (
+                    id.clone(),
+                    entry.producer,
+                    entry.state,
+                    entry.partitions.clone(),
+                )
+            })
+            .collect()
         };
         if summarize(live) == summarize(folded) {
             Ok(())
         } else {
-            Err(format!("the live state is {live:?}, but the log gives {folded:?}"))
+            Err(format!(
+                "the live state is {live:?}, but the log gives {folded:?}"
+            ))
         }
     }
 }

@@ -42,9 +42,15 @@ impl Controller {
     /// Applies the changes that are still valid, and returns the result of each. No two changes may be for the same
     /// partition.
     #[must_use]
-    pub fn apply_balancer_changes(&self, changes: &[BalancerChange]) -> ControllerResult<Vec<Result<(), ApiError>>> {
+    pub fn apply_balancer_changes(
+        &self,
+        changes: &[BalancerChange],
+    ) -> ControllerResult<Vec<Result<(), ApiError>>> {
         let mut records = Vec::new();
-        let response = changes.iter().map(|change| self.apply_balancer_change(change, &mut records)).collect();
+        let response = changes
+            .iter()
+            .map(|change| self.apply_balancer_change(change, &mut records))
+            .collect();
         ControllerResult { records, response }
     }
 
@@ -53,19 +59,38 @@ impl Controller {
         change: &BalancerChange,
         records: &mut Vec<VersionedRecord>,
     ) -> Result<(), ApiError> {
-        let reject = |reason: &'static str| Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, reason));
+        let reject =
+            |reason: &'static str| Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, reason));
         let planned = change.planned();
-        let (topic, partition_index) = (self.image.topics().by_name(&planned.current.topic), planned.current.partition);
+        let (topic, partition_index) = (
+            self.image.topics().by_name(&planned.current.topic),
+            planned.current.partition,
+        );
         let replicas = match change {
-            BalancerChange::Start(_) if can_start(&self.image, planned) => Some(planned.target_replicas.clone()),
-            BalancerChange::Start(_) => return reject("the partition or a target broker has changed since the plan"),
+            BalancerChange::Start(_) if can_start(&self.image, planned) => {
+                Some(planned.target_replicas.clone())
+            }
+            BalancerChange::Start(_) => {
+                return reject("the partition or a target broker has changed since the plan");
+            }
             BalancerChange::Cancel(_) if can_cancel(&self.image, planned) => None,
-            BalancerChange::Cancel(_) => return reject("the reassignment has changed, or a new replica is needed"),
+            BalancerChange::Cancel(_) => {
+                return reject("the reassignment has changed, or a new replica is needed");
+            }
             BalancerChange::Elect(_) => {
-                return self.elect_partition(topic, partition_index, LeaderElectionType::Preferred, records);
+                return self.elect_partition(
+                    topic,
+                    partition_index,
+                    LeaderElectionType::Preferred,
+                    records,
+                );
             }
         };
-        let requested = ReassignablePartition { partition_index, replicas, ..ReassignablePartition::default() };
+        let requested = ReassignablePartition {
+            partition_index,
+            replicas,
+            ..ReassignablePartition::default()
+        };
         self.reassign_partition(topic, &requested, false, records)
     }
 }
@@ -74,36 +99,54 @@ pub(super) fn find_partition<'i>(
     image: &'i MetadataImage,
     planned: &PlannedReassignment,
 ) -> Option<&'i PartitionRegistration> {
-    image.topics().by_name(&planned.current.topic)?.partition(planned.current.partition)
+    image
+        .topics()
+        .by_name(&planned.current.topic)?
+        .partition(planned.current.partition)
 }
 
 /// Returns the replicas that a partition has once its reassignment, if any, is complete.
 pub(super) fn target_replicas(partition: &PartitionRegistration) -> Vec<i32> {
-    partition.replicas.iter().filter(|node| !partition.removing.contains(node)).map(|node| node.0).collect()
+    partition
+        .replicas
+        .iter()
+        .filter(|node| !partition.removing.contains(node))
+        .map(|node| node.0)
+        .collect()
 }
 
 /// Returns whether a partition has a leader, has all its replicas in sync, and is not being reassigned.
 pub(super) fn is_fully_replicated(partition: &PartitionRegistration) -> bool {
-    !PartitionCondition::Unstable.applies_to(partition) && partition.isr.len() == partition.replicas.len()
+    !PartitionCondition::Unstable.applies_to(partition)
+        && partition.isr.len() == partition.replicas.len()
 }
 
 /// Returns whether a reassignment still matches the metadata and is safe to start.
 pub(super) fn can_start(image: &MetadataImage, planned: &PlannedReassignment) -> bool {
     let is_ready = find_partition(image, planned).is_some_and(|partition| {
         let is_repair = planned.reason == Reason::DeadBroker && partition.leader != NodeId::NONE;
-        target_replicas(partition) == planned.current.replicas && (is_repair || is_fully_replicated(partition))
+        target_replicas(partition) == planned.current.replicas
+            && (is_repair || is_fully_replicated(partition))
     });
     is_ready
-        && planned.target_replicas.iter().all(|id| image.broker(NodeId(*id)).is_some())
-        && planned.added_replicas().all(|id| image.is_isr_eligible(NodeId(id), BrokerEpoch::NONE))
+        && planned
+            .target_replicas
+            .iter()
+            .all(|id| image.broker(NodeId(*id)).is_some())
+        && planned
+            .added_replicas()
+            .all(|id| image.is_isr_eligible(NodeId(id), BrokerEpoch::NONE))
 }
 
 /// Returns whether a reassignment is still the balancer's, and its partition does not depend on an added replica.
 fn can_cancel(image: &MetadataImage, planned: &PlannedReassignment) -> bool {
     find_partition(image, planned).is_some_and(|partition| {
-        let has_all_records = |node: &NodeId| partition.isr.contains(node) || partition.elr.contains(node);
-        let are_originals_in_sync =
-            partition.replicas.iter().all(|node| partition.adding.contains(node) || partition.isr.contains(node));
+        let has_all_records =
+            |node: &NodeId| partition.isr.contains(node) || partition.elr.contains(node);
+        let are_originals_in_sync = partition
+            .replicas
+            .iter()
+            .all(|node| partition.adding.contains(node) || partition.isr.contains(node));
         target_replicas(partition) == planned.target_replicas
             && (are_originals_in_sync || !partition.adding.iter().any(has_all_records))
     })

@@ -20,11 +20,21 @@ pub(super) fn plan(
 ) -> (Schedule, usize) {
     let (mut cluster, not_balanced) = cluster_load(image, reports, default_min_isr);
     let is_dead = |id: &i32| !cluster.brokers.contains_key(id);
-    let affected = cluster.assignments.iter().filter(|assignment| assignment.replicas.iter().any(is_dead)).count();
-    let mut moves = if affected == 0 { Vec::new() } else { plan_replacement(&cluster) };
+    let affected = cluster
+        .assignments
+        .iter()
+        .filter(|assignment| assignment.replicas.iter().any(is_dead))
+        .count();
+    let mut moves = if affected == 0 {
+        Vec::new()
+    } else {
+        plan_replacement(&cluster)
+    };
     moves.retain(|planned| can_start(image, planned));
     // The partitions with the fewest in-sync replicas are most at risk.
-    moves.sort_by_cached_key(|planned| find_partition(image, planned).map(|partition| partition.isr.len()));
+    moves.sort_by_cached_key(|planned| {
+        find_partition(image, planned).map(|partition| partition.isr.len())
+    });
     let irreplaceable = affected - moves.len();
     if moves.is_empty() {
         cluster.pinned = not_balanced;
@@ -43,9 +53,21 @@ fn cluster_load(
     let (mut cluster, mut not_balanced) = (ClusterLoad::default(), BTreeSet::new());
     let mut sizes: BTreeMap<(Uuid, i32), u64> = BTreeMap::new();
     for (node, report) in reports {
-        let rack = image.broker(*node).and_then(|broker| broker.record.rack.as_deref()).map(str::to_owned);
-        let LoadSummary { is_eligible, disk, .. } = report.summary;
-        cluster.brokers.insert(node.0, Broker { rack, is_eligible, disk });
+        let rack = image
+            .broker(*node)
+            .and_then(|broker| broker.record.rack.as_deref())
+            .map(str::to_owned);
+        let LoadSummary {
+            is_eligible, disk, ..
+        } = report.summary;
+        cluster.brokers.insert(
+            node.0,
+            Broker {
+                rack,
+                is_eligible,
+                disk,
+            },
+        );
         for (key, size_bytes) in report.sizes() {
             // A replica that is catching up will grow to the size of the largest one.
             let largest = sizes.entry(key).or_default();
@@ -53,8 +75,12 @@ fn cluster_load(
         }
     }
     for topic in image.topics().iter() {
-        let config = image.configs(TOPIC_CONFIGS, topic.name()).find(|(name, _)| *name == "min.insync.replicas");
-        let min_isr = config.and_then(|(_, value)| value.trim().parse::<usize>().ok()).unwrap_or(default_min_isr);
+        let config = image
+            .configs(TOPIC_CONFIGS, topic.name())
+            .find(|(name, _)| *name == "min.insync.replicas");
+        let min_isr = config
+            .and_then(|(_, value)| value.trim().parse::<usize>().ok())
+            .unwrap_or(default_min_isr);
         for (index, partition) in topic.partitions_from(0) {
             let at = cluster.assignments.len();
             if partition.leader == NodeId::NONE {

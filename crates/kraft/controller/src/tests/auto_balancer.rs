@@ -3,8 +3,8 @@
 use super::{ControllerFixture, creatable_topic, heartbeat_request};
 use crate::partition_change::PartitionChangeSpec;
 use crate::{
-    AutoBalancer, BalancerChange, BalancerEvent, BalancerOutput, BalancerSettings, ControllerResult, LoadReport,
-    PauseReason,
+    AutoBalancer, BalancerChange, BalancerEvent, BalancerOutput, BalancerSettings,
+    ControllerResult, LoadReport, PauseReason,
 };
 use balancer::{DiskUsage, OnlineLogDir, PlannedReassignment, Reason, ReplicaAssignment};
 use metadata::{MetadataImage, PartitionRegistration};
@@ -33,12 +33,18 @@ impl Rig {
     /// Creates brokers 1 to `brokers`, and topic `t` with these replicas.
     fn new(brokers: u8, partitions: &[Vec<i32>]) -> Rig {
         let mut fixture = ControllerFixture::new(i32::from(brokers));
-        let assignments = (0..).zip(partitions).map(|(partition_index, replicas)| CreatableReplicaAssignment {
-            partition_index,
-            broker_ids: replicas.clone(),
-            ..Default::default()
-        });
-        let topic = CreatableTopic { assignments: assignments.collect(), ..creatable_topic("t", -1, -1) };
+        let assignments =
+            (0..)
+                .zip(partitions)
+                .map(|(partition_index, replicas)| CreatableReplicaAssignment {
+                    partition_index,
+                    broker_ids: replicas.clone(),
+                    ..Default::default()
+                });
+        let topic = CreatableTopic {
+            assignments: assignments.collect(),
+            ..creatable_topic("t", -1, -1)
+        };
         assert_eq!(fixture.create(topic).0, ErrorCode::None);
         let settings = BalancerSettings {
             is_enabled: true,
@@ -48,7 +54,14 @@ impl Rig {
             default_min_isr: 1,
         };
         let (balancer, disk_percent) = (AutoBalancer::default(), vec![10; usize::from(brokers)]);
-        Rig { fixture, balancer, settings, now: MonotonicTime(0), is_replicating: true, disk_percent }
+        Rig {
+            fixture,
+            balancer,
+            settings,
+            now: MonotonicTime(0),
+            is_replicating: true,
+            disk_percent,
+        }
     }
 
     /// Creates a rig in which a move from broker 1 to broker 2 is in progress and does not advance.
@@ -65,34 +78,66 @@ impl Rig {
     }
 
     fn partitions(&self) -> Vec<PartitionRegistration> {
-        let topic = self.fixture.controller.image().topics().by_name("t").unwrap();
-        topic.partitions_from(0).map(|(_, partition)| partition.clone()).collect()
+        let topic = self
+            .fixture
+            .controller
+            .image()
+            .topics()
+            .by_name("t")
+            .unwrap();
+        topic
+            .partitions_from(0)
+            .map(|(_, partition)| partition.clone())
+            .collect()
     }
 
     fn replicas(&self) -> Vec<Vec<i32>> {
-        self.partitions().iter().map(|partition| partition.replicas.iter().map(|node| node.0).collect()).collect()
+        self.partitions()
+            .iter()
+            .map(|partition| partition.replicas.iter().map(|node| node.0).collect())
+            .collect()
     }
 
     fn fence(&mut self, node: i32) {
         let records = self.fixture.controller.fence_broker(NodeId(node));
-        self.fixture.commit(ControllerResult { records, response: () });
+        self.fixture.commit(ControllerResult {
+            records,
+            response: (),
+        });
     }
 
     fn unfence(&mut self, node: i32) {
-        let request = heartbeat_request(node, self.image().broker(NodeId(node)).unwrap().epoch().0, &[]);
-        let decision = self.fixture.controller.heartbeat(self.now, &request).unwrap();
+        let request = heartbeat_request(
+            node,
+            self.image().broker(NodeId(node)).unwrap().epoch().0,
+            &[],
+        );
+        let decision = self
+            .fixture
+            .controller
+            .heartbeat(self.now, &request)
+            .unwrap();
         self.fixture.commit(decision);
     }
 
     fn set_isr(&mut self, partition_id: i32, isr: Vec<NodeId>) {
         let image = self.image();
         let topic = image.topics().by_name("t").unwrap();
-        let spec = PartitionChangeSpec { isr: Some(isr), ..PartitionChangeSpec::default() };
+        let spec = PartitionChangeSpec {
+            isr: Some(isr),
+            ..PartitionChangeSpec::default()
+        };
         let partition = topic.partition(partition_id).unwrap();
         let change =
-            self.fixture.controller.build_partition_change(topic, partition, spec, |node| image.is_alive(node));
+            self.fixture
+                .controller
+                .build_partition_change(topic, partition, spec, |node| image.is_alive(node));
         if let Some((_, record)) = change {
-            let record = PartitionChangeRecord { partition_id, topic_id: topic.id(), ..record };
+            let record = PartitionChangeRecord {
+                partition_id,
+                topic_id: topic.id(),
+                ..record
+            };
             self.fixture.controller.apply(&record.into());
         }
     }
@@ -100,33 +145,63 @@ impl Rig {
     /// Starts or cancels a reassignment of partition 0, as an operator would.
     fn reassign(&mut self, replicas: Option<Vec<i32>>) {
         let (image, mut records) = (self.image(), Vec::new());
-        let requested = ReassignablePartition { partition_index: 0, replicas, ..Default::default() };
+        let requested = ReassignablePartition {
+            partition_index: 0,
+            replicas,
+            ..Default::default()
+        };
         self.fixture
             .controller
             .reassign_partition(image.topics().by_name("t"), &requested, true, &mut records)
             .unwrap();
-        self.fixture.commit(ControllerResult { records, response: () });
+        self.fixture.commit(ControllerResult {
+            records,
+            response: (),
+        });
     }
 
     fn replicate_and_report(&mut self) {
         let image = self.image();
         for (index, partition) in (0..).zip(self.partitions()) {
             if self.is_replicating && !partition.adding.is_empty() {
-                let joins = |node: &NodeId| partition.adding.contains(node) && image.is_alive(*node);
-                let isr = partition.replicas.iter().copied().filter(|node| partition.isr.contains(node) || joins(node));
+                let joins =
+                    |node: &NodeId| partition.adding.contains(node) && image.is_alive(*node);
+                let isr = partition
+                    .replicas
+                    .iter()
+                    .copied()
+                    .filter(|node| partition.isr.contains(node) || joins(node));
                 self.set_isr(index, isr.collect());
             }
         }
         for (broker, percent) in image.brokers().zip(self.disk_percent.clone()) {
-            let disk = DiskUsage { total_bytes: 100 << 30, used_bytes: percent << 30 };
+            let disk = DiskUsage {
+                total_bytes: 100 << 30,
+                used_bytes: percent << 30,
+            };
             let sizes = image.topics().iter().flat_map(|topic| {
-                let hosted = topic.partitions_from(0).filter(move |(_, one)| one.replicas.contains(&broker.node()));
+                let hosted = topic
+                    .partitions_from(0)
+                    .filter(move |(_, one)| one.replicas.contains(&broker.node()));
                 hosted.map(move |(index, _)| ((topic.id(), index), 1_u64 << 30))
             });
-            let report = LoadReport::new(&[OnlineLogDir { disk: Some(disk), is_cordoned: false }], sizes.collect());
+            let report = LoadReport::new(
+                &[OnlineLogDir {
+                    disk: Some(disk),
+                    is_cordoned: false,
+                }],
+                sizes.collect(),
+            );
             if !broker.is_fenced() {
                 let request = report.build_request(broker.node(), broker.epoch());
-                assert!(self.fixture.controller.assign_directories(&request).unwrap().records.is_empty());
+                assert!(
+                    self.fixture
+                        .controller
+                        .assign_directories(&request)
+                        .unwrap()
+                        .records
+                        .is_empty()
+                );
             }
         }
     }
@@ -138,7 +213,9 @@ impl Rig {
             self.now = self.now.plus_millis(self.settings.interval_ms);
             self.replicate_and_report();
             let (image, reports) = (self.image(), self.fixture.controller.take_load_reports());
-            let out = self.balancer.step(self.now, &image, &self.settings, reports);
+            let out = self
+                .balancer
+                .step(self.now, &image, &self.settings, reports);
             let decision = self.fixture.controller.apply_balancer_changes(&out.changes);
             let results = self.fixture.commit(decision);
             assert!(results.iter().all(Result::is_ok), "{results:?}");
@@ -150,28 +227,63 @@ impl Rig {
 }
 
 fn started(out: &BalancerOutput) -> Vec<Reason> {
-    let starts = out.changes.iter().filter(|change| matches!(change, BalancerChange::Start(_)));
+    let starts = out
+        .changes
+        .iter()
+        .filter(|change| matches!(change, BalancerChange::Start(_)));
     starts.map(|change| change.planned().reason).collect()
 }
 
 #[test]
 fn cluster_grows_from_three_to_six_brokers_in_batches_and_then_rests() {
-    let ring: Vec<Vec<i32>> = (0..48).map(|first| (first..first + 3).map(|at| at % 3 + 1).collect()).collect();
+    let ring: Vec<Vec<i32>> = (0..48)
+        .map(|first| (first..first + 3).map(|at| at % 3 + 1).collect())
+        .collect();
     let mut rig = Rig::new(6, &ring);
     let log_len = rig.fixture.log.len();
-    assert!(rig.run(4).changes.is_empty(), "the balancer should first wait for four intervals");
+    assert!(
+        rig.run(4).changes.is_empty(),
+        "the balancer should first wait for four intervals"
+    );
     for _ in 0..30 {
         rig.run(1);
-        assert!(rig.partitions().iter().filter(|partition| !partition.adding.is_empty()).count() <= 10);
+        assert!(
+            rig.partitions()
+                .iter()
+                .filter(|partition| !partition.adding.is_empty())
+                .count()
+                <= 10
+        );
     }
     let partitions = rig.partitions();
     for node in (1..=6).map(NodeId) {
-        assert_eq!(partitions.iter().filter(|partition| partition.replicas.contains(&node)).count(), 24, "{node}");
-        assert_eq!(partitions.iter().filter(|partition| partition.leader == node).count(), 8, "{node}");
+        assert_eq!(
+            partitions
+                .iter()
+                .filter(|partition| partition.replicas.contains(&node))
+                .count(),
+            24,
+            "{node}"
+        );
+        assert_eq!(
+            partitions
+                .iter()
+                .filter(|partition| partition.leader == node)
+                .count(),
+            8,
+            "{node}"
+        );
     }
     let written = &rig.fixture.log[log_len..];
-    assert!(written.iter().all(|(record, _)| matches!(record, MetadataRecord::PartitionChange(_))));
-    assert!(rig.run(20).events.is_empty(), "nothing should be planned while nothing changes");
+    assert!(
+        written
+            .iter()
+            .all(|(record, _)| matches!(record, MetadataRecord::PartitionChange(_)))
+    );
+    assert!(
+        rig.run(20).events.is_empty(),
+        "nothing should be planned while nothing changes"
+    );
     rig.disk_percent[0] = 20;
     assert_eq!(rig.run(20).events, [BalancerEvent::Planned(0)]);
 }
@@ -181,7 +293,10 @@ fn restart_pauses_the_balancer_until_the_broker_has_been_back_for_a_while() {
     let mut rig = Rig::new(3, &[vec![1], vec![1]]);
     rig.fence(3);
     let out = rig.run(DEAD_STEPS - 1);
-    assert_eq!(out.events, [BalancerEvent::Paused(PauseReason::BrokerOffline(NodeId(3)))]);
+    assert_eq!(
+        out.events,
+        [BalancerEvent::Paused(PauseReason::BrokerOffline(NodeId(3)))]
+    );
     rig.unfence(3);
     assert_eq!(rig.run(4).events, [BalancerEvent::Resumed]);
     assert_eq!(started(&rig.run(1)), [Reason::TopicReplicas]);
@@ -192,7 +307,10 @@ fn operator_reassignment_pauses_the_balancer() {
     let mut rig = Rig::new(3, &[vec![1], vec![1], vec![1]]);
     rig.is_replicating = false;
     rig.reassign(Some(vec![2]));
-    assert_eq!(rig.run(100).events, [BalancerEvent::Paused(PauseReason::OtherReassignment)]);
+    assert_eq!(
+        rig.run(100).events,
+        [BalancerEvent::Paused(PauseReason::OtherReassignment)]
+    );
     rig.is_replicating = true;
     rig.run(10);
     assert_eq!(rig.replicas(), [[2], [3], [1]]);
@@ -202,7 +320,10 @@ fn operator_reassignment_pauses_the_balancer() {
 fn missing_load_report_pauses_the_balancer() {
     let mut rig = Rig::new(2, &[vec![1], vec![1]]);
     rig.disk_percent.pop();
-    assert_eq!(rig.run(20).events, [BalancerEvent::Paused(PauseReason::MissingReport(NodeId(2)))]);
+    assert_eq!(
+        rig.run(20).events,
+        [BalancerEvent::Paused(PauseReason::MissingReport(NodeId(2)))]
+    );
 }
 
 #[test]
@@ -212,7 +333,10 @@ fn dead_broker_is_replaced_where_possible() {
     assert!(rig.run(DEAD_STEPS).changes.is_empty());
     let out = rig.run(20);
     assert_eq!(started(&out).first(), Some(&Reason::DeadBroker));
-    assert!(out.events.contains(&BalancerEvent::Irreplaceable(2)), "{out:?}");
+    assert!(
+        out.events.contains(&BalancerEvent::Irreplaceable(2)),
+        "{out:?}"
+    );
     assert!(rig.replicas()[0].contains(&2));
     assert_eq!(rig.replicas()[1..], [vec![3], vec![1, 2, 3]]);
 }
@@ -222,9 +346,15 @@ fn move_survives_a_restart_of_its_target_but_is_canceled_if_the_target_stays_dea
     let mut rig = Rig::with_move_in_progress();
     rig.fence(2);
     assert!(rig.run(DEAD_STEPS).changes.is_empty());
-    assert!(matches!(rig.run(20).changes[..], [BalancerChange::Cancel(_)]));
+    assert!(matches!(
+        rig.run(20).changes[..],
+        [BalancerChange::Cancel(_)]
+    ));
     assert_eq!(rig.replicas(), [[1], [1]]);
-    assert_eq!((rig.balancer.pending_moves(), rig.balancer.pause_reason()), (0, None));
+    assert_eq!(
+        (rig.balancer.pending_moves(), rig.balancer.pause_reason()),
+        (0, None)
+    );
 }
 
 #[test]
@@ -232,10 +362,24 @@ fn unregistering_a_broker_cancels_a_balancing_move_between_other_brokers() {
     let mut rig = Rig::new(3, &[vec![1], vec![1], vec![3]]);
     rig.is_replicating = false;
     assert_eq!(started(&rig.run(5)), [Reason::TopicReplicas]);
-    let request = UnregisterBrokerRequest { broker_id: 3, ..Default::default() };
-    let records = rig.fixture.controller.unregister_broker(&request).unwrap().records;
-    rig.fixture.commit(ControllerResult { records, response: () });
-    assert!(matches!(rig.run(1).changes[..], [BalancerChange::Cancel(_)]));
+    let request = UnregisterBrokerRequest {
+        broker_id: 3,
+        ..Default::default()
+    };
+    let records = rig
+        .fixture
+        .controller
+        .unregister_broker(&request)
+        .unwrap()
+        .records;
+    rig.fixture.commit(ControllerResult {
+        records,
+        response: (),
+    });
+    assert!(matches!(
+        rig.run(1).changes[..],
+        [BalancerChange::Cancel(_)]
+    ));
     assert_eq!(rig.replicas(), [[1], [1], [3]]);
 }
 
@@ -252,7 +396,10 @@ fn new_controller_redirects_an_inherited_move_whose_target_is_dead() {
 fn disabling_the_balancer_cancels_its_moves() {
     let mut rig = Rig::with_move_in_progress();
     rig.settings.is_enabled = false;
-    assert!(matches!(rig.run(20).changes[..], [BalancerChange::Cancel(_)]));
+    assert!(matches!(
+        rig.run(20).changes[..],
+        [BalancerChange::Cancel(_)]
+    ));
     assert_eq!(rig.replicas(), [[1], [1]]);
 }
 
@@ -262,7 +409,11 @@ fn moves_that_keep_being_canceled_are_retried_less_and_less_often() {
     let mut waits = Vec::new();
     for _ in 0..6 {
         rig.reassign(None);
-        waits.push((0..100).position(|_| !rig.run(1).changes.is_empty()).unwrap());
+        waits.push(
+            (0..100)
+                .position(|_| !rig.run(1).changes.is_empty())
+                .unwrap(),
+        );
     }
     assert_eq!(waits, [4, 4, 4, 8, 16, 16]);
 }
@@ -284,21 +435,42 @@ fn disk_usage_that_varies_around_the_limit_causes_no_move_back() {
 fn partitions_at_risk_are_not_moved() {
     let mut rig = Rig::new(4, &[vec![1, 2], vec![1, 2]]);
     rig.settings.default_min_isr = 3;
-    assert_eq!(rig.run(10).events, [BalancerEvent::Planned(0)], "a move would make acks=all fail");
+    assert_eq!(
+        rig.run(10).events,
+        [BalancerEvent::Planned(0)],
+        "a move would make acks=all fail"
+    );
     rig.settings.default_min_isr = 1;
     rig.set_isr(0, vec![NodeId(1)]);
     rig.run(20);
-    assert_eq!(rig.replicas()[0], [1, 2], "an under-replicated partition should not move");
+    assert_eq!(
+        rig.replicas()[0],
+        [1, 2],
+        "an under-replicated partition should not move"
+    );
     assert_ne!(rig.replicas()[1], [1, 2]);
 }
 
 #[test]
 fn controller_rejects_stale_starts_and_unsafe_cancellations() {
     let mut rig = Rig::new(4, &[vec![1, 2]]);
-    let current = ReplicaAssignment { topic: "t".to_owned(), partition: 0, replicas: vec![1, 2], size_bytes: 0 };
-    let planned = PlannedReassignment { current, target_replicas: vec![3, 4], reason: Reason::Bytes };
+    let current = ReplicaAssignment {
+        topic: "t".to_owned(),
+        partition: 0,
+        replicas: vec![1, 2],
+        size_bytes: 0,
+    };
+    let planned = PlannedReassignment {
+        current,
+        target_replicas: vec![3, 4],
+        reason: Reason::Bytes,
+    };
     let is_accepted = |rig: &Rig, change: fn(PlannedReassignment) -> BalancerChange| {
-        !rig.fixture.controller.apply_balancer_changes(&[change(planned.clone())]).records.is_empty()
+        !rig.fixture
+            .controller
+            .apply_balancer_changes(&[change(planned.clone())])
+            .records
+            .is_empty()
     };
     assert!(is_accepted(&rig, BalancerChange::Start));
     rig.reassign(Some(vec![3, 4]));
@@ -306,5 +478,8 @@ fn controller_rejects_stale_starts_and_unsafe_cancellations() {
     rig.set_isr(0, [1, 2, 3].map(NodeId).to_vec());
     assert!(is_accepted(&rig, BalancerChange::Cancel));
     rig.set_isr(0, [1, 3].map(NodeId).to_vec());
-    assert!(!is_accepted(&rig, BalancerChange::Cancel), "the partition would be left with one in-sync replica");
+    assert!(
+        !is_accepted(&rig, BalancerChange::Cancel),
+        "the partition would be left with one in-sync replica"
+    );
 }

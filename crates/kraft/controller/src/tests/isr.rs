@@ -9,7 +9,9 @@ use metadata::{ELIGIBLE_REPLICAS, PartitionRegistration};
 use protocol::messages::alter_partition_reassignments_request::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };
-use protocol::messages::alter_partition_request::{AlterPartitionRequest, BrokerState, PartitionData, TopicData};
+use protocol::messages::alter_partition_request::{
+    AlterPartitionRequest, BrokerState, PartitionData, TopicData,
+};
 use protocol::messages::elect_leaders_request::ElectLeadersRequest;
 use protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
@@ -23,14 +25,31 @@ use types::Timestamp;
 /// Creates three brokers and a partition led by broker 1.
 fn fixture() -> ControllerFixture {
     let mut rig = ControllerFixture::new(3);
-    let assignments =
-        vec![CreatableReplicaAssignment { partition_index: 0, broker_ids: vec![1, 2, 3], ..Default::default() }];
-    assert_eq!(rig.create(CreatableTopic { assignments, ..creatable_topic("t", -1, -1) }).0, ErrorCode::None);
+    let assignments = vec![CreatableReplicaAssignment {
+        partition_index: 0,
+        broker_ids: vec![1, 2, 3],
+        ..Default::default()
+    }];
+    assert_eq!(
+        rig.create(CreatableTopic {
+            assignments,
+            ..creatable_topic("t", -1, -1)
+        })
+        .0,
+        ErrorCode::None
+    );
     rig
 }
 
 fn partition(rig: &ControllerFixture) -> PartitionRegistration {
-    rig.controller.image().topics().by_name("t").unwrap().partition(0).unwrap().clone()
+    rig.controller
+        .image()
+        .topics()
+        .by_name("t")
+        .unwrap()
+        .partition(0)
+        .unwrap()
+        .clone()
 }
 
 fn ids(nodes: &[NodeId]) -> Vec<i32> {
@@ -52,7 +71,9 @@ impl ControllerFixture {
         let mut partial = None;
         loop {
             let decision = request.handle(&mut self.controller, &ctx, partial).unwrap();
-            assert!(decision.records.len() <= self.controller.settings.partition_changes_per_batch + 2);
+            assert!(
+                decision.records.len() <= self.controller.settings.partition_changes_per_batch + 2
+            );
             let progress = self.commit(decision);
             if progress.is_complete {
                 return progress.response;
@@ -63,11 +84,20 @@ impl ControllerFixture {
 
     fn fence_broker(&mut self, node: i32) {
         let records = self.controller.fence_broker(NodeId(node));
-        self.commit(ControllerResult { records, response: () });
+        self.commit(ControllerResult {
+            records,
+            response: (),
+        });
     }
 
     fn unfence_broker(&mut self, node: i32) {
-        let epoch = self.controller.image().broker(NodeId(node)).unwrap().epoch().0;
+        let epoch = self
+            .controller
+            .image()
+            .broker(NodeId(node))
+            .unwrap()
+            .epoch()
+            .0;
         self.send_request(&heartbeat_request(node, epoch, &[]));
     }
 }
@@ -79,7 +109,11 @@ fn alter_isr(
     change: impl FnOnce(&mut PartitionData),
 ) -> (i16, Vec<i32>) {
     let now = partition(rig);
-    let state = |(id, epoch): &(i32, i64)| BrokerState { broker_id: *id, broker_epoch: *epoch, ..Default::default() };
+    let state = |(id, epoch): &(i32, i64)| BrokerState {
+        broker_id: *id,
+        broker_epoch: *epoch,
+        ..Default::default()
+    };
     let mut data = PartitionData {
         partition_index: 0,
         leader_epoch: now.leader_epoch.0,
@@ -89,9 +123,17 @@ fn alter_isr(
     };
     change(&mut data);
     let topic_id = rig.controller.image().topics().by_name("t").unwrap().id();
-    let topics = vec![TopicData { topic_id, partitions: vec![data], ..TopicData::default() }];
-    let reply =
-        rig.send_request(&AlterPartitionRequest { broker_id: 1, broker_epoch: 1, topics, ..Default::default() });
+    let topics = vec![TopicData {
+        topic_id,
+        partitions: vec![data],
+        ..TopicData::default()
+    }];
+    let reply = rig.send_request(&AlterPartitionRequest {
+        broker_id: 1,
+        broker_epoch: 1,
+        topics,
+        ..Default::default()
+    });
     let result = &reply.topics[0].partitions[0];
     (result.error_code, result.isr.clone())
 }
@@ -99,10 +141,20 @@ fn alter_isr(
 #[test]
 fn alter_partition_applies_requested_isr() {
     let mut rig = fixture();
-    assert_eq!(alter_isr(&mut rig, &[(1, 1), (3, 3)], |_| {}), (0, vec![1, 3]));
+    assert_eq!(
+        alter_isr(&mut rig, &[(1, 1), (3, 3)], |_| {}),
+        (0, vec![1, 3])
+    );
     let now = partition(&rig);
-    assert_eq!((ids(&now.isr), now.leader_epoch, now.partition_epoch), (vec![1, 3], LeaderEpoch(0), 1));
-    assert_eq!(alter_isr(&mut rig, &[(1, 1), (3, 3)], |_| {}), (0, vec![1, 3]), "an unchanged ISR should be accepted");
+    assert_eq!(
+        (ids(&now.isr), now.leader_epoch, now.partition_epoch),
+        (vec![1, 3], LeaderEpoch(0), 1)
+    );
+    assert_eq!(
+        alter_isr(&mut rig, &[(1, 1), (3, 3)], |_| {}),
+        (0, vec![1, 3]),
+        "an unchanged ISR should be accepted"
+    );
     assert_eq!(partition(&rig).partition_epoch, 1);
 }
 
@@ -114,10 +166,22 @@ fn invalid_isr_changes_are_rejected() {
     let code = |rig: &mut ControllerFixture, isr: &[(i32, i64)], change: fn(&mut PartitionData)| {
         ErrorCode::from_code(alter_isr(rig, isr, change).0).unwrap()
     };
-    assert_eq!(code(&mut rig, &all, |data| data.leader_epoch -= 1), ErrorCode::FencedLeaderEpoch);
-    assert_eq!(code(&mut rig, &all, |data| data.leader_epoch += 1), ErrorCode::NotController);
-    assert_eq!(code(&mut rig, &all, |data| data.partition_epoch += 1), ErrorCode::NotController);
-    assert_eq!(code(&mut rig, &all, |data| data.partition_epoch -= 1), ErrorCode::InvalidUpdateVersion);
+    assert_eq!(
+        code(&mut rig, &all, |data| data.leader_epoch -= 1),
+        ErrorCode::FencedLeaderEpoch
+    );
+    assert_eq!(
+        code(&mut rig, &all, |data| data.leader_epoch += 1),
+        ErrorCode::NotController
+    );
+    assert_eq!(
+        code(&mut rig, &all, |data| data.partition_epoch += 1),
+        ErrorCode::NotController
+    );
+    assert_eq!(
+        code(&mut rig, &all, |data| data.partition_epoch -= 1),
+        ErrorCode::InvalidUpdateVersion
+    );
     assert_eq!(
         code(&mut rig, &[(2, 2)], |_| {}),
         ErrorCode::InvalidRequest,
@@ -134,8 +198,16 @@ fn invalid_isr_changes_are_rejected() {
         "a replica with a stale broker epoch should be rejected"
     );
     rig.fence_broker(2);
-    assert_eq!(code(&mut rig, &all, |_| {}), ErrorCode::IneligibleReplica, "a fenced replica should be rejected");
-    let stale = AlterPartitionRequest { broker_id: 1, broker_epoch: 0, ..Default::default() };
+    assert_eq!(
+        code(&mut rig, &all, |_| {}),
+        ErrorCode::IneligibleReplica,
+        "a fenced replica should be rejected"
+    );
+    let stale = AlterPartitionRequest {
+        broker_id: 1,
+        broker_epoch: 0,
+        ..Default::default()
+    };
     let rejected = rig.controller.alter_partition(&stale, Default::default());
     assert_eq!(rejected.unwrap_err().code, ErrorCode::StaleBrokerEpoch);
 }
@@ -143,17 +215,29 @@ fn invalid_isr_changes_are_rejected() {
 #[test]
 fn controlled_shutdown_completes_only_after_leadership_has_moved() {
     let mut rig = fixture();
-    let stop = BrokerHeartbeatRequest { want_shut_down: true, ..heartbeat_request(1, 1, &[]) };
-    let slow = BrokerHeartbeatRequest { current_metadata_offset: 100, ..heartbeat_request(3, 3, &[]) };
+    let stop = BrokerHeartbeatRequest {
+        want_shut_down: true,
+        ..heartbeat_request(1, 1, &[])
+    };
+    let slow = BrokerHeartbeatRequest {
+        current_metadata_offset: 100,
+        ..heartbeat_request(3, 3, &[])
+    };
     rig.send_request(&slow);
     let reply = rig.send_request(&stop);
     assert!(!reply.should_shut_down && !reply.is_fenced);
     let now = partition(&rig);
     assert_eq!((now.leader, ids(&now.isr)), (NodeId(2), vec![2, 3]));
     let records = rig.log.len();
-    assert!(!rig.send_request(&stop).should_shut_down, "shutdown should wait until broker 3 knows the new leader");
+    assert!(
+        !rig.send_request(&stop).should_shut_down,
+        "shutdown should wait until broker 3 knows the new leader"
+    );
     assert_eq!(rig.log.len(), records);
-    rig.send_request(&BrokerHeartbeatRequest { current_metadata_offset: 101, ..slow });
+    rig.send_request(&BrokerHeartbeatRequest {
+        current_metadata_offset: 101,
+        ..slow
+    });
     let reply = rig.send_request(&stop);
     assert!(reply.should_shut_down && reply.is_fenced);
 }
@@ -167,19 +251,37 @@ fn elr_fixture() -> ControllerFixture {
         upgrade_type: 1,
         ..Default::default()
     };
-    let raise = UpdateFeaturesRequest { feature_updates: vec![key], ..UpdateFeaturesRequest::default() };
+    let raise = UpdateFeaturesRequest {
+        feature_updates: vec![key],
+        ..UpdateFeaturesRequest::default()
+    };
     let decision = rig.controller.update_features(&raise, 2, 1);
     assert_eq!(rig.commit(decision).error_code, 0);
     assert_eq!(alter_min_isr(&mut rig, 4, "", "2"), 0);
     rig
 }
 
-fn alter_min_isr(rig: &mut ControllerFixture, resource_type: i8, name: &'static str, value: &'static str) -> i16 {
-    let config =
-        AlterableConfig { name: "min.insync.replicas".into(), value: Some(value.into()), ..Default::default() };
-    let resource =
-        AlterConfigsResource { resource_type, resource_name: name.into(), configs: vec![config], ..Default::default() };
-    let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+fn alter_min_isr(
+    rig: &mut ControllerFixture,
+    resource_type: i8,
+    name: &'static str,
+    value: &'static str,
+) -> i16 {
+    let config = AlterableConfig {
+        name: "min.insync.replicas".into(),
+        value: Some(value.into()),
+        ..Default::default()
+    };
+    let resource = AlterConfigsResource {
+        resource_type,
+        resource_name: name.into(),
+        configs: vec![config],
+        ..Default::default()
+    };
+    let request = IncrementalAlterConfigsRequest {
+        resources: vec![resource],
+        ..Default::default()
+    };
     rig.send_request(&request).responses[0].error_code
 }
 
@@ -191,14 +293,26 @@ fn eligible_leader_replicas_can_lead_again() {
         ErrorCode::InvalidConfig.code(),
         "min.insync.replicas should not be settable per broker"
     );
-    [3, 2, 1].into_iter().for_each(|node| rig.fence_broker(node));
+    [3, 2, 1]
+        .into_iter()
+        .for_each(|node| rig.fence_broker(node));
     let now = partition(&rig);
-    assert_eq!((now.leader, ids(&now.isr), ids(&now.elr)), (NodeId::NONE, vec![], vec![1, 2]));
+    assert_eq!(
+        (now.leader, ids(&now.isr), ids(&now.elr)),
+        (NodeId::NONE, vec![], vec![1, 2])
+    );
     rig.unfence_broker(3);
-    assert_eq!(partition(&rig).leader, NodeId::NONE, "a replica that lacks committed records should not lead");
+    assert_eq!(
+        partition(&rig).leader,
+        NodeId::NONE,
+        "a replica that lacks committed records should not lead"
+    );
     rig.unfence_broker(2);
     let now = partition(&rig);
-    assert_eq!((now.leader, ids(&now.isr), now.leader_recovery_state), (NodeId(2), vec![2], 0));
+    assert_eq!(
+        (now.leader, ids(&now.isr), now.leader_recovery_state),
+        (NodeId(2), vec![2], 0)
+    );
 
     // Changing `min.insync.replicas` clears the eligible leader replicas, because it is then no longer known which
     // replicas have all committed records.
@@ -222,7 +336,10 @@ fn eligible_leader_replicas_can_lead_again() {
 fn new_broker_reusing_an_unregistered_id_is_not_an_eligible_leader_replica() {
     let mut rig = elr_fixture();
     [3, 2].into_iter().for_each(|node| rig.fence_broker(node));
-    rig.send_request(&UnregisterBrokerRequest { broker_id: 2, ..Default::default() });
+    rig.send_request(&UnregisterBrokerRequest {
+        broker_id: 2,
+        ..Default::default()
+    });
     rig.fence_broker(1);
     restart(&mut rig, 2, -1);
     let now = partition(&rig);
@@ -234,10 +351,20 @@ fn new_broker_reusing_an_unregistered_id_is_not_an_eligible_leader_replica() {
 #[test]
 fn partition_cannot_be_created_if_its_only_replica_is_shutting_down() {
     let mut rig = fixture();
-    rig.send_request(&BrokerHeartbeatRequest { want_shut_down: true, ..heartbeat_request(1, 1, &[]) });
-    let assignments = vec![CreatableReplicaAssignment { broker_ids: vec![1], ..Default::default() }];
+    rig.send_request(&BrokerHeartbeatRequest {
+        want_shut_down: true,
+        ..heartbeat_request(1, 1, &[])
+    });
+    let assignments = vec![CreatableReplicaAssignment {
+        broker_ids: vec![1],
+        ..Default::default()
+    }];
     assert_eq!(
-        rig.create(CreatableTopic { assignments, ..creatable_topic("u", -1, -1) }).0,
+        rig.create(CreatableTopic {
+            assignments,
+            ..creatable_topic("u", -1, -1)
+        })
+        .0,
         ErrorCode::InvalidReplicaAssignment
     );
 }
@@ -263,10 +390,16 @@ fn reassignment_to_a_fenced_broker_waits_until_the_broker_has_caught_up() {
             assert_eq!(reassign(&mut rig, Some(vec![1])), ErrorCode::None);
         }
         rig.fence_broker(3);
-        assert_eq!(reassign(&mut rig, Some(vec![9])), ErrorCode::InvalidReplicaAssignment);
+        assert_eq!(
+            reassign(&mut rig, Some(vec![9])),
+            ErrorCode::InvalidReplicaAssignment
+        );
         assert_eq!(reassign(&mut rig, Some(vec![3])), ErrorCode::None);
         let waiting = partition(&rig);
-        assert!(waiting.leader == NodeId(1) && waiting.removing.contains(&NodeId(1)), "{waiting:?}");
+        assert!(
+            waiting.leader == NodeId(1) && waiting.removing.contains(&NodeId(1)),
+            "{waiting:?}"
+        );
         rig.unfence_broker(3);
         alter_isr(&mut rig, &[(1, 1), (3, 3)], |_| {});
         let moved = partition(&rig);
@@ -279,21 +412,43 @@ fn replication_factor_check_ignores_replicas_being_removed() {
     let mut rig = fixture();
     assert_eq!(reassign(&mut rig, Some(vec![1])), ErrorCode::None);
     assert_eq!(reassign(&mut rig, Some(vec![2, 3])), ErrorCode::None);
-    for (replicas, code) in [(vec![2], ErrorCode::InvalidReplicationFactor), (vec![1, 3], ErrorCode::None)] {
-        let partitions = vec![ReassignablePartition { replicas: Some(replicas), ..Default::default() }];
-        let topics = vec![ReassignableTopic { name: Cow::Borrowed("t"), partitions, ..Default::default() }];
-        let request =
-            AlterPartitionReassignmentsRequest { topics, allow_replication_factor_change: false, ..Default::default() };
-        assert_eq!(rig.send_request(&request).responses[0].partitions[0].error_code, code.code());
+    for (replicas, code) in [
+        (vec![2], ErrorCode::InvalidReplicationFactor),
+        (vec![1, 3], ErrorCode::None),
+    ] {
+        let partitions = vec![ReassignablePartition {
+            replicas: Some(replicas),
+            ..Default::default()
+        }];
+        let topics = vec![ReassignableTopic {
+            name: Cow::Borrowed("t"),
+            partitions,
+            ..Default::default()
+        }];
+        let request = AlterPartitionReassignmentsRequest {
+            topics,
+            allow_replication_factor_change: false,
+            ..Default::default()
+        };
+        assert_eq!(
+            rig.send_request(&request).responses[0].partitions[0].error_code,
+            code.code()
+        );
     }
 }
 
 /// Restarts a broker and unfences it. The registration reports `previous_broker_epoch` as the epoch of the broker's
 /// last clean shutdown, so -1 simulates an unclean shutdown.
 fn restart(rig: &mut ControllerFixture, node: i32, previous_broker_epoch: i64) {
-    let again =
-        BrokerRegistrationRequest { incarnation_id: Uuid(5), previous_broker_epoch, ..registration_request(node) };
-    let decision = rig.controller.register_broker(MonotonicTime(0), &again, Offset(200)).unwrap();
+    let again = BrokerRegistrationRequest {
+        incarnation_id: Uuid(5),
+        previous_broker_epoch,
+        ..registration_request(node)
+    };
+    let decision = rig
+        .controller
+        .register_broker(MonotonicTime(0), &again, Offset(200))
+        .unwrap();
     let epoch = rig.commit(decision).broker_epoch;
     rig.send_request(&heartbeat_request(node, epoch, &[]));
 }
@@ -305,7 +460,12 @@ fn last_known_leader_is_elected_after_all_replicas_crash() {
     let mut rig = elr_fixture();
     let state = |rig: &ControllerFixture| {
         let now = partition(rig);
-        (now.leader.0, ids(&now.isr), ids(&now.elr), ids(&now.last_known_elr))
+        (
+            now.leader.0,
+            ids(&now.isr),
+            ids(&now.elr),
+            ids(&now.last_known_elr),
+        )
     };
     rig.fence_broker(3);
     assert_eq!(state(&rig), (1, vec![1, 2], vec![], vec![]));
@@ -323,7 +483,9 @@ fn last_known_leader_is_elected_after_all_replicas_crash() {
 fn unclean_shutdown_removes_leader_eligibility() {
     for (previous_broker_epoch, leader) in [(2, NodeId(2)), (-1, NodeId::NONE)] {
         let mut rig = elr_fixture();
-        [3, 2, 1].into_iter().for_each(|node| rig.fence_broker(node));
+        [3, 2, 1]
+            .into_iter()
+            .for_each(|node| rig.fence_broker(node));
         restart(&mut rig, 2, previous_broker_epoch);
         assert_eq!(partition(&rig).leader, leader);
     }
@@ -334,32 +496,70 @@ fn leadership_returns_to_the_preferred_replica() {
     let mut rig = fixture();
     rig.fence_broker(1);
     assert_eq!(partition(&rig).leader, NodeId(2));
-    let preferred = ElectLeadersRequest { election_type: 0, topic_partitions: None, ..Default::default() };
+    let preferred = ElectLeadersRequest {
+        election_type: 0,
+        topic_partitions: None,
+        ..Default::default()
+    };
     let code = |reply: &protocol::messages::elect_leaders_response::ElectLeadersResponse<'_>| {
-        ErrorCode::from_code(reply.replica_election_results[0].partition_result[0].error_code).unwrap()
+        ErrorCode::from_code(reply.replica_election_results[0].partition_result[0].error_code)
+            .unwrap()
     };
     let reply = rig.send_request(&preferred);
     assert_eq!(code(&reply), ErrorCode::PreferredLeaderNotAvailable);
     rig.unfence_broker(1);
-    assert!(rig.controller.rebalance_leaders().is_empty(), "an out-of-sync preferred leader should not be elected");
+    assert!(
+        rig.controller.rebalance_leaders().is_empty(),
+        "an out-of-sync preferred leader should not be elected"
+    );
     let epoch = partition(&rig).partition_epoch;
     let isr = |data: &mut PartitionData| data.partition_epoch = epoch;
     // Broker 2 is now the leader, so broker 1's request is rejected.
-    assert_eq!(alter_isr(&mut rig, &[(1, 1), (2, 2), (3, 3)], isr).0, ErrorCode::InvalidRequest.code());
+    assert_eq!(
+        alter_isr(&mut rig, &[(1, 1), (2, 2), (3, 3)], isr).0,
+        ErrorCode::InvalidRequest.code()
+    );
     let topic_id = rig.controller.image().topics().by_name("t").unwrap().id();
     let isr = Some(vec![1, 2, 3]);
-    let record = PartitionChangeRecord { topic_id, partition_id: 0, isr, ..PartitionChangeRecord::default() };
-    rig.commit(ControllerResult { records: vec![(record.into(), 2)], response: () });
+    let record = PartitionChangeRecord {
+        topic_id,
+        partition_id: 0,
+        isr,
+        ..PartitionChangeRecord::default()
+    };
+    rig.commit(ControllerResult {
+        records: vec![(record.into(), 2)],
+        response: (),
+    });
     let records = rig.controller.rebalance_leaders();
-    rig.commit(ControllerResult { records, response: () });
+    rig.commit(ControllerResult {
+        records,
+        response: (),
+    });
     assert_eq!(partition(&rig).leader, NodeId(1));
-    assert!(rig.send_request(&preferred).replica_election_results.is_empty(), "no election should be needed");
+    assert!(
+        rig.send_request(&preferred)
+            .replica_election_results
+            .is_empty(),
+        "no election should be needed"
+    );
 }
 
 fn reassign(rig: &mut ControllerFixture, replicas: Option<Vec<i32>>) -> ErrorCode {
-    let partitions = vec![ReassignablePartition { partition_index: 0, replicas, ..Default::default() }];
-    let topics = vec![ReassignableTopic { name: Cow::Borrowed("t"), partitions, ..Default::default() }];
-    let reply = rig.send_request(&AlterPartitionReassignmentsRequest { topics, ..Default::default() });
+    let partitions = vec![ReassignablePartition {
+        partition_index: 0,
+        replicas,
+        ..Default::default()
+    }];
+    let topics = vec![ReassignableTopic {
+        name: Cow::Borrowed("t"),
+        partitions,
+        ..Default::default()
+    }];
+    let reply = rig.send_request(&AlterPartitionReassignmentsRequest {
+        topics,
+        ..Default::default()
+    });
     ErrorCode::from_code(reply.responses[0].partitions[0].error_code).unwrap()
 }
 
@@ -367,14 +567,21 @@ fn reassign(rig: &mut ControllerFixture, replicas: Option<Vec<i32>>) -> ErrorCod
 /// first had added, even those that were eligible to lead. The brokers of those replicas then deleted the data.
 #[test]
 fn replacing_a_reassignment_keeps_replicas_that_are_eligible_to_lead() {
-    for (mut rig, fenced) in [(fixture(), &[1][..]), (elr_fixture(), &[1]), (elr_fixture(), &[1, 2])] {
+    for (mut rig, fenced) in [
+        (fixture(), &[1][..]),
+        (elr_fixture(), &[1]),
+        (elr_fixture(), &[1, 2]),
+    ] {
         assert_eq!(reassign(&mut rig, Some(vec![1])), ErrorCode::None);
         assert_eq!(reassign(&mut rig, Some(vec![2, 3])), ErrorCode::None);
         assert_eq!(alter_isr(&mut rig, &[(1, 1), (2, 2)], |_| {}).0, 0);
         fenced.iter().for_each(|node| rig.fence_broker(*node));
         assert_eq!(reassign(&mut rig, Some(vec![1, 3])), ErrorCode::None);
         let now = partition(&rig);
-        assert_eq!((ids(&now.replicas), ids(&now.removing)), (vec![1, 3, 2], vec![2]));
+        assert_eq!(
+            (ids(&now.replicas), ids(&now.removing)),
+            (vec![1, 3, 2], vec![2])
+        );
     }
 }
 
@@ -386,7 +593,10 @@ fn lowering_replication_factor_waits_until_target_replicas_are_in_sync() {
     assert_eq!(alter_isr(&mut rig, &[(1, 1), (2, 2)], |_| {}).0, 0);
     assert_eq!(reassign(&mut rig, Some(vec![1, 3])), ErrorCode::None);
     assert_eq!(ids(&partition(&rig).isr), [1, 2]);
-    assert_eq!(alter_isr(&mut rig, &[(1, 1), (2, 2), (3, 3)], |_| {}), (0, vec![1, 3]));
+    assert_eq!(
+        alter_isr(&mut rig, &[(1, 1), (2, 2), (3, 3)], |_| {}),
+        (0, vec![1, 3])
+    );
     assert_eq!(ids(&partition(&rig).replicas), [1, 3]);
 }
 
@@ -398,43 +608,86 @@ fn one_late_heartbeat_does_not_lengthen_the_session_timeout() {
         let mut rig = fixture();
         rig.controller.settings.session_timeout_ms = 3_000;
         for at in heartbeats_ms {
-            rig.controller.heartbeat(MonotonicTime(0).plus_millis(at), &heartbeat_request(2, 2, &[])).unwrap();
+            rig.controller
+                .heartbeat(
+                    MonotonicTime(0).plus_millis(at),
+                    &heartbeat_request(2, 2, &[]),
+                )
+                .unwrap();
         }
-        assert_eq!(rig.controller.sessions[&NodeId(2)], MonotonicTime(0).plus_millis(heartbeats_ms[2] + session_ms));
+        assert_eq!(
+            rig.controller.sessions[&NodeId(2)],
+            MonotonicTime(0).plus_millis(heartbeats_ms[2] + session_ms)
+        );
     }
 }
 
 #[test]
 fn reassignment_can_complete_or_be_canceled() {
     let mut rig = fixture();
-    let decision = rig.controller.register_broker(MonotonicTime(0), &registration_request(4), Offset(4)).unwrap();
+    let decision = rig
+        .controller
+        .register_broker(MonotonicTime(0), &registration_request(4), Offset(4))
+        .unwrap();
     rig.commit(decision);
     rig.unfence_broker(4);
-    assert_eq!(reassign(&mut rig, None), ErrorCode::NoReassignmentInProgress);
-    assert_eq!(reassign(&mut rig, Some(vec![9, 1, 3])), ErrorCode::InvalidReplicaAssignment);
+    assert_eq!(
+        reassign(&mut rig, None),
+        ErrorCode::NoReassignmentInProgress
+    );
+    assert_eq!(
+        reassign(&mut rig, Some(vec![9, 1, 3])),
+        ErrorCode::InvalidReplicaAssignment
+    );
     assert_eq!(reassign(&mut rig, Some(vec![4, 1, 3])), ErrorCode::None);
-    let moving = rig.send_request(&ListPartitionReassignmentsRequest { topics: None, ..Default::default() });
+    let moving = rig.send_request(&ListPartitionReassignmentsRequest {
+        topics: None,
+        ..Default::default()
+    });
     let ongoing = &moving.topics[0].partitions[0];
-    assert_eq!((&ongoing.adding_replicas, &ongoing.removing_replicas), (&vec![4], &vec![2]));
+    assert_eq!(
+        (&ongoing.adding_replicas, &ongoing.removing_replicas),
+        (&vec![4], &vec![2])
+    );
     assert_eq!(reassign(&mut rig, None), ErrorCode::None);
     assert_eq!(ids(&partition(&rig).replicas), [1, 3, 2]);
     assert_eq!(reassign(&mut rig, Some(vec![4, 1, 3])), ErrorCode::None);
-    assert_eq!(alter_isr(&mut rig, &[(1, 1), (2, 2), (3, 3), (4, 4)], |_| {}), (0, vec![1, 3, 4]));
+    assert_eq!(
+        alter_isr(&mut rig, &[(1, 1), (2, 2), (3, 3), (4, 4)], |_| {}),
+        (0, vec![1, 3, 4])
+    );
     let now = partition(&rig);
-    assert_eq!((ids(&now.replicas), now.leader, now.leader_epoch), (vec![4, 1, 3], NodeId(1), LeaderEpoch(2)));
+    assert_eq!(
+        (ids(&now.replicas), now.leader, now.leader_epoch),
+        (vec![4, 1, 3], NodeId(1), LeaderEpoch(2))
+    );
     assert!(
-        rig.send_request(&ListPartitionReassignmentsRequest { topics: None, ..Default::default() }).topics.is_empty()
+        rig.send_request(&ListPartitionReassignmentsRequest {
+            topics: None,
+            ..Default::default()
+        })
+        .topics
+        .is_empty()
     );
 }
 
 #[test]
 fn unregistered_broker_is_removed() {
     let mut rig = fixture();
-    rig.send_request(&UnregisterBrokerRequest { broker_id: 3, ..Default::default() });
+    rig.send_request(&UnregisterBrokerRequest {
+        broker_id: 3,
+        ..Default::default()
+    });
     assert!(rig.controller.image().broker(NodeId(3)).is_none());
     assert_eq!(ids(&partition(&rig).isr), [1, 2]);
-    let again = UnregisterBrokerRequest { broker_id: 3, ..Default::default() };
-    assert_eq!(rig.controller.unregister_broker(&again).unwrap_err().code, ErrorCode::BrokerIdNotRegistered);
+    let again = UnregisterBrokerRequest {
+        broker_id: 3,
+        ..Default::default()
+    };
+    assert_eq!(
+        rig.controller.unregister_broker(&again).unwrap_err().code,
+        ErrorCode::BrokerIdNotRegistered
+    );
 }
 
 #[test]
@@ -442,21 +695,44 @@ fn new_controller_waits_a_full_session_timeout_before_fencing_brokers() {
     let mut rig = fixture();
     let now = MonotonicTime(0).plus_millis(50_000);
     rig.controller.start_sessions(now, NodeId(1), None);
-    assert!(rig.controller.fence_expired_brokers(now.plus_millis(8_999), NodeId(1), &BTreeMap::new()).is_empty());
-    let records = rig.controller.fence_expired_brokers(now.plus_millis(9_000), NodeId(1), &BTreeMap::new());
-    rig.commit(ControllerResult { records, response: () });
+    assert!(
+        rig.controller
+            .fence_expired_brokers(now.plus_millis(8_999), NodeId(1), &BTreeMap::new())
+            .is_empty()
+    );
+    let records =
+        rig.controller
+            .fence_expired_brokers(now.plus_millis(9_000), NodeId(1), &BTreeMap::new());
+    rig.commit(ControllerResult {
+        records,
+        response: (),
+    });
     let now = partition(&rig);
-    assert_eq!((now.leader, ids(&now.isr)), (NodeId(1), vec![1]), "the controller's local broker should not be fenced");
+    assert_eq!(
+        (now.leader, ids(&now.isr)),
+        (NodeId(1), vec![1]),
+        "the controller's local broker should not be fenced"
+    );
 }
 
 #[test]
 fn broker_on_failed_controller_node_times_out_counting_from_last_contact() {
     let mut rig = fixture();
     let at = |ms| MonotonicTime(0).plus_millis(ms);
-    rig.controller.start_sessions(at(50_000), NodeId(1), Some((NodeId(2), at(48_000))));
-    assert!(rig.controller.fence_expired_brokers(at(56_999), NodeId(1), &BTreeMap::new()).is_empty());
-    let records = rig.controller.fence_expired_brokers(at(57_000), NodeId(1), &BTreeMap::new());
-    rig.commit(ControllerResult { records, response: () });
+    rig.controller
+        .start_sessions(at(50_000), NodeId(1), Some((NodeId(2), at(48_000))));
+    assert!(
+        rig.controller
+            .fence_expired_brokers(at(56_999), NodeId(1), &BTreeMap::new())
+            .is_empty()
+    );
+    let records = rig
+        .controller
+        .fence_expired_brokers(at(57_000), NodeId(1), &BTreeMap::new());
+    rig.commit(ControllerResult {
+        records,
+        response: (),
+    });
     assert_eq!(ids(&partition(&rig).isr), [1, 3]);
 }
 
@@ -469,24 +745,55 @@ fn slow_heartbeat_interval_extends_the_session() {
     let at = |ms| MonotonicTime(0).plus_millis(ms);
     for ms in [50_000, 52_000] {
         for broker in 1..=3 {
-            let epoch = rig.controller.image().broker(NodeId(broker)).unwrap().epoch().0;
-            let decision = rig.controller.heartbeat(at(ms), &heartbeat_request(broker, epoch, &[])).unwrap();
+            let epoch = rig
+                .controller
+                .image()
+                .broker(NodeId(broker))
+                .unwrap()
+                .epoch()
+                .0;
+            let decision = rig
+                .controller
+                .heartbeat(at(ms), &heartbeat_request(broker, epoch, &[]))
+                .unwrap();
             rig.commit(decision);
         }
     }
-    assert!(rig.controller.fence_expired_brokers(at(59_999), NodeId::NONE, &BTreeMap::new()).is_empty());
-    assert!(!rig.controller.fence_expired_brokers(at(60_000), NodeId::NONE, &BTreeMap::new()).is_empty());
+    assert!(
+        rig.controller
+            .fence_expired_brokers(at(59_999), NodeId::NONE, &BTreeMap::new())
+            .is_empty()
+    );
+    assert!(
+        !rig.controller
+            .fence_expired_brokers(at(60_000), NodeId::NONE, &BTreeMap::new())
+            .is_empty()
+    );
 }
 
 /// With `unclean.leader.election.enable=true`, any available replica can become the leader. Otherwise, the partition
 /// has no leader until an in-sync replica returns.
 #[test]
 fn unclean_election_happens_only_if_enabled() {
-    for (value, leader, isr) in [("false", NodeId::NONE, vec![1]), ("true", NodeId(2), vec![2])] {
-        let mut rig = ControllerFixture::with_static_configs(3, &[("unclean.leader.election.enable", value)]);
-        let assignments =
-            vec![CreatableReplicaAssignment { partition_index: 0, broker_ids: vec![1, 2, 3], ..Default::default() }];
-        assert_eq!(rig.create(CreatableTopic { assignments, ..creatable_topic("t", -1, -1) }).0, ErrorCode::None);
+    for (value, leader, isr) in [
+        ("false", NodeId::NONE, vec![1]),
+        ("true", NodeId(2), vec![2]),
+    ] {
+        let mut rig =
+            ControllerFixture::with_static_configs(3, &[("unclean.leader.election.enable", value)]);
+        let assignments = vec![CreatableReplicaAssignment {
+            partition_index: 0,
+            broker_ids: vec![1, 2, 3],
+            ..Default::default()
+        }];
+        assert_eq!(
+            rig.create(CreatableTopic {
+                assignments,
+                ..creatable_topic("t", -1, -1)
+            })
+            .0,
+            ErrorCode::None
+        );
         assert_eq!(alter_isr(&mut rig, &[(1, 1)], |_| {}).1, [1]);
         rig.fence_broker(1);
         let now = partition(&rig);

@@ -27,7 +27,11 @@ fn controller(tokens: Option<DelegationTokenConfig>) -> Controller {
 
 fn controller_with_tokens() -> Controller {
     let key = TokenKey::new(&Secret::new("key"));
-    controller(Some(DelegationTokenConfig { key, lifetime_ms_max: 7 * DAY_MS, expiry_time_ms: DAY_MS }))
+    controller(Some(DelegationTokenConfig {
+        key,
+        lifetime_ms_max: 7 * DAY_MS,
+        expiry_time_ms: DAY_MS,
+    }))
 }
 
 fn request_context(principal: &str, wall_time: i64) -> ControllerRequestContext<'_> {
@@ -45,13 +49,20 @@ fn request_context(principal: &str, wall_time: i64) -> ControllerRequestContext<
 }
 
 fn apply_records<R>(controller: &mut Controller, decision: ControllerResult<R>) -> R {
-    decision.records.iter().for_each(|(record, _)| controller.apply(record));
+    decision
+        .records
+        .iter()
+        .for_each(|(record, _)| controller.apply(record));
     decision.response
 }
 
 type CreateTokenResult = Result<CreateDelegationTokenResponse<'static>, ErrorCode>;
 
-fn create(controller: &mut Controller, by: &str, request: &CreateDelegationTokenRequest<'_>) -> CreateTokenResult {
+fn create(
+    controller: &mut Controller,
+    by: &str,
+    request: &CreateDelegationTokenRequest<'_>,
+) -> CreateTokenResult {
     let decision = controller.create_token(request, &request_context(by, NOW_MS));
     let reply = apply_records(controller, decision);
     match ErrorCode::from_code(reply.error_code) {
@@ -60,20 +71,46 @@ fn create(controller: &mut Controller, by: &str, request: &CreateDelegationToken
     }
 }
 
-fn renew(controller: &mut Controller, by: &str, wall: i64, hmac: &[u8], millis: i64) -> Result<i64, ErrorCode> {
-    let request = RenewDelegationTokenRequest { hmac: hmac.into(), renew_period_ms: millis, ..Default::default() };
-    let decision = controller.renew_token(&request, &request_context(by, wall)).map_err(|error| error.code)?;
+fn renew(
+    controller: &mut Controller,
+    by: &str,
+    wall: i64,
+    hmac: &[u8],
+    millis: i64,
+) -> Result<i64, ErrorCode> {
+    let request = RenewDelegationTokenRequest {
+        hmac: hmac.into(),
+        renew_period_ms: millis,
+        ..Default::default()
+    };
+    let decision = controller
+        .renew_token(&request, &request_context(by, wall))
+        .map_err(|error| error.code)?;
     Ok(apply_records(controller, decision).expiry_timestamp_ms)
 }
 
-fn expire(controller: &mut Controller, by: &str, wall: i64, hmac: &[u8], millis: i64) -> Result<i64, ErrorCode> {
-    let request =
-        ExpireDelegationTokenRequest { hmac: hmac.into(), expiry_time_period_ms: millis, ..Default::default() };
-    let decision = controller.expire_token(&request, &request_context(by, wall)).map_err(|error| error.code)?;
+fn expire(
+    controller: &mut Controller,
+    by: &str,
+    wall: i64,
+    hmac: &[u8],
+    millis: i64,
+) -> Result<i64, ErrorCode> {
+    let request = ExpireDelegationTokenRequest {
+        hmac: hmac.into(),
+        expiry_time_period_ms: millis,
+        ..Default::default()
+    };
+    let decision = controller
+        .expire_token(&request, &request_context(by, wall))
+        .map_err(|error| error.code)?;
     Ok(apply_records(controller, decision).expiry_timestamp_ms)
 }
 
-fn request_for_owner(kind: &'static str, name: &'static str) -> CreateDelegationTokenRequest<'static> {
+fn request_for_owner(
+    kind: &'static str,
+    name: &'static str,
+) -> CreateDelegationTokenRequest<'static> {
     CreateDelegationTokenRequest {
         owner_principal_type: Some(kind.into()),
         owner_principal_name: Some(name.into()),
@@ -85,39 +122,109 @@ fn request_for_owner(kind: &'static str, name: &'static str) -> CreateDelegation
 #[test]
 fn token_is_created_renewed_and_expired() {
     let mut controller = controller_with_tokens();
-    let token = create(&mut controller, "User:alice", &CreateDelegationTokenRequest::default())
-        .expect("the token should be created");
-    assert_eq!((&*token.principal_type, &*token.principal_name), ("User", "alice"));
-    assert_eq!((token.issue_timestamp_ms, token.expiry_timestamp_ms, token.max_timestamp_ms), {
-        (NOW_MS, NOW_MS + DAY_MS, NOW_MS + 7 * DAY_MS)
-    });
+    let token = create(
+        &mut controller,
+        "User:alice",
+        &CreateDelegationTokenRequest::default(),
+    )
+    .expect("the token should be created");
+    assert_eq!(
+        (&*token.principal_type, &*token.principal_name),
+        ("User", "alice")
+    );
+    assert_eq!(
+        (
+            token.issue_timestamp_ms,
+            token.expiry_timestamp_ms,
+            token.max_timestamp_ms
+        ),
+        { (NOW_MS, NOW_MS + DAY_MS, NOW_MS + 7 * DAY_MS) }
+    );
     assert_eq!((token.token_id.len(), token.hmac.len()), (22, 64));
-    assert!(controller.image().delegation_token(&token.token_id).is_some());
+    assert!(
+        controller
+            .image()
+            .delegation_token(&token.token_id)
+            .is_some()
+    );
     let later = NOW_MS + 6 * HOUR_MS;
-    assert_eq!(renew(&mut controller, "User:alice", later, &token.hmac, 10_000), Ok(later + 10_000));
-    assert_eq!(renew(&mut controller, "User:alice", later, &token.hmac, -1), Ok(later + DAY_MS));
-    assert_eq!(expire(&mut controller, "User:alice", later, &token.hmac, 1_000), Ok(later + 1_000));
+    assert_eq!(
+        renew(&mut controller, "User:alice", later, &token.hmac, 10_000),
+        Ok(later + 10_000)
+    );
+    assert_eq!(
+        renew(&mut controller, "User:alice", later, &token.hmac, -1),
+        Ok(later + DAY_MS)
+    );
+    assert_eq!(
+        expire(&mut controller, "User:alice", later, &token.hmac, 1_000),
+        Ok(later + 1_000)
+    );
     let late = later + 1_001;
-    assert_eq!(renew(&mut controller, "User:alice", late, &token.hmac, -1), Err(ErrorCode::DelegationTokenExpired));
-    assert_eq!(expire(&mut controller, "User:alice", late, &token.hmac, 0), Err(ErrorCode::DelegationTokenExpired));
-    assert_eq!(expire(&mut controller, "User:alice", late, &token.hmac, -1), Ok(late));
-    assert_eq!(renew(&mut controller, "User:alice", late, &token.hmac, -1), Err(ErrorCode::DelegationTokenNotFound));
+    assert_eq!(
+        renew(&mut controller, "User:alice", late, &token.hmac, -1),
+        Err(ErrorCode::DelegationTokenExpired)
+    );
+    assert_eq!(
+        expire(&mut controller, "User:alice", late, &token.hmac, 0),
+        Err(ErrorCode::DelegationTokenExpired)
+    );
+    assert_eq!(
+        expire(&mut controller, "User:alice", late, &token.hmac, -1),
+        Ok(late)
+    );
+    assert_eq!(
+        renew(&mut controller, "User:alice", late, &token.hmac, -1),
+        Err(ErrorCode::DelegationTokenNotFound)
+    );
 }
 
 #[test]
 fn token_cannot_outlive_its_max_lifetime() {
     let mut controller = controller_with_tokens();
-    let short = CreateDelegationTokenRequest { max_lifetime_ms: HOUR_MS, ..CreateDelegationTokenRequest::default() };
+    let short = CreateDelegationTokenRequest {
+        max_lifetime_ms: HOUR_MS,
+        ..CreateDelegationTokenRequest::default()
+    };
     let token = create(&mut controller, "User:alice", &short).expect("the token should be created");
-    assert_eq!((token.expiry_timestamp_ms, token.max_timestamp_ms), (NOW_MS + HOUR_MS, NOW_MS + HOUR_MS));
-    assert_eq!(renew(&mut controller, "User:alice", NOW_MS + 1, &token.hmac, DAY_MS), Ok(NOW_MS + HOUR_MS));
-    let long = CreateDelegationTokenRequest { max_lifetime_ms: i64::MAX, ..CreateDelegationTokenRequest::default() };
+    assert_eq!(
+        (token.expiry_timestamp_ms, token.max_timestamp_ms),
+        (NOW_MS + HOUR_MS, NOW_MS + HOUR_MS)
+    );
+    assert_eq!(
+        renew(
+            &mut controller,
+            "User:alice",
+            NOW_MS + 1,
+            &token.hmac,
+            DAY_MS
+        ),
+        Ok(NOW_MS + HOUR_MS)
+    );
+    let long = CreateDelegationTokenRequest {
+        max_lifetime_ms: i64::MAX,
+        ..CreateDelegationTokenRequest::default()
+    };
     let token = create(&mut controller, "User:alice", &long).expect("the token should be created");
     assert_eq!(token.max_timestamp_ms, NOW_MS + 7 * DAY_MS);
     let old = controller.remove_expired_tokens(Timestamp(NOW_MS + HOUR_MS + 1));
-    apply_records(&mut controller, ControllerResult { records: old, response: () });
-    let left: Vec<_> = controller.image().delegation_tokens().map(|token| token.token_id.to_string()).collect();
-    assert_eq!(left, [token.token_id], "the short-lived token should be removed");
+    apply_records(
+        &mut controller,
+        ControllerResult {
+            records: old,
+            response: (),
+        },
+    );
+    let left: Vec<_> = controller
+        .image()
+        .delegation_tokens()
+        .map(|token| token.token_id.to_string())
+        .collect();
+    assert_eq!(
+        left,
+        [token.token_id],
+        "the short-lived token should be removed"
+    );
 }
 
 /// A user who is neither the owner nor a renewer cannot renew or expire a token, even if that user requested the token
@@ -132,27 +239,69 @@ fn only_owner_and_renewers_can_renew_or_expire_a_token() {
             principal_name: "bob".into(),
             ..CreatableRenewers::default()
         };
-        CreateDelegationTokenRequest { renewers: vec![renewer], ..request_for_owner("User", "carol") }
+        CreateDelegationTokenRequest {
+            renewers: vec![renewer],
+            ..request_for_owner("User", "carol")
+        }
     };
-    assert_eq!(create(&mut controller, "User:alice", &renewers("Group")), Err(ErrorCode::InvalidPrincipalType));
-    let token = create(&mut controller, "User:alice", &renewers("User")).expect("the token should be created");
-    assert_eq!((&*token.principal_name, &*token.token_requester_principal_name), ("carol", "alice"));
-    for (principal, may) in [("User:bob", true), ("User:carol", true), ("User:alice", false), ("Group:carol", false)] {
-        let expected = if may { Ok(NOW_MS + DAY_MS) } else { Err(ErrorCode::DelegationTokenOwnerMismatch) };
-        assert_eq!(renew(&mut controller, principal, NOW_MS, &token.hmac, -1), expected, "{principal}");
+    assert_eq!(
+        create(&mut controller, "User:alice", &renewers("Group")),
+        Err(ErrorCode::InvalidPrincipalType)
+    );
+    let token = create(&mut controller, "User:alice", &renewers("User"))
+        .expect("the token should be created");
+    assert_eq!(
+        (
+            &*token.principal_name,
+            &*token.token_requester_principal_name
+        ),
+        ("carol", "alice")
+    );
+    for (principal, may) in [
+        ("User:bob", true),
+        ("User:carol", true),
+        ("User:alice", false),
+        ("Group:carol", false),
+    ] {
+        let expected = if may {
+            Ok(NOW_MS + DAY_MS)
+        } else {
+            Err(ErrorCode::DelegationTokenOwnerMismatch)
+        };
+        assert_eq!(
+            renew(&mut controller, principal, NOW_MS, &token.hmac, -1),
+            expected,
+            "{principal}"
+        );
         let ended = expire(&mut controller, principal, NOW_MS, &token.hmac, DAY_MS);
         assert_eq!(ended, expected, "{principal}");
     }
-    assert_eq!(renew(&mut controller, "User:bob", NOW_MS, b"guess", -1), Err(ErrorCode::DelegationTokenNotFound));
+    assert_eq!(
+        renew(&mut controller, "User:bob", NOW_MS, b"guess", -1),
+        Err(ErrorCode::DelegationTokenNotFound)
+    );
 }
 
 /// A token always authenticates as a `User`, so an owner of any other principal type must be rejected.
 /// Covers attack S37 of `docs/internals/attacks.md`.
 #[test]
 fn token_owner_must_be_an_ordinary_user() {
-    for (kind, name) in [("Group", "admin"), ("", "admin"), ("User", "*"), ("User", "ANONYMOUS")] {
-        let created = create(&mut controller_with_tokens(), "User:alice", &request_for_owner(kind, name));
-        assert_eq!(created, Err(ErrorCode::InvalidPrincipalType), "{kind}:{name}");
+    for (kind, name) in [
+        ("Group", "admin"),
+        ("", "admin"),
+        ("User", "*"),
+        ("User", "ANONYMOUS"),
+    ] {
+        let created = create(
+            &mut controller_with_tokens(),
+            "User:alice",
+            &request_for_owner(kind, name),
+        );
+        assert_eq!(
+            created,
+            Err(ErrorCode::InvalidPrincipalType),
+            "{kind}:{name}"
+        );
     }
 }
 
@@ -163,10 +312,20 @@ fn token_creation_fails_when_user_reaches_token_limit() {
     let mut controller = controller_with_tokens();
     for number in 0..TOKENS_MAX {
         let (requester, token_id) = (Cow::Borrowed("User:alice"), Cow::Owned(number.to_string()));
-        controller.apply(&DelegationTokenRecord { requester, token_id, ..DelegationTokenRecord::default() }.into());
+        controller.apply(
+            &DelegationTokenRecord {
+                requester,
+                token_id,
+                ..DelegationTokenRecord::default()
+            }
+            .into(),
+        );
     }
     let request = CreateDelegationTokenRequest::default();
-    assert_eq!(create(&mut controller, "User:alice", &request), Err(ErrorCode::PolicyViolation));
+    assert_eq!(
+        create(&mut controller, "User:alice", &request),
+        Err(ErrorCode::PolicyViolation)
+    );
     assert!(create(&mut controller, "User:bob", &request).is_ok());
 }
 
@@ -174,6 +333,12 @@ fn token_creation_fails_when_user_reaches_token_limit() {
 fn tokens_are_disabled_without_a_secret_key() {
     let mut controller = controller(None);
     let request = CreateDelegationTokenRequest::default();
-    assert_eq!(create(&mut controller, "User:alice", &request), Err(ErrorCode::DelegationTokenAuthDisabled));
-    assert_eq!(renew(&mut controller, "User:alice", NOW_MS, b"x", -1), Err(ErrorCode::DelegationTokenAuthDisabled));
+    assert_eq!(
+        create(&mut controller, "User:alice", &request),
+        Err(ErrorCode::DelegationTokenAuthDisabled)
+    );
+    assert_eq!(
+        renew(&mut controller, "User:alice", NOW_MS, b"x", -1),
+        Err(ErrorCode::DelegationTokenAuthDisabled)
+    );
 }

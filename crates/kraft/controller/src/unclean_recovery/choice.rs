@@ -35,16 +35,21 @@ pub(super) struct ReplicaState<'r> {
 
 impl<'r> ReplicaState<'r> {
     fn can_lead(&self) -> bool {
-        matches!(self.presence, Presence::Online | Presence::OnlineWithoutReports)
+        matches!(
+            self.presence,
+            Presence::Online | Presence::OnlineWithoutReports
+        )
     }
 
     fn is_unreadable(&self) -> bool {
-        self.report.is_some_and(|report| report.condition == LogCondition::Unreadable)
+        self.report
+            .is_some_and(|report| report.condition == LogCondition::Unreadable)
     }
 
     /// Returns the replica's log if the replica can be elected on the basis of its report.
     fn electable_log(&self) -> Option<&'r LogReport> {
-        self.report.filter(|_| self.can_lead() && !self.is_unreadable())
+        self.report
+            .filter(|_| self.can_lead() && !self.is_unreadable())
     }
 }
 
@@ -71,7 +76,13 @@ pub enum RecoveryBlocker {
 
 impl std::fmt::Display for RecoveryBlocker {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let list = |nodes: &[NodeId]| nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ");
+        let list = |nodes: &[NodeId]| {
+            nodes
+                .iter()
+                .map(NodeId::to_string)
+                .collect::<Vec<_>>()
+                .join(", ")
+        };
         match self {
             Self::KafkaReplicas(nodes) => {
                 let nodes = list(nodes);
@@ -83,7 +94,10 @@ impl std::fmt::Display for RecoveryBlocker {
             }
             Self::UnreportedReplicas(nodes) => {
                 let nodes = list(nodes);
-                write!(out, "waiting for the replicas on brokers {nodes}, which may have the most complete log")
+                write!(
+                    out,
+                    "waiting for the replicas on brokers {nodes}, which may have the most complete log"
+                )
             }
             Self::MissingRecords(node, end) => {
                 write!(
@@ -98,9 +112,19 @@ impl std::fmt::Display for RecoveryBlocker {
 
 /// Chooses the replica with the most complete log. Ties go to the earlier entry of `replicas`. If `is_unclean` is set,
 /// the operator has accepted data loss, so any replica that can lead is acceptable.
-pub(super) fn choose(replicas: &[ReplicaState<'_>], is_unclean: bool) -> Result<Choice, RecoveryBlocker> {
-    let witnesses = replicas.iter().filter(|replica| replica.is_witness && replica.electable_log().is_some()).count();
-    let unreported = || replicas.iter().filter(|replica| replica.electable_log().is_none() && !replica.is_unreadable());
+pub(super) fn choose(
+    replicas: &[ReplicaState<'_>],
+    is_unclean: bool,
+) -> Result<Choice, RecoveryBlocker> {
+    let witnesses = replicas
+        .iter()
+        .filter(|replica| replica.is_witness && replica.electable_log().is_some())
+        .count();
+    let unreported = || {
+        replicas
+            .iter()
+            .filter(|replica| replica.electable_log().is_none() && !replica.is_unreadable())
+    };
     let mut unreported_online = unreported().filter(|replica| replica.can_lead());
     let unreported_witness = unreported_online.clone().find(|replica| replica.is_witness);
     let best = most_complete(replicas);
@@ -108,7 +132,10 @@ pub(super) fn choose(replicas: &[ReplicaState<'_>], is_unclean: bool) -> Result<
         best
     } else if is_unclean {
         let undamaged = best.filter(|best| !best.has_lost_records);
-        unreported_witness.or(undamaged).or_else(|| unreported_online.next()).or(best)
+        unreported_witness
+            .or(undamaged)
+            .or_else(|| unreported_online.next())
+            .or(best)
     } else {
         unreported_witness.or_else(|| only_kafka_copy(replicas))
     };
@@ -123,8 +150,11 @@ pub(super) fn choose(replicas: &[ReplicaState<'_>], is_unclean: bool) -> Result<
         });
     };
     if let Some(log) = leader.report.filter(|_| !is_unclean && witnesses < 2) {
-        let unavailable = replicas.iter().filter(|replica| replica.electable_log().is_none());
-        let mut committed = unavailable.filter_map(|replica| Some((replica.node, replica.report?.high_watermark)));
+        let unavailable = replicas
+            .iter()
+            .filter(|replica| replica.electable_log().is_none());
+        let mut committed =
+            unavailable.filter_map(|replica| Some((replica.node, replica.report?.high_watermark)));
         if let Some((node, end)) = committed.find(|(_, end)| *end > log.log_end) {
             return Err(RecoveryBlocker::MissingRecords(node, end));
         }
@@ -135,17 +165,29 @@ pub(super) fn choose(replicas: &[ReplicaState<'_>], is_unclean: bool) -> Result<
         Presence::RecentlySeen => witnesses < 2 && !is_unclean,
         Presence::OnlineWithoutReports | Presence::Offline => false,
     };
-    let mut awaited: Vec<NodeId> = unreported().filter(is_awaited).map(|replica| replica.node).collect();
-    if is_unclean && awaited == [leader.node] && replicas.iter().filter(|replica| replica.can_lead()).count() == 1 {
+    let mut awaited: Vec<NodeId> = unreported()
+        .filter(is_awaited)
+        .map(|replica| replica.node)
+        .collect();
+    if is_unclean
+        && awaited == [leader.node]
+        && replicas.iter().filter(|replica| replica.can_lead()).count() == 1
+    {
         // There is no other log to compare with.
         awaited.clear();
     }
-    Ok(Choice { leader: leader.node, awaited })
+    Ok(Choice {
+        leader: leader.node,
+        awaited,
+    })
 }
 
 /// Returns the replica on an Apache Kafka broker if all other replicas have reported that they have no records.
 fn only_kafka_copy<'a, 'r>(replicas: &'a [ReplicaState<'r>]) -> Option<&'a ReplicaState<'r>> {
-    let mut copies = replicas.iter().filter(|one| one.electable_log().is_none_or(|log| log.log_end > Offset::ZERO));
+    let mut copies = replicas.iter().filter(|one| {
+        one.electable_log()
+            .is_none_or(|log| log.log_end > Offset::ZERO)
+    });
     let first = copies.next()?;
     (first.presence == Presence::OnlineWithoutReports && copies.next().is_none()).then_some(first)
 }
@@ -157,19 +199,31 @@ fn only_kafka_copy<'a, 'r>(replicas: &'a [ReplicaState<'r>]) -> Option<&'a Repli
 /// wins against a witness only if it extends the witness's log.
 fn most_complete<'a, 'r>(replicas: &'a [ReplicaState<'r>]) -> Option<&'a ReplicaState<'r>> {
     let latest = |is_included: &dyn Fn(&ReplicaState<'r>, &LogReport) -> bool| {
-        let logs = replicas.iter().filter_map(|replica| Some((replica, replica.electable_log()?)));
+        let logs = replicas
+            .iter()
+            .filter_map(|replica| Some((replica, replica.electable_log()?)));
         let included = logs.filter(|(replica, log)| is_included(replica, log));
-        included.reduce(|best, next| if next.1.is_ahead_of(best.1) { next } else { best })
+        included.reduce(|best, next| {
+            if next.1.is_ahead_of(best.1) {
+                next
+            } else {
+                best
+            }
+        })
     };
     let Some((witness, base)) = latest(&|replica, _| replica.is_witness) else {
         return latest(&|_, _| true).map(|(replica, _)| replica);
     };
     // A log with an earlier start offset would bring back deleted records. Accept that only if the witness has
     // demonstrably lost committed records.
-    let is_acceptable = |log: &LogReport| log.log_start >= base.log_start || log.high_watermark > base.log_end;
+    let is_acceptable =
+        |log: &LogReport| log.log_start >= base.log_start || log.high_watermark > base.log_end;
     // A mirror truncates committed records, so a longer log that ends in mirrored ones may have missed a rollback.
-    let is_mirrored =
-        |log: &LogReport| log.epochs.last().is_some_and(|(last, _)| log.leader_epoch.is_past_cluster_gap(*last));
+    let is_mirrored = |log: &LogReport| {
+        log.epochs
+            .last()
+            .is_some_and(|(last, _)| log.leader_epoch.is_past_cluster_gap(*last))
+    };
     let longer = latest(&|_, log| log.extends(base) && is_acceptable(log) && !is_mirrored(log));
     Some(longer.map_or(witness, |(replica, _)| replica))
 }
@@ -191,13 +245,14 @@ mod tests {
                 high_watermark: Offset(end),
                 epochs: vec![(LeaderEpoch(0), Offset::ZERO)],
             });
-            let replicas = [(1, &reports[0]), (2, &reports[1])].map(|(node, report)| ReplicaState {
-                node: NodeId(node),
-                presence: Presence::Online,
-                is_witness: node == 1,
-                has_lost_records: false,
-                report: Some(report),
-            });
+            let replicas =
+                [(1, &reports[0]), (2, &reports[1])].map(|(node, report)| ReplicaState {
+                    node: NodeId(node),
+                    presence: Presence::Online,
+                    is_witness: node == 1,
+                    has_lost_records: false,
+                    report: Some(report),
+                });
             assert_eq!(choose(&replicas, false).unwrap().leader, NodeId(leader));
         }
     }

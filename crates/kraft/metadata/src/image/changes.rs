@@ -54,15 +54,29 @@ impl MetadataChanges {
     /// Returns whether a partition was created, changed or deleted.
     #[must_use]
     pub fn has_partition(&self, id: Uuid, index: i32) -> bool {
-        self.topics.contains(&id) && self.partitions.get(&id).is_none_or(|indexes| indexes.contains(&index))
+        self.topics.contains(&id)
+            && self
+                .partitions
+                .get(&id)
+                .is_none_or(|indexes| indexes.contains(&index))
     }
 
     /// Returns the new and changed partitions of `topic` in index order. Visits no other partition.
-    pub fn partitions_of<'i>(&self, topic: &'i TopicImage) -> impl Iterator<Item = (i32, &'i PartitionRegistration)> {
+    pub fn partitions_of<'i>(
+        &self,
+        topic: &'i TopicImage,
+    ) -> impl Iterator<Item = (i32, &'i PartitionRegistration)> {
         let indexes = self.partitions.get(&topic.id());
         let is_whole_topic = indexes.is_none() && self.topics.contains(&topic.id());
-        let all = if is_whole_topic { Some(topic.partitions_from(0)) } else { None };
-        let listed = indexes.into_iter().flatten().filter_map(move |index| Some((*index, topic.partition(*index)?)));
+        let all = if is_whole_topic {
+            Some(topic.partitions_from(0))
+        } else {
+            None
+        };
+        let listed = indexes
+            .into_iter()
+            .flatten()
+            .filter_map(move |index| Some((*index, topic.partition(*index)?)));
         all.into_iter().flatten().chain(listed)
     }
 
@@ -71,7 +85,11 @@ impl MetadataChanges {
     pub fn with_all_topics(&self, image: &MetadataImage) -> MetadataChanges {
         let all = image.topics.iter().map(TopicImage::id);
         let topics = all.chain(self.topics.iter().copied()).collect();
-        MetadataChanges { topics, partitions: BTreeMap::new(), ..self.clone() }
+        MetadataChanges {
+            topics,
+            partitions: BTreeMap::new(),
+            ..self.clone()
+        }
     }
 
     /// Computes the differences between two images. Used when the records between them are not available, for example
@@ -107,7 +125,9 @@ impl MetadataChanges {
     pub fn extend(&mut self, later: MetadataChanges) {
         for id in later.topics {
             match later.partitions.get(&id) {
-                Some(indexes) => indexes.iter().for_each(|index| self.mark_partition(id, *index)),
+                Some(indexes) => indexes
+                    .iter()
+                    .for_each(|index| self.mark_partition(id, *index)),
                 None => self.mark_topic(id),
             }
         }

@@ -17,7 +17,12 @@ use std::borrow::Cow;
 use types::{LeaderEpoch, NodeId, Uuid};
 
 fn topic_record(id: u128, name: &'static str) -> MetadataRecord<'static> {
-    TopicRecord { name: Cow::Borrowed(name), topic_id: Uuid(id), ..TopicRecord::default() }.into()
+    TopicRecord {
+        name: Cow::Borrowed(name),
+        topic_id: Uuid(id),
+        ..TopicRecord::default()
+    }
+    .into()
 }
 
 fn partition_record(id: u128, index: i32) -> MetadataRecord<'static> {
@@ -46,7 +51,9 @@ fn metadata_version_record(level: i16) -> MetadataRecord<'static> {
 
 fn image_from_records(records: &[MetadataRecord<'static>]) -> MetadataImage {
     let mut image = MetadataImage::default();
-    records.iter().for_each(|record| image.apply(record, &mut MetadataChanges::default()));
+    records
+        .iter()
+        .for_each(|record| image.apply(record, &mut MetadataChanges::default()));
     image
 }
 
@@ -62,9 +69,17 @@ fn leader_change_bumps_leader_and_partition_epochs() {
         }
         .into()
     };
-    let image = image_from_records(&[topic_record(9, "t"), partition_record(9, 0), change(-1), change(-2)]);
+    let image = image_from_records(&[
+        topic_record(9, "t"),
+        partition_record(9, 0),
+        change(-1),
+        change(-2),
+    ]);
     let found = image.topics().by_name("t").unwrap().partition(0).unwrap();
-    assert_eq!((found.leader, found.leader_epoch, found.partition_epoch), (NodeId::NONE, LeaderEpoch(1), 2));
+    assert_eq!(
+        (found.leader, found.leader_epoch, found.partition_epoch),
+        (NodeId::NONE, LeaderEpoch(1), 2)
+    );
 }
 
 #[test]
@@ -79,17 +94,41 @@ fn changes_name_only_the_changed_partitions() {
     };
     let summary = |changes: &MetadataChanges| {
         let topic = image.topics().by_name("t").unwrap();
-        let indexes: Vec<i32> = changes.partitions_of(topic).map(|(index, _)| index).collect();
-        assert!((0..100).all(|index| changes.has_partition(Uuid(9), index) == indexes.contains(&index)));
+        let indexes: Vec<i32> = changes
+            .partitions_of(topic)
+            .map(|(index, _)| index)
+            .collect();
+        assert!(
+            (0..100).all(|index| changes.has_partition(Uuid(9), index) == indexes.contains(&index))
+        );
         (indexes, changes.topic_layouts.contains(&Uuid(9)))
     };
-    let change = |partition_id| PartitionChangeRecord { partition_id, topic_id: Uuid(9), ..Default::default() };
+    let change = |partition_id| PartitionChangeRecord {
+        partition_id,
+        topic_id: Uuid(9),
+        ..Default::default()
+    };
     let all: Vec<i32> = (0..100).collect();
     assert_eq!(summary(&MetadataChanges::default()), (vec![], false));
-    let mut changes = changes_of(PartitionChangeRecord { isr: Some(vec![1]), ..change(7) }.into());
+    let mut changes = changes_of(
+        PartitionChangeRecord {
+            isr: Some(vec![1]),
+            ..change(7)
+        }
+        .into(),
+    );
     assert_eq!(summary(&changes), (vec![7], false));
-    assert_eq!(summary(&changes.with_all_topics(&image)), (all.clone(), false));
-    changes.extend(changes_of(PartitionChangeRecord { replicas: Some(vec![1, 2]), ..change(3) }.into()));
+    assert_eq!(
+        summary(&changes.with_all_topics(&image)),
+        (all.clone(), false)
+    );
+    changes.extend(changes_of(
+        PartitionChangeRecord {
+            replicas: Some(vec![1, 2]),
+            ..change(3)
+        }
+        .into(),
+    ));
     assert_eq!(summary(&changes), (vec![3, 7], true));
     changes.extend(changes_of(topic_record(9, "t")));
     changes.mark_partition(Uuid(9), 5);
@@ -101,7 +140,10 @@ fn metadata_transaction_is_visible_only_after_it_ends() {
     let begin_txn: MetadataRecord<'static> = BeginTransactionRecord::default().into();
     let mut image = image_from_records(&[begin_txn, topic_record(9, "t")]);
     assert!(image.topics().is_empty() && image.in_transaction());
-    image.apply(&EndTransactionRecord::default().into(), &mut MetadataChanges::default());
+    image.apply(
+        &EndTransactionRecord::default().into(),
+        &mut MetadataChanges::default(),
+    );
     assert_eq!(image.topics().len(), 1);
 }
 
@@ -118,21 +160,38 @@ fn removing_a_topic_removes_its_configs() {
     let mut image = image_from_records(&[topic_record(9, "t"), config]);
     assert_eq!(image.configs(2, "t").count(), 1);
     image.apply(
-        &RemoveTopicRecord { topic_id: Uuid(9), ..RemoveTopicRecord::default() }.into(),
+        &RemoveTopicRecord {
+            topic_id: Uuid(9),
+            ..RemoveTopicRecord::default()
+        }
+        .into(),
         &mut MetadataChanges::default(),
     );
-    assert_eq!((image.topics().len(), image.configs(2, "t").count()), (0, 0));
+    assert_eq!(
+        (image.topics().len(), image.configs(2, "t").count()),
+        (0, 0)
+    );
 }
 
 #[test]
 fn config_resources_lists_only_the_requested_type() {
     let config = |(resource_type, name): (i8, &'static str)| -> MetadataRecord<'static> {
         let (resource_name, value) = (Cow::Borrowed(name), Some(Cow::Borrowed("1")));
-        ConfigRecord { resource_type, resource_name, name: Cow::Borrowed("x"), value, ..ConfigRecord::default() }.into()
+        ConfigRecord {
+            resource_type,
+            resource_name,
+            name: Cow::Borrowed("x"),
+            value,
+            ..ConfigRecord::default()
+        }
+        .into()
     };
     let image = image_from_records(&[(2, "t"), (4, ""), (4, "1"), (32, "g")].map(config));
     assert_eq!(image.config_resources(4).collect::<Vec<_>>(), ["", "1"]);
-    assert_eq!([1, 2, 16, 32, 33].map(|kind| image.config_resources(kind).count()), [0, 1, 0, 1, 0]);
+    assert_eq!(
+        [1, 2, 16, 32, 33].map(|kind| image.config_resources(kind).count()),
+        [0, 1, 0, 1, 0]
+    );
 }
 
 proptest! {

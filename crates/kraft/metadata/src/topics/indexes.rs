@@ -24,7 +24,12 @@ pub enum PartitionCondition {
 }
 
 impl PartitionCondition {
-    pub(super) const ALL: [Self; 4] = [Self::Leaderless, Self::NotLedByPreferred, Self::Reassigning, Self::Unstable];
+    pub(super) const ALL: [Self; 4] = [
+        Self::Leaderless,
+        Self::NotLedByPreferred,
+        Self::Reassigning,
+        Self::Unstable,
+    ];
 
     /// Returns whether a partition is in this condition.
     #[must_use]
@@ -68,26 +73,48 @@ impl Indexes {
 
     pub(super) fn remove_name(&mut self, name: &str) {
         let key = collision_key(name);
-        let Some(names) = self.dotted_names.get_mut(&key) else { return };
+        let Some(names) = self.dotted_names.get_mut(&key) else {
+            return;
+        };
         names.retain(|other| **other != *name);
         if names.is_empty() {
             self.dotted_names.remove(&key);
         }
     }
 
-    pub(super) fn add_partition(&mut self, topic: &Arc<str>, index: i32, partition: &PartitionRegistration) {
-        self.assigned.add(with_directories(partition, &partition.replicas));
-        self.in_sync.add(with_directories(partition, isr_if_led(partition)));
-        for condition in PartitionCondition::ALL.into_iter().filter(|condition| condition.applies_to(partition)) {
+    pub(super) fn add_partition(
+        &mut self,
+        topic: &Arc<str>,
+        index: i32,
+        partition: &PartitionRegistration,
+    ) {
+        self.assigned
+            .add(with_directories(partition, &partition.replicas));
+        self.in_sync
+            .add(with_directories(partition, isr_if_led(partition)));
+        for condition in PartitionCondition::ALL
+            .into_iter()
+            .filter(|condition| condition.applies_to(partition))
+        {
             self.by_condition[condition as usize].insert((Arc::clone(topic), index));
         }
     }
 
     /// Reverts [`Indexes::add_partition`]. The partition must not have changed since that call.
-    pub(super) fn remove_partition(&mut self, topic: &Arc<str>, index: i32, partition: &PartitionRegistration) {
-        self.assigned.remove(with_directories(partition, &partition.replicas));
-        self.in_sync.remove(with_directories(partition, isr_if_led(partition)));
-        for condition in PartitionCondition::ALL.into_iter().filter(|condition| condition.applies_to(partition)) {
+    pub(super) fn remove_partition(
+        &mut self,
+        topic: &Arc<str>,
+        index: i32,
+        partition: &PartitionRegistration,
+    ) {
+        self.assigned
+            .remove(with_directories(partition, &partition.replicas));
+        self.in_sync
+            .remove(with_directories(partition, isr_if_led(partition)));
+        for condition in PartitionCondition::ALL
+            .into_iter()
+            .filter(|condition| condition.applies_to(partition))
+        {
             let partitions = &mut self.by_condition[condition as usize];
             partitions.remove(&(Arc::clone(topic), index));
             // An emptied set would retain its last node.
@@ -104,11 +131,20 @@ pub(super) fn collision_key(name: &str) -> String {
 }
 
 fn isr_if_led(partition: &PartitionRegistration) -> &[NodeId] {
-    if partition.leader == NodeId::NONE { &[] } else { partition.isr.as_slice() }
+    if partition.leader == NodeId::NONE {
+        &[]
+    } else {
+        partition.isr.as_slice()
+    }
 }
 
-fn with_directories(partition: &PartitionRegistration, nodes: &[NodeId]) -> impl Iterator<Item = (NodeId, Uuid)> {
-    nodes.iter().map(move |node| (*node, partition.directory_of(*node)))
+fn with_directories(
+    partition: &PartitionRegistration,
+    nodes: &[NodeId],
+) -> impl Iterator<Item = (NodeId, Uuid)> {
+    nodes
+        .iter()
+        .map(move |node| (*node, partition.directory_of(*node)))
 }
 
 /// Nonzero counts, sorted by key. The keys are brokers or log directories, so a vector is small and cheap to clone.
@@ -141,7 +177,9 @@ impl<K: Copy + Ord + std::fmt::Debug> Counts<K> {
 
     pub(super) fn remove(&mut self, keys: impl Iterator<Item = K>) {
         for key in keys {
-            let Ok(at) = self.position(key) else { panic!("{key:?} is removed from an index that does not count it") };
+            let Ok(at) = self.position(key) else {
+                panic!("{key:?} is removed from an index that does not count it")
+            };
             self.0[at].1 -= 1;
             if self.0[at].1 == 0 {
                 self.0.remove(at);

@@ -27,7 +27,10 @@ fn pick<T: Copy>(rng: &mut SeededRng, values: &[T]) -> T {
 
 /// Returns a list that contains each broker with a probability of `percent`.
 fn random_brokers(rng: &mut SeededRng, percent: u64) -> Vec<i32> {
-    BROKERS.into_iter().filter(|_| rng.below(100) < percent).collect()
+    BROKERS
+        .into_iter()
+        .filter(|_| rng.below(100) < percent)
+        .collect()
 }
 
 /// Returns a record that need not be consistent with earlier ones: it may reuse a topic's ID or name, replace a
@@ -35,11 +38,26 @@ fn random_brokers(rng: &mut SeededRng, percent: u64) -> Vec<i32> {
 fn random_record(rng: &mut SeededRng) -> MetadataRecord<'static> {
     let (topic_id, partition_id) = (Uuid(200 + u128::from(rng.below(4))), pick(rng, &[0, 1, 2]));
     let directories: Vec<Uuid> = BROKERS.iter().map(|_| pick(rng, &DIRECTORIES)).collect();
-    let field = |rng: &mut SeededRng, percent: u64| (rng.below(2) == 0).then(|| random_brokers(rng, percent));
+    let field = |rng: &mut SeededRng, percent: u64| {
+        (rng.below(2) == 0).then(|| random_brokers(rng, percent))
+    };
     match rng.below(40) {
-        0..4 => TopicRecord { name: pick(rng, &NAMES).into(), topic_id, ..TopicRecord::default() }.into(),
-        4 => RemoveTopicRecord { topic_id, ..RemoveTopicRecord::default() }.into(),
-        5 => ClearElrRecord { topic_name: pick(rng, &["", "z"]).into(), ..ClearElrRecord::default() }.into(),
+        0..4 => TopicRecord {
+            name: pick(rng, &NAMES).into(),
+            topic_id,
+            ..TopicRecord::default()
+        }
+        .into(),
+        4 => RemoveTopicRecord {
+            topic_id,
+            ..RemoveTopicRecord::default()
+        }
+        .into(),
+        5 => ClearElrRecord {
+            topic_name: pick(rng, &["", "z"]).into(),
+            ..ClearElrRecord::default()
+        }
+        .into(),
         6 => BeginTransactionRecord::default().into(),
         7 => AbortTransactionRecord::default().into(),
         8..11 => EndTransactionRecord::default().into(),
@@ -73,7 +91,12 @@ fn random_record(rng: &mut SeededRng) -> MetadataRecord<'static> {
 fn scan(topics: &Topics, select: impl Fn(&PartitionRegistration) -> bool) -> Vec<Entry<'_>> {
     let mut found = Vec::new();
     for topic in topics.iter() {
-        found.extend(topic.partitions_from(0).filter(|(_, one)| select(one)).map(|(index, one)| (topic, index, one)));
+        found.extend(
+            topic
+                .partitions_from(0)
+                .filter(|(_, one)| select(one))
+                .map(|(index, one)| (topic, index, one)),
+        );
     }
     found
 }
@@ -81,23 +104,52 @@ fn scan(topics: &Topics, select: impl Fn(&PartitionRegistration) -> bool) -> Vec
 fn check_indexes(topics: &Topics, seed: u64) {
     for condition in PartitionCondition::ALL {
         let expected = scan(topics, |partition| condition.applies_to(partition));
-        assert_eq!(topics.partitions_in(condition).collect::<Vec<_>>(), expected, "seed {seed}: {condition:?}");
+        assert_eq!(
+            topics.partitions_in(condition).collect::<Vec<_>>(),
+            expected,
+            "seed {seed}: {condition:?}"
+        );
     }
     for node in BROKERS.map(NodeId) {
         let nodes = [node, NodeId(3)];
-        let expected = scan(topics, |partition| partition.replicas.iter().any(|replica| nodes.contains(replica)));
-        assert_eq!(topics.partitions_on(&nodes).collect::<Vec<_>>(), expected, "seed {seed}: {nodes:?}");
+        let expected = scan(topics, |partition| {
+            partition
+                .replicas
+                .iter()
+                .any(|replica| nodes.contains(replica))
+        });
+        assert_eq!(
+            topics.partitions_on(&nodes).collect::<Vec<_>>(),
+            expected,
+            "seed {seed}: {nodes:?}"
+        );
         let hosted = scan(topics, |partition| partition.replicas.contains(&node));
         for directory in DIRECTORIES {
-            let expected = hosted.iter().filter(|(_, _, one)| one.directory_of(node) == directory).count();
-            assert_eq!(topics.replica_count(node, directory), expected, "seed {seed}: {node} {directory}");
+            let expected = hosted
+                .iter()
+                .filter(|(_, _, one)| one.directory_of(node) == directory)
+                .count();
+            assert_eq!(
+                topics.replica_count(node, directory),
+                expected,
+                "seed {seed}: {node} {directory}"
+            );
         }
     }
     let mut in_sync = BTreeSet::new();
     for (_, _, partition) in scan(topics, |partition| partition.leader != NodeId::NONE) {
-        in_sync.extend(partition.isr.iter().map(|node| (*node, partition.directory_of(*node))));
+        in_sync.extend(
+            partition
+                .isr
+                .iter()
+                .map(|node| (*node, partition.directory_of(*node))),
+        );
     }
-    assert_eq!(topics.in_sync_directories().collect::<BTreeSet<_>>(), in_sync, "seed {seed}");
+    assert_eq!(
+        topics.in_sync_directories().collect::<BTreeSet<_>>(),
+        in_sync,
+        "seed {seed}"
+    );
     for name in NAMES {
         let expected = topics.names().find(|other| has_collision(other, name));
         assert_eq!(topics.colliding_name(name), expected, "seed {seed}: {name}");
@@ -109,8 +161,11 @@ fn indexes_match_a_full_scan_after_every_record() {
     let mut occurred = [false; PartitionCondition::ALL.len()];
     for seed in 0..10 {
         let (mut rng, mut image) = (SeededRng::new(seed), MetadataImage::default());
-        let level =
-            FeatureLevelRecord { name: "metadata.version".into(), feature_level: 33, ..FeatureLevelRecord::default() };
+        let level = FeatureLevelRecord {
+            name: "metadata.version".into(),
+            feature_level: 33,
+            ..FeatureLevelRecord::default()
+        };
         image.apply(&level.into(), &mut MetadataChanges::default());
         for _ in 0..300 {
             let published = image.clone();
@@ -118,7 +173,8 @@ fn indexes_match_a_full_scan_after_every_record() {
             check_indexes(image.topics(), seed);
             check_indexes(published.topics(), seed);
             for condition in PartitionCondition::ALL {
-                occurred[condition as usize] |= image.topics().partitions_in(condition).next().is_some();
+                occurred[condition as usize] |=
+                    image.topics().partitions_in(condition).next().is_some();
             }
         }
         // Equality with a fresh image also shows that no index has retained an entry of a removed topic.
@@ -128,5 +184,8 @@ fn indexes_match_a_full_scan_after_every_record() {
         }
         assert_eq!(loaded.topics(), image.topics(), "seed {seed}");
     }
-    assert!(occurred.iter().all(|has_occurred| *has_occurred), "every condition should occur: {occurred:?}");
+    assert!(
+        occurred.iter().all(|has_occurred| *has_occurred),
+        "every condition should occur: {occurred:?}"
+    );
 }

@@ -22,7 +22,9 @@
 use super::replication::DelayedQuorumFetch;
 use super::{InjectedBug, Quorum, RaftOutput, ReplicaState, RequestId};
 use crate::election_state::ElectionState;
-use crate::message::{FetchRequest, Request, Response, VoteRequest, VoteResponse, VoterChangeOutcome};
+use crate::message::{
+    FetchRequest, Request, Response, VoteRequest, VoteResponse, VoterChangeOutcome,
+};
 use crate::snapshot::SnapshotId;
 use record::control::Voter;
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,7 +45,12 @@ pub(super) enum Role {
     Follower(FollowerState),
     /// The node is collecting votes as a candidate or, if `pre_vote` is set, collecting pre-votes (Kafka's prospective
     /// state).
-    Campaigning { pre_vote: bool, votes: Votes, deadline: MonotonicTime, retry_at: MonotonicTime },
+    Campaigning {
+        pre_vote: bool,
+        votes: Votes,
+        deadline: MonotonicTime,
+        retry_at: MonotonicTime,
+    },
     /// Leads the epoch.
     Leader {
         /// The time of each other voter's last fetch, plus the time allowed for transferring the response.
@@ -100,15 +107,24 @@ impl Quorum {
         match &self.role {
             Role::Starting => Some(self.now),
             Role::Unattached { deadline } | Role::Resigned { deadline } => Some(*deadline),
-            Role::Follower(following) if following.snapshot_being_fetched.is_some() => Some(following.deadline),
+            Role::Follower(following) if following.snapshot_being_fetched.is_some() => {
+                Some(following.deadline)
+            }
             Role::Follower(following) => Some(following.deadline.min(following.next_fetch_at)),
-            Role::Campaigning { deadline, retry_at, .. } => Some(*deadline.min(retry_at)),
-            Role::Leader { resend_begin_epoch_at, delayed_fetches, .. } => {
+            Role::Campaigning {
+                deadline, retry_at, ..
+            } => Some(*deadline.min(retry_at)),
+            Role::Leader {
+                resend_begin_epoch_at,
+                delayed_fetches,
+                ..
+            } => {
                 let resend_begin_epoch_at = self.has_peers().then_some(*resend_begin_epoch_at);
-                let others = self
-                    .quorum_deadline()
-                    .into_iter()
-                    .chain(delayed_fetches.values().map(|delayed_fetches| delayed_fetches.deadline));
+                let others = self.quorum_deadline().into_iter().chain(
+                    delayed_fetches
+                        .values()
+                        .map(|delayed_fetches| delayed_fetches.deadline),
+                );
                 resend_begin_epoch_at.into_iter().chain(others).min()
             }
         }
@@ -126,11 +142,20 @@ impl Quorum {
                 self.send_keep_alive_if_syncing(out);
                 self.fetch_from_leader_if_ready(out);
             }
-            Role::Campaigning { pre_vote: false, deadline, .. } if now >= *deadline => self.request_votes(true, out),
+            Role::Campaigning {
+                pre_vote: false,
+                deadline,
+                ..
+            } if now >= *deadline => self.request_votes(true, out),
             Role::Campaigning { deadline, .. } if now >= *deadline => self.abandon_pre_vote(out),
             Role::Campaigning { retry_at, .. } if now >= *retry_at => self.send_vote_requests(out),
-            Role::Leader { .. } if self.quorum_deadline().is_some_and(|at| now >= at) => self.resign(out),
-            Role::Leader { resend_begin_epoch_at, .. } if now >= *resend_begin_epoch_at && self.has_peers() => {
+            Role::Leader { .. } if self.quorum_deadline().is_some_and(|at| now >= at) => {
+                self.resign(out)
+            }
+            Role::Leader {
+                resend_begin_epoch_at,
+                ..
+            } if now >= *resend_begin_epoch_at && self.has_peers() => {
                 self.send_begin_quorum_epoch(out);
             }
             Role::Leader { .. } => self.expire_delayed_fetches(out),
@@ -138,14 +163,22 @@ impl Quorum {
                 self.become_unattached(LeaderEpoch(self.state.epoch.0 + 1), out);
             }
             Role::Resigned { deadline } if now >= *deadline => self.discover_leader(out),
-            Role::Unattached { .. } | Role::Follower(_) | Role::Campaigning { .. } | Role::Resigned { .. } => {}
+            Role::Unattached { .. }
+            | Role::Follower(_)
+            | Role::Campaigning { .. }
+            | Role::Resigned { .. } => {}
         }
     }
 
     /// Transitions to `role`. A former leader completes its delayed fetches and pending voter change with a not-leader
     /// response.
     pub(super) fn transition_to(&mut self, role: Role, out: &mut Vec<RaftOutput>) {
-        if let Role::Leader { delayed_fetches, pending_voter_change, .. } = std::mem::replace(&mut self.role, role) {
+        if let Role::Leader {
+            delayed_fetches,
+            pending_voter_change,
+            ..
+        } = std::mem::replace(&mut self.role, role)
+        {
             if let Some((request, _)) = pending_voter_change {
                 out.push(RaftOutput::Respond {
                     request,
@@ -154,7 +187,10 @@ impl Quorum {
             }
             for delayed_fetches in delayed_fetches.into_values() {
                 let response = Response::Fetch(self.fetch_response(&delayed_fetches.fetch));
-                out.push(RaftOutput::Respond { request: delayed_fetches.request, response });
+                out.push(RaftOutput::Respond {
+                    request: delayed_fetches.request,
+                    response,
+                });
             }
         }
     }
@@ -206,9 +242,14 @@ impl Quorum {
     /// moment, so they would otherwise time out together. Two simultaneous candidates would each vote for themselves,
     /// and both would then wait for the unresponsive leader's vote.
     pub(super) fn fetch_deadline(&self) -> MonotonicTime {
-        let rank = self.voter_states.keys().position(|node| *node == self.local_id()).unwrap_or(0);
+        let rank = self
+            .voter_states
+            .keys()
+            .position(|node| *node == self.local_id())
+            .unwrap_or(0);
         let timing = self.settings.timeouts;
-        self.now.plus(timing.fetch_timeout + timing.election_stagger * u32::try_from(rank).unwrap_or(0))
+        self.now
+            .plus(timing.fetch_timeout + timing.election_stagger * u32::try_from(rank).unwrap_or(0))
     }
 
     /// Updates the election state and persists it if it changed.
@@ -219,8 +260,17 @@ impl Quorum {
         voted: Option<(NodeId, Uuid)>,
         out: &mut Vec<RaftOutput>,
     ) {
-        assert!(epoch >= self.state.epoch, "the epoch must not decrease: got {epoch} after {}", self.state.epoch);
-        let state = ElectionState { epoch, leader, voted, static_voters: self.state.static_voters.clone() };
+        assert!(
+            epoch >= self.state.epoch,
+            "the epoch must not decrease: got {epoch} after {}",
+            self.state.epoch
+        );
+        let state = ElectionState {
+            epoch,
+            leader,
+            voted,
+            static_voters: self.state.static_voters.clone(),
+        };
         if state != self.state {
             self.state = state;
             out.push(RaftOutput::PersistElectionState(self.state.clone()));
@@ -250,7 +300,9 @@ impl Quorum {
         let leader = leader.filter(|leader| *leader != self.local_id());
         let is_newer = epoch > self.state.epoch;
         match leader {
-            Some(leader) if is_newer || (epoch == self.state.epoch && self.should_follow(leader)) => {
+            Some(leader)
+                if is_newer || (epoch == self.state.epoch && self.should_follow(leader)) =>
+            {
                 self.set_election_state(epoch, Some(leader), None, out);
                 self.become_follower(leader, out);
             }
@@ -263,7 +315,9 @@ impl Quorum {
     /// the node did not know the leader yet, or knew it but had stopped following it.
     fn should_follow(&self, leader: NodeId) -> bool {
         let has_stopped = matches!(self.role, Role::Unattached { .. });
-        self.state.leader.is_none_or(|known| known == leader && has_stopped)
+        self.state
+            .leader
+            .is_none_or(|known| known == leader && has_stopped)
     }
 
     /// Starts a new epoch and votes for itself. A sole voter wins immediately.
@@ -280,7 +334,15 @@ impl Quorum {
         if self.is_voter() {
             votes.granted.insert(self.local_id());
         }
-        self.transition_to(Role::Campaigning { pre_vote, votes, deadline, retry_at: self.now }, out);
+        self.transition_to(
+            Role::Campaigning {
+                pre_vote,
+                votes,
+                deadline,
+                retry_at: self.now,
+            },
+            out,
+        );
         self.send_vote_requests(out);
         self.count_votes(out);
     }
@@ -303,7 +365,15 @@ impl Quorum {
     fn send_vote_requests(&mut self, out: &mut Vec<RaftOutput>) {
         let peers = self.peers();
         let next = self.now.plus(self.settings.timeouts.request_timeout);
-        let Role::Campaigning { pre_vote, votes, retry_at, .. } = &mut self.role else { return };
+        let Role::Campaigning {
+            pre_vote,
+            votes,
+            retry_at,
+            ..
+        } = &mut self.role
+        else {
+            return;
+        };
         *retry_at = next;
         let request = |voter| VoteRequest {
             epoch: self.state.epoch,
@@ -312,15 +382,25 @@ impl Quorum {
             log_end: self.log.last_epoch_end(),
             pre_vote: *pre_vote,
         };
-        let unresponsive =
-            peers.into_iter().filter(|node| !votes.granted.contains(node) && !votes.denied_by.contains(node));
-        out.extend(unresponsive.map(|to| RaftOutput::SendRequest { to, request: Request::Vote(request(to)) }));
+        let unresponsive = peers
+            .into_iter()
+            .filter(|node| !votes.granted.contains(node) && !votes.denied_by.contains(node));
+        out.extend(unresponsive.map(|to| RaftOutput::SendRequest {
+            to,
+            request: Request::Vote(request(to)),
+        }));
     }
 
     /// Handles a vote request. The request is considered even if this node or the candidate is missing from this node's
     /// voter set. The record that added the missing voter may exist only in the candidate's log, and the candidate may
     /// need this vote to reach a majority (KIP-853).
-    pub(super) fn on_vote(&mut self, from: NodeId, id: RequestId, request: VoteRequest, out: &mut Vec<RaftOutput>) {
+    pub(super) fn on_vote(
+        &mut self,
+        from: NodeId,
+        id: RequestId,
+        request: VoteRequest,
+        out: &mut Vec<RaftOutput>,
+    ) {
         if request.epoch > self.state.epoch {
             self.become_unattached(request.epoch, out);
         }
@@ -330,7 +410,8 @@ impl Quorum {
             || self.has_injected_bug(InjectedBug::VotesAfterDiskReplaced);
         // This node is an observer, but the candidate considers it a voter. If the candidate's log is behind, this node
         // must deny the vote. It must then run for election itself, or the election would never complete.
-        self.must_start_election |= request.voter_directory_id == local_dir && !up_to_date && !self.is_voter();
+        self.must_start_election |=
+            request.voter_directory_id == local_dir && !up_to_date && !self.is_voter();
         let granted = is_for_self
             && request.epoch == self.state.epoch
             && if request.pre_vote {
@@ -339,12 +420,24 @@ impl Quorum {
                 self.grant_vote(from, request.directory_id, up_to_date, out)
             };
         let pre_vote = request.pre_vote;
-        let response = VoteResponse { epoch: self.state.epoch, leader: self.leader(), granted, pre_vote };
-        out.push(RaftOutput::Respond { request: id, response: Response::Vote(response) });
+        let response = VoteResponse {
+            epoch: self.state.epoch,
+            leader: self.leader(),
+            granted,
+            pre_vote,
+        };
+        out.push(RaftOutput::Respond {
+            request: id,
+            response: Response::Vote(response),
+        });
         // Ask the sender for its pre-vote again. It denied the earlier request because it was still following the
         // leader. Now that it is requesting pre-votes itself, it must have lost the leader too, and its log is too far
         // behind for it to win.
-        if let Role::Campaigning { pre_vote: true, votes, .. } = &mut self.role
+        if let Role::Campaigning {
+            pre_vote: true,
+            votes,
+            ..
+        } = &mut self.role
             && (request.pre_vote && !up_to_date)
             && votes.denied_by.remove(&from)
         {
@@ -358,14 +451,24 @@ impl Quorum {
         match &self.role {
             Role::Leader { .. } => false,
             Role::Follower(following) => {
-                !following.fetched || self.has_injected_bug(InjectedBug::GrantsPreVoteWithLiveLeader)
+                !following.fetched
+                    || self.has_injected_bug(InjectedBug::GrantsPreVoteWithLiveLeader)
             }
-            Role::Starting | Role::Unattached { .. } | Role::Campaigning { .. } | Role::Resigned { .. } => true,
+            Role::Starting
+            | Role::Unattached { .. }
+            | Role::Campaigning { .. }
+            | Role::Resigned { .. } => true,
         }
     }
 
     /// Decides whether to grant a vote in the current epoch, and persists a granted vote.
-    fn grant_vote(&mut self, candidate: NodeId, directory: Uuid, up_to_date: bool, out: &mut Vec<RaftOutput>) -> bool {
+    fn grant_vote(
+        &mut self,
+        candidate: NodeId,
+        directory: Uuid,
+        up_to_date: bool,
+        out: &mut Vec<RaftOutput>,
+    ) -> bool {
         let key = (candidate, directory);
         if self.state.leader.is_some() || self.state.voted.is_some_and(|voted| voted != key) {
             return false;
@@ -385,7 +488,12 @@ impl Quorum {
         true
     }
 
-    pub(super) fn on_vote_response(&mut self, from: NodeId, response: VoteResponse, out: &mut Vec<RaftOutput>) {
+    pub(super) fn on_vote_response(
+        &mut self,
+        from: NodeId,
+        response: VoteResponse,
+        out: &mut Vec<RaftOutput>,
+    ) {
         // If the voter granted a pre-vote, ignore the leader that its response names. Granting a pre-vote means that
         // the voter has also lost contact with that leader.
         if !(response.pre_vote && response.granted) {
@@ -394,7 +502,12 @@ impl Quorum {
         if response.epoch != self.state.epoch || !self.voter_states.contains_key(&from) {
             return;
         }
-        let Role::Campaigning { pre_vote, votes, .. } = &mut self.role else { return };
+        let Role::Campaigning {
+            pre_vote, votes, ..
+        } = &mut self.role
+        else {
+            return;
+        };
         if *pre_vote != response.pre_vote {
             return;
         }
@@ -408,7 +521,12 @@ impl Quorum {
 
     fn count_votes(&mut self, out: &mut Vec<RaftOutput>) {
         let majority = self.majority_size();
-        let Role::Campaigning { pre_vote, votes, .. } = &self.role else { return };
+        let Role::Campaigning {
+            pre_vote, votes, ..
+        } = &self.role
+        else {
+            return;
+        };
         let can_still_win = votes.denied_by.len() + majority <= self.voter_states.len();
         match (votes.granted.len() >= majority, *pre_vote) {
             (true, true) => self.become_candidate(out),
@@ -432,9 +550,17 @@ impl Quorum {
     pub(super) fn become_leader(&mut self, out: &mut Vec<RaftOutput>) {
         let me = self.local_id();
         for (node, state) in &mut self.voter_states {
-            state.durable_end_offset = if *node == me { self.durable_end_offset } else { Offset::NONE };
+            state.durable_end_offset = if *node == me {
+                self.durable_end_offset
+            } else {
+                Offset::NONE
+            };
         }
-        let last_fetch_by_voter = self.peers().into_iter().map(|node| (node, self.now)).collect();
+        let last_fetch_by_voter = self
+            .peers()
+            .into_iter()
+            .map(|node| (node, self.now))
+            .collect();
         let (delayed_fetches, replicas, reported_voters) = Default::default();
         let role = Role::Leader {
             last_fetch_by_voter,
@@ -454,7 +580,11 @@ impl Quorum {
             Self::send_request(to, Request::BeginQuorumEpoch { epoch }, out);
         }
         let next = self.now.plus(self.settings.timeouts.fetch_timeout / 2);
-        if let Role::Leader { resend_begin_epoch_at, .. } = &mut self.role {
+        if let Role::Leader {
+            resend_begin_epoch_at,
+            ..
+        } = &mut self.role
+        {
             *resend_begin_epoch_at = next;
         }
     }
@@ -462,7 +592,13 @@ impl Quorum {
     /// Returns the time at which this leader must resign unless it receives fetches from a majority of voters, counting
     /// itself.
     fn quorum_deadline(&self) -> Option<MonotonicTime> {
-        let Role::Leader { last_fetch_by_voter, .. } = &self.role else { return None };
+        let Role::Leader {
+            last_fetch_by_voter,
+            ..
+        } = &self.role
+        else {
+            return None;
+        };
         let others = self.majority_size() - usize::from(self.is_voter());
         let mut times: Vec<MonotonicTime> = last_fetch_by_voter.values().copied().collect();
         times.sort_unstable_by(|a, b| b.cmp(a));
@@ -474,11 +610,20 @@ impl Quorum {
     pub(super) fn record_fetch(&mut self, from: NodeId, request: &FetchRequest) {
         let (now, wall, log_end) = (self.now, self.wall_time, self.log_end());
         let is_voter = self.has_voter(from, request.directory_id);
-        let Role::Leader { last_fetch_by_voter, replicas, .. } = &mut self.role else { return };
+        let Role::Leader {
+            last_fetch_by_voter,
+            replicas,
+            ..
+        } = &mut self.role
+        else {
+            return;
+        };
         if is_voter && let Some(at) = last_fetch_by_voter.get_mut(&from) {
             *at = now;
         }
-        let before = replicas.get(&from).map_or(Timestamp::NONE, |state| state.last_caught_up_wall_time);
+        let before = replicas
+            .get(&from)
+            .map_or(Timestamp::NONE, |state| state.last_caught_up_wall_time);
         if replicas.len() < REPLICAS_MAX || replicas.contains_key(&from) {
             let state = ReplicaState {
                 directory_id: request.directory_id,
@@ -486,7 +631,11 @@ impl Quorum {
                 high_watermark: request.high_watermark,
                 last_fetch_at: now,
                 last_fetch_wall_time: wall,
-                last_caught_up_wall_time: if request.log_end.end >= log_end { wall } else { before },
+                last_caught_up_wall_time: if request.log_end.end >= log_end {
+                    wall
+                } else {
+                    before
+                },
             };
             replicas.insert(from, state);
         }
@@ -500,16 +649,29 @@ impl Quorum {
         }
         let epoch = self.state.epoch;
         let mut successors = self.peers();
-        successors.sort_by_key(|node| std::cmp::Reverse(self.voter_states[node].durable_end_offset));
+        successors
+            .sort_by_key(|node| std::cmp::Reverse(self.voter_states[node].durable_end_offset));
         let deadline = self.election_deadline();
         self.transition_to(Role::Resigned { deadline }, out);
         for to in self.peers() {
-            Self::send_request(to, Request::EndQuorumEpoch { epoch, successors: successors.clone() }, out);
+            Self::send_request(
+                to,
+                Request::EndQuorumEpoch {
+                    epoch,
+                    successors: successors.clone(),
+                },
+                out,
+            );
         }
     }
 
     /// Starts the next election early because the leader has resigned.
-    pub(super) fn on_end_quorum_epoch(&mut self, from: NodeId, epoch: LeaderEpoch, successors: &[NodeId]) {
+    pub(super) fn on_end_quorum_epoch(
+        &mut self,
+        from: NodeId,
+        epoch: LeaderEpoch,
+        successors: &[NodeId],
+    ) {
         if epoch == self.state.epoch {
             self.schedule_successor_election(from, successors);
         }
@@ -517,7 +679,12 @@ impl Quorum {
 
     /// Handles a node that has exited. If it was the leader, starts an election without waiting for the fetch timeout.
     pub(super) fn on_peer_exited(&mut self, node: NodeId, out: &mut Vec<RaftOutput>) {
-        let successors: Vec<NodeId> = self.voter_states.keys().copied().filter(|other| *other != node).collect();
+        let successors: Vec<NodeId> = self
+            .voter_states
+            .keys()
+            .copied()
+            .filter(|other| *other != node)
+            .collect();
         self.schedule_successor_election(node, &successors);
         if let Role::Campaigning { votes, .. } = &mut self.role
             && !votes.granted.contains(&node)
@@ -543,7 +710,10 @@ impl Quorum {
     /// Schedules an election if this node is following `leader`. The later this node appears in `successors`, the
     /// longer it waits.
     fn schedule_successor_election(&mut self, leader: NodeId, successors: &[NodeId]) {
-        let rank = successors.iter().position(|node| *node == self.local_id()).unwrap_or(successors.len());
+        let rank = successors
+            .iter()
+            .position(|node| *node == self.local_id())
+            .unwrap_or(successors.len());
         let step = self.settings.timeouts.election_stagger;
         let delay = step * u32::try_from(rank).unwrap_or(u32::MAX) + self.random_jitter(step / 2);
         let deadline = self.now.plus(delay);

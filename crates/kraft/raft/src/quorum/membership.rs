@@ -23,16 +23,32 @@ impl Quorum {
     pub(super) fn on_voters_changed(&mut self) {
         let (me, durable_end_offset) = (self.local_id(), self.durable_end_offset);
         let state = |voter: &Voter| {
-            let known = self.voter_states.get(&voter.node).filter(|state| state.directory_id == voter.directory_id);
-            let durable_end_offset = if voter.node == me { durable_end_offset } else { Offset::NONE };
-            let new = VoterState { directory_id: voter.directory_id, durable_end_offset };
+            let known = self
+                .voter_states
+                .get(&voter.node)
+                .filter(|state| state.directory_id == voter.directory_id);
+            let durable_end_offset = if voter.node == me {
+                durable_end_offset
+            } else {
+                Offset::NONE
+            };
+            let new = VoterState {
+                directory_id: voter.directory_id,
+                durable_end_offset,
+            };
             (voter.node, known.copied().unwrap_or(new))
         };
         self.voter_states = self.voters.latest().voters.values().map(state).collect();
         let (now, peers) = (self.now, self.peers());
-        if let Role::Leader { last_fetch_by_voter, .. } = &mut self.role {
-            *last_fetch_by_voter =
-                peers.iter().map(|node| (*node, last_fetch_by_voter.get(node).copied().unwrap_or(now))).collect();
+        if let Role::Leader {
+            last_fetch_by_voter,
+            ..
+        } = &mut self.role
+        {
+            *last_fetch_by_voter = peers
+                .iter()
+                .map(|node| (*node, last_fetch_by_voter.get(node).copied().unwrap_or(now)))
+                .collect();
         }
     }
 
@@ -43,7 +59,11 @@ impl Quorum {
     /// has shown that the election cannot complete otherwise (see `must_start_election`).
     pub(super) fn may_lead(&self) -> bool {
         let me = &self.settings.local_replica;
-        let was_voter = || self.voters.voters_at(self.high_watermark).contains_replica(me.node, me.directory_id);
+        let was_voter = || {
+            self.voters
+                .voters_at(self.high_watermark)
+                .contains_replica(me.node, me.directory_id)
+        };
         self.is_voter() || self.must_start_election || was_voter()
     }
 
@@ -51,7 +71,11 @@ impl Quorum {
     /// keeps those already listed in `voters`.
     fn local_voter_entry(&self, voters: &VoterSet) -> Voter {
         let mut me = self.settings.local_replica.clone();
-        if let Some(known) = voters.voters.get(&me.node).filter(|_| me.endpoints.is_empty()) {
+        if let Some(known) = voters
+            .voters
+            .get(&me.node)
+            .filter(|_| me.endpoints.is_empty())
+        {
             me.endpoints.clone_from(&known.endpoints);
         }
         me
@@ -63,7 +87,9 @@ impl Quorum {
         let latest = self.voters.latest();
         let mut voters = latest.clone();
         if self.is_voter() {
-            voters.voters.insert(self.local_id(), self.local_voter_entry(latest));
+            voters
+                .voters
+                .insert(self.local_id(), self.local_voter_entry(latest));
         }
         let is_changed = self.voters.latest_offset() == Offset::NONE || voters != *latest;
         (latest.kraft_version > 0 && is_changed).then_some(voters)
@@ -72,19 +98,38 @@ impl Quorum {
     /// Adds a voters record to the leader's next batch and applies it immediately. Returns the record's offset.
     pub(super) fn add_voters(&mut self, batch: &mut BatchBuilder, voters: VoterSet) -> Offset {
         let level = voters.kraft_version;
-        if self.voters.latest_offset() == Offset::NONE || self.voters.latest().kraft_version != level {
-            add_control(batch, self.wall_time, ControlType::KRaftVersion, &KRaftVersion { level }.encode());
+        if self.voters.latest_offset() == Offset::NONE
+            || self.voters.latest().kraft_version != level
+        {
+            add_control(
+                batch,
+                self.wall_time,
+                ControlType::KRaftVersion,
+                &KRaftVersion { level }.encode(),
+            );
         }
         let offset = self.log_end().plus(i64::from(batch.record_count()));
-        let record = voters.to_voters_record().expect("only a dynamic quorum should write a voters record");
-        add_control(batch, self.wall_time, ControlType::KRaftVoters, &record.encode());
+        let record = voters
+            .to_voters_record()
+            .expect("only a dynamic quorum should write a voters record");
+        add_control(
+            batch,
+            self.wall_time,
+            ControlType::KRaftVoters,
+            &record.encode(),
+        );
         self.voters.push(offset, voters);
         self.on_voters_changed();
         offset
     }
 
     /// Performs a voter change, or responds with the reason that it was rejected.
-    pub(super) fn on_change_voters(&mut self, id: RequestId, change: &VoterChange, out: &mut Vec<RaftOutput>) {
+    pub(super) fn on_change_voters(
+        &mut self,
+        id: RequestId,
+        change: &VoterChange,
+        out: &mut Vec<RaftOutput>,
+    ) {
         let outcome = match self.voters_after_change(change) {
             Ok(Some(voters)) => {
                 let mut batch = self.batch_builder(true);
@@ -92,8 +137,20 @@ impl Quorum {
                 self.append_batch(batch, out);
                 self.complete_ready_fetches(out);
                 match (change, &mut self.role) {
-                    (VoterChange::Add { ack_when_committed: false, .. }, _) => VoterChangeOutcome::Done,
-                    (_, Role::Leader { pending_voter_change, .. }) => {
+                    (
+                        VoterChange::Add {
+                            ack_when_committed: false,
+                            ..
+                        },
+                        _,
+                    ) => VoterChangeOutcome::Done,
+                    (
+                        _,
+                        Role::Leader {
+                            pending_voter_change,
+                            ..
+                        },
+                    ) => {
                         *pending_voter_change = Some((id, offset));
                         return;
                     }
@@ -103,14 +160,25 @@ impl Quorum {
             Ok(None) => VoterChangeOutcome::Done,
             Err(outcome) => outcome,
         };
-        out.push(RaftOutput::Respond { request: id, response: Response::ChangeVoters(outcome) });
+        out.push(RaftOutput::Respond {
+            request: id,
+            response: Response::ChangeVoters(outcome),
+        });
     }
 
     /// Returns the voter set after a change, or `None` if no record is needed.
-    fn voters_after_change(&mut self, change: &VoterChange) -> Result<Option<VoterSet>, VoterChangeOutcome> {
+    fn voters_after_change(
+        &mut self,
+        change: &VoterChange,
+    ) -> Result<Option<VoterSet>, VoterChangeOutcome> {
         let is_settled = self.can_change_voters();
         let mut voters = self.voters.latest().clone();
-        let Role::Leader { reported_voters, replicas, .. } = &mut self.role else {
+        let Role::Leader {
+            reported_voters,
+            replicas,
+            ..
+        } = &mut self.role
+        else {
             return Err(VoterChangeOutcome::NotLeader);
         };
         match change {
@@ -132,18 +200,28 @@ impl Quorum {
             VoterChange::Upgrade if voters.kraft_version > 0 => return Ok(None),
             VoterChange::Upgrade => {
                 let mut reported_voters = reported_voters.clone();
-                reported_voters.insert(self.settings.local_replica.node, self.local_voter_entry(&voters));
-                reported_voters.retain(|node, voter| voters.voters.contains_key(node) && voter.max_kraft_version > 0);
+                reported_voters.insert(
+                    self.settings.local_replica.node,
+                    self.local_voter_entry(&voters),
+                );
+                reported_voters.retain(|node, voter| {
+                    voters.voters.contains_key(node) && voter.max_kraft_version > 0
+                });
                 if reported_voters.len() < voters.voters.len() {
                     return Err(VoterChangeOutcome::VoterNotReady);
                 }
-                voters = VoterSet { kraft_version: 1, voters: reported_voters };
+                voters = VoterSet {
+                    kraft_version: 1,
+                    voters: reported_voters,
+                };
             }
             VoterChange::Add { .. } | VoterChange::Remove { .. } if voters.kraft_version == 0 => {
                 return Err(VoterChangeOutcome::StaticQuorum);
             }
             VoterChange::Add { voter, .. } => {
-                let replica = replicas.get(&voter.node).filter(|state| state.directory_id == voter.directory_id);
+                let replica = replicas
+                    .get(&voter.node)
+                    .filter(|state| state.directory_id == voter.directory_id);
                 let is_behind = replica.is_none_or(|state| state.log_end < self.high_watermark);
                 if voters.voters.insert(voter.node, voter.clone()).is_some() {
                     return Err(VoterChangeOutcome::DuplicateVoter);
@@ -153,7 +231,11 @@ impl Quorum {
                 }
             }
             VoterChange::Remove { node, directory_id } => {
-                if voters.voters.remove(node).is_none_or(|voter| voter.directory_id != *directory_id) {
+                if voters
+                    .voters
+                    .remove(node)
+                    .is_none_or(|voter| voter.directory_id != *directory_id)
+                {
                     return Err(VoterChangeOutcome::Unknown);
                 }
                 if !self.has_live_majority(&voters) {
@@ -161,19 +243,27 @@ impl Quorum {
                 }
             }
         }
-        if is_settled { Ok(Some(voters)) } else { Err(VoterChangeOutcome::ChangePending) }
+        if is_settled {
+            Ok(Some(voters))
+        } else {
+            Err(VoterChangeOutcome::ChangePending)
+        }
     }
 
     /// Returns whether a majority of the proposed `voters` is alive. Otherwise the record that installs the new voter
     /// set could not be committed. Kafka lacks this check: if one of three voters is dead and a live one is removed,
     /// its quorum is permanently lost.
     fn has_live_majority(&self, voters: &VoterSet) -> bool {
-        let Role::Leader { replicas, .. } = &self.role else { return false };
+        let Role::Leader { replicas, .. } = &self.role else {
+            return false;
+        };
         let timeout = self.settings.timeouts.voter_liveness_timeout();
         let lives = |voter: &&Voter| {
-            let replica =
-                replicas.get(&voter.node).filter(|state| voters.contains_replica(voter.node, state.directory_id));
-            voter.node == self.local_id() || replica.is_some_and(|state| self.now.since(state.last_fetch_at) < timeout)
+            let replica = replicas
+                .get(&voter.node)
+                .filter(|state| voters.contains_replica(voter.node, state.directory_id));
+            voter.node == self.local_id()
+                || replica.is_some_and(|state| self.now.since(state.last_fetch_at) < timeout)
         };
         voters.voters.values().filter(lives).count() > voters.voters.len() / 2
     }
@@ -182,8 +272,8 @@ impl Quorum {
     /// Until then, an earlier leader could be reelected and use a different majority to commit a change that the
     /// current leader has never seen.
     fn can_change_voters(&self) -> bool {
-        let leads_for_sure =
-            self.high_watermark > self.epoch_start || self.has_injected_bug(InjectedBug::VoterChangeBeforeEpochCommit);
+        let leads_for_sure = self.high_watermark > self.epoch_start
+            || self.has_injected_bug(InjectedBug::VoterChangeBeforeEpochCommit);
         leads_for_sure
             && (self.high_watermark > self.voters.latest_offset()
                 || self.has_injected_bug(InjectedBug::OverlappingVoterChanges))
@@ -194,10 +284,16 @@ impl Quorum {
         if self.high_watermark <= self.voters.latest_offset() {
             return;
         }
-        if let Role::Leader { pending_voter_change, .. } = &mut self.role
+        if let Role::Leader {
+            pending_voter_change,
+            ..
+        } = &mut self.role
             && let Some((request, _)) = pending_voter_change.take()
         {
-            out.push(RaftOutput::Respond { request, response: Response::ChangeVoters(VoterChangeOutcome::Done) });
+            out.push(RaftOutput::Respond {
+                request,
+                response: Response::ChangeVoters(VoterChangeOutcome::Done),
+            });
         }
         if !self.is_voter() {
             self.resign(out);
@@ -209,7 +305,10 @@ impl Quorum {
     /// disk; see [`super::Settings::auto_join`].
     pub fn disable_auto_join(&mut self) -> bool {
         let me = &self.settings.local_replica;
-        let ends = self.settings.auto_join && self.voters.was_voter(me.node, me.directory_id, self.high_watermark);
+        let ends = self.settings.auto_join
+            && self
+                .voters
+                .was_voter(me.node, me.directory_id, self.high_watermark);
         self.settings.auto_join &= !ends;
         ends
     }
@@ -221,22 +320,44 @@ impl Quorum {
         match voters.voters.get(&me.node) {
             Some(known) if voters.contains_replica(me.node, me.directory_id) => {
                 let voter = self.local_voter_entry(voters);
-                let is_changed = if voters.kraft_version == 0 { !is_acked } else { voter != *known };
-                is_changed.then_some(VoterChange::Update { epoch: self.state.epoch, voter })
+                let is_changed = if voters.kraft_version == 0 {
+                    !is_acked
+                } else {
+                    voter != *known
+                };
+                is_changed.then_some(VoterChange::Update {
+                    epoch: self.state.epoch,
+                    voter,
+                })
             }
-            _ if !self.settings.auto_join || voters.kraft_version == 0 || !self.is_caught_up() => None,
+            _ if !self.settings.auto_join || voters.kraft_version == 0 || !self.is_caught_up() => {
+                None
+            }
             // The voter set lists this node's ID with a different directory ID, so the node's disk was replaced. Remove
             // the stale entry first.
-            Some(known) => Some(VoterChange::Remove { node: me.node, directory_id: known.directory_id }),
-            None => Some(VoterChange::Add { voter: me.clone(), ack_when_committed: false }),
+            Some(known) => Some(VoterChange::Remove {
+                node: me.node,
+                directory_id: known.directory_id,
+            }),
+            None => Some(VoterChange::Add {
+                voter: me.clone(),
+                ack_when_committed: false,
+            }),
         }
     }
 
     /// Sends this node's pending voter change to the leader, and retries periodically while one is pending.
     pub(super) fn send_voter_change(&mut self, out: &mut Vec<RaftOutput>) {
-        let Role::Follower(following) = &self.role else { return };
+        let Role::Follower(following) = &self.role else {
+            return;
+        };
         let (leader, is_due) = (following.leader, self.now >= following.next_voter_change_at);
-        let Some(change) = self.needed_voter_change(following.is_voter_update_acked).filter(|_| is_due) else { return };
+        let Some(change) = self
+            .needed_voter_change(following.is_voter_update_acked)
+            .filter(|_| is_due)
+        else {
+            return;
+        };
         let later = self.now.plus(self.settings.timeouts.fetch_timeout);
         if let Role::Follower(following) = &mut self.role {
             following.next_voter_change_at = later;

@@ -60,12 +60,18 @@ impl Quorum {
     }
 
     pub(super) fn fetch_from_leader_if_ready(&mut self, out: &mut Vec<RaftOutput>) {
-        let is_synced =
-            self.durable_end_offset >= self.log_end() || self.has_injected_bug(InjectedBug::CountsUnsyncedRecords);
+        let is_synced = self.durable_end_offset >= self.log_end()
+            || self.has_injected_bug(InjectedBug::CountsUnsyncedRecords);
         let keep_alive_at = self.now.plus(self.settings.timeouts.fetch_timeout / 2);
-        let again = if is_synced { self.fetch_retry_time() } else { keep_alive_at };
+        let again = if is_synced {
+            self.fetch_retry_time()
+        } else {
+            keep_alive_at
+        };
         let correlation = self.correlation + 1;
-        let Role::Follower(following) = &mut self.role else { return };
+        let Role::Follower(following) = &mut self.role else {
+            return;
+        };
         following.next_fetch_at = again;
         // Fetch only if the whole log is on disk and no snapshot is being fetched. If a sync is still in progress,
         // `fetch_if_none_in_flight` sends the fetch when the sync completes.
@@ -79,7 +85,10 @@ impl Quorum {
     /// If a sync keeps this follower from fetching, fetches at the offset up to which its log is on disk. Otherwise a
     /// busy disk would make the follower and its leader consider each other dead.
     pub(super) fn send_keep_alive_if_syncing(&mut self, out: &mut Vec<RaftOutput>) {
-        let durable = self.log.epoch_ending_at(self.durable_end_offset).filter(|durable| durable.end < self.log_end());
+        let durable = self
+            .log
+            .epoch_ending_at(self.durable_end_offset)
+            .filter(|durable| durable.end < self.log_end());
         if let (Some(durable), Role::Follower(following)) = (durable, &mut self.role) {
             following.keep_alive_fetch = Some(self.correlation + 1);
             let leader = following.leader;
@@ -88,7 +97,8 @@ impl Quorum {
     }
 
     fn fetch_retry_time(&self) -> MonotonicTime {
-        self.now.plus(self.settings.timeouts.fetch_wait + self.settings.timeouts.fetch_request_timeout)
+        self.now
+            .plus(self.settings.timeouts.fetch_wait + self.settings.timeouts.fetch_request_timeout)
     }
 
     /// Restarts a follower's timeouts while a response from its leader is arriving over a slow link.
@@ -107,7 +117,10 @@ impl Quorum {
     /// Allows a voter time to receive `bytes` of records before this leader considers it unreachable.
     pub fn on_records_sent(&mut self, to: NodeId, bytes: usize) {
         if let Some(at) = self.last_fetch_by(to) {
-            *at = at.plus((Duration::from_secs(bytes as u64) / MIN_LINK_BYTES_PER_SECOND).min(MAX_TRANSFER_TIME));
+            *at = at.plus(
+                (Duration::from_secs(bytes as u64) / MIN_LINK_BYTES_PER_SECOND)
+                    .min(MAX_TRANSFER_TIME),
+            );
         }
     }
 
@@ -121,7 +134,13 @@ impl Quorum {
     }
 
     fn last_fetch_by(&mut self, voter: NodeId) -> Option<&mut MonotonicTime> {
-        let Role::Leader { last_fetch_by_voter, .. } = &mut self.role else { return None };
+        let Role::Leader {
+            last_fetch_by_voter,
+            ..
+        } = &mut self.role
+        else {
+            return None;
+        };
         last_fetch_by_voter.get_mut(&voter)
     }
 
@@ -153,7 +172,11 @@ impl Quorum {
     /// committed. Until then, a new leader's high watermark can be lower than a follower's, and an Apache Kafka
     /// follower exits if it sees the high watermark decrease.
     fn reported_high_watermark(&self) -> Offset {
-        if self.is_leader() && self.high_watermark <= self.epoch_start { Offset::NONE } else { self.high_watermark }
+        if self.is_leader() && self.high_watermark <= self.epoch_start {
+            Offset::NONE
+        } else {
+            self.high_watermark
+        }
     }
 
     /// Returns an empty fetch response with only the epoch, leader and high watermark.
@@ -169,27 +192,48 @@ impl Quorum {
         }
     }
 
-    pub(super) fn on_fetch(&mut self, from: NodeId, id: RequestId, request: FetchRequest, out: &mut Vec<RaftOutput>) {
+    pub(super) fn on_fetch(
+        &mut self,
+        from: NodeId,
+        id: RequestId,
+        request: FetchRequest,
+        out: &mut Vec<RaftOutput>,
+    ) {
         let mut response = self.fetch_response(&request);
         if !self.is_leader() || request.epoch != self.state.epoch {
-            return out.push(RaftOutput::Respond { request: id, response: Response::Fetch(response) });
+            return out.push(RaftOutput::Respond {
+                request: id,
+                response: Response::Fetch(response),
+            });
         }
         let is_voter = self.has_voter(from, request.directory_id);
         self.record_fetch(from, &request);
         let floor = self.log.epoch_before_start();
         if request.log_end.end < floor.end || request.log_end.epoch < floor.epoch {
             response.snapshot = self.snapshot;
-            return out.push(RaftOutput::Respond { request: id, response: Response::Fetch(response) });
+            return out.push(RaftOutput::Respond {
+                request: id,
+                response: Response::Fetch(response),
+            });
         }
         let known = self.log.epoch_end(request.log_end.epoch);
-        let is_ignored = self.has_injected_bug(InjectedBug::DivergenceIgnored) && request.log_end.end <= self.log_end();
-        if (known.epoch != request.log_end.epoch || known.end < request.log_end.end) && !is_ignored {
+        let is_ignored = self.has_injected_bug(InjectedBug::DivergenceIgnored)
+            && request.log_end.end <= self.log_end();
+        if (known.epoch != request.log_end.epoch || known.end < request.log_end.end) && !is_ignored
+        {
             // If the follower's last epoch is older than every epoch in this log, tell the follower that its epoch ends
             // at this log's start offset. Do not report epoch -1: Kafka followers take a negative epoch to mean that
             // the logs have not diverged, and would repeat the fetch forever.
-            let epoch = if known.epoch == LeaderEpoch::NONE { request.log_end.epoch } else { known.epoch };
+            let epoch = if known.epoch == LeaderEpoch::NONE {
+                request.log_end.epoch
+            } else {
+                known.epoch
+            };
             response.diverging = Some(EpochEnd { epoch, ..known });
-            return out.push(RaftOutput::Respond { request: id, response: Response::Fetch(response) });
+            return out.push(RaftOutput::Respond {
+                request: id,
+                response: Response::Fetch(response),
+            });
         }
         if is_voter && from != self.local_id() {
             self.on_log_durable(from, request.log_end.end, out);
@@ -200,14 +244,39 @@ impl Quorum {
 
     /// Delays a fetch until there are new records or a new high watermark. A replica has only one fetch in flight, so
     /// an earlier delayed fetch from the same replica is obsolete and gets an empty response.
-    fn delay_fetch(&mut self, from: NodeId, request: RequestId, fetch: FetchRequest, out: &mut Vec<RaftOutput>) {
+    fn delay_fetch(
+        &mut self,
+        from: NodeId,
+        request: RequestId,
+        fetch: FetchRequest,
+        out: &mut Vec<RaftOutput>,
+    ) {
         let deadline = self.now.plus(self.settings.timeouts.fetch_wait);
         let now = self.now;
-        let Role::Leader { delayed_fetches, .. } = &mut self.role else { return };
-        let deadline = if delayed_fetches.len() < MAX_DELAYED_FETCHES { deadline } else { now };
-        if let Some(earlier) = delayed_fetches.insert(from, DelayedQuorumFetch { request, fetch, deadline }) {
+        let Role::Leader {
+            delayed_fetches, ..
+        } = &mut self.role
+        else {
+            return;
+        };
+        let deadline = if delayed_fetches.len() < MAX_DELAYED_FETCHES {
+            deadline
+        } else {
+            now
+        };
+        if let Some(earlier) = delayed_fetches.insert(
+            from,
+            DelayedQuorumFetch {
+                request,
+                fetch,
+                deadline,
+            },
+        ) {
             let response = Response::Fetch(self.fetch_response(&earlier.fetch));
-            out.push(RaftOutput::Respond { request: earlier.request, response });
+            out.push(RaftOutput::Respond {
+                request: earlier.request,
+                response,
+            });
         }
     }
 
@@ -225,21 +294,46 @@ impl Quorum {
         self.complete_fetches_where(out, |parked| parked.deadline <= now);
     }
 
-    fn complete_fetches_where(&mut self, out: &mut Vec<RaftOutput>, is_due: impl Fn(&DelayedQuorumFetch) -> bool) {
-        let Role::Leader { delayed_fetches, .. } = &mut self.role else { return };
-        let due: Vec<_> = delayed_fetches.extract_if(.., |_, delayed_fetches| is_due(delayed_fetches)).collect();
+    fn complete_fetches_where(
+        &mut self,
+        out: &mut Vec<RaftOutput>,
+        is_due: impl Fn(&DelayedQuorumFetch) -> bool,
+    ) {
+        let Role::Leader {
+            delayed_fetches, ..
+        } = &mut self.role
+        else {
+            return;
+        };
+        let due: Vec<_> = delayed_fetches
+            .extract_if(.., |_, delayed_fetches| is_due(delayed_fetches))
+            .collect();
         for (to, DelayedQuorumFetch { request, fetch, .. }) in due {
             let response = self.fetch_response(&fetch);
             out.push(if fetch.log_end.end < self.log_end() {
-                RaftOutput::RespondWithRecords { to, request, start_offset: fetch.log_end.end, response }
+                RaftOutput::RespondWithRecords {
+                    to,
+                    request,
+                    start_offset: fetch.log_end.end,
+                    response,
+                }
             } else {
-                RaftOutput::Respond { request, response: Response::Fetch(response) }
+                RaftOutput::Respond {
+                    request,
+                    response: Response::Fetch(response),
+                }
             });
         }
     }
 
-    pub(super) fn on_fetch_response(&mut self, from: NodeId, response: FetchResponse, out: &mut Vec<RaftOutput>) {
-        let was_abandoned = matches!(self.role, Role::Unattached { .. }) && response.leader == self.state.leader;
+    pub(super) fn on_fetch_response(
+        &mut self,
+        from: NodeId,
+        response: FetchResponse,
+        out: &mut Vec<RaftOutput>,
+    ) {
+        let was_abandoned =
+            matches!(self.role, Role::Unattached { .. }) && response.leader == self.state.leader;
         self.adopt_epoch_and_leader(response.epoch, response.leader, out);
         let is_leaders = response.epoch == self.state.epoch && response.leader == Some(from);
         let timing = self.settings.timeouts;
@@ -251,8 +345,13 @@ impl Quorum {
             // The voter that this observer asked does not know a leader either, so try again after a short backoff.
             *deadline = (*deadline).min(now.plus(timing.retry_backoff));
         }
-        let Role::Follower(following) = &mut self.role else { return };
-        let is_keep_alive = following.keep_alive_fetch.take_if(|sent| *sent == response.correlation).is_some();
+        let Role::Follower(following) = &mut self.role else {
+            return;
+        };
+        let is_keep_alive = following
+            .keep_alive_fetch
+            .take_if(|sent| *sent == response.correlation)
+            .is_some();
         if is_leaders && (is_keep_alive || !may_lead) {
             following.deadline = deadline;
         } else if !may_lead && was_abandoned {
@@ -270,7 +369,12 @@ impl Quorum {
             return;
         }
         if !is_leaders {
-            return self.transition_to(Role::Unattached { deadline: now.plus(timing.retry_backoff) }, out);
+            return self.transition_to(
+                Role::Unattached {
+                    deadline: now.plus(timing.retry_backoff),
+                },
+                out,
+            );
         }
         following.fetched = true;
         following.deadline = deadline;
@@ -283,7 +387,8 @@ impl Quorum {
             self.truncate_diverging_records(diverging, out);
             return self.fetch_from_leader_if_ready(out);
         }
-        let is_valid = response.records.is_empty() || self.accept_fetched_batches(&response.records);
+        let is_valid =
+            response.records.is_empty() || self.accept_fetched_batches(&response.records);
         if !is_valid {
             pause_fetching(&mut self.role, now.plus(timing.retry_backoff));
             return;
@@ -301,7 +406,11 @@ impl Quorum {
     /// at a different offset in each. The logs agree up to the smaller of those offsets.
     fn truncate_diverging_records(&mut self, diverging: EpochEnd, out: &mut Vec<RaftOutput>) {
         let mine = self.log.epoch_end(diverging.epoch);
-        let end = if mine.epoch == diverging.epoch { mine.end.min(diverging.end) } else { mine.end };
+        let end = if mine.epoch == diverging.epoch {
+            mine.end.min(diverging.end)
+        } else {
+            mine.end
+        };
         assert!(
             end >= self.high_watermark,
             "the leader requested truncation of committed records: offset {end} is below the high watermark {}. The \
@@ -331,7 +440,11 @@ impl Quorum {
             let header = &batch.header;
             let epoch = header.leader_epoch;
             let fits = header.base_offset == log.log_end() && header.next_offset() > log.log_end();
-            if !fits || epoch < log.last_epoch_end().epoch || epoch > self.state.epoch || batch.verify_crc().is_err() {
+            if !fits
+                || epoch < log.last_epoch_end().epoch
+                || epoch > self.state.epoch
+                || batch.verify_crc().is_err()
+            {
                 return false;
             }
             if header.is_control() && apply_voter_records(&mut voters, &batch).is_none() {
@@ -383,8 +496,13 @@ impl Quorum {
         self.log = LogEpochs::new(floor, [], floor.end);
         self.durable_end_offset = floor.end;
         let is_in_log = voters.is_some();
-        let last = if is_in_log { Offset(floor.end.0 - 1) } else { Offset::NONE };
-        self.voters = VoterHistory::new(last, voters.unwrap_or_else(|| self.settings.voters.clone()));
+        let last = if is_in_log {
+            Offset(floor.end.0 - 1)
+        } else {
+            Offset::NONE
+        };
+        self.voters =
+            VoterHistory::new(last, voters.unwrap_or_else(|| self.settings.voters.clone()));
         self.on_voters_changed();
         self.snapshot = self.snapshot.max(Some(snapshot));
         if floor.end > self.high_watermark {
@@ -410,7 +528,9 @@ fn apply_voter_records(voters: &mut VoterHistory, batch: &BatchView<'_>) -> Opti
     for record in batch.records(&mut scratch, CONTROL_BYTES_MAX).ok()? {
         let record = record.ok()?;
         let kind = record.key.and_then(ControlType::from_key);
-        voters.apply_control_record(record.offset, kind, record.value.unwrap_or_default()).ok()?;
+        voters
+            .apply_control_record(record.offset, kind, record.value.unwrap_or_default())
+            .ok()?;
     }
     Some(())
 }

@@ -11,15 +11,27 @@ use types::{LeaderEpoch, MonotonicTime, NodeId, Offset, Timestamp, Uuid};
 fn settings(voters: i32, dynamic: bool) -> Settings {
     let voter = |id: i32| Voter {
         node: NodeId(id),
-        directory_id: if dynamic { Uuid(1_000 + id as u128) } else { Uuid::ZERO },
+        directory_id: if dynamic {
+            Uuid(1_000 + id as u128)
+        } else {
+            Uuid::ZERO
+        },
         endpoints: vec![],
         min_kraft_version: 0,
         max_kraft_version: 1,
     };
-    let all = Voters { voters: (1..=voters).map(voter).collect() };
+    let all = Voters {
+        voters: (1..=voters).map(voter).collect(),
+    };
     Settings {
-        local_replica: Voter { directory_id: Uuid(1_001), ..voter(1) },
-        voters: VoterSet { kraft_version: i16::from(dynamic), ..VoterSet::from_voters_record(all) },
+        local_replica: Voter {
+            directory_id: Uuid(1_001),
+            ..voter(1)
+        },
+        voters: VoterSet {
+            kraft_version: i16::from(dynamic),
+            ..VoterSet::from_voters_record(all)
+        },
         bootstrap: vec![],
         auto_join: false,
         timeouts: QuorumTimeouts::default(),
@@ -40,19 +52,44 @@ fn elected_leader(voters: i32, dynamic: bool, log_end: i64) -> (Quorum, Vec<Raft
 #[test]
 fn sole_voter_persists_its_vote_before_leading() {
     let (quorum, out) = elected_leader(1, true, 0);
-    let [RaftOutput::PersistElectionState(vote), RaftOutput::PersistElectionState(leader), RaftOutput::Append(batch)] =
-        out.as_slice()
+    let [
+        RaftOutput::PersistElectionState(vote),
+        RaftOutput::PersistElectionState(leader),
+        RaftOutput::Append(batch),
+    ] = out.as_slice()
     else {
         panic!("{out:?}")
     };
-    assert_eq!((vote.epoch, vote.leader, vote.voted), (LeaderEpoch(1), None, Some((NodeId(1), Uuid(1_001)))));
-    assert_eq!((leader.epoch, leader.leader), (LeaderEpoch(1), Some(NodeId(1))));
+    assert_eq!(
+        (vote.epoch, vote.leader, vote.voted),
+        (LeaderEpoch(1), None, Some((NodeId(1), Uuid(1_001))))
+    );
+    assert_eq!(
+        (leader.epoch, leader.leader),
+        (LeaderEpoch(1), Some(NodeId(1)))
+    );
     let (view, _) = BatchView::parse(batch).unwrap();
     assert!(view.header.is_control());
-    assert_eq!((view.header.record_count, view.header.leader_epoch, quorum.log_end()), (3, LeaderEpoch(1), Offset(3)));
+    assert_eq!(
+        (
+            view.header.record_count,
+            view.header.leader_epoch,
+            quorum.log_end()
+        ),
+        (3, LeaderEpoch(1), Offset(3))
+    );
     let mut scratch = Vec::new();
-    let change = view.records(&mut scratch, 1 << 20).unwrap().next().unwrap().unwrap();
-    assert_eq!(LeaderChange::decode(change.value.unwrap()).unwrap().version, 0, "Kafka only reads version 0");
+    let change = view
+        .records(&mut scratch, 1 << 20)
+        .unwrap()
+        .next()
+        .unwrap()
+        .unwrap();
+    assert_eq!(
+        LeaderChange::decode(change.value.unwrap()).unwrap().version,
+        0,
+        "Kafka only reads version 0"
+    );
 }
 
 #[test]
@@ -61,7 +98,11 @@ fn one_of_three_voters_cannot_elect_itself() {
     assert!(!quorum.is_leader());
     assert!(matches!(
         out.as_slice(),
-        [RaftOutput::PersistElectionState(_), RaftOutput::SendRequest { .. }, RaftOutput::SendRequest { .. }]
+        [
+            RaftOutput::PersistElectionState(_),
+            RaftOutput::SendRequest { .. },
+            RaftOutput::SendRequest { .. }
+        ]
     ));
 }
 
@@ -79,17 +120,28 @@ fn old_epoch_records_commit_only_with_a_current_epoch_record() {
 fn high_watermark_counts_only_synced_records_and_never_decreases() {
     let (mut quorum, mut out) = elected_leader(1, false, 0);
     let last = quorum.append(Timestamp(6), &[vec![1], vec![2]], &mut out);
-    assert_eq!((last, quorum.log_end(), quorum.high_watermark()), (Offset(2), Offset(3), Offset::ZERO));
+    assert_eq!(
+        (last, quorum.log_end(), quorum.high_watermark()),
+        (Offset(2), Offset(3), Offset::ZERO)
+    );
     quorum.on_log_durable(NodeId(1), Offset(3), &mut out);
     quorum.on_log_durable(NodeId(1), Offset(1), &mut out);
     quorum.on_log_durable(NodeId(9), Offset(99), &mut out);
     assert_eq!(quorum.high_watermark(), Offset(3));
     let batches: Vec<u8> = out
         .iter()
-        .filter_map(|output| if let RaftOutput::Append(bytes) = output { Some(bytes.clone()) } else { None })
+        .filter_map(|output| {
+            if let RaftOutput::Append(bytes) = output {
+                Some(bytes.clone())
+            } else {
+                None
+            }
+        })
         .flatten()
         .collect();
-    let bases: Vec<_> = Batches::new(&batches).map(|batch| batch.unwrap().header.base_offset).collect();
+    let bases: Vec<_> = Batches::new(&batches)
+        .map(|batch| batch.unwrap().header.base_offset)
+        .collect();
     assert_eq!(bases, [Offset(0), Offset(1)]);
 }
 
@@ -99,11 +151,19 @@ fn high_watermark_counts_only_synced_records_and_never_decreases() {
 #[test]
 fn leader_never_reports_a_negative_diverging_epoch() {
     let (mut quorum, mut out) = elected_leader(1, false, 0);
-    quorum.step(MonotonicTime(0), Timestamp(5), RaftInput::LogDurableUpTo(Offset(1)), &mut out);
+    quorum.step(
+        MonotonicTime(0),
+        Timestamp(5),
+        RaftInput::LogDurableUpTo(Offset(1)),
+        &mut out,
+    );
     quorum.state.epoch = LeaderEpoch(2);
     quorum.log = LogEpochs::new(EpochEnd::EMPTY, [(LeaderEpoch(2), Offset::ZERO)], Offset(1));
     out.clear();
-    let log_end = EpochEnd { epoch: LeaderEpoch(1), end: Offset(1) };
+    let log_end = EpochEnd {
+        epoch: LeaderEpoch(1),
+        end: Offset(1),
+    };
     let request = FetchRequest {
         correlation: 1,
         epoch: LeaderEpoch(2),
@@ -112,8 +172,22 @@ fn leader_never_reports_a_negative_diverging_epoch() {
         high_watermark: Offset::ZERO,
     };
     quorum.on_fetch(NodeId(9), RequestId(1), request, &mut out);
-    let [RaftOutput::Respond { response: Response::Fetch(response), .. }] = out.as_slice() else { panic!("{out:?}") };
-    assert_eq!(response.diverging, Some(EpochEnd { epoch: LeaderEpoch(1), end: Offset::ZERO }));
+    let [
+        RaftOutput::Respond {
+            response: Response::Fetch(response),
+            ..
+        },
+    ] = out.as_slice()
+    else {
+        panic!("{out:?}")
+    };
+    assert_eq!(
+        response.diverging,
+        Some(EpochEnd {
+            epoch: LeaderEpoch(1),
+            end: Offset::ZERO
+        })
+    );
 }
 
 /// Regression test: a newly started leader reported a high watermark of 0 to Apache Kafka voters that already knew a
@@ -123,20 +197,52 @@ fn new_leader_reports_no_high_watermark_before_its_first_commit() {
     let (mut quorum, mut out) = elected_leader(1, false, 10);
     let mut reported = |quorum: &mut Quorum, end| {
         out.clear();
-        let log_end = EpochEnd { epoch: quorum.log.epoch_end(LeaderEpoch(1)).epoch, end: Offset(end) };
+        let log_end = EpochEnd {
+            epoch: quorum.log.epoch_end(LeaderEpoch(1)).epoch,
+            end: Offset(end),
+        };
         let (epoch, high_watermark) = (LeaderEpoch(1), Offset(7));
-        let log_end = if end == 10 { EpochEnd { epoch: LeaderEpoch::NONE, ..log_end } } else { log_end };
-        let request = FetchRequest { correlation: 1, epoch, directory_id: Uuid(7), log_end, high_watermark };
+        let log_end = if end == 10 {
+            EpochEnd {
+                epoch: LeaderEpoch::NONE,
+                ..log_end
+            }
+        } else {
+            log_end
+        };
+        let request = FetchRequest {
+            correlation: 1,
+            epoch,
+            directory_id: Uuid(7),
+            log_end,
+            high_watermark,
+        };
         quorum.on_fetch(NodeId(9), RequestId(1), request, &mut out);
         out.iter().find_map(|output| match output {
             RaftOutput::RespondWithRecords { response, .. } => Some(response.high_watermark),
-            RaftOutput::Respond { response: Response::Fetch(response), .. } => Some(response.high_watermark),
+            RaftOutput::Respond {
+                response: Response::Fetch(response),
+                ..
+            } => Some(response.high_watermark),
             _ => None,
         })
     };
-    assert_eq!(reported(&mut quorum, 10), Some(Offset::NONE), "the records should still be returned");
-    assert_eq!(reported(&mut quorum, 11), None, "the fetch should wait, because nothing has changed");
-    quorum.step(MonotonicTime(0), Timestamp(5), RaftInput::LogDurableUpTo(Offset(11)), &mut Vec::new());
+    assert_eq!(
+        reported(&mut quorum, 10),
+        Some(Offset::NONE),
+        "the records should still be returned"
+    );
+    assert_eq!(
+        reported(&mut quorum, 11),
+        None,
+        "the fetch should wait, because nothing has changed"
+    );
+    quorum.step(
+        MonotonicTime(0),
+        Timestamp(5),
+        RaftInput::LogDurableUpTo(Offset(11)),
+        &mut Vec::new(),
+    );
     assert_eq!(reported(&mut quorum, 11), Some(Offset(11)));
 }
 
@@ -145,15 +251,36 @@ fn new_leader_reports_no_high_watermark_before_its_first_commit() {
 fn log_end_after_divergence(end: i64) -> Offset {
     let (settings, epoch, from) = (settings(3, false), LeaderEpoch(1), NodeId(2));
     let first = VoterHistory::new(Offset::NONE, settings.voters.clone());
-    let state = ElectionState { epoch, leader: Some(from), ..ElectionState::unattached(vec![]) };
+    let state = ElectionState {
+        epoch,
+        leader: Some(from),
+        ..ElectionState::unattached(vec![])
+    };
     let log = LogEpochs::new(EpochEnd::EMPTY, [(epoch, Offset::ZERO)], Offset(10));
     let (mut follower, mut out) = (Quorum::new(settings, state, log, first), Vec::new());
     (follower.high_watermark, follower.durable_end_offset) = (Offset(5), Offset(10));
     follower.step(MonotonicTime(0), Timestamp(0), RaftInput::Tick, &mut out);
-    let Some(RaftOutput::SendRequest { request: Request::Fetch(fetch), .. }) = out.pop() else { panic!("{out:?}") };
-    let diverging = Some(EpochEnd { epoch, end: Offset(end) });
-    let response = Response::Fetch(FetchResponse { diverging, ..follower.fetch_response(&fetch) });
-    follower.step(MonotonicTime(0), Timestamp(0), RaftInput::Response { from, response }, &mut out);
+    let Some(RaftOutput::SendRequest {
+        request: Request::Fetch(fetch),
+        ..
+    }) = out.pop()
+    else {
+        panic!("{out:?}")
+    };
+    let diverging = Some(EpochEnd {
+        epoch,
+        end: Offset(end),
+    });
+    let response = Response::Fetch(FetchResponse {
+        diverging,
+        ..follower.fetch_response(&fetch)
+    });
+    follower.step(
+        MonotonicTime(0),
+        Timestamp(0),
+        RaftInput::Response { from, response },
+        &mut out,
+    );
     follower.log_end()
 }
 
@@ -162,32 +289,65 @@ fn follower_halts_instead_of_truncating_committed_records() {
     assert_eq!(log_end_after_divergence(5), Offset(5));
     let halted = std::panic::catch_unwind(|| log_end_after_divergence(4))
         .expect_err("truncating committed records should panic");
-    assert!(halted.downcast_ref::<String>().is_some_and(|reason| reason.contains("below the high watermark 5")));
+    assert!(
+        halted
+            .downcast_ref::<String>()
+            .is_some_and(|reason| reason.contains("below the high watermark 5"))
+    );
 }
 
 /// Returns the time in ms from the election of a new leader, node 3, until an observer discovers it. The previous
 /// leader, node 2, is unresponsive.
 fn leader_discovery_ms(seed: u64, elected_at: i64) -> i64 {
-    let mut settings = Settings { seed, ..settings(3, false) };
+    let mut settings = Settings {
+        seed,
+        ..settings(3, false)
+    };
     settings.local_replica.node = NodeId(9);
     let first = VoterHistory::new(Offset::NONE, settings.voters.clone());
-    let state = ElectionState { epoch: LeaderEpoch(1), leader: Some(NodeId(2)), ..ElectionState::unattached(vec![]) };
-    let mut observer = Quorum::new(settings, state, LogEpochs::new(EpochEnd::EMPTY, [], Offset::ZERO), first);
+    let state = ElectionState {
+        epoch: LeaderEpoch(1),
+        leader: Some(NodeId(2)),
+        ..ElectionState::unattached(vec![])
+    };
+    let mut observer = Quorum::new(
+        settings,
+        state,
+        LogEpochs::new(EpochEnd::EMPTY, [], Offset::ZERO),
+        first,
+    );
     let has_found = |millis: &i64| {
         let (now, mut out) = (MonotonicTime(0).plus_millis(*millis), Vec::new());
         let (epoch, leader) = if *millis < elected_at { (1, 2) } else { (2, 3) };
         observer.step(now, Timestamp(0), RaftInput::Tick, &mut out);
         for output in out {
-            let RaftOutput::SendRequest { to: from @ NodeId(1 | 3), request: Request::Fetch(fetch) } = output else {
+            let RaftOutput::SendRequest {
+                to: from @ NodeId(1 | 3),
+                request: Request::Fetch(fetch),
+            } = output
+            else {
                 continue;
             };
             let (epoch, leader) = (LeaderEpoch(epoch), Some(NodeId(leader)));
-            let response = Response::Fetch(FetchResponse { epoch, leader, ..observer.fetch_response(&fetch) });
-            observer.step(now, Timestamp(0), RaftInput::Response { from, response }, &mut Vec::new());
+            let response = Response::Fetch(FetchResponse {
+                epoch,
+                leader,
+                ..observer.fetch_response(&fetch)
+            });
+            observer.step(
+                now,
+                Timestamp(0),
+                RaftInput::Response { from, response },
+                &mut Vec::new(),
+            );
         }
         observer.leader() == Some(NodeId(3))
     };
-    (0..60_000).step_by(10).find(has_found).expect("the observer should find the leader within a minute") - elected_at
+    (0..60_000)
+        .step_by(10)
+        .find(has_found)
+        .expect("the observer should find the leader within a minute")
+        - elected_at
 }
 
 /// An observer must find a new leader quickly, because the new leader fences any broker that does not reach it within
@@ -197,7 +357,10 @@ fn observer_finds_new_leader_within_half_a_session_timeout() {
     for seed in 0..20 {
         for elected_at in (1_500..5_000).step_by(110) {
             let elapsed_ms = leader_discovery_ms(seed, elected_at);
-            assert!(elapsed_ms <= 1_500, "seed {seed}, elected at {elected_at}: {elapsed_ms} ms");
+            assert!(
+                elapsed_ms <= 1_500,
+                "seed {seed}, elected at {elected_at}: {elapsed_ms} ms"
+            );
         }
     }
 }
@@ -209,12 +372,29 @@ fn peer_cannot_exhaust_the_epoch_range() {
     let log_end = EpochEnd::EMPTY;
     let requests = |epoch| {
         let (directory_id, voter_directory_id) = (Uuid::ZERO, Uuid::ZERO);
-        let vote = VoteRequest { epoch, directory_id, voter_directory_id, log_end, pre_vote: false };
+        let vote = VoteRequest {
+            epoch,
+            directory_id,
+            voter_directory_id,
+            log_end,
+            pre_vote: false,
+        };
         [Request::Vote(vote), Request::BeginQuorumEpoch { epoch }]
     };
-    for request in [i32::MAX, i32::MAX - 1, i32::MAX / 2 + 1].map(LeaderEpoch).into_iter().flat_map(requests) {
+    for request in [i32::MAX, i32::MAX - 1, i32::MAX / 2 + 1]
+        .map(LeaderEpoch)
+        .into_iter()
+        .flat_map(requests)
+    {
         let (mut quorum, _) = elected_leader(1, false, 0);
-        let (input, mut out) = (RaftInput::Request { from: NodeId(2), id: RequestId(1), request }, Vec::new());
+        let (input, mut out) = (
+            RaftInput::Request {
+                from: NodeId(2),
+                id: RequestId(1),
+                request,
+            },
+            Vec::new(),
+        );
         quorum.step(MonotonicTime(0), Timestamp(0), input, &mut out);
         assert!(matches!(out[..], [RaftOutput::Respond { .. }]), "{out:?}");
         assert_eq!((quorum.epoch(), quorum.is_leader()), (LeaderEpoch(1), true));
@@ -223,7 +403,12 @@ fn peer_cannot_exhaust_the_epoch_range() {
 
 fn step_at(quorum: &mut Quorum, millis: i64, input: RaftInput) -> Vec<RaftOutput> {
     let mut out = Vec::new();
-    quorum.step(MonotonicTime(0).plus_millis(millis), Timestamp(0), input, &mut out);
+    quorum.step(
+        MonotonicTime(0).plus_millis(millis),
+        Timestamp(0),
+        input,
+        &mut out,
+    );
     out
 }
 
@@ -231,54 +416,142 @@ fn step_at(quorum: &mut Quorum, millis: i64, input: RaftInput) -> Vec<RaftOutput
 fn follower_waits_for_a_slow_response_but_not_for_a_stalled_one() {
     let (settings, leader) = (settings(3, false), NodeId(2));
     let voters = VoterHistory::new(Offset::NONE, settings.voters.clone());
-    let state = ElectionState { epoch: LeaderEpoch(1), leader: Some(leader), ..ElectionState::unattached(vec![]) };
-    let mut follower = Quorum::new(settings, state, LogEpochs::new(EpochEnd::EMPTY, [], Offset::ZERO), voters);
+    let state = ElectionState {
+        epoch: LeaderEpoch(1),
+        leader: Some(leader),
+        ..ElectionState::unattached(vec![])
+    };
+    let mut follower = Quorum::new(
+        settings,
+        state,
+        LogEpochs::new(EpochEnd::EMPTY, [], Offset::ZERO),
+        voters,
+    );
     follower.durable_end_offset = Offset::ZERO;
-    assert_eq!(step_at(&mut follower, 0, RaftInput::Tick).len(), 1, "the follower should fetch");
+    assert_eq!(
+        step_at(&mut follower, 0, RaftInput::Tick).len(),
+        1,
+        "the follower should fetch"
+    );
     for millis in (100..=10_000).step_by(100) {
-        assert_eq!(step_at(&mut follower, millis, RaftInput::Tick), [], "at {millis} ms");
+        assert_eq!(
+            step_at(&mut follower, millis, RaftInput::Tick),
+            [],
+            "at {millis} ms"
+        );
         step_at(&mut follower, millis, RaftInput::ResponseProgress(leader));
     }
-    step_at(&mut follower, 11_000, RaftInput::ResponseProgress(NodeId(3)));
+    step_at(
+        &mut follower,
+        11_000,
+        RaftInput::ResponseProgress(NodeId(3)),
+    );
     let out = step_at(&mut follower, 12_000, RaftInput::Tick);
-    assert!(matches!(out.last(), Some(RaftOutput::SendRequest { request: Request::Vote(_), .. })), "{out:?}");
+    assert!(
+        matches!(
+            out.last(),
+            Some(RaftOutput::SendRequest {
+                request: Request::Vote(_),
+                ..
+            })
+        ),
+        "{out:?}"
+    );
 }
 
 #[test]
 fn follower_with_a_slow_sync_stays_in_contact_and_reports_only_synced_records() {
     let (settings, from, epoch) = (settings(3, false), NodeId(2), LeaderEpoch(2));
     let voters = VoterHistory::new(Offset::NONE, settings.voters.clone());
-    let state = ElectionState { epoch, leader: Some(from), ..ElectionState::unattached(vec![]) };
-    let log = LogEpochs::new(EpochEnd::EMPTY, [(LeaderEpoch(1), Offset::ZERO), (epoch, Offset(4))], Offset(10));
+    let state = ElectionState {
+        epoch,
+        leader: Some(from),
+        ..ElectionState::unattached(vec![])
+    };
+    let log = LogEpochs::new(
+        EpochEnd::EMPTY,
+        [(LeaderEpoch(1), Offset::ZERO), (epoch, Offset(4))],
+        Offset(10),
+    );
     let mut follower = Quorum::new(settings, state, log, voters);
     follower.durable_end_offset = Offset(4);
     assert_eq!(step_at(&mut follower, 0, RaftInput::Tick), []);
     let sent_fetch = |out: Vec<RaftOutput>| match out[..] {
-        [RaftOutput::SendRequest { request: Request::Fetch(fetch), .. }] => fetch,
+        [
+            RaftOutput::SendRequest {
+                request: Request::Fetch(fetch),
+                ..
+            },
+        ] => fetch,
         _ => panic!("{out:?}"),
     };
     for millis in (1_000..=10_000).step_by(1_000) {
         let fetch = sent_fetch(step_at(&mut follower, millis, RaftInput::Tick));
-        assert_eq!(fetch.log_end, EpochEnd { epoch: LeaderEpoch(1), end: Offset(4) });
-        let response = Response::Fetch(FetchResponse { records: vec![1], ..follower.fetch_response(&fetch) });
-        assert_eq!(step_at(&mut follower, millis, RaftInput::Response { from, response }), []);
+        assert_eq!(
+            fetch.log_end,
+            EpochEnd {
+                epoch: LeaderEpoch(1),
+                end: Offset(4)
+            }
+        );
+        let response = Response::Fetch(FetchResponse {
+            records: vec![1],
+            ..follower.fetch_response(&fetch)
+        });
+        assert_eq!(
+            step_at(
+                &mut follower,
+                millis,
+                RaftInput::Response { from, response }
+            ),
+            []
+        );
     }
-    let fetch = sent_fetch(step_at(&mut follower, 10_500, RaftInput::LogDurableUpTo(Offset(10))));
-    assert_eq!(fetch.log_end, EpochEnd { epoch, end: Offset(10) });
+    let fetch = sent_fetch(step_at(
+        &mut follower,
+        10_500,
+        RaftInput::LogDurableUpTo(Offset(10)),
+    ));
+    assert_eq!(
+        fetch.log_end,
+        EpochEnd {
+            epoch,
+            end: Offset(10)
+        }
+    );
 }
 
 #[test]
 fn leader_allows_a_voter_time_to_receive_records_and_snapshots() {
     let (mut leader, _) = elected_leader(3, false, 0);
-    let vote = VoteResponse { epoch: LeaderEpoch(1), leader: None, granted: true, pre_vote: false };
-    step_at(&mut leader, 0, RaftInput::Response { from: NodeId(2), response: Response::Vote(vote) });
+    let vote = VoteResponse {
+        epoch: LeaderEpoch(1),
+        leader: None,
+        granted: true,
+        pre_vote: false,
+    };
+    step_at(
+        &mut leader,
+        0,
+        RaftInput::Response {
+            from: NodeId(2),
+            response: Response::Vote(vote),
+        },
+    );
     let leads_at = |leader: &mut Quorum, millis| {
         step_at(leader, millis, RaftInput::Tick);
         leader.is_leader()
     };
     leader.on_records_sent(NodeId(2), 10 * 32 * 1024);
     assert!(leads_at(&mut leader, 12_900));
-    step_at(&mut leader, 12_900, RaftInput::SnapshotChunkSent { to: NodeId(2), bytes: 32 * 1024 });
+    step_at(
+        &mut leader,
+        12_900,
+        RaftInput::SnapshotChunkSent {
+            to: NodeId(2),
+            bytes: 32 * 1024,
+        },
+    );
     assert!(leads_at(&mut leader, 16_800));
     assert!(!leads_at(&mut leader, 16_900));
 }

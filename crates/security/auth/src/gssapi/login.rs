@@ -7,11 +7,24 @@ use types::ConfigError;
 const TEXT_OPTIONS: [&str; 4] = ["principal", "keyTab", "ticketCache", "serviceName"];
 /// Flags that may have either value. The Kerberos library never prompts and always notices changes to `krb5.conf`, so
 /// `doNotPrompt` and `refreshKrb5Config` need no code.
-const FLAGS: [&str; 6] = ["useKeyTab", "useTicketCache", "storeKey", "isInitiator", "doNotPrompt", "refreshKrb5Config"];
+const FLAGS: [&str; 6] = [
+    "useKeyTab",
+    "useTicketCache",
+    "storeKey",
+    "isInitiator",
+    "doNotPrompt",
+    "refreshKrb5Config",
+];
 /// Flags that must be false, with the alternative to each.
 const UNSUPPORTED_FLAGS: [(&str, &str); 6] = [
-    ("debug", "set the environment variable KRB5_TRACE=/dev/stderr instead"),
-    ("renewTGT", "use a keytab, or renew the ticket cache with `kinit -R`"),
+    (
+        "debug",
+        "set the environment variable KRB5_TRACE=/dev/stderr instead",
+    ),
+    (
+        "renewTGT",
+        "use a keytab, or renew the ticket cache with `kinit -R`",
+    ),
     ("useFirstPass", "use a keytab or a ticket cache"),
     ("tryFirstPass", "use a keytab or a ticket cache"),
     ("storePass", "use a keytab or a ticket cache"),
@@ -50,7 +63,10 @@ impl KerberosLogin {
     ///
     /// # Errors
     /// Fails if an option is unknown, unsupported, missing or in conflict with another.
-    pub fn parse(jaas: &str, service_name: Option<&str>) -> Result<Option<KerberosLogin>, ConfigError> {
+    pub fn parse(
+        jaas: &str,
+        service_name: Option<&str>,
+    ) -> Result<Option<KerberosLogin>, ConfigError> {
         let login = parse_login_module(jaas).and_then(|module| match module.simple_class_name() {
             "Krb5LoginModule" => KerberosLogin::from_module(&module, service_name).map(Some),
             _ => Ok(None),
@@ -58,27 +74,50 @@ impl KerberosLogin {
         login.map_err(|reason| format!("sasl.jaas.config: {reason}").into())
     }
 
-    fn from_module(module: &LoginModule, service_name: Option<&str>) -> Result<KerberosLogin, ConfigError> {
-        module.options.iter().try_for_each(|(name, value)| check_option(name, value))?;
-        let flag = |name: &str| module.option(name).map(|value| value.eq_ignore_ascii_case("true"));
+    fn from_module(
+        module: &LoginModule,
+        service_name: Option<&str>,
+    ) -> Result<KerberosLogin, ConfigError> {
+        module
+            .options
+            .iter()
+            .try_for_each(|(name, value)| check_option(name, value))?;
+        let flag = |name: &str| {
+            module
+                .option(name)
+                .map(|value| value.eq_ignore_ascii_case("true"))
+        };
         let text = |name: &str| module.option(name).map(str::to_owned);
         let keytab = match (flag("useKeyTab") == Some(true), text("keyTab")) {
             (true, None) => return Err("useKeyTab=true requires the keyTab option".into()),
-            (true, _) if text("principal").is_none() => return Err("keyTab requires the principal option".into()),
+            (true, _) if text("principal").is_none() => {
+                return Err("keyTab requires the principal option".into());
+            }
             (false, Some(_)) => return Err("keyTab has no effect without useKeyTab=true".into()),
             (_, keytab) => keytab,
         };
         let ticket_cache = match (flag("useTicketCache") == Some(true), text("ticketCache")) {
             (true, name) => Some(name.map_or(TicketCache::Default, TicketCache::Named)),
-            (false, Some(_)) => return Err("ticketCache has no effect without useTicketCache=true".into()),
+            (false, Some(_)) => {
+                return Err("ticketCache has no effect without useTicketCache=true".into());
+            }
             (false, None) => None,
         };
         if keytab.is_none() && ticket_cache.is_none() {
-            return Err("Krb5LoginModule has no credentials: set useKeyTab=true or useTicketCache=true".into());
+            return Err(
+                "Krb5LoginModule has no credentials: set useKeyTab=true or useTicketCache=true"
+                    .into(),
+            );
         }
-        let service_name = match (module.option("serviceName"), service_name.filter(|name| !name.is_empty())) {
+        let service_name = match (
+            module.option("serviceName"),
+            service_name.filter(|name| !name.is_empty()),
+        ) {
             (Some(option), Some(config)) if option != config => {
-                return Err(format!("serviceName is {option}, but sasl.kerberos.service.name is {config}").into());
+                return Err(format!(
+                    "serviceName is {option}, but sasl.kerberos.service.name is {config}"
+                )
+                .into());
             }
             (option, config) => option.or(config).map(str::to_owned),
         };
@@ -100,10 +139,15 @@ fn check_option(name: &str, value: &str) -> Result<(), ConfigError> {
     let unsupported = UNSUPPORTED_FLAGS.iter().find(|(flag, _)| *flag == name);
     if unsupported.is_none() && !FLAGS.contains(&name) {
         let known = [&TEXT_OPTIONS[..], &FLAGS].concat().join(", ");
-        return Err(format!("Krb5LoginModule has no option {name}: remove it, or use one of {known}").into());
+        return Err(format!(
+            "Krb5LoginModule has no option {name}: remove it, or use one of {known}"
+        )
+        .into());
     }
     match (value.to_ascii_lowercase().as_str(), unsupported) {
-        ("true", Some((_, alternative))) => Err(format!("{name}=true is not supported: {alternative}").into()),
+        ("true", Some((_, alternative))) => {
+            Err(format!("{name}=true is not supported: {alternative}").into())
+        }
         ("true" | "false", _) => Ok(()),
         _ => Err(format!("{name} is {value}: expected true or false").into()),
     }

@@ -6,16 +6,23 @@ use pkcs8::der::asn1::Any;
 use pkcs8::der::{Decode, Encode, Tag, TagNumber, Tagged};
 
 /// The tag of `publicKey` in an `ECPrivateKey`.
-const PUBLIC_KEY_TAG: Tag = Tag::ContextSpecific { constructed: true, number: TagNumber(1) };
+const PUBLIC_KEY_TAG: Tag = Tag::ContextSpecific {
+    constructed: true,
+    number: TagNumber(1),
+};
 
 /// Returns the PKCS #8 `key` with the public key of its `certificate` added. Returns `None` unless `key` is an elliptic
 /// curve key without one. The TLS library checks that the two keys belong together.
 pub(super) fn with_public_key(key: &[u8], certificate: &[u8]) -> Option<Vec<u8>> {
     let point = elliptic_curve_public_key(certificate)?;
     let mut info = Vec::<Any>::from_der(key).ok()?;
-    let private_key = info.get_mut(2).filter(|field| field.tag() == Tag::OctetString)?;
+    let private_key = info
+        .get_mut(2)
+        .filter(|field| field.tag() == Tag::OctetString)?;
     let mut fields = Vec::<Any>::from_der(private_key.value()).ok()?;
-    if fields.get(1)?.tag() != Tag::OctetString || fields.iter().any(|field| field.tag() == PUBLIC_KEY_TAG) {
+    if fields.get(1)?.tag() != Tag::OctetString
+        || fields.iter().any(|field| field.tag() == PUBLIC_KEY_TAG)
+    {
         return None;
     }
     // A bit string starts with its number of unused bits.

@@ -14,14 +14,19 @@ struct JksReader<'a>(&'a [u8]);
 
 impl<'a> JksReader<'a> {
     fn read_bytes(&mut self, count: usize) -> Result<&'a [u8], ConfigError> {
-        let (head, rest) = self.0.split_at_checked(count).ok_or("unexpected end of file")?;
+        let (head, rest) = self
+            .0
+            .split_at_checked(count)
+            .ok_or("unexpected end of file")?;
         self.0 = rest;
         Ok(head)
     }
 
     fn read_u32(&mut self) -> Result<usize, ConfigError> {
         let bytes = self.read_bytes(4)?;
-        Ok(bytes.iter().fold(0, |number, byte| number << 8 | usize::from(*byte)))
+        Ok(bytes
+            .iter()
+            .fold(0, |number, byte| number << 8 | usize::from(*byte)))
     }
 
     /// Reads a string with a two-byte length prefix.
@@ -44,7 +49,10 @@ pub(super) fn read_store(
     password: Option<&Secret>,
     key_password: Option<&Secret>,
 ) -> Result<KeyStore, ConfigError> {
-    let sealed = bytes.len().checked_sub(DIGEST_BYTES).ok_or("unexpected end of file")?;
+    let sealed = bytes
+        .len()
+        .checked_sub(DIGEST_BYTES)
+        .ok_or("unexpected end of file")?;
     if let Some(password) = password
         && !encrypted_key::verify_jks_digest(&bytes[..sealed], &bytes[sealed..], password)
     {
@@ -65,7 +73,9 @@ pub(super) fn read_store(
                     key_password.or(password).ok_or(MISSING_PASSWORD_MESSAGE)?,
                 )?;
                 let length = input.read_u32()?;
-                let chain: Result<_, ConfigError> = (0..length).map(|_| input.read_certificate(version)).collect();
+                let chain: Result<_, ConfigError> = (0..length)
+                    .map(|_| input.read_certificate(version))
+                    .collect();
                 store.keys.push(KeyEntry { key, chain: chain? });
             }
             2 => store.certificates.push(input.read_certificate(version)?),

@@ -13,10 +13,13 @@ pub(super) fn read_store(bytes: &[u8], password: Option<&Secret>) -> Result<KeyS
     for section in PemSections(text) {
         let (label, content) = section?;
         match label {
-            "CERTIFICATE" | "TRUSTED CERTIFICATE" | "X509 CERTIFICATE" => certificates.push(content),
+            "CERTIFICATE" | "TRUSTED CERTIFICATE" | "X509 CERTIFICATE" => {
+                certificates.push(content)
+            }
             "PRIVATE KEY" | "RSA PRIVATE KEY" | "EC PRIVATE KEY" => keys.push(content),
             "ENCRYPTED PRIVATE KEY" => {
-                let password = password.ok_or("the private key is encrypted: set ssl.key.password")?;
+                let password =
+                    password.ok_or("the private key is encrypted: set ssl.key.password")?;
                 keys.push(encrypted_key::decrypt_private_key(&content, password)?);
             }
             // Ignore other sections, such as parameters and certificate requests.
@@ -24,15 +27,26 @@ pub(super) fn read_store(bytes: &[u8], password: Option<&Secret>) -> Result<KeyS
         }
     }
     match (keys.pop(), keys.pop()) {
-        (None, _) if certificates.is_empty() => Err("the file contains no certificate or private key".into()),
-        (None, _) => Ok(KeyStore { keys: Vec::new(), certificates }),
-        (Some(_), Some(_)) => Err("the file contains more than one private key: keep only one".into()),
+        (None, _) if certificates.is_empty() => {
+            Err("the file contains no certificate or private key".into())
+        }
+        (None, _) => Ok(KeyStore {
+            keys: Vec::new(),
+            certificates,
+        }),
+        (Some(_), Some(_)) => {
+            Err("the file contains more than one private key: keep only one".into())
+        }
         (Some(_), None) if certificates.is_empty() => {
             Err("the file contains a private key but no certificate for it".into())
         }
-        (Some(key), None) => {
-            Ok(KeyStore { keys: vec![KeyEntry { key, chain: certificates }], certificates: Vec::new() })
-        }
+        (Some(key), None) => Ok(KeyStore {
+            keys: vec![KeyEntry {
+                key,
+                chain: certificates,
+            }],
+            certificates: Vec::new(),
+        }),
     }
 }
 
@@ -59,7 +73,13 @@ impl<'t> Iterator for PemSections<'t> {
             ));
         }
         let digits: String = content.split_whitespace().collect();
-        let decoded = STANDARD.decode(digits).map_err(|_| format!("section {label} is not valid base64"));
-        Some(decoded.map(|content| (label, content)).map_err(ConfigError::from))
+        let decoded = STANDARD
+            .decode(digits)
+            .map_err(|_| format!("section {label} is not valid base64"));
+        Some(
+            decoded
+                .map(|content| (label, content))
+                .map_err(ConfigError::from),
+        )
     }
 }

@@ -24,24 +24,42 @@ pub(super) fn read_store(
         archive => archive,
     };
     let archive = archive.map_err(|error| match error {
-        Error::UnpadError | Error::Pkcs5Error(_) if password.is_none() => "the store password is missing".to_owned(),
+        Error::UnpadError | Error::Pkcs5Error(_) if password.is_none() => {
+            "the store password is missing".to_owned()
+        }
         Error::UnpadError | Error::Pkcs5Error(_) => {
             format!("{WRONG_PASSWORD_MESSAGE} for the private key: check ssl.key.password")
         }
         error => format!("the file is not a valid PKCS12 store: {error}"),
     })?;
-    let all: Vec<Vec<u8>> = archive.certs.iter().map(|bag| bag.cert.as_der().to_vec()).collect();
+    let all: Vec<Vec<u8>> = archive
+        .certs
+        .iter()
+        .map(|bag| bag.cert.as_der().to_vec())
+        .collect();
     let mut keys = Vec::new();
     for bag in &archive.keys {
         let id = bag.local_key_id.as_ref().map(|id| &id.0);
-        let leaf = archive.certs.iter().position(|other| id.is_some() && other.local_key_id.as_ref() == id);
+        let leaf = archive
+            .certs
+            .iter()
+            .position(|other| id.is_some() && other.local_key_id.as_ref() == id);
         // A store with a single key does not have to mark which certificate belongs to the key. If none is marked, use
         // the first certificate.
-        let chain = all.get(leaf.unwrap_or(0)).map_or_else(Vec::new, |leaf| build_chain(leaf.clone(), &all));
-        keys.push(KeyEntry { key: bag.key.as_der().to_vec(), chain });
+        let chain = all
+            .get(leaf.unwrap_or(0))
+            .map_or_else(Vec::new, |leaf| build_chain(leaf.clone(), &all));
+        keys.push(KeyEntry {
+            key: bag.key.as_der().to_vec(),
+            chain,
+        });
     }
-    let is_in_chain = |certificate: &Vec<u8>| keys.iter().any(|entry| entry.chain.contains(certificate));
-    let certificates = all.into_iter().filter(|certificate| !is_in_chain(certificate)).collect();
+    let is_in_chain =
+        |certificate: &Vec<u8>| keys.iter().any(|entry| entry.chain.contains(certificate));
+    let certificates = all
+        .into_iter()
+        .filter(|certificate| !is_in_chain(certificate))
+        .collect();
     Ok(KeyStore { keys, certificates })
 }
 
@@ -49,9 +67,22 @@ pub(super) fn read_store(
 /// works around the PKCS #12 library, which uses one password for the whole store, while Java allows a separate key
 /// password.
 fn read_archive(bytes: &[u8], passwords: [&str; 2]) -> Result<Pkcs12Archive, Error> {
-    let mut store = Pfx { mac_data: None, ..Pfx::from_der(bytes)? };
-    let parts = Vec::<Any>::from_der(store.auth_safe.content.decode_as::<OctetString>()?.as_bytes())?;
-    let mut archive = Pkcs12Archive { keys: Vec::new(), certs: Vec::new(), secrets: Vec::new() };
+    let mut store = Pfx {
+        mac_data: None,
+        ..Pfx::from_der(bytes)?
+    };
+    let parts = Vec::<Any>::from_der(
+        store
+            .auth_safe
+            .content
+            .decode_as::<OctetString>()?
+            .as_bytes(),
+    )?;
+    let mut archive = Pkcs12Archive {
+        keys: Vec::new(),
+        certs: Vec::new(),
+        secrets: Vec::new(),
+    };
     for part in parts {
         store.auth_safe.content = Any::encode_from(&OctetString::new(vec![part].to_der()?)?)?;
         let bytes = store.to_der()?;

@@ -6,44 +6,78 @@ use crate::{Secret, certificate_subject};
 fn load_test_store(name: &str, password: &str) -> Result<KeyStore, String> {
     let path = format!("{}/testdata/stores/{name}", env!("CARGO_MANIFEST_DIR"));
     let bytes = std::fs::read(&path).expect("the store file should exist");
-    let kind = if name.ends_with(".pem") { StoreKind::Pem } else { StoreKind::Java };
-    let password = Some(Secret::new(password)).filter(|password| !password.expose_secret().is_empty());
+    let kind = if name.ends_with(".pem") {
+        StoreKind::Pem
+    } else {
+        StoreKind::Java
+    };
+    let password =
+        Some(Secret::new(password)).filter(|password| !password.expose_secret().is_empty());
     Ok(KeyStore::read(&bytes, kind, password.as_ref(), None)?)
 }
 
 fn subject_names(certificates: &[Vec<u8>]) -> Vec<String> {
     certificates
         .iter()
-        .map(|certificate| certificate_subject(certificate).expect("the certificate should have a subject"))
+        .map(|certificate| {
+            certificate_subject(certificate).expect("the certificate should have a subject")
+        })
         .collect()
 }
 
 #[test]
 fn all_store_formats_yield_the_same_key() {
     let expected = load_test_store("node.pem", "secret").expect("the store should parse");
-    assert_eq!(subject_names(&expected.keys[0].chain), ["CN=node,O=Thalweg", "CN=Test CA"]);
-    for name in ["node.p12", "node-java8.p12", "node-openssl.p12", "node.jks", "node-3des.pem"] {
-        let read = load_test_store(name, "secret").unwrap_or_else(|reason| panic!("{name}: {reason}"));
+    assert_eq!(
+        subject_names(&expected.keys[0].chain),
+        ["CN=node,O=Thalweg", "CN=Test CA"]
+    );
+    for name in [
+        "node.p12",
+        "node-java8.p12",
+        "node-openssl.p12",
+        "node.jks",
+        "node-3des.pem",
+    ] {
+        let read =
+            load_test_store(name, "secret").unwrap_or_else(|reason| panic!("{name}: {reason}"));
         assert_eq!(read.keys.len(), 1, "{name}");
         assert_eq!(read.keys[0].chain, expected.keys[0].chain, "{name}");
         // Compare only the last 64 bytes, because Java and openssl encode the same key with different attributes.
         let tail = |key: &[u8]| key[key.len() - 64..].to_vec();
-        assert!(tail(&read.keys[0].key) == tail(&expected.keys[0].key), "{name} has a different key");
+        assert!(
+            tail(&read.keys[0].key) == tail(&expected.keys[0].key),
+            "{name} has a different key"
+        );
     }
 }
 
 #[test]
 fn trust_stores_contain_only_certificates() {
     for name in ["trust.p12", "trust.jks", "ca.pem"] {
-        let read = load_test_store(name, "secret").unwrap_or_else(|reason| panic!("{name}: {reason}"));
-        assert_eq!((read.keys.len(), subject_names(&read.certificates)), (0, vec!["CN=Test CA".to_owned()]), "{name}");
+        let read =
+            load_test_store(name, "secret").unwrap_or_else(|reason| panic!("{name}: {reason}"));
+        assert_eq!(
+            (read.keys.len(), subject_names(&read.certificates)),
+            (0, vec!["CN=Test CA".to_owned()]),
+            "{name}"
+        );
     }
 }
 
 #[test]
 fn wrong_key_store_password_returns_an_error() {
-    for name in ["node.p12", "node-java8.p12", "node-openssl.p12", "node.jks", "node.pem", "trust.p12", "trust.jks"] {
-        let reason = load_test_store(name, "other!").expect_err("a wrong password should be rejected");
+    for name in [
+        "node.p12",
+        "node-java8.p12",
+        "node-openssl.p12",
+        "node.jks",
+        "node.pem",
+        "trust.p12",
+        "trust.jks",
+    ] {
+        let reason =
+            load_test_store(name, "other!").expect_err("a wrong password should be rejected");
         assert!(reason.contains("the password is wrong"), "{name}: {reason}");
     }
     assert!(
@@ -52,15 +86,20 @@ fn wrong_key_store_password_returns_an_error() {
             .contains("password is missing")
     );
     assert!(
-        load_test_store("node.pem", "").expect_err("the store should require a password").contains("ssl.key.password")
+        load_test_store("node.pem", "")
+            .expect_err("the store should require a password")
+            .contains("ssl.key.password")
     );
 }
 
 #[test]
 fn malformed_store_is_reported() {
-    let read =
-        |bytes: &[u8], kind| KeyStore::read(bytes, kind, None, None).expect_err("an invalid store should be rejected");
-    assert!(read(b"-----BEGIN CERTIFICATE-----", StoreKind::Java).contains("set the store type to PEM"));
+    let read = |bytes: &[u8], kind| {
+        KeyStore::read(bytes, kind, None, None).expect_err("an invalid store should be rejected")
+    };
+    assert!(
+        read(b"-----BEGIN CERTIFICATE-----", StoreKind::Java).contains("set the store type to PEM")
+    );
     assert!(read(b"", StoreKind::Java).contains("neither"));
     assert!(read(b"hello", StoreKind::Pem).contains("no certificate or private key"));
     assert!(read(&[0xfe, 0xed, 0xfe, 0xed], StoreKind::Java).contains("unexpected end of file"));
@@ -71,37 +110,65 @@ fn malformed_store_is_reported() {
 fn pkcs12_store_password_is_optional_and_may_differ_from_key_password() {
     assert_eq!(
         subject_names(
-            &load_test_store("trust-clear.p12", "").expect("the store should not require a password").certificates
+            &load_test_store("trust-clear.p12", "")
+                .expect("the store should not require a password")
+                .certificates
         ),
         ["CN=Test CA"]
     );
     let bytes = include_bytes!("../../testdata/stores/node-two-passwords.p12");
-    let read =
-        |key: &str| KeyStore::read(bytes, StoreKind::Java, Some(&Secret::new("secret")), Some(&Secret::new(key)));
+    let read = |key: &str| {
+        KeyStore::read(
+            bytes,
+            StoreKind::Java,
+            Some(&Secret::new("secret")),
+            Some(&Secret::new(key)),
+        )
+    };
     assert_eq!(
-        subject_names(&read("other").expect("both passwords should be accepted").keys[0].chain),
+        subject_names(
+            &read("other")
+                .expect("both passwords should be accepted")
+                .keys[0]
+                .chain
+        ),
         ["CN=node,O=Thalweg", "CN=Test CA"]
     );
-    assert!(read("wrong").expect_err("a wrong key password should be rejected").contains("ssl.key.password"));
+    assert!(
+        read("wrong")
+            .expect_err("a wrong key password should be rejected")
+            .contains("ssl.key.password")
+    );
 }
 
 #[test]
 fn certificate_expiry_is_read_in_milliseconds() {
     let store = load_test_store("node.pem", "secret").expect("the store should parse");
-    let expiry_ms = crate::certificate_expiry_ms(&store.keys[0].chain[0]).expect("the certificate should parse");
+    let expiry_ms = crate::certificate_expiry_ms(&store.keys[0].chain[0])
+        .expect("the certificate should parse");
     // The test certificates are valid for 100 years.
-    assert!((2120..2200).contains(&(1970 + expiry_ms / 31_556_952_000)), "{expiry_ms}");
+    assert!(
+        (2120..2200).contains(&(1970 + expiry_ms / 31_556_952_000)),
+        "{expiry_ms}"
+    );
     assert_eq!(crate::certificate_expiry_ms(b"no certificate"), None);
 }
 
 #[test]
 fn elliptic_curve_keys_from_keytool_can_sign() {
-    use ring::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, ECDSA_P384_SHA384_ASN1_SIGNING, EcdsaKeyPair};
-    for (name, algorithm) in
-        [("p256.jks", &ECDSA_P256_SHA256_ASN1_SIGNING), ("p384.p12", &ECDSA_P384_SHA384_ASN1_SIGNING)]
-    {
+    use ring::signature::{
+        ECDSA_P256_SHA256_ASN1_SIGNING, ECDSA_P384_SHA384_ASN1_SIGNING, EcdsaKeyPair,
+    };
+    for (name, algorithm) in [
+        ("p256.jks", &ECDSA_P256_SHA256_ASN1_SIGNING),
+        ("p384.p12", &ECDSA_P384_SHA384_ASN1_SIGNING),
+    ] {
         let store = load_test_store(name, "secret").expect("the store should parse");
-        let pair = EcdsaKeyPair::from_pkcs8(algorithm, &store.keys[0].key, &ring::rand::SystemRandom::new());
+        let pair = EcdsaKeyPair::from_pkcs8(
+            algorithm,
+            &store.keys[0].key,
+            &ring::rand::SystemRandom::new(),
+        );
         assert!(pair.is_ok(), "{name}: {pair:?}");
     }
 }

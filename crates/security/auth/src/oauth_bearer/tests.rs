@@ -16,15 +16,19 @@ impl TestIdentityProvider {
     fn new() -> TestIdentityProvider {
         let random = SystemRandom::new();
         let algorithm = &ECDSA_P256_SHA256_FIXED_SIGNING;
-        let document = EcdsaKeyPair::generate_pkcs8(algorithm, &random).expect("key generation should succeed");
-        let key =
-            EcdsaKeyPair::from_pkcs8(algorithm, document.as_ref(), &random).expect("the generated key should parse");
+        let document = EcdsaKeyPair::generate_pkcs8(algorithm, &random)
+            .expect("key generation should succeed");
+        let key = EcdsaKeyPair::from_pkcs8(algorithm, document.as_ref(), &random)
+            .expect("the generated key should parse");
         TestIdentityProvider { key, random }
     }
 
     fn keys(&self) -> KeySet {
         let point = self.key.public_key().as_ref();
-        let (x, y) = (URL_SAFE_NO_PAD.encode(&point[1..33]), URL_SAFE_NO_PAD.encode(&point[33..]));
+        let (x, y) = (
+            URL_SAFE_NO_PAD.encode(&point[1..33]),
+            URL_SAFE_NO_PAD.encode(&point[33..]),
+        );
         let set = json!({"keys": [{"kty": "EC", "crv": "P-256", "kid": "one", "use": "sig", "x": x, "y": y}]});
         KeySet::parse(set.to_string().as_bytes()).expect("the key set should parse")
     }
@@ -32,7 +36,10 @@ impl TestIdentityProvider {
     fn sign_token(&self, header: &Value, claims: &Value) -> String {
         let encode = |part: &Value| URL_SAFE_NO_PAD.encode(part.to_string());
         let signed = format!("{}.{}", encode(header), encode(claims));
-        let signature = self.key.sign(&self.random, signed.as_bytes()).expect("signing should succeed");
+        let signature = self
+            .key
+            .sign(&self.random, signed.as_bytes())
+            .expect("signing should succeed");
         format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature))
     }
 }
@@ -58,8 +65,18 @@ fn claims() -> Value {
 #[test]
 fn valid_token_yields_its_principal() {
     let provider = TestIdentityProvider::new();
-    let checked = validator().validate_token(&provider.sign_token(&jwt_header(), &claims()), &provider.keys(), NOW_MS);
-    assert_eq!(checked, Ok(BearerToken { principal: "alice".to_owned(), expires_at_ms: NOW_MS + 60_000 }));
+    let checked = validator().validate_token(
+        &provider.sign_token(&jwt_header(), &claims()),
+        &provider.keys(),
+        NOW_MS,
+    );
+    assert_eq!(
+        checked,
+        Ok(BearerToken {
+            principal: "alice".to_owned(),
+            expires_at_ms: NOW_MS + 60_000
+        })
+    );
 }
 
 /// A token is accepted only if it is signed with a provider key of the matching type, is within its validity period,
@@ -74,7 +91,11 @@ fn bearer_token_with_invalid_signature_or_claims_is_rejected() {
     };
     let now = NOW_MS / 1000;
     let assert_rejected = |header: Value, claims: Value, reason: &str| {
-        let error = validator().validate_token(&provider.sign_token(&header, &claims), &provider.keys(), NOW_MS);
+        let error = validator().validate_token(
+            &provider.sign_token(&header, &claims),
+            &provider.keys(),
+            NOW_MS,
+        );
         let error = error.expect_err("the token should be rejected");
         assert!(error.contains(reason), "{error}");
     };
@@ -86,26 +107,68 @@ fn bearer_token_with_invalid_signature_or_claims_is_rejected() {
         );
     }
     assert_rejected(with(jwt_header(), "kid", json!("two")), claims(), "no key");
-    assert_rejected(with(jwt_header(), "crit", json!(["b64"])), claims(), "extension");
-    assert_rejected(jwt_header(), with(claims(), "exp", json!(now - 31)), "expired");
-    assert_rejected(jwt_header(), with(claims(), "exp", Value::Null), "no expiration time");
-    assert_rejected(jwt_header(), with(claims(), "nbf", json!(now + 31)), "not valid yet");
+    assert_rejected(
+        with(jwt_header(), "crit", json!(["b64"])),
+        claims(),
+        "extension",
+    );
+    assert_rejected(
+        jwt_header(),
+        with(claims(), "exp", json!(now - 31)),
+        "expired",
+    );
+    assert_rejected(
+        jwt_header(),
+        with(claims(), "exp", Value::Null),
+        "no expiration time",
+    );
+    assert_rejected(
+        jwt_header(),
+        with(claims(), "nbf", json!(now + 31)),
+        "not valid yet",
+    );
     assert_rejected(jwt_header(), with(claims(), "iat", Value::Null), "iat");
-    assert_rejected(jwt_header(), with(claims(), "iss", json!("https://other.example")), "unexpected issuer");
-    assert_rejected(jwt_header(), with(claims(), "aud", json!("web")), "unexpected audience");
-    assert_rejected(jwt_header(), with(claims(), "sub", json!(" ")), "no subject");
+    assert_rejected(
+        jwt_header(),
+        with(claims(), "iss", json!("https://other.example")),
+        "unexpected issuer",
+    );
+    assert_rejected(
+        jwt_header(),
+        with(claims(), "aud", json!("web")),
+        "unexpected audience",
+    );
+    assert_rejected(
+        jwt_header(),
+        with(claims(), "sub", json!(" ")),
+        "no subject",
+    );
     let foreign_token = TestIdentityProvider::new().sign_token(&jwt_header(), &claims());
-    assert!(validator().validate_token(&foreign_token, &provider.keys(), NOW_MS).is_err());
+    assert!(
+        validator()
+            .validate_token(&foreign_token, &provider.keys(), NOW_MS)
+            .is_err()
+    );
     let good = provider.sign_token(&jwt_header(), &claims());
     let unsigned = &good[..=good.rfind('.').expect("the token should contain a period")];
     for invalid in ["", ".", "..", "a.b.c", unsigned] {
-        assert!(validator().validate_token(invalid, &provider.keys(), NOW_MS).is_err(), "{invalid}");
+        assert!(
+            validator()
+                .validate_token(invalid, &provider.keys(), NOW_MS)
+                .is_err(),
+            "{invalid}"
+        );
     }
 }
 
 #[test]
 fn key_set_without_a_public_signing_key_is_rejected() {
-    for invalid in ["", "{}", r#"{"keys":[]}"#, r#"{"keys":[{"kty":"oct","k":"AAAA"}]}"#] {
+    for invalid in [
+        "",
+        "{}",
+        r#"{"keys":[]}"#,
+        r#"{"keys":[{"kty":"oct","k":"AAAA"}]}"#,
+    ] {
         assert!(KeySet::parse(invalid.as_bytes()).is_err(), "{invalid}");
     }
     let encryption = r#"{"keys":[{"kty":"RSA","use":"enc","n":"AQAB","e":"AQAB"}]}"#;
@@ -114,11 +177,16 @@ fn key_set_without_a_public_signing_key_is_rejected() {
 
 #[test]
 fn oauthbearer_client_message_with_sasl_extensions_is_parsed() {
-    let message =
-        parse_message(b"n,a=bob,\x01auth=Bearer a.b.c\x01traceId=1\x01\x01").expect("the message should parse");
+    let message = parse_message(b"n,a=bob,\x01auth=Bearer a.b.c\x01traceId=1\x01\x01")
+        .expect("the message should parse");
     assert_eq!((message.authorization_id, message.token), ("bob", "a.b.c"));
-    for invalid in [&b""[..], b"\x01", b"n,,\x01\x01", b"n,,\x01auth=Basic a\x01\x01", b"y,,\x01auth=Bearer a\x01\x01"]
-    {
+    for invalid in [
+        &b""[..],
+        b"\x01",
+        b"n,,\x01\x01",
+        b"n,,\x01auth=Basic a\x01\x01",
+        b"y,,\x01auth=Bearer a\x01\x01",
+    ] {
         assert!(parse_message(invalid).is_none(), "{invalid:?}");
     }
 }

@@ -136,7 +136,9 @@ fn open() -> Result<Library, String> {
     let handle = unsafe { libc::dlopen(LIBRARY_NAME.as_ptr(), libc::RTLD_NOW | libc::RTLD_LOCAL) };
     if handle.is_null() {
         // SAFETY: after a failed `dlopen`, `dlerror` returns a string that is valid until this thread's next such call.
-        return Err(unsafe { CStr::from_ptr(libc::dlerror()) }.to_string_lossy().into_owned());
+        return Err(unsafe { CStr::from_ptr(libc::dlerror()) }
+            .to_string_lossy()
+            .into_owned());
     }
     // SAFETY: the handle is from `dlopen` above, and nothing closes it.
     unsafe { Library::resolve(handle) }

@@ -12,14 +12,25 @@ pub(super) fn quota_json((entity, values): &(QuotaEntity, BTreeMap<String, f64>)
 
 /// Sets the quotas in `values` for `entity`. The controller validates the names and values.
 pub(super) async fn change_quotas(ctx: &UserContext, body: &Value) -> HandlerResult {
-    let entity: BTreeMap<String, Option<String>> = serde_json::from_value(body["entity"].clone()).map_err(|_| {
-        HttpError::bad_request("`entity` must map user, client-id or ip to a name, or to null for the default")
+    let entity: BTreeMap<String, Option<String>> = serde_json::from_value(body["entity"].clone())
+        .map_err(|_| {
+        HttpError::bad_request(
+            "`entity` must map user, client-id or ip to a name, or to null for the default",
+        )
     })?;
     let values: BTreeMap<String, Option<f64>> = serde_json::from_value(body["values"].clone())
-        .map_err(|_| HttpError::bad_request("`values` must map quota names to numbers, or to null to remove them"))?;
+        .map_err(|_| {
+            HttpError::bad_request(
+                "`values` must map quota names to numbers, or to null to remove them",
+            )
+        })?;
     if values.is_empty() {
-        return Err(HttpError::bad_request("nothing to change: specify at least one quota"));
+        return Err(HttpError::bad_request(
+            "nothing to change: specify at least one quota",
+        ));
     }
-    ctx.admin.alter_quotas(&entity.into_iter().collect(), &values).await?;
+    ctx.admin
+        .alter_quotas(&entity.into_iter().collect(), &values)
+        .await?;
     Ok(ok_json_response(&json!({"changed": values.len()})))
 }

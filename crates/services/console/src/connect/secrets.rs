@@ -11,7 +11,13 @@ use std::sync::LazyLock;
 /// The text that replaces a secret.
 const HIDDEN: &str = "********";
 /// The configs that are shown even if their plugin is unknown.
-const PUBLIC_NAMES: [&str; 5] = ["name", "connector.class", "tasks.max", "topics", "topics.regex"];
+const PUBLIC_NAMES: [&str; 5] = [
+    "name",
+    "connector.class",
+    "tasks.max",
+    "topics",
+    "topics.regex",
+];
 
 pub(super) type Config = BTreeMap<String, String>;
 
@@ -48,7 +54,10 @@ pub(super) struct SecretRules {
 
 impl SecretRules {
     fn is_secret(&self, name: &str, value: &str) -> bool {
-        let is_unknown = self.unknown_prefixes.iter().any(|prefix| name.starts_with(prefix));
+        let is_unknown = self
+            .unknown_prefixes
+            .iter()
+            .any(|prefix| name.starts_with(prefix));
         let is_secret_name = self.passwords.contains(name) || SECRET_NAME.is_match(name);
         (is_secret_name || (is_unknown && !PUBLIC_NAMES.contains(&name)))
             && !matches!(value, "" | "true" | "false")
@@ -66,26 +75,51 @@ impl SecretRules {
 
     /// Returns a trace or message without the secrets of `config`, and without anything that looks like a credential.
     pub(super) fn redact_text(&self, config: &Config, text: &str) -> String {
-        let whole = config.iter().filter(|(name, value)| self.is_secret(name, value)).map(|(_, value)| value.as_str());
-        let embedded = config.values().flat_map(|value| EMBEDDED_SECRET.captures_iter(value));
-        let embedded = embedded.map(|found| secret_match(&found).as_str().trim_matches(['"', '\'']));
-        let mut secrets: Vec<&str> = whole.chain(embedded).filter(|secret| !secret.is_empty()).collect();
+        let whole = config
+            .iter()
+            .filter(|(name, value)| self.is_secret(name, value))
+            .map(|(_, value)| value.as_str());
+        let embedded = config
+            .values()
+            .flat_map(|value| EMBEDDED_SECRET.captures_iter(value));
+        let embedded =
+            embedded.map(|found| secret_match(&found).as_str().trim_matches(['"', '\'']));
+        let mut secrets: Vec<&str> = whole
+            .chain(embedded)
+            .filter(|secret| !secret.is_empty())
+            .collect();
         // One secret may contain another, so the longest goes first. A secret of only asterisks is skipped, because it
         // would multiply the earlier replacements.
         secrets.retain(|secret| secret.contains(|c| c != '*'));
         secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
-        redact_embedded(&secrets.iter().fold(text.to_owned(), |text, secret| text.replace(secret, HIDDEN)))
+        redact_embedded(
+            &secrets
+                .iter()
+                .fold(text.to_owned(), |text, secret| text.replace(secret, HIDDEN)),
+        )
     }
 }
 
 fn secret_match<'t>(found: &Captures<'t>) -> regex::Match<'t> {
-    found.iter().skip(1).flatten().next().expect("every alternative has a group")
+    found
+        .iter()
+        .skip(1)
+        .flatten()
+        .next()
+        .expect("every alternative has a group")
 }
 
 fn redact_embedded(text: &str) -> String {
     let replace = |found: &Captures<'_>| {
-        let (whole, secret) = (found.get(0).expect("group 0 is the match"), secret_match(found));
-        format!("{}{HIDDEN}{}", &text[whole.start()..secret.start()], &text[secret.end()..whole.end()])
+        let (whole, secret) = (
+            found.get(0).expect("group 0 is the match"),
+            secret_match(found),
+        );
+        format!(
+            "{}{HIDDEN}{}",
+            &text[whole.start()..secret.start()],
+            &text[secret.end()..whole.end()]
+        )
     };
     EMBEDDED_SECRET.replace_all(text, replace).into_owned()
 }
@@ -100,13 +134,19 @@ pub(super) fn restore_secrets(
     (edited, edited_rules): (&mut Config, &SecretRules),
 ) -> Result<BTreeSet<String>, HttpError> {
     let mut restored = BTreeSet::new();
-    for (name, value) in edited.iter_mut().filter(|(_, value)| value.contains(HIDDEN)) {
+    for (name, value) in edited
+        .iter_mut()
+        .filter(|(_, value)| value.contains(HIDDEN))
+    {
         let is_unchanged = |original: &&String| {
-            [stored_rules, edited_rules].iter().all(|rules| rules.redact_value(name, original) == *value)
+            [stored_rules, edited_rules]
+                .iter()
+                .all(|rules| rules.redact_value(name, original) == *value)
         };
         let Some(original) = stored.get(name).filter(is_unchanged) else {
-            let message =
-                format!("{name} contains {HIDDEN}, which stands for a hidden secret; enter the complete value");
+            let message = format!(
+                "{name} contains {HIDDEN}, which stands for a hidden secret; enter the complete value"
+            );
             return Err(HttpError::new(422, message));
         };
         value.clone_from(original);
@@ -120,28 +160,65 @@ mod tests {
     use super::{Config, HIDDEN, SecretRules, restore_secrets};
 
     fn config(pairs: &[(&str, &str)]) -> Config {
-        pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+        pairs
+            .iter()
+            .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+            .collect()
     }
 
     fn with_password(name: &str) -> SecretRules {
-        SecretRules { passwords: [name.to_owned()].into(), ..SecretRules::default() }
+        SecretRules {
+            passwords: [name.to_owned()].into(),
+            ..SecretRules::default()
+        }
     }
 
     #[test]
     fn secrets_are_hidden_by_type_name_and_form() {
-        let rules = SecretRules { unknown_prefixes: vec!["transforms.x.".to_owned()], ..with_password("pin") };
+        let rules = SecretRules {
+            unknown_prefixes: vec!["transforms.x.".to_owned()],
+            ..with_password("pin")
+        };
         for (name, value, shown) in [
             ("pin", "1234", HIDDEN),
             ("transforms.x.salt", "abc", HIDDEN),
             ("aws.access.key", "abc", HIDDEN),
-            ("producer.override.sasl.jaas.config", "Module required;", HIDDEN),
-            ("db.password", "${file:/run/secret:password}", "${file:/run/secret:password}"),
+            (
+                "producer.override.sasl.jaas.config",
+                "Module required;",
+                HIDDEN,
+            ),
+            (
+                "db.password",
+                "${file:/run/secret:password}",
+                "${file:/run/secret:password}",
+            ),
             ("key.converter", "StringConverter", "StringConverter"),
-            ("url", "postgres://app:p@s/s@db:5432/shop", "postgres://app:********@db:5432/shop"),
-            ("url", "jdbc:mysql://db/shop?Password=abc&ssl=true", "jdbc:mysql://db/shop?Password=********&ssl=true"),
-            ("url", "jdbc:sqlserver://db;password={a;b};user=c", "jdbc:sqlserver://db;password=********;user=c"),
-            ("url", "jdbc:oracle:thin:app/abc@db:1521", "jdbc:oracle:thin:app/********@db:1521"),
-            ("body", r#"{"api_key": "a \" b"}"#, r#"{"api_key": ********}"#),
+            (
+                "url",
+                "postgres://app:p@s/s@db:5432/shop",
+                "postgres://app:********@db:5432/shop",
+            ),
+            (
+                "url",
+                "jdbc:mysql://db/shop?Password=abc&ssl=true",
+                "jdbc:mysql://db/shop?Password=********&ssl=true",
+            ),
+            (
+                "url",
+                "jdbc:sqlserver://db;password={a;b};user=c",
+                "jdbc:sqlserver://db;password=********;user=c",
+            ),
+            (
+                "url",
+                "jdbc:oracle:thin:app/abc@db:1521",
+                "jdbc:oracle:thin:app/********@db:1521",
+            ),
+            (
+                "body",
+                r#"{"api_key": "a \" b"}"#,
+                r#"{"api_key": ********}"#,
+            ),
         ] {
             assert_eq!(rules.redact_value(name, value), shown, "{name}");
         }
@@ -150,19 +227,34 @@ mod tests {
     #[test]
     fn trace_loses_known_and_recognizable_secrets() {
         let config = config(&[("pin", "1234"), ("url", "db://app:hunter2@db")]);
-        let redacted = with_password("pin").redact_text(&config, "bad 1234, hunter2 or token=xyz\n\tat Token.java:7");
-        assert_eq!(redacted, "bad ********, ******** or token=********\n\tat Token.java:7");
+        let redacted = with_password("pin")
+            .redact_text(&config, "bad 1234, hunter2 or token=xyz\n\tat Token.java:7");
+        assert_eq!(
+            redacted,
+            "bad ********, ******** or token=********\n\tat Token.java:7"
+        );
     }
 
     #[test]
     fn edit_keeps_a_secret_only_where_it_stays_hidden() {
-        let (stored, rules) = (config(&[("pin", "1234"), ("url", "db://app:abc@db")]), with_password("pin"));
+        let (stored, rules) = (
+            config(&[("pin", "1234"), ("url", "db://app:abc@db")]),
+            with_password("pin"),
+        );
         let restore = |pairs: &[(&str, &str)], edited_rules: &SecretRules| {
             let mut edited = config(pairs);
-            restore_secrets((&stored, &rules), (&mut edited, edited_rules)).ok().map(|_| edited)
+            restore_secrets((&stored, &rules), (&mut edited, edited_rules))
+                .ok()
+                .map(|_| edited)
         };
-        assert_eq!(restore(&[("pin", HIDDEN), ("url", "db://app:********@db")], &rules), Some(stored.clone()));
-        assert_eq!(restore(&[("pin", "99")], &rules), Some(config(&[("pin", "99")])));
+        assert_eq!(
+            restore(&[("pin", HIDDEN), ("url", "db://app:********@db")], &rules),
+            Some(stored.clone())
+        );
+        assert_eq!(
+            restore(&[("pin", "99")], &rules),
+            Some(config(&[("pin", "99")]))
+        );
         assert_eq!(restore(&[("url", "db://app:********@other")], &rules), None);
         assert_eq!(restore(&[("topic", HIDDEN)], &rules), None);
         assert_eq!(restore(&[("pin", HIDDEN)], &SecretRules::default()), None);

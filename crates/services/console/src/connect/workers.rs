@@ -37,11 +37,16 @@ impl ConnectWorkers {
     ///
     /// # Errors
     /// Fails if a URL or `user_info` is malformed. The message contains neither.
-    pub fn new(urls: &[&str], user_info: Option<&str>, tls: Option<TlsClient>) -> Result<ConnectWorkers, &'static str> {
+    pub fn new(
+        urls: &[&str],
+        user_info: Option<&str>,
+        tls: Option<TlsClient>,
+    ) -> Result<ConnectWorkers, &'static str> {
         if urls.iter().any(|url| url.contains('@')) {
             return Err("a URL must not contain credentials; use --console-connect-credentials");
         }
-        let is_http = |url: Uri| matches!(url.scheme_str(), Some("http" | "https")) && url.query().is_none();
+        let is_http =
+            |url: Uri| matches!(url.scheme_str(), Some("http" | "https")) && url.query().is_none();
         if urls.is_empty() || !urls.iter().all(|url| url.parse().is_ok_and(is_http)) {
             return Err("expected URLs such as http://HOST:8083 or https://HOST:8083");
         }
@@ -49,10 +54,14 @@ impl ConnectWorkers {
             return Err("the credentials must have the form USER:PASSWORD");
         }
         Ok(ConnectWorkers {
-            urls: urls.iter().map(|url| url.trim_end_matches('/').to_owned()).collect(),
+            urls: urls
+                .iter()
+                .map(|url| url.trim_end_matches('/').to_owned())
+                .collect(),
             preferred: AtomicUsize::new(0),
             tls: tls.map(Arc::new),
-            authorization: user_info.map(|login| Secret::new(format!("Basic {}", BASE64_STANDARD.encode(login)))),
+            authorization: user_info
+                .map(|login| Secret::new(format!("Basic {}", BASE64_STANDARD.encode(login)))),
         })
     }
 
@@ -62,7 +71,12 @@ impl ConnectWorkers {
 
     /// Sends a request to the first worker that can be reached, and returns the response's JSON, or null if it has no
     /// body. An error may quote the worker's message, which can contain secrets.
-    pub(super) async fn send(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Value, HttpError> {
+    pub(super) async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<Value, HttpError> {
         let (first, mut failures) = (self.preferred.load(Ordering::Relaxed), Vec::new());
         for index in (first..self.urls.len()).chain(0..first) {
             let url = &self.urls[index];
@@ -71,12 +85,15 @@ impl ConnectWorkers {
                     self.preferred.store(index, Ordering::Relaxed);
                     return parse_response(url, response.status().as_u16(), response.body());
                 }
-                Err(error) if method == Method::GET || matches!(error, network::HttpError::Connect(_)) => {
+                Err(error)
+                    if method == Method::GET || matches!(error, network::HttpError::Connect(_)) =>
+                {
                     failures.push(format!("{url}: {error}"));
                 }
                 // The worker may have applied the change, so it must not be repeated on another.
                 Err(error) => {
-                    let advice = "The change may still take effect; check the connector before you retry";
+                    let advice =
+                        "The change may still take effect; check the connector before you retry";
                     return Err(HttpError::new(
                         504,
                         format!("no response from Kafka Connect at {url}: {error}. {advice}"),
@@ -85,7 +102,13 @@ impl ConnectWorkers {
             }
         }
         let advice = "Check that a worker is running, and the URLs in --console-connect";
-        Err(HttpError::new(502, format!("cannot reach Kafka Connect at {}. {advice}", failures.join("; "))))
+        Err(HttpError::new(
+            502,
+            format!(
+                "cannot reach Kafka Connect at {}. {advice}",
+                failures.join("; ")
+            ),
+        ))
     }
 
     async fn send_to(
@@ -95,8 +118,10 @@ impl ConnectWorkers {
         path: &str,
         body: Option<&Value>,
     ) -> Result<Response<hyper::body::Bytes>, network::HttpError> {
-        let mut request =
-            Request::builder().method(method).uri(format!("{url}{path}")).header(CONTENT_TYPE, "application/json");
+        let mut request = Request::builder()
+            .method(method)
+            .uri(format!("{url}{path}"))
+            .header(CONTENT_TYPE, "application/json");
         if let Some(authorization) = &self.authorization {
             request = request.header(AUTHORIZATION, authorization.expose_secret());
         }
@@ -108,20 +133,33 @@ impl ConnectWorkers {
 }
 
 fn parse_response(url: &str, status: u16, body: &[u8]) -> Result<Value, HttpError> {
-    let json = if body.is_empty() { Some(Value::Null) } else { serde_json::from_slice(body).ok() };
-    let message = json.as_ref().and_then(|json| json["message"].as_str()).map(str::to_owned);
+    let json = if body.is_empty() {
+        Some(Value::Null)
+    } else {
+        serde_json::from_slice(body).ok()
+    };
+    let message = json
+        .as_ref()
+        .and_then(|json| json["message"].as_str())
+        .map(str::to_owned);
     match (status, json, message) {
         (200..300, Some(json), _) => Ok(json),
         // The worker's 401 is not passed on, because it would ask the console's user to log in.
         (401, ..) => Err(HttpError::new(
             502,
-            format!("Kafka Connect at {url} rejected the console's credentials; check --console-connect-credentials"),
+            format!(
+                "Kafka Connect at {url} rejected the console's credentials; check --console-connect-credentials"
+            ),
         )),
-        (403 | 404 | 409, _, Some(message)) => Err(HttpError::new(status, format!("Kafka Connect: {message}"))),
+        (403 | 404 | 409, _, Some(message)) => {
+            Err(HttpError::new(status, format!("Kafka Connect: {message}")))
+        }
         (400.., _, Some(message)) => Err(HttpError::new(422, format!("Kafka Connect: {message}"))),
         _ => Err(HttpError::new(
             502,
-            format!("unexpected response with status {status} from {url}; check that it is a Kafka Connect worker"),
+            format!(
+                "unexpected response with status {status} from {url}; check that it is a Kafka Connect worker"
+            ),
         )),
     }
 }
@@ -129,11 +167,20 @@ fn parse_response(url: &str, status: u16, body: &[u8]) -> Result<Value, HttpErro
 /// Encodes the name of a connector or plugin as one path segment.
 pub(super) fn path_segment(name: &str) -> Result<String, HttpError> {
     // Some servers and proxies decode a path before they resolve its dot segments.
-    let has_dot_segment = name.split(['/', '\\', ';']).any(|part| matches!(part, "." | ".."));
-    if name.is_empty() || name.len() > NAME_BYTES_MAX || has_dot_segment || name.contains(char::is_control) {
-        let rule =
-            format!("it must have 1 to {NAME_BYTES_MAX} bytes, no control characters, and no `.` or `..` segment");
-        return Err(HttpError::bad_request(format!("invalid connector or plugin name: {rule}")));
+    let has_dot_segment = name
+        .split(['/', '\\', ';'])
+        .any(|part| matches!(part, "." | ".."));
+    if name.is_empty()
+        || name.len() > NAME_BYTES_MAX
+        || has_dot_segment
+        || name.contains(char::is_control)
+    {
+        let rule = format!(
+            "it must have 1 to {NAME_BYTES_MAX} bytes, no control characters, and no `.` or `..` segment"
+        );
+        return Err(HttpError::bad_request(format!(
+            "invalid connector or plugin name: {rule}"
+        )));
     }
     Ok(percent_encode(name))
 }
@@ -144,7 +191,10 @@ mod tests {
 
     #[test]
     fn name_cannot_select_another_path() {
-        assert_eq!(path_segment("a/b?c#d").ok().as_deref(), Some("a%2Fb%3Fc%23d"));
+        assert_eq!(
+            path_segment("a/b?c#d").ok().as_deref(),
+            Some("a%2Fb%3Fc%23d")
+        );
         for name in ["", ".", "..", "a/../b", "..;", "a\nb"] {
             assert!(path_segment(name).is_err(), "{name:?}");
         }
@@ -152,7 +202,10 @@ mod tests {
 
     #[test]
     fn malformed_urls_and_credentials_are_rejected() {
-        assert!(ConnectWorkers::new(&["http://a:8083/", "https://b/connect"], Some("u:p"), None).is_ok());
+        assert!(
+            ConnectWorkers::new(&["http://a:8083/", "https://b/connect"], Some("u:p"), None)
+                .is_ok()
+        );
         for url in ["a:8083", "ftp://a", "http://u:p@a", "http://a?b"] {
             assert!(ConnectWorkers::new(&[url], None, None).is_err(), "{url}");
         }
@@ -162,7 +215,10 @@ mod tests {
     #[test]
     fn rejected_credentials_and_redirects_are_gateway_errors() {
         for (status, body) in [(401, r#"{"message":"no"}"#), (302, ""), (200, "<html>")] {
-            assert_eq!(parse_response("u", status, body.as_bytes()).map_err(|error| error.status()), Err(502));
+            assert_eq!(
+                parse_response("u", status, body.as_bytes()).map_err(|error| error.status()),
+                Err(502)
+            );
         }
     }
 }

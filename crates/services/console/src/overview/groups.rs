@@ -39,7 +39,10 @@ impl Group {
 
     /// Returns the sort key that puts the longest time lag first, and then the most records.
     fn lag_order(&self) -> Reverse<(i64, i64)> {
-        Reverse((self.lag["seconds"].as_f64().unwrap_or(0.0) as i64, self.records()))
+        Reverse((
+            self.lag["seconds"].as_f64().unwrap_or(0.0) as i64,
+            self.records(),
+        ))
     }
 
     fn lacks_time_lag(&self) -> bool {
@@ -47,7 +50,9 @@ impl Group {
     }
 
     fn problem(&self) -> Option<Problem> {
-        let is_far_behind = self.lag["seconds"].as_f64().is_some_and(|seconds| seconds >= FAR_BEHIND_SECONDS);
+        let is_far_behind = self.lag["seconds"]
+            .as_f64()
+            .is_some_and(|seconds| seconds >= FAR_BEHIND_SECONDS);
         match self.lag["trend"]["state"].as_str() {
             _ if self.records() == 0 => None,
             Some("stalled") => Some(Problem::Stalled),
@@ -60,22 +65,51 @@ impl Group {
 
     fn notice(&self) -> Option<Value> {
         let trend = &self.lag["trend"];
-        let trend_text = trend["text"].as_str().filter(|_| trend["state"] != "unknown");
+        let trend_text = trend["text"]
+            .as_str()
+            .filter(|_| trend["state"] != "unknown");
         let (severity, status, next) = match self.problem()? {
             Problem::Stalled => ("error", trend_text, "check the logs of its consumers"),
-            Problem::Slow => ("warning", trend_text, "add consumers, or check the partition with the most lag"),
-            Problem::FarBehind => ("warning", trend_text, "check the partition and the member with the most lag"),
-            Problem::Abandoned => ("warning", Some("has no members"), "start its application, or delete the group"),
+            Problem::Slow => (
+                "warning",
+                trend_text,
+                "add consumers, or check the partition with the most lag",
+            ),
+            Problem::FarBehind => (
+                "warning",
+                trend_text,
+                "check the partition and the member with the most lag",
+            ),
+            Problem::Abandoned => (
+                "warning",
+                Some("has no members"),
+                "start its application, or delete the group",
+            ),
         };
-        let bound = if self.lag["is_upper_bound"] == true { "up to " } else { "" };
+        let bound = if self.lag["is_upper_bound"] == true {
+            "up to "
+        } else {
+            ""
+        };
         let plural = if self.records() == 1 { "" } else { "s" };
         let text = format!(
             "has a lag of {bound}{} record{plural}{}{}",
             format_thousands(self.records()),
-            self.lag["seconds"].as_f64().map_or(String::new(), |seconds| format!(" ({})", format_time_lag(seconds))),
+            self.lag["seconds"]
+                .as_f64()
+                .map_or(String::new(), |seconds| format!(
+                    " ({})",
+                    format_time_lag(seconds)
+                )),
             status.map_or(String::new(), |status| format!(" and {status}")),
         );
-        Some(notice_json(severity, &self.id, text, next.to_owned(), format!("/groups/{}", self.id)))
+        Some(notice_json(
+            severity,
+            &self.id,
+            text,
+            next.to_owned(),
+            format!("/groups/{}", self.id),
+        ))
     }
 }
 
@@ -89,18 +123,30 @@ fn format_time_lag(seconds: f64) -> String {
 }
 
 /// Returns a notice for each group that needs attention, the most urgent first, and a summary of all groups.
-pub(super) async fn notices_and_summary(ctx: &UserContext) -> Result<(Vec<Value>, Value), HttpError> {
+pub(super) async fn notices_and_summary(
+    ctx: &UserContext,
+) -> Result<(Vec<Value>, Value), HttpError> {
     let group = |(listed, lag): (ListedGroup, Option<Value>)| Group {
         id: listed.id,
         state: listed.state,
         lag: lag.unwrap_or_default(),
     };
-    let mut groups: Vec<Group> = consumer_lag::list_groups_with_lag(ctx).await?.into_iter().map(group).collect();
+    let mut groups: Vec<Group> = consumer_lag::list_groups_with_lag(ctx)
+        .await?
+        .into_iter()
+        .map(group)
+        .collect();
     measure_doubtful_groups(ctx, &mut groups).await;
     groups.sort_by_cached_key(Group::lag_order);
-    let mut with_problem: Vec<&Group> = groups.iter().filter(|group| group.problem().is_some()).collect();
+    let mut with_problem: Vec<&Group> = groups
+        .iter()
+        .filter(|group| group.problem().is_some())
+        .collect();
     with_problem.sort_by_cached_key(|group| group.problem());
-    let top = groups.iter().filter(|group| !group.lag["records"].is_null()).take(MAX_TOP_GROUPS);
+    let top = groups
+        .iter()
+        .filter(|group| !group.lag["records"].is_null())
+        .take(MAX_TOP_GROUPS);
     let summary = json!({
         "count": groups.len(),
         "lag": {
@@ -111,7 +157,14 @@ pub(super) async fn notices_and_summary(ctx: &UserContext) -> Result<(Vec<Value>
         "omitted_notices": with_problem.len().saturating_sub(MAX_NOTICES),
         "without_time_lag": groups.iter().filter(|group| group.lacks_time_lag()).count(),
     });
-    Ok((with_problem.iter().take(MAX_NOTICES).filter_map(|group| group.notice()).collect(), summary))
+    Ok((
+        with_problem
+            .iter()
+            .take(MAX_NOTICES)
+            .filter_map(|group| group.notice())
+            .collect(),
+        summary,
+    ))
 }
 
 /// Updates the lag of the groups for which the listed lag could be misleading.
@@ -120,10 +173,17 @@ pub(super) async fn notices_and_summary(ctx: &UserContext) -> Result<(Vec<Value>
 /// no topics. A lag computed from offsets has no time lag, and may consist of transaction markers.
 async fn measure_doubtful_groups(ctx: &UserContext, groups: &mut [Group]) {
     let is_new = |group: &Group| group.lag.is_object() && group.lag["records"].is_null();
-    let is_doubtful = |group: &&mut Group| group.lacks_time_lag() || group.problem().is_some() || is_new(group);
+    let is_doubtful =
+        |group: &&mut Group| group.lacks_time_lag() || group.problem().is_some() || is_new(group);
     let mut doubtful: Vec<&mut Group> = groups.iter_mut().filter(is_doubtful).collect();
     doubtful.sort_by_cached_key(|group| (is_new(group), group.problem(), group.lag_order()));
-    let measure = async |group: &mut Group| match consumer_lag::describe_with_lag(ctx, &group.id, &Value::Null).await {
+    let measure = async |group: &mut Group| match consumer_lag::describe_with_lag(
+        ctx,
+        &group.id,
+        &Value::Null,
+    )
+    .await
+    {
         Ok((_, current)) => {
             for field in ["records", "is_upper_bound", "seconds", "trend"] {
                 group.lag[field] = current[field].clone();
@@ -132,7 +192,10 @@ async fn measure_doubtful_groups(ctx: &UserContext, groups: &mut [Group]) {
         // The listed lag remains, for example if the user may list the group but not describe it.
         Err(error) => tracing::debug!(reason = error.message(), "failed to measure a group's lag"),
     };
-    stream::iter(doubtful).take(MAX_MEASURED_GROUPS).for_each_concurrent(MAX_CONCURRENT_MEASUREMENTS, measure).await;
+    stream::iter(doubtful)
+        .take(MAX_MEASURED_GROUPS)
+        .for_each_concurrent(MAX_CONCURRENT_MEASUREMENTS, measure)
+        .await;
 }
 
 #[cfg(test)]
@@ -143,18 +206,36 @@ mod tests {
     fn group(state: &str, records: i64, seconds: f64, trend: Option<&str>) -> Group {
         let trend = trend.map(|state| json!({"state": state, "text": "has a trend"}));
         let lag = json!({"records": records, "is_upper_bound": false, "seconds": seconds, "trend": trend});
-        Group { id: "g".to_owned(), state: state.to_owned(), lag }
+        Group {
+            id: "g".to_owned(),
+            state: state.to_owned(),
+            lag,
+        }
     }
 
     /// Regression test: a group with members was reported only if its trend was `falling_behind`.
     #[test]
     fn group_that_is_hours_behind_is_reported_whatever_its_trend() {
-        let trends = ["unknown", "steady", "catching_up", "falling_behind", "stalled"];
+        let trends = [
+            "unknown",
+            "steady",
+            "catching_up",
+            "falling_behind",
+            "stalled",
+        ];
         for trend in trends.map(Some).into_iter().chain([None]) {
-            assert!(group("Stable", 5, 10_860.0, trend).notice().is_some(), "{trend:?}");
+            assert!(
+                group("Stable", 5, 10_860.0, trend).notice().is_some(),
+                "{trend:?}"
+            );
         }
-        let notice = group("Stable", 5_000, 10_860.0, Some("unknown")).notice().unwrap();
-        assert_eq!(notice["text"], "has a lag of 5,000 records (3 h 1 min behind)");
+        let notice = group("Stable", 5_000, 10_860.0, Some("unknown"))
+            .notice()
+            .unwrap();
+        assert_eq!(
+            notice["text"],
+            "has a lag of 5,000 records (3 h 1 min behind)"
+        );
     }
 
     #[test]
@@ -169,7 +250,11 @@ mod tests {
             // A consumer that assigns itself partitions is not a member.
             ("Empty", 5, Some("keeping_up"), None),
         ] {
-            assert_eq!(group(state, records, 60.0, trend).problem(), expected, "{state} {records} {trend:?}");
+            assert_eq!(
+                group(state, records, 60.0, trend).problem(),
+                expected,
+                "{state} {records} {trend:?}"
+            );
         }
     }
 }

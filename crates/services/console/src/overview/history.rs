@@ -1,6 +1,8 @@
 //! Merges the brokers' samples into the cluster's time series.
 
-use client::protocol::broker_history::{BrokerHistory, BrokerSample, LATENCY_BUCKETS, LatencyCounts};
+use client::protocol::broker_history::{
+    BrokerHistory, BrokerSample, LATENCY_BUCKETS, LatencyCounts,
+};
 use serde_json::{Value, json};
 
 /// The percentile of request latency that the overview shows.
@@ -23,21 +25,43 @@ struct Point {
 impl Point {
     /// Adds what one broker did between two samples.
     fn add(&mut self, before: &BrokerSample, after: &BrokerSample) {
-        let counters =
-            |sample: &BrokerSample| [sample.bytes_in, sample.bytes_out, sample.records_in, sample.records_out];
+        let counters = |sample: &BrokerSample| {
+            [
+                sample.bytes_in,
+                sample.bytes_out,
+                sample.records_in,
+                sample.records_out,
+            ]
+        };
         let seconds = (after.at_ms - before.at_ms).max(1) as f64 / 1e3;
-        for (rate, (before, after)) in self.rates.iter_mut().zip(counters(before).into_iter().zip(counters(after))) {
+        for (rate, (before, after)) in self
+            .rates
+            .iter_mut()
+            .zip(counters(before).into_iter().zip(counters(after)))
+        {
             *rate += after.saturating_sub(before) as f64 / seconds;
         }
-        add_difference(&mut self.produce_latency, &before.produce_latency, &after.produce_latency);
-        add_difference(&mut self.fetch_latency, &before.fetch_latency, &after.fetch_latency);
+        add_difference(
+            &mut self.produce_latency,
+            &before.produce_latency,
+            &after.produce_latency,
+        );
+        add_difference(
+            &mut self.fetch_latency,
+            &before.fetch_latency,
+            &after.fetch_latency,
+        );
         self.lag_records = self.lag_records.saturating_add(after.lag_records);
         self.disk_used_ppm = self.disk_used_ppm.max(after.disk_used_ppm);
         self.brokers_online = self.brokers_online.max(after.brokers_online);
     }
 }
 
-fn add_difference(sums: &mut [u64; LATENCY_BUCKETS], before: &LatencyCounts, after: &LatencyCounts) {
+fn add_difference(
+    sums: &mut [u64; LATENCY_BUCKETS],
+    before: &LatencyCounts,
+    after: &LatencyCounts,
+) {
     for (sum, (before, after)) in sums.iter_mut().zip(before.iter().zip(after)) {
         *sum += u64::from(after.wrapping_sub(*before));
     }
@@ -48,7 +72,11 @@ fn latency_ms(counts: &[u64; LATENCY_BUCKETS], bounds_us: &[u64]) -> Option<f64>
     let total = counts.iter().sum::<u64>();
     let mut rank = (total > 0).then_some(total as f64 * LATENCY_PERCENTILE)?;
     let mut lower = 0.0;
-    for (count, upper) in counts.iter().zip(bounds_us).map(|(count, upper)| (*count as f64, *upper as f64)) {
+    for (count, upper) in counts
+        .iter()
+        .zip(bounds_us)
+        .map(|(count, upper)| (*count as f64, *upper as f64))
+    {
         if rank <= count {
             return Some((lower + (upper - lower) * rank / count) / 1e3);
         }
@@ -60,23 +88,45 @@ fn latency_ms(counts: &[u64; LATENCY_BUCKETS], bounds_us: &[u64]) -> Option<f64>
 /// Returns the cluster's series for the last `period_ms`, or `None` if no broker has a history. The series start with
 /// the oldest sample. A value is null if no broker has a sample for it.
 pub(super) fn merge(histories: &[&BrokerHistory], period_ms: i64) -> Option<Value> {
-    let BrokerHistory { step_ms, latency_bounds_us, .. } = histories.first()?;
+    let BrokerHistory {
+        step_ms,
+        latency_bounds_us,
+        ..
+    } = histories.first()?;
     let step = |sample: &BrokerSample| sample.at_ms / step_ms;
-    let last_steps = || histories.iter().filter_map(|history| history.samples.last()).map(step);
+    let last_steps = || {
+        histories
+            .iter()
+            .filter_map(|history| history.samples.last())
+            .map(step)
+    };
     let newest = last_steps().max().unwrap_or(0);
     // Leave out the newest step if a broker is about to sample it, because the sums would be too low.
     let last = newest - i64::from(last_steps().any(|last| last == newest - 1));
-    let oldest = histories.iter().filter_map(|history| history.samples.first()).map(step).min().unwrap_or(0);
+    let oldest = histories
+        .iter()
+        .filter_map(|history| history.samples.first())
+        .map(step)
+        .min()
+        .unwrap_or(0);
     let first = oldest.max(last - (period_ms / step_ms).min(MAX_POINTS)) + 1;
     let mut points: Vec<Option<Point>> = (first..=last).map(|_| None).collect();
-    for [before, after] in histories.iter().flat_map(|history| history.samples.array_windows()) {
+    for [before, after] in histories
+        .iter()
+        .flat_map(|history| history.samples.array_windows())
+    {
         // A late sample covers all steps since the previous one.
         for covered in (step(before) + 1).max(first)..=step(after).min(last) {
-            points[(covered - first) as usize].get_or_insert_default().add(before, after);
+            points[(covered - first) as usize]
+                .get_or_insert_default()
+                .add(before, after);
         }
     }
     let series = |value: &dyn Fn(&Point) -> Option<f64>| {
-        points.iter().map(|point| Some((value(point.as_ref()?)? * 1e4).round() / 1e4)).collect::<Value>()
+        points
+            .iter()
+            .map(|point| Some((value(point.as_ref()?)? * 1e4).round() / 1e4))
+            .collect::<Value>()
     };
     Some(json!({
         "times": (first..=last).map(|step| step * step_ms).collect::<Value>(),
@@ -103,10 +153,19 @@ mod tests {
             let mut produce_latency = [0; _];
             produce_latency[1] = (u32::MAX - 7).wrapping_add(*second);
             let (at_ms, bytes_in) = (i64::from(*second) * 1_000, u64::from(*second) * 10);
-            BrokerSample { at_ms, bytes_in, produce_latency, ..BrokerSample::default() }
+            BrokerSample {
+                at_ms,
+                bytes_in,
+                produce_latency,
+                ..BrokerSample::default()
+            }
         };
         let latency_bounds_us = std::array::from_fn(|index| (index as u64 + 1) * 1_000);
-        BrokerHistory { step_ms: 5_000, latency_bounds_us, samples: seconds.iter().map(sample).collect() }
+        BrokerHistory {
+            step_ms: 5_000,
+            latency_bounds_us,
+            samples: seconds.iter().map(sample).collect(),
+        }
     }
 
     #[test]
@@ -120,7 +179,10 @@ mod tests {
 
     #[test]
     fn series_are_limited_to_the_period() {
-        assert_eq!(merge(&[&history(&[0, 5, 10, 15])], 10_000).unwrap()["times"], json!([10_000, 15_000]));
+        assert_eq!(
+            merge(&[&history(&[0, 5, 10, 15])], 10_000).unwrap()["times"],
+            json!([10_000, 15_000])
+        );
         assert_eq!(merge(&[&history(&[])], 10_000).unwrap()["times"], json!([]));
         assert_eq!(merge(&[], 10_000), None);
     }

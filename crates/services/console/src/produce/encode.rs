@@ -38,15 +38,30 @@ pub(super) struct Original<'a> {
 }
 
 fn schema_header(field: &str) -> &'static str {
-    if field == "key" { wire_format::KEY_HEADER } else { wire_format::VALUE_HEADER }
+    if field == "key" {
+        wire_format::KEY_HEADER
+    } else {
+        wire_format::VALUE_HEADER
+    }
 }
 
 impl<'a> Original<'a> {
     /// Returns the bytes of the key or value, and its schema header.
     fn field(self, field: &str) -> Option<(&'a [u8], Option<&'a [u8]>)> {
-        let bytes = if field == "key" { &self.record.key } else { &self.record.value };
-        let header = self.record.headers.iter().find(|(name, _)| name == schema_header(field));
-        Some((bytes.as_deref()?, header.and_then(|(_, value)| value.as_deref())))
+        let bytes = if field == "key" {
+            &self.record.key
+        } else {
+            &self.record.value
+        };
+        let header = self
+            .record
+            .headers
+            .iter()
+            .find(|(name, _)| name == schema_header(field));
+        Some((
+            bytes.as_deref()?,
+            header.and_then(|(_, value)| value.as_deref()),
+        ))
     }
 }
 
@@ -65,26 +80,45 @@ impl<'a> TopicEncoder<'a> {
             // Brokers deny access whether or not `_schemas` exists, so this must not stop users of clusters that have
             // ACLs and no registry.
             Err(denied) if denied.status() == 403 => {
-                let warning = format!("Records are not checked against a schema, because {}", denied.message());
+                let warning = format!(
+                    "Records are not checked against a schema, because {}",
+                    denied.message()
+                );
                 (RegistryState::default(), Some(warning))
             }
             Err(failure) => return Err(failure),
         };
-        Ok(TopicEncoder { service, ctx, client_ip, topic, state, warning })
+        Ok(TopicEncoder {
+            service,
+            ctx,
+            client_ip,
+            topic,
+            state,
+            warning,
+        })
     }
 
     /// Returns the latest schema for the topic's keys or values.
     fn latest(&self, field: &str) -> Option<&Arc<SchemaVersion>> {
-        self.state.live_versions(&self.state.subject_for_topic(self.topic, field)).next_back()
+        self.state
+            .live_versions(&self.state.subject_for_topic(self.topic, field))
+            .next_back()
     }
 
     /// Parses a schema, if the user may read it and the schemas that it references.
     async fn parse(&self, version: &SchemaVersion) -> Result<Schema, HttpError> {
         let subjects = self.state.referenced_subjects(version);
-        let subjects = std::iter::once(version.subject.as_str()).chain(subjects.iter().map(AsRef::as_ref));
-        let needed: Vec<RequiredPermission> =
-            subjects.flat_map(|name| RequiredPermission::for_subject(&self.state, Operation::Describe, name)).collect();
-        self.ctx.user.check_permissions(self.client_ip, &needed).await?;
+        let subjects =
+            std::iter::once(version.subject.as_str()).chain(subjects.iter().map(AsRef::as_ref));
+        let needed: Vec<RequiredPermission> = subjects
+            .flat_map(|name| {
+                RequiredPermission::for_subject(&self.state, Operation::Describe, name)
+            })
+            .collect();
+        self.ctx
+            .user
+            .check_permissions(self.client_ip, &needed)
+            .await?;
         Ok(self.state.parse_version_schema(version)?)
     }
 
@@ -99,15 +133,24 @@ impl<'a> TopicEncoder<'a> {
     ) -> Result<Option<Vec<u8>>, HttpError> {
         let latest = self.latest(field);
         let source = original.and_then(|original| original.field(field));
-        let source_id = source.and_then(|(bytes, header)| self.service.reader.borrow().schema_id(bytes, header));
+        let source_id = source
+            .and_then(|(bytes, header)| self.service.reader.borrow().schema_id(bytes, header));
         // Any version of the topic's subject is acceptable, so that an edited copy keeps the schema of its original.
-        let fits_topic = latest
-            .is_none_or(|latest| self.state.versions(&latest.subject).any(|version| Some(version.id) == source_id));
+        let fits_topic = latest.is_none_or(|latest| {
+            self.state
+                .versions(&latest.subject)
+                .any(|version| Some(version.id) == source_id)
+        });
         let Some(input) = input else {
             // A key that is already in the topic must keep its bytes, or a tombstone could not delete it.
-            let is_same_key = field == "key" && original.is_some_and(|original| original.topic == self.topic);
+            let is_same_key =
+                field == "key" && original.is_some_and(|original| original.topic == self.topic);
             return match latest.filter(|_| source.is_some() && !fits_topic && !is_same_key) {
-                Some(latest) => Err(mismatch_error(field, latest, "the original was not written with this subject")),
+                Some(latest) => Err(mismatch_error(
+                    field,
+                    latest,
+                    "the original was not written with this subject",
+                )),
                 None => Ok(source.map(|(bytes, _)| bytes.to_vec())),
             };
         };
@@ -115,29 +158,47 @@ impl<'a> TopicEncoder<'a> {
         let json = input["json"].as_str();
         let keeps_schema = source_id.is_some() && fits_topic && input["message"].is_null();
         if let (Some(text), Some((bytes, header)), true) = (json, source, keeps_schema) {
-            let edited = editable_json::encode_edited_json(&mut self.service.reader.borrow_mut(), text, bytes, header);
-            let mismatch = |reason| HttpError::new(422, format!("the {field} does not match its schema: {reason}"));
+            let edited = editable_json::encode_edited_json(
+                &mut self.service.reader.borrow_mut(),
+                text,
+                bytes,
+                header,
+            );
+            let mismatch = |reason| {
+                HttpError::new(
+                    422,
+                    format!("the {field} does not match its schema: {reason}"),
+                )
+            };
             return edited.map(Some).map_err(mismatch);
         }
         let text = json.or(input["text"].as_str().filter(|_| input["raw"] != true));
         match (text, latest) {
             (Some(text), Some(latest)) => {
                 let schema = self.parse(latest).await?;
-                let payload = schema.encode_user_text(text, &message_indexes(&schema, &input["message"])?);
+                let payload =
+                    schema.encode_user_text(text, &message_indexes(&schema, &input["message"])?);
                 let payload = payload.map_err(|reason| mismatch_error(field, latest, &reason.0))?;
                 headers.retain(|(name, _)| name != schema_header(field));
-                Ok(Some(wire_format::prefix_with_schema_id(latest.id, &payload)))
+                Ok(Some(wire_format::prefix_with_schema_id(
+                    latest.id, &payload,
+                )))
             }
             (_, None) if json.is_some() || !input["message"].is_null() => Err(HttpError::new(
                 422,
-                format!("cannot encode the {field}: {} has no schema for it. Send it as `text`", self.topic),
+                format!(
+                    "cannot encode the {field}: {} has no schema for it. Send it as `text`",
+                    self.topic
+                ),
             )),
             _ => decode_input_bytes(field, input),
         }
     }
 
     async fn describe(&self, field: &str) -> Result<Value, HttpError> {
-        let Some(latest) = self.latest(field) else { return Ok(Value::Null) };
+        let Some(latest) = self.latest(field) else {
+            return Ok(Value::Null);
+        };
         let schema = self.parse(latest).await?;
         let names = match &schema {
             Schema::Protobuf(schema) => schema.message_names().into_iter().map(Some).collect(),
@@ -153,11 +214,17 @@ impl<'a> TopicEncoder<'a> {
 
 /// Rejects a key or value whose properties contradict each other or are unknown.
 fn check_input(field: &str, input: &Value) -> Result<(), HttpError> {
-    let given = input.as_object().into_iter().flatten().filter(|(_, value)| !value.is_null());
+    let given = input
+        .as_object()
+        .into_iter()
+        .flatten()
+        .filter(|(_, value)| !value.is_null());
     let mut names: Vec<&str> = given.map(|(name, _)| name.as_str()).collect();
     names.sort_unstable();
     match names[..] {
-        [] | ["base64" | "json" | "text"] | ["json", "message"] | ["message" | "raw", "text"] => Ok(()),
+        [] | ["base64" | "json" | "text"] | ["json", "message"] | ["message" | "raw", "text"] => {
+            Ok(())
+        }
         _ => Err(HttpError::bad_request(format!(
             "`{field}` takes one of `text`, `json` and `base64`. `raw` applies to `text`, and `message` to encoded data"
         ))),
@@ -171,11 +238,18 @@ fn message_indexes(schema: &Schema, name: &Value) -> Result<Vec<usize>, HttpErro
         (Schema::Protobuf(schema), Value::String(name)) => schema.message_indexes(name),
         _ => None,
     };
-    found.ok_or_else(|| HttpError::new(422, format!("the topic's schema has no Protobuf message type {name}")))
+    found.ok_or_else(|| {
+        HttpError::new(
+            422,
+            format!("the topic's schema has no Protobuf message type {name}"),
+        )
+    })
 }
 
 fn mismatch_error(field: &str, schema: &SchemaVersion, reason: &str) -> HttpError {
-    let SchemaVersion { subject, version, .. } = schema;
+    let SchemaVersion {
+        subject, version, ..
+    } = schema;
     let message = format!(
         "the {field} does not match the {} schema of {subject} version {version}: {reason}. Send JSON that matches \
          it, or send raw bytes to bypass the schema",
@@ -192,6 +266,11 @@ pub(crate) async fn describe_topic_schemas(
     topic: &str,
 ) -> HandlerResult {
     let encoder = TopicEncoder::new(service, ctx, client_ip, topic).await?;
-    let (key, value) = (encoder.describe("key").await?, encoder.describe("value").await?);
-    Ok(ok_json_response(&json!({"key": key, "value": value, "warning": encoder.warning})))
+    let (key, value) = (
+        encoder.describe("key").await?,
+        encoder.describe("value").await?,
+    );
+    Ok(ok_json_response(
+        &json!({"key": key, "value": value, "warning": encoder.warning}),
+    ))
 }

@@ -18,13 +18,25 @@ pub(super) const FOREIGN_REGISTRY: &str = "Another schema registry manages the _
     there or with `thalweg schema` first.";
 
 impl SchemaRequest<'_> {
-    pub(super) async fn check_compatibility(&self, subject: &str, body: &Value) -> Result<Value, HttpError> {
+    pub(super) async fn check_compatibility(
+        &self,
+        subject: &str,
+        body: &Value,
+    ) -> Result<Value, HttpError> {
         let schema = parse_schema(body)?;
-        self.authorize(&RestCall::new("POST", &["compatibility", "subjects", subject, "versions"], body)).await?;
-        let conflict = self.state.test_compatibility(subject, None, &schema, false)?;
+        self.authorize(&RestCall::new(
+            "POST",
+            &["compatibility", "subjects", subject, "versions"],
+            body,
+        ))
+        .await?;
+        let conflict = self
+            .state
+            .test_compatibility(subject, None, &schema, false)?;
         let subject = self.state.resolve_alias(subject);
-        let conflict =
-            conflict.map(|found| json!({"version": found.version.version, "reasons": found.readable_messages()}));
+        let conflict = conflict.map(
+            |found| json!({"version": found.version.version, "reasons": found.readable_messages()}),
+        );
         Ok(json!({
             "compatibility": self.state.compatibility_level(Some(&subject)).name(),
             "latest": self.state.live_versions(&subject).next_back().map(|latest| latest.version),
@@ -34,25 +46,52 @@ impl SchemaRequest<'_> {
 
     pub(super) async fn register(&self, subject: &str, body: &Value) -> Result<Value, HttpError> {
         parse_schema(body)?;
-        let registered = self.apply(RestCall::new("POST", &["subjects", subject, "versions"], body)).await?;
+        let registered = self
+            .apply(RestCall::new(
+                "POST",
+                &["subjects", subject, "versions"],
+                body,
+            ))
+            .await?;
         Ok(json!({"id": registered["id"], "version": registered["version"]}))
     }
 
     /// Sets the level of a subject, or the global level. A null level deletes the settings.
-    pub(super) async fn set_compatibility(&self, subject: Option<&str>, body: &Value) -> Result<Value, HttpError> {
+    pub(super) async fn set_compatibility(
+        &self,
+        subject: Option<&str>,
+        body: &Value,
+    ) -> Result<Value, HttpError> {
         let path: Vec<&str> = std::iter::once("config").chain(subject).collect();
         let call = match body.get("compatibility") {
             Some(Value::Null) => RestCall::new("DELETE", &path, &Value::Null),
             Some(level) => RestCall::new("PUT", &path, &json!({"compatibility": level})),
-            None => return Err(HttpError::bad_request("`compatibility` is required: a level, or null to inherit one")),
+            None => {
+                return Err(HttpError::bad_request(
+                    "`compatibility` is required: a level, or null to inherit one",
+                ));
+            }
         };
         self.apply(call).await.map(|_| json!({}))
     }
 
     /// Deletes a subject, or one version if `version` holds the path segments `versions` and a number.
-    pub(super) async fn delete(&self, subject: &str, version: &[&str], query: &Query) -> Result<Value, HttpError> {
-        let call = RestCall::new("DELETE", &[&["subjects", subject], version].concat(), &Value::Null);
-        let query = if query.get_parsed("permanent")? == Some(true) { "permanent=true" } else { "" };
+    pub(super) async fn delete(
+        &self,
+        subject: &str,
+        version: &[&str],
+        query: &Query,
+    ) -> Result<Value, HttpError> {
+        let call = RestCall::new(
+            "DELETE",
+            &[&["subjects", subject], version].concat(),
+            &Value::Null,
+        );
+        let query = if query.get_parsed("permanent")? == Some(true) {
+            "permanent=true"
+        } else {
+            ""
+        };
         Ok(json!({"deleted": self.apply(RestCall { query, ..call }).await?}))
     }
 
@@ -62,12 +101,20 @@ impl SchemaRequest<'_> {
         // Reject an invalid change before the writer is opened, which would create the topic.
         self.state.plan_change(&change)?;
         let client = self.service.service_client().await?;
-        let groups = client::Admin::new(client.clone()).list_groups(&[], &[]).await?;
-        let is_running = groups.iter().any(|one| one.protocol_type == REGISTRY_GROUP_PROTOCOL && one.state != "Empty");
+        let groups = client::Admin::new(client.clone())
+            .list_groups(&[], &[])
+            .await?;
+        let is_running = groups
+            .iter()
+            .any(|one| one.protocol_type == REGISTRY_GROUP_PROTOCOL && one.state != "Empty");
         if self.has_foreign_writer || is_running {
             return Err(HttpError::new(409, FOREIGN_REGISTRY));
         }
-        let store = self.service.schemas.store.get_or_init(|| SchemaStore::open(client.clone()));
+        let store = self
+            .service
+            .schemas
+            .store
+            .get_or_init(|| SchemaStore::open(client.clone()));
         Ok(store.apply_change(change).await?)
     }
 
@@ -76,7 +123,10 @@ impl SchemaRequest<'_> {
             RouteOutcome::Change(change, _) => Ok(change),
             RouteOutcome::Respond(rejected) => {
                 let error: Value = serde_json::from_str(&rejected.body).unwrap_or_default();
-                Err(HttpError::new(rejected.status, error["message"].as_str().unwrap_or(&rejected.body)))
+                Err(HttpError::new(
+                    rejected.status,
+                    error["message"].as_str().unwrap_or(&rejected.body),
+                ))
             }
         }
     }
@@ -85,7 +135,9 @@ impl SchemaRequest<'_> {
 fn parse_schema(body: &Value) -> Result<NewSchema, HttpError> {
     let schema = NewSchema::from_json(body)?;
     if schema.text.trim().is_empty() {
-        return Err(HttpError::bad_request("`schema` must hold the text of the schema"));
+        return Err(HttpError::bad_request(
+            "`schema` must hold the text of the schema",
+        ));
     }
     Ok(schema)
 }

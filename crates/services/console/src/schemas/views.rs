@@ -25,12 +25,18 @@ impl SchemaRequest<'_> {
         let state = &self.state;
         let is_complete = self.is_allowed("GET", &["subjects"]).await?;
         if is_complete {
-            self.authorize(&RestCall::new("GET", &["subjects"], &Value::Null)).await?;
+            self.authorize(&RestCall::new("GET", &["subjects"], &Value::Null))
+                .await?;
         }
         let (topics, users) = self.topics_by_subject().await?;
-        let is_visible = |name: &&str| is_complete || (users.contains_key(*name) && topics.contains(topic_of(name)));
+        let is_visible = |name: &&str| {
+            is_complete || (users.contains_key(*name) && topics.contains(topic_of(name)))
+        };
         let row = |name: &str| {
-            let latest = state.live_versions(name).next_back().or_else(|| state.versions(name).next_back())?;
+            let latest = state
+                .live_versions(name)
+                .next_back()
+                .or_else(|| state.versions(name).next_back())?;
             Some(json!({
                 "name": name, "type": latest.kind.name(), "latest": latest.version, "id": latest.id,
                 "versions": state.live_versions(name).count(), "is_deleted": latest.is_deleted,
@@ -52,32 +58,61 @@ impl SchemaRequest<'_> {
     /// Returns an explanation if another registry owns the schemas, on this cluster or at a mirror's source.
     async fn foreign_registry(&self) -> Result<Option<String>, HttpError> {
         let admin = Admin::new(self.service.service_client().await?.clone());
-        let mirrors = admin.describe_topic_config(&[SCHEMAS_TOPIC], MIRROR_NAME_CONFIG).await?;
+        let mirrors = admin
+            .describe_topic_config(&[SCHEMAS_TOPIC], MIRROR_NAME_CONFIG)
+            .await?;
         Ok(match mirrors.get(SCHEMAS_TOPIC) {
-            Some(mirror) => Some(format!("Mirror {mirror} copies these schemas. Change them at its source.")),
+            Some(mirror) => Some(format!(
+                "Mirror {mirror} copies these schemas. Change them at its source."
+            )),
             None => self.has_foreign_writer.then(|| FOREIGN_REGISTRY.to_owned()),
         })
     }
 
     /// Returns the topics that the user may describe, and those that use each subject for their keys or values.
-    async fn topics_by_subject(&self) -> Result<(BTreeSet<String>, BTreeMap<String, Vec<Value>>), HttpError> {
-        let topics: BTreeSet<String> = self.ctx.admin.list_topics().await?.into_iter().map(|one| one.name).collect();
+    async fn topics_by_subject(
+        &self,
+    ) -> Result<(BTreeSet<String>, BTreeMap<String, Vec<Value>>), HttpError> {
+        let topics: BTreeSet<String> = self
+            .ctx
+            .admin
+            .list_topics()
+            .await?
+            .into_iter()
+            .map(|one| one.name)
+            .collect();
         let mut users: BTreeMap<String, Vec<Value>> = BTreeMap::new();
-        for (topic, field) in topics.iter().flat_map(|topic| [(topic, "key"), (topic, "value")]) {
+        for (topic, field) in topics
+            .iter()
+            .flat_map(|topic| [(topic, "key"), (topic, "value")])
+        {
             let subject = self.state.subject_for_topic(topic, field);
             if self.state.versions(&subject).next().is_some() {
-                users.entry(subject).or_default().push(json!({"topic": topic, "field": field}));
+                users
+                    .entry(subject)
+                    .or_default()
+                    .push(json!({"topic": topic, "field": field}));
             }
         }
         Ok((topics, users))
     }
 
-    pub(super) async fn describe_subject(&self, subject: &str, query: &Query) -> Result<Value, HttpError> {
-        self.authorize(&RestCall::new("GET", &["subjects", subject, "versions"], &Value::Null)).await?;
+    pub(super) async fn describe_subject(
+        &self,
+        subject: &str,
+        query: &Query,
+    ) -> Result<Value, HttpError> {
+        self.authorize(&RestCall::new(
+            "GET",
+            &["subjects", subject, "versions"],
+            &Value::Null,
+        ))
+        .await?;
         let find = |which, deleted_too| self.state.find_version(subject, which, deleted_too);
         let shown = match query.get_parsed("version")? {
             Some(number) => find(VersionSelector::Number(number), true),
-            None => find(VersionSelector::Latest, false).or_else(|_| find(VersionSelector::Latest, true)),
+            None => find(VersionSelector::Latest, false)
+                .or_else(|_| find(VersionSelector::Latest, true)),
         }?;
         let (state, name) = (&self.state, shown.subject.as_str());
         let (referenced_by, unlisted) = self.referencing_versions(name).await?;
@@ -104,8 +139,17 @@ impl SchemaRequest<'_> {
         let (all, mut listed) = (self.state.versions_referencing(subject), Vec::new());
         let sees_all = self.is_allowed("GET", &["schemas"]).await?;
         for (other, target) in all.iter().take(MAX_REFERENCING_VERSIONS) {
-            if sees_all || self.is_allowed("GET", &["subjects", &other.subject, "versions"]).await? {
-                let SchemaVersion { subject, version, is_deleted, .. } = other;
+            if sees_all
+                || self
+                    .is_allowed("GET", &["subjects", &other.subject, "versions"])
+                    .await?
+            {
+                let SchemaVersion {
+                    subject,
+                    version,
+                    is_deleted,
+                    ..
+                } = other;
                 listed.push(json!({"subject": subject, "version": version, "is_deleted": is_deleted, "to": target}));
             }
         }
@@ -114,10 +158,21 @@ impl SchemaRequest<'_> {
     }
 
     pub(super) async fn diff(&self, subject: &str, query: &Query) -> Result<Value, HttpError> {
-        self.authorize(&RestCall::new("GET", &["subjects", subject, "versions"], &Value::Null)).await?;
+        self.authorize(&RestCall::new(
+            "GET",
+            &["subjects", subject, "versions"],
+            &Value::Null,
+        ))
+        .await?;
         let find = |name: &str| {
-            let number = query.get_parsed(name)?.ok_or_else(|| HttpError::bad_request(format!("`{name}` is required")));
-            Ok::<_, HttpError>(self.state.find_version(subject, VersionSelector::Number(number?), true)?)
+            let number = query
+                .get_parsed(name)?
+                .ok_or_else(|| HttpError::bad_request(format!("`{name}` is required")));
+            Ok::<_, HttpError>(self.state.find_version(
+                subject,
+                VersionSelector::Number(number?),
+                true,
+            )?)
         };
         let (old, new) = (find("from")?, find("to")?);
         let diff = self.state.diff_versions(old, new)?;
@@ -150,7 +205,12 @@ pub(crate) async fn describe_record_schema(
     let mut uses = state.subject_versions_with_id(id, None, true)?;
     uses.sort_by_key(|(subject, version)| (*subject != own, std::cmp::Reverse(*version)));
     for (subject, version) in uses.into_iter().take(MAX_SUBJECTS_PER_ID) {
-        if has_permissions(ctx, &RequiredPermission::for_subject(&state, Operation::Describe, &subject)).await? {
+        if has_permissions(
+            ctx,
+            &RequiredPermission::for_subject(&state, Operation::Describe, &subject),
+        )
+        .await?
+        {
             return Ok(json!({"id": id, "type": kind, "subject": subject, "version": version}));
         }
     }

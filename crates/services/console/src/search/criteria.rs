@@ -34,9 +34,16 @@ impl SearchCriteria {
         filters.extend(query.get("key").map(RecordFilter::with_key));
         filters.extend(query.get("text").map(RecordFilter::containing));
         if let Some(expression) = query.get("where") {
-            filters.push(RecordFilter::parse(expression).map_err(|error| HttpError::bad_request(error.to_string()))?);
+            filters.push(
+                RecordFilter::parse(expression)
+                    .map_err(|error| HttpError::bad_request(error.to_string()))?,
+            );
         }
-        let isolation = if query.is_set("uncommitted") { Isolation::ReadUncommitted } else { Isolation::ReadCommitted };
+        let isolation = if query.is_set("uncommitted") {
+            Isolation::ReadUncommitted
+        } else {
+            Isolation::ReadCommitted
+        };
         Ok(SearchCriteria {
             filter: (!filters.is_empty()).then(|| RecordFilter::all_of(filters)),
             key: query.get("key").map(str::to_owned),
@@ -44,7 +51,10 @@ impl SearchCriteria {
             time_range: (query.get_parsed("from")?, query.get_parsed("to")?),
             offset: query.get_parsed("offset")?,
             isolation,
-            limit: query.get_parsed("limit")?.unwrap_or(DEFAULT_PAGE_SIZE).clamp(1, LIMIT_MAX),
+            limit: query
+                .get_parsed("limit")?
+                .unwrap_or(DEFAULT_PAGE_SIZE)
+                .clamp(1, LIMIT_MAX),
             is_tailing: query.is_set("follow"),
         })
     }
@@ -62,19 +72,42 @@ impl SearchCriteria {
 
     /// Returns a substring that every matching record's raw bytes contain. Returns `None` if schemas or masks make the
     /// displayed text differ from the raw bytes.
-    pub(super) fn prefilter(&self, renderer: &RecordRenderer<'_>, has_schemas: bool) -> Option<SubstringPrefilter> {
-        self.filter.as_ref().filter(|_| !has_schemas && renderer.masks.is_empty())?.prefilter()
+    pub(super) fn prefilter(
+        &self,
+        renderer: &RecordRenderer<'_>,
+        has_schemas: bool,
+    ) -> Option<SubstringPrefilter> {
+        self.filter
+            .as_ref()
+            .filter(|_| !has_schemas && renderer.masks.is_empty())?
+            .prefilter()
     }
 
-    pub(super) fn matches(&self, renderer: &RecordRenderer<'_>, partition: i32, record: &RecordView<'_>) -> bool {
-        let Some(filter) = &self.filter else { return true };
+    pub(super) fn matches(
+        &self,
+        renderer: &RecordRenderer<'_>,
+        partition: i32,
+        record: &RecordView<'_>,
+    ) -> bool {
+        let Some(filter) = &self.filter else {
+            return true;
+        };
         renderer.with_decoded_record(partition, record, |seen| filter.matches(seen))
     }
 
-    pub(super) async fn partitions(&self, client: &Client, topic: &str) -> Result<Vec<i32>, HttpError> {
+    pub(super) async fn partitions(
+        &self,
+        client: &Client,
+        topic: &str,
+    ) -> Result<Vec<i32>, HttpError> {
         let described = client.refresh_topic(topic, false).await?;
-        let all = described.partitions.iter().map(|partition| partition.partition);
-        let chosen: Vec<i32> = all.filter(|one| self.partition.is_none_or(|requested| requested == *one)).collect();
+        let all = described
+            .partitions
+            .iter()
+            .map(|partition| partition.partition);
+        let chosen: Vec<i32> = all
+            .filter(|one| self.partition.is_none_or(|requested| requested == *one))
+            .collect();
         match (chosen.is_empty(), self.partition) {
             (true, Some(partition)) => {
                 let count = described.partitions.len();
@@ -94,11 +127,21 @@ impl SearchCriteria {
         topic: &str,
     ) -> Result<Vec<(i32, Range<i64>)>, HttpError> {
         let partitions = self.partitions(client, topic).await?;
-        let tps: Vec<(&str, i32)> = partitions.iter().map(|partition| (topic, *partition)).collect();
-        let starts = client.list_offsets(&tps, EARLIEST_TIMESTAMP, self.isolation).await?;
-        let ends = client.list_offsets(&tps, LATEST_TIMESTAMP, self.isolation).await?;
+        let tps: Vec<(&str, i32)> = partitions
+            .iter()
+            .map(|partition| (topic, *partition))
+            .collect();
+        let starts = client
+            .list_offsets(&tps, EARLIEST_TIMESTAMP, self.isolation)
+            .await?;
+        let ends = client
+            .list_offsets(&tps, LATEST_TIMESTAMP, self.isolation)
+            .await?;
         let at = async |time: Option<i64>| match time {
-            Some(millis) => client.list_offsets(&tps, millis.max(0), self.isolation).await.map(Some),
+            Some(millis) => client
+                .list_offsets(&tps, millis.max(0), self.isolation)
+                .await
+                .map(Some),
             None => Ok(None),
         };
         let (first, last) = (at(self.time_range.0).await?, at(self.time_range.1).await?);

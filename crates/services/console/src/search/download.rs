@@ -36,7 +36,9 @@ pub(crate) async fn download(
         None | Some("jsonl") => (Format::JsonLines, "jsonl", NDJSON_CONTENT_TYPE),
         Some("csv") => (Format::Csv, "csv", CSV_CONTENT_TYPE),
         Some(other) => {
-            return Err(HttpError::bad_request(format!("the `as` parameter must be jsonl or csv, not `{other}`")));
+            return Err(HttpError::bad_request(format!(
+                "the `as` parameter must be jsonl or csv, not `{other}`"
+            )));
         }
     };
     let ranges = criteria.offset_ranges(&ctx.client, topic).await?;
@@ -44,21 +46,44 @@ pub(crate) async fn download(
     let (chunks, body) = Body::streamed();
     let (service, name) = (Rc::clone(service), topic.to_owned());
     tokio::task::spawn_local(async move {
-        let mut file = DownloadWriter { format, topic: &name, remaining_records, body_sender: &chunks };
+        let mut file = DownloadWriter {
+            format,
+            topic: &name,
+            remaining_records,
+            body_sender: &chunks,
+        };
         match file.write(&service, &ctx, &criteria, ranges).await {
             Ok(()) | Err(SearchAbortReason::Disconnected) => {}
             // The file is incomplete, so write the reason as its last line.
             Err(SearchAbortReason::Failed(failure)) => {
-                tracing::warn!(topic = name, reason = failure.message(), "record download failed before completion");
-                drop(chunks.send(format!("{}\n", json!({"error": failure.message()})).into()).await);
+                tracing::warn!(
+                    topic = name,
+                    reason = failure.message(),
+                    "record download failed before completion"
+                );
+                drop(
+                    chunks
+                        .send(format!("{}\n", json!({"error": failure.message()})).into())
+                        .await,
+                );
             }
         }
     });
-    let response = Response { status: 200, content_type: Some(content_type.to_owned()), body };
+    let response = Response {
+        status: 200,
+        content_type: Some(content_type.to_owned()),
+        body,
+    };
     // Keep only the characters that are valid in topic names, so that the file name is safe to use in a header.
-    let safe: String = topic.chars().filter(|c| c.is_ascii_alphanumeric() || "._-".contains(*c)).collect();
+    let safe: String = topic
+        .chars()
+        .filter(|c| c.is_ascii_alphanumeric() || "._-".contains(*c))
+        .collect();
     let disposition = format!("attachment; filename=\"{safe}.{ending}\"");
-    Ok(ResponseWithHeaders { response, headers: vec![("content-disposition", disposition)] })
+    Ok(ResponseWithHeaders {
+        response,
+        headers: vec![("content-disposition", disposition)],
+    })
 }
 
 struct DownloadWriter<'a> {
@@ -76,9 +101,15 @@ impl DownloadWriter<'_> {
         criteria: &SearchCriteria,
         ranges: Vec<(i32, Range<i64>)>,
     ) -> Result<(), SearchAbortReason> {
-        let renderer = RecordRenderer { masks: service.settings.masks.for_topic(self.topic), reader: &service.reader };
+        let renderer = RecordRenderer {
+            masks: service.settings.masks.for_topic(self.topic),
+            reader: &service.reader,
+        };
         if self.format == Format::Csv {
-            self.body_sender.send(CSV_HEADER_ROW.into()).await.map_err(|_| SearchAbortReason::Disconnected)?;
+            self.body_sender
+                .send(CSV_HEADER_ROW.into())
+                .await
+                .map_err(|_| SearchAbortReason::Disconnected)?;
         }
         for (partition, range) in ranges.into_iter().filter(|(_, range)| !range.is_empty()) {
             let options = ConsumerOptions {
@@ -88,15 +119,24 @@ impl DownloadWriter<'_> {
                 ..ConsumerOptions::default()
             };
             let mut consumer = Consumer::new(ctx.client.clone(), options);
-            consumer.assign(self.topic, partition, Start::Offset(range.start)).await?;
+            consumer
+                .assign(self.topic, partition, Start::Offset(range.start))
+                .await?;
             let mut next = range.start;
             while next < range.end && self.remaining_records > 0 {
                 let still = |_| HttpError::new(503, "timed out waiting for records");
-                for records in consumer.poll_with_timeout(STALL_TIMEOUT).await.map_err(still)?? {
+                for records in consumer
+                    .poll_with_timeout(STALL_TIMEOUT)
+                    .await
+                    .map_err(still)??
+                {
                     next = next.max(records.next_offset());
                     let text = self.format_records(&renderer, criteria, &records, range.end)?;
                     if !text.is_empty() {
-                        self.body_sender.send(text.into()).await.map_err(|_| SearchAbortReason::Disconnected)?;
+                        self.body_sender
+                            .send(text.into())
+                            .await
+                            .map_err(|_| SearchAbortReason::Disconnected)?;
                     }
                 }
                 tokio::task::yield_now().await;
@@ -126,15 +166,25 @@ impl DownloadWriter<'_> {
         Ok(text)
     }
 
-    fn format_line(&self, renderer: &RecordRenderer<'_>, partition: i32, record: &RecordView<'_>) -> String {
-        let key = renderer.key(record).map_or(Value::Null, |part| part.to_produce_json());
-        let value = renderer.value(record).map_or(Value::Null, |part| part.to_produce_json());
+    fn format_line(
+        &self,
+        renderer: &RecordRenderer<'_>,
+        partition: i32,
+        record: &RecordView<'_>,
+    ) -> String {
+        let key = renderer
+            .key(record)
+            .map_or(Value::Null, |part| part.to_produce_json());
+        let value = renderer
+            .value(record)
+            .map_or(Value::Null, |part| part.to_produce_json());
         let headers: Vec<Value> = renderer
             .headers(record)
             .into_iter()
             .map(|(name, value)| {
-                let value =
-                    value.map(|value| crate::render::DecodedField::without_schema(value.into()).to_produce_json());
+                let value = value.map(|value| {
+                    crate::render::DecodedField::without_schema(value.into()).to_produce_json()
+                });
                 json!({"key": name, "value": value})
             })
             .collect();
@@ -146,7 +196,11 @@ impl DownloadWriter<'_> {
             });
             return format!("{line}\n");
         }
-        let headers = if headers.is_empty() { Value::Null } else { json!(Value::from(headers).to_string()) };
+        let headers = if headers.is_empty() {
+            Value::Null
+        } else {
+            json!(Value::from(headers).to_string())
+        };
         format!(
             "{partition},{offset},{timestamp},{},{},{}\r\n",
             format_csv_cell(&key),
@@ -163,8 +217,8 @@ fn format_csv_cell(value: &Value) -> String {
         Value::String(text) => text.clone(),
         other => other.to_string(),
     };
-    let is_formula =
-        text.starts_with(['=', '+', '-', '@', '\t', '\r']) && record_filter::decimal::Decimal::parse(&text).is_none();
+    let is_formula = text.starts_with(['=', '+', '-', '@', '\t', '\r'])
+        && record_filter::decimal::Decimal::parse(&text).is_none();
     let safe = if is_formula { format!("'{text}") } else { text };
     // Quote an empty string to distinguish it from null.
     match safe.is_empty() || safe.contains(['"', ',', '\n', '\r']) {
@@ -181,11 +235,23 @@ mod tests {
     #[test]
     fn csv_cells_are_quoted_and_formulas_are_escaped() {
         assert_eq!(format_csv_cell(&json!("a,\"b\"\n")), "\"a,\"\"b\"\"\n\"");
-        assert_eq!((format_csv_cell(&Value::Null).as_str(), format_csv_cell(&json!("")).as_str()), ("", "\"\""));
         assert_eq!(
-            (format_csv_cell(&json!("-5.10")).as_str(), format_csv_cell(&json!("=1+1")).as_str()),
+            (
+                format_csv_cell(&Value::Null).as_str(),
+                format_csv_cell(&json!("")).as_str()
+            ),
+            ("", "\"\"")
+        );
+        assert_eq!(
+            (
+                format_csv_cell(&json!("-5.10")).as_str(),
+                format_csv_cell(&json!("=1+1")).as_str()
+            ),
             ("-5.10", "'=1+1")
         );
-        assert_eq!(format_csv_cell(&json!({"hex": "00ff"})), "\"{\"\"hex\"\":\"\"00ff\"\"}\"");
+        assert_eq!(
+            format_csv_cell(&json!({"hex": "00ff"})),
+            "\"{\"\"hex\"\":\"\"00ff\"\"}\""
+        );
     }
 }

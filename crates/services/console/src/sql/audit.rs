@@ -13,21 +13,30 @@ use std::sync::LazyLock;
 const API: &str = "SubmitSqlStatement";
 const VERBS: &str = "ALTER ASSERT COPY CREATE DELETE DROP INSERT PAUSE RESUME TERMINATE UPDATE";
 /// The words that can stand between a statement's verb and its object.
-const QUALIFIERS: &str =
-    "CONNECTOR EXISTS FROM IF INTO MATERIALIZED NOT OR QUERY REPLACE SINK SOURCE STREAM TABLE TOPIC TYPE VIEW";
+const QUALIFIERS: &str = "CONNECTOR EXISTS FROM IF INTO MATERIALIZED NOT OR QUERY REPLACE SINK SOURCE STREAM TABLE TOPIC TYPE VIEW";
 const MAX_WORDS: usize = 10;
 const MAX_NAME_CHARS: usize = 255;
 
 /// Matches a leading keyword, name, quoted name or variable reference.
 static WORD: LazyLock<Regex> = LazyLock::new(|| {
-    Regex::new(r#"^(?:(?:[A-Za-z0-9_.]|\$\{[A-Za-z0-9_]+\})+|`[^`\n]*`|"[^"\n]*")"#).expect("the pattern is valid")
+    Regex::new(r#"^(?:(?:[A-Za-z0-9_.]|\$\{[A-Za-z0-9_]+\})+|`[^`\n]*`|"[^"\n]*")"#)
+        .expect("the pattern is valid")
 });
 
 /// Logs a statement, and reports it to the node's audit log if there is one. `is_allowed` says whether the console
 /// passes the statement on. The SQL server records its own permission checks.
-pub(super) fn record(service: &ConsoleService, ctx: &UserContext, client_ip: IpAddr, sql: &str, is_allowed: bool) {
+pub(super) fn record(
+    service: &ConsoleService,
+    ctx: &UserContext,
+    client_ip: IpAddr,
+    sql: &str,
+    is_allowed: bool,
+) {
     let statement = kind_and_object(sql);
-    let (principal, cluster) = (&ctx.user.to_string(), service.settings.cluster_name.as_deref());
+    let (principal, cluster) = (
+        &ctx.user.to_string(),
+        service.settings.cluster_name.as_deref(),
+    );
     tracing::info!(principal, %client_ip, cluster, statement, api = API, allowed = is_allowed, "SQL change requested");
     if let Some(audit) = &service.audit_callback {
         let operation = match statement.split(' ').next() {
@@ -35,17 +44,34 @@ pub(super) fn record(service: &ConsoleService, ctx: &UserContext, client_ip: IpA
             Some("DROP") => Operation::Delete,
             _ => Operation::Alter,
         };
-        let resource = Resource { name: &format!("sql/{statement}"), ..Resource::CLUSTER };
-        audit(&AuthzDecision { api: API, principal, client_ip, operation, resource, is_allowed });
+        let resource = Resource {
+            name: &format!("sql/{statement}"),
+            ..Resource::CLUSTER
+        };
+        audit(&AuthzDecision {
+            api: API,
+            principal,
+            client_ip,
+            operation,
+            resource,
+            is_allowed,
+        });
     }
 }
 
 /// Returns a statement up to the name of its object, such as `DROP TABLE prices`, or `OTHER` if its verb is unknown.
 fn kind_and_object(statement: &str) -> String {
     let (mut words, mut rest) = (Vec::new(), skip_comments(statement));
-    while let Some(word) = WORD.find(rest).map(|word| word.as_str()).filter(|_| words.len() < MAX_WORDS) {
+    while let Some(word) = WORD
+        .find(rest)
+        .map(|word| word.as_str())
+        .filter(|_| words.len() < MAX_WORDS)
+    {
         let keywords = if words.is_empty() { VERBS } else { QUALIFIERS };
-        let Some(keyword) = keywords.split(' ').find(|keyword| keyword.eq_ignore_ascii_case(word)) else {
+        let Some(keyword) = keywords
+            .split(' ')
+            .find(|keyword| keyword.eq_ignore_ascii_case(word))
+        else {
             if !words.is_empty() {
                 words.push(word.chars().take(MAX_NAME_CHARS).collect());
             }
@@ -54,7 +80,11 @@ fn kind_and_object(statement: &str) -> String {
         words.push(keyword.to_owned());
         rest = skip_comments(&rest[word.len()..]);
     }
-    if words.is_empty() { "OTHER".to_owned() } else { words.join(" ") }
+    if words.is_empty() {
+        "OTHER".to_owned()
+    } else {
+        words.join(" ")
+    }
 }
 
 #[cfg(test)]
@@ -64,9 +94,18 @@ mod tests {
     #[test]
     fn entry_names_the_kind_and_object_but_no_literal_or_comment() {
         for (statement, expected) in [
-            ("create or replace stream s with (password='hunter2')", "CREATE OR REPLACE STREAM s"),
-            ("-- hunter2\nDROP /* hunter2 */ TABLE IF EXISTS `a b`;", "DROP TABLE IF EXISTS `a b`"),
-            ("INSERT INTO t_${n} VALUES ('hunter2', 1234)", "INSERT INTO t_${n}"),
+            (
+                "create or replace stream s with (password='hunter2')",
+                "CREATE OR REPLACE STREAM s",
+            ),
+            (
+                "-- hunter2\nDROP /* hunter2 */ TABLE IF EXISTS `a b`;",
+                "DROP TABLE IF EXISTS `a b`",
+            ),
+            (
+                "INSERT INTO t_${n} VALUES ('hunter2', 1234)",
+                "INSERT INTO t_${n}",
+            ),
             ("TERMINATE CSAS_A_1;", "TERMINATE CSAS_A_1"),
             ("ALTER SYSTEM 'password'='hunter2'", "ALTER SYSTEM"),
             ("COPY (SELECT 'hunter2') TO 'f'", "COPY"),

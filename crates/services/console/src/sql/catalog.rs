@@ -33,7 +33,11 @@ impl Catalog {
             masks: service.settings.masks.clone(),
         };
         let listings = executor(service)?.list(request).await;
-        Ok(Catalog(listings.map_err(|error| HttpError::new(503, error.to_string()))?.unwrap_or_default()))
+        Ok(Catalog(
+            listings
+                .map_err(|error| HttpError::new(503, error.to_string()))?
+                .unwrap_or_default(),
+        ))
     }
 
     /// Responds with the streams, tables, views and topics that a statement can read.
@@ -53,23 +57,45 @@ impl Catalog {
             json!({"name": topic.name, "kind": "topic", "is_internal": is_internal})
         };
         let topics = ctx.admin.list_topics().await?;
-        let sources: Vec<Value> = self.sources().map(source).chain(topics.iter().map(topic)).collect();
-        Ok(ok_json_response(&json!({"has_server": !self.0.is_null(), "sources": sources})))
+        let sources: Vec<Value> = self
+            .sources()
+            .map(source)
+            .chain(topics.iter().map(topic))
+            .collect();
+        Ok(ok_json_response(
+            &json!({"has_server": !self.0.is_null(), "sources": sources}),
+        ))
     }
 
     /// Responds with the persistent queries. The topic of a source is null if the user may not see that source.
     pub(super) async fn queries_response(&self, ctx: &UserContext) -> HandlerResult {
-        let declared: BTreeMap<&str, &str> =
-            self.sources().filter_map(|source| source["name"].as_str().zip(source["topic"].as_str())).collect();
-        let mut names = self.queries().flat_map(|query| items(&query["sources"])).filter_map(Value::as_str);
+        let declared: BTreeMap<&str, &str> = self
+            .sources()
+            .filter_map(|source| source["name"].as_str().zip(source["topic"].as_str()))
+            .collect();
+        let mut names = self
+            .queries()
+            .flat_map(|query| items(&query["sources"]))
+            .filter_map(Value::as_str);
         let are_all_declared = names.all(|name| declared.contains_key(name));
-        let topics = if are_all_declared { Vec::new() } else { ctx.admin.list_topics().await? };
+        let topics = if are_all_declared {
+            Vec::new()
+        } else {
+            ctx.admin.list_topics().await?
+        };
         // A source that was not declared is a topic, whose name is case-insensitive unless it was quoted.
         let topic_of = |name: &str| {
-            let matching = topics.iter().map(|topic| &*topic.name).filter(|topic| topic.eq_ignore_ascii_case(name));
-            declared.get(name).copied().or_else(|| matching.min_by_key(|topic| *topic != name))
+            let matching = topics
+                .iter()
+                .map(|topic| &*topic.name)
+                .filter(|topic| topic.eq_ignore_ascii_case(name));
+            declared
+                .get(name)
+                .copied()
+                .or_else(|| matching.min_by_key(|topic| *topic != name))
         };
-        let source = |name: &Value| json!({"name": name, "topic": name.as_str().and_then(topic_of)});
+        let source =
+            |name: &Value| json!({"name": name, "topic": name.as_str().and_then(topic_of)});
         let query = |query: &Value| {
             json!({
                 "id": query["id"],
@@ -84,7 +110,9 @@ impl Catalog {
             })
         };
         let queries: Vec<Value> = self.queries().map(query).collect();
-        Ok(ok_json_response(&json!({"has_server": !self.0.is_null(), "queries": queries})))
+        Ok(ok_json_response(
+            &json!({"has_server": !self.0.is_null(), "queries": queries}),
+        ))
     }
 
     fn sources(&self) -> impl Iterator<Item = &Value> {

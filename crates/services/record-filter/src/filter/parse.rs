@@ -22,7 +22,12 @@ pub struct SyntaxError {
 
 impl fmt::Display for SyntaxError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "at character {}: {}; {SYNTAX_HINT}", self.position + 1, self.message)
+        write!(
+            f,
+            "at character {}: {}; {SYNTAX_HINT}",
+            self.position + 1,
+            self.message
+        )
     }
 }
 
@@ -34,12 +39,18 @@ enum Token {
     Symbol(&'static str),
 }
 
-const SYMBOLS: [&str; 18] =
-    ["==", "!=", "<>", "<=", ">=", "&&", "||", "=", "<", ">", "~", "!", "(", ")", "[", "]", ".", ","];
+const SYMBOLS: [&str; 18] = [
+    "==", "!=", "<>", "<=", ">=", "&&", "||", "=", "<", ">", "~", "!", "(", ")", "[", "]", ".", ",",
+];
 
 pub(super) fn parse(text: &str) -> Result<Expression, SyntaxError> {
     let (tokens, end) = (tokenize(text)?, text.chars().count());
-    let mut parser = Parser { tokens, position: 0, end, depth: 0 };
+    let mut parser = Parser {
+        tokens,
+        position: 0,
+        end,
+        depth: 0,
+    };
     let expression = parser.parse_or()?;
     match parser.tokens.get(parser.position) {
         None => Ok(expression),
@@ -53,8 +64,8 @@ fn tokenize(text: &str) -> Result<Vec<(usize, Token)>, SyntaxError> {
     let (mut at, mut tokens) = (0, Vec::new());
     while let Some(&first) = characters.get(at) {
         let start = at;
-        let is_number =
-            first.is_ascii_digit() || (first == '-' && characters.get(at + 1).is_some_and(char::is_ascii_digit));
+        let is_number = first.is_ascii_digit()
+            || (first == '-' && characters.get(at + 1).is_some_and(char::is_ascii_digit));
         let token = if first.is_whitespace() {
             at += 1;
             continue;
@@ -64,16 +75,28 @@ fn tokenize(text: &str) -> Result<Vec<(usize, Token)>, SyntaxError> {
             Token::QuotedString(text)
         } else if is_number || first.is_alphabetic() || first == '_' {
             let is_part = |one: &char| {
-                one.is_alphanumeric() || matches!(one, '_' | '-') || (is_number && matches!(one, '.' | '+'))
+                one.is_alphanumeric()
+                    || matches!(one, '_' | '-')
+                    || (is_number && matches!(one, '.' | '+'))
             };
-            at += characters[at..].iter().take_while(|one| is_part(one)).count();
+            at += characters[at..]
+                .iter()
+                .take_while(|one| is_part(one))
+                .count();
             Token::Word(characters[start..at].iter().collect())
         } else {
-            let is_next =
-                |symbol: &&&str| symbol.chars().enumerate().all(|(i, one)| characters.get(at + i) == Some(&one));
+            let is_next = |symbol: &&&str| {
+                symbol
+                    .chars()
+                    .enumerate()
+                    .all(|(i, one)| characters.get(at + i) == Some(&one))
+            };
             let symbol = SYMBOLS.iter().find(is_next);
             let reason = || format!("unexpected character `{first}`");
-            let symbol = symbol.ok_or_else(|| SyntaxError { position: start, message: reason() })?;
+            let symbol = symbol.ok_or_else(|| SyntaxError {
+                position: start,
+                message: reason(),
+            })?;
             at += symbol.len();
             Token::Symbol(symbol)
         };
@@ -93,7 +116,12 @@ fn parse_quoted(characters: &[char], start: usize) -> Result<(String, usize), Sy
                 at += 1;
             }
             Some(_) => return Ok((text, at + 1)),
-            None => return Err(SyntaxError { position: start, message: "unterminated string".to_owned() }),
+            None => {
+                return Err(SyntaxError {
+                    position: start,
+                    message: "unterminated string".to_owned(),
+                });
+            }
         }
         at += 1;
     }
@@ -108,7 +136,13 @@ struct Parser {
 
 impl Parser {
     fn syntax_error(&self, reason: impl Into<String>) -> SyntaxError {
-        SyntaxError { position: self.tokens.get(self.position).map_or(self.end, |(at, _)| *at), message: reason.into() }
+        SyntaxError {
+            position: self
+                .tokens
+                .get(self.position)
+                .map_or(self.end, |(at, _)| *at),
+            message: reason.into(),
+        }
     }
 
     fn consume_symbol(&mut self, symbol: &str) -> bool {
@@ -118,8 +152,7 @@ impl Parser {
     }
 
     fn consume_word(&mut self, word: &str) -> bool {
-        let is_next =
-            matches!(self.tokens.get(self.position), Some((_, Token::Word(next))) if next.eq_ignore_ascii_case(word));
+        let is_next = matches!(self.tokens.get(self.position), Some((_, Token::Word(next))) if next.eq_ignore_ascii_case(word));
         self.position += usize::from(is_next);
         is_next
     }
@@ -129,7 +162,11 @@ impl Parser {
         while self.consume_word("or") || self.consume_symbol("||") {
             any.push(self.parse_and()?);
         }
-        Ok(if any.len() == 1 { any.remove(0) } else { Expression::Any(any) })
+        Ok(if any.len() == 1 {
+            any.remove(0)
+        } else {
+            Expression::Any(any)
+        })
     }
 
     fn parse_and(&mut self) -> Result<Expression, SyntaxError> {
@@ -137,13 +174,19 @@ impl Parser {
         while self.consume_word("and") || self.consume_symbol("&&") {
             all.push(self.parse_term()?);
         }
-        Ok(if all.len() == 1 { all.remove(0) } else { Expression::All(all) })
+        Ok(if all.len() == 1 {
+            all.remove(0)
+        } else {
+            Expression::All(all)
+        })
     }
 
     fn parse_term(&mut self) -> Result<Expression, SyntaxError> {
         self.depth += 1;
         if self.depth > MAX_DEPTH {
-            return Err(self.syntax_error(format!("parentheses are nested more than {MAX_DEPTH} levels deep")));
+            return Err(self.syntax_error(format!(
+                "parentheses are nested more than {MAX_DEPTH} levels deep"
+            )));
         }
         let one = if self.consume_word("not") || self.consume_symbol("!") {
             Expression::Not(Box::new(self.parse_term()?))
@@ -169,11 +212,15 @@ impl Parser {
         if self.consume_word("matches") || self.consume_symbol("~") {
             let at = self.position;
             let pattern = self.parse_literal()?.unwrap_or_default();
-            let built = RegexBuilder::new(&pattern).size_limit(PATTERN_BYTES_MAX).build();
-            return built.map(|pattern| Expression::Test(operand, Predicate::Matches(pattern))).map_err(|error| {
-                self.position = at;
-                self.syntax_error(format!("invalid pattern: {error}"))
-            });
+            let built = RegexBuilder::new(&pattern)
+                .size_limit(PATTERN_BYTES_MAX)
+                .build();
+            return built
+                .map(|pattern| Expression::Test(operand, Predicate::Matches(pattern)))
+                .map_err(|error| {
+                    self.position = at;
+                    self.syntax_error(format!("invalid pattern: {error}"))
+                });
         }
         let operators = [
             ("==", CompareOp::Equal),
@@ -185,13 +232,22 @@ impl Parser {
             ("<", CompareOp::Less),
             (">", CompareOp::Greater),
         ];
-        let Some((_, op)) = operators.into_iter().find(|(symbol, _)| self.consume_symbol(symbol)) else {
+        let Some((_, op)) = operators
+            .into_iter()
+            .find(|(symbol, _)| self.consume_symbol(symbol))
+        else {
             return Err(self.syntax_error("expected one of = != < <= > >= contains matches"));
         };
         match (self.parse_literal()?, op) {
-            (Some(text), op) => Ok(Expression::Test(operand, Predicate::Compare(op, Literal::new(&text)))),
+            (Some(text), op) => Ok(Expression::Test(
+                operand,
+                Predicate::Compare(op, Literal::new(&text)),
+            )),
             (None, CompareOp::Equal) => Ok(Expression::Test(operand, Predicate::IsNull)),
-            (None, CompareOp::NotEqual) => Ok(Expression::Not(Box::new(Expression::Test(operand, Predicate::IsNull)))),
+            (None, CompareOp::NotEqual) => Ok(Expression::Not(Box::new(Expression::Test(
+                operand,
+                Predicate::IsNull,
+            )))),
             (None, _) => Err(self.syntax_error("null can only be compared with = or !=")),
         }
     }
@@ -202,7 +258,8 @@ impl Parser {
             Some((_, Token::QuotedString(text))) => Some(text.clone()),
             Some((_, Token::Word(word))) if word.eq_ignore_ascii_case("null") => None,
             Some((_, Token::Word(word)))
-                if matches!(word.as_str(), "true" | "false") || crate::decimal::Decimal::parse(word).is_some() =>
+                if matches!(word.as_str(), "true" | "false")
+                    || crate::decimal::Decimal::parse(word).is_some() =>
             {
                 Some(word.clone())
             }
@@ -216,7 +273,9 @@ impl Parser {
         let word = match self.tokens.get(self.position) {
             Some((_, Token::Word(word))) => word.to_ascii_lowercase(),
             _ => {
-                return Err(self.syntax_error("expected one of value, key, header, partition, offset, timestamp, size"));
+                return Err(self.syntax_error(
+                    "expected one of value, key, header, partition, offset, timestamp, size",
+                ));
             }
         };
         self.position += 1;
@@ -225,7 +284,9 @@ impl Parser {
             "key" => return Ok(Operand::Key(self.parse_path()?)),
             "header" | "headers" => match self.parse_path()?.as_slice() {
                 [] => {
-                    return Err(self.syntax_error("expected a header name, such as header.trace or header['trace-id']"));
+                    return Err(self.syntax_error(
+                        "expected a header name, such as header.trace or header['trace-id']",
+                    ));
                 }
                 steps => Operand::Header(steps.iter().map(step_name).collect::<Vec<_>>().join(".")),
             },
@@ -253,12 +314,16 @@ impl Parser {
                 return Ok(path);
             }
             let step = match self.tokens.get(self.position) {
-                Some((_, Token::Word(word))) if is_bracket => word.parse().ok().map(PathStep::Index),
+                Some((_, Token::Word(word))) if is_bracket => {
+                    word.parse().ok().map(PathStep::Index)
+                }
                 Some((_, Token::Word(word))) => Some(PathStep::Field(word.clone())),
                 Some((_, Token::QuotedString(text))) => Some(PathStep::Field(text.clone())),
                 _ => None,
             };
-            path.push(step.ok_or_else(|| self.syntax_error("expected a field name, or a number in brackets"))?);
+            path.push(step.ok_or_else(|| {
+                self.syntax_error("expected a field name, or a number in brackets")
+            })?);
             self.position += 1;
             if is_bracket && !self.consume_symbol("]") {
                 return Err(self.syntax_error("`]` is missing"));

@@ -21,7 +21,9 @@ fn filter_matches(expression: &str) -> bool {
         value: Some(Cow::Borrowed(value)),
         headers: &headers,
     };
-    RecordFilter::parse(expression).expect(expression).matches(&record)
+    RecordFilter::parse(expression)
+        .expect(expression)
+        .matches(&record)
 }
 
 #[test]
@@ -75,9 +77,18 @@ fn tombstone_differs_from_the_text_null() {
     let matches = |value: Option<&'static [u8]>, expression: &str| {
         let none = Headers::new;
         let (partition, offset, timestamp, size, key) = (0, 0, 0, 0, None);
-        let record =
-            DecodedRecord { partition, offset, timestamp, size, key, value: value.map(Cow::Borrowed), headers: &none };
-        RecordFilter::parse(expression).expect(expression).matches(&record)
+        let record = DecodedRecord {
+            partition,
+            offset,
+            timestamp,
+            size,
+            key,
+            value: value.map(Cow::Borrowed),
+            headers: &none,
+        };
+        RecordFilter::parse(expression)
+            .expect(expression)
+            .matches(&record)
     };
     assert!(matches(None, "value = null") && !matches(Some(b"null"), "value = null"));
     assert!(matches(Some(b"null"), "value = 'null'") && !matches(None, "value = 'null'"));
@@ -100,7 +111,10 @@ fn syntax_error_reports_its_position() {
         ("value > null", 12, "can only be compared"),
     ] {
         let error = RecordFilter::parse(text).expect_err(text);
-        assert!(error.position == at && error.message.contains(reason), "{text}: {error:?}");
+        assert!(
+            error.position == at && error.message.contains(reason),
+            "{text}: {error:?}"
+        );
     }
     let deep = "(".repeat(100_000);
     assert!(
@@ -123,7 +137,13 @@ fn key_filter_matches_exactly_and_text_filter_matches_substrings() {
         value: None,
         headers: &none,
     };
-    let all = RecordFilter::all_of(vec![RecordFilter::with_key("lagos-7"), RecordFilter::containing("gos")]);
+    let all = RecordFilter::all_of(vec![
+        RecordFilter::with_key("lagos-7"),
+        RecordFilter::containing("gos"),
+    ]);
     assert!(all.matches(&record));
-    assert!(!RecordFilter::with_key("lagos").matches(&record) && !RecordFilter::containing("Lagos").matches(&record));
+    assert!(
+        !RecordFilter::with_key("lagos").matches(&record)
+            && !RecordFilter::containing("Lagos").matches(&record)
+    );
 }

@@ -8,16 +8,29 @@ use schema_formats::rest::{percent_decode, percent_encode};
 use serde_json::{Value, json};
 
 /// The attributes of an ACL.
-const ACL_ATTRIBUTES: [&str; 7] =
-    ["resource_type", "resource_name", "pattern_type", "principal", "host", "operation", "permission"];
+const ACL_ATTRIBUTES: [&str; 7] = [
+    "resource_type",
+    "resource_name",
+    "pattern_type",
+    "principal",
+    "host",
+    "operation",
+    "permission",
+];
 
 impl V3Request<'_> {
     pub(super) async fn route_acls(&self) -> HandlerResult {
         let admin = &self.proxy.admin;
         match self.method {
             "GET" => {
-                let acls = admin.acls(&parse_acl_filter(&self.parse_acl_query()?)?).await?;
-                let query = if self.query.is_empty() { String::new() } else { format!("?{}", self.query) };
+                let acls = admin
+                    .acls(&parse_acl_filter(&self.parse_acl_query()?)?)
+                    .await?;
+                let query = if self.query.is_empty() {
+                    String::new()
+                } else {
+                    format!("?{}", self.query)
+                };
                 let path = self.cluster_path(&format!("/acls{query}"));
                 Ok(Reply::ok(self.list_json(
                     "KafkaAclList",
@@ -27,15 +40,23 @@ impl V3Request<'_> {
             }
             "POST" => {
                 admin.create_acls(&[self.new_acl()?]).await?;
-                Ok(Reply { status: 201, ..Reply::no_content() })
+                Ok(Reply {
+                    status: 201,
+                    ..Reply::no_content()
+                })
             }
             "DELETE" => {
                 let attributes = self.parse_acl_query()?;
                 if attributes.is_empty() {
-                    return Err(ProxyError::new(400, "specify at least one attribute to select the ACLs to delete"));
+                    return Err(ProxyError::new(
+                        400,
+                        "specify at least one attribute to select the ACLs to delete",
+                    ));
                 }
                 let deleted = admin.delete_acls(&parse_acl_filter(&attributes)?).await?;
-                Ok(Reply::ok(json!({"data": deleted.iter().map(|acl| self.acl_json(acl)).collect::<Vec<_>>()})))
+                Ok(Reply::ok(
+                    json!({"data": deleted.iter().map(|acl| self.acl_json(acl)).collect::<Vec<_>>()}),
+                ))
             }
             _ => Err(ProxyError::method_not_allowed()),
         }
@@ -47,21 +68,38 @@ impl V3Request<'_> {
             let (name, value) = part.split_once('=').unwrap_or((part, ""));
             let name = ACL_ATTRIBUTES.into_iter().find(|known| *known == name);
             let name = name.ok_or_else(|| {
-                ProxyError::new(400, format!("unknown ACL attribute; expected one of {}", ACL_ATTRIBUTES.join(", ")))
+                ProxyError::new(
+                    400,
+                    format!(
+                        "unknown ACL attribute; expected one of {}",
+                        ACL_ATTRIBUTES.join(", ")
+                    ),
+                )
             })?;
             Ok((name, percent_decode(&value.replace('+', " "))))
         };
-        self.query.split('&').filter(|part| !part.is_empty()).map(pair).collect()
+        self.query
+            .split('&')
+            .filter(|part| !part.is_empty())
+            .map(pair)
+            .collect()
     }
 
     fn new_acl(&self) -> Result<Acl, ProxyError> {
         let body = self.parse_json_body(&ACL_ATTRIBUTES)?;
         let text = |name: &str| {
-            let found = body.get(name).and_then(Value::as_str).filter(|text| !text.is_empty());
+            let found = body
+                .get(name)
+                .and_then(Value::as_str)
+                .filter(|text| !text.is_empty());
             found.ok_or_else(|| ProxyError::new(400, format!("{name} is missing")))
         };
         Ok(Acl {
-            resource_type: find_by_name(ResourceType::ALL, text("resource_type")?, ResourceType::name)?,
+            resource_type: find_by_name(
+                ResourceType::ALL,
+                text("resource_type")?,
+                ResourceType::name,
+            )?,
             name: text("resource_name")?.into(),
             pattern: find_by_name(PatternType::ALL, text("pattern_type")?, PatternType::name)?,
             principal: text("principal")?.into(),
@@ -72,14 +110,39 @@ impl V3Request<'_> {
     }
 
     fn acl_json(&self, acl: &Acl) -> Value {
-        let Acl { resource_type, name, pattern, principal, host, operation, permission } = acl;
-        let values =
-            [resource_type.name(), &**name, pattern.name(), &**principal, &**host, operation.name(), permission.name()];
-        let pairs = ACL_ATTRIBUTES.iter().zip(values).map(|(name, value)| format!("{name}={}", percent_encode(value)));
-        let address = format!("{}{}?{}", self.base, self.cluster_path("/acls"), pairs.collect::<Vec<_>>().join("&"));
-        let mut json =
-            json!({"kind": "KafkaAcl", "metadata": {"self": address}, "cluster_id": self.proxy.cluster_id()});
-        ACL_ATTRIBUTES.iter().zip(values).for_each(|(name, value)| json[*name] = json!(value));
+        let Acl {
+            resource_type,
+            name,
+            pattern,
+            principal,
+            host,
+            operation,
+            permission,
+        } = acl;
+        let values = [
+            resource_type.name(),
+            &**name,
+            pattern.name(),
+            &**principal,
+            &**host,
+            operation.name(),
+            permission.name(),
+        ];
+        let pairs = ACL_ATTRIBUTES
+            .iter()
+            .zip(values)
+            .map(|(name, value)| format!("{name}={}", percent_encode(value)));
+        let address = format!(
+            "{}{}?{}",
+            self.base,
+            self.cluster_path("/acls"),
+            pairs.collect::<Vec<_>>().join("&")
+        );
+        let mut json = json!({"kind": "KafkaAcl", "metadata": {"self": address}, "cluster_id": self.proxy.cluster_id()});
+        ACL_ATTRIBUTES
+            .iter()
+            .zip(values)
+            .for_each(|(name, value)| json[*name] = json!(value));
         json
     }
 }
@@ -92,24 +155,40 @@ fn parse_acl_filter(attributes: &[(&'static str, String)]) -> Result<AclFilter, 
             continue;
         }
         match *name {
-            "resource_type" => filter.resource_type = Some(find_by_name(ResourceType::ALL, value, ResourceType::name)?),
+            "resource_type" => {
+                filter.resource_type =
+                    Some(find_by_name(ResourceType::ALL, value, ResourceType::name)?)
+            }
             "resource_name" => filter.name = Some(value.as_str().into()),
             "pattern_type" if value == "MATCH" => filter.pattern = PatternFilter::Match,
             "pattern_type" => {
-                filter.pattern = PatternFilter::Exact(find_by_name(PatternType::ALL, value, PatternType::name)?)
+                filter.pattern =
+                    PatternFilter::Exact(find_by_name(PatternType::ALL, value, PatternType::name)?)
             }
             "principal" => filter.principal = Some(value.as_str().into()),
             "host" => filter.host = Some(value.as_str().into()),
-            "operation" => filter.operation = Some(find_by_name(Operation::ALL, value, Operation::name)?),
+            "operation" => {
+                filter.operation = Some(find_by_name(Operation::ALL, value, Operation::name)?)
+            }
             _ => filter.permission = Some(find_by_name(Permission::ALL, value, Permission::name)?),
         }
     }
     Ok(filter)
 }
 
-fn find_by_name<T: Copy>(all: &[T], text: &str, name: fn(T) -> &'static str) -> Result<T, ProxyError> {
-    all.iter().copied().find(|one| name(*one).eq_ignore_ascii_case(text)).ok_or_else(|| {
-        let known: Vec<&str> = all.iter().map(|one| name(*one)).collect();
-        ProxyError::new(400, format!("invalid value {text}: expected one of {}", known.join(", ")))
-    })
+fn find_by_name<T: Copy>(
+    all: &[T],
+    text: &str,
+    name: fn(T) -> &'static str,
+) -> Result<T, ProxyError> {
+    all.iter()
+        .copied()
+        .find(|one| name(*one).eq_ignore_ascii_case(text))
+        .ok_or_else(|| {
+            let known: Vec<&str> = all.iter().map(|one| name(*one)).collect();
+            ProxyError::new(
+                400,
+                format!("invalid value {text}: expected one of {}", known.join(", ")),
+            )
+        })
 }

@@ -38,7 +38,10 @@ impl V3Request<'_> {
                 rendered,
             )));
         };
-        let group = groups.iter().find(|group| group.id == *id).ok_or_else(ProxyError::not_found)?;
+        let group = groups
+            .iter()
+            .find(|group| group.id == *id)
+            .ok_or_else(ProxyError::not_found)?;
         if rest.is_empty() {
             return Ok(Reply::ok(self.group_json(group).await?));
         }
@@ -46,11 +49,21 @@ impl V3Request<'_> {
         let location = format!("/consumer-groups/{id}");
         Ok(Reply::ok(match rest {
             ["consumers"] => {
-                let consumers = members.iter().map(|member| self.consumer_json(id, member)).collect();
-                self.list_json("KafkaConsumerList", &self.cluster_path(&format!("{location}/consumers")), consumers)
+                let consumers = members
+                    .iter()
+                    .map(|member| self.consumer_json(id, member))
+                    .collect();
+                self.list_json(
+                    "KafkaConsumerList",
+                    &self.cluster_path(&format!("{location}/consumers")),
+                    consumers,
+                )
             }
             ["consumers", member, rest @ ..] => {
-                let member = members.iter().find(|known| known.id == *member).ok_or_else(ProxyError::not_found)?;
+                let member = members
+                    .iter()
+                    .find(|known| known.id == *member)
+                    .ok_or_else(ProxyError::not_found)?;
                 match rest {
                     [] => self.consumer_json(id, member),
                     ["assignments"] => self.assignments_json(id, member),
@@ -60,13 +73,23 @@ impl V3Request<'_> {
             ["lags"] => {
                 let lags = self.lags(id, &members).await?;
                 let lags = lags.iter().map(|lag| self.lag_json(id, lag)).collect();
-                self.list_json("KafkaConsumerLagList", &self.cluster_path(&format!("{location}/lags")), lags)
+                self.list_json(
+                    "KafkaConsumerLagList",
+                    &self.cluster_path(&format!("{location}/lags")),
+                    lags,
+                )
             }
             ["lags", topic, "partitions", partition] => {
                 let lags = self.lags(id, &members).await?;
-                let is_match =
-                    |lag: &&PartitionLag<'_>| lag.topic == *topic && lag.partition.to_string() == **partition;
-                self.lag_json(id, lags.iter().find(is_match).ok_or_else(ProxyError::not_found)?)
+                let is_match = |lag: &&PartitionLag<'_>| {
+                    lag.topic == *topic && lag.partition.to_string() == **partition
+                };
+                self.lag_json(
+                    id,
+                    lags.iter()
+                        .find(is_match)
+                        .ok_or_else(ProxyError::not_found)?,
+                )
             }
             ["lag-summary"] => self.lag_summary_json(id, &self.lags(id, &members).await?)?,
             _ => return Err(ProxyError::not_found()),
@@ -104,11 +127,16 @@ impl V3Request<'_> {
     }
 
     fn assignments_json(&self, group: &str, member: &GroupMember) -> Value {
-        let path = format!("/consumer-groups/{group}/consumers/{}/assignments", member.id);
+        let path = format!(
+            "/consumer-groups/{group}/consumers/{}/assignments",
+            member.id
+        );
         let one = |topic: &str, partition: i32| {
             let location = format!("{topic}/partitions/{partition}");
-            let name =
-                format!("/consumer-group={group}/consumer={}/assignment={topic}/partition={partition}", member.id);
+            let name = format!(
+                "/consumer-group={group}/consumer={}/assignment={topic}/partition={partition}",
+                member.id
+            );
             self.resource_json("KafkaConsumerAssignment", &format!("{path}/{location}"), &name, json!({
                 "consumer_group_id": group, "consumer_id": member.id, "topic_name": topic, "partition_id": partition,
                 "partition": self.related_link(&format!("/topics/{location}")),
@@ -116,27 +144,61 @@ impl V3Request<'_> {
             }))
         };
         let assigned = member.assignment.iter().flatten();
-        let all = assigned.flat_map(|(topic, numbers)| numbers.iter().map(move |number| (topic, *number)));
+        let all = assigned
+            .flat_map(|(topic, numbers)| numbers.iter().map(move |number| (topic, *number)));
         let all = all.map(|(topic, number)| one(topic, number)).collect();
-        self.list_json("KafkaConsumerAssignmentList", &self.cluster_path(&path), all)
+        self.list_json(
+            "KafkaConsumerAssignmentList",
+            &self.cluster_path(&path),
+            all,
+        )
     }
 
-    async fn lags<'m>(&self, group: &str, members: &'m [GroupMember]) -> Result<Vec<PartitionLag<'m>>, ProxyError> {
+    async fn lags<'m>(
+        &self,
+        group: &str,
+        members: &'m [GroupMember],
+    ) -> Result<Vec<PartitionLag<'m>>, ProxyError> {
         let mut lags = Vec::new();
-        for ((topic, partition), committed) in self.proxy.admin.group_offsets(group, Isolation::ReadCommitted).await? {
-            let end = self.proxy.client.offset_range(&topic, partition, Isolation::ReadUncommitted).await?.1;
+        for ((topic, partition), committed) in self
+            .proxy
+            .admin
+            .group_offsets(group, Isolation::ReadCommitted)
+            .await?
+        {
+            let end = self
+                .proxy
+                .client
+                .offset_range(&topic, partition, Isolation::ReadUncommitted)
+                .await?
+                .1;
             let reads = |member: &&GroupMember| {
-                let assigned = member.assignment.as_ref().and_then(|assignment| assignment.get(&topic));
+                let assigned = member
+                    .assignment
+                    .as_ref()
+                    .and_then(|assignment| assignment.get(&topic));
                 assigned.is_some_and(|numbers| numbers.contains(&partition))
             };
             let member = members.iter().find(reads);
-            lags.push(PartitionLag { topic, partition, committed: committed.offset, end, member });
+            lags.push(PartitionLag {
+                topic,
+                partition,
+                committed: committed.offset,
+                end,
+                member,
+            });
         }
         Ok(lags)
     }
 
     fn lag_json(&self, group: &str, lag: &PartitionLag<'_>) -> Value {
-        let PartitionLag { topic, partition, committed, end, member } = lag;
+        let PartitionLag {
+            topic,
+            partition,
+            committed,
+            end,
+            member,
+        } = lag;
         let path = format!("/consumer-groups/{group}/lags/{topic}/partitions/{partition}");
         let name = format!("/consumer-group={group}/lag={topic}/partition={partition}");
         self.resource_json(
@@ -154,11 +216,19 @@ impl V3Request<'_> {
     }
 
     /// Returns the maximum and total lag.
-    fn lag_summary_json(&self, group: &str, lags: &[PartitionLag<'_>]) -> Result<Value, ProxyError> {
-        let most = lags.iter().max_by_key(|lag| lag.record_count()).ok_or_else(ProxyError::not_found)?;
+    fn lag_summary_json(
+        &self,
+        group: &str,
+        lags: &[PartitionLag<'_>],
+    ) -> Result<Value, ProxyError> {
+        let most = lags
+            .iter()
+            .max_by_key(|lag| lag.record_count())
+            .ok_or_else(ProxyError::not_found)?;
         let member = most.member;
-        let consumer =
-            member.map(|member| self.related_link(&format!("/consumer-groups/{group}/consumers/{}", member.id)));
+        let consumer = member.map(|member| {
+            self.related_link(&format!("/consumer-groups/{group}/consumers/{}", member.id))
+        });
         let path = format!("/consumer-groups/{group}/lag-summary");
         Ok(self.resource_json(
             "KafkaConsumerGroupLagSummary",

@@ -19,10 +19,20 @@ impl V3Request<'_> {
         moves.retain(is_match);
         if partition == WILDCARD {
             let path = self.cluster_path(&format!("/topics/{topic}/partitions/-/reassignment"));
-            let moves = moves.iter().map(|found| self.reassignment_json(found)).collect();
-            return Ok(Reply::ok(self.list_json("KafkaReassignmentList", &path, moves)));
+            let moves = moves
+                .iter()
+                .map(|found| self.reassignment_json(found))
+                .collect();
+            return Ok(Reply::ok(self.list_json(
+                "KafkaReassignmentList",
+                &path,
+                moves,
+            )));
         }
-        moves.first().map(|found| Reply::ok(self.reassignment_json(found))).ok_or_else(ProxyError::not_found)
+        moves
+            .first()
+            .map(|found| Reply::ok(self.reassignment_json(found)))
+            .ok_or_else(ProxyError::not_found)
     }
 
     fn reassignment_json(&self, found: &Reassignment) -> Value {

@@ -15,8 +15,14 @@ pub(crate) fn find_incompatibilities(
     writer: &Schema,
     labels: ReaderWriterLabels,
 ) -> Vec<Incompatibility> {
-    let mut check =
-        CompatibilityChecker { reader, writer, labels, cache: BTreeMap::new(), depth: 0, differences: Vec::new() };
+    let mut check = CompatibilityChecker {
+        reader,
+        writer,
+        labels,
+        cache: BTreeMap::new(),
+        depth: 0,
+        differences: Vec::new(),
+    };
     check.check_nodes(&reader.root, &writer.root, "/");
     check.differences
 }
@@ -41,7 +47,9 @@ impl CompatibilityChecker<'_> {
                     self.check_union_branch(reader, branch, &child_path(path, index));
                 }
             }
-            (_, TypeKind::Union(branches)) => branches.iter().for_each(|branch| self.check_nodes(reader, branch, path)),
+            (_, TypeKind::Union(branches)) => branches
+                .iter()
+                .for_each(|branch| self.check_nodes(reader, branch, path)),
             (TypeKind::Union(_), _) => self.check_union_branch(reader, writer, path),
             (TypeKind::Array(reader), TypeKind::Array(writer)) => {
                 self.check_nodes(reader, writer, &child_path(path, "items"))
@@ -49,7 +57,9 @@ impl CompatibilityChecker<'_> {
             (TypeKind::Map(reader), TypeKind::Map(writer)) => {
                 self.check_nodes(reader, writer, &child_path(path, "values"))
             }
-            (TypeKind::Named(reader), TypeKind::Named(writer)) => self.check_named(*reader, *writer, path),
+            (TypeKind::Named(reader), TypeKind::Named(writer)) => {
+                self.check_named(*reader, *writer, path)
+            }
             _ if can_read(&reader.kind, &writer.kind) => {}
             _ => self.report_type_mismatch(reader, writer, path),
         }
@@ -57,7 +67,9 @@ impl CompatibilityChecker<'_> {
 
     /// Checks that the reader's union has a branch for the writer's type.
     fn check_union_branch(&mut self, union: &TypeNode, writer: &TypeNode, path: &str) {
-        let TypeKind::Union(branches) = &union.kind else { return };
+        let TypeKind::Union(branches) = &union.kind else {
+            return;
+        };
         let before = self.differences.len();
         for branch in branches {
             self.check_nodes(branch, writer, path);
@@ -70,7 +82,10 @@ impl CompatibilityChecker<'_> {
             "The {} schema is missing a type inside a union field at path '{path}' in the {} schema",
             self.labels.reader, self.labels.writer
         );
-        let detail = format!("reader union lacking writer type: {}", type_label(self.writer, writer));
+        let detail = format!(
+            "reader union lacking writer type: {}",
+            type_label(self.writer, writer)
+        );
         self.add_difference("MISSING_UNION_BRANCH", path, description, detail);
     }
 
@@ -78,31 +93,47 @@ impl CompatibilityChecker<'_> {
         if let Some(known) = self.cache.get(&(reader, writer)) {
             // Report at least one cached difference even if the limit has been reached. Otherwise the caller would
             // treat this incompatible type as compatible.
-            let capacity = MAX_DIFFERENCES.saturating_sub(self.differences.len()).max(1);
-            self.differences.extend(known.iter().take(capacity).cloned());
+            let capacity = MAX_DIFFERENCES
+                .saturating_sub(self.differences.len())
+                .max(1);
+            self.differences
+                .extend(known.iter().take(capacity).cloned());
             return;
         }
         if self.depth > MAX_DEPTH {
-            let description = format!("The types at path '{path}' are nested more than {MAX_DEPTH} levels deep");
-            return self.add_difference("NESTED_TOO_DEEP", path, description, format!("{MAX_DEPTH}"));
+            let description =
+                format!("The types at path '{path}' are nested more than {MAX_DEPTH} levels deep");
+            return self.add_difference(
+                "NESTED_TOO_DEEP",
+                path,
+                description,
+                format!("{MAX_DEPTH}"),
+            );
         }
         self.cache.insert((reader, writer), Vec::new());
         let before = self.differences.len();
         self.depth += 1;
         self.check_definitions(&self.reader.names[reader], &self.writer.names[writer], path);
         self.depth -= 1;
-        self.cache.insert((reader, writer), self.differences[before..].to_vec());
+        self.cache
+            .insert((reader, writer), self.differences[before..].to_vec());
     }
 
     fn check_definitions(&mut self, reader: &NamedType, writer: &NamedType, path: &str) {
-        let ReaderWriterLabels { reader: new, writer: old } = self.labels;
+        let ReaderWriterLabels {
+            reader: new,
+            writer: old,
+        } = self.labels;
         match (&reader.body, &writer.body) {
             (NamedTypeBody::Record { .. }, NamedTypeBody::Record { .. })
             | (NamedTypeBody::Enum { .. }, NamedTypeBody::Enum { .. })
             | (NamedTypeBody::Fixed { .. }, NamedTypeBody::Fixed { .. })
                 if !names_match(reader, &writer.name) =>
             {
-                let description = format!("The name of the schema has changed (path '{}')", child_path(path, "name"));
+                let description = format!(
+                    "The name of the schema has changed (path '{}')",
+                    child_path(path, "name")
+                );
                 self.add_difference(
                     "NAME_MISMATCH",
                     path,
@@ -110,14 +141,33 @@ impl CompatibilityChecker<'_> {
                     format!("expected: {}", writer.name.full_name()),
                 );
             }
-            (NamedTypeBody::Record { fields: readers, .. }, NamedTypeBody::Record { fields: writers, .. }) => {
+            (
+                NamedTypeBody::Record {
+                    fields: readers, ..
+                },
+                NamedTypeBody::Record {
+                    fields: writers, ..
+                },
+            ) => {
                 for (index, field) in readers.iter().enumerate() {
-                    self.check_field(field, writers, &child_path(&child_path(path, "fields"), index));
+                    self.check_field(
+                        field,
+                        writers,
+                        &child_path(&child_path(path, "fields"), index),
+                    );
                 }
             }
-            (NamedTypeBody::Enum { symbols, default }, NamedTypeBody::Enum { symbols: written, .. }) => {
-                let missing: Vec<&str> =
-                    written.iter().filter(|symbol| !symbols.contains(symbol)).map(String::as_str).collect();
+            (
+                NamedTypeBody::Enum { symbols, default },
+                NamedTypeBody::Enum {
+                    symbols: written, ..
+                },
+            ) => {
+                let missing: Vec<&str> = written
+                    .iter()
+                    .filter(|symbol| !symbols.contains(symbol))
+                    .map(String::as_str)
+                    .collect();
                 if !missing.is_empty() && default.is_none() {
                     let path = child_path(path, "symbols");
                     let description = format!(
@@ -131,7 +181,9 @@ impl CompatibilityChecker<'_> {
                     );
                 }
             }
-            (NamedTypeBody::Fixed { size }, NamedTypeBody::Fixed { size: written }) if size != written => {
+            (NamedTypeBody::Fixed { size }, NamedTypeBody::Fixed { size: written })
+                if size != written =>
+            {
                 let path = child_path(path, "size");
                 let description = format!(
                     "The size of FIXED type field at path '{path}' in the {new} schema does not match with the {old} schema"
@@ -149,42 +201,74 @@ impl CompatibilityChecker<'_> {
     }
 
     fn check_field(&mut self, field: &Field, writers: &[Field], path: &str) {
-        let is_match = |writer: &&Field| writer.name == field.name || field.aliases.contains(&writer.name);
+        let is_match =
+            |writer: &&Field| writer.name == field.name || field.aliases.contains(&writer.name);
         let mut written = writers.iter().filter(is_match);
         match (written.next(), written.next()) {
-            (Some(writer), None) => self.check_nodes(&field.node, &writer.node, &child_path(path, "type")),
+            (Some(writer), None) => {
+                self.check_nodes(&field.node, &writer.node, &child_path(path, "type"))
+            }
             (Some(_), Some(_)) => {
                 let description = format!(
                     "The field '{}' at path '{path}' in the {} schema matches more than one field of the {} schema",
                     field.name, self.labels.reader, self.labels.writer
                 );
-                self.add_difference("READER_FIELD_AMBIGUOUS", path, description, field.name.clone());
+                self.add_difference(
+                    "READER_FIELD_AMBIGUOUS",
+                    path,
+                    description,
+                    field.name.clone(),
+                );
             }
             (None, _) if field.default.is_none() => {
                 let description = format!(
                     "The field '{}' at path '{path}' in the {} schema has no default value and is missing in the {} schema",
                     field.name, self.labels.reader, self.labels.writer
                 );
-                self.add_difference("READER_FIELD_MISSING_DEFAULT_VALUE", path, description, field.name.clone());
+                self.add_difference(
+                    "READER_FIELD_MISSING_DEFAULT_VALUE",
+                    path,
+                    description,
+                    field.name.clone(),
+                );
             }
             (None, _) => {}
         }
     }
 
     fn report_type_mismatch(&mut self, reader: &TypeNode, writer: &TypeNode, path: &str) {
-        self.report_kind_mismatch(&type_label(self.reader, reader), &type_label(self.writer, writer), path);
+        self.report_kind_mismatch(
+            &type_label(self.reader, reader),
+            &type_label(self.writer, writer),
+            path,
+        );
     }
 
     fn report_kind_mismatch(&mut self, reader: &str, writer: &str, path: &str) {
-        let ReaderWriterLabels { reader: new, writer: old } = self.labels;
-        let description =
-            format!("The type (path '{path}') of a field in the {new} schema does not match with the {old} schema");
+        let ReaderWriterLabels {
+            reader: new,
+            writer: old,
+        } = self.labels;
+        let description = format!(
+            "The type (path '{path}') of a field in the {new} schema does not match with the {old} schema"
+        );
         let detail = format!("reader type: {reader} not compatible with writer type: {writer}");
         self.add_difference("TYPE_MISMATCH", path, description, detail);
     }
 
-    fn add_difference(&mut self, reason: &'static str, path: &str, description: String, detail: String) {
-        self.differences.push(Incompatibility { reason, path: path.to_owned(), description, detail: Some(detail) });
+    fn add_difference(
+        &mut self,
+        reason: &'static str,
+        path: &str,
+        description: String,
+        detail: String,
+    ) {
+        self.differences.push(Incompatibility {
+            reason,
+            path: path.to_owned(),
+            description,
+            detail: Some(detail),
+        });
     }
 }
 
@@ -193,7 +277,10 @@ fn can_read(reader: &TypeKind, writer: &TypeKind) -> bool {
     match writer {
         TypeKind::Null => matches!(reader, TypeKind::Null),
         TypeKind::Boolean => matches!(reader, TypeKind::Boolean),
-        TypeKind::Int => matches!(reader, TypeKind::Int | TypeKind::Long | TypeKind::Float | TypeKind::Double),
+        TypeKind::Int => matches!(
+            reader,
+            TypeKind::Int | TypeKind::Long | TypeKind::Float | TypeKind::Double
+        ),
         TypeKind::Long => matches!(reader, TypeKind::Long | TypeKind::Float | TypeKind::Double),
         TypeKind::Float => matches!(reader, TypeKind::Float | TypeKind::Double),
         TypeKind::Double => matches!(reader, TypeKind::Double),

@@ -14,7 +14,11 @@ pub(super) fn to_text(bytes: &[u8], scale: usize) -> Option<String> {
         return None;
     }
     let is_negative = bytes.first().is_some_and(|byte| byte & 0x80 != 0);
-    let mut rest = if is_negative { negate(bytes) } else { bytes.to_vec() };
+    let mut rest = if is_negative {
+        negate(bytes)
+    } else {
+        bytes.to_vec()
+    };
     let mut digits = Vec::new();
     while digits.len() <= scale || rest.iter().any(|byte| *byte != 0) {
         let mut remainder = 0;
@@ -39,7 +43,11 @@ pub(super) fn to_text(bytes: &[u8], scale: usize) -> Option<String> {
 /// # Errors
 /// Returns an error if the text is not a number, or has more than `scale` fractional digits or more than `precision`
 /// digits in total.
-pub(super) fn from_text(text: &str, scale: usize, precision: usize) -> Result<Vec<u8>, ValidationError> {
+pub(super) fn from_text(
+    text: &str,
+    scale: usize,
+    precision: usize,
+) -> Result<Vec<u8>, ValidationError> {
     let digits = scaled_digits(text, scale)?;
     if digits.len() > precision.min(MAX_DIGITS) {
         let max_integer_digits = precision.min(MAX_DIGITS).saturating_sub(scale);
@@ -55,7 +63,11 @@ pub(super) fn from_text(text: &str, scale: usize, precision: usize) -> Result<Ve
             (*byte, carry) = (product as u8, product >> 8);
         }
     }
-    let bytes = if text.starts_with('-') { negate(&bytes) } else { bytes };
+    let bytes = if text.starts_with('-') {
+        negate(&bytes)
+    } else {
+        bytes
+    };
     // Strip redundant leading 0x00 or 0xff bytes, which are only sign extension.
     let is_spare = |pair: &&[u8]| pair[0] == if pair[1] & 0x80 == 0 { 0 } else { 0xff };
     let spare = bytes.windows(2).take_while(is_spare).count();
@@ -78,7 +90,9 @@ fn scaled_digits(text: &str, scale: usize) -> Result<Vec<u8>, ValidationError> {
     for _ in missing..0 {
         // When reducing the scale, only trailing zeros may be dropped. Dropping any other digit would change the value.
         if !matches!(digits.pop(), None | Some(b'0')) {
-            return Err(ValidationError(format!("{text} has more than {scale} digits after the decimal point")));
+            return Err(ValidationError(format!(
+                "{text} has more than {scale} digits after the decimal point"
+            )));
         }
     }
     let leading = digits.iter().take_while(|digit| **digit == b'0').count();
@@ -91,7 +105,11 @@ fn scaled_digits(text: &str, scale: usize) -> Result<Vec<u8>, ValidationError> {
 
 /// Sign-extends the number to `size` bytes. Returns `None` if it needs more.
 pub(super) fn sign_extend(bytes: &[u8], size: usize) -> Option<Vec<u8>> {
-    let sign = if bytes.first().is_some_and(|byte| byte & 0x80 != 0) { 0xff } else { 0 };
+    let sign = if bytes.first().is_some_and(|byte| byte & 0x80 != 0) {
+        0xff
+    } else {
+        0
+    };
     let missing = size.checked_sub(bytes.len())?;
     Some([vec![sign; missing], bytes.to_vec()].concat())
 }
@@ -136,10 +154,20 @@ mod tests {
     #[test]
     fn out_of_range_decimal_is_rejected() {
         assert!(from_text("1.005", 2, 10).is_err(), "a digit would be lost");
-        assert_eq!(from_text("1.500", 2, 10).expect("extra trailing zeros should be accepted"), [0, 150]);
-        assert!(from_text("100000000", 2, 10).is_err(), "eleven digits exceed the precision");
+        assert_eq!(
+            from_text("1.500", 2, 10).expect("extra trailing zeros should be accepted"),
+            [0, 150]
+        );
+        assert!(
+            from_text("100000000", 2, 10).is_err(),
+            "eleven digits exceed the precision"
+        );
         assert!(from_text("1e32000", 2, 10).is_err());
-        assert!(["", "-", ".", "1.2.3", "0x1", "NaN", "1e"].iter().all(|text| from_text(text, 2, 10).is_err()));
+        assert!(
+            ["", "-", ".", "1.2.3", "0x1", "NaN", "1e"]
+                .iter()
+                .all(|text| from_text(text, 2, 10).is_err())
+        );
         assert_eq!(to_text(&[1; BYTES_MAX + 1], 0), None);
         assert_eq!(to_text(&[], 2).as_deref(), Some("0.00"));
         assert_eq!(sign_extend(&[0, 0x80], 1), None);

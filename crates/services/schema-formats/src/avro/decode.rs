@@ -16,16 +16,26 @@ pub(super) fn decode(schema: &Schema, bytes: &[u8]) -> Result<Value, ValidationE
 }
 
 /// Decodes a value of a type within the schema.
-pub(super) fn decode_node(schema: &Schema, node: &TypeNode, bytes: &[u8]) -> Result<Value, ValidationError> {
-    let (remaining_value_budget, mut memory) = (bytes.len() + EMPTY_VALUES_MAX, MemoryBudget::default());
+pub(super) fn decode_node(
+    schema: &Schema,
+    node: &TypeNode,
+    bytes: &[u8],
+) -> Result<Value, ValidationError> {
+    let (remaining_value_budget, mut memory) =
+        (bytes.len() + EMPTY_VALUES_MAX, MemoryBudget::default());
     memory.reserve(bytes.len())?;
-    let mut decoder = Decoder { schema, remaining: bytes, remaining_value_budget, memory };
+    let mut decoder = Decoder {
+        schema,
+        remaining: bytes,
+        remaining_value_budget,
+        memory,
+    };
     let value = decoder.read_value(node, 0)?;
     match decoder.remaining.len() {
         0 => Ok(value),
-        left => {
-            Err(ValidationError(format!("{left} bytes remain after the value: it was written with a different schema")))
-        }
+        left => Err(ValidationError(format!(
+            "{left} bytes remain after the value: it was written with a different schema"
+        ))),
     }
 }
 
@@ -39,11 +49,16 @@ struct Decoder<'a> {
 impl<'a> Decoder<'a> {
     fn read_value(&mut self, node: &TypeNode, depth: usize) -> Result<Value, ValidationError> {
         if depth > MAX_DEPTH {
-            return Err(ValidationError(format!("values are nested more than {MAX_DEPTH} levels deep")));
+            return Err(ValidationError(format!(
+                "values are nested more than {MAX_DEPTH} levels deep"
+            )));
         }
-        self.remaining_value_budget = self.remaining_value_budget.checked_sub(1).ok_or_else(|| {
-            ValidationError("the data has too many values that take zero bytes, such as nulls".to_owned())
-        })?;
+        self.remaining_value_budget =
+            self.remaining_value_budget.checked_sub(1).ok_or_else(|| {
+                ValidationError(
+                    "the data has too many values that take zero bytes, such as nulls".to_owned(),
+                )
+            })?;
         self.memory.reserve(VALUE_BYTES)?;
         Ok(match &node.kind {
             TypeKind::Null => Value::Null,
@@ -69,14 +84,20 @@ impl<'a> Decoder<'a> {
             TypeKind::Map(inner) => {
                 let mut values = Vec::new();
                 self.read_blocks(|decoder| {
-                    values.push((decoder.read_string()?, decoder.read_value(inner, depth + 1)?));
+                    values.push((
+                        decoder.read_string()?,
+                        decoder.read_value(inner, depth + 1)?,
+                    ));
                     Ok(())
                 })?;
                 Value::Map(values)
             }
             TypeKind::Union(branches) => {
                 let index = self.read_index("branch", branches.len())?;
-                Value::Union(index, Box::new(self.read_value(&branches[index], depth + 1)?))
+                Value::Union(
+                    index,
+                    Box::new(self.read_value(&branches[index], depth + 1)?),
+                )
             }
             TypeKind::Named(name_index) => self.read_named(*name_index, depth)?,
         })
@@ -86,8 +107,11 @@ impl<'a> Decoder<'a> {
         let schema = self.schema;
         match &schema.names[name_index].body {
             NamedTypeBody::Record { fields, .. } => {
-                self.memory.reserve(fields.iter().map(|field| field.name.len()).sum())?;
-                let fields = fields.iter().map(|field| self.read_value(&field.node, depth + 1));
+                self.memory
+                    .reserve(fields.iter().map(|field| field.name.len()).sum())?;
+                let fields = fields
+                    .iter()
+                    .map(|field| self.read_value(&field.node, depth + 1));
                 Ok(Value::Record(fields.collect::<Result<_, _>>()?))
             }
             NamedTypeBody::Enum { symbols, .. } => {
@@ -121,12 +145,18 @@ impl<'a> Decoder<'a> {
     fn read_index(&mut self, label: &str, count: usize) -> Result<usize, ValidationError> {
         let index = self.read_long()?;
         let found = usize::try_from(index).ok().filter(|index| *index < count);
-        found.ok_or_else(|| ValidationError(format!("{label} index {index} is out of range: there are only {count}")))
+        found.ok_or_else(|| {
+            ValidationError(format!(
+                "{label} index {index} is out of range: there are only {count}"
+            ))
+        })
     }
 
     fn read_bytes(&mut self) -> Result<&'a [u8], ValidationError> {
         let len = self.read_long()?;
-        self.take(usize::try_from(len).map_err(|_| ValidationError(format!("invalid length {len}")))?)
+        self.take(
+            usize::try_from(len).map_err(|_| ValidationError(format!("invalid length {len}")))?,
+        )
     }
 
     fn read_string(&mut self) -> Result<String, ValidationError> {
@@ -138,19 +168,26 @@ impl<'a> Decoder<'a> {
 
     fn take(&mut self, len: usize) -> Result<&'a [u8], ValidationError> {
         let (head, rest) = self.remaining.split_at_checked(len).ok_or_else(|| {
-            ValidationError(format!("unexpected end of data: needed {len} bytes, but {} remain", self.remaining.len()))
+            ValidationError(format!(
+                "unexpected end of data: needed {len} bytes, but {} remain",
+                self.remaining.len()
+            ))
         })?;
         self.remaining = rest;
         Ok(head)
     }
 
     fn read_byte_array<const N: usize>(&mut self) -> Result<[u8; N], ValidationError> {
-        Ok(self.take(N)?.try_into().expect("the slice should have the requested length"))
+        Ok(self
+            .take(N)?
+            .try_into()
+            .expect("the slice should have the requested length"))
     }
 
     fn read_int(&mut self) -> Result<i32, ValidationError> {
         let value = self.read_long()?;
-        i32::try_from(value).map_err(|_| ValidationError(format!("{value} is out of range for an int")))
+        i32::try_from(value)
+            .map_err(|_| ValidationError(format!("{value} is out of range for an int")))
     }
 
     fn read_long(&mut self) -> Result<i64, ValidationError> {
@@ -166,6 +203,8 @@ impl<'a> Decoder<'a> {
                 return Ok((value >> 1) as i64 ^ -((value & 1) as i64));
             }
         }
-        Err(ValidationError("a variable-length integer is longer than 64 bits".to_owned()))
+        Err(ValidationError(
+            "a variable-length integer is longer than 64 bits".to_owned(),
+        ))
     }
 }

@@ -10,15 +10,33 @@ use serde_json::Value as Json;
 /// unions of similar types could make encoding run indefinitely.
 const VALUES_MAX: usize = 10_000_000;
 
-pub(super) fn encode(schema: &Schema, json: &Json, form: JsonForm) -> Result<Vec<u8>, ValidationError> {
-    let mut encoder = Encoder { schema, form, remaining_value_budget: VALUES_MAX, out: Vec::new() };
+pub(super) fn encode(
+    schema: &Schema,
+    json: &Json,
+    form: JsonForm,
+) -> Result<Vec<u8>, ValidationError> {
+    let mut encoder = Encoder {
+        schema,
+        form,
+        remaining_value_budget: VALUES_MAX,
+        out: Vec::new(),
+    };
     encoder.write_value(&schema.root, json, 0)?;
     Ok(encoder.out)
 }
 
 /// Encodes a field's default, which the schema gives as JSON.
-pub(super) fn encode_default(schema: &Schema, node: &TypeNode, json: &Json) -> Result<Vec<u8>, ValidationError> {
-    let mut encoder = Encoder { schema, form: JsonForm::Avro, remaining_value_budget: VALUES_MAX, out: Vec::new() };
+pub(super) fn encode_default(
+    schema: &Schema,
+    node: &TypeNode,
+    json: &Json,
+) -> Result<Vec<u8>, ValidationError> {
+    let mut encoder = Encoder {
+        schema,
+        form: JsonForm::Avro,
+        remaining_value_budget: VALUES_MAX,
+        out: Vec::new(),
+    };
     encoder.write_value(node, json, 0)?;
     Ok(encoder.out)
 }
@@ -31,26 +49,40 @@ struct Encoder<'a> {
 }
 
 impl Encoder<'_> {
-    fn write_value(&mut self, node: &TypeNode, json: &Json, depth: usize) -> Result<(), ValidationError> {
+    fn write_value(
+        &mut self,
+        node: &TypeNode,
+        json: &Json,
+        depth: usize,
+    ) -> Result<(), ValidationError> {
         if depth > MAX_DEPTH {
-            return Err(ValidationError(format!("values are nested more than {MAX_DEPTH} levels deep")));
+            return Err(ValidationError(format!(
+                "values are nested more than {MAX_DEPTH} levels deep"
+            )));
         }
-        self.remaining_value_budget = self
-            .remaining_value_budget
-            .checked_sub(1)
-            .ok_or_else(|| ValidationError(format!("the data has more than {VALUES_MAX} values")))?;
+        self.remaining_value_budget =
+            self.remaining_value_budget.checked_sub(1).ok_or_else(|| {
+                ValidationError(format!("the data has more than {VALUES_MAX} values"))
+            })?;
         let carried = match self.form.is_human_readable() {
             true => LogicalType::from_node(self.schema, node).parse_human_readable(json)?,
             false => None,
         };
         let json = carried.as_ref().unwrap_or(json);
-        let mismatch =
-            || ValidationError(format!("expected {}, found {}", node.name(self.schema), truncated_json_text(json)));
+        let mismatch = || {
+            ValidationError(format!(
+                "expected {}, found {}",
+                node.name(self.schema),
+                truncated_json_text(json)
+            ))
+        };
         match (&node.kind, json) {
             (TypeKind::Null, Json::Null) => {}
             (TypeKind::Boolean, Json::Bool(value)) => self.out.push(u8::from(*value)),
             (TypeKind::Int, _) => {
-                let value = json_to_integer(json).and_then(|value| i32::try_from(value).ok()).ok_or_else(mismatch)?;
+                let value = json_to_integer(json)
+                    .and_then(|value| i32::try_from(value).ok())
+                    .ok_or_else(mismatch)?;
                 self.write_long(i64::from(value));
             }
             (TypeKind::Long, _) => {
@@ -72,7 +104,9 @@ impl Encoder<'_> {
             }
             (TypeKind::Array(inner), Json::Array(items)) => {
                 self.write_block(items.len(), |encoder| {
-                    items.iter().try_for_each(|item| encoder.write_value(inner, item, depth + 1))
+                    items
+                        .iter()
+                        .try_for_each(|item| encoder.write_value(inner, item, depth + 1))
                 })?;
             }
             (TypeKind::Map(inner), Json::Object(entries)) => {
@@ -100,17 +134,31 @@ impl Encoder<'_> {
         let schema = self.schema;
         match (&schema.names[name_index].body, json) {
             (NamedTypeBody::Record { fields, .. }, Json::Object(object)) => {
-                if let Some(unknown) = object.keys().find(|key| !fields.iter().any(|field| field.name == **key)) {
+                if let Some(unknown) = object
+                    .keys()
+                    .find(|key| !fields.iter().any(|field| field.name == **key))
+                {
                     let name = schema.names[name_index].name.full_name();
-                    return Err(ValidationError(format!("record {name} has no field \"{unknown}\"")));
+                    return Err(ValidationError(format!(
+                        "record {name} has no field \"{unknown}\""
+                    )));
                 }
                 for field in fields {
                     // If the field is missing, use its default. Defaults are written in the schema, so they always use
                     // Avro's JSON encoding, whatever form the input uses.
-                    let default = || field.default.as_ref().map(|default| (default, JsonForm::Avro));
-                    let value = object.get(&field.name).map(|value| (value, self.form)).or_else(default);
-                    let (value, form) =
-                        value.ok_or_else(|| ValidationError(format!("field \"{}\" is missing", field.name)))?;
+                    let default = || {
+                        field
+                            .default
+                            .as_ref()
+                            .map(|default| (default, JsonForm::Avro))
+                    };
+                    let value = object
+                        .get(&field.name)
+                        .map(|value| (value, self.form))
+                        .or_else(default);
+                    let (value, form) = value.ok_or_else(|| {
+                        ValidationError(format!("field \"{}\" is missing", field.name))
+                    })?;
                     let outer = std::mem::replace(&mut self.form, form);
                     let written = self.write_value(&field.node, value, depth + 1);
                     self.form = outer;
@@ -122,13 +170,16 @@ impl Encoder<'_> {
             }
             (NamedTypeBody::Enum { symbols, .. }, Json::String(symbol)) => {
                 let index = symbols.iter().position(|known| known == symbol);
-                let index =
-                    index.ok_or_else(|| ValidationError(format!("{json} is not one of {}", symbols.join(", "))))?;
+                let index = index.ok_or_else(|| {
+                    ValidationError(format!("{json} is not one of {}", symbols.join(", ")))
+                })?;
                 self.write_long(index as i64);
                 Ok(())
             }
             (NamedTypeBody::Fixed { size }, Json::String(text)) => {
-                let bytes = bytes_from_json_string(text).filter(|bytes| bytes.len() == *size).ok_or_else(mismatch)?;
+                let bytes = bytes_from_json_string(text)
+                    .filter(|bytes| bytes.len() == *size)
+                    .ok_or_else(mismatch)?;
                 self.out.extend(bytes);
                 Ok(())
             }
@@ -136,11 +187,21 @@ impl Encoder<'_> {
         }
     }
 
-    fn write_union(&mut self, branches: &[TypeNode], json: &Json, depth: usize) -> Result<(), ValidationError> {
+    fn write_union(
+        &mut self,
+        branches: &[TypeNode],
+        json: &Json,
+        depth: usize,
+    ) -> Result<(), ValidationError> {
         let start = self.out.len();
-        let tagged = json.as_object().filter(|object| object.len() == 1).and_then(|object| object.iter().next());
+        let tagged = json
+            .as_object()
+            .filter(|object| object.len() == 1)
+            .and_then(|object| object.iter().next());
         if let Some((tag, inner)) = tagged
-            && let Some(index) = branches.iter().position(|branch| branch.name(self.schema) == *tag)
+            && let Some(index) = branches
+                .iter()
+                .position(|branch| branch.name(self.schema) == *tag)
         {
             self.write_long(index as i64);
             if self.write_value(&branches[index], inner, depth + 1).is_ok() {
@@ -161,7 +222,11 @@ impl Encoder<'_> {
         }
         Err(ValidationError(match reasons.len() {
             1..=3 => reasons.join("; "),
-            _ => format!("{} matches none of the union's {} types", truncated_json_text(json), branches.len()),
+            _ => format!(
+                "{} matches none of the union's {} types",
+                truncated_json_text(json),
+                branches.len()
+            ),
         }))
     }
 
@@ -195,7 +260,9 @@ impl Encoder<'_> {
 
 /// Converts a JSON number to an integer. Accepts `5.0`, but never truncates a fraction.
 fn json_to_integer(json: &Json) -> Option<i64> {
-    let exact = |value: f64| (value.fract() == 0.0 && value.abs() < 9_007_199_254_740_992.0).then_some(value as i64);
+    let exact = |value: f64| {
+        (value.fract() == 0.0 && value.abs() < 9_007_199_254_740_992.0).then_some(value as i64)
+    };
     json.as_i64().or_else(|| json.as_f64().and_then(exact))
 }
 
@@ -213,7 +280,9 @@ fn json_to_float(json: &Json) -> Option<f64> {
 
 /// Decodes bytes from Avro's JSON encoding: one character per byte, from U+0000 to U+00FF.
 fn bytes_from_json_string(text: &str) -> Option<Vec<u8>> {
-    text.chars().map(|c| u8::try_from(u32::from(c)).ok()).collect()
+    text.chars()
+        .map(|c| u8::try_from(u32::from(c)).ok())
+        .collect()
 }
 
 fn truncated_json_text(json: &Json) -> String {

@@ -7,8 +7,18 @@ use std::collections::BTreeMap;
 
 /// Attribute names that Avro reserves in type definitions. If one of them appears on a type to which it does not apply,
 /// the parser drops the attribute.
-const RESERVED_TYPE_ATTRIBUTES: [&str; 10] =
-    ["doc", "fields", "items", "name", "namespace", "size", "symbols", "values", "type", "aliases"];
+const RESERVED_TYPE_ATTRIBUTES: [&str; 10] = [
+    "doc",
+    "fields",
+    "items",
+    "name",
+    "namespace",
+    "size",
+    "symbols",
+    "values",
+    "type",
+    "aliases",
+];
 const RESERVED_FIELD_ATTRIBUTES: [&str; 6] = ["default", "doc", "name", "order", "type", "aliases"];
 
 type Object = Map<String, Json>;
@@ -19,7 +29,9 @@ pub(super) fn parse(text: &str, imports: &[ReferencedSchema]) -> Result<Schema, 
         let json = parse_json(&import.text)?;
         parser
             .parse_node(&json, None)
-            .map_err(|ValidationError(reason)| ValidationError(format!("in reference {}: {reason}", import.name)))?;
+            .map_err(|ValidationError(reason)| {
+                ValidationError(format!("in reference {}: {reason}", import.name))
+            })?;
     }
     let imported_type_count = parser.names.len();
     let root = parser.parse_node(&parse_json(text)?, None)?;
@@ -28,11 +40,16 @@ pub(super) fn parse(text: &str, imports: &[ReferencedSchema]) -> Result<Schema, 
         .into_iter()
         .map(|named| named.expect("every named type should be complete after parsing"))
         .collect();
-    Ok(Schema { names, imported_type_count, root })
+    Ok(Schema {
+        names,
+        imported_type_count,
+        root,
+    })
 }
 
 fn parse_json(text: &str) -> Result<Json, ValidationError> {
-    serde_json::from_str(text).map_err(|error| ValidationError(format!("the schema is not valid JSON: {error}")))
+    serde_json::from_str(text)
+        .map_err(|error| ValidationError(format!("the schema is not valid JSON: {error}")))
 }
 
 #[derive(Default)]
@@ -44,7 +61,11 @@ struct Parser {
 }
 
 impl Parser {
-    fn parse_node(&mut self, json: &Json, space: Option<&str>) -> Result<TypeNode, ValidationError> {
+    fn parse_node(
+        &mut self,
+        json: &Json,
+        space: Option<&str>,
+    ) -> Result<TypeNode, ValidationError> {
         match json {
             Json::String(name) => self.resolve_name(name, space),
             Json::Array(branches) => self.parse_union(branches, space),
@@ -55,18 +76,35 @@ impl Parser {
 
     fn resolve_name(&self, text: &str, space: Option<&str>) -> Result<TypeNode, ValidationError> {
         if let Some(kind) = parse_primitive(text) {
-            return Ok(TypeNode { kind, attributes: Map::new() });
+            return Ok(TypeNode {
+                kind,
+                attributes: Map::new(),
+            });
         }
         let inside = self.index_by_name.get(&Name::new(text, space).full_name());
         // An unqualified name may also refer to a type in the null namespace.
         let found = inside.or_else(|| self.index_by_name.get(text));
-        let index = found
-            .ok_or_else(|| ValidationError(format!("Undefined schema: {}", Name::new(text, space).full_name())))?;
-        Ok(TypeNode { kind: TypeKind::Named(*index), attributes: Map::new() })
+        let index = found.ok_or_else(|| {
+            ValidationError(format!(
+                "Undefined schema: {}",
+                Name::new(text, space).full_name()
+            ))
+        })?;
+        Ok(TypeNode {
+            kind: TypeKind::Named(*index),
+            attributes: Map::new(),
+        })
     }
 
-    fn parse_union(&mut self, branches: &[Json], space: Option<&str>) -> Result<TypeNode, ValidationError> {
-        let branches = branches.iter().map(|branch| self.parse_node(branch, space)).collect::<Result<Vec<_>, _>>()?;
+    fn parse_union(
+        &mut self,
+        branches: &[Json],
+        space: Option<&str>,
+    ) -> Result<TypeNode, ValidationError> {
+        let branches = branches
+            .iter()
+            .map(|branch| self.parse_node(branch, space))
+            .collect::<Result<Vec<_>, _>>()?;
         let mut seen = Vec::with_capacity(branches.len());
         for branch in &branches {
             let name = match &branch.kind {
@@ -75,25 +113,44 @@ impl Parser {
                 other => format!("{:?}", std::mem::discriminant(other)),
             };
             if seen.contains(&name) {
-                return Err(ValidationError("Duplicate in union: each type may appear only once".to_owned()));
+                return Err(ValidationError(
+                    "Duplicate in union: each type may appear only once".to_owned(),
+                ));
             }
             seen.push(name);
         }
-        Ok(TypeNode { kind: TypeKind::Union(branches), attributes: Map::new() })
+        Ok(TypeNode {
+            kind: TypeKind::Union(branches),
+            attributes: Map::new(),
+        })
     }
 
-    fn parse_object(&mut self, object: &Object, space: Option<&str>) -> Result<TypeNode, ValidationError> {
+    fn parse_object(
+        &mut self,
+        object: &Object,
+        space: Option<&str>,
+    ) -> Result<TypeNode, ValidationError> {
         let name = match object.get("type") {
             Some(Json::String(name)) => name.as_str(),
-            None => return Err(ValidationError(format!("No type: {}", Json::Object(object.clone())))),
+            None => {
+                return Err(ValidationError(format!(
+                    "No type: {}",
+                    Json::Object(object.clone())
+                )));
+            }
             Some(_) => return Err(missing_type_error()),
         };
         let attributes = || custom_attributes(object, &RESERVED_TYPE_ATTRIBUTES);
         let part = |name: &str| {
-            object.get(name).ok_or_else(|| ValidationError(format!("no {name}: {}", Json::Object(object.clone()))))
+            object.get(name).ok_or_else(|| {
+                ValidationError(format!("no {name}: {}", Json::Object(object.clone())))
+            })
         };
         if let Some(kind) = parse_primitive(name) {
-            return Ok(TypeNode { kind, attributes: attributes() });
+            return Ok(TypeNode {
+                kind,
+                attributes: attributes(),
+            });
         }
         match name {
             "array" => Ok(TypeNode {
@@ -105,23 +162,39 @@ impl Parser {
                 attributes: attributes(),
             }),
             "record" | "error" | "enum" | "fixed" => self.parse_named(name, object, space),
-            _ => self.resolve_name(name, space).map_err(|_| missing_type_error()),
+            _ => self
+                .resolve_name(name, space)
+                .map_err(|_| missing_type_error()),
         }
     }
 
-    fn parse_named(&mut self, kind: &str, object: &Object, space: Option<&str>) -> Result<TypeNode, ValidationError> {
-        let text =
-            string_attribute(object, "name")?.ok_or_else(|| ValidationError(format!("No name in schema: {kind}")))?;
+    fn parse_named(
+        &mut self,
+        kind: &str,
+        object: &Object,
+        space: Option<&str>,
+    ) -> Result<TypeNode, ValidationError> {
+        let text = string_attribute(object, "name")?
+            .ok_or_else(|| ValidationError(format!("No name in schema: {kind}")))?;
         let own_space = string_attribute(object, "namespace")?;
         let name = Name::new(text, own_space.or(space));
         check_name(&name.name)?;
-        name.namespace.iter().flat_map(|space| space.split('.')).try_for_each(check_name)?;
+        name.namespace
+            .iter()
+            .flat_map(|space| space.split('.'))
+            .try_for_each(check_name)?;
         if name.namespace.is_none() && parse_primitive(&name.name).is_some() {
-            return Err(ValidationError(format!("Schemas may not be named after primitives: {}", name.name)));
+            return Err(ValidationError(format!(
+                "Schemas may not be named after primitives: {}",
+                name.name
+            )));
         }
         let index = self.names.len();
         if self.index_by_name.insert(name.full_name(), index).is_some() {
-            return Err(ValidationError(format!("Can't redefine: {}", name.full_name())));
+            return Err(ValidationError(format!(
+                "Can't redefine: {}",
+                name.full_name()
+            )));
         }
         self.names.push(None);
         let body = match kind {
@@ -132,48 +205,79 @@ impl Parser {
                 fields: self.parse_fields(object, name.namespace.as_deref())?,
             },
         };
-        let aliases =
-            string_list(object, "aliases")?.iter().map(|alias| Name::new(alias, name.namespace.as_deref())).collect();
+        let aliases = string_list(object, "aliases")?
+            .iter()
+            .map(|alias| Name::new(alias, name.namespace.as_deref()))
+            .collect();
         let mut attributes = custom_attributes(object, &RESERVED_TYPE_ATTRIBUTES);
         if kind == "enum" {
             attributes.shift_remove("default");
         }
         let doc = string_attribute(object, "doc")?.map(str::to_owned);
-        self.names[index] = Some(NamedType { name, doc, aliases, attributes, body });
-        Ok(TypeNode { kind: TypeKind::Named(index), attributes: Map::new() })
+        self.names[index] = Some(NamedType {
+            name,
+            doc,
+            aliases,
+            attributes,
+            body,
+        });
+        Ok(TypeNode {
+            kind: TypeKind::Named(index),
+            attributes: Map::new(),
+        })
     }
 
-    fn parse_fields(&mut self, object: &Object, space: Option<&str>) -> Result<Vec<Field>, ValidationError> {
+    fn parse_fields(
+        &mut self,
+        object: &Object,
+        space: Option<&str>,
+    ) -> Result<Vec<Field>, ValidationError> {
         let Some(Json::Array(items)) = object.get("fields") else {
             return Err(ValidationError("Record has no fields".to_owned()));
         };
         let mut fields: Vec<Field> = Vec::with_capacity(items.len());
         for item in items {
             let Json::Object(item) = item else {
-                return Err(ValidationError(format!("a field is not a JSON object: {item}")));
+                return Err(ValidationError(format!(
+                    "a field is not a JSON object: {item}"
+                )));
             };
             let field = self.parse_field(item, space)?;
             if fields.iter().any(|other| other.name == field.name) {
-                return Err(ValidationError(format!("Duplicate field {} in record", field.name)));
+                return Err(ValidationError(format!(
+                    "Duplicate field {} in record",
+                    field.name
+                )));
             }
             fields.push(field);
         }
         Ok(fields)
     }
 
-    fn parse_field(&mut self, object: &Object, space: Option<&str>) -> Result<Field, ValidationError> {
-        let name = string_attribute(object, "name")?.ok_or_else(|| ValidationError("No field name".to_owned()))?;
+    fn parse_field(
+        &mut self,
+        object: &Object,
+        space: Option<&str>,
+    ) -> Result<Field, ValidationError> {
+        let name = string_attribute(object, "name")?
+            .ok_or_else(|| ValidationError("No field name".to_owned()))?;
         check_name(name)?;
-        let node = object.get("type").ok_or_else(|| ValidationError(format!("No field type: {name}")))?;
-        let node = self.parse_node(node, space).map_err(|ValidationError(reason)| match reason.contains("field ") {
-            true => ValidationError(reason),
-            false => ValidationError(format!("{reason} (field {name})")),
-        })?;
+        let node = object
+            .get("type")
+            .ok_or_else(|| ValidationError(format!("No field type: {name}")))?;
+        let node = self
+            .parse_node(node, space)
+            .map_err(|ValidationError(reason)| match reason.contains("field ") {
+                true => ValidationError(reason),
+                false => ValidationError(format!("{reason} (field {name})")),
+            })?;
         let order = string_attribute(object, "order")?.map(str::to_ascii_lowercase);
         if let Some(order) = &order
             && !["ascending", "descending", "ignore"].contains(&order.as_str())
         {
-            return Err(ValidationError(format!("field {name} has an invalid order: {order}")));
+            return Err(ValidationError(format!(
+                "field {name} has an invalid order: {order}"
+            )));
         }
         Ok(Field {
             name: name.to_owned(),
@@ -207,16 +311,26 @@ fn parse_enum(object: &Object) -> Result<NamedTypeBody, ValidationError> {
         }
     }
     let default = string_attribute(object, "default")?.map(str::to_owned);
-    if let Some(default) = default.as_ref().filter(|default| !symbols.contains(default)) {
-        return Err(ValidationError(format!("The Enum Default: {default} is not in the enum symbol set")));
+    if let Some(default) = default
+        .as_ref()
+        .filter(|default| !symbols.contains(default))
+    {
+        return Err(ValidationError(format!(
+            "The Enum Default: {default} is not in the enum symbol set"
+        )));
     }
     Ok(NamedTypeBody::Enum { symbols, default })
 }
 
 fn parse_fixed(object: &Object) -> Result<NamedTypeBody, ValidationError> {
-    let size = object.get("size").and_then(Json::as_u64).and_then(|size| i32::try_from(size).ok());
+    let size = object
+        .get("size")
+        .and_then(Json::as_u64)
+        .and_then(|size| i32::try_from(size).ok());
     let size = size.ok_or_else(|| ValidationError("Invalid or no size".to_owned()))?;
-    Ok(NamedTypeBody::Fixed { size: size as usize })
+    Ok(NamedTypeBody::Fixed {
+        size: size as usize,
+    })
 }
 
 fn parse_primitive(name: &str) -> Option<TypeKind> {
@@ -235,9 +349,13 @@ fn parse_primitive(name: &str) -> Option<TypeKind> {
 
 fn check_name(name: &str) -> Result<(), ValidationError> {
     let mut chars = name.chars();
-    let first = chars.next().ok_or_else(|| ValidationError("Empty name".to_owned()))?;
+    let first = chars
+        .next()
+        .ok_or_else(|| ValidationError("Empty name".to_owned()))?;
     if !(first.is_alphabetic() || first == '_') {
-        return Err(ValidationError(format!("Illegal initial character: {name}")));
+        return Err(ValidationError(format!(
+            "Illegal initial character: {name}"
+        )));
     }
     match chars.all(|c| c.is_alphanumeric() || c == '_') {
         true => Ok(()),
@@ -245,11 +363,16 @@ fn check_name(name: &str) -> Result<(), ValidationError> {
     }
 }
 
-fn string_attribute<'a>(object: &'a Object, name: &str) -> Result<Option<&'a str>, ValidationError> {
+fn string_attribute<'a>(
+    object: &'a Object,
+    name: &str,
+) -> Result<Option<&'a str>, ValidationError> {
     match object.get(name) {
         None | Some(Json::Null) => Ok(None),
         Some(Json::String(text)) => Ok(Some(text)),
-        Some(other) => Err(ValidationError(format!("`{name}` is not a string: {other}"))),
+        Some(other) => Err(ValidationError(format!(
+            "`{name}` is not a string: {other}"
+        ))),
     }
 }
 
@@ -257,13 +380,18 @@ fn string_list(object: &Object, name: &str) -> Result<Vec<String>, ValidationErr
     let invalid = || ValidationError(format!("`{name}` is not a list of strings"));
     match object.get(name) {
         None => Ok(Vec::new()),
-        Some(Json::Array(items)) => {
-            items.iter().map(|item| item.as_str().map(str::to_owned).ok_or_else(invalid)).collect()
-        }
+        Some(Json::Array(items)) => items
+            .iter()
+            .map(|item| item.as_str().map(str::to_owned).ok_or_else(invalid))
+            .collect(),
         Some(_) => Err(invalid()),
     }
 }
 
 fn custom_attributes(object: &Object, known: &[&str]) -> Map<String, Json> {
-    object.iter().filter(|(name, _)| !known.contains(&name.as_str())).map(|(k, v)| (k.clone(), v.clone())).collect()
+    object
+        .iter()
+        .filter(|(name, _)| !known.contains(&name.as_str()))
+        .map(|(k, v)| (k.clone(), v.clone()))
+        .collect()
 }

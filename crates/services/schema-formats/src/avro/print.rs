@@ -15,7 +15,11 @@ pub(super) enum PrintStyle {
 }
 
 pub(super) fn print(schema: &Schema, style: PrintStyle) -> String {
-    let known = if style == PrintStyle::Resolved { 0 } else { schema.imported_type_count };
+    let known = if style == PrintStyle::Resolved {
+        0
+    } else {
+        schema.imported_type_count
+    };
     let is_type_printed = (0..schema.names.len()).map(|index| index < known).collect();
     let mut printer = Printer {
         schema,
@@ -42,7 +46,9 @@ struct Printer<'a> {
 impl Printer<'_> {
     fn write_node(&mut self, node: &TypeNode, space: Option<&str>) {
         match &node.kind {
-            TypeKind::Union(branches) => self.write_list(branches, |printer, branch| printer.write_node(branch, space)),
+            TypeKind::Union(branches) => self.write_list(branches, |printer, branch| {
+                printer.write_node(branch, space)
+            }),
             TypeKind::Named(index) => self.write_named(*index, space),
             TypeKind::Array(items) => self.write_container("array", "items", items, node, space),
             TypeKind::Map(values) => self.write_container("map", "values", values, node, space),
@@ -56,8 +62,16 @@ impl Printer<'_> {
         }
     }
 
-    fn write_container(&mut self, kind: &str, part: &str, inner: &TypeNode, node: &TypeNode, space: Option<&str>) {
-        self.out.push_str(&format!("{{\"type\":\"{kind}\",\"{part}\":"));
+    fn write_container(
+        &mut self,
+        kind: &str,
+        part: &str,
+        inner: &TypeNode,
+        node: &TypeNode,
+        space: Option<&str>,
+    ) {
+        self.out
+            .push_str(&format!("{{\"type\":\"{kind}\",\"{part}\":"));
         self.write_node(inner, space);
         self.write_attributes(&node.attributes);
         self.out.push('}');
@@ -74,12 +88,15 @@ impl Printer<'_> {
         }
         self.depth += 1;
         let kind = match &named.body {
-            NamedTypeBody::Record { is_error: false, .. } => "record",
+            NamedTypeBody::Record {
+                is_error: false, ..
+            } => "record",
             NamedTypeBody::Record { is_error: true, .. } => "error",
             NamedTypeBody::Enum { .. } => "enum",
             NamedTypeBody::Fixed { .. } => "fixed",
         };
-        self.out.push_str(&format!("{{\"type\":\"{kind}\",\"name\":"));
+        self.out
+            .push_str(&format!("{{\"type\":\"{kind}\",\"name\":"));
         self.write_string(&named.name.name);
         if named.name.namespace.as_deref() != space {
             self.out.push_str(",\"namespace\":");
@@ -88,8 +105,11 @@ impl Printer<'_> {
         self.write_doc(named.doc.as_deref());
         self.write_body(named);
         self.write_attributes(&named.attributes);
-        let aliases: Vec<String> =
-            named.aliases.iter().map(|alias| name_in_namespace(alias, named.name.namespace.as_deref())).collect();
+        let aliases: Vec<String> = named
+            .aliases
+            .iter()
+            .map(|alias| name_in_namespace(alias, named.name.namespace.as_deref()))
+            .collect();
         self.write_aliases(&aliases);
         self.out.push('}');
         self.depth -= 1;
@@ -99,7 +119,9 @@ impl Printer<'_> {
         match &named.body {
             NamedTypeBody::Record { fields, .. } => {
                 self.out.push_str(",\"fields\":");
-                self.write_list(fields, |printer, field| printer.write_field(field, named.name.namespace.as_deref()));
+                self.write_list(fields, |printer, field| {
+                    printer.write_field(field, named.name.namespace.as_deref())
+                });
             }
             NamedTypeBody::Enum { symbols, default } => {
                 self.out.push_str(",\"symbols\":");
@@ -177,5 +199,9 @@ impl Printer<'_> {
 
 /// Returns a type's name as written within the namespace `space`.
 fn name_in_namespace(name: &Name, space: Option<&str>) -> String {
-    if name.namespace.is_none() || name.namespace.as_deref() == space { name.name.clone() } else { name.full_name() }
+    if name.namespace.is_none() || name.namespace.as_deref() == space {
+        name.name.clone()
+    } else {
+        name.full_name()
+    }
 }

@@ -13,13 +13,26 @@ pub(crate) fn sample(schema: &Schema, budget: &mut SampleBudget) -> Option<Json>
 }
 
 fn sample_node(schema: &Schema, node: &TypeNode, budget: &mut SampleBudget) -> Option<Json> {
-    let id = if let TypeKind::Named(index) = node.kind { index.to_string() } else { format!("{node:p}") };
+    let id = if let TypeKind::Named(index) = node.kind {
+        index.to_string()
+    } else {
+        format!("{node:p}")
+    };
     budget.generate(id, |budget| match LogicalType::from_node(schema, node) {
         LogicalType::Plain => sample_plain(schema, node, budget),
         LogicalType::Date => Some(json!("2025-01-01")),
-        LogicalType::Time { kind: TimeKind::TimeOfDay, .. } => Some(json!("12:00:00")),
-        LogicalType::Time { kind: TimeKind::Instant, .. } => Some(json!("2025-01-01T12:00:00Z")),
-        LogicalType::Time { kind: TimeKind::Local, .. } => Some(json!("2025-01-01T12:00:00")),
+        LogicalType::Time {
+            kind: TimeKind::TimeOfDay,
+            ..
+        } => Some(json!("12:00:00")),
+        LogicalType::Time {
+            kind: TimeKind::Instant,
+            ..
+        } => Some(json!("2025-01-01T12:00:00Z")),
+        LogicalType::Time {
+            kind: TimeKind::Local,
+            ..
+        } => Some(json!("2025-01-01T12:00:00")),
         LogicalType::Decimal { .. } => Some(json!("0")),
         LogicalType::Uuid => Some(json!("00000000-0000-0000-0000-000000000000")),
     })
@@ -34,14 +47,24 @@ fn sample_plain(schema: &Schema, node: &TypeNode, budget: &mut SampleBudget) -> 
         TypeKind::Float | TypeKind::Double => json!(0.0),
         TypeKind::Bytes | TypeKind::String => json!(""),
         TypeKind::Array(item) => inner(item).into_iter().collect(),
-        TypeKind::Map(value) => inner(value).into_iter().map(|value| ("key", value)).collect(),
-        TypeKind::Union(branches) => branches.iter().filter_map(inner).find(|one| !one.is_null()).unwrap_or_default(),
+        TypeKind::Map(value) => inner(value)
+            .into_iter()
+            .map(|value| ("key", value))
+            .collect(),
+        TypeKind::Union(branches) => branches
+            .iter()
+            .filter_map(inner)
+            .find(|one| !one.is_null())
+            .unwrap_or_default(),
         TypeKind::Named(index) => match &schema.names[*index].body {
-            NamedTypeBody::Record { fields, .. } => {
-                fields.iter().map_while(|field| Some((field.name.as_str(), inner(&field.node)?))).collect()
-            }
+            NamedTypeBody::Record { fields, .. } => fields
+                .iter()
+                .map_while(|field| Some((field.name.as_str(), inner(&field.node)?)))
+                .collect(),
             NamedTypeBody::Enum { symbols, .. } => json!(symbols.first()?),
-            NamedTypeBody::Fixed { size } => json!((*size <= MAX_FIXED_BYTES).then(|| "0".repeat(*size))?),
+            NamedTypeBody::Fixed { size } => {
+                json!((*size <= MAX_FIXED_BYTES).then(|| "0".repeat(*size))?)
+            }
         },
     })
 }

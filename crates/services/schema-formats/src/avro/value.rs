@@ -51,7 +51,10 @@ pub enum JsonForm {
 
 impl JsonForm {
     pub(super) fn is_human_readable(self) -> bool {
-        matches!(self, JsonForm::HumanReadable | JsonForm::HumanReadableTagged)
+        matches!(
+            self,
+            JsonForm::HumanReadable | JsonForm::HumanReadableTagged
+        )
     }
 }
 
@@ -66,21 +69,30 @@ pub(super) fn to_json(schema: &Schema, node: &TypeNode, value: &Value, form: Jso
         (Value::Boolean(value), _) => Json::Bool(*value),
         (Value::Int(value), _) => Json::from(*value),
         (Value::Long(value), _) => Json::from(*value),
-        (Value::Float(value), _) => float_to_json(f64::from(*value), || value.to_string().parse().unwrap_or_default()),
+        (Value::Float(value), _) => float_to_json(f64::from(*value), || {
+            value.to_string().parse().unwrap_or_default()
+        }),
         (Value::Double(value), _) => float_to_json(*value, || *value),
         (Value::String(value) | Value::Enum(value), _) => Json::String(value.clone()),
         // Avro's JSON encoding writes each byte as the character with that code point.
         (Value::Bytes(value), _) => Json::String(value.iter().copied().map(char::from).collect()),
-        (Value::Array(items), TypeKind::Array(inner)) => {
-            items.iter().map(|item| to_json(schema, inner, item, form)).collect()
-        }
-        (Value::Map(entries), TypeKind::Map(inner)) => {
-            Json::Object(entries.iter().map(|(k, v)| (k.clone(), to_json(schema, inner, v, form))).collect())
-        }
+        (Value::Array(items), TypeKind::Array(inner)) => items
+            .iter()
+            .map(|item| to_json(schema, inner, item, form))
+            .collect(),
+        (Value::Map(entries), TypeKind::Map(inner)) => Json::Object(
+            entries
+                .iter()
+                .map(|(k, v)| (k.clone(), to_json(schema, inner, v, form)))
+                .collect(),
+        ),
         (Value::Record(values), TypeKind::Named(index)) => match &schema.names[*index].body {
             NamedTypeBody::Record { fields, .. } => {
                 let entry = |(field, value): (&super::Field, &Value)| {
-                    (field.name.clone(), to_json(schema, &field.node, value, form))
+                    (
+                        field.name.clone(),
+                        to_json(schema, &field.node, value, form),
+                    )
                 };
                 Json::Object(fields.iter().zip(values).map(entry).collect())
             }
@@ -109,7 +121,9 @@ pub(super) fn to_json(schema: &Schema, node: &TypeNode, value: &Value, form: Jso
 fn float_to_json(value: f64, short: impl FnOnce() -> f64) -> Json {
     match value {
         value if value.is_nan() => Json::from("NaN"),
-        value if value.is_infinite() => Json::from(if value > 0.0 { "Infinity" } else { "-Infinity" }),
+        value if value.is_infinite() => {
+            Json::from(if value > 0.0 { "Infinity" } else { "-Infinity" })
+        }
         _ => Json::from(short()),
     }
 }

@@ -49,17 +49,24 @@ struct CompatibilityChecker<'a> {
 
 impl<'a> CompatibilityChecker<'a> {
     fn compare_subschemas(&mut self, reader: Subschema<'a>, writer: Subschema<'a>, path: &str) {
-        let key = (std::ptr::from_ref(reader.json).addr(), std::ptr::from_ref(writer.json).addr());
+        let key = (
+            std::ptr::from_ref(reader.json).addr(),
+            std::ptr::from_ref(writer.json).addr(),
+        );
         if let Some(known) = self.result_cache.get(&key) {
-            let capacity = MAX_DIFFERENCES.saturating_sub(self.incompatibilities.len()).max(1);
-            self.incompatibilities.extend(known.iter().take(capacity).cloned());
+            let capacity = MAX_DIFFERENCES
+                .saturating_sub(self.incompatibilities.len())
+                .max(1);
+            self.incompatibilities
+                .extend(known.iter().take(capacity).cloned());
             return;
         }
         self.result_cache.insert(key, Vec::new());
         let before = self.incompatibilities.len();
         let (new, old) = (self.reader.shape(reader), self.writer.shape(writer));
         self.compare_shapes(&new, &old, path);
-        self.result_cache.insert(key, self.incompatibilities[before..].to_vec());
+        self.result_cache
+            .insert(key, self.incompatibilities[before..].to_vec());
     }
 
     fn compare_shapes(&mut self, new: &SchemaShape<'a>, old: &SchemaShape<'a>, path: &str) {
@@ -76,7 +83,12 @@ impl<'a> CompatibilityChecker<'a> {
         self.depth -= 1;
     }
 
-    fn compare_shapes_unguarded(&mut self, new: &SchemaShape<'a>, old: &SchemaShape<'a>, path: &str) {
+    fn compare_shapes_unguarded(
+        &mut self,
+        new: &SchemaShape<'a>,
+        old: &SchemaShape<'a>,
+        path: &str,
+    ) {
         match (new, old) {
             (SchemaShape::Any, _) | (_, SchemaShape::Never) => {}
             (SchemaShape::Combined(reader, new), SchemaShape::Combined(writer, old)) => {
@@ -105,12 +117,18 @@ impl<'a> CompatibilityChecker<'a> {
             (SchemaShape::Enum(new), SchemaShape::Enum(old)) => {
                 if !old.iter().all(|value| new.contains(value)) {
                     let is_narrower = new.iter().all(|value| old.contains(value));
-                    let reason = if is_narrower { "ENUM_ARRAY_NARROWED" } else { "ENUM_ARRAY_CHANGED" };
+                    let reason = if is_narrower {
+                        "ENUM_ARRAY_NARROWED"
+                    } else {
+                        "ENUM_ARRAY_CHANGED"
+                    };
                     self.add_incompatibility(reason, path, "is missing enum values");
                 }
             }
             (SchemaShape::Const(new), SchemaShape::Const(old)) if new == old => {}
-            (SchemaShape::Not(new), SchemaShape::Not(old)) => self.compare_negations(*new, *old, path),
+            (SchemaShape::Not(new), SchemaShape::Not(old)) => {
+                self.compare_negations(*new, *old, path)
+            }
             _ => self.add_incompatibility("TYPE_CHANGED", path, "has a different type"),
         }
     }
@@ -148,12 +166,20 @@ impl<'a> CompatibilityChecker<'a> {
             self.compare_shapes(&new, old, path);
             match combination {
                 Combination::AllOf => {}
-                Combination::AnyOf | Combination::OneOf if self.incompatibilities.len() == before => return,
+                Combination::AnyOf | Combination::OneOf
+                    if self.incompatibilities.len() == before =>
+                {
+                    return;
+                }
                 Combination::AnyOf | Combination::OneOf => self.incompatibilities.truncate(before),
             }
         }
         if combination != Combination::AllOf {
-            self.add_incompatibility("TYPE_CHANGED", path, "accepts none of the previously allowed types");
+            self.add_incompatibility(
+                "TYPE_CHANGED",
+                path,
+                "accepts none of the previously allowed types",
+            );
         }
     }
 
@@ -201,12 +227,19 @@ impl<'a> CompatibilityChecker<'a> {
         }
         let (reason, description) = match writer {
             Combination::AllOf if reader == Combination::AllOf && new.len() > old.len() => {
-                return self.add_incompatibility("PRODUCT_TYPE_EXTENDED", path, "has more allOf constraints");
+                return self.add_incompatibility(
+                    "PRODUCT_TYPE_EXTENDED",
+                    path,
+                    "has more allOf constraints",
+                );
             }
             Combination::AnyOf | Combination::OneOf if new.len() < old.len() => {
                 return self.add_incompatibility("SUM_TYPE_NARROWED", path, "has fewer branches");
             }
-            _ => ("COMBINED_TYPE_SUBSCHEMAS_CHANGED", "has a branch that does not match any old one"),
+            _ => (
+                "COMBINED_TYPE_SUBSCHEMAS_CHANGED",
+                "has a branch that does not match any old one",
+            ),
         };
         let required = match (writer, reader) {
             (Combination::AllOf, Combination::AllOf) => new.len(),
@@ -235,26 +268,44 @@ impl<'a> CompatibilityChecker<'a> {
         }
         let mut partner = vec![None; new.len()];
         (0..old.len())
-            .filter(|index| find_augmenting_path(*index, &fits, &mut partner, &mut vec![false; new.len()]))
+            .filter(|index| {
+                find_augmenting_path(*index, &fits, &mut partner, &mut vec![false; new.len()])
+            })
             .count()
     }
 
     fn add_incompatibility(&mut self, reason: &'static str, path: &str, detail: &str) {
         let ReaderWriterLabels { reader, writer } = self.role_labels;
-        let description = format!("The {reader} schema {detail} at path '{path}' than the {writer} schema");
-        let description = match detail.contains("more") || detail.contains("narrower") || detail.contains("fewer") {
+        let description =
+            format!("The {reader} schema {detail} at path '{path}' than the {writer} schema");
+        let description = match detail.contains("more")
+            || detail.contains("narrower")
+            || detail.contains("fewer")
+        {
             true => description,
-            false => format!("The {reader} schema {detail} at path '{path}', unlike the {writer} schema"),
+            false => {
+                format!("The {reader} schema {detail} at path '{path}', unlike the {writer} schema")
+            }
         };
         self.add_described(reason, path, description);
     }
 
     fn add_described(&mut self, reason: &'static str, path: &str, description: String) {
-        self.incompatibilities.push(Incompatibility { reason, path: path.to_owned(), description, detail: None });
+        self.incompatibilities.push(Incompatibility {
+            reason,
+            path: path.to_owned(),
+            description,
+            detail: None,
+        });
     }
 }
 
-fn find_augmenting_path(old: usize, fits: &[Vec<usize>], partner: &mut [Option<usize>], tried: &mut [bool]) -> bool {
+fn find_augmenting_path(
+    old: usize,
+    fits: &[Vec<usize>],
+    partner: &mut [Option<usize>],
+    tried: &mut [bool],
+) -> bool {
     for &new in &fits[old] {
         if !std::mem::replace(&mut tried[new], true)
             && partner[new].is_none_or(|other| find_augmenting_path(other, fits, partner, tried))

@@ -26,7 +26,10 @@ pub(super) enum Type {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(clippy::enum_variant_names, reason = "these are the keywords of JSON Schema")]
+#[expect(
+    clippy::enum_variant_names,
+    reason = "these are the keywords of JSON Schema"
+)]
 pub(super) enum Combination {
     AllOf,
     AnyOf,
@@ -82,13 +85,36 @@ const TYPE_IMPLYING_KEYWORDS: [(Type, &[&str]); 4] = [
             "propertyNames",
         ],
     ),
-    (Type::Array, &["items", "prefixItems", "additionalItems", "minItems", "maxItems", "uniqueItems", "contains"]),
+    (
+        Type::Array,
+        &[
+            "items",
+            "prefixItems",
+            "additionalItems",
+            "minItems",
+            "maxItems",
+            "uniqueItems",
+            "contains",
+        ],
+    ),
     (Type::String, &["minLength", "maxLength", "pattern"]),
-    (Type::Number, &["minimum", "maximum", "exclusiveMinimum", "exclusiveMaximum", "multipleOf"]),
+    (
+        Type::Number,
+        &[
+            "minimum",
+            "maximum",
+            "exclusiveMinimum",
+            "exclusiveMaximum",
+            "multipleOf",
+        ],
+    ),
 ];
 
-const COMBINATIONS: [(&str, Combination); 3] =
-    [("allOf", Combination::AllOf), ("anyOf", Combination::AnyOf), ("oneOf", Combination::OneOf)];
+const COMBINATIONS: [(&str, Combination); 3] = [
+    ("allOf", Combination::AllOf),
+    ("anyOf", Combination::AnyOf),
+    ("oneOf", Combination::OneOf),
+];
 
 /// Maximum length of a `$ref` chain.
 const MAX_REF_CHAIN: usize = 100;
@@ -101,7 +127,10 @@ impl<'a> Subschema<'a> {
 
 impl Schema {
     pub(super) fn root(&self) -> Subschema<'_> {
-        Subschema { document_index: 0, json: &self.documents[0].json }
+        Subschema {
+            document_index: 0,
+            json: &self.documents[0].json,
+        }
     }
 
     /// Reduces a subschema to the simplified form (`SchemaShape`) that compatibility checks use. Following `$ref`
@@ -124,12 +153,20 @@ impl Schema {
             parts.push(CombinationPart::Keyword(SchemaShape::Const(value)));
         }
         if let Some(inner) = object.get("not") {
-            parts.push(CombinationPart::Keyword(SchemaShape::Not(subschema.child(inner))));
+            parts.push(CombinationPart::Keyword(SchemaShape::Not(
+                subschema.child(inner),
+            )));
         }
         for (keyword, combination) in COMBINATIONS {
             if let Some(Json::Array(inner)) = object.get(keyword) {
-                let inner = inner.iter().map(|json| CombinationPart::Schema(subschema.child(json))).collect();
-                parts.push(CombinationPart::Keyword(SchemaShape::Combined(combination, inner)));
+                let inner = inner
+                    .iter()
+                    .map(|json| CombinationPart::Schema(subschema.child(json)))
+                    .collect();
+                parts.push(CombinationPart::Keyword(SchemaShape::Combined(
+                    combination,
+                    inner,
+                )));
             }
         }
         match parts.len() {
@@ -150,52 +187,86 @@ impl Schema {
     }
 
     /// Follows `$ref` to the schema that it names.
-    pub(super) fn follow_refs<'a>(&'a self, mut subschema: Subschema<'a>) -> Result<Subschema<'a>, ValidationError> {
+    pub(super) fn follow_refs<'a>(
+        &'a self,
+        mut subschema: Subschema<'a>,
+    ) -> Result<Subschema<'a>, ValidationError> {
         for _ in 0..MAX_REF_CHAIN {
-            let Some(Json::String(reference)) = subschema.json.get("$ref") else { return Ok(subschema) };
+            let Some(Json::String(reference)) = subschema.json.get("$ref") else {
+                return Ok(subschema);
+            };
             subschema = self.resolve_ref(subschema.document_index, reference)?;
         }
         Err(ValidationError("a $ref refers to itself".to_owned()))
     }
 
-    pub(super) fn resolve_ref(&self, from: usize, reference: &str) -> Result<Subschema<'_>, ValidationError> {
+    pub(super) fn resolve_ref(
+        &self,
+        from: usize,
+        reference: &str,
+    ) -> Result<Subschema<'_>, ValidationError> {
         let (name, fragment) = reference.split_once('#').unwrap_or((reference, ""));
         let is_match = |document_index: &super::Document| {
-            document_index.name == name || document_index.json.get("$id").and_then(Json::as_str) == Some(name)
+            document_index.name == name
+                || document_index.json.get("$id").and_then(Json::as_str) == Some(name)
         };
         let document_index = match name {
             "" => Some(from),
-            _ => self.documents.iter().position(is_match).or_else(|| self.find_document_by_suffix(name)),
+            _ => self
+                .documents
+                .iter()
+                .position(is_match)
+                .or_else(|| self.find_document_by_suffix(name)),
         };
-        let document_index = document_index
-            .ok_or_else(|| ValidationError(format!("cannot resolve $ref: the schema has no reference named {name}")))?;
+        let document_index = document_index.ok_or_else(|| {
+            ValidationError(format!(
+                "cannot resolve $ref: the schema has no reference named {name}"
+            ))
+        })?;
         let root = &self.documents[document_index].json;
         let json = match fragment {
             "" => Some(root),
             _ if fragment.starts_with('/') => root.pointer(&percent_decode(fragment)),
             anchor => find_anchor(root, anchor),
         };
-        json.map(|json| Subschema { document_index, json })
-            .ok_or_else(|| ValidationError(format!("cannot resolve $ref: {reference} does not exist")))
+        json.map(|json| Subschema {
+            document_index,
+            json,
+        })
+        .ok_or_else(|| ValidationError(format!("cannot resolve $ref: {reference} does not exist")))
     }
 
     /// Returns the index of the document whose name is a suffix of the `$ref` target `name`. An exact match is not
     /// enough, because resolving a `$ref` against `$id` puts a base URI in front of the document name.
     fn find_document_by_suffix(&self, name: &str) -> Option<usize> {
         let is_match = |document: &super::Document| {
-            !document.name.is_empty() && name.ends_with(&format!("/{}", document.name.trim_start_matches('/')))
+            !document.name.is_empty()
+                && name.ends_with(&format!("/{}", document.name.trim_start_matches('/')))
         };
         self.documents.iter().position(is_match)
     }
 }
 
-fn shape_from_types<'a>(subschema: Subschema<'a>, object: &'a Map<String, Json>) -> Option<SchemaShape<'a>> {
-    let known = |name: &str| TYPES.iter().find(|(known, _)| *known == name).map(|(_, kind)| *kind);
+fn shape_from_types<'a>(
+    subschema: Subschema<'a>,
+    object: &'a Map<String, Json>,
+) -> Option<SchemaShape<'a>> {
+    let known = |name: &str| {
+        TYPES
+            .iter()
+            .find(|(known, _)| *known == name)
+            .map(|(_, kind)| *kind)
+    };
     let kinds: Vec<Type> = match object.get("type") {
         Some(Json::String(name)) => known(name).into_iter().collect(),
-        Some(Json::Array(names)) => names.iter().filter_map(Json::as_str).filter_map(known).collect(),
+        Some(Json::Array(names)) => names
+            .iter()
+            .filter_map(Json::as_str)
+            .filter_map(known)
+            .collect(),
         _ => {
-            let is_match = |keywords: &[&str]| keywords.iter().any(|keyword| object.contains_key(*keyword));
+            let is_match =
+                |keywords: &[&str]| keywords.iter().any(|keyword| object.contains_key(*keyword));
             let implied: Vec<Type> = TYPE_IMPLYING_KEYWORDS
                 .iter()
                 .filter(|(_, keywords)| is_match(keywords))
@@ -204,7 +275,12 @@ fn shape_from_types<'a>(subschema: Subschema<'a>, object: &'a Map<String, Json>)
             return match implied.as_slice() {
                 [] => None,
                 [kind] => Some(SchemaShape::Typed(*kind, subschema, object)),
-                _ => Some(combine_types(Combination::AllOf, &implied, subschema, object)),
+                _ => Some(combine_types(
+                    Combination::AllOf,
+                    &implied,
+                    subschema,
+                    object,
+                )),
             };
         }
     };
@@ -222,13 +298,20 @@ fn combine_types<'a>(
 ) -> SchemaShape<'a> {
     SchemaShape::Combined(
         combination,
-        kinds.iter().map(|kind| CombinationPart::Keyword(SchemaShape::Typed(*kind, subschema, object))).collect(),
+        kinds
+            .iter()
+            .map(|kind| CombinationPart::Keyword(SchemaShape::Typed(*kind, subschema, object)))
+            .collect(),
     )
 }
 
 fn find_anchor<'a>(json: &'a Json, anchor: &str) -> Option<&'a Json> {
-    let is_match =
-        |name: &str| json.get(name).and_then(Json::as_str).map(|id| id.trim_start_matches('#')) == Some(anchor);
+    let is_match = |name: &str| {
+        json.get(name)
+            .and_then(Json::as_str)
+            .map(|id| id.trim_start_matches('#'))
+            == Some(anchor)
+    };
     if is_match("$anchor") || is_match("$id") {
         return Some(json);
     }
@@ -243,7 +326,13 @@ fn find_anchor<'a>(json: &'a Json, anchor: &str) -> Option<&'a Json> {
 /// references.
 pub(super) fn check_well_formed(schema: &Schema) -> Result<(), ValidationError> {
     for document_index in 0..schema.documents.len() {
-        check_subschema(schema, Subschema { document_index, json: &schema.documents[document_index].json })?;
+        check_subschema(
+            schema,
+            Subschema {
+                document_index,
+                json: &schema.documents[document_index].json,
+            },
+        )?;
     }
     Ok(())
 }
@@ -252,7 +341,11 @@ fn check_subschema(schema: &Schema, subschema: Subschema<'_>) -> Result<(), Vali
     let object = match subschema.json {
         Json::Bool(_) => return Ok(()),
         Json::Object(object) => object,
-        other => return Err(ValidationError(format!("a schema must be an object, true or false, not {other}"))),
+        other => {
+            return Err(ValidationError(format!(
+                "a schema must be an object, true or false, not {other}"
+            )));
+        }
     };
     if object.get("$ref").is_some_and(Json::is_string) {
         schema.follow_refs(subschema)?;
@@ -265,10 +358,15 @@ fn check_subschema(schema: &Schema, subschema: Subschema<'_>) -> Result<(), Vali
                 "properties" | "patternProperties" | "definitions" | "$defs" | "dependentSchemas",
                 Json::Object(inner),
             ) => {
-                inner.values().try_for_each(|json| check_subschema(schema, subschema.child(json)))?;
+                inner
+                    .values()
+                    .try_for_each(|json| check_subschema(schema, subschema.child(json)))?;
             }
-            ("allOf" | "anyOf" | "oneOf" | "prefixItems", Json::Array(inner)) | ("items", Json::Array(inner)) => {
-                inner.iter().try_for_each(|json| check_subschema(schema, subschema.child(json)))?;
+            ("allOf" | "anyOf" | "oneOf" | "prefixItems", Json::Array(inner))
+            | ("items", Json::Array(inner)) => {
+                inner
+                    .iter()
+                    .try_for_each(|json| check_subschema(schema, subschema.child(json)))?;
             }
             (
                 "items"
@@ -282,7 +380,11 @@ fn check_subschema(schema: &Schema, subschema: Subschema<'_>) -> Result<(), Vali
                 | "else",
                 json,
             ) => check_subschema(schema, subschema.child(json))?,
-            ("properties" | "patternProperties" | "definitions" | "$defs" | "allOf" | "anyOf" | "oneOf", other) => {
+            (
+                "properties" | "patternProperties" | "definitions" | "$defs" | "allOf" | "anyOf"
+                | "oneOf",
+                other,
+            ) => {
                 return Err(ValidationError(format!("{keyword} is {other}")));
             }
             _ => {}
@@ -303,14 +405,26 @@ fn check_types(object: &Map<String, Json>) -> Result<(), ValidationError> {
 
 fn check_limits(object: &Map<String, Json>) -> Result<(), ValidationError> {
     let is_number = ["minimum", "maximum", "multipleOf"];
-    let is_count = ["minLength", "maxLength", "minItems", "maxItems", "minProperties", "maxProperties"];
+    let is_count = [
+        "minLength",
+        "maxLength",
+        "minItems",
+        "maxItems",
+        "minProperties",
+        "maxProperties",
+    ];
     let is_invalid = |keyword: &&&str| match object.get(**keyword) {
         None => false,
         Some(value) if is_number.contains(*keyword) => !value.is_number(),
-        Some(value) => value.as_f64().is_none_or(|value| value < 0.0 || value.fract() != 0.0),
+        Some(value) => value
+            .as_f64()
+            .is_none_or(|value| value < 0.0 || value.fract() != 0.0),
     };
     match is_number.iter().chain(&is_count).find(is_invalid) {
         None => Ok(()),
-        Some(keyword) => Err(ValidationError(format!("{keyword} is {}", object[*keyword]))),
+        Some(keyword) => Err(ValidationError(format!(
+            "{keyword} is {}",
+            object[*keyword]
+        ))),
     }
 }

@@ -2,7 +2,9 @@
 
 use super::Schema;
 use crate::incompatibility::{Incompatibility, ReaderWriterLabels};
-use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor, OneofDescriptor, Syntax};
+use prost_reflect::{
+    Cardinality, FieldDescriptor, Kind, MessageDescriptor, OneofDescriptor, Syntax,
+};
 use std::collections::BTreeSet;
 
 pub(crate) fn find_incompatibilities(
@@ -18,11 +20,16 @@ pub(crate) fn find_incompatibilities(
     };
     if reader.root_file.package_name() != writer.root_file.package_name() {
         let ReaderWriterLabels { reader, writer } = roles;
-        let description =
-            format!("The package at '#/' in the {reader} schema does not match the package in the {writer} schema");
+        let description = format!(
+            "The package at '#/' in the {reader} schema does not match the package in the {writer} schema"
+        );
         check.push_difference("PACKAGE_CHANGED", "#/", description);
     }
-    check.check_messages(reader.root_file.messages().collect(), writer.root_file.messages().collect(), "#/");
+    check.check_messages(
+        reader.root_file.messages().collect(),
+        writer.root_file.messages().collect(),
+        "#/",
+    );
     // Iterate rather than recurse, because messages can refer to each other through any number of files.
     while let Some((reader, writer, path)) = check.pending.pop() {
         check.check_message(&reader, &writer, &path);
@@ -52,8 +59,16 @@ enum WireEncoding {
 }
 
 impl CompatibilityChecker {
-    fn check_messages(&mut self, readers: Vec<MessageDescriptor>, writers: Vec<MessageDescriptor>, path: &str) {
-        for writer in writers.into_iter().filter(|message| !message.is_map_entry()) {
+    fn check_messages(
+        &mut self,
+        readers: Vec<MessageDescriptor>,
+        writers: Vec<MessageDescriptor>,
+        path: &str,
+    ) {
+        for writer in writers
+            .into_iter()
+            .filter(|message| !message.is_map_entry())
+        {
             let path = child_path(path, writer.name());
             match readers.iter().find(|reader| reader.name() == writer.name()) {
                 Some(reader) => self.enqueue(reader.clone(), writer, path),
@@ -69,13 +84,25 @@ impl CompatibilityChecker {
     }
 
     fn enqueue(&mut self, reader: MessageDescriptor, writer: MessageDescriptor, path: String) {
-        if self.seen_writer_messages.insert(writer.full_name().to_owned()) {
+        if self
+            .seen_writer_messages
+            .insert(writer.full_name().to_owned())
+        {
             self.pending.push((reader, writer, path));
         }
     }
 
-    fn check_message(&mut self, reader: &MessageDescriptor, writer: &MessageDescriptor, path: &str) {
-        self.check_messages(reader.child_messages().collect(), writer.child_messages().collect(), path);
+    fn check_message(
+        &mut self,
+        reader: &MessageDescriptor,
+        writer: &MessageDescriptor,
+        path: &str,
+    ) {
+        self.check_messages(
+            reader.child_messages().collect(),
+            writer.child_messages().collect(),
+            path,
+        );
         for old in writer.fields() {
             let path = child_path(path, old.number());
             match reader.get_field(old.number()) {
@@ -83,7 +110,10 @@ impl CompatibilityChecker {
                 None => self.check_removed_field(&old, reader, &path),
             }
         }
-        for new in reader.fields().filter(|new| writer.get_field(new.number()).is_none()) {
+        for new in reader
+            .fields()
+            .filter(|new| writer.get_field(new.number()).is_none())
+        {
             if new.cardinality() == Cardinality::Required {
                 self.report_difference(
                     "REQUIRED_FIELD_ADDED",
@@ -97,11 +127,17 @@ impl CompatibilityChecker {
         }
     }
 
-    fn check_removed_field(&mut self, old: &FieldDescriptor, reader: &MessageDescriptor, path: &str) {
+    fn check_removed_field(
+        &mut self,
+        old: &FieldDescriptor,
+        reader: &MessageDescriptor,
+        path: &str,
+    ) {
         if old.cardinality() == Cardinality::Required {
             self.report_difference("REQUIRED_FIELD_REMOVED", path, "lacks a required field");
         }
-        let is_retained = |oneof: &OneofDescriptor| reader.oneofs().any(|other| other.name() == oneof.name());
+        let is_retained =
+            |oneof: &OneofDescriptor| reader.oneofs().any(|other| other.name() == oneof.name());
         if declared_oneof(old).is_some_and(|oneof| is_retained(&oneof)) {
             self.report_difference("ONEOF_FIELD_REMOVED", path, "lacks a oneof field");
         }
@@ -111,10 +147,17 @@ impl CompatibilityChecker {
     /// writer could set them all and the reader would keep only the last.
     fn check_oneof(&mut self, oneof: &OneofDescriptor, writer: &MessageDescriptor, path: &str) {
         let is_old = writer.oneofs().any(|other| other.name() == oneof.name());
-        let old: Vec<FieldDescriptor> = oneof.fields().filter_map(|field| writer.get_field(field.number())).collect();
-        let origins: BTreeSet<Option<String>> =
-            old.iter().map(|field| declared_oneof(field).map(|oneof| oneof.name().to_owned())).collect();
-        let moved = old.iter().filter(|field| declared_oneof(field).is_none_or(|other| other.name() != oneof.name()));
+        let old: Vec<FieldDescriptor> = oneof
+            .fields()
+            .filter_map(|field| writer.get_field(field.number()))
+            .collect();
+        let origins: BTreeSet<Option<String>> = old
+            .iter()
+            .map(|field| declared_oneof(field).map(|oneof| oneof.name().to_owned()))
+            .collect();
+        let moved = old
+            .iter()
+            .filter(|field| declared_oneof(field).is_none_or(|other| other.name() != oneof.name()));
         let moved: Vec<u32> = moved.map(FieldDescriptor::number).collect();
         let is_renamed = origins.len() == 1 && !origins.contains(&None);
         match moved.as_slice() {
@@ -140,13 +183,26 @@ impl CompatibilityChecker {
     fn compare_fields(&mut self, new: &FieldDescriptor, old: &FieldDescriptor, path: &str) {
         match (new.kind(), old.kind()) {
             _ if new.is_map() != old.is_map() => self.report_kind_changed(path),
-            (Kind::Message(new), Kind::Message(old)) if new.is_map_entry() && old.is_map_entry() => {
-                self.check_field_types(&new.map_entry_key_field(), &old.map_entry_key_field(), path);
-                self.check_field_types(&new.map_entry_value_field(), &old.map_entry_value_field(), path);
+            (Kind::Message(new), Kind::Message(old))
+                if new.is_map_entry() && old.is_map_entry() =>
+            {
+                self.check_field_types(
+                    &new.map_entry_key_field(),
+                    &old.map_entry_key_field(),
+                    path,
+                );
+                self.check_field_types(
+                    &new.map_entry_value_field(),
+                    &old.map_entry_value_field(),
+                    path,
+                );
             }
             _ => self.check_field_types(new, old, path),
         }
-        let is_number = !matches!(wire_encoding(&new.kind()), WireEncoding::Text | WireEncoding::Message);
+        let is_number = !matches!(
+            wire_encoding(&new.kind()),
+            WireEncoding::Text | WireEncoding::Message
+        );
         let (label, before) = (new.cardinality(), old.cardinality());
         let is_incompatible = match (label, before) {
             (Cardinality::Required, Cardinality::Required) => false,
@@ -155,11 +211,17 @@ impl CompatibilityChecker {
             (Cardinality::Optional, Cardinality::Repeated) => is_number && !new.is_map(),
             // Changing a numeric field from singular to repeated is incompatible only in proto2. In proto3, a single
             // number can be read into a repeated field.
-            (Cardinality::Repeated, Cardinality::Optional) => is_number && old.parent_file().syntax() == Syntax::Proto2,
+            (Cardinality::Repeated, Cardinality::Optional) => {
+                is_number && old.parent_file().syntax() == Syntax::Proto2
+            }
             _ => false,
         };
         if is_incompatible {
-            self.report_difference("FIELD_NUMERIC_LABEL_CHANGED", path, "has a different field label");
+            self.report_difference(
+                "FIELD_NUMERIC_LABEL_CHANGED",
+                path,
+                "has a different field label",
+            );
         }
     }
 
@@ -169,7 +231,11 @@ impl CompatibilityChecker {
                 self.enqueue(new, old, path.to_owned());
             }
             (Kind::Message(_), Kind::Message(_)) => {
-                self.report_difference("FIELD_NAMED_TYPE_CHANGED", path, "has a field with a different message type");
+                self.report_difference(
+                    "FIELD_NAMED_TYPE_CHANGED",
+                    path,
+                    "has a field with a different message type",
+                );
             }
             (Kind::Message(_), _) | (_, Kind::Message(_)) => self.report_kind_changed(path),
             (new, old) if wire_encoding(&new) == wire_encoding(&old) => {}
@@ -192,18 +258,27 @@ impl CompatibilityChecker {
         self.push_difference(
             reason,
             path,
-            format!("The {reader} schema {description} at path '{path}', unlike the {writer} schema"),
+            format!(
+                "The {reader} schema {description} at path '{path}', unlike the {writer} schema"
+            ),
         );
     }
 
     fn push_difference(&mut self, reason: &'static str, path: &str, description: String) {
-        self.found_differences.push(Incompatibility { reason, path: path.to_owned(), description, detail: None });
+        self.found_differences.push(Incompatibility {
+            reason,
+            path: path.to_owned(),
+            description,
+            detail: None,
+        });
     }
 }
 
 fn wire_encoding(kind: &Kind) -> WireEncoding {
     match kind {
-        Kind::Int32 | Kind::Int64 | Kind::Uint32 | Kind::Uint64 | Kind::Bool | Kind::Enum(_) => WireEncoding::Varint,
+        Kind::Int32 | Kind::Int64 | Kind::Uint32 | Kind::Uint64 | Kind::Bool | Kind::Enum(_) => {
+            WireEncoding::Varint
+        }
         Kind::Sint32 | Kind::Sint64 => WireEncoding::ZigZag,
         Kind::Fixed32 | Kind::Sfixed32 => WireEncoding::Fixed32,
         Kind::Fixed64 | Kind::Sfixed64 => WireEncoding::Fixed64,
@@ -216,11 +291,16 @@ fn wire_encoding(kind: &Kind) -> WireEncoding {
 
 /// Returns the field's oneof, excluding the synthetic one that proto3 `optional` creates.
 fn declared_oneof(field: &FieldDescriptor) -> Option<OneofDescriptor> {
-    field.containing_oneof().filter(|oneof| !is_synthetic(oneof))
+    field
+        .containing_oneof()
+        .filter(|oneof| !is_synthetic(oneof))
 }
 
 fn is_synthetic(oneof: &OneofDescriptor) -> bool {
-    oneof.fields().len() == 1 && oneof.fields().all(|field| field.field_descriptor_proto().proto3_optional())
+    oneof.fields().len() == 1
+        && oneof
+            .fields()
+            .all(|field| field.field_descriptor_proto().proto3_optional())
 }
 
 fn child_path(path: &str, part: impl std::fmt::Display) -> String {

@@ -9,7 +9,9 @@ use crate::parsing::ValidationError;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD as STANDARD;
 use prost::encoding::{WireType, decode_key, decode_varint};
-use prost_reflect::{DynamicMessage, Kind, MapKey, MessageDescriptor, ReflectMessage, SerializeOptions, Value};
+use prost_reflect::{
+    DynamicMessage, Kind, MapKey, MessageDescriptor, ReflectMessage, SerializeOptions, Value,
+};
 use serde_json::{Map, Value as Json};
 
 /// The maximum nesting depth of messages on the wire, which is also `prost`'s limit.
@@ -21,17 +23,29 @@ const MESSAGE_BYTES: usize = 512;
 /// The size of a message, in bytes, up to which it cannot exceed the memory budget before it is converted to JSON.
 const UNCHECKED_BYTES_MAX: usize = 16 << 10;
 /// The files that define the types with a special JSON form.
-const WELL_KNOWN_FILES: [&str; 6] = ["any", "duration", "field_mask", "struct", "timestamp", "wrappers"];
+const WELL_KNOWN_FILES: [&str; 6] = [
+    "any",
+    "duration",
+    "field_mask",
+    "struct",
+    "timestamp",
+    "wrappers",
+];
 const ANY: &str = "google.protobuf.Any";
 
 type Result<T> = std::result::Result<T, ValidationError>;
 
 pub(super) fn decode_to_json(descriptor: MessageDescriptor, bytes: &[u8]) -> Result<Json> {
-    let mut decoder = Decoder { memory: MemoryBudget::default() };
+    let mut decoder = Decoder {
+        memory: MemoryBudget::default(),
+    };
     if bytes.len() > UNCHECKED_BYTES_MAX {
         decoder.reserve_message(Some(&descriptor), &mut { bytes }, 0)?;
     }
-    decoder.message_to_json(&DynamicMessage::decode(descriptor, bytes).map_err(invalid)?, 0)
+    decoder.message_to_json(
+        &DynamicMessage::decode(descriptor, bytes).map_err(invalid)?,
+        0,
+    )
 }
 
 struct Decoder {
@@ -40,9 +54,16 @@ struct Decoder {
 
 impl Decoder {
     /// Reserves the memory for decoding the message or group at the start of `bytes`, and advances past it.
-    fn reserve_message(&mut self, message: Option<&MessageDescriptor>, bytes: &mut &[u8], depth: usize) -> Result<()> {
+    fn reserve_message(
+        &mut self,
+        message: Option<&MessageDescriptor>,
+        bytes: &mut &[u8],
+        depth: usize,
+    ) -> Result<()> {
         if depth > MAX_DEPTH {
-            return Err(ValidationError(format!("messages are nested more than {MAX_DEPTH} levels deep")));
+            return Err(ValidationError(format!(
+                "messages are nested more than {MAX_DEPTH} levels deep"
+            )));
         }
         self.memory.reserve(MESSAGE_BYTES)?;
         while !bytes.is_empty() {
@@ -60,9 +81,15 @@ impl Decoder {
                     let length = decode_varint(bytes).map_err(invalid)?;
                     let mut payload = take(bytes, usize::try_from(length).map_err(invalid)?)?;
                     match &kind {
-                        Some(Kind::Message(_)) => self.reserve_message(nested, &mut payload, depth + 1)?,
-                        Some(Kind::String | Kind::Bytes) | None => self.memory.reserve(payload.len())?,
-                        Some(kind) => self.memory.reserve(packed_count(kind, payload) * (VALUE_BYTES / 2))?,
+                        Some(Kind::Message(_)) => {
+                            self.reserve_message(nested, &mut payload, depth + 1)?
+                        }
+                        Some(Kind::String | Kind::Bytes) | None => {
+                            self.memory.reserve(payload.len())?
+                        }
+                        Some(kind) => self
+                            .memory
+                            .reserve(packed_count(kind, payload) * (VALUE_BYTES / 2))?,
                     }
                 }
             }
@@ -77,19 +104,26 @@ impl Decoder {
         }
         // A value without a JSON form, such as a `Value` that holds NaN, is written as an ordinary message.
         if has_special_json_form(&descriptor)
-            && let Ok(json) = message.serialize_with_options(serde_json::value::Serializer, &SerializeOptions::new())
+            && let Ok(json) = message
+                .serialize_with_options(serde_json::value::Serializer, &SerializeOptions::new())
         {
             return Ok(json);
         }
         let mut object = Map::new();
-        for field in descriptor.fields().filter(|field| !field.supports_presence() || message.has_field(field)) {
+        for field in descriptor
+            .fields()
+            .filter(|field| !field.supports_presence() || message.has_field(field))
+        {
             self.memory.reserve(field.name().len())?;
             let json = self.value_to_json(&message.get_field(&field), &field.kind(), depth)?;
             object.insert(field.name().to_owned(), json);
         }
         for (extension, value) in message.extensions() {
             self.memory.reserve(extension.json_name().len())?;
-            object.insert(extension.json_name().to_owned(), self.value_to_json(value, &extension.kind(), depth)?);
+            object.insert(
+                extension.json_name().to_owned(),
+                self.value_to_json(value, &extension.kind(), depth)?,
+            );
         }
         Ok(Json::Object(object))
     }
@@ -97,14 +131,21 @@ impl Decoder {
     fn any_to_json(&mut self, any: &DynamicMessage, depth: usize) -> Result<Json> {
         let (url, payload) = (any.get_field_by_number(1), any.get_field_by_number(2));
         let url = url.as_deref().and_then(Value::as_str).unwrap_or_default();
-        let payload = payload.as_deref().and_then(Value::as_bytes).map_or(&[][..], |bytes| &bytes[..]);
+        let payload = payload
+            .as_deref()
+            .and_then(Value::as_bytes)
+            .map_or(&[][..], |bytes| &bytes[..]);
         let mut object = Map::new();
         if url.is_empty() && payload.is_empty() {
             return Ok(Json::Object(object));
         }
         object.insert("@type".to_owned(), url.into());
         let name = url.rsplit_once('/').map_or(url, |(_, name)| name);
-        let known = any.descriptor().parent_pool().get_message_by_name(name).filter(|_| depth < MAX_UNPACKED_DEPTH);
+        let known = any
+            .descriptor()
+            .parent_pool()
+            .get_message_by_name(name)
+            .filter(|_| depth < MAX_UNPACKED_DEPTH);
         let is_wrapped = known.as_ref().is_some_and(has_special_json_form);
         let value = match known.map(|descriptor| self.unpack(descriptor, payload, depth)) {
             Some(Ok(Json::Object(fields))) if !is_wrapped => {
@@ -119,9 +160,17 @@ impl Decoder {
         Ok(Json::Object(object))
     }
 
-    fn unpack(&mut self, descriptor: MessageDescriptor, payload: &[u8], depth: usize) -> Result<Json> {
+    fn unpack(
+        &mut self,
+        descriptor: MessageDescriptor,
+        payload: &[u8],
+        depth: usize,
+    ) -> Result<Json> {
         self.reserve_message(Some(&descriptor), &mut { payload }, depth)?;
-        self.message_to_json(&DynamicMessage::decode(descriptor, payload).map_err(invalid)?, depth + 1)
+        self.message_to_json(
+            &DynamicMessage::decode(descriptor, payload).map_err(invalid)?,
+            depth + 1,
+        )
     }
 
     fn value_to_json(&mut self, value: &Value, kind: &Kind, depth: usize) -> Result<Json> {
@@ -140,17 +189,25 @@ impl Decoder {
             Value::Bytes(bytes) => Json::from(STANDARD.encode(bytes)),
             Value::EnumNumber(number) => self.enum_to_json(*number, kind)?,
             Value::Message(message) => self.message_to_json(message, depth + 1)?,
-            Value::List(items) => {
-                Json::Array(items.iter().map(|item| self.value_to_json(item, kind, depth)).collect::<Result<_>>()?)
-            }
+            Value::List(items) => Json::Array(
+                items
+                    .iter()
+                    .map(|item| self.value_to_json(item, kind, depth))
+                    .collect::<Result<_>>()?,
+            ),
             Value::Map(entries) => {
-                let entry = kind.as_message().expect("the type of a map field should be its entry message");
+                let entry = kind
+                    .as_message()
+                    .expect("the type of a map field should be its entry message");
                 let kind = entry.map_entry_value_field().kind();
                 let mut entries: Vec<(&MapKey, &Value)> = entries.iter().collect();
                 entries.sort_unstable_by_key(|(key, _)| *key);
                 let mut object = Map::new();
                 for (key, value) in entries {
-                    object.insert(map_key_to_string(key), self.value_to_json(value, &kind, depth)?);
+                    object.insert(
+                        map_key_to_string(key),
+                        self.value_to_json(value, &kind, depth)?,
+                    );
                 }
                 Json::Object(object)
             }
@@ -158,11 +215,15 @@ impl Decoder {
     }
 
     fn enum_to_json(&mut self, number: i32, kind: &Kind) -> Result<Json> {
-        let descriptor = kind.as_enum().expect("the type of an enum value should be an enum");
+        let descriptor = kind
+            .as_enum()
+            .expect("the type of an enum value should be an enum");
         if descriptor.full_name() == "google.protobuf.NullValue" {
             return Ok(Json::Null);
         }
-        let Some(symbol) = descriptor.get_value(number) else { return Ok(Json::from(number)) };
+        let Some(symbol) = descriptor.get_value(number) else {
+            return Ok(Json::from(number));
+        };
         self.memory.reserve(symbol.name().len())?;
         Ok(Json::from(symbol.name()))
     }
@@ -173,13 +234,23 @@ fn has_special_json_form(message: &MessageDescriptor) -> bool {
         return false;
     }
     let file = message.parent_file();
-    let name = file.name().strip_prefix("google/protobuf/").and_then(|name| name.strip_suffix(".proto"));
+    let name = file
+        .name()
+        .strip_prefix("google/protobuf/")
+        .and_then(|name| name.strip_suffix(".proto"));
     name.is_some_and(|name| WELL_KNOWN_FILES.contains(&name))
 }
 
 fn field_kind(message: &MessageDescriptor, number: u32) -> Option<Kind> {
-    let extension = || message.get_extension(number).map(|extension| extension.kind());
-    message.get_field(number).map(|field| field.kind()).or_else(extension)
+    let extension = || {
+        message
+            .get_extension(number)
+            .map(|extension| extension.kind())
+    };
+    message
+        .get_field(number)
+        .map(|field| field.kind())
+        .or_else(extension)
 }
 
 /// Returns the number of values in a packed repeated field.
@@ -193,7 +264,9 @@ fn packed_count(kind: &Kind, payload: &[u8]) -> usize {
 
 fn take<'a>(bytes: &mut &'a [u8], length: usize) -> Result<&'a [u8]> {
     let all: &'a [u8] = bytes;
-    let (head, rest) = all.split_at_checked(length).ok_or_else(|| invalid("a field extends beyond its message"))?;
+    let (head, rest) = all
+        .split_at_checked(length)
+        .ok_or_else(|| invalid("a field extends beyond its message"))?;
     *bytes = rest;
     Ok(head)
 }
@@ -201,7 +274,11 @@ fn take<'a>(bytes: &mut &'a [u8], length: usize) -> Result<&'a [u8]> {
 fn non_finite_to_json(number: f64) -> Json {
     match number {
         number if number.is_nan() => Json::from("NaN"),
-        number => Json::from(if number > 0.0 { "Infinity" } else { "-Infinity" }),
+        number => Json::from(if number > 0.0 {
+            "Infinity"
+        } else {
+            "-Infinity"
+        }),
     }
 }
 

@@ -19,8 +19,15 @@ pub(super) fn to_confluent_descriptor(
         dependency: file.dependency.clone(),
         public_dependency: file.public_dependency.clone(),
         weak_dependency: file.weak_dependency.clone(),
-        message_type: messages.map(|(message, resolved)| described_message(message, resolved)).collect(),
-        extension: file.extension.iter().zip(&resolved.extension).map(|(f, r)| described_field(f, r)).collect(),
+        message_type: messages
+            .map(|(message, resolved)| described_message(message, resolved))
+            .collect(),
+        extension: file
+            .extension
+            .iter()
+            .zip(&resolved.extension)
+            .map(|(f, r)| described_field(f, r))
+            .collect(),
         source_code_info: None,
         ..resolved.clone()
     }
@@ -29,40 +36,66 @@ pub(super) fn to_confluent_descriptor(
 fn described_message(message: &DescriptorProto, resolved: &DescriptorProto) -> DescriptorProto {
     let fields = message.field.iter().zip(&resolved.field);
     let mut field: Vec<FieldDescriptorProto> = fields.map(|(f, r)| described_field(f, r)).collect();
-    let mut nested_type: Vec<DescriptorProto> =
-        message.nested_type.iter().zip(&resolved.nested_type).map(|(m, r)| described_message(m, r)).collect();
+    let mut nested_type: Vec<DescriptorProto> = message
+        .nested_type
+        .iter()
+        .zip(&resolved.nested_type)
+        .map(|(m, r)| described_message(m, r))
+        .collect();
     for entry in nested_type.iter_mut().filter(|inner| is_map_entry(inner)) {
-        if let Some(field) = field.iter_mut().find(|field| refers_to_nested_message(field, entry.name())) {
+        if let Some(field) = field
+            .iter_mut()
+            .find(|field| refers_to_nested_message(field, entry.name()))
+        {
             let name = format!("{}Entry", field.name());
             entry.name = Some(name.clone());
             field.type_name = Some(name);
         }
     }
     field.sort_by_key(|field| !is_in_oneof(field));
-    DescriptorProto { field, nested_type, ..resolved.clone() }
+    DescriptorProto {
+        field,
+        nested_type,
+        ..resolved.clone()
+    }
 }
 
-fn described_field(field: &FieldDescriptorProto, resolved: &FieldDescriptorProto) -> FieldDescriptorProto {
+fn described_field(
+    field: &FieldDescriptorProto,
+    resolved: &FieldDescriptorProto,
+) -> FieldDescriptorProto {
     let is_explicit = field.label() != Label::Optional || field.oneof_index.is_some();
     FieldDescriptorProto {
         label: field.label.filter(|_| is_explicit),
         r#type: field.r#type.filter(|_| field.type_name.is_none()),
         type_name: field.type_name.clone(),
-        json_name: field.json_name.clone().filter(|_| field.name() != "key" && field.name() != "value"),
+        json_name: field
+            .json_name
+            .clone()
+            .filter(|_| field.name() != "key" && field.name() != "value"),
         ..resolved.clone()
     }
 }
 
 /// Returns the schema in canonical order, with fully qualified type names.
-pub(super) fn normalize_file(file: &FileDescriptorProto, resolved: &FileDescriptorProto) -> FileDescriptorProto {
-    let mut file = FileDescriptorProto { source_code_info: None, ..file.clone() };
+pub(super) fn normalize_file(
+    file: &FileDescriptorProto,
+    resolved: &FileDescriptorProto,
+) -> FileDescriptorProto {
+    let mut file = FileDescriptorProto {
+        source_code_info: None,
+        ..file.clone()
+    };
     if file.public_dependency.is_empty() && file.weak_dependency.is_empty() {
         file.dependency.sort();
     }
     if let Some(options) = &mut file.options {
-        options
-            .uninterpreted_option
-            .sort_by(|a, b| a.name.iter().map(|p| &p.name_part).cmp(b.name.iter().map(|p| &p.name_part)));
+        options.uninterpreted_option.sort_by(|a, b| {
+            a.name
+                .iter()
+                .map(|p| &p.name_part)
+                .cmp(b.name.iter().map(|p| &p.name_part))
+        });
     }
     for (message, resolved) in file.message_type.iter_mut().zip(&resolved.message_type) {
         normalize_message(message, resolved);

@@ -5,8 +5,8 @@ use prost_reflect::{DescriptorPool, DynamicMessage, Value};
 use prost_types::field_descriptor_proto::{Label, Type};
 use prost_types::source_code_info::Location;
 use prost_types::{
-    DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto, ServiceDescriptorProto,
-    UninterpretedOption,
+    DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto,
+    ServiceDescriptorProto, UninterpretedOption,
 };
 use std::collections::BTreeMap;
 
@@ -29,10 +29,15 @@ const FIELD_NUMBER_END: i32 = 536_870_912;
 
 pub(super) fn print(file: &FileDescriptorProto) -> String {
     let locations = file.source_code_info.iter().flat_map(|info| &info.location);
-    let locations_by_path = locations.map(|location| (location.path.as_slice(), location)).collect();
+    let locations_by_path = locations
+        .map(|location| (location.path.as_slice(), location))
+        .collect();
     let printer = Printer {
         locations: locations_by_path,
-        is_proto2: file.syntax.as_deref().is_none_or(|syntax| syntax == "proto2"),
+        is_proto2: file
+            .syntax
+            .as_deref()
+            .is_none_or(|syntax| syntax == "proto2"),
     };
     let mut head = String::new();
     if let Some(syntax) = &file.syntax {
@@ -41,12 +46,28 @@ pub(super) fn print(file: &FileDescriptorProto) -> String {
     if let Some(package) = &file.package {
         head.push_str(&format!("package {package};\n"));
     }
-    let options = option_lines(file.options.as_ref(), "google.protobuf.FileOptions", |o| &o.uninterpreted_option);
-    let types = printer.format_types(&[], &file.message_type, tag::FILE_MESSAGE, &file.enum_type, tag::FILE_ENUM_TAG);
+    let options = option_lines(file.options.as_ref(), "google.protobuf.FileOptions", |o| {
+        &o.uninterpreted_option
+    });
+    let types = printer.format_types(
+        &[],
+        &file.message_type,
+        tag::FILE_MESSAGE,
+        &file.enum_type,
+        tag::FILE_ENUM_TAG,
+    );
     let services = file.service.iter().enumerate();
-    let services =
-        services.map(|(index, service)| printer.format_service(service, &[tag::FILE_SERVICE, index as i32])).collect();
-    join_sections(&[head, format_imports(file), options, types, printer.format_extensions(&file.extension), services])
+    let services = services
+        .map(|(index, service)| printer.format_service(service, &[tag::FILE_SERVICE, index as i32]))
+        .collect();
+    join_sections(&[
+        head,
+        format_imports(file),
+        options,
+        types,
+        printer.format_extensions(&file.extension),
+        services,
+    ])
 }
 
 fn format_imports(file: &FileDescriptorProto) -> String {
@@ -55,11 +76,18 @@ fn format_imports(file: &FileDescriptorProto) -> String {
         index if file.weak_dependency.contains(&index) => "weak ",
         _ => "",
     };
-    let mut lines: Vec<(&str, &String)> =
-        file.dependency.iter().enumerate().map(|(index, path)| (kind(index), path)).collect();
+    let mut lines: Vec<(&str, &String)> = file
+        .dependency
+        .iter()
+        .enumerate()
+        .map(|(index, path)| (kind(index), path))
+        .collect();
     // Imports without a `public` or `weak` modifier come first.
     lines.sort_by_key(|(kind, _)| *kind);
-    lines.iter().map(|(kind, path)| format!("import {kind}\"{path}\";\n")).collect()
+    lines
+        .iter()
+        .map(|(kind, path)| format!("import {kind}\"{path}\";\n"))
+        .collect()
 }
 
 struct Printer<'a> {
@@ -81,9 +109,16 @@ impl Printer<'_> {
     ) -> String {
         let at = |tag: i32, index: usize| [path, &[tag, index as i32]].concat();
         let mut types = Vec::new();
-        for (index, message) in messages.iter().enumerate().filter(|(_, message)| !is_map_entry(message)) {
+        for (index, message) in messages
+            .iter()
+            .enumerate()
+            .filter(|(_, message)| !is_map_entry(message))
+        {
             let path = at(message_tag, index);
-            types.push((self.source_position(&path), self.format_message(message, &path)));
+            types.push((
+                self.source_position(&path),
+                self.format_message(message, &path),
+            ));
         }
         for (index, one) in enums.iter().enumerate() {
             let path = at(enum_tag, index);
@@ -99,20 +134,41 @@ impl Printer<'_> {
     }
 
     fn format_message(&self, message: &DescriptorProto, path: &[i32]) -> String {
-        let options =
-            option_lines(message.options.as_ref(), "google.protobuf.MessageOptions", |o| &o.uninterpreted_option);
+        let options = option_lines(
+            message.options.as_ref(),
+            "google.protobuf.MessageOptions",
+            |o| &o.uninterpreted_option,
+        );
         let field = |(index, field): (usize, &FieldDescriptorProto)| {
-            self.format_field(field, message, &[path, &[tag::FIELD_TAG, index as i32]].concat())
+            self.format_field(
+                field,
+                message,
+                &[path, &[tag::FIELD_TAG, index as i32]].concat(),
+            )
         };
         let fields = message.field.iter().enumerate();
-        let plain = fields.clone().filter(|(_, field)| !is_in_oneof(field)).map(field).collect();
+        let plain = fields
+            .clone()
+            .filter(|(_, field)| !is_in_oneof(field))
+            .map(field)
+            .collect();
         let mut oneofs = String::new();
         for (index, oneof) in message.oneof_decl.iter().enumerate() {
-            let is_its = |field: &FieldDescriptorProto| is_in_oneof(field) && field.oneof_index == Some(index as i32);
-            let members: String = fields.clone().filter(|(_, field)| is_its(field)).map(field).collect();
+            let is_its = |field: &FieldDescriptorProto| {
+                is_in_oneof(field) && field.oneof_index == Some(index as i32)
+            };
+            let members: String = fields
+                .clone()
+                .filter(|(_, field)| is_its(field))
+                .map(field)
+                .collect();
             if !members.is_empty() {
-                let comments = self.format_comments(&[path, &[tag::ONEOF_TAG, index as i32]].concat());
-                oneofs.push_str(&format!("{comments}{}", format_block(&format!("oneof {}", oneof.name()), &[members])));
+                let comments =
+                    self.format_comments(&[path, &[tag::ONEOF_TAG, index as i32]].concat());
+                oneofs.push_str(&format!(
+                    "{comments}{}",
+                    format_block(&format!("oneof {}", oneof.name()), &[members])
+                ));
             }
         }
         let extensions: String = message
@@ -120,17 +176,43 @@ impl Printer<'_> {
             .iter()
             .map(|range| format!("extensions {};\n", format_range(range.start(), range.end())))
             .collect();
-        let types =
-            self.format_types(path, &message.nested_type, tag::NESTED_TYPE_TAG, &message.enum_type, tag::ENUM_TYPE_TAG);
+        let types = self.format_types(
+            path,
+            &message.nested_type,
+            tag::NESTED_TYPE_TAG,
+            &message.enum_type,
+            tag::ENUM_TYPE_TAG,
+        );
         let reserved = format_reserved(
-            message.reserved_range.iter().map(|range| format_range(range.start(), range.end())).collect(),
+            message
+                .reserved_range
+                .iter()
+                .map(|range| format_range(range.start(), range.end()))
+                .collect(),
             &message.reserved_name,
         );
-        let parts = [reserved, options, plain, oneofs, extensions, types, self.format_extensions(&message.extension)];
-        format!("{}{}", self.format_comments(path), format_block(&format!("message {}", message.name()), &parts))
+        let parts = [
+            reserved,
+            options,
+            plain,
+            oneofs,
+            extensions,
+            types,
+            self.format_extensions(&message.extension),
+        ];
+        format!(
+            "{}{}",
+            self.format_comments(path),
+            format_block(&format!("message {}", message.name()), &parts)
+        )
     }
 
-    fn format_field(&self, field: &FieldDescriptorProto, message: &DescriptorProto, path: &[i32]) -> String {
+    fn format_field(
+        &self,
+        field: &FieldDescriptorProto,
+        message: &DescriptorProto,
+        path: &[i32],
+    ) -> String {
         let entry = message
             .nested_type
             .iter()
@@ -139,15 +221,30 @@ impl Printer<'_> {
             Some([key, value]) => ("", format!("map<{}, {}>", type_name(key), type_name(value))),
             _ => (self.label(field), type_name(field)),
         };
-        let mut options =
-            format_options(field.options.as_ref(), "google.protobuf.FieldOptions", |o| &o.uninterpreted_option);
+        let mut options = format_options(
+            field.options.as_ref(),
+            "google.protobuf.FieldOptions",
+            |o| &o.uninterpreted_option,
+        );
         if let Some(default) = &field.default_value {
-            let is_text = matches!(field.r#type(), Type::String | Type::Bytes) && field.type_name.is_none();
-            options.push(format!("default = {}", if is_text { quote(default) } else { default.clone() }));
+            let is_text =
+                matches!(field.r#type(), Type::String | Type::Bytes) && field.type_name.is_none();
+            options.push(format!(
+                "default = {}",
+                if is_text {
+                    quote(default)
+                } else {
+                    default.clone()
+                }
+            ));
         }
         // Print `json_name` only if it differs from the default, because a descriptor generated by a Protobuf compiler
         // sets a JSON name on every field.
-        if let Some(json_name) = field.json_name.as_ref().filter(|name| **name != json_name(field.name())) {
+        if let Some(json_name) = field
+            .json_name
+            .as_ref()
+            .filter(|name| **name != json_name(field.name()))
+        {
             options.push(format!("json_name = {}", quote(json_name)));
         }
         let comments = self.format_comments(path);
@@ -163,7 +260,9 @@ impl Printer<'_> {
         match field.label() {
             Label::Repeated => "repeated ",
             Label::Required => "required ",
-            Label::Optional if field.proto3_optional() || (self.is_proto2 && field.oneof_index.is_none()) => {
+            Label::Optional
+                if field.proto3_optional() || (self.is_proto2 && field.oneof_index.is_none()) =>
+            {
                 "optional "
             }
             Label::Optional => "",
@@ -172,14 +271,25 @@ impl Printer<'_> {
 
     fn format_enum(&self, one: &EnumDescriptorProto, path: &[i32]) -> String {
         let mut body = format_reserved(
-            one.reserved_range.iter().map(|range| format_range(range.start(), range.end().saturating_add(1))).collect(),
+            one.reserved_range
+                .iter()
+                .map(|range| format_range(range.start(), range.end().saturating_add(1)))
+                .collect(),
             &one.reserved_name,
         );
-        body.push_str(&option_lines(one.options.as_ref(), "google.protobuf.EnumOptions", |o| &o.uninterpreted_option));
+        body.push_str(&option_lines(
+            one.options.as_ref(),
+            "google.protobuf.EnumOptions",
+            |o| &o.uninterpreted_option,
+        ));
         for (index, value) in one.value.iter().enumerate() {
-            let comments = self.format_comments(&[path, &[tag::ENUM_VALUE_TAG, index as i32]].concat());
-            let options =
-                format_options(value.options.as_ref(), "google.protobuf.EnumValueOptions", |o| &o.uninterpreted_option);
+            let comments =
+                self.format_comments(&[path, &[tag::ENUM_VALUE_TAG, index as i32]].concat());
+            let options = format_options(
+                value.options.as_ref(),
+                "google.protobuf.EnumValueOptions",
+                |o| &o.uninterpreted_option,
+            );
             body.push_str(&format!(
                 "{comments}{} = {}{};\n",
                 value.name(),
@@ -187,19 +297,29 @@ impl Printer<'_> {
                 format_bracketed_options(&options)
             ));
         }
-        format!("{}{}", self.format_comments(path), format_block(&format!("enum {}", one.name()), &[body]))
+        format!(
+            "{}{}",
+            self.format_comments(path),
+            format_block(&format!("enum {}", one.name()), &[body])
+        )
     }
 
     fn format_extensions(&self, extensions: &[FieldDescriptorProto]) -> String {
         let mut by_type: Vec<(&str, String)> = Vec::new();
         for field in extensions {
             let text = self.format_field(field, &DescriptorProto::default(), &[]);
-            match by_type.last_mut().filter(|(extended, _)| *extended == field.extendee()) {
+            match by_type
+                .last_mut()
+                .filter(|(extended, _)| *extended == field.extendee())
+            {
                 Some((_, fields)) => fields.push_str(&text),
                 None => by_type.push((field.extendee(), text)),
             }
         }
-        by_type.into_iter().map(|(extended, fields)| format_block(&format!("extend {extended}"), &[fields])).collect()
+        by_type
+            .into_iter()
+            .map(|(extended, fields)| format_block(&format!("extend {extended}"), &[fields]))
+            .collect()
     }
 
     fn format_service(&self, service: &ServiceDescriptorProto, path: &[i32]) -> String {
@@ -207,9 +327,16 @@ impl Printer<'_> {
         let mut methods = String::new();
         for (index, method) in service.method.iter().enumerate() {
             let comments = self.format_comments(&[path, &[tag::METHOD_TAG, index as i32]].concat());
-            let options =
-                option_lines(method.options.as_ref(), "google.protobuf.MethodOptions", |o| &o.uninterpreted_option);
-            let body = if options.is_empty() { String::new() } else { format!(" {{\n{}}}", indent(&options)) };
+            let options = option_lines(
+                method.options.as_ref(),
+                "google.protobuf.MethodOptions",
+                |o| &o.uninterpreted_option,
+            );
+            let body = if options.is_empty() {
+                String::new()
+            } else {
+                format!(" {{\n{}}}", indent(&options))
+            };
             methods.push_str(&format!(
                 "{comments}rpc {} ({}{}) returns ({}{}){body};\n",
                 method.name(),
@@ -219,8 +346,11 @@ impl Printer<'_> {
                 method.output_type(),
             ));
         }
-        let options =
-            option_lines(service.options.as_ref(), "google.protobuf.ServiceOptions", |o| &o.uninterpreted_option);
+        let options = option_lines(
+            service.options.as_ref(),
+            "google.protobuf.ServiceOptions",
+            |o| &o.uninterpreted_option,
+        );
         format!(
             "{}{}",
             self.format_comments(path),
@@ -229,15 +359,24 @@ impl Printer<'_> {
     }
 
     fn format_comments(&self, path: &[i32]) -> String {
-        let Some(location) = self.locations.get(path) else { return String::new() };
-        let comments = [&location.leading_comments, &location.trailing_comments].into_iter().flatten();
+        let Some(location) = self.locations.get(path) else {
+            return String::new();
+        };
+        let comments = [&location.leading_comments, &location.trailing_comments]
+            .into_iter()
+            .flatten();
         let lines = comments.flat_map(|text| text.trim_end().lines());
-        lines.map(|line| format!("// {}\n", line.strip_prefix(' ').unwrap_or(line))).collect()
+        lines
+            .map(|line| format!("// {}\n", line.strip_prefix(' ').unwrap_or(line)))
+            .collect()
     }
 }
 
 pub(super) fn is_map_entry(message: &DescriptorProto) -> bool {
-    message.options.as_ref().is_some_and(|options| options.map_entry())
+    message
+        .options
+        .as_ref()
+        .is_some_and(|options| options.map_entry())
 }
 
 /// Returns whether the field's type is the nested message with this name.
@@ -253,7 +392,11 @@ pub(super) fn is_in_oneof(field: &FieldDescriptorProto) -> bool {
 fn type_name(field: &FieldDescriptorProto) -> String {
     match &field.type_name {
         Some(name) => name.clone(),
-        None => field.r#type().as_str_name().trim_start_matches("TYPE_").to_ascii_lowercase(),
+        None => field
+            .r#type()
+            .as_str_name()
+            .trim_start_matches("TYPE_")
+            .to_ascii_lowercase(),
     }
 }
 
@@ -281,8 +424,12 @@ fn format_range(start: i32, end: i32) -> String {
 
 fn format_reserved(ranges: Vec<String>, names: &[String]) -> String {
     let names: Vec<String> = names.iter().map(|name| quote(name)).collect();
-    let lines = [ranges, names].into_iter().filter(|items| !items.is_empty());
-    lines.map(|items| format!("reserved {};\n", items.join(", "))).collect()
+    let lines = [ranges, names]
+        .into_iter()
+        .filter(|items| !items.is_empty());
+    lines
+        .map(|items| format!("reserved {};\n", items.join(", ")))
+        .collect()
 }
 
 fn quote(text: &str) -> String {
@@ -314,7 +461,10 @@ fn option_lines<M: Message>(
     kind: &str,
     raw: impl Fn(&M) -> &Vec<UninterpretedOption>,
 ) -> String {
-    format_options(options_of, kind, raw).into_iter().map(|option| format!("option {option};\n")).collect()
+    format_options(options_of, kind, raw)
+        .into_iter()
+        .map(|option| format!("option {option};\n"))
+        .collect()
 }
 
 /// Formats Protobuf options. Options parsed from schema text are printed as they were written. Options from a binary
@@ -324,18 +474,23 @@ fn format_options<M: Message>(
     kind: &str,
     raw: impl Fn(&M) -> &Vec<UninterpretedOption>,
 ) -> Vec<String> {
-    let Some(options) = options else { return Vec::new() };
+    let Some(options) = options else {
+        return Vec::new();
+    };
     let written = raw(options).iter().map(format_source_option);
     let kind = DescriptorPool::global().get_message_by_name(kind);
-    let known = kind.and_then(|kind| DynamicMessage::decode(kind, options.encode_to_vec().as_slice()).ok());
     let known =
-        known.iter().flat_map(DynamicMessage::fields).filter(|(field, _)| field.name() != "uninterpreted_option");
+        kind.and_then(|kind| DynamicMessage::decode(kind, options.encode_to_vec().as_slice()).ok());
+    let known = known
+        .iter()
+        .flat_map(DynamicMessage::fields)
+        .filter(|(field, _)| field.name() != "uninterpreted_option");
     let format_field = |(field, value): (prost_reflect::FieldDescriptor, &Value)| {
         let value = match (value, field.kind()) {
             (Value::String(text), _) => quote(text),
-            (Value::EnumNumber(number), prost_reflect::Kind::Enum(kind)) => {
-                kind.get_value(*number).map_or(number.to_string(), |value| value.name().to_owned())
-            }
+            (Value::EnumNumber(number), prost_reflect::Kind::Enum(kind)) => kind
+                .get_value(*number)
+                .map_or(number.to_string(), |value| value.name().to_owned()),
             (value, _) => value.to_string(),
         };
         format!("{} = {value}", field.name())
@@ -350,13 +505,36 @@ fn format_source_option(option: &UninterpretedOption) -> String {
     };
     let name: Vec<String> = option.name.iter().map(part).collect();
     let value = match option {
-        UninterpretedOption { identifier_value: Some(value), .. } => value.clone(),
-        UninterpretedOption { string_value: Some(value), .. } => quote(&String::from_utf8_lossy(value)),
-        UninterpretedOption { positive_int_value: Some(value), .. } => value.to_string(),
-        UninterpretedOption { negative_int_value: Some(value), .. } => value.to_string(),
-        UninterpretedOption { double_value: Some(value), .. } => value.to_string(),
-        UninterpretedOption { aggregate_value, .. } => {
-            format!("{{\n{}}}", indent(&format!("{}\n", aggregate_value.as_deref().unwrap_or_default())))
+        UninterpretedOption {
+            identifier_value: Some(value),
+            ..
+        } => value.clone(),
+        UninterpretedOption {
+            string_value: Some(value),
+            ..
+        } => quote(&String::from_utf8_lossy(value)),
+        UninterpretedOption {
+            positive_int_value: Some(value),
+            ..
+        } => value.to_string(),
+        UninterpretedOption {
+            negative_int_value: Some(value),
+            ..
+        } => value.to_string(),
+        UninterpretedOption {
+            double_value: Some(value),
+            ..
+        } => value.to_string(),
+        UninterpretedOption {
+            aggregate_value, ..
+        } => {
+            format!(
+                "{{\n{}}}",
+                indent(&format!(
+                    "{}\n",
+                    aggregate_value.as_deref().unwrap_or_default()
+                ))
+            )
         }
     };
     format!("{} = {value}", name.join("."))
@@ -364,7 +542,11 @@ fn format_source_option(option: &UninterpretedOption) -> String {
 
 /// Joins the non-empty parts with blank lines.
 fn join_sections(parts: &[String]) -> String {
-    let parts: Vec<&str> = parts.iter().map(String::as_str).filter(|part| !part.is_empty()).collect();
+    let parts: Vec<&str> = parts
+        .iter()
+        .map(String::as_str)
+        .filter(|part| !part.is_empty())
+        .collect();
     parts.join("\n")
 }
 

@@ -5,7 +5,11 @@ use crate::sample_budget::SampleBudget;
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor};
 use serde_json::{Value as Json, json};
 
-pub(crate) fn sample(schema: &Schema, indexes: &[usize], budget: &mut SampleBudget) -> Option<Json> {
+pub(crate) fn sample(
+    schema: &Schema,
+    indexes: &[usize],
+    budget: &mut SampleBudget,
+) -> Option<Json> {
     sample_message(&schema.find_message(indexes)?, budget)
 }
 
@@ -15,11 +19,17 @@ fn sample_message(message: &MessageDescriptor, budget: &mut SampleBudget) -> Opt
         return serde_json::to_value(DynamicMessage::new(message.clone())).ok();
     }
     let is_first_choice = |field: &FieldDescriptor| {
-        field.containing_oneof().is_none_or(|oneof| oneof.fields().next().as_ref() == Some(field))
+        field
+            .containing_oneof()
+            .is_none_or(|oneof| oneof.fields().next().as_ref() == Some(field))
     };
     budget.generate(message.full_name().to_owned(), |budget| {
         let fields = message.fields().filter(is_first_choice);
-        Some(fields.filter_map(|field| Some((field.name().to_owned(), sample_field(&field, budget)?))).collect())
+        Some(
+            fields
+                .filter_map(|field| Some((field.name().to_owned(), sample_field(&field, budget)?)))
+                .collect(),
+        )
     })
 }
 
@@ -32,5 +42,11 @@ fn sample_field(field: &FieldDescriptor, budget: &mut SampleBudget) -> Option<Js
         Kind::Bool => json!(false),
         _ => json!(0),
     };
-    budget.generate(field.full_name().to_owned(), |_| Some(if field.is_list() { json!([value]) } else { value }))
+    budget.generate(field.full_name().to_owned(), |_| {
+        Some(if field.is_list() {
+            json!([value])
+        } else {
+            value
+        })
+    })
 }

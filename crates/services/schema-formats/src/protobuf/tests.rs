@@ -10,8 +10,14 @@ message B { string x = 1; message C { string y = 1; } message D { string z = 1; 
 /// registry stored.
 #[test]
 fn nested_messages_are_printed_as_in_confluent_registry() {
-    let text = Schema::parse(TWO_MESSAGE_SCHEMA, &[]).expect("the schema should parse").to_proto_text();
-    assert_eq!(Guid::compute(&text, &[], None).to_string(), "1128000d-1988-93e7-9647-0273270c6ddd", "{text}");
+    let text = Schema::parse(TWO_MESSAGE_SCHEMA, &[])
+        .expect("the schema should parse")
+        .to_proto_text();
+    assert_eq!(
+        Guid::compute(&text, &[], None).to_string(),
+        "1128000d-1988-93e7-9647-0273270c6ddd",
+        "{text}"
+    );
 }
 
 #[test]
@@ -29,7 +35,8 @@ fn printed_protobuf_schema_round_trips() {
         extend Ride { optional int32 more = 100; }
         service Rides { rpc Go (stream Ride) returns (Ride); }"#;
     let schema = Schema::parse(source, &[]).expect("the schema should parse");
-    let again = Schema::parse(&schema.to_proto_text(), &[]).expect("the printed schema should parse");
+    let again =
+        Schema::parse(&schema.to_proto_text(), &[]).expect("the printed schema should parse");
     assert_eq!(again.to_proto_text(), schema.to_proto_text());
     assert_eq!(again.to_normalized_proto(), schema.to_normalized_proto());
     for part in [
@@ -39,7 +46,11 @@ fn printed_protobuf_schema_round_trips() {
         "map<string, Kind> kinds = 3;",
         "extensions 100 to max;",
     ] {
-        assert!(schema.to_proto_text().contains(part), "{part} is missing from\n{}", schema.to_proto_text());
+        assert!(
+            schema.to_proto_text().contains(part),
+            "{part} is missing from\n{}",
+            schema.to_proto_text()
+        );
     }
 }
 
@@ -67,23 +78,52 @@ fn well_known_types_without_json_form_are_decoded() {
     let text = r#"syntax = "proto3"; import "google/protobuf/any.proto"; import "google/protobuf/struct.proto";
         message Event { google.protobuf.Any data = 1; google.protobuf.Value number = 2; int32 n = 3; }"#;
     let schema = Schema::parse(text, &[]).expect("the schema should parse");
-    let decode = |bytes: &[u8]| schema.decode(&[0], bytes).expect("the message should be decoded");
-    let any = |url: &str, payload: &[u8]| {
-        length_delimited(1, &[length_delimited(1, url.as_bytes()), length_delimited(2, payload)].concat())
+    let decode = |bytes: &[u8]| {
+        schema
+            .decode(&[0], bytes)
+            .expect("the message should be decoded")
     };
-    assert_eq!(decode(&any("x/shop.Order", &[8, 7]))["data"], json!({"@type": "x/shop.Order", "value": "CAc="}));
-    assert_eq!(decode(&any("x/Event", &[24, 7]))["data"], json!({"@type": "x/Event", "n": 7}));
+    let any = |url: &str, payload: &[u8]| {
+        length_delimited(
+            1,
+            &[
+                length_delimited(1, url.as_bytes()),
+                length_delimited(2, payload),
+            ]
+            .concat(),
+        )
+    };
+    assert_eq!(
+        decode(&any("x/shop.Order", &[8, 7]))["data"],
+        json!({"@type": "x/shop.Order", "value": "CAc="})
+    );
+    assert_eq!(
+        decode(&any("x/Event", &[24, 7]))["data"],
+        json!({"@type": "x/Event", "n": 7})
+    );
     let not_a_number = [&[0x11][..], &f64::NAN.to_le_bytes()[..]].concat();
-    assert_eq!(decode(&length_delimited(2, &not_a_number))["number"], json!({"number_value": "NaN"}));
+    assert_eq!(
+        decode(&length_delimited(2, &not_a_number))["number"],
+        json!({"number_value": "NaN"})
+    );
     let nested = (0..20).fold(Vec::new(), |inner, _| any("x/Event", &inner));
-    assert!(decode(&nested).to_string().contains(r#""value":"#), "the innermost messages should stay packed");
+    assert!(
+        decode(&nested).to_string().contains(r#""value":"#),
+        "the innermost messages should stay packed"
+    );
 }
 
 #[test]
 fn message_that_expands_beyond_memory_limit_is_rejected() {
     let text = "syntax = \"proto3\"; message A { repeated int32 n = 1; }";
     let schema = Schema::parse(text, &[]).expect("the schema should parse");
-    assert!(schema.decode(&[0], &length_delimited(1, &vec![1; 20_000])).is_ok());
-    let error = schema.decode(&[0], &length_delimited(1, &vec![1; 3_000_000])).expect_err("too large");
+    assert!(
+        schema
+            .decode(&[0], &length_delimited(1, &vec![1; 20_000]))
+            .is_ok()
+    );
+    let error = schema
+        .decode(&[0], &length_delimited(1, &vec![1; 3_000_000]))
+        .expect_err("too large");
     assert!(error.to_string().contains("MiB of memory"), "{error}");
 }

@@ -3,7 +3,10 @@
 
 /// Returns the text of the well-known file at `path`.
 pub(super) fn file_text(path: &str) -> Option<&'static str> {
-    WELL_KNOWN_PROTO_FILES.iter().find(|(known, _)| *known == path).map(|(_, text)| *text)
+    WELL_KNOWN_PROTO_FILES
+        .iter()
+        .find(|(known, _)| *known == path)
+        .map(|(_, text)| *text)
 }
 
 const WELL_KNOWN_PROTO_FILES: [(&str, &str); 19] = [
@@ -33,7 +36,10 @@ const WELL_KNOWN_PROTO_FILES: [(&str, &str); 19] = [
         r#"syntax = "proto3"; package google.type;
         enum DayOfWeek { DAY_OF_WEEK_UNSPECIFIED = 0; MONDAY = 1; TUESDAY = 2; WEDNESDAY = 3; THURSDAY = 4; FRIDAY = 5; SATURDAY = 6; SUNDAY = 7; }"#,
     ),
-    ("google/type/decimal.proto", r#"syntax = "proto3"; package google.type; message Decimal { string value = 1; }"#),
+    (
+        "google/type/decimal.proto",
+        r#"syntax = "proto3"; package google.type; message Decimal { string value = 1; }"#,
+    ),
     (
         "google/type/expr.proto",
         r#"syntax = "proto3"; package google.type;

@@ -31,9 +31,16 @@ impl NewAssociation {
     /// Returns an error if a required field is missing.
     pub fn from_json(json: &Json) -> Result<NewAssociation, RegistryError> {
         let text = |json: &Json, name: &str, default: Option<&str>| {
-            let value = json.get(name).and_then(Json::as_str).or(default).filter(|text| !text.is_empty());
+            let value = json
+                .get(name)
+                .and_then(Json::as_str)
+                .or(default)
+                .filter(|text| !text.is_empty());
             let missing = || {
-                RegistryError::new(42212, format!("The association specified an invalid value for property: '{name}'"))
+                RegistryError::new(
+                    42212,
+                    format!("The association specified an invalid value for property: '{name}'"),
+                )
             };
             value.map(str::to_owned).ok_or_else(missing)
         };
@@ -44,13 +51,19 @@ impl NewAssociation {
                 text(one, "lifecycle", Some("STRONG"))?,
             ))
         };
-        let subjects = json.get("associations").and_then(Json::as_array).into_iter().flatten();
+        let subjects = json
+            .get("associations")
+            .and_then(Json::as_array)
+            .into_iter()
+            .flatten();
         Ok(NewAssociation {
             name: text(json, "resourceName", None)?,
             namespace: text(json, "resourceNamespace", Some("-"))?,
             id: text(json, "resourceId", None)?,
             resource_type: text(json, "resourceType", Some("topic"))?,
-            subjects: subjects.map(subject).collect::<Result<_, RegistryError>>()?,
+            subjects: subjects
+                .map(subject)
+                .collect::<Result<_, RegistryError>>()?,
         })
     }
 }
@@ -92,7 +105,10 @@ pub(super) struct Association {
 
 impl Association {
     fn string_field(&self, name: &str) -> &str {
-        self.value.get(name).and_then(Json::as_str).unwrap_or_default()
+        self.value
+            .get(name)
+            .and_then(Json::as_str)
+            .unwrap_or_default()
     }
 
     pub(super) fn subject(&self) -> &str {
@@ -110,8 +126,10 @@ impl Association {
             "associationType",
             "lifecycle",
         ];
-        let mut view: Map<String, Json> =
-            names.iter().map(|name| ((*name).to_owned(), json!(self.string_field(name)))).collect();
+        let mut view: Map<String, Json> = names
+            .iter()
+            .map(|name| ((*name).to_owned(), json!(self.string_field(name))))
+            .collect();
         if self.value.get("frozen") == Some(&Json::Bool(true)) {
             view.insert("frozen".to_owned(), Json::Bool(true));
         }
@@ -122,10 +140,27 @@ impl Association {
 }
 
 impl RegistryState {
-    pub(super) fn put_association(&mut self, key: AssociationKey, value: &Json, written: Timestamp) {
-        let Some(value) = value.as_object().cloned() else { return };
-        let created_at = self.associations.get(&key).map_or(written, |known| known.created_at);
-        self.associations.insert(key, Arc::new(Association { value, created_at, updated_at: written }));
+    pub(super) fn put_association(
+        &mut self,
+        key: AssociationKey,
+        value: &Json,
+        written: Timestamp,
+    ) {
+        let Some(value) = value.as_object().cloned() else {
+            return;
+        };
+        let created_at = self
+            .associations
+            .get(&key)
+            .map_or(written, |known| known.created_at);
+        self.associations.insert(
+            key,
+            Arc::new(Association {
+                value,
+                created_at,
+                updated_at: written,
+            }),
+        );
     }
 
     /// Returns the subject for a topic's `key` or `value` schemas.
@@ -145,10 +180,18 @@ impl RegistryState {
     #[must_use]
     pub fn associations_json(&self, by: &[(&str, &str)], kinds: &[String]) -> Json {
         let is_match = |association: &&Arc<Association>| {
-            by.iter().all(|(name, value)| association.string_field(name) == *value)
-                && (kinds.is_empty() || kinds.iter().any(|kind| kind == association.string_field("associationType")))
+            by.iter()
+                .all(|(name, value)| association.string_field(name) == *value)
+                && (kinds.is_empty()
+                    || kinds
+                        .iter()
+                        .any(|kind| kind == association.string_field("associationType")))
         };
-        self.associations.values().filter(is_match).map(|association| association.to_response_json()).collect()
+        self.associations
+            .values()
+            .filter(is_match)
+            .map(|association| association.to_response_json())
+            .collect()
     }
 
     pub(super) fn associate(&self, new: &NewAssociation) -> Result<ChangePlan, RegistryError> {
@@ -161,10 +204,16 @@ impl RegistryState {
                 let message = "The association specified an invalid value for property: 'subject'";
                 return Err(RegistryError::new(
                     42212,
-                    format!("{message}, detail: frozen associations must use subject '{default_subject}'"),
+                    format!(
+                        "{message}, detail: frozen associations must use subject '{default_subject}'"
+                    ),
                 ));
             }
-            if self.live_versions(&subject::canonical_name(subject)).next().is_none() {
+            if self
+                .live_versions(&subject::canonical_name(subject))
+                .next()
+                .is_none()
+            {
                 return Err(RegistryError::new(
                     40907,
                     format!("No active (non-deleted) version exists for subject '{subject}'"),
@@ -178,7 +227,8 @@ impl RegistryState {
                 subject: subject.clone(),
             };
             let is_same = |known: &Arc<Association>| {
-                known.string_field("resourceId") == new.id && known.string_field("lifecycle") == lifecycle
+                known.string_field("resourceId") == new.id
+                    && known.string_field("lifecycle") == lifecycle
             };
             if self.associations.get(&key).is_some_and(is_same) {
                 continue;
@@ -188,7 +238,9 @@ impl RegistryState {
                 "resourceId": new.id, "resourceType": new.resource_type, "associationType": purpose, "subject": subject,
                 "lifecycle": lifecycle, "frozen": is_frozen});
             records.push(RecordKey::Association(key).to_record(&value));
-            created.push(json!({"subject": subject, "associationType": purpose, "lifecycle": lifecycle}));
+            created.push(
+                json!({"subject": subject, "associationType": purpose, "lifecycle": lifecycle}),
+            );
         }
         let mut response = json!({"resourceName": new.name, "resourceNamespace": new.namespace, "resourceId": new.id, "resourceType": new.resource_type});
         if !created.is_empty() {
@@ -197,14 +249,24 @@ impl RegistryState {
         Ok(ChangePlan { records, response })
     }
 
-    pub(super) fn dissociate(&self, id: &str, kind: Option<&str>, purposes: &[String]) -> ChangePlan {
+    pub(super) fn dissociate(
+        &self,
+        id: &str,
+        kind: Option<&str>,
+        purposes: &[String],
+    ) -> ChangePlan {
         let is_match = |(key, association): &(&AssociationKey, &Arc<Association>)| {
             association.string_field("resourceId") == id
                 && kind.is_none_or(|kind| kind == key.resource_type)
                 && (purposes.is_empty() || purposes.contains(&key.association_type))
         };
         let matching = self.associations.iter().filter(is_match);
-        let records = matching.map(|(key, _)| RecordKey::Association(key.clone()).tombstone()).collect();
-        ChangePlan { records, response: Json::Null }
+        let records = matching
+            .map(|(key, _)| RecordKey::Association(key.clone()).tombstone())
+            .collect();
+        ChangePlan {
+            records,
+            response: Json::Null,
+        }
     }
 }

@@ -54,12 +54,17 @@ impl CompatibilityLevel {
     /// Parses a level name, ignoring case.
     #[must_use]
     pub fn parse(name: &str) -> Option<CompatibilityLevel> {
-        CompatibilityLevel::ALL.into_iter().find(|level| level.name().eq_ignore_ascii_case(name))
+        CompatibilityLevel::ALL
+            .into_iter()
+            .find(|level| level.name().eq_ignore_ascii_case(name))
     }
 
     pub(super) fn unknown_level_error() -> RegistryError {
         let names = "none, backward, forward, full, backward_transitive, forward_transitive, and full_transitive";
-        RegistryError::new(42203, format!("Invalid compatibility level. Valid values are {names}"))
+        RegistryError::new(
+            42203,
+            format!("Invalid compatibility level. Valid values are {names}"),
+        )
     }
 
     fn is_transitive(self) -> bool {
@@ -74,8 +79,12 @@ impl CompatibilityLevel {
     fn directions_to_check(self) -> &'static [ReaderWriterLabels] {
         match self {
             CompatibilityLevel::None => &[],
-            CompatibilityLevel::Backward | CompatibilityLevel::BackwardTransitive => &[ReaderWriterLabels::BACKWARD],
-            CompatibilityLevel::Forward | CompatibilityLevel::ForwardTransitive => &[ReaderWriterLabels::FORWARD],
+            CompatibilityLevel::Backward | CompatibilityLevel::BackwardTransitive => {
+                &[ReaderWriterLabels::BACKWARD]
+            }
+            CompatibilityLevel::Forward | CompatibilityLevel::ForwardTransitive => {
+                &[ReaderWriterLabels::FORWARD]
+            }
             CompatibilityLevel::Full | CompatibilityLevel::FullTransitive => {
                 &[ReaderWriterLabels::BACKWARD, ReaderWriterLabels::FORWARD]
             }
@@ -104,7 +113,10 @@ impl RegistryState {
     ) -> Result<Schema, RegistryError> {
         let imports = self.resolve_imports(references)?;
         Schema::parse(kind, text, &imports).map_err(|reason| {
-            RegistryError::invalid_schema(format!("Invalid schema of type {}, details: {reason}", kind.name()))
+            RegistryError::invalid_schema(format!(
+                "Invalid schema of type {}, details: {reason}",
+                kind.name()
+            ))
         })
     }
 
@@ -119,9 +131,15 @@ impl RegistryState {
         let level = self.compatibility_level(Some(subject));
         let group = self.compatibility_group(subject);
         let group_of = |metadata: Option<&SchemaMetadata>| {
-            group.as_ref().map(|group| metadata.and_then(|metadata| metadata.properties.get(group)).cloned())
+            group.as_ref().map(|group| {
+                metadata
+                    .and_then(|metadata| metadata.properties.get(group))
+                    .cloned()
+            })
         };
-        let is_comparable = |version: &&Arc<SchemaVersion>| group_of(version.metadata.as_ref()) == group_of(metadata);
+        let is_comparable = |version: &&Arc<SchemaVersion>| {
+            group_of(version.metadata.as_ref()) == group_of(metadata)
+        };
         let earlier = self.live_versions(subject).rev().filter(is_comparable);
         let count = if level.is_transitive() { usize::MAX } else { 1 };
         self.find_conflict_in(schema, earlier.take(count), level)
@@ -138,15 +156,25 @@ impl RegistryState {
             let old = self.parse_version_schema(version)?;
             let mut differences = Some(Vec::new());
             for roles in level.directions_to_check() {
-                let (reader, writer) =
-                    if *roles == ReaderWriterLabels::BACKWARD { (schema, &old) } else { (&old, schema) };
-                match (reader.find_incompatibilities(writer, *roles), &mut differences) {
+                let (reader, writer) = if *roles == ReaderWriterLabels::BACKWARD {
+                    (schema, &old)
+                } else {
+                    (&old, schema)
+                };
+                match (
+                    reader.find_incompatibilities(writer, *roles),
+                    &mut differences,
+                ) {
                     (Some(found), Some(all)) => all.extend(found),
                     _ => differences = None,
                 }
             }
             if differences.as_ref().is_none_or(|found| !found.is_empty()) {
-                return Ok(Some(IncompatibleVersion { version: Arc::clone(version), level, differences }));
+                return Ok(Some(IncompatibleVersion {
+                    version: Arc::clone(version),
+                    level,
+                    differences,
+                }));
             }
         }
         Ok(None)
@@ -185,8 +213,13 @@ impl IncompatibleVersion {
     /// Returns the incompatibilities and the old schema in Confluent Schema Registry's format.
     #[must_use]
     pub fn confluent_messages(&self) -> Vec<String> {
-        let settings = format!("{{validateFields: 'false', compatibility: '{}'}}", self.level.name());
-        let Some(differences) = &self.differences else { return vec![TYPE_MISMATCH_MESSAGE.to_owned(), settings] };
+        let settings = format!(
+            "{{validateFields: 'false', compatibility: '{}'}}",
+            self.level.name()
+        );
+        let Some(differences) = &self.differences else {
+            return vec![TYPE_MISMATCH_MESSAGE.to_owned(), settings];
+        };
         let mut messages: Vec<String> = differences.iter().map(ToString::to_string).collect();
         messages.push(format!("{{oldSchemaVersion: {}}}", self.version.version));
         messages.push(format!("{{oldSchema: '{}'}}", self.version.text));

@@ -23,7 +23,9 @@ impl SchemaVersion {
     /// Returns the schema text for display, with JSON indented.
     #[must_use]
     pub fn pretty_text(&self) -> String {
-        let json = serde_json::from_str::<Json>(&self.text).ok().filter(|_| self.kind != SchemaType::Protobuf);
+        let json = serde_json::from_str::<Json>(&self.text)
+            .ok()
+            .filter(|_| self.kind != SchemaType::Protobuf);
         let pretty = json.and_then(|json| serde_json::to_string_pretty(&json).ok());
         pretty.unwrap_or_else(|| self.text.trim_end().to_owned())
     }
@@ -34,17 +36,46 @@ impl RegistryState {
     ///
     /// # Errors
     /// Returns an error if a version cannot be parsed or one of its references no longer exists.
-    pub fn diff_versions(&self, old: &SchemaVersion, new: &SchemaVersion) -> Result<VersionDiff, RegistryError> {
-        let (older, newer) = (self.parse_version_schema(old)?, self.parse_version_schema(new)?);
+    pub fn diff_versions(
+        &self,
+        old: &SchemaVersion,
+        new: &SchemaVersion,
+    ) -> Result<VersionDiff, RegistryError> {
+        let (older, newer) = (
+            self.parse_version_schema(old)?,
+            self.parse_version_schema(new)?,
+        );
         let reasons = |reader: &Schema, writer: &Schema, roles| {
             let found = reader.find_incompatibilities(writer, roles)?;
-            Some(found.into_iter().map(|difference| difference.description).collect())
+            Some(
+                found
+                    .into_iter()
+                    .map(|difference| difference.description)
+                    .collect(),
+            )
         };
         let (old, new) = (old.pretty_text(), new.pretty_text());
         Ok(VersionDiff {
-            lines: diff_lines(&old, &new).into_iter().map(|(mark, text)| (mark, text.to_owned())).collect(),
-            backward: reasons(&newer, &older, ReaderWriterLabels { reader: "newer", writer: "older" }),
-            forward: reasons(&older, &newer, ReaderWriterLabels { reader: "older", writer: "newer" }),
+            lines: diff_lines(&old, &new)
+                .into_iter()
+                .map(|(mark, text)| (mark, text.to_owned()))
+                .collect(),
+            backward: reasons(
+                &newer,
+                &older,
+                ReaderWriterLabels {
+                    reader: "newer",
+                    writer: "older",
+                },
+            ),
+            forward: reasons(
+                &older,
+                &newer,
+                ReaderWriterLabels {
+                    reader: "older",
+                    writer: "newer",
+                },
+            ),
         })
     }
 }
@@ -53,14 +84,21 @@ impl RegistryState {
 fn diff_lines<'a>(old: &'a str, new: &'a str) -> Vec<(char, &'a str)> {
     let (old, new): (Vec<&str>, Vec<&str>) = (old.lines().collect(), new.lines().collect());
     if old.len().max(new.len()) > MAX_DIFF_LINES {
-        return old.into_iter().map(|line| ('-', line)).chain(new.into_iter().map(|line| ('+', line))).collect();
+        return old
+            .into_iter()
+            .map(|line| ('-', line))
+            .chain(new.into_iter().map(|line| ('+', line)))
+            .collect();
     }
     // common[i][j] is the length of the longest common subsequence of old[i..] and new[j..].
     let mut common = vec![vec![0_u32; new.len() + 1]; old.len() + 1];
     for i in (0..old.len()).rev() {
         for j in (0..new.len()).rev() {
-            common[i][j] =
-                if old[i] == new[j] { common[i + 1][j + 1] + 1 } else { common[i + 1][j].max(common[i][j + 1]) };
+            common[i][j] = if old[i] == new[j] {
+                common[i + 1][j + 1] + 1
+            } else {
+                common[i + 1][j].max(common[i][j + 1])
+            };
         }
     }
     let (mut i, mut j, mut out) = (0, 0, Vec::new());

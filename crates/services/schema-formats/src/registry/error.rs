@@ -16,13 +16,20 @@ impl RegistryError {
     /// Creates an error with this code.
     #[must_use]
     pub fn new(code: u32, message: impl Into<String>) -> RegistryError {
-        RegistryError { code, message: message.into() }
+        RegistryError {
+            code,
+            message: message.into(),
+        }
     }
 
     /// Returns the HTTP status.
     #[must_use]
     pub fn status(&self) -> u16 {
-        let status = if self.code >= 1000 { self.code / 100 } else { self.code };
+        let status = if self.code >= 1000 {
+            self.code / 100
+        } else {
+            self.code
+        };
         u16::try_from(status).unwrap_or(500)
     }
 
@@ -46,6 +53,9 @@ impl RegistryError {
     /// `is in read-only mode`.
     pub(super) fn forbidden_by_mode(name: &str, detail: &str) -> RegistryError {
         let context = subject::display_context(subject::context_of(name));
-        RegistryError::new(42205, format!("Subject {name} in context {context} {detail}"))
+        RegistryError::new(
+            42205,
+            format!("Subject {name} in context {context} {detail}"),
+        )
     }
 }

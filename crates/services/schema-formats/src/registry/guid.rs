@@ -11,7 +11,11 @@ pub struct Guid(pub u128);
 impl Guid {
     /// Computes the GUID of a schema in its stored form.
     #[must_use]
-    pub fn compute(text: &str, references: &[Reference], metadata: Option<&SchemaMetadata>) -> Guid {
+    pub fn compute(
+        text: &str,
+        references: &[Reference],
+        metadata: Option<&SchemaMetadata>,
+    ) -> Guid {
         let mut hash = md5::Context::new();
         hash.consume(text);
         for reference in references {
@@ -21,7 +25,9 @@ impl Guid {
         }
         if let Some(metadata) = metadata {
             hash.consume([1]);
-            metadata.strings_in_hash_order().for_each(|text| hash.consume(text));
+            metadata
+                .strings_in_hash_order()
+                .for_each(|text| hash.consume(text));
         }
         Guid(u128::from_be_bytes(hash.finalize().0))
     }
@@ -30,7 +36,9 @@ impl Guid {
     #[must_use]
     pub fn parse(text: &str) -> Option<Guid> {
         let digits: String = text.split('-').collect();
-        let is_guid = text.len() == 36 && digits.len() == 32 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
+        let is_guid = text.len() == 36
+            && digits.len() == 32
+            && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
         is_guid.then(|| u128::from_str_radix(&digits, 16).ok().map(Guid))?
     }
 }
@@ -38,7 +46,13 @@ impl Guid {
 impl fmt::Display for Guid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let digits = format!("{:032x}", self.0);
-        let parts = [&digits[..8], &digits[8..12], &digits[12..16], &digits[16..20], &digits[20..]];
+        let parts = [
+            &digits[..8],
+            &digits[8..12],
+            &digits[12..16],
+            &digits[16..20],
+            &digits[20..],
+        ];
         f.write_str(&parts.join("-"))
     }
 }

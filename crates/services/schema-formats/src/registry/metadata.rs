@@ -19,14 +19,32 @@ impl SchemaMetadata {
     /// Parses metadata from JSON. Returns `None` if it is empty.
     #[must_use]
     pub fn from_json(json: &Json) -> Option<SchemaMetadata> {
-        let texts =
-            |json: &Json| json.as_array().into_iter().flatten().filter_map(Json::as_str).map(str::to_owned).collect();
-        let part = |name: &str| json.get(name).and_then(Json::as_object).into_iter().flatten();
+        let texts = |json: &Json| {
+            json.as_array()
+                .into_iter()
+                .flatten()
+                .filter_map(Json::as_str)
+                .map(str::to_owned)
+                .collect()
+        };
+        let part = |name: &str| {
+            json.get(name)
+                .and_then(Json::as_object)
+                .into_iter()
+                .flatten()
+        };
         let property = |(name, value): (&String, &Json)| {
-            (name.clone(), value.as_str().map_or_else(|| value.to_string(), str::to_owned))
+            (
+                name.clone(),
+                value
+                    .as_str()
+                    .map_or_else(|| value.to_string(), str::to_owned),
+            )
         };
         let metadata = SchemaMetadata {
-            tags: part("tags").map(|(path, tags)| (path.clone(), texts(tags))).collect(),
+            tags: part("tags")
+                .map(|(path, tags)| (path.clone(), texts(tags)))
+                .collect(),
             properties: part("properties").map(property).collect(),
             sensitive: json.get("sensitive").map(texts).unwrap_or_default(),
         };
@@ -40,11 +58,19 @@ impl SchemaMetadata {
         if !self.tags.is_empty() {
             json.insert(
                 "tags".to_owned(),
-                json!(self.tags.iter().map(|(k, v)| (k.clone(), json!(v))).collect::<Map<_, _>>()),
+                json!(
+                    self.tags
+                        .iter()
+                        .map(|(k, v)| (k.clone(), json!(v)))
+                        .collect::<Map<_, _>>()
+                ),
             );
         }
         if !self.properties.is_empty() {
-            let properties = self.properties.iter().map(|(k, v)| (k.clone(), Json::from(v.as_str())));
+            let properties = self
+                .properties
+                .iter()
+                .map(|(k, v)| (k.clone(), Json::from(v.as_str())));
             json.insert("properties".to_owned(), Json::Object(properties.collect()));
         }
         if !self.sensitive.is_empty() {
@@ -68,8 +94,16 @@ impl SchemaMetadata {
     /// Returns all tags, properties and sensitive property names as strings, in the order in which they are hashed to
     /// compute the schema's GUID.
     pub(super) fn strings_in_hash_order(&self) -> impl Iterator<Item = &str> {
-        let tags = self.tags.iter().flat_map(|(path, tags)| std::iter::once(path).chain(tags));
-        let properties = self.properties.iter().flat_map(|(name, value)| [name, value]);
-        tags.chain(properties).chain(&self.sensitive).map(String::as_str)
+        let tags = self
+            .tags
+            .iter()
+            .flat_map(|(path, tags)| std::iter::once(path).chain(tags));
+        let properties = self
+            .properties
+            .iter()
+            .flat_map(|(name, value)| [name, value]);
+        tags.chain(properties)
+            .chain(&self.sensitive)
+            .map(String::as_str)
     }
 }

@@ -39,13 +39,22 @@ impl RecordKey {
         Some(match json.get("keytype")?.as_str()? {
             "SCHEMA" => {
                 let version = i32::try_from(json.get("version")?.as_i64()?).ok()?;
-                RecordKey::Schema { subject: subject()?, version }
+                RecordKey::Schema {
+                    subject: subject()?,
+                    version,
+                }
             }
             "CONFIG" => RecordKey::Config { subject: subject() },
             "MODE" => RecordKey::Mode { subject: subject() },
-            "DELETE_SUBJECT" => RecordKey::DeleteSubject { subject: subject()? },
-            "CLEAR_SUBJECT" => RecordKey::ClearSubject { subject: subject()? },
-            "CONTEXT" => RecordKey::Context { context: text("context")? },
+            "DELETE_SUBJECT" => RecordKey::DeleteSubject {
+                subject: subject()?,
+            },
+            "CLEAR_SUBJECT" => RecordKey::ClearSubject {
+                subject: subject()?,
+            },
+            "CONTEXT" => RecordKey::Context {
+                context: text("context")?,
+            },
             "ASSOC" => RecordKey::Association(AssociationKey::from_json(&json)?),
             _ => return None,
         })
@@ -74,17 +83,27 @@ impl RecordKey {
 
     /// Returns a record with this key and `value`.
     pub(super) fn to_record(&self, value: &Json) -> Record {
-        Record { key: self.to_json_string(), value: Some(value.to_string()) }
+        Record {
+            key: self.to_json_string(),
+            value: Some(value.to_string()),
+        }
     }
 
     /// Returns a tombstone for this key.
     pub(super) fn tombstone(&self) -> Record {
-        Record { key: self.to_json_string(), value: None }
+        Record {
+            key: self.to_json_string(),
+            value: None,
+        }
     }
 
     /// Returns a config or mode record with this key. The record's value contains `subject`, as the key does, followed
     /// by `settings`.
-    pub(super) fn settings_record(&self, subject: Option<&str>, settings: Map<String, Json>) -> Record {
+    pub(super) fn settings_record(
+        &self,
+        subject: Option<&str>,
+        settings: Map<String, Json>,
+    ) -> Record {
         let subject = subject.map(|subject| ("subject".to_owned(), Json::from(subject)));
         self.to_record(&Json::Object(subject.into_iter().chain(settings).collect()))
     }
@@ -98,12 +117,23 @@ pub(super) fn version_record(version: &SchemaVersion) -> Record {
     value.insert("id".to_owned(), json!(version.id));
     value.insert("schemaType".to_owned(), json!(version.kind.name()));
     if !version.references.is_empty() {
-        value.insert("references".to_owned(), version.references.iter().map(super::Reference::to_json).collect());
+        value.insert(
+            "references".to_owned(),
+            version
+                .references
+                .iter()
+                .map(super::Reference::to_json)
+                .collect(),
+        );
     }
     if let Some(metadata) = &version.metadata {
         value.insert("metadata".to_owned(), metadata.to_json());
     }
     value.insert("schema".to_owned(), json!(version.text));
     value.insert("deleted".to_owned(), json!(version.is_deleted));
-    RecordKey::Schema { subject: version.subject.clone(), version: version.version }.to_record(&Json::Object(value))
+    RecordKey::Schema {
+        subject: version.subject.clone(),
+        version: version.version,
+    }
+    .to_record(&Json::Object(value))
 }

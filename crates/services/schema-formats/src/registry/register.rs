@@ -38,13 +38,23 @@ impl NewSchema {
     /// # Errors
     /// Returns an error if a field has the wrong type.
     pub fn from_json(json: &Json) -> Result<NewSchema, RegistryError> {
-        let type_error = |name: &str| RegistryError::new(400, format!("`{name}` has a value of the wrong type"));
+        let type_error =
+            |name: &str| RegistryError::new(400, format!("`{name}` has a value of the wrong type"));
         let part = |name: &str| json.get(name).filter(|value| !value.is_null());
-        let text =
-            |name: &str| part(name).map(|v| v.as_str().map(str::to_owned).ok_or_else(|| type_error(name))).transpose();
+        let text = |name: &str| {
+            part(name)
+                .map(|v| {
+                    v.as_str()
+                        .map(str::to_owned)
+                        .ok_or_else(|| type_error(name))
+                })
+                .transpose()
+        };
         let number = |name: &str| {
             let as_i32 = |value: &Json| value.as_i64().and_then(|value| i32::try_from(value).ok());
-            part(name).map(|value| as_i32(value).ok_or_else(|| type_error(name))).transpose()
+            part(name)
+                .map(|value| as_i32(value).ok_or_else(|| type_error(name)))
+                .transpose()
         };
         let references = match part("references") {
             None => Vec::new(),
@@ -88,16 +98,29 @@ impl RegistryState {
         let kind = SchemaType::from_name(&kind.to_ascii_uppercase())
             .ok_or_else(|| RegistryError::invalid_schema(format!("Invalid schema type {kind}")))?;
         let mut references = new.references.clone();
-        for reference in references.iter_mut().filter(|reference| reference.version == -1) {
+        for reference in references
+            .iter_mut()
+            .filter(|reference| reference.version == -1)
+        {
             let named = subject::qualify(subject::context_of(name), &reference.subject);
             if let Some(latest) = self.live_versions(&named).next_back() {
                 reference.version = latest.version;
             }
         }
         let schema = self.parse_schema(kind, &new.text, &references)?;
-        let text = if normalize || self.should_normalize(name) { schema.normalized_text() } else { schema.text() };
+        let text = if normalize || self.should_normalize(name) {
+            schema.normalized_text()
+        } else {
+            schema.text()
+        };
         let metadata = self.merged_metadata(name, new.metadata.as_ref());
-        Ok(CanonicalSchema { kind, schema, text, references, metadata })
+        Ok(CanonicalSchema {
+            kind,
+            schema,
+            text,
+            references,
+            metadata,
+        })
     }
 
     /// Returns the subject's newest version that is identical to `target`. Metadata is compared only if `target` has
@@ -114,12 +137,20 @@ impl RegistryState {
                 && version.references == target.references
                 && (target.metadata.is_none() || version.metadata == target.metadata)
         };
-        self.versions(name).rev().filter(is_match).find(|version| version.text == target.text)
+        self.versions(name)
+            .rev()
+            .filter(is_match)
+            .find(|version| version.text == target.text)
     }
 
     /// Returns the newest version that is equivalent to `target` but may be stored with different text, for example
     /// because it was normalized or was written by another registry implementation.
-    fn find_equivalent(&self, name: &str, target: &CanonicalSchema, deleted_too: bool) -> Option<&Arc<SchemaVersion>> {
+    fn find_equivalent(
+        &self,
+        name: &str,
+        target: &CanonicalSchema,
+        deleted_too: bool,
+    ) -> Option<&Arc<SchemaVersion>> {
         let normalized = target.schema.normalized_text();
         let is_equivalent = |version: &&Arc<SchemaVersion>| {
             (deleted_too || !version.is_deleted)
@@ -127,12 +158,19 @@ impl RegistryState {
                 && version.references == target.references
                 && (target.metadata.is_none() || version.metadata == target.metadata)
                 && (version.text == normalized
-                    || self.parse_version_schema(version).is_ok_and(|schema| schema.text() == target.text))
+                    || self
+                        .parse_version_schema(version)
+                        .is_ok_and(|schema| schema.text() == target.text))
         };
         self.versions(name).rev().find(is_equivalent)
     }
 
-    pub(super) fn register(&self, name: &str, new: &NewSchema, normalize: bool) -> Result<ChangePlan, RegistryError> {
+    pub(super) fn register(
+        &self,
+        name: &str,
+        new: &NewSchema,
+        normalize: bool,
+    ) -> Result<ChangePlan, RegistryError> {
         let name = self.resolve_alias(name);
         let mode = self.mode(Some(&name));
         let found = |version: &SchemaVersion, with_time| ChangePlan {
@@ -148,7 +186,9 @@ impl RegistryState {
         let mut schema = self.canonicalize_schema(&name, new, normalize)?;
         if let Some(version) = new.version.filter(|_| mode != Mode::Import) {
             let mut metadata = schema.metadata.take().unwrap_or_default();
-            metadata.properties.insert(VERSION_PROPERTY.to_owned(), version.to_string());
+            metadata
+                .properties
+                .insert(VERSION_PROPERTY.to_owned(), version.to_string());
             schema.metadata = Some(metadata);
         }
         if new.id.is_none() || mode != Mode::Import {
@@ -161,17 +201,40 @@ impl RegistryState {
         }
         match (mode, new.id) {
             (Mode::ReadOnly | Mode::ReadOnlyOverride, _) => {
-                return Err(RegistryError::forbidden_by_mode(&name, "is in read-only mode"));
+                return Err(RegistryError::forbidden_by_mode(
+                    &name,
+                    "is in read-only mode",
+                ));
             }
-            (Mode::Forward, _) => return Err(RegistryError::forbidden_by_mode(&name, "is in forward mode")),
-            (Mode::ReadWrite, Some(_)) => return Err(RegistryError::forbidden_by_mode(&name, "is not in import mode")),
-            (Mode::Import, None) => return Err(RegistryError::forbidden_by_mode(&name, "is not in read-write mode")),
+            (Mode::Forward, _) => {
+                return Err(RegistryError::forbidden_by_mode(
+                    &name,
+                    "is in forward mode",
+                ));
+            }
+            (Mode::ReadWrite, Some(_)) => {
+                return Err(RegistryError::forbidden_by_mode(
+                    &name,
+                    "is not in import mode",
+                ));
+            }
+            (Mode::Import, None) => {
+                return Err(RegistryError::forbidden_by_mode(
+                    &name,
+                    "is not in read-write mode",
+                ));
+            }
             (Mode::ReadWrite, None) | (Mode::Import, Some(_)) => {}
         }
-        let highest = self.versions(&name).next_back().map_or(0, |version| version.version);
+        let highest = self
+            .versions(&name)
+            .next_back()
+            .map_or(0, |version| version.version);
         if mode != Mode::Import {
             if new.version.is_some_and(|version| version != highest + 1) {
-                return Err(RegistryError::invalid_schema("Version is not one more than previous version"));
+                return Err(RegistryError::invalid_schema(
+                    "Version is not one more than previous version",
+                ));
             }
             self.check_compatibility(&name, &schema)?;
         }
@@ -179,13 +242,21 @@ impl RegistryState {
         self.records_for_new_version(&name, schema, version, new.id)
     }
 
-    fn check_compatibility(&self, name: &str, schema: &CanonicalSchema) -> Result<(), RegistryError> {
-        let Some(conflict) = self.first_conflict(name, &schema.schema, schema.metadata.as_ref())? else {
+    fn check_compatibility(
+        &self,
+        name: &str,
+        schema: &CanonicalSchema,
+    ) -> Result<(), RegistryError> {
+        let Some(conflict) = self.first_conflict(name, &schema.schema, schema.metadata.as_ref())?
+        else {
             return Ok(());
         };
         let reasons = conflict.confluent_messages().join(", ");
         let message = "Schema being registered is incompatible with an earlier schema for subject";
-        Err(RegistryError::new(40901, format!("{message} \"{name}\", details: [{reasons}]")))
+        Err(RegistryError::new(
+            40901,
+            format!("{message} \"{name}\", details: [{reasons}]"),
+        ))
     }
 
     /// Returns the records that add a new version. If an identical version is soft-deleted, the records also delete
@@ -200,24 +271,42 @@ impl RegistryState {
         let context = subject::context_of(name);
         let guid = Guid::compute(&schema.text, &schema.references, schema.metadata.as_ref());
         if let Some(id) = id
-            && self.versions_with_id(context, id).any(|other| other.guid != guid)
+            && self
+                .versions_with_id(context, id)
+                .any(|other| other.guid != guid)
         {
             let context = subject::display_context(context);
-            let message = format!("Overwrite new schema with id {id} in context {context} is not permitted.");
+            let message =
+                format!("Overwrite new schema with id {id} in context {context} is not permitted.");
             return Err(RegistryError::new(42205, message));
         }
-        let next = || self.max_ids.get(context).copied().unwrap_or(0).checked_add(1);
+        let next = || {
+            self.max_ids
+                .get(context)
+                .copied()
+                .unwrap_or(0)
+                .checked_add(1)
+        };
         let id = id.or_else(|| self.id_for_guid(context, guid)).or_else(next);
         let id = id.ok_or_else(|| RegistryError::new(50001, "no schema IDs are left"))?;
         let mut records = Vec::new();
         if context != subject::DEFAULT_CONTEXT && !self.contexts.contains(context) {
-            let key = RecordKey::Context { context: context.to_owned() };
+            let key = RecordKey::Context {
+                context: context.to_owned(),
+            };
             records.push(key.to_record(&json!({"tenant": DEFAULT_TENANT, "context": context})));
         }
-        if let Some(old) =
-            self.find_identical_version(name, &schema, true).filter(|old| old.is_deleted && old.version != version)
+        if let Some(old) = self
+            .find_identical_version(name, &schema, true)
+            .filter(|old| old.is_deleted && old.version != version)
         {
-            records.push(RecordKey::Schema { subject: name.to_owned(), version: old.version }.tombstone());
+            records.push(
+                RecordKey::Schema {
+                    subject: name.to_owned(),
+                    version: old.version,
+                }
+                .tombstone(),
+            );
         }
         let version = SchemaVersion {
             subject: name.to_owned(),
@@ -232,7 +321,10 @@ impl RegistryState {
             timestamp: Timestamp(0),
         };
         records.push(version_record(&version));
-        Ok(ChangePlan { records, response: register_response(&version, false) })
+        Ok(ChangePlan {
+            records,
+            response: register_response(&version, false),
+        })
     }
 
     /// Looks up a schema under a subject.
@@ -247,7 +339,10 @@ impl RegistryState {
         deleted_too: bool,
     ) -> Result<Json, RegistryError> {
         let name = self.resolve_alias(name);
-        if !self.versions(&name).any(|version| deleted_too || !version.is_deleted) {
+        if !self
+            .versions(&name)
+            .any(|version| deleted_too || !version.is_deleted)
+        {
             return Err(RegistryError::subject_not_found(&name));
         }
         let schema = self.canonicalize_schema(&name, new, normalize)?;
@@ -280,11 +375,17 @@ impl RegistryState {
             None => return self.first_conflict(&name, &schema.schema, schema.metadata.as_ref()),
             Some(VersionSelector::Latest) => self.live_versions(&name).next_back(),
             Some(VersionSelector::Number(number)) => {
-                let found = self.live_versions(&name).find(|version| version.version == number);
+                let found = self
+                    .live_versions(&name)
+                    .find(|version| version.version == number);
                 Some(found.ok_or_else(|| RegistryError::version_not_found(number))?)
             }
         };
-        self.find_conflict_in(&schema.schema, version.into_iter(), self.compatibility_level(Some(&name)))
+        self.find_conflict_in(
+            &schema.schema,
+            version.into_iter(),
+            self.compatibility_level(Some(&name)),
+        )
     }
 }
 

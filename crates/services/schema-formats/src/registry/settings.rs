@@ -10,8 +10,14 @@ use std::sync::Arc;
 
 /// The names of the configs that the registry stores, in serialization order. Configs for Confluent's data contract
 /// rules are left out, because this registry does not enforce rules and storing them would suggest that it does.
-const CONFIG_NAMES: [&str; 6] =
-    ["alias", "normalize", "compatibilityLevel", "compatibilityGroup", "defaultMetadata", "overrideMetadata"];
+const CONFIG_NAMES: [&str; 6] = [
+    "alias",
+    "normalize",
+    "compatibilityLevel",
+    "compatibilityGroup",
+    "defaultMetadata",
+    "overrideMetadata",
+];
 const COMPATIBILITY_LEVEL_CONFIG: &str = "compatibilityLevel";
 
 /// A subject's mode, which determines the changes that are allowed.
@@ -30,7 +36,13 @@ pub enum Mode {
 }
 
 impl Mode {
-    const ALL: [Mode; 5] = [Mode::ReadWrite, Mode::ReadOnly, Mode::ReadOnlyOverride, Mode::Import, Mode::Forward];
+    const ALL: [Mode; 5] = [
+        Mode::ReadWrite,
+        Mode::ReadOnly,
+        Mode::ReadOnlyOverride,
+        Mode::Import,
+        Mode::Forward,
+    ];
 
     /// Returns the name used in the REST API.
     #[must_use]
@@ -47,7 +59,9 @@ impl Mode {
     /// Parses a mode name, ignoring case.
     #[must_use]
     pub fn parse(name: &str) -> Option<Mode> {
-        Mode::ALL.into_iter().find(|mode| mode.name().eq_ignore_ascii_case(name))
+        Mode::ALL
+            .into_iter()
+            .find(|mode| mode.name().eq_ignore_ascii_case(name))
     }
 }
 
@@ -59,7 +73,12 @@ impl Config {
     /// Parses configs as stored in the topic.
     pub(super) fn from_stored(value: &Json) -> Config {
         let known = |name: &&str| value.get(*name).filter(|value| !value.is_null()).cloned();
-        Config(CONFIG_NAMES.iter().filter_map(|name| Some(((*name).to_owned(), known(name)?))).collect())
+        Config(
+            CONFIG_NAMES
+                .iter()
+                .filter_map(|name| Some(((*name).to_owned(), known(name)?)))
+                .collect(),
+        )
     }
 
     fn string_field(&self, name: &str) -> Option<&str> {
@@ -67,7 +86,8 @@ impl Config {
     }
 
     pub(super) fn compatibility_level(&self) -> Option<CompatibilityLevel> {
-        self.string_field(COMPATIBILITY_LEVEL_CONFIG).and_then(CompatibilityLevel::parse)
+        self.string_field(COMPATIBILITY_LEVEL_CONFIG)
+            .and_then(CompatibilityLevel::parse)
     }
 
     pub(super) fn compatibility_group(&self) -> Option<&str> {
@@ -78,7 +98,14 @@ impl Config {
     /// `compatibilityLevel`.
     fn to_update_response(&self) -> Json {
         let rename = |(name, value): (&String, &Json)| {
-            (if name == COMPATIBILITY_LEVEL_CONFIG { "compatibility".to_owned() } else { name.clone() }, value.clone())
+            (
+                if name == COMPATIBILITY_LEVEL_CONFIG {
+                    "compatibility".to_owned()
+                } else {
+                    name.clone()
+                },
+                value.clone(),
+            )
         };
         Json::Object(self.0.iter().map(rename).collect())
     }
@@ -87,7 +114,9 @@ impl Config {
 /// Returns the keys under which a subject's configs are looked up, most specific first: the subject, its context, and
 /// the global level.
 fn config_scopes(name: Option<&str>) -> Vec<String> {
-    let context = name.map(subject::context_of).and_then(subject::context_config_key);
+    let context = name
+        .map(subject::context_of)
+        .and_then(subject::context_config_key);
     let mut levels: Vec<String> = name.map(str::to_owned).into_iter().chain(context).collect();
     levels.dedup();
     levels.push(String::new());
@@ -97,36 +126,57 @@ fn config_scopes(name: Option<&str>) -> Vec<String> {
 impl RegistryState {
     /// Returns the value of a config that applies to the subject `name`, or the global value if `name` is `None`. A
     /// subject's own value takes precedence over its context's value, which takes precedence over the global one.
-    fn effective_config<T>(&self, name: Option<&str>, pick: impl Fn(&Config) -> Option<T>) -> Option<T> {
-        config_scopes(name).iter().find_map(|level| self.configs.get(level.as_str()).and_then(|config| pick(config)))
+    fn effective_config<T>(
+        &self,
+        name: Option<&str>,
+        pick: impl Fn(&Config) -> Option<T>,
+    ) -> Option<T> {
+        config_scopes(name).iter().find_map(|level| {
+            self.configs
+                .get(level.as_str())
+                .and_then(|config| pick(config))
+        })
     }
 
     /// Returns the effective compatibility level of a subject.
     #[must_use]
     pub fn compatibility_level(&self, subject: Option<&str>) -> CompatibilityLevel {
-        self.effective_config(subject, Config::compatibility_level).unwrap_or(CompatibilityLevel::Backward)
+        self.effective_config(subject, Config::compatibility_level)
+            .unwrap_or(CompatibilityLevel::Backward)
     }
 
     /// Returns whether a subject has its own compatibility level, instead of inheriting one.
     #[must_use]
     pub fn has_own_compatibility_level(&self, subject: &str) -> bool {
-        self.configs.get(subject).is_some_and(|config| config.compatibility_level().is_some())
+        self.configs
+            .get(subject)
+            .is_some_and(|config| config.compatibility_level().is_some())
     }
 
     pub(super) fn compatibility_group(&self, subject: &str) -> Option<String> {
-        self.effective_config(Some(subject), |config| config.compatibility_group().map(str::to_owned))
+        self.effective_config(Some(subject), |config| {
+            config.compatibility_group().map(str::to_owned)
+        })
     }
 
     pub(super) fn should_normalize(&self, subject: &str) -> bool {
-        self.effective_config(Some(subject), |config| config.0.get("normalize").and_then(Json::as_bool))
-            .unwrap_or(false)
+        self.effective_config(Some(subject), |config| {
+            config.0.get("normalize").and_then(Json::as_bool)
+        })
+        .unwrap_or(false)
     }
 
     /// Returns the metadata to store for a schema. Starts from the subject's default metadata, merges in the schema's
     /// own metadata, and then applies the subject's override metadata.
-    pub(super) fn merged_metadata(&self, subject: &str, specific: Option<&SchemaMetadata>) -> Option<SchemaMetadata> {
+    pub(super) fn merged_metadata(
+        &self,
+        subject: &str,
+        specific: Option<&SchemaMetadata>,
+    ) -> Option<SchemaMetadata> {
         let metadata_config = |name: &str| {
-            self.effective_config(Some(subject), |config| config.0.get(name).and_then(SchemaMetadata::from_json))
+            self.effective_config(Some(subject), |config| {
+                config.0.get(name).and_then(SchemaMetadata::from_json)
+            })
         };
         let merged = metadata_config("defaultMetadata")
             .unwrap_or_default()
@@ -139,7 +189,11 @@ impl RegistryState {
     #[must_use]
     pub fn resolve_alias(&self, name: &str) -> String {
         let name = subject::canonical_name(name);
-        match self.configs.get(name.as_str()).and_then(|config| config.string_field("alias")) {
+        match self
+            .configs
+            .get(name.as_str())
+            .and_then(|config| config.string_field("alias"))
+        {
             Some(alias) => subject::qualify(subject::context_of(&name), alias),
             None => name,
         }
@@ -152,21 +206,31 @@ impl RegistryState {
         if let Some(Mode::ReadOnlyOverride) = set(&String::new()) {
             return Mode::ReadOnlyOverride;
         }
-        config_scopes(subject).iter().find_map(set).unwrap_or(Mode::ReadWrite)
+        config_scopes(subject)
+            .iter()
+            .find_map(set)
+            .unwrap_or(Mode::ReadWrite)
     }
 
     /// Returns the subject, context or global configs as JSON.
     ///
     /// # Errors
     /// Returns an error if the subject has no configs and `default_to_global` is false.
-    pub fn config_json(&self, subject: Option<&str>, default_to_global: bool) -> Result<Json, RegistryError> {
+    pub fn config_json(
+        &self,
+        subject: Option<&str>,
+        default_to_global: bool,
+    ) -> Result<Json, RegistryError> {
         let specific = self.configs.get(subject.unwrap_or_default());
         let Some(name) = subject.filter(|_| specific.is_none() && !default_to_global) else {
             let mut config = specific.map(|config| config.0.clone()).unwrap_or_default();
-            config.entry(COMPATIBILITY_LEVEL_CONFIG).or_insert_with(|| json!(self.compatibility_level(subject).name()));
+            config
+                .entry(COMPATIBILITY_LEVEL_CONFIG)
+                .or_insert_with(|| json!(self.compatibility_level(subject).name()));
             return Ok(Json::Object(config));
         };
-        let reason = format!("Subject '{name}' does not have subject-level compatibility configured");
+        let reason =
+            format!("Subject '{name}' does not have subject-level compatibility configured");
         Err(RegistryError::new(40408, reason))
     }
 
@@ -174,10 +238,17 @@ impl RegistryState {
     ///
     /// # Errors
     /// Returns an error if the subject has no mode and `default_to_global` is false.
-    pub fn mode_json(&self, subject: Option<&str>, default_to_global: bool) -> Result<Json, RegistryError> {
+    pub fn mode_json(
+        &self,
+        subject: Option<&str>,
+        default_to_global: bool,
+    ) -> Result<Json, RegistryError> {
         match subject {
             Some(name) if !default_to_global && !self.modes.contains_key(name) => {
-                Err(RegistryError::new(40409, format!("Subject '{name}' does not have subject-level mode configured")))
+                Err(RegistryError::new(
+                    40409,
+                    format!("Subject '{name}' does not have subject-level mode configured"),
+                ))
             }
             _ => Ok(json!({"mode": self.mode(subject).name()})),
         }
@@ -188,9 +259,17 @@ impl RegistryState {
         subject: Option<&str>,
         updates: &Map<String, Json>,
     ) -> Result<ChangePlan, RegistryError> {
-        let mut config = self.configs.get(subject.unwrap_or_default()).map(|known| known.0.clone()).unwrap_or_default();
+        let mut config = self
+            .configs
+            .get(subject.unwrap_or_default())
+            .map(|known| known.0.clone())
+            .unwrap_or_default();
         for (name, value) in updates {
-            let name = if name == "compatibility" { COMPATIBILITY_LEVEL_CONFIG } else { name.as_str() };
+            let name = if name == "compatibility" {
+                COMPATIBILITY_LEVEL_CONFIG
+            } else {
+                name.as_str()
+            };
             if !CONFIG_NAMES.contains(&name) || value.is_null() {
                 continue;
             }
@@ -210,9 +289,14 @@ impl RegistryState {
             config.insert(name.to_owned(), value);
         }
         let config = Config::from_stored(&Json::Object(config));
-        let record =
-            RecordKey::Config { subject: subject.map(str::to_owned) }.settings_record(subject, config.0.clone());
-        Ok(ChangePlan { records: vec![record], response: config.to_update_response() })
+        let record = RecordKey::Config {
+            subject: subject.map(str::to_owned),
+        }
+        .settings_record(subject, config.0.clone());
+        Ok(ChangePlan {
+            records: vec![record],
+            response: config.to_update_response(),
+        })
     }
 
     pub(super) fn delete_config(&self, subject: Option<&str>) -> Result<ChangePlan, RegistryError> {
@@ -222,14 +306,30 @@ impl RegistryState {
             (known, _) => known.map(Arc::clone).unwrap_or_default(),
         };
         let mut reply = known.0.clone();
-        reply.entry(COMPATIBILITY_LEVEL_CONFIG).or_insert_with(|| json!(self.compatibility_level(subject).name()));
-        let record = RecordKey::Config { subject: subject.map(str::to_owned) }.tombstone();
-        Ok(ChangePlan { records: vec![record], response: Json::Object(reply) })
+        reply
+            .entry(COMPATIBILITY_LEVEL_CONFIG)
+            .or_insert_with(|| json!(self.compatibility_level(subject).name()));
+        let record = RecordKey::Config {
+            subject: subject.map(str::to_owned),
+        }
+        .tombstone();
+        Ok(ChangePlan {
+            records: vec![record],
+            response: Json::Object(reply),
+        })
     }
 
-    pub(super) fn set_mode(&self, name: Option<&str>, mode: &str, force: bool) -> Result<ChangePlan, RegistryError> {
+    pub(super) fn set_mode(
+        &self,
+        name: Option<&str>,
+        mode: &str,
+        force: bool,
+    ) -> Result<ChangePlan, RegistryError> {
         let mode = Mode::parse(mode).ok_or_else(|| {
-            RegistryError::new(42204, "Invalid mode. Valid values are READWRITE, READONLY, IMPORT and FORWARD.")
+            RegistryError::new(
+                42204,
+                "Invalid mode. Valid values are READWRITE, READONLY, IMPORT and FORWARD.",
+            )
         })?;
         let mut records = Vec::new();
         if mode == Mode::Import && !force && self.mode(name) != Mode::Import {
@@ -240,19 +340,36 @@ impl RegistryState {
                 }
                 Some(name) => subject == name,
             };
-            if self.subjects.keys().any(|subject| in_scope(subject) && self.live_versions(subject).next().is_some()) {
-                return Err(RegistryError::new(42205, "Cannot import since found existing subjects"));
+            if self
+                .subjects
+                .keys()
+                .any(|subject| in_scope(subject) && self.live_versions(subject).next().is_some())
+            {
+                return Err(RegistryError::new(
+                    42205,
+                    "Cannot import since found existing subjects",
+                ));
             }
             // Clear the subject's soft-deleted versions, because their version numbers could conflict with those of the
             // imported versions.
             if let Some(subject) = name {
-                let key = RecordKey::ClearSubject { subject: subject.to_owned() };
+                let key = RecordKey::ClearSubject {
+                    subject: subject.to_owned(),
+                };
                 records.push(key.settings_record(name, Map::new()));
             }
         }
         let value = Map::from_iter([("mode".to_owned(), json!(mode.name()))]);
-        records.push(RecordKey::Mode { subject: name.map(str::to_owned) }.settings_record(name, value));
-        Ok(ChangePlan { records, response: json!({"mode": mode.name()}) })
+        records.push(
+            RecordKey::Mode {
+                subject: name.map(str::to_owned),
+            }
+            .settings_record(name, value),
+        );
+        Ok(ChangePlan {
+            records,
+            response: json!({"mode": mode.name()}),
+        })
     }
 
     pub(super) fn delete_mode(&self, subject: Option<&str>) -> Result<ChangePlan, RegistryError> {
@@ -260,7 +377,13 @@ impl RegistryState {
             (None, Some(subject)) => return Err(RegistryError::subject_not_found(subject)),
             (known, _) => known.copied().unwrap_or(Mode::ReadWrite),
         };
-        let record = RecordKey::Mode { subject: subject.map(str::to_owned) }.tombstone();
-        Ok(ChangePlan { records: vec![record], response: json!({"mode": known.name()}) })
+        let record = RecordKey::Mode {
+            subject: subject.map(str::to_owned),
+        }
+        .tombstone();
+        Ok(ChangePlan {
+            records: vec![record],
+            response: json!({"mode": known.name()}),
+        })
     }
 }

@@ -62,7 +62,11 @@ impl Reference {
     pub fn from_json(json: &Json) -> Option<Reference> {
         let text = |name: &str| json.get(name).and_then(Json::as_str).map(str::to_owned);
         let version = json.get("version").map_or(Some(-1), Json::as_i64)?;
-        Some(Reference { name: text("name")?, subject: text("subject")?, version: i32::try_from(version).ok()? })
+        Some(Reference {
+            name: text("name")?,
+            subject: text("subject")?,
+            version: i32::try_from(version).ok()?,
+        })
     }
 
     /// Converts the reference to JSON.
@@ -125,10 +129,14 @@ pub struct RegistryState {
 impl RegistryState {
     /// Applies a record from the topic.
     pub fn apply(&mut self, key: &[u8], value: Option<&[u8]>, written: Timestamp) {
-        let Some(key) = RecordKey::parse(key) else { return };
+        let Some(key) = RecordKey::parse(key) else {
+            return;
+        };
         let value: Option<Json> = value.and_then(|value| serde_json::from_slice(value).ok());
         match (key, value) {
-            (RecordKey::Schema { subject, version }, None) => self.remove_version(&subject, version),
+            (RecordKey::Schema { subject, version }, None) => {
+                self.remove_version(&subject, version)
+            }
             (RecordKey::Schema { subject, version }, Some(value)) => {
                 if let Some(version) = read_version(subject, version, &value, written) {
                     self.put_version(version);
@@ -137,13 +145,18 @@ impl RegistryState {
             (RecordKey::Config { subject }, value) => {
                 let name = Arc::from(subject.unwrap_or_default());
                 match value {
-                    Some(value) => self.configs.insert(name, Arc::new(Config::from_stored(&value))),
+                    Some(value) => self
+                        .configs
+                        .insert(name, Arc::new(Config::from_stored(&value))),
                     None => self.configs.remove(&name),
                 };
             }
             (RecordKey::Mode { subject }, value) => {
                 let name = Arc::from(subject.unwrap_or_default());
-                match value.as_ref().and_then(|value| Mode::parse(value.get("mode")?.as_str()?)) {
+                match value
+                    .as_ref()
+                    .and_then(|value| Mode::parse(value.get("mode")?.as_str()?))
+                {
                     Some(mode) => self.modes.insert(name, mode),
                     None => self.modes.remove(&name),
                 };
@@ -153,10 +166,17 @@ impl RegistryState {
                 self.mark_deleted(&subject, up_to);
             }
             (RecordKey::ClearSubject { subject }, Some(_)) => {
-                let versions: Vec<i32> = self.versions(&subject).map(|version| version.version).collect();
-                versions.into_iter().for_each(|version| self.remove_version(&subject, version));
+                let versions: Vec<i32> = self
+                    .versions(&subject)
+                    .map(|version| version.version)
+                    .collect();
+                versions
+                    .into_iter()
+                    .for_each(|version| self.remove_version(&subject, version));
             }
-            (RecordKey::Context { context }, Some(_)) => drop(self.contexts.insert(Arc::from(context))),
+            (RecordKey::Context { context }, Some(_)) => {
+                drop(self.contexts.insert(Arc::from(context)))
+            }
             (RecordKey::Context { context }, None) => drop(self.contexts.remove(&*context)),
             (RecordKey::Association(key), value) => match value {
                 Some(value) => self.put_association(key, &value, written),
@@ -169,11 +189,18 @@ impl RegistryState {
     /// Reserves the schema ID found in a `_schemas` record whose transaction was never committed, so that the ID is not
     /// assigned to another schema.
     pub fn reserve_schema_id(&mut self, key: &[u8], value: &[u8]) {
-        let Some(RecordKey::Schema { subject, .. }) = RecordKey::parse(key) else { return };
+        let Some(RecordKey::Schema { subject, .. }) = RecordKey::parse(key) else {
+            return;
+        };
         let value: Option<Json> = serde_json::from_slice(value).ok();
-        let id = value.and_then(|value| value.get("id")?.as_i64()).and_then(|id| i32::try_from(id).ok());
+        let id = value
+            .and_then(|value| value.get("id")?.as_i64())
+            .and_then(|id| i32::try_from(id).ok());
         if let Some(id) = id {
-            let highest = self.max_ids.entry(Arc::from(subject::context_of(&subject))).or_default();
+            let highest = self
+                .max_ids
+                .entry(Arc::from(subject::context_of(&subject)))
+                .or_default();
             *highest = id.max(*highest);
         }
     }
@@ -186,31 +213,51 @@ impl RegistryState {
         // data with that ID unreadable.
         let id_in_use = used.is_some_and(|version_keys| {
             version_keys.iter().any(|used| {
-                *used != version_key && self.version_at(used).is_some_and(|other| other.guid != version.guid)
+                *used != version_key
+                    && self
+                        .version_at(used)
+                        .is_some_and(|other| other.guid != version.guid)
             })
         });
         if id_in_use {
             return;
         }
         self.remove_version(&version_key.0, version_key.1);
-        let highest = self.max_ids.get(&context).copied().unwrap_or(0).max(version.id);
+        let highest = self
+            .max_ids
+            .get(&context)
+            .copied()
+            .unwrap_or(0)
+            .max(version.id);
         self.max_ids.insert(Arc::clone(&context), highest);
-        self.ids.entry((Arc::clone(&context), version.id)).or_default().insert(version_key.clone());
+        self.ids
+            .entry((Arc::clone(&context), version.id))
+            .or_default()
+            .insert(version_key.clone());
         let ids = self.ids_by_guid.entry((context, version.guid)).or_default();
         ids.retain(|id| *id != version.id);
         ids.push(version.id);
-        self.subjects.entry(version_key.0).or_default().insert(version_key.1, Arc::new(version));
+        self.subjects
+            .entry(version_key.0)
+            .or_default()
+            .insert(version_key.1, Arc::new(version));
     }
 
     fn remove_version(&mut self, subject: &str, version: i32) {
-        let Some(versions) = self.subjects.get_mut(subject) else { return };
-        let Some(removed) = versions.remove(&version) else { return };
+        let Some(versions) = self.subjects.get_mut(subject) else {
+            return;
+        };
+        let Some(removed) = versions.remove(&version) else {
+            return;
+        };
         if versions.is_empty() {
             self.subjects.remove(subject);
         }
         let context: Arc<str> = Arc::from(subject::context_of(subject));
         let key = (Arc::clone(&context), removed.id);
-        let Some(version_keys) = self.ids.get_mut(&key) else { return };
+        let Some(version_keys) = self.ids.get_mut(&key) else {
+            return;
+        };
         version_keys.remove(&(Arc::from(subject), version));
         if version_keys.is_empty() {
             self.ids.remove(&key);
@@ -224,8 +271,14 @@ impl RegistryState {
     }
 
     fn mark_deleted(&mut self, subject: &str, up_to: i64) {
-        let Some(versions) = self.subjects.get_mut(subject) else { return };
-        let live: Vec<i32> = versions.keys().copied().filter(|version| i64::from(*version) <= up_to).collect();
+        let Some(versions) = self.subjects.get_mut(subject) else {
+            return;
+        };
+        let live: Vec<i32> = versions
+            .keys()
+            .copied()
+            .filter(|version| i64::from(*version) <= up_to)
+            .collect();
         for version in live {
             if let Some(version) = versions.get_mut(&version) {
                 Arc::make_mut(version).is_deleted = true;
@@ -233,27 +286,43 @@ impl RegistryState {
         }
     }
 
-    pub(super) fn version_at(&self, (subject, version): &SubjectVersion) -> Option<&Arc<SchemaVersion>> {
+    pub(super) fn version_at(
+        &self,
+        (subject, version): &SubjectVersion,
+    ) -> Option<&Arc<SchemaVersion>> {
         self.subjects.get(subject)?.get(version)
     }
 
     /// Returns all versions of a subject in order, including soft-deleted ones.
     pub fn versions(&self, subject: &str) -> impl DoubleEndedIterator<Item = &Arc<SchemaVersion>> {
-        self.subjects.get(subject).into_iter().flat_map(|versions| versions.values())
+        self.subjects
+            .get(subject)
+            .into_iter()
+            .flat_map(|versions| versions.values())
     }
 
     /// Returns the versions of a subject that are not deleted.
-    pub fn live_versions(&self, subject: &str) -> impl DoubleEndedIterator<Item = &Arc<SchemaVersion>> {
+    pub fn live_versions(
+        &self,
+        subject: &str,
+    ) -> impl DoubleEndedIterator<Item = &Arc<SchemaVersion>> {
         self.versions(subject).filter(|version| !version.is_deleted)
     }
 
     /// Returns the ID of the schema with this GUID in a context, if any.
     pub(super) fn id_for_guid(&self, context: &str, guid: Guid) -> Option<i32> {
-        self.ids_by_guid.get(&(Arc::from(context), guid))?.last().copied()
+        self.ids_by_guid
+            .get(&(Arc::from(context), guid))?
+            .last()
+            .copied()
     }
 
     /// Returns the versions that use an ID, ordered by subject.
-    pub(super) fn versions_with_id(&self, context: &str, id: i32) -> impl Iterator<Item = &Arc<SchemaVersion>> {
+    pub(super) fn versions_with_id(
+        &self,
+        context: &str,
+        id: i32,
+    ) -> impl Iterator<Item = &Arc<SchemaVersion>> {
         self.ids
             .get(&(Arc::from(context), id))
             .into_iter()
@@ -264,10 +333,19 @@ impl RegistryState {
     /// Returns the subjects that `version` references, directly or indirectly.
     #[must_use]
     pub fn referenced_subjects(&self, version: &SchemaVersion) -> BTreeSet<Arc<str>> {
-        let (mut seen, mut stack) = (BTreeSet::new(), version.references.iter().collect::<Vec<_>>());
+        let (mut seen, mut stack) = (
+            BTreeSet::new(),
+            version.references.iter().collect::<Vec<_>>(),
+        );
         while let Some(reference) = stack.pop() {
-            let key = (Arc::from(subject::canonical_name(&reference.subject)), reference.version);
-            let references = self.version_at(&key).into_iter().flat_map(|version| &version.references);
+            let key = (
+                Arc::from(subject::canonical_name(&reference.subject)),
+                reference.version,
+            );
+            let references = self
+                .version_at(&key)
+                .into_iter()
+                .flat_map(|version| &version.references);
             if seen.insert(key) {
                 stack.extend(references);
             }
@@ -279,14 +357,24 @@ impl RegistryState {
     ///
     /// # Errors
     /// Returns an error if a reference is missing or there are too many.
-    pub fn resolve_imports(&self, references: &[Reference]) -> Result<Vec<ReferencedSchema>, RegistryError> {
+    pub fn resolve_imports(
+        &self,
+        references: &[Reference],
+    ) -> Result<Vec<ReferencedSchema>, RegistryError> {
         let mut found = Vec::new();
         let mut seen = BTreeSet::new();
         // Each reference is popped from the stack twice. The first time, the references of its own schema are pushed.
         // The second time, its schema is added to the result.
-        let mut stack: Vec<(&Reference, bool)> = references.iter().rev().map(|reference| (reference, false)).collect();
+        let mut stack: Vec<(&Reference, bool)> = references
+            .iter()
+            .rev()
+            .map(|reference| (reference, false))
+            .collect();
         while let Some((reference, is_ready)) = stack.pop() {
-            let version_key = (Arc::from(subject::canonical_name(&reference.subject)), reference.version);
+            let version_key = (
+                Arc::from(subject::canonical_name(&reference.subject)),
+                reference.version,
+            );
             let version = self.version_at(&version_key).ok_or_else(|| {
                 let Reference { name, subject, version } = reference;
                 RegistryError::invalid_schema(format!(
@@ -294,7 +382,10 @@ impl RegistryState {
                 ))
             })?;
             if is_ready {
-                found.push(ReferencedSchema { name: reference.name.clone(), text: version.text.clone() });
+                found.push(ReferencedSchema {
+                    name: reference.name.clone(),
+                    text: version.text.clone(),
+                });
             } else if seen.insert(version_key) {
                 if seen.len() > MAX_IMPORTS {
                     return Err(RegistryError::invalid_schema(format!(
@@ -302,19 +393,37 @@ impl RegistryState {
                     )));
                 }
                 stack.push((reference, true));
-                stack.extend(version.references.iter().rev().map(|reference| (reference, false)));
+                stack.extend(
+                    version
+                        .references
+                        .iter()
+                        .rev()
+                        .map(|reference| (reference, false)),
+                );
             }
         }
         Ok(found)
     }
 }
 
-fn read_version(subject: String, version: i32, value: &Json, timestamp: Timestamp) -> Option<SchemaVersion> {
-    let references = value.get("references").and_then(Json::as_array).into_iter().flatten();
+fn read_version(
+    subject: String,
+    version: i32,
+    value: &Json,
+    timestamp: Timestamp,
+) -> Option<SchemaVersion> {
+    let references = value
+        .get("references")
+        .and_then(Json::as_array)
+        .into_iter()
+        .flatten();
     let references: Vec<Reference> = references.filter_map(Reference::from_json).collect();
     let metadata = value.get("metadata").and_then(SchemaMetadata::from_json);
     let text = value.get("schema")?.as_str()?.to_owned();
-    let kind = value.get("schemaType").and_then(Json::as_str).map_or(Some(SchemaType::Avro), SchemaType::from_name)?;
+    let kind = value
+        .get("schemaType")
+        .and_then(Json::as_str)
+        .map_or(Some(SchemaType::Avro), SchemaType::from_name)?;
     Some(SchemaVersion {
         subject,
         version,
@@ -324,7 +433,10 @@ fn read_version(subject: String, version: i32, value: &Json, timestamp: Timestam
         references,
         metadata,
         text,
-        is_deleted: value.get("deleted").and_then(Json::as_bool).unwrap_or(false),
+        is_deleted: value
+            .get("deleted")
+            .and_then(Json::as_bool)
+            .unwrap_or(false),
         timestamp,
     })
 }

@@ -18,7 +18,9 @@ pub fn context_of(subject: &str) -> &str {
 #[must_use]
 pub fn topic_of(subject: &str) -> &str {
     let name = split_context_and_name(subject).1;
-    name.strip_suffix("-value").or_else(|| name.strip_suffix("-key")).unwrap_or(name)
+    name.strip_suffix("-value")
+        .or_else(|| name.strip_suffix("-key"))
+        .unwrap_or(name)
 }
 
 /// Returns whether `name` is a whole context, such as `:.team:`, instead of a subject.
@@ -33,7 +35,9 @@ pub fn is_context(name: &str) -> bool {
 pub fn qualify(context: &str, subject: &str) -> String {
     let context = context.trim_matches(':');
     match split_context_and_name(subject) {
-        (DEFAULT_CONTEXT, name) if context != DEFAULT_CONTEXT && !context.is_empty() => format!(":{context}:{name}"),
+        (DEFAULT_CONTEXT, name) if context != DEFAULT_CONTEXT && !context.is_empty() => {
+            format!(":{context}:{name}")
+        }
         _ => canonical_name(subject),
     }
 }
@@ -49,8 +53,12 @@ pub(super) fn canonical_name(subject: &str) -> String {
 
 /// Splits a subject into its context and unqualified name.
 pub(super) fn split_context_and_name(subject: &str) -> (&str, &str) {
-    let qualified = subject.strip_prefix(':').filter(|rest| rest.starts_with('.'));
-    qualified.and_then(|rest| rest.split_once(':')).unwrap_or((DEFAULT_CONTEXT, subject))
+    let qualified = subject
+        .strip_prefix(':')
+        .filter(|rest| rest.starts_with('.'));
+    qualified
+        .and_then(|rest| rest.split_once(':'))
+        .unwrap_or((DEFAULT_CONTEXT, subject))
 }
 
 /// Returns the key under which a context's configs are stored, such as `:.team:`. Returns `None` for the default
@@ -78,7 +86,10 @@ mod tests {
     #[test]
     fn subject_prefix_is_a_context_only_if_it_starts_with_a_dot() {
         assert_eq!(split_context_and_name(":.team:orders"), (".team", "orders"));
-        assert_eq!(split_context_and_name(":team:orders"), (".", ":team:orders"));
+        assert_eq!(
+            split_context_and_name(":team:orders"),
+            (".", ":team:orders")
+        );
         assert_eq!(split_context_and_name("orders"), (".", "orders"));
         assert_eq!(canonical_name(":.:orders"), "orders");
         assert_eq!(qualify(".team", "orders"), ":.team:orders");

@@ -40,7 +40,11 @@ pub struct ListFilter {
 
 impl ListFilter {
     fn matches_version(&self, version: &SchemaVersion) -> bool {
-        if self.deleted_only { version.is_deleted } else { self.deleted || !version.is_deleted }
+        if self.deleted_only {
+            version.is_deleted
+        } else {
+            self.deleted || !version.is_deleted
+        }
     }
 
     fn matches_subject(&self, subject: &str) -> bool {
@@ -57,7 +61,9 @@ impl ListFilter {
     }
 
     fn paginate<T>(&self, all: impl Iterator<Item = T>) -> Vec<T> {
-        all.skip(self.offset).take(self.limit.unwrap_or(usize::MAX)).collect()
+        all.skip(self.offset)
+            .take(self.limit.unwrap_or(usize::MAX))
+            .collect()
     }
 }
 
@@ -73,7 +79,12 @@ struct VersionResponse<'a> {
 
 impl Serialize for VersionResponse<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let VersionResponse { version, text, omitted_fields, include_timestamp } = self;
+        let VersionResponse {
+            version,
+            text,
+            omitted_fields,
+            include_timestamp,
+        } = self;
         let mut map = serializer.serialize_map(None)?;
         if !omitted_fields.contains(&"subject") {
             map.serialize_entry("subject", &version.subject)?;
@@ -87,7 +98,11 @@ impl Serialize for VersionResponse<'_> {
         map.serialize_entry("guid", &format_args!("{}", version.guid))?;
         map.serialize_entry("schemaType", version.kind.name())?;
         if !version.references.is_empty() {
-            let references: Json = version.references.iter().map(super::Reference::to_json).collect();
+            let references: Json = version
+                .references
+                .iter()
+                .map(super::Reference::to_json)
+                .collect();
             map.serialize_entry("references", &references)?;
         }
         if let Some(metadata) = &version.metadata {
@@ -104,7 +119,12 @@ impl Serialize for VersionResponse<'_> {
 
 /// Converts a version to JSON.
 pub(super) fn version_to_json(version: &SchemaVersion, include_timestamp: bool) -> Json {
-    to_json_value(&VersionResponse { version, text: &version.text, omitted_fields: &[], include_timestamp })
+    to_json_value(&VersionResponse {
+        version,
+        text: &version.text,
+        omitted_fields: &[],
+        include_timestamp,
+    })
 }
 
 fn to_json_value(response: &VersionResponse<'_>) -> Json {
@@ -120,30 +140,58 @@ impl RegistryState {
     pub fn subjects_json(&self, selection: &ListFilter) -> Json {
         let is_match = |subject: &&Arc<str>| {
             selection.matches_subject(subject)
-                && self.versions(subject).any(|version| selection.matches_version(version))
+                && self
+                    .versions(subject)
+                    .any(|version| selection.matches_version(version))
         };
-        json!(selection.paginate(self.subjects.keys().filter(is_match).map(|subject| subject.to_string())))
+        json!(
+            selection.paginate(
+                self.subjects
+                    .keys()
+                    .filter(is_match)
+                    .map(|subject| subject.to_string())
+            )
+        )
     }
 
     /// Returns all contexts.
     #[must_use]
     pub fn contexts_json(&self) -> Json {
-        let others = self.contexts.iter().map(|context| context.to_string()).filter(|name| name != DEFAULT_CONTEXT);
-        json!(std::iter::once(DEFAULT_CONTEXT.to_owned()).chain(others).collect::<Vec<_>>())
+        let others = self
+            .contexts
+            .iter()
+            .map(|context| context.to_string())
+            .filter(|name| name != DEFAULT_CONTEXT);
+        json!(
+            std::iter::once(DEFAULT_CONTEXT.to_owned())
+                .chain(others)
+                .collect::<Vec<_>>()
+        )
     }
 
     /// Returns the versions of all subjects that match `selection`.
     #[must_use]
     pub fn schemas_json(&self, selection: &ListFilter) -> Json {
         let versions = |subject: &Arc<str>| {
-            let selected = self.versions(subject).filter(|version| selection.matches_version(version));
+            let selected = self
+                .versions(subject)
+                .filter(|version| selection.matches_version(version));
             let count = if selection.latest_only { 1 } else { usize::MAX };
             let mut selected: Vec<&Arc<SchemaVersion>> = selected.rev().take(count).collect();
             selected.reverse();
             selected
         };
-        let subjects = self.subjects.keys().filter(|subject| selection.matches_subject(subject));
-        Json::Array(selection.paginate(subjects.flat_map(versions).map(|version| version_to_json(version, true))))
+        let subjects = self
+            .subjects
+            .keys()
+            .filter(|subject| selection.matches_subject(subject));
+        Json::Array(
+            selection.paginate(
+                subjects
+                    .flat_map(versions)
+                    .map(|version| version_to_json(version, true)),
+            ),
+        )
     }
 
     /// Returns a subject's version numbers.
@@ -174,12 +222,17 @@ impl RegistryState {
         deleted_too: bool,
     ) -> Result<&Arc<SchemaVersion>, RegistryError> {
         let name = self.resolve_alias(name);
-        let mut versions = self.versions(&name).filter(|version| deleted_too || !version.is_deleted).peekable();
+        let mut versions = self
+            .versions(&name)
+            .filter(|version| deleted_too || !version.is_deleted)
+            .peekable();
         if versions.peek().is_none() {
             return Err(RegistryError::subject_not_found(&name));
         }
         match which {
-            VersionSelector::Latest => versions.next_back().ok_or_else(|| RegistryError::subject_not_found(&name)),
+            VersionSelector::Latest => versions
+                .next_back()
+                .ok_or_else(|| RegistryError::subject_not_found(&name)),
             VersionSelector::Number(number) => versions
                 .find(|version| version.version == number)
                 .ok_or_else(|| RegistryError::version_not_found(number)),
@@ -190,7 +243,11 @@ impl RegistryState {
     ///
     /// # Errors
     /// Returns an error if its text cannot be converted to `format`.
-    pub fn version_json(&self, version: &SchemaVersion, format: SchemaTextFormat) -> Result<Json, RegistryError> {
+    pub fn version_json(
+        &self,
+        version: &SchemaVersion,
+        format: SchemaTextFormat,
+    ) -> Result<Json, RegistryError> {
         Ok(to_json_value(&VersionResponse {
             version,
             text: &self.text_in_format(version, format)?,
@@ -231,8 +288,12 @@ impl RegistryState {
             return Ok(Cow::Borrowed(&version.text));
         }
         Ok(match (self.parse_version_schema(version)?, format) {
-            (Schema::Avro(schema), SchemaTextFormat::Resolved) => Cow::Owned(schema.to_resolved_text()),
-            (Schema::Protobuf(schema), SchemaTextFormat::Serialized) => Cow::Owned(schema.to_base64_descriptor()),
+            (Schema::Avro(schema), SchemaTextFormat::Resolved) => {
+                Cow::Owned(schema.to_resolved_text())
+            }
+            (Schema::Protobuf(schema), SchemaTextFormat::Serialized) => {
+                Cow::Owned(schema.to_base64_descriptor())
+            }
             _ => Cow::Borrowed(&version.text),
         })
     }
@@ -245,18 +306,27 @@ impl RegistryState {
     ///
     /// # Errors
     /// Returns an error if there is no such schema.
-    pub fn schema_by_id(&self, id: i32, name: Option<&str>) -> Result<&Arc<SchemaVersion>, RegistryError> {
+    pub fn schema_by_id(
+        &self,
+        id: i32,
+        name: Option<&str>,
+    ) -> Result<&Arc<SchemaVersion>, RegistryError> {
         let context = name.map_or(DEFAULT_CONTEXT, subject::context_of);
         let in_context = |name: &str, context: &str| {
             let name = subject::qualify(context, name);
-            self.versions_with_id(context, id).find(|version| version.subject == name)
+            self.versions_with_id(context, id)
+                .find(|version| version.subject == name)
         };
         let preferred = name.and_then(|name| in_context(name, context));
         let elsewhere = || {
             let name = name.filter(|_| context == DEFAULT_CONTEXT)?;
-            self.contexts.iter().find_map(|context| in_context(name, context))
+            self.contexts
+                .iter()
+                .find_map(|context| in_context(name, context))
         };
-        let found = preferred.or_else(elsewhere).or_else(|| self.versions_with_id(context, id).next());
+        let found = preferred
+            .or_else(elsewhere)
+            .or_else(|| self.versions_with_id(context, id).next());
         found.ok_or_else(|| RegistryError::new(40403, format!("Schema {id} not found")))
     }
 
@@ -271,7 +341,10 @@ impl RegistryState {
     /// `name` is `None`.
     #[must_use]
     pub fn highest_id(&self, name: Option<&str>) -> i32 {
-        self.max_ids.get(name.map_or(DEFAULT_CONTEXT, subject::context_of)).copied().unwrap_or(0)
+        self.max_ids
+            .get(name.map_or(DEFAULT_CONTEXT, subject::context_of))
+            .copied()
+            .unwrap_or(0)
     }
 
     /// Returns the subject and version number of each version that uses an ID.
@@ -290,21 +363,32 @@ impl RegistryState {
             return Err(RegistryError::schema_not_found());
         }
         let live = all.filter(|version| deleted_too || !version.is_deleted);
-        Ok(live.map(|version| (version.subject.clone(), version.version)).collect())
+        Ok(live
+            .map(|version| (version.subject.clone(), version.version))
+            .collect())
     }
 
     /// Returns the subjects that use the schema found by [`RegistryState::schema_by_id`].
     #[must_use]
     pub fn subjects_with_id(&self, id: i32, name: Option<&str>) -> BTreeSet<String> {
-        let Ok(found) = self.schema_by_id(id, name) else { return BTreeSet::new() };
-        self.versions_with_id(subject::context_of(&found.subject), id).map(|version| version.subject.clone()).collect()
+        let Ok(found) = self.schema_by_id(id, name) else {
+            return BTreeSet::new();
+        };
+        self.versions_with_id(subject::context_of(&found.subject), id)
+            .map(|version| version.subject.clone())
+            .collect()
     }
 
     /// Returns the subjects, in any context, that use the schema with a GUID.
     #[must_use]
     pub fn subjects_with_guid(&self, guid: &str) -> BTreeSet<String> {
-        let ids = self.schema_by_guid(guid).map(|(_, ids)| ids).unwrap_or_default();
-        let subjects = ids.iter().flat_map(|(context, id)| self.versions_with_id(context, *id));
+        let ids = self
+            .schema_by_guid(guid)
+            .map(|(_, ids)| ids)
+            .unwrap_or_default();
+        let subjects = ids
+            .iter()
+            .flat_map(|(context, id)| self.versions_with_id(context, *id));
         subjects.map(|version| version.subject.clone()).collect()
     }
 
@@ -317,8 +401,12 @@ impl RegistryState {
         let target = Guid::parse(guid).ok_or_else(unknown)?;
         let mut ids: Vec<(String, i32)> = Vec::new();
         let mut found = None;
-        for context in std::iter::once(DEFAULT_CONTEXT).chain(self.contexts.iter().map(AsRef::as_ref)) {
-            let Some(id) = self.id_for_guid(context, target) else { continue };
+        for context in
+            std::iter::once(DEFAULT_CONTEXT).chain(self.contexts.iter().map(AsRef::as_ref))
+        {
+            let Some(id) = self.id_for_guid(context, target) else {
+                continue;
+            };
             found = found.or_else(|| self.versions_with_id(context, id).next());
             if !ids.iter().any(|(known, _)| known == context) {
                 ids.push((context.to_owned(), id));
@@ -340,11 +428,17 @@ impl RegistryState {
     ) -> Result<&Arc<SchemaVersion>, RegistryError> {
         self.find_version(name, VersionSelector::Latest, deleted_too)?;
         let has = |version: &SchemaVersion, (name, value): &(String, Option<String>)| {
-            let found = version.metadata.as_ref().and_then(|metadata| metadata.properties.get(name));
+            let found = version
+                .metadata
+                .as_ref()
+                .and_then(|metadata| metadata.properties.get(name));
             found.is_some_and(|found| value.as_ref().is_none_or(|value| value == found))
         };
         let name = self.resolve_alias(name);
-        let mut versions = self.versions(&name).rev().filter(|version| deleted_too || !version.is_deleted);
+        let mut versions = self
+            .versions(&name)
+            .rev()
+            .filter(|version| deleted_too || !version.is_deleted);
         versions
             .find(|version| target.iter().all(|property| has(version, property)))
             .ok_or_else(RegistryError::schema_not_found)
@@ -359,8 +453,15 @@ impl RegistryState {
     #[must_use]
     pub fn versions_referencing(&self, name: &str) -> Vec<(&SchemaVersion, i32)> {
         let mut found = Vec::new();
-        for other in self.subjects.values().flat_map(|versions| versions.values()) {
-            let references = other.references.iter().filter(|one| subject::canonical_name(&one.subject) == name);
+        for other in self
+            .subjects
+            .values()
+            .flat_map(|versions| versions.values())
+        {
+            let references = other
+                .references
+                .iter()
+                .filter(|one| subject::canonical_name(&one.subject) == name);
             found.extend(references.map(|reference| (&**other, reference.version)));
         }
         found
@@ -376,7 +477,14 @@ impl RegistryState {
                         && subject::canonical_name(&reference.subject) == version.subject
                 })
         };
-        let all = self.subjects.values().flat_map(|versions| versions.values());
-        all.filter(refers).map(|other| other.id).collect::<BTreeSet<i32>>().into_iter().collect()
+        let all = self
+            .subjects
+            .values()
+            .flat_map(|versions| versions.values());
+        all.filter(refers)
+            .map(|other| other.id)
+            .collect::<BTreeSet<i32>>()
+            .into_iter()
+            .collect()
     }
 }

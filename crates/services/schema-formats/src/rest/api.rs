@@ -6,9 +6,19 @@ use serde_json::{Value as Json, json};
 
 const MEDIA_TYPES: &[&str] = &[V1_MEDIA_TYPE, UNVERSIONED_MEDIA_TYPE, JSON_MEDIA_TYPE];
 /// Query parameters that select versions or subjects.
-const LIST_PARAMS: &[&str] = &["deleted:boolean", "deletedOnly:boolean", "offset:integer", "limit:integer"];
-const SUBJECT_LIST_PARAMS: &[&str] =
-    &["subjectPrefix", "deleted:boolean", "deletedOnly:boolean", "offset:integer", "limit:integer"];
+const LIST_PARAMS: &[&str] = &[
+    "deleted:boolean",
+    "deletedOnly:boolean",
+    "offset:integer",
+    "limit:integer",
+];
+const SUBJECT_LIST_PARAMS: &[&str] = &[
+    "subjectPrefix",
+    "deleted:boolean",
+    "deletedOnly:boolean",
+    "offset:integer",
+    "limit:integer",
+];
 const SCHEMA_LIST_PARAMS: &[&str] = &[
     "subjectPrefix",
     "latestOnly:boolean",
@@ -83,8 +93,7 @@ pub(super) fn openapi_document() -> Json {
     let flag = || json!({"type": "boolean"});
     let object = |fields: Json| json!({"type": "object", "properties": fields});
     let list = |item: &str| json!({"type": "array", "items": {"$ref": format!("#/components/schemas/{item}")}});
-    let references =
-        json!({"type": "array", "items": object(json!({"name": text(), "subject": text(), "version": number()}))});
+    let references = json!({"type": "array", "items": object(json!({"name": text(), "subject": text(), "version": number()}))});
     let schemas = json!({
         "Anything": {},
         "Name": text(),

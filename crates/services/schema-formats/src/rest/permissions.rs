@@ -7,7 +7,9 @@
 use super::api::ENDPOINTS;
 use super::request::{ParsedRequest, Request};
 use crate::openapi::{EndpointMatch, match_endpoint};
-use crate::registry::{Mode, NewSchema, RegistryState, SchemaVersion, VersionSelector, is_context, qualify, topic_of};
+use crate::registry::{
+    Mode, NewSchema, RegistryState, SchemaVersion, VersionSelector, is_context, qualify, topic_of,
+};
 use authorizer::Operation;
 use serde_json::Value as Json;
 use std::collections::BTreeSet;
@@ -36,7 +38,10 @@ pub struct RequiredPermission {
 
 impl RequiredPermission {
     fn new(operation: Operation, resource: AclResource) -> RequiredPermission {
-        RequiredPermission { operation, any_of: vec![resource] }
+        RequiredPermission {
+            operation,
+            any_of: vec![resource],
+        }
     }
 
     fn cluster_admin() -> RequiredPermission {
@@ -49,43 +54,65 @@ impl RequiredPermission {
 
     /// Returns the permissions for an operation on the subject that `name` resolves to.
     #[must_use]
-    pub fn for_subject(state: &RegistryState, operation: Operation, name: &str) -> Vec<RequiredPermission> {
+    pub fn for_subject(
+        state: &RegistryState,
+        operation: Operation,
+        name: &str,
+    ) -> Vec<RequiredPermission> {
         // An alias can point to a subject that is itself an alias, and requests that tag or delete a version follow
         // both aliases. Require the permission on the targets of both.
         let target = state.resolve_alias(name);
         let subjects = BTreeSet::from([state.resolve_alias(&target), target]);
-        subjects.iter().map(|subject| RequiredPermission::for_subject_topic(operation, subject)).collect()
+        subjects
+            .iter()
+            .map(|subject| RequiredPermission::for_subject_topic(operation, subject))
+            .collect()
     }
 
     /// Returns the permissions to read the schema with `id` and all schemas that it references.
     #[must_use]
     pub fn for_schema_subjects(state: &RegistryState, id: i32) -> Vec<RequiredPermission> {
-        let referenced =
-            state.schema_by_id(id, None).into_iter().flat_map(|version| state.referenced_subjects(version));
-        let referenced = referenced.map(|subject| RequiredPermission::for_subject_topic(Operation::Describe, &subject));
-        RequiredPermission::for_any_subject(&state.subjects_with_id(id, None)).into_iter().chain(referenced).collect()
+        let referenced = state
+            .schema_by_id(id, None)
+            .into_iter()
+            .flat_map(|version| state.referenced_subjects(version));
+        let referenced = referenced
+            .map(|subject| RequiredPermission::for_subject_topic(Operation::Describe, &subject));
+        RequiredPermission::for_any_subject(&state.subjects_with_id(id, None))
+            .into_iter()
+            .chain(referenced)
+            .collect()
     }
 
     /// Returns the permission needed to read a schema that is registered under `subjects`: DESCRIBE on the topic of any
     /// one of them. Returns `None` if `subjects` is empty.
     #[must_use]
     pub fn for_any_subject(subjects: &BTreeSet<String>) -> Option<RequiredPermission> {
-        let topics = subjects.iter().map(|subject| AclResource::Topic(topic_of(subject).to_owned()));
+        let topics = subjects
+            .iter()
+            .map(|subject| AclResource::Topic(topic_of(subject).to_owned()));
         let any_of: Vec<AclResource> = topics.take(MAX_SUBJECTS_CHECKED).collect();
-        (!any_of.is_empty()).then_some(RequiredPermission { operation: Operation::Describe, any_of })
+        (!any_of.is_empty()).then_some(RequiredPermission {
+            operation: Operation::Describe,
+            any_of,
+        })
     }
 
     /// Returns the permissions that the method, path and query require. Does not read the body.
     #[must_use]
     pub fn for_path(state: &RegistryState, request: &Request<'_>) -> Vec<RequiredPermission> {
-        permissions_for_route(state, request, |target, path| target.permissions_for_path(path))
+        permissions_for_route(state, request, |target, path| {
+            target.permissions_for_path(path)
+        })
     }
 
     /// Returns the additional permissions that the request body requires. Parses the body as JSON, but does not parse
     /// the schema that it contains.
     #[must_use]
     pub fn for_body(state: &RegistryState, request: &Request<'_>) -> Vec<RequiredPermission> {
-        permissions_for_route(state, request, |target, path| target.permissions_for_body(path))
+        permissions_for_route(state, request, |target, path| {
+            target.permissions_for_body(path)
+        })
     }
 }
 
@@ -104,11 +131,20 @@ fn permissions_for_route(
     request: &Request<'_>,
     needed: impl Fn(&AuthorizationTarget<'_>, &[&str]) -> Vec<RequiredPermission>,
 ) -> Vec<RequiredPermission> {
-    let Ok(parsed) = ParsedRequest::parse(request) else { return Vec::new() };
+    let Ok(parsed) = ParsedRequest::parse(request) else {
+        return Vec::new();
+    };
     let segments: Vec<&str> = parsed.path.iter().map(String::as_str).collect();
     let (context, path) = super::split_context(&segments);
     match match_endpoint(ENDPOINTS, parsed.method, path) {
-        EndpointMatch::Found => needed(&AuthorizationTarget { state, request: &parsed, context }, path),
+        EndpointMatch::Found => needed(
+            &AuthorizationTarget {
+                state,
+                request: &parsed,
+                context,
+            },
+            path,
+        ),
         EndpointMatch::WrongMethod | EndpointMatch::NotFound => Vec::new(),
     }
 }
@@ -120,8 +156,11 @@ impl AuthorizationTarget<'_> {
 
     fn permissions_for_path(&self, path: &[&str]) -> Vec<RequiredPermission> {
         let state = self.state;
-        let on = |operation, subject: &str| RequiredPermission::for_subject(state, operation, &self.qualify(subject));
-        let describe = |resource: AclResource| vec![RequiredPermission::new(Operation::Describe, resource)];
+        let on = |operation, subject: &str| {
+            RequiredPermission::for_subject(state, operation, &self.qualify(subject))
+        };
+        let describe =
+            |resource: AclResource| vec![RequiredPermission::new(Operation::Describe, resource)];
         let mut needed = match (self.request.method, path) {
             ("POST", ["subjects", subject, "versions", ..]) => on(Operation::Write, subject),
             ("DELETE", ["subjects", subject, ..]) => on(Operation::Delete, subject),
@@ -129,35 +168,58 @@ impl AuthorizationTarget<'_> {
                 on(Operation::Describe, subject)
             }
             ("GET", ["config" | "mode", subject] | ["associations", "subjects", subject]) => {
-                vec![RequiredPermission::for_subject_topic(Operation::Describe, subject)]
+                vec![RequiredPermission::for_subject_topic(
+                    Operation::Describe,
+                    subject,
+                )]
             }
             (_, ["config" | "mode", subject]) if !is_context(subject) => {
-                vec![RequiredPermission::for_subject_topic(Operation::AlterConfigs, subject)]
+                vec![RequiredPermission::for_subject_topic(
+                    Operation::AlterConfigs,
+                    subject,
+                )]
             }
-            ("GET", ["associations", "resources", _, topic]) => describe(AclResource::Topic((*topic).to_owned())),
+            ("GET", ["associations", "resources", _, topic]) => {
+                describe(AclResource::Topic((*topic).to_owned()))
+            }
             ("GET", ["schemas", "ids", id, ..]) => {
-                let subjects = id.parse().map(|id| state.subjects_with_id(id, self.id_lookup_subject().as_deref()));
-                RequiredPermission::for_any_subject(&subjects.unwrap_or_default()).into_iter().collect()
+                let subjects = id
+                    .parse()
+                    .map(|id| state.subjects_with_id(id, self.id_lookup_subject().as_deref()));
+                RequiredPermission::for_any_subject(&subjects.unwrap_or_default())
+                    .into_iter()
+                    .collect()
             }
             ("GET", ["schemas", "guids", guid, ..]) => {
-                RequiredPermission::for_any_subject(&state.subjects_with_guid(guid)).into_iter().collect()
+                RequiredPermission::for_any_subject(&state.subjects_with_guid(guid))
+                    .into_iter()
+                    .collect()
             }
-            ("GET", ["subjects" | "schemas" | "contexts"] | ["associations", ..]) => describe(AclResource::Cluster),
+            ("GET", ["subjects" | "schemas" | "contexts"] | ["associations", ..]) => {
+                describe(AclResource::Cluster)
+            }
             ("GET", _) => Vec::new(),
             _ => vec![RequiredPermission::cluster_admin()],
         };
         // With `format=resolved`, the response includes the referenced schemas, so the user needs permission to read
         // those too.
         if self.request.query_param("format") == Some("resolved") {
-            let subjects =
-                self.returned_versions(path).into_iter().flat_map(|version| state.referenced_subjects(version));
-            needed.extend(subjects.map(|subject| RequiredPermission::for_subject_topic(Operation::Describe, &subject)));
+            let subjects = self
+                .returned_versions(path)
+                .into_iter()
+                .flat_map(|version| state.referenced_subjects(version));
+            needed.extend(subjects.map(|subject| {
+                RequiredPermission::for_subject_topic(Operation::Describe, &subject)
+            }));
         }
         needed
     }
 
     fn id_lookup_subject(&self) -> Option<String> {
-        self.request.query_param("subject").or(self.context.map(|_| "")).map(|subject| self.qualify(subject))
+        self.request
+            .query_param("subject")
+            .or(self.context.map(|_| ""))
+            .map(|subject| self.qualify(subject))
     }
 
     /// Returns the schema versions whose text could appear in the response to this request.
@@ -165,44 +227,71 @@ impl AuthorizationTarget<'_> {
         let state = self.state;
         let found = match path {
             ["subjects", subject, "metadata"] => {
-                return state.versions(&state.resolve_alias(&self.qualify(subject))).map(AsRef::as_ref).collect();
+                return state
+                    .versions(&state.resolve_alias(&self.qualify(subject)))
+                    .map(AsRef::as_ref)
+                    .collect();
             }
             ["subjects", subject, "versions", version, ..] => VersionSelector::parse(version)
-                .and_then(|which| state.find_version(&self.qualify(subject), which, self.request.bool_param("deleted")))
+                .and_then(|which| {
+                    state.find_version(
+                        &self.qualify(subject),
+                        which,
+                        self.request.bool_param("deleted"),
+                    )
+                })
                 .ok(),
-            ["schemas", "ids", id, ..] => {
-                id.parse().ok().and_then(|id| state.schema_by_id(id, self.id_lookup_subject().as_deref()).ok())
+            ["schemas", "ids", id, ..] => id.parse().ok().and_then(|id| {
+                state
+                    .schema_by_id(id, self.id_lookup_subject().as_deref())
+                    .ok()
+            }),
+            ["schemas", "guids", guid] => {
+                state.schema_by_guid(guid).ok().map(|(version, _)| version)
             }
-            ["schemas", "guids", guid] => state.schema_by_guid(guid).ok().map(|(version, _)| version),
             _ => None,
         };
         found.into_iter().map(AsRef::as_ref).collect()
     }
 
     fn permissions_for_body(&self, path: &[&str]) -> Vec<RequiredPermission> {
-        let (state, body) = (self.state, self.request.body_as_json("").unwrap_or_default());
-        let admin_if =
-            |is_needed: bool| is_needed.then(RequiredPermission::cluster_admin).into_iter().collect::<Vec<_>>();
+        let (state, body) = (
+            self.state,
+            self.request.body_as_json("").unwrap_or_default(),
+        );
+        let admin_if = |is_needed: bool| {
+            is_needed
+                .then(RequiredPermission::cluster_admin)
+                .into_iter()
+                .collect::<Vec<_>>()
+        };
         match (self.request.method, path) {
-            ("PUT", ["config", _]) => admin_if(body.get("alias").is_some_and(|alias| !alias.is_null())),
+            ("PUT", ["config", _]) => {
+                admin_if(body.get("alias").is_some_and(|alias| !alias.is_null()))
+            }
             ("DELETE", ["config", subject]) => {
                 admin_if(state.resolve_alias(&self.qualify(subject)) != self.qualify(subject))
             }
-            ("PUT", ["mode", _]) => {
-                admin_if(body.get("mode").and_then(Json::as_str).and_then(Mode::parse) == Some(Mode::Import))
-            }
+            ("PUT", ["mode", _]) => admin_if(
+                body.get("mode")
+                    .and_then(Json::as_str)
+                    .and_then(Mode::parse)
+                    == Some(Mode::Import),
+            ),
             ("POST", ["subjects", subject, ..] | ["compatibility", "subjects", subject, ..]) => {
                 let schema = NewSchema::from_json(&body).unwrap_or_default();
                 // Importing a schema with an explicit ID requires ALTER on the cluster, because all subjects in a
                 // context share one ID space.
                 let mode = state.mode(Some(&state.resolve_alias(&self.qualify(subject))));
                 let mut needed = admin_if(schema.id.is_some() && mode == Mode::Import);
-                let referenced: BTreeSet<&str> = schema.references.iter().map(|one| one.subject.as_str()).collect();
-                needed.extend(
-                    referenced
-                        .into_iter()
-                        .map(|subject| RequiredPermission::for_subject_topic(Operation::Describe, subject)),
-                );
+                let referenced: BTreeSet<&str> = schema
+                    .references
+                    .iter()
+                    .map(|one| one.subject.as_str())
+                    .collect();
+                needed.extend(referenced.into_iter().map(|subject| {
+                    RequiredPermission::for_subject_topic(Operation::Describe, subject)
+                }));
                 needed
             }
             _ => Vec::new(),
@@ -221,28 +310,57 @@ mod tests {
         r#"{"schema": "\"Id\"", "references": [{"name": "Id", "subject": "ids", "version": 1}]}"#;
 
     fn request<'a>(line: &'a str, body: &'a str) -> Request<'a> {
-        let (method, address) = line.split_once(' ').expect("the line should have a method and a path");
+        let (method, address) = line
+            .split_once(' ')
+            .expect("the line should have a method and a path");
         let (path, query) = address.split_once('?').unwrap_or((address, ""));
-        Request { method, path, query, body: body.as_bytes(), ..Request::default() }
+        Request {
+            method,
+            path,
+            query,
+            body: body.as_bytes(),
+            ..Request::default()
+        }
     }
 
     fn populated_state() -> RegistryState {
         let mut state = RegistryState::default();
         for (line, body) in [
-            ("POST /subjects/rides-value/versions", r#"{"schema": "\"string\""}"#),
-            ("POST /subjects/copies-value/versions", r#"{"schema": "\"string\""}"#),
-            ("POST /subjects/:.team:own-value/versions", r#"{"schema": "\"int\""}"#),
-            ("POST /subjects/ids/versions", r#"{"schema": "{\"type\":\"fixed\",\"name\":\"Id\",\"size\":1}"}"#),
+            (
+                "POST /subjects/rides-value/versions",
+                r#"{"schema": "\"string\""}"#,
+            ),
+            (
+                "POST /subjects/copies-value/versions",
+                r#"{"schema": "\"string\""}"#,
+            ),
+            (
+                "POST /subjects/:.team:own-value/versions",
+                r#"{"schema": "\"int\""}"#,
+            ),
+            (
+                "POST /subjects/ids/versions",
+                r#"{"schema": "{\"type\":\"fixed\",\"name\":\"Id\",\"size\":1}"}"#,
+            ),
             ("POST /subjects/trips-value/versions", SCHEMA_WITH_REFERENCE),
             ("PUT /config/mine-value", r#"{"alias": "rides-value"}"#),
             ("PUT /config/far-value", r#"{"alias": "mine-value"}"#),
             ("PUT /mode/moved-value", r#"{"mode": "IMPORT"}"#),
         ] {
-            let RouteOutcome::Change(change, _) = route_request(&state, "", &request(line, body)) else {
+            let RouteOutcome::Change(change, _) = route_request(&state, "", &request(line, body))
+            else {
                 panic!("{line}")
             };
-            for record in state.plan_change(&change).expect("the change should be valid").records {
-                state.apply(record.key.as_bytes(), record.value.as_deref().map(str::as_bytes), Timestamp(1));
+            for record in state
+                .plan_change(&change)
+                .expect("the change should be valid")
+                .records
+            {
+                state.apply(
+                    record.key.as_bytes(),
+                    record.value.as_deref().map(str::as_bytes),
+                    Timestamp(1),
+                );
             }
         }
         state
@@ -250,10 +368,18 @@ mod tests {
 
     fn describe_permissions(needed: &[RequiredPermission]) -> String {
         let name = |resource: &AclResource| {
-            if let AclResource::Topic(name) = resource { name.clone() } else { "cluster".to_owned() }
+            if let AclResource::Topic(name) = resource {
+                name.clone()
+            } else {
+                "cluster".to_owned()
+            }
         };
         let one = |needed: &RequiredPermission| {
-            format!("{} {}", needed.operation, needed.any_of.iter().map(name).collect::<Vec<_>>().join("|"))
+            format!(
+                "{} {}",
+                needed.operation,
+                needed.any_of.iter().map(name).collect::<Vec<_>>().join("|")
+            )
         };
         needed.iter().map(one).collect::<Vec<_>>().join(", ")
     }
@@ -261,10 +387,19 @@ mod tests {
     #[test]
     fn subject_request_requires_permission_on_its_topic() {
         let state = populated_state();
-        let guid = format!("GET /schemas/guids/{}", state.schema_by_id(1, None).expect("registered").guid);
+        let guid = format!(
+            "GET /schemas/guids/{}",
+            state.schema_by_id(1, None).expect("registered").guid
+        );
         for (line, expected) in [
-            ("GET /subjects/rides-value/versions/latest", "DESCRIBE rides"),
-            ("GET /contexts/.team/subjects/rides-key/versions", "DESCRIBE rides"),
+            (
+                "GET /subjects/rides-value/versions/latest",
+                "DESCRIBE rides",
+            ),
+            (
+                "GET /contexts/.team/subjects/rides-key/versions",
+                "DESCRIBE rides",
+            ),
             ("GET /config/rides-value", "DESCRIBE rides"),
             ("GET /associations/resources/-/rides", "DESCRIBE rides"),
             ("POST /subjects/rides-value", "DESCRIBE rides"),
@@ -272,21 +407,39 @@ mod tests {
             ("PUT /config/rides-value", "ALTER_CONFIGS rides"),
             // Two topics share this schema, and access to one of them is enough.
             ("GET /schemas/ids/1", "DESCRIBE copies|rides"),
-            ("GET /schemas/ids/1/versions?subject=copies-value", "DESCRIBE copies|rides"),
+            (
+                "GET /schemas/ids/1/versions?subject=copies-value",
+                "DESCRIBE copies|rides",
+            ),
             (&guid, "DESCRIBE copies|rides"),
             ("GET /schemas/ids/77", ""),
             // Each context has its own schema IDs, so ID 1 in `.team` is a different schema.
             ("GET /contexts/.team/schemas/ids/1", "DESCRIBE own"),
-            ("GET /schemas/ids/1?subject=:.team:own-value", "DESCRIBE own"),
+            (
+                "GET /schemas/ids/1?subject=:.team:own-value",
+                "DESCRIBE own",
+            ),
             ("GET /schemas/ids/1?subject=own-value", "DESCRIBE own"),
             ("GET /subjects/mine-value/versions/1", "DESCRIBE rides"),
-            ("POST /compatibility/subjects/mine-value/versions", "DESCRIBE rides"),
+            (
+                "POST /compatibility/subjects/mine-value/versions",
+                "DESCRIBE rides",
+            ),
             ("POST /subjects/mine-value/versions", "WRITE rides"),
-            ("POST /subjects/far-value/versions/1/tags", "WRITE mine, WRITE rides"),
+            (
+                "POST /subjects/far-value/versions/1/tags",
+                "WRITE mine, WRITE rides",
+            ),
             ("DELETE /subjects/mine-value", "DELETE rides"),
             ("GET /subjects/trips-value/versions/1", "DESCRIBE trips"),
-            ("GET /subjects/trips-value/versions/1?format=resolved", "DESCRIBE trips, DESCRIBE ids"),
-            ("GET /schemas/ids/3/schema?format=resolved", "DESCRIBE trips, DESCRIBE ids"),
+            (
+                "GET /subjects/trips-value/versions/1?format=resolved",
+                "DESCRIBE trips, DESCRIBE ids",
+            ),
+            (
+                "GET /schemas/ids/3/schema?format=resolved",
+                "DESCRIBE trips, DESCRIBE ids",
+            ),
             ("GET /subjects", "DESCRIBE cluster"),
             ("GET /schemas", "DESCRIBE cluster"),
             ("PUT /config", "ALTER cluster"),
@@ -299,7 +452,10 @@ mod tests {
             ("GET /", ""),
         ] {
             assert_eq!(
-                describe_permissions(&RequiredPermission::for_path(&state, &request(line, "not JSON"))),
+                describe_permissions(&RequiredPermission::for_path(
+                    &state,
+                    &request(line, "not JSON")
+                )),
                 expected,
                 "{line}"
             );
@@ -310,16 +466,44 @@ mod tests {
     fn references_aliases_and_imports_need_extra_permissions() {
         let state = populated_state();
         for (line, body, expected) in [
-            ("POST /subjects/new-value/versions", SCHEMA_WITH_REFERENCE, "DESCRIBE ids"),
-            ("POST /subjects/new-value", SCHEMA_WITH_REFERENCE, "DESCRIBE ids"),
-            ("POST /compatibility/subjects/new-value/versions/1", SCHEMA_WITH_REFERENCE, "DESCRIBE ids"),
-            ("PUT /config/new-value", r#"{"alias": "rides-value"}"#, "ALTER cluster"),
-            ("PUT /config/new-value", r#"{"compatibility": "NONE", "alias": null}"#, ""),
+            (
+                "POST /subjects/new-value/versions",
+                SCHEMA_WITH_REFERENCE,
+                "DESCRIBE ids",
+            ),
+            (
+                "POST /subjects/new-value",
+                SCHEMA_WITH_REFERENCE,
+                "DESCRIBE ids",
+            ),
+            (
+                "POST /compatibility/subjects/new-value/versions/1",
+                SCHEMA_WITH_REFERENCE,
+                "DESCRIBE ids",
+            ),
+            (
+                "PUT /config/new-value",
+                r#"{"alias": "rides-value"}"#,
+                "ALTER cluster",
+            ),
+            (
+                "PUT /config/new-value",
+                r#"{"compatibility": "NONE", "alias": null}"#,
+                "",
+            ),
             ("DELETE /config/mine-value", "", "ALTER cluster"),
             ("DELETE /config/rides-value", "", ""),
-            ("PUT /mode/new-value", r#"{"mode": "import"}"#, "ALTER cluster"),
+            (
+                "PUT /mode/new-value",
+                r#"{"mode": "import"}"#,
+                "ALTER cluster",
+            ),
             ("PUT /mode/new-value", r#"{"mode": "READONLY"}"#, ""),
-            ("POST /subjects/moved-value/versions", r#"{"schema": "\"int\"", "id": 9}"#, "ALTER cluster"),
+            (
+                "POST /subjects/moved-value/versions",
+                r#"{"schema": "\"int\"", "id": 9}"#,
+                "ALTER cluster",
+            ),
         ] {
             assert_eq!(
                 describe_permissions(&RequiredPermission::for_body(&state, &request(line, body))),

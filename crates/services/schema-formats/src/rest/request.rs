@@ -40,7 +40,11 @@ pub struct Response {
 
 impl Response {
     pub(super) fn json(status: u16, content_type: &'static str, json: &Json) -> Response {
-        Response { status, content_type: Some(content_type), body: json.to_string() }
+        Response {
+            status,
+            content_type: Some(content_type),
+            body: json.to_string(),
+        }
     }
 
     /// Creates an error response with the error code in its body.
@@ -53,7 +57,11 @@ impl Response {
     /// Creates an error response for a request that was rejected before it reached an endpoint.
     pub(super) fn http_error(status: u16, message: &str) -> Response {
         let body = json!({"error_code": status, "message": message}).to_string();
-        Response { status, content_type: None, body }
+        Response {
+            status,
+            content_type: None,
+            body,
+        }
     }
 }
 
@@ -70,10 +78,15 @@ pub(super) struct ParsedRequest<'a> {
 impl<'a> ParsedRequest<'a> {
     pub(super) fn parse(request: &Request<'a>) -> Result<ParsedRequest<'a>, Response> {
         let accept = request.accept.unwrap_or("*/*");
-        let content_type =
-            negotiate_content_type(accept).ok_or_else(|| Response::http_error(406, "HTTP 406 Not Acceptable"))?;
-        let sent = request.content_type.map(strip_media_params).filter(|sent| !sent.is_empty());
-        if !request.body.is_empty() && sent.is_some_and(|sent| !SUPPORTED_MEDIA_TYPES.contains(&sent)) {
+        let content_type = negotiate_content_type(accept)
+            .ok_or_else(|| Response::http_error(406, "HTTP 406 Not Acceptable"))?;
+        let sent = request
+            .content_type
+            .map(strip_media_params)
+            .filter(|sent| !sent.is_empty());
+        if !request.body.is_empty()
+            && sent.is_some_and(|sent| !SUPPORTED_MEDIA_TYPES.contains(&sent))
+        {
             return Err(Response::from_error(
                 content_type,
                 &RegistryError::new(415, "HTTP 415 Unsupported Media Type"),
@@ -81,54 +94,77 @@ impl<'a> ParsedRequest<'a> {
         }
         let pair = |part: &str| {
             let (name, value) = part.split_once('=').unwrap_or((part, ""));
-            (percent_decode(&name.replace('+', " ")), percent_decode(&value.replace('+', " ")))
+            (
+                percent_decode(&name.replace('+', " ")),
+                percent_decode(&value.replace('+', " ")),
+            )
         };
         Ok(ParsedRequest {
             method: request.method,
             path: path_segments(request.path),
-            query: request.query.split('&').filter(|part| !part.is_empty()).map(pair).collect(),
+            query: request
+                .query
+                .split('&')
+                .filter(|part| !part.is_empty())
+                .map(pair)
+                .collect(),
             content_type,
             body: request.body,
         })
     }
 
     pub(super) fn query_values(&self, name: &str) -> impl Iterator<Item = &str> {
-        self.query.iter().filter(move |(known, _)| known == name).map(|(_, value)| value.as_str())
+        self.query
+            .iter()
+            .filter(move |(known, _)| known == name)
+            .map(|(_, value)| value.as_str())
     }
 
     pub(super) fn query_param(&self, name: &str) -> Option<&str> {
-        self.query_values(name).next().filter(|value| !value.is_empty())
+        self.query_values(name)
+            .next()
+            .filter(|value| !value.is_empty())
     }
 
     /// Returns whether a parameter is `true`, ignoring case, because Python clients send `True`.
     pub(super) fn bool_param(&self, name: &str) -> bool {
-        self.query_param(name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
+        self.query_param(name)
+            .is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
     /// Parses a non-negative numeric parameter. -1 means unset.
     pub(super) fn number_param(&self, name: &str) -> Result<Option<usize>, RegistryError> {
         match self.query_param(name) {
             None | Some("-1") => Ok(None),
-            Some(text) => text
-                .parse()
-                .map(Some)
-                .map_err(|_| RegistryError::new(400, format!("{name} must be a number, not {text}"))),
+            Some(text) => text.parse().map(Some).map_err(|_| {
+                RegistryError::new(400, format!("{name} must be a number, not {text}"))
+            }),
         }
     }
 
     /// Parses the body as JSON. `description` is Confluent's name for the request, used in the error message.
     pub(super) fn body_as_json(&self, description: &str) -> Result<Json, RegistryError> {
         if self.body.is_empty() {
-            return Err(RegistryError::new(422, format!("{description}: the body must not be null (was null)")));
+            return Err(RegistryError::new(
+                422,
+                format!("{description}: the body must not be null (was null)"),
+            ));
         }
-        serde_json::from_slice(self.body)
-            .map_err(|error| RegistryError::new(400, format!("the request body is not valid JSON: {error}")))
+        serde_json::from_slice(self.body).map_err(|error| {
+            RegistryError::new(400, format!("the request body is not valid JSON: {error}"))
+        })
     }
 
-    pub(super) fn body_as_object(&self, description: &str) -> Result<Map<String, Json>, RegistryError> {
+    pub(super) fn body_as_object(
+        &self,
+        description: &str,
+    ) -> Result<Map<String, Json>, RegistryError> {
         match self.body_as_json(description)? {
             Json::Object(object) => Ok(object),
-            other => Err(RegistryError::new(400, format!("the request body must be a JSON object, not {other}"))),
+            other => Err(RegistryError::new(
+                400,
+                format!("the request body must be a JSON object, not {other}"),
+            )),
         }
     }
 }
@@ -136,7 +172,10 @@ impl<'a> ParsedRequest<'a> {
 /// Splits a path into percent-decoded segments.
 #[must_use]
 pub fn path_segments(path: &str) -> Vec<String> {
-    path.split('/').filter(|part| !part.is_empty()).map(percent_decode).collect()
+    path.split('/')
+        .filter(|part| !part.is_empty())
+        .map(percent_decode)
+        .collect()
 }
 
 /// Strips the parameters from a media type.
@@ -146,8 +185,13 @@ fn strip_media_params(media: &str) -> &str {
 
 /// Returns the first supported content type in an `Accept` header.
 fn negotiate_content_type(accept: &str) -> Option<&'static str> {
-    accept.split(',').map(strip_media_params).find_map(|media| match media {
-        "*/*" | "application/*" => Some(V1_MEDIA_TYPE),
-        _ => SUPPORTED_MEDIA_TYPES.into_iter().find(|known| *known == media),
-    })
+    accept
+        .split(',')
+        .map(strip_media_params)
+        .find_map(|media| match media {
+            "*/*" | "application/*" => Some(V1_MEDIA_TYPE),
+            _ => SUPPORTED_MEDIA_TYPES
+                .into_iter()
+                .find(|known| *known == media),
+        })
 }

@@ -17,13 +17,19 @@ impl Registry {
     fn send(&mut self, request: &Request<'_>) -> Response {
         match route_request(&self.state, "cluster", request) {
             RouteOutcome::Respond(response) => response,
-            RouteOutcome::Change(change, pending) => pending.finish(self.state.plan_change(&change).map(|decision| {
-                for record in decision.records {
-                    self.state.apply(record.key.as_bytes(), record.value.as_deref().map(str::as_bytes), Timestamp(7));
-                    self.written_records.push(record);
-                }
-                decision.response
-            })),
+            RouteOutcome::Change(change, pending) => {
+                pending.finish(self.state.plan_change(&change).map(|decision| {
+                    for record in decision.records {
+                        self.state.apply(
+                            record.key.as_bytes(),
+                            record.value.as_deref().map(str::as_bytes),
+                            Timestamp(7),
+                        );
+                        self.written_records.push(record);
+                    }
+                    decision.response
+                }))
+            }
         }
     }
 }
@@ -39,8 +45,14 @@ fn normalize_response(json: &Json) -> Json {
                 "guid" if is_association => json!("GUID"),
                 _ => normalize_response(value),
             };
-            let retained = object.iter().filter(|(name, _)| !(is_error && *name == "message"));
-            Json::Object(retained.map(|(name, inner)| (name.clone(), value(name, inner))).collect())
+            let retained = object
+                .iter()
+                .filter(|(name, _)| !(is_error && *name == "message"));
+            Json::Object(
+                retained
+                    .map(|(name, inner)| (name.clone(), value(name, inner)))
+                    .collect(),
+            )
         }
         Json::Array(items) => items.iter().map(normalize_response).collect(),
         other => other.clone(),
@@ -61,14 +73,34 @@ fn replay_session(story: &'static str, topic: &'static str) {
         let (path, query) = address.split_once('?').unwrap_or((address, ""));
         let header = |name: &str| call["headers"][name].as_str();
         let content_type = header("Content_Type").or(Some(super::CONTENT_TYPE));
-        let method = call["method"].as_str().expect("`method` should be a string");
-        let request = Request { method, path, query, content_type, accept: header("Accept"), body: body.as_bytes() };
+        let method = call["method"]
+            .as_str()
+            .expect("`method` should be a string");
+        let request = Request {
+            method,
+            path,
+            query,
+            content_type,
+            accept: header("Accept"),
+            body: body.as_bytes(),
+        };
         let response = registry.send(&request);
         let actual = serde_json::from_str(&response.body).unwrap_or(Json::from(response.body));
-        let got = json!([response.status, response.content_type, normalize_response(&actual)]);
-        let expected = json!([call["status"], call["type"], normalize_response(&call["answer"])]);
+        let got = json!([
+            response.status,
+            response.content_type,
+            normalize_response(&actual)
+        ]);
+        let expected = json!([
+            call["status"],
+            call["type"],
+            normalize_response(&call["answer"])
+        ]);
         if got != expected {
-            mismatches.push(format!("{} ({method} {address})\n  expected {expected}\n  got      {got}", call["name"]));
+            mismatches.push(format!(
+                "{} ({method} {address})\n  expected {expected}\n  got      {got}",
+                call["name"]
+            ));
         }
     }
     assert!(
@@ -77,12 +109,23 @@ fn replay_session(story: &'static str, topic: &'static str) {
         mismatches.len(),
         mismatches.join("\n")
     );
-    let is_compared = |record: &(String, Option<String>)| !record.0.contains("ASSOC") || record.1.is_none();
-    let written: Vec<_> =
-        registry.written_records.into_iter().map(|record| (record.key, record.value)).filter(is_compared).collect();
+    let is_compared =
+        |record: &(String, Option<String>)| !record.0.contains("ASSOC") || record.1.is_none();
+    let written: Vec<_> = registry
+        .written_records
+        .into_iter()
+        .map(|record| (record.key, record.value))
+        .filter(is_compared)
+        .collect();
     let line = |line: &str| -> (String, Option<String>) {
         let json: Json = serde_json::from_str(line).expect("each line should be JSON");
-        (json["key"].as_str().expect("`key` should be a string").to_owned(), json["value"].as_str().map(str::to_owned))
+        (
+            json["key"]
+                .as_str()
+                .expect("`key` should be a string")
+                .to_owned(),
+            json["value"].as_str().map(str::to_owned),
+        )
     };
     let expected: Vec<_> = topic.lines().map(line).filter(is_compared).collect();
     for (written, expected) in written.iter().zip(&expected) {
@@ -93,21 +136,38 @@ fn replay_session(story: &'static str, topic: &'static str) {
 
 #[test]
 fn responses_and_records_match_confluent_registry() {
-    replay_session(include_str!("../../testdata/story.jsonl"), include_str!("../../testdata/topic.jsonl"));
+    replay_session(
+        include_str!("../../testdata/story.jsonl"),
+        include_str!("../../testdata/topic.jsonl"),
+    );
 }
 
 #[test]
 fn metadata_contexts_and_associations_match_confluent_registry() {
-    replay_session(include_str!("../../testdata/story-2.jsonl"), include_str!("../../testdata/topic-2.jsonl"));
+    replay_session(
+        include_str!("../../testdata/story-2.jsonl"),
+        include_str!("../../testdata/topic-2.jsonl"),
+    );
 }
 
 /// Checks that every endpoint in the OpenAPI document is routed to a handler instead of getting the response for an
 /// unknown path.
 #[test]
 fn every_documented_endpoint_is_served() {
-    for (method, path) in super::api::ENDPOINTS.iter().map(crate::openapi::Endpoint::method_and_path) {
-        let path = path.replace("{id}", "1").replace("{version}", "1").replace(['{', '}'], "");
-        let request = Request { method, path: &path, body: b"{}", ..Request::default() };
+    for (method, path) in super::api::ENDPOINTS
+        .iter()
+        .map(crate::openapi::Endpoint::method_and_path)
+    {
+        let path = path
+            .replace("{id}", "1")
+            .replace("{version}", "1")
+            .replace(['{', '}'], "");
+        let request = Request {
+            method,
+            path: &path,
+            body: b"{}",
+            ..Request::default()
+        };
         let is_unknown = match route_request(&RegistryState::default(), "cluster", &request) {
             RouteOutcome::Respond(response) => response.content_type.is_none(),
             RouteOutcome::Change(..) => false,

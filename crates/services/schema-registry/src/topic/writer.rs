@@ -34,11 +34,18 @@ pub(crate) struct QueuedChange {
 
 /// Writes queued changes until all senders are dropped.
 pub(crate) async fn run(topic: Rc<SchemasTopic>, mut queue: mpsc::Receiver<QueuedChange>) {
-    let mut writer =
-        Writer { topic, producer: None, in_doubt_commit: None, rng: SeededRng::new(now().0.unsigned_abs()) };
+    let mut writer = Writer {
+        topic,
+        producer: None,
+        in_doubt_commit: None,
+        rng: SeededRng::new(now().0.unsigned_abs()),
+    };
     while let Some(first) = queue.recv().await {
         let together = drain_batch(first, &mut queue);
-        let changes: Vec<RegistryChange> = together.iter().map(|queued| queued.change.clone()).collect();
+        let changes: Vec<RegistryChange> = together
+            .iter()
+            .map(|queued| queued.change.clone())
+            .collect();
         let replies = writer.write_changes(&changes).await;
         for (queued, reply) in together.into_iter().zip(replies) {
             // Ignore the error if the client has disconnected.
@@ -80,19 +87,27 @@ impl Writer {
             self.producer = None;
             if Instant::now() >= deadline {
                 self.in_doubt_commit = None;
-                let error =
-                    RegistryError::new(50001, format!("failed to write the change to {SCHEMAS_TOPIC}: {reason}"));
+                let error = RegistryError::new(
+                    50001,
+                    format!("failed to write the change to {SCHEMAS_TOPIC}: {reason}"),
+                );
                 return vec![Err(error); changes.len()];
             }
             tracing::debug!(reason, "retrying schema registry changes");
-            tokio::time::sleep(Duration::from_millis(self.rng.next_u64() % longest_pause_ms)).await;
+            tokio::time::sleep(Duration::from_millis(
+                self.rng.next_u64() % longest_pause_ms,
+            ))
+            .await;
             longest_pause_ms = MAX_BACKOFF_MS.min(2 * longest_pause_ms);
         }
     }
 
     async fn try_write(&mut self, changes: &[RegistryChange]) -> Result<Vec<ChangeResult>, String> {
         if self.producer.is_none() {
-            let transactional = TransactionOptions { id: TRANSACTIONAL_ID.to_owned(), timeout: REQUEST_TIMEOUT };
+            let transactional = TransactionOptions {
+                id: TRANSACTIONAL_ID.to_owned(),
+                timeout: REQUEST_TIMEOUT,
+            };
             let options = ProducerOptions {
                 linger: Duration::ZERO,
                 delivery_timeout: REQUEST_TIMEOUT,
@@ -120,14 +135,24 @@ impl Writer {
             }
             written => written.map_err(|error| error.to_string())?,
         };
-        self.topic.wait_for_offset(last + 1).await.map_err(|err| err.message)?;
+        self.topic
+            .wait_for_offset(last + 1)
+            .await
+            .map_err(|err| err.message)?;
         self.in_doubt_commit = None;
         Ok(replies)
     }
 
     /// Writes records in one transaction and returns the last offset.
-    async fn write_in_transaction(&mut self, records: &[Record], replies: &[ChangeResult]) -> Result<i64, Error> {
-        let producer = self.producer.as_ref().expect("the producer should be initialized before writing");
+    async fn write_in_transaction(
+        &mut self,
+        records: &[Record],
+        replies: &[ChangeResult],
+    ) -> Result<i64, Error> {
+        let producer = self
+            .producer
+            .as_ref()
+            .expect("the producer should be initialized before writing");
         producer.begin_transaction()?;
         let mut last = None;
         for record in records {
@@ -141,7 +166,11 @@ impl Writer {
             last = Some(producer.send(SCHEMAS_TOPIC, &record).await?);
         }
         producer.flush().await?;
-        let last = last.expect("there should be at least one record").wait().await?.offset;
+        let last = last
+            .expect("there should be at least one record")
+            .wait()
+            .await?
+            .offset;
         self.in_doubt_commit = Some((last, replies.to_vec()));
         producer.commit().await?;
         Ok(last)
@@ -150,14 +179,21 @@ impl Writer {
 
 /// Validates each change against the state that results from the previous changes. Returns the records to write and the
 /// response to each change.
-fn plan_changes(mut state: RegistryState, changes: &[RegistryChange]) -> (Vec<Record>, Vec<ChangeResult>) {
+fn plan_changes(
+    mut state: RegistryState,
+    changes: &[RegistryChange],
+) -> (Vec<Record>, Vec<ChangeResult>) {
     let mut records = Vec::new();
     let mut replies = Vec::with_capacity(changes.len());
     for change in changes {
         let decided = state.plan_change(change);
         replies.push(decided.map(|decision| {
             for record in &decision.records {
-                state.apply(record.key.as_bytes(), record.value.as_deref().map(str::as_bytes), now());
+                state.apply(
+                    record.key.as_bytes(),
+                    record.value.as_deref().map(str::as_bytes),
+                    now(),
+                );
             }
             records.extend(decision.records);
             decision.response
@@ -167,10 +203,17 @@ fn plan_changes(mut state: RegistryState, changes: &[RegistryChange]) -> (Vec<Re
 }
 
 /// Rejects the changes that need a write. The others, such as registering a known schema, still succeed.
-fn reject_writes(state: &RegistryState, changes: &[RegistryChange], cause: &Error) -> Vec<ChangeResult> {
+fn reject_writes(
+    state: &RegistryState,
+    changes: &[RegistryChange],
+    cause: &Error,
+) -> Vec<ChangeResult> {
     let reply = |change| match state.plan_change(change)? {
         decision if decision.records.is_empty() => Ok(decision.response),
-        _ => Err(RegistryError::new(42205, format!("the registry is read-only: {cause}"))),
+        _ => Err(RegistryError::new(
+            42205,
+            format!("the registry is read-only: {cause}"),
+        )),
     };
     changes.iter().map(reply).collect()
 }
@@ -180,7 +223,9 @@ fn reject_writes(state: &RegistryState, changes: &[RegistryChange], cause: &Erro
     reason = "the registry is not simulated; records carry the wall-clock time of the write"
 )]
 fn now() -> Timestamp {
-    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+    let since = std::time::SystemTime::now()
+        .duration_since(std::time::UNIX_EPOCH)
+        .unwrap_or_default();
     Timestamp(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }
 
@@ -194,10 +239,17 @@ mod tests {
     #[test]
     fn changes_beyond_transaction_limit_stay_queued_for_next_transaction() {
         let (sender, mut queue) = mpsc::channel(1000);
-        (1..250).for_each(|number| sender.try_send(number).expect("the queue should have capacity"));
+        (1..250).for_each(|number| {
+            sender
+                .try_send(number)
+                .expect("the queue should have capacity")
+        });
         let first = drain_batch(0, &mut queue);
         assert_eq!(first, (0..MAX_CHANGES_PER_TXN).collect::<Vec<_>>());
         let next = queue.try_recv().expect("more changes should be queued");
-        assert_eq!(drain_batch(next, &mut queue), (MAX_CHANGES_PER_TXN..2 * MAX_CHANGES_PER_TXN).collect::<Vec<_>>());
+        assert_eq!(
+            drain_batch(next, &mut queue),
+            (MAX_CHANGES_PER_TXN..2 * MAX_CHANGES_PER_TXN).collect::<Vec<_>>()
+        );
     }
 }

@@ -10,8 +10,8 @@ use crate::datum::{Datum, cmp_nulls_last};
 use crate::settings::DEFAULT_SETTINGS;
 use crate::types::PgType;
 use sqlparser::ast::{
-    DuplicateTreatment, Function, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArguments, ObjectName,
-    OrderByExpr, OrderBySort, WindowType,
+    DuplicateTreatment, Function, FunctionArg, FunctionArgExpr, FunctionArgumentClause,
+    FunctionArguments, ObjectName, OrderByExpr, OrderBySort, WindowType,
 };
 
 const AGGREGATES: &[&str] = &["count", "min", "max", "array_agg", "string_agg", "bool_and"];
@@ -21,7 +21,15 @@ pub(super) const GROUPING_ERROR_SQLSTATE: &str = "42803";
 
 /// Returns whether `name` is a function that is called without parentheses.
 pub(super) fn is_called_without_parens(name: &str) -> bool {
-    matches!(name, "current_user" | "session_user" | "user" | "current_catalog" | "current_schema" | "current_role")
+    matches!(
+        name,
+        "current_user"
+            | "session_user"
+            | "user"
+            | "current_catalog"
+            | "current_schema"
+            | "current_role"
+    )
 }
 
 /// Returns the columns of a function that returns multi-column rows.
@@ -51,7 +59,11 @@ pub(super) fn record_field_type(name: &str) -> PgType {
 
 /// A function's name, result type and implementation. The implementation is called only if all required arguments are
 /// present and none of them is `NULL`.
-type FunctionDef = (&'static str, PgType, fn(&[Datum], &ExecutionData<'_>) -> Option<Datum>);
+type FunctionDef = (
+    &'static str,
+    PgType,
+    fn(&[Datum], &ExecutionData<'_>) -> Option<Datum>,
+);
 
 fn some_text_datum(text: impl Into<std::sync::Arc<str>>) -> Option<Datum> {
     Some(Datum::text(text))
@@ -82,42 +94,79 @@ fn current_schema(_: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
 }
 
 pub(super) fn as_array_items(value: &Datum) -> Option<&[Datum]> {
-    if let Datum::Array(items) = value { Some(items) } else { None }
+    if let Datum::Array(items) = value {
+        Some(items)
+    } else {
+        None
+    }
 }
 
 fn trim(a: &[Datum], start: bool, end: bool) -> Option<Datum> {
-    let (value, chars) = (a[0].to_text(), a.get(1).map_or_else(|| " ".to_owned(), Datum::to_text));
+    let (value, chars) = (
+        a[0].to_text(),
+        a.get(1).map_or_else(|| " ".to_owned(), Datum::to_text),
+    );
     let is_one = |ch: char| chars.contains(ch);
-    let value = if start { value.trim_start_matches(is_one) } else { &value };
-    some_text_datum(if end { value.trim_end_matches(is_one) } else { value })
+    let value = if start {
+        value.trim_start_matches(is_one)
+    } else {
+        &value
+    };
+    some_text_datum(if end {
+        value.trim_end_matches(is_one)
+    } else {
+        value
+    })
 }
 
 fn generate_series(a: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
-    let (from, to, step) = (a[0].as_int()?, a[1].as_int()?, a.get(2).map_or(Some(1), Datum::as_int)?);
+    let (from, to, step) = (
+        a[0].as_int()?,
+        a[1].as_int()?,
+        a.get(2).map_or(Some(1), Datum::as_int)?,
+    );
     if step == 0 {
         return None;
     }
     let next = |at: &i64| at.checked_add(step);
     let is_in = |at: &i64| if step > 0 { *at <= to } else { *at >= to };
-    Some(Datum::Array(std::iter::successors(Some(from), next).take_while(is_in).map(Datum::Int).collect()))
+    Some(Datum::Array(
+        std::iter::successors(Some(from), next)
+            .take_while(is_in)
+            .map(Datum::Int)
+            .collect(),
+    ))
 }
 
 fn current_setting(a: &[Datum], data: &ExecutionData<'_>) -> Option<Datum> {
-    data.settings.borrow().get(&a[0].to_text().to_lowercase()).map(Datum::text)
+    data.settings
+        .borrow()
+        .get(&a[0].to_text().to_lowercase())
+        .map(Datum::text)
 }
 
 fn set_config(a: &[Datum], data: &ExecutionData<'_>) -> Result<Datum> {
     if a[2] != Datum::Bool(false) {
-        return unsupported_error("the third argument of set_config must be false; use SET LOCAL instead");
+        return unsupported_error(
+            "the third argument of set_config must be false; use SET LOCAL instead",
+        );
     }
     let value = (!a[1].is_null()).then(|| a[1].to_text());
-    data.settings.borrow_mut().set(&a[0].to_text().to_lowercase(), value.as_deref())?;
+    data.settings
+        .borrow_mut()
+        .set(&a[0].to_text().to_lowercase(), value.as_deref())?;
     Ok(current_setting(a, data).unwrap_or_default())
 }
 
 fn quote_ident(name: &str) -> String {
-    let is_plain = name.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_');
-    if is_plain && !name.is_empty() { name.to_owned() } else { format!("\"{}\"", name.replace('"', "\"\"")) }
+    let is_plain = name
+        .bytes()
+        .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_');
+    if is_plain && !name.is_empty() {
+        name.to_owned()
+    } else {
+        format!("\"{}\"", name.replace('"', "\"\""))
+    }
 }
 
 /// Implements `format` with the specifiers `%s`, `%I` and `%%`.
@@ -131,9 +180,17 @@ fn format_text(a: &[Datum]) -> Result<Datum> {
                 let Some(value) = values.next().map(Datum::to_text) else {
                     return query_error("22023", "too few arguments for format()");
                 };
-                text += &if specifier == 'I' { quote_ident(&value) } else { value };
+                text += &if specifier == 'I' {
+                    quote_ident(&value)
+                } else {
+                    value
+                };
             }
-            Some(_) => return unsupported_error("format() supports only %s and %I on the system catalogs"),
+            Some(_) => {
+                return unsupported_error(
+                    "format() supports only %s and %I on the system catalogs",
+                );
+            }
         }
     }
     Ok(Datum::text(text))
@@ -269,9 +326,10 @@ impl Compiler<'_> {
         for argument in arguments {
             match argument {
                 FunctionArg::Unnamed(FunctionArgExpr::Expr(expr))
-                | FunctionArg::Named { arg: FunctionArgExpr::Expr(expr), .. } => {
-                    codes.push(self.compile_expr(expr, scope)?)
-                }
+                | FunctionArg::Named {
+                    arg: FunctionArgExpr::Expr(expr),
+                    ..
+                } => codes.push(self.compile_expr(expr, scope)?),
                 _ => return Ok(None),
             }
         }
@@ -284,14 +342,24 @@ impl Compiler<'_> {
         arguments: &[FunctionArg],
         scope: &Scope<'_>,
     ) -> Result<CompiledExpr> {
-        let arguments = self.compile_arguments(arguments, scope)?.unwrap_or_default();
+        let arguments = self
+            .compile_arguments(arguments, scope)?
+            .unwrap_or_default();
         compile_scalar_call(&unqualified_name(name), arguments)
     }
 
-    pub(super) fn compile_call(&mut self, function: &Function, scope: &Scope<'_>) -> Result<CompiledExpr> {
+    pub(super) fn compile_call(
+        &mut self,
+        function: &Function,
+        scope: &Scope<'_>,
+    ) -> Result<CompiledExpr> {
         let name = unqualified_name(&function.name);
-        if matches!(function.over, Some(WindowType::NamedWindow(_))) || !function.within_group.is_empty() {
-            return unsupported_error("named windows and WITHIN GROUP are not supported on the system catalogs");
+        if matches!(function.over, Some(WindowType::NamedWindow(_)))
+            || !function.within_group.is_empty()
+        {
+            return unsupported_error(
+                "named windows and WITHIN GROUP are not supported on the system catalogs",
+            );
         }
         if let Some(WindowType::WindowSpec(window)) = &function.over {
             if name != "row_number" {
@@ -299,22 +367,36 @@ impl Compiler<'_> {
                     "{name} is not supported as a window function; only row_number can be used with OVER"
                 ));
             }
-            let parts = window.partition_by.iter().map(|part| self.compile_expr(part, scope)).collect::<Result<_>>()?;
+            let parts = window
+                .partition_by
+                .iter()
+                .map(|part| self.compile_expr(part, scope))
+                .collect::<Result<_>>()?;
             let by = self.compile_order_by(&window.order_by, scope)?;
             let number = self.windows.len();
             self.windows.push((parts, by));
-            return Ok(CompiledExpr::new(PgType::INT8, move |env| match env.window_values.get(number) {
-                Some(number) => Ok(Datum::Int(*number)),
-                None => query_error("42P20", "window functions are not allowed here"),
+            return Ok(CompiledExpr::new(PgType::INT8, move |env| {
+                match env.window_values.get(number) {
+                    Some(number) => Ok(Datum::Int(*number)),
+                    None => query_error("42P20", "window functions are not allowed here"),
+                }
             }));
         }
         if name == "array"
             && let FunctionArguments::Subquery(query) = &function.args
         {
             let node = self.compile_query(query, Some(scope))?;
-            let ty = node.columns.first().map_or(PgType::TEXT, |column| column.ty);
+            let ty = node
+                .columns
+                .first()
+                .map_or(PgType::TEXT, |column| column.ty);
             return Ok(CompiledExpr::new(ty.array_type(), move |env| {
-                Ok(Datum::Array((node.rows_fn)(&env.subquery_context())?.iter().map(|row| row[0].clone()).collect()))
+                Ok(Datum::Array(
+                    (node.rows_fn)(&env.subquery_context())?
+                        .iter()
+                        .map(|row| row[0].clone())
+                        .collect(),
+                ))
             }));
         }
         if AGGREGATES.contains(&name.as_str()) {
@@ -330,12 +412,23 @@ impl Compiler<'_> {
         compile_scalar_call(&name, arguments.unwrap_or_default())
     }
 
-    fn compile_order_by(&mut self, by: &[OrderByExpr], scope: &Scope<'_>) -> Result<Vec<(CompiledExpr, bool)>> {
+    fn compile_order_by(
+        &mut self,
+        by: &[OrderByExpr],
+        scope: &Scope<'_>,
+    ) -> Result<Vec<(CompiledExpr, bool)>> {
         let descends = |one: &OrderByExpr| matches!(one.options.sort, Some(OrderBySort::Desc));
-        by.iter().map(|one| Ok((self.compile_expr(&one.expr, scope)?, descends(one)))).collect()
+        by.iter()
+            .map(|one| Ok((self.compile_expr(&one.expr, scope)?, descends(one))))
+            .collect()
     }
 
-    fn compile_aggregate(&mut self, name: &str, function: &Function, scope: &Scope<'_>) -> Result<CompiledExpr> {
+    fn compile_aggregate(
+        &mut self,
+        name: &str,
+        function: &Function,
+        scope: &Scope<'_>,
+    ) -> Result<CompiledExpr> {
         // Compile the aggregate's arguments in an ungrouped scope, because they are evaluated for each row of the
         // group.
         let rows = Scope::new(scope.columns, scope.outer);
@@ -349,9 +442,19 @@ impl Compiler<'_> {
                 }
             }
         }
-        let filter = function.filter.as_ref().map(|filter| self.compile_expr(filter, &rows)).transpose()?;
-        let first = arguments.as_ref().and_then(|arguments| arguments.first()).cloned();
-        let between = arguments.as_ref().and_then(|arguments| arguments.get(1)).cloned();
+        let filter = function
+            .filter
+            .as_ref()
+            .map(|filter| self.compile_expr(filter, &rows))
+            .transpose()?;
+        let first = arguments
+            .as_ref()
+            .and_then(|arguments| arguments.first())
+            .cloned();
+        let between = arguments
+            .as_ref()
+            .and_then(|arguments| arguments.get(1))
+            .cloned();
         let input = first.as_ref().map_or(PgType::INT4, |first| first.ty);
         let ty = match (name, input) {
             ("count", _) => PgType::INT8,
@@ -371,21 +474,32 @@ impl Compiler<'_> {
             let mut values = Vec::new();
             for row in env.group.unwrap_or_default() {
                 let inner = env.with_row(row);
-                if !filter.as_ref().map_or(Ok(true), |filter| filter.is_true(&inner))? {
+                if !filter
+                    .as_ref()
+                    .map_or(Ok(true), |filter| filter.is_true(&inner))?
+                {
                     continue;
                 }
-                let value = first.as_ref().map_or(Ok(Datum::Null), |first| first.evaluate(&inner))?;
+                let value = first
+                    .as_ref()
+                    .map_or(Ok(Datum::Null), |first| first.evaluate(&inner))?;
                 if keeps_null || !value.is_null() {
                     env.data.budget.charge_rows(1, by.len())?;
-                    let key = by.iter().map(|(key, _)| key.evaluate(&inner)).collect::<Result<Vec<Datum>>>()?;
+                    let key = by
+                        .iter()
+                        .map(|(key, _)| key.evaluate(&inner))
+                        .collect::<Result<Vec<Datum>>>()?;
                     values.push((key, value));
                 }
             }
             values.sort_by(|(a, _), (b, _)| {
-                let by =
-                    a.iter().zip(b).zip(&by).map(
-                        |((a, b), (_, descends))| if *descends { cmp_nulls_last(b, a) } else { cmp_nulls_last(a, b) },
-                    );
+                let by = a.iter().zip(b).zip(&by).map(|((a, b), (_, descends))| {
+                    if *descends {
+                        cmp_nulls_last(b, a)
+                    } else {
+                        cmp_nulls_last(a, b)
+                    }
+                });
                 by.fold(std::cmp::Ordering::Equal, std::cmp::Ordering::then)
             });
             let mut values: Vec<Datum> = values.into_iter().map(|(_, value)| value).collect();
@@ -393,16 +507,28 @@ impl Compiler<'_> {
                 values.sort_by(cmp_nulls_last);
                 values.dedup();
             }
-            let between = between.as_ref().map(|between| between.evaluate(env)).transpose()?;
+            let between = between
+                .as_ref()
+                .map(|between| between.evaluate(env))
+                .transpose()?;
             compute_aggregate(&name, values, between)
         }))
     }
 }
 
 /// Compiles a call to a non-aggregate function.
-pub(super) fn compile_scalar_call(name: &str, arguments: Vec<CompiledExpr>) -> Result<CompiledExpr> {
+pub(super) fn compile_scalar_call(
+    name: &str,
+    arguments: Vec<CompiledExpr>,
+) -> Result<CompiledExpr> {
     if arguments.len() < required_arguments(name) {
-        return query_error("42883", format!("function {name} takes at least {} arguments", required_arguments(name)));
+        return query_error(
+            "42883",
+            format!(
+                "function {name} takes at least {} arguments",
+                required_arguments(name)
+            ),
+        );
     }
     match name {
         "coalesce" | "nullif" => return compile_conditional(name, arguments),
@@ -410,9 +536,19 @@ pub(super) fn compile_scalar_call(name: &str, arguments: Vec<CompiledExpr>) -> R
             let Some(array) = arguments.into_iter().next() else {
                 return query_error("42883", "unnest requires an array argument");
             };
-            let array = if array.ty == PgType::UNKNOWN { array.cast(PgType::TEXT.array_type()) } else { array };
-            let (ty, run) = (array.ty.element_type().unwrap_or(PgType::TEXT), array.eval_fn);
-            return Ok(CompiledExpr { is_set: true, ..CompiledExpr::new(ty, move |env| run(env)) });
+            let array = if array.ty == PgType::UNKNOWN {
+                array.cast(PgType::TEXT.array_type())
+            } else {
+                array
+            };
+            let (ty, run) = (
+                array.ty.element_type().unwrap_or(PgType::TEXT),
+                array.eval_fn,
+            );
+            return Ok(CompiledExpr {
+                is_set: true,
+                ..CompiledExpr::new(ty, move |env| run(env))
+            });
         }
         "generate_subscripts" => {
             let Some(array) = arguments.into_iter().next() else {
@@ -423,9 +559,14 @@ pub(super) fn compile_scalar_call(name: &str, arguments: Vec<CompiledExpr>) -> R
             let run = move |env: &EvalContext<'_>| {
                 let value = array.evaluate(env)?;
                 let count = as_array_items(&value).map_or(0, <[Datum]>::len) as i64;
-                Ok(Datum::Array((first..first + count).map(Datum::Int).collect()))
+                Ok(Datum::Array(
+                    (first..first + count).map(Datum::Int).collect(),
+                ))
             };
-            return Ok(CompiledExpr { is_set: true, ..CompiledExpr::new(PgType::INT4, run) });
+            return Ok(CompiledExpr {
+                is_set: true,
+                ..CompiledExpr::new(PgType::INT4, run)
+            });
         }
         "set_config" => {
             return Ok(CompiledExpr::new(PgType::TEXT, move |env| {
@@ -436,18 +577,31 @@ pub(super) fn compile_scalar_call(name: &str, arguments: Vec<CompiledExpr>) -> R
             return Ok(CompiledExpr::new(PgType::JSON, move |env| {
                 let parts = eval_arguments(&arguments, env)?;
                 let pair = |pair: &[Datum]| {
-                    format!("{} : {}", datum_to_json(&pair[0]), pair.get(1).map_or("null".to_owned(), datum_to_json))
+                    format!(
+                        "{} : {}",
+                        datum_to_json(&pair[0]),
+                        pair.get(1).map_or("null".to_owned(), datum_to_json)
+                    )
                 };
-                Ok(Datum::text(format!("{{{}}}", parts.chunks(2).map(pair).collect::<Vec<_>>().join(", "))))
+                Ok(Datum::text(format!(
+                    "{{{}}}",
+                    parts.chunks(2).map(pair).collect::<Vec<_>>().join(", ")
+                )))
             }));
         }
         "format" => {
-            return Ok(CompiledExpr::new(PgType::TEXT, move |env| format_text(&eval_arguments(&arguments, env)?)));
+            return Ok(CompiledExpr::new(PgType::TEXT, move |env| {
+                format_text(&eval_arguments(&arguments, env)?)
+            }));
         }
         _ => {}
     }
-    let set = SET_RETURNING_FUNCTIONS.iter().find(|(known, ..)| *known == name);
-    let Some((_, ty, run)) = set.or_else(|| SCALAR_FUNCTIONS.iter().find(|(known, ..)| *known == name)) else {
+    let set = SET_RETURNING_FUNCTIONS
+        .iter()
+        .find(|(known, ..)| *known == name);
+    let Some((_, ty, run)) =
+        set.or_else(|| SCALAR_FUNCTIONS.iter().find(|(known, ..)| *known == name))
+    else {
         return query_error("42883", format!("function {name} does not exist"));
     };
     let (is_set, run, ty) = (set.is_some(), *run, *ty);
@@ -458,20 +612,29 @@ pub(super) fn compile_scalar_call(name: &str, arguments: Vec<CompiledExpr>) -> R
     };
     let name = name.to_owned();
     let run = move |env: &EvalContext<'_>| {
-        let values = arguments.iter().map(|argument| argument.evaluate(env)).collect::<Result<Vec<Datum>>>()?;
+        let values = arguments
+            .iter()
+            .map(|argument| argument.evaluate(env))
+            .collect::<Result<Vec<Datum>>>()?;
         if values.iter().any(Datum::is_null) {
             return Ok(Datum::Null);
         }
         check_size(result_bytes(&name, &values))?;
         Ok(run(&values, env.data).unwrap_or_default())
     };
-    Ok(CompiledExpr { is_set, ..CompiledExpr::new(ty, run) })
+    Ok(CompiledExpr {
+        is_set,
+        ..CompiledExpr::new(ty, run)
+    })
 }
 
 /// Evaluates the arguments of a function that concatenates its arguments. Fails if their combined size exceeds the
 /// limit for a single value.
 fn eval_arguments(arguments: &[CompiledExpr], env: &EvalContext<'_>) -> Result<Vec<Datum>> {
-    let values = arguments.iter().map(|argument| argument.evaluate(env)).collect::<Result<Vec<Datum>>>()?;
+    let values = arguments
+        .iter()
+        .map(|argument| argument.evaluate(env))
+        .collect::<Result<Vec<Datum>>>()?;
     check_total(&values).map(|()| values)
 }
 
@@ -479,7 +642,8 @@ fn eval_arguments(arguments: &[CompiledExpr], env: &EvalContext<'_>) -> Result<V
 fn required_arguments(name: &str) -> usize {
     match name {
         "replace" | "set_config" => 3,
-        "substring" | "string_to_array" | "array_to_string" | "array_remove" | "generate_series" | "nullif" => 2,
+        "substring" | "string_to_array" | "array_to_string" | "array_remove"
+        | "generate_series" | "nullif" => 2,
         "format" => 1,
         "version"
         | "current_database"
@@ -492,7 +656,10 @@ fn required_arguments(name: &str) -> usize {
         | "json_build_object" => 0,
         name => usize::from(
             !is_called_without_parens(name)
-                && SCALAR_FUNCTIONS.iter().chain(SET_RETURNING_FUNCTIONS).any(|(known, ..)| *known == name),
+                && SCALAR_FUNCTIONS
+                    .iter()
+                    .chain(SET_RETURNING_FUNCTIONS)
+                    .any(|(known, ..)| *known == name),
         ),
     }
 }
@@ -504,11 +671,16 @@ fn result_bytes(name: &str, a: &[Datum]) -> usize {
         "replace" => matches().saturating_mul(a[2].to_text().len()),
         "string_to_array" => matches() * size_of::<Datum>(),
         "parse_ident" => a[0].to_text().matches('.').count() * size_of::<Datum>(),
-        "array_to_string" => as_array_items(&a[0]).map_or(0, <[Datum]>::len).saturating_mul(a[1].to_text().len()),
+        "array_to_string" => as_array_items(&a[0])
+            .map_or(0, <[Datum]>::len)
+            .saturating_mul(a[1].to_text().len()),
         "generate_series" => {
-            let [from, to, step] = [0, 1, 2].map(|at| i128::from(a.get(at).and_then(Datum::as_int).unwrap_or(1)));
+            let [from, to, step] =
+                [0, 1, 2].map(|at| i128::from(a.get(at).and_then(Datum::as_int).unwrap_or(1)));
             let count = (to - from).checked_div(step).unwrap_or(0).max(0);
-            usize::try_from(count).unwrap_or(usize::MAX).saturating_mul(size_of::<Datum>())
+            usize::try_from(count)
+                .unwrap_or(usize::MAX)
+                .saturating_mul(size_of::<Datum>())
         }
         _ => 0,
     }
@@ -525,11 +697,18 @@ fn datum_to_json(value: &Datum) -> String {
 
 /// Compiles functions that return one of their arguments, such as COALESCE.
 fn compile_conditional(name: &str, arguments: Vec<CompiledExpr>) -> Result<CompiledExpr> {
-    let ty = arguments.iter().map(|one| one.ty).find(|ty| *ty != PgType::UNKNOWN).unwrap_or(PgType::TEXT);
+    let ty = arguments
+        .iter()
+        .map(|one| one.ty)
+        .find(|ty| *ty != PgType::UNKNOWN)
+        .unwrap_or(PgType::TEXT);
     let arguments: Vec<CompiledExpr> = arguments.into_iter().map(|one| one.cast(ty)).collect();
     let name = name.to_owned();
     Ok(CompiledExpr::new(ty, move |env| {
-        let values = arguments.iter().map(|one| one.evaluate(env)).collect::<Result<Vec<Datum>>>()?;
+        let values = arguments
+            .iter()
+            .map(|one| one.evaluate(env))
+            .collect::<Result<Vec<Datum>>>()?;
         let mut known = values.iter().filter(|value| !value.is_null());
         Ok(match name.as_str() {
             "nullif" => {
@@ -550,12 +729,24 @@ fn compile_conditional(name: &str, arguments: Vec<CompiledExpr>) -> Result<Compi
 fn compute_aggregate(name: &str, values: Vec<Datum>, between: Option<Datum>) -> Result<Datum> {
     if name == "string_agg" {
         check_total(&values)?;
-        check_size(values.len().saturating_mul(between.as_ref().map_or(0, |between| between.to_text().len())))?;
+        check_size(
+            values.len().saturating_mul(
+                between
+                    .as_ref()
+                    .map_or(0, |between| between.to_text().len()),
+            ),
+        )?;
     }
     Ok(match name {
         "count" => Datum::Int(values.len() as i64),
-        "min" => values.into_iter().min_by(cmp_nulls_last).unwrap_or_default(),
-        "max" => values.into_iter().max_by(cmp_nulls_last).unwrap_or_default(),
+        "min" => values
+            .into_iter()
+            .min_by(cmp_nulls_last)
+            .unwrap_or_default(),
+        "max" => values
+            .into_iter()
+            .max_by(cmp_nulls_last)
+            .unwrap_or_default(),
         _ if values.is_empty() => Datum::Null,
         "array_agg" => Datum::Array(values.into()),
         "bool_and" => Datum::Bool(values.iter().all(|value| *value == Datum::Bool(true))),
@@ -573,8 +764,8 @@ mod tests {
     #[test]
     fn strings_are_escaped_as_valid_json() {
         let text = "a \"quote\", a \\, a tab\t and a bell\u{7}";
-        let read: String =
-            serde_json::from_str(&datum_to_json(&Datum::Text(text.into()))).expect("the output should be valid JSON");
+        let read: String = serde_json::from_str(&datum_to_json(&Datum::Text(text.into())))
+            .expect("the output should be valid JSON");
         assert_eq!(read, text);
     }
 }

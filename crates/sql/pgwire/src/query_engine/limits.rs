@@ -26,17 +26,32 @@ const MAX_VALUE_DEPTH: usize = 6;
 const MAX_WORK_UNITS: usize = 2 << 30;
 
 fn too_deep_error<T>() -> Result<T> {
-    query_error("54001", "the query is nested too deeply; split it, or use IN (..) instead of many OR conditions")
+    query_error(
+        "54001",
+        "the query is nested too deeply; split it, or use IN (..) instead of many OR conditions",
+    )
 }
 
 /// Rejects a query whose syntax tree would be too large or too deep. The parser's recursion limit is not enough,
 /// because the parser builds chains such as `a OR b OR c` in a loop, and such a chain still produces a deep tree.
 pub(super) fn check_tokens(tokens: &[TokenWithSpan]) -> Result<()> {
-    let significant = || tokens.iter().map(|token| &token.token).filter(|one| !matches!(one, Token::Whitespace(_)));
+    let significant = || {
+        tokens
+            .iter()
+            .map(|token| &token.token)
+            .filter(|one| !matches!(one, Token::Whitespace(_)))
+    };
     if significant().count() > TOKENS_MAX {
-        return query_error("54000", format!("the query has more than {TOKENS_MAX} tokens"));
+        return query_error(
+            "54000",
+            format!("the query has more than {TOKENS_MAX} tokens"),
+        );
     }
-    if syntax_depth(significant()) > MAX_SYNTAX_DEPTH { too_deep_error() } else { Ok(()) }
+    if syntax_depth(significant()) > MAX_SYNTAX_DEPTH {
+        too_deep_error()
+    } else {
+        Ok(())
+    }
 }
 
 /// Counters used to estimate the syntax tree depth of the tokens between one pair of brackets.
@@ -70,14 +85,23 @@ fn syntax_depth<'t>(tokens: impl Iterator<Item = &'t Token>) -> usize {
     let (mut level, mut outer) = (NestingLevel::default(), Vec::<NestingLevel>::new());
     for token in tokens {
         match token {
-            Token::LParen | Token::LBracket | Token::LBrace => outer.push(std::mem::take(&mut level)),
+            Token::LParen | Token::LBracket | Token::LBrace => {
+                outer.push(std::mem::take(&mut level))
+            }
             Token::RParen | Token::RBracket | Token::RBrace => {
                 let depth = level.depth();
                 level = outer.pop().unwrap_or_default();
-                (level.operator_count, level.inner) = (level.operator_count + 1, level.inner.max(depth));
+                (level.operator_count, level.inner) =
+                    (level.operator_count + 1, level.inner.max(depth));
             }
-            Token::Comma => (level.max_item_depth, level.operator_count, level.inner) = (level.item_depth(), 0, 0),
-            Token::Number(..) | Token::SingleQuotedString(_) | Token::Placeholder(_) | Token::Period => {}
+            Token::Comma => {
+                (level.max_item_depth, level.operator_count, level.inner) =
+                    (level.item_depth(), 0, 0)
+            }
+            Token::Number(..)
+            | Token::SingleQuotedString(_)
+            | Token::Placeholder(_)
+            | Token::Period => {}
             Token::Word(word) => match word.keyword {
                 K::UNION | K::EXCEPT | K::INTERSECT | K::MINUS => level.set_operator_count += 1,
                 K::NoKeyword
@@ -118,7 +142,11 @@ impl Compiler<'_> {
     /// Adds `size` to the size of the compiled query, and fails if the total exceeds `MAX_COMPILED_NODES`.
     pub(super) fn add_compiled_size(&mut self, size: usize) -> Result<()> {
         self.size += size;
-        if self.size > MAX_COMPILED_NODES { query_error("54001", "the query is too complex; split it") } else { Ok(()) }
+        if self.size > MAX_COMPILED_NODES {
+            query_error("54001", "the query is too complex; split it")
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -130,7 +158,10 @@ pub(crate) struct WorkBudget<'a> {
 
 impl<'a> WorkBudget<'a> {
     pub(crate) fn new(is_canceled: &'a AtomicBool) -> WorkBudget<'a> {
-        WorkBudget { used: Cell::new(0), is_canceled }
+        WorkBudget {
+            used: Cell::new(0),
+            is_canceled,
+        }
     }
 
     pub(crate) fn charge(&self, work: usize) -> Result<()> {
@@ -139,7 +170,10 @@ impl<'a> WorkBudget<'a> {
         }
         self.used.set(self.used.get().saturating_add(work));
         if self.used.get() > MAX_WORK_UNITS {
-            return query_error("54000", "the query needs too much memory or time; add a condition or LIMIT");
+            return query_error(
+                "54000",
+                "the query needs too much memory or time; add a condition or LIMIT",
+            );
         }
         Ok(())
     }
@@ -172,11 +206,16 @@ fn add_value_size(value: &Datum, depth: usize, bytes: &mut usize) -> Result<()> 
     *bytes += size_of::<Datum>() + value.byte_len();
     check_size(*bytes)?;
     match value {
-        Datum::Array(_) | Datum::Record(_) if depth == MAX_VALUE_DEPTH => {
-            query_error("54000", format!("a value has more than {MAX_VALUE_DEPTH} levels of arrays and records"))
-        }
-        Datum::Array(items) => items.iter().try_for_each(|item| add_value_size(item, depth + 1, bytes)),
-        Datum::Record(fields) => fields.iter().try_for_each(|(_, field)| add_value_size(field, depth + 1, bytes)),
+        Datum::Array(_) | Datum::Record(_) if depth == MAX_VALUE_DEPTH => query_error(
+            "54000",
+            format!("a value has more than {MAX_VALUE_DEPTH} levels of arrays and records"),
+        ),
+        Datum::Array(items) => items
+            .iter()
+            .try_for_each(|item| add_value_size(item, depth + 1, bytes)),
+        Datum::Record(fields) => fields
+            .iter()
+            .try_for_each(|(_, field)| add_value_size(field, depth + 1, bytes)),
         _ => Ok(()),
     }
 }
@@ -184,11 +223,17 @@ fn add_value_size(value: &Datum, depth: usize, bytes: &mut usize) -> Result<()> 
 /// Returns an error if a value of `bytes` bytes would exceed the size limit. SQL functions whose result can be much
 /// larger than their input call this before allocating the result.
 pub(super) fn check_size(bytes: usize) -> Result<()> {
-    if bytes > VALUE_BYTES_MAX { query_error("54000", "a computed value is larger than 64 MiB") } else { Ok(()) }
+    if bytes > VALUE_BYTES_MAX {
+        query_error("54000", "a computed value is larger than 64 MiB")
+    } else {
+        Ok(())
+    }
 }
 
 /// Returns an error if the combined size of `values` exceeds the size limit for a single value.
 pub(super) fn check_total(values: &[Datum]) -> Result<()> {
     let mut bytes = 0;
-    values.iter().try_for_each(|value| add_value_size(value, 0, &mut bytes))
+    values
+        .iter()
+        .try_for_each(|value| add_value_size(value, 0, &mut bytes))
 }

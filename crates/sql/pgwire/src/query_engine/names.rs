@@ -6,12 +6,21 @@ use sqlparser::ast::{AccessExpr, DataType, Expr, ObjectName, TrimWhereField};
 
 /// Returns the last part of a qualified name, lowercased unless it is quoted.
 pub(super) fn unqualified_name(name: &ObjectName) -> String {
-    name.0.last().and_then(|part| part.as_ident()).map(normalize_ident).unwrap_or_default()
+    name.0
+        .last()
+        .and_then(|part| part.as_ident())
+        .map(normalize_ident)
+        .unwrap_or_default()
 }
 
 /// Returns the schema part of a qualified name.
 pub(super) fn schema_name(name: &ObjectName) -> Option<String> {
-    name.0.iter().rev().nth(1).and_then(|part| part.as_ident()).map(normalize_ident)
+    name.0
+        .iter()
+        .rev()
+        .nth(1)
+        .and_then(|part| part.as_ident())
+        .map(normalize_ident)
 }
 
 /// Returns the name of a result column that has no `AS` alias.
@@ -20,27 +29,34 @@ pub(super) fn default_column_name(expr: &Expr) -> String {
         Expr::Identifier(ident) => normalize_ident(ident),
         Expr::CompoundIdentifier(path) => path.last().map(normalize_ident).unwrap_or_default(),
         Expr::Function(function) => unqualified_name(&function.name),
-        Expr::Cast { expr, data_type, .. } => match default_column_name(expr).as_str() {
-            _ if is_cast_value(expr) => {
-                resolve_type(data_type).and_then(PgType::type_info).map_or("?column?", |row| row.1).to_owned()
-            }
-            "?column?" => {
-                resolve_type(data_type).and_then(PgType::type_info).map_or("?column?", |row| row.1).to_owned()
-            }
+        Expr::Cast {
+            expr, data_type, ..
+        } => match default_column_name(expr).as_str() {
+            _ if is_cast_value(expr) => resolve_type(data_type)
+                .and_then(PgType::type_info)
+                .map_or("?column?", |row| row.1)
+                .to_owned(),
+            "?column?" => resolve_type(data_type)
+                .and_then(PgType::type_info)
+                .map_or("?column?", |row| row.1)
+                .to_owned(),
             name => name.to_owned(),
         },
-        Expr::TypedString(typed) => {
-            resolve_type(&typed.data_type).and_then(PgType::type_info).map_or("?column?", |row| row.1).to_owned()
-        }
+        Expr::TypedString(typed) => resolve_type(&typed.data_type)
+            .and_then(PgType::type_info)
+            .map_or("?column?", |row| row.1)
+            .to_owned(),
         Expr::Nested(inner) | Expr::Collate { expr: inner, .. } => default_column_name(inner),
         Expr::CompoundFieldAccess { root, access_chain } => match access_chain.last() {
             Some(AccessExpr::Dot(field)) => default_column_name(field),
             _ => default_column_name(root),
         },
-        Expr::Case { else_result, .. } => match else_result.as_deref().map(default_column_name).as_deref() {
-            None | Some("?column?") => "case".to_owned(),
-            Some(name) => name.to_owned(),
-        },
+        Expr::Case { else_result, .. } => {
+            match else_result.as_deref().map(default_column_name).as_deref() {
+                None | Some("?column?") => "case".to_owned(),
+                Some(name) => name.to_owned(),
+            }
+        }
         Expr::Exists { .. } => "exists".to_owned(),
         Expr::Array(_) => "array".to_owned(),
         Expr::Substring { .. } => "substring".to_owned(),
@@ -55,7 +71,9 @@ pub(super) fn default_column_name(expr: &Expr) -> String {
         Expr::Subquery(query) => match &*query.body {
             sqlparser::ast::SetExpr::Select(select) => match select.projection.first() {
                 Some(sqlparser::ast::SelectItem::UnnamedExpr(expr)) => default_column_name(expr),
-                Some(sqlparser::ast::SelectItem::ExprWithAlias { alias, .. }) => normalize_ident(alias),
+                Some(sqlparser::ast::SelectItem::ExprWithAlias { alias, .. }) => {
+                    normalize_ident(alias)
+                }
                 _ => "?column?".to_owned(),
             },
             _ => "?column?".to_owned(),
@@ -83,5 +101,9 @@ pub(super) fn resolve_type(ty: &DataType) -> Option<PgType> {
         (Some(from), Some(to)) => format!("{}{}", &text[..from], &text[to + 1..]),
         _ => text,
     };
-    if is_char { Some(PgType::CHAR) } else { PgType::from_name(text.trim()) }
+    if is_char {
+        Some(PgType::CHAR)
+    } else {
+        PgType::from_name(text.trim())
+    }
 }

@@ -13,7 +13,12 @@ const QUOTIENT_SCALE: u32 = 16;
 pub(super) fn arithmetic_result_type(a: PgType, b: PgType) -> PgType {
     match (a, b) {
         (PgType::UNKNOWN, other) | (other, PgType::UNKNOWN) => other,
-        (a, b) if a == PgType::FLOAT8 || b == PgType::FLOAT8 || a == PgType::FLOAT4 || b == PgType::FLOAT4 => {
+        (a, b)
+            if a == PgType::FLOAT8
+                || b == PgType::FLOAT8
+                || a == PgType::FLOAT4
+                || b == PgType::FLOAT4 =>
+        {
             PgType::FLOAT8
         }
         (a, b) if a == PgType::NUMERIC || b == PgType::NUMERIC => PgType::NUMERIC,
@@ -68,14 +73,29 @@ pub(super) fn eval_arithmetic(operator: &str, a: &Datum, b: &Datum, ty: PgType) 
         let result = match operator {
             "+" => x.checked_add(y).map(|sum| (sum, scale)),
             "-" => x.checked_sub(y).map(|difference| (difference, scale)),
-            "*" => x.checked_mul(y).filter(|_| 2 * scale <= MAX_SCALE).map(|product| (product, 2 * scale)),
+            "*" => x
+                .checked_mul(y)
+                .filter(|_| 2 * scale <= MAX_SCALE)
+                .map(|product| (product, 2 * scale)),
             "%" => x.checked_rem(y).map(|rest| (rest, scale)),
-            _ => x.checked_mul(10_i128.pow(QUOTIENT_SCALE)).and_then(|x| x.checked_div(y)).map(|q| (q, QUOTIENT_SCALE)),
+            _ => x
+                .checked_mul(10_i128.pow(QUOTIENT_SCALE))
+                .and_then(|x| x.checked_div(y))
+                .map(|q| (q, QUOTIENT_SCALE)),
         };
-        return result.map_or_else(out_of_range_error, |(unscaled, scale)| Ok(Datum::Numeric(unscaled, scale)));
+        return result.map_or_else(out_of_range_error, |(unscaled, scale)| {
+            Ok(Datum::Numeric(unscaled, scale))
+        });
     }
     let (Some(x), Some(y)) = (a.as_float(), b.as_float()) else {
-        return query_error("42883", format!("unsupported operation: {} {operator} {}", a.to_text(), b.to_text()));
+        return query_error(
+            "42883",
+            format!(
+                "unsupported operation: {} {operator} {}",
+                a.to_text(),
+                b.to_text()
+            ),
+        );
     };
     Ok(Datum::Float(match operator {
         "+" => x + y,
@@ -84,7 +104,12 @@ pub(super) fn eval_arithmetic(operator: &str, a: &Datum, b: &Datum, ty: PgType) 
         "/" => x / y,
         "%" => x % y,
         "^" => x.powf(y),
-        _ => return query_error("42883", format!("operator {operator} does not exist for these types")),
+        _ => {
+            return query_error(
+                "42883",
+                format!("operator {operator} does not exist for these types"),
+            );
+        }
     }))
 }
 
@@ -128,14 +153,19 @@ pub(super) fn eval_predicate(operator: &str, a: &Datum, b: &Datum) -> Result<Dat
             let matches = matches_regex(&a.to_text(), &b.to_text(), operator.ends_with('*'))?;
             matches != operator.starts_with('!')
         }
-        "~~" | "!~~" => matches_like(&a.to_text(), &b.to_text(), Some('\\')) != operator.starts_with('!'),
+        "~~" | "!~~" => {
+            matches_like(&a.to_text(), &b.to_text(), Some('\\')) != operator.starts_with('!')
+        }
         "~~*" | "!~~*" => {
             let (text, pattern) = (a.to_text().to_lowercase(), b.to_text().to_lowercase());
             matches_like(&text, &pattern, Some('\\')) != operator.starts_with('!')
         }
         "@>" | "<@" | "&&" => {
             let (Datum::Array(a), Datum::Array(b)) = (a, b) else {
-                return query_error("42883", format!("operator {operator} requires array operands"));
+                return query_error(
+                    "42883",
+                    format!("operator {operator} requires array operands"),
+                );
             };
             match operator {
                 "@>" => b.iter().all(|item| a.contains(item)),
@@ -149,7 +179,11 @@ pub(super) fn eval_predicate(operator: &str, a: &Datum, b: &Datum) -> Result<Dat
 }
 
 fn matches_regex(text: &str, pattern: &str, ignores_case: bool) -> Result<bool> {
-    match RegexBuilder::new(pattern).case_insensitive(ignores_case).size_limit(1 << 20).build() {
+    match RegexBuilder::new(pattern)
+        .case_insensitive(ignores_case)
+        .size_limit(1 << 20)
+        .build()
+    {
         Ok(regex) => Ok(regex.is_match(text)),
         Err(error) => query_error("2201B", format!("invalid regular expression: {error}")),
     }
@@ -161,7 +195,9 @@ pub(super) fn matches_like(text: &str, pattern: &str, escape: Option<char>) -> b
     let mut chars = pattern.chars();
     while let Some(ch) = chars.next() {
         match ch {
-            _ if Some(ch) == escape => regex.push_str(&regex::escape(&chars.next().unwrap_or(ch).to_string())),
+            _ if Some(ch) == escape => {
+                regex.push_str(&regex::escape(&chars.next().unwrap_or(ch).to_string()))
+            }
             '%' => regex.push_str(".*"),
             '_' => regex.push('.'),
             other => regex.push_str(&regex::escape(&other.to_string())),

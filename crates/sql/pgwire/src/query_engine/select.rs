@@ -2,13 +2,16 @@
 
 use super::functions::GROUPING_ERROR_SQLSTATE;
 use super::row_sources::first_occurrence_flags;
-use super::{CompiledExpr, EvalContext, PlanNode, Result, Row, RowsFn, ScopeColumn, query_error, unsupported_error};
+use super::{
+    CompiledExpr, EvalContext, PlanNode, Result, Row, RowsFn, ScopeColumn, query_error,
+    unsupported_error,
+};
 use crate::catalog::Catalog;
 use crate::datum::{Datum, cmp_nulls_last};
 use crate::types::PgType;
 use sqlparser::ast::{
-    BinaryOperator, Distinct, Expr, GroupByExpr, Ident, LimitClause, OrderByExpr, OrderByKind, OrderBySort, Query,
-    Select, SelectItem, SelectItemQualifiedWildcardKind, SetExpr,
+    BinaryOperator, Distinct, Expr, GroupByExpr, Ident, LimitClause, OrderByExpr, OrderByKind,
+    OrderBySort, Query, Select, SelectItem, SelectItemQualifiedWildcardKind, SetExpr,
 };
 use std::cell::Cell;
 use std::cmp::Ordering;
@@ -36,7 +39,12 @@ pub(crate) struct Scope<'a> {
 
 impl<'a> Scope<'a> {
     pub(crate) fn new(columns: &'a [ScopeColumn], outer: Option<&'a Scope<'a>>) -> Scope<'a> {
-        Scope { columns, is_grouped: false, is_referenced: Cell::new(false), outer }
+        Scope {
+            columns,
+            is_grouped: false,
+            is_referenced: Cell::new(false),
+            outer,
+        }
     }
 }
 
@@ -63,7 +71,11 @@ pub(crate) struct Compiler<'c> {
 
 /// Returns an identifier's name, lowercased unless it is quoted.
 pub(crate) fn normalize_ident(ident: &Ident) -> String {
-    if ident.quote_style.is_some() { ident.value.clone() } else { ident.value.to_lowercase() }
+    if ident.quote_style.is_some() {
+        ident.value.clone()
+    } else {
+        ident.value.to_lowercase()
+    }
 }
 
 /// A result row with its sort keys.
@@ -93,30 +105,49 @@ impl<'c> Compiler<'c> {
         }
     }
 
-    pub(crate) fn compile_query(&mut self, query: &Query, outer: Option<&Scope<'_>>) -> Result<PlanNode> {
+    pub(crate) fn compile_query(
+        &mut self,
+        query: &Query,
+        outer: Option<&Scope<'_>>,
+    ) -> Result<PlanNode> {
         let known = self.ctes.len();
         if let Some(with) = &query.with {
             for table in &with.cte_tables {
                 self.compile_nested(1, |this| this.register_cte(table, with.recursive))?;
             }
         }
-        let output = self.compile_nested(DEPTH_PER_NESTED_QUERY, |this| this.compile_ordered_query(query, outer));
+        let output = self.compile_nested(DEPTH_PER_NESTED_QUERY, |this| {
+            this.compile_ordered_query(query, outer)
+        });
         self.ctes.truncate(known);
         output
     }
 
-    fn compile_ordered_query(&mut self, query: &Query, outer: Option<&Scope<'_>>) -> Result<PlanNode> {
+    fn compile_ordered_query(
+        &mut self,
+        query: &Query,
+        outer: Option<&Scope<'_>>,
+    ) -> Result<PlanNode> {
         if query.fetch.is_some() || !query.locks.is_empty() || query.for_clause.is_some() {
-            return unsupported_error("FETCH FIRST and FOR UPDATE are not supported on the system catalogs");
+            return unsupported_error(
+                "FETCH FIRST and FOR UPDATE are not supported on the system catalogs",
+            );
         }
         let by: &[OrderByExpr] = match query.order_by.as_ref().map(|order| &order.kind) {
             Some(OrderByKind::Expressions(by)) => by,
-            Some(OrderByKind::All(_)) => return unsupported_error("ORDER BY ALL is not supported; list the columns"),
+            Some(OrderByKind::All(_)) => {
+                return unsupported_error("ORDER BY ALL is not supported; list the columns");
+            }
             None => &[],
         };
         let directions: Vec<(bool, Option<bool>)> = by
             .iter()
-            .map(|one| (matches!(one.options.sort, Some(OrderBySort::Desc)), one.options.nulls_first))
+            .map(|one| {
+                (
+                    matches!(one.options.sort, Some(OrderBySort::Desc)),
+                    one.options.nulls_first,
+                )
+            })
             .collect();
         let (limit, offset) = self.compile_limit_and_offset(query, outer)?;
         let selected = match &*query.body {
@@ -128,13 +159,23 @@ impl<'c> Compiler<'c> {
                 let run = move |env: &EvalContext<'_>| {
                     let keyed = |row: &Row| {
                         let inner = env.with_row(row);
-                        Ok((row.clone(), keys.iter().map(|key| key.evaluate(&inner)).collect::<Result<_>>()?))
+                        Ok((
+                            row.clone(),
+                            keys.iter()
+                                .map(|key| key.evaluate(&inner))
+                                .collect::<Result<_>>()?,
+                        ))
                     };
                     let rows = run(env)?;
-                    env.data.budget.charge_rows(rows.len(), rows.first().map_or(0, Vec::len) + keys.len())?;
+                    env.data
+                        .budget
+                        .charge_rows(rows.len(), rows.first().map_or(0, Vec::len) + keys.len())?;
                     rows.iter().map(keyed).collect()
                 };
-                CompiledSelect { columns, rows_fn: Rc::new(run) }
+                CompiledSelect {
+                    columns,
+                    rows_fn: Rc::new(run),
+                }
             }
         };
         let run = move |env: &EvalContext<'_>| {
@@ -144,12 +185,26 @@ impl<'c> Compiler<'c> {
             }
             let count = |code: &Option<CompiledExpr>| -> Result<Option<usize>> {
                 let value = code.as_ref().map(|code| code.evaluate(env)).transpose()?;
-                Ok(value.and_then(|value| value.as_int()).map(|count| usize::try_from(count).unwrap_or(0)))
+                Ok(value
+                    .and_then(|value| value.as_int())
+                    .map(|count| usize::try_from(count).unwrap_or(0)))
             };
-            let (from, most) = (count(&offset)?.unwrap_or(0), count(&limit)?.unwrap_or(usize::MAX));
-            Ok(Rc::new(rows.into_iter().skip(from).take(most).map(|(row, _)| row).collect::<Vec<Row>>()))
+            let (from, most) = (
+                count(&offset)?.unwrap_or(0),
+                count(&limit)?.unwrap_or(usize::MAX),
+            );
+            Ok(Rc::new(
+                rows.into_iter()
+                    .skip(from)
+                    .take(most)
+                    .map(|(row, _)| row)
+                    .collect::<Vec<Row>>(),
+            ))
         };
-        Ok(PlanNode { columns: selected.columns, rows_fn: Rc::new(run) })
+        Ok(PlanNode {
+            columns: selected.columns,
+            rows_fn: Rc::new(run),
+        })
     }
 
     /// Compiles `LIMIT` and `OFFSET`.
@@ -159,13 +214,18 @@ impl<'c> Compiler<'c> {
         outer: Option<&Scope<'_>>,
     ) -> Result<(Option<CompiledExpr>, Option<CompiledExpr>)> {
         let scope = Scope::new(&[], outer);
-        let mut code =
-            |expr: Option<&Expr>| expr.map(|expr| Ok(self.compile_expr(expr, &scope)?.cast(PgType::INT8))).transpose();
+        let mut code = |expr: Option<&Expr>| {
+            expr.map(|expr| Ok(self.compile_expr(expr, &scope)?.cast(PgType::INT8)))
+                .transpose()
+        };
         match &query.limit_clause {
-            Some(LimitClause::LimitOffset { limit, offset, .. }) => {
-                Ok((code(limit.as_ref())?, code(offset.as_ref().map(|offset| &offset.value))?))
+            Some(LimitClause::LimitOffset { limit, offset, .. }) => Ok((
+                code(limit.as_ref())?,
+                code(offset.as_ref().map(|offset| &offset.value))?,
+            )),
+            Some(LimitClause::OffsetCommaLimit { .. }) => {
+                unsupported_error("write LIMIT .. OFFSET ..")
             }
-            Some(LimitClause::OffsetCommaLimit { .. }) => unsupported_error("write LIMIT .. OFFSET .."),
             None => Ok((None, None)),
         }
     }
@@ -180,7 +240,9 @@ impl<'c> Compiler<'c> {
         let scope = Scope::new(input, None);
         by.iter()
             .map(|one| match self.result_column(&one.expr, result)? {
-                Some(at) => Ok(CompiledExpr::new(result[at].ty, move |env| Ok(env.row[at].clone()))),
+                Some(at) => Ok(CompiledExpr::new(result[at].ty, move |env| {
+                    Ok(env.row[at].clone())
+                })),
                 None => self.compile_expr(&one.expr, &scope),
             })
             .collect()
@@ -191,10 +253,15 @@ impl<'c> Compiler<'c> {
         match expr {
             Expr::Value(value) => match value.value.to_string().parse::<usize>() {
                 Ok(number) if (1..=result.len()).contains(&number) => Ok(Some(number - 1)),
-                Ok(number) => query_error("42P10", format!("ORDER BY position {number} is not in select list")),
+                Ok(number) => query_error(
+                    "42P10",
+                    format!("ORDER BY position {number} is not in select list"),
+                ),
                 Err(_) => Ok(None),
             },
-            Expr::Identifier(ident) => Ok(result.iter().position(|column| column.name == normalize_ident(ident))),
+            Expr::Identifier(ident) => Ok(result
+                .iter()
+                .position(|column| column.name == normalize_ident(ident))),
             _ => Ok(None),
         }
     }
@@ -207,11 +274,16 @@ impl<'c> Compiler<'c> {
     ) -> Result<CompiledSelect> {
         reject_unsupported_clauses(select)?;
         let mut tests = Vec::new();
-        select.selection.iter().for_each(|test| collect_conjuncts(test, &mut tests));
+        select
+            .selection
+            .iter()
+            .for_each(|test| collect_conjuncts(test, &mut tests));
         let from = self.compile_from(&select.from, &mut tests, outer)?;
         let plain = Scope::new(&from.columns, outer);
-        let tests =
-            tests.into_iter().map(|test| self.compile_expr(test, &plain)).collect::<Result<Vec<CompiledExpr>>>()?;
+        let tests = tests
+            .into_iter()
+            .map(|test| self.compile_expr(test, &plain))
+            .collect::<Result<Vec<CompiledExpr>>>()?;
         let GroupByExpr::Expressions(group_by, _) = &select.group_by else {
             return unsupported_error("GROUP BY ALL is not supported; list the columns");
         };
@@ -219,33 +291,52 @@ impl<'c> Compiler<'c> {
         let windows = std::mem::take(&mut self.windows);
         let mut scope = Scope::new(&from.columns, outer);
         scope.is_grouped = !group_by.is_empty() || select.having.is_some();
-        let mut codes =
-            items.iter().map(|(_, expr)| self.compile_expr(expr, &scope)).collect::<Result<Vec<CompiledExpr>>>();
-        if codes.as_ref().is_err_and(|error| error.code == GROUPING_ERROR_SQLSTATE) {
+        let mut codes = items
+            .iter()
+            .map(|(_, expr)| self.compile_expr(expr, &scope))
+            .collect::<Result<Vec<CompiledExpr>>>();
+        if codes
+            .as_ref()
+            .is_err_and(|error| error.code == GROUPING_ERROR_SQLSTATE)
+        {
             // An aggregate without `GROUP BY` makes all rows one group.
             scope.is_grouped = true;
             self.windows.clear();
-            codes = items.iter().map(|(_, expr)| self.compile_expr(expr, &scope)).collect();
+            codes = items
+                .iter()
+                .map(|(_, expr)| self.compile_expr(expr, &scope))
+                .collect();
         }
         let (codes, is_grouped) = (codes?, scope.is_grouped);
         let windows = std::mem::replace(&mut self.windows, windows);
         let columns: Vec<ScopeColumn> = items
             .iter()
             .zip(&codes)
-            .map(|((name, _), code)| ScopeColumn { table: String::new(), name: name.clone(), ty: code.ty })
+            .map(|((name, _), code)| ScopeColumn {
+                table: String::new(),
+                name: name.clone(),
+                ty: code.ty,
+            })
             .collect();
         let groups = group_by
             .iter()
             .map(|one| match self.result_column(one, &columns) {
                 // In `GROUP BY`, a name that matches both an input column and a result column refers to the input
                 // column.
-                Ok(Some(at)) if !matches!(one, Expr::Identifier(_)) || self.compile_expr(one, &plain).is_err() => {
+                Ok(Some(at))
+                    if !matches!(one, Expr::Identifier(_))
+                        || self.compile_expr(one, &plain).is_err() =>
+                {
                     self.compile_expr(&items[at].1, &plain)
                 }
                 _ => self.compile_expr(one, &plain),
             })
             .collect::<Result<Vec<CompiledExpr>>>()?;
-        let having = select.having.as_ref().map(|having| self.compile_expr(having, &scope)).transpose()?;
+        let having = select
+            .having
+            .as_ref()
+            .map(|having| self.compile_expr(having, &scope))
+            .transpose()?;
         let keys = by
             .iter()
             .map(|one| match self.result_column(&one.expr, &columns)? {
@@ -256,22 +347,40 @@ impl<'c> Compiler<'c> {
         let is_distinct = match &select.distinct {
             None | Some(Distinct::All) => false,
             Some(Distinct::Distinct) => true,
-            Some(Distinct::On(_)) => return unsupported_error("DISTINCT ON is not supported; use DISTINCT"),
+            Some(Distinct::On(_)) => {
+                return unsupported_error("DISTINCT ON is not supported; use DISTINCT");
+            }
         };
-        let steps = SelectSteps { from, tests, groups, is_grouped, having, codes, keys, is_distinct, windows };
-        Ok(CompiledSelect { columns, rows_fn: Rc::new(move |env| steps.run(env)) })
+        let steps = SelectSteps {
+            from,
+            tests,
+            groups,
+            is_grouped,
+            having,
+            codes,
+            keys,
+            is_distinct,
+            windows,
+        };
+        Ok(CompiledSelect {
+            columns,
+            rows_fn: Rc::new(move |env| steps.run(env)),
+        })
     }
 }
 
 fn reject_unsupported_clauses(select: &Select) -> Result<()> {
-    let has_modifiers = matches!(&select.group_by, GroupByExpr::Expressions(_, modifiers) if !modifiers.is_empty());
+    let has_modifiers =
+        matches!(&select.group_by, GroupByExpr::Expressions(_, modifiers) if !modifiers.is_empty());
     if select.into.is_some()
         || select.top.is_some()
         || select.qualify.is_some()
         || !select.named_window.is_empty()
         || has_modifiers
     {
-        return unsupported_error("INTO, TOP, QUALIFY, WINDOW and ROLLUP are not supported on the system catalogs");
+        return unsupported_error(
+            "INTO, TOP, QUALIFY, WINDOW and ROLLUP are not supported on the system catalogs",
+        );
     }
     Ok(())
 }
@@ -279,7 +388,11 @@ fn reject_unsupported_clauses(select: &Select) -> Result<()> {
 /// Splits a condition into its `AND` terms.
 fn collect_conjuncts<'e>(test: &'e Expr, found: &mut Vec<&'e Expr>) {
     match test {
-        Expr::BinaryOp { left, op: BinaryOperator::And, right } => {
+        Expr::BinaryOp {
+            left,
+            op: BinaryOperator::And,
+            right,
+        } => {
             collect_conjuncts(left, found);
             collect_conjuncts(right, found);
         }
@@ -289,7 +402,10 @@ fn collect_conjuncts<'e>(test: &'e Expr, found: &mut Vec<&'e Expr>) {
 }
 
 /// Expands a select list into named expressions, replacing `*` with all columns.
-fn expand_select_list(items: &[SelectItem], columns: &[ScopeColumn]) -> Result<Vec<(String, Expr)>> {
+fn expand_select_list(
+    items: &[SelectItem],
+    columns: &[ScopeColumn],
+) -> Result<Vec<(String, Expr)>> {
     let column = |column: &ScopeColumn| {
         let quoted = |name: &str| Ident::with_quote('"', name);
         let path = vec![quoted(&column.table), quoted(&column.name)];
@@ -306,38 +422,54 @@ fn expand_select_list(items: &[SelectItem], columns: &[ScopeColumn]) -> Result<V
             SelectItem::Wildcard(_) => found.extend(columns.iter().map(column)),
             SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(name), _) => {
                 let table = super::names::unqualified_name(name);
-                found.extend(columns.iter().filter(|column| column.table == table).map(column));
+                found.extend(
+                    columns
+                        .iter()
+                        .filter(|column| column.table == table)
+                        .map(column),
+                );
             }
-            SelectItem::ExprWithAlias { expr, alias } => found.push((normalize_ident(alias), expr.clone())),
-            SelectItem::UnnamedExpr(expr) => found.push((super::names::default_column_name(expr), expr.clone())),
+            SelectItem::ExprWithAlias { expr, alias } => {
+                found.push((normalize_ident(alias), expr.clone()))
+            }
+            SelectItem::UnnamedExpr(expr) => {
+                found.push((super::names::default_column_name(expr), expr.clone()))
+            }
             other => return unsupported_error(format!("unsupported select item: {other}")),
         }
         if found.len() > COLUMNS_MAX {
-            return query_error("54011", format!("a query can return at most {COLUMNS_MAX} columns"));
+            return query_error(
+                "54011",
+                format!("a query can return at most {COLUMNS_MAX} columns"),
+            );
         }
     }
     Ok(found)
 }
 
 fn compare_sort_keys(a: &[Datum], b: &[Datum], directions: &[(bool, Option<bool>)]) -> Ordering {
-    let by = a.iter().zip(b).zip(directions).map(|((a, b), (descends, nulls_first))| {
-        match (a.is_null(), b.is_null(), nulls_first) {
-            (false, false, _) | (true, true, _) | (_, _, None) => {
-                if *descends {
-                    cmp_nulls_last(b, a)
-                } else {
-                    cmp_nulls_last(a, b)
+    let by = a
+        .iter()
+        .zip(b)
+        .zip(directions)
+        .map(
+            |((a, b), (descends, nulls_first))| match (a.is_null(), b.is_null(), nulls_first) {
+                (false, false, _) | (true, true, _) | (_, _, None) => {
+                    if *descends {
+                        cmp_nulls_last(b, a)
+                    } else {
+                        cmp_nulls_last(a, b)
+                    }
                 }
-            }
-            (a, b, Some(nulls_first)) => {
-                if *nulls_first {
-                    b.cmp(&a)
-                } else {
-                    a.cmp(&b)
+                (a, b, Some(nulls_first)) => {
+                    if *nulls_first {
+                        b.cmp(&a)
+                    } else {
+                        a.cmp(&b)
+                    }
                 }
-            }
-        }
-    });
+            },
+        );
     by.fold(Ordering::Equal, Ordering::then)
 }
 
@@ -360,10 +492,17 @@ impl SelectSteps {
         let rows = (self.from.rows_fn)(env)?;
         let passes = |row: &&Row| -> Result<bool> {
             let inner = env.with_row(row);
-            self.tests.iter().try_fold(true, |all, test| Ok(all && test.is_true(&inner)?))
+            self.tests
+                .iter()
+                .try_fold(true, |all, test| Ok(all && test.is_true(&inner)?))
         };
         let mut filtered: Vec<Row> = Vec::new();
-        let keys = self.groups.len() + self.windows.iter().map(|(parts, by)| 1 + parts.len() + by.len()).sum::<usize>();
+        let keys = self.groups.len()
+            + self
+                .windows
+                .iter()
+                .map(|(parts, by)| 1 + parts.len() + by.len())
+                .sum::<usize>();
         for row in rows.iter() {
             if passes(&row)? {
                 env.data.budget.charge_rows(1, row.len() + keys)?;
@@ -375,8 +514,15 @@ impl SelectSteps {
             for group in self.group_rows(env, filtered)? {
                 let nothing = vec![Datum::Null; self.from.columns.len()];
                 let first = group.first().unwrap_or(&nothing);
-                let inner = EvalContext { group: Some(&group), ..env.with_row(first) };
-                if self.having.as_ref().map_or(Ok(true), |having| having.is_true(&inner))? {
+                let inner = EvalContext {
+                    group: Some(&group),
+                    ..env.with_row(first)
+                };
+                if self
+                    .having
+                    .as_ref()
+                    .map_or(Ok(true), |having| having.is_true(&inner))?
+                {
                     self.eval_select_list(&inner, &mut output)?;
                 }
             }
@@ -384,7 +530,13 @@ impl SelectSteps {
             let numbers = self.window_row_numbers(env, &filtered)?;
             for (at, row) in filtered.iter().enumerate() {
                 let numbers: Vec<i64> = numbers.iter().map(|numbers| numbers[at]).collect();
-                self.eval_select_list(&EvalContext { window_values: &numbers, ..env.with_row(row) }, &mut output)?;
+                self.eval_select_list(
+                    &EvalContext {
+                        window_values: &numbers,
+                        ..env.with_row(row)
+                    },
+                    &mut output,
+                )?;
             }
         }
         if self.is_distinct {
@@ -401,7 +553,11 @@ impl SelectSteps {
         }
         let mut keyed: Vec<(Vec<Datum>, Row)> = Vec::with_capacity(rows.len());
         for row in rows {
-            let key = self.groups.iter().map(|group| group.evaluate(&env.with_row(&row))).collect::<Result<_>>()?;
+            let key = self
+                .groups
+                .iter()
+                .map(|group| group.evaluate(&env.with_row(&row)))
+                .collect::<Result<_>>()?;
             keyed.push((key, row));
         }
         let directions = vec![(false, None); self.groups.len()];
@@ -409,20 +565,36 @@ impl SelectSteps {
         let mut groups: Vec<Vec<Row>> = Vec::new();
         let mut last: Option<Vec<Datum>> = None;
         for (key, row) in keyed {
-            if last.as_ref().is_none_or(|last| compare_sort_keys(last, &key, &directions).is_ne()) {
+            if last
+                .as_ref()
+                .is_none_or(|last| compare_sort_keys(last, &key, &directions).is_ne())
+            {
                 groups.push(Vec::new());
                 last = Some(key);
             }
-            groups.last_mut().expect("there should be at least one group").push(row);
+            groups
+                .last_mut()
+                .expect("there should be at least one group")
+                .push(row);
         }
         Ok(groups)
     }
 
     /// Evaluates the select list for one input row. Set-returning functions yield several rows.
-    fn eval_select_list(&self, env: &EvalContext<'_>, output: &mut Vec<RowWithSortKeys>) -> Result<()> {
-        let row = self.codes.iter().map(|code| code.evaluate(env)).collect::<Result<Row>>()?;
+    fn eval_select_list(
+        &self,
+        env: &EvalContext<'_>,
+        output: &mut Vec<RowWithSortKeys>,
+    ) -> Result<()> {
+        let row = self
+            .codes
+            .iter()
+            .map(|code| code.evaluate(env))
+            .collect::<Result<Row>>()?;
         let keys = |row: &Row| {
-            env.data.budget.charge_rows(1, row.len() + self.keys.len())?;
+            env.data
+                .budget
+                .charge_rows(1, row.len() + self.keys.len())?;
             let key = |key: &std::result::Result<CompiledExpr, usize>| match key {
                 Ok(code) => code.evaluate(env),
                 Err(at) => Ok(row[*at].clone()),
@@ -430,15 +602,29 @@ impl SelectSteps {
             self.keys.iter().map(key).collect::<Result<Vec<Datum>>>()
         };
         if output.len() > ROWS_MAX {
-            return query_error("54000", "the query produces more than 5,000,000 rows; add a condition");
+            return query_error(
+                "54000",
+                "the query produces more than 5,000,000 rows; add a condition",
+            );
         }
         if !self.codes.iter().any(|code| code.is_set) {
             let keys = keys(&row)?;
             output.push((row, keys));
             return Ok(());
         }
-        let items = |value: &Datum| if let Datum::Array(items) = value { items.len() } else { 0 };
-        let count = row.iter().zip(&self.codes).filter(|(_, code)| code.is_set).map(|(set, _)| items(set)).max();
+        let items = |value: &Datum| {
+            if let Datum::Array(items) = value {
+                items.len()
+            } else {
+                0
+            }
+        };
+        let count = row
+            .iter()
+            .zip(&self.codes)
+            .filter(|(_, code)| code.is_set)
+            .map(|(set, _)| items(set))
+            .max();
         for at in 0..count.unwrap_or(0) {
             let one = |(value, code): (&Datum, &CompiledExpr)| match value {
                 Datum::Array(items) if code.is_set => items.get(at).cloned().unwrap_or_default(),
@@ -460,7 +646,12 @@ impl SelectSteps {
             for (at, row) in rows.iter().enumerate() {
                 let inner = env.with_row(row);
                 let codes = parts.iter().chain(by.iter().map(|(code, _)| code));
-                keyed.push((codes.map(|code| code.evaluate(&inner)).collect::<Result<Vec<Datum>>>()?, at));
+                keyed.push((
+                    codes
+                        .map(|code| code.evaluate(&inner))
+                        .collect::<Result<Vec<Datum>>>()?,
+                    at,
+                ));
             }
             let mut directions = vec![(false, None); parts.len()];
             directions.extend(by.iter().map(|(_, descends)| (*descends, None)));

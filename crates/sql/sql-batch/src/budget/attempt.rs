@@ -51,12 +51,20 @@ impl PlanOptions {
     /// Returns the options of the first attempt.
     pub(crate) fn fastest(state: &SessionState) -> PlanOptions {
         let batch_rows = state.config().batch_size();
-        PlanOptions { batch_rows, join_rows: batch_rows, uses_sort_merge_joins: false }
+        PlanOptions {
+            batch_rows,
+            join_rows: batch_rows,
+            uses_sort_merge_joins: false,
+        }
     }
 
     fn with_sort_merge_joins(self) -> PlanOptions {
         let batch_rows = self.join_rows.div_ceil(SORT_MERGE_ROWS_DIVISOR);
-        PlanOptions { batch_rows, join_rows: batch_rows, uses_sort_merge_joins: true }
+        PlanOptions {
+            batch_rows,
+            join_rows: batch_rows,
+            uses_sort_merge_joins: true,
+        }
     }
 }
 
@@ -88,12 +96,27 @@ impl Attempt {
         interrupt: Interrupt,
     ) -> Arc<Attempt> {
         let tasks = state.config().target_partitions();
-        let values = ValueMemory::new(&state.runtime_env().memory_pool, tasks, 2 * MAX_STEP_BYTES * tasks);
-        Arc::new(Attempt { plan, memory_limit_bytes, tasks, interrupt, values, progress: Mutex::default() })
+        let values = ValueMemory::new(
+            &state.runtime_env().memory_pool,
+            tasks,
+            2 * MAX_STEP_BYTES * tasks,
+        );
+        Arc::new(Attempt {
+            plan,
+            memory_limit_bytes,
+            tasks,
+            interrupt,
+            values,
+            progress: Mutex::default(),
+        })
     }
 
     /// Converts an optimized plan to a physical plan without checkpoints.
-    pub(crate) async fn create_plan(&self, plan: LogicalPlan, state: &SessionState) -> Result<Arc<dyn ExecutionPlan>> {
+    pub(crate) async fn create_plan(
+        &self,
+        plan: LogicalPlan,
+        state: &SessionState,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
         let mut state = state.clone();
         if self.plan.batch_rows != state.config().batch_size() || self.plan.uses_sort_merge_joins {
             let mut rules = state.physical_optimizers().to_vec();
@@ -102,10 +125,16 @@ impl Attempt {
             }
             let config = state.config().clone().with_batch_size(self.plan.batch_rows);
             let builder = SessionStateBuilder::new_from_existing(state);
-            state = builder.with_config(config).with_physical_optimizer_rules(rules).build();
+            state = builder
+                .with_config(config)
+                .with_physical_optimizer_rules(rules)
+                .build();
         }
         let plan = limit_calls(plan, &self.values, Stage::Execution)?;
-        let plan = state.query_planner().create_physical_plan(&plan, &state).await?;
+        let plan = state
+            .query_planner()
+            .create_physical_plan(&plan, &state)
+            .await?;
         let can_spill = state.runtime_env().disk_manager.tmp_files_enabled();
         self.progress.lock().can_use_sort_merge_joins = can_spill && has_replaceable_join(&plan)?;
         Ok(plan)
@@ -115,7 +144,11 @@ impl Attempt {
     pub(crate) fn start_output(&self) -> Result<()> {
         let mut progress = self.progress.lock();
         progress.has_output = progress.requested_join_rows.is_none();
-        if progress.has_output { Ok(()) } else { Err(rows_too_wide().into()) }
+        if progress.has_output {
+            Ok(())
+        } else {
+            Err(rows_too_wide().into())
+        }
     }
 
     /// Ends the attempt with an error, unless the query has returned rows.
@@ -136,18 +169,30 @@ impl Attempt {
         }
         if let Some(join_rows) = progress.requested_join_rows {
             let plan = PlanOptions { join_rows, ..plan };
-            return Some(if plan.uses_sort_merge_joins { plan.with_sort_merge_joins() } else { plan });
+            return Some(if plan.uses_sort_merge_joins {
+                plan.with_sort_merge_joins()
+            } else {
+                plan
+            });
         }
         if self.values.has_large_batches() && plan.batch_rows > 1 {
             let batch_rows = plan.batch_rows.div_ceil(BATCH_ROWS_DIVISOR);
-            return Some(PlanOptions { batch_rows, join_rows: plan.join_rows.min(batch_rows), ..plan });
+            return Some(PlanOptions {
+                batch_rows,
+                join_rows: plan.join_rows.min(batch_rows),
+                ..plan
+            });
         }
-        (progress.can_use_sort_merge_joins && !plan.uses_sort_merge_joins).then(|| plan.with_sort_merge_joins())
+        (progress.can_use_sort_merge_joins && !plan.uses_sort_merge_joins)
+            .then(|| plan.with_sort_merge_joins())
     }
 }
 
 fn rows_too_wide() -> BatchError {
-    BatchError::new(OUT_OF_MEMORY, "the rows of a join are too wide for its batches")
+    BatchError::new(
+        OUT_OF_MEMORY,
+        "the rows of a join are too wide for its batches",
+    )
 }
 
 /// Waits for the canceled tasks of a dropped attempt to free their memory. If they take too long, the next attempt

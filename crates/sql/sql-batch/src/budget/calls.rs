@@ -14,14 +14,16 @@ use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DFSchema, ScalarValue};
 use datafusion::error::{DataFusionError, Result};
-use datafusion::execution::memory_pool::{GreedyMemoryPool, MemoryConsumer, MemoryPool, MemoryReservation};
+use datafusion::execution::memory_pool::{
+    GreedyMemoryPool, MemoryConsumer, MemoryPool, MemoryReservation,
+};
 use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::simplify::{ExprSimplifyResult, SimplifyContext};
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{
-    BinaryExpr, ColumnarValue, Expr, ExprSchemable, LogicalPlan, Operator, ReturnFieldArgs, ScalarFunctionArgs,
-    ScalarUDF, ScalarUDFImpl, Signature, Volatility,
+    BinaryExpr, ColumnarValue, Expr, ExprSchemable, LogicalPlan, Operator, ReturnFieldArgs,
+    ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
 use parking_lot::Mutex;
 use std::hash::{Hash, Hasher};
@@ -49,7 +51,11 @@ pub(super) struct ValueMemory {
 }
 
 impl ValueMemory {
-    pub(super) fn new(pool: &Arc<dyn MemoryPool>, tasks: usize, unreserved_bytes: usize) -> Arc<ValueMemory> {
+    pub(super) fn new(
+        pool: &Arc<dyn MemoryPool>,
+        tasks: usize,
+        unreserved_bytes: usize,
+    ) -> Arc<ValueMemory> {
         Arc::new(ValueMemory {
             tasks,
             unreserved_bytes,
@@ -82,7 +88,9 @@ impl ValueMemory {
         if new_total > self.unreserved_bytes && rows > 1 {
             self.has_large_batches.store(true, Ordering::Relaxed);
         }
-        let resized = self.reservation.try_resize(new_total.saturating_sub(self.unreserved_bytes));
+        let resized = self
+            .reservation
+            .try_resize(new_total.saturating_sub(self.unreserved_bytes));
         resized.inspect_err(|_| self.is_exceeded.store(true, Ordering::Relaxed))?;
         entry.store(bytes, Ordering::Relaxed);
         *total_bytes = new_total;
@@ -99,7 +107,11 @@ pub(super) enum Stage {
 }
 
 /// Gives each call of an analyzed plan that returns variable-size values a new entry in `memory`.
-pub(super) fn limit_calls(plan: LogicalPlan, memory: &Arc<ValueMemory>, stage: Stage) -> Result<LogicalPlan> {
+pub(super) fn limit_calls(
+    plan: LogicalPlan,
+    memory: &Arc<ValueMemory>,
+    stage: Stage,
+) -> Result<LogicalPlan> {
     let limited = plan.transform_up_with_subqueries(|plan| {
         // A scan accepts only comparisons of columns with constants.
         if matches!(plan, LogicalPlan::TableScan(_)) {
@@ -108,7 +120,8 @@ pub(super) fn limit_calls(plan: LogicalPlan, memory: &Arc<ValueMemory>, stage: S
         let (schema, names) = (merge_schema(&plan.inputs()), NamePreserver::new(&plan));
         let limit = |expr: Expr| -> Result<Transformed<Expr>> {
             let name = names.save(&expr);
-            Ok(limit_expression(expr, &schema, memory, stage)?.update_data(|expr| name.restore(expr)))
+            Ok(limit_expression(expr, &schema, memory, stage)?
+                .update_data(|expr| name.restore(expr)))
         };
         plan.map_expressions(|expr| match expr {
             Expr::GroupingSet(_) => expr.map_children(limit),
@@ -126,7 +139,12 @@ pub(super) fn limit_expression(
     stage: Stage,
 ) -> Result<Transformed<Expr>> {
     let limited = |function: Arc<ScalarUDF>, args: Vec<Expr>| {
-        let call = LimitedCall { function, stage, memory: Arc::clone(memory), entry: AtomicUsize::new(0) };
+        let call = LimitedCall {
+            function,
+            stage,
+            memory: Arc::clone(memory),
+            entry: AtomicUsize::new(0),
+        };
         Transformed::yes(ScalarUDF::new_from_impl(call).call(args))
     };
     expr.transform_up(|expr| {
@@ -137,19 +155,27 @@ pub(super) fn limit_expression(
             Expr::Case(_) | Expr::Cast(_) | Expr::TryCast(_) => stage == Stage::Execution,
             _ => false,
         };
-        let ty = if is_candidate { expr.get_type(schema)? } else { return Ok(Transformed::no(expr)) };
+        let ty = if is_candidate {
+            expr.get_type(schema)?
+        } else {
+            return Ok(Transformed::no(expr));
+        };
         Ok(match expr {
             _ if fixed_width(&ty).is_some() => Transformed::no(expr),
-            Expr::ScalarFunction(ScalarFunction { func, args }) => match func.inner().downcast_ref::<LimitedCall>() {
-                Some(call) => limited(Arc::clone(&call.function), args),
-                None => limited(func, args),
-            },
+            Expr::ScalarFunction(ScalarFunction { func, args }) => {
+                match func.inner().downcast_ref::<LimitedCall>() {
+                    Some(call) => limited(Arc::clone(&call.function), args),
+                    None => limited(func, args),
+                }
+            }
             Expr::BinaryExpr(BinaryExpr { left, right, .. }) => {
                 let operands = vec![left.cast_to(&ty, schema)?, right.cast_to(&ty, schema)?];
                 limited(OperatorFunction::for_operands(2), operands)
             }
             // A `CASE` or a cast copies only the views of strings, but the whole of other values.
-            _ if ty.is_nested() || ty == DataType::Binary => limited(OperatorFunction::for_operands(1), vec![expr]),
+            _ if ty.is_nested() || ty == DataType::Binary => {
+                limited(OperatorFunction::for_operands(1), vec![expr])
+            }
             _ => Transformed::no(expr),
         })
     })
@@ -167,19 +193,33 @@ struct LimitedCall {
 impl LimitedCall {
     /// Evaluates some of the `batch_rows` rows of a batch, whose earlier rows have results of `held_bytes`. Adds the
     /// size of the new results to `held_bytes`.
-    fn evaluate(&self, call: ScalarFunctionArgs, batch_rows: usize, held_bytes: &mut usize) -> Result<ColumnarValue> {
-        let (rows, estimate) = (call.number_rows, estimates::result_bytes(self.name(), &call)?);
+    fn evaluate(
+        &self,
+        call: ScalarFunctionArgs,
+        batch_rows: usize,
+        held_bytes: &mut usize,
+    ) -> Result<ColumnarValue> {
+        let (rows, estimate) = (
+            call.number_rows,
+            estimates::result_bytes(self.name(), &call)?,
+        );
         // An estimate can be far too high, so a large one must not decide on many rows.
         if rows > 1 && estimate > MAX_STEP_BYTES {
             let mut half = |offset, length| -> Result<ArrayRef> {
-                self.evaluate(slice_call(&call, offset, length), batch_rows, held_bytes)?.into_array(length)
+                self.evaluate(slice_call(&call, offset, length), batch_rows, held_bytes)?
+                    .into_array(length)
             };
             let halves = [half(0, rows / 2)?, half(rows / 2, rows - rows / 2)?];
-            return Ok(ColumnarValue::Array(concat(&[halves[0].as_ref(), halves[1].as_ref()])?));
+            return Ok(ColumnarValue::Array(concat(&[
+                halves[0].as_ref(),
+                halves[1].as_ref(),
+            ])?));
         }
         let earlier_bytes = *held_bytes;
-        let reserve =
-            |bytes: usize| self.memory.set_entry(&self.entry, earlier_bytes.saturating_add(bytes), batch_rows);
+        let reserve = |bytes: usize| {
+            self.memory
+                .set_entry(&self.entry, earlier_bytes.saturating_add(bytes), batch_rows)
+        };
         reserve(estimate)?;
         let result = self.invoke(call, estimate.max(MAX_STEP_BYTES), reserve)?;
         let bytes = estimates::value_bytes(&result, rows)?;
@@ -190,11 +230,17 @@ impl LimitedCall {
 
     /// Computes a constant for the optimizer, which keeps the call if this fails.
     fn fold_constant(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let (max_bytes, mut bytes) = (estimates::argument_bytes(&call)? + MAX_CONSTANT_GROWTH_BYTES, 0);
+        let (max_bytes, mut bytes) = (
+            estimates::argument_bytes(&call)? + MAX_CONSTANT_GROWTH_BYTES,
+            0,
+        );
         let value = self.evaluate(call, 1, &mut bytes)?;
         if bytes > max_bytes {
             self.memory.is_exceeded.store(true, Ordering::Relaxed);
-            return Err(DataFusionError::ResourcesExhausted(format!("the result of {} is too large", self.name())));
+            return Err(DataFusionError::ResourcesExhausted(format!(
+                "the result of {} is too large",
+                self.name()
+            )));
         }
         Ok(value)
     }
@@ -209,7 +255,9 @@ impl LimitedCall {
     ) -> Result<ColumnarValue> {
         while let Some(function) = with_result_limit(&self.function, max_bytes) {
             match function.invoke_with_args(call.clone()) {
-                Err(DataFusionError::ResourcesExhausted(_)) => max_bytes = max_bytes.saturating_mul(2),
+                Err(DataFusionError::ResourcesExhausted(_)) => {
+                    max_bytes = max_bytes.saturating_mul(2)
+                }
                 outcome => return outcome,
             }
             reserve(max_bytes)?;
@@ -219,7 +267,10 @@ impl LimitedCall {
 }
 
 fn slice_call(call: &ScalarFunctionArgs, offset: usize, rows: usize) -> ScalarFunctionArgs {
-    let mut part = ScalarFunctionArgs { number_rows: rows, ..call.clone() };
+    let mut part = ScalarFunctionArgs {
+        number_rows: rows,
+        ..call.clone()
+    };
     for argument in &mut part.args {
         if let ColumnarValue::Array(array) = argument {
             *array = array.slice(offset, rows);
@@ -285,16 +336,31 @@ impl ScalarUDFImpl for LimitedCall {
         }
         let rows = call.number_rows;
         let is_constant = self.signature().volatility != Volatility::Volatile
-            && call.args.iter().all(|argument| matches!(argument, ColumnarValue::Scalar(_)));
+            && call
+                .args
+                .iter()
+                .all(|argument| matches!(argument, ColumnarValue::Scalar(_)));
         if !is_constant || rows <= 1 {
             return self.evaluate(call, rows, &mut 0);
         }
         let mut bytes = 0;
-        let value = self.evaluate(ScalarFunctionArgs { number_rows: 1, ..call }, 1, &mut bytes)?.into_array(1)?;
+        let value = self
+            .evaluate(
+                ScalarFunctionArgs {
+                    number_rows: 1,
+                    ..call
+                },
+                1,
+                &mut bytes,
+            )?
+            .into_array(1)?;
         // The consumer may repeat the value for each row.
         let repeated_bytes = total_bytes(&value, Strings::Excluded).saturating_mul(rows);
-        self.memory.set_entry(&self.entry, bytes.max(repeated_bytes), rows)?;
-        Ok(ColumnarValue::Scalar(ScalarValue::try_from_array(&value, 0)?))
+        self.memory
+            .set_entry(&self.entry, bytes.max(repeated_bytes), rows)?;
+        Ok(ColumnarValue::Scalar(ScalarValue::try_from_array(
+            &value, 0,
+        )?))
     }
 }
 
@@ -309,7 +375,10 @@ impl OperatorFunction {
     fn for_operands(count: usize) -> Arc<ScalarUDF> {
         let name = if count == 1 { "value" } else { "concatenate" };
         let signature = Signature::any(count, Volatility::Immutable);
-        Arc::new(ScalarUDF::new_from_impl(OperatorFunction { name, signature }))
+        Arc::new(ScalarUDF::new_from_impl(OperatorFunction {
+            name,
+            signature,
+        }))
     }
 }
 
@@ -320,7 +389,11 @@ impl ScalarUDFImpl for OperatorFunction {
 
     /// Returns the name of the original expression, which other operators use to refer to its column.
     fn schema_name(&self, args: &[Expr]) -> Result<String> {
-        Ok(args.iter().map(|operand| operand.schema_name().to_string()).collect::<Vec<_>>().join(" || "))
+        Ok(args
+            .iter()
+            .map(|operand| operand.schema_name().to_string())
+            .collect::<Vec<_>>()
+            .join(" || "))
     }
 
     fn signature(&self) -> &Signature {
@@ -333,12 +406,21 @@ impl ScalarUDFImpl for OperatorFunction {
 
     fn return_field_from_args(&self, args: ReturnFieldArgs<'_>) -> Result<FieldRef> {
         let is_nullable = args.arg_fields.iter().any(|field| field.is_nullable());
-        Ok(Arc::new(Field::new(self.name, args.arg_fields[0].data_type().clone(), is_nullable)))
+        Ok(Arc::new(Field::new(
+            self.name,
+            args.arg_fields[0].data_type().clone(),
+            is_nullable,
+        )))
     }
 
     fn invoke_with_args(&self, mut call: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let [left, right] = call.args.as_slice() else { return Ok(call.args.swap_remove(0)) };
-        let (left, right) = (left.to_array(call.number_rows)?, right.to_array(call.number_rows)?);
+        let [left, right] = call.args.as_slice() else {
+            return Ok(call.args.swap_remove(0));
+        };
+        let (left, right) = (
+            left.to_array(call.number_rows)?,
+            right.to_array(call.number_rows)?,
+        );
         Ok(ColumnarValue::Array(concat_elements_dyn(&left, &right)?))
     }
 }

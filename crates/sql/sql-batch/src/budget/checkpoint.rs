@@ -21,7 +21,8 @@ use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::windows::{BoundedWindowAggExec, WindowAggExec};
 use datafusion::physical_plan::{
-    DisplayAs, DisplayFormatType, ExecutionPlan, PhysicalExpr, PlanProperties, replace_children_if_necessary,
+    DisplayAs, DisplayFormatType, ExecutionPlan, PhysicalExpr, PlanProperties,
+    replace_children_if_necessary,
 };
 use futures_util::stream::{self, StreamExt};
 use std::fmt;
@@ -34,10 +35,18 @@ const NAME: &str = "CheckpointExec";
 const ALWAYS_ACCEPTED_BATCH_BYTES: usize = 256 << 20;
 
 /// Adds a checkpoint above every operator of a finished plan.
-pub(crate) fn add_checkpoints(plan: Arc<dyn ExecutionPlan>, attempt: &Arc<Attempt>) -> Result<Arc<dyn ExecutionPlan>> {
+pub(crate) fn add_checkpoints(
+    plan: Arc<dyn ExecutionPlan>,
+    attempt: &Arc<Attempt>,
+) -> Result<Arc<dyn ExecutionPlan>> {
     let transformed = plan.transform_up(|input| {
         let checkpoint = |input, role| -> Arc<dyn ExecutionPlan> {
-            Arc::new(CheckpointExec { input, role, growth: None, attempt: Arc::clone(attempt) })
+            Arc::new(CheckpointExec {
+                input,
+                role,
+                growth: None,
+                attempt: Arc::clone(attempt),
+            })
         };
         let mut input = with_limited_inputs(input)?;
         if let Some(input) = without_coalescing(&input)? {
@@ -48,10 +57,19 @@ pub(crate) fn add_checkpoints(plan: Arc<dyn ExecutionPlan>, attempt: &Arc<Attemp
             input = replace_children_if_necessary(input, vec![buffered])?;
         }
         let is_window = input.is::<WindowAggExec>() || input.is::<BoundedWindowAggExec>();
-        Ok(Transformed::yes(match interruptible_join(&input, &attempt.interrupt)? {
-            Some(join) => checkpoint(join, Role::RunBlocking),
-            None => checkpoint(input, if is_window { Role::RunBlocking } else { Role::Yield }),
-        }))
+        Ok(Transformed::yes(
+            match interruptible_join(&input, &attempt.interrupt)? {
+                Some(join) => checkpoint(join, Role::RunBlocking),
+                None => checkpoint(
+                    input,
+                    if is_window {
+                        Role::RunBlocking
+                    } else {
+                        Role::Yield
+                    },
+                ),
+            },
+        ))
     })?;
     Ok(transformed.data)
 }
@@ -63,7 +81,10 @@ fn with_limited_inputs(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn Execution
         if let Some(checkpoint) = child.downcast_ref::<CheckpointExec>()
             && let Some(growth) = Growth::of(&plan, index)?
         {
-            *child = Arc::new(CheckpointExec { growth: Some(Arc::new(growth)), ..checkpoint.clone() });
+            *child = Arc::new(CheckpointExec {
+                growth: Some(Arc::new(growth)),
+                ..checkpoint.clone()
+            });
         }
     }
     replace_children_if_necessary(plan, children)
@@ -141,37 +162,64 @@ impl ExecutionPlan for CheckpointExec {
         Ok(TreeNodeRecursion::Continue)
     }
 
-    fn with_new_children(self: Arc<Self>, mut children: Vec<Arc<dyn ExecutionPlan>>) -> Result<Arc<dyn ExecutionPlan>> {
-        Ok(Arc::new(CheckpointExec { input: children.swap_remove(0), ..Arc::unwrap_or_clone(self) }))
+    fn with_new_children(
+        self: Arc<Self>,
+        mut children: Vec<Arc<dyn ExecutionPlan>>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        Ok(Arc::new(CheckpointExec {
+            input: children.swap_remove(0),
+            ..Arc::unwrap_or_clone(self)
+        }))
     }
 
-    fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
-        let rows = if is_join(&self.input) { self.attempt.plan.join_rows } else { self.attempt.plan.batch_rows };
+    fn execute(
+        &self,
+        partition: usize,
+        context: Arc<TaskContext>,
+    ) -> Result<SendableRecordBatchStream> {
+        let rows = if is_join(&self.input) {
+            self.attempt.plan.join_rows
+        } else {
+            self.attempt.plan.batch_rows
+        };
         let context = with_batch_rows(context, rows);
         let mut input = self.input.execute(partition, Arc::clone(&context))?;
         let schema = input.schema();
         let input = match self.role {
             Role::Yield => input.boxed(),
             Role::Coalesce => coalesce(input, rows),
-            Role::RunBlocking => {
-                stream::poll_fn(move |task| tokio::task::block_in_place(|| input.poll_next_unpin(task))).boxed()
-            }
+            Role::RunBlocking => stream::poll_fn(move |task| {
+                tokio::task::block_in_place(|| input.poll_next_unpin(task))
+            })
+            .boxed(),
             Role::ReserveOutput => {
-                let reservation = MemoryConsumer::new("a window function").register(context.memory_pool());
+                let reservation =
+                    MemoryConsumer::new("a window function").register(context.memory_pool());
                 let mut counter = RecordBatchMemoryCounter::new();
                 let reserved = input.map(move |batch| {
                     let batch = batch?;
-                    reservation.try_grow(counter.count_batch(&batch)).map(|()| batch)
+                    reservation
+                        .try_grow(counter.count_batch(&batch))
+                        .map(|()| batch)
                 });
                 reserved.boxed()
             }
         };
         let input = match &self.growth {
-            Some(growth) => limit_input(input, Arc::clone(growth), Arc::clone(&self.attempt), &context),
+            Some(growth) => limit_input(
+                input,
+                Arc::clone(growth),
+                Arc::clone(&self.attempt),
+                &context,
+            ),
             None => input,
         };
         // The memory pool does not count the results of window functions, so this limit stops values that keep growing.
-        let limit = self.attempt.memory_limit_bytes.saturating_mul(2).max(ALWAYS_ACCEPTED_BATCH_BYTES);
+        let limit = self
+            .attempt
+            .memory_limit_bytes
+            .saturating_mul(2)
+            .max(ALWAYS_ACCEPTED_BATCH_BYTES);
         let batches = input.then(move |batch| async move {
             tokio::task::yield_now().await;
             match batch {

@@ -18,7 +18,9 @@ use std::sync::Arc;
 const MAX_BATCH_BYTES: usize = 2 << 20;
 
 /// Returns a copy of `plan` that passes its batches on unchanged, or `None` unless `plan` combines batches.
-pub(super) fn without_coalescing(plan: &Arc<dyn ExecutionPlan>) -> Result<Option<Arc<dyn ExecutionPlan>>> {
+pub(super) fn without_coalescing(
+    plan: &Arc<dyn ExecutionPlan>,
+) -> Result<Option<Arc<dyn ExecutionPlan>>> {
     // These operators pass on every batch that has more than half of their batch size.
     if let Some(filter) = plan.downcast_ref::<FilterExec>() {
         return Ok(Some(Arc::new(filter.with_batch_size(1)?)));
@@ -30,11 +32,22 @@ pub(super) fn without_coalescing(plan: &Arc<dyn ExecutionPlan>) -> Result<Option
 }
 
 /// Combines the batches of `input`, and keeps the order of their rows.
-pub(super) fn coalesce(input: SendableRecordBatchStream, max_rows: usize) -> BoxStream<'static, Result<RecordBatch>> {
-    let batches = BatchCoalescer::new(input.schema(), max_rows).with_biggest_coalesce_batch_size(Some(max_rows / 2));
-    let coalescer = Coalescer { input: Some(input), batches, buffered_bytes: 0 };
+pub(super) fn coalesce(
+    input: SendableRecordBatchStream,
+    max_rows: usize,
+) -> BoxStream<'static, Result<RecordBatch>> {
+    let batches = BatchCoalescer::new(input.schema(), max_rows)
+        .with_biggest_coalesce_batch_size(Some(max_rows / 2));
+    let coalescer = Coalescer {
+        input: Some(input),
+        batches,
+        buffered_bytes: 0,
+    };
     stream::try_unfold(coalescer, |mut coalescer| async move {
-        Ok(coalescer.next_batch().await?.map(|batch| (batch, coalescer)))
+        Ok(coalescer
+            .next_batch()
+            .await?
+            .map(|batch| (batch, coalescer)))
     })
     .boxed()
 }

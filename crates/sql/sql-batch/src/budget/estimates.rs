@@ -10,44 +10,86 @@ use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs};
 pub(super) fn value_bytes(value: &ColumnarValue, rows: usize) -> Result<usize> {
     Ok(match value {
         ColumnarValue::Array(array) => total_bytes(array, Strings::Included),
-        ColumnarValue::Scalar(scalar) => total_bytes(&scalar.to_array()?, Strings::Included).saturating_mul(rows),
+        ColumnarValue::Scalar(scalar) => {
+            total_bytes(&scalar.to_array()?, Strings::Included).saturating_mul(rows)
+        }
     })
 }
 
 pub(super) fn argument_bytes(call: &ScalarFunctionArgs) -> Result<usize> {
-    call.args.iter().map(|argument| value_bytes(argument, call.number_rows)).sum()
+    call.args
+        .iter()
+        .map(|argument| value_bytes(argument, call.number_rows))
+        .sum()
 }
 
 /// Estimates the size in bytes of the results of a call. Most functions return no more than they receive.
 pub(super) fn result_bytes(function: &str, call: &ScalarFunctionArgs) -> Result<usize> {
     let bytes = argument_bytes(call)?;
-    let Some(growth) = growth(function) else { return Ok(bytes) };
-    let columns = call.args.iter().map(|argument| argument.to_array(1)).collect::<Result<Vec<_>>>()?;
-    Ok((0..call.number_rows).map(|index| growth(&Row { columns: &columns, index })).fold(bytes, usize::saturating_add))
+    let Some(growth) = growth(function) else {
+        return Ok(bytes);
+    };
+    let columns = call
+        .args
+        .iter()
+        .map(|argument| argument.to_array(1))
+        .collect::<Result<Vec<_>>>()?;
+    Ok((0..call.number_rows)
+        .map(|index| {
+            growth(&Row {
+                columns: &columns,
+                index,
+            })
+        })
+        .fold(bytes, usize::saturating_add))
 }
 
 /// Returns a bound on the number of bytes by which the result for one row can exceed its arguments.
 fn growth(function: &str) -> Option<fn(&Row<'_>) -> usize> {
     Some(match function {
-        "array_to_string" => |row| row.item_count(0).saturating_mul(row.bytes(1).len() + row.bytes(2).len()),
+        "array_to_string" => |row| {
+            row.item_count(0)
+                .saturating_mul(row.bytes(1).len() + row.bytes(2).len())
+        },
         "concat_ws" => |row| row.bytes(0).len().saturating_mul(row.columns.len()),
         "encode" => |row| row.bytes(0).len(),
-        "lpad" | "rpad" => |row| row.count(1).saturating_mul(if row.bytes(2).is_ascii() { 1 } else { 4 }),
+        "lpad" | "rpad" => |row| {
+            row.count(1)
+                .saturating_mul(if row.bytes(2).is_ascii() { 1 } else { 4 })
+        },
         // Each group can capture the whole text.
-        "regexp_match" => |row| row.bytes(0).len().saturating_mul(row.text(1).matches('(').count()),
+        "regexp_match" => |row| {
+            row.bytes(0)
+                .len()
+                .saturating_mul(row.text(1).matches('(').count())
+        },
         "regexp_replace" => |row| {
             // A global pattern can match at every position, and a group reference can repeat the whole text.
             let can_multiply = row.text(3).contains('g') || row.text(2).contains(['\\', '$']);
-            if can_multiply { row.bytes(0).len().saturating_mul(row.bytes(2).len()) } else { 0 }
+            if can_multiply {
+                row.bytes(0).len().saturating_mul(row.bytes(2).len())
+            } else {
+                0
+            }
         },
         "repeat" => |row| row.bytes(0).len().saturating_mul(row.count(1)),
         "replace" => |row| {
             let (text, from, to) = (row.text(0), row.text(1), row.text(2));
-            if to.len() > from.len() { text.matches(from).count().saturating_mul(to.len()) } else { 0 }
+            if to.len() > from.len() {
+                text.matches(from).count().saturating_mul(to.len())
+            } else {
+                0
+            }
         },
         // Each item needs a view of 16 bytes. An empty delimiter matches at every character.
         "string_to_array" => |row| 16 * row.text(0).matches(row.text(1)).count(),
-        "translate" => |row| if row.bytes(2).is_ascii() { 0 } else { 3 * row.bytes(0).len() },
+        "translate" => |row| {
+            if row.bytes(2).is_ascii() {
+                0
+            } else {
+                3 * row.bytes(0).len()
+            }
+        },
         _ => return None,
     })
 }
@@ -66,25 +108,35 @@ impl Row<'_> {
     }
 
     fn text(&self, argument: usize) -> &str {
-        self.value(argument).map_or("", |(column, index)| match column.data_type() {
-            DataType::Utf8View => column.as_string_view().value(index),
-            DataType::Utf8 => column.as_string::<i32>().value(index),
-            DataType::LargeUtf8 => column.as_string::<i64>().value(index),
-            _ => "",
-        })
+        self.value(argument)
+            .map_or("", |(column, index)| match column.data_type() {
+                DataType::Utf8View => column.as_string_view().value(index),
+                DataType::Utf8 => column.as_string::<i32>().value(index),
+                DataType::LargeUtf8 => column.as_string::<i64>().value(index),
+                _ => "",
+            })
     }
 
     fn bytes(&self, argument: usize) -> &[u8] {
-        let binary = self.value(argument).and_then(|(column, index)| Some(column.as_binary_opt::<i32>()?.value(index)));
+        let binary = self
+            .value(argument)
+            .and_then(|(column, index)| Some(column.as_binary_opt::<i32>()?.value(index)));
         binary.unwrap_or_else(|| self.text(argument).as_bytes())
     }
 
     fn count(&self, argument: usize) -> usize {
-        let integer = |(column, index): (&ArrayRef, usize)| Some(column.as_primitive_opt::<Int64Type>()?.value(index));
-        self.value(argument).and_then(integer).and_then(|count| usize::try_from(count).ok()).unwrap_or(0)
+        let integer = |(column, index): (&ArrayRef, usize)| {
+            Some(column.as_primitive_opt::<Int64Type>()?.value(index))
+        };
+        self.value(argument)
+            .and_then(integer)
+            .and_then(|count| usize::try_from(count).ok())
+            .unwrap_or(0)
     }
 
     fn item_count(&self, argument: usize) -> usize {
-        self.value(argument).map_or(0, |(column, index)| item_count(&column.slice(index, 1), usize::MAX))
+        self.value(argument).map_or(0, |(column, index)| {
+            item_count(&column.slice(index, 1), usize::MAX)
+        })
     }
 }

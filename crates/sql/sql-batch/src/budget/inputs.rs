@@ -3,7 +3,9 @@
 use super::MAX_STEP_BYTES;
 use super::attempt::Attempt;
 use super::estimates::value_bytes;
-use super::sizes::{Strings, batch_bytes, fixed_width, item_count, max_row_bytes, split_batch, total_bytes};
+use super::sizes::{
+    Strings, batch_bytes, fixed_width, item_count, max_row_bytes, split_batch, total_bytes,
+};
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::{DataType, Schema};
 use datafusion::common::tree_node::TreeNodeRecursion;
@@ -15,7 +17,9 @@ use datafusion::physical_expr::expressions::{Column, Literal};
 use datafusion::physical_expr::scalar_subquery::ScalarSubqueryExpr;
 use datafusion::physical_plan::aggregates::{AggregateExec, AggregateInputMode};
 use datafusion::physical_plan::filter::FilterExec;
-use datafusion::physical_plan::joins::{CrossJoinExec, HashJoinExec, NestedLoopJoinExec, SortMergeJoinExec};
+use datafusion::physical_plan::joins::{
+    CrossJoinExec, HashJoinExec, NestedLoopJoinExec, SortMergeJoinExec,
+};
 use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::physical_plan::unnest::{ListUnnest, UnnestExec};
@@ -48,20 +52,30 @@ impl Growth {
     /// Returns the growth of the input of `plan` that has the index `input`.
     pub(super) fn of(plan: &Arc<dyn ExecutionPlan>, input: usize) -> Result<Option<Growth>> {
         if is_join(plan) {
-            let sets_output_rows = input == 1 && (plan.is::<CrossJoinExec>() || plan.is::<NestedLoopJoinExec>());
+            let sets_output_rows =
+                input == 1 && (plan.is::<CrossJoinExec>() || plan.is::<NestedLoopJoinExec>());
             return Ok(Some(Growth::Join { sets_output_rows }));
         }
         if let Some(unnest) = plan.downcast_ref::<UnnestExec>() {
             return Ok(Some(Growth::Unnest(unnest.list_column_indices().to_vec())));
         }
         // The last phase of an aggregation lists the expressions that the first phase evaluates.
-        let aggregate_input = plan.downcast_ref::<AggregateExec>().map(|aggregate| aggregate.mode().input_mode());
+        let aggregate_input = plan
+            .downcast_ref::<AggregateExec>()
+            .map(|aggregate| aggregate.mode().input_mode());
         let is_first_phase = matches!(aggregate_input, Some(AggregateInputMode::Raw));
-        if !(is_first_phase || plan.is::<ProjectionExec>() || plan.is::<FilterExec>() || plan.is::<SortExec>()) {
+        if !(is_first_phase
+            || plan.is::<ProjectionExec>()
+            || plan.is::<FilterExec>()
+            || plan.is::<SortExec>())
+        {
             return Ok(None);
         }
         let (mut cost, schema) = (ExpressionCost::default(), plan.children()[input].schema());
-        plan.apply_expressions(&mut |expr| cost.add(expr, 1, &schema).map(|()| TreeNodeRecursion::Continue))?;
+        plan.apply_expressions(&mut |expr| {
+            cost.add(expr, 1, &schema)
+                .map(|()| TreeNodeRecursion::Continue)
+        })?;
         Ok(Some(Growth::Expressions(cost)))
     }
 }
@@ -73,20 +87,27 @@ pub(super) fn limit_input(
     attempt: Arc<Attempt>,
     context: &TaskContext,
 ) -> BoxStream<'static, Result<RecordBatch>> {
-    let reservation = MemoryConsumer::new("the columns that unnest repeats").register(context.memory_pool());
+    let reservation =
+        MemoryConsumer::new("the columns that unnest repeats").register(context.memory_pool());
     let mut wide_bytes = 0;
     let parts = input.map(move |batch| -> Result<_> {
         let batch = batch?;
         let parts = match &*growth {
-            Growth::Expressions(cost) => split_batch(batch, |part| cost.bytes(part).map(fits_one_step))?,
+            Growth::Expressions(cost) => {
+                split_batch(batch, |part| cost.bytes(part).map(fits_one_step))?
+            }
             Growth::Unnest(lists) => split_for_unnest(batch, lists, &reservation)?,
             Growth::Join { sets_output_rows } => {
                 check_join_input(&batch, &attempt, &mut wide_bytes)?;
-                let fits = |part: &RecordBatch| !sets_output_rows || part.num_rows() <= attempt.plan.join_rows;
+                let fits = |part: &RecordBatch| {
+                    !sets_output_rows || part.num_rows() <= attempt.plan.join_rows
+                };
                 split_batch(batch, |part| Ok::<_, DataFusionError>(fits(part)))?
             }
         };
-        Ok(stream::iter(parts.into_iter().map(Ok::<_, DataFusionError>)))
+        Ok(stream::iter(
+            parts.into_iter().map(Ok::<_, DataFusionError>),
+        ))
     });
     parts.try_flatten().boxed()
 }
@@ -95,24 +116,51 @@ fn fits_one_step(bytes: usize) -> bool {
     bytes <= MAX_STEP_BYTES
 }
 
-fn split_for_unnest(batch: RecordBatch, lists: &[ListUnnest], memory: &MemoryReservation) -> Result<Vec<RecordBatch>> {
+fn split_for_unnest(
+    batch: RecordBatch,
+    lists: &[ListUnnest],
+    memory: &MemoryReservation,
+) -> Result<Vec<RecordBatch>> {
     let repeated_bytes = |part: &RecordBatch| {
-        let items = lists.iter().map(|list| item_count(part.column(list.index_in_input_schema), list.depth));
-        let is_repeated = |index: &usize| lists.iter().all(|list| list.index_in_input_schema != *index);
+        let items = lists
+            .iter()
+            .map(|list| item_count(part.column(list.index_in_input_schema), list.depth));
+        let is_repeated = |index: &usize| {
+            lists
+                .iter()
+                .all(|list| list.index_in_input_schema != *index)
+        };
         let repeated = (0..part.num_columns()).filter(is_repeated);
-        let row_bytes: usize = repeated.map(|index| max_row_bytes(part.column(index), Strings::Excluded)).sum();
+        let row_bytes: usize = repeated
+            .map(|index| max_row_bytes(part.column(index), Strings::Excluded))
+            .sum();
         row_bytes.saturating_mul(items.max().unwrap_or(0))
     };
-    let parts = split_batch(batch, |part| Ok::<_, DataFusionError>(fits_one_step(repeated_bytes(part))))?;
+    let parts = split_batch(batch, |part| {
+        Ok::<_, DataFusionError>(fits_one_step(repeated_bytes(part)))
+    })?;
     // The operator expands a whole row in one step, however many items it has.
-    memory.try_resize(parts.iter().map(repeated_bytes).max().unwrap_or(0).saturating_sub(MAX_STEP_BYTES))?;
+    memory.try_resize(
+        parts
+            .iter()
+            .map(repeated_bytes)
+            .max()
+            .unwrap_or(0)
+            .saturating_sub(MAX_STEP_BYTES),
+    )?;
     Ok(parts)
 }
 
 /// Checks that a full output batch of a join stays small if it consists of rows like those of `batch`. `wide_bytes` is
 /// the total size of the earlier batches of this input whose rows were too wide.
 fn check_join_input(batch: &RecordBatch, attempt: &Attempt, wide_bytes: &mut usize) -> Result<()> {
-    let row_bytes = |strings| batch.columns().iter().map(|column| max_row_bytes(column, strings)).sum::<usize>();
+    let row_bytes = |strings| {
+        batch
+            .columns()
+            .iter()
+            .map(|column| max_row_bytes(column, strings))
+            .sum::<usize>()
+    };
     let (join_rows, widest) = (attempt.plan.join_rows, row_bytes(Strings::Included));
     let max_bytes = (attempt.memory_limit_bytes / attempt.tasks / 4).max(MAX_STEP_BYTES);
     if join_rows == 1 || widest.saturating_mul(join_rows) <= max_bytes {
@@ -125,7 +173,11 @@ fn check_join_input(batch: &RecordBatch, attempt: &Attempt, wide_bytes: &mut usi
     if (bytes / batch.num_rows().max(1)).saturating_mul(join_rows) > attempt.memory_limit_bytes {
         *wide_bytes += bytes;
     }
-    if row_bytes(Strings::Excluded).saturating_mul(join_rows).max(*wide_bytes) > attempt.memory_limit_bytes {
+    if row_bytes(Strings::Excluded)
+        .saturating_mul(join_rows)
+        .max(*wide_bytes)
+        > attempt.memory_limit_bytes
+    {
         return Err(DataFusionError::ResourcesExhausted(format!(
             "the statement exceeded its memory limit of {} bytes in a join of rows of {widest} bytes; \
              select smaller columns, or filter out these rows",
@@ -147,18 +199,26 @@ pub(super) struct ExpressionCost {
 impl ExpressionCost {
     /// Adds the cost of `expr`, whose value its ancestors copy `copies` times.
     fn add(&mut self, expr: &Arc<dyn PhysicalExpr>, copies: usize, schema: &Schema) -> Result<()> {
-        let (width, is_stored) = (fixed_width(&expr.data_type(schema)?), is_stored(expr, schema)?);
+        let (width, is_stored) = (
+            fixed_width(&expr.data_type(schema)?),
+            is_stored(expr, schema)?,
+        );
         let copies = copies + usize::from(!is_stored);
         self.row_bytes += copies * width.unwrap_or(0);
         if !is_stored {
             // A function may convert its arguments, or repeat a constant for each row.
-            let copies = if width.is_some() { 0 } else { copies }.max(usize::from(expr.is::<ScalarFunctionExpr>()));
-            return expr.children().into_iter().try_for_each(|child| self.add(child, copies, schema));
+            let copies = if width.is_some() { 0 } else { copies }
+                .max(usize::from(expr.is::<ScalarFunctionExpr>()));
+            return expr
+                .children()
+                .into_iter()
+                .try_for_each(|child| self.add(child, copies, schema));
         }
         if width.is_none() && copies > 0 {
             match expr.downcast_ref::<Literal>() {
                 Some(literal) => {
-                    self.row_bytes += copies * total_bytes(&literal.value().to_array()?, Strings::Included)
+                    self.row_bytes +=
+                        copies * total_bytes(&literal.value().to_array()?, Strings::Included)
                 }
                 None => *self.operands.entry(Arc::clone(expr)).or_default() += copies,
             }
@@ -181,7 +241,8 @@ fn is_stored(expr: &Arc<dyn PhysicalExpr>, schema: &Schema) -> Result<bool> {
     match expr.downcast_ref::<ScalarFunctionExpr>() {
         Some(call) if call.name() == "get_field" => {
             let parent = &call.args()[0];
-            Ok(matches!(parent.data_type(schema)?, DataType::Struct(_)) && is_stored(parent, schema)?)
+            Ok(matches!(parent.data_type(schema)?, DataType::Struct(_))
+                && is_stored(parent, schema)?)
         }
         _ => Ok(expr.is::<Column>() || expr.is::<Literal>() || expr.is::<ScalarSubqueryExpr>()),
     }

@@ -16,12 +16,18 @@ pub(crate) struct Interrupt {
 
 impl Interrupt {
     pub(crate) fn new(deadline: Option<Instant>) -> Interrupt {
-        Interrupt { has_ended: Arc::default(), deadline }
+        Interrupt {
+            has_ended: Arc::default(),
+            deadline,
+        }
     }
 
     /// Fails if the statement must stop.
     pub(crate) fn check(&self) -> Result<()> {
-        if self.deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+        if self
+            .deadline
+            .is_some_and(|deadline| Instant::now() >= deadline)
+        {
             return Err(BatchError::timed_out().into());
         }
         if self.has_ended.load(Ordering::Relaxed) {

@@ -27,18 +27,33 @@ pub(super) fn interruptible_join(
     interrupt: &Interrupt,
 ) -> Result<Option<Arc<dyn ExecutionPlan>>> {
     let wrap = |filter: &JoinFilter| {
-        let condition = Interruptible { condition: Arc::clone(filter.expression()), interrupt: interrupt.clone() };
-        Some(JoinFilter::new(Arc::new(condition), filter.column_indices().to_vec(), Arc::clone(filter.schema())))
+        let condition = Interruptible {
+            condition: Arc::clone(filter.expression()),
+            interrupt: interrupt.clone(),
+        };
+        Some(JoinFilter::new(
+            Arc::new(condition),
+            filter.column_indices().to_vec(),
+            Arc::clone(filter.schema()),
+        ))
     };
     if let Some(join) = plan.downcast_ref::<NestedLoopJoinExec>()
         && let Some(filter) = join.filter()
     {
-        return Ok(Some(Arc::new(NestedLoopJoinExecBuilder::from(join).with_filter(wrap(filter)).build()?)));
+        return Ok(Some(Arc::new(
+            NestedLoopJoinExecBuilder::from(join)
+                .with_filter(wrap(filter))
+                .build()?,
+        )));
     }
     if let Some(join) = plan.downcast_ref::<HashJoinExec>()
         && let Some(filter) = join.filter()
     {
-        return join.builder().with_filter(wrap(filter)).build_exec().map(Some);
+        return join
+            .builder()
+            .with_filter(wrap(filter))
+            .build_exec()
+            .map(Some);
     }
     if let Some(join) = plan.downcast_ref::<SortMergeJoinExec>()
         && let Some(filter) = join.filter()
@@ -52,7 +67,8 @@ pub(super) fn interruptible_join(
 
 /// Returns `plan` if a sort-merge join can replace it. Only a hash join implements the rules of `NOT IN` for `NULL`.
 fn replaceable_join(plan: &Arc<dyn ExecutionPlan>) -> Option<&HashJoinExec> {
-    plan.downcast_ref::<HashJoinExec>().filter(|join| !join.null_aware)
+    plan.downcast_ref::<HashJoinExec>()
+        .filter(|join| !join.null_aware)
 }
 
 /// Returns whether [`UseSortMergeJoins`] would change the plan.
@@ -74,9 +90,15 @@ impl PhysicalOptimizerRule for UseSortMergeJoins {
         true
     }
 
-    fn optimize(&self, plan: Arc<dyn ExecutionPlan>, _: &ConfigOptions) -> Result<Arc<dyn ExecutionPlan>> {
+    fn optimize(
+        &self,
+        plan: Arc<dyn ExecutionPlan>,
+        _: &ConfigOptions,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
         let replaced = plan.transform_up(|plan| {
-            let Some(join) = replaceable_join(&plan) else { return Ok(Transformed::no(plan)) };
+            let Some(join) = replaceable_join(&plan) else {
+                return Ok(Transformed::no(plan));
+            };
             let merge = SortMergeJoinExec::try_new(
                 Arc::clone(join.left()),
                 Arc::clone(join.right()),
@@ -131,8 +153,14 @@ impl PhysicalExpr for Interruptible {
         vec![&self.condition]
     }
 
-    fn with_new_children(self: Arc<Self>, mut children: Vec<Arc<dyn PhysicalExpr>>) -> Result<Arc<dyn PhysicalExpr>> {
-        Ok(Arc::new(Interruptible { condition: children.swap_remove(0), interrupt: self.interrupt.clone() }))
+    fn with_new_children(
+        self: Arc<Self>,
+        mut children: Vec<Arc<dyn PhysicalExpr>>,
+    ) -> Result<Arc<dyn PhysicalExpr>> {
+        Ok(Arc::new(Interruptible {
+            condition: children.swap_remove(0),
+            interrupt: self.interrupt.clone(),
+        }))
     }
 
     fn fmt_sql(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -5,7 +5,9 @@
 //! itself needs.
 
 use datafusion::error::{DataFusionError, Result};
-use datafusion::execution::memory_pool::{MemoryConsumer, MemoryLimit, MemoryPool, MemoryReservation};
+use datafusion::execution::memory_pool::{
+    MemoryConsumer, MemoryLimit, MemoryPool, MemoryReservation,
+};
 use parking_lot::Mutex;
 use std::fmt;
 use std::sync::Arc;
@@ -19,7 +21,10 @@ pub(super) struct SharedMemory {
 
 impl SharedMemory {
     pub(super) fn new(limit_bytes: usize) -> SharedMemory {
-        SharedMemory { limit_bytes, used_bytes: Mutex::new(0) }
+        SharedMemory {
+            limit_bytes,
+            used_bytes: Mutex::new(0),
+        }
     }
 }
 
@@ -43,13 +48,21 @@ impl Usage {
     }
 
     fn bytes_of(&mut self, reservation: &MemoryReservation) -> &mut usize {
-        if reservation.consumer().can_spill() { &mut self.spillable_bytes } else { &mut self.unspillable_bytes }
+        if reservation.consumer().can_spill() {
+            &mut self.spillable_bytes
+        } else {
+            &mut self.unspillable_bytes
+        }
     }
 }
 
 impl StatementPool {
     pub(super) fn new(limit_bytes: usize, shared: Arc<SharedMemory>) -> StatementPool {
-        StatementPool { limit_bytes, shared, usage: Mutex::default() }
+        StatementPool {
+            limit_bytes,
+            shared,
+            usage: Mutex::default(),
+        }
     }
 }
 
@@ -84,9 +97,12 @@ impl MemoryPool for StatementPool {
 
     fn try_grow(&self, reservation: &MemoryReservation, additional: usize) -> Result<()> {
         let (consumer, mut usage) = (reservation.consumer(), self.usage.lock());
-        let spillable_limit = self.limit_bytes.saturating_sub(usage.unspillable_bytes.max(self.limit_bytes / 4));
+        let spillable_limit = self
+            .limit_bytes
+            .saturating_sub(usage.unspillable_bytes.max(self.limit_bytes / 4));
         let share = spillable_limit / usage.spilling_operators.max(1);
-        let exceeds_share = consumer.can_spill() && reservation.size().saturating_add(additional) > share;
+        let exceeds_share =
+            consumer.can_spill() && reservation.size().saturating_add(additional) > share;
         if exceeds_share || usage.total_bytes().saturating_add(additional) > self.limit_bytes {
             return Err(DataFusionError::ResourcesExhausted(format!(
                 "the statement exceeded its memory limit of {} bytes in {}; select less data, or raise the limit",

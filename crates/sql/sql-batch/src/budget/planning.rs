@@ -11,7 +11,8 @@ use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::error::{DataFusionError, Result};
 use datafusion::execution::{SessionState, SessionStateBuilder};
 use datafusion::logical_expr::planner::{
-    ExprPlanner, PlannerResult, RawBinaryExpr, RawScalarExpr, RelationPlanner, RelationPlannerContext, RelationPlanning,
+    ExprPlanner, PlannerResult, RawBinaryExpr, RawScalarExpr, RelationPlanner,
+    RelationPlannerContext, RelationPlanning,
 };
 use datafusion::logical_expr::simplify::SimplifyContext;
 use datafusion::logical_expr::{Expr, LogicalPlan};
@@ -31,13 +32,28 @@ const LITERAL_BYTES_PER_NODE: usize = 256;
 const MAX_CALL_DEPTH: usize = 256;
 
 /// Returns a builder for a copy of `template` that checks `interrupt` and the size limit at each step of planning.
-pub(crate) fn limit_planning(template: &SessionState, interrupt: &Interrupt) -> SessionStateBuilder {
-    let limit =
-        |rule: &Rule| -> Rule { Arc::new(LimitedRule { rule: Arc::clone(rule), interrupt: interrupt.clone() }) };
+pub(crate) fn limit_planning(
+    template: &SessionState,
+    interrupt: &Interrupt,
+) -> SessionStateBuilder {
+    let limit = |rule: &Rule| -> Rule {
+        Arc::new(LimitedRule {
+            rule: Arc::clone(rule),
+            interrupt: interrupt.clone(),
+        })
+    };
     let mut builder = SessionStateBuilder::new_from_existing(template.clone());
-    *builder.optimizer() = Some(Optimizer::with_rules(template.optimizers().iter().map(limit).collect()));
-    builder.expr_planners().get_or_insert_default().insert(0, Arc::new(ExpressionLimits(interrupt.clone())));
-    builder.relation_planners().get_or_insert_default().insert(0, Arc::new(ConstantLimits));
+    *builder.optimizer() = Some(Optimizer::with_rules(
+        template.optimizers().iter().map(limit).collect(),
+    ));
+    builder
+        .expr_planners()
+        .get_or_insert_default()
+        .insert(0, Arc::new(ExpressionLimits(interrupt.clone())));
+    builder
+        .relation_planners()
+        .get_or_insert_default()
+        .insert(0, Arc::new(ConstantLimits));
     builder.with_analyzer_rule(Arc::new(ConstantLimits))
 }
 
@@ -63,24 +79,35 @@ impl RelationPlanner for ConstantLimits {
         context: &mut dyn RelationPlannerContext,
     ) -> Result<RelationPlanning> {
         let arguments = match &relation {
-            TableFactor::Table { args: Some(args), .. } => args.args.as_slice(),
+            TableFactor::Table {
+                args: Some(args), ..
+            } => args.args.as_slice(),
             TableFactor::Function { args, .. } => args.as_slice(),
             _ => return Ok(RelationPlanning::Original(Box::new(relation))),
         };
         let options = Arc::new(context.context_provider().options().clone());
-        let simplifier = ExprSimplifier::new(SimplifyContext::builder().with_config_options(options).build());
+        let simplifier = ExprSimplifier::new(
+            SimplifyContext::builder()
+                .with_config_options(options)
+                .build(),
+        );
         let (schema, memory) = (DFSchema::empty(), ValueMemory::for_constants());
         for argument in arguments {
             let (FunctionArg::Unnamed(value)
             | FunctionArg::Named { arg: value, .. }
             | FunctionArg::ExprNamed { arg: value, .. }) = argument;
-            let FunctionArgExpr::Expr(value) = value else { continue };
-            let value = simplifier.coerce(context.sql_expr_to_logical_expr(value.clone(), &schema)?, &schema)?;
-            simplifier.simplify(limit_expression(value, &schema, &memory, Stage::Planning)?.data)?;
+            let FunctionArgExpr::Expr(value) = value else {
+                continue;
+            };
+            let value = simplifier.coerce(
+                context.sql_expr_to_logical_expr(value.clone(), &schema)?,
+                &schema,
+            )?;
+            simplifier
+                .simplify(limit_expression(value, &schema, &memory, Stage::Planning)?.data)?;
         }
         if memory.is_exceeded() {
-            let message =
-                "the arguments of a table function exceeded the memory limit of constants; use smaller values";
+            let message = "the arguments of a table function exceeded the memory limit of constants; use smaller values";
             return Err(DataFusionError::ResourcesExhausted(message.to_owned()));
         }
         Ok(RelationPlanning::Original(Box::new(relation)))
@@ -89,21 +116,33 @@ impl RelationPlanner for ConstantLimits {
 
 /// Adds the number of nodes that `expr` has after simplification, times `copies`, to `total`.
 fn count_nodes(expr: &Expr, copies: usize, total: &mut usize) -> Result<TreeNodeRecursion> {
-    let literal_bytes = if let Expr::Literal(value, _) = expr { value.size() } else { 0 };
+    let literal_bytes = if let Expr::Literal(value, _) = expr {
+        value.size()
+    } else {
+        0
+    };
     *total += copies * (1 + literal_bytes / LITERAL_BYTES_PER_NODE);
     if *total > MAX_EXPRESSION_NODES {
-        return Err(
-            BatchError::too_complex("operators after its expressions are expanded", MAX_EXPRESSION_NODES).into()
-        );
+        return Err(BatchError::too_complex(
+            "operators after its expressions are expanded",
+            MAX_EXPRESSION_NODES,
+        )
+        .into());
     }
     // `BETWEEN` becomes two comparisons. `coalesce` becomes a `CASE` that tests and returns all arguments but the last.
     let mut repeated_operands = match expr {
         Expr::Between(_) => 1,
-        Expr::ScalarFunction(call) if matches!(call.name(), "coalesce" | "nvl") => call.args.len().saturating_sub(1),
+        Expr::ScalarFunction(call) if matches!(call.name(), "coalesce" | "nvl") => {
+            call.args.len().saturating_sub(1)
+        }
         _ => 0,
     };
     expr.apply_children(|operand| {
-        let copies = if repeated_operands > 0 { 2 * copies } else { copies };
+        let copies = if repeated_operands > 0 {
+            2 * copies
+        } else {
+            copies
+        };
         repeated_operands = repeated_operands.saturating_sub(1);
         count_nodes(operand, copies, total)
     })
@@ -111,24 +150,40 @@ fn count_nodes(expr: &Expr, copies: usize, total: &mut usize) -> Result<TreeNode
 
 /// Fails if `expr` has more than `levels` nested function calls.
 fn check_call_depth(expr: &Expr, levels: usize) -> Result<()> {
-    let Expr::ScalarFunction(call) = expr else { return Ok(()) };
-    let Some(levels) = levels.checked_sub(1) else {
-        return Err(BatchError::too_complex("levels of functions and arithmetic operators", MAX_CALL_DEPTH).into());
+    let Expr::ScalarFunction(call) = expr else {
+        return Ok(());
     };
-    call.args.iter().try_for_each(|argument| check_call_depth(argument, levels))
+    let Some(levels) = levels.checked_sub(1) else {
+        return Err(BatchError::too_complex(
+            "levels of functions and arithmetic operators",
+            MAX_CALL_DEPTH,
+        )
+        .into());
+    };
+    call.args
+        .iter()
+        .try_for_each(|argument| check_call_depth(argument, levels))
 }
 
 #[derive(Debug)]
 struct ExpressionLimits(Interrupt);
 
 impl ExprPlanner for ExpressionLimits {
-    fn plan_binary_op(&self, raw: RawBinaryExpr, _: &DFSchema) -> Result<PlannerResult<RawBinaryExpr>> {
+    fn plan_binary_op(
+        &self,
+        raw: RawBinaryExpr,
+        _: &DFSchema,
+    ) -> Result<PlannerResult<RawBinaryExpr>> {
         self.0.check()?;
         check_call_depth(&raw.left, MAX_CALL_DEPTH)?;
         Ok(PlannerResult::Original(raw))
     }
 
-    fn plan_scalar(&self, raw: RawScalarExpr, _: &DFSchema) -> Result<PlannerResult<RawScalarExpr>> {
+    fn plan_scalar(
+        &self,
+        raw: RawScalarExpr,
+        _: &DFSchema,
+    ) -> Result<PlannerResult<RawScalarExpr>> {
         self.0.check()?;
         let mut total = 0;
         for argument in &raw.args {
@@ -155,7 +210,11 @@ impl OptimizerRule for LimitedRule {
         self.rule.apply_order()
     }
 
-    fn rewrite(&self, plan: LogicalPlan, config: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
+    fn rewrite(
+        &self,
+        plan: LogicalPlan,
+        config: &dyn OptimizerConfig,
+    ) -> Result<Transformed<LogicalPlan>> {
         self.interrupt.check()?;
         let mut total = 0;
         plan.apply_expressions(|expr| count_nodes(expr, 1, &mut total))?;

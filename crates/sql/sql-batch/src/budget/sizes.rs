@@ -32,16 +32,25 @@ fn layout(array: &dyn Array) -> Layout<'_> {
         DataType::BinaryView => Layout::Views(array.as_binary_view().views()),
         DataType::Utf8 => Layout::Bytes(array.as_string::<i32>().value_offsets()),
         DataType::Binary => Layout::Bytes(array.as_binary::<i32>().value_offsets()),
-        DataType::List(_) => Layout::List(array.as_list::<i32>().value_offsets(), array.as_list::<i32>().values()),
+        DataType::List(_) => Layout::List(
+            array.as_list::<i32>().value_offsets(),
+            array.as_list::<i32>().values(),
+        ),
         DataType::Map(..) => Layout::List(array.as_map().value_offsets(), array.as_map().entries()),
         DataType::Struct(_) => Layout::Struct(array.as_struct().columns()),
-        ty => Layout::Fixed(fixed_width(ty).unwrap_or_else(|| array.get_buffer_memory_size() / array.len().max(1))),
+        ty => Layout::Fixed(
+            fixed_width(ty).unwrap_or_else(|| array.get_buffer_memory_size() / array.len().max(1)),
+        ),
     }
 }
 
 /// Returns the size in bytes of each value of a type, or `None` if the size depends on the value.
 pub(super) fn fixed_width(ty: &DataType) -> Option<usize> {
-    if matches!(ty, DataType::Null | DataType::Boolean) { Some(1) } else { ty.primitive_width() }
+    if matches!(ty, DataType::Null | DataType::Boolean) {
+        Some(1)
+    } else {
+        ty.primitive_width()
+    }
 }
 
 fn view_length(view: &u128) -> usize {
@@ -54,7 +63,12 @@ fn total_length(offsets: &[i32]) -> usize {
 }
 
 fn max_length(offsets: &[i32]) -> usize {
-    offsets.iter().zip(&offsets[1..]).map(|(start, end)| end - start).max().unwrap_or(0) as usize
+    offsets
+        .iter()
+        .zip(&offsets[1..])
+        .map(|(start, end)| end - start)
+        .max()
+        .unwrap_or(0) as usize
 }
 
 fn used_items(offsets: &[i32], items: &dyn Array) -> ArrayRef {
@@ -65,9 +79,13 @@ fn used_items(offsets: &[i32], items: &dyn Array) -> ArrayRef {
 pub(super) fn total_bytes(array: &dyn Array, strings: Strings) -> usize {
     match layout(array) {
         Layout::Views(views) if strings == Strings::Excluded => views.len() * VIEW_BYTES,
-        Layout::Views(views) => views.len() * VIEW_BYTES + views.iter().map(view_length).sum::<usize>(),
+        Layout::Views(views) => {
+            views.len() * VIEW_BYTES + views.iter().map(view_length).sum::<usize>()
+        }
         Layout::Bytes(offsets) => array.len() * OFFSET_BYTES + total_length(offsets),
-        Layout::List(offsets, items) => array.len() * OFFSET_BYTES + total_bytes(&used_items(offsets, items), strings),
+        Layout::List(offsets, items) => {
+            array.len() * OFFSET_BYTES + total_bytes(&used_items(offsets, items), strings)
+        }
         Layout::Struct(fields) => fields.iter().map(|field| total_bytes(field, strings)).sum(),
         Layout::Fixed(width) => array.len() * width,
     }
@@ -75,7 +93,11 @@ pub(super) fn total_bytes(array: &dyn Array, strings: Strings) -> usize {
 
 /// Returns the size in bytes of a copy of `batch` in which no rows share a string.
 pub(crate) fn batch_bytes(batch: &RecordBatch) -> usize {
-    batch.columns().iter().map(|column| total_bytes(column, Strings::Included)).sum()
+    batch
+        .columns()
+        .iter()
+        .map(|column| total_bytes(column, Strings::Included))
+        .sum()
 }
 
 /// Estimates the size in bytes of the largest row, assuming that the items of a list have the average size.
@@ -85,10 +107,14 @@ pub(super) fn max_row_bytes(array: &dyn Array, strings: Strings) -> usize {
         Layout::Views(views) => VIEW_BYTES + views.iter().map(view_length).max().unwrap_or(0),
         Layout::Bytes(offsets) => OFFSET_BYTES + max_length(offsets),
         Layout::List(offsets, items) => {
-            let item_bytes = total_bytes(&used_items(offsets, items), strings).div_ceil(total_length(offsets).max(1));
+            let item_bytes = total_bytes(&used_items(offsets, items), strings)
+                .div_ceil(total_length(offsets).max(1));
             OFFSET_BYTES + max_length(offsets) * item_bytes
         }
-        Layout::Struct(fields) => fields.iter().map(|field| max_row_bytes(field, strings)).sum(),
+        Layout::Struct(fields) => fields
+            .iter()
+            .map(|field| max_row_bytes(field, strings))
+            .sum(),
         Layout::Fixed(width) => width,
     }
 }
@@ -96,7 +122,9 @@ pub(super) fn max_row_bytes(array: &dyn Array, strings: Strings) -> usize {
 /// Returns the number of values that remain after flattening up to `depth` levels of lists.
 pub(super) fn item_count(array: &dyn Array, depth: usize) -> usize {
     match layout(array) {
-        Layout::List(offsets, items) if depth > 0 => item_count(&used_items(offsets, items), depth - 1),
+        Layout::List(offsets, items) if depth > 0 => {
+            item_count(&used_items(offsets, items), depth - 1)
+        }
         _ => array.len(),
     }
 }
@@ -112,7 +140,10 @@ pub(crate) fn split_batch<E>(
         if rows <= 1 || fits(&part)? {
             parts.push(part);
         } else {
-            pending.extend([part.slice(rows / 2, rows - rows / 2), part.slice(0, rows / 2)]);
+            pending.extend([
+                part.slice(rows / 2, rows - rows / 2),
+                part.slice(0, rows / 2),
+            ]);
         }
     }
     Ok(parts)

@@ -24,13 +24,18 @@ impl SpillDirectory {
             let is_candidate = is_spill_directory(&entry.file_name().to_string_lossy())
                 && entry.file_type().is_ok_and(|kind| kind.is_dir());
             // Another user's directory cannot be opened, and a running engine's directory cannot be locked.
-            if is_candidate && File::open(entry.path()).is_ok_and(|directory| directory.try_lock().is_ok()) {
+            if is_candidate
+                && File::open(entry.path()).is_ok_and(|directory| directory.try_lock().is_ok())
+            {
                 remove(&entry.path());
             }
         }
         // The directory gets its prefix only after it is locked, so that no other engine removes it in between.
         let id = RandomState::new().hash_one(std::process::id());
-        let (new, path) = (parent.join(format!(".{PREFIX}{id:016x}")), parent.join(format!("{PREFIX}{id:016x}")));
+        let (new, path) = (
+            parent.join(format!(".{PREFIX}{id:016x}")),
+            parent.join(format!("{PREFIX}{id:016x}")),
+        );
         DirBuilder::new().mode(0o700).create(&new)?;
         let lock = File::open(&new)?;
         lock.lock()?;
@@ -46,7 +51,8 @@ impl Drop for SpillDirectory {
 }
 
 fn is_spill_directory(name: &str) -> bool {
-    name.strip_prefix(PREFIX).is_some_and(|id| id.len() == 16 && id.bytes().all(|byte| byte.is_ascii_hexdigit()))
+    name.strip_prefix(PREFIX)
+        .is_some_and(|id| id.len() == 16 && id.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
 fn remove(path: &Path) {

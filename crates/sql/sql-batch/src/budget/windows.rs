@@ -11,7 +11,8 @@ use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::error::{DataFusionError, Result};
 use datafusion::logical_expr::function::AccumulatorArgs;
 use datafusion::logical_expr::{
-    Accumulator, AggregateUDF, AggregateUDFImpl, Expr, LogicalPlan, Signature, WindowFunctionDefinition,
+    Accumulator, AggregateUDF, AggregateUDFImpl, Expr, LogicalPlan, Signature,
+    WindowFunctionDefinition,
 };
 use std::sync::Arc;
 
@@ -25,13 +26,19 @@ pub(crate) fn limit_windows(
     memory_limit_bytes: usize,
 ) -> Result<LogicalPlan> {
     let limit = |mut expr: Expr| {
-        let Expr::WindowFunction(call) = &mut expr else { return Ok(Transformed::no(expr)) };
+        let Expr::WindowFunction(call) = &mut expr else {
+            return Ok(Transformed::no(expr));
+        };
         match &mut call.fun {
             WindowFunctionDefinition::AggregateUDF(function)
                 if call.params.distinct || !CONSTANT_COST.contains(&function.name()) =>
             {
                 let inner = Arc::clone(function);
-                let limited = LimitedAggregate { inner, interrupt: interrupt.clone(), memory_limit_bytes };
+                let limited = LimitedAggregate {
+                    inner,
+                    interrupt: interrupt.clone(),
+                    memory_limit_bytes,
+                };
                 *function = Arc::new(AggregateUDF::new_from_impl(limited));
                 Ok(Transformed::yes(expr))
             }
@@ -54,7 +61,11 @@ struct LimitedAggregate {
 
 impl LimitedAggregate {
     fn limit(&self, inner: Box<dyn Accumulator>) -> Box<dyn Accumulator> {
-        Box::new(LimitedAccumulator { inner, function: self.clone(), frame_rows: 0 })
+        Box::new(LimitedAccumulator {
+            inner,
+            function: self.clone(),
+            frame_rows: 0,
+        })
     }
 }
 
@@ -87,7 +98,10 @@ impl AggregateUDFImpl for LimitedAggregate {
         Ok(self.limit(self.inner.accumulator(args)?))
     }
 
-    fn create_sliding_accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
+    fn create_sliding_accumulator(
+        &self,
+        args: AccumulatorArgs<'_>,
+    ) -> Result<Box<dyn Accumulator>> {
         Ok(self.limit(self.inner.create_sliding_accumulator(args)?))
     }
 }
@@ -106,7 +120,9 @@ impl Accumulator for LimitedAccumulator {
     }
 
     fn retract_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
-        self.frame_rows = self.frame_rows.saturating_sub(values.first().map_or(0, |column| column.len()));
+        self.frame_rows = self
+            .frame_rows
+            .saturating_sub(values.first().map_or(0, |column| column.len()));
         self.inner.retract_batch(values)
     }
 
@@ -115,11 +131,17 @@ impl Accumulator for LimitedAccumulator {
     }
 
     fn evaluate(&mut self) -> Result<ScalarValue> {
-        let LimitedAggregate { inner: function, interrupt, memory_limit_bytes } = &self.function;
+        let LimitedAggregate {
+            inner: function,
+            interrupt,
+            memory_limit_bytes,
+        } = &self.function;
         interrupt.check()?;
         let value = self.inner.evaluate()?;
         // Each row of the frame gets a result of about this size.
-        if (value.size() - size_of::<ScalarValue>()).saturating_mul(self.frame_rows) > *memory_limit_bytes {
+        if (value.size() - size_of::<ScalarValue>()).saturating_mul(self.frame_rows)
+            > *memory_limit_bytes
+        {
             return Err(DataFusionError::ResourcesExhausted(format!(
                 "the statement exceeded its memory limit of {memory_limit_bytes} bytes in the window function {}; \
                  use a smaller window frame, or GROUP BY",

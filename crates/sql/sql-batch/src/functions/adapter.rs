@@ -4,7 +4,9 @@ use super::MAX_RESULT_BYTES;
 use crate::columns::{array_to_values, arrow_type, sql_type, values_to_array};
 use datafusion::arrow::datatypes::DataType;
 use datafusion::error::{DataFusionError, Result};
-use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDFImpl, Signature, Volatility};
+use datafusion::logical_expr::{
+    ColumnarValue, ScalarFunctionArgs, ScalarUDFImpl, Signature, Volatility,
+};
 use sql_planner::{ScalarCall, ScalarFunction, Type, Value};
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -18,25 +20,48 @@ pub(super) struct Adapter {
 impl Adapter {
     pub(super) fn new(name: String, function: ScalarFunction) -> Adapter {
         let signature = Signature::user_defined(Volatility::Immutable);
-        Adapter { name, function, signature, max_result_bytes: MAX_RESULT_BYTES }
+        Adapter {
+            name,
+            function,
+            signature,
+            max_result_bytes: MAX_RESULT_BYTES,
+        }
     }
 
     pub(super) fn with_result_limit(&self, max_result_bytes: usize) -> Adapter {
-        Adapter { max_result_bytes, ..self.clone() }
+        Adapter {
+            max_result_bytes,
+            ..self.clone()
+        }
     }
 
     fn resolve(&self, arguments: &[DataType]) -> Result<ScalarCall> {
         let types: Vec<Type> = arguments.iter().map(argument_type).collect();
         // Many integer expressions are BIGINT here and INT in a continuous query. The cast checks for overflow.
-        let narrowed: Vec<Type> =
-            types.iter().map(|ty| if *ty == Type::BigInt { Type::Int } else { ty.clone() }).collect();
-        let call = self.function.resolve(&types).or_else(|error| self.function.resolve(&narrowed).map_err(|_| error));
+        let narrowed: Vec<Type> = types
+            .iter()
+            .map(|ty| {
+                if *ty == Type::BigInt {
+                    Type::Int
+                } else {
+                    ty.clone()
+                }
+            })
+            .collect();
+        let call = self
+            .function
+            .resolve(&types)
+            .or_else(|error| self.function.resolve(&narrowed).map_err(|_| error));
         call.map_err(DataFusionError::Plan)
     }
 }
 
 pub(super) fn argument_type(ty: &DataType) -> Type {
-    if *ty == DataType::Null { Type::Null } else { sql_type(ty) }
+    if *ty == DataType::Null {
+        Type::Null
+    } else {
+        sql_type(ty)
+    }
 }
 
 impl ScalarUDFImpl for Adapter {
@@ -51,7 +76,11 @@ impl ScalarUDFImpl for Adapter {
     fn coerce_types(&self, arguments: &[DataType]) -> Result<Vec<DataType>> {
         let call = self.resolve(arguments)?;
         let coerce = |(found, expected): (&DataType, &Type)| {
-            if argument_type(found) == *expected { found.clone() } else { arrow_type(expected) }
+            if argument_type(found) == *expected {
+                found.clone()
+            } else {
+                arrow_type(expected)
+            }
         };
         Ok(arguments.iter().zip(&call.arguments).map(coerce).collect())
     }
@@ -61,10 +90,20 @@ impl ScalarUDFImpl for Adapter {
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let call = self.resolve(&args.args.iter().map(ColumnarValue::data_type).collect::<Vec<_>>())?;
-        evaluate_rows(&self.name, &args, &call.result, self.max_result_bytes, |values, max_bytes| {
-            call.evaluate(values, max_bytes)
-        })
+        let call = self.resolve(
+            &args
+                .args
+                .iter()
+                .map(ColumnarValue::data_type)
+                .collect::<Vec<_>>(),
+        )?;
+        evaluate_rows(
+            &self.name,
+            &args,
+            &call.result,
+            self.max_result_bytes,
+            |values, max_bytes| call.evaluate(values, max_bytes),
+        )
     }
 }
 
@@ -83,13 +122,21 @@ pub(super) fn evaluate_rows(
     }
     let (mut results, mut result_bytes) = (Vec::with_capacity(args.number_rows), 0_usize);
     for row in 0..args.number_rows {
-        let values: Vec<Value> = columns.iter().map(|column| column[row.min(column.len() - 1)].clone()).collect();
+        let values: Vec<Value> = columns
+            .iter()
+            .map(|column| column[row.min(column.len() - 1)].clone())
+            .collect();
         let result = evaluate(&values, max_bytes.saturating_sub(result_bytes));
         let (value, bytes) = result.ok_or_else(|| {
-            DataFusionError::ResourcesExhausted(format!("{function} exceeded its memory limit; use smaller values"))
+            DataFusionError::ResourcesExhausted(format!(
+                "{function} exceeded its memory limit; use smaller values"
+            ))
         })?;
         result_bytes += bytes;
         results.push(value);
     }
-    Ok(ColumnarValue::Array(values_to_array(&results, result_type)?))
+    Ok(ColumnarValue::Array(values_to_array(
+        &results,
+        result_type,
+    )?))
 }

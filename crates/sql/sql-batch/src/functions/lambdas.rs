@@ -15,7 +15,8 @@ use sql_planner::{LambdaCall, Lambdas, Type};
 use std::sync::Arc;
 
 /// The name of each function, and the number of arguments before its lambdas.
-pub(super) const LAMBDA_FUNCTIONS: [(&str, usize); 3] = [("transform", 1), ("filter", 1), ("reduce", 2)];
+pub(super) const LAMBDA_FUNCTIONS: [(&str, usize); 3] =
+    [("transform", 1), ("filter", 1), ("reduce", 2)];
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct LambdaFunction {
@@ -29,11 +30,19 @@ pub(super) struct LambdaFunction {
 impl LambdaFunction {
     pub(super) fn new(name: &'static str, text_index: usize) -> LambdaFunction {
         let signature = Signature::variadic_any(Volatility::Immutable);
-        LambdaFunction { name, text_index, signature, max_result_bytes: MAX_RESULT_BYTES }
+        LambdaFunction {
+            name,
+            text_index,
+            signature,
+            max_result_bytes: MAX_RESULT_BYTES,
+        }
     }
 
     pub(super) fn with_result_limit(&self, max_result_bytes: usize) -> LambdaFunction {
-        LambdaFunction { max_result_bytes, ..self.clone() }
+        LambdaFunction {
+            max_result_bytes,
+            ..self.clone()
+        }
     }
 
     fn compile(&self, text: Option<&ScalarValue>, fields: &[FieldRef]) -> Result<LambdaCall> {
@@ -44,7 +53,10 @@ impl LambdaFunction {
                 self.text_index + 1
             );
         };
-        let mut types: Vec<Type> = fields.iter().map(|field| argument_type(field.data_type())).collect();
+        let mut types: Vec<Type> = fields
+            .iter()
+            .map(|field| argument_type(field.data_type()))
+            .collect();
         types.remove(self.text_index);
         let call = Lambdas::parse(text).and_then(|lambdas| lambdas.compile(self.name, &types));
         call.map_err(|error| DataFusionError::Plan(error.message))
@@ -65,8 +77,18 @@ impl ScalarUDFImpl for LambdaFunction {
     }
 
     fn return_field_from_args(&self, args: ReturnFieldArgs<'_>) -> Result<FieldRef> {
-        let call = self.compile(args.scalar_arguments.get(self.text_index).copied().flatten(), args.arg_fields)?;
-        Ok(Arc::new(Field::new(self.name, arrow_type(call.result_type()), true)))
+        let call = self.compile(
+            args.scalar_arguments
+                .get(self.text_index)
+                .copied()
+                .flatten(),
+            args.arg_fields,
+        )?;
+        Ok(Arc::new(Field::new(
+            self.name,
+            arrow_type(call.result_type()),
+            true,
+        )))
     }
 
     fn invoke_with_args(&self, mut args: ScalarFunctionArgs) -> Result<ColumnarValue> {
@@ -75,8 +97,12 @@ impl ScalarUDFImpl for LambdaFunction {
             ColumnarValue::Array(texts) => ScalarValue::try_from_array(texts.as_ref(), 0)?,
         };
         let call = self.compile(Some(&text), &args.arg_fields)?;
-        evaluate_rows(self.name, &args, call.result_type(), self.max_result_bytes, |values, max_bytes| {
-            call.evaluate(values, max_bytes)
-        })
+        evaluate_rows(
+            self.name,
+            &args,
+            call.result_type(),
+            self.max_result_bytes,
+            |values, max_bytes| call.evaluate(values, max_bytes),
+        )
     }
 }

@@ -5,8 +5,12 @@ use datafusion::arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::DFSchema;
 use datafusion::error::Result;
 use datafusion::functions_nested::expr_fn::{array_element, map_extract};
-use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr, RawFieldAccessExpr};
-use datafusion::logical_expr::{Expr, ExprSchemable, GetFieldAccess, Operator, binary_expr, cast, lit};
+use datafusion::logical_expr::planner::{
+    ExprPlanner, PlannerResult, RawBinaryExpr, RawFieldAccessExpr,
+};
+use datafusion::logical_expr::{
+    Expr, ExprSchemable, GetFieldAccess, Operator, binary_expr, cast, lit,
+};
 use datafusion::sql::sqlparser::ast::BinaryOperator;
 
 /// The columns that hold milliseconds since the Unix epoch.
@@ -19,11 +23,19 @@ const SHIFT_MS: i64 = 1_000_000_000_000_000;
 pub(super) struct Operators;
 
 impl ExprPlanner for Operators {
-    fn plan_binary_op(&self, expr: RawBinaryExpr, schema: &DFSchema) -> Result<PlannerResult<RawBinaryExpr>> {
+    fn plan_binary_op(
+        &self,
+        expr: RawBinaryExpr,
+        schema: &DFSchema,
+    ) -> Result<PlannerResult<RawBinaryExpr>> {
         let (left, right) = (&expr.left, &expr.right);
         let operator = match expr.op {
             BinaryOperator::Plus if is_string(right, schema) && is_string(left, schema) => {
-                return Ok(PlannerResult::Planned(binary_expr(expr.left, Operator::StringConcat, expr.right)));
+                return Ok(PlannerResult::Planned(binary_expr(
+                    expr.left,
+                    Operator::StringConcat,
+                    expr.right,
+                )));
             }
             BinaryOperator::Eq => Operator::Eq,
             BinaryOperator::NotEq => Operator::NotEq,
@@ -33,8 +45,8 @@ impl ExprPlanner for Operators {
             BinaryOperator::GtEq => Operator::GtEq,
             _ => return Ok(PlannerResult::Original(expr)),
         };
-        let planned =
-            compare_time(left, operator, right, schema).or_else(|| compare_time(right, operator.swap()?, left, schema));
+        let planned = compare_time(left, operator, right, schema)
+            .or_else(|| compare_time(right, operator.swap()?, left, schema));
         Ok(match planned {
             Some(planned) => PlannerResult::Planned(planned),
             None => PlannerResult::Original(expr),
@@ -53,29 +65,46 @@ impl ExprPlanner for Operators {
             GetFieldAccess::ListIndex { key } if is_map => (**key).clone(),
             _ => return Ok(PlannerResult::Original(raw)),
         };
-        Ok(PlannerResult::Planned(array_element(map_extract(raw.expr, key), lit(1_i64))))
+        Ok(PlannerResult::Planned(array_element(
+            map_extract(raw.expr, key),
+            lit(1_i64),
+        )))
     }
 }
 
 /// An expression whose type is invalid is not a string. The analyzer reports its error.
 fn is_string(expr: &Expr, schema: &DFSchema) -> bool {
-    matches!(expr.get_type(schema), Ok(DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View))
+    matches!(
+        expr.get_type(schema),
+        Ok(DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View)
+    )
 }
 
 /// Plans `millis operator time` if `millis` is one of [`TIME_COLUMNS`]. The time is converted instead of the column, so
 /// that a constant time becomes an integer literal, which a scan can use as a bound.
 fn compare_time(millis: &Expr, operator: Operator, time: &Expr, schema: &DFSchema) -> Option<Expr> {
-    let Expr::Column(column) = millis else { return None };
-    if !TIME_COLUMNS.contains(&column.name.as_str()) || millis.get_type(schema).ok()? != DataType::Int64 {
+    let Expr::Column(column) = millis else {
+        return None;
+    };
+    if !TIME_COLUMNS.contains(&column.name.as_str())
+        || millis.get_type(schema).ok()? != DataType::Int64
+    {
         return None;
     }
     if let Expr::Literal(value, _) = time
         && let Some(Some(text)) = value.try_as_str()
         && text.trim().parse::<i64>().is_err()
     {
-        return Some(binary_expr(millis.clone(), operator, lit(sql_planner::parse_timestamp_ms(text)?)));
+        return Some(binary_expr(
+            millis.clone(),
+            operator,
+            lit(sql_planner::parse_timestamp_ms(text)?),
+        ));
     }
-    if !matches!(time.get_type(schema).ok()?, DataType::Timestamp(..) | DataType::Date32) {
+    if !matches!(
+        time.get_type(schema).ok()?,
+        DataType::Timestamp(..) | DataType::Date32
+    ) {
         return None;
     }
     let utc = DataType::Timestamp(TimeUnit::Microsecond, Some("+00:00".into()));
@@ -83,7 +112,13 @@ fn compare_time(millis: &Expr, operator: Operator, time: &Expr, schema: &DFSchem
     let rounding = match operator {
         Operator::GtEq | Operator::Lt => 999,
         Operator::Gt | Operator::LtEq => 0,
-        _ => return Some(binary_expr(millis.clone() * lit(1000_i64), operator, micros)),
+        _ => {
+            return Some(binary_expr(
+                millis.clone() * lit(1000_i64),
+                operator,
+                micros,
+            ));
+        }
     };
     let bound = (micros + lit(SHIFT_MS * 1000 + rounding)) / lit(1000_i64) - lit(SHIFT_MS);
     Some(binary_expr(millis.clone(), operator, bound))

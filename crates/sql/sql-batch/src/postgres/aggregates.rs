@@ -27,7 +27,11 @@ const SUM_DIGITS: i32 = 10;
 
 /// Converts a call of the aggregate or window function `name` with the arguments `args`.
 pub(super) fn plan(call: Expr, name: &str, args: &[Expr], schema: &DFSchema) -> Result<Expr> {
-    let input = || args.first().map(|arg| Typed::of(arg.clone(), schema)).transpose();
+    let input = || {
+        args.first()
+            .map(|arg| Typed::of(arg.clone(), schema))
+            .transpose()
+    };
     let planned = match (name, input()?) {
         ("sum", Some(input)) if args.len() == 1 => sum(&call, input)?,
         ("avg", Some(input)) if args.len() == 1 => average(&call, input)?,
@@ -35,11 +39,22 @@ pub(super) fn plan(call: Expr, name: &str, args: &[Expr], schema: &DFSchema) -> 
             if !intervals::compares_by_length(&input.ty)? {
                 return Ok(call);
             }
-            return Ok(intervals::decode(with_input(&call, None, intervals::encode(input.expr))));
+            return Ok(intervals::decode(with_input(
+                &call,
+                None,
+                intervals::encode(input.expr),
+            )));
         }
-        ("ntile", _) => Typed { expr: call, ty: DataType::UInt64 }.arrow_cast(&DataType::Int32),
+        ("ntile", _) => Typed {
+            expr: call,
+            ty: DataType::UInt64,
+        }
+        .arrow_cast(&DataType::Int32),
         ("lag" | "lead", _) if args.iter().skip(1).any(Expr::any_column_refs) => {
-            return unsupported(&format!("a variable offset or default in {name}"), "Use a constant, or COALESCE.");
+            return unsupported(
+                &format!("a variable offset or default in {name}"),
+                "Use a constant, or COALESCE.",
+            );
         }
         ("string_agg", Some(input)) => {
             Typed::of(with_input(&call, None, input.coerce(&TEXT)?.expr), schema)?.arrow_cast(&TEXT)
@@ -47,8 +62,15 @@ pub(super) fn plan(call: Expr, name: &str, args: &[Expr], schema: &DFSchema) -> 
         ("stddev" | "stddev_pop" | "var" | "var_pop", Some(input)) => {
             let is_exact = input.kind() != Kind::Float;
             let input = input.coerce(&DataType::Float64)?;
-            let result = Typed { expr: with_input(&call, None, input.expr.clone()), ty: DataType::Float64 };
-            if is_exact { approximate(result)? } else { reject_overflow(&call, input, result) }
+            let result = Typed {
+                expr: with_input(&call, None, input.expr.clone()),
+                ty: DataType::Float64,
+            };
+            if is_exact {
+                approximate(result)?
+            } else {
+                reject_overflow(&call, input, result)
+            }
         }
         _ => Typed::of(call, schema)?,
     };
@@ -81,7 +103,10 @@ fn with_input(call: &Expr, function: Option<Arc<AggregateUDF>>, input: Expr) -> 
 
 /// Sums in a type that is wide enough, because DataFusion's sums wrap around.
 fn sum(call: &Expr, input: Typed) -> Result<Typed> {
-    let total = |input: Typed, ty: DataType| Typed { expr: with_input(call, Some(sum_udaf()), input.expr), ty };
+    let total = |input: Typed, ty: DataType| Typed {
+        expr: with_input(call, Some(sum_udaf()), input.expr),
+        ty,
+    };
     let (digits, scale) = digits_and_scale(&input.ty);
     let exact = decimal_type(digits + SUM_DIGITS, scale);
     Ok(match input.kind() {
@@ -104,32 +129,57 @@ fn sum(call: &Expr, input: Typed) -> Result<Typed> {
 /// Makes a float aggregate fail if its `result` is infinite or `NaN` although every value of its `input` is finite.
 fn reject_overflow(call: &Expr, input: Typed, result: Typed) -> Typed {
     let non_finite = kernel::call("non_finite", vec![input], DataType::Float64, |args| {
-        let is_finite = BooleanArray::from_unary(args[0].as_primitive::<Float64Type>(), f64::is_finite);
+        let is_finite =
+            BooleanArray::from_unary(args[0].as_primitive::<Float64Type>(), f64::is_finite);
         Ok(nullif(&args[0], &is_finite)?)
     });
-    let count = Typed { expr: with_input(call, Some(count_udaf()), non_finite.expr), ty: DataType::Int64 };
-    kernel::call("reject_overflow", vec![result, count], DataType::Float64, |args| {
-        let (results, counts) = (args[0].as_primitive::<Float64Type>(), args[1].as_primitive::<Int64Type>());
-        map_rows::<Float64Array, f64>(args, |row| match results.value(row) {
-            result if !result.is_finite() && counts.value(row) == 0 => {
-                Err(sql_error(OUT_OF_RANGE, "value out of range: an aggregate overflows double precision"))
-            }
-            // A NaN with the sign bit set would sort before all numbers instead of after them.
-            result => Ok(if result.is_nan() { f64::NAN } else { result }),
-        })
-    })
+    let count = Typed {
+        expr: with_input(call, Some(count_udaf()), non_finite.expr),
+        ty: DataType::Int64,
+    };
+    kernel::call(
+        "reject_overflow",
+        vec![result, count],
+        DataType::Float64,
+        |args| {
+            let (results, counts) = (
+                args[0].as_primitive::<Float64Type>(),
+                args[1].as_primitive::<Int64Type>(),
+            );
+            map_rows::<Float64Array, f64>(args, |row| match results.value(row) {
+                result if !result.is_finite() && counts.value(row) == 0 => Err(sql_error(
+                    OUT_OF_RANGE,
+                    "value out of range: an aggregate overflows double precision",
+                )),
+                // A NaN with the sign bit set would sort before all numbers instead of after them.
+                result => Ok(if result.is_nan() { f64::NAN } else { result }),
+            })
+        },
+    )
 }
 
 /// Divides the sum by the count. DataFusion's average is a float for integers, and is truncated for decimals.
 fn average(call: &Expr, input: Typed) -> Result<Typed> {
-    let count = Typed { expr: with_input(call, Some(count_udaf()), input.expr.clone()), ty: DataType::Int64 };
+    let count = Typed {
+        expr: with_input(call, Some(count_udaf()), input.expr.clone()),
+        ty: DataType::Int64,
+    };
     let (kind, (digits, scale)) = (input.kind(), digits_and_scale(&input.ty));
     let total = sum(call, input)?;
     if !matches!(kind, Kind::Integer | Kind::Numeric) {
         return arithmetic(Arithmetic::Divide, total, count);
     }
     // The average of any bigints must fit, so it gives up one place.
-    let places = if kind == Kind::Integer { INEXACT_SCALE.min(MAX_DIGITS - digits) } else { INEXACT_SCALE.max(scale) };
+    let places = if kind == Kind::Integer {
+        INEXACT_SCALE.min(MAX_DIGITS - digits)
+    } else {
+        INEXACT_SCALE.max(scale)
+    };
     let (total, count) = (total.into_numeric()?, count.into_numeric()?);
-    Ok(numbers::wide_arithmetic(Arithmetic::Divide, total, count, decimal_type(digits, places)))
+    Ok(numbers::wide_arithmetic(
+        Arithmetic::Divide,
+        total,
+        count,
+        decimal_type(digits, places),
+    ))
 }

@@ -1,6 +1,9 @@
 //! Dates, times, timestamps and intervals. The session time zone is always UTC, and the resolution is a microsecond.
 
-use super::error::{DATETIME_OVERFLOW, INVALID_DATETIME, INVALID_PARAMETER, division_by_zero, sql_error, unsupported};
+use super::error::{
+    DATETIME_OVERFLOW, INVALID_DATETIME, INVALID_PARAMETER, division_by_zero, sql_error,
+    unsupported,
+};
 use super::kernel::{Typed, call, integers, map_rows};
 use super::numbers::{decimal_rows, decimal_type};
 use datafusion::arrow::array::{ArrayRef, AsArray, Int64Array, IntervalMonthDayNanoArray};
@@ -8,7 +11,8 @@ use datafusion::arrow::compute::kernels::cast_utils::{
     IntervalParseConfig, IntervalUnit as ParsedUnit, parse_interval_month_day_nano_config,
 };
 use datafusion::arrow::datatypes::{
-    DataType, Float64Type, IntervalMonthDayNano, IntervalMonthDayNanoType, IntervalUnit, TimeUnit, i256,
+    DataType, Float64Type, IntervalMonthDayNano, IntervalMonthDayNanoType, IntervalUnit, TimeUnit,
+    i256,
 };
 use datafusion::common::{DataFusionError, Result};
 use jiff::civil::{Date, DateTime, Time};
@@ -31,7 +35,10 @@ pub(super) fn timestamptz() -> DataType {
 }
 
 pub(super) fn overflow() -> DataFusionError {
-    sql_error(DATETIME_OVERFLOW, "date, timestamp or interval out of range")
+    sql_error(
+        DATETIME_OVERFLOW,
+        "date, timestamp or interval out of range",
+    )
 }
 
 pub(super) fn to_civil(micros: i64) -> Result<DateTime> {
@@ -39,41 +46,81 @@ pub(super) fn to_civil(micros: i64) -> Result<DateTime> {
 }
 
 pub(super) fn from_civil(civil: DateTime) -> Result<i64> {
-    Ok(Offset::UTC.to_timestamp(civil).map_err(|_| overflow())?.as_microsecond())
+    Ok(Offset::UTC
+        .to_timestamp(civil)
+        .map_err(|_| overflow())?
+        .as_microsecond())
 }
 
 /// Returns midnight of a date in microseconds.
 pub(super) fn midnight(year: i64, month: i64, day: i64) -> Result<i64> {
-    let date = || Date::new(year.try_into().ok()?, month.try_into().ok()?, day.try_into().ok()?).ok();
-    let invalid = || sql_error(DATETIME_OVERFLOW, format!("date field value out of range: {year}-{month:02}-{day:02}"));
+    let date = || {
+        Date::new(
+            year.try_into().ok()?,
+            month.try_into().ok()?,
+            day.try_into().ok()?,
+        )
+        .ok()
+    };
+    let invalid = || {
+        sql_error(
+            DATETIME_OVERFLOW,
+            format!("date field value out of range: {year}-{month:02}-{day:02}"),
+        )
+    };
     from_civil(date().ok_or_else(invalid)?.to_datetime(Time::midnight()))
 }
 
 fn interval(months: i64, days: i64, micros: i64) -> Result<IntervalMonthDayNano> {
-    let parts =
-        || Some(IntervalMonthDayNano::new(months.try_into().ok()?, days.try_into().ok()?, micros.checked_mul(1000)?));
+    let parts = || {
+        Some(IntervalMonthDayNano::new(
+            months.try_into().ok()?,
+            days.try_into().ok()?,
+            micros.checked_mul(1000)?,
+        ))
+    };
     parts().ok_or_else(overflow)
 }
 
 /// Parses an ISO 8601 date or timestamp. Returns the local time and its offset from UTC, both in microseconds.
 pub(super) fn parse_timestamp(text: &str) -> Result<(i64, i64)> {
-    let trimmed = text.trim().trim_end_matches(" UTC").replace(" +", "+").replace(" -", "-");
+    let trimmed = text
+        .trim()
+        .trim_end_matches(" UTC")
+        .replace(" +", "+")
+        .replace(" -", "-");
     let pieces = Pieces::parse(&trimmed).map_err(|_| {
-        let message = format!("invalid date or timestamp: \"{text}\". Use the form 2026-02-14 09:30:00+01.");
+        let message =
+            format!("invalid date or timestamp: \"{text}\". Use the form 2026-02-14 09:30:00+01.");
         sql_error(INVALID_DATETIME, message)
     })?;
-    let local = midnight(pieces.date().year().into(), pieces.date().month().into(), pieces.date().day().into())?;
-    let offset = pieces.to_numeric_offset().map_or(0, |offset| i64::from(offset.seconds()) * SECOND_US);
+    let local = midnight(
+        pieces.date().year().into(),
+        pieces.date().month().into(),
+        pieces.date().day().into(),
+    )?;
+    let offset = pieces
+        .to_numeric_offset()
+        .map_or(0, |offset| i64::from(offset.seconds()) * SECOND_US);
     Ok((local + pieces.time().map_or(0, time_micros), offset))
 }
 
 pub(super) fn parse_time(text: &str) -> Result<i64> {
-    let invalid = |_| sql_error(INVALID_DATETIME, format!("invalid time: \"{text}\". Use the form 09:30:00."));
-    text.trim().parse::<Time>().map(time_micros).map_err(invalid)
+    let invalid = |_| {
+        sql_error(
+            INVALID_DATETIME,
+            format!("invalid time: \"{text}\". Use the form 09:30:00."),
+        )
+    };
+    text.trim()
+        .parse::<Time>()
+        .map(time_micros)
+        .map_err(invalid)
 }
 
 fn time_micros(time: Time) -> i64 {
-    let seconds = (i64::from(time.hour()) * 60 + i64::from(time.minute())) * 60 + i64::from(time.second());
+    let seconds =
+        (i64::from(time.hour()) * 60 + i64::from(time.minute())) * 60 + i64::from(time.second());
     seconds * SECOND_US + (i64::from(time.subsec_nanosecond()) + 500) / 1000
 }
 
@@ -85,20 +132,36 @@ pub(super) fn parse_interval(text: &str) -> Result<IntervalMonthDayNano> {
             words.push(word.to_owned());
             continue;
         }
-        let (sign, clock) = word.strip_prefix('-').map_or(("", word.trim_start_matches('+')), |clock| ("-", clock));
+        let (sign, clock) = word
+            .strip_prefix('-')
+            .map_or(("", word.trim_start_matches('+')), |clock| ("-", clock));
         let parts = clock.splitn(3, ':').zip(["hours", "minutes", "seconds"]);
         words.extend(parts.map(|(amount, unit)| format!("{sign}{amount} {unit}")));
     }
-    parse_interval_month_day_nano_config(&words.join(" "), IntervalParseConfig::new(ParsedUnit::Second)).map_err(|_| {
-        sql_error(INVALID_DATETIME, format!("invalid interval: \"{text}\". Use a form such as '1 day 2 hours'."))
+    parse_interval_month_day_nano_config(
+        &words.join(" "),
+        IntervalParseConfig::new(ParsedUnit::Second),
+    )
+    .map_err(|_| {
+        sql_error(
+            INVALID_DATETIME,
+            format!("invalid interval: \"{text}\". Use a form such as '1 day 2 hours'."),
+        )
     })
 }
 
 /// Applies `function` to the days or microseconds of two values. `None` stands for an overflow.
-pub(super) fn combine(name: &str, args: [Typed; 2], returns: DataType, function: fn(i64, i64) -> Option<i64>) -> Typed {
+pub(super) fn combine(
+    name: &str,
+    args: [Typed; 2],
+    returns: DataType,
+    function: fn(i64, i64) -> Option<i64>,
+) -> Typed {
     call(name, args.into(), returns, move |args| {
         let (left, right) = (integers(&args[0])?, integers(&args[1])?);
-        map_rows::<Int64Array, i64>(args, |row| function(left.value(row), right.value(row)).ok_or_else(overflow))
+        map_rows::<Int64Array, i64>(args, |row| {
+            function(left.value(row), right.value(row)).ok_or_else(overflow)
+        })
     })
 }
 
@@ -106,17 +169,27 @@ pub(super) fn combine(name: &str, args: [Typed; 2], returns: DataType, function:
 pub(super) fn add_interval(value: Typed, interval: Typed) -> Typed {
     let (ty, is_time) = (value.ty.clone(), value.ty == TIME);
     call("add", vec![value, interval], ty, move |args| {
-        let (values, intervals) = (integers(&args[0])?, args[1].as_primitive::<IntervalMonthDayNanoType>());
+        let (values, intervals) = (
+            integers(&args[0])?,
+            args[1].as_primitive::<IntervalMonthDayNanoType>(),
+        );
         map_rows::<Int64Array, i64>(args, |row| {
             let (mut micros, interval) = (values.value(row), intervals.value(row));
             if is_time {
                 return Ok((micros + interval.nanoseconds / 1000).rem_euclid(DAY_US));
             }
             if interval.months != 0 {
-                let months = Span::new().try_months(interval.months).map_err(|_| overflow())?;
-                micros = from_civil(to_civil(micros)?.checked_add(months).map_err(|_| overflow())?)?;
+                let months = Span::new()
+                    .try_months(interval.months)
+                    .map_err(|_| overflow())?;
+                micros = from_civil(
+                    to_civil(micros)?
+                        .checked_add(months)
+                        .map_err(|_| overflow())?,
+                )?;
             }
-            let rest = i128::from(interval.days) * i128::from(DAY_US) + i128::from(interval.nanoseconds / 1000);
+            let rest = i128::from(interval.days) * i128::from(DAY_US)
+                + i128::from(interval.nanoseconds / 1000);
             i64::try_from(i128::from(micros) + rest).map_err(|_| overflow())
         })
     })
@@ -127,7 +200,10 @@ pub(super) fn difference(left: Typed, right: Typed) -> Typed {
     call("subtract", vec![left, right], INTERVAL, |args| {
         let (left, right) = (integers(&args[0])?, integers(&args[1])?);
         map_rows::<IntervalMonthDayNanoArray, IntervalMonthDayNano>(args, |row| {
-            let micros = left.value(row).checked_sub(right.value(row)).ok_or_else(overflow)?;
+            let micros = left
+                .value(row)
+                .checked_sub(right.value(row))
+                .ok_or_else(overflow)?;
             interval(0, micros / DAY_US, micros % DAY_US)
         })
     })
@@ -135,37 +211,57 @@ pub(super) fn difference(left: Typed, right: Typed) -> Typed {
 
 /// Multiplies or divides an interval by a float. A fraction of a month becomes days, and one of a day becomes time.
 pub(super) fn scale_interval(value: Typed, factor: Typed, divides: bool) -> Typed {
-    call(if divides { "divide" } else { "multiply" }, vec![value, factor], INTERVAL, move |args| {
-        let values = args[0].as_primitive::<IntervalMonthDayNanoType>();
-        let factors = args[1].as_primitive::<Float64Type>();
-        map_rows::<IntervalMonthDayNanoArray, IntervalMonthDayNano>(args, |row| {
-            let (value, factor) = (values.value(row), factors.value(row));
-            if divides && factor == 0.0 {
-                return Err(division_by_zero());
-            }
-            if !factor.is_finite() {
-                return Err(overflow());
-            }
-            let scale = |amount: f64| if divides { amount / factor } else { amount * factor };
-            let six_places = |amount: f64| (amount * 1e6).round_ties_even() / 1e6;
-            let (months, days) = (scale(f64::from(value.months)), scale(f64::from(value.days)));
-            let extra_days = six_places(months.fract() * 30.0);
-            let seconds = six_places((days.fract() + extra_days.fract()) * 86_400.0);
-            let micros = scale((value.nanoseconds / 1000) as f64) + (seconds % 86_400.0) * 1e6;
-            let days = days.trunc() + extra_days.trunc() + (seconds / 86_400.0).trunc();
-            interval(months as i64, days as i64, micros.round_ties_even() as i64)
-        })
-    })
+    call(
+        if divides { "divide" } else { "multiply" },
+        vec![value, factor],
+        INTERVAL,
+        move |args| {
+            let values = args[0].as_primitive::<IntervalMonthDayNanoType>();
+            let factors = args[1].as_primitive::<Float64Type>();
+            map_rows::<IntervalMonthDayNanoArray, IntervalMonthDayNano>(args, |row| {
+                let (value, factor) = (values.value(row), factors.value(row));
+                if divides && factor == 0.0 {
+                    return Err(division_by_zero());
+                }
+                if !factor.is_finite() {
+                    return Err(overflow());
+                }
+                let scale = |amount: f64| {
+                    if divides {
+                        amount / factor
+                    } else {
+                        amount * factor
+                    }
+                };
+                let six_places = |amount: f64| (amount * 1e6).round_ties_even() / 1e6;
+                let (months, days) = (scale(f64::from(value.months)), scale(f64::from(value.days)));
+                let extra_days = six_places(months.fract() * 30.0);
+                let seconds = six_places((days.fract() + extra_days.fract()) * 86_400.0);
+                let micros = scale((value.nanoseconds / 1000) as f64) + (seconds % 86_400.0) * 1e6;
+                let days = days.trunc() + extra_days.trunc() + (seconds / 86_400.0).trunc();
+                interval(months as i64, days as i64, micros.round_ties_even() as i64)
+            })
+        },
+    )
 }
 
 /// Computes an unscaled decimal from the months, days and microseconds of an interval.
-fn interval_number(name: &str, value: Typed, scale: i32, function: fn(i128, i128, i128) -> i128) -> Typed {
+fn interval_number(
+    name: &str,
+    value: Typed,
+    scale: i32,
+    function: fn(i128, i128, i128) -> i128,
+) -> Typed {
     let ty = decimal_type(24 - scale, scale);
     call(name, vec![value], ty.clone(), move |args| {
         let values = args[0].as_primitive::<IntervalMonthDayNanoType>();
         decimal_rows(args, &ty, |row| {
             let value = values.value(row);
-            let number = function(value.months.into(), value.days.into(), (value.nanoseconds / 1000).into());
+            let number = function(
+                value.months.into(),
+                value.days.into(),
+                (value.nanoseconds / 1000).into(),
+            );
             Ok(Some(i256::from_i128(number)))
         })
     })
@@ -193,7 +289,12 @@ pub(super) fn extract_from_interval(field: &str, value: Typed) -> Result<Typed> 
         "epoch" => interval_number(&name, value, 6, |months, days, micros| {
             (months / 12 * 8766 + (months % 12 * 30 + days) * 24) * i128::from(HOUR_US) + micros
         }),
-        _ => return unsupported(&format!("the field \"{field}\" of an interval"), "Use epoch, or year to second."),
+        _ => {
+            return unsupported(
+                &format!("the field \"{field}\" of an interval"),
+                "Use epoch, or year to second.",
+            );
+        }
     })
 }
 
@@ -206,7 +307,12 @@ pub(super) fn extract(field: &str, value: Typed) -> Result<Typed> {
         "second" | "millisecond" | "microsecond" => |micros, _| micros.rem_euclid(MINUTE_US),
         "minute" => |micros, _| micros.rem_euclid(HOUR_US) / MINUTE_US,
         "hour" => |micros, _| micros.rem_euclid(DAY_US) / HOUR_US,
-        _ if value.ty == TIME => return unsupported(&format!("the field \"{field}\" of a time"), "Use a timestamp."),
+        _ if value.ty == TIME => {
+            return unsupported(
+                &format!("the field \"{field}\" of a time"),
+                "Use a timestamp.",
+            );
+        }
         "day" => |_, date| i64::from(date.day()),
         "dow" => |_, date| i64::from(date.weekday().to_sunday_zero_offset()),
         "isodow" => |_, date| i64::from(date.weekday().to_monday_one_offset()),
@@ -219,20 +325,32 @@ pub(super) fn extract(field: &str, value: Typed) -> Result<Typed> {
         "decade" => |_, date| i64::from(date.year()) / 10,
         "century" => |_, date| (i64::from(date.year()) + 99) / 100,
         "millennium" => |_, date| (i64::from(date.year()) + 999) / 1000,
-        _ => return unsupported(&format!("the field \"{field}\""), "Use a field such as year, dow, hour or epoch."),
+        _ => {
+            return unsupported(
+                &format!("the field \"{field}\""),
+                "Use a field such as year, dow, hour or epoch.",
+            );
+        }
     };
     let ty = match field.as_str() {
         "epoch" | "second" => decimal_type(12, 6),
         "millisecond" => decimal_type(5, 3),
         _ => decimal_type(8, 0),
     };
-    Ok(call(&format!("extract_{field}"), vec![value], ty.clone(), move |args| {
-        let values = integers(&args[0])?;
-        decimal_rows(args, &ty, |row| {
-            let micros = values.value(row);
-            Ok(Some(i256::from_i128(function(micros, to_civil(micros)?.date()).into())))
-        })
-    }))
+    Ok(call(
+        &format!("extract_{field}"),
+        vec![value],
+        ty.clone(),
+        move |args| {
+            let values = integers(&args[0])?;
+            decimal_rows(args, &ty, |row| {
+                let micros = values.value(row);
+                Ok(Some(i256::from_i128(
+                    function(micros, to_civil(micros)?.date()).into(),
+                )))
+            })
+        },
+    ))
 }
 
 /// Returns `date_trunc(unit, value)` for a timestamp.
@@ -251,28 +369,40 @@ pub(super) fn truncate(unit: &str, value: Typed) -> Result<Typed> {
         "quarter" => (0, 3),
         "year" => (0, 12),
         "decade" => (0, 120),
-        _ => return unsupported(&format!("the unit \"{unit}\" of date_trunc"), "Use microsecond to decade."),
+        _ => {
+            return unsupported(
+                &format!("the unit \"{unit}\" of date_trunc"),
+                "Use microsecond to decade.",
+            );
+        }
     };
     let ty = value.ty.clone();
-    Ok(call(&format!("date_trunc_{unit}"), vec![value], ty, move |args| {
-        let values = integers(&args[0])?;
-        map_rows::<Int64Array, i64>(args, |row| {
-            let micros = values.value(row);
-            if step_months == 0 {
-                // 1970-01-05 was a Monday.
-                return bin(micros, step_us, 4 * DAY_US);
-            }
-            let civil = to_civil(micros)?;
-            let months = i64::from(civil.year()) * 12 + i64::from(civil.month()) - 1;
-            let months = months - months.rem_euclid(step_months);
-            midnight(months.div_euclid(12), months.rem_euclid(12) + 1, 1)
-        })
-    }))
+    Ok(call(
+        &format!("date_trunc_{unit}"),
+        vec![value],
+        ty,
+        move |args| {
+            let values = integers(&args[0])?;
+            map_rows::<Int64Array, i64>(args, |row| {
+                let micros = values.value(row);
+                if step_months == 0 {
+                    // 1970-01-05 was a Monday.
+                    return bin(micros, step_us, 4 * DAY_US);
+                }
+                let civil = to_civil(micros)?;
+                let months = i64::from(civil.year()) * 12 + i64::from(civil.month()) - 1;
+                let months = months - months.rem_euclid(step_months);
+                midnight(months.div_euclid(12), months.rem_euclid(12) + 1, 1)
+            })
+        },
+    ))
 }
 
 fn bin(micros: i64, step_us: i64, origin_us: i64) -> Result<i64> {
     let since_origin = micros.checked_sub(origin_us).ok_or_else(overflow)?;
-    micros.checked_sub(since_origin.rem_euclid(step_us)).ok_or_else(overflow)
+    micros
+        .checked_sub(since_origin.rem_euclid(step_us))
+        .ok_or_else(overflow)
 }
 
 /// Returns `date_bin(stride, value, origin)`.
@@ -283,9 +413,12 @@ pub(super) fn date_bin(stride: Typed, value: Typed, origin: Typed) -> Typed {
         let (values, origins) = (integers(&args[1])?, integers(&args[2])?);
         map_rows::<Int64Array, i64>(args, |row| {
             let stride = strides.value(row);
-            let step_us = i64::from(stride.days).saturating_mul(DAY_US).saturating_add(stride.nanoseconds / 1000);
+            let step_us = i64::from(stride.days)
+                .saturating_mul(DAY_US)
+                .saturating_add(stride.nanoseconds / 1000);
             if stride.months != 0 || step_us <= 0 {
-                let message = "the stride of date_bin must be positive and cannot contain months or years";
+                let message =
+                    "the stride of date_bin must be positive and cannot contain months or years";
                 return Err(sql_error(INVALID_PARAMETER, message));
             }
             bin(values.value(row), step_us, origins.value(row))
@@ -296,24 +429,33 @@ pub(super) fn date_bin(stride: Typed, value: Typed, origin: Typed) -> Typed {
 /// Returns `value AT TIME ZONE zone`, which converts between `timestamptz` and local `timestamp`.
 pub(super) fn at_time_zone(zone: Typed, value: Typed) -> Typed {
     let is_local = value.ty == TIMESTAMP;
-    call("timezone", vec![zone, value], if is_local { timestamptz() } else { TIMESTAMP }, move |args| {
-        let (names, values) = (args[0].as_string_view(), integers(&args[1])?);
-        let mut current = ("UTC", TimeZone::UTC);
-        map_rows::<Int64Array, i64>(args, |row| {
-            if names.value(row) != current.0 {
-                current = (names.value(row), time_zone(names.value(row))?);
-            }
-            let (zone, micros) = (&current.1, values.value(row));
-            if is_local {
-                // PostgreSQL resolves both skipped and repeated local times to the later instant.
-                let instant = zone.to_ambiguous_timestamp(to_civil(micros)?).later().map_err(|_| overflow())?;
-                return Ok(instant.as_microsecond());
-            }
-            // Truncating a negative instant toward zero could move it across a transition.
-            let second = Timestamp::from_second(micros.div_euclid(SECOND_US)).map_err(|_| overflow())?;
-            Ok(micros + i64::from(zone.to_offset(second).seconds()) * SECOND_US)
-        })
-    })
+    call(
+        "timezone",
+        vec![zone, value],
+        if is_local { timestamptz() } else { TIMESTAMP },
+        move |args| {
+            let (names, values) = (args[0].as_string_view(), integers(&args[1])?);
+            let mut current = ("UTC", TimeZone::UTC);
+            map_rows::<Int64Array, i64>(args, |row| {
+                if names.value(row) != current.0 {
+                    current = (names.value(row), time_zone(names.value(row))?);
+                }
+                let (zone, micros) = (&current.1, values.value(row));
+                if is_local {
+                    // PostgreSQL resolves both skipped and repeated local times to the later instant.
+                    let instant = zone
+                        .to_ambiguous_timestamp(to_civil(micros)?)
+                        .later()
+                        .map_err(|_| overflow())?;
+                    return Ok(instant.as_microsecond());
+                }
+                // Truncating a negative instant toward zero could move it across a transition.
+                let second =
+                    Timestamp::from_second(micros.div_euclid(SECOND_US)).map_err(|_| overflow())?;
+                Ok(micros + i64::from(zone.to_offset(second).seconds()) * SECOND_US)
+            })
+        },
+    )
 }
 
 /// Looks up a zone by its full name. PostgreSQL reads abbreviations and offsets differently from the IANA database.
@@ -321,10 +463,15 @@ fn time_zone(name: &str) -> Result<TimeZone> {
     if name.eq_ignore_ascii_case("UTC") || name.eq_ignore_ascii_case("GMT") {
         return Ok(TimeZone::UTC);
     }
-    TimeZone::get(name).ok().filter(|_| name.contains('/')).ok_or_else(|| {
-        let message = format!("time zone \"{name}\" not recognized. Use UTC or a name such as Europe/Berlin.");
-        sql_error(INVALID_PARAMETER, message)
-    })
+    TimeZone::get(name)
+        .ok()
+        .filter(|_| name.contains('/'))
+        .ok_or_else(|| {
+            let message = format!(
+                "time zone \"{name}\" not recognized. Use UTC or a name such as Europe/Berlin."
+            );
+            sql_error(INVALID_PARAMETER, message)
+        })
 }
 
 /// Computes `age(end, start)`: the difference of two timestamps in years, months, days and time.
@@ -335,7 +482,8 @@ pub(super) fn age(args: &[ArrayRef]) -> Result<ArrayRef> {
         let (later, earlier) = (to_civil(end.max(start))?, to_civil(end.min(start))?);
         let mut micros = time_micros(later.time()) - time_micros(earlier.time());
         let mut days = i64::from(later.day() - earlier.day());
-        let mut months = i64::from(later.year() - earlier.year()) * 12 + i64::from(later.month() - earlier.month());
+        let mut months = i64::from(later.year() - earlier.year()) * 12
+            + i64::from(later.month() - earlier.month());
         if micros < 0 {
             micros += DAY_US;
             days -= 1;

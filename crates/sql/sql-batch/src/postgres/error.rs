@@ -44,12 +44,18 @@ impl fmt::Display for SqlError {
 impl std::error::Error for SqlError {}
 
 pub(super) fn sql_error(sqlstate: &'static str, message: impl Into<String>) -> DataFusionError {
-    DataFusionError::External(Box::new(SqlError { sqlstate, message: message.into() }))
+    DataFusionError::External(Box::new(SqlError {
+        sqlstate,
+        message: message.into(),
+    }))
 }
 
 /// Rejects valid PostgreSQL that would otherwise return a different result.
 pub(super) fn unsupported<T>(feature: &str, advice: &str) -> Result<T> {
-    Err(sql_error(NOT_SUPPORTED, format!("{feature} is not supported. {advice}")))
+    Err(sql_error(
+        NOT_SUPPORTED,
+        format!("{feature} is not supported. {advice}"),
+    ))
 }
 
 pub(super) fn division_by_zero() -> DataFusionError {
@@ -59,10 +65,15 @@ pub(super) fn division_by_zero() -> DataFusionError {
 /// Returns the SQLSTATE code that PostgreSQL reports for the same failure, or the closest one.
 pub(crate) fn sqlstate(error: &DataFusionError) -> &'static str {
     let by_text = |text: &str, default: &'static str| {
-        CODES_BY_TEXT.iter().find(|(part, _)| text.contains(*part)).map_or(default, |(_, code)| *code)
+        CODES_BY_TEXT
+            .iter()
+            .find(|(part, _)| text.contains(*part))
+            .map_or(default, |(_, code)| *code)
     };
     match error.find_root() {
-        DataFusionError::External(inner) => inner.downcast_ref::<SqlError>().map_or("58000", |inner| inner.sqlstate),
+        DataFusionError::External(inner) => inner
+            .downcast_ref::<SqlError>()
+            .map_or("58000", |inner| inner.sqlstate),
         DataFusionError::ArrowError(inner, _) => match inner.as_ref() {
             ArrowError::DivideByZero => DIVISION_BY_ZERO,
             ArrowError::ArithmeticOverflow(_) => OUT_OF_RANGE,

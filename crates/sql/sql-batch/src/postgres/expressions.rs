@@ -11,7 +11,9 @@ use super::{aggregates, arrays, functions, numbers, strings, subqueries};
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::expr::InList;
-use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr, RawFieldAccessExpr, RawScalarExpr};
+use datafusion::logical_expr::planner::{
+    ExprPlanner, PlannerResult, RawBinaryExpr, RawFieldAccessExpr, RawScalarExpr,
+};
 use datafusion::logical_expr::{Between, Case, Expr, Like, Operator};
 
 /// The function that marks an expression for [`PostgresExpressions`].
@@ -21,7 +23,11 @@ pub(super) const RESOLVE: &str = "resolve_types";
 pub(super) struct PostgresExpressions;
 
 impl ExprPlanner for PostgresExpressions {
-    fn plan_binary_op(&self, raw: RawBinaryExpr, schema: &DFSchema) -> Result<PlannerResult<RawBinaryExpr>> {
+    fn plan_binary_op(
+        &self,
+        raw: RawBinaryExpr,
+        schema: &DFSchema,
+    ) -> Result<PlannerResult<RawBinaryExpr>> {
         operators::plan(raw, schema)
     }
 
@@ -33,13 +39,22 @@ impl ExprPlanner for PostgresExpressions {
         arrays::plan_subscript(raw, schema)
     }
 
-    fn plan_scalar(&self, raw: RawScalarExpr, schema: &DFSchema) -> Result<PlannerResult<RawScalarExpr>> {
+    fn plan_scalar(
+        &self,
+        raw: RawScalarExpr,
+        schema: &DFSchema,
+    ) -> Result<PlannerResult<RawScalarExpr>> {
         if raw.func.name() == RESOLVE {
             let [expr]: [Expr; 1] = exactly(raw.args)?;
             resolve(expr.unalias(), schema).map(PlannerResult::Planned)
         } else if matches!(raw.func.name(), arrays::ANY | arrays::ALL) && raw.args.len() == 3 {
-            let args = raw.args.into_iter().map(|arg| Typed::of(arg, schema)).collect::<Result<_>>()?;
-            arrays::compare_elements(raw.func.name() == arrays::ALL, args, schema).map(PlannerResult::Planned)
+            let args = raw
+                .args
+                .into_iter()
+                .map(|arg| Typed::of(arg, schema))
+                .collect::<Result<_>>()?;
+            arrays::compare_elements(raw.func.name() == arrays::ALL, args, schema)
+                .map(PlannerResult::Planned)
         } else if functions::is_planned(raw.func.name()) {
             functions::plan(&raw.func, raw.args, schema).map(PlannerResult::Planned)
         } else {
@@ -54,19 +69,38 @@ fn resolve(expr: Expr, schema: &DFSchema) -> Result<Expr> {
         Expr::Literal(value, _) => number(value)?,
         Expr::Cast(cast) => arrays::cast(typed(*cast.expr)?, cast.field.data_type(), schema)?.expr,
         Expr::Negative(value) => match typed(*value)? {
-            value if value.kind() == Kind::Unknown => numbers::negate(value.cast(&DataType::Int32)?).expr,
+            value if value.kind() == Kind::Unknown => {
+                numbers::negate(value.cast(&DataType::Int32)?).expr
+            }
             value => numbers::negate(value).expr,
         },
-        Expr::BinaryExpr(binary) if matches!(binary.op, Operator::IsDistinctFrom | Operator::IsNotDistinctFrom) => {
+        Expr::BinaryExpr(binary)
+            if matches!(
+                binary.op,
+                Operator::IsDistinctFrom | Operator::IsNotDistinctFrom
+            ) =>
+        {
             compare(typed(*binary.left)?, binary.op, typed(*binary.right)?)?
         }
         Expr::Between(between) => {
-            let values = vec![typed(*between.expr)?, typed(*between.low)?, typed(*between.high)?];
+            let values = vec![
+                typed(*between.expr)?,
+                typed(*between.low)?,
+                typed(*between.high)?,
+            ];
             let [value, low, high] = exactly(comparable(values)?)?;
-            Expr::Between(Between::new(Box::new(value), between.negated, Box::new(low), Box::new(high)))
+            Expr::Between(Between::new(
+                Box::new(value),
+                between.negated,
+                Box::new(low),
+                Box::new(high),
+            ))
         }
         Expr::InList(list) => {
-            let values = std::iter::once(*list.expr).chain(list.list).map(typed).collect::<Result<Vec<_>>>()?;
+            let values = std::iter::once(*list.expr)
+                .chain(list.list)
+                .map(typed)
+                .collect::<Result<Vec<_>>>()?;
             let mut values = comparable(values)?;
             let value = values.remove(0);
             Expr::InList(InList::new(Box::new(value), values, list.negated))
@@ -85,7 +119,9 @@ fn resolve(expr: Expr, schema: &DFSchema) -> Result<Expr> {
         Expr::AggregateFunction(ref call) => {
             aggregates::plan(expr.clone(), call.func.name(), &call.params.args, schema)?
         }
-        Expr::WindowFunction(ref call) => aggregates::plan(expr.clone(), call.fun.name(), &call.params.args, schema)?,
+        Expr::WindowFunction(ref call) => {
+            aggregates::plan(expr.clone(), call.fun.name(), &call.params.args, schema)?
+        }
         other => other,
     })
 }
@@ -94,13 +130,19 @@ fn resolve(expr: Expr, schema: &DFSchema) -> Result<Expr> {
 fn number(value: ScalarValue) -> Result<Expr> {
     let text = match value {
         ScalarValue::Int64(Some(number)) => {
-            let narrow = i32::try_from(number).map_or(value, |number| ScalarValue::Int32(Some(number)));
+            let narrow =
+                i32::try_from(number).map_or(value, |number| ScalarValue::Int32(Some(number)));
             return Ok(Expr::Literal(narrow, None));
         }
         ScalarValue::UInt64(Some(number)) => number.to_string(),
-        ScalarValue::Decimal128(Some(number), _, scale) if scale < 0 => format!("{number}e{}", scale.unsigned_abs()),
+        ScalarValue::Decimal128(Some(number), _, scale) if scale < 0 => {
+            format!("{number}e{}", scale.unsigned_abs())
+        }
         ScalarValue::Decimal256(..) => {
-            return unsupported("a number with more than 38 digits", "Quote it and cast it to double precision.");
+            return unsupported(
+                "a number with more than 38 digits",
+                "Quote it and cast it to double precision.",
+            );
         }
         other => return Ok(Expr::Literal(other, None)),
     };
@@ -120,16 +162,26 @@ fn resolve_case(case: Case, schema: &DFSchema) -> Result<Expr> {
         Some(operand) => {
             tests.push(Typed::of(*operand, schema)?);
             let mut tests = comparable(tests)?;
-            tests.iter_mut().for_each(|test| numbers::merge_zeros(test, schema));
+            tests
+                .iter_mut()
+                .for_each(|test| numbers::merge_zeros(test, schema));
             (tests.pop().map(Box::new), tests)
         }
         None => {
-            let conditions = tests.into_iter().map(|test| Ok(test.coerce(&DataType::Boolean)?.expr));
+            let conditions = tests
+                .into_iter()
+                .map(|test| Ok(test.coerce(&DataType::Boolean)?.expr));
             (None, conditions.collect::<Result<Vec<Expr>>>()?)
         }
     };
-    let mut results = unify(results)?.into_iter().map(|result| Box::new(result.expr));
-    let branches = tests.into_iter().map(Box::new).zip(results.by_ref()).collect();
+    let mut results = unify(results)?
+        .into_iter()
+        .map(|result| Box::new(result.expr));
+    let branches = tests
+        .into_iter()
+        .map(Box::new)
+        .zip(results.by_ref())
+        .collect();
     Ok(Expr::Case(Case::new(operand, branches, results.next())))
 }
 
@@ -139,7 +191,15 @@ fn resolve_like(like: Like, schema: &DFSchema) -> Result<Expr> {
     let pattern = match (pattern.as_str(), like.escape_char.unwrap_or('\\')) {
         (Some(text), escape) => strings::like_pattern(text, escape)?,
         (None, '\\') => pattern.clone(),
-        (None, _) => return unsupported("ESCAPE with a variable pattern", "Escape with a backslash."),
+        (None, _) => {
+            return unsupported("ESCAPE with a variable pattern", "Escape with a backslash.");
+        }
     };
-    Ok(Expr::Like(Like::new(like.negated, Box::new(value.expr), Box::new(pattern.expr), None, like.case_insensitive)))
+    Ok(Expr::Like(Like::new(
+        like.negated,
+        Box::new(value.expr),
+        Box::new(pattern.expr),
+        None,
+        like.case_insensitive,
+    )))
 }

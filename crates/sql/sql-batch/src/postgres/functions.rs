@@ -39,17 +39,26 @@ const APPROXIMATE_SCALE: i32 = 16;
 
 /// Returns whether DataFusion's function of this name is available to queries.
 pub(super) fn is_allowed(name: &str) -> bool {
-    UNCHANGED.split(' ').chain(ADAPTED.split(' ')).any(|allowed| allowed == name)
+    UNCHANGED
+        .split(' ')
+        .chain(ADAPTED.split(' '))
+        .any(|allowed| allowed == name)
 }
 
 /// Returns whether [`plan`] handles the calls of this function.
 pub(super) fn is_planned(name: &str) -> bool {
-    ADAPTED.split(' ').chain(IMPLEMENTED.split(' ')).any(|planned| planned == name)
+    ADAPTED
+        .split(' ')
+        .chain(IMPLEMENTED.split(' '))
+        .any(|planned| planned == name)
 }
 
 pub(super) fn plan(function: &ScalarUDF, args: Vec<Expr>, schema: &DFSchema) -> Result<Expr> {
     let name = function.name();
-    let args = args.into_iter().map(|arg| Typed::of(arg, schema)).collect::<Result<Vec<_>>>()?;
+    let args = args
+        .into_iter()
+        .map(|arg| Typed::of(arg, schema))
+        .collect::<Result<Vec<_>>>()?;
     let planned = if is_allowed(name) {
         adapted(function, &args, schema)?
     } else if let Some(planned) = math(name, &args)? {
@@ -61,7 +70,10 @@ pub(super) fn plan(function: &ScalarUDF, args: Vec<Expr>, schema: &DFSchema) -> 
     };
     planned.ok_or_else(|| {
         let types: Vec<String> = args.iter().map(|arg| type_name(&arg.ty)).collect();
-        let message = format!("function {name}({}) does not exist. Check the argument types.", types.join(", "));
+        let message = format!(
+            "function {name}({}) does not exist. Check the argument types.",
+            types.join(", ")
+        );
         sql_error(UNDEFINED_FUNCTION, message)
     })
 }
@@ -77,43 +89,72 @@ fn exprs(values: Vec<Typed>) -> Vec<Expr> {
 
 /// Applies implicit casts to the types of the parameters.
 fn coerce_all(args: &[Typed], parameters: &[DataType]) -> Result<Vec<Typed>> {
-    args.iter().zip(parameters).map(|(arg, ty)| arg.clone().coerce(ty)).collect()
+    args.iter()
+        .zip(parameters)
+        .map(|(arg, ty)| arg.clone().coerce(ty))
+        .collect()
 }
 
 fn adapted(function: &ScalarUDF, args: &[Typed], schema: &DFSchema) -> Result<Option<Expr>> {
     use DataType::Int64;
-    let has_intervals =
-        || args.iter().try_fold(false, |found, arg| intervals::compares_by_length(&arg.ty).map(|is| found || is));
+    let has_intervals = || {
+        args.iter().try_fold(false, |found, arg| {
+            intervals::compares_by_length(&arg.ty).map(|is| found || is)
+        })
+    };
     let converted = match (function.name(), args) {
         ("now", []) => return Ok(Some(Typed::of(function.call(Vec::new()), schema)?.expr)),
         ("array_length", [_]) => args.to_vec(),
         ("array_length", [_, _]) => {
-            let length = Typed::of(function.call(exprs(args.to_vec())), schema)?.arrow_cast(&DataType::Int32);
+            let length = Typed::of(function.call(exprs(args.to_vec())), schema)?
+                .arrow_cast(&DataType::Int32);
             return Ok(Some(nullif(length.expr, lit(0_i32))));
         }
         ("nullif", [a, b]) if a.kind() == Kind::Float || b.kind() == Kind::Float => {
-            return Ok(Some(numbers::float_nullif(exactly(unify(args.to_vec())?)?).expr));
+            return Ok(Some(
+                numbers::float_nullif(exactly(unify(args.to_vec())?)?).expr,
+            ));
         }
-        ("nullif", [_, _]) if has_intervals()? => return Ok(Some(intervals::nullif(unify(args.to_vec())?).expr)),
+        ("nullif", [_, _]) if has_intervals()? => {
+            return Ok(Some(intervals::nullif(unify(args.to_vec())?).expr));
+        }
         (name @ ("greatest" | "least"), _) if has_intervals()? => {
             return Ok(Some(intervals::extreme(name, unify(args.to_vec())?).expr));
         }
-        ("coalesce" | "greatest" | "least", [_, ..]) | ("nullif" | "nvl", [_, _]) => unify(args.to_vec())?,
+        ("coalesce" | "greatest" | "least", [_, ..]) | ("nullif" | "nvl", [_, _]) => {
+            unify(args.to_vec())?
+        }
         ("abs", [value]) if value.kind().is_number() => args.to_vec(),
-        ("concat" | "concat_ws", [_, ..]) => args.iter().cloned().map(output_text).collect::<Result<Vec<_>>>()?,
+        ("concat" | "concat_ws", [_, ..]) => args
+            .iter()
+            .cloned()
+            .map(output_text)
+            .collect::<Result<Vec<_>>>()?,
         ("ascii" | "character_length" | "octet_length" | "reverse", [_])
         | ("btrim" | "ltrim" | "rtrim", [_] | [_, _])
         | ("starts_with" | "strpos", [_, _])
         | ("replace" | "translate", [_, _, _]) => coerce_all(args, &[TEXT, TEXT, TEXT])?,
-        ("left" | "right", [_, _]) | ("substr", [_, _] | [_, _, _]) => coerce_all(args, &[TEXT, Int64, Int64])?,
+        ("left" | "right", [_, _]) | ("substr", [_, _] | [_, _, _]) => {
+            coerce_all(args, &[TEXT, Int64, Int64])?
+        }
         ("split_part", [_, _, _]) => coerce_all(args, &[TEXT, TEXT, Int64])?,
         ("chr", [_]) => coerce_all(args, &[Int64])?,
-        ("regexp_like" | "regexp_match", [value, pattern, flags @ ..]) => {
-            regex_arguments(vec![value.clone().coerce(&TEXT)?, strings::regex(pattern.clone())?], flags)?
-        }
+        ("regexp_like" | "regexp_match", [value, pattern, flags @ ..]) => regex_arguments(
+            vec![
+                value.clone().coerce(&TEXT)?,
+                strings::regex(pattern.clone())?,
+            ],
+            flags,
+        )?,
         ("regexp_replace", [value, pattern, replacement, flags @ ..]) => {
-            let (pattern, replacement) = (strings::regex(pattern.clone())?, strings::replacement(replacement.clone())?);
-            regex_arguments(vec![value.clone().coerce(&TEXT)?, pattern, replacement], flags)?
+            let (pattern, replacement) = (
+                strings::regex(pattern.clone())?,
+                strings::replacement(replacement.clone())?,
+            );
+            regex_arguments(
+                vec![value.clone().coerce(&TEXT)?, pattern, replacement],
+                flags,
+            )?
         }
         _ => return Ok(None),
     };
@@ -126,7 +167,12 @@ fn regex_arguments(mut args: Vec<Typed>, flags: &[Typed]) -> Result<Vec<Typed>> 
         match flags.as_str() {
             Some("") => {}
             Some(flags @ ("g" | "i" | "gi" | "ig")) => args.push(text_literal(flags)),
-            _ => return unsupported("this argument of a regular expression function", "Use the flags 'g' and 'i'."),
+            _ => {
+                return unsupported(
+                    "this argument of a regular expression function",
+                    "Use the flags 'g' and 'i'.",
+                );
+            }
         }
     }
     Ok(args)
@@ -137,20 +183,39 @@ fn output_text(value: Typed) -> Result<Typed> {
     if value.kind() != Kind::Boolean {
         return value.cast(&TEXT);
     }
-    let expr = when(value.expr.clone(), text_literal("t").expr).when(!value.expr, text_literal("f").expr).end()?;
+    let expr = when(value.expr.clone(), text_literal("t").expr)
+        .when(!value.expr, text_literal("f").expr)
+        .end()?;
     Ok(Typed { expr, ty: TEXT })
 }
 
 fn text(name: &str, args: &[Typed]) -> Result<Option<Expr>> {
     use DataType::Int64;
     Ok(Some(match (name, args) {
-        ("substring", [value, pattern]) if pattern.kind() == Kind::Text || pattern.ty == DataType::Utf8 => {
-            let arguments = vec![value.clone().coerce(&TEXT)?, strings::regex(pattern.clone())?];
+        ("substring", [value, pattern])
+            if pattern.kind() == Kind::Text || pattern.ty == DataType::Utf8 =>
+        {
+            let arguments = vec![
+                value.clone().coerce(&TEXT)?,
+                strings::regex(pattern.clone())?,
+            ];
             array_element(regexp_match().call(exprs(arguments)), lit(1_i64))
         }
-        ("substring", [_, _] | [_, _, _]) => substr().call(exprs(coerce_all(args, &[TEXT, Int64, Int64])?)),
-        ("initcap" | "lower" | "upper", [value]) => strings::change_case(name, value.clone().coerce(&TEXT)?).expr,
-        ("repeat", [_, _]) => call(name, coerce_all(args, &[TEXT, Int64])?, TEXT, strings::repeat).expr,
+        ("substring", [_, _] | [_, _, _]) => {
+            substr().call(exprs(coerce_all(args, &[TEXT, Int64, Int64])?))
+        }
+        ("initcap" | "lower" | "upper", [value]) => {
+            strings::change_case(name, value.clone().coerce(&TEXT)?).expr
+        }
+        ("repeat", [_, _]) => {
+            call(
+                name,
+                coerce_all(args, &[TEXT, Int64])?,
+                TEXT,
+                strings::repeat,
+            )
+            .expr
+        }
         ("lpad" | "rpad", [_, _] | [_, _, _]) => {
             let mut args = coerce_all(args, &[TEXT, Int64, TEXT])?;
             args.resize(3, text_literal(" "));
@@ -164,10 +229,14 @@ fn text(name: &str, args: &[Typed]) -> Result<Option<Expr>> {
 fn math(name: &str, args: &[Typed]) -> Result<Option<Typed>> {
     let function: fn(f64, f64) -> f64 = match (name, args) {
         ("numeric", [value]) => return value.clone().into_numeric().map(Some),
-        ("mod", [left, right]) => return arithmetic(Arithmetic::Modulo, left.clone(), right.clone()).map(Some),
+        ("mod", [left, right]) => {
+            return arithmetic(Arithmetic::Modulo, left.clone(), right.clone()).map(Some);
+        }
         ("round", [value, places]) => return round(value, places, Rounding::Nearest).map(Some),
         ("trunc", [value, places]) => return round(value, places, Rounding::TowardZero).map(Some),
-        ("round" | "trunc" | "ceil" | "ceiling" | "floor", [value]) if value.kind() == Kind::Numeric => {
+        ("round" | "trunc" | "ceil" | "ceiling" | "floor", [value])
+            if value.kind() == Kind::Numeric =>
+        {
             let rounding = match name {
                 "round" => Rounding::Nearest,
                 "trunc" => Rounding::TowardZero,
@@ -180,13 +249,25 @@ fn math(name: &str, args: &[Typed]) -> Result<Option<Typed>> {
         ("trunc", [_]) => |x, _| x.trunc(),
         ("ceil" | "ceiling", [_]) => |x, _| x.ceil(),
         ("floor", [_]) => |x, _| x.floor(),
-        ("sign", [_]) => |x, _| if x == 0.0 || x.is_nan() { 0.0 } else { x.signum() },
+        ("sign", [_]) => |x, _| {
+            if x == 0.0 || x.is_nan() {
+                0.0
+            } else {
+                x.signum()
+            }
+        },
         ("sqrt", [_]) => |x, _| x.sqrt(),
         ("cbrt", [_]) => |x, _| x.cbrt(),
         ("exp", [_]) => |x, _| x.exp(),
         ("ln", [_]) => |x, _| x.ln(),
         ("log" | "log10", [_]) => |x, _| x.log10(),
-        ("log", [_, _]) => |base, x| if base > 0.0 { x.ln() / base.ln() } else { f64::NAN },
+        ("log", [_, _]) => |base, x| {
+            if base > 0.0 {
+                x.ln() / base.ln()
+            } else {
+                f64::NAN
+            }
+        },
         ("power" | "pow", [_, _]) => f64::powf,
         ("sin", [_]) => |x, _| x.sin(),
         ("cos", [_]) => |x, _| x.cos(),
@@ -201,79 +282,144 @@ fn math(name: &str, args: &[Typed]) -> Result<Option<Typed>> {
     };
     let has_decimals = args.iter().map(Typed::kind).max() == Some(Kind::Numeric);
     // The name also selects the check for underflow, which does not apply to decimals.
-    let label = if has_decimals { format!("numeric {name}") } else { name.to_owned() };
-    let result = numbers::float_function(&label, coerce_all(args, &[DataType::Float64, DataType::Float64])?, function);
+    let label = if has_decimals {
+        format!("numeric {name}")
+    } else {
+        name.to_owned()
+    };
+    let result = numbers::float_function(
+        &label,
+        coerce_all(args, &[DataType::Float64, DataType::Float64])?,
+        function,
+    );
     Ok(Some(match name {
         "sign" if has_decimals => result.cast(&decimal_type(1, 0))?,
         "log" if args.len() == 2 => approximate(result)?,
-        "sqrt" | "exp" | "ln" | "log" | "log10" | "power" | "pow" if has_decimals => approximate(result)?,
+        "sqrt" | "exp" | "ln" | "log" | "log10" | "power" | "pow" if has_decimals => {
+            approximate(result)?
+        }
         _ => result,
     }))
 }
 
 /// Rounds to a number of places. PostgreSQL has no such function for floats; here they are rounded as decimals.
 fn round(value: &Typed, places: &Typed, rounding: Rounding) -> Result<Typed> {
-    let Expr::Literal(ScalarValue::Int32(Some(places)), _) = places.clone().coerce(&DataType::Int32)?.expr else {
-        return unsupported("rounding to a variable number of places", "Use an integer literal.");
+    let Expr::Literal(ScalarValue::Int32(Some(places)), _) =
+        places.clone().coerce(&DataType::Int32)?.expr
+    else {
+        return unsupported(
+            "rounding to a variable number of places",
+            "Use an integer literal.",
+        );
     };
     let places = places.clamp(-MAX_DIGITS, MAX_DIGITS);
     match value.kind() {
-        Kind::Float => numbers::round_decimal(approximate(value.clone())?, places, rounding).cast(&DataType::Float64),
+        Kind::Float => numbers::round_decimal(approximate(value.clone())?, places, rounding)
+            .cast(&DataType::Float64),
         Kind::Text => value.clone().coerce(&decimal_type(MAX_DIGITS, 0)),
-        _ => Ok(numbers::round_decimal(value.clone().into_numeric()?, places, rounding)),
+        _ => Ok(numbers::round_decimal(
+            value.clone().into_numeric()?,
+            places,
+            rounding,
+        )),
     }
 }
 
 /// Converts a date or an unknown value to `timestamptz`, the preferred type of its category.
 fn timestamp(value: &Typed) -> Result<Typed> {
-    if value.kind() == Kind::Timestamp { Ok(value.clone()) } else { value.clone().coerce(&timestamptz()) }
+    if value.kind() == Kind::Timestamp {
+        Ok(value.clone())
+    } else {
+        value.clone().coerce(&timestamptz())
+    }
 }
 
 fn constant<'a>(function: &str, value: &'a Typed) -> Result<&'a str> {
     match value.as_str() {
         Some(text) => Ok(text),
-        None => unsupported(&format!("a variable unit or template in {function}"), "Use a string literal."),
+        None => unsupported(
+            &format!("a variable unit or template in {function}"),
+            "Use a string literal.",
+        ),
     }
 }
 
 fn date_and_time(name: &str, args: &[Typed]) -> Result<Option<Typed>> {
     Ok(Some(match (name, args) {
         ("extract", [field, value]) => extract(constant(name, field)?, value)?,
-        ("date_part", [field, value]) => extract(constant(name, field)?, value)?.cast(&DataType::Float64)?,
-        ("date_trunc", [unit, value]) => datetime::truncate(constant(name, unit)?, timestamp(value)?)?,
+        ("date_part", [field, value]) => {
+            extract(constant(name, field)?, value)?.cast(&DataType::Float64)?
+        }
+        ("date_trunc", [unit, value]) => {
+            datetime::truncate(constant(name, unit)?, timestamp(value)?)?
+        }
         ("date", [value]) => value.clone().cast(&DataType::Date32)?,
         ("date_bin", [stride, value, origin]) => {
             let [value, origin] = exactly(unify(vec![value.clone(), origin.clone()])?)?;
-            datetime::date_bin(stride.clone().coerce(&INTERVAL)?, timestamp(&value)?, timestamp(&origin)?)
+            datetime::date_bin(
+                stride.clone().coerce(&INTERVAL)?,
+                timestamp(&value)?,
+                timestamp(&origin)?,
+            )
         }
-        ("timezone", [zone, value]) => datetime::at_time_zone(zone.clone().coerce(&TEXT)?, timestamp(value)?),
-        ("age", [end, start]) => call(name, vec![timestamp(end)?, timestamp(start)?], INTERVAL, datetime::age),
+        ("timezone", [zone, value]) => {
+            datetime::at_time_zone(zone.clone().coerce(&TEXT)?, timestamp(value)?)
+        }
+        ("age", [end, start]) => call(
+            name,
+            vec![timestamp(end)?, timestamp(start)?],
+            INTERVAL,
+            datetime::age,
+        ),
         ("make_date", [_, _, _]) => {
             let parts = coerce_all(args, &[DataType::Int64, DataType::Int64, DataType::Int64])?;
             call(name, parts, DataType::Date32, |args| {
-                let (years, months, days) = (integers(&args[0])?, integers(&args[1])?, integers(&args[2])?);
+                let (years, months, days) = (
+                    integers(&args[0])?,
+                    integers(&args[1])?,
+                    integers(&args[2])?,
+                );
                 map_rows::<Int64Array, i64>(args, |row| {
-                    Ok(datetime::midnight(years.value(row), months.value(row), days.value(row))? / DAY_US)
+                    Ok(
+                        datetime::midnight(years.value(row), months.value(row), days.value(row))?
+                            / DAY_US,
+                    )
                 })
             })
         }
-        ("to_timestamp", [_]) => call(name, coerce_all(args, &[DataType::Float64])?, timestamptz(), |args| {
-            let seconds = args[0].as_primitive::<Float64Type>();
-            map_rows::<Int64Array, i64>(args, |row| {
-                let (whole, fraction) = (seconds.value(row).trunc(), seconds.value(row).fract());
-                let micros = (whole.abs() < 9e12).then(|| whole as i64 * 1_000_000 + (fraction * 1e6).round() as i64);
-                micros.ok_or_else(datetime::overflow)
-            })
-        }),
+        ("to_timestamp", [_]) => call(
+            name,
+            coerce_all(args, &[DataType::Float64])?,
+            timestamptz(),
+            |args| {
+                let seconds = args[0].as_primitive::<Float64Type>();
+                map_rows::<Int64Array, i64>(args, |row| {
+                    let (whole, fraction) =
+                        (seconds.value(row).trunc(), seconds.value(row).fract());
+                    let micros = (whole.abs() < 9e12)
+                        .then(|| whole as i64 * 1_000_000 + (fraction * 1e6).round() as i64);
+                    micros.ok_or_else(datetime::overflow)
+                })
+            },
+        ),
         ("to_timestamp", [_, template]) => parse_with_template(args, constant(name, template)?)?,
-        ("to_date", [_, template]) => parse_with_template(args, constant(name, template)?)?.cast(&DataType::Date32)?,
+        ("to_date", [_, template]) => {
+            parse_with_template(args, constant(name, template)?)?.cast(&DataType::Date32)?
+        }
         ("to_char", [value, template]) if value.kind().has_date() => {
             let parsed = Template::parse(constant(name, template)?)?;
             let zone = if value.ty == TIMESTAMP { "" } else { "UTC" };
-            call(name, vec![timestamp(value)?, template.clone().coerce(&TEXT)?], TEXT, move |args| {
-                let values = integers(&args[0])?;
-                map_rows::<StringViewArray, String>(args, |row| parsed.format(values.value(row), zone))
-            })
+            call(
+                name,
+                vec![timestamp(value)?, template.clone().coerce(&TEXT)?],
+                TEXT,
+                move |args| {
+                    let values = integers(&args[0])?;
+                    map_rows::<StringViewArray, String>(args, |row| {
+                        parsed.format(values.value(row), zone)
+                    })
+                },
+            )
         }
         _ => return Ok(None),
     }))
@@ -290,8 +436,13 @@ fn extract(field: &str, value: &Typed) -> Result<Typed> {
 
 fn parse_with_template(args: &[Typed], template: &str) -> Result<Typed> {
     let template = Template::parse(template)?;
-    Ok(call("to_timestamp", coerce_all(args, &[TEXT, TEXT])?, timestamptz(), move |args| {
-        let texts = args[0].as_string_view();
-        map_rows::<Int64Array, i64>(args, |row| template.read(texts.value(row)))
-    }))
+    Ok(call(
+        "to_timestamp",
+        coerce_all(args, &[TEXT, TEXT])?,
+        timestamptz(),
+        move |args| {
+            let texts = args[0].as_string_view();
+            map_rows::<Int64Array, i64>(args, |row| template.read(texts.value(row)))
+        },
+    ))
 }

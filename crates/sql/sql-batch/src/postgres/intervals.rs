@@ -4,7 +4,9 @@
 use super::datetime::{DAY_US, INTERVAL};
 use super::error::unsupported;
 use super::kernel::{Typed, call};
-use datafusion::arrow::array::{Array, ArrayRef, AsArray, IntervalMonthDayNanoArray, PrimitiveArray};
+use datafusion::arrow::array::{
+    Array, ArrayRef, AsArray, IntervalMonthDayNanoArray, PrimitiveArray,
+};
 use datafusion::arrow::datatypes::{
     DataType, Decimal128Type, Decimal256Type, IntervalMonthDayNano, IntervalMonthDayNanoType, i256,
 };
@@ -21,7 +23,8 @@ const LENGTH: DataType = DataType::Decimal128(24, 0);
 const ENCODED: DataType = DataType::Decimal256(76, 0);
 
 fn length_us(value: IntervalMonthDayNano) -> i128 {
-    (i128::from(value.months) * 30 + i128::from(value.days)) * i128::from(DAY_US) + i128::from(value.nanoseconds / 1000)
+    (i128::from(value.months) * 30 + i128::from(value.days)) * i128::from(DAY_US)
+        + i128::from(value.nanoseconds / 1000)
 }
 
 fn intervals(array: &ArrayRef) -> &PrimitiveArray<IntervalMonthDayNanoType> {
@@ -31,7 +34,9 @@ fn intervals(array: &ArrayRef) -> &PrimitiveArray<IntervalMonthDayNanoType> {
 fn contains_interval(ty: &DataType) -> bool {
     match ty {
         DataType::List(field) | DataType::Map(field, _) => contains_interval(field.data_type()),
-        DataType::Struct(fields) => fields.iter().any(|field| contains_interval(field.data_type())),
+        DataType::Struct(fields) => fields
+            .iter()
+            .any(|field| contains_interval(field.data_type())),
         other => *other == INTERVAL,
     }
 }
@@ -39,7 +44,10 @@ fn contains_interval(ty: &DataType) -> bool {
 /// Returns whether values of type `ty` are compared by their length. Fails if `ty` has intervals nested in it.
 pub(super) fn compares_by_length(ty: &DataType) -> Result<bool> {
     if *ty != INTERVAL && contains_interval(ty) {
-        return unsupported("comparing arrays, maps or structs of intervals", "Use EXTRACT(epoch FROM ..) of each.");
+        return unsupported(
+            "comparing arrays, maps or structs of intervals",
+            "Use EXTRACT(epoch FROM ..) of each.",
+        );
     }
     Ok(*ty == INTERVAL)
 }
@@ -51,9 +59,21 @@ pub(super) fn is_interval_key(key: &Expr, schema: &DFSchema) -> Result<bool> {
 
 /// Returns the length of an interval in microseconds.
 pub(super) fn length(interval: Expr) -> Expr {
-    let length = call("interval_length", vec![Typed { expr: interval, ty: INTERVAL }], LENGTH, |args| {
-        Ok(Arc::new(intervals(&args[0]).unary::<_, Decimal128Type>(length_us).with_data_type(LENGTH)))
-    });
+    let length = call(
+        "interval_length",
+        vec![Typed {
+            expr: interval,
+            ty: INTERVAL,
+        }],
+        LENGTH,
+        |args| {
+            Ok(Arc::new(
+                intervals(&args[0])
+                    .unary::<_, Decimal128Type>(length_us)
+                    .with_data_type(LENGTH),
+            ))
+        },
+    );
     length.expr
 }
 
@@ -67,25 +87,53 @@ pub(super) fn use_length(key: &mut Expr, schema: &DFSchema) -> Result<()> {
 
 /// Converts an interval to a number for `min` and `max`. The high half is the length, and the low half has the fields.
 pub(super) fn encode(interval: Expr) -> Expr {
-    let encoded = call("encode_interval", vec![Typed { expr: interval, ty: INTERVAL }], ENCODED, |args| {
-        let numbers = intervals(&args[0]).unary::<_, Decimal256Type>(|value| {
-            let (months, days) = (u128::from(value.months.cast_unsigned()), u128::from(value.days.cast_unsigned()));
-            let fields = (months << 96) | (days << 64) | u128::from(value.nanoseconds.cast_unsigned());
-            i256::from_parts(fields, length_us(value))
-        });
-        Ok(Arc::new(numbers.with_data_type(ENCODED)))
-    });
+    let encoded = call(
+        "encode_interval",
+        vec![Typed {
+            expr: interval,
+            ty: INTERVAL,
+        }],
+        ENCODED,
+        |args| {
+            let numbers = intervals(&args[0]).unary::<_, Decimal256Type>(|value| {
+                let (months, days) = (
+                    u128::from(value.months.cast_unsigned()),
+                    u128::from(value.days.cast_unsigned()),
+                );
+                let fields =
+                    (months << 96) | (days << 64) | u128::from(value.nanoseconds.cast_unsigned());
+                i256::from_parts(fields, length_us(value))
+            });
+            Ok(Arc::new(numbers.with_data_type(ENCODED)))
+        },
+    );
     encoded.expr
 }
 
 /// Reverses [`encode`].
 pub(super) fn decode(number: Expr) -> Expr {
-    let decoded = call("decode_interval", vec![Typed { expr: number, ty: ENCODED }], INTERVAL, |args| {
-        Ok(Arc::new(args[0].as_primitive::<Decimal256Type>().unary::<_, IntervalMonthDayNanoType>(|number| {
-            let (fields, _) = number.to_parts();
-            IntervalMonthDayNano::new((fields >> 96) as i32, (fields >> 64) as i32, fields as i64)
-        })))
-    });
+    let decoded = call(
+        "decode_interval",
+        vec![Typed {
+            expr: number,
+            ty: ENCODED,
+        }],
+        INTERVAL,
+        |args| {
+            Ok(Arc::new(
+                args[0]
+                    .as_primitive::<Decimal256Type>()
+                    .unary::<_, IntervalMonthDayNanoType>(|number| {
+                        let (fields, _) = number.to_parts();
+                        IntervalMonthDayNano::new(
+                            (fields >> 96) as i32,
+                            (fields >> 64) as i32,
+                            fields as i64,
+                        )
+                    }),
+            ))
+        },
+    );
     decoded.expr
 }
 
@@ -95,7 +143,9 @@ pub(super) fn extreme(name: &str, args: Vec<Typed>) -> Typed {
     call(name, args, INTERVAL, move |args| {
         let extremes = (0..args[0].len()).map(|row| {
             let present = args.iter().filter(|arg| arg.is_valid(row));
-            present.map(|arg| intervals(arg).value(row)).min_by_key(|value| sign * length_us(*value))
+            present
+                .map(|arg| intervals(arg).value(row))
+                .min_by_key(|value| sign * length_us(*value))
         });
         Ok(Arc::new(extremes.collect::<IntervalMonthDayNanoArray>()))
     })
@@ -105,7 +155,9 @@ pub(super) fn extreme(name: &str, args: Vec<Typed>) -> Typed {
 pub(super) fn nullif(args: Vec<Typed>) -> Typed {
     call("nullif", args, INTERVAL, |args| {
         let pairs = intervals(&args[0]).iter().zip(intervals(&args[1]));
-        let kept = pairs.map(|(value, other)| value.filter(|value| other.map(length_us) != Some(length_us(*value))));
+        let kept = pairs.map(|(value, other)| {
+            value.filter(|value| other.map(length_us) != Some(length_us(*value)))
+        });
         Ok(Arc::new(kept.collect::<IntervalMonthDayNanoArray>()))
     })
 }
@@ -114,9 +166,15 @@ pub(super) fn nullif(args: Vec<Typed>) -> Typed {
 pub(super) fn group_by_length(aggregate: Aggregate) -> Result<Transformed<LogicalPlan>> {
     let schema = Arc::clone(aggregate.input.schema());
     let mut keys = Vec::new();
-    for (position, key) in grouping_set_to_exprlist(&aggregate.group_expr)?.into_iter().enumerate() {
+    for (position, key) in grouping_set_to_exprlist(&aggregate.group_expr)?
+        .into_iter()
+        .enumerate()
+    {
         if is_interval_key(key, &schema)? {
-            keys.push((position, max(encode(key.clone())).alias(format!("interval key {position}"))));
+            keys.push((
+                position,
+                max(encode(key.clone())).alias(format!("interval key {position}")),
+            ));
         }
     }
     if keys.is_empty() {
@@ -128,13 +186,23 @@ pub(super) fn group_by_length(aggregate: Aggregate) -> Result<Transformed<Logica
         Expr::GroupingSet(_) => Ok(group.map_children(convert)?.data),
         key => Ok(convert(key)?.data),
     });
-    let calls = aggregate.aggr_expr.into_iter().chain(keys.iter().map(|(_, call)| call.clone())).collect();
+    let calls = aggregate
+        .aggr_expr
+        .into_iter()
+        .chain(keys.iter().map(|(_, call)| call.clone()))
+        .collect();
     let grouped = Aggregate::try_new(aggregate.input, groups.collect::<Result<_>>()?, calls)?;
-    let mut columns: Vec<Expr> = grouped.schema.columns().into_iter().map(Expr::Column).collect();
+    let mut columns: Vec<Expr> = grouped
+        .schema
+        .columns()
+        .into_iter()
+        .map(Expr::Column)
+        .collect();
     for ((position, _), encoded) in keys.into_iter().zip(columns.split_off(names.len())) {
         // The length is NULL in a grouping set that omits this key.
         let key = when(columns[position].clone().is_not_null(), decode(encoded)).end()?;
-        columns[position] = key.alias_qualified(names[position].relation.clone(), &names[position].name);
+        columns[position] =
+            key.alias_qualified(names[position].relation.clone(), &names[position].name);
     }
     let projection = Projection::try_new(columns, Arc::new(LogicalPlan::Aggregate(grouped)))?;
     Ok(Transformed::yes(LogicalPlan::Projection(projection)))

@@ -22,7 +22,10 @@ pub(super) struct Typed {
 
 impl Typed {
     pub(super) fn literal(value: ScalarValue) -> Typed {
-        Typed { ty: value.data_type(), expr: Expr::Literal(value, None) }
+        Typed {
+            ty: value.data_type(),
+            expr: Expr::Literal(value, None),
+        }
     }
 
     /// Returns the value of a string literal.
@@ -44,16 +47,31 @@ pub(super) fn call(
     returns: DataType,
     body: impl Fn(&[ArrayRef]) -> Result<ArrayRef> + Send + Sync + 'static,
 ) -> Typed {
-    let (exprs, types): (Vec<Expr>, Vec<DataType>) = args.into_iter().map(|arg| (arg.expr, arg.ty)).unzip();
+    let (exprs, types): (Vec<Expr>, Vec<DataType>) =
+        args.into_iter().map(|arg| (arg.expr, arg.ty)).unzip();
     let signature = Signature::exact(types, Volatility::Immutable);
-    let kernel = Kernel { name: name.to_owned(), signature, returns: returns.clone(), body: Box::new(body) };
-    Typed { expr: ScalarUDF::new_from_impl(kernel).call(exprs), ty: returns }
+    let kernel = Kernel {
+        name: name.to_owned(),
+        signature,
+        returns: returns.clone(),
+        body: Box::new(body),
+    };
+    Typed {
+        expr: ScalarUDF::new_from_impl(kernel).call(exprs),
+        ty: returns,
+    }
 }
 
 /// Returns the type of `expr` if [`call`] built it. DataFusion would derive the type again from all nested arguments.
 pub(super) fn known_type(expr: &Expr) -> Option<DataType> {
-    let Expr::ScalarFunction(function) = expr else { return None };
-    function.func.inner().downcast_ref::<Kernel>().map(|kernel| kernel.returns.clone())
+    let Expr::ScalarFunction(function) = expr else {
+        return None;
+    };
+    function
+        .func
+        .inner()
+        .downcast_ref::<Kernel>()
+        .map(|kernel| kernel.returns.clone())
 }
 
 /// Returns a function that only makes `name` known to DataFusion. The expression planner replaces every call of it.
@@ -67,11 +85,16 @@ pub(super) fn declare(name: &'static str) -> Arc<ScalarUDF> {
 }
 
 /// Builds an array of type `A` by calling `value` with the index of each row in which no argument is NULL.
-pub(super) fn map_rows<A, T>(args: &[ArrayRef], mut value: impl FnMut(usize) -> Result<T>) -> Result<ArrayRef>
+pub(super) fn map_rows<A, T>(
+    args: &[ArrayRef],
+    mut value: impl FnMut(usize) -> Result<T>,
+) -> Result<ArrayRef>
 where
     A: Array + FromIterator<Option<T>> + 'static,
 {
-    let nulls = args.iter().fold(None, |nulls: Option<NullBuffer>, arg| NullBuffer::union(nulls.as_ref(), arg.nulls()));
+    let nulls = args.iter().fold(None, |nulls: Option<NullBuffer>, arg| {
+        NullBuffer::union(nulls.as_ref(), arg.nulls())
+    });
     let rows = args.first().map_or(0, |arg| arg.len());
     let mut values = Vec::with_capacity(rows);
     for row in 0..rows {
@@ -83,7 +106,9 @@ where
 
 /// Returns integers as they are, dates as days, and times and timestamps as microseconds.
 pub(super) fn integers(array: &ArrayRef) -> Result<Int64Array> {
-    Ok(checked_cast(array, &DataType::Int64)?.as_primitive::<Int64Type>().clone())
+    Ok(checked_cast(array, &DataType::Int64)?
+        .as_primitive::<Int64Type>()
+        .clone())
 }
 
 /// Casts with Arrow's rules. Fails if a value does not fit.
@@ -91,8 +116,15 @@ pub(super) fn checked_cast(array: &ArrayRef, to: &DataType) -> Result<ArrayRef> 
     if array.data_type() == to {
         return Ok(Arc::clone(array));
     }
-    cast_with_options(array.as_ref(), to, &CastOptions { safe: false, ..CastOptions::default() })
-        .map_err(|error| sql_error(OUT_OF_RANGE, format!("value out of range: {error}")))
+    cast_with_options(
+        array.as_ref(),
+        to,
+        &CastOptions {
+            safe: false,
+            ..CastOptions::default()
+        },
+    )
+    .map_err(|error| sql_error(OUT_OF_RANGE, format!("value out of range: {error}")))
 }
 
 type Body = Box<dyn Fn(&[ArrayRef]) -> Result<ArrayRef> + Send + Sync>;
@@ -112,7 +144,9 @@ impl fmt::Debug for Kernel {
 
 impl PartialEq for Kernel {
     fn eq(&self, other: &Kernel) -> bool {
-        self.name == other.name && self.signature == other.signature && self.returns == other.returns
+        self.name == other.name
+            && self.signature == other.signature
+            && self.returns == other.returns
     }
 }
 
@@ -140,8 +174,15 @@ impl ScalarUDFImpl for Kernel {
     fn invoke_with_args(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let arrays = ColumnarValue::values_to_arrays(&call.args)?;
         let result = checked_cast(&(self.body)(&arrays)?, &self.returns)?;
-        if call.args.iter().all(|arg| matches!(arg, ColumnarValue::Scalar(_))) {
-            return Ok(ColumnarValue::Scalar(ScalarValue::try_from_array(result.as_ref(), 0)?));
+        if call
+            .args
+            .iter()
+            .all(|arg| matches!(arg, ColumnarValue::Scalar(_)))
+        {
+            return Ok(ColumnarValue::Scalar(ScalarValue::try_from_array(
+                result.as_ref(),
+                0,
+            )?));
         }
         Ok(ColumnarValue::Array(result))
     }

@@ -5,7 +5,9 @@
 
 use super::error::{INVALID_TEXT, OUT_OF_RANGE, division_by_zero, sql_error};
 use super::kernel::{Typed, call, checked_cast, map_rows};
-use datafusion::arrow::array::{Array, ArrayRef, AsArray, Decimal128Array, Float32Array, Float64Array};
+use datafusion::arrow::array::{
+    Array, ArrayRef, AsArray, Decimal128Array, Float32Array, Float64Array,
+};
 use datafusion::arrow::compute::kernels::numeric;
 use datafusion::arrow::compute::nullif;
 use datafusion::arrow::datatypes::{DataType, Decimal128Type, Float64Type, i256};
@@ -52,13 +54,18 @@ pub(super) enum Rounding {
 /// Returns the decimal type with `scale` places and, as far as they fit, `digits` digits before the point.
 pub(super) fn decimal_type(digits: i32, scale: i32) -> DataType {
     let scale = scale.clamp(0, MAX_DIGITS);
-    DataType::Decimal128((digits.max(0) + scale).clamp(1, MAX_DIGITS) as u8, scale as i8)
+    DataType::Decimal128(
+        (digits.max(0) + scale).clamp(1, MAX_DIGITS) as u8,
+        scale as i8,
+    )
 }
 
 /// Returns the number of digits before and after the point of an integer or decimal type.
 pub(super) fn digits_and_scale(ty: &DataType) -> (i32, i32) {
     match ty {
-        DataType::Decimal128(precision, scale) => (i32::from(*precision) - i32::from(*scale), i32::from(*scale)),
+        DataType::Decimal128(precision, scale) => {
+            (i32::from(*precision) - i32::from(*scale), i32::from(*scale))
+        }
         DataType::Int16 => (5, 0),
         DataType::Int32 => (10, 0),
         _ => (19, 0),
@@ -82,39 +89,52 @@ pub(super) fn checked(op: Arithmetic, left: Typed, right: Typed, returns: DataTy
 
 pub(super) fn negate(value: Typed) -> Typed {
     let ty = value.ty.clone();
-    call("negate", vec![value], ty, |args| numeric::neg(args[0].as_ref()).map_err(arithmetic_error))
+    call("negate", vec![value], ty, |args| {
+        numeric::neg(args[0].as_ref()).map_err(arithmetic_error)
+    })
 }
 
 fn arithmetic_error(error: ArrowError) -> DataFusionError {
     match error {
         ArrowError::DivideByZero => division_by_zero(),
-        ArrowError::ArithmeticOverflow(detail) => {
-            sql_error(OUT_OF_RANGE, format!("integer out of range: {detail}. Cast an operand to a wider type."))
-        }
+        ArrowError::ArithmeticOverflow(detail) => sql_error(
+            OUT_OF_RANGE,
+            format!("integer out of range: {detail}. Cast an operand to a wider type."),
+        ),
         other => other.into(),
     }
 }
 
 /// Applies `op` to two `double precision` operands.
 pub(super) fn float_arithmetic(op: Arithmetic, left: Typed, right: Typed) -> Typed {
-    call(op.name(), vec![left, right], DataType::Float64, move |args| {
-        let (left, right) = (args[0].as_primitive::<Float64Type>(), args[1].as_primitive::<Float64Type>());
-        map_rows::<Float64Array, f64>(args, |row| {
-            let (a, b) = (left.value(row), right.value(row));
-            let result = match op {
-                Arithmetic::Add => a + b,
-                Arithmetic::Subtract => a - b,
-                Arithmetic::Multiply => a * b,
-                Arithmetic::Divide | Arithmetic::Modulo if b == 0.0 && !a.is_nan() => return Err(division_by_zero()),
-                Arithmetic::Divide => a / b,
-                Arithmetic::Modulo => a % b,
-            };
-            if matches!(op, Arithmetic::Multiply | Arithmetic::Divide) && b != 0.0 {
-                reject_underflow(op.name(), result, a, b)?;
-            }
-            finite(op.name(), result, a, b)
-        })
-    })
+    call(
+        op.name(),
+        vec![left, right],
+        DataType::Float64,
+        move |args| {
+            let (left, right) = (
+                args[0].as_primitive::<Float64Type>(),
+                args[1].as_primitive::<Float64Type>(),
+            );
+            map_rows::<Float64Array, f64>(args, |row| {
+                let (a, b) = (left.value(row), right.value(row));
+                let result = match op {
+                    Arithmetic::Add => a + b,
+                    Arithmetic::Subtract => a - b,
+                    Arithmetic::Multiply => a * b,
+                    Arithmetic::Divide | Arithmetic::Modulo if b == 0.0 && !a.is_nan() => {
+                        return Err(division_by_zero());
+                    }
+                    Arithmetic::Divide => a / b,
+                    Arithmetic::Modulo => a % b,
+                };
+                if matches!(op, Arithmetic::Multiply | Arithmetic::Divide) && b != 0.0 {
+                    reject_underflow(op.name(), result, a, b)?;
+                }
+                finite(op.name(), result, a, b)
+            })
+        },
+    )
 }
 
 /// Calls a function of one or two `double precision` arguments. A function of one argument receives it twice.
@@ -123,7 +143,10 @@ pub(super) fn float_function(
     args: Vec<Typed>,
     function: impl Fn(f64, f64) -> f64 + Send + Sync + 'static,
 ) -> Typed {
-    let (owned_name, can_underflow) = (name.to_owned(), matches!(name, "exp" | "pow" | "power" | "radians"));
+    let (owned_name, can_underflow) = (
+        name.to_owned(),
+        matches!(name, "exp" | "pow" | "power" | "radians"),
+    );
     call(name, args, DataType::Float64, move |args| {
         let first = args[0].as_primitive::<Float64Type>();
         let last = args[args.len() - 1].as_primitive::<Float64Type>();
@@ -140,11 +163,25 @@ pub(super) fn float_function(
 
 /// Replaces negative zero with zero if `key` is a float. Arrow sorts and hashes the two as different values.
 pub(super) fn merge_zeros(key: &mut Expr, schema: &DFSchema) {
-    let Some(ty) = key.get_type(schema).ok().filter(DataType::is_floating) else { return };
-    let merged = call("merge_zeros", vec![Typed { expr: std::mem::take(key), ty: ty.clone() }], ty, |args| {
-        let floats = checked_cast(&args[0], &DataType::Float64)?;
-        Ok(Arc::new(floats.as_primitive::<Float64Type>().unary::<_, Float64Type>(|value| value + 0.0)))
-    });
+    let Some(ty) = key.get_type(schema).ok().filter(DataType::is_floating) else {
+        return;
+    };
+    let merged = call(
+        "merge_zeros",
+        vec![Typed {
+            expr: std::mem::take(key),
+            ty: ty.clone(),
+        }],
+        ty,
+        |args| {
+            let floats = checked_cast(&args[0], &DataType::Float64)?;
+            Ok(Arc::new(
+                floats
+                    .as_primitive::<Float64Type>()
+                    .unary::<_, Float64Type>(|value| value + 0.0),
+            ))
+        },
+    );
     *key = merged.expr;
 }
 
@@ -161,7 +198,10 @@ pub(super) fn float_nullif([value, other]: [Typed; 2]) -> Typed {
 /// Rejects a result of zero for an operation that has no such result unless `a` is zero or an operand is infinite.
 fn reject_underflow(name: &str, result: f64, a: f64, b: f64) -> Result<()> {
     if result == 0.0 && a != 0.0 && a.is_finite() && b.is_finite() {
-        return Err(sql_error(OUT_OF_RANGE, format!("value out of range: {name} underflows for {a:?}")));
+        return Err(sql_error(
+            OUT_OF_RANGE,
+            format!("value out of range: {name} underflows for {a:?}"),
+        ));
     }
     Ok(())
 }
@@ -180,7 +220,10 @@ pub(super) fn floats_to_reals(floats: &ArrayRef) -> Result<ArrayRef> {
 /// Rejects an infinite or undefined result of finite operands.
 fn finite(name: &str, result: f64, a: f64, b: f64) -> Result<f64> {
     if !result.is_finite() && a.is_finite() && b.is_finite() {
-        return Err(sql_error(OUT_OF_RANGE, format!("value out of range: {name} has no finite result for {a:?}")));
+        return Err(sql_error(
+            OUT_OF_RANGE,
+            format!("value out of range: {name} has no finite result for {a:?}"),
+        ));
     }
     // A NaN with the sign bit set would sort before all numbers instead of after them.
     Ok(if result.is_nan() { f64::NAN } else { result })
@@ -201,35 +244,56 @@ pub(super) fn decimal_arithmetic(op: Arithmetic, left: Typed, right: Typed) -> T
     if fits && !matches!(op, Arithmetic::Divide | Arithmetic::Modulo) {
         return checked(op, left, right, decimal_type(digits, scale));
     }
-    let scale = if fits { scale } else { scale.min(larger_scale.max(INEXACT_SCALE)) };
+    let scale = if fits {
+        scale
+    } else {
+        scale.min(larger_scale.max(INEXACT_SCALE))
+    };
     wide_arithmetic(op, left, right, decimal_type(digits, scale))
 }
 
 /// Applies `op` to two decimal operands with 256-bit intermediate values, and rounds the result to `returns`.
-pub(super) fn wide_arithmetic(op: Arithmetic, left: Typed, right: Typed, returns: DataType) -> Typed {
+pub(super) fn wide_arithmetic(
+    op: Arithmetic,
+    left: Typed,
+    right: Typed,
+    returns: DataType,
+) -> Typed {
     let (left_scale, right_scale) = (digits_and_scale(&left.ty).1, digits_and_scale(&right.ty).1);
     let (common, scale) = (left_scale.max(right_scale), digits_and_scale(&returns).1);
     let ty = returns.clone();
     call(op.name(), vec![left, right], returns, move |args| {
-        let (left, right) = (args[0].as_primitive::<Decimal128Type>(), args[1].as_primitive::<Decimal128Type>());
+        let (left, right) = (
+            args[0].as_primitive::<Decimal128Type>(),
+            args[1].as_primitive::<Decimal128Type>(),
+        );
         decimal_rows(args, &ty, |row| {
-            let (a, b) = (i256::from_i128(left.value(row)), i256::from_i128(right.value(row)));
+            let (a, b) = (
+                i256::from_i128(left.value(row)),
+                i256::from_i128(right.value(row)),
+            );
             if b == i256::ZERO && matches!(op, Arithmetic::Divide | Arithmetic::Modulo) {
                 return Err(division_by_zero());
             }
             let aligned = |combine: fn(i256, i256) -> Option<i256>| {
-                rescale(combine(rescale(a, left_scale, common)?, rescale(b, right_scale, common)?)?, common, scale)
+                rescale(
+                    combine(
+                        rescale(a, left_scale, common)?,
+                        rescale(b, right_scale, common)?,
+                    )?,
+                    common,
+                    scale,
+                )
             };
             Ok(match op {
                 Arithmetic::Add => aligned(i256::checked_add),
                 Arithmetic::Subtract => aligned(i256::checked_sub),
                 Arithmetic::Modulo => aligned(i256::checked_rem),
-                Arithmetic::Multiply => {
-                    a.checked_mul(b).and_then(|product| rescale(product, left_scale + right_scale, scale))
-                }
-                Arithmetic::Divide => {
-                    rescale(a, left_scale, scale + right_scale).and_then(|a| divide(a, b, Rounding::Nearest))
-                }
+                Arithmetic::Multiply => a
+                    .checked_mul(b)
+                    .and_then(|product| rescale(product, left_scale + right_scale, scale)),
+                Arithmetic::Divide => rescale(a, left_scale, scale + right_scale)
+                    .and_then(|a| divide(a, b, Rounding::Nearest)),
             })
         })
     })
@@ -242,13 +306,20 @@ pub(super) fn round_decimal(value: Typed, places: i32, rounding: Rounding) -> Ty
     let (ty, result_scale) = (returns.clone(), digits_and_scale(&returns).1);
     let kept = places.min(scale);
     let divisor = power_of_ten(scale - kept);
-    call(&format!("round_{rounding:?}_{places}").to_lowercase(), vec![value], returns, move |args| {
-        let values = args[0].as_primitive::<Decimal128Type>();
-        decimal_rows(args, &ty, |row| {
-            let rounded = divisor.and_then(|divisor| divide(i256::from_i128(values.value(row)), divisor, rounding));
-            Ok(rounded.and_then(|rounded| rescale(rounded, kept, result_scale)))
-        })
-    })
+    call(
+        &format!("round_{rounding:?}_{places}").to_lowercase(),
+        vec![value],
+        returns,
+        move |args| {
+            let values = args[0].as_primitive::<Decimal128Type>();
+            decimal_rows(args, &ty, |row| {
+                let rounded = divisor.and_then(|divisor| {
+                    divide(i256::from_i128(values.value(row)), divisor, rounding)
+                });
+                Ok(rounded.and_then(|rounded| rescale(rounded, kept, result_scale)))
+            })
+        },
+    )
 }
 
 /// Builds an array of the decimal type `ty` from unscaled values. `None` stands for an overflow.
@@ -269,7 +340,12 @@ pub(super) fn decimal_rows(
             sql_error(OUT_OF_RANGE, message)
         })
     })?;
-    Ok(Arc::new(array.as_primitive::<Decimal128Type>().clone().with_data_type(ty.clone())))
+    Ok(Arc::new(
+        array
+            .as_primitive::<Decimal128Type>()
+            .clone()
+            .with_data_type(ty.clone()),
+    ))
 }
 
 /// Converts an unscaled value from one scale to another, rounding half away from zero. Returns `None` on overflow.
@@ -279,13 +355,18 @@ pub(super) fn rescale(value: i256, from: i32, to: i32) -> Option<i256> {
     } else if from < to {
         value.checked_mul(power_of_ten(to - from)?)
     } else {
-        power_of_ten(from - to).map_or(Some(i256::ZERO), |divisor| divide(value, divisor, Rounding::Nearest))
+        power_of_ten(from - to).map_or(Some(i256::ZERO), |divisor| {
+            divide(value, divisor, Rounding::Nearest)
+        })
     }
 }
 
 fn power_of_ten(exponent: i32) -> Option<i256> {
     let exponent = exponent.unsigned_abs();
-    10_i128.checked_pow(exponent).map(i256::from_i128).or_else(|| i256::from_i128(10).checked_pow(exponent))
+    10_i128
+        .checked_pow(exponent)
+        .map(i256::from_i128)
+        .or_else(|| i256::from_i128(10).checked_pow(exponent))
 }
 
 fn divide(dividend: i256, divisor: i256, rounding: Rounding) -> Option<i256> {
@@ -294,7 +375,10 @@ fn divide(dividend: i256, divisor: i256, rounding: Rounding) -> Option<i256> {
     let away_from_zero = remainder != i256::ZERO
         && match rounding {
             Rounding::Nearest => {
-                remainder.wrapping_abs() >= divisor.wrapping_abs().wrapping_sub(remainder.wrapping_abs())
+                remainder.wrapping_abs()
+                    >= divisor
+                        .wrapping_abs()
+                        .wrapping_sub(remainder.wrapping_abs())
             }
             Rounding::TowardZero => false,
             Rounding::Up => !is_negative,
@@ -310,7 +394,10 @@ fn divide(dividend: i256, divisor: i256, rounding: Rounding) -> Option<i256> {
 /// Parses a number such as `-1.50e3` into its unscaled value and its scale.
 pub(super) fn parse_decimal(text: &str) -> Result<(i256, i32)> {
     let parse = || -> Option<(i256, i32)> {
-        let (mantissa, exponent) = text.trim().split_once(['e', 'E']).unwrap_or((text.trim(), "0"));
+        let (mantissa, exponent) = text
+            .trim()
+            .split_once(['e', 'E'])
+            .unwrap_or((text.trim(), "0"));
         let unsigned = mantissa.strip_prefix(['-', '+']).unwrap_or(mantissa);
         let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
         if whole.is_empty() && fraction.is_empty() {
@@ -321,10 +408,23 @@ pub(super) fn parse_decimal(text: &str) -> Result<(i256, i32)> {
             let digit = i256::from_i128(i128::from(digit.to_digit(10)?));
             value = value.checked_mul(i256::from_i128(10))?.checked_add(digit)?;
         }
-        let scale = i32::from(i16::try_from(fraction.len()).ok()?) - i32::from(exponent.parse::<i16>().ok()?);
-        Some((if mantissa.starts_with('-') { value.wrapping_neg() } else { value }, scale))
+        let scale = i32::from(i16::try_from(fraction.len()).ok()?)
+            - i32::from(exponent.parse::<i16>().ok()?);
+        Some((
+            if mantissa.starts_with('-') {
+                value.wrapping_neg()
+            } else {
+                value
+            },
+            scale,
+        ))
     };
-    parse().ok_or_else(|| sql_error(INVALID_TEXT, format!("invalid input syntax for type numeric: \"{text}\"")))
+    parse().ok_or_else(|| {
+        sql_error(
+            INVALID_TEXT,
+            format!("invalid input syntax for type numeric: \"{text}\""),
+        )
+    })
 }
 
 /// Converts decimals to the nearest floats. Arrow's cast rounds twice if a value has more than 15 digits.
@@ -336,6 +436,8 @@ pub(super) fn decimals_to_floats(args: &[ArrayRef]) -> Result<ArrayRef> {
         if value.unsigned_abs() < (1 << f64::MANTISSA_DIGITS) && (0..=18).contains(&scale) {
             return Ok(value as f64 / 10_i64.pow(scale.unsigned_abs()) as f64);
         }
-        format!("{value}e{}", -scale).parse::<f64>().map_err(|error| sql_error(OUT_OF_RANGE, error.to_string()))
+        format!("{value}e{}", -scale)
+            .parse::<f64>()
+            .map_err(|error| sql_error(OUT_OF_RANGE, error.to_string()))
     })
 }

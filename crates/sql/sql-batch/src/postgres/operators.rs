@@ -41,20 +41,33 @@ pub(super) fn plan(raw: RawBinaryExpr, schema: &DFSchema) -> Result<PlannerResul
         Operator::Modulo => arithmetic(Arithmetic::Modulo, left, right)?.expr,
         Operator::StringConcat => match (left.kind(), right.kind()) {
             (Kind::Other, _) | (_, Kind::Other) => {
-                return Ok(PlannerResult::Original(RawBinaryExpr { op: raw.op, left: left.expr, right: right.expr }));
+                return Ok(PlannerResult::Original(RawBinaryExpr {
+                    op: raw.op,
+                    left: left.expr,
+                    right: right.expr,
+                }));
             }
-            (Kind::Bytes, _) | (_, Kind::Bytes) => {
-                binary_expr(left.coerce(&DataType::Binary)?.expr, operator, right.coerce(&DataType::Binary)?.expr)
-            }
+            (Kind::Bytes, _) | (_, Kind::Bytes) => binary_expr(
+                left.coerce(&DataType::Binary)?.expr,
+                operator,
+                right.coerce(&DataType::Binary)?.expr,
+            ),
             (Kind::Text | Kind::Unknown, _) | (_, Kind::Text | Kind::Unknown) => {
                 binary_expr(left.cast(&TEXT)?.expr, operator, right.cast(&TEXT)?.expr)
             }
             _ => return Err(no_operator("concatenate", &left, &right)),
         },
-        Operator::RegexMatch | Operator::RegexIMatch | Operator::RegexNotMatch | Operator::RegexNotIMatch => {
-            binary_expr(left.coerce(&TEXT)?.expr, operator, strings::regex(right)?.expr)
-        }
-        Operator::Eq | Operator::NotEq if is_composite_value(&left) && is_composite_value(&right) => {
+        Operator::RegexMatch
+        | Operator::RegexIMatch
+        | Operator::RegexNotMatch
+        | Operator::RegexNotIMatch => binary_expr(
+            left.coerce(&TEXT)?.expr,
+            operator,
+            strings::regex(right)?.expr,
+        ),
+        Operator::Eq | Operator::NotEq
+            if is_composite_value(&left) && is_composite_value(&right) =>
+        {
             intervals::compares_by_length(&left.ty)?;
             binary_expr(left.expr, operator, right.expr)
         }
@@ -77,12 +90,17 @@ pub(super) fn compare(left: Typed, operator: Operator, right: Typed) -> Result<E
 
 /// Converts the result of a function that returns as many values as it was given.
 pub(super) fn exactly<T, const N: usize>(values: Vec<T>) -> Result<[T; N]> {
-    values.try_into().map_err(|_| internal_datafusion_err!("wrong number of operands"))
+    values
+        .try_into()
+        .map_err(|_| internal_datafusion_err!("wrong number of operands"))
 }
 
 pub(super) fn arithmetic(op: Arithmetic, left: Typed, right: Typed) -> Result<Typed> {
     let (a, b) = (left.kind(), right.kind());
-    if ![a, b].iter().all(|kind| kind.is_number() || *kind == Kind::Unknown) {
+    if ![a, b]
+        .iter()
+        .all(|kind| kind.is_number() || *kind == Kind::Unknown)
+    {
         return datetime_arithmetic(op, left, right);
     }
     match a.max(b) {
@@ -91,12 +109,23 @@ pub(super) fn arithmetic(op: Arithmetic, left: Typed, right: Typed) -> Result<Ty
             let ty = left.ty.clone();
             Ok(numbers::checked(op, left, right, ty))
         }
-        Kind::Numeric => Ok(numbers::decimal_arithmetic(op, left.into_numeric()?, right.into_numeric()?)),
+        Kind::Numeric => Ok(numbers::decimal_arithmetic(
+            op,
+            left.into_numeric()?,
+            right.into_numeric()?,
+        )),
         Kind::Float => {
             let is_real = left.ty == DataType::Float32 && right.ty == DataType::Float32;
-            let (left, right) = (left.cast(&DataType::Float64)?, right.cast(&DataType::Float64)?);
+            let (left, right) = (
+                left.cast(&DataType::Float64)?,
+                right.cast(&DataType::Float64)?,
+            );
             let result = numbers::float_arithmetic(op, left, right);
-            if is_real { result.cast(&DataType::Float32) } else { Ok(result) }
+            if is_real {
+                result.cast(&DataType::Float32)
+            } else {
+                Ok(result)
+            }
         }
         _ => Err(no_operator(op.name(), &left, &right)),
     }
@@ -109,25 +138,43 @@ fn datetime_arithmetic(op: Arithmetic, left: Typed, right: Typed) -> Result<Type
         (Add, Integer | Time, Date)
         | (Add, Interval, Date | Timestamp | Time)
         | (Add, Unknown, Timestamp | Time | Interval)
-        | (Multiply, Unknown | Integer | Numeric | Float, Interval) => datetime_arithmetic(op, right, left)?,
-        (Add, Date, Integer) => datetime::combine("add", [left, right], DataType::Date32, i64::checked_add),
-        (Subtract, Date, Integer) => datetime::combine("subtract", [left, right], DataType::Date32, i64::checked_sub),
-        (Subtract, Date, Date | Unknown) | (Subtract, Unknown, Date) => {
-            datetime::combine("subtract", exactly(unify(vec![left, right])?)?, DataType::Int32, i64::checked_sub)
+        | (Multiply, Unknown | Integer | Numeric | Float, Interval) => {
+            datetime_arithmetic(op, right, left)?
         }
+        (Add, Date, Integer) => {
+            datetime::combine("add", [left, right], DataType::Date32, i64::checked_add)
+        }
+        (Subtract, Date, Integer) => datetime::combine(
+            "subtract",
+            [left, right],
+            DataType::Date32,
+            i64::checked_sub,
+        ),
+        (Subtract, Date, Date | Unknown) | (Subtract, Unknown, Date) => datetime::combine(
+            "subtract",
+            exactly(unify(vec![left, right])?)?,
+            DataType::Int32,
+            i64::checked_sub,
+        ),
         (Add, Date, Time) => datetime::combine("add", [left, right], TIMESTAMP, |days, micros| {
             days.checked_mul(DAY_US)?.checked_add(micros)
         }),
         (Add | Subtract, Date, Interval) => datetime_arithmetic(op, left.cast(&TIMESTAMP)?, right)?,
-        (Add, Timestamp | Time, Interval | Unknown) => datetime::add_interval(left, right.cast(&INTERVAL)?),
-        (Subtract, Timestamp | Time, Interval) => datetime::add_interval(left, numbers::negate(right)),
+        (Add, Timestamp | Time, Interval | Unknown) => {
+            datetime::add_interval(left, right.cast(&INTERVAL)?)
+        }
+        (Subtract, Timestamp | Time, Interval) => {
+            datetime::add_interval(left, numbers::negate(right))
+        }
         (Subtract, Timestamp, Timestamp | Date | Unknown)
         | (Subtract, Date | Unknown, Timestamp)
         | (Subtract, Time, Time | Unknown) => {
             let [left, right] = exactly(unify(vec![left, right])?)?;
             datetime::difference(left, right)
         }
-        (Add | Subtract, Interval, Interval | Unknown) => numbers::checked(op, left, right.cast(&INTERVAL)?, INTERVAL),
+        (Add | Subtract, Interval, Interval | Unknown) => {
+            numbers::checked(op, left, right.cast(&INTERVAL)?, INTERVAL)
+        }
         (Multiply | Divide, Interval, Unknown | Integer | Numeric | Float) => {
             datetime::scale_interval(left, right.cast(&DataType::Float64)?, op == Divide)
         }
@@ -137,5 +184,8 @@ fn datetime_arithmetic(op: Arithmetic, left: Typed, right: Typed) -> Result<Type
 
 fn no_operator(verb: &str, left: &Typed, right: &Typed) -> DataFusionError {
     let (left, right) = (type_name(&left.ty), type_name(&right.ty));
-    sql_error(UNDEFINED_FUNCTION, format!("no operator can {verb} {left} and {right}. Add an explicit cast."))
+    sql_error(
+        UNDEFINED_FUNCTION,
+        format!("no operator can {verb} {left} and {right}. Add an explicit cast."),
+    )
 }

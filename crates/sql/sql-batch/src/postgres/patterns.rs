@@ -5,7 +5,15 @@ use super::error::{INVALID_DATETIME, sql_error, unsupported};
 use datafusion::common::Result;
 use sql_planner::MONTH_NAMES;
 
-const WEEKDAYS: [&str; 7] = ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"];
+const WEEKDAYS: [&str; 7] = [
+    "Sunday",
+    "Monday",
+    "Tuesday",
+    "Wednesday",
+    "Thursday",
+    "Friday",
+    "Saturday",
+];
 
 /// All of PostgreSQL's patterns, including the unsupported ones, so that none is mistaken for literal text. A pattern
 /// comes before its prefixes.
@@ -23,7 +31,11 @@ enum Case {
 #[derive(Debug)]
 enum Part {
     Literal(char),
-    Field { pattern: &'static str, case: Case, padded: bool },
+    Field {
+        pattern: &'static str,
+        case: Case,
+        padded: bool,
+    },
 }
 
 /// A parsed template.
@@ -36,20 +48,28 @@ impl Template {
         while let Some(first) = rest.chars().next() {
             let mut length = first.len_utf8();
             if first == '\\' {
-                return unsupported("a backslash in a date template", "Concatenate the text instead.");
+                return unsupported(
+                    "a backslash in a date template",
+                    "Concatenate the text instead.",
+                );
             } else if first == '"' {
                 quoted = !quoted;
             } else if quoted {
                 parts.push(Part::Literal(first));
             } else if spelling(rest, "FM").is_some() {
                 (padded, length) = (false, 2);
-            } else if let Some((pattern, case)) =
-                PATTERNS.split(' ').find_map(|pattern| Some((pattern, spelling(rest, pattern)?)))
+            } else if let Some((pattern, case)) = PATTERNS
+                .split(' ')
+                .find_map(|pattern| Some((pattern, spelling(rest, pattern)?)))
             {
                 if spelling(&rest[pattern.len()..], "TH").is_some() {
                     return unsupported("the suffix TH in a date template", "Remove the suffix.");
                 }
-                parts.push(Part::Field { pattern, case, padded });
+                parts.push(Part::Field {
+                    pattern,
+                    case,
+                    padded,
+                });
                 (padded, length) = (true, pattern.len());
             } else {
                 parts.push(Part::Literal(first));
@@ -66,7 +86,11 @@ impl Template {
         for part in &self.0 {
             match *part {
                 Part::Literal(character) => text.push(character),
-                Part::Field { pattern, case, padded } => {
+                Part::Field {
+                    pattern,
+                    case,
+                    padded,
+                } => {
                     let field = format_field(pattern, padded, micros, zone)?;
                     text.push_str(&match case {
                         Case::Upper => field.to_uppercase(),
@@ -81,17 +105,27 @@ impl Template {
 
     /// Parses a timestamp into microseconds. Unlike PostgreSQL, it requires the text to match the whole template.
     pub(super) fn read(&self, text: &str) -> Result<i64> {
-        let invalid = || sql_error(INVALID_DATETIME, format!("\"{text}\" does not match the date template"));
+        let invalid = || {
+            sql_error(
+                INVALID_DATETIME,
+                format!("\"{text}\" does not match the date template"),
+            )
+        };
         let (mut year, mut month, mut day, mut time_us) = (None, 1, 1, 0);
         let mut rest = text.trim();
         for part in &self.0 {
             let Part::Field { pattern, .. } = *part else {
                 let mut characters = rest.chars();
-                characters.next().filter(|character| !character.is_ascii_digit()).ok_or_else(invalid)?;
+                characters
+                    .next()
+                    .filter(|character| !character.is_ascii_digit())
+                    .ok_or_else(invalid)?;
                 rest = characters.as_str();
                 continue;
             };
-            let mut number = |digits: usize, limit: i64| take_number(&mut rest, digits, limit).ok_or_else(invalid);
+            let mut number = |digits: usize, limit: i64| {
+                take_number(&mut rest, digits, limit).ok_or_else(invalid)
+            };
             match pattern {
                 "YYYY" => year = Some(number(4, 9999)?),
                 "MM" => month = number(2, 12)?,
@@ -101,11 +135,20 @@ impl Template {
                 "SS" => time_us += number(2, 59)? * SECOND_US,
                 "MS" | "US" => {
                     let before = rest.len();
-                    let fraction = take_number(&mut rest, if pattern == "MS" { 3 } else { 6 }, SECOND_US);
-                    time_us += fraction.ok_or_else(invalid)? * 10_i64.pow((6 + rest.len() - before) as u32);
+                    let fraction =
+                        take_number(&mut rest, if pattern == "MS" { 3 } else { 6 }, SECOND_US);
+                    time_us += fraction.ok_or_else(invalid)?
+                        * 10_i64.pow((6 + rest.len() - before) as u32);
                 }
-                "MON" | "MONTH" => month = take_month(&mut rest, pattern == "MON").ok_or_else(invalid)?,
-                _ => return unsupported(&format!("parsing the pattern {pattern}"), "Use YYYY, MM, DD, HH24, MI, SS."),
+                "MON" | "MONTH" => {
+                    month = take_month(&mut rest, pattern == "MON").ok_or_else(invalid)?
+                }
+                _ => {
+                    return unsupported(
+                        &format!("parsing the pattern {pattern}"),
+                        "Use YYYY, MM, DD, HH24, MI, SS.",
+                    );
+                }
             }
         }
         match year {
@@ -124,15 +167,28 @@ fn spelling(text: &str, pattern: &str) -> Option<Case> {
     } else if start == pattern.to_lowercase() {
         Some(Case::Lower)
     } else {
-        let is_name = ["Month", "Mon", "Day", "Dy"].contains(&start) && start.eq_ignore_ascii_case(pattern);
+        let is_name =
+            ["Month", "Mon", "Day", "Dy"].contains(&start) && start.eq_ignore_ascii_case(pattern);
         is_name.then_some(Case::Capitalized)
     }
 }
 
 fn format_field(pattern: &str, padded: bool, micros: i64, zone: &str) -> Result<String> {
     let civil = to_civil(micros)?;
-    let number = |value: i16, width: usize| if padded { format!("{value:0width$}") } else { value.to_string() };
-    let name = |name: &str| if padded { format!("{name:9}") } else { name.to_owned() };
+    let number = |value: i16, width: usize| {
+        if padded {
+            format!("{value:0width$}")
+        } else {
+            value.to_string()
+        }
+    };
+    let name = |name: &str| {
+        if padded {
+            format!("{name:9}")
+        } else {
+            name.to_owned()
+        }
+    };
     let month = MONTH_NAMES[usize::from(civil.month().unsigned_abs()) - 1];
     let weekday = WEEKDAYS[usize::from(civil.weekday().to_sunday_zero_offset().unsigned_abs())];
     Ok(match pattern {
@@ -160,13 +216,23 @@ fn format_field(pattern: &str, padded: bool, micros: i64, zone: &str) -> Result<
         "MS" => format!("{:03}", civil.millisecond()),
         "US" => format!("{:06}", micros.rem_euclid(SECOND_US)),
         "TZ" => zone.to_owned(),
-        _ => return unsupported(&format!("the pattern {pattern} of to_char"), "Put literal text in double quotes."),
+        _ => {
+            return unsupported(
+                &format!("the pattern {pattern} of to_char"),
+                "Put literal text in double quotes.",
+            );
+        }
     })
 }
 
 /// Removes a number of at most `digits` digits from the start of `text`.
 fn take_number(text: &mut &str, digits: usize, limit: i64) -> Option<i64> {
-    let (number, rest) = text.split_at(text.bytes().take(digits).take_while(u8::is_ascii_digit).count());
+    let (number, rest) = text.split_at(
+        text.bytes()
+            .take(digits)
+            .take_while(u8::is_ascii_digit)
+            .count(),
+    );
     *text = rest;
     number.parse::<i64>().ok().filter(|number| *number <= limit)
 }

@@ -12,8 +12,12 @@ use datafusion::common::{Column, DFSchema, NullEquality, Result};
 use datafusion::functions_window::row_number::row_number_udwf;
 use datafusion::logical_expr::expr::WindowFunction;
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
-use datafusion::logical_expr::planner::{PlannedRelation, RelationPlanner, RelationPlannerContext, RelationPlanning};
-use datafusion::logical_expr::{Aggregate, Distinct, Expr, Join, JoinType, LogicalPlan, LogicalPlanBuilder, Window};
+use datafusion::logical_expr::planner::{
+    PlannedRelation, RelationPlanner, RelationPlannerContext, RelationPlanning,
+};
+use datafusion::logical_expr::{
+    Aggregate, Distinct, Expr, Join, JoinType, LogicalPlan, LogicalPlanBuilder, Window,
+};
 use datafusion::optimizer::AnalyzerRule;
 use datafusion::optimizer::analyzer::type_coercion::TypeCoercion;
 use datafusion::sql::sqlparser::ast::TableFactor;
@@ -34,12 +38,22 @@ impl RelationPlanner for SetOperationTypes {
         context: &mut dyn RelationPlannerContext,
     ) -> Result<RelationPlanning> {
         match relation {
-            TableFactor::Derived { lateral, subquery, alias: Some(alias), sample }
-                if alias.name.value == SET_OPERATION =>
-            {
-                let plan = context.plan(TableFactor::Derived { lateral, subquery, alias: None, sample })?;
+            TableFactor::Derived {
+                lateral,
+                subquery,
+                alias: Some(alias),
+                sample,
+            } if alias.name.value == SET_OPERATION => {
+                let plan = context.plan(TableFactor::Derived {
+                    lateral,
+                    subquery,
+                    alias: None,
+                    sample,
+                })?;
                 let plan = plan.transform_up(unify_operands)?.data;
-                Ok(RelationPlanning::Planned(Box::new(PlannedRelation::new(plan, None))))
+                Ok(RelationPlanning::Planned(Box::new(PlannedRelation::new(
+                    plan, None,
+                ))))
             }
             other => Ok(RelationPlanning::Original(Box::new(other))),
         }
@@ -63,16 +77,32 @@ fn unify_operands(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
 /// Converts the corresponding columns of two operands to their common types.
 fn unify_columns(operands: [&LogicalPlan; 2]) -> Result<[LogicalPlan; 2]> {
     let columns = |plan: &LogicalPlan| -> Vec<Typed> {
-        let columns = plan.schema().columns().into_iter().zip(plan.schema().fields().iter());
-        columns.map(|(column, field)| Typed { expr: Expr::Column(column), ty: field.data_type().clone() }).collect()
+        let columns = plan
+            .schema()
+            .columns()
+            .into_iter()
+            .zip(plan.schema().fields().iter());
+        columns
+            .map(|(column, field)| Typed {
+                expr: Expr::Column(column),
+                ty: field.data_type().clone(),
+            })
+            .collect()
     };
     let (mut left, mut right) = (Vec::new(), Vec::new());
     for (a, b) in columns(operands[0]).into_iter().zip(columns(operands[1])) {
-        let [a, b]: [Typed; 2] = if a.ty == b.ty { [a, b] } else { exactly(unify(vec![a, b])?)? };
+        let [a, b]: [Typed; 2] = if a.ty == b.ty {
+            [a, b]
+        } else {
+            exactly(unify(vec![a, b])?)?
+        };
         left.push(a.expr);
         right.push(b.expr);
     }
-    Ok([replace_columns(operands[0], left)?, replace_columns(operands[1], right)?])
+    Ok([
+        replace_columns(operands[0], left)?,
+        replace_columns(operands[1], right)?,
+    ])
 }
 
 /// Replaces the columns of `plan` with `values`, and keeps their names.
@@ -80,17 +110,39 @@ fn replace_columns(plan: &LogicalPlan, values: Vec<Expr>) -> Result<LogicalPlan>
     if values.iter().all(|value| matches!(value, Expr::Column(_))) {
         return Ok(plan.clone());
     }
-    let named = values.into_iter().zip(plan.schema().columns()).map(|(value, column)| match value {
-        Expr::Column(_) => value,
-        _ => value.alias_qualified(column.relation, column.name),
-    });
-    LogicalPlanBuilder::new(plan.clone()).project(named)?.build()
+    let named =
+        values
+            .into_iter()
+            .zip(plan.schema().columns())
+            .map(|(value, column)| match value {
+                Expr::Column(_) => value,
+                _ => value.alias_qualified(column.relation, column.name),
+            });
+    LogicalPlanBuilder::new(plan.clone())
+        .project(named)?
+        .build()
 }
 
 fn rejoin(join: Join, left: LogicalPlan, right: LogicalPlan) -> Result<LogicalPlan> {
-    let Join { on, filter, join_type, join_constraint, null_equality, .. } = join;
-    Join::try_new(Arc::new(left), Arc::new(right), on, filter, join_type, join_constraint, null_equality, false)
-        .map(LogicalPlan::Join)
+    let Join {
+        on,
+        filter,
+        join_type,
+        join_constraint,
+        null_equality,
+        ..
+    } = join;
+    Join::try_new(
+        Arc::new(left),
+        Arc::new(right),
+        on,
+        filter,
+        join_type,
+        join_constraint,
+        null_equality,
+        false,
+    )
+    .map(LogicalPlan::Join)
 }
 
 /// Makes `INTERSECT ALL` and `EXCEPT ALL` count duplicates, compares keys that are intervals by their length, and makes
@@ -106,8 +158,11 @@ impl AnalyzerRule for PostgresPlans {
     fn analyze(&self, plan: LogicalPlan, config: &ConfigOptions) -> Result<LogicalPlan> {
         let regrouped = plan.transform_up_with_subqueries(group_intervals)?;
         // The new keys are nullable, so the schemas of the operators above them must be derived again.
-        let plan =
-            if regrouped.transformed { TypeCoercion::new().analyze(regrouped.data, config)? } else { regrouped.data };
+        let plan = if regrouped.transformed {
+            TypeCoercion::new().analyze(regrouped.data, config)?
+        } else {
+            regrouped.data
+        };
         Ok(plan.transform_up_with_subqueries(correct_keys)?.data)
     }
 }
@@ -116,12 +171,19 @@ impl AnalyzerRule for PostgresPlans {
 fn group_intervals(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     let has_intervals = |plan: &LogicalPlan| -> Result<bool> {
         let mut fields = plan.schema().fields().iter();
-        fields.try_fold(false, |found, field| Ok(intervals::compares_by_length(field.data_type())? || found))
+        fields.try_fold(false, |found, field| {
+            Ok(intervals::compares_by_length(field.data_type())? || found)
+        })
     };
     match plan {
         LogicalPlan::Aggregate(aggregate) => intervals::group_by_length(aggregate),
         LogicalPlan::Distinct(Distinct::All(input)) if has_intervals(&input)? => {
-            let columns = input.schema().columns().into_iter().map(Expr::Column).collect();
+            let columns = input
+                .schema()
+                .columns()
+                .into_iter()
+                .map(Expr::Column)
+                .collect();
             intervals::group_by_length(Aggregate::try_new(input, columns, Vec::new())?)
         }
         LogicalPlan::RecursiveQuery(ref query) if query.is_distinct && has_intervals(&plan)? => {
@@ -145,22 +207,37 @@ fn correct_keys(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
             }))
         }
         LogicalPlan::Sort(mut sort) => {
-            sort.expr.iter_mut().try_for_each(|key| correct_key(&mut key.expr, sort.input.schema()))?;
+            sort.expr
+                .iter_mut()
+                .try_for_each(|key| correct_key(&mut key.expr, sort.input.schema()))?;
             Ok(Transformed::yes(LogicalPlan::Sort(sort)))
         }
         LogicalPlan::Distinct(Distinct::On(mut distinct)) => {
-            let order = distinct.sort_expr.iter_mut().flatten().map(|key| &mut key.expr);
-            distinct.on_expr.iter_mut().chain(order).try_for_each(|key| correct_key(key, distinct.input.schema()))?;
-            Ok(Transformed::yes(LogicalPlan::Distinct(Distinct::On(distinct))))
+            let order = distinct
+                .sort_expr
+                .iter_mut()
+                .flatten()
+                .map(|key| &mut key.expr);
+            distinct
+                .on_expr
+                .iter_mut()
+                .chain(order)
+                .try_for_each(|key| correct_key(key, distinct.input.schema()))?;
+            Ok(Transformed::yes(LogicalPlan::Distinct(Distinct::On(
+                distinct,
+            ))))
         }
-        LogicalPlan::Window(Window { ref input, .. }) | LogicalPlan::Aggregate(Aggregate { ref input, .. }) => {
+        LogicalPlan::Window(Window { ref input, .. })
+        | LogicalPlan::Aggregate(Aggregate { ref input, .. }) => {
             let (schema, names) = (Arc::clone(input.schema()), NamePreserver::new(&plan));
             // The calls of one window operator must have equal keys. When DataFusion extracts a common subexpression
             // from the keys, it adds an alias only in the calls that have none, so all calls get one here.
-            let needs_aliases = matches!(&plan, LogicalPlan::Window(window) if window.window_expr.len() > 1);
+            let needs_aliases =
+                matches!(&plan, LogicalPlan::Window(window) if window.window_expr.len() > 1);
             plan.map_expressions(|expr| {
                 let name = names.save(&expr);
-                let corrected = name.restore(expr.transform_up(|call| correct_call(call, &schema))?.data);
+                let corrected =
+                    name.restore(expr.transform_up(|call| correct_call(call, &schema))?.data);
                 Ok(Transformed::yes(match corrected {
                     Expr::WindowFunction(_) if needs_aliases => {
                         let name = corrected.schema_name().to_string();
@@ -189,7 +266,11 @@ fn correct_call(mut call: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> 
                 correct_distinct_arguments(window.fun.name(), &mut params.args, schema)?;
             }
             let order = params.order_by.iter_mut().map(|key| &mut key.expr);
-            params.partition_by.iter_mut().chain(order).try_for_each(|key| correct_key(key, schema))?;
+            params
+                .partition_by
+                .iter_mut()
+                .chain(order)
+                .try_for_each(|key| correct_key(key, schema))?;
         }
         Expr::AggregateFunction(aggregate) => {
             let params = &mut aggregate.params;
@@ -197,8 +278,15 @@ fn correct_call(mut call: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> 
                 correct_distinct_arguments(aggregate.func.name(), &mut params.args, schema)?;
             }
             // A single key leaves the order of equal values open, so its zeros need not be merged.
-            let correct = if params.distinct || params.order_by.len() > 1 { correct_key } else { use_length };
-            params.order_by.iter_mut().try_for_each(|key| correct(&mut key.expr, schema))?;
+            let correct = if params.distinct || params.order_by.len() > 1 {
+                correct_key
+            } else {
+                use_length
+            };
+            params
+                .order_by
+                .iter_mut()
+                .try_for_each(|key| correct(&mut key.expr, schema))?;
         }
         _ => return Ok(Transformed::no(call)),
     }
@@ -208,7 +296,10 @@ fn correct_call(mut call: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> 
 fn correct_distinct_arguments(function: &str, args: &mut [Expr], schema: &DFSchema) -> Result<()> {
     for arg in args {
         if function != "count" && is_interval_key(arg, schema)? {
-            return unsupported("DISTINCT intervals in this aggregate", "Use SELECT DISTINCT in a subquery.");
+            return unsupported(
+                "DISTINCT intervals in this aggregate",
+                "Use SELECT DISTINCT in a subquery.",
+            );
         }
         correct_key(arg, schema)?;
     }
@@ -224,20 +315,39 @@ fn is_set_operation(join: &Join) -> bool {
 
 /// Returns whether this set operation can have duplicates on the left. A window there means that it is corrected.
 fn ignores_duplicates(join: &Join) -> bool {
-    !matches!(join.left.as_ref(), LogicalPlan::Distinct(Distinct::All(_)) | LogicalPlan::Window(_))
+    !matches!(
+        join.left.as_ref(),
+        LogicalPlan::Distinct(Distinct::All(_)) | LogicalPlan::Window(_)
+    )
 }
 
 /// Numbers the occurrences of each row on both sides, and adds that number to the join key.
 fn match_occurrences(mut join: Join) -> Result<LogicalPlan> {
-    let columns: Vec<Expr> = join.left.schema().columns().into_iter().map(Expr::Column).collect();
+    let columns: Vec<Expr> = join
+        .left
+        .schema()
+        .columns()
+        .into_iter()
+        .map(Expr::Column)
+        .collect();
     let (left_keys, right_keys): (Vec<Expr>, Vec<Expr>) = join.on.iter().cloned().unzip();
     let numbered = |input: &LogicalPlan, keys: Vec<Expr>, name: &str| -> Result<LogicalPlan> {
         let mut number = WindowFunction::new(row_number_udwf(), Vec::new());
         number.params.partition_by = keys;
-        LogicalPlanBuilder::new(input.clone()).window(vec![Expr::WindowFunction(Box::new(number)).alias(name)])?.build()
+        LogicalPlanBuilder::new(input.clone())
+            .window(vec![Expr::WindowFunction(Box::new(number)).alias(name)])?
+            .build()
     };
     let (left_name, right_name) = ("left occurrence", "right occurrence");
-    let (left, right) = (numbered(&join.left, left_keys, left_name)?, numbered(&join.right, right_keys, right_name)?);
-    join.on.push((Expr::Column(Column::from_name(left_name)), Expr::Column(Column::from_name(right_name))));
-    LogicalPlanBuilder::new(rejoin(join, left, right)?).project(columns)?.build()
+    let (left, right) = (
+        numbered(&join.left, left_keys, left_name)?,
+        numbered(&join.right, right_keys, right_name)?,
+    );
+    join.on.push((
+        Expr::Column(Column::from_name(left_name)),
+        Expr::Column(Column::from_name(right_name)),
+    ));
+    LogicalPlanBuilder::new(rejoin(join, left, right)?)
+        .project(columns)?
+        .build()
 }

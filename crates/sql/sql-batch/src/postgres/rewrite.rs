@@ -8,11 +8,13 @@ use super::plans::SET_OPERATION;
 use crate::columns::{DUPLICATE_SEPARATOR, quoted};
 use datafusion::common::{DataFusionError, Result};
 use datafusion::sql::sqlparser::ast::{
-    AccessExpr, ArrayElemTypeDef, BinaryOperator, CastKind, CeilFloorKind, CharacterLength, DataType, DateTimeField,
-    Distinct, ExactNumberInfo, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList, FunctionArguments,
-    GroupByExpr, Ident, LimitClause, NamedWindowExpr, ObjectName, OrderBy, OrderByKind, Query, Select, SelectItem,
-    SetExpr, Statement, TableFactor, TableWithJoins, TimezoneInfo, TrimWhereField, UnaryOperator, Value, VisitMut,
-    VisitorMut, WindowFrameBound, WindowSpec, WindowType, visit_expressions, visit_expressions_mut,
+    AccessExpr, ArrayElemTypeDef, BinaryOperator, CastKind, CeilFloorKind, CharacterLength,
+    DataType, DateTimeField, Distinct, ExactNumberInfo, Expr, Function, FunctionArg,
+    FunctionArgExpr, FunctionArgumentList, FunctionArguments, GroupByExpr, Ident, LimitClause,
+    NamedWindowExpr, ObjectName, OrderBy, OrderByKind, Query, Select, SelectItem, SetExpr,
+    Statement, TableFactor, TableWithJoins, TimezoneInfo, TrimWhereField, UnaryOperator, Value,
+    VisitMut, VisitorMut, WindowFrameBound, WindowSpec, WindowType, visit_expressions,
+    visit_expressions_mut,
 };
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::parser::Parser;
@@ -25,7 +27,9 @@ use std::ops::ControlFlow;
 ///
 /// Fails if the statement has a construct that DataFusion would evaluate differently from PostgreSQL.
 pub(crate) fn rewrite_statement(statement: &mut Statement) -> Result<()> {
-    VisitMut::visit(statement, &mut Rewriter).break_value().map_or(Ok(()), Err)
+    VisitMut::visit(statement, &mut Rewriter)
+        .break_value()
+        .map_or(Ok(()), Err)
 }
 
 /// The alias of a query whose result columns [`rename_shadowing_columns`] has renamed. It starts with a zero-width
@@ -44,7 +48,9 @@ impl VisitorMut for Rewriter {
     type Break = DataFusionError;
 
     fn post_visit_statement(&mut self, statement: &mut Statement) -> Flow {
-        let Statement::Query(query) = statement else { return Flow::Continue(()) };
+        let Statement::Query(query) = statement else {
+            return Flow::Continue(());
+        };
         unwrap_result(query);
         flow(mark_set_operation(query))
     }
@@ -55,15 +61,28 @@ impl VisitorMut for Rewriter {
     }
 
     fn post_visit_query(&mut self, query: &mut Query) -> Flow {
-        if let Some(OrderBy { kind: OrderByKind::Expressions(keys), .. }) = &mut query.order_by {
+        if let Some(OrderBy {
+            kind: OrderByKind::Expressions(keys),
+            ..
+        }) = &mut query.order_by
+        {
             keys.iter_mut().for_each(|key| unmark_number(&mut key.expr));
         }
         if let Some(LimitClause::LimitOffset { limit, offset, .. }) = &mut query.limit_clause {
-            limit.iter_mut().chain(offset.as_mut().map(|offset| &mut offset.value)).for_each(resolve_row_count);
+            limit
+                .iter_mut()
+                .chain(offset.as_mut().map(|offset| &mut offset.value))
+                .for_each(resolve_row_count);
         }
         // DataFusion recognizes a recursive query by its UNION, and takes the types from its first operand.
-        let Some(with) = query.with.as_mut().filter(|with| !with.recursive) else { return Flow::Continue(()) };
-        flow(with.cte_tables.iter_mut().try_for_each(|cte| mark_set_operation(&mut cte.query)))
+        let Some(with) = query.with.as_mut().filter(|with| !with.recursive) else {
+            return Flow::Continue(());
+        };
+        flow(
+            with.cte_tables
+                .iter_mut()
+                .try_for_each(|cte| mark_set_operation(&mut cte.query)),
+        )
     }
 
     fn pre_visit_select(&mut self, select: &mut Select) -> Flow {
@@ -72,7 +91,10 @@ impl VisitorMut for Rewriter {
                 && !matches!(expr, Expr::Identifier(_) | Expr::CompoundIdentifier(_))
             {
                 let alias = Ident::with_quote('"', column_name(expr));
-                *item = SelectItem::ExprWithAlias { expr: take(expr), alias };
+                *item = SelectItem::ExprWithAlias {
+                    expr: take(expr),
+                    alias,
+                };
             }
         }
         Flow::Continue(())
@@ -90,7 +112,10 @@ impl VisitorMut for Rewriter {
         if let Some(Distinct::On(keys)) = &mut select.distinct {
             keys.iter_mut().for_each(unmark_number);
             if keys.iter().any(is_number) {
-                return flow(unsupported("a column position in DISTINCT ON", "Name the column."));
+                return flow(unsupported(
+                    "a column position in DISTINCT ON",
+                    "Name the column.",
+                ));
             }
         }
         Flow::Continue(())
@@ -99,7 +124,9 @@ impl VisitorMut for Rewriter {
     fn post_visit_table_factor(&mut self, factor: &mut TableFactor) -> Flow {
         match factor {
             TableFactor::Derived { subquery, .. } => return flow(mark_set_operation(subquery)),
-            TableFactor::Table { args: Some(args), .. } => widen_arguments(&mut args.args),
+            TableFactor::Table {
+                args: Some(args), ..
+            } => widen_arguments(&mut args.args),
             TableFactor::Function { args, .. } => widen_arguments(args),
             _ => {}
         }
@@ -108,10 +135,20 @@ impl VisitorMut for Rewriter {
 
     /// Moves a minus sign into the base of a power, because it binds more tightly than `^` in PostgreSQL.
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> Flow {
-        if let Expr::UnaryOp { op: UnaryOperator::Minus, expr: power } = expr
-            && let Expr::BinaryOp { left, op: BinaryOperator::PGExp, .. } = &mut **power
+        if let Expr::UnaryOp {
+            op: UnaryOperator::Minus,
+            expr: power,
+        } = expr
+            && let Expr::BinaryOp {
+                left,
+                op: BinaryOperator::PGExp,
+                ..
+            } = &mut **power
         {
-            **left = Expr::UnaryOp { op: UnaryOperator::Minus, expr: Box::new(take(left)) };
+            **left = Expr::UnaryOp {
+                op: UnaryOperator::Minus,
+                expr: Box::new(take(left)),
+            };
             *expr = take(power);
         }
         Flow::Continue(())
@@ -139,12 +176,19 @@ fn is_number(expr: &Expr) -> bool {
 }
 
 fn call(name: &str, args: Vec<Expr>) -> Expr {
-    let args = args.into_iter().map(|arg| FunctionArg::Unnamed(FunctionArgExpr::Expr(arg))).collect();
+    let args = args
+        .into_iter()
+        .map(|arg| FunctionArg::Unnamed(FunctionArgExpr::Expr(arg)))
+        .collect();
     Expr::Function(Function {
         name: ObjectName::from(vec![Ident::new(name)]),
         uses_odbc_syntax: false,
         parameters: FunctionArguments::None,
-        args: FunctionArguments::List(FunctionArgumentList { duplicate_treatment: None, args, clauses: Vec::new() }),
+        args: FunctionArguments::List(FunctionArgumentList {
+            duplicate_treatment: None,
+            args,
+            clauses: Vec::new(),
+        }),
         within_group: Vec::new(),
         filter: None,
         null_treatment: None,
@@ -153,7 +197,12 @@ fn call(name: &str, args: Vec<Expr>) -> Expr {
 }
 
 fn function_name(function: &Function) -> &str {
-    function.name.0.last().and_then(|part| part.as_ident()).map_or("", |name| name.value.as_str())
+    function
+        .name
+        .0
+        .last()
+        .and_then(|part| part.as_ident())
+        .map_or("", |name| name.value.as_str())
 }
 
 /// Marks an expression whose meaning depends on types.
@@ -175,7 +224,9 @@ fn unmark(expr: &mut Expr, is_bare: fn(&Expr) -> bool) {
 
 /// Removes the mark from a number in a place where DataFusion expects a bare one, such as `ORDER BY 1`.
 fn unmark_number(expr: &mut Expr) {
-    unmark(expr, |inner| is_number(inner) || matches!(inner, Expr::UnaryOp { expr, .. } if is_number(expr)));
+    unmark(expr, |inner| {
+        is_number(inner) || matches!(inner, Expr::UnaryOp { expr, .. } if is_number(expr))
+    });
 }
 
 /// Prepares the value of `LIMIT` or `OFFSET`. Drivers that send parameters without a type put it in quotes.
@@ -190,9 +241,13 @@ fn resolve_row_count(expr: &mut Expr) {
 }
 
 fn unmark_frame(window: &mut WindowSpec) {
-    let Some(frame) = &mut window.window_frame else { return };
+    let Some(frame) = &mut window.window_frame else {
+        return;
+    };
     for bound in std::iter::once(&mut frame.start_bound).chain(&mut frame.end_bound) {
-        if let WindowFrameBound::Preceding(Some(offset)) | WindowFrameBound::Following(Some(offset)) = bound {
+        if let WindowFrameBound::Preceding(Some(offset))
+        | WindowFrameBound::Following(Some(offset)) = bound
+        {
             unmark_number(offset);
         }
     }
@@ -201,7 +256,9 @@ fn unmark_frame(window: &mut WindowSpec) {
 /// Leaves the numbers among the arguments of a table function as `bigint`, which DataFusion requires.
 fn widen_arguments(args: &mut [FunctionArg]) {
     for arg in args {
-        let FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) = arg else { continue };
+        let FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) = arg else {
+            continue;
+        };
         // The closure never breaks.
         let _ = visit_expressions_mut(expr, |expr| {
             unmark_number(expr);
@@ -213,48 +270,113 @@ fn widen_arguments(args: &mut [FunctionArg]) {
 /// Rewrites an expression whose operands are already rewritten.
 fn rewrite_expr(expr: Expr) -> Result<Expr> {
     Ok(match expr {
-        Expr::Cast { kind: CastKind::Cast | CastKind::DoubleColon, expr, data_type, format: None } => {
-            cast(*expr, data_type)
+        Expr::Cast {
+            kind: CastKind::Cast | CastKind::DoubleColon,
+            expr,
+            data_type,
+            format: None,
+        } => cast(*expr, data_type),
+        Expr::Cast { .. } => {
+            return unsupported("TRY_CAST, SAFE_CAST or a cast with FORMAT", "Use CAST.");
         }
-        Expr::Cast { .. } => return unsupported("TRY_CAST, SAFE_CAST or a cast with FORMAT", "Use CAST."),
         Expr::TypedString(literal) => cast(Expr::Value(literal.value), literal.data_type),
-        Expr::Interval(interval) if interval.leading_field.is_none() && interval.value.to_string().contains(':') => {
-            cast(*interval.value, DataType::Interval { fields: None, precision: None })
+        Expr::Interval(interval)
+            if interval.leading_field.is_none() && interval.value.to_string().contains(':') =>
+        {
+            cast(
+                *interval.value,
+                DataType::Interval {
+                    fields: None,
+                    precision: None,
+                },
+            )
         }
         Expr::Interval(mut interval) => {
             unmark_number(&mut interval.value);
             Expr::Interval(interval)
         }
-        Expr::UnaryOp { op: UnaryOperator::Minus, mut expr } => {
+        Expr::UnaryOp {
+            op: UnaryOperator::Minus,
+            mut expr,
+        } => {
             unmark_number(&mut expr);
             // DataFusion would negate only the first field of a bare interval literal.
-            let expr = if matches!(*expr, Expr::Interval(_)) { Box::new(Expr::Nested(expr)) } else { expr };
-            mark(Expr::UnaryOp { op: UnaryOperator::Minus, expr })
+            let expr = if matches!(*expr, Expr::Interval(_)) {
+                Box::new(Expr::Nested(expr))
+            } else {
+                expr
+            };
+            mark(Expr::UnaryOp {
+                op: UnaryOperator::Minus,
+                expr,
+            })
         }
-        Expr::BinaryOp { left, op: BinaryOperator::PGExp, right } => call("power", vec![*left, *right]),
-        Expr::AtTimeZone { timestamp, time_zone } => call("timezone", vec![*time_zone, *timestamp]),
-        Expr::Extract { field, expr, .. } => call("extract", vec![text(field.to_string().trim_matches('\'')), *expr]),
-        Expr::Ceil { expr, field: CeilFloorKind::DateTimeField(DateTimeField::NoDateTime) } => {
-            call("ceil", vec![*expr])
-        }
-        Expr::Floor { expr, field: CeilFloorKind::DateTimeField(DateTimeField::NoDateTime) } => {
-            call("floor", vec![*expr])
-        }
-        Expr::Substring { expr, substring_from, substring_for, shorthand, .. } => {
+        Expr::BinaryOp {
+            left,
+            op: BinaryOperator::PGExp,
+            right,
+        } => call("power", vec![*left, *right]),
+        Expr::AtTimeZone {
+            timestamp,
+            time_zone,
+        } => call("timezone", vec![*time_zone, *timestamp]),
+        Expr::Extract { field, expr, .. } => call(
+            "extract",
+            vec![text(field.to_string().trim_matches('\'')), *expr],
+        ),
+        Expr::Ceil {
+            expr,
+            field: CeilFloorKind::DateTimeField(DateTimeField::NoDateTime),
+        } => call("ceil", vec![*expr]),
+        Expr::Floor {
+            expr,
+            field: CeilFloorKind::DateTimeField(DateTimeField::NoDateTime),
+        } => call("floor", vec![*expr]),
+        Expr::Substring {
+            expr,
+            substring_from,
+            substring_for,
+            shorthand,
+            ..
+        } => {
             let start = substring_from.map_or_else(|| number(1), |start| *start);
-            let args = [*expr, start].into_iter().chain(substring_for.map(|length| *length)).collect();
+            let args = [*expr, start]
+                .into_iter()
+                .chain(substring_for.map(|length| *length))
+                .collect();
             call(if shorthand { "substr" } else { "substring" }, args)
         }
-        Expr::Collate { expr, collation } if collation.to_string().eq_ignore_ascii_case("\"C\"") => *expr,
+        Expr::Collate { expr, collation }
+            if collation.to_string().eq_ignore_ascii_case("\"C\"") =>
+        {
+            *expr
+        }
         Expr::Subquery(mut query) => {
             mark_set_operation(&mut query)?;
             mark(Expr::Subquery(query))
         }
-        Expr::AnyOp { left, compare_op, right, .. } => quantify(ANY, left, compare_op, right),
-        Expr::AllOp { left, compare_op, right } => quantify(ALL, left, compare_op, right),
-        Expr::InSubquery { expr, mut subquery, negated } => {
+        Expr::AnyOp {
+            left,
+            compare_op,
+            right,
+            ..
+        } => quantify(ANY, left, compare_op, right),
+        Expr::AllOp {
+            left,
+            compare_op,
+            right,
+        } => quantify(ALL, left, compare_op, right),
+        Expr::InSubquery {
+            expr,
+            mut subquery,
+            negated,
+        } => {
             mark_set_operation(&mut subquery)?;
-            mark(Expr::InSubquery { expr, subquery, negated })
+            mark(Expr::InSubquery {
+                expr,
+                subquery,
+                negated,
+            })
         }
         Expr::Function(function) => rewrite_call(function),
         expr @ (Expr::Between { .. }
@@ -270,11 +392,25 @@ fn rewrite_expr(expr: Expr) -> Result<Expr> {
 }
 
 /// Rewrites a comparison with `ANY` or `ALL` to a call of `function`, unless it has a subquery instead of an array.
-fn quantify(function: &str, left: Box<Expr>, compare_op: BinaryOperator, mut right: Box<Expr>) -> Expr {
+fn quantify(
+    function: &str,
+    left: Box<Expr>,
+    compare_op: BinaryOperator,
+    mut right: Box<Expr>,
+) -> Expr {
     unmark(&mut right, |inner| matches!(inner, Expr::Subquery(_)));
     match *right {
-        Expr::Subquery(_) if function == ALL => mark(Expr::AllOp { left, compare_op, right }),
-        Expr::Subquery(_) => mark(Expr::AnyOp { left, compare_op, right, is_some: false }),
+        Expr::Subquery(_) if function == ALL => mark(Expr::AllOp {
+            left,
+            compare_op,
+            right,
+        }),
+        Expr::Subquery(_) => mark(Expr::AnyOp {
+            left,
+            compare_op,
+            right,
+            is_some: false,
+        }),
         array => call(function, vec![text(&compare_op.to_string()), *left, array]),
     }
 }
@@ -288,8 +424,14 @@ fn rewrite_call(mut function: Function) -> Expr {
         "every" => function.name = ObjectName::from(vec![Ident::new("bool_and")]),
         _ => {}
     }
-    let is_converted = CONVERTED.split(' ').any(|name| name == function_name(&function));
-    if is_converted { mark(Expr::Function(function)) } else { Expr::Function(function) }
+    let is_converted = CONVERTED
+        .split(' ')
+        .any(|name| name == function_name(&function));
+    if is_converted {
+        mark(Expr::Function(function))
+    } else {
+        Expr::Function(function)
+    }
 }
 
 fn cast(expr: Expr, data_type: DataType) -> Expr {
@@ -302,39 +444,70 @@ fn cast(expr: Expr, data_type: DataType) -> Expr {
         | DataType::CharacterVarying(Some(CharacterLength::IntegerLength { length, .. })) => {
             call("left", vec![cast(expr, DataType::Text), number(length)])
         }
-        data_type => mark(Expr::Cast { kind: CastKind::Cast, expr: Box::new(expr), data_type, format: None }),
+        data_type => mark(Expr::Cast {
+            kind: CastKind::Cast,
+            expr: Box::new(expr),
+            data_type,
+            format: None,
+        }),
     }
 }
 
 fn fetch_to_limit(query: &mut Query) -> Result<()> {
-    let Some(fetch) = query.fetch.take() else { return Ok(()) };
+    let Some(fetch) = query.fetch.take() else {
+        return Ok(());
+    };
     if fetch.with_ties || fetch.percent {
-        return unsupported("FETCH with WITH TIES or PERCENT", "Filter on rank() in a subquery.");
+        return unsupported(
+            "FETCH with WITH TIES or PERCENT",
+            "Filter on rank() in a subquery.",
+        );
     }
     let offset = match query.limit_clause.take() {
         None => None,
-        Some(LimitClause::LimitOffset { limit: None, offset, limit_by }) if limit_by.is_empty() => offset,
+        Some(LimitClause::LimitOffset {
+            limit: None,
+            offset,
+            limit_by,
+        }) if limit_by.is_empty() => offset,
         Some(_) => return unsupported("LIMIT together with FETCH", "Remove one of them."),
     };
     let limit = Some(fetch.quantity.unwrap_or_else(|| number(1)));
-    query.limit_clause = Some(LimitClause::LimitOffset { limit, offset, limit_by: Vec::new() });
+    query.limit_clause = Some(LimitClause::LimitOffset {
+        limit,
+        offset,
+        limit_by: Vec::new(),
+    });
     Ok(())
 }
 
 /// Replaces each `ORDER BY` expression of a `SELECT DISTINCT` with the position of the equal select item. DataFusion
 /// would require the columns of the expression to be selected.
 fn sort_distinct_by_position(query: &mut Query) {
-    let (SetExpr::Select(select), Some(OrderBy { kind: OrderByKind::Expressions(keys), .. })) =
-        (&*query.body, &mut query.order_by)
+    let (
+        SetExpr::Select(select),
+        Some(OrderBy {
+            kind: OrderByKind::Expressions(keys),
+            ..
+        }),
+    ) = (&*query.body, &mut query.order_by)
     else {
         return;
     };
     if select.distinct != Some(Distinct::Distinct) {
         return;
     }
-    for key in keys.iter_mut().filter(|key| !matches!(key.expr, Expr::Identifier(_) | Expr::Value(_))) {
+    for key in keys
+        .iter_mut()
+        .filter(|key| !matches!(key.expr, Expr::Identifier(_) | Expr::Value(_)))
+    {
         // The items after a wildcard have no known position.
-        if let Some(index) = select.projection.iter().map_while(named_item).position(|(_, expr)| *expr == key.expr) {
+        if let Some(index) = select
+            .projection
+            .iter()
+            .map_while(named_item)
+            .position(|(_, expr)| *expr == key.expr)
+        {
             key.expr = number(index + 1);
         }
     }
@@ -343,9 +516,15 @@ fn sort_distinct_by_position(query: &mut Query) {
 /// Renames the result columns whose names occur in an expression of `ORDER BY` or `DISTINCT ON`. PostgreSQL reads the
 /// input column there, and DataFusion would read the result column. An enclosing `SELECT` restores the names.
 fn rename_shadowing_columns(query: &mut Query) -> Result<()> {
-    let SetExpr::Select(select) = &mut *query.body else { return Ok(()) };
+    let SetExpr::Select(select) = &mut *query.body else {
+        return Ok(());
+    };
     let mut keys: Vec<&mut Expr> = Vec::new();
-    if let Some(OrderBy { kind: OrderByKind::Expressions(order), .. }) = &mut query.order_by {
+    if let Some(OrderBy {
+        kind: OrderByKind::Expressions(order),
+        ..
+    }) = &mut query.order_by
+    {
         keys.extend(order.iter_mut().map(|key| &mut key.expr));
     }
     if let Some(Distinct::On(on)) = &mut select.distinct {
@@ -367,19 +546,28 @@ fn rename_shadowing_columns(query: &mut Query) -> Result<()> {
     for (position, item) in select.projection.iter_mut().enumerate() {
         let name = named_item(item).map(|(name, _)| name);
         names.push(name.clone());
-        let Some(name) = name.filter(|name| inputs.contains(name)) else { continue };
+        let Some(name) = name.filter(|name| inputs.contains(name)) else {
+            continue;
+        };
         let expr = match item {
             SelectItem::UnnamedExpr(Expr::Identifier(_) | Expr::CompoundIdentifier(_)) => continue,
             SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => take(expr),
             _ => continue,
         };
         let alias = quoted(&format!("{name}{DUPLICATE_SEPARATOR}{position}"));
-        for key in keys.iter_mut().filter(|key| matches!(key, Expr::Identifier(bare) if bare.value == name)) {
+        for key in keys
+            .iter_mut()
+            .filter(|key| matches!(key, Expr::Identifier(bare) if bare.value == name))
+        {
             **key = Expr::Identifier(alias.clone());
         }
         (*item, is_renamed) = (SelectItem::ExprWithAlias { expr, alias }, true);
     }
-    if is_renamed { restore_names(query, names) } else { Ok(()) }
+    if is_renamed {
+        restore_names(query, names)
+    } else {
+        Ok(())
+    }
 }
 
 /// Adds each part of the column references in `expr` to `names`.
@@ -388,7 +576,9 @@ fn collect_names(expr: &Expr, names: &mut HashSet<String>) {
     let _ = visit_expressions(expr, |expr| {
         match expr {
             Expr::Identifier(name) => names.extend([name.value.clone()]),
-            Expr::CompoundIdentifier(parts) => names.extend(parts.iter().map(|part| part.value.clone())),
+            Expr::CompoundIdentifier(parts) => {
+                names.extend(parts.iter().map(|part| part.value.clone()))
+            }
             _ => {}
         }
         ControlFlow::<()>::Continue(())
@@ -401,9 +591,16 @@ fn restore_names(query: &mut Query, names: Vec<Option<String>>) -> Result<()> {
         let feature = "an ORDER BY expression with the name of a result column, next to this *,";
         return unsupported(feature, "List the columns, or rename the result column.");
     };
-    let columns: Vec<String> = (0..names.len()).map(|position| format!("c{position}")).collect();
-    let text = format!("SELECT 1 FROM (SELECT 1) AS \"{RENAMED}\" ({})", columns.join(", "));
-    let mut outer = Parser::new(&PostgreSqlDialect {}).try_with_sql(&text)?.parse_query()?;
+    let columns: Vec<String> = (0..names.len())
+        .map(|position| format!("c{position}"))
+        .collect();
+    let text = format!(
+        "SELECT 1 FROM (SELECT 1) AS \"{RENAMED}\" ({})",
+        columns.join(", ")
+    );
+    let mut outer = Parser::new(&PostgreSqlDialect {})
+        .try_with_sql(&text)?
+        .parse_query()?;
     if let SetExpr::Select(select) = &mut *outer.body
         && let TableFactor::Derived { subquery, .. } = &mut select.from[0].relation
     {
@@ -424,8 +621,17 @@ fn unwrap_result(query: &mut Query) {
     match &mut *query.body {
         SetExpr::Query(inner) if query.order_by.is_none() => unwrap_result(inner),
         SetExpr::Select(select) => {
-            if let [TableWithJoins { relation: TableFactor::Derived { subquery, alias: Some(alias), .. }, .. }] =
-                select.from.as_slice()
+            if let [
+                TableWithJoins {
+                    relation:
+                        TableFactor::Derived {
+                            subquery,
+                            alias: Some(alias),
+                            ..
+                        },
+                    ..
+                },
+            ] = select.from.as_slice()
                 && alias.name.value == RENAMED
             {
                 *query = (**subquery).clone();
@@ -443,7 +649,9 @@ fn mark_set_operation(query: &mut Query) -> Result<()> {
         _ => return Ok(()),
     }
     let text = format!("SELECT * FROM (SELECT 1) AS \"{SET_OPERATION}\"");
-    let mut outer = Parser::new(&PostgreSqlDialect {}).try_with_sql(&text)?.parse_query()?;
+    let mut outer = Parser::new(&PostgreSqlDialect {})
+        .try_with_sql(&text)?
+        .parse_query()?;
     if let SetExpr::Select(select) = &mut *outer.body
         && let TableFactor::Derived { subquery, .. } = &mut select.from[0].relation
     {
@@ -488,8 +696,13 @@ fn own_name(expr: &Expr) -> Option<String> {
         Expr::Nested(inner)
         | Expr::Cast { expr: inner, .. }
         | Expr::Collate { expr: inner, .. }
-        | Expr::Case { else_result: Some(inner), .. } => return own_name(inner),
-        Expr::Subquery(query) => return Some(named_item(query.body.as_select()?.projection.first()?)?.0),
+        | Expr::Case {
+            else_result: Some(inner),
+            ..
+        } => return own_name(inner),
+        Expr::Subquery(query) => {
+            return Some(named_item(query.body.as_select()?.projection.first()?)?.0);
+        }
         Expr::Function(function) => function_name(function),
         Expr::Array(_) => "array",
         Expr::AtTimeZone { .. } => "timezone",
@@ -499,10 +712,18 @@ fn own_name(expr: &Expr) -> Option<String> {
         Expr::Floor { .. } => "floor",
         Expr::Overlay { .. } => "overlay",
         Expr::Position { .. } => "position",
-        Expr::Substring { shorthand: true, .. } => "substr",
+        Expr::Substring {
+            shorthand: true, ..
+        } => "substr",
         Expr::Substring { .. } => "substring",
-        Expr::Trim { trim_where: Some(TrimWhereField::Leading), .. } => "ltrim",
-        Expr::Trim { trim_where: Some(TrimWhereField::Trailing), .. } => "rtrim",
+        Expr::Trim {
+            trim_where: Some(TrimWhereField::Leading),
+            ..
+        } => "ltrim",
+        Expr::Trim {
+            trim_where: Some(TrimWhereField::Trailing),
+            ..
+        } => "rtrim",
         Expr::Trim { .. } => "btrim",
         Expr::Tuple(_) => "row",
         _ => return None,
@@ -513,7 +734,9 @@ fn own_name(expr: &Expr) -> Option<String> {
 /// Returns the name of a type in PostgreSQL's catalog.
 fn internal_type_name(data_type: &DataType) -> String {
     let name = match data_type {
-        DataType::Array(ArrayElemTypeDef::SquareBracket(element, _)) => return internal_type_name(element),
+        DataType::Array(ArrayElemTypeDef::SquareBracket(element, _)) => {
+            return internal_type_name(element);
+        }
         DataType::Boolean => "bool",
         DataType::SmallInt(_) => "int2",
         DataType::Int(_) | DataType::Integer(_) => "int4",
@@ -521,7 +744,9 @@ fn internal_type_name(data_type: &DataType) -> String {
         DataType::Real => "float4",
         DataType::Float(_) | DataType::Double(_) | DataType::DoublePrecision => "float8",
         DataType::Numeric(_) | DataType::Decimal(_) => "numeric",
-        DataType::Varchar(_) | DataType::CharVarying(_) | DataType::CharacterVarying(_) => "varchar",
+        DataType::Varchar(_) | DataType::CharVarying(_) | DataType::CharacterVarying(_) => {
+            "varchar"
+        }
         DataType::Timestamp(_, TimezoneInfo::Tz | TimezoneInfo::WithTimeZone) => "timestamptz",
         DataType::Timestamp(..) => "timestamp",
         DataType::Time(..) => "time",

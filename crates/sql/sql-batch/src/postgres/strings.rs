@@ -40,12 +40,19 @@ fn map_text(name: &str, value: Typed, convert: fn(&str) -> Result<String>) -> Re
 pub(super) fn change_case(name: &str, value: Typed) -> Typed {
     let (first_is_upper, rest_is_upper) = (name != "lower", name == "upper");
     call(name, vec![value], TEXT, move |args| {
-        let (mut results, mut result) = (StringViewBuilder::with_capacity(args[0].len()), String::new());
+        let (mut results, mut result) = (
+            StringViewBuilder::with_capacity(args[0].len()),
+            String::new(),
+        );
         for text in args[0].as_string_view() {
             result.clear();
             let mut is_upper = first_is_upper;
             for character in text.unwrap_or_default().chars() {
-                result.push(if is_upper { to_upper(character) } else { to_lower(character) });
+                result.push(if is_upper {
+                    to_upper(character)
+                } else {
+                    to_lower(character)
+                });
                 is_upper = rest_is_upper || (first_is_upper && !character.is_alphanumeric());
             }
             results.append_option(text.map(|_| &result));
@@ -63,7 +70,10 @@ fn to_upper(character: char) -> char {
         '\u{1fb3}' | '\u{1fc3}' | '\u{1ff3}' => 9,
         _ => {
             let mut full = character.to_uppercase();
-            return full.next().filter(|_| full.next().is_none()).unwrap_or(character);
+            return full
+                .next()
+                .filter(|_| full.next().is_none())
+                .unwrap_or(character);
         }
     };
     char::from_u32(u32::from(character) + distance).unwrap_or(character)
@@ -81,20 +91,32 @@ pub(super) fn regex(pattern: Typed) -> Result<Typed> {
         let (mut characters, mut in_brackets) = (pattern.chars(), false);
         loop {
             let rest = characters.as_str();
-            if in_brackets && let Some((name, class)) = NAMED_CLASSES.iter().find(|(name, _)| rest.starts_with(name)) {
+            if in_brackets
+                && let Some((name, class)) = NAMED_CLASSES
+                    .iter()
+                    .find(|(name, _)| rest.starts_with(name))
+            {
                 converted.push_str(class);
                 characters = rest[name.len()..].chars();
                 continue;
             }
-            let Some(character) = characters.next() else { break };
+            let Some(character) = characters.next() else {
+                break;
+            };
             converted.push(character);
             // The number of bytes after `character` in which a closing bracket does not end the list.
             let mut literal_bytes = 0;
             if character == '[' && in_brackets {
-                literal_bytes = rest.find(":]").filter(|_| rest.starts_with("[:")).map_or(0, |end| end + 1);
+                literal_bytes = rest
+                    .find(":]")
+                    .filter(|_| rest.starts_with("[:"))
+                    .map_or(0, |end| end + 1);
             } else if character == '[' {
                 in_brackets = true;
-                literal_bytes = ["[]", "[^]"].iter().find(|start| rest.starts_with(*start)).map_or(0, |s| s.len() - 1);
+                literal_bytes = ["[]", "[^]"]
+                    .iter()
+                    .find(|start| rest.starts_with(*start))
+                    .map_or(0, |s| s.len() - 1);
             } else if character == ']' {
                 in_brackets = false;
             }
@@ -129,7 +151,12 @@ pub(super) fn replacement(replacement: Typed) -> Result<Typed> {
                 '\\' => match characters.next() {
                     Some('&') => converted.push_str("${0}"),
                     Some(group @ '1'..='9') => converted.extend(['$', '{', group, '}']),
-                    _ => return unsupported("this escape in regexp_replace", "Use only \\1 to \\9 and \\&."),
+                    _ => {
+                        return unsupported(
+                            "this escape in regexp_replace",
+                            "Use only \\1 to \\9 and \\&.",
+                        );
+                    }
                 },
                 other => converted.push(other),
             }
@@ -145,7 +172,12 @@ pub(super) fn like_pattern(pattern: &str, escape: char) -> Result<Typed> {
     while let Some(mut character) = characters.next() {
         let is_escaped = character == escape;
         if is_escaped {
-            let dangling = || sql_error(INVALID_PARAMETER, "LIKE pattern must not end with escape character");
+            let dangling = || {
+                sql_error(
+                    INVALID_PARAMETER,
+                    "LIKE pattern must not end with escape character",
+                )
+            };
             character = characters.next().ok_or_else(dangling)?;
         }
         if character == '\\' || (is_escaped && matches!(character, '%' | '_')) {
@@ -160,18 +192,36 @@ pub(super) fn like_pattern(pattern: &str, escape: char) -> Result<Typed> {
 pub(super) fn repeat(args: &[ArrayRef]) -> Result<ArrayRef> {
     let (texts, counts) = (args[0].as_string_view(), integers(&args[1])?);
     map_rows::<StringViewArray, String>(args, |row| {
-        let (text, count) = (texts.value(row), usize::try_from(counts.value(row)).unwrap_or(0));
+        let (text, count) = (
+            texts.value(row),
+            usize::try_from(counts.value(row)).unwrap_or(0),
+        );
         Ok(text.repeat(count))
     })
 }
 
 /// Computes `lpad(text, length, fill)` or `rpad(text, length, fill)`.
 pub(super) fn pad(args: &[ArrayRef], on_left: bool) -> Result<ArrayRef> {
-    let (texts, lengths, fills) = (args[0].as_string_view(), integers(&args[1])?, args[2].as_string_view());
+    let (texts, lengths, fills) = (
+        args[0].as_string_view(),
+        integers(&args[1])?,
+        args[2].as_string_view(),
+    );
     map_rows::<StringViewArray, String>(args, |row| {
-        let (fill, length) = (fills.value(row), usize::try_from(lengths.value(row)).unwrap_or(0));
+        let (fill, length) = (
+            fills.value(row),
+            usize::try_from(lengths.value(row)).unwrap_or(0),
+        );
         let kept: String = texts.value(row).chars().take(length).collect();
-        let padding: String = fill.chars().cycle().take(length - kept.chars().count()).collect();
-        Ok(if on_left { padding + &kept } else { kept + &padding })
+        let padding: String = fill
+            .chars()
+            .cycle()
+            .take(length - kept.chars().count())
+            .collect();
+        Ok(if on_left {
+            padding + &kept
+        } else {
+            kept + &padding
+        })
     })
 }

@@ -15,25 +15,44 @@ use std::sync::Arc;
 
 /// Converts the value or the row on the left of `IN`, `ANY` or `ALL`, and the columns of the subquery on the right, to
 /// the types that they are compared as.
-pub(super) fn plan_comparison(left: &mut Expr, subquery: &mut Subquery, schema: &DFSchema) -> Result<()> {
+pub(super) fn plan_comparison(
+    left: &mut Expr,
+    subquery: &mut Subquery,
+    schema: &DFSchema,
+) -> Result<()> {
     let plan = Arc::clone(&subquery.subquery);
     let fields = plan.schema().fields();
     let values = match left {
-        Expr::ScalarFunction(row) if row.name() == "struct" && fields.len() > 1 => row.args.as_mut_slice(),
+        Expr::ScalarFunction(row) if row.name() == "struct" && fields.len() > 1 => {
+            row.args.as_mut_slice()
+        }
         value => std::slice::from_mut(value),
     };
-    let mut columns: Vec<Expr> = plan.schema().columns().into_iter().map(Expr::Column).collect();
+    let mut columns: Vec<Expr> = plan
+        .schema()
+        .columns()
+        .into_iter()
+        .map(Expr::Column)
+        .collect();
     for (position, (value, field)) in values.iter_mut().zip(fields).enumerate() {
-        let item = Typed::of(Expr::Literal(ScalarValue::try_from(field.data_type())?, None), schema)?;
+        let item = Typed::of(
+            Expr::Literal(ScalarValue::try_from(field.data_type())?, None),
+            schema,
+        )?;
         let [converted, _] = exactly(unify(vec![Typed::of(value.clone(), schema)?, item])?)?;
         *value = converted.expr;
         if intervals::compares_by_length(&converted.ty)? {
-            let column = Typed::of(columns[position].clone(), plan.schema())?.coerce(&converted.ty)?;
-            columns[position] = intervals::length(column.expr).alias(format!("interval length {position}"));
+            let column =
+                Typed::of(columns[position].clone(), plan.schema())?.coerce(&converted.ty)?;
+            columns[position] =
+                intervals::length(column.expr).alias(format!("interval length {position}"));
             *value = intervals::length(std::mem::take(value));
         }
     }
-    if columns.iter().any(|column| !matches!(column, Expr::Column(_))) {
+    if columns
+        .iter()
+        .any(|column| !matches!(column, Expr::Column(_)))
+    {
         subquery.subquery = Arc::new(LogicalPlanBuilder::from(plan).project(columns)?.build()?);
     }
     Ok(())
@@ -51,17 +70,25 @@ pub(super) fn plan_scalar(mut subquery: Subquery, schema: &DFSchema) -> Result<E
     }
     let [column] = exactly(plan.schema().columns())?;
     let ty = plan.schema().field(0).data_type().clone();
-    let collected = LogicalPlanBuilder::from(plan).aggregate(Vec::<Expr>::new(), [array_agg(Expr::Column(column))])?;
+    let collected = LogicalPlanBuilder::from(plan)
+        .aggregate(Vec::<Expr>::new(), [array_agg(Expr::Column(column))])?;
     subquery.subquery = Arc::new(collected.build()?);
-    let value = call("single_row", vec![Typed::of(Expr::ScalarSubquery(subquery), schema)?], ty, |args| {
-        let arrays = args[0].as_list::<i32>();
-        let positions = map_rows::<UInt64Array, u64>(args, |row| match arrays.value_length(row) {
-            1 => Ok(arrays.offsets()[row] as u64),
-            _ => {
-                Err(sql_error(CARDINALITY_VIOLATION, "more than one row returned by a subquery used as an expression"))
-            }
-        })?;
-        Ok(take(arrays.values(), &positions, None)?)
-    });
+    let value = call(
+        "single_row",
+        vec![Typed::of(Expr::ScalarSubquery(subquery), schema)?],
+        ty,
+        |args| {
+            let arrays = args[0].as_list::<i32>();
+            let positions =
+                map_rows::<UInt64Array, u64>(args, |row| match arrays.value_length(row) {
+                    1 => Ok(arrays.offsets()[row] as u64),
+                    _ => Err(sql_error(
+                        CARDINALITY_VIOLATION,
+                        "more than one row returned by a subquery used as an expression",
+                    )),
+                })?;
+            Ok(take(arrays.values(), &positions, None)?)
+        },
+    );
     Ok(value.expr)
 }

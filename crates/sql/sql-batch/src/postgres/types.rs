@@ -112,7 +112,10 @@ impl Typed {
         if self.ty == *to {
             return self;
         }
-        Typed { expr: Expr::Cast(Cast::new(Box::new(self.expr), to.clone())), ty: to.clone() }
+        Typed {
+            expr: Expr::Cast(Cast::new(Box::new(self.expr), to.clone())),
+            ty: to.clone(),
+        }
     }
 
     /// Applies an explicit cast. A literal is converted immediately, so that it remains a literal.
@@ -124,49 +127,82 @@ impl Typed {
             return Ok(match self.expr {
                 Expr::Placeholder(Placeholder { id, .. }) => {
                     let field = Arc::new(Field::new("", to.clone(), true));
-                    Typed { expr: Expr::Placeholder(Placeholder::new_with_field(id, Some(field))), ty: to.clone() }
+                    Typed {
+                        expr: Expr::Placeholder(Placeholder::new_with_field(id, Some(field))),
+                        ty: to.clone(),
+                    }
                 }
                 Expr::Literal(..) => Typed::literal(ScalarValue::try_from(to)?),
-                expr => Typed { expr, ty: DataType::Null }.arrow_cast(to),
+                expr => Typed {
+                    expr,
+                    ty: DataType::Null,
+                }
+                .arrow_cast(to),
             });
         }
         let exists = match (self.kind(), Kind::of(to)) {
             (Kind::Other, Kind::Other) => return Ok(self.arrow_cast(to)),
             (Kind::Other, _) | (_, Kind::Other) => false,
-            (Kind::Unknown | Kind::Text, _) | (_, Kind::Text) | (Kind::Timestamp, Kind::Time) => true,
+            (Kind::Unknown | Kind::Text, _) | (_, Kind::Text) | (Kind::Timestamp, Kind::Time) => {
+                true
+            }
             (Kind::Boolean, Kind::Integer) | (Kind::Integer, Kind::Boolean) => true,
-            (from, to) => (from.is_number() && to.is_number()) || (from.has_date() && to.has_date()),
+            (from, to) => {
+                (from.is_number() && to.is_number()) || (from.has_date() && to.has_date())
+            }
         };
         if !exists {
-            let message = format!("cannot cast type {} to {}", type_name(&self.ty), type_name(to));
+            let message = format!(
+                "cannot cast type {} to {}",
+                type_name(&self.ty),
+                type_name(to)
+            );
             return Err(sql_error(CANNOT_CAST, message));
         }
         if let Expr::Literal(value, _) = &self.expr {
             let converted = cast_array(&[value.to_array()?], to)?;
-            return Ok(Typed::literal(ScalarValue::try_from_array(converted.as_ref(), 0)?));
+            return Ok(Typed::literal(ScalarValue::try_from_array(
+                converted.as_ref(),
+                0,
+            )?));
         }
         let target = to.clone();
-        Ok(call(&format!("to {}", type_name(to)), vec![self], to.clone(), move |args| cast_array(args, &target)))
+        Ok(call(
+            &format!("to {}", type_name(to)),
+            vec![self],
+            to.clone(),
+            move |args| cast_array(args, &target),
+        ))
     }
 
     /// Applies an implicit cast, which only widens a value or gives a type to an unknown one.
     pub(super) fn coerce(self, to: &DataType) -> Result<Typed> {
         let (from, target) = (self.kind(), Kind::of(to));
-        let is_related = (from.is_number() && target.is_number()) || (from.has_date() && target.has_date());
+        let is_related =
+            (from.is_number() && target.is_number()) || (from.has_date() && target.has_date());
         if !(from == Kind::Unknown || from == target || (is_related && from < target)) {
             let (expected, found) = (type_name(to), type_name(&self.ty));
-            let message = format!("expected a value of type {expected}, but found {found}. Add an explicit cast.");
+            let message = format!(
+                "expected a value of type {expected}, but found {found}. Add an explicit cast."
+            );
             return Err(sql_error(DATATYPE_MISMATCH, message));
         }
         let is_exact = matches!(from, Kind::Integer | Kind::Numeric) && target != Kind::Float;
-        if is_exact && !matches!(self.expr, Expr::Literal(..)) { Ok(self.arrow_cast(to)) } else { self.cast(to) }
+        if is_exact && !matches!(self.expr, Expr::Literal(..)) {
+            Ok(self.arrow_cast(to))
+        } else {
+            self.cast(to)
+        }
     }
 
     /// Casts to `numeric` without a precision.
     pub(super) fn into_numeric(self) -> Result<Typed> {
         let ty = if let Some(text) = self.as_str() {
             let (value, scale) = parse_decimal(text)?;
-            let digits = value.wrapping_abs().checked_ilog10().map_or(1, |log| log as i32 + 1);
+            let digits = value
+                .wrapping_abs()
+                .checked_ilog10()
+                .map_or(1, |log| log as i32 + 1);
             decimal_type(digits - scale, scale)
         } else if matches!(self.kind(), Kind::Integer | Kind::Numeric) {
             let (digits, scale) = digits_and_scale(&self.ty);
@@ -193,12 +229,17 @@ fn common_type(left: &DataType, right: &DataType) -> Result<DataType> {
         let message = format!("types {left} and {right} cannot be matched. Add an explicit cast.");
         return Err(sql_error(DATATYPE_MISMATCH, message));
     }
-    let ((left_digits, left_scale), (right_digits, right_scale)) = (digits_and_scale(left), digits_and_scale(right));
+    let ((left_digits, left_scale), (right_digits, right_scale)) =
+        (digits_and_scale(left), digits_and_scale(right));
     Ok(match a.max(b) {
         Kind::Integer if left_digits < right_digits => right.clone(),
         Kind::Numeric => decimal_type(left_digits.max(right_digits), left_scale.max(right_scale)),
         Kind::Float => DataType::Float64,
-        Kind::Timestamp if [left, right].iter().any(|ty| matches!(ty, DataType::Timestamp(_, Some(_)))) => {
+        Kind::Timestamp
+            if [left, right]
+                .iter()
+                .any(|ty| matches!(ty, DataType::Timestamp(_, Some(_)))) =>
+        {
             timestamptz()
         }
         Kind::Timestamp => TIMESTAMP,
@@ -208,7 +249,11 @@ fn common_type(left: &DataType, right: &DataType) -> Result<DataType> {
 
 /// Returns the common type of `values`. Converts string literals among decimals, so that they keep their scale.
 fn resolve(values: &mut [Typed]) -> Result<DataType> {
-    let fold = |values: &[Typed]| values.iter().try_fold(DataType::Null, |ty, value| common_type(&ty, &value.ty));
+    let fold = |values: &[Typed]| {
+        values
+            .iter()
+            .try_fold(DataType::Null, |ty, value| common_type(&ty, &value.ty))
+    };
     match Kind::of(&fold(values)?) {
         Kind::Unknown => return Ok(TEXT),
         Kind::Numeric => {
@@ -237,13 +282,24 @@ pub(super) fn comparable(mut values: Vec<Typed>) -> Result<Vec<Expr>> {
         return unsupported("comparing rows or structs", "Compare their fields.");
     }
     let scale = digits_and_scale(&ty).1;
-    let overflows = |value: &Typed| value.kind().is_number() && digits_and_scale(&value.ty).0 + scale > MAX_DIGITS;
+    let overflows = |value: &Typed| {
+        value.kind().is_number() && digits_and_scale(&value.ty).0 + scale > MAX_DIGITS
+    };
     if Kind::of(&ty) == Kind::Numeric && values.iter().any(overflows) {
         let wide = DataType::Decimal256(76, scale as i8);
-        return values.into_iter().map(|value| Ok(value.into_numeric()?.arrow_cast(&wide).expr)).collect();
+        return values
+            .into_iter()
+            .map(|value| Ok(value.into_numeric()?.arrow_cast(&wide).expr))
+            .collect();
     }
     let is_interval = intervals::compares_by_length(&ty)?;
-    let key = |value: Typed| if is_interval { intervals::length(value.expr) } else { value.expr };
+    let key = |value: Typed| {
+        if is_interval {
+            intervals::length(value.expr)
+        } else {
+            value.expr
+        }
+    };
     Ok(unify(values)?.into_iter().map(key).collect())
 }
 
@@ -254,17 +310,26 @@ pub(super) struct PostgresTypes;
 impl TypePlanner for PostgresTypes {
     fn plan_type_field(&self, sql_type: &SqlType) -> Result<Option<FieldRef>> {
         let ty = match sql_type {
-            SqlType::Timestamp(None | Some(6), TimezoneInfo::Tz | TimezoneInfo::WithTimeZone) => timestamptz(),
+            SqlType::Timestamp(None | Some(6), TimezoneInfo::Tz | TimezoneInfo::WithTimeZone) => {
+                timestamptz()
+            }
             SqlType::Timestamp(None | Some(6), _) => TIMESTAMP,
-            SqlType::Time(None | Some(6), TimezoneInfo::None | TimezoneInfo::WithoutTimeZone) => TIME,
-            SqlType::Interval { fields: None, precision: None } => INTERVAL,
+            SqlType::Time(None | Some(6), TimezoneInfo::None | TimezoneInfo::WithoutTimeZone) => {
+                TIME
+            }
+            SqlType::Interval {
+                fields: None,
+                precision: None,
+            } => INTERVAL,
             SqlType::Float(ExactNumberInfo::Precision(..=24)) => DataType::Float32,
             SqlType::Float(_) => DataType::Float64,
             // Only the elements of an array reach this arm, because other casts to `numeric` are rewritten.
             SqlType::Numeric(ExactNumberInfo::None) | SqlType::Decimal(ExactNumberInfo::None) => {
                 decimal_type(MAX_DIGITS, INEXACT_SCALE)
             }
-            SqlType::Timestamp(..) => return unsupported(&format!("the type {sql_type}"), "Use date_trunc."),
+            SqlType::Timestamp(..) => {
+                return unsupported(&format!("the type {sql_type}"), "Use date_trunc.");
+            }
             SqlType::Char(_) | SqlType::Character(_) | SqlType::JSON | SqlType::Uuid => {
                 return unsupported(&format!("the type {sql_type}"), "Use text.");
             }

@@ -9,15 +9,22 @@ use crate::error::{BatchError, Result};
 use crate::functions::TIME_COLUMNS;
 use crate::syntax::{self, column_name, flow, function_name};
 use datafusion::sql::sqlparser::ast::{
-    DuplicateTreatment, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, ObjectName, Query,
-    Value, VisitMut, VisitorMut,
+    DuplicateTreatment, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident,
+    ObjectName, Query, Value, VisitMut, VisitorMut,
 };
 use sql_planner::ScalarFunction;
 use std::ops::ControlFlow;
 
 /// Rewrites the expressions in `node`, but not those in its subqueries, which have their own scopes.
 pub(super) fn rewrite(node: &mut impl VisitMut, scope: &Scope, user: &str) -> Result<()> {
-    syntax::visit(node, &mut Rewriter { scope, user, subquery_depth: 0 })
+    syntax::visit(
+        node,
+        &mut Rewriter {
+            scope,
+            user,
+            subquery_depth: 0,
+        },
+    )
 }
 
 struct Rewriter<'a> {
@@ -65,14 +72,23 @@ impl Rewriter<'_> {
             }
             Expr::Identifier(name) => Ok(self.scope.merged_column(&name.value).cloned()),
             // Only comparison operators convert a time to milliseconds.
-            Expr::Between { expr: value, negated, low, high }
-                if column_name(value).is_some_and(|name| TIME_COLUMNS.contains(&name)) =>
-            {
-                let text = if *negated { "($1 < $2 OR $1 > $3)" } else { "($1 >= $2 AND $1 <= $3)" };
+            Expr::Between {
+                expr: value,
+                negated,
+                low,
+                high,
+            } if column_name(value).is_some_and(|name| TIME_COLUMNS.contains(&name)) => {
+                let text = if *negated {
+                    "($1 < $2 OR $1 > $3)"
+                } else {
+                    "($1 >= $2 AND $1 <= $3)"
+                };
                 expression(text, &[&**value, &**low, &**high]).map(Some)
             }
             Expr::Function(function) => {
-                let Some(name) = function_name(function).map(str::to_owned) else { return Ok(None) };
+                let Some(name) = function_name(function).map(str::to_owned) else {
+                    return Ok(None);
+                };
                 if matches!(function.args, FunctionArguments::None) {
                     return Ok(self.session_value(&name));
                 }
@@ -86,9 +102,12 @@ impl Rewriter<'_> {
     fn session_value(&self, name: &str) -> Option<Expr> {
         match name {
             // USER is not reserved in continuous queries, and is a common name for a column.
-            "user" if self.scope.has_column(name) => {
-                Some(self.scope.merged_column(name).cloned().unwrap_or_else(|| Expr::Identifier(quoted(name))))
-            }
+            "user" if self.scope.has_column(name) => Some(
+                self.scope
+                    .merged_column(name)
+                    .cloned()
+                    .unwrap_or_else(|| Expr::Identifier(quoted(name))),
+            ),
             "user" | "current_user" | "session_user" => Some(text_literal(self.user)),
             "current_catalog" => Some(text_literal(DATABASE)),
             _ => None,
@@ -97,12 +116,21 @@ impl Rewriter<'_> {
 
     /// Returns the standard expression for a call that has no standard counterpart.
     fn expand_call(&self, function: &Function, name: &str) -> Result<Option<Expr>> {
-        let FunctionArguments::List(list) = &function.args else { return Ok(None) };
-        let Some(mut arguments) = list.args.iter().map(positional).collect::<Option<Vec<&Expr>>>() else {
+        let FunctionArguments::List(list) = &function.args else {
+            return Ok(None);
+        };
+        let Some(mut arguments) = list
+            .args
+            .iter()
+            .map(positional)
+            .collect::<Option<Vec<&Expr>>>()
+        else {
             return constructor(name, &list.args);
         };
-        let position: Option<Vec<Expr>> =
-            ["rowtime", "rowpartition", "rowoffset"].iter().map(|name| self.scope.first_column(name)).collect();
+        let position: Option<Vec<Expr>> = ["rowtime", "rowpartition", "rowoffset"]
+            .iter()
+            .map(|name| self.scope.first_column(name))
+            .collect();
         let not_null = "FILTER (WHERE $1 IS NOT NULL)";
         let text = match (name, arguments.len(), &position) {
             ("version", 0, _) => format!("'{VERSION}'"),
@@ -113,32 +141,48 @@ impl Rewriter<'_> {
             ("collect_list", 1, Some(_)) => "array_agg($1 ORDER BY $3, $4)".to_owned(),
             ("collect_list", 1, None) => "array_agg($1)".to_owned(),
             ("collect_set", 1, _) => "array_agg(DISTINCT $1 ORDER BY $1)".to_owned(),
-            ("topk", 2, _) => format!("array_slice(array_agg($1 ORDER BY $1 DESC) {not_null}, 1, $2)"),
-            ("topkdistinct", 2, _) => format!("array_slice(array_agg(DISTINCT $1 ORDER BY $1 DESC) {not_null}, 1, $2)"),
+            ("topk", 2, _) => {
+                format!("array_slice(array_agg($1 ORDER BY $1 DESC) {not_null}, 1, $2)")
+            }
+            ("topkdistinct", 2, _) => {
+                format!("array_slice(array_agg(DISTINCT $1 ORDER BY $1 DESC) {not_null}, 1, $2)")
+            }
             // Offsets order the records of one partition only, so a group that spans partitions is ordered by time.
             ("earliest_by_offset" | "latest_by_offset", 1, Some(_)) => {
-                let pick = if name == "latest_by_offset" { "last_value" } else { "first_value" };
+                let pick = if name == "latest_by_offset" {
+                    "last_value"
+                } else {
+                    "first_value"
+                };
                 format!(
                     "CASE WHEN min($3) = max($3) THEN {pick}($1 ORDER BY $4) {not_null} \
                      ELSE {pick}($1 ORDER BY $2, $3, $4) {not_null} END"
                 )
             }
             ("earliest_by_offset" | "latest_by_offset", 1, None) => {
-                let message = format!("{name} needs ROWTIME, ROWPARTITION and ROWOFFSET; select them in the subquery");
+                let message = format!(
+                    "{name} needs ROWTIME, ROWPARTITION and ROWOFFSET; select them in the subquery"
+                );
                 return Err(BatchError::new("42703", message));
             }
             ("earliest_by_offset" | "latest_by_offset" | "topk" | "topkdistinct", count, _) => {
-                return Err(BatchError::unsupported(&format!("{name} with {count} arguments")));
+                return Err(BatchError::unsupported(&format!(
+                    "{name} with {count} arguments"
+                )));
             }
             _ => return Ok(None),
         };
-        let is_plain = list.duplicate_treatment.is_none() && list.clauses.is_empty() && function.filter.is_none();
+        let is_plain = list.duplicate_treatment.is_none()
+            && list.clauses.is_empty()
+            && function.filter.is_none();
         if !is_plain
             || function.over.is_some()
             || function.null_treatment.is_some()
             || !function.within_group.is_empty()
         {
-            return Err(BatchError::unsupported(&format!("{name} with DISTINCT, ORDER BY, FILTER or OVER")));
+            return Err(BatchError::unsupported(&format!(
+                "{name} with DISTINCT, ORDER BY, FILTER or OVER"
+            )));
         }
         arguments.extend(position.iter().flatten());
         expression(&text, &arguments).map(Some)
@@ -147,7 +191,9 @@ impl Rewriter<'_> {
 
 /// Renames a function that has a standard counterpart, and converts arguments that are written in a special way.
 fn adjust_call(function: &mut Function, name: &str) -> Result<()> {
-    let FunctionArguments::List(list) = &mut function.args else { return Ok(()) };
+    let FunctionArguments::List(list) = &mut function.args else {
+        return Ok(());
+    };
     let standard_name = match name {
         "count_distinct" => {
             list.duplicate_treatment = Some(DuplicateTreatment::Distinct);
@@ -162,7 +208,10 @@ fn adjust_call(function: &mut Function, name: &str) -> Result<()> {
                 && ScalarFunction::find(name).is_some_and(ScalarFunction::takes_time_unit)
             {
                 if sql_planner::duration_ms("1", &unit.value).is_none() {
-                    let message = format!("{} is not a time unit; use one such as DAYS or HOURS", unit.value);
+                    let message = format!(
+                        "{} is not a time unit; use one such as DAYS or HOURS",
+                        unit.value
+                    );
                     return Err(BatchError::new("22023", message));
                 }
                 *first = text_literal(&unit.value.to_uppercase());
@@ -178,22 +227,37 @@ fn adjust_call(function: &mut Function, name: &str) -> Result<()> {
 fn constructor(name: &str, arguments: &[FunctionArg]) -> Result<Option<Expr>> {
     let mut flattened = Vec::new();
     for argument in arguments {
-        let FunctionArg::ExprNamed { name: key, arg: FunctionArgExpr::Expr(value), .. } = argument else {
+        let FunctionArg::ExprNamed {
+            name: key,
+            arg: FunctionArgExpr::Expr(value),
+            ..
+        } = argument
+        else {
             return Ok(None);
         };
         match (name, key) {
-            ("struct", Expr::Identifier(field)) => flattened.extend([text_literal(&field.value), value.clone()]),
+            ("struct", Expr::Identifier(field)) => {
+                flattened.extend([text_literal(&field.value), value.clone()])
+            }
             ("map", _) => flattened.extend([key.clone(), value.clone()]),
             _ => return Ok(None),
         }
     }
-    let function = if name == "map" { "make_map" } else { "named_struct" };
+    let function = if name == "map" {
+        "make_map"
+    } else {
+        "named_struct"
+    };
     let text = format!("{function}({})", placeholders(1, flattened.len()));
     expression(&text, &flattened.iter().collect::<Vec<_>>()).map(Some)
 }
 
 fn positional(argument: &FunctionArg) -> Option<&Expr> {
-    if let FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) = argument { Some(expr) } else { None }
+    if let FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) = argument {
+        Some(expr)
+    } else {
+        None
+    }
 }
 
 fn text_literal(text: &str) -> Expr {

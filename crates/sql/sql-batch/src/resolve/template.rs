@@ -5,7 +5,8 @@
 use crate::columns::quoted;
 use crate::error::{BatchError, Result};
 use datafusion::sql::sqlparser::ast::{
-    Expr, SetExpr, TableAlias, TableFactor, Value, VisitMut, visit_expressions, visit_expressions_mut,
+    Expr, SetExpr, TableAlias, TableFactor, Value, VisitMut, visit_expressions,
+    visit_expressions_mut,
 };
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::parser::Parser;
@@ -16,39 +17,76 @@ use std::ops::ControlFlow;
 const MAX_REPEATED_NODES: usize = 10_000;
 
 pub(super) fn expression(text: &str, arguments: &[&Expr]) -> Result<Expr> {
-    let mut expr = Parser::new(&PostgreSqlDialect {}).try_with_sql(text)?.parse_expr()?;
+    let mut expr = Parser::new(&PostgreSqlDialect {})
+        .try_with_sql(text)?
+        .parse_expr()?;
     fill(&mut expr, arguments)?;
     Ok(expr)
 }
 
 /// Replaces `factor` with the subquery `text`, named `name`. The last `FROM` item of `text` stands for `factor`.
-pub(super) fn wrap(factor: &mut TableFactor, name: &str, text: &str, arguments: &[&Expr]) -> Result<()> {
-    let mut subquery = Parser::new(&PostgreSqlDialect {}).try_with_sql(text)?.parse_query()?;
+pub(super) fn wrap(
+    factor: &mut TableFactor,
+    name: &str,
+    text: &str,
+    arguments: &[&Expr],
+) -> Result<()> {
+    let mut subquery = Parser::new(&PostgreSqlDialect {})
+        .try_with_sql(text)?
+        .parse_query()?;
     fill(&mut *subquery, arguments)?;
-    let SetExpr::Select(select) = &mut *subquery.body else { unreachable!("the template should be a SELECT: {text}") };
-    let input = select.from.last_mut().expect("the template should have a FROM clause");
+    let SetExpr::Select(select) = &mut *subquery.body else {
+        unreachable!("the template should be a SELECT: {text}")
+    };
+    let input = select
+        .from
+        .last_mut()
+        .expect("the template should have a FROM clause");
     std::mem::swap(&mut input.relation, factor);
-    *factor = TableFactor::Derived { lateral: false, subquery, alias: Some(alias(name)), sample: None };
+    *factor = TableFactor::Derived {
+        lateral: false,
+        subquery,
+        alias: Some(alias(name)),
+        sample: None,
+    };
     Ok(())
 }
 
 pub(super) fn alias(name: &str) -> TableAlias {
-    TableAlias { explicit: true, name: quoted(name), columns: Vec::new(), at: None }
+    TableAlias {
+        explicit: true,
+        name: quoted(name),
+        columns: Vec::new(),
+        at: None,
+    }
 }
 
 /// Returns `$first, ..` with `count` placeholders.
 pub(super) fn placeholders(first: usize, count: usize) -> String {
-    (first..first + count).map(|number| format!("${number}")).collect::<Vec<_>>().join(", ")
+    (first..first + count)
+        .map(|number| format!("${number}"))
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 fn fill(template: &mut impl VisitMut, arguments: &[&Expr]) -> Result<()> {
     let mut is_used = vec![false; arguments.len()];
     let outcome = visit_expressions_mut(template, |expr| {
-        let Expr::Value(value) = &*expr else { return ControlFlow::Continue(()) };
-        let Value::Placeholder(name) = &value.value else { return ControlFlow::Continue(()) };
-        let index = name[1..].parse::<usize>().expect("a template should have numbered placeholders") - 1;
+        let Expr::Value(value) = &*expr else {
+            return ControlFlow::Continue(());
+        };
+        let Value::Placeholder(name) = &value.value else {
+            return ControlFlow::Continue(());
+        };
+        let index = name[1..]
+            .parse::<usize>()
+            .expect("a template should have numbered placeholders")
+            - 1;
         if std::mem::replace(&mut is_used[index], true) && is_large(arguments[index]) {
-            return ControlFlow::Break(BatchError::too_complex("operators in one argument", MAX_REPEATED_NODES));
+            return ControlFlow::Break(BatchError::too_complex(
+                "operators in one argument",
+                MAX_REPEATED_NODES,
+            ));
         }
         *expr = match arguments[index] {
             binary @ Expr::BinaryOp { .. } => Expr::Nested(Box::new(binary.clone())),
@@ -63,7 +101,11 @@ fn is_large(expr: &Expr) -> bool {
     let mut nodes = 0;
     let outcome = visit_expressions(expr, |_| {
         nodes += 1;
-        if nodes > MAX_REPEATED_NODES { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        if nodes > MAX_REPEATED_NODES {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        }
     });
     outcome.is_break()
 }

@@ -7,8 +7,8 @@ use crate::columns::batch_name;
 use crate::error::{BatchError, Result};
 use crate::syntax::{MARKER_QUOTE, column_name, simple_name, take};
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, Expr, FunctionArg, FunctionArguments, GroupByExpr, ObjectName, Select, SelectItem, TableFactor,
-    TableWithJoins, Value,
+    BinaryOperator, Expr, FunctionArg, FunctionArguments, GroupByExpr, ObjectName, Select,
+    SelectItem, TableFactor, TableWithJoins, Value,
 };
 use sql_planner::Source;
 
@@ -27,28 +27,55 @@ pub(super) enum Window {
 /// Returns the name and arguments of a marker that the tokenizer has inserted.
 fn marker<'a>(name: &'a ObjectName, arguments: &[FunctionArg]) -> Option<(&'a str, Vec<i64>)> {
     let name = simple_name(name).filter(|name| name.quote_style == Some(MARKER_QUOTE))?;
-    let numbers = arguments.iter().map(|argument| argument.to_string().parse().ok()).collect::<Option<_>>()?;
+    let numbers = arguments
+        .iter()
+        .map(|argument| argument.to_string().parse().ok())
+        .collect::<Option<_>>()?;
     Some((name.value.as_str(), numbers))
 }
 
 /// Removes the `WINDOW` clause from the end of `FROM`.
 pub(super) fn take_window(from: &mut Vec<TableWithJoins>) -> Result<Option<Window>> {
-    let Some(TableWithJoins { relation: TableFactor::Table { name, args: Some(args), alias, .. }, joins }) =
-        from.last()
+    let Some(TableWithJoins {
+        relation:
+            TableFactor::Table {
+                name,
+                args: Some(args),
+                alias,
+                ..
+            },
+        joins,
+    }) = from.last()
     else {
         return Ok(None);
     };
-    let Some((kind, numbers)) = marker(name, &args.args) else { return Ok(None) };
+    let Some((kind, numbers)) = marker(name, &args.args) else {
+        return Ok(None);
+    };
     if alias.is_some() || !joins.is_empty() {
-        return Err(BatchError::new("42601", "WINDOW must come after all joins, and before WHERE and GROUP BY"));
+        return Err(BatchError::new(
+            "42601",
+            "WINDOW must come after all joins, and before WHERE and GROUP BY",
+        ));
     }
     let window = match (kind, numbers.as_slice()) {
-        ("tumbling", &[size_ms]) if size_ms > 0 => Window::Time { size_ms, advance_ms: size_ms },
+        ("tumbling", &[size_ms]) if size_ms > 0 => Window::Time {
+            size_ms,
+            advance_ms: size_ms,
+        },
         ("hopping", &[size_ms, advance_ms]) if (1..=size_ms).contains(&advance_ms) => {
-            Window::Time { size_ms, advance_ms }
+            Window::Time {
+                size_ms,
+                advance_ms,
+            }
         }
         ("session", &[gap_ms]) => Window::Session { gap_ms },
-        _ => return Err(BatchError::new("22023", "a window must advance by at least 1 ms, and by at most its size")),
+        _ => {
+            return Err(BatchError::new(
+                "22023",
+                "a window must advance by at least 1 ms, and by at most its size",
+            ));
+        }
     };
     from.pop();
     Ok(Some(window))
@@ -61,7 +88,8 @@ pub(super) fn apply_window(window: Window, select: &mut Select, scope: &Scope) -
     };
     let is_session_of_join = matches!(window, Window::Session { .. }) && scope.relations.len() > 1;
     let is_nested = matches!(first.relation, TableFactor::NestedJoin { .. });
-    if is_session_of_join || is_nested || scope.first_is_optional || !scope.joined_times.is_empty() {
+    if is_session_of_join || is_nested || scope.first_is_optional || !scope.joined_times.is_empty()
+    {
         let message = "a bounded query cannot apply this WINDOW to this join; move the join to a subquery that selects \
                        one ROWTIME column";
         return Err(BatchError::new("0A000", message));
@@ -75,9 +103,16 @@ pub(super) fn apply_window(window: Window, select: &mut Select, scope: &Scope) -
         }
     }
     groups.retain(|group| !matches!(column_name(group), Some("windowstart" | "windowend")));
-    let (factor, name, time) = (&mut first.relation, relation.name.as_str(), row_time(relation, "WINDOW")?);
+    let (factor, name, time) = (
+        &mut first.relation,
+        relation.name.as_str(),
+        row_time(relation, "WINDOW")?,
+    );
     match window {
-        Window::Time { size_ms, advance_ms } => add_time_windows(factor, name, &time, size_ms, advance_ms)?,
+        Window::Time {
+            size_ms,
+            advance_ms,
+        } => add_time_windows(factor, name, &time, size_ms, advance_ms)?,
         Window::Session { gap_ms } => {
             // A record that WHERE rejects must not extend a session.
             if let Some(condition) = select.selection.take() {
@@ -92,18 +127,30 @@ pub(super) fn apply_window(window: Window, select: &mut Select, scope: &Scope) -
 
 /// Returns the result column that `group` refers to by its position.
 fn selected_at<'a>(group: &Expr, projection: &'a [SelectItem]) -> Option<&'a Expr> {
-    let Expr::Value(value) = group else { return None };
-    let Value::Number(position, _) = &value.value else { return None };
+    let Expr::Value(value) = group else {
+        return None;
+    };
+    let Value::Number(position, _) = &value.value else {
+        return None;
+    };
     match projection.get(position.parse::<usize>().ok()?.checked_sub(1)?)? {
         SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => Some(expr),
         _ => None,
     }
 }
 
-fn add_time_windows(factor: &mut TableFactor, name: &str, time: &Expr, size_ms: i64, advance_ms: i64) -> Result<()> {
+fn add_time_windows(
+    factor: &mut TableFactor,
+    name: &str,
+    time: &Expr,
+    size_ms: i64,
+    advance_ms: i64,
+) -> Result<()> {
     let latest_start = format!("$1 - ($1 % {advance_ms} + {advance_ms}) % {advance_ms}");
     let text = if size_ms == advance_ms {
-        format!("SELECT *, {latest_start} AS windowstart, {latest_start} + {size_ms} AS windowend FROM t")
+        format!(
+            "SELECT *, {latest_start} AS windowstart, {latest_start} + {size_ms} AS windowend FROM t"
+        )
     } else {
         // The series comes first, because a join holds its left side in memory.
         let start = format!(r#"{latest_start} - CAST("window hop" AS BIGINT) * {advance_ms}"#);
@@ -118,20 +165,41 @@ fn add_time_windows(factor: &mut TableFactor, name: &str, time: &Expr, size_ms: 
 }
 
 /// Marks each record that starts a session, numbers the sessions by counting the marks, and then finds their bounds.
-fn add_sessions(factor: &mut TableFactor, name: &str, time: &Expr, groups: &[Expr], gap_ms: i64) -> Result<()> {
+fn add_sessions(
+    factor: &mut TableFactor,
+    name: &str,
+    time: &Expr,
+    groups: &[Expr],
+    gap_ms: i64,
+) -> Result<()> {
     let arguments: Vec<&Expr> = std::iter::once(time).chain(groups).collect();
     let keys = placeholders(2, groups.len());
     let (by_time, by_session) = if groups.is_empty() {
-        ("ORDER BY $1".to_owned(), r#"PARTITION BY "session number""#.to_owned())
+        (
+            "ORDER BY $1".to_owned(),
+            r#"PARTITION BY "session number""#.to_owned(),
+        )
     } else {
-        (format!("PARTITION BY {keys} ORDER BY $1"), format!(r#"PARTITION BY {keys}, "session number""#))
+        (
+            format!("PARTITION BY {keys} ORDER BY $1"),
+            format!(r#"PARTITION BY {keys}, "session number""#),
+        )
     };
     for columns in [
-        format!(r#"CASE WHEN $1 - lag($1) OVER ({by_time}) > {gap_ms} THEN 1 END AS "session mark""#),
+        format!(
+            r#"CASE WHEN $1 - lag($1) OVER ({by_time}) > {gap_ms} THEN 1 END AS "session mark""#
+        ),
         format!(r#"count("session mark") OVER ({by_time}) AS "session number""#),
-        format!("min($1) OVER ({by_session}) AS windowstart, max($1) OVER ({by_session}) AS windowend"),
+        format!(
+            "min($1) OVER ({by_session}) AS windowstart, max($1) OVER ({by_session}) AS windowend"
+        ),
     ] {
-        wrap(factor, name, &format!("SELECT *, {columns} FROM t"), &arguments)?;
+        wrap(
+            factor,
+            name,
+            &format!("SELECT *, {columns} FROM t"),
+            &arguments,
+        )?;
     }
     Ok(())
 }
@@ -139,14 +207,22 @@ fn add_sessions(factor: &mut TableFactor, name: &str, time: &Expr, groups: &[Exp
 /// Turns the `WITHIN` clause of a join, if it has one, into a part of its condition. The last relation of `scope` is
 /// the right side of the join.
 pub(super) fn apply_within(condition: &mut Expr, scope: &mut Scope) -> Result<()> {
-    let Some((before_ms, after_ms)) = take_within(condition) else { return Ok(()) };
-    let [first, .., last] = scope.relations.as_slice() else { unreachable!("a join should have two sides") };
+    let Some((before_ms, after_ms)) = take_within(condition) else {
+        return Ok(());
+    };
+    let [first, .., last] = scope.relations.as_slice() else {
+        unreachable!("a join should have two sides")
+    };
     let right = row_time(last, "WITHIN")?;
     if scope.joined_times.is_empty() {
         scope.joined_times.push(row_time(first, "WITHIN")?);
     }
     let times: Vec<&Expr> = scope.joined_times.iter().collect();
-    let text = if times.len() == 1 { "$1".to_owned() } else { format!("greatest({})", placeholders(1, times.len())) };
+    let text = if times.len() == 1 {
+        "$1".to_owned()
+    } else {
+        format!("greatest({})", placeholders(1, times.len()))
+    };
     let left = template::expression(&text, &times)?;
     let text = format!("$1 AND $2 >= $3 - {before_ms} AND $2 <= $3 + {after_ms}");
     *condition = template::expression(&text, &[&*condition, &right, &left])?;
@@ -156,11 +232,24 @@ pub(super) fn apply_within(condition: &mut Expr, scope: &mut Scope) -> Result<()
 
 /// Removes the marker, which is the leftmost operand of a chain of `OR`.
 fn take_within(condition: &mut Expr) -> Option<(i64, i64)> {
-    let Expr::BinaryOp { left, op: BinaryOperator::Or, right } = condition else { return None };
-    let Expr::Function(function) = &**left else { return take_within(left) };
-    let FunctionArguments::List(list) = &function.args else { return None };
+    let Expr::BinaryOp {
+        left,
+        op: BinaryOperator::Or,
+        right,
+    } = condition
+    else {
+        return None;
+    };
+    let Expr::Function(function) = &**left else {
+        return take_within(left);
+    };
+    let FunctionArguments::List(list) = &function.args else {
+        return None;
+    };
     let (_, numbers) = marker(&function.name, &list.args)?;
-    let &[before_ms, after_ms] = numbers.as_slice() else { return None };
+    let &[before_ms, after_ms] = numbers.as_slice() else {
+        return None;
+    };
     *condition = take(right);
     Some((before_ms, after_ms))
 }
@@ -176,15 +265,31 @@ fn row_time(relation: &Relation, clause: &str) -> Result<Expr> {
 }
 
 /// Replaces a windowed table with the latest window of each key.
-pub(super) fn keep_latest_window(factor: &mut TableFactor, name: &str, source: &Source) -> Result<()> {
-    let is_key = |(column, _, is_key): (&str, _, bool)| is_key.then(|| qualified(name, &batch_name(column)));
+pub(super) fn keep_latest_window(
+    factor: &mut TableFactor,
+    name: &str,
+    source: &Source,
+) -> Result<()> {
+    let is_key =
+        |(column, _, is_key): (&str, _, bool)| is_key.then(|| qualified(name, &batch_name(column)));
     let keys: Vec<Expr> = source.fields().filter_map(is_key).collect();
     if !source.is_table || source.windowing().is_none() || keys.is_empty() {
-        let message = format!("LATEST requires a windowed table, which {} is not; remove LATEST", source.name);
+        let message = format!(
+            "LATEST requires a windowed table, which {} is not; remove LATEST",
+            source.name
+        );
         return Err(BatchError::new("42809", message));
     }
-    let order = format!("PARTITION BY {} ORDER BY windowstart DESC, windowend DESC", placeholders(1, keys.len()));
+    let order = format!(
+        "PARTITION BY {} ORDER BY windowstart DESC, windowend DESC",
+        placeholders(1, keys.len())
+    );
     let text = format!(r#"SELECT *, row_number() OVER ({order}) AS "window rank" FROM t"#);
     wrap(factor, name, &text, &keys.iter().collect::<Vec<_>>())?;
-    wrap(factor, name, r#"SELECT * FROM t WHERE "window rank" = 1"#, &[])
+    wrap(
+        factor,
+        name,
+        r#"SELECT * FROM t WHERE "window rank" = 1"#,
+        &[],
+    )
 }

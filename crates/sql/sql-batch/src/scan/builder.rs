@@ -2,9 +2,9 @@
 
 use crate::columns::{arrow_type, as_f64, as_i32, as_i64, as_micros, values_to_array};
 use datafusion::arrow::array::{
-    ArrayRef, ArrowPrimitiveType, BinaryBuilder, BooleanBuilder, Date32Builder, Decimal128Builder, Float64Builder,
-    Int32Builder, Int64Builder, PrimitiveBuilder, StringViewBuilder, Time64MicrosecondBuilder,
-    TimestampMicrosecondBuilder,
+    ArrayRef, ArrowPrimitiveType, BinaryBuilder, BooleanBuilder, Date32Builder, Decimal128Builder,
+    Float64Builder, Int32Builder, Int64Builder, PrimitiveBuilder, StringViewBuilder,
+    Time64MicrosecondBuilder, TimestampMicrosecondBuilder,
 };
 use datafusion::arrow::error::ArrowError;
 use sql_planner::{Cell, Type, Value};
@@ -51,7 +51,9 @@ impl ColumnBuilder {
         match (self, cell) {
             (builder, Cell::Value(value)) => builder.append_value(value)?,
             (ColumnBuilder::String(builder), Cell::Text(text)) => builder.append_value(text),
-            (ColumnBuilder::Decimal(builder, _), Cell::Decimal(unscaled)) => builder.append_value(unscaled),
+            (ColumnBuilder::Decimal(builder, _), Cell::Decimal(unscaled)) => {
+                builder.append_value(unscaled)
+            }
             (_, Cell::Text(_) | Cell::Decimal(_)) => return None,
         }
         Some(())
@@ -70,21 +72,27 @@ impl ColumnBuilder {
             (ColumnBuilder::Decimal(builder, scale), _) => {
                 append_primitive(builder, value, |value| value.to_unscaled(*scale))?;
             }
-            (ColumnBuilder::Boolean(builder), Value::Boolean(value)) => builder.append_value(*value),
+            (ColumnBuilder::Boolean(builder), Value::Boolean(value)) => {
+                builder.append_value(*value)
+            }
             (ColumnBuilder::Boolean(builder), Value::Null) => builder.append_null(),
             (ColumnBuilder::String(builder), Value::Text(text)) => builder.append_value(&**text),
             (ColumnBuilder::String(builder), Value::Null) => builder.append_null(),
             (ColumnBuilder::Bytes(builder), Value::Bytes(bytes)) => builder.append_value(&**bytes),
             (ColumnBuilder::Bytes(builder), Value::Null) => builder.append_null(),
             (ColumnBuilder::Nested(values, _), _) => values.push(value.clone()),
-            (ColumnBuilder::Boolean(_) | ColumnBuilder::String(_) | ColumnBuilder::Bytes(_), _) => return None,
+            (ColumnBuilder::Boolean(_) | ColumnBuilder::String(_) | ColumnBuilder::Bytes(_), _) => {
+                return None;
+            }
         }
         Some(())
     }
 
     /// Appends a byte string. Returns `None` if the column is not `BYTES`.
     pub(super) fn append_bytes(&mut self, bytes: &[u8]) -> Option<()> {
-        let ColumnBuilder::Bytes(builder) = self else { return None };
+        let ColumnBuilder::Bytes(builder) = self else {
+            return None;
+        };
         builder.append_value(bytes);
         Some(())
     }

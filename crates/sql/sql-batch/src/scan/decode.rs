@@ -54,7 +54,10 @@ impl ScanTask {
     ) -> ScanTask {
         let is_selected = |at: usize| {
             spec.filter.uses(Origin::Key(at))
-                || spec.columns.iter().any(|column| [Origin::Key(at), Origin::Declared(at)].contains(&column.origin))
+                || spec
+                    .columns
+                    .iter()
+                    .any(|column| [Origin::Key(at), Origin::Declared(at)].contains(&column.origin))
         };
         let decoder = RecordDecoder::new(Arc::clone(&spec.source), is_selected);
         ScanTask {
@@ -87,8 +90,8 @@ impl ScanTask {
             let fetched = fetched?;
             let (range, mut rest) = (&fetched.range, fetched.bytes.as_slice());
             while !rest.is_empty() && self.rows_left > 0 {
-                let (batch, after) =
-                    BatchView::parse(rest).map_err(|error| self.error(range.partition, range.offsets.start, &error))?;
+                let (batch, after) = BatchView::parse(rest)
+                    .map_err(|error| self.error(range.partition, range.offsets.start, &error))?;
                 rest = after;
                 if batch.header.base_offset.0 < range.offsets.end {
                     self.read_batch(batch, range, &mut scratch).await?;
@@ -105,7 +108,12 @@ impl ScanTask {
         Ok(())
     }
 
-    async fn read_batch(&mut self, batch: BatchView<'_>, range: &PartitionRange, scratch: &mut Vec<u8>) -> Result<()> {
+    async fn read_batch(
+        &mut self,
+        batch: BatchView<'_>,
+        range: &PartitionRange,
+        scratch: &mut Vec<u8>,
+    ) -> Result<()> {
         let (base_offset, mut max_bytes) = (batch.header.base_offset.0, UNRESERVED_BATCH_BYTES);
         let mut records = loop {
             match batch.records(scratch, max_bytes) {
@@ -150,10 +158,17 @@ impl ScanTask {
     }
 
     /// Reads records until the task must flush, yield or stop. Returns false at the end of the batch.
-    fn read_records(&mut self, records: &mut RecordIter<'_>, range: &PartitionRange) -> Result<bool> {
+    fn read_records(
+        &mut self,
+        records: &mut RecordIter<'_>,
+        range: &PartitionRange,
+    ) -> Result<bool> {
         while !self.is_full() && self.bytes_since_yield < YIELD_BYTES && self.rows_left > 0 {
-            let Some(record) = records.next() else { return Ok(false) };
-            let record = record.map_err(|error| self.error(range.partition, range.offsets.start, &error))?;
+            let Some(record) = records.next() else {
+                return Ok(false);
+            };
+            let record =
+                record.map_err(|error| self.error(range.partition, range.offsets.start, &error))?;
             self.bytes_since_yield += record.size() + RECORD_COST_BYTES;
             // `rowtime` has conditions only if it is the record timestamp.
             let is_wanted = range.offsets.contains(&record.offset.0)
@@ -177,20 +192,34 @@ impl ScanTask {
     fn read_record(&mut self, record: &RecordView<'_>, partition: i32) -> Result<()> {
         let offset = record.offset.0;
         let decoded = self.decode(record);
-        let ScanSpec { source, warnings, .. } = &*self.spec;
+        let ScanSpec {
+            source, warnings, ..
+        } = &*self.spec;
         match decoded {
             Ok(None) => {}
-            Ok(Some(_)) if source.is_table && record.key.is_none() && source.fields().any(|(.., is_key)| is_key) => {
-                warnings.add(source, partition, offset, || "the record has no key, which a table requires".to_owned());
+            Ok(Some(_))
+                if source.is_table
+                    && record.key.is_none()
+                    && source.fields().any(|(.., is_key)| is_key) =>
+            {
+                warnings.add(source, partition, offset, || {
+                    "the record has no key, which a table requires".to_owned()
+                });
             }
             Ok(Some(row_time)) => self.append_row(record, partition, row_time)?,
             Err(DecodeError::Unreadable) => {
-                warnings.add(source, partition, offset, || self.decoder.unreadable_reason(record.key, record.value));
+                warnings.add(source, partition, offset, || {
+                    self.decoder.unreadable_reason(record.key, record.value)
+                });
             }
             Err(error @ DecodeError::TooLarge) => {
-                return Err(DataFusionError::ResourcesExhausted(self.error_message(partition, offset, &error)));
+                return Err(DataFusionError::ResourcesExhausted(
+                    self.error_message(partition, offset, &error),
+                ));
             }
-            Err(error @ DecodeError::RegistryUnavailable(_)) => return Err(self.error(partition, offset, &error)),
+            Err(error @ DecodeError::RegistryUnavailable(_)) => {
+                return Err(self.error(partition, offset, &error));
+            }
         }
         Ok(())
     }
@@ -203,7 +232,12 @@ impl ScanTask {
         }
         let row_time = self.decoder.read_value(record.value, record.timestamp.0)?;
         self.decoder.read_headers(|| {
-            Headers(record.headers().map(|(name, value)| (name.into_owned(), value.map(<[u8]>::to_vec))).collect())
+            Headers(
+                record
+                    .headers()
+                    .map(|(name, value)| (name.into_owned(), value.map(<[u8]>::to_vec)))
+                    .collect(),
+            )
         });
         Ok((record.value.is_some() || self.spec.source.is_table).then_some(row_time))
     }
@@ -213,26 +247,37 @@ impl ScanTask {
         for (column, builder) in self.spec.columns.iter().zip(self.builders.iter_mut()) {
             let appended = match column.origin {
                 Origin::Key(at) | Origin::Declared(at) => builder.append(self.decoder.cell(at)),
-                Origin::WindowStart => builder.append_value(&Value::from(window.map(|(start, _)| start))),
+                Origin::WindowStart => {
+                    builder.append_value(&Value::from(window.map(|(start, _)| start)))
+                }
                 Origin::WindowEnd => builder.append_value(&Value::from(window.map(|(_, end)| end))),
                 Origin::RowTime => builder.append_value(&Value::BigInt(row_time)),
                 Origin::Partition => builder.append_value(&Value::Int(partition)),
                 Origin::Offset => builder.append_value(&Value::BigInt(record.offset.0)),
                 Origin::RecordTimestamp => builder.append_value(&Value::BigInt(record.timestamp.0)),
-                Origin::IsTombstone => builder.append_value(&Value::Boolean(record.value.is_none())),
+                Origin::IsTombstone => {
+                    builder.append_value(&Value::Boolean(record.value.is_none()))
+                }
                 Origin::CanonicalKey => {
                     self.canonical_key.clear();
-                    self.decoder.write_canonical_key(record.key.unwrap_or_default(), &mut self.canonical_key);
+                    self.decoder.write_canonical_key(
+                        record.key.unwrap_or_default(),
+                        &mut self.canonical_key,
+                    );
                     builder.append_bytes(&self.canonical_key)
                 }
             };
             if appended.is_none() {
-                let reason = format!("the value of column {} is out of range for {}", column.name, column.ty);
+                let reason = format!(
+                    "the value of column {} is out of range for {}",
+                    column.name, column.ty
+                );
                 return Err(self.error(partition, record.offset.0, &reason));
             }
         }
         self.buffered_rows += 1;
-        self.buffered_bytes += record.size() + self.decoder.nested_value_count() * size_of::<Value>();
+        self.buffered_bytes +=
+            record.size() + self.decoder.nested_value_count() * size_of::<Value>();
         self.rows_left -= 1;
         Ok(())
     }
@@ -256,22 +301,40 @@ impl ScanTask {
 
     fn take_batch(&mut self) -> Result<RecordBatch> {
         let builders = std::mem::replace(&mut self.builders, new_builders(&self.spec));
-        let columns = builders.into_iter().map(ColumnBuilder::finish).collect::<Result<Vec<_>, _>>()?;
+        let columns = builders
+            .into_iter()
+            .map(ColumnBuilder::finish)
+            .collect::<Result<Vec<_>, _>>()?;
         // `COUNT(*)` selects no columns.
         let options = RecordBatchOptions::new().with_row_count(Some(self.buffered_rows));
         (self.buffered_rows, self.buffered_bytes) = (0, 0);
-        Ok(RecordBatch::try_new_with_options(Arc::clone(&self.spec.schema), columns, &options)?)
+        Ok(RecordBatch::try_new_with_options(
+            Arc::clone(&self.spec.schema),
+            columns,
+            &options,
+        )?)
     }
 
-    fn error(&self, partition: i32, offset: i64, reason: &dyn std::fmt::Display) -> DataFusionError {
+    fn error(
+        &self,
+        partition: i32,
+        offset: i64,
+        reason: &dyn std::fmt::Display,
+    ) -> DataFusionError {
         DataFusionError::External(self.error_message(partition, offset, reason).into())
     }
 
     fn error_message(&self, partition: i32, offset: i64, reason: &dyn std::fmt::Display) -> String {
-        format!("failed to read topic {}, partition {partition}, offset {offset}: {reason}", self.spec.source.topic)
+        format!(
+            "failed to read topic {}, partition {partition}, offset {offset}: {reason}",
+            self.spec.source.topic
+        )
     }
 }
 
 fn new_builders(spec: &ScanSpec) -> Vec<ColumnBuilder> {
-    spec.columns.iter().map(|column| ColumnBuilder::new(&column.ty)).collect()
+    spec.columns
+        .iter()
+        .map(|column| ColumnBuilder::new(&column.ty))
+        .collect()
 }

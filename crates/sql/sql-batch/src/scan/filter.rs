@@ -50,29 +50,43 @@ impl Condition {
             | Origin::CanonicalKey
             | Origin::IsTombstone => false,
         };
-        is_supported.then_some(Condition { origin: column.origin, allowed })
+        is_supported.then_some(Condition {
+            origin: column.origin,
+            allowed,
+        })
     }
 }
 
 impl ScanFilter {
     pub(super) fn new(filters: &[Expr], source: &Source, columns: &[ScanColumn]) -> ScanFilter {
-        let one = |filter: &Expr| Some((Condition::new(filter, source, columns)?, filter.to_string()));
+        let one =
+            |filter: &Expr| Some((Condition::new(filter, source, columns)?, filter.to_string()));
         let (conditions, descriptions) = filters.iter().filter_map(one).unzip();
-        ScanFilter { conditions, descriptions }
+        ScanFilter {
+            conditions,
+            descriptions,
+        }
     }
 
     /// Returns whether a condition refers to a column.
     pub(super) fn uses(&self, origin: Origin) -> bool {
-        self.conditions.iter().any(|condition| condition.origin == origin)
+        self.conditions
+            .iter()
+            .any(|condition| condition.origin == origin)
     }
 
     /// Applies the conditions on partitions and offsets, and omits empty ranges.
     pub(super) fn narrow(&self, ranges: &[PartitionRange]) -> Vec<PartitionRange> {
         let (first, last) = self.bounds(Origin::Offset);
         let narrow = |range: &PartitionRange| {
-            let offsets = range.offsets.start.max(first)..range.offsets.end.min(last.saturating_add(1));
-            let is_read = !offsets.is_empty() && self.allows(Origin::Partition, i64::from(range.partition));
-            is_read.then_some(PartitionRange { partition: range.partition, offsets })
+            let offsets =
+                range.offsets.start.max(first)..range.offsets.end.min(last.saturating_add(1));
+            let is_read =
+                !offsets.is_empty() && self.allows(Origin::Partition, i64::from(range.partition));
+            is_read.then_some(PartitionRange {
+                partition: range.partition,
+                offsets,
+            })
         };
         ranges.iter().filter_map(narrow).collect()
     }
@@ -85,7 +99,9 @@ impl ScanFilter {
 
     /// Returns whether the conditions on an integer column accept `number`.
     pub(super) fn allows(&self, origin: Origin, number: i64) -> bool {
-        self.conditions.iter().all(|condition| condition.origin != origin || condition.allowed.has_integer(number))
+        self.conditions
+            .iter()
+            .all(|condition| condition.origin != origin || condition.allowed.has_integer(number))
     }
 
     /// Returns whether the conditions on key columns accept the decoder's current record.
@@ -106,13 +122,20 @@ impl ScanFilter {
     /// Returns inclusive bounds on an integer column.
     fn bounds(&self, origin: Origin) -> (i64, i64) {
         let (mut min, mut max) = (i64::MIN, i64::MAX);
-        for condition in self.conditions.iter().filter(|condition| condition.origin == origin) {
+        for condition in self
+            .conditions
+            .iter()
+            .filter(|condition| condition.origin == origin)
+        {
             let (low, high) = match &condition.allowed {
                 Allowed::Between(low, high) => (Some(low), Some(high)),
                 Allowed::Integers(numbers) => (numbers.first(), numbers.last()),
                 Allowed::Strings(_) => (None, None),
             };
-            (min, max) = (low.map_or(min, |low| min.max(*low)), high.map_or(max, |high| max.min(*high)));
+            (min, max) = (
+                low.map_or(min, |low| min.max(*low)),
+                high.map_or(max, |high| max.min(*high)),
+            );
         }
         (min, max)
     }
@@ -123,8 +146,12 @@ impl Allowed {
         if let Some(number) = as_integer(constant) {
             return Some(Allowed::Integers(BTreeSet::from([number])));
         }
-        let Expr::Literal(value, _) = constant else { return None };
-        Some(Allowed::Strings(BTreeSet::from([value.try_as_str()??.to_owned()])))
+        let Expr::Literal(value, _) = constant else {
+            return None;
+        };
+        Some(Allowed::Strings(BTreeSet::from([value
+            .try_as_str()??
+            .to_owned()])))
     }
 
     fn union(self, other: Allowed) -> Option<Allowed> {
@@ -174,7 +201,10 @@ fn parse(filter: &Expr) -> Option<(&str, Allowed)> {
             Expr::InList(test) if !test.negated => {
                 let (first, rest) = test.list.split_first()?;
                 let add = |all: Allowed, item: &Expr| all.union(Allowed::equal_to(item)?);
-                (column_name(&test.expr)?, rest.iter().try_fold(Allowed::equal_to(first)?, add)?)
+                (
+                    column_name(&test.expr)?,
+                    rest.iter().try_fold(Allowed::equal_to(first)?, add)?,
+                )
             }
             _ => return None,
         };
@@ -187,7 +217,11 @@ fn parse(filter: &Expr) -> Option<(&str, Allowed)> {
     found
 }
 
-fn parse_comparison<'e>(column: &'e Expr, operator: Operator, constant: &Expr) -> Option<(&'e str, Allowed)> {
+fn parse_comparison<'e>(
+    column: &'e Expr,
+    operator: Operator,
+    constant: &Expr,
+) -> Option<(&'e str, Allowed)> {
     let allowed = match operator {
         Operator::Eq => Allowed::equal_to(constant)?,
         Operator::Gt => Allowed::Between(as_integer(constant)?.saturating_add(1), i64::MAX),

@@ -50,7 +50,12 @@ impl KafkaTopicReader {
     /// Panics outside a Tokio runtime. Call this on the client's runtime, which must keep running while queries do.
     #[must_use]
     pub fn new(client: Client, stall_timeout: Duration) -> KafkaTopicReader {
-        KafkaTopicReader { client, runtime: Handle::current(), stall_timeout, jobs: OnceCell::new() }
+        KafkaTopicReader {
+            client,
+            runtime: Handle::current(),
+            stall_timeout,
+            jobs: OnceCell::new(),
+        }
     }
 
     fn start_thread(&self) -> Result<mpsc::Sender<Job>> {
@@ -62,7 +67,10 @@ impl KafkaTopicReader {
     }
 
     async fn submit(&self, job: Job) -> Result<()> {
-        let jobs = self.jobs.get_or_try_init(|| std::future::ready(self.start_thread())).await?;
+        let jobs = self
+            .jobs
+            .get_or_try_init(|| std::future::ready(self.start_thread()))
+            .await?;
         jobs.send(job).await.map_err(|_| reader_stopped())
     }
 }
@@ -81,11 +89,19 @@ impl TopicReader for KafkaTopicReader {
         response.await.map_err(|_| reader_stopped())?
     }
 
-    async fn offsets_for_time(&self, topic: &str, partitions: Vec<i32>, timestamp_ms: i64) -> Result<Vec<Option<i64>>> {
+    async fn offsets_for_time(
+        &self,
+        topic: &str,
+        partitions: Vec<i32>,
+        timestamp_ms: i64,
+    ) -> Result<Vec<Option<i64>>> {
         let (job, response) = time_lookup_job(topic, self.stall_timeout, partitions, timestamp_ms);
         self.submit(job).await?;
         let offsets = response.await.map_err(|_| reader_stopped())??;
-        Ok(offsets.into_iter().map(|offset| (offset >= 0).then_some(offset)).collect())
+        Ok(offsets
+            .into_iter()
+            .map(|offset| (offset >= 0).then_some(offset))
+            .collect())
     }
 
     async fn fetch(
@@ -94,10 +110,18 @@ impl TopicReader for KafkaTopicReader {
         ranges: Vec<PartitionRange>,
     ) -> Result<BoxStream<'static, Result<FetchedBatches>>> {
         let (sender, mut receiver) = mpsc::channel(1);
-        self.submit(fetch_job(topic.to_owned(), ranges, self.stall_timeout, sender)).await?;
+        self.submit(fetch_job(
+            topic.to_owned(),
+            ranges,
+            self.stall_timeout,
+            sender,
+        ))
+        .await?;
         // A channel that closes without the final `None` must not look like the end of the data.
         let batches = stream::poll_fn(move |context| {
-            receiver.poll_recv(context).map(|message| message.unwrap_or_else(|| Err(reader_stopped())).transpose())
+            receiver
+                .poll_recv(context)
+                .map(|message| message.unwrap_or_else(|| Err(reader_stopped())).transpose())
         });
         Ok(batches.boxed())
     }
@@ -150,17 +174,28 @@ fn time_lookup_job(
     partitions: Vec<i32>,
     timestamp_ms: i64,
 ) -> (Job, oneshot::Receiver<Result<Vec<i64>>>) {
-    lookup_job(topic, timeout, move |client: Client, topic: String| async move {
-        list_offsets(&client, &topic, &partitions, timestamp_ms).await
-    })
+    lookup_job(
+        topic,
+        timeout,
+        move |client: Client, topic: String| async move {
+            list_offsets(&client, &topic, &partitions, timestamp_ms).await
+        },
+    )
 }
 
 async fn list_ranges(client: Client, topic: String) -> Result<Vec<PartitionRange>, client::Error> {
     let metadata = client.refresh_topic(&topic, false).await?;
-    let partitions: Vec<i32> = metadata.partitions.iter().map(|partition| partition.partition).collect();
+    let partitions: Vec<i32> = metadata
+        .partitions
+        .iter()
+        .map(|partition| partition.partition)
+        .collect();
     let ends = list_offsets(&client, &topic, &partitions, LATEST_TIMESTAMP).await?;
     let starts = list_offsets(&client, &topic, &partitions, EARLIEST_TIMESTAMP).await?;
-    let range = |(at, partition): (usize, i32)| PartitionRange { partition, offsets: starts[at]..ends[at] };
+    let range = |(at, partition): (usize, i32)| PartitionRange {
+        partition,
+        offsets: starts[at]..ends[at],
+    };
     Ok(partitions.into_iter().enumerate().map(range).collect())
 }
 
@@ -170,12 +205,20 @@ async fn list_offsets(
     partitions: &[i32],
     timestamp_ms: i64,
 ) -> Result<Vec<i64>, client::Error> {
-    let keys: Vec<(&str, i32)> = partitions.iter().map(|partition| (topic, *partition)).collect();
+    let keys: Vec<(&str, i32)> = partitions
+        .iter()
+        .map(|partition| (topic, *partition))
+        .collect();
     let offsets = client.list_offsets(&keys, timestamp_ms, ISOLATION).await?;
     Ok(keys.iter().map(|key| offsets[key]).collect())
 }
 
-fn fetch_job(topic: String, ranges: Vec<PartitionRange>, stall_timeout: Duration, sender: FetchSender) -> Job {
+fn fetch_job(
+    topic: String,
+    ranges: Vec<PartitionRange>,
+    stall_timeout: Duration,
+    sender: FetchSender,
+) -> Job {
     Box::new(move |client: Client| -> LocalBoxFuture<'static, ()> {
         Box::pin(async move {
             let result = tokio::select! {
@@ -208,16 +251,24 @@ async fn fetch_ranges(
         while unread.len() < MAX_ACTIVE_PARTITIONS
             && let Some(PartitionRange { partition, offsets }) = waiting.next()
         {
-            consumer.assign(topic, partition, Start::Offset(offsets.start)).await.map_err(client_error)?;
+            consumer
+                .assign(topic, partition, Start::Offset(offsets.start))
+                .await
+                .map_err(client_error)?;
             unread.insert(partition, offsets);
         }
         if unread.is_empty() {
             return Ok(());
         }
-        let polled = consumer.poll_with_timeout(stall_timeout).await.map_err(|_| stalled(topic, stall_timeout))?;
+        let polled = consumer
+            .poll_with_timeout(stall_timeout)
+            .await
+            .map_err(|_| stalled(topic, stall_timeout))?;
         for records in polled.map_err(client_error)? {
             let partition = records.partition;
-            let Some(rest) = unread.get_mut(&partition) else { continue };
+            let Some(rest) = unread.get_mut(&partition) else {
+                continue;
+            };
             let offsets = rest.start..records.next_offset().min(rest.end);
             if offsets.is_empty() {
                 continue;
@@ -228,7 +279,10 @@ async fn fetch_ranges(
                 consumer.unassign(topic, partition);
             }
             let bytes = records.copy_data_batches().map_err(client_error)?;
-            let batches = FetchedBatches { range: PartitionRange { partition, offsets }, bytes };
+            let batches = FetchedBatches {
+                range: PartitionRange { partition, offsets },
+                bytes,
+            };
             if sender.send(Ok(Some(batches))).await.is_err() {
                 return Ok(());
             }
@@ -252,9 +306,13 @@ fn client_error(error: client::Error) -> DataFusionError {
 fn stalled(topic: &str, timeout: Duration) -> DataFusionError {
     let seconds = timeout.as_secs_f64();
     let advice = "check that its partitions are online";
-    DataFusionError::External(format!("timed out reading topic {topic}: no progress for {seconds} s; {advice}").into())
+    DataFusionError::External(
+        format!("timed out reading topic {topic}: no progress for {seconds} s; {advice}").into(),
+    )
 }
 
 fn reader_stopped() -> DataFusionError {
-    DataFusionError::External("failed to read a topic: the fetch thread has stopped; run the query again".into())
+    DataFusionError::External(
+        "failed to read a topic: the fetch thread has stopped; run the query again".into(),
+    )
 }

@@ -9,7 +9,9 @@
 //! - If the winner is a tombstone, the key has no row.
 
 use super::{Origin, ScanColumn};
-use datafusion::arrow::array::{AsArray, BinaryArray, BooleanArray, Int32Array, Int64Array, UInt64Array};
+use datafusion::arrow::array::{
+    AsArray, BinaryArray, BooleanArray, Int32Array, Int64Array, UInt64Array,
+};
 use datafusion::arrow::compute::take_record_batch;
 use datafusion::arrow::datatypes::{Int32Type, Int64Type, Schema};
 use datafusion::arrow::record_batch::RecordBatch;
@@ -18,14 +20,17 @@ use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::error::{DataFusionError, Result};
 use datafusion::execution::TaskContext;
 use datafusion::physical_expr::expressions::Column;
-use datafusion::physical_expr::{EquivalenceProperties, LexOrdering, OrderingRequirements, PhysicalSortExpr};
+use datafusion::physical_expr::{
+    EquivalenceProperties, LexOrdering, OrderingRequirements, PhysicalSortExpr,
+};
 use datafusion::physical_plan::execution_plan::{Boundedness, EmissionType};
 use datafusion::physical_plan::repartition::RepartitionExec;
 use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{
-    DisplayAs, DisplayFormatType, Distribution, ExecutionPlan, InputDistributionRequirements, Partitioning,
-    PhysicalExpr, PlanProperties, SendableRecordBatchStream, Statistics, StatisticsArgs,
+    DisplayAs, DisplayFormatType, Distribution, ExecutionPlan, InputDistributionRequirements,
+    Partitioning, PhysicalExpr, PlanProperties, SendableRecordBatchStream, Statistics,
+    StatisticsArgs,
 };
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use sql_planner::Type;
@@ -52,15 +57,24 @@ pub(super) fn extra_columns() -> [ScanColumn; EXTRA_COLUMN_COUNT] {
 }
 
 /// Returns a plan for the table's rows, without the extra columns. `record_count` is an upper bound on their number.
-pub(super) fn plan(scan: Arc<dyn ExecutionPlan>, record_count: usize) -> Result<Arc<dyn ExecutionPlan>> {
-    let (schema, count) = (scan.schema(), scan.properties().output_partitioning().partition_count());
+pub(super) fn plan(
+    scan: Arc<dyn ExecutionPlan>,
+    record_count: usize,
+) -> Result<Arc<dyn ExecutionPlan>> {
+    let (schema, count) = (
+        scan.schema(),
+        scan.properties().output_partitioning().partition_count(),
+    );
     let mut input = scan;
     if count > 1 {
         let by_key = Partitioning::Hash(vec![extra_column(&schema, KEY)], count);
         input = Arc::new(RepartitionExec::try_new(input, by_key)?);
     }
     let sorted = SortExec::new(ordering(&schema), input).with_preserve_partitioning(true);
-    Ok(Arc::new(LatestRowExec::new(Arc::new(sorted), record_count)?))
+    Ok(Arc::new(LatestRowExec::new(
+        Arc::new(sorted),
+        record_count,
+    )?))
 }
 
 fn extra_column(schema: &Schema, column: usize) -> Arc<dyn PhysicalExpr> {
@@ -70,7 +84,8 @@ fn extra_column(schema: &Schema, column: usize) -> Arc<dyn PhysicalExpr> {
 
 fn ordering(schema: &Schema) -> LexOrdering {
     LexOrdering::from(
-        [KEY, PARTITION, OFFSET].map(|column| PhysicalSortExpr::new_default(extra_column(schema, column))),
+        [KEY, PARTITION, OFFSET]
+            .map(|column| PhysicalSortExpr::new_default(extra_column(schema, column))),
     )
 }
 
@@ -85,14 +100,22 @@ struct LatestRowExec {
 
 impl LatestRowExec {
     fn new(input: Arc<dyn ExecutionPlan>, record_count: usize) -> Result<LatestRowExec> {
-        let projection: Vec<usize> = (0..input.schema().fields().len() - EXTRA_COLUMN_COUNT).collect();
+        let projection: Vec<usize> =
+            (0..input.schema().fields().len() - EXTRA_COLUMN_COUNT).collect();
         let properties = PlanProperties::new(
             EquivalenceProperties::new(Arc::new(input.schema().project(&projection)?)),
-            Partitioning::UnknownPartitioning(input.properties().output_partitioning().partition_count()),
+            Partitioning::UnknownPartitioning(
+                input.properties().output_partitioning().partition_count(),
+            ),
             EmissionType::Incremental,
             Boundedness::Bounded,
         );
-        Ok(LatestRowExec { input, record_count, projection, properties: Arc::new(properties) })
+        Ok(LatestRowExec {
+            input,
+            record_count,
+            projection,
+            properties: Arc::new(properties),
+        })
     }
 }
 
@@ -120,7 +143,9 @@ impl ExecutionPlan for LatestRowExec {
     }
 
     fn required_input_ordering(&self) -> Vec<Option<OrderingRequirements>> {
-        vec![Some(OrderingRequirements::from(ordering(&self.input.schema())))]
+        vec![Some(OrderingRequirements::from(ordering(
+            &self.input.schema(),
+        )))]
     }
 
     fn benefits_from_input_partitioning(&self) -> Vec<bool> {
@@ -138,25 +163,56 @@ impl ExecutionPlan for LatestRowExec {
         Ok(TreeNodeRecursion::Continue)
     }
 
-    fn with_new_children(self: Arc<Self>, children: Vec<Arc<dyn ExecutionPlan>>) -> Result<Arc<dyn ExecutionPlan>> {
-        Ok(Arc::new(LatestRowExec::new(Arc::clone(&children[0]), self.record_count)?))
+    fn with_new_children(
+        self: Arc<Self>,
+        children: Vec<Arc<dyn ExecutionPlan>>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        Ok(Arc::new(LatestRowExec::new(
+            Arc::clone(&children[0]),
+            self.record_count,
+        )?))
     }
 
-    fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
-        let mut reducer = Reducer { projection: self.projection.clone(), previous: None, best: None };
+    fn execute(
+        &self,
+        partition: usize,
+        context: Arc<TaskContext>,
+    ) -> Result<SendableRecordBatchStream> {
+        let mut reducer = Reducer {
+            projection: self.projection.clone(),
+            previous: None,
+            best: None,
+        };
         let reduce = move |batch: Option<Result<RecordBatch>>| match batch {
             Some(batch) => reducer.push(batch?),
             None => reducer.finish(),
         };
-        let input = self.input.execute(partition, context)?.map(Some).chain(stream::iter([None]));
-        let flatten = |batches: Vec<RecordBatch>| stream::iter(batches.into_iter().map(Ok::<_, DataFusionError>));
-        Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), input.map(reduce).map_ok(flatten).try_flatten())))
+        let input = self
+            .input
+            .execute(partition, context)?
+            .map(Some)
+            .chain(stream::iter([None]));
+        let flatten = |batches: Vec<RecordBatch>| {
+            stream::iter(batches.into_iter().map(Ok::<_, DataFusionError>))
+        };
+        Ok(Box::pin(RecordBatchStreamAdapter::new(
+            self.schema(),
+            input.map(reduce).map_ok(flatten).try_flatten(),
+        )))
     }
 
-    fn statistics_from_inputs(&self, _inputs: &[Arc<Statistics>], args: &StatisticsArgs) -> Result<Arc<Statistics>> {
-        let shares = args.partition().map_or(1, |_| self.properties.output_partitioning().partition_count());
+    fn statistics_from_inputs(
+        &self,
+        _inputs: &[Arc<Statistics>],
+        args: &StatisticsArgs,
+    ) -> Result<Arc<Statistics>> {
+        let shares = args.partition().map_or(1, |_| {
+            self.properties.output_partitioning().partition_count()
+        });
         let count = Precision::Inexact(self.record_count.div_ceil(shares));
-        Ok(Arc::new(Statistics::new_unknown(&self.schema()).with_num_rows(count)))
+        Ok(Arc::new(
+            Statistics::new_unknown(&self.schema()).with_num_rows(count),
+        ))
     }
 }
 
@@ -204,13 +260,26 @@ impl Reducer {
         let partitions = extra[PARTITION].as_primitive::<Int32Type>().clone();
         let timestamps = extra[TIMESTAMP].as_primitive::<Int64Type>().clone();
         let tombstones = extra[IS_TOMBSTONE].as_boolean().clone();
-        let batch = Arc::new(SortedBatch { rows, keys, partitions, timestamps, tombstones });
+        let batch = Arc::new(SortedBatch {
+            rows,
+            keys,
+            partitions,
+            timestamps,
+            tombstones,
+        });
         let mut winners = Vec::new();
         for at in 0..batch.rows.num_rows() {
-            let row = Row { batch: Arc::clone(&batch), at };
+            let row = Row {
+                batch: Arc::clone(&batch),
+                at,
+            };
             match self.previous.take() {
-                Some(previous) if previous.key() != row.key() => winners.extend(self.end_key(previous)),
-                Some(previous) if previous.partition() != row.partition() => self.end_partition(previous),
+                Some(previous) if previous.key() != row.key() => {
+                    winners.extend(self.end_key(previous))
+                }
+                Some(previous) if previous.partition() != row.partition() => {
+                    self.end_partition(previous)
+                }
                 Some(_) | None => {}
             }
             self.previous = Some(row);
@@ -224,14 +293,20 @@ impl Reducer {
     }
 
     fn end_partition(&mut self, last: Row) {
-        if self.best.as_ref().is_none_or(|best| best.timestamp() <= last.timestamp()) {
+        if self
+            .best
+            .as_ref()
+            .is_none_or(|best| best.timestamp() <= last.timestamp())
+        {
             self.best = Some(last);
         }
     }
 
     fn end_key(&mut self, last: Row) -> Option<Row> {
         self.end_partition(last);
-        self.best.take().filter(|best| !best.batch.tombstones.value(best.at))
+        self.best
+            .take()
+            .filter(|best| !best.batch.tombstones.value(best.at))
     }
 
     /// Copies rows into batches. Only the first row can be from an earlier input batch than the others.
@@ -239,7 +314,8 @@ impl Reducer {
         let mut batches = Vec::new();
         for rows in rows.chunk_by(|a, b| Arc::ptr_eq(&a.batch, &b.batch)) {
             let indices = UInt64Array::from_iter_values(rows.iter().map(|row| row.at as u64));
-            batches.push(take_record_batch(&rows[0].batch.rows, &indices)?.project(&self.projection)?);
+            batches
+                .push(take_record_batch(&rows[0].batch.rows, &indices)?.project(&self.projection)?);
         }
         Ok(batches)
     }

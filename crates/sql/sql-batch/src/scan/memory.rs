@@ -31,8 +31,20 @@ struct Log {
 
 impl MemoryTopicReader {
     /// Appends a record to a partition.
-    pub fn push(&self, topic: &str, partition: i32, timestamp_ms: i64, key: Option<&[u8]>, value: Option<&[u8]>) {
-        let record = NewRecord { timestamp: Timestamp(timestamp_ms), key, value, headers: &[] };
+    pub fn push(
+        &self,
+        topic: &str,
+        partition: i32,
+        timestamp_ms: i64,
+        key: Option<&[u8]>,
+        value: Option<&[u8]>,
+    ) {
+        let record = NewRecord {
+            timestamp: Timestamp(timestamp_ms),
+            key,
+            value,
+            headers: &[],
+        };
         self.push_batch(topic, partition, Compression::NONE, &[record]);
     }
 
@@ -41,17 +53,28 @@ impl MemoryTopicReader {
     /// # Panics
     ///
     /// Panics if `records` is empty.
-    pub fn push_batch(&self, topic: &str, partition: i32, compression: Compression, records: &[NewRecord<'_>]) {
+    pub fn push_batch(
+        &self,
+        topic: &str,
+        partition: i32,
+        compression: Compression,
+        records: &[NewRecord<'_>],
+    ) {
         let mut logs = self.logs.lock();
         let log = logs.entry((topic.to_owned(), partition)).or_default();
         let start = log.timestamps.len() as i64;
-        let options = BatchOptions { base_offset: Offset(start), compression, ..BatchOptions::default() };
+        let options = BatchOptions {
+            base_offset: Offset(start),
+            compression,
+            ..BatchOptions::default()
+        };
         let mut batch = BatchBuilder::new(options);
         for record in records {
             batch.append(record);
             log.timestamps.push(record.timestamp.0);
         }
-        log.batches.push((start..log.timestamps.len() as i64, batch.build()));
+        log.batches
+            .push((start..log.timestamps.len() as i64, batch.build()));
     }
 
     /// Returns the number of records that scans have fetched so far.
@@ -62,21 +85,35 @@ impl MemoryTopicReader {
 
     fn split_into_fetches(&self, topic: &str, ranges: &[PartitionRange]) -> Vec<FetchedBatches> {
         let (logs, mut fetches) = (self.logs.lock(), Vec::<FetchedBatches>::new());
-        for PartitionRange { partition, offsets: wanted } in ranges {
-            let Some(log) = logs.get(&(topic.to_owned(), *partition)) else { continue };
+        for PartitionRange {
+            partition,
+            offsets: wanted,
+        } in ranges
+        {
+            let Some(log) = logs.get(&(topic.to_owned(), *partition)) else {
+                continue;
+            };
             for (offsets, bytes) in &log.batches {
                 let offsets = offsets.start.max(wanted.start)..offsets.end.min(wanted.end);
                 if offsets.is_empty() {
                     continue;
                 }
                 match fetches.last_mut() {
-                    Some(last) if last.range.partition == *partition && last.bytes.len() < FETCH_BYTES => {
+                    Some(last)
+                        if last.range.partition == *partition && last.bytes.len() < FETCH_BYTES =>
+                    {
                         last.range.offsets.end = offsets.end;
                         last.bytes.extend_from_slice(bytes);
                     }
                     _ => {
-                        let range = PartitionRange { partition: *partition, offsets };
-                        fetches.push(FetchedBatches { range, bytes: bytes.clone() });
+                        let range = PartitionRange {
+                            partition: *partition,
+                            offsets,
+                        };
+                        fetches.push(FetchedBatches {
+                            range,
+                            bytes: bytes.clone(),
+                        });
                     }
                 }
             }
@@ -91,17 +128,28 @@ impl TopicReader for MemoryTopicReader {
         let mut ranges = Vec::new();
         for ((name, partition), log) in self.logs.lock().iter() {
             if name == topic {
-                ranges.push(PartitionRange { partition: *partition, offsets: 0..log.timestamps.len() as i64 });
+                ranges.push(PartitionRange {
+                    partition: *partition,
+                    offsets: 0..log.timestamps.len() as i64,
+                });
             }
         }
         Ok(ranges)
     }
 
-    async fn offsets_for_time(&self, topic: &str, partitions: Vec<i32>, timestamp_ms: i64) -> Result<Vec<Option<i64>>> {
+    async fn offsets_for_time(
+        &self,
+        topic: &str,
+        partitions: Vec<i32>,
+        timestamp_ms: i64,
+    ) -> Result<Vec<Option<i64>>> {
         let logs = self.logs.lock();
         let first = |partition: i32| {
             let log = logs.get(&(topic.to_owned(), partition))?;
-            log.timestamps.iter().position(|time| *time >= timestamp_ms).map(|offset| offset as i64)
+            log.timestamps
+                .iter()
+                .position(|time| *time >= timestamp_ms)
+                .map(|offset| offset as i64)
         };
         Ok(partitions.into_iter().map(first).collect())
     }
@@ -113,9 +161,14 @@ impl TopicReader for MemoryTopicReader {
     ) -> Result<BoxStream<'static, Result<FetchedBatches>>> {
         let count = Arc::clone(&self.fetched_offsets);
         let deliver = move |batches: FetchedBatches| -> Result<FetchedBatches> {
-            count.fetch_add(batches.range.offsets.end - batches.range.offsets.start, Ordering::Relaxed);
+            count.fetch_add(
+                batches.range.offsets.end - batches.range.offsets.start,
+                Ordering::Relaxed,
+            );
             Ok(batches)
         };
-        Ok(stream::iter(self.split_into_fetches(topic, &ranges)).map(deliver).boxed())
+        Ok(stream::iter(self.split_into_fetches(topic, &ranges))
+            .map(deliver)
+            .boxed())
     }
 }

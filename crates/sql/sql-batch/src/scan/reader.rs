@@ -40,7 +40,12 @@ pub trait TopicReader: Send + Sync + Debug {
     /// # Errors
     ///
     /// Fails if the topic cannot be read.
-    async fn offsets_for_time(&self, topic: &str, partitions: Vec<i32>, timestamp_ms: i64) -> Result<Vec<Option<i64>>>;
+    async fn offsets_for_time(
+        &self,
+        topic: &str,
+        partitions: Vec<i32>,
+        timestamp_ms: i64,
+    ) -> Result<Vec<Option<i64>>>;
 
     /// Starts to fetch `ranges`, which must be non-empty ranges of different partitions. The stream ends without an
     /// error only if it has delivered all of them. Dropping the stream stops the fetches.

@@ -40,14 +40,28 @@ impl ScanWarnings {
     }
 
     /// Counts an unreadable record. Calls `reason` only if no earlier record has been counted.
-    pub(super) fn add(&self, source: &Source, partition: i32, offset: i64, reason: impl FnOnce() -> String) {
+    pub(super) fn add(
+        &self,
+        source: &Source,
+        partition: i32,
+        offset: i64,
+        reason: impl FnOnce() -> String,
+    ) {
         let mut by_source = self.by_source.lock();
         let records = by_source.entry(source.name.clone()).or_default();
         if records.remembered.contains(&(partition, offset)) {
             return;
         }
-        if records.remembered.first().is_none_or(|first| (partition, offset) < *first) {
-            records.first = format!("topic {}, partition {partition}, offset {offset}: {}", source.topic, reason());
+        if records
+            .remembered
+            .first()
+            .is_none_or(|first| (partition, offset) < *first)
+        {
+            records.first = format!(
+                "topic {}, partition {partition}, offset {offset}: {}",
+                source.topic,
+                reason()
+            );
         }
         records.count += 1;
         records.remembered.insert((partition, offset));

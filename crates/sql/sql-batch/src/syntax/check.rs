@@ -4,9 +4,9 @@ use super::flow;
 use crate::error::{BatchError, Result};
 use datafusion::execution::SessionState;
 use datafusion::sql::sqlparser::ast::{
-    Expr, Function, FunctionArgumentClause, FunctionArguments, GroupByExpr, JoinConstraint, JoinOperator, Query,
-    Select, SelectItem, SetExpr, SetQuantifier, Statement, TableAlias, TableFactor, TableWithJoins, Visit, Visitor,
-    WildcardAdditionalOptions, visit_expressions,
+    Expr, Function, FunctionArgumentClause, FunctionArguments, GroupByExpr, JoinConstraint,
+    JoinOperator, Query, Select, SelectItem, SetExpr, SetQuantifier, Statement, TableAlias,
+    TableFactor, TableWithJoins, Visit, Visitor, WildcardAdditionalOptions, visit_expressions,
 };
 use std::ops::ControlFlow;
 
@@ -22,31 +22,51 @@ const MAX_CUBE_ELEMENTS: usize = 12;
 const MAX_ROLLUP_ELEMENTS: usize = 64;
 
 pub(super) fn check_query(query: &Query) -> Result<()> {
-    query.visit(&mut Checker { depth: 0, relations: 0 }).break_value().map_or(Ok(()), Err)
+    query
+        .visit(&mut Checker {
+            depth: 0,
+            relations: 0,
+        })
+        .break_value()
+        .map_or(Ok(()), Err)
 }
 
 /// Rejects clauses of aggregate and window calls on functions that would ignore them.
 pub(crate) fn check_call_modifiers(statement: &Statement, state: &SessionState) -> Result<()> {
     let check = |function: &Function| {
-        let name = function.name.0.last().and_then(|part| part.as_ident()).map_or("", |name| name.value.as_str());
+        let name = function
+            .name
+            .0
+            .last()
+            .and_then(|part| part.as_ident())
+            .map_or("", |name| name.value.as_str());
         let (is_distinct, clauses) = match &function.args {
-            FunctionArguments::List(list) => (list.duplicate_treatment.is_some(), list.clauses.as_slice()),
+            FunctionArguments::List(list) => {
+                (list.duplicate_treatment.is_some(), list.clauses.as_slice())
+            }
             _ => (false, [].as_slice()),
         };
-        let is_ordered = clauses.iter().any(|clause| matches!(clause, FunctionArgumentClause::OrderBy(_)));
+        let is_ordered = clauses
+            .iter()
+            .any(|clause| matches!(clause, FunctionArgumentClause::OrderBy(_)));
         let has_modifier = is_distinct
             || !clauses.is_empty()
             || !function.within_group.is_empty()
             || function.filter.is_some()
             || function.null_treatment.is_some()
             || function.over.is_some();
-        let is_scalar =
-            state.scalar_functions().contains_key(name) || state.higher_order_functions().contains_key(name);
+        let is_scalar = state.scalar_functions().contains_key(name)
+            || state.higher_order_functions().contains_key(name);
         if has_modifier && (is_scalar || name == "unnest") {
-            let message = format!("{name} is not an aggregate function; remove DISTINCT, ORDER BY, FILTER or OVER");
+            let message = format!(
+                "{name} is not an aggregate function; remove DISTINCT, ORDER BY, FILTER or OVER"
+            );
             return Err(BatchError::new("42809", message));
         }
-        reject(&[(is_ordered && function.over.is_some(), "ORDER BY among the arguments of a window function")])
+        reject(&[(
+            is_ordered && function.over.is_some(),
+            "ORDER BY among the arguments of a window function",
+        )])
     };
     let outcome = visit_expressions(statement, |expr| match expr {
         Expr::Function(function) => flow(check(function)),
@@ -57,7 +77,10 @@ pub(crate) fn check_call_modifiers(statement: &Statement, state: &SessionState) 
 
 /// Fails with the first clause that is present.
 fn reject(clauses: &[(bool, &str)]) -> Result<()> {
-    clauses.iter().find(|(is_present, _)| *is_present).map_or(Ok(()), |(_, name)| Err(BatchError::unsupported(name)))
+    clauses
+        .iter()
+        .find(|(is_present, _)| *is_present)
+        .map_or(Ok(()), |(_, name)| Err(BatchError::unsupported(name)))
 }
 
 struct Checker {
@@ -69,7 +92,10 @@ impl Checker {
     fn count_relation(&mut self) -> Result<()> {
         self.relations += 1;
         if self.relations > MAX_RELATIONS {
-            return Err(BatchError::too_complex("tables and subqueries", MAX_RELATIONS));
+            return Err(BatchError::too_complex(
+                "tables and subqueries",
+                MAX_RELATIONS,
+            ));
         }
         Ok(())
     }
@@ -77,10 +103,18 @@ impl Checker {
     fn check_clauses(&mut self, query: &Query) -> Result<()> {
         let mut pending = vec![&*query.body];
         while let Some(body) = pending.pop() {
-            if let SetExpr::SetOperation { left, right, set_quantifier, .. } = body {
+            if let SetExpr::SetOperation {
+                left,
+                right,
+                set_quantifier,
+                ..
+            } = body
+            {
                 self.count_relation()?;
-                let is_standard =
-                    matches!(set_quantifier, SetQuantifier::All | SetQuantifier::Distinct | SetQuantifier::None);
+                let is_standard = matches!(
+                    set_quantifier,
+                    SetQuantifier::All | SetQuantifier::Distinct | SetQuantifier::None
+                );
                 reject(&[(!is_standard, "BY NAME")])?;
                 pending.extend([&**left, &**right]);
             }
@@ -91,12 +125,24 @@ impl Checker {
             reject(&[(cte.from.is_some(), "FROM after a common table expression")])?;
         }
         reject(&[
-            (!query.locks.is_empty(), "row locking with FOR UPDATE or FOR SHARE"),
-            (query.for_clause.is_some(), "FOR XML, FOR JSON or FOR BROWSE"),
+            (
+                !query.locks.is_empty(),
+                "row locking with FOR UPDATE or FOR SHARE",
+            ),
+            (
+                query.for_clause.is_some(),
+                "FOR XML, FOR JSON or FOR BROWSE",
+            ),
             (query.settings.is_some(), "SETTINGS"),
             (query.format_clause.is_some(), "FORMAT"),
             (!query.pipe_operators.is_empty(), "the pipe operator"),
-            (query.order_by.as_ref().is_some_and(|order| order.interpolate.is_some()), "INTERPOLATE"),
+            (
+                query
+                    .order_by
+                    .as_ref()
+                    .is_some_and(|order| order.interpolate.is_some()),
+                "INTERPOLATE",
+            ),
         ])
     }
 }
@@ -117,7 +163,10 @@ impl Visitor for Checker {
     }
 
     fn pre_visit_table_factor(&mut self, factor: &TableFactor) -> ControlFlow<BatchError> {
-        flow(self.count_relation().and_then(|()| check_table_factor(factor)))
+        flow(
+            self.count_relation()
+                .and_then(|()| check_table_factor(factor)),
+        )
     }
 
     fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<BatchError> {
@@ -131,15 +180,16 @@ impl Visitor for Checker {
             return ControlFlow::Break(BatchError::too_complex("levels of operators", MAX_DEPTH));
         }
         flow(match expr {
-            Expr::Cube(elements) if elements.len() > MAX_CUBE_ELEMENTS => {
-                Err(BatchError::too_complex("elements in CUBE", MAX_CUBE_ELEMENTS))
-            }
-            Expr::Rollup(elements) if elements.len() > MAX_ROLLUP_ELEMENTS => {
-                Err(BatchError::too_complex("elements in ROLLUP", MAX_ROLLUP_ELEMENTS))
-            }
-            Expr::Function(function) => {
-                reject(&[(!matches!(function.parameters, FunctionArguments::None), "a second argument list")])
-            }
+            Expr::Cube(elements) if elements.len() > MAX_CUBE_ELEMENTS => Err(
+                BatchError::too_complex("elements in CUBE", MAX_CUBE_ELEMENTS),
+            ),
+            Expr::Rollup(elements) if elements.len() > MAX_ROLLUP_ELEMENTS => Err(
+                BatchError::too_complex("elements in ROLLUP", MAX_ROLLUP_ELEMENTS),
+            ),
+            Expr::Function(function) => reject(&[(
+                !matches!(function.parameters, FunctionArguments::None),
+                "a second argument list",
+            )]),
             _ => Ok(()),
         })
     }
@@ -185,10 +235,17 @@ fn check_joins(tables: &TableWithJoins) -> Result<()> {
             | JoinOperator::RightOuter(constraint)
             | JoinOperator::FullOuter(constraint) => {
                 if matches!(constraint, JoinConstraint::None) {
-                    return Err(BatchError::new("42601", "JOIN requires ON or USING; otherwise write CROSS JOIN"));
+                    return Err(BatchError::new(
+                        "42601",
+                        "JOIN requires ON or USING; otherwise write CROSS JOIN",
+                    ));
                 }
             }
-            _ => return Err(BatchError::unsupported("a join other than INNER, LEFT, RIGHT, FULL or CROSS")),
+            _ => {
+                return Err(BatchError::unsupported(
+                    "a join other than INNER, LEFT, RIGHT, FULL or CROSS",
+                ));
+            }
         }
     }
     Ok(())
@@ -210,8 +267,14 @@ fn check_table_factor(factor: &TableFactor) -> Result<()> {
         } => {
             check_alias(alias.as_ref())?;
             reject(&[
-                (args.as_ref().is_some_and(|args| args.settings.is_some()), "SETTINGS"),
-                (!with_hints.is_empty() || !index_hints.is_empty(), "a table hint"),
+                (
+                    args.as_ref().is_some_and(|args| args.settings.is_some()),
+                    "SETTINGS",
+                ),
+                (
+                    !with_hints.is_empty() || !index_hints.is_empty(),
+                    "a table hint",
+                ),
                 (version.is_some(), "a table version"),
                 (*with_ordinality, "WITH ORDINALITY"),
                 (!partitions.is_empty(), "PARTITION"),
@@ -223,11 +286,23 @@ fn check_table_factor(factor: &TableFactor) -> Result<()> {
             check_alias(alias.as_ref())?;
             reject(&[(sample.is_some(), "TABLESAMPLE")])
         }
-        TableFactor::Function { alias, with_ordinality, .. } | TableFactor::UNNEST { alias, with_ordinality, .. } => {
+        TableFactor::Function {
+            alias,
+            with_ordinality,
+            ..
+        }
+        | TableFactor::UNNEST {
+            alias,
+            with_ordinality,
+            ..
+        } => {
             check_alias(alias.as_ref())?;
             reject(&[(*with_ordinality, "WITH ORDINALITY")])
         }
-        TableFactor::NestedJoin { table_with_joins, alias } => {
+        TableFactor::NestedJoin {
+            table_with_joins,
+            alias,
+        } => {
             check_joins(table_with_joins)?;
             reject(&[(alias.is_some(), "an alias for a join in parentheses")])
         }
@@ -240,6 +315,12 @@ fn check_alias(alias: Option<&TableAlias>) -> Result<()> {
     let Some(alias) = alias else { return Ok(()) };
     reject(&[
         (alias.at.is_some(), "AT after an alias"),
-        (alias.columns.iter().any(|column| column.data_type.is_some()), "a type in a list of column aliases"),
+        (
+            alias
+                .columns
+                .iter()
+                .any(|column| column.data_type.is_some()),
+            "a type in a list of column aliases",
+        ),
     ])
 }

@@ -83,12 +83,16 @@ impl Dialect for Lexicon {
 
 /// Returns the tokens of `text`, without whitespace and comments, and with a final `EOF` that has a position.
 pub(super) fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>> {
-    let mut tokens = Tokenizer::new(&Lexicon, text).tokenize_with_location().map_err(ParserError::from)?;
+    let mut tokens = Tokenizer::new(&Lexicon, text)
+        .tokenize_with_location()
+        .map_err(ParserError::from)?;
     tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
     if tokens.len() > MAX_TOKENS {
         return Err(BatchError::too_complex("tokens", MAX_TOKENS));
     }
-    let end = tokens.last().map_or(Location::new(1, 1), |token| token.span.end);
+    let end = tokens
+        .last()
+        .map_or(Location::new(1, 1), |token| token.span.end);
     tokens.push(TokenWithSpan::new(Token::EOF, Span::new(end, end)));
     let mut input = Parser::new(&PostgreSqlDialect {}).with_tokens_with_locations(tokens);
     let mut output: Vec<TokenWithSpan> = Vec::new();
@@ -96,17 +100,28 @@ pub(super) fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>> {
     let mut takes_lambdas = Vec::new();
     loop {
         let TokenWithSpan { token, span } = input.next_token();
-        let (is_end, previous) = (token == Token::EOF, output.last().map(|previous| &previous.token));
+        let (is_end, previous) = (
+            token == Token::EOF,
+            output.last().map(|previous| &previous.token),
+        );
         if token == Token::LParen {
-            takes_lambdas.push(previous.is_some_and(|name| is_word(name, &["TRANSFORM", "FILTER", "REDUCE"])));
+            takes_lambdas.push(
+                previous.is_some_and(|name| is_word(name, &["TRANSFORM", "FILTER", "REDUCE"])),
+            );
         } else if token == Token::RParen {
             takes_lambdas.pop();
         }
-        let replacement = match token == Token::Comma && takes_lambdas.last() == Some(&true) && is_lambda(&input) {
-            true => lambdas(&mut input)?,
-            false => replace(token, previous, &mut input)?,
-        };
-        output.extend(replacement.into_iter().map(|token| TokenWithSpan::new(token, span)));
+        let replacement =
+            match token == Token::Comma && takes_lambdas.last() == Some(&true) && is_lambda(&input)
+            {
+                true => lambdas(&mut input)?,
+                false => replace(token, previous, &mut input)?,
+            };
+        output.extend(
+            replacement
+                .into_iter()
+                .map(|token| TokenWithSpan::new(token, span)),
+        );
         if is_end {
             break;
         }
@@ -117,7 +132,10 @@ pub(super) fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>> {
         _ => false,
     };
     if output.windows(2).filter(is_dimension).count() > MAX_DIMENSIONS {
-        return Err(BatchError::too_complex("nested subscripts and types", MAX_DIMENSIONS));
+        return Err(BatchError::too_complex(
+            "nested subscripts and types",
+            MAX_DIMENSIONS,
+        ));
     }
     Ok(enclose_grouping_items(output))
 }
@@ -131,7 +149,9 @@ fn enclose_grouping_items(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
     let mut inserted = HashMap::new();
     for (at, pair) in tokens.windows(2).enumerate() {
         if matches!(pair[0].token, Token::Comma | Token::RParen)
-            && open.last_mut().is_some_and(|(_, is_enclosed)| std::mem::take(is_enclosed))
+            && open
+                .last_mut()
+                .is_some_and(|(_, is_enclosed)| std::mem::take(is_enclosed))
         {
             inserted.insert(at, Token::RParen);
         }
@@ -150,7 +170,11 @@ fn enclose_grouping_items(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
     }
     let mut output = Vec::with_capacity(tokens.len() + inserted.len());
     for (at, token) in tokens.into_iter().enumerate() {
-        output.extend(inserted.remove(&at).map(|added| TokenWithSpan::new(added, token.span)));
+        output.extend(
+            inserted
+                .remove(&at)
+                .map(|added| TokenWithSpan::new(added, token.span)),
+        );
         output.push(token);
     }
     output
@@ -159,7 +183,15 @@ fn enclose_grouping_items(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
 /// Returns the tokens that replace `token` and whatever this function consumes from `input`.
 fn replace(token: Token, previous: Option<&Token>, input: &mut Parser<'_>) -> Result<Vec<Token>> {
     const WINDOW_KINDS: [&str; 3] = ["TUMBLING", "HOPPING", "SESSION"];
-    const BEFORE_QUERY: [&str; 7] = ["UNION", "INTERSECT", "EXCEPT", "ALL", "EXPLAIN", "ANALYZE", "VERBOSE"];
+    const BEFORE_QUERY: [&str; 7] = [
+        "UNION",
+        "INTERSECT",
+        "EXCEPT",
+        "ALL",
+        "EXPLAIN",
+        "ANALYZE",
+        "VERBOSE",
+    ];
     let [next, second, third] = input.peek_tokens::<3>();
     if is_word(&token, &["FOR"]) && is_word(&next, &["SYSTEM_TIME"]) && is_word(&second, &["AS"]) {
         let message = "FOR SYSTEM_TIME AS OF is not supported in a bounded query; add EMIT CHANGES or create a \
@@ -171,21 +203,40 @@ fn replace(token: Token, previous: Option<&Token>, input: &mut Parser<'_>) -> Re
     }
     if let (Token::Arrow, Token::Word(field)) = (&token, &next) {
         input.advance_token();
-        let stored = if field.quote_style.is_some() { field.value.clone() } else { field.value.to_uppercase() };
-        return Ok(vec![Token::LBracket, Token::DoubleQuotedString(batch_name(&stored)), Token::RBracket]);
+        let stored = if field.quote_style.is_some() {
+            field.value.clone()
+        } else {
+            field.value.to_uppercase()
+        };
+        return Ok(vec![
+            Token::LBracket,
+            Token::DoubleQuotedString(batch_name(&stored)),
+            Token::RBracket,
+        ]);
     }
     if (token == Token::Arrow && input.consume_token(&Token::Mul))
         || matches!(&token, Token::CustomBinaryOperator(operator) if operator == "->*")
     {
-        return Ok(vec![Token::LBracket, Token::make_word("*", Some(MARKER_QUOTE)), Token::RBracket]);
+        return Ok(vec![
+            Token::LBracket,
+            Token::make_word("*", Some(MARKER_QUOTE)),
+            Token::RBracket,
+        ]);
     }
-    let starts_query =
-        previous.is_none_or(|token| matches!(token, Token::LParen | Token::RParen) || is_word(token, &BEFORE_QUERY));
+    let starts_query = previous.is_none_or(|token| {
+        matches!(token, Token::LParen | Token::RParen) || is_word(token, &BEFORE_QUERY)
+    });
     if starts_query && is_word(&token, &["TABLE"]) && matches!(next, Token::Word(_)) {
-        return Ok(vec![Token::make_keyword("SELECT"), Token::Mul, Token::make_keyword("FROM")]);
+        return Ok(vec![
+            Token::make_keyword("SELECT"),
+            Token::Mul,
+            Token::make_keyword("FROM"),
+        ]);
     }
     if is_word(&token, &["WINDOW"]) {
-        let is_named = matches!(next, Token::Word(_)) && is_word(&second, &WINDOW_KINDS) && third == Token::LParen;
+        let is_named = matches!(next, Token::Word(_))
+            && is_word(&second, &WINDOW_KINDS)
+            && third == Token::LParen;
         if is_named {
             input.advance_token();
         }
@@ -194,7 +245,10 @@ fn replace(token: Token, previous: Option<&Token>, input: &mut Parser<'_>) -> Re
         }
     }
     if is_word(&token, &["WITHIN"])
-        && matches!((&next, &second), (Token::Number(..), _) | (Token::LParen, Token::Number(..)))
+        && matches!(
+            (&next, &second),
+            (Token::Number(..), _) | (Token::LParen, Token::Number(..))
+        )
     {
         return within(input);
     }
@@ -209,7 +263,16 @@ fn is_lambda(input: &Parser<'_>) -> bool {
         [Word(_), RArrow, ..]
             | [LParen, Word(_), RParen, RArrow, ..]
             | [LParen, Word(_), Comma, Word(_), RParen, RArrow, ..]
-            | [LParen, Word(_), Comma, Word(_), Comma, Word(_), RParen, RArrow]
+            | [
+                LParen,
+                Word(_),
+                Comma,
+                Word(_),
+                Comma,
+                Word(_),
+                RParen,
+                RArrow
+            ]
     )
 }
 
@@ -217,7 +280,12 @@ fn is_lambda(input: &Parser<'_>) -> bool {
 /// as arguments, each preceded by a comma.
 fn lambdas(input: &mut Parser<'_>) -> Result<Vec<Token>> {
     let (mut words, mut depth) = (Vec::new(), 0_usize);
-    let quote = |text: &str, quote: char| format!("{quote}{}{quote}", text.replace(quote, &format!("{quote}{quote}")));
+    let quote = |text: &str, quote: char| {
+        format!(
+            "{quote}{}{quote}",
+            text.replace(quote, &format!("{quote}{quote}"))
+        )
+    };
     loop {
         match &input.peek_token_ref().token {
             Token::EOF => break,
@@ -227,20 +295,33 @@ fn lambdas(input: &mut Parser<'_>) -> Result<Vec<Token>> {
             _ => {}
         }
         words.push(match input.next_token().token {
-            Token::SingleQuotedString(text) | Token::EscapedStringLiteral(text) => quote(&text, '\''),
+            Token::SingleQuotedString(text) | Token::EscapedStringLiteral(text) => {
+                quote(&text, '\'')
+            }
             Token::Word(word) if word.quote_style.is_some() => quote(&word.value, '"'),
             other => other.to_string(),
         });
         if words.len() > MAX_LAMBDA_TOKENS {
-            return Err(BatchError::too_complex("tokens in the lambdas of a call", MAX_LAMBDA_TOKENS));
+            return Err(BatchError::too_complex(
+                "tokens in the lambdas of a call",
+                MAX_LAMBDA_TOKENS,
+            ));
         }
     }
     let text = words.join(" ");
-    let parsed = sql_planner::Lambdas::parse(&text).map_err(|error| BatchError::new("42601", error.message))?;
+    let parsed = sql_planner::Lambdas::parse(&text)
+        .map_err(|error| BatchError::new("42601", error.message))?;
     let mut tokens = vec![Token::Comma, Token::SingleQuotedString(text)];
     for column in parsed.captured_columns() {
         for (index, part) in column.iter().enumerate() {
-            tokens.extend([if index == 0 { Token::Comma } else { Token::Period }, Token::make_word(part, Some('"'))]);
+            tokens.extend([
+                if index == 0 {
+                    Token::Comma
+                } else {
+                    Token::Period
+                },
+                Token::make_word(part, Some('"')),
+            ]);
         }
     }
     Ok(tokens)
@@ -262,7 +343,11 @@ fn window(input: &mut Parser<'_>) -> Result<Vec<Token>> {
     }
     while input.consume_token(&Token::Comma) {
         let is_retention = is_word(&input.peek_token().token, &["RETENTION"]);
-        let words: &[&str] = if is_retention { &["RETENTION"] } else { &["GRACE", "PERIOD"] };
+        let words: &[&str] = if is_retention {
+            &["RETENTION"]
+        } else {
+            &["GRACE", "PERIOD"]
+        };
         expect_words(input, words)?;
         duration_ms(input)?;
     }
@@ -286,13 +371,22 @@ fn within(input: &mut Parser<'_>) -> Result<Vec<Token>> {
         duration_ms(input)?;
     }
     expect_words(input, &["ON"])?;
-    Ok([vec![Token::make_keyword("ON")], marker("within", &bounds), vec![Token::make_keyword("OR")]].concat())
+    Ok([
+        vec![Token::make_keyword("ON")],
+        marker("within", &bounds),
+        vec![Token::make_keyword("OR")],
+    ]
+    .concat())
 }
 
 fn marker(name: &str, arguments: &[i64]) -> Vec<Token> {
     let mut tokens = vec![Token::make_word(name, Some(MARKER_QUOTE))];
     for (index, argument) in arguments.iter().enumerate() {
-        tokens.push(if index == 0 { Token::LParen } else { Token::Comma });
+        tokens.push(if index == 0 {
+            Token::LParen
+        } else {
+            Token::Comma
+        });
         tokens.push(Token::Number(argument.to_string(), false));
     }
     tokens.push(Token::RParen);
@@ -304,7 +398,9 @@ fn duration_ms(input: &mut Parser<'_>) -> std::result::Result<i64, ParserError> 
     const MAX_DURATION_MS: i64 = i64::MAX / 4;
     let (count, unit) = (input.next_token(), input.next_token());
     let millis = match (&count.token, &unit.token) {
-        (Token::Number(count, _), Token::Word(unit)) => sql_planner::duration_ms(count, &unit.value),
+        (Token::Number(count, _), Token::Word(unit)) => {
+            sql_planner::duration_ms(count, &unit.value)
+        }
         _ => None,
     };
     match millis {
@@ -324,6 +420,11 @@ fn expect_words(input: &mut Parser<'_>, words: &[&str]) -> std::result::Result<(
 }
 
 fn is_word(token: &Token, any_of: &[&str]) -> bool {
-    let Token::Word(word) = token else { return false };
-    word.quote_style.is_none() && any_of.iter().any(|expected| word.value.eq_ignore_ascii_case(expected))
+    let Token::Word(word) = token else {
+        return false;
+    };
+    word.quote_style.is_none()
+        && any_of
+            .iter()
+            .any(|expected| word.value.eq_ignore_ascii_case(expected))
 }

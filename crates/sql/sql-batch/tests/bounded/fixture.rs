@@ -4,7 +4,9 @@ use sql_planner::Catalog;
 use std::sync::Arc;
 use thalweg_sql_batch::arrow::array::RecordBatch;
 use thalweg_sql_batch::arrow::util::display::{ArrayFormatter, FormatOptions};
-use thalweg_sql_batch::{BatchEngine, BatchError, EngineOptions, MemoryTopicReader, ResultColumn, StatementContext};
+use thalweg_sql_batch::{
+    BatchEngine, BatchError, EngineOptions, MemoryTopicReader, ResultColumn, StatementContext,
+};
 
 pub struct Fixture {
     pub engine: BatchEngine,
@@ -25,11 +27,21 @@ impl Fixture {
     pub fn new(declarations: &[&str]) -> Fixture {
         let mut catalog = Catalog::new(|| 0);
         for declaration in declarations {
-            catalog.execute(declaration).expect("the declaration should be valid");
+            catalog
+                .execute(declaration)
+                .expect("the declaration should be valid");
         }
-        let options =
-            EngineOptions { threads: 2, memory_limit_bytes: 1 << 30, spill_dir: None, max_spill_bytes: 1 << 30 };
-        Fixture { engine: BatchEngine::new(options), catalog, reader: Arc::default() }
+        let options = EngineOptions {
+            threads: 2,
+            memory_limit_bytes: 1 << 30,
+            spill_dir: None,
+            max_spill_bytes: 1 << 30,
+        };
+        Fixture {
+            engine: BatchEngine::new(options),
+            catalog,
+            reader: Arc::default(),
+        }
     }
 
     /// Returns a context with all sources, 256 MiB of memory and no timeout.
@@ -55,7 +67,11 @@ impl Fixture {
             while let Some(batch) = running.next_batch().await? {
                 batches.push(batch);
             }
-            Ok(Output { columns, batches, warnings: running.warnings() })
+            Ok(Output {
+                columns,
+                batches,
+                warnings: running.warnings(),
+            })
         })
     }
 
@@ -84,10 +100,21 @@ impl Output {
         let options = FormatOptions::default().with_null("NULL");
         let mut rows = Vec::new();
         for batch in &self.batches {
-            let columns = batch.columns().iter().map(|column| ArrayFormatter::try_new(column.as_ref(), &options));
-            let columns: Vec<_> = columns.collect::<Result<_, _>>().expect("every type should have a text form");
+            let columns = batch
+                .columns()
+                .iter()
+                .map(|column| ArrayFormatter::try_new(column.as_ref(), &options));
+            let columns: Vec<_> = columns
+                .collect::<Result<_, _>>()
+                .expect("every type should have a text form");
             for row in 0..batch.num_rows() {
-                rows.push(columns.iter().map(|column| column.value(row).to_string()).collect::<Vec<_>>().join("|"));
+                rows.push(
+                    columns
+                        .iter()
+                        .map(|column| column.value(row).to_string())
+                        .collect::<Vec<_>>()
+                        .join("|"),
+                );
             }
         }
         rows
@@ -95,5 +122,8 @@ impl Output {
 }
 
 pub fn block_on<T>(future: impl Future<Output = T>) -> T {
-    tokio::runtime::Builder::new_current_thread().build().expect("the runtime should start").block_on(future)
+    tokio::runtime::Builder::new_current_thread()
+        .build()
+        .expect("the runtime should start")
+        .block_on(future)
 }

@@ -45,7 +45,11 @@ macro_rules! visit_parts {
                     $look(item);
                 }
             }
-            ExpressionKind::Case { operand, when_clauses, else_result } => {
+            ExpressionKind::Case {
+                operand,
+                when_clauses,
+                else_result,
+            } => {
                 if let Some(operand) = operand {
                     $look(operand);
                 }
@@ -57,7 +61,10 @@ macro_rules! visit_parts {
                     $look(else_result);
                 }
             }
-            ExpressionKind::Call { arguments: items, .. } | ExpressionKind::Array(items) => {
+            ExpressionKind::Call {
+                arguments: items, ..
+            }
+            | ExpressionKind::Array(items) => {
                 for item in items {
                     $look(item);
                 }
@@ -92,7 +99,12 @@ impl Expression {
         match &self.kind {
             ExpressionKind::Query(select) => Some((None, select)),
             ExpressionKind::In { value, list } => match &list[..] {
-                [Expression { kind: ExpressionKind::Query(select), .. }] => Some((Some(value), select)),
+                [
+                    Expression {
+                        kind: ExpressionKind::Query(select),
+                        ..
+                    },
+                ] => Some((Some(value), select)),
                 _ => None,
             },
             _ => None,
@@ -102,7 +114,9 @@ impl Expression {
     /// Returns the first subquery expression within this expression. For `x IN (SELECT ..)`, a subquery inside `x`
     /// comes before the `IN` expression itself.
     pub(crate) fn first_subquery(&mut self) -> Option<&mut Expression> {
-        let is_first = self.as_subquery().is_some_and(|(value, _)| !value.is_some_and(Expression::has_subquery));
+        let is_first = self
+            .as_subquery()
+            .is_some_and(|(value, _)| !value.is_some_and(Expression::has_subquery));
         if is_first {
             return Some(self);
         }

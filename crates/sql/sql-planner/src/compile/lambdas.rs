@@ -24,7 +24,10 @@ impl Compiler<'_> {
         arguments: &[Expression],
     ) -> Result<Expr> {
         let Some((collection, rest)) = arguments.split_first() else {
-            return error_at(at, format!("{name} takes an ARRAY or a MAP and a lambda: {name}(numbers, x => x + 1)"));
+            return error_at(
+                at,
+                format!("{name} takes an ARRAY or a MAP and a lambda: {name}(numbers, x => x + 1)"),
+            );
         };
         let collection = self.compile(collection)?;
         let items: Vec<Type> = match &collection.ty {
@@ -33,9 +36,17 @@ impl Compiler<'_> {
             ty => return error_at(at, format!("{name} requires an ARRAY or a MAP, not {ty}")),
         };
         let is_map = items.len() == 2;
-        let expected = if walk == HigherOrderFn::Transform && is_map || walk == HigherOrderFn::Reduce { 2 } else { 1 };
+        let expected =
+            if walk == HigherOrderFn::Transform && is_map || walk == HigherOrderFn::Reduce {
+                2
+            } else {
+                1
+            };
         if rest.len() != expected {
-            let message = format!("{name} takes {expected} arguments after the ARRAY or MAP, not {}", rest.len());
+            let message = format!(
+                "{name} takes {expected} arguments after the ARRAY or MAP, not {}",
+                rest.len()
+            );
             return error_at(at, message);
         }
         let mut values = vec![collection];
@@ -54,11 +65,16 @@ impl Compiler<'_> {
                             ),
                         );
                     };
-                    start = Expr { kind: ExprKind::Cast(Box::new(start)), ty: common.clone() };
-                    let with_start: Vec<Type> = [vec![common.clone()], with_start[1..].to_vec()].concat();
+                    start = Expr {
+                        kind: ExprKind::Cast(Box::new(start)),
+                        ty: common.clone(),
+                    };
+                    let with_start: Vec<Type> =
+                        [vec![common.clone()], with_start[1..].to_vec()].concat();
                     body = self.compile_lambda(&rest[1], &with_start)?;
                     if body.ty != common {
-                        let message = format!("the lambda returns {}, but must return {common}", body.ty);
+                        let message =
+                            format!("the lambda returns {}, but must return {common}", body.ty);
                         return error_at(rest[1].pos, message);
                     }
                 }
@@ -69,13 +85,18 @@ impl Compiler<'_> {
             HigherOrderFn::Filter => {
                 let body = self.compile_lambda(&rest[0], &items)?;
                 if body.ty != Type::Boolean {
-                    return error_at(rest[0].pos, format!("the lambda must return BOOLEAN, not {}", body.ty));
+                    return error_at(
+                        rest[0].pos,
+                        format!("the lambda must return BOOLEAN, not {}", body.ty),
+                    );
                 }
                 (vec![body], values[0].ty.clone())
             }
             HigherOrderFn::Transform => {
-                let bodies =
-                    rest.iter().map(|lambda| self.compile_lambda(lambda, &items)).collect::<Result<Vec<_>>>()?;
+                let bodies = rest
+                    .iter()
+                    .map(|lambda| self.compile_lambda(lambda, &items))
+                    .collect::<Result<Vec<_>>>()?;
                 let ty = match &bodies[..] {
                     [key, value] => Type::map(key.ty.clone(), value.ty.clone()),
                     _ => Type::array(bodies[0].ty.clone()),
@@ -83,7 +104,10 @@ impl Compiler<'_> {
                 (bodies, ty)
             }
         };
-        Ok(Expr { kind: ExprKind::HigherOrder(walk, values, lambdas), ty })
+        Ok(Expr {
+            kind: ExprKind::HigherOrder(walk, values, lambdas),
+            ty,
+        })
     }
 
     fn compile_lambda(&mut self, written: &Expression, parameters: &[Type]) -> Result<Expr> {
@@ -92,10 +116,14 @@ impl Compiler<'_> {
         };
         if names.len() != parameters.len() {
             let (found, expected) = (names.len(), parameters.len());
-            return error_at(written.pos, format!("this lambda must have {expected} parameters, but has {found}"));
+            return error_at(
+                written.pos,
+                format!("this lambda must have {expected} parameters, but has {found}"),
+            );
         }
         let outer = self.lambda_parameters.len();
-        self.lambda_parameters.extend(names.iter().cloned().zip(parameters.iter().cloned()));
+        self.lambda_parameters
+            .extend(names.iter().cloned().zip(parameters.iter().cloned()));
         let body = self.compile(body);
         self.lambda_parameters.truncate(outer);
         body

@@ -11,8 +11,7 @@ use crate::names::stored_name;
 use crate::types::Type;
 use crate::value::Value;
 
-pub(super) const MISPLACED_INTERVAL: &str =
-    "an INTERVAL can only be added to or subtracted from a date or time, as in ts - INTERVAL '7 days'";
+pub(super) const MISPLACED_INTERVAL: &str = "an INTERVAL can only be added to or subtracted from a date or time, as in ts - INTERVAL '7 days'";
 
 pub(super) const MISPLACED_ROW_NUMBER: &str = "ROW_NUMBER must be a named column of a subquery, with an upper bound: \
     SELECT * FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY .. ORDER BY ..) AS rn FROM ..) WHERE rn <= 10";
@@ -38,9 +37,16 @@ impl Compiler<'_> {
             _ => return error_at(at, MISPLACED_INTERVAL),
         };
         let value = self.compile_date_or_time(value)?;
-        let ty = if value.ty == Type::Time { Type::Time } else { Type::Timestamp };
+        let ty = if value.ty == Type::Time {
+            Type::Time
+        } else {
+            Type::Timestamp
+        };
         let number = |number: i64| Expr::literal(Value::BigInt(number), Type::BigInt);
-        Ok(Expr { kind: ExprKind::Call(&ADD_INTERVAL, vec![value, number(months), number(millis)]), ty })
+        Ok(Expr {
+            kind: ExprKind::Call(&ADD_INTERVAL, vec![value, number(months), number(millis)]),
+            ty,
+        })
     }
 
     /// Compiles a call of `DATE_TRUNC`, `EXTRACT` or `DATE_PART`.
@@ -51,14 +57,26 @@ impl Compiler<'_> {
         arguments: &[Expression],
     ) -> Result<Expr> {
         let name = function.name;
-        let [Expression { kind: Written::Text(written), pos }, value] = arguments else {
-            return error_at(at, format!("{name} requires a quoted unit and a value, as in {name}('hour', ts)"));
+        let [
+            Expression {
+                kind: Written::Text(written),
+                pos,
+            },
+            value,
+        ] = arguments
+        else {
+            return error_at(
+                at,
+                format!("{name} requires a quoted unit and a value, as in {name}('hour', ts)"),
+            );
         };
         let unit = written.to_uppercase();
         let unit = unit.strip_suffix('S').unwrap_or(&unit);
         let value = self.compile_date_or_time(value)?;
         let supported = match (name, &value.ty) {
-            ("DATE_TRUNC", Type::Time) => return error_at(at, "DATE_TRUNC requires a TIMESTAMP or DATE, not TIME"),
+            ("DATE_TRUNC", Type::Time) => {
+                return error_at(at, "DATE_TRUNC requires a TIMESTAMP or DATE, not TIME");
+            }
             ("DATE_TRUNC", _) => TRUNCATION_UNITS.to_vec(),
             (_, Type::Time) => TIME_FIELDS.to_vec(),
             ("EXTRACT", Type::Date) => DATE_FIELDS.to_vec(),
@@ -66,7 +84,10 @@ impl Compiler<'_> {
         };
         if !supported.contains(&unit) {
             let (ty, supported) = (&value.ty, supported.join(", "));
-            return error_at(*pos, format!("{name} does not support {written} for a {ty}; use one of {supported}"));
+            return error_at(
+                *pos,
+                format!("{name} does not support {written} for a {ty}; use one of {supported}"),
+            );
         }
         let (value, ty) = match (name, unit) {
             ("DATE_TRUNC", _) => (cast_to(value, &Type::Timestamp), Type::Timestamp),
@@ -74,7 +95,13 @@ impl Compiler<'_> {
             (_, "EPOCH" | "SECOND") => (value, Type::Decimal(19, 3)),
             _ => (value, Type::Decimal(10, 0)),
         };
-        Ok(Expr { kind: ExprKind::Call(function, vec![Expr::literal(unit.into(), Type::String), value]), ty })
+        Ok(Expr {
+            kind: ExprKind::Call(
+                function,
+                vec![Expr::literal(unit.into(), Type::String), value],
+            ),
+            ty,
+        })
     }
 
     fn compile_date_or_time(&mut self, written: &Expression) -> Result<Expr> {
@@ -82,24 +109,49 @@ impl Compiler<'_> {
         if value.ty.is_time() {
             return Ok(value);
         }
-        let fix = if value.ty == Type::BigInt { "convert milliseconds with FROM_UNIXTIME(..)" } else { "add a CAST" };
-        error_at(written.pos, format!("expected a TIMESTAMP, DATE or TIME, found {}; {fix}", value.ty))
+        let fix = if value.ty == Type::BigInt {
+            "convert milliseconds with FROM_UNIXTIME(..)"
+        } else {
+            "add a CAST"
+        };
+        error_at(
+            written.pos,
+            format!(
+                "expected a TIMESTAMP, DATE or TIME, found {}; {fix}",
+                value.ty
+            ),
+        )
     }
 
     /// Returns whether the `qualifier` in `qualifier.name` is a struct. A source with the same name takes precedence.
     pub(super) fn names_struct(&self, qualifier: &str) -> bool {
         let is_source = |name: &str| self.columns.iter().any(|column| column.table == name);
         let is_struct = |name: &str| {
-            let columns = self.columns.iter().map(|column| (&column.name, &column.sql_type));
+            let columns = self
+                .columns
+                .iter()
+                .map(|column| (&column.name, &column.sql_type));
             let mut all = columns.chain(self.lambda_parameters.iter().map(|(name, ty)| (name, ty)));
             all.any(|(known, ty)| known == name && matches!(ty, Type::Struct(_)))
         };
-        !is_source(&stored_name(qualifier, is_source)) && is_struct(&stored_name(qualifier, is_struct))
+        !is_source(&stored_name(qualifier, is_source))
+            && is_struct(&stored_name(qualifier, is_struct))
     }
 
     /// Compiles `parent.field`, where `parent` is a struct.
-    pub(super) fn compile_dotted_field(&mut self, pos: usize, parent: &str, field: &str) -> Result<(ExprKind, Type)> {
-        let parent = Expression { pos, kind: Written::Column { table: None, name: parent.to_owned() } };
+    pub(super) fn compile_dotted_field(
+        &mut self,
+        pos: usize,
+        parent: &str,
+        field: &str,
+    ) -> Result<(ExprKind, Type)> {
+        let parent = Expression {
+            pos,
+            kind: Written::Column {
+                table: None,
+                name: parent.to_owned(),
+            },
+        };
         self.compile_field_access(pos, &parent, field)
     }
 }

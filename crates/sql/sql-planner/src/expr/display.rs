@@ -9,7 +9,8 @@ impl Expr {
     /// Formats the expression. `columns` holds the name of each input column.
     pub(crate) fn to_sql(&self, columns: &[String]) -> String {
         let sql = |part: &Expr| part.to_sql(columns);
-        let infix = |a: &Expr, operator: &str, b: &Expr| format!("({} {operator} {})", sql(a), sql(b));
+        let infix =
+            |a: &Expr, operator: &str, b: &Expr| format!("({} {operator} {})", sql(a), sql(b));
         let call = |name: &str| {
             let mut arguments = Vec::new();
             self.for_each_child(&mut |part| arguments.push(sql(part)));
@@ -20,7 +21,9 @@ impl Expr {
             ExprKind::Literal(value) if self.ty.is_number() || self.ty == Type::Boolean => {
                 format_value(value, &self.ty)
             }
-            ExprKind::Literal(value) => format!("'{}'", format_value(value, &self.ty).replace('\'', "''")),
+            ExprKind::Literal(value) => {
+                format!("'{}'", format_value(value, &self.ty).replace('\'', "''"))
+            }
             ExprKind::Column(at) => columns[*at].clone(),
             ExprKind::Local(at) => format!("x{at}"),
             ExprKind::Compare(comparison, a, b) => infix(a, comparison.symbol(), b),
@@ -30,19 +33,29 @@ impl Expr {
             ExprKind::Or(a, b) => infix(a, "OR", b),
             ExprKind::Concat(a, b) => infix(a, "||", b),
             ExprKind::Like(a, b, None) => infix(a, "LIKE", b),
-            ExprKind::Like(a, b, Some(escape)) => format!("({} LIKE {} ESCAPE '{escape}')", sql(a), sql(b)),
+            ExprKind::Like(a, b, Some(escape)) => {
+                format!("({} LIKE {} ESCAPE '{escape}')", sql(a), sql(b))
+            }
             ExprKind::Not(a) => format!("(NOT {})", sql(a)),
             ExprKind::IsNull(a) => format!("({} IS NULL)", sql(a)),
             ExprKind::Negate(a) => format!("(-{})", sql(a)),
             ExprKind::ThreeValued(a) => sql(a),
-            ExprKind::In(a, list) => format!("({} IN ({}))", sql(a), Expr::list_to_sql(list, columns)),
+            ExprKind::In(a, list) => {
+                format!("({} IN ({}))", sql(a), Expr::list_to_sql(list, columns))
+            }
             ExprKind::Case(whens, otherwise) => {
-                let whens = whens.iter().map(|(when, then)| format!("WHEN {} THEN {}", sql(when), sql(then)));
-                let parts: Vec<String> = whens.chain(otherwise.iter().map(|a| format!("ELSE {}", sql(a)))).collect();
+                let whens = whens
+                    .iter()
+                    .map(|(when, then)| format!("WHEN {} THEN {}", sql(when), sql(then)));
+                let parts: Vec<String> = whens
+                    .chain(otherwise.iter().map(|a| format!("ELSE {}", sql(a))))
+                    .collect();
                 format!("CASE {} END", parts.join(" "))
             }
             ExprKind::Cast(a) => format!("CAST({} AS {})", sql(a), self.ty),
-            ExprKind::Item(a, index) | ExprKind::Entry(a, index) => format!("{}[{}]", sql(a), sql(index)),
+            ExprKind::Item(a, index) | ExprKind::Entry(a, index) => {
+                format!("{}[{}]", sql(a), sql(index))
+            }
             ExprKind::Field(a, at) => match &a.ty {
                 Type::Struct(fields) => format!("{}->{}", sql(a), fields[*at].0),
                 _ => unreachable!("only a struct should have fields"),
@@ -59,7 +72,10 @@ impl Expr {
 
     /// Formats expressions as a comma-separated list.
     pub(crate) fn list_to_sql(list: &[Expr], columns: &[String]) -> String {
-        list.iter().map(|one| one.to_sql(columns)).collect::<Vec<_>>().join(", ")
+        list.iter()
+            .map(|one| one.to_sql(columns))
+            .collect::<Vec<_>>()
+            .join(", ")
     }
 }
 

@@ -9,9 +9,15 @@ impl Expr {
     /// they yield false.
     pub(crate) fn use_three_valued_logic(&mut self) {
         self.for_each_child_mut(&mut |part| part.use_three_valued_logic());
-        if matches!(self.kind, ExprKind::Compare(..) | ExprKind::In(..) | ExprKind::Like(..)) {
+        if matches!(
+            self.kind,
+            ExprKind::Compare(..) | ExprKind::In(..) | ExprKind::Like(..)
+        ) {
             let test = std::mem::replace(&mut self.kind, ExprKind::Literal(Value::Null));
-            self.kind = ExprKind::ThreeValued(Box::new(Expr { kind: test, ty: Type::Boolean }));
+            self.kind = ExprKind::ThreeValued(Box::new(Expr {
+                kind: test,
+                ty: Type::Boolean,
+            }));
         }
     }
 

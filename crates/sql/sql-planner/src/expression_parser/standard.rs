@@ -34,8 +34,14 @@ impl Parser {
     pub(super) fn parse_typed_literal(&mut self, type_name: &str) -> Result<ExpressionKind> {
         let pos = self.token_pos();
         self.advance();
-        let ty = TypeName::Named(Identifier { text: type_name.to_owned(), position: pos });
-        Ok(ExpressionKind::TypedLiteral(self.expect_string("a value")?, ty))
+        let ty = TypeName::Named(Identifier {
+            text: type_name.to_owned(),
+            position: pos,
+        });
+        Ok(ExpressionKind::TypedLiteral(
+            self.expect_string("a value")?,
+            ty,
+        ))
     }
 
     /// Parses `INTERVAL '1 day 2 hours'` or `INTERVAL '10' SECOND`.
@@ -69,9 +75,19 @@ impl Parser {
         };
         self.advance();
         self.expect_word("FROM")?;
-        let arguments = vec![Expression { pos, kind: ExpressionKind::Text(field) }, self.parse_expression()?];
+        let arguments = vec![
+            Expression {
+                pos,
+                kind: ExpressionKind::Text(field),
+            },
+            self.parse_expression()?,
+        ];
         self.expect_symbol(")")?;
-        Ok(ExpressionKind::Call { name: "EXTRACT".to_owned(), arguments, has_star_argument: false })
+        Ok(ExpressionKind::Call {
+            name: "EXTRACT".to_owned(),
+            arguments,
+            has_star_argument: false,
+        })
     }
 
     /// Parses the `FILTER` or `OVER` clause after a function call, if there is one.
@@ -81,9 +97,15 @@ impl Parser {
         }
         let pos = self.token_pos();
         match call {
-            ExpressionKind::Call { name, arguments, .. } if self.next_is_word("FILTER") => {
+            ExpressionKind::Call {
+                name, arguments, ..
+            } if self.next_is_word("FILTER") => {
                 let filtered = self.parse_filter(name, arguments)?;
-                if self.next_is_word("OVER") { self.parse_call_suffix(filtered) } else { Ok(filtered) }
+                if self.next_is_word("OVER") {
+                    self.parse_call_suffix(filtered)
+                } else {
+                    Ok(filtered)
+                }
             }
             kind if self.next_is_word("OVER") => self.parse_over(Expression { pos, kind }),
             call => Ok(call),
@@ -92,11 +114,18 @@ impl Parser {
 
     /// Parses `FILTER (WHERE test)`, and returns the call with its first argument replaced by
     /// `CASE WHEN test THEN argument END`.
-    fn parse_filter(&mut self, name: String, mut arguments: Vec<Expression>) -> Result<ExpressionKind> {
+    fn parse_filter(
+        &mut self,
+        name: String,
+        mut arguments: Vec<Expression>,
+    ) -> Result<ExpressionKind> {
         let pos = self.token_pos();
         if !FILTERABLE_AGGREGATES.contains(&name.as_str()) {
             let supported = FILTERABLE_AGGREGATES.join(", ");
-            return error_at(pos, format!("{name} does not support FILTER; these aggregates do: {supported}"));
+            return error_at(
+                pos,
+                format!("{name} does not support FILTER; these aggregates do: {supported}"),
+            );
         }
         self.advance();
         self.expect_symbol("(")?;
@@ -104,21 +133,40 @@ impl Parser {
         let test = self.parse_expression()?;
         self.expect_symbol(")")?;
         if arguments.is_empty() && name == "COUNT" {
-            arguments.push(Expression { pos, kind: ExpressionKind::Boolean(true) });
+            arguments.push(Expression {
+                pos,
+                kind: ExpressionKind::Boolean(true),
+            });
         }
         if let Some(first) = arguments.first_mut() {
-            let value = Expression { pos: first.pos, kind: std::mem::replace(&mut first.kind, ExpressionKind::Null) };
-            first.kind = ExpressionKind::Case { operand: None, when_clauses: vec![(test, value)], else_result: None };
+            let value = Expression {
+                pos: first.pos,
+                kind: std::mem::replace(&mut first.kind, ExpressionKind::Null),
+            };
+            first.kind = ExpressionKind::Case {
+                operand: None,
+                when_clauses: vec![(test, value)],
+                else_result: None,
+            };
         }
-        Ok(ExpressionKind::Call { name, arguments, has_star_argument: false })
+        Ok(ExpressionKind::Call {
+            name,
+            arguments,
+            has_star_argument: false,
+        })
     }
 
     /// Parses the `OVER` clause of `call`.
     fn parse_over(&mut self, call: Expression) -> Result<ExpressionKind> {
         let is_aggregate = match &call.kind {
-            ExpressionKind::Call { name, arguments, .. } if name == "ROW_NUMBER" && arguments.is_empty() => false,
+            ExpressionKind::Call {
+                name, arguments, ..
+            } if name == "ROW_NUMBER" && arguments.is_empty() => false,
             ExpressionKind::Call { name, .. } if name.ends_with("_BY_OFFSET") => {
-                return error_at(call.pos, format!("{name} does not support OVER, which does not order by offset"));
+                return error_at(
+                    call.pos,
+                    format!("{name} does not support OVER, which does not order by offset"),
+                );
             }
             ExpressionKind::Call { name, .. } if find_aggregate(name).is_some() => true,
             _ => return error_at(call.pos, UNSUPPORTED_WINDOW_FUNCTION),
@@ -136,24 +184,46 @@ impl Parser {
             let value = self.parse_expression()?;
             let is_descending = !self.eat_word("ASC") && self.eat_word("DESC");
             // As in PostgreSQL, `NULL` sorts as the largest value by default.
-            let nulls_first =
-                self.eat_words(&["NULLS", "FIRST"]) || (!self.eat_words(&["NULLS", "LAST"]) && is_descending);
-            order_by.push((value, SortKey { is_descending, nulls_first }));
+            let nulls_first = self.eat_words(&["NULLS", "FIRST"])
+                || (!self.eat_words(&["NULLS", "LAST"]) && is_descending);
+            order_by.push((
+                value,
+                SortKey {
+                    is_descending,
+                    nulls_first,
+                },
+            ));
         }
         let kind = if is_aggregate {
             let preceding = self.parse_frame()?;
-            ExpressionKind::OverAggregate(Box::new(OverAggregate { call, partition_by, order_by, preceding }))
+            ExpressionKind::OverAggregate(Box::new(OverAggregate {
+                call,
+                partition_by,
+                order_by,
+                preceding,
+            }))
         } else {
-            ExpressionKind::RowNumber(Box::new(RowNumber { partition_by, order_by, max_rank: None }))
+            ExpressionKind::RowNumber(Box::new(RowNumber {
+                partition_by,
+                order_by,
+                max_rank: None,
+            }))
         };
-        if self.eat_symbol(")") { Ok(kind) } else { error_at(self.token_pos(), UNSUPPORTED_WINDOW_FUNCTION) }
+        if self.eat_symbol(")") {
+            Ok(kind)
+        } else {
+            error_at(self.token_pos(), UNSUPPORTED_WINDOW_FUNCTION)
+        }
     }
 
     /// Parses `ROWS n PRECEDING` or `ROWS BETWEEN n PRECEDING AND CURRENT ROW`, and returns `n`.
     fn parse_frame(&mut self) -> Result<u64> {
         self.expect_in_over(&["ROWS"])?;
-        let end: &[&str] =
-            if self.eat_word("BETWEEN") { &["PRECEDING", "AND", "CURRENT", "ROW"] } else { &["PRECEDING"] };
+        let end: &[&str] = if self.eat_word("BETWEEN") {
+            &["PRECEDING", "AND", "CURRENT", "ROW"]
+        } else {
+            &["PRECEDING"]
+        };
         if !matches!(self.peek(), TokenType::Integer(_)) {
             return error_at(self.token_pos(), UNSUPPORTED_WINDOW_FUNCTION);
         }
@@ -164,7 +234,11 @@ impl Parser {
 
     /// Consumes `words`, or fails with the supported forms of `OVER`.
     fn expect_in_over(&mut self, words: &[&str]) -> Result<()> {
-        if self.eat_words(words) { Ok(()) } else { error_at(self.token_pos(), UNSUPPORTED_WINDOW_FUNCTION) }
+        if self.eat_words(words) {
+            Ok(())
+        } else {
+            error_at(self.token_pos(), UNSUPPORTED_WINDOW_FUNCTION)
+        }
     }
 }
 
@@ -177,7 +251,10 @@ fn read_interval(text: &str) -> Option<(i64, i64)> {
         match unit.strip_suffix('S').unwrap_or(unit) {
             "YEAR" => months = months.checked_add(count.checked_mul(12)?)?,
             "MONTH" => months = months.checked_add(count)?,
-            _ => millis = millis.checked_add(count.checked_mul(i64::try_from(time_unit_ms(unit)?).ok()?)?)?,
+            _ => {
+                millis = millis
+                    .checked_add(count.checked_mul(i64::try_from(time_unit_ms(unit)?).ok()?)?)?
+            }
         }
     }
     Some((months, millis))

@@ -29,8 +29,15 @@ pub(crate) struct SchemaCodec {
 pub(super) type NamedValue<'a> = (&'a (String, Type), &'a Value);
 
 impl SchemaCodec {
-    pub(super) fn new(schema: Arc<Schema>, message: Vec<usize>) -> Result<SchemaCodec, FormatError> {
-        Ok(SchemaCodec { shape: SchemaShape::from_schema(&schema, &message)?, schema, message })
+    pub(super) fn new(
+        schema: Arc<Schema>,
+        message: Vec<usize>,
+    ) -> Result<SchemaCodec, FormatError> {
+        Ok(SchemaCodec {
+            shape: SchemaShape::from_schema(&schema, &message)?,
+            schema,
+            message,
+        })
     }
 
     /// Returns the format name used in statements.
@@ -45,9 +52,10 @@ impl SchemaCodec {
     /// Returns the bytes that precede the data in a record: the schema ID and, for Protobuf, the message indexes.
     pub(super) fn wire_format_prefix(&self, id: i32) -> Vec<u8> {
         match self.schema.kind() {
-            SchemaType::Protobuf => {
-                wire_format::prefix_with_schema_id(id, &wire_format::encode_message_indexes(&self.message))
-            }
+            SchemaType::Protobuf => wire_format::prefix_with_schema_id(
+                id,
+                &wire_format::encode_message_indexes(&self.message),
+            ),
             SchemaType::Avro | SchemaType::Json => wire_format::prefix_with_schema_id(id, &[]),
         }
     }
@@ -68,7 +76,13 @@ impl SchemaCodec {
         Some(text)
     }
 
-    fn read_node(&self, json: &Json, shape: &SchemaShape, target: Option<&Type>, to: &mut String) -> Option<()> {
+    fn read_node(
+        &self,
+        json: &Json,
+        shape: &SchemaShape,
+        target: Option<&Type>,
+        to: &mut String,
+    ) -> Option<()> {
         match (shape, json) {
             (SchemaShape::Array(item), Json::Array(items)) => {
                 to.push('[');
@@ -96,10 +110,12 @@ impl SchemaCodec {
                 }
                 to.push('}');
             }
-            (SchemaShape::Scalar(ty), _) if !json.is_null() => match scalar::promote_avro(json, ty, target) {
-                Some(text) => json::write_string(&text, to),
-                None => scalar::decode_scalar(self.schema.kind(), json, ty, to)?,
-            },
+            (SchemaShape::Scalar(ty), _) if !json.is_null() => {
+                match scalar::promote_avro(json, ty, target) {
+                    Some(text) => json::write_string(&text, to),
+                    None => scalar::decode_scalar(self.schema.kind(), json, ty, to)?,
+                }
+            }
             _ => to.push_str(&json.to_string()),
         }
         Some(())
@@ -114,7 +130,11 @@ impl SchemaCodec {
     }
 
     /// Encodes column values as the fields of a record, without the schema ID prefix.
-    pub(super) fn write_columns(&self, columns: &[(String, Type)], values: &[Value]) -> Result<Vec<u8>, FormatError> {
+    pub(super) fn write_columns(
+        &self,
+        columns: &[(String, Type)],
+        values: &[Value],
+    ) -> Result<Vec<u8>, FormatError> {
         let mut text = String::with_capacity(16 * values.len());
         let cells: Vec<NamedValue<'_>> = columns.iter().zip(values).collect();
         self.write_struct(&cells, &self.shape, &mut text)?;
@@ -131,7 +151,13 @@ impl SchemaCodec {
         Ok(data.map_err(|invalid| invalid.to_string())?)
     }
 
-    fn write_node(&self, value: &Value, ty: &Type, shape: &SchemaShape, to: &mut String) -> Result<(), FormatError> {
+    fn write_node(
+        &self,
+        value: &Value,
+        ty: &Type,
+        shape: &SchemaShape,
+        to: &mut String,
+    ) -> Result<(), FormatError> {
         match (value, ty, shape) {
             (Value::Array(items), Type::Array(ty), SchemaShape::Array(shape)) => {
                 to.push('[');
@@ -151,26 +177,46 @@ impl SchemaCodec {
             }
             // Kafka Connect and ksqlDB write a map in Avro as an array of its entries.
             (Value::Map(pairs), Type::Map(key_of, ty), SchemaShape::Array(_)) => {
-                let entries = pairs.iter().map(|(key, value)| Value::Struct([key.clone(), value.clone()].into()));
+                let entries = pairs
+                    .iter()
+                    .map(|(key, value)| Value::Struct([key.clone(), value.clone()].into()));
                 let entries = Value::Array(entries.collect());
-                self.write_node(&entries, &Type::array(Type::map_entry(key_of, ty)), shape, to)?;
+                self.write_node(
+                    &entries,
+                    &Type::array(Type::map_entry(key_of, ty)),
+                    shape,
+                    to,
+                )?;
             }
             (Value::Struct(values), Type::Struct(fields), _) => {
-                self.write_struct(&fields.iter().zip(values.iter()).collect::<Vec<_>>(), shape, to)?;
+                self.write_struct(
+                    &fields.iter().zip(values.iter()).collect::<Vec<_>>(),
+                    shape,
+                    to,
+                )?;
             }
             // Protobuf does not allow null list items or map values, so write the type's default value instead.
             (Value::Null, ..) if self.schema.kind() == SchemaType::Protobuf => {
                 to.push_str(scalar::protobuf_default(shape))
             }
-            (_, _, SchemaShape::Scalar(field)) => scalar::encode_scalar(self.schema.kind(), value, ty, field, to)?,
+            (_, _, SchemaShape::Scalar(field)) => {
+                scalar::encode_scalar(self.schema.kind(), value, ty, field, to)?
+            }
             _ => json::write_value(value, ty, TimeFormat::Numeric, to),
         }
         Ok(())
     }
 
-    fn write_struct(&self, cells: &[NamedValue<'_>], shape: &SchemaShape, to: &mut String) -> Result<(), FormatError> {
+    fn write_struct(
+        &self,
+        cells: &[NamedValue<'_>],
+        shape: &SchemaShape,
+        to: &mut String,
+    ) -> Result<(), FormatError> {
         let SchemaShape::Record(fields) = shape else {
-            let cells = cells.iter().map(|((name, ty), value)| ((name.as_str(), ty), *value));
+            let cells = cells
+                .iter()
+                .map(|((name, ty), value)| ((name.as_str(), ty), *value));
             json::write_object(cells, TimeFormat::Numeric, to);
             return Ok(());
         };
@@ -204,16 +250,26 @@ fn element_type(collection: &Type) -> Option<&Type> {
 /// Returns the type of the struct field that the schema's field `name` is read into. `at` is the field's position in
 /// the schema, which is usually also its position in the struct.
 fn field_type<'a>(record: &'a Type, at: usize, name: &str) -> Option<&'a Type> {
-    let Type::Struct(fields) = record else { return None };
+    let Type::Struct(fields) = record else {
+        return None;
+    };
     let is_match = |field: &&(String, Type)| field.0.eq_ignore_ascii_case(name);
-    fields.get(at).filter(is_match).or_else(|| fields.iter().find(is_match)).map(|(_, ty)| ty)
+    fields
+        .get(at)
+        .filter(is_match)
+        .or_else(|| fields.iter().find(is_match))
+        .map(|(_, ty)| ty)
 }
 
 /// Returns the index of the field that a column is written to. Prefers an exact name match, then a case-insensitive
 /// one.
 pub(crate) fn field_index(fields: &[Field], column: &str) -> Option<usize> {
     let exact = fields.iter().position(|field| field.name == column);
-    exact.or_else(|| fields.iter().position(|field| field.name.eq_ignore_ascii_case(column)))
+    exact.or_else(|| {
+        fields
+            .iter()
+            .position(|field| field.name.eq_ignore_ascii_case(column))
+    })
 }
 
 /// Matches column values to the schema fields that they are written to. Fails if a non-null value has no matching
@@ -228,7 +284,10 @@ fn match_values_to_fields<'a>(
             Some(at) => found[at] = Some(*cell),
             None if value.is_null() => {}
             None => {
-                return Err(format!("the schema has no field {name}; register a version that has it").into());
+                return Err(format!(
+                    "the schema has no field {name}; register a version that has it"
+                )
+                .into());
             }
         }
     }

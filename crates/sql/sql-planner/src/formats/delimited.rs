@@ -10,7 +10,10 @@ use crate::types::Type;
 use crate::value::Value;
 
 pub(super) fn supports_type(ty: &Type) -> bool {
-    !matches!(ty, Type::Array(_) | Type::Map(..) | Type::Struct(_) | Type::Null)
+    !matches!(
+        ty,
+        Type::Array(_) | Type::Map(..) | Type::Struct(_) | Type::Null
+    )
 }
 
 pub(super) fn decode_line(
@@ -54,7 +57,11 @@ fn take_field(rest: &mut &str, delimiter: char) -> Option<(String, bool)> {
     let end = rest.find(delimiter).unwrap_or(rest.len());
     text.push_str(rest[..end].trim_end_matches(['\r', '\n']));
     let is_last = end == rest.len();
-    *rest = if is_last { "" } else { &rest[end + delimiter.len_utf8()..] };
+    *rest = if is_last {
+        ""
+    } else {
+        &rest[end + delimiter.len_utf8()..]
+    };
     Some((text, is_last))
 }
 
@@ -68,7 +75,11 @@ fn parse_field(text: &str, ty: &Type) -> Option<Value> {
     })
 }
 
-pub(super) fn encode_line(values: &[Value], delimiter: char, columns: &[(String, Type)]) -> Vec<u8> {
+pub(super) fn encode_line(
+    values: &[Value],
+    delimiter: char,
+    columns: &[(String, Type)],
+) -> Vec<u8> {
     let mut line = String::new();
     for (at, (value, _)) in values.iter().zip(columns).enumerate() {
         if at > 0 {
@@ -97,7 +108,9 @@ pub(super) fn encode_line(values: &[Value], delimiter: char, columns: &[(String,
 }
 
 fn needs_quotes(text: &str, delimiter: char, is_first: bool) -> bool {
-    let Some(first) = text.chars().next() else { return is_first };
+    let Some(first) = text.chars().next() else {
+        return is_first;
+    };
     is_first && !first.is_ascii_alphanumeric()
         || first <= '#'
         || text.contains([delimiter, '"', '\n', '\r'])

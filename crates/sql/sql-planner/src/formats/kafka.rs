@@ -4,7 +4,10 @@ use crate::types::Type;
 use crate::value::Value;
 
 pub(super) fn supports_type(ty: &Type) -> bool {
-    matches!(ty, Type::Int | Type::BigInt | Type::Double | Type::String | Type::Bytes)
+    matches!(
+        ty,
+        Type::Int | Type::BigInt | Type::Double | Type::String | Type::Bytes
+    )
 }
 
 pub(super) fn decode_value(bytes: &[u8], ty: &Type) -> Option<Value> {

@@ -70,10 +70,16 @@ impl KeyOrValue {
     /// Returns the names of the SQL options that set the fields of [`SchemaOptions`], in the order of those fields.
     pub(crate) fn schema_option_names(self) -> [&'static str; 3] {
         match self {
-            KeyOrValue::Key => ["KEY_SCHEMA_ID", "KEY_SCHEMA_FULL_NAME", "KEY_PROTOBUF_NULLABLE_REPRESENTATION"],
-            KeyOrValue::Value => {
-                ["VALUE_SCHEMA_ID", "VALUE_SCHEMA_FULL_NAME", "VALUE_PROTOBUF_NULLABLE_REPRESENTATION"]
-            }
+            KeyOrValue::Key => [
+                "KEY_SCHEMA_ID",
+                "KEY_SCHEMA_FULL_NAME",
+                "KEY_PROTOBUF_NULLABLE_REPRESENTATION",
+            ],
+            KeyOrValue::Value => [
+                "VALUE_SCHEMA_ID",
+                "VALUE_SCHEMA_FULL_NAME",
+                "VALUE_PROTOBUF_NULLABLE_REPRESENTATION",
+            ],
         }
     }
 }
@@ -102,7 +108,10 @@ impl Format {
             other => match SCHEMA_FORMATS.into_iter().find(|known| *known == other) {
                 Some(known) => Format::SchemaBased(known),
                 None => {
-                    let known = format!("JSON, DELIMITED, KAFKA, {} or NONE", SCHEMA_FORMATS.join(", "));
+                    let known = format!(
+                        "JSON, DELIMITED, KAFKA, {} or NONE",
+                        SCHEMA_FORMATS.join(", ")
+                    );
                     return error_at(at, format!("unknown format {other}; use {known}"));
                 }
             },
@@ -135,7 +144,8 @@ impl Format {
     pub(crate) fn check_registry(self, at: usize, has_registry: bool) -> Result<Format> {
         match self {
             Format::SchemaBased(name) if self.needs_registry() && !has_registry => {
-                let message = format!("{name} requires a schema registry; use JSON, DELIMITED or KAFKA");
+                let message =
+                    format!("{name} requires a schema registry; use JSON, DELIMITED or KAFKA");
                 Err(crate::SqlError::unsupported(at, message))
             }
             other => Ok(other),
@@ -152,9 +162,20 @@ impl SerdeLayout {
 
     /// Creates a layout. `wraps_one` selects whether a single column is wrapped in an object or written as a bare
     /// value, if the format supports both.
-    pub(crate) fn new(format: Format, columns: Vec<(String, Type)>, wraps_one: bool) -> SerdeLayout {
-        let wraps_single_value = wraps_one || columns.len() != 1 || format.always_wraps_single_value();
-        SerdeLayout { format, columns, wraps_single_value, rejects_fractions: false, schemas: None }
+    pub(crate) fn new(
+        format: Format,
+        columns: Vec<(String, Type)>,
+        wraps_one: bool,
+    ) -> SerdeLayout {
+        let wraps_single_value =
+            wraps_one || columns.len() != 1 || format.always_wraps_single_value();
+        SerdeLayout {
+            format,
+            columns,
+            wraps_single_value,
+            rejects_fractions: false,
+            schemas: None,
+        }
     }
 
     /// If the format is schema-based, configures this layout to read and write with the schemas of `subject`.
@@ -164,15 +185,27 @@ impl SerdeLayout {
         subject: String,
         options: SchemaOptions,
     ) -> SerdeLayout {
-        let Format::SchemaBased(format) = self.format else { return self };
+        let Format::SchemaBased(format) = self.format else {
+            return self;
+        };
         let derived_schema = schema::derive_from_layout(format, &self, &subject, &options);
         let registry = registry.filter(|_| self.format.needs_registry()).cloned();
         let sql_type = match &self.columns[..] {
             [(_, ty)] if !self.wraps_single_value => ty.clone(),
             columns => Type::Struct(columns.to_vec().into()),
         };
-        let schemas = TopicSchemas { registry, subject, sql_type, options, derived_schema, target: Mutex::default() };
-        SerdeLayout { schemas: Some(Arc::new(schemas)), ..self }
+        let schemas = TopicSchemas {
+            registry,
+            subject,
+            sql_type,
+            options,
+            derived_schema,
+            target: Mutex::default(),
+        };
+        SerdeLayout {
+            schemas: Some(Arc::new(schemas)),
+            ..self
+        }
     }
 
     /// Returns a serialization layout with the same format and options but different columns. The new layout looks up
@@ -181,7 +214,11 @@ impl SerdeLayout {
         let mut layout = SerdeLayout::new(self.format, columns, self.wraps_single_value);
         layout.rejects_fractions = self.rejects_fractions;
         match self.schemas.as_deref() {
-            Some(old) => layout.with_schemas(old.registry.as_ref(), old.subject.clone(), old.options.clone()),
+            Some(old) => layout.with_schemas(
+                old.registry.as_ref(),
+                old.subject.clone(),
+                old.options.clone(),
+            ),
             None => layout,
         }
     }
@@ -197,18 +234,30 @@ impl SerdeLayout {
 
     /// Returns the schema that must be registered before records are written.
     pub(crate) fn schema(&self) -> Option<&SchemaToRegister> {
-        let schemas = self.schemas.as_ref().filter(|schemas| schemas.registry.is_some())?;
-        schemas.derived_schema.as_ref().filter(|_| schemas.options.id.is_none())
+        let schemas = self
+            .schemas
+            .as_ref()
+            .filter(|schemas| schemas.registry.is_some())?;
+        schemas
+            .derived_schema
+            .as_ref()
+            .filter(|_| schemas.options.id.is_none())
     }
 
     /// Checks that a schema is available for writing these columns. Fails if no schema can be derived from the columns
     /// and the statement does not specify a schema ID.
     pub(crate) fn check_writable(&self, at: usize) -> Result<()> {
-        let lacks_schema = |schemas: &TopicSchemas| schemas.derived_schema.is_none() && schemas.options.id.is_none();
+        let lacks_schema = |schemas: &TopicSchemas| {
+            schemas.derived_schema.is_none() && schemas.options.id.is_none()
+        };
         if self.columns.is_empty() || !self.schemas.as_deref().is_some_and(lacks_schema) {
             return Ok(());
         }
-        let columns: Vec<String> = self.columns.iter().map(|(name, ty)| format!("{name} {ty}")).collect();
+        let columns: Vec<String> = self
+            .columns
+            .iter()
+            .map(|(name, ty)| format!("{name} {ty}"))
+            .collect();
         let (name, columns) = (self.format.name(), columns.join(", "));
         error_at(
             at,
@@ -221,7 +270,9 @@ impl SerdeLayout {
     /// Checks that the format can represent the columns.
     pub(crate) fn check_columns_supported(&self, at: usize, is_key: bool) -> Result<()> {
         let side = if is_key { "key" } else { "value" };
-        let SerdeLayout { format, columns, .. } = self;
+        let SerdeLayout {
+            format, columns, ..
+        } = self;
         if is_key && let Some((name, ty)) = columns.iter().find(|(_, ty)| has_map(ty)) {
             return error_at(
                 at,
@@ -233,7 +284,10 @@ impl SerdeLayout {
         match format {
             Format::None if !columns.is_empty() => error_at(
                 at,
-                format!("format NONE does not allow {side} columns; use {}_FORMAT = 'JSON'", side.to_uppercase()),
+                format!(
+                    "format NONE does not allow {side} columns; use {}_FORMAT = 'JSON'",
+                    side.to_uppercase()
+                ),
             ),
             Format::Kafka => match &columns[..] {
                 [] => Ok(()),
@@ -241,27 +295,37 @@ impl SerdeLayout {
                     true => Ok(()),
                     false => error_at(
                         at,
-                        format!("{name} is {ty}, which the KAFKA format does not support; use FORMAT = 'JSON'"),
+                        format!(
+                            "{name} is {ty}, which the KAFKA format does not support; use FORMAT = 'JSON'"
+                        ),
                     ),
                 },
                 _ => {
                     let count = columns.len();
                     error_at(
                         at,
-                        format!("the KAFKA format supports one {side} column, not {count}; use FORMAT = 'JSON'"),
+                        format!(
+                            "the KAFKA format supports one {side} column, not {count}; use FORMAT = 'JSON'"
+                        ),
                     )
                 }
             },
-            Format::Delimited(_) => match columns.iter().find(|(_, ty)| !delimited::supports_type(ty)) {
-                Some((name, ty)) => {
-                    error_at(at, format!("{name} is {ty}, which the DELIMITED format does not support; use JSON"))
+            Format::Delimited(_) => {
+                match columns.iter().find(|(_, ty)| !delimited::supports_type(ty)) {
+                    Some((name, ty)) => error_at(
+                        at,
+                        format!(
+                            "{name} is {ty}, which the DELIMITED format does not support; use JSON"
+                        ),
+                    ),
+                    None => Ok(()),
                 }
-                None => Ok(()),
-            },
+            }
             Format::Json => match columns.iter().find(|(_, ty)| has_non_string_map_key(ty)) {
-                Some((name, ty)) => {
-                    error_at(at, format!("{name} is {ty}, but the JSON format requires MAP keys to be STRING"))
-                }
+                Some((name, ty)) => error_at(
+                    at,
+                    format!("{name} is {ty}, but the JSON format requires MAP keys to be STRING"),
+                ),
                 None => Ok(()),
             },
             Format::SchemaBased(PROTOBUF_NOSR) => self.check_writable(at),
@@ -270,9 +334,17 @@ impl SerdeLayout {
     }
 
     /// Fetches the schema that `bytes` refers to, if any, so that [`SerdeLayout::decode`] finds it in the cache.
-    pub(crate) fn fetch_schema(&self, bytes: Option<&[u8]>) -> std::result::Result<(), FormatError> {
-        let registry = self.schemas.as_ref().and_then(|schemas| schemas.registry.as_ref());
-        registry.zip(bytes).map_or(Ok(()), |(registry, bytes)| registry.fetch_schema_for(bytes))
+    pub(crate) fn fetch_schema(
+        &self,
+        bytes: Option<&[u8]>,
+    ) -> std::result::Result<(), FormatError> {
+        let registry = self
+            .schemas
+            .as_ref()
+            .and_then(|schemas| schemas.registry.as_ref());
+        registry
+            .zip(bytes)
+            .map_or(Ok(()), |(registry, bytes)| registry.fetch_schema_for(bytes))
     }
 
     /// Decodes the columns selected by `is_needed` from a key or value. Returns `None` if the bytes do not match the
@@ -292,11 +364,19 @@ impl SerdeLayout {
                 }
                 _ => Some(()),
             },
-            Format::Delimited(delimiter) => delimited::decode_line(bytes, delimiter, &self.columns, is_needed, found),
-            Format::Json => self.decode_json(Reader::new(std::str::from_utf8(bytes).ok()?), is_needed, found),
-            Format::SchemaBased(_) => {
-                self.decode_json(Reader::new(&self.schemas.as_ref()?.decode_to_json(bytes)?), is_needed, found)
+            Format::Delimited(delimiter) => {
+                delimited::decode_line(bytes, delimiter, &self.columns, is_needed, found)
             }
+            Format::Json => self.decode_json(
+                Reader::new(std::str::from_utf8(bytes).ok()?),
+                is_needed,
+                found,
+            ),
+            Format::SchemaBased(_) => self.decode_json(
+                Reader::new(&self.schemas.as_ref()?.decode_to_json(bytes)?),
+                is_needed,
+                found,
+            ),
         }
     }
 
@@ -324,14 +404,22 @@ impl SerdeLayout {
     /// # Errors
     ///
     /// Fails if the schema cannot be found or the values do not match it.
-    pub(crate) fn encode_for_topic(&self, values: &[Value]) -> std::result::Result<Option<Vec<u8>>, FormatError> {
+    pub(crate) fn encode_for_topic(
+        &self,
+        values: &[Value],
+    ) -> std::result::Result<Option<Vec<u8>>, FormatError> {
         let Some(schemas) = self.schemas.as_ref().filter(|_| !self.columns.is_empty()) else {
             return Ok(self.encode_without_schema(values));
         };
         let in_subject = |reason: String| {
-            format!("failed to serialize a record with the schema of subject {}: {reason}", schemas.subject)
+            format!(
+                "failed to serialize a record with the schema of subject {}: {reason}",
+                schemas.subject
+            )
         };
-        let target = schemas.resolve_write_codec().map_err(|error| in_subject(error.into()))?;
+        let target = schemas
+            .resolve_write_codec()
+            .map_err(|error| in_subject(error.into()))?;
         let data = match &self.columns[..] {
             // If a single column is written as a bare value and is `NULL`, produce a null key or value, as Kafka's
             // serializers do.
@@ -339,7 +427,13 @@ impl SerdeLayout {
             [(_, ty)] if !self.wraps_single_value => target.codec.write_value(&values[0], ty),
             columns => target.codec.write_columns(columns, values),
         };
-        Ok(Some([&target.prefix[..], &data.map_err(|error| in_subject(error.into()))?].concat()))
+        Ok(Some(
+            [
+                &target.prefix[..],
+                &data.map_err(|error| in_subject(error.into()))?,
+            ]
+            .concat(),
+        ))
     }
 
     /// Serializes column values in a format that needs no schema. Returns `None` for a null key.
@@ -349,8 +443,12 @@ impl SerdeLayout {
             // Without declared key columns, the key is null.
             Format::SchemaBased(_) if self.columns.is_empty() => None,
             Format::Kafka => kafka::encode_value(values.first()?),
-            Format::Delimited(delimiter) => Some(delimited::encode_line(values, delimiter, &self.columns)),
-            Format::SchemaBased(name) => unreachable!("format {name} cannot be encoded without a schema"),
+            Format::Delimited(delimiter) => {
+                Some(delimited::encode_line(values, delimiter, &self.columns))
+            }
+            Format::SchemaBased(name) => {
+                unreachable!("format {name} cannot be encoded without a schema")
+            }
             Format::Json => {
                 let length = |value: &Value| value.as_str().map_or(0, str::len) + JSON_FIELD_BYTES;
                 let mut text = String::with_capacity(values.iter().map(length).sum());
@@ -359,7 +457,10 @@ impl SerdeLayout {
                         json::write_value(&values[0], ty, TimeFormat::Numeric, &mut text)
                     }
                     columns => {
-                        let fields = columns.iter().map(|(name, ty)| (name.as_str(), ty)).zip(values);
+                        let fields = columns
+                            .iter()
+                            .map(|(name, ty)| (name.as_str(), ty))
+                            .zip(values);
                         json::write_object(fields, TimeFormat::Numeric, &mut text);
                     }
                 }
@@ -380,9 +481,13 @@ impl SerdeLayout {
                 self.encode_for_topic(&values).ok().flatten()
             }
             Format::Json => Some(text.as_bytes().to_vec()),
-            Format::Delimited(_) if reader.peek() == b'"' => Some(reader.read_string().ok()?.as_bytes().to_vec()),
+            Format::Delimited(_) if reader.peek() == b'"' => {
+                Some(reader.read_string().ok()?.as_bytes().to_vec())
+            }
             Format::Delimited(_) => Some(text.as_bytes().to_vec()),
-            Format::Kafka => kafka::encode_value(&reader.read_value(&self.columns.first()?.1).ok()?),
+            Format::Kafka => {
+                kafka::encode_value(&reader.read_value(&self.columns.first()?.1).ok()?)
+            }
         }
     }
 
@@ -396,7 +501,12 @@ impl SerdeLayout {
             Format::Delimited(_) => json::write_string(std::str::from_utf8(bytes).ok()?, &mut text),
             Format::Kafka => {
                 let ty = &self.columns.first()?.1;
-                json::write_value(&kafka::decode_value(bytes, ty)?, ty, TimeFormat::Numeric, &mut text);
+                json::write_value(
+                    &kafka::decode_value(bytes, ty)?,
+                    ty,
+                    TimeFormat::Numeric,
+                    &mut text,
+                );
             }
         }
         Some(text)

@@ -18,7 +18,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 const CODECS_MAX: usize = 1000;
 
 /// Schema registry client. Methods fail if the registry cannot be queried.
-#[expect(clippy::missing_errors_doc, reason = "the errors are the same for all methods")]
+#[expect(
+    clippy::missing_errors_doc,
+    reason = "the errors are the same for all methods"
+)]
 pub trait SchemaLookup: Send + Sync {
     /// Returns the schema with this ID. Called for every record, so implementations must cache known schemas.
     fn schema_by_id(&self, id: i32) -> Result<Option<Arc<Schema>>, FormatError>;
@@ -48,22 +51,34 @@ impl fmt::Debug for Registry {
 
 impl Registry {
     pub(crate) fn new(schemas: Arc<dyn SchemaLookup>) -> Registry {
-        Registry { schemas, codecs: Arc::default() }
+        Registry {
+            schemas,
+            codecs: Arc::default(),
+        }
     }
 
     /// Fetches the schema whose ID a key or value carries, so that the schema is cached. Fails if the registry cannot
     /// be queried.
     pub(crate) fn fetch_schema_for(&self, bytes: &[u8]) -> Result<(), FormatError> {
-        wire_format::split_schema_id(bytes).map_or(Ok(()), |(id, _)| self.schemas.schema_by_id(id).map(drop))
+        wire_format::split_schema_id(bytes)
+            .map_or(Ok(()), |(id, _)| self.schemas.schema_by_id(id).map(drop))
     }
 
     /// Decodes a key or value and returns its codec and JSON text. Returns `None` if the bytes are not valid data for a
     /// known schema. `target` is the SQL type that the JSON will be read as, if it is known.
-    pub(crate) fn decode_to_json(&self, bytes: &[u8], target: Option<&Type>) -> Option<(Arc<SchemaCodec>, String)> {
+    pub(crate) fn decode_to_json(
+        &self,
+        bytes: &[u8],
+        target: Option<&Type>,
+    ) -> Option<(Arc<SchemaCodec>, String)> {
         let (id, data) = wire_format::split_schema_id(bytes)?;
         let schema = self.schemas.schema_by_id(id).ok()??;
         let is_protobuf = schema.kind() == SchemaType::Protobuf;
-        let (message, data) = if is_protobuf { wire_format::read_message_indexes(data)? } else { (Vec::new(), data) };
+        let (message, data) = if is_protobuf {
+            wire_format::read_message_indexes(data)?
+        } else {
+            (Vec::new(), data)
+        };
         let codec = self.get_or_create_codec((id, message), schema).ok()?;
         let json = codec.decode_to_json(data, target)?;
         Some((codec, json))
@@ -76,17 +91,29 @@ impl Registry {
         subject: &str,
         options: &SchemaOptions,
     ) -> Result<Option<Arc<SchemaCodec>>, FormatError> {
-        let id = options.id.map_or_else(|| self.schemas.latest_id(subject), |id| Ok(Some(id)))?;
+        let id = options
+            .id
+            .map_or_else(|| self.schemas.latest_id(subject), |id| Ok(Some(id)))?;
         id.map(|id| self.codec_for_id(id, options)).transpose()
     }
 
     /// Returns the codec for schema `id`. For Protobuf, `options` can select a message; the default is the first.
-    fn codec_for_id(&self, id: i32, options: &SchemaOptions) -> Result<Arc<SchemaCodec>, FormatError> {
-        let unknown = || format!("schema ID {id} is not in the registry; run `thalweg schema list` to see the IDs");
+    fn codec_for_id(
+        &self,
+        id: i32,
+        options: &SchemaOptions,
+    ) -> Result<Arc<SchemaCodec>, FormatError> {
+        let unknown = || {
+            format!(
+                "schema ID {id} is not in the registry; run `thalweg schema list` to see the IDs"
+            )
+        };
         let schema = self.schemas.schema_by_id(id)?.ok_or_else(unknown)?;
         let message = match (&*schema, &options.full_name) {
             (Schema::Protobuf(schema), Some(name)) => {
-                let unknown = || format!("schema {id} has no message {name}; specify a message that it defines");
+                let unknown = || {
+                    format!("schema {id} has no message {name}; specify a message that it defines")
+                };
                 schema.message_indexes(name).ok_or_else(unknown)?
             }
             (Schema::Protobuf(_), None) => vec![0],
@@ -95,7 +122,11 @@ impl Registry {
         self.get_or_create_codec((id, message), schema)
     }
 
-    fn get_or_create_codec(&self, key: CodecKey, schema: Arc<Schema>) -> Result<Arc<SchemaCodec>, FormatError> {
+    fn get_or_create_codec(
+        &self,
+        key: CodecKey,
+        schema: Arc<Schema>,
+    ) -> Result<Arc<SchemaCodec>, FormatError> {
         let mut codecs = self.codecs.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = codecs.get(&key) {
             return Ok(Arc::clone(known));
@@ -159,8 +190,14 @@ impl TopicSchemas {
     /// Decodes a key or value to JSON. Returns `None` if the bytes are invalid.
     pub(super) fn decode_to_json(&self, bytes: &[u8]) -> Option<String> {
         match &self.registry {
-            Some(registry) => registry.decode_to_json(bytes, Some(&self.sql_type)).map(|(_, json)| json),
-            None => self.resolve_write_codec().ok()?.codec.decode_to_json(bytes, None),
+            Some(registry) => registry
+                .decode_to_json(bytes, Some(&self.sql_type))
+                .map(|(_, json)| json),
+            None => self
+                .resolve_write_codec()
+                .ok()?
+                .codec
+                .decode_to_json(bytes, None),
         }
     }
 
@@ -175,8 +212,12 @@ impl TopicSchemas {
 
     fn find_target(&self) -> Result<WriteCodec, FormatError> {
         let Some(registry) = &self.registry else {
-            let derived = self.derived_schema.as_ref().ok_or("Protobuf cannot represent these columns")?;
-            let schema = Schema::parse(derived.kind, &derived.text, &[]).map_err(|invalid| invalid.to_string())?;
+            let derived = self
+                .derived_schema
+                .as_ref()
+                .ok_or("Protobuf cannot represent these columns")?;
+            let schema = Schema::parse(derived.kind, &derived.text, &[])
+                .map_err(|invalid| invalid.to_string())?;
             return Ok(WriteCodec {
                 codec: Arc::new(SchemaCodec::new(Arc::new(schema), vec![0])?),
                 prefix: Vec::new(),
@@ -189,10 +230,12 @@ impl TopicSchemas {
         if id.is_none() {
             id = registry.schemas.latest_id(&self.subject)?;
         }
-        let fix =
-            "register a schema, or set PARTITIONS in the WITH clause so that a schema is generated from the columns";
+        let fix = "register a schema, or set PARTITIONS in the WITH clause so that a schema is generated from the columns";
         let id = id.ok_or_else(|| format!("the subject has no schema; {fix}"))?;
         let codec = registry.codec_for_id(id, &self.options)?;
-        Ok(WriteCodec { prefix: codec.wire_format_prefix(id), codec })
+        Ok(WriteCodec {
+            prefix: codec.wire_format_prefix(id),
+            codec,
+        })
     }
 }

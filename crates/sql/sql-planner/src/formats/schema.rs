@@ -36,10 +36,14 @@ pub(super) fn derive_from_layout(
     let (kind, text) = match (format, &ty) {
         ("JSON_SR", _) => (SchemaType::Json, derive_json_schema(&ty)?),
         _ if !has_names(&ty) => return None,
-        ("AVRO", Type::Struct(fields)) => {
-            (SchemaType::Avro, avro_record(full_name.unwrap_or(DEFAULT_AVRO_RECORD_NAME), fields)?)
-        }
-        ("AVRO", _) => (SchemaType::Avro, derive_avro_schema(&ty, split_full_name(DEFAULT_AVRO_RECORD_NAME).1)?),
+        ("AVRO", Type::Struct(fields)) => (
+            SchemaType::Avro,
+            avro_record(full_name.unwrap_or(DEFAULT_AVRO_RECORD_NAME), fields)?,
+        ),
+        ("AVRO", _) => (
+            SchemaType::Avro,
+            derive_avro_schema(&ty, split_full_name(DEFAULT_AVRO_RECORD_NAME).1)?,
+        ),
         _ => (
             SchemaType::Protobuf,
             derive_protobuf_schema(
@@ -49,23 +53,34 @@ pub(super) fn derive_from_layout(
             )?,
         ),
     };
-    Some(SchemaToRegister { subject: subject.to_owned(), kind, text })
+    Some(SchemaToRegister {
+        subject: subject.to_owned(),
+        kind,
+        text,
+    })
 }
 
 /// Splits a fully qualified name into its namespace or package and its simple name.
 fn split_full_name(full_name: &str) -> (Option<&str>, &str) {
-    full_name.rsplit_once('.').map_or((None, full_name), |(namespace, name)| (Some(namespace), name))
+    full_name
+        .rsplit_once('.')
+        .map_or((None, full_name), |(namespace, name)| {
+            (Some(namespace), name)
+        })
 }
 
 /// Returns whether `name` is a valid identifier in Avro and Protobuf.
 pub(crate) fn is_name(name: &str) -> bool {
-    !name.starts_with(|c: char| c.is_ascii_digit()) && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
+    !name.starts_with(|c: char| c.is_ascii_digit())
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
 }
 
 fn has_names(ty: &Type) -> bool {
     match ty {
         Type::Array(ty) | Type::Map(_, ty) => has_names(ty),
-        Type::Struct(fields) => fields.iter().all(|(name, ty)| is_name(name) && has_names(ty)),
+        Type::Struct(fields) => fields
+            .iter()
+            .all(|(name, ty)| is_name(name) && has_names(ty)),
         _ => true,
     }
 }
@@ -80,16 +95,27 @@ fn avro_record(full_name: &str, fields: &[(String, Type)]) -> Option<String> {
     let (namespace, name) = split_full_name(full_name);
     let field = |(field, ty): &(String, Type)| {
         let ty = derive_avro_schema(ty, &format!("{name}_{field}"))?;
-        Some(format!("{{\"name\":\"{field}\",\"type\":[\"null\",{ty}],\"default\":null}}"))
+        Some(format!(
+            "{{\"name\":\"{field}\",\"type\":[\"null\",{ty}],\"default\":null}}"
+        ))
     };
-    let fields = fields.iter().map(field).collect::<Option<Vec<String>>>()?.join(",");
-    let namespace = namespace.map(|namespace| format!("\"namespace\":\"{namespace}\",")).unwrap_or_default();
-    Some(format!("{{\"type\":\"record\",\"name\":\"{name}\",{namespace}\"fields\":[{fields}]}}"))
+    let fields = fields
+        .iter()
+        .map(field)
+        .collect::<Option<Vec<String>>>()?
+        .join(",");
+    let namespace = namespace
+        .map(|namespace| format!("\"namespace\":\"{namespace}\","))
+        .unwrap_or_default();
+    Some(format!(
+        "{{\"type\":\"record\",\"name\":\"{name}\",{namespace}\"fields\":[{fields}]}}"
+    ))
 }
 
 /// Returns the Avro schema for a SQL type. If the type is or contains a struct, `name` is used to name the Avro record.
 fn derive_avro_schema(ty: &Type, name: &str) -> Option<String> {
-    let logical = |ty: &str, logical: &str| format!("{{\"type\":\"{ty}\",\"logicalType\":\"{logical}\"}}");
+    let logical =
+        |ty: &str, logical: &str| format!("{{\"type\":\"{ty}\",\"logicalType\":\"{logical}\"}}");
     Some(match ty {
         Type::Boolean => "\"boolean\"".to_owned(),
         Type::Int => "\"int\"".to_owned(),
@@ -98,27 +124,50 @@ fn derive_avro_schema(ty: &Type, name: &str) -> Option<String> {
         Type::String => "\"string\"".to_owned(),
         Type::Bytes => "\"bytes\"".to_owned(),
         Type::Decimal(precision, scale) => {
-            format!("{{\"type\":\"bytes\",\"logicalType\":\"decimal\",\"precision\":{precision},\"scale\":{scale}}}")
+            format!(
+                "{{\"type\":\"bytes\",\"logicalType\":\"decimal\",\"precision\":{precision},\"scale\":{scale}}}"
+            )
         }
         Type::Date => logical("int", "date"),
         Type::Time => logical("int", "time-millis"),
         Type::Timestamp => logical("long", "timestamp-millis"),
-        Type::Array(ty) => format!("{{\"type\":\"array\",\"items\":[\"null\",{}]}}", derive_avro_schema(ty, name)?),
+        Type::Array(ty) => format!(
+            "{{\"type\":\"array\",\"items\":[\"null\",{}]}}",
+            derive_avro_schema(ty, name)?
+        ),
         Type::Map(key, ty) if **key == Type::String => {
-            format!("{{\"type\":\"map\",\"values\":[\"null\",{}]}}", derive_avro_schema(ty, name)?)
+            format!(
+                "{{\"type\":\"map\",\"values\":[\"null\",{}]}}",
+                derive_avro_schema(ty, name)?
+            )
         }
         Type::Struct(fields) => avro_record(name, fields)?,
         _ => return None,
     })
 }
 
-fn derive_protobuf_schema(full_name: &str, fields: &[(String, Type)], uses_wrapper_types: bool) -> Option<String> {
+fn derive_protobuf_schema(
+    full_name: &str,
+    fields: &[(String, Type)],
+    uses_wrapper_types: bool,
+) -> Option<String> {
     let (package, name) = split_full_name(full_name);
-    let mut file = ProtoFile { imports: BTreeSet::new(), uses_wrapper_types };
+    let mut file = ProtoFile {
+        imports: BTreeSet::new(),
+        uses_wrapper_types,
+    };
     let message = file.message_definition(name, fields)?;
-    let package = package.map(|package| format!("package {package};\n")).unwrap_or_default();
-    let imports: String = file.imports.iter().map(|path| format!("import \"{path}.proto\";\n")).collect();
-    Some(format!("syntax = \"proto3\";\n{package}{imports}\n{message}"))
+    let package = package
+        .map(|package| format!("package {package};\n"))
+        .unwrap_or_default();
+    let imports: String = file
+        .imports
+        .iter()
+        .map(|path| format!("import \"{path}.proto\";\n"))
+        .collect();
+    Some(format!(
+        "syntax = \"proto3\";\n{package}{imports}\n{message}"
+    ))
 }
 
 /// Builder for a `.proto` file.
@@ -147,12 +196,16 @@ impl ProtoFile {
                     format!("map<{}, {item_name}>", scalar_type_names(key)?.0)
                 }
                 (Type::Map(..), _) => return None,
-                (_, Some((_, wrapper))) if self.uses_wrapper_types => {
-                    self.import_type("google/protobuf/wrappers", &format!("google.protobuf.{wrapper}"))
-                }
+                (_, Some((_, wrapper))) if self.uses_wrapper_types => self.import_type(
+                    "google/protobuf/wrappers",
+                    &format!("google.protobuf.{wrapper}"),
+                ),
                 _ => format!("optional {item_name}"),
             };
-            body.push_str(&format!("{declared} {field} = {number}{};\n", self.field_options(item)));
+            body.push_str(&format!(
+                "{declared} {field} = {number}{};\n",
+                self.field_options(item)
+            ));
         }
         Some(format!("message {name} {{\n{body}}}\n"))
     }
@@ -161,10 +214,14 @@ impl ProtoFile {
     /// allow them as the elements of another array or map.
     fn type_name(&mut self, ty: &Type, field: &str) -> Option<String> {
         Some(match ty {
-            Type::Decimal(..) => self.import_type("confluent/type/decimal", "confluent.type.Decimal"),
+            Type::Decimal(..) => {
+                self.import_type("confluent/type/decimal", "confluent.type.Decimal")
+            }
             Type::Date => self.import_type("google/type/date", "google.type.Date"),
             Type::Time => self.import_type("google/type/timeofday", "google.type.TimeOfDay"),
-            Type::Timestamp => self.import_type("google/protobuf/timestamp", "google.protobuf.Timestamp"),
+            Type::Timestamp => {
+                self.import_type("google/protobuf/timestamp", "google.protobuf.Timestamp")
+            }
             Type::Struct(_) => format!("ConnectDefault_{field}"),
             ty => scalar_type_names(ty)?.0.to_owned(),
         })
@@ -177,9 +234,12 @@ impl ProtoFile {
 
     /// Returns the field options from which Kafka Connect reads a decimal's precision and scale.
     fn field_options(&mut self, ty: &Type) -> String {
-        let Type::Decimal(precision, scale) = ty else { return String::new() };
+        let Type::Decimal(precision, scale) = ty else {
+            return String::new();
+        };
         self.imports.insert("confluent/meta");
-        let parameter = |key: &str, value: &u32| format!("{{ key: \"{key}\", value: \"{value}\" }}");
+        let parameter =
+            |key: &str, value: &u32| format!("{{ key: \"{key}\", value: \"{value}\" }}");
         let (precision, scale) = (parameter("precision", precision), parameter("scale", scale));
         format!(" [(confluent.field_meta) = {{ params: [{precision}, {scale}] }}]")
     }
@@ -201,17 +261,30 @@ fn scalar_type_names(ty: &Type) -> Option<(&'static str, &'static str)> {
 fn json_object(fields: &[(String, Type)]) -> Option<String> {
     let field = |(at, (name, ty)): (usize, &(String, Type))| {
         let ty = derive_json_schema(ty)?;
-        Some(format!("{}:{{\"connect.index\":{at},\"oneOf\":[{{\"type\":\"null\"}},{ty}]}}", quote_json(name)))
+        Some(format!(
+            "{}:{{\"connect.index\":{at},\"oneOf\":[{{\"type\":\"null\"}},{ty}]}}",
+            quote_json(name)
+        ))
     };
-    let fields = fields.iter().enumerate().map(field).collect::<Option<Vec<String>>>()?.join(",");
-    Some(format!("{{\"type\":\"object\",\"properties\":{{{fields}}}}}"))
+    let fields = fields
+        .iter()
+        .enumerate()
+        .map(field)
+        .collect::<Option<Vec<String>>>()?
+        .join(",");
+    Some(format!(
+        "{{\"type\":\"object\",\"properties\":{{{fields}}}}}"
+    ))
 }
 
 fn derive_json_schema(ty: &Type) -> Option<String> {
-    let plain = |ty: &str, connect: &str| format!("{{\"type\":\"{ty}\",\"connect.type\":\"{connect}\"}}");
+    let plain =
+        |ty: &str, connect: &str| format!("{{\"type\":\"{ty}\",\"connect.type\":\"{connect}\"}}");
     let logical = |ty: &str, connect: &str, title: &str| {
         let title = format!("\"title\":\"org.apache.kafka.connect.data.{title}\"");
-        format!("{{\"type\":\"{ty}\",{title},\"connect.version\":1,\"connect.type\":\"{connect}\"}}")
+        format!(
+            "{{\"type\":\"{ty}\",{title},\"connect.version\":1,\"connect.type\":\"{connect}\"}}"
+        )
     };
     Some(match ty {
         Type::Boolean => "{\"type\":\"boolean\"}".to_owned(),

@@ -52,14 +52,19 @@ pub(crate) enum NameCase {
 impl SchemaShape {
     /// Describes the structure of `schema` in SQL types. `message` is the index path of a Protobuf message type, and is
     /// ignored for other formats.
-    pub(super) fn from_schema(schema: &Schema, message: &[usize]) -> Result<SchemaShape, FormatError> {
+    pub(super) fn from_schema(
+        schema: &Schema,
+        message: &[usize],
+    ) -> Result<SchemaShape, FormatError> {
         let parsed = |text: String| serde_json::from_str(&text).map_err(|error| error.to_string());
         let mut walk = SchemaTraversal::default();
         let shape = match schema {
             Schema::Avro(schema) => avro::from_avro(&parsed(schema.to_resolved_text())?, &mut walk),
             Schema::Json(schema) => json::from_json_schema(schema, &mut walk),
             Schema::Protobuf(schema) => {
-                let found = schema.find_message(message).ok_or("the schema does not define the requested message")?;
+                let found = schema
+                    .find_message(message)
+                    .ok_or("the schema does not define the requested message")?;
                 protobuf::message_shape(&found, &mut walk)
             }
         };
@@ -91,9 +96,16 @@ impl SchemaShape {
 /// column names stay unique.
 fn fields_to_columns(fields: &[Field], case: NameCase) -> Vec<(String, Type)> {
     let column = |field: &Field| {
-        let is_unique = fields.iter().filter(|other| other.name.eq_ignore_ascii_case(&field.name)).count() == 1;
-        let name =
-            if case == NameCase::Upper && is_unique { field.name.to_ascii_uppercase() } else { field.name.clone() };
+        let is_unique = fields
+            .iter()
+            .filter(|other| other.name.eq_ignore_ascii_case(&field.name))
+            .count()
+            == 1;
+        let name = if case == NameCase::Upper && is_unique {
+            field.name.to_ascii_uppercase()
+        } else {
+            field.name.clone()
+        };
         (name, field.shape.to_type(case))
     };
     fields.iter().map(column).collect()
@@ -105,13 +117,19 @@ fn decimal_shape(precision: Option<u32>, scale: u32) -> SchemaShape {
     if scale > MAX_PRECISION {
         return SchemaShape::Json;
     }
-    SchemaShape::Scalar(crate::types::decimal(precision.unwrap_or(MAX_PRECISION), scale))
+    SchemaShape::Scalar(crate::types::decimal(
+        precision.unwrap_or(MAX_PRECISION),
+        scale,
+    ))
 }
 
 /// Reads a numeric attribute, which may be quoted.
 fn numeric_attribute(attribute: &serde_json::Value, name: &str) -> Option<u32> {
     let number = attribute.get(name)?;
-    number.as_u64().and_then(|number| u32::try_from(number).ok()).or_else(|| number.as_str()?.parse().ok())
+    number
+        .as_u64()
+        .and_then(|number| u32::try_from(number).ok())
+        .or_else(|| number.as_str()?.parse().ok())
 }
 
 /// Traversal state that limits the depth and size of a schema.
@@ -125,9 +143,14 @@ struct SchemaTraversal {
 impl SchemaTraversal {
     /// Calls `visit` to convert a nested type of the schema. Returns `SchemaShape::Json` instead if the type is
     /// recursive or the depth or size limit has been reached.
-    fn enter(&mut self, name: Option<&str>, visit: impl FnOnce(&mut SchemaTraversal) -> SchemaShape) -> SchemaShape {
+    fn enter(
+        &mut self,
+        name: Option<&str>,
+        visit: impl FnOnce(&mut SchemaTraversal) -> SchemaShape,
+    ) -> SchemaShape {
         self.node_count += 1;
-        let is_recursive = name.is_some() && self.ancestors.iter().any(|outer| outer.as_deref() == name);
+        let is_recursive =
+            name.is_some() && self.ancestors.iter().any(|outer| outer.as_deref() == name);
         if is_recursive || self.ancestors.len() == MAX_DEPTH || self.node_count > MAX_NODES {
             return SchemaShape::Json;
         }

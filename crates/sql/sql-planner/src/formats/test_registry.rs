@@ -23,15 +23,28 @@ impl TestRegistry {
     /// # Errors
     ///
     /// Fails if the schema cannot be parsed.
-    pub fn register(&self, schema: &SchemaToRegister, id: Option<i32>) -> Result<i32, ValidationError> {
+    pub fn register(
+        &self,
+        schema: &SchemaToRegister,
+        id: Option<i32>,
+    ) -> Result<i32, ValidationError> {
         // Print the schema in canonical form and parse that text. A real registry stores the canonical text instead of
         // the submitted text, so tests must work with the canonical text too.
         let canonical = Schema::parse(schema.kind, &schema.text, &[])?.text();
         let parsed = Schema::parse(schema.kind, &canonical, &[])?;
         let mut known = self.lock_state();
-        let id = id.unwrap_or_else(|| known.schemas.last_key_value().map_or(1, |(last, _)| last + 1));
+        let id = id.unwrap_or_else(|| {
+            known
+                .schemas
+                .last_key_value()
+                .map_or(1, |(last, _)| last + 1)
+        });
         known.schemas.insert(id, Arc::new(parsed));
-        known.subjects.entry(schema.subject.clone()).or_default().push(id);
+        known
+            .subjects
+            .entry(schema.subject.clone())
+            .or_default()
+            .push(id);
         Ok(id)
     }
 
@@ -42,8 +55,9 @@ impl TestRegistry {
     ///
     /// Fails if a schema cannot be parsed.
     pub fn register_if_absent(&self, source: &crate::Source) -> Result<(), ValidationError> {
-        let mut absent =
-            source.writer_schemas().filter(|schema| !self.lock_state().subjects.contains_key(&schema.subject));
+        let mut absent = source
+            .writer_schemas()
+            .filter(|schema| !self.lock_state().subjects.contains_key(&schema.subject));
         absent.try_for_each(|schema| self.register(schema, None).map(drop))
     }
 
@@ -58,13 +72,24 @@ impl SchemaLookup for TestRegistry {
     }
 
     fn latest_id(&self, subject: &str) -> Result<Option<i32>, crate::FormatError> {
-        Ok(self.lock_state().subjects.get(subject).and_then(|ids| ids.last().copied()))
+        Ok(self
+            .lock_state()
+            .subjects
+            .get(subject)
+            .and_then(|ids| ids.last().copied()))
     }
 
     fn lookup_id(&self, schema: &SchemaToRegister) -> Result<Option<i32>, crate::FormatError> {
-        let text = Schema::parse(schema.kind, &schema.text, &[]).map_err(|invalid| invalid.to_string())?.text();
+        let text = Schema::parse(schema.kind, &schema.text, &[])
+            .map_err(|invalid| invalid.to_string())?
+            .text();
         let known = self.lock_state();
-        let mut ids = known.subjects.get(&schema.subject).into_iter().flatten().copied();
+        let mut ids = known
+            .subjects
+            .get(&schema.subject)
+            .into_iter()
+            .flatten()
+            .copied();
         Ok(ids.find(|id| known.schemas[id].text() == text))
     }
 }

@@ -11,28 +11,55 @@ use jiff::civil::Date;
 const MS_PER_DAY: i64 = 86_400_000;
 
 /// The units of `DATE_TRUNC`.
-pub(crate) const TRUNCATION_UNITS: &[&str] =
-    &["MILLISECOND", "SECOND", "MINUTE", "HOUR", "DAY", "WEEK", "MONTH", "QUARTER", "YEAR"];
+pub(crate) const TRUNCATION_UNITS: &[&str] = &[
+    "MILLISECOND",
+    "SECOND",
+    "MINUTE",
+    "HOUR",
+    "DAY",
+    "WEEK",
+    "MONTH",
+    "QUARTER",
+    "YEAR",
+];
 
 /// The fields of `EXTRACT` that a `TIME` has.
 pub(crate) const TIME_FIELDS: &[&str] = &["EPOCH", "MILLISECOND", "SECOND", "MINUTE", "HOUR"];
 
 /// The fields of `EXTRACT` that a `DATE` has.
-pub(crate) const DATE_FIELDS: &[&str] =
-    &["EPOCH", "DAY", "DOW", "ISODOW", "DOY", "WEEK", "MONTH", "QUARTER", "YEAR", "ISOYEAR"];
+pub(crate) const DATE_FIELDS: &[&str] = &[
+    "EPOCH", "DAY", "DOW", "ISODOW", "DOY", "WEEK", "MONTH", "QUARTER", "YEAR", "ISOYEAR",
+];
 
 /// The compiler checks the first argument of these functions, and passes it in uppercase and singular.
 pub(super) const CALENDAR_FUNCTIONS: &[Function] = &[
-    Function::new("DATE_TRUNC", "STRING, TIMESTAMP -> TIMESTAMP", "truncates a timestamp to a unit, in UTC", |a, _| {
-        truncate(str_arg(a, 0), i64_arg(a, 1)?).map(Value::Timestamp)
-    }),
-    Function::new("EXTRACT", "STRING, T -> DOUBLE", "a field of a date or time: EXTRACT(HOUR FROM ts)", extract),
-    Function::new("DATE_PART", "STRING, T -> DOUBLE", "a field of a date or time, as a DOUBLE", extract),
+    Function::new(
+        "DATE_TRUNC",
+        "STRING, TIMESTAMP -> TIMESTAMP",
+        "truncates a timestamp to a unit, in UTC",
+        |a, _| truncate(str_arg(a, 0), i64_arg(a, 1)?).map(Value::Timestamp),
+    ),
+    Function::new(
+        "EXTRACT",
+        "STRING, T -> DOUBLE",
+        "a field of a date or time: EXTRACT(HOUR FROM ts)",
+        extract,
+    ),
+    Function::new(
+        "DATE_PART",
+        "STRING, T -> DOUBLE",
+        "a field of a date or time, as a DOUBLE",
+        extract,
+    ),
 ];
 
 /// Implements `value + INTERVAL '..'`. The arguments are the value, the months and the milliseconds.
-pub(crate) static ADD_INTERVAL: Function =
-    Function::new("ADD_INTERVAL", "T, BIGINT, BIGINT -> T", "adds an interval", add_interval);
+pub(crate) static ADD_INTERVAL: Function = Function::new(
+    "ADD_INTERVAL",
+    "T, BIGINT, BIGINT -> T",
+    "adds an interval",
+    add_interval,
+);
 
 /// Returns the milliseconds since the Unix epoch, or since midnight for a `TIME`.
 fn to_millis(value: &Value) -> Option<i64> {
@@ -56,13 +83,21 @@ fn days_since_monday(millis: i64) -> i64 {
 }
 
 fn add_interval(arguments: &[Value], _: &Type) -> Option<Value> {
-    let (mut at, months, millis) = (to_millis(&arguments[0])?, i64_arg(arguments, 1)?, i64_arg(arguments, 2)?);
+    let (mut at, months, millis) = (
+        to_millis(&arguments[0])?,
+        i64_arg(arguments, 1)?,
+        i64_arg(arguments, 2)?,
+    );
     if let Value::Time(_) = arguments[0] {
-        return i32::try_from(at.checked_add(millis)?.rem_euclid(MS_PER_DAY)).ok().map(Value::Time);
+        return i32::try_from(at.checked_add(millis)?.rem_euclid(MS_PER_DAY))
+            .ok()
+            .map(Value::Time);
     }
     if months != 0 {
         // If the resulting month is shorter, this yields its last day.
-        let date = date_of(at)?.checked_add(Span::new().try_months(months).ok()?).ok()?;
+        let date = date_of(at)?
+            .checked_add(Span::new().try_months(months).ok()?)
+            .ok()?;
         at = midnight_of(date)? + at.rem_euclid(MS_PER_DAY);
     }
     at.checked_add(millis).map(Value::Timestamp)
@@ -109,6 +144,13 @@ fn extract(arguments: &[Value], result: &Type) -> Option<Value> {
         "ISOYEAR" => (year(date_of(millis)?.iso_week_date().year()), 0),
         _ => return None,
     };
-    let number = Decimal { unscaled: i128::from(number), scale };
-    Some(if *result == Type::Double { Value::Double(number.to_f64()) } else { Value::decimal(number) })
+    let number = Decimal {
+        unscaled: i128::from(number),
+        scale,
+    };
+    Some(if *result == Type::Double {
+        Value::Double(number.to_f64())
+    } else {
+        Value::decimal(number)
+    })
 }

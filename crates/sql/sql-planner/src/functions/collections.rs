@@ -161,7 +161,11 @@ fn map_entries(value: &Value) -> Option<&[(Value, Value)]> {
 
 fn to_distinct_array<'a>(items: impl Iterator<Item = &'a Value>) -> Value {
     let mut seen = BTreeSet::new();
-    items.filter(|item| seen.insert(*item)).cloned().collect::<Vec<_>>().into()
+    items
+        .filter(|item| seen.insert(*item))
+        .cloned()
+        .collect::<Vec<_>>()
+        .into()
 }
 
 fn generate_series(arguments: &[Value], ty: &Type) -> Option<Value> {
@@ -181,7 +185,13 @@ fn generate_series(arguments: &[Value], ty: &Type) -> Option<Value> {
     let numbers = (0..=distance / step).map(|at| from + at * step);
     Some(
         numbers
-            .map(|number| if is_int { Value::Int(number as i32) } else { Value::BigInt(number) })
+            .map(|number| {
+                if is_int {
+                    Value::Int(number as i32)
+                } else {
+                    Value::BigInt(number)
+                }
+            })
             .collect::<Vec<_>>()
             .into(),
     )
@@ -199,7 +209,11 @@ fn cube_combinations(arguments: &[Value], _: &Type) -> Option<Value> {
     let items = as_array_items(&arguments[0])?;
     let mut rows = vec![Vec::new()];
     for item in items {
-        let choices = if item.is_null() { vec![Value::Null] } else { vec![Value::Null, item.clone()] };
+        let choices = if item.is_null() {
+            vec![Value::Null]
+        } else {
+            vec![Value::Null, item.clone()]
+        };
         let more = |row: Vec<Value>| {
             choices
                 .iter()

@@ -3,7 +3,9 @@
 use super::pattern_cache::PatternCache;
 use super::{Function, i64_arg, str_arg};
 use crate::parser::time_unit_ms;
-use crate::time::{DateTimePattern, convert_zone, date_from_epoch_days, lookup_zone, to_epoch_days};
+use crate::time::{
+    DateTimePattern, convert_zone, date_from_epoch_days, lookup_zone, to_epoch_days,
+};
 use crate::value::Value;
 use jiff::ToSpan;
 use jiff::tz::TimeZone;
@@ -12,17 +14,36 @@ use std::cell::RefCell;
 const MS_PER_DAY: i64 = 86_400_000;
 
 pub(super) const DATE_FUNCTIONS: &[Function] = &[
-    Function::new("DATEADD", "UNIT, INT, DATE -> DATE", "adds an interval to a date", |a, _| add_time_units(a, 1)),
-    Function::new("DATESUB", "UNIT, INT, DATE -> DATE", "subtracts an interval from a date", |a, _| {
-        add_time_units(a, -1)
-    }),
-    Function::new("TIMEADD", "UNIT, INT, TIME -> TIME", "adds an interval to a time", |a, _| add_time_units(a, 1)),
-    Function::new("TIMESUB", "UNIT, INT, TIME -> TIME", "subtracts an interval from a time", |a, _| {
-        add_time_units(a, -1)
-    }),
-    Function::new("TIMESTAMPADD", "UNIT, INT, TIMESTAMP -> TIMESTAMP", "adds an interval to a timestamp", |a, _| {
-        add_time_units(a, 1)
-    }),
+    Function::new(
+        "DATEADD",
+        "UNIT, INT, DATE -> DATE",
+        "adds an interval to a date",
+        |a, _| add_time_units(a, 1),
+    ),
+    Function::new(
+        "DATESUB",
+        "UNIT, INT, DATE -> DATE",
+        "subtracts an interval from a date",
+        |a, _| add_time_units(a, -1),
+    ),
+    Function::new(
+        "TIMEADD",
+        "UNIT, INT, TIME -> TIME",
+        "adds an interval to a time",
+        |a, _| add_time_units(a, 1),
+    ),
+    Function::new(
+        "TIMESUB",
+        "UNIT, INT, TIME -> TIME",
+        "subtracts an interval from a time",
+        |a, _| add_time_units(a, -1),
+    ),
+    Function::new(
+        "TIMESTAMPADD",
+        "UNIT, INT, TIMESTAMP -> TIMESTAMP",
+        "adds an interval to a timestamp",
+        |a, _| add_time_units(a, 1),
+    ),
     Function::new(
         "TIMESTAMPSUB",
         "UNIT, INT, TIMESTAMP -> TIMESTAMP",
@@ -34,8 +55,12 @@ pub(super) const DATE_FUNCTIONS: &[Function] = &[
         "TIMESTAMP, STRING, STRING -> TIMESTAMP",
         "converts a timestamp from one time zone to another",
         |a, _| {
-            convert_zone(i64_arg(a, 0)?, &lookup_zone(str_arg(a, 1))?, &lookup_zone(str_arg(a, 2))?)
-                .map(Value::Timestamp)
+            convert_zone(
+                i64_arg(a, 0)?,
+                &lookup_zone(str_arg(a, 1))?,
+                &lookup_zone(str_arg(a, 2))?,
+            )
+            .map(Value::Timestamp)
         },
     ),
     Function::new(
@@ -44,23 +69,42 @@ pub(super) const DATE_FUNCTIONS: &[Function] = &[
         "formats a date using a pattern such as yyyy-MM-dd",
         |a, _| format_with_pattern(i64_arg(a, 0)?.checked_mul(MS_PER_DAY)?, a, 1),
     ),
-    Function::new("FORMAT_TIME", "TIME, STRING -> STRING", "formats a time using a pattern such as HH:mm", |a, _| {
-        format_with_pattern(i64_arg(a, 0)?, a, 1)
-    }),
+    Function::new(
+        "FORMAT_TIME",
+        "TIME, STRING -> STRING",
+        "formats a time using a pattern such as HH:mm",
+        |a, _| format_with_pattern(i64_arg(a, 0)?, a, 1),
+    ),
     Function::new(
         "FORMAT_TIMESTAMP",
         "TIMESTAMP, STRING, STRING? -> STRING",
         "formats a timestamp using a pattern and, optionally, a zone",
         |a, _| format_with_pattern(i64_arg(a, 0)?, a, 1),
     ),
-    Function::new("PARSE_DATE", "STRING, STRING -> DATE", "parses a date using a pattern", |a, _| {
-        // Ignore any text after the date, as other SQL engines do.
-        let (millis, _) = with_pattern(str_arg(a, 1), |pattern| pattern.read_start(str_arg(a, 0), &TimeZone::UTC))?;
-        Some(Value::Date(i32::try_from(millis.div_euclid(MS_PER_DAY)).ok()?))
-    }),
-    Function::new("PARSE_TIME", "STRING, STRING -> TIME", "parses a time using a pattern", |a, _| {
-        Some(Value::Time(i32::try_from(parse_with_pattern(a)?.rem_euclid(MS_PER_DAY)).ok()?))
-    }),
+    Function::new(
+        "PARSE_DATE",
+        "STRING, STRING -> DATE",
+        "parses a date using a pattern",
+        |a, _| {
+            // Ignore any text after the date, as other SQL engines do.
+            let (millis, _) = with_pattern(str_arg(a, 1), |pattern| {
+                pattern.read_start(str_arg(a, 0), &TimeZone::UTC)
+            })?;
+            Some(Value::Date(
+                i32::try_from(millis.div_euclid(MS_PER_DAY)).ok()?,
+            ))
+        },
+    ),
+    Function::new(
+        "PARSE_TIME",
+        "STRING, STRING -> TIME",
+        "parses a time using a pattern",
+        |a, _| {
+            Some(Value::Time(
+                i32::try_from(parse_with_pattern(a)?.rem_euclid(MS_PER_DAY)).ok()?,
+            ))
+        },
+    ),
     Function::new(
         "PARSE_TIMESTAMP",
         "STRING, STRING, STRING? -> TIMESTAMP",
@@ -77,7 +121,11 @@ pub(super) const DATE_FUNCTIONS: &[Function] = &[
         "STRINGTODATE",
         "STRING, STRING -> INT",
         "parses a date into days since the Unix epoch using a pattern",
-        |a, _| Some(Value::Int(i32::try_from(parse_with_pattern(a)?.div_euclid(MS_PER_DAY)).ok()?)),
+        |a, _| {
+            Some(Value::Int(
+                i32::try_from(parse_with_pattern(a)?.div_euclid(MS_PER_DAY)).ok()?,
+            ))
+        },
     ),
     Function::new(
         "TIMESTAMPTOSTRING",
@@ -91,9 +139,12 @@ pub(super) const DATE_FUNCTIONS: &[Function] = &[
         "parses a string into epoch milliseconds using a pattern",
         |a, _| parse_with_pattern(a).map(Value::BigInt),
     ),
-    Function::new("UNIX_DATE", "DATE -> INT", "days since the Unix epoch; defaults to the current date", |a, _| {
-        Some(Value::Int(i64_arg(a, 0)? as i32))
-    }),
+    Function::new(
+        "UNIX_DATE",
+        "DATE -> INT",
+        "days since the Unix epoch; defaults to the current date",
+        |a, _| Some(Value::Int(i64_arg(a, 0)? as i32)),
+    ),
     Function::new(
         "UNIX_TIMESTAMP",
         "TIMESTAMP -> BIGINT",
@@ -106,9 +157,12 @@ pub(super) const DATE_FUNCTIONS: &[Function] = &[
         "converts milliseconds since the Unix epoch to a timestamp",
         |a, _| i64_arg(a, 0).map(Value::Timestamp),
     ),
-    Function::new("FROM_DAYS", "INT -> DATE", "converts days since the Unix epoch to a date", |a, _| {
-        Some(Value::Date(i64_arg(a, 0)? as i32))
-    }),
+    Function::new(
+        "FROM_DAYS",
+        "INT -> DATE",
+        "converts days since the Unix epoch to a date",
+        |a, _| Some(Value::Date(i64_arg(a, 0)? as i32)),
+    ),
 ];
 
 fn time_zone_arg(arguments: &[Value]) -> Option<TimeZone> {
@@ -127,8 +181,10 @@ fn with_pattern<T>(pattern: &str, then: impl FnOnce(&DateTimePattern) -> Option<
 }
 
 fn format_with_pattern(millis: i64, arguments: &[Value], pattern: usize) -> Option<Value> {
-    with_pattern(str_arg(arguments, pattern), |pattern| pattern.format(millis, &time_zone_arg(arguments)?))
-        .map(Value::from)
+    with_pattern(str_arg(arguments, pattern), |pattern| {
+        pattern.format(millis, &time_zone_arg(arguments)?)
+    })
+    .map(Value::from)
 }
 
 fn parse_with_pattern(arguments: &[Value]) -> Option<i64> {
@@ -139,7 +195,10 @@ fn parse_with_pattern(arguments: &[Value]) -> Option<i64> {
 
 /// Adds a number of units to a date or time, or subtracts it if `sign` is negative.
 fn add_time_units(arguments: &[Value], sign: i64) -> Option<Value> {
-    let (unit, count) = (str_arg(arguments, 0), i64_arg(arguments, 1)?.checked_mul(sign)?);
+    let (unit, count) = (
+        str_arg(arguments, 0),
+        i64_arg(arguments, 1)?.checked_mul(sign)?,
+    );
     let months = match unit.trim_end_matches('S') {
         "MONTH" => Some(count),
         "YEAR" => count.checked_mul(12),
@@ -155,10 +214,12 @@ fn add_time_units(arguments: &[Value], sign: i64) -> Option<Value> {
         None => millis.checked_add(count.checked_mul(i64::try_from(time_unit_ms(unit)?).ok()?)?),
     };
     Some(match &arguments[2] {
-        Value::Date(days) => {
-            Value::Date(i32::try_from(later(i64::from(*days) * MS_PER_DAY)?.div_euclid(MS_PER_DAY)).ok()?)
+        Value::Date(days) => Value::Date(
+            i32::try_from(later(i64::from(*days) * MS_PER_DAY)?.div_euclid(MS_PER_DAY)).ok()?,
+        ),
+        Value::Time(millis) => {
+            Value::Time(i32::try_from(later(i64::from(*millis))?.rem_euclid(MS_PER_DAY)).ok()?)
         }
-        Value::Time(millis) => Value::Time(i32::try_from(later(i64::from(*millis))?.rem_euclid(MS_PER_DAY)).ok()?),
         Value::Timestamp(millis) => Value::Timestamp(later(*millis)?),
         _ => return None,
     })

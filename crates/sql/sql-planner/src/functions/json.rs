@@ -12,55 +12,92 @@ pub(super) const JSON_FUNCTIONS: &[Function] = &[
         "the value at a JSON path such as $.items[0].name",
         |a, _| raw_json_to_text(extract_path(str_arg(a, 0), str_arg(a, 1))?),
     ),
-    Function::new("IS_JSON_STRING", "STRING -> BOOLEAN", "whether a string is valid JSON", |a, _| {
-        let mut reader = Reader::new(str_arg(a, 0));
-        Some((reader.skip().is_ok() && reader.is_at_end()).into())
-    }),
-    Function::new("JSON_ARRAY_CONTAINS", "STRING, T -> BOOLEAN", "whether a JSON array contains a value", |a, _| {
-        let of = match &a[1] {
-            Value::Text(_) => Type::String,
-            Value::Boolean(_) => Type::Boolean,
-            Value::Int(_) => Type::Int,
-            Value::BigInt(_) => Type::BigInt,
-            _ => Type::Double,
-        };
-        let mut wanted = String::new();
-        write_value(&a[1], &of, TimeFormat::Numeric, &mut wanted);
-        Some(parse_array_items(str_arg(a, 0))?.iter().any(|item| strip_whitespace(item) == wanted).into())
-    })
+    Function::new(
+        "IS_JSON_STRING",
+        "STRING -> BOOLEAN",
+        "whether a string is valid JSON",
+        |a, _| {
+            let mut reader = Reader::new(str_arg(a, 0));
+            Some((reader.skip().is_ok() && reader.is_at_end()).into())
+        },
+    ),
+    Function::new(
+        "JSON_ARRAY_CONTAINS",
+        "STRING, T -> BOOLEAN",
+        "whether a JSON array contains a value",
+        |a, _| {
+            let of = match &a[1] {
+                Value::Text(_) => Type::String,
+                Value::Boolean(_) => Type::Boolean,
+                Value::Int(_) => Type::Int,
+                Value::BigInt(_) => Type::BigInt,
+                _ => Type::Double,
+            };
+            let mut wanted = String::new();
+            write_value(&a[1], &of, TimeFormat::Numeric, &mut wanted);
+            Some(
+                parse_array_items(str_arg(a, 0))?
+                    .iter()
+                    .any(|item| strip_whitespace(item) == wanted)
+                    .into(),
+            )
+        },
+    )
     .accepting_null(),
-    Function::new("JSON_ARRAY_LENGTH", "STRING -> INT", "the length of a JSON array", |a, _| {
-        Some(Value::Int(parse_array_items(str_arg(a, 0))?.len() as i32))
-    }),
-    Function::new("JSON_ITEMS", "STRING -> ARRAY<STRING>", "the items of an array, each as JSON", |a, _| {
-        Some(
-            parse_array_items(str_arg(a, 0))?
-                .into_iter()
-                .map(|item| Value::from(strip_whitespace(item)))
-                .collect::<Vec<_>>()
-                .into(),
-        )
-    }),
-    Function::new("JSON_KEYS", "STRING -> ARRAY<STRING>", "the keys of a JSON object", |a, _| {
-        Some(
-            parse_object_fields(str_arg(a, 0))?
-                .into_iter()
-                .map(|(name, _)| Value::from(name))
-                .collect::<Vec<_>>()
-                .into(),
-        )
-    }),
+    Function::new(
+        "JSON_ARRAY_LENGTH",
+        "STRING -> INT",
+        "the length of a JSON array",
+        |a, _| Some(Value::Int(parse_array_items(str_arg(a, 0))?.len() as i32)),
+    ),
+    Function::new(
+        "JSON_ITEMS",
+        "STRING -> ARRAY<STRING>",
+        "the items of an array, each as JSON",
+        |a, _| {
+            Some(
+                parse_array_items(str_arg(a, 0))?
+                    .into_iter()
+                    .map(|item| Value::from(strip_whitespace(item)))
+                    .collect::<Vec<_>>()
+                    .into(),
+            )
+        },
+    ),
+    Function::new(
+        "JSON_KEYS",
+        "STRING -> ARRAY<STRING>",
+        "the keys of a JSON object",
+        |a, _| {
+            Some(
+                parse_object_fields(str_arg(a, 0))?
+                    .into_iter()
+                    .map(|(name, _)| Value::from(name))
+                    .collect::<Vec<_>>()
+                    .into(),
+            )
+        },
+    ),
     Function::new(
         "JSON_RECORDS",
         "STRING -> MAP<STRING, STRING>",
         "the keys and values of a JSON object, as a map",
         |a, _| {
             let pair = |(name, raw): (String, &str)| Some((name.into(), raw_json_to_text(raw)?));
-            Some(Value::map(parse_object_fields(str_arg(a, 0))?.into_iter().filter_map(pair)))
+            Some(Value::map(
+                parse_object_fields(str_arg(a, 0))?
+                    .into_iter()
+                    .filter_map(pair),
+            ))
         },
     ),
-    Function::new("JSON_CONCAT", "STRING, STRING.. -> STRING", "concatenates JSON arrays or objects", |a, _| concat(a))
-        .with_size_estimator(total_len),
+    Function::new(
+        "JSON_CONCAT",
+        "STRING, STRING.. -> STRING",
+        "concatenates JSON arrays or objects",
+        |a, _| concat(a),
+    )
+    .with_size_estimator(total_len),
 ];
 
 /// Converts a raw JSON value to text. Strings are unquoted, and `null` yields `None`.
@@ -100,7 +137,9 @@ fn extract_path<'a>(text: &'a str, path: &str) -> Option<&'a str> {
             rest = after;
             found = match index.trim_matches(['\'', '"']) {
                 name if name.len() < index.len() => find_field(found, name)?,
-                index => parse_array_items(found)?.get(index.parse::<usize>().ok()?).copied()?,
+                index => parse_array_items(found)?
+                    .get(index.parse::<usize>().ok()?)
+                    .copied()?,
             };
         } else {
             let after = rest.strip_prefix('.')?;
@@ -113,18 +152,26 @@ fn extract_path<'a>(text: &'a str, path: &str) -> Option<&'a str> {
 }
 
 fn find_field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
-    parse_object_fields(text)?.into_iter().find(|(known, _)| known == name).map(|(_, raw)| raw)
+    parse_object_fields(text)?
+        .into_iter()
+        .find(|(known, _)| known == name)
+        .map(|(_, raw)| raw)
 }
 
 fn concat(arguments: &[Value]) -> Option<Value> {
     let texts: Vec<&str> = arguments.iter().filter_map(Value::as_str).collect();
-    let all_items: Option<Vec<Vec<&str>>> = texts.iter().map(|text| parse_array_items(text)).collect();
+    let all_items: Option<Vec<Vec<&str>>> =
+        texts.iter().map(|text| parse_array_items(text)).collect();
     if let Some(all) = all_items {
         return Some(format!("[{}]", all.concat().join(",")).into());
     }
     let mut merged: Vec<(String, &str)> = Vec::new();
-    for (name, raw) in
-        texts.iter().map(|text| parse_object_fields(text)).collect::<Option<Vec<_>>>()?.into_iter().flatten()
+    for (name, raw) in texts
+        .iter()
+        .map(|text| parse_object_fields(text))
+        .collect::<Option<Vec<_>>>()?
+        .into_iter()
+        .flatten()
     {
         merged.retain(|(known, _)| *known != name);
         merged.push((name, raw));

@@ -12,16 +12,22 @@ pub(super) const MATH_FUNCTIONS: &[Function] = &[
             Value::Int(number) => Value::Int(number.wrapping_abs()),
             Value::BigInt(number) => Value::BigInt(number.wrapping_abs()),
             Value::Double(number) => Value::Double(number.abs()),
-            Value::Decimal(number) => Value::decimal(Decimal { unscaled: number.unscaled.abs(), scale: number.scale }),
+            Value::Decimal(number) => Value::decimal(Decimal {
+                unscaled: number.unscaled.abs(),
+                scale: number.scale,
+            }),
             _ => return None,
         })
     }),
     Function::new("CEIL", "N -> N", "rounds up to a whole number", |a, _| {
         round_to_integer(&a[0], f64::ceil, Rounding::Ceiling)
     }),
-    Function::new("FLOOR", "N -> N", "rounds down to a whole number", |a, _| {
-        round_to_integer(&a[0], f64::floor, Rounding::Floor)
-    }),
+    Function::new(
+        "FLOOR",
+        "N -> N",
+        "rounds down to a whole number",
+        |a, _| round_to_integer(&a[0], f64::floor, Rounding::Floor),
+    ),
     Function::new(
         "ROUND",
         "BIGINT -> BIGINT; DOUBLE -> BIGINT; D -> D; DOUBLE, INT -> DOUBLE; D, INT -> D",
@@ -36,12 +42,25 @@ pub(super) const MATH_FUNCTIONS: &[Function] = &[
     ),
     Function::new("SIGN", "DOUBLE -> INT", "-1, 0 or 1", |a, _| {
         let number = f64_arg(a, 0);
-        Some(Value::Int(i32::from(number > 0.0) - i32::from(number < 0.0)))
+        Some(Value::Int(
+            i32::from(number > 0.0) - i32::from(number < 0.0),
+        ))
     }),
-    Function::new("SQRT", "DOUBLE -> DOUBLE", "the square root", |a, _| Some(f64_arg(a, 0).sqrt().into())),
-    Function::new("CBRT", "DOUBLE -> DOUBLE", "the cube root", |a, _| Some(f64_arg(a, 0).cbrt().into())),
-    Function::new("EXP", "DOUBLE -> DOUBLE", "e raised to the given power", |a, _| Some(f64_arg(a, 0).exp().into())),
-    Function::new("LN", "DOUBLE -> DOUBLE", "the natural logarithm", |a, _| Some(f64_arg(a, 0).ln().into())),
+    Function::new("SQRT", "DOUBLE -> DOUBLE", "the square root", |a, _| {
+        Some(f64_arg(a, 0).sqrt().into())
+    }),
+    Function::new("CBRT", "DOUBLE -> DOUBLE", "the cube root", |a, _| {
+        Some(f64_arg(a, 0).cbrt().into())
+    }),
+    Function::new(
+        "EXP",
+        "DOUBLE -> DOUBLE",
+        "e raised to the given power",
+        |a, _| Some(f64_arg(a, 0).exp().into()),
+    ),
+    Function::new("LN", "DOUBLE -> DOUBLE", "the natural logarithm", |a, _| {
+        Some(f64_arg(a, 0).ln().into())
+    }),
     Function::new(
         "LOG",
         "DOUBLE -> DOUBLE; DOUBLE, DOUBLE -> DOUBLE",
@@ -54,33 +73,76 @@ pub(super) const MATH_FUNCTIONS: &[Function] = &[
         "the first argument raised to the power of the second",
         |a, _| Some(f64_arg(a, 0).powf(f64_arg(a, 1)).into()),
     ),
-    Function::new("PI", "-> DOUBLE", "3.14159..", |_, _| Some(std::f64::consts::PI.into())),
-    Function::new("DEGREES", "DOUBLE -> DOUBLE", "converts radians to degrees", |a, _| {
-        Some(f64_arg(a, 0).to_degrees().into())
+    Function::new("PI", "-> DOUBLE", "3.14159..", |_, _| {
+        Some(std::f64::consts::PI.into())
     }),
-    Function::new("RADIANS", "DOUBLE -> DOUBLE", "converts degrees to radians", |a, _| {
-        Some(f64_arg(a, 0).to_radians().into())
+    Function::new(
+        "DEGREES",
+        "DOUBLE -> DOUBLE",
+        "converts radians to degrees",
+        |a, _| Some(f64_arg(a, 0).to_degrees().into()),
+    ),
+    Function::new(
+        "RADIANS",
+        "DOUBLE -> DOUBLE",
+        "converts degrees to radians",
+        |a, _| Some(f64_arg(a, 0).to_radians().into()),
+    ),
+    Function::new("SIN", "DOUBLE -> DOUBLE", "the sine", |a, _| {
+        Some(f64_arg(a, 0).sin().into())
     }),
-    Function::new("SIN", "DOUBLE -> DOUBLE", "the sine", |a, _| Some(f64_arg(a, 0).sin().into())),
-    Function::new("COS", "DOUBLE -> DOUBLE", "the cosine", |a, _| Some(f64_arg(a, 0).cos().into())),
-    Function::new("TAN", "DOUBLE -> DOUBLE", "the tangent", |a, _| Some(f64_arg(a, 0).tan().into())),
-    Function::new("COT", "DOUBLE -> DOUBLE", "the cotangent", |a, _| Some((1.0 / f64_arg(a, 0).tan()).into())),
-    Function::new("ASIN", "DOUBLE -> DOUBLE", "the inverse sine", |a, _| Some(f64_arg(a, 0).asin().into())),
-    Function::new("ACOS", "DOUBLE -> DOUBLE", "the inverse cosine", |a, _| Some(f64_arg(a, 0).acos().into())),
-    Function::new("ATAN", "DOUBLE -> DOUBLE", "the inverse tangent", |a, _| Some(f64_arg(a, 0).atan().into())),
-    Function::new("ATAN2", "DOUBLE, DOUBLE -> DOUBLE", "the angle of the point (x, y), given y and then x", |a, _| {
-        Some(f64_arg(a, 0).atan2(f64_arg(a, 1)).into())
+    Function::new("COS", "DOUBLE -> DOUBLE", "the cosine", |a, _| {
+        Some(f64_arg(a, 0).cos().into())
     }),
-    Function::new("SINH", "DOUBLE -> DOUBLE", "the hyperbolic sine", |a, _| Some(f64_arg(a, 0).sinh().into())),
-    Function::new("COSH", "DOUBLE -> DOUBLE", "the hyperbolic cosine", |a, _| Some(f64_arg(a, 0).cosh().into())),
-    Function::new("TANH", "DOUBLE -> DOUBLE", "the hyperbolic tangent", |a, _| Some(f64_arg(a, 0).tanh().into())),
-    Function::new("GREATEST", "T, T.. -> T", "the largest value, ignoring NULLs", |a, _| {
-        a.iter().filter(|value| !value.is_null()).max().cloned()
-    })
+    Function::new("TAN", "DOUBLE -> DOUBLE", "the tangent", |a, _| {
+        Some(f64_arg(a, 0).tan().into())
+    }),
+    Function::new("COT", "DOUBLE -> DOUBLE", "the cotangent", |a, _| {
+        Some((1.0 / f64_arg(a, 0).tan()).into())
+    }),
+    Function::new("ASIN", "DOUBLE -> DOUBLE", "the inverse sine", |a, _| {
+        Some(f64_arg(a, 0).asin().into())
+    }),
+    Function::new("ACOS", "DOUBLE -> DOUBLE", "the inverse cosine", |a, _| {
+        Some(f64_arg(a, 0).acos().into())
+    }),
+    Function::new("ATAN", "DOUBLE -> DOUBLE", "the inverse tangent", |a, _| {
+        Some(f64_arg(a, 0).atan().into())
+    }),
+    Function::new(
+        "ATAN2",
+        "DOUBLE, DOUBLE -> DOUBLE",
+        "the angle of the point (x, y), given y and then x",
+        |a, _| Some(f64_arg(a, 0).atan2(f64_arg(a, 1)).into()),
+    ),
+    Function::new("SINH", "DOUBLE -> DOUBLE", "the hyperbolic sine", |a, _| {
+        Some(f64_arg(a, 0).sinh().into())
+    }),
+    Function::new(
+        "COSH",
+        "DOUBLE -> DOUBLE",
+        "the hyperbolic cosine",
+        |a, _| Some(f64_arg(a, 0).cosh().into()),
+    ),
+    Function::new(
+        "TANH",
+        "DOUBLE -> DOUBLE",
+        "the hyperbolic tangent",
+        |a, _| Some(f64_arg(a, 0).tanh().into()),
+    ),
+    Function::new(
+        "GREATEST",
+        "T, T.. -> T",
+        "the largest value, ignoring NULLs",
+        |a, _| a.iter().filter(|value| !value.is_null()).max().cloned(),
+    )
     .accepting_null(),
-    Function::new("LEAST", "T, T.. -> T", "the smallest value, ignoring NULLs", |a, _| {
-        a.iter().filter(|value| !value.is_null()).min().cloned()
-    })
+    Function::new(
+        "LEAST",
+        "T, T.. -> T",
+        "the smallest value, ignoring NULLs",
+        |a, _| a.iter().filter(|value| !value.is_null()).min().cloned(),
+    )
     .accepting_null(),
     Function::new(
         "GEO_DISTANCE",
@@ -94,7 +156,11 @@ pub(super) const MATH_FUNCTIONS: &[Function] = &[
 fn round_to_integer(number: &Value, round: fn(f64) -> f64, rounding: Rounding) -> Option<Value> {
     Some(match number {
         Value::Double(number) => Value::Double(round(*number)),
-        Value::Decimal(number) => Value::decimal(number.with_scale(0, rounding)?.with_scale(number.scale, rounding)?),
+        Value::Decimal(number) => Value::decimal(
+            number
+                .with_scale(0, rounding)?
+                .with_scale(number.scale, rounding)?,
+        ),
         other => other.clone(),
     })
 }
@@ -107,7 +173,11 @@ fn round_to_digits(arguments: &[Value], ty: &Type, rounding: Rounding) -> Option
     if let Value::Double(number) = arguments[0]
         && !number.is_finite()
     {
-        return if arguments.len() > 1 { Some(number.into()) } else { Some(Value::BigInt(number as i64)) };
+        return if arguments.len() > 1 {
+            Some(number.into())
+        } else {
+            Some(Value::BigInt(number as i64))
+        };
     }
     let number = to_decimal(&arguments[0])?;
     // Ties round toward positive infinity, so -1.5 becomes -1.
@@ -119,13 +189,22 @@ fn round_to_digits(arguments: &[Value], ty: &Type, rounding: Rounding) -> Option
         Ok(digits) => number.with_scale(digits.min(number.scale), rounding)?,
         Err(_) => {
             let zeros = u32::try_from(-digits).ok()?;
-            let scaled = Decimal { unscaled: number.unscaled, scale: number.scale + zeros }.with_scale(0, rounding)?;
-            Decimal { unscaled: scaled.unscaled.checked_mul(power_of_ten(zeros)?)?, scale: 0 }
+            let scaled = Decimal {
+                unscaled: number.unscaled,
+                scale: number.scale + zeros,
+            }
+            .with_scale(0, rounding)?;
+            Decimal {
+                unscaled: scaled.unscaled.checked_mul(power_of_ten(zeros)?)?,
+                scale: 0,
+            }
         }
     };
     Some(match ty {
         Type::Double => Value::Double(rounded.to_f64()),
-        Type::Decimal(precision, scale) => Value::decimal(rounded.round_to_type(*precision, *scale)?),
+        Type::Decimal(precision, scale) => {
+            Value::decimal(rounded.round_to_type(*precision, *scale)?)
+        }
         _ => Value::BigInt(rounded.integer_part() as i64),
     })
 }
@@ -135,7 +214,14 @@ fn log(arguments: &[Value], _: &Type) -> Option<Value> {
         1 => return Some(f64_arg(arguments, 0).ln().into()),
         _ => [f64_arg(arguments, 0), f64_arg(arguments, 1)],
     };
-    Some(if base <= 0.0 || base == 1.0 { f64::NAN } else { number.ln() / base.ln() }.into())
+    Some(
+        if base <= 0.0 || base == 1.0 {
+            f64::NAN
+        } else {
+            number.ln() / base.ln()
+        }
+        .into(),
+    )
 }
 
 /// Computes the distance with the haversine formula.
@@ -147,8 +233,10 @@ fn geo_distance(arguments: &[Value], _: &Type) -> Option<Value> {
         unit if unit.starts_with("mi") => 3959.0,
         _ => 6371.0,
     };
-    let [latitude, longitude, to_latitude, to_longitude] = [0, 1, 2, 3].map(|at| f64_arg(arguments, at).to_radians());
+    let [latitude, longitude, to_latitude, to_longitude] =
+        [0, 1, 2, 3].map(|at| f64_arg(arguments, at).to_radians());
     let half = |from: f64, to: f64| ((to - from) / 2.0).sin().powi(2);
-    let part = half(latitude, to_latitude) + half(longitude, to_longitude) * latitude.cos() * to_latitude.cos();
+    let part = half(latitude, to_latitude)
+        + half(longitude, to_longitude) * latitude.cos() * to_latitude.cos();
     Some((radius * 2.0 * part.sqrt().asin()).into())
 }

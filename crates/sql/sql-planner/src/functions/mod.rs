@@ -52,7 +52,9 @@ impl Function {
     /// Returns whether a `NULL` result for these arguments means that the function failed. This is the case for
     /// conversions and date arithmetic. For other functions, `NULL` is an ordinary result, such as "no match".
     pub(crate) fn is_null_a_failure(&self, arguments: &[Value]) -> bool {
-        const PREFIXES: [&str; 8] = ["CONVERT_", "DATE", "ENCODE", "FORMAT_", "FROM_", "PARSE_", "STRINGTO", "TIME"];
+        const PREFIXES: [&str; 8] = [
+            "CONVERT_", "DATE", "ENCODE", "FORMAT_", "FROM_", "PARSE_", "STRINGTO", "TIME",
+        ];
         let is_conversion = PREFIXES.iter().any(|prefix| self.name.starts_with(prefix))
             || self.name.ends_with("_BYTES")
             || self.name == "URL_DECODE_PARAM";
@@ -60,15 +62,25 @@ impl Function {
     }
 
     const fn with_size_estimator(self, result_bytes: fn(&[Value]) -> usize) -> Function {
-        Function { result_bytes, ..self }
+        Function {
+            result_bytes,
+            ..self
+        }
     }
 
     const fn accepting_null(self) -> Function {
-        Function { accepts_null: true, ..self }
+        Function {
+            accepts_null: true,
+            ..self
+        }
     }
 
     const fn into_table_function(self) -> Function {
-        Function { is_table_function: true, accepts_null: true, ..self }
+        Function {
+            is_table_function: true,
+            accepts_null: true,
+            ..self
+        }
     }
 }
 
@@ -97,7 +109,10 @@ pub(crate) const FUNCTIONS_BY_CATEGORY: [&[Function]; 7] = [
 
 /// Looks up a function by name.
 pub(crate) fn find(name: &str) -> Option<&'static Function> {
-    FUNCTIONS_BY_CATEGORY.iter().flat_map(|group| group.iter()).find(|function| function.name == name)
+    FUNCTIONS_BY_CATEGORY
+        .iter()
+        .flat_map(|group| group.iter())
+        .find(|function| function.name == name)
 }
 
 /// Adjusts a call's result type based on its number of arguments. When `ROUND` or `TRUNC` is called on a decimal
@@ -145,7 +160,10 @@ impl Function {
 
 /// Returns a string argument, or an empty string if it is missing.
 fn str_arg(arguments: &[Value], at: usize) -> &str {
-    arguments.get(at).and_then(Value::as_str).unwrap_or_default()
+    arguments
+        .get(at)
+        .and_then(Value::as_str)
+        .unwrap_or_default()
 }
 
 /// Returns the length of a string, bytes or array argument.
@@ -169,5 +187,8 @@ fn i64_arg(arguments: &[Value], at: usize) -> Option<i64> {
 }
 
 fn f64_arg(arguments: &[Value], at: usize) -> f64 {
-    arguments.get(at).and_then(Value::as_f64).unwrap_or(f64::NAN)
+    arguments
+        .get(at)
+        .and_then(Value::as_f64)
+        .unwrap_or(f64::NAN)
 }

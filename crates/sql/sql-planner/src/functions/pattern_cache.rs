@@ -12,7 +12,11 @@ impl<T> PatternCache<T> {
     }
 
     /// Returns the compiled form of `text`, or `None` if `compile` fails.
-    pub(super) fn get(&mut self, text: &str, compile: impl FnOnce(&str) -> Option<T>) -> Option<&T> {
+    pub(super) fn get(
+        &mut self,
+        text: &str,
+        compile: impl FnOnce(&str) -> Option<T>,
+    ) -> Option<&T> {
         if let Some(at) = self.0.iter().position(|(known, _)| known == text) {
             return Some(&self.0[at].1);
         }

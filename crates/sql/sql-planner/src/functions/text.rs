@@ -10,24 +10,54 @@ use regex::Regex;
 use std::cell::RefCell;
 
 pub(super) const TEXT_FUNCTIONS: &[Function] = &[
-    Function::new("LCASE", "STRING -> STRING", "converts to lowercase", |a, _| {
-        Some(str_arg(a, 0).to_lowercase().into())
-    }),
-    Function::new("LOWER", "STRING -> STRING", "converts to lowercase", |a, _| {
-        Some(str_arg(a, 0).to_lowercase().into())
-    }),
-    Function::new("UCASE", "STRING -> STRING", "converts to uppercase", |a, _| {
-        Some(str_arg(a, 0).to_uppercase().into())
-    }),
-    Function::new("UPPER", "STRING -> STRING", "converts to uppercase", |a, _| {
-        Some(str_arg(a, 0).to_uppercase().into())
-    }),
-    Function::new("LENGTH", "STRING -> INT; BYTES -> INT", "the length in characters or bytes", length),
-    Function::new("TRIM", "STRING -> STRING", "removes leading and trailing whitespace", |a, _| {
-        Some(str_arg(a, 0).trim().into())
-    }),
-    Function::new("INITCAP", "STRING -> STRING", "capitalizes each word", |a, _| Some(initcap(str_arg(a, 0)).into())),
-    Function::new("LEN", "STRING -> INT; BYTES -> INT", "the length in characters or bytes", length),
+    Function::new(
+        "LCASE",
+        "STRING -> STRING",
+        "converts to lowercase",
+        |a, _| Some(str_arg(a, 0).to_lowercase().into()),
+    ),
+    Function::new(
+        "LOWER",
+        "STRING -> STRING",
+        "converts to lowercase",
+        |a, _| Some(str_arg(a, 0).to_lowercase().into()),
+    ),
+    Function::new(
+        "UCASE",
+        "STRING -> STRING",
+        "converts to uppercase",
+        |a, _| Some(str_arg(a, 0).to_uppercase().into()),
+    ),
+    Function::new(
+        "UPPER",
+        "STRING -> STRING",
+        "converts to uppercase",
+        |a, _| Some(str_arg(a, 0).to_uppercase().into()),
+    ),
+    Function::new(
+        "LENGTH",
+        "STRING -> INT; BYTES -> INT",
+        "the length in characters or bytes",
+        length,
+    ),
+    Function::new(
+        "TRIM",
+        "STRING -> STRING",
+        "removes leading and trailing whitespace",
+        |a, _| Some(str_arg(a, 0).trim().into()),
+    ),
+    Function::new(
+        "INITCAP",
+        "STRING -> STRING",
+        "capitalizes each word",
+        |a, _| Some(initcap(str_arg(a, 0)).into()),
+    ),
+    Function::new(
+        "LEN",
+        "STRING -> INT; BYTES -> INT",
+        "the length in characters or bytes",
+        length,
+    ),
     Function::new(
         "CONCAT",
         "STRING, STRING.. -> STRING; BYTES, BYTES.. -> BYTES",
@@ -40,7 +70,13 @@ pub(super) const TEXT_FUNCTIONS: &[Function] = &[
         "CONCAT_WS",
         "STRING, STRING, STRING.. -> STRING; BYTES, BYTES, BYTES.. -> BYTES",
         "concatenates the arguments, using the first as the separator",
-        |a, _| if a[0].is_null() { None } else { join(&a[1..], &a[0]) },
+        |a, _| {
+            if a[0].is_null() {
+                None
+            } else {
+                join(&a[1..], &a[0])
+            }
+        },
     )
     .with_size_estimator(|a| total_len(&a[1..]) + arg_len(a, 0) * a.len())
     .accepting_null(),
@@ -56,30 +92,50 @@ pub(super) const TEXT_FUNCTIONS: &[Function] = &[
         "splits at a delimiter",
         split,
     )
-    .with_size_estimator(|a| if arg_len(a, 1) == 0 { arg_len(a, 0) * size_of::<Value>() } else { 0 }),
+    .with_size_estimator(|a| {
+        if arg_len(a, 1) == 0 {
+            arg_len(a, 0) * size_of::<Value>()
+        } else {
+            0
+        }
+    }),
     Function::new(
         "SPLIT_TO_MAP",
         "STRING, STRING, STRING -> MAP<STRING, STRING>",
         "splits into a map, using an entry delimiter and a key-value delimiter",
         split_to_map,
     ),
-    Function::new("REPLACE", "STRING, STRING, STRING -> STRING", "replaces every occurrence of a substring", |a, _| {
-        Some(str_arg(a, 0).replace(str_arg(a, 1), str_arg(a, 2)).into())
-    })
-    .with_size_estimator(|a| str_arg(a, 0).matches(str_arg(a, 1)).count().saturating_mul(arg_len(a, 2))),
+    Function::new(
+        "REPLACE",
+        "STRING, STRING, STRING -> STRING",
+        "replaces every occurrence of a substring",
+        |a, _| Some(str_arg(a, 0).replace(str_arg(a, 1), str_arg(a, 2)).into()),
+    )
+    .with_size_estimator(|a| {
+        str_arg(a, 0)
+            .matches(str_arg(a, 1))
+            .count()
+            .saturating_mul(arg_len(a, 2))
+    }),
     Function::new(
         "INSTR",
         "STRING, STRING, INT?, INT? -> INT",
         "the 1-based position of a substring, with optional start position and occurrence",
         instr,
     ),
-    Function::new("LPAD", "STRING, INT, STRING -> STRING; BYTES, INT, BYTES -> BYTES", "pads on the left", |a, _| {
-        pad(a, true)
-    })
+    Function::new(
+        "LPAD",
+        "STRING, INT, STRING -> STRING; BYTES, INT, BYTES -> BYTES",
+        "pads on the left",
+        |a, _| pad(a, true),
+    )
     .with_size_estimator(padded_len),
-    Function::new("RPAD", "STRING, INT, STRING -> STRING; BYTES, INT, BYTES -> BYTES", "pads on the right", |a, _| {
-        pad(a, false)
-    })
+    Function::new(
+        "RPAD",
+        "STRING, INT, STRING -> STRING; BYTES, INT, BYTES -> BYTES",
+        "pads on the right",
+        |a, _| pad(a, false),
+    )
     .with_size_estimator(padded_len),
     Function::new(
         "CHR",
@@ -92,7 +148,9 @@ pub(super) const TEXT_FUNCTIONS: &[Function] = &[
         "STRING, STRING, STRING.. -> INT",
         "the position of the first argument among the others; 0 if not found",
         |a, _| {
-            let at = a[1..].iter().position(|other| !other.is_null() && *other == a[0]);
+            let at = a[1..]
+                .iter()
+                .position(|other| !other.is_null() && *other == a[0]);
             Some(Value::Int(at.map_or(0, |at| at as i32 + 1)))
         },
     )
@@ -101,34 +159,59 @@ pub(super) const TEXT_FUNCTIONS: &[Function] = &[
         "ELT",
         "INT, STRING, STRING.. -> STRING",
         "the nth of the string arguments, where n is the first argument",
-        |a, _| a.get(usize::try_from(i64_arg(a, 0)?).ok().filter(|at| *at > 0)?).cloned(),
+        |a, _| {
+            a.get(usize::try_from(i64_arg(a, 0)?).ok().filter(|at| *at > 0)?)
+                .cloned()
+        },
     )
     .accepting_null(),
     Function::new(
         "MASK",
         "STRING -> STRING",
         "masks letters with X or x, digits with n and other characters with -",
-        |a, _| Some(str_arg(a, 0).chars().map(mask_char).collect::<String>().into()),
+        |a, _| {
+            Some(
+                str_arg(a, 0)
+                    .chars()
+                    .map(mask_char)
+                    .collect::<String>()
+                    .into(),
+            )
+        },
     ),
-    Function::new("MASK_LEFT", "STRING, INT -> STRING", "masks the first n characters", |a, _| {
-        mask_selected_chars(a, |at, _, n| at < n)
-    }),
-    Function::new("MASK_RIGHT", "STRING, INT -> STRING", "masks the last n characters", |a, _| {
-        mask_selected_chars(a, |at, length, n| at + n >= length)
-    }),
-    Function::new("MASK_KEEP_LEFT", "STRING, INT -> STRING", "masks all but the first n characters", |a, _| {
-        mask_selected_chars(a, |at, _, n| at >= n)
-    }),
-    Function::new("MASK_KEEP_RIGHT", "STRING, INT -> STRING", "masks all but the last n characters", |a, _| {
-        mask_selected_chars(a, |at, length, n| at + n < length)
-    }),
+    Function::new(
+        "MASK_LEFT",
+        "STRING, INT -> STRING",
+        "masks the first n characters",
+        |a, _| mask_selected_chars(a, |at, _, n| at < n),
+    ),
+    Function::new(
+        "MASK_RIGHT",
+        "STRING, INT -> STRING",
+        "masks the last n characters",
+        |a, _| mask_selected_chars(a, |at, length, n| at + n >= length),
+    ),
+    Function::new(
+        "MASK_KEEP_LEFT",
+        "STRING, INT -> STRING",
+        "masks all but the first n characters",
+        |a, _| mask_selected_chars(a, |at, _, n| at >= n),
+    ),
+    Function::new(
+        "MASK_KEEP_RIGHT",
+        "STRING, INT -> STRING",
+        "masks all but the last n characters",
+        |a, _| mask_selected_chars(a, |at, length, n| at + n < length),
+    ),
     Function::new(
         "REGEXP_EXTRACT",
         "STRING, STRING, INT? -> STRING",
         "the first match of a pattern or of one of its groups",
         |a, _| {
             let group = i64_arg(a, 2).unwrap_or(0) as usize;
-            with_regex(str_arg(a, 0), |regex| Some(regex.captures(str_arg(a, 1))?.get(group)?.as_str().into()))
+            with_regex(str_arg(a, 0), |regex| {
+                Some(regex.captures(str_arg(a, 1))?.get(group)?.as_str().into())
+            })
         },
     ),
     Function::new(
@@ -140,14 +223,28 @@ pub(super) const TEXT_FUNCTIONS: &[Function] = &[
             with_regex(str_arg(a, 0), |regex| {
                 let found = regex.captures_iter(str_arg(a, 1));
                 Some(Value::from(
-                    found.map(|found| found.get(group).map(|text| text.as_str()).into()).collect::<Vec<_>>(),
+                    found
+                        .map(|found| found.get(group).map(|text| text.as_str()).into())
+                        .collect::<Vec<_>>(),
                 ))
             })
         },
     ),
-    Function::new("REGEXP_REPLACE", "STRING, STRING, STRING -> STRING", "replaces every match of a pattern", |a, _| {
-        with_regex(str_arg(a, 1), |regex| Some(regex.replace_all(str_arg(a, 0), str_arg(a, 2)).as_ref().into()))
-    })
+    Function::new(
+        "REGEXP_REPLACE",
+        "STRING, STRING, STRING -> STRING",
+        "replaces every match of a pattern",
+        |a, _| {
+            with_regex(str_arg(a, 1), |regex| {
+                Some(
+                    regex
+                        .replace_all(str_arg(a, 0), str_arg(a, 2))
+                        .as_ref()
+                        .into(),
+                )
+            })
+        },
+    )
     .with_size_estimator(max_replaced_len),
     Function::new(
         "REGEXP_SPLIT_TO_ARRAY",
@@ -155,7 +252,12 @@ pub(super) const TEXT_FUNCTIONS: &[Function] = &[
         "splits at each match of a pattern",
         |a, _| {
             with_regex(str_arg(a, 1), |regex| {
-                Some(Value::from(regex.split(str_arg(a, 0)).map(Value::from).collect::<Vec<_>>()))
+                Some(Value::from(
+                    regex
+                        .split(str_arg(a, 0))
+                        .map(Value::from)
+                        .collect::<Vec<_>>(),
+                ))
             })
         },
     ),
@@ -163,38 +265,78 @@ pub(super) const TEXT_FUNCTIONS: &[Function] = &[
         "TO_BYTES",
         "STRING, STRING -> BYTES",
         "decodes a hex, utf8, ascii or base64 string to bytes",
-        |a, _| Some(Value::Bytes(decode_text(str_arg(a, 0), str_arg(a, 1))?.into())),
+        |a, _| {
+            Some(Value::Bytes(
+                decode_text(str_arg(a, 0), str_arg(a, 1))?.into(),
+            ))
+        },
     ),
-    Function::new("FROM_BYTES", "BYTES, STRING -> STRING", "encodes bytes as hex, utf8, ascii or base64", |a, _| {
-        let text = encode_bytes(bytes_arg(a, 0), str_arg(a, 1))?;
-        Some(if str_arg(a, 1).eq_ignore_ascii_case("hex") { text.to_uppercase() } else { text }.into())
-    }),
+    Function::new(
+        "FROM_BYTES",
+        "BYTES, STRING -> STRING",
+        "encodes bytes as hex, utf8, ascii or base64",
+        |a, _| {
+            let text = encode_bytes(bytes_arg(a, 0), str_arg(a, 1))?;
+            Some(
+                if str_arg(a, 1).eq_ignore_ascii_case("hex") {
+                    text.to_uppercase()
+                } else {
+                    text
+                }
+                .into(),
+            )
+        },
+    ),
     Function::new(
         "ENCODE",
         "STRING, STRING, STRING -> STRING",
         "converts between the hex, utf8, ascii and base64 encodings",
-        |a, _| encode_bytes(&decode_text(str_arg(a, 0), str_arg(a, 1))?, str_arg(a, 2)).map(Value::from),
+        |a, _| {
+            encode_bytes(&decode_text(str_arg(a, 0), str_arg(a, 1))?, str_arg(a, 2))
+                .map(Value::from)
+        },
     ),
-    Function::new("INT_FROM_BYTES", "BYTES, STRING? -> INT", "converts four bytes to a number", |a, _| {
-        Some(Value::Int(i32::from_be_bytes(big_endian_bytes(a)?)))
-    }),
-    Function::new("BIGINT_FROM_BYTES", "BYTES, STRING? -> BIGINT", "converts eight bytes to a number", |a, _| {
-        Some(Value::BigInt(i64::from_be_bytes(big_endian_bytes(a)?)))
-    }),
-    Function::new("DOUBLE_FROM_BYTES", "BYTES, STRING? -> DOUBLE", "converts eight bytes to a number", |a, _| {
-        Some(Value::Double(f64::from_be_bytes(big_endian_bytes(a)?)))
-    }),
-    Function::new("MD5", "STRING -> STRING", "the MD5 digest as hexadecimal digits", |a, _| {
-        Some(encode_hex(&md5(str_arg(a, 0).as_bytes())).into())
-    }),
+    Function::new(
+        "INT_FROM_BYTES",
+        "BYTES, STRING? -> INT",
+        "converts four bytes to a number",
+        |a, _| Some(Value::Int(i32::from_be_bytes(big_endian_bytes(a)?))),
+    ),
+    Function::new(
+        "BIGINT_FROM_BYTES",
+        "BYTES, STRING? -> BIGINT",
+        "converts eight bytes to a number",
+        |a, _| Some(Value::BigInt(i64::from_be_bytes(big_endian_bytes(a)?))),
+    ),
+    Function::new(
+        "DOUBLE_FROM_BYTES",
+        "BYTES, STRING? -> DOUBLE",
+        "converts eight bytes to a number",
+        |a, _| Some(Value::Double(f64::from_be_bytes(big_endian_bytes(a)?))),
+    ),
+    Function::new(
+        "MD5",
+        "STRING -> STRING",
+        "the MD5 digest as hexadecimal digits",
+        |a, _| Some(encode_hex(&md5(str_arg(a, 0).as_bytes())).into()),
+    ),
     Function::new(
         "ARRAY_JOIN",
         "ARRAY<T>, STRING? -> STRING",
         "joins the elements into a string with a delimiter (default: comma)",
         |a, _| {
-            let Value::Array(items) = &a[0] else { return None };
+            let Value::Array(items) = &a[0] else {
+                return None;
+            };
             let between = if a.len() > 1 { str_arg(a, 1) } else { "," };
-            Some(items.iter().map(|item| format_value(item, &Type::Null)).collect::<Vec<_>>().join(between).into())
+            Some(
+                items
+                    .iter()
+                    .map(|item| format_value(item, &Type::Null))
+                    .collect::<Vec<_>>()
+                    .join(between)
+                    .into(),
+            )
         },
     )
     .with_size_estimator(|a| arg_len(a, 0).saturating_mul(arg_len(a, 1)))
@@ -229,8 +371,15 @@ fn length(arguments: &[Value], _: &Type) -> Option<Value> {
 fn join(parts: &[Value], between: &Value) -> Option<Value> {
     let set: Vec<&Value> = parts.iter().filter(|part| !part.is_null()).collect();
     if let Some(Value::Bytes(_)) = set.first() {
-        let parts: Vec<&[u8]> = set.iter().map(|part| bytes_arg(std::slice::from_ref(part), 0)).collect();
-        return Some(Value::Bytes(parts.join(bytes_arg(std::slice::from_ref(between), 0)).into()));
+        let parts: Vec<&[u8]> = set
+            .iter()
+            .map(|part| bytes_arg(std::slice::from_ref(part), 0))
+            .collect();
+        return Some(Value::Bytes(
+            parts
+                .join(bytes_arg(std::slice::from_ref(between), 0))
+                .into(),
+        ));
     }
     let parts: Vec<&str> = set.iter().filter_map(|part| part.as_str()).collect();
     Some(parts.join(between.as_str().unwrap_or_default()).into())
@@ -239,7 +388,11 @@ fn join(parts: &[Value], between: &Value) -> Option<Value> {
 /// Converts the position and length arguments to a range. The position is 1-based, or counts from the end if negative.
 fn substring_range(arguments: &[Value], length: usize) -> Option<std::ops::Range<usize>> {
     let (position, length) = (i64_arg(arguments, 1)?, length as i64);
-    let start = if position < 0 { (length + position).max(0) } else { (position - 1).clamp(0, length) };
+    let start = if position < 0 {
+        (length + position).max(0)
+    } else {
+        (position - 1).clamp(0, length)
+    };
     let end = match arguments.get(2) {
         Some(count) => (start + count.as_i64()?.max(0)).min(length),
         None => length,
@@ -249,14 +402,22 @@ fn substring_range(arguments: &[Value], length: usize) -> Option<std::ops::Range
 
 fn substring(arguments: &[Value], _: &Type) -> Option<Value> {
     if let Value::Bytes(bytes) = &arguments[0] {
-        return Some(Value::Bytes(bytes[substring_range(arguments, bytes.len())?].into()));
+        return Some(Value::Bytes(
+            bytes[substring_range(arguments, bytes.len())?].into(),
+        ));
     }
     let text = arguments[0].as_str()?;
     if text.is_ascii() {
         return Some(text[substring_range(arguments, text.len())?].into());
     }
     let range = substring_range(arguments, text.chars().count())?;
-    Some(text.chars().skip(range.start).take(range.len()).collect::<String>().into())
+    Some(
+        text.chars()
+            .skip(range.start)
+            .take(range.len())
+            .collect::<String>()
+            .into(),
+    )
 }
 
 fn split(arguments: &[Value], _: &Type) -> Option<Value> {
@@ -280,14 +441,21 @@ fn split(arguments: &[Value], _: &Type) -> Option<Value> {
     }
     let (text, delimiter) = (str_arg(arguments, 0), str_arg(arguments, 1));
     Some(Value::from(match delimiter {
-        "" if !text.is_empty() => text.chars().map(|ch| ch.to_string().into()).collect::<Vec<Value>>(),
+        "" if !text.is_empty() => text
+            .chars()
+            .map(|ch| ch.to_string().into())
+            .collect::<Vec<Value>>(),
         "" => vec!["".into()],
         delimiter => text.split(delimiter).map(Value::from).collect(),
     }))
 }
 
 fn split_to_map(arguments: &[Value], _: &Type) -> Option<Value> {
-    let (text, entries, pair) = (str_arg(arguments, 0), str_arg(arguments, 1), str_arg(arguments, 2));
+    let (text, entries, pair) = (
+        str_arg(arguments, 0),
+        str_arg(arguments, 1),
+        str_arg(arguments, 2),
+    );
     if entries.is_empty() || pair.is_empty() {
         return None;
     }
@@ -302,51 +470,88 @@ fn instr(arguments: &[Value], _: &Type) -> Option<Value> {
     let text: Vec<char> = str_arg(arguments, 0).chars().collect();
     let target: Vec<char> = str_arg(arguments, 1).chars().collect();
     let position = i64_arg(arguments, 2).unwrap_or(1);
-    let times = usize::try_from(i64_arg(arguments, 3).unwrap_or(1)).ok().filter(|times| *times > 0)?;
-    let found = (0..=text.len().saturating_sub(target.len())).filter(|at| text[*at..].starts_with(&target));
+    let times = usize::try_from(i64_arg(arguments, 3).unwrap_or(1))
+        .ok()
+        .filter(|times| *times > 0)?;
+    let found =
+        (0..=text.len().saturating_sub(target.len())).filter(|at| text[*at..].starts_with(&target));
     let at = match position {
         0 => None,
         1.. => found.filter(|at| *at as i64 >= position - 1).nth(times - 1),
-        _ => found.rev().filter(|at| *at as i64 <= text.len() as i64 + position).nth(times - 1),
+        _ => found
+            .rev()
+            .filter(|at| *at as i64 <= text.len() as i64 + position)
+            .nth(times - 1),
     };
     Some(Value::Int(at.map_or(0, |at| at as i32 + 1)))
 }
 
 fn padded_len(arguments: &[Value]) -> usize {
-    i64_arg(arguments, 1).and_then(|target| usize::try_from(target).ok()).unwrap_or(0)
+    i64_arg(arguments, 1)
+        .and_then(|target| usize::try_from(target).ok())
+        .unwrap_or(0)
 }
 
 /// Returns an upper bound on the number of bytes that `REGEXP_REPLACE` inserts. Assumes that each group reference such
 /// as `$1` inserts the entire match.
 fn max_replaced_len(arguments: &[Value]) -> usize {
     let (text, replacement) = (str_arg(arguments, 0), str_arg(arguments, 2));
-    let matches = with_regex(str_arg(arguments, 1), |regex| Some(regex.find_iter(text).count())).unwrap_or(0);
-    let references = if matches == 0 { 0 } else { replacement.matches('$').count() };
-    matches.saturating_mul(replacement.len()).saturating_add(references.saturating_mul(text.len()))
+    let matches = with_regex(str_arg(arguments, 1), |regex| {
+        Some(regex.find_iter(text).count())
+    })
+    .unwrap_or(0);
+    let references = if matches == 0 {
+        0
+    } else {
+        replacement.matches('$').count()
+    };
+    matches
+        .saturating_mul(replacement.len())
+        .saturating_add(references.saturating_mul(text.len()))
 }
 
 fn pad(arguments: &[Value], is_left: bool) -> Option<Value> {
     let target = usize::try_from(i64_arg(arguments, 1)?).ok()?;
-    fn pad_to_length<T: Copy>(items: &[T], target: usize, with: &[T], is_left: bool) -> Option<Vec<T>> {
+    fn pad_to_length<T: Copy>(
+        items: &[T],
+        target: usize,
+        with: &[T],
+        is_left: bool,
+    ) -> Option<Vec<T>> {
         let missing = target.saturating_sub(items.len());
         if with.is_empty() {
             return None;
         }
         let more = with.iter().copied().cycle().take(missing);
         let prefix = items.iter().copied().take(target);
-        Some(if is_left { more.chain(prefix).collect() } else { prefix.chain(more).collect() })
+        Some(if is_left {
+            more.chain(prefix).collect()
+        } else {
+            prefix.chain(more).collect()
+        })
     }
     if let (Value::Bytes(bytes), Value::Bytes(with)) = (&arguments[0], &arguments[2]) {
-        return Some(Value::Bytes(pad_to_length(bytes, target, with, is_left)?.into()));
+        return Some(Value::Bytes(
+            pad_to_length(bytes, target, with, is_left)?.into(),
+        ));
     }
     let chars = |at: usize| str_arg(arguments, at).chars().collect::<Vec<char>>();
-    Some(pad_to_length(&chars(0), target, &chars(2), is_left)?.into_iter().collect::<String>().into())
+    Some(
+        pad_to_length(&chars(0), target, &chars(2), is_left)?
+            .into_iter()
+            .collect::<String>()
+            .into(),
+    )
 }
 
 fn initcap(text: &str) -> String {
     let mut is_start = true;
     let ch = |ch: char| {
-        let cased = if is_start { ch.to_uppercase().to_string() } else { ch.to_lowercase().to_string() };
+        let cased = if is_start {
+            ch.to_uppercase().to_string()
+        } else {
+            ch.to_lowercase().to_string()
+        };
         is_start = ch.is_whitespace();
         cased
     };
@@ -355,10 +560,16 @@ fn initcap(text: &str) -> String {
 
 fn chr(arguments: &[Value], _: &Type) -> Option<Value> {
     if let Some(number) = i64_arg(arguments, 0) {
-        return Some(char::from_u32(u32::try_from(number).ok()?)?.to_string().into());
+        return Some(
+            char::from_u32(u32::try_from(number).ok()?)?
+                .to_string()
+                .into(),
+        );
     }
     let units = str_arg(arguments, 0).strip_prefix("\\u")?.split("\\u");
-    let units = units.map(|digits| u16::from_str_radix(digits, 16).ok()).collect::<Option<Vec<u16>>>()?;
+    let units = units
+        .map(|digits| u16::from_str_radix(digits, 16).ok())
+        .collect::<Option<Vec<u16>>>()?;
     Some(String::from_utf16(&units).ok()?.into())
 }
 
@@ -371,10 +582,22 @@ fn mask_char(ch: char) -> char {
     }
 }
 
-fn mask_selected_chars(arguments: &[Value], is_masked: impl Fn(usize, usize, usize) -> bool) -> Option<Value> {
-    let (text, count) = (str_arg(arguments, 0), usize::try_from(i64_arg(arguments, 1)?).ok()?);
+fn mask_selected_chars(
+    arguments: &[Value],
+    is_masked: impl Fn(usize, usize, usize) -> bool,
+) -> Option<Value> {
+    let (text, count) = (
+        str_arg(arguments, 0),
+        usize::try_from(i64_arg(arguments, 1)?).ok()?,
+    );
     let length = text.chars().count();
-    let ch = |(at, ch): (usize, char)| if is_masked(at, length, count) { mask_char(ch) } else { ch };
+    let ch = |(at, ch): (usize, char)| {
+        if is_masked(at, length, count) {
+            mask_char(ch)
+        } else {
+            ch
+        }
+    };
     Some(text.chars().enumerate().map(ch).collect::<String>().into())
 }
 
@@ -390,7 +613,11 @@ fn decode_text(text: &str, encoding: &str) -> Option<Vec<u8>> {
     match encoding.to_ascii_lowercase().as_str() {
         "hex" => decode_hex(text),
         "utf8" => Some(text.as_bytes().to_vec()),
-        "ascii" => Some(text.chars().map(|ch| if ch.is_ascii() { ch as u8 } else { b'?' }).collect()),
+        "ascii" => Some(
+            text.chars()
+                .map(|ch| if ch.is_ascii() { ch as u8 } else { b'?' })
+                .collect(),
+        ),
         "base64" => read_base64(text),
         _ => None,
     }
@@ -400,9 +627,18 @@ fn encode_bytes(bytes: &[u8], encoding: &str) -> Option<String> {
     match encoding.to_ascii_lowercase().as_str() {
         "hex" => Some(encode_hex(bytes)),
         "utf8" => Some(String::from_utf8_lossy(bytes).into_owned()),
-        "ascii" => {
-            Some(bytes.iter().map(|byte| if byte.is_ascii() { char::from(*byte) } else { '\u{fffd}' }).collect())
-        }
+        "ascii" => Some(
+            bytes
+                .iter()
+                .map(|byte| {
+                    if byte.is_ascii() {
+                        char::from(*byte)
+                    } else {
+                        '\u{fffd}'
+                    }
+                })
+                .collect(),
+        ),
         "base64" => Some(encode_base64(bytes)),
         _ => None,
     }

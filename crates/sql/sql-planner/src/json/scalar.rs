@@ -17,7 +17,9 @@ pub(super) fn from_integer(number: i64, ty: &Type) -> Option<Value> {
         Type::BigInt => Some(Value::BigInt(number)),
         Type::Int => i32::try_from(number).ok().map(Value::Int),
         Type::Date => i32::try_from(number).ok().map(Value::Date),
-        Type::Time => (0..MS_PER_DAY).contains(&number).then_some(Value::Time(number as i32)),
+        Type::Time => (0..MS_PER_DAY)
+            .contains(&number)
+            .then_some(Value::Time(number as i32)),
         // Bounded queries represent timestamps in microseconds.
         Type::Timestamp => number.checked_mul(1000).map(|_| Value::Timestamp(number)),
         _ => None,
@@ -48,9 +50,18 @@ fn parse_timestamp(text: &str) -> Option<i64> {
         None if pieces.time_zone_annotation().is_some() => return None,
         None => 0,
     };
-    Some(epoch_ms(pieces.date(), pieces.time().unwrap_or(Time::midnight()))? - i64::from(offset_s) * 1000)
+    Some(
+        epoch_ms(pieces.date(), pieces.time().unwrap_or(Time::midnight()))?
+            - i64::from(offset_s) * 1000,
+    )
 }
 
 fn epoch_ms(date: Date, time: Time) -> Option<i64> {
-    i64::try_from(date.to_datetime(time).duration_since(EPOCH).as_nanos().div_euclid(1_000_000)).ok()
+    i64::try_from(
+        date.to_datetime(time)
+            .duration_since(EPOCH)
+            .as_nanos()
+            .div_euclid(1_000_000),
+    )
+    .ok()
 }

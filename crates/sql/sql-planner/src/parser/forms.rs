@@ -5,31 +5,50 @@ const FORMS: [(&[&str], &str); 12] = [
     (&["CREATE", "MATERIALIZED"], VIEW),
     (&["CREATE", "OR", "REPLACE", "MATERIALIZED"], VIEW),
     (&["CREATE", "VIEW"], VIEW),
-    (&["CREATE", "TYPE"], "CREATE TYPE [IF NOT EXISTS] name AS type"),
+    (
+        &["CREATE", "TYPE"],
+        "CREATE TYPE [IF NOT EXISTS] name AS type",
+    ),
     (
         &["CREATE"],
         "CREATE [OR REPLACE] {STREAM | TABLE} [IF NOT EXISTS] name [(column type [[PRIMARY] KEY], ..)] \
          [WITH (option = 'value', ..)] [AS SELECT ..]",
     ),
-    (&["DROP"], "DROP {STREAM | TABLE | MATERIALIZED VIEW | TYPE} [IF EXISTS] name [DELETE TOPIC]"),
-    (&["ALTER"], "ALTER {STREAM | TABLE} name ADD [COLUMN] column type, .."),
-    (&["INSERT"], "INSERT INTO name {[(column, ..)] VALUES (value, ..) | SELECT ..}"),
+    (
+        &["DROP"],
+        "DROP {STREAM | TABLE | MATERIALIZED VIEW | TYPE} [IF EXISTS] name [DELETE TOPIC]",
+    ),
+    (
+        &["ALTER"],
+        "ALTER {STREAM | TABLE} name ADD [COLUMN] column type, ..",
+    ),
+    (
+        &["INSERT"],
+        "INSERT INTO name {[(column, ..)] VALUES (value, ..) | SELECT ..}",
+    ),
     (&["WITH"], "WITH name AS (SELECT ..), .. SELECT .."),
     (&["SET"], "SET 'name' = 'value'"),
     (&["DEFINE"], "DEFINE name = 'value'"),
     (&["PRINT"], "PRINT topic [FROM BEGINNING] [LIMIT n]"),
 ];
 
-const VIEW: &str = "CREATE MATERIALIZED VIEW [IF NOT EXISTS] name [WITH (option = 'value', ..)] AS SELECT ..";
+const VIEW: &str =
+    "CREATE MATERIALIZED VIEW [IF NOT EXISTS] name [WITH (option = 'value', ..)] AS SELECT ..";
 
 const SELECT: &str = "SELECT value [AS name], .. FROM source [[LEFT | RIGHT | FULL] JOIN source [WITHIN n unit] ON ..] \
                       [WINDOW ..] [WHERE ..] [GROUP BY ..] [HAVING ..] [EMIT CHANGES] [LIMIT n]";
 
 /// Returns the form of a statement, or that of `SELECT` if the parser has reached a query. `starts_with` tests whether
 /// the statement starts with the given words.
-pub(super) fn supported_form(starts_with: impl Fn(&[&str]) -> bool, has_reached_query: bool) -> Option<&'static str> {
+pub(super) fn supported_form(
+    starts_with: impl Fn(&[&str]) -> bool,
+    has_reached_query: bool,
+) -> Option<&'static str> {
     if has_reached_query {
         return Some(SELECT);
     }
-    FORMS.into_iter().find(|&(words, _)| starts_with(words)).map(|(_, form)| form)
+    FORMS
+        .into_iter()
+        .find(|&(words, _)| starts_with(words))
+        .map(|(_, form)| form)
 }

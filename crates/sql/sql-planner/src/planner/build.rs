@@ -16,8 +16,8 @@ use crate::value::{Row, Value};
 use std::sync::Arc;
 use std::time::Duration;
 use streams_dsl::{
-    EmitStrategy, JoinWindows, KGroupedStream, KStream, KTable, SessionWindows, StreamsBuilder, TaskError, TimeWindows,
-    WindowIndex, Windowed,
+    EmitStrategy, JoinWindows, KGroupedStream, KStream, KTable, SessionWindows, StreamsBuilder,
+    TaskError, TimeWindows, WindowIndex, Windowed,
 };
 use types::Timestamp;
 
@@ -53,9 +53,9 @@ impl StreamOrTable {
     /// Keeps the rows for which `test` is true.
     fn filter(self, test: Option<Expr>) -> StreamOrTable {
         match (self, test) {
-            (StreamOrTable::Events(events), Some(test)) => {
-                StreamOrTable::Events(events.filter(move |_, row| row.as_ref().is_some_and(|row| test.is_true(&row.0))))
-            }
+            (StreamOrTable::Events(events), Some(test)) => StreamOrTable::Events(
+                events.filter(move |_, row| row.as_ref().is_some_and(|row| test.is_true(&row.0))),
+            ),
             (StreamOrTable::Rows(rows), Some(test)) => {
                 StreamOrTable::Rows(rows.filter(move |_, row| test.is_true(&row.0)))
             }
@@ -122,10 +122,20 @@ pub(crate) fn add_plan_to_topology(
 ) {
     if partitioning != Partitioning::Assumed {
         let topics = plan.relation.topics().into_iter();
-        topology.track_event_time(topics.filter(|topic| !plan.relation.is_triggered_by_topic(topic)).collect());
+        topology.track_event_time(
+            topics
+                .filter(|topic| !plan.relation.is_triggered_by_topic(topic))
+                .collect(),
+        );
     }
-    match (PlanTopologyBuilder { topology, stores: 0, is_inside_join: false, partitioning, has_stream_join: false })
-        .build_plan(plan)
+    match (PlanTopologyBuilder {
+        topology,
+        stores: 0,
+        is_inside_join: false,
+        partitioning,
+        has_stream_join: false,
+    })
+    .build_plan(plan)
     {
         ResultRows::StreamOrTable(StreamOrTable::Events(events)) => end.consume(&events),
         ResultRows::StreamOrTable(StreamOrTable::Rows(rows)) => end.consume(&rows.to_stream()),
@@ -144,17 +154,28 @@ fn apply_table_functions(events: &RowStream, makers: Vec<Expr>, width: usize) ->
             .iter()
             .map(|maker| match maker.kind {
                 crate::expr::ExprKind::Call(function, ref arguments) => {
-                    let arguments: Vec<Value> = arguments.iter().map(|argument| argument.eval_or_null(&row)).collect();
+                    let arguments: Vec<Value> = arguments
+                        .iter()
+                        .map(|argument| argument.eval_or_null(&row))
+                        .collect();
                     (function.eval)(&arguments, &maker.ty).unwrap_or_default()
                 }
                 _ => Value::Null,
             })
             .collect();
-        let items = |array: &Value| if let Value::Array(items) = array { items.to_vec() } else { Vec::new() };
+        let items = |array: &Value| {
+            if let Value::Array(items) = array {
+                items.to_vec()
+            } else {
+                Vec::new()
+            }
+        };
         let arrays: Vec<Vec<Value>> = arrays.iter().map(items).collect();
         let longest = arrays.iter().map(Vec::len).max().unwrap_or(0);
         let output = move |at: usize| {
-            let items = arrays.iter().map(|items| items.get(at).cloned().unwrap_or_default());
+            let items = arrays
+                .iter()
+                .map(|items| items.get(at).cloned().unwrap_or_default());
             let mut output = row.clone();
             output.resize(width, Value::Null);
             output.extend(items);
@@ -171,14 +192,27 @@ fn unreadable(reason: String) -> TaskError {
 
 /// Rejects a record that is too large to be decoded, because a row needs many times the memory of its record.
 fn check_record_size(raw: &streams_dsl::RawEvent<'_>) -> Result<(), TaskError> {
-    let (size, limit) = (raw.key.map_or(0, <[u8]>::len) + raw.value.map_or(0, <[u8]>::len), RECORD_BYTES_MAX);
-    if size > limit { Err(unreadable(format!("the record has {size} bytes; the limit is {limit}"))) } else { Ok(()) }
+    let (size, limit) = (
+        raw.key.map_or(0, <[u8]>::len) + raw.value.map_or(0, <[u8]>::len),
+        RECORD_BYTES_MAX,
+    );
+    if size > limit {
+        Err(unreadable(format!(
+            "the record has {size} bytes; the limit is {limit}"
+        )))
+    } else {
+        Ok(())
+    }
 }
 
 /// Evaluates and serializes a key. Returns `None` if any part is `NULL`.
 fn eval_key(key: &SerdeLayout, by: &[Expr], row: &[Value]) -> Option<SerializedKey> {
     let parts: Vec<Value> = by.iter().map(|one| one.eval_or_null(row)).collect();
-    if parts.iter().any(Value::is_null) { None } else { key.encode_without_schema(&parts) }
+    if parts.iter().any(Value::is_null) {
+        None
+    } else {
+        key.encode_without_schema(&parts)
+    }
 }
 
 impl PlanTopologyBuilder<'_> {
@@ -196,11 +230,13 @@ impl PlanTopologyBuilder<'_> {
     }
 
     fn build_plan(&mut self, plan: &Plan) -> ResultRows {
-        let flow = self.build_relation(&plan.relation).filter(plan.filter.clone());
+        let flow = self
+            .build_relation(&plan.relation)
+            .filter(plan.filter.clone());
         let flow = match flow {
-            StreamOrTable::Events(events) if !plan.rows.is_empty() => {
-                StreamOrTable::Events(apply_table_functions(&events, plan.rows.clone(), plan.relation.columns.len()))
-            }
+            StreamOrTable::Events(events) if !plan.rows.is_empty() => StreamOrTable::Events(
+                apply_table_functions(&events, plan.rows.clone(), plan.relation.columns.len()),
+            ),
             flow => flow,
         };
         match (&plan.group, flow) {
@@ -216,7 +252,12 @@ impl PlanTopologyBuilder<'_> {
     /// Builds a subquery and projects its selected columns.
     fn build_projected_query(&mut self, plan: &Plan) -> StreamOrTable {
         let columns = plan.output_exprs.clone();
-        let selected = move |row: &Row| Row(columns.iter().map(|column| column.eval_or_null(&row.0)).collect());
+        let selected = move |row: &Row| {
+            Row(columns
+                .iter()
+                .map(|column| column.eval_or_null(&row.0))
+                .collect())
+        };
         match (self.build_plan(plan), plan.windowing()) {
             (ResultRows::StreamOrTable(StreamOrTable::Events(events)), _) => {
                 StreamOrTable::Events(events.map_values(move |_, row| row.as_ref().map(&selected)))
@@ -227,7 +268,8 @@ impl PlanTopologyBuilder<'_> {
             (ResultRows::Windows(rows), windowing) => {
                 let windowing = windowing.expect("windowed results should have a window type");
                 let bare = rows.to_stream().map(move |bounded, row: &Option<Row>| {
-                    let key = bounded.map(|one| append_window(one.key.clone(), windowing, (one.start, one.end)));
+                    let key = bounded
+                        .map(|one| append_window(one.key.clone(), windowing, (one.start, one.end)));
                     (key, row.as_ref().map(&selected))
                 });
                 StreamOrTable::Rows(bare.to_table(self.next_store_name("windows")))
@@ -256,11 +298,18 @@ impl PlanTopologyBuilder<'_> {
     /// Returns the decoded records of a stream or table.
     fn read_source(&self, source: &Arc<Source>, used: &[bool]) -> RowStream {
         let reader = SourceReader::new(source.clone(), used.to_vec());
-        let topic = self.topology.stream::<Vec<u8>, Option<Vec<u8>>>(&source.topic);
+        let topic = self
+            .topology
+            .stream::<Vec<u8>, Option<Vec<u8>>>(&source.topic);
         topic.try_decode(move |raw| {
             check_record_size(raw)?;
-            reader.fetch_schemas(raw).map_err(|error| TaskError::Unavailable(error.into()))?;
-            reader.read(raw).map(Some).ok_or_else(|| unreadable(reader.unreadable_reason(raw.key, raw.value)))
+            reader
+                .fetch_schemas(raw)
+                .map_err(|error| TaskError::Unavailable(error.into()))?;
+            reader
+                .read(raw)
+                .map(Some)
+                .ok_or_else(|| unreadable(reader.unreadable_reason(raw.key, raw.value)))
         })
     }
 
@@ -269,7 +318,10 @@ impl PlanTopologyBuilder<'_> {
         // Repartition before the join. The source topic is partitioned by key bytes that include a schema ID, while the
         // other side of the join is partitioned by the JSON form of the key, so equal keys can be in different
         // partitions. Calling `select_key` makes the streams library repartition the records.
-        if self.is_inside_join && source.key_column_count() > 0 && matches!(source.key.format, Format::SchemaBased(_)) {
+        if self.is_inside_join
+            && source.key_column_count() > 0
+            && matches!(source.key.format, Format::SchemaBased(_))
+        {
             events = events.select_key(|key, _| key.cloned());
         }
         if source.is_table {
@@ -286,7 +338,12 @@ impl PlanTopologyBuilder<'_> {
         let StreamOrTable::Rows(rows) = self.build_relation(windows) else {
             unreachable!("LATEST applies only to tables")
         };
-        let index_of = |name: &str| windows.columns.iter().position(|column| column.name == name);
+        let index_of = |name: &str| {
+            windows
+                .columns
+                .iter()
+                .position(|column| column.name == name)
+        };
         let (time, start) = index_of(PSEUDO_COLUMNS[0])
             .zip(index_of(PSEUDO_COLUMNS[3]))
             .expect("windowed rows should have both pseudocolumns");
@@ -304,16 +361,23 @@ impl PlanTopologyBuilder<'_> {
             Some(row) if known.0.is_empty() || row.0[start] >= known.0[start] => row.clone(),
             _ => known,
         };
-        let newest = by_key.group_by_key().aggregate(Row::default, newest, self.next_store_name("latest"));
+        let newest =
+            by_key
+                .group_by_key()
+                .aggregate(Row::default, newest, self.next_store_name("latest"));
         // Drop deleted rows, which have a `NULL` timestamp. The timestamp column can also be missing entirely, because
         // on the first update of a key the filter sees the aggregate's initial value, which is an empty row.
-        StreamOrTable::Rows(newest.filter(move |_, row| row.0.get(time).is_some_and(|time| !time.is_null())))
+        StreamOrTable::Rows(
+            newest.filter(move |_, row| row.0.get(time).is_some_and(|time| !time.is_null())),
+        )
     }
 
     /// Builds one side of a join, partitioned by the join key.
     fn build_join_side(&mut self, join: &JoinedRelation, side: usize) -> StreamOrTable {
         match self.build_keyed_join_side(join, side) {
-            StreamOrTable::Events(events) => StreamOrTable::Events(self.partition_join_side(events, join)),
+            StreamOrTable::Events(events) => {
+                StreamOrTable::Events(self.partition_join_side(events, join))
+            }
             rows @ StreamOrTable::Rows(_) => rows,
         }
     }
@@ -327,9 +391,9 @@ impl PlanTopologyBuilder<'_> {
         }
         let (key, by) = (join.key.clone(), join.join_key_exprs[side].clone());
         match flow {
-            StreamOrTable::Events(events) => {
-                StreamOrTable::Events(events.select_key(move |_, row| eval_key(&key, &by, &row.as_ref()?.0)))
-            }
+            StreamOrTable::Events(events) => StreamOrTable::Events(
+                events.select_key(move |_, row| eval_key(&key, &by, &row.as_ref()?.0)),
+            ),
             StreamOrTable::Rows(rows) => {
                 // A tombstone has no row to evaluate, so its join key is computed from the columns decoded from its
                 // record key.
@@ -349,7 +413,11 @@ impl PlanTopologyBuilder<'_> {
 
     fn build_join(&mut self, join: &JoinedRelation) -> StreamOrTable {
         let widths = [join.left.columns.len(), join.right.columns.len()];
-        let own_key = if join.has_synthetic_key { join.join_key_exprs.clone() } else { Default::default() };
+        let own_key = if join.has_synthetic_key {
+            join.join_key_exprs.clone()
+        } else {
+            Default::default()
+        };
         let both = move |left: Option<&Row>, right: Option<&Row>| {
             let mut row = Vec::with_capacity(widths[0] + widths[1] + own_key[0].len());
             // Pad each side to its full width with `NULL`, because a side's row is empty if the query uses none of its
@@ -373,52 +441,79 @@ impl PlanTopologyBuilder<'_> {
         let both = move |left: Option<&Row>, right: Option<&Row>| {
             let row = both(left, right);
             match (&also, kind) {
-                (Some(also), JoinKind::Left) if right.is_some() && !also.is_true(&row.0) => both(left, None),
-                (Some(also), JoinKind::Right) if left.is_some() && !also.is_true(&row.0) => both(None, right),
+                (Some(also), JoinKind::Left) if right.is_some() && !also.is_true(&row.0) => {
+                    both(left, None)
+                }
+                (Some(also), JoinKind::Right) if left.is_some() && !also.is_true(&row.0) => {
+                    both(None, right)
+                }
                 _ => row,
             }
         };
-        let joined = match self
-            .build_join_sides(|builder| (builder.build_join_side(join, 0), builder.build_join_side(join, 1)))
-        {
+        let joined = match self.build_join_sides(|builder| {
+            (
+                builder.build_join_side(join, 0),
+                builder.build_join_side(join, 1),
+            )
+        }) {
             (StreamOrTable::Events(left), StreamOrTable::Events(right)) => {
                 StreamOrTable::Events(join_streams(&left, &right, join, both))
             }
-            (StreamOrTable::Events(left), StreamOrTable::Rows(right)) => StreamOrTable::Events(match join.kind {
-                JoinKind::Inner => left.join_table(&right, move |a: &Row, b: &Row| Some(both(Some(a), Some(b)))),
-                _ => left.left_join_table(&right, move |a: &Row, b: Option<&Row>| Some(both(Some(a), b))),
-            }),
+            (StreamOrTable::Events(left), StreamOrTable::Rows(right)) => {
+                StreamOrTable::Events(match join.kind {
+                    JoinKind::Inner => left
+                        .join_table(&right, move |a: &Row, b: &Row| Some(both(Some(a), Some(b)))),
+                    _ => left.left_join_table(&right, move |a: &Row, b: Option<&Row>| {
+                        Some(both(Some(a), b))
+                    }),
+                })
+            }
             (StreamOrTable::Rows(left), StreamOrTable::Rows(right))
                 if matches!(join.strategy, JoinStrategy::ForeignKey) =>
             {
                 let (key, by) = (join.key.clone(), join.join_key_exprs[0].clone());
                 let named = move |_: &SerializedKey, row: &Row| eval_key(&key, &by, &row.0);
                 StreamOrTable::Rows(match join.kind {
-                    JoinKind::Inner => left.join_foreign_key(&right, named, move |a, b| both(Some(a), Some(b))),
+                    JoinKind::Inner => {
+                        left.join_foreign_key(&right, named, move |a, b| both(Some(a), Some(b)))
+                    }
                     _ => left.left_join_foreign_key(&right, named, move |a, b| both(Some(a), b)),
                 })
             }
-            (StreamOrTable::Rows(left), StreamOrTable::Rows(right)) => StreamOrTable::Rows(match join.kind {
-                JoinKind::Inner => left.join(&right, move |a, b| both(Some(a), Some(b))),
-                JoinKind::Left => left.left_join(&right, move |a, b| both(Some(a), b)),
-                JoinKind::Right => right.left_join(&left, move |b, a| both(a, Some(b))),
-                JoinKind::Full => left.outer_join(&right, both),
-            }),
+            (StreamOrTable::Rows(left), StreamOrTable::Rows(right)) => {
+                StreamOrTable::Rows(match join.kind {
+                    JoinKind::Inner => left.join(&right, move |a, b| both(Some(a), Some(b))),
+                    JoinKind::Left => left.left_join(&right, move |a, b| both(Some(a), b)),
+                    JoinKind::Right => right.left_join(&left, move |b, a| both(a, Some(b))),
+                    JoinKind::Full => left.outer_join(&right, both),
+                })
+            }
             (StreamOrTable::Rows(_), StreamOrTable::Events(_)) => {
                 unreachable!("the planner rejects table-stream joins")
             }
         };
-        joined.filter(join.extra_condition.clone().filter(|_| join.kind == JoinKind::Inner))
+        joined.filter(
+            join.extra_condition
+                .clone()
+                .filter(|_| join.kind == JoinKind::Inner),
+        )
     }
 
-    fn build_group_by(&mut self, flow: StreamOrTable, plan: &Plan, group: &GroupByStep) -> ResultRows {
+    fn build_group_by(
+        &mut self,
+        flow: StreamOrTable,
+        plan: &Plan,
+        group: &GroupByStep,
+    ) -> ResultRows {
         let (key, by) = (group.key.clone(), group.group_exprs.clone());
         let keeps_nulls = group.keeps_null_groups;
         let key_of = move |row: &Row| match () {
             () if by.is_empty() => Some(SerializedKey::new()),
-            () if keeps_nulls => {
-                key.encode_without_schema(&by.iter().map(|one| one.eval_or_null(&row.0)).collect::<Vec<_>>())
-            }
+            () if keeps_nulls => key.encode_without_schema(
+                &by.iter()
+                    .map(|one| one.eval_or_null(&row.0))
+                    .collect::<Vec<_>>(),
+            ),
             () => eval_key(&key, &by, &row.0),
         };
         if group.has_value_index {
@@ -428,16 +523,23 @@ impl PlanTopologyBuilder<'_> {
         let (adds, undoes, initial) = (calls.clone(), calls, group.initial_state());
         let start = move || initial.clone();
         let store = self.next_store_name("groups");
-        let sets = group.has_value_sets.then(|| self.build_value_sets(&group.aggregates));
+        let sets = group
+            .has_value_sets
+            .then(|| self.build_value_sets(&group.aggregates));
         match flow {
             StreamOrTable::Rows(rows) => {
                 let groups = rows.group_by(move |_, row| (key_of(row), row.clone()));
                 let add = move |_: &SerializedKey, row: &Row, mut state: Row| {
-                    adds.iter().zip(&mut state.0).for_each(|(call, state)| call.add(state, &row.0));
+                    adds.iter()
+                        .zip(&mut state.0)
+                        .for_each(|(call, state)| call.add(state, &row.0));
                     state
                 };
                 let undo = move |_: &SerializedKey, row: &Row, mut state: Row| {
-                    undoes.iter().zip(&mut state.0).for_each(|(call, state)| call.retract(state, &row.0));
+                    undoes
+                        .iter()
+                        .zip(&mut state.0)
+                        .for_each(|(call, state)| call.retract(state, &row.0));
                     state
                 };
                 ResultRows::StreamOrTable(StreamOrTable::Rows(finalize_aggregates(
@@ -450,13 +552,17 @@ impl PlanTopologyBuilder<'_> {
                 let groups = match group.is_keyed_by_group {
                     // A windowed aggregation does not drop records with null values the way a non-windowed one does, so
                     // filter them out first.
-                    true if group.window.is_some() => events.filter(|_, row| row.is_some()).group_by_key(),
+                    true if group.window.is_some() => {
+                        events.filter(|_, row| row.is_some()).group_by_key()
+                    }
                     true => events.group_by_key(),
                     false => events.group_by(move |_, row| row.as_ref().and_then(&key_of)),
                 };
                 let add = move |_: &SerializedKey, row: &Option<Row>, mut state: Row| {
                     if let Some(row) = row {
-                        adds.iter().zip(&mut state.0).for_each(|(call, state)| call.add(state, &row.0));
+                        adds.iter()
+                            .zip(&mut state.0)
+                            .for_each(|(call, state)| call.add(state, &row.0));
                     }
                     state
                 };
@@ -489,8 +595,15 @@ fn aggregate_windows(
     index: Option<WindowIndex<Option<Row>, Row>>,
     store: String,
 ) -> KTable<Windowed<SerializedKey>, Row> {
-    let window = group.window.as_ref().expect("the group should have a window");
-    let emit = if group.emits_final { EmitStrategy::OnWindowClose } else { EmitStrategy::OnWindowUpdate };
+    let window = group
+        .window
+        .as_ref()
+        .expect("the group should have a window");
+    let emit = if group.emits_final {
+        EmitStrategy::OnWindowClose
+    } else {
+        EmitStrategy::OnWindowUpdate
+    };
     let grace = |size: Duration| match (window.grace, group.emits_final) {
         (Some(grace), _) => grace,
         (None, true) => Duration::ZERO,
@@ -502,13 +615,22 @@ fn aggregate_windows(
             .emit_strategy(emit)
             .aggregate_with_index(start, add, index, store),
         WindowKind::Hopping(size, advance) => {
-            let windows = TimeWindows::of_size(size).advance_by(advance).grace(grace(size));
-            groups.windowed_by(windows).emit_strategy(emit).aggregate_with_index(start, add, index, store)
+            let windows = TimeWindows::of_size(size)
+                .advance_by(advance)
+                .grace(grace(size));
+            groups
+                .windowed_by(windows)
+                .emit_strategy(emit)
+                .aggregate_with_index(start, add, index, store)
         }
         WindowKind::Session(gap) => {
             let calls = group.aggregates.clone();
             let merge = move |_: &SerializedKey, a: Row, b: Row| {
-                Row(calls.iter().zip(a.0.into_iter().zip(b.0)).map(|(call, (a, b))| call.merge(a, b)).collect())
+                Row(calls
+                    .iter()
+                    .zip(a.0.into_iter().zip(b.0))
+                    .map(|(call, (a, b))| call.merge(a, b))
+                    .collect())
             };
             let windows = SessionWindows::of_inactivity_gap(gap).grace(grace(gap));
             groups
@@ -544,7 +666,12 @@ fn finalize_aggregates<K: MaybeWindowedKey>(
         if let Some((start, end)) = bounded.window() {
             (row[keys], row[keys + 1]) = (Value::BigInt(start.0), Value::BigInt(end.0));
         }
-        row.extend(calls.iter().zip(&state.0).map(|(call, state)| call.result(state)));
+        row.extend(
+            calls
+                .iter()
+                .zip(&state.0)
+                .map(|(call, state)| call.result(state)),
+        );
         Row(row)
     });
     match group.having.clone() {
@@ -559,13 +686,23 @@ fn join_streams(
     join: &JoinedRelation,
     both: impl Fn(Option<&Row>, Option<&Row>) -> Row + Clone + Send + Sync + 'static,
 ) -> RowStream {
-    let JoinStrategy::Streams(within) = &join.strategy else { unreachable!("only stream-stream joins use WITHIN") };
+    let JoinStrategy::Streams(within) = &join.strategy else {
+        unreachable!("only stream-stream joins use WITHIN")
+    };
     let swaps = join.kind == JoinKind::Right;
-    let (before, after) = if swaps { (within.after, within.before) } else { (within.before, within.after) };
-    let windows = JoinWindows::of_time_difference(before.max(after)).before(before).after(after);
+    let (before, after) = if swaps {
+        (within.after, within.before)
+    } else {
+        (within.before, within.after)
+    };
+    let windows = JoinWindows::of_time_difference(before.max(after))
+        .before(before)
+        .after(after);
     let windows = match within.grace {
         Some(grace) => windows.grace(grace),
-        None => windows.grace(DEFAULT_SIZE_PLUS_GRACE.saturating_sub(before + after)).emit_unmatched_eagerly(),
+        None => windows
+            .grace(DEFAULT_SIZE_PLUS_GRACE.saturating_sub(before + after))
+            .emit_unmatched_eagerly(),
     };
     match join.kind {
         JoinKind::Inner => left.join(right, move |a, b| Some(both(Some(a), Some(b))), windows),

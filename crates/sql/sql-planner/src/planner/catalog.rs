@@ -1,7 +1,8 @@
 //! The catalog of streams, tables, types and settings, and the execution of statements against it.
 
 use crate::ast::{
-    AssertStatement, ColumnDefinition, CreateHeader, DeclaredColumnRole, FromClause, QueryControl, Select, Statement,
+    AssertStatement, ColumnDefinition, CreateHeader, DeclaredColumnRole, FromClause, QueryControl,
+    Select, Statement,
 };
 use crate::compile::{UserDefinedTypes, suggest_name};
 use crate::error::{Result, SqlError, error_at};
@@ -14,8 +15,8 @@ use crate::planner::plan::{Plan, plan_query};
 use crate::planner::query::{PersistentQuery, TransientQuery};
 use crate::planner::relation::SourceResolver;
 use crate::source::{
-    FormatDefaults, PSEUDO_COLUMNS, Source, WithClauseOptions, build_declared_source, columns_with_role,
-    resolve_columns,
+    FormatDefaults, PSEUDO_COLUMNS, Source, WithClauseOptions, build_declared_source,
+    columns_with_role, resolve_columns,
 };
 use crate::types::{Type, quote_identifier};
 use std::collections::{BTreeMap, BTreeSet};
@@ -166,7 +167,10 @@ impl Catalog {
     /// Sets the schema registry, which is needed to read records that carry a schema ID.
     #[must_use]
     pub fn with_schema_lookup(self, schemas: Arc<dyn SchemaLookup>) -> Catalog {
-        Catalog { registry: Some(Registry::new(schemas)), ..self }
+        Catalog {
+            registry: Some(Registry::new(schemas)),
+            ..self
+        }
     }
 
     /// Looks up a stream or table by name.
@@ -185,13 +189,29 @@ impl Catalog {
     /// # Errors
     ///
     /// Fails if a value carries a schema ID and the registry cannot be queried.
-    pub fn infer_stream(&mut self, name: &str, topic: &str, samples: &[crate::SampleRecord<'_>]) -> Result<()> {
-        if let Some((registry, value)) = self.registry.as_ref().zip(samples.iter().find_map(|(_, value)| *value)) {
-            registry.fetch_schema_for(value).map_err(|reason| SqlError::new(0, reason))?;
+    pub fn infer_stream(
+        &mut self,
+        name: &str,
+        topic: &str,
+        samples: &[crate::SampleRecord<'_>],
+    ) -> Result<()> {
+        if let Some((registry, value)) = self
+            .registry
+            .as_ref()
+            .zip(samples.iter().find_map(|(_, value)| *value))
+        {
+            registry
+                .fetch_schema_for(value)
+                .map_err(|reason| SqlError::new(0, reason))?;
         }
         self.sources.insert(
             name.to_owned(),
-            Arc::new(crate::infer::infer_source(name, topic, samples, self.registry.as_ref())),
+            Arc::new(crate::infer::infer_source(
+                name,
+                topic,
+                samples,
+                self.registry.as_ref(),
+            )),
         );
         Ok(())
     }
@@ -240,24 +260,39 @@ impl Catalog {
     /// `session` catalog.
     #[must_use]
     pub fn with_session_settings(&self, session: &Catalog) -> Catalog {
-        Catalog { settings: session.settings.clone(), variables: session.variables.clone(), ..self.clone() }
+        Catalog {
+            settings: session.settings.clone(),
+            variables: session.variables.clone(),
+            ..self.clone()
+        }
     }
 
     /// Returns the name and `CREATE TYPE` statement of each user-defined type.
     pub fn types(&self) -> impl Iterator<Item = (&str, String)> {
-        self.types.iter().map(|(name, ty)| (name.as_str(), format!("CREATE TYPE {} AS {ty}", quote_identifier(name))))
+        self.types.iter().map(|(name, ty)| {
+            (
+                name.as_str(),
+                format!("CREATE TYPE {} AS {ty}", quote_identifier(name)),
+            )
+        })
     }
 
     /// Returns the `CREATE TYPE` statement of each user-defined type whose name appears in `statement`, which must be
     /// valid SQL.
     #[must_use]
     pub fn referenced_types(&self, statement: &str) -> Vec<String> {
-        let names = tokenize(statement).into_iter().flatten().filter_map(|token| match token.kind {
-            TokenKind::Word(name) | TokenKind::QuotedIdentifier(name) => Some(name),
-            _ => None,
-        });
+        let names = tokenize(statement)
+            .into_iter()
+            .flatten()
+            .filter_map(|token| match token.kind {
+                TokenKind::Word(name) | TokenKind::QuotedIdentifier(name) => Some(name),
+                _ => None,
+            });
         let names: BTreeSet<String> = names.collect();
-        self.types().filter(|(name, _)| names.contains(*name)).map(|(_, declaration)| declaration).collect()
+        self.types()
+            .filter(|(name, _)| names.contains(*name))
+            .map(|(_, declaration)| declaration)
+            .collect()
     }
 
     /// Removes a stream or table from the catalog.
@@ -276,15 +311,24 @@ impl Catalog {
     ///
     /// Fails if a variable is undefined or the substituted values exceed the size limit.
     pub fn substitute_variables(&self, text: &str) -> Result<String> {
-        if text.contains("${") { substitute_variables(text, &self.variables) } else { Ok(text.to_owned()) }
+        if text.contains("${") {
+            substitute_variables(text, &self.variables)
+        } else {
+            Ok(text.to_owned())
+        }
     }
 
     fn format_defaults(&self) -> Result<FormatDefaults> {
-        let format = |name: &str| self.setting_value(name).map(|format| Format::from_name(0, format)).transpose();
+        let format = |name: &str| {
+            self.setting_value(name)
+                .map(|format| Format::from_name(0, format))
+                .transpose()
+        };
         Ok(FormatDefaults {
             key: format("ksql.persistence.default.format.key")?.unwrap_or(Format::Kafka),
             value: format("ksql.persistence.default.format.value")?,
-            wraps_single_value: self.setting_value("ksql.persistence.wrap.single.values") != Some("false"),
+            wraps_single_value: self.setting_value("ksql.persistence.wrap.single.values")
+                != Some("false"),
             registry: self.registry.clone(),
             is_restoring: self.is_restoring,
         })
@@ -323,20 +367,44 @@ impl Catalog {
         match statement {
             Statement::CreateSource(create, columns) => self.create_source(&create, &columns),
             Statement::CreateAs(create, select) => self.execute_create_as(&create, &select, text),
-            Statement::InsertSelect(name, select) => self.execute_insert_select(&name, &select, text),
-            Statement::InsertValues { name, columns, values } => {
-                self.build_insert_record(&name, &columns, &values).map(StatementOutcome::Insert)
+            Statement::InsertSelect(name, select) => {
+                self.execute_insert_select(&name, &select, text)
             }
-            Statement::Drop { name, is_table, if_exists, delete_topic } => {
-                self.drop_source(&name, is_table, if_exists, delete_topic)
-            }
-            Statement::DropView { name, if_exists, delete_topic } => self.drop_view(&name, if_exists, delete_topic),
-            Statement::Alter { name, is_table, columns } => self.execute_alter(&name, is_table, &columns),
-            Statement::CreateType { name, if_not_exists, ty } => {
+            Statement::InsertValues {
+                name,
+                columns,
+                values,
+            } => self
+                .build_insert_record(&name, &columns, &values)
+                .map(StatementOutcome::Insert),
+            Statement::Drop {
+                name,
+                is_table,
+                if_exists,
+                delete_topic,
+            } => self.drop_source(&name, is_table, if_exists, delete_topic),
+            Statement::DropView {
+                name,
+                if_exists,
+                delete_topic,
+            } => self.drop_view(&name, if_exists, delete_topic),
+            Statement::Alter {
+                name,
+                is_table,
+                columns,
+            } => self.execute_alter(&name, is_table, &columns),
+            Statement::CreateType {
+                name,
+                if_not_exists,
+                ty,
+            } => {
                 if self.types.contains_key(&name.text) && !if_not_exists {
                     return error_at(
                         name.position,
-                        format!("a type named {} already exists; DROP TYPE {0} first", name.text),
+                        format!(
+                            "a type named {} already exists; DROP TYPE {0} first",
+                            name.text
+                        ),
                     );
                 }
                 let ty = Type::resolve(&ty, &self.types)?;
@@ -345,7 +413,9 @@ impl Catalog {
                 done(format!("type {} is defined", name.text))
             }
             Statement::DropType { name, if_exists } => match self.types.remove(&name.text) {
-                None if !if_exists => error_at(name.position, format!("type {} does not exist", name.text)),
+                None if !if_exists => {
+                    error_at(name.position, format!("type {} does not exist", name.text))
+                }
                 _ => done(format!("type {} was dropped", name.text)),
             },
             Statement::Set(name, value) => {
@@ -361,35 +431,48 @@ impl Catalog {
                 done(format!("{name} is {value}"))
             }
             Statement::Undefine(name) => {
-                self.variables.retain(|known, _| !known.eq_ignore_ascii_case(&name));
+                self.variables
+                    .retain(|known, _| !known.eq_ignore_ascii_case(&name));
                 done(format!("{name} is not defined"))
             }
             Statement::Show { object_type } => self.show(&object_type),
             Statement::Describe { name, is_function } => self.describe(&name, is_function),
             Statement::Explain(statement) => self.explain(*statement, text),
             Statement::ExplainQuery(query) => Ok(StatementOutcome::ExplainQuery(query.text)),
-            Statement::QueryControl(object_type, query) => {
-                Ok(StatementOutcome::ControlQuery { action: object_type, query: query.map(|query| query.text) })
-            }
-            Statement::Select(select) => {
-                self.plan_transient(&select).map(|transient| StatementOutcome::RunTransientQuery(Arc::new(transient)))
-            }
-            Statement::Print { topic, from_beginning, limit } => {
-                Ok(StatementOutcome::Print { topic: topic.text, from_beginning, limit })
-            }
+            Statement::QueryControl(object_type, query) => Ok(StatementOutcome::ControlQuery {
+                action: object_type,
+                query: query.map(|query| query.text),
+            }),
+            Statement::Select(select) => self
+                .plan_transient(&select)
+                .map(|transient| StatementOutcome::RunTransientQuery(Arc::new(transient))),
+            Statement::Print {
+                topic,
+                from_beginning,
+                limit,
+            } => Ok(StatementOutcome::Print {
+                topic: topic.text,
+                from_beginning,
+                limit,
+            }),
             Statement::Assert(assert) => self.execute_assert(assert),
         }
     }
 
     fn lookup_source(&self, name: &Identifier) -> Result<&Arc<Source>> {
         if name.text.is_empty() {
-            return error_at(name.position, "missing FROM clause; specify a stream, table or topic");
+            return error_at(
+                name.position,
+                "missing FROM clause; specify a stream, table or topic",
+            );
         }
         match self.sources.get(&name.text) {
             Some(source) => Ok(source),
             None => {
                 let known: Vec<&str> = self.sources.keys().map(String::as_str).collect();
-                let quoted = known.iter().find(|known| known.eq_ignore_ascii_case(&name.text));
+                let quoted = known
+                    .iter()
+                    .find(|known| known.eq_ignore_ascii_case(&name.text));
                 let near = match quoted {
                     Some(known) if **known != known.to_uppercase() => {
                         format!("; did you mean the quoted name `{known}`?")
@@ -398,17 +481,29 @@ impl Catalog {
                     None => suggest_name(&name.text, &known),
                 };
                 let message = format!("unknown stream or table {}{near}", name.text);
-                Err(SqlError { missing_source_name: Some(name.text.clone()), ..SqlError::new(name.position, message) })
+                Err(SqlError {
+                    missing_source_name: Some(name.text.clone()),
+                    ..SqlError::new(name.position, message)
+                })
             }
         }
     }
 
-    fn create_source(&mut self, create: &CreateHeader, columns: &[ColumnDefinition]) -> Result<StatementOutcome> {
-        let created = self::build_declared_source(create, columns, &self.types, self.format_defaults()?)?;
+    fn create_source(
+        &mut self,
+        create: &CreateHeader,
+        columns: &[ColumnDefinition],
+    ) -> Result<StatementOutcome> {
+        let created =
+            self::build_declared_source(create, columns, &self.types, self.format_defaults()?)?;
         if self.should_keep_existing(create)? {
-            return Ok(StatementOutcome::Done(format!("{} already exists", created.name)));
+            return Ok(StatementOutcome::Done(format!(
+                "{} already exists",
+                created.name
+            )));
         }
-        self.register_source(create, created).map(StatementOutcome::SourceDeclared)
+        self.register_source(create, created)
+            .map(StatementOutcome::SourceDeclared)
     }
 
     /// Returns true if the stream or table already exists and the statement has `IF NOT EXISTS`. Fails if it already
@@ -421,7 +516,10 @@ impl Catalog {
             Some(_) if create.or_replace => Ok(false),
             Some(_) => error_at(
                 name.position,
-                format!("{0} already exists; use CREATE OR REPLACE, or DROP {0} first", name.text),
+                format!(
+                    "{0} already exists; use CREATE OR REPLACE, or DROP {0} first",
+                    name.text
+                ),
             ),
         }
     }
@@ -448,25 +546,37 @@ impl Catalog {
     ) -> Result<StatementOutcome> {
         let source = match self.lookup_source(name) {
             Ok(source) => source.clone(),
-            Err(_) if if_exists => return Ok(StatementOutcome::Done(format!("{} does not exist", name.text))),
+            Err(_) if if_exists => {
+                return Ok(StatementOutcome::Done(format!(
+                    "{} does not exist",
+                    name.text
+                )));
+            }
             Err(error) => return Err(error),
         };
         if source.is_table != is_table {
             let kind = if source.is_table { "TABLE" } else { "STREAM" };
-            return error_at(name.position, format!("{0} is a {kind}; use DROP {kind} {0}", name.text));
+            return error_at(
+                name.position,
+                format!("{0} is a {kind}; use DROP {kind} {0}", name.text),
+            );
         }
         if delete_topic && source.is_read_only {
             return error_at(
                 name.position,
-                format!("cannot delete the topic of {}, because it was declared as a read-only SOURCE", name.text),
+                format!(
+                    "cannot delete the topic of {}, because it was declared as a read-only SOURCE",
+                    name.text
+                ),
             );
         }
         self.sources.remove(&name.text);
         Ok(match delete_topic {
             true => StatementOutcome::DeleteTopic(source.topic.clone()),
-            false => {
-                StatementOutcome::Done(format!("dropped {}; its topic {} was not deleted", name.text, source.topic))
-            }
+            false => StatementOutcome::Done(format!(
+                "dropped {}; its topic {} was not deleted",
+                name.text, source.topic
+            )),
         })
     }
 
@@ -488,32 +598,63 @@ impl Catalog {
         }
         let mut altered = (*source).clone();
         for column in resolve_columns(columns, is_table, &self.types)? {
-            if column.role != DeclaredColumnRole::Value || altered.columns.iter().any(|known| known.name == column.name)
+            if column.role != DeclaredColumnRole::Value
+                || altered
+                    .columns
+                    .iter()
+                    .any(|known| known.name == column.name)
             {
-                return error_at(name.position, format!("only new value columns can be added to {}", name.text));
+                return error_at(
+                    name.position,
+                    format!("only new value columns can be added to {}", name.text),
+                );
             }
             altered.columns.push(column);
         }
-        altered.value = source.value.with_columns(columns_with_role(&altered.columns, &DeclaredColumnRole::Value));
-        altered.value.check_columns_supported(name.position, false)?;
+        altered.value = source.value.with_columns(columns_with_role(
+            &altered.columns,
+            &DeclaredColumnRole::Value,
+        ));
+        altered
+            .value
+            .check_columns_supported(name.position, false)?;
         self.sources.insert(name.text.clone(), Arc::new(altered));
-        Ok(StatementOutcome::Done(format!("added columns to {}", name.text)))
+        Ok(StatementOutcome::Done(format!(
+            "added columns to {}",
+            name.text
+        )))
     }
 
     fn plan_transient(&self, select: &Select) -> Result<TransientQuery> {
         let mut plan = self.plan(select, false)?;
         if let Some(one) = select.partition_by.first() {
-            return error_at(one.pos, "PARTITION BY applies only to queries that write to a topic; remove it");
+            return error_at(
+                one.pos,
+                "PARTITION BY applies only to queries that write to a topic; remove it",
+            );
         }
         if select.emit.is_none() {
-            return error_at(select.pos, "this planner runs only continuous queries; add EMIT CHANGES");
+            return error_at(
+                select.pos,
+                "this planner runs only continuous queries; add EMIT CHANGES",
+            );
         }
         if let Some((by, _)) = select.order_by.first() {
-            return error_at(by.pos, "an unbounded result cannot be sorted; remove EMIT CHANGES or ORDER BY");
+            return error_at(
+                by.pos,
+                "an unbounded result cannot be sorted; remove EMIT CHANGES or ORDER BY",
+            );
         }
-        let columns = plan.columns.iter().map(|column| (column.name.clone(), column.value.ty.clone())).collect();
+        let columns = plan
+            .columns
+            .iter()
+            .map(|column| (column.name.clone(), column.value.ty.clone()))
+            .collect();
         let is_window = |value: &Expr| {
-            let column = value.as_column().filter(|_| plan.group.is_none()).map(|at| &plan.relation.columns[at]);
+            let column = value
+                .as_column()
+                .filter(|_| plan.group.is_none())
+                .map(|at| &plan.relation.columns[at]);
             column.is_some_and(|column| PSEUDO_COLUMNS[3..].contains(&column.name.as_str()))
         };
         let is_key = |column: &crate::planner::plan::ResultColumn| {
@@ -521,30 +662,59 @@ impl Catalog {
             plan.is_table() && (is_one || is_window(&column.value))
         };
         let keys = plan.columns.iter().map(is_key).collect();
-        let evaluated: Vec<Expr> = plan.columns.iter().map(|column| column.value.clone()).collect();
+        let evaluated: Vec<Expr> = plan
+            .columns
+            .iter()
+            .map(|column| column.value.clone())
+            .collect();
         plan.mark_used_columns(evaluated);
-        Ok(TransientQuery { plan, columns, keys })
+        Ok(TransientQuery {
+            plan,
+            columns,
+            keys,
+        })
     }
 
     fn execute_assert(&self, assert: AssertStatement) -> Result<StatementOutcome> {
         match assert {
-            AssertStatement::Values { name, columns, values } => {
-                self.build_insert_record(&name, &columns, &values).map(StatementOutcome::AssertRecord)
-            }
-            AssertStatement::Topic { name } => {
-                Err(SqlError::unsupported(name.position, "ASSERT TOPIC is not supported yet; use SHOW TOPICS"))
-            }
-            AssertStatement::Source { name, is_table, columns, settings } => {
+            AssertStatement::Values {
+                name,
+                columns,
+                values,
+            } => self
+                .build_insert_record(&name, &columns, &values)
+                .map(StatementOutcome::AssertRecord),
+            AssertStatement::Topic { name } => Err(SqlError::unsupported(
+                name.position,
+                "ASSERT TOPIC is not supported yet; use SHOW TOPICS",
+            )),
+            AssertStatement::Source {
+                name,
+                is_table,
+                columns,
+                settings,
+            } => {
                 let source = self.lookup_source(&name)?;
                 let expected = resolve_columns(&columns, is_table, &self.types)?;
-                let expected = expected.iter().map(|column| (&column.name, &column.data_type, &column.role));
-                let is_same =
-                    source.columns.iter().map(|column| (&column.name, &column.data_type, &column.role)).eq(expected);
+                let expected = expected
+                    .iter()
+                    .map(|column| (&column.name, &column.data_type, &column.role));
+                let is_same = source
+                    .columns
+                    .iter()
+                    .map(|column| (&column.name, &column.data_type, &column.role))
+                    .eq(expected);
                 if source.is_table != is_table || !is_same {
-                    return error_at(name.position, format!("{} has {}", name.text, source.format_columns()));
+                    return error_at(
+                        name.position,
+                        format!("{} has {}", name.text, source.format_columns()),
+                    );
                 }
                 source.check_has_options(&WithClauseOptions::new(name.position, &settings)?)?;
-                Ok(StatementOutcome::Done(format!("{} matches the assertion", name.text)))
+                Ok(StatementOutcome::Done(format!(
+                    "{} matches the assertion",
+                    name.text
+                )))
             }
         }
     }
@@ -552,8 +722,13 @@ impl Catalog {
 
 impl SourceResolver for Catalog {
     fn source(&self, from: &FromClause) -> Result<Arc<Source>> {
-        let text = stored_name(&from.name.text, |name| self.sources.contains_key(name)).into_owned();
-        self.lookup_source(&Identifier { text, position: from.name.position }).cloned()
+        let text =
+            stored_name(&from.name.text, |name| self.sources.contains_key(name)).into_owned();
+        self.lookup_source(&Identifier {
+            text,
+            position: from.name.position,
+        })
+        .cloned()
     }
 
     fn is_view(&self) -> bool {
@@ -577,7 +752,12 @@ impl SourceResolver for Catalog {
     }
 
     fn aggregate_size_limit(&self, aggregate: &str) -> Option<usize> {
-        self.setting_value(&format!("ksql.functions.{}.limit", aggregate.to_lowercase()))?.parse().ok()
+        self.setting_value(&format!(
+            "ksql.functions.{}.limit",
+            aggregate.to_lowercase()
+        ))?
+        .parse()
+        .ok()
     }
 }
 
@@ -590,13 +770,25 @@ fn check_replacement(at: usize, old: &Source, created: &Source) -> Result<()> {
         return error_at(at, format!("{name} is a SOURCE; DROP {name} first"));
     }
     if old.is_table != created.is_table {
-        return error_at(at, format!("cannot replace a stream with a table or vice versa; DROP {name} first"));
+        return error_at(
+            at,
+            format!("cannot replace a stream with a table or vice versa; DROP {name} first"),
+        );
     }
-    if old.key != created.key || old.value.format != created.value.format || old.topic != created.topic {
-        return error_at(at, format!("cannot change the topic, key or value format of {name}; DROP {name} first"));
+    if old.key != created.key
+        || old.value.format != created.value.format
+        || old.topic != created.topic
+    {
+        return error_at(
+            at,
+            format!("cannot change the topic, key or value format of {name}; DROP {name} first"),
+        );
     }
     let is_kept = |((old_name, from), (name, to)): (&(String, Type), &(String, Type))| {
-        let is_widened = matches!((from, to), (Type::Int, Type::BigInt) | (Type::Int | Type::BigInt, Type::Double));
+        let is_widened = matches!(
+            (from, to),
+            (Type::Int, Type::BigInt) | (Type::Int | Type::BigInt, Type::Double)
+        );
         // These formats store numbers of different types in incompatible ways, without a schema in each record.
         let is_fixed = matches!(old.value.format.name(), "KAFKA" | "PROTOBUF_NOSR");
         old_name == name && (from == to || is_widened && !is_fixed)

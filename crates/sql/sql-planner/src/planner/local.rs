@@ -5,7 +5,9 @@
 use crate::planner::query::{ResultUpdate, TransientQuery};
 use std::collections::VecDeque;
 use std::sync::Arc;
-use streams_dsl::{GlobalStores, Headers, InputRecord, Invalid, MemoryStore, StateStore, Task, TaskError, Topology};
+use streams_dsl::{
+    GlobalStores, Headers, InputRecord, Invalid, MemoryStore, StateStore, Task, TaskError, Topology,
+};
 use types::{Offset, PartitionId, Timestamp};
 
 mod event_time;
@@ -68,7 +70,9 @@ impl LocalQueryRunner {
         let open = |_: &str| Box::new(MemoryStore::default()) as Box<dyn StateStore>;
         let (mut tasks, mut task_by_topic) = (Vec::new(), vec![None; topology.topics().len()]);
         for (id, part) in topology.subtopologies().iter().enumerate() {
-            part.sources.iter().for_each(|topic| task_by_topic[*topic] = Some(id));
+            part.sources
+                .iter()
+                .for_each(|topic| task_by_topic[*topic] = Some(id));
             tasks.push(Task::new(&topology, id, PartitionId(0), &[], open));
         }
         let global_stores = GlobalStores::new(&topology, open);
@@ -88,7 +92,10 @@ impl LocalQueryRunner {
     /// Returns the index of a topic, for [`LocalQueryRunner::process_event`].
     #[must_use]
     pub fn topic_index(&self, name: &str) -> Option<usize> {
-        self.topology.topics().iter().position(|topic| **topic == *name)
+        self.topology
+            .topics()
+            .iter()
+            .position(|topic| **topic == *name)
     }
 
     /// Processes a record and passes each resulting update to `found`.
@@ -103,10 +110,25 @@ impl LocalQueryRunner {
         found: &mut impl FnMut(ResultUpdate),
     ) -> Result<(), TaskError> {
         let offset = Offset(event.offset | i64::from(event.partition) << PACKED_OFFSET_BITS);
-        let SourceRecord { key, value, headers, .. } = *event;
+        let SourceRecord {
+            key,
+            value,
+            headers,
+            ..
+        } = *event;
         // Records in Kafka's oldest message format have no timestamp.
         let timestamp = Timestamp(event.timestamp.max(0));
-        self.process(topic, InputRecord { offset, timestamp, key, value, headers }, found)?;
+        self.process(
+            topic,
+            InputRecord {
+                offset,
+                timestamp,
+                key,
+                value,
+                headers,
+            },
+            found,
+        )?;
         self.observe_event_time(topic, event.partition);
         self.uncommitted_count += 1;
         if self.uncommitted_count == COMMIT_INTERVAL_RECORDS {
@@ -121,10 +143,13 @@ impl LocalQueryRunner {
         incoming: InputRecord<'_>,
         found: &mut impl FnMut(ResultUpdate),
     ) -> Result<(), TaskError> {
-        let Some(id) = self.task_by_topic.get(topic).copied().flatten() else { return Ok(()) };
+        let Some(id) = self.task_by_topic.get(topic).copied().flatten() else {
+            return Ok(());
+        };
         let now = self.wall_clock();
         let (task, counters) = (&mut self.tasks[id], &self.query.plan.skipped_record_count);
-        task.output().set_size_limit(Some(crate::limits::PUSH_RESULTS_BYTES_MAX));
+        task.output()
+            .set_size_limit(Some(crate::limits::PUSH_RESULTS_BYTES_MAX));
         let run = || task.process(&self.global_stores, topic, incoming, now);
         let outcome = crate::skipped::count_failed_expressions(counters, run);
         // The limit applies to the results of one record. A watermark may close any number of windows.
@@ -149,25 +174,46 @@ impl LocalQueryRunner {
         }
         for record in output.records() {
             let name = &self.topology.topics()[record.topic];
-            match self.query.decode_output_record(name, record.key, record.value, record.timestamp) {
+            match self
+                .query
+                .decode_output_record(name, record.key, record.value, record.timestamp)
+            {
                 Some(result) => found(result),
-                None if self.task_by_topic[record.topic].is_some() => self.in_transit.push_back(InTransitRecord {
-                    topic: record.topic,
-                    key: record.key.map(<[u8]>::to_vec),
-                    value: record.value.map(<[u8]>::to_vec),
-                    timestamp: record.timestamp,
-                    headers: record.headers.clone(),
-                }),
+                None if self.task_by_topic[record.topic].is_some() => {
+                    self.in_transit.push_back(InTransitRecord {
+                        topic: record.topic,
+                        key: record.key.map(<[u8]>::to_vec),
+                        value: record.value.map(<[u8]>::to_vec),
+                        timestamp: record.timestamp,
+                        headers: record.headers.clone(),
+                    })
+                }
                 None => {}
             }
         }
         output.clear();
     }
 
-    fn process_in_transit(&mut self, found: &mut impl FnMut(ResultUpdate)) -> Result<(), TaskError> {
-        while let Some(InTransitRecord { topic, key, value, timestamp, headers }) = self.in_transit.pop_front() {
+    fn process_in_transit(
+        &mut self,
+        found: &mut impl FnMut(ResultUpdate),
+    ) -> Result<(), TaskError> {
+        while let Some(InTransitRecord {
+            topic,
+            key,
+            value,
+            timestamp,
+            headers,
+        }) = self.in_transit.pop_front()
+        {
             let (key, value) = (key.as_deref(), value.as_deref());
-            let incoming = InputRecord { offset: Offset(0), timestamp, key, value, headers: &headers };
+            let incoming = InputRecord {
+                offset: Offset(0),
+                timestamp,
+                key,
+                value,
+                headers: &headers,
+            };
             self.process(topic, incoming, found)?;
         }
         Ok(())
@@ -175,7 +221,8 @@ impl LocalQueryRunner {
 
     /// Returns whether the query's state needs at most `max_bytes` of memory, after freeing replaced and expired rows.
     pub fn state_fits_in(&mut self, max_bytes: usize) -> bool {
-        let fits = |tasks: &[Task]| tasks.iter().map(Task::state_memory_bytes).sum::<usize>() <= max_bytes;
+        let fits =
+            |tasks: &[Task]| tasks.iter().map(Task::state_memory_bytes).sum::<usize>() <= max_bytes;
         if fits(&self.tasks) {
             return true;
         }
@@ -185,7 +232,9 @@ impl LocalQueryRunner {
 
     fn commit(&mut self) {
         self.uncommitted_count = 0;
-        self.tasks.iter_mut().for_each(|task| task.commit(|_| Offset(0)));
+        self.tasks
+            .iter_mut()
+            .for_each(|task| task.commit(|_| Offset(0)));
     }
 
     /// Flushes buffered results. Call this when no more records are currently available.

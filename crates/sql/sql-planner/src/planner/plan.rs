@@ -1,7 +1,9 @@
 //! The logical plan of a query.
 
 use crate::aggregates::AggregateCall;
-use crate::ast::{Emit, Expression, ExpressionKind as Written, FromClause, Select, SelectItem, Window, WindowKind};
+use crate::ast::{
+    Emit, Expression, ExpressionKind as Written, FromClause, Select, SelectItem, Window, WindowKind,
+};
 use crate::compile::{CallResolver, Column, ColumnRole, Compiler, UserDefinedTypes};
 use crate::error::{Result, SqlError, error_at};
 use crate::expr::{Clock, Expr, ExprKind};
@@ -86,7 +88,9 @@ impl Plan {
     /// Returns a decoder that converts the serialized key of a result record to a row in which only the key columns are
     /// set.
     pub(crate) fn result_keys(&self) -> KeyRowDecoder {
-        let Some(group) = &self.group else { return KeyRowDecoder::new(&self.relation) };
+        let Some(group) = &self.group else {
+            return KeyRowDecoder::new(&self.relation);
+        };
         let keys = group.group_exprs.len();
         KeyRowDecoder {
             key: self.result_key().clone(),
@@ -108,24 +112,42 @@ impl Plan {
 
     /// Applies [`Expr::use_three_valued_logic`] to the expressions of each step.
     fn use_three_valued_logic(&mut self) {
-        self.filter.iter_mut().for_each(Expr::use_three_valued_logic_in_condition);
+        self.filter
+            .iter_mut()
+            .for_each(Expr::use_three_valued_logic_in_condition);
         let keys = self.keys.iter_mut().chain(&mut self.partition).flatten();
         let values = self.columns.iter_mut().map(|column| &mut column.value);
-        values.chain(keys).chain(&mut self.rows).for_each(Expr::use_three_valued_logic);
+        values
+            .chain(keys)
+            .chain(&mut self.rows)
+            .for_each(Expr::use_three_valued_logic);
         if let Some(group) = &mut self.group {
-            group.having.iter_mut().for_each(Expr::use_three_valued_logic_in_condition);
-            let arguments = group.aggregates.iter_mut().flat_map(|call| &mut call.arguments);
-            arguments.chain(&mut group.group_exprs).for_each(Expr::use_three_valued_logic);
+            group
+                .having
+                .iter_mut()
+                .for_each(Expr::use_three_valued_logic_in_condition);
+            let arguments = group
+                .aggregates
+                .iter_mut()
+                .flat_map(|call| &mut call.arguments);
+            arguments
+                .chain(&mut group.group_exprs)
+                .for_each(Expr::use_three_valued_logic);
         }
     }
 
     /// Returns the window type of the result keys.
     pub(crate) fn windowing(&self) -> Option<KeyWindowType> {
         match &self.group {
-            Some(group) => group.window.as_ref().map(|window| match window.window_kind {
-                WindowKind::Session(_) => KeyWindowType::Session,
-                WindowKind::Tumbling(size) | WindowKind::Hopping(size, _) => KeyWindowType::Time(size),
-            }),
+            Some(group) => group
+                .window
+                .as_ref()
+                .map(|window| match window.window_kind {
+                    WindowKind::Session(_) => KeyWindowType::Session,
+                    WindowKind::Tumbling(size) | WindowKind::Hopping(size, _) => {
+                        KeyWindowType::Time(size)
+                    }
+                }),
             None if self.partition.is_some() => None,
             None => self.relation.window,
         }
@@ -134,16 +156,26 @@ impl Plan {
 
 /// Plans a `SELECT`. `is_persistent` is true if the results are written to a topic, in which case different column
 /// naming rules apply.
-pub(crate) fn plan_query(sources: &dyn SourceResolver, select: &Select, is_persistent: bool) -> Result<Plan> {
+pub(crate) fn plan_query(
+    sources: &dyn SourceResolver,
+    select: &Select,
+    is_persistent: bool,
+) -> Result<Plan> {
     let bounded = select.with_rank_bound();
     let select = bounded.as_deref().unwrap_or(select);
-    let plan_with = if select.is_ranking() { plan_ranking } else { plan_unranked };
+    let plan_with = if select.is_ranking() {
+        plan_ranking
+    } else {
+        plan_unranked
+    };
     let mut planned = plan_with(sources, select, is_persistent);
     if let Ok(plan) = &mut planned {
         if sources.is_view() {
             plan.use_three_valued_logic();
         }
-        if let (RelationNode::UnboundedJoin(join), Some(filter)) = (&mut plan.relation.node, &plan.filter) {
+        if let (RelationNode::UnboundedJoin(join), Some(filter)) =
+            (&mut plan.relation.node, &plan.filter)
+        {
             join.push_down(filter);
         }
     }
@@ -151,13 +183,26 @@ pub(crate) fn plan_query(sources: &dyn SourceResolver, select: &Select, is_persi
 }
 
 /// Plans a subquery that selects `ROW_NUMBER`.
-fn plan_ranking(sources: &dyn SourceResolver, select: &Select, is_persistent: bool) -> Result<Plan> {
+fn plan_ranking(
+    sources: &dyn SourceResolver,
+    select: &Select,
+    is_persistent: bool,
+) -> Result<Plan> {
     let from = FromClause::from_source(select.from.name.clone());
     let outer = Select::new(select.pos, vec![(select.pos, SelectItem::Wildcard)], from);
-    plan_select(Relation::plan_ranking(sources, select)?, sources, &outer, is_persistent)
+    plan_select(
+        Relation::plan_ranking(sources, select)?,
+        sources,
+        &outer,
+        is_persistent,
+    )
 }
 
-fn plan_unranked(sources: &dyn SourceResolver, select: &Select, is_persistent: bool) -> Result<Plan> {
+fn plan_unranked(
+    sources: &dyn SourceResolver,
+    select: &Select,
+    is_persistent: bool,
+) -> Result<Plan> {
     if !select.distinct || !is_persistent && select.emit.is_none() {
         return plan_select(
             Relation::plan_from_clause(sources, &select.from, &select.joins, is_persistent)?,
@@ -168,7 +213,10 @@ fn plan_unranked(sources: &dyn SourceResolver, select: &Select, is_persistent: b
     }
     // In a continuously running query, `PARTITION BY`, `ORDER BY`, `EMIT` and `LIMIT` must be applied after `DISTINCT`,
     // so move those clauses to an outer query.
-    let mut inner = Select { distinct: false, ..select.clone() };
+    let mut inner = Select {
+        distinct: false,
+        ..select.clone()
+    };
     let outer = Select {
         partition_by: std::mem::take(&mut inner.partition_by),
         order_by: std::mem::take(&mut inner.order_by),
@@ -180,24 +228,54 @@ fn plan_unranked(sources: &dyn SourceResolver, select: &Select, is_persistent: b
             FromClause::from_source(select.from.name.clone()),
         )
     };
-    plan_select(Relation::plan_distinct(sources, inner)?, sources, &outer, is_persistent)
+    plan_select(
+        Relation::plan_distinct(sources, inner)?,
+        sources,
+        &outer,
+        is_persistent,
+    )
 }
 
 /// Plans a query over `relation`, the result of its `FROM` clause.
-fn plan_select(relation: Relation, sources: &dyn SourceResolver, select: &Select, is_persistent: bool) -> Result<Plan> {
+fn plan_select(
+    relation: Relation,
+    sources: &dyn SourceResolver,
+    select: &Select,
+    is_persistent: bool,
+) -> Result<Plan> {
     let (types, clock) = (sources.types(), sources.clock());
     let is_grouped = is_grouped(select);
-    let mut items =
-        WildcardContext { relation: &relation, partition: &select.partition_by, types, clock, is_persistent }
-            .expand(&select.items)?;
+    let mut items = WildcardContext {
+        relation: &relation,
+        partition: &select.partition_by,
+        types,
+        clock,
+        is_persistent,
+    }
+    .expand(&select.items)?;
     let mut filter = select.filter.clone();
-    let of_rows = items.0.iter_mut().map(|(_, _, item)| item).filter(|_| !is_grouped);
+    let of_rows = items
+        .0
+        .iter_mut()
+        .map(|(_, _, item)| item)
+        .filter(|_| !is_grouped);
     let relation = relation.with_subqueries(sources, filter.iter_mut().chain(of_rows))?;
     let mut compiler = Compiler::new(&relation.columns, types, clock);
-    let mut filter = filter.as_ref().map(|filter| compiler.compile_condition(filter)).transpose()?;
-    let of_rows = items.0.iter_mut().map(|(_, _, item)| item).filter(|_| !is_grouped);
+    let mut filter = filter
+        .as_ref()
+        .map(|filter| compiler.compile_condition(filter))
+        .transpose()?;
+    let of_rows = items
+        .0
+        .iter_mut()
+        .map(|(_, _, item)| item)
+        .filter(|_| !is_grouped);
     let relation = relation.with_over_aggregates(sources, &mut filter, of_rows)?;
-    let partition = compile_partition_by(&mut Compiler::new(&relation.columns, types, clock), &relation, select)?;
+    let partition = compile_partition_by(
+        &mut Compiler::new(&relation.columns, types, clock),
+        &relation,
+        select,
+    )?;
     if is_grouped {
         return plan_grouped(sources, select, relation, filter, items, is_persistent);
     }
@@ -205,10 +283,21 @@ fn plan_select(relation: Relation, sources: &dyn SourceResolver, select: &Select
         return error_at(window.pos, "WINDOW requires GROUP BY");
     }
     if select.emit == Some(Emit::Final) {
-        return error_at(select.pos, "EMIT FINAL waits for windows to close, so it requires WINDOW .. and GROUP BY");
+        return error_at(
+            select.pos,
+            "EMIT FINAL waits for windows to close, so it requires WINDOW .. and GROUP BY",
+        );
     }
-    let mut makers = TableFunctionCalls { input_column_count: relation.columns.len(), calls: Vec::new() };
-    let items = SelectList(items.0, items.1, items.2, partition.clone().unwrap_or_default());
+    let mut makers = TableFunctionCalls {
+        input_column_count: relation.columns.len(),
+        calls: Vec::new(),
+    };
+    let items = SelectList(
+        items.0,
+        items.1,
+        items.2,
+        partition.clone().unwrap_or_default(),
+    );
     let columns = items.compile(&relation.columns, &mut makers, is_persistent)?;
     if let Some((first, _)) = makers.calls.first()
         && relation.is_table
@@ -220,7 +309,13 @@ fn plan_select(relation: Relation, sources: &dyn SourceResolver, select: &Select
         None => relation
             .keys
             .iter()
-            .map(|equal| equal.iter().filter(|one| one.as_column().is_some()).cloned().collect())
+            .map(|equal| {
+                equal
+                    .iter()
+                    .filter(|one| one.as_column().is_some())
+                    .cloned()
+                    .collect()
+            })
             .collect(),
     };
     let rows = makers.calls.into_iter().map(|(_, rows)| rows).collect();
@@ -248,9 +343,18 @@ fn is_grouped(select: &Select) -> bool {
 
 /// Converts a 1-based column position to an index.
 fn position_to_index(at: usize, number: i32, count: usize) -> Result<usize> {
-    let index = usize::try_from(number).ok().and_then(|number| number.checked_sub(1));
+    let index = usize::try_from(number)
+        .ok()
+        .and_then(|number| number.checked_sub(1));
     index.filter(|index| *index < count).map_or_else(
-        || error_at(at, format!("column position {number} is out of range; the number of columns is {count}")),
+        || {
+            error_at(
+                at,
+                format!(
+                    "column position {number} is out of range; the number of columns is {count}"
+                ),
+            )
+        },
         Ok,
     )
 }
@@ -261,11 +365,22 @@ fn compile_partition_by(
     relation: &Relation,
     select: &Select,
 ) -> Result<Option<Vec<Expr>>> {
-    let Some(first) = select.partition_by.first() else { return Ok(None) };
+    let Some(first) = select.partition_by.first() else {
+        return Ok(None);
+    };
     if relation.is_table {
-        return error_at(first.pos, "cannot change the key of a table; use GROUP BY to derive a new table");
+        return error_at(
+            first.pos,
+            "cannot change the key of a table; use GROUP BY to derive a new table",
+        );
     }
-    if let [Expression { kind: Written::Null, .. }] = &select.partition_by[..] {
+    if let [
+        Expression {
+            kind: Written::Null,
+            ..
+        },
+    ] = &select.partition_by[..]
+    {
         return Ok(Some(Vec::new()));
     }
     let mut by = Vec::new();
@@ -293,7 +408,12 @@ struct WildcardContext<'a> {
 
 /// A select list in which `*` has been expanded, along with the user-defined types and the clock needed to compile it.
 /// If the query changes the record key, the last field holds the expressions of the new key.
-struct SelectList(Vec<(usize, Option<String>, Expression)>, UserDefinedTypes, Clock, Vec<Expr>);
+struct SelectList(
+    Vec<(usize, Option<String>, Expression)>,
+    UserDefinedTypes,
+    Clock,
+    Vec<Expr>,
+);
 
 impl WildcardContext<'_> {
     fn expand(&self, items: &[(usize, SelectItem)]) -> Result<SelectList> {
@@ -302,51 +422,93 @@ impl WildcardContext<'_> {
             match item {
                 SelectItem::Wildcard => self.expand_wildcard(*at, None, &mut named),
                 SelectItem::QualifiedWildcard(table) => {
-                    if !self.relation.columns.iter().any(|column| column.table == table.text) {
-                        return error_at(table.position, format!("source {} is not in this query", table.text));
+                    if !self
+                        .relation
+                        .columns
+                        .iter()
+                        .any(|column| column.table == table.text)
+                    {
+                        return error_at(
+                            table.position,
+                            format!("source {} is not in this query", table.text),
+                        );
                     }
                     self.expand_wildcard(*at, Some(&table.text), &mut named);
                 }
                 SelectItem::Fields(value) => {
-                    let compiled = Compiler::new(&self.relation.columns, self.types, self.clock).compile(value)?.ty;
+                    let compiled = Compiler::new(&self.relation.columns, self.types, self.clock)
+                        .compile(value)?
+                        .ty;
                     let Type::Struct(fields) = &compiled else {
-                        return error_at(value.pos, format!("->* requires a STRUCT, not {compiled}"));
+                        return error_at(
+                            value.pos,
+                            format!("->* requires a STRUCT, not {compiled}"),
+                        );
                     };
                     for (name, _) in fields.iter() {
                         let kind = Written::Field(Box::new(value.clone()), name.clone());
-                        named.push((*at, Some(name.clone()), Expression { pos: value.pos, kind }));
+                        named.push((
+                            *at,
+                            Some(name.clone()),
+                            Expression {
+                                pos: value.pos,
+                                kind,
+                            },
+                        ));
                     }
                 }
                 SelectItem::Value(value, Some(name)) => {
                     if PSEUDO_COLUMNS.contains(&name.text.as_str()) {
                         return error_at(
                             name.position,
-                            format!("{} is a reserved pseudocolumn name; use another name", name.text),
+                            format!(
+                                "{} is a reserved pseudocolumn name; use another name",
+                                name.text
+                            ),
                         );
                     }
                     named.push((*at, Some(name.text.clone()), value.clone()));
                 }
-                SelectItem::Value(value, None) => named.push((*at, self.default_column_name(value), value.clone())),
+                SelectItem::Value(value, None) => {
+                    named.push((*at, self.default_column_name(value), value.clone()))
+                }
             }
         }
-        Ok(SelectList(named, self.types.clone(), self.clock, Vec::new()))
+        Ok(SelectList(
+            named,
+            self.types.clone(),
+            self.clock,
+            Vec::new(),
+        ))
     }
 
     /// Appends the columns that `*` expands to.
-    fn expand_wildcard(&self, pos: usize, table: Option<&str>, named: &mut Vec<(usize, Option<String>, Expression)>) {
+    fn expand_wildcard(
+        &self,
+        pos: usize,
+        table: Option<&str>,
+        named: &mut Vec<(usize, Option<String>, Expression)>,
+    ) {
         let columns = &self.relation.columns;
-        let is_join = matches!(self.relation.node, RelationNode::Join(..)) && !self.relation.is_standard_join();
+        let is_join = matches!(self.relation.node, RelationNode::Join(..))
+            && !self.relation.is_standard_join();
         let is_match = |column: &&Column| {
             let is_table = table.is_none_or(|table| column.table == table);
             // In a transient query, `*` also includes the `WINDOWSTART` and `WINDOWEND` columns.
-            let is_window = !self.is_persistent && PSEUDO_COLUMNS[3..].contains(&column.name.as_str());
-            (matches!(column.role, ColumnRole::Key | ColumnRole::Value | ColumnRole::Header) || is_window) && is_table
+            let is_window =
+                !self.is_persistent && PSEUDO_COLUMNS[3..].contains(&column.name.as_str());
+            (matches!(
+                column.role,
+                ColumnRole::Key | ColumnRole::Value | ColumnRole::Header
+            ) || is_window)
+                && is_table
         };
         let mut found: Vec<&Column> = columns.iter().filter(is_match).collect();
         // Sort the columns that `*` expands to. A key column that was generated for a join comes first. If
         // `PARTITION BY` replaces the key, the old key columns come last.
         let is_header = |column: &Column| column.role == ColumnRole::Header;
-        let is_old_key = |column: &Column| !self.partition.is_empty() && column.role == ColumnRole::Key;
+        let is_old_key =
+            |column: &Column| !self.partition.is_empty() && column.role == ColumnRole::Key;
         let rank = |column: &Column| match column.role {
             ColumnRole::Key => 0,
             ColumnRole::Time => 1,
@@ -368,7 +530,9 @@ impl WildcardContext<'_> {
         }
         for column in &found {
             let is_duplicate = self.relation.is_standard_join()
-                && found.iter().any(|other| other.name == column.name && other.table != column.table);
+                && found
+                    .iter()
+                    .any(|other| other.name == column.name && other.table != column.table);
             let name = match (is_join || is_duplicate) && !column.table.is_empty() {
                 true => format!("{}_{}", column.table, column.name),
                 false => column.name.clone(),
@@ -377,7 +541,13 @@ impl WildcardContext<'_> {
             named.push((
                 pos,
                 Some(name),
-                Expression { pos, kind: Written::Column { table, name: column.name.clone() } },
+                Expression {
+                    pos,
+                    kind: Written::Column {
+                        table,
+                        name: column.name.clone(),
+                    },
+                },
             ));
         }
     }
@@ -387,7 +557,10 @@ impl WildcardContext<'_> {
         match &value.kind {
             Written::Column { table, name } => {
                 let columns = &self.relation.columns;
-                let name = stored_name(name, |name| columns.iter().any(|column| column.name == name)).into_owned();
+                let name = stored_name(name, |name| {
+                    columns.iter().any(|column| column.name == name)
+                })
+                .into_owned();
                 let is_twice = !self.relation.is_standard_join()
                     && columns.iter().filter(|column| column.name == name).count() > 1;
                 Some(match table {
@@ -417,14 +590,24 @@ impl SelectList {
             compiler.call_resolver = Some(&mut *calls);
             let value = compiler.compile(written)?;
             if value.ty == Type::Null {
-                return error_at(written.pos, "cannot infer the type of NULL; cast it, as in CAST(NULL AS STRING)");
+                return error_at(
+                    written.pos,
+                    "cannot infer the type of NULL; cast it, as in CAST(NULL AS STRING)",
+                );
             }
             let is_used = |name: &str| {
-                columns.iter().any(|column| column.name == name) || selected.iter().any(|column| column.name == name)
+                columns.iter().any(|column| column.name == name)
+                    || selected.iter().any(|column| column.name == name)
             };
             let name = match name {
-                Some(name) if matches!(written.kind, Written::Field(..)) && is_used(name) && !is_key(&value) => {
-                    let next = (1..).map(|at| format!("{name}_{at}")).find(|name| !is_used(name));
+                Some(name)
+                    if matches!(written.kind, Written::Field(..))
+                        && is_used(name)
+                        && !is_key(&value) =>
+                {
+                    let next = (1..)
+                        .map(|at| format!("{name}_{at}"))
+                        .find(|name| !is_used(name));
                     next.unwrap_or_default()
                 }
                 Some(name) => name.clone(),
@@ -443,9 +626,16 @@ impl SelectList {
                 );
             }
             if selected.iter().any(|known| known.name == name) {
-                return error_at(*at, format!("duplicate column name {name}; add an alias: .. AS {name}_2"));
+                return error_at(
+                    *at,
+                    format!("duplicate column name {name}; add an alias: .. AS {name}_2"),
+                );
             }
-            selected.push(ResultColumn { pos: *at, name, value });
+            selected.push(ResultColumn {
+                pos: *at,
+                name,
+                value,
+            });
         }
         Ok(selected)
     }
@@ -459,8 +649,14 @@ struct TableFunctionCalls {
 }
 
 impl CallResolver for TableFunctionCalls {
-    fn resolve_call(&mut self, compiler: &mut Compiler<'_>, written: &Expression) -> Result<Option<Expr>> {
-        let Written::Call { name, .. } = &written.kind else { return Ok(None) };
+    fn resolve_call(
+        &mut self,
+        compiler: &mut Compiler<'_>,
+        written: &Expression,
+    ) -> Result<Option<Expr>> {
+        let Written::Call { name, .. } = &written.kind else {
+            return Ok(None);
+        };
         if !crate::functions::find(name).is_some_and(|function| function.is_table_function) {
             return Ok(None);
         }
@@ -469,7 +665,10 @@ impl CallResolver for TableFunctionCalls {
         compiler.allows_table_functions = false;
         let rows = rows?;
         self.calls.push((written.pos, rows.clone()));
-        Ok(Some(Expr::column(self.input_column_count + self.calls.len() - 1, rows.ty)))
+        Ok(Some(Expr::column(
+            self.input_column_count + self.calls.len() - 1,
+            rows.ty,
+        )))
     }
 }
 
@@ -480,7 +679,11 @@ impl Plan {
         let mut found = Vec::new();
         for key_exprs in &self.keys {
             let shows = |expr: &Expr| {
-                let mut columns = self.columns.iter().enumerate().filter(|(_, column)| column.value == *expr);
+                let mut columns = self
+                    .columns
+                    .iter()
+                    .enumerate()
+                    .filter(|(_, column)| column.value == *expr);
                 columns.next().map(|(first, _)| (first, columns.next()))
             };
             match key_exprs.iter().find_map(shows) {
@@ -503,7 +706,13 @@ impl Plan {
                 None => {
                     let name = |expr: &Expr| self.column_name(expr);
                     let names: Vec<String> = key_exprs.iter().map(name).collect();
-                    return error_at(at, format!("the select list must include the key: add {}", names.join(" or ")));
+                    return error_at(
+                        at,
+                        format!(
+                            "the select list must include the key: add {}",
+                            names.join(" or ")
+                        ),
+                    );
                 }
             }
         }
@@ -518,7 +727,8 @@ impl Plan {
         match expr.kind {
             ExprKind::Column(at) => match &self.relation.columns[at] {
                 Column { table, name, .. }
-                    if !table.is_empty() && self.keys.iter().any(|key_exprs| key_exprs.len() > 1) =>
+                    if !table.is_empty()
+                        && self.keys.iter().any(|key_exprs| key_exprs.len() > 1) =>
                 {
                     format!("{table}.{name}")
                 }
@@ -541,11 +751,17 @@ impl Plan {
                 }
             });
         };
-        self.filter.iter().chain(&self.rows).chain(self.partition.iter().flatten()).for_each(&mut mark_used);
+        self.filter
+            .iter()
+            .chain(&self.rows)
+            .chain(self.partition.iter().flatten())
+            .for_each(&mut mark_used);
         match &self.group {
-            Some(group) if group.is_keyed_by_group => {
-                group.aggregates.iter().flat_map(|call| &call.arguments).for_each(&mut mark_used)
-            }
+            Some(group) if group.is_keyed_by_group => group
+                .aggregates
+                .iter()
+                .flat_map(|call| &call.arguments)
+                .for_each(&mut mark_used),
             Some(group) => {
                 group
                     .group_exprs
@@ -562,7 +778,11 @@ impl Plan {
 
 /// Returns the key format to use: the source's key format `from`, or `otherwise` if the source has no key.
 pub(crate) fn key_format(from: Format, otherwise: Format) -> Format {
-    if from == Format::None { otherwise } else { from }
+    if from == Format::None {
+        otherwise
+    } else {
+        from
+    }
 }
 
 /// Returns a row of `NULL` values.

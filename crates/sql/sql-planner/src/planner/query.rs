@@ -12,7 +12,9 @@ use crate::source::{KeyWindowType, Source, TimeColumn};
 use crate::types::Type;
 use crate::value::{Row, Value};
 use std::sync::Arc;
-use streams_dsl::{Datum, Headers, Invalid, KStream, Processor, ProcessorContext, Record, StreamsBuilder, Topology};
+use streams_dsl::{
+    Datum, Headers, Invalid, KStream, Processor, ProcessorContext, Record, StreamsBuilder, Topology,
+};
 use types::Timestamp;
 
 type StreamsTaskError = streams_dsl::TaskError;
@@ -44,22 +46,39 @@ impl PersistentQuery {
         // Earlier versions ran the same statement without a value index or sets, and that state must not be reused.
         let mut layout = String::new();
         plan.describe_state(&mut layout);
-        let index: String =
-            [VALUE_INDEX_LAYOUT, VALUE_SETS_LAYOUT].into_iter().filter(|line| layout.contains(line)).collect();
+        let index: String = [VALUE_INDEX_LAYOUT, VALUE_SETS_LAYOUT]
+            .into_iter()
+            .filter(|line| layout.contains(line))
+            .collect();
         // FNV-1a is implemented inline so that no library upgrade can change the hash.
-        let bytes = [statement.as_bytes(), plan.relation.describe_input_schema().as_bytes(), index.as_bytes()].concat();
-        let hash = bytes
-            .iter()
-            .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3));
+        let bytes = [
+            statement.as_bytes(),
+            plan.relation.describe_input_schema().as_bytes(),
+            index.as_bytes(),
+        ]
+        .concat();
+        let hash = bytes.iter().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
+            (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
+        });
         let (plan, partitioning) = (Arc::new(plan), Partitioning::Assumed);
-        PersistentQuery { id: format!("{}-{hash:016x}", into.name), kind, plan, partitioning, into, writer }
+        PersistentQuery {
+            id: format!("{}-{hash:016x}", into.name),
+            kind,
+            plan,
+            partitioning,
+            into,
+            writer,
+        }
     }
 
     /// Returns this query with a topology for `partitioning`. The planner does not know the partition counts of topics,
     /// so it creates every query with [`Partitioning::Assumed`].
     #[must_use]
     pub fn with_partitioning(&self, partitioning: Partitioning) -> PersistentQuery {
-        PersistentQuery { partitioning, ..self.clone() }
+        PersistentQuery {
+            partitioning,
+            ..self.clone()
+        }
     }
 
     /// Returns the assumptions that the topology makes about the partitions of the sources.
@@ -99,7 +118,12 @@ impl PersistentQuery {
     pub fn can_resume_from(&self, other: &PersistentQuery) -> bool {
         let has_state = |query: &PersistentQuery| {
             let topology = query.topology("query");
-            topology.map_or(true, |topology| topology.subtopologies().iter().any(|part| !part.stores.is_empty()))
+            topology.map_or(true, |topology| {
+                topology
+                    .subtopologies()
+                    .iter()
+                    .any(|part| !part.stores.is_empty())
+            })
         };
         self.topics() == other.topics()
             && self.into.topic == other.into.topic
@@ -113,7 +137,10 @@ impl PersistentQuery {
             builder,
             &self.plan,
             self.partitioning,
-            TopicSink { writer: self.writer.clone(), topic: self.into.topic.clone() },
+            TopicSink {
+                writer: self.writer.clone(),
+                topic: self.into.topic.clone(),
+            },
         );
     }
 
@@ -162,22 +189,32 @@ impl ResultWriter {
         let written = match &self.key {
             OutputKey::Generated(layout) => {
                 let bytes = match (self.window, window) {
-                    (Some(windowing), Some(window)) => append_window(key.clone(), windowing, window),
+                    (Some(windowing), Some(window)) => {
+                        append_window(key.clone(), windowing, window)
+                    }
                     _ => key.clone(),
                 };
                 let text = Value::from(format!("#{}", crate::encoding::encode_base64(&bytes)));
-                return layout.encode_for_topic(&[text]).map_err(|error| StreamsTaskError::Result(error.into()));
+                return layout
+                    .encode_for_topic(&[text])
+                    .map_err(|error| StreamsTaskError::Result(error.into()));
             }
             OutputKey::Converted(from, to) => {
-                let Some((bare, _)) = split_window_suffix(key, self.window.filter(|_| window.is_none())) else {
+                let Some((bare, _)) =
+                    split_window_suffix(key, self.window.filter(|_| window.is_none()))
+                else {
                     return Ok(None);
                 };
                 let mut parts = vec![Value::Null; from.columns.len()];
-                if from.decode(bare, |_| true, |at, value| parts[at] = value).is_none() {
+                if from
+                    .decode(bare, |_| true, |at, value| parts[at] = value)
+                    .is_none()
+                {
                     return Ok(None);
                 }
-                let Some(mut written) =
-                    to.encode_for_topic(&parts).map_err(|error| StreamsTaskError::Result(error.into()))?
+                let Some(mut written) = to
+                    .encode_for_topic(&parts)
+                    .map_err(|error| StreamsTaskError::Result(error.into()))?
                 else {
                     return Ok(None);
                 };
@@ -202,7 +239,12 @@ struct TopicSink {
 impl ResultSink for TopicSink {
     fn consume<K: MaybeWindowedKey>(self, results: &KStream<K, Option<Row>>) {
         let writer = Arc::new(self.writer);
-        results.process(&[], move || WriteRows { writer: writer.clone(), values: Vec::new() }).to(&self.topic);
+        results
+            .process(&[], move || WriteRows {
+                writer: writer.clone(),
+                values: Vec::new(),
+            })
+            .to(&self.topic);
     }
 }
 
@@ -227,19 +269,26 @@ impl<K: MaybeWindowedKey> Processor<K, Option<Row>> for WriteRows {
             OutputKey::Unchanged if writer.window.is_none() => None,
             OutputKey::Computed(layout, by) => {
                 let of_key = || record.key.and_then(|key| writer.keys.decode_row(key.key()));
-                let row = record.value.as_ref().map(|row| row.0.clone()).or_else(of_key);
+                let row = record
+                    .value
+                    .as_ref()
+                    .map(|row| row.0.clone())
+                    .or_else(of_key);
                 let row = row.unwrap_or_else(|| empty_row(writer.keys.column_count));
                 // A record without a value has no value columns. Treating them as `NULL` would invent a key for it,
                 // such as the default of a `COALESCE`, and in a compacted topic that would delete the key's record.
-                let part = |one: &Expr| match record.value.is_some() || writer.keys.can_evaluate(one) {
-                    true => one.eval_or_null(&row),
-                    false => Value::Null,
-                };
+                let part =
+                    |one: &Expr| match record.value.is_some() || writer.keys.can_evaluate(one) {
+                        true => one.eval_or_null(&row),
+                        false => Value::Null,
+                    };
                 let parts: Vec<Value> = by.iter().map(part).collect();
                 if parts.len() == 1 && parts[0].is_null() {
                     None
                 } else {
-                    layout.encode_for_topic(&parts).map_err(|error| StreamsTaskError::Result(error.into()))?
+                    layout
+                        .encode_for_topic(&parts)
+                        .map_err(|error| StreamsTaskError::Result(error.into()))?
                 }
             }
             _ => match record.key {
@@ -252,8 +301,8 @@ impl<K: MaybeWindowedKey> Processor<K, Option<Row>> for WriteRows {
             Some(Row(row)) => {
                 if let Some((column, time_column)) = &writer.time {
                     // Drop records whose timestamp cannot be extracted.
-                    let Some(time) =
-                        extract_timestamp(&column.eval_or_null(row), time_column).filter(|time| *time >= 0)
+                    let Some(time) = extract_timestamp(&column.eval_or_null(row), time_column)
+                        .filter(|time| *time >= 0)
                     else {
                         context.report_skip(streams_dsl::SkipReason::InvalidTimestamp);
                         return Ok(());
@@ -262,12 +311,17 @@ impl<K: MaybeWindowedKey> Processor<K, Option<Row>> for WriteRows {
                 }
                 self.values.clear();
                 crate::expr::eval_result_row(&writer.values, row, &mut self.values)?;
-                writer.value.encode_for_topic(&self.values).map_err(|error| StreamsTaskError::Result(error.into()))?
+                writer
+                    .value
+                    .encode_for_topic(&self.values)
+                    .map_err(|error| StreamsTaskError::Result(error.into()))?
             }
             None => None,
         };
         // In the common case the output key equals the input key, so forward the input bytes without copying them.
-        let same = record.key.filter(|_| matches!(writer.key, OutputKey::Unchanged) && writer.window.is_none());
+        let same = record
+            .key
+            .filter(|_| matches!(writer.key, OutputKey::Unchanged) && writer.window.is_none());
         context.forward_borrowed(
             same.map(MaybeWindowedKey::key).or(output_key.as_ref()),
             &value,
@@ -354,7 +408,12 @@ impl TransientQuery {
                 &self.plan,
                 // One task reads all partitions of a topic.
                 Partitioning::SinglePartition,
-                QueryResultSink { columns, keys, window: self.plan.windowing(), is_table: self.is_table() },
+                QueryResultSink {
+                    columns,
+                    keys,
+                    window: self.plan.windowing(),
+                    is_table: self.is_table(),
+                },
             );
         })
     }
@@ -374,7 +433,11 @@ impl TransientQuery {
         timestamp: Timestamp,
     ) -> Option<ResultUpdate> {
         let row = value.and_then(|value| Row::decode(value).ok());
-        (topic == TransientQuery::OUTPUT_TOPIC).then(|| ResultUpdate { key: key.map(<[u8]>::to_vec), row, timestamp })
+        (topic == TransientQuery::OUTPUT_TOPIC).then(|| ResultUpdate {
+            key: key.map(<[u8]>::to_vec),
+            row,
+            timestamp,
+        })
     }
 }
 
@@ -388,7 +451,9 @@ struct QueryResultSink {
 impl ResultSink for QueryResultSink {
     fn consume<K: MaybeWindowedKey>(self, results: &KStream<K, Option<Row>>) {
         let end = Arc::new(self);
-        results.process(&[], move || ResultRowProcessor(end.clone())).to(TransientQuery::OUTPUT_TOPIC);
+        results
+            .process(&[], move || ResultRowProcessor(end.clone()))
+            .to(TransientQuery::OUTPUT_TOPIC);
     }
 }
 
@@ -403,7 +468,12 @@ impl<K: MaybeWindowedKey> Processor<K, Option<Row>> for ResultRowProcessor {
         context: &mut ProcessorContext<'_, '_, Self::Key, Self::Value>,
         record: Record<'_, K, Option<Row>>,
     ) -> Result<(), StreamsTaskError> {
-        let QueryResultSink { columns, keys, window, is_table } = &*self.0;
+        let QueryResultSink {
+            columns,
+            keys,
+            window,
+            is_table,
+        } = &*self.0;
         let key = record.key.map(|key| match (*window, key.window()) {
             (Some(windowing), Some(window)) => append_window(key.key().clone(), windowing, window),
             _ => key.key().clone(),
@@ -415,7 +485,10 @@ impl<K: MaybeWindowedKey> Processor<K, Option<Row>> for ResultRowProcessor {
         let result = match record.value {
             Some(Row(found)) => Some(row(found)),
             // A push query reports a deletion as a row with only its key columns set.
-            None if *is_table => key.as_ref().and_then(|key| keys.decode_row(key)).map(|found| row(&found)),
+            None if *is_table => key
+                .as_ref()
+                .and_then(|key| keys.decode_row(key))
+                .map(|found| row(&found)),
             None => None,
         };
         context.forward_with_timestamp(&key, &result.transpose()?, record.timestamp, Headers::NONE)
@@ -432,7 +505,9 @@ mod tests {
             let declared = format!(
                 "CREATE STREAM {name} (n {of_n}, unused {of_n}) WITH (KAFKA_TOPIC = '{name}', VALUE_FORMAT = 'JSON')"
             );
-            catalog.execute(&declared).expect("the declaration should be accepted");
+            catalog
+                .execute(&declared)
+                .expect("the declaration should be accepted");
         }
         match catalog.execute(query) {
             Ok(StatementOutcome::StartPersistentQuery(query)) => query.id.clone(),
@@ -445,10 +520,14 @@ mod tests {
         for (kind, name, key) in [("STREAM", "s", "KEY"), ("TABLE", "t", "PRIMARY KEY")] {
             let with = format!("KAFKA_TOPIC = '{name}', VALUE_FORMAT = 'JSON'");
             catalog
-                .execute(&format!("CREATE {kind} {name} (k INT {key}, n INT) WITH ({with})"))
+                .execute(&format!(
+                    "CREATE {kind} {name} (k INT {key}, n INT) WITH ({with})"
+                ))
                 .expect("the source should be declared");
         }
-        catalog.execute(query).unwrap_or_else(|reason| panic!("{}", reason.with_statement_text(query)))
+        catalog
+            .execute(query)
+            .unwrap_or_else(|reason| panic!("{}", reason.with_statement_text(query)))
     }
 
     /// Checks that the state stores and topics used for subqueries and unions have not changed. A node refuses to
@@ -460,7 +539,12 @@ mod tests {
             let StatementOutcome::StartPersistentQuery(planned) = plan_query(query) else {
                 panic!("{query} should be a persistent query")
             };
-            format!("{query}\n{}\n", planned.describe_state_layout().expect("the topology should build"))
+            format!(
+                "{query}\n{}\n",
+                planned
+                    .describe_state_layout()
+                    .expect("the topology should build")
+            )
         };
         let layouts = [
             "CREATE STREAM o AS SELECT * FROM s WHERE n IN (SELECT n FROM t)",
@@ -469,8 +553,11 @@ mod tests {
             "CREATE TABLE o AS SELECT n FROM t UNION ALL SELECT k FROM t",
         ];
         let found = layouts.map(layout).concat();
-        let is_same =
-            found.trim_end().lines().map(str::trim_end).eq(include_str!("../../testdata/layouts.txt").lines());
+        let is_same = found
+            .trim_end()
+            .lines()
+            .map(str::trim_end)
+            .eq(include_str!("../../testdata/layouts.txt").lines());
         assert!(is_same, "the layouts are now:\n{found}");
     }
 
@@ -484,15 +571,31 @@ mod tests {
             else {
                 panic!("{rest} should be a transient query")
             };
-            assert_eq!((transient.is_lookup_only("s"), transient.is_lookup_only("t")), (false, true), "{rest}");
+            assert_eq!(
+                (transient.is_lookup_only("s"), transient.is_lookup_only("t")),
+                (false, true),
+                "{rest}"
+            );
         }
     }
 
     #[test]
     fn query_id_depends_only_on_normalized_statement_and_input_types() {
         let first = query_id("INT", "INSERT INTO t SELECT * FROM s WHERE n > 1;");
-        assert_eq!(first, query_id("INT", "insert into t -- again\n select * from s where n > 1"));
-        assert_ne!(first, query_id("INT", "INSERT INTO t SELECT * FROM s WHERE n > 2"));
-        assert_ne!(first, query_id("BIGINT", "INSERT INTO t SELECT * FROM s WHERE n > 1"));
+        assert_eq!(
+            first,
+            query_id(
+                "INT",
+                "insert into t -- again\n select * from s where n > 1"
+            )
+        );
+        assert_ne!(
+            first,
+            query_id("INT", "INSERT INTO t SELECT * FROM s WHERE n > 2")
+        );
+        assert_ne!(
+            first,
+            query_id("BIGINT", "INSERT INTO t SELECT * FROM s WHERE n > 1")
+        );
     }
 }

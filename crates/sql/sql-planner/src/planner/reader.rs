@@ -28,14 +28,23 @@ use types::Timestamp;
 type SplitWindowedKey<'k> = (&'k [u8], Option<(i64, i64)>);
 
 /// Splits the window suffix off a serialized key.
-pub(crate) fn split_window_suffix(key: &[u8], windowing: Option<KeyWindowType>) -> Option<SplitWindowedKey<'_>> {
+pub(crate) fn split_window_suffix(
+    key: &[u8],
+    windowing: Option<KeyWindowType>,
+) -> Option<SplitWindowedKey<'_>> {
     let time = |bytes: &[u8]| Some(i64::from_be_bytes(bytes.try_into().ok()?));
     Some(match windowing {
         None => (key, None),
         Some(KeyWindowType::Time(size)) => {
             let (key, start) = key.split_at_checked(key.len().checked_sub(8)?)?;
             let start = time(start)?;
-            (key, Some((start, start.saturating_add(i64::try_from(size.as_millis()).unwrap_or(i64::MAX)))))
+            (
+                key,
+                Some((
+                    start,
+                    start.saturating_add(i64::try_from(size.as_millis()).unwrap_or(i64::MAX)),
+                )),
+            )
         }
         Some(KeyWindowType::Session) => {
             let (key, times) = key.split_at_checked(key.len().checked_sub(16)?)?;
@@ -75,21 +84,40 @@ impl SourceReader {
         let is_nested = |ty: &Type| matches!(ty, Type::Struct(_) | Type::Array(_));
         let rewrites_key = match source.key.format {
             Format::Delimited(_) => true,
-            Format::Json => source.is_table || keys != 1 || source.key.columns.iter().any(|(_, ty)| is_nested(ty)),
+            Format::Json => {
+                source.is_table
+                    || keys != 1
+                    || source.key.columns.iter().any(|(_, ty)| is_nested(ty))
+            }
             Format::SchemaBased(_) => true,
             Format::Kafka | Format::None => false,
         };
-        used_columns[..keys].iter_mut().for_each(|is_used| *is_used |= rewrites_key);
+        used_columns[..keys]
+            .iter_mut()
+            .for_each(|is_used| *is_used |= rewrites_key);
         SourceReader::with_columns(source, &used_columns, time, rewrites_key)
     }
 
-    fn with_columns(source: Arc<Source>, used: &[bool], time: Option<usize>, rewrites_key: bool) -> SourceReader {
-        let target = |name: &str| source.columns.iter().position(|column| column.name == name).filter(|at| used[*at]);
+    fn with_columns(
+        source: Arc<Source>,
+        used: &[bool],
+        time: Option<usize>,
+        rewrites_key: bool,
+    ) -> SourceReader {
+        let target = |name: &str| {
+            source
+                .columns
+                .iter()
+                .position(|column| column.name == name)
+                .filter(|at| used[*at])
+        };
         SourceReader {
             column_count: used.len(),
             key: LayoutDecoder::new(&source.key, target),
             value: LayoutDecoder::new(&source.value, target),
-            header_columns: (0..source.columns.len()).filter(|at| used[*at] && source.is_header_column(*at)).collect(),
+            header_columns: (0..source.columns.len())
+                .filter(|at| used[*at] && source.is_header_column(*at))
+                .collect(),
             uses_any_column: used.contains(&true) || rewrites_key,
             rewrites_key,
             canonical_key_layout: source.key.internal_key_layout(),
@@ -100,22 +128,38 @@ impl SourceReader {
 
     /// Fetches the schemas that a record refers to, so that a registry failure is not mistaken for a malformed record.
     pub(crate) fn fetch_schemas(&self, raw: &RawEvent<'_>) -> Result<(), FormatError> {
-        self.source.key.fetch_schema(raw.key.filter(|_| self.source.key_column_count() > 0))?;
-        self.source.value.fetch_schema(raw.value.filter(|_| !self.source.value.columns.is_empty()))
+        self.source
+            .key
+            .fetch_schema(raw.key.filter(|_| self.source.key_column_count() > 0))?;
+        self.source
+            .value
+            .fetch_schema(raw.value.filter(|_| !self.source.value.columns.is_empty()))
     }
 
     /// Decodes a record into its key bytes, row and timestamp. Returns `None` if it is not in the source's format.
-    pub(crate) fn read(&self, raw: &RawEvent<'_>) -> Option<(Option<SerializedKey>, Option<Row>, Timestamp)> {
+    pub(crate) fn read(
+        &self,
+        raw: &RawEvent<'_>,
+    ) -> Option<(Option<SerializedKey>, Option<Row>, Timestamp)> {
         let source = &*self.source;
-        let mut row = if self.uses_any_column { empty_row(self.column_count) } else { Vec::new() };
-        let mut key = raw.key.filter(|_| source.key_column_count() > 0).map(<[u8]>::to_vec);
+        let mut row = if self.uses_any_column {
+            empty_row(self.column_count)
+        } else {
+            Vec::new()
+        };
+        let mut key = raw
+            .key
+            .filter(|_| source.key_column_count() > 0)
+            .map(<[u8]>::to_vec);
         let (mut window, mut nested_values_left) = (None, crate::limits::NESTED_VALUES_MAX);
         if let Some(bytes) = raw.key.filter(|_| source.key_column_count() > 0) {
             let (bare, found) = split_window_suffix(bytes, source.window)?;
             window = found;
             self.key.decode(bare, &mut row, &mut nested_values_left)?;
             if self.rewrites_key {
-                let mut written = self.canonical_key_layout.encode_without_schema(&row[..source.key_column_count()]);
+                let mut written = self
+                    .canonical_key_layout
+                    .encode_without_schema(&row[..source.key_column_count()]);
                 if let (Some(written), Some(_)) = (&mut written, found) {
                     written.extend_from_slice(&bytes[bare.len()..]);
                 }
@@ -123,16 +167,19 @@ impl SourceReader {
             }
         }
         if let Some(value) = raw.value {
-            self.value.decode(value, &mut row, &mut nested_values_left)?;
+            self.value
+                .decode(value, &mut row, &mut nested_values_left)?;
         }
         self.read_headers(raw.headers, &mut row);
-        let timestamp =
-            match (self.time, raw.value.is_some() || self.time.is_some_and(|at| at < source.key_column_count())) {
-                (Some(at), true) => {
-                    Timestamp(extract_timestamp(&row[at], source.time.as_ref()?).filter(|time| *time >= 0)?)
-                }
-                _ => raw.timestamp,
-            };
+        let timestamp = match (
+            self.time,
+            raw.value.is_some() || self.time.is_some_and(|at| at < source.key_column_count()),
+        ) {
+            (Some(at), true) => Timestamp(
+                extract_timestamp(&row[at], source.time.as_ref()?).filter(|time| *time >= 0)?,
+            ),
+            _ => raw.timestamp,
+        };
         if raw.value.is_none() || !self.uses_any_column {
             return Some((key, raw.value.map(|_| Row(row)), timestamp));
         }
@@ -160,22 +207,35 @@ impl SourceReader {
                 return reason;
             }
         }
-        match (value.and_then(|value| self.value.diagnose(value, "value")), &source.time) {
+        match (
+            value.and_then(|value| self.value.diagnose(value, "value")),
+            &source.time,
+        ) {
             (Some(reason), _) => reason,
             (None, Some(time)) => {
-                format!("the TIMESTAMP column {} is NULL, negative or not in the declared format", time.name)
+                format!(
+                    "the TIMESTAMP column {} is NULL, negative or not in the declared format",
+                    time.name
+                )
             }
             (None, None) => "the record does not match the declared formats".to_owned(),
         }
     }
 
     fn read_headers(&self, headers: &Headers, row: &mut impl ColumnSink) {
-        let bytes =
-            |value: &Option<Vec<u8>>| value.as_ref().map_or(Value::Null, |value| Value::Bytes(value.as_slice().into()));
+        let bytes = |value: &Option<Vec<u8>>| {
+            value
+                .as_ref()
+                .map_or(Value::Null, |value| Value::Bytes(value.as_slice().into()))
+        };
         for &at in &self.header_columns {
             let value = if let DeclaredColumnRole::Header(name) = &self.source.columns[at].role {
                 // If several headers have the same name, the last one wins.
-                headers.0.iter().rfind(|(known, _)| known == name).map_or(Value::Null, |(_, value)| bytes(value))
+                headers
+                    .0
+                    .iter()
+                    .rfind(|(known, _)| known == name)
+                    .map_or(Value::Null, |(_, value)| bytes(value))
             } else {
                 let pair = |(name, value): &(String, Option<Vec<u8>>)| {
                     Value::Struct(vec![name.as_str().into(), bytes(value)].into())
@@ -211,8 +271,15 @@ impl KeyRowDecoder {
         KeyRowDecoder {
             key: relation.key.clone(),
             window: relation.window,
-            key_indexes: relation.keys.iter().map(|equal| equal.iter().filter_map(Expr::as_column).collect()).collect(),
-            window_start_index: relation.columns.iter().position(|column| column.name == PSEUDO_COLUMNS[3]),
+            key_indexes: relation
+                .keys
+                .iter()
+                .map(|equal| equal.iter().filter_map(Expr::as_column).collect())
+                .collect(),
+            window_start_index: relation
+                .columns
+                .iter()
+                .position(|column| column.name == PSEUDO_COLUMNS[3]),
             column_count: relation.columns.len(),
         }
     }
@@ -221,7 +288,9 @@ impl KeyRowDecoder {
     pub(crate) fn can_evaluate(&self, expr: &Expr) -> bool {
         let mut is_in_key = true;
         expr.for_each_column(&mut |at| {
-            let is_window = self.window_start_index.is_some_and(|start| at == start || at == start + 1);
+            let is_window = self
+                .window_start_index
+                .is_some_and(|start| at == start || at == start + 1);
             is_in_key &= is_window || self.key_indexes.iter().any(|equal| equal.contains(&at));
         });
         is_in_key
@@ -236,7 +305,11 @@ impl KeyRowDecoder {
         self.key.decode(
             bare,
             |_| true,
-            |at, value| self.key_indexes[at].iter().for_each(|index| row[*index] = value.clone()),
+            |at, value| {
+                self.key_indexes[at]
+                    .iter()
+                    .for_each(|index| row[*index] = value.clone())
+            },
         )?;
         Some(row)
     }

@@ -155,9 +155,16 @@ impl Relation {
                 return Relation::from_queries(sources, from, is_persistent);
             }
             let source = sources.source(from)?;
-            let alias = from.alias.as_ref().map_or(&source.name, |alias| &alias.text);
+            let alias = from
+                .alias
+                .as_ref()
+                .map_or(&source.name, |alias| &alias.text);
             let relation = Relation::from_source(source.clone(), alias);
-            if from.latest_window_only { relation.latest_window_per_key(from.name.position) } else { Ok(relation) }
+            if from.latest_window_only {
+                relation.latest_window_per_key(from.name.position)
+            } else {
+                Ok(relation)
+            }
         };
         let mut relation = one(from)?;
         for join in joins {
@@ -173,8 +180,13 @@ impl Relation {
                 relation = relation.join_temporal(sources, join, right, time)?;
                 continue;
             }
-            let is_unbounded = join.within.is_none() && (sources.is_view() || (!relation.is_table && !right.is_table));
-            let join_with = if is_unbounded { Relation::join_unbounded } else { Relation::join };
+            let is_unbounded = join.within.is_none()
+                && (sources.is_view() || (!relation.is_table && !right.is_table));
+            let join_with = if is_unbounded {
+                Relation::join_unbounded
+            } else {
+                Relation::join
+            };
             relation = join_with(relation, sources, join, right)?;
         }
         Ok(relation)
@@ -204,10 +216,19 @@ impl Relation {
             // Sort the equality conditions to match the order of the left side's key columns. The order in which they
             // were written in `ON` does not matter, but their order in this list determines the column order of the
             // join key.
-            let key_index = |[one, _]: &[Expr; 2]| left.keys.iter().position(|equal| equal.contains(one));
-            conditions.equi_pairs.sort_by_key(|pair| key_index(pair).unwrap_or(usize::MAX));
+            let key_index =
+                |[one, _]: &[Expr; 2]| left.keys.iter().position(|equal| equal.contains(one));
+            conditions
+                .equi_pairs
+                .sort_by_key(|pair| key_index(pair).unwrap_or(usize::MAX));
         }
-        let on = [0, 1].map(|side| conditions.equi_pairs.iter().map(|pair| pair[side].clone()).collect::<Vec<Expr>>());
+        let on = [0, 1].map(|side| {
+            conditions
+                .equi_pairs
+                .iter()
+                .map(|pair| pair[side].clone())
+                .collect::<Vec<Expr>>()
+        });
         let also = combine_with_and(conditions.residual_conditions);
         let strategy = left.choose_join_strategy(join, &right, &on)?;
         if also.is_some() {
@@ -218,9 +239,17 @@ impl Relation {
         // The key stays windowed only if both sides have the same window type.
         let keeps_windows = is_keyed == [true; 2] && left.window == right.window;
         let stays = |side: usize| is_keyed[side] && (keeps_windows || sides[side].window.is_none());
-        let lead = if right.is_table && stays(1) || !stays(0) && stays(1) { 1 } else { 0 };
+        let lead = if right.is_table && stays(1) || !stays(0) && stays(1) {
+            1
+        } else {
+            0
+        };
         let mut key = sides[lead].key.clone();
-        key.columns = on[lead].iter().enumerate().map(|(at, one)| (format!("K{at}"), one.ty.clone())).collect();
+        key.columns = on[lead]
+            .iter()
+            .enumerate()
+            .map(|(at, one)| (format!("K{at}"), one.ty.clone()))
+            .collect();
         key.wraps_single_value = key.columns.len() != 1;
         if key.format == Format::None || key.check_columns_supported(join.pos, true).is_err() {
             if stays(lead) {
@@ -233,16 +262,44 @@ impl Relation {
             !stays(side)
                 || sides[side].key.format != key.format
                 || !matches!(strategy, JoinStrategy::ForeignKey)
-                    && sides[side].key.columns.iter().map(|(_, ty)| ty).ne(key.columns.iter().map(|(_, ty)| ty))
+                    && sides[side]
+                        .key
+                        .columns
+                        .iter()
+                        .map(|(_, ty)| ty)
+                        .ne(key.columns.iter().map(|(_, ty)| ty))
         });
         if let JoinStrategy::ForeignKey = strategy {
-            return Ok(Relation::build_join(left, right, join.kind, strategy, (on, also), [false; 2], key, None));
+            return Ok(Relation::build_join(
+                left,
+                right,
+                join.kind,
+                strategy,
+                (on, also),
+                [false; 2],
+                key,
+                None,
+            ));
         }
         let window = if keeps_windows { left.window } else { None };
-        Ok(Relation::build_join(left, right, join.kind, strategy, (on, also), rekeys, key, Some(window)))
+        Ok(Relation::build_join(
+            left,
+            right,
+            join.kind,
+            strategy,
+            (on, also),
+            rekeys,
+            key,
+            Some(window),
+        ))
     }
 
-    fn choose_join_strategy(&self, join: &Join, right: &Relation, on: &[Vec<Expr>; 2]) -> Result<JoinStrategy> {
+    fn choose_join_strategy(
+        &self,
+        join: &Join,
+        right: &Relation,
+        on: &[Vec<Expr>; 2],
+    ) -> Result<JoinStrategy> {
         if let Some(within) = &join.within {
             if self.is_table || right.is_table {
                 return error_at(
@@ -254,13 +311,22 @@ impl Relation {
         }
         let (name, other) = (&self.columns[0].table, &right.columns[0].table);
         match (self.is_table, right.is_table) {
-            (false, false) => unreachable!("a stream-stream join without WITHIN should be an unbounded join"),
+            (false, false) => {
+                unreachable!("a stream-stream join without WITHIN should be an unbounded join")
+            }
             (true, false) => error_at(
                 join.pos,
-                format!("the stream must be on the left of a stream-table join; use FROM {other} JOIN {name}"),
+                format!(
+                    "the stream must be on the left of a stream-table join; use FROM {other} JOIN {name}"
+                ),
             ),
             (is_table, true) => {
-                let keys: Vec<&str> = right.key.columns.iter().map(|(name, _)| name.as_str()).collect();
+                let keys: Vec<&str> = right
+                    .key
+                    .columns
+                    .iter()
+                    .map(|(name, _)| name.as_str())
+                    .collect();
                 let has_same_windows = self.window == right.window && self.is_keyed_by(&on[0]);
                 if right.window.is_some() && !has_same_windows {
                     return error_at(
@@ -274,7 +340,9 @@ impl Relation {
                     let keys = keys.join(", ");
                     return error_at(
                         join.pos,
-                        format!("a join with table {other} must match on all of its key columns: {keys}"),
+                        format!(
+                            "a join with table {other} must match on all of its key columns: {keys}"
+                        ),
                     );
                 }
                 match (is_table, join.kind) {
@@ -317,7 +385,10 @@ impl Relation {
         let equal = |relation: &Relation, one: &Expr, shift: usize| {
             let same = relation.keys.iter().find(|equal| equal.contains(one));
             let equal = same.cloned().unwrap_or_else(|| vec![one.clone()]);
-            equal.into_iter().map(|one| one.with_shifted_columns(shift)).collect::<Vec<Expr>>()
+            equal
+                .into_iter()
+                .map(|one| one.with_shifted_columns(shift))
+                .collect::<Vec<Expr>>()
         };
         let mut keys: Vec<Vec<Expr>> = join_key_exprs[0]
             .iter()
@@ -326,17 +397,28 @@ impl Relation {
             .collect();
         let is_foreign = matches!(strategy, JoinStrategy::ForeignKey);
         let has_synthetic_key = !is_foreign
-            && (kind == JoinKind::Full || keys.iter().any(|equal| !equal.iter().any(|one| one.as_column().is_some())));
+            && (kind == JoinKind::Full
+                || keys
+                    .iter()
+                    .any(|equal| !equal.iter().any(|one| one.as_column().is_some())));
         if has_synthetic_key {
             for (at, equal) in keys.iter_mut().enumerate() {
-                let mut name = if at == 0 { "ROWKEY".to_owned() } else { format!("ROWKEY_{at}") };
+                let mut name = if at == 0 {
+                    "ROWKEY".to_owned()
+                } else {
+                    format!("ROWKEY_{at}")
+                };
                 let mut next = at + 1;
                 while columns.iter().any(|column| column.name == name) {
                     name = format!("ROWKEY_{next}");
                     next += 1;
                 }
                 let synthetic = Expr::column(columns.len(), join_key_exprs[0][at].ty.clone());
-                *equal = if kind == JoinKind::Full { vec![synthetic] } else { [&equal[..], &[synthetic]].concat() };
+                *equal = if kind == JoinKind::Full {
+                    vec![synthetic]
+                } else {
+                    [&equal[..], &[synthetic]].concat()
+                };
                 columns.push(Column {
                     table: String::new(),
                     name,
@@ -345,7 +427,11 @@ impl Relation {
                 });
             }
         }
-        let (keys, synthetic) = if is_foreign { (left.keys.clone(), left.key.clone()) } else { (keys, key.clone()) };
+        let (keys, synthetic) = if is_foreign {
+            (left.keys.clone(), left.key.clone())
+        } else {
+            (keys, key.clone())
+        };
         Relation {
             is_table: left.is_table && right.is_table,
             window: window.unwrap_or(left.window),
@@ -370,7 +456,10 @@ impl Relation {
     /// Marks the columns that are needed, so that sources decode no others.
     pub(crate) fn mark_used_columns(&mut self, needed: &[bool]) {
         match &mut self.node {
-            RelationNode::Source(_, used) => used.iter_mut().zip(needed).for_each(|(used, needed)| *used |= needed),
+            RelationNode::Source(_, used) => used
+                .iter_mut()
+                .zip(needed)
+                .for_each(|(used, needed)| *used |= needed),
             // Subqueries in `FROM` have already marked their own sources.
             RelationNode::Queries(_) | RelationNode::KeyedUnion(_) | RelationNode::Distinct(_) => {}
             RelationNode::Ranking(_) => {}
@@ -381,20 +470,31 @@ impl Relation {
                 // Always decode the pseudo columns, such as `WINDOWSTART`, because they are needed to find each key's
                 // latest window.
                 let is_needed = |column: &Column| PSEUDO_COLUMNS.contains(&column.name.as_str());
-                let needed = needed.iter().zip(&windows.columns).map(|(needed, column)| *needed || is_needed(column));
+                let needed = needed
+                    .iter()
+                    .zip(&windows.columns)
+                    .map(|(needed, column)| *needed || is_needed(column));
                 let needed: Vec<bool> = needed.collect();
                 windows.mark_used_columns(&needed);
             }
             RelationNode::Join(join) => {
                 let width = join.left.columns.len();
-                let JoinedRelation { left, right, join_key_exprs, extra_condition, .. } = &mut **join;
+                let JoinedRelation {
+                    left,
+                    right,
+                    join_key_exprs,
+                    extra_condition,
+                    ..
+                } = &mut **join;
                 let mut needed = needed.to_vec();
-                extra_condition
-                    .iter()
-                    .for_each(|extra_condition| extra_condition.for_each_column(&mut |at| needed[at] = true));
+                extra_condition.iter().for_each(|extra_condition| {
+                    extra_condition.for_each_column(&mut |at| needed[at] = true)
+                });
                 for (side, relation, shift) in [(0, left, 0), (1, right, width)] {
                     let mut needed = needed[shift..shift + relation.columns.len()].to_vec();
-                    join_key_exprs[side].iter().for_each(|one| one.for_each_column(&mut |at| needed[at] = true));
+                    join_key_exprs[side]
+                        .iter()
+                        .for_each(|one| one.for_each_column(&mut |at| needed[at] = true));
                     relation.mark_used_columns(&needed);
                 }
             }
@@ -422,7 +522,9 @@ impl Relation {
         if let RelationNode::Source(source, used) = &self.node {
             see(source, used);
         }
-        self.children().into_iter().for_each(|part| part.for_each_source(see));
+        self.children()
+            .into_iter()
+            .for_each(|part| part.for_each_source(see));
     }
 
     /// Returns whether a record of `topic` can cause the relation to emit a result. Returns false if the topic is used
@@ -430,11 +532,19 @@ impl Relation {
     pub(crate) fn is_triggered_by_topic(&self, topic: &str) -> bool {
         match &self.node {
             RelationNode::Source(source, _) => source.topic == topic,
-            RelationNode::Join(join) if matches!(join.strategy, JoinStrategy::StreamTable | JoinStrategy::Temporal) => {
+            RelationNode::Join(join)
+                if matches!(
+                    join.strategy,
+                    JoinStrategy::StreamTable | JoinStrategy::Temporal
+                ) =>
+            {
                 join.left.is_triggered_by_topic(topic)
             }
             RelationNode::Subquery(subquery) => subquery.outer.is_triggered_by_topic(topic),
-            _ => self.children().into_iter().any(|part| part.is_triggered_by_topic(topic)),
+            _ => self
+                .children()
+                .into_iter()
+                .any(|part| part.is_triggered_by_topic(topic)),
         }
     }
 
@@ -454,8 +564,9 @@ impl Relation {
         match &self.node {
             RelationNode::Source(source, used) => {
                 let used = self.columns.iter().zip(used).filter(|(_, used)| **used);
-                let columns: Vec<String> =
-                    used.map(|(column, _)| format!("{} {}", column.name, column.sql_type)).collect();
+                let columns: Vec<String> = used
+                    .map(|(column, _)| format!("{} {}", column.name, column.sql_type))
+                    .collect();
                 text.push_str(&format!("{}: {}\n", source.topic, columns.join(", ")));
             }
             RelationNode::Queries(plans) | RelationNode::KeyedUnion(plans) => {
@@ -464,11 +575,17 @@ impl Relation {
             RelationNode::Subquery(subquery) => subquery.describe_state(text),
             RelationNode::Distinct(all) => {
                 all.describe_state(text);
-                let types: Vec<String> = all.columns.iter().map(|column| column.sql_type.to_string()).collect();
+                let types: Vec<String> = all
+                    .columns
+                    .iter()
+                    .map(|column| column.sql_type.to_string())
+                    .collect();
                 text.push_str(&format!("distinct: {}\n", types.join(", ")));
             }
             RelationNode::LatestWindowPerKey(windows) => windows.describe_state(text),
-            RelationNode::UnboundedJoin(join) => join.sides.iter().for_each(|side| side.describe_state(text)),
+            RelationNode::UnboundedJoin(join) => {
+                join.sides.iter().for_each(|side| side.describe_state(text))
+            }
             RelationNode::Ranking(ranking) => ranking.input.describe_state(text),
             RelationNode::OverAggregation(over) => over.describe_state(text),
             RelationNode::Join(join) => {
@@ -509,7 +626,10 @@ impl Relation {
 fn check_extra_condition(join: &Join, strategy: &JoinStrategy) -> Result<()> {
     match (strategy, join.kind) {
         (JoinStrategy::Streams(_), JoinKind::Left | JoinKind::Right) | (_, JoinKind::Full) => {
-            error_at(join.pos, "this outer join supports only equality conditions; move the others to WHERE")
+            error_at(
+                join.pos,
+                "this outer join supports only equality conditions; move the others to WHERE",
+            )
         }
         _ => Ok(()),
     }

@@ -58,7 +58,10 @@ impl Lambdas {
     /// Fails if the function does not accept these arguments and lambdas.
     pub fn compile(self, function: &str, arguments: &[Type]) -> Result<LambdaCall> {
         let leading = arguments.len().saturating_sub(self.captured.len());
-        let name = |at: usize| at.checked_sub(leading).map_or_else(|| format!("argument {at}"), captured_name);
+        let name = |at: usize| {
+            at.checked_sub(leading)
+                .map_or_else(|| format!("argument {at}"), captured_name)
+        };
         let column = |(at, ty): (usize, &Type)| Column {
             table: String::new(),
             name: name(at),
@@ -66,12 +69,24 @@ impl Lambdas {
             role: ColumnRole::Value,
         };
         let columns: Vec<Column> = arguments.iter().enumerate().map(column).collect();
-        let value = |at: usize| Expression { pos: 0, kind: ExpressionKind::Column { table: None, name: name(at) } };
+        let value = |at: usize| Expression {
+            pos: 0,
+            kind: ExpressionKind::Column {
+                table: None,
+                name: name(at),
+            },
+        };
         let arguments = (0..leading).map(value).chain(self.lambdas).collect();
-        let kind = ExpressionKind::Call { name: function.to_uppercase(), arguments, has_star_argument: false };
+        let kind = ExpressionKind::Call {
+            name: function.to_uppercase(),
+            arguments,
+            has_star_argument: false,
+        };
         let types = UserDefinedTypes::new();
         // `parse` has rejected the functions that read the clock.
-        Compiler::new(&columns, &types, Clock(|| 0)).compile(&Expression { pos: 0, kind }).map(LambdaCall)
+        Compiler::new(&columns, &types, Clock(|| 0))
+            .compile(&Expression { pos: 0, kind })
+            .map(LambdaCall)
     }
 }
 
@@ -96,24 +111,40 @@ fn captured_name(index: usize) -> String {
 }
 
 /// Adds the columns in `expr` other than the lambda `parameters` to `captured`, and renames them.
-fn capture_columns(expr: &mut Expression, parameters: &mut Vec<String>, captured: &mut Vec<Vec<String>>) -> Result<()> {
+fn capture_columns(
+    expr: &mut Expression,
+    parameters: &mut Vec<String>,
+    captured: &mut Vec<Vec<String>>,
+) -> Result<()> {
     let (outer, mut skipped) = (parameters.len(), 0);
     match &mut expr.kind {
-        ExpressionKind::Column { table, name } if !parameters.contains(table.as_ref().unwrap_or(name)) => {
+        ExpressionKind::Column { table, name }
+            if !parameters.contains(table.as_ref().unwrap_or(name)) =>
+        {
             let parts: Vec<String> = table.take().into_iter().chain([name.clone()]).collect();
-            let index = captured.iter().position(|known| *known == parts).unwrap_or(captured.len());
+            let index = captured
+                .iter()
+                .position(|known| *known == parts)
+                .unwrap_or(captured.len());
             if index == captured.len() {
                 captured.push(parts);
             }
             *name = captured_name(index);
         }
         ExpressionKind::Lambda { names, .. } => parameters.extend(names.iter().cloned()),
-        ExpressionKind::Call { name, arguments, .. } if arguments.is_empty() && name.as_str() != "PI" => {
-            return error_at(expr.pos, format!("a lambda cannot call {name}() here; select the value in a subquery"));
+        ExpressionKind::Call {
+            name, arguments, ..
+        } if arguments.is_empty() && name.as_str() != "PI" => {
+            return error_at(
+                expr.pos,
+                format!("a lambda cannot call {name}() here; select the value in a subquery"),
+            );
         }
         // The parser reads a time unit as a column.
         ExpressionKind::Call { name, .. } => {
-            skipped = usize::from(ScalarFunction::find(name).is_some_and(ScalarFunction::takes_time_unit));
+            skipped = usize::from(
+                ScalarFunction::find(name).is_some_and(ScalarFunction::takes_time_unit),
+            );
         }
         _ => {}
     }

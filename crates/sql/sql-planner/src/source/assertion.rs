@@ -9,7 +9,10 @@ impl Source {
         for (name, (at, value)) in &expected.entries {
             if !self.has_option(expected, name, value)? {
                 let definition = self.to_create_statement();
-                let message = format!("{} does not have {name} = '{value}'; its definition is {definition}", self.name);
+                let message = format!(
+                    "{} does not have {name} = '{value}'; its definition is {definition}",
+                    self.name
+                );
                 return error_at(*at, message);
             }
         }
@@ -24,17 +27,25 @@ impl Source {
             "KEY_FORMAT" => matches(key_format),
             "VALUE_FORMAT" => matches(value_format),
             "KEY_DELIMITER" => expected.apply_delimiter(self.key.format, name)? == self.key.format,
-            "VALUE_DELIMITER" => expected.apply_delimiter(self.value.format, name)? == self.value.format,
+            "VALUE_DELIMITER" => {
+                expected.apply_delimiter(self.value.format, name)? == self.value.format
+            }
             "WRAP_SINGLE_VALUE" => {
-                let wraps = expected.parse_wrap_single_value(self.value.format, self.value.columns.len())?;
+                let wraps = expected
+                    .parse_wrap_single_value(self.value.format, self.value.columns.len())?;
                 wraps == Some(self.value.wraps_single_value)
             }
-            "TRUNCATE_FRACTIONS" => expected.truncates_fractions(self.value.format)? != self.value.rejects_fractions,
-            "WINDOW_TYPE" | "WINDOW_SIZE" => expected.parse_windowing()? == self.window,
-            "TIMESTAMP" => {
-                self.time.as_ref().is_some_and(|time| time.name.eq_ignore_ascii_case(value.trim_matches('`')))
+            "TRUNCATE_FRACTIONS" => {
+                expected.truncates_fractions(self.value.format)? != self.value.rejects_fractions
             }
-            _ => self.options().any(|(known, actual)| known == name && actual == value),
+            "WINDOW_TYPE" | "WINDOW_SIZE" => expected.parse_windowing()? == self.window,
+            "TIMESTAMP" => self
+                .time
+                .as_ref()
+                .is_some_and(|time| time.name.eq_ignore_ascii_case(value.trim_matches('`'))),
+            _ => self
+                .options()
+                .any(|(known, actual)| known == name && actual == value),
         })
     }
 }

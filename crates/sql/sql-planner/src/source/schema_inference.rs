@@ -4,21 +4,27 @@ use super::{DeclaredColumn, PSEUDO_COLUMNS, WithClauseOptions};
 use crate::ast::DeclaredColumnRole;
 use crate::error::{Result, SqlError, error_at};
 use crate::formats::{
-    Field, Format, KeyOrValue, NameCase, PROTOBUF, PROTOBUF_NOSR, Registry, SchemaCodec, SchemaOptions, SchemaShape,
-    SerdeLayout, field_index, is_name,
+    Field, Format, KeyOrValue, NameCase, PROTOBUF, PROTOBUF_NOSR, Registry, SchemaCodec,
+    SchemaOptions, SchemaShape, SerdeLayout, field_index, is_name,
 };
 use crate::types::Type;
 use std::sync::Arc;
 
 impl WithClauseOptions {
     /// Parses the schema options for keys or values, rejecting those that do not apply to the format.
-    pub(crate) fn parse_schema_options(&self, side: KeyOrValue, format: Format) -> Result<SchemaOptions> {
+    pub(crate) fn parse_schema_options(
+        &self,
+        side: KeyOrValue,
+        format: Format,
+    ) -> Result<SchemaOptions> {
         let [id, full_name, nulls] = side.schema_option_names();
         let name = format.name();
         let is_protobuf = [PROTOBUF, PROTOBUF_NOSR].contains(&name);
-        for (option, applies) in
-            [(id, format.needs_registry()), (full_name, is_protobuf || name == "AVRO"), (nulls, is_protobuf)]
-        {
+        for (option, applies) in [
+            (id, format.needs_registry()),
+            (full_name, is_protobuf || name == "AVRO"),
+            (nulls, is_protobuf),
+        ] {
             if !applies && self.string_option(option).is_some() {
                 return error_at(
                     self.position_of(option),
@@ -26,10 +32,11 @@ impl WithClauseOptions {
                 );
             }
         }
-        if self
-            .string_option(full_name)
-            .is_some_and(|name| !name.split('.').all(|part| !part.is_empty() && is_name(part)))
-        {
+        if self.string_option(full_name).is_some_and(|name| {
+            !name
+                .split('.')
+                .all(|part| !part.is_empty() && is_name(part))
+        }) {
             return error_at(
                 self.position_of(full_name),
                 format!("{full_name} must be a name such as 'com.example.Order'"),
@@ -38,7 +45,12 @@ impl WithClauseOptions {
         let uses_wrapper_types = match self.string_option(nulls).map(str::to_uppercase).as_deref() {
             None | Some("OPTIONAL") => false,
             Some("WRAPPER") => true,
-            Some(_) => return error_at(self.position_of(nulls), format!("{nulls} must be 'OPTIONAL' or 'WRAPPER'")),
+            Some(_) => {
+                return error_at(
+                    self.position_of(nulls),
+                    format!("{nulls} must be 'OPTIONAL' or 'WRAPPER'"),
+                );
+            }
         };
         Ok(SchemaOptions {
             id: self.int_option(id)?,
@@ -62,26 +74,50 @@ impl SchemaSubject<'_> {
     /// Appends the columns that the subject's schema defines. Adds nothing if there is no schema, or if the statement
     /// already declares columns for this part of the record (key or value).
     pub(super) fn infer_columns(&self, columns: &mut Vec<DeclaredColumn>) -> Result<()> {
-        let role = if self.side == KeyOrValue::Key { DeclaredColumnRole::Key } else { DeclaredColumnRole::Value };
-        let (option, has_id) = (self.id_option(), self.options.string_option(self.id_option()).is_some());
+        let role = if self.side == KeyOrValue::Key {
+            DeclaredColumnRole::Key
+        } else {
+            DeclaredColumnRole::Value
+        };
+        let (option, has_id) = (
+            self.id_option(),
+            self.options.string_option(self.id_option()).is_some(),
+        );
         if columns.iter().any(|column| column.role == role) {
             let reason = format!(
                 "the schema selected by {option} already defines these columns; remove either {option} or the column definitions"
             );
-            return if has_id { error_at(self.schema_id_option_pos(), reason) } else { Ok(()) };
+            return if has_id {
+                error_at(self.schema_id_option_pos(), reason)
+            } else {
+                Ok(())
+            };
         }
-        let Some(codec) = self.codec()? else { return Ok(()) };
+        let Some(codec) = self.codec()? else {
+            return Ok(());
+        };
         // ksqlDB preserves the case of field names if the schema is selected by ID.
-        let data_type = codec.shape.to_type(if has_id { NameCase::Exact } else { NameCase::Upper });
+        let data_type = codec.shape.to_type(if has_id {
+            NameCase::Exact
+        } else {
+            NameCase::Upper
+        });
         for (name, data_type) in self.type_to_columns(data_type)? {
-            let is_free = !PSEUDO_COLUMNS.contains(&name.as_str()) && !columns.iter().any(|known| known.name == name);
+            let is_free = !PSEUDO_COLUMNS.contains(&name.as_str())
+                && !columns.iter().any(|known| known.name == name);
             match (is_free, self.side) {
-                (true, _) => columns.push(DeclaredColumn { name, data_type, role: role.clone() }),
+                (true, _) => columns.push(DeclaredColumn {
+                    name,
+                    data_type,
+                    role: role.clone(),
+                }),
                 (false, KeyOrValue::Key) => {
                     let fix = "declare the key columns with KEY or PRIMARY KEY";
                     return error_at(
                         self.schema_id_option_pos(),
-                        format!("column {name} of the key schema conflicts with an existing column; {fix}"),
+                        format!(
+                            "column {name} of the key schema conflicts with an existing column; {fix}"
+                        ),
                     );
                 }
                 // Skip a field of the value schema if a column with that name already exists. Record values often
@@ -97,10 +133,14 @@ impl SchemaSubject<'_> {
     /// Protobuf. A value schema becomes one column per field, or a single `ROWVAL` column if `WRAP_SINGLE_VALUE` is
     /// false.
     fn type_to_columns(&self, ty: Type) -> Result<Vec<(String, Type)>> {
-        let is_unwrapped =
-            self.options.string_option("WRAP_SINGLE_VALUE").is_some_and(|text| text.eq_ignore_ascii_case("false"));
+        let is_unwrapped = self
+            .options
+            .string_option("WRAP_SINGLE_VALUE")
+            .is_some_and(|text| text.eq_ignore_ascii_case("false"));
         match (self.side, ty) {
-            (KeyOrValue::Key, ty) if self.format.name() != PROTOBUF => Ok(vec![("ROWKEY".to_owned(), ty)]),
+            (KeyOrValue::Key, ty) if self.format.name() != PROTOBUF => {
+                Ok(vec![("ROWKEY".to_owned(), ty)])
+            }
             (KeyOrValue::Value, ty) if is_unwrapped => Ok(vec![("ROWVAL".to_owned(), ty)]),
             (_, Type::Struct(fields)) => Ok(fields.to_vec()),
             (_, ty) => {
@@ -119,7 +159,13 @@ impl SchemaSubject<'_> {
     /// Fails if the statement specifies a schema ID and the query's result columns do not match that schema.
     pub(crate) fn check_matches_schema(&self, layout: &SerdeLayout) -> Result<()> {
         let option = self.id_option();
-        let Some(codec) = self.options.string_option(option).map(|_| self.codec()).transpose()?.flatten() else {
+        let Some(codec) = self
+            .options
+            .string_option(option)
+            .map(|_| self.codec())
+            .transpose()?
+            .flatten()
+        else {
             return Ok(());
         };
         let written = match &layout.columns[..] {
@@ -133,7 +179,9 @@ impl SchemaSubject<'_> {
         let fix = "select the fields of the schema, with its names and types";
         error_at(
             self.schema_id_option_pos(),
-            format!("the schema of {option} has {expected}, but the query produces {written}; {fix}"),
+            format!(
+                "the schema of {option} has {expected}, but the query produces {written}; {fix}"
+            ),
         )
     }
 
@@ -141,13 +189,19 @@ impl SchemaSubject<'_> {
         if !self.format.needs_registry() {
             return Ok(None);
         }
-        let (subject, options) =
-            (self.side.subject(self.topic), self.options.parse_schema_options(self.side, self.format)?);
+        let (subject, options) = (
+            self.side.subject(self.topic),
+            self.options.parse_schema_options(self.side, self.format)?,
+        );
         let found = self
             .registry
             .declared_codec(&subject, &options)
             .map_err(|reason| SqlError::new(self.schema_id_option_pos(), reason))?;
-        match found.as_ref().map(|codec| codec.format_name()).filter(|found| *found != self.format.name()) {
+        match found
+            .as_ref()
+            .map(|codec| codec.format_name())
+            .filter(|found| *found != self.format.name())
+        {
             Some(found) => {
                 let option = format!("{}_FORMAT", self.side.name().to_uppercase());
                 error_at(
@@ -172,20 +226,27 @@ impl SchemaSubject<'_> {
 fn is_writable_as(ty: &Type, shape: &SchemaShape) -> bool {
     match (ty, shape) {
         (_, SchemaShape::Json) => true,
-        (Type::Array(ty), SchemaShape::Array(item)) | (Type::Map(_, ty), SchemaShape::Map(_, item)) => {
-            is_writable_as(ty, item)
+        (Type::Array(ty), SchemaShape::Array(item))
+        | (Type::Map(_, ty), SchemaShape::Map(_, item)) => is_writable_as(ty, item),
+        (Type::Map(key, value), SchemaShape::Array(entry)) => {
+            is_writable_as(&Type::map_entry(key, value), entry)
         }
-        (Type::Map(key, value), SchemaShape::Array(entry)) => is_writable_as(&Type::map_entry(key, value), entry),
         (Type::Struct(columns), SchemaShape::Record(fields)) => {
-            let indexes: Vec<Option<usize>> = columns.iter().map(|(name, _)| field_index(fields, name)).collect();
+            let indexes: Vec<Option<usize>> = columns
+                .iter()
+                .map(|(name, _)| field_index(fields, name))
+                .collect();
             let has_field = |((_, ty), at): (&(String, Type), &Option<usize>)| {
                 at.is_some_and(|at| is_writable_as(ty, &fields[at].shape))
             };
-            let has_value =
-                |(at, field): (usize, &Field)| field.is_nullable || field.has_default || indexes.contains(&Some(at));
+            let has_value = |(at, field): (usize, &Field)| {
+                field.is_nullable || field.has_default || indexes.contains(&Some(at))
+            };
             columns.iter().zip(&indexes).all(has_field) && fields.iter().enumerate().all(has_value)
         }
-        (_, SchemaShape::Scalar(field)) => ty == field || ty.is_number() && crate::cast::is_implicit_cast(ty, field),
+        (_, SchemaShape::Scalar(field)) => {
+            ty == field || ty.is_number() && crate::cast::is_implicit_cast(ty, field)
+        }
         (_, SchemaShape::Array(_) | SchemaShape::Map(..) | SchemaShape::Record(_)) => false,
     }
 }

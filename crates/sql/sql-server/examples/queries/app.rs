@@ -8,7 +8,9 @@ use thalweg_sql_server::Error;
 
 pub(crate) async fn run(bootstrap: &str, operation: &str, application: &str) -> Result<(), Error> {
     let query = match operation {
-        "map" => "CREATE STREAM out WITH (KAFKA_TOPIC = 'bench-out') AS SELECT k, UCASE(v) AS v FROM events",
+        "map" => {
+            "CREATE STREAM out WITH (KAFKA_TOPIC = 'bench-out') AS SELECT k, UCASE(v) AS v FROM events"
+        }
         "count" => {
             "CREATE TABLE out WITH (KAFKA_TOPIC = 'bench-out') AS SELECT k, COUNT(*) AS n FROM events GROUP BY k"
         }
@@ -16,7 +18,11 @@ pub(crate) async fn run(bootstrap: &str, operation: &str, application: &str) -> 
             "CREATE TABLE out WITH (KAFKA_TOPIC = 'bench-out') AS SELECT k, COUNT(*) AS n FROM events \
              WINDOW TUMBLING (SIZE 10 SECONDS) GROUP BY k"
         }
-        other => return Err(message_error(format!("unknown operation {other}; expected map, count or windowed"))),
+        other => {
+            return Err(message_error(format!(
+                "unknown operation {other}; expected map, count or windowed"
+            )));
+        }
     };
     let mut catalog = Catalog::new(|| 0);
     catalog.execute(
@@ -25,8 +31,12 @@ pub(crate) async fn run(bootstrap: &str, operation: &str, application: &str) -> 
     let StatementOutcome::StartPersistentQuery(query) = catalog.execute(query)? else {
         return Err(message_error("the statement is not a persistent query"));
     };
-    App::new(application, |builder| query.define_topology(builder), StreamsOptions::with_bootstrap(bootstrap))?
-        .run()
-        .await?;
+    App::new(
+        application,
+        |builder| query.define_topology(builder),
+        StreamsOptions::with_bootstrap(bootstrap),
+    )?
+    .run()
+    .await?;
     Ok(())
 }

@@ -12,15 +12,25 @@ use tokio::task::LocalSet;
 /// Starts the engine and prints `ready` followed by the ksqlDB API port and the Postgres port.
 pub(crate) async fn run(bootstrap: &str, dir: &str) -> Result<(), Error> {
     let engine = Engine::start(
-        ClusterConnectionConfig { bootstrap: bootstrap.to_owned(), security: None },
+        ClusterConnectionConfig {
+            bootstrap: bootstrap.to_owned(),
+            security: None,
+        },
         Path::new(dir),
         None,
         &QueryOptions::default(),
     )?;
-    let listen = || Listener::open("127.0.0.1:0", &ListenerOptions::default()).map_err(message_error);
+    let listen =
+        || Listener::open("127.0.0.1:0", &ListenerOptions::default()).map_err(message_error);
     let (rest, postgres) = (listen()?, listen()?);
-    println!("ready {} {}", rest.address().port(), postgres.address().port());
-    std::io::stdout().flush().map_err(|error| error_with_context("failed to flush stdout", error))?;
+    println!(
+        "ready {} {}",
+        rest.address().port(),
+        postgres.address().port()
+    );
+    std::io::stdout()
+        .flush()
+        .map_err(|error| error_with_context("failed to flush stdout", error))?;
     let auth_config = AuthConfig::without_login(AnonymousPolicy::ServicePermissions);
     let entry = engine.session_factory();
     let client = Client::connect(bootstrap, ClientOptions::default()).await?;

@@ -1,7 +1,9 @@
 //! Benchmarks a large number of small, idle queries.
 
 use crate::node::BrokerAndEngine;
-use client::{Client, Consumer, ConsumerOptions, Isolation, Producer, ProducerOptions, ProducerRecord, Start};
+use client::{
+    Client, Consumer, ConsumerOptions, Isolation, Producer, ProducerOptions, ProducerRecord, Start,
+};
 use std::time::Duration;
 use thalweg_sql_server::Error;
 use tokio::time::{Instant, sleep};
@@ -20,9 +22,16 @@ pub(crate) async fn run(binary: &str, count: usize) -> Result<(), Error> {
         "CREATE STREAM sales (shop STRING KEY, n INT) WITH (KAFKA_TOPIC = 'sales', VALUE_FORMAT = 'JSON', PARTITIONS = 1);",
     )?;
     let producer = Producer::new(client.clone(), ProducerOptions::default()).await?;
-    let sale = ProducerRecord { key: Some(b"ulm"), value: Some(b"{\"N\":1}"), ..ProducerRecord::default() };
+    let sale = ProducerRecord {
+        key: Some(b"ulm"),
+        value: Some(b"{\"N\":1}"),
+        ..ProducerRecord::default()
+    };
     producer.send("sales", &sale).await?.wait().await?;
-    println!("first query: first result after {} ms", time_to_first_result(&node, &client, "first").await?);
+    println!(
+        "first query: first result after {} ms",
+        time_to_first_result(&node, &client, "first").await?
+    );
     sleep(IDLE_WAIT).await;
     let (cpu, memory) = measure_idle(&node).await?;
     let threads = node.engine_thread_count();
@@ -32,8 +41,14 @@ pub(crate) async fn run(binary: &str, count: usize) -> Result<(), Error> {
         let numbers = first..count.min(first + STATEMENTS_PER_REQUEST);
         node.execute(&numbers.map(create_query_statement).collect::<String>())?;
     }
-    println!("started {count} queries in {:.1} s", started.elapsed().as_secs_f64());
-    println!("one more query: first result after {} ms", time_to_first_result(&node, &client, "last").await?);
+    println!(
+        "started {count} queries in {:.1} s",
+        started.elapsed().as_secs_f64()
+    );
+    println!(
+        "one more query: first result after {} ms",
+        time_to_first_result(&node, &client, "last").await?
+    );
     sleep(IDLE_WAIT).await;
     let (cpu_then, memory_then) = measure_idle(&node).await?;
     println!(
@@ -49,18 +64,36 @@ pub(crate) async fn run(binary: &str, count: usize) -> Result<(), Error> {
 fn create_query_statement(number: usize) -> String {
     match number % 2 {
         0 => format!("CREATE STREAM some_{number} AS SELECT * FROM sales WHERE n = {number};"),
-        _ => format!("CREATE TABLE sold_{number} AS SELECT shop, COUNT(*) AS n FROM sales GROUP BY shop;"),
+        _ => format!(
+            "CREATE TABLE sold_{number} AS SELECT shop, COUNT(*) AS n FROM sales GROUP BY shop;"
+        ),
     }
 }
 
 /// Starts a query and returns the milliseconds until its first result can be consumed.
-async fn time_to_first_result(node: &BrokerAndEngine, client: &Client, name: &str) -> Result<u128, Error> {
+async fn time_to_first_result(
+    node: &BrokerAndEngine,
+    client: &Client,
+    name: &str,
+) -> Result<u128, Error> {
     let started = Instant::now();
-    node.execute(&format!("CREATE TABLE {name} AS SELECT shop, COUNT(*) AS n FROM sales GROUP BY shop;"))?;
-    let options = ConsumerOptions { isolation: Isolation::ReadCommitted, ..ConsumerOptions::default() };
+    node.execute(&format!(
+        "CREATE TABLE {name} AS SELECT shop, COUNT(*) AS n FROM sales GROUP BY shop;"
+    ))?;
+    let options = ConsumerOptions {
+        isolation: Isolation::ReadCommitted,
+        ..ConsumerOptions::default()
+    };
     let mut results = Consumer::new(client.clone(), options);
-    results.assign(&name.to_uppercase(), 0, Start::Earliest).await?;
-    while results.poll().await?.iter().all(|records| records.bytes().is_empty()) {}
+    results
+        .assign(&name.to_uppercase(), 0, Start::Earliest)
+        .await?;
+    while results
+        .poll()
+        .await?
+        .iter()
+        .all(|records| records.bytes().is_empty())
+    {}
     Ok(started.elapsed().as_millis())
 }
 
@@ -69,5 +102,8 @@ async fn measure_idle(node: &BrokerAndEngine) -> Result<(f64, f64), Error> {
     let (before, _) = node.resource_usage()?;
     sleep(IDLE_MEASUREMENT_TIME).await;
     let (after, memory) = node.resource_usage()?;
-    Ok(((after - before) * 100.0 / IDLE_MEASUREMENT_TIME.as_secs_f64(), memory))
+    Ok((
+        (after - before) * 100.0 / IDLE_MEASUREMENT_TIME.as_secs_f64(),
+        memory,
+    ))
 }

@@ -27,7 +27,10 @@ pub(crate) async fn run(binary: &str) -> Result<(), Error> {
     let started = Instant::now();
     let (result_tx, mut result_rx) = tokio::sync::oneshot::channel();
     // Use a separate thread, so that delays in sending updates do not affect the measured latency.
-    #[expect(clippy::disallowed_methods, reason = "the lookup client runs on its own thread")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the lookup client runs on its own thread"
+    )]
     let lookup_thread = std::thread::spawn(move || {
         std::thread::sleep(WARM_UP_DURATION);
         let _ = result_tx.send(run_lookups(&mut postgres));
@@ -46,7 +49,9 @@ pub(crate) async fn run(binary: &str) -> Result<(), Error> {
             times = &mut result_rx => break times.map_err(|_| message_error("the lookup thread returned no result"))??,
         }
     };
-    lookup_thread.join().map_err(|_| message_error("the lookup thread panicked"))?;
+    lookup_thread
+        .join()
+        .map_err(|_| message_error("the lookup thread panicked"))?;
     let rate = sent as f64 / started.elapsed().as_secs_f64();
     let at = |share: usize| times[(times.len() - 1) * share / 1000];
     println!(
@@ -60,11 +65,17 @@ pub(crate) async fn run(binary: &str) -> Result<(), Error> {
 }
 
 /// Runs the lookups and returns their latencies in microseconds, sorted.
-#[expect(clippy::disallowed_methods, reason = "the lookup client runs on its own thread")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the lookup client runs on its own thread"
+)]
 fn run_lookups(postgres: &mut crate::node::PostgresConnection) -> Result<Vec<u128>, Error> {
     let mut times = Vec::with_capacity(LOOKUP_COUNT);
     for number in 0..LOOKUP_COUNT as u64 {
-        let query = format!("SELECT * FROM sold WHERE shop = 'shop-{}'", number * 31 % KEY_COUNT);
+        let query = format!(
+            "SELECT * FROM sold WHERE shop = 'shop-{}'",
+            number * 31 % KEY_COUNT
+        );
         let started = std::time::Instant::now();
         let rows = postgres.query(&query)?;
         times.push(started.elapsed().as_micros());

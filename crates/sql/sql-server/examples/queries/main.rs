@@ -30,7 +30,9 @@ async fn main() -> Result<(), Error> {
         },
         ["look-ups", binary] => lookups::run(binary).await,
         ["engine", bootstrap, dir] => engine::run(bootstrap, dir).await,
-        ["app", bootstrap, operation, application, _] => app::run(bootstrap, operation, application).await,
+        ["app", bootstrap, operation, application, _] => {
+            app::run(bootstrap, operation, application).await
+        }
         _ => Err(message_error(format!("usage: {usage}"))),
     }
 }

@@ -41,24 +41,43 @@ fn spawn_until_ready(command: &mut Command) -> Result<(Child, String), Error> {
         .read_line(&mut line)
         .map_err(|error| error_with_context("failed to start the process", error))?;
     let ready = line.trim().strip_prefix("ready ").map(str::to_owned);
-    Ok((process, ready.ok_or_else(|| message_error(format!("the process failed to start: `{line}`")))?))
+    Ok((
+        process,
+        ready.ok_or_else(|| message_error(format!("the process failed to start: `{line}`")))?,
+    ))
 }
 
 impl BrokerAndEngine {
     pub(crate) fn start(binary: &str) -> Result<BrokerAndEngine, Error> {
         let dir = std::env::temp_dir().join(format!("thalweg-queries-{}", std::process::id()));
         let mut command = Command::new(binary);
-        let (node, bootstrap) =
-            spawn_until_ready(command.args(["server", "--listen", "127.0.0.1:0", "--data"]).arg(dir.join("data")))?;
-        let current_exe =
-            std::env::current_exe().map_err(|error| error_with_context("failed to start the process", error))?;
-        let (engine, ports) =
-            spawn_until_ready(Command::new(current_exe).args(["engine", &bootstrap]).arg(dir.join("engine")))?;
-        let ports: Vec<u16> = ports.split(' ').filter_map(|port| port.parse().ok()).collect();
+        let (node, bootstrap) = spawn_until_ready(
+            command
+                .args(["server", "--listen", "127.0.0.1:0", "--data"])
+                .arg(dir.join("data")),
+        )?;
+        let current_exe = std::env::current_exe()
+            .map_err(|error| error_with_context("failed to start the process", error))?;
+        let (engine, ports) = spawn_until_ready(
+            Command::new(current_exe)
+                .args(["engine", &bootstrap])
+                .arg(dir.join("engine")),
+        )?;
+        let ports: Vec<u16> = ports
+            .split(' ')
+            .filter_map(|port| port.parse().ok())
+            .collect();
         let [rest_port, postgres] = ports[..] else {
             return Err(message_error("expected the engine to print two ports"));
         };
-        Ok(BrokerAndEngine { node, engine, bootstrap, rest_port, postgres, dir })
+        Ok(BrokerAndEngine {
+            node,
+            engine,
+            bootstrap,
+            rest_port,
+            postgres,
+            dir,
+        })
     }
 
     pub(crate) async fn client(&self) -> Result<Client, Error> {
@@ -71,17 +90,28 @@ impl BrokerAndEngine {
         let mut stream = TcpStream::connect(("127.0.0.1", self.rest_port)).map_err(lost)?;
         let body = serde_json::json!({ "ksql": statements }).to_string();
         let head = "POST /ksql HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Type: application/json\r\nConnection: close";
-        write!(stream, "{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).map_err(lost)?;
+        write!(
+            stream,
+            "{head}\r\nContent-Length: {}\r\n\r\n{body}",
+            body.len()
+        )
+        .map_err(lost)?;
         let mut response = String::new();
         stream.read_to_string(&mut response).map_err(lost)?;
-        if response.starts_with("HTTP/1.1 200") { Ok(response) } else { Err(message_error(response)) }
+        if response.starts_with("HTTP/1.1 200") {
+            Ok(response)
+        } else {
+            Err(message_error(response))
+        }
     }
 
     /// Opens a Postgres connection and completes the handshake.
     pub(crate) fn connect_postgres(&self) -> Result<PostgresConnection, Error> {
         let stream = TcpStream::connect(("127.0.0.1", self.postgres))
             .map_err(|error| error_with_context("request to the engine failed", error))?;
-        stream.set_nodelay(true).map_err(|error| error_with_context("request to the engine failed", error))?;
+        stream
+            .set_nodelay(true)
+            .map_err(|error| error_with_context("request to the engine failed", error))?;
         let mut postgres = PostgresConnection(stream);
         let parameters = b"\x00\x03\x00\x00user\0bench\0\0";
         postgres.send(None, parameters)?;
@@ -96,10 +126,24 @@ impl BrokerAndEngine {
             std::fs::read_to_string(&path).map_err(|error| error_with_context(&path, error))
         };
         let (stat, status) = (proc("stat")?, proc("status")?);
-        let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields).split_whitespace();
-        let ticks = fields.skip(11).take(2).filter_map(|ticks| ticks.parse::<f64>().ok()).sum::<f64>();
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap_or_default();
-        let kib = line.split_whitespace().next().and_then(|kib| kib.parse::<f64>().ok()).unwrap_or(0.0);
+        let fields = stat
+            .rsplit_once(')')
+            .map_or("", |(_, fields)| fields)
+            .split_whitespace();
+        let ticks = fields
+            .skip(11)
+            .take(2)
+            .filter_map(|ticks| ticks.parse::<f64>().ok())
+            .sum::<f64>();
+        let line = status
+            .lines()
+            .find_map(|line| line.strip_prefix("VmRSS:"))
+            .unwrap_or_default();
+        let kib = line
+            .split_whitespace()
+            .next()
+            .and_then(|kib| kib.parse::<f64>().ok())
+            .unwrap_or(0.0);
         Ok((ticks / CLOCK_TICKS_PER_SEC, kib / 1024.0))
     }
 
@@ -124,9 +168,17 @@ pub(crate) struct PostgresConnection(TcpStream);
 
 impl PostgresConnection {
     fn send(&mut self, kind: Option<u8>, body: &[u8]) -> Result<(), Error> {
-        let length = u32::try_from(body.len() + 4).expect("the message length should fit in a u32").to_be_bytes();
-        let message: Vec<u8> = kind.into_iter().chain(length).chain(body.iter().copied()).collect();
-        self.0.write_all(&message).map_err(|error| error_with_context("request to the engine failed", error))
+        let length = u32::try_from(body.len() + 4)
+            .expect("the message length should fit in a u32")
+            .to_be_bytes();
+        let message: Vec<u8> = kind
+            .into_iter()
+            .chain(length)
+            .chain(body.iter().copied())
+            .collect();
+        self.0
+            .write_all(&message)
+            .map_err(|error| error_with_context("request to the engine failed", error))
     }
 
     /// Reads messages until `ReadyForQuery` and returns the number of rows received.
@@ -142,7 +194,11 @@ impl PostgresConnection {
             match head[0] {
                 b'Z' => return Ok(rows),
                 b'D' => rows += 1,
-                b'E' => return Err(message_error(String::from_utf8_lossy(&body).replace('\0', " "))),
+                b'E' => {
+                    return Err(message_error(
+                        String::from_utf8_lossy(&body).replace('\0', " "),
+                    ));
+                }
                 _ => {}
             }
         }

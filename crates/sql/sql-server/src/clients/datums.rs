@@ -5,8 +5,9 @@ use pgwire::{Datum, Interval, PgType};
 use sql_batch::arrow::array::{Array, ArrayRef, AsArray, RecordBatch};
 use sql_batch::arrow::compute::{CastOptions, cast_with_options};
 use sql_batch::arrow::datatypes::{
-    ArrowPrimitiveType, DataType, Date32Type, Decimal128Type, DurationMicrosecondType, Field, Float32Type, Float64Type,
-    Int64Type, IntervalMonthDayNanoType, IntervalUnit, Time64MicrosecondType, TimeUnit, TimestampMicrosecondType,
+    ArrowPrimitiveType, DataType, Date32Type, Decimal128Type, DurationMicrosecondType, Field,
+    Float32Type, Float64Type, Int64Type, IntervalMonthDayNanoType, IntervalUnit,
+    Time64MicrosecondType, TimeUnit, TimestampMicrosecondType,
 };
 use sql_planner::Value;
 use std::sync::Arc;
@@ -20,10 +21,14 @@ pub(super) fn pg_type_of(ty: &DataType) -> PgType {
         DataType::Int64 | DataType::UInt32 | DataType::UInt64 => PgType::INT8,
         DataType::Float16 | DataType::Float32 => PgType::FLOAT4,
         DataType::Float64 => PgType::FLOAT8,
-        DataType::Decimal32(..) | DataType::Decimal64(..) | DataType::Decimal128(..) | DataType::Decimal256(..) => {
-            PgType::NUMERIC
-        }
-        DataType::Binary | DataType::LargeBinary | DataType::BinaryView | DataType::FixedSizeBinary(_) => PgType::BYTEA,
+        DataType::Decimal32(..)
+        | DataType::Decimal64(..)
+        | DataType::Decimal128(..)
+        | DataType::Decimal256(..) => PgType::NUMERIC,
+        DataType::Binary
+        | DataType::LargeBinary
+        | DataType::BinaryView
+        | DataType::FixedSizeBinary(_) => PgType::BYTEA,
         DataType::Date32 | DataType::Date64 => PgType::DATE,
         DataType::Time32(_) | DataType::Time64(_) => PgType::TIME,
         DataType::Timestamp(_, None) => PgType::TIMESTAMP,
@@ -42,21 +47,37 @@ pub(super) fn pg_type_of(ty: &DataType) -> PgType {
 
 /// Converts a batch to rows whose values have the types that [`pg_type_of`] returns. `is_iso_8601` selects the text
 /// format of intervals.
-pub(super) fn batch_to_rows(batch: &RecordBatch, is_iso_8601: bool) -> Result<Vec<Vec<Datum>>, Error> {
-    let mut rows: Vec<Vec<Datum>> = (0..batch.num_rows()).map(|_| Vec::with_capacity(batch.num_columns())).collect();
+pub(super) fn batch_to_rows(
+    batch: &RecordBatch,
+    is_iso_8601: bool,
+) -> Result<Vec<Vec<Datum>>, Error> {
+    let mut rows: Vec<Vec<Datum>> = (0..batch.num_rows())
+        .map(|_| Vec::with_capacity(batch.num_columns()))
+        .collect();
     for array in batch.columns() {
-        rows.iter_mut().zip(array_to_datums(array.as_ref(), is_iso_8601)?).for_each(|(row, value)| row.push(value));
+        rows.iter_mut()
+            .zip(array_to_datums(array.as_ref(), is_iso_8601)?)
+            .for_each(|(row, value)| row.push(value));
     }
     Ok(rows)
 }
 
 /// Casts an array. A value that does not fit is an error, not a `NULL`.
 fn cast(array: &dyn Array, to: &DataType) -> Result<ArrayRef, Error> {
-    Ok(cast_with_options(array, to, &CastOptions { safe: false, ..CastOptions::default() })?)
+    Ok(cast_with_options(
+        array,
+        to,
+        &CastOptions {
+            safe: false,
+            ..CastOptions::default()
+        },
+    )?)
 }
 
 fn collect<T>(values: impl Iterator<Item = Option<T>>, convert: impl Fn(T) -> Datum) -> Vec<Datum> {
-    values.map(|value| value.map_or(Datum::Null, &convert)).collect()
+    values
+        .map(|value| value.map_or(Datum::Null, &convert))
+        .collect()
 }
 
 /// Casts an array to `to`, which must be a type of `T`, and converts each value.
@@ -65,59 +86,100 @@ fn primitives<T: ArrowPrimitiveType>(
     to: &DataType,
     convert: impl Fn(T::Native) -> Datum,
 ) -> Result<Vec<Datum>, Error> {
-    Ok(collect(cast(array, to)?.as_primitive::<T>().iter(), convert))
+    Ok(collect(
+        cast(array, to)?.as_primitive::<T>().iter(),
+        convert,
+    ))
 }
 
 fn array_to_datums(array: &dyn Array, is_iso_8601: bool) -> Result<Vec<Datum>, Error> {
     const MICROS: TimeUnit = TimeUnit::Microsecond;
     const MICROS_PER_DAY: i64 = 86_400_000_000;
-    let interval = |months, days, micros| Datum::Interval(Interval { months, days, micros, is_iso_8601 });
+    let interval = |months, days, micros| {
+        Datum::Interval(Interval {
+            months,
+            days,
+            micros,
+            is_iso_8601,
+        })
+    };
     let ty = array.data_type();
     match (ty, pg_type_of(ty)) {
-        (DataType::Dictionary(_, value), _) => array_to_datums(cast(array, value)?.as_ref(), is_iso_8601),
+        (DataType::Dictionary(_, value), _) => {
+            array_to_datums(cast(array, value)?.as_ref(), is_iso_8601)
+        }
         (DataType::Boolean, _) => Ok(collect(array.as_boolean().iter(), Datum::Bool)),
-        (_, PgType::INT2 | PgType::INT4 | PgType::INT8) => primitives::<Int64Type>(array, &DataType::Int64, Datum::Int),
+        (_, PgType::INT2 | PgType::INT4 | PgType::INT8) => {
+            primitives::<Int64Type>(array, &DataType::Int64, Datum::Int)
+        }
         // Widen through the shortest decimal form, so that 0.1 is not printed as 0.10000000149011612.
         (_, PgType::FLOAT4) => primitives::<Float32Type>(array, &DataType::Float32, |number| {
             Datum::Float(number.to_string().parse().unwrap_or(f64::from(number)))
         }),
         (_, PgType::FLOAT8) => primitives::<Float64Type>(array, ty, Datum::Float),
-        (DataType::Decimal128(_, scale @ 0..), _) => primitives::<Decimal128Type>(array, ty, |unscaled| {
-            Datum::Numeric(unscaled, u32::from(scale.unsigned_abs()))
-        }),
-        // A wider number is passed as its digits, from which both formats of `numeric` are encoded.
-        (_, PgType::NUMERIC) => Ok(collect(cast(array, &DataType::Utf8)?.as_string::<i32>().iter(), Datum::text)),
-        (_, PgType::BYTEA) => {
-            Ok(collect(cast(array, &DataType::Binary)?.as_binary::<i32>().iter(), |bytes: &[u8]| {
-                Datum::Bytes(bytes.into())
-            }))
+        (DataType::Decimal128(_, scale @ 0..), _) => {
+            primitives::<Decimal128Type>(array, ty, |unscaled| {
+                Datum::Numeric(unscaled, u32::from(scale.unsigned_abs()))
+            })
         }
+        // A wider number is passed as its digits, from which both formats of `numeric` are encoded.
+        (_, PgType::NUMERIC) => Ok(collect(
+            cast(array, &DataType::Utf8)?.as_string::<i32>().iter(),
+            Datum::text,
+        )),
+        (_, PgType::BYTEA) => Ok(collect(
+            cast(array, &DataType::Binary)?.as_binary::<i32>().iter(),
+            |bytes: &[u8]| Datum::Bytes(bytes.into()),
+        )),
         (_, PgType::DATE) => primitives::<Date32Type>(array, &DataType::Date32, Datum::Date),
-        (_, PgType::TIME) => primitives::<Time64MicrosecondType>(array, &DataType::Time64(MICROS), Datum::Time),
+        (_, PgType::TIME) => {
+            primitives::<Time64MicrosecondType>(array, &DataType::Time64(MICROS), Datum::Time)
+        }
         (DataType::Timestamp(_, zone), _) => {
-            let convert: fn(i64) -> Datum = if zone.is_some() { Datum::Timestamp } else { Datum::LocalTimestamp };
-            primitives::<TimestampMicrosecondType>(array, &DataType::Timestamp(MICROS, zone.clone()), convert)
+            let convert: fn(i64) -> Datum = if zone.is_some() {
+                Datum::Timestamp
+            } else {
+                Datum::LocalTimestamp
+            };
+            primitives::<TimestampMicrosecondType>(
+                array,
+                &DataType::Timestamp(MICROS, zone.clone()),
+                convert,
+            )
         }
         (DataType::Duration(_), _) => {
             primitives::<DurationMicrosecondType>(array, &DataType::Duration(MICROS), |micros| {
                 interval(0, (micros / MICROS_PER_DAY) as i32, micros % MICROS_PER_DAY)
             })
         }
-        (DataType::Interval(_), _) => {
-            primitives::<IntervalMonthDayNanoType>(array, &DataType::Interval(IntervalUnit::MonthDayNano), |value| {
-                interval(value.months, value.days, value.nanoseconds / 1000)
-            })
-        }
+        (DataType::Interval(_), _) => primitives::<IntervalMonthDayNanoType>(
+            array,
+            &DataType::Interval(IntervalUnit::MonthDayNano),
+            |value| interval(value.months, value.days, value.nanoseconds / 1000),
+        ),
         (_, PgType::TEXT | PgType::JSON) => texts(array),
-        (DataType::List(item) | DataType::LargeList(item) | DataType::FixedSizeList(item, _), _) => {
-            let lists = cast(array, &DataType::List(Arc::new(Field::new_list_field(item.data_type().clone(), true))))?;
+        (
+            DataType::List(item) | DataType::LargeList(item) | DataType::FixedSizeList(item, _),
+            _,
+        ) => {
+            let lists = cast(
+                array,
+                &DataType::List(Arc::new(Field::new_list_field(
+                    item.data_type().clone(),
+                    true,
+                ))),
+            )?;
             let convert = |list: Option<ArrayRef>| match list {
-                Some(items) => array_to_datums(items.as_ref(), is_iso_8601).map(|items| Datum::Array(items.into())),
+                Some(items) => array_to_datums(items.as_ref(), is_iso_8601)
+                    .map(|items| Datum::Array(items.into())),
                 None => Ok(Datum::Null),
             };
             lists.as_list::<i32>().iter().map(convert).collect()
         }
-        _ => Err(Error::query("0A000", format!("values of type {ty} cannot be sent; cast them to text"))),
+        _ => Err(Error::query(
+            "0A000",
+            format!("values of type {ty} cannot be sent; cast them to text"),
+        )),
     }
 }
 
@@ -129,30 +191,62 @@ fn texts(array: &dyn Array) -> Result<Vec<Datum>, Error> {
         Value::Text(text) => Datum::Text(text),
         nested => Datum::text(sql_planner::to_readable_json(&nested, &ty)),
     };
-    Ok(sql_batch::array_to_values(array)?.into_iter().map(convert).collect())
+    Ok(sql_batch::array_to_values(array)?
+        .into_iter()
+        .map(convert)
+        .collect())
 }
 
 #[cfg(test)]
 mod tests {
     use super::{Arc, ArrayRef, Datum, Int64Type, Interval, PgType, array_to_datums, pg_type_of};
     use sql_batch::arrow::array::{
-        DurationSecondArray, Float32Array, Int16Array, ListArray, TimestampMillisecondArray, UInt64Array,
+        DurationSecondArray, Float32Array, Int16Array, ListArray, TimestampMillisecondArray,
+        UInt64Array,
     };
 
     #[test]
     fn arrow_values_get_their_postgres_types() {
         let list = ListArray::from_iter_primitive::<Int64Type, _, _>([Some([Some(1_i64), None])]);
-        let day_and_second = Interval { months: 0, days: 1, micros: 1_000_000, is_iso_8601: false };
+        let day_and_second = Interval {
+            months: 0,
+            days: 1,
+            micros: 1_000_000,
+            is_iso_8601: false,
+        };
         let cases: [(ArrayRef, PgType, Datum); 5] = [
-            (Arc::new(Int16Array::from(vec![7])), PgType::INT2, Datum::Int(7)),
-            (Arc::new(Float32Array::from(vec![0.1])), PgType::FLOAT4, Datum::Float(0.1)),
-            (Arc::new(TimestampMillisecondArray::from(vec![2])), PgType::TIMESTAMP, Datum::LocalTimestamp(2000)),
-            (Arc::new(DurationSecondArray::from(vec![86_401])), PgType::INTERVAL, Datum::Interval(day_and_second)),
-            (Arc::new(list), PgType(1016), Datum::Array([Datum::Int(1), Datum::Null].into())),
+            (
+                Arc::new(Int16Array::from(vec![7])),
+                PgType::INT2,
+                Datum::Int(7),
+            ),
+            (
+                Arc::new(Float32Array::from(vec![0.1])),
+                PgType::FLOAT4,
+                Datum::Float(0.1),
+            ),
+            (
+                Arc::new(TimestampMillisecondArray::from(vec![2])),
+                PgType::TIMESTAMP,
+                Datum::LocalTimestamp(2000),
+            ),
+            (
+                Arc::new(DurationSecondArray::from(vec![86_401])),
+                PgType::INTERVAL,
+                Datum::Interval(day_and_second),
+            ),
+            (
+                Arc::new(list),
+                PgType(1016),
+                Datum::Array([Datum::Int(1), Datum::Null].into()),
+            ),
         ];
         for (array, ty, value) in cases {
             assert_eq!(
-                (pg_type_of(array.data_type()), array_to_datums(array.as_ref(), false).unwrap()),
+                (
+                    pg_type_of(array.data_type()),
+                    array_to_datums(array.as_ref(), false).unwrap()
+                ),
                 (ty, vec![value])
             );
         }

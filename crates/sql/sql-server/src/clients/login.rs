@@ -37,7 +37,9 @@ pub(super) async fn perform_handshake(
             return Ok(HandshakeOutcome::Closed);
         }
         let mut output = Vec::new();
-        let progress = handshake.receive(&bytes[..length], &mut output).map_err(io::Error::other)?;
+        let progress = handshake
+            .receive(&bytes[..length], &mut output)
+            .map_err(io::Error::other)?;
         if matches!(progress, HandshakeStep::Rejected) {
             tokio::time::sleep(FAILED_LOGIN_DELAY).await;
         }
@@ -45,11 +47,17 @@ pub(super) async fn perform_handshake(
         handshake = match progress {
             HandshakeStep::Pending(next) => next,
             HandshakeStep::StartTls(next) => {
-                stream =
-                    stream.upgrade_to_tls(tls.as_ref().expect("TLS is offered only when it is configured")).await?;
+                stream = stream
+                    .upgrade_to_tls(
+                        tls.as_ref()
+                            .expect("TLS is offered only when it is configured"),
+                    )
+                    .await?;
                 next
             }
-            HandshakeStep::Ready(connection) => return Ok(HandshakeOutcome::Session(stream, connection)),
+            HandshakeStep::Ready(connection) => {
+                return Ok(HandshakeOutcome::Session(stream, connection));
+            }
             HandshakeStep::Cancel(key) => return Ok(HandshakeOutcome::Cancel(key)),
             HandshakeStep::Rejected => return Ok(HandshakeOutcome::Closed),
         };

@@ -24,7 +24,8 @@ pub(super) struct Wire {
 impl Wire {
     /// Releases the budget of the rows that have been sent or discarded. Call this only between results.
     pub(super) fn release_rows(&mut self) {
-        self.reservation.resize(self.connection.buffered_row_bytes());
+        self.reservation
+            .resize(self.connection.buffered_row_bytes());
     }
 
     /// Sends the buffered output. If the future is dropped, the unsent bytes stay buffered, so no message is cut short.
@@ -75,18 +76,24 @@ impl RowWriter<'_> {
             let held_bytes = match &mut self.target {
                 RowTarget::Client => self.wire.connection.buffer_row(&row, self.columns),
                 RowTarget::Copy(format) => {
-                    self.wire.connection.send_copy_row(&row, self.columns, *format);
+                    self.wire
+                        .connection
+                        .send_copy_row(&row, self.columns, *format);
                     0
                 }
                 RowTarget::Cursor(rows) => {
-                    let bytes = size_of::<Vec<Datum>>() + row.iter().map(Datum::memory_bytes).sum::<usize>();
+                    let bytes = size_of::<Vec<Datum>>()
+                        + row.iter().map(Datum::memory_bytes).sum::<usize>();
                     rows.push(row);
                     bytes
                 }
             };
             self.bytes_left = self.bytes_left.checked_sub(held_bytes).ok_or_else(|| {
                 let fix = "add LIMIT, or read the result without a cursor or a fetch size";
-                Error::query("53200", format!("the rows of the cursor exceed statement_memory_limit; {fix}"))
+                Error::query(
+                    "53200",
+                    format!("the rows of the cursor exceed statement_memory_limit; {fix}"),
+                )
             })?;
             self.wire.reservation.grow(held_bytes)?;
             self.row_count += 1;
@@ -113,7 +120,11 @@ impl RowSink for ContinuousRows<'_, '_> {
         let batch = rows_to_batch(&self.types, &std::mem::take(&mut self.pending))?;
         let rows = batch_to_rows(&batch, self.writer.is_iso_8601)?;
         self.writer.write(rows).await?;
-        self.writer.wire.flush().await.map_err(|_| Error::Disconnected)
+        self.writer
+            .wire
+            .flush()
+            .await
+            .map_err(|_| Error::Disconnected)
     }
 
     fn row_count(&self) -> usize {

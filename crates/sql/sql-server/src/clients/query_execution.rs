@@ -26,28 +26,56 @@ pub(super) enum Rows {
 /// Returns the columns and rows of a result that has rows.
 fn result_rows(result: StatementResult) -> Result<(Vec<Column>, Rows), Error> {
     match result {
-        StatementResult::Rows(query) if query.is_continuous() && query.continuous_limit().is_none() => {
-            Err(Error::query("0A000", "the query never ends, so the client would wait forever; add LIMIT"))
+        StatementResult::Rows(query)
+            if query.is_continuous() && query.continuous_limit().is_none() =>
+        {
+            Err(Error::query(
+                "0A000",
+                "the query never ends, so the client would wait forever; add LIMIT",
+            ))
         }
         StatementResult::Rows(query) if query.arrow_columns().len() > MAX_COLUMNS => {
-            Err(Error::query("54011", format!("a query can return at most {MAX_COLUMNS} columns")))
+            Err(Error::query(
+                "54011",
+                format!("a query can return at most {MAX_COLUMNS} columns"),
+            ))
         }
         StatementResult::Rows(query) => {
             let columns = query.arrow_columns().iter();
-            let columns =
-                columns.map(|column| Column { name: column.name.clone(), ty: pg_type_of(&column.data_type) }).collect();
+            let columns = columns
+                .map(|column| Column {
+                    name: column.name.clone(),
+                    ty: pg_type_of(&column.data_type),
+                })
+                .collect();
             Ok((columns, Rows::Query(query)))
         }
         StatementResult::Listing { columns, rows } => {
-            let columns = columns.iter().map(|name| Column { name: name.to_lowercase(), ty: PgType::TEXT }).collect();
-            Ok((columns, Rows::Ready(rows.into_iter().map(|row| row.into_iter().map(Datum::text).collect()).collect())))
+            let columns = columns
+                .iter()
+                .map(|name| Column {
+                    name: name.to_lowercase(),
+                    ty: PgType::TEXT,
+                })
+                .collect();
+            Ok((
+                columns,
+                Rows::Ready(
+                    rows.into_iter()
+                        .map(|row| row.into_iter().map(Datum::text).collect())
+                        .collect(),
+                ),
+            ))
         }
         _ => Err(needs_service()),
     }
 }
 
 fn needs_service() -> Error {
-    Error::query("25006", "this server is read-only and runs no persistent queries; use a node's SQL service")
+    Error::query(
+        "25006",
+        "this server is read-only and runs no persistent queries; use a node's SQL service",
+    )
 }
 
 /// Returns whether a statement returns rows, and changes nothing.
@@ -74,7 +102,11 @@ impl PostgresClient {
             self.wire.connection.send_row_description(&columns);
         }
         let count = self.write_rows(&columns, rows, RowTarget::Client).await?;
-        Ok(if tokens.next_is_any(&["EXPLAIN"]) { "EXPLAIN".to_owned() } else { format!("SELECT {count}") })
+        Ok(if tokens.next_is_any(&["EXPLAIN"]) {
+            "EXPLAIN".to_owned()
+        } else {
+            format!("SELECT {count}")
+        })
     }
 
     /// Plans a statement that returns rows.
@@ -100,12 +132,23 @@ impl PostgresClient {
         let is_iso_8601 = self.settings.get("intervalstyle") == Some("iso_8601");
         self.wire.release_rows();
         let bytes_left = self.session.memory_limit_bytes()?;
-        let mut writer = RowWriter { wire: &mut self.wire, columns, target, is_iso_8601, bytes_left, row_count: 0 };
+        let mut writer = RowWriter {
+            wire: &mut self.wire,
+            columns,
+            target,
+            is_iso_8601,
+            bytes_left,
+            row_count: 0,
+        };
         writer.write(ready).await?;
         let warnings = match query {
             None => Vec::new(),
             Some(query) if query.is_continuous() => {
-                let mut sink = ContinuousRows { writer: &mut writer, types: query.columns(), pending: Vec::new() };
+                let mut sink = ContinuousRows {
+                    writer: &mut writer,
+                    types: query.columns(),
+                    pending: Vec::new(),
+                };
                 query.run(&mut sink).await?
             }
             Some(query) => {
@@ -123,7 +166,9 @@ impl PostgresClient {
 
     pub(super) fn send_warnings(&mut self, warnings: &[String]) {
         if self.settings.get("client_min_messages") != Some("error") {
-            warnings.iter().for_each(|warning| self.wire.connection.send_notice("WARNING", warning));
+            warnings
+                .iter()
+                .for_each(|warning| self.wire.connection.send_notice("WARNING", warning));
         }
     }
 
@@ -131,15 +176,27 @@ impl PostgresClient {
     async fn run_command(&mut self, text: &str) -> Result<String, Error> {
         let resolved = self.session.catalog.substitute_variables(text)?;
         let tokens = Tokens::new(&resolved);
-        let is_change = sql_planner::is_change(&resolved) || tokens.next_is_any(&["INSERT", "COPY"]);
+        let is_change =
+            sql_planner::is_change(&resolved) || tokens.next_is_any(&["INSERT", "COPY"]);
         if is_change {
             self.check_change_allowed()?;
         }
-        let StatementResult::Done { tag, message, warnings } = self.session.execute(text).await? else {
-            return Err(Error::query("0A000", "a statement that returns rows cannot start with a variable"));
+        let StatementResult::Done {
+            tag,
+            message,
+            warnings,
+        } = self.session.execute(text).await?
+        else {
+            return Err(Error::query(
+                "0A000",
+                "a statement that returns rows cannot start with a variable",
+            ));
         };
         self.send_warnings(&warnings);
-        if is_change && !message.is_empty() && self.settings.get("client_min_messages") == Some("notice") {
+        if is_change
+            && !message.is_empty()
+            && self.settings.get("client_min_messages") == Some("notice")
+        {
             self.wire.connection.send_notice("NOTICE", &message);
         }
         Ok(tag)
@@ -150,11 +207,17 @@ impl PostgresClient {
             return Err(needs_service());
         }
         if self.settings.get("default_transaction_read_only") == Some("on") {
-            return Err(Error::query("25006", "cannot make changes in a read-only session"));
+            return Err(Error::query(
+                "25006",
+                "cannot make changes in a read-only session",
+            ));
         }
         if self.transaction.is_some() {
             let reason = "this statement cannot run inside a transaction block, because it cannot be rolled back";
-            return Err(Error::query("25001", format!("{reason}; end the transaction, or enable autocommit")));
+            return Err(Error::query(
+                "25001",
+                format!("{reason}; end the transaction, or enable autocommit"),
+            ));
         }
         Ok(())
     }
@@ -162,7 +225,9 @@ impl PostgresClient {
     async fn run_copy(&mut self, copy: &CopyStatement, text: &str) -> Result<String, Error> {
         let format = match copy.format {
             _ if copy.object.is_some() => return self.run_command(text).await,
-            Some(OutputFormat::Parquet | OutputFormat::Json) => return self.copy_file(copy, text).await,
+            Some(OutputFormat::Parquet | OutputFormat::Json) => {
+                return self.copy_file(copy, text).await;
+            }
             Some(OutputFormat::Csv) => CopyFormat::Csv(char::from(copy.delimiter.unwrap_or(b','))),
             Some(OutputFormat::Binary) => CopyFormat::Binary,
             Some(OutputFormat::Text) | None => CopyFormat::Text,
@@ -170,10 +235,15 @@ impl PostgresClient {
         let (columns, rows) = self.open_rows(&copy.query).await?;
         self.wire.connection.begin_copy_rows(columns.len(), format);
         if copy.has_header {
-            let names: Vec<Datum> = columns.iter().map(|column| Datum::text(column.name.as_str())).collect();
+            let names: Vec<Datum> = columns
+                .iter()
+                .map(|column| Datum::text(column.name.as_str()))
+                .collect();
             self.wire.connection.send_copy_row(&names, &columns, format);
         }
-        let count = self.write_rows(&columns, rows, RowTarget::Copy(format)).await?;
+        let count = self
+            .write_rows(&columns, rows, RowTarget::Copy(format))
+            .await?;
         self.wire.connection.end_copy_rows(format);
         Ok(format!("COPY {count}"))
     }
@@ -183,7 +253,10 @@ impl PostgresClient {
         let StatementResult::Copy(mut output) = self.session.execute(text).await? else {
             return Err(Error::other("internal error: COPY did not return a file"));
         };
-        self.wire.connection.begin_copy_out(output.column_count(), copy.format == Some(OutputFormat::Parquet));
+        self.wire.connection.begin_copy_out(
+            output.column_count(),
+            copy.format == Some(OutputFormat::Parquet),
+        );
         while let Some(chunk) = output.next_chunk().await? {
             for part in chunk.chunks(64 << 10) {
                 self.wire.connection.send_copy_data(part);
@@ -199,11 +272,16 @@ impl PostgresClient {
     pub(super) async fn describe(&mut self, text: &str) -> Result<Option<Vec<Column>>, Error> {
         let tokens = Tokens::new(text);
         match SessionStatement::parse(&tokens)? {
-            Some(SessionStatement::Fetch { cursor, .. }) => {
-                self.wire.connection.cursor_columns(&cursor).map(Some).ok_or_else(|| cursor_not_found(&cursor))
-            }
+            Some(SessionStatement::Fetch { cursor, .. }) => self
+                .wire
+                .connection
+                .cursor_columns(&cursor)
+                .map(Some)
+                .ok_or_else(|| cursor_not_found(&cursor)),
             Some(statement) => Ok(statement.result_column().map(|column| vec![column])),
-            None if returns_rows(&tokens) => self.open_rows(text).await.map(|(columns, _)| Some(columns)),
+            None if returns_rows(&tokens) => {
+                self.open_rows(text).await.map(|(columns, _)| Some(columns))
+            }
             None => Ok(None),
         }
     }
@@ -212,8 +290,11 @@ impl PostgresClient {
     /// `text`. An invalid statement fails when its columns are described.
     pub(super) async fn parameter_types(&mut self, text: &str, declared: &[PgType]) -> Vec<PgType> {
         let is_known = |ty: &PgType| ty.0 != 0 && *ty != PgType::UNKNOWN;
-        let inferred =
-            if declared.iter().all(is_known) { Vec::new() } else { self.infer_parameter_types(text, declared).await };
+        let inferred = if declared.iter().all(is_known) {
+            Vec::new()
+        } else {
+            self.infer_parameter_types(text, declared).await
+        };
         let complete = |(at, ty): (usize, &PgType)| match is_known(ty) {
             true => *ty,
             false => inferred.get(at).copied().unwrap_or(PgType::TEXT),
@@ -235,14 +316,26 @@ impl PostgresClient {
         }
         self.session.refresh_catalog().await;
         if !tokens.is_query() && !tokens.is_bounded_query() {
-            return insert_parameter_types(&self.session.catalog, tokens, declared.len()).unwrap_or_default();
+            return insert_parameter_types(&self.session.catalog, tokens, declared.len())
+                .unwrap_or_default();
         }
-        let Ok(deadline) = self.session.deadline() else { return Vec::new() };
+        let Ok(deadline) = self.session.deadline() else {
+            return Vec::new();
+        };
         let (text, arrays) = rewrite_for_inference(&tokens);
-        let types = deadline.run(self.session.plan_bounded(&text, deadline)).await.map(|query| query.parameter_types());
-        let types = types.unwrap_or_default().into_iter().map(|ty| ty.as_ref().map_or(PgType::TEXT, pg_type_of));
+        let types = deadline
+            .run(self.session.plan_bounded(&text, deadline))
+            .await
+            .map(|query| query.parameter_types());
+        let types = types
+            .unwrap_or_default()
+            .into_iter()
+            .map(|ty| ty.as_ref().map_or(PgType::TEXT, pg_type_of));
         let is_array = |at: usize| arrays.iter().any(|name| name[1..].parse() == Ok(at + 1));
-        types.enumerate().map(|(at, ty)| if is_array(at) { ty.array_type() } else { ty }).collect()
+        types
+            .enumerate()
+            .map(|(at, ty)| if is_array(at) { ty.array_type() } else { ty })
+            .collect()
     }
 }
 
@@ -250,7 +343,10 @@ impl PostgresClient {
 /// are removed. Returns the new text and the parameters that are arrays.
 fn rewrite_for_inference<'a>(tokens: &Tokens<'a>) -> (String, Vec<&'a str>) {
     let (all, mut arrays) = (tokens.rest(), Vec::new());
-    let (mut text, start) = (tokens.text_of(all).to_owned(), all.first().map_or(0, |first| first.pos));
+    let (mut text, start) = (
+        tokens.text_of(all).to_owned(),
+        all.first().map_or(0, |first| first.pos),
+    );
     for run in all.windows(4) {
         if let [word, open, parameter, close] = run
             && (word.is("ANY") || word.is("ALL"))
@@ -262,32 +358,50 @@ fn rewrite_for_inference<'a>(tokens: &Tokens<'a>) -> (String, Vec<&'a str>) {
             arrays.push(parameter.text);
         }
     }
-    for pair in all.windows(2).filter(|pair| pair[0].is("EMIT") && (pair[1].is("CHANGES") || pair[1].is("FINAL"))) {
+    for pair in all
+        .windows(2)
+        .filter(|pair| pair[0].is("EMIT") && (pair[1].is("CHANGES") || pair[1].is("FINAL")))
+    {
         for word in pair {
-            text.replace_range(word.pos - start..word.pos - start + word.text.len(), &" ".repeat(word.text.len()));
+            text.replace_range(
+                word.pos - start..word.pos - start + word.text.len(),
+                &" ".repeat(word.text.len()),
+            );
         }
     }
     (text, arrays)
 }
 
 /// Gives each parameter that is a whole value of `INSERT INTO name [(columns)] VALUES (..)` the type of its column.
-fn insert_parameter_types(catalog: &Catalog, mut tokens: Tokens<'_>, count: usize) -> Option<Vec<PgType>> {
+fn insert_parameter_types(
+    catalog: &Catalog,
+    mut tokens: Tokens<'_>,
+    count: usize,
+) -> Option<Vec<PgType>> {
     let stored_name = |tokens: &mut Tokens<'_>| {
-        let word = tokens.eat_kind(ScriptTokenKind::Word).map(|word| word.to_uppercase());
+        let word = tokens
+            .eat_kind(ScriptTokenKind::Word)
+            .map(|word| word.to_uppercase());
         word.or_else(|| tokens.eat_kind(ScriptTokenKind::QuotedName))
     };
     tokens.eat("INSERT INTO").then_some(())?;
     let source = catalog.source(&stored_name(&mut tokens)?)?;
     let names: Vec<String> = match tokens.eat_parenthesized().map(Tokens::new) {
-        Some(mut list) => {
-            std::iter::from_fn(|| stored_name(&mut list).filter(|_| list.eat(",") || list.is_at_end())).collect()
-        }
+        Some(mut list) => std::iter::from_fn(|| {
+            stored_name(&mut list).filter(|_| list.eat(",") || list.is_at_end())
+        })
+        .collect(),
         None => source.fields().map(|(name, ..)| name.to_owned()).collect(),
     };
     tokens.eat("VALUES").then_some(())?;
-    let (values, mut types, mut depth) = (Tokens::new(tokens.eat_parenthesized()?), vec![PgType::TEXT; count], 0);
+    let (values, mut types, mut depth) = (
+        Tokens::new(tokens.eat_parenthesized()?),
+        vec![PgType::TEXT; count],
+        0,
+    );
     let items = values.rest().split(|token| {
-        depth += i32::from(token.is("(") || token.is("[")) - i32::from(token.is(")") || token.is("]"));
+        depth +=
+            i32::from(token.is("(") || token.is("[")) - i32::from(token.is(")") || token.is("]"));
         depth == 0 && token.is(",")
     });
     for (item, name) in items.zip(names) {
@@ -308,9 +422,14 @@ mod tests {
 
     #[test]
     fn queries_are_rewritten_for_inference() {
-        let (text, arrays) = rewrite_for_inference(&Tokens::new(" SELECT 1 WHERE a = any($2) AND b = $1;"));
-        assert_eq!((text.as_str(), arrays), ("SELECT 1 WHERE a =    ($2) AND b = $1", vec!["$2"]));
-        let (text, _) = rewrite_for_inference(&Tokens::new("SELECT a FROM s emit changes LIMIT $1"));
+        let (text, arrays) =
+            rewrite_for_inference(&Tokens::new(" SELECT 1 WHERE a = any($2) AND b = $1;"));
+        assert_eq!(
+            (text.as_str(), arrays),
+            ("SELECT 1 WHERE a =    ($2) AND b = $1", vec!["$2"])
+        );
+        let (text, _) =
+            rewrite_for_inference(&Tokens::new("SELECT a FROM s emit changes LIMIT $1"));
         assert_eq!(text, "SELECT a FROM s              LIMIT $1");
     }
 
@@ -321,6 +440,9 @@ mod tests {
             .execute("CREATE STREAM s (a STRING, b BIGINT, c DOUBLE) WITH (KAFKA_TOPIC = 's', FORMAT = 'JSON')")
             .unwrap();
         let tokens = Tokens::new("INSERT INTO s (c, a, b) VALUES ($2, CONCAT('x', $3), $1)");
-        assert_eq!(insert_parameter_types(&catalog, tokens, 3), Some(vec![PgType::INT8, PgType::FLOAT8, PgType::TEXT]));
+        assert_eq!(
+            insert_parameter_types(&catalog, tokens, 3),
+            Some(vec![PgType::INT8, PgType::FLOAT8, PgType::TEXT])
+        );
     }
 }

@@ -12,7 +12,10 @@ pub(super) struct RowBudget {
 
 impl RowBudget {
     pub(super) fn new(max_bytes: usize) -> Rc<RowBudget> {
-        Rc::new(RowBudget { max_bytes, used_bytes: Cell::new(0) })
+        Rc::new(RowBudget {
+            max_bytes,
+            used_bytes: Cell::new(0),
+        })
     }
 }
 
@@ -24,14 +27,23 @@ pub(super) struct RowReservation {
 
 impl RowReservation {
     pub(super) fn new(budget: &Rc<RowBudget>) -> RowReservation {
-        RowReservation { budget: Rc::clone(budget), bytes: 0 }
+        RowReservation {
+            budget: Rc::clone(budget),
+            bytes: 0,
+        }
     }
 
     /// Reserves `bytes` more, or fails with SQLSTATE 53200. Reserving nothing always succeeds.
     pub(super) fn grow(&mut self, bytes: usize) -> Result<(), Error> {
-        if bytes > self.budget.max_bytes.saturating_sub(self.budget.used_bytes.get()) {
+        if bytes
+            > self
+                .budget
+                .max_bytes
+                .saturating_sub(self.budget.used_bytes.get())
+        {
             let limit = format!("the server's limit of {}MB", self.budget.max_bytes >> 20);
-            let fix = "close cursors, add LIMIT, or read the result without a cursor or a fetch size";
+            let fix =
+                "close cursors, add LIMIT, or read the result without a cursor or a fetch size";
             return Err(Error::query(
                 "53200",
                 format!("the rows in the cursors of all sessions exceed {limit}; {fix}"),
@@ -43,7 +55,9 @@ impl RowReservation {
 
     /// Sets the reservation to the size of the rows that the session holds.
     pub(super) fn resize(&mut self, bytes: usize) {
-        self.budget.used_bytes.set(self.budget.used_bytes.get() - self.bytes + bytes);
+        self.budget
+            .used_bytes
+            .set(self.budget.used_bytes.get() - self.bytes + bytes);
         self.bytes = bytes;
     }
 }
@@ -63,7 +77,13 @@ mod tests {
         let budget = RowBudget::new(100);
         let (mut first, mut second) = (RowReservation::new(&budget), RowReservation::new(&budget));
         first.grow(70).unwrap();
-        assert!(matches!(second.grow(31), Err(Error::Query { sqlstate: "53200", .. })));
+        assert!(matches!(
+            second.grow(31),
+            Err(Error::Query {
+                sqlstate: "53200",
+                ..
+            })
+        ));
         first.resize(40);
         second.grow(60).unwrap();
         second.grow(0).unwrap();

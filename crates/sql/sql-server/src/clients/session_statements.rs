@@ -67,23 +67,46 @@ pub(super) struct TransactionModes {
 impl<'a> SessionStatement<'a> {
     /// Returns `None` for a statement that the session executes.
     pub(super) fn parse(tokens: &Tokens<'a>) -> Result<Option<SessionStatement<'a>>, Error> {
-        if let Some(statement) = parse_sleep(tokens.clone()).or_else(|| parse_show(tokens.clone())) {
+        if let Some(statement) = parse_sleep(tokens.clone()).or_else(|| parse_show(tokens.clone()))
+        {
             return Ok(Some(statement));
         }
-        let (mut rest, is_quoted) =
-            (tokens.clone(), tokens.rest().get(1).is_some_and(|name| name.kind == ScriptTokenKind::Text));
-        let Some(first) = rest.advance().map(|token| token.text.to_uppercase()) else { return Ok(None) };
-        let name_or_all = |rest: &mut Tokens<'_>| if rest.eat("ALL") { Some(None) } else { rest.eat_name().map(Some) };
+        let (mut rest, is_quoted) = (
+            tokens.clone(),
+            tokens
+                .rest()
+                .get(1)
+                .is_some_and(|name| name.kind == ScriptTokenKind::Text),
+        );
+        let Some(first) = rest.advance().map(|token| token.text.to_uppercase()) else {
+            return Ok(None);
+        };
+        let name_or_all = |rest: &mut Tokens<'_>| {
+            if rest.eat("ALL") {
+                Some(None)
+            } else {
+                rest.eat_name().map(Some)
+            }
+        };
         let statement = match first.as_str() {
-            "BEGIN" | "START" | "COMMIT" | "END" | "ROLLBACK" | "ABORT" => parse_transaction(&first, &mut rest),
-            "SAVEPOINT" => rest.eat_name().filter(|name| name.len() <= MAX_NAME_BYTES).map(SessionStatement::Savepoint),
+            "BEGIN" | "START" | "COMMIT" | "END" | "ROLLBACK" | "ABORT" => {
+                parse_transaction(&first, &mut rest)
+            }
+            "SAVEPOINT" => rest
+                .eat_name()
+                .filter(|name| name.len() <= MAX_NAME_BYTES)
+                .map(SessionStatement::Savepoint),
             "RELEASE" => parse_savepoint_name(&mut rest).map(SessionStatement::Release),
             "RESET" if rest.eat("ALL") => Some(SessionStatement::ResetAll),
-            "SET" if rest.eat("TRANSACTION") => {
-                Some(SessionStatement::SetTransaction { is_session_default: false, modes: parse_modes(&mut rest) })
-            }
+            "SET" if rest.eat("TRANSACTION") => Some(SessionStatement::SetTransaction {
+                is_session_default: false,
+                modes: parse_modes(&mut rest),
+            }),
             "SET" if rest.eat("SESSION CHARACTERISTICS AS TRANSACTION") => {
-                Some(SessionStatement::SetTransaction { is_session_default: true, modes: parse_modes(&mut rest) })
+                Some(SessionStatement::SetTransaction {
+                    is_session_default: true,
+                    modes: parse_modes(&mut rest),
+                })
             }
             "SET" | "RESET" => match Assignment::parse(tokens) {
                 Some(assignment) => return Ok(Some(SessionStatement::Set(assignment))),
@@ -99,14 +122,18 @@ impl<'a> SessionStatement<'a> {
             "DECLARE" => parse_declare(&mut rest),
             "FETCH" => parse_fetch(&mut rest),
             "CLOSE" => name_or_all(&mut rest).map(SessionStatement::Close),
-            "LISTEN" | "NOTIFY" | "MOVE" | "PREPARE" | "EXECUTE" | "UPDATE" | "DELETE" | "TRUNCATE" | "GRANT"
-            | "REVOKE" => {
+            "LISTEN" | "NOTIFY" | "MOVE" | "PREPARE" | "EXECUTE" | "UPDATE" | "DELETE"
+            | "TRUNCATE" | "GRANT" | "REVOKE" => {
                 return Err(Error::query("0A000", format!("{first} is not supported")));
             }
             _ => return Ok(None),
         };
-        let unsupported = || Error::query("0A000", format!("this form of {first} is not supported"));
-        statement.filter(|_| rest.is_at_end()).map(Some).ok_or_else(unsupported)
+        let unsupported =
+            || Error::query("0A000", format!("this form of {first} is not supported"));
+        statement
+            .filter(|_| rest.is_at_end())
+            .map(Some)
+            .ok_or_else(unsupported)
     }
 
     /// Returns the column of a statement that returns one value.
@@ -121,13 +148,19 @@ impl<'a> SessionStatement<'a> {
             }
             _ => return None,
         };
-        Some(Column { name: name.to_owned(), ty })
+        Some(Column {
+            name: name.to_owned(),
+            ty,
+        })
     }
 }
 
 fn parse_sleep<'a>(mut tokens: Tokens<'_>) -> Option<SessionStatement<'a>> {
-    tokens.eat_any(&["SELECT pg_sleep (", "SELECT pg_catalog . pg_sleep ("]).then_some(())?;
-    let time = Duration::try_from_secs_f64(tokens.eat_kind(ScriptTokenKind::Number)?.parse().ok()?).ok()?;
+    tokens
+        .eat_any(&["SELECT pg_sleep (", "SELECT pg_catalog . pg_sleep ("])
+        .then_some(())?;
+    let time = Duration::try_from_secs_f64(tokens.eat_kind(ScriptTokenKind::Number)?.parse().ok()?)
+        .ok()?;
     (tokens.eat(")") && tokens.is_at_end()).then_some(SessionStatement::Sleep(time))
 }
 
@@ -140,17 +173,28 @@ fn parse_show<'a>(mut tokens: Tokens<'_>) -> Option<SessionStatement<'a>> {
         () if tokens.eat("TIME ZONE") => "timezone".to_owned(),
         () => tokens.eat_name()?.to_lowercase(),
     };
-    let is_known = Settings::default().get(&name).is_some() && !LIMIT_SETTINGS.contains(&name.as_str());
+    let is_known =
+        Settings::default().get(&name).is_some() && !LIMIT_SETTINGS.contains(&name.as_str());
     (is_known && tokens.is_at_end()).then_some(SessionStatement::Show(name))
 }
 
 fn parse_transaction<'a>(first: &str, tokens: &mut Tokens<'_>) -> Option<SessionStatement<'a>> {
     tokens.eat_any(&["WORK", "TRANSACTION"]);
     Some(match first {
-        "BEGIN" => SessionStatement::Begin { tag: "BEGIN", modes: parse_modes(tokens) },
-        "START" => SessionStatement::Begin { tag: "START TRANSACTION", modes: parse_modes(tokens) },
-        "ROLLBACK" if tokens.eat("TO") => SessionStatement::RollbackTo(parse_savepoint_name(tokens)?),
-        _ => SessionStatement::End { commits: matches!(first, "COMMIT" | "END") },
+        "BEGIN" => SessionStatement::Begin {
+            tag: "BEGIN",
+            modes: parse_modes(tokens),
+        },
+        "START" => SessionStatement::Begin {
+            tag: "START TRANSACTION",
+            modes: parse_modes(tokens),
+        },
+        "ROLLBACK" if tokens.eat("TO") => {
+            SessionStatement::RollbackTo(parse_savepoint_name(tokens)?)
+        }
+        _ => SessionStatement::End {
+            commits: matches!(first, "COMMIT" | "END"),
+        },
     })
 }
 
@@ -161,10 +205,18 @@ fn parse_savepoint_name(tokens: &mut Tokens<'_>) -> Option<String> {
 
 fn parse_modes(tokens: &mut Tokens<'_>) -> TransactionModes {
     let mut modes = TransactionModes::default();
-    let defaults =
-        ["ISOLATION LEVEL READ COMMITTED", "ISOLATION LEVEL READ UNCOMMITTED", "NOT DEFERRABLE", "DEFERRABLE", ","];
+    let defaults = [
+        "ISOLATION LEVEL READ COMMITTED",
+        "ISOLATION LEVEL READ UNCOMMITTED",
+        "NOT DEFERRABLE",
+        "DEFERRABLE",
+        ",",
+    ];
     loop {
-        if tokens.eat_any(&["ISOLATION LEVEL REPEATABLE READ", "ISOLATION LEVEL SERIALIZABLE"]) {
+        if tokens.eat_any(&[
+            "ISOLATION LEVEL REPEATABLE READ",
+            "ISOLATION LEVEL SERIALIZABLE",
+        ]) {
             modes.wants_snapshot = true;
         } else if tokens.eat("READ ONLY") {
             modes.is_read_only = Some(true);
@@ -180,12 +232,18 @@ fn parse_declare<'a>(tokens: &mut Tokens<'a>) -> Option<SessionStatement<'a>> {
     let cursor = tokens.eat_name()?;
     while tokens.eat_any(&["NO SCROLL", "INSENSITIVE", "ASENSITIVE"]) {}
     let is_held = tokens.eat("CURSOR WITH HOLD FOR");
-    if !(is_held || tokens.eat_any(&["CURSOR FOR", "CURSOR WITHOUT HOLD FOR"])) || !tokens.is_query() {
+    if !(is_held || tokens.eat_any(&["CURSOR FOR", "CURSOR WITHOUT HOLD FOR"]))
+        || !tokens.is_query()
+    {
         return None;
     }
     let query = tokens.text_of(tokens.rest());
     while tokens.advance().is_some() {}
-    Some(SessionStatement::Declare { cursor, is_held, query })
+    Some(SessionStatement::Declare {
+        cursor,
+        is_held,
+        query,
+    })
 }
 
 /// Parses a `FETCH` that moves forward.
@@ -197,7 +255,10 @@ fn parse_fetch<'a>(tokens: &mut Tokens<'_>) -> Option<SessionStatement<'a>> {
         None => 1,
     };
     tokens.eat_any(&["FROM", "IN"]);
-    Some(SessionStatement::Fetch { cursor: tokens.eat_name()?, count })
+    Some(SessionStatement::Fetch {
+        cursor: tokens.eat_name()?,
+        count,
+    })
 }
 
 pub(super) fn cursor_not_found(name: &str) -> Error {
@@ -231,7 +292,10 @@ impl PostgresClient {
             self.wire.connection.send_row_description(column.as_slice());
         }
         let (tag, value) = match statement {
-            SessionStatement::Show(name) => ("SHOW", self.settings.get(&name).unwrap_or_default().to_owned()),
+            SessionStatement::Show(name) => (
+                "SHOW",
+                self.settings.get(&name).unwrap_or_default().to_owned(),
+            ),
             SessionStatement::Sleep(time) => {
                 let sleep = async {
                     tokio::time::sleep(time).await;
@@ -239,14 +303,25 @@ impl PostgresClient {
                 };
                 ("SELECT 1", self.session.deadline()?.run(sleep).await?)
             }
-            SessionStatement::Declare { cursor, is_held, query } => {
+            SessionStatement::Declare {
+                cursor,
+                is_held,
+                query,
+            } => {
                 let ((columns, source), mut rows) = (self.open_rows(query).await?, Vec::new());
-                self.write_rows(&columns, source, RowTarget::Cursor(&mut rows)).await?;
-                self.wire.connection.declare_cursor(&cursor, columns, rows, is_held)?;
+                self.write_rows(&columns, source, RowTarget::Cursor(&mut rows))
+                    .await?;
+                self.wire
+                    .connection
+                    .declare_cursor(&cursor, columns, rows, is_held)?;
                 return Ok("DECLARE CURSOR".to_owned());
             }
             SessionStatement::Fetch { cursor, count } => {
-                let columns = self.wire.connection.cursor_columns(&cursor).ok_or_else(|| cursor_not_found(&cursor))?;
+                let columns = self
+                    .wire
+                    .connection
+                    .cursor_columns(&cursor)
+                    .ok_or_else(|| cursor_not_found(&cursor))?;
                 if with_columns {
                     self.wire.connection.send_row_description(&columns);
                 }
@@ -256,11 +331,16 @@ impl PostgresClient {
             }
             other => return self.change_session_state(other).map(str::to_owned),
         };
-        self.wire.connection.buffer_row(&[Datum::text(value)], column.as_slice());
+        self.wire
+            .connection
+            .buffer_row(&[Datum::text(value)], column.as_slice());
         Ok(tag.to_owned())
     }
 
-    fn change_session_state(&mut self, statement: SessionStatement<'_>) -> Result<&'static str, Error> {
+    fn change_session_state(
+        &mut self,
+        statement: SessionStatement<'_>,
+    ) -> Result<&'static str, Error> {
         match statement {
             SessionStatement::Begin { tag, modes } => {
                 let at_begin = self.save_settings();
@@ -272,9 +352,10 @@ impl PostgresClient {
                 self.wire.connection.begin_transaction();
                 self.apply_modes(&modes, false).map(|()| tag)
             }
-            SessionStatement::SetTransaction { is_session_default, modes } => {
-                self.apply_modes(&modes, is_session_default).map(|()| "SET")
-            }
+            SessionStatement::SetTransaction {
+                is_session_default,
+                modes,
+            } => self.apply_modes(&modes, is_session_default).map(|()| "SET"),
             SessionStatement::End { commits } => self.end_transaction(commits),
             SessionStatement::Savepoint(name) => {
                 let saved = self.save_settings();
@@ -291,60 +372,93 @@ impl PostgresClient {
             SessionStatement::Release(name) => self.release_savepoint(&name).map(|_| "RELEASE"),
             SessionStatement::RollbackTo(name) => {
                 let saved = self.release_savepoint(&name)?;
-                self.open_transaction()?.savepoints.push((name, saved.clone()));
+                self.open_transaction()?
+                    .savepoints
+                    .push((name, saved.clone()));
                 self.restore_settings(saved).map(|()| "ROLLBACK")
             }
             SessionStatement::Set(assignment) => self.assign(assignment),
-            SessionStatement::ResetAll => self.restore_settings(self.startup_settings.clone()).map(|()| "RESET"),
+            SessionStatement::ResetAll => self
+                .restore_settings(self.startup_settings.clone())
+                .map(|()| "RESET"),
             SessionStatement::DiscardAll => {
                 self.wire.connection.deallocate(None);
                 self.wire.connection.close_cursors(None);
-                self.session.catalog = self.session.catalog.with_session_settings(&self.startup_catalog);
-                self.restore_settings(self.startup_settings.clone()).map(|()| "DISCARD ALL")
+                self.session.catalog = self
+                    .session
+                    .catalog
+                    .with_session_settings(&self.startup_catalog);
+                self.restore_settings(self.startup_settings.clone())
+                    .map(|()| "DISCARD ALL")
             }
-            SessionStatement::Deallocate(name) => match (self.wire.connection.deallocate(name.as_deref()), name) {
-                (false, Some(name)) => {
-                    Err(Error::query("26000", format!("prepared statement \"{name}\" does not exist")))
+            SessionStatement::Deallocate(name) => {
+                match (self.wire.connection.deallocate(name.as_deref()), name) {
+                    (false, Some(name)) => Err(Error::query(
+                        "26000",
+                        format!("prepared statement \"{name}\" does not exist"),
+                    )),
+                    (_, Some(_)) => Ok("DEALLOCATE"),
+                    (_, None) => Ok("DEALLOCATE ALL"),
                 }
-                (_, Some(_)) => Ok("DEALLOCATE"),
-                (_, None) => Ok("DEALLOCATE ALL"),
-            },
-            SessionStatement::Close(Some(name)) if self.wire.connection.cursor_columns(&name).is_none() => {
+            }
+            SessionStatement::Close(Some(name))
+                if self.wire.connection.cursor_columns(&name).is_none() =>
+            {
                 Err(cursor_not_found(&name))
             }
             SessionStatement::Close(name) => {
                 self.wire.connection.close_cursors(name.as_deref());
-                Ok(if name.is_some() { "CLOSE CURSOR" } else { "CLOSE CURSOR ALL" })
+                Ok(if name.is_some() {
+                    "CLOSE CURSOR"
+                } else {
+                    "CLOSE CURSOR ALL"
+                })
             }
             SessionStatement::Unlisten => Ok("UNLISTEN"),
-            other => Err(Error::other(format!("internal error: {other:?} returns rows"))),
+            other => Err(Error::other(format!(
+                "internal error: {other:?} returns rows"
+            ))),
         }
     }
 
     /// Applies transaction modes. Every transaction block is read-only, so that mode matters only as a default.
-    fn apply_modes(&mut self, modes: &TransactionModes, is_session_default: bool) -> Result<(), Error> {
+    fn apply_modes(
+        &mut self,
+        modes: &TransactionModes,
+        is_session_default: bool,
+    ) -> Result<(), Error> {
         if modes.wants_snapshot {
             self.send_warnings(&[
-                "the isolation level is READ COMMITTED: each statement reads the latest records".to_owned()
+                "the isolation level is READ COMMITTED: each statement reads the latest records"
+                    .to_owned(),
             ]);
         }
         match modes.is_read_only.filter(|_| is_session_default) {
-            Some(is_on) => self.set("default_transaction_read_only", Some(if is_on { "on" } else { "off" })),
+            Some(is_on) => self.set(
+                "default_transaction_read_only",
+                Some(if is_on { "on" } else { "off" }),
+            ),
             None => Ok(()),
         }
     }
 
     fn open_transaction(&mut self) -> Result<&mut Transaction, Error> {
-        self.transaction
-            .as_mut()
-            .ok_or_else(|| Error::query("25P01", "this statement can only be used in a transaction block"))
+        self.transaction.as_mut().ok_or_else(|| {
+            Error::query(
+                "25P01",
+                "this statement can only be used in a transaction block",
+            )
+        })
     }
 
     fn end_transaction(&mut self, commits: bool) -> Result<&'static str, Error> {
         self.wire.connection.end_transaction();
         match self.transaction.take() {
             Some(transaction) if commits => {
-                transaction.before_local.iter().try_for_each(|(name, value)| self.set(name, value.as_deref()))?;
+                transaction
+                    .before_local
+                    .iter()
+                    .try_for_each(|(name, value)| self.set(name, value.as_deref()))?;
             }
             Some(transaction) => self.restore_settings(transaction.at_begin)?,
             None => self.send_warnings(&["there is no transaction in progress".to_owned()]),
@@ -356,12 +470,20 @@ impl PostgresClient {
     fn release_savepoint(&mut self, name: &str) -> Result<SavedSettings, Error> {
         let savepoints = &mut self.open_transaction()?.savepoints;
         let at = savepoints.iter().rposition(|(known, _)| known == name);
-        let at = at.ok_or_else(|| Error::query("3B001", format!("savepoint \"{name}\" does not exist")))?;
+        let at = at
+            .ok_or_else(|| Error::query("3B001", format!("savepoint \"{name}\" does not exist")))?;
         savepoints.truncate(at + 1);
         Ok(savepoints.remove(at).1)
     }
 
-    fn assign(&mut self, Assignment { name, value, is_local }: Assignment) -> Result<&'static str, Error> {
+    fn assign(
+        &mut self,
+        Assignment {
+            name,
+            value,
+            is_local,
+        }: Assignment,
+    ) -> Result<&'static str, Error> {
         let before = match LIMIT_SETTINGS.contains(&name.as_str()) {
             true => self.session.catalog.setting_value(&name).map(str::to_owned),
             false => self.settings.get(&name).map(str::to_owned),
@@ -389,11 +511,18 @@ impl PostgresClient {
     }
 
     fn save_settings(&self) -> SavedSettings {
-        let limits = LIMIT_SETTINGS.map(|name| self.session.catalog.setting_value(name).map(str::to_owned));
-        SavedSettings { settings: self.settings.clone(), limits }
+        let limits =
+            LIMIT_SETTINGS.map(|name| self.session.catalog.setting_value(name).map(str::to_owned));
+        SavedSettings {
+            settings: self.settings.clone(),
+            limits,
+        }
     }
 
-    fn restore_settings(&mut self, SavedSettings { settings, limits }: SavedSettings) -> Result<(), Error> {
+    fn restore_settings(
+        &mut self,
+        SavedSettings { settings, limits }: SavedSettings,
+    ) -> Result<(), Error> {
         self.settings = settings;
         LIMIT_SETTINGS
             .into_iter()
@@ -404,13 +533,26 @@ impl PostgresClient {
     /// Applies the settings in the client's startup message, including those in `options`, such as `-c name=value`.
     pub(super) fn apply_startup_parameters(&mut self) -> Result<(), Error> {
         // Drivers send these unasked, and learn the server's values from the ParameterStatus messages.
-        const NEGOTIATED: [&str; 4] = ["client_encoding", "datestyle", "extra_float_digits", "timezone"];
+        const NEGOTIATED: [&str; 4] = [
+            "client_encoding",
+            "datestyle",
+            "extra_float_digits",
+            "timezone",
+        ];
         for (name, value) in self.wire.connection.startup_parameters().to_vec() {
             match name.to_lowercase().as_str() {
                 "options" => {
                     for option in value.split_whitespace().filter(|word| *word != "-c") {
-                        let option = option.strip_prefix("--").or(option.strip_prefix("-c")).unwrap_or(option);
-                        let invalid = || Error::query("42601", format!("invalid option {option}; use -c name=value"));
+                        let option = option
+                            .strip_prefix("--")
+                            .or(option.strip_prefix("-c"))
+                            .unwrap_or(option);
+                        let invalid = || {
+                            Error::query(
+                                "42601",
+                                format!("invalid option {option}; use -c name=value"),
+                            )
+                        };
                         let (name, value) = option.split_once('=').ok_or_else(invalid)?;
                         self.set(&name.to_lowercase().replace('-', "_"), Some(value))?;
                     }
@@ -435,16 +577,46 @@ mod tests {
 
     #[test]
     fn parses_cursor_transaction_and_setting_statements() {
-        let declared =
-            SessionStatement::Declare { cursor: "Big".to_owned(), is_held: true, query: "SELECT * FROM rides" };
+        let declared = SessionStatement::Declare {
+            cursor: "Big".to_owned(),
+            is_held: true,
+            query: "SELECT * FROM rides",
+        };
         for (text, expected) in [
-            ("DECLARE \"Big\" NO SCROLL CURSOR WITH HOLD FOR SELECT * FROM rides;", Some(declared)),
-            ("FETCH FORWARD 100 FROM C", Some(SessionStatement::Fetch { cursor: "c".to_owned(), count: 100 })),
-            ("fetch 5 in \"C\"", Some(SessionStatement::Fetch { cursor: "C".to_owned(), count: 5 })),
-            ("CLOSE c", Some(SessionStatement::Close(Some("c".to_owned())))),
-            ("ROLLBACK TO SAVEPOINT a", Some(SessionStatement::RollbackTo("a".to_owned()))),
-            ("SELECT pg_sleep(0.5)", Some(SessionStatement::Sleep(Duration::from_millis(500)))),
-            ("show time zone", Some(SessionStatement::Show("timezone".to_owned()))),
+            (
+                "DECLARE \"Big\" NO SCROLL CURSOR WITH HOLD FOR SELECT * FROM rides;",
+                Some(declared),
+            ),
+            (
+                "FETCH FORWARD 100 FROM C",
+                Some(SessionStatement::Fetch {
+                    cursor: "c".to_owned(),
+                    count: 100,
+                }),
+            ),
+            (
+                "fetch 5 in \"C\"",
+                Some(SessionStatement::Fetch {
+                    cursor: "C".to_owned(),
+                    count: 5,
+                }),
+            ),
+            (
+                "CLOSE c",
+                Some(SessionStatement::Close(Some("c".to_owned()))),
+            ),
+            (
+                "ROLLBACK TO SAVEPOINT a",
+                Some(SessionStatement::RollbackTo("a".to_owned())),
+            ),
+            (
+                "SELECT pg_sleep(0.5)",
+                Some(SessionStatement::Sleep(Duration::from_millis(500))),
+            ),
+            (
+                "show time zone",
+                Some(SessionStatement::Show("timezone".to_owned())),
+            ),
             ("SELECT pg_sleep(1), 2", None),
             ("SHOW STREAMS", None),
             ("SET 'auto.offset.reset' = 'latest'", None),

@@ -43,22 +43,30 @@ const SYSTEM_NAMES: [&str; 23] = [
 const STACK_BYTES: usize = 8 << 20;
 
 fn name_of(token: &ScriptToken<'_>) -> Option<String> {
-    matches!(token.kind, ScriptTokenKind::Word | ScriptTokenKind::QuotedName).then(|| token.unquoted().to_lowercase())
+    matches!(
+        token.kind,
+        ScriptTokenKind::Word | ScriptTokenKind::QuotedName
+    )
+    .then(|| token.unquoted().to_lowercase())
 }
 
 /// Returns whether a query may use the system catalogs or system information functions.
 pub(super) fn mentions_system_names(tokens: &Tokens<'_>) -> bool {
-    let is_system =
-        |name: String| name.starts_with("pg_") || name.starts_with("has_") || SYSTEM_NAMES.contains(&name.as_str());
+    let is_system = |name: String| {
+        name.starts_with("pg_") || name.starts_with("has_") || SYSTEM_NAMES.contains(&name.as_str())
+    };
     tokens.is_query() && tokens.rest().iter().filter_map(name_of).any(is_system)
 }
 
 /// Returns whether a query reads a table of the system catalogs.
 fn reads_system_table(tokens: &Tokens<'_>) -> bool {
     tokens.rest().windows(2).any(|pair| {
-        let follows_from = ["FROM", "JOIN", ",", "."].iter().any(|word| pair[0].is(word));
+        let follows_from = ["FROM", "JOIN", ",", "."]
+            .iter()
+            .any(|word| pair[0].is(word));
         follows_from
-            && name_of(&pair[1]).is_some_and(|name| name == "information_schema" || pgwire::is_system_table(&name))
+            && name_of(&pair[1])
+                .is_some_and(|name| name == "information_schema" || pgwire::is_system_table(&name))
     })
 }
 
@@ -88,7 +96,11 @@ impl PostgresClient {
         let declared = match self.session.catalog_version() {
             Some(version) => CatalogVersion::Engine(version),
             None => CatalogVersion::Local(
-                self.session.catalog.sources().map(|source| source.to_create_statement()).collect(),
+                self.session
+                    .catalog
+                    .sources()
+                    .map(|source| source.to_create_statement())
+                    .collect(),
             ),
         };
         if let Some((known, catalog)) = &self.catalog
@@ -99,8 +111,9 @@ impl PostgresClient {
         let views = self.session.queries().await;
         let relation = |source: &Arc<Source>| {
             let view = views.iter().find(|(query, _)| query.into == source.name);
-            let columns =
-                source.fields().map(|(name, ty, _)| (batch_name(name), pg_type_of(&sql_batch::arrow_type(ty))));
+            let columns = source
+                .fields()
+                .map(|(name, ty, _)| (batch_name(name), pg_type_of(&sql_batch::arrow_type(ty))));
             Relation {
                 name: batch_name(&source.name),
                 columns: columns.collect(),
@@ -114,20 +127,33 @@ impl PostgresClient {
             }
         };
         let relations = self.session.catalog.sources().map(relation).collect();
-        let catalog = Arc::new(Catalog::new(relations, sql_batch::DATABASE, sql_batch::VERSION));
+        let catalog = Arc::new(Catalog::new(
+            relations,
+            sql_batch::DATABASE,
+            sql_batch::VERSION,
+        ));
         self.catalog = Some((declared, Arc::clone(&catalog)));
         catalog
     }
 
     /// Returns the result columns of a query on the system catalogs, or `None` if the session must run the statement.
-    pub(super) async fn system_query_columns(&mut self, text: &str) -> Result<Option<Vec<Column>>, Error> {
+    pub(super) async fn system_query_columns(
+        &mut self,
+        text: &str,
+    ) -> Result<Option<Vec<Column>>, Error> {
         let tokens = Tokens::new(text);
         if !mentions_system_names(&tokens) {
             return Ok(None);
         }
         let catalog = self.catalog().await;
         match Query::new(text, &catalog) {
-            Ok(query) => Ok(Some(query.columns().into_iter().map(|(name, ty)| Column { name, ty }).collect())),
+            Ok(query) => Ok(Some(
+                query
+                    .columns()
+                    .into_iter()
+                    .map(|(name, ty)| Column { name, ty })
+                    .collect(),
+            )),
             Err(error) if reads_system_table(&tokens) => Err(error.into()),
             // The name belongs to a user's column or table, or the query needs the functions of bounded queries.
             Err(_) => Ok(None),
@@ -136,18 +162,28 @@ impl PostgresClient {
 
     /// Runs a query on the system catalogs. It gets a thread of its own, so that it cannot block other sessions.
     pub(super) async fn run_system_query(&mut self, text: &str) -> Result<Vec<Vec<Datum>>, Error> {
-        let (catalog, text, mut settings) = (self.catalog().await, text.to_owned(), self.settings.clone());
+        let (catalog, text, mut settings) =
+            (self.catalog().await, text.to_owned(), self.settings.clone());
         settings.report_statement_timeout(self.session.limit_value(STATEMENT_TIMEOUT));
         let (guard, (result_tx, result_rx)) = (CancelOnDrop(Arc::default()), oneshot::channel());
         let is_canceled = Arc::clone(&guard.0);
         let evaluate = move || {
-            let rows = Query::new(&text, &catalog).and_then(|query| query.run(&catalog, &mut settings, &is_canceled));
+            let rows = Query::new(&text, &catalog)
+                .and_then(|query| query.run(&catalog, &mut settings, &is_canceled));
             // Sending fails only if the statement was canceled.
             drop(result_tx.send(rows.map(|rows| (rows, settings))));
         };
-        let thread = std::thread::Builder::new().name("pg-catalog".to_owned()).stack_size(STACK_BYTES);
-        thread.spawn(evaluate).map_err(|error| Error::query("53000", format!("failed to start a thread: {error}")))?;
-        let result = async { result_rx.await.map_err(|_| Error::query("XX000", "internal error in a catalog query")) };
+        let thread = std::thread::Builder::new()
+            .name("pg-catalog".to_owned())
+            .stack_size(STACK_BYTES);
+        thread
+            .spawn(evaluate)
+            .map_err(|error| Error::query("53000", format!("failed to start a thread: {error}")))?;
+        let result = async {
+            result_rx
+                .await
+                .map_err(|_| Error::query("XX000", "internal error in a catalog query"))
+        };
         let (rows, settings) = self.session.deadline()?.run(result).await??;
         self.settings = settings;
         Ok(rows)
@@ -167,22 +203,39 @@ mod tests {
     #[test]
     fn system_functions_with_other_functions_are_left_to_the_session() {
         let catalog = super::Catalog::new(Vec::new(), sql_batch::DATABASE, sql_batch::VERSION);
-        for text in ["SELECT now(), version()", "SELECT now(), pg_catalog.version(), current_catalog"] {
-            assert!(super::Query::new(text, &catalog).is_err() && !reads_system_table(&Tokens::new(text)), "{text}");
+        for text in [
+            "SELECT now(), version()",
+            "SELECT now(), pg_catalog.version(), current_catalog",
+        ] {
+            assert!(
+                super::Query::new(text, &catalog).is_err()
+                    && !reads_system_table(&Tokens::new(text)),
+                "{text}"
+            );
         }
     }
 
     #[test]
     fn system_names_are_found_outside_strings() {
         for (text, expected) in [
-            ("SELECT * FROM \"rides\" WHERE area = 'pg_class'", (false, false)),
+            (
+                "SELECT * FROM \"rides\" WHERE area = 'pg_class'",
+                (false, false),
+            ),
             ("select pg_catalog.version()", (true, false)),
             ("SELECT pg_type FROM rides", (true, false)),
-            ("SELECT 1 FROM rides JOIN pg_catalog.pg_class ON true", (true, true)),
+            (
+                "SELECT 1 FROM rides JOIN pg_catalog.pg_class ON true",
+                (true, true),
+            ),
             ("SELECT * FROM information_schema.tables", (true, true)),
         ] {
             let tokens = Tokens::new(text);
-            assert_eq!((mentions_system_names(&tokens), reads_system_table(&tokens)), expected, "{text}");
+            assert_eq!(
+                (mentions_system_names(&tokens), reads_system_table(&tokens)),
+                expected,
+                "{text}"
+            );
         }
     }
 }

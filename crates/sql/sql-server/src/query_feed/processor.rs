@@ -36,8 +36,15 @@ struct BufferedRecord {
 impl BufferedRecord {
     fn memory_bytes(&self) -> usize {
         let length = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or(0, Vec::len);
-        let headers = self.headers.0.iter().map(|header| size_of_val(header) + header.0.len() + length(&header.1));
-        size_of::<BufferedRecord>() + length(&self.key) + length(&self.value) + headers.sum::<usize>()
+        let headers = self
+            .headers
+            .0
+            .iter()
+            .map(|header| size_of_val(header) + header.0.len() + length(&header.1));
+        size_of::<BufferedRecord>()
+            + length(&self.key)
+            + length(&self.value)
+            + headers.sum::<usize>()
     }
 }
 
@@ -53,7 +60,10 @@ fn value_bytes(value: &Value) -> usize {
         Value::Text(text) => text.len(),
         Value::Bytes(bytes) => bytes.len(),
         Value::Array(items) | Value::Struct(items) => items.iter().map(value_bytes).sum(),
-        Value::Map(entries) => entries.iter().map(|(key, value)| value_bytes(key) + value_bytes(value)).sum(),
+        Value::Map(entries) => entries
+            .iter()
+            .map(|(key, value)| value_bytes(key) + value_bytes(value))
+            .sum(),
         _ => 0,
     };
     size_of::<Value>() + heap_bytes
@@ -95,12 +105,19 @@ pub(super) struct Processor {
 }
 
 impl Processor {
-    pub(super) fn new(query: &Arc<TransientQuery>, memory_limit_bytes: usize) -> Result<Processor, Error> {
+    pub(super) fn new(
+        query: &Arc<TransientQuery>,
+        memory_limit_bytes: usize,
+    ) -> Result<Processor, Error> {
         let max_bytes = MAX_RESULT_BYTES.min(memory_limit_bytes / BUFFER_DIVISOR);
         Ok(Processor {
             local: LocalQueryRunner::new(query).map_err(Error::other)?,
             partitions: Vec::new(),
-            results: PendingResults { rows: Vec::new(), bytes: 0, max_bytes },
+            results: PendingResults {
+                rows: Vec::new(),
+                bytes: 0,
+                max_bytes,
+            },
             group: PartitionGroup::default(),
             is_order_sensitive: query.topics().len() > 1 || query.is_table(),
             buffered_bytes: 0,
@@ -109,8 +126,20 @@ impl Processor {
     }
 
     /// Adds a partition that is read from offset `start` and currently ends at `end`. Returns its index.
-    pub(super) fn add_partition(&mut self, topic: usize, partition: i32, start: i64, end: i64) -> usize {
-        self.partitions.push(PartitionReadState { topic, partition, end, is_at_end: start >= end, buffered_bytes: 0 });
+    pub(super) fn add_partition(
+        &mut self,
+        topic: usize,
+        partition: i32,
+        start: i64,
+        end: i64,
+    ) -> usize {
+        self.partitions.push(PartitionReadState {
+            topic,
+            partition,
+            end,
+            is_at_end: start >= end,
+            buffered_bytes: 0,
+        });
         self.partitions.len() - 1
     }
 
@@ -142,8 +171,16 @@ impl Processor {
         if !self.merges_by_timestamp() {
             return self.process(index, event);
         }
-        let (key, value) = (event.key.map(<[u8]>::to_vec), event.value.map(<[u8]>::to_vec));
-        let record = BufferedRecord { offset: event.offset, key, value, headers: event.headers.clone() };
+        let (key, value) = (
+            event.key.map(<[u8]>::to_vec),
+            event.value.map(<[u8]>::to_vec),
+        );
+        let record = BufferedRecord {
+            offset: event.offset,
+            key,
+            value,
+            headers: event.headers.clone(),
+        };
         let bytes = record.memory_bytes();
         self.partitions[index].buffered_bytes += bytes;
         self.buffered_bytes += bytes;
@@ -154,24 +191,51 @@ impl Processor {
     /// Processes buffered records in timestamp order, until some partition could still deliver a record that is older
     /// than the next one. Returns false if it stopped earlier because the results must be delivered first.
     pub(super) fn process_in_time_order(&mut self) -> Result<bool, Error> {
-        while self.partitions.iter().all(|state| state.buffered_bytes > 0 || state.is_at_end) {
+        while self
+            .partitions
+            .iter()
+            .all(|state| state.buffered_bytes > 0 || state.is_at_end)
+        {
             if self.results.is_full() {
                 return Ok(false);
             }
-            let Some((index, Timestamp(timestamp), record)) = self.group.take_next() else { break };
+            let Some((index, Timestamp(timestamp), record)) = self.group.take_next() else {
+                break;
+            };
             let bytes = record.memory_bytes();
             self.partitions[index].buffered_bytes -= bytes;
             self.buffered_bytes -= bytes;
-            let BufferedRecord { offset, key, value, headers } = &record;
-            let (partition, key, value) = (self.partitions[index].partition, key.as_deref(), value.as_deref());
-            self.process(index, &SourceRecord { partition, offset: *offset, timestamp, key, value, headers })?;
+            let BufferedRecord {
+                offset,
+                key,
+                value,
+                headers,
+            } = &record;
+            let (partition, key, value) = (
+                self.partitions[index].partition,
+                key.as_deref(),
+                value.as_deref(),
+            );
+            self.process(
+                index,
+                &SourceRecord {
+                    partition,
+                    offset: *offset,
+                    timestamp,
+                    key,
+                    value,
+                    headers,
+                },
+            )?;
         }
         Ok(true)
     }
 
     fn process(&mut self, index: usize, event: &SourceRecord<'_>) -> Result<(), Error> {
         let (topic, results) = (self.partitions[index].topic, &mut self.results);
-        self.local.process_event(topic, event, &mut |result| results.push(result)).map_err(Error::other)?;
+        self.local
+            .process_event(topic, event, &mut |result| results.push(result))
+            .map_err(Error::other)?;
         self.check_memory()
     }
 
@@ -180,9 +244,15 @@ impl Processor {
         if available.is_some_and(|bytes| self.local.state_fits_in(bytes)) {
             return Ok(());
         }
-        let limit = format!("statement_memory_limit ({}MB)", self.memory_limit_bytes >> 20);
+        let limit = format!(
+            "statement_memory_limit ({}MB)",
+            self.memory_limit_bytes >> 20
+        );
         let fix = "raise the limit, or run it as a persistent query with CREATE MATERIALIZED VIEW";
-        Err(Error::query("53200", format!("the state of the push query exceeds {limit}; {fix}")))
+        Err(Error::query(
+            "53200",
+            format!("the state of the push query exceeds {limit}; {fix}"),
+        ))
     }
 }
 
@@ -196,7 +266,9 @@ mod tests {
         let mut catalog = Catalog::new(|| 0);
         for name in topics {
             let with = format!("WITH (KAFKA_TOPIC = '{name}', VALUE_FORMAT = 'JSON')");
-            catalog.execute(&format!("CREATE STREAM {name} (k STRING) {with}")).unwrap();
+            catalog
+                .execute(&format!("CREATE STREAM {name} (k STRING) {with}"))
+                .unwrap();
         }
         let Ok(StatementOutcome::RunTransientQuery(query)) = catalog.execute(select) else {
             panic!("{select} should be a push query")
@@ -213,20 +285,43 @@ mod tests {
     fn accept(processor: &mut Processor, index: usize, number: i64) -> Result<(), Error> {
         let value = format!(r#"{{"k":"{number:010000}"}}"#);
         let (value, headers) = (Some(value.as_bytes()), Headers::NONE);
-        processor.accept(index, &SourceRecord { partition: 0, offset: 0, timestamp: 0, key: None, value, headers })
+        processor.accept(
+            index,
+            &SourceRecord {
+                partition: 0,
+                offset: 0,
+                timestamp: 0,
+                key: None,
+                value,
+                headers,
+            },
+        )
     }
 
     /// Passes equal records to a partition while it has capacity, and returns their number.
     fn fill(processor: &mut Processor, index: usize) -> usize {
-        (0..100).take_while(|_| processor.has_capacity(index) && accept(processor, index, 0).is_ok()).count()
+        (0..100)
+            .take_while(|_| processor.has_capacity(index) && accept(processor, index, 0).is_ok())
+            .count()
     }
 
     #[test]
     fn state_above_the_memory_limit_fails_the_query() {
         let mut processor = start("SELECT k, COUNT(*) FROM a GROUP BY k EMIT CHANGES", &["a"]);
-        (0..200).try_for_each(|_| accept(&mut processor, 0, 0)).unwrap();
+        (0..200)
+            .try_for_each(|_| accept(&mut processor, 0, 0))
+            .unwrap();
         let outcome = (0..200).try_for_each(|number| accept(&mut processor, 0, number));
-        assert!(matches!(outcome, Err(Error::Query { sqlstate: "53200", .. })), "{outcome:?}");
+        assert!(
+            matches!(
+                outcome,
+                Err(Error::Query {
+                    sqlstate: "53200",
+                    ..
+                })
+            ),
+            "{outcome:?}"
+        );
     }
 
     #[test]
@@ -243,14 +338,28 @@ mod tests {
         let mut processor = start(select, &["a", "b"]);
         let left = fill(&mut processor, 0);
         assert!(processor.process_in_time_order().unwrap());
-        assert_eq!((left, processor.is_ahead(0), processor.is_ahead(1)), (13, true, false));
-        (0..5).try_for_each(|_| accept(&mut processor, 1, 0)).unwrap();
-        processor.partitions.iter_mut().for_each(|state| state.is_at_end = true);
+        assert_eq!(
+            (left, processor.is_ahead(0), processor.is_ahead(1)),
+            (13, true, false)
+        );
+        (0..5)
+            .try_for_each(|_| accept(&mut processor, 1, 0))
+            .unwrap();
+        processor
+            .partitions
+            .iter_mut()
+            .for_each(|state| state.is_at_end = true);
         assert!(!processor.process_in_time_order().unwrap());
         let mut count = processor.results.take().len();
         while !processor.process_in_time_order().unwrap() {
             count += processor.results.take().len();
         }
-        assert_eq!((count + processor.results.take().len(), processor.is_ahead(0)), (left * 5, false));
+        assert_eq!(
+            (
+                count + processor.results.take().len(),
+                processor.is_ahead(0)
+            ),
+            (left * 5, false)
+        );
     }
 }

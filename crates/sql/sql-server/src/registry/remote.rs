@@ -20,12 +20,22 @@ impl RemoteRegistry {
     /// # Errors
     ///
     /// Fails if the URL or a property is invalid.
-    pub fn new(url: &str, config: &dyn Fn(&str) -> Option<String>) -> Result<RemoteRegistry, String> {
-        Ok(RemoteRegistry { client: RegistryClient::new(url, config)?, cache: Mutex::default() })
+    pub fn new(
+        url: &str,
+        config: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<RemoteRegistry, String> {
+        Ok(RemoteRegistry {
+            client: RegistryClient::new(url, config)?,
+            cache: Mutex::default(),
+        })
     }
 
     pub(super) fn register(&self, schema: &SchemaToRegister) -> Result<(), FormatError> {
-        block_on(|| self.client.register(&schema.subject, schema.kind, &schema.text)).map(drop)
+        block_on(|| {
+            self.client
+                .register(&schema.subject, schema.kind, &schema.text)
+        })
+        .map(drop)
     }
 }
 
@@ -35,7 +45,9 @@ fn block_on<T: Send, F: Future<Output = Result<T, String>>>(
     request: impl FnOnce() -> F + Send,
 ) -> Result<T, FormatError> {
     let run = || {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build();
         runtime
             .map_err(|error| format!("failed to start a request to the schema registry: {error}"))?
             .block_on(request())
@@ -46,7 +58,9 @@ fn block_on<T: Send, F: Future<Output = Result<T, String>>>(
 
 impl sql_planner::SchemaLookup for RemoteRegistry {
     fn schema_by_id(&self, id: i32) -> Result<Option<Arc<Schema>>, FormatError> {
-        self.cache.lock().get(id, || block_on(|| self.client.schema_by_id(id)))
+        self.cache
+            .lock()
+            .get(id, || block_on(|| self.client.schema_by_id(id)))
     }
 
     fn latest_id(&self, subject: &str) -> Result<Option<i32>, FormatError> {
@@ -54,7 +68,10 @@ impl sql_planner::SchemaLookup for RemoteRegistry {
     }
 
     fn lookup_id(&self, schema: &SchemaToRegister) -> Result<Option<i32>, FormatError> {
-        block_on(|| self.client.lookup_id(&schema.subject, schema.kind, &schema.text))
+        block_on(|| {
+            self.client
+                .lookup_id(&schema.subject, schema.kind, &schema.text)
+        })
     }
 }
 
@@ -70,9 +87,16 @@ mod tests {
     fn serve_responses(listener: &TcpListener, responses: &[(u16, &str)]) -> Vec<String> {
         let one = |(status, body): &(u16, &str)| {
             let (mut stream, _) = listener.accept().expect("the client should connect");
-            let lines = BufReader::new(&stream).lines().map(|line| line.expect("the request line should be readable"));
+            let lines = BufReader::new(&stream)
+                .lines()
+                .map(|line| line.expect("the request line should be readable"));
             let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
-            write!(stream, "HTTP/1.1 {status} X\r\nContent-Length: {}\r\n\r\n{body}", body.len()).expect("sent");
+            write!(
+                stream,
+                "HTTP/1.1 {status} X\r\nContent-Length: {}\r\n\r\n{body}",
+                body.len()
+            )
+            .expect("sent");
             head.join("\n")
         };
         responses.iter().map(one).collect()
@@ -81,27 +105,57 @@ mod tests {
     #[test]
     fn fetched_schemas_are_cached_but_failed_fetches_are_retried() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("the listener should bind");
-        let url = format!("http://{}/sr/", listener.local_addr().expect("the listener should have an address"));
+        let url = format!(
+            "http://{}/sr/",
+            listener
+                .local_addr()
+                .expect("the listener should have an address")
+        );
         let config = |name: &str| (name == "basic.auth.user.info").then(|| "a:b".to_owned());
-        let registry = RemoteRegistry::new(&url, &config).expect("the listener should have an address");
+        let registry =
+            RemoteRegistry::new(&url, &config).expect("the listener should have an address");
         let schema = r#"{"schemaType": "PROTOBUF", "schema": "import \"a/p.proto\"; message M { optional P p = 1; }",
             "references": [{"name": "a/p.proto", "subject": "a/p.proto", "version": 2}]}"#;
-        let responses = [(503, "busy"), (200, schema), (200, r#"{"schema": "message P {}"}"#), (404, "{}")];
+        let responses = [
+            (503, "busy"),
+            (200, schema),
+            (200, r#"{"schema": "message P {}"}"#),
+            (404, "{}"),
+        ];
         let (heads, found) = std::thread::scope(|scope| {
             let server = scope.spawn(move || serve_responses(&listener, &responses));
-            let found = [7, 7, 7, 8].map(|id| registry.schema_by_id(id).map(|schema| schema.is_some()));
-            (server.join().expect("the server thread should not panic"), found)
+            let found =
+                [7, 7, 7, 8].map(|id| registry.schema_by_id(id).map(|schema| schema.is_some()));
+            (
+                server.join().expect("the server thread should not panic"),
+                found,
+            )
         });
-        assert!(found[0].as_ref().is_err_and(|reason| reason.contains("busy")), "{found:?}");
+        assert!(
+            found[0]
+                .as_ref()
+                .is_err_and(|reason| reason.contains("busy")),
+            "{found:?}"
+        );
         assert_eq!(found[1..], [Ok(true), Ok(true), Ok(false)]);
-        assert!(heads[2].starts_with("GET /sr/subjects/a%2Fp.proto/versions/2?"), "{heads:?}");
-        assert!(heads.iter().all(|head| head.contains("authorization: Basic YTpi")), "{heads:?}");
+        assert!(
+            heads[2].starts_with("GET /sr/subjects/a%2Fp.proto/versions/2?"),
+            "{heads:?}"
+        );
+        assert!(
+            heads
+                .iter()
+                .all(|head| head.contains("authorization: Basic YTpi")),
+            "{heads:?}"
+        );
     }
 
     #[test]
     fn invalid_urls_are_rejected() {
         for url in ["localhost:8081", "ftp://a", "http://user:secret@a"] {
-            let error = RemoteRegistry::new(url, &|_| None).map(drop).expect_err(url);
+            let error = RemoteRegistry::new(url, &|_| None)
+                .map(drop)
+                .expect_err(url);
             assert!(!error.contains("secret"), "{error}");
         }
     }

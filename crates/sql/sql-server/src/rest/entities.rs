@@ -23,7 +23,10 @@ pub(super) fn command_entity(changed: &CommandResult, statement: &str) -> Json {
 
 /// Returns the JSON response object for a statement whose result is a message.
 pub(super) fn status_entity(message: &str, warnings: &[String], statement: &str) -> Json {
-    let warnings: Vec<Json> = warnings.iter().map(|warning| json!({ "message": warning })).collect();
+    let warnings: Vec<Json> = warnings
+        .iter()
+        .map(|warning| json!({ "message": warning }))
+        .collect();
     json!({
         "@type": "currentStatus",
         "commandStatus": { "status": "SUCCESS", "message": message },
@@ -39,17 +42,25 @@ pub(super) async fn read_only_statement_entity(
     statement: &str,
 ) -> Result<Json, Error> {
     let mut entity = match outcome {
-        StatementOutcome::Table { listing_kind, rows, .. } => listing_entity(session, &listing_kind, &rows).await?,
+        StatementOutcome::Table {
+            listing_kind, rows, ..
+        } => listing_entity(session, &listing_kind, &rows).await?,
         StatementOutcome::Topics => topics_entity(session).await?,
         StatementOutcome::Queries => {
             let queries = session.queries().await;
-            let queries: Vec<Json> =
-                queries.iter().map(|(query, state)| query_summary_json(session, query, state)).collect();
+            let queries: Vec<Json> = queries
+                .iter()
+                .map(|(query, state)| query_summary_json(session, query, state))
+                .collect();
             json!({ "@type": "queries", "queries": queries })
         }
         StatementOutcome::ExplainQuery(id) => explain_entity(session, &id).await?,
         StatementOutcome::Done(text) => return Ok(status_entity(&text, &[], statement)),
-        _ => return Err(Error::other("this statement is not supported by the server")),
+        _ => {
+            return Err(Error::other(
+                "this statement is not supported by the server",
+            ));
+        }
     };
     entity["statementText"] = json!(statement);
     entity["warnings"] = json!([]);
@@ -60,7 +71,11 @@ pub(super) async fn read_only_statement_entity(
 fn skipped_records_json(session: &Session, query: &StoredQuery) -> Json {
     let counts = session.skipped_records(query);
     let reasons = streams_dsl::SkipReason::ALL.into_iter();
-    Json::Object(reasons.map(|reason| (reason.name().to_owned(), json!(counts.get(reason)))).collect())
+    Json::Object(
+        reasons
+            .map(|reason| (reason.name().to_owned(), json!(counts.get(reason))))
+            .collect(),
+    )
 }
 
 fn query_errors_json(state: &QueryState) -> Json {
@@ -88,8 +103,13 @@ fn query_summary_json(session: &Session, query: &StoredQuery, state: &QueryState
 }
 
 async fn explain_entity(session: &Session, id: &str) -> Result<Json, Error> {
-    let found = session.queries().await.into_iter().find(|(query, _)| query.id.eq_ignore_ascii_case(id));
-    let (query, state): (Arc<StoredQuery>, QueryState) = found.ok_or_else(|| query_not_found(id))?;
+    let found = session
+        .queries()
+        .await
+        .into_iter()
+        .find(|(query, _)| query.id.eq_ignore_ascii_case(id));
+    let (query, state): (Arc<StoredQuery>, QueryState) =
+        found.ok_or_else(|| query_not_found(id))?;
     Ok(json!({ "@type": "queryDescription", "queryDescription": {
         "id": query.id,
         "statementText": query.statement,
@@ -110,29 +130,50 @@ async fn explain_entity(session: &Session, id: &str) -> Result<Json, Error> {
 async fn topics_entity(session: &Session) -> Result<Json, Error> {
     let topics = session.visible_topics().await?;
     let listed = topics.iter().map(|topic| {
-        let replicas: Vec<usize> = topic.partitions.iter().map(|partition| partition.replicas.len()).collect();
+        let replicas: Vec<usize> = topic
+            .partitions
+            .iter()
+            .map(|partition| partition.replicas.len())
+            .collect();
         json!({ "name": topic.name, "replicaInfo": replicas })
     });
     Ok(json!({ "@type": "kafka_topics", "topics": listed.collect::<Vec<Json>>() }))
 }
 
-async fn listing_entity(session: &Session, listing_kind: &ListingKind, rows: &[Vec<String>]) -> Result<Json, Error> {
+async fn listing_entity(
+    session: &Session,
+    listing_kind: &ListingKind,
+    rows: &[Vec<String>],
+) -> Result<Json, Error> {
     let sources = |is_table: bool| {
-        let sources = session.catalog.sources().filter(|source| source.is_table == is_table);
-        sources.map(|source| source_info(source)).collect::<Vec<Json>>()
+        let sources = session
+            .catalog
+            .sources()
+            .filter(|source| source.is_table == is_table);
+        sources
+            .map(|source| source_info(source))
+            .collect::<Vec<Json>>()
     };
-    let pairs = || rows.iter().map(|row| json!({ "name": row[0], "value": row[1] })).collect::<Vec<Json>>();
+    let pairs = || {
+        rows.iter()
+            .map(|row| json!({ "name": row[0], "value": row[1] }))
+            .collect::<Vec<Json>>()
+    };
     Ok(match listing_kind {
         ListingKind::Streams => json!({ "@type": "streams", "streams": sources(false) }),
         ListingKind::Tables => json!({ "@type": "tables", "tables": sources(true) }),
         ListingKind::Types => {
-            let types = rows.iter().map(|row| (row[0].clone(), json!({ "schema": row[1] })));
+            let types = rows
+                .iter()
+                .map(|row| (row[0].clone(), json!({ "schema": row[1] })));
             json!({ "@type": "type_list", "types": types.collect::<Map<String, Json>>() })
         }
         ListingKind::Settings => json!({ "@type": "properties", "properties": pairs() }),
         ListingKind::Variables => json!({ "@type": "variables", "variables": pairs() }),
         ListingKind::Functions => {
-            let functions = rows.iter().map(|row| json!({ "name": row[0], "type": "SCALAR", "about": row[1] }));
+            let functions = rows
+                .iter()
+                .map(|row| json!({ "name": row[0], "type": "SCALAR", "about": row[1] }));
             json!({ "@type": "function_names", "functions": functions.collect::<Vec<Json>>() })
         }
         ListingKind::Columns(name) => {
@@ -162,16 +203,34 @@ async fn source_description_json(session: &Session, source: &Source) -> Json {
     let queries = session.queries().await;
     let those = |is_one: &dyn Fn(&StoredQuery) -> bool| {
         let those = queries.iter().filter(|(query, _)| is_one(query));
-        those.map(|(query, state)| query_summary_json(session, query, state)).collect::<Vec<Json>>()
+        those
+            .map(|(query, state)| query_summary_json(session, query, state))
+            .collect::<Vec<Json>>()
     };
     let mut description = source_info(source);
-    let topic = session.client.refresh_topic(&source.topic, false).await.ok();
-    let replicas = topic.as_ref().and_then(|topic| topic.partitions.first()).map_or(0, |first| first.replicas.len());
+    let topic = session
+        .client
+        .refresh_topic(&source.topic, false)
+        .await
+        .ok();
+    let replicas = topic
+        .as_ref()
+        .and_then(|topic| topic.partitions.first())
+        .map_or(0, |first| first.replicas.len());
     for (name, value) in [
-        ("readQueries", json!(those(&|query| query.reads.contains(&source.name)))),
-        ("writeQueries", json!(those(&|query| query.into == source.name))),
+        (
+            "readQueries",
+            json!(those(&|query| query.reads.contains(&source.name))),
+        ),
+        (
+            "writeQueries",
+            json!(those(&|query| query.into == source.name)),
+        ),
         ("fields", json!(source_fields_json(source))),
-        ("partitions", json!(topic.map_or(0, |topic| topic.partitions.len()))),
+        (
+            "partitions",
+            json!(topic.map_or(0, |topic| topic.partitions.len())),
+        ),
         ("replication", json!(replicas)),
         ("statement", json!(source.to_create_statement())),
         ("extended", json!(false)),
@@ -195,7 +254,9 @@ fn type_schema_json(ty: &Type) -> Json {
         Type::Array(ty) => ("ARRAY", Json::Null, type_schema_json(ty)),
         Type::Map(_, ty) => ("MAP", Json::Null, type_schema_json(ty)),
         Type::Struct(fields) => {
-            let fields = fields.iter().map(|(name, ty)| json!({ "name": name, "schema": type_schema_json(ty) }));
+            let fields = fields
+                .iter()
+                .map(|(name, ty)| json!({ "name": name, "schema": type_schema_json(ty) }));
             ("STRUCT", fields.collect::<Vec<Json>>().into(), Json::Null)
         }
         Type::Decimal(precision, scale) => {

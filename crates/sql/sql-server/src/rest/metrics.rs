@@ -20,27 +20,44 @@ pub(super) async fn metrics_response(session: &Session) -> Response {
     let queries: Vec<QueryMetrics<'_>> = queries
         .iter()
         .map(|(query, state)| {
-            (query.id.as_str(), matches!(state, QueryState::Failed(_)), session.skipped_records(query))
+            (
+                query.id.as_str(),
+                matches!(state, QueryState::Failed(_)),
+                session.skipped_records(query),
+            )
         })
         .collect();
-    Response { status: 200, content_type: Some(CONTENT_TYPE.to_owned()), body: Body::from(render(&queries)) }
+    Response {
+        status: 200,
+        content_type: Some(CONTENT_TYPE.to_owned()),
+        body: Body::from(render(&queries)),
+    }
 }
 
 fn render(queries: &[QueryMetrics<'_>]) -> String {
     let mut writer = PrometheusWriter::new(SERIES_MAX);
     for (id, has_failed, _) in queries {
-        writer.write("thalweg_sql_query_failed", [([id as &dyn Display], u8::from(*has_failed))]);
+        writer.write(
+            "thalweg_sql_query_failed",
+            [([id as &dyn Display], u8::from(*has_failed))],
+        );
     }
     for (id, _, skipped) in queries {
         for reason in SkipReason::ALL {
             let name = reason.name();
             let labels: [&dyn Display; 2] = [id, &name];
-            writer.write("thalweg_sql_skipped_records_total", [(labels, skipped.get(reason))]);
+            writer.write(
+                "thalweg_sql_skipped_records_total",
+                [(labels, skipped.get(reason))],
+            );
         }
     }
     let (text, omitted) = writer.finish();
     if omitted > 0 {
-        tracing::warn!(omitted, "omitted SQL metrics because there are more than {SERIES_MAX} series");
+        tracing::warn!(
+            omitted,
+            "omitted SQL metrics because there are more than {SERIES_MAX} series"
+        );
     }
     text
 }
@@ -54,7 +71,13 @@ mod tests {
         let mut skipped = SkipCounts::default();
         skipped.add(SkipReason::Late, 3);
         let text = render(&[("Q", true, skipped)]);
-        assert!(text.contains("thalweg_sql_query_failed{query=\"Q\"} 1\n"), "{text}");
-        assert!(text.contains("thalweg_sql_skipped_records_total{query=\"Q\",reason=\"late\"} 3\n"), "{text}");
+        assert!(
+            text.contains("thalweg_sql_query_failed{query=\"Q\"} 1\n"),
+            "{text}"
+        );
+        assert!(
+            text.contains("thalweg_sql_skipped_records_total{query=\"Q\",reason=\"late\"} 3\n"),
+            "{text}"
+        );
     }
 }

@@ -29,7 +29,10 @@ pub(super) enum RowOutputFormat {
 
 impl RowOutputFormat {
     fn is_line_based(self) -> bool {
-        matches!(self, RowOutputFormat::Lines | RowOutputFormat::Statement { .. })
+        matches!(
+            self,
+            RowOutputFormat::Lines | RowOutputFormat::Statement { .. }
+        )
     }
 }
 
@@ -64,12 +67,22 @@ impl RowResponseWriter {
     /// Creates a row writer and the HTTP response whose body the writer fills. Only a continuous query has an `id`.
     pub(super) fn new(
         output_format: RowOutputFormat,
-        ResultHeader { kind, columns, topics }: &ResultHeader,
+        ResultHeader {
+            kind,
+            columns,
+            topics,
+        }: &ResultHeader,
         id: Option<&str>,
     ) -> (RowResponseWriter, Response) {
-        let (names, types): (Vec<&str>, Vec<String>) =
-            columns.iter().map(|(name, ty)| (name.as_str(), ty.to_string())).unzip();
-        let schema: Vec<String> = names.iter().zip(&types).map(|(name, ty)| format!("`{name}` {ty}")).collect();
+        let (names, types): (Vec<&str>, Vec<String>) = columns
+            .iter()
+            .map(|(name, ty)| (name.as_str(), ty.to_string()))
+            .unzip();
+        let schema: Vec<String> = names
+            .iter()
+            .zip(&types)
+            .map(|(name, ty)| format!("`{name}` {ty}"))
+            .collect();
         let head = match output_format {
             RowOutputFormat::Lines | RowOutputFormat::Array => {
                 json!({ "queryId": id, "columnNames": names, "columnTypes": types })
@@ -92,14 +105,25 @@ impl RowResponseWriter {
             output_format,
             types,
             header: Some(head),
-            holds_rows: id.is_none() && matches!(output_format, RowOutputFormat::Lines | RowOutputFormat::Array),
+            holds_rows: id.is_none()
+                && matches!(
+                    output_format,
+                    RowOutputFormat::Lines | RowOutputFormat::Array
+                ),
             is_continuous: id.is_some(),
             buffer: String::new(),
             count: 0,
             sender,
             on_start: None,
         };
-        (rows, Response { status: 200, content_type: Some(content_type.to_owned()), body })
+        (
+            rows,
+            Response {
+                status: 200,
+                content_type: Some(content_type.to_owned()),
+                body,
+            },
+        )
     }
 
     pub(super) fn notify_on_start(&mut self, on_start: QueryStartSender) {
@@ -114,20 +138,35 @@ impl RowResponseWriter {
 
     pub(super) fn append_item(&mut self, text: &str) {
         // End each line immediately, so that a client does not wait for the next row to see the end of this one.
-        let (before, after) = if self.output_format.is_line_based() { ("", "\n") } else { (",\n", "") };
+        let (before, after) = if self.output_format.is_line_based() {
+            ("", "\n")
+        } else {
+            (",\n", "")
+        };
         self.buffer.extend([before, text, after]);
     }
 
     fn push_row(&mut self, row: &[Value]) {
         self.count += 1;
-        let has_text_cells = self.output_format == (RowOutputFormat::Statement { has_text_cells: true });
-        let cell = |(value, ty): (&Value, &Type)| match has_text_cells && !matches!(value, Value::Null) {
-            true => Json::from(sql_planner::to_text(value, ty)).to_string(),
-            false => sql_planner::to_readable_json(value, ty),
-        };
-        let cells = row.iter().zip(&self.types).map(cell).collect::<Vec<String>>().join(",");
+        let has_text_cells = self.output_format
+            == (RowOutputFormat::Statement {
+                has_text_cells: true,
+            });
+        let cell =
+            |(value, ty): (&Value, &Type)| match has_text_cells && !matches!(value, Value::Null) {
+                true => Json::from(sql_planner::to_text(value, ty)).to_string(),
+                false => sql_planner::to_readable_json(value, ty),
+            };
+        let cells = row
+            .iter()
+            .zip(&self.types)
+            .map(cell)
+            .collect::<Vec<String>>()
+            .join(",");
         match self.output_format {
-            RowOutputFormat::ObjectArray => self.append_item(&format!("{{\"row\":{{\"columns\":[{cells}]}}}}")),
+            RowOutputFormat::ObjectArray => {
+                self.append_item(&format!("{{\"row\":{{\"columns\":[{cells}]}}}}"))
+            }
             _ => self.append_item(&format!("[{cells}]")),
         }
     }
@@ -137,7 +176,11 @@ impl RowResponseWriter {
         if let Some(last) = last {
             self.append_item(&last.to_string());
         }
-        self.buffer.push_str(if self.output_format.is_line_based() { "" } else { "]\n" });
+        self.buffer.push_str(if self.output_format.is_line_based() {
+            ""
+        } else {
+            "]\n"
+        });
         self.holds_rows = false;
         self.flush().await
     }
@@ -171,7 +214,9 @@ impl RowResponseWriter {
 
     /// Returns the item that follows the rows. ksqlDB's formats have one only if there is something to report.
     fn last_item(&mut self, mut summary: Json, limit_reached: bool) -> Option<Json> {
-        let has_warnings = summary["warnings"].as_array().is_some_and(|warnings| !warnings.is_empty());
+        let has_warnings = summary["warnings"]
+            .as_array()
+            .is_some_and(|warnings| !warnings.is_empty());
         match self.output_format {
             RowOutputFormat::Statement { .. } => {
                 summary["end"] = json!(true);
@@ -181,10 +226,16 @@ impl RowResponseWriter {
                 Some(summary)
             }
             RowOutputFormat::ObjectArray if has_warnings => {
-                summary["finalMessage"] = json!(if limit_reached { "Limit Reached" } else { "Query Completed" });
+                summary["finalMessage"] = json!(if limit_reached {
+                    "Limit Reached"
+                } else {
+                    "Query Completed"
+                });
                 Some(summary)
             }
-            RowOutputFormat::ObjectArray => limit_reached.then(|| json!({ "finalMessage": "Limit Reached" })),
+            RowOutputFormat::ObjectArray => {
+                limit_reached.then(|| json!({ "finalMessage": "Limit Reached" }))
+            }
             // The server logs what a push query skipped.
             _ if !has_warnings || self.is_continuous => None,
             RowOutputFormat::Lines | RowOutputFormat::Array => match &mut self.header {
@@ -205,7 +256,9 @@ impl RowSink for RowResponseWriter {
     fn push(&mut self, row: &[Value]) -> Result<(), Error> {
         self.push_row(row);
         if self.buffer.len() > MAX_RESPONSE_BYTES {
-            return Err(Error::other("the response exceeds 256 MiB; add LIMIT or a WHERE condition"));
+            return Err(Error::other(
+                "the response exceeds 256 MiB; add LIMIT or a WHERE condition",
+            ));
         }
         Ok(())
     }
@@ -215,7 +268,11 @@ impl RowSink for RowResponseWriter {
             if self.holds_rows && self.buffer.len() < MAX_HELD_BYTES {
                 return Ok(());
             }
-            let (open, close) = if self.output_format.is_line_based() { ("", "\n") } else { ("[", "") };
+            let (open, close) = if self.output_format.is_line_based() {
+                ("", "\n")
+            } else {
+                ("[", "")
+            };
             self.buffer.insert_str(0, &format!("{open}{header}{close}"));
             self.header = None;
         }
@@ -225,7 +282,14 @@ impl RowSink for RowResponseWriter {
             drop(on_start.send(Ok(())));
         }
         let chunk = std::mem::take(&mut self.buffer);
-        if chunk.is_empty() { Ok(()) } else { self.sender.send(chunk.into()).await.map_err(|_| Error::Disconnected) }
+        if chunk.is_empty() {
+            Ok(())
+        } else {
+            self.sender
+                .send(chunk.into())
+                .await
+                .map_err(|_| Error::Disconnected)
+        }
     }
 
     fn row_count(&self) -> usize {

@@ -15,14 +15,26 @@ use tokio::sync::oneshot;
 
 impl SqlRestServer {
     /// Handles `POST /statement`.
-    pub(super) async fn execute_one(self: Rc<Self>, caller: RestCaller, body: &[u8]) -> Result<Response, RestError> {
+    pub(super) async fn execute_one(
+        self: Rc<Self>,
+        caller: RestCaller,
+        body: &[u8],
+    ) -> Result<Response, RestError> {
         let request = StatementRequestBody::parse(body)?;
         let mut session = self.session(&caller);
         request.apply_to_session(&mut session);
-        let to_rest_error = |error: Error| RestError::for_statement(&error, &request.statement, Vec::new());
-        let result = session.execute(&request.statement).await.map_err(to_rest_error)?;
-        let format = RowOutputFormat::Statement { has_text_cells: request.has_text_cells };
-        self.stream_result(&caller, session, result, format).await.map_err(to_rest_error)
+        let to_rest_error =
+            |error: Error| RestError::for_statement(&error, &request.statement, Vec::new());
+        let result = session
+            .execute(&request.statement)
+            .await
+            .map_err(to_rest_error)?;
+        let format = RowOutputFormat::Statement {
+            has_text_cells: request.has_text_cells,
+        };
+        self.stream_result(&caller, session, result, format)
+            .await
+            .map_err(to_rest_error)
     }
 
     /// Starts a task that streams a result until it ends or the client disconnects. Returns the HTTP response as soon
@@ -34,20 +46,30 @@ impl SqlRestServer {
         result: StatementResult,
         format: RowOutputFormat,
     ) -> Result<Response, Error> {
-        let query = if let StatementResult::Rows(query) = &result { Some(query) } else { None };
-        let (principal, limit) = (user.to_string(), query.and_then(|query| query.continuous_limit()));
+        let query = if let StatementResult::Rows(query) = &result {
+            Some(query)
+        } else {
+            None
+        };
+        let (principal, limit) = (
+            user.to_string(),
+            query.and_then(|query| query.continuous_limit()),
+        );
         let id = query.is_some_and(|query| query.is_continuous()).then(|| {
             self.queries.set(self.queries.get() + 1);
             format!("transient_{}", self.queries.get())
         });
-        let (mut rows, response) = RowResponseWriter::new(format, &result_header(&result), id.as_deref());
+        let (mut rows, response) =
+            RowResponseWriter::new(format, &result_header(&result), id.as_deref());
         let (started_tx, started_rx) = oneshot::channel();
         rows.notify_on_start(started_tx);
         let (close, closed) = oneshot::channel::<()>();
         if let Some(id) = &id {
             // Send the result header immediately, because a push query may not produce its first row for a long time.
             rows.flush().await?;
-            self.push_queries.borrow_mut().insert((principal.clone(), id.clone()), close);
+            self.push_queries
+                .borrow_mut()
+                .insert((principal.clone(), id.clone()), close);
         }
         tokio::task::spawn_local(async move {
             let disconnected = rows.wait_for_disconnect();
@@ -74,17 +96,32 @@ impl SqlRestServer {
 fn result_header(result: &StatementResult) -> ResultHeader {
     let (kind, columns, topics) = match result {
         StatementResult::Rows(query) => ("rows", query.columns(), query.topics()),
-        StatementResult::Listing { columns, .. } => {
-            ("listing", columns.iter().map(|name| (name.clone(), Type::String)).collect(), Vec::new())
-        }
+        StatementResult::Listing { columns, .. } => (
+            "listing",
+            columns
+                .iter()
+                .map(|name| (name.clone(), Type::String))
+                .collect(),
+            Vec::new(),
+        ),
         StatementResult::Copy(_) => ("copy", Vec::new(), Vec::new()),
-        StatementResult::Done { .. } | StatementResult::Local(_) => ("done", Vec::new(), Vec::new()),
+        StatementResult::Done { .. } | StatementResult::Local(_) => {
+            ("done", Vec::new(), Vec::new())
+        }
     };
-    ResultHeader { kind, columns, topics }
+    ResultHeader {
+        kind,
+        columns,
+        topics,
+    }
 }
 
 /// Writes the rows or the file of a result, and returns the fields of the response's last line.
-async fn write_result(session: &Session, result: StatementResult, to: &mut RowResponseWriter) -> Result<Json, Error> {
+async fn write_result(
+    session: &Session,
+    result: StatementResult,
+    to: &mut RowResponseWriter,
+) -> Result<Json, Error> {
     match result {
         StatementResult::Rows(query) => {
             let warnings = query.run(to).await?;
@@ -92,7 +129,11 @@ async fn write_result(session: &Session, result: StatementResult, to: &mut RowRe
         }
         StatementResult::Listing { rows, .. } => {
             for row in rows {
-                to.push(&row.into_iter().map(|cell| Value::Text(cell.into())).collect::<Vec<Value>>())?;
+                to.push(
+                    &row.into_iter()
+                        .map(|cell| Value::Text(cell.into()))
+                        .collect::<Vec<Value>>(),
+                )?;
             }
             Ok(json!({ "warnings": [] }))
         }
@@ -106,12 +147,16 @@ async fn write_result(session: &Session, result: StatementResult, to: &mut RowRe
             }
             Ok(json!({ "warnings": output.warnings(), "rowCount": output.row_count() }))
         }
-        StatementResult::Done { message, warnings, .. } => Ok(json!({
+        StatementResult::Done {
+            message, warnings, ..
+        } => Ok(json!({
             "warnings": warnings,
             "message": message,
             "properties": session.catalog.settings(),
             "sessionVariables": session.catalog.variables(),
         })),
-        StatementResult::Local(_) => Err(Error::other("this statement is not supported by the server")),
+        StatementResult::Local(_) => Err(Error::other(
+            "this statement is not supported by the server",
+        )),
     }
 }

@@ -8,15 +8,25 @@ use super::query::Query;
 use crate::error::Error;
 use crate::routing::Tokens;
 use sql_planner::{
-    Catalog, Headers, LocalQueryRunner, ScriptTokenKind, Source, SourceRecord, StatementOutcome, Type, Value,
+    Catalog, Headers, LocalQueryRunner, ScriptTokenKind, Source, SourceRecord, StatementOutcome,
+    Type, Value,
 };
 use std::sync::Arc;
 use streams::TableRow;
 
 /// Words that do not refer to a column in PostgreSQL, even if a column has that name. Names that start with `CURRENT_`
 /// are also excluded.
-const SPECIAL_WORDS: [&str; 9] =
-    ["ALL", "DISTINCT", "FALSE", "LOCALTIME", "LOCALTIMESTAMP", "NULL", "SESSION_USER", "TRUE", "USER"];
+const SPECIAL_WORDS: [&str; 9] = [
+    "ALL",
+    "DISTINCT",
+    "FALSE",
+    "LOCALTIME",
+    "LOCALTIMESTAMP",
+    "NULL",
+    "SESSION_USER",
+    "TRUE",
+    "USER",
+];
 
 struct KeyLookup {
     table: Arc<Source>,
@@ -27,17 +37,24 @@ struct KeyLookup {
 
 /// Consumes an unquoted name and returns its stored spelling.
 fn eat_plain_name(tokens: &mut Tokens<'_>) -> Option<String> {
-    let name = tokens.eat_kind(ScriptTokenKind::Word).filter(|name| name.is_ascii())?.to_uppercase();
+    let name = tokens
+        .eat_kind(ScriptTokenKind::Word)
+        .filter(|name| name.is_ascii())?
+        .to_uppercase();
     (!SPECIAL_WORDS.contains(&name.as_str()) && !name.starts_with("CURRENT_")).then_some(name)
 }
 
 /// Consumes a literal of type `ty`. An integer may be quoted, or cast in the way that bound parameters are.
 fn eat_literal(tokens: &mut Tokens<'_>, ty: &Type) -> Option<Value> {
     if *ty == Type::String {
-        return tokens.eat_kind(ScriptTokenKind::Text).map(|text| Value::Text(text.into()));
+        return tokens
+            .eat_kind(ScriptTokenKind::Text)
+            .map(|text| Value::Text(text.into()));
     }
     let is_cast = tokens.eat("CAST (");
-    let digits = tokens.eat_kind(ScriptTokenKind::Number).or_else(|| tokens.eat_kind(ScriptTokenKind::Text))?;
+    let digits = tokens
+        .eat_kind(ScriptTokenKind::Number)
+        .or_else(|| tokens.eat_kind(ScriptTokenKind::Text))?;
     let number: i64 = digits.parse().ok()?;
     let fits = !is_cast
         || tokens.eat("AS bigint )")
@@ -63,23 +80,38 @@ impl KeyLookup {
         tokens.eat("FROM").then_some(())?;
         let table = catalog.source(&eat_plain_name(&mut tokens)?)?;
         // Names with lowercase letters follow other rules, and may clash with uppercase ones.
-        let is_plain = table.fields().all(|(name, ..)| !name.contains(char::is_lowercase))
+        let is_plain = table
+            .fields()
+            .all(|(name, ..)| !name.contains(char::is_lowercase))
             && catalog.source(&table.name.to_lowercase()).is_none();
-        if !is_plain || !table.is_table || table.windowing().is_some() || table.has_headers() || !tokens.eat("WHERE") {
+        if !is_plain
+            || !table.is_table
+            || table.windowing().is_some()
+            || table.has_headers()
+            || !tokens.eat("WHERE")
+        {
             return None;
         }
-        let keys: Vec<(&str, &Type, bool)> = table.fields().filter(|(.., is_key)| *is_key).collect();
+        let keys: Vec<(&str, &Type, bool)> =
+            table.fields().filter(|(.., is_key)| *is_key).collect();
         let mut key = vec![None; keys.len()];
         loop {
             let name = eat_plain_name(&mut tokens).filter(|_| tokens.eat("="))?;
-            let at = keys.iter().position(|(key, ..)| *key == name).filter(|at| key[*at].is_none())?;
+            let at = keys
+                .iter()
+                .position(|(key, ..)| *key == name)
+                .filter(|at| key[*at].is_none())?;
             key[at] = Some(eat_literal(&mut tokens, keys[at].1)?);
             if !tokens.eat("AND") {
                 break;
             }
         }
         if tokens.eat("LIMIT") {
-            tokens.eat_kind(ScriptTokenKind::Number)?.parse::<u32>().ok().filter(|limit| *limit > 0)?;
+            tokens
+                .eat_kind(ScriptTokenKind::Number)?
+                .parse::<u32>()
+                .ok()
+                .filter(|limit| *limit > 0)?;
         }
         if names.is_empty() {
             names.extend(table.fields().map(|(name, ..)| name.to_owned()));
@@ -90,15 +122,23 @@ impl KeyLookup {
         };
         let columns = names.into_iter().map(column).collect::<Option<_>>()?;
         let key = key.into_iter().collect::<Option<_>>()?;
-        tokens.is_at_end().then(|| KeyLookup { table: Arc::clone(table), columns, key })
+        tokens.is_at_end().then(|| KeyLookup {
+            table: Arc::clone(table),
+            columns,
+            key,
+        })
     }
 
     /// Returns the selected columns of a stored row, or `None` if the row is unreadable.
     fn decode(&self, catalog: &mut Catalog, row: &TableRow) -> Result<Option<Vec<Value>>, Error> {
         let select_all = format!("SELECT * FROM `{}` EMIT CHANGES", self.table.name);
-        let StatementOutcome::RunTransientQuery(query) = catalog.execute(&select_all)? else { return Ok(None) };
+        let StatementOutcome::RunTransientQuery(query) = catalog.execute(&select_all)? else {
+            return Ok(None);
+        };
         let mut runner = LocalQueryRunner::new(&query).map_err(Error::other)?;
-        let Some(topic) = runner.topic_index(&self.table.topic) else { return Ok(None) };
+        let Some(topic) = runner.topic_index(&self.table.topic) else {
+            return Ok(None);
+        };
         let (mut decoded, headers) = (None, Headers::default());
         let record = SourceRecord {
             partition: row.partition,
@@ -108,10 +148,17 @@ impl KeyLookup {
             value: Some(&row.value),
             headers: &headers,
         };
-        runner.process_event(topic, &record, &mut |update| decoded = update.row).map_err(Error::other)?;
-        let Some(decoded) = decoded.filter(|_| query.skipped_record_count() == 0) else { return Ok(None) };
+        runner
+            .process_event(topic, &record, &mut |update| decoded = update.row)
+            .map_err(Error::other)?;
+        let Some(decoded) = decoded.filter(|_| query.skipped_record_count() == 0) else {
+            return Ok(None);
+        };
         let value = |(name, _): &(String, Type)| {
-            decoded.0.get(query.columns.iter().position(|(known, _)| known == name)?).cloned()
+            decoded
+                .0
+                .get(query.columns.iter().position(|(known, _)| known == name)?)
+                .cloned()
         };
         Ok(self.columns.iter().map(value).collect())
     }
@@ -124,12 +171,23 @@ impl Session {
 
     /// Serves a query from the local copy of its table. Returns `None` if the query must read the topic instead.
     pub(super) async fn try_key_lookup(&mut self, text: &str) -> Result<Option<Query>, Error> {
-        let Some(engine) = &self.engine else { return Ok(None) };
-        let Some(lookup) = KeyLookup::recognize(&self.catalog, text) else { return Ok(None) };
-        let Some(key) = lookup.table.lookup_key(&lookup.key) else { return Ok(None) };
+        let Some(engine) = &self.engine else {
+            return Ok(None);
+        };
+        let Some(lookup) = KeyLookup::recognize(&self.catalog, text) else {
+            return Ok(None);
+        };
+        let Some(key) = lookup.table.lookup_key(&lookup.key) else {
+            return Ok(None);
+        };
         let topics = vec![lookup.table.topic.clone()];
         self.require_read(&topics)?;
-        let Some(copy) = engine.shared.materialized_tables.get_or_materialize(&lookup.table).await? else {
+        let Some(copy) = engine
+            .shared
+            .materialized_tables
+            .get_or_materialize(&lookup.table)
+            .await?
+        else {
             return Ok(None);
         };
         let rows = match &copy.rows(&key, 0)[..] {
@@ -154,10 +212,19 @@ mod tests {
     fn only_the_strict_shape_is_a_lookup() {
         let mut catalog = Catalog::new(|| 0);
         let with = "WITH (KAFKA_TOPIC = 't', FORMAT = 'JSON')";
-        catalog.execute(&format!("CREATE TABLE t (id INT PRIMARY KEY, n INT) {with}")).unwrap();
-        catalog.execute(&format!("CREATE STREAM s (id INT KEY, n INT) {with}")).unwrap();
+        catalog
+            .execute(&format!(
+                "CREATE TABLE t (id INT PRIMARY KEY, n INT) {with}"
+            ))
+            .unwrap();
+        catalog
+            .execute(&format!("CREATE STREAM s (id INT KEY, n INT) {with}"))
+            .unwrap();
         let key = |text: &str| KeyLookup::recognize(&catalog, text).map(|lookup| lookup.key);
-        for text in ["SELECT * FROM t WHERE id = 7;", "select n, id from T where ID = CAST(7 AS smallint) limit 1"] {
+        for text in [
+            "SELECT * FROM t WHERE id = 7;",
+            "select n, id from T where ID = CAST(7 AS smallint) limit 1",
+        ] {
             assert_eq!(key(text), Some(vec![Value::Int(7)]), "{text}");
         }
         for text in [

@@ -46,11 +46,18 @@ fn result_columns(columns: &[(String, Type)]) -> Vec<ResultColumn> {
 }
 
 /// Converts rows of the planner's values to Arrow.
-pub(crate) fn rows_to_batch(columns: &[(String, Type)], rows: &[Vec<Value>]) -> Result<RecordBatch, Error> {
+pub(crate) fn rows_to_batch(
+    columns: &[(String, Type)],
+    rows: &[Vec<Value>],
+) -> Result<RecordBatch, Error> {
     let mut arrays = Vec::new();
     for (at, (name, ty)) in columns.iter().enumerate() {
         let values: Vec<Value> = rows.iter().map(|row| row[at].clone()).collect();
-        arrays.push((sql_batch::batch_name(name), sql_batch::values_to_array(&values, ty)?, true));
+        arrays.push((
+            sql_batch::batch_name(name),
+            sql_batch::values_to_array(&values, ty)?,
+            true,
+        ));
     }
     Ok(RecordBatch::try_from_iter_with_nullable(arrays)?)
 }
@@ -58,23 +65,45 @@ pub(crate) fn rows_to_batch(columns: &[(String, Type)], rows: &[Vec<Value>]) -> 
 impl Query {
     pub(super) fn bounded(query: BoundedQuery, deadline: Deadline) -> Query {
         let (columns, topics) = (query.columns().to_vec(), query.topics());
-        Query { columns, topics, deadline, kind: QueryKind::Bounded(Box::new(query)) }
+        Query {
+            columns,
+            topics,
+            deadline,
+            kind: QueryKind::Bounded(Box::new(query)),
+        }
     }
 
     pub(super) fn continuous(query: ContinuousQuery, deadline: Deadline) -> Query {
         let (columns, topics) = (result_columns(&query.plan.columns), query.plan.topics());
-        Query { columns, topics, deadline, kind: QueryKind::Continuous(Box::new(query)) }
+        Query {
+            columns,
+            topics,
+            deadline,
+            kind: QueryKind::Continuous(Box::new(query)),
+        }
     }
 
-    pub(super) fn ready(columns: &[(String, Type)], rows: &[Vec<Value>], topics: Vec<String>) -> Result<Query, Error> {
+    pub(super) fn ready(
+        columns: &[(String, Type)],
+        rows: &[Vec<Value>],
+        topics: Vec<String>,
+    ) -> Result<Query, Error> {
         let kind = QueryKind::Ready(rows_to_batch(columns, rows)?);
-        Ok(Query { columns: result_columns(columns), topics, deadline: Deadline::after(None), kind })
+        Ok(Query {
+            columns: result_columns(columns),
+            topics,
+            deadline: Deadline::after(None),
+            kind,
+        })
     }
 
     /// Returns the result of an `EXPLAIN`, with one row for each line of `text`.
     pub(super) fn from_plan_text(text: &str) -> Result<Query, Error> {
         const NAME: &str = "QUERY PLAN";
-        let rows: Vec<Vec<Value>> = text.lines().map(|line| vec![Value::Text(line.into())]).collect();
+        let rows: Vec<Vec<Value>> = text
+            .lines()
+            .map(|line| vec![Value::Text(line.into())])
+            .collect();
         let mut query = Query::ready(&[(NAME.to_owned(), Type::String)], &rows, Vec::new())?;
         query.columns[0].name = NAME.to_owned();
         Ok(query)
@@ -86,7 +115,15 @@ impl Query {
         if let QueryKind::Continuous(query) = &self.kind {
             return query.plan.columns.clone();
         }
-        self.columns.iter().map(|column| (column.stored_name.clone(), sql_batch::sql_type(&column.data_type))).collect()
+        self.columns
+            .iter()
+            .map(|column| {
+                (
+                    column.stored_name.clone(),
+                    sql_batch::sql_type(&column.data_type),
+                )
+            })
+            .collect()
     }
 
     /// Returns the result columns with their Arrow types and the names that PostgreSQL would give them.
@@ -108,7 +145,11 @@ impl Query {
 
     /// Returns the `LIMIT` of a continuous query.
     pub(crate) fn continuous_limit(&self) -> Option<usize> {
-        if let QueryKind::Continuous(query) = &self.kind { query.plan.limit() } else { None }
+        if let QueryKind::Continuous(query) = &self.kind {
+            query.plan.limit()
+        } else {
+            None
+        }
     }
 
     /// Runs the query, passes its rows to `rows`, and returns its warnings. Dropping the future stops the query.
@@ -123,7 +164,10 @@ impl Query {
         let mut batches = self.into_batches()?;
         while let Some(batch) = batches.next_batch().await? {
             for start in (0..batch.num_rows()).step_by(ROWS_PER_FLUSH) {
-                push_batch(&batch.slice(start, ROWS_PER_FLUSH.min(batch.num_rows() - start)), rows)?;
+                push_batch(
+                    &batch.slice(start, ROWS_PER_FLUSH.min(batch.num_rows() - start)),
+                    rows,
+                )?;
                 rows.flush().await?;
             }
         }
@@ -136,29 +180,56 @@ impl Query {
         let (running, ready) = match self.kind {
             QueryKind::Bounded(query) => (Some(Box::new(query.execute())), None),
             QueryKind::Ready(batch) => (None, Some(batch)),
-            QueryKind::Continuous(_) => return Err(Error::query("0A000", "the query must end; remove EMIT CHANGES")),
+            QueryKind::Continuous(_) => {
+                return Err(Error::query(
+                    "0A000",
+                    "the query must end; remove EMIT CHANGES",
+                ));
+            }
         };
-        Ok(Batches { running, ready, deadline: self.deadline })
+        Ok(Batches {
+            running,
+            ready,
+            deadline: self.deadline,
+        })
     }
 }
 
 fn push_batch(batch: &RecordBatch, rows: &mut impl RowSink) -> Result<(), Error> {
-    let columns = batch.columns().iter().map(|array| sql_batch::array_to_values(array.as_ref()).map(Vec::into_iter));
+    let columns = batch
+        .columns()
+        .iter()
+        .map(|array| sql_batch::array_to_values(array.as_ref()).map(Vec::into_iter));
     let mut columns = columns.collect::<Result<Vec<_>, _>>()?;
-    (0..batch.num_rows())
-        .try_for_each(|_| rows.push(&columns.iter_mut().filter_map(Iterator::next).collect::<Vec<_>>()))
+    (0..batch.num_rows()).try_for_each(|_| {
+        rows.push(
+            &columns
+                .iter_mut()
+                .filter_map(Iterator::next)
+                .collect::<Vec<_>>(),
+        )
+    })
 }
 
 impl ContinuousQuery {
     async fn run(&self, rows: &mut impl RowSink) -> Result<Vec<String>, Error> {
-        let feed = TransientQueryFeed::new(&self.client, &self.plan, self.starts_late, self.memory_limit_bytes).await?;
+        let feed = TransientQueryFeed::new(
+            &self.client,
+            &self.plan,
+            self.starts_late,
+            self.memory_limit_bytes,
+        )
+        .await?;
         feed.run(rows, self.timeouts).await?;
         rows.flush().await?;
         let skipped = self.plan.skipped();
         if skipped == streams_dsl::SkipCounts::default() {
             return Ok(Vec::new());
         }
-        Ok(vec![format!("skipped records of {}: {skipped}", self.plan.topics().join(", "))])
+        Ok(vec![format!(
+            "skipped records of {}: {skipped}",
+            self.plan.topics().join(", ")
+        )])
     }
 }
 
@@ -171,14 +242,21 @@ pub(crate) struct Batches {
 
 impl Batches {
     pub(crate) async fn next_batch(&mut self) -> Result<Option<RecordBatch>, Error> {
-        let Some(running) = &mut self.running else { return Ok(self.ready.take()) };
+        let Some(running) = &mut self.running else {
+            return Ok(self.ready.take());
+        };
         // Let the other sessions of this thread run, even if the next batch is ready.
         tokio::task::yield_now().await;
-        self.deadline.run(async { running.next_batch().await.map_err(Error::from) }).await
+        self.deadline
+            .run(async { running.next_batch().await.map_err(Error::from) })
+            .await
     }
 
     pub(crate) fn warnings(&self) -> Vec<String> {
-        self.running.as_ref().map(|running| running.warnings()).unwrap_or_default()
+        self.running
+            .as_ref()
+            .map(|running| running.warnings())
+            .unwrap_or_default()
     }
 }
 
@@ -193,8 +271,16 @@ pub struct CopyOut {
 
 impl CopyOut {
     pub(super) fn new(query: Query, format: FileFormat) -> Result<CopyOut, Error> {
-        let (encoder, column_count) = (FileEncoder::new(format, &query.columns)?, query.columns.len());
-        Ok(CopyOut { batches: query.into_batches()?, encoder: Some(Box::new(encoder)), column_count, row_count: 0 })
+        let (encoder, column_count) = (
+            FileEncoder::new(format, &query.columns)?,
+            query.columns.len(),
+        );
+        Ok(CopyOut {
+            batches: query.into_batches()?,
+            encoder: Some(Box::new(encoder)),
+            column_count,
+            row_count: 0,
+        })
     }
 
     /// Returns the next bytes of the file, or `None` at its end.
@@ -209,7 +295,12 @@ impl CopyOut {
                     self.row_count += batch.num_rows() as u64;
                     encoder.encode(&batch)?
                 }
-                None => self.encoder.take().map(|encoder| encoder.finish()).transpose()?.unwrap_or_default(),
+                None => self
+                    .encoder
+                    .take()
+                    .map(|encoder| encoder.finish())
+                    .transpose()?
+                    .unwrap_or_default(),
             };
             if !bytes.is_empty() {
                 return Ok(Some(bytes));

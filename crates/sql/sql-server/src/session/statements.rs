@@ -17,7 +17,10 @@ const MAX_STATEMENT_BYTES: usize = 1 << 20;
 
 fn check_statement_size(statement: &str) -> Result<(), Error> {
     if statement.len() > MAX_STATEMENT_BYTES {
-        return Err(Error::query("54000", "the statement is larger than 1 MiB; split it into smaller statements"));
+        return Err(Error::query(
+            "54000",
+            "the statement is larger than 1 MiB; split it into smaller statements",
+        ));
     }
     Ok(())
 }
@@ -50,11 +53,18 @@ pub enum StatementResult {
 
 impl StatementResult {
     fn done(tag: impl Into<String>, message: String) -> StatementResult {
-        StatementResult::Done { tag: tag.into(), message, warnings: Vec::new() }
+        StatementResult::Done {
+            tag: tag.into(),
+            message,
+            warnings: Vec::new(),
+        }
     }
 
     fn listing(columns: &[&str], rows: Vec<Vec<String>>) -> StatementResult {
-        StatementResult::Listing { columns: columns.iter().map(|name| (*name).to_owned()).collect(), rows }
+        StatementResult::Listing {
+            columns: columns.iter().map(|name| (*name).to_owned()).collect(),
+            rows,
+        }
     }
 }
 
@@ -84,8 +94,12 @@ impl Session {
         Ok(match self.plan(statement).await? {
             PlannedStatement::Rows(query) => StatementResult::Rows(query),
             PlannedStatement::Copy(copy) => self.copy(&copy).await?,
-            PlannedStatement::Change => StatementResult::done(tag, self.submit_command(statement).await?.message),
-            PlannedStatement::Setting(name, value) => StatementResult::listing(&[name], vec![vec![value]]),
+            PlannedStatement::Change => {
+                StatementResult::done(tag, self.submit_command(statement).await?.message)
+            }
+            PlannedStatement::Setting(name, value) => {
+                StatementResult::listing(&[name], vec![vec![value]])
+            }
             PlannedStatement::Other(outcome) => self.complete(outcome, tag).await?,
         })
     }
@@ -95,7 +109,10 @@ impl Session {
         let text = self.catalog.substitute_variables(statement)?;
         let tokens = Tokens::new(&text);
         if tokens.contains(";") {
-            return Err(Error::query("42601", "the request contains several statements; send one at a time"));
+            return Err(Error::query(
+                "42601",
+                "the request contains several statements; send one at a time",
+            ));
         }
         if let Some(planned) = self.plan_limit_statement(&tokens)? {
             return Ok(planned);
@@ -109,37 +126,65 @@ impl Session {
             return CopyStatement::parse(&tokens).map(PlannedStatement::Copy);
         }
         if tokens.is_bounded_query() {
-            return self.bounded_query(&text, self.deadline()?).await.map(PlannedStatement::Rows);
+            return self
+                .bounded_query(&text, self.deadline()?)
+                .await
+                .map(PlannedStatement::Rows);
         }
         if self.engine.is_some() && sql_planner::is_change(&text) {
             return Ok(PlannedStatement::Change);
         }
         let query = match self.execute_in_catalog(statement).await? {
-            StatementOutcome::RunTransientQuery(plan) => self.continuous_query(plan, &self.catalog)?,
-            StatementOutcome::Print { topic, from_beginning, limit } => {
-                self.plan_print(&topic, from_beginning, limit).await?
+            StatementOutcome::RunTransientQuery(plan) => {
+                self.continuous_query(plan, &self.catalog)?
             }
-            StatementOutcome::Done(plan) if tokens.next_is_any(&["EXPLAIN"]) => Query::from_plan_text(&plan)?,
+            StatementOutcome::Print {
+                topic,
+                from_beginning,
+                limit,
+            } => self.plan_print(&topic, from_beginning, limit).await?,
+            StatementOutcome::Done(plan) if tokens.next_is_any(&["EXPLAIN"]) => {
+                Query::from_plan_text(&plan)?
+            }
             outcome => return Ok(PlannedStatement::Other(outcome)),
         };
         Ok(PlannedStatement::Rows(query))
     }
 
     /// Handles `SET`, `RESET` and `SHOW` of the settings that limit a statement.
-    fn plan_limit_statement(&mut self, tokens: &Tokens<'_>) -> Result<Option<PlannedStatement>, Error> {
+    fn plan_limit_statement(
+        &mut self,
+        tokens: &Tokens<'_>,
+    ) -> Result<Option<PlannedStatement>, Error> {
         if let [show, name] = tokens.rest()
             && show.is("SHOW")
             && let Some(name) = LIMIT_SETTINGS.into_iter().find(|known| name.is(known))
         {
-            return Ok(Some(PlannedStatement::Setting(name, self.limit_value(name))));
+            return Ok(Some(PlannedStatement::Setting(
+                name,
+                self.limit_value(name),
+            )));
         }
-        let assignment = Assignment::parse(tokens).filter(|one| LIMIT_SETTINGS.contains(&one.name.as_str()));
-        let Some(Assignment { name, value, is_local }) = assignment else { return Ok(None) };
+        let assignment =
+            Assignment::parse(tokens).filter(|one| LIMIT_SETTINGS.contains(&one.name.as_str()));
+        let Some(Assignment {
+            name,
+            value,
+            is_local,
+        }) = assignment
+        else {
+            return Ok(None);
+        };
         if is_local {
-            return Err(Error::query("25P01", "SET LOCAL needs a transaction on the Postgres port; remove LOCAL"));
+            return Err(Error::query(
+                "25P01",
+                "SET LOCAL needs a transaction on the Postgres port; remove LOCAL",
+            ));
         }
         self.set_limit(&name, value.as_deref())?;
-        Ok(Some(PlannedStatement::Other(StatementOutcome::Done(format!("{name} is {}", self.limit_value(&name))))))
+        Ok(Some(PlannedStatement::Other(StatementOutcome::Done(
+            format!("{name} is {}", self.limit_value(&name)),
+        ))))
     }
 
     async fn execute_in_catalog(&mut self, statement: &str) -> Result<StatementOutcome, Error> {
@@ -148,12 +193,21 @@ impl Session {
                 Ok(outcome) => return Ok(outcome),
                 Err(error) => error,
             };
-            let Some(name) = &error.missing_source_name else { return Err(error.into()) };
+            let Some(name) = &error.missing_source_name else {
+                return Err(error.into());
+            };
             if let Some(engine) = &mut self.engine {
                 // The inferred stream is not one of the cluster's objects, so the next statement must not see it.
                 engine.cached_state = None;
             }
-            if !infer_stream(&mut self.catalog, &self.client, self.permissions.as_ref(), name).await? {
+            if !infer_stream(
+                &mut self.catalog,
+                &self.client,
+                self.permissions.as_ref(),
+                name,
+            )
+            .await?
+            {
                 return Err(error.into());
             }
         }
@@ -165,17 +219,27 @@ impl Session {
         if let Some(query) = deadline.run(self.try_key_lookup(text)).await? {
             return Ok(query);
         }
-        Ok(Query::bounded(deadline.run(self.plan_bounded(text, deadline)).await?, deadline))
+        Ok(Query::bounded(
+            deadline.run(self.plan_bounded(text, deadline)).await?,
+            deadline,
+        ))
     }
 
     /// Plans a query on DataFusion, and checks that the user may read its topics. Streams that are inferred for it
     /// exist only for this statement.
-    pub(crate) async fn plan_bounded(&self, text: &str, deadline: Deadline) -> Result<BoundedQuery, Error> {
+    pub(crate) async fn plan_bounded(
+        &self,
+        text: &str,
+        deadline: Deadline,
+    ) -> Result<BoundedQuery, Error> {
         let mut catalog = self.catalog.clone();
         loop {
             let context = StatementContext {
                 sources: catalog.sources().cloned().collect(),
-                reader: Arc::new(KafkaTopicReader::new(self.client.clone(), self.timeouts.stall_timeout)),
+                reader: Arc::new(KafkaTopicReader::new(
+                    self.client.clone(),
+                    self.timeouts.stall_timeout,
+                )),
                 memory_limit_bytes: self.memory_limit_bytes()?,
                 timeout: deadline.remaining(),
                 user: self.user_name.clone(),
@@ -184,7 +248,11 @@ impl Session {
                 Ok(query) => return self.require_read(&query.topics()).map(|()| query),
                 Err(error) => error,
             };
-            let Some(name) = error.missing_table.as_deref().filter(|name| catalog.source(name).is_none()) else {
+            let Some(name) = error
+                .missing_table
+                .as_deref()
+                .filter(|name| catalog.source(name).is_none())
+            else {
                 return Err(error.into());
             };
             if !infer_stream(&mut catalog, &self.client, self.permissions.as_ref(), name).await? {
@@ -194,29 +262,47 @@ impl Session {
     }
 
     /// Authorizes a continuous query. `catalog` supplies its properties.
-    pub(super) fn continuous_query(&self, plan: Arc<TransientQuery>, catalog: &Catalog) -> Result<Query, Error> {
+    pub(super) fn continuous_query(
+        &self,
+        plan: Arc<TransientQuery>,
+        catalog: &Catalog,
+    ) -> Result<Query, Error> {
         self.require_read(&plan.topics())?;
         let starts_late = catalog.setting_value("auto.offset.reset") == Some("latest");
         let (client, memory_limit_bytes) = (self.client.clone(), self.memory_limit_bytes()?);
-        let query = ContinuousQuery { plan, client, timeouts: self.timeouts, starts_late, memory_limit_bytes };
+        let query = ContinuousQuery {
+            plan,
+            client,
+            timeouts: self.timeouts,
+            starts_late,
+            memory_limit_bytes,
+        };
         Ok(Query::continuous(query, self.deadline()?))
     }
 
     /// Performs the action that the planner returned for a statement.
-    async fn complete(&self, outcome: StatementOutcome, tag: String) -> Result<StatementResult, Error> {
+    async fn complete(
+        &self,
+        outcome: StatementOutcome,
+        tag: String,
+    ) -> Result<StatementResult, Error> {
         Ok(match outcome {
             StatementOutcome::Done(text) if tag == "DESCRIBE" => {
                 StatementResult::listing(&["Description"], vec![vec![text]])
             }
             StatementOutcome::Done(message) => StatementResult::done(tag, message),
-            StatementOutcome::Table { columns, rows, .. } => StatementResult::listing(&columns, rows),
+            StatementOutcome::Table { columns, rows, .. } => {
+                StatementResult::listing(&columns, rows)
+            }
             StatementOutcome::Insert(record) => {
                 self.insert(record).await?;
                 StatementResult::done("INSERT 0 1", String::new())
             }
             StatementOutcome::Topics => {
                 let topics = self.visible_topics().await?.into_iter();
-                let rows = topics.map(|topic| vec![topic.name.clone(), topic.partitions.len().to_string()]).collect();
+                let rows = topics
+                    .map(|topic| vec![topic.name.clone(), topic.partitions.len().to_string()])
+                    .collect();
                 StatementResult::listing(&["Topic", "Partitions"], rows)
             }
             StatementOutcome::AssertRecord(_) => {
@@ -224,42 +310,94 @@ impl Session {
             }
             outcome if self.engine.is_none() => StatementResult::Local(outcome),
             StatementOutcome::Queries => self.list_queries().await,
-            StatementOutcome::ExplainQuery(id) => StatementResult::Rows(self.explain_query(&id).await?),
-            _ => return Err(Error::other("this statement is not supported by the server")),
+            StatementOutcome::ExplainQuery(id) => {
+                StatementResult::Rows(self.explain_query(&id).await?)
+            }
+            _ => {
+                return Err(Error::other(
+                    "this statement is not supported by the server",
+                ));
+            }
         })
     }
 
     async fn list_queries(&self) -> StatementResult {
         let rows = self.queries().await.into_iter().map(|(query, state)| {
-            let (name, skipped) = (state.ksql_name().to_owned(), self.skipped_records(&query).to_string());
-            let error = if let QueryState::Failed(error) = state { error } else { String::new() };
-            vec![query.id.clone(), name, query.into.clone(), query.topic.clone(), skipped, error]
+            let (name, skipped) = (
+                state.ksql_name().to_owned(),
+                self.skipped_records(&query).to_string(),
+            );
+            let error = if let QueryState::Failed(error) = state {
+                error
+            } else {
+                String::new()
+            };
+            vec![
+                query.id.clone(),
+                name,
+                query.into.clone(),
+                query.topic.clone(),
+                skipped,
+                error,
+            ]
         });
-        StatementResult::listing(&["Query", "State", "Writes", "Topic", "Skipped", "Error"], rows.collect())
+        StatementResult::listing(
+            &["Query", "State", "Writes", "Topic", "Skipped", "Error"],
+            rows.collect(),
+        )
     }
 
     async fn explain_query(&self, id: &str) -> Result<Query, Error> {
-        let found = self.queries().await.into_iter().find(|(query, _)| query.id.eq_ignore_ascii_case(id));
-        let ((query, state), engine) = found.zip(self.engine.as_ref()).ok_or_else(|| query_not_found(id))?;
-        let error = if let QueryState::Failed(error) = &state { format!(" ({error})") } else { String::new() };
-        let status = format!("State: {}{error}\nSkipped: {}", state.ksql_name(), self.skipped_records(&query));
+        let found = self
+            .queries()
+            .await
+            .into_iter()
+            .find(|(query, _)| query.id.eq_ignore_ascii_case(id));
+        let ((query, state), engine) = found
+            .zip(self.engine.as_ref())
+            .ok_or_else(|| query_not_found(id))?;
+        let error = if let QueryState::Failed(error) = &state {
+            format!(" ({error})")
+        } else {
+            String::new()
+        };
+        let status = format!(
+            "State: {}{error}\nSkipped: {}",
+            state.ksql_name(),
+            self.skipped_records(&query)
+        );
         // A query that can no longer be planned is still described, with the reason in place of its plan.
-        let plan =
-            query.plan(&engine.shared.schemas()).map_or_else(|error| error.to_string(), |plan| plan.describe_plan());
-        Query::from_plan_text(&format!("{}\n{status}\n{plan}\n{}", query.statement, query.state_layout()))
+        let plan = query
+            .plan(&engine.shared.schemas())
+            .map_or_else(|error| error.to_string(), |plan| plan.describe_plan());
+        Query::from_plan_text(&format!(
+            "{}\n{status}\n{plan}\n{}",
+            query.statement,
+            query.state_layout()
+        ))
     }
 
     /// Starts `COPY .. TO STDOUT`, or runs `COPY .. TO 'name'` to its end.
     pub(crate) async fn copy(&mut self, copy: &CopyStatement) -> Result<StatementResult, Error> {
-        let (format, deadline, resources) = (copy.file_format()?, self.deadline()?, Arc::clone(&self.bounded));
+        let (format, deadline, resources) = (
+            copy.file_format()?,
+            self.deadline()?,
+            Arc::clone(&self.bounded),
+        );
         let Some(name) = &copy.object else {
-            return CopyOut::new(self.bounded_query(&copy.query, deadline).await?, format).map(StatementResult::Copy);
+            return CopyOut::new(self.bounded_query(&copy.query, deadline).await?, format)
+                .map(StatementResult::Copy);
         };
         // All users share the store, and ACLs have no resource type for its objects.
-        self.permissions.as_ref().map_or(Ok(()), |user| user.require(Operation::Alter, Resource::CLUSTER))?;
+        self.permissions.as_ref().map_or(Ok(()), |user| {
+            user.require(Operation::Alter, Resource::CLUSTER)
+        })?;
         let store = resources.export_store.as_ref().ok_or_else(|| {
             let fix = "use COPY .. TO STDOUT, or set thalweg.sql.export.config.file on the node";
-            Error::query("0A000", format!("cannot write '{name}': there is no export store; {fix}"))
+            Error::query(
+                "0A000",
+                format!("cannot write '{name}': there is no export store; {fix}"),
+            )
         })?;
         let query = self.bounded_query(&copy.query, deadline).await?;
         let failed = |error| Error::query("58030", format!("failed to export '{name}': {error}"));
@@ -272,7 +410,11 @@ impl Session {
             upload.finish().await.map_err(failed)?;
             let (count, warnings) = (output.row_count(), output.warnings());
             let message = format!("wrote {count} rows to {name} in the export store");
-            Ok::<_, Error>(StatementResult::Done { tag: format!("COPY {count}"), message, warnings })
+            Ok::<_, Error>(StatementResult::Done {
+                tag: format!("COPY {count}"),
+                message,
+                warnings,
+            })
         };
         deadline.run(export).await
     }

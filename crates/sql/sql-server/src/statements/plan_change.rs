@@ -8,7 +8,9 @@ use crate::query_runner::query_not_found;
 use crate::registry::SchemaRegistrar;
 use crate::session;
 use crate::shared_state::{CommandResult, EngineRequest};
-use crate::stored_state::{CommandRecord, NewQueryIdentity, StoredQuery, StoredState, catalog_diff_records};
+use crate::stored_state::{
+    CommandRecord, NewQueryIdentity, StoredQuery, StoredState, catalog_diff_records,
+};
 use crate::topics::TopicPreparer;
 use authorizer::{Operation, Resource};
 use sql_planner::{Catalog, PersistentQuery, QueryControl, StatementOutcome};
@@ -26,10 +28,20 @@ pub(super) struct PlannedChange {
 }
 
 impl PlannedChange {
-    fn new(records: Vec<CommandRecord>, sequence_number: i64, command: String, message: String) -> PlannedChange {
+    fn new(
+        records: Vec<CommandRecord>,
+        sequence_number: i64,
+        command: String,
+        message: String,
+    ) -> PlannedChange {
         PlannedChange {
             records,
-            result: CommandResult { command, message, query: None, sequence_number },
+            result: CommandResult {
+                command,
+                message,
+                query: None,
+                sequence_number,
+            },
             topic_to_delete: None,
         }
     }
@@ -50,23 +62,32 @@ impl CommandTopic {
     ) -> Result<PlannedChange, ApplyChangeError> {
         let (client, permissions) = (self.log.client(), request.permissions.as_ref());
         let mut catalog = stored.catalog.with_session_settings(&request.session);
-        let hidden = permissions.map(|permissions| permissions.restrict_catalog(&mut catalog)).unwrap_or_default();
+        let hidden = permissions
+            .map(|permissions| permissions.restrict_catalog(&mut catalog))
+            .unwrap_or_default();
         let statement = catalog.substitute_variables(&request.statement)?;
         let (before, outcome) = loop {
             let before = catalog.clone();
             match catalog.execute(&statement) {
                 Ok(outcome) => break (before, outcome),
                 Err(error) => match &error.missing_source_name {
-                    Some(name) if session::infer_stream(&mut catalog, client, permissions, name).await? => {}
+                    Some(name)
+                        if session::infer_stream(&mut catalog, client, permissions, name)
+                            .await? => {}
                     _ => return Err(error.into()),
                 },
             }
         };
-        let outcome = self.with_partitioning(stored, (&before, &statement), outcome).await?;
+        let outcome = self
+            .with_partitioning(stored, (&before, &statement), outcome)
+            .await?;
         let records = catalog_diff_records(&before, &catalog);
-        let mut changed = records.iter().filter_map(|(key, _)| key.strip_prefix("source/"));
+        let mut changed = records
+            .iter()
+            .filter_map(|(key, _)| key.strip_prefix("source/"));
         if let Some(name) = changed.find(|name| hidden.contains(*name)) {
-            let reason = format!("{name} already exists, and you are not authorized to describe its topic");
+            let reason =
+                format!("{name} already exists, and you are not authorized to describe its topic");
             return Err(Error::Forbidden(reason).into());
         }
         let mut decision = match &outcome {
@@ -76,23 +97,45 @@ impl CommandTopic {
             }
             StatementOutcome::StartPersistentQuery(query) => {
                 let author = permissions.map(|permissions| permissions.user.clone());
-                self.plan_query_start(stored, &catalog, (&statement, author), (query, number), records)?
+                self.plan_query_start(
+                    stored,
+                    &catalog,
+                    (&statement, author),
+                    (query, number),
+                    records,
+                )?
             }
             StatementOutcome::ControlQuery { action, query } => {
                 plan_query_control(stored, *action, query.as_deref(), number)?
             }
-            StatementOutcome::Done(text) => plan_alter_or_drop(stored, &before, records, number, text.clone(), None)?,
+            StatementOutcome::Done(text) => {
+                plan_alter_or_drop(stored, &before, records, number, text.clone(), None)?
+            }
             StatementOutcome::DeleteTopic(topic) => {
                 let text = format!("deleted topic {topic}");
                 plan_alter_or_drop(stored, &before, records, number, text, Some(topic.clone()))?
             }
-            _ => return Err(ApplyChangeError::Permanent(Error::other("this statement changes nothing"))),
+            _ => {
+                return Err(ApplyChangeError::Permanent(Error::other(
+                    "this statement changes nothing",
+                )));
+            }
         };
-        permissions.map_or(Ok(()), |permissions| authorize_change(stored, permissions, &decision))?;
-        decision.records.extend(ownership_records(stored, permissions, &decision.records));
+        permissions.map_or(Ok(()), |permissions| {
+            authorize_change(stored, permissions, &decision)
+        })?;
+        decision
+            .records
+            .extend(ownership_records(stored, permissions, &decision.records));
         let next = stored.with_records(&decision.records)?;
-        permissions.map_or(Ok(()), |permissions| check_quota(stored, &next, permissions))?;
-        let topics = TopicPreparer { client, registrar: SchemaRegistrar::Cluster(client), permissions };
+        permissions.map_or(Ok(()), |permissions| {
+            check_quota(stored, &next, permissions)
+        })?;
+        let topics = TopicPreparer {
+            client,
+            registrar: SchemaRegistrar::Cluster(client),
+            permissions,
+        };
         match &outcome {
             StatementOutcome::SourceDeclared(source) => topics.prepare_source_topic(source).await?,
             StatementOutcome::StartPersistentQuery(query) => {
@@ -114,8 +157,13 @@ impl CommandTopic {
         (before, statement): (&Catalog, &str),
         outcome: StatementOutcome,
     ) -> Result<StatementOutcome, Error> {
-        let StatementOutcome::StartPersistentQuery(query) = &outcome else { return Ok(outcome) };
-        let replaced = stored.queries.values().find(|old| old.creates_output(&query.into.name));
+        let StatementOutcome::StartPersistentQuery(query) = &outcome else {
+            return Ok(outcome);
+        };
+        let replaced = stored
+            .queries
+            .values()
+            .find(|old| old.creates_output(&query.into.name));
         let query = match replaced.filter(|_| is_create_as_select(query)) {
             Some(old) => old.plan_replacement(before.clone(), statement)?,
             None => query.with_partitioning(choose_partitioning(self.log.client(), query).await?),
@@ -134,9 +182,16 @@ impl CommandTopic {
     ) -> Result<PlannedChange, ApplyChangeError> {
         let into = &query.into;
         let id = format!("{}_{}_{number}", query.kind, into.name);
-        let mut beginning = NewQueryIdentity { application: format!("sql-{}", sanitize_id(&id)), id, author };
-        if let Some(old) =
-            stored.queries.values().find(|old| old.creates_output(&into.name)).filter(|_| is_create_as_select(query))
+        let mut beginning = NewQueryIdentity {
+            application: format!("sql-{}", sanitize_id(&id)),
+            id,
+            author,
+        };
+        if let Some(old) = stored
+            .queries
+            .values()
+            .find(|old| old.creates_output(&into.name))
+            .filter(|_| is_create_as_select(query))
         {
             let name = &into.name;
             if !query.can_resume_from(&*old.plan(&self.shared.schemas())?) {
@@ -144,14 +199,25 @@ impl CommandTopic {
                     "the new query cannot reuse the state of {name}; DROP {name} first, or use another name"
                 ))));
             }
-            beginning = NewQueryIdentity { id: old.id.clone(), application: old.application.clone(), ..beginning };
+            beginning = NewQueryIdentity {
+                id: old.id.clone(),
+                application: old.application.clone(),
+                ..beginning
+            };
         }
         check_internal_topic_names(query, &beginning.application)?;
         let new_query = StoredQuery::new(beginning, statement, query, catalog)?;
         records.push(new_query.to_record());
-        let action = if is_create_as_select(query) { "create" } else { "insert" };
+        let action = if is_create_as_select(query) {
+            "create"
+        } else {
+            "insert"
+        };
         let command = format!("{}/{}/{action}", source_kind(into.is_table), into.name);
-        let message = format!("{} is written to the topic {} by query {}", into.name, into.topic, new_query.id);
+        let message = format!(
+            "{} is written to the topic {} by query {}",
+            into.name, into.topic, new_query.id
+        );
         let mut decision = PlannedChange::new(records, number, command, message);
         decision.result.query = Some(new_query.id);
         Ok(decision)
@@ -159,19 +225,40 @@ impl CommandTopic {
 }
 
 /// Checks that the user owns every source, type and query that a change affects, or has ALTER on the cluster.
-fn authorize_change(stored: &StoredState, permissions: &Permissions, decision: &PlannedChange) -> Result<(), Error> {
-    let mut existing = decision.records.iter().map(|(key, _)| key).filter(|key| stored.contains(key));
+fn authorize_change(
+    stored: &StoredState,
+    permissions: &Permissions,
+    decision: &PlannedChange,
+) -> Result<(), Error> {
+    let mut existing = decision
+        .records
+        .iter()
+        .map(|(key, _)| key)
+        .filter(|key| stored.contains(key));
     if let Some(key) = existing.find(|key| stored.owner(key) != Some(&permissions.user.principal)) {
-        let denied =
-            |error| Error::Forbidden(format!("{} belongs to another user: {error}", key.replacen('/', " ", 1)));
-        permissions.require(Operation::Alter, Resource::CLUSTER).map_err(denied)?;
+        let denied = |error| {
+            Error::Forbidden(format!(
+                "{} belongs to another user: {error}",
+                key.replacen('/', " ", 1)
+            ))
+        };
+        permissions
+            .require(Operation::Alter, Resource::CLUSTER)
+            .map_err(denied)?;
     }
-    decision.topic_to_delete.iter().try_for_each(|topic| permissions.require(Operation::Delete, Resource::topic(topic)))
+    decision
+        .topic_to_delete
+        .iter()
+        .try_for_each(|topic| permissions.require(Operation::Delete, Resource::topic(topic)))
 }
 
 /// Rejects a change that would make the total size of the user's stored definitions exceed [`USER_BYTES_MAX`]. Users
 /// with ALTER on the cluster are exempt.
-fn check_quota(before: &StoredState, after: &StoredState, permissions: &Permissions) -> Result<(), Error> {
+fn check_quota(
+    before: &StoredState,
+    after: &StoredState,
+    permissions: &Permissions,
+) -> Result<(), Error> {
     let principal = &permissions.user.principal;
     if after.bytes_owned_by(principal) <= before.bytes_owned_by(principal).max(USER_BYTES_MAX) {
         return Ok(());
@@ -191,11 +278,18 @@ fn ownership_records(
     records: &[CommandRecord],
 ) -> Vec<CommandRecord> {
     let owner = |(key, value): &CommandRecord| match value {
-        Some(_) if !stored.contains(key) => Some((format!("owner/{key}"), Some(permissions?.user.principal.clone()))),
+        Some(_) if !stored.contains(key) => Some((
+            format!("owner/{key}"),
+            Some(permissions?.user.principal.clone()),
+        )),
         None if stored.owners.contains_key(key) => Some((format!("owner/{key}"), None)),
         _ => None,
     };
-    records.iter().filter(|(key, _)| !key.starts_with("query/")).filter_map(owner).collect()
+    records
+        .iter()
+        .filter(|(key, _)| !key.starts_with("query/"))
+        .filter_map(owner)
+        .collect()
 }
 
 /// Returns whether a query creates its output stream or table, as opposed to inserting into it.
@@ -211,7 +305,15 @@ impl StoredQuery {
 
 /// Replaces the characters of a query ID that are not valid in group and topic names.
 fn sanitize_id(id: &str) -> String {
-    id.chars().map(|c| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' }).collect()
+    id.chars()
+        .map(|c| {
+            if c.is_ascii_alphanumeric() || c == '_' {
+                c
+            } else {
+                '-'
+            }
+        })
+        .collect()
 }
 
 fn plan_query_control(
@@ -220,14 +322,17 @@ fn plan_query_control(
     id: Option<&str>,
     number: i64,
 ) -> Result<PlannedChange, ApplyChangeError> {
-    let is_match = |query: &&Arc<StoredQuery>| id.is_none_or(|id| id.eq_ignore_ascii_case(&query.id));
+    let is_match =
+        |query: &&Arc<StoredQuery>| id.is_none_or(|id| id.eq_ignore_ascii_case(&query.id));
     let matching: Vec<&Arc<StoredQuery>> = stored.queries.values().filter(is_match).collect();
     if let Some(id) = id.filter(|_| matching.is_empty()) {
         return Err(ApplyChangeError::Permanent(query_not_found(id)));
     }
     let record = |query: &&Arc<StoredQuery>| match action {
         QueryControl::Terminate => (format!("query/{}", query.id), None),
-        QueryControl::Pause | QueryControl::Resume => query.with_paused(action == QueryControl::Pause).to_record(),
+        QueryControl::Pause | QueryControl::Resume => {
+            query.with_paused(action == QueryControl::Pause).to_record()
+        }
     };
     let (name, past_tense) = match action {
         QueryControl::Terminate => ("terminate", "terminated"),
@@ -235,10 +340,18 @@ fn plan_query_control(
         QueryControl::Resume => ("resume", "resumed"),
     };
     let ids: Vec<&str> = matching.iter().map(|query| query.id.as_str()).collect();
-    let message =
-        if ids.is_empty() { "there are no queries".to_owned() } else { format!("{past_tense}: {}", ids.join(", ")) };
+    let message = if ids.is_empty() {
+        "there are no queries".to_owned()
+    } else {
+        format!("{past_tense}: {}", ids.join(", "))
+    };
     let command = format!("{name}/{}/execute", id.unwrap_or("ALL"));
-    Ok(PlannedChange::new(matching.iter().map(record).collect(), number, command, message))
+    Ok(PlannedChange::new(
+        matching.iter().map(record).collect(),
+        number,
+        command,
+        message,
+    ))
 }
 
 /// Plans the change for an `ALTER` or `DROP` statement. `records` are the command topic records that update the
@@ -253,11 +366,20 @@ fn plan_alter_or_drop(
     topic_to_delete: Option<String>,
 ) -> Result<PlannedChange, ApplyChangeError> {
     let mut command = "catalog/-/change".to_owned();
-    let changed = records.first().and_then(|(key, value)| Some((key.split_once('/')?, value.is_some())));
+    let changed = records
+        .first()
+        .and_then(|(key, value)| Some((key.split_once('/')?, value.is_some())));
     if let Some(((object_type, name), exists)) = changed {
         let is_table = before.source(name).is_some_and(|source| source.is_table);
-        let object_type = if object_type == "source" { source_kind(is_table) } else { object_type };
-        command = format!("{object_type}/{name}/{}", if exists { "alter" } else { "drop" });
+        let object_type = if object_type == "source" {
+            source_kind(is_table)
+        } else {
+            object_type
+        };
+        command = format!(
+            "{object_type}/{name}/{}",
+            if exists { "alter" } else { "drop" }
+        );
     }
     let dropped: Vec<String> = records
         .iter()
@@ -268,15 +390,26 @@ fn plan_alter_or_drop(
         let uses = |query: &&Arc<StoredQuery>| {
             query.reads.contains(name) || query.into == *name && !query.creates_output(name)
         };
-        let users: Vec<&str> = stored.queries.values().filter(uses).map(|query| query.id.as_str()).collect();
+        let users: Vec<&str> = stored
+            .queries
+            .values()
+            .filter(uses)
+            .map(|query| query.id.as_str())
+            .collect();
         if !users.is_empty() {
             let users = users.join(", ");
             return Err(ApplyChangeError::Permanent(Error::other(format!(
                 "{name} is used by {users}; TERMINATE those queries first"
             ))));
         }
-        let makers = stored.queries.values().filter(|query| query.creates_output(name));
+        let makers = stored
+            .queries
+            .values()
+            .filter(|query| query.creates_output(name));
         records.extend(makers.map(|query| (format!("query/{}", query.id), None)));
     }
-    Ok(PlannedChange { topic_to_delete, ..PlannedChange::new(records, number, command, text) })
+    Ok(PlannedChange {
+        topic_to_delete,
+        ..PlannedChange::new(records, number, command, text)
+    })
 }

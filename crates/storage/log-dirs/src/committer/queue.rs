@@ -94,21 +94,34 @@ impl CommitQueue {
         self.priority_members.push(member);
         // The thread that is about to inspect the queue may first have to notify other members.
         self.threads.is_inspection_pending = false;
-        if self.threads.sleeping == 0 && self.running.iter().any(|(_, kind)| *kind != CommitKind::Priority) {
+        if self.threads.sleeping == 0
+            && self
+                .running
+                .iter()
+                .any(|(_, kind)| *kind != CommitKind::Priority)
+        {
             self.threads.wanted = self.threads.wanted.max(self.threads.started + 1);
         }
     }
 
     /// Queues a separate commit for a claimed member.
     pub(super) fn push_separate(&mut self, member: Member, ticket: PendingLogSync) {
-        self.separate_syncs.push_back((member, PendingLogSync { bypasses_wal: true, ..ticket }));
+        self.separate_syncs.push_back((
+            member,
+            PendingLogSync {
+                bypasses_wal: true,
+                ..ticket
+            },
+        ));
         let commits = self.separate_syncs.len() + self.running_count(CommitKind::Separate);
         self.threads.wanted = self.threads.wanted.max(commits + RESERVED_THREADS);
     }
 
     /// Selects the next commit of any kind.
     pub(super) fn select(&mut self, now: MonotonicTime) -> Option<SelectedCommit> {
-        self.select_priority().or_else(|| self.select_separate()).or_else(|| self.select_shared(now))
+        self.select_priority()
+            .or_else(|| self.select_separate())
+            .or_else(|| self.select_shared(now))
     }
 
     fn select_priority(&mut self) -> Option<SelectedCommit> {
@@ -116,7 +129,12 @@ impl CommitQueue {
         let mut members = vec![self.priority_members.remove(at)];
         let id = self.start(CommitKind::Priority);
         members.retain(|member| self.try_claim(member, id));
-        Some(SelectedCommit { id, kind: CommitKind::Priority, members, pending_syncs: Vec::new() })
+        Some(SelectedCommit {
+            id,
+            kind: CommitKind::Priority,
+            members,
+            pending_syncs: Vec::new(),
+        })
     }
 
     pub(super) fn select_separate(&mut self) -> Option<SelectedCommit> {
@@ -125,15 +143,28 @@ impl CommitQueue {
         }
         let (member, ticket) = self.separate_syncs.pop_front()?;
         let id = self.start(CommitKind::Separate);
-        Some(SelectedCommit { id, kind: CommitKind::Separate, members: vec![member], pending_syncs: vec![ticket] })
+        Some(SelectedCommit {
+            id,
+            kind: CommitKind::Separate,
+            members: vec![member],
+            pending_syncs: vec![ticket],
+        })
     }
 
     pub(super) fn select_shared(&mut self, now: MonotonicTime) -> Option<SelectedCommit> {
         let is_closing = self.is_closing;
         let is_due = |at: MonotonicTime| at <= now || is_closing;
-        let is_deferred_due = self.deferred_deadline.is_some_and(|at| is_due(at) || self.failure.is_some());
-        let is_scheduled_due = self.scheduled_members.keys().next().is_some_and(|at| is_due(*at));
-        if self.is_shared_commit_running() || !(self.has_shared_work() || is_deferred_due || is_scheduled_due) {
+        let is_deferred_due = self
+            .deferred_deadline
+            .is_some_and(|at| is_due(at) || self.failure.is_some());
+        let is_scheduled_due = self
+            .scheduled_members
+            .keys()
+            .next()
+            .is_some_and(|at| is_due(*at));
+        if self.is_shared_commit_running()
+            || !(self.has_shared_work() || is_deferred_due || is_scheduled_due)
+        {
             return None;
         }
         let mut members = std::mem::take(&mut self.dirty_members);
@@ -142,12 +173,21 @@ impl CommitQueue {
             members.append(&mut self.deferred_members);
             self.deferred_deadline = None;
         }
-        while let Some(due) = self.scheduled_members.first_entry().filter(|due| is_due(*due.key())) {
+        while let Some(due) = self
+            .scheduled_members
+            .first_entry()
+            .filter(|due| is_due(*due.key()))
+        {
             members.extend(due.remove());
         }
         let id = self.start(CommitKind::Shared);
         members.retain(|member| self.try_claim(member, id));
-        Some(SelectedCommit { id, kind: CommitKind::Shared, members, pending_syncs: Vec::new() })
+        Some(SelectedCommit {
+            id,
+            kind: CommitKind::Shared,
+            members,
+            pending_syncs: Vec::new(),
+        })
     }
 
     fn start(&mut self, kind: CommitKind) -> u64 {
@@ -165,7 +205,10 @@ impl CommitQueue {
     fn try_claim(&mut self, member: &Member, commit_id: u64) -> bool {
         match self.claims.entry(address(member)) {
             Entry::Vacant(free) => {
-                free.insert(Claim { commit_id, is_requested_again: false });
+                free.insert(Claim {
+                    commit_id,
+                    is_requested_again: false,
+                });
                 true
             }
             Entry::Occupied(taken) => {
@@ -178,7 +221,11 @@ impl CommitQueue {
 
     /// Ends the claim on `member`, and queues it again if a commit has had to skip it.
     pub(super) fn release(&mut self, member: &Member) {
-        if self.claims.remove(&address(member)).is_some_and(|claim| claim.is_requested_again) {
+        if self
+            .claims
+            .remove(&address(member))
+            .is_some_and(|claim| claim.is_requested_again)
+        {
             self.dirty_members.push(Arc::clone(member));
         }
     }
@@ -199,7 +246,11 @@ impl CommitQueue {
         all.append(&mut self.priority_members);
         all.extend(self.timers.drain(..).map(|(_, member)| member));
         all.extend(self.separate_syncs.drain(..).map(|(member, _)| member));
-        all.extend(std::mem::take(&mut self.scheduled_members).into_values().flatten());
+        all.extend(
+            std::mem::take(&mut self.scheduled_members)
+                .into_values()
+                .flatten(),
+        );
         self.claims.clear();
         self.deferred_deadline = None;
         all
@@ -215,11 +266,16 @@ impl CommitQueue {
     }
 
     fn running_count(&self, kind: CommitKind) -> usize {
-        self.running.iter().filter(|(_, known)| *known == kind).count()
+        self.running
+            .iter()
+            .filter(|(_, known)| *known == kind)
+            .count()
     }
 
     fn next_priority_index(&self) -> Option<usize> {
-        self.priority_members.iter().position(|member| !self.claims.contains_key(&address(member)))
+        self.priority_members
+            .iter()
+            .position(|member| !self.claims.contains_key(&address(member)))
     }
 
     fn can_start_separate(&self) -> bool {
@@ -234,7 +290,8 @@ impl CommitQueue {
     /// Returns whether there are members to sync or a disk failure to report, regardless of the time.
     fn has_shared_work(&self) -> bool {
         !self.dirty_members.is_empty()
-            || (self.failure.is_some() && (!self.is_failure_reported || self.deferred_deadline.is_some()))
+            || (self.failure.is_some()
+                && (!self.is_failure_reported || self.deferred_deadline.is_some()))
     }
 
     /// Returns whether a commit can start regardless of the time.
@@ -251,12 +308,18 @@ impl CommitQueue {
             return None;
         }
         let scheduled = self.scheduled_members.keys().next().copied();
-        self.timers.iter().map(|(at, _)| *at).chain(self.deferred_deadline).chain(scheduled).min()
+        self.timers
+            .iter()
+            .map(|(at, _)| *at)
+            .chain(self.deferred_deadline)
+            .chain(scheduled)
+            .min()
     }
 
     /// Returns the next deadline, unless a sleeping thread will already wake in time for it.
     pub(super) fn unwatched_deadline(&self) -> Option<MonotonicTime> {
-        self.next_deadline().filter(|due| self.threads.alarm.is_none_or(|alarm| *due < alarm))
+        self.next_deadline()
+            .filter(|due| self.threads.alarm.is_none_or(|alarm| *due < alarm))
     }
 
     /// Returns whether the caller must wake one sleeping thread, and if so records that it does.

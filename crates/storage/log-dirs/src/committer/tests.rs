@@ -38,24 +38,38 @@ impl GroupCommitMember for TestMember {
 }
 
 fn disk_error() -> DiskError {
-    DiskError { action: "sync", path: "/d".into(), source: Arc::new(std::io::Error::other("EIO")) }
+    DiskError {
+        action: "sync",
+        path: "/d".into(),
+        source: Arc::new(std::io::Error::other("EIO")),
+    }
 }
 
 #[test]
 fn queued_members_are_committed_before_close() {
-    let (committer, member) = (Committer::new(Arc::new(ManualClock::default())), Arc::new(TestMember::default()));
+    let (committer, member) = (
+        Committer::new(Arc::new(ManualClock::default())),
+        Arc::new(TestMember::default()),
+    );
     committer.enqueue(Arc::clone(&member) as Arc<dyn GroupCommitMember>);
     committer.close();
-    committer.run(&|_| Ok(SyncMethod::Files), &|_| panic!("unexpected disk failure"));
+    committer.run(&|_| Ok(SyncMethod::Files), &|_| {
+        panic!("unexpected disk failure")
+    });
     assert_eq!(*member.events.lock(), ["ticket", "synced"]);
 }
 
 #[test]
 fn has_waiters_is_true_only_while_a_request_waits_for_the_next_commit() {
-    let (committer, member) = (Committer::new(Arc::new(ManualClock::default())), Arc::new(TestMember::default()));
+    let (committer, member) = (
+        Committer::new(Arc::new(ManualClock::default())),
+        Arc::new(TestMember::default()),
+    );
     committer.enqueue_background(Arc::clone(&member) as Arc<dyn GroupCommitMember>);
     assert!(!committer.has_waiters());
-    let round = committer.start_commit().expect("the round should start immediately");
+    let round = committer
+        .start_commit()
+        .expect("the round should start immediately");
     committer.enqueue(Arc::clone(&member) as Arc<dyn GroupCommitMember>);
     committer.enqueue_background(member);
     committer.finish_commit(round, &|_| panic!("unexpected disk failure"));
@@ -65,7 +79,10 @@ fn has_waiters_is_true_only_while_a_request_waits_for_the_next_commit() {
 
 #[test]
 fn failed_sync_is_never_retried() {
-    let (committer, member) = (Committer::new(Arc::new(ManualClock::default())), Arc::new(TestMember::default()));
+    let (committer, member) = (
+        Committer::new(Arc::new(ManualClock::default())),
+        Arc::new(TestMember::default()),
+    );
     let syncs = Mutex::new(0);
     committer.enqueue(Arc::clone(&member) as Arc<dyn GroupCommitMember>);
     committer.close();
@@ -82,24 +99,36 @@ fn failed_sync_is_never_retried() {
     let report_count = Mutex::new(0);
     committer.run(&fail_once, &|_| *report_count.lock() += 1);
     assert_eq!(*report_count.lock(), 1);
-    assert_eq!((*syncs.lock(), member.events.lock().clone()), (1, vec!["ticket", "failed", "failed"]));
+    assert_eq!(
+        (*syncs.lock(), member.events.lock().clone()),
+        (1, vec!["ticket", "failed", "failed"])
+    );
 }
 
 #[test]
 fn commit_round_fails_if_log_dir_fails_during_the_round() {
-    let (committer, member) = (Committer::new(Arc::new(ManualClock::default())), Arc::new(TestMember::default()));
+    let (committer, member) = (
+        Committer::new(Arc::new(ManualClock::default())),
+        Arc::new(TestMember::default()),
+    );
     committer.enqueue(Arc::clone(&member) as Arc<dyn GroupCommitMember>);
     let mut round = committer.start_commit().expect("a member should be queued");
     committer.report_failure(&disk_error());
     round.sync(&|_| Ok(SyncMethod::Files));
     let report_count = Mutex::new(0);
     committer.finish_commit(round, &|_| *report_count.lock() += 1);
-    assert_eq!((*report_count.lock(), member.events.lock().clone()), (1, vec!["ticket", "failed"]));
+    assert_eq!(
+        (*report_count.lock(), member.events.lock().clone()),
+        (1, vec!["ticket", "failed"])
+    );
 }
 
 #[test]
 fn failed_write_stops_all_commits_in_log_dir() {
-    let (committer, member) = (Committer::new(Arc::new(ManualClock::default())), Arc::new(TestMember::default()));
+    let (committer, member) = (
+        Committer::new(Arc::new(ManualClock::default())),
+        Arc::new(TestMember::default()),
+    );
     committer.report_failure(&disk_error());
     committer.close();
     let report_count = Mutex::new(0);
@@ -108,14 +137,20 @@ fn failed_write_stops_all_commits_in_log_dir() {
         committer.enqueue(Arc::clone(&member) as Arc<dyn GroupCommitMember>);
     };
     committer.run(&|_| panic!("a failed log dir was synced"), &lost);
-    assert_eq!((*report_count.lock(), member.events.lock().clone()), (1, vec!["failed"]));
+    assert_eq!(
+        (*report_count.lock(), member.events.lock().clone()),
+        (1, vec!["failed"])
+    );
 }
 
 #[test]
 fn deferred_member_is_committed_at_deadline_and_not_earlier() {
     let clock = Arc::new(ManualClock::default());
     let committer = Committer::new(Arc::clone(&clock) as Arc<dyn Clock>);
-    let (idle, urgent) = (Arc::new(TestMember::default()), Arc::new(TestMember::default()));
+    let (idle, urgent) = (
+        Arc::new(TestMember::default()),
+        Arc::new(TestMember::default()),
+    );
     let round = || {
         let mut round = committer.start_commit()?;
         round.sync(&|_| Ok(SyncMethod::Files));
@@ -141,10 +176,15 @@ fn deferred_member_is_committed_at_deadline_and_not_earlier() {
 
 #[test]
 fn deferred_commit_runs_on_close_unless_log_dir_has_failed() {
-    let (committer, member) = (Committer::new(Arc::new(ManualClock::default())), Arc::new(TestMember::default()));
+    let (committer, member) = (
+        Committer::new(Arc::new(ManualClock::default())),
+        Arc::new(TestMember::default()),
+    );
     committer.enqueue_deferred(Arc::clone(&member) as Arc<dyn GroupCommitMember>);
     committer.close();
-    committer.run(&|_| Ok(SyncMethod::Files), &|_| panic!("unexpected disk failure"));
+    committer.run(&|_| Ok(SyncMethod::Files), &|_| {
+        panic!("unexpected disk failure")
+    });
     assert_eq!(*member.events.lock(), ["ticket", "synced"]);
     committer.enqueue_deferred(Arc::clone(&member) as Arc<dyn GroupCommitMember>);
     committer.report_failure(&disk_error());
@@ -155,8 +195,16 @@ fn deferred_commit_runs_on_close_unless_log_dir_has_failed() {
 #[test]
 fn new_timer_replaces_previous_timer_of_same_member() {
     let clock = Arc::new(ManualClock::default());
-    let (committer, member) = (Committer::new(Arc::clone(&clock) as Arc<dyn Clock>), Arc::new(TestMember::default()));
-    let remind = |millis| committer.set_timer(clock.monotonic().plus_millis(millis), Arc::clone(&member) as _);
+    let (committer, member) = (
+        Committer::new(Arc::clone(&clock) as Arc<dyn Clock>),
+        Arc::new(TestMember::default()),
+    );
+    let remind = |millis| {
+        committer.set_timer(
+            clock.monotonic().plus_millis(millis),
+            Arc::clone(&member) as _,
+        )
+    };
     remind(1);
     remind(2);
     for reminders in [0, 1, 1] {
@@ -166,7 +214,9 @@ fn new_timer_replaces_previous_timer_of_same_member() {
     }
     remind(5);
     committer.close();
-    committer.run(&|_| panic!("unexpected sync"), &|_| panic!("unexpected disk failure"));
+    committer.run(&|_| panic!("unexpected sync"), &|_| {
+        panic!("unexpected disk failure")
+    });
     assert_eq!(*member.events.lock(), ["reminded", "reminded"]);
 }
 
@@ -192,8 +242,13 @@ fn commit_runs_inline_only_if_committer_is_idle_and_last_round_was_fast() {
     );
     clock.advance(3);
     committer.finish_commit(round, &|_| panic!("unexpected disk failure"));
-    assert!(!commits_inline(), "should not commit inline after a slow round");
-    let round = committer.start_commit().expect("both members should be queued for the committer");
+    assert!(
+        !commits_inline(),
+        "should not commit inline after a slow round"
+    );
+    let round = committer
+        .start_commit()
+        .expect("both members should be queued for the committer");
     committer.finish_commit(round, &|_| panic!("unexpected disk failure"));
     assert!(commits_inline());
 }

@@ -65,7 +65,9 @@ impl LatestOffsetBitmap {
     /// Returns whether the record at `offset` is the latest of its key, or `None` outside the bitmap's range.
     pub(super) fn is_latest(&self, offset: Offset) -> Option<bool> {
         let distance = usize::try_from(offset.0 - self.base_offset.0).ok()?;
-        self.bits.get(distance / 64).map(|word| word >> (distance % 64) & 1 == 1)
+        self.bits
+            .get(distance / 64)
+            .map(|word| word >> (distance % 64) & 1 == 1)
     }
 }
 
@@ -74,7 +76,14 @@ impl KeyMap {
     pub(super) fn new(base_offset: Offset, bytes_max: usize, hash_seed: (u64, u64)) -> KeyMap {
         let max_slots = (bytes_max / SLOT_BYTES).max(2);
         let slots = vec![Slot::default(); INITIAL_SLOTS.min(max_slots)];
-        KeyMap { slots, keys: 0, max_slots, pending: Vec::with_capacity(KEYS_PER_BATCH), base_offset, hash_seed }
+        KeyMap {
+            slots,
+            keys: 0,
+            max_slots,
+            pending: Vec::with_capacity(KEYS_PER_BATCH),
+            base_offset,
+            hash_seed,
+        }
     }
 
     /// Buffers a key and its offset, which take effect once [`KeyMap::insert_pending`] is called. Returns false if the
@@ -109,18 +118,25 @@ impl KeyMap {
 
     /// Yields, for each record in `lookups`, whether it is the latest record of its key. A record counts as the latest
     /// if the map has no higher offset for its key.
-    pub(super) fn are_latest<'a>(&'a self, lookups: &'a [KeyLookup]) -> impl Iterator<Item = bool> + 'a {
+    pub(super) fn are_latest<'a>(
+        &'a self,
+        lookups: &'a [KeyLookup],
+    ) -> impl Iterator<Item = bool> + 'a {
         lookups.chunks(KEYS_PER_BATCH).flat_map(|some| {
             prefetch_slots(&self.slots, some.iter().map(|KeyLookup(slot, _)| slot));
-            some.iter()
-                .map(|KeyLookup(slot, offset)| self.find_latest_offset(*slot).is_none_or(|newest| *offset >= newest))
+            some.iter().map(|KeyLookup(slot, offset)| {
+                self.find_latest_offset(*slot)
+                    .is_none_or(|newest| *offset >= newest)
+            })
         })
     }
 
     /// Builds the bitmap of latest offsets before `end`. Returns `None` if it does not fit in the memory limit
     /// alongside the table.
     pub(super) fn latest_offsets_before(&self, end: Offset) -> Option<LatestOffsetBitmap> {
-        let words = usize::try_from((end.0 - self.base_offset.0).max(0)).ok()?.div_ceil(64);
+        let words = usize::try_from((end.0 - self.base_offset.0).max(0))
+            .ok()?
+            .div_ceil(64);
         let free = (self.max_slots - self.slots.len()) * SLOT_BYTES;
         if words * 8 > free {
             return None;
@@ -132,19 +148,28 @@ impl KeyMap {
                 *word |= 1 << (distance % 64);
             }
         }
-        Some(LatestOffsetBitmap { base_offset: self.base_offset, bits })
+        Some(LatestOffsetBitmap {
+            base_offset: self.base_offset,
+            bits,
+        })
     }
 
     /// Returns the latest offset of a key, or `None` if the key is not in the map.
     fn find_latest_offset(&self, target: Slot) -> Option<Offset> {
-        let (len, mut at, mut distance) = (self.slots.len(), first_probe_index(target, self.slots.len()), 0);
+        let (len, mut at, mut distance) = (
+            self.slots.len(),
+            first_probe_index(target, self.slots.len()),
+            0,
+        );
         loop {
             let found = self.slots[at];
             if found.is_free() || probe_distance(found, at, len) < distance {
                 return None;
             }
             if found.has_same_hash(target) {
-                return Some(Offset(self.base_offset.0 + (found.low & OFFSET_MASK) as i64 - 1));
+                return Some(Offset(
+                    self.base_offset.0 + (found.low & OFFSET_MASK) as i64 - 1,
+                ));
             }
             (at, distance) = (next_probe_index(at, len), distance + 1);
         }
@@ -173,7 +198,10 @@ impl KeyMap {
         let mut hasher = SipHasher13::new_with_keys(self.hash_seed.0, self.hash_seed.1);
         hasher.write(key);
         let hash = hasher.finish128();
-        Slot { high: hash.h1, low: hash.h2 & !OFFSET_MASK | offset }
+        Slot {
+            high: hash.h1,
+            low: hash.h2 & !OFFSET_MASK | offset,
+        }
     }
 
     #[cfg(test)]
@@ -185,7 +213,9 @@ impl KeyMap {
 /// Prefetches into the CPU cache the first slot that a lookup of each key will read. The memory loads are independent
 /// of each other, so all of them together take little longer than one cache miss.
 fn prefetch_slots<'a>(slots: &[Slot], target: impl Iterator<Item = &'a Slot>) {
-    let read = target.fold(0, |read, slot| read ^ slots[first_probe_index(*slot, slots.len())].low);
+    let read = target.fold(0, |read, slot| {
+        read ^ slots[first_probe_index(*slot, slots.len())].low
+    });
     std::hint::black_box(read);
 }
 
@@ -201,7 +231,11 @@ fn next_probe_index(at: usize, len: usize) -> usize {
 /// Returns how far `slot`, which is stored at index `at`, is from the index at which probing for it starts.
 fn probe_distance(slot: Slot, at: usize, len: usize) -> usize {
     let ideal = first_probe_index(slot, len);
-    if at >= ideal { at - ideal } else { at + len - ideal }
+    if at >= ideal {
+        at - ideal
+    } else {
+        at + len - ideal
+    }
 }
 
 /// Inserts a slot, or keeps the later offset if the key exists. Returns true if the key is new. Uses Robin Hood
@@ -251,12 +285,24 @@ mod tests {
             assert!(put(&mut map, key, Offset(at)));
         }
         let end = Offset(first.0 + 3_000);
-        let newest = map.latest_offsets_before(end).expect("the bitmap should fit in the memory limit");
-        let lookups: Vec<_> = keys.iter().zip(first.0..).map(|(key, at)| map.prepare_lookup(key, Offset(at))).collect();
+        let newest = map
+            .latest_offsets_before(end)
+            .expect("the bitmap should fit in the memory limit");
+        let lookups: Vec<_> = keys
+            .iter()
+            .zip(first.0..)
+            .map(|(key, at)| map.prepare_lookup(key, Offset(at)))
+            .collect();
         for (is_newest, at) in map.are_latest(&lookups).zip(first.0..) {
             assert_eq!(newest.is_latest(Offset(at)), Some(is_newest), "offset {at}");
         }
-        assert_eq!((newest.is_latest(Offset(999)), newest.is_latest(Offset(end.0 + 64))), (None, None));
+        assert_eq!(
+            (
+                newest.is_latest(Offset(999)),
+                newest.is_latest(Offset(end.0 + 64))
+            ),
+            (None, None)
+        );
         // If the bitmap of latest offsets does not fit in the memory limit, `None` is returned and callers use the key
         // map instead.
         assert!(map.latest_offsets_before(Offset(1 << 39)).is_none());
@@ -274,7 +320,11 @@ mod tests {
                     model.insert(key, offset);
                 }
             }
-            assert!(model.len() >= (bytes_max / 17).min(4_900), "{} keys", model.len());
+            assert!(
+                model.len() >= (bytes_max / 17).min(4_900),
+                "{} keys",
+                model.len()
+            );
             for key in (0..6_000_u32).map(|key| key.to_string().into_bytes()) {
                 assert_eq!(get(&map, &key), model.get(&key).copied());
             }
@@ -284,14 +334,20 @@ mod tests {
     #[test]
     fn full_map_uses_at_most_17_bytes_per_key() {
         let mut map = KeyMap::new(Offset(0), 1 << 20, (1, 2));
-        let keys = (0..).take_while(|key: &i64| put(&mut map, &key.to_be_bytes(), Offset(*key))).count();
+        let keys = (0..)
+            .take_while(|key: &i64| put(&mut map, &key.to_be_bytes(), Offset(*key)))
+            .count();
         assert!(
             map.size_bytes() <= 1 << 20 && keys * 17 >= (1 << 20) - 17 * 17,
             "{keys} keys in {} bytes",
             map.size_bytes()
         );
         assert!(!put(&mut map, b"one more", Offset(1)));
-        assert!(!put(&mut KeyMap::new(Offset(0), 1 << 20, (1, 2)), b"far away", Offset(1 << 41)));
+        assert!(!put(
+            &mut KeyMap::new(Offset(0), 1 << 20, (1, 2)),
+            b"far away",
+            Offset(1 << 41)
+        ));
     }
 
     /// Forces two kinds of collision: keys whose probes start at the same index, and keys whose hashes differ only in
@@ -299,16 +355,33 @@ mod tests {
     #[test]
     fn colliding_keys_are_distinguished() {
         let mut slots = vec![Slot::default(); 64];
-        let slot = |high: u64, check: u64, offset: u64| Slot { high, low: check << 40 | offset };
-        let all: Vec<Slot> = (0..60).map(|n| slot(u64::MAX - n % 3, n / 3, n + 1)).collect();
-        assert!(all.iter().all(|one| insert_slot(&mut slots, *one)), "each key should be new");
+        let slot = |high: u64, check: u64, offset: u64| Slot {
+            high,
+            low: check << 40 | offset,
+        };
+        let all: Vec<Slot> = (0..60)
+            .map(|n| slot(u64::MAX - n % 3, n / 3, n + 1))
+            .collect();
         assert!(
-            all.iter().all(|one| !insert_slot(&mut slots, Slot { low: one.low + 100, ..*one })),
+            all.iter().all(|one| insert_slot(&mut slots, *one)),
+            "each key should be new"
+        );
+        assert!(
+            all.iter().all(|one| !insert_slot(
+                &mut slots,
+                Slot {
+                    low: one.low + 100,
+                    ..*one
+                }
+            )),
             "each key should already be present"
         );
         for one in all {
-            let found: Vec<u64> =
-                slots.iter().filter(|found| found.has_same_hash(one)).map(|found| found.low).collect();
+            let found: Vec<u64> = slots
+                .iter()
+                .filter(|found| found.has_same_hash(one))
+                .map(|found| found.low)
+                .collect();
             assert_eq!(found, [one.low + 100]);
         }
     }

@@ -27,15 +27,24 @@ impl CompactionRun<'_> {
             return Ok(None);
         }
         // A batch can grow slightly when it is compressed again or gets a delete horizon.
-        let estimate = |source: &SourceSegment| source.bytes + source.bytes / 16 + 2 * source.index_bytes;
+        let estimate =
+            |source: &SourceSegment| source.bytes + source.bytes / 16 + 2 * source.index_bytes;
         let estimated_bytes = group.iter().map(estimate).sum::<u64>() + ROUNDING_BYTES;
-        Ok(Some(if estimated_bytes <= spare_bytes { estimated_bytes } else { self.measure_output(&group)? }))
+        Ok(Some(if estimated_bytes <= spare_bytes {
+            estimated_bytes
+        } else {
+            self.measure_output(&group)?
+        }))
     }
 
     fn measure_output(&mut self, group: &[SourceSegment]) -> Result<u64, ReadError> {
-        let (transactions, interval) = (self.transactions.clone(), self.plan.config.index_interval_bytes);
+        let (transactions, interval) = (
+            self.transactions.clone(),
+            self.plan.config.index_interval_bytes,
+        );
         let blocked_batches = self.stats.blocked_batches;
-        let mut output = NewSegment::dry_run(&self.plan.dir, group[0].base, interval, self.throttle);
+        let mut output =
+            NewSegment::dry_run(&self.plan.dir, group[0].base, interval, self.throttle);
         for source in group {
             let mut batches = source.open(self.disk.as_ref(), &self.plan.dir, self.throttle)?;
             while let Some(batch) = batches.next_batch()? {

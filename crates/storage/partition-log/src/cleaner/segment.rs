@@ -46,8 +46,13 @@ impl<'a> NewSegment<'a> {
     ) -> Result<NewSegment<'a>, DiskError> {
         let path = cleaned_file_path(dir, base, "log");
         throttle.before_disk_io();
-        let file = disk.open(&path, OpenMode::Truncate).map_err(DiskError::context("create", &path))?;
-        Ok(NewSegment { file: Some(file), ..NewSegment::dry_run(dir, base, index_interval, throttle) })
+        let file = disk
+            .open(&path, OpenMode::Truncate)
+            .map_err(DiskError::context("create", &path))?;
+        Ok(NewSegment {
+            file: Some(file),
+            ..NewSegment::dry_run(dir, base, index_interval, throttle)
+        })
     }
 
     /// Creates a segment that discards its batches, and only counts their bytes.
@@ -76,18 +81,27 @@ impl<'a> NewSegment<'a> {
     /// Returns the combined size in bytes of the segment and its indexes so far.
     pub(super) fn total_bytes(&self) -> u64 {
         self.written_bytes
-            + (self.buffer.len() + self.offsets.len() + self.time_index.len() + self.aborted.len()) as u64
+            + (self.buffer.len() + self.offsets.len() + self.time_index.len() + self.aborted.len())
+                as u64
     }
 
     /// Adds a batch to the segment. `put` must append either exactly one batch or nothing to the write buffer.
     pub(super) fn add_batch(&mut self, put: impl FnOnce(&mut Vec<u8>)) -> Result<(), DiskError> {
         let from = self.buffer.len();
         put(&mut self.buffer);
-        let Some(header) = self.buffer.get(from..).and_then(|batch| BatchHeader::parse(batch).ok()) else {
+        let Some(header) = self
+            .buffer
+            .get(from..)
+            .and_then(|batch| BatchHeader::parse(batch).ok())
+        else {
             return Ok(());
         };
         self.update_indexes(&header, self.written_bytes + from as u64);
-        if self.buffer.len() >= WRITE_BUFFER_BYTES { self.flush() } else { Ok(()) }
+        if self.buffer.len() >= WRITE_BUFFER_BYTES {
+            self.flush()
+        } else {
+            Ok(())
+        }
     }
 
     /// Updates the indexes in the same way as a log append: an entry is added when more than `index.interval.bytes`
@@ -99,7 +113,11 @@ impl<'a> NewSegment<'a> {
         if self.bytes_since_index_entry > self.index_interval {
             let position = i32::try_from(position).expect("a segment should be smaller than 2 GiB");
             let relative_offset = self.relative_offset(header.last_offset());
-            OffsetEntry { relative_offset, position }.encode(&mut self.offsets);
+            OffsetEntry {
+                relative_offset,
+                position,
+            }
+            .encode(&mut self.offsets);
             self.append_time_entry();
             self.bytes_since_index_entry = 0;
         }
@@ -109,15 +127,25 @@ impl<'a> NewSegment<'a> {
     fn append_time_entry(&mut self) {
         let (timestamp, offset) = self.max_timestamp;
         let relative_offset = self.relative_offset(offset);
-        let last =
-            TimeEntry::parse_all(self.time_index.rchunks(TimeEntry::SIZE_BYTES).next().unwrap_or_default()).pop();
+        let last = TimeEntry::parse_all(
+            self.time_index
+                .rchunks(TimeEntry::SIZE_BYTES)
+                .next()
+                .unwrap_or_default(),
+        )
+        .pop();
         if timestamp.0 >= 0 && last.is_none_or(|last| last.timestamp < timestamp) {
-            TimeEntry { timestamp, relative_offset }.encode(&mut self.time_index);
+            TimeEntry {
+                timestamp,
+                relative_offset,
+            }
+            .encode(&mut self.time_index);
         }
     }
 
     fn relative_offset(&self, offset: Offset) -> i32 {
-        i32::try_from(offset.0 - self.base.0).expect("relative offsets of a merged segment should fit in 32 bits")
+        i32::try_from(offset.0 - self.base.0)
+            .expect("relative offsets of a merged segment should fit in 32 bits")
     }
 
     pub(super) fn add_aborted(&mut self, entry: TxnEntry) {
@@ -129,7 +157,8 @@ impl<'a> NewSegment<'a> {
         let len = self.buffer.len() as u64;
         if let Some(file) = &self.file {
             self.throttle.before_disk_io();
-            file.write_all_at(&[&self.buffer], self.written_bytes).map_err(DiskError::lazy_context("write", path))?;
+            file.write_all_at(&[&self.buffer], self.written_bytes)
+                .map_err(DiskError::lazy_context("write", path))?;
             self.throttle.on_written(len);
             self.throttle.maybe_throttle(len);
         }
@@ -144,18 +173,32 @@ impl<'a> NewSegment<'a> {
         self.append_time_entry();
         self.throttle.before_disk_io();
         let log = cleaned_file_path(&self.dir, self.base, "log");
-        let file = self.file.as_ref().expect("a dry run should not be finished");
+        let file = self
+            .file
+            .as_ref()
+            .expect("a dry run should not be finished");
         file.sync_data().map_err(DiskError::context("sync", &log))?;
         // Evict the new segment from the page cache so that it does not displace recent records; only consumers that
         // start from the beginning will read it. Do this only after the sync, because evicting earlier would start a
         // disk write for each buffer and delay producers.
         file.evict_from_cache(0, usize::try_from(self.written_bytes).unwrap_or(usize::MAX));
-        let files = [("index", &self.offsets), ("timeindex", &self.time_index), ("txnindex", &self.aborted)];
-        for (suffix, bytes) in files.into_iter().filter(|(suffix, bytes)| *suffix != "txnindex" || !bytes.is_empty()) {
+        let files = [
+            ("index", &self.offsets),
+            ("timeindex", &self.time_index),
+            ("txnindex", &self.aborted),
+        ];
+        for (suffix, bytes) in files
+            .into_iter()
+            .filter(|(suffix, bytes)| *suffix != "txnindex" || !bytes.is_empty())
+        {
             let path = cleaned_file_path(&self.dir, self.base, suffix);
-            let file = disk.open(&path, OpenMode::Truncate).map_err(DiskError::context("create", &path))?;
-            file.write_all_at(&[bytes], 0).map_err(DiskError::context("write", &path))?;
-            file.sync_data().map_err(DiskError::context("sync", &path))?;
+            let file = disk
+                .open(&path, OpenMode::Truncate)
+                .map_err(DiskError::context("create", &path))?;
+            file.write_all_at(&[bytes], 0)
+                .map_err(DiskError::context("write", &path))?;
+            file.sync_data()
+                .map_err(DiskError::context("sync", &path))?;
         }
         Ok((self.written_bytes, !self.aborted.is_empty()))
     }

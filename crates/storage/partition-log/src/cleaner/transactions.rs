@@ -20,12 +20,20 @@ pub(super) struct CleanerTxnState {
 impl CleanerTxnState {
     pub(super) fn new(mut aborted: Vec<TxnEntry>) -> CleanerTxnState {
         aborted.sort_by_key(|entry| entry.first_offset);
-        CleanerTxnState { upcoming_aborts: aborted.into(), ..CleanerTxnState::default() }
+        CleanerTxnState {
+            upcoming_aborts: aborted.into(),
+            ..CleanerTxnState::default()
+        }
     }
 
     fn advance_to(&mut self, to: Offset) {
-        while let Some(entry) = self.upcoming_aborts.pop_front_if(|entry| entry.first_offset <= to) {
-            self.aborted.entry(entry.producer_id).or_insert((entry, false));
+        while let Some(entry) = self
+            .upcoming_aborts
+            .pop_front_if(|entry| entry.first_offset <= to)
+        {
+            self.aborted
+                .entry(entry.producer_id)
+                .or_insert((entry, false));
         }
     }
 
@@ -47,7 +55,11 @@ impl CleanerTxnState {
     ///
     /// - Whether the marker is obsolete, because no batch of its transaction remains.
     /// - The aborted transaction index entry to retain, if the transaction was aborted and some of its batches remain.
-    pub(super) fn on_marker(&mut self, header: &BatchHeader, commits: bool) -> (bool, Option<TxnEntry>) {
+    pub(super) fn on_marker(
+        &mut self,
+        header: &BatchHeader,
+        commits: bool,
+    ) -> (bool, Option<TxnEntry>) {
         self.advance_to(header.last_offset());
         if commits {
             return (!self.committed.remove(&header.producer_id), None);

@@ -1,4 +1,6 @@
-use super::{CleanShutdownMarker, LogDir, MetaProperties, PartitionDir, is_empty_dir, parse_partition_dir};
+use super::{
+    CleanShutdownMarker, LogDir, MetaProperties, PartitionDir, is_empty_dir, parse_partition_dir,
+};
 use crate::{Disk, FaultyMemDisk, OpenMode};
 use std::path::Path;
 use std::sync::Arc;
@@ -7,7 +9,11 @@ use types::{TopicPartition, Uuid};
 fn formatted_disk() -> (Arc<dyn Disk>, MetaProperties) {
     let disk: Arc<dyn Disk> = Arc::new(FaultyMemDisk::new(1));
     disk.create_dir(Path::new("/d")).unwrap();
-    let meta = MetaProperties { cluster_id: "c".into(), node_id: 1, directory_id: Some(Uuid(1 << 90)) };
+    let meta = MetaProperties {
+        cluster_id: "c".into(),
+        node_id: 1,
+        directory_id: Some(Uuid(1 << 90)),
+    };
     meta.store(disk.as_ref(), Path::new("/d")).unwrap();
     (disk, meta)
 }
@@ -15,8 +21,14 @@ fn formatted_disk() -> (Arc<dyn Disk>, MetaProperties) {
 #[test]
 fn meta_properties_round_trip() {
     let (disk, meta) = formatted_disk();
-    assert_eq!(MetaProperties::load(disk.as_ref(), Path::new("/d")).unwrap(), Some(meta));
-    assert_eq!(MetaProperties::load(disk.as_ref(), Path::new("/other")).unwrap(), None);
+    assert_eq!(
+        MetaProperties::load(disk.as_ref(), Path::new("/d")).unwrap(),
+        Some(meta)
+    );
+    assert_eq!(
+        MetaProperties::load(disk.as_ref(), Path::new("/other")).unwrap(),
+        None
+    );
     assert!(MetaProperties::parse("version=0\nbroker.id=1\n").is_err());
     assert!(MetaProperties::parse("version=1\ncluster.id=x\n").is_err());
 }
@@ -26,28 +38,56 @@ fn clean_shutdown_marker_persists_until_log_dir_is_marked_in_use() {
     let (disk, _) = formatted_disk();
     let (dir, state) = LogDir::open(Arc::clone(&disk), Path::new("/d")).unwrap();
     assert_eq!(state.clean_shutdown, None);
-    assert!(LogDir::open(Arc::clone(&disk), Path::new("/d")).is_err(), "the directory should be locked");
-    dir.mark_clean_shutdown(CleanShutdownMarker { broker_epoch: 42 }).unwrap();
+    assert!(
+        LogDir::open(Arc::clone(&disk), Path::new("/d")).is_err(),
+        "the directory should be locked"
+    );
+    dir.mark_clean_shutdown(CleanShutdownMarker { broker_epoch: 42 })
+        .unwrap();
     drop(dir);
     let (dir, state) = LogDir::open(Arc::clone(&disk), Path::new("/d")).unwrap();
-    assert_eq!(state.clean_shutdown, Some(CleanShutdownMarker { broker_epoch: 42 }));
+    assert_eq!(
+        state.clean_shutdown,
+        Some(CleanShutdownMarker { broker_epoch: 42 })
+    );
     dir.mark_in_use().unwrap();
     drop(dir);
-    assert_eq!(LogDir::open(Arc::clone(&disk), Path::new("/d")).unwrap().1.clean_shutdown, None);
+    assert_eq!(
+        LogDir::open(Arc::clone(&disk), Path::new("/d"))
+            .unwrap()
+            .1
+            .clean_shutdown,
+        None
+    );
     let (opened, _) = LogDir::open(Arc::clone(&disk), Path::new("/d")).unwrap();
     opened.release_lock();
-    assert!(LogDir::open(disk, Path::new("/d")).is_ok(), "the lock should have been released");
+    assert!(
+        LogDir::open(disk, Path::new("/d")).is_ok(),
+        "the lock should have been released"
+    );
 }
 
 #[test]
 fn partition_directory_names_match_kafka() {
     let tp = TopicPartition::new("a-b.c", 12);
-    assert_eq!(parse_partition_dir("a-b.c-12"), Some(PartitionDir::Live(tp.clone())));
+    assert_eq!(
+        parse_partition_dir("a-b.c-12"),
+        Some(PartitionDir::Live(tp.clone()))
+    );
     let id = "0123456789abcdef0123456789abcdef";
-    assert_eq!(parse_partition_dir(&format!("a-b.c-12.{id}-delete")), Some(PartitionDir::Deleted(tp.clone())));
-    assert_eq!(parse_partition_dir(&format!("a-b.c-12.{id}-future")), Some(PartitionDir::Future(tp)));
+    assert_eq!(
+        parse_partition_dir(&format!("a-b.c-12.{id}-delete")),
+        Some(PartitionDir::Deleted(tp.clone()))
+    );
+    assert_eq!(
+        parse_partition_dir(&format!("a-b.c-12.{id}-future")),
+        Some(PartitionDir::Future(tp))
+    );
     for name in ["lost+found", "a", "-1", "a-", "a-x", "a--1"] {
-        assert!(!matches!(parse_partition_dir(name), Some(PartitionDir::Live(tp)) if tp.topic.is_empty()), "{name}");
+        assert!(
+            !matches!(parse_partition_dir(name), Some(PartitionDir::Live(tp)) if tp.topic.is_empty()),
+            "{name}"
+        );
     }
     assert_eq!(parse_partition_dir("lost+found"), None);
 }
@@ -57,9 +97,14 @@ fn directory_renamed_with_delete_suffix_is_parsed_as_deleted_partition() {
     let (disk, _) = formatted_disk();
     let (dir, _) = LogDir::open(Arc::clone(&disk), Path::new("/d")).unwrap();
     disk.create_dir(Path::new("/d/t-0")).unwrap();
-    let renamed = dir.rename_with_suffix(&TopicPartition::new("t", 0), Uuid(7), "delete").unwrap();
+    let renamed = dir
+        .rename_with_suffix(&TopicPartition::new("t", 0), Uuid(7), "delete")
+        .unwrap();
     let name = renamed.file_name().unwrap().to_str().unwrap();
-    assert_eq!(parse_partition_dir(name), Some(PartitionDir::Deleted(TopicPartition::new("t", 0))));
+    assert_eq!(
+        parse_partition_dir(name),
+        Some(PartitionDir::Deleted(TopicPartition::new("t", 0)))
+    );
 }
 
 #[test]
@@ -67,15 +112,23 @@ fn unsynced_data_is_synced_on_open_after_unclean_shutdown() {
     for is_clean in [false, true] {
         let disk = FaultyMemDisk::new(1);
         disk.create_dir(Path::new("/d/t-0")).unwrap();
-        let meta = MetaProperties { cluster_id: "c".into(), node_id: 1, directory_id: Some(Uuid(1 << 90)) };
+        let meta = MetaProperties {
+            cluster_id: "c".into(),
+            node_id: 1,
+            directory_id: Some(Uuid(1 << 90)),
+        };
         meta.store(&disk, Path::new("/d")).unwrap();
         let (dir, _) = LogDir::open(Arc::new(disk.clone()), Path::new("/d")).unwrap();
         if is_clean {
-            dir.mark_clean_shutdown(CleanShutdownMarker { broker_epoch: 1 }).unwrap();
+            dir.mark_clean_shutdown(CleanShutdownMarker { broker_epoch: 1 })
+                .unwrap();
         }
         drop(dir);
         let segment = Path::new("/d/t-0/00000000000000000000.log");
-        disk.open(segment, OpenMode::Write).unwrap().write_all_at(&[b"seen"], 0).unwrap();
+        disk.open(segment, OpenMode::Write)
+            .unwrap()
+            .write_all_at(&[b"seen"], 0)
+            .unwrap();
         drop(LogDir::open(Arc::new(disk.clone()), Path::new("/d")).unwrap());
         let after = disk.crash().read(segment).unwrap();
         // Opening the directory syncs it only after an unclean shutdown, so the unsynced data survives the crash only
@@ -89,10 +142,17 @@ fn unsynced_data_is_synced_on_open_after_unclean_shutdown() {
 fn directory_with_only_lost_and_found_counts_as_empty() {
     let disk = FaultyMemDisk::new(1);
     let volume = Path::new("/volume");
-    assert!(is_empty_dir(&disk, volume).unwrap(), "a missing directory should count as empty");
+    assert!(
+        is_empty_dir(&disk, volume).unwrap(),
+        "a missing directory should count as empty"
+    );
     disk.create_dir(&volume.join("lost+found")).unwrap();
     assert!(is_empty_dir(&disk, volume).unwrap());
-    let meta = MetaProperties { cluster_id: "c".into(), node_id: 1, directory_id: Some(Uuid(1 << 90)) };
+    let meta = MetaProperties {
+        cluster_id: "c".into(),
+        node_id: 1,
+        directory_id: Some(Uuid(1 << 90)),
+    };
     meta.store(&disk, volume).unwrap();
     assert!(!is_empty_dir(&disk, volume).unwrap());
     let (_, state) = LogDir::open(Arc::new(disk.clone()), volume).unwrap();

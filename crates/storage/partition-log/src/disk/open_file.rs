@@ -34,8 +34,15 @@ impl OpenFile {
     /// Wraps an open file for sharing.
     #[must_use]
     pub fn new(file: Arc<dyn DiskFile>) -> Arc<OpenFile> {
-        let slot = FileState { file: Some(file), reader_count: 0, is_closing: false };
-        Arc::new(OpenFile { state: Mutex::new(slot), was_accessed: AtomicBool::new(true) })
+        let slot = FileState {
+            file: Some(file),
+            reader_count: 0,
+            is_closing: false,
+        };
+        Arc::new(OpenFile {
+            state: Mutex::new(slot),
+            was_accessed: AtomicBool::new(true),
+        })
     }
 
     /// Returns the file if it is open. Hold the returned handle for only one system call, because it keeps the
@@ -56,14 +63,20 @@ impl OpenFile {
         slot.reader_count += 1;
         drop(slot);
         self.was_accessed.store(true, Ordering::Relaxed);
-        Some(SegmentReader { file: Arc::clone(self) })
+        Some(SegmentReader {
+            file: Arc::clone(self),
+        })
     }
 
     /// Closes the file now, or when its last reader is dropped.
     pub fn close(&self) {
         let mut slot = self.lock_state();
         slot.is_closing = true;
-        let closed = if slot.reader_count == 0 { slot.file.take() } else { None };
+        let closed = if slot.reader_count == 0 {
+            slot.file.take()
+        } else {
+            None
+        };
         drop(slot);
         drop(closed);
     }
@@ -124,15 +137,24 @@ impl SegmentReader {
     ///
     /// Returns any I/O error, or `NotFound` if the segment was removed.
     pub fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
-        let removed = || io::Error::new(io::ErrorKind::NotFound, "the segment was deleted while it was being read");
-        self.file_if_open().ok_or_else(removed)?.read_at(buf, position)
+        let removed = || {
+            io::Error::new(
+                io::ErrorKind::NotFound,
+                "the segment was deleted while it was being read",
+            )
+        };
+        self.file_if_open()
+            .ok_or_else(removed)?
+            .read_at(buf, position)
     }
 }
 
 impl Clone for SegmentReader {
     fn clone(&self) -> Self {
         self.file.lock_state().reader_count += 1;
-        SegmentReader { file: Arc::clone(&self.file) }
+        SegmentReader {
+            file: Arc::clone(&self.file),
+        }
     }
 }
 
@@ -140,7 +162,11 @@ impl Drop for SegmentReader {
     fn drop(&mut self) {
         let mut slot = self.file.lock_state();
         slot.reader_count -= 1;
-        let closed = if slot.reader_count == 0 && slot.is_closing { slot.file.take() } else { None };
+        let closed = if slot.reader_count == 0 && slot.is_closing {
+            slot.file.take()
+        } else {
+            None
+        };
         drop(slot);
         drop(closed);
     }
@@ -171,7 +197,10 @@ mod tests {
         file.close();
         drop(reader);
         let mut bytes = [0; 4];
-        assert_eq!((another.read_at(&mut bytes, 0).unwrap(), &bytes), (4, b"0123"));
+        assert_eq!(
+            (another.read_at(&mut bytes, 0).unwrap(), &bytes),
+            (4, b"0123")
+        );
         assert!(file.is_read() && descriptor.upgrade().is_some());
         drop(another);
         assert!(file.is_closed() && descriptor.upgrade().is_none());
@@ -184,7 +213,10 @@ mod tests {
         let reader = file.new_reader().unwrap();
         file.force_close();
         assert!(descriptor.upgrade().is_none());
-        assert_eq!(reader.read_at(&mut [0; 4], 0).unwrap_err().kind(), std::io::ErrorKind::NotFound);
+        assert_eq!(
+            reader.read_at(&mut [0; 4], 0).unwrap_err().kind(),
+            std::io::ErrorKind::NotFound
+        );
         assert!(!file.is_read());
     }
 }

@@ -44,7 +44,10 @@ const SEGMENTS_OPEN_MIN: u64 = 16;
 #[must_use]
 pub fn segments_open_max() -> usize {
     let limit = rustix::process::getrlimit(Resource::Nofile);
-    let granted = Rlimit { current: limit.maximum, maximum: limit.maximum };
+    let granted = Rlimit {
+        current: limit.maximum,
+        maximum: limit.maximum,
+    };
     // If raising the limit fails, keep the current one.
     let current = match rustix::process::setrlimit(Resource::Nofile, granted) {
         Ok(()) => limit.maximum,
@@ -67,19 +70,28 @@ impl RealDisk {
     /// Creates a disk that tracks no directories for write errors yet.
     #[must_use]
     pub const fn new() -> Self {
-        Self { sync_fd_by_dir: Mutex::new(BTreeMap::new()), skips_syncs: false }
+        Self {
+            sync_fd_by_dir: Mutex::new(BTreeMap::new()),
+            skips_syncs: false,
+        }
     }
 
     /// Creates a disk whose syncs do nothing, for data that is deleted when the process that owns it exits. Such data
     /// survives a killed process, but not a power loss.
     #[must_use]
     pub const fn without_syncs() -> Self {
-        Self { sync_fd_by_dir: Mutex::new(BTreeMap::new()), skips_syncs: true }
+        Self {
+            sync_fd_by_dir: Mutex::new(BTreeMap::new()),
+            skips_syncs: true,
+        }
     }
 
     fn fd_for_sync(&self, path: &Path) -> io::Result<Arc<File>> {
         // Ignore poisoning: the map is always consistent.
-        let watched = self.sync_fd_by_dir.lock().unwrap_or_else(PoisonError::into_inner);
+        let watched = self
+            .sync_fd_by_dir
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         match watched.get(path) {
             Some(file) => Ok(Arc::clone(file)),
             None => Ok(Arc::new(File::open(path)?)),
@@ -119,7 +131,11 @@ impl DiskFile for RealFile {
         let total: usize = bufs.iter().map(|buf| buf.len()).sum();
         let mut done = 0;
         while done < total {
-            let (iovecs, count) = io_slices(bufs, done, next_write_len(position + done as u64, total - done));
+            let (iovecs, count) = io_slices(
+                bufs,
+                done,
+                next_write_len(position + done as u64, total - done),
+            );
             match rustix::io::pwritev(&self.file, &iovecs[..count], position + done as u64) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(n) => done += n,
@@ -132,7 +148,11 @@ impl DiskFile for RealFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        if self.skips_syncs { Ok(()) } else { self.file.sync_data() }
+        if self.skips_syncs {
+            Ok(())
+        } else {
+            self.file.sync_data()
+        }
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
@@ -144,7 +164,8 @@ impl DiskFile for RealFile {
     }
 
     fn drop_cache(&self) -> io::Result<()> {
-        rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed).map_err(io::Error::from)
+        rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed)
+            .map_err(io::Error::from)
     }
 
     /// Checks whether the range is in the page cache, using `cachestat` if available. `cachestat` also counts pages
@@ -168,7 +189,9 @@ impl DiskFile for RealFile {
         let nowhere = OpenOptions::new().write(true).open("/dev/null")?;
         let (mut at, mut left) = (position, len);
         while left > 0 {
-            match rustix::io::retry_on_intr(|| rustix::fs::sendfile(&nowhere, &self.file, Some(&mut at), left))? {
+            match rustix::io::retry_on_intr(|| {
+                rustix::fs::sendfile(&nowhere, &self.file, Some(&mut at), left)
+            })? {
                 0 => break,
                 sent => left -= sent,
             }
@@ -191,7 +214,9 @@ impl DiskFile for RealFile {
         let before = position % MAX_FOLIO_BYTES;
         let len = NonZeroU64::new(before + len as u64);
         // Ignore errors, because `fadvise` is only a hint. The kernel eventually evicts any pages that stay cached.
-        let _advice = len.map(|len| rustix::fs::fadvise(&self.file, position - before, Some(len), Advice::DontNeed));
+        let _advice = len.map(|len| {
+            rustix::fs::fadvise(&self.file, position - before, Some(len), Advice::DontNeed)
+        });
     }
 
     fn fd(&self) -> Option<BorrowedFd<'_>> {
@@ -206,7 +231,11 @@ fn next_write_len(position: u64, left: usize) -> usize {
     let into = usize::try_from(position % WRITE_SLICE_BYTES as u64)
         .expect("the remainder should be less than WRITE_SLICE_BYTES");
     let len = (into + WRITE_SLICE_BYTES / 2).next_multiple_of(WRITE_SLICE_BYTES) - into;
-    if left < len.max(WRITE_SLICE_BYTES) + WRITE_SLICE_BYTES / 2 { left } else { len }
+    if left < len.max(WRITE_SLICE_BYTES) + WRITE_SLICE_BYTES / 2 {
+        left
+    } else {
+        len
+    }
 }
 
 impl RealFile {
@@ -240,7 +269,10 @@ impl Disk for RealDisk {
             }
         }
         let file = emergency_space::retry_if_full(path, || options.open(path))?;
-        Ok(Arc::new(RealFile { file, skips_syncs: self.skips_syncs }))
+        Ok(Arc::new(RealFile {
+            file,
+            skips_syncs: self.skips_syncs,
+        }))
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
@@ -252,9 +284,15 @@ impl Disk for RealDisk {
         for entry in std::fs::read_dir(path)? {
             let entry = entry?;
             // Kafka's file names are ASCII, so skip names that are not valid UTF-8.
-            let Ok(name) = entry.file_name().into_string() else { continue };
+            let Ok(name) = entry.file_name().into_string() else {
+                continue;
+            };
             match entry.metadata() {
-                Ok(meta) => entries.push(DirEntry { name, is_dir: meta.is_dir(), len: meta.len() }),
+                Ok(meta) => entries.push(DirEntry {
+                    name,
+                    is_dir: meta.is_dir(),
+                    len: meta.len(),
+                }),
                 // The entry was removed after the directory was read.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => return Err(error),
@@ -287,8 +325,12 @@ impl Disk for RealDisk {
 
     fn modified_time(&self, path: &Path) -> io::Result<Timestamp> {
         let modified = std::fs::metadata(path)?.modified()?;
-        let since = modified.duration_since(SystemTime::UNIX_EPOCH).map_err(io::Error::other)?;
-        Ok(Timestamp(i64::try_from(since.as_millis()).unwrap_or(i64::MAX)))
+        let since = modified
+            .duration_since(SystemTime::UNIX_EPOCH)
+            .map_err(io::Error::other)?;
+        Ok(Timestamp(
+            i64::try_from(since.as_millis()).unwrap_or(i64::MAX),
+        ))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -304,16 +346,27 @@ impl Disk for RealDisk {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        if self.skips_syncs { Ok(()) } else { File::open(path)?.sync_all() }
+        if self.skips_syncs {
+            Ok(())
+        } else {
+            File::open(path)?.sync_all()
+        }
     }
 
     fn sync_filesystem(&self, path: &Path) -> io::Result<()> {
-        if self.skips_syncs { Ok(()) } else { Ok(rustix::fs::syncfs(self.fd_for_sync(path)?)?) }
+        if self.skips_syncs {
+            Ok(())
+        } else {
+            Ok(rustix::fs::syncfs(self.fd_for_sync(path)?)?)
+        }
     }
 
     fn track_write_errors(&self, path: &Path) -> io::Result<()> {
         let file = Arc::new(File::open(path)?);
-        self.sync_fd_by_dir.lock().unwrap_or_else(PoisonError::into_inner).insert(path.to_owned(), file);
+        self.sync_fd_by_dir
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(path.to_owned(), file);
         Ok(())
     }
 
@@ -330,7 +383,12 @@ impl Disk for RealDisk {
     }
 
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn DiskLock>>> {
-        let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
+        let file = OpenOptions::new()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(path)?;
         match rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => Ok(Some(Box::new(RealLock { _file: file }))),
             Err(rustix::io::Errno::WOULDBLOCK) => Ok(None),

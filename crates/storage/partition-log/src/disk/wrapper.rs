@@ -5,7 +5,9 @@
 //! cannot bypass its overrides. For example, opening a segment, reading a whole file and replacing a file all use the
 //! wrapper's `open`.
 
-use super::{DirEntry, Disk, DiskFile, DiskLock, DiskSpace, OpenMode, SegmentReader, new_segment_reader};
+use super::{
+    DirEntry, Disk, DiskFile, DiskLock, DiskSpace, OpenMode, SegmentReader, new_segment_reader,
+};
 use std::fmt::Debug;
 use std::io;
 use std::os::fd::BorrowedFd;
@@ -142,7 +144,10 @@ impl<T: DiskWrapper> Disk for T {
 }
 
 /// A [`DiskFile`] that wraps another. See that trait for each method's behavior and errors.
-#[expect(clippy::len_without_is_empty, reason = "DiskFile derives is_empty from len")]
+#[expect(
+    clippy::len_without_is_empty,
+    reason = "DiskFile derives is_empty from len"
+)]
 pub trait DiskFileWrapper: Send + Sync + Debug {
     /// Returns the wrapped file.
     fn inner_file(&self) -> &dyn DiskFile;

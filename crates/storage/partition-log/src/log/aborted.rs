@@ -12,12 +12,30 @@ impl Log {
     /// # Errors
     ///
     /// Fails on a disk error.
-    pub fn aborted_transactions(&mut self, from: Offset, upper: Offset) -> Result<Vec<TxnEntry>, DiskError> {
-        let first = self.segments.partition_point(|segment| segment.base <= from).saturating_sub(1);
+    pub fn aborted_transactions(
+        &mut self,
+        from: Offset,
+        upper: Offset,
+    ) -> Result<Vec<TxnEntry>, DiskError> {
+        let first = self
+            .segments
+            .partition_point(|segment| segment.base <= from)
+            .saturating_sub(1);
         let mut found = Vec::new();
-        for segment in self.segments[first..].iter().filter(|segment| segment.has_aborted) {
-            let file = self.partition_dir.segment_file_path(segment.base, "txnindex");
-            let Some(bytes) = self.disk.read(&file).map_err(DiskError::context("read", &file))? else { continue };
+        for segment in self.segments[first..]
+            .iter()
+            .filter(|segment| segment.has_aborted)
+        {
+            let file = self
+                .partition_dir
+                .segment_file_path(segment.base, "txnindex");
+            let Some(bytes) = self
+                .disk
+                .read(&file)
+                .map_err(DiskError::context("read", &file))?
+            else {
+                continue;
+            };
             for entry in TxnEntry::parse_all(&bytes) {
                 if entry.last_offset >= from && entry.first_offset < upper {
                     found.push(entry);
@@ -32,12 +50,20 @@ impl Log {
 
     /// Appends an aborted transaction to the index of segment `at`, which contains its marker.
     pub(super) fn append_aborted(&mut self, at: usize, entry: TxnEntry) -> Result<(), DiskError> {
-        let file_path = self.partition_dir.segment_file_path(self.segments[at].base, "txnindex");
-        let file = self.disk.open(&file_path, OpenMode::Write).map_err(DiskError::context("open", &file_path))?;
-        let end = file.len().map_err(DiskError::context("measure", &file_path))?;
+        let file_path = self
+            .partition_dir
+            .segment_file_path(self.segments[at].base, "txnindex");
+        let file = self
+            .disk
+            .open(&file_path, OpenMode::Write)
+            .map_err(DiskError::context("open", &file_path))?;
+        let end = file
+            .len()
+            .map_err(DiskError::context("measure", &file_path))?;
         let mut bytes = Vec::with_capacity(TxnEntry::SIZE);
         entry.encode(&mut bytes);
-        file.write_all_at(&[&bytes], end).map_err(DiskError::context("append to", &file_path))?;
+        file.write_all_at(&[&bytes], end)
+            .map_err(DiskError::context("append to", &file_path))?;
         self.segments[at].has_aborted = true;
         self.schedule_sync(self.segments[at].base, "txnindex");
         Ok(())
@@ -49,8 +75,14 @@ impl Log {
         if !self.segments[at].has_aborted {
             return Ok(());
         }
-        let file_path = self.partition_dir.segment_file_path(self.segments[at].base, "txnindex");
-        let Some(bytes) = self.disk.read(&file_path).map_err(DiskError::context("read", &file_path))? else {
+        let file_path = self
+            .partition_dir
+            .segment_file_path(self.segments[at].base, "txnindex");
+        let Some(bytes) = self
+            .disk
+            .read(&file_path)
+            .map_err(DiskError::context("read", &file_path))?
+        else {
             return Ok(());
         };
         let mut last = self.segments[at].base;
@@ -58,11 +90,16 @@ impl Log {
             let before = std::mem::replace(&mut last, entry.last_offset);
             (before..end).contains(&entry.last_offset) && entry.first_offset < entry.last_offset
         };
-        let retained_len = TxnEntry::parse_all(&bytes).take_while(is_retained).count() * TxnEntry::SIZE;
+        let retained_len =
+            TxnEntry::parse_all(&bytes).take_while(is_retained).count() * TxnEntry::SIZE;
         self.segments[at].has_aborted = retained_len > 0;
         if retained_len < bytes.len() {
-            let file = self.disk.open(&file_path, OpenMode::Write).map_err(DiskError::context("open", &file_path))?;
-            file.set_len(retained_len as u64).map_err(DiskError::context("cut", &file_path))?;
+            let file = self
+                .disk
+                .open(&file_path, OpenMode::Write)
+                .map_err(DiskError::context("open", &file_path))?;
+            file.set_len(retained_len as u64)
+                .map_err(DiskError::context("cut", &file_path))?;
             self.schedule_sync(self.segments[at].base, "txnindex");
         }
         Ok(())

@@ -6,7 +6,8 @@
 
 use super::{Log, SWAP_SUFFIX};
 use crate::cleaner::{
-    CLEANED_SUFFIX, CleanedSegment, CleaningPlan, LastProducerWrite, SEGMENT_FILE_SUFFIXES, SourceSegment,
+    CLEANED_SUFFIX, CleanedSegment, CleaningPlan, LastProducerWrite, SEGMENT_FILE_SUFFIXES,
+    SourceSegment,
 };
 use crate::deletion::{DelayedDeletion, ReleasedFiles};
 use crate::error::{DiskError, ReadError};
@@ -34,7 +35,8 @@ impl CleanableStats {
     #[must_use]
     pub fn dirty_ratio_ppm(&self) -> u64 {
         let all = self.dirty_bytes.saturating_add(self.clean_bytes).max(1);
-        u64::try_from(u128::from(self.dirty_bytes) * 1_000_000 / u128::from(all)).unwrap_or(u64::MAX)
+        u64::try_from(u128::from(self.dirty_bytes) * 1_000_000 / u128::from(all))
+            .unwrap_or(u64::MAX)
     }
 }
 
@@ -57,9 +59,16 @@ impl Log {
     /// Returns how many segments, counting from the oldest, can be compacted. Counting stops at the active segment, at
     /// a segment that extends past offset `bound`, or at a segment with dirty records newer than
     /// `min.compaction.lag.ms`.
-    fn cleanable_segment_count(&mut self, now: Timestamp, bound: Offset) -> Result<usize, ReadError> {
+    fn cleanable_segment_count(
+        &mut self,
+        now: Timestamp,
+        bound: Offset,
+    ) -> Result<usize, ReadError> {
         let (disk, dir) = (Arc::clone(&self.disk), self.partition_dir.clone());
-        let (dirty_from, lag_ms) = (self.effective_first_dirty_offset(), self.config.min_compaction_lag_ms);
+        let (dirty_from, lag_ms) = (
+            self.effective_first_dirty_offset(),
+            self.config.min_compaction_lag_ms,
+        );
         for at in 0..self.segments.len() - 1 {
             let end = self.segments[at + 1].base;
             let is_new = lag_ms > 0 && end > dirty_from && {
@@ -79,12 +88,23 @@ impl Log {
     /// # Errors
     ///
     /// Fails on a disk error or corrupt data.
-    pub fn cleanable_stats(&mut self, now: Timestamp, bound: Offset) -> Result<Option<CleanableStats>, ReadError> {
+    pub fn cleanable_stats(
+        &mut self,
+        now: Timestamp,
+        bound: Offset,
+    ) -> Result<Option<CleanableStats>, ReadError> {
         if !self.config.is_compacted || self.offline.is_some() {
             return Ok(None);
         }
-        let (count, dirty_from) = (self.cleanable_segment_count(now, bound)?, self.effective_first_dirty_offset());
-        let mut stats = CleanableStats { dirty_bytes: 0, clean_bytes: 0, is_overdue: false };
+        let (count, dirty_from) = (
+            self.cleanable_segment_count(now, bound)?,
+            self.effective_first_dirty_offset(),
+        );
+        let mut stats = CleanableStats {
+            dirty_bytes: 0,
+            clean_bytes: 0,
+            is_overdue: false,
+        };
         let (disk, dir) = (Arc::clone(&self.disk), self.partition_dir.clone());
         for at in 0..count {
             if self.segments[at + 1].base <= dirty_from {
@@ -93,10 +113,12 @@ impl Log {
             }
             stats.dirty_bytes += self.segments[at].size;
             let first = self.segments[at].first_timestamp(disk.as_ref(), &dir)?;
-            stats.is_overdue |=
-                first.is_some_and(|first| first.0 >= 0 && now.millis_since(first) > self.config.max_compaction_lag_ms);
+            stats.is_overdue |= first.is_some_and(|first| {
+                first.0 >= 0 && now.millis_since(first) > self.config.max_compaction_lag_ms
+            });
         }
-        let is_due = stats.is_overdue || stats.dirty_ratio_ppm() > self.config.min_cleanable_ratio_ppm;
+        let is_due =
+            stats.is_overdue || stats.dirty_ratio_ppm() > self.config.min_cleanable_ratio_ppm;
         Ok(Some(stats).filter(|stats| stats.dirty_bytes > 0 && is_due))
     }
 
@@ -112,21 +134,50 @@ impl Log {
         bound: Offset,
         removal_bound: Offset,
     ) -> Result<Option<CleaningPlan>, ReadError> {
-        let (count, first_dirty_offset) =
-            (self.cleanable_segment_count(now, bound)?, self.effective_first_dirty_offset());
+        let (count, first_dirty_offset) = (
+            self.cleanable_segment_count(now, bound)?,
+            self.effective_first_dirty_offset(),
+        );
         let source = |at: usize| {
             let segment = &self.segments[at];
-            let index_bytes = segment.offsets.size_bytes().max(segment.time_index.size_bytes());
-            SourceSegment { base: segment.base, end: self.segments[at + 1].base, bytes: segment.size, index_bytes }
+            let index_bytes = segment
+                .offsets
+                .size_bytes()
+                .max(segment.time_index.size_bytes());
+            SourceSegment {
+                base: segment.base,
+                end: self.segments[at + 1].base,
+                bytes: segment.size,
+                index_bytes,
+            }
         };
         let source_segments: Vec<SourceSegment> = (0..count).map(source).collect();
-        let Some(last) = source_segments.last().filter(|last| last.end > first_dirty_offset) else { return Ok(None) };
+        let Some(last) = source_segments
+            .last()
+            .filter(|last| last.end > first_dirty_offset)
+        else {
+            return Ok(None);
+        };
         let end = last.end;
-        let trusts_all = self.config.disabled_checks.skip_aborted_record_check.is_active();
-        let aborted = if trusts_all { Vec::new() } else { self.aborted_transactions(self.segments[0].base, end)? };
+        let trusts_all = self
+            .config
+            .disabled_checks
+            .skip_aborted_record_check
+            .is_active();
+        let aborted = if trusts_all {
+            Vec::new()
+        } else {
+            self.aborted_transactions(self.segments[0].base, end)?
+        };
         let producers = self.producers.iter().map(|(id, entry)| {
             let records_end = entry.batches.back().map(|batch| batch.last_offset);
-            (id, LastProducerWrite { epoch: entry.epoch, records_end })
+            (
+                id,
+                LastProducerWrite {
+                    epoch: entry.epoch,
+                    records_end,
+                },
+            )
         });
         let dedup_windows = self.producers.iter().flat_map(|(_, entry)| &entry.batches);
         Ok(Some(CleaningPlan {
@@ -148,7 +199,8 @@ impl Log {
     #[must_use]
     pub fn is_plan_stale(&self, plan: &CleaningPlan) -> bool {
         let first = self.segments.first().map(|segment| segment.base);
-        self.was_truncated_since(plan) || first != plan.source_segments.first().map(|source| source.base)
+        self.was_truncated_since(plan)
+            || first != plan.source_segments.first().map(|source| source.base)
     }
 
     /// Returns whether the log has been truncated or replaced since a compaction plan was made.
@@ -186,9 +238,16 @@ impl Log {
         new: CleanedSegment,
         removal_bound: Offset,
     ) -> Result<Option<DelayedDeletion>, DiskError> {
-        let from = self.segments.partition_point(|segment| segment.base < new.base);
-        let to = self.segments.partition_point(|segment| segment.base < new.end);
-        let expected = plan.source_segments.iter().filter(|source| (new.base..new.end).contains(&source.base));
+        let from = self
+            .segments
+            .partition_point(|segment| segment.base < new.base);
+        let to = self
+            .segments
+            .partition_point(|segment| segment.base < new.end);
+        let expected = plan
+            .source_segments
+            .iter()
+            .filter(|source| (new.base..new.end).contains(&source.base));
         let found = self.segments[from..to].iter().map(|segment| segment.base);
         // Check that the source segments are unchanged. Since the plan was made, retention may have deleted the oldest
         // of them, or a follower truncation may have removed the newest.
@@ -200,23 +259,28 @@ impl Log {
             return self.discard_cleaned(new).map(|()| None);
         }
         self.raise_tombstone_removal_offset(new.removal_end)?;
-        self.change_suffixes(new.base, &SEGMENT_FILE_SUFFIXES, CLEANED_SUFFIX, SWAP_SUFFIX)?;
+        self.change_suffixes(
+            new.base,
+            &SEGMENT_FILE_SUFFIXES,
+            CLEANED_SUFFIX,
+            SWAP_SUFFIX,
+        )?;
         self.sync_names()?;
         let mut old: Vec<Segment> = self.segments.drain(from..to).collect();
         let files = ReleasedFiles(old.iter_mut().filter_map(Segment::take_file).collect());
         let mut paths: Vec<PathBuf> = Vec::new();
         for segment in &old {
             for suffix in SEGMENT_FILE_SUFFIXES {
-                paths.extend(
-                    self.rename_with_deleted_suffix(self.partition_dir.segment_file_path(segment.base, suffix))?,
-                );
+                paths.extend(self.rename_with_deleted_suffix(
+                    self.partition_dir.segment_file_path(segment.base, suffix),
+                )?);
             }
             // Delete the producer snapshot of every replaced segment except the first. The new segment has the same
             // base offset as the first and reuses its snapshot.
             if segment.base > new.base {
-                paths.extend(
-                    self.rename_with_deleted_suffix(self.partition_dir.segment_file_path(segment.base, SNAPSHOT))?,
-                );
+                paths.extend(self.rename_with_deleted_suffix(
+                    self.partition_dir.segment_file_path(segment.base, SNAPSHOT),
+                )?);
             }
         }
         if old.len() > 1 {
@@ -236,13 +300,18 @@ impl Log {
         let exists = |base: Offset, suffix: &str| {
             !(new.base..new.end).contains(&base) || (suffix == SNAPSHOT && base == new.base)
         };
-        self.unsynced_files.retain(|(base, suffix)| exists(*base, suffix));
+        self.unsynced_files
+            .retain(|(base, suffix)| exists(*base, suffix));
         let segment = self.load_cleaned_segment(new)?;
         self.segments.insert(from, segment);
         self.max_timestamp_scan = None;
         self.dir_entries_dirty = true;
         self.set_unflushed(true);
-        Ok(Some(DelayedDeletion::for_files(paths, files, self.config.file_delete_delay_ms)))
+        Ok(Some(DelayedDeletion::for_files(
+            paths,
+            files,
+            self.config.file_delete_delay_ms,
+        )))
     }
 
     fn discard_cleaned(&self, new: CleanedSegment) -> Result<(), DiskError> {
@@ -254,10 +323,23 @@ impl Log {
 
     /// Renames a segment's files from one temporary suffix to another. Ignores missing files, since not every segment
     /// has a transaction index.
-    fn change_suffixes(&self, base: Offset, suffixes: &[&str], from: &str, to: &str) -> Result<(), DiskError> {
+    fn change_suffixes(
+        &self,
+        base: Offset,
+        suffixes: &[&str],
+        from: &str,
+        to: &str,
+    ) -> Result<(), DiskError> {
         for suffix in suffixes {
-            let from = self.partition_dir.segment_file_path(base, &with_temp_suffix(suffix, from));
-            match self.disk.rename(&from, &self.partition_dir.segment_file_path(base, &with_temp_suffix(suffix, to))) {
+            let from = self
+                .partition_dir
+                .segment_file_path(base, &with_temp_suffix(suffix, from));
+            match self.disk.rename(
+                &from,
+                &self
+                    .partition_dir
+                    .segment_file_path(base, &with_temp_suffix(suffix, to)),
+            ) {
                 Err(error) if error.kind() != ErrorKind::NotFound => {
                     return Err(DiskError::context("rename", &from)(error));
                 }
@@ -269,7 +351,9 @@ impl Log {
 
     fn sync_names(&self) -> Result<(), DiskError> {
         let dir = self.partition_dir.path();
-        self.disk.sync_dir(&dir).map_err(DiskError::context("sync the directory", &dir))
+        self.disk
+            .sync_dir(&dir)
+            .map_err(DiskError::context("sync the directory", &dir))
     }
 
     fn load_cleaned_segment(&self, new: CleanedSegment) -> Result<Segment, DiskError> {
@@ -278,10 +362,18 @@ impl Log {
         segment.has_aborted = new.has_aborted;
         for suffix in ["index", "timeindex"] {
             let path = self.partition_dir.segment_file_path(new.base, suffix);
-            let len = disk.file_len(&path).map_err(DiskError::context("measure", &path))?;
+            let len = disk
+                .file_len(&path)
+                .map_err(DiskError::context("measure", &path))?;
             match suffix {
-                "index" => segment.offsets = SparseIndex::load(disk, &path, len)?.unwrap_or_else(SparseIndex::empty),
-                _ => segment.time_index = SparseIndex::load(disk, &path, len)?.unwrap_or_else(SparseIndex::empty),
+                "index" => {
+                    segment.offsets =
+                        SparseIndex::load(disk, &path, len)?.unwrap_or_else(SparseIndex::empty)
+                }
+                _ => {
+                    segment.time_index =
+                        SparseIndex::load(disk, &path, len)?.unwrap_or_else(SparseIndex::empty)
+                }
             }
         }
         Ok(segment)

@@ -26,7 +26,10 @@ pub(super) struct SegmentFileListing {
 impl SegmentFileListing {
     /// Returns a [`Segment`] for each log file in the listing. The segments' indexes are not loaded yet.
     pub(super) fn segments(&self) -> Vec<Segment> {
-        let has_aborted = |base: Offset| self.other_file_sizes.contains_key(&(base, "txnindex".to_owned()));
+        let has_aborted = |base: Offset| {
+            self.other_file_sizes
+                .contains_key(&(base, "txnindex".to_owned()))
+        };
         let segment = |(base, size): (&Offset, &u64)| {
             let mut segment = Segment::from_dir_listing(*base, *size);
             segment.has_aborted = has_aborted(*base);
@@ -46,12 +49,16 @@ impl SegmentFileListing {
 
     /// Returns whether the offset index and the time index of the segment at `base` both exist and are empty.
     pub(super) fn has_empty_indexes(&self, base: Offset) -> bool {
-        let is_empty = |suffix: &str| self.other_file_sizes.get(&(base, suffix.to_owned())) == Some(&0);
+        let is_empty =
+            |suffix: &str| self.other_file_sizes.get(&(base, suffix.to_owned())) == Some(&0);
         is_empty("index") && is_empty("timeindex")
     }
 }
 
-pub(super) fn list_segment_files(disk: &dyn Disk, dir: &Path) -> Result<SegmentFileListing, LogError> {
+pub(super) fn list_segment_files(
+    disk: &dyn Disk,
+    dir: &Path,
+) -> Result<SegmentFileListing, LogError> {
     let mut files = SegmentFileListing {
         logs: BTreeMap::new(),
         other_file_sizes: BTreeMap::new(),
@@ -60,24 +67,38 @@ pub(super) fn list_segment_files(disk: &dyn Disk, dir: &Path) -> Result<SegmentF
     };
     let len = |name: &str| {
         let file = dir.join(name);
-        disk.file_len(&file).map_err(DiskError::context("measure", &file))
+        disk.file_len(&file)
+            .map_err(DiskError::context("measure", &file))
     };
-    let mut names = disk.list_names(dir).map_err(DiskError::context("list", dir))?;
+    let mut names = disk
+        .list_names(dir)
+        .map_err(DiskError::context("list", dir))?;
     if swap::recover_swap(disk, dir, &names)? {
-        names = disk.list_names(dir).map_err(DiskError::context("list", dir))?;
+        names = disk
+            .list_names(dir)
+            .map_err(DiskError::context("list", dir))?;
     }
     for (name, _) in names {
         // Repeat an interrupted rebuild by removing the offset index, which sorts before the marker.
         if let Some((base, INDEX_REBUILD_MARKER)) = parse_file_name(&name)
-            && files.other_file_sizes.remove(&(base, "index".to_owned())).is_some()
+            && files
+                .other_file_sizes
+                .remove(&(base, "index".to_owned()))
+                .is_some()
         {
             let index = dir.join(name.replace(INDEX_REBUILD_MARKER, "index"));
-            disk.remove_file(&index).map_err(DiskError::context("remove", &index))?;
-            disk.sync_dir(dir).map_err(DiskError::context("sync", dir))?;
+            disk.remove_file(&index)
+                .map_err(DiskError::context("remove", &index))?;
+            disk.sync_dir(dir)
+                .map_err(DiskError::context("sync", dir))?;
         }
-        if TEMP_SUFFIXES.iter().any(|suffix| name.strip_suffix(suffix).is_some_and(|rest| rest.ends_with('.'))) {
+        if TEMP_SUFFIXES.iter().any(|suffix| {
+            name.strip_suffix(suffix)
+                .is_some_and(|rest| rest.ends_with('.'))
+        }) {
             let file = dir.join(&name);
-            disk.remove_file(&file).map_err(DiskError::context("remove", &file))?;
+            disk.remove_file(&file)
+                .map_err(DiskError::context("remove", &file))?;
             continue;
         }
         files.has_epochs |= name == crate::epochs::CHECKPOINT_FILE_NAME;
@@ -87,8 +108,14 @@ pub(super) fn list_segment_files(disk: &dyn Disk, dir: &Path) -> Result<SegmentF
                 files.logs.insert(base, len(&name)?);
             }
             Some((base, suffix)) => {
-                let len = if matches!(suffix, "index" | "timeindex") { len(&name)? } else { 0 };
-                files.other_file_sizes.insert((base, suffix.to_owned()), len);
+                let len = if matches!(suffix, "index" | "timeindex") {
+                    len(&name)?
+                } else {
+                    0
+                };
+                files
+                    .other_file_sizes
+                    .insert((base, suffix.to_owned()), len);
             }
             None => {}
         }

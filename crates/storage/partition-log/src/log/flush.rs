@@ -37,7 +37,10 @@ impl Log {
     /// Adds the log to its log directory's unflushed logs, or removes it.
     pub(super) fn report_flush_state(&self) {
         if let Some((write_ahead, topic_id)) = &self.wal {
-            write_ahead.changes().unflushed.set(self.wal_key(*topic_id), self.has_unflushed_writes);
+            write_ahead
+                .changes()
+                .unflushed
+                .set(self.wal_key(*topic_id), self.has_unflushed_writes);
         }
     }
 
@@ -51,14 +54,20 @@ impl Log {
         if let Some((write_ahead, topic_id)) = &self.wal
             && self.has_high_watermark_advanced != has_advanced
         {
-            write_ahead.changes().advanced.set(self.wal_key(*topic_id), has_advanced);
+            write_ahead
+                .changes()
+                .advanced
+                .set(self.wal_key(*topic_id), has_advanced);
             self.has_high_watermark_advanced = has_advanced;
         }
     }
 
     /// Returns the key that identifies this log in the write-ahead file.
     fn wal_key(&self, topic_id: Uuid) -> WriteAheadKey {
-        WriteAheadKey { dir_name: Arc::clone(self.partition_dir.name()), topic_id }
+        WriteAheadKey {
+            dir_name: Arc::clone(self.partition_dir.name()),
+            topic_id,
+        }
     }
 
     /// Returns the writes and directories that must be synced to make the log durable up to its end offset, or `None`
@@ -74,9 +83,17 @@ impl Log {
         let mut writes = Vec::new();
         let has_no_wal = self.wal.is_none();
         // Appends go to the last segment, so no segment before a synced one has new data.
-        let first = self.segments.iter().rposition(|segment| segment.is_sync_requested()).unwrap_or(0);
+        let first = self
+            .segments
+            .iter()
+            .rposition(|segment| segment.is_sync_requested())
+            .unwrap_or(0);
         for segment in &mut self.segments[first..] {
-            writes.extend(segment.take_unsynced_range(self.disk.as_ref(), &self.partition_dir, has_no_wal)?);
+            writes.extend(segment.take_unsynced_range(
+                self.disk.as_ref(),
+                &self.partition_dir,
+                has_no_wal,
+            )?);
         }
         let mut dirs = Vec::new();
         if std::mem::take(&mut self.dir_entries_dirty) {
@@ -88,8 +105,14 @@ impl Log {
         if writes.is_empty() && dirs.is_empty() {
             return Ok(None);
         }
-        let key = self.wal.as_ref().map(|(_, topic_id)| self.wal_key(*topic_id));
-        let log_dir_truncation_count = self.wal.as_ref().map_or(0, |(write_ahead, _)| write_ahead.truncation_count());
+        let key = self
+            .wal
+            .as_ref()
+            .map(|(_, topic_id)| self.wal_key(*topic_id));
+        let log_dir_truncation_count = self
+            .wal
+            .as_ref()
+            .map_or(0, |(write_ahead, _)| write_ahead.truncation_count());
         Ok(Some(PendingLogSync {
             writes,
             dirs,
@@ -108,7 +131,8 @@ impl Log {
     pub fn durable_end_offset(&self, ticket: &PendingLogSync) -> Option<Offset> {
         // If the log is offline, its data may not be durable even though the group commit's sync succeeded. The kernel
         // reports a write error only once, and may have reported it to a separate sync that the log made itself.
-        (ticket.truncation_count == self.truncation_count && self.offline.is_none()).then_some(ticket.end_offset)
+        (ticket.truncation_count == self.truncation_count && self.offline.is_none())
+            .then_some(ticket.end_offset)
     }
 
     /// Writes the indexes, producer snapshot and leader epochs that recovery would otherwise rebuild, and returns what
@@ -141,7 +165,10 @@ impl Log {
         }
         self.needs_write_on_close = !closes && (self.needs_write_on_close || is_touched);
         let disk = Arc::clone(&self.disk);
-        let ActiveSegment { segment, partition_dir } = self.active_segment();
+        let ActiveSegment {
+            segment,
+            partition_dir,
+        } = self.active_segment();
         segment.flush_indexes(disk.as_ref(), partition_dir, closes)?;
         let base = segment.base;
         self.schedule_index_sync(base);
@@ -150,8 +177,10 @@ impl Log {
             self.delete_old_snapshots()?;
         }
         let unsynced = std::mem::take(&mut self.unsynced_files);
-        let mut files: Vec<PathBuf> =
-            unsynced.iter().map(|(base, suffix)| self.partition_dir.segment_file_path(*base, suffix)).collect();
+        let mut files: Vec<PathBuf> = unsynced
+            .iter()
+            .map(|(base, suffix)| self.partition_dir.segment_file_path(*base, suffix))
+            .collect();
         for segment in &mut self.segments {
             if std::mem::take(&mut segment.is_unflushed) {
                 files.push(self.partition_dir.segment_file_path(segment.base, "log"));
@@ -159,7 +188,10 @@ impl Log {
         }
         let has_pending_rename = std::mem::take(&mut self.epochs_dirty);
         if has_pending_rename {
-            files.push(self.epochs.write_temp_file(disk.as_ref(), &self.partition_dir.path())?);
+            files.push(
+                self.epochs
+                    .write_temp_file(disk.as_ref(), &self.partition_dir.path())?,
+            );
         }
         // Do not clear the flags that mark the directory as unsynced. This flush has not synced the directory yet, so a
         // concurrent group commit (shared disk sync) must still do so.
@@ -205,15 +237,20 @@ impl Log {
         }
         self.recovery_point = self.recovery_point.max(ticket.end_offset);
         let old = self.flushed_snapshot_offset.replace(ticket.end_offset);
-        let is_spare = |offset: &Offset| *offset != ticket.end_offset && !self.has_segment_at(*offset);
+        let is_spare =
+            |offset: &Offset| *offset != ticket.end_offset && !self.has_segment_at(*offset);
         match old.filter(is_spare) {
-            Some(offset) => self.remove_file_if_exists(&self.partition_dir.segment_file_path(offset, SNAPSHOT)),
+            Some(offset) => {
+                self.remove_file_if_exists(&self.partition_dir.segment_file_path(offset, SNAPSHOT))
+            }
             None => Ok(()),
         }
     }
 
     fn has_segment_at(&self, base: Offset) -> bool {
-        self.segments.binary_search_by_key(&base, |segment| segment.base).is_ok()
+        self.segments
+            .binary_search_by_key(&base, |segment| segment.base)
+            .is_ok()
     }
 
     /// Flushes the log synchronously.
@@ -248,7 +285,11 @@ impl Log {
     /// Removes all producer snapshots except the latest two and those at segment base offsets.
     fn delete_old_snapshots(&mut self) -> Result<(), DiskError> {
         let (mut found, dir) = (Vec::new(), self.partition_dir.path());
-        for entry in self.disk.list_entries(&dir).map_err(DiskError::context("list", &dir))? {
+        for entry in self
+            .disk
+            .list_entries(&dir)
+            .map_err(DiskError::context("list", &dir))?
+        {
             if let Some((offset, "snapshot")) = parse_file_name(&entry.name) {
                 found.push(offset);
             }
@@ -256,7 +297,9 @@ impl Log {
         let keep_from = found.len().saturating_sub(2);
         for offset in &found[..keep_from] {
             if !self.has_segment_at(*offset) {
-                self.remove_file_if_exists(&self.partition_dir.segment_file_path(*offset, SNAPSHOT))?;
+                self.remove_file_if_exists(
+                    &self.partition_dir.segment_file_path(*offset, SNAPSHOT),
+                )?;
             }
         }
         Ok(())
@@ -264,9 +307,15 @@ impl Log {
 
     /// Records a truncation in the write-ahead file, so that crash recovery does not restore any data at or after
     /// `position` in the segment with base offset `base`.
-    pub(super) fn record_truncation_in_wal(&self, base: Offset, position: u64) -> Result<(), DiskError> {
+    pub(super) fn record_truncation_in_wal(
+        &self,
+        base: Offset,
+        position: u64,
+    ) -> Result<(), DiskError> {
         match &self.wal {
-            Some((write_ahead, topic_id)) => write_ahead.record_truncation(&self.wal_key(*topic_id), base, position),
+            Some((write_ahead, topic_id)) => {
+                write_ahead.record_truncation(&self.wal_key(*topic_id), base, position)
+            }
             None => Ok(()),
         }
     }

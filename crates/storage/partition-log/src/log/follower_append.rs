@@ -38,11 +38,17 @@ impl Log {
             batch.verify_crc()?;
             let header = batch.header;
             if !may_follow(header.base_offset, self.log_end) {
-                return Err(AppendError::NotContiguous { expected: self.log_end, base_offset: header.base_offset });
+                return Err(AppendError::NotContiguous {
+                    expected: self.log_end,
+                    base_offset: header.base_offset,
+                });
             }
             let last_epoch = self.epochs.epoch_for_offset(self.log_end.plus(-1));
             if let Some(current) = last_epoch.filter(|current| *current > header.leader_epoch) {
-                return Err(AppendError::StaleEpoch { current, batch_epoch: header.leader_epoch });
+                return Err(AppendError::StaleEpoch {
+                    current,
+                    batch_epoch: header.leader_epoch,
+                });
             }
             if self.mark_offline_on_error(|log| log.should_roll(now, &header))? {
                 self.write_replicated(&bytes[unwritten.clone()])?;
@@ -52,11 +58,15 @@ impl Log {
             unwritten.end += header.size;
             Ok(())
         });
-        let written = self.check_online().and_then(|()| self.write_replicated(&bytes[unwritten]));
+        let written = self
+            .check_online()
+            .and_then(|()| self.write_replicated(&bytes[unwritten]));
         if let Err(AppendError::Offline(error)) = &written {
             // The log end offset already includes batches that were not written to the file. Mark the segment as
             // failed, so that no later disk sync reports those batches as durable.
-            self.active_segment().segment.mark_write_failed(error.clone());
+            self.active_segment()
+                .segment
+                .mark_write_failed(error.clone());
         }
         written.and(appended)
     }
@@ -66,7 +76,10 @@ impl Log {
             return Ok(());
         }
         self.mark_offline_on_error(|log| {
-            let segment = log.segments.last_mut().expect("a log should have at least one segment");
+            let segment = log
+                .segments
+                .last_mut()
+                .expect("a log should have at least one segment");
             segment.write_deferred(log.disk.as_ref(), &log.partition_dir, bytes)
         })
     }

@@ -22,7 +22,9 @@ const MOVE_MARKER_FILE: &str = "thalweg.moved";
 /// Fails on a disk error.
 pub fn has_move_marker(disk: &dyn Disk, dir: &Path) -> Result<bool, DiskError> {
     let file = dir.join(MOVE_MARKER_FILE);
-    disk.read(&file).map(|found| found.is_some()).map_err(DiskError::context("read", &file))
+    disk.read(&file)
+        .map(|found| found.is_some())
+        .map_err(DiskError::context("read", &file))
 }
 
 /// Removes the move marker from `dir`. Call this only when no other log directory has a directory with the partition's
@@ -34,7 +36,9 @@ pub fn has_move_marker(disk: &dyn Disk, dir: &Path) -> Result<bool, DiskError> {
 pub fn remove_move_marker(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
     let file = dir.join(MOVE_MARKER_FILE);
     match disk.remove_file(&file) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(DiskError::context("remove", &file)(error)),
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+            Err(DiskError::context("remove", &file)(error))
+        }
         _ => Ok(()),
     }
 }
@@ -56,7 +60,9 @@ impl Log {
     /// Fails on a disk error.
     pub fn write_move_marker(&self) -> Result<(), DiskError> {
         let file = self.partition_dir.join(MOVE_MARKER_FILE);
-        self.disk.replace_atomically(&file, b"").map_err(DiskError::context("write", &file))
+        self.disk
+            .replace_atomically(&file, b"")
+            .map_err(DiskError::context("write", &file))
     }
 
     /// Makes this future replica's log replace `old` as the partition's log. `dir` is this log's directory after it has
@@ -76,7 +82,10 @@ impl Log {
         write_ahead: Arc<WriteAheadLog>,
         topic_id: Uuid,
     ) {
-        assert_eq!(self.log_end, old.log_end, "the new log must be fully caught up with the old one");
+        assert_eq!(
+            self.log_end, old.log_end,
+            "the new log must be fully caught up with the old one"
+        );
         self.partition_dir = dir;
         write_ahead.changes().invalidate_high_watermarks();
         self.wal = Some((write_ahead, topic_id));
@@ -90,7 +99,11 @@ impl Log {
         // Compact the new log from the beginning, because some records may have been copied before compaction removed
         // them from the old log. If compaction is no longer enabled, keep the old log's `first_dirty_offset`, whose
         // only purpose is then to indicate that the log may have offset gaps.
-        self.first_dirty_offset = if self.config.is_compacted { Offset::ZERO } else { old.first_dirty_offset };
+        self.first_dirty_offset = if self.config.is_compacted {
+            Offset::ZERO
+        } else {
+            old.first_dirty_offset
+        };
         self.has_unflushed_writes = true;
         self.report_flush_state();
     }

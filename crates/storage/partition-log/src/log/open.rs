@@ -27,12 +27,20 @@ impl Log {
     /// Fails on a disk error.
     pub fn create(disk: Arc<dyn Disk>, options: LogOptions) -> Result<Log, LogError> {
         let dir = options.partition_dir.path();
-        disk.create_dir(&dir).map_err(DiskError::context("create", &dir))?;
-        let file = options.partition_dir.segment_file_path(options.log_start, "log");
-        disk.open(&file, OpenMode::Truncate).map_err(DiskError::context("create", &file))?;
+        disk.create_dir(&dir)
+            .map_err(DiskError::context("create", &dir))?;
+        let file = options
+            .partition_dir
+            .segment_file_path(options.log_start, "log");
+        disk.open(&file, OpenMode::Truncate)
+            .map_err(DiskError::context("create", &file))?;
         // A new log has no file contents for a flush to write. Only its directory entries need syncing, and the log's
         // first group commit (shared disk sync) does that.
-        Ok(Log { dir_entries_dirty: true, dir_is_new: true, ..Log::never_written(disk, options) })
+        Ok(Log {
+            dir_entries_dirty: true,
+            dir_is_new: true,
+            ..Log::never_written(disk, options)
+        })
     }
 
     /// Returns a log whose only segment file is an empty `.log` file at `options.log_start`.
@@ -73,7 +81,10 @@ impl Log {
     /// # Errors
     ///
     /// Fails on a disk error or corruption below the recovery point.
-    pub fn open(disk: Arc<dyn Disk>, options: LogOptions) -> Result<(Log, RecoveryStats), LogError> {
+    pub fn open(
+        disk: Arc<dyn Disk>,
+        options: LogOptions,
+    ) -> Result<(Log, RecoveryStats), LogError> {
         Log::open_with_progress(disk, options, &())
     }
 
@@ -88,7 +99,11 @@ impl Log {
         watch: &dyn RecoveryListener,
     ) -> Result<(Log, RecoveryStats), LogError> {
         let files = list_segment_files(disk.as_ref(), &options.partition_dir.path())?;
-        let checkpointed = [options.recovery_point, options.log_start, options.first_dirty_offset];
+        let checkpointed = [
+            options.recovery_point,
+            options.log_start,
+            options.first_dirty_offset,
+        ];
         if files.is_never_written() && checkpointed == [Offset::ZERO; 3] {
             return Ok((Log::never_written(disk, options), RecoveryStats::default()));
         }
@@ -105,14 +120,22 @@ impl Log {
         let (epochs, are_epochs_lost) = load_epochs(disk.as_ref(), &options, files)?;
         let Some(first) = files.logs.keys().next().copied() else {
             let has_epochs = epochs != LeaderEpochs::default() || are_epochs_lost;
-            return Ok((Log::open_empty(disk, options, files, has_epochs)?, RecoveryStats::default()));
+            return Ok((
+                Log::open_empty(disk, options, files, has_epochs)?,
+                RecoveryStats::default(),
+            ));
         };
         let mut log = Log {
-            tombstone_removal_offset: load_removal_offset(disk.as_ref(), &options.partition_dir.path(), files)?,
+            tombstone_removal_offset: load_removal_offset(
+                disk.as_ref(),
+                &options.partition_dir.path(),
+                files,
+            )?,
             disk,
             segments: files.segments(),
             log_start: options.log_start.max(first),
-            tiered_start: Some(options.log_start).filter(|start| options.config.tiered && *start < first),
+            tiered_start: Some(options.log_start)
+                .filter(|start| options.config.tiered && *start < first),
             remote_end_offset: Offset::ZERO,
             keeps_uploaded_segments: false,
             config: options.config,
@@ -139,7 +162,11 @@ impl Log {
         let known_epochs = log.epochs.clone();
         let mut tally = RecoveryTracker::new(watch);
         log.load_segments(files, options.had_clean_shutdown, &mut tally)?;
-        let untrusted_from = if options.had_clean_shutdown { None } else { Some(log.recover(files, &mut tally)?) };
+        let untrusted_from = if options.had_clean_shutdown {
+            None
+        } else {
+            Some(log.recover(files, &mut tally)?)
+        };
         log.find_end_or_rebuild_indexes(&mut tally)?;
         if options.had_clean_shutdown {
             log.check_end_after_clean_shutdown(options.recovery_point, &mut tally)?;
@@ -152,7 +179,11 @@ impl Log {
             log.segments.shrink_to_fit();
             return Ok((log, tally.recovery));
         }
-        log.recovery_point = if options.had_clean_shutdown { log.log_end } else { log.recovery_point.min(log.log_end) };
+        log.recovery_point = if options.had_clean_shutdown {
+            log.log_end
+        } else {
+            log.recovery_point.min(log.log_end)
+        };
         log.epochs.truncate_from_end(log.log_end.max(Offset(1)));
         log.epochs_dirty = log.epochs != known_epochs;
         if are_epochs_lost {
@@ -160,7 +191,10 @@ impl Log {
             tally.recovery.has_rebuilt_epochs = true;
         }
         let replayed_from = log.load_producers(files, untrusted_from)?;
-        if untrusted_from.is_some() && replayed_from == log.log_end && options.recovery_point == log.log_end {
+        if untrusted_from.is_some()
+            && replayed_from == log.log_end
+            && options.recovery_point == log.log_end
+        {
             log.skip_flush_if_unchanged();
         }
         log.segments.shrink_to_fit();
@@ -183,9 +217,19 @@ impl Log {
         tally: &mut RecoveryTracker<'_>,
     ) -> Result<(), LogError> {
         if self.log_end < closed_at {
-            let last = self.segments.last().expect("a log should have at least one segment");
-            let reason = format!("the log ends at offset {}, but was closed at offset {closed_at}", self.log_end);
-            return Err(corruption_error(self.partition_dir.segment_file_path(last.base, "log"), last.size, reason));
+            let last = self
+                .segments
+                .last()
+                .expect("a log should have at least one segment");
+            let reason = format!(
+                "the log ends at offset {}, but was closed at offset {closed_at}",
+                self.log_end
+            );
+            return Err(corruption_error(
+                self.partition_dir.segment_file_path(last.base, "log"),
+                last.size,
+                reason,
+            ));
         }
         if (Offset(1)..self.log_end).contains(&closed_at) {
             // The log seems to have grown since it was closed. A scan fails if the last base offset is corrupt.
@@ -209,16 +253,31 @@ impl Log {
                  them",
                 options.recovery_point
             );
-            return Err(corruption_error(options.partition_dir.segment_file_path(options.log_start, "log"), 0, reason));
+            return Err(corruption_error(
+                options
+                    .partition_dir
+                    .segment_file_path(options.log_start, "log"),
+                0,
+                reason,
+            ));
         }
         // Remove the indexes, producer snapshots and leader epochs left by the log that used to be in this directory,
         // so that the next startup does not load them.
         let is_stale = |suffix: &str| matches!(suffix, "index" | "timeindex" | "snapshot");
-        for (offset, suffix) in files.other_file_sizes.keys().filter(|(_, suffix)| is_stale(suffix)) {
+        for (offset, suffix) in files
+            .other_file_sizes
+            .keys()
+            .filter(|(_, suffix)| is_stale(suffix))
+        {
             let file = options.partition_dir.segment_file_path(*offset, suffix);
-            disk.remove_file(&file).map_err(DiskError::context("remove", &file))?;
+            disk.remove_file(&file)
+                .map_err(DiskError::context("remove", &file))?;
         }
-        Ok(Log { epochs_dirty: has_epochs, has_unflushed_writes: has_epochs, ..Log::create(disk, options)? })
+        Ok(Log {
+            epochs_dirty: has_epochs,
+            has_unflushed_writes: has_epochs,
+            ..Log::create(disk, options)?
+        })
     }
 
     fn load_segments(
@@ -247,7 +306,8 @@ impl Log {
                      or replica"
                 );
                 return Err(corruption_error(
-                    self.partition_dir.segment_file_path(self.segments[at].base, "log"),
+                    self.partition_dir
+                        .segment_file_path(self.segments[at].base, "log"),
                     0,
                     reason,
                 ));
@@ -265,15 +325,33 @@ impl Log {
     /// Loads a segment's indexes. Returns false if they are missing or cannot be trusted.
     fn load_indexes(&mut self, at: usize, files: &SegmentFileListing) -> Result<bool, LogError> {
         let base = self.segments[at].base;
-        let len = |suffix: &str| files.other_file_sizes.get(&(base, suffix.to_owned())).copied();
-        let (Some(offsets), Some(times)) = (len("index"), len("timeindex")) else { return Ok(false) };
+        let len = |suffix: &str| {
+            files
+                .other_file_sizes
+                .get(&(base, suffix.to_owned()))
+                .copied()
+        };
+        let (Some(offsets), Some(times)) = (len("index"), len("timeindex")) else {
+            return Ok(false);
+        };
         let disk = self.disk.as_ref();
-        let offsets: Option<SparseIndex<OffsetEntry>> =
-            SparseIndex::load(disk, &self.partition_dir.segment_file_path(base, "index"), offsets)?;
-        let times = SparseIndex::load(disk, &self.partition_dir.segment_file_path(base, "timeindex"), times)?;
-        let (Some(offsets), Some(times)) = (offsets, times) else { return Ok(false) };
+        let offsets: Option<SparseIndex<OffsetEntry>> = SparseIndex::load(
+            disk,
+            &self.partition_dir.segment_file_path(base, "index"),
+            offsets,
+        )?;
+        let times = SparseIndex::load(
+            disk,
+            &self.partition_dir.segment_file_path(base, "timeindex"),
+            times,
+        )?;
+        let (Some(offsets), Some(times)) = (offsets, times) else {
+            return Ok(false);
+        };
         let segment = &mut self.segments[at];
-        let within = offsets.last().is_none_or(|last| u64::try_from(last.position).is_ok_and(|p| p < segment.size));
+        let within = offsets
+            .last()
+            .is_none_or(|last| u64::try_from(last.position).is_ok_and(|p| p < segment.size));
         segment.offsets = offsets;
         segment.time_index = times;
         Ok(within)
@@ -281,7 +359,10 @@ impl Log {
 
     /// Sets the log end offset. The search starts at the last index entry, so a corrupt index looks like a corrupt
     /// segment. The index is therefore rebuilt before the segment is reported as corrupt.
-    fn find_end_or_rebuild_indexes(&mut self, tally: &mut RecoveryTracker<'_>) -> Result<(), LogError> {
+    fn find_end_or_rebuild_indexes(
+        &mut self,
+        tally: &mut RecoveryTracker<'_>,
+    ) -> Result<(), LogError> {
         match self.find_end() {
             Err(LogError::Corrupt { .. }) => {
                 self.rebuild_indexes(self.segments.len() - 1, tally)?;
@@ -312,9 +393,15 @@ impl Log {
     pub(super) fn find_end(&mut self) -> Result<(), LogError> {
         let disk = Arc::clone(&self.disk);
         let dir = self.partition_dir.clone();
-        let segment = self.segments.last_mut().expect("a log should have at least one segment");
+        let segment = self
+            .segments
+            .last_mut()
+            .expect("a log should have at least one segment");
         let mut end = segment.base;
-        let mut position = segment.offsets.last().map_or(0, |entry| u64::try_from(entry.position).unwrap_or(0));
+        let mut position = segment
+            .offsets
+            .last()
+            .map_or(0, |entry| u64::try_from(entry.position).unwrap_or(0));
         let log_path = dir.segment_file_path(segment.base, "log");
         let base = segment.base;
         let misfit = segment.scan_for_batch(disk.as_ref(), &dir, position, |header| {
@@ -362,7 +449,12 @@ fn load_epochs(
     options: &LogOptions,
     files: &SegmentFileListing,
 ) -> Result<(LeaderEpochs, bool), LogError> {
-    let first = files.logs.keys().next().copied().unwrap_or(options.log_start);
+    let first = files
+        .logs
+        .keys()
+        .next()
+        .copied()
+        .unwrap_or(options.log_start);
     let can_rebuild = !options.config.tiered || options.log_start >= first;
     let has_synced_records = options.recovery_point > first.max(options.log_start);
     let loaded = match files.has_epochs {

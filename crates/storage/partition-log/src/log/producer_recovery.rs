@@ -24,7 +24,8 @@ impl Log {
         let mut is_found = false;
         for (offset, suffix) in files.other_file_sizes.keys().rev() {
             let file = self.partition_dir.segment_file_path(*offset, suffix);
-            if suffix == "txnindex" && untrusted_from.is_some_and(|untrusted| *offset >= untrusted) {
+            if suffix == "txnindex" && untrusted_from.is_some_and(|untrusted| *offset >= untrusted)
+            {
                 self.remove_file_if_exists(&file)?;
             }
             if suffix != "snapshot" {
@@ -39,7 +40,10 @@ impl Log {
             if untrusted_from.is_none() && (is_found || *offset < from) {
                 continue;
             }
-            let bytes = self.disk.read(&file).map_err(DiskError::context("read", &file))?;
+            let bytes = self
+                .disk
+                .read(&file)
+                .map_err(DiskError::context("read", &file))?;
             match bytes.as_deref().and_then(ProducerStates::from_snapshot) {
                 // Remove a snapshot that cannot be parsed, since a crash can leave any snapshot partially written. Even
                 // if the log does not need the file, `storage verify` would report it as corrupt.
@@ -64,18 +68,29 @@ impl Log {
     /// Discards the aborted transaction index entries at or after offset `untrusted`. The index files of later segments
     /// have already been removed, so only the index of the segment that contains `untrusted` is truncated.
     fn discard_aborted_txns_from(&mut self, untrusted: Offset) -> Result<(), LogError> {
-        let first = self.segments.partition_point(|segment| segment.base < untrusted);
-        self.segments[first..].iter_mut().for_each(|segment| segment.has_aborted = false);
+        let first = self
+            .segments
+            .partition_point(|segment| segment.base < untrusted);
+        self.segments[first..]
+            .iter_mut()
+            .for_each(|segment| segment.has_aborted = false);
         match first.checked_sub(1) {
             Some(at) => self.truncate_txn_index(at, untrusted).map_err(Into::into),
             None => Ok(()),
         }
     }
 
-    fn replay_producer_state(&mut self, from: Offset, untrusted_from: Offset) -> Result<(), LogError> {
+    fn replay_producer_state(
+        &mut self,
+        from: Offset,
+        untrusted_from: Offset,
+    ) -> Result<(), LogError> {
         let disk = Arc::clone(&self.disk);
         let dir = self.partition_dir.clone();
-        let first = self.segments.partition_point(|segment| segment.base <= from).saturating_sub(1);
+        let first = self
+            .segments
+            .partition_point(|segment| segment.base <= from)
+            .saturating_sub(1);
         for at in first..self.segments.len() {
             // Write the producer snapshot at this segment's base offset again, because recovery removed it as possibly
             // invalid after the crash. The snapshot is needed once the earlier segments are deleted.
@@ -93,18 +108,24 @@ impl Log {
                 let mut bytes = Vec::new();
                 if header.has_producer_id() && header.is_control() {
                     bytes = vec![0; header.size];
-                    let file = self.segments[at].write_buffered_and_get_file(disk.as_ref(), &dir)?;
-                    file.read_at(&mut bytes, batch.position).map_err(DiskError::context("read", &log_path))?;
+                    let file =
+                        self.segments[at].write_buffered_and_get_file(disk.as_ref(), &dir)?;
+                    file.read_at(&mut bytes, batch.position)
+                        .map_err(DiskError::context("read", &log_path))?;
                 }
                 if header.has_producer_id() && written.is_none() {
                     // The time at which a batch was appended is not stored, so use the segment file's modification time
                     // as an upper bound.
-                    written = Some(
-                        disk.modified_time(&log_path)
-                            .map_err(DiskError::context("read the modification time of", &log_path))?,
-                    );
+                    written = Some(disk.modified_time(&log_path).map_err(DiskError::context(
+                        "read the modification time of",
+                        &log_path,
+                    ))?);
                 }
-                let aborted = self.apply_producer_batch(&header, &[&bytes], written.unwrap_or(Timestamp::NONE));
+                let aborted = self.apply_producer_batch(
+                    &header,
+                    &[&bytes],
+                    written.unwrap_or(Timestamp::NONE),
+                );
                 if let Some(entry) = aborted.filter(|entry| entry.last_offset >= untrusted_from) {
                     self.append_aborted(at, entry)?;
                 }

@@ -58,16 +58,26 @@ impl Log {
         at_least_one: bool,
     ) -> Result<SegmentSlice, ReadError> {
         if from < self.log_start || from > self.log_end {
-            return Err(ReadError::OutOfRange { offset: from, start: self.log_start, end: self.log_end });
+            return Err(ReadError::OutOfRange {
+                offset: from,
+                start: self.log_start,
+                end: self.log_end,
+            });
         }
         let disk = Arc::clone(&self.disk);
         let upper = upper.min(self.log_end);
-        let mut at = self.segments.partition_point(|segment| segment.base <= from).saturating_sub(1);
+        let mut at = self
+            .segments
+            .partition_point(|segment| segment.base <= from)
+            .saturating_sub(1);
         loop {
             let next_base = self.segments.get(at + 1).map(|next| next.base);
             let segment = &mut self.segments[at];
-            let found =
-                if from < upper { segment.locate_by_offset(disk.as_ref(), &self.partition_dir, from)? } else { None };
+            let found = if from < upper {
+                segment.locate_by_offset(disk.as_ref(), &self.partition_dir, from)?
+            } else {
+                None
+            };
             let Some(first) = found.filter(|found| found.header.base_offset < upper) else {
                 // Continue with the next segment, because `from` may be in an offset gap that compaction left at the
                 // end of this one.
@@ -98,13 +108,15 @@ impl Log {
                 _ => 0,
             };
             let file = segment.reader(disk.as_ref(), &self.partition_dir)?;
-            let available_offsets = next_base.map_or(upper, |base| base.min(upper)).0 - first.header.base_offset.0;
+            let available_offsets =
+                next_base.map_or(upper, |base| base.min(upper)).0 - first.header.base_offset.0;
             return Ok(SegmentSlice {
                 file,
                 position: first.position,
                 len,
                 page_cache_start_position: segment.page_cache_start_position(next_base.is_none()),
-                estimated_records: (available_offsets as f64 * len as f64 / available.max(1) as f64) as u64,
+                estimated_records: (available_offsets as f64 * len as f64 / available.max(1) as f64)
+                    as u64,
             });
         }
     }
@@ -114,30 +126,44 @@ impl Log {
     /// # Errors
     ///
     /// Fails on a disk error or corrupt data.
-    pub fn offset_for_timestamp(&mut self, time: Timestamp) -> Result<Option<TimestampLookupResult>, ReadError> {
+    pub fn offset_for_timestamp(
+        &mut self,
+        time: Timestamp,
+    ) -> Result<Option<TimestampLookupResult>, ReadError> {
         let disk = Arc::clone(&self.disk);
-        let first = self.segments.partition_point(|segment| segment.base <= self.log_start).saturating_sub(1);
+        let first = self
+            .segments
+            .partition_point(|segment| segment.base <= self.log_start)
+            .saturating_sub(1);
         for at in first..self.segments.len() {
             let segment = &mut self.segments[at];
             let (max, _) = segment.max_timestamp(disk.as_ref(), &self.partition_dir)?;
             if max < time {
                 continue;
             }
-            let mut found = segment.locate_by_timestamp(disk.as_ref(), &self.partition_dir, time)?;
+            let mut found =
+                segment.locate_by_timestamp(disk.as_ref(), &self.partition_dir, time)?;
             if found.is_some_and(|batch| batch.header.last_offset() < self.log_start) {
                 // Skip directly past deleted batches instead of reading each one.
-                let left = segment.locate_by_offset(disk.as_ref(), &self.partition_dir, self.log_start)?;
+                let left =
+                    segment.locate_by_offset(disk.as_ref(), &self.partition_dir, self.log_start)?;
                 let from = left.map_or(segment.size, |batch| batch.position);
-                found = segment
-                    .scan_for_batch(disk.as_ref(), &self.partition_dir, from, |header| header.max_timestamp >= time)?;
+                found =
+                    segment.scan_for_batch(disk.as_ref(), &self.partition_dir, from, |header| {
+                        header.max_timestamp >= time
+                    })?;
             }
             while let Some(batch) = found {
                 if let Some(record) = self.find_record_by_timestamp(at, &batch, time)? {
                     return Ok(Some(record));
                 }
                 let next = batch.position + batch.header.size as u64;
-                found = self.segments[at]
-                    .scan_for_batch(disk.as_ref(), &self.partition_dir, next, |header| header.max_timestamp >= time)?;
+                found = self.segments[at].scan_for_batch(
+                    disk.as_ref(),
+                    &self.partition_dir,
+                    next,
+                    |header| header.max_timestamp >= time,
+                )?;
             }
         }
         Ok(None)
@@ -152,7 +178,9 @@ impl Log {
         time: Timestamp,
     ) -> Result<Option<TimestampLookupResult>, ReadError> {
         let epoch = batch.header.leader_epoch;
-        if batch.header.timestamp_type() == TimestampType::LogAppendTime && batch.header.base_offset >= self.log_start {
+        if batch.header.timestamp_type() == TimestampType::LogAppendTime
+            && batch.header.base_offset >= self.log_start
+        {
             return Ok(Some(TimestampLookupResult {
                 timestamp: batch.header.max_timestamp,
                 offset: batch.header.base_offset,
@@ -162,7 +190,11 @@ impl Log {
         let (log_start, mut found) = (self.log_start, None);
         self.for_each_timestamp(at, batch, |timestamp, offset| {
             if timestamp >= time && offset >= log_start {
-                found = Some(TimestampLookupResult { timestamp, offset, epoch });
+                found = Some(TimestampLookupResult {
+                    timestamp,
+                    offset,
+                    epoch,
+                });
                 return ControlFlow::Break(());
             }
             ControlFlow::Continue(())
@@ -179,13 +211,22 @@ impl Log {
         visit: impl FnMut(Timestamp, Offset) -> ControlFlow<()>,
     ) -> Result<(), ReadError> {
         let mut bytes = vec![0; batch.header.size];
-        let log = self.partition_dir.segment_file_path(self.segments[at].base, "log");
-        let file = self.segments[at].write_buffered_and_get_file(self.disk.as_ref(), &self.partition_dir)?;
-        let read = file.read_at(&mut bytes, batch.position).map_err(DiskError::context("read", &log))?;
+        let log = self
+            .partition_dir
+            .segment_file_path(self.segments[at].base, "log");
+        let file = self.segments[at]
+            .write_buffered_and_get_file(self.disk.as_ref(), &self.partition_dir)?;
+        let read = file
+            .read_at(&mut bytes, batch.position)
+            .map_err(DiskError::context("read", &log))?;
         let (view, _) = BatchView::parse(&bytes[..read])?;
         // As in Kafka, `max.decompressed.message.bytes` limits the size of a single record. The whole batch may be
         // larger, because it is never held in memory fully decompressed.
-        view.for_each_timestamp(&mut CompressionScratch::default(), self.config.max_decompressed_bytes, visit)?;
+        view.for_each_timestamp(
+            &mut CompressionScratch::default(),
+            self.config.max_decompressed_bytes,
+            visit,
+        )?;
         Ok(())
     }
 
@@ -196,10 +237,13 @@ impl Log {
     /// Fails on a disk error.
     pub fn read_slice(&self, slice: &SegmentSlice) -> Result<Vec<u8>, DiskError> {
         let mut bytes = vec![0; slice.len];
-        let read = slice
-            .file
-            .read_at(&mut bytes, slice.position)
-            .map_err(DiskError::lazy_context("read a segment of", || self.partition_dir.path()))?;
+        let read =
+            slice
+                .file
+                .read_at(&mut bytes, slice.position)
+                .map_err(DiskError::lazy_context("read a segment of", || {
+                    self.partition_dir.path()
+                }))?;
         bytes.truncate(read);
         Ok(bytes)
     }
@@ -221,7 +265,11 @@ impl Log {
     /// Fails on a disk error.
     pub fn write_topic_id(&mut self, id: types::Uuid) -> Result<(), DiskError> {
         let temp_path = self.write_topic_id_temp_file(id)?;
-        sync_files(self.disk.as_ref(), &self.partition_dir.path(), std::slice::from_ref(&temp_path))?;
+        sync_files(
+            self.disk.as_ref(),
+            &self.partition_dir.path(),
+            std::slice::from_ref(&temp_path),
+        )?;
         self.name_topic_id()
     }
 
@@ -234,8 +282,12 @@ impl Log {
     pub fn write_topic_id_temp_file(&mut self, id: types::Uuid) -> Result<PathBuf, DiskError> {
         let temp_path = self.partition_dir.join(TOPIC_ID_TEMP_FILE);
         let text = crate::topic_id::partition_metadata_text(id);
-        let file = self.disk.open(&temp_path, OpenMode::Truncate).map_err(DiskError::context("create", &temp_path))?;
-        file.write_all_at(&[text.as_bytes()], 0).map_err(DiskError::context("write", &temp_path))?;
+        let file = self
+            .disk
+            .open(&temp_path, OpenMode::Truncate)
+            .map_err(DiskError::context("create", &temp_path))?;
+        file.write_all_at(&[text.as_bytes()], 0)
+            .map_err(DiskError::context("write", &temp_path))?;
         Ok(temp_path)
     }
 
@@ -247,7 +299,12 @@ impl Log {
     pub fn name_topic_id(&mut self) -> Result<(), DiskError> {
         let temp_path = self.partition_dir.join(TOPIC_ID_TEMP_FILE);
         self.disk
-            .rename(&temp_path, &self.partition_dir.join(crate::topic_id::PARTITION_METADATA_FILE))
+            .rename(
+                &temp_path,
+                &self
+                    .partition_dir
+                    .join(crate::topic_id::PARTITION_METADATA_FILE),
+            )
             .map_err(DiskError::context("rename", &temp_path))?;
         self.dir_entries_dirty = true;
         Ok(())

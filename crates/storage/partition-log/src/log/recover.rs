@@ -56,7 +56,11 @@ pub(super) struct RecoveryTracker<'w> {
 
 impl<'w> RecoveryTracker<'w> {
     pub(super) fn new(listener: &'w dyn RecoveryListener) -> Self {
-        Self { recovery: RecoveryStats::default(), listener, remaining_segments: 0 }
+        Self {
+            recovery: RecoveryStats::default(),
+            listener,
+            remaining_segments: 0,
+        }
     }
 
     fn add_segments(&mut self, segments: usize) {
@@ -77,7 +81,8 @@ impl Drop for RecoveryTracker<'_> {
     /// Removes any unscanned segments from the listener's count of remaining segments. Segments stay unscanned if they
     /// were removed by truncation or if recovery failed.
     fn drop(&mut self) {
-        self.listener.add_remaining_segments(-self.remaining_segments);
+        self.listener
+            .add_remaining_segments(-self.remaining_segments);
     }
 }
 
@@ -102,7 +107,10 @@ enum ScanStart {
     InvalidIndexes,
 }
 
-type LoadedIndexes = (Option<SparseIndex<OffsetEntry>>, Option<SparseIndex<TimeEntry>>);
+type LoadedIndexes = (
+    Option<SparseIndex<OffsetEntry>>,
+    Option<SparseIndex<TimeEntry>>,
+);
 
 impl Log {
     /// Scans the log above the recovery point and truncates it at the first incomplete or corrupt batch. Returns the
@@ -112,7 +120,10 @@ impl Log {
         files: &SegmentFileListing,
         tally: &mut RecoveryTracker<'_>,
     ) -> Result<Offset, LogError> {
-        let from = self.segments.partition_point(|segment| segment.base < self.recovery_point).saturating_sub(1);
+        let from = self
+            .segments
+            .partition_point(|segment| segment.base < self.recovery_point)
+            .saturating_sub(1);
         tally.add_segments(self.segments.len() - from);
         let mut start = self.find_scan_start(from, files)?;
         let base = self.segments[from].base;
@@ -138,7 +149,11 @@ impl Log {
             self.check_no_synced_data_lost(at, end)?;
             // After a crash, a segment may exist although the end of the previous segment was lost. If there is an
             // offset gap that compaction cannot explain, remove all segments after the gap.
-            if self.segments.get(at).is_some_and(|next| next.base > end && !self.may_have_gap_before(next.base)) {
+            if self
+                .segments
+                .get(at)
+                .is_some_and(|next| next.base > end && !self.may_have_gap_before(next.base))
+            {
                 self.drop_segments_from(at, &mut tally.recovery.truncated_bytes)?;
             }
         }
@@ -154,9 +169,15 @@ impl Log {
     /// index `next`.
     fn check_no_synced_data_lost(&self, next: usize, end: Offset) -> Result<(), LogError> {
         let next_base = self.segments.get(next).map(|segment| segment.base);
-        let is_below =
-            end < self.recovery_point && next_base.is_none_or(|base| end < base && !self.may_have_gap_before(base));
-        if !is_below || self.config.disabled_checks.skip_torn_tail_truncation.is_active() {
+        let is_below = end < self.recovery_point
+            && next_base.is_none_or(|base| end < base && !self.may_have_gap_before(base));
+        if !is_below
+            || self
+                .config
+                .disabled_checks
+                .skip_torn_tail_truncation
+                .is_active()
+        {
             return Ok(());
         }
         let segment = &self.segments[next - 1];
@@ -166,25 +187,52 @@ impl Log {
              without the missing records",
             self.recovery_point
         );
-        Err(corruption_error(self.partition_dir.segment_file_path(segment.base, "log"), segment.size, reason))
+        Err(corruption_error(
+            self.partition_dir.segment_file_path(segment.base, "log"),
+            segment.size,
+            reason,
+        ))
     }
 
     /// Starts a scan at the beginning of a segment.
     fn start_scan(&self, at: usize) -> SegmentScanState {
-        let Segment { base, size, has_aborted, .. } = self.segments[at];
+        let Segment {
+            base,
+            size,
+            has_aborted,
+            ..
+        } = self.segments[at];
         let mut segment = Segment::from_dir_listing(base, size);
         segment.has_aborted = has_aborted;
-        SegmentScanState { segment, position: 0, next_offset: base }
+        SegmentScanState {
+            segment,
+            position: 0,
+            next_offset: base,
+        }
     }
 
     /// Returns where to start scanning the segment that contains the recovery point.
-    fn find_scan_start(&mut self, at: usize, files: &SegmentFileListing) -> Result<ScanStart, LogError> {
-        let Segment { base, size, has_aborted, .. } = self.segments[at];
+    fn find_scan_start(
+        &mut self,
+        at: usize,
+        files: &SegmentFileListing,
+    ) -> Result<ScanStart, LogError> {
+        let Segment {
+            base,
+            size,
+            has_aborted,
+            ..
+        } = self.segments[at];
         let below = self.recovery_point.0.saturating_sub(base.0);
         if below <= 0 || self.config.disabled_checks.skip_index_rebuild.is_active() {
             return Ok(ScanStart::Beginning);
         }
-        let len = |suffix: &str| files.other_file_sizes.get(&(base, suffix.to_owned())).copied();
+        let len = |suffix: &str| {
+            files
+                .other_file_sizes
+                .get(&(base, suffix.to_owned()))
+                .copied()
+        };
         let (Some(offsets_len), Some(times_len)) = (len("index"), len("timeindex")) else {
             return Ok(ScanStart::InvalidIndexes);
         };
@@ -196,7 +244,9 @@ impl Log {
         let disk = disk.as_ref();
         let is_below = |entry: OffsetEntry| i64::from(entry.relative_offset) < below;
         let offsets = SparseIndex::load_while(disk, &index, offsets_len, is_below)?;
-        let Some(entry) = offsets.last() else { return Ok(ScanStart::Beginning) };
+        let Some(entry) = offsets.last() else {
+            return Ok(ScanStart::Beginning);
+        };
         let is_before = |time: TimeEntry| time.relative_offset <= entry.relative_offset;
         let times = SparseIndex::load_while(disk, &time_index, times_len, is_before)?;
         let mut segment = Segment::from_dir_listing(base, size);
@@ -204,35 +254,59 @@ impl Log {
         let Some(header) = self.indexed_batch_header(&mut segment, entry)? else {
             return Ok(ScanStart::InvalidIndexes);
         };
-        if self.epochs.epoch_for_offset(header.base_offset).is_none_or(|epoch| epoch != header.leader_epoch) {
+        if self
+            .epochs
+            .epoch_for_offset(header.base_offset)
+            .is_none_or(|epoch| epoch != header.leader_epoch)
+        {
             return Ok(ScanStart::InvalidIndexes);
         }
         let newest = match segment.time_index.last() {
-            Some(time) if self.is_valid_time_entry(&mut segment, time, &header)? => {
-                (time.timestamp, segment.absolute_offset(time.relative_offset))
-            }
+            Some(time) if self.is_valid_time_entry(&mut segment, time, &header)? => (
+                time.timestamp,
+                segment.absolute_offset(time.relative_offset),
+            ),
             None if header.max_timestamp.0 < 0 => (Timestamp::NONE, base),
             _ => return Ok(ScanStart::InvalidIndexes),
         };
         segment.offsets.truncate_file(disk, &index, offsets_len)?;
-        segment.time_index.truncate_file(disk, &time_index, times_len)?;
-        if (segment.offsets.size_bytes(), segment.time_index.size_bytes()) != (offsets_len, times_len) {
+        segment
+            .time_index
+            .truncate_file(disk, &time_index, times_len)?;
+        if (
+            segment.offsets.size_bytes(),
+            segment.time_index.size_bytes(),
+        ) != (offsets_len, times_len)
+        {
             self.schedule_index_sync(base);
         }
         segment.offsets.drop_cached_page();
         segment.resume_indexing_after(&header, newest);
         let position = u64::try_from(entry.position).unwrap_or(0) + header.size as u64;
-        Ok(ScanStart::Resumed(Box::new(SegmentScanState { segment, position, next_offset: header.next_offset() })))
+        Ok(ScanStart::Resumed(Box::new(SegmentScanState {
+            segment,
+            position,
+            next_offset: header.next_offset(),
+        })))
     }
 
     /// Returns the header of the batch that an index entry points to, if it is valid and matches the entry.
-    fn indexed_batch_header(&self, segment: &mut Segment, entry: OffsetEntry) -> Result<Option<BatchHeader>, LogError> {
-        let Some(position) = u64::try_from(entry.position).ok().filter(|position| *position < segment.size) else {
+    fn indexed_batch_header(
+        &self,
+        segment: &mut Segment,
+        entry: OffsetEntry,
+    ) -> Result<Option<BatchHeader>, LogError> {
+        let Some(position) = u64::try_from(entry.position)
+            .ok()
+            .filter(|position| *position < segment.size)
+        else {
             return Ok(None);
         };
         let log_path = self.partition_dir.segment_file_path(segment.base, "log");
-        let (file, size) =
-            (segment.write_buffered_and_get_file(self.disk.as_ref(), &self.partition_dir)?, segment.size);
+        let (file, size) = (
+            segment.write_buffered_and_get_file(self.disk.as_ref(), &self.partition_dir)?,
+            segment.size,
+        );
         match ScanBuffer::default().read_batch(file.as_ref(), &log_path, position, size) {
             Ok(header) => {
                 let matches_entry = header.base_offset >= segment.base
@@ -263,7 +337,11 @@ impl Log {
     }
 
     /// Rebuilds the indexes of an already flushed segment, when its index files are missing or cannot be trusted.
-    pub(super) fn rebuild_indexes(&mut self, at: usize, tally: &mut RecoveryTracker<'_>) -> Result<(), LogError> {
+    pub(super) fn rebuild_indexes(
+        &mut self,
+        at: usize,
+        tally: &mut RecoveryTracker<'_>,
+    ) -> Result<(), LogError> {
         self.reindex_atomically(at, true, tally).map(drop)
     }
 
@@ -283,11 +361,19 @@ impl Log {
         let dir = self.partition_dir.path();
         let [marker, indexes @ ..] = [INDEX_REBUILD_MARKER, "timeindex", "index"]
             .map(|suffix| self.partition_dir.segment_file_path(*base, suffix));
-        self.disk.open(&marker, OpenMode::Truncate).map_err(DiskError::context("create", &marker))?;
-        self.disk.sync_dir(&dir).map_err(DiskError::context("sync", &dir))?;
+        self.disk
+            .open(&marker, OpenMode::Truncate)
+            .map_err(DiskError::context("create", &marker))?;
+        self.disk
+            .sync_dir(&dir)
+            .map_err(DiskError::context("sync", &dir))?;
         let end = self.scan_segment(at, scan, true, flushed, tally)?;
-        indexes.iter().try_for_each(|index| sync_file_if_exists(self.disk.as_ref(), index))?;
-        self.disk.remove_file(&marker).map_err(DiskError::context("remove", &marker))?;
+        indexes
+            .iter()
+            .try_for_each(|index| sync_file_if_exists(self.disk.as_ref(), index))?;
+        self.disk
+            .remove_file(&marker)
+            .map_err(DiskError::context("remove", &marker))?;
         Ok(end)
     }
 
@@ -304,30 +390,51 @@ impl Log {
         flushed: bool,
         tally: &mut RecoveryTracker<'_>,
     ) -> Result<Option<Offset>, LogError> {
-        let SegmentScanState { mut segment, mut position, mut next_offset } = scan;
+        let SegmentScanState {
+            mut segment,
+            mut position,
+            mut next_offset,
+        } = scan;
         tally.recovery.rebuilt_segments += 1;
         let (disk, interval) = (Arc::clone(&self.disk), self.config.index_interval_bytes);
         let disk = disk.as_ref();
-        let (base, log_path) = (segment.base, self.partition_dir.segment_file_path(segment.base, "log"));
+        let (base, log_path) = (
+            segment.base,
+            self.partition_dir.segment_file_path(segment.base, "log"),
+        );
         let file = segment.write_buffered_and_get_file(disk, &self.partition_dir)?;
-        segment.size = segment.size.max(drop_cache_and_measure(file.as_ref(), &log_path)?);
-        let (size, skips_rebuild) = (segment.size, self.config.disabled_checks.skip_index_rebuild.is_active());
-        let as_found = skips_rebuild.then(|| self.load_unverified_indexes(base)).transpose()?;
+        segment.size = segment
+            .size
+            .max(drop_cache_and_measure(file.as_ref(), &log_path)?);
+        let (size, skips_rebuild) = (
+            segment.size,
+            self.config.disabled_checks.skip_index_rebuild.is_active(),
+        );
+        let as_found = skips_rebuild
+            .then(|| self.load_unverified_indexes(base))
+            .transpose()?;
         if resets_indexes {
             self.reset_index_files(base)?;
         }
-        let (mut window, index_bytes_before) = (ScanBuffer::default(), segment.offsets.size_bytes());
+        let (mut window, index_bytes_before) =
+            (ScanBuffer::default(), segment.offsets.size_bytes());
         while position < size {
             let header = match window.read_batch(file.as_ref(), &log_path, position, size) {
                 Ok(header) => header,
                 Err(InvalidBatchReason::Disk(error)) => return Err(error.into()),
                 Err(InvalidBatchReason::Bytes(reason)) => {
-                    let scan = SegmentScanState { segment, position, next_offset };
+                    let scan = SegmentScanState {
+                        segment,
+                        position,
+                        next_offset,
+                    };
                     return self.handle_corruption(at, scan, flushed, &reason, tally);
                 }
             };
             let after = position + header.size as u64;
-            let next_base = || match (after < size).then(|| window.read_batch(file.as_ref(), &log_path, after, size)) {
+            let next_base = || match (after < size)
+                .then(|| window.read_batch(file.as_ref(), &log_path, after, size))
+            {
                 Some(Err(InvalidBatchReason::Disk(error))) => Err(error),
                 Some(next) => Ok(next.ok().map(|next| next.base_offset)),
                 None => Ok(self.segments.get(at + 1).map(|next| next.base)),
@@ -337,14 +444,20 @@ impl Log {
                 || self.is_false_gap(next_offset, &header, next_base)?
             {
                 let found = header.base_offset;
-                let reason =
-                    format!("batch has invalid base offset {found}; the preceding data ends at offset {next_offset}");
-                let scan = SegmentScanState { segment, position, next_offset };
+                let reason = format!(
+                    "batch has invalid base offset {found}; the preceding data ends at offset {next_offset}"
+                );
+                let scan = SegmentScanState {
+                    segment,
+                    position,
+                    next_offset,
+                };
                 return self.handle_corruption(at, scan, flushed, &reason, tally);
             }
             segment.update_indexes(disk, &self.partition_dir, &header, position, interval)?;
             if !flushed {
-                self.epochs.assign_unverified(header.leader_epoch, header.base_offset);
+                self.epochs
+                    .assign_unverified(header.leader_epoch, header.base_offset);
             }
             (next_offset, position) = (header.next_offset(), after);
             tally.recovery.scanned_bytes += header.size as u64;
@@ -369,16 +482,27 @@ impl Log {
     fn reset_index_files(&mut self, base: Offset) -> Result<(), DiskError> {
         for suffix in ["index", "timeindex"] {
             let file = self.partition_dir.segment_file_path(base, suffix);
-            self.disk.open(&file, OpenMode::Truncate).map_err(DiskError::context("create", &file))?;
+            self.disk
+                .open(&file, OpenMode::Truncate)
+                .map_err(DiskError::context("create", &file))?;
         }
         self.schedule_index_sync(base);
         Ok(())
     }
 
-    fn is_valid_next_batch(&self, at: usize, segment: &Segment, expected: Offset, header: &BatchHeader) -> bool {
+    fn is_valid_next_batch(
+        &self,
+        at: usize,
+        segment: &Segment,
+        expected: Offset,
+        header: &BatchHeader,
+    ) -> bool {
         header.base_offset >= expected
             && segment.can_hold_offset(header.last_offset())
-            && self.segments.get(at + 1).is_none_or(|next| header.last_offset() < next.base)
+            && self
+                .segments
+                .get(at + 1)
+                .is_none_or(|next| header.last_offset() < next.base)
     }
 
     /// Returns whether the batch starts after `expected` because its base offset is corrupt, and not because compaction
@@ -394,7 +518,10 @@ impl Log {
         }
         Ok(match next_base()? {
             Some(next) => next == expected.plus(i64::from(header.last_offset_delta) + 1),
-            None => header.next_offset() > self.recovery_point && !self.may_have_gap_before(header.base_offset),
+            None => {
+                header.next_offset() > self.recovery_point
+                    && !self.may_have_gap_before(header.base_offset)
+            }
         })
     }
 
@@ -403,11 +530,17 @@ impl Log {
     fn load_unverified_indexes(&self, base: Offset) -> Result<LoadedIndexes, LogError> {
         let len = |suffix: &str| -> Result<u64, LogError> {
             let file = self.partition_dir.segment_file_path(base, suffix);
-            let found = self.disk.read(&file).map_err(DiskError::context("read", &file))?;
+            let found = self
+                .disk
+                .read(&file)
+                .map_err(DiskError::context("read", &file))?;
             Ok(found.map_or(0, |bytes| bytes.len() as u64))
         };
-        let offsets =
-            SparseIndex::load(self.disk.as_ref(), &self.partition_dir.segment_file_path(base, "index"), len("index")?)?;
+        let offsets = SparseIndex::load(
+            self.disk.as_ref(),
+            &self.partition_dir.segment_file_path(base, "index"),
+            len("index")?,
+        )?;
         let times = SparseIndex::load(
             self.disk.as_ref(),
             &self.partition_dir.segment_file_path(base, "timeindex"),
@@ -426,13 +559,26 @@ impl Log {
         reason: &str,
         tally: &mut RecoveryTracker<'_>,
     ) -> Result<Option<Offset>, LogError> {
-        let SegmentScanState { mut segment, position, next_offset } = walk;
-        if self.config.disabled_checks.skip_torn_tail_truncation.is_active() {
+        let SegmentScanState {
+            mut segment,
+            position,
+            next_offset,
+        } = walk;
+        if self
+            .config
+            .disabled_checks
+            .skip_torn_tail_truncation
+            .is_active()
+        {
             self.segments[at] = segment;
             return Ok(None);
         }
         if flushed || next_offset < self.recovery_point {
-            return Err(corruption_error(self.partition_dir.segment_file_path(segment.base, "log"), position, reason));
+            return Err(corruption_error(
+                self.partition_dir.segment_file_path(segment.base, "log"),
+                position,
+                reason,
+            ));
         }
         tally.recovery.truncated_bytes += segment.size - position;
         // Durably remove the later segments first. If the truncation came first, a crash in between would leave a gap.
@@ -451,6 +597,7 @@ impl Log {
 /// After a failed sync, the cache can hold data that never reached the device. If the sync after a truncation failed,
 /// dropping the cache may restore the old, longer length.
 fn drop_cache_and_measure(file: &dyn DiskFile, path: &Path) -> Result<u64, DiskError> {
-    file.drop_cache().map_err(DiskError::context("drop the page cache of", path))?;
+    file.drop_cache()
+        .map_err(DiskError::context("drop the page cache of", path))?;
     file.len().map_err(DiskError::context("measure", path))
 }

@@ -33,7 +33,11 @@ impl Log {
     /// # Errors
     ///
     /// Returns `OFFSET_OUT_OF_RANGE` if `offset` is above `high_watermark`.
-    pub fn delete_records(&mut self, offset: Offset, high_watermark: Offset) -> Result<Offset, ApiError> {
+    pub fn delete_records(
+        &mut self,
+        offset: Offset,
+        high_watermark: Offset,
+    ) -> Result<Offset, ApiError> {
         self.check_start(offset, high_watermark)?;
         self.advance_start_offset(offset);
         Ok(self.log_start())
@@ -65,7 +69,11 @@ impl Log {
         now: Timestamp,
         high_watermark: Offset,
     ) -> Result<Option<DelayedDeletion>, ReadError> {
-        let expirable_end = if self.config.tiered { self.log_end } else { self.log_start };
+        let expirable_end = if self.config.tiered {
+            self.log_end
+        } else {
+            self.log_start
+        };
         self.delete_segments_past_retention(now, high_watermark, expirable_end)
     }
 
@@ -77,13 +85,18 @@ impl Log {
         expirable_end: Offset,
     ) -> Result<Option<DelayedDeletion>, ReadError> {
         let mut surplus = match u64::try_from(self.config.retention_bytes) {
-            Ok(retention_bytes) if self.config.delete => self.size_bytes().saturating_sub(retention_bytes),
+            Ok(retention_bytes) if self.config.delete => {
+                self.size_bytes().saturating_sub(retention_bytes)
+            }
             _ => 0,
         };
         let disk = Arc::clone(&self.disk);
         let (mut dropped, mut rolls) = (0, false);
         for at in 0..self.segments.len() {
-            let end = self.segments.get(at + 1).map_or(self.log_end, |next| next.base);
+            let end = self
+                .segments
+                .get(at + 1)
+                .map_or(self.log_end, |next| next.base);
             let is_active = at + 1 == self.segments.len();
             let is_below_start = self.is_below_log_start(at);
             let segment = &mut self.segments[at];
@@ -95,17 +108,21 @@ impl Log {
             // As in Kafka, `retention.bytes` deletes a segment only if the log exceeds the limit by at least the
             // segment's size.
             let too_many = surplus > 0 && surplus >= segment.size;
-            let too_old = self.config.delete && self.config.retention_ms >= 0 && end <= expirable_end && {
-                let newest = segment.largest_timestamp(disk.as_ref(), &self.partition_dir)?;
-                now.millis_since(newest) > self.config.retention_ms
-            };
+            let too_old =
+                self.config.delete && self.config.retention_ms >= 0 && end <= expirable_end && {
+                    let newest = segment.largest_timestamp(disk.as_ref(), &self.partition_dir)?;
+                    now.millis_since(newest) > self.config.retention_ms
+                };
             if !is_below_start && !too_many && !too_old {
                 break;
             }
             // Never delete records that are not in tiered storage yet, however old. Roll the active segment so that it
             // can be uploaded, or expire. An idle partition would otherwise keep its last records forever
             // (KAFKA-15047).
-            if self.config.tiered && !is_below_start && (end > self.remote_end_offset || self.keeps_uploaded_segments) {
+            if self.config.tiered
+                && !is_below_start
+                && (end > self.remote_end_offset || self.keeps_uploaded_segments)
+            {
                 rolls = is_active && (too_old || segment.size >= MIN_BYTES_TO_ROLL_ON_DELETE);
                 break;
             }
@@ -125,7 +142,9 @@ impl Log {
     ///
     /// Fails on a disk error.
     pub fn drop_deleted(&mut self) -> Result<Option<DelayedDeletion>, DiskError> {
-        let deleted = (0..self.segments.len()).take_while(|at| self.is_below_log_start(*at)).count();
+        let deleted = (0..self.segments.len())
+            .take_while(|at| self.is_below_log_start(*at))
+            .count();
         self.delete_oldest_segments(deleted)
     }
 
@@ -134,12 +153,18 @@ impl Log {
     fn is_below_log_start(&self, at: usize) -> bool {
         match self.segments.get(at + 1) {
             Some(next) => next.base <= self.log_start,
-            None => self.log_end <= self.log_start && self.segments[at].size >= MIN_BYTES_TO_ROLL_ON_DELETE,
+            None => {
+                self.log_end <= self.log_start
+                    && self.segments[at].size >= MIN_BYTES_TO_ROLL_ON_DELETE
+            }
         }
     }
 
     /// Deletes the oldest `count` segments. If that includes the active segment, a new active segment is rolled first.
-    fn delete_oldest_segments(&mut self, count: usize) -> Result<Option<DelayedDeletion>, DiskError> {
+    fn delete_oldest_segments(
+        &mut self,
+        count: usize,
+    ) -> Result<Option<DelayedDeletion>, DiskError> {
         if count == 0 {
             return Ok(None);
         }
@@ -152,9 +177,9 @@ impl Log {
         let mut paths = Vec::new();
         for segment in &dropped {
             for suffix in ["log", "index", "timeindex", "txnindex", SNAPSHOT] {
-                paths.extend(
-                    self.rename_with_deleted_suffix(self.partition_dir.segment_file_path(segment.base, suffix))?,
-                );
+                paths.extend(self.rename_with_deleted_suffix(
+                    self.partition_dir.segment_file_path(segment.base, suffix),
+                )?);
             }
         }
         let first = self.segments[0].base;
@@ -167,9 +192,14 @@ impl Log {
         // For a tiered log, also write any unflushed epochs now. Recovery normally rebuilds them from the batches, but
         // the deleted batches are no longer on local disk.
         if is_shorter || (self.config.tiered && self.epochs_dirty) {
-            self.epochs.store(self.disk.as_ref(), &self.partition_dir.path())?;
+            self.epochs
+                .store(self.disk.as_ref(), &self.partition_dir.path())?;
         }
-        Ok(Some(DelayedDeletion::for_files(paths, files, self.config.file_delete_delay_ms)))
+        Ok(Some(DelayedDeletion::for_files(
+            paths,
+            files,
+            self.config.file_delete_delay_ms,
+        )))
     }
 
     /// Syncs the producer snapshot at offset `first`, unless a flush has already synced it. Once the segments before
@@ -192,10 +222,18 @@ impl Log {
         self.set_high_watermark_advanced(false);
         // A commit that is still in progress must not report this log again.
         self.wal = None;
-        ReleasedFiles(self.segments.iter_mut().filter_map(Segment::take_file).collect())
+        ReleasedFiles(
+            self.segments
+                .iter_mut()
+                .filter_map(Segment::take_file)
+                .collect(),
+        )
     }
 
-    pub(super) fn rename_with_deleted_suffix(&self, file: PathBuf) -> Result<Option<PathBuf>, DiskError> {
+    pub(super) fn rename_with_deleted_suffix(
+        &self,
+        file: PathBuf,
+    ) -> Result<Option<PathBuf>, DiskError> {
         let mut renamed = file.clone().into_os_string();
         renamed.push(".deleted");
         let renamed = PathBuf::from(renamed);

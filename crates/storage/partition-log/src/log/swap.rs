@@ -37,7 +37,12 @@ fn files_with_suffix<'n>(names: &'n [(String, bool)], mark: &str) -> Vec<Suffixe
     let of_segment = |(name, _): &'n (String, bool)| {
         let base_name = name.strip_suffix(mark)?;
         let (base, suffix) = parse_file_name(base_name)?;
-        Some(SuffixedSegmentFile { name, base_name, base, is_log: suffix == "log" })
+        Some(SuffixedSegmentFile {
+            name,
+            base_name,
+            base,
+            is_log: suffix == "log",
+        })
     };
     names.iter().filter_map(of_segment).collect()
 }
@@ -47,20 +52,38 @@ fn files_with_suffix<'n>(names: &'n [(String, bool)], mark: &str) -> Vec<Suffixe
 /// # Errors
 ///
 /// Fails on a disk error or if a replacement segment is corrupt.
-pub(super) fn recover_swap(disk: &dyn Disk, dir: &Path, names: &[(String, bool)]) -> Result<bool, LogError> {
-    let (mut swaps, cleaned) = (files_with_suffix(names, SWAP_SUFFIX), files_with_suffix(names, CLEANED_SUFFIX));
+pub(super) fn recover_swap(
+    disk: &dyn Disk,
+    dir: &Path,
+    names: &[(String, bool)],
+) -> Result<bool, LogError> {
+    let (mut swaps, cleaned) = (
+        files_with_suffix(names, SWAP_SUFFIX),
+        files_with_suffix(names, CLEANED_SUFFIX),
+    );
     if swaps.is_empty() && cleaned.is_empty() {
         return Ok(false);
     }
     let remove = |name: &str| {
         let file = dir.join(name);
-        disk.remove_file(&file).map_err(DiskError::context("remove", &file))
+        disk.remove_file(&file)
+            .map_err(DiskError::context("remove", &file))
     };
-    let sync = || disk.sync_dir(dir).map_err(DiskError::context("sync the directory", dir));
+    let sync = || {
+        disk.sync_dir(dir)
+            .map_err(DiskError::context("sync the directory", dir))
+    };
     // KAFKA-6264: an interrupted segment split can leave later segments renamed to `.swap` while an earlier one is
     // still `.cleaned`. Discard the `.swap` files at or above the lowest `.cleaned` base offset.
-    let unready = cleaned.iter().map(|file| file.base).min().unwrap_or(Offset(i64::MAX));
-    swaps.iter().filter(|file| file.base >= unready).try_for_each(|file| remove(file.name))?;
+    let unready = cleaned
+        .iter()
+        .map(|file| file.base)
+        .min()
+        .unwrap_or(Offset(i64::MAX));
+    swaps
+        .iter()
+        .filter(|file| file.base >= unready)
+        .try_for_each(|file| remove(file.name))?;
     swaps.retain(|file| file.base < unready);
     // Make the removal of the `.swap` files durable before removing the `.cleaned` files. If a crash restored only the
     // `.swap` files, the next startup would treat them as complete.
@@ -74,10 +97,15 @@ pub(super) fn recover_swap(disk: &dyn Disk, dir: &Path, names: &[(String, bool)]
     }
     if let Some((from, to)) = replaced {
         let is_old = |name: &str| {
-            let has_mark = [SWAP_SUFFIX, CLEANED_SUFFIX, DELETED_SUFFIX].iter().any(|mark| name.ends_with(mark));
+            let has_mark = [SWAP_SUFFIX, CLEANED_SUFFIX, DELETED_SUFFIX]
+                .iter()
+                .any(|mark| name.ends_with(mark));
             !has_mark && parse_file_name(name).is_some_and(|(base, _)| base >= from && base < to)
         };
-        names.iter().filter(|(name, is_dir)| !is_dir && is_old(name)).try_for_each(|(name, _)| remove(name))?;
+        names
+            .iter()
+            .filter(|(name, is_dir)| !is_dir && is_old(name))
+            .try_for_each(|(name, _)| remove(name))?;
         // Make the removal of the old segments durable before renaming the `.swap` files, so that a crash cannot leave
         // both the old and the new segments.
         sync()?;
@@ -85,7 +113,8 @@ pub(super) fn recover_swap(disk: &dyn Disk, dir: &Path, names: &[(String, bool)]
     swaps.sort_by_key(|file| !file.is_log);
     for file in &swaps {
         let from = dir.join(file.name);
-        disk.rename(&from, &dir.join(file.base_name)).map_err(DiskError::context("rename", &from))?;
+        disk.rename(&from, &dir.join(file.base_name))
+            .map_err(DiskError::context("rename", &from))?;
     }
     sync()?;
     Ok(true)
@@ -93,7 +122,9 @@ pub(super) fn recover_swap(disk: &dyn Disk, dir: &Path, names: &[(String, bool)]
 
 /// Returns the offset after the last batch in a segment file, or `base` if it is empty.
 fn segment_end_offset(disk: &dyn Disk, log: &Path, base: Offset) -> Result<Offset, LogError> {
-    let file = disk.open(log, OpenMode::Read).map_err(DiskError::context("open", log))?;
+    let file = disk
+        .open(log, OpenMode::Read)
+        .map_err(DiskError::context("open", log))?;
     let size = file.len().map_err(DiskError::context("measure", log))?;
     let (mut window, mut position, mut end) = (ScanBuffer::default(), 0, base);
     while position < size {
@@ -110,7 +141,9 @@ fn segment_end_offset(disk: &dyn Disk, log: &Path, base: Offset) -> Result<Offse
                 return Err(corruption_error(log.to_owned(), position, reason));
             }
             Err(InvalidBatchReason::Disk(error)) => return Err(error.into()),
-            Err(InvalidBatchReason::Bytes(reason)) => return Err(corruption_error(log.to_owned(), position, reason)),
+            Err(InvalidBatchReason::Bytes(reason)) => {
+                return Err(corruption_error(log.to_owned(), position, reason));
+            }
         }
     }
     Ok(end)

@@ -1,6 +1,9 @@
 use super::{Log, LogOptions, RecoveryStats};
 use crate::log_config::LogConfig;
-use crate::{AppendError, Disk, FaultyMemDisk, LogError, OpenMode, PendingLogSync, ReadError, commit_pending_syncs};
+use crate::{
+    AppendError, Disk, FaultyMemDisk, LogError, OpenMode, PendingLogSync, ReadError,
+    commit_pending_syncs,
+};
 use proptest::prelude::*;
 use record::{BatchBuilder, BatchOptions, Batches, NewRecord, ValidBatch};
 use std::path::Path;
@@ -25,7 +28,11 @@ mod verify;
 const PARTITION_DIR: &str = "/d/t-0";
 
 fn log_options(had_clean_shutdown: bool) -> LogOptions {
-    let config = LogConfig { segment_bytes: 2_000, index_interval_bytes: 200, ..LogConfig::default() };
+    let config = LogConfig {
+        segment_bytes: 2_000,
+        index_interval_bytes: 200,
+        ..LogConfig::default()
+    };
     LogOptions {
         partition_dir: Path::new(PARTITION_DIR).into(),
         config: config.into(),
@@ -43,8 +50,18 @@ fn new_log(disk: &FaultyMemDisk) -> Log {
     log
 }
 
-fn reopen_log(disk: &FaultyMemDisk, clean: bool, recovery_point: Offset) -> Result<(Log, RecoveryStats), LogError> {
-    Log::open(Arc::new(disk.clone()), LogOptions { recovery_point, ..log_options(clean) })
+fn reopen_log(
+    disk: &FaultyMemDisk,
+    clean: bool,
+    recovery_point: Offset,
+) -> Result<(Log, RecoveryStats), LogError> {
+    Log::open(
+        Arc::new(disk.clone()),
+        LogOptions {
+            recovery_point,
+            ..log_options(clean)
+        },
+    )
 }
 
 fn build_batch(first: i64, count: i64, size: usize) -> Vec<u8> {
@@ -63,7 +80,9 @@ fn build_batch(first: i64, count: i64, size: usize) -> Vec<u8> {
 fn append_batch(log: &mut Log, count: i64, size: usize) -> Offset {
     let bytes = build_batch(log.log_end().0, count, size);
     let valid = ValidBatch::from_internal_batch(&bytes).unwrap();
-    log.append(Timestamp(5_000), &valid, LeaderEpoch(0)).unwrap().last_offset
+    log.append(Timestamp(5_000), &valid, LeaderEpoch(0))
+        .unwrap()
+        .last_offset
 }
 
 fn sync_log(disk: &FaultyMemDisk, log: &mut Log) {
@@ -84,7 +103,12 @@ fn read_values_from(log: &mut Log, from: Offset) -> Vec<i64> {
             for record in batch.records(&mut scratch, 1 << 20).unwrap() {
                 let record = record.unwrap();
                 if record.offset >= at {
-                    values.push(std::str::from_utf8(record.value.unwrap()).unwrap().parse().unwrap());
+                    values.push(
+                        std::str::from_utf8(record.value.unwrap())
+                            .unwrap()
+                            .parse()
+                            .unwrap(),
+                    );
                 }
             }
             at = batch.header.next_offset();
@@ -95,7 +119,10 @@ fn read_values_from(log: &mut Log, from: Offset) -> Vec<i64> {
 
 fn assert_values_match_offsets(log: &mut Log) {
     let end = log.log_end().0;
-    assert_eq!(read_values_from(log, log.log_start()), (log.log_start().0..end).collect::<Vec<_>>());
+    assert_eq!(
+        read_values_from(log, log.log_start()),
+        (log.log_start().0..end).collect::<Vec<_>>()
+    );
 }
 
 #[test]
@@ -107,9 +134,15 @@ fn appended_records_are_read_across_segments() {
     }
     assert!(log.segment_count() > 3);
     for from in [0, 1, 50, 100, 179] {
-        assert_eq!(read_values_from(&mut log, Offset(from)), (from..180).collect::<Vec<_>>());
+        assert_eq!(
+            read_values_from(&mut log, Offset(from)),
+            (from..180).collect::<Vec<_>>()
+        );
     }
-    assert!(matches!(log.read(Offset(181), Offset(181), 1, true), Err(ReadError::OutOfRange { .. })));
+    assert!(matches!(
+        log.read(Offset(181), Offset(181), 1, true),
+        Err(ReadError::OutOfRange { .. })
+    ));
     assert_eq!(log.read(Offset(180), Offset(180), 1, true).unwrap().len, 0);
 }
 
@@ -122,7 +155,9 @@ fn read_returns_whole_first_batch_and_stops_at_upper_bound() {
     }
     let slice = log.read(Offset(3), Offset(6), 1 << 20, true).unwrap();
     let bytes = log.read_slice(&slice).unwrap();
-    let offsets: Vec<_> = Batches::new(&bytes).map(|b| b.unwrap().header.base_offset.0).collect();
+    let offsets: Vec<_> = Batches::new(&bytes)
+        .map(|b| b.unwrap().header.base_offset.0)
+        .collect();
     assert_eq!(offsets, [2, 4]);
     let slice = log.read(Offset(3), Offset(6), 1, true).unwrap();
     assert_eq!(Batches::new(&log.read_slice(&slice).unwrap()).count(), 1);
@@ -145,7 +180,10 @@ fn cleanly_closed_log_opens_without_scan() {
     drop(log);
     let (mut log, recovery) = reopen_log(&disk, true, Offset::ZERO).unwrap();
     assert_eq!(recovery, RecoveryStats::default());
-    assert_eq!((log.log_end(), log.recovery_point()), (Offset(180), Offset(180)));
+    assert_eq!(
+        (log.log_end(), log.recovery_point()),
+        (Offset(180), Offset(180))
+    );
     assert_values_match_offsets(&mut log);
     append_batch(&mut log, 3, 20);
     assert_values_match_offsets(&mut log);
@@ -166,7 +204,13 @@ fn timestamp_lookup_finds_records_in_any_segment() {
     assert_eq!(log.max_timestamp().unwrap().unwrap().offset, Offset(179));
     log.close().unwrap();
     let (mut log, _) = reopen_log(&disk, true, Offset::ZERO).unwrap();
-    assert_eq!(log.offset_for_timestamp(Timestamp(1_077)).unwrap().unwrap().offset, Offset(77));
+    assert_eq!(
+        log.offset_for_timestamp(Timestamp(1_077))
+            .unwrap()
+            .unwrap()
+            .offset,
+        Offset(77)
+    );
     assert_eq!(log.max_timestamp().unwrap().unwrap().offset, Offset(179));
 }
 
@@ -178,20 +222,40 @@ fn retention_deletes_segments_by_size_age_and_log_start_offset() {
         append_batch(&mut log, 3, 20);
     }
     let before = log.segment_count();
-    log.reconfigure(LogConfig { retention_bytes: 4_000, retention_ms: -1, ..log.config().clone() });
+    log.reconfigure(LogConfig {
+        retention_bytes: 4_000,
+        retention_ms: -1,
+        ..log.config().clone()
+    });
     assert!(
-        log.apply_retention(Timestamp(0), Offset::ZERO).unwrap().is_none(),
+        log.apply_retention(Timestamp(0), Offset::ZERO)
+            .unwrap()
+            .is_none(),
         "R27: retention should delete nothing above the high watermark"
     );
-    let deletion = log.apply_retention(Timestamp(0), log.log_end()).unwrap().unwrap();
-    assert!(deletion.paths.iter().all(|path| path.to_str().unwrap().ends_with(".deleted")));
+    let deletion = log
+        .apply_retention(Timestamp(0), log.log_end())
+        .unwrap()
+        .unwrap();
+    assert!(
+        deletion
+            .paths
+            .iter()
+            .all(|path| path.to_str().unwrap().ends_with(".deleted"))
+    );
     assert!(log.segment_count() < before && log.size_bytes() >= 4_000);
     assert_values_match_offsets(&mut log);
     let middle = Offset(log.log_start().0 + 20);
     assert_eq!(log.delete_records(middle, log.log_end()).unwrap(), middle);
     assert!(log.delete_records(Offset(999), log.log_end()).is_err());
-    log.reconfigure(LogConfig { retention_bytes: -1, retention_ms: 10, ..log.config().clone() });
-    log.apply_retention(Timestamp(1_000_000), log.log_end()).unwrap().unwrap();
+    log.reconfigure(LogConfig {
+        retention_bytes: -1,
+        retention_ms: 10,
+        ..log.config().clone()
+    });
+    log.apply_retention(Timestamp(1_000_000), log.log_end())
+        .unwrap()
+        .unwrap();
     assert_eq!((log.log_start(), log.log_end()), (Offset(180), Offset(180)));
     append_batch(&mut log, 1, 5);
     assert_values_match_offsets(&mut log);
@@ -229,7 +293,10 @@ fn recovery_of_partially_written_batch_is_idempotent() {
         assert_values_match_offsets(&mut log);
         let recovered = disk.read(&file).unwrap().unwrap();
         let (again, recovery) = reopen_log(&disk, false, Offset::ZERO).unwrap();
-        assert_eq!((again.log_end(), recovery.truncated_bytes), (log.log_end(), 0));
+        assert_eq!(
+            (again.log_end(), recovery.truncated_bytes),
+            (log.log_end(), 0)
+        );
         assert_eq!(disk.read(&file).unwrap().unwrap(), recovered);
     }
 }
@@ -274,8 +341,15 @@ fn corruption_below_recovery_point_is_reported_not_truncated() {
     let mut bytes = disk.read(&file).unwrap().unwrap();
     bytes[70] ^= 1;
     disk.overwrite(&file, &bytes);
-    assert!(matches!(reopen_log(&disk, false, end), Err(LogError::Corrupt { .. })));
-    assert_eq!(disk.read(&file).unwrap().unwrap(), bytes, "the corrupt file should be unchanged");
+    assert!(matches!(
+        reopen_log(&disk, false, end),
+        Err(LogError::Corrupt { .. })
+    ));
+    assert_eq!(
+        disk.read(&file).unwrap().unwrap(),
+        bytes,
+        "the corrupt file should be unchanged"
+    );
 }
 
 #[test]
@@ -286,9 +360,15 @@ fn append_error_takes_log_offline_permanently() {
     disk.fail_after_operations(Some(0));
     let bytes = build_batch(2, 2, 10);
     let valid = ValidBatch::from_internal_batch(&bytes).unwrap();
-    assert!(matches!(log.append(Timestamp(0), &valid, LeaderEpoch(0)), Err(AppendError::Offline(_))));
+    assert!(matches!(
+        log.append(Timestamp(0), &valid, LeaderEpoch(0)),
+        Err(AppendError::Offline(_))
+    ));
     disk.fail_after_operations(None);
-    assert!(matches!(log.append(Timestamp(0), &valid, LeaderEpoch(0)), Err(AppendError::Offline(_))));
+    assert!(matches!(
+        log.append(Timestamp(0), &valid, LeaderEpoch(0)),
+        Err(AppendError::Offline(_))
+    ));
     assert_eq!(log.log_end(), Offset(2));
 }
 
@@ -303,20 +383,41 @@ fn producer_state_survives_crash() {
             base_sequence: sequence,
             ..BatchOptions::default()
         });
-        builder.append(&NewRecord { value: Some(b"0"), ..NewRecord::default() });
+        builder.append(&NewRecord {
+            value: Some(b"0"),
+            ..NewRecord::default()
+        });
         builder.build()
     };
     for sequence in 0..3 {
         let bytes = make_batch(sequence);
-        log.append(Timestamp(0), &ValidBatch::from_internal_batch(&bytes).unwrap(), LeaderEpoch(0)).unwrap();
+        log.append(
+            Timestamp(0),
+            &ValidBatch::from_internal_batch(&bytes).unwrap(),
+            LeaderEpoch(0),
+        )
+        .unwrap();
     }
     drop(log);
     let (mut log, _) = reopen_log(&disk, false, Offset::ZERO).unwrap();
     let bytes = make_batch(1);
-    let again = log.append(Timestamp(0), &ValidBatch::from_internal_batch(&bytes).unwrap(), LeaderEpoch(0)).unwrap();
-    assert_eq!((again.is_duplicate, again.first_offset, log.log_end()), (true, Offset(1), Offset(3)));
+    let again = log
+        .append(
+            Timestamp(0),
+            &ValidBatch::from_internal_batch(&bytes).unwrap(),
+            LeaderEpoch(0),
+        )
+        .unwrap();
+    assert_eq!(
+        (again.is_duplicate, again.first_offset, log.log_end()),
+        (true, Offset(1), Offset(3))
+    );
     let gap = make_batch(5);
-    let rejected = log.append(Timestamp(0), &ValidBatch::from_internal_batch(&gap).unwrap(), LeaderEpoch(0));
+    let rejected = log.append(
+        Timestamp(0),
+        &ValidBatch::from_internal_batch(&gap).unwrap(),
+        LeaderEpoch(0),
+    );
     assert!(matches!(rejected, Err(AppendError::Producer(_))));
     log.close().unwrap();
     let (log, _) = reopen_log(&disk, true, Offset::ZERO).unwrap();
@@ -333,12 +434,22 @@ fn follower_append_rejects_batch_that_leaves_an_offset_gap() {
             leader_epoch: LeaderEpoch(4),
             ..BatchOptions::default()
         });
-        builder.append(&NewRecord { value: Some(b"0"), ..NewRecord::default() });
+        builder.append(&NewRecord {
+            value: Some(b"0"),
+            ..NewRecord::default()
+        });
         builder.build()
     };
-    log.append_as_follower(Timestamp(0), &[at(0), at(1)].concat()).unwrap();
-    assert_eq!((log.log_end(), log.last_epoch()), (Offset(2), LeaderEpoch(4)));
-    assert!(matches!(log.append_as_follower(Timestamp(0), &at(5)), Err(AppendError::NotContiguous { .. })));
+    log.append_as_follower(Timestamp(0), &[at(0), at(1)].concat())
+        .unwrap();
+    assert_eq!(
+        (log.log_end(), log.last_epoch()),
+        (Offset(2), LeaderEpoch(4))
+    );
+    assert!(matches!(
+        log.append_as_follower(Timestamp(0), &at(5)),
+        Err(AppendError::NotContiguous { .. })
+    ));
 }
 
 #[test]
@@ -347,13 +458,22 @@ fn leftover_temporary_files_are_removed() {
     let mut log = new_log(&disk);
     append_batch(&mut log, 2, 10);
     log.close().unwrap();
-    for name in ["00000000000000000000.log.deleted", "00000000000000000000.log.cleaned", "leader-epoch-checkpoint.tmp"]
-    {
-        disk.open(&Path::new(PARTITION_DIR).join(name), OpenMode::Write).unwrap();
+    for name in [
+        "00000000000000000000.log.deleted",
+        "00000000000000000000.log.cleaned",
+        "leader-epoch-checkpoint.tmp",
+    ] {
+        disk.open(&Path::new(PARTITION_DIR).join(name), OpenMode::Write)
+            .unwrap();
     }
     let (mut log, _) = reopen_log(&disk, true, Offset::ZERO).unwrap();
     assert_values_match_offsets(&mut log);
-    assert!(disk.list_entries(Path::new(PARTITION_DIR)).unwrap().iter().all(|entry| !entry.name.ends_with("deleted")));
+    assert!(
+        disk.list_entries(Path::new(PARTITION_DIR))
+            .unwrap()
+            .iter()
+            .all(|entry| !entry.name.ends_with("deleted"))
+    );
 }
 
 /// Runs appends, syncs and segment rolls, and then simulates a power loss. Returns the offset up to which records were
@@ -370,9 +490,21 @@ fn run_until_power_loss(
         match op % 4 {
             0 => {
                 if let Some(ticket) = log.prepare_sync().unwrap() {
-                    let dirs = if sync_names { ticket.dirs.clone() } else { Vec::new() };
-                    commit_pending_syncs(&disk, Path::new("/d"), None, &[PendingLogSync { dirs, ..ticket.clone() }])
-                        .unwrap();
+                    let dirs = if sync_names {
+                        ticket.dirs.clone()
+                    } else {
+                        Vec::new()
+                    };
+                    commit_pending_syncs(
+                        &disk,
+                        Path::new("/d"),
+                        None,
+                        &[PendingLogSync {
+                            dirs,
+                            ..ticket.clone()
+                        }],
+                    )
+                    .unwrap();
                     confirmed = ticket.end_offset;
                 }
             }
@@ -384,7 +516,8 @@ fn run_until_power_loss(
     }
     let recovery_point = log.recovery_point();
     let after = disk.crash();
-    let found = reopen_log(&after, false, recovery_point).map(|(mut log, _)| read_values_from(&mut log, Offset::ZERO));
+    let found = reopen_log(&after, false, recovery_point)
+        .map(|(mut log, _)| read_values_from(&mut log, Offset::ZERO));
     (confirmed, log.log_end(), found)
 }
 
@@ -406,11 +539,16 @@ proptest! {
 #[test]
 fn power_loss_test_detects_missing_directory_sync() {
     let lost = (0..50_u64).any(|seed| {
-        let steps: Vec<_> = (0..40_u8).map(|i| (i.wrapping_mul(7).wrapping_add(seed as u8), 50)).collect();
+        let steps: Vec<_> = (0..40_u8)
+            .map(|i| (i.wrapping_mul(7).wrapping_add(seed as u8), 50))
+            .collect();
         let (confirmed, _, found) = run_until_power_loss(seed, &steps, false);
         found.map_or(true, |found| (found.len() as i64) < confirmed.0)
     });
-    assert!(lost, "the power loss test should detect a missing directory sync");
+    assert!(
+        lost,
+        "the power loss test should detect a missing directory sync"
+    );
 }
 
 #[test]

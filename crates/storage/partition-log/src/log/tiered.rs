@@ -72,7 +72,10 @@ impl Log {
     /// which the log has been uploaded.
     pub fn set_tiered(&mut self, from: Offset, to: Offset) {
         if self.config.tiered {
-            self.tiered_start = self.tiered_start.map(|start| start.max(from)).filter(|start| *start < self.log_start);
+            self.tiered_start = self
+                .tiered_start
+                .map(|start| start.max(from))
+                .filter(|start| *start < self.log_start);
             self.remote_end_offset = to;
         }
     }
@@ -85,7 +88,10 @@ impl Log {
 
     /// Advances the log start offset, whether it is local or in tiered storage.
     pub(super) fn advance_start_offset(&mut self, offset: Offset) {
-        self.tiered_start = self.tiered_start.map(|start| start.max(offset)).filter(|start| *start < self.log_start);
+        self.tiered_start = self
+            .tiered_start
+            .map(|start| start.max(offset))
+            .filter(|start| *start < self.log_start);
         if self.tiered_start.is_none() {
             self.log_start = self.log_start.max(offset);
         }
@@ -99,7 +105,8 @@ impl Log {
     pub(super) fn advance_local_start_offset(&mut self, first: Offset) {
         let start = self.log_start();
         self.log_start = self.log_start.max(first);
-        self.tiered_start = Some(start).filter(|start| self.config.tiered && *start < self.log_start);
+        self.tiered_start =
+            Some(start).filter(|start| self.config.tiered && *start < self.log_start);
     }
 
     /// Returns the closed segments that end at or below `upper`, in order.
@@ -133,8 +140,12 @@ impl Log {
     ///
     /// Fails on a disk error.
     pub fn segment_files(&mut self, first: Offset) -> Result<Option<SegmentFiles>, DiskError> {
-        let at = self.segments.partition_point(|segment| segment.base < first);
-        let Some(end) = self.segments.get(at + 1).map(|next| next.base) else { return Ok(None) };
+        let at = self
+            .segments
+            .partition_point(|segment| segment.base < first);
+        let Some(end) = self.segments.get(at + 1).map(|next| next.base) else {
+            return Ok(None);
+        };
         let disk = Arc::clone(&self.disk);
         let segment = &mut self.segments[at];
         if segment.base != first {
@@ -184,7 +195,9 @@ impl Log {
         self.producers = producers;
         self.store_producers(offset)?;
         self.sync_producer_snapshot(offset)?;
-        self.disk.replace_atomically(&file, epochs_text).map_err(DiskError::context("write", &file))?;
+        self.disk
+            .replace_atomically(&file, epochs_text)
+            .map_err(DiskError::context("write", &file))?;
         self.epochs = LeaderEpochs::load(self.disk.as_ref(), &dir)?;
         if self.epochs.truncate_from_end(offset) {
             self.epochs.store(self.disk.as_ref(), &dir)?;

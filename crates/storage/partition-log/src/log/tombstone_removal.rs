@@ -47,20 +47,34 @@ impl Log {
     }
 
     fn store_tombstone_removal_offset(&mut self, offset: Offset) -> Result<(), DiskError> {
-        let (path, mut lines) = (self.partition_dir.join(REMOVAL_OFFSET_FILE), CheckpointBuilder::new(0));
+        let (path, mut lines) = (
+            self.partition_dir.join(REMOVAL_OFFSET_FILE),
+            CheckpointBuilder::new(0),
+        );
         lines.add_line(format_args!("{offset}"));
-        self.disk.replace_atomically(&path, lines.finish().as_bytes()).map_err(DiskError::context("write", &path))?;
+        self.disk
+            .replace_atomically(&path, lines.finish().as_bytes())
+            .map_err(DiskError::context("write", &path))?;
         self.tombstone_removal_offset = offset;
         Ok(())
     }
 }
 
 /// Reads the tombstone removal offset from the partition directory `dir`, whose contents are `files`.
-pub(super) fn load_removal_offset(disk: &dyn Disk, dir: &Path, files: &SegmentFileListing) -> Result<Offset, LogError> {
+pub(super) fn load_removal_offset(
+    disk: &dyn Disk,
+    dir: &Path,
+    files: &SegmentFileListing,
+) -> Result<Offset, LogError> {
     if !files.has_removal_offset {
         return Ok(Offset::ZERO);
     }
     let path = dir.join(REMOVAL_OFFSET_FILE);
-    let Some([offset]) = read_checkpoint_lines::<1>(disk, &path)?.pop() else { return Ok(Offset::ZERO) };
-    offset.parse().map(Offset).map_err(|_| LogError::Malformed { path, reason: "the offset is not a number".into() })
+    let Some([offset]) = read_checkpoint_lines::<1>(disk, &path)?.pop() else {
+        return Ok(Offset::ZERO);
+    };
+    offset.parse().map(Offset).map_err(|_| LogError::Malformed {
+        path,
+        reason: "the offset is not a number".into(),
+    })
 }

@@ -13,7 +13,11 @@ use types::Offset;
 
 impl Log {
     /// Removes the segments from `at` onward, last first, so that a crash midway leaves no gap in the log.
-    pub(super) fn drop_segments_from(&mut self, at: usize, dropped_bytes: &mut u64) -> Result<(), LogError> {
+    pub(super) fn drop_segments_from(
+        &mut self,
+        at: usize,
+        dropped_bytes: &mut u64,
+    ) -> Result<(), LogError> {
         let dropped = self.segments.split_off(at);
         if dropped.is_empty() {
             return Ok(());
@@ -29,10 +33,17 @@ impl Log {
     /// Removes a segment's files immediately, even if they are being read, because the truncated offsets will be reused
     /// for other records.
     fn remove_segment(&self, mut segment: Segment) -> Result<(), DiskError> {
-        segment.take_file().iter().for_each(|file| file.force_close());
-        ["log", "index", "timeindex", "txnindex", SNAPSHOT].iter().try_for_each(|suffix| {
-            self.remove_file_if_exists(&self.partition_dir.segment_file_path(segment.base, suffix))
-        })
+        segment
+            .take_file()
+            .iter()
+            .for_each(|file| file.force_close());
+        ["log", "index", "timeindex", "txnindex", SNAPSHOT]
+            .iter()
+            .try_for_each(|suffix| {
+                self.remove_file_if_exists(
+                    &self.partition_dir.segment_file_path(segment.base, suffix),
+                )
+            })
     }
 
     /// Empties a log that ends below its checkpointed log start offset, and restarts it at that `offset`, as Kafka
@@ -41,7 +52,10 @@ impl Log {
     /// Segments are removed oldest first. If a crash left the log without its last segment, the log would appear to
     /// have lost synced data.
     pub(super) fn reset_to_log_start(&mut self, offset: Offset) -> Result<(), LogError> {
-        let last = self.segments.pop().expect("a log should have at least one segment");
+        let last = self
+            .segments
+            .pop()
+            .expect("a log should have at least one segment");
         for segment in std::mem::take(&mut self.segments) {
             self.remove_segment(segment)?;
         }
@@ -55,7 +69,11 @@ impl Log {
     ///
     /// Without the sync, a crash could bring the truncated records back. They could then be mixed with the records that
     /// replaced them, or remain at the end of a segment that recovery no longer scans.
-    pub(super) fn truncate_segment(&self, segment: &mut Segment, position: u64) -> Result<(), DiskError> {
+    pub(super) fn truncate_segment(
+        &self,
+        segment: &mut Segment,
+        position: u64,
+    ) -> Result<(), DiskError> {
         segment.truncate(self.disk.as_ref(), &self.partition_dir, position)?;
         let log_path = self.partition_dir.segment_file_path(segment.base, "log");
         segment
@@ -67,7 +85,9 @@ impl Log {
     /// Syncs the partition directory.
     fn sync_dir(&self) -> Result<(), DiskError> {
         let dir = self.partition_dir.path();
-        self.disk.sync_dir(&dir).map_err(DiskError::context("sync the directory", &dir))
+        self.disk
+            .sync_dir(&dir)
+            .map_err(DiskError::context("sync the directory", &dir))
     }
 
     /// Removes a file that may be missing.
@@ -93,7 +113,10 @@ impl Log {
         if offset <= self.segments[0].base {
             return Offset::ZERO;
         }
-        let at = self.segments.partition_point(|segment| segment.base < offset).saturating_sub(1);
+        let at = self
+            .segments
+            .partition_point(|segment| segment.base < offset)
+            .saturating_sub(1);
         self.recovery_point.min(self.segments[at].base)
     }
 
@@ -113,7 +136,13 @@ impl Log {
     /// Fails on a disk error.
     pub fn sync_after_truncation(&mut self) -> Result<(), DiskError> {
         let (disk, dir) = (Arc::clone(&self.disk), self.partition_dir.clone());
-        let ends: Vec<Offset> = self.segments.iter().skip(1).map(|next| next.base).chain([self.log_end]).collect();
+        let ends: Vec<Offset> = self
+            .segments
+            .iter()
+            .skip(1)
+            .map(|next| next.base)
+            .chain([self.log_end])
+            .collect();
         for (segment, end) in self.segments.iter_mut().zip(ends) {
             if end >= self.recovery_point {
                 let path = dir.segment_file_path(segment.base, "log");
@@ -132,21 +161,37 @@ impl Log {
     /// # Errors
     ///
     /// Fails on a disk error.
-    pub fn find_corruption_before_truncation(&mut self, offset: Offset) -> Result<Option<Offset>, LogError> {
+    pub fn find_corruption_before_truncation(
+        &mut self,
+        offset: Offset,
+    ) -> Result<Option<Offset>, LogError> {
         if offset >= self.log_end || offset <= self.segments[0].base {
             return Ok(None);
         }
         // Producer state is replayed from the last snapshot that remains.
         let (disk, dir) = (self.disk.as_ref(), &self.partition_dir);
         let files = list_segment_files(disk, &dir.path())?;
-        let mut snapshots = files.other_file_sizes.keys().filter(|(at, suffix)| suffix == SNAPSHOT && *at < offset);
+        let mut snapshots = files
+            .other_file_sizes
+            .keys()
+            .filter(|(at, suffix)| suffix == SNAPSHOT && *at < offset);
         let from = snapshots.next_back().map_or(Offset::ZERO, |(at, _)| *at);
-        let first = self.segments.partition_point(|segment| segment.base <= from).saturating_sub(1);
-        for segment in self.segments[first..].iter_mut().take_while(|segment| segment.base < offset) {
-            let scanned = segment.locate_by_offset(disk, dir, from).and_then(|start| match start {
-                Some(start) => segment.scan_for_batch(disk, dir, start.position, |batch| batch.last_offset() >= offset),
-                None => Ok(None),
-            });
+        let first = self
+            .segments
+            .partition_point(|segment| segment.base <= from)
+            .saturating_sub(1);
+        for segment in self.segments[first..]
+            .iter_mut()
+            .take_while(|segment| segment.base < offset)
+        {
+            let scanned = segment
+                .locate_by_offset(disk, dir, from)
+                .and_then(|start| match start {
+                    Some(start) => segment.scan_for_batch(disk, dir, start.position, |batch| {
+                        batch.last_offset() >= offset
+                    }),
+                    None => Ok(None),
+                });
             match scanned {
                 Ok(_) => {}
                 Err(ReadError::Disk(error)) => return Err(error.into()),
@@ -172,9 +217,13 @@ impl Log {
         }
         let first = self.segments[0].base;
         if offset < first || (offset == first && self.tiered_start.is_none()) {
-            return self.truncate_fully(self.tiered_start.map_or(offset, |start| start.min(offset)));
+            return self
+                .truncate_fully(self.tiered_start.map_or(offset, |start| start.min(offset)));
         }
-        let at = self.segments.partition_point(|segment| segment.base < offset).saturating_sub(1);
+        let at = self
+            .segments
+            .partition_point(|segment| segment.base < offset)
+            .saturating_sub(1);
         let disk = Arc::clone(&self.disk);
         let dir = self.partition_dir.clone();
         let segment = &mut self.segments[at];
@@ -193,7 +242,10 @@ impl Log {
         self.record_truncation_in_wal(base, position)?;
         self.drop_segments_from(at + 1, &mut 0)?;
         if position < self.segments[at].size {
-            let mut segment = self.segments.pop().expect("the searched segment should exist");
+            let mut segment = self
+                .segments
+                .pop()
+                .expect("the searched segment should exist");
             let truncated = self.truncate_segment(&mut segment, position);
             self.segments.push(segment);
             truncated?;
@@ -213,7 +265,8 @@ impl Log {
         self.first_dirty_offset = self.first_dirty_offset.min(self.log_end);
         self.limit_tombstone_removal_offset()?;
         if self.epochs.truncate_from_end(self.log_end) {
-            self.epochs.store(self.disk.as_ref(), &self.partition_dir.path())?;
+            self.epochs
+                .store(self.disk.as_ref(), &self.partition_dir.path())?;
         }
         self.truncate_txn_index(at, self.log_end)?;
         self.producers = ProducerStates::default();
@@ -233,13 +286,17 @@ impl Log {
     ///
     /// Panics if the log has records or `first` is not below the log end offset.
     pub fn rewind_below_log_start(&mut self, first: Offset) -> Result<(), DiskError> {
-        assert!(first < self.log_end && self.log_start >= self.log_end, "the log must be empty");
+        assert!(
+            first < self.log_end && self.log_start >= self.log_end,
+            "the log must be empty"
+        );
         // Create the new segment before removing the old one; a log without segments would appear to have lost synced
         // data.
         let segment = Segment::create(self.disk.as_ref(), &self.partition_dir, first)?;
         let old = std::mem::replace(&mut self.segments, vec![segment]);
         self.sync_dir()?;
-        old.into_iter().try_for_each(|segment| self.remove_segment(segment))?;
+        old.into_iter()
+            .try_for_each(|segment| self.remove_segment(segment))?;
         (self.log_end, self.recovery_point) = (first, self.recovery_point.min(first));
         self.dir_entries_dirty = true;
         self.set_unflushed(true);
@@ -258,22 +315,29 @@ impl Log {
         self.set_unflushed(true);
         self.record_truncation_in_wal(Offset::ZERO, 0)?;
         self.drop_segments_from(0, &mut 0)?;
-        for (offset, suffix) in
-            list_segment_files(self.disk.as_ref(), &self.partition_dir.path())?.other_file_sizes.keys()
+        for (offset, suffix) in list_segment_files(self.disk.as_ref(), &self.partition_dir.path())?
+            .other_file_sizes
+            .keys()
         {
             if suffix == SNAPSHOT {
                 self.remove_file_if_exists(&self.partition_dir.segment_file_path(*offset, suffix))?;
             }
         }
-        self.segments.push(Segment::create(self.disk.as_ref(), &self.partition_dir, offset)?);
+        self.segments.push(Segment::create(
+            self.disk.as_ref(),
+            &self.partition_dir,
+            offset,
+        )?);
         (self.log_start, self.log_end, self.recovery_point) = (offset, offset, offset);
         self.tiered_start = None;
         self.first_dirty_offset = Offset::ZERO;
         self.limit_tombstone_removal_offset()?;
         self.producers = ProducerStates::default();
         self.epochs = LeaderEpochs::default();
-        self.epochs.store(self.disk.as_ref(), &self.partition_dir.path())?;
+        self.epochs
+            .store(self.disk.as_ref(), &self.partition_dir.path())?;
         self.dir_entries_dirty = true;
-        self.record_truncation_in_wal(Offset::ZERO, 0).map_err(Into::into)
+        self.record_truncation_in_wal(Offset::ZERO, 0)
+            .map_err(Into::into)
     }
 }

@@ -102,9 +102,15 @@ impl SegmentScan {
     /// Returns the first invalid batch. A batch that cannot be read counts as invalid.
     pub fn verify_next(&mut self, bytes_max: u64) -> Result<u64, Corruption> {
         if self.was_cached.is_empty() {
-            let len = |start: u64| usize::try_from(self.size - start).unwrap_or(usize::MAX).min(CACHE_CHUNK_BYTES);
+            let len = |start: u64| {
+                usize::try_from(self.size - start)
+                    .unwrap_or(usize::MAX)
+                    .min(CACHE_CHUNK_BYTES)
+            };
             let starts = (0..self.size).step_by(CACHE_CHUNK_BYTES);
-            self.was_cached = starts.map(|start| self.file.is_in_page_cache(start, len(start))).collect();
+            self.was_cached = starts
+                .map(|start| self.file.is_in_page_cache(start, len(start)))
+                .collect();
         }
         let mut verified = 0;
         while self.position < self.size && verified < bytes_max {
@@ -112,8 +118,12 @@ impl SegmentScan {
             verified += self.verify_batch()?;
             self.restore_page_cache(start..self.position);
         }
-        if self.position >= self.size && self.next_offset < self.offsets.end && !self.may_end_early {
-            let reason = format!("the segment ends at offset {} instead of {}", self.next_offset, self.offsets.end);
+        if self.position >= self.size && self.next_offset < self.offsets.end && !self.may_end_early
+        {
+            let reason = format!(
+                "the segment ends at offset {} instead of {}",
+                self.next_offset, self.offsets.end
+            );
             return Err(self.corruption((self.position, self.next_offset), reason));
         }
         Ok(verified)
@@ -121,7 +131,9 @@ impl SegmentScan {
 
     /// Verifies the next batch and returns its size, or restarts the scan if the index was wrong.
     fn verify_batch(&mut self) -> Result<u64, Corruption> {
-        let read = self.buffer.read_batch(self.file.as_ref(), &self.path, self.position, self.size);
+        let read = self
+            .buffer
+            .read_batch(self.file.as_ref(), &self.path, self.position, self.size);
         if let Some(wanted) = self.unconfirmed_lookup.take() {
             match &read {
                 Ok(header) if (self.offsets.start..=wanted).contains(&header.base_offset) => {
@@ -149,14 +161,23 @@ impl SegmentScan {
     /// Checks the base offset and the leader epoch, which the CRC does not cover.
     fn check_unprotected_fields(&self, header: &BatchHeader) -> Result<(), Corruption> {
         let (here, base) = ((self.position, self.next_offset), header.base_offset);
-        if base < self.next_offset || base >= self.offsets.end || header.last_offset() >= self.offsets.end {
-            let reason = format!("batch has invalid base offset {base}; the preceding data ends at offset {}", here.1);
+        if base < self.next_offset
+            || base >= self.offsets.end
+            || header.last_offset() >= self.offsets.end
+        {
+            let reason = format!(
+                "batch has invalid base offset {base}; the preceding data ends at offset {}",
+                here.1
+            );
             // If the previous batch seemed to follow a gap, its base offset may be the corrupt one.
             return Err(self.corruption(self.after_gap.unwrap_or(here), reason));
         }
         match self.epochs.epoch_for_offset(base) {
             Some(epoch) if header.leader_epoch.0 != -1 && epoch != header.leader_epoch => {
-                let reason = format!("batch has leader epoch {}, but epoch {epoch} was expected", header.leader_epoch);
+                let reason = format!(
+                    "batch has leader epoch {}, but epoch {epoch} was expected",
+                    header.leader_epoch
+                );
                 Err(self.corruption(here, reason))
             }
             _ => Ok(()),
@@ -167,14 +188,20 @@ impl SegmentScan {
     /// entry, `read_committed` consumers receive the records.
     fn check_txn_index(&mut self, header: &BatchHeader) -> Result<(), Corruption> {
         let is_relevant = header.has_producer_id() && header.last_offset() >= self.log_start;
-        let Some(aborted) = self.aborted.as_ref().filter(|_| is_relevant) else { return Ok(()) };
+        let Some(aborted) = self.aborted.as_ref().filter(|_| is_relevant) else {
+            return Ok(());
+        };
         if !header.is_control() {
             if header.is_transactional() && header.record_count > 0 {
-                self.open_txns.entry(header.producer_id).or_insert(header.base_offset);
+                self.open_txns
+                    .entry(header.producer_id)
+                    .or_insert(header.base_offset);
             }
             return Ok(());
         }
-        let Some(first) = self.open_txns.remove(&header.producer_id) else { return Ok(()) };
+        let Some(first) = self.open_txns.remove(&header.producer_id) else {
+            return Ok(());
+        };
         let is_listed = aborted.get(&header.last_offset()).is_some_and(|entry| {
             entry.producer_id == header.producer_id
                 && entry.first_offset <= first
@@ -185,20 +212,33 @@ impl SegmentScan {
             return Ok(());
         }
         let here = (self.position, self.next_offset);
-        let bytes = self.buffer.read_at(self.file.as_ref(), self.position, header.size, header.size).ok();
+        let bytes = self
+            .buffer
+            .read_at(self.file.as_ref(), self.position, header.size, header.size)
+            .ok();
         let marker = bytes.and_then(|bytes| read_marker(header, &[bytes.get(..header.size)?]));
         if marker.is_none_or(|(_, commits)| commits) {
             return Ok(());
         }
-        let reason = format!("the .txnindex file has no valid entry for the aborted transaction at offset {first}");
-        Err(Corruption { is_in_txn_index: true, ..self.corruption(here, reason) })
+        let reason = format!(
+            "the .txnindex file has no valid entry for the aborted transaction at offset {first}"
+        );
+        Err(Corruption {
+            is_in_txn_index: true,
+            ..self.corruption(here, reason)
+        })
     }
 
     /// Evicts the chunks that end within `range`, unless they were cached before the scan.
     fn restore_page_cache(&self, range: Range<u64>) {
         let chunk = CACHE_CHUNK_BYTES as u64;
-        let end = if range.end >= self.size { self.size.div_ceil(chunk) } else { range.end / chunk };
-        let is_cold = |at: &u64| usize::try_from(*at).is_ok_and(|at| self.was_cached.get(at) == Some(&false));
+        let end = if range.end >= self.size {
+            self.size.div_ceil(chunk)
+        } else {
+            range.end / chunk
+        };
+        let is_cold =
+            |at: &u64| usize::try_from(*at).is_ok_and(|at| self.was_cached.get(at) == Some(&false));
         for at in (range.start / chunk..end).filter(is_cold) {
             self.file.evict_from_cache(at * chunk, CACHE_CHUNK_BYTES);
         }
@@ -207,7 +247,15 @@ impl SegmentScan {
     fn corruption(&self, (position, offset): (u64, Offset), reason: String) -> Corruption {
         let (segment, closed_size) = (self.offsets.start, self.is_closed.then_some(self.size));
         let truncation_count = self.truncation_count;
-        Corruption { segment, position, offset, reason, closed_size, truncation_count, is_in_txn_index: false }
+        Corruption {
+            segment,
+            position,
+            offset,
+            reason,
+            closed_size,
+            truncation_count,
+            is_in_txn_index: false,
+        }
     }
 }
 
@@ -221,11 +269,18 @@ impl Log {
     /// Fails if the segment or its index cannot be opened.
     pub fn start_verification(&mut self, from: Offset) -> Result<Option<SegmentScan>, DiskError> {
         // An offline log may have no segment.
-        let from = from.max(self.segments.first().map_or(self.log_end, |first| first.base));
+        let from = from.max(
+            self.segments
+                .first()
+                .map_or(self.log_end, |first| first.base),
+        );
         if from >= self.log_end || self.offline.is_some() {
             return Ok(None);
         }
-        let at = self.segments.partition_point(|segment| segment.base <= from).saturating_sub(1);
+        let at = self
+            .segments
+            .partition_point(|segment| segment.base <= from)
+            .saturating_sub(1);
         let next_base = self.segments.get(at + 1).map(|next| next.base);
         // The end of the active segment may still be in its write buffer.
         let may_end_early = next_base.is_none_or(|next| self.may_have_gap_before(next));
@@ -235,13 +290,20 @@ impl Log {
         let size = segment.size - segment.buffered_bytes().len() as u64;
         // Start at an earlier batch, because an indexed batch that is corrupt cannot be told from a corrupt index.
         let indexed = match from > segment.base {
-            true => segment.indexed_position_for_offset(self.disk.as_ref(), &self.partition_dir, from.plus(-1))?,
+            true => segment.indexed_position_for_offset(
+                self.disk.as_ref(),
+                &self.partition_dir,
+                from.plus(-1),
+            )?,
             false => 0,
         };
         let position = if indexed < size { indexed } else { 0 };
         let path = self.partition_dir.segment_file_path(segment.base, "log");
         Ok(Some(SegmentScan {
-            file: self.disk.open(&path, OpenMode::Read).map_err(DiskError::context("open", &path))?,
+            file: self
+                .disk
+                .open(&path, OpenMode::Read)
+                .map_err(DiskError::context("open", &path))?,
             path,
             offsets: segment.base..next_base.unwrap_or(self.log_end),
             log_start: self.log_start,
@@ -266,9 +328,17 @@ impl Log {
         if !self.segments[at].has_aborted {
             return Ok(BTreeMap::new());
         }
-        let path = self.partition_dir.segment_file_path(self.segments[at].base, "txnindex");
-        let bytes = self.disk.read(&path).map_err(DiskError::context("read", &path))?.unwrap_or_default();
-        Ok(TxnEntry::parse_all(&bytes).map(|entry| (entry.last_offset, entry)).collect())
+        let path = self
+            .partition_dir
+            .segment_file_path(self.segments[at].base, "txnindex");
+        let bytes = self
+            .disk
+            .read(&path)
+            .map_err(DiskError::context("read", &path))?
+            .unwrap_or_default();
+        Ok(TxnEntry::parse_all(&bytes)
+            .map(|entry| (entry.last_offset, entry))
+            .collect())
     }
 
     /// Returns whether `corruption` still applies. It does not if the log has since been truncated, or if the segment
@@ -279,10 +349,16 @@ impl Log {
     }
 
     fn corrupt_segment(&self, corruption: &Corruption) -> Option<usize> {
-        let at = self.segments.binary_search_by_key(&corruption.segment, |segment| segment.base).ok()?;
-        let is_same = corruption.closed_size.is_none_or(|size| size == self.segments[at].size);
+        let at = self
+            .segments
+            .binary_search_by_key(&corruption.segment, |segment| segment.base)
+            .ok()?;
+        let is_same = corruption
+            .closed_size
+            .is_none_or(|size| size == self.segments[at].size);
         // A truncation does not shorten a closed segment without changing its size.
-        let is_kept = corruption.closed_size.is_some() || corruption.truncation_count == self.truncation_count;
+        let is_kept = corruption.closed_size.is_some()
+            || corruption.truncation_count == self.truncation_count;
         (is_same && is_kept).then_some(at)
     }
 
@@ -292,14 +368,21 @@ impl Log {
     /// # Errors
     ///
     /// Fails if a write or the sync fails, which takes the log offline.
-    pub fn patch(&mut self, corruption: &Corruption, fetched: &[u8]) -> Result<PatchOutcome, DiskError> {
+    pub fn patch(
+        &mut self,
+        corruption: &Corruption,
+        fetched: &[u8],
+    ) -> Result<PatchOutcome, DiskError> {
         // A transaction index cannot be fetched. It is written again when the replica is rebuilt.
         let can_patch = self.offline.is_none() && !corruption.is_in_txn_index;
         let Some(at) = self.corrupt_segment(corruption).filter(|_| can_patch) else {
             return Ok(PatchOutcome::Mismatch);
         };
-        let path = self.partition_dir.segment_file_path(corruption.segment, "log");
-        let file = self.segments[at].write_buffered_and_get_file(self.disk.as_ref(), &self.partition_dir)?;
+        let path = self
+            .partition_dir
+            .segment_file_path(corruption.segment, "log");
+        let file = self.segments[at]
+            .write_buffered_and_get_file(self.disk.as_ref(), &self.partition_dir)?;
         let (mut position, mut next_offset) = (corruption.position, corruption.offset);
         let (mut outcome, mut written) = (PatchOutcome::Mismatch, 0);
         for batch in Batches::new(fetched) {
@@ -321,14 +404,19 @@ impl Log {
                 }
             }
             if local != batch.bytes() {
-                let write = file.write_all_at(&[batch.bytes()], position).map_err(DiskError::context("repair", &path));
+                let write = file
+                    .write_all_at(&[batch.bytes()], position)
+                    .map_err(DiskError::context("repair", &path));
                 write.inspect_err(|error| self.mark_offline(error.clone()))?;
                 written += batch.header.size;
             } else if position > corruption.position {
                 break;
             }
             outcome = PatchOutcome::Patched(written);
-            (position, next_offset) = (position + batch.header.size as u64, batch.header.next_offset());
+            (position, next_offset) = (
+                position + batch.header.size as u64,
+                batch.header.next_offset(),
+            );
         }
         if written > 0 {
             let synced = file.sync_data().map_err(DiskError::context("sync", &path));
@@ -339,9 +427,21 @@ impl Log {
 
     /// Returns whether `batch` is the batch that was written at `position` of segment `at`, where `local` is now stored
     /// and the preceding batch ends at `offset`.
-    fn belongs_at(&self, (at, position, offset): (usize, u64, Offset), batch: &BatchView<'_>, local: &[u8]) -> bool {
-        let (header, end) = (&batch.header, self.segments.get(at + 1).map_or(self.log_end, |next| next.base));
-        let epoch = self.epochs.epoch_for_offset(header.base_offset.max(self.log_start));
+    fn belongs_at(
+        &self,
+        (at, position, offset): (usize, u64, Offset),
+        batch: &BatchView<'_>,
+        local: &[u8],
+    ) -> bool {
+        let (header, end) = (
+            &batch.header,
+            self.segments
+                .get(at + 1)
+                .map_or(self.log_end, |next| next.base),
+        );
+        let epoch = self
+            .epochs
+            .epoch_for_offset(header.base_offset.max(self.log_start));
         let fits = (offset..end).contains(&header.base_offset)
             && header.last_offset() < end
             && position + header.size as u64 <= self.segments[at].size
@@ -352,7 +452,8 @@ impl Log {
         let is_original = !self.may_have_gap_before(end)
             && header.base_offset == offset
             && header.record_count.checked_sub(1) == Some(header.last_offset_delta);
-        let is_local_valid = || BatchView::parse(local).is_ok_and(|(local, _)| local.verify_crc().is_ok());
+        let is_local_valid =
+            || BatchView::parse(local).is_ok_and(|(local, _)| local.verify_crc().is_ok());
         fits && (is_same_batch || is_original && !is_local_valid())
     }
 }

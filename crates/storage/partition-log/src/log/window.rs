@@ -20,9 +20,14 @@ const MAX_LOOKBACK_BYTES: u64 = 32 << 20;
 impl Log {
     /// Validates a batch with [`crate::ProducerStates::validate_batch`]. If necessary, first reads the producer's last
     /// five batches (its deduplication window) back from the log.
-    pub(super) fn check_producer(&mut self, header: &BatchHeader) -> Result<Option<ProducerBatch>, AppendError> {
+    pub(super) fn check_producer(
+        &mut self,
+        header: &BatchHeader,
+    ) -> Result<Option<ProducerBatch>, AppendError> {
         match self.producers.validate_batch(header) {
-            Err(ProducerStateError::OutOfOrderSequence { id, .. }) if self.complete_window(id)? => {
+            Err(ProducerStateError::OutOfOrderSequence { id, .. })
+                if self.complete_window(id)? =>
+            {
                 Ok(self.producers.validate_batch(header)?)
             }
             checked => Ok(checked?),
@@ -32,16 +37,23 @@ impl Log {
     /// Completes a producer's deduplication window (its last five batches) by reading the missing batches from the log.
     /// Returns false if none were missing. The log is read at most once per producer.
     fn complete_window(&mut self, id: ProducerId) -> Result<bool, AppendError> {
-        let Some((epoch, upper, missing)) = self.producers.partial_dedup_window(id) else { return Ok(false) };
-        let earlier = self.producer_batches_before(id, epoch, upper, missing).map_err(|error| match error {
-            ReadError::Disk(error) => {
-                self.mark_offline(error.clone());
-                AppendError::Offline(error)
-            }
-            ReadError::Corrupt(error) => AppendError::CorruptLog(error),
-            ReadError::OutOfRange { .. } => unreachable!("lookups by position cannot be out of range"),
-        })?;
-        self.producers.backfill_dedup_window(id, earlier.into_iter());
+        let Some((epoch, upper, missing)) = self.producers.partial_dedup_window(id) else {
+            return Ok(false);
+        };
+        let earlier = self
+            .producer_batches_before(id, epoch, upper, missing)
+            .map_err(|error| match error {
+                ReadError::Disk(error) => {
+                    self.mark_offline(error.clone());
+                    AppendError::Offline(error)
+                }
+                ReadError::Corrupt(error) => AppendError::CorruptLog(error),
+                ReadError::OutOfRange { .. } => {
+                    unreachable!("lookups by position cannot be out of range")
+                }
+            })?;
+        self.producers
+            .backfill_dedup_window(id, earlier.into_iter());
         Ok(true)
     }
 
@@ -57,12 +69,20 @@ impl Log {
         let disk = Arc::clone(&self.disk);
         let mut found: VecDeque<BatchHeader> = VecDeque::new();
         let mut budget = MAX_LOOKBACK_BYTES;
-        let lower = self.epochs.last_cluster_change(upper).unwrap_or(Offset::ZERO);
-        let last = self.segments.partition_point(|segment| segment.base < upper);
+        let lower = self
+            .epochs
+            .last_cluster_change(upper)
+            .unwrap_or(Offset::ZERO);
+        let last = self
+            .segments
+            .partition_point(|segment| segment.base < upper);
         for segment in self.segments[..last].iter_mut().rev() {
             let end = segment.end_position_before(disk.as_ref(), &self.partition_dir, upper)?;
-            let from =
-                segment.indexed_position_before(disk.as_ref(), &self.partition_dir, end.saturating_sub(budget))?;
+            let from = segment.indexed_position_before(
+                disk.as_ref(),
+                &self.partition_dir,
+                end.saturating_sub(budget),
+            )?;
             budget = budget.saturating_sub(end - from);
             let mut in_segment = VecDeque::new();
             let is_one = |header: &BatchHeader| {
@@ -72,9 +92,11 @@ impl Log {
                     && header.base_offset >= lower
             };
             let mut position = from;
-            while let Some(batch) = segment.scan_for_batch(disk.as_ref(), &self.partition_dir, position, |header| {
-                header.base_offset >= upper || is_one(header)
-            })? {
+            while let Some(batch) =
+                segment.scan_for_batch(disk.as_ref(), &self.partition_dir, position, |header| {
+                    header.base_offset >= upper || is_one(header)
+                })?
+            {
                 if batch.header.base_offset >= upper {
                     break;
                 }

@@ -29,13 +29,21 @@ impl FaultyMemDisk {
 
 impl DiskState {
     fn used_bytes(&self) -> u64 {
-        let files = self.names.files_below(Path::new("/")).expect("the root directory should exist");
-        let file_bytes: u64 = files.into_iter().map(|number| self.files[number].cached.len() as u64).sum();
+        let files = self
+            .names
+            .files_below(Path::new("/"))
+            .expect("the root directory should exist");
+        let file_bytes: u64 = files
+            .into_iter()
+            .map(|number| self.files[number].cached.len() as u64)
+            .sum();
         file_bytes + self.capacity.emergency_bytes.values().sum::<u64>()
     }
 
     fn unused_bytes(&self) -> u64 {
-        self.capacity.total_bytes.map_or(u64::MAX, |total| total.saturating_sub(self.used_bytes()))
+        self.capacity
+            .total_bytes
+            .map_or(u64::MAX, |total| total.saturating_sub(self.used_bytes()))
     }
 
     pub(super) fn disk_space(&self) -> DiskSpace {
@@ -47,7 +55,11 @@ impl DiskState {
 
     pub(super) fn set_aside_space(&mut self, dir: &Path, bytes: u64) -> io::Result<()> {
         let unused_bytes = self.unused_bytes();
-        let held = self.capacity.emergency_bytes.entry(dir.to_owned()).or_default();
+        let held = self
+            .capacity
+            .emergency_bytes
+            .entry(dir.to_owned())
+            .or_default();
         if bytes.saturating_sub(*held) > unused_bytes {
             return Err(io::ErrorKind::StorageFull.into());
         }
@@ -82,8 +94,17 @@ mod tests {
         disk.replace_atomically(&dir.join("a"), &[1; 105]).unwrap();
         let disk = disk.crash();
         assert_eq!(disk.disk_space(dir).unwrap().usable_bytes, 0);
-        assert_eq!(disk.replace_atomically(&dir.join("b"), &[1; 6]).unwrap_err().kind(), ErrorKind::StorageFull);
+        assert_eq!(
+            disk.replace_atomically(&dir.join("b"), &[1; 6])
+                .unwrap_err()
+                .kind(),
+            ErrorKind::StorageFull
+        );
         disk.remove_file(&dir.join("a")).unwrap();
-        assert_eq!(disk.disk_space(dir).unwrap().usable_bytes, 110, "the partial file should have been removed");
+        assert_eq!(
+            disk.disk_space(dir).unwrap().usable_bytes,
+            110,
+            "the partial file should have been removed"
+        );
     }
 }

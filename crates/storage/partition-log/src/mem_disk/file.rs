@@ -25,7 +25,10 @@ pub(super) struct File {
 fn apply_change(bytes: &mut Vec<u8>, change: &UnsyncedFileChange) {
     match change {
         UnsyncedFileChange::Len(len) => bytes.resize(*len, 0),
-        UnsyncedFileChange::Write { position, bytes: new } => {
+        UnsyncedFileChange::Write {
+            position,
+            bytes: new,
+        } => {
             if bytes.len() < position + new.len() {
                 bytes.resize(position + new.len(), 0);
             }
@@ -37,11 +40,19 @@ fn apply_change(bytes: &mut Vec<u8>, change: &UnsyncedFileChange) {
 impl File {
     /// Creates a fully synced file with these contents.
     pub(super) fn new_synced(bytes: Vec<u8>, modified: Timestamp) -> File {
-        File { cached: bytes.clone(), durable: bytes, unsynced: Vec::new(), modified }
+        File {
+            cached: bytes.clone(),
+            durable: bytes,
+            unsynced: Vec::new(),
+            modified,
+        }
     }
 
     pub(super) fn write(&mut self, position: usize, bytes: &[u8]) {
-        self.apply_unsynced_change(UnsyncedFileChange::Write { position, bytes: bytes.to_vec() });
+        self.apply_unsynced_change(UnsyncedFileChange::Write {
+            position,
+            bytes: bytes.to_vec(),
+        });
     }
 
     pub(super) fn set_len(&mut self, len: usize) {
@@ -69,7 +80,9 @@ impl File {
     /// Drops the cached data that is marked clean, so that bytes that a failed sync never wrote are no longer visible.
     pub(super) fn drop_cache(&mut self) {
         self.cached.clone_from(&self.durable);
-        self.unsynced.iter().for_each(|change| apply_change(&mut self.cached, change));
+        self.unsynced
+            .iter()
+            .for_each(|change| apply_change(&mut self.cached, change));
     }
 
     /// Flips one bit in both the cached and the durable contents.
@@ -91,7 +104,10 @@ impl File {
         }
         match rng.below(8) {
             0 | 1 => {}
-            2 => self.unsynced.iter().for_each(|change| apply_change(&mut bytes, change)),
+            2 => self
+                .unsynced
+                .iter()
+                .for_each(|change| apply_change(&mut bytes, change)),
             3 | 4 => self.apply_random_prefix(&mut bytes, rng, sector),
             _ => self.apply_random_sectors(&mut bytes, rng, sector),
         }
@@ -100,17 +116,27 @@ impl File {
 
     fn apply_random_prefix(&self, bytes: &mut Vec<u8>, rng: &mut SeededRng, sector: usize) {
         let complete = rng.below(self.unsynced.len() as u64 + 1) as usize;
-        self.unsynced[..complete].iter().for_each(|change| apply_change(bytes, change));
-        if let Some(UnsyncedFileChange::Write { position, bytes: torn }) = self.unsynced.get(complete) {
+        self.unsynced[..complete]
+            .iter()
+            .for_each(|change| apply_change(bytes, change));
+        if let Some(UnsyncedFileChange::Write {
+            position,
+            bytes: torn,
+        }) = self.unsynced.get(complete)
+        {
             let mut surviving_len = rng.below(torn.len() as u64 + 1) as usize;
             if rng.below(2) == 0 {
                 // Sectors are written atomically, so round the surviving part of the write down to a sector boundary,
                 // measured from the start of the file.
-                surviving_len = ((position + surviving_len) / sector * sector).saturating_sub(*position);
+                surviving_len =
+                    ((position + surviving_len) / sector * sector).saturating_sub(*position);
             }
             apply_change(
                 bytes,
-                &UnsyncedFileChange::Write { position: *position, bytes: torn[..surviving_len].to_vec() },
+                &UnsyncedFileChange::Write {
+                    position: *position,
+                    bytes: torn[..surviving_len].to_vec(),
+                },
             );
         }
     }
@@ -127,7 +153,10 @@ impl File {
                         bytes.truncate(*len);
                     }
                 }
-                UnsyncedFileChange::Write { position, bytes: new } => {
+                UnsyncedFileChange::Write {
+                    position,
+                    bytes: new,
+                } => {
                     for from in (position / sector * sector..position + new.len()).step_by(sector) {
                         let to = (from + sector).min(cache.len());
                         // Copy the whole sector from the page cache, because writing a sector also persists all earlier
@@ -135,7 +164,10 @@ impl File {
                         if from < to && rng.below(8) < odds {
                             apply_change(
                                 bytes,
-                                &UnsyncedFileChange::Write { position: from, bytes: cache[from..to].to_vec() },
+                                &UnsyncedFileChange::Write {
+                                    position: from,
+                                    bytes: cache[from..to].to_vec(),
+                                },
                             );
                         }
                     }

@@ -57,25 +57,37 @@ pub(super) struct DirectoryTree {
 }
 
 pub(super) fn not_found_error(path: &Path) -> io::Error {
-    io::Error::new(io::ErrorKind::NotFound, format!("{} does not exist", path.display()))
+    io::Error::new(
+        io::ErrorKind::NotFound,
+        format!("{} does not exist", path.display()),
+    )
 }
 
 /// Splits a path into its parent directory and file name.
 fn split_path(path: &Path) -> io::Result<(&Path, String)> {
     let name = path.file_name().ok_or_else(|| not_found_error(path))?;
-    Ok((path.parent().unwrap_or(Path::new("/")), name.to_string_lossy().into_owned()))
+    Ok((
+        path.parent().unwrap_or(Path::new("/")),
+        name.to_string_lossy().into_owned(),
+    ))
 }
 
 impl DirectoryTree {
     pub(super) fn new() -> DirectoryTree {
-        DirectoryTree { dirs: vec![Dir::default()] }
+        DirectoryTree {
+            dirs: vec![Dir::default()],
+        }
     }
 
     pub(super) fn get(&self, path: &Path) -> Option<DirEntryTarget> {
         let mut node = DirEntryTarget::Dir(0);
         for part in path.components() {
-            let Component::Normal(name) = part else { continue };
-            let DirEntryTarget::Dir(at) = node else { return None };
+            let Component::Normal(name) = part else {
+                continue;
+            };
+            let DirEntryTarget::Dir(at) = node else {
+                return None;
+            };
             node = *self.dirs[at].visible.get(&*name.to_string_lossy())?;
         }
         Some(node)
@@ -125,7 +137,9 @@ impl DirectoryTree {
         for dir in above {
             match self.get(dir) {
                 Some(DirEntryTarget::Dir(_)) => {}
-                Some(DirEntryTarget::File(_)) => return Err(io::Error::other(format!("{} is a file", dir.display()))),
+                Some(DirEntryTarget::File(_)) => {
+                    return Err(io::Error::other(format!("{} is a file", dir.display())));
+                }
                 None => {
                     let at = self.dirs.len();
                     self.dirs.push(Dir::default());
@@ -168,8 +182,11 @@ impl DirectoryTree {
 
     /// Removes a directory's entries one by one, and then the directory itself.
     pub(super) fn remove_dir_all(&mut self, path: &Path) -> io::Result<()> {
-        let names: Vec<(String, DirEntryTarget)> =
-            self.list(path)?.iter().map(|(name, node)| (name.clone(), *node)).collect();
+        let names: Vec<(String, DirEntryTarget)> = self
+            .list(path)?
+            .iter()
+            .map(|(name, node)| (name.clone(), *node))
+            .collect();
         for (name, node) in names {
             match node {
                 DirEntryTarget::File(_) => self.remove(&path.join(name))?,
@@ -222,16 +239,24 @@ impl DirectoryTree {
             _ => rng.below(all as u64 + 1) as usize,
         };
         let mut names = dir.durable.clone();
-        dir.unsynced[..surviving].iter().for_each(|change| apply_change(&mut names, change));
+        dir.unsynced[..surviving]
+            .iter()
+            .for_each(|change| apply_change(&mut names, change));
         let number = after.dirs.len();
         after.dirs.push(Dir::default());
         for node in names.values_mut() {
             *node = match *node {
                 DirEntryTarget::File(at) => DirEntryTarget::File(file(rng, at)),
-                DirEntryTarget::Dir(at) => DirEntryTarget::Dir(self.copy_surviving_entries(at, rng, file, after)),
+                DirEntryTarget::Dir(at) => {
+                    DirEntryTarget::Dir(self.copy_surviving_entries(at, rng, file, after))
+                }
             };
         }
-        after.dirs[number] = Dir { visible: names.clone(), durable: names, unsynced: Vec::new() };
+        after.dirs[number] = Dir {
+            visible: names.clone(),
+            durable: names,
+            unsynced: Vec::new(),
+        };
         number
     }
 }

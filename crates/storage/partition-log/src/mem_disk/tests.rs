@@ -54,9 +54,17 @@ fn power_loss_keeps_synced_data_and_arbitrary_subset_of_unsynced_data() {
     let zeros = [vec![1; 1_024], vec![0; 512]].concat();
     let complete = [vec![1; 512], vec![2; 1_024]].concat();
     for one in [&old, &reordered, &zeros, &complete] {
-        assert!(left.contains(&Some(one.clone())), "{:?} of {} is missing", one.len(), left.len());
+        assert!(
+            left.contains(&Some(one.clone())),
+            "{:?} of {} is missing",
+            one.len(),
+            left.len()
+        );
     }
-    assert!(left.iter().flatten().all(|bytes| bytes[..512] == [1; 512]), "an unwritten sector changed");
+    assert!(
+        left.iter().flatten().all(|bytes| bytes[..512] == [1; 512]),
+        "an unwritten sector changed"
+    );
 }
 
 #[test]
@@ -68,7 +76,10 @@ fn file_entry_is_durable_only_after_directory_sync() {
         synced_file(disk, "/d/b", b"new");
         disk.rename(Path::new("/d/b"), Path::new(FILE_A)).unwrap();
     });
-    assert_eq!(renamed, BTreeSet::from([Some(b"old".to_vec()), Some(b"new".to_vec())]));
+    assert_eq!(
+        renamed,
+        BTreeSet::from([Some(b"old".to_vec()), Some(b"new".to_vec())])
+    );
     let removed = power_loss_outcomes(|disk| {
         synced_file(disk, FILE_A, b"old");
         disk.remove_file(Path::new(FILE_A)).unwrap();
@@ -88,7 +99,9 @@ fn directory_is_durable_only_after_parent_sync() {
         read_file(&disk.crash(), "/d/t-0/f").is_some()
     };
     assert!((0..50).all(|seed| survives(seed, true)));
-    assert!((0..50).any(|seed| survives(seed, false)) && (0..50).any(|seed| !survives(seed, false)));
+    assert!(
+        (0..50).any(|seed| survives(seed, false)) && (0..50).any(|seed| !survives(seed, false))
+    );
 }
 
 #[test]
@@ -99,9 +112,16 @@ fn sync_after_failed_sync_succeeds_without_persisting_lost_data() {
         disk.inject_fault(DiskFault::Sync, 0);
         assert!(file.sync_data().is_err());
         file.sync_data().unwrap();
-        assert_eq!(read_file(disk, FILE_A).unwrap(), b"lost", "the data should still be in the page cache");
+        assert_eq!(
+            read_file(disk, FILE_A).unwrap(),
+            b"lost",
+            "the data should still be in the page cache"
+        );
     });
-    assert!(left.contains(&Some(Vec::new())), "a later sync must not recover what a failed sync lost");
+    assert!(
+        left.contains(&Some(Vec::new())),
+        "a later sync must not recover what a failed sync lost"
+    );
 }
 
 #[test]
@@ -118,7 +138,11 @@ fn injected_faults_make_reads_and_writes_fail() {
     disk.limit_free_space(Some(2));
     let no_space = file.write_all_at(&[b"abc"], 5).unwrap_err();
     assert_eq!(no_space.kind(), std::io::ErrorKind::StorageFull);
-    assert_eq!(read_file(&disk, FILE_A).unwrap(), b"01234ab", "the bytes that fit should be written");
+    assert_eq!(
+        read_file(&disk, FILE_A).unwrap(),
+        b"01234ab",
+        "the bytes that fit should be written"
+    );
     file.write_all_at(&[b"x"], 0).unwrap();
 }
 
@@ -130,7 +154,15 @@ fn power_loss_can_occur_between_any_two_operations() {
     file.write_all_at(&[b"new"], 0).unwrap();
     assert!(disk.take_crashed_disk().is_none());
     file.sync_data().unwrap();
-    let crashed = disk.take_crashed_disk().expect("the power loss should have occurred");
-    assert!([&b"old"[..], b"new", b"nld", b"ned"].contains(&&*read_file(&crashed, FILE_A).unwrap()));
-    assert_eq!(read_file(&disk, FILE_A).unwrap(), b"new", "the running disk should be unaffected");
+    let crashed = disk
+        .take_crashed_disk()
+        .expect("the power loss should have occurred");
+    assert!(
+        [&b"old"[..], b"new", b"nld", b"ned"].contains(&&*read_file(&crashed, FILE_A).unwrap())
+    );
+    assert_eq!(
+        read_file(&disk, FILE_A).unwrap(),
+        b"new",
+        "the running disk should be unaffected"
+    );
 }

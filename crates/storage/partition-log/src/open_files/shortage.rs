@@ -28,26 +28,43 @@ impl FileLimitedDisk {
     /// for lack of descriptors.
     #[must_use]
     pub fn with_spare_descriptors(self, path: PathBuf, report: fn(&io::Error)) -> Self {
-        let spares = SpareDescriptors { path, files: Mutex::default(), report };
-        let disk = Self { spares: Some(spares), ..self };
+        let spares = SpareDescriptors {
+            path,
+            files: Mutex::default(),
+            report,
+        };
+        let disk = Self {
+            spares: Some(spares),
+            ..self
+        };
         disk.refill_spares();
         disk
     }
 
     /// Runs `operation`, which must be safe to repeat, until it does not fail for lack of descriptors.
-    #[expect(clippy::disallowed_methods, reason = "only a real disk runs out of file descriptors")]
-    pub(super) fn with_descriptor<T>(&self, operation: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "only a real disk runs out of file descriptors"
+    )]
+    pub(super) fn with_descriptor<T>(
+        &self,
+        operation: impl Fn() -> io::Result<T>,
+    ) -> io::Result<T> {
         let mut result = operation();
         if result.is_ok() {
             self.refill_spares();
         }
         while let Err(error) = &result
-            && matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
+            && matches!(
+                Errno::from_io_error(error),
+                Some(Errno::MFILE | Errno::NFILE)
+            )
         {
             if let Some(spares) = &self.spares {
                 (spares.report)(error);
             }
-            let close_spare = |spares: &SpareDescriptors| lock_unpoisoned(&spares.files).pop().is_some();
+            let close_spare =
+                |spares: &SpareDescriptors| lock_unpoisoned(&spares.files).pop().is_some();
             if !self.close_idle_segment() && !self.spares.as_ref().is_some_and(close_spare) {
                 std::thread::sleep(RETRY_BACKOFF);
             }
@@ -60,7 +77,10 @@ impl FileLimitedDisk {
     fn close_idle_segment(&self) -> bool {
         let clock = lock_unpoisoned(&self.clock);
         let (newer, older) = clock.files.split_at(clock.clock_hand);
-        let mut files = older.iter().chain(newer).filter_map(std::sync::Weak::upgrade);
+        let mut files = older
+            .iter()
+            .chain(newer)
+            .filter_map(std::sync::Weak::upgrade);
         let idle = files.find(|file| !file.is_closed() && !file.is_read());
         drop(clock);
         idle.inspect(|file| file.close()).is_some()

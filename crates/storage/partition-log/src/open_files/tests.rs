@@ -1,7 +1,7 @@
 use super::FileLimitedDisk;
 use crate::{
-    DelayedDeletion, Disk, DiskFile, DiskFileWrapper, DiskWrapper, FaultyMemDisk, Log, LogConfig, LogOptions, OpenMode,
-    PendingLogSync, SyncMethod, WriteAheadLog, commit_pending_syncs,
+    DelayedDeletion, Disk, DiskFile, DiskFileWrapper, DiskWrapper, FaultyMemDisk, Log, LogConfig,
+    LogOptions, OpenMode, PendingLogSync, SyncMethod, WriteAheadLog, commit_pending_syncs,
 };
 use record::{BatchBuilder, BatchOptions, NewRecord, ValidBatch};
 use std::io;
@@ -41,7 +41,10 @@ impl DiskWrapper for CountingDisk {
         if Arc::strong_count(&self.open) - 2 >= self.open_max {
             return Err(rustix::io::Errno::MFILE.into());
         }
-        Ok(Arc::new(CountedFile { inner: self.inner.open(path, mode)?, _open: Arc::clone(&self.open) }))
+        Ok(Arc::new(CountedFile {
+            inner: self.inner.open(path, mode)?,
+            _open: Arc::clone(&self.open),
+        }))
     }
 }
 
@@ -66,7 +69,10 @@ fn log_options(at: usize) -> LogOptions {
 
 fn append_record(log: &mut Log) {
     let mut builder = BatchBuilder::new(BatchOptions::default());
-    builder.append(&NewRecord { value: Some(b"value"), ..NewRecord::default() });
+    builder.append(&NewRecord {
+        value: Some(b"value"),
+        ..NewRecord::default()
+    });
     let bytes = builder.build();
     let batch = ValidBatch::from_internal_batch(&bytes).unwrap();
     log.append(Timestamp(1), &batch, LeaderEpoch(0)).unwrap();
@@ -81,16 +87,30 @@ impl ManyLogsFixture {
         let (mem_disk, open) = (FaultyMemDisk::new(1), Arc::new(()));
         let root = Path::new(LOG_DIR);
         mem_disk.create_dir(root).unwrap();
-        let counting = CountingDisk { inner: mem_disk.clone(), open: Arc::clone(&open), open_max };
+        let counting = CountingDisk {
+            inner: mem_disk.clone(),
+            open: Arc::clone(&open),
+            open_max,
+        };
         let disk: Arc<dyn Disk> = Arc::new(FileLimitedDisk::new(Arc::new(counting), files_max));
-        let wal = Arc::new(WriteAheadLog::new(Arc::clone(&disk), root, &mut SeededRng::new(7)));
+        let wal = Arc::new(WriteAheadLog::new(
+            Arc::clone(&disk),
+            root,
+            &mut SeededRng::new(7),
+        ));
         let create_log = |at: usize| {
             let mut log = Log::create(Arc::clone(&disk), log_options(at)).unwrap();
             log.write_topic_id(Uuid(at as u128 + 1)).unwrap();
             log.attach_wal(Arc::clone(&wal), Uuid(at as u128 + 1));
             log
         };
-        let mut many = ManyLogsFixture { logs: (0..LOG_COUNT).map(create_log).collect(), mem_disk, disk, open, wal };
+        let mut many = ManyLogsFixture {
+            logs: (0..LOG_COUNT).map(create_log).collect(),
+            mem_disk,
+            disk,
+            open,
+            wal,
+        };
         many.pending_syncs();
         many.mem_disk.sync_filesystem(root).unwrap();
         many
@@ -106,7 +126,10 @@ impl ManyLogsFixture {
     }
 
     fn pending_syncs(&mut self) -> Vec<PendingLogSync> {
-        self.logs.iter_mut().filter_map(|log| log.prepare_sync().unwrap()).collect()
+        self.logs
+            .iter_mut()
+            .filter_map(|log| log.prepare_sync().unwrap())
+            .collect()
     }
 }
 
@@ -130,7 +153,10 @@ fn briefly_opened_segments_do_not_evict_those_of_other_logs() {
         log.prepare_sync().unwrap();
         log.release_files();
     }
-    assert_eq!((many.open_file_count(), many.disk.take_segment_evictions()), (FILES_MAX - 1, 0));
+    assert_eq!(
+        (many.open_file_count(), many.disk.take_segment_evictions()),
+        (FILES_MAX - 1, 0)
+    );
 }
 
 #[test]
@@ -138,14 +164,25 @@ fn many_logs_are_written_and_read_with_few_files_open() {
     let mut many = ManyLogsFixture::new(FILES_MAX);
     for end in 1..=3 {
         many.append_to_each();
-        assert!(many.open_file_count() <= FILES_MAX, "{} files are open", many.open_file_count());
+        assert!(
+            many.open_file_count() <= FILES_MAX,
+            "{} files are open",
+            many.open_file_count()
+        );
         assert!(many.logs.iter().all(|log| log.log_end() == Offset(end)));
     }
     for log in &mut many.logs {
         let slice = log.read(Offset::ZERO, Offset(3), 1 << 20, true).unwrap();
-        assert_eq!(record::Batches::new(&log.read_slice(&slice).unwrap()).count(), 3);
+        assert_eq!(
+            record::Batches::new(&log.read_slice(&slice).unwrap()).count(),
+            3
+        );
     }
-    assert!(many.open_file_count() <= FILES_MAX, "{} files are open", many.open_file_count());
+    assert!(
+        many.open_file_count() <= FILES_MAX,
+        "{} files are open",
+        many.open_file_count()
+    );
     // To show that the test is meaningful, check that each log keeps one file open when the limit is high.
     let mut many = ManyLogsFixture::new(10 * LOG_COUNT);
     many.append_to_each();
@@ -158,10 +195,24 @@ fn commit_of_many_logs_is_durable_and_respects_open_file_limit() {
     many.append_to_each();
     let tickets = many.pending_syncs();
     assert_eq!(tickets.len(), LOG_COUNT);
-    assert!(many.open_file_count() <= FILES_MAX, "{} files are open", many.open_file_count());
-    let committed = commit_pending_syncs(many.disk.as_ref(), Path::new(LOG_DIR), Some(&many.wal), &tickets).unwrap();
+    assert!(
+        many.open_file_count() <= FILES_MAX,
+        "{} files are open",
+        many.open_file_count()
+    );
+    let committed = commit_pending_syncs(
+        many.disk.as_ref(),
+        Path::new(LOG_DIR),
+        Some(&many.wal),
+        &tickets,
+    )
+    .unwrap();
     assert_eq!(committed, SyncMethod::WalSynced);
-    assert!(many.open_file_count() <= FILES_MAX + 1, "{} files are open", many.open_file_count());
+    assert!(
+        many.open_file_count() <= FILES_MAX + 1,
+        "{} files are open",
+        many.open_file_count()
+    );
     let left: Arc<dyn Disk> = Arc::new(many.mem_disk.crash());
     crate::replay(left.as_ref(), Path::new(LOG_DIR)).unwrap();
     for at in 0..LOG_COUNT {
@@ -176,8 +227,18 @@ fn commit_reopens_closed_segment_files_to_sync_them() {
     many.append_to_each();
     let mut tickets = many.pending_syncs();
     tickets.truncate(2);
-    assert!(tickets.iter().all(|ticket| ticket.writes[0].file.file_if_open().is_none()));
-    let committed = commit_pending_syncs(many.disk.as_ref(), Path::new(LOG_DIR), Some(&many.wal), &tickets).unwrap();
+    assert!(
+        tickets
+            .iter()
+            .all(|ticket| ticket.writes[0].file.file_if_open().is_none())
+    );
+    let committed = commit_pending_syncs(
+        many.disk.as_ref(),
+        Path::new(LOG_DIR),
+        Some(&many.wal),
+        &tickets,
+    )
+    .unwrap();
     assert_eq!(committed, SyncMethod::Files);
     let left: Arc<dyn Disk> = Arc::new(many.mem_disk.crash());
     for at in 0..2 {
@@ -191,9 +252,20 @@ fn concurrently_deleted_log_does_not_fail_commit() {
     let mut many = ManyLogsFixture::new(1);
     many.append_to_each();
     let tickets = many.pending_syncs();
-    many.disk.rename(&log_options(0).partition_dir.path(), &Path::new(LOG_DIR).join("t-0.gone-delete")).unwrap();
+    many.disk
+        .rename(
+            &log_options(0).partition_dir.path(),
+            &Path::new(LOG_DIR).join("t-0.gone-delete"),
+        )
+        .unwrap();
     for tickets in [&tickets[..1], &tickets[..]] {
-        commit_pending_syncs(many.disk.as_ref(), Path::new(LOG_DIR), Some(&many.wal), tickets).unwrap();
+        commit_pending_syncs(
+            many.disk.as_ref(),
+            Path::new(LOG_DIR),
+            Some(&many.wal),
+            tickets,
+        )
+        .unwrap();
     }
 }
 
@@ -205,7 +277,10 @@ fn idle_log_holds_no_open_file() {
     many.logs.iter_mut().for_each(Log::release_files);
     assert_eq!(many.open_file_count(), 0);
     many.append_to_each();
-    assert!(many.open_file_count() <= FILES_MAX, "released files should not count toward the limit");
+    assert!(
+        many.open_file_count() <= FILES_MAX,
+        "released files should not count toward the limit"
+    );
 }
 
 /// With `log.durability=pagecache`, a log is flushed periodically but takes no part in group commits.
@@ -214,7 +289,11 @@ fn idle_log_that_is_only_flushed_holds_no_open_file() {
     let mut many = ManyLogsFixture::new(FILES_MAX);
     append_record(&mut many.logs[0]);
     many.logs[0].release_files();
-    assert_eq!(many.open_file_count(), 1, "a file with unsynced data should stay open");
+    assert_eq!(
+        many.open_file_count(),
+        1,
+        "a file with unsynced data should stay open"
+    );
     many.logs[0].flush().unwrap();
     many.logs[0].release_files();
     assert_eq!(many.open_file_count(), 0);
@@ -242,8 +321,14 @@ fn removed_segment_file_is_closed_even_if_recently_used() {
     let deletion = log.drop_deleted().unwrap().unwrap();
     assert!(!deletion.is_read());
     let marked = |many: &ManyLogsFixture| {
-        let names = many.disk.list_names(&log_options(0).partition_dir.path()).unwrap();
-        names.iter().filter(|(name, _)| name.ends_with(".deleted")).count()
+        let names = many
+            .disk
+            .list_names(&log_options(0).partition_dir.path())
+            .unwrap();
+        names
+            .iter()
+            .filter(|(name, _)| name.ends_with(".deleted"))
+            .count()
     };
     assert_eq!(
         (marked(&many), deletion.paths.len()),
@@ -251,7 +336,11 @@ fn removed_segment_file_is_closed_even_if_recently_used() {
         "three segments of four files, the first without a snapshot"
     );
     deletion.remove(many.disk.as_ref()).unwrap();
-    assert_eq!(many.open_file_count(), 2, "only the remaining segments should be open");
+    assert_eq!(
+        many.open_file_count(),
+        2,
+        "only the remaining segments should be open"
+    );
     assert_eq!(marked(&many), 0);
 }
 
@@ -265,7 +354,13 @@ fn deleted_segment_stays_readable_until_its_file_is_removed() {
     let deletion = log.drop_deleted().unwrap().unwrap();
     log.release_files();
     assert!(deletion.is_read());
-    assert_eq!((many.open_file_count(), log.read_slice(&slice).unwrap().len()), (1, slice.len));
+    assert_eq!(
+        (
+            many.open_file_count(),
+            log.read_slice(&slice).unwrap().len()
+        ),
+        (1, slice.len)
+    );
     deletion.remove(many.disk.as_ref()).unwrap();
     assert!(log.read_slice(&slice).is_err());
     assert_eq!(many.open_file_count(), 0);
@@ -277,12 +372,18 @@ fn deleted_log_releases_its_files() {
     let slice = log.read(Offset(4), Offset(5), 1 << 20, true).unwrap();
     let released = log.release_for_deletion();
     let renamed = Path::new(LOG_DIR).join("t-0.gone-delete");
-    many.disk.rename(&log_options(0).partition_dir.path(), &renamed).unwrap();
+    many.disk
+        .rename(&log_options(0).partition_dir.path(), &renamed)
+        .unwrap();
     let deletion = DelayedDeletion::for_dir(renamed.clone(), released, 0);
     assert!(deletion.is_read() && log.read_slice(&slice).is_ok());
     deletion.remove(many.disk.as_ref()).unwrap();
     assert!(many.disk.list_names(&renamed).is_err());
-    assert_eq!(many.open_file_count(), 0, "the files should be closed even though the log and reader still exist");
+    assert_eq!(
+        many.open_file_count(),
+        0,
+        "the files should be closed even though the log and reader still exist"
+    );
 }
 
 #[test]
@@ -304,15 +405,37 @@ fn truncated_segments_are_closed_despite_readers() {
 fn deleting_all_records_removes_active_segment_only_if_it_is_large() {
     let (many, mut log) = log_with_five_segments();
     log.delete_records(Offset(5), Offset(5)).unwrap();
-    log.drop_deleted().unwrap().unwrap().remove(many.disk.as_ref()).unwrap();
+    log.drop_deleted()
+        .unwrap()
+        .unwrap()
+        .remove(many.disk.as_ref())
+        .unwrap();
     assert_eq!((log.segment_count(), log.log_end()), (1, Offset(5)));
-    assert!(log.size_bytes() > 0 && log.drop_deleted().unwrap().is_none(), "a few bytes are not worth a new segment");
+    assert!(
+        log.size_bytes() > 0 && log.drop_deleted().unwrap().is_none(),
+        "a few bytes are not worth a new segment"
+    );
     let mut builder = BatchBuilder::new(BatchOptions::default());
-    builder.append(&NewRecord { value: Some(&vec![7; 2 << 20]), ..NewRecord::default() });
-    log.append(Timestamp(1), &ValidBatch::from_internal_batch(&builder.build()).unwrap(), LeaderEpoch(0)).unwrap();
+    builder.append(&NewRecord {
+        value: Some(&vec![7; 2 << 20]),
+        ..NewRecord::default()
+    });
+    log.append(
+        Timestamp(1),
+        &ValidBatch::from_internal_batch(&builder.build()).unwrap(),
+        LeaderEpoch(0),
+    )
+    .unwrap();
     log.delete_records(Offset(6), Offset(6)).unwrap();
-    log.drop_deleted().unwrap().unwrap().remove(many.disk.as_ref()).unwrap();
-    assert_eq!((log.size_bytes(), log.log_start(), log.log_end()), (0, Offset(6), Offset(6)));
+    log.drop_deleted()
+        .unwrap()
+        .unwrap()
+        .remove(many.disk.as_ref())
+        .unwrap();
+    assert_eq!(
+        (log.size_bytes(), log.log_start(), log.log_end()),
+        (0, Offset(6), Offset(6))
+    );
     append_record(&mut log);
     assert_eq!(log.log_end(), Offset(7));
 }
@@ -322,7 +445,9 @@ fn logs_keep_working_when_descriptors_run_out_below_the_segment_limit() {
     let mut many = ManyLogsFixture::with_descriptor_limit(LOG_COUNT, FILES_MAX);
     many.append_to_each();
     many.pending_syncs();
-    many.disk.replace_atomically(Path::new("/d/checkpoint"), b"0").unwrap();
+    many.disk
+        .replace_atomically(Path::new("/d/checkpoint"), b"0")
+        .unwrap();
     assert!(many.logs.iter().all(|log| log.log_end() == Offset(1)));
 }
 
@@ -330,10 +455,24 @@ fn logs_keep_working_when_descriptors_run_out_below_the_segment_limit() {
 fn spare_descriptor_is_used_when_no_segment_can_be_closed() {
     let (inner, open, spare) = (FaultyMemDisk::new(1), Arc::new(()), Path::new("/spare"));
     inner.replace_atomically(spare, b"").unwrap();
-    let counting = CountingDisk { inner, open: Arc::clone(&open), open_max: 2 };
-    let disk: &dyn Disk = &FileLimitedDisk::new(Arc::new(counting), 1).with_spare_descriptors(spare.into(), |_| {});
-    assert_eq!(Arc::strong_count(&open) - 2, 2, "the spares should hold all descriptors");
-    disk.replace_atomically(Path::new("/checkpoint"), b"0").unwrap();
+    let counting = CountingDisk {
+        inner,
+        open: Arc::clone(&open),
+        open_max: 2,
+    };
+    let disk: &dyn Disk =
+        &FileLimitedDisk::new(Arc::new(counting), 1).with_spare_descriptors(spare.into(), |_| {});
+    assert_eq!(
+        Arc::strong_count(&open) - 2,
+        2,
+        "the spares should hold all descriptors"
+    );
+    disk.replace_atomically(Path::new("/checkpoint"), b"0")
+        .unwrap();
     disk.sync_dir(Path::new("/")).unwrap();
-    assert_eq!(Arc::strong_count(&open) - 2, 2, "the next operation should reopen the spare");
+    assert_eq!(
+        Arc::strong_count(&open) - 2,
+        2,
+        "the next operation should reopen the spare"
+    );
 }

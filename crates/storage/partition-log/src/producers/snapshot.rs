@@ -27,12 +27,31 @@ impl ProducerStates {
         let mut body = Vec::with_capacity(4 + self.producers.len() * ENTRY_BYTES);
         body.extend_from_slice(&[0; 4]);
         for (id, entry) in &self.producers {
-            let earlier = entry.batches.iter().take(entry.batches.len().saturating_sub(1));
-            for batch in earlier.filter(|batch| batch.last_sequence >= 0 && entry.last_sequence() >= 0) {
+            let earlier = entry
+                .batches
+                .iter()
+                .take(entry.batches.len().saturating_sub(1));
+            for batch in
+                earlier.filter(|batch| batch.last_sequence >= 0 && entry.last_sequence() >= 0)
+            {
                 // Kafka skips expired entries. An earlier entry must not outlive the last one and take its place.
-                put_entry(&mut body, *id, entry, Some(batch), batch.timestamp.min(entry.last_active), None);
+                put_entry(
+                    &mut body,
+                    *id,
+                    entry,
+                    Some(batch),
+                    batch.timestamp.min(entry.last_active),
+                    None,
+                );
             }
-            put_entry(&mut body, *id, entry, entry.batches.back(), entry.last_active, entry.txn_first_offset);
+            put_entry(
+                &mut body,
+                *id,
+                entry,
+                entry.batches.back(),
+                entry.last_active,
+                entry.txn_first_offset,
+            );
         }
         let count = i32::try_from(body.len() / ENTRY_BYTES).unwrap_or(i32::MAX);
         body[..4].copy_from_slice(&count.to_be_bytes());
@@ -64,8 +83,20 @@ impl ProducerStates {
     }
 
     fn load_snapshot_entry(&mut self, raw: &[u8]) {
-        let long = |at: usize| i64::from_be_bytes(raw[at..at + 8].try_into().expect("the slice should be eight bytes"));
-        let int = |at: usize| i32::from_be_bytes(raw[at..at + 4].try_into().expect("the slice should be four bytes"));
+        let long = |at: usize| {
+            i64::from_be_bytes(
+                raw[at..at + 8]
+                    .try_into()
+                    .expect("the slice should be eight bytes"),
+            )
+        };
+        let int = |at: usize| {
+            i32::from_be_bytes(
+                raw[at..at + 4]
+                    .try_into()
+                    .expect("the slice should be four bytes"),
+            )
+        };
         let id = ProducerId(long(0));
         let mut entry = ProducerEntry::new(ProducerEpoch(i16::from_be_bytes([raw[8], raw[9]])));
         let (last_sequence, last_offset, delta) = (int(10), long(14), int(22));
@@ -73,7 +104,11 @@ impl ProducerStates {
         entry.coordinator_epoch = int(34);
         entry.txn_first_offset = Some(long(38)).filter(|offset| *offset >= 0).map(Offset);
         if last_sequence >= 0 {
-            if let Some(earlier) = self.producers.remove(&id).filter(|earlier| earlier.epoch == entry.epoch) {
+            if let Some(earlier) = self
+                .producers
+                .remove(&id)
+                .filter(|earlier| earlier.epoch == entry.epoch)
+            {
                 entry.batches = earlier.batches;
             }
             if entry.batches.len() == BATCHES_MAX {
@@ -81,7 +116,11 @@ impl ProducerStates {
             }
             let first = i64::from(last_sequence) - i64::from(delta);
             entry.batches.push_back(ProducerBatch {
-                first_sequence: if first >= 0 { first as i32 } else { (first + i64::from(i32::MAX) + 1) as i32 },
+                first_sequence: if first >= 0 {
+                    first as i32
+                } else {
+                    (first + i64::from(i32::MAX) + 1) as i32
+                },
                 last_sequence,
                 first_offset: Offset(last_offset - i64::from(delta)),
                 last_offset: Offset(last_offset),
@@ -89,7 +128,8 @@ impl ProducerStates {
             });
             // A batch with sequence 0 is the first of its producer epoch, so there are no earlier batches to read from
             // the log.
-            entry.has_partial_dedup_window = entry.batches.len() < BATCHES_MAX && entry.batches[0].first_sequence != 0;
+            entry.has_partial_dedup_window =
+                entry.batches.len() < BATCHES_MAX && entry.batches[0].first_sequence != 0;
         }
         if let Some(first) = entry.txn_first_offset {
             self.open.insert(first, id);

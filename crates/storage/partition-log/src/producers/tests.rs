@@ -14,7 +14,10 @@ fn batch_header(epoch: i16, sequence: i32, count: i32, offset: i64) -> BatchHead
         ..BatchOptions::default()
     });
     for _ in 0..count {
-        builder.append(&NewRecord { timestamp: NOW, ..NewRecord::default() });
+        builder.append(&NewRecord {
+            timestamp: NOW,
+            ..NewRecord::default()
+        });
     }
     BatchHeader::parse(&builder.build()).unwrap()
 }
@@ -28,12 +31,19 @@ fn last_five_batches_are_deduplicated() {
         states.apply(&batch, None, NOW);
     }
     for i in 2..7 {
-        let again = states.validate_batch(&batch_header(0, i * 10, 10, 999)).unwrap().unwrap();
+        let again = states
+            .validate_batch(&batch_header(0, i * 10, 10, 999))
+            .unwrap()
+            .unwrap();
         assert_eq!(again.first_offset, Offset(i64::from(i) * 10));
     }
     assert!(matches!(
         states.validate_batch(&batch_header(0, 10, 10, 999)),
-        Err(ProducerStateError::OutOfOrderSequence { last_sequence: 69, base_sequence: 10, .. })
+        Err(ProducerStateError::OutOfOrderSequence {
+            last_sequence: 69,
+            base_sequence: 10,
+            ..
+        })
     ));
     assert!(matches!(
         states.validate_batch(&batch_header(0, 80, 10, 999)),
@@ -45,7 +55,10 @@ fn last_five_batches_are_deduplicated() {
 fn producer_epoch_bump_fences_old_epoch_and_resets_sequence() {
     let mut states = ProducerStates::default();
     states.apply(&batch_header(3, 5, 1, 0), None, NOW);
-    assert!(matches!(states.validate_batch(&batch_header(2, 6, 1, 1)), Err(ProducerStateError::Fenced { .. })));
+    assert!(matches!(
+        states.validate_batch(&batch_header(2, 6, 1, 1)),
+        Err(ProducerStateError::Fenced { .. })
+    ));
     assert!(matches!(
         states.validate_batch(&batch_header(4, 6, 1, 1)),
         Err(ProducerStateError::OutOfOrderSequence { .. })
@@ -64,7 +77,14 @@ fn sequence_number_wraps_to_zero_after_i32_max() {
     states.apply(&wrapping, None, NOW);
     assert_eq!(states.validate_batch(&batch_header(0, 2, 1, 4)), Ok(None));
     let loaded = ProducerStates::from_snapshot(&states.to_snapshot()).unwrap();
-    assert_eq!(loaded.validate_batch(&wrapping).unwrap().unwrap().first_offset, Offset(0));
+    assert_eq!(
+        loaded
+            .validate_batch(&wrapping)
+            .unwrap()
+            .unwrap()
+            .first_offset,
+        Offset(0)
+    );
 }
 
 #[test]
@@ -77,7 +97,11 @@ fn snapshot_round_trips_and_corruption_is_detected() {
         let mut bad = bytes.clone();
         bad[at] ^= 1;
         assert_eq!(ProducerStates::from_snapshot(&bad), None, "byte {at}");
-        assert_eq!(ProducerStates::from_snapshot(&bytes[..at]), None, "truncated at {at}");
+        assert_eq!(
+            ProducerStates::from_snapshot(&bytes[..at]),
+            None,
+            "truncated at {at}"
+        );
     }
 }
 
@@ -119,7 +143,10 @@ fn idle_producer_expires_regardless_of_record_timestamps() {
         states.expire_idle_producers(instant_at(1_000_999), 1_000);
         states.apply(&batch(1), None, NOW);
         states.expire_idle_producers(instant_at(1_001_500), 1_000);
-        assert!(states.validate_batch(&batch(1)).unwrap().is_some(), "a retry should be recognized as a duplicate");
+        assert!(
+            states.validate_batch(&batch(1)).unwrap().is_some(),
+            "a retry should be recognized as a duplicate"
+        );
         states.on_duplicate(ProducerId(7), NOW);
         states.expire_idle_producers(instant_at(1_002_600), 1_000);
         states.expire_idle_producers(instant_at(1_003_599), 1_000);
@@ -167,43 +194,72 @@ fn snapshot_stores_activity_time_not_record_timestamp() {
 /// epoch.
 fn transactional_header(epoch: i16, sequence: i32, offset: i64) -> BatchHeader {
     let header = batch_header(epoch, sequence, 1, offset);
-    BatchHeader { attributes: 0x10, ..header }
+    BatchHeader {
+        attributes: 0x10,
+        ..header
+    }
 }
 
 fn marker_header(epoch: i16, offset: i64) -> BatchHeader {
-    BatchHeader { attributes: 0x30, base_sequence: -1, ..batch_header(epoch, 0, 1, offset) }
+    BatchHeader {
+        attributes: 0x30,
+        base_sequence: -1,
+        ..batch_header(epoch, 0, 1, offset)
+    }
 }
 
 #[test]
 fn batch_arriving_after_transaction_end_is_rejected() {
     let producer = ProducerId(7);
     let mut states = ProducerStates::default();
-    let guard = states.new_transaction(producer, ProducerEpoch(0), false).unwrap();
-    assert!(guard.is_some(), "the transaction should need verification by the coordinator");
+    let guard = states
+        .new_transaction(producer, ProducerEpoch(0), false)
+        .unwrap();
+    assert!(
+        guard.is_some(),
+        "the transaction should need verification by the coordinator"
+    );
     assert_eq!(
         states.check_transaction(&transactional_header(0, 0, 0), None),
         Err(ProducerStateError::NoTransaction { id: producer })
     );
-    assert_eq!(states.check_transaction(&transactional_header(0, 0, 0), guard), Ok(()));
+    assert_eq!(
+        states.check_transaction(&transactional_header(0, 0, 0), guard),
+        Ok(())
+    );
     states.apply(&transactional_header(0, 0, 0), None, NOW);
     assert_eq!(
         states.new_transaction(producer, ProducerEpoch(0), false),
         Ok(None),
         "a transaction that has written to the log should need no verification"
     );
-    assert_eq!(states.check_transaction(&transactional_header(0, 1, 1), None), Ok(()));
+    assert_eq!(
+        states.check_transaction(&transactional_header(0, 1, 1), None),
+        Ok(())
+    );
     // If the producer epoch is not bumped between transactions, the transaction marker is the only sign that the
     // transaction verified with the coordinator has ended.
-    let guard = ProducerStates::default().new_transaction(producer, ProducerEpoch(0), false).unwrap();
+    let guard = ProducerStates::default()
+        .new_transaction(producer, ProducerEpoch(0), false)
+        .unwrap();
     states.apply(&marker_header(0, 1), Some((3, false)), NOW);
     assert_eq!(
         states.check_transaction(&transactional_header(0, 1, 2), guard),
         Err(ProducerStateError::NoTransaction { id: producer }),
         "a guard from the previous transaction should be rejected"
     );
-    assert_eq!(states.check_transaction(&transactional_header(0, 0, 2), None), Ok(()), "a retry should be accepted");
-    let guard = states.new_transaction(producer, ProducerEpoch(0), false).unwrap();
-    assert_eq!(states.check_transaction(&transactional_header(0, 1, 2), guard), Ok(()));
+    assert_eq!(
+        states.check_transaction(&transactional_header(0, 0, 2), None),
+        Ok(()),
+        "a retry should be accepted"
+    );
+    let guard = states
+        .new_transaction(producer, ProducerEpoch(0), false)
+        .unwrap();
+    assert_eq!(
+        states.check_transaction(&transactional_header(0, 1, 2), guard),
+        Ok(())
+    );
     // If the marker bumps the producer epoch, later batches with the old epoch are fenced.
     states.apply(&marker_header(1, 2), Some((3, false)), NOW);
     assert!(matches!(
@@ -219,9 +275,14 @@ fn late_marker_of_previous_transaction_does_not_end_next_transaction() {
     let producer = ProducerId(7);
     let mut states = ProducerStates::default();
     states.apply(&transactional_header(0, 0, 0), None, NOW);
-    let guard = states.new_transaction(producer, ProducerEpoch(1), true).unwrap();
+    let guard = states
+        .new_transaction(producer, ProducerEpoch(1), true)
+        .unwrap();
     states.apply(&marker_header(1, 1), Some((3, true)), NOW);
-    assert_eq!(states.check_transaction(&transactional_header(1, 0, 2), guard), Ok(()));
+    assert_eq!(
+        states.check_transaction(&transactional_header(1, 0, 2), guard),
+        Ok(())
+    );
     states.apply(&marker_header(2, 2), Some((3, false)), NOW);
     assert!(matches!(
         states.check_transaction(&transactional_header(1, 0, 3), guard),
@@ -234,7 +295,10 @@ fn duplicate_marker_does_not_end_next_transaction() {
     let producer = ProducerId(7);
     let mut states = ProducerStates::default();
     states.apply(&transactional_header(0, 0, 0), None, NOW);
-    assert_eq!(states.check_marker(producer, ProducerEpoch(1), 3, true), Ok(true));
+    assert_eq!(
+        states.check_marker(producer, ProducerEpoch(1), 3, true),
+        Ok(true)
+    );
     states.apply(&marker_header(1, 1), Some((3, true)), NOW);
     states.apply(&transactional_header(1, 0, 2), None, NOW);
     assert_eq!(
@@ -247,7 +311,14 @@ fn duplicate_marker_does_not_end_next_transaction() {
         Err(ProducerStateError::Fenced { .. })
     ));
     let old = states.check_marker(producer, ProducerEpoch(2), 2, true);
-    assert!(matches!(old, Err(ProducerStateError::CoordinatorFenced { current: 3, marker_coordinator_epoch: 2, .. })));
+    assert!(matches!(
+        old,
+        Err(ProducerStateError::CoordinatorFenced {
+            current: 3,
+            marker_coordinator_epoch: 2,
+            ..
+        })
+    ));
     assert_eq!(
         states.check_marker(producer, ProducerEpoch(1), 3, false),
         Ok(true),
@@ -263,22 +334,32 @@ fn non_transactional_batch_is_rejected_during_open_transaction() {
         states.validate_batch(&batch_header(0, 1, 1, 1)),
         Err(ProducerStateError::NotTransactional { id: ProducerId(7) })
     );
-    assert_eq!(states.validate_batch(&transactional_header(0, 1, 1)), Ok(None));
+    assert_eq!(
+        states.validate_batch(&transactional_header(0, 1, 1)),
+        Ok(None)
+    );
 }
 
 #[test]
 fn unknown_producer_must_start_at_sequence_zero_if_epoch_is_bumped_per_transaction() {
     let states = ProducerStates::default();
-    let guard = states.new_transaction(ProducerId(7), ProducerEpoch(0), false).unwrap();
+    let guard = states
+        .new_transaction(ProducerId(7), ProducerEpoch(0), false)
+        .unwrap();
     assert_eq!(
         states.check_transaction(&transactional_header(0, 4, 0), guard),
         Ok(()),
         "the producer's epoch may predate the log, so any sequence should be accepted"
     );
-    let guard = states.new_transaction(ProducerId(7), ProducerEpoch(0), true).unwrap();
+    let guard = states
+        .new_transaction(ProducerId(7), ProducerEpoch(0), true)
+        .unwrap();
     assert!(matches!(
         states.check_transaction(&transactional_header(0, 4, 0), guard),
         Err(ProducerStateError::OutOfOrderSequence { .. })
     ));
-    assert_eq!(states.check_transaction(&transactional_header(0, 0, 0), guard), Ok(()));
+    assert_eq!(
+        states.check_transaction(&transactional_header(0, 0, 0), guard),
+        Ok(())
+    );
 }

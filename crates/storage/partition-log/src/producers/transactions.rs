@@ -46,14 +46,24 @@ impl ProducerStates {
         has_epoch_per_txn: bool,
     ) -> Result<Option<TxnVerificationGuard>, ProducerStateError> {
         let Some(entry) = self.producers.get(&id) else {
-            return Ok(Some(TxnVerificationGuard { last_marker_offset: None, has_epoch_per_txn }));
+            return Ok(Some(TxnVerificationGuard {
+                last_marker_offset: None,
+                has_epoch_per_txn,
+            }));
         };
         if epoch < entry.epoch {
-            return Err(ProducerStateError::Fenced { id, current: entry.epoch, batch_epoch: epoch });
+            return Err(ProducerStateError::Fenced {
+                id,
+                current: entry.epoch,
+                batch_epoch: epoch,
+            });
         }
         let is_known = entry.epoch == epoch && entry.txn_first_offset.is_some();
         let last_marker_offset = entry.last_marker_offset.0;
-        Ok((!is_known).then_some(TxnVerificationGuard { last_marker_offset, has_epoch_per_txn }))
+        Ok((!is_known).then_some(TxnVerificationGuard {
+            last_marker_offset,
+            has_epoch_per_txn,
+        }))
     }
 
     /// Validates a transactional batch. Either its transaction must already be open in this log, or `new` must be a
@@ -72,7 +82,8 @@ impl ProducerStates {
         }
         let id = header.producer_id;
         self.verify_transaction(id, header.producer_epoch, new)?;
-        let has_nonzero_start = new.is_some_and(|new| new.has_epoch_per_txn) && header.base_sequence != 0;
+        let has_nonzero_start =
+            new.is_some_and(|new| new.has_epoch_per_txn) && header.base_sequence != 0;
         if has_nonzero_start && !self.producers.contains_key(&id) {
             return Err(ProducerStateError::OutOfOrderSequence {
                 id,
@@ -95,15 +106,22 @@ impl ProducerStates {
         epoch: ProducerEpoch,
         new: Option<TxnVerificationGuard>,
     ) -> Result<(), ProducerStateError> {
-        let Some(now) = self.new_transaction(id, epoch, false)? else { return Ok(()) };
+        let Some(now) = self.new_transaction(id, epoch, false)? else {
+            return Ok(());
+        };
         // If a marker has been written since the transaction was verified, the transaction has normally ended.
         //
         // The exception is a producer whose epoch is bumped for every transaction. If its transaction had ended, the
         // epoch check above would have fenced the producer. The new marker must therefore belong to the previous
         // transaction, which the coordinator completes before it admits the next one.
-        let is_verified =
-            new.is_some_and(|then| then.has_epoch_per_txn || then.last_marker_offset == now.last_marker_offset);
-        if is_verified { Ok(()) } else { Err(ProducerStateError::NoTransaction { id }) }
+        let is_verified = new.is_some_and(|then| {
+            then.has_epoch_per_txn || then.last_marker_offset == now.last_marker_offset
+        });
+        if is_verified {
+            Ok(())
+        } else {
+            Err(ProducerStateError::NoTransaction { id })
+        }
     }
 
     /// Validates a transaction marker. Returns true if it must be written, and false if it is a duplicate. `raised` is
@@ -120,9 +138,15 @@ impl ProducerStates {
         coordinator_epoch: i32,
         raised: bool,
     ) -> Result<bool, ProducerStateError> {
-        let Some(entry) = self.producers.get(&id) else { return Ok(true) };
+        let Some(entry) = self.producers.get(&id) else {
+            return Ok(true);
+        };
         if epoch < entry.epoch {
-            return Err(ProducerStateError::Fenced { id, current: entry.epoch, batch_epoch: epoch });
+            return Err(ProducerStateError::Fenced {
+                id,
+                current: entry.epoch,
+                batch_epoch: epoch,
+            });
         }
         if coordinator_epoch < entry.coordinator_epoch {
             let current = entry.coordinator_epoch;

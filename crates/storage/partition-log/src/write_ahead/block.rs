@@ -40,7 +40,11 @@ impl WalControlRecord {
     /// Serializes the control record.
     pub(super) fn encode(self) -> Vec<u8> {
         let mut bytes = CONTROL_MAGIC.to_vec();
-        for number in [self.sequence, self.first_live_generation, self.wal_region_bytes] {
+        for number in [
+            self.sequence,
+            self.first_live_generation,
+            self.wal_region_bytes,
+        ] {
             bytes.extend_from_slice(&number.to_be_bytes());
         }
         bytes.extend_from_slice(&crc32c(&bytes).to_be_bytes());
@@ -59,12 +63,20 @@ impl WalControlRecord {
                 wal_region_bytes: read_u64(body, 24),
             })
         };
-        CONTROL_SLOT_POSITIONS.map(|at| slot(at as usize)).into_iter().flatten().max_by_key(|control| control.sequence)
+        CONTROL_SLOT_POSITIONS
+            .map(|at| slot(at as usize))
+            .into_iter()
+            .flatten()
+            .max_by_key(|control| control.sequence)
     }
 }
 
 fn read_u64(bytes: &[u8], at: usize) -> u64 {
-    u64::from_be_bytes(bytes[at..at + 8].try_into().expect("the slice should be eight bytes"))
+    u64::from_be_bytes(
+        bytes[at..at + 8]
+            .try_into()
+            .expect("the slice should be eight bytes"),
+    )
 }
 
 /// Starts an empty block, reusing `buffer`.
@@ -79,7 +91,8 @@ pub(super) fn seal_block(buffer: &mut [u8], generation: u64, block: u64) {
     buffer[..8].copy_from_slice(BLOCK_MAGIC);
     buffer[8..16].copy_from_slice(&generation.to_be_bytes());
     buffer[16..24].copy_from_slice(&block.to_be_bytes());
-    let len = u32::try_from(buffer.len()).expect("a group commit should be smaller than a write-ahead area");
+    let len = u32::try_from(buffer.len())
+        .expect("a group commit should be smaller than a write-ahead area");
     buffer[24..CRC_POSITION].copy_from_slice(&len.to_be_bytes());
     let crc = checksum(buffer);
     buffer[CRC_POSITION..HEADER_BYTES].copy_from_slice(&crc.to_be_bytes());
@@ -91,10 +104,17 @@ fn checksum(block: &[u8]) -> u32 {
     crc32c(&block[..CRC_POSITION]).rotate_left(7) ^ crc32c(&block[HEADER_BYTES..])
 }
 
-fn put_record_header(buffer: &mut Vec<u8>, kind: u8, key: &WriteAheadKey, base: Offset, position: u64) {
+fn put_record_header(
+    buffer: &mut Vec<u8>,
+    kind: u8,
+    key: &WriteAheadKey,
+    base: Offset,
+    position: u64,
+) {
     buffer.push(kind);
     buffer.extend_from_slice(&key.topic_id.0.to_be_bytes());
-    let len = u16::try_from(key.dir_name.len()).expect("a directory name should be at most 255 bytes");
+    let len =
+        u16::try_from(key.dir_name.len()).expect("a directory name should be at most 255 bytes");
     buffer.extend_from_slice(&len.to_be_bytes());
     buffer.extend_from_slice(key.dir_name.as_bytes());
     buffer.extend_from_slice(&base.0.to_be_bytes());
@@ -123,7 +143,12 @@ pub(super) fn put_data_record(
 }
 
 /// Appends a truncation record.
-pub(super) fn put_truncation(buffer: &mut Vec<u8>, key: &WriteAheadKey, base: Offset, position: u64) {
+pub(super) fn put_truncation(
+    buffer: &mut Vec<u8>,
+    key: &WriteAheadKey,
+    base: Offset,
+    position: u64,
+) {
     put_record_header(buffer, KIND_TRUNCATION, key, base, position);
     buffer.extend_from_slice(&0_u32.to_be_bytes());
 }
@@ -131,29 +156,62 @@ pub(super) fn put_truncation(buffer: &mut Vec<u8>, key: &WriteAheadKey, base: Of
 /// Appends a record that holds the number of blocks in the previous generation (the blocks written to the file's other
 /// region). All those blocks were durable before the current generation started.
 pub(super) fn put_prev_block_count(buffer: &mut Vec<u8>, blocks: u64) {
-    let empty_key = WriteAheadKey { dir_name: "".into(), topic_id: Uuid(0) };
-    put_record_header(buffer, KIND_PREV_BLOCK_COUNT, &empty_key, Offset::ZERO, blocks);
+    let empty_key = WriteAheadKey {
+        dir_name: "".into(),
+        topic_id: Uuid(0),
+    };
+    put_record_header(
+        buffer,
+        KIND_PREV_BLOCK_COUNT,
+        &empty_key,
+        Offset::ZERO,
+        blocks,
+    );
     buffer.extend_from_slice(&0_u32.to_be_bytes());
 }
 
 /// Parses block number `block` of `generation` at the start of `bytes`, and returns its records and its aligned size.
 /// Returns `None` if the block is missing or not intact.
-pub(super) fn parse_block(bytes: &[u8], generation: u64, block: u64, verify: bool) -> Option<(&[u8], usize)> {
+pub(super) fn parse_block(
+    bytes: &[u8],
+    generation: u64,
+    block: u64,
+    verify: bool,
+) -> Option<(&[u8], usize)> {
     let header = bytes.get(..HEADER_BYTES)?;
-    if !header.starts_with(BLOCK_MAGIC) || read_u64(header, 8) != generation || read_u64(header, 16) != block {
+    if !header.starts_with(BLOCK_MAGIC)
+        || read_u64(header, 8) != generation
+        || read_u64(header, 16) != block
+    {
         return None;
     }
-    let len = u32::from_be_bytes(header[24..CRC_POSITION].try_into().expect("the slice should be four bytes")) as usize;
-    let block_bytes = bytes.get(..len).filter(|block_bytes| block_bytes.len() >= HEADER_BYTES)?;
-    let crc = u32::from_be_bytes(header[CRC_POSITION..].try_into().expect("the slice should be four bytes"));
-    (!verify || checksum(block_bytes) == crc)
-        .then(|| (&block_bytes[HEADER_BYTES..], len.next_multiple_of(ALIGNMENT_BYTES as usize)))
+    let len = u32::from_be_bytes(
+        header[24..CRC_POSITION]
+            .try_into()
+            .expect("the slice should be four bytes"),
+    ) as usize;
+    let block_bytes = bytes
+        .get(..len)
+        .filter(|block_bytes| block_bytes.len() >= HEADER_BYTES)?;
+    let crc = u32::from_be_bytes(
+        header[CRC_POSITION..]
+            .try_into()
+            .expect("the slice should be four bytes"),
+    );
+    (!verify || checksum(block_bytes) == crc).then(|| {
+        (
+            &block_bytes[HEADER_BYTES..],
+            len.next_multiple_of(ALIGNMENT_BYTES as usize),
+        )
+    })
 }
 
 /// Returns the generation and block number from a header without validating the block.
 pub(super) fn peek_header(bytes: &[u8]) -> Option<(u64, u64)> {
     let header = bytes.get(..HEADER_BYTES)?;
-    header.starts_with(BLOCK_MAGIC).then(|| (read_u64(header, 8), read_u64(header, 16)))
+    header
+        .starts_with(BLOCK_MAGIC)
+        .then(|| (read_u64(header, 8), read_u64(header, 16)))
 }
 
 /// The operation of a record in a block.
@@ -188,10 +246,14 @@ pub(super) fn parse_records(mut bytes: &[u8]) -> Option<Vec<Record<'_>>> {
     let mut records = Vec::new();
     while !bytes.is_empty() {
         let kind = take_bytes(&mut bytes, 1)?[0];
-        let topic_id = Uuid(u128::from_be_bytes(take_bytes(&mut bytes, 16)?.try_into().ok()?));
+        let topic_id = Uuid(u128::from_be_bytes(
+            take_bytes(&mut bytes, 16)?.try_into().ok()?,
+        ));
         let len = u16::from_be_bytes(take_bytes(&mut bytes, 2)?.try_into().ok()?);
         let dir_name = std::str::from_utf8(take_bytes(&mut bytes, usize::from(len))?).ok()?;
-        let base = Offset(i64::from_be_bytes(take_bytes(&mut bytes, 8)?.try_into().ok()?));
+        let base = Offset(i64::from_be_bytes(
+            take_bytes(&mut bytes, 8)?.try_into().ok()?,
+        ));
         let position = read_u64(take_bytes(&mut bytes, 8)?, 0);
         let len = u32::from_be_bytes(take_bytes(&mut bytes, 4)?.try_into().ok()?);
         let data = take_bytes(&mut bytes, len as usize)?;
@@ -201,7 +263,13 @@ pub(super) fn parse_records(mut bytes: &[u8]) -> Option<Vec<Record<'_>>> {
             KIND_PREV_BLOCK_COUNT => RecordOperation::PrevBlockCount,
             _ => return None,
         };
-        records.push(Record { topic_id, dir_name, base, position, change });
+        records.push(Record {
+            topic_id,
+            dir_name,
+            base,
+            position,
+            change,
+        });
     }
     Some(records)
 }

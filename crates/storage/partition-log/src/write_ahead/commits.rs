@@ -44,7 +44,10 @@ impl CommitTracker {
         state.last_number += 1;
         let number = state.last_number;
         state.in_progress.push(number);
-        CommitInProgress { tracker: self, number }
+        CommitInProgress {
+            tracker: self,
+            number,
+        }
     }
 
     /// Waits until the commits that are in progress now have ended. Later commits are neither awaited nor delayed.
@@ -52,8 +55,15 @@ impl CommitTracker {
         let mut state = self.lock();
         let last_number = state.last_number;
         state.waiting_threads += 1;
-        while state.in_progress.first().is_some_and(|oldest| *oldest <= last_number) {
-            state = self.commit_ended.wait(state).unwrap_or_else(PoisonError::into_inner);
+        while state
+            .in_progress
+            .first()
+            .is_some_and(|oldest| *oldest <= last_number)
+        {
+            state = self
+                .commit_ended
+                .wait(state)
+                .unwrap_or_else(PoisonError::into_inner);
         }
         state.waiting_threads -= 1;
     }
@@ -62,7 +72,11 @@ impl CommitTracker {
         let mut state = self.lock();
         let interval = now.since(std::mem::replace(&mut state.last_start, now));
         for (streak, max_interval) in state.streaks.iter_mut().zip(MAX_BUSY_INTERVALS) {
-            *streak = if interval <= max_interval { streak.saturating_add(1) } else { 1 };
+            *streak = if interval <= max_interval {
+                streak.saturating_add(1)
+            } else {
+                1
+            };
         }
     }
 

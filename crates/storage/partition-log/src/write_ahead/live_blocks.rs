@@ -49,14 +49,27 @@ pub(super) fn find_live_blocks<'a>(
     let Some(control) = WalControlRecord::read(bytes) else {
         // The control record is made durable before any block is written, so block data without a valid control record
         // indicates corruption.
-        let has_blocks = bytes.iter().skip(FIRST_WAL_REGION_POSITION as usize).any(|byte| *byte != 0);
+        let has_blocks = bytes
+            .iter()
+            .skip(FIRST_WAL_REGION_POSITION as usize)
+            .any(|byte| *byte != 0);
         let reason = "blocks were written, but both control slots that identify the valid blocks are corrupt";
-        return if has_blocks { Err(corruption_error(file, 0, reason)) } else { Ok(Vec::new()) };
+        return if has_blocks {
+            Err(corruption_error(file, 0, reason))
+        } else {
+            Ok(Vec::new())
+        };
     };
-    let area_len = usize::try_from(control.wal_region_bytes.min(MAX_WAL_REGION_BYTES)).unwrap_or(usize::MAX);
+    let area_len =
+        usize::try_from(control.wal_region_bytes.min(MAX_WAL_REGION_BYTES)).unwrap_or(usize::MAX);
     let mut runs = Vec::new();
-    for area_at in [FIRST_WAL_REGION_POSITION as usize, FIRST_WAL_REGION_POSITION as usize + area_len] {
-        let area = bytes.get(area_at..bytes.len().min(area_at + area_len)).unwrap_or_default();
+    for area_at in [
+        FIRST_WAL_REGION_POSITION as usize,
+        FIRST_WAL_REGION_POSITION as usize + area_len,
+    ] {
+        let area = bytes
+            .get(area_at..bytes.len().min(area_at + area_len))
+            .unwrap_or_default();
         let run = scan_region_for_live_blocks(area, area_at, control.first_live_generation, verify);
         if verify {
             check_no_later_block(file, area, area_at, &run, control.first_live_generation)?;
@@ -72,9 +85,18 @@ pub(super) fn find_live_blocks<'a>(
 }
 
 /// Returns the consecutive intact blocks at the start of a region.
-fn scan_region_for_live_blocks(area: &[u8], area_at: usize, live_from: u64, verify: bool) -> LiveBlocks<'_> {
+fn scan_region_for_live_blocks(
+    area: &[u8],
+    area_at: usize,
+    live_from: u64,
+    verify: bool,
+) -> LiveBlocks<'_> {
     let generation = block::peek_header(area).map_or(0, |(generation, _)| generation);
-    let mut run = LiveBlocks { generation, blocks: Vec::new(), end: area_at };
+    let mut run = LiveBlocks {
+        generation,
+        blocks: Vec::new(),
+        end: area_at,
+    };
     if generation < live_from {
         return run;
     }
@@ -100,14 +122,16 @@ fn check_no_later_block(
     let mut torn = 0;
     for at in (run.end - area_at..area.len()).step_by(ALIGNMENT_BYTES as usize) {
         let rest = &area[at..];
-        let Some((generation, number)) = block::peek_header(rest).filter(|(generation, _)| *generation >= live_from)
+        let Some((generation, number)) =
+            block::peek_header(rest).filter(|(generation, _)| *generation >= live_from)
         else {
             continue;
         };
         torn += 1;
         if block::parse_block(rest, generation, number, true).is_some() {
             let (count, later) = (run.blocks.len(), area_at + at);
-            let reason = format!("block {count} is corrupt, but a later block at byte {later} is intact");
+            let reason =
+                format!("block {count} is corrupt, but a later block at byte {later} is intact");
             return Err(corruption_error(file, run.end, &reason));
         }
         if torn > MAX_TORN_BLOCKS {
@@ -130,12 +154,23 @@ fn check_prev_generation_complete(
     before: &LiveBlocks<'_>,
     live_from: u64,
 ) -> Result<(), LogError> {
-    let Some(expected) = run.prev_block_count().filter(|_| run.generation > live_from) else { return Ok(()) };
-    let found = if before.generation == run.generation - 1 { before.blocks.len() as u64 } else { 0 };
+    let Some(expected) = run
+        .prev_block_count()
+        .filter(|_| run.generation > live_from)
+    else {
+        return Ok(());
+    };
+    let found = if before.generation == run.generation - 1 {
+        before.blocks.len() as u64
+    } else {
+        0
+    };
     if found == expected {
         return Ok(());
     }
-    let reason = format!("found {found} intact blocks, but later blocks indicate that {expected} were written");
+    let reason = format!(
+        "found {found} intact blocks, but later blocks indicate that {expected} were written"
+    );
     Err(corruption_error(file, before.end, &reason))
 }
 
@@ -144,5 +179,9 @@ pub(super) fn corruption_error(file: &Path, at: usize, reason: &str) -> LogError
         "{reason}: restore the file from a backup, or move it away to continue without the records that are not yet in \
          the segments"
     );
-    LogError::Corrupt { path: file.to_owned(), position: at as u64, reason }
+    LogError::Corrupt {
+        path: file.to_owned(),
+        position: at as u64,
+        reason,
+    }
 }

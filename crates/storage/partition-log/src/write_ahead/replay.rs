@@ -50,9 +50,13 @@ pub fn replay(disk: &dyn Disk, root: &Path) -> Result<WalReplayStats, LogError> 
 
 /// Drops a file from the page cache, which after a failed sync can hold data that a power loss would discard.
 fn evict_from_cache(disk: &dyn Disk, file: &Path) -> Result<(), DiskError> {
-    let forgotten = disk.open(file, OpenMode::Read).and_then(|open| open.drop_cache());
+    let forgotten = disk
+        .open(file, OpenMode::Read)
+        .and_then(|open| open.drop_cache());
     match forgotten {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(DiskError::context("read", file)(error)),
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+            Err(DiskError::context("read", file)(error))
+        }
         _ => Ok(()),
     }
 }
@@ -66,7 +70,10 @@ pub(super) fn replay_with_optional_checks(
 ) -> Result<WalReplayStats, LogError> {
     let file = root.join(WRITE_AHEAD_FILE);
     evict_from_cache(disk, &file)?;
-    let bytes = disk.read(&file).map_err(DiskError::context("read", &file))?.unwrap_or_default();
+    let bytes = disk
+        .read(&file)
+        .map_err(DiskError::context("read", &file))?
+        .unwrap_or_default();
     let mut replayed = WalReplayStats::default();
     let mut all = ReplayPlan::new();
     for run in live_blocks::find_live_blocks(&file, &bytes, verify)? {
@@ -75,17 +82,27 @@ pub(super) fn replay_with_optional_checks(
     }
     let log_dir = Arc::from(root);
     for ((dir, topic_id), segments) in &all {
-        restore_writes(disk, &PartitionDirPath::new(&log_dir, dir), *topic_id, segments, verify, &mut replayed)?;
+        restore_writes(
+            disk,
+            &PartitionDirPath::new(&log_dir, dir),
+            *topic_id,
+            segments,
+            verify,
+            &mut replayed,
+        )?;
     }
     if replayed.segments > 0 {
-        disk.sync_filesystem(root).map_err(DiskError::context("sync the file system of", root))?;
+        disk.sync_filesystem(root)
+            .map_err(DiskError::context("sync the file system of", root))?;
     }
     if !replayed.skipped_segments.is_empty() {
         // The write-ahead file holds acknowledged records that were not replayed, so keep it under another name instead
         // of removing it.
         let stale_path = root.join(STALE_WAL_FILE);
-        disk.rename(&file, &stale_path).map_err(DiskError::context("rename", &file))?;
-        disk.sync_dir(root).map_err(DiskError::context("sync", root))?;
+        disk.rename(&file, &stale_path)
+            .map_err(DiskError::context("rename", &file))?;
+        disk.sync_dir(root)
+            .map_err(DiskError::context("sync", root))?;
     } else {
         remove_wal_file(disk, root)?;
     }
@@ -104,13 +121,22 @@ fn add_blocks_to_plan<'a>(
         if records.is_none() && !verify {
             break;
         }
-        for record in
-            records.ok_or_else(|| corruption_error(file, *at, "a block has a valid checksum but cannot be parsed"))?
-        {
+        for record in records.ok_or_else(|| {
+            corruption_error(
+                file,
+                *at,
+                "a block has a valid checksum but cannot be parsed",
+            )
+        })? {
             let segments = plan.entry((record.dir_name, record.topic_id)).or_default();
             match record.change {
-                RecordOperation::Bytes(data) => segments.entry(record.base).or_default().push((record.position, data)),
-                RecordOperation::Truncation => apply_truncation(segments, record.base, record.position),
+                RecordOperation::Bytes(data) => segments
+                    .entry(record.base)
+                    .or_default()
+                    .push((record.position, data)),
+                RecordOperation::Truncation => {
+                    apply_truncation(segments, record.base, record.position)
+                }
                 RecordOperation::PrevBlockCount => {}
             }
         }
@@ -118,11 +144,19 @@ fn add_blocks_to_plan<'a>(
     Ok(())
 }
 
-fn apply_truncation(segments: &mut BTreeMap<Offset, Vec<(u64, &[u8])>>, base: Offset, position: u64) {
+fn apply_truncation(
+    segments: &mut BTreeMap<Offset, Vec<(u64, &[u8])>>,
+    base: Offset,
+    position: u64,
+) {
     segments.retain(|known, _| *known <= base);
-    let Some(writes) = segments.get_mut(&base) else { return };
+    let Some(writes) = segments.get_mut(&base) else {
+        return;
+    };
     writes.retain_mut(|(at, data)| {
-        let retained_len = usize::try_from(position.saturating_sub(*at)).unwrap_or(usize::MAX).min(data.len());
+        let retained_len = usize::try_from(position.saturating_sub(*at))
+            .unwrap_or(usize::MAX)
+            .min(data.len());
         *data = &data[..retained_len];
         retained_len > 0
     });
@@ -143,23 +177,34 @@ fn restore_writes(
         // belongs to another topic.
         PartitionDirOwner::Unassigned | PartitionDirOwner::OtherTopic(_) => return Ok(()),
     }
-    let names = disk.list_entries(&path).map_err(DiskError::context("list", &path))?;
+    let names = disk
+        .list_entries(&path)
+        .map_err(DiskError::context("list", &path))?;
     let bases: Vec<Offset> = names
         .iter()
-        .filter_map(|entry| crate::file_names::parse_file_name(&entry.name).filter(|(_, suffix)| *suffix == "log"))
+        .filter_map(|entry| {
+            crate::file_names::parse_file_name(&entry.name).filter(|(_, suffix)| *suffix == "log")
+        })
         .map(|(base, _)| base)
         .collect();
     for (base, writes) in segments {
-        let Ok(at) = bases.binary_search(base) else { continue };
+        let Ok(at) = bases.binary_search(base) else {
+            continue;
+        };
         let mut target = RestoreTarget::open(disk, dir, *base, bases.get(at + 1).copied())?;
         for (position, data) in writes {
-            let outcome =
-                if verify { target.restore(*position, data) } else { target.restore_unchecked(*position, data) };
+            let outcome = if verify {
+                target.restore(*position, data)
+            } else {
+                target.restore_unchecked(*position, data)
+            };
             match outcome? {
                 RestoreOutcome::BytesWritten(bytes) => replayed.bytes += bytes,
                 RestoreOutcome::Rejected(reason) => {
                     let log = dir.segment_file_path(*base, "log");
-                    replayed.skipped_segments.push(format!("{}: {reason}", log.display()));
+                    replayed
+                        .skipped_segments
+                        .push(format!("{}: {reason}", log.display()));
                     break;
                 }
             }

@@ -66,30 +66,52 @@ impl<'d> RestoreTarget<'d> {
         next_base: Option<Offset>,
     ) -> Result<Self, LogError> {
         let log = dir.segment_file_path(base, "log");
-        let file = disk.open(&log, OpenMode::Write).map_err(DiskError::context("open", &log))?;
+        let file = disk
+            .open(&log, OpenMode::Write)
+            .map_err(DiskError::context("open", &log))?;
         // Drop the file from the page cache so that the checks see what is really on disk. After a failed sync, the
         // cache can hold data that never reached the device.
-        file.drop_cache().map_err(DiskError::context("drop the page cache of", &log))?;
+        file.drop_cache()
+            .map_err(DiskError::context("drop the page cache of", &log))?;
         let len = file.len().map_err(DiskError::context("measure", &log))?;
-        Ok(Self { disk, dir: dir.clone(), log, base, next_base, file, len, known_boundary: (0, base) })
+        Ok(Self {
+            disk,
+            dir: dir.clone(),
+            log,
+            base,
+            next_base,
+            file,
+            len,
+            known_boundary: (0, base),
+        })
     }
 
     /// Overwrites the segment without checking for conflicts. Used only by tests, to prove that they fail without the
     /// checks.
-    pub(super) fn restore_unchecked(&mut self, position: u64, data: &[u8]) -> Result<RestoreOutcome, LogError> {
+    pub(super) fn restore_unchecked(
+        &mut self,
+        position: u64,
+        data: &[u8],
+    ) -> Result<RestoreOutcome, LogError> {
         self.write(position, data).map(RestoreOutcome::BytesWritten)
     }
 
     fn write(&mut self, position: u64, data: &[u8]) -> Result<u64, LogError> {
         if !data.is_empty() {
-            self.file.write_all_at(&[data], position).map_err(DiskError::context("write", &self.log))?;
+            self.file
+                .write_all_at(&[data], position)
+                .map_err(DiskError::context("write", &self.log))?;
             self.len = self.len.max(position + data.len() as u64);
         }
         Ok(data.len() as u64)
     }
 
     /// Restores `data`, which starts with a batch, at `position`.
-    pub(super) fn restore(&mut self, position: u64, data: &[u8]) -> Result<RestoreOutcome, LogError> {
+    pub(super) fn restore(
+        &mut self,
+        position: u64,
+        data: &[u8],
+    ) -> Result<RestoreOutcome, LogError> {
         let least = match self.check_boundary(position)? {
             BoundaryCheck::AtBatchBoundary(offset) => Some(offset),
             BoundaryCheck::Mismatch(reason) => return Ok(RestoreOutcome::Rejected(reason)),
@@ -100,7 +122,11 @@ impl<'d> RestoreTarget<'d> {
         if let Some(reason) = self.find_offset_conflict(data, least) {
             return Ok(RestoreOutcome::Rejected(reason));
         }
-        let present_len = match self.already_present_bytes(position, data, least.unwrap_or(self.base))? {
+        let present_len = match self.already_present_bytes(
+            position,
+            data,
+            least.unwrap_or(self.base),
+        )? {
             Ok(present_len) => present_len,
             Err(header) => {
                 let reason = format!(
@@ -110,7 +136,8 @@ impl<'d> RestoreTarget<'d> {
                 return Ok(RestoreOutcome::Rejected(reason));
             }
         };
-        self.write(position + present_len as u64, &data[present_len..]).map(RestoreOutcome::BytesWritten)
+        self.write(position + present_len as u64, &data[present_len..])
+            .map(RestoreOutcome::BytesWritten)
     }
 
     /// Walks the segment's batch headers to check whether `position` is a batch boundary.
@@ -153,19 +180,34 @@ impl<'d> RestoreTarget<'d> {
 
     /// Returns the position and offset from which to scan toward `position`. This is the last batch before `position`
     /// that has an offset index entry, or the start of the segment if that entry is missing or invalid.
-    fn indexed_batch_before(&self, segment: &mut Segment, position: u64) -> Result<(u64, Offset), LogError> {
+    fn indexed_batch_before(
+        &self,
+        segment: &mut Segment,
+        position: u64,
+    ) -> Result<(u64, Offset), LogError> {
         let start = (0, self.base);
         let index = self.dir.segment_file_path(self.base, "index");
-        let Some(bytes) = self.disk.read(&index).map_err(DiskError::context("read", &index))? else { return Ok(start) };
+        let Some(bytes) = self
+            .disk
+            .read(&index)
+            .map_err(DiskError::context("read", &index))?
+        else {
+            return Ok(start);
+        };
         let position_of = |entry: OffsetEntry| u64::try_from(entry.position).unwrap_or(0);
-        let before =
-            SparseIndex::load_while(self.disk, &index, bytes.len() as u64, |entry| position_of(entry) < position)?;
-        let Some(entry) = before.last() else { return Ok(start) };
+        let before = SparseIndex::load_while(self.disk, &index, bytes.len() as u64, |entry| {
+            position_of(entry) < position
+        })?;
+        let Some(entry) = before.last() else {
+            return Ok(start);
+        };
         let offset = segment.absolute_offset(entry.relative_offset);
         let found = segment.scan_for_batch(self.disk, &self.dir, position_of(entry), |_| true);
         match found {
             Err(ReadError::Disk(error)) => Err(error.into()),
-            Ok(Some(found)) if found.header.last_offset() == offset => Ok((found.position, found.header.base_offset)),
+            Ok(Some(found)) if found.header.last_offset() == offset => {
+                Ok((found.position, found.header.base_offset))
+            }
             _ => Ok(start),
         }
     }
@@ -182,7 +224,9 @@ impl<'d> RestoreTarget<'d> {
             ));
         }
         let next = self.next_base.filter(|next| last >= *next)?;
-        Some(format!("offset {last} belongs to the segment that starts at offset {next}"))
+        Some(format!(
+            "offset {last} belongs to the segment that starts at offset {next}"
+        ))
     }
 
     /// Returns how many bytes of `data` are already present at `position` as intact batches, or the header of a
@@ -216,7 +260,10 @@ impl<'d> RestoreTarget<'d> {
             // the data was being copied to the write-ahead file.
             let len = header.size.min(data.len() - present_len);
             existing.resize(len, 0);
-            let read = self.file.read_at(&mut existing, at).map_err(DiskError::context("read", &self.log))?;
+            let read = self
+                .file
+                .read_at(&mut existing, at)
+                .map_err(DiskError::context("read", &self.log))?;
             if existing[..read] != data[present_len..present_len + len] {
                 return Ok(Err(header));
             }

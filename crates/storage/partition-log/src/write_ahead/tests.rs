@@ -6,7 +6,8 @@ mod model;
 use super::{FIRST_WAL_REGION_POSITION, WRITE_AHEAD_FILE, WriteAheadLog};
 use crate::mem_disk::DiskFault;
 use crate::{
-    Disk, FaultyMemDisk, Log, LogConfig, LogError, LogOptions, PendingLogSync, SyncMethod, commit_pending_syncs, replay,
+    Disk, FaultyMemDisk, Log, LogConfig, LogError, LogOptions, PendingLogSync, SyncMethod,
+    commit_pending_syncs, replay,
 };
 use record::{BatchBuilder, BatchOptions, Batches, NewRecord, ValidBatch};
 use std::path::{Path, PathBuf};
@@ -58,7 +59,12 @@ fn read_values(log: &mut Log) -> Vec<i64> {
             for record in batch.records(&mut scratch, 1 << 20).unwrap() {
                 let record = record.unwrap();
                 if record.offset >= at {
-                    found.push(std::str::from_utf8(record.value.unwrap()).unwrap().parse().unwrap());
+                    found.push(
+                        std::str::from_utf8(record.value.unwrap())
+                            .unwrap()
+                            .parse()
+                            .unwrap(),
+                    );
                 }
             }
             at = batch.header.next_offset();
@@ -79,8 +85,11 @@ fn create_logs_with_wal(disk: &FaultyMemDisk, count: usize) -> (Arc<WriteAheadLo
         TEST_WAL_REGION_BYTES,
     ));
     let open = |at: usize| {
-        let mut log =
-            Log::create(Arc::clone(&shared), log_options(root.join(format!("t-{at}")), Offset::ZERO, false)).unwrap();
+        let mut log = Log::create(
+            Arc::clone(&shared),
+            log_options(root.join(format!("t-{at}")), Offset::ZERO, false),
+        )
+        .unwrap();
         log.write_topic_id(Uuid(at as u128 + 1)).unwrap();
         log.attach_wal(Arc::clone(&write_ahead), Uuid(at as u128 + 1));
         log
@@ -94,12 +103,19 @@ fn create_logs_with_wal(disk: &FaultyMemDisk, count: usize) -> (Arc<WriteAheadLo
 fn append_to_each_log(logs: &mut [Log], size: usize) {
     for log in logs {
         let bytes = build_batch(log.log_end().0, 1, size);
-        log.append(Timestamp(1_000), &ValidBatch::from_internal_batch(&bytes).unwrap(), LeaderEpoch(0)).unwrap();
+        log.append(
+            Timestamp(1_000),
+            &ValidBatch::from_internal_batch(&bytes).unwrap(),
+            LeaderEpoch(0),
+        )
+        .unwrap();
     }
 }
 
 fn pending_syncs(logs: &mut [Log]) -> Vec<PendingLogSync> {
-    logs.iter_mut().filter_map(|log| log.prepare_sync().unwrap()).collect()
+    logs.iter_mut()
+        .filter_map(|log| log.prepare_sync().unwrap())
+        .collect()
 }
 
 fn commit_logs(
@@ -107,11 +123,18 @@ fn commit_logs(
     write_ahead: &WriteAheadLog,
     logs: &mut [Log],
 ) -> Result<SyncMethod, crate::DiskError> {
-    commit_pending_syncs(disk, Path::new("/d"), Some(write_ahead), &pending_syncs(logs))
+    commit_pending_syncs(
+        disk,
+        Path::new("/d"),
+        Some(write_ahead),
+        &pending_syncs(logs),
+    )
 }
 
 fn read_wal_file(disk: &FaultyMemDisk) -> Vec<u8> {
-    disk.read(&Path::new("/d").join(WRITE_AHEAD_FILE)).unwrap().unwrap()
+    disk.read(&Path::new("/d").join(WRITE_AHEAD_FILE))
+        .unwrap()
+        .unwrap()
 }
 
 #[test]
@@ -122,10 +145,15 @@ fn commits_that_find_the_region_full_are_counted() {
     // Each block takes at least 4 KiB, so 40 of them do not fit in a region.
     for _ in 0..40 {
         append_to_each_log(&mut logs, 10);
-        fallbacks += u64::from(commit_logs(&disk, &write_ahead, &mut logs).unwrap() != SyncMethod::WalSynced);
+        fallbacks += u64::from(
+            commit_logs(&disk, &write_ahead, &mut logs).unwrap() != SyncMethod::WalSynced,
+        );
     }
     assert!(fallbacks > 0);
-    assert_eq!((write_ahead.take_overflows(), write_ahead.take_overflows()), (fallbacks, 0));
+    assert_eq!(
+        (write_ahead.take_overflows(), write_ahead.take_overflows()),
+        (fallbacks, 0)
+    );
 }
 
 #[test]
@@ -133,14 +161,26 @@ fn commit_of_many_dirty_segments_needs_only_one_sync() {
     let disk = FaultyMemDisk::new(1);
     let (write_ahead, mut logs) = create_logs_with_wal(&disk, 20);
     append_to_each_log(&mut logs, 10);
-    assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), SyncMethod::WalSynced);
+    assert_eq!(
+        commit_logs(&disk, &write_ahead, &mut logs).unwrap(),
+        SyncMethod::WalSynced
+    );
     append_to_each_log(&mut logs, 10);
     let before = disk.operation_count();
-    assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), SyncMethod::WalSynced);
+    assert_eq!(
+        commit_logs(&disk, &write_ahead, &mut logs).unwrap(),
+        SyncMethod::WalSynced
+    );
     assert_eq!(disk.operation_count() - before, 2, "one write and one sync");
-    assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), SyncMethod::NothingToSync);
+    assert_eq!(
+        commit_logs(&disk, &write_ahead, &mut logs).unwrap(),
+        SyncMethod::NothingToSync
+    );
     append_to_each_log(&mut logs[..2], 10);
-    assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), SyncMethod::Files);
+    assert_eq!(
+        commit_logs(&disk, &write_ahead, &mut logs).unwrap(),
+        SyncMethod::Files
+    );
     append_to_each_log(&mut logs, 1_500);
     append_to_each_log(&mut logs[..1], 60_000);
     assert_eq!(
@@ -163,8 +203,15 @@ fn small_commit_of_one_segment_uses_write_ahead_file_only_if_log_dir_is_busy() {
     };
     assert!((0..40).all(|_| round_after(10, 10) == SyncMethod::Files));
     let close: Vec<SyncMethod> = (0..20).map(|_| round_after(1, 10)).collect();
-    assert_eq!((close[0], close[19]), (SyncMethod::Files, SyncMethod::WalSynced));
-    assert_eq!(round_after(1, 65_000), SyncMethod::Files, "a large commit should not be written twice");
+    assert_eq!(
+        (close[0], close[19]),
+        (SyncMethod::Files, SyncMethod::WalSynced)
+    );
+    assert_eq!(
+        round_after(1, 65_000),
+        SyncMethod::Files,
+        "a large commit should not be written twice"
+    );
     assert_eq!(round_after(10, 10), SyncMethod::Files);
 }
 
@@ -175,22 +222,38 @@ fn write_ahead_file_reuses_space_and_stays_within_size_limit() {
     let (mut passed_by, mut retired) = (0, 0);
     for _ in 0..300 {
         append_to_each_log(&mut logs, 200);
-        passed_by += usize::from(commit_logs(&disk, &write_ahead, &mut logs).unwrap() != SyncMethod::WalSynced);
+        passed_by += usize::from(
+            commit_logs(&disk, &write_ahead, &mut logs).unwrap() != SyncMethod::WalSynced,
+        );
         if write_ahead.should_retire_active_region() {
             retired += usize::from(write_ahead.sync_and_retire_region().unwrap());
         }
     }
-    assert_eq!(passed_by, 0, "every commit should fit in the write-ahead file");
+    assert_eq!(
+        passed_by, 0,
+        "every commit should fit in the write-ahead file"
+    );
     assert!(retired > 5);
-    assert!(read_wal_file(&disk).len() as u64 <= FIRST_WAL_REGION_POSITION + 2 * TEST_WAL_REGION_BYTES);
+    assert!(
+        read_wal_file(&disk).len() as u64 <= FIRST_WAL_REGION_POSITION + 2 * TEST_WAL_REGION_BYTES
+    );
     for _ in 0..100 {
         append_to_each_log(&mut logs, 200);
-        passed_by += usize::from(commit_logs(&disk, &write_ahead, &mut logs).unwrap() != SyncMethod::WalSynced);
+        passed_by += usize::from(
+            commit_logs(&disk, &write_ahead, &mut logs).unwrap() != SyncMethod::WalSynced,
+        );
     }
-    assert!(passed_by > 0, "a full write-ahead file that is never retired should be bypassed");
+    assert!(
+        passed_by > 0,
+        "a full write-ahead file that is never retired should be bypassed"
+    );
     assert!(write_ahead.sync_and_retire_region().unwrap() && write_ahead.is_empty());
     write_ahead.remove().unwrap();
-    assert!(disk.read(&Path::new("/d").join(WRITE_AHEAD_FILE)).unwrap().is_none());
+    assert!(
+        disk.read(&Path::new("/d").join(WRITE_AHEAD_FILE))
+            .unwrap()
+            .is_none()
+    );
 }
 
 #[test]
@@ -273,7 +336,13 @@ fn first_value_after_a_torn_block(verify: bool) -> i64 {
     // Truncate the last log and replace its first record.
     logs[4].truncate_to(Offset::ZERO).unwrap();
     let bytes = build_batch(7, 1, 300);
-    logs[4].append(Timestamp(1_000), &ValidBatch::from_internal_batch(&bytes).unwrap(), LeaderEpoch(0)).unwrap();
+    logs[4]
+        .append(
+            Timestamp(1_000),
+            &ValidBatch::from_internal_batch(&bytes).unwrap(),
+            LeaderEpoch(0),
+        )
+        .unwrap();
     append_to_each_log(&mut logs[..4], 300);
     commit_logs(&disk, &write_ahead, &mut logs).unwrap();
     write_ahead.sync_and_retire_region().unwrap();
@@ -304,15 +373,27 @@ fn replay_does_not_write_beyond_a_segment_that_ends_inside_a_synced_batch() {
     let disk = FaultyMemDisk::new(1);
     let (write_ahead, mut logs) = create_logs_with_wal(&disk, 4);
     append_to_each_log(&mut logs, 100);
-    assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), SyncMethod::WalSynced);
+    assert_eq!(
+        commit_logs(&disk, &write_ahead, &mut logs).unwrap(),
+        SyncMethod::WalSynced
+    );
     while write_ahead.sync_and_retire_region().unwrap() {}
     append_to_each_log(&mut logs, 100);
-    assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), SyncMethod::WalSynced);
+    assert_eq!(
+        commit_logs(&disk, &write_ahead, &mut logs).unwrap(),
+        SyncMethod::WalSynced
+    );
     drop(logs);
     let segment = Path::new("/d/t-0/00000000000000000000.log");
     let start = disk.read(segment).unwrap().unwrap()[..30].to_vec();
     disk.overwrite(segment, &start);
-    assert_eq!(replay(&disk, Path::new("/d")).unwrap().skipped_segments.len(), 1);
+    assert_eq!(
+        replay(&disk, Path::new("/d"))
+            .unwrap()
+            .skipped_segments
+            .len(),
+        1
+    );
     assert_eq!(disk.read(segment).unwrap().unwrap(), start);
 }
 
@@ -334,7 +415,11 @@ fn replay_does_not_panic_on_arbitrary_bytes() {
         drop(disk.open(&path, crate::OpenMode::Write).unwrap());
         disk.overwrite(&path, &bad);
         drop(replay(&disk, Path::new("/d")));
-        drop(super::replay::replay_with_optional_checks(&disk, Path::new("/d"), false));
+        drop(super::replay::replay_with_optional_checks(
+            &disk,
+            Path::new("/d"),
+            false,
+        ));
     }
 }
 
@@ -344,7 +429,10 @@ fn write_ahead_space_is_not_freed_after_segment_sync_fails() {
         let disk = FaultyMemDisk::new(seed);
         let (write_ahead, mut logs) = create_logs_with_wal(&disk, 5);
         append_to_each_log(&mut logs, 10);
-        assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), SyncMethod::WalSynced);
+        assert_eq!(
+            commit_logs(&disk, &write_ahead, &mut logs).unwrap(),
+            SyncMethod::WalSynced
+        );
         append_to_each_log(&mut logs[..1], 10);
         disk.inject_fault(DiskFault::Sync, 0);
         commit_logs(&disk, &write_ahead, &mut logs[..1]).unwrap_err();
@@ -357,7 +445,10 @@ fn write_ahead_space_is_not_freed_after_segment_sync_fails() {
         replay(&after, Path::new("/d")).unwrap();
         let dir = Path::new("/d").join("t-0");
         let (log, _) = Log::open(Arc::new(after), log_options(dir, Offset::ZERO, false)).unwrap();
-        assert!(log.log_end() >= Offset(1), "seed {seed}: acknowledged records were lost");
+        assert!(
+            log.log_end() >= Offset(1),
+            "seed {seed}: acknowledged records were lost"
+        );
     }
 }
 
@@ -366,23 +457,42 @@ fn commit_fails_if_another_thread_reports_sync_failure_during_it() {
     let disk = FaultyMemDisk::new(1);
     let (write_ahead, mut logs) = create_logs_with_wal(&disk, 1);
     append_to_each_log(&mut logs, 10);
-    let error = crate::DiskError::context("sync", Path::new("/d"))(std::io::Error::other("input/output error"));
+    let error = crate::DiskError::context("sync", Path::new("/d"))(std::io::Error::other(
+        "input/output error",
+    ));
     let done = write_ahead.run_commit(|| {
         write_ahead.mark_failed(&error);
         Ok(())
     });
     assert!(done.is_err());
-    assert!(commit_logs(&disk, &write_ahead, &mut logs).is_err(), "every later commit should fail too");
+    assert!(
+        commit_logs(&disk, &write_ahead, &mut logs).is_err(),
+        "every later commit should fail too"
+    );
 }
 
 /// Makes one more record durable through the write-ahead file, simulates a power loss, and returns whether the first
 /// log is intact.
-fn survives_power_loss(disk: &FaultyMemDisk, write_ahead: &WriteAheadLog, logs: &mut [Log]) -> bool {
+fn survives_power_loss(
+    disk: &FaultyMemDisk,
+    write_ahead: &WriteAheadLog,
+    logs: &mut [Log],
+) -> bool {
     append_to_each_log(logs, 33);
-    assert_eq!(commit_logs(disk, write_ahead, logs).unwrap(), SyncMethod::WalSynced);
+    assert_eq!(
+        commit_logs(disk, write_ahead, logs).unwrap(),
+        SyncMethod::WalSynced
+    );
     let (confirmed, left) = (read_values(&mut logs[0]), disk.crash());
-    let is_complete = replay(&left, Path::new("/d")).unwrap().skipped_segments.is_empty();
-    let (mut log, _) = Log::open(Arc::new(left), log_options("/d/t-0".into(), Offset::ZERO, false)).unwrap();
+    let is_complete = replay(&left, Path::new("/d"))
+        .unwrap()
+        .skipped_segments
+        .is_empty();
+    let (mut log, _) = Log::open(
+        Arc::new(left),
+        log_options("/d/t-0".into(), Offset::ZERO, false),
+    )
+    .unwrap();
     is_complete && read_values(&mut log) == confirmed
 }
 
@@ -402,7 +512,10 @@ fn committing_sync_prepared_before_truncation_does_not_lose_later_records() {
         logs[0].truncate_to(Offset(1)).unwrap();
         append_to_each_log(&mut logs, 300);
         commit_pending_syncs(&disk, Path::new("/d"), Some(&write_ahead), &old).unwrap();
-        assert!(survives_power_loss(&disk, &write_ahead, &mut logs), "seed {seed}");
+        assert!(
+            survives_power_loss(&disk, &write_ahead, &mut logs),
+            "seed {seed}"
+        );
     }
 }
 
@@ -416,12 +529,22 @@ fn replay_does_not_restore_old_records_into_recreated_log() {
         let (write_ahead, mut logs) = create_logs_with_wal(&disk, 4);
         append_to_each_log(&mut logs, 10);
         commit_logs(&disk, &write_ahead, &mut logs).unwrap();
-        disk.rename(Path::new("/d/t-0"), Path::new("/d/gone")).unwrap();
+        disk.rename(Path::new("/d/t-0"), Path::new("/d/gone"))
+            .unwrap();
         if records_truncation {
-            let key = crate::WriteAheadKey { dir_name: "t-0".into(), topic_id: Uuid(1) };
-            write_ahead.record_truncation(&key, Offset::ZERO, 0).unwrap();
+            let key = crate::WriteAheadKey {
+                dir_name: "t-0".into(),
+                topic_id: Uuid(1),
+            };
+            write_ahead
+                .record_truncation(&key, Offset::ZERO, 0)
+                .unwrap();
         }
-        logs[0] = Log::create(Arc::new(disk.clone()), log_options("/d/t-0".into(), Offset::ZERO, false)).unwrap();
+        logs[0] = Log::create(
+            Arc::new(disk.clone()),
+            log_options("/d/t-0".into(), Offset::ZERO, false),
+        )
+        .unwrap();
         logs[0].write_topic_id(Uuid(1)).unwrap();
         logs[0].attach_wal(Arc::clone(&write_ahead), Uuid(1));
         disk.sync_filesystem(Path::new("/d")).unwrap();

@@ -37,7 +37,10 @@ impl ChunkIndex {
         ChunkIndex {
             chunk_bytes,
             file_bytes,
-            stored: StoredChunkSizes::Fixed { chunk_bytes: chunk_bytes + added, last_chunk_bytes },
+            stored: StoredChunkSizes::Fixed {
+                chunk_bytes: chunk_bytes + added,
+                last_chunk_bytes,
+            },
         }
     }
 
@@ -48,7 +51,11 @@ impl ChunkIndex {
             *end += u64::from(*size);
             Some(*end)
         });
-        ChunkIndex { chunk_bytes, file_bytes, stored: StoredChunkSizes::Variable(ends.collect()) }
+        ChunkIndex {
+            chunk_bytes,
+            file_bytes,
+            stored: StoredChunkSizes::Variable(ends.collect()),
+        }
     }
 
     /// Returns the number of chunks.
@@ -74,9 +81,18 @@ impl ChunkIndex {
     #[must_use]
     pub fn stored_range(&self, chunk: u64) -> Range<u64> {
         match &self.stored {
-            StoredChunkSizes::Fixed { chunk_bytes, last_chunk_bytes } => {
+            StoredChunkSizes::Fixed {
+                chunk_bytes,
+                last_chunk_bytes,
+            } => {
                 let start = chunk.saturating_mul(*chunk_bytes);
-                start..start + if chunk + 1 == self.chunk_count() { *last_chunk_bytes } else { *chunk_bytes }
+                start
+                    ..start
+                        + if chunk + 1 == self.chunk_count() {
+                            *last_chunk_bytes
+                        } else {
+                            *chunk_bytes
+                        }
             }
             StoredChunkSizes::Variable(ends) => {
                 let at = usize::try_from(chunk).unwrap_or(usize::MAX);
@@ -112,9 +128,13 @@ pub fn compress_chunk(plain: &[u8]) -> Result<Vec<u8>, ObjectDecodeError> {
 ///
 /// Fails if the chunk is corrupt or decompresses to a different size.
 pub fn open_chunk(stored: &[u8], len: usize) -> Result<Vec<u8>, ObjectDecodeError> {
-    let plain = zstd::bulk::decompress(stored, len).map_err(|error| ObjectDecodeError::Chunk(error.to_string()))?;
+    let plain = zstd::bulk::decompress(stored, len)
+        .map_err(|error| ObjectDecodeError::Chunk(error.to_string()))?;
     if plain.len() != len {
-        return Err(ObjectDecodeError::Chunk(format!("decompressed to {} bytes, expected {len}", plain.len())));
+        return Err(ObjectDecodeError::Chunk(format!(
+            "decompressed to {} bytes, expected {len}",
+            plain.len()
+        )));
     }
     Ok(plain)
 }

@@ -53,7 +53,11 @@ struct ManifestJson {
 }
 
 #[derive(Serialize, Deserialize)]
-#[serde(tag = "type", rename_all = "lowercase", rename_all_fields = "camelCase")]
+#[serde(
+    tag = "type",
+    rename_all = "lowercase",
+    rename_all_fields = "camelCase"
+)]
 enum JsonChunkIndex {
     Fixed {
         original_chunk_size: u64,
@@ -88,7 +92,10 @@ struct JsonRange {
 
 impl From<Range<u64>> for JsonRange {
     fn from(range: Range<u64>) -> Self {
-        Self { position: range.start, size: range.end - range.start }
+        Self {
+            position: range.start,
+            size: range.end - range.start,
+        }
     }
 }
 
@@ -101,9 +108,20 @@ impl From<JsonRange> for Range<u64> {
 impl Manifest {
     /// Creates the manifest for a segment whose chunks and indexes are uploaded.
     #[must_use]
-    pub fn new(tp: &TopicIdPartition, segment: &RemoteSegment, chunks: ChunkIndex, indexes: IndexRanges) -> Manifest {
+    pub fn new(
+        tp: &TopicIdPartition,
+        segment: &RemoteSegment,
+        chunks: ChunkIndex,
+        indexes: IndexRanges,
+    ) -> Manifest {
         let is_compressed = matches!(chunks.stored, StoredChunkSizes::Variable(_));
-        Manifest { chunks, indexes, is_compressed, encryption: None, metadata: segment_metadata_json(tp, segment) }
+        Manifest {
+            chunks,
+            indexes,
+            is_compressed,
+            encryption: None,
+            metadata: segment_metadata_json(tp, segment),
+        }
     }
 
     /// Returns the byte range of an index in its object, or `None` if the segment has no such index.
@@ -118,11 +136,16 @@ impl Manifest {
     pub fn segment(&self) -> Option<RemoteSegment> {
         let number = |name: &str| self.metadata[name].as_i64();
         let epochs = self.metadata["segmentLeaderEpochs"].as_object()?.iter();
-        let epochs = epochs.map(|(epoch, start)| Some((LeaderEpoch(epoch.parse().ok()?), Offset(start.as_i64()?))));
+        let epochs = epochs.map(|(epoch, start)| {
+            Some((LeaderEpoch(epoch.parse().ok()?), Offset(start.as_i64()?)))
+        });
         let mut epochs = epochs.collect::<Option<Vec<_>>>()?;
         epochs.sort_unstable();
         Some(RemoteSegment {
-            id: self.metadata["remoteLogSegmentId"]["id"].as_str()?.parse().ok()?,
+            id: self.metadata["remoteLogSegmentId"]["id"]
+                .as_str()?
+                .parse()
+                .ok()?,
             first_offset: Offset(number("startOffset")?),
             last_offset: Offset(number("endOffset").filter(|last| *last < i64::MAX)?),
             broker: NodeId(number("brokerId")?.try_into().ok()?),
@@ -143,10 +166,17 @@ impl Manifest {
     /// Never panics: every field can be represented in JSON.
     #[must_use]
     pub fn to_json(&self) -> Vec<u8> {
-        let ChunkIndex { chunk_bytes, file_bytes, stored } = &self.chunks;
+        let ChunkIndex {
+            chunk_bytes,
+            file_bytes,
+            stored,
+        } = &self.chunks;
         let (original_chunk_size, original_file_size) = (*chunk_bytes, *file_bytes);
         let chunk_index = match stored {
-            StoredChunkSizes::Fixed { chunk_bytes: full, last_chunk_bytes } => JsonChunkIndex::Fixed {
+            StoredChunkSizes::Fixed {
+                chunk_bytes: full,
+                last_chunk_bytes,
+            } => JsonChunkIndex::Fixed {
                 original_chunk_size,
                 original_file_size,
                 transformed_chunk_size: *full,
@@ -158,7 +188,13 @@ impl Manifest {
                 transformed_chunks: encode_chunk_sizes(ends),
             },
         };
-        let IndexRanges { offsets, timestamp_index, producers, epochs, aborted } = self.indexes.clone();
+        let IndexRanges {
+            offsets,
+            timestamp_index,
+            producers,
+            epochs,
+            aborted,
+        } = self.indexes.clone();
         let json = ManifestJson {
             version: "1".to_owned(),
             chunk_index,
@@ -183,12 +219,22 @@ impl Manifest {
     /// Fails if the text is not a version 1 manifest or its sizes are inconsistent.
     pub fn from_json(text: &[u8]) -> Result<Manifest, ObjectDecodeError> {
         let invalid = |reason: String| ObjectDecodeError::Manifest(reason);
-        let json: ManifestJson = serde_json::from_slice(text).map_err(|error| invalid(error.to_string()))?;
+        let json: ManifestJson =
+            serde_json::from_slice(text).map_err(|error| invalid(error.to_string()))?;
         if json.version != "1" {
-            return Err(invalid(format!("unsupported version {}; expected 1", json.version)));
+            return Err(invalid(format!(
+                "unsupported version {}; expected 1",
+                json.version
+            )));
         }
         let chunks = parse_chunk_index(json.chunk_index).map_err(invalid)?;
-        let JsonIndexes { offset, timestamp, producer_snapshot, leader_epoch, transaction } = json.segment_indexes;
+        let JsonIndexes {
+            offset,
+            timestamp,
+            producer_snapshot,
+            leader_epoch,
+            transaction,
+        } = json.segment_indexes;
         let indexes = IndexRanges {
             offsets: offset.into(),
             timestamp_index: timestamp.into(),
@@ -196,8 +242,19 @@ impl Manifest {
             epochs: leader_epoch.into(),
             aborted: transaction.map(Into::into),
         };
-        let ManifestJson { compression: is_compressed, encryption, remote_log_segment_metadata: metadata, .. } = json;
-        Ok(Manifest { chunks, indexes, is_compressed, encryption, metadata })
+        let ManifestJson {
+            compression: is_compressed,
+            encryption,
+            remote_log_segment_metadata: metadata,
+            ..
+        } = json;
+        Ok(Manifest {
+            chunks,
+            indexes,
+            is_compressed,
+            encryption,
+            metadata,
+        })
     }
 }
 
@@ -215,7 +272,11 @@ fn parse_chunk_index(json: JsonChunkIndex) -> Result<ChunkIndex, String> {
             };
             (original_chunk_size, original_file_size, stored)
         }
-        JsonChunkIndex::Variable { original_chunk_size, original_file_size, transformed_chunks } => (
+        JsonChunkIndex::Variable {
+            original_chunk_size,
+            original_file_size,
+            transformed_chunks,
+        } => (
             original_chunk_size,
             original_file_size,
             StoredChunkSizes::Variable(decode_chunk_sizes(&transformed_chunks)?),
@@ -223,24 +284,39 @@ fn parse_chunk_index(json: JsonChunkIndex) -> Result<ChunkIndex, String> {
     };
     // Reject sizes of zero or of 2 GiB and above. Kafka segments are smaller than 2 GiB, and this check bounds every
     // value that is computed from the sizes.
-    if chunk_bytes == 0 || file_bytes == 0 || file_bytes > i32::MAX as u64 || chunk_bytes > i32::MAX as u64 {
-        return Err(format!("invalid sizes: segment of {file_bytes} bytes, chunks of {chunk_bytes} bytes"));
+    if chunk_bytes == 0
+        || file_bytes == 0
+        || file_bytes > i32::MAX as u64
+        || chunk_bytes > i32::MAX as u64
+    {
+        return Err(format!(
+            "invalid sizes: segment of {file_bytes} bytes, chunks of {chunk_bytes} bytes"
+        ));
     }
-    let chunks = ChunkIndex { chunk_bytes, file_bytes, stored };
+    let chunks = ChunkIndex {
+        chunk_bytes,
+        file_bytes,
+        stored,
+    };
     match &chunks.stored {
-        StoredChunkSizes::Variable(ends) if ends.len() as u64 != chunks.chunk_count() => Err(format!(
-            "found {} chunk sizes, but a segment of this size has {} chunks",
-            ends.len(),
-            chunks.chunk_count()
-        )),
-        StoredChunkSizes::Fixed { chunk_bytes: full, last_chunk_bytes }
-            if *full < chunk_bytes || *last_chunk_bytes < last_chunk_size(chunk_bytes, file_bytes) =>
+        StoredChunkSizes::Variable(ends) if ends.len() as u64 != chunks.chunk_count() => {
+            Err(format!(
+                "found {} chunk sizes, but a segment of this size has {} chunks",
+                ends.len(),
+                chunks.chunk_count()
+            ))
+        }
+        StoredChunkSizes::Fixed {
+            chunk_bytes: full,
+            last_chunk_bytes,
+        } if *full < chunk_bytes
+            || *last_chunk_bytes < last_chunk_size(chunk_bytes, file_bytes) =>
         {
             Err("stored chunks are smaller than the segment data they contain".to_owned())
         }
-        StoredChunkSizes::Fixed { chunk_bytes: full, .. } if *full > chunk_bytes + 1024 => {
-            Err("stored chunks exceed the maximum size".to_owned())
-        }
+        StoredChunkSizes::Fixed {
+            chunk_bytes: full, ..
+        } if *full > chunk_bytes + 1024 => Err("stored chunks exceed the maximum size".to_owned()),
         _ => Ok(chunks),
     }
 }
@@ -254,15 +330,21 @@ fn parse_chunk_index(json: JsonChunkIndex) -> Result<ChunkIndex, String> {
 /// 4. For each chunk except the last, its size as a delta from the minimum.
 /// 5. The size of the last chunk.
 fn encode_chunk_sizes(ends: &[u64]) -> String {
-    let sizes: Vec<u32> =
-        ends.iter().scan(0, |start, end| Some((end - std::mem::replace(start, *end)) as u32)).collect();
+    let sizes: Vec<u32> = ends
+        .iter()
+        .scan(0, |start, end| {
+            Some((end - std::mem::replace(start, *end)) as u32)
+        })
+        .collect();
     let mut bytes = (sizes.len() as u32).to_be_bytes().to_vec();
     if let Some((last, others)) = sizes.split_last() {
         if let Some((least, most)) = others.iter().min().zip(others.iter().max()) {
             let width = (4 - (most - least).leading_zeros() as usize / 8).max(1);
             bytes.extend_from_slice(&least.to_be_bytes());
             bytes.push(width as u8);
-            others.iter().for_each(|size| bytes.extend_from_slice(&(size - least).to_be_bytes()[4 - width..]));
+            others.iter().for_each(|size| {
+                bytes.extend_from_slice(&(size - least).to_be_bytes()[4 - width..])
+            });
         }
         bytes.extend_from_slice(&last.to_be_bytes());
     }
@@ -272,14 +354,20 @@ fn encode_chunk_sizes(ends: &[u64]) -> String {
 
 /// Decodes the chunk sizes and returns each chunk's end position.
 fn decode_chunk_sizes(text: &str) -> Result<Vec<u64>, String> {
-    let packed = STANDARD.decode(text).map_err(|error| format!("failed to decode the chunk sizes: {error}"))?;
+    let packed = STANDARD
+        .decode(text)
+        .map_err(|error| format!("failed to decode the chunk sizes: {error}"))?;
     let bytes = zstd::bulk::decompress(&packed, MAX_SIZE_LIST_BYTES);
     let bytes = bytes.map_err(|error| format!("failed to decompress the chunk sizes: {error}"))?;
     parse_size_list(&bytes).ok_or_else(|| "the list of chunk sizes is truncated".to_owned())
 }
 
 fn parse_size_list(bytes: &[u8]) -> Option<Vec<u64>> {
-    let int = |bytes: &[u8]| bytes.iter().fold(0_u64, |number, byte| (number << 8) | u64::from(*byte));
+    let int = |bytes: &[u8]| {
+        bytes
+            .iter()
+            .fold(0_u64, |number, byte| (number << 8) | u64::from(*byte))
+    };
     let (head, rest) = bytes.split_at_checked(4)?;
     let count = usize::try_from(int(head)).ok()?;
     let (others, last) = rest.split_at_checked(rest.len().checked_sub(4)?)?;
@@ -291,7 +379,11 @@ fn parse_size_list(bytes: &[u8]) -> Option<Vec<u64>> {
         if !(1..=4).contains(&width) || others.len() != (count - 1).checked_mul(width)? {
             return None;
         }
-        sizes.extend(others.chunks_exact(width).map(|beyond| int(least) + int(beyond)));
+        sizes.extend(
+            others
+                .chunks_exact(width)
+                .map(|beyond| int(least) + int(beyond)),
+        );
     } else if count == 0 || !others.is_empty() {
         return None;
     }
@@ -304,8 +396,11 @@ fn parse_size_list(bytes: &[u8]) -> Option<Vec<u64>> {
 }
 
 fn segment_metadata_json(tp: &TopicIdPartition, segment: &RemoteSegment) -> Value {
-    let epochs: serde_json::Map<String, Value> =
-        segment.epochs.iter().map(|(epoch, offset)| (epoch.0.to_string(), json!(offset.0))).collect();
+    let epochs: serde_json::Map<String, Value> = segment
+        .epochs
+        .iter()
+        .map(|(epoch, offset)| (epoch.0.to_string(), json!(offset.0)))
+        .collect();
     json!({
         "remoteLogSegmentId": {
             "topicIdPartition": {

@@ -28,24 +28,47 @@ pub struct SegmentDirectory {
 impl SegmentDirectory {
     /// Returns the directory to which a partition uploads its segments.
     #[must_use]
-    pub fn for_uploads(TopicIdPartition { topic, topic_id, partition }: &TopicIdPartition) -> SegmentDirectory {
-        SegmentDirectory { prefix: None, path: format!("{topic}-{topic_id}/{partition}/"), is_read_only: false }
+    pub fn for_uploads(
+        TopicIdPartition {
+            topic,
+            topic_id,
+            partition,
+        }: &TopicIdPartition,
+    ) -> SegmentDirectory {
+        SegmentDirectory {
+            prefix: None,
+            path: format!("{topic}-{topic_id}/{partition}/"),
+            is_read_only: false,
+        }
     }
 
     /// Returns the directory of a segment.
     #[must_use]
     pub fn of_segment(tp: &TopicIdPartition, segment: &RemoteSegment) -> SegmentDirectory {
-        let ObjectKeyFields { prefix, key, is_read_only } = ObjectKeyFields::from_segment(segment);
+        let ObjectKeyFields {
+            prefix,
+            key,
+            is_read_only,
+        } = ObjectKeyFields::from_segment(segment);
         let mut path = key.unwrap_or_else(|| key_stem(tp, segment));
         path.truncate(path.rfind('/').map_or(0, |slash| slash + 1));
-        SegmentDirectory { prefix, path, is_read_only }
+        SegmentDirectory {
+            prefix,
+            path,
+            is_read_only,
+        }
     }
 
     /// Returns the custom metadata that locates `segment` in this directory.
     #[must_use]
     pub fn custom_metadata(&self, segment: &RemoteSegment) -> Box<[u8]> {
         let (prefix, key) = (self.prefix.clone(), Some(self.key_stem(segment)));
-        ObjectKeyFields { prefix, key, is_read_only: self.is_read_only }.encode()
+        ObjectKeyFields {
+            prefix,
+            key,
+            is_read_only: self.is_read_only,
+        }
+        .encode()
     }
 
     fn key_stem(&self, segment: &RemoteSegment) -> String {
@@ -73,7 +96,11 @@ impl ObjectKeyFields {
     /// Parses the segment's custom metadata. If it is missing or was written by a plugin other than Aiven's, no
     /// overrides are returned, and the object keys are derived from the segment metadata.
     fn from_segment(segment: &RemoteSegment) -> ObjectKeyFields {
-        segment.custom_metadata.as_deref().and_then(|bytes| ObjectKeyFields::decode(bytes).ok()).unwrap_or_default()
+        segment
+            .custom_metadata
+            .as_deref()
+            .and_then(|bytes| ObjectKeyFields::decode(bytes).ok())
+            .unwrap_or_default()
     }
 
     fn decode(bytes: &[u8]) -> Result<ObjectKeyFields, DecodeError> {
@@ -94,17 +121,24 @@ impl ObjectKeyFields {
 
     fn encode(&self) -> Box<[u8]> {
         let read_only = self.is_read_only.then(String::new);
-        let fields: Vec<(u32, &String)> =
-            [(PREFIX_FIELD_TAG, &self.prefix), (KEY_FIELD_TAG, &self.key), (READ_ONLY_FIELD_TAG, &read_only)]
-                .into_iter()
-                .filter_map(|(tag, text)| Some((tag, text.as_ref()?)))
-                .collect();
+        let fields: Vec<(u32, &String)> = [
+            (PREFIX_FIELD_TAG, &self.prefix),
+            (KEY_FIELD_TAG, &self.key),
+            (READ_ONLY_FIELD_TAG, &read_only),
+        ]
+        .into_iter()
+        .filter_map(|(tag, text)| Some((tag, text.as_ref()?)))
+        .collect();
         let mut writer = Writer::default();
         writer.uvarint(fields.len() as u32);
         for (tag, text) in fields {
             let mut value = Writer::default();
-            value.string(true, Some(text)).expect("an object key should be shorter than 32 KiB");
-            writer.tag(tag, value.buf.len()).expect("a tagged field should be shorter than 32 KiB");
+            value
+                .string(true, Some(text))
+                .expect("an object key should be shorter than 32 KiB");
+            writer
+                .tag(tag, value.buf.len())
+                .expect("a tagged field should be shorter than 32 KiB");
             writer.put(&value.buf);
         }
         writer.buf.into()
@@ -113,10 +147,22 @@ impl ObjectKeyFields {
 
 /// Returns the key of one of a segment's objects. `prefix` is prepended verbatim.
 #[must_use]
-pub fn object_key(prefix: &str, tp: &TopicIdPartition, segment: &RemoteSegment, suffix: &str) -> String {
-    let ObjectKeyFields { prefix: custom_prefix, key, .. } = ObjectKeyFields::from_segment(segment);
+pub fn object_key(
+    prefix: &str,
+    tp: &TopicIdPartition,
+    segment: &RemoteSegment,
+    suffix: &str,
+) -> String {
+    let ObjectKeyFields {
+        prefix: custom_prefix,
+        key,
+        ..
+    } = ObjectKeyFields::from_segment(segment);
     let key = key.unwrap_or_else(|| key_stem(tp, segment));
-    format!("{}{key}.{suffix}", custom_prefix.as_deref().unwrap_or(prefix))
+    format!(
+        "{}{key}.{suffix}",
+        custom_prefix.as_deref().unwrap_or(prefix)
+    )
 }
 
 /// Returns custom metadata that contains the object key of `segment`. A segment of another topic that is given this
@@ -124,7 +170,11 @@ pub fn object_key(prefix: &str, tp: &TopicIdPartition, segment: &RemoteSegment, 
 #[must_use]
 pub fn custom_metadata_referencing(tp: &TopicIdPartition, segment: &RemoteSegment) -> Box<[u8]> {
     let named = ObjectKeyFields::from_segment(segment);
-    ObjectKeyFields { key: Some(named.key.unwrap_or_else(|| key_stem(tp, segment))), ..named }.encode()
+    ObjectKeyFields {
+        key: Some(named.key.unwrap_or_else(|| key_stem(tp, segment))),
+        ..named
+    }
+    .encode()
 }
 
 fn key_stem(tp: &TopicIdPartition, segment: &RemoteSegment) -> String {
@@ -145,16 +195,27 @@ mod tests {
         let bytes = [2, 0, 2, 200, 1, 2, 4, 4, b'f', b'o', b'o'];
         assert_eq!(
             ObjectKeyFields::decode(&bytes),
-            Ok(ObjectKeyFields { prefix: None, key: Some("foo".to_owned()), is_read_only: false })
+            Ok(ObjectKeyFields {
+                prefix: None,
+                key: Some("foo".to_owned()),
+                is_read_only: false
+            })
         );
     }
 
     #[test]
     fn segment_can_reference_objects_of_another_topic() {
-        let tp_for = |topic_id| TopicIdPartition { topic: "rides".to_owned(), topic_id: Uuid(topic_id), partition: 3 };
+        let tp_for = |topic_id| TopicIdPartition {
+            topic: "rides".to_owned(),
+            topic_id: Uuid(topic_id),
+            partition: 3,
+        };
         let mut copy = segment(7, (5, 9), &[(0, 5)]);
         let first = object_key("tiers/", &tp_for(1), &copy, "log");
-        assert!(first.starts_with("tiers/rides-") && first.ends_with(".log"), "{first}");
+        assert!(
+            first.starts_with("tiers/rides-") && first.ends_with(".log"),
+            "{first}"
+        );
         assert_ne!(object_key("tiers/", &tp_for(2), &copy, "log"), first);
         copy.custom_metadata = Some(custom_metadata_referencing(&tp_for(1), &copy));
         assert_eq!(object_key("tiers/", &tp_for(2), &copy, "log"), first);

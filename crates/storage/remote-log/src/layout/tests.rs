@@ -1,4 +1,7 @@
-use super::{ChunkIndex, IndexKind, Indexes, Manifest, ObjectDecodeError, compress_chunk, object_key, open_chunk};
+use super::{
+    ChunkIndex, IndexKind, Indexes, Manifest, ObjectDecodeError, compress_chunk, object_key,
+    open_chunk,
+};
 use crate::{RemoteSegment, SegmentState, TopicIdPartition};
 use types::{LeaderEpoch, NodeId, Offset, Timestamp};
 
@@ -51,7 +54,10 @@ fn parse_json(text: &[u8]) -> serde_json::Value {
 fn object_keys_match_aiven_plugin() {
     let (tp, segment) = golden_segment();
     let key = object_key("tiers/", &tp, &segment, "log");
-    assert_eq!(key, "tiers/ledger-V2O6cluBQ3O7mtvnDqhu_g/0/00000000000000000000-MXbaRxRvQDiZc6JV7pcZJQ.log");
+    assert_eq!(
+        key,
+        "tiers/ledger-V2O6cluBQ3O7mtvnDqhu_g/0/00000000000000000000-MXbaRxRvQDiZc6JV7pcZJQ.log"
+    );
 }
 
 #[test]
@@ -59,17 +65,40 @@ fn manifests_and_indexes_match_aiven_plugin() {
     let (tp, segment) = golden_segment();
     let (object, ranges) = golden_indexes().concatenate();
     assert_eq!(object, vector!("plain/segment.indexes"));
-    for (chunk_bytes, expected) in
-        [(1024, &vector!("plain/segment.rsm-manifest")[..]), (4 << 20, vector!("one-chunk/segment.rsm-manifest"))]
-    {
-        let manifest = Manifest::new(&tp, &segment, ChunkIndex::fixed_size(chunk_bytes, 3044, 0), ranges.clone());
+    for (chunk_bytes, expected) in [
+        (1024, &vector!("plain/segment.rsm-manifest")[..]),
+        (4 << 20, vector!("one-chunk/segment.rsm-manifest")),
+    ] {
+        let manifest = Manifest::new(
+            &tp,
+            &segment,
+            ChunkIndex::fixed_size(chunk_bytes, 3044, 0),
+            ranges.clone(),
+        );
         assert_eq!(parse_json(&manifest.to_json()), parse_json(expected));
         assert_eq!(Manifest::from_json(expected).unwrap(), manifest);
-        assert_eq!(manifest.segment(), Some(RemoteSegment { state: SegmentState::CopyFinished, ..segment.clone() }));
+        assert_eq!(
+            manifest.segment(),
+            Some(RemoteSegment {
+                state: SegmentState::CopyFinished,
+                ..segment.clone()
+            })
+        );
     }
-    let none = Manifest::new(&tp, &segment, ChunkIndex::fixed_size(1024, 3044, 0), Indexes::default().concatenate().1);
+    let none = Manifest::new(
+        &tp,
+        &segment,
+        ChunkIndex::fixed_size(1024, 3044, 0),
+        Indexes::default().concatenate().1,
+    );
     let written = parse_json(&none.to_json());
-    assert!(written["segmentIndexes"].get("transaction").unwrap().is_null(), "the plugin requires the field");
+    assert!(
+        written["segmentIndexes"]
+            .get("transaction")
+            .unwrap()
+            .is_null(),
+        "the plugin requires the field"
+    );
     assert!(written.get("encryption").is_none());
 }
 
@@ -92,9 +121,15 @@ fn decode_chunks(manifest: &Manifest, object: &[u8]) -> Vec<u8> {
 #[test]
 fn chunks_written_by_aiven_plugin_decode_to_original_segment() {
     let plain = Manifest::from_json(vector!("plain/segment.rsm-manifest")).unwrap();
-    assert_eq!(decode_chunks(&plain, vector!("plain/segment.log")), SEGMENT_CONTENTS);
+    assert_eq!(
+        decode_chunks(&plain, vector!("plain/segment.log")),
+        SEGMENT_CONTENTS
+    );
     let packed = Manifest::from_json(vector!("zstd/segment.rsm-manifest")).unwrap();
-    assert_eq!(decode_chunks(&packed, vector!("zstd/segment.log")), SEGMENT_CONTENTS);
+    assert_eq!(
+        decode_chunks(&packed, vector!("zstd/segment.log")),
+        SEGMENT_CONTENTS
+    );
     assert_eq!(packed.index_range(IndexKind::Offsets), Some(0..64));
 }
 
@@ -102,8 +137,10 @@ fn chunks_written_by_aiven_plugin_decode_to_original_segment() {
 fn compressed_chunks_and_sizes_round_trip() {
     let (tp, segment) = golden_segment();
     for chunk_bytes in [100, 1024, 3044, 3045] {
-        let sealed: Vec<Vec<u8>> =
-            SEGMENT_CONTENTS.chunks(chunk_bytes).map(|chunk| compress_chunk(chunk).unwrap()).collect();
+        let sealed: Vec<Vec<u8>> = SEGMENT_CONTENTS
+            .chunks(chunk_bytes)
+            .map(|chunk| compress_chunk(chunk).unwrap())
+            .collect();
         let sizes: Vec<u32> = sealed.iter().map(|chunk| chunk.len() as u32).collect();
         let chunks = ChunkIndex::variable_size(chunk_bytes as u64, 3044, &sizes);
         let manifest = Manifest::new(&tp, &segment, chunks, golden_indexes().concatenate().1);
@@ -119,18 +156,33 @@ fn inconsistent_manifest_is_rejected() {
     for (from, to) in [
         ("\"version\":\"1\"", "\"version\":\"2\""),
         ("\"originalChunkSize\":1024", "\"originalChunkSize\":0"),
-        ("\"originalFileSize\":3044", "\"originalFileSize\":9223372036854775807"),
-        ("\"finalTransformedChunkSize\":996", "\"finalTransformedChunkSize\":9"),
-        ("\"transformedChunkSize\":1024", "\"transformedChunkSize\":18446744073709551615"),
+        (
+            "\"originalFileSize\":3044",
+            "\"originalFileSize\":9223372036854775807",
+        ),
+        (
+            "\"finalTransformedChunkSize\":996",
+            "\"finalTransformedChunkSize\":9",
+        ),
+        (
+            "\"transformedChunkSize\":1024",
+            "\"transformedChunkSize\":18446744073709551615",
+        ),
         ("\"transaction\"", "\"other\""),
     ] {
         let bad = good.replace(from, to);
         assert_ne!(bad, good);
         let read = Manifest::from_json(bad.as_bytes());
-        assert!(matches!(read, Err(ObjectDecodeError::Manifest(_))) || from == "\"transaction\"", "{to}: {read:?}");
+        assert!(
+            matches!(read, Err(ObjectDecodeError::Manifest(_))) || from == "\"transaction\"",
+            "{to}: {read:?}"
+        );
     }
     let packed = std::str::from_utf8(vector!("zstd/segment.rsm-manifest")).unwrap();
     let bad = packed.replace("\"originalFileSize\":3044", "\"originalFileSize\":9044");
-    assert!(Manifest::from_json(bad.as_bytes()).is_err(), "more chunks than sizes");
+    assert!(
+        Manifest::from_json(bad.as_bytes()).is_err(),
+        "more chunks than sizes"
+    );
     assert!(open_chunk(&vector!("zstd/segment.log")[..100], 1024).is_err());
 }

@@ -3,11 +3,15 @@ use crate::{DeletionState, SegmentState};
 use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
 fn decode_hex(hex: &str) -> Vec<u8> {
-    (0..hex.len() / 2).map(|at| u8::from_str_radix(&hex[2 * at..2 * at + 2], 16).unwrap()).collect()
+    (0..hex.len() / 2)
+        .map(|at| u8::from_str_radix(&hex[2 * at..2 * at + 2], 16).unwrap())
+        .collect()
 }
 
 fn golden_records() -> Vec<(Vec<u8>, TopicIdPartition, RemoteLogMetadataEvent)> {
-    let lines = include_str!("../../testdata/metadata-records.txt").lines().filter(|line| line.starts_with("01"));
+    let lines = include_str!("../../testdata/metadata-records.txt")
+        .lines()
+        .filter(|line| line.starts_with("01"));
     let read = lines.map(|line| {
         let value = decode_hex(line.split_whitespace().next().unwrap());
         let (tp, event) = decode(&value).unwrap();
@@ -31,7 +35,10 @@ fn kafka_records_for_each_segment_state_are_decoded() {
     let RemoteLogMetadataEvent::SegmentAdded(segment) = &all[0].2 else {
         panic!("the first record should start an upload")
     };
-    assert_eq!((segment.first_offset, segment.last_offset, segment.bytes), (Offset(0), Offset(22), 661));
+    assert_eq!(
+        (segment.first_offset, segment.last_offset, segment.bytes),
+        (Offset(0), Offset(22), 661)
+    );
     assert_eq!(segment.epochs, [(LeaderEpoch(0), Offset(0))]);
     assert!(!segment.has_aborted);
     let states: Vec<SegmentState> = all[1..4]
@@ -41,7 +48,14 @@ fn kafka_records_for_each_segment_state_are_decoded() {
             other => panic!("{other:?}"),
         })
         .collect();
-    assert_eq!(states, [SegmentState::CopyFinished, SegmentState::DeleteStarted, SegmentState::DeleteFinished]);
+    assert_eq!(
+        states,
+        [
+            SegmentState::CopyFinished,
+            SegmentState::DeleteStarted,
+            SegmentState::DeleteFinished
+        ]
+    );
 }
 
 #[test]
@@ -50,15 +64,28 @@ fn truncated_or_unknown_record_is_an_error() {
     for len in 0..value.len() {
         assert!(decode(&value[..len]).is_err(), "{len} bytes");
     }
-    assert!(decode(&[1, 9, 0]).unwrap_err().to_string().contains("type 9"));
+    assert!(
+        decode(&[1, 9, 0])
+            .unwrap_err()
+            .to_string()
+            .contains("type 9")
+    );
     assert!(decode(&[1, 2, 0]).is_err());
 }
 
 #[test]
 fn partition_delete_record_round_trips() {
     let tp = golden_records().remove(0).1;
-    for state in [DeletionState::Marked, DeletionState::Started, DeletionState::Finished] {
-        let event = RemoteLogMetadataEvent::Deleted { broker: NodeId(1), event_time: Timestamp(7), state };
+    for state in [
+        DeletionState::Marked,
+        DeletionState::Started,
+        DeletionState::Finished,
+    ] {
+        let event = RemoteLogMetadataEvent::Deleted {
+            broker: NodeId(1),
+            event_time: Timestamp(7),
+            state,
+        };
         assert_eq!(decode(&encode(&tp, &event)), Ok((tp.clone(), event)));
     }
 }
@@ -67,7 +94,11 @@ fn partition_delete_record_round_trips() {
 #[test]
 fn metadata_partition_matches_kafka() {
     for (topic_id, partition, expected) in PARTITIONER_TEST_VECTORS {
-        assert_eq!(metadata_partition(topic_id.parse::<Uuid>().unwrap(), *partition, 50), *expected, "{topic_id}");
+        assert_eq!(
+            metadata_partition(topic_id.parse::<Uuid>().unwrap(), *partition, 50),
+            *expected,
+            "{topic_id}"
+        );
     }
 }
 

@@ -11,7 +11,10 @@ pub(crate) fn segment(id: u128, range: (i64, i64), epochs: &[(i32, i64)]) -> Rem
         broker: NodeId(1),
         max_timestamp: Timestamp(range.1),
         updated_at: Timestamp(0),
-        epochs: epochs.iter().map(|(epoch, offset)| (LeaderEpoch(*epoch), Offset(*offset))).collect(),
+        epochs: epochs
+            .iter()
+            .map(|(epoch, offset)| (LeaderEpoch(*epoch), Offset(*offset)))
+            .collect(),
         bytes: 100,
         custom_metadata: None,
         state: SegmentState::CopyStarted,
@@ -20,7 +23,12 @@ pub(crate) fn segment(id: u128, range: (i64, i64), epochs: &[(i32, i64)]) -> Rem
 }
 
 pub(crate) fn epoch_history(epochs: &[(i32, i64)]) -> LeaderEpochHistory {
-    LeaderEpochHistory::new(epochs.iter().map(|(epoch, offset)| (LeaderEpoch(*epoch), Offset(*offset))).collect())
+    LeaderEpochHistory::new(
+        epochs
+            .iter()
+            .map(|(epoch, offset)| (LeaderEpoch(*epoch), Offset(*offset)))
+            .collect(),
+    )
 }
 
 pub(crate) fn state_change_event(id: u128, state: SegmentState) -> RemoteLogMetadataEvent {
@@ -47,8 +55,15 @@ pub(crate) fn uploaded_log(segments: impl IntoIterator<Item = RemoteSegment>) ->
 #[test]
 fn remote_segment_is_readable_only_in_copy_finished_state() {
     let (mut log, history) = (RemoteLog::default(), epoch_history(&[(0, 0)]));
-    let found = |log: &RemoteLog| log.find_segment_for_offset(Offset(5), &history).map(|segment| segment.id.0);
-    log.apply(RemoteLogMetadataEvent::SegmentAdded(segment(7, (0, 9), &[(0, 0)])));
+    let found = |log: &RemoteLog| {
+        log.find_segment_for_offset(Offset(5), &history)
+            .map(|segment| segment.id.0)
+    };
+    log.apply(RemoteLogMetadataEvent::SegmentAdded(segment(
+        7,
+        (0, 9),
+        &[(0, 0)],
+    )));
     assert_eq!(found(&log), None);
     log.apply(state_change_event(7, SegmentState::CopyFinished));
     assert_eq!(found(&log), Some(7));
@@ -70,12 +85,19 @@ fn segments_with_divergent_epochs_are_not_read() {
     let of_epoch_2 = segment(2, (0, 79), &[(0, 0), (2, 50)]);
     let log = uploaded_log([of_epoch_1, of_epoch_2]);
     let now = epoch_history(&[(0, 0), (2, 50)]);
-    assert_eq!(log.find_segment_for_offset(Offset(60), &now).map(|segment| segment.id.0), Some(2));
+    assert_eq!(
+        log.find_segment_for_offset(Offset(60), &now)
+            .map(|segment| segment.id.0),
+        Some(2)
+    );
     assert_eq!(log.contiguous_end_offset(Offset(0), &now), Offset(80));
     // If the oldest entries of the leader epoch history have been removed, only the remaining epochs are compared. The
     // segment that was uploaded in epoch 1 therefore matches the history.
     let truncated = epoch_history(&[(1, 60)]);
-    assert_eq!(log.contiguous_end_offset(Offset(60), &truncated), Offset(100));
+    assert_eq!(
+        log.contiguous_end_offset(Offset(60), &truncated),
+        Offset(100)
+    );
     assert_eq!(
         log.find_segment_for_offset(Offset(60), &LeaderEpochHistory::default()),
         None,
@@ -87,23 +109,43 @@ fn segments_with_divergent_epochs_are_not_read() {
 fn covering_segments_picks_fewest_segments_among_overlapping_ones() {
     let epochs = &[(0, 0)];
     let ranges = [(0, 9), (0, 4), (5, 14), (10, 19), (8, 21), (30, 39)];
-    let log = uploaded_log(ranges.into_iter().zip(1..).map(|(range, id)| segment(id, range, &[(0, range.0)])));
+    let log = uploaded_log(
+        ranges
+            .into_iter()
+            .zip(1..)
+            .map(|(range, id)| segment(id, range, &[(0, range.0)])),
+    );
     let history = epoch_history(epochs);
-    let ids =
-        |from| log.covering_segments(Offset(from), &history).iter().map(|segment| segment.id.0).collect::<Vec<_>>();
+    let ids = |from| {
+        log.covering_segments(Offset(from), &history)
+            .iter()
+            .map(|segment| segment.id.0)
+            .collect::<Vec<_>>()
+    };
     assert_eq!(ids(0), [1, 5]);
     assert_eq!(ids(6), [3, 5]);
     assert_eq!(ids(22), Vec::<u128>::new());
     assert_eq!(log.contiguous_end_offset(Offset(3), &history), Offset(22));
-    assert_eq!(log.contiguous_start_offset(Offset(0), Offset(40), &history), Offset(30));
-    assert_eq!(log.contiguous_start_offset(Offset(0), Offset(15), &history), Offset(0));
-    assert_eq!(log.contiguous_start_offset(Offset(0), Offset(50), &history), Offset(50));
+    assert_eq!(
+        log.contiguous_start_offset(Offset(0), Offset(40), &history),
+        Offset(30)
+    );
+    assert_eq!(
+        log.contiguous_start_offset(Offset(0), Offset(15), &history),
+        Offset(0)
+    );
+    assert_eq!(
+        log.contiguous_start_offset(Offset(0), Offset(50), &history),
+        Offset(50)
+    );
 }
 
 #[test]
 fn search_for_aborts_skips_divergent_segments_and_those_without_any() {
-    let with_aborts =
-        |id, range: (i64, i64), epoch| RemoteSegment { has_aborted: true, ..segment(id, range, &[(epoch, range.0)]) };
+    let with_aborts = |id, range: (i64, i64), epoch| RemoteSegment {
+        has_aborted: true,
+        ..segment(id, range, &[(epoch, range.0)])
+    };
     let log = uploaded_log([
         with_aborts(1, (0, 9), 0),
         with_aborts(2, (10, 19), 0),
@@ -111,6 +153,9 @@ fn search_for_aborts_skips_divergent_segments_and_those_without_any() {
         with_aborts(4, (20, 29), 1),
     ]);
     let history = epoch_history(&[(0, 0), (1, 10)]);
-    let next = |offset| log.next_segment_with_aborts(Offset(offset), &history).map(|segment| segment.id.0);
+    let next = |offset| {
+        log.next_segment_with_aborts(Offset(offset), &history)
+            .map(|segment| segment.id.0)
+    };
     assert_eq!([9, 10, 30].map(next), [Some(1), Some(4), None]);
 }

@@ -47,7 +47,8 @@ pub(super) fn check_unused_config(
 ) -> Result<Option<String>, ConfigError> {
     let no_effect = |reason: &str| Ok(Some(format!("{name} has no effect: {reason}")));
     let unsupported = |advice: &str| Err(format!("{name} is not supported: {advice}").into());
-    let is_tuning = |config: &&str| *config == name || (config.ends_with('.') && name.starts_with(config));
+    let is_tuning =
+        |config: &&str| *config == name || (config.ends_with('.') && name.starts_with(config));
     let class_name = value.rsplit('.').next().unwrap_or_default();
     match (name, &*value.to_ascii_lowercase()) {
         ("segment.format", "kafka")
@@ -56,27 +57,38 @@ pub(super) fn check_unused_config(
         ("segment.format" | "structure.provider.class", _) => {
             unsupported("this version cannot store remote segments as Iceberg tables")
         }
-        ("storage.s3.storage.class", _) => {
-            unsupported("remove it, and use a lifecycle rule of the bucket to change the storage class")
-        }
-        ("storage.aws.certificate.check.enabled", _) => {
-            no_effect("certificates are always verified. To trust a private CA, set storage.ssl.truststore.location")
-        }
-        ("storage.aws.credentials.provider.class", _) if DEFAULT_CREDENTIAL_PROVIDERS.contains(&class_name) => {
+        ("storage.s3.storage.class", _) => unsupported(
+            "remove it, and use a lifecycle rule of the bucket to change the storage class",
+        ),
+        ("storage.aws.certificate.check.enabled", _) => no_effect(
+            "certificates are always verified. To trust a private CA, set storage.ssl.truststore.location",
+        ),
+        ("storage.aws.credentials.provider.class", _)
+            if DEFAULT_CREDENTIAL_PROVIDERS.contains(&class_name) =>
+        {
             no_effect("without an access key, the default credential sources are used")
         }
-        ("storage.aws.credentials.provider.class" | "storage.aws.credentials.file", _) => unsupported(
-            "set storage.aws.access.key.id and storage.aws.secret.access.key instead, or provide credentials through \
+        ("storage.aws.credentials.provider.class" | "storage.aws.credentials.file", _) => {
+            unsupported(
+                "set storage.aws.access.key.id and storage.aws.secret.access.key instead, or provide credentials through \
              the environment, a web identity, the container or the instance",
-        ),
+            )
+        }
         _ if name.starts_with("storage.proxy.") => {
             unsupported("the node must be able to connect to the store directly")
         }
-        _ if PLUGIN_TUNING_CONFIGS.iter().any(is_tuning) => no_effect("it applies only to Aiven's plugin for Kafka"),
+        _ if PLUGIN_TUNING_CONFIGS.iter().any(is_tuning) => {
+            no_effect("it applies only to Aiven's plugin for Kafka")
+        }
         _ => {
-            let advice = most_similar(name, known)
-                .map_or_else(|| "remove it".to_owned(), |similar| format!("did you mean {similar}?"));
-            Err(format!("{name} is unknown or does not apply to this store configuration: {advice}").into())
+            let advice = most_similar(name, known).map_or_else(
+                || "remove it".to_owned(),
+                |similar| format!("did you mean {similar}?"),
+            );
+            Err(format!(
+                "{name} is unknown or does not apply to this store configuration: {advice}"
+            )
+            .into())
         }
     }
 }

@@ -72,22 +72,40 @@ impl RemoteSegmentStore {
     ///
     /// Returns the first step that failed.
     pub async fn check(&self, owner: &str, seed: u64) -> Result<(), StoreCheckError> {
-        let dir = format!("{}{CHECK_DIR_PREFIX}{owner}/", self.settings.prefix.trim_start_matches('/'));
+        let dir = format!(
+            "{}{CHECK_DIR_PREFIX}{owner}/",
+            self.settings.prefix.trim_start_matches('/')
+        );
         let key = format!("{dir}probe");
         let mut rng = SeededRng::new(seed);
-        let contents: Bytes = (0..CHECK_OBJECT_BYTES / 8).flat_map(|_| rng.next_u64().to_be_bytes()).collect();
+        let contents: Bytes = (0..CHECK_OBJECT_BYTES / 8)
+            .flat_map(|_| rng.next_u64().to_be_bytes())
+            .collect();
         let failed = |step| move |cause| StoreCheckError { step, cause };
-        with_timeout(self.check_upload(&key, contents.clone())).await.map_err(failed(CheckStep::Upload))?;
+        with_timeout(self.check_upload(&key, contents.clone()))
+            .await
+            .map_err(failed(CheckStep::Upload))?;
         // Run the remaining steps even if one fails, so that the object is deleted.
-        let read = self.check_read(&key, &contents).await.map_err(failed(CheckStep::Read));
-        let listed = with_timeout(self.check_list(&dir, &key)).await.map_err(failed(CheckStep::List));
-        let deleted = with_timeout(self.check_delete(&key)).await.map_err(failed(CheckStep::Delete));
+        let read = self
+            .check_read(&key, &contents)
+            .await
+            .map_err(failed(CheckStep::Read));
+        let listed = with_timeout(self.check_list(&dir, &key))
+            .await
+            .map_err(failed(CheckStep::List));
+        let deleted = with_timeout(self.check_delete(&key))
+            .await
+            .map_err(failed(CheckStep::Delete));
         // A failed deletion matters more than a failed listing.
         read.and(deleted).and(listed)
     }
 
     async fn check_upload(&self, key: &str, contents: Bytes) -> Result<(), RemoteStorageError> {
-        let mut upload = self.backend.objects.put_multipart(&parse_object_path(key)?).await?;
+        let mut upload = self
+            .backend
+            .objects
+            .put_multipart(&parse_object_path(key)?)
+            .await?;
         let mut done = upload.put_part(PutPayload::from(contents)).await;
         if done.is_ok() {
             done = upload.complete().await.map(drop);
@@ -105,10 +123,17 @@ impl RemoteSegmentStore {
     }
 
     async fn check_list(&self, dir: &str, key: &str) -> Result<(), RemoteStorageError> {
-        if self.list_prefix(dir).await?.iter().any(|(listed, _)| listed == key) {
+        if self
+            .list_prefix(dir)
+            .await?
+            .iter()
+            .any(|(listed, _)| listed == key)
+        {
             return Ok(());
         }
-        Err(RemoteStorageError::Unavailable(format!("{key} exists but is missing from the listing")))
+        Err(RemoteStorageError::Unavailable(format!(
+            "{key} exists but is missing from the listing"
+        )))
     }
 
     /// Deletes twice, as happens when a deletion is retried or a segment's upload was incomplete.
@@ -118,7 +143,9 @@ impl RemoteSegmentStore {
         }
         // Accept any error, because S3 reports a missing object as 403 unless the whole bucket may be listed.
         if self.fetch_range(key, 0..1).await.is_ok() {
-            return Err(RemoteStorageError::Unavailable(format!("{key} is still readable after its deletion")));
+            return Err(RemoteStorageError::Unavailable(format!(
+                "{key} is still readable after its deletion"
+            )));
         }
         Ok(())
     }

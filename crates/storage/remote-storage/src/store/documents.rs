@@ -40,11 +40,17 @@ impl RemoteSegmentStore {
         contents: &[u8],
         data_key: &DataKey,
     ) -> Result<u64, RemoteStorageError> {
-        let failed = |reason: String| RemoteStorageError::Unavailable(format!("cannot write {key}: {reason}"));
+        let failed = |reason: String| {
+            RemoteStorageError::Unavailable(format!("cannot write {key}: {reason}"))
+        };
         if contents.len() > MAX_DOCUMENT_BYTES {
-            return Err(failed(format!("it has {} bytes, and the limit is {MAX_DOCUMENT_BYTES}", contents.len())));
+            return Err(failed(format!(
+                "it has {} bytes, and the limit is {MAX_DOCUMENT_BYTES}",
+                contents.len()
+            )));
         }
-        let mut body = layout::compress_chunk(contents).map_err(|error| failed(error.to_string()))?;
+        let mut body =
+            layout::compress_chunk(contents).map_err(|error| failed(error.to_string()))?;
         if let Some((_, cipher)) = &data_key.0 {
             body = cipher.encrypt(&body).map_err(failed)?;
         }
@@ -62,7 +68,10 @@ impl RemoteSegmentStore {
     /// Fails on an object store error, if the document is missing or corrupt, or if this node lacks its key pair.
     pub async fn get_document(&self, key: &str) -> Result<Vec<u8>, RemoteStorageError> {
         let decoded = self.decode_document(&self.get_object(key).await?).await;
-        decoded.map_err(|source| RemoteStorageError::Corrupt { key: key.to_owned(), source })
+        decoded.map_err(|source| RemoteStorageError::Corrupt {
+            key: key.to_owned(),
+            source,
+        })
     }
 
     /// Fetches the segment manifest with this key, which includes the key prefix.
@@ -80,7 +89,10 @@ impl RemoteSegmentStore {
             let found = self.backend.objects.get(&parse_object_path(key)?).await?;
             if found.meta.size > MAX_DOCUMENT_BYTES as u64 {
                 let source = ObjectDecodeError::Document("it is too large");
-                return Err(RemoteStorageError::Corrupt { key: key.to_owned(), source });
+                return Err(RemoteStorageError::Corrupt {
+                    key: key.to_owned(),
+                    source,
+                });
             }
             Ok(found.bytes().await?)
         })
@@ -89,13 +101,18 @@ impl RemoteSegmentStore {
 
     async fn decode_document(&self, object: &[u8]) -> Result<Vec<u8>, ObjectDecodeError> {
         let mut parts = object.splitn(2, |byte| *byte == b'\n');
-        let header = serde_json::from_slice::<(usize, u32, Option<Encryption>)>(parts.next().unwrap_or_default());
+        let header = serde_json::from_slice::<(usize, u32, Option<Encryption>)>(
+            parts.next().unwrap_or_default(),
+        );
         let header = header.ok().filter(|(len, ..)| *len <= MAX_DOCUMENT_BYTES);
-        let (len, checksum, encryption) = header.ok_or(ObjectDecodeError::Document("its header is invalid"))?;
+        let (len, checksum, encryption) =
+            header.ok_or(ObjectDecodeError::Document("its header is invalid"))?;
         let body = parts.next().filter(|body| record::crc32c(body) == checksum);
         let body = body.ok_or(ObjectDecodeError::Document("its checksum does not match"))?;
         match encryption {
-            Some(encryption) => layout::open_chunk(&self.cipher(&encryption).await?.decrypt(body)?, len),
+            Some(encryption) => {
+                layout::open_chunk(&self.cipher(&encryption).await?.decrypt(body)?, len)
+            }
             None => layout::open_chunk(body, len),
         }
     }

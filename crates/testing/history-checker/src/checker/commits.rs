@@ -18,14 +18,25 @@ pub(super) fn check_committed_offsets(history: &[Event], report: &mut CheckRepor
     let mut registers: BTreeMap<(u32, i32), OffsetCommitHistory> = BTreeMap::new();
     for event in history {
         match event {
-            Event::Commit { span, group, partition, offset, acked } => {
+            Event::Commit {
+                span,
+                group,
+                partition,
+                offset,
+                acked,
+            } => {
                 let register = registers.entry((*group, *partition)).or_default();
                 register.requested.insert(*offset);
                 if *acked {
                     register.acked_commits.push((*span, *offset));
                 }
             }
-            Event::Committed { span, group, partition, offset } => {
+            Event::Committed {
+                span,
+                group,
+                partition,
+                offset,
+            } => {
                 let register = registers.entry((*group, *partition)).or_default();
                 register.observed_offsets.push((*span, *offset));
                 register.acked_commits.push((*span, *offset));
@@ -41,7 +52,9 @@ pub(super) fn check_committed_offsets(history: &[Event], report: &mut CheckRepor
                 });
             }
         }
-        for (promised, observed) in find_regressions(register.acked_commits, register.observed_offsets) {
+        for (promised, observed) in
+            find_regressions(register.acked_commits, register.observed_offsets)
+        {
             report.add_anomaly(AnomalyKind::CommittedOffsetRegressed, || {
                 format!("group {group}, partition {partition}: {promised} was committed, but {observed} was returned")
             });

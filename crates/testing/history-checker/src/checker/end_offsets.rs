@@ -12,9 +12,23 @@ pub(super) fn check_end_offsets(history: &[Event], is_cluster: bool, report: &mu
     let mut reports: BTreeMap<i32, Vec<(OperationInterval, i64)>> = BTreeMap::new();
     for event in history {
         match event {
-            Event::LatestOffset { span, partition, offset: end }
-            | Event::Read { span, partition, high_watermark: end, .. }
-            | Event::Log { span, partition, end, .. } => {
+            Event::LatestOffset {
+                span,
+                partition,
+                offset: end,
+            }
+            | Event::Read {
+                span,
+                partition,
+                high_watermark: end,
+                ..
+            }
+            | Event::Log {
+                span,
+                partition,
+                end,
+                ..
+            } => {
                 promises.entry(*partition).or_default().push((*span, *end));
                 if !(is_cluster && matches!(event, Event::Read { .. })) {
                     reports.entry(*partition).or_default().push((*span, *end));
@@ -28,7 +42,10 @@ pub(super) fn check_end_offsets(history: &[Event], is_cluster: bool, report: &mu
                 outcome: ProduceOutcome::Acked { base },
                 ..
             } => {
-                promises.entry(*partition).or_default().push((*span, offset_after(*base, *count)));
+                promises
+                    .entry(*partition)
+                    .or_default()
+                    .push((*span, offset_after(*base, *count)));
             }
             _ => {}
         }
@@ -57,7 +74,10 @@ pub(super) fn find_regressions(
     let mut found = Vec::new();
     let (mut at, mut highest) = (0, i64::MIN);
     for (span, observed) in reports {
-        while promises.get(at).is_some_and(|(promise, _)| promise.completed_at < span.invoked_at) {
+        while promises
+            .get(at)
+            .is_some_and(|(promise, _)| promise.completed_at < span.invoked_at)
+        {
             highest = highest.max(promises[at].1);
             at += 1;
         }

@@ -51,7 +51,11 @@ pub struct TransactionHistory {
 #[must_use]
 pub fn check_transactions(history: &TransactionHistory) -> CheckReport {
     let (mut report, mut visible) = (CheckReport::default(), BTreeMap::<&str, usize>::new());
-    history.output_records.values().flatten().for_each(|record| *visible.entry(&record.transaction).or_default() += 1);
+    history
+        .output_records
+        .values()
+        .flatten()
+        .for_each(|record| *visible.entry(&record.transaction).or_default() += 1);
     for (id, Transaction { records, outcome }) in &history.transactions {
         let seen = visible.remove(id.as_str()).unwrap_or(0);
         let kind = match outcome {
@@ -61,8 +65,9 @@ pub fn check_transactions(history: &TransactionHistory) -> CheckReport {
             _ if seen > 0 && seen < *records => AnomalyKind::PartialTransaction,
             _ => continue,
         };
-        report
-            .add_anomaly(kind, || format!("{seen} of {records} records of transaction {id} ({outcome:?}) are visible"));
+        report.add_anomaly(kind, || {
+            format!("{seen} of {records} records of transaction {id} ({outcome:?}) are visible")
+        });
     }
     for (id, seen) in visible {
         report.add_anomaly(AnomalyKind::UnexpectedRecord, || {
@@ -74,13 +79,21 @@ pub fn check_transactions(history: &TransactionHistory) -> CheckReport {
             &mut report,
             partition,
             input,
-            history.output_records.get(partition).map_or(&[], Vec::as_slice),
+            history
+                .output_records
+                .get(partition)
+                .map_or(&[], Vec::as_slice),
         );
     }
     report
 }
 
-fn check_exactly_once(report: &mut CheckReport, partition: &str, input: &[String], output: &[VisibleRecord]) {
+fn check_exactly_once(
+    report: &mut CheckReport,
+    partition: &str,
+    input: &[String],
+    output: &[VisibleRecord],
+) {
     let positions: BTreeMap<&String, usize> = input.iter().zip(0..).collect();
     let (mut copied, mut highest) = (BTreeSet::new(), 0);
     for VisibleRecord { value, .. } in output {
@@ -96,13 +109,18 @@ fn check_exactly_once(report: &mut CheckReport, partition: &str, input: &[String
         report.add_anomaly(kind, || format!("{value} in output partition {partition}"));
     }
     for value in input.iter().filter(|value| !copied.contains(value)) {
-        report.add_anomaly(AnomalyKind::LostWrite, || format!("{value} is missing from output partition {partition}"));
+        report.add_anomaly(AnomalyKind::LostWrite, || {
+            format!("{value} is missing from output partition {partition}")
+        });
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{AnomalyKind, ObservedTxnOutcome, Transaction, TransactionHistory, VisibleRecord, check_transactions};
+    use super::{
+        AnomalyKind, ObservedTxnOutcome, Transaction, TransactionHistory, VisibleRecord,
+        check_transactions,
+    };
 
     /// Returns the anomalies found in a history of three transactions: `a` committed, `b` aborted, and the outcome of
     /// `c` is unknown.
@@ -113,19 +131,42 @@ mod tests {
     /// Each argument lists the records visible in the partition of that name. For example, `a1` is the value 1 written
     /// by transaction `a`.
     fn anomalies_for_outputs(copy: &str, side: &str) -> Vec<AnomalyKind> {
-        let record = |word: &str| VisibleRecord { transaction: word[..1].to_owned(), value: word[1..].to_owned() };
-        let output = |name: &str, records: &str| (name.to_owned(), records.split_whitespace().map(record).collect());
+        let record = |word: &str| VisibleRecord {
+            transaction: word[..1].to_owned(),
+            value: word[1..].to_owned(),
+        };
+        let output = |name: &str, records: &str| {
+            (
+                name.to_owned(),
+                records.split_whitespace().map(record).collect(),
+            )
+        };
         let endings = [
             ("a", ObservedTxnOutcome::Committed),
             ("b", ObservedTxnOutcome::Aborted),
             ("c", ObservedTxnOutcome::Unknown),
         ];
         let history = TransactionHistory {
-            transactions: endings.map(|(id, outcome)| (id.to_owned(), Transaction { records: 2, outcome })).into(),
+            transactions: endings
+                .map(|(id, outcome)| {
+                    (
+                        id.to_owned(),
+                        Transaction {
+                            records: 2,
+                            outcome,
+                        },
+                    )
+                })
+                .into(),
             output_records: [output("copy", copy), output("side", side)].into(),
-            expected_input_values: [("copy".to_owned(), vec!["1".to_owned(), "2".to_owned()])].into(),
+            expected_input_values: [("copy".to_owned(), vec!["1".to_owned(), "2".to_owned()])]
+                .into(),
         };
-        check_transactions(&history).anomalies.iter().map(|anomaly| anomaly.kind).collect()
+        check_transactions(&history)
+            .anomalies
+            .iter()
+            .map(|anomaly| anomaly.kind)
+            .collect()
     }
 
     #[test]
@@ -140,15 +181,31 @@ mod tests {
             ("a1 c2", "ax bx cx", &[AnomalyKind::AbortedRead]),
             ("a1 c2", "cx", &[AnomalyKind::PartialTransaction]),
             ("a1 c2", "ax", &[AnomalyKind::PartialTransaction]),
-            ("c2", "cx", &[AnomalyKind::LostWrite, AnomalyKind::LostWrite]),
+            (
+                "c2",
+                "cx",
+                &[AnomalyKind::LostWrite, AnomalyKind::LostWrite],
+            ),
             ("a1", "ax", &[AnomalyKind::LostWrite]),
             ("a1 c2", "ax ax cx", &[AnomalyKind::Duplicate]),
-            ("a1 c1", "ax cx", &[AnomalyKind::Duplicate, AnomalyKind::LostWrite]),
+            (
+                "a1 c1",
+                "ax cx",
+                &[AnomalyKind::Duplicate, AnomalyKind::LostWrite],
+            ),
             ("c2 a1", "ax cx", &[AnomalyKind::Reordered]),
             ("a1 c2", "ax cx zx", &[AnomalyKind::UnexpectedRecord]),
-            ("a1 c3", "ax cx", &[AnomalyKind::UnexpectedRecord, AnomalyKind::LostWrite]),
+            (
+                "a1 c3",
+                "ax cx",
+                &[AnomalyKind::UnexpectedRecord, AnomalyKind::LostWrite],
+            ),
         ] {
-            assert_eq!(anomalies_for_outputs(copy, side), expected, "{copy} / {side}");
+            assert_eq!(
+                anomalies_for_outputs(copy, side),
+                expected,
+                "{copy} / {side}"
+            );
         }
     }
 }

@@ -16,15 +16,33 @@ struct ObservedPartitionValues {
 pub(super) fn check_uniqueness(history: &[Event], report: &mut CheckReport) {
     let mut partitions: BTreeMap<i32, ObservedPartitionValues> = BTreeMap::new();
     for event in history {
-        if let Event::Produced { partition, first_value, count, .. } = event {
-            let sent = partitions.entry(*partition).or_default().sent_counts.entry(first_value.producer).or_default();
+        if let Event::Produced {
+            partition,
+            first_value,
+            count,
+            ..
+        } = event
+        {
+            let sent = partitions
+                .entry(*partition)
+                .or_default()
+                .sent_counts
+                .entry(first_value.producer)
+                .or_default();
             *sent = (*sent).max(first_value.send_index + count);
         }
     }
     for event in history {
         let (partition, runs) = match event {
-            Event::Read { partition, high_watermark, runs, .. } => {
-                let end = runs.last().map_or(0, |run| offset_after(run.offset, run.count));
+            Event::Read {
+                partition,
+                high_watermark,
+                runs,
+                ..
+            } => {
+                let end = runs
+                    .last()
+                    .map_or(0, |run| offset_after(run.offset, run.count));
                 if end > *high_watermark {
                     report.add_anomaly(AnomalyKind::BeyondHighWatermark, || {
                         format!("partition {partition}: read up to {end} with the high watermark at {high_watermark}")
@@ -32,7 +50,9 @@ pub(super) fn check_uniqueness(history: &[Event], report: &mut CheckReport) {
                 }
                 (partition, runs)
             }
-            Event::Log { partition, runs, .. } => (partition, runs),
+            Event::Log {
+                partition, runs, ..
+            } => (partition, runs),
             _ => continue,
         };
         let known = partitions.entry(*partition).or_default();
@@ -42,11 +62,19 @@ pub(super) fn check_uniqueness(history: &[Event], report: &mut CheckReport) {
     }
 }
 
-fn check_record_run(partition: i32, known: &mut ObservedPartitionValues, run: &RecordRun, report: &mut CheckReport) {
+fn check_record_run(
+    partition: i32,
+    known: &mut ObservedPartitionValues,
+    run: &RecordRun,
+    report: &mut CheckReport,
+) {
     for n in 0..run.count {
         let (offset, value) = (
             offset_after(run.offset, n),
-            RecordValueId { send_index: run.first_value.send_index + n, ..run.first_value },
+            RecordValueId {
+                send_index: run.first_value.send_index + n,
+                ..run.first_value
+            },
         );
         let sent = known.sent_counts.get(&value.producer).copied().unwrap_or(0);
         if value.producer == UNKNOWN_PRODUCER || value.send_index >= sent {

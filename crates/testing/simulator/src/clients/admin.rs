@@ -5,15 +5,24 @@
 //! The client then describes the topics, which must be in the state from either before or after that change.
 
 use super::{
-    Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode_response, is_stale_metadata_error, pick_random,
+    Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode_response,
+    is_stale_metadata_error, pick_random,
 };
 use crate::model::{PartitionKey, Topic, TopicChange};
 use crate::topics::{TXN_OUTPUT_TOPIC, tiered_configs};
-use protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
-use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
-use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
+use protocol::messages::create_partitions_request::{
+    CreatePartitionsRequest, CreatePartitionsTopic,
+};
+use protocol::messages::create_topics_request::{
+    CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
+};
+use protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
+};
 use protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
-use protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
+use protocol::messages::describe_configs_request::{
+    DescribeConfigsRequest, DescribeConfigsResource,
+};
 use protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
@@ -72,10 +81,17 @@ fn describe_configs_request(topics: &BTreeMap<String, Topic>) -> DescribeConfigs
         resource_name: Cow::Owned(name.clone()),
         ..DescribeConfigsResource::default()
     };
-    DescribeConfigsRequest { resources: topics.keys().map(resource).collect(), ..DescribeConfigsRequest::default() }
+    DescribeConfigsRequest {
+        resources: topics.keys().map(resource).collect(),
+        ..DescribeConfigsRequest::default()
+    }
 }
 
-fn set_config_request(topic: &str, config: &str, value: &str) -> IncrementalAlterConfigsRequest<'static> {
+fn set_config_request(
+    topic: &str,
+    config: &str,
+    value: &str,
+) -> IncrementalAlterConfigsRequest<'static> {
     IncrementalAlterConfigsRequest {
         resources: vec![AlterConfigsResource {
             resource_type: RESOURCE_TOPIC,
@@ -115,24 +131,37 @@ impl Admin {
             if cx.is_tiered {
                 configs.extend(tiered_configs());
             }
-            return Some(TopicChange::Create { name, partitions: 1 + self.rng.below(2) as i32, configs });
+            return Some(TopicChange::Create {
+                name,
+                partitions: 1 + self.rng.below(2) as i32,
+                configs,
+            });
         };
         match self.rng.below(6) {
             0 | 1 => Some(TopicChange::Delete { name }),
-            2 if topic.partitions < PARTITIONS_MAX => {
-                Some(TopicChange::AddPartitions { name, partitions: topic.partitions + 1 })
-            }
+            2 if topic.partitions < PARTITIONS_MAX => Some(TopicChange::AddPartitions {
+                name,
+                partitions: topic.partitions + 1,
+            }),
             2 => None,
             _ => {
                 let value = (1_000 + self.rng.below(1_000)).to_string();
-                Some(TopicChange::Set { name, config: "segment.index.bytes".to_owned(), value })
+                Some(TopicChange::Set {
+                    name,
+                    config: "segment.index.bytes".to_owned(),
+                    value,
+                })
             }
         }
     }
 
     fn send_change(&mut self, cx: &mut SimClientContext<'_>, change: TopicChange) {
         match &change {
-            TopicChange::Create { name, partitions, configs } => {
+            TopicChange::Create {
+                name,
+                partitions,
+                configs,
+            } => {
                 let configs = configs.iter().map(|(name, value)| CreatableTopicConfig {
                     name: Cow::Borrowed(name.as_str()),
                     value: Some(Cow::Borrowed(value.as_str())),
@@ -150,7 +179,8 @@ impl Admin {
                     timeout_ms: TIMEOUT_MS,
                     ..CreateTopicsRequest::default()
                 };
-                self.in_flight.send(cx, 7, &request, SentRequest::Change(change.clone()));
+                self.in_flight
+                    .send(cx, 7, &request, SentRequest::Change(change.clone()));
             }
             TopicChange::Delete { name } => {
                 if let Some(topic) = cx.model.topics.get(name).cloned() {
@@ -158,14 +188,17 @@ impl Admin {
                         cx.model.log_model_mut((topic.id, index)).is_being_deleted = true;
                     }
                 }
-                let state =
-                    DeleteTopicState { name: Some(Cow::Borrowed(name.as_str())), ..DeleteTopicState::default() };
+                let state = DeleteTopicState {
+                    name: Some(Cow::Borrowed(name.as_str())),
+                    ..DeleteTopicState::default()
+                };
                 let request = DeleteTopicsRequest {
                     topics: vec![state],
                     timeout_ms: TIMEOUT_MS,
                     ..DeleteTopicsRequest::default()
                 };
-                self.in_flight.send(cx, 6, &request, SentRequest::Change(change.clone()));
+                self.in_flight
+                    .send(cx, 6, &request, SentRequest::Change(change.clone()));
             }
             TopicChange::AddPartitions { name, partitions } => {
                 let topic = CreatePartitionsTopic {
@@ -179,9 +212,14 @@ impl Admin {
                     timeout_ms: TIMEOUT_MS,
                     ..CreatePartitionsRequest::default()
                 };
-                self.in_flight.send(cx, 3, &request, SentRequest::Change(change.clone()));
+                self.in_flight
+                    .send(cx, 3, &request, SentRequest::Change(change.clone()));
             }
-            TopicChange::Set { name, config, value } => {
+            TopicChange::Set {
+                name,
+                config,
+                value,
+            } => {
                 self.in_flight.send(
                     cx,
                     1,
@@ -194,11 +232,19 @@ impl Admin {
     }
 
     fn delete_records(&mut self, cx: &mut SimClientContext<'_>) {
-        let topics = cx.model.topics.iter().filter(|(name, _)| STATIC_TOPICS.contains(name));
+        let topics = cx
+            .model
+            .topics
+            .iter()
+            .filter(|(name, _)| STATIC_TOPICS.contains(name));
         let all: Vec<(String, PartitionKey)> = topics
-            .flat_map(|(name, topic)| (0..topic.partitions).map(move |index| (name.to_owned(), (topic.id, index))))
+            .flat_map(|(name, topic)| {
+                (0..topic.partitions).map(move |index| (name.to_owned(), (topic.id, index)))
+            })
             .collect();
-        let Some((name, key)) = pick_random(&mut self.rng, &all).cloned() else { return };
+        let Some((name, key)) = pick_random(&mut self.rng, &all).cloned() else {
+            return;
+        };
         let log = cx.model.log_model_mut(key);
         let deletable = log.max_seen_high_watermark() - log.log_start();
         let offset = log.log_start() + self.rng.below(deletable.unsigned_abs() / 2 + 1) as i64;
@@ -216,11 +262,18 @@ impl Admin {
             timeout_ms: TIMEOUT_MS,
             ..DeleteRecordsRequest::default()
         };
-        self.in_flight.send(cx, 2, &request, SentRequest::Delete { key, offset });
+        self.in_flight
+            .send(cx, 2, &request, SentRequest::Delete { key, offset });
     }
 
     /// Handles the response to a request that changes a topic. `code` is the response's error code.
-    fn on_change_result(&mut self, cx: &mut SimClientContext<'_>, change: &TopicChange, code: i16, id: Option<Uuid>) {
+    fn on_change_result(
+        &mut self,
+        cx: &mut SimClientContext<'_>,
+        change: &TopicChange,
+        code: i16,
+        id: Option<Uuid>,
+    ) {
         match ErrorCode::from_code(code) {
             Some(ErrorCode::None) => {
                 cx.model.event_counts.metadata_changes += 1;
@@ -246,7 +299,11 @@ impl Admin {
     }
 
     fn mark_outcome_unknown(&mut self) {
-        (self.is_outcome_unknown, self.is_barrier_change_acked, self.is_barrier_applied_on_node) = (true, false, false);
+        (
+            self.is_outcome_unknown,
+            self.is_barrier_change_acked,
+            self.is_barrier_applied_on_node,
+        ) = (true, false, false);
     }
 
     /// Finds out whether a topic change with an unknown outcome was applied. First makes an unrelated config change,
@@ -254,7 +311,12 @@ impl Admin {
     fn resolve_unknown_outcome(&mut self, cx: &mut SimClientContext<'_>) {
         if self.is_barrier_change_acked && cx.is_cluster && !self.is_barrier_applied_on_node {
             let topics = BTreeMap::from([(STATIC_TOPICS[0].to_owned(), Topic::default())]);
-            return self.in_flight.send(cx, 4, &describe_configs_request(&topics), SentRequest::DescribeBarrierConfig);
+            return self.in_flight.send(
+                cx,
+                4,
+                &describe_configs_request(&topics),
+                SentRequest::DescribeBarrierConfig,
+            );
         }
         if self.is_barrier_change_acked {
             return self.request_metadata(cx);
@@ -263,7 +325,11 @@ impl Admin {
         self.in_flight.send(
             cx,
             1,
-            &set_config_request(STATIC_TOPICS[0], BARRIER_CONFIG_NAME, &self.barrier_config_value()),
+            &set_config_request(
+                STATIC_TOPICS[0],
+                BARRIER_CONFIG_NAME,
+                &self.barrier_config_value(),
+            ),
             SentRequest::BarrierConfigChange,
         );
     }
@@ -273,13 +339,20 @@ impl Admin {
         (60_000 + self.barrier_count).to_string()
     }
 
-    fn on_describe_barrier_response(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8], version: i16) {
+    fn on_describe_barrier_response(
+        &mut self,
+        cx: &mut SimClientContext<'_>,
+        frame: &[u8],
+        version: i16,
+    ) {
         match decode_response::<DescribeConfigsRequest<'_>>(frame, version) {
             Ok(response) => {
                 let mut configs = response.results.iter().flat_map(|result| &result.configs);
-                let value =
-                    configs.find(|config| config.name == BARRIER_CONFIG_NAME).and_then(|config| config.value.clone());
-                self.is_barrier_applied_on_node = value.as_deref() == Some(&*self.barrier_config_value());
+                let value = configs
+                    .find(|config| config.name == BARRIER_CONFIG_NAME)
+                    .and_then(|config| config.value.clone());
+                self.is_barrier_applied_on_node =
+                    value.as_deref() == Some(&*self.barrier_config_value());
             }
             Err(reason) => cx.model.record_violation(reason),
         }
@@ -289,7 +362,10 @@ impl Admin {
         self.in_flight.send(
             cx,
             12,
-            &MetadataRequest { topics: None, ..MetadataRequest::default() },
+            &MetadataRequest {
+                topics: None,
+                ..MetadataRequest::default()
+            },
             SentRequest::Topics,
         );
     }
@@ -306,10 +382,18 @@ impl Admin {
                 continue;
             }
             let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-            topics.insert(name, Topic { id: topic.topic_id, partitions, configs: BTreeMap::new() });
+            topics.insert(
+                name,
+                Topic {
+                    id: topic.topic_id,
+                    partitions,
+                    configs: BTreeMap::new(),
+                },
+            );
         }
         let request = describe_configs_request(&topics);
-        self.in_flight.send(cx, 4, &request, SentRequest::Configs(topics));
+        self.in_flight
+            .send(cx, 4, &request, SentRequest::Configs(topics));
     }
 
     fn on_configs_response(
@@ -324,8 +408,13 @@ impl Admin {
             Err(reason) => return cx.model.record_violation(reason),
         };
         for result in &response.results {
-            let Some(topic) = topics.get_mut(&*result.resource_name) else { continue };
-            let overrides = result.configs.iter().filter(|config| config.config_source == SOURCE_TOPIC);
+            let Some(topic) = topics.get_mut(&*result.resource_name) else {
+                continue;
+            };
+            let overrides = result
+                .configs
+                .iter()
+                .filter(|config| config.config_source == SOURCE_TOPIC);
             for config in overrides.filter(|config| config.name != BARRIER_CONFIG_NAME) {
                 let value = config.value.as_deref().unwrap_or_default().to_owned();
                 topic.configs.insert(config.name.to_string(), value);
@@ -333,26 +422,63 @@ impl Admin {
         }
         let found = cx.model.topics.check_listing(&topics);
         cx.model.record_if_violation(found);
-        for topic in topics.values().filter(|topic| topic.configs.contains_key("retention.bytes")) {
-            (0..PARTITIONS_MAX).for_each(|index| cx.model.log_model_mut((topic.id, index)).has_retention = true);
+        for topic in topics
+            .values()
+            .filter(|topic| topic.configs.contains_key("retention.bytes"))
+        {
+            (0..PARTITIONS_MAX)
+                .for_each(|index| cx.model.log_model_mut((topic.id, index)).has_retention = true);
         }
         self.is_outcome_unknown = false;
     }
 
-    fn on_change_response(&mut self, cx: &mut SimClientContext<'_>, change: &TopicChange, frame: &[u8], version: i16) {
+    fn on_change_response(
+        &mut self,
+        cx: &mut SimClientContext<'_>,
+        change: &TopicChange,
+        frame: &[u8],
+        version: i16,
+    ) {
         let result = match change {
-            TopicChange::Create { .. } => decode_response::<CreateTopicsRequest<'_>>(frame, version)
-                .map(|response| response.topics.first().map(|topic| (topic.error_code, Some(topic.topic_id)))),
-            TopicChange::Delete { .. } => decode_response::<DeleteTopicsRequest<'_>>(frame, version)
-                .map(|response| response.responses.first().map(|topic| (topic.error_code, None))),
-            TopicChange::AddPartitions { .. } => decode_response::<CreatePartitionsRequest<'_>>(frame, version)
-                .map(|response| response.results.first().map(|topic| (topic.error_code, None))),
-            TopicChange::Set { .. } => decode_response::<IncrementalAlterConfigsRequest<'_>>(frame, version)
-                .map(|response| response.responses.first().map(|resource| (resource.error_code, None))),
+            TopicChange::Create { .. } => {
+                decode_response::<CreateTopicsRequest<'_>>(frame, version).map(|response| {
+                    response
+                        .topics
+                        .first()
+                        .map(|topic| (topic.error_code, Some(topic.topic_id)))
+                })
+            }
+            TopicChange::Delete { .. } => {
+                decode_response::<DeleteTopicsRequest<'_>>(frame, version).map(|response| {
+                    response
+                        .responses
+                        .first()
+                        .map(|topic| (topic.error_code, None))
+                })
+            }
+            TopicChange::AddPartitions { .. } => {
+                decode_response::<CreatePartitionsRequest<'_>>(frame, version).map(|response| {
+                    response
+                        .results
+                        .first()
+                        .map(|topic| (topic.error_code, None))
+                })
+            }
+            TopicChange::Set { .. } => decode_response::<IncrementalAlterConfigsRequest<'_>>(
+                frame, version,
+            )
+            .map(|response| {
+                response
+                    .responses
+                    .first()
+                    .map(|resource| (resource.error_code, None))
+            }),
         };
         match result {
             Ok(Some((code, id))) => self.on_change_result(cx, change, code, id),
-            Ok(None) => cx.model.record_violation(format!("the response to {change:?} is missing its topic")),
+            Ok(None) => cx
+                .model
+                .record_violation(format!("the response to {change:?} is missing its topic")),
             Err(reason) => cx.model.record_violation(reason),
         }
     }
@@ -369,26 +495,36 @@ impl Admin {
             Ok(response) => response,
             Err(reason) => return cx.model.record_violation(reason),
         };
-        let Some(partition) = response.topics.first().and_then(|topic| topic.partitions.first()) else {
-            return cx.model.record_violation("the DeleteRecords response is missing its partition".to_owned());
+        let Some(partition) = response
+            .topics
+            .first()
+            .and_then(|topic| topic.partitions.first())
+        else {
+            return cx.model.record_violation(
+                "the DeleteRecords response is missing its partition".to_owned(),
+            );
         };
         match ErrorCode::from_code(partition.error_code) {
             Some(ErrorCode::None) => {
                 cx.model.event_counts.deletions += 1;
                 if partition.low_watermark < offset {
                     let low = partition.low_watermark;
-                    return cx
-                        .model
-                        .record_violation(format!("DeleteRecords before {offset} left the log start at {low}"));
+                    return cx.model.record_violation(format!(
+                        "DeleteRecords before {offset} left the log start at {low}"
+                    ));
                 }
-                cx.model.log_model_mut(key).on_records_deleted(partition.low_watermark);
+                cx.model
+                    .log_model_mut(key)
+                    .on_records_deleted(partition.low_watermark);
             }
             Some(ErrorCode::KafkaStorageError | ErrorCode::RequestTimedOut) => {}
             code if is_stale_metadata_error(cx, code) => {}
             // In a cluster, this error is valid because a new leader's high watermark may still be below the requested
             // offset.
             Some(ErrorCode::OffsetOutOfRange) if cx.is_cluster => {}
-            other => cx.model.record_violation(format!("DeleteRecords before {offset} failed with {other:?}")),
+            other => cx.model.record_violation(format!(
+                "DeleteRecords before {offset} failed with {other:?}"
+            )),
         }
     }
 }
@@ -420,32 +556,48 @@ impl Client for Admin {
     }
 
     fn on_response(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]) {
-        let Some((version, sent)) = self.in_flight.pop_oldest() else { return };
+        let Some((version, sent)) = self.in_flight.pop_oldest() else {
+            return;
+        };
         match sent {
             SentRequest::Change(change) => self.on_change_response(cx, &change, frame, version),
-            SentRequest::Delete { key, offset } => self.on_delete_records(cx, key, offset, frame, version),
+            SentRequest::Delete { key, offset } => {
+                self.on_delete_records(cx, key, offset, frame, version)
+            }
             SentRequest::BarrierConfigChange => {
                 match decode_response::<IncrementalAlterConfigsRequest<'_>>(frame, version) {
                     Ok(response) => {
-                        self.is_barrier_change_acked =
-                            response.responses.iter().all(|resource| resource.error_code == 0)
+                        self.is_barrier_change_acked = response
+                            .responses
+                            .iter()
+                            .all(|resource| resource.error_code == 0)
                     }
                     Err(reason) => cx.model.record_violation(reason),
                 }
             }
-            SentRequest::DescribeBarrierConfig => self.on_describe_barrier_response(cx, frame, version),
+            SentRequest::DescribeBarrierConfig => {
+                self.on_describe_barrier_response(cx, frame, version)
+            }
             SentRequest::Topics => self.on_metadata_response(cx, frame, version),
             SentRequest::Configs(topics) => self.on_configs_response(cx, topics, frame, version),
         }
     }
 
     fn on_disconnect(&mut self, cx: &mut SimClientContext<'_>) {
-        if self.in_flight.drain().iter().any(|sent| matches!(sent, SentRequest::Change(_))) {
+        if self
+            .in_flight
+            .drain()
+            .iter()
+            .any(|sent| matches!(sent, SentRequest::Change(_)))
+        {
             self.mark_outcome_unknown();
         }
         // Repeat the config change that is used to wait for earlier changes (the barrier). Its request may have been
         // lost with the connection, and the next connection may go to a node that has not applied it.
-        (self.is_barrier_change_acked, self.is_barrier_applied_on_node) = (false, false);
+        (
+            self.is_barrier_change_acked,
+            self.is_barrier_applied_on_node,
+        ) = (false, false);
         self.idle_until = cx.now.plus_millis(self.rng.below(300) as i64);
     }
 

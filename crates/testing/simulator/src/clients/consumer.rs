@@ -1,12 +1,15 @@
 //! A consumer that reads all partitions from the beginning using a fetch session, and occasionally sends ListOffsets.
 
 use super::{
-    Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode_response, is_stale_metadata_error, pick_random,
+    Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode_response,
+    is_stale_metadata_error, pick_random,
 };
 use crate::model::{OffsetLowerBounds, PartitionKey, RiskyScenario};
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use protocol::messages::fetch_response::{FetchResponse, PartitionData};
-use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use protocol::messages::list_offsets_request::{
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+};
 use protocol::wire::Records;
 use record::Batches;
 use std::borrow::Cow;
@@ -63,8 +66,9 @@ impl Consumer {
 
     fn fetch(&mut self, cx: &mut SimClientContext<'_>) {
         let topics = cx.model.topics.iter();
-        let keys: Vec<PartitionKey> =
-            topics.flat_map(|(_, topic)| (0..topic.partitions).map(|index| (topic.id, index))).collect();
+        let keys: Vec<PartitionKey> = topics
+            .flat_map(|(_, topic)| (0..topic.partitions).map(|index| (topic.id, index)))
+            .collect();
         if keys.is_empty()
             || keys.iter().any(|key| !self.positions.contains_key(key))
             || self.has_stale_positions(&keys)
@@ -93,7 +97,10 @@ impl Consumer {
         };
         let mut floors = BTreeMap::new();
         for (key, position) in &self.positions {
-            floors.insert(*key, (*position, cx.model.log_model_mut(*key).lower_bounds()));
+            floors.insert(
+                *key,
+                (*position, cx.model.log_model_mut(*key).lower_bounds()),
+            );
             if self.session_offsets.insert(*key, *position) == Some(*position) {
                 continue;
             }
@@ -105,7 +112,11 @@ impl Consumer {
                 partition_max_bytes: bytes,
                 ..FetchPartition::default()
             };
-            match request.topics.last_mut().filter(|topic| topic.topic_id == key.0) {
+            match request
+                .topics
+                .last_mut()
+                .filter(|topic| topic.topic_id == key.0)
+            {
                 Some(topic) => topic.partitions.push(partition),
                 None => request.topics.push(FetchTopic {
                     topic_id: key.0,
@@ -114,21 +125,30 @@ impl Consumer {
                 }),
             }
         }
-        self.in_flight.send(cx, self.version, &request, SentRequest::Fetch(floors));
+        self.in_flight
+            .send(cx, self.version, &request, SentRequest::Fetch(floors));
     }
 
     /// Sends a Fetch request for only one partition, because the partitions may have different leaders.
     fn fetch_one_partition(&mut self, cx: &mut SimClientContext<'_>) {
-        let all: Vec<(PartitionKey, i64)> = self.positions.iter().map(|(key, position)| (*key, *position)).collect();
-        let Some((key, position)) = pick_random(&mut self.rng, &all).copied() else { return };
+        let all: Vec<(PartitionKey, i64)> = self
+            .positions
+            .iter()
+            .map(|(key, position)| (*key, *position))
+            .collect();
+        let Some((key, position)) = pick_random(&mut self.rng, &all).copied() else {
+            return;
+        };
         let request = FetchRequest {
             max_wait_ms: self.rng.below(500) as i32,
             min_bytes: 1 + self.rng.below(3_000) as i32,
             isolation_level: self.rng.below(2) as i8,
             ..sessionless_fetch(key, cx.model.leader_epoch(key), position)
         };
-        let floors = BTreeMap::from([(key, (position, cx.model.log_model_mut(key).lower_bounds()))]);
-        self.in_flight.send(cx, self.version, &request, SentRequest::Fetch(floors));
+        let floors =
+            BTreeMap::from([(key, (position, cx.model.log_model_mut(key).lower_bounds()))]);
+        self.in_flight
+            .send(cx, self.version, &request, SentRequest::Fetch(floors));
     }
 
     /// Returns whether the consumer has positions for deleted partitions.
@@ -137,12 +157,24 @@ impl Consumer {
     }
 
     fn send_list_offsets(&mut self, cx: &mut SimClientContext<'_>) {
-        let topics = cx.model.topics.iter().filter(|(name, _)| STATIC_TOPICS.contains(name));
+        let topics = cx
+            .model
+            .topics
+            .iter()
+            .filter(|(name, _)| STATIC_TOPICS.contains(name));
         let all: Vec<(String, PartitionKey)> = topics
-            .flat_map(|(name, topic)| (0..topic.partitions).map(move |index| (name.to_owned(), (topic.id, index))))
+            .flat_map(|(name, topic)| {
+                (0..topic.partitions).map(move |index| (name.to_owned(), (topic.id, index)))
+            })
             .collect();
-        let Some((name, key)) = pick_random(&mut self.rng, &all).cloned() else { return };
-        let time = if self.rng.below(2) == 0 { LATEST_TIMESTAMP } else { EARLIEST_TIMESTAMP };
+        let Some((name, key)) = pick_random(&mut self.rng, &all).cloned() else {
+            return;
+        };
+        let time = if self.rng.below(2) == 0 {
+            LATEST_TIMESTAMP
+        } else {
+            EARLIEST_TIMESTAMP
+        };
         let request = ListOffsetsRequest {
             replica_id: -1,
             topics: vec![ListOffsetsTopic {
@@ -159,7 +191,16 @@ impl Consumer {
             ..ListOffsetsRequest::default()
         };
         let lower_bound = cx.model.log_model_mut(key).lower_bounds();
-        self.in_flight.send(cx, 7, &request, SentRequest::Offsets { key, time, lower_bound });
+        self.in_flight.send(
+            cx,
+            7,
+            &request,
+            SentRequest::Offsets {
+                key,
+                time,
+                lower_bound,
+            },
+        );
     }
 
     fn on_fetch_response(
@@ -178,9 +219,17 @@ impl Consumer {
                 // The node lost the fetch session when it went down, so start a new session.
                 return self.reset_session();
             }
-            other => return cx.model.record_violation(format!("Fetch failed with {other:?}")),
+            other => {
+                return cx
+                    .model
+                    .record_violation(format!("Fetch failed with {other:?}"));
+            }
         }
-        self.session = if response.session_id == 0 { (0, 0) } else { (response.session_id, self.session.1 + 1) };
+        self.session = if response.session_id == 0 {
+            (0, 0)
+        } else {
+            (response.session_id, self.session.1 + 1)
+        };
         if response.session_id == 0 {
             self.session_offsets.clear();
         }
@@ -188,10 +237,12 @@ impl Consumer {
             for data in &topic.partitions {
                 let key = (topic.topic_id, data.partition_index);
                 match requested.get(&key) {
-                    Some((position, floor)) => self.on_partition_data(cx, key, *position, *floor, data),
-                    None => cx
-                        .model
-                        .record_violation(format!("the Fetch response contains {key:?}, which was not requested")),
+                    Some((position, floor)) => {
+                        self.on_partition_data(cx, key, *position, *floor, data)
+                    }
+                    None => cx.model.record_violation(format!(
+                        "the Fetch response contains {key:?}, which was not requested"
+                    )),
                 }
             }
         }
@@ -219,7 +270,11 @@ impl Consumer {
             Some(ErrorCode::KafkaStorageError) => return self.reset_session(),
             code if is_stale_metadata_error(cx, code) => return,
             Some(ErrorCode::CorruptMessage) if may_be_corrupt => return self.reset_session(),
-            other => return cx.model.record_violation(format!("Fetch of {key:?} at {position} failed with {other:?}")),
+            other => {
+                return cx.model.record_violation(format!(
+                    "Fetch of {key:?} at {position} failed with {other:?}"
+                ));
+            }
         }
         let records = match &data.records {
             Records::Bytes(bytes) => parse_records_from(bytes, position),
@@ -229,23 +284,32 @@ impl Consumer {
             Ok(records) => {
                 cx.model.event_counts.read += records.len() as u64;
                 let bounds = (data.high_watermark, data.log_start_offset);
-                let found = cx.model.log_model_mut(key).check_fetched_records(floor, position, bounds, &records);
-                cx.model.check_log(found.map_err(|reason| format!("{} {key:?}: {reason}", self.in_flight.name)));
+                let found = cx
+                    .model
+                    .log_model_mut(key)
+                    .check_fetched_records(floor, position, bounds, &records);
+                cx.model.check_log(
+                    found.map_err(|reason| format!("{} {key:?}: {reason}", self.in_flight.name)),
+                );
                 if let Some((last, _)) = records.last() {
                     self.positions.insert(key, last + 1);
                 }
             }
             Err(reason) if may_be_corrupt => drop(reason),
-            Err(reason) => {
-                cx.model.record_violation(format!("{} {key:?} at {position}: {reason}", self.in_flight.name))
-            }
+            Err(reason) => cx.model.record_violation(format!(
+                "{} {key:?} at {position}: {reason}",
+                self.in_flight.name
+            )),
         }
     }
 
     /// Handles `OFFSET_OUT_OF_RANGE`, which is only valid if the log start offset has passed `position`.
     fn on_out_of_range(&mut self, cx: &mut SimClientContext<'_>, key: PartitionKey, position: i64) {
         let log = cx.model.log_model_mut(key);
-        if position >= log.delete_records_offset && !log.has_retention && !log.is_being_deleted && !cx.model.is_corrupt
+        if position >= log.delete_records_offset
+            && !log.has_retention
+            && !log.is_being_deleted
+            && !cx.model.is_corrupt
         {
             cx.model.record_violation(format!(
                 "{key:?}: offset {position} is out of range, although the consumer had read up to it"
@@ -274,14 +338,20 @@ impl Consumer {
                 } else {
                     log.check_bounds(floor, None, Some(listed.1))
                 };
-                cx.model.record_if_violation(found.map_err(|reason| format!("ListOffsets of {key:?}: {reason}")));
+                cx.model.record_if_violation(
+                    found.map_err(|reason| format!("ListOffsets of {key:?}: {reason}")),
+                );
             }
-            Some(ErrorCode::OffsetNotAvailable) => {
-                cx.model.scenario_detector.counts.record(RiskyScenario::NewLeaderNotReady)
-            }
+            Some(ErrorCode::OffsetNotAvailable) => cx
+                .model
+                .scenario_detector
+                .counts
+                .record(RiskyScenario::NewLeaderNotReady),
             Some(ErrorCode::KafkaStorageError | ErrorCode::RequestTimedOut) => {}
             code if is_stale_metadata_error(cx, code) => {}
-            other => cx.model.record_violation(format!("ListOffsets of {key:?} failed with {other:?}")),
+            other => cx
+                .model
+                .record_violation(format!("ListOffsets of {key:?} failed with {other:?}")),
         }
     }
 }
@@ -292,11 +362,21 @@ pub(crate) fn parse_records_from(bytes: &[u8], position: i64) -> Result<Vec<(i64
     let mut scratch = Vec::new();
     // The last batch may be incomplete.
     for batch in Batches::new(bytes).map_while(Result::ok) {
-        batch.verify_crc().map_err(|error| format!("invalid batch at offset {}: {error}", batch.header.base_offset))?;
-        for record in batch.records(&mut scratch, RECORD_BYTES_MAX).map_err(|error| error.to_string())? {
+        batch.verify_crc().map_err(|error| {
+            format!(
+                "invalid batch at offset {}: {error}",
+                batch.header.base_offset
+            )
+        })?;
+        for record in batch
+            .records(&mut scratch, RECORD_BYTES_MAX)
+            .map_err(|error| error.to_string())?
+        {
             let record = record.map_err(|error| error.to_string())?;
-            let value =
-                record.value.and_then(|value| value.first_chunk::<8>()).ok_or("a record is missing its value")?;
+            let value = record
+                .value
+                .and_then(|value| value.first_chunk::<8>())
+                .ok_or("a record is missing its value")?;
             if record.offset.0 >= position {
                 records.push((record.offset.0, u64::from_be_bytes(*value)));
             }
@@ -308,33 +388,55 @@ pub(crate) fn parse_records_from(bytes: &[u8], position: i64) -> Result<Vec<(i64
 impl Client for Consumer {
     fn maybe_send_requests(&mut self, cx: &mut SimClientContext<'_>) {
         self.in_flight.check_timeout(cx);
-        if cx.should_disconnect || cx.is_run_ending || self.in_flight.len() > 0 || cx.now < self.idle_until {
+        if cx.should_disconnect
+            || cx.is_run_ending
+            || self.in_flight.len() > 0
+            || cx.now < self.idle_until
+        {
             return;
         }
         self.idle_until = cx.now.plus_millis(self.rng.below(20) as i64);
-        if self.rng.below(5) == 0 { self.send_list_offsets(cx) } else { self.fetch(cx) }
+        if self.rng.below(5) == 0 {
+            self.send_list_offsets(cx)
+        } else {
+            self.fetch(cx)
+        }
     }
 
     fn on_response(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]) {
-        let Some((version, sent)) = self.in_flight.pop_oldest() else { return };
+        let Some((version, sent)) = self.in_flight.pop_oldest() else {
+            return;
+        };
         match sent {
-            SentRequest::Fetch(requested) => match decode_response::<FetchRequest<'_>>(frame, version) {
-                Ok(response) => self.on_fetch_response(cx, &requested, &response),
-                Err(reason) => cx.model.record_violation(reason),
-            },
-            SentRequest::Offsets { key, time, lower_bound } => {
-                match decode_response::<ListOffsetsRequest<'_>>(frame, version) {
-                    Ok(response) => match response.topics.first().and_then(|topic| topic.partitions.first()) {
-                        Some(listed) => {
-                            self.on_listed_offset(cx, key, time, lower_bound, (listed.error_code, listed.offset))
-                        }
-                        None => {
-                            cx.model.record_violation("the ListOffsets response is missing its partition".to_owned())
-                        }
-                    },
+            SentRequest::Fetch(requested) => {
+                match decode_response::<FetchRequest<'_>>(frame, version) {
+                    Ok(response) => self.on_fetch_response(cx, &requested, &response),
                     Err(reason) => cx.model.record_violation(reason),
                 }
             }
+            SentRequest::Offsets {
+                key,
+                time,
+                lower_bound,
+            } => match decode_response::<ListOffsetsRequest<'_>>(frame, version) {
+                Ok(response) => match response
+                    .topics
+                    .first()
+                    .and_then(|topic| topic.partitions.first())
+                {
+                    Some(listed) => self.on_listed_offset(
+                        cx,
+                        key,
+                        time,
+                        lower_bound,
+                        (listed.error_code, listed.offset),
+                    ),
+                    None => cx.model.record_violation(
+                        "the ListOffsets response is missing its partition".to_owned(),
+                    ),
+                },
+                Err(reason) => cx.model.record_violation(reason),
+            },
         }
     }
 
@@ -345,12 +447,17 @@ impl Client for Consumer {
     }
 
     fn pending_work(&self) -> Option<String> {
-        (self.in_flight.len() > 0).then(|| format!("{} is waiting for a response", self.in_flight.name))
+        (self.in_flight.len() > 0)
+            .then(|| format!("{} is waiting for a response", self.in_flight.name))
     }
 }
 
 /// Builds a sessionless Fetch request for one partition. An `epoch` of -1 matches any leader epoch.
-pub(crate) fn sessionless_fetch((topic_id, index): PartitionKey, epoch: i32, offset: i64) -> FetchRequest<'static> {
+pub(crate) fn sessionless_fetch(
+    (topic_id, index): PartitionKey,
+    epoch: i32,
+    offset: i64,
+) -> FetchRequest<'static> {
     FetchRequest {
         replica_id: -1,
         max_wait_ms: 0,

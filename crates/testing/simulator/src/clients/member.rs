@@ -10,7 +10,9 @@ use protocol::messages::leave_group_request::{LeaveGroupRequest, MemberIdentity}
 use protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use protocol::messages::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+use protocol::messages::offset_fetch_request::{
+    OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
+};
 use protocol::messages::sync_group_request::{SyncGroupRequest, SyncGroupRequestAssignment};
 use std::borrow::Cow;
 use types::{ErrorCode, MonotonicTime, SeededRng};
@@ -66,13 +68,20 @@ pub(crate) fn fetch_offsets(group: &str, partitions: i32) -> OffsetFetchRequest<
 }
 
 fn partition_count(cx: &SimClientContext<'_>) -> i32 {
-    cx.model.topics.get(TOPIC).map_or(0, |topic| topic.partitions)
+    cx.model
+        .topics
+        .get(TOPIC)
+        .map_or(0, |topic| topic.partitions)
 }
 
 /// Returns the highest end offset observed for a partition of [`TOPIC`].
 fn max_seen_end_offset(cx: &mut SimClientContext<'_>, partition: i32) -> Option<i64> {
     let id = cx.model.topics.get(TOPIC)?.id;
-    Some(cx.model.log_model_mut((id, partition)).max_seen_high_watermark())
+    Some(
+        cx.model
+            .log_model_mut((id, partition))
+            .max_seen_high_watermark(),
+    )
 }
 
 /// Returns whether a coordinator error is retriable.
@@ -103,7 +112,11 @@ fn apply_commit_response(
             return None;
         }
     };
-    let code = response.topics.first().and_then(|topic| topic.partitions.first()).map(|partition| partition.error_code);
+    let code = response
+        .topics
+        .first()
+        .and_then(|topic| topic.partitions.first())
+        .map(|partition| partition.error_code);
     let code = code.and_then(ErrorCode::from_code);
     match code {
         Some(ErrorCode::None) => {
@@ -116,8 +129,14 @@ fn apply_commit_response(
             | ErrorCode::RebalanceInProgress
             | ErrorCode::CoordinatorLoadInProgress,
         ) => cx.model.groups.on_commit_rejected(handle),
-        Some(ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable | ErrorCode::KafkaStorageError) => {}
-        other => cx.model.record_violation(format!("OffsetCommit failed with {other:?}")),
+        Some(
+            ErrorCode::NotCoordinator
+            | ErrorCode::CoordinatorNotAvailable
+            | ErrorCode::KafkaStorageError,
+        ) => {}
+        other => cx
+            .model
+            .record_violation(format!("OffsetCommit failed with {other:?}")),
     }
     code
 }
@@ -135,17 +154,29 @@ pub(crate) fn on_offset_fetch(
         Err(reason) => return cx.model.record_violation(reason),
     };
     let Some(found) = response.groups.first() else {
-        return cx.model.record_violation("the OffsetFetch response is missing its group".to_owned());
+        return cx
+            .model
+            .record_violation("the OffsetFetch response is missing its group".to_owned());
     };
     match ErrorCode::from_code(found.error_code) {
         Some(ErrorCode::None) => {}
         code if is_retriable(code) => return,
-        other => return cx.model.record_violation(format!("OffsetFetch failed with {other:?}")),
+        other => {
+            return cx
+                .model
+                .record_violation(format!("OffsetFetch failed with {other:?}"));
+        }
     }
     for partition in found.topics.iter().flat_map(|topic| &topic.partitions) {
         let tag = partition.metadata.as_deref().unwrap_or_default();
         let found = (partition.committed_offset, tag);
-        let result = cx.model.groups.check_fetched_offset(group, TOPIC, partition.partition_index, found, requested_at);
+        let result = cx.model.groups.check_fetched_offset(
+            group,
+            TOPIC,
+            partition.partition_index,
+            found,
+            requested_at,
+        );
         cx.model.record_if_violation(result);
     }
 }
@@ -208,12 +239,25 @@ impl Member {
         self.in_flight.send(cx, 7, &request, SentRequest::Join);
     }
 
-    fn send_sync_group(&mut self, cx: &mut SimClientContext<'_>, generation: i32, assignment: &[(String, Vec<i32>)]) {
-        let assignments = assignment.iter().map(|(member, partitions)| SyncGroupRequestAssignment {
-            member_id: Cow::Borrowed(member.as_str()),
-            assignment: Cow::Owned(partitions.iter().flat_map(|partition| partition.to_be_bytes()).collect()),
-            ..SyncGroupRequestAssignment::default()
-        });
+    fn send_sync_group(
+        &mut self,
+        cx: &mut SimClientContext<'_>,
+        generation: i32,
+        assignment: &[(String, Vec<i32>)],
+    ) {
+        let assignments =
+            assignment
+                .iter()
+                .map(|(member, partitions)| SyncGroupRequestAssignment {
+                    member_id: Cow::Borrowed(member.as_str()),
+                    assignment: Cow::Owned(
+                        partitions
+                            .iter()
+                            .flat_map(|partition| partition.to_be_bytes())
+                            .collect(),
+                    ),
+                    ..SyncGroupRequestAssignment::default()
+                });
         let request = SyncGroupRequest {
             group_id: Cow::Borrowed(GROUP),
             generation_id: generation,
@@ -224,10 +268,16 @@ impl Member {
             ..SyncGroupRequest::default()
         };
         self.state = State::Syncing;
-        self.in_flight.send(cx, 5, &request, SentRequest::Sync(generation));
+        self.in_flight
+            .send(cx, 5, &request, SentRequest::Sync(generation));
     }
 
-    fn send_requests_when_stable(&mut self, cx: &mut SimClientContext<'_>, generation: i32, owned: &[i32]) {
+    fn send_requests_when_stable(
+        &mut self,
+        cx: &mut SimClientContext<'_>,
+        generation: i32,
+        owned: &[i32],
+    ) {
         if cx.now >= self.next_heartbeat {
             self.next_heartbeat = cx.now.plus_millis(2_000);
             let request = HeartbeatRequest {
@@ -240,7 +290,10 @@ impl Member {
         }
         match self.rng.below(40) {
             0 if !cx.is_run_ending => {
-                let member = MemberIdentity { member_id: Cow::Owned(self.id.clone()), ..MemberIdentity::default() };
+                let member = MemberIdentity {
+                    member_id: Cow::Owned(self.id.clone()),
+                    ..MemberIdentity::default()
+                };
                 let request = LeaveGroupRequest {
                     group_id: Cow::Borrowed(GROUP),
                     members: vec![member],
@@ -250,25 +303,44 @@ impl Member {
             }
             1..=12 if !owned.is_empty() && !cx.is_run_ending => {
                 let partition = owned[self.rng.below(owned.len() as u64) as usize];
-                let Some(offset) = max_seen_end_offset(cx, partition) else { return };
-                let (handle, tag) = cx.model.groups.on_commit_sent(GROUP, TOPIC, partition, offset, cx.step);
-                let request = offset_commit_request(GROUP, (generation, &self.id), partition, offset, &tag);
-                self.in_flight.send(cx, COMMIT_VERSION, &request, SentRequest::Commit(handle));
+                let Some(offset) = max_seen_end_offset(cx, partition) else {
+                    return;
+                };
+                let (handle, tag) = cx
+                    .model
+                    .groups
+                    .on_commit_sent(GROUP, TOPIC, partition, offset, cx.step);
+                let request =
+                    offset_commit_request(GROUP, (generation, &self.id), partition, offset, &tag);
+                self.in_flight
+                    .send(cx, COMMIT_VERSION, &request, SentRequest::Commit(handle));
             }
             13..=16 if !cx.is_run_ending => {
                 let request = fetch_offsets(GROUP, partition_count(cx));
-                self.in_flight.send(cx, FETCH_VERSION, &request, SentRequest::OffsetFetch(cx.step));
+                self.in_flight.send(
+                    cx,
+                    FETCH_VERSION,
+                    &request,
+                    SentRequest::OffsetFetch(cx.step),
+                );
             }
             _ => self.idle_until = cx.now.plus_millis(self.rng.below(300) as i64),
         }
     }
 
-    fn on_join_response(&mut self, cx: &mut SimClientContext<'_>, response: &JoinGroupResponse<'_>) {
+    fn on_join_response(
+        &mut self,
+        cx: &mut SimClientContext<'_>,
+        response: &JoinGroupResponse<'_>,
+    ) {
         match ErrorCode::from_code(response.error_code) {
             Some(ErrorCode::None) => {
                 self.id = response.member_id.to_string();
-                let mut assignments: Vec<(String, Vec<i32>)> =
-                    response.members.iter().map(|member| (member.member_id.to_string(), Vec::new())).collect();
+                let mut assignments: Vec<(String, Vec<i32>)> = response
+                    .members
+                    .iter()
+                    .map(|member| (member.member_id.to_string(), Vec::new()))
+                    .collect();
                 if response.leader == response.member_id && !assignments.is_empty() {
                     for partition in 0..partition_count(cx) {
                         let to = partition as usize % assignments.len();
@@ -286,18 +358,30 @@ impl Member {
     }
 
     /// Handles an error that requires rejoining: the member was removed, or the group is rebalancing.
-    fn on_rejoin_error(&mut self, cx: &mut SimClientContext<'_>, code: Option<ErrorCode>, api: &str) {
+    fn on_rejoin_error(
+        &mut self,
+        cx: &mut SimClientContext<'_>,
+        code: Option<ErrorCode>,
+        api: &str,
+    ) {
         match code {
             Some(ErrorCode::UnknownMemberId) => self.id.clear(),
             Some(ErrorCode::IllegalGeneration | ErrorCode::KafkaStorageError) => {}
             code if is_retriable(code) => {}
-            other => cx.model.record_violation(format!("{api} failed with {other:?}")),
+            other => cx
+                .model
+                .record_violation(format!("{api} failed with {other:?}")),
         }
         self.state = State::Unjoined;
         self.idle_until = cx.now.plus_millis(self.rng.below(200) as i64);
     }
 
-    fn on_sync_response(&mut self, cx: &mut SimClientContext<'_>, generation: i32, assignment: &[u8]) {
+    fn on_sync_response(
+        &mut self,
+        cx: &mut SimClientContext<'_>,
+        generation: i32,
+        assignment: &[u8],
+    ) {
         let owned: Vec<i32> = assignment
             .chunks_exact(4)
             .filter_map(|four| four.first_chunk::<4>())
@@ -305,7 +389,10 @@ impl Member {
             .collect();
         cx.model.event_counts.assignments += 1;
         for partition in &owned {
-            let found = cx.model.groups.record_assignment(GROUP, generation, *partition, &self.id);
+            let found = cx
+                .model
+                .groups
+                .record_assignment(GROUP, generation, *partition, &self.id);
             cx.model.record_if_violation(found);
         }
         self.state = State::Stable(generation, owned);
@@ -315,12 +402,18 @@ impl Member {
 impl Client for Member {
     fn maybe_send_requests(&mut self, cx: &mut SimClientContext<'_>) {
         self.in_flight.check_timeout(cx);
-        if cx.should_disconnect || self.in_flight.len() > 0 || cx.now < self.idle_until || partition_count(cx) == 0 {
+        if cx.should_disconnect
+            || self.in_flight.len() > 0
+            || cx.now < self.idle_until
+            || partition_count(cx) == 0
+        {
             return;
         }
         match std::mem::replace(&mut self.state, State::Unjoined) {
             State::Unjoined | State::Joining | State::Syncing => self.send_join_group(cx),
-            State::Joined(generation, assignments) => self.send_sync_group(cx, generation, &assignments),
+            State::Joined(generation, assignments) => {
+                self.send_sync_group(cx, generation, &assignments)
+            }
             State::Stable(generation, owned) => {
                 self.send_requests_when_stable(cx, generation, &owned);
                 self.state = State::Stable(generation, owned);
@@ -329,20 +422,25 @@ impl Client for Member {
     }
 
     fn on_response(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]) {
-        let Some((version, sent)) = self.in_flight.pop_oldest() else { return };
+        let Some((version, sent)) = self.in_flight.pop_oldest() else {
+            return;
+        };
         let code = match sent {
             SentRequest::Join => match decode_response::<JoinGroupRequest<'_>>(frame, version) {
                 Ok(response) => return self.on_join_response(cx, &response),
                 Err(reason) => return cx.model.record_violation(reason),
             },
-            SentRequest::Sync(generation) => match decode_response::<SyncGroupRequest<'_>>(frame, version) {
-                Ok(response) if response.error_code == 0 => {
-                    return self.on_sync_response(cx, generation, &response.assignment);
+            SentRequest::Sync(generation) => {
+                match decode_response::<SyncGroupRequest<'_>>(frame, version) {
+                    Ok(response) if response.error_code == 0 => {
+                        return self.on_sync_response(cx, generation, &response.assignment);
+                    }
+                    Ok(response) => ErrorCode::from_code(response.error_code),
+                    Err(reason) => return cx.model.record_violation(reason),
                 }
-                Ok(response) => ErrorCode::from_code(response.error_code),
-                Err(reason) => return cx.model.record_violation(reason),
-            },
-            SentRequest::Heartbeat => match decode_response::<HeartbeatRequest<'_>>(frame, version) {
+            }
+            SentRequest::Heartbeat => match decode_response::<HeartbeatRequest<'_>>(frame, version)
+            {
                 Ok(response) => ErrorCode::from_code(response.error_code),
                 Err(reason) => return cx.model.record_violation(reason),
             },
@@ -352,7 +450,9 @@ impl Client for Member {
                 return;
             }
             SentRequest::Commit(handle) => apply_commit_response(cx, frame, version, &handle),
-            SentRequest::OffsetFetch(requested_at) => return on_offset_fetch(cx, frame, version, GROUP, requested_at),
+            SentRequest::OffsetFetch(requested_at) => {
+                return on_offset_fetch(cx, frame, version, GROUP, requested_at);
+            }
         };
         if code != Some(ErrorCode::None) {
             self.on_rejoin_error(cx, code, "a member's request");
@@ -407,11 +507,21 @@ impl Client for SimOffsetCommitter {
         self.idle_until = cx.now.plus_millis(self.rng.below(100) as i64);
         if self.rng.below(3) == 0 {
             let request = fetch_offsets(&self.group, count);
-            return self.in_flight.send(cx, FETCH_VERSION, &request, SentRequest::OffsetFetch(cx.step));
+            return self.in_flight.send(
+                cx,
+                FETCH_VERSION,
+                &request,
+                SentRequest::OffsetFetch(cx.step),
+            );
         }
         let partition = self.rng.below(u64::from(count.unsigned_abs())) as i32;
-        let Some(offset) = max_seen_end_offset(cx, partition) else { return };
-        let (handle, tag) = cx.model.groups.on_commit_sent(&self.group, TOPIC, partition, offset, cx.step);
+        let Some(offset) = max_seen_end_offset(cx, partition) else {
+            return;
+        };
+        let (handle, tag) =
+            cx.model
+                .groups
+                .on_commit_sent(&self.group, TOPIC, partition, offset, cx.step);
         self.in_flight.send(
             cx,
             COMMIT_VERSION,
@@ -422,7 +532,9 @@ impl Client for SimOffsetCommitter {
 
     fn on_response(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]) {
         match self.in_flight.pop_oldest() {
-            Some((version, SentRequest::Commit(handle))) => drop(apply_commit_response(cx, frame, version, &handle)),
+            Some((version, SentRequest::Commit(handle))) => {
+                drop(apply_commit_response(cx, frame, version, &handle))
+            }
             Some((version, SentRequest::OffsetFetch(requested_at))) => {
                 on_offset_fetch(cx, frame, version, &self.group, requested_at)
             }
@@ -436,6 +548,7 @@ impl Client for SimOffsetCommitter {
     }
 
     fn pending_work(&self) -> Option<String> {
-        (self.in_flight.len() > 0).then(|| format!("{} is waiting for a response", self.in_flight.name))
+        (self.in_flight.len() > 0)
+            .then(|| format!("{} is waiting for a response", self.in_flight.name))
     }
 }

@@ -1,7 +1,9 @@
 //! A producer. With idempotence, it keeps up to five batches in flight and, like Kafka's clients, retries them in order
 //! with the same sequence numbers until they are acknowledged. Without idempotence, it sends each batch once.
 
-use super::{Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode_response, pick_random};
+use super::{
+    Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode_response, pick_random,
+};
 use crate::model::PartitionKey;
 use crate::negative_controls::InjectedBug;
 use crate::options::Options;
@@ -100,19 +102,31 @@ impl Producer {
 
     fn new_batch(&mut self, cx: &mut SimClientContext<'_>) -> Option<Batch> {
         let by_id = self.version >= 13;
-        let topics = cx.model.topics.iter().filter(|(name, _)| by_id || STATIC_TOPICS.contains(name));
+        let topics = cx
+            .model
+            .topics
+            .iter()
+            .filter(|(name, _)| by_id || STATIC_TOPICS.contains(name));
         let all: Vec<(String, PartitionKey)> = topics
-            .flat_map(|(name, topic)| (0..topic.partitions).map(move |index| (name.to_owned(), (topic.id, index))))
+            .flat_map(|(name, topic)| {
+                (0..topic.partitions).map(move |index| (name.to_owned(), (topic.id, index)))
+            })
             .collect();
         let (topic, key) = pick_random(&mut self.rng, &all)?.clone();
         let count = 1 + self.rng.below(4) as usize;
         let values: Vec<u64> = (0..count).map(|_| cx.model.next_value()).collect();
-        let named = self.id.filter(|_| cx.control != Some(InjectedBug::NotDeduplicated));
+        let named = self
+            .id
+            .filter(|_| cx.control != Some(InjectedBug::NotDeduplicated));
         let (id, epoch) = named.unwrap_or((-1, -1));
         let sequence = self.sequences.entry(key).or_insert(0);
         let base_sequence = if named.is_some() { *sequence } else { -1 };
         *sequence += i32::try_from(count).unwrap_or(1);
-        let codec = if self.rng.below(4) == 0 { Codec::Lz4 } else { Codec::None };
+        let codec = if self.rng.below(4) == 0 {
+            Codec::Lz4
+        } else {
+            Codec::None
+        };
         let mut builder = BatchBuilder::new(BatchOptions {
             producer_id: ProducerId(id),
             producer_epoch: ProducerEpoch(epoch),
@@ -122,7 +136,11 @@ impl Producer {
         });
         // Occasionally make the record too large to be copied into a Fetch response buffer, so that the broker sends it
         // directly from the segment file.
-        let padding = if self.rng.below(6) == 0 { 4_000 } else { self.rng.below(300) as usize };
+        let padding = if self.rng.below(6) == 0 {
+            4_000
+        } else {
+            self.rng.below(300) as usize
+        };
         for value in &values {
             self.record_counter += 1;
             cx.model.log_model_mut(key).on_record_sent(
@@ -133,7 +151,11 @@ impl Producer {
             );
             let mut bytes = value.to_be_bytes().to_vec();
             bytes.resize(8 + padding, b'.');
-            builder.append(&NewRecord { timestamp: cx.wall_time, value: Some(&bytes), ..NewRecord::default() });
+            builder.append(&NewRecord {
+                timestamp: cx.wall_time,
+                value: Some(&bytes),
+                ..NewRecord::default()
+            });
         }
         Some(Batch {
             key,
@@ -150,19 +172,34 @@ impl Producer {
 
     fn send_batch(&mut self, cx: &mut SimClientContext<'_>, mut batch: Batch) {
         if cx.control == Some(InjectedBug::RetrySendsWrongBatch) {
-            batch.bytes = self.retry_queue.back().map_or(batch.bytes, |newest| newest.bytes.clone());
+            batch.bytes = self
+                .retry_queue
+                .back()
+                .map_or(batch.bytes, |newest| newest.bytes.clone());
         }
         if batch.is_retry {
             cx.model.event_counts.retried_batches += 1;
         }
-        let acks = if cx.control == Some(InjectedBug::AckBeforeCommit) && batch.acks == -1 { 1 } else { batch.acks };
+        let acks = if cx.control == Some(InjectedBug::AckBeforeCommit) && batch.acks == -1 {
+            1
+        } else {
+            batch.acks
+        };
         let request = ProduceRequest {
             transactional_id: None,
             acks,
             timeout_ms: 500 + self.rng.below(20_000) as i32,
             topic_data: vec![TopicProduceData {
-                name: if self.version >= 13 { Cow::Borrowed("") } else { Cow::Borrowed(&batch.topic) },
-                topic_id: if self.version >= 13 { batch.key.0 } else { types::Uuid::ZERO },
+                name: if self.version >= 13 {
+                    Cow::Borrowed("")
+                } else {
+                    Cow::Borrowed(&batch.topic)
+                },
+                topic_id: if self.version >= 13 {
+                    batch.key.0
+                } else {
+                    types::Uuid::ZERO
+                },
                 partition_data: vec![PartitionProduceData {
                     index: batch.key.1,
                     records: Records::Bytes(Cow::Borrowed(&batch.bytes)),
@@ -173,9 +210,15 @@ impl Producer {
             ..ProduceRequest::default()
         };
         if batch.acks == 0 {
-            self.in_flight.send_without_response(cx, self.version, &request);
+            self.in_flight
+                .send_without_response(cx, self.version, &request);
         } else {
-            self.in_flight.send(cx, self.version, &request, SentRequest::Batch(batch.clone()));
+            self.in_flight.send(
+                cx,
+                self.version,
+                &request,
+                SentRequest::Batch(batch.clone()),
+            );
         }
     }
 
@@ -201,9 +244,15 @@ impl Producer {
                 | ErrorCode::NotEnoughReplicasAfterAppend,
             ) => {
                 let is_deleted = cx.model.log_model_mut(batch.key).is_being_deleted;
-                let is_unknown = matches!(code, Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId));
+                let is_unknown = matches!(
+                    code,
+                    Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId)
+                );
                 if is_unknown && !is_deleted && !cx.is_cluster {
-                    cx.model.record_violation(format!("{code:?} for a partition of {}, which exists", batch.topic));
+                    cx.model.record_violation(format!(
+                        "{code:?} for a partition of {}, which exists",
+                        batch.topic
+                    ));
                 }
                 if self.idempotent && !is_deleted {
                     // Resend all in-flight batches in order on a new connection.
@@ -211,9 +260,14 @@ impl Producer {
                     cx.should_disconnect = true;
                 }
             }
-            Some(ErrorCode::OutOfOrderSequenceNumber) if self.idempotent => self.on_out_of_order(cx, batch, response),
+            Some(ErrorCode::OutOfOrderSequenceNumber) if self.idempotent => {
+                self.on_out_of_order(cx, batch, response)
+            }
             other => {
-                let reason = format!("Produce to {:?} failed with {other:?}: {:?}", batch.key, response.error_message);
+                let reason = format!(
+                    "Produce to {:?} failed with {other:?}: {:?}",
+                    batch.key, response.error_message
+                );
                 cx.model.record_violation(reason);
             }
         }
@@ -233,7 +287,9 @@ impl Producer {
         if batch.acks == -1 {
             cx.model.event_counts.acked_batches += 1;
         }
-        cx.model.check_log(found.map_err(|reason| format!("{} {:?}: {reason}", self.in_flight.name, batch.key)));
+        cx.model.check_log(
+            found.map_err(|reason| format!("{} {:?}: {reason}", self.in_flight.name, batch.key)),
+        );
     }
 
     /// Handles `OUT_OF_ORDER_SEQUENCE_NUMBER`. The error is expected only in these cases:
@@ -250,21 +306,33 @@ impl Producer {
         batch: Batch,
         response: &PartitionProduceResponse<'_>,
     ) {
-        let earlier =
-            self.retry_queue.iter().any(|before| before.key == batch.key && before.values[0] < batch.values[0]);
+        let earlier = self
+            .retry_queue
+            .iter()
+            .any(|before| before.key == batch.key && before.values[0] < batch.values[0]);
         // Batches for a topic that is being deleted are abandoned.
         let is_doomed = cx.model.log_model_mut(batch.key).is_being_deleted;
-        let was_rejected = batch.is_retry && cx.model.low_disk_periods.occurred_since(batch.low_disk_marker);
-        let is_forgotten = batch.is_retry && cx.model.event_counts.process_exits() > batch.node_exits_at_creation;
+        let was_rejected = batch.is_retry
+            && cx
+                .model
+                .low_disk_periods
+                .occurred_since(batch.low_disk_marker);
+        let is_forgotten =
+            batch.is_retry && cx.model.event_counts.process_exits() > batch.node_exits_at_creation;
         let is_tiered_first_retry = cx.is_tiered && batch.is_retry && batch.is_first_in_partition;
         let is_excused = is_doomed || was_rejected || is_tiered_first_retry;
         if !earlier && batch.acks == -1 && !is_excused && !cx.model.is_corrupt && !cx.is_cluster {
             if is_forgotten {
-                cx.model.log_model_mut(batch.key).assume_written(&batch.values);
+                cx.model
+                    .log_model_mut(batch.key)
+                    .assume_written(&batch.values);
             } else {
-                let reason =
-                    format!("{:?}: a batch with the correct next sequence was rejected as out of order", batch.key);
-                cx.model.record_violation(format!("{reason}: {:?}", response.error_message));
+                let reason = format!(
+                    "{:?}: a batch with the correct next sequence was rejected as out of order",
+                    batch.key
+                );
+                cx.model
+                    .record_violation(format!("{reason}: {:?}", response.error_message));
             }
         }
         if earlier {
@@ -316,7 +384,9 @@ impl Client for Producer {
     }
 
     fn on_response(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]) {
-        let Some((version, sent)) = self.in_flight.pop_oldest() else { return };
+        let Some((version, sent)) = self.in_flight.pop_oldest() else {
+            return;
+        };
         match sent {
             SentRequest::Init => match decode_response::<InitProducerIdRequest>(frame, version) {
                 Ok(response) if response.error_code == 0 => {
@@ -324,28 +394,48 @@ impl Client for Producer {
                 }
                 Ok(response) => match ErrorCode::from_code(response.error_code) {
                     Some(ErrorCode::CoordinatorLoadInProgress) => self.back_off(cx),
-                    other => cx.model.record_violation(format!("InitProducerId failed with {other:?}")),
+                    other => cx
+                        .model
+                        .record_violation(format!("InitProducerId failed with {other:?}")),
                 },
                 Err(reason) => cx.model.record_violation(reason),
             },
-            SentRequest::Batch(batch) => match decode_response::<ProduceRequest<'_>>(frame, version) {
-                Ok(response) => match response.responses.first().and_then(|topic| topic.partition_responses.first()) {
-                    Some(partition) => self.on_produce_response(cx, batch, partition),
-                    None => cx.model.record_violation("the Produce response is missing its partition".to_owned()),
-                },
-                Err(reason) => cx.model.record_violation(reason),
-            },
+            SentRequest::Batch(batch) => {
+                match decode_response::<ProduceRequest<'_>>(frame, version) {
+                    Ok(response) => match response
+                        .responses
+                        .first()
+                        .and_then(|topic| topic.partition_responses.first())
+                    {
+                        Some(partition) => self.on_produce_response(cx, batch, partition),
+                        None => cx.model.record_violation(
+                            "the Produce response is missing its partition".to_owned(),
+                        ),
+                    },
+                    Err(reason) => cx.model.record_violation(reason),
+                }
+            }
         }
     }
 
     fn on_disconnect(&mut self, cx: &mut SimClientContext<'_>) {
         let mut lost: Vec<Batch> = self.retry_queue.drain(..).collect();
-        lost.extend(self.in_flight.drain().into_iter().filter_map(|sent| match sent {
-            SentRequest::Batch(batch) => Some(batch),
-            SentRequest::Init => None,
-        }));
+        lost.extend(
+            self.in_flight
+                .drain()
+                .into_iter()
+                .filter_map(|sent| match sent {
+                    SentRequest::Batch(batch) => Some(batch),
+                    SentRequest::Init => None,
+                }),
+        );
         if self.idempotent && self.id.is_some() {
-            lost.retain(|batch| !cx.model.logs.get(&batch.key).is_some_and(|log| log.is_being_deleted));
+            lost.retain(|batch| {
+                !cx.model
+                    .logs
+                    .get(&batch.key)
+                    .is_some_and(|log| log.is_being_deleted)
+            });
             lost.sort_by_key(|batch| batch.values[0]);
             self.retry_queue = lost.into();
         }
@@ -354,6 +444,11 @@ impl Client for Producer {
 
     fn pending_work(&self) -> Option<String> {
         let count = self.in_flight.len() + self.retry_queue.len();
-        (count > 0).then(|| format!("{} is waiting for {count} batches to be acknowledged", self.in_flight.name))
+        (count > 0).then(|| {
+            format!(
+                "{} is waiting for {count} batches to be acknowledged",
+                self.in_flight.name
+            )
+        })
     }
 }

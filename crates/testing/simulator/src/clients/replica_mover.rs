@@ -24,7 +24,10 @@ const LOG_DIRS: [&str; 2] = ["/d1", "/d2"];
 
 enum SentRequest {
     /// A partition reassignment. `None` cancels the reassignment in progress.
-    Nodes { key: PartitionKey, replicas: Option<Vec<i32>> },
+    Nodes {
+        key: PartitionKey,
+        replicas: Option<Vec<i32>>,
+    },
     /// A move of a replica to another log directory.
     Dir,
 }
@@ -40,7 +43,8 @@ pub(crate) struct SimReplicaMover {
 
 impl SimReplicaMover {
     pub(crate) fn new(options: &Options, rng: SeededRng) -> SimReplicaMover {
-        let nodes = i32::try_from(options.broker_indexes().len()).expect("the node count should fit in an i32");
+        let nodes = i32::try_from(options.broker_indexes().len())
+            .expect("the node count should fit in an i32");
         SimReplicaMover {
             rng,
             in_flight: InFlightRequests::new("mover".to_owned()),
@@ -57,8 +61,15 @@ impl SimReplicaMover {
             ..AlterReplicaLogDirTopic::default()
         };
         let path = Cow::Borrowed(LOG_DIRS[self.rng.below(2) as usize]);
-        let dir = AlterReplicaLogDir { path, topics: vec![topic], ..AlterReplicaLogDir::default() };
-        let request = AlterReplicaLogDirsRequest { dirs: vec![dir], ..AlterReplicaLogDirsRequest::default() };
+        let dir = AlterReplicaLogDir {
+            path,
+            topics: vec![topic],
+            ..AlterReplicaLogDir::default()
+        };
+        let request = AlterReplicaLogDirsRequest {
+            dirs: vec![dir],
+            ..AlterReplicaLogDirsRequest::default()
+        };
         self.in_flight.send(cx, 2, &request, SentRequest::Dir);
     }
 
@@ -67,7 +78,11 @@ impl SimReplicaMover {
             Ok(response) => response,
             Err(reason) => return cx.model.record_violation(reason),
         };
-        let code = response.results.first().and_then(|topic| topic.partitions.first()).map(|one| one.error_code);
+        let code = response
+            .results
+            .first()
+            .and_then(|topic| topic.partitions.first())
+            .map(|one| one.error_code);
         match code.and_then(ErrorCode::from_code) {
             Some(ErrorCode::None) => cx.model.event_counts.dir_moves += 1,
             // These errors are expected if the broker has only one log directory, a directory has failed, or the broker
@@ -78,7 +93,9 @@ impl SimReplicaMover {
                 | ErrorCode::NotLeaderOrFollower
                 | ErrorCode::UnknownTopicOrPartition,
             ) => {}
-            other => cx.model.record_violation(format!("a move to another log dir failed with {other:?}")),
+            other => cx
+                .model
+                .record_violation(format!("a move to another log dir failed with {other:?}")),
         }
     }
 
@@ -99,44 +116,65 @@ impl SimReplicaMover {
 impl Client for SimReplicaMover {
     fn maybe_send_requests(&mut self, cx: &mut SimClientContext<'_>) {
         self.in_flight.check_timeout(cx);
-        if cx.is_run_ending || cx.should_disconnect || self.in_flight.len() > 0 || cx.now < self.idle_until {
+        if cx.is_run_ending
+            || cx.should_disconnect
+            || self.in_flight.len() > 0
+            || cx.now < self.idle_until
+        {
             return;
         }
         if cx.model.pauses_replica_moves {
             return;
         }
         self.idle_until = cx.now.plus_millis(self.rng.below(MAX_PAUSE_MS) as i64);
-        let partitions = cx
-            .model
-            .topics
-            .iter()
-            .flat_map(|(name, topic)| (0..topic.partitions).map(move |index| (name.to_owned(), (topic.id, index))));
+        let partitions = cx.model.topics.iter().flat_map(|(name, topic)| {
+            (0..topic.partitions).map(move |index| (name.to_owned(), (topic.id, index)))
+        });
         let all: Vec<(String, PartitionKey)> = partitions.collect();
-        let Some((name, key)) = pick_random(&mut self.rng, &all).cloned() else { return };
+        let Some((name, key)) = pick_random(&mut self.rng, &all).cloned() else {
+            return;
+        };
         if !cx.is_cluster || self.rng.below(3) == 0 {
             return self.move_to_dir(cx, name, key.1);
         }
-        let replicas = (self.rng.below(REQUESTS_PER_CANCELLATION) != 0).then(|| self.random_replicas());
-        let partition =
-            ReassignablePartition { partition_index: key.1, replicas: replicas.clone(), ..Default::default() };
-        let topic = ReassignableTopic { name: Cow::Owned(name), partitions: vec![partition], ..Default::default() };
+        let replicas =
+            (self.rng.below(REQUESTS_PER_CANCELLATION) != 0).then(|| self.random_replicas());
+        let partition = ReassignablePartition {
+            partition_index: key.1,
+            replicas: replicas.clone(),
+            ..Default::default()
+        };
+        let topic = ReassignableTopic {
+            name: Cow::Owned(name),
+            partitions: vec![partition],
+            ..Default::default()
+        };
         let request = AlterPartitionReassignmentsRequest {
             timeout_ms: TIMEOUT_MS,
             topics: vec![topic],
             ..AlterPartitionReassignmentsRequest::default()
         };
         cx.model.replicas.reassignments.remove(&key);
-        self.in_flight.send(cx, 1, &request, SentRequest::Nodes { key, replicas });
+        self.in_flight
+            .send(cx, 1, &request, SentRequest::Nodes { key, replicas });
     }
 
     fn on_response(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]) {
-        let Some((version, sent)) = self.in_flight.pop_oldest() else { return };
-        let SentRequest::Nodes { key, replicas } = sent else { return Self::on_log_dir_response(cx, frame, version) };
-        let response = match decode_response::<AlterPartitionReassignmentsRequest<'_>>(frame, version) {
-            Ok(response) => response,
-            Err(reason) => return cx.model.record_violation(reason),
+        let Some((version, sent)) = self.in_flight.pop_oldest() else {
+            return;
         };
-        let partition = response.responses.first().and_then(|topic| topic.partitions.first());
+        let SentRequest::Nodes { key, replicas } = sent else {
+            return Self::on_log_dir_response(cx, frame, version);
+        };
+        let response =
+            match decode_response::<AlterPartitionReassignmentsRequest<'_>>(frame, version) {
+                Ok(response) => response,
+                Err(reason) => return cx.model.record_violation(reason),
+            };
+        let partition = response
+            .responses
+            .first()
+            .and_then(|topic| topic.partitions.first());
         let code = partition.map_or(response.error_code, |partition| partition.error_code);
         match (ErrorCode::from_code(code), replicas) {
             (Some(ErrorCode::None), Some(replicas)) => {
@@ -156,10 +194,13 @@ impl Client for SimReplicaMover {
                 _,
             ) => {}
             // The admin client has deleted the topic in the meantime.
-            (Some(ErrorCode::UnknownTopicOrPartition), _) if cx.model.log_model_mut(key).is_being_deleted => {}
+            (Some(ErrorCode::UnknownTopicOrPartition), _)
+                if cx.model.log_model_mut(key).is_being_deleted => {}
             (other, replicas) => {
                 let message = partition.and_then(|partition| partition.error_message.as_deref());
-                let reason = format!("reassignment of {key:?} to {replicas:?} failed with {other:?}: {message:?}");
+                let reason = format!(
+                    "reassignment of {key:?} to {replicas:?} failed with {other:?}: {message:?}"
+                );
                 cx.model.record_violation(reason);
             }
         }

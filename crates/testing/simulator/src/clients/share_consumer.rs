@@ -1,8 +1,8 @@
 //! A share group member that acquires records and accepts, releases or rejects them.
 
 use super::{
-    Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode_response, is_stale_metadata_error,
-    parse_records_from, pick_random,
+    Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode_response,
+    is_stale_metadata_error, parse_records_from, pick_random,
 };
 use crate::model::{PartitionKey, ShareFetchContext};
 use crate::negative_controls::InjectedBug;
@@ -77,12 +77,18 @@ impl SimShareConsumer {
     }
 
     fn send_heartbeat(&mut self, cx: &mut SimClientContext<'_>) {
-        self.next_heartbeat = cx.now.plus_millis(if self.assigned.is_empty() { 100 } else { HEARTBEAT_MS });
+        self.next_heartbeat = cx.now.plus_millis(if self.assigned.is_empty() {
+            100
+        } else {
+            HEARTBEAT_MS
+        });
         let request = ShareGroupHeartbeatRequest {
             group_id: Cow::Borrowed(SHARE_GROUP),
             member_id: Cow::Owned(self.id.clone()),
             member_epoch: self.epoch,
-            subscribed_topic_names: self.needs_full_heartbeat.then(|| vec![Cow::Borrowed(SHARE_TOPIC)]),
+            subscribed_topic_names: self
+                .needs_full_heartbeat
+                .then(|| vec![Cow::Borrowed(SHARE_TOPIC)]),
             ..ShareGroupHeartbeatRequest::default()
         };
         self.in_flight.send(cx, 1, &request, SentRequest::Heartbeat);
@@ -100,19 +106,30 @@ impl SimShareConsumer {
                 return;
             }
             Some(
-                ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable | ErrorCode::CoordinatorLoadInProgress,
+                ErrorCode::NotCoordinator
+                | ErrorCode::CoordinatorNotAvailable
+                | ErrorCode::CoordinatorLoadInProgress,
             ) => {
                 // The coordinator may have applied the heartbeat despite the error.
                 (self.next_heartbeat, self.needs_full_heartbeat) = (cx.now.plus_millis(20), true);
                 return;
             }
-            other => return cx.model.record_violation(format!("ShareGroupHeartbeat failed with {other:?}")),
+            other => {
+                return cx
+                    .model
+                    .record_violation(format!("ShareGroupHeartbeat failed with {other:?}"));
+            }
         }
         self.needs_full_heartbeat = false;
         self.epoch = response.member_epoch;
         if let Some(assignment) = response.assignment {
             let topics = assignment.topic_partitions.iter();
-            let keys = topics.flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic_id, *index)));
+            let keys = topics.flat_map(|topic| {
+                topic
+                    .partitions
+                    .iter()
+                    .map(|index| (topic.topic_id, *index))
+            });
             self.assigned = keys.collect();
         }
     }
@@ -120,32 +137,60 @@ impl SimShareConsumer {
     /// Sends a ShareFetch for the current partition, or starts a session for another one.
     fn fetch(&mut self, cx: &mut SimClientContext<'_>) {
         if self.session.is_none() || self.rng.below(10) == 0 {
-            let open = self.assigned.iter().filter(|key| !self.empty.contains(key)).copied().collect::<Vec<_>>();
-            let Some(key) = pick_random(&mut self.rng, &open) else { return };
+            let open = self
+                .assigned
+                .iter()
+                .filter(|key| !self.empty.contains(key))
+                .copied()
+                .collect::<Vec<_>>();
+            let Some(key) = pick_random(&mut self.rng, &open) else {
+                return;
+            };
             self.session = Some((*key, 0));
-            cx.model.share_group.release_member_records(self.client_index, false);
+            cx.model
+                .share_group
+                .release_member_records(self.client_index, false);
         }
-        let Some((key, epoch)) = &mut self.session else { return };
-        let partition = FetchPartition { partition_index: key.1, ..FetchPartition::default() };
+        let Some((key, epoch)) = &mut self.session else {
+            return;
+        };
+        let partition = FetchPartition {
+            partition_index: key.1,
+            ..FetchPartition::default()
+        };
         let max_records = 1 + self.rng.below(20) as i32;
         let request = ShareFetchRequest {
             group_id: Some(Cow::Borrowed(SHARE_GROUP)),
             member_id: Some(Cow::Owned(self.id.clone())),
             share_session_epoch: *epoch,
             // At the end of the run, wait long enough for the leader to load the share-partition state.
-            max_wait_ms: if cx.is_run_ending { 500 } else { self.rng.below(300) as i32 },
+            max_wait_ms: if cx.is_run_ending {
+                500
+            } else {
+                self.rng.below(300) as i32
+            },
             min_bytes: 1,
             max_bytes: 60_000,
             max_records,
             batch_size: max_records,
             share_acquire_mode: self.rng.below(2) as i8,
-            topics: vec![FetchTopic { topic_id: key.0, partitions: vec![partition], ..FetchTopic::default() }],
+            topics: vec![FetchTopic {
+                topic_id: key.0,
+                partitions: vec![partition],
+                ..FetchTopic::default()
+            }],
             ..ShareFetchRequest::default()
         };
         *epoch += 1;
         let end = cx.model.log_model_mut(*key).max_seen_high_watermark();
-        let context = ShareFetchContext { step: cx.step, sent_at: cx.now, epoch: cx.model.leader_epoch(*key), end };
-        self.in_flight.send(cx, 2, &request, SentRequest::Fetch(*key, context));
+        let context = ShareFetchContext {
+            step: cx.step,
+            sent_at: cx.now,
+            epoch: cx.model.leader_epoch(*key),
+            end,
+        };
+        self.in_flight
+            .send(cx, 2, &request, SentRequest::Fetch(*key, context));
     }
 
     fn on_share_fetch_response(
@@ -165,17 +210,29 @@ impl SimShareConsumer {
             Some(ErrorCode::ShareSessionNotFound | ErrorCode::InvalidShareSessionEpoch) => {
                 return self.reset_session(cx);
             }
-            other => return cx.model.record_violation(format!("ShareFetch failed with {other:?}")),
+            other => {
+                return cx
+                    .model
+                    .record_violation(format!("ShareFetch failed with {other:?}"));
+            }
         }
-        let data = response.responses.first().and_then(|topic| topic.partitions.first());
+        let data = response
+            .responses
+            .first()
+            .and_then(|topic| topic.partitions.first());
         // The response omits unchanged partitions.
         let data = data.cloned().unwrap_or_default();
         if is_retriable(cx, ErrorCode::from_code(data.error_code)) {
             return self.reset_session(cx);
         }
         if data.error_code != 0 {
-            let (code, message) = (ErrorCode::from_code(data.error_code), data.error_message.as_deref());
-            return cx.model.record_violation(format!("ShareFetch of {key:?} failed with {code:?}: {message:?}"));
+            let (code, message) = (
+                ErrorCode::from_code(data.error_code),
+                data.error_message.as_deref(),
+            );
+            return cx.model.record_violation(format!(
+                "ShareFetch of {key:?} failed with {code:?}: {message:?}"
+            ));
         }
         self.on_partition_data(cx, key, context, &data);
     }
@@ -187,18 +244,27 @@ impl SimShareConsumer {
         context: ShareFetchContext,
         data: &PartitionData<'_>,
     ) {
-        let first = data.acquired_records.first().map_or(0, |acquired| acquired.first_offset);
+        let first = data
+            .acquired_records
+            .first()
+            .map_or(0, |acquired| acquired.first_offset);
         let records = match &data.records {
             Records::Bytes(bytes) => parse_records_from(bytes, first),
             Records::Null | Records::FileRegionLen(_) => Ok(Vec::new()),
         };
         let offsets: Vec<i64> = match records {
             Ok(records) => records.into_iter().map(|(offset, _)| offset).collect(),
-            Err(reason) => return cx.model.record_violation(format!("{} {key:?}: {reason}", self.in_flight.name)),
+            Err(reason) => {
+                return cx
+                    .model
+                    .record_violation(format!("{} {key:?}: {reason}", self.in_flight.name));
+            }
         };
         for acquired in &data.acquired_records {
             let (first, last) = (acquired.first_offset, acquired.last_offset);
-            if let Some(missing) = (first..=last).find(|offset| offsets.binary_search(offset).is_err()) {
+            if let Some(missing) =
+                (first..=last).find(|offset| offsets.binary_search(offset).is_err())
+            {
                 return cx.model.record_violation(format!(
                     "{key:?}: offset {missing} was acquired, but its record is not in the response"
                 ));
@@ -211,7 +277,9 @@ impl SimShareConsumer {
                 context,
                 moment,
             );
-            cx.model.record_if_violation(result.map_err(|reason| format!("share group, {key:?}: {reason}")));
+            cx.model.record_if_violation(
+                result.map_err(|reason| format!("share group, {key:?}: {reason}")),
+            );
             cx.model.event_counts.share_acquired += (last - first + 1).unsigned_abs();
             self.acquired.push((first, last));
             self.acquired_epoch = context.epoch;
@@ -223,7 +291,8 @@ impl SimShareConsumer {
         if cx.is_run_ending && data.acquired_records.is_empty() && is_sure {
             // Keep fetching if a record is still undelivered, because the response may be empty only because the share
             // coordinator is slow. If the record is never delivered, the run fails.
-            self.undelivered_record_description = cx.model.check_share_progress(key, context.end).err();
+            self.undelivered_record_description =
+                cx.model.check_share_progress(key, context.end).err();
             if self.undelivered_record_description.is_none() {
                 self.empty.push(key);
                 self.session = None;
@@ -233,10 +302,18 @@ impl SimShareConsumer {
 
     /// Acknowledges one range of acquired records.
     fn acknowledge(&mut self, cx: &mut SimClientContext<'_>) {
-        let Some((key, epoch)) = &mut self.session else { return self.acquired.clear() };
-        let Some((first, last)) = self.acquired.pop() else { return };
+        let Some((key, epoch)) = &mut self.session else {
+            return self.acquired.clear();
+        };
+        let Some((first, last)) = self.acquired.pop() else {
+            return;
+        };
         // Sometimes acknowledge only part of the acquired range.
-        let middle = first + self.rng.below((last - first + 1).unsigned_abs()).cast_signed();
+        let middle = first
+            + self
+                .rng
+                .below((last - first + 1).unsigned_abs())
+                .cast_signed();
         if middle < last {
             self.acquired.push((middle + 1, last));
         }
@@ -248,11 +325,13 @@ impl SimShareConsumer {
         let batch = acknowledge::AcknowledgementBatch {
             first_offset: first,
             last_offset: middle,
-            acknowledge_types: vec![if cx.control == Some(InjectedBug::AcceptedRecordsRedelivered) {
-                ACK_TYPE_RELEASE
-            } else {
-                ack_type
-            }],
+            acknowledge_types: vec![
+                if cx.control == Some(InjectedBug::AcceptedRecordsRedelivered) {
+                    ACK_TYPE_RELEASE
+                } else {
+                    ack_type
+                },
+            ],
             ..Default::default()
         };
         let partition = acknowledge::AcknowledgePartition {
@@ -260,8 +339,11 @@ impl SimShareConsumer {
             acknowledgement_batches: vec![batch],
             ..Default::default()
         };
-        let topic =
-            acknowledge::AcknowledgeTopic { topic_id: key.0, partitions: vec![partition], ..Default::default() };
+        let topic = acknowledge::AcknowledgeTopic {
+            topic_id: key.0,
+            partitions: vec![partition],
+            ..Default::default()
+        };
         let request = ShareAcknowledgeRequest {
             group_id: Some(Cow::Borrowed(SHARE_GROUP)),
             member_id: Some(Cow::Owned(self.id.clone())),
@@ -270,8 +352,15 @@ impl SimShareConsumer {
             ..ShareAcknowledgeRequest::default()
         };
         *epoch += 1;
-        cx.model.share_group.on_ack_sent(*key, first, middle, ack_type != ACK_TYPE_RELEASE);
-        self.in_flight.send(cx, 2, &request, SentRequest::Acknowledge(*key, (first, middle), ack_type));
+        cx.model
+            .share_group
+            .on_ack_sent(*key, first, middle, ack_type != ACK_TYPE_RELEASE);
+        self.in_flight.send(
+            cx,
+            2,
+            &request,
+            SentRequest::Acknowledge(*key, (first, middle), ack_type),
+        );
     }
 
     fn on_ack_response(
@@ -287,8 +376,15 @@ impl SimShareConsumer {
             Ok(response) => response,
             Err(reason) => return cx.model.record_violation(reason),
         };
-        let data = response.responses.first().and_then(|topic| topic.partitions.first());
-        let code = if response.error_code == 0 { data.map_or(0, |data| data.error_code) } else { response.error_code };
+        let data = response
+            .responses
+            .first()
+            .and_then(|topic| topic.partitions.first());
+        let code = if response.error_code == 0 {
+            data.map_or(0, |data| data.error_code)
+        } else {
+            response.error_code
+        };
         match ErrorCode::from_code(code) {
             Some(ErrorCode::None) if ack_type == ACK_TYPE_RELEASE => {}
             Some(ErrorCode::None) => {
@@ -297,7 +393,9 @@ impl SimShareConsumer {
             }
             // The acquisition lock has expired, or was lost when the partition leader failed.
             Some(
-                ErrorCode::InvalidRecordState | ErrorCode::ShareSessionNotFound | ErrorCode::InvalidShareSessionEpoch,
+                ErrorCode::InvalidRecordState
+                | ErrorCode::ShareSessionNotFound
+                | ErrorCode::InvalidShareSessionEpoch,
             ) => self.reset_session(cx),
             // A leader drops its acquisition locks whenever the leader epoch changes. As in Kafka, it then returns
             // `INVALID_REQUEST` for an acknowledgement of offsets beyond the records acquired in the new epoch.
@@ -305,12 +403,16 @@ impl SimShareConsumer {
                 self.reset_session(cx)
             }
             code if is_retriable(cx, code) => self.reset_session(cx),
-            other => cx.model.record_violation(format!("ShareAcknowledge of {key:?} failed with {other:?}")),
+            other => cx
+                .model
+                .record_violation(format!("ShareAcknowledge of {key:?} failed with {other:?}")),
         }
     }
 
     fn reset_session(&mut self, cx: &mut SimClientContext<'_>) {
-        cx.model.share_group.release_member_records(self.client_index, false);
+        cx.model
+            .share_group
+            .release_member_records(self.client_index, false);
         self.session = None;
         self.acquired.clear();
         self.idle_until = cx.now.plus_millis(self.rng.below(50).cast_signed());
@@ -349,10 +451,14 @@ impl Client for SimShareConsumer {
     }
 
     fn on_response(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]) {
-        let Some((version, sent)) = self.in_flight.pop_oldest() else { return };
+        let Some((version, sent)) = self.in_flight.pop_oldest() else {
+            return;
+        };
         match sent {
             SentRequest::Heartbeat => self.on_heartbeat_response(cx, frame, version),
-            SentRequest::Fetch(key, context) => self.on_share_fetch_response(cx, key, context, frame, version),
+            SentRequest::Fetch(key, context) => {
+                self.on_share_fetch_response(cx, key, context, frame, version)
+            }
             SentRequest::Acknowledge(key, range, ack_type) => {
                 self.on_ack_response(cx, key, range, ack_type, frame, version)
             }
@@ -360,14 +466,21 @@ impl Client for SimShareConsumer {
     }
 
     fn on_disconnect(&mut self, cx: &mut SimClientContext<'_>) {
-        let had_fetch_in_flight = self.in_flight.drain().iter().any(|sent| matches!(sent, SentRequest::Fetch(..)));
+        let had_fetch_in_flight = self
+            .in_flight
+            .drain()
+            .iter()
+            .any(|sent| matches!(sent, SentRequest::Fetch(..)));
         self.needs_full_heartbeat = true;
         self.reset_session(cx);
-        cx.model.share_group.release_member_records(self.client_index, had_fetch_in_flight);
+        cx.model
+            .share_group
+            .release_member_records(self.client_index, had_fetch_in_flight);
     }
 
     fn pending_work(&self) -> Option<String> {
-        let is_done = !self.assigned.is_empty() && self.assigned.iter().all(|key| self.empty.contains(key));
+        let is_done =
+            !self.assigned.is_empty() && self.assigned.iter().all(|key| self.empty.contains(key));
         (!is_done).then(|| {
             format!(
                 "{} has not finished consuming its partitions: {:?}",

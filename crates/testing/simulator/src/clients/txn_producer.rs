@@ -90,7 +90,12 @@ impl SimTxnProducer {
     }
 
     /// Builds a batch of one to three records for a random partition.
-    fn new_batch(&mut self, cx: &mut SimClientContext<'_>, transaction: u64, partitions: i32) -> (i32, Vec<u8>) {
+    fn new_batch(
+        &mut self,
+        cx: &mut SimClientContext<'_>,
+        transaction: u64,
+        partitions: i32,
+    ) -> (i32, Vec<u8>) {
         let partition = self.rng.below(partitions.unsigned_abs().into()) as i32;
         let (id, epoch) = self.producer.unwrap_or((-1, -1));
         let sequence = self.sequences.entry(partition).or_insert(0);
@@ -105,11 +110,17 @@ impl SimTxnProducer {
         *sequence += i32::try_from(count).unwrap_or(1);
         for _ in 0..count {
             let number = cx.model.next_value();
-            let key = self.number * KEYS_PER_PRODUCER + self.rng.below(KEYS_PER_PRODUCER.into()) as u8;
+            let key =
+                self.number * KEYS_PER_PRODUCER + self.rng.below(KEYS_PER_PRODUCER.into()) as u8;
             let deletes = self.rng.below(5) == 0;
-            cx.model.transactions.on_record_sent(number, transaction, partition, key, deletes);
+            cx.model
+                .transactions
+                .on_record_sent(number, transaction, partition, key, deletes);
             let value = vec![b'.'; self.rng.below(300) as usize];
-            let headers = [Header { key: NUMBER_HEADER, value: Some(&number.to_be_bytes()) }];
+            let headers = [Header {
+                key: NUMBER_HEADER,
+                value: Some(&number.to_be_bytes()),
+            }];
             builder.append(&NewRecord {
                 timestamp: cx.wall_time,
                 key: Some(&[key]),
@@ -120,7 +131,13 @@ impl SimTxnProducer {
         (partition, builder.build())
     }
 
-    fn send_batch(&mut self, cx: &mut SimClientContext<'_>, topic_id: Uuid, partition: i32, bytes: &[u8]) {
+    fn send_batch(
+        &mut self,
+        cx: &mut SimClientContext<'_>,
+        topic_id: Uuid,
+        partition: i32,
+        bytes: &[u8],
+    ) {
         let request = ProduceRequest {
             transactional_id: Some(Cow::Borrowed(&self.id)),
             acks: -1,
@@ -157,9 +174,18 @@ impl SimTxnProducer {
     }
 
     /// Sends the next request of the ongoing transaction.
-    fn continue_transaction(&mut self, cx: &mut SimClientContext<'_>, mut current: CurrentTransaction) {
-        let Some((topic_id, partitions)) = cx.model.transactions.topic else { return };
-        cx.model.transactions.epochs.insert(self.id.clone(), self.producer.map_or(-1, |(_, epoch)| epoch));
+    fn continue_transaction(
+        &mut self,
+        cx: &mut SimClientContext<'_>,
+        mut current: CurrentTransaction,
+    ) {
+        let Some((topic_id, partitions)) = cx.model.transactions.topic else {
+            return;
+        };
+        cx.model.transactions.epochs.insert(
+            self.id.clone(),
+            self.producer.map_or(-1, |(_, epoch)| epoch),
+        );
         if let Some(committed) = current.should_commit {
             self.send_end_txn(cx, current.number, committed);
         } else if current.remaining_batches == 0 || cx.is_run_ending {
@@ -167,8 +193,10 @@ impl SimTxnProducer {
             current.should_commit = Some(committed);
             self.send_end_txn(cx, current.number, committed);
         } else {
-            let (partition, bytes) =
-                current.batch.take().unwrap_or_else(|| self.new_batch(cx, current.number, partitions));
+            let (partition, bytes) = current
+                .batch
+                .take()
+                .unwrap_or_else(|| self.new_batch(cx, current.number, partitions));
             self.send_batch(cx, topic_id, partition, &bytes);
             current.batch = Some((partition, bytes));
         }
@@ -191,7 +219,9 @@ impl SimTxnProducer {
     }
 
     fn on_produce_response(&mut self, cx: &mut SimClientContext<'_>, code: i16) {
-        let Some(current) = &mut self.current else { return };
+        let Some(current) = &mut self.current else {
+            return;
+        };
         match ErrorCode::from_code(code) {
             Some(ErrorCode::None | ErrorCode::DuplicateSequenceNumber) => {
                 current.remaining_batches -= 1;
@@ -211,13 +241,22 @@ impl SimTxnProducer {
             }
             // As in Kafka, the partition leader may still verify the transaction with a former coordinator that never
             // saw this transactional ID. Abort the transaction in that case.
-            Some(ErrorCode::InvalidProducerIdMapping) if cx.is_cluster => current.should_commit = Some(false),
+            Some(ErrorCode::InvalidProducerIdMapping) if cx.is_cluster => {
+                current.should_commit = Some(false)
+            }
             _ if is_retriable(code) => self.back_off(cx),
-            other => cx.model.record_violation(format!("{}: Produce failed with {other:?}", self.id)),
+            other => cx
+                .model
+                .record_violation(format!("{}: Produce failed with {other:?}", self.id)),
         }
     }
 
-    fn on_end_txn_response(&mut self, cx: &mut SimClientContext<'_>, code: i16, producer: (i64, i16)) {
+    fn on_end_txn_response(
+        &mut self,
+        cx: &mut SimClientContext<'_>,
+        code: i16,
+        producer: (i64, i16),
+    ) {
         let Some(current) = &self.current else { return };
         let (number, committed) = (current.number, current.should_commit == Some(true));
         match ErrorCode::from_code(code) {
@@ -240,7 +279,9 @@ impl SimTxnProducer {
                 self.on_txn_complete(cx, number, false);
             }
             _ if is_retriable(code) => self.back_off(cx),
-            other => cx.model.record_violation(format!("{}: EndTxn failed with {other:?}", self.id)),
+            other => cx
+                .model
+                .record_violation(format!("{}: EndTxn failed with {other:?}", self.id)),
         }
     }
 
@@ -249,15 +290,27 @@ impl SimTxnProducer {
         let Some(current) = &self.current else { return };
         // The coordinator measures the transaction timeout with its wall clock. The transaction may therefore time out
         // early by as much as the largest forward clock jump, even if the clock has since jumped back.
-        let latest = cx.now.plus_millis(cx.model.clock_jumps.max_forward_jump_ms(current.clock_jump_count_at_start));
+        let latest = cx.now.plus_millis(
+            cx.model
+                .clock_jumps
+                .max_forward_jump_ms(current.clock_jump_count_at_start),
+        );
         let is_late = latest >= current.started_at.plus_millis(i64::from(TIMEOUT_MS));
         if !is_late && !self.may_be_fenced_by_stale_init && !cx.had_disk_fault {
             let code = ErrorCode::from_code(code);
-            cx.model.record_violation(format!("{}: transaction {} failed with {code:?}", self.id, current.number));
+            cx.model.record_violation(format!(
+                "{}: transaction {} failed with {code:?}",
+                self.id, current.number
+            ));
         }
     }
 
-    fn on_txn_complete(&mut self, cx: &mut SimClientContext<'_>, transaction: u64, committed: bool) {
+    fn on_txn_complete(
+        &mut self,
+        cx: &mut SimClientContext<'_>,
+        transaction: u64,
+        committed: bool,
+    ) {
         self.current = None;
         let found = cx.model.transactions.record_outcome(transaction, committed);
         cx.model.record_if_violation(found);
@@ -266,7 +319,8 @@ impl SimTxnProducer {
 
 /// Returns whether an error code is retriable.
 fn is_retriable(code: i16) -> bool {
-    ErrorCode::from_code(code).is_some_and(|code| code.is_retriable() || code == ErrorCode::KafkaStorageError)
+    ErrorCode::from_code(code)
+        .is_some_and(|code| code.is_retriable() || code == ErrorCode::KafkaStorageError)
 }
 
 impl Client for SimTxnProducer {
@@ -280,8 +334,10 @@ impl Client for SimTxnProducer {
             None if cx.is_run_ending => {}
             _ if self.producer.is_none() => self.send_init_producer_id(cx),
             _ => {
-                let (number, remaining_batches) = (cx.model.transactions.begin(), 1 + self.rng.below(4));
-                let (started_at, clock_jump_count_at_start) = (cx.now, cx.model.clock_jumps.count());
+                let (number, remaining_batches) =
+                    (cx.model.transactions.begin(), 1 + self.rng.below(4));
+                let (started_at, clock_jump_count_at_start) =
+                    (cx.now, cx.model.clock_jumps.count());
                 self.continue_transaction(
                     cx,
                     CurrentTransaction {
@@ -298,30 +354,59 @@ impl Client for SimTxnProducer {
     }
 
     fn on_response(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]) {
-        let Some((version, sent)) = self.in_flight.pop_oldest() else { return };
-        let handled = match sent {
-            SentRequest::Init => decode_response::<InitProducerIdRequest<'_>>(frame, version).map(|response| {
-                self.on_init_response(cx, response.error_code, (response.producer_id, response.producer_epoch))
-            }),
-            SentRequest::End => decode_response::<EndTxnRequest<'_>>(frame, version).map(|response| {
-                self.on_end_txn_response(cx, response.error_code, (response.producer_id, response.producer_epoch))
-            }),
-            SentRequest::Batch => decode_response::<ProduceRequest<'_>>(frame, version).and_then(|response| {
-                let response = response.responses.first().and_then(|topic| topic.partition_responses.first());
-                let code = response.ok_or("the Produce response is missing its partition")?.error_code;
-                self.on_produce_response(cx, code);
-                Ok(())
-            }),
+        let Some((version, sent)) = self.in_flight.pop_oldest() else {
+            return;
         };
+        let handled =
+            match sent {
+                SentRequest::Init => decode_response::<InitProducerIdRequest<'_>>(frame, version)
+                    .map(|response| {
+                        self.on_init_response(
+                            cx,
+                            response.error_code,
+                            (response.producer_id, response.producer_epoch),
+                        )
+                    }),
+                SentRequest::End => {
+                    decode_response::<EndTxnRequest<'_>>(frame, version).map(|response| {
+                        self.on_end_txn_response(
+                            cx,
+                            response.error_code,
+                            (response.producer_id, response.producer_epoch),
+                        )
+                    })
+                }
+                SentRequest::Batch => decode_response::<ProduceRequest<'_>>(frame, version)
+                    .and_then(|response| {
+                        let response = response
+                            .responses
+                            .first()
+                            .and_then(|topic| topic.partition_responses.first());
+                        let code = response
+                            .ok_or("the Produce response is missing its partition")?
+                            .error_code;
+                        self.on_produce_response(cx, code);
+                        Ok(())
+                    }),
+            };
         cx.model.record_if_violation(handled);
     }
 
     fn on_disconnect(&mut self, cx: &mut SimClientContext<'_>) {
-        self.may_be_fenced_by_stale_init |= self.in_flight.drain().iter().any(|sent| matches!(sent, SentRequest::Init));
+        self.may_be_fenced_by_stale_init |= self
+            .in_flight
+            .drain()
+            .iter()
+            .any(|sent| matches!(sent, SentRequest::Init));
         self.back_off(cx);
     }
 
     fn pending_work(&self) -> Option<String> {
-        self.current.as_ref().map(|current| format!("{} is waiting for transaction {} to end", self.id, current.number))
+        self.current.as_ref().map(|current| {
+            format!(
+                "{} is waiting for transaction {} to end",
+                self.id, current.number
+            )
+        })
     }
 }

@@ -8,8 +8,8 @@ use crate::machine::slow_link::{SlowLink, Transfer};
 use crate::negative_controls::InjectedBug;
 use crate::trace::Trace;
 use network::{
-    ExitWatchGuard, PeerAddress, PeerError, PeerExitCallback, PeerRequest, PeerTransport, PeerWatchEvent,
-    ProgressCallback, ResponseCallback,
+    ExitWatchGuard, PeerAddress, PeerError, PeerExitCallback, PeerRequest, PeerTransport,
+    PeerWatchEvent, ProgressCallback, ResponseCallback,
 };
 use protocol::messages::alter_partition_response::AlterPartitionResponse;
 use protocol::wire::{Decode, Reader, Response};
@@ -52,7 +52,9 @@ pub(crate) struct StandaloneNetwork;
 
 impl StandaloneNetwork {
     pub(crate) fn peer_connections() -> PeerConnections {
-        PeerConnections::from_single_transport(&(Arc::new(StandaloneNetwork) as Arc<dyn PeerTransport>))
+        PeerConnections::from_single_transport(
+            &(Arc::new(StandaloneNetwork) as Arc<dyn PeerTransport>),
+        )
     }
 }
 
@@ -76,7 +78,9 @@ pub(crate) struct ProcessScopedTransport {
 impl PeerTransport for ProcessScopedTransport {
     fn send(&self, to: &PeerAddress, request: PeerRequest, on_response: ResponseCallback) {
         match self.process.strong_count() {
-            0 => on_response(Err(PeerError::Disconnected("the process has exited".to_owned()))),
+            0 => on_response(Err(PeerError::Disconnected(
+                "the process has exited".to_owned(),
+            ))),
             _ => self.inner.send(to, request, on_response),
         }
     }
@@ -128,7 +132,11 @@ struct SimPeerChannel {
 
 impl std::fmt::Debug for SimPeerChannel {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "channel {} of machine {}", self.channel, self.source_machine)
+        write!(
+            f,
+            "channel {} of machine {}",
+            self.channel, self.source_machine
+        )
     }
 }
 
@@ -136,12 +144,19 @@ impl PeerTransport for SimPeerChannel {
     fn send(&self, to: &PeerAddress, request: PeerRequest, on_response: ResponseCallback) {
         // A fetch may block waiting for records, so it uses a separate connection.
         let channel = match self.channel {
-            REMOTE_METADATA_CHANNEL | MIRROR_CHANNEL => self.channel + usize::from(request.key == ApiKey::Fetch),
+            REMOTE_METADATA_CHANNEL | MIRROR_CHANNEL => {
+                self.channel + usize::from(request.key == ApiKey::Fetch)
+            }
             FIRST_APP_CHANNEL_ID => FIRST_APP_CHANNEL_ID + request.key as usize,
             channel => channel,
         };
-        let question =
-            SimPeerRequest { from_machine: self.source_machine, channel, port: to.port, request, on_response };
+        let question = SimPeerRequest {
+            from_machine: self.source_machine,
+            channel,
+            port: to.port,
+            request,
+            on_response,
+        };
         lock_mailbox(&self.mailbox).requests.push(question);
     }
 
@@ -160,8 +175,15 @@ impl PeerTransport for SimPeerChannel {
     }
 
     fn new_connection_pool(&self, index: usize) -> Option<Arc<dyn PeerTransport>> {
-        let (source_machine, channel) = (self.source_machine, self.channel + index * POOL_CHANNEL_STRIDE);
-        Some(Arc::new(SimPeerChannel { source_machine, channel, mailbox: Arc::clone(&self.mailbox) }))
+        let (source_machine, channel) = (
+            self.source_machine,
+            self.channel + index * POOL_CHANNEL_STRIDE,
+        );
+        Some(Arc::new(SimPeerChannel {
+            source_machine,
+            channel,
+            mailbox: Arc::clone(&self.mailbox),
+        }))
     }
 }
 
@@ -193,34 +215,67 @@ struct SimPeerConnection {
 impl SimPeerConnection {
     /// Starts to transfer the next frames over a slow link, unless they are already on their way. `is_open` says
     /// whether requests and responses get through; a network partition interrupts a transfer.
-    fn start_transfers(&mut self, now: MonotonicTime, link: &SlowLink, is_open: (bool, bool), has_records: bool) {
-        let (request, response) = self.connection.as_ref().map_or((None, None), SimConnection::next_frame_sizes);
+    fn start_transfers(
+        &mut self,
+        now: MonotonicTime,
+        link: &SlowLink,
+        is_open: (bool, bool),
+        has_records: bool,
+    ) {
+        let (request, response) = self
+            .connection
+            .as_ref()
+            .map_or((None, None), SimConnection::next_frame_sizes);
         let transfer = |current: Option<Transfer>, bytes, has_records| {
             current.unwrap_or_else(|| link.start_transfer(now, bytes, has_records))
         };
-        self.request_transfer =
-            request.filter(|_| is_open.0).map(|bytes| transfer(self.request_transfer, bytes, false));
-        self.response_transfer =
-            response.filter(|_| is_open.1).map(|bytes| transfer(self.response_transfer, bytes, has_records));
+        self.request_transfer = request
+            .filter(|_| is_open.0)
+            .map(|bytes| transfer(self.request_transfer, bytes, false));
+        self.response_transfer = response
+            .filter(|_| is_open.1)
+            .map(|bytes| transfer(self.response_transfer, bytes, has_records));
     }
 
     /// Restarts the timeouts of the in-flight requests if bytes of a response or of the oldest request have arrived, as
     /// the real transport does.
     fn apply_progress(&mut self, now: MonotonicTime) {
-        let is_oldest =
-            self.connection.as_ref().is_some_and(|link| link.undelivered_requests() == self.in_flight.len());
-        let transfers = self.request_transfer.filter(|_| is_oldest).into_iter().chain(self.response_transfer);
-        let Some(progressed_at) = transfers.filter_map(|transfer| transfer.last_progress(now)).max() else { return };
-        let must_report = self.response_transfer.as_mut().is_some_and(|transfer| transfer.take_due_report(now));
+        let is_oldest = self
+            .connection
+            .as_ref()
+            .is_some_and(|link| link.undelivered_requests() == self.in_flight.len());
+        let transfers = self
+            .request_transfer
+            .filter(|_| is_oldest)
+            .into_iter()
+            .chain(self.response_transfer);
+        let Some(progressed_at) = transfers
+            .filter_map(|transfer| transfer.last_progress(now))
+            .max()
+        else {
+            return;
+        };
+        let must_report = self
+            .response_transfer
+            .as_mut()
+            .is_some_and(|transfer| transfer.take_due_report(now));
         for request in &mut self.in_flight {
             request.deadline = request.deadline.max(progressed_at.plus(request.timeout));
-            request.on_progress.iter().filter(|_| must_report).for_each(ProgressCallback::report);
+            request
+                .on_progress
+                .iter()
+                .filter(|_| must_report)
+                .for_each(ProgressCallback::report);
         }
     }
 
     fn close_with_error(self, error: &PeerError) -> Option<(usize, SimConnection)> {
-        self.in_flight.into_iter().for_each(|request| (request.on_response)(Err(error.clone())));
-        self.connection.filter(SimConnection::has_frame).map(|link| (self.to_machine, link))
+        self.in_flight
+            .into_iter()
+            .for_each(|request| (request.on_response)(Err(error.clone())));
+        self.connection
+            .filter(SimConnection::has_frame)
+            .map(|link| (self.to_machine, link))
     }
 }
 
@@ -251,8 +306,9 @@ impl NetworkStep {
 
     /// Encodes this network event as four integers for the simulation's trace.
     pub(crate) fn trace_fields(self) -> [i64; 4] {
-        let fields =
-            |kind: i64, (from, channel, port): PeerConnectionKey| [kind, from as i64, channel as i64, i64::from(port)];
+        let fields = |kind: i64, (from, channel, port): PeerConnectionKey| {
+            [kind, from as i64, channel as i64, i64::from(port)]
+        };
         match self {
             NetworkStep::DeliverRequest(key) => fields(1, key),
             NetworkStep::AdvanceResponse(key) => fields(2, key),
@@ -291,11 +347,18 @@ pub(crate) struct SimNetwork {
 
 impl SimNetwork {
     pub(crate) fn new(control: Option<InjectedBug>) -> SimNetwork {
-        SimNetwork { control, ..SimNetwork::default() }
+        SimNetwork {
+            control,
+            ..SimNetwork::default()
+        }
     }
 
     fn channel(&self, source_machine: usize, channel: usize) -> Arc<dyn PeerTransport> {
-        Arc::new(SimPeerChannel { source_machine, channel, mailbox: Arc::clone(&self.mailbox) })
+        Arc::new(SimPeerChannel {
+            source_machine,
+            channel,
+            mailbox: Arc::clone(&self.mailbox),
+        })
     }
 
     /// Returns the transport for the internal client that a node uses for tiered storage metadata.
@@ -337,22 +400,28 @@ impl SimNetwork {
             let (key, from, to) = (*key, key.0, line.to_machine);
             let arrives = |from, to| !self.blocked_links.contains(&(from, to));
             let link = line.connection.as_ref();
-            let has_arrived =
-                |transfer: Option<Transfer>| transfer.is_none_or(|one| Some(one.last_byte_at) <= self.now);
-            let deliver =
-                link.is_some_and(|link| link.has_frame() && arrives(from, to)) && has_arrived(line.request_transfer);
+            let has_arrived = |transfer: Option<Transfer>| {
+                transfer.is_none_or(|one| Some(one.last_byte_at) <= self.now)
+            };
+            let deliver = link.is_some_and(|link| link.has_frame() && arrives(from, to))
+                && has_arrived(line.request_transfer);
             let can_advance = link.is_some_and(SimConnection::can_advance);
             let is_delayed = key.1 == FIRST_APP_CHANNEL_ID + ApiKey::Fetch as usize
-                && self.delayed_fetches.is_some_and(|delayed| delayed.machine == to);
+                && self
+                    .delayed_fetches
+                    .is_some_and(|delayed| delayed.machine == to);
             let receive = !is_delayed
                 && has_arrived(line.response_transfer)
-                && link.is_some_and(|link| (link.has_reply() || link.is_finished()) && arrives(to, from));
+                && link.is_some_and(|link| {
+                    (link.has_reply() || link.is_finished()) && arrives(to, from)
+                });
             let hops = [
                 (deliver, NetworkStep::DeliverRequest(key)),
                 (can_advance, NetworkStep::AdvanceResponse(key)),
                 (receive, NetworkStep::ReceiveResponse(key)),
             ];
-            hops.into_iter().filter_map(|(is_possible, hop)| is_possible.then_some(hop))
+            hops.into_iter()
+                .filter_map(|(is_possible, hop)| is_possible.then_some(hop))
         };
         self.connections
             .iter()
@@ -365,11 +434,17 @@ impl SimNetwork {
             NetworkStep::DeliverRequest(key) => {
                 if let Some(line) = self.connections.get_mut(&key) {
                     line.request_transfer = None;
-                    line.connection.iter_mut().for_each(|link| link.deliver_request(trace));
+                    line.connection
+                        .iter_mut()
+                        .for_each(|link| link.deliver_request(trace));
                 }
             }
             NetworkStep::AdvanceResponse(key) => {
-                if let Some(link) = self.connections.get_mut(&key).and_then(|line| line.connection.as_mut()) {
+                if let Some(link) = self
+                    .connections
+                    .get_mut(&key)
+                    .and_then(|line| line.connection.as_mut())
+                {
                     link.advance_response(trace);
                 }
             }
@@ -377,20 +452,37 @@ impl SimNetwork {
             NetworkStep::DeliverLateFrame(at) => {
                 if let Some((_, link)) = self.lingering_connections.get_mut(at) {
                     link.deliver_request(trace);
-                    self.lingering_connections.retain(|(_, link)| link.has_frame());
+                    self.lingering_connections
+                        .retain(|(_, link)| link.has_frame());
                 }
             }
         }
     }
 
     fn receive_response(&mut self, conn_key: PeerConnectionKey) {
-        let Some(line) = self.connections.get_mut(&conn_key) else { return };
-        let Some(frame) = line.connection.as_mut().and_then(SimConnection::receive_response) else {
-            return self.close_connection(conn_key, &PeerError::Disconnected("the connection was closed".to_owned()));
+        let Some(line) = self.connections.get_mut(&conn_key) else {
+            return;
+        };
+        let Some(frame) = line
+            .connection
+            .as_mut()
+            .and_then(SimConnection::receive_response)
+        else {
+            return self.close_connection(
+                conn_key,
+                &PeerError::Disconnected("the connection was closed".to_owned()),
+            );
         };
         line.response_transfer = None;
-        let InFlightPeerRequest { key, version, on_response, .. } =
-            line.in_flight.pop_front().expect("a response should have a matching request");
+        let InFlightPeerRequest {
+            key,
+            version,
+            on_response,
+            ..
+        } = line
+            .in_flight
+            .pop_front()
+            .expect("a response should have a matching request");
         let mut reader = Reader::new(&frame);
         let header = frame::decode_response_header(&mut reader, key, version);
         let body = frame[frame.len() - reader.remaining()..].to_vec();
@@ -399,39 +491,66 @@ impl SimNetwork {
             let response = response.expect("a node's response should decode");
             self.alter_partition_rejections += u64::from(response.has_error());
         }
-        on_response(header.map(|_| body.into()).map_err(|error| PeerError::Disconnected(error.to_string())));
+        on_response(
+            header
+                .map(|_| body.into())
+                .map_err(|error| PeerError::Disconnected(error.to_string())),
+        );
     }
 
     fn close_connection(&mut self, key: PeerConnectionKey, error: &PeerError) {
-        let left = self.connections.remove(&key).and_then(|line| line.close_with_error(error));
-        self.lingering_connections.extend(left.filter(|_| self.allows_late_frames(key)));
+        let left = self
+            .connections
+            .remove(&key)
+            .and_then(|line| line.close_with_error(error));
+        self.lingering_connections
+            .extend(left.filter(|_| self.allows_late_frames(key)));
     }
 
     /// Returns whether frames sent on this connection may still be delivered after it closes. This is not allowed for
     /// requests that are forwarded to the controller, because the simulator could then no longer tell which metadata
     /// state to expect.
     fn allows_late_frames(&self, key: PeerConnectionKey) -> bool {
-        key.1 != FORWARDING_CHANNEL_ID && self.lingering_connections.len() < MAX_LINGERING_CONNECTIONS
+        key.1 != FORWARDING_CHANNEL_ID
+            && self.lingering_connections.len() < MAX_LINGERING_CONNECTIONS
     }
 
     /// Returns whether a request forwarded by a machine is still in flight to the controller.
     pub(crate) fn has_forwarded_request_pending(&self, at: usize) -> bool {
-        let mut lines = self.connections.iter().filter(|(key, _)| (key.0, key.1) == (at, FORWARDING_CHANNEL_ID));
-        lines.any(|(_, line)| line.connection.as_ref().is_some_and(SimConnection::has_frame))
+        let mut lines = self
+            .connections
+            .iter()
+            .filter(|(key, _)| (key.0, key.1) == (at, FORWARDING_CHANNEL_ID));
+        lines.any(|(_, line)| {
+            line.connection
+                .as_ref()
+                .is_some_and(SimConnection::has_frame)
+        })
     }
 
     /// Times out expired requests, notifies nodes about the exit of nodes that they monitor, and sends newly submitted
     /// requests.
     pub(crate) fn poll(&mut self, now: MonotonicTime, machines: &mut [Machine]) {
         self.advance_transfers(now);
-        let is_over = |line: &SimPeerConnection| line.in_flight.iter().any(|request| request.deadline <= now);
-        let expired: Vec<PeerConnectionKey> =
-            self.connections.iter().filter(|(_, line)| is_over(line)).map(|(key, _)| *key).collect();
-        expired.into_iter().for_each(|key| self.close_connection(key, &PeerError::TimedOut));
+        let is_over =
+            |line: &SimPeerConnection| line.in_flight.iter().any(|request| request.deadline <= now);
+        let expired: Vec<PeerConnectionKey> = self
+            .connections
+            .iter()
+            .filter(|(_, line)| is_over(line))
+            .map(|(key, _)| *key)
+            .collect();
+        expired
+            .into_iter()
+            .for_each(|key| self.close_connection(key, &PeerError::TimedOut));
         self.notify_watchers(now, machines);
-        self.delayed_fetches.take_if(|delayed| delayed.released_at <= now);
+        self.delayed_fetches
+            .take_if(|delayed| delayed.released_at <= now);
         if let Some(delayed) = &mut self.delayed_fetches
-            && delayed.loses_leadership_at.take_if(|at| *at <= now).is_some()
+            && delayed
+                .loses_leadership_at
+                .take_if(|at| *at <= now)
+                .is_some()
         {
             let machine = delayed.machine;
             self.send_false_exit_notification(machine);
@@ -441,7 +560,9 @@ impl SimNetwork {
             if questions.is_empty() {
                 return self.advance_transfers(now);
             }
-            questions.into_iter().for_each(|question| self.send_request(now, question, machines));
+            questions
+                .into_iter()
+                .for_each(|question| self.send_request(now, question, machines));
         }
     }
 
@@ -452,8 +573,12 @@ impl SimNetwork {
         for ((from, channel, _), line) in &mut self.connections {
             let (from, to) = (*from, line.to_machine);
             if link.machines.contains(&from) != link.machines.contains(&to) {
-                let is_open = (!self.blocked_links.contains(&(from, to)), !self.blocked_links.contains(&(to, from)));
-                let has_records = is_replication_channel(*channel) || *channel == MIRROR_CHANNEL + 1;
+                let is_open = (
+                    !self.blocked_links.contains(&(from, to)),
+                    !self.blocked_links.contains(&(to, from)),
+                );
+                let has_records =
+                    is_replication_channel(*channel) || *channel == MIRROR_CHANNEL + 1;
                 line.start_transfers(now, link, is_open, has_records);
                 if self.control != Some(InjectedBug::ProgressIgnored) {
                     line.apply_progress(now);
@@ -465,21 +590,38 @@ impl SimNetwork {
     /// Makes a link slow, or restores its speed.
     pub(crate) fn set_slow_link(&mut self, link: Option<SlowLink>) {
         self.slow_link = link;
-        self.connections.values_mut().for_each(|line| (line.request_transfer, line.response_transfer) = (None, None));
+        self.connections
+            .values_mut()
+            .for_each(|line| (line.request_transfer, line.response_transfer) = (None, None));
     }
 
     /// Returns the follower's and the leader's machine of a replica fetch whose response will keep arriving for longer
     /// than the request's timeout.
     pub(crate) fn long_fetch(&self) -> Option<(usize, usize)> {
-        let mut fetches = self.connections.iter().filter(|(key, _)| is_replication_channel(key.1));
+        let mut fetches = self
+            .connections
+            .iter()
+            .filter(|(key, _)| is_replication_channel(key.1));
         fetches.find_map(|(key, line)| {
-            let is_long = line.response_transfer?.last_byte_at > self.now?.plus(line.in_flight.front()?.timeout);
+            let is_long = line.response_transfer?.last_byte_at
+                > self.now?.plus(line.in_flight.front()?.timeout);
             is_long.then_some((key.0, line.to_machine))
         })
     }
 
-    fn send_request(&mut self, now: MonotonicTime, question: SimPeerRequest, machines: &mut [Machine]) {
-        let SimPeerRequest { from_machine, channel, port, mut request, on_response } = question;
+    fn send_request(
+        &mut self,
+        now: MonotonicTime,
+        question: SimPeerRequest,
+        machines: &mut [Machine],
+    ) {
+        let SimPeerRequest {
+            from_machine,
+            channel,
+            port,
+            mut request,
+            on_response,
+        } = question;
         if let Some(control) = self.control.filter(|_| is_replication_channel(channel)) {
             request = control.tamper_with_fetch(request);
         }
@@ -489,8 +631,10 @@ impl SimNetwork {
         let line = match self.connections.entry(key) {
             Entry::Occupied(open) => open.into_mut(),
             Entry::Vacant(none) => {
-                let connection =
-                    machine.node.as_mut().and_then(|node| SimConnection::connect_from_node(node, port, from_machine));
+                let connection = machine
+                    .node
+                    .as_mut()
+                    .and_then(|node| SimConnection::connect_from_node(node, port, from_machine));
                 if connection.is_none() && !machine.is_powered_off {
                     return on_response(Err(PeerError::PeerExited));
                 }
@@ -509,7 +653,8 @@ impl SimNetwork {
         if let Some(connection) = &mut line.connection {
             connection.send(frame.expect("a node's requests should fit in a frame"));
         }
-        let deadline = now.plus_millis(i64::try_from(request.timeout.as_millis()).unwrap_or(i64::MAX));
+        let deadline =
+            now.plus_millis(i64::try_from(request.timeout.as_millis()).unwrap_or(i64::MAX));
         line.in_flight.push_back(InFlightPeerRequest {
             key: request.key,
             version: request.version,
@@ -528,7 +673,11 @@ impl SimNetwork {
         watched.retain(|watched| watched.registration_guard.strong_count() > 0);
         for one in watched.iter_mut().filter(|one| one.next <= now) {
             let (from, to) = (one.watcher_machine, Machine::index_for_port(one.port));
-            let is_partitioned = || [(from, to), (to, from)].iter().any(|link| self.blocked_links.contains(link));
+            let is_partitioned = || {
+                [(from, to), (to, from)]
+                    .iter()
+                    .any(|link| self.blocked_links.contains(link))
+            };
             if machines[to].node.is_none() && !machines[to].is_powered_off && !is_partitioned() {
                 one.next = now.plus_millis(EXIT_NOTIFY_INTERVAL_MS);
                 // A simulated node starts listening before it registers.
@@ -543,8 +692,9 @@ impl SimNetwork {
     pub(crate) fn send_false_exit_notification(&mut self, at: usize) -> u64 {
         // Release the mailbox lock before notifying, because a notified node submits requests to the same mailbox.
         let mut watched = std::mem::take(&mut lock_mailbox(&self.mailbox).watches);
-        let is_target =
-            |one: &&LivenessWatch| one.registration_guard.strong_count() > 0 && Machine::index_for_port(one.port) == at;
+        let is_target = |one: &&LivenessWatch| {
+            one.registration_guard.strong_count() > 0 && Machine::index_for_port(one.port) == at
+        };
         let mut notified = 0;
         for one in watched.iter().filter(is_target) {
             (one.on_exit)(PeerWatchEvent::Refused { has_listened: true });
@@ -563,33 +713,54 @@ impl SimNetwork {
         deposed_at: MonotonicTime,
         released_at: MonotonicTime,
     ) {
-        self.delayed_fetches =
-            Some(DelayedFetchResponses { machine, loses_leadership_at: Some(deposed_at), released_at });
+        self.delayed_fetches = Some(DelayedFetchResponses {
+            machine,
+            loses_leadership_at: Some(deposed_at),
+            released_at,
+        });
     }
 
     /// Handles the exit of a machine's process. Other nodes see their connections to it close, unless the machine is
     /// powered off.
     pub(crate) fn on_process_exit(&mut self, at: usize, is_dark: bool) {
         self.lingering_connections.retain(|(to, _)| *to != at);
-        lock_mailbox(&self.mailbox).requests.retain(|question| question.from_machine != at);
-        let outgoing: Vec<PeerConnectionKey> = self.connections.keys().copied().filter(|key| key.0 == at).collect();
+        lock_mailbox(&self.mailbox)
+            .requests
+            .retain(|question| question.from_machine != at);
+        let outgoing: Vec<PeerConnectionKey> = self
+            .connections
+            .keys()
+            .copied()
+            .filter(|key| key.0 == at)
+            .collect();
         for key in outgoing {
-            let Some(line) = self.connections.remove(&key) else { continue };
+            let Some(line) = self.connections.remove(&key) else {
+                continue;
+            };
             // Frames addressed to the exiting node itself are dropped. Such frames can exist because a node whose
             // controller has just become active may have sent a request to itself.
             let left = line
                 .connection
                 .filter(|link| line.to_machine != at && link.has_frame())
                 .map(|link| (line.to_machine, link));
-            self.lingering_connections.extend(left.filter(|_| self.allows_late_frames(key)));
+            self.lingering_connections
+                .extend(left.filter(|_| self.allows_late_frames(key)));
         }
-        let incoming: Vec<PeerConnectionKey> =
-            self.connections.iter().filter(|(_, line)| line.to_machine == at).map(|(key, _)| *key).collect();
+        let incoming: Vec<PeerConnectionKey> = self
+            .connections
+            .iter()
+            .filter(|(_, line)| line.to_machine == at)
+            .map(|(key, _)| *key)
+            .collect();
         for key in incoming {
             match self.connections.get_mut(&key).filter(|_| is_dark) {
                 Some(line) => line.connection = None,
                 None => drop(self.connections.remove(&key).map(|line| {
-                    SimPeerConnection { connection: None, ..line }.close_with_error(&PeerError::PeerExited)
+                    SimPeerConnection {
+                        connection: None,
+                        ..line
+                    }
+                    .close_with_error(&PeerError::PeerExited)
                 })),
             }
         }
@@ -598,10 +769,17 @@ impl SimNetwork {
     /// Handles a node restart by resetting the connections that predate it.
     pub(crate) fn on_process_start(&mut self, at: usize) {
         let is_old = |line: &SimPeerConnection| line.to_machine == at && line.connection.is_none();
-        let old: Vec<PeerConnectionKey> =
-            self.connections.iter().filter(|(_, line)| is_old(line)).map(|(key, _)| *key).collect();
+        let old: Vec<PeerConnectionKey> = self
+            .connections
+            .iter()
+            .filter(|(_, line)| is_old(line))
+            .map(|(key, _)| *key)
+            .collect();
         old.into_iter().for_each(|key| {
-            self.close_connection(key, &PeerError::Disconnected("the connection was reset".to_owned()))
+            self.close_connection(
+                key,
+                &PeerError::Disconnected("the connection was reset".to_owned()),
+            )
         });
     }
 

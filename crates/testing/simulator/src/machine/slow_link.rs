@@ -22,11 +22,22 @@ pub(crate) struct SlowLink {
 
 impl SlowLink {
     /// Starts to transfer a frame of `bytes` bytes.
-    pub(super) fn start_transfer(&self, now: MonotonicTime, bytes: usize, has_records: bool) -> Transfer {
+    pub(super) fn start_transfer(
+        &self,
+        now: MonotonicTime,
+        bytes: usize,
+        has_records: bool,
+    ) -> Transfer {
         let bytes = bytes as u64 * if has_records { RECORD_SIZE_FACTOR } else { 1 };
-        let duration_ms = (bytes * 1_000 / self.bytes_per_sec).min(MAX_TRANSFER_MS).cast_signed();
+        let duration_ms = (bytes * 1_000 / self.bytes_per_sec)
+            .min(MAX_TRANSFER_MS)
+            .cast_signed();
         let first_byte_at = now.plus_millis(self.latency_ms);
-        Transfer { first_byte_at, last_byte_at: first_byte_at.plus_millis(duration_ms), next_report_at: first_byte_at }
+        Transfer {
+            first_byte_at,
+            last_byte_at: first_byte_at.plus_millis(duration_ms),
+            next_report_at: first_byte_at,
+        }
     }
 }
 

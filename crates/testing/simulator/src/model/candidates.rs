@@ -56,18 +56,30 @@ impl ReplicationInvariants {
         committed: Offset,
     ) -> Result<(), String> {
         self.committed = self.committed.max(committed);
-        if self.latest_images.insert(at, Arc::clone(image)).is_some_and(|last| Arc::ptr_eq(&last, image)) {
+        if self
+            .latest_images
+            .insert(at, Arc::clone(image))
+            .is_some_and(|last| Arc::ptr_eq(&last, image))
+        {
             return Ok(());
         }
         let offset = image.provenance().offset;
-        let first = self.images.entry(offset).or_insert_with(|| Arc::clone(image));
+        let first = self
+            .images
+            .entry(offset)
+            .or_insert_with(|| Arc::clone(image));
         if first.topics() != image.topics() || !first.brokers().eq(image.brokers()) {
-            return Err(format!("I7: node {} has different metadata at offset {offset} than another node", at + 1));
+            return Err(format!(
+                "I7: node {} has different metadata at offset {offset} than another node",
+                at + 1
+            ));
         }
         for topic in image.topics().iter() {
             for (index, partition) in topic.partitions_from(0) {
-                self.partitions.entry((topic.id(), index)).or_default().had_single_replica |=
-                    partition.replicas.len() == 1;
+                self.partitions
+                    .entry((topic.id(), index))
+                    .or_default()
+                    .had_single_replica |= partition.replicas.len() == 1;
                 if !has_valid_elr(partition) || !leader_candidates_are_replicas(partition) {
                     return Err(format!(
                         "I8: the replicas, ISR and ELR of {}-{index} are inconsistent: {partition:?}",
@@ -81,7 +93,10 @@ impl ReplicationInvariants {
 
     /// Returns whether the replica on machine `at` is in the ISR or ELR of the newest metadata image.
     pub(crate) fn is_candidate(&self, at: usize, key: PartitionKey) -> bool {
-        let topic = self.images.last_key_value().and_then(|(_, image)| image.topics().by_id(key.0));
+        let topic = self
+            .images
+            .last_key_value()
+            .and_then(|(_, image)| image.topics().by_id(key.0));
         let node = NodeId(at as i32 + 1);
         topic
             .and_then(|topic| topic.partition(key.1))
@@ -102,13 +117,24 @@ impl ReplicationInvariants {
         let promised = self.partitions.entry(key).or_default();
         let durable = promised.durable_end_offsets.entry(at).or_default();
         *durable = view.durable_end_offset.max(*durable);
-        let Some((_, image)) = self.images.last_key_value() else { return Ok(()) };
-        let Some(newest) = image.topics().by_id(key.0).and_then(|topic| topic.partition(key.1)) else { return Ok(()) };
+        let Some((_, image)) = self.images.last_key_value() else {
+            return Ok(());
+        };
+        let Some(newest) = image
+            .topics()
+            .by_id(key.0)
+            .and_then(|topic| topic.partition(key.1))
+        else {
+            return Ok(());
+        };
         let node = NodeId(at as i32 + 1);
         // The controller only learns that a disk was replaced when the broker next registers. Until then, the empty
         // replica may still be listed in the ISR or ELR.
-        let is_loss_unknown =
-            new_disk.is_some_and(|disk| image.broker(node).is_none_or(|known| !known.record.log_dirs.contains(&disk)));
+        let is_loss_unknown = new_disk.is_some_and(|disk| {
+            image
+                .broker(node)
+                .is_none_or(|known| !known.record.log_dirs.contains(&disk))
+        });
         let mut candidates = newest.isr.iter().chain(&newest.elr);
         let is_candidate = candidates.clone().any(|candidate| *candidate == node);
         if is_candidate && !is_loss_unknown && !is_damage_unknown && view.log_end.0 < promised.end {
@@ -131,22 +157,53 @@ impl ReplicationInvariants {
 
     /// Checks that a partition's acknowledged records, which end at offset `end`, are on enough disks. The state of
     /// every node must have been checked since the records were acknowledged.
-    pub(crate) fn check_acked_durability(&mut self, key: PartitionKey, end: i64) -> Result<(), String> {
+    pub(crate) fn check_acked_durability(
+        &mut self,
+        key: PartitionKey,
+        end: i64,
+    ) -> Result<(), String> {
         let promised = self.partitions.entry(key).or_default();
-        if end > promised.pending_end_offsets.back().map_or(promised.end, |(_, last)| *last) {
-            promised.pending_end_offsets.push_back((self.committed, end));
-            let disks = promised.durable_end_offsets.values().filter(|durable| durable.0 >= end).count();
+        if end
+            > promised
+                .pending_end_offsets
+                .back()
+                .map_or(promised.end, |(_, last)| *last)
+        {
+            promised
+                .pending_end_offsets
+                .push_back((self.committed, end));
+            let disks = promised
+                .durable_end_offsets
+                .values()
+                .filter(|durable| durable.0 >= end)
+                .count();
             // Skip the check for a deleted topic. A sync that completes after the deletion still acknowledges records,
             // but no node reports the replica anymore, so its disk would not be counted.
-            let exists = self.images.last_key_value().is_some_and(|(_, image)| image.topics().by_id(key.0).is_some());
-            if exists && disks < if promised.had_single_replica { 1 } else { MIN_ISR } {
+            let exists = self
+                .images
+                .last_key_value()
+                .is_some_and(|(_, image)| image.topics().by_id(key.0).is_some());
+            if exists
+                && disks
+                    < if promised.had_single_replica {
+                        1
+                    } else {
+                        MIN_ISR
+                    }
+            {
                 return Err(format!(
                     "I10: {key:?} is acknowledged up to {end}, but those records are on only {disks} disks"
                 ));
             }
         }
-        let published = self.images.last_key_value().map_or(Offset::ZERO, |(offset, _)| offset.plus(1));
-        while let Some((_, end)) = promised.pending_end_offsets.pop_front_if(|(committed, _)| *committed <= published) {
+        let published = self
+            .images
+            .last_key_value()
+            .map_or(Offset::ZERO, |(offset, _)| offset.plus(1));
+        while let Some((_, end)) = promised
+            .pending_end_offsets
+            .pop_front_if(|(committed, _)| *committed <= published)
+        {
             promised.end = end;
         }
         Ok(())
@@ -156,13 +213,25 @@ impl ReplicationInvariants {
 /// Returns whether ISR and ELR are disjoint, and the ELR is empty while the ISR is large enough.
 fn has_valid_elr(partition: &PartitionRegistration) -> bool {
     let has_enough = partition.isr.len() >= MIN_ISR.min(partition.replicas.len());
-    partition.elr.iter().all(|node| !has_enough && !partition.isr.contains(node))
+    partition
+        .elr
+        .iter()
+        .all(|node| !has_enough && !partition.isr.contains(node))
 }
 
 /// Returns whether the leader and all members of the ISR and ELR are in the partition's replica list. This is required
 /// because a node deletes partitions for which it is not a replica.
 fn leader_candidates_are_replicas(partition: &PartitionRegistration) -> bool {
-    let leader = [partition.leader].into_iter().filter(|leader| *leader != NodeId::NONE);
-    let candidates = partition.isr.iter().chain(&partition.elr).chain(&partition.last_known_elr);
-    candidates.copied().chain(leader).all(|node| partition.replicas.contains(&node))
+    let leader = [partition.leader]
+        .into_iter()
+        .filter(|leader| *leader != NodeId::NONE);
+    let candidates = partition
+        .isr
+        .iter()
+        .chain(&partition.elr)
+        .chain(&partition.last_known_elr);
+    candidates
+        .copied()
+        .chain(leader)
+        .all(|node| partition.replicas.contains(&node))
 }

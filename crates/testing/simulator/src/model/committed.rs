@@ -24,15 +24,28 @@ impl CommittedRecords {
     /// Checks that a replica's committed records match those of the other replicas. `end` is the end offset of its
     /// committed records, and `epoch` is the leader epoch of the last one. Comparing epochs is enough, because logs
     /// with the same epoch at an offset are identical up to that offset.
-    pub(crate) fn check_replica(&mut self, key: PartitionKey, end: Offset, epoch: LeaderEpoch) -> Result<(), String> {
+    pub(crate) fn check_replica(
+        &mut self,
+        key: PartitionKey,
+        end: Offset,
+        epoch: LeaderEpoch,
+    ) -> Result<(), String> {
         let known = self.epochs.entry(key).or_default();
         if known.get(&end) == Some(&epoch) {
             return Ok(());
         }
-        let newer_before = known.range(..=end).next_back().filter(|(_, other)| **other > epoch);
-        let older_after = known.range(end..).next().filter(|(_, other)| **other < epoch);
+        let newer_before = known
+            .range(..=end)
+            .next_back()
+            .filter(|(_, other)| **other > epoch);
+        let older_after = known
+            .range(end..)
+            .next()
+            .filter(|(_, other)| **other < epoch);
         if let Some((at, other)) = newer_before.or(older_after) {
-            return Err(format!("I5: committed records end with epoch {epoch} at {end}, and with {other} at {at}"));
+            return Err(format!(
+                "I5: committed records end with epoch {epoch} at {end}, and with {other} at {at}"
+            ));
         }
         known.insert(end, epoch);
         Ok(())
@@ -46,7 +59,13 @@ impl CommittedRecords {
         now: QuorumStatus,
         snapshot_end: Offset,
     ) -> Result<bool, String> {
-        let QuorumStatus { epoch, high_watermark, log_start, log_end, .. } = now;
+        let QuorumStatus {
+            epoch,
+            high_watermark,
+            log_start,
+            log_end,
+            ..
+        } = now;
         if snapshot_end < log_start {
             return Err(format!(
                 "I9: the log of node {node} starts at {log_start}, its snapshots end at {snapshot_end}"
@@ -54,19 +73,31 @@ impl CommittedRecords {
         }
         let furthest = self.max_end_offsets.entry(node).or_insert(log_end);
         *furthest = log_end.max(*furthest);
-        let before = self.quorum_statuses.remove(&node).unwrap_or_else(|| now.clone());
+        let before = self
+            .quorum_statuses
+            .remove(&node)
+            .unwrap_or_else(|| now.clone());
         if epoch < before.epoch || high_watermark < before.high_watermark {
-            let was = format!("epoch {} and high watermark {}", before.epoch, before.high_watermark);
-            return Err(format!("I9: node {node} regressed from {was} to {epoch} and {high_watermark}"));
+            let was = format!(
+                "epoch {} and high watermark {}",
+                before.epoch, before.high_watermark
+            );
+            return Err(format!(
+                "I9: node {node} regressed from {was} to {epoch} and {high_watermark}"
+            ));
         }
         // Fail if the leader has loaded a snapshot from another node. Nothing else can move the log start offset past
         // the previous log end offset.
         if now.leader == node && log_start > before.log_end {
-            return Err(format!("I9: node {node} is the leader, but has loaded a snapshot that ends at {log_start}"));
+            return Err(format!(
+                "I9: node {node} is the leader, but has loaded a snapshot that ends at {log_start}"
+            ));
         }
         let (committed, committed_in) = self.metadata;
         if now.leader == node && epoch >= committed_in && log_end < committed {
-            return Err(format!("I9: the log of leader {node} ends at {log_end}, but {committed} was committed"));
+            return Err(format!(
+                "I9: the log of leader {node} ends at {log_end}, but {committed} was committed"
+            ));
         }
         if now.leader == node && high_watermark > committed {
             // Accept a majority of either the old or the new voter set, because the voters may have changed since the
@@ -92,7 +123,10 @@ impl CommittedRecords {
     }
 
     fn is_replicated_to_majority(&self, status: &QuorumStatus, end: Offset) -> bool {
-        let reached = status.voters.iter().filter(|voter| self.max_end_offsets.get(&voter.node) >= Some(&end));
+        let reached = status
+            .voters
+            .iter()
+            .filter(|voter| self.max_end_offsets.get(&voter.node) >= Some(&end));
         reached.count() * 2 > status.voters.len()
     }
 }

@@ -47,33 +47,67 @@ impl ConsumerGroupsModel {
         let tag = format!("c{}", self.next_tag);
         let register = (group.to_owned(), topic.to_owned(), partition);
         let commits = self.commits.entry(register.clone()).or_default();
-        commits.push(Commit { offset, tag: tag.clone(), sent_step: step, acked_step: None, is_rejected: false });
-        (CommitHandle { register, index: commits.len() - 1 }, tag)
+        commits.push(Commit {
+            offset,
+            tag: tag.clone(),
+            sent_step: step,
+            acked_step: None,
+            is_rejected: false,
+        });
+        (
+            CommitHandle {
+                register,
+                index: commits.len() - 1,
+            },
+            tag,
+        )
     }
 
     pub(crate) fn on_commit_acked(&mut self, handle: &CommitHandle, step: u64) {
-        if let Some(commit) = self.commits.get_mut(&handle.register).and_then(|commits| commits.get_mut(handle.index)) {
+        if let Some(commit) = self
+            .commits
+            .get_mut(&handle.register)
+            .and_then(|commits| commits.get_mut(handle.index))
+        {
             commit.acked_step = Some(step);
             let (_, topic, partition) = &handle.register;
-            let highest = self.max_committed.entry(topic.clone()).or_default().entry(*partition).or_default();
+            let highest = self
+                .max_committed
+                .entry(topic.clone())
+                .or_default()
+                .entry(*partition)
+                .or_default();
             *highest = commit.offset.max(*highest);
         }
     }
 
     /// Checks that no committed offset exceeds the log end offset of the partition's latest leader (invariant I14 in
     /// docs/internals/invariants.md). This must hold because clients commit only offsets that they have observed.
-    pub(crate) fn check_against_log_end(&self, topic: &str, partition: i32, log_end: i64) -> Result<(), String> {
-        match self.max_committed.get(topic).and_then(|highest| highest.get(&partition)) {
-            Some(highest) if *highest > log_end => {
-                Err(format!("I14: offset {highest} of {topic}-{partition} is committed, the log ends at {log_end}"))
-            }
+    pub(crate) fn check_against_log_end(
+        &self,
+        topic: &str,
+        partition: i32,
+        log_end: i64,
+    ) -> Result<(), String> {
+        match self
+            .max_committed
+            .get(topic)
+            .and_then(|highest| highest.get(&partition))
+        {
+            Some(highest) if *highest > log_end => Err(format!(
+                "I14: offset {highest} of {topic}-{partition} is committed, the log ends at {log_end}"
+            )),
             _ => Ok(()),
         }
     }
 
     /// Marks a commit as definitely not applied.
     pub(crate) fn on_commit_rejected(&mut self, handle: &CommitHandle) {
-        if let Some(commit) = self.commits.get_mut(&handle.register).and_then(|commits| commits.get_mut(handle.index)) {
+        if let Some(commit) = self
+            .commits
+            .get_mut(&handle.register)
+            .and_then(|commits| commits.get_mut(handle.index))
+        {
             commit.is_rejected = true;
         }
     }
@@ -89,11 +123,16 @@ impl ConsumerGroupsModel {
         sent_step: u64,
     ) -> Result<(), String> {
         let none = Vec::new();
-        let commits = self.commits.get(&(group.to_owned(), topic.to_owned(), partition)).unwrap_or(&none);
+        let commits = self
+            .commits
+            .get(&(group.to_owned(), topic.to_owned(), partition))
+            .unwrap_or(&none);
         let name = format!("group {group}, {topic}-{partition}");
         let (offset, tag) = found;
         // The newest commit that had definitely completed when this request was sent.
-        let settled = commits.iter().filter(|commit| commit.acked_step.is_some_and(|at| at < sent_step));
+        let settled = commits
+            .iter()
+            .filter(|commit| commit.acked_step.is_some_and(|at| at < sent_step));
         let floor = settled.map(|commit| commit.sent_step).max();
         if offset == -1 {
             return match floor {
@@ -101,15 +140,26 @@ impl ConsumerGroupsModel {
                 Some(_) => Err(format!("{name}: a committed offset was lost")),
             };
         }
-        let Some(commit) = commits.iter().find(|commit| commit.tag == tag && commit.offset == offset) else {
-            return Err(format!("{name}: offset {offset} ({tag}) was never committed"));
+        let Some(commit) = commits
+            .iter()
+            .find(|commit| commit.tag == tag && commit.offset == offset)
+        else {
+            return Err(format!(
+                "{name}: offset {offset} ({tag}) was never committed"
+            ));
         };
         if commit.is_rejected {
-            return Err(format!("{name}: a rejected commit of offset {offset} ({tag}) is visible"));
+            return Err(format!(
+                "{name}: a rejected commit of offset {offset} ({tag}) is visible"
+            ));
         }
-        let is_older = commit.acked_step.is_some_and(|confirmed| floor.is_some_and(|floor| confirmed < floor));
+        let is_older = commit
+            .acked_step
+            .is_some_and(|confirmed| floor.is_some_and(|floor| confirmed < floor));
         if is_older {
-            return Err(format!("{name}: the committed offset went back to {offset} ({tag})"));
+            return Err(format!(
+                "{name}: the committed offset went back to {offset} ({tag})"
+            ));
         }
         Ok(())
     }
@@ -122,10 +172,15 @@ impl ConsumerGroupsModel {
         partition: i32,
         member: &str,
     ) -> Result<(), String> {
-        let owner = self.owners.entry((group.to_owned(), generation, partition)).or_insert_with(|| member.to_owned());
+        let owner = self
+            .owners
+            .entry((group.to_owned(), generation, partition))
+            .or_insert_with(|| member.to_owned());
         if owner == member {
             return Ok(());
         }
-        Err(format!("group {group}: {owner} and {member} both own partition {partition} in generation {generation}"))
+        Err(format!(
+            "group {group}: {owner} and {member} both own partition {partition} in generation {generation}"
+        ))
     }
 }

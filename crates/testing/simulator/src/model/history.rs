@@ -2,7 +2,8 @@
 //! simulator already checks each response as it arrives; the history checker provides an independent second check.
 
 use history_checker::{
-    Acks, AnomalyKind, Event, OperationInterval, ProduceOutcome, RecordRun, RecordValueId, Tick, UNKNOWN_PRODUCER,
+    Acks, AnomalyKind, Event, OperationInterval, ProduceOutcome, RecordRun, RecordValueId, Tick,
+    UNKNOWN_PRODUCER,
 };
 use std::collections::BTreeMap;
 
@@ -34,24 +35,46 @@ impl HistoryRecorder {
     }
 
     fn span_since(&self, invoked_at: Tick) -> OperationInterval {
-        OperationInterval { invoked_at, completed_at: self.now() + 1 }
+        OperationInterval {
+            invoked_at,
+            completed_at: self.now() + 1,
+        }
     }
 
     pub(super) fn on_record_sent(&mut self, value: u64, source: RecordSource) {
         let (producer, invoked_at) = (self.next.len() as u32, self.now());
-        let next = self.next.entry(source).or_insert(RecordValueId { producer, send_index: 0 });
+        let next = self.next.entry(source).or_insert(RecordValueId {
+            producer,
+            send_index: 0,
+        });
         let name = *next;
         next.send_index += 1;
         self.sent_records.insert(value, (name, invoked_at));
-        self.record_produce(OperationInterval { invoked_at, completed_at: Tick::MAX }, name, ProduceOutcome::Unknown);
+        self.record_produce(
+            OperationInterval {
+                invoked_at,
+                completed_at: Tick::MAX,
+            },
+            name,
+            ProduceOutcome::Unknown,
+        );
     }
 
     pub(super) fn record_ack(&mut self, offset: i64, value: u64) {
         let (name, invoked) = self.sent_records[&value];
-        self.record_produce(self.span_since(invoked), name, ProduceOutcome::Acked { base: offset });
+        self.record_produce(
+            self.span_since(invoked),
+            name,
+            ProduceOutcome::Acked { base: offset },
+        );
     }
 
-    fn record_produce(&mut self, span: OperationInterval, first_value: RecordValueId, outcome: ProduceOutcome) {
+    fn record_produce(
+        &mut self,
+        span: OperationInterval,
+        first_value: RecordValueId,
+        outcome: ProduceOutcome,
+    ) {
         self.events.push(Event::Produced {
             span,
             partition: PARTITION,
@@ -62,34 +85,66 @@ impl HistoryRecorder {
         });
     }
 
-    pub(super) fn on_records_read(&mut self, invoked: Tick, high_watermark: i64, records: &[(i64, u64)]) {
+    pub(super) fn on_records_read(
+        &mut self,
+        invoked: Tick,
+        high_watermark: i64,
+        records: &[(i64, u64)],
+    ) {
         let (span, runs) = (self.span_since(invoked), self.to_record_runs(records));
-        self.events.push(Event::Read { span, partition: PARTITION, high_watermark, runs });
+        self.events.push(Event::Read {
+            span,
+            partition: PARTITION,
+            high_watermark,
+            runs,
+        });
     }
 
     fn to_record_runs(&self, records: &[(i64, u64)]) -> Vec<RecordRun> {
         let name = |value| {
-            self.sent_records
-                .get(value)
-                .map_or(RecordValueId { producer: UNKNOWN_PRODUCER, send_index: 0 }, |(name, _)| *name)
+            self.sent_records.get(value).map_or(
+                RecordValueId {
+                    producer: UNKNOWN_PRODUCER,
+                    send_index: 0,
+                },
+                |(name, _)| *name,
+            )
         };
         records
             .iter()
-            .map(|(offset, value)| RecordRun { offset: *offset, first_value: name(value), count: 1 })
+            .map(|(offset, value)| RecordRun {
+                offset: *offset,
+                first_value: name(value),
+                count: 1,
+            })
             .collect()
     }
 
     /// Adds a read of the whole log as the last event, and runs the history checker. Returns the number of acknowledged
     /// records, or the first anomaly found.
-    pub(super) fn check_history(mut self, start: i64, records: &[(i64, u64)]) -> Result<u64, String> {
+    pub(super) fn check_history(
+        mut self,
+        start: i64,
+        records: &[(i64, u64)],
+    ) -> Result<u64, String> {
         let (span, runs) = (self.span_since(self.now()), self.to_record_runs(records));
         let end = records.last().map_or(start, |(offset, _)| offset + 1);
-        self.events.push(Event::Log { span, partition: PARTITION, start, end, runs });
+        self.events.push(Event::Log {
+            span,
+            partition: PARTITION,
+            start,
+            end,
+            runs,
+        });
         let report = history_checker::check_cluster(&self.events);
         // Ignore a producer's missing first records. As in Kafka, a producer that the broker does not know may start at
         // any sequence number, so its second batch can be accepted after its first was rejected. The producer then
         // abandons the first batch.
-        match report.anomalies.iter().find(|anomaly| anomaly.kind != AnomalyKind::SkippedFirstRecords) {
+        match report
+            .anomalies
+            .iter()
+            .find(|anomaly| anomaly.kind != AnomalyKind::SkippedFirstRecords)
+        {
             Some(anomaly) => Err(format!("the history has an anomaly: {anomaly}")),
             None => Ok(report.acks_all_records),
         }

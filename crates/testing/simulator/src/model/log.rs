@@ -73,18 +73,37 @@ impl LogModel {
     }
 
     /// Registers a record that is about to be sent.
-    pub(crate) fn on_record_sent(&mut self, value: u64, producer: (usize, i64), order: u64, idempotent: bool) {
-        self.sent_records.insert(value, SentRecord { send_order: (producer, order), idempotent });
+    pub(crate) fn on_record_sent(
+        &mut self,
+        value: u64,
+        producer: (usize, i64),
+        order: u64,
+        idempotent: bool,
+    ) {
+        self.sent_records.insert(
+            value,
+            SentRecord {
+                send_order: (producer, order),
+                idempotent,
+            },
+        );
         if let Some(transcript) = &mut self.history {
-            let source =
-                if idempotent { RecordSource::Producer(producer.0, producer.1) } else { RecordSource::Record(value) };
+            let source = if idempotent {
+                RecordSource::Producer(producer.0, producer.1)
+            } else {
+                RecordSource::Record(value)
+            };
             transcript.on_record_sent(value, source);
         }
     }
 
     pub(crate) fn lower_bounds(&self) -> OffsetLowerBounds {
         let sent_at = self.history.as_ref().map_or(0, HistoryRecorder::now);
-        OffsetLowerBounds { high_watermark: self.high_watermark, log_start: self.log_start, sent_at }
+        OffsetLowerBounds {
+            high_watermark: self.high_watermark,
+            log_start: self.log_start,
+            sent_at,
+        }
     }
 
     /// Returns the highest high watermark that clients have observed.
@@ -98,21 +117,35 @@ impl LogModel {
 
     /// Returns the end offset of the records acknowledged with acks=all.
     pub(crate) fn acked_end_offset(&self) -> i64 {
-        self.acks_all_records.last_key_value().map_or(0, |(offset, _)| offset + 1)
+        self.acks_all_records
+            .last_key_value()
+            .map_or(0, |(offset, _)| offset + 1)
     }
 
     /// Records that `value` is permanently stored at `offset`. Fails if this contradicts earlier observations.
     fn record_offset(&mut self, offset: i64, value: u64) -> Result<(), String> {
         if !self.sent_records.contains_key(&value) {
-            return Err(format!("offset {offset} holds {value}, which was never produced to this partition"));
+            return Err(format!(
+                "offset {offset} holds {value}, which was never produced to this partition"
+            ));
         }
         if self.is_corrupt {
             return Ok(());
         }
-        if let Some(known) = self.stable_records.insert(offset, value).filter(|known| *known != value) {
-            return Err(format!("offset {offset} held {known} and holds {value} now"));
+        if let Some(known) = self
+            .stable_records
+            .insert(offset, value)
+            .filter(|known| *known != value)
+        {
+            return Err(format!(
+                "offset {offset} held {known} and holds {value} now"
+            ));
         }
-        match self.offsets.insert(value, offset).filter(|known| *known != offset) {
+        match self
+            .offsets
+            .insert(value, offset)
+            .filter(|known| *known != offset)
+        {
             // A replica that discards its entire log also loses its producer state, as in Kafka, so it can append a
             // retried record again. The history checker would report that as an anomaly, so discard this partition's
             // history.
@@ -139,13 +172,23 @@ impl LogModel {
     }
 
     /// Records a batch acknowledged with acks=1, which is in the page cache.
-    pub(crate) fn on_acked_by_leader(&mut self, base_offset: i64, values: &[u64]) -> Result<(), String> {
+    pub(crate) fn on_acked_by_leader(
+        &mut self,
+        base_offset: i64,
+        values: &[u64],
+    ) -> Result<(), String> {
         if self.is_corrupt {
             return Ok(());
         }
         for (offset, value) in (base_offset..).zip(values) {
-            if let Some(known) = self.stable_records.get(&offset).filter(|known| *known != value) {
-                return Err(format!("{value} was acknowledged at offset {offset}, which holds {known}"));
+            if let Some(known) = self
+                .stable_records
+                .get(&offset)
+                .filter(|known| *known != value)
+            {
+                return Err(format!(
+                    "{value} was acknowledged at offset {offset}, which holds {known}"
+                ));
             }
             self.acks_leader_records.insert(offset, *value);
         }
@@ -166,13 +209,21 @@ impl LogModel {
         }
         // In a cluster, do not check the high watermark, because a new leader may report a lower one until it has
         // caught up.
-        self.check_bounds(floor, Some(high_watermark).filter(|_| !self.is_replicated), Some(log_start))?;
+        self.check_bounds(
+            floor,
+            Some(high_watermark).filter(|_| !self.is_replicated),
+            Some(log_start),
+        )?;
         for (expected, (offset, value)) in (position..).zip(records) {
             if *offset != expected && !self.is_corrupt {
-                return Err(format!("a consumer at offset {expected} received offset {offset}"));
+                return Err(format!(
+                    "a consumer at offset {expected} received offset {offset}"
+                ));
             }
             if *offset >= high_watermark && !self.is_corrupt {
-                return Err(format!("offset {offset} was returned above the high watermark {high_watermark}"));
+                return Err(format!(
+                    "offset {offset} was returned above the high watermark {high_watermark}"
+                ));
             }
             self.record_offset(*offset, *value)?;
         }
@@ -191,14 +242,20 @@ impl LogModel {
         }
         if let Some(reported) = high_watermark {
             if reported < floor.high_watermark {
-                return Err(format!("the high watermark went back from {} to {reported}", floor.high_watermark));
+                return Err(format!(
+                    "the high watermark went back from {} to {reported}",
+                    floor.high_watermark
+                ));
             }
             self.high_watermark = self.high_watermark.max(reported);
         }
         if let Some(reported) = log_start {
             // A crash may temporarily bring back segments that retention deleted.
             if reported < floor.log_start && !self.has_retention {
-                return Err(format!("the log start offset went back from {} to {reported}", floor.log_start));
+                return Err(format!(
+                    "the log start offset went back from {} to {reported}",
+                    floor.log_start
+                ));
             }
             self.check_log_start(reported)?;
             // In a cluster, a reported log start offset is not final: a leader reports its own value before the whole
@@ -233,7 +290,11 @@ impl LogModel {
     }
 
     /// Checks the log start offset and high watermark that the node holds internally against those observed earlier.
-    pub(crate) fn check_node_offsets(&mut self, log_start: i64, high_watermark: i64) -> Result<(), String> {
+    pub(crate) fn check_node_offsets(
+        &mut self,
+        log_start: i64,
+        high_watermark: i64,
+    ) -> Result<(), String> {
         if high_watermark < self.inner_high_watermark {
             return Err(format!(
                 "the node's high watermark went back from {} to {high_watermark}",
@@ -255,18 +316,29 @@ impl LogModel {
     /// Records a power loss, in which `acks=1` records at or above the high watermark may be lost.
     pub(crate) fn on_power_loss(&mut self) {
         let committed = self.inner_high_watermark;
-        self.acks_leader_records.retain(|offset, _| *offset < committed);
+        self.acks_leader_records
+            .retain(|offset, _| *offset < committed);
         self.assumed_written_records.clear();
     }
 
     /// Runs the history checker against a complete read of the log. Returns the number of acknowledged records in the
     /// history.
-    pub(crate) fn check_history(&mut self, log_start: i64, records: &[(i64, u64)]) -> Result<u64, String> {
-        self.history.take().map_or(Ok(0), |transcript| transcript.check_history(log_start, records))
+    pub(crate) fn check_history(
+        &mut self,
+        log_start: i64,
+        records: &[(i64, u64)],
+    ) -> Result<u64, String> {
+        self.history.take().map_or(Ok(0), |transcript| {
+            transcript.check_history(log_start, records)
+        })
     }
 
     /// Checks that a complete read of the log contains every required record, once and in order.
-    pub(crate) fn check_full_read(&mut self, log_start: i64, records: &[(i64, u64)]) -> Result<(), String> {
+    pub(crate) fn check_full_read(
+        &mut self,
+        log_start: i64,
+        records: &[(i64, u64)],
+    ) -> Result<(), String> {
         let found: BTreeMap<i64, u64> = records.iter().copied().collect();
         let must = self
             .acks_all_records
@@ -282,23 +354,36 @@ impl LogModel {
                     ));
                 }
                 None => {
-                    return Err(format!("{value} was acknowledged with acks={acks} at offset {offset} and is lost"));
+                    return Err(format!(
+                        "{value} was acknowledged with acks={acks} at offset {offset} and is lost"
+                    ));
                 }
             }
         }
         let actual: BTreeSet<u64> = found.values().copied().collect();
-        if let Some(value) = self.assumed_written_records.difference(&actual).next().filter(|_| log_start == 0) {
-            return Err(format!("{value} was rejected as out of order, but is not in the log"));
+        if let Some(value) = self
+            .assumed_written_records
+            .difference(&actual)
+            .next()
+            .filter(|_| log_start == 0)
+        {
+            return Err(format!(
+                "{value} was rejected as out of order, but is not in the log"
+            ));
         }
         let mut last: BTreeMap<(usize, i64), u64> = BTreeMap::new();
         for (offset, value) in &found {
             let Some(written) = self.sent_records.get(value) else {
-                return Err(format!("offset {offset} holds {value}, which was never produced to this partition"));
+                return Err(format!(
+                    "offset {offset} holds {value}, which was never produced to this partition"
+                ));
             };
             let (producer, order) = written.send_order;
             let before = last.insert(producer, order);
             if written.idempotent && before.is_some_and(|before| before >= order) {
-                return Err(format!("{value} at offset {offset} comes after a later record of its producer, or twice"));
+                return Err(format!(
+                    "{value} at offset {offset} comes after a later record of its producer, or twice"
+                ));
             }
         }
         Ok(())

@@ -33,21 +33,41 @@ impl ObservedLeaders {
     }
 
     /// Returns whether a partition's replicas match its last reassignment, including their order.
-    pub(crate) fn matches_reassignment(&self, key: PartitionKey, partition: &PartitionRegistration) -> bool {
-        let is = |target: &Vec<i32>| partition.replicas.iter().map(|node| node.0).eq(target.iter().copied());
+    pub(crate) fn matches_reassignment(
+        &self,
+        key: PartitionKey,
+        partition: &PartitionRegistration,
+    ) -> bool {
+        let is = |target: &Vec<i32>| {
+            partition
+                .replicas
+                .iter()
+                .map(|node| node.0)
+                .eq(target.iter().copied())
+        };
         self.reassignments.get(&key).is_none_or(is)
     }
 
-    pub(crate) fn check_quorum(&mut self, at: usize, quorum: &raft_runtime::QuorumStatus) -> Result<(), String> {
+    pub(crate) fn check_quorum(
+        &mut self,
+        at: usize,
+        quorum: &raft_runtime::QuorumStatus,
+    ) -> Result<(), String> {
         if quorum.leader == NodeId::NONE {
             return Ok(());
         }
-        let known = *self.controllers.entry(quorum.epoch.0).or_insert(quorum.leader);
+        let known = *self
+            .controllers
+            .entry(quorum.epoch.0)
+            .or_insert(quorum.leader);
         if known == quorum.leader {
             return Ok(());
         }
         let (epoch, node) = (quorum.epoch, at + 1);
-        Err(format!("node {node} considers {} the controller of epoch {epoch}, but it is {known}", quorum.leader))
+        Err(format!(
+            "node {node} considers {} the controller of epoch {epoch}, but it is {known}",
+            quorum.leader
+        ))
     }
 
     pub(crate) fn check_partition(
@@ -67,7 +87,11 @@ impl ObservedLeaders {
             return Ok(());
         }
         if epoch == newest && leader != at {
-            return Err(format!("nodes {} and {} both lead in epoch {epoch}", leader + 1, at + 1));
+            return Err(format!(
+                "nodes {} and {} both lead in epoch {epoch}",
+                leader + 1,
+                at + 1
+            ));
         }
         if epoch > newest {
             self.leaders.insert(key, (epoch, at));
@@ -75,7 +99,9 @@ impl ObservedLeaders {
         }
         if view.log_end.0 < confirmed_end {
             let end = view.log_end;
-            return Err(format!("the leader's log ends at {end}, but records up to {confirmed_end} were acknowledged"));
+            return Err(format!(
+                "the leader's log ends at {end}, but records up to {confirmed_end} were acknowledged"
+            ));
         }
         Ok(())
     }

@@ -82,7 +82,10 @@ pub struct ScenarioCounts([u64; ALL_SCENARIOS.len()]);
 impl ScenarioCounts {
     /// Adds the counts of another run.
     pub fn add(&mut self, other: &ScenarioCounts) {
-        self.0.iter_mut().zip(other.0).for_each(|(sum, more)| *sum += more);
+        self.0
+            .iter_mut()
+            .zip(other.0)
+            .for_each(|(sum, more)| *sum += more);
     }
 
     /// Returns how often a scenario occurred.
@@ -147,19 +150,46 @@ pub(crate) struct ScenarioDetector {
 impl ScenarioDetector {
     /// Returns whether a follower has discarded its whole log since the last check, in order to resume replication at
     /// the leader's log start offset.
-    pub(crate) fn was_fully_truncated(&self, at: usize, key: PartitionKey, view: &PartitionView) -> bool {
+    pub(crate) fn was_fully_truncated(
+        &self,
+        at: usize,
+        key: PartitionKey,
+        view: &PartitionView,
+    ) -> bool {
         // An ordinary deletion never passes the high watermark.
-        let has_jumped = self.replicas.get(&(at, key)).is_some_and(|before| view.log_start > before.high_watermark);
+        let has_jumped = self
+            .replicas
+            .get(&(at, key))
+            .is_some_and(|before| view.log_start > before.high_watermark);
         has_jumped && view.log_start == view.log_end && !view.is_local_leader
     }
 
     pub(crate) fn observe_replica(&mut self, at: usize, key: PartitionKey, view: &PartitionView) {
-        self.counts.record_if(self.was_fully_truncated(at, key, view), RiskyScenario::FollowerFullyTruncated);
-        let PartitionView { is_local_leader: is_leader, leader_epoch: epoch, log_end, recovery_point, .. } = *view;
-        let (newest, its_end) = *self.latest_elections.entry(key).or_insert((epoch, Offset(-1)));
+        self.counts.record_if(
+            self.was_fully_truncated(at, key, view),
+            RiskyScenario::FollowerFullyTruncated,
+        );
+        let PartitionView {
+            is_local_leader: is_leader,
+            leader_epoch: epoch,
+            log_end,
+            recovery_point,
+            ..
+        } = *view;
+        let (newest, its_end) = *self
+            .latest_elections
+            .entry(key)
+            .or_insert((epoch, Offset(-1)));
         let is_zombie_leader = is_leader && epoch < newest;
         let high_watermark = view.high_watermark;
-        let observed = ObservedReplica { is_leader, is_zombie_leader, epoch, high_watermark, log_end, recovery_point };
+        let observed = ObservedReplica {
+            is_leader,
+            is_zombie_leader,
+            epoch,
+            high_watermark,
+            log_end,
+            recovery_point,
+        };
         let before = self.replicas.insert((at, key), observed);
         let known = self.high_watermarks.entry(key).or_insert(Offset::ZERO);
         let committed = std::mem::replace(known, (*known).max(view.high_watermark));
@@ -175,7 +205,10 @@ impl ScenarioDetector {
         let led_before = before.is_some_and(|before| before.is_leader && before.epoch == epoch);
         if is_leader && !led_before && epoch > newest {
             self.latest_elections.insert(key, (epoch, log_end));
-            reached.record_if(view.high_watermark < committed, RiskyScenario::StaleHighWatermarkLeader);
+            reached.record_if(
+                view.high_watermark < committed,
+                RiskyScenario::StaleHighWatermarkLeader,
+            );
             reached.record_if(its_end == log_end, RiskyScenario::EpochWithoutRecords);
         }
         reached.record_if(
@@ -188,11 +221,21 @@ impl ScenarioDetector {
     /// of its page cache.
     pub(crate) fn on_node_exit(&mut self, at: usize, is_dark: bool) {
         self.last_quorum_states.remove(&at);
-        self.quorum_log.push_back(format!("node {} exited{}", at + 1, if is_dark { " (power loss)" } else { "" }));
-        let of_node: Vec<ObservedReplica> =
-            self.replicas.extract_if(.., |(node, _), _| *node == at).map(|(_, one)| one).collect();
-        let has_tail = of_node.iter().any(|replica| replica.is_leader && replica.recovery_point < replica.log_end);
-        self.counts.record_if(is_dark && has_tail, RiskyScenario::UnsyncedTailLost);
+        self.quorum_log.push_back(format!(
+            "node {} exited{}",
+            at + 1,
+            if is_dark { " (power loss)" } else { "" }
+        ));
+        let of_node: Vec<ObservedReplica> = self
+            .replicas
+            .extract_if(.., |(node, _), _| *node == at)
+            .map(|(_, one)| one)
+            .collect();
+        let has_tail = of_node
+            .iter()
+            .any(|replica| replica.is_leader && replica.recovery_point < replica.log_end);
+        self.counts
+            .record_if(is_dark && has_tail, RiskyScenario::UnsyncedTailLost);
         if let Some(controller) = self.controllers.get_mut(&at) {
             controller.has_restarted = true;
         }
@@ -200,7 +243,10 @@ impl ScenarioDetector {
 
     /// Returns the most recent quorum changes, one per line.
     pub(crate) fn format_quorum_log(&self) -> String {
-        self.quorum_log.iter().flat_map(|line| [line.as_str(), "\n"]).collect()
+        self.quorum_log
+            .iter()
+            .flat_map(|line| [line.as_str(), "\n"])
+            .collect()
     }
 
     fn log_quorum_change(&mut self, at: usize, quorum: &raft_runtime::QuorumStatus) {
@@ -208,7 +254,11 @@ impl ScenarioDetector {
         if self.last_quorum_states.insert(at, now) == Some(now) {
             return;
         }
-        let ends: Vec<i64> = quorum.voters.iter().map(|voter| voter.log_end_offset.0).collect();
+        let ends: Vec<i64> = quorum
+            .voters
+            .iter()
+            .map(|voter| voter.log_end_offset.0)
+            .collect();
         let (epoch, leader, high_watermark) = now;
         let node = at + 1;
         self.quorum_log.push_back(format!(
@@ -224,15 +274,32 @@ impl ScenarioDetector {
         let node = NodeId(i32::try_from(at + 1).unwrap_or(0));
         let is_leader = quorum.leader == node;
         let Some(before) = self.controllers.get_mut(&at) else {
-            let voters = quorum.voters.iter().map(|voter| (voter.node, voter.directory_id)).collect();
-            self.controllers
-                .insert(at, ObservedController { epoch: quorum.epoch, is_leader, voters, has_restarted: false });
+            let voters = quorum
+                .voters
+                .iter()
+                .map(|voter| (voter.node, voter.directory_id))
+                .collect();
+            self.controllers.insert(
+                at,
+                ObservedController {
+                    epoch: quorum.epoch,
+                    is_leader,
+                    voters,
+                    has_restarted: false,
+                },
+            );
             return;
         };
         if std::mem::take(&mut before.has_restarted) {
-            self.counts.record_if(before.is_leader && before.epoch == quorum.epoch, RiskyScenario::ControllerRestarted);
+            self.counts.record_if(
+                before.is_leader && before.epoch == quorum.epoch,
+                RiskyScenario::ControllerRestarted,
+            );
         } else {
-            self.counts.record_if(before.is_leader && !is_leader, RiskyScenario::ControllerResigned);
+            self.counts.record_if(
+                before.is_leader && !is_leader,
+                RiskyScenario::ControllerResigned,
+            );
         }
         (before.epoch, before.is_leader) = (quorum.epoch, is_leader);
         let is_same = before.voters.len() == quorum.voters.len()
@@ -242,18 +309,32 @@ impl ScenarioDetector {
                 .zip(&quorum.voters)
                 .all(|(known, voter)| *known == (voter.node, voter.directory_id));
         if !is_same {
-            let voters: Vec<_> = quorum.voters.iter().map(|voter| (voter.node, voter.directory_id)).collect();
+            let voters: Vec<_> = quorum
+                .voters
+                .iter()
+                .map(|voter| (voter.node, voter.directory_id))
+                .collect();
             let has_joined = voters.iter().any(|voter| !before.voters.contains(voter));
-            let has_left =
-                before.voters.iter().any(|(voter, _)| *voter == node && !voters.iter().any(|new| new.0 == node));
-            self.counts.record_if(has_joined && is_leader, RiskyScenario::VoterJoined);
-            self.counts.record_if(has_left && is_leader, RiskyScenario::ActiveControllerRemoved);
+            let has_left = before
+                .voters
+                .iter()
+                .any(|(voter, _)| *voter == node && !voters.iter().any(|new| new.0 == node));
+            self.counts
+                .record_if(has_joined && is_leader, RiskyScenario::VoterJoined);
+            self.counts.record_if(
+                has_left && is_leader,
+                RiskyScenario::ActiveControllerRemoved,
+            );
             before.voters = voters;
         }
     }
 
     pub(crate) fn observe_metadata(&mut self, at: usize, image: Arc<MetadataImage>) {
-        if self.images.get(&at).is_some_and(|known| Arc::ptr_eq(known, &image)) {
+        if self
+            .images
+            .get(&at)
+            .is_some_and(|known| Arc::ptr_eq(known, &image))
+        {
             return;
         }
         for topic in image.topics().iter() {
@@ -267,11 +348,19 @@ impl ScenarioDetector {
                     continue;
                 }
                 let reached = &mut self.counts;
-                let is_new = |nodes: &[NodeId], old: &[NodeId]| nodes.iter().any(|node| !old.contains(node));
-                reached.record_if(is_new(&partition.isr, &before.isr), RiskyScenario::IsrExpanded);
-                reached.record_if(is_new(&before.isr, &partition.isr), RiskyScenario::IsrShrunk);
+                let is_new =
+                    |nodes: &[NodeId], old: &[NodeId]| nodes.iter().any(|node| !old.contains(node));
+                reached.record_if(
+                    is_new(&partition.isr, &before.isr),
+                    RiskyScenario::IsrExpanded,
+                );
+                reached.record_if(
+                    is_new(&before.isr, &partition.isr),
+                    RiskyScenario::IsrShrunk,
+                );
                 reached.record_if(is_new(&partition.elr, &before.elr), RiskyScenario::Eligible);
-                let leads = partition.leader != before.leader && before.elr.contains(&partition.leader);
+                let leads =
+                    partition.leader != before.leader && before.elr.contains(&partition.leader);
                 reached.record_if(leads, RiskyScenario::ElrMemberElected);
                 self.partitions.insert(key, partition.clone());
             }

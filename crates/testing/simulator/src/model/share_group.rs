@@ -62,22 +62,33 @@ impl ShareGroupModel {
         (step, now): (u64, MonotonicTime),
     ) -> Result<(), String> {
         if !(1..=MAX_DELIVERIES).contains(&deliveries) {
-            return Err(format!("offsets {first} to {last} were delivered with invalid delivery count {deliveries}"));
+            return Err(format!(
+                "offsets {first} to {last} were delivered with invalid delivery count {deliveries}"
+            ));
         }
         for offset in first..=last {
             let record = self.records.entry((key, offset)).or_default();
             if record.completed_step.is_some_and(|done| done < fetch.step) {
-                return Err(format!("offset {offset} was redelivered after it was accepted or rejected"));
+                return Err(format!(
+                    "offset {offset} was redelivered after it was accepted or rejected"
+                ));
             }
             let is_locked = |acquisition: &RecordAcquisition| {
-                let lasts =
-                    now < acquisition.fetch.sent_at.plus_millis(LOCK_MS) && acquisition.fetch.epoch == fetch.epoch;
+                let lasts = now < acquisition.fetch.sent_at.plus_millis(LOCK_MS)
+                    && acquisition.fetch.epoch == fetch.epoch;
                 acquisition.member != member && acquisition.response_step < fetch.step && lasts
             };
             if let Some(acquisition) = record.acquisition.filter(is_locked) {
-                return Err(format!("offset {offset} is acquired by both members {} and {member}", acquisition.member));
+                return Err(format!(
+                    "offset {offset} is acquired by both members {} and {member}",
+                    acquisition.member
+                ));
             }
-            record.acquisition = Some(RecordAcquisition { member, fetch, response_step: step });
+            record.acquisition = Some(RecordAcquisition {
+                member,
+                fetch,
+                response_step: step,
+            });
             record.delivery_count = record.delivery_count.max(deliveries);
         }
         Ok(())
@@ -92,7 +103,12 @@ impl ShareGroupModel {
     }
 
     /// Records that the broker confirmed an accept or reject.
-    pub(crate) fn on_ack_confirmed(&mut self, key: PartitionKey, (first, last): (i64, i64), step: u64) {
+    pub(crate) fn on_ack_confirmed(
+        &mut self,
+        key: PartitionKey,
+        (first, last): (i64, i64),
+        step: u64,
+    ) {
         for (_, record) in self.records.range_mut((key, first)..=(key, last)) {
             record.completed_step.get_or_insert(step);
         }
@@ -101,9 +117,13 @@ impl ShareGroupModel {
     /// Records that a member disconnected or reset its share session, which allows other members to acquire the records
     /// that it held.
     pub(crate) fn release_member_records(&mut self, member: usize, loses_response: bool) {
-        self.lost_responses = self.lost_responses.saturating_add(i16::from(loses_response));
+        self.lost_responses = self
+            .lost_responses
+            .saturating_add(i16::from(loses_response));
         for record in self.records.values_mut() {
-            record.acquisition = record.acquisition.filter(|acquisition| acquisition.member != member);
+            record.acquisition = record
+                .acquisition
+                .filter(|acquisition| acquisition.member != member);
         }
     }
 
@@ -124,7 +144,11 @@ impl ShareGroupModel {
     }
 
     /// Checks that each record in `offsets` was accepted or rejected, or reached the delivery limit.
-    pub(super) fn check_completed(&self, key: PartitionKey, offsets: Range<i64>) -> Result<(), String> {
+    pub(super) fn check_completed(
+        &self,
+        key: PartitionKey,
+        offsets: Range<i64>,
+    ) -> Result<(), String> {
         for offset in offsets {
             let record = self.records.get(&(key, offset));
             let deliveries = record.map_or(0, |record| record.delivery_count);

@@ -16,10 +16,23 @@ pub(crate) struct Topic {
 /// A requested topic change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum TopicChange {
-    Create { name: String, partitions: i32, configs: BTreeMap<String, String> },
-    Delete { name: String },
-    AddPartitions { name: String, partitions: i32 },
-    Set { name: String, config: String, value: String },
+    Create {
+        name: String,
+        partitions: i32,
+        configs: BTreeMap<String, String>,
+    },
+    Delete {
+        name: String,
+    },
+    AddPartitions {
+        name: String,
+        partitions: i32,
+    },
+    Set {
+        name: String,
+        config: String,
+        value: String,
+    },
 }
 
 /// All topics created by clients.
@@ -36,7 +49,9 @@ impl TopicsModel {
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &Topic)> {
-        self.existing.iter().map(|(name, topic)| (name.as_str(), topic))
+        self.existing
+            .iter()
+            .map(|(name, topic)| (name.as_str(), topic))
     }
 
     /// Records a requested change. The state of the affected topic is uncertain until the change is acknowledged or the
@@ -48,9 +63,20 @@ impl TopicsModel {
     /// Applies the pending change after it was acknowledged.
     pub(crate) fn on_change_acked(&mut self, created: Option<Uuid>) {
         match self.pending_change.take() {
-            Some(TopicChange::Create { name, partitions, configs }) => {
+            Some(TopicChange::Create {
+                name,
+                partitions,
+                configs,
+            }) => {
                 let id = created.unwrap_or(Uuid::ZERO);
-                self.existing.insert(name, Topic { id, partitions, configs });
+                self.existing.insert(
+                    name,
+                    Topic {
+                        id,
+                        partitions,
+                        configs,
+                    },
+                );
             }
             Some(TopicChange::Delete { name }) => drop(self.existing.remove(&name)),
             Some(TopicChange::AddPartitions { name, partitions }) => {
@@ -58,7 +84,11 @@ impl TopicsModel {
                     topic.partitions = partitions;
                 }
             }
-            Some(TopicChange::Set { name, config, value }) => {
+            Some(TopicChange::Set {
+                name,
+                config,
+                value,
+            }) => {
                 if let Some(topic) = self.existing.get_mut(&name) {
                     topic.configs.insert(config, value);
                 }
@@ -71,7 +101,11 @@ impl TopicsModel {
     pub(crate) fn check_listing(&mut self, found: &BTreeMap<String, Topic>) -> Result<(), String> {
         let doubtful = self.pending_change.take();
         let is_same = |ours: &BTreeMap<String, Topic>| {
-            ours.len() == found.len() && ours.iter().zip(found).all(|(a, b)| a.0 == b.0 && is_same_topic(a.1, b.1))
+            ours.len() == found.len()
+                && ours
+                    .iter()
+                    .zip(found)
+                    .all(|(a, b)| a.0 == b.0 && is_same_topic(a.1, b.1))
         };
         if is_same(&self.existing) {
             return Ok(());
@@ -81,7 +115,9 @@ impl TopicsModel {
         if let Some(change) = doubtful {
             let id = match &change {
                 TopicChange::Create { name, .. } => found.get(name).map(|topic| topic.id),
-                TopicChange::Delete { .. } | TopicChange::AddPartitions { .. } | TopicChange::Set { .. } => None,
+                TopicChange::Delete { .. }
+                | TopicChange::AddPartitions { .. }
+                | TopicChange::Set { .. } => None,
             };
             self.pending_change = Some(change);
             self.on_change_acked(id);
@@ -89,7 +125,10 @@ impl TopicsModel {
                 return Ok(());
             }
         }
-        Err(format!("topics are {found:?}; expected {before:?} or {:?}", self.existing))
+        Err(format!(
+            "topics are {found:?}; expected {before:?} or {:?}",
+            self.existing
+        ))
     }
 }
 

@@ -68,20 +68,42 @@ impl TransactionModel {
         key: u8,
         is_tombstone: bool,
     ) {
-        self.sent_records.insert(number, SentRecord { transaction, partition, key, is_tombstone });
+        self.sent_records.insert(
+            number,
+            SentRecord {
+                transaction,
+                partition,
+                key,
+                is_tombstone,
+            },
+        );
     }
 
     /// Records that a transaction's commit was requested.
     pub(crate) fn on_commit_sent(&mut self, transaction: u64) {
-        self.txn_states.insert(transaction, ModelTxnState::CommitRequested);
+        self.txn_states
+            .insert(transaction, ModelTxnState::CommitRequested);
     }
 
     /// Records whether a transaction was committed or aborted. Fails if the transaction was aborted although a
     /// `read_committed` consumer has already seen its records.
-    pub(crate) fn record_outcome(&mut self, transaction: u64, committed: bool) -> Result<(), String> {
-        self.txn_states.insert(transaction, if committed { ModelTxnState::Committed } else { ModelTxnState::Aborted });
+    pub(crate) fn record_outcome(
+        &mut self,
+        transaction: u64,
+        committed: bool,
+    ) -> Result<(), String> {
+        self.txn_states.insert(
+            transaction,
+            if committed {
+                ModelTxnState::Committed
+            } else {
+                ModelTxnState::Aborted
+            },
+        );
         if !committed && self.visible_txns.contains(&transaction) {
-            return Err(format!("transaction {transaction} was aborted after being read as committed"));
+            return Err(format!(
+                "transaction {transaction} was aborted after being read as committed"
+            ));
         }
         Ok(())
     }
@@ -93,16 +115,29 @@ impl TransactionModel {
         entries: &[ConsumedTxnRecord],
     ) -> Result<(), String> {
         for entry in entries {
-            let ConsumedTxnRecord { offset, record_id, key, is_tombstone } = *entry;
+            let ConsumedTxnRecord {
+                offset,
+                record_id,
+                key,
+                is_tombstone,
+            } = *entry;
             let written = self.sent_records.get(&record_id).copied();
-            let written = written
-                .filter(|known| (known.partition, known.key, known.is_tombstone) == (partition, key, is_tombstone));
+            let written = written.filter(|known| {
+                (known.partition, known.key, known.is_tombstone) == (partition, key, is_tombstone)
+            });
             let Some(written) = written else {
-                return Err(format!("offset {offset} holds {entry:?}, which was never produced to this partition"));
+                return Err(format!(
+                    "offset {offset} holds {entry:?}, which was never produced to this partition"
+                ));
             };
-            if let Some(known) = self.offsets.insert((partition, offset), record_id).filter(|known| *known != record_id)
+            if let Some(known) = self
+                .offsets
+                .insert((partition, offset), record_id)
+                .filter(|known| *known != record_id)
             {
-                return Err(format!("the record at offset {offset} changed from {known} to {record_id}"));
+                return Err(format!(
+                    "the record at offset {offset} changed from {known} to {record_id}"
+                ));
             }
             match self.txn_states.get(&written.transaction) {
                 Some(ModelTxnState::CommitRequested | ModelTxnState::Committed) => {
@@ -110,7 +145,9 @@ impl TransactionModel {
                 }
                 state => {
                     let transaction = written.transaction;
-                    return Err(format!("{entry:?} is visible, but its transaction {transaction} is {state:?}"));
+                    return Err(format!(
+                        "{entry:?} is visible, but its transaction {transaction} is {state:?}"
+                    ));
                 }
             }
         }
@@ -119,27 +156,45 @@ impl TransactionModel {
 
     /// Checks that each key in a partition holds its last committed value. `entries` must come from reading the whole
     /// partition after all transactions have ended. See I13 and I15 in docs/internals/invariants.md.
-    pub(crate) fn check_full_read(&self, partition: i32, entries: &[ConsumedTxnRecord]) -> Result<(), String> {
-        let is_committed =
-            |written: &SentRecord| self.txn_states.get(&written.transaction) == Some(&ModelTxnState::Committed);
+    pub(crate) fn check_full_read(
+        &self,
+        partition: i32,
+        entries: &[ConsumedTxnRecord],
+    ) -> Result<(), String> {
+        let is_committed = |written: &SentRecord| {
+            self.txn_states.get(&written.transaction) == Some(&ModelTxnState::Committed)
+        };
         let mut expected: BTreeMap<u8, u64> = BTreeMap::new();
-        for (number, written) in self.sent_records.iter().filter(|(_, written)| written.partition == partition) {
+        for (number, written) in self
+            .sent_records
+            .iter()
+            .filter(|(_, written)| written.partition == partition)
+        {
             if is_committed(written) {
                 expected.insert(written.key, *number);
             }
         }
-        let found: BTreeMap<u8, u64> = entries.iter().map(|entry| (entry.key, entry.record_id)).collect();
+        let found: BTreeMap<u8, u64> = entries
+            .iter()
+            .map(|entry| (entry.key, entry.record_id))
+            .collect();
         for (key, number) in &expected {
             match found.get(key) {
                 Some(actual) if actual == number => {}
                 // A key whose last record is a tombstone may be missing, because compaction removes tombstones once
                 // their retention has expired.
                 None if self.sent_records[number].is_tombstone => {}
-                actual => return Err(format!("key {key} holds {actual:?}, but its last committed record is {number}")),
+                actual => {
+                    return Err(format!(
+                        "key {key} holds {actual:?}, but its last committed record is {number}"
+                    ));
+                }
             }
         }
         match found.keys().find(|key| !expected.contains_key(key)) {
-            Some(key) => Err(format!("key {key} exists, but no record with that key was committed")),
+            Some(key) => Err(format!(
+                "key {key} exists, but no record with that key was committed"
+            )),
             None => Ok(()),
         }
     }

@@ -44,14 +44,18 @@ pub(super) enum Action {
 impl Action {
     pub(super) fn affected_nodes(self) -> AffectedNodes {
         match self {
-            Action::RunClient(_) | Action::ReceiveResponse(_) | Action::AdvanceTime => AffectedNodes::None,
-            Action::DeliverRequest { node: node_index, .. }
+            Action::RunClient(_) | Action::ReceiveResponse(_) | Action::AdvanceTime => {
+                AffectedNodes::None
+            }
+            Action::DeliverRequest {
+                node: node_index, ..
+            }
             | Action::AdvanceResponse { node_index, .. }
             | Action::Commit { node_index, .. }
             | Action::NodeTask { node_index, .. } => AffectedNodes::One(node_index),
-            Action::Network(NetworkStep::DeliverRequest((.., port)) | NetworkStep::AdvanceResponse((.., port))) => {
-                AffectedNodes::One(Machine::index_for_port(port))
-            }
+            Action::Network(
+                NetworkStep::DeliverRequest((.., port)) | NetworkStep::AdvanceResponse((.., port)),
+            ) => AffectedNodes::One(Machine::index_for_port(port)),
             _ => AffectedNodes::All,
         }
     }
@@ -78,7 +82,10 @@ impl Simulation {
         actions.push((8, Action::AdvanceTime));
         let down = (0..self.machines.len()).filter(|at| self.machines[*at].node.is_none());
         actions.extend(down.map(|at| (2, Action::Start(at))));
-        actions.extend((self.application.is_some() || self.options.mirror).then_some((20, Action::Application)));
+        actions.extend(
+            (self.application.is_some() || self.options.mirror)
+                .then_some((20, Action::Application)),
+        );
         if self.running_nodes().next().is_some() {
             self.add_node_actions(&mut actions);
             self.add_client_actions(&mut actions);
@@ -108,7 +115,9 @@ impl Simulation {
                 (3, NodeTask::MetadataPublisher),
             ];
             actions.extend(tasks.map(node_task));
-            if self.machines[node_index].log_dirs > 1 && self.is_client_enabled(REPLICA_MOVER_CLIENT_INDEX) {
+            if self.machines[node_index].log_dirs > 1
+                && self.is_client_enabled(REPLICA_MOVER_CLIENT_INDEX)
+            {
                 actions.push(node_task((2, NodeTask::LogDirMoves)));
             }
             if self.is_cluster() {
@@ -121,7 +130,11 @@ impl Simulation {
                 actions.push((2, Action::StopNode(node_index)));
             }
         }
-        actions.extend(self.peer_network.possible_steps().map(|hop| (6, Action::Network(hop))));
+        actions.extend(
+            self.peer_network
+                .possible_steps()
+                .map(|hop| (6, Action::Network(hop))),
+        );
     }
 
     /// Adds the actions for the clients and their messages to and from the nodes.
@@ -133,7 +146,13 @@ impl Simulation {
             let routes = &self.connections[client];
             for (node_index, link) in routes.connections() {
                 if link.has_frame() {
-                    actions.push((6, Action::DeliverRequest { client, node: node_index }));
+                    actions.push((
+                        6,
+                        Action::DeliverRequest {
+                            client,
+                            node: node_index,
+                        },
+                    ));
                 }
                 if link.can_advance() {
                     actions.push((8, Action::AdvanceResponse { client, node_index }));
@@ -148,7 +167,15 @@ impl Simulation {
     fn add_disk_actions(&self, actions: &mut Vec<(u64, Action)>) {
         if self.has_transactional_clients() || self.options.mirror {
             for node_index in self.running_nodes() {
-                let cleaner = |dir| (1, Action::NodeTask { node_index, task: NodeTask::Cleaner(dir) });
+                let cleaner = |dir| {
+                    (
+                        1,
+                        Action::NodeTask {
+                            node_index,
+                            task: NodeTask::Cleaner(dir),
+                        },
+                    )
+                };
                 actions.extend((0..self.machines[node_index].log_dirs).map(cleaner));
             }
         }
@@ -156,14 +183,26 @@ impl Simulation {
             let machine = &self.machines[node_index];
             for (committer, stage) in machine.commit_stages.iter().enumerate() {
                 let idle_weight = if committer < machine.log_dirs { 3 } else { 1 };
-                let weight = if *stage == GroupCommitStage::Idle { idle_weight } else { 5 };
-                actions.push((weight, Action::Commit { node_index, committer }));
+                let weight = if *stage == GroupCommitStage::Idle {
+                    idle_weight
+                } else {
+                    5
+                };
+                actions.push((
+                    weight,
+                    Action::Commit {
+                        node_index,
+                        committer,
+                    },
+                ));
             }
         }
     }
 
     fn add_disconnect_actions(&self, actions: &mut Vec<(u64, Action)>) {
-        actions.extend((0..self.abandoned_connections.len()).map(|at| (1, Action::DeliverLateFrame(at))));
+        actions.extend(
+            (0..self.abandoned_connections.len()).map(|at| (1, Action::DeliverLateFrame(at))),
+        );
         if self.options.faults.disconnects && !self.is_final_phase && !self.connections.is_empty() {
             let client = (self.trace.step_count() % self.connections.len() as u64) as usize;
             if self.connections[client].is_open() && self.trace.step_count().is_multiple_of(7) {
@@ -176,19 +215,24 @@ impl Simulation {
         match action {
             Action::RunClient(client) => self.run_client(client),
             Action::DeliverRequest { client, node } => {
-                self.trace.record("deliver", [client as i64, node as i64, 0, 0]);
+                self.trace
+                    .record("deliver", [client as i64, node as i64, 0, 0]);
                 if let Some(link) = self.connections[client].connection_to(node) {
                     link.deliver_request(&mut self.trace);
                 }
             }
             Action::AdvanceResponse { client, node_index } => {
-                self.trace.record("settle", [client as i64, node_index as i64, 0, 0]);
+                self.trace
+                    .record("settle", [client as i64, node_index as i64, 0, 0]);
                 if let Some(link) = self.connections[client].connection_to(node_index) {
                     link.advance_response(&mut self.trace);
                 }
             }
             Action::ReceiveResponse(client) => self.receive_response(client),
-            Action::Commit { node_index, committer } => self.advance_group_commit(node_index, committer),
+            Action::Commit {
+                node_index,
+                committer,
+            } => self.advance_group_commit(node_index, committer),
             Action::Network(hop) => {
                 self.trace.record("hop", hop.trace_fields());
                 self.peer_network.execute_step(hop, &mut self.trace);
@@ -201,7 +245,9 @@ impl Simulation {
             Action::Application if self.options.mirror => self.poll_mirror_clients().await,
             Action::Application => {
                 if let Some(application) = &mut self.application {
-                    let found = application.poll_processes(&mut self.peer_network, &mut self.model.event_counts).await;
+                    let found = application
+                        .poll_processes(&mut self.peer_network, &mut self.model.event_counts)
+                        .await;
                     self.model.record_if_violation(found);
                 }
             }
@@ -211,7 +257,9 @@ impl Simulation {
 
     /// Runs one iteration of one of a node's threads.
     fn run_node_task(&mut self, at: usize, task: NodeTask) {
-        let Some(node) = &mut self.machines[at].node else { return };
+        let Some(node) = &mut self.machines[at].node else {
+            return;
+        };
         let node_index = at as i64;
         match task {
             NodeTask::MetadataPublisher => {
@@ -221,7 +269,11 @@ impl Simulation {
             }
             NodeTask::Housekeeping => {
                 self.trace.record("housekeep", [node_index, 0, 0, 0]);
-                match self.episodes.slow_disk.is_some_and(|disk| disk.hangs_on(at)) {
+                match self
+                    .episodes
+                    .slow_disk
+                    .is_some_and(|disk| disk.hangs_on(at))
+                {
                     true => node.run_heartbeat_with_hung_disk(),
                     false => node.run_housekeeping(),
                 }
@@ -260,15 +312,26 @@ impl Simulation {
     /// sync to disk.
     pub(super) fn advance_group_commit(&mut self, at: usize, committer: usize) {
         if let Some(stage) = self.machines[at].advance_group_commit(committer) {
-            self.trace.record("commit", [committer as i64, stage as i64, at as i64, 0]);
-            if let Some(disk) = self.episodes.slow_disk.as_mut().filter(|_| stage == GroupCommitStage::Synced) {
-                self.model.event_counts.slow_syncs += u64::from(disk.on_sync(at, self.clock.monotonic()));
+            self.trace
+                .record("commit", [committer as i64, stage as i64, at as i64, 0]);
+            if let Some(disk) = self
+                .episodes
+                .slow_disk
+                .as_mut()
+                .filter(|_| stage == GroupCommitStage::Synced)
+            {
+                self.model.event_counts.slow_syncs +=
+                    u64::from(disk.on_sync(at, self.clock.monotonic()));
             }
         }
     }
 
     /// Calls `does` with a client and its context, then sends the frames that it queued.
-    pub(super) fn with_client(&mut self, client: usize, does: impl FnOnce(&mut dyn Client, &mut SimClientContext<'_>)) {
+    pub(super) fn with_client(
+        &mut self,
+        client: usize,
+        does: impl FnOnce(&mut dyn Client, &mut SimClientContext<'_>),
+    ) {
         let mut outbox = Vec::new();
         let mut cx = SimClientContext {
             now: self.clock.monotonic(),
@@ -278,7 +341,10 @@ impl Simulation {
             outbox: &mut outbox,
             should_disconnect: false,
             is_run_ending: self.is_final_phase,
-            had_disk_fault: self.machines.iter().any(|machine| machine.disk.faults_triggered() > 0),
+            had_disk_fault: self
+                .machines
+                .iter()
+                .any(|machine| machine.disk.faults_triggered() > 0),
             is_cluster: self.machines.len() > 1,
             is_tiered: self.store.is_some(),
             control: self.options.control,
@@ -286,7 +352,8 @@ impl Simulation {
         does(self.clients[client].as_mut(), &mut cx);
         let disconnect = cx.should_disconnect;
         if !outbox.is_empty() {
-            self.trace.record("send", [client as i64, outbox.len() as i64, 0, 0]);
+            self.trace
+                .record("send", [client as i64, outbox.len() as i64, 0, 0]);
         }
         let mut is_lost = false;
         for (frame, expects_response) in outbox {
@@ -303,9 +370,15 @@ impl Simulation {
 
     /// Routes a client's frame to its destination node. Returns `false` if there is no running node to send it to.
     fn send_client_frame(&mut self, client: usize, frame: Vec<u8>, expects_response: bool) -> bool {
-        let Some(at) = self.route_request(client, &frame) else { return false };
-        let Some(node) = &mut self.machines[at].node else { return false };
-        self.connections[client].send(at, frame, expects_response, || SimConnection::new(node, client));
+        let Some(at) = self.route_request(client, &frame) else {
+            return false;
+        };
+        let Some(node) = &mut self.machines[at].node else {
+            return false;
+        };
+        self.connections[client].send(at, frame, expects_response, || {
+            SimConnection::new(node, client)
+        });
         true
     }
 
@@ -316,11 +389,14 @@ impl Simulation {
     fn receive_response(&mut self, client: usize) {
         match self.connections[client].receive() {
             Some(frame) => {
-                self.trace.record("receive", [client as i64, frame.len() as i64, 0, 0]);
+                self.trace
+                    .record("receive", [client as i64, frame.len() as i64, 0, 0]);
                 self.with_client(client, |client, cx| client.on_response(cx, &frame));
                 self.observations.schedule_checks();
             }
-            None if self.connections[client].has_closed_connection() => self.disconnect_client(client),
+            None if self.connections[client].has_closed_connection() => {
+                self.disconnect_client(client)
+            }
             None => {}
         }
     }
@@ -330,7 +406,8 @@ impl Simulation {
         let routes = &self.connections[client];
         // If the client has requests in flight, they may reach the node after the disconnect. In that case, only
         // disconnect if the simulator's checks for this client tolerate such late requests.
-        if routes.is_open() && (self.clients[client].tolerates_late_requests() || routes.is_idle()) {
+        if routes.is_open() && (self.clients[client].tolerates_late_requests() || routes.is_idle())
+        {
             self.abandon_connections(client);
         }
     }

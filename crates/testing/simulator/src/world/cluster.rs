@@ -50,15 +50,23 @@ impl RequestTarget {
     /// Determines the destination from a complete request frame.
     fn from_frame(frame: &[u8]) -> Result<RequestTarget, DecodeError> {
         let mut reader = Reader::new(&frame[4..]);
-        let header = frame::decode_request_header(&mut reader).expect("the client's request header should decode");
+        let header = frame::decode_request_header(&mut reader)
+            .expect("the client's request header should decode");
         let (reader, version) = (&mut reader, header.version);
         Ok(match ApiKey::from_code(header.key) {
             Some(ApiKey::Produce) => {
                 let request = ProduceRequest::decode(reader, version)?;
-                request.topic_data.first().map_or(RequestTarget::Any, |topic| match topic.partition_data[0].index {
-                    index if topic.name.is_empty() => RequestTarget::Leader(topic.topic_id, index),
-                    index => RequestTarget::LeaderOf(topic.name.to_string(), index),
-                })
+                request
+                    .topic_data
+                    .first()
+                    .map_or(RequestTarget::Any, |topic| {
+                        match topic.partition_data[0].index {
+                            index if topic.name.is_empty() => {
+                                RequestTarget::Leader(topic.topic_id, index)
+                            }
+                            index => RequestTarget::LeaderOf(topic.name.to_string(), index),
+                        }
+                    })
             }
             Some(ApiKey::Fetch) => {
                 let request = FetchRequest::decode(reader, version)?;
@@ -75,9 +83,11 @@ impl RequestTarget {
                 let topic = &ShareAcknowledgeRequest::decode(reader, version)?.topics[0];
                 RequestTarget::Leader(topic.topic_id, topic.partitions[0].partition_index)
             }
-            Some(ApiKey::ShareGroupHeartbeat) => {
-                RequestTarget::Group(ShareGroupHeartbeatRequest::decode(reader, version)?.group_id.to_string())
-            }
+            Some(ApiKey::ShareGroupHeartbeat) => RequestTarget::Group(
+                ShareGroupHeartbeatRequest::decode(reader, version)?
+                    .group_id
+                    .to_string(),
+            ),
             Some(ApiKey::ListOffsets) => {
                 let request = ListOffsetsRequest::decode(reader, version)?;
                 let topic = &request.topics[0];
@@ -90,29 +100,45 @@ impl RequestTarget {
             }
             Some(ApiKey::InitProducerId) => {
                 let id = InitProducerIdRequest::decode(reader, version)?.transactional_id;
-                id.map_or(RequestTarget::Any, |id| RequestTarget::Transactions(id.to_string()))
+                id.map_or(RequestTarget::Any, |id| {
+                    RequestTarget::Transactions(id.to_string())
+                })
             }
-            Some(ApiKey::EndTxn) => {
-                RequestTarget::Transactions(EndTxnRequest::decode(reader, version)?.transactional_id.to_string())
-            }
-            Some(ApiKey::JoinGroup) => {
-                RequestTarget::Group(JoinGroupRequest::decode(reader, version)?.group_id.to_string())
-            }
-            Some(ApiKey::SyncGroup) => {
-                RequestTarget::Group(SyncGroupRequest::decode(reader, version)?.group_id.to_string())
-            }
-            Some(ApiKey::Heartbeat) => {
-                RequestTarget::Group(HeartbeatRequest::decode(reader, version)?.group_id.to_string())
-            }
-            Some(ApiKey::LeaveGroup) => {
-                RequestTarget::Group(LeaveGroupRequest::decode(reader, version)?.group_id.to_string())
-            }
-            Some(ApiKey::OffsetCommit) => {
-                RequestTarget::Group(OffsetCommitRequest::decode(reader, version)?.group_id.to_string())
-            }
-            Some(ApiKey::OffsetFetch) => {
-                RequestTarget::Group(OffsetFetchRequest::decode(reader, version)?.groups[0].group_id.to_string())
-            }
+            Some(ApiKey::EndTxn) => RequestTarget::Transactions(
+                EndTxnRequest::decode(reader, version)?
+                    .transactional_id
+                    .to_string(),
+            ),
+            Some(ApiKey::JoinGroup) => RequestTarget::Group(
+                JoinGroupRequest::decode(reader, version)?
+                    .group_id
+                    .to_string(),
+            ),
+            Some(ApiKey::SyncGroup) => RequestTarget::Group(
+                SyncGroupRequest::decode(reader, version)?
+                    .group_id
+                    .to_string(),
+            ),
+            Some(ApiKey::Heartbeat) => RequestTarget::Group(
+                HeartbeatRequest::decode(reader, version)?
+                    .group_id
+                    .to_string(),
+            ),
+            Some(ApiKey::LeaveGroup) => RequestTarget::Group(
+                LeaveGroupRequest::decode(reader, version)?
+                    .group_id
+                    .to_string(),
+            ),
+            Some(ApiKey::OffsetCommit) => RequestTarget::Group(
+                OffsetCommitRequest::decode(reader, version)?
+                    .group_id
+                    .to_string(),
+            ),
+            Some(ApiKey::OffsetFetch) => RequestTarget::Group(
+                OffsetFetchRequest::decode(reader, version)?.groups[0]
+                    .group_id
+                    .to_string(),
+            ),
             _ => RequestTarget::Any,
         })
     }
@@ -121,7 +147,9 @@ impl RequestTarget {
     fn partition(&self, broker: &SteppedNode) -> Option<PartitionKey> {
         match self {
             RequestTarget::Leader(id, index) => Some((*id, *index)),
-            RequestTarget::LeaderOf(name, index) => Some((broker.metadata().topics().by_name(name)?.id(), *index)),
+            RequestTarget::LeaderOf(name, index) => {
+                Some((broker.metadata().topics().by_name(name)?.id(), *index))
+            }
             RequestTarget::Group(id) => broker.coordinator_partition(false, id),
             RequestTarget::Transactions(id) => broker.coordinator_partition(true, id),
             RequestTarget::Any => None,
@@ -136,7 +164,12 @@ impl Simulation {
         if !self.is_cluster() {
             return Some(0);
         }
-        let serves = |at: &usize| self.machines[*at].node.as_ref().is_some_and(SteppedNode::is_ready);
+        let serves = |at: &usize| {
+            self.machines[*at]
+                .node
+                .as_ref()
+                .is_some_and(SteppedNode::is_ready)
+        };
         let ready: Vec<usize> = self.options.broker_indexes().filter(serves).collect();
         let at = *ready.get(self.network.below(ready.len().max(1) as u64) as usize)?;
         let broker = self.machines[at].node.as_ref()?;
@@ -163,11 +196,16 @@ impl Simulation {
         let last = self.last_contacted_machines.get(&client).copied();
         // The admin client keeps using the node that it contacted last, because another node may have older metadata.
         let at = last
-            .filter(|last| client == ADMIN_CLIENT_INDEX && self.connections[client].connection_to(*last).is_some())
+            .filter(|last| {
+                client == ADMIN_CLIENT_INDEX
+                    && self.connections[client].connection_to(*last).is_some()
+            })
             .unwrap_or(any);
         // Do not switch nodes while the previous node is still forwarding a change to the controller. The new request
         // could overtake that change, and the final state would be ambiguous.
-        if last.is_some_and(|last| last != at && self.peer_network.has_forwarded_request_pending(last)) {
+        if last
+            .is_some_and(|last| last != at && self.peer_network.has_forwarded_request_pending(last))
+        {
             return None;
         }
         self.last_contacted_machines.insert(client, at);
@@ -177,9 +215,13 @@ impl Simulation {
     /// Sends the nodes' pending requests to each other, and fails those that have timed out.
     pub(super) fn poll_peer_network(&mut self) {
         if self.has_messages() {
-            self.peer_network.poll(self.clock.monotonic(), &mut self.machines);
+            self.peer_network
+                .poll(self.clock.monotonic(), &mut self.machines);
             let rejections = std::mem::take(&mut self.peer_network.alter_partition_rejections);
-            self.model.scenario_detector.counts.record_if(rejections > 0, RiskyScenario::IsrChangeRejected);
+            self.model
+                .scenario_detector
+                .counts
+                .record_if(rejections > 0, RiskyScenario::IsrChangeRejected);
         }
     }
 
@@ -194,7 +236,8 @@ impl Simulation {
         let others: Vec<usize> = others.collect();
         let other = others[self.scheduler_rng.below(others.len() as u64) as usize];
         let kind = self.scheduler_rng.below(4);
-        self.trace.record("cut", [at as i64, other as i64, kind.cast_signed(), 0]);
+        self.trace
+            .record("cut", [at as i64, other as i64, kind.cast_signed(), 0]);
         self.model.event_counts.network_partitions += 1;
         match kind {
             0 => self.peer_network.block_link(at, other),
@@ -202,7 +245,9 @@ impl Simulation {
                 self.peer_network.block_link(at, other);
                 self.peer_network.block_link(other, at);
             }
-            2 => others.iter().for_each(|other| self.peer_network.block_link(at, *other)),
+            2 => others
+                .iter()
+                .for_each(|other| self.peer_network.block_link(at, *other)),
             _ => others.iter().for_each(|other| {
                 self.peer_network.block_link(at, *other);
                 self.peer_network.block_link(*other, at);
@@ -213,22 +258,50 @@ impl Simulation {
     /// Simulates an operator who adds a non-voting controller to the quorum or removes a voter. The response is
     /// discarded.
     pub(super) fn change_voters(&mut self, at: usize) {
-        let Some(quorum) = self.machines[at].node.as_ref().map(SteppedNode::quorum_status) else { return };
-        let votes = |at: &usize| quorum.voters.iter().any(|voter| voter.node == NodeId(*at as i32 + 1));
-        let outside =
-            self.options.controller_indexes().find(|at| !votes(at)).filter(|_| self.scheduler_rng.below(4) > 0);
+        let Some(quorum) = self.machines[at]
+            .node
+            .as_ref()
+            .map(SteppedNode::quorum_status)
+        else {
+            return;
+        };
+        let votes = |at: &usize| {
+            quorum
+                .voters
+                .iter()
+                .any(|voter| voter.node == NodeId(*at as i32 + 1))
+        };
+        let outside = self
+            .options
+            .controller_indexes()
+            .find(|at| !votes(at))
+            .filter(|_| self.scheduler_rng.below(4) > 0);
         if let Some((outside, leader)) = outside.zip(quorum.leader_address.as_ref()) {
             return self.add_voter(at, outside, leader);
         }
         let any = self.scheduler_rng.below(quorum.voters.len().max(1) as u64) as usize;
-        let Some((voter, leader)) = quorum.voters.get(any).zip(quorum.leader_address.as_ref()) else { return };
-        self.trace.record("remove voter", [i64::from(voter.node.0), i64::from(quorum.leader.0), 0, 0]);
+        let Some((voter, leader)) = quorum.voters.get(any).zip(quorum.leader_address.as_ref())
+        else {
+            return;
+        };
+        self.trace.record(
+            "remove voter",
+            [i64::from(voter.node.0), i64::from(quorum.leader.0), 0, 0],
+        );
         self.model.event_counts.voters_removed += 1;
         let (voter_id, voter_directory_id) = (voter.node.0, voter.directory_id);
-        let request = RemoveRaftVoterRequest { cluster_id: None, voter_id, voter_directory_id, ..Default::default() };
-        let outbound =
-            PeerRequest::new(&request, 0, Duration::from_secs(5)).expect("the request should encode in this version");
-        self.peer_network.peer_connections(at).forwarded_requests.send(leader, outbound, Box::new(drop));
+        let request = RemoveRaftVoterRequest {
+            cluster_id: None,
+            voter_id,
+            voter_directory_id,
+            ..Default::default()
+        };
+        let outbound = PeerRequest::new(&request, 0, Duration::from_secs(5))
+            .expect("the request should encode in this version");
+        self.peer_network
+            .peer_connections(at)
+            .forwarded_requests
+            .send(leader, outbound, Box::new(drop));
     }
 
     fn add_voter(&mut self, from: usize, added: usize, leader: &PeerAddress) {
@@ -247,35 +320,59 @@ impl Simulation {
             }],
             ..AddRaftVoterRequest::default()
         };
-        let outbound =
-            PeerRequest::new(&request, 0, Duration::from_secs(5)).expect("the request should encode in this version");
-        self.peer_network.peer_connections(from).forwarded_requests.send(leader, outbound, Box::new(drop));
+        let outbound = PeerRequest::new(&request, 0, Duration::from_secs(5))
+            .expect("the request should encode in this version");
+        self.peer_network
+            .peer_connections(from)
+            .forwarded_requests
+            .send(leader, outbound, Box::new(drop));
     }
 
     /// Returns whether every controller is a voter with its current directory ID, and that voter set is committed.
     pub(super) fn all_controllers_are_voters(&self) -> bool {
-        let disks = || self.machines[self.options.controller_indexes()].iter().map(|machine| machine.directory);
-        let mut quorums =
-            self.machines.iter().filter_map(|machine| machine.node.as_ref()).map(SteppedNode::quorum_status);
+        let disks = || {
+            self.machines[self.options.controller_indexes()]
+                .iter()
+                .map(|machine| machine.directory)
+        };
+        let mut quorums = self
+            .machines
+            .iter()
+            .filter_map(|machine| machine.node.as_ref())
+            .map(SteppedNode::quorum_status);
         quorums.any(|quorum| {
-            let has_all = quorum.voters.iter().map(|voter| voter.directory_id).eq(disks());
-            has_all && quorum.voters.iter().all(|voter| voter.log_end_offset == quorum.high_watermark)
+            let has_all = quorum
+                .voters
+                .iter()
+                .map(|voter| voter.directory_id)
+                .eq(disks());
+            has_all
+                && quorum
+                    .voters
+                    .iter()
+                    .all(|voter| voter.log_end_offset == quorum.high_watermark)
         })
     }
 
     /// Returns the partitions that have no leader because every replica eligible to lead has lost its disk. Only an
     /// unclean election by an operator can recover these partitions.
     pub(super) fn leaderless_partitions(&self) -> BTreeSet<PartitionKey> {
-        let Some(image) = self.running_nodes().find_map(|at| Some(self.machines[at].node.as_ref()?.metadata())) else {
+        let Some(image) = self
+            .running_nodes()
+            .find_map(|at| Some(self.machines[at].node.as_ref()?.metadata()))
+        else {
             return BTreeSet::new();
         };
-        let was_wiped = |node: &NodeId| usize::try_from(node.0 - 1).is_ok_and(|at| self.machines[at].was_wiped);
+        let was_wiped =
+            |node: &NodeId| usize::try_from(node.0 - 1).is_ok_and(|at| self.machines[at].was_wiped);
         let mut stranded = BTreeSet::new();
         for topic in image.topics().iter() {
             for (index, partition) in topic.partitions_from(0) {
                 let eligible = [&partition.isr, &partition.elr, &partition.last_known_elr];
                 let first = eligible.into_iter().find(|nodes| !nodes.is_empty());
-                if partition.leader == NodeId::NONE && first.is_some_and(|nodes| nodes.iter().all(was_wiped)) {
+                if partition.leader == NodeId::NONE
+                    && first.is_some_and(|nodes| nodes.iter().all(was_wiped))
+                {
                     stranded.insert((topic.id(), index));
                 }
             }
@@ -290,7 +387,11 @@ impl Simulation {
         }
         let until = self.clock.monotonic().plus_millis(SHUTDOWN_TIMEOUT_MS);
         let machine = &mut self.machines[at];
-        if let Some(node) = machine.node.as_mut().filter(|_| machine.shutdown_deadline.is_none()) {
+        if let Some(node) = machine
+            .node
+            .as_mut()
+            .filter(|_| machine.shutdown_deadline.is_none())
+        {
             self.trace.record("leave", [at as i64, 0, 0, 0]);
             node.begin_controlled_shutdown();
             machine.shutdown_deadline = Some(until);
@@ -305,7 +406,9 @@ impl Simulation {
     pub(super) fn poll_shutdown(&mut self, at: usize) {
         let now = self.clock.monotonic();
         let machine = &mut self.machines[at];
-        let Some((node, until)) = machine.node.as_mut().zip(machine.shutdown_deadline) else { return };
+        let Some((node, until)) = machine.node.as_mut().zip(machine.shutdown_deadline) else {
+            return;
+        };
         if now < until && !node.can_stop() {
             return;
         }
@@ -323,53 +426,82 @@ impl Simulation {
     }
 
     /// Like [`Simulation::unconverged_reason`], but ignores the partitions listed in `spared`.
-    pub(super) fn unconverged_reason_except(&self, spared: &BTreeSet<PartitionKey>) -> Option<String> {
+    pub(super) fn unconverged_reason_except(
+        &self,
+        spared: &BTreeSet<PartitionKey>,
+    ) -> Option<String> {
         if !self.is_cluster() {
-            return self.machines[0].node.is_none().then(|| "the node is not running".to_owned());
+            return self.machines[0]
+                .node
+                .is_none()
+                .then(|| "the node is not running".to_owned());
         }
         for (at, machine) in self.machines.iter().enumerate() {
-            let Some(node) = &machine.node else { return Some(format!("node {} is not running", at + 1)) };
+            let Some(node) = &machine.node else {
+                return Some(format!("node {} is not running", at + 1));
+            };
             if !node.is_ready() {
                 return Some(format!("node {} is not ready", at + 1));
             }
             if !node.is_registered() {
-                return Some(format!("node {} has not registered since its last start", at + 1));
+                return Some(format!(
+                    "node {} has not registered since its last start",
+                    at + 1
+                ));
             }
             let image = node.metadata();
             for topic in image.topics().iter() {
                 for (index, partition) in topic.partitions_from(0) {
                     let is_moving = !partition.adding.is_empty() || !partition.removing.is_empty();
-                    let is_short = partition.isr.len() < partition.replicas.len() || partition.leader == NodeId::NONE;
+                    let is_short = partition.isr.len() < partition.replicas.len()
+                        || partition.leader == NodeId::NONE;
                     let key = (topic.id(), index);
                     // The balancer may have moved a partition after the last reassignment that a client requested.
-                    let is_assigned =
-                        self.options.has_balancer() || self.model.replicas.matches_reassignment(key, partition);
+                    let is_assigned = self.options.has_balancer()
+                        || self.model.replicas.matches_reassignment(key, partition);
                     let is_at_rest = !is_short && !is_moving && is_assigned;
                     if !is_at_rest && !spared.contains(&key) {
-                        return Some(format!("node {} sees {}-{index} as {partition:?}", at + 1, topic.name()));
+                        return Some(format!(
+                            "node {} sees {}-{index} as {partition:?}",
+                            at + 1,
+                            topic.name()
+                        ));
                     }
                 }
             }
         }
-        self.options.clusters().find_map(|machines| self.find_replica_mismatch(machines, spared))
+        self.options
+            .clusters()
+            .find_map(|machines| self.find_replica_mismatch(machines, spared))
     }
 
     /// Describes the first partition whose replicas differ from each other or from the assignment in the metadata.
-    fn find_replica_mismatch(&self, machines: Range<usize>, spared: &BTreeSet<PartitionKey>) -> Option<String> {
+    fn find_replica_mismatch(
+        &self,
+        machines: Range<usize>,
+        spared: &BTreeSet<PartitionKey>,
+    ) -> Option<String> {
         let image = self.machines[machines.start].node.as_ref()?.metadata();
         let mut views: BTreeMap<PartitionKey, Vec<(usize, PartitionView)>> = BTreeMap::new();
         for (at, node) in machines.filter_map(|at| Some((at, self.machines[at].node.as_ref()?))) {
             for view in node.partitions() {
-                views.entry((view.topic_id, view.partition.partition.0)).or_default().push((at, view));
+                views
+                    .entry((view.topic_id, view.partition.partition.0))
+                    .or_default()
+                    .push((at, view));
             }
         }
         for (id, topic) in image.topics().iter().map(|topic| (topic.id(), topic)) {
             for (index, partition) in topic.partitions_from(0) {
                 let replica_views = views.remove(&(id, index)).unwrap_or_default();
-                let nodes: BTreeSet<i32> = replica_views.iter().map(|(at, _)| *at as i32 + 1).collect();
-                let assigned: BTreeSet<i32> = partition.replicas.iter().map(|node| node.0).collect();
-                let ends: BTreeSet<Offset> =
-                    replica_views.iter().flat_map(|(_, view)| [view.log_end, view.high_watermark]).collect();
+                let nodes: BTreeSet<i32> =
+                    replica_views.iter().map(|(at, _)| *at as i32 + 1).collect();
+                let assigned: BTreeSet<i32> =
+                    partition.replicas.iter().map(|node| node.0).collect();
+                let ends: BTreeSet<Offset> = replica_views
+                    .iter()
+                    .flat_map(|(_, view)| [view.log_end, view.high_watermark])
+                    .collect();
                 if (nodes != assigned || ends.len() > 1) && !spared.contains(&(id, index)) {
                     return Some(format!(
                         "{}-{index} has metadata {partition:?}, but its replicas are {replica_views:?}",
@@ -378,8 +510,8 @@ impl Simulation {
                 }
             }
         }
-        views
-            .first_key_value()
-            .map(|(key, replica_views)| format!("{key:?} is not in the metadata, but has replicas {replica_views:?}"))
+        views.first_key_value().map(|(key, replica_views)| {
+            format!("{key:?} is not in the metadata, but has replicas {replica_views:?}")
+        })
     }
 }

@@ -92,10 +92,21 @@ impl Simulation {
         if self.episodes.rng.below(2) == 0 {
             self.isolate().await;
         }
-        let machines =
-            if kind == Degradation::SlowDisks { 0..self.machines.len() } else { self.options.broker_indexes() };
+        let machines = if kind == Degradation::SlowDisks {
+            0..self.machines.len()
+        } else {
+            self.options.broker_indexes()
+        };
         let at = self.episodes.pick(machines);
-        self.trace.record("episode", [kind as i64, at as i64, i64::from(self.episodes.is_isolated), 0]);
+        self.trace.record(
+            "episode",
+            [
+                kind as i64,
+                at as i64,
+                i64::from(self.episodes.is_isolated),
+                0,
+            ],
+        );
         match kind {
             Degradation::SlowLinks => self.slow_down_link(at).await,
             Degradation::SlowDisks => self.slow_down_disk(at).await,
@@ -105,7 +116,11 @@ impl Simulation {
         }
         self.trace.record("episode ends", [0; 4]);
         if self.episodes.is_isolated {
-            self.expect(|world| world.recovery_problem(at), &format!("after {kind:?} on node {}", at + 1)).await;
+            self.expect(
+                |world| world.recovery_problem(at),
+                &format!("after {kind:?} on node {}", at + 1),
+            )
+            .await;
             self.model.event_counts.checked_recoveries += 1;
         }
         (self.options.faults, self.episodes.is_isolated) = (faults, false);
@@ -114,7 +129,10 @@ impl Simulation {
     /// Returns whether the current episode keeps `action` from running.
     pub(super) fn is_blocked(&self, action: Action) -> bool {
         matches!(action, Action::Start(at) if self.episodes.absent == Some(at))
-            || self.episodes.slow_disk.is_some_and(|disk| disk.blocks(action, &self.machines, self.clock.monotonic()))
+            || self
+                .episodes
+                .slow_disk
+                .is_some_and(|disk| disk.blocks(action, &self.machines, self.clock.monotonic()))
     }
 
     /// Pauses the ordinary faults, repairs them, and waits until every node serves.
@@ -122,11 +140,19 @@ impl Simulation {
         self.episodes.is_isolated = true;
         self.peer_network.heal();
         self.repair_machines();
-        self.expect(|world| (0..world.machines.len()).find_map(|at| world.service_problem(at)), "without faults").await;
+        self.expect(
+            |world| (0..world.machines.len()).find_map(|at| world.service_problem(at)),
+            "without faults",
+        )
+        .await;
     }
 
     /// Runs the simulation until `is_done` returns true or `limit_ms` have passed, and returns whether it did.
-    pub(super) async fn run_until(&mut self, limit_ms: i64, mut is_done: impl FnMut(&mut Simulation) -> bool) -> bool {
+    pub(super) async fn run_until(
+        &mut self,
+        limit_ms: i64,
+        mut is_done: impl FnMut(&mut Simulation) -> bool,
+    ) -> bool {
         let deadline = self.clock.monotonic().plus_millis(limit_ms);
         while !is_done(self) {
             if self.clock.monotonic() >= deadline {
@@ -153,9 +179,12 @@ impl Simulation {
         mut problem: impl FnMut(&mut Simulation) -> Option<String>,
         when: &str,
     ) -> bool {
-        let is_met = self.run_until(LIVENESS_LIMIT_MS, |world| problem(world).is_none()).await;
+        let is_met = self
+            .run_until(LIVENESS_LIMIT_MS, |world| problem(world).is_none())
+            .await;
         if !is_met && let Some(reason) = problem(self) {
-            self.model.record_violation(format!("{LIVENESS_LIMIT_MS} ms {when}, {reason}"));
+            self.model
+                .record_violation(format!("{LIVENESS_LIMIT_MS} ms {when}, {reason}"));
         }
         is_met
     }
@@ -163,7 +192,10 @@ impl Simulation {
     /// Returns why node `at` does not serve, or does not see all brokers serve.
     pub(super) fn service_problem(&self, at: usize) -> Option<String> {
         let serves = |node: &&server::SteppedNode| {
-            node.is_ready() && node.is_registered() && !node.wants_fencing() && !self.is_shutting_down(at)
+            node.is_ready()
+                && node.is_registered()
+                && !node.wants_fencing()
+                && !self.is_shutting_down(at)
         };
         let Some(node) = self.machines[at].node.as_ref().filter(serves) else {
             return Some(format!("node {} does not serve", at + 1));
@@ -178,14 +210,20 @@ impl Simulation {
         if let Some(reason) = self.service_problem(at) {
             return Some(reason);
         }
-        let (image, stranded) = (self.machines[at].node.as_ref()?.metadata(), self.leaderless_partitions());
+        let (image, stranded) = (
+            self.machines[at].node.as_ref()?.metadata(),
+            self.leaderless_partitions(),
+        );
         for topic in image.topics().iter() {
             for (index, partition) in topic.partitions_from(0) {
                 let must_be_in_sync = partition.replicas.contains(&node_id(at))
                     && !partition.adding.contains(&node_id(at))
                     && !stranded.contains(&(topic.id(), index));
                 if must_be_in_sync && !partition.isr.contains(&node_id(at)) {
-                    return Some(format!("its replica of {}-{index} is not in sync: {partition:?}", topic.name()));
+                    return Some(format!(
+                        "its replica of {}-{index} is not in sync: {partition:?}",
+                        topic.name()
+                    ));
                 }
             }
         }
@@ -196,9 +234,18 @@ impl Simulation {
     /// able to restart.
     async fn fill_disk(&mut self, at: usize) {
         // Each amount is at or just above a level at which another kind of writer pauses.
-        let level = [RESERVE_BYTES, RESERVE_BYTES, RESERVE_BYTES / 2, RESERVE_BYTES / 4, RESERVE_BYTES / 8, 0];
-        let free_bytes = level[self.episodes.pick(0..level.len())] + self.episodes.rng.below(2) * 8_192;
-        self.trace.record("fill disk", [at as i64, free_bytes.cast_signed(), 0, 0]);
+        let level = [
+            RESERVE_BYTES,
+            RESERVE_BYTES,
+            RESERVE_BYTES / 2,
+            RESERVE_BYTES / 4,
+            RESERVE_BYTES / 8,
+            0,
+        ];
+        let free_bytes =
+            level[self.episodes.pick(0..level.len())] + self.episodes.rng.below(2) * 8_192;
+        self.trace
+            .record("fill disk", [at as i64, free_bytes.cast_signed(), 0, 0]);
         self.machines[at].disk.fill(free_bytes);
         self.episodes.full_disk = Some(at);
         self.model.has_full_disk = true;
@@ -218,7 +265,8 @@ impl Simulation {
         }
         self.episodes.absent = Some(at);
         let before = self.model.event_counts.compactions;
-        let millis = super::txn_topic::MAX_DELETE_RETENTION_MS.cast_signed() + self.episodes.millis_below(3_000);
+        let millis = super::txn_topic::MAX_DELETE_RETENTION_MS.cast_signed()
+            + self.episodes.millis_below(3_000);
         self.run_for(millis).await;
         self.episodes.absent = None;
         let counts = &mut self.model.event_counts;

@@ -15,11 +15,19 @@ impl Simulation {
         if self.application.is_some() && self.is_cluster() && self.scheduler_rng.below(2) == 0 {
             return self.delay_fetch_responses();
         }
-        if let Some(application) = self.application.as_mut().filter(|_| self.scheduler_rng.below(3) > 0) {
+        if let Some(application) = self
+            .application
+            .as_mut()
+            .filter(|_| self.scheduler_rng.below(3) > 0)
+        {
             self.model.event_counts.streams_instance_exits += 1;
             return application.stop_random_instance(&mut self.peer_network, &mut self.trace);
         }
-        let at = if self.is_cluster() { self.pick_faulty_machine() } else { 0 };
+        let at = if self.is_cluster() {
+            self.pick_faulty_machine()
+        } else {
+            0
+        };
         if self.machines[at].node.is_none() {
             return;
         }
@@ -44,7 +52,10 @@ impl Simulation {
             }
             4..=8 if faults.power_losses => {
                 let operations = self.scheduler_rng.below(24);
-                self.trace.record("power loss scheduled", [operations.cast_signed(), at as i64, 0, 0]);
+                self.trace.record(
+                    "power loss scheduled",
+                    [operations.cast_signed(), at as i64, 0, 0],
+                );
                 self.machines[at].disk.schedule_power_loss(operations);
             }
             9..=11 if faults.kills => self.kill_node(at),
@@ -58,8 +69,13 @@ impl Simulation {
 
     /// Picks a machine at random. In a large cluster, the few controllers get a third of the faults.
     fn pick_faulty_machine(&mut self) -> usize {
-        let hits_controller = Options::step_factor(self.options.nodes) > 1 && self.scheduler_rng.below(3) == 0;
-        let machines = if hits_controller { self.options.controller_indexes() } else { 0..self.machines.len() };
+        let hits_controller =
+            Options::step_factor(self.options.nodes) > 1 && self.scheduler_rng.below(3) == 0;
+        let machines = if hits_controller {
+            self.options.controller_indexes()
+        } else {
+            0..self.machines.len()
+        };
         machines.start + self.scheduler_rng.below(machines.len() as u64) as usize
     }
 
@@ -67,16 +83,25 @@ impl Simulation {
     fn skew_clocks(&mut self, at: usize) {
         self.model.event_counts.clock_jumps += 1;
         let skew = self.scheduler_rng.below(2_400_000).cast_signed() - 1_200_000;
-        let skew = if self.scheduler_rng.below(2) == 0 { 0 } else { skew };
+        let skew = if self.scheduler_rng.below(2) == 0 {
+            0
+        } else {
+            skew
+        };
         if self.is_cluster() && self.scheduler_rng.below(3) > 0 {
             self.machines[at].clock.set_skew(skew);
         } else {
             self.clock.set_skew(skew);
-            self.machines.iter().for_each(|machine| machine.clock.set_skew(skew));
+            self.machines
+                .iter()
+                .for_each(|machine| machine.clock.set_skew(skew));
         }
         let skews = self.machines.iter().map(|machine| machine.clock.skew_ms());
-        let (lowest, highest) = skews.fold((skew, skew), |(low, high), one| (low.min(one), high.max(one)));
-        self.trace.record("clocks", [at as i64, skew, lowest, highest]);
+        let (lowest, highest) = skews.fold((skew, skew), |(low, high), one| {
+            (low.min(one), high.max(one))
+        });
+        self.trace
+            .record("clocks", [at as i64, skew, lowest, highest]);
         self.model.event_counts.clock_skews += u64::from(lowest < highest);
         self.model.clock_jumps.record(lowest..=highest);
     }
@@ -85,16 +110,20 @@ impl Simulation {
     /// running.
     pub(super) fn send_false_exit_notification(&mut self, at: usize) {
         self.trace.record("false exit report", [at as i64, 0, 0, 0]);
-        self.model.event_counts.false_exit_notifications += self.peer_network.send_false_exit_notification(at);
+        self.model.event_counts.false_exit_notifications +=
+            self.peer_network.send_false_exit_notification(at);
     }
 
     fn delay_fetch_responses(&mut self) {
         let at = self.scheduler_rng.below(self.machines.len() as u64) as usize;
-        let [before, after] = [500, 2_000].map(|millis| self.scheduler_rng.below(millis).cast_signed());
-        self.trace.record("late fetch responses", [at as i64, before, after, 0]);
+        let [before, after] =
+            [500, 2_000].map(|millis| self.scheduler_rng.below(millis).cast_signed());
+        self.trace
+            .record("late fetch responses", [at as i64, before, after, 0]);
         self.model.event_counts.late_responses += 1;
         let deposed_at = self.clock.monotonic().plus_millis(before);
-        self.peer_network.delay_fetch_responses(at, deposed_at, deposed_at.plus_millis(after));
+        self.peer_network
+            .delay_fetch_responses(at, deposed_at, deposed_at.plus_millis(after));
     }
 
     /// Cuts the power to all machines simultaneously.
@@ -109,7 +138,9 @@ impl Simulation {
     /// Replaces a machine's disk with an empty one, if the quorum can tolerate it.
     fn wipe_disk(&mut self, at: usize) {
         let controllers = self.options.controller_indexes();
-        if controllers.contains(&at) && (controllers.len() < 3 || !self.all_controllers_are_voters()) {
+        if controllers.contains(&at)
+            && (controllers.len() < 3 || !self.all_controllers_are_voters())
+        {
             return;
         }
         self.trace.record("wipe", [at as i64, 0, 0, 0]);
@@ -123,7 +154,10 @@ impl Simulation {
 
     fn disk_error(&mut self, at: usize) {
         let (kind, after) = (self.scheduler_rng.below(6), self.scheduler_rng.below(30));
-        self.trace.record("disk error", [kind.cast_signed(), after.cast_signed(), at as i64, 0]);
+        self.trace.record(
+            "disk error",
+            [kind.cast_signed(), after.cast_signed(), at as i64, 0],
+        );
         let disk = &self.machines[at].disk;
         match kind {
             0 | 1 => disk.inject_fault(DiskFault::Sync, after / 4),
@@ -170,8 +204,13 @@ impl Simulation {
         }
         let (file, len) = &files[self.scheduler_rng.below(files.len() as u64) as usize];
         let (position, bit) = (self.scheduler_rng.below(*len), self.scheduler_rng.below(8));
-        self.trace.record("flip", [position.cast_signed(), bit.cast_signed(), at as i64, 0]);
-        self.machines[at].disk.flip_bit(file, usize::try_from(position).unwrap_or(0), bit as u32);
+        self.trace.record(
+            "flip",
+            [position.cast_signed(), bit.cast_signed(), at as i64, 0],
+        );
+        self.machines[at]
+            .disk
+            .flip_bit(file, usize::try_from(position).unwrap_or(0), bit as u32);
         self.model.on_bit_flip();
     }
 
@@ -210,18 +249,27 @@ impl Simulation {
         // Send the responses that are ready.
         for client in 0..self.connections.len() {
             for _ in 0..8 {
-                if let Some(link) = self.connections[client].connection_to(at).filter(|link| link.can_advance()) {
+                if let Some(link) = self.connections[client]
+                    .connection_to(at)
+                    .filter(|link| link.can_advance())
+                {
                     link.advance_response(&mut self.trace);
                 }
             }
         }
         self.break_connections(at, false);
-        if self.options.faults.power_losses && self.may_inject_faults() && self.scheduler_rng.below(4) == 0 {
-            self.machines[at].disk.schedule_power_loss(self.scheduler_rng.below(40));
+        if self.options.faults.power_losses
+            && self.may_inject_faults()
+            && self.scheduler_rng.below(4) == 0
+        {
+            self.machines[at]
+                .disk
+                .schedule_power_loss(self.scheduler_rng.below(40));
         }
         let stopped = self.machines[at].stop();
         if let Some(left) = self.machines[at].disk.take_crashed_disk() {
-            self.trace.record("power loss during shutdown", [at as i64, 0, 0, 0]);
+            self.trace
+                .record("power loss during shutdown", [at as i64, 0, 0, 0]);
             self.model.event_counts.recovery_power_losses += 1;
             return self.inject_power_loss(at, left);
         }
@@ -229,7 +277,9 @@ impl Simulation {
         match stopped {
             Ok(()) => self.model.event_counts.clean_stops += 1,
             Err(_) if self.machines[at].had_disk_fault() || self.model.is_corrupt => {}
-            Err(reason) => self.model.record_violation(format!("the node failed to shut down cleanly: {reason}")),
+            Err(reason) => self
+                .model
+                .record_violation(format!("the node failed to shut down cleanly: {reason}")),
         }
     }
 
@@ -241,14 +291,18 @@ impl Simulation {
         let machine = &mut self.machines[at];
         machine.disk_faults_at_start = machine.disk.faults_triggered();
         if may_lose_power && self.scheduler_rng.below(4) == 0 && !is_first {
-            machine.disk.schedule_power_loss(self.scheduler_rng.below(60));
+            machine
+                .disk
+                .schedule_power_loss(self.scheduler_rng.below(60));
         }
-        let started = machine.start(self.options.faults.missing_log_dirs && !self.is_final_phase && !is_first);
+        let started = machine
+            .start(self.options.faults.missing_log_dirs && !self.is_final_phase && !is_first);
         if machine.is_missing_log_dir {
             self.trace.record("without a log dir", [at as i64, 0, 0, 0]);
         }
         if let Some(left) = machine.disk.take_crashed_disk() {
-            self.trace.record("power loss during startup", [at as i64, 0, 0, 0]);
+            self.trace
+                .record("power loss during startup", [at as i64, 0, 0, 0]);
             self.model.event_counts.recovery_power_losses += 1;
             return self.inject_power_loss(at, left);
         }
@@ -261,7 +315,9 @@ impl Simulation {
                 self.model.low_disk_periods.end();
             }
             Err(_) if self.model.is_corrupt => self.cannot_continue = true,
-            Err(reason) => self.model.record_violation(format!("the node failed to start: {reason}")),
+            Err(reason) => self
+                .model
+                .record_violation(format!("the node failed to start: {reason}")),
         }
     }
 
@@ -278,9 +334,14 @@ impl Simulation {
             self.keep_abandoned_connections(routes);
             self.with_client(client, |client, cx| client.on_disconnect(cx));
         }
-        self.machines[at].commit_stages.iter_mut().for_each(|stage| *stage = GroupCommitStage::Idle);
+        self.machines[at]
+            .commit_stages
+            .iter_mut()
+            .for_each(|stage| *stage = GroupCommitStage::Idle);
         self.model.scenario_detector.on_node_exit(at, is_dark);
-        self.model.committed.on_node_exit(types::NodeId(at as i32 + 1));
+        self.model
+            .committed
+            .on_node_exit(types::NodeId(at as i32 + 1));
         self.peer_network.on_process_exit(at, is_dark);
     }
 
@@ -289,7 +350,9 @@ impl Simulation {
             if self.is_cluster() && routes.next_ready_node() != Some(at) {
                 return;
             }
-            let Some(frame) = routes.receive() else { return };
+            let Some(frame) = routes.receive() else {
+                return;
+            };
             // Discard any frames that the client sends in reaction to the response.
             self.drops_client_frames = true;
             self.with_client(client, |client, cx| client.on_response(cx, &frame));

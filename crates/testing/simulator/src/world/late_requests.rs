@@ -17,7 +17,10 @@ impl Simulation {
             let epoch = self.model.transactions.epochs[end.transactional_id.as_ref()];
             // In runs with an even seed, delay the EndTxn request until its producer has started the next transaction.
             // Random scheduling alone rarely delivers it that late.
-            if epoch == end.producer_epoch && self.options.seed.is_multiple_of(2) && !self.is_final_phase {
+            if epoch == end.producer_epoch
+                && self.options.seed.is_multiple_of(2)
+                && !self.is_final_phase
+            {
                 return;
             }
             if self.options.control == Some(InjectedBug::EndTxnEpochIgnored) {
@@ -38,7 +41,13 @@ impl Simulation {
 /// Decodes a frame's version and request, if it is an EndTxn.
 fn end_txn(bytes: &[u8]) -> Option<(i16, EndTxnRequest<'_>)> {
     let mut reader = Reader::new(&bytes[4..]);
-    let header = frame::decode_request_header(&mut reader).expect("the client's request header should decode");
-    let read = || EndTxnRequest::decode(&mut reader, header.version).expect("the client's request should decode");
-    (ApiKey::from_code(header.key) == Some(ApiKey::EndTxn)).then(read).map(|request| (header.version, request))
+    let header = frame::decode_request_header(&mut reader)
+        .expect("the client's request header should decode");
+    let read = || {
+        EndTxnRequest::decode(&mut reader, header.version)
+            .expect("the client's request should decode")
+    };
+    (ApiKey::from_code(header.key) == Some(ApiKey::EndTxn))
+        .then(read)
+        .map(|request| (header.version, request))
 }

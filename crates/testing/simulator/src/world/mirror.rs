@@ -51,11 +51,19 @@ enum Cluster {
 
 impl Cluster {
     fn of(machine: usize) -> Cluster {
-        if machine < MIRROR_CLUSTER_NODES { Cluster::Primary } else { Cluster::Standby }
+        if machine < MIRROR_CLUSTER_NODES {
+            Cluster::Primary
+        } else {
+            Cluster::Standby
+        }
     }
 
     fn other(self) -> Cluster {
-        if self == Cluster::Primary { Cluster::Standby } else { Cluster::Primary }
+        if self == Cluster::Primary {
+            Cluster::Standby
+        } else {
+            Cluster::Primary
+        }
     }
 
     fn machines(self) -> Range<usize> {
@@ -64,7 +72,10 @@ impl Cluster {
     }
 
     fn bootstrap(self) -> String {
-        self.machines().map(|at| format!("127.0.0.1:{}", Machine::client_port(at))).collect::<Vec<_>>().join(",")
+        self.machines()
+            .map(|at| format!("127.0.0.1:{}", Machine::client_port(at)))
+            .collect::<Vec<_>>()
+            .join(",")
     }
 }
 
@@ -124,17 +135,31 @@ impl Simulation {
         self.quiesce().await?;
         self.mirror.has_old_transactions = self.mirror.rng.below(2) == 0;
         if self.mirror.has_old_transactions {
-            self.call(Cluster::Primary, "the downgrade", workload::use_old_transactions).await?;
+            self.call(
+                Cluster::Primary,
+                "the downgrade",
+                workload::use_old_transactions,
+            )
+            .await?;
         }
-        self.call(Cluster::Primary, "topic creation", async |admin| workload::create_topics(admin, true).await).await?;
+        self.call(Cluster::Primary, "topic creation", async |admin| {
+            workload::create_topics(admin, true).await
+        })
+        .await?;
         // A mirror stops a partition whose source has lost all its records.
         let worker = self.new_worker();
-        self.call(Cluster::Primary, "the first write", async move |admin| worker.write_durably(admin).await).await?;
+        self.call(Cluster::Primary, "the first write", async move |admin| {
+            worker.write_durably(admin).await
+        })
+        .await?;
         self.start_workload(Cluster::Primary);
         self.run_with_faults(0..steps / 4).await;
         self.run_mirroring(Cluster::Standby, false, steps).await;
-        let cutover =
-            if seed.is_multiple_of(4) { self.promote(Cluster::Standby).await? } else { self.fail_over().await? };
+        let cutover = if seed.is_multiple_of(4) {
+            self.promote(Cluster::Standby).await?
+        } else {
+            self.fail_over().await?
+        };
         // New writes can hide a violation, but they can also cause one while some replica is still behind.
         if self.mirror.rng.below(4) > 0 {
             self.check_logs(&cutover).await?;
@@ -151,21 +176,32 @@ impl Simulation {
     pub(super) async fn step_with_mirror(&mut self) {
         let is_fault = self.may_inject_faults() && self.step_mirror_faults().await;
         if !is_fault && let Some(action) = self.choose_action() {
-            if let Action::NodeTask { node_index, task: NodeTask::Cleaner(_) | NodeTask::Housekeeping } = action {
+            if let Action::NodeTask {
+                node_index,
+                task: NodeTask::Cleaner(_) | NodeTask::Housekeeping,
+            } = action
+            {
                 self.record_history(node_index, false);
             }
             self.execute_action(action).await;
         }
         self.apply_power_losses();
         self.poll_peer_network();
-        if self.trace.step_count().is_multiple_of(STEPS_PER_OBSERVATION) {
+        if self
+            .trace
+            .step_count()
+            .is_multiple_of(STEPS_PER_OBSERVATION)
+        {
             self.check_invariants(AffectedNodes::All);
         }
     }
 
     /// Creates the mirror on `destination`, and runs it for up to `steps`.
     async fn run_mirroring(&mut self, destination: Cluster, is_failback: bool, steps: u64) {
-        let (rng, progress) = (SeededRng::new(self.mirror.rng.next_u64()), Rc::clone(&self.mirror.progress));
+        let (rng, progress) = (
+            SeededRng::new(self.mirror.rng.next_u64()),
+            Rc::clone(&self.mirror.progress),
+        );
         progress.take();
         let journal = Rc::clone(&self.mirror.journal);
         let operator = self.spawn(destination, async move |admin| {
@@ -173,17 +209,29 @@ impl Simulation {
         });
         if !is_failback && self.mirror.rng.below(4) > 0 {
             self.pause_faults();
-            let has_recovery_point = |world: &mut Simulation| world.mirror.progress.borrow().recovery_point_time >= 0;
-            if !self.run_until(FIRST_RECOVERY_POINT_MS, has_recovery_point).await && !self.mirror.has_old_transactions {
+            let has_recovery_point =
+                |world: &mut Simulation| world.mirror.progress.borrow().recovery_point_time >= 0;
+            if !self
+                .run_until(FIRST_RECOVERY_POINT_MS, has_recovery_point)
+                .await
+                && !self.mirror.has_old_transactions
+            {
                 let problem = |world: &mut Simulation| {
-                    (!has_recovery_point(world)).then(|| "the mirror has no recovery point".to_owned())
+                    (!has_recovery_point(world))
+                        .then(|| "the mirror has no recovery point".to_owned())
                 };
                 self.expect(problem, "without faults").await;
             }
         }
         self.run_with_faults(steps / 8..steps).await;
         let problem = |world: &mut Simulation| {
-            world.mirror.progress.borrow().topics.is_empty().then(|| "the mirror has no topics".to_owned())
+            world
+                .mirror
+                .progress
+                .borrow()
+                .topics
+                .is_empty()
+                .then(|| "the mirror has no topics".to_owned())
         };
         if problem(self).is_some() {
             self.pause_faults();
@@ -200,10 +248,15 @@ impl Simulation {
             worker.write_durably(admin).await?;
             workload::group_offsets(admin).await
         };
-        let offsets = self.call(destination.other(), "the last write", prepare).await?;
+        let offsets = self
+            .call(destination.other(), "the last write", prepare)
+            .await?;
         let cutover = self.cut_over(destination, CutoverKind::Promotion).await?;
         self.model.event_counts.promotions += 1;
-        Ok(Cutover { promoted_offsets: Some(offsets), ..cutover })
+        Ok(Cutover {
+            promoted_offsets: Some(offsets),
+            ..cutover
+        })
     }
 
     /// Fails over while the applications still use the source.
@@ -212,19 +265,31 @@ impl Simulation {
             self.cut_off_source().await;
         }
         let keeps_all = self.options.control == Some(InjectedBug::FailoverKeepsAll);
-        let kind = if keeps_all { CutoverKind::KeepAll } else { CutoverKind::RecoveryPoint };
+        let kind = if keeps_all {
+            CutoverKind::KeepAll
+        } else {
+            CutoverKind::RecoveryPoint
+        };
         let cutover = self.cut_over(Cluster::Standby, kind).await?;
         let counts = &mut self.model.event_counts;
         counts.failovers += 1;
         counts.exact_failovers += u64::from(cutover.report.has_exact_group_offsets);
-        counts.failovers_without_recovery_point += u64::from(cutover.report.recovery_point_time < 0);
+        counts.failovers_without_recovery_point +=
+            u64::from(cutover.report.recovery_point_time < 0);
         Ok(cutover)
     }
 
-    async fn cut_over(&mut self, destination: Cluster, kind: CutoverKind) -> Result<Cutover, String> {
-        self.trace.record("cutover", [destination as i64, kind as i64, 0, 0]);
+    async fn cut_over(
+        &mut self,
+        destination: Cluster,
+        kind: CutoverKind,
+    ) -> Result<Cutover, String> {
+        self.trace
+            .record("cutover", [destination as i64, kind as i64, 0, 0]);
         let progress = Rc::clone(&self.mirror.progress);
-        let operator = self.spawn(destination, async move |admin| operator::cut_over(&admin, kind, &progress).await);
+        let operator = self.spawn(destination, async move |admin| {
+            operator::cut_over(&admin, kind, &progress).await
+        });
         let mut leaders = Vec::new();
         let mut is_complete = |world: &mut Simulation| {
             world.observe_cutover(destination, &mut leaders);
@@ -234,15 +299,27 @@ impl Simulation {
         if !self.run_until(FAULTY_CUTOVER_MS, &mut is_complete).await {
             self.pause_faults();
             let describe = |world: &Simulation| {
-                let MirrorProgress { state, waiting_for, problems, notes, .. } = &*world.mirror.progress.borrow();
+                let MirrorProgress {
+                    state,
+                    waiting_for,
+                    problems,
+                    notes,
+                    ..
+                } = &*world.mirror.progress.borrow();
                 format!("the mirror is still {state}: {waiting_for:?}, {problems:?}, {notes:?}")
             };
-            self.require(|world| (!is_complete(world)).then(|| describe(world))).await?;
+            self.require(|world| (!is_complete(world)).then(|| describe(world)))
+                .await?;
         }
         self.kill_processes();
         (self.mirror.is_source_cut_off, self.mirror.stopping) = (false, None);
         let (report, journal) = (self.mirror.progress.take(), self.mirror.journal.borrow());
-        let incidents = |start| report.partitions().filter(|(_, one)| one.last_incident.starts_with(start)).count();
+        let incidents = |start| {
+            report
+                .partitions()
+                .filter(|(_, one)| one.last_incident.starts_with(start))
+                .count()
+        };
         let counts = &mut self.model.event_counts;
         counts.rollbacks += incidents("rolled back") as u64;
         counts.overtaken_partitions += incidents("skipped") as u64;
@@ -252,25 +329,38 @@ impl Simulation {
         }
         counts.rejected_writes = journal.rejected_writes;
         self.mirror.histories[destination as usize] = Some(History::after_cutover(&report));
-        Ok(Cutover { destination, report, write_count: journal.writes.len(), promoted_offsets: None })
+        Ok(Cutover {
+            destination,
+            report,
+            write_count: journal.writes.len(),
+            promoted_offsets: None,
+        })
     }
 
     /// Counts the leaders that have changed since the last call, while the mirror is stopping.
     fn observe_cutover(&mut self, destination: Cluster, leaders: &mut Vec<NodeId>) {
-        let images = destination.machines().filter_map(|at| Some(self.machines[at].node.as_ref()?.metadata()));
+        let images = destination
+            .machines()
+            .filter_map(|at| Some(self.machines[at].node.as_ref()?.metadata()));
         let is_stopping = |mirror: metadata::Mirror| mirror.state == MirrorState::Stopping;
         let newest = images.max_by_key(|image| image.provenance().offset);
         let image = newest.filter(|image| image.mirror(MIRROR_NAME).is_some_and(is_stopping));
         self.mirror.stopping = image.is_some().then_some(destination);
         let Some(image) = image else { return };
         let topics = image.topics().iter();
-        let partitions = topics.flat_map(|topic| std::iter::repeat(topic.name()).zip(topic.partitions_from(0)));
+        let partitions =
+            topics.flat_map(|topic| std::iter::repeat(topic.name()).zip(topic.partitions_from(0)));
         let mut before = std::mem::take(leaders).into_iter();
         for (topic, (_, partition)) in partitions {
-            if before.next().is_some_and(|leader| leader != partition.leader) && partition.leader != NodeId::NONE {
+            if before
+                .next()
+                .is_some_and(|leader| leader != partition.leader)
+                && partition.leader != NodeId::NONE
+            {
                 let counts = &mut self.model.event_counts;
                 counts.cutover_leader_changes += u64::from(image.mirror_of_topic(topic).is_some());
-                counts.cutover_coordinator_changes += u64::from(&**topic == metadata::MIRROR_STATE_TOPIC);
+                counts.cutover_coordinator_changes +=
+                    u64::from(&**topic == metadata::MIRROR_STATE_TOPIC);
             }
             leaders.push(partition.leader);
         }
@@ -278,28 +368,47 @@ impl Simulation {
 
     async fn continue_on_destination(&mut self, cutover: &Cutover) -> Result<(), String> {
         let create = async |admin: &Admin| workload::create_topics(admin, false).await;
-        self.call(cutover.destination, "topic creation", create).await?;
+        self.call(cutover.destination, "topic creation", create)
+            .await?;
         self.start_workload(cutover.destination);
-        self.run_with_faults(self.options.step_count / 12..self.options.step_count / 6).await;
+        self.run_with_faults(self.options.step_count / 12..self.options.step_count / 6)
+            .await;
         self.kill_processes();
         self.check_logs(cutover).await?;
-        self.history(cutover.destination).count_events(&mut self.model.event_counts);
+        self.history(cutover.destination)
+            .count_events(&mut self.model.event_counts);
         Ok(())
     }
 
     async fn fail_back(&mut self, first: &Cutover) -> Result<(), String> {
         // After a drill, it is the standby that discards its own records.
-        let destination = if self.mirror.rng.below(3) == 0 { Cluster::Standby } else { Cluster::Primary };
+        let destination = if self.mirror.rng.below(3) == 0 {
+            Cluster::Standby
+        } else {
+            Cluster::Primary
+        };
         if destination == Cluster::Standby {
-            self.mirror.journal.borrow_mut().writes.iter_mut().for_each(|write| write.acknowledged.clear());
+            self.mirror
+                .journal
+                .borrow_mut()
+                .writes
+                .iter_mut()
+                .for_each(|write| write.acknowledged.clear());
         }
-        self.call(Cluster::Primary, "the config change", workload::disable_unclean_elections).await?;
+        self.call(
+            Cluster::Primary,
+            "the config change",
+            workload::disable_unclean_elections,
+        )
+        .await?;
         let report = first.report.clone();
         let prepare = async move |admin: &Admin| operator::prepare_failback(admin, &report).await;
-        self.call(destination, "the preparation of the failback", prepare).await?;
+        self.call(destination, "the preparation of the failback", prepare)
+            .await?;
         self.mirror.histories[destination as usize] = None;
         self.start_workload(destination.other());
-        self.run_mirroring(destination, true, self.options.step_count / 3).await;
+        self.run_mirroring(destination, true, self.options.step_count / 3)
+            .await;
         let cutover = self.promote(destination).await?;
         self.check_logs(&cutover).await?;
         self.check_group_offsets(&cutover).await?;
@@ -310,16 +419,23 @@ impl Simulation {
     /// Runs a random number of steps from the range.
     async fn run_with_faults(&mut self, steps: Range<u64>) {
         self.episodes.is_isolated = false;
-        let until = self.trace.step_count() + steps.start + self.mirror.rng.below(steps.end - steps.start + 1);
+        let until = self.trace.step_count()
+            + steps.start
+            + self.mirror.rng.below(steps.end - steps.start + 1);
         while self.trace.step_count() < until && !self.is_finished() {
             self.step().await;
         }
     }
 
     /// Runs until `problem` returns `None`. Faults must be paused.
-    async fn require(&mut self, problem: impl FnMut(&mut Simulation) -> Option<String>) -> Result<(), String> {
+    async fn require(
+        &mut self,
+        problem: impl FnMut(&mut Simulation) -> Option<String>,
+    ) -> Result<(), String> {
         self.expect(problem, "without faults").await;
-        self.model.first_violation().map_or(Ok(()), |violation| Err(violation.to_owned()))
+        self.model
+            .first_violation()
+            .map_or(Ok(()), |violation| Err(violation.to_owned()))
     }
 
     /// Repeats `request` in a new client of `cluster` until it succeeds. Pauses the faults if that takes long.
@@ -337,9 +453,19 @@ impl Simulation {
             *shared.borrow_mut() = Ok(response);
             Ok(())
         });
-        if !self.run_until(FAULTY_CUTOVER_MS, |_| result.borrow().is_ok()).await {
+        if !self
+            .run_until(FAULTY_CUTOVER_MS, |_| result.borrow().is_ok())
+            .await
+        {
             self.pause_faults();
-            self.require(|_| result.borrow().as_ref().err().map(|error| format!("{name} fails: {error}"))).await?;
+            self.require(|_| {
+                result
+                    .borrow()
+                    .as_ref()
+                    .err()
+                    .map(|error| format!("{name} fails: {error}"))
+            })
+            .await?;
         }
         result.replace(Err(String::new()))
     }
@@ -349,13 +475,20 @@ impl Simulation {
     }
 
     fn new_worker(&mut self) -> Worker {
-        Worker::new(self.mirror.rng.next_u64(), self.pause_ms(), Rc::clone(&self.mirror.journal))
+        Worker::new(
+            self.mirror.rng.next_u64(),
+            self.pause_ms(),
+            Rc::clone(&self.mirror.journal),
+        )
     }
 
     fn start_workload(&mut self, cluster: Cluster) {
         // A cutover needs to add a commit marker only if the commits of several producers overlap.
         let is_busy = self.pause_ms() < 100;
-        let more = ["third", "fourth", "fifth"].map(WorkerKind::Transactional).into_iter().filter(|_| is_busy);
+        let more = ["third", "fourth", "fifth"]
+            .map(WorkerKind::Transactional)
+            .into_iter()
+            .filter(|_| is_busy);
         for kind in WorkerKind::ALL.into_iter().chain(more) {
             let worker = self.new_worker();
             self.spawn(cluster, async move |admin| worker.run(&admin, kind).await);
@@ -363,14 +496,22 @@ impl Simulation {
     }
 
     /// Starts a client of `cluster` on a new machine, and returns that machine's number.
-    fn spawn(&mut self, cluster: Cluster, main_fn: impl AsyncFnOnce(Admin) -> Result<(), String> + 'static) -> usize {
+    fn spawn(
+        &mut self,
+        cluster: Cluster,
+        main_fn: impl AsyncFnOnce(Admin) -> Result<(), String> + 'static,
+    ) -> usize {
         let machine = self.mirror.next_machine;
         self.mirror.next_machine += 1;
-        let mut options = ClientOptions { api_timeout: CLIENT_TIMEOUT, ..ClientOptions::default() };
+        let mut options = ClientOptions {
+            api_timeout: CLIENT_TIMEOUT,
+            ..ClientOptions::default()
+        };
         options.channel.request_timeout = CLIENT_TIMEOUT;
         let transport = self.peer_network.mirror_transport(machine);
-        let process =
-            SimProcess::connect(transport, cluster.bootstrap(), options, |client, _| main_fn(Admin::new(client)));
+        let process = SimProcess::connect(transport, cluster.bootstrap(), options, |client, _| {
+            main_fn(Admin::new(client))
+        });
         self.mirror.processes.insert(machine, process);
         machine
     }
@@ -389,7 +530,9 @@ impl Simulation {
 
     pub(super) async fn poll_mirror_clients(&mut self) {
         let processes = self.mirror.processes.iter_mut();
-        let ended: Vec<_> = processes.filter_map(|(machine, process)| Some((*machine, process.poll()?))).collect();
+        let ended: Vec<_> = processes
+            .filter_map(|(machine, process)| Some((*machine, process.poll()?)))
+            .collect();
         for (machine, result) in ended {
             self.kill_process(machine);
             self.model.record_if_violation(result);

@@ -38,7 +38,10 @@ pub(super) struct NodeObservations {
 
 impl NodeObservations {
     pub(super) fn new(machines: usize) -> NodeObservations {
-        NodeObservations { by_machine: (0..machines).map(|_| None).collect(), remaining_check_passes: 0 }
+        NodeObservations {
+            by_machine: (0..machines).map(|_| None).collect(),
+            remaining_check_passes: 0,
+        }
     }
 
     pub(super) fn for_machine(&self, at: usize) -> Option<&NodeObservation> {
@@ -56,7 +59,10 @@ impl NodeObservations {
     pub(super) fn refresh(&mut self, machines: &[Machine], affected: AffectedNodes) -> bool {
         for (at, machine) in machines.iter().enumerate() {
             let is_affected = affected == AffectedNodes::All || affected == AffectedNodes::One(at);
-            if !is_affected && self.by_machine[at].as_ref().is_some_and(|known| known.has_same_image_and_disk(machine))
+            if !is_affected
+                && self.by_machine[at]
+                    .as_ref()
+                    .is_some_and(|known| known.has_same_image_and_disk(machine))
             {
                 continue;
             }
@@ -73,10 +79,14 @@ impl NodeObservations {
 }
 
 impl NodeObservation {
-    fn from_machine(machine: &Machine, before: Option<&NodeObservation>) -> Option<NodeObservation> {
+    fn from_machine(
+        machine: &Machine,
+        before: Option<&NodeObservation>,
+    ) -> Option<NodeObservation> {
         let node = machine.node.as_ref()?;
         let same = before.filter(|before| before.has_same_image_and_disk(machine));
-        let snapshot_end = same.map_or_else(|| machine.snapshot_end(), |before| before.snapshot_end);
+        let snapshot_end =
+            same.map_or_else(|| machine.snapshot_end(), |before| before.snapshot_end);
         Some(NodeObservation {
             partition_views: node.partitions(),
             quorum: node.quorum_status(),
@@ -90,7 +100,10 @@ impl NodeObservation {
     fn has_same_image_and_disk(&self, machine: &Machine) -> bool {
         // If the metadata image is the same object as before, the node has not restarted. It therefore still has the
         // same disk, and its disk operation count can be compared with the previous count.
-        machine.node.as_ref().is_some_and(|node| Arc::ptr_eq(&self.image, &node.metadata()))
+        machine
+            .node
+            .as_ref()
+            .is_some_and(|node| Arc::ptr_eq(&self.image, &node.metadata()))
             && self.disk_operations == machine.disk.operation_count()
     }
 }
@@ -100,13 +113,25 @@ impl NodeObservation {
 impl PartialEq for NodeObservation {
     fn eq(&self, other: &NodeObservation) -> bool {
         let summary = |status: &QuorumStatus| {
-            (status.leader, status.epoch, status.high_watermark, status.log_start, status.log_end)
+            (
+                status.leader,
+                status.epoch,
+                status.high_watermark,
+                status.log_start,
+                status.log_end,
+            )
         };
-        let voter = |status: &ReplicaStatus| (status.node, status.directory_id, status.log_end_offset);
+        let voter =
+            |status: &ReplicaStatus| (status.node, status.directory_id, status.log_end_offset);
         Arc::ptr_eq(&self.image, &other.image)
             && self.snapshot_end == other.snapshot_end
             && summary(&self.quorum) == summary(&other.quorum)
-            && self.quorum.voters.iter().map(voter).eq(other.quorum.voters.iter().map(voter))
+            && self
+                .quorum
+                .voters
+                .iter()
+                .map(voter)
+                .eq(other.quorum.voters.iter().map(voter))
             && self.partition_views == other.partition_views
     }
 }

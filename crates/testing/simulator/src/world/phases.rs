@@ -9,7 +9,9 @@ use crate::connection::SimConnection;
 use crate::model::{PartitionKey, TopicChange};
 use crate::options::Options;
 use protocol::frame;
-use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
+use protocol::messages::create_topics_request::{
+    CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
+};
 use protocol::messages::fetch_request::FetchRequest;
 use protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use protocol::messages::offset_fetch_request::OffsetFetchRequest;
@@ -53,7 +55,11 @@ impl Simulation {
                 replication_factor: self.options.max_replicas() as i16,
                 ..CreatableTopic::default()
             };
-            let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
+            let request = CreateTopicsRequest {
+                topics: vec![topic],
+                timeout_ms: 30_000,
+                ..Default::default()
+            };
             self.model.topics.on_change_sent(TopicChange::Create {
                 name: name.to_owned(),
                 partitions,
@@ -61,18 +67,30 @@ impl Simulation {
             });
             let created = self
                 .send_and_wait(7, &request, |response| {
-                    response.topics.first().map(|topic| (topic.error_code, topic.topic_id))
+                    response
+                        .topics
+                        .first()
+                        .map(|topic| (topic.error_code, topic.topic_id))
                 })
                 .await;
             match created {
                 Ok(Some((0, id))) => self.model.topics.on_change_acked(Some(id)),
-                other => return self.model.record_violation(format!("failed to create topic {name}: {other:?}")),
+                other => {
+                    return self
+                        .model
+                        .record_violation(format!("failed to create topic {name}: {other:?}"));
+                }
             }
         }
-        let request = FindCoordinatorRequest { coordinator_keys: vec![Cow::Borrowed("crew")], ..Default::default() };
+        let request = FindCoordinatorRequest {
+            coordinator_keys: vec![Cow::Borrowed("crew")],
+            ..Default::default()
+        };
         for _ in 0..10 {
             let found = self
-                .send_and_wait(4, &request, |response| response.coordinators.first().map(|one| one.error_code))
+                .send_and_wait(4, &request, |response| {
+                    response.coordinators.first().map(|one| one.error_code)
+                })
                 .await;
             match found {
                 Ok(Some(0)) => {
@@ -88,7 +106,8 @@ impl Simulation {
                 Err(reason) => return self.model.record_violation(reason),
             }
         }
-        self.model.record_violation("no coordinator was found".to_owned());
+        self.model
+            .record_violation("no coordinator was found".to_owned());
     }
 
     /// Runs the nodes until the cluster has converged. Returns `false` if it does not.
@@ -100,7 +119,8 @@ impl Simulation {
             self.run_background_once().await;
         }
         let unconverged = self.unconverged_reason();
-        self.model.record_violation(format!("the cluster did not converge: {unconverged:?}"));
+        self.model
+            .record_violation(format!("the cluster did not converge: {unconverged:?}"));
         false
     }
 
@@ -132,7 +152,9 @@ impl Simulation {
             at = self.route_request(VERIFIER_CLIENT_INDEX, &frame);
         }
         let node = at.and_then(|at| self.machines[at].node.as_mut());
-        let Some(node) = node else { return Err("the node is down".to_owned()) };
+        let Some(node) = node else {
+            return Err("the node is down".to_owned());
+        };
         let mut link = SimConnection::new(node, VERIFIER_CLIENT_INDEX);
         link.send(frame);
         link.deliver_request(&mut self.trace);
@@ -144,7 +166,9 @@ impl Simulation {
                 let mut reader = Reader::new(&reply);
                 let header = frame::decode_response_header(&mut reader, R::KEY, version);
                 header.map_err(|error| error.to_string())?;
-                return R::Response::decode(&mut reader, version).map(take).map_err(|error| error.to_string());
+                return R::Response::decode(&mut reader, version)
+                    .map(take)
+                    .map_err(|error| error.to_string());
             }
             self.run_background_once().await;
         }
@@ -185,7 +209,9 @@ impl Simulation {
         self.peer_network.heal();
         self.repair_machines();
         self.stop_store_delays();
-        self.application.iter().for_each(SimStreamsApplication::finish_input);
+        self.application
+            .iter()
+            .for_each(SimStreamsApplication::finish_input);
         self.drain_clients().await;
         self.application = None;
         if self.is_finished() || self.model.is_corrupt {
@@ -198,19 +224,29 @@ impl Simulation {
         if !self.is_finished() {
             self.verify_final_state().await;
         }
-        self.model.event_counts.disk_faults +=
-            self.machines.iter().map(|machine| machine.disk.faults_triggered()).sum::<u64>();
+        self.model.event_counts.disk_faults += self
+            .machines
+            .iter()
+            .map(|machine| machine.disk.faults_triggered())
+            .sum::<u64>();
     }
 
     async fn drain_clients(&mut self) {
-        let steps = if self.is_cluster() || self.options.streams { MAX_CLUSTER_DRAIN_STEPS } else { MAX_DRAIN_STEPS };
+        let steps = if self.is_cluster() || self.options.streams {
+            MAX_CLUSTER_DRAIN_STEPS
+        } else {
+            MAX_DRAIN_STEPS
+        };
         let until = self.trace.step_count() + steps * Options::step_factor(self.options.nodes);
         while self.trace.step_count() < until && !self.is_finished() {
             self.step().await;
             // Only check every 64th step, because checking all clients and nodes in every step would dominate the run
             // time.
             if self.trace.step_count().is_multiple_of(64)
-                && self.pending_work().or_else(|| self.unconverged_reason()).is_none()
+                && self
+                    .pending_work()
+                    .or_else(|| self.unconverged_reason())
+                    .is_none()
             {
                 return;
             }
@@ -221,7 +257,8 @@ impl Simulation {
         } else if let Some(reason) = self.pending_work().or_else(|| self.unconverged_reason())
             && !self.model.is_corrupt
         {
-            self.model.record_violation(format!("all faults have stopped, but {reason}"));
+            self.model
+                .record_violation(format!("all faults have stopped, but {reason}"));
         }
     }
 
@@ -237,7 +274,9 @@ impl Simulation {
             self.run_background_once().await;
         }
         match self.unconverged_reason_except(stranded) {
-            Some(reason) => self.model.record_violation(format!("apart from the leaderless partitions, {reason}")),
+            Some(reason) => self
+                .model
+                .record_violation(format!("apart from the leaderless partitions, {reason}")),
             None => self.verify_partitions(stranded).await,
         }
         self.cannot_continue = true;
@@ -245,7 +284,9 @@ impl Simulation {
 
     fn pending_work(&self) -> Option<String> {
         let mut clients = (0..self.clients.len()).filter(|client| self.is_client_enabled(*client));
-        clients.find_map(|at| self.clients[at].pending_work()).or_else(|| self.application.as_ref()?.pending_work())
+        clients
+            .find_map(|at| self.clients[at].pending_work())
+            .or_else(|| self.application.as_ref()?.pending_work())
     }
 
     /// Restarts all nodes one last time, stopping them in one of the ways that the run's fault options allow.
@@ -273,7 +314,11 @@ impl Simulation {
 
     async fn verify_final_state(&mut self) {
         self.verify_partitions(&BTreeSet::new()).await;
-        let first = self.model.topics.iter().find(|(name, _)| *name == STATIC_TOPICS[0]);
+        let first = self
+            .model
+            .topics
+            .iter()
+            .find(|(name, _)| *name == STATIC_TOPICS[0]);
         let partitions = first.map_or(0, |(_, topic)| topic.partitions);
         for group in ["crew", "solo-8"] {
             self.verify_group(group, partitions).await;
@@ -286,14 +331,22 @@ impl Simulation {
 
     /// Reads and validates all partitions except the `spared` ones.
     async fn verify_partitions(&mut self, spared: &BTreeSet<PartitionKey>) {
-        let topics: Vec<(String, types::Uuid, i32)> =
-            self.model.topics.iter().map(|(name, topic)| (name.to_owned(), topic.id, topic.partitions)).collect();
+        let topics: Vec<(String, types::Uuid, i32)> = self
+            .model
+            .topics
+            .iter()
+            .map(|(name, topic)| (name.to_owned(), topic.id, topic.partitions))
+            .collect();
         for (name, id, partitions) in &topics {
             for index in 0..*partitions {
-                if !self.model.log_model_mut((*id, index)).is_being_deleted && !spared.contains(&(*id, index)) {
+                if !self.model.log_model_mut((*id, index)).is_being_deleted
+                    && !spared.contains(&(*id, index))
+                {
                     self.verify_partition((*id, index)).await;
                     if self.is_cluster() {
-                        self.model.record_if_violation(self.match_logs(&format!("{name}-{index}"), Offset(i64::MAX)));
+                        self.model.record_if_violation(
+                            self.match_logs(&format!("{name}-{index}"), Offset(i64::MAX)),
+                        );
                     }
                 }
             }
@@ -302,15 +355,28 @@ impl Simulation {
 
     /// Returns the highest log start offset among a partition's replicas.
     fn max_log_start(&self, key: PartitionKey) -> i64 {
-        let views = self.machines.iter().filter_map(|machine| machine.node.as_ref()).flat_map(SteppedNode::partitions);
+        let views = self
+            .machines
+            .iter()
+            .filter_map(|machine| machine.node.as_ref())
+            .flat_map(SteppedNode::partitions);
         let replicas = views.filter(|view| (view.topic_id, view.partition.partition.0) == key);
         replicas.map(|view| view.log_start.0).max().unwrap_or(0)
     }
 
     async fn verify_partition(&mut self, key: PartitionKey) {
-        let views = self.machines.iter().filter_map(|machine| machine.node.as_ref()).flat_map(SteppedNode::partitions);
-        let Some(view) = views.into_iter().find(|view| (view.topic_id, view.partition.partition.0) == key) else {
-            return self.model.record_violation(format!("{key:?} no longer exists"));
+        let views = self
+            .machines
+            .iter()
+            .filter_map(|machine| machine.node.as_ref())
+            .flat_map(SteppedNode::partitions);
+        let Some(view) = views
+            .into_iter()
+            .find(|view| (view.topic_id, view.partition.partition.0) == key)
+        else {
+            return self
+                .model
+                .record_violation(format!("{key:?} no longer exists"));
         };
         let (mut log_start, end) = (view.log_start.0, view.log_end.0);
         let (mut at, mut all) = (log_start, Vec::new());
@@ -321,12 +387,20 @@ impl Simulation {
             }
             let request = sessionless_fetch(key, -1, at);
             let fetched = self.send_and_wait::<FetchRequest<'_>, _>(16, &request, |response| {
-                let data = response.responses.first().and_then(|topic| topic.partitions.first())?;
+                let data = response
+                    .responses
+                    .first()
+                    .and_then(|topic| topic.partitions.first())?;
                 let records = match &data.records {
                     Records::Bytes(bytes) => parse_records_from(bytes, at),
                     Records::Null | Records::FileRegionLen(_) => Ok(Vec::new()),
                 };
-                Some((data.error_code, data.high_watermark, data.log_start_offset, records))
+                Some((
+                    data.error_code,
+                    data.high_watermark,
+                    data.log_start_offset,
+                    records,
+                ))
             });
             match fetched.await {
                 Ok(Some((0, high_watermark, start, Ok(records)))) => {
@@ -336,7 +410,8 @@ impl Simulation {
                         (high_watermark, start),
                         &records,
                     );
-                    self.model.record_if_violation(found.map_err(|reason| format!("{key:?}: {reason}")));
+                    self.model
+                        .record_if_violation(found.map_err(|reason| format!("{key:?}: {reason}")));
                     at = records.last().map_or(at, |(last, _)| last + 1);
                     all.extend(records.iter().copied());
                     if records.is_empty() {
@@ -346,17 +421,24 @@ impl Simulation {
                 }
                 // Retention has meanwhile deleted the records at this offset, so resume at the new log start offset.
                 // The log start offset itself is validated separately, after each simulation step.
-                Ok(Some((code, ..))) if code == ErrorCode::OffsetOutOfRange.code() && self.max_log_start(key) > at => {
+                Ok(Some((code, ..)))
+                    if code == ErrorCode::OffsetOutOfRange.code()
+                        && self.max_log_start(key) > at =>
+                {
                     log_start = self.max_log_start(key);
                     at = log_start;
                     all.clear();
                 }
                 // A jump of the clock shortly before convergence has made the leader's session expire.
-                Ok(Some((code, ..))) if code == ErrorCode::NotLeaderOrFollower.code() && self.is_cluster() => {
+                Ok(Some((code, ..)))
+                    if code == ErrorCode::NotLeaderOrFollower.code() && self.is_cluster() =>
+                {
                     self.run_background_once().await;
                 }
                 other => {
-                    return self.model.record_violation(format!("failed to read {key:?} at offset {at}: {other:?}"));
+                    return self.model.record_violation(format!(
+                        "failed to read {key:?} at offset {at}: {other:?}"
+                    ));
                 }
             }
         }
@@ -365,7 +447,10 @@ impl Simulation {
                 "{key:?}: the log ends at {end}, but only offsets below {at} become visible"
             ));
         }
-        let found = self.model.log_model_mut(key).check_full_read(log_start, &all);
+        let found = self
+            .model
+            .log_model_mut(key)
+            .check_full_read(log_start, &all);
         match found.and_then(|()| self.model.log_model_mut(key).check_history(log_start, &all)) {
             Ok(records) => self.model.event_counts.checked_records += records,
             Err(reason) => self.model.record_violation(format!("{key:?}: {reason}")),
@@ -377,15 +462,16 @@ impl Simulation {
         self.trace.start_step();
         for _ in 0..100 {
             let request = fetch_offsets(group, partitions);
-            let fetched = self.send_and_wait::<OffsetFetchRequest<'_>, _>(8, &request, |response| {
-                let group = response.groups.first()?;
-                let partitions = group.topics.iter().flat_map(|topic| &topic.partitions);
-                let offsets = partitions.map(|one| {
-                    let tag = one.metadata.as_deref().unwrap_or_default().to_owned();
-                    (one.partition_index, one.committed_offset, tag)
+            let fetched =
+                self.send_and_wait::<OffsetFetchRequest<'_>, _>(8, &request, |response| {
+                    let group = response.groups.first()?;
+                    let partitions = group.topics.iter().flat_map(|topic| &topic.partitions);
+                    let offsets = partitions.map(|one| {
+                        let tag = one.metadata.as_deref().unwrap_or_default().to_owned();
+                        (one.partition_index, one.committed_offset, tag)
+                    });
+                    Some((group.error_code, offsets.collect::<Vec<_>>()))
                 });
-                Some((group.error_code, offsets.collect::<Vec<_>>()))
-            });
             match fetched.await {
                 Ok(Some((0, offsets))) => {
                     for (index, offset, tag) in offsets {
@@ -403,10 +489,14 @@ impl Simulation {
                 // The coordinator is still loading.
                 Ok(Some((14..=16, _))) => self.run_background_once().await,
                 other => {
-                    return self.model.record_violation(format!("failed to fetch the offsets of {group}: {other:?}"));
+                    return self.model.record_violation(format!(
+                        "failed to fetch the offsets of {group}: {other:?}"
+                    ));
                 }
             }
         }
-        self.model.record_violation(format!("the coordinator of {group} did not become available"));
+        self.model.record_violation(format!(
+            "the coordinator of {group} did not become available"
+        ));
     }
 }

@@ -14,7 +14,9 @@ const GROUP_RESOURCE_TYPE: i8 = 32;
 impl Simulation {
     /// Returns whether the share group members are enabled.
     pub(super) fn has_share_clients(&self) -> bool {
-        SHARE_CLIENTS.into_iter().any(|client| self.is_client_enabled(client))
+        SHARE_CLIENTS
+            .into_iter()
+            .any(|client| self.is_client_enabled(client))
     }
 
     /// Configures the share group to start at the earliest offset.
@@ -30,11 +32,19 @@ impl Simulation {
             configs: vec![config],
             ..AlterConfigsResource::default()
         };
-        let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
-        let set =
-            self.send_and_wait(1, &request, |response| response.responses.first().map(|one| one.error_code)).await;
+        let request = IncrementalAlterConfigsRequest {
+            resources: vec![resource],
+            ..Default::default()
+        };
+        let set = self
+            .send_and_wait(1, &request, |response| {
+                response.responses.first().map(|one| one.error_code)
+            })
+            .await;
         if !matches!(set, Ok(Some(0))) {
-            self.model.record_violation(format!("failed to set the config of group {SHARE_GROUP}: {set:?}"));
+            self.model.record_violation(format!(
+                "failed to set the config of group {SHARE_GROUP}: {set:?}"
+            ));
         }
     }
 }

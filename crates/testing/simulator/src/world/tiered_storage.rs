@@ -29,7 +29,11 @@ const ITERATIONS_TO_FINISH_UPLOADS: u64 = 400;
 const ITERATION_MS: u64 = 10;
 
 pub(super) fn topic_configs(is_tiered: bool) -> BTreeMap<String, String> {
-    if is_tiered { tiered_configs() } else { BTreeMap::new() }
+    if is_tiered {
+        tiered_configs()
+    } else {
+        BTreeMap::new()
+    }
 }
 
 impl Simulation {
@@ -38,10 +42,15 @@ impl Simulation {
     pub(super) fn stop_store_delays(&mut self) {
         let Some(store) = &self.store else { return };
         let faults = InjectedBug::store_faults(self.options.control);
-        store.set_faults(StoreFaults { slow_percent: 0, ..faults });
-        self.model
-            .share_group
-            .allow_delivery_delays_until(self.clock.monotonic().plus_millis(faults.max_delay_ms.cast_signed()));
+        store.set_faults(StoreFaults {
+            slow_percent: 0,
+            ..faults
+        });
+        self.model.share_group.allow_delivery_delays_until(
+            self.clock
+                .monotonic()
+                .plus_millis(faults.max_delay_ms.cast_signed()),
+        );
     }
 
     /// Simulates a day without writes or node faults. Afterward, the object store must contain exactly the needed
@@ -53,13 +62,19 @@ impl Simulation {
         for leap in 0..TIME_JUMPS_PER_DAY {
             // Keep injecting object store faults for the first half of the simulated day, because most of the run's
             // uploads happen during this day. If a bug is injected, the store keeps losing objects until the end.
-            if let Some(store) =
-                self.store.as_ref().filter(|_| leap == TIME_JUMPS_PER_DAY / 2 && self.options.control.is_none())
+            if let Some(store) = self
+                .store
+                .as_ref()
+                .filter(|_| leap == TIME_JUMPS_PER_DAY / 2 && self.options.control.is_none())
             {
                 store.set_faults(StoreFaults::default());
             }
             self.advance_by(TIME_JUMP_MS).await;
-            for _ in 0..if leap % 32 < 2 { ITERATIONS_TO_FINISH_UPLOADS } else { ITERATIONS_PER_TIME_JUMP } {
+            for _ in 0..if leap % 32 < 2 {
+                ITERATIONS_TO_FINISH_UPLOADS
+            } else {
+                ITERATIONS_PER_TIME_JUMP
+            } {
                 self.run_background_once().await;
                 self.advance_by(ITERATION_MS).await;
                 // The quorum's invariants compare consecutive states, so they must see every iteration.
@@ -74,11 +89,15 @@ impl Simulation {
         }
         if let Some(store) = &self.store {
             self.model.event_counts.store_faults = store.faults_triggered();
-            self.model.event_counts.remote_segments = (store.object_keys().len() / SUFFIXES.len()) as u64;
+            self.model.event_counts.remote_segments =
+                (store.object_keys().len() / SUFFIXES.len()) as u64;
         }
-        let found = self.find_orphan_or_missing_object().or_else(|| self.find_excess_local_segments());
+        let found = self
+            .find_orphan_or_missing_object()
+            .or_else(|| self.find_excess_local_segments());
         if let Some(reason) = found {
-            self.model.record_violation(format!("after a simulated day, {reason}"));
+            self.model
+                .record_violation(format!("after a simulated day, {reason}"));
         }
     }
 
@@ -88,18 +107,30 @@ impl Simulation {
         // A node's periodic store check may be in progress.
         stored.retain(|key| !key.starts_with(CHECK_DIR_PREFIX));
         let mut needed = BTreeSet::new();
-        for node in self.machines.iter().filter_map(|machine| machine.node.as_ref()) {
+        for node in self
+            .machines
+            .iter()
+            .filter_map(|machine| machine.node.as_ref())
+        {
             for (tp, copy) in node.remote_segments() {
                 let is_deleted = node.metadata().topics().by_id(tp.topic_id).is_none();
                 if is_deleted || copy.state != SegmentState::CopyFinished {
-                    return Some(format!("{tp:?} still has remote segment {copy:?}; topic deleted: {is_deleted}"));
+                    return Some(format!(
+                        "{tp:?} still has remote segment {copy:?}; topic deleted: {is_deleted}"
+                    ));
                 }
                 needed.extend(SUFFIXES.map(|suffix| object_key("", &tp, &copy, suffix)));
             }
         }
-        let left = stored.difference(&needed).next().map(|name| format!("{name} is orphaned in the object store"));
+        let left = stored
+            .difference(&needed)
+            .next()
+            .map(|name| format!("{name} is orphaned in the object store"));
         left.or_else(|| {
-            needed.difference(&stored).next().map(|name| format!("{name} is missing from the object store"))
+            needed
+                .difference(&stored)
+                .next()
+                .map(|name| format!("{name} is missing from the object store"))
         })
     }
 
@@ -109,11 +140,22 @@ impl Simulation {
         for machine in &self.machines {
             for dir in ["/d1", "/d2"].map(Path::new) {
                 for directory in machine.disk.list_entries(dir).unwrap_or_default() {
-                    let is_tiered = STATIC_TOPICS.iter().any(|topic| directory.name.starts_with(topic));
-                    let files = machine.disk.list_entries(&dir.join(&directory.name)).unwrap_or_default();
-                    let segments = files.iter().filter(|file| file.name.ends_with(".log")).count();
+                    let is_tiered = STATIC_TOPICS
+                        .iter()
+                        .any(|topic| directory.name.starts_with(topic));
+                    let files = machine
+                        .disk
+                        .list_entries(&dir.join(&directory.name))
+                        .unwrap_or_default();
+                    let segments = files
+                        .iter()
+                        .filter(|file| file.name.ends_with(".log"))
+                        .count();
                     if is_tiered && segments > 2 {
-                        return Some(format!("{} still has {segments} local segments", directory.name));
+                        return Some(format!(
+                            "{} still has {segments} local segments",
+                            directory.name
+                        ));
                     }
                 }
             }

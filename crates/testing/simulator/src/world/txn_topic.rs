@@ -4,7 +4,9 @@
 use super::Simulation;
 use crate::clients::{TXN_TOPIC_CLIENT_INDEXES, committed_fetch, committed_records};
 use crate::topics::TXN_OUTPUT_TOPIC;
-use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
+use protocol::messages::create_topics_request::{
+    CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
+};
 use protocol::messages::fetch_request::FetchRequest;
 use protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use std::borrow::Cow;
@@ -17,7 +19,9 @@ pub(super) const MAX_DELETE_RETENTION_MS: u64 = 3_000;
 impl Simulation {
     /// Returns whether this run includes the clients that write and read the transaction topic.
     pub(super) fn has_transactional_clients(&self) -> bool {
-        TXN_TOPIC_CLIENT_INDEXES.into_iter().any(|client| self.is_client_enabled(client))
+        TXN_TOPIC_CLIENT_INDEXES
+            .into_iter()
+            .any(|client| self.is_client_enabled(client))
     }
 
     /// Creates the transaction topic and the transaction state topic.
@@ -34,27 +38,45 @@ impl Simulation {
             configs: vec![
                 config("cleanup.policy", "compact".to_owned()),
                 config("min.cleanable.dirty.ratio", "0".to_owned()),
-                config("delete.retention.ms", self.network.below(MAX_DELETE_RETENTION_MS).to_string()),
+                config(
+                    "delete.retention.ms",
+                    self.network.below(MAX_DELETE_RETENTION_MS).to_string(),
+                ),
             ],
             ..CreatableTopic::default()
         };
-        let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
+        let request = CreateTopicsRequest {
+            topics: vec![topic],
+            timeout_ms: 30_000,
+            ..Default::default()
+        };
         let created = self
             .send_and_wait(7, &request, |response| {
-                response.topics.first().map(|topic| (topic.error_code, topic.topic_id))
+                response
+                    .topics
+                    .first()
+                    .map(|topic| (topic.error_code, topic.topic_id))
             })
             .await;
         match created {
             Ok(Some((0, id))) => self.model.transactions.topic = Some((id, 2)),
             other => {
-                return self.model.record_violation(format!("failed to create topic {TXN_OUTPUT_TOPIC}: {other:?}"));
+                return self.model.record_violation(format!(
+                    "failed to create topic {TXN_OUTPUT_TOPIC}: {other:?}"
+                ));
             }
         }
         let coordinator_keys = vec![Cow::Borrowed("teller")];
-        let request = FindCoordinatorRequest { key_type: 1, coordinator_keys, ..FindCoordinatorRequest::default() };
+        let request = FindCoordinatorRequest {
+            key_type: 1,
+            coordinator_keys,
+            ..FindCoordinatorRequest::default()
+        };
         for _ in 0..10 {
             let found = self
-                .send_and_wait(4, &request, |response| response.coordinators.first().map(|one| one.error_code))
+                .send_and_wait(4, &request, |response| {
+                    response.coordinators.first().map(|one| one.error_code)
+                })
                 .await;
             match found {
                 Ok(Some(0)) => return,
@@ -62,7 +84,8 @@ impl Simulation {
                 Err(reason) => return self.model.record_violation(reason),
             }
         }
-        self.model.record_violation("no transaction coordinator was found".to_owned());
+        self.model
+            .record_violation("no transaction coordinator was found".to_owned());
     }
 
     /// Checks that each key holds its last committed value on every replica, each of which has compacted its log on its
@@ -74,21 +97,45 @@ impl Simulation {
     }
 
     async fn verify_last_committed_values_on(&mut self, broker: usize) {
-        let Some((topic_id, partitions)) = self.model.transactions.topic else { return };
-        let image = self.machines[broker].node.as_ref().map(server::SteppedNode::metadata);
+        let Some((topic_id, partitions)) = self.model.transactions.topic else {
+            return;
+        };
+        let image = self.machines[broker]
+            .node
+            .as_ref()
+            .map(server::SteppedNode::metadata);
         let is_hosted_elsewhere = |index: i32| {
-            let partition = image.as_ref().and_then(|image| image.topics().by_id(topic_id)?.partition(index));
-            partition.is_some_and(|partition| !partition.replicas.contains(&types::NodeId(broker as i32 + 1)))
+            let partition = image
+                .as_ref()
+                .and_then(|image| image.topics().by_id(topic_id)?.partition(index));
+            partition.is_some_and(|partition| {
+                !partition
+                    .replicas
+                    .contains(&types::NodeId(broker as i32 + 1))
+            })
         };
         for partition in (0..partitions).filter(|index| !is_hosted_elsewhere(*index)) {
             let (mut at, mut all) = (0, Vec::new());
             for _ in 0..MAX_FETCHES {
                 let request = committed_fetch((topic_id, partition), -1, at);
-                let fetched = self.send_to_and_wait::<FetchRequest<'_>, _>(Some(broker), 16, &request, |response| {
-                    let data = response.responses.first().and_then(|topic| topic.partitions.first())?;
-                    let is_stable = data.last_stable_offset == data.high_watermark;
-                    Some((data.error_code, is_stable, data.last_stable_offset, committed_records(data, at)))
-                });
+                let fetched = self.send_to_and_wait::<FetchRequest<'_>, _>(
+                    Some(broker),
+                    16,
+                    &request,
+                    |response| {
+                        let data = response
+                            .responses
+                            .first()
+                            .and_then(|topic| topic.partitions.first())?;
+                        let is_stable = data.last_stable_offset == data.high_watermark;
+                        Some((
+                            data.error_code,
+                            is_stable,
+                            data.last_stable_offset,
+                            committed_records(data, at),
+                        ))
+                    },
+                );
                 match fetched.await {
                     Ok(Some((0, is_stable, end, Ok((entries, next))))) => {
                         all.extend(entries);
@@ -103,9 +150,9 @@ impl Simulation {
                         at = next;
                     }
                     other => {
-                        return self
-                            .model
-                            .record_violation(format!("failed to read the ledger at offset {at}: {other:?}"));
+                        return self.model.record_violation(format!(
+                            "failed to read the ledger at offset {at}: {other:?}"
+                        ));
                     }
                 }
             }
@@ -114,7 +161,12 @@ impl Simulation {
                 .transactions
                 .check_fetched_records(partition, &all)
                 .and_then(|()| self.model.transactions.check_full_read(partition, &all));
-            let describe = |reason| format!("ledger partition {partition} on node {}: {reason}", broker + 1);
+            let describe = |reason| {
+                format!(
+                    "ledger partition {partition} on node {}: {reason}",
+                    broker + 1
+                )
+            };
             self.model.record_if_violation(found.map_err(describe));
         }
     }

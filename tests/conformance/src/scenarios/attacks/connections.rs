@@ -44,16 +44,24 @@ const LARGE_RECORD_BYTES: usize = 900_000;
 /// Sends more partial frames than fit in the node's request memory. The node's memory use must stay within its
 /// documented bound: `queued.max.request.bytes`, plus one frame, plus 16 KiB per connection. The node must also close
 /// stalled connections when another client needs the memory.
-pub(in super::super) fn partial_large_frames(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let plan = context.launch_config()?.with_config("queued.max.request.bytes", &MEMORY_BYTES.to_string());
+pub(in super::super) fn partial_large_frames(
+    context: &ScenarioContext<'_>,
+) -> Result<(), TestError> {
+    let plan = context
+        .launch_config()?
+        .with_config("queued.max.request.bytes", &MEMORY_BYTES.to_string());
     let target = NodeUnderAttack::start(context, plan)?;
     let announced = (99_i32 << 20).to_be_bytes();
     let (part, mut sent) = (vec![0; 64 << 10], 0);
     let mut giants = Vec::new();
     for number in 0..PARTIAL_FRAME_CONNECTIONS {
         let mut stream = connect(&target.node.address)?;
-        stream.set_write_timeout(Some(BACKPRESSURE_TIMEOUT)).context("write timeout")?;
-        stream.write_all(&announced).context(format!("giant {number}"))?;
+        stream
+            .set_write_timeout(Some(BACKPRESSURE_TIMEOUT))
+            .context("write timeout")?;
+        stream
+            .write_all(&announced)
+            .context(format!("giant {number}"))?;
         let mut of_this = 0;
         // Stop when a write fails. The node may either stop reading from this connection or close it while other
         // clients wait for memory; both are valid defenses.
@@ -67,11 +75,17 @@ pub(in super::super) fn partial_large_frames(context: &ScenarioContext<'_>) -> R
     // This well-behaved client's frame does not fit in the per-connection buffer, so it needs the shared request memory
     // that the attackers hold.
     let mut honest = connect(&target.node.address)?;
-    let batch = HandcraftedBatch::new(now_ms(), &[encode_record(0, None, Some(&vec![7; LARGE_RECORD_BYTES]))]).encode();
+    let batch = HandcraftedBatch::new(
+        now_ms(),
+        &[encode_record(0, None, Some(&vec![7; LARGE_RECORD_BYTES]))],
+    )
+    .encode();
     let started = now();
     let (error, _) = produce(&mut honest, "honest", ACKS_ALL, &batch)
         .context("producing a large record during partial large frames")?;
-    ensure(error == 0, || format!("a large record was rejected with error {error}"))?;
+    ensure(error == 0, || {
+        format!("a large record was rejected with error {error}")
+    })?;
     context.report_measurement(&format!(
         "{PARTIAL_FRAME_CONNECTIONS} connections sent {} MiB of partial frames; a valid record of {LARGE_RECORD_BYTES} bytes was then acknowledged in {} ms",
         sent >> 20,
@@ -85,17 +99,23 @@ pub(in super::super) fn partial_large_frames(context: &ScenarioContext<'_>) -> R
 /// use must depend on the bytes actually sent, not on the declared frame size. Each connection must be closed after its
 /// timeout.
 pub(in super::super) fn slow_clients(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let target =
-        NodeUnderAttack::start(context, context.launch_config()?.with_config("connections.max.idle.ms", IDLE_MS))?;
+    let target = NodeUnderAttack::start(
+        context,
+        context
+            .launch_config()?
+            .with_config("connections.max.idle.ms", IDLE_MS),
+    )?;
     let announced = (99_i32 << 20).to_be_bytes();
     let (mut stalled, mut dripping) = (Vec::new(), Vec::new());
     for _ in 0..SLOW_CONNECTIONS {
         stalled.push(connect(&target.node.address)?);
         let mut half = connect(&target.node.address)?;
-        half.write_all(&announced[..2]).context("writing half a size prefix")?;
+        half.write_all(&announced[..2])
+            .context("writing half a size prefix")?;
         stalled.push(half);
         let mut drip = connect(&target.node.address)?;
-        drip.write_all(&announced).context("writing a size prefix")?;
+        drip.write_all(&announced)
+            .context("writing a size prefix")?;
         dripping.push(drip);
     }
     let mut large = Vec::new();
@@ -111,17 +131,31 @@ pub(in super::super) fn slow_clients(context: &ScenarioContext<'_>) -> Result<()
     let until = now() + CLIENT_DEADLINE;
     while !(stalled.is_empty() && dripping.is_empty()) {
         ensure(now() < until, || {
-            format!("{} stalled and {} slow clients are still connected", stalled.len(), dripping.len())
+            format!(
+                "{} stalled and {} slow clients are still connected",
+                stalled.len(),
+                dripping.len()
+            )
         })?;
-        dripping.retain_mut(|stream| stream.write_all(&[0]).is_ok() && !is_closed(stream, Duration::from_millis(1)));
-        let wait = if stalled.is_empty() { INTER_BYTE_DELAY } else { Duration::from_millis(1) };
+        dripping.retain_mut(|stream| {
+            stream.write_all(&[0]).is_ok() && !is_closed(stream, Duration::from_millis(1))
+        });
+        let wait = if stalled.is_empty() {
+            INTER_BYTE_DELAY
+        } else {
+            Duration::from_millis(1)
+        };
         stalled.retain_mut(|stream| !is_closed(stream, wait));
         target.await_canary_round_trip()?;
     }
     // The node may buffer the bytes that were sent. Allow twice that amount, because a growing buffer has spare
     // capacity.
     let buffered_kib = (SLOW_CONNECTIONS * BYTES_BEFORE_STALL * 2) as u64 >> 10;
-    target.finish(context, "slow and half-open clients", buffered_kib + MAX_RSS_GROWTH_KIB)
+    target.finish(
+        context,
+        "slow and half-open clients",
+        buffered_kib + MAX_RSS_GROWTH_KIB,
+    )
 }
 
 /// Returns whether the peer closes the connection within `wait`.
@@ -130,7 +164,9 @@ fn is_closed(stream: &mut TcpStream, wait: Duration) -> bool {
 }
 
 /// Opens 10,000 connections that each send one request and then stay idle.
-pub(in super::super) fn ten_thousand_connections(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(in super::super) fn ten_thousand_connections(
+    context: &ScenarioContext<'_>,
+) -> Result<(), TestError> {
     let connections = raise_fd_limit(context, IDLE_CONNECTION_COUNT)?;
     let target = NodeUnderAttack::start(context, context.launch_config()?)?;
     let before = resident_kib(&target.node)?;
@@ -159,19 +195,36 @@ pub(in super::super) fn ten_thousand_connections(context: &ScenarioContext<'_>) 
 
 /// Raises the open file limit for this process and the nodes that it starts. Returns how many of the requested
 /// connections fit.
-pub(in super::super) fn raise_fd_limit(context: &ScenarioContext<'_>, connections: u64) -> Result<u64, TestError> {
+pub(in super::super) fn raise_fd_limit(
+    context: &ScenarioContext<'_>,
+    connections: u64,
+) -> Result<u64, TestError> {
     let limit = getrlimit(Resource::Nofile);
     let most = limit.maximum.unwrap_or(u64::MAX);
     let new_limit = (connections + RESERVED_FDS).min(most);
     if limit.current.is_some_and(|current| current < new_limit) {
-        let raised = setrlimit(Resource::Nofile, Rlimit { current: Some(new_limit), maximum: limit.maximum });
-        raised.map_err(|error| TestError::Failed(format!("raising the open file limit to {new_limit}: {error}")))?;
+        let raised = setrlimit(
+            Resource::Nofile,
+            Rlimit {
+                current: Some(new_limit),
+                maximum: limit.maximum,
+            },
+        );
+        raised.map_err(|error| {
+            TestError::Failed(format!(
+                "raising the open file limit to {new_limit}: {error}"
+            ))
+        })?;
     }
     let fit = new_limit.saturating_sub(RESERVED_FDS);
     if fit < connections {
-        let reason =
-            format!("the open file limit on this machine is {most}: using {fit} connections instead of {connections}");
-        context.skipped_parts.borrow_mut().push(("all_of_them".to_owned(), reason));
+        let reason = format!(
+            "the open file limit on this machine is {most}: using {fit} connections instead of {connections}"
+        );
+        context
+            .skipped_parts
+            .borrow_mut()
+            .push(("all_of_them".to_owned(), reason));
     }
     Ok(fit)
 }

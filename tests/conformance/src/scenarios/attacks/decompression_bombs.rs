@@ -2,8 +2,8 @@
 
 use super::monitor::{MAX_RSS_GROWTH_KIB, NodeUnderAttack, resident_kib};
 use super::requests::{
-    ACKS_ALL, create_topic, encode_array_len, encode_string, list_offset, list_offsets_body, now_ms, produce,
-    send_request,
+    ACKS_ALL, create_topic, encode_array_len, encode_string, list_offset, list_offsets_body,
+    now_ms, produce, send_request,
 };
 use conformance::batch_builder::{HandcraftedBatch, write_varint};
 use conformance::error::{ErrorContext, TestError, ensure};
@@ -44,9 +44,21 @@ const MULTI_TOPIC_CONNECTIONS: usize = 2;
 /// a large all-zero value.
 fn decompression_bomb_cases() -> Vec<(&'static str, i16, Vec<u8>)> {
     vec![
-        ("a gzip bomb of 100 MiB with a wrong checksum", GZIP, gzip_bomb(100 * MIB)),
-        ("a snappy bomb of 19 MiB", SNAPPY, snappy_bomb(19 * MIB, None)),
-        ("a snappy block that claims 4 GiB", SNAPPY, snappy_bomb(64, Some(u32::MAX))),
+        (
+            "a gzip bomb of 100 MiB with a wrong checksum",
+            GZIP,
+            gzip_bomb(100 * MIB),
+        ),
+        (
+            "a snappy bomb of 19 MiB",
+            SNAPPY,
+            snappy_bomb(19 * MIB, None),
+        ),
+        (
+            "a snappy block that claims 4 GiB",
+            SNAPPY,
+            snappy_bomb(64, Some(u32::MAX)),
+        ),
         ("an lz4 bomb of 200 MiB", LZ4, lz4_bomb(50)),
         ("a zstd bomb of 500 MiB", ZSTD, zstd_bomb(500 * MIB, 20)),
         ("a zstd bomb beyond 2 GiB", ZSTD, zstd_bomb(2100 * MIB, 20)),
@@ -57,19 +69,40 @@ fn decompression_bomb_cases() -> Vec<(&'static str, i16, Vec<u8>)> {
 fn compressed_batch(codec: i16, payload: Vec<u8>) -> Vec<u8> {
     let time = now_ms();
     let attributes = codec;
-    HandcraftedBatch { attributes, count: 1, last_offset_delta: 0, payload, ..HandcraftedBatch::new(time, &[]) }
-        .encode()
+    HandcraftedBatch {
+        attributes,
+        count: 1,
+        last_offset_delta: 0,
+        payload,
+        ..HandcraftedBatch::new(time, &[])
+    }
+    .encode()
 }
 
-pub(in super::super) fn decompression_bombs(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(in super::super) fn decompression_bombs(
+    context: &ScenarioContext<'_>,
+) -> Result<(), TestError> {
     let target = NodeUnderAttack::start(context, context.launch_config()?)?;
     let mut stream = connect(&target.node.address)?;
-    create_topic(&mut stream, "bounded", &[("max.decompressed.message.bytes", "1048576")])?;
-    for (number, (description, codec, payload)) in decompression_bomb_cases().into_iter().enumerate() {
+    create_topic(
+        &mut stream,
+        "bounded",
+        &[("max.decompressed.message.bytes", "1048576")],
+    )?;
+    for (number, (description, codec, payload)) in
+        decompression_bomb_cases().into_iter().enumerate()
+    {
         let bytes = compressed_batch(codec, payload);
-        ensure(bytes.len() < MIB, || format!("{description} is too large when compressed: {} bytes", bytes.len()))?;
+        ensure(bytes.len() < MIB, || {
+            format!(
+                "{description} is too large when compressed: {} bytes",
+                bytes.len()
+            )
+        })?;
         let (error, _) = produce(&mut stream, "bounded", ACKS_ALL, &bytes).context(description)?;
-        ensure(error != 0, || format!("{description} got past max.decompressed.message.bytes"))?;
+        ensure(error != 0, || {
+            format!("{description} got past max.decompressed.message.bytes")
+        })?;
         // With the default topic config, a decompressed record may be as large as the largest Java array, so the broker
         // may accept the decompression bomb. If it does, reading the batch later must be harmless too.
         let topic = format!("any{number}");
@@ -80,36 +113,59 @@ pub(in super::super) fn decompression_bombs(context: &ScenarioContext<'_>) -> Re
             bytes.len(),
             resident_kib(&target.node)?
         ));
-        let rejected =
-            description.contains("wrong") || description.contains("claims") || description.contains("beyond");
-        ensure(error != 0 || !rejected, || format!("{description} was accepted"))?;
-        let (again, offset) = list_offset(&mut stream, &topic, now_ms() - 1_000_000).context(description)?;
-        ensure((again, offset) == (0, if error == 0 { 0 } else { -1 }), || {
-            format!(
-                "{description}: produce returned error {error}, and the timestamp lookup returned error {again}, offset {offset}"
-            )
+        let rejected = description.contains("wrong")
+            || description.contains("claims")
+            || description.contains("beyond");
+        ensure(error != 0 || !rejected, || {
+            format!("{description} was accepted")
         })?;
+        let (again, offset) =
+            list_offset(&mut stream, &topic, now_ms() - 1_000_000).context(description)?;
+        ensure(
+            (again, offset) == (0, if error == 0 { 0 } else { -1 }),
+            || {
+                format!(
+                    "{description}: produce returned error {error}, and the timestamp lookup returned error {again}, offset {offset}"
+                )
+            },
+        )?;
     }
     target.finish(context, "bombs of every codec", MAX_RSS_GROWTH_KIB)
 }
 
 pub(in super::super) fn zstd_windows(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let target = NodeUnderAttack::start(context, context.launch_config()?)?;
-    let mut streams = [connect(&target.node.address)?, connect(&target.node.address)?];
+    let mut streams = [
+        connect(&target.node.address)?,
+        connect(&target.node.address)?,
+    ];
     create_topic(&mut streams[0], "any", &[])?;
     let bytes = compressed_batch(ZSTD, zstd_bomb(300 * MIB, 27));
     for attempt in 0..4 {
         let (error, _) = produce(&mut streams[attempt % 2], "any", ACKS_ALL, &bytes)?;
-        ensure(error == 0, || format!("a record of 300 MiB was rejected with error {error}"))?;
+        ensure(error == 0, || {
+            format!("a record of 300 MiB was rejected with error {error}")
+        })?;
     }
-    let (error, _) = produce(&mut streams[0], "any", ACKS_ALL, &compressed_batch(ZSTD, zstd_bomb(1000, 31)))?;
+    let (error, _) = produce(
+        &mut streams[0],
+        "any",
+        ACKS_ALL,
+        &compressed_batch(ZSTD, zstd_bomb(1000, 31)),
+    )?;
     ensure(error != 0, || "a window of 2 GiB was accepted".to_owned())?;
-    target.finish(context, "zstd windows of 128 MiB", MAX_EVENT_LOOPS * MAX_ZSTD_WINDOW_KIB + MAX_RSS_GROWTH_KIB)
+    target.finish(
+        context,
+        "zstd windows of 128 MiB",
+        MAX_EVENT_LOOPS * MAX_ZSTD_WINDOW_KIB + MAX_RSS_GROWTH_KIB,
+    )
 }
 
 /// Sends many decompression bombs in one Produce request. The broker must apply the size limit for a single batch to
 /// their combined decompressed size.
-pub(in super::super) fn many_bombs_in_one_request(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(in super::super) fn many_bombs_in_one_request(
+    context: &ScenarioContext<'_>,
+) -> Result<(), TestError> {
     let target = NodeUnderAttack::start(context, context.launch_config()?)?;
     let mut stream = connect(&target.node.address)?;
     let bytes = compressed_batch(ZSTD, zstd_bomb(600 * MIB, 20));
@@ -137,34 +193,60 @@ pub(in super::super) fn many_bombs_in_one_request(context: &ScenarioContext<'_>)
     let response = send_request(&mut stream, 0, 7, &body)?;
     // The layout is correlation ID and topic count, then per topic: name, partition count, index, error code and three
     // int64s.
-    let error = |number: usize| response.get(8 + number * 40 + 6 + 4 + 4..).and_then(|rest| rest.first_chunk::<2>());
-    let errors: Vec<_> =
-        (0..BATCHES_PER_REQUEST).map(|number| error(number).map_or(-1, |code| i16::from_be_bytes(*code))).collect();
-    ensure(errors == [0, 0, 0, MESSAGE_TOO_LARGE, MESSAGE_TOO_LARGE, MESSAGE_TOO_LARGE], || {
-        format!("batches of 600 MiB in one request returned errors {errors:?}")
-    })?;
+    let error = |number: usize| {
+        response
+            .get(8 + number * 40 + 6 + 4 + 4..)
+            .and_then(|rest| rest.first_chunk::<2>())
+    };
+    let errors: Vec<_> = (0..BATCHES_PER_REQUEST)
+        .map(|number| error(number).map_or(-1, |code| i16::from_be_bytes(*code)))
+        .collect();
+    ensure(
+        errors
+            == [
+                0,
+                0,
+                0,
+                MESSAGE_TOO_LARGE,
+                MESSAGE_TOO_LARGE,
+                MESSAGE_TOO_LARGE,
+            ],
+        || format!("batches of 600 MiB in one request returned errors {errors:?}"),
+    )?;
     target.finish(context, "bombs in one request", MAX_RSS_GROWTH_KIB)
 }
 
 /// Sends ListOffsets timestamp lookups that make the broker decompress a stored decompression bomb. Some connections
 /// pipeline many requests, and others put many lookups into one request. Each lookup takes about 100 ms, and the event
 /// loop must serve other connections between any two lookups.
-pub(in super::super) fn timestamp_lookups_on_bomb(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(in super::super) fn timestamp_lookups_on_bomb(
+    context: &ScenarioContext<'_>,
+) -> Result<(), TestError> {
     let target = NodeUnderAttack::start(context, context.launch_config()?)?;
     let mut stream = connect(&target.node.address)?;
     let bytes = compressed_batch(ZSTD, zstd_bomb(600 * MIB, 20));
-    let topics: Vec<String> = (0..TOPICS_PER_LIST_OFFSETS).map(|number| format!("any{number}")).collect();
+    let topics: Vec<String> = (0..TOPICS_PER_LIST_OFFSETS)
+        .map(|number| format!("any{number}"))
+        .collect();
     for topic in &topics {
         create_topic(&mut stream, topic, &[])?;
         let (error, _) = produce(&mut stream, topic, ACKS_ALL, &bytes)?;
-        ensure(error == 0, || format!("a record of 600 MiB was rejected with error {error}"))?;
+        ensure(error == 0, || {
+            format!("a record of 600 MiB was rejected with error {error}")
+        })?;
     }
-    let (single, all) = (list_offsets_body(&topics[..1], now_ms() - 1_000_000), list_offsets_body(&topics, 0));
+    let (single, all) = (
+        list_offsets_body(&topics[..1], now_ms() - 1_000_000),
+        list_offsets_body(&topics, 0),
+    );
     let mut impatient = Vec::new();
-    for (connections, lookups, body) in
-        [(PIPELINING_CONNECTIONS, PIPELINED_TIMESTAMP_LOOKUPS, single), (MULTI_TOPIC_CONNECTIONS, 2, all)]
-    {
-        let frames: Vec<u8> = (0..lookups).flat_map(|id| request_frame(2, 1, id, &body)).collect();
+    for (connections, lookups, body) in [
+        (PIPELINING_CONNECTIONS, PIPELINED_TIMESTAMP_LOOKUPS, single),
+        (MULTI_TOPIC_CONNECTIONS, 2, all),
+    ] {
+        let frames: Vec<u8> = (0..lookups)
+            .flat_map(|id| request_frame(2, 1, id, &body))
+            .collect();
         for _ in 0..connections {
             let mut stream = connect(&target.node.address)?;
             stream.write_all(&frames).context("look-ups")?;
@@ -172,7 +254,9 @@ pub(in super::super) fn timestamp_lookups_on_bomb(context: &ScenarioContext<'_>)
         }
     }
     for _ in 0..3 {
-        target.await_canary_round_trip().context("during timestamp lookups")?;
+        target
+            .await_canary_round_trip()
+            .context("during timestamp lookups")?;
     }
     drop(impatient);
     target.finish(context, "timestamp lookups in bombs", MAX_RSS_GROWTH_KIB)
@@ -218,7 +302,15 @@ fn lz4_bomb(blocks: usize) -> Vec<u8> {
     // The value is one byte shorter than the decompressed blocks, because the last zero byte is the record's header
     // count.
     let zeros = blocks * plain - 1;
-    let mut out = vec![0x04, 0x22, 0x4d, 0x18, 0x60, 0x70, LZ4_HEADER_CHECKSUM_4_MIB];
+    let mut out = vec![
+        0x04,
+        0x22,
+        0x4d,
+        0x18,
+        0x60,
+        0x70,
+        LZ4_HEADER_CHECKSUM_4_MIB,
+    ];
     let stored = record_prefix(zeros);
     out.extend((stored.len() as u32 | 0x8000_0000).to_le_bytes());
     out.extend(stored);
@@ -258,7 +350,9 @@ fn snappy_bomb(zeros: usize, claim: Option<u32>) -> Vec<u8> {
     for _ in 0..copies {
         block.extend([0xfe, 1, 0]);
     }
-    let mut out = vec![0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0, 0, 0, 0, 1, 0, 0, 0, 1];
+    let mut out = vec![
+        0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0, 0, 0, 0, 1, 0, 0, 0, 1,
+    ];
     out.extend((block.len() as u32).to_be_bytes());
     out.extend(block);
     out
@@ -286,7 +380,9 @@ impl DeflateBitWriter {
 
     /// Writes a Huffman code, most significant bit first.
     fn write_huffman_code(&mut self, code: u32, count: u32) {
-        (0..count).rev().for_each(|bit| self.write_bits(code >> bit & 1, 1));
+        (0..count)
+            .rev()
+            .for_each(|bit| self.write_bits(code >> bit & 1, 1));
     }
 
     /// Writes a literal in the fixed Huffman code.
@@ -303,7 +399,10 @@ impl DeflateBitWriter {
 fn gzip_bomb(zeros: usize) -> Vec<u8> {
     let mut bits = DeflateBitWriter::default();
     bits.write_bits(0b011, 3);
-    record_prefix(zeros).into_iter().chain([0]).for_each(|byte| bits.write_literal(byte));
+    record_prefix(zeros)
+        .into_iter()
+        .chain([0])
+        .for_each(|byte| bits.write_literal(byte));
     for _ in 0..zeros / 258 {
         bits.write_huffman_code(0b1100_0101, 8);
         bits.write_huffman_code(0, 5);

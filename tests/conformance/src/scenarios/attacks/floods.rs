@@ -2,7 +2,8 @@
 
 use super::monitor::{MAX_RSS_GROWTH_KIB, NodeUnderAttack};
 use super::requests::{
-    create_partitioned_topic, create_topic, encode_array_len, encode_string, fetch_body, send_request,
+    create_partitioned_topic, create_topic, encode_array_len, encode_string, fetch_body,
+    send_request,
 };
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
@@ -52,68 +53,141 @@ const MAX_FETCH_SESSIONS_KIB: u64 = 96 << 10;
 /// Sends a request, and fails unless the node either responds or closes the connection.
 fn expect_response_or_close(stream: &mut TcpStream, bytes: &[u8]) -> Result<(), TestError> {
     if let Err(error) = stream.write_all(bytes) {
-        let closed = matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::ConnectionReset);
+        let closed = matches!(
+            error.kind(),
+            ErrorKind::BrokenPipe | ErrorKind::ConnectionReset
+        );
         return ensure(closed, || format!("failed to send the request: {error}"));
     }
     let mut byte = [0; 1];
     match stream.peek(&mut byte) {
         Ok(_) => Ok(()),
         Err(error) if error.kind() == ErrorKind::ConnectionReset => Ok(()),
-        Err(error) => Err(TestError::Failed(format!("the node neither responded nor closed the connection: {error}"))),
+        Err(error) => Err(TestError::Failed(format!(
+            "the node neither responded nor closed the connection: {error}"
+        ))),
     }
 }
 
 /// Sends requests that name a million topics or partitions, and one that asks to auto-create many topics.
 pub(in super::super) fn huge_requests(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let target = NodeUnderAttack::start(context, context.launch_config()?.with_config("num.partitions", "1"))?;
-    let names = (0..ENTRIES_PER_REQUEST).flat_map(|number| encode_string(format!("{number:x}").as_bytes()));
-    let metadata = [&encode_array_len(ENTRIES_PER_REQUEST)[..], &names.collect::<Vec<u8>>(), &[0]].concat();
-    expect_response_or_close(&mut connect(&target.node.address)?, &request_frame(3, 4, 1, &metadata))
-        .context("Metadata")?;
-    target.await_canary_round_trip().context("during a huge Metadata request")?;
+    let target = NodeUnderAttack::start(
+        context,
+        context.launch_config()?.with_config("num.partitions", "1"),
+    )?;
+    let names =
+        (0..ENTRIES_PER_REQUEST).flat_map(|number| encode_string(format!("{number:x}").as_bytes()));
+    let metadata = [
+        &encode_array_len(ENTRIES_PER_REQUEST)[..],
+        &names.collect::<Vec<u8>>(),
+        &[0],
+    ]
+    .concat();
+    expect_response_or_close(
+        &mut connect(&target.node.address)?,
+        &request_frame(3, 4, 1, &metadata),
+    )
+    .context("Metadata")?;
+    target
+        .await_canary_round_trip()
+        .context("during a huge Metadata request")?;
 
     // First one unknown topic with a million partitions, then a million topics without partitions.
-    let head = [(-1_i32).to_be_bytes(), 0_i32.to_be_bytes(), 0_i32.to_be_bytes(), 1_000_i32.to_be_bytes()].concat();
-    let mut fetch =
-        [&head[..], &[0], &encode_array_len(1), &encode_string(b"none"), &encode_array_len(ENTRIES_PER_REQUEST)]
-            .concat();
+    let head = [
+        (-1_i32).to_be_bytes(),
+        0_i32.to_be_bytes(),
+        0_i32.to_be_bytes(),
+        1_000_i32.to_be_bytes(),
+    ]
+    .concat();
+    let mut fetch = [
+        &head[..],
+        &[0],
+        &encode_array_len(1),
+        &encode_string(b"none"),
+        &encode_array_len(ENTRIES_PER_REQUEST),
+    ]
+    .concat();
     for partition in 0..ENTRIES_PER_REQUEST {
         fetch.extend([&encode_array_len(partition)[..], &[0; 8], &[0, 0, 4, 0]].concat());
     }
-    expect_response_or_close(&mut connect(&target.node.address)?, &request_frame(1, 4, 1, &fetch)).context("Fetch")?;
-    target.await_canary_round_trip().context("during a huge Fetch request")?;
-    let empty: Vec<u8> =
-        (0..ENTRIES_PER_REQUEST).flat_map(|_| [&[0, 1, b't'][..], &encode_array_len(0)].concat()).collect();
-    let fetch = [&head[..], &[0], &encode_array_len(ENTRIES_PER_REQUEST), &empty].concat();
-    expect_response_or_close(&mut connect(&target.node.address)?, &request_frame(1, 4, 1, &fetch))
-        .context("Fetch of many topics")?;
-    target.await_canary_round_trip().context("during a Fetch of many topics")?;
+    expect_response_or_close(
+        &mut connect(&target.node.address)?,
+        &request_frame(1, 4, 1, &fetch),
+    )
+    .context("Fetch")?;
+    target
+        .await_canary_round_trip()
+        .context("during a huge Fetch request")?;
+    let empty: Vec<u8> = (0..ENTRIES_PER_REQUEST)
+        .flat_map(|_| [&[0, 1, b't'][..], &encode_array_len(0)].concat())
+        .collect();
+    let fetch = [
+        &head[..],
+        &[0],
+        &encode_array_len(ENTRIES_PER_REQUEST),
+        &empty,
+    ]
+    .concat();
+    expect_response_or_close(
+        &mut connect(&target.node.address)?,
+        &request_frame(1, 4, 1, &fetch),
+    )
+    .context("Fetch of many topics")?;
+    target
+        .await_canary_round_trip()
+        .context("during a Fetch of many topics")?;
 
     // Invalid topic names, with auto-creation enabled.
-    let names = (0..AUTO_CREATED_TOPICS).flat_map(|number| encode_string(format!("{number:x}/no").as_bytes()));
-    let metadata = [&encode_array_len(AUTO_CREATED_TOPICS)[..], &names.collect::<Vec<u8>>(), &[1]].concat();
-    expect_response_or_close(&mut connect(&target.node.address)?, &request_frame(3, 4, 1, &metadata))
-        .context("auto-creating topics")?;
-    target.finish(context, "requests with a million entries", MAX_HUGE_REQUEST_MEMORY_KIB)
+    let names = (0..AUTO_CREATED_TOPICS)
+        .flat_map(|number| encode_string(format!("{number:x}/no").as_bytes()));
+    let metadata = [
+        &encode_array_len(AUTO_CREATED_TOPICS)[..],
+        &names.collect::<Vec<u8>>(),
+        &[1],
+    ]
+    .concat();
+    expect_response_or_close(
+        &mut connect(&target.node.address)?,
+        &request_frame(3, 4, 1, &metadata),
+    )
+    .context("auto-creating topics")?;
+    target.finish(
+        context,
+        "requests with a million entries",
+        MAX_HUGE_REQUEST_MEMORY_KIB,
+    )
 }
 
 /// Floods the node with requests without reading the responses. The node must stop reading.
-pub(in super::super) fn floods_without_reading(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(in super::super) fn floods_without_reading(
+    context: &ScenarioContext<'_>,
+) -> Result<(), TestError> {
     let target = NodeUnderAttack::start(context, context.launch_config()?)?;
     let all_topics = (-1_i32).to_be_bytes();
     let requests: Vec<u8> = (0..500)
-        .flat_map(|id| [request_frame(3, 1, id, &all_topics), request_frame(18, 0, id, &[])].concat())
+        .flat_map(|id| {
+            [
+                request_frame(3, 1, id, &all_topics),
+                request_frame(18, 0, id, &[]),
+            ]
+            .concat()
+        })
         .collect();
     let mut floods = Vec::new();
     let mut backpressured = 0;
     for _ in 0..FLOOD_CONNECTIONS {
         let mut stream = connect(&target.node.address)?;
-        stream.set_write_timeout(Some(BACKPRESSURE_TIMEOUT)).context("write timeout")?;
+        stream
+            .set_write_timeout(Some(BACKPRESSURE_TIMEOUT))
+            .context("write timeout")?;
         let mut sent = 0;
         while sent < FLOOD_BYTES {
             match stream.write(&requests[sent % requests.len()..]) {
                 Ok(bytes) => sent += bytes,
-                Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
+                Err(error)
+                    if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) =>
+                {
                     backpressured += 1;
                     break;
                 }
@@ -123,7 +197,9 @@ pub(in super::super) fn floods_without_reading(context: &ScenarioContext<'_>) ->
         floods.push(stream);
     }
     target.await_canary_round_trip()?;
-    context.report_measurement(&format!("{backpressured} of {FLOOD_CONNECTIONS} floods were backpressured"));
+    context.report_measurement(&format!(
+        "{backpressured} of {FLOOD_CONNECTIONS} floods were backpressured"
+    ));
     ensure(backpressured == FLOOD_CONNECTIONS, || {
         format!("only {backpressured} of {FLOOD_CONNECTIONS} floods were backpressured")
     })?;
@@ -142,7 +218,9 @@ pub(in super::super) fn floods_without_reading(context: &ScenarioContext<'_>) ->
 
 /// Makes large responses queue up behind a delayed Fetch response on the same connection. The queued responses must
 /// count toward the connection's memory limit, and must arrive in order.
-pub(in super::super) fn responses_queued_behind_delayed_one(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(in super::super) fn responses_queued_behind_delayed_one(
+    context: &ScenarioContext<'_>,
+) -> Result<(), TestError> {
     let target = NodeUnderAttack::start(context, context.launch_config()?)?;
     let mut stream = connect(&target.node.address)?;
     create_partitioned_topic(&mut stream, "wide", WIDE_TOPIC_PARTITIONS)?;
@@ -151,39 +229,60 @@ pub(in super::super) fn responses_queued_behind_delayed_one(context: &ScenarioCo
     let mut blocked_streams = Vec::new();
     for _ in 0..BLOCKED_CONNECTIONS {
         let mut stream = connect(&target.node.address)?;
-        let requests = (1..=REQUESTS_PER_CONNECTION).flat_map(|id| request_frame(3, 1, id, &(-1_i32).to_be_bytes()));
-        stream.write_all(&waiting.iter().copied().chain(requests).collect::<Vec<u8>>()).context("requests")?;
+        let requests = (1..=REQUESTS_PER_CONNECTION)
+            .flat_map(|id| request_frame(3, 1, id, &(-1_i32).to_be_bytes()));
+        stream
+            .write_all(&waiting.iter().copied().chain(requests).collect::<Vec<u8>>())
+            .context("requests")?;
         blocked_streams.push(stream);
     }
     target.await_canary_round_trip()?;
     for stream in &mut blocked_streams {
         for id in 0..=REQUESTS_PER_CONNECTION {
-            let response = read_frame(stream).context("reading a response queued behind a delayed one")?;
+            let response =
+                read_frame(stream).context("reading a response queued behind a delayed one")?;
             ensure(response[..4] == id.to_be_bytes(), || {
                 format!("response {id} has correlation ID {:?}", &response[..4])
             })?;
         }
     }
-    target.finish(context, "responses queued behind a delayed one", MAX_RSS_GROWTH_KIB)
+    target.finish(
+        context,
+        "responses queued behind a delayed one",
+        MAX_RSS_GROWTH_KIB,
+    )
 }
 
 /// Opens many connections that request large responses and never read them. The memory that the node holds for these
 /// responses must stay bounded.
-pub(in super::super) fn unread_responses_on_many_connections(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let plan =
-        context.launch_config()?.with_config("queued.max.request.bytes", &(RESPONSE_BUDGET_MIB << 20).to_string());
+pub(in super::super) fn unread_responses_on_many_connections(
+    context: &ScenarioContext<'_>,
+) -> Result<(), TestError> {
+    let plan = context.launch_config()?.with_config(
+        "queued.max.request.bytes",
+        &(RESPONSE_BUDGET_MIB << 20).to_string(),
+    );
     let target = NodeUnderAttack::start(context, plan)?;
-    create_partitioned_topic(&mut connect(&target.node.address)?, "wide", WIDE_TOPIC_PARTITIONS)?;
-    let requests: Vec<u8> =
-        (0..REQUESTS_PER_CONNECTION).flat_map(|id| request_frame(3, 1, id, &(-1_i32).to_be_bytes())).collect();
+    create_partitioned_topic(
+        &mut connect(&target.node.address)?,
+        "wide",
+        WIDE_TOPIC_PARTITIONS,
+    )?;
+    let requests: Vec<u8> = (0..REQUESTS_PER_CONNECTION)
+        .flat_map(|id| request_frame(3, 1, id, &(-1_i32).to_be_bytes()))
+        .collect();
     let mut deaf = Vec::new();
     for number in 0..NON_READING_CONNECTIONS {
         let mut stream = connect(&target.node.address).context(format!("connection {number}"))?;
-        stream.write_all(&requests).context(format!("connection {number}"))?;
+        stream
+            .write_all(&requests)
+            .context(format!("connection {number}"))?;
         deaf.push(stream);
     }
     for _ in 0..3 {
-        target.await_canary_round_trip().context("while responses are left unread")?;
+        target
+            .await_canary_round_trip()
+            .context("while responses are left unread")?;
     }
     drop(deaf);
     let bound = (RESPONSE_BUDGET_MIB << 10) + NON_READING_CONNECTIONS as u64 * MAX_RESPONSE_KIB;
@@ -200,10 +299,15 @@ pub(in super::super) fn non_kafka_traffic(context: &ScenarioContext<'_>) -> Resu
         stream.write_all(bytes).context(description)?;
         expect_close(&mut stream).context(description)?;
     }
-    let logged = target.node.child.output_text().contains("closed a connection");
-    ensure(logged || target.node.kind == conformance::node::BrokerKind::Kafka, || {
-        "the node did not log the non-Kafka traffic".to_owned()
-    })?;
+    let logged = target
+        .node
+        .child
+        .output_text()
+        .contains("closed a connection");
+    ensure(
+        logged || target.node.kind == conformance::node::BrokerKind::Kafka,
+        || "the node did not log the non-Kafka traffic".to_owned(),
+    )?;
     target.finish(context, "strangers", MAX_RSS_GROWTH_KIB)
 }
 
@@ -213,7 +317,13 @@ pub(in super::super) fn fetch_sessions(context: &ScenarioContext<'_>) -> Result<
     let mut stream = connect(&target.node.address)?;
     create_topic(&mut stream, "there", &[])?;
     // Fetch v7: session ID 0 with epoch 0 requests a new session.
-    let head = [(-1_i32).to_be_bytes(), 0_i32.to_be_bytes(), 0_i32.to_be_bytes(), 1_000_i32.to_be_bytes()].concat();
+    let head = [
+        (-1_i32).to_be_bytes(),
+        0_i32.to_be_bytes(),
+        0_i32.to_be_bytes(),
+        1_000_i32.to_be_bytes(),
+    ]
+    .concat();
     let mut body = [
         &head[..],
         &[0],

@@ -42,13 +42,19 @@ pub(super) struct NodeUnderAttack {
 
 impl NodeUnderAttack {
     /// Starts the node and the well-behaved client, and takes the memory baseline.
-    pub(super) fn start(context: &ScenarioContext<'_>, plan: LaunchConfig) -> Result<NodeUnderAttack, TestError> {
+    pub(super) fn start(
+        context: &ScenarioContext<'_>,
+        plan: LaunchConfig,
+    ) -> Result<NodeUnderAttack, TestError> {
         let node = plan.start(context)?;
         let mut stream = connect(&node.address)?;
         requests::create_topic(&mut stream, CANARY_TOPIC, &[])?;
         // Warm up first, so that one-time allocations (buffers, a segment file) are in the baseline.
         round_trip(&mut stream, 0)?;
-        let (stop, round_trips) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+        let (stop, round_trips) = (
+            Arc::new(AtomicBool::new(false)),
+            Arc::new(AtomicU64::new(0)),
+        );
         let (stop_flag, done) = (Arc::clone(&stop), Arc::clone(&round_trips));
         let canary_client = std::thread::Builder::new().name("canary".to_owned());
         let pid = node.child.pid();
@@ -72,8 +78,12 @@ impl NodeUnderAttack {
     pub(super) fn await_canary_round_trip(&self) -> Result<(), TestError> {
         let until = now() + 2 * CLIENT_DEADLINE;
         let target_round_trips = self.round_trips.load(Ordering::Relaxed) + 2;
-        while self.round_trips.load(Ordering::Relaxed) < target_round_trips && !self.canary_client.is_finished() {
-            ensure(now() < until, || "the well-behaved client has not been served".to_owned())?;
+        while self.round_trips.load(Ordering::Relaxed) < target_round_trips
+            && !self.canary_client.is_finished()
+        {
+            ensure(now() < until, || {
+                "the well-behaved client has not been served".to_owned()
+            })?;
             std::thread::yield_now();
         }
         Ok(())
@@ -88,14 +98,21 @@ impl NodeUnderAttack {
     ) -> Result<(), TestError> {
         self.await_canary_round_trip()?;
         self.stop_flag.store(true, Ordering::Relaxed);
-        let slowest =
-            self.canary_client.join().map_err(|_| TestError::Failed("the well-behaved client panicked".to_owned()))?;
+        let slowest = self
+            .canary_client
+            .join()
+            .map_err(|_| TestError::Failed("the well-behaved client panicked".to_owned()))?;
         let slowest = slowest.context(format!("the well-behaved client during {attack_name}"))?;
         let mut node = self.node;
-        ensure(node.child.is_alive(), || format!("the node died; output: {}", node.child.output_text()))?;
+        ensure(node.child.is_alive(), || {
+            format!("the node died; output: {}", node.child.output_text())
+        })?;
         let grown = peak_rss_kib(node.child.pid())?.saturating_sub(self.baseline_rss_kib);
         let output = node.child.output_text();
-        let lines = output.lines().count().saturating_sub(self.baseline_log_lines) as u64;
+        let lines = output
+            .lines()
+            .count()
+            .saturating_sub(self.baseline_log_lines) as u64;
         context.report_measurement(&format!(
             "{attack_name}: resident memory grew by at most {grown} KiB, {lines} log lines; the well-behaved client \
              completed {} round trips, the slowest in {} ms",
@@ -105,11 +122,18 @@ impl NodeUnderAttack {
         // The memory and log limits do not apply to Kafka's JVM.
         if node.kind == BrokerKind::Thalweg {
             ensure(grown <= growth_kib_max, || {
-                format!("{attack_name}: resident memory grew by {grown} KiB; the limit is {growth_kib_max} KiB")
+                format!(
+                    "{attack_name}: resident memory grew by {grown} KiB; the limit is {growth_kib_max} KiB"
+                )
             })?;
-            let lines_max = (now() - self.started_at).as_secs().saturating_add(2) * MAX_LOG_LINES_PER_SECOND;
-            ensure(lines <= lines_max, || format!("{attack_name}: {lines} log lines; the limit is {lines_max}"))?;
-            ensure(!output.contains("panicked"), || format!("{attack_name}: something panicked: {output}"))?;
+            let lines_max =
+                (now() - self.started_at).as_secs().saturating_add(2) * MAX_LOG_LINES_PER_SECOND;
+            ensure(lines <= lines_max, || {
+                format!("{attack_name}: {lines} log lines; the limit is {lines_max}")
+            })?;
+            ensure(!output.contains("panicked"), || {
+                format!("{attack_name}: something panicked: {output}")
+            })?;
         }
         node.stop()
     }
@@ -141,7 +165,13 @@ fn cpu_seconds(pid: u32) -> Result<f64, TestError> {
     let path = format!("/proc/{pid}/stat");
     let text = std::fs::read_to_string(&path).context(&path)?;
     // The process name ends at the last parenthesis. The 12th and 13th fields after it are user and system time.
-    let fields = text.rsplit(')').next().unwrap_or_default().split_whitespace().skip(11).take(2);
+    let fields = text
+        .rsplit(')')
+        .next()
+        .unwrap_or_default()
+        .split_whitespace()
+        .skip(11)
+        .take(2);
     let ticks: Vec<f64> = fields.filter_map(|field| field.parse().ok()).collect();
     ensure(ticks.len() == 2, || format!("{path} says {text}"))?;
     Ok(ticks.iter().sum::<f64>() / TICKS_PER_SECOND)
@@ -149,14 +179,24 @@ fn cpu_seconds(pid: u32) -> Result<f64, TestError> {
 
 fn round_trip(stream: &mut TcpStream, number: u64) -> Result<(), TestError> {
     let value = format!("honest record {number}");
-    let batch = HandcraftedBatch::new(requests::now_ms(), &[encode_record(0, None, Some(value.as_bytes()))]).encode();
+    let batch = HandcraftedBatch::new(
+        requests::now_ms(),
+        &[encode_record(0, None, Some(value.as_bytes()))],
+    )
+    .encode();
     let (error, offset) = requests::produce(stream, CANARY_TOPIC, ACKS_ALL, &batch)?;
-    ensure(error == 0, || format!("a valid record was rejected with error {error}"))?;
+    ensure(error == 0, || {
+        format!("a valid record was rejected with error {error}")
+    })?;
     let fetched = requests::fetch(stream, CANARY_TOPIC, offset)?;
     // Search the response for the produced value. It is the last field of the batch except for the record's header
     // count.
-    let was_fetched = fetched.windows(value.len()).any(|window| window == value.as_bytes());
-    ensure(was_fetched, || format!("record {number} at offset {offset} was not fetched back"))
+    let was_fetched = fetched
+        .windows(value.len())
+        .any(|window| window == value.as_bytes());
+    ensure(was_fetched, || {
+        format!("record {number} at offset {offset} was not fetched back")
+    })
 }
 
 /// Resets the kernel's peak RSS counter for a process. Returns its current RSS in KiB.
@@ -174,7 +214,9 @@ fn proc_status_kib(pid: u32, field: &str) -> Result<u64, TestError> {
     let path = format!("/proc/{pid}/status");
     let text = std::fs::read_to_string(&path).context(&path)?;
     let line = text.lines().find_map(|line| line.strip_prefix(field));
-    let value = line.and_then(|line| line.split_whitespace().next()).and_then(|value| value.parse().ok());
+    let value = line
+        .and_then(|line| line.split_whitespace().next())
+        .and_then(|value| value.parse().ok());
     value.ok_or_else(|| TestError::Failed(format!("{path} has no {field}")))
 }
 

@@ -3,8 +3,8 @@
 
 use super::monitor::{MAX_RSS_GROWTH_KIB, NodeUnderAttack};
 use super::requests::{
-    ACKS_ALL, create_topic, encode_array_len, encode_string, now_ms, produce_with_raw_topic_name, send_request,
-    try_create_topic,
+    ACKS_ALL, create_topic, encode_array_len, encode_string, now_ms, produce_with_raw_topic_name,
+    send_request, try_create_topic,
 };
 use conformance::batch_builder::{HandcraftedBatch, encode_record};
 use conformance::error::{ErrorContext, TestError, ensure};
@@ -38,13 +38,21 @@ fn hostile_names() -> Vec<Vec<u8>> {
 
 /// Builds a request frame with the given client ID.
 fn frame_with_client_id(client: &[u8], key: i16, version: i16, body: &[u8]) -> Vec<u8> {
-    let head = [&key.to_be_bytes()[..], &version.to_be_bytes(), &[0, 0, 0, 1], &encode_string(client)].concat();
+    let head = [
+        &key.to_be_bytes()[..],
+        &version.to_be_bytes(),
+        &[0, 0, 0, 1],
+        &encode_string(client),
+    ]
+    .concat();
     let size = i32::try_from(head.len() + body.len()).unwrap_or(i32::MAX);
     [&size.to_be_bytes()[..], &head, body].concat()
 }
 
 /// Sends control characters in every client-supplied name: client ID, topic, group, member, config and client software.
-pub(in super::super) fn control_characters_in_names(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(in super::super) fn control_characters_in_names(
+    context: &ScenarioContext<'_>,
+) -> Result<(), TestError> {
     let target = NodeUnderAttack::start(context, context.launch_config()?)?;
     let address = target.node.address.clone();
     let mut stream = connect(&address)?;
@@ -55,15 +63,32 @@ pub(in super::super) fn control_characters_in_names(context: &ScenarioContext<'_
             .write_all(&frame_with_client_id(&name, 3, 1, &[0, 0, 0, 9]))
             .context("sending a truncated Metadata request")?;
         other = connect(&address)?;
-        other.write_all(&frame_with_client_id(&name, 99, 7, &[])).context("sending an unknown API key")?;
+        other
+            .write_all(&frame_with_client_id(&name, 99, 7, &[]))
+            .context("sending an unknown API key")?;
         let error = try_create_topic(&mut stream, &name, &[])?;
-        ensure(error == INVALID_TOPIC, || format!("creating {name:?}: error {error}"))?;
+        ensure(error == INVALID_TOPIC, || {
+            format!("creating {name:?}: error {error}")
+        })?;
         let (error, _) = produce_with_raw_topic_name(&mut stream, &name, ACKS_ALL, &valid_batch())?;
-        ensure(MISSING_TOPIC_ERRORS.contains(&error), || format!("producing to {name:?}: error {error}"))?;
-        send_request(&mut stream, 3, 4, &[&encode_array_len(1)[..], &encode_string(&name), &[1]].concat())
-            .context("Metadata")?;
+        ensure(MISSING_TOPIC_ERRORS.contains(&error), || {
+            format!("producing to {name:?}: error {error}")
+        })?;
+        send_request(
+            &mut stream,
+            3,
+            4,
+            &[&encode_array_len(1)[..], &encode_string(&name), &[1]].concat(),
+        )
+        .context("Metadata")?;
         // FindCoordinator v1 and JoinGroup v1, with the name as the group ID.
-        send_request(&mut stream, 10, 1, &[&encode_string(&name)[..], &[0]].concat()).context("FindCoordinator")?;
+        send_request(
+            &mut stream,
+            10,
+            1,
+            &[&encode_string(&name)[..], &[0]].concat(),
+        )
+        .context("FindCoordinator")?;
         let member = [
             &encode_string(&name)[..],
             &encode_array_len(0),
@@ -73,22 +98,38 @@ pub(in super::super) fn control_characters_in_names(context: &ScenarioContext<'_
             &encode_array_len(0),
         ]
         .concat();
-        let group = [&encode_string(&name)[..], &10_000_i32.to_be_bytes(), &10_000_i32.to_be_bytes()].concat();
+        let group = [
+            &encode_string(&name)[..],
+            &10_000_i32.to_be_bytes(),
+            &10_000_i32.to_be_bytes(),
+        ]
+        .concat();
         let mut joining = connect(&address)?;
         joining
             .write_all(&frame_with_client_id(
                 &name,
                 11,
                 1,
-                &[group, encode_string(b""), member[member.len() - 4..].to_vec()].concat(),
+                &[
+                    group,
+                    encode_string(b""),
+                    member[member.len() - 4..].to_vec(),
+                ]
+                .concat(),
             ))
             .context("JoinGroup")?;
         // IncrementalAlterConfigs v0 for a topic and a broker, with the name as both config key and value.
         for (kind, resource) in [(2_u8, &b"honest"[..]), (4, b"")] {
             let config = [&encode_string(&name)[..], &[0], &encode_string(&name)].concat();
-            let body =
-                [&encode_array_len(1)[..], &[kind], &encode_string(resource), &encode_array_len(1), &config, &[0]]
-                    .concat();
+            let body = [
+                &encode_array_len(1)[..],
+                &[kind],
+                &encode_string(resource),
+                &encode_array_len(1),
+                &config,
+                &[0],
+            ]
+            .concat();
             send_request(&mut stream, 44, 0, &body).context("IncrementalAlterConfigs")?;
         }
         // ApiVersions v3 with the name as the client software, truncated to fit a one-byte varint length.
@@ -96,17 +137,26 @@ pub(in super::super) fn control_characters_in_names(context: &ScenarioContext<'_
         let compact = [&[software.len() as u8 + 1][..], software].concat();
         let mut other = connect(&address)?;
         other
-            .write_all(&frame_with_client_id(&name, 18, 3, &[&[0][..], &compact, &compact, &[0]].concat()))
+            .write_all(&frame_with_client_id(
+                &name,
+                18,
+                3,
+                &[&[0][..], &compact, &compact, &[0]].concat(),
+            ))
             .context("ApiVersions")?;
         read_frame(&mut other).context("ApiVersions")?;
     }
     target.await_canary_round_trip()?;
     let output = target.node.child.output_text();
-    let raw = |c: char| c.is_control() && c != '\n' && c != '\t' || matches!(c, '\u{202e}' | '\u{200f}');
-    let bad =
-        output.lines().find(|line| line.starts_with(FORGED_LOG_LINE) || line.chars().any(raw) || line.len() > 2_000);
+    let raw =
+        |c: char| c.is_control() && c != '\n' && c != '\t' || matches!(c, '\u{202e}' | '\u{200f}');
+    let bad = output.lines().find(|line| {
+        line.starts_with(FORGED_LOG_LINE) || line.chars().any(raw) || line.len() > 2_000
+    });
     if let Some(bad) = bad.filter(|_| target.node.kind == conformance::node::BrokerKind::Thalweg) {
-        return Err(TestError::Failed(format!("the log contains unescaped client input: {bad:?}")));
+        return Err(TestError::Failed(format!(
+            "the log contains unescaped client input: {bad:?}"
+        )));
     }
     target.finish(context, "control characters in names", MAX_RSS_GROWTH_KIB)
 }
@@ -118,11 +168,21 @@ fn valid_batch() -> Vec<u8> {
 /// Returns the names of a directory's entries.
 fn list_dir(dir: &Path) -> Result<BTreeSet<String>, TestError> {
     let entries = std::fs::read_dir(dir).context(dir.display())?;
-    entries.map(|entry| Ok(entry.context(dir.display())?.file_name().to_string_lossy().into_owned())).collect()
+    entries
+        .map(|entry| {
+            Ok(entry
+                .context(dir.display())?
+                .file_name()
+                .to_string_lossy()
+                .into_owned())
+        })
+        .collect()
 }
 
 /// Sends topic names that would resolve to another path, another topic's directory, or the node's own files.
-pub(in super::super) fn path_traversal_in_topic_names(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(in super::super) fn path_traversal_in_topic_names(
+    context: &ScenarioContext<'_>,
+) -> Result<(), TestError> {
     let plan = context.launch_config()?;
     let data = plan.data.clone();
     let target = NodeUnderAttack::start(context, plan)?;
@@ -147,29 +207,57 @@ pub(in super::super) fn path_traversal_in_topic_names(context: &ScenarioContext<
     ];
     for name in bad {
         let error = try_create_topic(&mut stream, name.as_bytes(), &[])?;
-        ensure(error == INVALID_TOPIC, || format!("creating {name:?}: error {error}"))?;
+        ensure(error == INVALID_TOPIC, || {
+            format!("creating {name:?}: error {error}")
+        })?;
         if name != "dots_and.lines" {
-            let (error, _) = produce_with_raw_topic_name(&mut stream, name.as_bytes(), ACKS_ALL, &valid_batch())?;
-            ensure(MISSING_TOPIC_ERRORS.contains(&error), || format!("producing to {name:?}: error {error}"))?;
+            let (error, _) = produce_with_raw_topic_name(
+                &mut stream,
+                name.as_bytes(),
+                ACKS_ALL,
+                &valid_batch(),
+            )?;
+            ensure(MISSING_TOPIC_ERRORS.contains(&error), || {
+                format!("producing to {name:?}: error {error}")
+            })?;
             send_request(
                 &mut stream,
                 3,
                 4,
-                &[&encode_array_len(1)[..], &encode_string(name.as_bytes()), &[1]].concat(),
+                &[
+                    &encode_array_len(1)[..],
+                    &encode_string(name.as_bytes()),
+                    &[1],
+                ]
+                .concat(),
             )
             .context("Metadata")?;
         }
     }
     // Clients must not be able to produce to the group coordinator's topic.
-    send_request(&mut stream, 10, 1, &[&encode_string(b"g")[..], &[0]].concat()).context("FindCoordinator")?;
-    let (error, _) = produce_with_raw_topic_name(&mut stream, b"__consumer_offsets", ACKS_ALL, &valid_batch())?;
-    ensure(MISSING_TOPIC_ERRORS.contains(&error), || format!("producing to __consumer_offsets: error {error}"))?;
+    send_request(
+        &mut stream,
+        10,
+        1,
+        &[&encode_string(b"g")[..], &[0]].concat(),
+    )
+    .context("FindCoordinator")?;
+    let (error, _) =
+        produce_with_raw_topic_name(&mut stream, b"__consumer_offsets", ACKS_ALL, &valid_batch())?;
+    ensure(MISSING_TOPIC_ERRORS.contains(&error), || {
+        format!("producing to __consumer_offsets: error {error}")
+    })?;
     for (before, dir) in [(outside, &context.dir), (inside, &data)] {
         let new: Vec<String> = list_dir(dir)?.difference(&before).cloned().collect();
-        let is_own =
-            |name: &str| name.starts_with("__consumer_offsets-") || name.ends_with(".tmp") || name == "thalweg.wal";
+        let is_own = |name: &str| {
+            name.starts_with("__consumer_offsets-")
+                || name.ends_with(".tmp")
+                || name == "thalweg.wal"
+        };
         let strange = new.iter().any(|name| !is_own(name));
-        ensure(!strange, || format!("{} has unexpected new entries: {new:?}", dir.display()))?;
+        ensure(!strange, || {
+            format!("{} has unexpected new entries: {new:?}", dir.display())
+        })?;
     }
     target.finish(context, "names that are paths", MAX_RSS_GROWTH_KIB)
 }

@@ -15,17 +15,25 @@ pub(super) struct Browser(ChildProcess);
 
 impl Browser {
     /// Starts `script` with `args`, and installs Chromium and its driver first if needed.
-    pub(super) fn start(context: &ScenarioContext<'_>, script: &str, args: &[&str]) -> Result<Browser, TestError> {
+    pub(super) fn start(
+        context: &ScenarioContext<'_>,
+        script: &str,
+        args: &[&str],
+    ) -> Result<Browser, TestError> {
         external_tools::debian_binary("chromium", "--version")?;
         let mut command = Command::new("node");
-        command.arg(external_tools::browser_script(script)?).args(args);
+        command
+            .arg(external_tools::browser_script(script)?)
+            .args(args);
         ChildProcess::start(&mut command, &context.path(&format!("{script}.log"))).map(Browser)
     }
 
     /// Waits until the script prints `expected`. Returns the script's output as an error if it fails first.
     pub(super) fn await_line(&self, expected: &str) -> Result<(), TestError> {
         let outcome = |line: &str| (line == expected || line == "failed").then(|| line == expected);
-        ensure(self.0.await_line(SCRIPT_TIMEOUT, outcome)?, || self.0.output_text())
+        ensure(self.0.await_line(SCRIPT_TIMEOUT, outcome)?, || {
+            self.0.output_text()
+        })
     }
 
     /// Waits until the script has passed and exited. Its exit handlers stop the processes that it started.

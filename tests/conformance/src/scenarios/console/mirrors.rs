@@ -10,26 +10,48 @@ use conformance::node::BrokerKind;
 
 pub(crate) fn mirror_pages_work(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     if context.harness.target == BrokerKind::Kafka {
-        return Err(TestError::Skipped("Apache Kafka cannot host a mirror".to_owned()));
+        return Err(TestError::Skipped(
+            "Apache Kafka cannot host a mirror".to_owned(),
+        ));
     }
-    let (sasl, secrets) = (reserve_address(context)?, context.path("secrets").display().to_string());
+    let (sasl, secrets) = (
+        reserve_address(context)?,
+        context.path("secrets").display().to_string(),
+    );
     let source = config_with_sasl_listener(context, &sasl)?;
     source.format_storage(context, &[])?;
     let source = source.start(context)?;
-    write_file(context, "secrets", &format!(r#"login={PLAIN_LOGIN_MODULE} username="admin" password="admin";"#))?;
+    write_file(
+        context,
+        "secrets",
+        &format!(r#"login={PLAIN_LOGIN_MODULE} username="admin" password="admin";"#),
+    )?;
     let destination = context
         .launch_config()?
-        .with_config("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
+        .with_config(
+            "authorizer.class.name",
+            "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        )
         .with_config("allow.everyone.if.no.acl.found", "true")
         .with_config("config.providers", "file")
-        .with_config("config.providers.file.class", "org.apache.kafka.common.config.provider.FileConfigProvider")
+        .with_config(
+            "config.providers.file.class",
+            "org.apache.kafka.common.config.provider.FileConfigProvider",
+        )
         .start(context)?;
     let (url, console) = start_console(context, "console", &format!("-b {}", destination.address))?;
     let binary = thalweg_binary(context)?.display().to_string();
     let browser = Browser::start(
         context,
         "mirrors.mjs",
-        &[&binary, &source.address, &sasl, &secrets, &destination.address, &url],
+        &[
+            &binary,
+            &source.address,
+            &sasl,
+            &secrets,
+            &destination.address,
+            &url,
+        ],
     )?;
     browser.await_line("stop the source")?;
     source.kill()?;

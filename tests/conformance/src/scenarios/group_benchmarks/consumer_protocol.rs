@@ -1,7 +1,9 @@
 //! Measures the round trips and time that 500 KIP-848 members of one group need to reach their target assignment, using
 //! hand-encoded ConsumerGroupHeartbeat requests.
 
-use super::{CONSUMER_GROUP_HEARTBEAT, MEMBER_COUNT, ResponseReader, await_coordinator, encode_string};
+use super::{
+    CONSUMER_GROUP_HEARTBEAT, MEMBER_COUNT, ResponseReader, await_coordinator, encode_string,
+};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
 use conformance::node::BrokerKind;
@@ -80,30 +82,56 @@ pub(super) fn consumer_heartbeat_request(
     topic: &str,
     owned: Option<&OwnedPartitions>,
 ) -> Vec<u8> {
-    let head = [&[0][..], &compact_string(group), &compact_string(member), &epoch.to_be_bytes()].concat();
+    let head = [
+        &[0][..],
+        &compact_string(group),
+        &compact_string(member),
+        &epoch.to_be_bytes(),
+    ]
+    .concat();
     let (no_instance_and_rack, no_regex_and_assignor) = ([0, 0], [0, 0]);
     let body = match epoch {
-        0 => [&60_000_i32.to_be_bytes()[..], &[2], &compact_string(topic), &no_regex_and_assignor].concat(),
+        0 => [
+            &60_000_i32.to_be_bytes()[..],
+            &[2],
+            &compact_string(topic),
+            &no_regex_and_assignor,
+        ]
+        .concat(),
         _ => [&(-1_i32).to_be_bytes()[..], &[0], &no_regex_and_assignor].concat(),
     };
     let has = match owned {
         Some((_, partitions)) if partitions.is_empty() => vec![1],
         Some((topic, partitions)) => {
-            let partitions: Vec<u8> =
-                [encode_uvarint(partitions.len() + 1), partitions.iter().flat_map(|one| one.to_be_bytes()).collect()]
-                    .concat();
+            let partitions: Vec<u8> = [
+                encode_uvarint(partitions.len() + 1),
+                partitions
+                    .iter()
+                    .flat_map(|one| one.to_be_bytes())
+                    .collect(),
+            ]
+            .concat();
             [&[2][..], topic, &partitions, &[0]].concat()
         }
         None => vec![u8::from(epoch == 0)],
     };
-    request_frame(CONSUMER_GROUP_HEARTBEAT, 1, 5, &[&head[..], &no_instance_and_rack, &body, &has, &[0]].concat())
+    request_frame(
+        CONSUMER_GROUP_HEARTBEAT,
+        1,
+        5,
+        &[&head[..], &no_instance_and_rack, &body, &has, &[0]].concat(),
+    )
 }
 
 /// Parses the response to [`consumer_heartbeat_request`].
-pub(super) fn parse_heartbeat_response(mut reply: ResponseReader<'_>) -> Result<HeartbeatResponse, TestError> {
+pub(super) fn parse_heartbeat_response(
+    mut reply: ResponseReader<'_>,
+) -> Result<HeartbeatResponse, TestError> {
     reply.take(1)?;
     let (_throttle, code) = (reply.read_i32()?, reply.read_i16()?);
-    ensure(code == 0, || format!("ConsumerGroupHeartbeat answered {code}"))?;
+    ensure(code == 0, || {
+        format!("ConsumerGroupHeartbeat answered {code}")
+    })?;
     reply.skip_string()?;
     reply.skip_string()?;
     let (epoch, _interval_ms) = (reply.read_i32()?, reply.read_i32()?);
@@ -135,7 +163,13 @@ struct Member {
 impl Member {
     fn new(address: &str, number: usize) -> Result<Member, TestError> {
         let (stream, id) = (connect(address)?, format!("member-{number:03}"));
-        Ok(Member { stream, id, epoch: 0, owned: ([0; 16], Vec::new()), owned_partitions_changed: false })
+        Ok(Member {
+            stream,
+            id,
+            epoch: 0,
+            owned: ([0; 16], Vec::new()),
+            owned_partitions_changed: false,
+        })
     }
 
     fn send_heartbeat(&mut self, epoch: i32) -> Result<(), TestError> {
@@ -145,32 +179,47 @@ impl Member {
     }
 
     fn read_response(&mut self) -> Result<(), TestError> {
-        let response = parse_heartbeat_response(ResponseReader(&read_frame(&mut self.stream)?[4..]))?;
+        let response =
+            parse_heartbeat_response(ResponseReader(&read_frame(&mut self.stream)?[4..]))?;
         self.epoch = response.epoch;
-        self.owned_partitions_changed =
-            response.assignment.as_ref().is_some_and(|assignment| *assignment != self.owned);
-        self.owned = response.assignment.unwrap_or_else(|| std::mem::take(&mut self.owned));
+        self.owned_partitions_changed = response
+            .assignment
+            .as_ref()
+            .is_some_and(|assignment| *assignment != self.owned);
+        self.owned = response
+            .assignment
+            .unwrap_or_else(|| std::mem::take(&mut self.owned));
         Ok(())
     }
 }
 
 /// Sends one heartbeat for each member, then reads all responses.
 fn heartbeat_all(members: &mut [Member]) -> Result<(), TestError> {
-    members.iter_mut().try_for_each(|member| member.send_heartbeat(member.epoch))?;
+    members
+        .iter_mut()
+        .try_for_each(|member| member.send_heartbeat(member.epoch))?;
     members.iter_mut().try_for_each(Member::read_response)
 }
 
 /// Returns whether all members are in the same epoch, every partition has exactly one owner, and all members own the
 /// same number of partitions.
 fn has_converged(members: &[Member], partitions: i32) -> bool {
-    let all: BTreeSet<i32> = members.iter().flat_map(|member| member.owned.1.iter().copied()).collect();
+    let all: BTreeSet<i32> = members
+        .iter()
+        .flat_map(|member| member.owned.1.iter().copied())
+        .collect();
     let share = usize::try_from(partitions).unwrap_or(0) / members.len();
-    members.iter().all(|member| member.epoch == members[0].epoch && member.owned.1.len() == share)
+    members
+        .iter()
+        .all(|member| member.epoch == members[0].epoch && member.owned.1.len() == share)
         && all.into_iter().eq(0..partitions)
 }
 
 /// Heartbeats until the group has converged. Returns the number of rounds and the elapsed time.
-fn await_convergence(members: &mut [Member], partitions: i32) -> Result<(usize, Duration), TestError> {
+fn await_convergence(
+    members: &mut [Member],
+    partitions: i32,
+) -> Result<(usize, Duration), TestError> {
     let start = now();
     for rounds in 1..=MAX_HEARTBEAT_ROUNDS {
         heartbeat_all(members)?;
@@ -185,32 +234,73 @@ fn await_convergence(members: &mut [Member], partitions: i32) -> Result<(usize, 
 }
 
 /// Sends an admin request for one topic. Its response must start with the throttle time, topic name and error code.
-fn send_admin_request(address: &str, (api, version): (i16, i16), body: &[u8]) -> Result<(), TestError> {
+fn send_admin_request(
+    address: &str,
+    (api, version): (i16, i16),
+    body: &[u8],
+) -> Result<(), TestError> {
     let mut stream = connect(address)?;
-    stream.write_all(&request_frame(api, version, 1, body)).context("sending an admin request")?;
+    stream
+        .write_all(&request_frame(api, version, 1, body))
+        .context("sending an admin request")?;
     let reply = read_frame(&mut stream)?;
     let mut reply = ResponseReader(&reply[4..]);
-    let (_throttle, _topics, _name, code) =
-        (reply.read_i32()?, reply.read_i32()?, reply.read_string()?, reply.read_i16()?);
+    let (_throttle, _topics, _name, code) = (
+        reply.read_i32()?,
+        reply.read_i32()?,
+        reply.read_string()?,
+        reply.read_i16()?,
+    );
     ensure(code == 0, || format!("API {api} answered {code}"))
 }
 
 fn create_topic(address: &str) -> Result<(), TestError> {
-    let (one, none, timeout) = (1_i32.to_be_bytes(), 0_i32.to_be_bytes(), 30_000_i32.to_be_bytes());
-    let topic = [&encode_string(TOPIC)[..], &PARTITIONS.to_be_bytes(), &1_i16.to_be_bytes(), &none, &none].concat();
-    send_admin_request(address, CREATE_TOPICS, &[&one[..], &topic, &timeout, &[0]].concat())
+    let (one, none, timeout) = (
+        1_i32.to_be_bytes(),
+        0_i32.to_be_bytes(),
+        30_000_i32.to_be_bytes(),
+    );
+    let topic = [
+        &encode_string(TOPIC)[..],
+        &PARTITIONS.to_be_bytes(),
+        &1_i16.to_be_bytes(),
+        &none,
+        &none,
+    ]
+    .concat();
+    send_admin_request(
+        address,
+        CREATE_TOPICS,
+        &[&one[..], &topic, &timeout, &[0]].concat(),
+    )
 }
 
 fn add_partitions(address: &str) -> Result<(), TestError> {
-    let (one, null, timeout) = (1_i32.to_be_bytes(), (-1_i32).to_be_bytes(), 30_000_i32.to_be_bytes());
-    let topic = [&encode_string(TOPIC)[..], &EXPANDED_PARTITIONS.to_be_bytes(), &null].concat();
-    send_admin_request(address, CREATE_PARTITIONS, &[&one[..], &topic, &timeout, &[0]].concat())
+    let (one, null, timeout) = (
+        1_i32.to_be_bytes(),
+        (-1_i32).to_be_bytes(),
+        30_000_i32.to_be_bytes(),
+    );
+    let topic = [
+        &encode_string(TOPIC)[..],
+        &EXPANDED_PARTITIONS.to_be_bytes(),
+        &null,
+    ]
+    .concat();
+    send_admin_request(
+        address,
+        CREATE_PARTITIONS,
+        &[&one[..], &topic, &timeout, &[0]].concat(),
+    )
 }
 
 /// Sends heartbeats for the first member until its member epoch changes. Returns the latency of the heartbeat whose
 /// response carried the new epoch.
 fn await_epoch_change(members: &mut [Member]) -> Result<Duration, TestError> {
-    let (old, until) = (members[0].epoch, now() + conformance::process::CLIENT_DEADLINE);
+    let (old, until) = (
+        members[0].epoch,
+        now() + conformance::process::CLIENT_DEADLINE,
+    );
     loop {
         let start = now();
         members[0].send_heartbeat(old)?;
@@ -224,17 +314,26 @@ fn await_epoch_change(members: &mut [Member]) -> Result<Duration, TestError> {
 
 /// Checks how fast a large KIP-848 group reaches its target assignment. It must take one round trip per member if no
 /// partition is revoked, and only a few round trips if partitions move between members.
-pub(in super::super) fn benchmark_large_kip848_group(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let plan = super::super::groups::fast_rebalance_config(context)?.with_config("socket.listen.backlog.size", "1024");
+pub(in super::super) fn benchmark_large_kip848_group(
+    context: &ScenarioContext<'_>,
+) -> Result<(), TestError> {
+    let plan = super::super::groups::fast_rebalance_config(context)?
+        .with_config("socket.listen.backlog.size", "1024");
     // Use a session timeout that survives a slow machine, and compute target assignments without delay.
     let plan = plan.with_config("group.consumer.session.timeout.ms", "60000");
-    let node = plan.with_config("group.consumer.assignment.interval.ms", "0").start(context)?;
+    let node = plan
+        .with_config("group.consumer.assignment.interval.ms", "0")
+        .start(context)?;
     await_coordinator(&node)?;
     create_topic(&node.address)?;
-    let mut members: Vec<Member> =
-        (0..MEMBER_COUNT).map(|number| Member::new(&node.address, number)).collect::<Result<_, _>>()?;
+    let mut members: Vec<Member> = (0..MEMBER_COUNT)
+        .map(|number| Member::new(&node.address, number))
+        .collect::<Result<_, _>>()?;
     let show = |label: &str, (rounds, elapsed): (usize, Duration)| {
-        context.report_measurement(&format!("{label}: {rounds} round trips each, {} ms", elapsed.as_millis()));
+        context.report_measurement(&format!(
+            "{label}: {rounds} round trips each, {} ms",
+            elapsed.as_millis()
+        ));
     };
     show(
         &format!("{MEMBER_COUNT} KIP-848 members join"),
@@ -243,7 +342,8 @@ pub(in super::super) fn benchmark_large_kip848_group(context: &ScenarioContext<'
 
     add_partitions(&node.address)?;
     let first = await_epoch_change(&mut members)?;
-    let (rounds, elapsed) = await_convergence(&mut members, EXPANDED_PARTITIONS).context("expanding the topic")?;
+    let (rounds, elapsed) =
+        await_convergence(&mut members, EXPANDED_PARTITIONS).context("expanding the topic")?;
     let prefix = format!(
         "the topic is expanded, {} ms until the new target assignment, {MEMBER_COUNT} members gain partitions",
         first.as_millis()
@@ -254,11 +354,19 @@ pub(in super::super) fn benchmark_large_kip848_group(context: &ScenarioContext<'
     })?;
 
     let mut leaving = members.split_off(MEMBER_COUNT / 2);
-    leaving.iter_mut().try_for_each(|member| member.send_heartbeat(-1))?;
+    leaving
+        .iter_mut()
+        .try_for_each(|member| member.send_heartbeat(-1))?;
     leaving.iter_mut().try_for_each(Member::read_response)?;
-    let (rounds, elapsed) =
-        await_convergence(&mut members, EXPANDED_PARTITIONS).context("removing half of the members")?;
-    show(&format!("{} members leave, the others take over their partitions", leaving.len()), (rounds, elapsed));
+    let (rounds, elapsed) = await_convergence(&mut members, EXPANDED_PARTITIONS)
+        .context("removing half of the members")?;
+    show(
+        &format!(
+            "{} members leave, the others take over their partitions",
+            leaving.len()
+        ),
+        (rounds, elapsed),
+    );
     ensure(rounds == 1 || node.kind == BrokerKind::Kafka, || {
         format!("convergence took {rounds} rounds although no partition was revoked")
     })?;
@@ -269,7 +377,10 @@ pub(in super::super) fn benchmark_large_kip848_group(context: &ScenarioContext<'
     }
     members.append(&mut leaving);
     show(
-        &format!("{} members rejoin, the others revoke half of their partitions", MEMBER_COUNT / 2),
+        &format!(
+            "{} members rejoin, the others revoke half of their partitions",
+            MEMBER_COUNT / 2
+        ),
         await_convergence(&mut members, EXPANDED_PARTITIONS).context("rejoining the group")?,
     );
     node.stop()

@@ -4,8 +4,8 @@
 use super::super::attacks::connections;
 use super::consumer_protocol;
 use super::{
-    API_VERSIONS, CPU_TICK_MICROS, HEARTBEAT_API_KEY, JOIN_GROUP, ResponseReader, SYNC_GROUP, await_coordinator,
-    cpu_ticks, encode_bytes, encode_string,
+    API_VERSIONS, CPU_TICK_MICROS, HEARTBEAT_API_KEY, JOIN_GROUP, ResponseReader, SYNC_GROUP,
+    await_coordinator, cpu_ticks, encode_bytes, encode_string,
 };
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
@@ -49,15 +49,24 @@ impl RequestSchedule {
     /// possible.
     fn from_env() -> RequestSchedule {
         let seconds = std::env::var("THALWEG_CONFORMANCE_HEARTBEAT_SECONDS").ok();
-        let seconds = seconds.and_then(|seconds| seconds.parse().ok()).map(Duration::from_secs);
-        seconds.map_or(RequestSchedule::Rounds(HEARTBEATS_PER_MEMBER), RequestSchedule::RealTime)
+        let seconds = seconds
+            .and_then(|seconds| seconds.parse().ok())
+            .map(Duration::from_secs);
+        seconds.map_or(
+            RequestSchedule::Rounds(HEARTBEATS_PER_MEMBER),
+            RequestSchedule::RealTime,
+        )
     }
 
     /// Divides this schedule into [`MEASUREMENT_INTERVAL_COUNT`] equal parts, and returns one part.
     fn per_measurement_interval(self) -> RequestSchedule {
         match self {
-            RequestSchedule::Rounds(rounds) => RequestSchedule::Rounds(rounds / MEASUREMENT_INTERVAL_COUNT as usize),
-            RequestSchedule::RealTime(lasts) => RequestSchedule::RealTime(lasts / MEASUREMENT_INTERVAL_COUNT),
+            RequestSchedule::Rounds(rounds) => {
+                RequestSchedule::Rounds(rounds / MEASUREMENT_INTERVAL_COUNT as usize)
+            }
+            RequestSchedule::RealTime(lasts) => {
+                RequestSchedule::RealTime(lasts / MEASUREMENT_INTERVAL_COUNT)
+            }
         }
     }
 
@@ -97,7 +106,11 @@ struct RequestKind {
 
 impl RequestKind {
     /// Sends one request for each member, then reads all responses.
-    fn send_round(&self, members: &mut [LoadTestMember], connections: &mut [TcpStream]) -> Result<(), TestError> {
+    fn send_round(
+        &self,
+        members: &mut [LoadTestMember],
+        connections: &mut [TcpStream],
+    ) -> Result<(), TestError> {
         let mut requests = vec![Vec::new(); connections.len()];
         for (number, member) in members.iter().enumerate() {
             requests[member.connection].extend((self.encode)(number, member));
@@ -127,14 +140,19 @@ impl RequestKind {
             if at >= lasts {
                 return Ok(usize::try_from(step).unwrap_or(0));
             }
-            while let Some(left) = (start + at).checked_duration_since(now()).filter(|left| !left.is_zero()) {
+            while let Some(left) = (start + at)
+                .checked_duration_since(now())
+                .filter(|left| !left.is_zero())
+            {
                 // This is a plain sleep for pacing: nothing unparks this thread.
                 std::thread::park_timeout(left);
             }
             let number = usize::try_from(step).unwrap_or(0) % members.len();
             let member = &mut members[number];
             let connection = &mut connections[member.connection];
-            connection.write_all(&(self.encode)(number, member)).context("sending")?;
+            connection
+                .write_all(&(self.encode)(number, member))
+                .context("sending")?;
             let reply = read_frame(connection)?;
             (self.on_response)(member, ResponseReader(&reply[4..]))?;
         }
@@ -166,7 +184,9 @@ impl CpuCost {
                 (0..rounds).try_for_each(|_| kind.send_round(members, connections))?;
                 rounds * members.len()
             }
-            RequestSchedule::RealTime(lasts) => kind.send_in_real_time(members, connections, lasts)?,
+            RequestSchedule::RealTime(lasts) => {
+                kind.send_in_real_time(members, connections, lasts)?
+            }
         };
         self.cpu_ticks += cpu_ticks(pid)? - before;
         Ok(())
@@ -178,12 +198,26 @@ impl CpuCost {
     }
 }
 
-const BASELINE_REQUEST: RequestKind = RequestKind { encode: api_versions, on_response: |_, _| Ok(()) };
-const CLASSIC_JOIN: RequestKind = RequestKind { encode: classic_join, on_response: handle_join_response };
-const CLASSIC_SYNC: RequestKind = RequestKind { encode: classic_sync, on_response: expect_no_error };
-const CLASSIC_HEARTBEAT: RequestKind = RequestKind { encode: classic_heartbeat, on_response: expect_no_error };
-const CONSUMER_HEARTBEAT: RequestKind =
-    RequestKind { encode: consumer_heartbeat, on_response: handle_consumer_heartbeat };
+const BASELINE_REQUEST: RequestKind = RequestKind {
+    encode: api_versions,
+    on_response: |_, _| Ok(()),
+};
+const CLASSIC_JOIN: RequestKind = RequestKind {
+    encode: classic_join,
+    on_response: handle_join_response,
+};
+const CLASSIC_SYNC: RequestKind = RequestKind {
+    encode: classic_sync,
+    on_response: expect_no_error,
+};
+const CLASSIC_HEARTBEAT: RequestKind = RequestKind {
+    encode: classic_heartbeat,
+    on_response: expect_no_error,
+};
+const CONSUMER_HEARTBEAT: RequestKind = RequestKind {
+    encode: consumer_heartbeat,
+    on_response: handle_consumer_heartbeat,
+};
 
 /// Encodes a request for the member with the given index.
 type MemberRequestEncoder = fn(usize, &LoadTestMember) -> Vec<u8>;
@@ -191,10 +225,19 @@ type MemberRequestEncoder = fn(usize, &LoadTestMember) -> Vec<u8>;
 type ResponseHandler = fn(&mut LoadTestMember, ResponseReader<'_>) -> Result<(), TestError>;
 
 fn consumer_heartbeat(number: usize, member: &LoadTestMember) -> Vec<u8> {
-    consumer_protocol::consumer_heartbeat_request(&member.group, &format!("member-{number}"), member.epoch, "t", None)
+    consumer_protocol::consumer_heartbeat_request(
+        &member.group,
+        &format!("member-{number}"),
+        member.epoch,
+        "t",
+        None,
+    )
 }
 
-fn handle_consumer_heartbeat(member: &mut LoadTestMember, reply: ResponseReader<'_>) -> Result<(), TestError> {
+fn handle_consumer_heartbeat(
+    member: &mut LoadTestMember,
+    reply: ResponseReader<'_>,
+) -> Result<(), TestError> {
     member.epoch = consumer_protocol::parse_heartbeat_response(reply)?.epoch;
     Ok(())
 }
@@ -206,14 +249,33 @@ fn api_versions(_: usize, _: &LoadTestMember) -> Vec<u8> {
 /// Encodes a classic JoinGroup in an old, non-flexible version.
 fn classic_join(_: usize, member: &LoadTestMember) -> Vec<u8> {
     let timeouts = [SESSION_MS.to_be_bytes(), 60_000_i32.to_be_bytes()].concat();
-    let subscription = [&[0, 0, 0, 0, 0, 1][..], &encode_string("t"), &encode_bytes(&[])].concat();
-    let protocol = [&1_i32.to_be_bytes()[..], &encode_string("range"), &encode_bytes(&subscription)].concat();
-    let body = [encode_string(&member.group), timeouts, encode_string(&member.id), encode_string("consumer"), protocol]
-        .concat();
+    let subscription = [
+        &[0, 0, 0, 0, 0, 1][..],
+        &encode_string("t"),
+        &encode_bytes(&[]),
+    ]
+    .concat();
+    let protocol = [
+        &1_i32.to_be_bytes()[..],
+        &encode_string("range"),
+        &encode_bytes(&subscription),
+    ]
+    .concat();
+    let body = [
+        encode_string(&member.group),
+        timeouts,
+        encode_string(&member.id),
+        encode_string("consumer"),
+        protocol,
+    ]
+    .concat();
     request_frame(JOIN_GROUP, 2, 1, &body)
 }
 
-fn handle_join_response(member: &mut LoadTestMember, mut reply: ResponseReader<'_>) -> Result<(), TestError> {
+fn handle_join_response(
+    member: &mut LoadTestMember,
+    mut reply: ResponseReader<'_>,
+) -> Result<(), TestError> {
     let (_throttle, code) = (reply.read_i32()?, reply.read_i16()?);
     ensure(code == 0, || format!("JoinGroup answered {code}"))?;
     member.epoch = reply.read_i32()?;
@@ -225,13 +287,23 @@ fn handle_join_response(member: &mut LoadTestMember, mut reply: ResponseReader<'
 fn classic_sync(_: usize, member: &LoadTestMember) -> Vec<u8> {
     // The leader assigns no partitions.
     let none = 0_i32.to_be_bytes();
-    let body =
-        [&encode_string(&member.group)[..], &member.epoch.to_be_bytes(), &encode_string(&member.id), &none].concat();
+    let body = [
+        &encode_string(&member.group)[..],
+        &member.epoch.to_be_bytes(),
+        &encode_string(&member.id),
+        &none,
+    ]
+    .concat();
     request_frame(SYNC_GROUP, 1, 2, &body)
 }
 
 fn classic_heartbeat(_: usize, member: &LoadTestMember) -> Vec<u8> {
-    let body = [&encode_string(&member.group)[..], &member.epoch.to_be_bytes(), &encode_string(&member.id)].concat();
+    let body = [
+        &encode_string(&member.group)[..],
+        &member.epoch.to_be_bytes(),
+        &encode_string(&member.id),
+    ]
+    .concat();
     request_frame(HEARTBEAT_API_KEY, 1, 3, &body)
 }
 
@@ -241,46 +313,81 @@ fn expect_no_error(_: &mut LoadTestMember, mut reply: ResponseReader<'_>) -> Res
 }
 
 /// With 1,000 groups of ten members for each protocol, a heartbeat costs at most twice as much as the smallest request.
-pub(in super::super) fn benchmark_many_groups(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(in super::super) fn benchmark_many_groups(
+    context: &ScenarioContext<'_>,
+) -> Result<(), TestError> {
     let schedule = RequestSchedule::from_env();
-    let plan = super::super::groups::fast_rebalance_config(context)?.with_config("socket.listen.backlog.size", "1024");
+    let plan = super::super::groups::fast_rebalance_config(context)?
+        .with_config("socket.listen.backlog.size", "1024");
     // Delay the first rebalance so that all members join the first generation. Their JoinGroup requests use separate
     // connections, so they do not arrive together.
     let plan = plan.with_config("group.initial.rebalance.delay.ms", "3000");
     // Use a session timeout that survives a slow machine, and compute target assignments without delay.
     let plan = plan.with_config("group.consumer.session.timeout.ms", "60000");
-    let node = plan.with_config("group.consumer.assignment.interval.ms", "0").start(context)?;
+    let node = plan
+        .with_config("group.consumer.assignment.interval.ms", "0")
+        .start(context)?;
     await_coordinator(&node)?;
     let pid = node.child.pid();
     let fit = connections::raise_fd_limit(context, schedule.connection_count() as u64)?;
-    let mut connections: Vec<TcpStream> = (0..fit).map(|_| connect(&node.address)).collect::<Result<_, _>>()?;
+    let mut connections: Vec<TcpStream> = (0..fit)
+        .map(|_| connect(&node.address))
+        .collect::<Result<_, _>>()?;
     let mut classic = create_members("classic", connections.len());
-    CLASSIC_JOIN.send_round(&mut classic, &mut connections).context("joins")?;
-    CLASSIC_SYNC.send_round(&mut classic, &mut connections).context("syncs")?;
+    CLASSIC_JOIN
+        .send_round(&mut classic, &mut connections)
+        .context("joins")?;
+    CLASSIC_SYNC
+        .send_round(&mut classic, &mut connections)
+        .context("syncs")?;
     let mut modern = create_members("modern", connections.len());
     // Run several rounds: each join bumps the group epoch, so the members that joined first only reach the final epoch
     // with their second heartbeat.
     (0..3)
         .try_for_each(|_| CONSUMER_HEARTBEAT.send_round(&mut modern, &mut connections))
         .context("joining the KIP-848 groups")?;
-    let [mut smallest, mut classics, mut moderns] = [CpuCost::default(), CpuCost::default(), CpuCost::default()];
+    let [mut smallest, mut classics, mut moderns] =
+        [CpuCost::default(), CpuCost::default(), CpuCost::default()];
     for _ in 0..MEASUREMENT_INTERVAL_COUNT {
         let per_alternation = schedule.per_measurement_interval();
         smallest
-            .measure_and_add(pid, per_alternation, &BASELINE_REQUEST, &mut classic, &mut connections)
+            .measure_and_add(
+                pid,
+                per_alternation,
+                &BASELINE_REQUEST,
+                &mut classic,
+                &mut connections,
+            )
             .context("ApiVersions")?;
         classics
-            .measure_and_add(pid, per_alternation, &CLASSIC_HEARTBEAT, &mut classic, &mut connections)
+            .measure_and_add(
+                pid,
+                per_alternation,
+                &CLASSIC_HEARTBEAT,
+                &mut classic,
+                &mut connections,
+            )
             .context("Heartbeat")?;
         moderns
-            .measure_and_add(pid, per_alternation, &CONSUMER_HEARTBEAT, &mut modern, &mut connections)
+            .measure_and_add(
+                pid,
+                per_alternation,
+                &CONSUMER_HEARTBEAT,
+                &mut modern,
+                &mut connections,
+            )
             .context("ConsumerGroupHeartbeat")?;
     }
-    let [smallest, classics, moderns] =
-        [smallest.per_request_us(), classics.per_request_us(), moderns.per_request_us()];
+    let [smallest, classics, moderns] = [
+        smallest.per_request_us(),
+        classics.per_request_us(),
+        moderns.per_request_us(),
+    ];
     let mode = match schedule {
         RequestSchedule::Rounds(rounds) => {
-            format!("{rounds} rounds in {MEASUREMENT_INTERVAL_COUNT} alternations over {CONNECTIONS} connections")
+            format!(
+                "{rounds} rounds in {MEASUREMENT_INTERVAL_COUNT} alternations over {CONNECTIONS} connections"
+            )
         }
         RequestSchedule::RealTime(lasts) => {
             format!(
@@ -296,8 +403,13 @@ pub(in super::super) fn benchmark_many_groups(context: &ScenarioContext<'_>) -> 
     // CPU time is measured in clock ticks, so allow an error of one tick for each measurement interval.
     let grain = f64::from(MEASUREMENT_INTERVAL_COUNT) * CPU_TICK_MICROS
         / (HEARTBEATS_PER_MEMBER * GROUP_COUNT * MEMBERS_PER_GROUP) as f64;
-    ensure(classics.max(moderns) <= 2.0 * smallest + grain || node.kind == node::BrokerKind::Kafka, || {
-        format!("{classics:.2} and {moderns:.2} us for heartbeats, {smallest:.2} us for an ApiVersions")
-    })?;
+    ensure(
+        classics.max(moderns) <= 2.0 * smallest + grain || node.kind == node::BrokerKind::Kafka,
+        || {
+            format!(
+                "{classics:.2} and {moderns:.2} us for heartbeats, {smallest:.2} us for an ApiVersions"
+            )
+        },
+    )?;
     node.stop()
 }

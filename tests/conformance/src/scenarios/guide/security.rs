@@ -15,7 +15,11 @@ use std::path::Path;
 use std::process::Command;
 
 /// The line that each node logs while it waits for the next node, which the test starts only after that line.
-const WAITING_LINES: [&str; 3] = ["waiting for the controller", "waiting for more brokers", "ready "];
+const WAITING_LINES: [&str; 3] = [
+    "waiting for the controller",
+    "waiting for more brokers",
+    "ready ",
+];
 /// Commands that must fail after the page has run, each with a part of its error message.
 const REJECTED_COMMANDS: [(&str, &str); 9] = [
     (
@@ -23,21 +27,51 @@ const REJECTED_COMMANDS: [(&str, &str); 9] = [
          --set security.inter.broker.protocol=SASL_PLAINTEXT --set sasl.enabled.mechanisms=SCRAM-SHA-512",
         "broker.protocol=SCRAM-SHA-512, set listener.name.sasl_plaintext.scram-sha-512.sasl.jaas.config=",
     ),
-    ("thalweg user create bob --generate", "user bob already exists"),
-    ("thalweg user create node-1 --generate", "node-1 is reserved for a certificate"),
+    (
+        "thalweg user create bob --generate",
+        "user bob already exists",
+    ),
+    (
+        "thalweg user create node-1 --generate",
+        "node-1 is reserved for a certificate",
+    ),
     ("thalweg user delete alice", "user alice does not exist"),
-    ("thalweg user set-password alice --generate", "user alice does not exist"),
+    (
+        "thalweg user set-password alice --generate",
+        "user alice does not exist",
+    ),
     ("thalweg user create dave </dev/null", "it is empty"),
-    ("thalweg user create dave --client-files security/clients/admin", "never overwritten"),
-    ("thalweg user create dave --generate --command-config security/carol.properties", "CLUSTER_AUTHORIZATION_FAILED"),
-    ("curl -fsS --cacert security/ca.pem https://localhost:8082/topics", "401"),
+    (
+        "thalweg user create dave --client-files security/clients/admin",
+        "never overwritten",
+    ),
+    (
+        "thalweg user create dave --generate --command-config security/carol.properties",
+        "CLUSTER_AUTHORIZATION_FAILED",
+    ),
+    (
+        "curl -fsS --cacert security/ca.pem https://localhost:8082/topics",
+        "401",
+    ),
 ];
 /// Logins that must fail. A node logs these, so they run after the logs were checked.
 const REJECTED_LOGINS: [(&str, &str); 6] = [
-    ("THALWEG_COMMAND_CONFIG= thalweg topic list --timeout 2s", "If the listener requires TLS or a login"),
-    ("thalweg topic list --command-config security/clients/alice/client.properties", "invalid credentials"),
-    ("kcat -F security/clients/admin/kcat.conf -X sasl.password=wrong -L -m 2", "Invalid username or password"),
-    ("kcat -F security/clients/alice/kcat.conf -L -m 2", "Invalid username or password"),
+    (
+        "THALWEG_COMMAND_CONFIG= thalweg topic list --timeout 2s",
+        "If the listener requires TLS or a login",
+    ),
+    (
+        "thalweg topic list --command-config security/clients/alice/client.properties",
+        "invalid credentials",
+    ),
+    (
+        "kcat -F security/clients/admin/kcat.conf -X sasl.password=wrong -L -m 2",
+        "Invalid username or password",
+    ),
+    (
+        "kcat -F security/clients/alice/kcat.conf -L -m 2",
+        "Invalid username or password",
+    ),
     (
         "PGSERVICEFILE=security/clients/alice/pg_service.conf psql service=thalweg -c 'SELECT 1'",
         "authentication failed",
@@ -85,44 +119,88 @@ struct Machine<'s> {
     nodes: Vec<ChildProcess>,
 }
 
-pub(in crate::scenarios) fn secure_cluster_starts_without_warnings(ctx: &ScenarioContext<'_>) -> Result<(), TestError> {
+pub(in crate::scenarios) fn secure_cluster_starts_without_warnings(
+    ctx: &ScenarioContext<'_>,
+) -> Result<(), TestError> {
     if ctx.harness.target == BrokerKind::Kafka {
-        return Err(TestError::Skipped("the guide only applies to Thalweg".to_owned()));
+        return Err(TestError::Skipped(
+            "the guide only applies to Thalweg".to_owned(),
+        ));
     }
     install_tools(ctx)?;
     let (exports, last_output) = (String::new(), String::new());
-    let mut machine = Machine { ctx, network: Network::new(1)?, exports, last_output, nodes: Vec::new() };
+    let mut machine = Machine {
+        ctx,
+        network: Network::new(1)?,
+        exports,
+        last_output,
+        nodes: Vec::new(),
+    };
     for block in code_blocks(SECURITY_PAGE)? {
-        machine.run_block(&block).map_err(|error| error.context(&block.location))?;
+        machine
+            .run_block(&block)
+            .map_err(|error| error.context(&block.location))?;
     }
-    ensure(machine.nodes.len() == WAITING_LINES.len(), || format!("{SECURITY_PAGE} does not start three nodes"))?;
-    REJECTED_COMMANDS.into_iter().try_for_each(|(line, error)| machine.expect_error(line, error))?;
-    machine.nodes.iter().try_for_each(|node| check_log(&node.output_text(), |_| false))?;
+    ensure(machine.nodes.len() == WAITING_LINES.len(), || {
+        format!("{SECURITY_PAGE} does not start three nodes")
+    })?;
+    REJECTED_COMMANDS
+        .into_iter()
+        .try_for_each(|(line, error)| machine.expect_error(line, error))?;
+    machine
+        .nodes
+        .iter()
+        .try_for_each(|node| check_log(&node.output_text(), |_| false))?;
     let pid = machine.nodes[0].pid();
-    run(&mut machine.shell(&format!("pid={pid}; {AWAIT_PASSWORD_THREAD}")), CLIENT_DEADLINE)?;
-    let warnings = run(&mut machine.shell(PRODUCE_WITHOUT_REGISTRY), CLIENT_DEADLINE)?.stderr;
-    ensure(warnings.is_empty(), || format!("produce warned an ordinary user: {warnings}"))?;
+    run(
+        &mut machine.shell(&format!("pid={pid}; {AWAIT_PASSWORD_THREAD}")),
+        CLIENT_DEADLINE,
+    )?;
+    let warnings = run(
+        &mut machine.shell(PRODUCE_WITHOUT_REGISTRY),
+        CLIENT_DEADLINE,
+    )?
+    .stderr;
+    ensure(warnings.is_empty(), || {
+        format!("produce warned an ordinary user: {warnings}")
+    })?;
     run(&mut machine.shell(USE_OWN_SUBJECT), CLIENT_DEADLINE)?;
-    REJECTED_LOGINS.into_iter().try_for_each(|(line, error)| machine.expect_error(line, error))?;
+    REJECTED_LOGINS
+        .into_iter()
+        .try_for_each(|(line, error)| machine.expect_error(line, error))?;
     stop_node(machine.nodes.remove(0))?;
     // The client files name every node, so they keep working without the first one.
     run(&mut machine.shell(WITHOUT_FIRST_NODE), CLIENT_DEADLINE)?;
-    std::mem::take(&mut machine.nodes).into_iter().try_for_each(stop_node)
+    std::mem::take(&mut machine.nodes)
+        .into_iter()
+        .try_for_each(stop_node)
 }
 
 fn stop_node(node: ChildProcess) -> Result<(), TestError> {
     node.send_sigterm()?;
     node.await_exit(CLIENT_DEADLINE)?;
-    check_log(&node.output_text(), |line| line.contains("authentication failed") || line.contains("TLS failed"))?;
+    check_log(&node.output_text(), |line| {
+        line.contains("authentication failed") || line.contains("TLS failed")
+    })?;
     let status = node.terminate(CLIENT_DEADLINE)?;
     ensure(status.success(), || format!("a node exited with {status}"))
 }
 
 fn check_log(log: &str, is_expected: impl Fn(&str) -> bool) -> Result<(), TestError> {
-    let is_problem = |line: &&str| line.contains(" WARN ") || line.contains(" ERROR ") || line.starts_with("thalweg:");
-    ensure(!log.contains("unclean shutdown"), || "a new node reported an unclean shutdown".to_owned())?;
-    let problems: Vec<&str> = log.lines().filter(is_problem).filter(|line| !is_expected(line)).collect();
-    ensure(log.contains(" INFO ") && problems.is_empty(), || format!("a node logged:\n{}", problems.join("\n")))
+    let is_problem = |line: &&str| {
+        line.contains(" WARN ") || line.contains(" ERROR ") || line.starts_with("thalweg:")
+    };
+    ensure(!log.contains("unclean shutdown"), || {
+        "a new node reported an unclean shutdown".to_owned()
+    })?;
+    let problems: Vec<&str> = log
+        .lines()
+        .filter(is_problem)
+        .filter(|line| !is_expected(line))
+        .collect();
+    ensure(log.contains(" INFO ") && problems.is_empty(), || {
+        format!("a node logged:\n{}", problems.join("\n"))
+    })
 }
 
 /// Puts the programs that the page uses into the directory `bin`.
@@ -131,28 +209,49 @@ fn install_tools(ctx: &ScenarioContext<'_>) -> Result<(), TestError> {
     std::fs::create_dir(&bin).context(bin.display())?;
     let mut java = java_command(&external_tools::kafka_jars()?, None, FAST_STARTUP_FLAGS);
     java.arg("org.apache.kafka.tools.ConsoleProducer");
-    let thalweg = std::path::absolute(thalweg_binary(ctx)?).context("resolving the binary's path")?;
+    let thalweg =
+        std::path::absolute(thalweg_binary(ctx)?).context("resolving the binary's path")?;
     external_tools::kcat_binary()?;
     external_tools::psql_binary()?;
     write_script(&bin.join("thalweg"), &Command::new(thalweg))?;
-    write_script(&bin.join("python3"), &Command::new(external_tools::python_with_clients()?))?;
+    write_script(
+        &bin.join("python3"),
+        &Command::new(external_tools::python_with_clients()?),
+    )?;
     write_script(&bin.join("kafka-console-producer.sh"), &java)
 }
 
 fn write_script(path: &Path, command: &Command) -> Result<(), TestError> {
-    let words = [command.get_program()].into_iter().chain(command.get_args());
+    let words = [command.get_program()]
+        .into_iter()
+        .chain(command.get_args());
     let words: Vec<String> = words.map(|word| format!("'{}'", word.display())).collect();
-    std::fs::write(path, format!("#!/bin/sh\nexec {} \"$@\"\n", words.join(" "))).context(path.display())?;
+    std::fs::write(
+        path,
+        format!("#!/bin/sh\nexec {} \"$@\"\n", words.join(" ")),
+    )
+    .context(path.display())?;
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755)).context(path.display())
 }
 
 impl Machine<'_> {
     fn shell(&self, text: &str) -> Command {
         let [program, namespace] = self.network.command_prefix(1);
-        let path = format!("{}:{}", self.ctx.path("bin").display(), std::env::var("PATH").unwrap_or_default());
+        let path = format!(
+            "{}:{}",
+            self.ctx.path("bin").display(),
+            std::env::var("PATH").unwrap_or_default()
+        );
         let mut command = Command::new(program);
-        command.arg(namespace).args(["bash", "-euo", "pipefail", "-c"]).arg(format!("{}{text}", self.exports));
-        command.current_dir(&self.ctx.dir).env("PATH", path).env("HOME", &self.ctx.dir).env("no_proxy", "*");
+        command
+            .arg(namespace)
+            .args(["bash", "-euo", "pipefail", "-c"])
+            .arg(format!("{}{text}", self.exports));
+        command
+            .current_dir(&self.ctx.dir)
+            .env("PATH", path)
+            .env("HOME", &self.ctx.dir)
+            .env("no_proxy", "*");
         command
     }
 
@@ -160,19 +259,31 @@ impl Machine<'_> {
         let text = &block.text;
         let output = match block.info_string.as_str() {
             "sh" => run(&mut self.shell(text), CLIENT_DEADLINE)?,
-            "python" => run(&mut self.shell(&format!("python3 - <<'END'\n{text}END\n")), CLIENT_DEADLINE)?,
+            "python" => run(
+                &mut self.shell(&format!("python3 - <<'END'\n{text}END\n")),
+                CLIENT_DEADLINE,
+            )?,
             "sh fails" => {
                 let output = run_unchecked(&mut self.shell(text), CLIENT_DEADLINE)?;
-                ensure(!output.status.success(), || "the command should have failed".to_owned())?;
+                ensure(!output.status.success(), || {
+                    "the command should have failed".to_owned()
+                })?;
                 output
             }
             "sh nodes" => return self.start_nodes(text),
             "text output" => return check_output(text, &self.last_output, NumberMatching::Exact),
             kind if DISPLAY_ONLY_BLOCK_TYPES.contains(&kind) => return Ok(()),
-            other => return fail(format!("no test handles blocks of kind `{other}` on this page")),
+            other => {
+                return fail(format!(
+                    "no test handles blocks of kind `{other}` on this page"
+                ));
+            }
         };
         self.last_output = format!("{}\n{}", output.stdout_text(), output.stderr);
-        self.exports.extend(text.split_inclusive('\n').filter(|line| line.starts_with("export ")));
+        self.exports.extend(
+            text.split_inclusive('\n')
+                .filter(|line| line.starts_with("export ")),
+        );
         Ok(())
     }
 
@@ -184,13 +295,21 @@ impl Machine<'_> {
             self.nodes.push(node);
         }
         let is_ready = |line: &str| line.starts_with("ready ").then_some(());
-        self.nodes.iter().try_for_each(|node| node.await_line(CLIENT_DEADLINE, is_ready))
+        self.nodes
+            .iter()
+            .try_for_each(|node| node.await_line(CLIENT_DEADLINE, is_ready))
     }
 
     fn expect_error(&self, line: &str, error: &str) -> Result<(), TestError> {
         let output = run_unchecked(&mut self.shell(line), CLIENT_DEADLINE)?;
-        ensure(!output.status.success() && output.stderr.contains(error), || {
-            format!("`{line}` should fail with `{error}`: {}; {}", output.status, output.stderr)
-        })
+        ensure(
+            !output.status.success() && output.stderr.contains(error),
+            || {
+                format!(
+                    "`{line}` should fail with `{error}`: {}; {}",
+                    output.status, output.stderr
+                )
+            },
+        )
     }
 }

@@ -26,7 +26,18 @@ const GROUPS: [(&str, &str); 4] = [
 
 pub(super) fn create_topics(source: &Cluster<'_>) -> Result<(), TestError> {
     let partitions = PARTITIONS.to_string();
-    source.cli.run_for_stdout(&["topic", "create", "events", "counts", "transfers", "-p", &partitions]).map(drop)
+    source
+        .cli
+        .run_for_stdout(&[
+            "topic",
+            "create",
+            "events",
+            "counts",
+            "transfers",
+            "-p",
+            &partitions,
+        ])
+        .map(drop)
 }
 
 /// A process that runs workloads of `java/MirrorLoad.java`. Dropping it kills the process.
@@ -36,12 +47,25 @@ pub(super) struct Load {
 }
 
 impl Load {
-    pub(super) fn start(cluster: &Cluster<'_>, workloads: &[&'static str]) -> Result<Load, TestError> {
+    pub(super) fn start(
+        cluster: &Cluster<'_>,
+        workloads: &[&'static str],
+    ) -> Result<Load, TestError> {
         let (jars, data) = (external_tools::kafka_jars()?, &cluster.configs[0].data);
-        let mut command = java_command(&jars, Some(&external_tools::java_peer(&jars)?), FAST_STARTUP_FLAGS);
-        command.args(["-Xmx256m", "MirrorLoad", &cluster.cli.address]).arg(data.with_extension("streams"));
-        let process = ChildProcess::start(command.args(workloads), &data.with_extension("load.log"))?;
-        Ok(Load { process, workloads: workloads.to_vec() })
+        let mut command = java_command(
+            &jars,
+            Some(&external_tools::java_peer(&jars)?),
+            FAST_STARTUP_FLAGS,
+        );
+        command
+            .args(["-Xmx256m", "MirrorLoad", &cluster.cli.address])
+            .arg(data.with_extension("streams"));
+        let process =
+            ChildProcess::start(command.args(workloads), &data.with_extension("load.log"))?;
+        Ok(Load {
+            process,
+            workloads: workloads.to_vec(),
+        })
     }
 
     /// Waits until `cluster` has new committed records of each workload.
@@ -50,9 +74,15 @@ impl Load {
             let mut before = None;
             retry(|| {
                 let count = cluster.read(topic, "%o")?.len();
-                ensure(count >= *before.get_or_insert(count) + PROGRESS_RECORDS, || {
-                    format!("{topic} stays at {count} records; client log: {}", last_lines(&self.process.output_text()))
-                })
+                ensure(
+                    count >= *before.get_or_insert(count) + PROGRESS_RECORDS,
+                    || {
+                        format!(
+                            "{topic} stays at {count} records; client log: {}",
+                            last_lines(&self.process.output_text())
+                        )
+                    },
+                )
             })
         })
     }
@@ -67,9 +97,14 @@ impl Load {
 }
 
 /// Returns the visible transactions that were aborted, or that are not in each partition exactly once.
-pub(super) fn partial_transfers(cluster: &Cluster<'_>) -> Result<BTreeMap<String, usize>, TestError> {
+pub(super) fn partial_transfers(
+    cluster: &Cluster<'_>,
+) -> Result<BTreeMap<String, usize>, TestError> {
     let mut counts = BTreeMap::new();
-    cluster.read("transfers", "%k %s")?.into_iter().for_each(|transfer| *counts.entry(transfer).or_default() += 1);
+    cluster
+        .read("transfers", "%k %s")?
+        .into_iter()
+        .for_each(|transfer| *counts.entry(transfer).or_default() += 1);
     counts.retain(|transfer, count| *count != PARTITIONS || !transfer.starts_with("commit "));
     Ok(counts)
 }
@@ -78,30 +113,48 @@ pub(super) fn check_transfers(cluster: &Cluster<'_>) -> Result<(), TestError> {
     // The markers of the last transactions are written after their producers have exited.
     retry(|| {
         let partial = partial_transfers(cluster)?;
-        ensure(partial.is_empty(), || format!("these transactions are visible in part: {partial:?}"))
+        ensure(partial.is_empty(), || {
+            format!("these transactions are visible in part: {partial:?}")
+        })
     })
 }
 
 /// Runs the Kafka Streams application until it has counted all events. Its counts must continue without a gap. Unless
 /// `is_exact`, it may count an event twice.
 pub(super) fn check_counts(cluster: &Cluster<'_>, is_exact: bool) -> Result<(), TestError> {
-    let (events, application) =
-        (BTreeSet::from_iter(cluster.read("events", "%s")?), Load::start(cluster, &["counts"])?);
+    let (events, application) = (
+        BTreeSet::from_iter(cluster.read("events", "%s")?),
+        Load::start(cluster, &["counts"])?,
+    );
     retry(|| {
         let results = cluster.read("counts", "%s")?;
-        let counted: BTreeSet<String> =
-            results.iter().filter_map(|one| Some(one.split_once(' ')?.1.to_owned())).collect();
+        let counted: BTreeSet<String> = results
+            .iter()
+            .filter_map(|one| Some(one.split_once(' ')?.1.to_owned()))
+            .collect();
         let difference = events.symmetric_difference(&counted).next();
         ensure(difference.is_none(), || {
-            format!("counted {} of {} events; see {difference:?}", counted.len(), events.len())
+            format!(
+                "counted {} of {} events; see {difference:?}",
+                counted.len(),
+                events.len()
+            )
         })
     })?;
     application.stop()?;
-    let (results, mut counts) = (cluster.read("counts", "%k %s")?, BTreeMap::<&str, usize>::new());
+    let (results, mut counts) = (
+        cluster.read("counts", "%k %s")?,
+        BTreeMap::<&str, usize>::new(),
+    );
     for result in &results {
         let key = result.split(' ').next().unwrap_or_default();
-        let count = counts.entry(key).and_modify(|count| *count += 1).or_insert(1);
-        ensure(result.starts_with(&format!("{key} {count} ")), || format!("result {count} of {key} is `{result}`"))?;
+        let count = counts
+            .entry(key)
+            .and_modify(|count| *count += 1)
+            .or_insert(1);
+        ensure(result.starts_with(&format!("{key} {count} ")), || {
+            format!("result {count} of {key} is `{result}`")
+        })?;
     }
     ensure(!is_exact || results.len() == events.len(), || {
         format!("{} results for {} events", results.len(), events.len())
@@ -114,18 +167,30 @@ pub(super) struct ConsumerGroups(Vec<Vec<String>>);
 impl ConsumerGroups {
     pub(super) fn read_most_events(source: &Cluster<'_>) -> Result<ConsumerGroups, TestError> {
         let count = source.read("events", "%o")?.len() - PROGRESS_RECORDS / 2;
-        GROUPS.into_iter().map(|group| consume(source, group, count)).collect::<Result<_, _>>().map(ConsumerGroups)
+        GROUPS
+            .into_iter()
+            .map(|group| consume(source, group, count))
+            .collect::<Result<_, _>>()
+            .map(ConsumerGroups)
     }
 
     /// Checks that each group reads exactly the events that it has not read at the source.
     pub(super) fn read_remaining_events(self, destination: &Cluster<'_>) -> Result<(), TestError> {
-        let events = BTreeSet::from_iter(destination.read("events", "record %p %o key=%k value=%s ts=%T headers=")?);
+        let events = BTreeSet::from_iter(
+            destination.read("events", "record %p %o key=%k value=%s ts=%T headers=")?,
+        );
         for (group, mut records) in GROUPS.into_iter().zip(self.0) {
-            records.extend(consume(destination, group, events.len().saturating_sub(records.len()))?);
+            records.extend(consume(
+                destination,
+                group,
+                events.len().saturating_sub(records.len()),
+            )?);
             // The counts are equal, so a duplicate also leaves an event unread.
             let records = BTreeSet::from_iter(records);
             let difference = events.symmetric_difference(&records).next();
-            ensure(difference.is_none(), || format!("group {group:?} has a gap or a duplicate; see {difference:?}"))?;
+            ensure(difference.is_none(), || {
+                format!("group {group:?} has a gap or a duplicate; see {difference:?}")
+            })?;
         }
         Ok(())
     }
@@ -137,16 +202,30 @@ fn consume(
     (library, join): (&'static str, &str),
     count: usize,
 ) -> Result<Vec<String>, TestError> {
-    let mut client = TablePeer::start(library, &cluster.configs[0].address(), &[], &cluster.context.dir)?;
+    let mut client = TablePeer::start(
+        library,
+        &cluster.configs[0].address(),
+        &[],
+        &cluster.context.dir,
+    )?;
     let mut run = |command: &str, prefix: &str| {
         let lines = client.run_command(command)?;
         let is_expected = !lines.is_empty() && lines.iter().all(|line| line.starts_with(prefix));
-        ensure(is_expected, || format!("`{command}` in group {join}: {lines:?}")).map(|()| lines)
+        ensure(is_expected, || {
+            format!("`{command}` in group {join}: {lines:?}")
+        })
+        .map(|()| lines)
     };
     run(&format!("join member {join}"), "joined")?;
     let mut records = Vec::new();
     while records.len() < count {
-        records.extend(run(&format!("take member {}", MAX_TAKEN_RECORDS.min(count - records.len())), "record")?);
+        records.extend(run(
+            &format!(
+                "take member {}",
+                MAX_TAKEN_RECORDS.min(count - records.len())
+            ),
+            "record",
+        )?);
     }
     run("commit member", "committed")?;
     run("leave member", "left")?;

@@ -56,12 +56,17 @@ impl<'a> Cluster<'a> {
         size: usize,
     ) -> Result<Self, TestError> {
         Self::start(context, Some(release), size, |config| match release {
-            KafkaRelease::V3_9 => config.with_config("group.coordinator.rebalance.protocols", "classic,consumer"),
+            KafkaRelease::V3_9 => {
+                config.with_config("group.coordinator.rebalance.protocols", "classic,consumer")
+            }
             KafkaRelease::V2_1 | KafkaRelease::V4_4 => config,
         })
     }
 
-    pub(super) fn thalweg(context: &'a ScenarioContext<'a>, size: usize) -> Result<Self, TestError> {
+    pub(super) fn thalweg(
+        context: &'a ScenarioContext<'a>,
+        size: usize,
+    ) -> Result<Self, TestError> {
         Self::start(context, None, size, |config| config)
     }
 
@@ -86,10 +91,16 @@ impl<'a> Cluster<'a> {
             ("log.cleaner.backoff.ms", "200"),
         ];
         let config = |_| {
-            let config = context.launch_config_for(release.map_or(BrokerKind::Thalweg, |_| BrokerKind::Kafka))?;
-            Ok(configure(settings.iter().fold(config, |config, (name, value)| config.with_config(name, value))))
+            let config = context
+                .launch_config_for(release.map_or(BrokerKind::Thalweg, |_| BrokerKind::Kafka))?;
+            Ok(configure(
+                settings.iter().fold(config, |config, (name, value)| {
+                    config.with_config(name, value)
+                }),
+            ))
         };
-        let configs = LaunchConfig::static_cluster((0..size).map(config).collect::<Result<_, TestError>>()?);
+        let configs =
+            LaunchConfig::static_cluster((0..size).map(config).collect::<Result<_, TestError>>()?);
         for config in &configs {
             config.write_config()?;
             match release {
@@ -97,13 +108,31 @@ impl<'a> Cluster<'a> {
                 Some(KafkaRelease::V2_1) => {}
                 Some(release @ (KafkaRelease::V3_9 | KafkaRelease::V4_4)) => {
                     let mut command = release.command("kafka.tools.StorageTool")?;
-                    run(command.args(["format", "-t", SOURCE_CLUSTER_ID, "-c"]).arg(&config.config), CLIENT_DEADLINE)?;
+                    run(
+                        command
+                            .args(["format", "-t", SOURCE_CLUSTER_ID, "-c"])
+                            .arg(&config.config),
+                        CLIENT_DEADLINE,
+                    )?;
                 }
             }
         }
-        let address = configs.iter().map(LaunchConfig::address).collect::<Vec<_>>().join(",");
-        let cli = Cli { binary: thalweg_binary(context)?, address };
-        let mut cluster = Self { context, cli, configs, processes: Vec::new(), release };
+        let address = configs
+            .iter()
+            .map(LaunchConfig::address)
+            .collect::<Vec<_>>()
+            .join(",");
+        let cli = Cli {
+            binary: thalweg_binary(context)?,
+            address,
+        };
+        let mut cluster = Self {
+            context,
+            cli,
+            configs,
+            processes: Vec::new(),
+            release,
+        };
         cluster.restart_as(release)?;
         Ok(cluster)
     }
@@ -112,34 +141,52 @@ impl<'a> Cluster<'a> {
     pub(super) fn restart_as(&mut self, release: Option<KafkaRelease>) -> Result<(), TestError> {
         self.stop()?;
         self.release = release;
-        self.processes = self.configs.iter().map(|config| self.launch(config)).collect::<Result<_, _>>()?;
+        self.processes = self
+            .configs
+            .iter()
+            .map(|config| self.launch(config))
+            .collect::<Result<_, _>>()?;
         self.await_ready()
     }
 
     pub(super) fn kill_and_restart(&mut self, index: usize) -> Result<(), TestError> {
         self.processes.remove(index).kill()?;
-        self.processes.insert(index, self.launch(&self.configs[index])?);
+        self.processes
+            .insert(index, self.launch(&self.configs[index])?);
         self.await_ready()
     }
 
     pub(super) fn stop(&mut self) -> Result<(), TestError> {
-        self.processes.iter().try_for_each(ChildProcess::send_sigterm)?;
-        self.processes.drain(..).try_for_each(|process| process.await_exit(CLIENT_DEADLINE))
+        self.processes
+            .iter()
+            .try_for_each(ChildProcess::send_sigterm)?;
+        self.processes
+            .drain(..)
+            .try_for_each(|process| process.await_exit(CLIENT_DEADLINE))
     }
 
     pub(super) fn kill(&mut self) -> Result<(), TestError> {
-        self.processes.iter().try_for_each(ChildProcess::send_sigkill)?;
+        self.processes
+            .iter()
+            .try_for_each(ChildProcess::send_sigkill)?;
         self.processes.drain(..).try_for_each(ChildProcess::kill)
     }
 
     fn launch(&self, config: &LaunchConfig) -> Result<ChildProcess, TestError> {
-        let Some(release) = self.release else { return config.launch(self.context) };
-        ChildProcess::start(release.command("kafka.Kafka")?.arg(&config.config), &config.config.with_extension("log"))
+        let Some(release) = self.release else {
+            return config.launch(self.context);
+        };
+        ChildProcess::start(
+            release.command("kafka.Kafka")?.arg(&config.config),
+            &config.config.with_extension("log"),
+        )
     }
 
     /// Waits until all nodes have started, and all replicas are in sync.
     fn await_ready(&self) -> Result<(), TestError> {
-        let is_ready = |line: &str| line.starts_with("ready ") || line.contains("Server") && line.ends_with(" started");
+        let is_ready = |line: &str| {
+            line.starts_with("ready ") || line.contains("Server") && line.ends_with(" started")
+        };
         for process in &self.processes {
             process.await_line(CLIENT_DEADLINE, |line| is_ready(line).then_some(()))?;
         }
@@ -148,38 +195,81 @@ impl<'a> Cluster<'a> {
             let is_in_sync = |(_, isr): (&str, &str)| isr.split(',').count() == self.configs.len();
             let is_healthy = metadata.contains(&format!(" {} brokers:", self.configs.len()))
                 && !metadata.contains("leader -1")
-                && metadata.lines().filter_map(|line| line.split_once("isrs: ")).all(is_in_sync);
-            ensure(is_healthy, || format!("the cluster is not healthy: {metadata}"))
+                && metadata
+                    .lines()
+                    .filter_map(|line| line.split_once("isrs: "))
+                    .all(is_in_sync);
+            ensure(is_healthy, || {
+                format!("the cluster is not healthy: {metadata}")
+            })
         })
     }
 
     pub(super) fn kcat(&self, args: &[&str]) -> Result<String, TestError> {
         let mut command = Command::new(external_tools::kcat_binary()?);
-        Ok(run(command.args(["-b", &self.cli.address, "-m", "60"]).args(args), CLIENT_DEADLINE)?.stdout_text())
+        Ok(run(
+            command
+                .args(["-b", &self.cli.address, "-m", "60"])
+                .args(args),
+            CLIENT_DEADLINE,
+        )?
+        .stdout_text())
     }
 
     /// Writes `KEY:VALUE` lines to partition 0, with a new idempotent producer.
     pub(super) fn produce(&self, topic: &str, lines: &str) -> Result<(), TestError> {
         let file = self.context.path("records.txt").display().to_string();
         std::fs::write(&file, format!("{lines}\n")).context(&file)?;
-        self.kcat(&["-P", "-t", topic, "-p", "0", "-K:", "-X", "enable.idempotence=true", "-l", &file]).map(drop)
+        self.kcat(&[
+            "-P",
+            "-t",
+            topic,
+            "-p",
+            "0",
+            "-K:",
+            "-X",
+            "enable.idempotence=true",
+            "-l",
+            &file,
+        ])
+        .map(drop)
     }
 
     /// Returns a topic's committed records in kcat's `format`, ordered by partition and offset.
     pub(super) fn read(&self, topic: &str, format: &str) -> Result<Vec<String>, TestError> {
-        let options = ["-X", "isolation.level=read_committed", "-X", "check.crcs=true", "-X", "fetch.wait.max.ms=1"];
-        let output =
-            self.kcat(&[&["-C", "-e", "-t", topic, "-f", &format!("%p {format}\n")], &options[..]].concat())?;
-        let mut records: Vec<_> = output.lines().filter_map(|line| line.split_once(' ')).collect();
+        let options = [
+            "-X",
+            "isolation.level=read_committed",
+            "-X",
+            "check.crcs=true",
+            "-X",
+            "fetch.wait.max.ms=1",
+        ];
+        let output = self.kcat(
+            &[
+                &["-C", "-e", "-t", topic, "-f", &format!("%p {format}\n")],
+                &options[..],
+            ]
+            .concat(),
+        )?;
+        let mut records: Vec<_> = output
+            .lines()
+            .filter_map(|line| line.split_once(' '))
+            .collect();
         records.sort_by_key(|(partition, _)| *partition);
-        Ok(records.into_iter().map(|(_, record)| record.to_owned()).collect())
+        Ok(records
+            .into_iter()
+            .map(|(_, record)| record.to_owned())
+            .collect())
     }
 
     /// Waits until a topic has exactly these values.
     pub(super) fn await_values(&self, topic: &str, expected: &[&str]) -> Result<(), TestError> {
         retry(|| {
             let values = self.read(topic, "%s")?;
-            ensure(values == expected, || format!("{topic} has {values:?}, expected {expected:?}"))
+            ensure(values == expected, || {
+                format!("{topic} has {values:?}, expected {expected:?}")
+            })
         })
     }
 
@@ -196,7 +286,11 @@ impl<'a> Cluster<'a> {
             for config in &other.configs {
                 let found = other.dump(config, &partition)?;
                 ensure(found == expected, || {
-                    let at = found.iter().zip(&expected).take_while(|(found, expected)| found == expected).count();
+                    let at = found
+                        .iter()
+                        .zip(&expected)
+                        .take_while(|(found, expected)| found == expected)
+                        .count();
                     format!(
                         "{partition} in {} has {:?}, expected {:?}",
                         config.data.display(),
@@ -208,22 +302,36 @@ impl<'a> Cluster<'a> {
             Ok(expected.join("\n"))
         };
         // A replica that has fallen out of sync may still be catching up.
-        (0..partitions).map(|index| retry(|| compare(index))).collect()
+        (0..partitions)
+            .map(|index| retry(|| compare(index)))
+            .collect()
     }
 
     /// Returns a line for each batch and record. It omits file positions, because each cluster rolls its own segments.
-    pub(super) fn dump(&self, config: &LaunchConfig, partition: &str) -> Result<Vec<String>, TestError> {
+    pub(super) fn dump(
+        &self,
+        config: &LaunchConfig,
+        partition: &str,
+    ) -> Result<Vec<String>, TestError> {
         let files = join_paths(&find_partition_files(&config.data, partition, ".log")?);
         let args = ["--print-data-log", "--files", &files];
-        let dump = self.context.with_shared_jvm(|java| java.run_tool("DumpLogSegments", &args))?;
+        let dump = self
+            .context
+            .with_shared_jvm(|java| java.run_tool("DumpLogSegments", &args))?;
         ensure_no_dump_errors(partition, &dump)?;
         let without_position = |line: &str| match line.split_once(" position: ") {
-            Some((before, after)) => format!("{before}{}", after.trim_start_matches(char::is_numeric)),
+            Some((before, after)) => {
+                format!("{before}{}", after.trim_start_matches(char::is_numeric))
+            }
             None => line.to_owned(),
         };
-        let lines = dump.lines().filter(|line| line.starts_with("baseOffset") || line.starts_with('|'));
+        let lines = dump
+            .lines()
+            .filter(|line| line.starts_with("baseOffset") || line.starts_with('|'));
         let lines: Vec<String> = lines.map(without_position).collect();
-        ensure(!lines.is_empty(), || format!("{partition} has no batches: {dump}"))?;
+        ensure(!lines.is_empty(), || {
+            format!("{partition} has no batches: {dump}")
+        })?;
         Ok(lines)
     }
 }

@@ -19,23 +19,43 @@ pub(super) struct Mirror {
 
 impl Mirror {
     pub(super) fn create(destination: &Cluster<'_>, options: &[&str]) -> Result<Mirror, TestError> {
-        let cli = Cli { binary: destination.cli.binary.clone(), address: destination.cli.address.clone() };
-        let mirror = Mirror { cli, transcript: RefCell::default() };
+        let cli = Cli {
+            binary: destination.cli.binary.clone(),
+            address: destination.cli.address.clone(),
+        };
+        let mirror = Mirror {
+            cli,
+            transcript: RefCell::default(),
+        };
         mirror.run("create", options)?;
         Ok(mirror)
     }
 
     pub(super) fn run(&self, command: &str, options: &[&str]) -> Result<String, TestError> {
-        let output = run(self.cli.build_command(&["mirror", command, "legacy"]).args(options), CLIENT_DEADLINE)?;
-        self.transcript.borrow_mut().extend([&*output.stdout_text(), &output.stderr]);
+        let output = run(
+            self.cli
+                .build_command(&["mirror", command, "legacy"])
+                .args(options),
+            CLIENT_DEADLINE,
+        )?;
+        self.transcript
+            .borrow_mut()
+            .extend([&*output.stdout_text(), &output.stderr]);
         Ok(output.stdout_text())
     }
 
     /// Runs a command, and returns the `progress` field of its JSON output.
-    pub(super) fn run_for_progress(&self, command: &str, options: &[&str]) -> Result<Value, TestError> {
+    pub(super) fn run_for_progress(
+        &self,
+        command: &str,
+        options: &[&str],
+    ) -> Result<Value, TestError> {
         let output = self.run(command, &[options, &["--output", "json"]].concat())?;
         let parsed = serde_json::from_str::<Value>(&output);
-        Ok(parsed.map_err(|error| TestError::Failed(format!("{error}: {output}")))?["progress"].take())
+        Ok(
+            parsed.map_err(|error| TestError::Failed(format!("{error}: {output}")))?["progress"]
+                .take(),
+        )
     }
 
     /// Waits until `thalweg mirror describe` shows `text`.
@@ -43,19 +63,31 @@ impl Mirror {
         retry(|| ensure_contains(&self.run("describe", &[])?, &[text]))
     }
 
-    pub(super) fn await_progress<T>(&self, goal: &str, pick: impl Fn(&Value) -> Option<T>) -> Result<T, TestError> {
+    pub(super) fn await_progress<T>(
+        &self,
+        goal: &str,
+        pick: impl Fn(&Value) -> Option<T>,
+    ) -> Result<T, TestError> {
         retry(|| {
             let progress = self.run_for_progress("describe", &[])?;
-            pick(&progress).ok_or_else(|| TestError::Failed(format!("timed out waiting for {goal}: {progress}")))
+            pick(&progress).ok_or_else(|| {
+                TestError::Failed(format!("timed out waiting for {goal}: {progress}"))
+            })
         })
     }
 
     /// Waits until all partitions of a topic are in `state`, and returns the reason of the first one.
     pub(super) fn await_partitions(&self, topic: &str, state: &str) -> Result<String, TestError> {
         self.await_progress(&format!("{topic} to be {state}"), |progress| {
-            let topic = progress["topics"].as_array()?.iter().find(|one| one["name"] == topic)?;
+            let topic = progress["topics"]
+                .as_array()?
+                .iter()
+                .find(|one| one["name"] == topic)?;
             let partitions = topic["partitions"].as_array()?;
-            partitions.iter().all(|one| one["state"] == state).then_some(partitions.first()?["reason"].to_string())
+            partitions
+                .iter()
+                .all(|one| one["state"] == state)
+                .then_some(partitions.first()?["reason"].to_string())
         })
     }
 

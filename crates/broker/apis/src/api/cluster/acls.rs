@@ -11,7 +11,9 @@ use protocol::messages::create_acls_response::{AclCreationResult, CreateAclsResp
 use protocol::messages::delete_acls_request::DeleteAclsRequest;
 use protocol::messages::delete_acls_response::{DeleteAclsFilterResult, DeleteAclsResponse};
 use protocol::messages::describe_acls_request::DescribeAclsRequest;
-use protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource, DescribeAclsResponse};
+use protocol::messages::describe_acls_response::{
+    AclDescription, DescribeAclsResource, DescribeAclsResponse,
+};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,9 +28,18 @@ const UNKNOWN_ENUM_CODE: i8 = 0;
 /// The controller timeout. As in Kafka, these requests have no timeout field.
 const TIMEOUT_MS: i32 = 30_000;
 
-pub(crate) fn describe(context: &NodeContext, caller: &Caller, request: &DescribeAclsRequest<'_>) -> Reply {
+pub(crate) fn describe(
+    context: &NodeContext,
+    caller: &Caller,
+    request: &DescribeAclsRequest<'_>,
+) -> Reply {
     let r = request;
-    let codes = [r.resource_type_filter, r.pattern_type_filter, r.operation, r.permission_type];
+    let codes = [
+        r.resource_type_filter,
+        r.pattern_type_filter,
+        r.operation,
+        r.permission_type,
+    ];
     if codes.contains(&UNKNOWN_ENUM_CODE) {
         return close_connection(caller);
     }
@@ -41,7 +52,9 @@ pub(crate) fn describe(context: &NodeContext, caller: &Caller, request: &Describ
     }
     let text = |text: &Option<Cow<'_, str>>| text.as_deref().map(Box::from);
     let texts = [&r.resource_name_filter, &r.principal_filter, &r.host_filter].map(text);
-    let Some(filter) = AclFilter::from_codes(codes, texts) else { return close_connection(caller) };
+    let Some(filter) = AclFilter::from_codes(codes, texts) else {
+        return close_connection(caller);
+    };
     caller.reply_now(&DescribeAclsResponse {
         error_message: None,
         resources: matching_acls(context, &filter),
@@ -51,33 +64,59 @@ pub(crate) fn describe(context: &NodeContext, caller: &Caller, request: &Describ
 
 /// Returns the ACLs that match a filter, grouped by resource.
 fn matching_acls(context: &NodeContext, filter: &AclFilter) -> Vec<DescribeAclsResource<'static>> {
-    let mut resources: BTreeMap<(ResourceType, Box<str>, PatternType), Vec<AclDescription<'static>>> = BTreeMap::new();
+    let mut resources: BTreeMap<
+        (ResourceType, Box<str>, PatternType),
+        Vec<AclDescription<'static>>,
+    > = BTreeMap::new();
     for r in context.image().acls() {
-        let codes = [r.resource_type, r.pattern_type, r.operation, r.permission_type];
+        let codes = [
+            r.resource_type,
+            r.pattern_type,
+            r.operation,
+            r.permission_type,
+        ];
         let acl = Acl::from_codes(codes, &r.resource_name, &r.principal, &r.host);
-        let Some(acl) = acl.filter(|acl| filter.matches(acl)) else { continue };
-        resources.entry((acl.resource_type, acl.name, acl.pattern)).or_default().push(AclDescription {
-            principal: Cow::Owned(acl.principal.into()),
-            host: Cow::Owned(acl.host.into()),
-            operation: acl.operation.code(),
-            permission_type: acl.permission.code(),
-            ..AclDescription::default()
-        });
+        let Some(acl) = acl.filter(|acl| filter.matches(acl)) else {
+            continue;
+        };
+        resources
+            .entry((acl.resource_type, acl.name, acl.pattern))
+            .or_default()
+            .push(AclDescription {
+                principal: Cow::Owned(acl.principal.into()),
+                host: Cow::Owned(acl.host.into()),
+                operation: acl.operation.code(),
+                permission_type: acl.permission.code(),
+                ..AclDescription::default()
+            });
     }
-    let described = resources.into_iter().map(|((kind, name, pattern), acls)| DescribeAclsResource {
-        resource_type: kind.code(),
-        resource_name: Cow::Owned(name.into()),
-        pattern_type: pattern.code(),
-        acls,
-        ..DescribeAclsResource::default()
-    });
+    let described =
+        resources
+            .into_iter()
+            .map(|((kind, name, pattern), acls)| DescribeAclsResource {
+                resource_type: kind.code(),
+                resource_name: Cow::Owned(name.into()),
+                pattern_type: pattern.code(),
+                acls,
+                ..DescribeAclsResource::default()
+            });
     described.collect()
 }
 
-pub(crate) fn create(context: &Arc<NodeContext>, caller: &Caller, request: CreateAclsRequest<'_>) -> Reply {
+pub(crate) fn create(
+    context: &Arc<NodeContext>,
+    caller: &Caller,
+    request: CreateAclsRequest<'_>,
+) -> Reply {
     let mut acls = request.creations.iter();
     if acls.any(|a| {
-        [a.resource_type, a.resource_pattern_type, a.operation, a.permission_type].contains(&UNKNOWN_ENUM_CODE)
+        [
+            a.resource_type,
+            a.resource_pattern_type,
+            a.operation,
+            a.permission_type,
+        ]
+        .contains(&UNKNOWN_ENUM_CODE)
     }) {
         return close_connection(caller);
     }
@@ -95,10 +134,20 @@ pub(crate) fn create(context: &Arc<NodeContext>, caller: &Caller, request: Creat
     })
 }
 
-pub(crate) fn delete(context: &Arc<NodeContext>, caller: &Caller, request: DeleteAclsRequest<'_>) -> Reply {
+pub(crate) fn delete(
+    context: &Arc<NodeContext>,
+    caller: &Caller,
+    request: DeleteAclsRequest<'_>,
+) -> Reply {
     let mut filters = request.filters.iter();
     if filters.any(|f| {
-        [f.resource_type_filter, f.pattern_type_filter, f.operation, f.permission_type].contains(&UNKNOWN_ENUM_CODE)
+        [
+            f.resource_type_filter,
+            f.pattern_type_filter,
+            f.operation,
+            f.permission_type,
+        ]
+        .contains(&UNKNOWN_ENUM_CODE)
     }) {
         return close_connection(caller);
     }
@@ -117,5 +166,8 @@ pub(crate) fn delete(context: &Arc<NodeContext>, caller: &Caller, request: Delet
 }
 
 fn close_connection(caller: &Caller) -> Reply {
-    Reply::Close(format!("{} request contains an unknown element type", caller.api_key().name()))
+    Reply::Close(format!(
+        "{} request contains an unknown element type",
+        caller.api_key().name()
+    ))
 }

@@ -25,10 +25,15 @@ pub(crate) fn handle(
     request: &ApiVersionsRequest<'_>,
 ) -> Reply {
     if caller.version() >= 3 {
-        if !is_software_name(&request.client_software_name) || !is_software_name(&request.client_software_version) {
+        if !is_software_name(&request.client_software_name)
+            || !is_software_name(&request.client_software_version)
+        {
             return caller.reply_error(
                 request,
-                &ApiError::new(ErrorCode::InvalidRequest, "invalid client software name or version"),
+                &ApiError::new(
+                    ErrorCode::InvalidRequest,
+                    "invalid client software name or version",
+                ),
             );
         }
         cx.client = ClientSoftware {
@@ -43,16 +48,22 @@ pub(crate) fn handle(
             let reason = "cluster ID and node ID must both be set or both be omitted";
             return caller.reply_error(request, &ApiError::new(ErrorCode::InvalidRequest, reason));
         }
-        (_, Some(cluster), node) if **cluster == *context.cluster_id && node == context.node_id.0 => {}
+        (_, Some(cluster), node)
+            if **cluster == *context.cluster_id && node == context.node_id.0 => {}
         _ => {
             let reason = "the cluster ID or node ID in the request does not match this node";
-            return caller.reply_error(request, &ApiError::new(ErrorCode::RebootstrapRequired, reason));
+            return caller.reply_error(
+                request,
+                &ApiError::new(ErrorCode::RebootstrapRequired, reason),
+            );
         }
     }
     match request
         .unknown_tags
         .get(IDENTITY_TAG)
-        .map(|requested_identity| apply_requested_identity(caller, &mut cx.session, requested_identity))
+        .map(|requested_identity| {
+            apply_requested_identity(caller, &mut cx.session, requested_identity)
+        })
         .transpose()
     {
         Ok(tags) => caller.reply_now(&ApiVersionsResponse {
@@ -80,30 +91,58 @@ fn apply_requested_identity(
     if !requested_identity.is_empty() {
         caller.check(Operation::ClusterAction, Resource::CLUSTER)?;
         caller.check(Operation::Alter, Resource::CLUSTER)?;
-        let parts = std::str::from_utf8(requested_identity).ok().and_then(|text| text.split_once(' '));
-        let parsed = parts.and_then(|(host, name)| Some((host.parse().ok()?, authorizer::Principal::parse(name)?)));
-        let invalid = || ApiError::new(ErrorCode::InvalidRequest, "identity must have the form `HOST TYPE:NAME`");
+        let parts = std::str::from_utf8(requested_identity)
+            .ok()
+            .and_then(|text| text.split_once(' '));
+        let parsed = parts.and_then(|(host, name)| {
+            Some((host.parse().ok()?, authorizer::Principal::parse(name)?))
+        });
+        let invalid = || {
+            ApiError::new(
+                ErrorCode::InvalidRequest,
+                "identity must have the form `HOST TYPE:NAME`",
+            )
+        };
         let (host, principal) = parsed.ok_or_else(invalid)?;
-        session.impersonate(Principal::new(principal.principal_type.to_owned(), principal.name.to_owned()), host);
+        session.impersonate(
+            Principal::new(
+                principal.principal_type.to_owned(),
+                principal.name.to_owned(),
+            ),
+            host,
+        );
     }
     let identity = session.identity();
-    Ok(UnknownTags::single(IDENTITY_TAG, format!("{} {}", identity.address, identity.principal).into_bytes()))
+    Ok(UnknownTags::single(
+        IDENTITY_TAG,
+        format!("{} {}", identity.address, identity.principal).into_bytes(),
+    ))
 }
 
 /// Returns the response to an unsupported ApiVersions version: a version 0 response with the error and the supported
 /// range (KIP-511).
 pub(crate) fn unsupported_version_reply(correlation_id: i32) -> Reply {
-    let to = ReplyTo { key: ApiKey::ApiVersions, version: 0, correlation_id };
-    let versions =
-        crate::api::supported_versions(ApiKey::ApiVersions).expect("ApiVersions should be supported on every listener");
+    let to = ReplyTo {
+        key: ApiKey::ApiVersions,
+        version: 0,
+        correlation_id,
+    };
+    let versions = crate::api::supported_versions(ApiKey::ApiVersions)
+        .expect("ApiVersions should be supported on every listener");
     let known = ApiVersion {
         api_key: ApiKey::ApiVersions.code(),
         min_version: *versions.start(),
         max_version: *versions.end(),
         ..ApiVersion::default()
     };
-    let error = ApiError::new(ErrorCode::UnsupportedVersion, "unsupported ApiVersions version");
-    to.reply_now(&ApiVersionsResponse { api_keys: vec![known], ..ApiVersionsResponse::from_error(&error) })
+    let error = ApiError::new(
+        ErrorCode::UnsupportedVersion,
+        "unsupported ApiVersions version",
+    );
+    to.reply_now(&ApiVersionsResponse {
+        api_keys: vec![known],
+        ..ApiVersionsResponse::from_error(&error)
+    })
 }
 
 /// Returns whether `text` is a valid client software name or version under KIP-511.
@@ -114,26 +153,50 @@ fn is_software_name(text: &str) -> bool {
 }
 
 /// Builds the response. Thalweg's own APIs are listed only `with_extensions`, so other clients see exactly Kafka's.
-fn build_response(context: &NodeContext, caller: &Caller, with_extensions: bool) -> ApiVersionsResponse<'static> {
-    let served =
-        ApiKey::ALL.iter().filter(|key| crate::api::is_enabled_on_listener(**key, caller.is_on_controller_listener()));
+fn build_response(
+    context: &NodeContext,
+    caller: &Caller,
+    with_extensions: bool,
+) -> ApiVersionsResponse<'static> {
+    let served = ApiKey::ALL.iter().filter(|key| {
+        crate::api::is_enabled_on_listener(**key, caller.is_on_controller_listener())
+    });
     let served = served.filter(|key| with_extensions || !key.is_extension());
     let image = context.image();
     // Advertise the client telemetry APIs (KIP-714) only if a metrics subscription exists, because librdkafka logs a
     // line whenever a broker offers them. Kafka likewise advertises them only when a metrics plugin is configured.
     let has_subscription = image.config_resources(CLIENT_METRICS).next().is_some();
-    let is_telemetry = |key: &ApiKey| matches!(key, ApiKey::GetTelemetrySubscriptions | ApiKey::PushTelemetry);
-    let api_keys = served.filter(|key| has_subscription || !is_telemetry(key)).filter_map(|&key| {
-        let versions = crate::api::supported_versions(key)?;
-        // librdkafka before 2.12 treats a broker without Produce v0 as older than 0.8 (KAFKA-18659).
-        let min_version = if key == ApiKey::Produce { 0 } else { *versions.start() };
-        Some(ApiVersion { api_key: key.code(), min_version, max_version: *versions.end(), ..ApiVersion::default() })
-    });
+    let is_telemetry = |key: &ApiKey| {
+        matches!(
+            key,
+            ApiKey::GetTelemetrySubscriptions | ApiKey::PushTelemetry
+        )
+    };
+    let api_keys = served
+        .filter(|key| has_subscription || !is_telemetry(key))
+        .filter_map(|&key| {
+            let versions = crate::api::supported_versions(key)?;
+            // librdkafka before 2.12 treats a broker without Produce v0 as older than 0.8 (KAFKA-18659).
+            let min_version = if key == ApiKey::Produce {
+                0
+            } else {
+                *versions.start()
+            };
+            Some(ApiVersion {
+                api_key: key.code(),
+                min_version,
+                max_version: *versions.end(),
+                ..ApiVersion::default()
+            })
+        });
     // Clients before version 4 treat a minimum of 0 as an error, so such features are omitted for them (KIP-584).
-    let supported = metadata::SUPPORTED_FEATURES.iter().filter(|feature| caller.version() >= 4 || feature.min > 0);
+    let supported = metadata::SUPPORTED_FEATURES
+        .iter()
+        .filter(|feature| caller.version() >= 4 || feature.min > 0);
     // Get the `kraft.version` level from the quorum, because it is stored in Raft control records. Level 0 is not
     // listed in the response (KIP-853).
-    let kraft_version = Some((metadata::KRAFT_VERSION, context.quorum.kraft_version())).filter(|(_, level)| *level > 0);
+    let kraft_version = Some((metadata::KRAFT_VERSION, context.quorum.kraft_version()))
+        .filter(|(_, level)| *level > 0);
     ApiVersionsResponse {
         api_keys: api_keys.collect(),
         supported_features: supported

@@ -17,10 +17,22 @@ use types::{ApiError, ErrorCode};
 /// How long RestoreMetadata waits for the controller.
 const TIMEOUT_MS: i32 = 60_000;
 
-pub(crate) fn describe_or_start(broker: &Broker, caller: &Caller, request: &ClusterBackupRequest) -> Reply {
-    let operation = if request.start { Operation::Alter } else { Operation::Describe };
-    let allowed = caller.check(operation, Resource::CLUSTER).and_then(|()| tiered_storage(broker));
-    match allowed.and_then(|remote_logs| remote_logs.describe_or_start_backup(&broker.context, request.start)) {
+pub(crate) fn describe_or_start(
+    broker: &Broker,
+    caller: &Caller,
+    request: &ClusterBackupRequest,
+) -> Reply {
+    let operation = if request.start {
+        Operation::Alter
+    } else {
+        Operation::Describe
+    };
+    let allowed = caller
+        .check(operation, Resource::CLUSTER)
+        .and_then(|()| tiered_storage(broker));
+    match allowed.and_then(|remote_logs| {
+        remote_logs.describe_or_start_backup(&broker.context, request.start)
+    }) {
         Ok(response) => caller.reply_now(&response),
         Err(error) => caller.reply_error(request, &error),
     }
@@ -28,10 +40,16 @@ pub(crate) fn describe_or_start(broker: &Broker, caller: &Caller, request: &Clus
 
 pub(crate) fn prepare(broker: &Broker, caller: &Caller, request: PrepareBackupRequest) -> Reply {
     let (remote_logs, manager) = (tiered_storage(broker), Arc::clone(&broker.replica_manager));
-    reply_later::<PrepareBackupRequest>(caller, async move { remote_logs?.prepare_backup(manager, request).await })
+    reply_later::<PrepareBackupRequest>(caller, async move {
+        remote_logs?.prepare_backup(manager, request).await
+    })
 }
 
-pub(crate) fn restore_partition(broker: &Broker, caller: &Caller, request: RestorePartitionRequest<'_>) -> Reply {
+pub(crate) fn restore_partition(
+    broker: &Broker,
+    caller: &Caller,
+    request: RestorePartitionRequest<'_>,
+) -> Reply {
     let (remote_logs, manager) = (tiered_storage(broker), Arc::clone(&broker.replica_manager));
     let request = request.into_owned();
     let restored = async move { remote_logs?.restore_partition(manager, request).await };
@@ -47,8 +65,12 @@ pub(crate) fn restore_metadata(
 }
 
 fn tiered_storage(broker: &Broker) -> Result<Arc<RemoteLogManager>, ApiError> {
-    let reason = "backups need tiered storage: set remote.log.storage.system.enable=true on every node";
-    broker.remote_log_manager.clone().ok_or_else(|| ApiError::new(ErrorCode::InvalidConfig, reason))
+    let reason =
+        "backups need tiered storage: set remote.log.storage.system.enable=true on every node";
+    broker
+        .remote_log_manager
+        .clone()
+        .ok_or_else(|| ApiError::new(ErrorCode::InvalidConfig, reason))
 }
 
 fn reply_later<R>(
@@ -61,6 +83,10 @@ where
 {
     let caller = caller.clone();
     Reply::Deferred(Box::pin(async move {
-        caller.encode_delayed(&work.await.unwrap_or_else(|error| R::default().error_response(caller.version(), &error)))
+        caller.encode_delayed(
+            &work
+                .await
+                .unwrap_or_else(|error| R::default().error_response(caller.version(), &error)),
+        )
     }))
 }

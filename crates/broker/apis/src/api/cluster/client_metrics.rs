@@ -36,7 +36,12 @@ pub(crate) fn handle_get_subscriptions(
         Uuid::ZERO => random_id(broker),
         known => known,
     };
-    let subscription = merge_matching_subscriptions(&broker.context.image(), caller, software, client_instance_id);
+    let subscription = merge_matching_subscriptions(
+        &broker.context.image(),
+        caller,
+        software,
+        client_instance_id,
+    );
     broker.client_telemetry.record_subscription(
         client_instance_id,
         caller.client_id(),
@@ -48,7 +53,8 @@ pub(crate) fn handle_get_subscriptions(
         subscription_id: subscription.id(),
         accepted_compression_types: CODECS.iter().map(|codec| *codec as i8).collect(),
         push_interval_ms: subscription.interval_ms,
-        telemetry_max_bytes: i32::try_from(broker.context.config.get_i64("telemetry.max.bytes")).unwrap_or(i32::MAX),
+        telemetry_max_bytes: i32::try_from(broker.context.config.get_i64("telemetry.max.bytes"))
+            .unwrap_or(i32::MAX),
         // Prometheus needs cumulative values, not deltas.
         delta_temporality: false,
         requested_metrics: subscription.metrics.into_iter().map(Cow::Owned).collect(),
@@ -85,22 +91,44 @@ fn accept_push(
             "client instance ID is not set; request one with GetTelemetrySubscriptions",
         );
     }
-    let subscription =
-        merge_matching_subscriptions(&broker.context.image(), caller, software, request.client_instance_id);
+    let subscription = merge_matching_subscriptions(
+        &broker.context.image(),
+        caller,
+        software,
+        request.client_instance_id,
+    );
     if request.subscription_id != subscription.id() {
-        return reject(ErrorCode::UnknownSubscriptionId, "the telemetry subscription has changed; request it again");
+        return reject(
+            ErrorCode::UnknownSubscriptionId,
+            "the telemetry subscription has changed; request it again",
+        );
     }
-    let bytes_max = usize::try_from(broker.context.config.get_i64("telemetry.max.bytes")).unwrap_or(usize::MAX);
+    let bytes_max =
+        usize::try_from(broker.context.config.get_i64("telemetry.max.bytes")).unwrap_or(usize::MAX);
     if request.metrics.len() > bytes_max {
-        return reject(ErrorCode::TelemetryTooLarge, "the metrics payload is longer than telemetry.max.bytes");
+        return reject(
+            ErrorCode::TelemetryTooLarge,
+            "the metrics payload is longer than telemetry.max.bytes",
+        );
     }
-    let codec = CODECS.into_iter().chain([Codec::None]).find(|codec| *codec as i8 == request.compression_type);
+    let codec = CODECS
+        .into_iter()
+        .chain([Codec::None])
+        .find(|codec| *codec as i8 == request.compression_type);
     let Some(codec) = codec else {
-        return reject(ErrorCode::UnsupportedCompressionType, "unsupported compression type");
+        return reject(
+            ErrorCode::UnsupportedCompressionType,
+            "unsupported compression type",
+        );
     };
     let mut metrics = Vec::new();
-    if record::decompress(codec, &request.metrics, MAX_DECOMPRESSION_RATIO.saturating_mul(bytes_max), &mut metrics)
-        .is_err()
+    if record::decompress(
+        codec,
+        &request.metrics,
+        MAX_DECOMPRESSION_RATIO.saturating_mul(bytes_max),
+        &mut metrics,
+    )
+    .is_err()
     {
         return reject(ErrorCode::InvalidRecord, "failed to decompress the metrics");
     }
@@ -118,9 +146,10 @@ fn accept_push(
             ErrorCode::ThrottlingQuotaExceeded,
             "the client pushed metrics before its push interval elapsed",
         ),
-        PushTelemetryError::Malformed => {
-            ApiError::new(ErrorCode::InvalidRecord, "the metrics are not in OpenTelemetry format")
-        }
+        PushTelemetryError::Malformed => ApiError::new(
+            ErrorCode::InvalidRecord,
+            "the metrics are not in OpenTelemetry format",
+        ),
     })
 }
 
@@ -131,13 +160,17 @@ fn merge_matching_subscriptions(
     software: &ClientSoftware,
     instance: Uuid,
 ) -> Subscription {
-    let default = config::client_metrics_row("interval.ms").and_then(|row| row.default?.parse().ok());
+    let default =
+        config::client_metrics_row("interval.ms").and_then(|row| row.default?.parse().ok());
     let default = default.unwrap_or(i32::MAX);
     let instance = instance.to_string();
     let (mut metrics, mut interval_ms) = (BTreeSet::new(), None);
     for name in image.config_resources(CLIENT_METRICS) {
         let value = |config_key: &str| {
-            image.configs(CLIENT_METRICS, name).find(|(key, _)| *key == config_key).map(|(_, value)| value)
+            image
+                .configs(CLIENT_METRICS, name)
+                .find(|(key, _)| *key == config_key)
+                .map(|(_, value)| value)
         };
         let of_client = |key: &str| match key {
             "client_id" => caller.client_id(),
@@ -147,14 +180,30 @@ fn merge_matching_subscriptions(
             _ => caller.host(),
         };
         // Parsing is not expected to fail, because the config value was validated when it was set.
-        let patterns = config::parse_client_patterns(value("match").unwrap_or_default()).unwrap_or_default();
-        if patterns.iter().all(|(key, regex)| regex.is_match(of_client(key))) {
-            metrics.extend(config::list_items(value("metrics").unwrap_or_default()).map(str::to_owned));
-            let configured_interval = value("interval.ms").and_then(|text| text.trim().parse().ok()).unwrap_or(default);
-            interval_ms = Some(interval_ms.map_or(configured_interval, |known: i32| known.min(configured_interval)));
+        let patterns =
+            config::parse_client_patterns(value("match").unwrap_or_default()).unwrap_or_default();
+        if patterns
+            .iter()
+            .all(|(key, regex)| regex.is_match(of_client(key)))
+        {
+            metrics.extend(
+                config::list_items(value("metrics").unwrap_or_default()).map(str::to_owned),
+            );
+            let configured_interval = value("interval.ms")
+                .and_then(|text| text.trim().parse().ok())
+                .unwrap_or(default);
+            interval_ms = Some(interval_ms.map_or(configured_interval, |known: i32| {
+                known.min(configured_interval)
+            }));
         }
     }
-    let metrics =
-        if metrics.contains(ALL_METRICS) { vec![ALL_METRICS.to_owned()] } else { metrics.into_iter().collect() };
-    Subscription { metrics, interval_ms: interval_ms.unwrap_or(default) }
+    let metrics = if metrics.contains(ALL_METRICS) {
+        vec![ALL_METRICS.to_owned()]
+    } else {
+        metrics.into_iter().collect()
+    };
+    Subscription {
+        metrics,
+        interval_ms: interval_ms.unwrap_or(default),
+    }
 }

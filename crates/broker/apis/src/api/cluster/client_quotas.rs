@@ -6,7 +6,9 @@ use metadata::QuotaEntity;
 use network::Reply;
 use node_context::NodeContext;
 use protocol::messages::alter_client_quotas_request::AlterClientQuotasRequest;
-use protocol::messages::describe_client_quotas_request::{ComponentData, DescribeClientQuotasRequest};
+use protocol::messages::describe_client_quotas_request::{
+    ComponentData, DescribeClientQuotasRequest,
+};
 use protocol::messages::describe_client_quotas_response::{
     DescribeClientQuotasResponse, EntityData, EntryData, ValueData,
 };
@@ -29,11 +31,19 @@ mod match_type {
 /// The entity name to match: `Some(None)` matches the default entity, and `None` matches any.
 type EntityNameFilter<'a> = Option<Option<&'a str>>;
 
-pub(crate) fn alter(context: &Arc<NodeContext>, caller: &Caller, request: AlterClientQuotasRequest<'_>) -> Reply {
+pub(crate) fn alter(
+    context: &Arc<NodeContext>,
+    caller: &Caller,
+    request: AlterClientQuotasRequest<'_>,
+) -> Reply {
     reply_via_controller(context, caller, TIMEOUT_MS, request.into_owned())
 }
 
-pub(crate) fn describe(context: &NodeContext, caller: &Caller, request: &DescribeClientQuotasRequest<'_>) -> Reply {
+pub(crate) fn describe(
+    context: &NodeContext,
+    caller: &Caller,
+    request: &DescribeClientQuotasRequest<'_>,
+) -> Reply {
     let filters = match parse_filters(&request.components) {
         Ok(filters) => filters,
         Err(error) => {
@@ -46,19 +56,26 @@ pub(crate) fn describe(context: &NodeContext, caller: &Caller, request: &Describ
         }
     };
     let has = |entity: &QuotaEntity, (kind, name): (&EntityKind, &EntityNameFilter<'_>)| {
-        let entity_name =
-            entity.iter().find(|(entity_name, _)| entity_name == kind.name()).map(|(_, name)| name.as_deref());
+        let entity_name = entity
+            .iter()
+            .find(|(entity_name, _)| entity_name == kind.name())
+            .map(|(_, name)| name.as_deref());
         entity_name.is_some_and(|entity_name| name.is_none_or(|name| name == entity_name))
     };
     let image = context.image();
     let selected = image.quota_entities().filter(|entity| {
-        filters.iter().all(|part| has(entity, part)) && (!request.strict || entity.len() == filters.len())
+        filters.iter().all(|part| has(entity, part))
+            && (!request.strict || entity.len() == filters.len())
     });
     let entries = selected.map(|entity| EntryData {
         entity: entity.iter().map(entity_data).collect(),
         values: image
             .entity_quotas(entity)
-            .map(|(key, value)| ValueData { key: Cow::Owned(key.to_owned()), value, ..ValueData::default() })
+            .map(|(key, value)| ValueData {
+                key: Cow::Owned(key.to_owned()),
+                value,
+                ..ValueData::default()
+            })
             .collect(),
         ..EntryData::default()
     });
@@ -87,20 +104,28 @@ fn parse_filters<'a>(
         if name.is_empty() {
             return Err(invalid("Invalid empty entity type.".to_owned()));
         }
-        let kind = EntityKind::from_name(name)
-            .ok_or_else(|| ApiError::new(ErrorCode::UnsupportedVersion, format!("Unsupported entity type {name}")))?;
+        let kind = EntityKind::from_name(name).ok_or_else(|| {
+            ApiError::new(
+                ErrorCode::UnsupportedVersion,
+                format!("Unsupported entity type {name}"),
+            )
+        })?;
         let name_filter = match (component.match_type, component.match_.as_deref()) {
             (match_type::MATCH_TYPE_EXACT, Some(name)) => Some(Some(name)),
             (match_type::MATCH_TYPE_DEFAULT, None) => Some(None),
             (match_type::MATCH_TYPE_ANY, None) => None,
-            (match_type::MATCH_TYPE_EXACT, None) => return Err(invalid("An exact match needs a name.".to_owned())),
+            (match_type::MATCH_TYPE_EXACT, None) => {
+                return Err(invalid("An exact match needs a name.".to_owned()));
+            }
             (match_type::MATCH_TYPE_DEFAULT | match_type::MATCH_TYPE_ANY, Some(_)) => {
                 return Err(invalid("Only an exact match takes a name.".to_owned()));
             }
             (unknown, _) => return Err(invalid(format!("Unknown match type {unknown}"))),
         };
         if filters.insert(kind, name_filter).is_some() {
-            return Err(invalid(format!("Entity type {name} cannot appear more than once in the filter.")));
+            return Err(invalid(format!(
+                "Entity type {name} cannot appear more than once in the filter."
+            )));
         }
     }
     if filters.len() > 1 && filters.contains_key(&EntityKind::Ip) {

@@ -8,7 +8,9 @@ use authorizer::{Operation, Resource};
 use network::Reply;
 use protocol::custom_tagged_fields::{BROKER_HISTORY_TAG, NODE_VERSION_TAG, SQL_SERVER_TAG};
 use protocol::messages::describe_cluster_request::DescribeClusterRequest;
-use protocol::messages::describe_cluster_response::{DescribeClusterBroker, DescribeClusterResponse};
+use protocol::messages::describe_cluster_response::{
+    DescribeClusterBroker, DescribeClusterResponse,
+};
 use protocol::wire::UnknownTags;
 use std::borrow::Cow;
 use types::{ApiError, ErrorCode};
@@ -18,8 +20,11 @@ const ENDPOINT_TYPE_CONTROLLER: i8 = 2;
 
 pub(crate) fn handle(broker: &Broker, caller: &Caller, request: &DescribeClusterRequest) -> Reply {
     let context = &broker.context;
-    let endpoint_type =
-        if caller.is_on_controller_listener() { ENDPOINT_TYPE_CONTROLLER } else { ENDPOINT_TYPE_BROKER };
+    let endpoint_type = if caller.is_on_controller_listener() {
+        ENDPOINT_TYPE_CONTROLLER
+    } else {
+        ENDPOINT_TYPE_BROKER
+    };
     if request.endpoint_type != endpoint_type {
         let (code, reason) = match request.endpoint_type {
             ENDPOINT_TYPE_BROKER | ENDPOINT_TYPE_CONTROLLER => (
@@ -42,8 +47,11 @@ pub(crate) fn handle(broker: &Broker, caller: &Caller, request: &DescribeCluster
     } else {
         context.controller_endpoints()
     };
-    let controller_id =
-        if endpoint_type == ENDPOINT_TYPE_BROKER { context.any_alive_broker(&image) } else { context.quorum_leader() };
+    let controller_id = if endpoint_type == ENDPOINT_TYPE_BROKER {
+        context.any_alive_broker(&image)
+    } else {
+        context.quorum_leader()
+    };
     caller.reply_now(&DescribeClusterResponse {
         endpoint_type,
         cluster_id: Cow::Owned(context.cluster_id.clone()),
@@ -69,19 +77,40 @@ pub(crate) fn handle(broker: &Broker, caller: &Caller, request: &DescribeCluster
     })
 }
 
-fn requested_tags(broker: &Broker, caller: &Caller, request: &DescribeClusterRequest) -> UnknownTags {
+fn requested_tags(
+    broker: &Broker,
+    caller: &Caller,
+    request: &DescribeClusterRequest,
+) -> UnknownTags {
     let mut tags = UnknownTags::default();
     if request.unknown_tags.get(SQL_SERVER_TAG).is_some() {
-        let mut value = vec![u8::from(broker.context.image().topics().by_name(SQL_TOPIC).is_some())];
-        value.extend_from_slice(broker.sql_server_url.get().map_or("", String::as_str).as_bytes());
+        let mut value = vec![u8::from(
+            broker.context.image().topics().by_name(SQL_TOPIC).is_some(),
+        )];
+        value.extend_from_slice(
+            broker
+                .sql_server_url
+                .get()
+                .map_or("", String::as_str)
+                .as_bytes(),
+        );
         tags.push(SQL_SERVER_TAG, value);
     }
     if request.unknown_tags.get(NODE_VERSION_TAG).is_some() {
         tags.push(NODE_VERSION_TAG, env!("CARGO_PKG_VERSION").into());
     }
-    if let Some(period_ms) = request.unknown_tags.get(BROKER_HISTORY_TAG).and_then(<[u8]>::first_chunk) {
+    if let Some(period_ms) = request
+        .unknown_tags
+        .get(BROKER_HISTORY_TAG)
+        .and_then(<[u8]>::first_chunk)
+    {
         let is_allowed = caller.is_authorized(Operation::Describe, Resource::CLUSTER);
-        let history = is_allowed.then(|| broker.sample_history.last(i64::from_be_bytes(*period_ms)).encode());
+        let history = is_allowed.then(|| {
+            broker
+                .sample_history
+                .last(i64::from_be_bytes(*period_ms))
+                .encode()
+        });
         tags.push(BROKER_HISTORY_TAG, history.unwrap_or_default());
     }
     tags

@@ -4,7 +4,9 @@ use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use network::Reply;
 use partition::ReplicaManager;
-use protocol::custom_tagged_fields::{FULL_LOG_DIR_TAG, REPLICA_STATUS_TAG, UNCLEANABLE_PARTITION_TAG};
+use protocol::custom_tagged_fields::{
+    FULL_LOG_DIR_TAG, REPLICA_STATUS_TAG, UNCLEANABLE_PARTITION_TAG,
+};
 use protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
@@ -15,49 +17,94 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use types::{ErrorCode, TopicPartition};
 
-pub(crate) fn handle(manager: &ReplicaManager, caller: &Caller, request: &DescribeLogDirsRequest<'_>) -> Reply {
+pub(crate) fn handle(
+    manager: &ReplicaManager,
+    caller: &Caller,
+    request: &DescribeLogDirsRequest<'_>,
+) -> Reply {
     if let Err(error) = caller.check(Operation::Describe, Resource::CLUSTER) {
         // Older response versions have no top-level error code. As in Kafka, an unauthorized client that uses one of
         // them gets an empty list of log directories.
         return caller.reply_error(request, &error);
     }
-    let requested: Option<BTreeSet<(&str, i32)>> = request
-        .topics
-        .as_ref()
-        .map(|topics| topics.iter().flat_map(|t| t.partitions.iter().map(|index| (&*t.topic, *index))).collect());
+    let requested: Option<BTreeSet<(&str, i32)>> = request.topics.as_ref().map(|topics| {
+        topics
+            .iter()
+            .flat_map(|t| t.partitions.iter().map(|index| (&*t.topic, *index)))
+            .collect()
+    });
     let cordoned = manager.cordoned_dirs();
-    let statuses = request.unknown_tags.get(REPLICA_STATUS_TAG).map(|_| replica_fetcher::replica_statuses(manager));
-    let is_requested =
-        |tp: &TopicPartition| requested.as_ref().is_none_or(|all| all.contains(&(&*tp.topic, tp.partition.0)));
-    let is_damaged =
-        |tp: &TopicPartition| statuses.as_ref().and_then(|all| all.get(tp)).is_some_and(|one| one.state.is_damaged());
+    let statuses = request
+        .unknown_tags
+        .get(REPLICA_STATUS_TAG)
+        .map(|_| replica_fetcher::replica_statuses(manager));
+    let is_requested = |tp: &TopicPartition| {
+        requested
+            .as_ref()
+            .is_none_or(|all| all.contains(&(&*tp.topic, tp.partition.0)))
+    };
+    let is_damaged = |tp: &TopicPartition| {
+        statuses
+            .as_ref()
+            .and_then(|all| all.get(tp))
+            .is_some_and(|one| one.state.is_damaged())
+    };
     let results = manager.log_dirs.iter().enumerate().map(|(at, dir)| {
         let log_dir = Cow::Owned(dir.dir.path().display().to_string());
         if dir.is_offline() {
             let error_code = ErrorCode::KafkaStorageError.code();
-            return DescribeLogDirsResult { error_code, log_dir, ..DescribeLogDirsResult::default() };
+            return DescribeLogDirsResult {
+                error_code,
+                log_dir,
+                ..DescribeLogDirsResult::default()
+            };
         }
         let mut topics: BTreeMap<String, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
         let mut add = |tp: &TopicPartition, bytes: u64, replica: DescribeLogDirsPartition| {
             let partition_size = i64::try_from(bytes).unwrap_or(i64::MAX);
-            let replica = DescribeLogDirsPartition { partition_index: tp.partition.0, partition_size, ..replica };
-            topics.entry(tp.topic.to_string()).or_default().push(replica);
+            let replica = DescribeLogDirsPartition {
+                partition_index: tp.partition.0,
+                partition_size,
+                ..replica
+            };
+            topics
+                .entry(tp.topic.to_string())
+                .or_default()
+                .push(replica);
         };
         for partition in manager.partitions.in_dir(at) {
             let tp = &partition.tp;
             if is_requested(tp) || is_damaged(tp) {
-                add(tp, partition.size_bytes(), tagged_replica(tp, partition.is_uncleanable(), statuses.as_ref()));
+                add(
+                    tp,
+                    partition.size_bytes(),
+                    tagged_replica(tp, partition.is_uncleanable(), statuses.as_ref()),
+                );
             }
         }
-        for tp in manager.partitions.unopened_in_dir(at).into_iter().filter(is_damaged) {
+        for tp in manager
+            .partitions
+            .unopened_in_dir(at)
+            .into_iter()
+            .filter(is_damaged)
+        {
             add(&tp, 0, tagged_replica(&tp, false, statuses.as_ref()));
         }
-        for future in manager.partitions.future_logs_in(at).into_iter().filter(|future| is_requested(&future.tp)) {
+        for future in manager
+            .partitions
+            .future_logs_in(at)
+            .into_iter()
+            .filter(|future| is_requested(&future.tp))
+        {
             let replica = DescribeLogDirsPartition::default();
             add(
                 &future.tp,
                 future.bytes,
-                DescribeLogDirsPartition { offset_lag: future.lag, is_future_key: true, ..replica },
+                DescribeLogDirsPartition {
+                    offset_lag: future.lag,
+                    is_future_key: true,
+                    ..replica
+                },
             );
         }
         let mut unknown_tags = UnknownTags::default();
@@ -75,14 +122,25 @@ pub(crate) fn handle(manager: &ReplicaManager, caller: &Caller, request: &Descri
                     ..DescribeLogDirsTopic::default()
                 })
                 .collect(),
-            total_bytes: space.map_or(-1, |space| i64::try_from(space.total_bytes).unwrap_or(i64::MAX)),
-            usable_bytes: space.map_or(-1, |space| i64::try_from(space.usable_bytes).unwrap_or(i64::MAX)),
-            is_cordoned: dir.dir.meta().directory_id.is_some_and(|id| cordoned.contains(&id)),
+            total_bytes: space.map_or(-1, |space| {
+                i64::try_from(space.total_bytes).unwrap_or(i64::MAX)
+            }),
+            usable_bytes: space.map_or(-1, |space| {
+                i64::try_from(space.usable_bytes).unwrap_or(i64::MAX)
+            }),
+            is_cordoned: dir
+                .dir
+                .meta()
+                .directory_id
+                .is_some_and(|id| cordoned.contains(&id)),
             unknown_tags,
             ..DescribeLogDirsResult::default()
         }
     });
-    caller.reply_now(&DescribeLogDirsResponse { results: results.collect(), ..DescribeLogDirsResponse::default() })
+    caller.reply_now(&DescribeLogDirsResponse {
+        results: results.collect(),
+        ..DescribeLogDirsResponse::default()
+    })
 }
 
 /// Returns a replica's entry with only its tagged fields set. `statuses` is `None` unless the request asks for them.
@@ -96,7 +154,16 @@ fn tagged_replica(
         unknown_tags.push(UNCLEANABLE_PARTITION_TAG, Vec::new());
     }
     if let Some(statuses) = statuses {
-        unknown_tags.push(REPLICA_STATUS_TAG, statuses.get(tp).unwrap_or(&ReplicaStatus::caught_up()).encode());
+        unknown_tags.push(
+            REPLICA_STATUS_TAG,
+            statuses
+                .get(tp)
+                .unwrap_or(&ReplicaStatus::caught_up())
+                .encode(),
+        );
     }
-    DescribeLogDirsPartition { unknown_tags, ..DescribeLogDirsPartition::default() }
+    DescribeLogDirsPartition {
+        unknown_tags,
+        ..DescribeLogDirsPartition::default()
+    }
 }

@@ -22,7 +22,11 @@ const FORWARD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Handles the request on the quorum leader and forwards it otherwise, because only the leader knows the other
 /// replicas' progress.
-pub(crate) fn handle(context: &Arc<NodeContext>, caller: &Caller, request: DescribeQuorumRequest<'_>) -> Reply {
+pub(crate) fn handle(
+    context: &Arc<NodeContext>,
+    caller: &Caller,
+    request: DescribeQuorumRequest<'_>,
+) -> Reply {
     if !is_for_metadata_partition(&request) {
         return caller.reply_now(&unknown_partition_response(&request));
     }
@@ -32,10 +36,17 @@ pub(crate) fn handle(context: &Arc<NodeContext>, caller: &Caller, request: Descr
     }
     let (context, caller, request) = (Arc::clone(context), caller.clone(), request.into_owned());
     Reply::Deferred(Box::pin(async move {
-        let response =
-            crate::api::forwarding::forward_with_retry(&context, &caller, caller.version(), &request, FORWARD_TIMEOUT)
-                .await;
-        caller.encode_delayed(&response.unwrap_or_else(|error| request.error_response(caller.version(), &error)))
+        let response = crate::api::forwarding::forward_with_retry(
+            &context,
+            &caller,
+            caller.version(),
+            &request,
+            FORWARD_TIMEOUT,
+        )
+        .await;
+        caller.encode_delayed(
+            &response.unwrap_or_else(|error| request.error_response(caller.version(), &error)),
+        )
     }))
 }
 
@@ -48,7 +59,11 @@ fn describe(
     let has_directories = caller.version() >= DIRECTORY_IDS_MIN_VERSION;
     let state = |replica: &ReplicaStatus| ReplicaState {
         replica_id: replica.node.0,
-        replica_directory_id: if has_directories { replica.directory_id } else { Uuid::ZERO },
+        replica_directory_id: if has_directories {
+            replica.directory_id
+        } else {
+            Uuid::ZERO
+        },
         log_end_offset: replica.log_end_offset.0,
         last_fetch_timestamp: replica.last_fetch_at.0,
         last_caught_up_timestamp: replica.last_caught_up_at.0,
@@ -71,8 +86,11 @@ fn describe(
             .collect(),
         ..TopicData::default()
     });
-    let endpoints =
-        if caller.version() >= DIRECTORY_IDS_MIN_VERSION { context.controller_endpoints() } else { Vec::new() };
+    let endpoints = if caller.version() >= DIRECTORY_IDS_MIN_VERSION {
+        context.controller_endpoints()
+    } else {
+        Vec::new()
+    };
     let nodes = endpoints.into_iter().map(|endpoint| Node {
         node_id: endpoint.node.0,
         listeners: vec![Listener {
@@ -83,7 +101,11 @@ fn describe(
         }],
         ..Node::default()
     });
-    DescribeQuorumResponse { topics: topics.collect(), nodes: nodes.collect(), ..DescribeQuorumResponse::default() }
+    DescribeQuorumResponse {
+        topics: topics.collect(),
+        nodes: nodes.collect(),
+        ..DescribeQuorumResponse::default()
+    }
 }
 
 /// Returns whether the request lists exactly the metadata partition, the only one that has a quorum.
@@ -97,17 +119,28 @@ fn is_for_metadata_partition(request: &DescribeQuorumRequest<'_>) -> bool {
     }
 }
 
-fn unknown_partition_response(request: &DescribeQuorumRequest<'_>) -> DescribeQuorumResponse<'static> {
+fn unknown_partition_response(
+    request: &DescribeQuorumRequest<'_>,
+) -> DescribeQuorumResponse<'static> {
     let error_result = |partition_index| PartitionData {
         partition_index,
         error_code: ErrorCode::UnknownTopicOrPartition.code(),
-        error_message: Some(Cow::Borrowed("only partition 0 of __cluster_metadata has a quorum")),
+        error_message: Some(Cow::Borrowed(
+            "only partition 0 of __cluster_metadata has a quorum",
+        )),
         ..PartitionData::default()
     };
     let topics = request.topics.iter().map(|topic| TopicData {
         topic_name: Cow::Owned(topic.topic_name.to_string()),
-        partitions: topic.partitions.iter().map(|requested| error_result(requested.partition_index)).collect(),
+        partitions: topic
+            .partitions
+            .iter()
+            .map(|requested| error_result(requested.partition_index))
+            .collect(),
         ..TopicData::default()
     });
-    DescribeQuorumResponse { topics: topics.collect(), ..DescribeQuorumResponse::default() }
+    DescribeQuorumResponse {
+        topics: topics.collect(),
+        ..DescribeQuorumResponse::default()
+    }
 }

@@ -15,30 +15,57 @@ use types::{ApiError, ErrorCode};
 
 const TIMEOUT_MS: i32 = 30_000;
 
-pub(crate) fn alter(broker: &Arc<Broker>, caller: &Caller, request: AlterMirrorRequest<'_>) -> Reply {
+pub(crate) fn alter(
+    broker: &Arc<Broker>,
+    caller: &Caller,
+    request: AlterMirrorRequest<'_>,
+) -> Reply {
     let (broker, caller, mut request) = (Arc::clone(broker), caller.clone(), request.into_owned());
     Reply::Deferred(Box::pin(async move {
         let outcome = async {
             if !caller.is_on_controller_listener() {
                 check_source(&broker, &mut request).await?;
             }
-            send_to_controller(&broker.context, &caller, TIMEOUT_MS, caller.version(), &request).await
+            send_to_controller(
+                &broker.context,
+                &caller,
+                TIMEOUT_MS,
+                caller.version(),
+                &request,
+            )
+            .await
         };
-        caller.encode_delayed(&outcome.await.unwrap_or_else(|error| FromApiError::from_error(&error)))
+        caller.encode_delayed(
+            &outcome
+                .await
+                .unwrap_or_else(|error| FromApiError::from_error(&error)),
+        )
     }))
 }
 
 /// Connects to the source if the request changes how it is reached, so that a mistake is reported immediately.
-async fn check_source(broker: &Broker, request: &mut AlterMirrorRequest<'_>) -> Result<(), ApiError> {
-    let existing = match (MirrorOperation::from_name(&request.operation), broker.context.image().mirror(&request.name))
-    {
+async fn check_source(
+    broker: &Broker,
+    request: &mut AlterMirrorRequest<'_>,
+) -> Result<(), ApiError> {
+    let existing = match (
+        MirrorOperation::from_name(&request.operation),
+        broker.context.image().mirror(&request.name),
+    ) {
         (Some(MirrorOperation::Create), _) => None,
         (Some(MirrorOperation::Alter), Some(mirror)) => Some(mirror),
         _ => return Ok(()),
     };
-    let settings = existing.as_ref().map(|mirror| mirror.settings.clone()).unwrap_or_default();
+    let settings = existing
+        .as_ref()
+        .map(|mirror| mirror.settings.clone())
+        .unwrap_or_default();
     let (_, config) = controller::merged_mirror_settings(settings, request)?;
-    if !request.settings.iter().any(|one| one.name == "bootstrap.servers" || config.security.contains_key(&*one.name)) {
+    if !request
+        .settings
+        .iter()
+        .any(|one| one.name == "bootstrap.servers" || config.security.contains_key(&*one.name))
+    {
         return Ok(());
     }
     request.source_cluster_id = broker.mirrors.check_source(&config).await?.into();
@@ -54,21 +81,39 @@ async fn check_source(broker: &Broker, request: &mut AlterMirrorRequest<'_>) -> 
     }
 }
 
-pub(crate) fn describe(broker: &Broker, caller: &Caller, request: &DescribeMirrorsRequest<'_>) -> Reply {
+pub(crate) fn describe(
+    broker: &Broker,
+    caller: &Caller,
+    request: &DescribeMirrorsRequest<'_>,
+) -> Reply {
     let image = broker.context.image();
-    let selected = image.mirrors().filter(|mirror| request.name.as_ref().is_none_or(|name| *name == mirror.name));
+    let selected = image.mirrors().filter(|mirror| {
+        request
+            .name
+            .as_ref()
+            .is_none_or(|name| *name == mirror.name)
+    });
     caller.reply_now(&DescribeMirrorsResponse {
         coordinator_id: broker.mirrors.coordinator_id().0,
-        mirrors: selected.map(|mirror| broker.mirrors.describe(mirror)).collect(),
+        mirrors: selected
+            .map(|mirror| broker.mirrors.describe(mirror))
+            .collect(),
         ..DescribeMirrorsResponse::default()
     })
 }
 
-pub(crate) fn sync_replicas(broker: &Broker, caller: &Caller, request: SyncMirrorReplicasRequest) -> Reply {
+pub(crate) fn sync_replicas(
+    broker: &Broker,
+    caller: &Caller,
+    request: SyncMirrorReplicasRequest,
+) -> Reply {
     let (mirrors, caller) = (Arc::clone(&broker.mirrors), caller.clone());
     Reply::Deferred(Box::pin(async move {
         caller.encode_delayed(
-            &mirrors.sync_replicas(request).await.unwrap_or_else(|error| FromApiError::from_error(&error)),
+            &mirrors
+                .sync_replicas(request)
+                .await
+                .unwrap_or_else(|error| FromApiError::from_error(&error)),
         )
     }))
 }

@@ -17,21 +17,39 @@ use types::ApiError;
 /// the leader has time to report its own timeout error.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(35);
 
-pub(crate) fn add(context: &Arc<NodeContext>, caller: &Caller, request: AddRaftVoterRequest<'_>) -> Reply {
-    run_voter_change(context, caller, request.into_owned(), async |context, request| {
-        context.quorum.add_voter(request).await
-    })
+pub(crate) fn add(
+    context: &Arc<NodeContext>,
+    caller: &Caller,
+    request: AddRaftVoterRequest<'_>,
+) -> Reply {
+    run_voter_change(
+        context,
+        caller,
+        request.into_owned(),
+        async |context, request| context.quorum.add_voter(request).await,
+    )
 }
 
-pub(crate) fn remove(context: &Arc<NodeContext>, caller: &Caller, request: RemoveRaftVoterRequest<'_>) -> Reply {
-    run_voter_change(context, caller, request.into_owned(), async |context, request| {
-        context.quorum.remove_voter(request).await
-    })
+pub(crate) fn remove(
+    context: &Arc<NodeContext>,
+    caller: &Caller,
+    request: RemoveRaftVoterRequest<'_>,
+) -> Reply {
+    run_voter_change(
+        context,
+        caller,
+        request.into_owned(),
+        async |context, request| context.quorum.remove_voter(request).await,
+    )
 }
 
 /// Handles UpdateRaftVoter, which a voter sends to update its own information. The request is never forwarded, because
 /// voters locate the leader themselves. The response identifies the current leader.
-pub(crate) fn update(context: &Arc<NodeContext>, caller: &Caller, request: UpdateRaftVoterRequest<'_>) -> Reply {
+pub(crate) fn update(
+    context: &Arc<NodeContext>,
+    caller: &Caller,
+    request: UpdateRaftVoterRequest<'_>,
+) -> Reply {
     let (context, caller, request) = (Arc::clone(context), caller.clone(), request.into_owned());
     Reply::Deferred(Box::pin(async move {
         let mut response = match context.quorum.update_voter(&request).await {
@@ -39,7 +57,10 @@ pub(crate) fn update(context: &Arc<NodeContext>, caller: &Caller, request: Updat
             Err(error) => request.error_response(caller.version(), &error),
         };
         let status = context.quorum.status();
-        let (host, port) = status.leader_address.map(|at| (at.host, i32::from(at.port))).unwrap_or_default();
+        let (host, port) = status
+            .leader_address
+            .map(|at| (at.host, i32::from(at.port)))
+            .unwrap_or_default();
         response.current_leader = CurrentLeader {
             leader_id: status.leader.0,
             leader_epoch: status.epoch.0,
@@ -65,11 +86,21 @@ where
     let (context, caller) = (Arc::clone(context), caller.clone());
     Reply::Deferred(Box::pin(async move {
         let response = if context.quorum.is_active() || caller.is_on_controller_listener() {
-            decide(&context, &request).await.map(|()| R::Response::default())
-        } else {
-            crate::api::forwarding::forward_with_retry(&context, &caller, caller.version(), &request, FORWARD_TIMEOUT)
+            decide(&context, &request)
                 .await
+                .map(|()| R::Response::default())
+        } else {
+            crate::api::forwarding::forward_with_retry(
+                &context,
+                &caller,
+                caller.version(),
+                &request,
+                FORWARD_TIMEOUT,
+            )
+            .await
         };
-        caller.encode_delayed(&response.unwrap_or_else(|error| request.error_response(caller.version(), &error)))
+        caller.encode_delayed(
+            &response.unwrap_or_else(|error| request.error_response(caller.version(), &error)),
+        )
     }))
 }

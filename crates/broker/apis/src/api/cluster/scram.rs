@@ -35,13 +35,23 @@ pub(crate) fn describe(
     // How many times each user is listed in the request.
     let mut requested_users: BTreeMap<String, usize> = BTreeMap::new();
     match request.users.as_deref().unwrap_or_default() {
-        [] => requested_users.extend(image.scram_credentials().map(|credential| (credential.name.to_string(), 1))),
-        users => users.iter().for_each(|user| *requested_users.entry(user.name.to_string()).or_default() += 1),
+        [] => requested_users.extend(
+            image
+                .scram_credentials()
+                .map(|credential| (credential.name.to_string(), 1)),
+        ),
+        users => users
+            .iter()
+            .for_each(|user| *requested_users.entry(user.name.to_string()).or_default() += 1),
     }
-    let results =
-        requested_users.into_iter().map(|(user, times)| describe_user_credentials(&image, user, times)).collect();
-    caller
-        .reply_now(&DescribeUserScramCredentialsResponse { results, ..DescribeUserScramCredentialsResponse::default() })
+    let results = requested_users
+        .into_iter()
+        .map(|(user, times)| describe_user_credentials(&image, user, times))
+        .collect();
+    caller.reply_now(&DescribeUserScramCredentialsResponse {
+        results,
+        ..DescribeUserScramCredentialsResponse::default()
+    })
 }
 
 fn describe_user_credentials(
@@ -49,7 +59,9 @@ fn describe_user_credentials(
     user: String,
     times: usize,
 ) -> DescribeUserScramCredentialsResult<'static> {
-    let of_user = image.scram_credentials().filter(|credential| credential.name == user);
+    let of_user = image
+        .scram_credentials()
+        .filter(|credential| credential.name == user);
     let credential_infos: Vec<CredentialInfo> = of_user
         .map(|credential| CredentialInfo {
             mechanism: credential.mechanism,
@@ -65,7 +77,9 @@ fn describe_user_credentials(
         )),
         _ => Some((
             ErrorCode::DuplicateResource,
-            format!("Cannot describe SCRAM credentials for the same user twice in a single request: {user}"),
+            format!(
+                "Cannot describe SCRAM credentials for the same user twice in a single request: {user}"
+            ),
         )),
     };
     let (code, message) = error.unwrap_or((ErrorCode::None, String::new()));
@@ -73,7 +87,11 @@ fn describe_user_credentials(
         user: Cow::Owned(user),
         error_code: code.code(),
         error_message: Some(Cow::Owned(message)),
-        credential_infos: if code == ErrorCode::None { credential_infos } else { Vec::new() },
+        credential_infos: if code == ErrorCode::None {
+            credential_infos
+        } else {
+            Vec::new()
+        },
         ..DescribeUserScramCredentialsResult::default()
     }
 }

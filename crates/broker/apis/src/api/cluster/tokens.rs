@@ -39,25 +39,47 @@ fn check_token_request_allowed(caller: &Caller) -> Result<(), ApiError> {
     }
 }
 
-pub(crate) fn create(broker: &Arc<Broker>, caller: &Caller, request: CreateDelegationTokenRequest<'_>) -> Reply {
+pub(crate) fn create(
+    broker: &Arc<Broker>,
+    caller: &Caller,
+    request: CreateDelegationTokenRequest<'_>,
+) -> Reply {
     let requester = caller.principal();
-    let owner = match request.owner_principal_name.as_deref().filter(|name| !name.is_empty()) {
-        Some(name) => Principal { principal_type: request.owner_principal_type.as_deref().unwrap_or_default(), name },
+    let owner = match request
+        .owner_principal_name
+        .as_deref()
+        .filter(|name| !name.is_empty())
+    {
+        Some(name) => Principal {
+            principal_type: request.owner_principal_type.as_deref().unwrap_or_default(),
+            name,
+        },
         None => requester,
     };
     let user = owner.to_string();
     let checked = check_token_request_allowed(caller).and_then(|()| match owner == requester {
         true => Ok(()),
-        false => caller.check(Operation::CreateTokens, Resource { resource_type: ResourceType::User, name: &user }),
+        false => caller.check(
+            Operation::CreateTokens,
+            Resource {
+                resource_type: ResourceType::User,
+                name: &user,
+            },
+        ),
     });
     if let Err(error) = checked {
-        let reported_requester = Some(requester).filter(|_| caller.version() >= REQUESTER_MIN_VERSION);
+        let reported_requester =
+            Some(requester).filter(|_| caller.version() >= REQUESTER_MIN_VERSION);
         return caller.reply_now(&CreateDelegationTokenResponse {
             error_code: error.code.code(),
             principal_type: Cow::Borrowed(owner.principal_type),
             principal_name: Cow::Borrowed(owner.name),
-            token_requester_principal_type: Cow::Borrowed(reported_requester.map_or("", |one| one.principal_type)),
-            token_requester_principal_name: Cow::Borrowed(reported_requester.map_or("", |one| one.name)),
+            token_requester_principal_type: Cow::Borrowed(
+                reported_requester.map_or("", |one| one.principal_type),
+            ),
+            token_requester_principal_name: Cow::Borrowed(
+                reported_requester.map_or("", |one| one.name),
+            ),
             issue_timestamp_ms: NO_TIMESTAMP,
             expiry_timestamp_ms: NO_TIMESTAMP,
             max_timestamp_ms: NO_TIMESTAMP,
@@ -67,9 +89,18 @@ pub(crate) fn create(broker: &Arc<Broker>, caller: &Caller, request: CreateDeleg
     crate::api::reply_via_controller(&broker.context, caller, TIMEOUT_MS, request.into_owned())
 }
 
-pub(crate) fn renew(broker: &Arc<Broker>, caller: &Caller, request: RenewDelegationTokenRequest<'_>) -> Reply {
+pub(crate) fn renew(
+    broker: &Arc<Broker>,
+    caller: &Caller,
+    request: RenewDelegationTokenRequest<'_>,
+) -> Reply {
     match check_token_request_allowed(caller) {
-        Ok(()) => crate::api::reply_via_controller(&broker.context, caller, TIMEOUT_MS, request.into_owned()),
+        Ok(()) => crate::api::reply_via_controller(
+            &broker.context,
+            caller,
+            TIMEOUT_MS,
+            request.into_owned(),
+        ),
         Err(error) => caller.reply_now(&RenewDelegationTokenResponse {
             error_code: error.code.code(),
             expiry_timestamp_ms: NO_TIMESTAMP,
@@ -78,9 +109,18 @@ pub(crate) fn renew(broker: &Arc<Broker>, caller: &Caller, request: RenewDelegat
     }
 }
 
-pub(crate) fn expire(broker: &Arc<Broker>, caller: &Caller, request: ExpireDelegationTokenRequest<'_>) -> Reply {
+pub(crate) fn expire(
+    broker: &Arc<Broker>,
+    caller: &Caller,
+    request: ExpireDelegationTokenRequest<'_>,
+) -> Reply {
     match check_token_request_allowed(caller) {
-        Ok(()) => crate::api::reply_via_controller(&broker.context, caller, TIMEOUT_MS, request.into_owned()),
+        Ok(()) => crate::api::reply_via_controller(
+            &broker.context,
+            caller,
+            TIMEOUT_MS,
+            request.into_owned(),
+        ),
         Err(error) => caller.reply_now(&ExpireDelegationTokenResponse {
             error_code: error.code.code(),
             expiry_timestamp_ms: NO_TIMESTAMP,
@@ -91,10 +131,17 @@ pub(crate) fn expire(broker: &Arc<Broker>, caller: &Caller, request: ExpireDeleg
 
 /// Lists the tokens that the caller may see. These are the tokens that the caller owns, has requested or may renew,
 /// plus any that an ACL on the token or on its owner allows the caller to describe.
-pub(crate) fn describe(broker: &Broker, caller: &Caller, request: &DescribeDelegationTokenRequest<'_>) -> Reply {
+pub(crate) fn describe(
+    broker: &Broker,
+    caller: &Caller,
+    request: &DescribeDelegationTokenRequest<'_>,
+) -> Reply {
     let error_response = |error: &ApiError| {
         let error_code = error.code.code();
-        caller.reply_now(&DescribeDelegationTokenResponse { error_code, ..DescribeDelegationTokenResponse::default() })
+        caller.reply_now(&DescribeDelegationTokenResponse {
+            error_code,
+            ..DescribeDelegationTokenResponse::default()
+        })
     };
     if let Err(error) = check_token_request_allowed(caller) {
         return error_response(&error);
@@ -106,25 +153,39 @@ pub(crate) fn describe(broker: &Broker, caller: &Caller, request: &DescribeDeleg
         ));
     };
     let requested_owners = request.owners.as_ref().map(|owners| {
-        let owners = owners.iter().map(|owner| format!("{}:{}", owner.principal_type, owner.principal_name));
+        let owners = owners
+            .iter()
+            .map(|owner| format!("{}:{}", owner.principal_type, owner.principal_name));
         owners.collect::<Vec<_>>()
     });
     let requester = caller.principal().to_string();
     let may_see = |token: &DelegationTokenRecord<'_>| {
-        let on_token = Resource { resource_type: ResourceType::DelegationToken, name: &token.token_id };
-        let on_owner = Resource { resource_type: ResourceType::User, name: &token.owner };
+        let on_token = Resource {
+            resource_type: ResourceType::DelegationToken,
+            name: &token.token_id,
+        };
+        let on_owner = Resource {
+            resource_type: ResourceType::User,
+            name: &token.owner,
+        };
         involves_principal(token, &requester)
             || caller.is_authorized(Operation::Describe, on_token)
             || caller.is_authorized(Operation::DescribeTokens, on_owner)
     };
     let image = broker.context.image();
     let tokens = image.delegation_tokens().filter(|token| {
-        requested_owners.as_ref().is_none_or(|owners| owners.iter().any(|owner| involves_principal(token, owner)))
+        requested_owners
+            .as_ref()
+            .is_none_or(|owners| owners.iter().any(|owner| involves_principal(token, owner)))
             && may_see(token)
     });
-    let tokens =
-        tokens.map(|token| to_described_token(token, key.token_hmac(&token.token_id), caller.version())).collect();
-    caller.reply_now(&DescribeDelegationTokenResponse { tokens, ..DescribeDelegationTokenResponse::default() })
+    let tokens = tokens
+        .map(|token| to_described_token(token, key.token_hmac(&token.token_id), caller.version()))
+        .collect();
+    caller.reply_now(&DescribeDelegationTokenResponse {
+        tokens,
+        ..DescribeDelegationTokenResponse::default()
+    })
 }
 
 fn involves_principal(token: &DelegationTokenRecord<'_>, principal: &str) -> bool {
@@ -149,7 +210,11 @@ fn to_described_token(
     };
     let renewers = token.renewers.iter().map(|renewer| {
         let (principal_type, principal_name) = parts(renewer);
-        DescribedDelegationTokenRenewer { principal_type, principal_name, ..DescribedDelegationTokenRenewer::default() }
+        DescribedDelegationTokenRenewer {
+            principal_type,
+            principal_name,
+            ..DescribedDelegationTokenRenewer::default()
+        }
     });
     DescribedDelegationToken {
         principal_type,

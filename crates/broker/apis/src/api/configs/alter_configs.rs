@@ -11,7 +11,9 @@ use authorizer::{Operation, Resource};
 use network::Reply;
 use protocol::messages::alter_configs_request::AlterConfigsRequest;
 use protocol::messages::alter_configs_response;
-use protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, IncrementalAlterConfigsRequest};
+use protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, IncrementalAlterConfigsRequest,
+};
 use protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -21,11 +23,20 @@ use types::ApiError;
 /// default timeout for admin requests is used.
 const TIMEOUT_MS: i32 = 60_000;
 
-pub(crate) fn handle_legacy(broker: &Arc<Broker>, caller: &Caller, request: AlterConfigsRequest<'_>) -> Reply {
+pub(crate) fn handle_legacy(
+    broker: &Arc<Broker>,
+    caller: &Caller,
+    request: AlterConfigsRequest<'_>,
+) -> Reply {
     let mut request = request.into_owned();
     let mut denied = Vec::new();
     request.resources.retain(|resource| {
-        let values = || resource.configs.iter().filter_map(|config| Some((&*config.name, config.value.as_deref()?)));
+        let values = || {
+            resource
+                .configs
+                .iter()
+                .filter_map(|config| Some((&*config.name, config.value.as_deref()?)))
+        };
         let error = authorization_error(caller, resource.resource_type, &resource.resource_name)
             .or_else(|| check_dead_letter_topic(caller, resource.resource_type, values()).err())
             .or_else(|| {
@@ -38,23 +49,33 @@ pub(crate) fn handle_legacy(broker: &Arc<Broker>, caller: &Caller, request: Alte
                 .err()
             });
         let is_allowed = error.is_none();
-        denied.extend(error.map(|error| alter_configs_response::AlterConfigsResourceResponse {
-            error_code: error.code.code(),
-            error_message: Some(error.message),
-            resource_type: resource.resource_type,
-            resource_name: Cow::Owned(resource.resource_name.to_string()),
-            ..Default::default()
-        }));
+        denied.extend(error.map(
+            |error| alter_configs_response::AlterConfigsResourceResponse {
+                error_code: error.code.code(),
+                error_message: Some(error.message),
+                resource_type: resource.resource_type,
+                resource_name: Cow::Owned(resource.resource_name.to_string()),
+                ..Default::default()
+            },
+        ));
         is_allowed
     });
     let is_left = denied.is_empty() || !request.resources.is_empty();
-    forward_accepted_items(&broker.context, caller, TIMEOUT_MS, (request, is_left), |_, response| {
-        response.responses.extend(denied);
-    })
+    forward_accepted_items(
+        &broker.context,
+        caller,
+        TIMEOUT_MS,
+        (request, is_left),
+        |_, response| {
+            response.responses.extend(denied);
+        },
+    )
 }
 
 fn authorization_error(caller: &Caller, kind: i8, name: &str) -> Option<ApiError> {
-    caller.check(Operation::AlterConfigs, acl_resource(kind, name)).err()
+    caller
+        .check(Operation::AlterConfigs, acl_resource(kind, name))
+        .err()
 }
 
 /// If the request sets a group's dead-letter topic, checks that the caller may write to that topic.
@@ -63,8 +84,11 @@ fn check_dead_letter_topic<'a>(
     kind: i8,
     set: impl Iterator<Item = (&'a str, &'a str)>,
 ) -> Result<(), ApiError> {
-    let topics = set.filter(|(name, _)| kind == resource::GROUP && *name == controller::DLQ_TOPIC_CONFIG);
-    let mut topics = topics.map(|(_, topic)| topic.trim()).filter(|topic| !topic.is_empty());
+    let topics =
+        set.filter(|(name, _)| kind == resource::GROUP && *name == controller::DLQ_TOPIC_CONFIG);
+    let mut topics = topics
+        .map(|(_, topic)| topic.trim())
+        .filter(|topic| !topic.is_empty());
     topics.try_for_each(|topic| caller.check(Operation::Write, Resource::topic(topic)))
 }
 
@@ -74,12 +98,16 @@ pub(crate) fn handle_incremental(
     request: IncrementalAlterConfigsRequest<'_>,
 ) -> Reply {
     let mut request = request.into_owned();
-    let is_logger = |resource: &mut AlterConfigsResource<'_>| resource.resource_type == resource::BROKER_LOGGER;
+    let is_logger =
+        |resource: &mut AlterConfigsResource<'_>| resource.resource_type == resource::BROKER_LOGGER;
     // The results may be in a different order than the request, because clients match them by resource and not by
     // position.
     let mut responses = Vec::new();
     request.resources.retain(|resource| {
-        let set = resource.configs.iter().filter(|config| config.config_operation == connections::OP_TYPE_SET);
+        let set = resource
+            .configs
+            .iter()
+            .filter(|config| config.config_operation == connections::OP_TYPE_SET);
         let set = set.filter_map(|config| Some((&*config.name, config.value.as_deref()?)));
         let error = authorization_error(caller, resource.resource_type, &resource.resource_name)
             .or_else(|| check_dead_letter_topic(caller, resource.resource_type, set).err())
@@ -91,11 +119,21 @@ pub(crate) fn handle_incremental(
     // Logger levels are local to this node.
     let loggers: Vec<_> = request.resources.extract_if(.., is_logger).collect();
     let validate_only = request.validate_only;
-    responses.extend(loggers.iter().map(|resource| alter_loggers(broker, caller, resource, validate_only)));
+    responses.extend(
+        loggers
+            .iter()
+            .map(|resource| alter_loggers(broker, caller, resource, validate_only)),
+    );
     let is_left = responses.is_empty() || !request.resources.is_empty();
-    forward_accepted_items(&broker.context, caller, TIMEOUT_MS, (request, is_left), |_, response| {
-        response.responses.extend(responses);
-    })
+    forward_accepted_items(
+        &broker.context,
+        caller,
+        TIMEOUT_MS,
+        (request, is_left),
+        |_, response| {
+            response.responses.extend(responses);
+        },
+    )
 }
 
 fn resource_response(
@@ -118,5 +156,10 @@ fn alter_loggers(
     validate_only: bool,
 ) -> AlterConfigsResourceResponse<'static> {
     let altered = loggers::alter(broker.context.node_id, resource, validate_only);
-    resource_response(resource, altered.map(|changed| change_logging::log_changes(caller, &changed)).err())
+    resource_response(
+        resource,
+        altered
+            .map(|changed| change_logging::log_changes(caller, &changed))
+            .err(),
+    )
 }

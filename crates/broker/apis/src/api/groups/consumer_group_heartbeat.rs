@@ -28,7 +28,9 @@ pub(crate) fn handle(
         &request.group_id,
         |groups, cx, effects| {
             groups.consumer_heartbeat(cx, request, effects);
-            visibility.into_iter().for_each(|visibility| groups.set_topic_filter(&request.group_id, visibility));
+            visibility
+                .into_iter()
+                .for_each(|visibility| groups.set_topic_filter(&request.group_id, visibility));
         },
         |outcome| match outcome {
             Ok(group_coordinator::Reply::ConsumerHeartbeat(response)) => response,

@@ -14,12 +14,18 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use types::ErrorCode;
 
-pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &DeleteGroupsRequest<'_>) -> Reply {
+pub(crate) fn handle(
+    broker: &Arc<Broker>,
+    caller: &Caller,
+    request: &DeleteGroupsRequest<'_>,
+) -> Reply {
     // The response is keyed by group ID, so each group appears once.
     let ids: BTreeSet<&str> = request.groups_names.iter().map(AsRef::as_ref).collect();
     let (allowed, denied) = split_by_authorization(caller, Operation::Delete, ids.into_iter());
-    let mut results: Vec<DeletableGroupResult<'static>> =
-        denied.into_iter().map(|(id, code)| error_result(id, code)).collect();
+    let mut results: Vec<DeletableGroupResult<'static>> = denied
+        .into_iter()
+        .map(|(id, code)| error_result(id, code))
+        .collect();
     let allowed: Vec<String> = allowed.into_iter().map(str::to_owned).collect();
     let (broker, caller) = (Arc::clone(broker), caller.clone());
     Reply::Deferred(Box::pin(async move {
@@ -30,11 +36,20 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &DeleteGrou
             &caller,
             allowed.iter().map(String::as_str),
             |groups, cx, ids, effects| groups.delete(cx, ids, effects),
-            |reply| if let group_coordinator::Reply::Delete(deleted) = reply { Some(deleted) } else { None },
+            |reply| {
+                if let group_coordinator::Reply::Delete(deleted) = reply {
+                    Some(deleted)
+                } else {
+                    None
+                }
+            },
             error_result,
         );
         results.extend(deleted.await);
-        caller.encode_delayed(&DeleteGroupsResponse { results, ..DeleteGroupsResponse::default() })
+        caller.encode_delayed(&DeleteGroupsResponse {
+            results,
+            ..DeleteGroupsResponse::default()
+        })
     }))
 }
 
@@ -51,7 +66,13 @@ async fn delete_share_state(
         caller,
         ids.iter().map(String::as_str),
         |groups, cx, ids, effects| groups.start_share_group_deletion(cx, ids, effects),
-        |reply| if let group_coordinator::Reply::DeletingShareGroups(doomed) = reply { Some(doomed) } else { None },
+        |reply| {
+            if let group_coordinator::Reply::DeletingShareGroups(doomed) = reply {
+                Some(doomed)
+            } else {
+                None
+            }
+        },
         // Ignore a group coordinator error here. It is reported later, when the group itself is deleted.
         |id, _| (id.to_owned(), PartitionsByTopicId::new()),
     );

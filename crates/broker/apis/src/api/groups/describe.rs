@@ -59,7 +59,11 @@ macro_rules! described {
     )*};
 }
 
-described!(consumer_group_describe_response, share_group_describe_response, streams_group_describe_response);
+described!(
+    consumer_group_describe_response,
+    share_group_describe_response,
+    streams_group_describe_response
+);
 
 /// The groups listed in a request, and whether it asks for authorized operations.
 pub(crate) struct DescribeParams<'a> {
@@ -81,30 +85,64 @@ pub(crate) fn describe<G: DescribedGroupEntry, R: Response + 'static>(
     topics: fn(&G) -> Vec<&str>,
     respond: fn(Vec<G>) -> R,
 ) -> Reply {
-    let (allowed, denied) = split_by_authorization(caller, Operation::Describe, params.ids.iter().map(AsRef::as_ref));
-    let (named, nameless): (Vec<&str>, Vec<&str>) = allowed.into_iter().partition(|id| !id.is_empty());
-    let nameless = nameless.into_iter().map(|id| (id, ErrorCode::InvalidGroupId));
-    let mut groups: Vec<G> = nameless.chain(denied).map(|(id, code)| G::error_entry(id, code)).collect();
-    let described = run_on_shards(coordinators, caller, named.into_iter(), decide, parts, G::error_entry);
-    let (coordinators, caller, with_operations) = (Arc::clone(coordinators), caller.clone(), params.include_operations);
+    let (allowed, denied) = split_by_authorization(
+        caller,
+        Operation::Describe,
+        params.ids.iter().map(AsRef::as_ref),
+    );
+    let (named, nameless): (Vec<&str>, Vec<&str>) =
+        allowed.into_iter().partition(|id| !id.is_empty());
+    let nameless = nameless
+        .into_iter()
+        .map(|id| (id, ErrorCode::InvalidGroupId));
+    let mut groups: Vec<G> = nameless
+        .chain(denied)
+        .map(|(id, code)| G::error_entry(id, code))
+        .collect();
+    let described = run_on_shards(
+        coordinators,
+        caller,
+        named.into_iter(),
+        decide,
+        parts,
+        G::error_entry,
+    );
+    let (coordinators, caller, with_operations) = (
+        Arc::clone(coordinators),
+        caller.clone(),
+        params.include_operations,
+    );
     let lag = params.tags.get(GROUP_LAG).map(<[u8]>::to_vec);
     Reply::Deferred(Box::pin(async move {
         groups.extend(described.await.into_iter().map(|group| {
-            let may_know = |topic: &str| caller.is_authorized(Operation::Describe, Resource::topic(topic));
-            if topics(&group).into_iter().all(may_know) { group } else { group.redacted() }
+            let may_know =
+                |topic: &str| caller.is_authorized(Operation::Describe, Resource::topic(topic));
+            if topics(&group).into_iter().all(may_know) {
+                group
+            } else {
+                group.redacted()
+            }
         }));
         for group in groups.iter_mut().filter(|_| with_operations) {
-            if let Some(operations) =
-                group.group_id_if_found().map(|id| caller.authorized_operations(Resource::group(id)))
+            if let Some(operations) = group
+                .group_id_if_found()
+                .map(|id| caller.authorized_operations(Resource::group(id)))
             {
                 group.set_operations(operations);
             }
         }
         if let Some(options) = lag {
             for group in &mut groups {
-                let Some(id) = group.group_id_if_found().map(str::to_owned) else { continue };
-                if let Some(report) =
-                    lag::encode_current_lag(&coordinators, &|topic| caller.can_describe(topic), &id, &options).await
+                let Some(id) = group.group_id_if_found().map(str::to_owned) else {
+                    continue;
+                };
+                if let Some(report) = lag::encode_current_lag(
+                    &coordinators,
+                    &|topic| caller.can_describe(topic),
+                    &id,
+                    &options,
+                )
+                .await
                 {
                     group.tagged_fields_mut().push(GROUP_LAG, report);
                 }

@@ -12,7 +12,9 @@ use group_coordinator::GroupShardState;
 use metadata::MetadataImage;
 use network::Reply;
 use node_context::{CREATE_TOPICS_VERSION, NodeEndpoint};
-use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
+use protocol::messages::create_topics_request::{
+    CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
+};
 use protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use protocol::messages::find_coordinator_response::{Coordinator, FindCoordinatorResponse};
 use share_coordinator::ShareStates;
@@ -56,7 +58,9 @@ impl CoordinatorType {
     fn authorize_lookup(self, caller: &Caller, key: &str) -> Result<(), ApiError> {
         match self {
             CoordinatorType::Groups => caller.check(Operation::Describe, Resource::group(key)),
-            CoordinatorType::Transactions => caller.check(Operation::Describe, Resource::transactional_id(key)),
+            CoordinatorType::Transactions => {
+                caller.check(Operation::Describe, Resource::transactional_id(key))
+            }
             CoordinatorType::Share => caller.check(Operation::ClusterAction, Resource::CLUSTER),
         }
     }
@@ -79,19 +83,33 @@ impl CoordinatorType {
     }
 }
 
-pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: FindCoordinatorRequest<'_>) -> Reply {
+pub(crate) fn handle(
+    broker: &Arc<Broker>,
+    caller: &Caller,
+    request: FindCoordinatorRequest<'_>,
+) -> Reply {
     if !has_suspect_brokers(broker) {
         return build_reply(broker, caller, &request);
     }
     let request = request.into_owned();
-    reply_without_suspects(broker, caller, move |broker, caller| build_reply(broker, caller, &request))
+    reply_without_suspects(broker, caller, move |broker, caller| {
+        build_reply(broker, caller, &request)
+    })
 }
 
-fn build_reply(broker: &Arc<Broker>, caller: &Caller, request: &FindCoordinatorRequest<'_>) -> Reply {
+fn build_reply(
+    broker: &Arc<Broker>,
+    caller: &Caller,
+    request: &FindCoordinatorRequest<'_>,
+) -> Reply {
     let keys: Vec<String> = if caller.version() < BATCHED_MIN_VERSION {
         vec![request.key.to_string()]
     } else {
-        request.coordinator_keys.iter().map(ToString::to_string).collect()
+        request
+            .coordinator_keys
+            .iter()
+            .map(ToString::to_string)
+            .collect()
     };
     let kind = match request.key_type {
         KEY_TYPE_GROUP => Ok(CoordinatorType::Groups),
@@ -102,13 +120,18 @@ fn build_reply(broker: &Arc<Broker>, caller: &Caller, request: &FindCoordinatorR
     let kind = match kind {
         Ok(kind) => kind,
         Err(reason) => {
-            let found = keys.into_iter().map(|key| (key, Err(ApiError::new(ErrorCode::InvalidRequest, reason))));
+            let found = keys
+                .into_iter()
+                .map(|key| (key, Err(ApiError::new(ErrorCode::InvalidRequest, reason))));
             return caller.reply_now(&build_response(caller.version(), found.collect()));
         }
     };
     let listener = caller.listener().to_owned();
     let check = |key: String| match kind.authorize_lookup(caller, &key) {
-        Ok(()) if kind == CoordinatorType::Share && share_coordinator::SharePartitionKey::parse(&key).is_none() => {
+        Ok(())
+            if kind == CoordinatorType::Share
+                && share_coordinator::SharePartitionKey::parse(&key).is_none() =>
+        {
             let reason = format!("invalid key `{key}`: expected GROUP:TOPIC-ID:PARTITION");
             Err((key, Err(ApiError::new(ErrorCode::InvalidRequest, reason))))
         }
@@ -116,12 +139,23 @@ fn build_reply(broker: &Arc<Broker>, caller: &Caller, request: &FindCoordinatorR
         Err(error) => Err((key, Err(error))),
     };
     let (mut allowed, mut denied) = (Vec::new(), Vec::new());
-    keys.into_iter().map(check).for_each(|checked| match checked {
-        Ok(key) => allowed.push(key),
-        Err(rejected) => denied.push(rejected),
-    });
-    if allowed.is_empty() || broker.context.image().topics().by_name(kind.topic()).is_some() {
-        denied.extend(find_coordinator_node(broker, kind, &listener, allowed, None));
+    keys.into_iter()
+        .map(check)
+        .for_each(|checked| match checked {
+            Ok(key) => allowed.push(key),
+            Err(rejected) => denied.push(rejected),
+        });
+    if allowed.is_empty()
+        || broker
+            .context
+            .image()
+            .topics()
+            .by_name(kind.topic())
+            .is_some()
+    {
+        denied.extend(find_coordinator_node(
+            broker, kind, &listener, allowed, None,
+        ));
         return caller.reply_now(&build_response(caller.version(), denied));
     }
     let (broker, caller) = (Arc::clone(broker), caller.clone());
@@ -130,7 +164,13 @@ fn build_reply(broker: &Arc<Broker>, caller: &Caller, request: &FindCoordinatorR
         if let Some(error) = &failed {
             tracing::warn!(%error, "failed to create {}; its coordinators are unavailable", kind.topic());
         }
-        denied.extend(find_coordinator_node(&broker, kind, &listener, allowed, failed.as_ref()));
+        denied.extend(find_coordinator_node(
+            &broker,
+            kind,
+            &listener,
+            allowed,
+            failed.as_ref(),
+        ));
         caller.encode_delayed(&build_response(caller.version(), denied))
     }))
 }
@@ -153,15 +193,24 @@ fn find_coordinator_node(
     failed: Option<&ApiError>,
 ) -> Vec<(String, CoordinatorResult)> {
     let image = broker.context.image();
-    let unavailable = |reason: &'static str| ApiError::new(ErrorCode::CoordinatorNotAvailable, reason);
+    let unavailable =
+        |reason: &'static str| ApiError::new(ErrorCode::CoordinatorNotAvailable, reason);
     let find_one = |key: &str| {
-        let index = kind.partition_for(&image, key).map_err(|_| missing_topic_error(kind, failed))?;
+        let index = kind
+            .partition_for(&image, key)
+            .map_err(|_| missing_topic_error(kind, failed))?;
         let topic = image.topics().by_name(kind.topic());
         let partition = topic.and_then(|topic| topic.partition(index));
         let leader = partition.map(|partition| partition.leader);
         let endpoints = broker.context.endpoints(&image, listener, false);
-        let found = endpoints.into_iter().find(|endpoint| Some(endpoint.node) == leader);
-        found.ok_or_else(|| unavailable("the coordinator's partition has no leader that is reachable on this listener"))
+        let found = endpoints
+            .into_iter()
+            .find(|endpoint| Some(endpoint.node) == leader);
+        found.ok_or_else(|| {
+            unavailable(
+                "the coordinator's partition has no leader that is reachable on this listener",
+            )
+        })
     };
     keys.into_iter()
         .map(|key| {
@@ -180,7 +229,13 @@ pub(crate) async fn ensure_internal_topic(
     kind: CoordinatorType,
     caller: &Caller,
 ) -> Result<(), ApiError> {
-    if broker.context.image().topics().by_name(kind.topic()).is_some() {
+    if broker
+        .context
+        .image()
+        .topics()
+        .by_name(kind.topic())
+        .is_some()
+    {
         return Ok(());
     }
     create_topic(broker, kind, caller).await
@@ -188,12 +243,29 @@ pub(crate) async fn ensure_internal_topic(
 
 /// Creates the internal topic with the configured partition count and replication factor, and the same topic configs as
 /// Kafka.
-async fn create_topic(broker: &Arc<Broker>, kind: CoordinatorType, caller: &Caller) -> Result<(), ApiError> {
+async fn create_topic(
+    broker: &Arc<Broker>,
+    kind: CoordinatorType,
+    caller: &Caller,
+) -> Result<(), ApiError> {
     let replicas = format!("{}.replication.factor", kind.config_prefix());
-    let number = |name: &str| broker.context.config.get_i64(&format!("{}.{name}", kind.config_prefix()));
+    let number = |name: &str| {
+        broker
+            .context
+            .config
+            .get_i64(&format!("{}.{name}", kind.config_prefix()))
+    };
     let mut configs = vec![("segment.bytes", number("segment.bytes").to_string())];
     // The share coordinator's topic is not compacted, because that coordinator deletes obsolete records itself.
-    configs.push(("cleanup.policy", if kind == CoordinatorType::Share { "delete" } else { "compact" }.to_owned()));
+    configs.push((
+        "cleanup.policy",
+        if kind == CoordinatorType::Share {
+            "delete"
+        } else {
+            "compact"
+        }
+        .to_owned(),
+    ));
     configs.extend(match kind {
         CoordinatorType::Groups => vec![("compression.type", "producer".to_owned())],
         CoordinatorType::Transactions => vec![
@@ -210,7 +282,8 @@ async fn create_topic(broker: &Arc<Broker>, kind: CoordinatorType, caller: &Call
     let topic = CreatableTopic {
         name: Cow::Borrowed(kind.topic()),
         num_partitions: i32::try_from(number("num.partitions")).unwrap_or(i32::MAX),
-        replication_factor: i16::try_from(broker.context.config.get_i64(&replicas)).unwrap_or(i16::MAX),
+        replication_factor: i16::try_from(broker.context.config.get_i64(&replicas))
+            .unwrap_or(i16::MAX),
         configs: configs
             .into_iter()
             .map(|(name, value)| CreatableTopicConfig {
@@ -221,7 +294,10 @@ async fn create_topic(broker: &Arc<Broker>, kind: CoordinatorType, caller: &Call
             .collect(),
         ..CreatableTopic::default()
     };
-    let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
+    let request = CreateTopicsRequest {
+        topics: vec![topic],
+        ..CreateTopicsRequest::default()
+    };
     // Create the topic with the node's own identity, so that a client does not need permission to create topics in
     // order to find its coordinator.
     let response = crate::api::forwarding::send_to_controller(
@@ -232,18 +308,31 @@ async fn create_topic(broker: &Arc<Broker>, kind: CoordinatorType, caller: &Call
         &request,
     )
     .await?;
-    let code = response.topics.first().and_then(|topic| ErrorCode::from_code(topic.error_code));
+    let code = response
+        .topics
+        .first()
+        .and_then(|topic| ErrorCode::from_code(topic.error_code));
     match code.unwrap_or(ErrorCode::UnknownServerError) {
         // Another request may have created it first.
         ErrorCode::None | ErrorCode::TopicAlreadyExists => Ok(()),
         code => {
-            let reason = response.topics.first().and_then(|topic| topic.error_message.as_deref()).unwrap_or_default();
-            Err(ApiError::new(code, format!("{reason} (the replication factor is set by {replicas})")))
+            let reason = response
+                .topics
+                .first()
+                .and_then(|topic| topic.error_message.as_deref())
+                .unwrap_or_default();
+            Err(ApiError::new(
+                code,
+                format!("{reason} (the replication factor is set by {replicas})"),
+            ))
         }
     }
 }
 
-fn build_response(version: i16, found: Vec<(String, CoordinatorResult)>) -> FindCoordinatorResponse<'static> {
+fn build_response(
+    version: i16,
+    found: Vec<(String, CoordinatorResult)>,
+) -> FindCoordinatorResponse<'static> {
     let coordinators = found.into_iter().map(|(key, found)| match found {
         Ok(endpoint) => Coordinator {
             key: Cow::Owned(key),
@@ -263,13 +352,20 @@ fn build_response(version: i16, found: Vec<(String, CoordinatorResult)>) -> Find
     });
     let mut coordinators: Vec<Coordinator<'static>> = coordinators.collect();
     if version >= BATCHED_MIN_VERSION {
-        return FindCoordinatorResponse { coordinators, ..FindCoordinatorResponse::default() };
+        return FindCoordinatorResponse {
+            coordinators,
+            ..FindCoordinatorResponse::default()
+        };
     }
     let one = coordinators.pop().unwrap_or_default();
     FindCoordinatorResponse {
         error_code: one.error_code,
         // Match Kafka, which sets the error message to "NONE" on success in the versions that look up a single key.
-        error_message: if one.error_code == 0 { Some(Cow::Borrowed("NONE")) } else { one.error_message },
+        error_message: if one.error_code == 0 {
+            Some(Cow::Borrowed("NONE"))
+        } else {
+            one.error_message
+        },
         node_id: one.node_id,
         host: one.host,
         port: one.port,
@@ -285,9 +381,19 @@ mod tests {
 
     #[test]
     fn coordinator_not_available_error_includes_why_topic_creation_failed() {
-        let failed = ApiError::new(ErrorCode::InvalidReplicationFactor, "3 replicas need 3 brokers");
+        let failed = ApiError::new(
+            ErrorCode::InvalidReplicationFactor,
+            "3 replicas need 3 brokers",
+        );
         let error = missing_topic_error(CoordinatorType::Groups, Some(&failed));
-        assert_eq!(error.code, ErrorCode::CoordinatorNotAvailable, "the error should be retriable");
-        assert!(error.message.contains("3 replicas need 3 brokers"), "{error}");
+        assert_eq!(
+            error.code,
+            ErrorCode::CoordinatorNotAvailable,
+            "the error should be retriable"
+        );
+        assert!(
+            error.message.contains("3 replicas need 3 brokers"),
+            "{error}"
+        );
     }
 }

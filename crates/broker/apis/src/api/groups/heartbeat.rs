@@ -10,10 +10,16 @@ use protocol::messages::heartbeat_response::HeartbeatResponse;
 use protocol::wire::FromApiError;
 use types::{ApiError, ErrorCode};
 
-pub(crate) fn handle(coordinators: &Coordinators, caller: &Caller, request: &HeartbeatRequest<'_>) -> Reply {
+pub(crate) fn handle(
+    coordinators: &Coordinators,
+    caller: &Caller,
+    request: &HeartbeatRequest<'_>,
+) -> Reply {
     if request.group_id.is_empty() {
-        return caller
-            .reply_error(request, &ApiError::new(ErrorCode::InvalidGroupId, "the group ID must not be empty"));
+        return caller.reply_error(
+            request,
+            &ApiError::new(ErrorCode::InvalidGroupId, "the group ID must not be empty"),
+        );
     }
     if let Err(error) = caller.check(Operation::Read, Resource::group(&request.group_id)) {
         return caller.reply_error(request, &error);
@@ -28,7 +34,9 @@ pub(crate) fn handle(coordinators: &Coordinators, caller: &Caller, request: &Hea
             Ok(_) => HeartbeatResponse::from_error(&unexpected_reply_error()),
             // While the coordinator is loading the group, respond with success so that the members do not have to
             // rejoin.
-            Err(error) if error.code == ErrorCode::CoordinatorLoadInProgress => HeartbeatResponse::default(),
+            Err(error) if error.code == ErrorCode::CoordinatorLoadInProgress => {
+                HeartbeatResponse::default()
+            }
             Err(error) => HeartbeatResponse::from_error(&error),
         },
     )

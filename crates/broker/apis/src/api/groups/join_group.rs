@@ -14,12 +14,19 @@ use types::{ApiError, ErrorCode};
 /// The first version in which the response's protocol name is nullable.
 const NULLABLE_PROTOCOL_MIN_VERSION: i16 = 7;
 
-pub(crate) fn handle(coordinators: &Coordinators, caller: &Caller, request: &JoinGroupRequest<'_>) -> Reply {
+pub(crate) fn handle(
+    coordinators: &Coordinators,
+    caller: &Caller,
+    request: &JoinGroupRequest<'_>,
+) -> Reply {
     let version = caller.version();
     if request.group_id.is_empty() {
         let error = ApiError::new(ErrorCode::InvalidGroupId, "the group ID must not be empty");
         let member_id = Cow::Owned(request.member_id.to_string());
-        return caller.reply_now(&JoinGroupResponse { member_id, ..error_response(&error, version) });
+        return caller.reply_now(&JoinGroupResponse {
+            member_id,
+            ..error_response(&error, version)
+        });
     }
     if let Err(error) = caller.check(Operation::Read, Resource::group(&request.group_id)) {
         return caller.reply_now(&error_response(&error, version));
@@ -38,10 +45,19 @@ pub(crate) fn handle(coordinators: &Coordinators, caller: &Caller, request: &Joi
 }
 
 fn error_response(error: &ApiError, version: i16) -> JoinGroupResponse<'static> {
-    adapt_to_version(JoinGroupResponse { protocol_name: None, ..JoinGroupResponse::from_error(error) }, version)
+    adapt_to_version(
+        JoinGroupResponse {
+            protocol_name: None,
+            ..JoinGroupResponse::from_error(error)
+        },
+        version,
+    )
 }
 
-fn adapt_to_version(mut response: JoinGroupResponse<'static>, version: i16) -> JoinGroupResponse<'static> {
+fn adapt_to_version(
+    mut response: JoinGroupResponse<'static>,
+    version: i16,
+) -> JoinGroupResponse<'static> {
     if version < NULLABLE_PROTOCOL_MIN_VERSION {
         response.protocol_name.get_or_insert_default();
     }

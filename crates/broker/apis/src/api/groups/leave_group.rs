@@ -10,10 +10,16 @@ use protocol::messages::leave_group_response::LeaveGroupResponse;
 use protocol::wire::FromApiError;
 use types::{ApiError, ErrorCode};
 
-pub(crate) fn handle(coordinators: &Coordinators, caller: &Caller, request: &LeaveGroupRequest<'_>) -> Reply {
+pub(crate) fn handle(
+    coordinators: &Coordinators,
+    caller: &Caller,
+    request: &LeaveGroupRequest<'_>,
+) -> Reply {
     if request.group_id.is_empty() {
-        return caller
-            .reply_error(request, &ApiError::new(ErrorCode::InvalidGroupId, "the group ID must not be empty"));
+        return caller.reply_error(
+            request,
+            &ApiError::new(ErrorCode::InvalidGroupId, "the group ID must not be empty"),
+        );
     }
     if let Err(error) = caller.check(Operation::Read, Resource::group(&request.group_id)) {
         return caller.reply_error(request, &error);

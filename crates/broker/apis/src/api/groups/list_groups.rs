@@ -12,19 +12,31 @@ use protocol::messages::list_groups_response::ListGroupsResponse;
 use std::sync::Arc;
 use types::ErrorCode;
 
-pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request: &ListGroupsRequest<'_>) -> Reply {
+pub(crate) fn handle(
+    coordinators: &Arc<Coordinators>,
+    caller: &Caller,
+    request: &ListGroupsRequest<'_>,
+) -> Reply {
     let lower = |names: &[std::borrow::Cow<'_, str>]| {
-        names.iter().map(|name| name.trim().to_ascii_lowercase()).collect::<Vec<_>>()
+        names
+            .iter()
+            .map(|name| name.trim().to_ascii_lowercase())
+            .collect::<Vec<_>>()
     };
-    let filter = ListGroupsFilter { states: lower(&request.states_filter), types: lower(&request.types_filter) };
+    let filter = ListGroupsFilter {
+        states: lower(&request.states_filter),
+        types: lower(&request.types_filter),
+    };
     let replies: Vec<_> = coordinators
         .groups
         .shard_indexes()
         .into_iter()
         .map(|index| {
-            coordinators.groups.submit(index, |groups, now, ticket, effects| {
-                groups.list(caller.group_request_context(now, ticket), &filter, effects);
-            })
+            coordinators
+                .groups
+                .submit(index, |groups, now, ticket, effects| {
+                    groups.list(caller.group_request_context(now, ticket), &filter, effects);
+                })
         })
         .collect();
     let (coordinators, caller) = (Arc::clone(coordinators), caller.clone());
@@ -44,12 +56,16 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
             response.groups.clear();
         }
         if !caller.is_authorized(Operation::Describe, Resource::CLUSTER) {
-            response.groups.retain(|group| caller.is_authorized(Operation::Describe, Resource::group(&group.group_id)));
+            response.groups.retain(|group| {
+                caller.is_authorized(Operation::Describe, Resource::group(&group.group_id))
+            });
         }
         let may_know = |topic: &str| caller.can_describe(topic);
         for group in response.groups.iter_mut().filter(|_| with_lag) {
             let has_members = !group.group_state.eq_ignore_ascii_case("empty");
-            if let Some(report) = lag::encode_latest_sample(&coordinators, &may_know, &group.group_id, has_members) {
+            if let Some(report) =
+                lag::encode_latest_sample(&coordinators, &may_know, &group.group_id, has_members)
+            {
                 group.unknown_tags.push(GROUP_LAG, report);
             }
         }

@@ -19,7 +19,11 @@ use types::{ErrorCode, Uuid};
 /// The first version that identifies topics by ID.
 const TOPIC_IDS_MIN_VERSION: i16 = 10;
 
-pub(crate) fn handle(coordinators: &Coordinators, caller: &Caller, mut request: OffsetCommitRequest<'_>) -> Reply {
+pub(crate) fn handle(
+    coordinators: &Coordinators,
+    caller: &Caller,
+    mut request: OffsetCommitRequest<'_>,
+) -> Reply {
     if let Err(error) = caller.check(Operation::Read, Resource::group(&request.group_id)) {
         return caller.reply_error(&request, &error);
     }
@@ -33,13 +37,18 @@ pub(crate) fn handle(coordinators: &Coordinators, caller: &Caller, mut request: 
         &mut unknown,
     );
     if request.topics.is_empty() {
-        return caller
-            .reply_now(&OffsetCommitResponse { topics: merge_by_topic(unknown), ..OffsetCommitResponse::default() });
+        return caller.reply_now(&OffsetCommitResponse {
+            topics: merge_by_topic(unknown),
+            ..OffsetCommitResponse::default()
+        });
     }
     // An offset reset is a commit by a client that is not a member of the group.
     if request.generation_id_or_member_epoch < 0 {
         let group = Resource::group(&request.group_id);
-        caller.authorization().audit.record_requested_change(caller, group, || describe_offsets(&request));
+        caller
+            .authorization()
+            .audit
+            .record_requested_change(caller, group, || describe_offsets(&request));
     }
     let failed_topics = topic_responses(&request.topics);
     let request = &request;
@@ -51,21 +60,37 @@ pub(crate) fn handle(coordinators: &Coordinators, caller: &Caller, mut request: 
         move |outcome| {
             let mut topics = unknown;
             match outcome {
-                Ok(group_coordinator::Reply::OffsetCommit(response)) => topics.extend(response.topics),
-                Ok(_) => topics.extend(with_error_code(failed_topics, unexpected_reply_error().code)),
+                Ok(group_coordinator::Reply::OffsetCommit(response)) => {
+                    topics.extend(response.topics)
+                }
+                Ok(_) => topics.extend(with_error_code(
+                    failed_topics,
+                    unexpected_reply_error().code,
+                )),
                 Err(error) => topics.extend(with_error_code(failed_topics, error.code)),
             }
-            OffsetCommitResponse { topics: merge_by_topic(topics), ..OffsetCommitResponse::default() }
+            OffsetCommitResponse {
+                topics: merge_by_topic(topics),
+                ..OffsetCommitResponse::default()
+            }
         },
     )
 }
 
 fn describe_offsets(request: &OffsetCommitRequest<'_>) -> String {
     let offsets = request.topics.iter().flat_map(|topic| {
-        topic.partitions.iter().map(|one| format!("{}-{} to {}", topic.name, one.partition_index, one.committed_offset))
+        topic.partitions.iter().map(|one| {
+            format!(
+                "{}-{} to {}",
+                topic.name, one.partition_index, one.committed_offset
+            )
+        })
     });
     let group = telemetry::truncate_and_escape(&request.group_id);
-    format!("requested to set the offsets of group {group}: {}", change_logging::limit_messages(offsets).join(", "))
+    format!(
+        "requested to set the offsets of group {group}: {}",
+        change_logging::limit_messages(offsets).join(", ")
+    )
 }
 
 /// Returns the topic partitions that exist and that the caller may read, with both the topic name and ID filled in. For
@@ -79,16 +104,38 @@ pub(super) fn filter_valid_topics<'a>(
 ) -> Vec<OffsetCommitRequestTopic<'a>> {
     let mut known = Vec::with_capacity(requested.len());
     for mut topic in requested {
-        let found = if by_id { image.topics().by_id(topic.topic_id) } else { image.topics().by_name(&topic.name) };
+        let found = if by_id {
+            image.topics().by_id(topic.topic_id)
+        } else {
+            image.topics().by_name(&topic.name)
+        };
         let name = found.map_or(&*topic.name, |found| found.name());
-        if (found.is_some() || !by_id) && caller.check(Operation::Read, Resource::topic(name)).is_err() {
+        if (found.is_some() || !by_id)
+            && caller
+                .check(Operation::Read, Resource::topic(name))
+                .is_err()
+        {
             let code = ErrorCode::TopicAuthorizationFailed;
-            unknown.push(topic_response(&topic.name, topic.topic_id, &topic.partitions, code));
+            unknown.push(topic_response(
+                &topic.name,
+                topic.topic_id,
+                &topic.partitions,
+                code,
+            ));
             continue;
         }
         let Some(found) = found else {
-            let code = if by_id { ErrorCode::UnknownTopicId } else { ErrorCode::UnknownTopicOrPartition };
-            unknown.push(topic_response(&topic.name, topic.topic_id, &topic.partitions, code));
+            let code = if by_id {
+                ErrorCode::UnknownTopicId
+            } else {
+                ErrorCode::UnknownTopicOrPartition
+            };
+            unknown.push(topic_response(
+                &topic.name,
+                topic.topic_id,
+                &topic.partitions,
+                code,
+            ));
             continue;
         };
         topic.topic_id = found.id();
@@ -97,7 +144,12 @@ pub(super) fn filter_valid_topics<'a>(
             .into_iter()
             .partition(|partition| found.partition(partition.partition_index).is_some());
         if !missing.is_empty() {
-            unknown.push(topic_response(&topic.name, topic.topic_id, &missing, ErrorCode::UnknownTopicOrPartition));
+            unknown.push(topic_response(
+                &topic.name,
+                topic.topic_id,
+                &missing,
+                ErrorCode::UnknownTopicOrPartition,
+            ));
         }
         if !exist.is_empty() {
             topic.partitions = exist;
@@ -113,11 +165,13 @@ fn topic_response(
     partitions: &[OffsetCommitRequestPartition<'_>],
     code: ErrorCode,
 ) -> OffsetCommitResponseTopic<'static> {
-    let partitions = partitions.iter().map(|partition| OffsetCommitResponsePartition {
-        partition_index: partition.partition_index,
-        error_code: code.code(),
-        ..OffsetCommitResponsePartition::default()
-    });
+    let partitions = partitions
+        .iter()
+        .map(|partition| OffsetCommitResponsePartition {
+            partition_index: partition.partition_index,
+            error_code: code.code(),
+            ..OffsetCommitResponsePartition::default()
+        });
     OffsetCommitResponseTopic {
         name: Cow::Owned(name.to_owned()),
         topic_id,
@@ -126,8 +180,20 @@ fn topic_response(
     }
 }
 
-pub(super) fn topic_responses(topics: &[OffsetCommitRequestTopic<'_>]) -> Vec<OffsetCommitResponseTopic<'static>> {
-    topics.iter().map(|topic| topic_response(&topic.name, topic.topic_id, &topic.partitions, ErrorCode::None)).collect()
+pub(super) fn topic_responses(
+    topics: &[OffsetCommitRequestTopic<'_>],
+) -> Vec<OffsetCommitResponseTopic<'static>> {
+    topics
+        .iter()
+        .map(|topic| {
+            topic_response(
+                &topic.name,
+                topic.topic_id,
+                &topic.partitions,
+                ErrorCode::None,
+            )
+        })
+        .collect()
 }
 
 pub(super) fn with_error_code(

@@ -13,10 +13,16 @@ use protocol::wire::FromApiError;
 use std::borrow::Cow;
 use types::{ApiError, ErrorCode};
 
-pub(crate) fn handle(coordinators: &Coordinators, caller: &Caller, mut request: OffsetDeleteRequest<'_>) -> Reply {
+pub(crate) fn handle(
+    coordinators: &Coordinators,
+    caller: &Caller,
+    mut request: OffsetDeleteRequest<'_>,
+) -> Reply {
     if request.group_id.is_empty() {
-        return caller
-            .reply_error(&request, &ApiError::new(ErrorCode::InvalidGroupId, "the group ID must not be empty"));
+        return caller.reply_error(
+            &request,
+            &ApiError::new(ErrorCode::InvalidGroupId, "the group ID must not be empty"),
+        );
     }
     if let Err(error) = caller.check(Operation::Delete, Resource::group(&request.group_id)) {
         return caller.reply_error(&request, &error);
@@ -24,18 +30,36 @@ pub(crate) fn handle(coordinators: &Coordinators, caller: &Caller, mut request: 
     let image = coordinators.context.image();
     let mut unknown: Vec<OffsetDeleteResponseTopic<'static>> = Vec::new();
     request.topics.retain_mut(|topic| {
-        let denied = caller.check(Operation::Read, Resource::topic(&topic.name)).err();
-        let found = image.topics().by_name(&topic.name).filter(|_| denied.is_none());
-        let error_code = denied.map_or(ErrorCode::UnknownTopicOrPartition, |error| error.code).code();
+        let denied = caller
+            .check(Operation::Read, Resource::topic(&topic.name))
+            .err();
+        let found = image
+            .topics()
+            .by_name(&topic.name)
+            .filter(|_| denied.is_none());
+        let error_code = denied
+            .map_or(ErrorCode::UnknownTopicOrPartition, |error| error.code)
+            .code();
         let exists = |index: i32| found.is_some_and(|found| found.partition(index).is_some());
-        let missing = topic.partitions.iter().filter(|partition| !exists(partition.partition_index));
+        let missing = topic
+            .partitions
+            .iter()
+            .filter(|partition| !exists(partition.partition_index));
         let missing: Vec<OffsetDeleteResponsePartition> = missing
-            .map(|partition| OffsetDeleteResponsePartition { partition_index: partition.partition_index, error_code })
+            .map(|partition| OffsetDeleteResponsePartition {
+                partition_index: partition.partition_index,
+                error_code,
+            })
             .collect();
         if !missing.is_empty() {
-            unknown.push(OffsetDeleteResponseTopic { name: Cow::Owned(topic.name.to_string()), partitions: missing });
+            unknown.push(OffsetDeleteResponseTopic {
+                name: Cow::Owned(topic.name.to_string()),
+                partitions: missing,
+            });
         }
-        topic.partitions.retain(|partition| exists(partition.partition_index));
+        topic
+            .partitions
+            .retain(|partition| exists(partition.partition_index));
         !topic.partitions.is_empty()
     });
     let request = &request;
@@ -47,7 +71,10 @@ pub(crate) fn handle(coordinators: &Coordinators, caller: &Caller, mut request: 
         move |outcome| match outcome {
             Ok(group_coordinator::Reply::OffsetDelete(mut response)) => {
                 response.topics.extend(unknown);
-                OffsetDeleteResponse { topics: merge_by_topic(response.topics), ..response }
+                OffsetDeleteResponse {
+                    topics: merge_by_topic(response.topics),
+                    ..response
+                }
             }
             Ok(_) => OffsetDeleteResponse::from_error(&unexpected_reply_error()),
             Err(error) => OffsetDeleteResponse::from_error(&error),
@@ -56,7 +83,9 @@ pub(crate) fn handle(coordinators: &Coordinators, caller: &Caller, mut request: 
 }
 
 /// Merges the results so that each topic appears once, even if only some of its partitions exist.
-fn merge_by_topic(topics: Vec<OffsetDeleteResponseTopic<'static>>) -> Vec<OffsetDeleteResponseTopic<'static>> {
+fn merge_by_topic(
+    topics: Vec<OffsetDeleteResponseTopic<'static>>,
+) -> Vec<OffsetDeleteResponseTopic<'static>> {
     let indexes = group_indexes(topics.iter().map(|topic| &*topic.name));
     let mut merged: Vec<OffsetDeleteResponseTopic<'static>> = Vec::new();
     for (topic, index) in topics.into_iter().zip(indexes) {

@@ -12,10 +12,12 @@ use coordinator_runtime::coordinators::{CoordinatorStateMachine, GroupCoordinato
 use group_coordinator::GroupShardState;
 use metadata::MetadataImage;
 use network::Reply;
-use protocol::messages::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+use protocol::messages::offset_fetch_request::{
+    OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
+};
 use protocol::messages::offset_fetch_response::{
-    OffsetFetchResponse, OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
-    OffsetFetchResponseTopic, OffsetFetchResponseTopics,
+    OffsetFetchResponse, OffsetFetchResponseGroup, OffsetFetchResponsePartition,
+    OffsetFetchResponsePartitions, OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -42,7 +44,11 @@ struct PendingGroupFetch {
     leadership: Option<LeaderEpochSnapshot>,
 }
 
-pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request: OffsetFetchRequest<'_>) -> Reply {
+pub(crate) fn handle(
+    coordinators: &Arc<Coordinators>,
+    caller: &Caller,
+    request: OffsetFetchRequest<'_>,
+) -> Reply {
     let (require_stable, version) = (request.require_stable, caller.version());
     let requested: Vec<PendingGroupFetch> = requested_groups(version, request)
         .into_iter()
@@ -51,10 +57,21 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
     let (coordinators, caller) = (Arc::clone(coordinators), caller.clone());
     Reply::Deferred(Box::pin(async move {
         let claimed = requested.iter().filter_map(|one| one.leadership).collect();
-        let confirmed =
-            leadership_check::confirm_leadership(&coordinators.replica_manager, caller.timers(), claimed).await;
+        let confirmed = leadership_check::confirm_leadership(
+            &coordinators.replica_manager,
+            caller.timers(),
+            claimed,
+        )
+        .await;
         let mut groups = Vec::with_capacity(requested.len());
-        for PendingGroupFetch { group_id, topics, unknown, reply, leadership } in requested {
+        for PendingGroupFetch {
+            group_id,
+            topics,
+            unknown,
+            reply,
+            leadership,
+        } in requested
+        {
             let mut outcome = await_submitted_reply(reply).await;
             if leadership.is_some_and(|claimed| !confirmed.contains(&claimed)) {
                 outcome = Err(ApiError::new(
@@ -63,9 +80,18 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
                 ));
             }
             let fetches_all = topics.is_empty() && unknown.is_empty();
-            let mut group = group_response(&coordinators.context.image(), version, group_id, topics, unknown, outcome);
+            let mut group = group_response(
+                &coordinators.context.image(),
+                version,
+                group_id,
+                topics,
+                unknown,
+                outcome,
+            );
             if fetches_all {
-                group.topics.retain(|topic| caller.is_authorized(Operation::Describe, Resource::topic(&topic.name)));
+                group.topics.retain(|topic| {
+                    caller.is_authorized(Operation::Describe, Resource::topic(&topic.name))
+                });
             }
             groups.push(group);
         }
@@ -75,7 +101,10 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
 
 /// Returns the requested groups. Older request versions name a single group in top-level fields, which are converted to
 /// a list with one entry.
-fn requested_groups(version: i16, request: OffsetFetchRequest<'_>) -> Vec<OffsetFetchRequestGroup<'_>> {
+fn requested_groups(
+    version: i16,
+    request: OffsetFetchRequest<'_>,
+) -> Vec<OffsetFetchRequestGroup<'_>> {
     if version >= BATCHED_MIN_VERSION {
         return request.groups;
     }
@@ -87,7 +116,11 @@ fn requested_groups(version: i16, request: OffsetFetchRequest<'_>) -> Vec<Offset
         });
         topics.collect()
     });
-    vec![OffsetFetchRequestGroup { group_id: request.group_id, topics, ..OffsetFetchRequestGroup::default() }]
+    vec![OffsetFetchRequestGroup {
+        group_id: request.group_id,
+        topics,
+        ..OffsetFetchRequestGroup::default()
+    }]
 }
 
 fn submit_fetch(
@@ -112,13 +145,20 @@ fn submit_fetch(
             }
         });
     }
-    let topics = group.topics.iter().flatten().map(|topic| topic_error(topic, ErrorCode::None)).collect();
+    let topics = group
+        .topics
+        .iter()
+        .flatten()
+        .map(|topic| topic_error(topic, ErrorCode::None))
+        .collect();
     if let Some(requested) = &mut group.topics {
-        requested.retain(|topic| match caller.check(Operation::Describe, Resource::topic(&topic.name)) {
-            Ok(()) => true,
-            Err(error) => {
-                unknown.push(topic_error(topic, error.code));
-                false
+        requested.retain(|topic| {
+            match caller.check(Operation::Describe, Resource::topic(&topic.name)) {
+                Ok(()) => true,
+                Err(error) => {
+                    unknown.push(topic_error(topic, error.code));
+                    false
+                }
             }
         });
     }
@@ -127,25 +167,46 @@ fn submit_fetch(
     let allowed = caller.check(Operation::Describe, Resource::group(&group_id));
     let shard = allowed.and_then(|()| GroupCoordinator::partition_for(&image, &group_id));
     let leadership = match shard {
-        Ok(index) if require_stable => LeaderEpochSnapshot::from_image(&image, GroupShardState::TOPIC, index),
+        Ok(index) if require_stable => {
+            LeaderEpochSnapshot::from_image(&image, GroupShardState::TOPIC, index)
+        }
         _ => None,
     };
     let reply = shard.and_then(|index| {
-        coordinators.groups.submit(index, |groups, now, ticket, effects| {
-            groups.fetch_offsets(caller.group_request_context(now, ticket), group, require_stable, effects);
-        })
+        coordinators
+            .groups
+            .submit(index, |groups, now, ticket, effects| {
+                groups.fetch_offsets(
+                    caller.group_request_context(now, ticket),
+                    group,
+                    require_stable,
+                    effects,
+                );
+            })
     });
-    PendingGroupFetch { group_id, topics, unknown, reply, leadership }
+    PendingGroupFetch {
+        group_id,
+        topics,
+        unknown,
+        reply,
+        leadership,
+    }
 }
 
-fn topic_error(topic: &OffsetFetchRequestTopics<'_>, code: ErrorCode) -> OffsetFetchResponseTopics<'static> {
-    let partitions = topic.partition_indexes.iter().map(|index| OffsetFetchResponsePartitions {
-        partition_index: *index,
-        committed_offset: -1,
-        metadata: Some(Cow::Borrowed("")),
-        error_code: code.code(),
-        ..OffsetFetchResponsePartitions::default()
-    });
+fn topic_error(
+    topic: &OffsetFetchRequestTopics<'_>,
+    code: ErrorCode,
+) -> OffsetFetchResponseTopics<'static> {
+    let partitions = topic
+        .partition_indexes
+        .iter()
+        .map(|index| OffsetFetchResponsePartitions {
+            partition_index: *index,
+            committed_offset: -1,
+            metadata: Some(Cow::Borrowed("")),
+            error_code: code.code(),
+            ..OffsetFetchResponsePartitions::default()
+        });
     OffsetFetchResponseTopics {
         name: Cow::Owned(topic.name.to_string()),
         topic_id: topic.topic_id,
@@ -167,7 +228,14 @@ fn group_response(
         Ok(group_coordinator::Reply::OffsetFetch(response)) => {
             return group_error_response(version, group_id, requested, response.error_code);
         }
-        Ok(_) => return group_error_response(version, group_id, requested, unexpected_reply_error().code.code()),
+        Ok(_) => {
+            return group_error_response(
+                version,
+                group_id,
+                requested,
+                unexpected_reply_error().code.code(),
+            );
+        }
         Err(error) => return group_error_response(version, group_id, requested, error.code.code()),
     };
     if version >= TOPIC_IDS_MIN_VERSION {
@@ -175,7 +243,10 @@ fn group_response(
         // deleted no longer have an ID and are omitted.
         response.topics.retain_mut(|topic| {
             if topic.topic_id == Uuid::ZERO {
-                topic.topic_id = image.topics().by_name(&topic.name).map_or(Uuid::ZERO, metadata::TopicImage::id);
+                topic.topic_id = image
+                    .topics()
+                    .by_name(&topic.name)
+                    .map_or(Uuid::ZERO, metadata::TopicImage::id);
             }
             topic.topic_id != Uuid::ZERO
         });
@@ -203,25 +274,39 @@ fn group_error_response(
     }
 }
 
-fn build_response(version: i16, mut groups: Vec<OffsetFetchResponseGroup<'static>>) -> OffsetFetchResponse<'static> {
+fn build_response(
+    version: i16,
+    mut groups: Vec<OffsetFetchResponseGroup<'static>>,
+) -> OffsetFetchResponse<'static> {
     if version >= BATCHED_MIN_VERSION {
-        return OffsetFetchResponse { groups, ..OffsetFetchResponse::default() };
+        return OffsetFetchResponse {
+            groups,
+            ..OffsetFetchResponse::default()
+        };
     }
     let group = groups.pop().unwrap_or_default();
     let topics = group.topics.into_iter().map(|topic| {
-        let partitions = topic.partitions.into_iter().map(|partition| OffsetFetchResponsePartition {
-            partition_index: partition.partition_index,
-            committed_offset: partition.committed_offset,
-            committed_leader_epoch: partition.committed_leader_epoch,
-            metadata: partition.metadata,
-            error_code: partition.error_code,
-            ..OffsetFetchResponsePartition::default()
-        });
+        let partitions =
+            topic
+                .partitions
+                .into_iter()
+                .map(|partition| OffsetFetchResponsePartition {
+                    partition_index: partition.partition_index,
+                    committed_offset: partition.committed_offset,
+                    committed_leader_epoch: partition.committed_leader_epoch,
+                    metadata: partition.metadata,
+                    error_code: partition.error_code,
+                    ..OffsetFetchResponsePartition::default()
+                });
         OffsetFetchResponseTopic {
             name: topic.name,
             partitions: partitions.collect(),
             ..OffsetFetchResponseTopic::default()
         }
     });
-    OffsetFetchResponse { topics: topics.collect(), error_code: group.error_code, ..OffsetFetchResponse::default() }
+    OffsetFetchResponse {
+        topics: topics.collect(),
+        error_code: group.error_code,
+        ..OffsetFetchResponse::default()
+    }
 }

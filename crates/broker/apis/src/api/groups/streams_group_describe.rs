@@ -8,7 +8,9 @@ use group_coordinator::streams::DescribeOptions;
 use network::Reply;
 use protocol::custom_tagged_fields::REBALANCE_HISTORY_TAG;
 use protocol::messages::streams_group_describe_request::StreamsGroupDescribeRequest;
-use protocol::messages::streams_group_describe_response::{DescribedGroup, StreamsGroupDescribeResponse};
+use protocol::messages::streams_group_describe_response::{
+    DescribedGroup, StreamsGroupDescribeResponse,
+};
 use std::sync::Arc;
 
 pub(crate) fn handle(
@@ -32,18 +34,36 @@ pub(crate) fn handle(
             tags: &request.unknown_tags,
         },
         |groups, cx, ids, effects| groups.describe_streams(cx, ids, options, effects),
-        |reply| if let group_coordinator::Reply::StreamsDescribe(described) = reply { Some(described) } else { None },
+        |reply| {
+            if let group_coordinator::Reply::StreamsDescribe(described) = reply {
+                Some(described)
+            } else {
+                None
+            }
+        },
         topology_topic_names,
-        |groups| StreamsGroupDescribeResponse { groups, ..StreamsGroupDescribeResponse::default() },
+        |groups| StreamsGroupDescribeResponse {
+            groups,
+            ..StreamsGroupDescribeResponse::default()
+        },
     )
 }
 
 fn topology_topic_names<'a>(group: &'a DescribedGroup<'static>) -> Vec<&'a str> {
-    let parts = group.topology.iter().flat_map(|topology| topology.subtopologies.iter().flatten());
+    let parts = group
+        .topology
+        .iter()
+        .flat_map(|topology| topology.subtopologies.iter().flatten());
     let topics = parts.flat_map(|part| {
-        let internal_topics =
-            part.state_changelog_topics.iter().chain(&part.repartition_source_topics).map(|topic| &topic.name);
-        part.source_topics.iter().chain(&part.repartition_sink_topics).chain(internal_topics)
+        let internal_topics = part
+            .state_changelog_topics
+            .iter()
+            .chain(&part.repartition_source_topics)
+            .map(|topic| &topic.name);
+        part.source_topics
+            .iter()
+            .chain(&part.repartition_sink_topics)
+            .chain(internal_topics)
     });
     topics.map(AsRef::as_ref).collect()
 }

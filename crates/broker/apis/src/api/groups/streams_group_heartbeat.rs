@@ -35,15 +35,25 @@ pub(crate) fn handle(
         return caller.reply_error(request, &error);
     }
     let submitted =
-        GroupCoordinator::partition_for(&coordinators.context.image(), &request.group_id).and_then(|index| {
-            coordinators.groups.submit(index, |groups, now, ticket, effects| {
-                groups.streams_heartbeat(caller.group_request_context(now, ticket), request, effects);
-            })
-        });
+        GroupCoordinator::partition_for(&coordinators.context.image(), &request.group_id).and_then(
+            |index| {
+                coordinators
+                    .groups
+                    .submit(index, |groups, now, ticket, effects| {
+                        groups.streams_heartbeat(
+                            caller.group_request_context(now, ticket),
+                            request,
+                            effects,
+                        );
+                    })
+            },
+        );
     let (coordinators, caller) = (Arc::clone(coordinators), caller.clone());
     Reply::Deferred(Box::pin(async move {
         let response = match await_submitted_reply(submitted).await {
-            Ok(group_coordinator::Reply::StreamsHeartbeat(heartbeat)) if heartbeat.topics_to_create.is_empty() => {
+            Ok(group_coordinator::Reply::StreamsHeartbeat(heartbeat))
+                if heartbeat.topics_to_create.is_empty() =>
+            {
                 heartbeat.response
             }
             Ok(group_coordinator::Reply::StreamsHeartbeat(heartbeat)) => {
@@ -59,11 +69,20 @@ pub(crate) fn handle(
 /// Checks that the member may read the group and describe each topic in its topology.
 fn authorize(caller: &Caller, request: &StreamsGroupHeartbeatRequest<'_>) -> Result<(), ApiError> {
     caller.check(Operation::Read, Resource::group(&request.group_id))?;
-    let parts = request.topology.iter().flat_map(|topology| &topology.subtopologies);
+    let parts = request
+        .topology
+        .iter()
+        .flat_map(|topology| &topology.subtopologies);
     let mut topics = parts.flat_map(|part| {
-        let internal_topics =
-            part.state_changelog_topics.iter().chain(&part.repartition_source_topics).map(|topic| &topic.name);
-        part.source_topics.iter().chain(&part.repartition_sink_topics).chain(internal_topics)
+        let internal_topics = part
+            .state_changelog_topics
+            .iter()
+            .chain(&part.repartition_source_topics)
+            .map(|topic| &topic.name);
+        part.source_topics
+            .iter()
+            .chain(&part.repartition_sink_topics)
+            .chain(internal_topics)
     });
     topics.try_for_each(|topic| caller.check(Operation::Describe, Resource::topic(topic)))
 }
@@ -76,11 +95,16 @@ async fn create_topics_and_respond(
     caller: &Caller,
     heartbeat: StreamsHeartbeatResult,
 ) -> StreamsGroupHeartbeatResponse<'static> {
-    let StreamsHeartbeatResult { mut response, topics_to_create } = heartbeat;
-    let (topics_to_create, denied): (Vec<_>, Vec<_>) =
-        topics_to_create.into_iter().partition(|topic| authorize_create(caller, &topic.name).is_ok());
+    let StreamsHeartbeatResult {
+        mut response,
+        topics_to_create,
+    } = heartbeat;
+    let (topics_to_create, denied): (Vec<_>, Vec<_>) = topics_to_create
+        .into_iter()
+        .partition(|topic| authorize_create(caller, &topic.name).is_ok());
     let denied: Vec<&str> = denied.iter().map(|topic| &*topic.name).collect();
-    let unauthorized = (!denied.is_empty()).then(|| format!("Unauthorized to CREATE on topics {}", denied.join(", ")));
+    let unauthorized = (!denied.is_empty())
+        .then(|| format!("Unauthorized to CREATE on topics {}", denied.join(", ")));
     let creation_failures = if topics_to_create.is_empty() {
         None
     } else {
@@ -90,9 +114,14 @@ async fn create_topics_and_respond(
     if !failures.is_empty() {
         let failure = failures.join("; ");
         tracing::warn!(group_member = %response.member_id, %failure, "failed to create internal topics for a streams group");
-        let status = response.status.iter_mut().flatten().find(|status| status.status_code == MISSING_INTERNAL_TOPICS);
+        let status = response
+            .status
+            .iter_mut()
+            .flatten()
+            .find(|status| status.status_code == MISSING_INTERNAL_TOPICS);
         status.into_iter().for_each(|status| {
-            status.status_detail = format!("{}; Creation failed: {failure}.", status.status_detail).into();
+            status.status_detail =
+                format!("{}; Creation failed: {failure}.", status.status_detail).into();
         });
     }
     response
@@ -104,7 +133,10 @@ async fn create_internal_topics(
     caller: &Caller,
     topics: Vec<CreatableTopic<'static>>,
 ) -> Option<String> {
-    let request = CreateTopicsRequest { topics, ..CreateTopicsRequest::default() };
+    let request = CreateTopicsRequest {
+        topics,
+        ..CreateTopicsRequest::default()
+    };
     match crate::api::forwarding::send_to_controller(
         &coordinators.context,
         caller,
@@ -126,10 +158,19 @@ async fn create_internal_topics(
 /// not a failure.
 fn describe_creation_failures(response: &CreateTopicsResponse<'_>) -> Option<String> {
     let success_codes = [ErrorCode::None.code(), ErrorCode::TopicAlreadyExists.code()];
-    let failed = response.topics.iter().filter(|topic| !success_codes.contains(&topic.error_code)).map(|topic| {
-        let code = ErrorCode::from_code(topic.error_code).unwrap_or(ErrorCode::UnknownServerError);
-        format!("{} ({})", topic.name, topic.error_message.as_deref().unwrap_or(code.name()))
-    });
+    let failed = response
+        .topics
+        .iter()
+        .filter(|topic| !success_codes.contains(&topic.error_code))
+        .map(|topic| {
+            let code =
+                ErrorCode::from_code(topic.error_code).unwrap_or(ErrorCode::UnknownServerError);
+            format!(
+                "{} ({})",
+                topic.name,
+                topic.error_message.as_deref().unwrap_or(code.name())
+            )
+        });
     let failed: Vec<String> = failed.collect();
     (!failed.is_empty()).then(|| failed.join(", "))
 }
@@ -142,16 +183,28 @@ mod tests {
 
     #[test]
     fn topic_creation_failures_are_reported_with_reasons() {
-        let topic = |name: &'static str, code: ErrorCode, reason: Option<&'static str>| CreatableTopicResult {
-            name: name.into(),
-            error_code: code.code(),
-            error_message: reason.map(Into::into),
-            ..CreatableTopicResult::default()
+        let topic = |name: &'static str, code: ErrorCode, reason: Option<&'static str>| {
+            CreatableTopicResult {
+                name: name.into(),
+                error_code: code.code(),
+                error_message: reason.map(Into::into),
+                ..CreatableTopicResult::default()
+            }
         };
-        let response = |topics| CreateTopicsResponse { topics, ..CreateTopicsResponse::default() };
-        let fine = [topic("a", ErrorCode::None, None), topic("b", ErrorCode::TopicAlreadyExists, Some("it exists"))];
+        let response = |topics| CreateTopicsResponse {
+            topics,
+            ..CreateTopicsResponse::default()
+        };
+        let fine = [
+            topic("a", ErrorCode::None, None),
+            topic("b", ErrorCode::TopicAlreadyExists, Some("it exists")),
+        ];
         assert_eq!(describe_creation_failures(&response(fine.to_vec())), None);
-        let denied = topic("c", ErrorCode::TopicAuthorizationFailed, Some("no right to create"));
+        let denied = topic(
+            "c",
+            ErrorCode::TopicAuthorizationFailed,
+            Some("no right to create"),
+        );
         assert_eq!(
             describe_creation_failures(&response([&fine[..], &[denied]].concat())).as_deref(),
             Some("c (no right to create)")

@@ -29,8 +29,12 @@ pub(crate) fn handle(
         &request.group_id,
         |groups, cx, effects| groups.update_topology_description(cx, request, effects),
         |outcome| match outcome {
-            Ok(group_coordinator::Reply::Done) => StreamsGroupTopologyDescriptionUpdateResponse::default(),
-            Ok(_) => StreamsGroupTopologyDescriptionUpdateResponse::from_error(&unexpected_reply_error()),
+            Ok(group_coordinator::Reply::Done) => {
+                StreamsGroupTopologyDescriptionUpdateResponse::default()
+            }
+            Ok(_) => {
+                StreamsGroupTopologyDescriptionUpdateResponse::from_error(&unexpected_reply_error())
+            }
             Err(error) => StreamsGroupTopologyDescriptionUpdateResponse::from_error(&error),
         },
     )

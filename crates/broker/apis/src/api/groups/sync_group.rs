@@ -13,15 +13,24 @@ use types::{ApiError, ErrorCode};
 /// The first version in which a member must specify the group's protocol (KIP-559).
 const PROTOCOL_REQUIRED_MIN_VERSION: i16 = 5;
 
-pub(crate) fn handle(coordinators: &Coordinators, caller: &Caller, request: &SyncGroupRequest<'_>) -> Reply {
+pub(crate) fn handle(
+    coordinators: &Coordinators,
+    caller: &Caller,
+    request: &SyncGroupRequest<'_>,
+) -> Reply {
     let is_vague = request.protocol_type.is_none() || request.protocol_name.is_none();
     if caller.version() >= PROTOCOL_REQUIRED_MIN_VERSION && is_vague {
         let reason = "protocol type and protocol name are required";
-        return caller.reply_error(request, &ApiError::new(ErrorCode::InconsistentGroupProtocol, reason));
+        return caller.reply_error(
+            request,
+            &ApiError::new(ErrorCode::InconsistentGroupProtocol, reason),
+        );
     }
     if request.group_id.is_empty() {
-        return caller
-            .reply_error(request, &ApiError::new(ErrorCode::InvalidGroupId, "the group ID must not be empty"));
+        return caller.reply_error(
+            request,
+            &ApiError::new(ErrorCode::InvalidGroupId, "the group ID must not be empty"),
+        );
     }
     if let Err(error) = caller.check(Operation::Read, Resource::group(&request.group_id)) {
         return caller.reply_error(request, &error);

@@ -7,14 +7,18 @@ use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_core::ProducerIdAndEpoch;
 use coordinator_runtime::Coordinators;
-use coordinator_runtime::coordinators::{CoordinatorStateMachine, GroupCoordinator, is_transient_error};
+use coordinator_runtime::coordinators::{
+    CoordinatorStateMachine, GroupCoordinator, is_transient_error,
+};
 use group_coordinator::GroupShardState;
 use network::Reply;
 use protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use protocol::messages::offset_commit_response::OffsetCommitResponseTopic;
-use protocol::messages::txn_offset_commit_request::{TxnOffsetCommitRequest, TxnOffsetCommitRequestTopic};
+use protocol::messages::txn_offset_commit_request::{
+    TxnOffsetCommitRequest, TxnOffsetCommitRequestTopic,
+};
 use protocol::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
@@ -29,14 +33,24 @@ const TRANSACTION_V2_MIN_VERSION: i16 = 5;
 /// The first version whose clients understand TRANSACTION_ABORTABLE.
 const ABORTABLE_ERROR_MIN_VERSION: i16 = 4;
 
-pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request: TxnOffsetCommitRequest<'_>) -> Reply {
+pub(crate) fn handle(
+    coordinators: &Arc<Coordinators>,
+    caller: &Caller,
+    request: TxnOffsetCommitRequest<'_>,
+) -> Reply {
     let authorized = caller
-        .check(Operation::Write, Resource::transactional_id(&request.transactional_id))
+        .check(
+            Operation::Write,
+            Resource::transactional_id(&request.transactional_id),
+        )
         .and_then(|()| caller.check(Operation::Read, Resource::group(&request.group_id)));
     if let Err(error) = authorized {
         return caller.reply_error(&request, &error);
     }
-    let producer = (ProducerId(request.producer_id), ProducerEpoch(request.producer_epoch));
+    let producer = (
+        ProducerId(request.producer_id),
+        ProducerEpoch(request.producer_epoch),
+    );
     let id = request.transactional_id.to_string();
     let mut unknown = Vec::new();
     let mut commit = to_offset_commit(request);
@@ -48,16 +62,25 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
         requested,
         &mut unknown,
     );
-    let (coordinators, caller, commit) = (Arc::clone(coordinators), caller.clone(), commit.into_owned());
+    let (coordinators, caller, commit) = (
+        Arc::clone(coordinators),
+        caller.clone(),
+        commit.into_owned(),
+    );
     Reply::Deferred(Box::pin(async move {
         let mut topics = unknown;
         if !commit.topics.is_empty() {
-            let error_topics = |code| with_error_code(super::offset_commit::topic_responses(&commit.topics), code);
-            topics.extend(match verify_and_commit_offsets(&coordinators, &caller, &id, producer, &commit).await {
-                Ok(group_coordinator::Reply::OffsetCommit(response)) => response.topics,
-                Ok(_) => error_topics(unexpected_reply_error().code),
-                Err(error) => error_topics(error_for_version(error.code, caller.version())),
-            });
+            let error_topics =
+                |code| with_error_code(super::offset_commit::topic_responses(&commit.topics), code);
+            topics.extend(
+                match verify_and_commit_offsets(&coordinators, &caller, &id, producer, &commit)
+                    .await
+                {
+                    Ok(group_coordinator::Reply::OffsetCommit(response)) => response.topics,
+                    Ok(_) => error_topics(unexpected_reply_error().code),
+                    Err(error) => error_topics(error_for_version(error.code, caller.version())),
+                },
+            );
         }
         caller.encode_delayed(&build_response(merge_by_topic(topics)))
     }))
@@ -75,13 +98,27 @@ async fn verify_and_commit_offsets(
         ErrorCode::InvalidProducerEpoch => error,
         _ => ApiError::new(ErrorCode::NotCoordinator, error.message),
     };
-    let partition = coordinators.replica_manager.partition_by_name(GroupShardState::TOPIC, index).map_err(moved)?;
+    let partition = coordinators
+        .replica_manager
+        .partition_by_name(GroupShardState::TOPIC, index)
+        .map_err(moved)?;
     let should_add = caller.version() >= TRANSACTION_V2_MIN_VERSION;
-    let new = partition.new_transaction(producer, should_add).map_err(moved)?;
+    let new = partition
+        .new_transaction(producer, should_add)
+        .map_err(moved)?;
     if new.is_some() {
         let partitions = vec![(GroupShardState::TOPIC.into(), index)];
-        let joining = TxnPartitionsToAdd { id, producer, partitions, should_add };
-        let code = add_or_verify_partitions(coordinators, &joining).await.first().copied().unwrap_or(ErrorCode::None);
+        let joining = TxnPartitionsToAdd {
+            id,
+            producer,
+            partitions,
+            should_add,
+        };
+        let code = add_or_verify_partitions(coordinators, &joining)
+            .await
+            .first()
+            .copied()
+            .unwrap_or(ErrorCode::None);
         if code != ErrorCode::None {
             return Err(ApiError::new(
                 code,
@@ -93,7 +130,12 @@ async fn verify_and_commit_offsets(
         index,
         |partition| partition.accept_verified_txn(producer, new),
         |groups, now, ticket, effects, ()| {
-            groups.commit_txn_offsets(producer, caller.group_request_context(now, ticket), commit, effects);
+            groups.commit_txn_offsets(
+                producer,
+                caller.group_request_context(now, ticket),
+                commit,
+                effects,
+            );
         },
         None,
     );
@@ -105,7 +147,9 @@ async fn verify_and_commit_offsets(
 fn error_for_version(code: ErrorCode, version: i16) -> ErrorCode {
     match code {
         ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
-        ErrorCode::TransactionAbortable if version < ABORTABLE_ERROR_MIN_VERSION => ErrorCode::InvalidTxnState,
+        ErrorCode::TransactionAbortable if version < ABORTABLE_ERROR_MIN_VERSION => {
+            ErrorCode::InvalidTxnState
+        }
         ErrorCode::ConcurrentTransactions if version < TRANSACTION_V2_MIN_VERSION => {
             ErrorCode::CoordinatorLoadInProgress
         }
@@ -122,19 +166,26 @@ fn to_offset_commit(request: TxnOffsetCommitRequest<'_>) -> OffsetCommitRequest<
         member_id: request.member_id,
         group_instance_id: request.group_instance_id,
         retention_time_ms: -1,
-        topics: request.topics.into_iter().map(to_offset_commit_topic).collect(),
+        topics: request
+            .topics
+            .into_iter()
+            .map(to_offset_commit_topic)
+            .collect(),
         ..OffsetCommitRequest::default()
     }
 }
 
 fn to_offset_commit_topic(topic: TxnOffsetCommitRequestTopic<'_>) -> OffsetCommitRequestTopic<'_> {
-    let partitions = topic.partitions.into_iter().map(|partition| OffsetCommitRequestPartition {
-        partition_index: partition.partition_index,
-        committed_offset: partition.committed_offset,
-        committed_leader_epoch: partition.committed_leader_epoch,
-        committed_metadata: partition.committed_metadata,
-        ..OffsetCommitRequestPartition::default()
-    });
+    let partitions = topic
+        .partitions
+        .into_iter()
+        .map(|partition| OffsetCommitRequestPartition {
+            partition_index: partition.partition_index,
+            committed_offset: partition.committed_offset,
+            committed_leader_epoch: partition.committed_leader_epoch,
+            committed_metadata: partition.committed_metadata,
+            ..OffsetCommitRequestPartition::default()
+        });
     OffsetCommitRequestTopic {
         name: topic.name,
         topic_id: topic.topic_id,
@@ -143,13 +194,19 @@ fn to_offset_commit_topic(topic: TxnOffsetCommitRequestTopic<'_>) -> OffsetCommi
     }
 }
 
-fn build_response(topics: Vec<OffsetCommitResponseTopic<'static>>) -> TxnOffsetCommitResponse<'static> {
+fn build_response(
+    topics: Vec<OffsetCommitResponseTopic<'static>>,
+) -> TxnOffsetCommitResponse<'static> {
     let topics = topics.into_iter().map(|topic| {
-        let partitions = topic.partitions.into_iter().map(|partition| TxnOffsetCommitResponsePartition {
-            partition_index: partition.partition_index,
-            error_code: partition.error_code,
-            ..TxnOffsetCommitResponsePartition::default()
-        });
+        let partitions =
+            topic
+                .partitions
+                .into_iter()
+                .map(|partition| TxnOffsetCommitResponsePartition {
+                    partition_index: partition.partition_index,
+                    error_code: partition.error_code,
+                    ..TxnOffsetCommitResponsePartition::default()
+                });
         TxnOffsetCommitResponseTopic {
             name: topic.name,
             topic_id: topic.topic_id,
@@ -157,5 +214,8 @@ fn build_response(topics: Vec<OffsetCommitResponseTopic<'static>>) -> TxnOffsetC
             ..TxnOffsetCommitResponseTopic::default()
         }
     });
-    TxnOffsetCommitResponse { topics: topics.collect(), ..TxnOffsetCommitResponse::default() }
+    TxnOffsetCommitResponse {
+        topics: topics.collect(),
+        ..TxnOffsetCommitResponse::default()
+    }
 }

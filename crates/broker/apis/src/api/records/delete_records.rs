@@ -31,7 +31,11 @@ struct PendingDeletion {
     index: usize,
 }
 
-pub(crate) fn handle(manager: &Arc<ReplicaManager>, caller: &Caller, request: DeleteRecordsRequest<'_>) -> Reply {
+pub(crate) fn handle(
+    manager: &Arc<ReplicaManager>,
+    caller: &Caller,
+    request: DeleteRecordsRequest<'_>,
+) -> Reply {
     let (manager, caller, request) = (Arc::clone(manager), caller.clone(), request.into_owned());
     Reply::Deferred(Box::pin(async move {
         let mut commits = collect_awaited_commits(&manager, &request);
@@ -41,8 +45,12 @@ pub(crate) fn handle(manager: &Arc<ReplicaManager>, caller: &Caller, request: De
         let (mut response, pending) = request_start_offsets(&manager, &caller, &request, &commits);
         if !pending.is_empty() {
             let time = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
-            let deleted = await_start_offsets(&manager, pending, &mut response, caller.timers(), time).await;
-            change_logging::log_changes(&caller, &change_logging::limit_messages(deleted.into_iter()));
+            let deleted =
+                await_start_offsets(&manager, pending, &mut response, caller.timers(), time).await;
+            change_logging::log_changes(
+                &caller,
+                &change_logging::limit_messages(deleted.into_iter()),
+            );
         }
         caller.encode_delayed(&response)
     }))
@@ -51,9 +59,15 @@ pub(crate) fn handle(manager: &Arc<ReplicaManager>, caller: &Caller, request: De
 /// Returns the partitions whose high watermark must advance before their records can be deleted. A client must be able
 /// to delete any acknowledged record, but a record produced with acks=1 can be acknowledged while it is still above the
 /// high watermark.
-fn collect_awaited_commits(manager: &ReplicaManager, request: &DeleteRecordsRequest<'_>) -> AwaitedCommits {
+fn collect_awaited_commits(
+    manager: &ReplicaManager,
+    request: &DeleteRecordsRequest<'_>,
+) -> AwaitedCommits {
     let mut commits = AwaitedCommits::default();
-    let all = request.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |one| (&topic.name, one)));
+    let all = request
+        .topics
+        .iter()
+        .flat_map(|topic| topic.partitions.iter().map(move |one| (&topic.name, one)));
     for (topic, one) in all {
         // Ignore a failed partition lookup here. The error is reported later, by the step that advances the log start
         // offset.
@@ -76,12 +90,17 @@ fn request_start_offsets(
 ) -> (DeleteRecordsResponse<'static>, Vec<PendingDeletion>) {
     let mut response = DeleteRecordsResponse::default();
     let mut pending = Vec::new();
-    for topic in request.topics.iter().filter(|topic| !topic.partitions.is_empty()) {
+    for topic in request
+        .topics
+        .iter()
+        .filter(|topic| !topic.partitions.is_empty())
+    {
         let last = last_entry_positions(topic);
         // If a partition is listed more than once, only its last entry is processed and gets a result.
         let counting = topic.partitions.iter().enumerate();
-        let counting =
-            counting.filter(|(at, requested_partition)| last.get(&requested_partition.partition_index) == Some(at));
+        let counting = counting.filter(|(at, requested_partition)| {
+            last.get(&requested_partition.partition_index) == Some(at)
+        });
         let mut partitions = Vec::new();
         for (_, requested_partition) in counting {
             let blank = DeleteRecordsPartitionResult {
@@ -106,7 +125,10 @@ fn request_start_offsets(
                     });
                     partitions.push(blank);
                 }
-                Err(error) => partitions.push(DeleteRecordsPartitionResult { error_code: error.code.code(), ..blank }),
+                Err(error) => partitions.push(DeleteRecordsPartitionResult {
+                    error_code: error.code.code(),
+                    ..blank
+                }),
             }
         }
         response.topics.push(DeleteRecordsTopicResult {
@@ -129,21 +151,37 @@ async fn await_start_offsets(
 ) -> Vec<String> {
     let codes = flush_start_offsets(manager, &pending).await;
     let signal = Arc::new(WakeupSignal::default());
-    let _in_time = timers.timeout(time, await_low_watermarks(&pending, &signal)).await;
+    let _in_time = timers
+        .timeout(time, await_low_watermarks(&pending, &signal))
+        .await;
     let mut deleted = Vec::new();
-    for (PendingDeletion { partition, start, topic, index }, code) in pending.into_iter().zip(codes) {
+    for (
+        PendingDeletion {
+            partition,
+            start,
+            topic,
+            index,
+        },
+        code,
+    ) in pending.into_iter().zip(codes)
+    {
         let result = &mut response.topics[topic].partitions[index];
         let followed = partition.wait_deleted(start, &signal);
         partition.unwatch(&signal);
         match (code, followed) {
             (ErrorCode::None, Ok(Some(low_watermark))) => {
                 result.low_watermark = low_watermark.0;
-                deleted.push(format!("deleted records of {} before offset {start}", partition.tp));
+                deleted.push(format!(
+                    "deleted records of {} before offset {start}",
+                    partition.tp
+                ));
             }
             // Not all in-sync replicas reached the new log start offset in time. Report a timeout, because a new leader
             // could still serve the records.
             (ErrorCode::None, Ok(None)) => result.error_code = ErrorCode::RequestTimedOut.code(),
-            (ErrorCode::None, Err(ApiError { code, .. })) | (code, _) => result.error_code = code.code(),
+            (ErrorCode::None, Err(ApiError { code, .. })) | (code, _) => {
+                result.error_code = code.code()
+            }
         }
     }
     deleted
@@ -151,13 +189,27 @@ async fn await_start_offsets(
 
 /// Waits until the new log start offsets have been written to this node's disks. If a partition moves to another log
 /// directory in the meantime, waits until its offset has been written there.
-async fn flush_start_offsets(manager: &ReplicaManager, pending: &[PendingDeletion]) -> Vec<ErrorCode> {
+async fn flush_start_offsets(
+    manager: &ReplicaManager,
+    pending: &[PendingDeletion],
+) -> Vec<ErrorCode> {
     let mut codes = vec![ErrorCode::None; pending.len()];
-    let mut open: Vec<(usize, usize)> = pending.iter().map(|one| one.partition.log_dir_index()).enumerate().collect();
+    let mut open: Vec<(usize, usize)> = pending
+        .iter()
+        .map(|one| one.partition.log_dir_index())
+        .enumerate()
+        .collect();
     while !open.is_empty() {
         let dirs: BTreeSet<usize> = open.iter().map(|(_, dir)| *dir).collect();
-        let flushed: Vec<_> =
-            dirs.into_iter().map(|dir| (dir, manager.log_dirs[dir].flusher.request_log_start_checkpoint())).collect();
+        let flushed: Vec<_> = dirs
+            .into_iter()
+            .map(|dir| {
+                (
+                    dir,
+                    manager.log_dirs[dir].flusher.request_log_start_checkpoint(),
+                )
+            })
+            .collect();
         let mut is_flushed = BTreeMap::new();
         for (dir, flushed) in flushed {
             // Wait for the leader's own flush without a timeout, because Kafka does this step synchronously. The
@@ -165,7 +217,11 @@ async fn flush_start_offsets(manager: &ReplicaManager, pending: &[PendingDeletio
             is_flushed.insert(dir, flushed.await == Ok(true));
         }
         for (at, dir) in &open {
-            codes[*at] = if is_flushed[dir] { ErrorCode::None } else { ErrorCode::KafkaStorageError };
+            codes[*at] = if is_flushed[dir] {
+                ErrorCode::None
+            } else {
+                ErrorCode::KafkaStorageError
+            };
         }
         let now_in = |(at, dir): (usize, usize)| (at, pending[at].partition.log_dir_index(), dir);
         open = open
@@ -181,7 +237,8 @@ async fn flush_start_offsets(manager: &ReplicaManager, pending: &[PendingDeletio
 /// Waits until all in-sync replicas have reached the new log start offsets, for the partitions that this node still
 /// leads.
 async fn await_low_watermarks(pending: &[PendingDeletion], signal: &Arc<WakeupSignal>) {
-    let is_behind = |one: &PendingDeletion| one.partition.wait_deleted(one.start, signal) == Ok(None);
+    let is_behind =
+        |one: &PendingDeletion| one.partition.wait_deleted(one.start, signal) == Ok(None);
     while pending.iter().filter(|one| is_behind(one)).count() > 0 {
         signal.notified().await;
     }
@@ -189,7 +246,12 @@ async fn await_low_watermarks(pending: &[PendingDeletion], signal: &Arc<WakeupSi
 
 /// Returns the position of the last entry for each partition of a topic.
 fn last_entry_positions(topic: &DeleteRecordsTopic<'_>) -> BTreeMap<i32, usize> {
-    topic.partitions.iter().enumerate().map(|(at, partition)| (partition.partition_index, at)).collect()
+    topic
+        .partitions
+        .iter()
+        .enumerate()
+        .map(|(at, partition)| (partition.partition_index, at))
+        .collect()
 }
 
 fn request_start_offset(
@@ -212,7 +274,9 @@ fn request_start_offset(
         HIGH_WATERMARK => None,
         offset if offset >= 0 => Some(Offset(offset)),
         offset => {
-            let reason = format!("invalid offset {offset}: expected -1 (the high watermark) or an offset in the log");
+            let reason = format!(
+                "invalid offset {offset}: expected -1 (the high watermark) or an offset in the log"
+            );
             return Err(ApiError::new(ErrorCode::OffsetOutOfRange, reason));
         }
     };

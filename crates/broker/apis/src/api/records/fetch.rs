@@ -26,15 +26,24 @@ use plan::{ClientLocation, FetchPlan, FetchTarget};
 pub use sessions::FetchSessions;
 
 pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &FetchRequest<'_>) -> Reply {
-    let named = request.topics.iter().map(|topic| topic.partitions.len().max(1)).sum();
+    let named = request
+        .topics
+        .iter()
+        .map(|topic| topic.partitions.len().max(1))
+        .sum();
     if let Err(reason) = crate::api::check_item_count(&broker.context.metrics.limits, named) {
         return Reply::Close(reason.into());
     }
     let mut plan = match FetchPlan::from_request(broker, caller, request) {
         Ok(plan) => plan,
         Err(code) => {
-            return caller
-                .reply_error(request, &ApiError::new(code, "the client's fetch session does not match the broker's"));
+            return caller.reply_error(
+                request,
+                &ApiError::new(
+                    code,
+                    "the client's fetch session does not match the broker's",
+                ),
+            );
         }
     };
     let is_nudge = plan.is_replica && plan.session.id() == 0 && plan.targets.is_empty();
@@ -64,10 +73,13 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &FetchReque
             false => wait_for_bytes(&broker, &caller, &mut plan, attempt, deadline).await,
         };
         let waited = broker.context.clock.monotonic().since(wait_started);
-        let attempt = tiered::fetch_remote(&broker, caller.timers(), &plan, attempt, deadline).await;
+        let attempt =
+            tiered::fetch_remote(&broker, caller.timers(), &plan, attempt, deadline).await;
         let response = response::encode(&broker, &caller, &plan, attempt);
         record_latency(&broker, &plan, started, waited);
-        response.inspect_err(|reason| tracing::error!(%reason, "failed to encode the Fetch response")).ok()
+        response
+            .inspect_err(|reason| tracing::error!(%reason, "failed to encode the Fetch response"))
+            .ok()
     }))
 }
 
@@ -76,7 +88,12 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &FetchReque
 fn record_latency(broker: &Broker, plan: &FetchPlan, started: MonotonicTime, waited: Duration) {
     if plan.is_consumer {
         let elapsed = broker.context.clock.monotonic().since(started);
-        broker.context.metrics.consumer_fetch_seconds.local().observe(elapsed.saturating_sub(waited));
+        broker
+            .context
+            .metrics
+            .consumer_fetch_seconds
+            .local()
+            .observe(elapsed.saturating_sub(waited));
     }
 }
 
@@ -107,7 +124,9 @@ impl FetchAttempt {
         let reader = PartitionReader::new(broker, plan);
         outcomes.reserve_exact(plan.targets.len() - outcomes.len());
         for (at, target) in plan.targets.iter().enumerate() {
-            let is_idle = outcomes.get(at).is_some_and(|outcome| outcome.as_ref().is_ok_and(|read| read.is_idle));
+            let is_idle = outcomes
+                .get(at)
+                .is_some_and(|outcome| outcome.as_ref().is_ok_and(|read| read.is_idle));
             if is_idle && changed.binary_search(&target.token).is_err() {
                 continue;
             }
@@ -115,7 +134,8 @@ impl FetchAttempt {
             match &outcome {
                 Ok(read) => {
                     attempt.bytes += read.len();
-                    attempt.must_respond_now |= read.diverging.is_some() || read.preferred_read_replica.is_some();
+                    attempt.must_respond_now |=
+                        read.diverging.is_some() || read.preferred_read_replica.is_some();
                     attempt.has_unsynced_records |= read.has_unsynced_records;
                     attempt.is_tiered |= read.is_tiered;
                 }
@@ -124,14 +144,19 @@ impl FetchAttempt {
                 //
                 // A follower's fetch does complete early, because followers have their own backoff. For a follower, an
                 // unknown topic is usually a new one that has not reached this node's metadata yet.
-                Err(_) => attempt.must_respond_now |= !target.is_unknown() || plan.follower.is_some(),
+                Err(_) => {
+                    attempt.must_respond_now |= !target.is_unknown() || plan.follower.is_some()
+                }
             }
             match outcomes.get_mut(at) {
                 Some(previous) => *previous = outcome,
                 None => outcomes.push(outcome),
             }
         }
-        FetchAttempt { outcomes, ..attempt }
+        FetchAttempt {
+            outcomes,
+            ..attempt
+        }
     }
 
     fn can_complete(&self, plan: &FetchPlan) -> bool {
@@ -141,8 +166,11 @@ impl FetchAttempt {
         let is_unknown = !plan.session_partitions_unchanged
             && !plan.session.has_idle_partitions()
             && plan.targets.iter().all(FetchTarget::is_unknown);
-        let has_time = plan.max_wait_ms > 0 && (!is_unknown || (plan.targets.is_empty() && plan.is_replica));
-        self.must_respond_now || self.bytes >= plan.bytes_min || !(has_time || self.waits_for_sync())
+        let has_time =
+            plan.max_wait_ms > 0 && (!is_unknown || (plan.targets.is_empty() && plan.is_replica));
+        self.must_respond_now
+            || self.bytes >= plan.bytes_min
+            || !(has_time || self.waits_for_sync())
     }
 
     /// Returns whether the fetch must wait for an fsync, even if `max_wait_ms` has expired. A record produced with
@@ -162,7 +190,11 @@ struct PartitionReader<'a> {
 
 impl<'a> PartitionReader<'a> {
     fn new(broker: &'a Broker, plan: &'a FetchPlan) -> Self {
-        Self { broker, plan, now: broker.context.clock.monotonic() }
+        Self {
+            broker,
+            plan,
+            now: broker.context.clock.monotonic(),
+        }
     }
 
     /// Reads one partition. `bytes_read` is the size of the records that earlier partitions have contributed.
@@ -170,19 +202,35 @@ impl<'a> PartitionReader<'a> {
         let Self { broker, plan, now } = *self;
         let partition = target.partition.as_ref().map_err(Clone::clone)?;
         let throttle = &broker.replicas.throttle;
-        let delay = plan.follower.filter(|_| throttle.is_enabled()).and_then(|follower| {
-            let image = broker.context.quorum.borrow_image();
-            throttle.required_delay(ReplicationRole::Leader, &image, &partition.tp, follower.node, now)
-        });
+        let delay = plan
+            .follower
+            .filter(|_| throttle.is_enabled())
+            .and_then(|follower| {
+                let image = broker.context.quorum.borrow_image();
+                throttle.required_delay(
+                    ReplicationRole::Leader,
+                    &image,
+                    &partition.tp,
+                    follower.node,
+                    now,
+                )
+            });
         // A follower that has no disk space for this partition requests zero bytes.
         let paused_follower = plan.follower.filter(|_| target.bytes_max == 0);
         let is_acknowledgement = target.purpose == FetchPurpose::AcknowledgementOnly;
-        let is_held_back =
-            is_acknowledgement || paused_follower.is_some() || delay.is_some_and(|delay| !delay.is_zero());
-        let bytes_max = target.bytes_max.min(delay.map_or(usize::MAX, |_| THROTTLED_FETCH_BYTES_MAX));
+        let is_held_back = is_acknowledgement
+            || paused_follower.is_some()
+            || delay.is_some_and(|delay| !delay.is_zero());
+        let bytes_max = target
+            .bytes_max
+            .min(delay.map_or(usize::MAX, |_| THROTTLED_FETCH_BYTES_MAX));
         let request = ReadRequest {
             offset: target.offset,
-            bytes_max: if is_held_back { 0 } else { plan.bytes_max.saturating_sub(bytes_read).min(bytes_max) },
+            bytes_max: if is_held_back {
+                0
+            } else {
+                plan.bytes_max.saturating_sub(bytes_read).min(bytes_max)
+            },
             // KIP-74: the first batch is returned even if it exceeds the limits, so that no consumer gets stuck.
             min_one_batch: bytes_read == 0 && !is_held_back,
             isolation: plan.isolation,
@@ -197,15 +245,27 @@ impl<'a> PartitionReader<'a> {
             leader_only: plan.leader_only,
         };
         let bytes_wanted = plan.bytes_min.saturating_sub(bytes_read);
-        let watch = ReadWatch { signal: plan.session.signal(), token: target.token, bytes_wanted };
-        let read = partition.read_and_watch(&request, (bytes_wanted > 0 || plan.session.id() != 0).then_some(watch))?;
+        let watch = ReadWatch {
+            signal: plan.session.signal(),
+            token: target.token,
+            bytes_wanted,
+        };
+        let read = partition.read_and_watch(
+            &request,
+            (bytes_wanted > 0 || plan.session.id() != 0).then_some(watch),
+        )?;
         if delay.is_some() {
             throttle.record_bytes(ReplicationRole::Leader, now, read.len());
         }
         if let Some(location) = &plan.client_location
             && let Some(nearer) = preferred_read_replica(broker, partition, location, target.offset)
         {
-            return Ok(ReadOutcome { slice: None, preferred_read_replica: Some(nearer), is_idle: false, ..read });
+            return Ok(ReadOutcome {
+                slice: None,
+                preferred_read_replica: Some(nearer),
+                is_idle: false,
+                ..read
+            });
         }
         if let Some(follower) = paused_follower {
             partition.on_follower_paused(follower);
@@ -236,11 +296,18 @@ fn preferred_read_replica(
     offset: Offset,
 ) -> Option<NodeId> {
     let image = broker.context.quorum.borrow_image();
-    let is_in_rack = |node: &NodeId| image.broker(*node).is_some_and(|other| location.is_served_by(other));
+    let is_in_rack = |node: &NodeId| {
+        image
+            .broker(*node)
+            .is_some_and(|other| location.is_served_by(other))
+    };
     if is_in_rack(&broker.context.node_id) {
         return None;
     }
-    partition.followers_with_offset(offset).into_iter().find(is_in_rack)
+    partition
+        .followers_with_offset(offset)
+        .into_iter()
+        .find(is_in_rack)
 }
 
 /// Waits until the fetch can complete or `deadline` passes. `attempt` has found too few bytes, and has therefore
@@ -252,10 +319,21 @@ async fn wait_for_bytes(
     mut attempt: FetchAttempt,
     deadline: MonotonicTime,
 ) -> FetchAttempt {
-    let sync_deadline = broker.context.clock.monotonic().plus_millis(COMMIT_WAIT_MS_MAX);
+    let sync_deadline = broker
+        .context
+        .clock
+        .monotonic()
+        .plus_millis(COMMIT_WAIT_MS_MAX);
     loop {
-        let until = if attempt.waits_for_sync() { deadline.max(sync_deadline) } else { deadline };
-        let is_woken = broker.replica_manager.wait_for_signal(caller.timers(), plan.session.signal(), until).await;
+        let until = if attempt.waits_for_sync() {
+            deadline.max(sync_deadline)
+        } else {
+            deadline
+        };
+        let is_woken = broker
+            .replica_manager
+            .wait_for_signal(caller.timers(), plan.session.signal(), until)
+            .await;
         let Some(changed) = plan.take_changes(broker, caller) else {
             // Pass the notification on to the request that now uses the session.
             plan.session.signal().notify_one();

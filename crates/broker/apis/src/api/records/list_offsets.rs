@@ -33,9 +33,16 @@ mod special_timestamp {
 const CONSUMER_REPLICA_ID: i32 = -1;
 const READ_COMMITTED: i8 = 1;
 
-pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: ListOffsetsRequest<'_>) -> Reply {
+pub(crate) fn handle(
+    broker: &Arc<Broker>,
+    caller: &Caller,
+    request: ListOffsetsRequest<'_>,
+) -> Reply {
     let mut commits = collect_awaited_commits(broker, &request);
-    if slow_lookup_count(&request) > 1 || !commits.is_empty() || needs_remote_search(broker, &request) {
+    if slow_lookup_count(&request) > 1
+        || !commits.is_empty()
+        || needs_remote_search(broker, &request)
+    {
         let (broker, caller, request) = (Arc::clone(broker), caller.clone(), request.into_owned());
         return Reply::Deferred(Box::pin(async move {
             if !commits.is_empty() {
@@ -60,7 +67,10 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: ListOffsets
 /// Builds the response. As in Kafka, topics with no requested partitions are omitted.
 fn build_response(mut topics: Vec<ListOffsetsTopicResponse<'_>>) -> ListOffsetsResponse<'_> {
     topics.retain(|topic| !topic.partitions.is_empty());
-    ListOffsetsResponse { topics, ..ListOffsetsResponse::default() }
+    ListOffsetsResponse {
+        topics,
+        ..ListOffsetsResponse::default()
+    }
 }
 
 /// Returns the partitions for which a consumer's ListOffsets request must wait until the high watermark covers the
@@ -71,12 +81,22 @@ fn collect_awaited_commits(broker: &Broker, request: &ListOffsetsRequest<'_>) ->
     if request.replica_id != CONSUMER_REPLICA_ID {
         return commits;
     }
-    let all = request.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |one| (&topic.name, one)));
-    let about_the_end =
-        |timestamp| matches!(timestamp, special_timestamp::LATEST | special_timestamp::MAX_TIMESTAMP | 0..);
+    let all = request
+        .topics
+        .iter()
+        .flat_map(|topic| topic.partitions.iter().map(move |one| (&topic.name, one)));
+    let about_the_end = |timestamp| {
+        matches!(
+            timestamp,
+            special_timestamp::LATEST | special_timestamp::MAX_TIMESTAMP | 0..
+        )
+    };
     for (topic, one) in all.filter(|(_, one)| about_the_end(one.timestamp)) {
         // Ignore a failed partition lookup here. The error is reported later, when the partition's offset is looked up.
-        if let Ok(partition) = broker.replica_manager.partition_by_name(topic, one.partition_index) {
+        if let Ok(partition) = broker
+            .replica_manager
+            .partition_by_name(topic, one.partition_index)
+        {
             commits.add(partition);
         }
     }
@@ -87,18 +107,26 @@ fn collect_awaited_commits(broker: &Broker, request: &ListOffsetsRequest<'_>) ->
 fn slow_lookup_count(request: &ListOffsetsRequest<'_>) -> usize {
     let all = request.topics.iter().flat_map(|topic| &topic.partitions);
     let is_slow = |one: &&ListOffsetsPartition| {
-        one.timestamp >= 0 || one.timestamp == special_timestamp::MAX_TIMESTAMP || lag::is_requested(&one.unknown_tags)
+        one.timestamp >= 0
+            || one.timestamp == special_timestamp::MAX_TIMESTAMP
+            || lag::is_requested(&one.unknown_tags)
     };
     all.filter(is_slow).count()
 }
 
 /// Returns whether any timestamp lookup may need to search tiered storage.
 fn needs_remote_search(broker: &Broker, request: &ListOffsetsRequest<'_>) -> bool {
-    let mut all = request.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |one| (&topic.name, one)));
+    let mut all = request
+        .topics
+        .iter()
+        .flat_map(|topic| topic.partitions.iter().map(move |one| (&topic.name, one)));
     broker.remote_log_manager.is_some()
         && all.any(|(topic, one)| {
-            let partition = broker.replica_manager.partition_by_name(topic, one.partition_index);
-            one.timestamp >= 0 && partition.is_ok_and(|partition| partition.has_remote_only_records())
+            let partition = broker
+                .replica_manager
+                .partition_by_name(topic, one.partition_index);
+            one.timestamp >= 0
+                && partition.is_ok_and(|partition| partition.has_remote_only_records())
         })
 }
 
@@ -109,7 +137,10 @@ async fn handle_with_yielding<'a>(
     request: &'a ListOffsetsRequest<'_>,
     commits: &'a AwaitedCommits,
 ) -> ListOffsetsResponse<'a> {
-    let (mut lookup, mut budget) = (OffsetLookup::new(request, commits), YieldBudget::new(&broker.context.clock));
+    let (mut lookup, mut budget) = (
+        OffsetLookup::new(request, commits),
+        YieldBudget::new(&broker.context.clock),
+    );
     let mut topics = Vec::new();
     for topic in &request.topics {
         let mut partitions = Vec::new();
@@ -119,7 +150,11 @@ async fn handle_with_yielding<'a>(
             budget.yield_if_needed().await;
         }
         let name = Cow::Borrowed(&*topic.name);
-        topics.push(ListOffsetsTopicResponse { name, partitions, ..ListOffsetsTopicResponse::default() });
+        topics.push(ListOffsetsTopicResponse {
+            name,
+            partitions,
+            ..ListOffsetsTopicResponse::default()
+        });
     }
     build_response(topics)
 }
@@ -143,11 +178,24 @@ async fn find_remote_offset(
     topic: &str,
     one: &ListOffsetsPartition,
 ) -> Result<Option<FoundOffset>, ApiError> {
-    let Some(remote) = broker.remote_log_manager.as_ref().filter(|_| one.timestamp >= 0) else { return Ok(None) };
+    let Some(remote) = broker
+        .remote_log_manager
+        .as_ref()
+        .filter(|_| one.timestamp >= 0)
+    else {
+        return Ok(None);
+    };
     // Ignore errors here. The local offset lookup that follows runs the same checks and reports them.
-    let is_allowed = caller.check(Operation::Describe, Resource::topic(topic)).is_ok();
-    let partition = broker.replica_manager.partition_by_name(topic, one.partition_index);
-    let Some(partition) = partition.ok().filter(|partition| is_allowed && partition.has_remote_only_records()) else {
+    let is_allowed = caller
+        .check(Operation::Describe, Resource::topic(topic))
+        .is_ok();
+    let partition = broker
+        .replica_manager
+        .partition_by_name(topic, one.partition_index);
+    let Some(partition) = partition
+        .ok()
+        .filter(|partition| is_allowed && partition.has_remote_only_records())
+    else {
         return Ok(None);
     };
     let search = remote.start_timestamp_lookup(
@@ -155,20 +203,29 @@ async fn find_remote_offset(
         partition,
         Timestamp(one.timestamp),
     )?;
-    let wait =
-        DynamicConfig::new(&broker.context.config, &broker.context.quorum.borrow_image()).remote_list_offsets_timeout();
+    let wait = DynamicConfig::new(
+        &broker.context.config,
+        &broker.context.quorum.borrow_image(),
+    )
+    .remote_list_offsets_timeout();
     match caller.timers().timeout(wait, search).await {
         Some(Ok(found)) => found,
         Some(Err(_)) => Err(ApiError::new(
             ErrorCode::UnknownServerError,
             "internal error: the tiered storage offset lookup task panicked or was canceled",
         )),
-        None => Err(ApiError::new(ErrorCode::RequestTimedOut, "tiered storage offset lookup timed out")),
+        None => Err(ApiError::new(
+            ErrorCode::RequestTimedOut,
+            "tiered storage offset lookup timed out",
+        )),
     }
 }
 
 impl<'a> OffsetLookup<'a> {
-    fn new(request: &'a ListOffsetsRequest<'_>, awaited_commits: &'a AwaitedCommits) -> OffsetLookup<'a> {
+    fn new(
+        request: &'a ListOffsetsRequest<'_>,
+        awaited_commits: &'a AwaitedCommits,
+    ) -> OffsetLookup<'a> {
         let isolation = match (request.replica_id, request.isolation_level) {
             (CONSUMER_REPLICA_ID, READ_COMMITTED) => Isolation::ReadCommitted,
             (CONSUMER_REPLICA_ID, _) => Isolation::ReadUncommitted,
@@ -195,12 +252,17 @@ impl<'a> OffsetLookup<'a> {
         let found = if !self.duplicates.contains(&named) {
             self.find(broker, caller, topic, requested)
         } else if self.reported_duplicates.insert(named) {
-            Err(ApiError::new(ErrorCode::InvalidRequest, "duplicate partition in the request"))
+            Err(ApiError::new(
+                ErrorCode::InvalidRequest,
+                "duplicate partition in the request",
+            ))
         } else {
             return None;
         };
         let mut response = partition_response(caller.version(), requested.partition_index, found);
-        if response.error_code == ErrorCode::None.code() && lag::is_requested(&requested.unknown_tags) {
+        if response.error_code == ErrorCode::None.code()
+            && lag::is_requested(&requested.unknown_tags)
+        {
             response.unknown_tags = lag_query_tags(broker, caller, topic, requested);
         }
         Some(response)
@@ -223,11 +285,14 @@ impl<'a> OffsetLookup<'a> {
         };
         if caller.version() < since {
             let (version, timestamp) = (caller.version(), requested.timestamp);
-            let reason = format!("timestamp {timestamp} is not supported by ListOffsets version {version}");
+            let reason =
+                format!("timestamp {timestamp} is not supported by ListOffsets version {version}");
             return Err(ApiError::new(ErrorCode::UnsupportedVersion, reason));
         }
         caller.check(Operation::Describe, Resource::topic(topic))?;
-        let partition = broker.replica_manager.partition_by_name(topic, requested.partition_index)?;
+        let partition = broker
+            .replica_manager
+            .partition_by_name(topic, requested.partition_index)?;
         self.awaited_commits.check_committed(&partition)?;
         let epoch = LeaderEpoch(requested.current_leader_epoch);
         if let Some(found) = self.remote_result.clone()? {
@@ -239,20 +304,40 @@ impl<'a> OffsetLookup<'a> {
 
 /// Answers a group coordinator's consumer lag query for this partition. The query requires CLUSTER_ACTION permission,
 /// because answering it reads the log.
-fn lag_query_tags(broker: &Broker, caller: &Caller, topic: &str, requested: &ListOffsetsPartition) -> UnknownTags {
-    if caller.check(Operation::ClusterAction, Resource::CLUSTER).is_err() {
+fn lag_query_tags(
+    broker: &Broker,
+    caller: &Caller,
+    topic: &str,
+    requested: &ListOffsetsPartition,
+) -> UnknownTags {
+    if caller
+        .check(Operation::ClusterAction, Resource::CLUSTER)
+        .is_err()
+    {
         return UnknownTags::default();
     }
-    let question = requested.unknown_tags.get(GROUP_LAG).and_then(consumer_lag::LagRequest::decode);
-    let partition = broker.replica_manager.partition_by_name(topic, requested.partition_index).ok();
-    let response =
-        question.zip(partition).and_then(|(question, partition)| lag::handle_lag_query(&partition, &question).ok());
-    response.map_or_else(UnknownTags::default, |response| UnknownTags::single(GROUP_LAG, response.encode()))
+    let question = requested
+        .unknown_tags
+        .get(GROUP_LAG)
+        .and_then(consumer_lag::LagRequest::decode);
+    let partition = broker
+        .replica_manager
+        .partition_by_name(topic, requested.partition_index)
+        .ok();
+    let response = question
+        .zip(partition)
+        .and_then(|(question, partition)| lag::handle_lag_query(&partition, &question).ok());
+    response.map_or_else(UnknownTags::default, |response| {
+        UnknownTags::single(GROUP_LAG, response.encode())
+    })
 }
 
 fn duplicate_partitions<'a>(request: &'a ListOffsetsRequest<'_>) -> BTreeSet<(&'a str, i32)> {
     let mut seen = BTreeSet::new();
-    let all = request.topics.iter().flat_map(|t| t.partitions.iter().map(|p| (&*t.name, p.partition_index)));
+    let all = request
+        .topics
+        .iter()
+        .flat_map(|t| t.partitions.iter().map(|p| (&*t.name, p.partition_index)));
     all.filter(|named| !seen.insert(*named)).collect()
 }
 
@@ -267,7 +352,9 @@ fn find_offset(
         special_timestamp::EARLIEST => partition.earliest_offset(epoch).map(Some),
         special_timestamp::EARLIEST_LOCAL => partition.earliest_local_offset(epoch).map(Some),
         special_timestamp::LATEST_TIERED => partition.latest_tiered_offset(epoch).map(Some),
-        special_timestamp::EARLIEST_PENDING_UPLOAD => partition.earliest_pending_upload(epoch).map(Some),
+        special_timestamp::EARLIEST_PENDING_UPLOAD => {
+            partition.earliest_pending_upload(epoch).map(Some)
+        }
         special_timestamp::MAX_TIMESTAMP => partition.max_timestamp_offset(epoch, isolation),
         time => partition.offset_for_timestamp(Timestamp(time), epoch, isolation),
     }
@@ -278,13 +365,20 @@ fn partition_response(
     partition_index: i32,
     found: Result<Option<FoundOffset>, ApiError>,
 ) -> ListOffsetsPartitionResponse {
-    let blank = ListOffsetsPartitionResponse { partition_index, ..ListOffsetsPartitionResponse::default() };
+    let blank = ListOffsetsPartitionResponse {
+        partition_index,
+        ..ListOffsetsPartitionResponse::default()
+    };
     match found {
         Ok(None) => blank,
         Ok(Some(found)) => ListOffsetsPartitionResponse {
             timestamp: found.timestamp.0,
             offset: found.offset,
-            leader_epoch: if version >= 4 { found.epoch.unwrap_or(LeaderEpoch::NONE).0 } else { -1 },
+            leader_epoch: if version >= 4 {
+                found.epoch.unwrap_or(LeaderEpoch::NONE).0
+            } else {
+                -1
+            },
             ..blank
         },
         Err(error) => {
@@ -293,7 +387,10 @@ fn partition_response(
                 ErrorCode::OffsetNotAvailable if version < 5 => ErrorCode::LeaderNotAvailable,
                 code => code,
             };
-            ListOffsetsPartitionResponse { error_code: code.code(), ..blank }
+            ListOffsetsPartitionResponse {
+                error_code: code.code(),
+                ..blank
+            }
         }
     }
 }

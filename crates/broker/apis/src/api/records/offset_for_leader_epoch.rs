@@ -5,30 +5,41 @@ use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use network::Reply;
 use partition::ReplicaManager;
-use protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderEpochRequest, OffsetForLeaderPartition};
+use protocol::messages::offset_for_leader_epoch_request::{
+    OffsetForLeaderEpochRequest, OffsetForLeaderPartition,
+};
 use protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderEpochResponse, OffsetForLeaderTopicResult,
 };
 use std::borrow::Cow;
 use types::{ApiError, LeaderEpoch, Offset};
 
-pub(crate) fn handle(manager: &ReplicaManager, caller: &Caller, request: &OffsetForLeaderEpochRequest<'_>) -> Reply {
+pub(crate) fn handle(
+    manager: &ReplicaManager,
+    caller: &Caller,
+    request: &OffsetForLeaderEpochRequest<'_>,
+) -> Reply {
     // Followers also use this API, so a caller with CLUSTER_ACTION may query any topic.
     let is_node = caller.is_authorized(Operation::ClusterAction, Resource::CLUSTER);
     let check = |topic: &str| match is_node {
         true => Ok(()),
         false => caller.check(Operation::Describe, Resource::topic(topic)),
     };
-    let find = |topic: &str, requested| check(topic).and_then(|()| find_epoch_end_offset(manager, topic, requested));
-    let topics = request.topics.iter().map(|topic| OffsetForLeaderTopicResult {
-        topic: Cow::Borrowed(&topic.topic),
-        partitions: topic
-            .partitions
-            .iter()
-            .map(|requested| epoch_end_offset(requested, find(&topic.topic, requested)))
-            .collect(),
-        ..OffsetForLeaderTopicResult::default()
-    });
+    let find = |topic: &str, requested| {
+        check(topic).and_then(|()| find_epoch_end_offset(manager, topic, requested))
+    };
+    let topics = request
+        .topics
+        .iter()
+        .map(|topic| OffsetForLeaderTopicResult {
+            topic: Cow::Borrowed(&topic.topic),
+            partitions: topic
+                .partitions
+                .iter()
+                .map(|requested| epoch_end_offset(requested, find(&topic.topic, requested)))
+                .collect(),
+            ..OffsetForLeaderTopicResult::default()
+        });
     caller.reply_now(&OffsetForLeaderEpochResponse {
         topics: topics.collect(),
         ..OffsetForLeaderEpochResponse::default()
@@ -41,17 +52,30 @@ fn find_epoch_end_offset(
     requested: &OffsetForLeaderPartition,
 ) -> Result<Option<(LeaderEpoch, Offset)>, ApiError> {
     let partition = manager.partition_by_name(topic, requested.partition)?;
-    partition.epoch_end(LeaderEpoch(requested.current_leader_epoch), LeaderEpoch(requested.leader_epoch))
+    partition.epoch_end(
+        LeaderEpoch(requested.current_leader_epoch),
+        LeaderEpoch(requested.leader_epoch),
+    )
 }
 
 fn epoch_end_offset(
     requested: &OffsetForLeaderPartition,
     found: Result<Option<(LeaderEpoch, Offset)>, ApiError>,
 ) -> EpochEndOffset {
-    let blank = EpochEndOffset { partition: requested.partition, ..EpochEndOffset::default() };
+    let blank = EpochEndOffset {
+        partition: requested.partition,
+        ..EpochEndOffset::default()
+    };
     match found {
-        Ok(Some((epoch, end))) => EpochEndOffset { leader_epoch: epoch.0, end_offset: end.0, ..blank },
+        Ok(Some((epoch, end))) => EpochEndOffset {
+            leader_epoch: epoch.0,
+            end_offset: end.0,
+            ..blank
+        },
         Ok(None) => blank,
-        Err(error) => EpochEndOffset { error_code: error.code.code(), ..blank },
+        Err(error) => EpochEndOffset {
+            error_code: error.code.code(),
+            ..blank
+        },
     }
 }

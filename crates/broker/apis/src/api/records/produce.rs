@@ -25,8 +25,8 @@ use partition::partition::{AppendOutcome, CommitGroup, Partition, WakeupSignal};
 use partition_log::TxnVerificationGuard;
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::messages::produce_response::{
-    BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse, ProduceResponse,
-    TopicProduceResponse,
+    BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
+    ProduceResponse, TopicProduceResponse,
 };
 use protocol::wire::Records;
 use record::{BatchValidationConfig, MAX_DECOMPRESSED_BATCH_BYTES};
@@ -83,9 +83,15 @@ type ProduceTargetResult = Result<ProduceTarget, ProduceError>;
 pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ProduceRequest<'_>) -> Reply {
     let manager = &broker.replica_manager;
     if !manager.partitions.may_need_schema_validation()
-        && iter_partition_data(request).all(|data| batch_attributes(data) & TRANSACTIONAL_FLAG_MASK == 0)
+        && iter_partition_data(request)
+            .all(|data| batch_attributes(data) & TRANSACTIONAL_FLAG_MASK == 0)
     {
-        return append_all(manager, caller, request, &mut resolve_targets(manager, caller, request));
+        return append_all(
+            manager,
+            caller,
+            request,
+            &mut resolve_targets(manager, caller, request),
+        );
     }
     if let Err(error) = transactions::authorize(caller, request) {
         return append_all(
@@ -98,19 +104,43 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ProduceReq
     let mut targets: Vec<ProduceTargetResult> = resolve_targets(manager, caller, request).collect();
     transactions::find_new(&broker.context, caller, request, &mut targets);
     schemas::validate_schemas(broker, caller, request, &mut targets);
-    if targets.iter().flatten().all(|target| target.unverified_txn.is_none() && target.schema_error.is_none()) {
+    if targets
+        .iter()
+        .flatten()
+        .all(|target| target.unverified_txn.is_none() && target.schema_error.is_none())
+    {
         return append_all(manager, caller, request, &mut targets.into_iter());
     }
-    let (broker, caller, request) = (Arc::clone(broker), caller.clone(), request.clone().into_owned());
+    let (broker, caller, request) = (
+        Arc::clone(broker),
+        caller.clone(),
+        request.clone().into_owned(),
+    );
     Reply::Blocking(Box::pin(async move {
-        transactions::verify_with_coordinator(&broker.coordinators, &caller, &request, &mut targets).await;
+        transactions::verify_with_coordinator(
+            &broker.coordinators,
+            &caller,
+            &request,
+            &mut targets,
+        )
+        .await;
         schemas::refresh_schemas_and_recheck(&broker, &caller, &request, &mut targets).await;
-        append_all(&broker.replica_manager, &caller, &request, &mut targets.into_iter())
+        append_all(
+            &broker.replica_manager,
+            &caller,
+            &request,
+            &mut targets.into_iter(),
+        )
     }))
 }
 
-fn iter_partition_data<'r, 'b>(request: &'r ProduceRequest<'b>) -> impl Iterator<Item = &'r PartitionProduceData<'b>> {
-    request.topic_data.iter().flat_map(|topic| &topic.partition_data)
+fn iter_partition_data<'r, 'b>(
+    request: &'r ProduceRequest<'b>,
+) -> impl Iterator<Item = &'r PartitionProduceData<'b>> {
+    request
+        .topic_data
+        .iter()
+        .flat_map(|topic| &topic.partition_data)
 }
 
 /// Authorizes each topic, and finds the partition of each batch.
@@ -119,14 +149,24 @@ fn resolve_targets<'r>(
     caller: &'r Caller,
     request: &'r ProduceRequest<'_>,
 ) -> impl Iterator<Item = ProduceTargetResult> + 'r {
-    request.topic_data.iter().filter(|topic| !topic.partition_data.is_empty()).flat_map(move |topic| {
-        let allowed = check_acks(request.acks).and_then(|()| authorize_topic(&manager.context, caller, topic));
-        topic.partition_data.iter().map(move |data| {
-            allowed.clone()?;
-            let partition = find_partition(manager, caller, topic, data.index)?;
-            Ok(ProduceTarget { partition, new_transaction: None, unverified_txn: None, schema_error: None })
+    request
+        .topic_data
+        .iter()
+        .filter(|topic| !topic.partition_data.is_empty())
+        .flat_map(move |topic| {
+            let allowed = check_acks(request.acks)
+                .and_then(|()| authorize_topic(&manager.context, caller, topic));
+            topic.partition_data.iter().map(move |data| {
+                allowed.clone()?;
+                let partition = find_partition(manager, caller, topic, data.index)?;
+                Ok(ProduceTarget {
+                    partition,
+                    new_transaction: None,
+                    unverified_txn: None,
+                    schema_error: None,
+                })
+            })
         })
-    })
 }
 
 /// Appends each batch of the request to its partition, and returns the reply for the client.
@@ -141,15 +181,24 @@ fn append_all(
     // All batches of the request share one decompression limit. A request can carry a thousand batches, and the event
     // loop is blocked until all of them are handled.
     let mut decompressed_left = MAX_DECOMPRESSED_BATCH_BYTES;
-    for topic in request.topic_data.iter().filter(|topic| !topic.partition_data.is_empty()) {
+    for topic in request
+        .topic_data
+        .iter()
+        .filter(|topic| !topic.partition_data.is_empty())
+    {
         let mut partition_responses = Vec::with_capacity(topic.partition_data.len());
         for (data, target) in topic.partition_data.iter().zip(&mut *targets) {
             let (context, left) = (&manager.context, &mut decompressed_left);
             match target.and_then(|target| append(context, caller, request, data, target, left)) {
-                Ok(AppendedBatch { partition, append_outcome }) => {
+                Ok(AppendedBatch {
+                    partition,
+                    append_outcome,
+                }) => {
                     if append_outcome.is_buffered && request.acks == 1 {
                         unwritten = Some(partition);
-                    } else if let (Some(required_offset), ACKS_ALL) = (append_outcome.required_offset, request.acks) {
+                    } else if let (Some(required_offset), ACKS_ALL) =
+                        (append_outcome.required_offset, request.acks)
+                    {
                         let (topic, index) = (response.responses.len(), partition_responses.len());
                         pending.push(PendingAck {
                             partition,
@@ -159,7 +208,8 @@ fn append_all(
                             index,
                         });
                     }
-                    partition_responses.push(partition_success_response(data.index, &append_outcome));
+                    partition_responses
+                        .push(partition_success_response(data.index, &append_outcome));
                 }
                 Err(error) => {
                     failed = Some(error.error.clone());
@@ -168,7 +218,12 @@ fn append_all(
             }
         }
         let (name, topic_id) = (Cow::Borrowed(&*topic.name), topic.topic_id);
-        response.responses.push(TopicProduceResponse { name, topic_id, partition_responses, ..Default::default() });
+        response.responses.push(TopicProduceResponse {
+            name,
+            topic_id,
+            partition_responses,
+            ..Default::default()
+        });
     }
     if failed.is_some() && caller.version() >= CURRENT_LEADER_MIN_VERSION {
         response.node_endpoints = leader_endpoints(&manager.context, caller, &response);
@@ -181,7 +236,11 @@ fn append_all(
 
 /// Responds to a single-batch acks=1 request after writing the partition's buffered batches to the log. The write is
 /// deferred so that it also includes the batches of later pipelined requests.
-fn respond_when_written(caller: &Caller, response: ProduceResponse<'_>, partition: Arc<Partition>) -> Reply {
+fn respond_when_written(
+    caller: &Caller,
+    response: ProduceResponse<'_>,
+    partition: Arc<Partition>,
+) -> Reply {
     let (caller, mut response) = (caller.clone(), response.into_owned());
     Reply::Deferred(Box::pin(async move {
         await_second_poll(&caller).await;
@@ -205,12 +264,17 @@ fn leader_endpoints(
     caller: &Caller,
     response: &ProduceResponse<'_>,
 ) -> Vec<NodeEndpoint<'static>> {
-    let results = response.responses.iter().flat_map(|topic| &topic.partition_responses);
+    let results = response
+        .responses
+        .iter()
+        .flat_map(|topic| &topic.partition_responses);
     let named = results
         .map(|partition_response| partition_response.current_leader.leader_id)
         .filter(|leader| *leader >= 0)
         .collect();
-    let endpoints = context.broker_endpoints(caller.listener(), &named).into_iter();
+    let endpoints = context
+        .broker_endpoints(caller.listener(), &named)
+        .into_iter();
     endpoints
         .map(|endpoint| NodeEndpoint {
             node_id: endpoint.node.0,
@@ -241,7 +305,11 @@ fn respond(
     if pending.is_empty() {
         return caller.reply_now(&response);
     }
-    let deadline = manager.context.clock.monotonic().plus_millis(i64::from(request.timeout_ms));
+    let deadline = manager
+        .context
+        .clock
+        .monotonic()
+        .plus_millis(i64::from(request.timeout_ms));
     let (manager, caller) = (Arc::clone(manager), caller.clone());
     let mut response = response.into_owned();
     let (signal, mut rejected) = (Arc::new(WakeupSignal::default()), Vec::new());
@@ -251,10 +319,21 @@ fn respond(
             await_second_poll(&caller).await;
         }
         if !signal.is_fulfilled() {
-            wait_for_acks(&manager, caller.timers(), open, &signal, deadline, &mut rejected).await;
+            wait_for_acks(
+                &manager,
+                caller.timers(),
+                open,
+                &signal,
+                deadline,
+                &mut rejected,
+            )
+            .await;
         }
         for (ack, error) in rejected {
-            set_error(&mut response.responses[ack.topic].partition_responses[ack.index], error);
+            set_error(
+                &mut response.responses[ack.topic].partition_responses[ack.index],
+                error,
+            );
         }
         caller.encode_delayed(&response)
     }))
@@ -271,7 +350,10 @@ fn request_group_commit(
     signal.wake_after_notifications(pending.len());
     let mut group = CommitGroup::default();
     let still_open = |ack: PendingAck| {
-        match ack.partition.wait_committed(ack.required_offset, signal, &mut group) {
+        match ack
+            .partition
+            .wait_committed(ack.required_offset, signal, &mut group)
+        {
             Ok(false) => return Some(ack),
             Ok(true) => {}
             Err(error) => failed.push((ack, error)),
@@ -313,7 +395,10 @@ async fn wait_for_acks(
 ) {
     while !open.is_empty() {
         if !manager.wait_for_signal(timers, signal, deadline).await {
-            failed.extend(open.into_iter().filter_map(|ack| timeout_error(ack, signal)));
+            failed.extend(
+                open.into_iter()
+                    .filter_map(|ack| timeout_error(ack, signal)),
+            );
             return;
         }
         if !signal.take_needs_recheck() {
@@ -330,8 +415,7 @@ fn timeout_error(ack: PendingAck, signal: &Arc<WakeupSignal>) -> Option<(Pending
     let error = match ack.partition.is_committed(ack.required_offset) {
         Ok(true) => return None,
         Ok(false) => {
-            let reason =
-                "the batch was appended but not acknowledged within the request timeout; it may still become visible";
+            let reason = "the batch was appended but not acknowledged within the request timeout; it may still become visible";
             ApiError::new(ErrorCode::RequestTimedOut, reason)
         }
         Err(error) => error,
@@ -359,7 +443,12 @@ struct ProduceError {
 
 impl From<ApiError> for ProduceError {
     fn from(error: ApiError) -> Self {
-        Self { error, record_errors: Vec::new(), log_start_offset: Offset::NONE, leader: None }
+        Self {
+            error,
+            record_errors: Vec::new(),
+            log_start_offset: Offset::NONE,
+            leader: None,
+        }
     }
 }
 
@@ -367,14 +456,25 @@ fn check_acks(acks: i16) -> Result<(), ApiError> {
     if (-1..=1).contains(&acks) {
         return Ok(());
     }
-    Err(ApiError::new(ErrorCode::InvalidRequiredAcks, format!("invalid acks={acks}: must be -1 (all), 0 or 1")))
+    Err(ApiError::new(
+        ErrorCode::InvalidRequiredAcks,
+        format!("invalid acks={acks}: must be -1 (all), 0 or 1"),
+    ))
 }
 
 /// Checks that the caller has WRITE permission on the topic. This check runs first, so that other errors cannot reveal
 /// anything about the topic to an unauthorized caller.
-fn authorize_topic(context: &NodeContext, caller: &Caller, topic: &TopicProduceData<'_>) -> Result<(), ApiError> {
+fn authorize_topic(
+    context: &NodeContext,
+    caller: &Caller,
+    topic: &TopicProduceData<'_>,
+) -> Result<(), ApiError> {
     if caller.version() >= TOPIC_IDS_MIN_VERSION {
-        caller.check_topic_id(Operation::Write, &context.quorum.borrow_image(), topic.topic_id)
+        caller.check_topic_id(
+            Operation::Write,
+            &context.quorum.borrow_image(),
+            topic.topic_id,
+        )
     } else {
         caller.check(Operation::Write, Resource::topic(&topic.name))
     }
@@ -392,12 +492,22 @@ fn find_partition(
     };
     let partition = found.map_err(|error| {
         let leader = is_leader_change(&error)
-            .then(|| manager.context.partition_leader(topic.topic_id, &topic.name, index))
+            .then(|| {
+                manager
+                    .context
+                    .partition_leader(topic.topic_id, &topic.name, index)
+            })
             .flatten();
-        ProduceError { leader: leader.map(|(leader, epoch)| (leader.0, epoch.0)), ..ProduceError::from(error) }
+        ProduceError {
+            leader: leader.map(|(leader, epoch)| (leader.0, epoch.0)),
+            ..ProduceError::from(error)
+        }
     })?;
     if manager.context.is_internal(&partition.tp.topic) && caller.client_id() != ADMIN_CLIENT_ID {
-        let message = format!("topic {} is internal: only brokers can write to it", partition.tp.topic);
+        let message = format!(
+            "topic {} is internal: only brokers can write to it",
+            partition.tp.topic
+        );
         return Err(ApiError::new(ErrorCode::InvalidTopicException, message).into());
     }
     Ok(partition)
@@ -406,7 +516,10 @@ fn find_partition(
 impl From<record::BatchRejection> for ProduceError {
     fn from(rejection: record::BatchRejection) -> Self {
         let error = ApiError::new(rejection.code, rejection.message);
-        Self { record_errors: rejection.record_errors, ..Self::from(error) }
+        Self {
+            record_errors: rejection.record_errors,
+            ..Self::from(error)
+        }
     }
 }
 
@@ -423,8 +536,16 @@ fn append(
     target: ProduceTarget,
     decompressed_left: &mut usize,
 ) -> Result<AppendedBatch, ProduceError> {
-    let ProduceTarget { partition, new_transaction: new, unverified_txn, schema_error } = target;
-    debug_assert!(unverified_txn.is_none(), "transactions should be verified before the append");
+    let ProduceTarget {
+        partition,
+        new_transaction: new,
+        unverified_txn,
+        schema_error,
+    } = target;
+    debug_assert!(
+        unverified_txn.is_none(),
+        "transactions should be verified before the append"
+    );
     if let Some(rejection) = schema_error {
         return Err((*rejection).into());
     }
@@ -439,7 +560,10 @@ fn append(
         }
     };
     let policy = partition.produce_policy(context.clock.wall_time());
-    let policy = BatchValidationConfig { max_decompressed_batch_bytes: *decompressed_left, ..policy };
+    let policy = BatchValidationConfig {
+        max_decompressed_batch_bytes: *decompressed_left,
+        ..policy
+    };
     let mut scratch = caller.validation_buffers();
     // Check the producer's codec, not the topic's: an old producer may write to a topic that is stored as zstd.
     if caller.version() < ZSTD_MIN_VERSION && batch_attributes(data) & CODEC_MASK == ZSTD {
@@ -452,20 +576,30 @@ fn append(
     let validated = record::validate(bytes, &policy, &mut scratch);
     *decompressed_left = decompressed_left.saturating_sub(scratch.take_decompressed_byte_count());
     let batch = validated.map_err(|rejection| validation_error(rejection, bytes, &partition))?;
-    let is_only_batch = matches!(&request.topic_data[..], [topic] if topic.partition_data.len() == 1);
-    let append_outcome = match request.acks == 1 && is_only_batch && caller.expects_same_partition_next(&partition) {
+    let is_only_batch =
+        matches!(&request.topic_data[..], [topic] if topic.partition_data.len() == 1);
+    let append_outcome = match request.acks == 1
+        && is_only_batch
+        && caller.expects_same_partition_next(&partition)
+    {
         true => partition.append_buffered(&batch, new, policy.now),
         false => partition.append_produced(&batch, request.acks, new, policy.now),
     };
     match append_outcome.inspect_err(|error| log_rejected_batch(caller, &partition, error)) {
         Ok(append_outcome) => {
-            let (len, records) = (bytes.len() as u64, u64::from(batch.record_count().unsigned_abs()));
+            let (len, records) = (
+                bytes.len() as u64,
+                u64::from(batch.record_count().unsigned_abs()),
+            );
             context.metrics.produced_bytes.add(len);
             context.metrics.produced_records.add(records);
             partition.topic_traffic_stats.produced_batches.add(1);
             partition.topic_traffic_stats.produced_bytes.add(len);
             partition.topic_traffic_stats.produced_records.add(records);
-            Ok(AppendedBatch { partition, append_outcome })
+            Ok(AppendedBatch {
+                partition,
+                append_outcome,
+            })
         }
         Err(error) => Err(ProduceError {
             leader: is_leader_change(&error)
@@ -484,7 +618,10 @@ fn append(
 #[cold]
 fn log_rejected_batch(caller: &Caller, partition: &Partition, error: &ApiError) {
     use ErrorCode::{InvalidProducerEpoch, InvalidTxnState, OutOfOrderSequenceNumber};
-    if matches!(error.code, OutOfOrderSequenceNumber | InvalidProducerEpoch | InvalidTxnState) {
+    if matches!(
+        error.code,
+        OutOfOrderSequenceNumber | InvalidProducerEpoch | InvalidTxnState
+    ) {
         tracing::warn!(partition = %partition.tp, client = %caller, %error, "rejected a produced batch");
     }
 }
@@ -492,17 +629,32 @@ fn log_rejected_batch(caller: &Caller, partition: &Partition, error: &ApiError) 
 /// Returns whether the error means that the leader has changed, so the response should include the current leader
 /// (KIP-951).
 fn is_leader_change(error: &ApiError) -> bool {
-    matches!(error.code, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch)
+    matches!(
+        error.code,
+        ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch
+    )
 }
 
 /// Converts a batch validation failure to a [`ProduceError`]. As in Kafka, the error includes the log start offset if
 /// the records are invalid, but not if the bytes do not form a valid batch.
-fn validation_error(rejection: record::BatchRejection, bytes: &[u8], partition: &Partition) -> ProduceError {
-    let is_one_batch = record::BatchHeader::parse(bytes).is_ok_and(|header| header.size == bytes.len());
-    let about_records =
-        is_one_batch && !matches!(rejection.code, ErrorCode::CorruptMessage | ErrorCode::MessageTooLarge);
+fn validation_error(
+    rejection: record::BatchRejection,
+    bytes: &[u8],
+    partition: &Partition,
+) -> ProduceError {
+    let is_one_batch =
+        record::BatchHeader::parse(bytes).is_ok_and(|header| header.size == bytes.len());
+    let about_records = is_one_batch
+        && !matches!(
+            rejection.code,
+            ErrorCode::CorruptMessage | ErrorCode::MessageTooLarge
+        );
     ProduceError {
-        log_start_offset: if about_records { partition.log_start_offset() } else { Offset::NONE },
+        log_start_offset: if about_records {
+            partition.log_start_offset()
+        } else {
+            Offset::NONE
+        },
         ..ProduceError::from(rejection)
     }
 }
@@ -522,13 +674,18 @@ fn partition_success_response(
 
 impl ProduceError {
     fn into_response(self, index: i32, version: i16) -> PartitionProduceResponse<'static> {
-        let record_errors = self.record_errors.into_iter().map(|(index, message)| BatchIndexAndErrorMessage {
-            batch_index: i32::try_from(index).unwrap_or(i32::MAX),
-            batch_index_error_message: Some(Cow::Owned(message)),
-            ..BatchIndexAndErrorMessage::default()
-        });
-        let (leader_id, leader_epoch) =
-            self.leader.filter(|_| version >= CURRENT_LEADER_MIN_VERSION).unwrap_or((-1, -1));
+        let record_errors =
+            self.record_errors
+                .into_iter()
+                .map(|(index, message)| BatchIndexAndErrorMessage {
+                    batch_index: i32::try_from(index).unwrap_or(i32::MAX),
+                    batch_index_error_message: Some(Cow::Owned(message)),
+                    ..BatchIndexAndErrorMessage::default()
+                });
+        let (leader_id, leader_epoch) = self
+            .leader
+            .filter(|_| version >= CURRENT_LEADER_MIN_VERSION)
+            .unwrap_or((-1, -1));
         PartitionProduceResponse {
             index,
             error_code: self.error.code.code(),
@@ -536,7 +693,11 @@ impl ProduceError {
             log_start_offset: self.log_start_offset.0,
             record_errors: record_errors.collect(),
             error_message: Some(self.error.message),
-            current_leader: LeaderIdAndEpoch { leader_id, leader_epoch, ..LeaderIdAndEpoch::default() },
+            current_leader: LeaderIdAndEpoch {
+                leader_id,
+                leader_epoch,
+                ..LeaderIdAndEpoch::default()
+            },
             ..PartitionProduceResponse::default()
         }
     }

@@ -45,7 +45,10 @@ impl AcknowledgingMember<'_> {
         &self,
         acks: impl Iterator<Item = (TopicIdPartition, Vec<Acknowledgement>)>,
     ) -> PendingShareAcks {
-        let mut settling = PendingShareAcks { results: AcknowledgeResults::new(), pending_writes: Vec::new() };
+        let mut settling = PendingShareAcks {
+            results: AcknowledgeResults::new(),
+            pending_writes: Vec::new(),
+        };
         let (mut empty_partitions, mut has_no_acks) = (Vec::new(), true);
         for (tp, batches) in acks {
             match self.acknowledge_partition(tp, &batches) {
@@ -66,7 +69,12 @@ impl AcknowledgingMember<'_> {
         }
         // As in Kafka, a partition without acknowledgements appears in the results only if some other partition in the
         // request has acknowledgements.
-        settling.results.extend(empty_partitions.into_iter().filter(|_| !has_no_acks).map(|tp| (tp, Ok(()))));
+        settling.results.extend(
+            empty_partitions
+                .into_iter()
+                .filter(|_| !has_no_acks)
+                .map(|tp| (tp, Ok(()))),
+        );
         settling
     }
 
@@ -83,20 +91,42 @@ impl AcknowledgingMember<'_> {
         if batches.is_empty() {
             return Ok(None);
         }
-        let key = SharePartitionKey { group: Arc::clone(self.group), topic: tp.0, partition: tp.1 };
+        let key = SharePartitionKey {
+            group: Arc::clone(self.group),
+            topic: tp.0,
+            partition: tp.1,
+        };
         let unknown_partition = || ApiError::new(ErrorCode::UnknownTopicOrPartition, "");
-        let share_partition: Arc<HostedSharePartition> =
-            coordinators.share_partitions.get_cached(&key).ok_or_else(unknown_partition)?;
-        let limits = coordinators.share_partitions.settings(self.image, self.group).limits;
+        let share_partition: Arc<HostedSharePartition> = coordinators
+            .share_partitions
+            .get_cached(&key)
+            .ok_or_else(unknown_partition)?;
+        let limits = coordinators
+            .share_partitions
+            .settings(self.image, self.group)
+            .limits;
         let now = coordinators.context.clock.monotonic();
-        let outcome = share_partition
-            .with_state(coordinators, |share| (share.acknowledge(now, &limits, self.member, batches), false))?;
+        let outcome = share_partition.with_state(coordinators, |share| {
+            (share.acknowledge(now, &limits, self.member, batches), false)
+        })?;
         tracing::debug!(share = %key, member = %self.member, ?batches, ?outcome, "applied acknowledgements");
         // The share partition is still loading, so this leader cannot have delivered the records being acknowledged.
-        let never_delivered = || ApiError::new(ErrorCode::InvalidRecordState, "these records were never delivered");
+        let never_delivered = || {
+            ApiError::new(
+                ErrorCode::InvalidRecordState,
+                "these records were never delivered",
+            )
+        };
         let write = outcome.ok_or_else(never_delivered)??;
-        let records = batches.iter().map(|batch| batch.last_offset.abs_diff(batch.first_offset) + 1);
-        coordinators.context.metrics.share_groups.acknowledgements.add(records.sum());
+        let records = batches
+            .iter()
+            .map(|batch| batch.last_offset.abs_diff(batch.first_offset) + 1);
+        coordinators
+            .context
+            .metrics
+            .share_groups
+            .acknowledgements
+            .add(records.sum());
         Ok(write.map(|write| {
             let (tx, rx) = oneshot::channel();
             let coordinators = Arc::clone(coordinators);
@@ -109,20 +139,34 @@ impl AcknowledgingMember<'_> {
     }
 
     fn validate_batches(&self, batches: &[Acknowledgement]) -> Result<(), ApiError> {
-        let highest = if self.caller.version() >= RENEW_MIN_VERSION { ACK_TYPE_RENEW } else { ACK_TYPE_REJECT };
-        share_coordinator::check_offsets(batches.iter().flat_map(|batch| [batch.first_offset, batch.last_offset]))?;
+        let highest = if self.caller.version() >= RENEW_MIN_VERSION {
+            ACK_TYPE_RENEW
+        } else {
+            ACK_TYPE_REJECT
+        };
+        share_coordinator::check_offsets(
+            batches
+                .iter()
+                .flat_map(|batch| [batch.first_offset, batch.last_offset]),
+        )?;
         let mut before = -1;
         let is_valid = batches.iter().all(|batch| {
             let count = i64::try_from(batch.ack_types.len()).unwrap_or(i64::MAX);
             let is_after = batch.first_offset >= before && batch.first_offset <= batch.last_offset;
             before = batch.last_offset;
             is_after
-                && (count == 1 || (count > 1 && batch.last_offset - batch.first_offset == count - 1))
+                && (count == 1
+                    || (count > 1 && batch.last_offset - batch.first_offset == count - 1))
                 && batch.ack_types.iter().all(|ack_type| {
-                    (0..=highest).contains(ack_type) && (*ack_type != ACK_TYPE_RENEW || self.is_renewal)
+                    (0..=highest).contains(ack_type)
+                        && (*ack_type != ACK_TYPE_RENEW || self.is_renewal)
                 })
         });
-        if is_valid { Ok(()) } else { Err(ApiError::new(ErrorCode::InvalidRequest, "")) }
+        if is_valid {
+            Ok(())
+        } else {
+            Err(ApiError::new(ErrorCode::InvalidRequest, ""))
+        }
     }
 }
 
@@ -131,7 +175,12 @@ impl PendingShareAcks {
     pub(super) async fn await_persisted(self) -> AcknowledgeResults {
         let mut results = self.results;
         for (tp, write) in self.pending_writes {
-            let shutting_down = || Err(ApiError::new(ErrorCode::UnknownServerError, "the node is shutting down"));
+            let shutting_down = || {
+                Err(ApiError::new(
+                    ErrorCode::UnknownServerError,
+                    "the node is shutting down",
+                ))
+            };
             results.insert(tp, write.await.unwrap_or_else(|_| shutting_down()));
         }
         results

@@ -7,7 +7,9 @@ use coordinator_runtime::Coordinators;
 use network::Reply;
 use protocol::custom_tagged_fields::REBALANCE_HISTORY_TAG;
 use protocol::messages::share_group_describe_request::ShareGroupDescribeRequest;
-use protocol::messages::share_group_describe_response::{DescribedGroup, ShareGroupDescribeResponse};
+use protocol::messages::share_group_describe_response::{
+    DescribedGroup, ShareGroupDescribeResponse,
+};
 use std::sync::Arc;
 
 pub(crate) fn handle(
@@ -28,13 +30,25 @@ pub(crate) fn handle(
             tags: &request.unknown_tags,
         },
         |groups, cx, ids, effects| groups.describe_share_groups(cx, ids, with_history, effects),
-        |reply| if let group_coordinator::Reply::ShareDescribe(described) = reply { Some(described) } else { None },
+        |reply| {
+            if let group_coordinator::Reply::ShareDescribe(described) = reply {
+                Some(described)
+            } else {
+                None
+            }
+        },
         referenced_topic_names,
-        |groups| ShareGroupDescribeResponse { groups, ..ShareGroupDescribeResponse::default() },
+        |groups| ShareGroupDescribeResponse {
+            groups,
+            ..ShareGroupDescribeResponse::default()
+        },
     )
 }
 
 fn referenced_topic_names<'a>(group: &'a DescribedGroup<'static>) -> Vec<&'a str> {
-    let assigned = group.members.iter().flat_map(|member| &member.assignment.topic_partitions);
+    let assigned = group
+        .members
+        .iter()
+        .flat_map(|member| &member.assignment.topic_partitions);
     assigned.map(|topic| &*topic.topic_name).collect()
 }

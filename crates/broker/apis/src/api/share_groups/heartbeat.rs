@@ -21,7 +21,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use types::{ApiError, Uuid};
 
-pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ShareGroupHeartbeatRequest<'_>) -> Reply {
+pub(crate) fn handle(
+    broker: &Arc<Broker>,
+    caller: &Caller,
+    request: &ShareGroupHeartbeatRequest<'_>,
+) -> Reply {
     if let Err(error) = validate_request(broker, caller, request) {
         return caller.reply_error(request, &error);
     }
@@ -35,7 +39,12 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ShareGroup
         move |outcome| match outcome {
             Ok(group_coordinator::Reply::ShareHeartbeat(heartbeat)) => {
                 if let Some(initialize) = heartbeat.initialize {
-                    tokio::task::spawn_local(initialize_share_state(task_broker, of_node, group, initialize));
+                    tokio::task::spawn_local(initialize_share_state(
+                        task_broker,
+                        of_node,
+                        group,
+                        initialize,
+                    ));
                 }
                 heartbeat.response
             }
@@ -69,19 +78,35 @@ pub(super) async fn initialize_share_state(
         if let Err(error) = &outcome {
             tracing::warn!(%group, topic = %tp.0, partition = tp.1, %error, "failed to initialize partition state for a share group");
         }
-        outcomes[usize::from(outcome.is_ok())].entry(tp.0).or_default().insert(tp.1);
+        outcomes[usize::from(outcome.is_ok())]
+            .entry(tp.0)
+            .or_default()
+            .insert(tp.1);
     }
     report_initialized(&broker, &group, &outcomes);
 }
 
 /// Tells the group coordinator which partitions now have share state. `outcomes[0]` lists the partitions whose
 /// initialization failed, and `outcomes[1]` lists those that were initialized.
-pub(super) fn report_initialized(broker: &Broker, group: &str, outcomes: &[BTreeMap<Uuid, BTreeSet<i32>>; 2]) {
-    let Ok(index) = GroupCoordinator::partition_for(&broker.context.image(), group) else { return };
-    for (topics, is_initialized) in outcomes.iter().zip([false, true]).filter(|(topics, _)| !topics.is_empty()) {
-        broker.coordinators.groups.run_operation(index, |groups, now, effects| {
-            groups.on_share_state_initialized(now, group, topics, is_initialized, effects)
-        });
+pub(super) fn report_initialized(
+    broker: &Broker,
+    group: &str,
+    outcomes: &[BTreeMap<Uuid, BTreeSet<i32>>; 2],
+) {
+    let Ok(index) = GroupCoordinator::partition_for(&broker.context.image(), group) else {
+        return;
+    };
+    for (topics, is_initialized) in outcomes
+        .iter()
+        .zip([false, true])
+        .filter(|(topics, _)| !topics.is_empty())
+    {
+        broker
+            .coordinators
+            .groups
+            .run_operation(index, |groups, now, effects| {
+                groups.on_share_state_initialized(now, group, topics, is_initialized, effects)
+            });
     }
 }
 
@@ -91,16 +116,35 @@ pub(super) async fn initialize_states(
     of_node: &Caller,
     group: &Arc<str>,
     initialize: InitializeStateRequest,
-) -> Vec<(share_coordinator::sessions::TopicIdPartition, Result<(), ApiError>)> {
-    let InitializeStateRequest { state_epoch, topics, replaces_existing } = initialize;
-    let partitions = topics.into_iter().flat_map(|(topic, starts)| starts.into_iter().map(move |start| (topic, start)));
+) -> Vec<(
+    share_coordinator::sessions::TopicIdPartition,
+    Result<(), ApiError>,
+)> {
+    let InitializeStateRequest {
+        state_epoch,
+        topics,
+        replaces_existing,
+    } = initialize;
+    let partitions = topics
+        .into_iter()
+        .flat_map(|(topic, starts)| starts.into_iter().map(move |start| (topic, start)));
     let created = ensure_internal_topic(broker, CoordinatorType::Share, of_node).await;
     let mut outcomes = Vec::new();
     for (topic, (partition, start)) in partitions {
-        let key = SharePartitionKey { group: Arc::clone(group), topic, partition };
-        let request = ShareStateRequest::Initialize(InitialState { state_epoch, start, replaces_existing });
+        let key = SharePartitionKey {
+            group: Arc::clone(group),
+            topic,
+            partition,
+        };
+        let request = ShareStateRequest::Initialize(InitialState {
+            state_epoch,
+            start,
+            replaces_existing,
+        });
         let outcome = match &created {
-            Ok(()) => persister::send_with_retry(&broker.coordinators, &key, &request).await.map(drop),
+            Ok(()) => persister::send_with_retry(&broker.coordinators, &key, &request)
+                .await
+                .map(drop),
             Err(error) => Err(error.clone()),
         };
         outcomes.push(((topic, partition), outcome));

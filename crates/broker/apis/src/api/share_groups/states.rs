@@ -4,7 +4,9 @@
 
 use crate::request::caller::Caller;
 use coordinator_runtime::Coordinators;
-use coordinator_runtime::share_partitions::persister::{ShareStateRequest, not_coordinator_error, submit_local};
+use coordinator_runtime::share_partitions::persister::{
+    ShareStateRequest, not_coordinator_error, submit_local,
+};
 use network::Reply;
 use protocol::custom_tagged_fields::{KEEP_SHARE_STATE_TAG, LEADER_EPOCH_HISTORY_TAG};
 use protocol::messages as m;
@@ -41,12 +43,21 @@ fn submit_and_respond<T: 'static, R: Response + 'static>(
     }
     let group: Arc<str> = group.into();
     let op = |topic: Uuid, (partition, op): (i32, ShareStateRequest)| {
-        let key = SharePartitionKey { group: Arc::clone(&group), topic, partition };
+        let key = SharePartitionKey {
+            group: Arc::clone(&group),
+            topic,
+            partition,
+        };
         (partition, submit_local(coordinators, &key, &op))
     };
     let waiting: Vec<(Uuid, Vec<_>)> = requests
         .into_iter()
-        .map(|(topic, partitions)| (topic, partitions.into_iter().map(|one| op(topic, one)).collect()))
+        .map(|(topic, partitions)| {
+            (
+                topic,
+                partitions.into_iter().map(|one| op(topic, one)).collect(),
+            )
+        })
         .collect();
     let caller = caller.clone();
     Reply::Deferred(Box::pin(async move {
@@ -69,16 +80,24 @@ fn submit_and_respond<T: 'static, R: Response + 'static>(
 fn to_partition_outcome(outcome: Result<CoordinatorReply, ApiError>) -> PartitionOutcome {
     match outcome {
         Ok(reply) => (0, None, reply),
-        Err(error) => {
-            (error.code.code(), Some(error.message).filter(|reason| !reason.is_empty()), CoordinatorReply::Done)
-        }
+        Err(error) => (
+            error.code.code(),
+            Some(error.message).filter(|reason| !reason.is_empty()),
+            CoordinatorReply::Done,
+        ),
     }
 }
 
 /// Collects the requests. Returns an empty list if any topic is listed without partitions.
-fn collect_if_valid(requests: impl Iterator<Item = (Uuid, Vec<(i32, ShareStateRequest)>)>) -> RequestsByTopic {
+fn collect_if_valid(
+    requests: impl Iterator<Item = (Uuid, Vec<(i32, ShareStateRequest)>)>,
+) -> RequestsByTopic {
     let requests: RequestsByTopic = requests.collect();
-    if requests.iter().any(|(_, partitions)| partitions.is_empty()) { Vec::new() } else { requests }
+    if requests.iter().any(|(_, partitions)| partitions.is_empty()) {
+        Vec::new()
+    } else {
+        requests
+    }
 }
 
 pub(crate) fn initialize(
@@ -90,7 +109,11 @@ pub(crate) fn initialize(
     let requests = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|one| {
             let replaces_existing = one.unknown_tags.get(KEEP_SHARE_STATE_TAG).is_none();
-            let initial = InitialState { state_epoch: one.state_epoch, start: one.start_offset, replaces_existing };
+            let initial = InitialState {
+                state_epoch: one.state_epoch,
+                start: one.start_offset,
+                replaces_existing,
+            };
             (one.partition, ShareStateRequest::Initialize(initial))
         });
         (topic.topic_id, partitions.collect())
@@ -107,21 +130,40 @@ pub(crate) fn initialize(
             ..Default::default()
         },
         |results| {
-            let result =
-                |(topic_id, partitions)| r::InitializeStateResult { topic_id, partitions, ..Default::default() };
+            let result = |(topic_id, partitions)| r::InitializeStateResult {
+                topic_id,
+                partitions,
+                ..Default::default()
+            };
             let results = results.into_iter().map(result).collect();
-            r::InitializeShareGroupStateResponse { results, ..Default::default() }
+            r::InitializeShareGroupStateResponse {
+                results,
+                ..Default::default()
+            }
         },
     )
 }
 
-pub(crate) fn read(coordinators: &Coordinators, caller: &Caller, request: &ReadShareGroupStateRequest<'_>) -> Reply {
+pub(crate) fn read(
+    coordinators: &Coordinators,
+    caller: &Caller,
+    request: &ReadShareGroupStateRequest<'_>,
+) -> Reply {
     use m::read_share_group_state_response as r;
     let requests = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|one| {
-            let epochs =
-                LeaderEpochStarts::from_bytes(one.unknown_tags.get(LEADER_EPOCH_HISTORY_TAG).unwrap_or_default());
-            (one.partition, ShareStateRequest::Read { leader_epoch: one.leader_epoch, epochs })
+            let epochs = LeaderEpochStarts::from_bytes(
+                one.unknown_tags
+                    .get(LEADER_EPOCH_HISTORY_TAG)
+                    .unwrap_or_default(),
+            );
+            (
+                one.partition,
+                ShareStateRequest::Read {
+                    leader_epoch: one.leader_epoch,
+                    epochs,
+                },
+            )
         });
         (topic.topic_id, partitions.collect())
     });
@@ -131,8 +173,18 @@ pub(crate) fn read(coordinators: &Coordinators, caller: &Caller, request: &ReadS
         &request.group_id,
         collect_if_valid(requests),
         |partition, (error_code, error_message, reply)| {
-            let mut result = r::PartitionResult { partition, error_code, error_message, ..Default::default() };
-            if let CoordinatorReply::Read { state_epoch, start, batches } = reply {
+            let mut result = r::PartitionResult {
+                partition,
+                error_code,
+                error_message,
+                ..Default::default()
+            };
+            if let CoordinatorReply::Read {
+                state_epoch,
+                start,
+                batches,
+            } = reply
+            {
                 (result.state_epoch, result.start_offset) = (state_epoch, start);
                 let batches = batches.into_iter().map(|batch| r::StateBatch {
                     first_offset: batch.first_offset,
@@ -146,14 +198,25 @@ pub(crate) fn read(coordinators: &Coordinators, caller: &Caller, request: &ReadS
             result
         },
         |results| {
-            let result = |(topic_id, partitions)| r::ReadStateResult { topic_id, partitions, ..Default::default() };
+            let result = |(topic_id, partitions)| r::ReadStateResult {
+                topic_id,
+                partitions,
+                ..Default::default()
+            };
             let results = results.into_iter().map(result).collect();
-            r::ReadShareGroupStateResponse { results, ..Default::default() }
+            r::ReadShareGroupStateResponse {
+                results,
+                ..Default::default()
+            }
         },
     )
 }
 
-pub(crate) fn write(coordinators: &Coordinators, caller: &Caller, request: &WriteShareGroupStateRequest<'_>) -> Reply {
+pub(crate) fn write(
+    coordinators: &Coordinators,
+    caller: &Caller,
+    request: &WriteShareGroupStateRequest<'_>,
+) -> Reply {
     use m::write_share_group_state_response as r;
     let requests = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|one| {
@@ -186,9 +249,16 @@ pub(crate) fn write(coordinators: &Coordinators, caller: &Caller, request: &Writ
             ..Default::default()
         },
         |results| {
-            let result = |(topic_id, partitions)| r::WriteStateResult { topic_id, partitions, ..Default::default() };
+            let result = |(topic_id, partitions)| r::WriteStateResult {
+                topic_id,
+                partitions,
+                ..Default::default()
+            };
             let results = results.into_iter().map(result).collect();
-            r::WriteShareGroupStateResponse { results, ..Default::default() }
+            r::WriteShareGroupStateResponse {
+                results,
+                ..Default::default()
+            }
         },
     )
 }
@@ -200,7 +270,14 @@ pub(crate) fn delete(
 ) -> Reply {
     use m::delete_share_group_state_response as r;
     let requests = request.topics.iter().map(|topic| {
-        (topic.topic_id, topic.partitions.iter().map(|one| (one.partition, ShareStateRequest::Delete)).collect())
+        (
+            topic.topic_id,
+            topic
+                .partitions
+                .iter()
+                .map(|one| (one.partition, ShareStateRequest::Delete))
+                .collect(),
+        )
     });
     submit_and_respond(
         coordinators,
@@ -214,9 +291,16 @@ pub(crate) fn delete(
             ..Default::default()
         },
         |results| {
-            let result = |(topic_id, partitions)| r::DeleteStateResult { topic_id, partitions, ..Default::default() };
+            let result = |(topic_id, partitions)| r::DeleteStateResult {
+                topic_id,
+                partitions,
+                ..Default::default()
+            };
             let results = results.into_iter().map(result).collect();
-            r::DeleteShareGroupStateResponse { results, ..Default::default() }
+            r::DeleteShareGroupStateResponse {
+                results,
+                ..Default::default()
+            }
         },
     )
 }
@@ -228,7 +312,14 @@ pub(crate) fn read_summary(
 ) -> Reply {
     use m::read_share_group_state_summary_response as r;
     let requests = request.topics.iter().map(|topic| {
-        (topic.topic_id, topic.partitions.iter().map(|one| (one.partition, ShareStateRequest::Summary)).collect())
+        (
+            topic.topic_id,
+            topic
+                .partitions
+                .iter()
+                .map(|one| (one.partition, ShareStateRequest::Summary))
+                .collect(),
+        )
     });
     submit_and_respond(
         coordinators,
@@ -236,7 +327,12 @@ pub(crate) fn read_summary(
         &request.group_id,
         collect_if_valid(requests),
         |partition, (error_code, error_message, reply)| {
-            let mut result = r::PartitionResult { partition, error_code, error_message, ..Default::default() };
+            let mut result = r::PartitionResult {
+                partition,
+                error_code,
+                error_message,
+                ..Default::default()
+            };
             if let CoordinatorReply::Summary(summary) = reply {
                 result.state_epoch = summary.state_epoch;
                 result.leader_epoch = summary.leader_epoch;
@@ -246,10 +342,16 @@ pub(crate) fn read_summary(
             result
         },
         |results| {
-            let result =
-                |(topic_id, partitions)| r::ReadStateSummaryResult { topic_id, partitions, ..Default::default() };
+            let result = |(topic_id, partitions)| r::ReadStateSummaryResult {
+                topic_id,
+                partitions,
+                ..Default::default()
+            };
             let results = results.into_iter().map(result).collect();
-            r::ReadShareGroupStateSummaryResponse { results, ..Default::default() }
+            r::ReadShareGroupStateSummaryResponse {
+                results,
+                ..Default::default()
+            }
         },
     )
 }

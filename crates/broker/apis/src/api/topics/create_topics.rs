@@ -13,33 +13,60 @@ use std::sync::Arc;
 use tokio::time::{Duration, Instant};
 use types::{ApiError, ErrorCode};
 
-pub(crate) fn handle(context: &Arc<NodeContext>, caller: &Caller, request: CreateTopicsRequest<'_>) -> Reply {
+pub(crate) fn handle(
+    context: &Arc<NodeContext>,
+    caller: &Caller,
+    request: CreateTopicsRequest<'_>,
+) -> Reply {
     let mut request = request.into_owned();
     let mut denied = Vec::new();
-    request.topics.retain(|topic| match authorize_topic(caller, topic) {
-        Ok(()) => true,
-        Err(error) => {
-            denied.push(CreatableTopicResult {
-                name: Cow::Owned(topic.name.to_string()),
-                error_code: error.code.code(),
-                error_message: Some(error.message),
-                ..CreatableTopicResult::default()
-            });
-            false
-        }
-    });
-    let (timeout_ms, is_left) = (request.timeout_ms, denied.is_empty() || !request.topics.is_empty());
-    forward_accepted_items(context, caller, timeout_ms, (request, is_left), |caller, response| {
-        response.topics.iter_mut().for_each(|topic| redact_configs(caller, topic));
-        response.topics.extend(denied);
-    })
+    request
+        .topics
+        .retain(|topic| match authorize_topic(caller, topic) {
+            Ok(()) => true,
+            Err(error) => {
+                denied.push(CreatableTopicResult {
+                    name: Cow::Owned(topic.name.to_string()),
+                    error_code: error.code.code(),
+                    error_message: Some(error.message),
+                    ..CreatableTopicResult::default()
+                });
+                false
+            }
+        });
+    let (timeout_ms, is_left) = (
+        request.timeout_ms,
+        denied.is_empty() || !request.topics.is_empty(),
+    );
+    forward_accepted_items(
+        context,
+        caller,
+        timeout_ms,
+        (request, is_left),
+        |caller, response| {
+            response
+                .topics
+                .iter_mut()
+                .for_each(|topic| redact_configs(caller, topic));
+            response.topics.extend(denied);
+        },
+    )
 }
 
 fn authorize_topic(caller: &Caller, topic: &CreatableTopic<'_>) -> Result<(), ApiError> {
     authorize_create(caller, &topic.name)?;
     // The cluster takes no backups while any topic is marked as being restored from one.
-    let mut sources = topic.configs.iter().filter(|config| config.name == RestoreSource::CONFIG_NAME);
-    if sources.any(|source| source.value.as_deref().and_then(RestoreSource::backup_id).is_some()) {
+    let mut sources = topic
+        .configs
+        .iter()
+        .filter(|config| config.name == RestoreSource::CONFIG_NAME);
+    if sources.any(|source| {
+        source
+            .value
+            .as_deref()
+            .and_then(RestoreSource::backup_id)
+            .is_some()
+    }) {
         caller.check(Operation::ClusterAction, Resource::CLUSTER)?;
     }
     Ok(())
@@ -59,9 +86,14 @@ pub(crate) fn authorize_create(caller: &Caller, topic: &str) -> Result<(), ApiEr
 /// Removes a new topic's configs from the result unless the caller may describe them (KIP-525).
 fn redact_configs(caller: &Caller, topic: &mut CreatableTopicResult<'static>) {
     let is_created = topic.error_code == ErrorCode::None.code();
-    if is_created && !caller.is_authorized(Operation::DescribeConfigs, Resource::topic(&topic.name)) {
+    if is_created && !caller.is_authorized(Operation::DescribeConfigs, Resource::topic(&topic.name))
+    {
         topic.topic_config_error_code = ErrorCode::TopicAuthorizationFailed.code();
-        (topic.num_partitions, topic.replication_factor, topic.configs) = (-1, -1, Some(Vec::new()));
+        (
+            topic.num_partitions,
+            topic.replication_factor,
+            topic.configs,
+        ) = (-1, -1, Some(Vec::new()));
     }
 }
 
@@ -78,49 +110,88 @@ pub(crate) async fn auto_create_topics(
     caller: &Caller,
     names: &[String],
 ) -> Vec<AutoCreateResult> {
-    let (names, denied): (Vec<&String>, Vec<&String>) =
-        names.iter().partition(|name| authorize_create(caller, name).is_ok());
+    let (names, denied): (Vec<&String>, Vec<&String>) = names
+        .iter()
+        .partition(|name| authorize_create(caller, name).is_ok());
     let code = ErrorCode::TopicAuthorizationFailed;
-    let denied: Vec<_> = denied.into_iter().map(|name| AutoCreateResult { name: name.clone(), code }).collect();
+    let denied: Vec<_> = denied
+        .into_iter()
+        .map(|name| AutoCreateResult {
+            name: name.clone(),
+            code,
+        })
+        .collect();
     if names.is_empty() {
         return denied;
     }
-    let (config, is_set) = (&context.config, |name| context.config.set.contains_key(name));
+    let (config, is_set) = (&context.config, |name| {
+        context.config.set.contains_key(name)
+    });
     let topics = names.iter().map(|name| CreatableTopic {
         name: Cow::Owned((*name).clone()),
-        num_partitions: if is_set("num.partitions") { config.num_partitions } else { -1 },
-        replication_factor: if is_set("default.replication.factor") { config.default_replication_factor } else { -1 },
+        num_partitions: if is_set("num.partitions") {
+            config.num_partitions
+        } else {
+            -1
+        },
+        replication_factor: if is_set("default.replication.factor") {
+            config.default_replication_factor
+        } else {
+            -1
+        },
         ..CreatableTopic::default()
     });
-    let request = CreateTopicsRequest { topics: topics.collect(), ..CreateTopicsRequest::default() };
+    let request = CreateTopicsRequest {
+        topics: topics.collect(),
+        ..CreateTopicsRequest::default()
+    };
     let timeout_ms = request.timeout_ms;
-    let created =
-        match crate::api::forwarding::send_to_controller(context, caller, timeout_ms, CREATE_TOPICS_VERSION, &request)
-            .await
-        {
-            Ok(response) => response
-                .topics
-                .iter()
-                .map(|topic| AutoCreateResult {
-                    name: topic.name.to_string(),
-                    code: ErrorCode::from_code(topic.error_code).unwrap_or(ErrorCode::UnknownServerError),
-                })
-                .collect::<Vec<_>>(),
-            Err(error) => {
-                names.iter().map(|name| AutoCreateResult { name: (*name).clone(), code: error.code }).collect()
-            }
-        };
-    wait_for_local_metadata(&created, |name| context.image().topics().by_name(name).is_some()).await;
+    let created = match crate::api::forwarding::send_to_controller(
+        context,
+        caller,
+        timeout_ms,
+        CREATE_TOPICS_VERSION,
+        &request,
+    )
+    .await
+    {
+        Ok(response) => response
+            .topics
+            .iter()
+            .map(|topic| AutoCreateResult {
+                name: topic.name.to_string(),
+                code: ErrorCode::from_code(topic.error_code)
+                    .unwrap_or(ErrorCode::UnknownServerError),
+            })
+            .collect::<Vec<_>>(),
+        Err(error) => names
+            .iter()
+            .map(|name| AutoCreateResult {
+                name: (*name).clone(),
+                code: error.code,
+            })
+            .collect(),
+    };
+    wait_for_local_metadata(&created, |name| {
+        context.image().topics().by_name(name).is_some()
+    })
+    .await;
     created.into_iter().chain(denied).collect()
 }
 
 /// Waits briefly until this broker's metadata includes the `created` topics. The controller's response can overtake
 /// the metadata log, and a client that gets LEADER_NOT_AVAILABLE backs off for much longer than the log takes.
-async fn wait_for_local_metadata(created: &[AutoCreateResult], is_in_metadata: impl Fn(&str) -> bool) {
+async fn wait_for_local_metadata(
+    created: &[AutoCreateResult],
+    is_in_metadata: impl Fn(&str) -> bool,
+) {
     const TIMEOUT: Duration = Duration::from_millis(100);
     const POLL_INTERVAL: Duration = Duration::from_millis(1);
     let deadline = Instant::now() + TIMEOUT;
-    for topic in created.iter().filter(|topic| matches!(topic.code, ErrorCode::None | ErrorCode::TopicAlreadyExists)) {
+    for topic in created
+        .iter()
+        .filter(|topic| matches!(topic.code, ErrorCode::None | ErrorCode::TopicAlreadyExists))
+    {
         while !is_in_metadata(&topic.name) && Instant::now() < deadline {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -141,10 +212,20 @@ mod tests {
             (ErrorCode::PolicyViolation, 60_000, 0),
         ] {
             // The topics of one request share the deadline.
-            let created = ["a", "b"].map(|name| AutoCreateResult { name: name.to_owned(), code });
+            let created = ["a", "b"].map(|name| AutoCreateResult {
+                name: name.to_owned(),
+                code,
+            });
             let start = Instant::now();
-            wait_for_local_metadata(&created, |_| start.elapsed() >= Duration::from_millis(arrives_ms)).await;
-            assert_eq!(start.elapsed(), Duration::from_millis(waits_ms), "{code:?} after {arrives_ms} ms");
+            wait_for_local_metadata(&created, |_| {
+                start.elapsed() >= Duration::from_millis(arrives_ms)
+            })
+            .await;
+            assert_eq!(
+                start.elapsed(),
+                Duration::from_millis(waits_ms),
+                "{code:?} after {arrives_ms} ms"
+            );
         }
     }
 }

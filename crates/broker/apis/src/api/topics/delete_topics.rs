@@ -12,7 +12,11 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use types::{ApiError, Uuid};
 
-pub(crate) fn handle(context: &Arc<NodeContext>, caller: &Caller, request: DeleteTopicsRequest<'_>) -> Reply {
+pub(crate) fn handle(
+    context: &Arc<NodeContext>,
+    caller: &Caller,
+    request: DeleteTopicsRequest<'_>,
+) -> Reply {
     let mut request = request.into_owned();
     let mut denied = Vec::new();
     // DELETE permission on the cluster covers all topics. `is_authorized` does not write to the audit log, so `check`
@@ -21,21 +25,35 @@ pub(crate) fn handle(context: &Arc<NodeContext>, caller: &Caller, request: Delet
         && caller.check(Operation::Delete, Resource::CLUSTER).is_ok();
     if !may_delete_all {
         let image = context.image();
-        let mut is_left = |name: Option<&str>, id| match authorize_deletion(caller, &image, name, id) {
-            Ok(()) => true,
-            Err(result) => {
-                denied.push(*result);
-                false
-            }
-        };
-        request.topic_names.retain(|name| is_left(Some(name), Uuid::ZERO));
-        request.topics.retain(|topic| is_left(topic.name.as_deref(), topic.topic_id));
+        let mut is_left =
+            |name: Option<&str>, id| match authorize_deletion(caller, &image, name, id) {
+                Ok(()) => true,
+                Err(result) => {
+                    denied.push(*result);
+                    false
+                }
+            };
+        request
+            .topic_names
+            .retain(|name| is_left(Some(name), Uuid::ZERO));
+        request
+            .topics
+            .retain(|topic| is_left(topic.name.as_deref(), topic.topic_id));
     }
-    let (timeout_ms, is_empty) = (request.timeout_ms, request.topics.is_empty() && request.topic_names.is_empty());
+    let (timeout_ms, is_empty) = (
+        request.timeout_ms,
+        request.topics.is_empty() && request.topic_names.is_empty(),
+    );
     let is_left = denied.is_empty() || !is_empty;
-    forward_accepted_items(context, caller, timeout_ms, (request, is_left), |_, response| {
-        response.responses.extend(denied);
-    })
+    forward_accepted_items(
+        context,
+        caller,
+        timeout_ms,
+        (request, is_left),
+        |_, response| {
+            response.responses.extend(denied);
+        },
+    )
 }
 
 /// Authorizes the deletion of one topic. If the caller may not describe the topic, the error reveals neither whether
@@ -51,7 +69,9 @@ fn authorize_deletion(
         None => image.topics().by_id(topic_id),
     };
     // Skip the authorization of an unknown topic ID, and let the controller report the error.
-    let Some(name) = name.or(topic.map(|topic| &**topic.name())) else { return Ok(()) };
+    let Some(name) = name.or(topic.map(|topic| &**topic.name())) else {
+        return Ok(());
+    };
     let denied = |error: ApiError, name: Option<&str>| {
         Box::new(DeletableTopicResult {
             name: name.map(|name| Cow::Owned(name.to_owned())),
@@ -62,9 +82,13 @@ fn authorize_deletion(
         })
     };
     let by_name = Some(name).filter(|_| topic_id == Uuid::ZERO);
-    caller.check(Operation::Describe, Resource::topic(name)).map_err(|error| denied(error, by_name))?;
+    caller
+        .check(Operation::Describe, Resource::topic(name))
+        .map_err(|error| denied(error, by_name))?;
     if topic.is_none() {
         return Ok(());
     }
-    caller.check(Operation::Delete, Resource::topic(name)).map_err(|error| denied(error, Some(name)))
+    caller
+        .check(Operation::Delete, Resource::topic(name))
+        .map_err(|error| denied(error, Some(name)))
 }

@@ -17,33 +17,60 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use types::ErrorCode;
 
-pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: DescribeTopicPartitionsRequest<'_>) -> Reply {
+pub(crate) fn handle(
+    broker: &Arc<Broker>,
+    caller: &Caller,
+    request: DescribeTopicPartitionsRequest<'_>,
+) -> Reply {
     if !has_suspect_brokers(broker) {
         return build_reply(broker, caller, &request);
     }
     let request = request.into_owned();
-    reply_without_suspects(broker, caller, move |broker, caller| build_reply(broker, caller, &request))
+    reply_without_suspects(broker, caller, move |broker, caller| {
+        build_reply(broker, caller, &request)
+    })
 }
 
-fn build_reply(broker: &Broker, caller: &Caller, request: &DescribeTopicPartitionsRequest<'_>) -> Reply {
+fn build_reply(
+    broker: &Broker,
+    caller: &Caller,
+    request: &DescribeTopicPartitionsRequest<'_>,
+) -> Reply {
     let image = broker.context.image();
-    let from = request.cursor.as_ref().map_or((String::new(), 0), |c| (c.topic_name.to_string(), c.partition_index));
+    let from = request.cursor.as_ref().map_or((String::new(), 0), |c| {
+        (c.topic_name.to_string(), c.partition_index)
+    });
     let all: BTreeSet<String> = if request.topics.is_empty() {
         image.topics().names().map(str::to_owned).collect()
     } else {
-        request.topics.iter().map(|topic| topic.name.to_string()).collect()
+        request
+            .topics
+            .iter()
+            .map(|topic| topic.name.to_string())
+            .collect()
     };
     // An unauthorized topic gets an error if it was requested by name, and is omitted otherwise.
     let is_named = !request.topics.is_empty();
-    let (all, denied): (BTreeSet<String>, BTreeSet<String>) = all.into_iter().partition(|name| match is_named {
-        true => caller.check(Operation::Describe, Resource::topic(name)).is_ok(),
-        false => caller.is_authorized(Operation::Describe, Resource::topic(name)),
-    });
-    if from.1 < 0 || (request.cursor.is_some() && !request.topics.is_empty() && !all.contains(&from.0)) {
+    let (all, denied): (BTreeSet<String>, BTreeSet<String>) =
+        all.into_iter().partition(|name| match is_named {
+            true => caller
+                .check(Operation::Describe, Resource::topic(name))
+                .is_ok(),
+            false => caller.is_authorized(Operation::Describe, Resource::topic(name)),
+        });
+    if from.1 < 0
+        || (request.cursor.is_some() && !request.topics.is_empty() && !all.contains(&from.0))
+    {
         return caller.reply_now(&invalid_cursor_response(request));
     }
-    let limit =
-        request.response_partition_limit.clamp(1, broker.context.config.max_request_partition_size_limit.max(1));
+    let limit = request.response_partition_limit.clamp(
+        1,
+        broker
+            .context
+            .config
+            .max_request_partition_size_limit
+            .max(1),
+    );
     let mut page = ResponsePage {
         remaining_partitions: usize::try_from(limit).unwrap_or(1),
         response: DescribeTopicPartitionsResponse::default(),
@@ -65,15 +92,19 @@ fn build_reply(broker: &Broker, caller: &Caller, request: &DescribeTopicPartitio
         }
     }
     if is_named && request.cursor.is_none() {
-        page.response.topics.extend(denied.into_iter().map(|name| DescribeTopicPartitionsResponseTopic {
-            error_code: ErrorCode::TopicAuthorizationFailed.code(),
-            is_internal: metadata::is_internal_topic(&name),
-            name: Some(Cow::Owned(name)),
-            ..DescribeTopicPartitionsResponseTopic::default()
+        page.response.topics.extend(denied.into_iter().map(|name| {
+            DescribeTopicPartitionsResponseTopic {
+                error_code: ErrorCode::TopicAuthorizationFailed.code(),
+                is_internal: metadata::is_internal_topic(&name),
+                name: Some(Cow::Owned(name)),
+                ..DescribeTopicPartitionsResponseTopic::default()
+            }
         }));
     }
     let allowed = page.response.topics.iter_mut();
-    for topic in allowed.filter(|topic| topic.error_code != ErrorCode::TopicAuthorizationFailed.code()) {
+    for topic in
+        allowed.filter(|topic| topic.error_code != ErrorCode::TopicAuthorizationFailed.code())
+    {
         let name = topic.name.as_deref().unwrap_or_default();
         topic.topic_authorized_operations = caller.authorized_operations(Resource::topic(name));
     }
@@ -82,13 +113,21 @@ fn build_reply(broker: &Broker, caller: &Caller, request: &DescribeTopicPartitio
 
 /// Builds the response for an invalid cursor, meaning one that does not point to a partition of a requested topic. The
 /// response has an error for each requested topic, in request order.
-fn invalid_cursor_response<'a>(request: &'a DescribeTopicPartitionsRequest<'_>) -> DescribeTopicPartitionsResponse<'a> {
-    let topics = request.topics.iter().map(|topic| DescribeTopicPartitionsResponseTopic {
-        error_code: ErrorCode::InvalidRequest.code(),
-        name: Some(Cow::Borrowed(&*topic.name)),
-        ..DescribeTopicPartitionsResponseTopic::default()
-    });
-    DescribeTopicPartitionsResponse { topics: topics.collect(), ..DescribeTopicPartitionsResponse::default() }
+fn invalid_cursor_response<'a>(
+    request: &'a DescribeTopicPartitionsRequest<'_>,
+) -> DescribeTopicPartitionsResponse<'a> {
+    let topics = request
+        .topics
+        .iter()
+        .map(|topic| DescribeTopicPartitionsResponseTopic {
+            error_code: ErrorCode::InvalidRequest.code(),
+            name: Some(Cow::Borrowed(&*topic.name)),
+            ..DescribeTopicPartitionsResponseTopic::default()
+        });
+    DescribeTopicPartitionsResponse {
+        topics: topics.collect(),
+        ..DescribeTopicPartitionsResponse::default()
+    }
 }
 
 struct ResponsePage {
@@ -99,8 +138,11 @@ struct ResponsePage {
 impl ResponsePage {
     fn is_full(&mut self, name: &str, partition_index: i32) -> bool {
         if self.remaining_partitions == 0 {
-            self.response.next_cursor =
-                Some(Cursor { topic_name: Cow::Owned(name.to_owned()), partition_index, ..Cursor::default() });
+            self.response.next_cursor = Some(Cursor {
+                topic_name: Cow::Owned(name.to_owned()),
+                partition_index,
+                ..Cursor::default()
+            });
         }
         self.remaining_partitions == 0
     }
@@ -110,15 +152,23 @@ impl ResponsePage {
             Ok(()) => ErrorCode::UnknownTopicOrPartition,
             Err(_) => ErrorCode::InvalidTopicException,
         };
-        self.response.topics.push(DescribeTopicPartitionsResponseTopic {
-            error_code: code.code(),
-            name: Some(Cow::Owned(name.to_owned())),
-            is_internal: metadata::is_internal_topic(name),
-            ..DescribeTopicPartitionsResponseTopic::default()
-        });
+        self.response
+            .topics
+            .push(DescribeTopicPartitionsResponseTopic {
+                error_code: code.code(),
+                name: Some(Cow::Owned(name.to_owned())),
+                is_internal: metadata::is_internal_topic(name),
+                ..DescribeTopicPartitionsResponseTopic::default()
+            });
     }
 
-    fn add_topic(&mut self, broker: &Broker, image: &MetadataImage, topic: &TopicImage, first: i32) {
+    fn add_topic(
+        &mut self,
+        broker: &Broker,
+        image: &MetadataImage,
+        topic: &TopicImage,
+        first: i32,
+    ) {
         let mut partitions = Vec::new();
         for (index, partition) in topic.partitions_from(first) {
             if self.is_full(topic.name(), index) {
@@ -127,13 +177,15 @@ impl ResponsePage {
             partitions.push(describe_partition(image, index, partition));
             self.remaining_partitions -= 1;
         }
-        self.response.topics.push(DescribeTopicPartitionsResponseTopic {
-            name: Some(Cow::Owned(topic.name().to_string())),
-            topic_id: topic.id(),
-            is_internal: broker.context.is_reported_as_internal(topic.name()),
-            partitions,
-            ..DescribeTopicPartitionsResponseTopic::default()
-        });
+        self.response
+            .topics
+            .push(DescribeTopicPartitionsResponseTopic {
+                name: Some(Cow::Owned(topic.name().to_string())),
+                topic_id: topic.id(),
+                is_internal: broker.context.is_reported_as_internal(topic.name()),
+                partitions,
+                ..DescribeTopicPartitionsResponseTopic::default()
+            });
     }
 }
 
@@ -143,7 +195,11 @@ fn describe_partition(
     partition: &PartitionRegistration,
 ) -> DescribeTopicPartitionsResponsePartition {
     let leaderless = !image.is_alive(partition.leader);
-    let code = if leaderless { ErrorCode::LeaderNotAvailable } else { ErrorCode::None };
+    let code = if leaderless {
+        ErrorCode::LeaderNotAvailable
+    } else {
+        ErrorCode::None
+    };
     let ids = |nodes: &[types::NodeId]| nodes.iter().map(|node| node.0).collect::<Vec<_>>();
     DescribeTopicPartitionsResponsePartition {
         error_code: code.code(),
@@ -154,7 +210,11 @@ fn describe_partition(
         isr_nodes: ids(&partition.isr),
         eligible_leader_replicas: Some(ids(&partition.elr)),
         last_known_elr: Some(ids(&partition.last_known_elr)),
-        offline_replicas: image.offline_replicas(partition).into_iter().map(|node| node.0).collect(),
+        offline_replicas: image
+            .offline_replicas(partition)
+            .into_iter()
+            .map(|node| node.0)
+            .collect(),
         ..DescribeTopicPartitionsResponsePartition::default()
     }
 }

@@ -48,7 +48,10 @@ pub(crate) fn handle(
 ) -> Reply {
     // List recently fenced brokers only for librdkafka producers and consumers, which request specific topics. All
     // other requests get only unfenced brokers.
-    let names_topics = request.topics.as_ref().is_some_and(|topics| !topics.is_empty());
+    let names_topics = request
+        .topics
+        .as_ref()
+        .is_some_and(|topics| !topics.is_empty());
     let listed = if names_topics && software.is_some_and(is_librdkafka) {
         BrokerVisibility::WithRecentlyFenced
     } else {
@@ -58,7 +61,9 @@ pub(crate) fn handle(
         return build_reply(broker, caller, &request, listed);
     }
     let request = request.into_owned();
-    reply_without_suspects(broker, caller, move |broker, caller| build_reply(broker, caller, &request, listed))
+    reply_without_suspects(broker, caller, move |broker, caller| {
+        build_reply(broker, caller, &request, listed)
+    })
 }
 
 fn build_reply(
@@ -81,17 +86,36 @@ fn build_reply(
     }
     let denied = remove_unauthorized(caller, &image, &mut requested);
     let missing = missing_topics(&image, &requested);
-    if missing.is_empty() || !request.allow_auto_topic_creation || !broker.context.config.auto_create_topics_enable {
-        let mut resp = build_response(broker, &image, caller.version(), &requested, &listener, listed, &[]);
+    if missing.is_empty()
+        || !request.allow_auto_topic_creation
+        || !broker.context.config.auto_create_topics_enable
+    {
+        let mut resp = build_response(
+            broker,
+            &image,
+            caller.version(),
+            &requested,
+            &listener,
+            listed,
+            &[],
+        );
         add_authorized_operations(caller, request.into(), &mut resp, denied);
         return caller.reply_now(&resp);
     }
     let (broker, caller) = (Arc::clone(broker), caller.clone());
     let include_ops = IncludeAuthorizedOps::from(request);
     Reply::Deferred(Box::pin(async move {
-        let created = super::create_topics::auto_create_topics(&broker.context, &caller, &missing).await;
-        let mut resp =
-            build_response(&broker, &broker.context.image(), caller.version(), &requested, &listener, listed, &created);
+        let created =
+            super::create_topics::auto_create_topics(&broker.context, &caller, &missing).await;
+        let mut resp = build_response(
+            &broker,
+            &broker.context.image(),
+            caller.version(),
+            &requested,
+            &listener,
+            listed,
+            &created,
+        );
         add_authorized_operations(&caller, include_ops, &mut resp, denied);
         caller.encode_delayed(&resp)
     }))
@@ -106,7 +130,11 @@ fn is_large_cluster(image: &MetadataImage) -> bool {
 }
 
 /// Responds with all topics, and lets the event loop serve other connections in the meantime.
-fn reply_in_slices(broker: &Arc<Broker>, caller: &Caller, include_ops: IncludeAuthorizedOps) -> Reply {
+fn reply_in_slices(
+    broker: &Arc<Broker>,
+    caller: &Caller,
+    include_ops: IncludeAuthorizedOps,
+) -> Reply {
     let (broker, caller) = (Arc::clone(broker), caller.clone());
     // Block the connection, so that a client that pipelines such requests cannot exceed its limit on unsent responses.
     Reply::Blocking(Box::pin(async move {
@@ -121,7 +149,10 @@ fn reply_in_slices(broker: &Arc<Broker>, caller: &Caller, include_ops: IncludeAu
                 drop(sender.send(caller.encode_delayed(&response)));
             }
         });
-        receiver.await.ok().flatten().map_or_else(|| Reply::Close("a response was abandoned".to_owned()), Reply::Ready)
+        receiver.await.ok().flatten().map_or_else(
+            || Reply::Close("a response was abandoned".to_owned()),
+            Reply::Ready,
+        )
     }))
 }
 
@@ -133,23 +164,41 @@ async fn describe_all_topics(
 ) -> MetadataResponse<'static> {
     let (image, version, listener) = (broker.context.image(), caller.version(), caller.listener());
     let no_topics = RequestedTopics::Names(BTreeSet::new());
-    let mut response = build_response(broker, &image, version, &no_topics, listener, BrokerVisibility::Unfenced, &[]);
+    let mut response = build_response(
+        broker,
+        &image,
+        version,
+        &no_topics,
+        listener,
+        BrokerVisibility::Unfenced,
+        &[],
+    );
     if include_ops.cluster {
         response.cluster_authorized_operations = caller.cluster_operations();
     }
     let mut budget = YieldBudget::new(&broker.context.clock);
     for topic in image.topics().iter() {
         budget.yield_if_needed().await;
-        if caller.has_authorizer() && !caller.is_authorized(Operation::Describe, Resource::topic(topic.name())) {
+        if caller.has_authorizer()
+            && !caller.is_authorized(Operation::Describe, Resource::topic(topic.name()))
+        {
             continue;
         }
-        let mut described = topic_metadata(broker, topic, Vec::with_capacity(topic.partition_count()));
+        let mut described =
+            topic_metadata(broker, topic, Vec::with_capacity(topic.partition_count()));
         if include_ops.topics {
-            described.topic_authorized_operations = caller.authorized_operations(Resource::topic(topic.name()));
+            described.topic_authorized_operations =
+                caller.authorized_operations(Resource::topic(topic.name()));
         }
         for (index, partition) in topic.partitions_from(0) {
-            described.partitions.push(describe_partition(&image, version, listener, index, partition));
-            if described.partitions.len().is_multiple_of(PARTITIONS_PER_STEP) {
+            described.partitions.push(describe_partition(
+                &image, version, listener, index, partition,
+            ));
+            if described
+                .partitions
+                .len()
+                .is_multiple_of(PARTITIONS_PER_STEP)
+            {
                 budget.yield_if_needed().await;
             }
         }
@@ -186,7 +235,8 @@ fn add_authorized_operations(
         for topic in &mut resp.topics {
             let is_denied = topic.error_code == ErrorCode::TopicAuthorizationFailed.code();
             if let Some(name) = topic.name.as_ref().filter(|_| !is_denied) {
-                topic.topic_authorized_operations = caller.authorized_operations(Resource::topic(name));
+                topic.topic_authorized_operations =
+                    caller.authorized_operations(Resource::topic(name));
             }
         }
     }
@@ -213,17 +263,33 @@ fn remove_unauthorized(
     match requested {
         RequestedTopics::All => {
             let all = image.topics().iter();
-            let seen = all.filter(|topic| caller.is_authorized(Operation::Describe, Resource::topic(topic.name())));
-            *requested = RequestedTopics::Names(seen.map(|topic| topic.name().to_string()).collect());
+            let seen = all.filter(|topic| {
+                caller.is_authorized(Operation::Describe, Resource::topic(topic.name()))
+            });
+            *requested =
+                RequestedTopics::Names(seen.map(|topic| topic.name().to_string()).collect());
             Vec::new()
         }
         RequestedTopics::Names(names) => {
-            let is_denied = |name: &String| caller.check(Operation::Describe, Resource::topic(name)).is_err();
-            names.extract_if(.., is_denied).map(|name| denied_topic(Some(name), Uuid::ZERO)).collect()
+            let is_denied = |name: &String| {
+                caller
+                    .check(Operation::Describe, Resource::topic(name))
+                    .is_err()
+            };
+            names
+                .extract_if(.., is_denied)
+                .map(|name| denied_topic(Some(name), Uuid::ZERO))
+                .collect()
         }
         RequestedTopics::Ids(ids) => {
-            let is_denied = |id: &Uuid| caller.check_topic_id(Operation::Describe, image, *id).is_err();
-            ids.extract_if(.., is_denied).map(|id| denied_topic(None, id)).collect()
+            let is_denied = |id: &Uuid| {
+                caller
+                    .check_topic_id(Operation::Describe, image, *id)
+                    .is_err()
+            };
+            ids.extract_if(.., is_denied)
+                .map(|id| denied_topic(None, id))
+                .collect()
         }
     }
 }
@@ -231,36 +297,59 @@ fn remove_unauthorized(
 /// Builds the error response for a lookup by topic ID in Metadata version 10 or 11. These versions have a topic ID
 /// field, but no broker ever supported lookups by ID in them. The response contains only the topic errors.
 fn reject_topic_id_lookup(request: &MetadataRequest<'_>) -> MetadataResponse<'static> {
-    let topics = request.topics.iter().flatten().map(|topic| MetadataResponseTopic {
-        error_code: ErrorCode::InvalidRequest.code(),
-        name: Some(Cow::Owned(topic.name.as_deref().unwrap_or_default().to_owned())),
-        topic_id: topic.topic_id,
-        ..MetadataResponseTopic::default()
-    });
-    MetadataResponse { topics: topics.collect(), ..MetadataResponse::default() }
+    let topics = request
+        .topics
+        .iter()
+        .flatten()
+        .map(|topic| MetadataResponseTopic {
+            error_code: ErrorCode::InvalidRequest.code(),
+            name: Some(Cow::Owned(
+                topic.name.as_deref().unwrap_or_default().to_owned(),
+            )),
+            topic_id: topic.topic_id,
+            ..MetadataResponseTopic::default()
+        });
+    MetadataResponse {
+        topics: topics.collect(),
+        ..MetadataResponse::default()
+    }
 }
 
 /// Returns the requested topics, or `None` if one is requested by ID in a version before 12.
 fn requested_topics(version: i16, request: &MetadataRequest<'_>) -> Option<RequestedTopics> {
-    let Some(topics) = &request.topics else { return Some(RequestedTopics::All) };
+    let Some(topics) = &request.topics else {
+        return Some(RequestedTopics::All);
+    };
     if version == 0 && topics.is_empty() {
         return Some(RequestedTopics::All);
     }
-    let ids: BTreeSet<Uuid> = topics.iter().map(|topic| topic.topic_id).filter(|id| *id != Uuid::ZERO).collect();
+    let ids: BTreeSet<Uuid> = topics
+        .iter()
+        .map(|topic| topic.topic_id)
+        .filter(|id| *id != Uuid::ZERO)
+        .collect();
     if version < 12 && (!ids.is_empty() || topics.iter().any(|topic| topic.name.is_none())) {
         return None;
     }
     if !ids.is_empty() {
         return Some(RequestedTopics::Ids(ids));
     }
-    Some(RequestedTopics::Names(topics.iter().filter_map(|topic| topic.name.as_deref()).map(str::to_owned).collect()))
+    Some(RequestedTopics::Names(
+        topics
+            .iter()
+            .filter_map(|topic| topic.name.as_deref())
+            .map(str::to_owned)
+            .collect(),
+    ))
 }
 
 fn missing_topics(image: &MetadataImage, requested: &RequestedTopics) -> Vec<String> {
     match requested {
-        RequestedTopics::Names(names) => {
-            names.iter().filter(|name| image.topics().by_name(name).is_none()).cloned().collect()
-        }
+        RequestedTopics::Names(names) => names
+            .iter()
+            .filter(|name| image.topics().by_name(name).is_none())
+            .cloned()
+            .collect(),
         RequestedTopics::All | RequestedTopics::Ids(_) => Vec::new(),
     }
 }
@@ -274,7 +363,10 @@ fn build_response(
     listed: BrokerVisibility,
     created: &[AutoCreateResult],
 ) -> MetadataResponse<'static> {
-    let created: BTreeMap<&str, ErrorCode> = created.iter().map(|topic| (&*topic.name, topic.code)).collect();
+    let created: BTreeMap<&str, ErrorCode> = created
+        .iter()
+        .map(|topic| (&*topic.name, topic.code))
+        .collect();
     let topics = match requested {
         RequestedTopics::All => image
             .topics()
@@ -299,9 +391,15 @@ fn build_response(
     MetadataResponse {
         brokers: broker
             .context
-            .endpoints(image, listener, listed == BrokerVisibility::WithRecentlyFenced)
+            .endpoints(
+                image,
+                listener,
+                listed == BrokerVisibility::WithRecentlyFenced,
+            )
             .into_iter()
-            .filter(|endpoint| !endpoint.fenced || broker.recently_fenced_brokers.is_listed(endpoint.node))
+            .filter(|endpoint| {
+                !endpoint.fenced || broker.recently_fenced_brokers.is_listed(endpoint.node)
+            })
             .map(|endpoint| MetadataResponseBroker {
                 node_id: endpoint.node.0,
                 host: Cow::Owned(endpoint.host),
@@ -383,10 +481,17 @@ fn describe_partition(
     let leader_alive = image.is_alive(partition.leader);
     let code = if !leader_alive {
         ErrorCode::LeaderNotAvailable
-    } else if image.broker(partition.leader).is_none_or(|broker| broker.endpoint(listener).is_none()) {
+    } else if image
+        .broker(partition.leader)
+        .is_none_or(|broker| broker.endpoint(listener).is_none())
+    {
         // From version 6 on, report LISTENER_NOT_FOUND if the leader lacks the client's listener, which helps diagnose
         // the misconfiguration.
-        if version >= 6 { ErrorCode::ListenerNotFound } else { ErrorCode::LeaderNotAvailable }
+        if version >= 6 {
+            ErrorCode::ListenerNotFound
+        } else {
+            ErrorCode::LeaderNotAvailable
+        }
     } else if version == 0 && !offline.is_empty() {
         ErrorCode::ReplicaNotAvailable
     } else {

@@ -52,7 +52,9 @@ pub(crate) async fn add_or_verify_partitions(
             Ok(codes) => codes,
             Err(error) => vec![error.code; joining.partitions.len()],
         };
-        if !codes.iter().any(|code| is_transient_error(*code)) || Instant::now() + RETRY_BACKOFF >= deadline {
+        if !codes.iter().any(|code| is_transient_error(*code))
+            || Instant::now() + RETRY_BACKOFF >= deadline
+        {
             return codes;
         }
         tokio::time::sleep(RETRY_BACKOFF).await;
@@ -68,17 +70,25 @@ async fn send_to_coordinator(
         <txn_coordinator::TransactionShardState as coordinator_runtime::coordinators::CoordinatorStateMachine>::TOPIC,
     );
     let index = TransactionCoordinator::partition_for(&image, joining.id)?;
-    let partition = image.topics().by_name(topic).and_then(|topic| topic.partition(index));
+    let partition = image
+        .topics()
+        .by_name(topic)
+        .and_then(|topic| topic.partition(index));
     let leader = partition.map_or(NodeId::NONE, |partition| partition.leader);
     if leader == coordinators.context.node_id {
         return add_locally(coordinators, joining).await;
     }
-    let endpoint = image.broker(leader).and_then(|other| other.endpoint(&coordinators.context.inter_broker_listener));
+    let endpoint = image
+        .broker(leader)
+        .and_then(|other| other.endpoint(&coordinators.context.inter_broker_listener));
     let Some((host, port)) = endpoint else {
         let reason = format!("{topic}-{index} has no reachable leader");
         return Err(ApiError::new(ErrorCode::CoordinatorNotAvailable, reason));
     };
-    let address = PeerAddress { host: host.to_owned(), port };
+    let address = PeerAddress {
+        host: host.to_owned(),
+        port,
+    };
     let request = build_request(joining);
     let result = coordinators.context.peers.transactions.send_request(
         &address,
@@ -87,7 +97,9 @@ async fn send_to_coordinator(
         COORDINATOR_TIMEOUT,
         |result| partition_error_codes(joining, &result),
     );
-    result.await.map_err(|error: PeerError| ApiError::new(ErrorCode::NetworkException, error.to_string()))
+    result
+        .await
+        .map_err(|error: PeerError| ApiError::new(ErrorCode::NetworkException, error.to_string()))
 }
 
 async fn add_locally(
@@ -113,12 +125,17 @@ async fn add_locally(
 
 fn build_request(joining: &TxnPartitionsToAdd<'_>) -> AddPartitionsToTxnRequest<'static> {
     let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
-    joining.partitions.iter().for_each(|(topic, partition)| topics.entry(topic).or_default().push(*partition));
-    let topics = topics.into_iter().map(|(name, partitions)| AddPartitionsToTxnTopic {
-        name: Cow::Owned(name.to_owned()),
-        partitions,
-        ..AddPartitionsToTxnTopic::default()
-    });
+    joining
+        .partitions
+        .iter()
+        .for_each(|(topic, partition)| topics.entry(topic).or_default().push(*partition));
+    let topics = topics
+        .into_iter()
+        .map(|(name, partitions)| AddPartitionsToTxnTopic {
+            name: Cow::Owned(name.to_owned()),
+            partitions,
+            ..AddPartitionsToTxnTopic::default()
+        });
     let transaction = AddPartitionsToTxnTransaction {
         transactional_id: Cow::Owned(joining.id.to_owned()),
         producer_id: joining.producer.0.0,
@@ -127,23 +144,39 @@ fn build_request(joining: &TxnPartitionsToAdd<'_>) -> AddPartitionsToTxnRequest<
         topics: topics.collect(),
         ..AddPartitionsToTxnTransaction::default()
     };
-    AddPartitionsToTxnRequest { transactions: vec![transaction], ..AddPartitionsToTxnRequest::default() }
+    AddPartitionsToTxnRequest {
+        transactions: vec![transaction],
+        ..AddPartitionsToTxnRequest::default()
+    }
 }
 
 fn partition_error_codes(
     joining: &TxnPartitionsToAdd<'_>,
     response: &AddPartitionsToTxnResponse<'_>,
 ) -> Vec<ErrorCode> {
-    let topics = response.results_by_transaction.iter().flat_map(|result| &result.topic_results);
+    let topics = response
+        .results_by_transaction
+        .iter()
+        .flat_map(|result| &result.topic_results);
     let codes_by_partition: BTreeMap<(&str, i32), i16> = topics
         .flat_map(|topic| {
-            topic.results_by_partition.iter().map(|one| ((&*topic.name, one.partition_index), one.partition_error_code))
+            topic.results_by_partition.iter().map(|one| {
+                (
+                    (&*topic.name, one.partition_index),
+                    one.partition_error_code,
+                )
+            })
         })
         .collect();
-    let top_level_error = ErrorCode::from_code(response.error_code).filter(|code| *code != ErrorCode::None);
+    let top_level_error =
+        ErrorCode::from_code(response.error_code).filter(|code| *code != ErrorCode::None);
     let code = |(topic, index): &(Box<str>, i32)| {
-        let of_partition = codes_by_partition.get(&(&**topic, *index)).and_then(|code| ErrorCode::from_code(*code));
-        top_level_error.or(of_partition).unwrap_or(ErrorCode::NetworkException)
+        let of_partition = codes_by_partition
+            .get(&(&**topic, *index))
+            .and_then(|code| ErrorCode::from_code(*code));
+        top_level_error
+            .or(of_partition)
+            .unwrap_or(ErrorCode::NetworkException)
     };
     joining.partitions.iter().map(code).collect()
 }

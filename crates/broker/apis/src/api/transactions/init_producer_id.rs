@@ -17,7 +17,11 @@ use types::{ApiError, ErrorCode, ProducerEpoch, ProducerId};
 /// The first version whose clients understand PRODUCER_FENCED.
 const PRODUCER_FENCED_MIN_VERSION: i16 = 4;
 
-pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request: &InitProducerIdRequest<'_>) -> Reply {
+pub(crate) fn handle(
+    coordinators: &Arc<Coordinators>,
+    caller: &Caller,
+    request: &InitProducerIdRequest<'_>,
+) -> Reply {
     if (request.producer_id == -1) != (request.producer_epoch == -1) {
         let reason = "producer ID and epoch must both be set or both be omitted (KIP-360)";
         return caller.reply_error(request, &ApiError::new(ErrorCode::InvalidRequest, reason));
@@ -32,7 +36,10 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
         },
         None => None,
     };
-    if let Some(init) = transactional.as_ref().filter(|init| init.current_producer.is_none()) {
+    if let Some(init) = transactional
+        .as_ref()
+        .filter(|init| init.current_producer.is_none())
+    {
         caller.authorization().audit.record_requested_change(caller, Resource::transactional_id(&init.id), || {
             let id = telemetry::truncate_and_escape(&init.id);
             format!("requested a new producer for transactional ID {id}, which aborts any open transaction")
@@ -45,7 +52,10 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
     Reply::Deferred(Box::pin(async move {
         let producer = match &transactional {
             Some(init) => init_producer(&coordinators, init).await,
-            None => coordinators.next_producer_id().await.map(|id| (id, ProducerEpoch(0))),
+            None => coordinators
+                .next_producer_id()
+                .await
+                .map(|id| (id, ProducerEpoch(0))),
         };
         let response = producer.map(success_response).unwrap_or_else(|error| {
             let code = error_for_version(error.code, caller.version(), PRODUCER_FENCED_MIN_VERSION);
@@ -65,7 +75,10 @@ fn authorize(caller: &Caller, request: &InitProducerIdRequest<'_>) -> Result<(),
 }
 
 fn build_init_operation(id: &str, request: &InitProducerIdRequest<'_>) -> InitProducerIdParams {
-    let known = (ProducerId(request.producer_id), ProducerEpoch(request.producer_epoch));
+    let known = (
+        ProducerId(request.producer_id),
+        ProducerEpoch(request.producer_epoch),
+    );
     InitProducerIdParams {
         id: id.into(),
         timeout_ms: request.transaction_timeout_ms,
@@ -78,9 +91,21 @@ async fn init_producer(
     coordinators: &Coordinators,
     init: &InitProducerIdParams,
 ) -> Result<ProducerIdAndEpoch, ApiError> {
-    let reply = run_with_producer_id(coordinators, &init.id, |transactions, new_producer_id, now, ticket, effects| {
-        transactions.init_producer_id(now, ticket, InitProducerIdParams { new_producer_id, ..init.clone() }, effects);
-    });
+    let reply = run_with_producer_id(
+        coordinators,
+        &init.id,
+        |transactions, new_producer_id, now, ticket, effects| {
+            transactions.init_producer_id(
+                now,
+                ticket,
+                InitProducerIdParams {
+                    new_producer_id,
+                    ..init.clone()
+                },
+                effects,
+            );
+        },
+    );
     match reply.await? {
         txn_coordinator::TxnReply::Producer(producer) => Ok(producer),
         _ => Err(unexpected_reply_error()),
@@ -88,5 +113,9 @@ async fn init_producer(
 }
 
 fn success_response((id, epoch): ProducerIdAndEpoch) -> InitProducerIdResponse {
-    InitProducerIdResponse { producer_id: id.0, producer_epoch: epoch.0, ..InitProducerIdResponse::default() }
+    InitProducerIdResponse {
+        producer_id: id.0,
+        producer_epoch: epoch.0,
+        ..InitProducerIdResponse::default()
+    }
 }

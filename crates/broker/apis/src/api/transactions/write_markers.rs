@@ -10,7 +10,8 @@ use network::Reply;
 use partition::partition::{CommitGroup, WakeupSignal};
 use protocol::messages::write_txn_markers_request::{WritableTxnMarker, WriteTxnMarkersRequest};
 use protocol::messages::write_txn_markers_response::{
-    WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult, WriteTxnMarkersResponse,
+    WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
+    WriteTxnMarkersResponse,
 };
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -19,7 +20,11 @@ use types::{ErrorCode, ProducerEpoch, ProducerId};
 /// How long (ms) to wait for markers to be replicated. After a timeout, the transaction coordinator retries.
 const COMMIT_MS_MAX: i64 = 25_000;
 
-pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request: &WriteTxnMarkersRequest<'_>) -> Reply {
+pub(crate) fn handle(
+    coordinators: &Arc<Coordinators>,
+    caller: &Caller,
+    request: &WriteTxnMarkersRequest<'_>,
+) -> Reply {
     // Accept ALTER on the cluster as well as CLUSTER_ACTION, so that operators can abort hanging transactions with
     // Kafka's tool.
     if !caller.is_authorized(Operation::Alter, Resource::CLUSTER)
@@ -29,24 +34,51 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
     }
     let markers: Vec<TxnMarker> = request.markers.iter().flat_map(partition_markers).collect();
     // An operator's abort looks like that of a coordinator before transaction version 2, so both are recorded.
-    for marker in markers.iter().filter(|one| one.end.outcome == TransactionOutcome::Abort && !one.is_epoch_bumped) {
-        caller.authorization().audit.record_requested_change(caller, Resource::topic(&marker.topic), || {
-            let ((producer, _), topic) = (marker.end.transaction, telemetry::truncate_and_escape(&marker.topic));
-            format!("requested to abort the transaction of producer {} in {topic}-{}", producer.0, marker.partition)
-        });
+    for marker in markers
+        .iter()
+        .filter(|one| one.end.outcome == TransactionOutcome::Abort && !one.is_epoch_bumped)
+    {
+        caller.authorization().audit.record_requested_change(
+            caller,
+            Resource::topic(&marker.topic),
+            || {
+                let ((producer, _), topic) = (
+                    marker.end.transaction,
+                    telemetry::truncate_and_escape(&marker.topic),
+                );
+                format!(
+                    "requested to abort the transaction of producer {} in {topic}-{}",
+                    producer.0, marker.partition
+                )
+            },
+        );
     }
     let signal = Arc::new(WakeupSignal::default());
     let mut writing = LocalMarkerWrites::start(coordinators, &markers, &signal);
     let request = request.clone().into_owned();
     let (coordinators, caller) = (Arc::clone(coordinators), caller.clone());
     Reply::Deferred(Box::pin(async move {
-        let deadline = coordinators.context.clock.monotonic().plus_millis(COMMIT_MS_MAX);
+        let deadline = coordinators
+            .context
+            .clock
+            .monotonic()
+            .plus_millis(COMMIT_MS_MAX);
         while !writing.poll_complete(&signal, &mut CommitGroup::default()) {
-            if !coordinators.replica_manager.wait_for_signal(caller.timers(), &signal, deadline).await {
+            if !coordinators
+                .replica_manager
+                .wait_for_signal(caller.timers(), &signal, deadline)
+                .await
+            {
                 break;
             }
         }
-        caller.encode_delayed(&build_response(&request, writing.into_error_codes().into_iter().map(to_retriable_error)))
+        caller.encode_delayed(&build_response(
+            &request,
+            writing
+                .into_error_codes()
+                .into_iter()
+                .map(to_retriable_error),
+        ))
     }))
 }
 
@@ -55,7 +87,8 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
 /// COORDINATOR_LOAD_IN_PROGRESS, it gives up and leaves the transaction open forever.
 fn to_retriable_error(code: ErrorCode) -> ErrorCode {
     use ErrorCode::{
-        KafkaStorageError, NotEnoughReplicas, NotEnoughReplicasAfterAppend, RequestTimedOut, UnknownTopicOrPartition,
+        KafkaStorageError, NotEnoughReplicas, NotEnoughReplicasAfterAppend, RequestTimedOut,
+        UnknownTopicOrPartition,
     };
     match code {
         KafkaStorageError
@@ -68,16 +101,34 @@ fn to_retriable_error(code: ErrorCode) -> ErrorCode {
     }
 }
 
-fn partition_markers<'a>(marker: &'a WritableTxnMarker<'_>) -> impl Iterator<Item = TxnMarker> + 'a {
+fn partition_markers<'a>(
+    marker: &'a WritableTxnMarker<'_>,
+) -> impl Iterator<Item = TxnMarker> + 'a {
     let end = TransactionEnd {
-        transaction: (ProducerId(marker.producer_id), ProducerEpoch(marker.producer_epoch)),
-        outcome: if marker.transaction_result { TransactionOutcome::Commit } else { TransactionOutcome::Abort },
+        transaction: (
+            ProducerId(marker.producer_id),
+            ProducerEpoch(marker.producer_epoch),
+        ),
+        outcome: if marker.transaction_result {
+            TransactionOutcome::Commit
+        } else {
+            TransactionOutcome::Abort
+        },
         coordinator_epoch: marker.coordinator_epoch,
     };
     let is_epoch_bumped = marker.transaction_version >= 2;
-    let partitions =
-        marker.topics.iter().flat_map(|topic| topic.partition_indexes.iter().map(|one| (&topic.name, *one)));
-    partitions.map(move |(topic, partition)| TxnMarker { end, is_epoch_bumped, topic: (&**topic).into(), partition })
+    let partitions = marker.topics.iter().flat_map(|topic| {
+        topic
+            .partition_indexes
+            .iter()
+            .map(|one| (&topic.name, *one))
+    });
+    partitions.map(move |(topic, partition)| TxnMarker {
+        end,
+        is_epoch_bumped,
+        topic: (&**topic).into(),
+        partition,
+    })
 }
 
 /// Builds the response. `codes` are in the order of the request's markers.
@@ -87,11 +138,15 @@ fn build_response<'a>(
 ) -> WriteTxnMarkersResponse<'a> {
     let markers = request.markers.iter().map(|marker| {
         let topics = marker.topics.iter().map(|topic| {
-            let partitions = topic.partition_indexes.iter().map(|index| WritableTxnMarkerPartitionResult {
-                partition_index: *index,
-                error_code: codes.next().unwrap_or(ErrorCode::UnknownServerError).code(),
-                ..WritableTxnMarkerPartitionResult::default()
-            });
+            let partitions =
+                topic
+                    .partition_indexes
+                    .iter()
+                    .map(|index| WritableTxnMarkerPartitionResult {
+                        partition_index: *index,
+                        error_code: codes.next().unwrap_or(ErrorCode::UnknownServerError).code(),
+                        ..WritableTxnMarkerPartitionResult::default()
+                    });
             WritableTxnMarkerTopicResult {
                 name: Cow::Borrowed(&*topic.name),
                 partitions: partitions.collect(),
@@ -104,5 +159,8 @@ fn build_response<'a>(
             ..WritableTxnMarkerResult::default()
         }
     });
-    WriteTxnMarkersResponse { markers: markers.collect(), ..WriteTxnMarkersResponse::default() }
+    WriteTxnMarkersResponse {
+        markers: markers.collect(),
+        ..WriteTxnMarkersResponse::default()
+    }
 }

@@ -10,16 +10,30 @@ use protocol::metadata_record::MetadataRecord;
 use types::Uuid;
 
 fn topic_record(name: &str, id: u128) -> VersionedRecord {
-    let record = TopicRecord { name: name.to_owned().into(), topic_id: Uuid(id), ..TopicRecord::default() };
+    let record = TopicRecord {
+        name: name.to_owned().into(),
+        topic_id: Uuid(id),
+        ..TopicRecord::default()
+    };
     (MetadataRecord::Topic(record), 0)
 }
 
 fn partition_record(id: u128, partition_id: i32) -> VersionedRecord {
-    let record = PartitionRecord { topic_id: Uuid(id), partition_id, replicas: vec![1], ..PartitionRecord::default() };
+    let record = PartitionRecord {
+        topic_id: Uuid(id),
+        partition_id,
+        replicas: vec![1],
+        ..PartitionRecord::default()
+    };
     (MetadataRecord::Partition(record), 1)
 }
 
-fn config_record(resource_type: i8, resource: &str, name: &str, value: Option<&str>) -> VersionedRecord {
+fn config_record(
+    resource_type: i8,
+    resource: &str,
+    name: &str,
+    value: Option<&str>,
+) -> VersionedRecord {
     let record = ConfigRecord {
         resource_type,
         resource_name: resource.to_owned().into(),
@@ -41,20 +55,41 @@ fn topic_and_config_changes_are_logged() {
     ];
     assert_eq!(
         describe_changes(&image, &records),
-        ["created topic rides with 2 partitions", "set retention.ms of topic rides to 5"]
+        [
+            "created topic rides with 2 partitions",
+            "set retention.ms of topic rides to 5"
+        ]
     );
-    records.iter().for_each(|(record, _)| image.apply(record, &mut MetadataChanges::default()));
-    assert_eq!(describe_changes(&image, &[partition_record(1, 2)]), ["increased topic rides to 3 partitions"]);
-    let election =
-        PartitionChangeRecord { topic_id: Uuid(1), partition_id: 0, leader: 1, ..PartitionChangeRecord::default() };
-    let reassignment =
-        PartitionChangeRecord { replicas: Some(vec![2, 1]), adding_replicas: Some(vec![2]), ..election.clone() };
+    records
+        .iter()
+        .for_each(|(record, _)| image.apply(record, &mut MetadataChanges::default()));
+    assert_eq!(
+        describe_changes(&image, &[partition_record(1, 2)]),
+        ["increased topic rides to 3 partitions"]
+    );
+    let election = PartitionChangeRecord {
+        topic_id: Uuid(1),
+        partition_id: 0,
+        leader: 1,
+        ..PartitionChangeRecord::default()
+    };
+    let reassignment = PartitionChangeRecord {
+        replicas: Some(vec![2, 1]),
+        adding_replicas: Some(vec![2]),
+        ..election.clone()
+    };
     assert_eq!(
         describe_changes(&image, &[(election.into(), 0), (reassignment.into(), 0)]),
         ["reassigned rides-0: replicas [2, 1], adding [2]"]
     );
-    let removed = RemoveTopicRecord { topic_id: Uuid(1), ..RemoveTopicRecord::default() };
-    assert_eq!(describe_changes(&image, &[(MetadataRecord::RemoveTopic(removed), 0)]), ["deleted topic rides"]);
+    let removed = RemoveTopicRecord {
+        topic_id: Uuid(1),
+        ..RemoveTopicRecord::default()
+    };
+    assert_eq!(
+        describe_changes(&image, &[(MetadataRecord::RemoveTopic(removed), 0)]),
+        ["deleted topic rides"]
+    );
     let configs = [
         config_record(4, "", "log.retention.ms", None),
         config_record(4, "1", "ssl.key.password", Some("secret")),
@@ -72,10 +107,15 @@ fn topic_and_config_changes_are_logged() {
 
 #[test]
 fn logged_changes_per_request_are_capped() {
-    let many: Vec<VersionedRecord> = (0..1000).map(|id| topic_record(&format!("t{id}"), id + 1)).collect();
+    let many: Vec<VersionedRecord> = (0..1000)
+        .map(|id| topic_record(&format!("t{id}"), id + 1))
+        .collect();
     let messages = describe_changes(&MetadataImage::default(), &many);
     assert_eq!(messages.len(), MAX_LOGGED_CHANGES + 1);
-    assert_eq!(messages.last().map(String::as_str), Some("and 980 more changes by the same request"));
+    assert_eq!(
+        messages.last().map(String::as_str),
+        Some("and 980 more changes by the same request")
+    );
 }
 
 #[test]
@@ -89,7 +129,17 @@ fn dynamic_configs_without_effect_cause_warnings() {
         (4, "", "unclean.leader.election.enable", false),
     ] {
         let (resource_name, value) = (resource.into(), Some("true".into()));
-        let record = ConfigRecord { resource_type, resource_name, name: name.into(), value, ..ConfigRecord::default() };
-        assert_eq!(super::no_effect_warnings(&[(record.into(), 0)]).len(), usize::from(warns), "{name}");
+        let record = ConfigRecord {
+            resource_type,
+            resource_name,
+            name: name.into(),
+            value,
+            ..ConfigRecord::default()
+        };
+        assert_eq!(
+            super::no_effect_warnings(&[(record.into(), 0)]).len(),
+            usize::from(warns),
+            "{name}"
+        );
     }
 }

@@ -19,10 +19,17 @@ use telemetry::Metrics;
 use test_util::ManualClock;
 use types::{ApiError, Clock, ErrorCode, LeaderEpoch, MonotonicTime, SeededRng, Timestamp};
 
-const NOW: CurrentTime = CurrentTime { monotonic: MonotonicTime(0), wall: Timestamp(1_000) };
+const NOW: CurrentTime = CurrentTime {
+    monotonic: MonotonicTime(0),
+    wall: Timestamp(1_000),
+};
 
 fn new_groups_state_machine(image: &MetadataImage) -> GroupShardState {
-    GroupShardState::new(Arc::new(Settings::default()), image.clone(), SeededRng::new(1))
+    GroupShardState::new(
+        Arc::new(Settings::default()),
+        image.clone(),
+        SeededRng::new(1),
+    )
 }
 
 /// A group coordinator shard whose partition is on an in-memory disk.
@@ -44,10 +51,22 @@ impl ShardFixture {
         let metrics = Arc::new(Metrics::default());
         let outbox = Arc::new(PostCommitQueue::new(Arc::new(CoordinatorWaker::default())));
         let image = MetadataImage::default();
-        let host =
-            ShardRuntime::new(Arc::clone(&partition), LeaderEpoch(0), clock, Arc::clone(&metrics), outbox, image);
+        let host = ShardRuntime::new(
+            Arc::clone(&partition),
+            LeaderEpoch(0),
+            clock,
+            Arc::clone(&metrics),
+            outbox,
+            image,
+        );
         partition.set_listener(Arc::downgrade(&host) as Weak<dyn HighWatermarkListener>);
-        Self { disk, committer, partition, host, metrics }
+        Self {
+            disk,
+            committer,
+            partition,
+            host,
+            metrics,
+        }
     }
 
     fn load(&self) {
@@ -78,8 +97,18 @@ impl ShardFixture {
             }],
             ..Default::default()
         };
-        let commit = |groups: &mut GroupShardState, now, request_id, effects: &mut Effects<GroupShardState>, ()| {
-            let cx = RequestContext { now, request_id, version: 9, client_id: "", client_host: "" };
+        let commit = |groups: &mut GroupShardState,
+                      now,
+                      request_id,
+                      effects: &mut Effects<GroupShardState>,
+                      ()| {
+            let cx = RequestContext {
+                now,
+                request_id,
+                version: 9,
+                client_id: "",
+                client_host: "",
+            };
             groups.commit_offsets(cx, &request, effects);
         };
         self.host.submit(NOW, |_| Ok(()), commit, None)
@@ -87,7 +116,10 @@ impl ShardFixture {
 
     /// Returns the total size of the log's batches in bytes, and asserts that it exceeds 1 MiB.
     fn partition_bytes(&self) -> usize {
-        let all = self.partition.read_internal(types::Offset::ZERO, usize::MAX >> 1).unwrap();
+        let all = self
+            .partition
+            .read_internal(types::Offset::ZERO, usize::MAX >> 1)
+            .unwrap();
         assert!(all.len() > 1 << 20, "{}", all.len());
         all.len()
     }
@@ -97,28 +129,54 @@ impl ShardFixture {
         let clock: Arc<dyn Clock> = Arc::new(ManualClock::default());
         let outbox = Arc::new(PostCommitQueue::new(Arc::new(CoordinatorWaker::default())));
         let (partition, metrics) = (Arc::clone(&self.partition), Arc::clone(&self.metrics));
-        let host = ShardRuntime::new(partition, LeaderEpoch(1), clock, metrics, outbox, MetadataImage::default());
+        let host = ShardRuntime::new(
+            partition,
+            LeaderEpoch(1),
+            clock,
+            metrics,
+            outbox,
+            MetadataImage::default(),
+        );
         host.load(new_groups_state_machine, NOW);
         host
     }
 
     fn commit_error_code(&self) -> ErrorCode {
-        self.commit_offset().map_or_else(|error| error.code, |_| ErrorCode::None)
+        self.commit_offset()
+            .map_or_else(|error| error.code, |_| ErrorCode::None)
     }
 
     fn flush(&self) {
-        drain_commits(&self.disk, &self.committer, std::slice::from_ref(&self.partition));
+        drain_commits(
+            &self.disk,
+            &self.committer,
+            std::slice::from_ref(&self.partition),
+        );
     }
 }
 
 #[test]
 fn requests_fail_with_load_in_progress_until_shard_is_loaded() {
     let rig = ShardFixture::new();
-    assert_eq!(rig.commit_error_code(), ErrorCode::CoordinatorLoadInProgress);
+    assert_eq!(
+        rig.commit_error_code(),
+        ErrorCode::CoordinatorLoadInProgress
+    );
     assert!(rig.host.take_due_load());
-    assert!(!rig.host.take_due_load(), "the shard should be loaded only once");
-    assert_eq!(rig.host.next_deadline(), None, "the coordinator thread should sleep during the load");
-    assert_eq!(rig.host.collect_metrics(|_| panic!("the state machine should not exist yet")), ("loading", 0));
+    assert!(
+        !rig.host.take_due_load(),
+        "the shard should be loaded only once"
+    );
+    assert_eq!(
+        rig.host.next_deadline(),
+        None,
+        "the coordinator thread should sleep during the load"
+    );
+    assert_eq!(
+        rig.host
+            .collect_metrics(|_| panic!("the state machine should not exist yet")),
+        ("loading", 0)
+    );
     rig.load();
     assert!(!rig.host.take_due_load());
     assert_eq!(rig.commit_error_code(), ErrorCode::None);
@@ -131,13 +189,26 @@ fn unreadable_log_closes_shard_without_reload() {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     // An offset commit record with a truncated value.
     let key = [0, 1, 0, 1, b'g', 0, 1, b't', 0, 0, 0, 0];
-    builder.append(&NewRecord { key: Some(&key), value: Some(&[0, 3, 0]), ..NewRecord::default() });
-    rig.partition.append_internal(&builder.build(), Timestamp(0)).unwrap();
+    builder.append(&NewRecord {
+        key: Some(&key),
+        value: Some(&[0, 3, 0]),
+        ..NewRecord::default()
+    });
+    rig.partition
+        .append_internal(&builder.build(), Timestamp(0))
+        .unwrap();
     rig.flush();
     rig.load();
-    assert!(!rig.host.take_due_load(), "a failed load should not be retried forever");
+    assert!(
+        !rig.host.take_due_load(),
+        "a failed load should not be retried forever"
+    );
     assert_eq!(rig.commit_error_code(), ErrorCode::NotCoordinator);
-    assert_eq!(rig.host.collect_metrics(|_| panic!("the state machine should have been dropped")), ("closed", 0));
+    assert_eq!(
+        rig.host
+            .collect_metrics(|_| panic!("the state machine should have been dropped")),
+        ("closed", 0)
+    );
 }
 
 #[test]
@@ -147,8 +218,10 @@ fn shard_with_corrupt_batch_stays_loading_until_the_batch_is_repaired() {
     drop(rig.commit_offset().unwrap());
     rig.flush();
     let path = Path::new("/d/t-0/00000000000000000000.log");
-    let (intact, file) =
-        (rig.disk.read(path).unwrap().unwrap(), rig.disk.open(path, partition_log::OpenMode::Existing));
+    let (intact, file) = (
+        rig.disk.read(path).unwrap().unwrap(),
+        rig.disk.open(path, partition_log::OpenMode::Existing),
+    );
     let file = file.unwrap();
     file.write_all_at(&[b"rot"], 62).unwrap();
     let again = rig.reload_shard();
@@ -169,13 +242,21 @@ fn shard_loads_batch_larger_than_one_log_read() {
     rig.flush();
     assert!(matches!(reply.try_recv(), Ok(Ok(Reply::OffsetCommit(_)))));
     assert_eq!(
-        rig.partition.read_internal(types::Offset::ZERO, 1).unwrap().len(),
+        rig.partition
+            .read_internal(types::Offset::ZERO, 1)
+            .unwrap()
+            .len(),
         rig.partition_bytes(),
         "the records should form one batch"
     );
     let again = rig.reload_shard();
     let mut offsets = 0;
-    again.collect_metrics(|groups| offsets = groups.offsets().for_group("g").map_or(0, |topics| topics["t"].len()));
+    again.collect_metrics(|groups| {
+        offsets = groups
+            .offsets()
+            .for_group("g")
+            .map_or(0, |topics| topics["t"].len())
+    });
     assert_eq!(offsets, 40_000);
 }
 
@@ -184,18 +265,35 @@ fn offset_commit_reply_waits_until_high_watermark_passes_its_record() {
     let rig = ShardFixture::new();
     rig.load();
     let mut reply = rig.commit_offset().unwrap();
-    assert!(reply.try_recv().is_err(), "the reply should wait until its record is on disk");
+    assert!(
+        reply.try_recv().is_err(),
+        "the reply should wait until its record is on disk"
+    );
     assert_eq!(rig.host.collect_metrics(|_| ()), ("active", 1));
     let (groups, coordinator) = (&rig.metrics.groups, &rig.metrics.groups.coordinator);
-    assert_eq!((coordinator.append_seconds.count(), coordinator.commit_seconds.count()), (1, 0));
+    assert_eq!(
+        (
+            coordinator.append_seconds.count(),
+            coordinator.commit_seconds.count()
+        ),
+        (1, 0)
+    );
     rig.flush();
     assert!(matches!(reply.try_recv(), Ok(Ok(Reply::OffsetCommit(_)))));
     assert_eq!(coordinator.commit_seconds.count(), 1);
     let mut seen = 0;
-    assert_eq!(rig.host.collect_metrics(|machine| seen = machine.group_ids().count()), ("active", 0));
+    assert_eq!(
+        rig.host
+            .collect_metrics(|machine| seen = machine.group_ids().count()),
+        ("active", 0)
+    );
     assert_eq!((seen, groups.offset_commits.get()), (1, 1));
     assert_eq!(rig.host.collect_metrics(|_| ()), ("active", 0));
-    assert_eq!(groups.offset_commits.get(), 1, "the commit should be counted once");
+    assert_eq!(
+        groups.offset_commits.get(),
+        1,
+        "the commit should be counted once"
+    );
 }
 
 /// The commit runs on the thread that holds the shard's lock, so it would deadlock if it waited for that lock.
@@ -209,7 +307,10 @@ fn commit_does_not_wait_for_a_busy_shard() {
         assert_eq!(rig.partition.high_watermark(), types::Offset(1));
         assert!(reply.try_recv().is_err());
     });
-    assert!(matches!(reply.try_recv(), Ok(Ok(Reply::OffsetCommit(_)))), "unlocking should release the reply");
+    assert!(
+        matches!(reply.try_recv(), Ok(Ok(Reply::OffsetCommit(_)))),
+        "unlocking should release the reply"
+    );
 }
 
 #[test]
@@ -219,8 +320,15 @@ fn closing_shard_flushes_metrics_and_fails_pending_requests() {
     let mut waits = rig.commit_offset().unwrap();
     rig.disk.fail_after_operations(Some(0));
     rig.flush();
-    assert_eq!(waits.try_recv().unwrap().unwrap_err().code, ErrorCode::NotCoordinator);
-    assert_eq!(rig.host.collect_metrics(|_| panic!("the state machine should have been dropped")), ("closed", 0));
+    assert_eq!(
+        waits.try_recv().unwrap().unwrap_err().code,
+        ErrorCode::NotCoordinator
+    );
+    assert_eq!(
+        rig.host
+            .collect_metrics(|_| panic!("the state machine should have been dropped")),
+        ("closed", 0)
+    );
     assert_eq!(rig.metrics.groups.offset_commits.get(), 1);
 }
 
@@ -249,11 +357,24 @@ impl Clock for LogReplacingClock {
 #[test]
 fn offset_commit_is_not_acknowledged_after_leader_change_truncates_its_record() {
     let mut rig = ShardFixture::new();
-    let (clock, outbox) = (LogReplacingClock(Arc::clone(&rig.partition)), PostCommitQueue::new(Arc::default()));
+    let (clock, outbox) = (
+        LogReplacingClock(Arc::clone(&rig.partition)),
+        PostCommitQueue::new(Arc::default()),
+    );
     let (partition, image) = (Arc::clone(&rig.partition), MetadataImage::default());
-    rig.host = ShardRuntime::new(partition, LeaderEpoch(0), Arc::new(clock), Arc::default(), Arc::new(outbox), image);
+    rig.host = ShardRuntime::new(
+        partition,
+        LeaderEpoch(0),
+        Arc::new(clock),
+        Arc::default(),
+        Arc::new(outbox),
+        image,
+    );
     rig.load();
     let mut reply = rig.commit_offset().unwrap();
     assert_eq!(rig.partition.high_watermark(), types::Offset(1));
-    assert!(reply.try_recv().is_err(), "a truncated record should not be acknowledged");
+    assert!(
+        reply.try_recv().is_err(),
+        "a truncated record should not be acknowledged"
+    );
 }

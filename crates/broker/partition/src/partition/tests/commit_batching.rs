@@ -21,8 +21,12 @@ impl LeaderFollowerFixture {
         let (disk, clock) = (FaultyMemDisk::new(1), Arc::new(ManualClock::default()));
         disk.create_dir(Path::new("/d")).unwrap();
         let committer = Arc::new(Committer::new(Arc::clone(&clock) as Arc<dyn Clock>));
-        let pair =
-            LeaderFollowerFixture { partition: new_leader_partition(&disk, &committer, 0), disk, clock, committer };
+        let pair = LeaderFollowerFixture {
+            partition: new_leader_partition(&disk, &committer, 0),
+            disk,
+            clock,
+            committer,
+        };
         elect_leader(&pair.partition, 1, 0, (2, 2));
         for end in [3, 6] {
             (0..3).for_each(|_| pair.produce());
@@ -39,10 +43,21 @@ impl LeaderFollowerFixture {
 
     fn produce_with_signal(&self, signal: WakeupSignal) {
         let bytes = sample_batch();
-        let written =
-            self.partition.append_produced(&ValidBatch::from_internal_batch(&bytes).unwrap(), -1, None, Timestamp(0));
-        let awaited = written.unwrap().required_offset.expect("the batch should not be committed yet");
-        assert_eq!(self.partition.wait_committed(awaited, &Arc::new(signal), &mut CommitGroup::default()), Ok(false));
+        let written = self.partition.append_produced(
+            &ValidBatch::from_internal_batch(&bytes).unwrap(),
+            -1,
+            None,
+            Timestamp(0),
+        );
+        let awaited = written
+            .unwrap()
+            .required_offset
+            .expect("the batch should not be committed yet");
+        assert_eq!(
+            self.partition
+                .wait_committed(awaited, &Arc::new(signal), &mut CommitGroup::default()),
+            Ok(false)
+        );
     }
 
     fn commit_once(&self) -> bool {
@@ -55,7 +70,10 @@ impl LeaderFollowerFixture {
     }
 
     fn read_as_follower(&self, offset: i64) -> Result<ReadOutcome, ApiError> {
-        let identity = FollowerIdentity { node: NodeId(2), broker_epoch: BrokerEpoch(1) };
+        let identity = FollowerIdentity {
+            node: NodeId(2),
+            broker_epoch: BrokerEpoch(1),
+        };
         let time = self.clock.monotonic();
         self.partition.read(&ReadRequest {
             offset: Offset(offset),
@@ -64,7 +82,12 @@ impl LeaderFollowerFixture {
             isolation: Isolation::LogEnd,
             current_leader_epoch: LeaderEpoch(0),
             last_fetched_epoch: LeaderEpoch::NONE,
-            follower: Some(FollowerFetch { identity, time, log_start: Offset::ZERO, purpose: FetchPurpose::Standard }),
+            follower: Some(FollowerFetch {
+                identity,
+                time,
+                log_start: Offset::ZERO,
+                purpose: FetchPurpose::Standard,
+            }),
             leader_only: true,
         })
     }
@@ -73,8 +96,10 @@ impl LeaderFollowerFixture {
     fn count_follower_wakeups(&self) -> Arc<AtomicUsize> {
         let woken = Arc::new(AtomicUsize::new(0));
         let counted = Arc::clone(&woken);
-        let signal = WakeupSignal::with_callback(move || _ = counted.fetch_add(1, Ordering::Relaxed));
-        self.partition.watch(&Arc::new(signal), PartitionEvent::FollowerUpdate(NodeId(2)));
+        let signal =
+            WakeupSignal::with_callback(move || _ = counted.fetch_add(1, Ordering::Relaxed));
+        self.partition
+            .watch(&Arc::new(signal), PartitionEvent::FollowerUpdate(NodeId(2)));
         woken
     }
 }
@@ -85,13 +110,27 @@ fn delayed_commit_starts_once_expected_requests_arrive() {
     let woken = pair.count_follower_wakeups();
     for _ in 0..2 {
         pair.produce();
-        pair.partition.watch(&Arc::default(), PartitionEvent::RecordsVisible);
-        assert!(!pair.commit_once() && !pair.fetch_returns_records(6) && woken.load(Ordering::Relaxed) == 0);
+        pair.partition
+            .watch(&Arc::default(), PartitionEvent::RecordsVisible);
+        assert!(
+            !pair.commit_once()
+                && !pair.fetch_returns_records(6)
+                && woken.load(Ordering::Relaxed) == 0
+        );
     }
-    assert!(pair.fetch_returns_records(3), "committed records should never be held back");
+    assert!(
+        pair.fetch_returns_records(3),
+        "committed records should never be held back"
+    );
     pair.produce();
-    assert!(pair.commit_once() && pair.fetch_returns_records(6) && woken.load(Ordering::Relaxed) == 1);
-    assert_eq!(pair.partition.high_watermark(), Offset(6), "the follower has not acknowledged the records yet");
+    assert!(
+        pair.commit_once() && pair.fetch_returns_records(6) && woken.load(Ordering::Relaxed) == 1
+    );
+    assert_eq!(
+        pair.partition.high_watermark(),
+        Offset(6),
+        "the follower has not acknowledged the records yet"
+    );
 }
 
 #[test]
@@ -102,14 +141,20 @@ fn batching_delay_expires_without_further_requests() {
     pair.clock.advance(1);
     assert!(!pair.commit_once() && !pair.fetch_returns_records(6));
     pair.clock.advance(1);
-    assert!(pair.commit_once() && pair.fetch_returns_records(6) && woken.load(Ordering::Relaxed) == 1);
+    assert!(
+        pair.commit_once() && pair.fetch_returns_records(6) && woken.load(Ordering::Relaxed) == 1
+    );
 }
 
 #[test]
 fn switching_to_pagecache_durability_writes_buffered_records_to_the_file() {
     let pair = LeaderFollowerFixture::with_commit_delay();
     (0..2).for_each(|_| pair.produce());
-    let written = || pair.disk.file_len(Path::new("/d/t-0/00000000000000000000.log")).unwrap();
+    let written = || {
+        pair.disk
+            .file_len(Path::new("/d/t-0/00000000000000000000.log"))
+            .unwrap()
+    };
     assert!(written() < pair.partition.size_bytes());
     use_page_cache(&pair.partition);
     assert_eq!(written(), pair.partition.size_bytes());
@@ -123,10 +168,16 @@ fn commit_delay_holds_back_replication_with_pagecache_durability() {
     pair.clock.advance(1);
     assert!(!pair.fetch_returns_records(9));
     pair.produce();
-    assert!(!pair.fetch_returns_records(9), "the delay should last until two more requests arrive");
+    assert!(
+        !pair.fetch_returns_records(9),
+        "the delay should last until two more requests arrive"
+    );
     pair.clock.advance(2);
     pair.commit_once();
-    assert!(pair.fetch_returns_records(9), "the committer should end the delay even with nothing to sync");
+    assert!(
+        pair.fetch_returns_records(9),
+        "the committer should end the delay even with nothing to sync"
+    );
 }
 
 /// The disk sync thread normally ends a batching delay, but it may be stuck in a slow sync. A follower's fetch must
@@ -148,7 +199,10 @@ fn fetch_beyond_log_end_does_not_advance_high_watermark() {
     let pair = LeaderFollowerFixture::with_commit_delay();
     (0..3).for_each(|_| pair.produce());
     assert!(pair.commit_once());
-    assert_eq!(pair.read_as_follower(1_000).unwrap_err().code, ErrorCode::OffsetOutOfRange);
+    assert_eq!(
+        pair.read_as_follower(1_000).unwrap_err().code,
+        ErrorCode::OffsetOutOfRange
+    );
     assert_eq!(pair.partition.high_watermark(), Offset(6));
 }
 
@@ -156,10 +210,15 @@ fn fetch_beyond_log_end_does_not_advance_high_watermark() {
 /// three responses would then be sent separately instead of together.
 #[test]
 fn commit_notifies_waiting_requests_newest_first() {
-    let (pair, notified) = (LeaderFollowerFixture::with_commit_delay(), Arc::new(parking_lot::Mutex::new(Vec::new())));
+    let (pair, notified) = (
+        LeaderFollowerFixture::with_commit_delay(),
+        Arc::new(parking_lot::Mutex::new(Vec::new())),
+    );
     for request in 0..3 {
         let notified = Arc::clone(&notified);
-        pair.produce_with_signal(WakeupSignal::with_callback(move || notified.lock().push(request)));
+        pair.produce_with_signal(WakeupSignal::with_callback(move || {
+            notified.lock().push(request)
+        }));
     }
     assert!(pair.commit_once() && !pair.fetch_returns_records(9));
     assert_eq!(*notified.lock(), [2, 1, 0]);

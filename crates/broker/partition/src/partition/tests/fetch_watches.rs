@@ -23,11 +23,18 @@ impl Fixture {
         let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
         let partition = new_leader_partition(&disk, &committer, 0);
         elect_leader(&partition, 1, 1, (2, 2));
-        Fixture { disk, committer, partition, signal: Arc::default() }
+        Fixture {
+            disk,
+            committer,
+            partition,
+            signal: Arc::default(),
+        }
     }
 
     fn append(&self) {
-        self.partition.append_internal(&sample_batch(), Timestamp(0)).unwrap();
+        self.partition
+            .append_internal(&sample_batch(), Timestamp(0))
+            .unwrap();
     }
 
     fn append_and_sync(&self) {
@@ -36,8 +43,16 @@ impl Fixture {
     }
 
     /// Reads as the follower, or as a consumer if there is no `purpose`.
-    fn read(&self, offset: i64, purpose: Option<FetchPurpose>, signal: Option<&Arc<WakeupSignal>>) -> ReadOutcome {
-        let identity = FollowerIdentity { node: NodeId(2), broker_epoch: BrokerEpoch(1) };
+    fn read(
+        &self,
+        offset: i64,
+        purpose: Option<FetchPurpose>,
+        signal: Option<&Arc<WakeupSignal>>,
+    ) -> ReadOutcome {
+        let identity = FollowerIdentity {
+            node: NodeId(2),
+            broker_epoch: BrokerEpoch(1),
+        };
         let (time, log_start) = (MonotonicTime(0), Offset::ZERO);
         let request = ReadRequest {
             offset: Offset(offset),
@@ -46,16 +61,27 @@ impl Fixture {
             isolation: purpose.map_or(Isolation::ReadUncommitted, |_| Isolation::LogEnd),
             current_leader_epoch: LeaderEpoch::NONE,
             last_fetched_epoch: LeaderEpoch::NONE,
-            follower: purpose.map(|purpose| FollowerFetch { identity, time, log_start, purpose }),
+            follower: purpose.map(|purpose| FollowerFetch {
+                identity,
+                time,
+                log_start,
+                purpose,
+            }),
             leader_only: true,
         };
-        let watch = signal.map(|signal| ReadWatch { signal, token: TOKEN, bytes_wanted: 1 });
+        let watch = signal.map(|signal| ReadWatch {
+            signal,
+            token: TOKEN,
+            bytes_wanted: 1,
+        });
         self.partition.read_and_watch(&request, watch).unwrap()
     }
 
     fn would_shrink_isr_at(&self, seconds: i64) -> bool {
         let now = MonotonicTime(0).plus_millis(seconds * 1_000);
-        self.partition.isr_proposal(now, 30_000, &MetadataImage::default()).is_some()
+        self.partition
+            .isr_proposal(now, 30_000, &MetadataImage::default())
+            .is_some()
     }
 }
 
@@ -63,8 +89,18 @@ impl Fixture {
 fn pipelined_fetch_commits_nothing_until_it_is_acknowledged() {
     let leader = Fixture::new();
     leader.append_and_sync();
-    assert_eq!(leader.read(1, Some(FetchPurpose::RecordsOnly), None).high_watermark, Offset(0));
-    assert_eq!(leader.read(1, Some(FetchPurpose::AcknowledgementOnly), None).high_watermark, Offset(1));
+    assert_eq!(
+        leader
+            .read(1, Some(FetchPurpose::RecordsOnly), None)
+            .high_watermark,
+        Offset(0)
+    );
+    assert_eq!(
+        leader
+            .read(1, Some(FetchPurpose::AcknowledgementOnly), None)
+            .high_watermark,
+        Offset(1)
+    );
 }
 
 #[test]
@@ -74,19 +110,35 @@ fn idle_partition_reports_an_append_to_a_consumer_once() {
     leader.append();
     leader.append();
     assert_eq!(leader.signal.take_changed_tokens(), [TOKEN]);
-    assert!(!leader.read(0, None, Some(&leader.signal)).is_idle, "the fetch must wait for the sync");
+    assert!(
+        !leader.read(0, None, Some(&leader.signal)).is_idle,
+        "the fetch must wait for the sync"
+    );
 }
 
 #[test]
 fn follower_of_idle_partition_stays_in_the_isr_while_its_session_fetches() {
     let leader = Fixture::new();
-    assert!(leader.read(0, Some(FetchPurpose::Standard), Some(&leader.signal)).is_idle);
-    leader.signal.record_follower_fetch(MonotonicTime(0).plus_millis(100_000));
+    assert!(
+        leader
+            .read(0, Some(FetchPurpose::Standard), Some(&leader.signal))
+            .is_idle
+    );
+    leader
+        .signal
+        .record_follower_fetch(MonotonicTime(0).plus_millis(100_000));
     assert!(!leader.would_shrink_isr_at(110));
-    leader.signal.record_follower_fetch(MonotonicTime(0).plus_millis(200_000));
+    leader
+        .signal
+        .record_follower_fetch(MonotonicTime(0).plus_millis(200_000));
     leader.append();
-    leader.signal.record_follower_fetch(MonotonicTime(0).plus_millis(225_000));
-    assert!(!leader.would_shrink_isr_at(229), "the follower was caught up until the append");
+    leader
+        .signal
+        .record_follower_fetch(MonotonicTime(0).plus_millis(225_000));
+    assert!(
+        !leader.would_shrink_isr_at(229),
+        "the follower was caught up until the append"
+    );
     assert!(leader.would_shrink_isr_at(231));
 }
 
@@ -94,7 +146,11 @@ fn follower_of_idle_partition_stays_in_the_isr_while_its_session_fetches() {
 fn delayed_fetch_from_a_closed_connection_makes_the_session_read_again() {
     let leader = Fixture::new();
     leader.append_and_sync();
-    assert!(leader.read(1, Some(FetchPurpose::Standard), Some(&leader.signal)).is_idle);
+    assert!(
+        leader
+            .read(1, Some(FetchPurpose::Standard), Some(&leader.signal))
+            .is_idle
+    );
     leader.read(0, Some(FetchPurpose::Standard), None);
     assert_eq!(leader.signal.take_changed_tokens(), [TOKEN]);
 }
@@ -104,8 +160,15 @@ fn fetch_from_before_a_followers_restart_does_not_wake_itself() {
     let leader = Fixture::new();
     leader.read(0, Some(FetchPurpose::Standard), Some(&leader.signal));
     // The restarted follower has a record that this leader has since rolled back.
-    let restarted = FollowerIdentity { node: NodeId(2), broker_epoch: BrokerEpoch(2) };
-    leader.partition.lock().replica.on_follower_fetch(MonotonicTime(0), restarted, Offset(1));
+    let restarted = FollowerIdentity {
+        node: NodeId(2),
+        broker_epoch: BrokerEpoch(2),
+    };
+    leader
+        .partition
+        .lock()
+        .replica
+        .on_follower_fetch(MonotonicTime(0), restarted, Offset(1));
     leader.read(0, Some(FetchPurpose::Standard), Some(&leader.signal));
     assert!(leader.signal.take_changed_tokens().is_empty());
 }

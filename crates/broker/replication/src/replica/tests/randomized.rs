@@ -135,7 +135,14 @@ impl Simulation {
     fn produce(&mut self, at: usize) {
         self.values += 1;
         let value = self.values;
-        let Node { log, replica: Some(replica), .. } = &mut self.nodes[at] else { return };
+        let Node {
+            log,
+            replica: Some(replica),
+            ..
+        } = &mut self.nodes[at]
+        else {
+            return;
+        };
         if replica.is_leader() {
             log.push((replica.leader_and_epoch().1.0, value));
             replica.on_appended(to_offset(log.len()));
@@ -143,21 +150,41 @@ impl Simulation {
     }
 
     fn sync(&mut self, at: usize) {
-        let Node { log, durable_len, replica: Some(replica), .. } = &mut self.nodes[at] else { return };
+        let Node {
+            log,
+            durable_len,
+            replica: Some(replica),
+            ..
+        } = &mut self.nodes[at]
+        else {
+            return;
+        };
         *durable_len = log.len();
         replica.on_durable(to_offset(*durable_len));
     }
 
     fn fetch(&mut self, at: usize) {
         let node = &mut self.nodes[at];
-        let Some(replica) = node.replica.as_ref().filter(|replica| !replica.is_leader()) else { return };
+        let Some(replica) = node.replica.as_ref().filter(|replica| !replica.is_leader()) else {
+            return;
+        };
         let offset = replica.fetch_offset().0 as usize;
-        let follower = FollowerIdentity { node: node_id(at), broker_epoch: BrokerEpoch(node.broker_epoch) };
+        let follower = FollowerIdentity {
+            node: node_id(at),
+            broker_epoch: BrokerEpoch(node.broker_epoch),
+        };
         let last_epoch = offset.checked_sub(1).map_or(-1, |last| node.log[last].0);
         node.last_fetch_seq += 1;
-        let fetch_id =
-            FollowerFetchId { follower, epoch: replica.leader_and_epoch().1.0, sequence: node.last_fetch_seq };
-        self.network.push(Message::Fetch { fetch_id, offset, last_epoch });
+        let fetch_id = FollowerFetchId {
+            follower,
+            epoch: replica.leader_and_epoch().1.0,
+            sequence: node.last_fetch_seq,
+        };
+        self.network.push(Message::Fetch {
+            fetch_id,
+            offset,
+            last_epoch,
+        });
     }
 
     /// Delivers a random message. Fetches and their responses are occasionally lost; an ISR change is retried until it
@@ -168,18 +195,36 @@ impl Simulation {
         }
         let diverging_epoch = self.rng.below(self.network.len() as u64) as usize;
         let message = self.network.swap_remove(diverging_epoch);
-        let is_retried = matches!(message, Message::AlterPartition(_) | Message::Rejected { .. });
+        let is_retried = matches!(
+            message,
+            Message::AlterPartition(_) | Message::Rejected { .. }
+        );
         if !is_retried && self.rng.below(20) == 0 {
             return;
         }
         match message {
-            Message::Fetch { fetch_id, offset, last_epoch } => self.handle_fetch(fetch_id, offset, last_epoch),
-            Message::Diverging { fetch_id, diverging_epoch } => self.truncate(fetch_id, diverging_epoch),
-            Message::Records { fetch_id, offset, records, high_watermark } => {
+            Message::Fetch {
+                fetch_id,
+                offset,
+                last_epoch,
+            } => self.handle_fetch(fetch_id, offset, last_epoch),
+            Message::Diverging {
+                fetch_id,
+                diverging_epoch,
+            } => self.truncate(fetch_id, diverging_epoch),
+            Message::Records {
+                fetch_id,
+                offset,
+                records,
+                high_watermark,
+            } => {
                 self.append(fetch_id, offset, &records, high_watermark);
             }
             Message::AlterPartition(proposal) => self.handle_alter_partition(&proposal),
-            Message::Rejected { epoch, partition_epoch } => {
+            Message::Rejected {
+                epoch,
+                partition_epoch,
+            } => {
                 if let Some(diverging_epoch) = self.leader_in_epoch(epoch) {
                     self.nodes[diverging_epoch]
                         .replica
@@ -194,22 +239,41 @@ impl Simulation {
     fn leader_in_epoch(&self, epoch: i32) -> Option<usize> {
         self.nodes.iter().position(|node| {
             let replica = node.replica.as_ref();
-            replica.is_some_and(|replica| replica.is_leader() && replica.leader_and_epoch().1.0 == epoch)
+            replica.is_some_and(|replica| {
+                replica.is_leader() && replica.leader_and_epoch().1.0 == epoch
+            })
         })
     }
 
     fn handle_fetch(&mut self, fetch_id: FollowerFetchId, offset: usize, last_epoch: i32) {
-        let Some(leader) = self.leader_in_epoch(fetch_id.epoch) else { return };
-        let Node { log, replica: Some(replica), .. } = &mut self.nodes[leader] else { return };
+        let Some(leader) = self.leader_in_epoch(fetch_id.epoch) else {
+            return;
+        };
+        let Node {
+            log,
+            replica: Some(replica),
+            ..
+        } = &mut self.nodes[leader]
+        else {
+            return;
+        };
         let epoch_end = end_offset_for_epoch(log, last_epoch);
         if epoch_end.0 != last_epoch || epoch_end.1 < offset {
-            self.network.push(Message::Diverging { fetch_id, diverging_epoch: epoch_end });
+            self.network.push(Message::Diverging {
+                fetch_id,
+                diverging_epoch: epoch_end,
+            });
             return;
         }
         replica.on_follower_fetch(self.now, fetch_id.follower, Offset(offset as i64));
         let records = log[offset..log.len().min(offset + 3)].to_vec();
         let high_watermark = replica.high_watermark();
-        self.network.push(Message::Records { fetch_id, offset, records, high_watermark });
+        self.network.push(Message::Records {
+            fetch_id,
+            offset,
+            records,
+            high_watermark,
+        });
     }
 
     /// Returns the follower that sent fetch `fetch_id`, or `None` if that follower has since sent a newer fetch or
@@ -222,16 +286,29 @@ impl Simulation {
     }
 
     fn truncate(&mut self, fetch_id: FollowerFetchId, (shared, end): (i32, usize)) {
-        let Some(node) = self.follower_awaiting_fetch(fetch_id) else { return };
+        let Some(node) = self.follower_awaiting_fetch(fetch_id) else {
+            return;
+        };
         let end = end.min(end_offset_for_epoch(&node.log, shared).1);
         node.log.truncate(end);
         node.durable_len = node.durable_len.min(end);
         node.high_watermark = node.high_watermark.min(end);
-        node.replica.as_mut().expect("the node should be running").on_truncated(to_offset(end));
+        node.replica
+            .as_mut()
+            .expect("the node should be running")
+            .on_truncated(to_offset(end));
     }
 
-    fn append(&mut self, fetch_id: FollowerFetchId, from: usize, records: &[Record], high_watermark: Offset) {
-        let Some(node) = self.follower_awaiting_fetch(fetch_id) else { return };
+    fn append(
+        &mut self,
+        fetch_id: FollowerFetchId,
+        from: usize,
+        records: &[Record],
+        high_watermark: Offset,
+    ) {
+        let Some(node) = self.follower_awaiting_fetch(fetch_id) else {
+            return;
+        };
         if from > node.log.len() {
             return;
         }
@@ -249,8 +326,10 @@ impl Simulation {
     }
 
     fn propose_isr(&mut self, at: usize) {
-        let proposal =
-            self.nodes[at].replica.as_mut().and_then(|replica| replica.propose_isr(self.now, LAG_MAX_MS, |_| true));
+        let proposal = self.nodes[at]
+            .replica
+            .as_mut()
+            .and_then(|replica| replica.propose_isr(self.now, LAG_MAX_MS, |_| true));
         self.network.extend(proposal.map(Message::AlterPartition));
     }
 
@@ -271,27 +350,51 @@ impl Simulation {
         if !is_newest {
             return;
         }
-        if !proposal.followers.iter().all(|follower| is_eligible(follower) || stays_in_isr(follower)) {
-            self.network.push(Message::Rejected { epoch, partition_epoch });
+        if !proposal
+            .followers
+            .iter()
+            .all(|follower| is_eligible(follower) || stays_in_isr(follower))
+        {
+            self.network.push(Message::Rejected {
+                epoch,
+                partition_epoch,
+            });
             return;
         }
-        let mut isr: Vec<NodeId> = proposal.followers.iter().map(|follower| follower.node).collect();
+        let mut isr: Vec<NodeId> = proposal
+            .followers
+            .iter()
+            .map(|follower| follower.node)
+            .collect();
         isr.push(self.leader_and_isr.leader);
-        self.leader_and_isr = LeaderAndIsr { isr, partition_epoch: partition_epoch + 1, ..self.leader_and_isr.clone() };
+        self.leader_and_isr = LeaderAndIsr {
+            isr,
+            partition_epoch: partition_epoch + 1,
+            ..self.leader_and_isr.clone()
+        };
     }
 
     fn apply_metadata(&mut self, at: usize) {
         let (now, decision) = (self.now, self.leader_and_isr.clone());
-        self.nodes[at].replica.as_mut().map(|replica| replica.apply_leader_and_isr(now, &decision));
+        self.nodes[at]
+            .replica
+            .as_mut()
+            .map(|replica| replica.apply_leader_and_isr(now, &decision));
     }
 
     /// Simulates power loss: the log keeps what was synced, and possibly more.
     fn crash(&mut self, at: usize) {
         let node = &mut self.nodes[at];
-        let surviving_len = node.durable_len + self.rng.below((node.log.len() - node.durable_len) as u64 + 1) as usize;
+        let surviving_len = node.durable_len
+            + self
+                .rng
+                .below((node.log.len() - node.durable_len) as u64 + 1) as usize;
         node.last_fetch_seq += 1;
-        node.high_watermark =
-            node.replica.take().map_or(0, |replica| replica.high_watermark().0 as usize).min(surviving_len);
+        node.high_watermark = node
+            .replica
+            .take()
+            .map_or(0, |replica| replica.high_watermark().0 as usize)
+            .min(surviving_len);
         node.log.truncate(surviving_len);
         // The controller notices the crash either now or later.
         if self.rng.below(2) == 0 {
@@ -316,7 +419,8 @@ impl Simulation {
             known if isr.contains(&known) && is_alive(&&known) => known,
             _ => isr.iter().find(is_alive).copied().unwrap_or(NodeId::NONE),
         };
-        let epoch = self.leader_and_isr.leader_epoch.0 + i32::from(leader != self.leader_and_isr.leader);
+        let epoch =
+            self.leader_and_isr.leader_epoch.0 + i32::from(leader != self.leader_and_isr.leader);
         let partition_epoch = self.leader_and_isr.partition_epoch + 1;
         self.leader_and_isr = LeaderAndIsr {
             leader,
@@ -335,7 +439,12 @@ impl Simulation {
         let node = &mut self.nodes[at];
         node.broker_epoch += 1;
         node.durable_len = node.log.len();
-        let mut replica = Replica::new(node_id(at), true, to_offset(node.log.len()), to_offset(node.high_watermark));
+        let mut replica = Replica::new(
+            node_id(at),
+            true,
+            to_offset(node.log.len()),
+            to_offset(node.high_watermark),
+        );
         replica.reconfigure(true, ISR_MIN as i32);
         node.replica = Some(replica.with_disabled_checks(self.disabled_checks));
         self.alive[at] = true;
@@ -347,10 +456,19 @@ impl Simulation {
 
     fn check_invariants(&mut self) -> Result<(), String> {
         for (at, node) in self.nodes.iter().enumerate() {
-            let Some(replica) = node.replica.as_ref().filter(|replica| replica.is_leader()) else { continue };
+            let Some(replica) = node.replica.as_ref().filter(|replica| replica.is_leader()) else {
+                continue;
+            };
             let committed = replica.high_watermark().0 as usize;
-            for (offset, record) in node.log[..committed].iter().enumerate().skip(self.committed.len().min(committed)) {
-                let copies = self.nodes.iter().filter(|node| node.log[..node.durable_len].get(offset) == Some(record));
+            for (offset, record) in node.log[..committed]
+                .iter()
+                .enumerate()
+                .skip(self.committed.len().min(committed))
+            {
+                let copies = self
+                    .nodes
+                    .iter()
+                    .filter(|node| node.log[..node.durable_len].get(offset) == Some(record));
                 if copies.count() < ISR_MIN {
                     return Err(format!(
                         "I10: node {at} committed {record:?} at offset {offset}, but too few replicas have it on disk"
@@ -358,7 +476,10 @@ impl Simulation {
                 }
                 self.committed.insert(offset, *record);
             }
-            let differs = self.committed.range(..committed).find(|(offset, record)| node.log[**offset] != **record);
+            let differs = self
+                .committed
+                .range(..committed)
+                .find(|(offset, record)| node.log[**offset] != **record);
             if let Some((offset, record)) = differs {
                 return Err(format!(
                     "I6: node {at} exposes {:?} at offset {offset}, but {record:?} was committed there",
@@ -366,7 +487,8 @@ impl Simulation {
                 ));
             }
             // Ignore a stale leader that has not yet learned that it was replaced.
-            if replica.leader_and_epoch().1 == self.leader_and_isr.leader_epoch && node.log.len() < self.committed.len()
+            if replica.leader_and_epoch().1 == self.leader_and_isr.leader_epoch
+                && node.log.len() < self.committed.len()
             {
                 return Err(format!(
                     "I2: node {at} is the leader but lacks the committed record at offset {}",
@@ -379,9 +501,13 @@ impl Simulation {
 
     /// Runs all nodes without crashes, and checks that the logs converge and are fully committed.
     fn check_convergence(&mut self) -> Result<(), String> {
-        (0..NODE_COUNT).filter(|at| self.nodes[*at].replica.is_none()).collect::<Vec<_>>().into_iter().for_each(|at| {
-            self.start_node(at);
-        });
+        (0..NODE_COUNT)
+            .filter(|at| self.nodes[*at].replica.is_none())
+            .collect::<Vec<_>>()
+            .into_iter()
+            .for_each(|at| {
+                self.start_node(at);
+            });
         for _ in 0..200 {
             self.now = self.now.plus_millis(1);
             for at in 0..NODE_COUNT {
@@ -402,7 +528,11 @@ impl Simulation {
         if all && logs.iter().all(|log| *log == logs[0]) {
             return Ok(());
         }
-        Err(format!("the replicas did not converge: {:?}, {:?}", self.leader_and_isr, committed.collect::<Vec<_>>()))
+        Err(format!(
+            "the replicas did not converge: {:?}, {:?}",
+            self.leader_and_isr,
+            committed.collect::<Vec<_>>()
+        ))
     }
 }
 
@@ -410,14 +540,19 @@ impl Simulation {
 fn find_first_failing_seed(disabled_checks: DisabledSafetyChecks) -> Option<(u64, String)> {
     (0..SEED_COUNT).find_map(|seed| {
         let mut world = Simulation::new(seed, disabled_checks);
-        let went = (0..STEPS_PER_SEED).try_for_each(|_| world.step()).and_then(|()| world.check_convergence());
+        let went = (0..STEPS_PER_SEED)
+            .try_for_each(|_| world.step())
+            .and_then(|()| world.check_convergence());
         went.err().map(|reason| (seed, reason))
     })
 }
 
 #[test]
 fn acknowledged_records_survive_random_crashes_and_message_delays() {
-    assert_eq!(find_first_failing_seed(DisabledSafetyChecks::default()), None);
+    assert_eq!(
+        find_first_failing_seed(DisabledSafetyChecks::default()),
+        None
+    );
 }
 
 #[test]
@@ -437,6 +572,9 @@ fn disabling_any_safety_check_loses_records() {
         },
     ];
     for disabled_checks in all {
-        assert!(find_first_failing_seed(disabled_checks).is_some(), "{disabled_checks:?}");
+        assert!(
+            find_first_failing_seed(disabled_checks).is_some(),
+            "{disabled_checks:?}"
+        );
     }
 }

@@ -10,7 +10,9 @@ use apis::request::recently_fenced::RecentlyFencedBrokers;
 use apis::request::throttle;
 use apis::request::throttle::ClientQuotaManager;
 use config::NodeConfig;
-use coordinator_runtime::coordinators::{GroupCoordinator, ShareCoordinator, TransactionCoordinator};
+use coordinator_runtime::coordinators::{
+    GroupCoordinator, ShareCoordinator, TransactionCoordinator,
+};
 use coordinator_runtime::share_partitions::SharePartitionManager;
 use metadata::{MetadataChanges, MetadataImage};
 use network::{ConnectionQuotas, QuotaLimits};
@@ -49,14 +51,22 @@ impl MetadataDerivedSettings {
         authentication: &Arc<Authentication>,
     ) -> Result<MetadataDerivedSettings, ConfigError> {
         let quotas = ConnectionQuotas::new(connection_limits(config, &MetadataImage::default())?);
-        let (authorization, throttle) =
-            (Arc::new(Authorization::new(config, clock)?), Arc::new(ClientQuotaManager::new(config)));
+        let (authorization, throttle) = (
+            Arc::new(Authorization::new(config, clock)?),
+            Arc::new(ClientQuotaManager::new(config)),
+        );
         let (replicas, authentication) = (Arc::clone(replicas), Arc::clone(authentication));
-        let recently_fenced =
-            Arc::new(RecentlyFencedBrokers::new(Arc::clone(clock), config.get_i64("broker.session.timeout.ms")));
+        let recently_fenced = Arc::new(RecentlyFencedBrokers::new(
+            Arc::clone(clock),
+            config.get_i64("broker.session.timeout.ms"),
+        ));
         let (node, listener) = (NodeId(config.node_id), config.inter_broker_listener());
-        let broker_watches =
-            Arc::new(BrokerWatches::new(node, listener, Arc::clone(&peers.liveness_probes), Arc::clone(clock)));
+        let broker_watches = Arc::new(BrokerWatches::new(
+            node,
+            listener,
+            Arc::clone(&peers.liveness_probes),
+            Arc::clone(clock),
+        ));
         Ok(MetadataDerivedSettings {
             quotas,
             authorization,
@@ -69,7 +79,13 @@ impl MetadataDerivedSettings {
     }
 
     /// Applies a metadata change, or the entire image at startup.
-    fn on_metadata_change(&self, config: &NodeConfig, new: &MetadataImage, changes: &MetadataChanges, is_first: bool) {
+    fn on_metadata_change(
+        &self,
+        config: &NodeConfig,
+        new: &MetadataImage,
+        changes: &MetadataChanges,
+        is_first: bool,
+    ) {
         if is_first || changes.acls {
             self.authorization.on_metadata_update(new);
         }
@@ -91,7 +107,9 @@ impl MetadataDerivedSettings {
         if has_other_configs || changes.quotas || !changes.brokers.is_empty() {
             match connection_limits(config, new) {
                 Ok(limits) => self.quotas.set_limits(limits),
-                Err(reason) => tracing::error!(%reason, "invalid connection limits; keeping the current ones"),
+                Err(reason) => {
+                    tracing::error!(%reason, "invalid connection limits; keeping the current ones")
+                }
             }
         }
     }
@@ -142,7 +160,8 @@ struct MetadataSubscriber {
 impl MetadataSubscriber {
     /// Notifies the replica fetchers and the coordinators of changes that the partitions have applied.
     fn notify_partition_users(&self, image: &MetadataImage, changes: &MetadataChanges) {
-        self.replicas.on_metadata_change(image, changes, |id, index| self.partitions.get(id, index));
+        self.replicas
+            .on_metadata_change(image, changes, |id, index| self.partitions.get(id, index));
         self.groups.on_metadata_update(image, changes);
         self.transactions.on_metadata_update(image, changes);
         self.share_states.on_metadata_update(image, changes);
@@ -154,7 +173,8 @@ impl MetadataListener for MetadataSubscriber {
     fn on_update(&mut self, image: &MetadataImage, changes: &MetadataChanges) {
         let is_first = std::mem::take(&mut self.is_first);
         self.state_changes.on_metadata_update(image, changes);
-        self.policies.on_metadata_change(&self.config, image, changes, is_first);
+        self.policies
+            .on_metadata_change(&self.config, image, changes, is_first);
         let everything;
         let changes = if is_first {
             self.partitions.resolve_duplicate_dirs(image);
@@ -165,7 +185,9 @@ impl MetadataListener for MetadataSubscriber {
             changes
         };
         let changes = self.partitions.changes_to_apply(image, changes);
-        let opened = self.partitions.on_metadata_update(&self.config, image, &changes, self.dirs_per_step);
+        let opened =
+            self.partitions
+                .on_metadata_update(&self.config, image, &changes, self.dirs_per_step);
         self.notify_partition_users(image, &changes);
         if opened >= MEMORY_RELEASE_MIN_PARTITIONS {
             (self.release_memory)(true);
@@ -177,7 +199,9 @@ impl MetadataListener for MetadataSubscriber {
     }
 
     fn run_deferred_step(&mut self, image: &MetadataImage) {
-        let changes = self.partitions.run_deferred_step(&self.config, image, self.dirs_per_step);
+        let changes = self
+            .partitions
+            .run_deferred_step(&self.config, image, self.dirs_per_step);
         self.notify_partition_users(image, &changes);
         if !self.partitions.has_deferred_work() {
             (self.release_memory)(true);
@@ -186,7 +210,10 @@ impl MetadataListener for MetadataSubscriber {
 }
 
 /// Returns the connection limits from the static and dynamic configs.
-fn connection_limits(config: &NodeConfig, image: &MetadataImage) -> Result<QuotaLimits, ConfigError> {
+fn connection_limits(
+    config: &NodeConfig,
+    image: &MetadataImage,
+) -> Result<QuotaLimits, ConfigError> {
     let value = |name: &str| node_context::broker_config(config, image, name).unwrap_or_default();
     let limit = |name: &str| value(name).parse().unwrap_or(usize::MAX);
     let (mut per_ip_overrides, mut per_host_overrides) = (BTreeMap::new(), Vec::new());
@@ -202,8 +229,11 @@ fn connection_limits(config: &NodeConfig, image: &MetadataImage) -> Result<Quota
             per_host_overrides.push((host.to_owned(), max));
         }
     }
-    let other_brokers = image.brokers().filter(|broker| broker.node().0 != config.node_id);
-    let endpoints = other_brokers.filter_map(|broker| broker.endpoint(config.inter_broker_listener()));
+    let other_brokers = image
+        .brokers()
+        .filter(|broker| broker.node().0 != config.node_id);
+    let endpoints =
+        other_brokers.filter_map(|broker| broker.endpoint(config.inter_broker_listener()));
     Ok(QuotaLimits {
         broker_hosts: endpoints.map(|(host, _)| host.to_owned()).collect(),
         connections_max: limit("max.connections"),

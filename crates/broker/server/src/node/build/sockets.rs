@@ -24,17 +24,29 @@ pub(super) fn peer_options(
 }
 
 /// Returns the settings for the connections of the replica fetchers.
-pub(super) fn fetcher_options(config: &NodeConfig, security: Option<&Arc<ClientSecurity>>) -> PeerOptions {
+pub(super) fn fetcher_options(
+    config: &NodeConfig,
+    security: Option<&Arc<ClientSecurity>>,
+) -> PeerOptions {
     let receive_buffer_bytes = buffer_bytes(config, "replica.socket.receive.buffer.bytes");
-    PeerOptions { receive_buffer_bytes, ..peer_options(config, security, None) }
+    PeerOptions {
+        receive_buffer_bytes,
+        ..peer_options(config, security, None)
+    }
 }
 
 /// Sets a listener's socket buffer sizes and its role in the connection limits.
-pub(super) fn configure_listener(config: &NodeConfig, listener: &Listener, options: &mut ListenerOptions) {
+pub(super) fn configure_listener(
+    config: &NodeConfig,
+    listener: &Listener,
+    options: &mut ListenerOptions,
+) {
     options.send_buffer_bytes = buffer_bytes(config, "socket.send.buffer.bytes");
     options.receive_buffer_bytes = buffer_bytes(config, "socket.receive.buffer.bytes");
-    let has_other_broker_listener =
-        config.listeners.iter().any(|other| !other.is_controller && other.name != listener.name);
+    let has_other_broker_listener = config
+        .listeners
+        .iter()
+        .any(|other| !other.is_controller && other.name != listener.name);
     options.role = if listener.is_controller {
         ListenerRole::Controller
     } else if listener.name != config.inter_broker_listener() {
@@ -48,5 +60,7 @@ pub(super) fn configure_listener(config: &NodeConfig, listener: &Listener, optio
 
 /// Returns a configured socket buffer size, or `None` (-1) if the kernel sizes the buffer.
 fn buffer_bytes(config: &NodeConfig, name: &str) -> Option<usize> {
-    usize::try_from(config.get_i64(name)).ok().filter(|bytes| *bytes > 0)
+    usize::try_from(config.get_i64(name))
+        .ok()
+        .filter(|bytes| *bytes > 0)
 }

@@ -19,21 +19,42 @@ const MAX_EXAMPLES: usize = 10;
 /// A change of a partition. The variants are ordered by importance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum PartitionChange {
-    Offline { from: NodeId },
-    UncleanElection { to: NodeId },
-    Leader { from: NodeId, to: NodeId },
-    IsrShrank { removed: NodeId, reason: &'static str },
-    IsrExpanded { added: NodeId },
+    Offline {
+        from: NodeId,
+    },
+    UncleanElection {
+        to: NodeId,
+    },
+    Leader {
+        from: NodeId,
+        to: NodeId,
+    },
+    IsrShrank {
+        removed: NodeId,
+        reason: &'static str,
+    },
+    IsrExpanded {
+        added: NodeId,
+    },
 }
 
 impl fmt::Display for PartitionChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
-            Self::Offline { from } => write!(f, "partition is offline: no replica can replace leader {from}"),
-            Self::UncleanElection { to } => write!(f, "unclean leader election: broker {to} may lack records"),
-            Self::Leader { from, to } if from == NodeId::NONE => write!(f, "leader changed from none to {to}"),
+            Self::Offline { from } => write!(
+                f,
+                "partition is offline: no replica can replace leader {from}"
+            ),
+            Self::UncleanElection { to } => {
+                write!(f, "unclean leader election: broker {to} may lack records")
+            }
+            Self::Leader { from, to } if from == NodeId::NONE => {
+                write!(f, "leader changed from none to {to}")
+            }
             Self::Leader { from, to } => write!(f, "leader changed from {from} to {to}"),
-            Self::IsrShrank { removed, reason } => write!(f, "ISR shrank: removed broker {removed} ({reason})"),
+            Self::IsrShrank { removed, reason } => {
+                write!(f, "ISR shrank: removed broker {removed} ({reason})")
+            }
             Self::IsrExpanded { added } => write!(f, "ISR expanded: added broker {added}"),
         }
     }
@@ -62,7 +83,11 @@ pub(super) struct StateChangeLog {
 
 impl StateChangeLog {
     pub(super) fn new(config: &NodeConfig) -> Self {
-        Self { node: NodeId(config.node_id), is_controller: config.roles.controller, previous: None }
+        Self {
+            node: NodeId(config.node_id),
+            is_controller: config.roles.controller,
+            previous: None,
+        }
     }
 
     /// Logs how `image` differs from the previous image. The first image is only stored.
@@ -76,23 +101,39 @@ impl StateChangeLog {
         }
     }
 
-    fn describe_update(&mut self, image: &MetadataImage, changes: &MetadataChanges) -> Vec<LogLine> {
-        let Some(before) = self.previous.replace(image.clone()) else { return Vec::new() };
+    fn describe_update(
+        &mut self,
+        image: &MetadataImage,
+        changes: &MetadataChanges,
+    ) -> Vec<LogLine> {
+        let Some(before) = self.previous.replace(image.clone()) else {
+            return Vec::new();
+        };
         // On a single node, every restart fences the broker and takes all partitions offline.
-        if image.brokers().all(|broker| broker.node() == self.node) && changes.brokers.iter().eq([&self.node]) {
+        if image.brokers().all(|broker| broker.node() == self.node)
+            && changes.brokers.iter().eq([&self.node])
+        {
             return Vec::new();
         }
         let brokers = changes.brokers.iter();
-        let mut lines: Vec<LogLine> =
-            brokers.filter_map(|node| describe_broker(*node, before.broker(*node), image.broker(*node))).collect();
+        let mut lines: Vec<LogLine> = brokers
+            .filter_map(|node| describe_broker(*node, before.broker(*node), image.broker(*node)))
+            .collect();
         let groups = self.group_changes(&before, image, changes);
         let is_cluster_stopping = image.brokers().all(BrokerRegistration::is_shutting_down);
         for (change, group) in groups.iter().take(MAX_GROUPS_PER_UPDATE) {
             lines.extend(describe_group(*change, group, is_cluster_stopping));
         }
-        let omitted: usize = groups.values().skip(MAX_GROUPS_PER_UPDATE).map(|group| group.count).sum();
+        let omitted: usize = groups
+            .values()
+            .skip(MAX_GROUPS_PER_UPDATE)
+            .map(|group| group.count)
+            .sum();
         if omitted > 0 {
-            lines.push(LogLine { is_warning: false, text: format!("and {omitted} more leader and ISR changes") });
+            lines.push(LogLine {
+                is_warning: false,
+                text: format!("and {omitted} more leader and ISR changes"),
+            });
         }
         lines
     }
@@ -104,12 +145,20 @@ impl StateChangeLog {
         changes: &MetadataChanges,
     ) -> BTreeMap<PartitionChange, ChangeGroup> {
         let mut groups: BTreeMap<PartitionChange, ChangeGroup> = BTreeMap::new();
-        let topics = changes.topics.iter().filter_map(|id| before.topics().by_id(*id).zip(image.topics().by_id(*id)));
+        let topics = changes
+            .topics
+            .iter()
+            .filter_map(|id| before.topics().by_id(*id).zip(image.topics().by_id(*id)));
         for (old_topic, topic) in topics {
             for (index, new) in changes.partitions_of(topic) {
-                let Some(old) = old_topic.partition(index) else { continue };
-                let is_hosted = || old.replicas.contains(&self.node) || new.replicas.contains(&self.node);
-                if old.partition_epoch == new.partition_epoch || !(self.is_controller || is_hosted()) {
+                let Some(old) = old_topic.partition(index) else {
+                    continue;
+                };
+                let is_hosted =
+                    || old.replicas.contains(&self.node) || new.replicas.contains(&self.node);
+                if old.partition_epoch == new.partition_epoch
+                    || !(self.is_controller || is_hosted())
+                {
                     continue;
                 }
                 let name = || format!("{}-{index}", topic.name());
@@ -139,10 +188,18 @@ fn partition_changes(
         } else if new.leader_recovery_state > old.leader_recovery_state && new.replicas.len() > 1 {
             PartitionChange::UncleanElection { to: new.leader }
         } else {
-            PartitionChange::Leader { from: old.leader, to: new.leader }
+            PartitionChange::Leader {
+                from: old.leader,
+                to: new.leader,
+            }
         });
     }
-    for removed in old.isr.iter().copied().filter(|node| !new.isr.contains(node)) {
+    for removed in old
+        .isr
+        .iter()
+        .copied()
+        .filter(|node| !new.isr.contains(node))
+    {
         let reason = match image.broker(removed) {
             _ if !new.replicas.contains(&removed) => "the replica was reassigned",
             Some(broker) if broker.is_shutting_down() => "the broker is shutting down",
@@ -159,18 +216,34 @@ fn partition_changes(
 
 fn describe_state(partition: &PartitionRegistration) -> String {
     let isr: Vec<String> = partition.isr.iter().map(ToString::to_string).collect();
-    format!("leader={} leader_epoch={} isr=[{}]", partition.leader, partition.leader_epoch, isr.join(","))
+    format!(
+        "leader={} leader_epoch={} isr=[{}]",
+        partition.leader,
+        partition.leader_epoch,
+        isr.join(",")
+    )
 }
 
-fn describe_group(change: PartitionChange, group: &ChangeGroup, is_cluster_stopping: bool) -> Vec<LogLine> {
+fn describe_group(
+    change: PartitionChange,
+    group: &ChangeGroup,
+    is_cluster_stopping: bool,
+) -> Vec<LogLine> {
     let is_warning = matches!(change, PartitionChange::UncleanElection { .. })
         || matches!(change, PartitionChange::Offline { .. }) && !is_cluster_stopping;
     if group.count > MAX_INDIVIDUAL_LINES {
         let names: Vec<&str> = group.first.iter().map(|(name, _)| name.as_str()).collect();
-        let text = format!("{change} partitions={} examples={}", group.count, names.join(","));
+        let text = format!(
+            "{change} partitions={} examples={}",
+            group.count,
+            names.join(",")
+        );
         return vec![LogLine { is_warning, text }];
     }
-    let texts = group.first.iter().map(|(name, state)| format!("{change} partition={name} {state}"));
+    let texts = group
+        .first
+        .iter()
+        .map(|(name, state)| format!("{change} partition={name} {state}"));
     texts.map(|text| LogLine { is_warning, text }).collect()
 }
 
@@ -184,16 +257,28 @@ fn describe_broker(
     let is_new_process = old.map(BrokerRegistration::epoch) != new.map(BrokerRegistration::epoch);
     let (is_warning, event) = match new {
         None => (false, "broker unregistered"),
-        Some(_) if was_active && is_new_process => (true, "broker fenced: a new process registered with its ID"),
-        Some(new) if was_active && new.is_fenced() => match was_shutting_down || new.is_shutting_down() {
-            true => (false, "broker fenced: it shut down"),
-            false => (true, "broker fenced: it exited or missed heartbeats (the active controller logs which)"),
-        },
+        Some(_) if was_active && is_new_process => {
+            (true, "broker fenced: a new process registered with its ID")
+        }
+        Some(new) if was_active && new.is_fenced() => {
+            match was_shutting_down || new.is_shutting_down() {
+                true => (false, "broker fenced: it shut down"),
+                false => (
+                    true,
+                    "broker fenced: it exited or missed heartbeats (the active controller logs which)",
+                ),
+            }
+        }
         Some(new) if !was_active && !new.is_fenced() => (false, "broker unfenced"),
-        Some(new) if new.is_shutting_down() && !was_shutting_down => (false, "broker started a controlled shutdown"),
+        Some(new) if new.is_shutting_down() && !was_shutting_down => {
+            (false, "broker started a controlled shutdown")
+        }
         Some(_) => return None,
     };
-    Some(LogLine { is_warning, text: format!("{event} broker={node}") })
+    Some(LogLine {
+        is_warning,
+        text: format!("{event} broker={node}"),
+    })
 }
 
 #[cfg(test)]
@@ -209,29 +294,65 @@ mod tests {
 
     /// Returns the lines that broker 1 logs when broker 2 is fenced while it leads `count` partitions.
     fn lines_for_failover(count: i32) -> Vec<String> {
-        let mut log = StateChangeLog { node: NodeId(1), is_controller: false, previous: None };
+        let mut log = StateChangeLog {
+            node: NodeId(1),
+            is_controller: false,
+            previous: None,
+        };
         let mut image = MetadataImage::default();
         let mut apply = |records: Vec<MetadataRecord<'static>>| {
             let mut changes = MetadataChanges::default();
-            records.iter().for_each(|record| image.apply(record, &mut changes));
+            records
+                .iter()
+                .for_each(|record| image.apply(record, &mut changes));
             log.describe_update(&image, &changes)
         };
-        let broker = |broker_id| RegisterBrokerRecord { broker_id, fenced: false, ..Default::default() };
-        let topic = TopicRecord { name: "t".into(), topic_id: Uuid(7), ..Default::default() };
+        let broker = |broker_id| RegisterBrokerRecord {
+            broker_id,
+            fenced: false,
+            ..Default::default()
+        };
+        let topic = TopicRecord {
+            name: "t".into(),
+            topic_id: Uuid(7),
+            ..Default::default()
+        };
         let mut records = vec![broker(1).into(), broker(2).into(), topic.into()];
         for partition_id in 0..count {
             let (topic_id, replicas, isr) = (Uuid(7), vec![2, 1], vec![2, 1]);
             records.push(
-                PartitionRecord { topic_id, partition_id, replicas, isr, leader: 2, ..Default::default() }.into(),
+                PartitionRecord {
+                    topic_id,
+                    partition_id,
+                    replicas,
+                    isr,
+                    leader: 2,
+                    ..Default::default()
+                }
+                .into(),
             );
         }
         assert_eq!(apply(records), []);
         let broker_epoch = broker(2).broker_epoch;
-        let fence = BrokerRegistrationChangeRecord { broker_id: 2, broker_epoch, fenced: 1, ..Default::default() };
+        let fence = BrokerRegistrationChangeRecord {
+            broker_id: 2,
+            broker_epoch,
+            fenced: 1,
+            ..Default::default()
+        };
         let mut records = vec![fence.into()];
         for partition_id in 0..count {
             let (topic_id, isr) = (Uuid(7), Some(vec![1]));
-            records.push(PartitionChangeRecord { topic_id, partition_id, leader: 1, isr, ..Default::default() }.into());
+            records.push(
+                PartitionChangeRecord {
+                    topic_id,
+                    partition_id,
+                    leader: 1,
+                    isr,
+                    ..Default::default()
+                }
+                .into(),
+            );
         }
         apply(records).into_iter().map(|line| line.text).collect()
     }
@@ -239,15 +360,28 @@ mod tests {
     #[test]
     fn state_changes_are_logged_with_their_reason() {
         let lines = lines_for_failover(1);
-        assert!(lines[0].starts_with("broker fenced: it exited") && lines[0].ends_with("broker=2"), "{lines:?}");
-        assert!(lines[1].starts_with("leader changed from 2 to 1 partition=t-0 leader=1"), "{lines:?}");
-        assert!(lines[2].starts_with("ISR shrank: removed broker 2 (the broker is fenced) partition=t-0"), "{lines:?}");
+        assert!(
+            lines[0].starts_with("broker fenced: it exited") && lines[0].ends_with("broker=2"),
+            "{lines:?}"
+        );
+        assert!(
+            lines[1].starts_with("leader changed from 2 to 1 partition=t-0 leader=1"),
+            "{lines:?}"
+        );
+        assert!(
+            lines[2]
+                .starts_with("ISR shrank: removed broker 2 (the broker is fenced) partition=t-0"),
+            "{lines:?}"
+        );
     }
 
     #[test]
     fn many_state_changes_are_summarized() {
         let lines = lines_for_failover(10_000);
         assert_eq!(lines.len(), 3, "{lines:?}");
-        assert!(lines[1].starts_with("leader changed from 2 to 1 partitions=10000 examples=t-0,t-1,"), "{lines:?}");
+        assert!(
+            lines[1].starts_with("leader changed from 2 to 1 partitions=10000 examples=t-0,t-1,"),
+            "{lines:?}"
+        );
     }
 }

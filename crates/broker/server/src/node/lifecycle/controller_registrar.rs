@@ -40,12 +40,19 @@ impl ControllerRegistrar {
         self.next = Some(now.plus_millis(CHECK_MS));
         let image = broker.context.image();
         let listed = image.controller(broker.context.node_id);
-        let has_records = image.metadata_version().is_some_and(MetadataVersion::has_controller_registration);
-        if !has_records || listed.is_some_and(|listed| listed.incarnation_id == request.incarnation_id) {
+        let has_records = image
+            .metadata_version()
+            .is_some_and(MetadataVersion::has_controller_registration);
+        if !has_records
+            || listed.is_some_and(|listed| listed.incarnation_id == request.incarnation_id)
+        {
             return;
         }
         if let Some(at) = listed.and_then(|listed| listed.end_points.first())
-            && !request.listeners.iter().any(|listener| listener.host == at.host && listener.port == at.port)
+            && !request
+                .listeners
+                .iter()
+                .any(|listener| listener.host == at.host && listener.port == at.port)
         {
             let at = format!("{}:{}", at.host, at.port);
             tracing::warn!(%at, "another controller has registered with this node.id; give each node a unique ID");
@@ -65,11 +72,18 @@ pub(super) async fn register_controller(
     broker: &Broker,
     request: &ControllerRegistrationRequest<'static>,
 ) -> Result<(), ApiError> {
-    let response = broker.context.controller.send_request(0, request, CONTROLLER_REQUEST_TIMEOUT).await?;
+    let response = broker
+        .context
+        .controller
+        .send_request(0, request, CONTROLLER_REQUEST_TIMEOUT)
+        .await?;
     match ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError) {
         // Treat UNSUPPORTED_VERSION as success. Before `metadata.version` 3.7-IV0, Kafka does not store controller
         // registrations, so this node runs without one.
         ErrorCode::None | ErrorCode::UnsupportedVersion => Ok(()),
-        code => Err(ApiError::new(code, response.error_message.unwrap_or_default())),
+        code => Err(ApiError::new(
+            code,
+            response.error_message.unwrap_or_default(),
+        )),
     }
 }

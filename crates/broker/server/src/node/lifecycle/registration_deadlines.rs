@@ -11,8 +11,11 @@ const FIRST_WARNING_DELAY_MS: i64 = 5_000;
 const WARNING_INTERVAL_MS: i64 = 30_000;
 
 /// Registration errors that only an operator can resolve.
-const PERMANENT_ERRORS: [ErrorCode; 3] =
-    [ErrorCode::DuplicateBrokerRegistration, ErrorCode::InconsistentClusterId, ErrorCode::UnsupportedVersion];
+const PERMANENT_ERRORS: [ErrorCode; 3] = [
+    ErrorCode::DuplicateBrokerRegistration,
+    ErrorCode::InconsistentClusterId,
+    ErrorCode::UnsupportedVersion,
+];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FailureAction {
@@ -30,12 +33,27 @@ pub(super) struct RegistrationDeadlines {
 
 impl RegistrationDeadlines {
     /// Decides what to do after registration failed with `code`. Never gives up if `limit_ms` is `None`.
-    pub(super) fn on_failure(&mut self, now: MonotonicTime, code: ErrorCode, limit_ms: Option<i64>) -> FailureAction {
-        self.rejected_since = PERMANENT_ERRORS.contains(&code).then(|| self.rejected_since.unwrap_or(now));
-        if self.rejected_since.zip(limit_ms).is_some_and(|(since, limit_ms)| now >= since.plus_millis(limit_ms)) {
+    pub(super) fn on_failure(
+        &mut self,
+        now: MonotonicTime,
+        code: ErrorCode,
+        limit_ms: Option<i64>,
+    ) -> FailureAction {
+        self.rejected_since = PERMANENT_ERRORS
+            .contains(&code)
+            .then(|| self.rejected_since.unwrap_or(now));
+        if self
+            .rejected_since
+            .zip(limit_ms)
+            .is_some_and(|(since, limit_ms)| now >= since.plus_millis(limit_ms))
+        {
             return FailureAction::GiveUp;
         }
-        if now < *self.next_warning_at.get_or_insert(now.plus_millis(FIRST_WARNING_DELAY_MS)) {
+        if now
+            < *self
+                .next_warning_at
+                .get_or_insert(now.plus_millis(FIRST_WARNING_DELAY_MS))
+        {
             return FailureAction::Wait;
         }
         self.next_warning_at = Some(now.plus_millis(WARNING_INTERVAL_MS));
@@ -54,7 +72,10 @@ mod tests {
 
     #[test]
     fn registration_times_out_only_while_the_controller_keeps_rejecting_it() {
-        let (absent, duplicate) = (ErrorCode::NotController, ErrorCode::DuplicateBrokerRegistration);
+        let (absent, duplicate) = (
+            ErrorCode::NotController,
+            ErrorCode::DuplicateBrokerRegistration,
+        );
         let mut deadlines = RegistrationDeadlines::default();
         for (seconds, code, limit_ms, action) in [
             (0, duplicate, Some(60_000), Wait),
@@ -66,7 +87,11 @@ mod tests {
             (161, duplicate, Some(60_000), GiveUp),
         ] {
             let now = MonotonicTime(0).plus_millis(seconds * 1_000);
-            assert_eq!(deadlines.on_failure(now, code, limit_ms), action, "after {seconds} s");
+            assert_eq!(
+                deadlines.on_failure(now, code, limit_ms),
+                action,
+                "after {seconds} s"
+            );
         }
     }
 }

@@ -11,27 +11,34 @@ use protocol::messages::add_partitions_to_txn_request as adding;
 use protocol::messages::alter_user_scram_credentials_request::{
     AlterUserScramCredentialsRequest, ScramCredentialDeletion,
 };
-use protocol::messages::describe_user_scram_credentials_request::{DescribeUserScramCredentialsRequest, UserName};
+use protocol::messages::describe_user_scram_credentials_request::{
+    DescribeUserScramCredentialsRequest, UserName,
+};
 use protocol::messages::sasl_authenticate_request::SaslAuthenticateRequest;
 use protocol::messages::sasl_handshake_request::SaslHandshakeRequest;
 use protocol::messages::{
-    add_offsets_to_txn_request::*, add_raft_voter_request as voters, alter_client_quotas_request as quotas,
-    alter_configs_request as alter, alter_partition_reassignments_request as moves,
-    alter_replica_log_dirs_request as dirs, api_versions_request::*, consumer_group_describe_request::*,
+    add_offsets_to_txn_request::*, add_raft_voter_request as voters,
+    alter_client_quotas_request as quotas, alter_configs_request as alter,
+    alter_partition_reassignments_request as moves, alter_replica_log_dirs_request as dirs,
+    api_versions_request::*, consumer_group_describe_request::*,
     consumer_group_heartbeat_request::*, create_acls_request::*, create_partitions_request::*,
     create_topics_request as create, delete_acls_request::*, delete_groups_request::*,
     delete_records_request as records, delete_topics_request::*, describe_acls_request::*,
     describe_client_quotas_request::*, describe_cluster_request::*, describe_configs_request::*,
-    describe_groups_request::*, describe_log_dirs_request::*, describe_producers_request as producers,
-    describe_quorum_request as quorum, describe_topic_partitions_request as pages, describe_transactions_request::*,
-    elect_leaders_request as elect, end_txn_request::*, fetch_request::*, find_coordinator_request::*,
-    get_telemetry_subscriptions_request::*, heartbeat_request::*, incremental_alter_configs_request as incremental,
-    init_producer_id_request::*, join_group_request::*, leave_group_request::*, list_config_resources_request::*,
+    describe_groups_request::*, describe_log_dirs_request::*,
+    describe_producers_request as producers, describe_quorum_request as quorum,
+    describe_topic_partitions_request as pages, describe_transactions_request::*,
+    elect_leaders_request as elect, end_txn_request::*, fetch_request::*,
+    find_coordinator_request::*, get_telemetry_subscriptions_request::*, heartbeat_request::*,
+    incremental_alter_configs_request as incremental, init_producer_id_request::*,
+    join_group_request::*, leave_group_request::*, list_config_resources_request::*,
     list_groups_request::*, list_offsets_request::*, list_partition_reassignments_request::*,
-    list_transactions_request::*, metadata_request::*, offset_commit_request::*, offset_delete_request as unset,
-    offset_fetch_request::*, offset_for_leader_epoch_request as epochs, produce_request::*, push_telemetry_request::*,
-    remove_raft_voter_request::*, sync_group_request::*, txn_offset_commit_request::*, unregister_broker_request::*,
-    unregister_controller_request::*, update_features_request::*, write_txn_markers_request::*,
+    list_transactions_request::*, metadata_request::*, offset_commit_request::*,
+    offset_delete_request as unset, offset_fetch_request::*,
+    offset_for_leader_epoch_request as epochs, produce_request::*, push_telemetry_request::*,
+    remove_raft_voter_request::*, sync_group_request::*, txn_offset_commit_request::*,
+    unregister_broker_request::*, unregister_controller_request::*, update_features_request::*,
+    write_txn_markers_request::*,
 };
 use protocol::wire::{Encode, Records, Request};
 use record::BatchOptions;
@@ -44,8 +51,12 @@ use types::{ProducerEpoch, ProducerId, Uuid};
 pub(super) type AuthorizationProbe = fn(&mut ReconnectingConnection, &TestResources) -> String;
 
 /// Supported APIs that are not tested here. Delegation tokens need authenticated users (`tests/cluster/tokens.rs`).
-pub(super) const APIS_TESTED_ELSEWHERE: [&str; 4] =
-    ["CreateDelegationToken", "RenewDelegationToken", "ExpireDelegationToken", "DescribeDelegationToken"];
+pub(super) const APIS_TESTED_ELSEWHERE: [&str; 4] = [
+    "CreateDelegationToken",
+    "RenewDelegationToken",
+    "ExpireDelegationToken",
+    "DescribeDelegationToken",
+];
 
 const TOPICS: [&str; 4] = ["own", "own.missing", "other", "other.missing"];
 const TOPICS_REQUESTED_BY_ID: [&str; 3] = ["own", "other", "unknown"];
@@ -72,9 +83,17 @@ pub(super) struct TestResources {
 impl TestResources {
     /// Creates the topics, groups with offsets, transactions, and a permanent group member.
     pub(super) fn create(admin: &mut RequestScript) -> TestResources {
-        let ids =
-            ["own", "other", "own.log"].map(|name| (name, admin.create_topic(name, 1, &[]))).into_iter().collect();
-        let mut world = TestResources { ids, producer: (0, 0), ended_producer_id: 0, member: Uuid(9), version: None };
+        let ids = ["own", "other", "own.log"]
+            .map(|name| (name, admin.create_topic(name, 1, &[])))
+            .into_iter()
+            .collect();
+        let mut world = TestResources {
+            ids,
+            producer: (0, 0),
+            ended_producer_id: 0,
+            member: Uuid(9),
+            version: None,
+        };
         for group in ["own", "other", "own.classic"] {
             world.commit(admin, group);
         }
@@ -88,7 +107,9 @@ impl TestResources {
             }
         }
         let request = world.add_partitions_to_txn_request(&OWN_AND_OTHER);
-        assert!(admin.send_unrecorded(3, &request, |response| response.results_by_topic_v3_and_below.len() == 2));
+        assert!(admin.send_unrecorded(3, &request, |response| {
+            response.results_by_topic_v3_and_below.len() == 2
+        }));
         let (producer_id, producer_epoch) = world.producer;
         let request = AddOffsetsToTxnRequest {
             transactional_id: "own".into(),
@@ -97,16 +118,30 @@ impl TestResources {
             group_id: "own.txn".into(),
             ..default()
         };
-        assert_eq!(admin.send_unrecorded(4, &request, |response| response.error_code), 0);
         assert_eq!(
-            admin.send_unrecorded(6, &world.txn_offset_commit_request(&["own"]), |response| response.topics.len()),
+            admin.send_unrecorded(4, &request, |response| response.error_code),
+            0
+        );
+        assert_eq!(
+            admin.send_unrecorded(6, &world.txn_offset_commit_request(&["own"]), |response| {
+                response.topics.len()
+            }),
             1
         );
-        for (group, member) in [("own.consumer", "stay".to_owned()), ("own.consumer2", world.temporary_member_id())] {
+        for (group, member) in [
+            ("own.consumer", "stay".to_owned()),
+            ("own.consumer2", world.temporary_member_id()),
+        ] {
             let joins = world.join_request(group, Some(&OWN_AND_OTHER), None, &member);
-            assert_eq!(admin.send_unrecorded(1, &joins, |response| response.error_code), 0);
+            assert_eq!(
+                admin.send_unrecorded(1, &joins, |response| response.error_code),
+                0
+            );
         }
-        world.delete_created_resources(admin, &("ConsumerGroupHeartbeat".to_owned(), 1, String::new()));
+        world.delete_created_resources(
+            admin,
+            &("ConsumerGroupHeartbeat".to_owned(), 1, String::new()),
+        );
         share_groups::create_groups(admin);
         streams::create_group(admin);
         world
@@ -132,7 +167,12 @@ impl TestResources {
 
     /// Sends a request and formats its response for comparison with Kafka's recorded response. Returns `Unencodable` if
     /// the request cannot be encoded at this version.
-    pub(super) fn send<R>(&self, wire: &mut ReconnectingConnection, version: i16, request: &R) -> String
+    pub(super) fn send<R>(
+        &self,
+        wire: &mut ReconnectingConnection,
+        version: i16,
+        request: &R,
+    ) -> String
     where
         R: Request + Encode,
         for<'r> R::Response<'r>: Debug,
@@ -150,9 +190,15 @@ impl TestResources {
 
     fn commit(&self, admin: &mut RequestScript, group: &'static str) {
         let request = self.offset_commit_request(group, &OWN_AND_OTHER);
-        while admin.send_unrecorded(9, &request, |response| response.topics[0].partitions[0].error_code) != 0 {
+        while admin.send_unrecorded(9, &request, |response| {
+            response.topics[0].partitions[0].error_code
+        }) != 0
+        {
             // The first FindCoordinator creates the offsets topic.
-            let request = FindCoordinatorRequest { coordinator_keys: vec![group.into()], ..default() };
+            let request = FindCoordinatorRequest {
+                coordinator_keys: vec![group.into()],
+                ..default()
+            };
             admin.send_unrecorded(6, &request, |_| ());
         }
     }
@@ -169,23 +215,37 @@ impl TestResources {
                     self.ids.insert(name, admin.create_topic(name, 1, &[]));
                 }
             }
-            "DeleteShareGroupOffsets" | "DescribeShareGroupOffsets" => share_groups::reset_offsets(admin),
-            "DeleteGroups" => ["own.old", "other.old"].iter().for_each(|group| self.commit(admin, group)),
+            "DeleteShareGroupOffsets" | "DescribeShareGroupOffsets" => {
+                share_groups::reset_offsets(admin)
+            }
+            "DeleteGroups" => ["own.old", "other.old"]
+                .iter()
+                .for_each(|group| self.commit(admin, group)),
             _ => {}
         }
     }
 
     /// Deletes the resources that a request has created.
-    pub(super) fn delete_created_resources(&self, admin: &mut RequestScript, (api, _, _): &(String, i16, String)) {
+    pub(super) fn delete_created_resources(
+        &self,
+        admin: &mut RequestScript,
+        (api, _, _): &(String, i16, String),
+    ) {
         let topics: &[&str] = match api.as_str() {
             "CreateTopics" | "Metadata" | "StreamsGroupHeartbeat" => &["own.new", "other.new"],
             "DeleteTopics" => &["own.old", "other.old"],
             _ => &[],
         };
         if !topics.is_empty() {
-            let state = |name: &&'static str| DeleteTopicState { name: Some((*name).into()), ..default() };
-            let request =
-                DeleteTopicsRequest { topics: topics.iter().map(state).collect(), timeout_ms: 5_000, ..default() };
+            let state = |name: &&'static str| DeleteTopicState {
+                name: Some((*name).into()),
+                ..default()
+            };
+            let request = DeleteTopicsRequest {
+                topics: topics.iter().map(state).collect(),
+                timeout_ms: 5_000,
+                ..default()
+            };
             admin.send_unrecorded(6, &request, |_| ());
         }
         if api == "StreamsGroupHeartbeat" {
@@ -194,7 +254,10 @@ impl TestResources {
         if api == "DeleteGroups" {
             admin.send_unrecorded(
                 2,
-                &DeleteGroupsRequest { groups_names: to_cows(&["own.old", "other.old"]), ..default() },
+                &DeleteGroupsRequest {
+                    groups_names: to_cows(&["own.old", "other.old"]),
+                    ..default()
+                },
                 |_| (),
             );
         }
@@ -209,18 +272,32 @@ impl TestResources {
         }
     }
 
-    fn offset_commit_request(&self, group: &'static str, topics: &[&'static str]) -> OffsetCommitRequest<'static> {
-        let partitions = vec![OffsetCommitRequestPartition { committed_offset: 0, ..default() }];
+    fn offset_commit_request(
+        &self,
+        group: &'static str,
+        topics: &[&'static str],
+    ) -> OffsetCommitRequest<'static> {
+        let partitions = vec![OffsetCommitRequestPartition {
+            committed_offset: 0,
+            ..default()
+        }];
         let topic = |name: &&'static str| OffsetCommitRequestTopic {
             name: (*name).into(),
             topic_id: self.topic_id(name),
             partitions: partitions.clone(),
             ..default()
         };
-        OffsetCommitRequest { group_id: group.into(), topics: topics.iter().map(topic).collect(), ..default() }
+        OffsetCommitRequest {
+            group_id: group.into(),
+            topics: topics.iter().map(topic).collect(),
+            ..default()
+        }
     }
 
-    fn add_partitions_to_txn_request(&self, topics: &[&'static str]) -> adding::AddPartitionsToTxnRequest<'static> {
+    fn add_partitions_to_txn_request(
+        &self,
+        topics: &[&'static str],
+    ) -> adding::AddPartitionsToTxnRequest<'static> {
         adding::AddPartitionsToTxnRequest {
             v3_and_below_transactional_id: "own".into(),
             v3_and_below_producer_id: self.producer.0,
@@ -242,13 +319,18 @@ impl TestResources {
             member_id: member.to_owned().into(),
             rebalance_timeout_ms: 10_000,
             topic_partitions: Some(Vec::new()),
-            subscribed_topic_names: topics.map(|topics| topics.iter().map(|name| (*name).into()).collect()),
+            subscribed_topic_names: topics
+                .map(|topics| topics.iter().map(|name| (*name).into()).collect()),
             subscribed_topic_regex: regex.map(Into::into),
             ..default()
         }
     }
 
-    fn produce_request(&self, topics: &[&'static str], transactional: bool) -> ProduceRequest<'static> {
+    fn produce_request(
+        &self,
+        topics: &[&'static str],
+        transactional: bool,
+    ) -> ProduceRequest<'static> {
         let options = BatchOptions {
             producer_id: ProducerId(self.producer.0),
             producer_epoch: ProducerEpoch(self.producer.1),
@@ -256,8 +338,15 @@ impl TestResources {
             transactional: true,
             ..BatchOptions::default()
         };
-        let batch = if transactional { batches::build_batch(options, 1) } else { batches::plain_batch(1) };
-        let data = PartitionProduceData { records: Records::Bytes(batch.into()), ..default() };
+        let batch = if transactional {
+            batches::build_batch(options, 1)
+        } else {
+            batches::plain_batch(1)
+        };
+        let data = PartitionProduceData {
+            records: Records::Bytes(batch.into()),
+            ..default()
+        };
         let topic = |name: &&'static str| TopicProduceData {
             name: (*name).into(),
             topic_id: self.topic_id(name),
@@ -274,7 +363,10 @@ impl TestResources {
     }
 
     fn fetch_request(&self, topics: &[&'static str], replica_id: i32) -> FetchRequest<'static> {
-        let partitions = vec![FetchPartition { partition_max_bytes: 1_000, ..default() }];
+        let partitions = vec![FetchPartition {
+            partition_max_bytes: 1_000,
+            ..default()
+        }];
         let topic = |name: &&'static str| FetchTopic {
             topic: (*name).into(),
             topic_id: self.topic_id(name),
@@ -283,16 +375,26 @@ impl TestResources {
         };
         FetchRequest {
             max_wait_ms: 0,
-            replica_state: ReplicaState { replica_id, ..default() },
+            replica_state: ReplicaState {
+                replica_id,
+                ..default()
+            },
             topics: topics.iter().map(topic).collect(),
             ..default()
         }
     }
 
-    fn metadata_request(&self, topics: Option<Vec<MetadataRequestTopic<'static>>>) -> MetadataRequest<'static> {
+    fn metadata_request(
+        &self,
+        topics: Option<Vec<MetadataRequestTopic<'static>>>,
+    ) -> MetadataRequest<'static> {
         // The earliest versions cannot disable auto-creation.
         let allow_auto_topic_creation = self.version.is_some_and(|version| version < 4);
-        MetadataRequest { topics, allow_auto_topic_creation, ..default() }
+        MetadataRequest {
+            topics,
+            allow_auto_topic_creation,
+            ..default()
+        }
     }
 
     fn offset_fetch_group(
@@ -313,8 +415,14 @@ impl TestResources {
         }
     }
 
-    fn txn_offset_commit_request(&self, topics: &[&'static str]) -> TxnOffsetCommitRequest<'static> {
-        let partitions = vec![TxnOffsetCommitRequestPartition { committed_offset: 0, ..default() }];
+    fn txn_offset_commit_request(
+        &self,
+        topics: &[&'static str],
+    ) -> TxnOffsetCommitRequest<'static> {
+        let partitions = vec![TxnOffsetCommitRequestPartition {
+            committed_offset: 0,
+            ..default()
+        }];
         let topic = |name: &&'static str| TxnOffsetCommitRequestTopic {
             name: (*name).into(),
             topic_id: self.topic_id(name),
@@ -333,16 +441,27 @@ impl TestResources {
 }
 
 pub(crate) fn init_producer(admin: &mut RequestScript, id: &'static str) -> (i64, i16) {
-    let request =
-        InitProducerIdRequest { transactional_id: Some(id.into()), transaction_timeout_ms: 900_000, ..default() };
+    let request = InitProducerIdRequest {
+        transactional_id: Some(id.into()),
+        transaction_timeout_ms: 900_000,
+        ..default()
+    };
     loop {
-        let result = |response: &protocol::messages::init_producer_id_response::InitProducerIdResponse| {
-            (response.error_code, (response.producer_id, response.producer_epoch))
-        };
+        let result =
+            |response: &protocol::messages::init_producer_id_response::InitProducerIdResponse| {
+                (
+                    response.error_code,
+                    (response.producer_id, response.producer_epoch),
+                )
+            };
         match admin.send_unrecorded(5, &request, result) {
             (0, producer) => return producer,
             _ => {
-                let request = FindCoordinatorRequest { key_type: 1, coordinator_keys: vec![id.into()], ..default() };
+                let request = FindCoordinatorRequest {
+                    key_type: 1,
+                    coordinator_keys: vec![id.into()],
+                    ..default()
+                };
                 admin.send_unrecorded(6, &request, |_| ());
             }
         }
@@ -359,7 +478,10 @@ fn add_partitions_topics(topics: &[&'static str]) -> Vec<adding::AddPartitionsTo
 }
 
 fn topic_by_name(name: &&'static str) -> MetadataRequestTopic<'static> {
-    MetadataRequestTopic { name: Some((*name).into()), ..default() }
+    MetadataRequestTopic {
+        name: Some((*name).into()),
+        ..default()
+    }
 }
 
 /// Converts names to the string type used in messages.
@@ -367,8 +489,10 @@ fn to_cows<'a>(names: &[&'static str]) -> Vec<Cow<'a, str>> {
     names.iter().map(|name| (*name).into()).collect()
 }
 
-const TOPIC_AND_GROUP_CONFIGS: [(i8, &str, &str); 2] =
-    [(2, "retention.ms", "1000000"), (32, "consumer.session.timeout.ms", "50000")];
+const TOPIC_AND_GROUP_CONFIGS: [(i8, &str, &str); 2] = [
+    (2, "retention.ms", "1000000"),
+    (32, "consumer.session.timeout.ms", "50000"),
+];
 
 fn describe_configs_request(resources: &[(i8, &'static str)]) -> DescribeConfigsRequest<'static> {
     let resource = |(kind, name): &(i8, &'static str)| DescribeConfigsResource {
@@ -377,46 +501,69 @@ fn describe_configs_request(resources: &[(i8, &'static str)]) -> DescribeConfigs
         configuration_keys: None,
         ..default()
     };
-    DescribeConfigsRequest { resources: resources.iter().map(resource).collect(), ..default() }
+    DescribeConfigsRequest {
+        resources: resources.iter().map(resource).collect(),
+        ..default()
+    }
 }
 
 /// A resource with one config: resource type, resource name, config name and value.
 type ResourceConfigEntry = (i8, &'static str, &'static str, &'static str);
 
 fn alter_configs_request(resources: &[ResourceConfigEntry]) -> alter::AlterConfigsRequest<'static> {
-    let resource = |(kind, name, config, value): &ResourceConfigEntry| alter::AlterConfigsResource {
-        resource_type: *kind,
-        resource_name: (*name).into(),
-        configs: vec![alter::AlterableConfig { name: (*config).into(), value: Some((*value).into()), ..default() }],
+    let resource =
+        |(kind, name, config, value): &ResourceConfigEntry| alter::AlterConfigsResource {
+            resource_type: *kind,
+            resource_name: (*name).into(),
+            configs: vec![alter::AlterableConfig {
+                name: (*config).into(),
+                value: Some((*value).into()),
+                ..default()
+            }],
+            ..default()
+        };
+    alter::AlterConfigsRequest {
+        resources: resources.iter().map(resource).collect(),
+        validate_only: true,
         ..default()
-    };
-    alter::AlterConfigsRequest { resources: resources.iter().map(resource).collect(), validate_only: true, ..default() }
+    }
 }
 
 fn incremental_alter_request(
     resources: &[ResourceConfigEntry],
 ) -> incremental::IncrementalAlterConfigsRequest<'static> {
-    let resource = |(kind, name, config, value): &ResourceConfigEntry| incremental::AlterConfigsResource {
-        resource_type: *kind,
-        resource_name: (*name).into(),
-        configs: vec![incremental::AlterableConfig {
-            name: (*config).into(),
-            value: Some((*value).into()),
+    let resource =
+        |(kind, name, config, value): &ResourceConfigEntry| incremental::AlterConfigsResource {
+            resource_type: *kind,
+            resource_name: (*name).into(),
+            configs: vec![incremental::AlterableConfig {
+                name: (*config).into(),
+                value: Some((*value).into()),
+                ..default()
+            }],
             ..default()
-        }],
-        ..default()
-    };
+        };
     let resources = resources.iter().map(resource).collect();
-    incremental::IncrementalAlterConfigsRequest { resources, validate_only: true, ..default() }
+    incremental::IncrementalAlterConfigsRequest {
+        resources,
+        validate_only: true,
+        ..default()
+    }
 }
 
 fn topic_config_changes(at: usize) -> Vec<ResourceConfigEntry> {
     let (kind, config, value) = TOPIC_AND_GROUP_CONFIGS[at];
-    TOPICS.iter().map(|name| (kind, *name, config, value)).collect()
+    TOPICS
+        .iter()
+        .map(|name| (kind, *name, config, value))
+        .collect()
 }
 
-const NODE_CONFIG_CHANGES: [ResourceConfigEntry; 3] =
-    [(4, "1", "log.cleaner.threads", "1"), (8, "1", "kafka.x", "WARN"), (16, "own", "interval.ms", "1000")];
+const NODE_CONFIG_CHANGES: [ResourceConfigEntry; 3] = [
+    (4, "1", "log.cleaner.threads", "1"),
+    (8, "1", "kafka.x", "WARN"),
+    (16, "own", "interval.ms", "1000"),
+];
 
 fn create_topics_request(names: [&'static str; 4]) -> create::CreateTopicsRequest<'static> {
     let topic = |name: &'static str| create::CreatableTopic {
@@ -425,7 +572,11 @@ fn create_topics_request(names: [&'static str; 4]) -> create::CreateTopicsReques
         replication_factor: 1,
         ..default()
     };
-    create::CreateTopicsRequest { topics: names.map(topic).into(), timeout_ms: 5_000, ..default() }
+    create::CreateTopicsRequest {
+        topics: names.map(topic).into(),
+        timeout_ms: 5_000,
+        ..default()
+    }
 }
 
 /// Returns the function that sends the request of a test case, or `None` if the API is not supported yet.
@@ -652,13 +803,26 @@ pub(super) fn probe_for((api, version, request): &(String, i16, String)) -> Opti
 }
 
 fn single_group_offset_fetch() -> OffsetFetchRequest<'static> {
-    let topic =
-        |name: &&'static str| OffsetFetchRequestTopic { name: (*name).into(), partition_indexes: vec![0], ..default() };
-    OffsetFetchRequest { group_id: "own".into(), topics: Some(TOPICS.iter().map(topic).collect()), ..default() }
+    let topic = |name: &&'static str| OffsetFetchRequestTopic {
+        name: (*name).into(),
+        partition_indexes: vec![0],
+        ..default()
+    };
+    OffsetFetchRequest {
+        group_id: "own".into(),
+        topics: Some(TOPICS.iter().map(topic).collect()),
+        ..default()
+    }
 }
 
 fn log_dirs() -> DescribeLogDirsRequest<'static> {
-    let topic =
-        |name: &&'static str| DescribableLogDirTopic { topic: (*name).into(), partitions: vec![0], ..default() };
-    DescribeLogDirsRequest { topics: Some(OWN_AND_OTHER.iter().map(topic).collect()), ..default() }
+    let topic = |name: &&'static str| DescribableLogDirTopic {
+        topic: (*name).into(),
+        partitions: vec![0],
+        ..default()
+    };
+    DescribeLogDirsRequest {
+        topics: Some(OWN_AND_OTHER.iter().map(topic).collect()),
+        ..default()
+    }
 }

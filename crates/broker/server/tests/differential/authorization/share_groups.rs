@@ -31,10 +31,14 @@ pub(super) fn create_groups(admin: &mut RequestScript) {
     // Partitions are assigned once the share coordinator has initialized them.
     for group in ["own.share", "own.share2"] {
         let joins = join_request(group, "stay", &OWN_AND_OTHER);
-        let assigned = |response: &m::share_group_heartbeat_response::ShareGroupHeartbeatResponse<'_>| {
-            assert_eq!(response.error_code, 0, "{response:?}");
-            response.assignment.as_ref().map_or(0, |assignment| assignment.topic_partitions.len())
-        };
+        let assigned =
+            |response: &m::share_group_heartbeat_response::ShareGroupHeartbeatResponse<'_>| {
+                assert_eq!(response.error_code, 0, "{response:?}");
+                response
+                    .assignment
+                    .as_ref()
+                    .map_or(0, |assignment| assignment.topic_partitions.len())
+            };
         while admin.send_unrecorded(1, &joins, assigned) < OWN_AND_OTHER.len() {}
     }
     reset_offsets(admin);
@@ -43,8 +47,14 @@ pub(super) fn create_groups(admin: &mut RequestScript) {
 /// Resets the offsets of the share group `own.share3` to the start of both test topics.
 pub(super) fn reset_offsets(admin: &mut RequestScript) {
     admin.send_unrecorded(0, &alter_offsets_request(&OWN_AND_OTHER), |response| {
-        let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
-        assert!(partitions.into_iter().all(|one| one.error_code == 0), "{response:?}");
+        let partitions = response
+            .responses
+            .iter()
+            .flat_map(|topic| &topic.partitions);
+        assert!(
+            partitions.into_iter().all(|one| one.error_code == 0),
+            "{response:?}"
+        );
     });
 }
 
@@ -76,8 +86,11 @@ fn alter_offsets_request(topics: &[&'static str]) -> alter::AlterShareGroupOffse
 }
 
 fn share_fetch_request(world: &TestResources) -> fetch::ShareFetchRequest<'static> {
-    let topic =
-        |name: &&str| fetch::FetchTopic { topic_id: world.topic_id(name), partitions: vec![default()], ..default() };
+    let topic = |name: &&str| fetch::FetchTopic {
+        topic_id: world.topic_id(name),
+        partitions: vec![default()],
+        ..default()
+    };
     fetch::ShareFetchRequest {
         group_id: Some("own.share2".into()),
         member_id: Some("taker".into()),
@@ -99,7 +112,11 @@ fn describe_offsets_request(
         ..default()
     };
     let topics = topics.map(|topics| topics.iter().map(topic).collect());
-    describe::DescribeShareGroupOffsetsRequestGroup { group_id: group.into(), topics, ..default() }
+    describe::DescribeShareGroupOffsetsRequestGroup {
+        group_id: group.into(),
+        topics,
+        ..default()
+    }
 }
 
 /// Returns the function that sends the request of a test case. The test case that fetches from an unknown topic is

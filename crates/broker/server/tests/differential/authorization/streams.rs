@@ -21,7 +21,11 @@ pub(crate) fn join_request(
     sources: &[&'static str],
     changelogs: &[&'static str],
 ) -> StreamsGroupHeartbeatRequest<'static> {
-    let changelog = |name: &&'static str| TopicInfo { name: (*name).into(), replication_factor: 1, ..default() };
+    let changelog = |name: &&'static str| TopicInfo {
+        name: (*name).into(),
+        replication_factor: 1,
+        ..default()
+    };
     let subtopology = Subtopology {
         subtopology_id: "0".into(),
         source_topics: sources.iter().map(|name| (*name).into()).collect(),
@@ -32,7 +36,11 @@ pub(crate) fn join_request(
         group_id: group.into(),
         member_id: member.into(),
         rebalance_timeout_ms: 600_000,
-        topology: Some(Topology { epoch: 1, subtopologies: vec![subtopology], ..default() }),
+        topology: Some(Topology {
+            epoch: 1,
+            subtopologies: vec![subtopology],
+            ..default()
+        }),
         active_tasks: Some(Vec::new()),
         standby_tasks: Some(Vec::new()),
         warmup_tasks: Some(Vec::new()),
@@ -45,7 +53,10 @@ pub(crate) fn join_request(
 /// Creates the group that has a permanent member.
 pub(super) fn create_group(admin: &mut RequestScript) {
     let joins = join_request("own.streams", "stay".to_owned(), &["own", "other"], &[]);
-    assert_eq!(admin.send_unrecorded(1, &joins, |response| response.error_code), 0);
+    assert_eq!(
+        admin.send_unrecorded(1, &joins, |response| response.error_code),
+        0
+    );
 }
 
 /// Removes the members that a request has added.
@@ -64,15 +75,39 @@ pub(super) fn remove_members(admin: &mut RequestScript, member: String) {
 /// Returns the function that sends the request of a test case.
 pub(super) fn probe_for(api: &str, request: &str) -> Option<AuthorizationProbe> {
     let question: AuthorizationProbe = match (api, request) {
-        ("StreamsGroupHeartbeat", "join, changelog topic is there") => {
-            |w, o| o.send(w, 1, &join_request("own.streams2", o.temporary_member_id(), &["own"], &["own.log"]))
-        }
-        ("StreamsGroupHeartbeat", _) => {
-            |w, o| o.send(w, 1, &join_request("own.streams3", o.temporary_member_id(), &["own"], &["own.new"]))
-        }
+        ("StreamsGroupHeartbeat", "join, changelog topic is there") => |w, o| {
+            o.send(
+                w,
+                1,
+                &join_request(
+                    "own.streams2",
+                    o.temporary_member_id(),
+                    &["own"],
+                    &["own.log"],
+                ),
+            )
+        },
+        ("StreamsGroupHeartbeat", _) => |w, o| {
+            o.send(
+                w,
+                1,
+                &join_request(
+                    "own.streams3",
+                    o.temporary_member_id(),
+                    &["own"],
+                    &["own.new"],
+                ),
+            )
+        },
         ("StreamsGroupDescribe", _) => |w, o| {
-            let group_ids = ["own.streams", "own.missing", "other"].map(Into::into).into();
-            let request = StreamsGroupDescribeRequest { group_ids, include_authorized_operations: true, ..default() };
+            let group_ids = ["own.streams", "own.missing", "other"]
+                .map(Into::into)
+                .into();
+            let request = StreamsGroupDescribeRequest {
+                group_ids,
+                include_authorized_operations: true,
+                ..default()
+            };
             o.send(w, 1, &request)
         },
         ("StreamsGroupTopologyDescriptionUpdate", _) => |w, o| {
@@ -84,7 +119,8 @@ pub(super) fn probe_for(api: &str, request: &str) -> Option<AuthorizationProbe> 
             };
             // The Kafka broker used for the recording returned UNSUPPORTED_VERSION, because it had no plugin for
             // storing topology descriptions. Map Thalweg's error to that code.
-            o.send(w, 0, &request).replace("UNKNOWN_MEMBER_ID", "UNSUPPORTED_VERSION")
+            o.send(w, 0, &request)
+                .replace("UNKNOWN_MEMBER_ID", "UNSUPPORTED_VERSION")
         },
         _ => return None,
     };

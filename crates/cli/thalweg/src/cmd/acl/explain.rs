@@ -23,11 +23,20 @@ pub(super) async fn explain_authorization(
             "thalweg: this broker does not expose super.users; if the user is a super user, everything is allowed"
         );
     }
-    let principal = Principal::parse(principal).ok_or_else(|| Failure::msg("the user name is missing or invalid"))?;
+    let principal = Principal::parse(principal)
+        .ok_or_else(|| Failure::msg("the user name is missing or invalid"))?;
     let host = host.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
     for (resource_type, name, _) in require_resources(resources.to_vec())? {
         for operation in permission.operations_for(resource_type) {
-            let action = Action { principal, host, operation, resource: Resource { resource_type, name: &name } };
+            let action = Action {
+                principal,
+                host,
+                operation,
+                resource: Resource {
+                    resource_type,
+                    name: &name,
+                },
+            };
             let decision = authorizer.authorize(&action);
             if format == OutputFormat::Json {
                 output::print_json_line(&json!({
@@ -36,8 +45,15 @@ pub(super) async fn explain_authorization(
                 }))?;
                 continue;
             }
-            let may = if decision.is_allowed { "may" } else { "may not" };
-            output::print_line(format_args!("{principal} {may} {operation} {}: {}", action.resource, decision.reason))?;
+            let may = if decision.is_allowed {
+                "may"
+            } else {
+                "may not"
+            };
+            output::print_line(format_args!(
+                "{principal} {may} {operation} {}: {}",
+                action.resource, decision.reason
+            ))?;
             if !decision.is_allowed && !matches!(decision.reason, AuthorizationReason::Acl(_)) {
                 output::print_line("  use `thalweg acl allow` to grant access")?;
             }

@@ -21,8 +21,12 @@ impl FromStr for PermissionArg {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let name = text.replace('-', "_");
-        let operation = Operation::ALL.iter().find(|operation| operation.name().eq_ignore_ascii_case(&name));
-        let role = ACL_ROLES.iter().find(|role| role.name.eq_ignore_ascii_case(&name));
+        let operation = Operation::ALL
+            .iter()
+            .find(|operation| operation.name().eq_ignore_ascii_case(&name));
+        let role = ACL_ROLES
+            .iter()
+            .find(|role| role.name.eq_ignore_ascii_case(&name));
         match (operation, role) {
             (Some(operation), _) => Ok(PermissionArg::Operation(*operation)),
             (None, Some(role)) => Ok(PermissionArg::Role(role.name)),
@@ -39,8 +43,13 @@ impl PermissionArg {
     pub(super) fn operations_for(self, kind: ResourceType) -> Vec<Operation> {
         match self {
             PermissionArg::Operation(operation) => {
-                let is_known = operation == Operation::All || kind.operations().contains(&operation);
-                if is_known { vec![operation] } else { Vec::new() }
+                let is_known =
+                    operation == Operation::All || kind.operations().contains(&operation);
+                if is_known {
+                    vec![operation]
+                } else {
+                    Vec::new()
+                }
             }
             PermissionArg::Role(role) => {
                 let role = ACL_ROLES.iter().find(|one| one.name == role);
@@ -57,12 +66,19 @@ impl PermissionArg {
 /// Formats operations as a role name if they match a role exactly, and otherwise as a list.
 pub(super) fn format_operations(kind: ResourceType, operations: &BTreeSet<Operation>) -> String {
     let is_role = |role: &&AclRole| {
-        let ops: BTreeSet<Operation> = PermissionArg::Role(role.name).operations_for(kind).into_iter().collect();
+        let ops: BTreeSet<Operation> = PermissionArg::Role(role.name)
+            .operations_for(kind)
+            .into_iter()
+            .collect();
         ops.len() > 1 && ops == *operations
     };
     match ACL_ROLES.iter().find(is_role) {
         Some(role) => role.name.to_owned(),
-        None => operations.iter().map(|operation| operation.name().to_lowercase()).collect::<Vec<_>>().join(","),
+        None => operations
+            .iter()
+            .map(|operation| operation.name().to_lowercase())
+            .collect::<Vec<_>>()
+            .join(","),
     }
 }
 
@@ -70,19 +86,34 @@ pub(super) fn format_operations(kind: ResourceType, operations: &BTreeSet<Operat
 pub(super) fn print_roles(format: OutputFormat) -> Result<(), Failure> {
     let format_permissions = |role: &AclRole| {
         let format_entry = |(kind, operations): &(ResourceType, &[Operation])| {
-            let names: Vec<String> = operations.iter().map(|operation| operation.name().to_lowercase()).collect();
+            let names: Vec<String> = operations
+                .iter()
+                .map(|operation| operation.name().to_lowercase())
+                .collect();
             format!("{kind}:{}", names.join(","))
         };
-        role.permissions.iter().map(format_entry).collect::<Vec<_>>().join(" ")
+        role.permissions
+            .iter()
+            .map(format_entry)
+            .collect::<Vec<_>>()
+            .join(" ")
     };
     if format == OutputFormat::Json {
         return ACL_ROLES.iter().try_for_each(|role| {
-            output::print_json_line(&json!({ "role": role.name, "permissions": format_permissions(role) }))
+            output::print_json_line(
+                &json!({ "role": role.name, "permissions": format_permissions(role) }),
+            )
         });
     }
     let rows: Vec<Vec<String>> = ACL_ROLES
         .iter()
-        .map(|role| vec![role.name.to_owned(), role.description.to_owned(), format_permissions(role)])
+        .map(|role| {
+            vec![
+                role.name.to_owned(),
+                role.description.to_owned(),
+                format_permissions(role),
+            ]
+        })
         .collect();
     output::print_table(&["ROLE", "PURPOSE", "PERMISSIONS"], &rows)
 }
@@ -97,7 +128,9 @@ mod tests {
     fn roles_contain_only_valid_operations() {
         for role in ACL_ROLES {
             for (kind, operations) in role.permissions {
-                let can = |operation: &Operation| *operation == Operation::All || kind.operations().contains(operation);
+                let can = |operation: &Operation| {
+                    *operation == Operation::All || kind.operations().contains(operation)
+                };
                 assert!(operations.iter().all(can), "{} on {kind}", role.name);
             }
         }
@@ -105,14 +138,29 @@ mod tests {
 
     #[test]
     fn parses_operations_and_roles() {
-        let on =
-            |word: &str, kind| word.parse::<PermissionArg>().map(|permission_arg| permission_arg.operations_for(kind));
+        let on = |word: &str, kind| {
+            word.parse::<PermissionArg>()
+                .map(|permission_arg| permission_arg.operations_for(kind))
+        };
         assert_eq!(on("read", ResourceType::Topic), Ok(vec![Operation::Read]));
-        assert_eq!(on("alter-configs", ResourceType::Group), Ok(vec![Operation::AlterConfigs]));
-        assert_eq!(on("write", ResourceType::Group), Ok(Vec::new()), "write does not apply to groups");
-        assert_eq!(on("produce", ResourceType::TransactionalId), Ok(vec![Operation::Write]));
+        assert_eq!(
+            on("alter-configs", ResourceType::Group),
+            Ok(vec![Operation::AlterConfigs])
+        );
+        assert_eq!(
+            on("write", ResourceType::Group),
+            Ok(Vec::new()),
+            "write does not apply to groups"
+        );
+        assert_eq!(
+            on("produce", ResourceType::TransactionalId),
+            Ok(vec![Operation::Write])
+        );
         assert!(on("fly", ResourceType::Topic).is_err());
-        let observed = on("observe", ResourceType::Topic).expect("the role should exist").into_iter().collect();
+        let observed = on("observe", ResourceType::Topic)
+            .expect("the role should exist")
+            .into_iter()
+            .collect();
         assert_eq!(format_operations(ResourceType::Topic, &observed), "observe");
     }
 }

@@ -15,11 +15,20 @@ pub(super) async fn run(
     timeout: Duration,
 ) -> Result<BenchResult, Failure> {
     let described = client.refresh_topic(topic, false).await?;
-    let options = ConsumerOptions { offset_reset: OffsetResetPolicy::Earliest, ..ConsumerOptions::default() };
+    let options = ConsumerOptions {
+        offset_reset: OffsetResetPolicy::Earliest,
+        ..ConsumerOptions::default()
+    };
     let mut consumer = Consumer::new(client.clone(), options);
     let (mut ends, mut total) = (BTreeMap::new(), 0);
-    for partition in described.partitions.iter().map(|partition| partition.partition) {
-        let (start, end) = client.offset_range(topic, partition, Isolation::ReadUncommitted).await?;
+    for partition in described
+        .partitions
+        .iter()
+        .map(|partition| partition.partition)
+    {
+        let (start, end) = client
+            .offset_range(topic, partition, Isolation::ReadUncommitted)
+            .await?;
         if start < end {
             consumer.assign(topic, partition, Start::Earliest).await?;
             ends.insert(partition, end);
@@ -27,7 +36,9 @@ pub(super) async fn run(
         }
     }
     if ends.is_empty() {
-        return Err(Failure::msg(format!("topic {topic} is empty; fill it with `thalweg bench produce {topic}`")));
+        return Err(Failure::msg(format!(
+            "topic {topic} is empty; fill it with `thalweg bench produce {topic}`"
+        )));
     }
     let (mut left, mut latencies) = (records.unwrap_or(u64::MAX), LatencyHistogram::new());
     let mut progress = ProgressReporter::new("read", true).with_total(left.min(total));
@@ -35,8 +46,9 @@ pub(super) async fn run(
     while left > 0 && !consumer.is_idle() {
         let poll_start = Instant::now();
         let polled = consumer.poll_with_timeout(timeout).await;
-        let polled =
-            polled.map_err(|_| Failure::msg(format!("received no records from {topic} for {timeout:?}")))??;
+        let polled = polled.map_err(|_| {
+            Failure::msg(format!("received no records from {topic} for {timeout:?}"))
+        })??;
         latencies.add(poll_start.elapsed());
         for records in polled {
             let (mut count, mut bytes) = (0, 0);
@@ -50,7 +62,10 @@ pub(super) async fn run(
                 ControlFlow::Continue(())
             })?;
             progress.add(count, bytes as u64);
-            if ends.get(&records.partition).is_some_and(|end| records.next_offset() >= *end) {
+            if ends
+                .get(&records.partition)
+                .is_some_and(|end| records.next_offset() >= *end)
+            {
                 consumer.unassign(topic, records.partition);
             }
         }

@@ -20,7 +20,10 @@ pub(super) struct LatencyHistogram {
 impl LatencyHistogram {
     pub(super) fn new() -> LatencyHistogram {
         LatencyHistogram {
-            counts: vec![0; EXACT_BUCKET_LIMIT_US + POWER_OF_TWO_RANGE_COUNT * BUCKETS_PER_POWER_OF_TWO],
+            counts: vec![
+                0;
+                EXACT_BUCKET_LIMIT_US + POWER_OF_TWO_RANGE_COUNT * BUCKETS_PER_POWER_OF_TWO
+            ],
             count: 0,
             sum_us: 0,
             max_us: 0,
@@ -58,8 +61,8 @@ impl LatencyHistogram {
 }
 
 fn bucket_index(micros: u64) -> usize {
-    let Some(doublings) =
-        (63 - micros.max(1).leading_zeros() as usize).checked_sub(BUCKETS_PER_POWER_OF_TWO.ilog2() as usize)
+    let Some(doublings) = (63 - micros.max(1).leading_zeros() as usize)
+        .checked_sub(BUCKETS_PER_POWER_OF_TWO.ilog2() as usize)
     else {
         return micros as usize;
     };
@@ -86,9 +89,16 @@ mod tests {
     fn bucket_midpoint_is_within_error_bound() {
         let mut last = 0;
         for shift in 0..63 {
-            for micros in [1_u64 << shift, (1 << shift) + (1 << shift) / 3, (2 << shift) - 1] {
+            for micros in [
+                1_u64 << shift,
+                (1 << shift) + (1 << shift) / 3,
+                (2 << shift) - 1,
+            ] {
                 let (index, found) = (bucket_index(micros), bucket_midpoint(bucket_index(micros)));
-                assert!(index >= last, "bucket indexes should be monotonic: {micros}");
+                assert!(
+                    index >= last,
+                    "bucket indexes should be monotonic: {micros}"
+                );
                 last = index;
                 let off = found.abs_diff(micros) as f64 / micros as f64;
                 assert!(off <= 0.016, "{micros} is reported as {found}");
@@ -102,8 +112,14 @@ mod tests {
         assert_eq!(latencies.quantile_us(0.5), 0);
         (1..=100).for_each(|micros| latencies.add(Duration::from_micros(micros)));
         latencies.add(Duration::from_secs(1));
-        assert_eq!((latencies.quantile_us(0.5), latencies.quantile_us(0.99)), (51, 100));
-        assert_eq!((latencies.quantile_us(1.0), latencies.max_us()), (1_000_000, 1_000_000));
+        assert_eq!(
+            (latencies.quantile_us(0.5), latencies.quantile_us(0.99)),
+            (51, 100)
+        );
+        assert_eq!(
+            (latencies.quantile_us(1.0), latencies.max_us()),
+            (1_000_000, 1_000_000)
+        );
         assert!((latencies.mean_us() - 1_005_050.0 / 101.0).abs() < 1e-6);
     }
 }

@@ -30,7 +30,9 @@ struct SentBatch {
 /// Returns `size + RANDOM_TEXT_BYTES` pseudo-random letters.
 pub(super) fn random_letters(size: usize) -> Vec<u8> {
     let mut rng = SeededRng::new(1);
-    (0..size + RANDOM_TEXT_BYTES).map(|_| b'A' + rng.below(26) as u8).collect()
+    (0..size + RANDOM_TEXT_BYTES)
+        .map(|_| b'A' + rng.below(26) as u8)
+        .collect()
 }
 
 pub(super) async fn run(
@@ -54,17 +56,30 @@ pub(super) async fn run(
         let at = Instant::now();
         let from = number as usize % RANDOM_TEXT_BYTES;
         let value = Some(&text[from..from + load.size]);
-        let record = ProducerRecord { value, timestamp_ms: now_ms(), ..ProducerRecord::default() };
+        let record = ProducerRecord {
+            value,
+            timestamp_ms: now_ms(),
+            ..ProducerRecord::default()
+        };
         let delivery = producer.send(load.topic, &record).await?;
-        match in_flight.back_mut().filter(|batch| batch.last_delivery.is_same_batch(&delivery)) {
+        match in_flight
+            .back_mut()
+            .filter(|batch| batch.last_delivery.is_same_batch(&delivery))
+        {
             Some(batch) => batch.send_times.push(at),
-            None => in_flight.push_back(SentBatch { last_delivery: delivery, send_times: vec![at] }),
+            None => in_flight.push_back(SentBatch {
+                last_delivery: delivery,
+                send_times: vec![at],
+            }),
         }
         bytes_since_yield += load.size;
         if bytes_since_yield >= yield_bytes {
             // The producer's background task runs on this thread too, so yield to let it send the buffered records.
             tokio::task::yield_now().await;
-            progress.add((bytes_since_yield / load.size.max(1)) as u64, bytes_since_yield as u64);
+            progress.add(
+                (bytes_since_yield / load.size.max(1)) as u64,
+                bytes_since_yield as u64,
+            );
             bytes_since_yield = 0;
             record_completed(&mut in_flight, &mut latencies)?;
         }
@@ -74,15 +89,32 @@ pub(super) async fn run(
     progress.finish();
     record_completed(&mut in_flight, &mut latencies)?;
     let bytes = load.records * load.size as u64;
-    Ok(BenchResult { records: load.records, bytes, elapsed, latencies, latency_label: "latency" })
+    Ok(BenchResult {
+        records: load.records,
+        bytes,
+        elapsed,
+        latencies,
+        latency_label: "latency",
+    })
 }
 
 /// Removes completed batches from the front of `in_flight` and adds the latencies of their records to `latencies`.
-fn record_completed(in_flight: &mut VecDeque<SentBatch>, latencies: &mut LatencyHistogram) -> Result<(), Failure> {
-    while let Some((result, since)) = in_flight.front().and_then(|batch| batch.last_delivery.try_result()) {
+fn record_completed(
+    in_flight: &mut VecDeque<SentBatch>,
+    latencies: &mut LatencyHistogram,
+) -> Result<(), Failure> {
+    while let Some((result, since)) = in_flight
+        .front()
+        .and_then(|batch| batch.last_delivery.try_result())
+    {
         result?;
-        let batch = in_flight.pop_front().expect("the front batch was just checked");
-        batch.send_times.iter().for_each(|at| latencies.add(since.saturating_duration_since(*at)));
+        let batch = in_flight
+            .pop_front()
+            .expect("the front batch was just checked");
+        batch
+            .send_times
+            .iter()
+            .for_each(|at| latencies.add(since.saturating_duration_since(*at)));
     }
     Ok(())
 }

@@ -12,13 +12,23 @@ use tokio::time::{Duration, Instant};
 const MEASURED_PARTITION: i32 = 0;
 
 /// Sends records one at a time, waiting until each is consumed before sending the next.
-pub(super) async fn run(client: Client, topic: &str, records: u64, size: usize) -> Result<BenchResult, Failure> {
-    let options = ProducerOptions { linger: Duration::ZERO, ..ProducerOptions::default() };
+pub(super) async fn run(
+    client: Client,
+    topic: &str,
+    records: u64,
+    size: usize,
+) -> Result<BenchResult, Failure> {
+    let options = ProducerOptions {
+        linger: Duration::ZERO,
+        ..ProducerOptions::default()
+    };
     let timeout = client.options().api_timeout;
     let producer = Producer::new(client.clone(), options).await?;
     client.refresh_topic(topic, true).await?;
     let mut consumer = Consumer::new(client, ConsumerOptions::default());
-    let mut next = consumer.assign(topic, MEASURED_PARTITION, Start::Latest).await?;
+    let mut next = consumer
+        .assign(topic, MEASURED_PARTITION, Start::Latest)
+        .await?;
     let (text, mut latencies) = (random_letters(size), LatencyHistogram::new());
     let progress = Progress::bar("measuring round trips", records as usize);
     let started = Instant::now();
@@ -34,14 +44,19 @@ pub(super) async fn run(client: Client, topic: &str, records: u64, size: usize) 
         };
         let delivery = producer.send(topic, &record).await?;
         let read = async {
-            while consumer.position(topic, MEASURED_PARTITION).is_some_and(|position| position <= next) {
+            while consumer
+                .position(topic, MEASURED_PARTITION)
+                .is_some_and(|position| position <= next)
+            {
                 consumer.poll().await?;
             }
             Ok::<_, client::Error>(())
         };
         let read = tokio::time::timeout(timeout, read).await;
         read.map_err(|_| {
-            Failure::msg(format!("timed out waiting to consume a record from {topic} after {timeout:?}"))
+            Failure::msg(format!(
+                "timed out waiting to consume a record from {topic} after {timeout:?}"
+            ))
         })??;
         latencies.add(at.elapsed());
         next = delivery.wait().await?.offset + 1;

@@ -8,14 +8,24 @@ use protocol::messages::cluster_backup_response::{BackupSummary, ClusterBackupRe
 use serde_json::json;
 
 pub(super) async fn run(admin: &Admin, now: bool, format: OutputFormat) -> Result<(), Failure> {
-    let status = if now { admin.take_cluster_backup().await? } else { admin.cluster_backup(false).await? };
+    let status = if now {
+        admin.take_cluster_backup().await?
+    } else {
+        admin.cluster_backup(false).await?
+    };
     if let Some(latest) = &status.latest {
         print_backup(&status, latest, format)?;
     }
     match (&status.failure, &status.latest) {
-        (Some(failure), _) => Err(Failure::msg(format!("the last backup attempt failed: {failure}"))),
-        (None, None) if status.is_running => Err(Failure::msg("the cluster's first backup is still running")),
-        (None, None) => Err(Failure::msg("the cluster has no backup yet; run `thalweg cluster backup --now`")),
+        (Some(failure), _) => Err(Failure::msg(format!(
+            "the last backup attempt failed: {failure}"
+        ))),
+        (None, None) if status.is_running => {
+            Err(Failure::msg("the cluster's first backup is still running"))
+        }
+        (None, None) => Err(Failure::msg(
+            "the cluster has no backup yet; run `thalweg cluster backup --now`",
+        )),
         (None, Some(latest)) if latest.problems.is_empty() => Ok(()),
         (None, Some(latest)) => Err(Failure::msg(format!(
             "the backup is incomplete: data since {} may be missing",
@@ -31,20 +41,35 @@ fn print_backup(
 ) -> Result<(), Failure> {
     let location = format!("{}/{}", status.store_location, status.key_prefix);
     if format == OutputFormat::Json {
-        let excluded = backup.excluded_topics.iter().map(|topic| json!({"topic": topic.name, "reason": topic.reason}));
+        let excluded = backup
+            .excluded_topics
+            .iter()
+            .map(|topic| json!({"topic": topic.name, "reason": topic.reason}));
         return output::print_json_line(&json!({
             "backup": backup.backup_id.to_string(), "location": location, "time_ms": backup.time,
             "complete_ms": backup.complete_time, "interval_ms": status.interval_ms, "topics": backup.topic_count,
             "groups": backup.group_count, "problems": backup.problems, "excluded": excluded.collect::<Vec<_>>(),
         }));
     }
-    let (topics, groups) = (format_count(backup.topic_count, "topic"), format_count(backup.group_count, "group"));
+    let (topics, groups) = (
+        format_count(backup.topic_count, "topic"),
+        format_count(backup.group_count, "group"),
+    );
     let (id, time) = (backup.backup_id, format_millis(backup.time));
-    let mut lines = vec![format!("backup {id} of {time} in {location}: {topics}, {groups}")];
-    lines.extend(backup.excluded_topics.iter().map(|topic| format!("topic {}: {}", topic.name, topic.reason)));
+    let mut lines = vec![format!(
+        "backup {id} of {time} in {location}: {topics}, {groups}"
+    )];
+    lines.extend(
+        backup
+            .excluded_topics
+            .iter()
+            .map(|topic| format!("topic {}: {}", topic.name, topic.reason)),
+    );
     lines.extend(backup.problems.iter().map(ToString::to_string));
     if status.interval_ms == 0 {
         lines.push("scheduled backups are disabled: thalweg.backup.interval.ms is 0".to_owned());
     }
-    lines.iter().try_for_each(|line| output::print_line(sanitize_for_terminal(line)))
+    lines
+        .iter()
+        .try_for_each(|line| output::print_line(sanitize_for_terminal(line)))
 }

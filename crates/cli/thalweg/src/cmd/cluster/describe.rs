@@ -6,7 +6,8 @@ use super::{FEATURE_HEADINGS, feature_row, feature_to_json, inspect};
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure};
 use client::{
-    Admin, BrokerNode, ClusterDescription, ClusterHealth, FeatureLevel, HealthProblem, QuorumDescription, QuorumReplica,
+    Admin, BrokerNode, ClusterDescription, ClusterHealth, FeatureLevel, HealthProblem,
+    QuorumDescription, QuorumReplica,
 };
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -65,20 +66,27 @@ impl ClusterOverview {
     /// Returns all nodes, sorted by ID.
     fn nodes(&self) -> Vec<NodeOverview> {
         let brokers = self.cluster.brokers.iter().map(|(node, _)| node.id);
-        let ids: BTreeSet<i32> = brokers.chain(self.quorum_members().map(|replica| replica.node_id)).collect();
+        let ids: BTreeSet<i32> = brokers
+            .chain(self.quorum_members().map(|replica| replica.node_id))
+            .collect();
         ids.into_iter().map(|id| self.node(id)).collect()
     }
 
     /// Returns the quorum's voters followed by its observers.
     fn quorum_members(&self) -> impl Iterator<Item = &QuorumReplica> {
-        self.quorum.iter().flat_map(|quorum| quorum.voters.iter().chain(&quorum.observers))
+        self.quorum
+            .iter()
+            .flat_map(|quorum| quorum.voters.iter().chain(&quorum.observers))
     }
 
     fn node(&self, id: i32) -> NodeOverview {
         let quorum = self.quorum.as_ref();
         let broker = self.cluster.brokers.iter().find(|(node, _)| node.id == id);
-        let votes = quorum.is_some_and(|quorum| quorum.voters.iter().any(|voter| voter.node_id == id));
-        let replica_state = self.quorum_members().find(|replica| replica.node_id == id && replica.log_end_offset >= 0);
+        let votes =
+            quorum.is_some_and(|quorum| quorum.voters.iter().any(|voter| voter.node_id == id));
+        let replica_state = self
+            .quorum_members()
+            .find(|replica| replica.node_id == id && replica.log_end_offset >= 0);
         let endpoint = quorum.and_then(|quorum| quorum.controllers.get(&id)?.first());
         let endpoint = endpoint.map(|endpoint| format!("{}:{}", endpoint.host, endpoint.port));
         NodeOverview {
@@ -121,12 +129,23 @@ impl ClusterOverview {
             self.cluster.cluster_id,
             output::format_count(self.cluster.brokers.len(), "broker")
         ))?;
-        let rows: Vec<_> = self.nodes().iter().map(NodeOverview::to_table_row).collect();
-        output::print_table(&["NODE", "ROLES", "ADDRESS", "RACK", "METADATA LAG", "STATE"], &rows)?;
+        let rows: Vec<_> = self
+            .nodes()
+            .iter()
+            .map(NodeOverview::to_table_row)
+            .collect();
+        output::print_table(
+            &["NODE", "ROLES", "ADDRESS", "RACK", "METADATA LAG", "STATE"],
+            &rows,
+        )?;
         output::print_line("")?;
         self.quorum.iter().try_for_each(print_quorum)?;
         let leaderless = HealthProblem::no_active_controller();
-        if self.health.as_ref().is_some_and(|health| health.problems.contains(&leaderless)) {
+        if self
+            .health
+            .as_ref()
+            .is_some_and(|health| health.problems.contains(&leaderless))
+        {
             output::print_line(format_args!("{} {}", leaderless.subject, leaderless.reason))?;
         }
         match &self.health {
@@ -139,7 +158,10 @@ impl ClusterOverview {
             return Ok(());
         }
         output::print_line("")?;
-        output::print_table(&FEATURE_HEADINGS, &self.features.iter().map(feature_row).collect::<Vec<_>>())
+        output::print_table(
+            &FEATURE_HEADINGS,
+            &self.features.iter().map(feature_row).collect::<Vec<_>>(),
+        )
     }
 }
 
@@ -153,13 +175,17 @@ impl NodeOverview {
     }
 
     fn to_table_row(&self) -> Vec<String> {
-        let states = [self.is_active_controller.then_some("active controller"), self.is_fenced.then_some("fenced")];
+        let states = [
+            self.is_active_controller.then_some("active controller"),
+            self.is_fenced.then_some("fenced"),
+        ];
         vec![
             self.id.to_string(),
             self.roles.join(","),
             self.address.clone().unwrap_or_default(),
             self.rack.clone().unwrap_or_default(),
-            self.metadata_lag.map_or_else(|| "-".to_owned(), |lag| lag.to_string()),
+            self.metadata_lag
+                .map_or_else(|| "-".to_owned(), |lag| lag.to_string()),
             states.into_iter().flatten().collect::<Vec<_>>().join(", "),
         ]
     }
@@ -176,7 +202,11 @@ fn quorum_to_json(quorum: &QuorumDescription) -> Value {
 
 fn print_quorum(quorum: &QuorumDescription) -> Result<(), Failure> {
     let ids = |replicas: &[QuorumReplica]| {
-        replicas.iter().map(|replica| replica.node_id.to_string()).collect::<Vec<_>>().join(",")
+        replicas
+            .iter()
+            .map(|replica| replica.node_id.to_string())
+            .collect::<Vec<_>>()
+            .join(",")
     };
     output::print_line(format_args!(
         "metadata quorum: leader {} in epoch {}, high watermark {}, voters {}, observers {}",
@@ -184,20 +214,31 @@ fn print_quorum(quorum: &QuorumDescription) -> Result<(), Failure> {
         quorum.leader_epoch,
         quorum.high_watermark,
         ids(&quorum.voters),
-        if quorum.observers.is_empty() { "none".to_owned() } else { ids(&quorum.observers) }
+        if quorum.observers.is_empty() {
+            "none".to_owned()
+        } else {
+            ids(&quorum.observers)
+        }
     ))
 }
 
 /// Returns the cluster's health problems that concern a partition, including partitions without a leader.
 fn partition_problems(health: &ClusterHealth) -> Vec<&HealthProblem> {
-    health.problems.iter().filter(|problem| problem.topic.is_some()).collect()
+    health
+        .problems
+        .iter()
+        .filter(|problem| problem.topic.is_some())
+        .collect()
 }
 
 fn under_replicated_to_json(health: &ClusterHealth) -> Value {
     let faults = partition_problems(health);
-    let to_json =
-        |problem: &&HealthProblem| json!({"partition": problem.subject, "reason": problem.reason, "fix": problem.fix});
-    let listed: Vec<_> = faults.iter().take(MAX_LISTED_PARTITIONS).map(to_json).collect();
+    let to_json = |problem: &&HealthProblem| json!({"partition": problem.subject, "reason": problem.reason, "fix": problem.fix});
+    let listed: Vec<_> = faults
+        .iter()
+        .take(MAX_LISTED_PARTITIONS)
+        .map(to_json)
+        .collect();
     json!({"count": faults.len(), "total": health.partitions, "partitions": listed})
 }
 
@@ -205,7 +246,11 @@ fn under_replicated_to_json(health: &ClusterHealth) -> Value {
 /// many partitions were visible.
 fn print_under_replicated(health: &ClusterHealth) -> Result<(), Failure> {
     let faults = partition_problems(health);
-    output::print_line(format_args!("under-replicated: {} of {} visible partitions", faults.len(), health.partitions))?;
+    output::print_line(format_args!(
+        "under-replicated: {} of {} visible partitions",
+        faults.len(),
+        health.partitions
+    ))?;
     if faults.is_empty() {
         return Ok(());
     }

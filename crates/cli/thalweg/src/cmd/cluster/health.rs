@@ -12,8 +12,18 @@ const MAX_LISTED_FINDINGS: usize = 20;
 /// Succeeds if all brokers are online, every partition has a leader and is fully replicated, the controllers are
 /// caught up, and no mirror has a problem.
 pub(super) async fn run(admin: &Admin, format: OutputFormat) -> Result<(), Failure> {
-    let ClusterHealth { problems, brokers, topics, partitions, .. } = admin.check_health_with_mirrors().await?;
-    let sizes = [format_count(brokers, "broker"), format_count(topics, "topic"), format_count(partitions, "partition")];
+    let ClusterHealth {
+        problems,
+        brokers,
+        topics,
+        partitions,
+        ..
+    } = admin.check_health_with_mirrors().await?;
+    let sizes = [
+        format_count(brokers, "broker"),
+        format_count(topics, "topic"),
+        format_count(partitions, "partition"),
+    ];
     let findings = HealthFinding::group(&problems);
     if format == OutputFormat::Json {
         output::print_json_line(&json!({
@@ -22,25 +32,56 @@ pub(super) async fn run(admin: &Admin, format: OutputFormat) -> Result<(), Failu
             "problems": problems.iter().map(problem_to_json).collect::<Vec<_>>(),
         }))?;
     } else if problems.is_empty() {
-        output::print_line(format_args!("{} {}", Style::Good.stdout("healthy:"), sizes.join(", ")))?;
+        output::print_line(format_args!(
+            "{} {}",
+            Style::Good.stdout("healthy:"),
+            sizes.join(", ")
+        ))?;
     } else {
-        format_findings(&findings).iter().try_for_each(output::print_line)?;
+        format_findings(&findings)
+            .iter()
+            .try_for_each(output::print_line)?;
     }
-    if problems.is_empty() { Ok(()) } else { Err(Failure::msg(summarize(&problems, partitions))) }
+    if problems.is_empty() {
+        Ok(())
+    } else {
+        Err(Failure::msg(summarize(&problems, partitions)))
+    }
 }
 
 fn format_findings(findings: &[HealthFinding]) -> Vec<String> {
     let mut lines = Vec::new();
-    for HealthFinding { severity, subject, reason, details, fix } in findings.iter().take(MAX_LISTED_FINDINGS) {
-        let style = if *severity == HealthSeverity::Recovering { Style::Warning } else { Style::Bad };
+    for HealthFinding {
+        severity,
+        subject,
+        reason,
+        details,
+        fix,
+    } in findings.iter().take(MAX_LISTED_FINDINGS)
+    {
+        let style = if *severity == HealthSeverity::Recovering {
+            Style::Warning
+        } else {
+            Style::Bad
+        };
         let label = style.stdout(format_args!("{}:", severity.label()));
-        lines.push(format!("{label} {} {}", sanitize_for_terminal(subject), sanitize_for_terminal(reason)));
-        lines.extend(details.iter().map(|detail| format!("  {}", sanitize_for_terminal(detail))));
+        lines.push(format!(
+            "{label} {} {}",
+            sanitize_for_terminal(subject),
+            sanitize_for_terminal(reason)
+        ));
+        lines.extend(
+            details
+                .iter()
+                .map(|detail| format!("  {}", sanitize_for_terminal(detail))),
+        );
         lines.push(format!("  fix: {}", sanitize_for_terminal(fix)));
     }
     if let Some(next) = findings.get(MAX_LISTED_FINDINGS) {
         let (more, worst) = (findings.len() - MAX_LISTED_FINDINGS, next.severity.label());
-        lines.push(format!("and {more} more (the worst is {worst}); add `--output json` for the full list"));
+        lines.push(format!(
+            "and {more} more (the worst is {worst}); add `--output json` for the full list"
+        ));
     }
     lines
 }
@@ -49,10 +90,20 @@ fn format_findings(findings: &[HealthFinding]) -> Vec<String> {
 fn summarize(problems: &[HealthProblem], partitions: usize) -> String {
     let of_partitions = || problems.iter().filter(|problem| problem.topic.is_some());
     if of_partitions().next().is_none() {
-        return format!("the cluster is not healthy: found {}", format_count(problems.len(), "problem"));
+        return format!(
+            "the cluster is not healthy: found {}",
+            format_count(problems.len(), "problem")
+        );
     }
-    let count = |severity| of_partitions().filter(|problem| problem.severity == severity).count();
-    let (offline, under_min_isr) = (count(HealthSeverity::Outage), count(HealthSeverity::UnderMinIsr));
+    let count = |severity| {
+        of_partitions()
+            .filter(|problem| problem.severity == severity)
+            .count()
+    };
+    let (offline, under_min_isr) = (
+        count(HealthSeverity::Outage),
+        count(HealthSeverity::UnderMinIsr),
+    );
     format!(
         "the cluster is not healthy: of {}, {offline} offline, {under_min_isr} below min.insync.replicas and {} under-replicated or damaged",
         format_count(partitions, "partition"),
@@ -61,7 +112,13 @@ fn summarize(problems: &[HealthProblem], partitions: usize) -> String {
 }
 
 fn finding_to_json(finding: &HealthFinding) -> Value {
-    let HealthFinding { severity, subject, reason, details, fix } = finding;
+    let HealthFinding {
+        severity,
+        subject,
+        reason,
+        details,
+        fix,
+    } = finding;
     json!({"severity": severity.label(), "subject": subject, "reason": reason, "details": details, "fix": fix})
 }
 

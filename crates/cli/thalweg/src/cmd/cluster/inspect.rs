@@ -4,7 +4,9 @@ use crate::names;
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure, format_bytes};
 use cli_common::time::{format_millis, now_ms};
-use client::{Admin, ClusterDescription, LogDirDescription, QuorumDescription, QuorumReplica, SupportedApi};
+use client::{
+    Admin, ClusterDescription, LogDirDescription, QuorumDescription, QuorumReplica, SupportedApi,
+};
 use metadata::{METADATA_VERSION, MetadataVersion};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -40,7 +42,18 @@ pub(super) async fn log_dirs(
     if format == OutputFormat::Json {
         return Ok(());
     }
-    output::print_table(&["BROKER", "LOG DIR", "STATE", "REPLICAS", "REPLICA SIZE", "FREE", "TOTAL"], &dirs)?;
+    output::print_table(
+        &[
+            "BROKER",
+            "LOG DIR",
+            "STATE",
+            "REPLICAS",
+            "REPLICA SIZE",
+            "FREE",
+            "TOTAL",
+        ],
+        &dirs,
+    )?;
     if replicas {
         output::print_line("")?;
         rows.sort();
@@ -54,10 +67,17 @@ pub(super) async fn log_dirs(
 fn select_brokers(cluster: &ClusterDescription, named: &[i32]) -> Result<Vec<i32>, Failure> {
     names::check_brokers_exist(cluster, named)?;
     let mut serving = Vec::new();
-    for (node, is_fenced) in cluster.brokers.iter().filter(|(node, _)| named.is_empty() || named.contains(&node.id)) {
+    for (node, is_fenced) in cluster
+        .brokers
+        .iter()
+        .filter(|(node, _)| named.is_empty() || named.contains(&node.id))
+    {
         match (is_fenced, named.is_empty()) {
             (false, _) => serving.push(node.id),
-            (true, true) => eprintln!("thalweg: skipping broker {}: it is fenced and does not serve requests", node.id),
+            (true, true) => eprintln!(
+                "thalweg: skipping broker {}: it is fenced and does not serve requests",
+                node.id
+            ),
             (true, false) => {
                 return Err(Failure::msg(format!(
                     "broker {} is fenced and does not serve requests; start the broker and try again",
@@ -97,7 +117,10 @@ fn log_dir_row(broker: i32, dir: &LogDirDescription) -> Vec<String> {
 }
 
 /// Runs `thalweg cluster quorum`.
-pub(super) async fn print_quorum_status(admin: &Admin, format: OutputFormat) -> Result<(), Failure> {
+pub(super) async fn print_quorum_status(
+    admin: &Admin,
+    format: OutputFormat,
+) -> Result<(), Failure> {
     let quorum = admin.describe_quorum().await?;
     let voters = quorum.voters.iter().map(|replica| (replica, "voter"));
     let observers = quorum.observers.iter().map(|replica| (replica, "observer"));
@@ -121,25 +144,54 @@ pub(super) async fn print_quorum_status(admin: &Admin, format: OutputFormat) -> 
     ))?;
     let now = now_ms();
     let row = |(replica, role): &(&QuorumReplica, &str)| {
-        let role = if replica.node_id == quorum.leader_id { "leader" } else { role };
-        let ago = |at: i64| if at < 0 { "-".to_owned() } else { format!("{} ms ago", (now - at).max(0)) };
+        let role = if replica.node_id == quorum.leader_id {
+            "leader"
+        } else {
+            role
+        };
+        let ago = |at: i64| {
+            if at < 0 {
+                "-".to_owned()
+            } else {
+                format!("{} ms ago", (now - at).max(0))
+            }
+        };
         vec![
             replica.node_id.to_string(),
             role.to_owned(),
             replica.log_end_offset.to_string(),
             quorum_replica_lag(&quorum, replica).to_string(),
             ago(replica.last_fetch_ms),
-            if replica.last_caught_up_ms < 0 { "-".to_owned() } else { format_millis(replica.last_caught_up_ms) },
+            if replica.last_caught_up_ms < 0 {
+                "-".to_owned()
+            } else {
+                format_millis(replica.last_caught_up_ms)
+            },
         ]
     };
     let rows: Vec<_> = replicas.iter().map(row).collect();
-    output::print_table(&["NODE", "ROLE", "LOG END", "LAG", "LAST FETCH", "LAST CAUGHT UP"], &rows)
+    output::print_table(
+        &[
+            "NODE",
+            "ROLE",
+            "LOG END",
+            "LAG",
+            "LAST FETCH",
+            "LAST CAUGHT UP",
+        ],
+        &rows,
+    )
 }
 
 /// Returns how many offsets a quorum replica is behind the leader.
 pub(super) fn quorum_replica_lag(quorum: &QuorumDescription, replica: &QuorumReplica) -> i64 {
-    let leader = quorum.voters.iter().find(|voter| voter.node_id == quorum.leader_id);
-    leader.map_or(0, |leader| (leader.log_end_offset - replica.log_end_offset).max(0))
+    let leader = quorum
+        .voters
+        .iter()
+        .find(|voter| voter.node_id == quorum.leader_id);
+    leader.map_or(0, |leader| {
+        (leader.log_end_offset - replica.log_end_offset).max(0)
+    })
 }
 
 /// Runs `thalweg cluster api-versions`. Brokers that support the same versions are grouped.
@@ -147,20 +199,33 @@ pub(super) async fn api_versions(admin: &Admin, format: OutputFormat) -> Result<
     let mut brokers_by_apis: BTreeMap<Vec<SupportedApi>, Vec<i32>> = BTreeMap::new();
     for (node, is_fenced) in admin.describe_cluster().await?.brokers {
         if !is_fenced {
-            brokers_by_apis.entry(admin.api_versions(node.id).await?).or_default().push(node.id);
+            brokers_by_apis
+                .entry(admin.api_versions(node.id).await?)
+                .or_default()
+                .push(node.id);
         }
     }
     for (apis, brokers) in &brokers_by_apis {
         if format == OutputFormat::Json {
             let api = |api: &SupportedApi| json!({"key": api.key, "name": api.name, "oldest": api.min_version, "newest": api.max_version});
-            output::print_json_line(&json!({"brokers": brokers, "apis": apis.iter().map(api).collect::<Vec<_>>()}))?;
+            output::print_json_line(
+                &json!({"brokers": brokers, "apis": apis.iter().map(api).collect::<Vec<_>>()}),
+            )?;
             continue;
         }
         output::print_line(format_args!("broker {}", output::format_ranges(brokers)))?;
         let row = |api: &SupportedApi| {
-            vec![api.name.to_owned(), api.key.to_string(), api.min_version.to_string(), api.max_version.to_string()]
+            vec![
+                api.name.to_owned(),
+                api.key.to_string(),
+                api.min_version.to_string(),
+                api.max_version.to_string(),
+            ]
         };
-        output::print_table(&["API", "KEY", "OLDEST", "NEWEST"], &apis.iter().map(row).collect::<Vec<_>>())?;
+        output::print_table(
+            &["API", "KEY", "OLDEST", "NEWEST"],
+            &apis.iter().map(row).collect::<Vec<_>>(),
+        )?;
     }
     Ok(())
 }
@@ -182,7 +247,9 @@ pub(super) async fn show_or_update_features(
     let known = admin.features().await?;
     if change.release.is_none() && change.set.is_empty() {
         if format == OutputFormat::Json {
-            return known.iter().try_for_each(|feature| output::print_json_line(&super::feature_to_json(feature)));
+            return known
+                .iter()
+                .try_for_each(|feature| output::print_json_line(&super::feature_to_json(feature)));
         }
         return output::print_table(
             &super::FEATURE_HEADINGS,
@@ -191,27 +258,46 @@ pub(super) async fn show_or_update_features(
     }
     let release = change.release.into_iter().flat_map(|release| {
         let metadata_level = std::iter::once((METADATA_VERSION, release.level()));
-        metadata_level.chain(release.initial_features()).map(|(name, level)| (name.to_owned(), level))
+        metadata_level
+            .chain(release.initial_features())
+            .map(|(name, level)| (name.to_owned(), level))
     });
-    let finalized =
-        |name: &str| known.iter().find(|feature| feature.name == name).and_then(|feature| feature.finalized);
+    let finalized = |name: &str| {
+        known
+            .iter()
+            .find(|feature| feature.name == name)
+            .and_then(|feature| feature.finalized)
+    };
     // Skip the features whose level would not change in the requested direction. `--release` only lowers feature levels
     // if `--downgrade` is given, and only raises them otherwise.
     let moves = |(name, level): &(String, i16)| match change.downgrade {
         true => finalized(name).unwrap_or(0) > *level,
         false => finalized(name).unwrap_or(0) < *level,
     };
-    let levels: BTreeMap<String, i16> = release.filter(moves).chain(change.set.iter().cloned()).collect();
+    let levels: BTreeMap<String, i16> = release
+        .filter(moves)
+        .chain(change.set.iter().cloned())
+        .collect();
     if levels.is_empty() {
         return match format {
             OutputFormat::Json => output::print_json_line(&json!({"changed": {}})),
-            OutputFormat::Text => output::print_line("all features are already at the requested level"),
+            OutputFormat::Text => {
+                output::print_line("all features are already at the requested level")
+            }
         };
     }
-    admin.update_features(&levels, change.downgrade, change.dry_run).await?;
+    admin
+        .update_features(&levels, change.downgrade, change.dry_run)
+        .await?;
     if format == OutputFormat::Json {
         return output::print_json_line(&json!({"changed": levels, "dry_run": change.dry_run}));
     }
-    let verb = if change.dry_run { "can be set to" } else { "is" };
-    levels.iter().try_for_each(|(name, level)| output::print_line(format_args!("{name} {verb} {level}")))
+    let verb = if change.dry_run {
+        "can be set to"
+    } else {
+        "is"
+    };
+    levels
+        .iter()
+        .try_for_each(|(name, level)| output::print_line(format_args!("{name} {verb} {level}")))
 }

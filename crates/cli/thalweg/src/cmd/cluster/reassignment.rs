@@ -9,8 +9,8 @@ use cli_common::progress::Progress;
 use cli_common::signals::ShutdownSignals;
 use cli_common::units::parse_size;
 use client::plan::{
-    DISK_CEILING_PERCENT, ExecutionOptions, PlannedReassignment, Reason, ReplicaAssignment, Schedule, plan_balance,
-    plan_drain,
+    DISK_CEILING_PERCENT, ExecutionOptions, PlannedReassignment, Reason, ReplicaAssignment,
+    Schedule, plan_balance, plan_drain,
 };
 use client::{Admin, PartitionFailure};
 use serde_json::json;
@@ -50,21 +50,33 @@ pub(super) async fn balance_or_drain(
     let cluster = admin.cluster_load().await?;
     // Allow draining an unregistered broker if it still has replicas, because a broker can be unregistered before its
     // replicas are moved.
-    let has_replicas = |node: &i32| cluster.assignments.iter().any(|assignment| assignment.replicas.contains(node));
+    let has_replicas = |node: &i32| {
+        cluster
+            .assignments
+            .iter()
+            .any(|assignment| assignment.replicas.contains(node))
+    };
     if let Some(node) = drained.filter(|node| !has_replicas(node)) {
         names::check_brokers_exist(&admin.describe_cluster().await?, &[node])?;
     }
     if args.execute {
         admin.check_plan_can_start(&cluster, drained).await?;
     }
-    for (id, broker) in cluster.brokers.iter().filter(|(id, _)| drained != Some(**id)) {
+    for (id, broker) in cluster
+        .brokers
+        .iter()
+        .filter(|(id, _)| drained != Some(**id))
+    {
         if !broker.is_eligible {
-            eprintln!("thalweg: the plan skips broker {id}: it is offline, or has no usable log directory");
-        } else if broker
-            .disk
-            .is_some_and(|disk| disk.used_bytes / u64::from(DISK_CEILING_PERCENT) > disk.total_bytes / 100)
-        {
-            eprintln!("thalweg: broker {id} can take no more data: its disks are over {DISK_CEILING_PERCENT}% full");
+            eprintln!(
+                "thalweg: the plan skips broker {id}: it is offline, or has no usable log directory"
+            );
+        } else if broker.disk.is_some_and(|disk| {
+            disk.used_bytes / u64::from(DISK_CEILING_PERCENT) > disk.total_bytes / 100
+        }) {
+            eprintln!(
+                "thalweg: broker {id} can take no more data: its disks are over {DISK_CEILING_PERCENT}% full"
+            );
         }
     }
     let moves = match drained {
@@ -75,7 +87,11 @@ pub(super) async fn balance_or_drain(
     if moves.is_empty() || !args.execute {
         return Ok(());
     }
-    let options = ExecutionOptions { throttle_bytes_per_second: args.throttle, batch_size: args.batch_size, drained };
+    let options = ExecutionOptions {
+        throttle_bytes_per_second: args.throttle,
+        batch_size: args.batch_size,
+        drained,
+    };
     let mut signals = ShutdownSignals::new()?;
     let progress = Progress::bar("reassigning partitions", moves.len());
     let report = |text: &str| {
@@ -88,7 +104,14 @@ pub(super) async fn balance_or_drain(
         progress.set(moves.iter().filter(is_done).count() as u64);
         progress.suspend(|| print_status(text));
     };
-    Ok(admin.execute_plan(Schedule::new(&cluster, moves.clone()), &options, signals.next(), &report).await?)
+    Ok(admin
+        .execute_plan(
+            Schedule::new(&cluster, moves.clone()),
+            &options,
+            signals.next(),
+            &report,
+        )
+        .await?)
 }
 
 /// Prints a line to standard error. A failure is ignored, because a closed terminal must not prevent the cleanup.
@@ -116,8 +139,16 @@ pub(super) async fn move_partitions(
     if moves.is_empty() || !execute {
         return Ok(());
     }
-    let targets: Vec<_> =
-        moves.into_iter().map(|one| (one.current.topic, one.current.partition, Some(one.target_replicas))).collect();
+    let targets: Vec<_> = moves
+        .into_iter()
+        .map(|one| {
+            (
+                one.current.topic,
+                one.current.partition,
+                Some(one.target_replicas),
+            )
+        })
+        .collect();
     report_errors(admin.reassign(&targets).await?)
 }
 
@@ -127,21 +158,30 @@ fn plan_assignment(
     partition: Option<i32>,
     to: &[i32],
 ) -> Result<Vec<PlannedReassignment>, Failure> {
-    if let Some((_, twice)) = to.iter().enumerate().find(|(at, broker)| to[..*at].contains(broker)) {
+    if let Some((_, twice)) = to
+        .iter()
+        .enumerate()
+        .find(|(at, broker)| to[..*at].contains(broker))
+    {
         return Err(Failure::msg(format!(
             "--to lists broker {twice} twice: each replica must be on a different broker"
         )));
     }
     let is_selected = |assignment: &&ReplicaAssignment| {
-        assignment.topic == topic && partition.is_none_or(|partition| partition == assignment.partition)
+        assignment.topic == topic
+            && partition.is_none_or(|partition| partition == assignment.partition)
     };
     let selected: Vec<&ReplicaAssignment> = assignments.iter().filter(is_selected).collect();
     if selected.is_empty() {
-        let subject =
-            partition.map_or_else(|| format!("topic {topic}"), |partition| format!("partition {topic}-{partition}"));
+        let subject = partition.map_or_else(
+            || format!("topic {topic}"),
+            |partition| format!("partition {topic}-{partition}"),
+        );
         return Err(Failure::msg(format!("{subject} does not exist")));
     }
-    let changed = selected.into_iter().filter(|assignment| assignment.replicas != to);
+    let changed = selected
+        .into_iter()
+        .filter(|assignment| assignment.replicas != to);
     Ok(changed
         .map(|assignment| PlannedReassignment {
             current: assignment.clone(),
@@ -154,7 +194,12 @@ fn plan_assignment(
 fn print_plan(moves: &[PlannedReassignment], format: OutputFormat) -> Result<(), Failure> {
     if format == OutputFormat::Json {
         return moves.iter().try_for_each(|one| {
-            let ReplicaAssignment { topic, partition, replicas, .. } = &one.current;
+            let ReplicaAssignment {
+                topic,
+                partition,
+                replicas,
+                ..
+            } = &one.current;
             output::print_json_line(&json!({
                 "topic": topic, "partition": partition, "from": replicas, "to": one.target_replicas,
                 "reason": one.reason.to_string(),
@@ -164,9 +209,19 @@ fn print_plan(moves: &[PlannedReassignment], format: OutputFormat) -> Result<(),
     if moves.is_empty() {
         return output::print_line("no reassignments are needed");
     }
-    let ids = |nodes: &[i32]| nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+    let ids = |nodes: &[i32]| {
+        nodes
+            .iter()
+            .map(ToString::to_string)
+            .collect::<Vec<_>>()
+            .join(",")
+    };
     let row = |one: &PlannedReassignment| {
-        let cost = if one.added_replicas().next().is_some() { "copies" } else { "leader only" };
+        let cost = if one.added_replicas().next().is_some() {
+            "copies"
+        } else {
+            "leader only"
+        };
         vec![
             one.current.topic.clone(),
             one.current.partition.to_string(),
@@ -177,16 +232,30 @@ fn print_plan(moves: &[PlannedReassignment], format: OutputFormat) -> Result<(),
         ]
     };
     output::print_table(
-        &["TOPIC", "PARTITION", "REPLICAS", "TARGET REPLICAS", "COST", "REASON"],
+        &[
+            "TOPIC",
+            "PARTITION",
+            "REPLICAS",
+            "TARGET REPLICAS",
+            "COST",
+            "REASON",
+        ],
         &moves.iter().map(row).collect::<Vec<_>>(),
     )
 }
 
 /// Shows or cancels the reassignments in progress.
-pub(super) async fn list_or_cancel(admin: &Admin, cancel: bool, format: OutputFormat) -> Result<(), Failure> {
+pub(super) async fn list_or_cancel(
+    admin: &Admin,
+    cancel: bool,
+    format: OutputFormat,
+) -> Result<(), Failure> {
     let moves = admin.reassignments().await?;
     if cancel {
-        let all: Vec<_> = moves.iter().map(|one| (one.topic.clone(), one.partition, None)).collect();
+        let all: Vec<_> = moves
+            .iter()
+            .map(|one| (one.topic.clone(), one.partition, None))
+            .collect();
         if !all.is_empty() {
             report_errors(admin.reassign(&all).await?)?;
         }
@@ -207,9 +276,21 @@ pub(super) async fn list_or_cancel(admin: &Admin, cancel: bool, format: OutputFo
     if moves.is_empty() {
         return output::print_line("no reassignments in progress");
     }
-    let ids = |nodes: &[i32]| nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+    let ids = |nodes: &[i32]| {
+        nodes
+            .iter()
+            .map(ToString::to_string)
+            .collect::<Vec<_>>()
+            .join(",")
+    };
     let row = |one: &client::Reassignment| {
-        vec![one.topic.clone(), one.partition.to_string(), ids(&one.replicas), ids(&one.adding), ids(&one.removing)]
+        vec![
+            one.topic.clone(),
+            one.partition.to_string(),
+            ids(&one.replicas),
+            ids(&one.adding),
+            ids(&one.removing),
+        ]
     };
     output::print_table(
         &["TOPIC", "PARTITION", "REPLICAS", "ADDING", "REMOVING"],
@@ -230,9 +311,19 @@ pub(super) async fn elect_leaders(
         (Some(topic), Some(partition)) => Some(vec![(topic, partition)]),
         (Some(topic), None) => {
             let described = names::find_topic(admin, &topic).await?;
-            Some(described.partitions.iter().map(|partition| (topic.clone(), partition.partition)).collect())
+            Some(
+                described
+                    .partitions
+                    .iter()
+                    .map(|partition| (topic.clone(), partition.partition))
+                    .collect(),
+            )
         }
     };
     report_errors(admin.elect_leaders(named.as_deref(), unclean).await?)?;
-    output::print_result(format, json!({"elected": true}), "every eligible partition now has the leader you requested")
+    output::print_result(
+        format,
+        json!({"elected": true}),
+        "every eligible partition now has the leader you requested",
+    )
 }

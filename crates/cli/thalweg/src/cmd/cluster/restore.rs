@@ -34,9 +34,18 @@ pub(crate) struct RestoreArgs {
     dry_run: bool,
 }
 
-pub(super) async fn run(admin: &Admin, args: RestoreArgs, format: OutputFormat) -> Result<(), Failure> {
+pub(super) async fn run(
+    admin: &Admin,
+    args: RestoreArgs,
+    format: OutputFormat,
+) -> Result<(), Failure> {
     let tiering = load_tiering(args.config.as_deref())?;
-    let options = RestoreOptions { tiering, from_prefix: args.from_prefix, backup_id: args.backup, time_ms: now_ms() };
+    let options = RestoreOptions {
+        tiering,
+        from_prefix: args.from_prefix,
+        backup_id: args.backup,
+        time_ms: now_ms(),
+    };
     let progress = |step: &str| {
         if format == OutputFormat::Text {
             eprintln!("thalweg: {step}");
@@ -48,7 +57,9 @@ pub(super) async fn run(admin: &Admin, args: RestoreArgs, format: OutputFormat) 
     {
         // The next run does not repeat the warnings about topics that this one has created.
         print_warnings(&plan);
-        return Err(Failure::msg(format!("{error}; run this command again to continue the restore")));
+        return Err(Failure::msg(format!(
+            "{error}; run this command again to continue the restore"
+        )));
     }
     match format {
         OutputFormat::Json => print_json(&plan, args.dry_run),
@@ -83,12 +94,33 @@ fn print_json(plan: &RestorePlan, dry_run: bool) -> Result<(), Failure> {
 fn print_text(plan: &RestorePlan, dry_run: bool) -> Result<(), Failure> {
     let rows = plan.partitions().map(|(topic, index, partition)| {
         let log = &plan.logs[&(topic.id, index)];
-        let numbers =
-            [index.into(), log.start, log.end, partition.missing_offsets(log)].map(|number| number.to_string());
-        let time = log.last_timestamp_ms().map_or("-".to_owned(), format_millis);
-        [topic.name.clone()].into_iter().chain(numbers).chain([time]).collect()
+        let numbers = [
+            index.into(),
+            log.start,
+            log.end,
+            partition.missing_offsets(log),
+        ]
+        .map(|number| number.to_string());
+        let time = log
+            .last_timestamp_ms()
+            .map_or("-".to_owned(), format_millis);
+        [topic.name.clone()]
+            .into_iter()
+            .chain(numbers)
+            .chain([time])
+            .collect()
     });
-    output::print_table(&["TOPIC", "PARTITION", "START", "END", "MISSING", "LAST RECORD"], &rows.collect::<Vec<_>>())?;
+    output::print_table(
+        &[
+            "TOPIC",
+            "PARTITION",
+            "START",
+            "END",
+            "MISSING",
+            "LAST RECORD",
+        ],
+        &rows.collect::<Vec<_>>(),
+    )?;
     print_warnings(plan);
     let backup = &plan.backup;
     let counts = [
@@ -99,9 +131,14 @@ fn print_text(plan: &RestorePlan, dry_run: bool) -> Result<(), Failure> {
     ];
     let verb = if dry_run { "would restore" } else { "restored" };
     let (id, time) = (plan.name.id, format_millis(backup.time_ms));
-    output::print_line(format_args!("{verb} backup {id} of {time}: {}", counts.join(", ")))
+    output::print_line(format_args!(
+        "{verb} backup {id} of {time}: {}",
+        counts.join(", ")
+    ))
 }
 
 fn print_warnings(plan: &RestorePlan) {
-    plan.warnings.iter().for_each(|warning| output::print_warning(sanitize_for_terminal(warning)));
+    plan.warnings
+        .iter()
+        .for_each(|warning| output::print_warning(sanitize_for_terminal(warning)));
 }

@@ -10,8 +10,8 @@ use crate::position::OffsetPosition;
 use cli_common::output::{self, Failure, ProgressReporter};
 use cli_common::time::now_ms;
 use client::{
-    Admin, Client, Consumer, ConsumerOptions, GroupConsumer, GroupConsumerEvent, GroupConsumerOptions, Isolation,
-    OffsetResetPolicy, PartitionRecords, Start, TopicPartition,
+    Admin, Client, Consumer, ConsumerOptions, GroupConsumer, GroupConsumerEvent,
+    GroupConsumerOptions, Isolation, OffsetResetPolicy, PartitionRecords, Start, TopicPartition,
 };
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal, Write};
@@ -57,11 +57,19 @@ pub(super) struct ConsumeLoop<'a> {
 
 impl<'a> ConsumeLoop<'a> {
     /// Resolves the topics and the start positions.
-    pub(super) async fn start(client: &'a Client, command: &'a ConsumeArgs) -> Result<ConsumeLoop<'a>, Failure> {
+    pub(super) async fn start(
+        client: &'a Client,
+        command: &'a ConsumeArgs,
+    ) -> Result<ConsumeLoop<'a>, Failure> {
         let topics = names::resolve_topic_args(&Admin::new(client.clone()), &command.topic).await?;
         let isolation = command.isolation();
-        let offset_reset = offset_reset_policy(command.from, command.follow || command.group.is_some());
-        let options = ConsumerOptions { isolation, offset_reset, ..ConsumerOptions::default() };
+        let offset_reset =
+            offset_reset_policy(command.from, command.follow || command.group.is_some());
+        let options = ConsumerOptions {
+            isolation,
+            offset_reset,
+            ..ConsumerOptions::default()
+        };
         let source = match &command.group {
             None => RecordSource::Standalone(Box::new(Consumer::new(client.clone(), options))),
             Some(group) => {
@@ -71,8 +79,13 @@ impl<'a> ConsumeLoop<'a> {
                 };
                 let topics = topics.iter().map(|topic| topic.name.clone()).collect();
                 let (group, consumer) = (group.clone(), options);
-                let options =
-                    GroupConsumerOptions { group, topics, start, consumer, ..GroupConsumerOptions::default() };
+                let options = GroupConsumerOptions {
+                    group,
+                    topics,
+                    start,
+                    consumer,
+                    ..GroupConsumerOptions::default()
+                };
                 RecordSource::Member(Box::new(GroupConsumer::new(client.clone(), options)))
             }
         };
@@ -108,15 +121,21 @@ impl<'a> ConsumeLoop<'a> {
         for topic in topics {
             for partition in select_partitions(topic, &self.command.partition)? {
                 let name = &topic.name;
-                let (start, end) = self.client.offset_range(name, partition, self.isolation).await?;
+                let (start, end) = self
+                    .client
+                    .offset_range(name, partition, self.isolation)
+                    .await?;
                 let (from, out_of_range) = self.command.from.resolve_in_range(start, end);
                 if let Some(reason) = out_of_range {
                     eprintln!("thalweg: {name}-{partition} {reason}");
                 }
                 all += 1;
-                beyond +=
-                    usize::from(matches!(self.command.from, OffsetPosition::At(Start::Offset(offset)) if offset > end));
-                let RecordSource::Standalone(consumer) = &mut self.source else { continue };
+                beyond += usize::from(
+                    matches!(self.command.from, OffsetPosition::At(Start::Offset(offset)) if offset > end),
+                );
+                let RecordSource::Standalone(consumer) = &mut self.source else {
+                    continue;
+                };
                 let position = consumer.assign(name, partition, from).await?;
                 self.set_range((name.clone(), partition), position, end);
             }
@@ -132,7 +151,8 @@ impl<'a> ConsumeLoop<'a> {
 
     /// Marks a partition that currently ends at `end` to be read from `position` up to the stop position.
     fn set_range(&mut self, tp: TopicPartition, position: i64, end: i64) {
-        let is_past = matches!(self.stop, StopPosition::Timestamp(_)) && self.future_stop_ms.is_none();
+        let is_past =
+            matches!(self.stop, StopPosition::Timestamp(_)) && self.future_stop_ms.is_none();
         let stop = self.stop.end_offset(end, self.command.follow && !is_past);
         if position < stop {
             self.ranges.insert(tp, position..stop);
@@ -146,7 +166,11 @@ impl<'a> ConsumeLoop<'a> {
     async fn on_stop_time(&mut self) -> Result<(), Failure> {
         self.future_stop_ms = None;
         for (tp, range) in self.ranges.clone() {
-            let end = self.client.offset_range(&tp.0, tp.1, self.isolation).await?.1;
+            let end = self
+                .client
+                .offset_range(&tp.0, tp.1, self.isolation)
+                .await?
+                .1;
             self.set_range(tp, range.start, end);
         }
         Ok(())
@@ -161,7 +185,8 @@ impl<'a> ConsumeLoop<'a> {
     }
 
     fn is_done(&self) -> bool {
-        let waits = self.is_joining || (self.stop == StopPosition::Never && self.command.group.is_some());
+        let waits =
+            self.is_joining || (self.stop == StopPosition::Never && self.command.group.is_some());
         self.remaining_records == 0 || (self.ranges.is_empty() && !waits)
     }
 
@@ -175,11 +200,17 @@ impl<'a> ConsumeLoop<'a> {
             failed => failed,
         };
         self.progress_bar.finish();
-        if read.is_ok() && self.remaining_records == self.command.count.unwrap_or(u64::MAX) && !self.command.follow {
+        if read.is_ok()
+            && self.remaining_records == self.command.count.unwrap_or(u64::MAX)
+            && !self.command.follow
+        {
             let notice = match (self.progress_bar.records, self.command.until) {
                 (0, None) => "no records to read; use --follow to wait for new records".to_owned(),
                 (0, Some(_)) => "no records between the start position and --until".to_owned(),
-                (read, _) => format!("no record matches the filter ({} read)", output::format_thousands(read)),
+                (read, _) => format!(
+                    "no record matches the filter ({} read)",
+                    output::format_thousands(read)
+                ),
             };
             output::print_empty_notice(self.command.connection.output, &notice);
         }
@@ -193,17 +224,34 @@ impl<'a> ConsumeLoop<'a> {
 
     async fn poll_and_print(&mut self, printer: &mut RecordPrinter) -> Result<(), Failure> {
         let (follow, is_member) = (self.command.follow, self.command.group.is_some());
-        let mut stdout_done =
-            pin!(async move { if follow { wait_until_stdout_closed().await } else { std::future::pending().await } });
-        let mut shutdown =
-            pin!(async move { if is_member { shutdown_signal().await } else { std::future::pending().await } });
+        let mut stdout_done = pin!(async move {
+            if follow {
+                wait_until_stdout_closed().await
+            } else {
+                std::future::pending().await
+            }
+        });
+        let mut shutdown = pin!(async move {
+            if is_member {
+                shutdown_signal().await
+            } else {
+                std::future::pending().await
+            }
+        });
         // With --follow, wait forever unless --timeout is given.
         let timeout = &self.command.connection;
-        let silence_max = if follow { timeout.explicit_timeout() } else { Some(timeout.timeout()) };
+        let silence_max = if follow {
+            timeout.explicit_timeout()
+        } else {
+            Some(timeout.timeout())
+        };
         let mut last_activity = Instant::now();
         while !self.is_done() {
-            let idle_deadline = silence_max.filter(|_| !self.is_joining).map(|max| last_activity + max);
-            let commit_at = (!self.uncommitted_offsets.is_empty()).then(|| self.last_commit_at + COMMIT_INTERVAL);
+            let idle_deadline = silence_max
+                .filter(|_| !self.is_joining)
+                .map(|max| last_activity + max);
+            let commit_at = (!self.uncommitted_offsets.is_empty())
+                .then(|| self.last_commit_at + COMMIT_INTERVAL);
             let stop_at = self.future_stop_ms.and_then(to_instant);
             let polled = tokio::select! {
                 polled = self.source.poll() => polled?,
@@ -233,7 +281,9 @@ impl<'a> ConsumeLoop<'a> {
                         self.print_fetch(records, printer).await?;
                     }
                 }
-                GroupConsumerEvent::Assigned(partitions) => self.on_partitions_assigned(partitions).await?,
+                GroupConsumerEvent::Assigned(partitions) => {
+                    self.on_partitions_assigned(partitions).await?
+                }
                 GroupConsumerEvent::Revoked => {
                     self.commit().await?;
                     self.ranges.clear();
@@ -254,13 +304,20 @@ impl<'a> ConsumeLoop<'a> {
     }
 
     /// Handles a new partition assignment from the group.
-    async fn on_partitions_assigned(&mut self, partitions: BTreeMap<TopicPartition, i64>) -> Result<(), Failure> {
+    async fn on_partitions_assigned(
+        &mut self,
+        partitions: BTreeMap<TopicPartition, i64>,
+    ) -> Result<(), Failure> {
         self.is_joining = false;
         if partitions.is_empty() {
             eprintln!("thalweg: all partitions are assigned to other members of the group");
         }
         for (tp, position) in partitions {
-            let end = self.client.offset_range(&tp.0, tp.1, self.isolation).await?.1;
+            let end = self
+                .client
+                .offset_range(&tp.0, tp.1, self.isolation)
+                .await?
+                .1;
             self.set_range(tp, position, end);
         }
         Ok(())
@@ -272,13 +329,17 @@ impl<'a> ConsumeLoop<'a> {
         self.flush_output()?;
         self.last_commit_at = Instant::now();
         let printed = std::mem::take(&mut self.uncommitted_offsets);
-        let RecordSource::Member(member) = &self.source else { return Ok(()) };
+        let RecordSource::Member(member) = &self.source else {
+            return Ok(());
+        };
         if printed.is_empty() {
             return Ok(());
         }
         match member.commit(&printed).await {
             Err(error) if is_assignment_lost(&error) => {
-                eprintln!("thalweg: the group has rebalanced; other members will read some records again");
+                eprintln!(
+                    "thalweg: the group has rebalanced; other members will read some records again"
+                );
                 Ok(())
             }
             committed => Ok(committed?),
@@ -287,7 +348,11 @@ impl<'a> ConsumeLoop<'a> {
 
     /// Prints the records of one partition. The first record that needs a schema interrupts printing, and all schemas
     /// of the fetch are then looked up together. Records are therefore read only once unless a lookup is needed.
-    async fn print_fetch(&mut self, records: &PartitionRecords, printer: &mut RecordPrinter) -> Result<(), Failure> {
+    async fn print_fetch(
+        &mut self,
+        records: &PartitionRecords,
+        printer: &mut RecordPrinter,
+    ) -> Result<(), Failure> {
         printer.start_fetch();
         if let Some(offset) = self.print_records(records, printer, None)? {
             records.for_each(&mut |record| {
@@ -310,12 +375,20 @@ impl<'a> ConsumeLoop<'a> {
         resume_at: Option<i64>,
     ) -> Result<Option<i64>, Failure> {
         let tp = (records.topic.to_string(), records.partition);
-        let Some(range) = self.ranges.get_mut(&tp).filter(|_| self.remaining_records > 0) else {
+        let Some(range) = self
+            .ranges
+            .get_mut(&tp)
+            .filter(|_| self.remaining_records > 0)
+        else {
             return Ok(None);
         };
         let (mut count, mut bytes, mut next) = (0, 0, records.next_offset());
         let (mut failed, mut interrupted_at) = (None, None);
-        let (out, left, stop) = (&mut self.output_buffer, &mut self.remaining_records, self.stop);
+        let (out, left, stop) = (
+            &mut self.output_buffer,
+            &mut self.remaining_records,
+            self.stop,
+        );
         records.for_each(&mut |record| {
             if resume_at.is_some_and(|first| record.offset.0 < first) {
                 return ControlFlow::Continue(());
@@ -332,7 +405,8 @@ impl<'a> ConsumeLoop<'a> {
                 return ControlFlow::Break(());
             }
             count += 1;
-            bytes += (record.key.map_or(0, <[u8]>::len) + record.value.map_or(0, <[u8]>::len)) as u64;
+            bytes +=
+                (record.key.map_or(0, <[u8]>::len) + record.value.map_or(0, <[u8]>::len)) as u64;
             *left -= u64::from(printer.print((&tp.0, tp.1), record, out));
             if out.len() >= OUTPUT_BUFFER_BYTES
                 && let Err(error) = flush_to_stdout(out)
@@ -361,20 +435,28 @@ impl<'a> ConsumeLoop<'a> {
 impl RecordSource {
     async fn poll(&mut self) -> Result<GroupConsumerEvent, Failure> {
         Ok(match self {
-            RecordSource::Standalone(consumer) => GroupConsumerEvent::Records(consumer.poll().await?),
+            RecordSource::Standalone(consumer) => {
+                GroupConsumerEvent::Records(consumer.poll().await?)
+            }
             RecordSource::Member(member) => member.poll().await?,
         })
     }
 }
 
 fn is_assignment_lost(error: &client::Error) -> bool {
-    let codes = [ErrorCode::IllegalGeneration, ErrorCode::UnknownMemberId, ErrorCode::RebalanceInProgress];
+    let codes = [
+        ErrorCode::IllegalGeneration,
+        ErrorCode::UnknownMemberId,
+        ErrorCode::RebalanceInProgress,
+    ];
     error.code().is_some_and(|code| codes.contains(&code))
 }
 
 /// Converts milliseconds since the Unix epoch to an instant. Returns `None` if the time is too far in the future.
 fn to_instant(millis: i64) -> Option<Instant> {
-    Instant::now().checked_add(Duration::from_millis(millis.saturating_sub(now_ms()).max(0).unsigned_abs()))
+    Instant::now().checked_add(Duration::from_millis(
+        millis.saturating_sub(now_ms()).max(0).unsigned_abs(),
+    ))
 }
 
 /// Waits until `moment`, or forever if it is `None`.
@@ -387,7 +469,8 @@ async fn sleep_until_or_forever(moment: Option<Instant>) {
 
 /// Waits for SIGINT or SIGTERM, so that a group member can commit and leave before exiting.
 pub(super) async fn shutdown_signal() -> Result<(), Failure> {
-    let cannot = |error: io::Error| Failure::msg(format!("failed to install signal handlers: {error}"));
+    let cannot =
+        |error: io::Error| Failure::msg(format!("failed to install signal handlers: {error}"));
     let mut interrupt = signal(SignalKind::interrupt()).map_err(cannot)?;
     let mut terminate = signal(SignalKind::terminate()).map_err(cannot)?;
     tokio::select! {
@@ -401,7 +484,10 @@ pub(super) async fn shutdown_signal() -> Result<(), Failure> {
 pub(super) async fn wait_until_stdout_closed() {
     // Duplicate the stdout descriptor only to poll it, never to write to it. The descriptor's flags are left unchanged,
     // so writes to stdout still block.
-    let watched = io::stdout().as_fd().try_clone_to_owned().and_then(Sender::from_owned_fd_unchecked);
+    let watched = io::stdout()
+        .as_fd()
+        .try_clone_to_owned()
+        .and_then(Sender::from_owned_fd_unchecked);
     let Ok(watched) = watched else {
         // A regular file cannot be polled, and has no reader that could close it.
         return std::future::pending().await;
@@ -438,8 +524,14 @@ mod tests {
     #[test]
     fn out_of_range_offset_is_reset_unless_user_asked_for_it_without_follow() {
         let offset = OffsetPosition::At(Start::Offset(7));
-        assert_eq!(offset_reset_policy(OffsetPosition::At(Start::Earliest), false), OffsetResetPolicy::Earliest);
-        assert_eq!(offset_reset_policy(offset, true), OffsetResetPolicy::Earliest);
+        assert_eq!(
+            offset_reset_policy(OffsetPosition::At(Start::Earliest), false),
+            OffsetResetPolicy::Earliest
+        );
+        assert_eq!(
+            offset_reset_policy(offset, true),
+            OffsetResetPolicy::Earliest
+        );
         assert_eq!(offset_reset_policy(offset, false), OffsetResetPolicy::Fail);
     }
 }

@@ -53,7 +53,10 @@ impl Layout {
         if has_key {
             parts.extend([FormatPart::Field(Field::Key), separator()]);
         }
-        parts.extend([FormatPart::Field(Field::Value), FormatPart::Literal(b"\n".to_vec())]);
+        parts.extend([
+            FormatPart::Field(Field::Value),
+            FormatPart::Literal(b"\n".to_vec()),
+        ]);
         Layout::Text(parts)
     }
 
@@ -66,8 +69,15 @@ impl Layout {
             rest = chars.as_str();
             let part = match specifier {
                 Some('%') => FormatPart::Literal(b"%".to_vec()),
-                Some(_) if rest.strip_prefix('{').is_some_and(|rest| !rest.starts_with('"')) => {
-                    return Err("--format does not support modifiers such as %v{hex}: use --output json".to_owned());
+                Some(_)
+                    if rest
+                        .strip_prefix('{')
+                        .is_some_and(|rest| !rest.starts_with('"')) =>
+                {
+                    return Err(
+                        "--format does not support modifiers such as %v{hex}: use --output json"
+                            .to_owned(),
+                    );
                 }
                 Some('t') => FormatPart::Topic,
                 Some('p') => FormatPart::Partition,
@@ -80,7 +90,9 @@ impl Layout {
                 Some('h') => FormatPart::Headers,
                 other => {
                     let specifier = other.map(String::from).unwrap_or_default();
-                    return Err(format!("unknown format specifier %{specifier}: see `thalweg consume --help`"));
+                    return Err(format!(
+                        "unknown format specifier %{specifier}: see `thalweg consume --help`"
+                    ));
                 }
             };
             parts.extend([FormatPart::Literal(unescape(literal)), part]);
@@ -106,16 +118,22 @@ impl RecordPrinter {
 
     /// Queues the schemas that the record needs, and returns whether `load_schemas` must be called before printing it.
     pub(super) fn request_schemas(&mut self, record: &RecordView<'_>) -> bool {
-        self.decoder.as_mut().is_some_and(|decoder| decoder.request_schemas(record))
+        self.decoder
+            .as_mut()
+            .is_some_and(|decoder| decoder.request_schemas(record))
     }
 
     pub(super) async fn load_schemas(&mut self) -> Result<(), Failure> {
-        let Some(decoder) = &mut self.decoder else { return Ok(()) };
+        let Some(decoder) = &mut self.decoder else {
+            return Ok(());
+        };
         match decoder.load_schemas().await {
             Ok(()) => {}
             Err(reason) if self.requires_registry => {
                 let fix = "Stopping, so that the group does not skip records. Pass --raw to filter the stored bytes";
-                return Err(Failure::msg(format!("cannot decode records for --filter: {reason}. {fix}")));
+                return Err(Failure::msg(format!(
+                    "cannot decode records for --filter: {reason}. {fix}"
+                )));
             }
             Err(reason) => decoder.warn_about_registry(&reason),
         }
@@ -123,16 +141,27 @@ impl RecordPrinter {
     }
 
     /// Appends the record to `out` if it matches the filter, and returns whether it does.
-    pub(super) fn print(&mut self, tp: (&str, i32), record: &RecordView<'_>, out: &mut Vec<u8>) -> bool {
+    pub(super) fn print(
+        &mut self,
+        tp: (&str, i32),
+        record: &RecordView<'_>,
+        out: &mut Vec<u8>,
+    ) -> bool {
         let fields = match &mut self.decoder {
             Some(decoder) => Field::BOTH.map(|field| decoder.decode(tp, record, field)),
             None => [record.key, record.value].map(DecodedField::unchanged),
         };
-        if self.filter.as_ref().is_some_and(|filter| !matches_filter(filter, tp.1, record, &fields)) {
+        if self
+            .filter
+            .as_ref()
+            .is_some_and(|filter| !matches_filter(filter, tp.1, record, &fields))
+        {
             return false;
         }
         match &self.layout {
-            Layout::Text(parts) => parts.iter().for_each(|part| write_part(part, tp, record, &fields, out)),
+            Layout::Text(parts) => parts
+                .iter()
+                .for_each(|part| write_part(part, tp, record, &fields, out)),
             Layout::Json { nests_values } => write_json(tp, record, &fields, *nests_values, out),
         }
         true
@@ -142,7 +171,12 @@ impl RecordPrinter {
 /// The key and the value, indexed by [`Field`].
 type Fields<'r> = [DecodedField<'r>; 2];
 
-fn matches_filter(filter: &RecordFilter, partition: i32, record: &RecordView<'_>, [key, value]: &Fields<'_>) -> bool {
+fn matches_filter(
+    filter: &RecordFilter,
+    partition: i32,
+    record: &RecordView<'_>,
+    [key, value]: &Fields<'_>,
+) -> bool {
     filter.matches(&DecodedRecord {
         partition,
         offset: record.offset.0,
@@ -150,17 +184,30 @@ fn matches_filter(filter: &RecordFilter, partition: i32, record: &RecordView<'_>
         size: record.size(),
         key: key.bytes().map(Cow::Borrowed),
         value: value.bytes().map(Cow::Borrowed),
-        headers: &|| record.headers().map(|(name, value)| (name.into_owned(), value.map(<[u8]>::to_vec))).collect(),
+        headers: &|| {
+            record
+                .headers()
+                .map(|(name, value)| (name.into_owned(), value.map(<[u8]>::to_vec)))
+                .collect()
+        },
     })
 }
 
-fn write_part(part: &FormatPart, tp: (&str, i32), record: &RecordView<'_>, fields: &Fields<'_>, out: &mut Vec<u8>) {
+fn write_part(
+    part: &FormatPart,
+    tp: (&str, i32),
+    record: &RecordView<'_>,
+    fields: &Fields<'_>,
+    out: &mut Vec<u8>,
+) {
     match part {
         FormatPart::Literal(text) => out.extend_from_slice(text),
         FormatPart::Topic => out.extend_from_slice(tp.0.as_bytes()),
         FormatPart::Partition => write_text(tp.1, out),
         FormatPart::Offset => write_text(record.offset, out),
-        FormatPart::Field(field) => out.extend_from_slice(fields[*field as usize].bytes().unwrap_or_default()),
+        FormatPart::Field(field) => {
+            out.extend_from_slice(fields[*field as usize].bytes().unwrap_or_default())
+        }
         FormatPart::Size(field) => match fields[*field as usize].bytes() {
             Some(bytes) => write_text(bytes.len(), out),
             None => write_text(-1, out),
@@ -185,17 +232,28 @@ fn write_headers(record: &RecordView<'_>, out: &mut Vec<u8>) {
     }
 }
 
-fn write_json(tp: (&str, i32), record: &RecordView<'_>, fields: &Fields<'_>, nests_values: bool, out: &mut Vec<u8>) {
-    let (topic, partition, offset, timestamp) = (json!(tp.0), tp.1, record.offset.0, record.timestamp.0);
+fn write_json(
+    tp: (&str, i32),
+    record: &RecordView<'_>,
+    fields: &Fields<'_>,
+    nests_values: bool,
+    out: &mut Vec<u8>,
+) {
+    let (topic, partition, offset, timestamp) =
+        (json!(tp.0), tp.1, record.offset.0, record.timestamp.0);
     write_text(
-        format_args!(r#"{{"topic":{topic},"partition":{partition},"offset":{offset},"timestamp":{timestamp}"#),
+        format_args!(
+            r#"{{"topic":{topic},"partition":{partition},"offset":{offset},"timestamp":{timestamp}"#
+        ),
         out,
     );
     for field in Field::BOTH {
         write_json_field(field, &fields[field as usize], nests_values, out);
     }
-    let headers: Value =
-        record.headers().map(|(key, value)| json!({"key": key, "value": bytes_to_json(value)})).collect();
+    let headers: Value = record
+        .headers()
+        .map(|(key, value)| json!({"key": key, "value": bytes_to_json(value)}))
+        .collect();
     write_text(format_args!(",\"headers\":{headers}}}\n"), out);
 }
 
@@ -204,7 +262,9 @@ fn write_json(tp: (&str, i32), record: &RecordView<'_>, fields: &Fields<'_>, nes
 fn write_json_field(field: Field, data: &DecodedField<'_>, nests_values: bool, out: &mut Vec<u8>) {
     let name = field.name();
     write_text(format_args!(",\"{name}\":"), out);
-    let Some(stored) = data.stored else { return out.extend_from_slice(b"null") };
+    let Some(stored) = data.stored else {
+        return out.extend_from_slice(b"null");
+    };
     let is_lossy = match &data.json {
         Some(json) => {
             out.extend_from_slice(json);
@@ -221,11 +281,16 @@ fn write_json_field(field: Field, data: &DecodedField<'_>, nests_values: bool, o
     };
     match data.schema_id() {
         Some(SchemaId::Prefix(id)) => write_text(format_args!(",\"{name}_schema_id\":{id}"), out),
-        Some(SchemaId::Header(guid)) => write_text(format_args!(",\"{name}_schema_id\":\"{guid}\""), out),
+        Some(SchemaId::Header(guid)) => {
+            write_text(format_args!(",\"{name}_schema_id\":\"{guid}\""), out)
+        }
         None => {}
     }
     if is_lossy {
-        write_text(format_args!(",\"{name}_hex\":{}", bytes_to_hex_json(stored)["hex"]), out);
+        write_text(
+            format_args!(",\"{name}_hex\":{}", bytes_to_hex_json(stored)["hex"]),
+            out,
+        );
     }
 }
 
@@ -236,6 +301,8 @@ fn can_be_nested(field: Field, bytes: &[u8]) -> bool {
     match bytes.trim_ascii_start().first() {
         Some(b'{' | b'[') => json_text::is_valid(bytes) && !is_hex_object(bytes),
         Some(b'"' | b'n') | None => false,
-        Some(_) => field == Field::Value && bytes.trim_ascii() == bytes && json_text::is_valid(bytes),
+        Some(_) => {
+            field == Field::Value && bytes.trim_ascii() == bytes && json_text::is_valid(bytes)
+        }
     }
 }

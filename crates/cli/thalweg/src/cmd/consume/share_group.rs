@@ -51,16 +51,26 @@ async fn poll_and_print(
     progress: &mut ProgressReporter,
 ) -> Result<(), Failure> {
     let follow = command.follow;
-    let mut stdout_done =
-        pin!(async move { if follow { wait_until_stdout_closed().await } else { std::future::pending().await } });
+    let mut stdout_done = pin!(async move {
+        if follow {
+            wait_until_stdout_closed().await
+        } else {
+            std::future::pending().await
+        }
+    });
     let mut shutdown = pin!(shutdown_signal());
     let mut left = command.count.unwrap_or(u64::MAX);
-    let (mut out, mut last_activity) = (Vec::with_capacity(2 * OUTPUT_BUFFER_BYTES), Instant::now());
+    let (mut out, mut last_activity) =
+        (Vec::with_capacity(2 * OUTPUT_BUFFER_BYTES), Instant::now());
     while left > 0 {
         member.set_max_records(i32::try_from(left).unwrap_or(RECORDS_MAX).min(RECORDS_MAX));
-        let silence_max =
-            if follow { command.connection.explicit_timeout() } else { Some(command.connection.timeout()) };
-        let idle_deadline = last_activity + silence_max.unwrap_or(Duration::from_secs(86_400 * 365));
+        let silence_max = if follow {
+            command.connection.explicit_timeout()
+        } else {
+            Some(command.connection.timeout())
+        };
+        let idle_deadline =
+            last_activity + silence_max.unwrap_or(Duration::from_secs(86_400 * 365));
         let polled = tokio::select! {
             polled = timeout_at(idle_deadline, member.poll()) => polled,
             () = &mut stdout_done => return Err(Failure::BrokenPipe),
@@ -71,7 +81,9 @@ async fn poll_and_print(
             Err(_) if follow => return Ok(()),
             Err(_) => {
                 let seconds = command.connection.timeout().as_secs();
-                return Err(Failure::msg(format!("no partitions were assigned to this member within {seconds} s")));
+                return Err(Failure::msg(format!(
+                    "no partitions were assigned to this member within {seconds} s"
+                )));
             }
         };
         if records.is_empty() && !follow {
@@ -89,7 +101,8 @@ async fn poll_and_print(
         }
         printer.load_schemas().await?;
         for records in &records {
-            let (count, bytes) = print_and_acknowledge(records, member, printer, &mut left, &mut out)?;
+            let (count, bytes) =
+                print_and_acknowledge(records, member, printer, &mut left, &mut out)?;
             progress.add(count, bytes);
         }
         member.commit().await?;
@@ -123,7 +136,9 @@ fn print_and_acknowledge(
     } else {
         // Accept only the records that were printed. The broker releases the unprinted records when this member leaves
         // the group.
-        printed.iter().for_each(|offset| member.acknowledge_one(records, *offset, AcknowledgeType::Accepted));
+        printed
+            .iter()
+            .for_each(|offset| member.acknowledge_one(records, *offset, AcknowledgeType::Accepted));
     }
     Ok((printed.len() as u64, bytes))
 }

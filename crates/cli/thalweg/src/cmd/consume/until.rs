@@ -16,7 +16,9 @@ pub(super) fn parse_until(text: &str) -> Result<Until, String> {
         Some(duration) => parse_duration_millis(duration).map(Until::MillisFromNow),
         None => return parse_position(text).map(Until::Position),
     };
-    until.ok_or_else(|| format!("expected a duration from now such as +30s, or one of: {POSITION_FORMATS}"))
+    until.ok_or_else(|| {
+        format!("expected a duration from now such as +30s, or one of: {POSITION_FORMATS}")
+    })
 }
 
 /// The first position that is not printed.
@@ -36,13 +38,17 @@ impl StopPosition {
         match until {
             None if follow => StopPosition::Never,
             None => StopPosition::BeforeEnd(0),
-            Some(Until::MillisFromNow(millis)) => StopPosition::Timestamp(now_ms().saturating_add(millis)),
+            Some(Until::MillisFromNow(millis)) => {
+                StopPosition::Timestamp(now_ms().saturating_add(millis))
+            }
             Some(Until::Position(position)) => match position {
                 OffsetPosition::At(Start::Earliest) => StopPosition::Offset(0),
                 OffsetPosition::At(Start::Latest) => StopPosition::BeforeEnd(0),
                 OffsetPosition::At(Start::Offset(offset)) => StopPosition::Offset(offset),
                 OffsetPosition::At(Start::Timestamp(millis)) => StopPosition::Timestamp(millis),
-                OffsetPosition::MillisAgo(millis) => StopPosition::Timestamp(now_ms().saturating_sub(millis)),
+                OffsetPosition::MillisAgo(millis) => {
+                    StopPosition::Timestamp(now_ms().saturating_sub(millis))
+                }
                 OffsetPosition::BeforeEnd(count) => StopPosition::BeforeEnd(count),
             },
         }

@@ -24,17 +24,28 @@ pub(super) struct Collected {
 
 impl Collected {
     pub(super) fn complete(content: Vec<u8>) -> Collected {
-        Collected { content, error: None, is_truncated: false }
+        Collected {
+            content,
+            error: None,
+            is_truncated: false,
+        }
     }
 
     pub(super) fn failed(reason: String) -> Collected {
-        Collected { content: Vec::new(), error: Some(reason), is_truncated: false }
+        Collected {
+            content: Vec::new(),
+            error: Some(reason),
+            is_truncated: false,
+        }
     }
 
     /// Keeps the whole lines that fit in `limit` bytes, so that JSON lines stay valid.
     pub(super) fn truncate(&mut self, limit: usize) {
         if self.content.len() > limit {
-            let end = self.content[..limit].iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+            let end = self.content[..limit]
+                .iter()
+                .rposition(|byte| *byte == b'\n')
+                .map_or(0, |at| at + 1);
             self.content.truncate(end);
             self.is_truncated = true;
         }
@@ -54,11 +65,26 @@ pub(super) struct Archive<'a> {
 
 impl<'a> Archive<'a> {
     /// Creates a file that only its owner can read. `max_bytes` limits the content, not counting the manifest.
-    pub(super) fn create(path: &'a Path, max_bytes: usize, secrets: &'a [String]) -> Result<Archive<'a>, Failure> {
-        let file =
-            OpenOptions::new().write(true).create_new(true).mode(FILE_MODE).open(path).map_err(write_error(path))?;
+    pub(super) fn create(
+        path: &'a Path,
+        max_bytes: usize,
+        secrets: &'a [String],
+    ) -> Result<Archive<'a>, Failure> {
+        let file = OpenOptions::new()
+            .write(true)
+            .create_new(true)
+            .mode(FILE_MODE)
+            .open(path)
+            .map_err(write_error(path))?;
         let tar = tar::Builder::new(GzEncoder::new(file, Compression::default()));
-        Ok(Archive { path, tar, remaining_bytes: max_bytes, secrets, manifest: Vec::new(), problems: Vec::new() })
+        Ok(Archive {
+            path,
+            tar,
+            remaining_bytes: max_bytes,
+            secrets,
+            manifest: Vec::new(),
+            problems: Vec::new(),
+        })
     }
 
     pub(super) fn remaining_bytes(&self) -> usize {
@@ -67,13 +93,18 @@ impl<'a> Archive<'a> {
 
     pub(super) fn add(&mut self, name: &str, mut collected: Collected) -> Result<(), Failure> {
         collected.truncate(self.remaining_bytes);
-        let Collected { content, error, is_truncated } = collected;
+        let Collected {
+            content,
+            error,
+            is_truncated,
+        } = collected;
         self.remaining_bytes -= content.len();
         if is_truncated || error.is_some() {
             self.problems.push(name.to_owned());
         }
-        let error =
-            error.map(|error| String::from_utf8_lossy(&redact_text(error.as_bytes(), self.secrets)).into_owned());
+        let error = error.map(|error| {
+            String::from_utf8_lossy(&redact_text(error.as_bytes(), self.secrets)).into_owned()
+        });
         self.manifest.push(json!({"file": name, "bytes": content.len(), "truncated": is_truncated, "error": error}));
         self.append(name, &content)
     }
@@ -82,8 +113,15 @@ impl<'a> Archive<'a> {
     pub(super) fn finish(mut self, created: &str) -> Result<(u64, Vec<String>), Failure> {
         let manifest = json!({"created": created, "files": self.manifest});
         self.append("manifest.json", format!("{manifest:#}\n").as_bytes())?;
-        let written = self.tar.into_inner().and_then(GzEncoder::finish).and_then(|file| file.metadata());
-        Ok((written.map_err(write_error(self.path))?.len(), self.problems))
+        let written = self
+            .tar
+            .into_inner()
+            .and_then(GzEncoder::finish)
+            .and_then(|file| file.metadata());
+        Ok((
+            written.map_err(write_error(self.path))?.len(),
+            self.problems,
+        ))
     }
 
     fn append(&mut self, name: &str, content: &[u8]) -> Result<(), Failure> {
@@ -93,7 +131,9 @@ impl<'a> Archive<'a> {
         header.set_uid(0);
         header.set_gid(0);
         header.set_mtime(now_ms().unsigned_abs() / 1_000);
-        self.tar.append_data(&mut header, format!("{ROOT}/{name}"), content).map_err(write_error(self.path))
+        self.tar
+            .append_data(&mut header, format!("{ROOT}/{name}"), content)
+            .map_err(write_error(self.path))
     }
 }
 

@@ -9,8 +9,8 @@ use super::rides::{DemoPlan, ensure_topic};
 use cli_common::output::Failure;
 use cli_common::runtime::block_on;
 use client::{
-    Client, ClientOptions, Consumer, ConsumerOptions, Isolation, Producer, ProducerOptions, ProducerRecord, Start,
-    TransactionOptions,
+    Client, ClientOptions, Consumer, ConsumerOptions, Isolation, Producer, ProducerOptions,
+    ProducerRecord, Start, TransactionOptions,
 };
 use std::ops::ControlFlow;
 use tokio::time::Duration;
@@ -46,9 +46,14 @@ pub(super) fn run(plan: &DemoPlan) -> Result<TransferReport, Failure> {
         let client = Client::connect(&plan.bootstrap, ClientOptions::default()).await?;
         let topic = accounts_topic(&plan);
         ensure_topic(&client, &topic, 1, plan.replicas).await?;
-        let start = client.offset_range(&topic, 0, Isolation::ReadCommitted).await?.1;
-        let (moved, counted) =
-            tokio::join!(run_transfers(&client, &topic), verify_committed_balances(&client, &topic, start));
+        let start = client
+            .offset_range(&topic, 0, Isolation::ReadCommitted)
+            .await?
+            .1;
+        let (moved, counted) = tokio::join!(
+            run_transfers(&client, &topic),
+            verify_committed_balances(&client, &topic, start)
+        );
         let (aborted, balance_check_count) = (moved?, counted?);
         let read_uncommitted_sum_error = sum_read_uncommitted(&client, &topic, start).await?;
         Ok(TransferReport {
@@ -62,9 +67,15 @@ pub(super) fn run(plan: &DemoPlan) -> Result<TransferReport, Failure> {
 
 /// Runs the transfers and returns the number aborted.
 async fn run_transfers(client: &Client, topic: &str) -> Result<u64, Failure> {
-    let transactional = TransactionOptions { id: format!("thalweg-demo-{topic}"), timeout: Duration::from_secs(60) };
-    let options =
-        ProducerOptions { linger: Duration::ZERO, transactional: Some(transactional), ..ProducerOptions::default() };
+    let transactional = TransactionOptions {
+        id: format!("thalweg-demo-{topic}"),
+        timeout: Duration::from_secs(60),
+    };
+    let options = ProducerOptions {
+        linger: Duration::ZERO,
+        transactional: Some(transactional),
+        ..ProducerOptions::default()
+    };
     let producer = Producer::new(client.clone(), options).await?;
     let mut rng = SeededRng::new(1);
     let mut aborted = 0;
@@ -88,7 +99,12 @@ async fn run_transfers(client: &Client, topic: &str) -> Result<u64, Failure> {
     Ok(aborted)
 }
 
-async fn send_balance_change(producer: &Producer, topic: &str, account: u64, amount: i64) -> Result<(), Failure> {
+async fn send_balance_change(
+    producer: &Producer,
+    topic: &str,
+    account: u64,
+    amount: i64,
+) -> Result<(), Failure> {
     let (account, amount) = (account.to_string(), amount.to_string());
     let record = ProducerRecord {
         partition: Some(0),
@@ -103,8 +119,15 @@ async fn send_balance_change(producer: &Producer, topic: &str, account: u64, amo
 
 /// Reads the committed transfers, and checks after each poll that the sum of all balances is unchanged. Returns the
 /// number of checks.
-async fn verify_committed_balances(client: &Client, topic: &str, start: i64) -> Result<u64, Failure> {
-    let options = ConsumerOptions { isolation: Isolation::ReadCommitted, ..ConsumerOptions::default() };
+async fn verify_committed_balances(
+    client: &Client,
+    topic: &str,
+    start: i64,
+) -> Result<u64, Failure> {
+    let options = ConsumerOptions {
+        isolation: Isolation::ReadCommitted,
+        ..ConsumerOptions::default()
+    };
     let mut consumer = Consumer::new(client.clone(), options);
     consumer.assign(topic, 0, Start::Offset(start)).await?;
     let expected = 2 * (TRANSFER_COUNT - TRANSFER_COUNT / ABORT_EVERY_NTH);
@@ -113,7 +136,9 @@ async fn verify_committed_balances(client: &Client, topic: &str, start: i64) -> 
         let polled = tokio::time::timeout(IDLE_TIMEOUT, consumer.poll()).await;
         let polled = polled.map_err(|_| {
             let (missing, seconds) = (expected - records, IDLE_TIMEOUT.as_secs());
-            Failure::msg(format!("timed out after {seconds} s waiting for {missing} account updates"))
+            Failure::msg(format!(
+                "timed out after {seconds} s waiting for {missing} account updates"
+            ))
         })??;
         for polled in polled {
             polled.for_each(&mut |record| {
@@ -124,7 +149,9 @@ async fn verify_committed_balances(client: &Client, topic: &str, start: i64) -> 
         }
         counts += 1;
         if sum != 0 {
-            return Err(Failure::msg(format!("the account total is off by {sum} after {records} committed updates")));
+            return Err(Failure::msg(format!(
+                "the account total is off by {sum} after {records} committed updates"
+            )));
         }
     }
     Ok(counts)
@@ -132,11 +159,17 @@ async fn verify_committed_balances(client: &Client, topic: &str, start: i64) -> 
 
 /// Returns the sum of the amounts in all records, including those of aborted transactions.
 async fn sum_read_uncommitted(client: &Client, topic: &str, start: i64) -> Result<i64, Failure> {
-    let end = client.offset_range(topic, 0, Isolation::ReadUncommitted).await?.1;
+    let end = client
+        .offset_range(topic, 0, Isolation::ReadUncommitted)
+        .await?
+        .1;
     let mut consumer = Consumer::new(client.clone(), ConsumerOptions::default());
     consumer.assign(topic, 0, Start::Offset(start)).await?;
     let mut sum = 0;
-    while consumer.position(topic, 0).is_some_and(|position| position < end) {
+    while consumer
+        .position(topic, 0)
+        .is_some_and(|position| position < end)
+    {
         for polled in consumer.poll().await? {
             polled.for_each(&mut |record| {
                 sum += parse_amount(record.value);
@@ -149,5 +182,6 @@ async fn sum_read_uncommitted(client: &Client, topic: &str, start: i64) -> Resul
 
 fn parse_amount(value: Option<&[u8]>) -> i64 {
     let text = value.and_then(|value| std::str::from_utf8(value).ok());
-    text.and_then(|text| text.parse().ok()).unwrap_or(i64::MAX / 4)
+    text.and_then(|text| text.parse().ok())
+        .unwrap_or(i64::MAX / 4)
 }

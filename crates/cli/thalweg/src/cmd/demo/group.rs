@@ -6,7 +6,9 @@ use crate::cmd::storage::new_cluster_id as random_id;
 use cli_common::output::Failure;
 use cli_common::runtime::block_on;
 use client::{Admin, Client, ClientOptions, CommittedOffset, Isolation, PoolId, TopicPartition};
-use protocol::messages::consumer_group_heartbeat_request::{ConsumerGroupHeartbeatRequest, TopicPartitions};
+use protocol::messages::consumer_group_heartbeat_request::{
+    ConsumerGroupHeartbeatRequest, TopicPartitions,
+};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use tokio::time::{Duration, Instant};
@@ -41,35 +43,72 @@ pub(super) fn run(plan: &DemoPlan) -> Result<RebalanceReport, Failure> {
         let lag = commit_midpoint_offsets(&client, &admin, plan, &name).await?;
         let coordinator = admin.describe_group(&name, false).await?.coordinator;
         let topic = client.refresh_topic(&plan.topic, false).await?;
-        let group = DemoGroup { client, coordinator, name, topic: plan.topic.clone(), topic_id: topic.id };
+        let group = DemoGroup {
+            client,
+            coordinator,
+            name,
+            topic: plan.topic.clone(),
+            topic_id: topic.id,
+        };
         let partitions = topic.partitions.len();
         let (mut first, mut second) = (group.new_member()?, group.new_member()?);
-        group.heartbeat_until_balanced(&mut [&mut first], partitions).await?;
+        group
+            .heartbeat_until_balanced(&mut [&mut first], partitions)
+            .await?;
         let started = Instant::now();
-        group.heartbeat_until_balanced(&mut [&mut first, &mut second], partitions).await?;
-        let (elapsed, moved_partitions, retained_partitions) =
-            (started.elapsed(), second.partitions.len(), first.partitions.len());
+        group
+            .heartbeat_until_balanced(&mut [&mut first, &mut second], partitions)
+            .await?;
+        let (elapsed, moved_partitions, retained_partitions) = (
+            started.elapsed(),
+            second.partitions.len(),
+            first.partitions.len(),
+        );
         for mut member in [first, second] {
             member.epoch = LEAVE_GROUP_EPOCH;
             group.heartbeat(&mut member).await?;
         }
-        Ok(RebalanceReport { name: group.name, lag, moved_partitions, retained_partitions, elapsed })
+        Ok(RebalanceReport {
+            name: group.name,
+            lag,
+            moved_partitions,
+            retained_partitions,
+            elapsed,
+        })
     })
 }
 
 /// Commits the offset halfway through each partition as the group's position. Returns the group's remaining lag in
 /// records.
-async fn commit_midpoint_offsets(client: &Client, admin: &Admin, plan: &DemoPlan, group: &str) -> Result<i64, Failure> {
+async fn commit_midpoint_offsets(
+    client: &Client,
+    admin: &Admin,
+    plan: &DemoPlan,
+    group: &str,
+) -> Result<i64, Failure> {
     let mut offsets: BTreeMap<TopicPartition, CommittedOffset> = BTreeMap::new();
     for partition in &client.refresh_topic(&plan.topic, false).await?.partitions {
-        let (start, end) = client.offset_range(&plan.topic, partition.partition, Isolation::ReadUncommitted).await?;
-        let committed =
-            CommittedOffset { offset: start + (end - start) / 2, leader_epoch: -1, metadata: String::new() };
+        let (start, end) = client
+            .offset_range(&plan.topic, partition.partition, Isolation::ReadUncommitted)
+            .await?;
+        let committed = CommittedOffset {
+            offset: start + (end - start) / 2,
+            leader_epoch: -1,
+            metadata: String::new(),
+        };
         offsets.insert((plan.topic.clone(), partition.partition), committed);
     }
     admin.commit_group_offsets(group, &offsets).await?;
-    let committed = offsets.iter().map(|(tp, committed)| (tp.clone(), Some(committed.offset))).collect();
-    Ok(admin.group_lag(&committed).await?.values().filter_map(client::GroupLag::records).sum())
+    let committed = offsets
+        .iter()
+        .map(|(tp, committed)| (tp.clone(), Some(committed.offset)))
+        .collect();
+    Ok(admin
+        .group_lag(&committed)
+        .await?
+        .values()
+        .filter_map(client::GroupLag::records)
+        .sum())
 }
 
 struct DemoGroup {
@@ -88,7 +127,11 @@ struct DemoGroupMember {
 
 impl DemoGroup {
     fn new_member(&self) -> Result<DemoGroupMember, Failure> {
-        Ok(DemoGroupMember { id: random_id()?.to_string(), epoch: JOIN_GROUP_EPOCH, partitions: Vec::new() })
+        Ok(DemoGroupMember {
+            id: random_id()?.to_string(),
+            epoch: JOIN_GROUP_EPOCH,
+            partitions: Vec::new(),
+        })
     }
 
     /// Sends heartbeats until all `partitions` are assigned evenly across the members.
@@ -103,7 +146,9 @@ impl DemoGroup {
                 self.heartbeat(member).await?;
             }
             let all: usize = members.iter().map(|member| member.partitions.len()).sum();
-            let is_fair = members.iter().all(|member| member.partitions.len() >= partitions / members.len());
+            let is_fair = members
+                .iter()
+                .all(|member| member.partitions.len() >= partitions / members.len());
             if all == partitions && is_fair {
                 return Ok(());
             }
@@ -130,19 +175,33 @@ impl DemoGroup {
             member_epoch: member.epoch,
             rebalance_timeout_ms: 60_000,
             subscribed_topic_names: Some(vec![Cow::Borrowed(&self.topic)]),
-            topic_partitions: Some(if member.partitions.is_empty() { Vec::new() } else { vec![owned] }),
+            topic_partitions: Some(if member.partitions.is_empty() {
+                Vec::new()
+            } else {
+                vec![owned]
+            }),
             ..ConsumerGroupHeartbeatRequest::default()
         };
-        let channel = self.client.channel(PoolId::SHARED, self.coordinator).await?;
+        let channel = self
+            .client
+            .channel(PoolId::SHARED, self.coordinator)
+            .await?;
         let frame = self.client.send(&channel, &request).await?;
         let response = frame.decode().map_err(client::Error::from)?;
         if response.error_code != 0 {
             let reason = response.error_message.unwrap_or_default();
-            return Err(Failure::msg(format!("group {} rejected a consumer: {reason}", self.name)));
+            return Err(Failure::msg(format!(
+                "group {} rejected a consumer: {reason}",
+                self.name
+            )));
         }
         member.epoch = response.member_epoch;
         if let Some(assignment) = response.assignment {
-            member.partitions = assignment.topic_partitions.into_iter().flat_map(|topic| topic.partitions).collect();
+            member.partitions = assignment
+                .topic_partitions
+                .into_iter()
+                .flat_map(|topic| topic.partitions)
+                .collect();
         }
         Ok(())
     }

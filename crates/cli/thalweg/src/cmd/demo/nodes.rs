@@ -34,12 +34,21 @@ pub(super) struct NodeKillReport {
 
 /// Starts `count` nodes under `data`, and waits until all are ready. If `prefers_default_port` is true, the first node
 /// listens on the default port, provided that the port is free.
-pub(super) fn start(count: i32, data: &Path, prefers_default_port: bool) -> Result<LocalCluster, Failure> {
-    let mut default_port = prefers_default_port.then(|| ReservedPort::new(DEFAULT_PORT).ok()).flatten();
+pub(super) fn start(
+    count: i32,
+    data: &Path,
+    prefers_default_port: bool,
+) -> Result<LocalCluster, Failure> {
+    let mut default_port = prefers_default_port
+        .then(|| ReservedPort::new(DEFAULT_PORT).ok())
+        .flatten();
     let mut specs = Vec::new();
     for _ in 0..count {
         let port = default_port.take().map_or_else(ReservedPort::any, Ok)?;
-        specs.push(NodeSpec { port, configs: Properties::default() });
+        specs.push(NodeSpec {
+            port,
+            configs: Properties::default(),
+        });
     }
     let mut cluster = LocalCluster::prepare(data, specs, false)?;
     block_on(cluster.start())?;
@@ -80,7 +89,14 @@ pub(super) async fn run_with_node_kill(
     timed.await.map_err(internal_error)??;
     let max_ack_gap = Duration::from_micros(timing.max_gap_us.load(Ordering::Acquire));
     cluster.restart(node).await?;
-    Ok((report, NodeKillReport { node, events_before_kill, max_ack_gap }))
+    Ok((
+        report,
+        NodeKillReport {
+            node,
+            events_before_kill,
+            max_ack_gap,
+        },
+    ))
 }
 
 /// Sends SIGKILL to the leader of partition 0. Returns its node ID and the number of events sent so far.
@@ -91,7 +107,11 @@ async fn kill_a_leader(
 ) -> Result<(i32, u64), Failure> {
     let client = Client::connect(&plan.bootstrap, ClientOptions::default()).await?;
     let topic = Admin::new(client).describe_topic(&plan.topic).await?;
-    let leader = topic.partitions.first().map(|partition| partition.leader).filter(|leader| *leader >= 0);
+    let leader = topic
+        .partitions
+        .first()
+        .map(|partition| partition.leader)
+        .filter(|leader| *leader >= 0);
     let leader = leader.ok_or_else(|| Failure::msg("partition 0 has no leader"))?;
     let after = plan.progress.position();
     timing.max_gap_us.store(0, Ordering::Release);
@@ -111,11 +131,20 @@ struct AckGapTracker {
 async fn time_records(bootstrap: &str, timing: &Arc<AckGapTracker>) -> Result<(), Failure> {
     let client = Client::connect(bootstrap, ClientOptions::default()).await?;
     rides::ensure_topic(&client, PROBE_TOPIC, PROBE_PARTITIONS, 3).await?;
-    let options = ProducerOptions { linger: Duration::ZERO, ..ProducerOptions::default() };
+    let options = ProducerOptions {
+        linger: Duration::ZERO,
+        ..ProducerOptions::default()
+    };
     let producer = Rc::new(Producer::new(client, options).await?);
     let tasks = LocalSet::new();
     let all: Vec<_> = (0..PROBE_PARTITIONS)
-        .map(|partition| tasks.spawn_local(time_partition(Rc::clone(&producer), partition, Arc::clone(timing))))
+        .map(|partition| {
+            tasks.spawn_local(time_partition(
+                Rc::clone(&producer),
+                partition,
+                Arc::clone(timing),
+            ))
+        })
         .collect();
     let run = async {
         for task in all {
@@ -126,8 +155,16 @@ async fn time_records(bootstrap: &str, timing: &Arc<AckGapTracker>) -> Result<()
     tasks.run_until(run).await
 }
 
-async fn time_partition(producer: Rc<Producer>, partition: i32, timing: Arc<AckGapTracker>) -> Result<(), Failure> {
-    let record = ProducerRecord { partition: Some(partition), value: Some(b"pulse"), ..ProducerRecord::default() };
+async fn time_partition(
+    producer: Rc<Producer>,
+    partition: i32,
+    timing: Arc<AckGapTracker>,
+) -> Result<(), Failure> {
+    let record = ProducerRecord {
+        partition: Some(partition),
+        value: Some(b"pulse"),
+        ..ProducerRecord::default()
+    };
     let mut confirmed = Instant::now();
     loop {
         // Send one more record after the stop flag is set, so that an outage that is still in progress is measured to
@@ -149,7 +186,9 @@ pub(super) fn run_on_thread<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<oneshot::Receiver<T>, Failure> {
     let (done, outcome) = oneshot::channel();
-    let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || drop(done.send(work())));
+    let thread = std::thread::Builder::new()
+        .name(name.to_owned())
+        .spawn(move || drop(done.send(work())));
     thread.map_err(|error| Failure::msg(format!("cannot start a thread: {error}")))?;
     Ok(outcome)
 }

@@ -6,8 +6,8 @@
 use cli_common::output::Failure;
 use cli_common::runtime::block_on;
 use client::{
-    Admin, Client, ClientOptions, Consumer, ConsumerOptions, Isolation, NewTopic, Producer, ProducerOptions,
-    ProducerRecord, Start, partition_for_key,
+    Admin, Client, ClientOptions, Consumer, ConsumerOptions, Isolation, NewTopic, Producer,
+    ProducerOptions, ProducerRecord, Start, partition_for_key,
 };
 use record::{Codec, Compression};
 use std::collections::{BTreeMap, HashMap};
@@ -100,7 +100,10 @@ impl DemoPlan {
 }
 
 fn event_keys() -> Vec<String> {
-    CITIES.iter().flat_map(|city| (0..ZONE_COUNT).map(move |zone| format!("{city}/{zone}"))).collect()
+    CITIES
+        .iter()
+        .flat_map(|city| (0..ZONE_COUNT).map(move |zone| format!("{city}/{zone}")))
+        .collect()
 }
 
 /// Returns how many events the key with index `key` gets when `records` events are spread over `keys` keys.
@@ -126,12 +129,21 @@ pub(super) fn run(plan: &DemoPlan) -> Result<RidesReport, Failure> {
     let consume_seconds = started.elapsed().as_secs_f64();
     block_on(check_end_offsets(&plan, &start_offsets))?;
     let start_offsets = BTreeMap::clone(&start_offsets);
-    Ok(RidesReport { start_offsets, records, bytes, produce_seconds, consume_seconds })
+    Ok(RidesReport {
+        start_offsets,
+        records,
+        bytes,
+        produce_seconds,
+        consume_seconds,
+    })
 }
 
 /// Reads and verifies all events again. Returns the number read.
 pub(super) fn reread_events(plan: &DemoPlan, report: &RidesReport) -> Result<u64, Failure> {
-    let (plan, starts) = (Arc::new(plan.clone()), Arc::new(report.start_offsets.clone()));
+    let (plan, starts) = (
+        Arc::new(plan.clone()),
+        Arc::new(report.start_offsets.clone()),
+    );
     let readers = spawn_threads(plan.consumer_count, "consumer", |index| {
         let (plan, starts) = (Arc::clone(&plan), Arc::clone(&starts));
         move || block_on(run_consumer(&plan, &starts, index))
@@ -141,13 +153,19 @@ pub(super) fn reread_events(plan: &DemoPlan, report: &RidesReport) -> Result<u64
 
 type ThreadHandles<T> = Vec<std::thread::JoinHandle<Result<T, Failure>>>;
 
-fn spawn_threads<T, F>(count: usize, name: &str, job: impl Fn(usize) -> F) -> Result<ThreadHandles<T>, Failure>
+fn spawn_threads<T, F>(
+    count: usize,
+    name: &str,
+    job: impl Fn(usize) -> F,
+) -> Result<ThreadHandles<T>, Failure>
 where
     T: Send + 'static,
     F: FnOnce() -> Result<T, Failure> + Send + 'static,
 {
     let spawn = |index| {
-        let thread = std::thread::Builder::new().name(format!("{name}-{index}")).spawn(job(index));
+        let thread = std::thread::Builder::new()
+            .name(format!("{name}-{index}"))
+            .spawn(job(index));
         thread.map_err(|error| Failure::msg(format!("cannot start a thread: {error}")))
     };
     (0..count).map(spawn).collect()
@@ -155,7 +173,9 @@ where
 
 fn join_threads<T>(threads: ThreadHandles<T>) -> Result<Vec<T>, Failure> {
     let ended = |thread: std::thread::JoinHandle<Result<T, Failure>>| {
-        thread.join().unwrap_or_else(|_| Err(Failure::msg("internal error: a demo thread panicked")))
+        thread
+            .join()
+            .unwrap_or_else(|_| Err(Failure::msg("internal error: a demo thread panicked")))
     };
     threads.into_iter().map(ended).collect()
 }
@@ -165,7 +185,12 @@ async fn connect(plan: &DemoPlan) -> Result<Client, Failure> {
 }
 
 /// Creates a topic if it does not exist. A replicated topic gets `min.insync.replicas=2`.
-pub(super) async fn ensure_topic(client: &Client, name: &str, partitions: i32, replicas: i16) -> Result<(), Failure> {
+pub(super) async fn ensure_topic(
+    client: &Client,
+    name: &str,
+    partitions: i32,
+    replicas: i16,
+) -> Result<(), Failure> {
     ensure_topic_with(client, name, partitions, replicas, &[]).await
 }
 
@@ -176,8 +201,13 @@ async fn ensure_topic_with(
     replicas: i16,
     configs: &[(&str, &str)],
 ) -> Result<(), Failure> {
-    let in_sync_min = ("min.insync.replicas".to_owned(), replicas.min(2).to_string());
-    let more = configs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+    let in_sync_min = (
+        "min.insync.replicas".to_owned(),
+        replicas.min(2).to_string(),
+    );
+    let more = configs
+        .iter()
+        .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
     let topic = NewTopic {
         name: name.to_owned(),
         partitions: Some(partitions),
@@ -186,7 +216,9 @@ async fn ensure_topic_with(
         ..NewTopic::default()
     };
     match Admin::new(client.clone()).create_topic(&topic, false).await {
-        Err(error) if error.code() != Some(types::ErrorCode::TopicAlreadyExists) => Err(error.into()),
+        Err(error) if error.code() != Some(types::ErrorCode::TopicAlreadyExists) => {
+            Err(error.into())
+        }
         _ => Ok(()),
     }
 }
@@ -195,7 +227,14 @@ async fn ensure_topic_with(
 /// offsets.
 async fn prepare_topic(plan: &DemoPlan) -> Result<BTreeMap<i32, i64>, Failure> {
     let client = connect(plan).await?;
-    ensure_topic_with(&client, &plan.topic, plan.partitions, plan.replicas, plan.configs).await?;
+    ensure_topic_with(
+        &client,
+        &plan.topic,
+        plan.partitions,
+        plan.replicas,
+        plan.configs,
+    )
+    .await?;
     end_offsets(&client, plan).await
 }
 
@@ -203,7 +242,10 @@ async fn end_offsets(client: &Client, plan: &DemoPlan) -> Result<BTreeMap<i32, i
     let described = client.refresh_topic(&plan.topic, true).await?;
     let mut ends = BTreeMap::new();
     for partition in &described.partitions {
-        let end = client.offset_range(&plan.topic, partition.partition, Isolation::ReadUncommitted).await?.1;
+        let end = client
+            .offset_range(&plan.topic, partition.partition, Isolation::ReadUncommitted)
+            .await?
+            .1;
         ends.insert(partition.partition, end);
     }
     Ok(ends)
@@ -223,7 +265,11 @@ async fn run_producer(plan: &DemoPlan, index: usize) -> Result<u64, Failure> {
     let mut value = String::new();
     let mut bytes = 0;
     for number in 0..event_count_for_key(plan.records, keys.len(), 0) {
-        for (key, name) in keys.iter().enumerate().filter(|(key, _)| key % plan.producers == index) {
+        for (key, name) in keys
+            .iter()
+            .enumerate()
+            .filter(|(key, _)| key % plan.producers == index)
+        {
             if number >= event_count_for_key(plan.records, keys.len(), key) {
                 continue;
             }
@@ -273,12 +319,21 @@ impl EventVerifier<'_> {
 
 /// Runs consumer number `index`, which reads its share of the partitions until all of their events have arrived. The
 /// partitions are divided round-robin among the consumers. Returns the number of events read.
-async fn run_consumer(plan: &DemoPlan, starts: &BTreeMap<i32, i64>, index: usize) -> Result<u64, Failure> {
+async fn run_consumer(
+    plan: &DemoPlan,
+    starts: &BTreeMap<i32, i64>,
+    index: usize,
+) -> Result<u64, Failure> {
     let mut consumer = Consumer::new(connect(plan).await?, ConsumerOptions::default());
     let is_mine = |partition: i32| partition as usize % plan.consumer_count == index;
     let keys = event_keys();
-    let mut check =
-        EventVerifier { plan, next: HashMap::new(), missing_event_count: 0, expected: String::new(), error: None };
+    let mut check = EventVerifier {
+        plan,
+        next: HashMap::new(),
+        missing_event_count: 0,
+        expected: String::new(),
+        error: None,
+    };
     for (number, key) in keys.iter().enumerate() {
         if is_mine(partition_for_key(key.as_bytes(), starts.len())) {
             check.next.insert(key.clone().into_bytes(), (number, 0));
@@ -290,7 +345,9 @@ async fn run_consumer(plan: &DemoPlan, starts: &BTreeMap<i32, i64>, index: usize
         return Ok(0);
     }
     for (partition, start) in starts.iter().filter(|(partition, _)| is_mine(**partition)) {
-        consumer.assign(&plan.topic, *partition, Start::Offset(*start)).await?;
+        consumer
+            .assign(&plan.topic, *partition, Start::Offset(*start))
+            .await?;
     }
     while check.missing_event_count > 0 {
         let records = tokio::time::timeout(IDLE_TIMEOUT, consumer.poll()).await;
@@ -303,8 +360,15 @@ async fn run_consumer(plan: &DemoPlan, starts: &BTreeMap<i32, i64>, index: usize
         })??;
         for records in records {
             records.for_each(&mut |record| {
-                check.verify_event(record.key.unwrap_or_default(), record.value.unwrap_or_default());
-                if check.error.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+                check.verify_event(
+                    record.key.unwrap_or_default(),
+                    record.value.unwrap_or_default(),
+                );
+                if check.error.is_some() {
+                    ControlFlow::Break(())
+                } else {
+                    ControlFlow::Continue(())
+                }
             })?;
         }
         if let Some(error) = check.error {
@@ -317,11 +381,17 @@ async fn run_consumer(plan: &DemoPlan, starts: &BTreeMap<i32, i64>, index: usize
 /// Checks that exactly as many records were appended as events were sent.
 async fn check_end_offsets(plan: &DemoPlan, starts: &BTreeMap<i32, i64>) -> Result<(), Failure> {
     let ends = end_offsets(&connect(plan).await?, plan).await?;
-    let appended: i64 = ends.iter().map(|(partition, end)| end - starts.get(partition).copied().unwrap_or(0)).sum();
+    let appended: i64 = ends
+        .iter()
+        .map(|(partition, end)| end - starts.get(partition).copied().unwrap_or(0))
+        .sum();
     if appended.unsigned_abs() == plan.records {
         return Ok(());
     }
-    Err(Failure::msg(format!("{} events were sent, but {appended} records were appended", plan.records)))
+    Err(Failure::msg(format!(
+        "{} events were sent, but {appended} records were appended",
+        plan.records
+    )))
 }
 
 #[cfg(test)]
@@ -332,7 +402,9 @@ mod tests {
     fn event_counts_per_key_sum_to_total() {
         for records in [1, 479, 480, 481, 1_000_000] {
             let keys = event_keys();
-            let total: u64 = (0..keys.len()).map(|key| event_count_for_key(records, keys.len(), key)).sum();
+            let total: u64 = (0..keys.len())
+                .map(|key| event_count_for_key(records, keys.len(), key))
+                .sum();
             assert_eq!(total, records);
         }
     }
@@ -362,7 +434,11 @@ mod tests {
             let last = event_count_for_key(records, KEY_COUNT, 0) - 1;
             let age = |number| plan.start_ms - plan.event_ms(number);
             assert_eq!(age(0), EVENTS_SPAN_MS, "{records}");
-            assert!((1..=EVENTS_SPAN_MS).contains(&age(last)), "{records}: {}", age(last));
+            assert!(
+                (1..=EVENTS_SPAN_MS).contains(&age(last)),
+                "{records}: {}",
+                age(last)
+            );
         }
     }
 
@@ -377,8 +453,16 @@ mod tests {
         let check = |events: &[Vec<u8>]| {
             let next = HashMap::from([(b"k".to_vec(), (3, 0))]);
             let (missing_event_count, expected) = (events.len() as u64, String::new());
-            let mut check = EventVerifier { plan: &plan, next, missing_event_count, expected, error: None };
-            events.iter().for_each(|event| check.verify_event(b"k", event));
+            let mut check = EventVerifier {
+                plan: &plan,
+                next,
+                missing_event_count,
+                expected,
+                error: None,
+            };
+            events
+                .iter()
+                .for_each(|event| check.verify_event(b"k", event));
             check.error
         };
         assert_eq!(check(&[event(0), event(1), event(2)]), None);

@@ -9,11 +9,16 @@ use tokio::time::{Duration, Instant};
 
 /// Configs that make the tiered storage background tasks run frequently, so that the demo does not have to wait for
 /// them.
-const SHORT_TASK_INTERVALS: [(&str, &str); 2] =
-    [("remote.log.manager.task.interval.ms", "100"), ("log.retention.check.interval.ms", "100")];
+const SHORT_TASK_INTERVALS: [(&str, &str); 2] = [
+    ("remote.log.manager.task.interval.ms", "100"),
+    ("log.retention.check.interval.ms", "100"),
+];
 /// Topic configs that delete local segments as soon as they are uploaded.
-pub(super) const TIERED_TOPIC_CONFIGS: &[(&str, &str)] =
-    &[("remote.storage.enable", "true"), ("segment.bytes", "1048576"), ("local.retention.bytes", "1")];
+pub(super) const TIERED_TOPIC_CONFIGS: &[(&str, &str)] = &[
+    ("remote.storage.enable", "true"),
+    ("segment.bytes", "1048576"),
+    ("local.retention.bytes", "1"),
+];
 /// Timeout for offloading segments to the object store.
 const OFFLOAD_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -25,7 +30,9 @@ pub(super) fn set_store(properties: &mut Properties, store: &Path) {
     properties.set("remote.log.storage.system.enable", "true");
     properties.set("rsm.config.storage.backend.class", "FileSystemStorage");
     properties.set("rsm.config.storage.root", store.display().to_string());
-    SHORT_TASK_INTERVALS.iter().for_each(|(name, value)| properties.set(*name, *value));
+    SHORT_TASK_INTERVALS
+        .iter()
+        .for_each(|(name, value)| properties.set(*name, *value));
 }
 
 /// Produces the demo's ride events, waits until most have been deleted from local disk, and reads all of them again.
@@ -49,7 +56,11 @@ async fn wait_for_offload(plan: &DemoPlan) -> Result<i64, Failure> {
         let mut left = 0;
         for node in client.metadata().brokers.keys() {
             let dirs = admin.describe_topic_log_dirs(*node, &topics).await?;
-            left += dirs.iter().flat_map(|dir| &dir.replicas).map(|replica| replica.size_bytes).sum::<i64>();
+            left += dirs
+                .iter()
+                .flat_map(|dir| &dir.replicas)
+                .map(|replica| replica.size_bytes)
+                .sum::<i64>();
         }
         if left <= MAX_LOCAL_BYTES * i64::from(plan.partitions) {
             return Ok(left);
@@ -63,15 +74,35 @@ async fn wait_for_offload(plan: &DemoPlan) -> Result<i64, Failure> {
     }
 }
 
-fn print_results(report: &RidesReport, store: &Path, left: i64, read: u64, elapsed: Duration) -> Result<(), Failure> {
+fn print_results(
+    report: &RidesReport,
+    store: &Path,
+    left: i64,
+    read: u64,
+    elapsed: Duration,
+) -> Result<(), Failure> {
     let print_row = |label: &str, text: String| print_line(format_args!("{label:<10} {text}"));
-    print_row("sent", format!("{} rides, {}", format_thousands(report.records), format_bytes(report.bytes)))?;
+    print_row(
+        "sent",
+        format!(
+            "{} rides, {}",
+            format_thousands(report.records),
+            format_bytes(report.bytes)
+        ),
+    )?;
     print_row(
         "tiered",
-        format!("{} left on local disk; the rest is in {}", format_bytes(left.unsigned_abs()), store.display()),
+        format!(
+            "{} left on local disk; the rest is in {}",
+            format_bytes(left.unsigned_abs()),
+            store.display()
+        ),
     )?;
     print_row(
         "read",
-        format!("verified {read} records from the beginning in {:.2} s: all intact", elapsed.as_secs_f64()),
+        format!(
+            "verified {read} records from the beginning in {:.2} s: all intact",
+            elapsed.as_secs_f64()
+        ),
     )
 }

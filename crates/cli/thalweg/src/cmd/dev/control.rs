@@ -49,9 +49,17 @@ enum Request {
 pub(super) async fn serve(cluster: &mut LocalCluster) -> Result<(), Failure> {
     let mut lines = read_lines()?;
     while let Some(line) = lines.recv().await {
-        let line = line.map_err(|error| Failure::msg(format!("cannot read a request from standard input: {error}")))?;
-        cluster.take_exits()?.iter().for_each(|exit| eprintln!("thalweg: {exit}"));
-        let request = serde_json::from_slice(&line).map_err(|error| Failure::msg(format!("invalid request: {error}")));
+        let line = line.map_err(|error| {
+            Failure::msg(format!(
+                "cannot read a request from standard input: {error}"
+            ))
+        })?;
+        cluster
+            .take_exits()?
+            .iter()
+            .for_each(|exit| eprintln!("thalweg: {exit}"));
+        let request = serde_json::from_slice(&line)
+            .map_err(|error| Failure::msg(format!("invalid request: {error}")));
         let is_last = matches!(request, Ok(Request::Stop));
         let response = match async { execute(cluster, request?).await }.await {
             Ok(result) => json!({"result": result}),
@@ -67,12 +75,29 @@ pub(super) async fn serve(cluster: &mut LocalCluster) -> Result<(), Failure> {
 
 async fn execute(cluster: &mut LocalCluster, request: Request) -> Result<Value, Failure> {
     Ok(match request {
-        Request::CreateTopic { topic, partitions, replication_factor, configs } => {
-            let topic = NewTopic { name: topic, partitions, replication_factor, configs, ..NewTopic::default() };
+        Request::CreateTopic {
+            topic,
+            partitions,
+            replication_factor,
+            configs,
+        } => {
+            let topic = NewTopic {
+                name: topic,
+                partitions,
+                replication_factor,
+                configs,
+                ..NewTopic::default()
+            };
             json!(operations::create_topic(cluster, &topic).await?)
         }
-        Request::Leader { topic, partition } => json!(operations::leader(cluster, &topic, partition).await?),
-        Request::MoveLeader { topic, partition, to } => {
+        Request::Leader { topic, partition } => {
+            json!(operations::leader(cluster, &topic, partition).await?)
+        }
+        Request::MoveLeader {
+            topic,
+            partition,
+            to,
+        } => {
             json!(operations::move_leader(cluster, &topic, partition, to).await?)
         }
         Request::KillNode { node } => json!(operations::kill_node(cluster, node).await?),
@@ -91,7 +116,9 @@ fn read_lines() -> Result<mpsc::Receiver<io::Result<Vec<u8>>>, Failure> {
             }
         }
     };
-    let thread = std::thread::Builder::new().name("stdin".to_owned()).spawn(read);
+    let thread = std::thread::Builder::new()
+        .name("stdin".to_owned())
+        .spawn(read);
     thread.map_err(|error| Failure::msg(format!("cannot start a thread: {error}")))?;
     Ok(receiver)
 }
@@ -99,9 +126,15 @@ fn read_lines() -> Result<mpsc::Receiver<io::Result<Vec<u8>>>, Failure> {
 /// Returns the next line of standard input, or `None` at its end.
 fn read_line() -> io::Result<Option<Vec<u8>>> {
     let mut line = Vec::new();
-    match io::stdin().lock().take(REQUEST_BYTES_MAX).read_until(b'\n', &mut line)? as u64 {
+    match io::stdin()
+        .lock()
+        .take(REQUEST_BYTES_MAX)
+        .read_until(b'\n', &mut line)? as u64
+    {
         0 => Ok(None),
-        REQUEST_BYTES_MAX => Err(io::Error::other(format!("it is longer than {REQUEST_BYTES_MAX} bytes"))),
+        REQUEST_BYTES_MAX => Err(io::Error::other(format!(
+            "it is longer than {REQUEST_BYTES_MAX} bytes"
+        ))),
         _ => Ok(Some(line)),
     }
 }

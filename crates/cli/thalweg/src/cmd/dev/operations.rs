@@ -3,7 +3,9 @@
 
 use crate::cmd::local_cluster::LocalCluster;
 use cli_common::output::Failure;
-use client::{Admin, Client, ClientOptions, ClusterMetadata, NewTopic, PartitionFailure, PartitionMetadata};
+use client::{
+    Admin, Client, ClientOptions, ClusterMetadata, NewTopic, PartitionFailure, PartitionMetadata,
+};
 use std::net::SocketAddr;
 use tokio::time::Duration;
 
@@ -20,7 +22,10 @@ pub(super) async fn wait_for_brokers(cluster: &LocalCluster) -> Result<(), Failu
         return Ok(());
     }
     let running = running_ids(cluster);
-    wait_for(cluster, "all brokers", |metadata| metadata.brokers.keys().eq(&running)).await
+    wait_for(cluster, "all brokers", |metadata| {
+        metadata.brokers.keys().eq(&running)
+    })
+    .await
 }
 
 /// Kills a node, and waits until other nodes lead its partitions, if enough remain to elect leaders.
@@ -37,11 +42,18 @@ pub(super) async fn restart_node(cluster: &mut LocalCluster, id: i32) -> Result<
 
 pub(super) async fn create_topic(cluster: &LocalCluster, topic: &NewTopic) -> Result<(), Failure> {
     connect(cluster).await?.create_topic(topic, false).await?;
-    wait_for(cluster, &format!("topic {}", topic.name), |metadata| metadata.topics.contains_key(&topic.name)).await
+    wait_for(cluster, &format!("topic {}", topic.name), |metadata| {
+        metadata.topics.contains_key(&topic.name)
+    })
+    .await
 }
 
 /// Returns the ID of a partition's leader, or `None` if it has none.
-pub(super) async fn leader(cluster: &LocalCluster, topic: &str, partition: i32) -> Result<Option<i32>, Failure> {
+pub(super) async fn leader(
+    cluster: &LocalCluster,
+    topic: &str,
+    partition: i32,
+) -> Result<Option<i32>, Failure> {
     let state = describe_partition(&connect(cluster).await?, topic, partition).await?;
     Ok((state.leader >= 0).then_some(state.leader))
 }
@@ -57,15 +69,34 @@ pub(super) async fn move_leader(
 ) -> Result<i32, Failure> {
     let admin = connect(cluster).await?;
     let state = describe_partition(&admin, topic, partition).await?;
-    let target = choose_leader(&state, target)
-        .map_err(|reason| Failure::msg(format!("cannot move the leader of {topic}-{partition}: {reason}")))?;
+    let target = choose_leader(&state, target).map_err(|reason| {
+        Failure::msg(format!(
+            "cannot move the leader of {topic}-{partition}: {reason}"
+        ))
+    })?;
     let mut replicas = state.replicas;
     let position = replicas.iter().position(|id| *id == target).unwrap_or(0);
     replicas.rotate_left(position);
-    PartitionFailure::check(admin.reassign(&[(topic.to_owned(), partition, Some(replicas))]).await?)?;
-    PartitionFailure::check(admin.elect_leaders(Some(&[(topic.to_owned(), partition)]), false).await?)?;
-    let has_moved = |all: &ClusterMetadata| all.partition(topic, partition).is_some_and(|one| one.leader == target);
-    wait_for(cluster, &format!("node {target} as the leader of {topic}-{partition}"), has_moved).await?;
+    PartitionFailure::check(
+        admin
+            .reassign(&[(topic.to_owned(), partition, Some(replicas))])
+            .await?,
+    )?;
+    PartitionFailure::check(
+        admin
+            .elect_leaders(Some(&[(topic.to_owned(), partition)]), false)
+            .await?,
+    )?;
+    let has_moved = |all: &ClusterMetadata| {
+        all.partition(topic, partition)
+            .is_some_and(|one| one.leader == target)
+    };
+    wait_for(
+        cluster,
+        &format!("node {target} as the leader of {topic}-{partition}"),
+        has_moved,
+    )
+    .await?;
     Ok(target)
 }
 
@@ -80,9 +111,15 @@ fn choose_leader(state: &PartitionMetadata, target: Option<i32>) -> Result<i32, 
     }
 }
 
-async fn describe_partition(admin: &Admin, topic: &str, partition: i32) -> Result<PartitionMetadata, Failure> {
+async fn describe_partition(
+    admin: &Admin,
+    topic: &str,
+    partition: i32,
+) -> Result<PartitionMetadata, Failure> {
     let partitions = admin.describe_topic(topic).await?.partitions;
-    let found = partitions.into_iter().find(|known| known.partition == partition);
+    let found = partitions
+        .into_iter()
+        .find(|known| known.partition == partition);
     found.ok_or_else(|| Failure::msg(format!("topic {topic} has no partition {partition}")))
 }
 
@@ -93,7 +130,9 @@ async fn connect(cluster: &LocalCluster) -> Result<Admin, Failure> {
             "the cluster has no controller, because {running} of {all} nodes are running; restart a node first"
         )));
     }
-    Ok(Admin::new(Client::connect(&cluster.bootstrap(), ClientOptions::default()).await?))
+    Ok(Admin::new(
+        Client::connect(&cluster.bootstrap(), ClientOptions::default()).await?,
+    ))
 }
 
 fn running_ids(cluster: &LocalCluster) -> Vec<i32> {
@@ -105,10 +144,15 @@ async fn wait_until_settled(cluster: &LocalCluster) -> Result<(), Failure> {
         return Ok(());
     }
     let running = running_ids(cluster);
-    wait_for(cluster, "the new leaders and in-sync replicas", |metadata| {
-        let mut partitions = metadata.topics.values().flat_map(|topic| &topic.partitions);
-        metadata.brokers.keys().eq(&running) && partitions.all(|partition| is_settled(partition, &running))
-    })
+    wait_for(
+        cluster,
+        "the new leaders and in-sync replicas",
+        |metadata| {
+            let mut partitions = metadata.topics.values().flat_map(|topic| &topic.partitions);
+            metadata.brokers.keys().eq(&running)
+                && partitions.all(|partition| is_settled(partition, &running))
+        },
+    )
     .await
 }
 
@@ -118,7 +162,10 @@ fn is_settled(partition: &PartitionMetadata, running: &[i32]) -> bool {
     if partition.leader < 0 {
         return !partition.replicas.iter().all(|id| running.contains(id));
     }
-    partition.replicas.iter().all(|id| running.contains(id) == partition.isr.contains(id))
+    partition
+        .replicas
+        .iter()
+        .all(|id| running.contains(id) == partition.isr.contains(id))
 }
 
 /// Waits until `condition` holds for the metadata of each running node. `goal` describes it for the error message.
@@ -142,13 +189,20 @@ async fn wait_for(
         };
         if tokio::time::timeout(CHANGE_TIMEOUT, poll).await.is_err() {
             let (id, seconds) = (node.id, CHANGE_TIMEOUT.as_secs());
-            return Err(Failure::msg(format!("node {id} did not report {goal} within {seconds} s{last_error}")));
+            return Err(Failure::msg(format!(
+                "node {id} did not report {goal} within {seconds} s{last_error}"
+            )));
         }
     }
     Ok(())
 }
 
 /// Returns one node's view of the cluster. It takes a new client, because an older one may ask any broker.
-async fn metadata_of(address: SocketAddr) -> Result<std::sync::Arc<ClusterMetadata>, client::Error> {
-    Client::connect(&address.to_string(), ClientOptions::default()).await?.refresh_all().await
+async fn metadata_of(
+    address: SocketAddr,
+) -> Result<std::sync::Arc<ClusterMetadata>, client::Error> {
+    Client::connect(&address.to_string(), ClientOptions::default())
+        .await?
+        .refresh_all()
+        .await
 }

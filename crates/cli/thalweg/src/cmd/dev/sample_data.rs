@@ -7,8 +7,8 @@ use crate::cmd::schema::write_registry_change;
 use cli_common::output::Failure;
 use cli_common::time::now_ms;
 use client::{
-    Admin, Client, ClientOptions, CommittedOffset, ErrorCode, Isolation, NewTopic, Producer, ProducerOptions,
-    ProducerRecord,
+    Admin, Client, ClientOptions, CommittedOffset, ErrorCode, Isolation, NewTopic, Producer,
+    ProducerOptions, ProducerRecord,
 };
 use schema_formats::avro::JsonForm;
 use schema_formats::registry::{NewSchema, RegistryChange};
@@ -40,8 +40,13 @@ const CUSTOMERS: [(&str, &str); 8] = [
     ("Lena Vogel", "Berlin"),
 ];
 /// Names and prices in cents.
-const PRODUCTS: [(&str, usize); 5] =
-    [("coffee", 1_450), ("grinder", 6_900), ("kettle", 3_999), ("mug", 1_200), ("tea", 850)];
+const PRODUCTS: [(&str, usize); 5] = [
+    ("coffee", 1_450),
+    ("grinder", 6_900),
+    ("kettle", 3_999),
+    ("mug", 1_200),
+    ("tea", 850),
+];
 
 /// A topic and the source of its records.
 struct SampleTopic {
@@ -62,31 +67,69 @@ const TOPICS: [SampleTopic; 3] = [
         count: CUSTOMERS.len(),
         value: customer,
     },
-    SampleTopic { name: ORDERS_TOPIC, cleanup_policy: "delete", schema: Some(ORDER_SCHEMA), count: 200, value: order },
-    SampleTopic { name: "shop-pageviews", cleanup_policy: "delete", schema: None, count: 1_000, value: page_view },
+    SampleTopic {
+        name: ORDERS_TOPIC,
+        cleanup_policy: "delete",
+        schema: Some(ORDER_SCHEMA),
+        count: 200,
+        value: order,
+    },
+    SampleTopic {
+        name: "shop-pageviews",
+        cleanup_policy: "delete",
+        schema: None,
+        count: 1_000,
+        value: page_view,
+    },
 ];
 
 /// Creates the parts of the sample data that do not exist yet.
 pub(super) async fn create(bootstrap: &str) -> Result<(), Failure> {
     let admin = Admin::new(Client::connect(bootstrap, ClientOptions::default()).await?);
     for sample in &TOPICS {
-        let configs = [("cleanup.policy".to_owned(), sample.cleanup_policy.to_owned())].into();
-        let topic =
-            NewTopic { name: sample.name.to_owned(), partitions: Some(PARTITIONS), configs, ..NewTopic::default() };
+        let configs = [(
+            "cleanup.policy".to_owned(),
+            sample.cleanup_policy.to_owned(),
+        )]
+        .into();
+        let topic = NewTopic {
+            name: sample.name.to_owned(),
+            partitions: Some(PARTITIONS),
+            configs,
+            ..NewTopic::default()
+        };
         match admin.create_topic(&topic, false).await {
-            Err(error) if error.code() != Some(ErrorCode::TopicAlreadyExists) => return Err(error.into()),
+            Err(error) if error.code() != Some(ErrorCode::TopicAlreadyExists) => {
+                return Err(error.into());
+            }
             _ => {}
         }
-        if end_offsets(admin.client(), sample.name).await?.values().all(|end| *end == 0) {
+        if end_offsets(admin.client(), sample.name)
+            .await?
+            .values()
+            .all(|end| *end == 0)
+        {
             produce(admin.client(), sample).await?;
         }
     }
-    if admin.group_offsets(GROUP, Isolation::ReadUncommitted).await?.is_empty() {
+    if admin
+        .group_offsets(GROUP, Isolation::ReadUncommitted)
+        .await?
+        .is_empty()
+    {
         let committed = |(partition, end): (i32, i64)| {
-            let offset = CommittedOffset { offset: end * 4 / 5, leader_epoch: -1, metadata: String::new() };
+            let offset = CommittedOffset {
+                offset: end * 4 / 5,
+                leader_epoch: -1,
+                metadata: String::new(),
+            };
             ((ORDERS_TOPIC.to_owned(), partition), offset)
         };
-        let offsets = end_offsets(admin.client(), ORDERS_TOPIC).await?.into_iter().map(committed).collect();
+        let offsets = end_offsets(admin.client(), ORDERS_TOPIC)
+            .await?
+            .into_iter()
+            .map(committed)
+            .collect();
         admin.commit_group_offsets(GROUP, &offsets).await?;
     }
     Ok(())
@@ -95,7 +138,13 @@ pub(super) async fn create(bootstrap: &str) -> Result<(), Failure> {
 async fn end_offsets(client: &Client, topic: &str) -> Result<BTreeMap<i32, i64>, Failure> {
     let mut ends = BTreeMap::new();
     for known in client.refresh_topic(topic, true).await?.partitions {
-        ends.insert(known.partition, client.offset_range(topic, known.partition, Isolation::ReadUncommitted).await?.1);
+        ends.insert(
+            known.partition,
+            client
+                .offset_range(topic, known.partition, Isolation::ReadUncommitted)
+                .await?
+                .1,
+        );
     }
     Ok(ends)
 }
@@ -107,18 +156,31 @@ async fn produce(client: &Client, sample: &SampleTopic) -> Result<(), Failure> {
     };
     let producer = Producer::new(client.clone(), ProducerOptions::default()).await?;
     let (mut rng, mut deliveries) = (SeededRng::new(1), Vec::new());
-    let (start_ms, step_ms) = (now_ms() - HISTORY_MS, HISTORY_MS / i64::try_from(sample.count).unwrap_or(1));
+    let (start_ms, step_ms) = (
+        now_ms() - HISTORY_MS,
+        HISTORY_MS / i64::try_from(sample.count).unwrap_or(1),
+    );
     for (index, step) in (0..sample.count).zip(1..) {
         let json = (sample.value)(index, &mut rng);
         let value = match &schema {
             Some((id, schema)) => {
-                let data = schema.encode(&json, JsonForm::HumanReadable).map_err(Failure::msg)?;
+                let data = schema
+                    .encode(&json, JsonForm::HumanReadable)
+                    .map_err(Failure::msg)?;
                 wire_format::prefix_with_schema_id(*id, &data)
             }
             None => json.to_string().into_bytes(),
         };
-        let (key, timestamp_ms) = (json["customer_id"].as_str().map(str::as_bytes), start_ms + step * step_ms);
-        let record = ProducerRecord { key, value: Some(&value), timestamp_ms, ..ProducerRecord::default() };
+        let (key, timestamp_ms) = (
+            json["customer_id"].as_str().map(str::as_bytes),
+            start_ms + step * step_ms,
+        );
+        let record = ProducerRecord {
+            key,
+            value: Some(&value),
+            timestamp_ms,
+            ..ProducerRecord::default()
+        };
         deliveries.push(producer.send(sample.name, &record).await?);
     }
     for delivery in deliveries {
@@ -129,11 +191,32 @@ async fn produce(client: &Client, sample: &SampleTopic) -> Result<(), Failure> {
 
 /// Registers the Avro schema of a topic's values. Returns its ID and the parsed schema.
 async fn register(client: &Client, topic: &str, text: &str) -> Result<(i32, Schema), Failure> {
-    let (subject, schema) = (format!("{topic}-value"), NewSchema { text: text.to_owned(), ..NewSchema::default() });
-    let reply = write_registry_change(client, RegistryChange::Register { subject, schema, normalize: false }).await?;
+    let (subject, schema) = (
+        format!("{topic}-value"),
+        NewSchema {
+            text: text.to_owned(),
+            ..NewSchema::default()
+        },
+    );
+    let reply = write_registry_change(
+        client,
+        RegistryChange::Register {
+            subject,
+            schema,
+            normalize: false,
+        },
+    )
+    .await?;
     let id = reply["id"].as_i64().and_then(|id| i32::try_from(id).ok());
-    let id = id.ok_or_else(|| Failure::msg(format!("registering the schema of {topic} returned no ID: {reply}")))?;
-    Ok((id, Schema::parse(SchemaType::Avro, text, &[]).map_err(Failure::msg)?))
+    let id = id.ok_or_else(|| {
+        Failure::msg(format!(
+            "registering the schema of {topic} returned no ID: {reply}"
+        ))
+    })?;
+    Ok((
+        id,
+        Schema::parse(SchemaType::Avro, text, &[]).map_err(Failure::msg)?,
+    ))
 }
 
 fn customer(index: usize, _: &mut SeededRng) -> Value {

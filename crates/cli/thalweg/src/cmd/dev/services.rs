@@ -100,10 +100,17 @@ impl Services {
         uses_free_ports: bool,
         has_standalone_registry: bool,
     ) -> Result<Services, Failure> {
-        let mut wanted = vec![Service::Console, Service::SchemaRegistry, Service::RestProxy, Service::Sql];
+        let mut wanted = vec![
+            Service::Console,
+            Service::SchemaRegistry,
+            Service::RestProxy,
+            Service::Sql,
+        ];
         match selected {
             Some(selected) if selected.len() > 1 && selected.contains(&Service::None) => {
-                return Err(Failure::msg("--services cannot combine none with other services"));
+                return Err(Failure::msg(
+                    "--services cannot combine none with other services",
+                ));
             }
             Some(selected) if selected.contains(&Service::Sql) => {
                 cli_common::sql::executable_path()?;
@@ -111,35 +118,67 @@ impl Services {
             }
             Some(selected) => wanted = selected.to_vec(),
             None if cli_common::sql::executable_path().is_err() => {
-                eprintln!("Running without SQL, because thalweg-sql is not installed next to thalweg or on the PATH.");
+                eprintln!(
+                    "Running without SQL, because thalweg-sql is not installed next to thalweg or on the PATH."
+                );
                 wanted.retain(|service| *service != Service::Sql);
             }
             None => {}
         }
         let mut ports = Vec::new();
-        for endpoint in ENDPOINTS.iter().filter(|endpoint| wanted.contains(&endpoint.service)) {
-            let port = match ReservedPort::new(if uses_free_ports { 0 } else { endpoint.default_port }) {
+        for endpoint in ENDPOINTS
+            .iter()
+            .filter(|endpoint| wanted.contains(&endpoint.service))
+        {
+            let port = match ReservedPort::new(if uses_free_ports {
+                0
+            } else {
+                endpoint.default_port
+            }) {
                 Err(error) if error.kind() == ErrorKind::AddrInUse => ReservedPort::any()?,
-                Err(error) => return Err(Failure::msg(format!("cannot open a port for {}: {error}", endpoint.config))),
+                Err(error) => {
+                    return Err(Failure::msg(format!(
+                        "cannot open a port for {}: {error}",
+                        endpoint.config
+                    )));
+                }
                 Ok(port) => port,
             };
             ports.push((endpoint, port));
         }
-        Ok(Services { ports, uses_free_ports, has_standalone_registry, standalone_registry: None })
+        Ok(Services {
+            ports,
+            uses_free_ports,
+            has_standalone_registry,
+            standalone_registry: None,
+        })
     }
 
     /// Adds the configs that make a node run the services.
     pub(super) fn configure(&self, configs: &mut Properties) {
-        for (endpoint, port) in self.ports.iter().filter(|(endpoint, _)| !self.is_standalone(endpoint)) {
+        for (endpoint, port) in self
+            .ports
+            .iter()
+            .filter(|(endpoint, _)| !self.is_standalone(endpoint))
+        {
             configs.set(endpoint.config, port.address().to_string());
         }
     }
 
     /// Starts the standalone schema registry, if there is one, and waits until every service answers a request.
     pub(super) async fn wait_until_ready(&mut self, cluster: &LocalCluster) -> Result<(), Failure> {
-        if let Some((_, port)) = self.ports.iter().find(|(endpoint, _)| self.is_standalone(endpoint)) {
-            let listener = Listener::open(&port.address().to_string(), &ListenerOptions::default())?;
-            let registry = start_unsecured_service(&cluster.bootstrap(), ServicePort::SchemaRegistry, listener)?;
+        if let Some((_, port)) = self
+            .ports
+            .iter()
+            .find(|(endpoint, _)| self.is_standalone(endpoint))
+        {
+            let listener =
+                Listener::open(&port.address().to_string(), &ListenerOptions::default())?;
+            let registry = start_unsecured_service(
+                &cluster.bootstrap(),
+                ServicePort::SchemaRegistry,
+                listener,
+            )?;
             self.standalone_registry = Some(registry);
         }
         for (endpoint, port) in &self.ports {
@@ -151,7 +190,8 @@ impl Services {
                 }
             };
             if tokio::time::timeout(READY_TIMEOUT, answered).await.is_err() {
-                let (label, address, seconds) = (endpoint.label, port.address(), READY_TIMEOUT.as_secs());
+                let (label, address, seconds) =
+                    (endpoint.label, port.address(), READY_TIMEOUT.as_secs());
                 return Err(Failure::msg(format!(
                     "{label} at {address} was not ready after {seconds} s: {reason}. To run without it, pass --services"
                 )));
@@ -167,19 +207,31 @@ impl Services {
 
     /// Returns the URL of an endpoint, or `None` if its service does not run.
     pub(super) fn url(&self, endpoint: &Endpoint) -> Option<String> {
-        let scheme = if endpoint.probe_path.is_some() { "http" } else { "postgresql" };
+        let scheme = if endpoint.probe_path.is_some() {
+            "http"
+        } else {
+            "postgresql"
+        };
         Some(format!("{scheme}://{}", self.address(endpoint)?))
     }
 
     /// Returns the URL of an endpoint, with the reason if it does not have its default port.
     pub(super) fn summary(&self, endpoint: &Endpoint) -> Option<String> {
         let url = self.url(endpoint)?;
-        let has_moved = !self.uses_free_ports && self.address(endpoint)?.port() != endpoint.default_port;
-        Some(if has_moved { format!("{url} (port {} is in use)", endpoint.default_port) } else { url })
+        let has_moved =
+            !self.uses_free_ports && self.address(endpoint)?.port() != endpoint.default_port;
+        Some(if has_moved {
+            format!("{url} (port {} is in use)", endpoint.default_port)
+        } else {
+            url
+        })
     }
 
     fn address(&self, endpoint: &Endpoint) -> Option<SocketAddr> {
-        self.ports.iter().find(|(known, _)| known.config == endpoint.config).map(|(_, port)| port.address())
+        self.ports
+            .iter()
+            .find(|(known, _)| known.config == endpoint.config)
+            .map(|(_, port)| port.address())
     }
 
     fn is_standalone(&self, endpoint: &Endpoint) -> bool {
@@ -192,7 +244,10 @@ impl Endpoint {
     /// it before the service's process starts.
     async fn probe(&self, address: SocketAddr) -> std::io::Result<()> {
         let (request, expected) = match self.probe_path {
-            Some(path) => (format!("GET {path} HTTP/1.1\r\nHost: {address}\r\n\r\n").into_bytes(), "HTTP/1.1 200"),
+            Some(path) => (
+                format!("GET {path} HTTP/1.1\r\nHost: {address}\r\n\r\n").into_bytes(),
+                "HTTP/1.1 200",
+            ),
             None => (POSTGRES_SSL_REQUEST.to_vec(), "N"),
         };
         let mut stream = TcpStream::connect(address).await?;
@@ -202,6 +257,9 @@ impl Endpoint {
         if response == expected.as_bytes() {
             return Ok(());
         }
-        Err(std::io::Error::other(format!("it responded with `{}`", response.escape_ascii())))
+        Err(std::io::Error::other(format!(
+            "it responded with `{}`",
+            response.escape_ascii()
+        )))
     }
 }

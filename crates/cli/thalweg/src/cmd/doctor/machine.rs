@@ -14,20 +14,32 @@ const MIN_OPEN_FILES: u64 = 10_000;
 /// Checks the node that `config` describes, and this machine's resource limits. Without `config`, checks nothing,
 /// because the machine may run only clients.
 pub(super) fn check_machine(config: Option<&Path>) -> Result<Vec<Finding>, Failure> {
-    let Some(path) = config else { return Ok(Vec::new()) };
+    let Some(path) = config else {
+        return Ok(Vec::new());
+    };
     // Check the hard limit, because a node raises its soft limit on its own at startup.
     let limit = rustix::process::getrlimit(Resource::Nofile).maximum;
     let mut findings: Vec<Finding> = limit.and_then(check_open_file_limit).into_iter().collect();
     let subject = path.display().to_string();
-    let resolved = network::resolve_placeholders(&load_properties(path)?).map_err(|error| vec![error.to_string()]);
+    let resolved = network::resolve_placeholders(&load_properties(path)?)
+        .map_err(|error| vec![error.to_string()]);
     match resolved.and_then(|properties| NodeConfig::from_properties(&properties)) {
         Err(errors) => {
             let fix = "fix this setting; the node will not start until it is valid";
-            findings.extend(errors.into_iter().map(|error| Finding::error(&subject, error, fix)));
+            findings.extend(
+                errors
+                    .into_iter()
+                    .map(|error| Finding::error(&subject, error, fix)),
+            );
         }
         Ok(startup) => {
             let fix = "remove the line, or ignore this warning; the setting has no effect";
-            findings.extend(startup.warnings.into_iter().map(|warning| Finding::warning(&subject, warning.0, fix)));
+            findings.extend(
+                startup
+                    .warnings
+                    .into_iter()
+                    .map(|warning| Finding::warning(&subject, warning.0, fix)),
+            );
             let mut dirs = startup.config.log_dirs;
             dirs.push(startup.config.metadata_log_dir);
             dirs.sort();
@@ -54,7 +66,11 @@ fn log_dir(dir: &Path) -> Option<Finding> {
         Ok(metadata) => metadata,
         Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {
             let fix = "run this command as the user that runs the node";
-            return Some(Finding::warning(subject, format!("not checked: {error}"), fix));
+            return Some(Finding::warning(
+                subject,
+                format!("not checked: {error}"),
+                fix,
+            ));
         }
         Err(error) => {
             let fix = "mount the disk that holds this directory, or create the directory with `thalweg storage format`";
@@ -62,18 +78,30 @@ fn log_dir(dir: &Path) -> Option<Finding> {
         }
     };
     if !metadata.is_dir() {
-        return Some(Finding::error(subject, "not a directory", "specify a directory in log.dirs"));
+        return Some(Finding::error(
+            subject,
+            "not a directory",
+            "specify a directory in log.dirs",
+        ));
     }
     let is_for_another_user = is_writable_by_service_user(metadata.uid(), metadata.mode());
     if let Err(error) = rustix::fs::access(dir, rustix::fs::Access::WRITE_OK)
         && !(error == rustix::io::Errno::ACCESS && is_for_another_user)
     {
         let fix = "change its owner to the user that runs the node, for example with chown";
-        return Some(Finding::error(subject, format!("not writable: {error}"), fix));
+        return Some(Finding::error(
+            subject,
+            format!("not writable: {error}"),
+            fix,
+        ));
     }
     let volume = rustix::fs::statvfs(dir).ok()?;
-    let (free, total) = (volume.f_bavail * volume.f_frsize, volume.f_blocks * volume.f_frsize);
-    ((free as f64) < MIN_FREE_DISK_RATIO * total as f64).then(|| nearly_full_disk_finding(subject, free, total))
+    let (free, total) = (
+        volume.f_bavail * volume.f_frsize,
+        volume.f_blocks * volume.f_frsize,
+    );
+    ((free as f64) < MIN_FREE_DISK_RATIO * total as f64)
+        .then(|| nearly_full_disk_finding(subject, free, total))
 }
 
 /// Returns whether a directory's owner may write to it and is not root. Such a directory is assumed to belong to the

@@ -7,7 +7,9 @@ use cli_common::time::now_ms;
 use client::{Admin, Client};
 use config::NodeConfig;
 use network::Channel;
-use protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
+use protocol::messages::describe_configs_request::{
+    DescribeConfigsRequest, DescribeConfigsResource,
+};
 use remote_storage::{Backend, RemoteSegmentStore, STORE_STATUS_CONFIG, StoreSettings};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -25,68 +27,123 @@ pub(super) async fn check_brokers(client: &Client) -> Result<Vec<Finding>, Failu
     for (node, _) in cluster.brokers.iter().filter(|(_, is_fenced)| !is_fenced) {
         let subject = format!("object store of broker {}", node.id);
         match fetch_store_error(client, node.id, &node.address()).await {
-            Ok(cause) => findings.extend(cause.map(|cause| Finding::error(subject, cause, STORE_FIX))),
+            Ok(cause) => {
+                findings.extend(cause.map(|cause| Finding::error(subject, cause, STORE_FIX)))
+            }
             Err(error) => {
                 let fix = "run this command again, as a user with the DescribeConfigs permission on the cluster";
-                findings.push(Finding::warning(subject, format!("not checked: {error}"), fix));
+                findings.push(Finding::warning(
+                    subject,
+                    format!("not checked: {error}"),
+                    fix,
+                ));
             }
         }
     }
     Ok(findings)
 }
 
-async fn fetch_store_error(client: &Client, broker: i32, address: &str) -> Result<Option<String>, client::Error> {
+async fn fetch_store_error(
+    client: &Client,
+    broker: i32,
+    address: &str,
+) -> Result<Option<String>, client::Error> {
     let resource = DescribeConfigsResource {
         resource_type: BROKER_RESOURCE_TYPE,
         resource_name: broker.to_string().into(),
         configuration_keys: Some(vec![STORE_STATUS_CONFIG.into()]),
         ..DescribeConfigsResource::default()
     };
-    let request = DescribeConfigsRequest { resources: vec![resource], ..DescribeConfigsRequest::default() };
+    let request = DescribeConfigsRequest {
+        resources: vec![resource],
+        ..DescribeConfigsRequest::default()
+    };
     let channel = Channel::connect(address, client.options().channel.clone()).await?;
     let frame = client.send(&channel, &request).await?;
-    let Some(result) = frame.decode()?.results.into_iter().next() else { return Ok(None) };
+    let Some(result) = frame.decode()?.results.into_iter().next() else {
+        return Ok(None);
+    };
     if result.error_code != 0 {
-        let reason = result.error_message.map_or_else(|| format!("error code {}", result.error_code), Cow::into_owned);
+        let reason = result.error_message.map_or_else(
+            || format!("error code {}", result.error_code),
+            Cow::into_owned,
+        );
         return Err(client::Error::Invalid(reason));
     }
-    let status = result.configs.into_iter().find(|config| config.name == STORE_STATUS_CONFIG);
-    Ok(status.and_then(|config| config.value).filter(|cause| !cause.is_empty()).map(Cow::into_owned))
+    let status = result
+        .configs
+        .into_iter()
+        .find(|config| config.name == STORE_STATUS_CONFIG);
+    Ok(status
+        .and_then(|config| config.value)
+        .filter(|cause| !cause.is_empty())
+        .map(Cow::into_owned))
 }
 
 /// Runs the store check with the settings of a `server.properties` file, if it enables tiered storage.
-pub(super) async fn check_from_this_machine(config: Option<&Path>) -> Result<Vec<Finding>, Failure> {
-    let Some(path) = config else { return Ok(Vec::new()) };
+pub(super) async fn check_from_this_machine(
+    config: Option<&Path>,
+) -> Result<Vec<Finding>, Failure> {
+    let Some(path) = config else {
+        return Ok(Vec::new());
+    };
     // The machine checks report a file that is invalid.
     let properties = network::resolve_placeholders(&load_properties(path)?).ok();
     let node = properties.and_then(|properties| NodeConfig::from_properties(&properties).ok());
-    match node.filter(|node| node.config.roles.broker).and_then(|node| node.config.tiered_storage) {
-        Some(tiering) => Ok(check_store(&format!("object store in {}", path.display()), &tiering.store).await),
+    match node
+        .filter(|node| node.config.roles.broker)
+        .and_then(|node| node.config.tiered_storage)
+    {
+        Some(tiering) => Ok(check_store(
+            &format!("object store in {}", path.display()),
+            &tiering.store,
+        )
+        .await),
         None => Ok(Vec::new()),
     }
 }
 
 async fn check_store(subject: &str, configs: &BTreeMap<String, String>) -> Vec<Finding> {
-    let invalid = |error| Finding::error(subject, error, "fix this setting; the node will not start until it is valid");
+    let invalid = |error| {
+        Finding::error(
+            subject,
+            error,
+            "fix this setting; the node will not start until it is valid",
+        )
+    };
     let settings = match StoreSettings::from_config(configs) {
         Ok(settings) => settings,
         Err(error) => return vec![invalid(error)],
     };
-    let no_effect = |warning| Finding::warning(subject, warning, "remove the line, or ignore this warning");
+    let no_effect =
+        |warning| Finding::warning(subject, warning, "remove the line, or ignore this warning");
     let mut findings: Vec<Finding> = settings.warnings.iter().map(no_effect).collect();
     // Opening the store would create the directory, and it would belong to the user who runs this command.
     if let Backend::FileSystem(root) = &settings.backend
         && !root.exists()
     {
         let fix = "mount the shared directory; otherwise the node creates an empty local one";
-        findings.push(Finding::warning(subject, format!("directory {} does not exist", root.display()), fix));
+        findings.push(Finding::warning(
+            subject,
+            format!("directory {} does not exist", root.display()),
+            fix,
+        ));
         return findings;
     }
     match RemoteSegmentStore::open(settings) {
         Ok(store) => {
             let now = now_ms();
-            let checked = store.check(&format!("doctor-{now}-{}", std::process::id()), now.cast_unsigned()).await;
-            findings.extend(checked.err().map(|error| Finding::error(subject, error.to_string(), STORE_FIX)));
+            let checked = store
+                .check(
+                    &format!("doctor-{now}-{}", std::process::id()),
+                    now.cast_unsigned(),
+                )
+                .await;
+            findings.extend(
+                checked
+                    .err()
+                    .map(|error| Finding::error(subject, error.to_string(), STORE_FIX)),
+            );
         }
         Err(error) => findings.push(invalid(error)),
     }
@@ -104,13 +161,35 @@ mod tests {
         std::fs::write(dir.join("file"), "").expect("the file should be written");
         let root = dir.display().to_string();
         let causes = async |name: &str, value: &str| {
-            let configs = [("storage.backend.class", "FileSystemStorage"), ("storage.root", &root), (name, value)];
-            let configs = configs.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
-            check_store("store", &configs).await.into_iter().map(|finding| finding.cause).collect::<String>()
+            let configs = [
+                ("storage.backend.class", "FileSystemStorage"),
+                ("storage.root", &root),
+                (name, value),
+            ];
+            let configs = configs
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .into();
+            check_store("store", &configs)
+                .await
+                .into_iter()
+                .map(|finding| finding.cause)
+                .collect::<String>()
         };
         assert_eq!(causes("key.prefix", "tiers/").await, "");
-        assert!(causes("key.prefix", "file/").await.starts_with("multipart upload failed"));
-        assert!(causes("key.prefixes", "tiers/").await.contains("key.prefixes is unknown"));
-        assert!(causes("storage.root", &format!("{root}/absent")).await.ends_with("does not exist"));
+        assert!(
+            causes("key.prefix", "file/")
+                .await
+                .starts_with("multipart upload failed")
+        );
+        assert!(
+            causes("key.prefixes", "tiers/")
+                .await
+                .contains("key.prefixes is unknown")
+        );
+        assert!(
+            causes("storage.root", &format!("{root}/absent"))
+                .await
+                .ends_with("does not exist")
+        );
     }
 }

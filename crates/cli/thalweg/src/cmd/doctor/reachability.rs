@@ -14,11 +14,22 @@ type OptionalClientSecurity = Option<Arc<ClientSecurity>>;
 /// Connection timeout per address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-async fn try_connect(address: &str, security: OptionalClientSecurity, timeout: Duration) -> Result<(), String> {
+async fn try_connect(
+    address: &str,
+    security: OptionalClientSecurity,
+    timeout: Duration,
+) -> Result<(), String> {
     let connect_timeout = timeout.min(CONNECT_TIMEOUT);
-    let options =
-        ChannelOptions { connect_timeout, request_timeout: connect_timeout, security, ..ChannelOptions::default() };
-    Channel::connect(address, options).await.map(drop).map_err(|error| error.to_string())
+    let options = ChannelOptions {
+        connect_timeout,
+        request_timeout: connect_timeout,
+        security,
+        ..ChannelOptions::default()
+    };
+    Channel::connect(address, options)
+        .await
+        .map(drop)
+        .map_err(|error| error.to_string())
 }
 
 /// Tries to connect to each bootstrap address.
@@ -28,7 +39,11 @@ pub(super) async fn check_bootstrap_addresses(
     timeout: Duration,
 ) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for address in addresses.split(',').map(str::trim).filter(|address| !address.is_empty()) {
+    for address in addresses
+        .split(',')
+        .map(str::trim)
+        .filter(|address| !address.is_empty())
+    {
         if let Err(reason) = try_connect(address, security.clone(), timeout).await {
             let fix = "start the node at that address, check that no firewall blocks the connection, or specify another address with --bootstrap";
             findings.push(Finding::error(format!("address {address}"), reason, fix));
@@ -48,17 +63,27 @@ pub(super) async fn check_advertised_listeners(
     // A cluster that runs entirely on loopback addresses, and is reached through one, is not meant for other machines.
     let mut has_remote_clients = false;
     let advertised = brokers.iter().map(|(node, _)| node.address());
-    for address in bootstrap.split(',').map(|address| address.trim().to_owned()).chain(advertised) {
+    for address in bootstrap
+        .split(',')
+        .map(|address| address.trim().to_owned())
+        .chain(advertised)
+    {
         has_remote_clients = has_remote_clients || resolves_to_external_address(&address).await;
     }
     for (node, _) in brokers.iter().filter(|(_, is_fenced)| !is_fenced) {
         let subject = format!("advertised address of broker {}", node.id);
-        let fix = "set advertised.listeners of that broker to a name that all of its clients can reach";
+        let fix =
+            "set advertised.listeners of that broker to a name that all of its clients can reach";
         if let Err(reason) = try_connect(&node.address(), security.clone(), CONNECT_TIMEOUT).await {
             findings.push(Finding::error(
                 subject,
-                format!("clients are told to connect to {}: {reason}", node.address()),
-                format!("check that the broker is neither down nor frozen; if it is healthy, {fix}"),
+                format!(
+                    "clients are told to connect to {}: {reason}",
+                    node.address()
+                ),
+                format!(
+                    "check that the broker is neither down nor frozen; if it is healthy, {fix}"
+                ),
             ));
         } else if is_loopback(&node.host) && has_remote_clients {
             let reason = format!(
@@ -72,7 +97,8 @@ pub(super) async fn check_advertised_listeners(
 }
 
 async fn resolves_to_external_address(address: &str) -> bool {
-    let is_external = |resolved: SocketAddr| !resolved.ip().is_loopback() && !resolved.ip().is_unspecified();
+    let is_external =
+        |resolved: SocketAddr| !resolved.ip().is_loopback() && !resolved.ip().is_unspecified();
     // An address that cannot be resolved is reported when connecting to it fails.
     let resolved = tokio::time::timeout(CONNECT_TIMEOUT, tokio::net::lookup_host(address)).await;
     resolved.into_iter().flatten().flatten().any(is_external)
@@ -80,7 +106,10 @@ async fn resolves_to_external_address(address: &str) -> bool {
 
 fn is_loopback(host: &str) -> bool {
     let host = host.trim_start_matches('[').trim_end_matches(']');
-    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+    host == "localhost"
+        || host
+            .parse::<IpAddr>()
+            .is_ok_and(|address| address.is_loopback())
 }
 
 #[cfg(test)]
@@ -89,11 +118,23 @@ mod tests {
 
     #[tokio::test]
     async fn loopback_addresses_are_recognized() {
-        assert!(is_loopback("localhost") && is_loopback("127.0.0.1") && is_loopback("::1") && !is_loopback("kafka-1"));
-        for (address, is_external) in
-            [("127.0.1.1:1", false), ("0.0.0.0:1", false), ("[::1]:1", false), ("10.0.0.1:1", true)]
-        {
-            assert_eq!(resolves_to_external_address(address).await, is_external, "{address}");
+        assert!(
+            is_loopback("localhost")
+                && is_loopback("127.0.0.1")
+                && is_loopback("::1")
+                && !is_loopback("kafka-1")
+        );
+        for (address, is_external) in [
+            ("127.0.1.1:1", false),
+            ("0.0.0.0:1", false),
+            ("[::1]:1", false),
+            ("10.0.0.1:1", true),
+        ] {
+            assert_eq!(
+                resolves_to_external_address(address).await,
+                is_external,
+                "{address}"
+            );
         }
     }
 }

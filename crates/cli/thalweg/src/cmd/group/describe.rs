@@ -5,8 +5,8 @@ use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure};
 use cli_common::time::now_ms;
 use client::{
-    Admin, CommittedOffset, DescribeGroupOptions, GroupDescription, GroupLag, GroupMember, Isolation, NextRecord,
-    TopicPartition,
+    Admin, CommittedOffset, DescribeGroupOptions, GroupDescription, GroupLag, GroupMember,
+    Isolation, NextRecord, TopicPartition,
 };
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -28,9 +28,19 @@ struct PartitionLagRow {
     member: Option<String>,
 }
 
-pub(super) async fn run(admin: &Admin, groups: &[String], reason: bool, format: OutputFormat) -> Result<(), Failure> {
+pub(super) async fn run(
+    admin: &Admin,
+    groups: &[String],
+    reason: bool,
+    format: OutputFormat,
+) -> Result<(), Failure> {
     let all = match groups.is_empty() {
-        true => admin.list_groups(&[], &[]).await?.into_iter().map(|group| group.id).collect(),
+        true => admin
+            .list_groups(&[], &[])
+            .await?
+            .into_iter()
+            .map(|group| group.id)
+            .collect(),
         false => Vec::new(),
     };
     if groups.is_empty() && all.is_empty() {
@@ -38,11 +48,24 @@ pub(super) async fn run(admin: &Admin, groups: &[String], reason: bool, format: 
     }
     let groups = if groups.is_empty() { &all } else { groups };
     for (number, id) in groups.iter().enumerate() {
-        let extras = DescribeGroupOptions { rebalance_history: reason, lag: Some(String::new()) };
-        let group = admin.describe_group_with(id, &extras).await.map_err(|error| explain_group_error(id, error))?;
+        let extras = DescribeGroupOptions {
+            rebalance_history: reason,
+            lag: Some(String::new()),
+        };
+        let group = admin
+            .describe_group_with(id, &extras)
+            .await
+            .map_err(|error| explain_group_error(id, error))?;
         let mut rows = match group.group_type {
             "share" => share_rows(admin, &group).await?,
-            _ => build_lag_rows(admin, &group, admin.group_offsets(id, Isolation::ReadUncommitted).await?).await?,
+            _ => {
+                build_lag_rows(
+                    admin,
+                    &group,
+                    admin.group_offsets(id, Isolation::ReadUncommitted).await?,
+                )
+                .await?
+            }
         };
         if let Some(report) = lag::parse_lag_report(&group)? {
             apply_lag_report(&mut rows, &report);
@@ -68,17 +91,27 @@ pub(super) async fn run(admin: &Admin, groups: &[String], reason: bool, format: 
 
 /// Returns one output row for each partition of a share group. The offset shown is the share-partition start offset, so
 /// some records after it may already be acknowledged.
-async fn share_rows(admin: &Admin, group: &GroupDescription) -> Result<Vec<PartitionLagRow>, Failure> {
+async fn share_rows(
+    admin: &Admin,
+    group: &GroupDescription,
+) -> Result<Vec<PartitionLagRow>, Failure> {
     let offsets = admin.share_offsets(&group.id).await?;
     let started = offsets.iter().filter_map(|(tp, offset)| {
-        let committed = CommittedOffset { offset: offset.start?, leader_epoch: -1, metadata: String::new() };
+        let committed = CommittedOffset {
+            offset: offset.start?,
+            leader_epoch: -1,
+            metadata: String::new(),
+        };
         Some((tp.clone(), committed))
     });
     let mut rows = build_lag_rows(admin, group, started.collect()).await?;
     // Read the lag again after the end offsets, so that a lag of zero covers every record before them.
     let offsets = admin.share_offsets(&group.id).await?;
     for row in &mut rows {
-        row.records = offsets.get(&row.topic_partition).and_then(|offset| offset.lag).or(row.records);
+        row.records = offsets
+            .get(&row.topic_partition)
+            .and_then(|offset| offset.lag)
+            .or(row.records);
         // The stored start offset advances only with the next write, so it may still point at a record that was
         // acknowledged. If no records are left to read, the group's position is the end of the log.
         if row.records == Some(0) {
@@ -104,8 +137,14 @@ async fn build_lag_rows(
     // Also add the partitions from the coordinator's lag report. That report includes partitions that the group has
     // never consumed, which Kafka's tool omits.
     let report = lag::parse_lag_report(group)?;
-    for topic_partition in report.iter().flat_map(|report| report["partitions"].as_array()).flatten() {
-        requested.entry(lag::topic_partition(topic_partition)).or_default();
+    for topic_partition in report
+        .iter()
+        .flat_map(|report| report["partitions"].as_array())
+        .flatten()
+    {
+        requested
+            .entry(lag::topic_partition(topic_partition))
+            .or_default();
     }
     let mut owners: BTreeMap<TopicPartition, String> = BTreeMap::new();
     for member in &group.members {
@@ -124,7 +163,10 @@ async fn build_lag_rows(
         records: lag.records(),
         is_upper_bound: false,
         open_txn_offsets: 0,
-        metadata: committed.remove(&topic_partition).map(|committed| committed.metadata).unwrap_or_default(),
+        metadata: committed
+            .remove(&topic_partition)
+            .map(|committed| committed.metadata)
+            .unwrap_or_default(),
         member: owners.remove(&topic_partition),
         topic_partition,
         lag,
@@ -136,9 +178,14 @@ async fn build_lag_rows(
 /// records, whereas `rows` initially holds differences between offsets.
 fn apply_lag_report(rows: &mut [PartitionLagRow], report: &Value) {
     let partitions = report["partitions"].as_array().into_iter().flatten();
-    let counted: BTreeMap<TopicPartition, &Value> = partitions.map(|one| (lag::topic_partition(one), one)).collect();
+    let counted: BTreeMap<TopicPartition, &Value> = partitions
+        .map(|one| (lag::topic_partition(one), one))
+        .collect();
     for row in rows {
-        let Some(counted) = counted.get(&row.topic_partition).filter(|counted| !counted["records"].is_null()) else {
+        let Some(counted) = counted
+            .get(&row.topic_partition)
+            .filter(|counted| !counted["records"].is_null())
+        else {
             continue;
         };
         row.records = counted["records"].as_i64();
@@ -158,14 +205,23 @@ fn next_record_age_seconds(lag: &GroupLag, now: i64) -> Option<f64> {
     lag.records()?;
     match lag.next {
         NextRecord::CaughtUp => Some(0.0),
-        NextRecord::Available { timestamp_ms, .. } => Some(now.saturating_sub(timestamp_ms) as f64 / 1000.0),
+        NextRecord::Available { timestamp_ms, .. } => {
+            Some(now.saturating_sub(timestamp_ms) as f64 / 1000.0)
+        }
         NextRecord::Deleted { .. } | NextRecord::Unreachable | NextRecord::Unauthorized => None,
     }
 }
 
 fn print_group(group: &GroupDescription, rows: &[PartitionLagRow]) -> Result<(), Failure> {
-    let assignor = if group.assignor.is_empty() { String::new() } else { format!(", assignor {}", group.assignor) };
-    let epoch = group.epoch.map(|epoch| format!(", epoch {epoch}")).unwrap_or_default();
+    let assignor = if group.assignor.is_empty() {
+        String::new()
+    } else {
+        format!(", assignor {}", group.assignor)
+    };
+    let epoch = group
+        .epoch
+        .map(|epoch| format!(", epoch {epoch}"))
+        .unwrap_or_default();
     output::print_line(format_args!(
         "group {}, {}, {}{}{epoch}, {}, coordinator {}",
         output::sanitize_for_terminal(&group.id),
@@ -178,14 +234,28 @@ fn print_group(group: &GroupDescription, rows: &[PartitionLagRow]) -> Result<(),
     if !group.members.is_empty() {
         output::print_line("")?;
         let members: Vec<Vec<String>> = group.members.iter().map(member_row).collect();
-        output::print_table(&["MEMBER", "INSTANCE", "CLIENT", "HOST", "PARTITIONS"], &members)?;
+        output::print_table(
+            &["MEMBER", "INSTANCE", "CLIENT", "HOST", "PARTITIONS"],
+            &members,
+        )?;
     }
     if rows.is_empty() {
         return output::print_line("\nno committed offsets");
     }
     output::print_line("")?;
     let cells: Vec<Vec<String>> = rows.iter().map(offset_row).collect();
-    output::print_table(&["TOPIC", "PARTITION", "COMMITTED", "END", "LAG", "LAG SECONDS", "MEMBER"], &cells)?;
+    output::print_table(
+        &[
+            "TOPIC",
+            "PARTITION",
+            "COMMITTED",
+            "END",
+            "LAG",
+            "LAG SECONDS",
+            "MEMBER",
+        ],
+        &cells,
+    )?;
     for row in rows {
         if let Some(note) = row_note(row) {
             output::print_line(note)?;
@@ -200,13 +270,21 @@ fn member_row(member: &GroupMember) -> Vec<String> {
         Some(none) if none.is_empty() => "-".to_owned(),
         Some(topics) => topics
             .iter()
-            .map(|(topic, partition_ids)| format!("{topic}:{}", output::format_ranges(partition_ids)))
+            .map(|(topic, partition_ids)| {
+                format!("{topic}:{}", output::format_ranges(partition_ids))
+            })
             .collect::<Vec<_>>()
             .join(" "),
     };
     let host = member.client_host.trim_start_matches('/').to_owned();
     let instance = member.instance_id.clone().unwrap_or_else(|| "-".to_owned());
-    vec![member.id.clone(), instance, member.client_id.clone(), host, partitions]
+    vec![
+        member.id.clone(),
+        instance,
+        member.client_id.clone(),
+        host,
+        partitions,
+    ]
 }
 
 fn offset_row(row: &PartitionLagRow) -> Vec<String> {
@@ -221,8 +299,9 @@ fn offset_row(row: &PartitionLagRow) -> Vec<String> {
         row.topic_partition.1.to_string(),
         number(row.lag.committed),
         number((row.lag.log_end >= 0).then_some(row.lag.log_end)),
-        row.records
-            .map_or("-".to_owned(), |records| format!("{}{records}", if row.is_upper_bound { "<=" } else { "" })),
+        row.records.map_or("-".to_owned(), |records| {
+            format!("{}{records}", if row.is_upper_bound { "<=" } else { "" })
+        }),
         seconds,
         row.member.clone().unwrap_or_else(|| "-".to_owned()),
     ]
@@ -232,24 +311,36 @@ fn offset_row(row: &PartitionLagRow) -> Vec<String> {
 fn row_note(row: &PartitionLagRow) -> Option<String> {
     let ((topic, partition), lag) = (&row.topic_partition, &row.lag);
     if lag.next == NextRecord::Unreachable {
-        return Some(format!("{topic}-{partition}: the partition has no leader, so the group's lag is unknown"));
+        return Some(format!(
+            "{topic}-{partition}: the partition has no leader, so the group's lag is unknown"
+        ));
     }
     if lag.next == NextRecord::Unauthorized && lag.log_end < 0 {
-        return Some(format!("{topic}-{partition}: the group's lag is unknown without Describe on the topic"));
+        return Some(format!(
+            "{topic}-{partition}: the group's lag is unknown without Describe on the topic"
+        ));
     }
     if lag.next == NextRecord::Unauthorized && row.seconds.is_none() {
-        return Some(format!("{topic}-{partition}: the time lag is unknown without Read on the topic"));
+        return Some(format!(
+            "{topic}-{partition}: the time lag is unknown without Read on the topic"
+        ));
     }
     if row.open_txn_offsets > 0 {
         let behind = row.open_txn_offsets;
-        return Some(format!("{topic}-{partition}: {behind} more offsets are blocked by an open transaction"));
+        return Some(format!(
+            "{topic}-{partition}: {behind} more offsets are blocked by an open transaction"
+        ));
     }
     let Some(committed) = lag.committed else {
-        let nothing = format!("{topic}-{partition}: nothing is committed, so all records in the log count as lag");
+        let nothing = format!(
+            "{topic}-{partition}: nothing is committed, so all records in the log count as lag"
+        );
         return row.records.filter(|records| *records > 0).map(|_| nothing);
     };
     if lag.log_end < 0 {
-        return Some(format!("{topic}-{partition}: the partition no longer exists"));
+        return Some(format!(
+            "{topic}-{partition}: the partition no longer exists"
+        ));
     }
     if let NextRecord::Deleted { log_start_offset } = lag.next {
         let deleted = log_start_offset - committed;
@@ -259,11 +350,18 @@ fn row_note(row: &PartitionLagRow) -> Option<String> {
         ));
     }
     (committed > lag.log_end).then(|| {
-        format!("{topic}-{partition}: committed offset {committed} is beyond the log end offset {}", lag.log_end)
+        format!(
+            "{topic}-{partition}: committed offset {committed} is beyond the log end offset {}",
+            lag.log_end
+        )
     })
 }
 
-fn group_to_json(group: &GroupDescription, rows: &[PartitionLagRow], reason: bool) -> Result<Value, Failure> {
+fn group_to_json(
+    group: &GroupDescription,
+    rows: &[PartitionLagRow],
+    reason: bool,
+) -> Result<Value, Failure> {
     let member = |member: &GroupMember| {
         json!({
             "member": member.id, "instance": member.instance_id, "client": member.client_id, "host": member.client_host,
@@ -272,10 +370,14 @@ fn group_to_json(group: &GroupDescription, rows: &[PartitionLagRow], reason: boo
     };
     let offset = |row: &PartitionLagRow| {
         let next = match row.lag.next {
-            NextRecord::Available { offset, timestamp_ms } => json!({"offset": offset, "timestamp_ms": timestamp_ms}),
-            NextRecord::CaughtUp | NextRecord::Deleted { .. } | NextRecord::Unreachable | NextRecord::Unauthorized => {
-                Value::Null
-            }
+            NextRecord::Available {
+                offset,
+                timestamp_ms,
+            } => json!({"offset": offset, "timestamp_ms": timestamp_ms}),
+            NextRecord::CaughtUp
+            | NextRecord::Deleted { .. }
+            | NextRecord::Unreachable
+            | NextRecord::Unauthorized => Value::Null,
         };
         json!({
             "topic": row.topic_partition.0, "partition": row.topic_partition.1, "committed": row.lag.committed, "metadata": row.metadata,
@@ -310,24 +412,70 @@ mod tests {
     use super::*;
 
     fn lag_row(committed: Option<i64>, log: (i64, i64), next: NextRecord) -> PartitionLagRow {
-        let lag = GroupLag { committed, log_start: log.0, log_end: log.1, next };
+        let lag = GroupLag {
+            committed,
+            log_start: log.0,
+            log_end: log.1,
+            next,
+        };
         let seconds = next_record_age_seconds(&lag, 10_500);
         let (topic_partition, records) = (("t".to_owned(), 3), lag.records());
         let (is_upper_bound, open_txn_offsets, metadata, member) = (false, 0, String::new(), None);
-        PartitionLagRow { topic_partition, records, lag, seconds, is_upper_bound, open_txn_offsets, metadata, member }
+        PartitionLagRow {
+            topic_partition,
+            records,
+            lag,
+            seconds,
+            is_upper_bound,
+            open_txn_offsets,
+            metadata,
+            member,
+        }
     }
 
     #[test]
     fn lag_is_shown_as_unknown_when_it_cannot_be_computed() {
-        let behind = lag_row(Some(4), (0, 9), NextRecord::Available { offset: 4, timestamp_ms: 10_000 });
+        let behind = lag_row(
+            Some(4),
+            (0, 9),
+            NextRecord::Available {
+                offset: 4,
+                timestamp_ms: 10_000,
+            },
+        );
         assert_eq!(offset_row(&behind)[2..6], ["4", "9", "5", "0.500"]);
-        let future_timestamp = lag_row(Some(4), (0, 9), NextRecord::Available { offset: 4, timestamp_ms: 11_000 });
-        assert_eq!(offset_row(&future_timestamp)[5], "-0.500", "a producer's clock may be ahead");
-        assert_eq!(offset_row(&lag_row(Some(9), (0, 9), NextRecord::CaughtUp))[2..6], ["9", "9", "0", "0.000"]);
-        assert_eq!(offset_row(&lag_row(None, (0, 9), NextRecord::CaughtUp))[2..6], ["-", "9", "-", "-"]);
-        let deleted = lag_row(Some(4), (6, 9), NextRecord::Deleted { log_start_offset: 6 });
+        let future_timestamp = lag_row(
+            Some(4),
+            (0, 9),
+            NextRecord::Available {
+                offset: 4,
+                timestamp_ms: 11_000,
+            },
+        );
+        assert_eq!(
+            offset_row(&future_timestamp)[5],
+            "-0.500",
+            "a producer's clock may be ahead"
+        );
+        assert_eq!(
+            offset_row(&lag_row(Some(9), (0, 9), NextRecord::CaughtUp))[2..6],
+            ["9", "9", "0", "0.000"]
+        );
+        assert_eq!(
+            offset_row(&lag_row(None, (0, 9), NextRecord::CaughtUp))[2..6],
+            ["-", "9", "-", "-"]
+        );
+        let deleted = lag_row(
+            Some(4),
+            (6, 9),
+            NextRecord::Deleted {
+                log_start_offset: 6,
+            },
+        );
         assert_eq!(offset_row(&deleted)[2..6], ["4", "9", "3", "deleted"]);
-        assert!(row_note(&deleted).is_some_and(|note| note.contains("next 2 records were deleted")));
+        assert!(
+            row_note(&deleted).is_some_and(|note| note.contains("next 2 records were deleted"))
+        );
         let deleted_topic = lag_row(Some(4), (-1, -1), NextRecord::CaughtUp);
         assert_eq!(offset_row(&deleted_topic)[2..6], ["4", "-", "-", "-"]);
         assert!(row_note(&deleted_topic).is_some_and(|note| note.contains("no longer exists")));
@@ -344,18 +492,25 @@ mod tests {
     /// coordinator reports zero records, and that count must be the one shown.
     #[test]
     fn lag_in_records_from_coordinator_is_preferred_to_offset_difference() {
-        let mut rows = [lag_row(Some(8), (0, 9), NextRecord::CaughtUp), lag_row(None, (0, 9), NextRecord::CaughtUp)];
+        let mut rows = [
+            lag_row(Some(8), (0, 9), NextRecord::CaughtUp),
+            lag_row(None, (0, 9), NextRecord::CaughtUp),
+        ];
         rows[1].topic_partition.1 = 4;
         let report = json!({"partitions": [
             {"topic": "t", "partition": 3, "records": 0, "is_upper_bound": false, "seconds": 0.0, "in_transactions": 2},
             {"topic": "t", "partition": 4, "records": 7, "is_upper_bound": true, "seconds": 1.5, "in_transactions": 0},
         ]});
-        assert_eq!(offset_row(&rows[0])[4], "1", "without a report, lag should be the offset difference");
+        assert_eq!(
+            offset_row(&rows[0])[4],
+            "1",
+            "without a report, lag should be the offset difference"
+        );
         apply_lag_report(&mut rows, &report);
         assert_eq!(offset_row(&rows[0])[2..6], ["8", "9", "0", "0.000"]);
-        assert!(
-            row_note(&rows[0]).is_some_and(|note| note.contains("2 more offsets are blocked by an open transaction"))
-        );
+        assert!(row_note(&rows[0]).is_some_and(|note| {
+            note.contains("2 more offsets are blocked by an open transaction")
+        }));
         assert_eq!(offset_row(&rows[1])[2..6], ["-", "9", "<=7", "1.500"]);
         assert!(row_note(&rows[1]).is_some_and(|note| note.contains("nothing is committed")));
     }

@@ -51,20 +51,39 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let metadata = queries.client.refresh_all().await?;
     let list = async |_: i32, channel: &Channel| list_groups(channel, states, types).await;
-    let listed = queries.on_each("groups", metadata.brokers.keys().copied(), list).await;
-    let describe = async |broker: i32, channel: &Channel| describe_groups(queries, channel, &listed[&broker]).await;
-    let described = queries.on_each("members and lags", listed.keys().copied(), describe).await;
+    let listed = queries
+        .on_each("groups", metadata.brokers.keys().copied(), list)
+        .await;
+    let describe = async |broker: i32, channel: &Channel| {
+        describe_groups(queries, channel, &listed[&broker]).await
+    };
+    let described = queries
+        .on_each("members and lags", listed.keys().copied(), describe)
+        .await;
     let mut summaries: BTreeMap<String, GroupSummary> = described.into_values().flatten().collect();
     compute_missing_lags(queries, &listed, &mut summaries).await;
-    let groups: BTreeMap<&str, &ListedGroup> = listed.values().flatten().map(|group| (&*group.id, group)).collect();
+    let groups: BTreeMap<&str, &ListedGroup> = listed
+        .values()
+        .flatten()
+        .map(|group| (&*group.id, group))
+        .collect();
     print_groups(groups.into_values(), &summaries, format)?;
     queries.print_warnings();
     if listed.len() < metadata.brokers.len() {
-        return Err(Failure::msg("the list is incomplete, because not every broker listed its groups"));
+        return Err(Failure::msg(
+            "the list is incomplete, because not every broker listed its groups",
+        ));
     }
     if listed.values().all(Vec::is_empty) {
         let is_filtered = !states.is_empty() || !types.is_empty();
-        output::print_empty_notice(format, if is_filtered { "no matching groups" } else { super::NO_GROUPS_MESSAGE });
+        output::print_empty_notice(
+            format,
+            if is_filtered {
+                "no matching groups"
+            } else {
+                super::NO_GROUPS_MESSAGE
+            },
+        );
     }
     Ok(())
 }
@@ -74,7 +93,13 @@ fn print_groups<'g>(
     summaries: &BTreeMap<String, GroupSummary>,
     format: OutputFormat,
 ) -> Result<(), Failure> {
-    let or_dash = |text: &str| if text.is_empty() { "-".to_owned() } else { text.to_owned() };
+    let or_dash = |text: &str| {
+        if text.is_empty() {
+            "-".to_owned()
+        } else {
+            text.to_owned()
+        }
+    };
     let mut rows = Vec::new();
     for group in groups {
         let summary = summaries.get(&group.id);
@@ -99,12 +124,24 @@ fn print_groups<'g>(
             ]),
         }
     }
-    if rows.is_empty() { Ok(()) } else { output::print_table(&["GROUP", "TYPE", "STATE", "MEMBERS", "LAG"], &rows) }
+    if rows.is_empty() {
+        Ok(())
+    } else {
+        output::print_table(&["GROUP", "TYPE", "STATE", "MEMBERS", "LAG"], &rows)
+    }
 }
 
-async fn list_groups(channel: &Channel, states: &[String], types: &[String]) -> Result<Vec<ListedGroup>, Error> {
+async fn list_groups(
+    channel: &Channel,
+    states: &[String],
+    types: &[String],
+) -> Result<Vec<ListedGroup>, Error> {
     let names = |all: &[String]| all.iter().cloned().map(Cow::Owned).collect();
-    let request = ListGroupsRequest { states_filter: names(states), types_filter: names(types), ..Default::default() };
+    let request = ListGroupsRequest {
+        states_filter: names(states),
+        types_filter: names(types),
+        ..Default::default()
+    };
     let oldest = match (states.is_empty(), types.is_empty()) {
         (_, false) => TYPE_FILTER_MIN_VERSION,
         (false, true) => STATE_FILTER_MIN_VERSION,
@@ -133,9 +170,13 @@ async fn describe_groups(
     // The four describe APIs have unrelated message types with the same fields.
     macro_rules! describe {
         ($request:ident, $ids:ident, $types:pat, $first_tagged_version:expr) => {
-            let of_type = groups.iter().filter(|group| matches!(&*group.group_type.to_ascii_lowercase(), $types));
-            let mut request =
-                $request { $ids: of_type.map(|group| Cow::from(&group.id)).collect(), ..Default::default() };
+            let of_type = groups
+                .iter()
+                .filter(|group| matches!(&*group.group_type.to_ascii_lowercase(), $types));
+            let mut request = $request {
+                $ids: of_type.map(|group| Cow::from(&group.id)).collect(),
+                ..Default::default()
+            };
             if !request.$ids.is_empty() {
                 let version = channel.negotiate_version::<$request<'_>>(0..=i16::MAX)?;
                 if version >= $first_tagged_version {
@@ -151,7 +192,12 @@ async fn describe_groups(
             }
         };
     }
-    describe!(DescribeGroupsRequest, groups, "classic" | "", TAGGED_FIELDS_MIN_VERSION);
+    describe!(
+        DescribeGroupsRequest,
+        groups,
+        "classic" | "",
+        TAGGED_FIELDS_MIN_VERSION
+    );
     describe!(ConsumerGroupDescribeRequest, group_ids, "consumer", 0);
     describe!(ShareGroupDescribeRequest, group_ids, "share", 0);
     describe!(StreamsGroupDescribeRequest, group_ids, "streams", 0);
@@ -160,10 +206,22 @@ async fn describe_groups(
 
 /// Reads the totals of the coordinator's lag report, if there is a valid one.
 fn summarize(members: usize, tags: &UnknownTags) -> GroupSummary {
-    let report: Value = tags.get(GROUP_LAG).and_then(|json| serde_json::from_slice(json).ok()).unwrap_or_default();
-    let has_unknown = ["unreachable", "hidden_topics"].iter().any(|name| report[name].as_u64().unwrap_or(0) > 0);
-    let lag = report["records"].as_u64().map(|records| PartialSum { known: Some(records), has_unknown });
-    GroupSummary { members, lag, is_upper_bound: report["is_upper_bound"] == true }
+    let report: Value = tags
+        .get(GROUP_LAG)
+        .and_then(|json| serde_json::from_slice(json).ok())
+        .unwrap_or_default();
+    let has_unknown = ["unreachable", "hidden_topics"]
+        .iter()
+        .any(|name| report[name].as_u64().unwrap_or(0) > 0);
+    let lag = report["records"].as_u64().map(|records| PartialSum {
+        known: Some(records),
+        has_unknown,
+    });
+    GroupSummary {
+        members,
+        lag,
+        is_upper_bound: report["is_upper_bound"] == true,
+    }
 }
 
 /// Computes the lag of the groups whose coordinator did not report it.
@@ -175,27 +233,51 @@ async fn compute_missing_lags(
     let missing = |is_share: bool| {
         let mut by_broker: BTreeMap<i32, Vec<&str>> = BTreeMap::new();
         for (broker, groups) in listed {
-            let of_type = groups.iter().filter(|group| group.group_type.eq_ignore_ascii_case("share") == is_share);
-            for group in of_type.filter(|group| summaries.get(&group.id).is_some_and(|known| known.lag.is_none())) {
+            let of_type = groups
+                .iter()
+                .filter(|group| group.group_type.eq_ignore_ascii_case("share") == is_share);
+            for group in of_type.filter(|group| {
+                summaries
+                    .get(&group.id)
+                    .is_some_and(|known| known.lag.is_none())
+            }) {
                 by_broker.entry(*broker).or_default().push(&group.id);
             }
         }
         by_broker
     };
     let (share, others) = (missing(true), missing(false));
-    let query = async |broker: i32, channel: &Channel| share_lags(queries, channel, &share[&broker]).await;
-    let share_lags = queries.on_each("lags", share.keys().copied(), query).await.into_values().flatten();
-    let query = async |broker: i32, channel: &Channel| committed_offsets(queries, channel, &others[&broker]).await;
-    let committed: Vec<_> =
-        queries.on_each("lags", others.keys().copied(), query).await.into_values().flatten().collect();
-    let partitions = committed.iter().flat_map(|(_, offsets)| offsets.keys().cloned()).collect();
+    let query =
+        async |broker: i32, channel: &Channel| share_lags(queries, channel, &share[&broker]).await;
+    let share_lags = queries
+        .on_each("lags", share.keys().copied(), query)
+        .await
+        .into_values()
+        .flatten();
+    let query = async |broker: i32, channel: &Channel| {
+        committed_offsets(queries, channel, &others[&broker]).await
+    };
+    let committed: Vec<_> = queries
+        .on_each("lags", others.keys().copied(), query)
+        .await
+        .into_values()
+        .flatten()
+        .collect();
+    let partitions = committed
+        .iter()
+        .flat_map(|(_, offsets)| offsets.keys().cloned())
+        .collect();
     let ranges = queries.offset_ranges(&partitions).await;
     let lags = committed.into_iter().map(|(group, offsets)| {
-        let lags = offsets.iter().map(|(one, offset)| ranges.get(one).map(|(start, end)| end - offset.max(start)));
+        let lags = offsets
+            .iter()
+            .map(|(one, offset)| ranges.get(one).map(|(start, end)| end - offset.max(start)));
         (group, PartialSum::of(lags))
     });
     for (group, lag) in lags.chain(share_lags) {
-        summaries.entry(group).and_modify(|summary| summary.lag = Some(lag));
+        summaries
+            .entry(group)
+            .and_modify(|summary| summary.lag = Some(lag));
     }
 }
 
@@ -209,15 +291,32 @@ async fn committed_offsets(
         topics: None,
         ..Default::default()
     });
-    let request = OffsetFetchRequest { groups: groups.collect(), ..Default::default() };
-    let version = channel.negotiate_version::<OffsetFetchRequest<'_>>(BATCHED_OFFSET_FETCH_VERSIONS)?;
+    let request = OffsetFetchRequest {
+        groups: groups.collect(),
+        ..Default::default()
+    };
+    let version =
+        channel.negotiate_version::<OffsetFetchRequest<'_>>(BATCHED_OFFSET_FETCH_VERSIONS)?;
     let frame = channel.send(&request, version).await?;
     let mut found = Vec::new();
-    for group in frame.decode()?.groups.iter().filter(|one| queries.is_ok("lags", &one.group_id, one.error_code)) {
+    for group in frame
+        .decode()?
+        .groups
+        .iter()
+        .filter(|one| queries.is_ok("lags", &one.group_id, one.error_code))
+    {
         let mut offsets = BTreeMap::new();
         for topic in &group.topics {
-            let committed = topic.partitions.iter().filter(|one| one.committed_offset >= 0);
-            offsets.extend(committed.map(|one| ((topic.name.to_string(), one.partition_index), one.committed_offset)));
+            let committed = topic
+                .partitions
+                .iter()
+                .filter(|one| one.committed_offset >= 0);
+            offsets.extend(committed.map(|one| {
+                (
+                    (topic.name.to_string(), one.partition_index),
+                    one.committed_offset,
+                )
+            }));
         }
         found.push((group.group_id.to_string(), offsets));
     }
@@ -229,15 +328,25 @@ async fn share_lags(
     channel: &Channel,
     groups: &[&str],
 ) -> Result<Vec<(String, PartialSum)>, Error> {
-    let groups = groups.iter().map(|id| DescribeShareGroupOffsetsRequestGroup {
-        group_id: Cow::from(*id),
-        topics: None,
+    let groups = groups
+        .iter()
+        .map(|id| DescribeShareGroupOffsetsRequestGroup {
+            group_id: Cow::from(*id),
+            topics: None,
+            ..Default::default()
+        });
+    let request = DescribeShareGroupOffsetsRequest {
+        groups: groups.collect(),
         ..Default::default()
-    });
-    let request = DescribeShareGroupOffsetsRequest { groups: groups.collect(), ..Default::default() };
+    };
     let frame = queries.client.send(channel, &request).await?;
     let mut found = Vec::new();
-    for group in frame.decode()?.groups.iter().filter(|one| queries.is_ok("lags", &one.group_id, one.error_code)) {
+    for group in frame
+        .decode()?
+        .groups
+        .iter()
+        .filter(|one| queries.is_ok("lags", &one.group_id, one.error_code))
+    {
         let partitions = group.topics.iter().flat_map(|topic| &topic.partitions);
         let lags = partitions.map(|one| (one.error_code == 0 && one.lag >= 0).then_some(one.lag));
         found.push((group.group_id.to_string(), PartialSum::of(lags)));

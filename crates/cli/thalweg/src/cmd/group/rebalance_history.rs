@@ -8,9 +8,14 @@ use serde_json::Value;
 
 /// Returns the rebalance history, newest first, or null if the coordinator keeps none.
 pub(super) fn history_json(group: &GroupDescription) -> Result<Value, Failure> {
-    let Some(json) = &group.rebalance_history else { return Ok(Value::Null) };
+    let Some(json) = &group.rebalance_history else {
+        return Ok(Value::Null);
+    };
     let mut history: Value = serde_json::from_str(json).map_err(|error| {
-        Failure::msg(format_args!("the rebalance history from broker {} cannot be read: {error}", group.coordinator))
+        Failure::msg(format_args!(
+            "the rebalance history from broker {} cannot be read: {error}",
+            group.coordinator
+        ))
     })?;
     if let Some(rebalances) = history.as_array_mut() {
         rebalances.reverse();
@@ -20,7 +25,9 @@ pub(super) fn history_json(group: &GroupDescription) -> Result<Value, Failure> {
 
 /// Prints the rebalance history as text.
 pub(super) fn print_history(group: &GroupDescription) -> Result<(), Failure> {
-    history_lines(group)?.into_iter().try_for_each(output::print_line)
+    history_lines(group)?
+        .into_iter()
+        .try_for_each(output::print_line)
 }
 
 fn history_lines(group: &GroupDescription) -> Result<Vec<String>, Failure> {
@@ -34,7 +41,10 @@ fn history_lines(group: &GroupDescription) -> Result<Vec<String>, Failure> {
             ),
         ],
         Some([]) => {
-            vec![String::new(), format!("no rebalance since broker {coordinator} became the group's coordinator")]
+            vec![
+                String::new(),
+                format!("no rebalance since broker {coordinator} became the group's coordinator"),
+            ]
         }
         Some(rebalances) => rebalances.iter().flat_map(rebalance_lines).collect(),
     })
@@ -86,9 +96,19 @@ fn moves_by_topic_and_owners(rebalance: &Value) -> Vec<(&str, &str, &str, Vec<i3
     let mut moves: Vec<(&str, &str, &str, Vec<i32>)> = Vec::new();
     for one in rebalance["moves"].as_array().into_iter().flatten() {
         let owner = |name: &str| one[name].as_str().unwrap_or("nobody");
-        let (topic, from, to) = (one["topic"].as_str().unwrap_or_default(), owner("from"), owner("to"));
-        let partition = one["partition"].as_i64().and_then(|partition| i32::try_from(partition).ok()).unwrap_or(-1);
-        match moves.iter_mut().find(|known| (known.0, known.1, known.2) == (topic, from, to)) {
+        let (topic, from, to) = (
+            one["topic"].as_str().unwrap_or_default(),
+            owner("from"),
+            owner("to"),
+        );
+        let partition = one["partition"]
+            .as_i64()
+            .and_then(|partition| i32::try_from(partition).ok())
+            .unwrap_or(-1);
+        match moves
+            .iter_mut()
+            .find(|known| (known.0, known.1, known.2) == (topic, from, to))
+        {
             Some(known) => known.3.push(partition),
             None => moves.push((topic, from, to, vec![partition])),
         }
@@ -130,7 +150,8 @@ mod tests {
             "moves_dropped":0},
             {"started_ms":0,"ended_ms":0,"took_ms":0,"is_rebalance":false,"generation":3,"members":2,"events":[],"events_dropped":0,
             "moves":[],"moves_dropped":0}]"#;
-        let actual = history_lines(&group_with_history(Some(json))).expect("the history should parse");
+        let actual =
+            history_lines(&group_with_history(Some(json))).expect("the history should parse");
         let expected = [
             "",
             "1970-01-01T00:00:00.000Z  no rebalance, generation 3 continues with 2 members",
@@ -151,19 +172,23 @@ mod tests {
         let json = r#"[{"started_ms":0,"ended_ms":0,"took_ms":0,"generation":1,"members":1,"events":[{"at_ms":0,
             "description":"b joins; its reason: \u001b[2J\n00:00:00.000Z  forged \u202eback"}],"events_dropped":0,
             "moves":[{"topic":"t","partition":0,"from":null,"to":"b\r"}],"moves_dropped":0}]"#;
-        let actual = history_lines(&group_with_history(Some(json))).expect("the history should parse");
-        let expected = r"  00:00:00.000Z  b joins; its reason: \u{1b}[2J\n00:00:00.000Z  forged \u{202e}back";
+        let actual =
+            history_lines(&group_with_history(Some(json))).expect("the history should parse");
+        let expected =
+            r"  00:00:00.000Z  b joins; its reason: \u{1b}[2J\n00:00:00.000Z  forged \u{202e}back";
         assert_eq!(actual[2..], [expected, r"  t 0: nobody -> b\r"]);
     }
 
     #[test]
     fn missing_rebalance_history_is_not_an_error() {
         assert!(
-            history_lines(&group_with_history(None)).expect("a missing history should not be an error")[1]
+            history_lines(&group_with_history(None))
+                .expect("a missing history should not be an error")[1]
                 .contains("keeps no rebalance history")
         );
         assert!(
-            history_lines(&group_with_history(Some("[]"))).expect("a missing history should not be an error")[1]
+            history_lines(&group_with_history(Some("[]")))
+                .expect("a missing history should not be an error")[1]
                 .contains("no rebalance since")
         );
         assert!(history_lines(&group_with_history(Some("{"))).is_err());

@@ -86,23 +86,33 @@ pub(super) async fn is_share(admin: &Admin, group: &str) -> Result<bool, Failure
 
 pub(super) fn parse_topic_selection(text: &str) -> Result<TopicSelection, String> {
     let (name, partitions) = text.split_once(':').unwrap_or((text, ""));
-    let number = |word: &str| word.trim().parse::<i32>().ok().filter(|number| *number >= 0);
+    let number = |word: &str| {
+        word.trim()
+            .parse::<i32>()
+            .ok()
+            .filter(|number| *number >= 0)
+    };
     let read: Option<Vec<i32>> = match text.contains(':') {
         true => partitions.split(',').map(number).collect(),
         false => Some(Vec::new()),
     };
     match read {
-        Some(partitions) if !name.is_empty() => Ok(TopicSelection { name: name.to_owned(), partitions }),
+        Some(partitions) if !name.is_empty() => Ok(TopicSelection {
+            name: name.to_owned(),
+            partitions,
+        }),
         _ => Err(format!("expected TOPIC or TOPIC:P,P.., got `{text}`")),
     }
 }
 
 fn parse_time_arg(text: &str) -> Result<i64, String> {
-    parse_millis(text).ok_or_else(|| "expected a time such as 2026-11-24T10:00Z or @1795514400000".to_owned())
+    parse_millis(text)
+        .ok_or_else(|| "expected a time such as 2026-11-24T10:00Z or @1795514400000".to_owned())
 }
 
 fn parse_duration_arg(text: &str) -> Result<i64, String> {
-    parse_duration_millis(text).ok_or_else(|| "expected a duration such as 90s, 15m, 2h, 7d or P1DT2H".to_owned())
+    parse_duration_millis(text)
+        .ok_or_else(|| "expected a duration such as 90s, 15m, 2h, 7d or P1DT2H".to_owned())
 }
 
 /// A partition whose offset is being reset.
@@ -114,20 +124,33 @@ struct PartitionOffsetReset {
     clamped_from: Option<i64>,
 }
 
-pub(super) async fn run(admin: &Admin, reset: &ResetOffsetsArgs, format: OutputFormat) -> Result<(), Failure> {
+pub(super) async fn run(
+    admin: &Admin,
+    reset: &ResetOffsetsArgs,
+    format: OutputFormat,
+) -> Result<(), Failure> {
     let group = &reset.group;
     require_empty_group(admin, group).await?;
     let is_share = is_share(admin, group).await?;
     let committed = if is_share {
         let offsets = admin.share_offsets(group).await?.into_iter();
-        offsets.filter_map(|(tp, offset)| Some((tp, offset.start?))).collect()
+        offsets
+            .filter_map(|(tp, offset)| Some((tp, offset.start?)))
+            .collect()
     } else {
-        let offsets = admin.group_offsets(group, Isolation::ReadUncommitted).await?.into_iter();
-        offsets.map(|(tp, committed)| (tp, committed.offset)).collect()
+        let offsets = admin
+            .group_offsets(group, Isolation::ReadUncommitted)
+            .await?
+            .into_iter();
+        offsets
+            .map(|(tp, committed)| (tp, committed.offset))
+            .collect()
     };
     let selected = selected_partitions(admin, reset, &committed).await?;
     if selected.is_empty() {
-        return Err(Failure::msg(format_args!("group {group} has no committed offsets: specify topics with --topic")));
+        return Err(Failure::msg(format_args!(
+            "group {group} has no committed offsets: specify topics with --topic"
+        )));
     }
     let mut moved = Vec::new();
     for tp in selected {
@@ -135,11 +158,21 @@ pub(super) async fn run(admin: &Admin, reset: &ResetOffsetsArgs, format: OutputF
         moved.push(plan_partition_reset(admin, &reset.to, tp, from).await?);
     }
     if reset.execute && is_share {
-        let offsets = moved.iter().map(|one| (one.topic_partition.clone(), one.new_offset)).collect();
-        admin.alter_share_offsets(group, &offsets).await.map_err(|error| explain_group_error(group, error))?;
+        let offsets = moved
+            .iter()
+            .map(|one| (one.topic_partition.clone(), one.new_offset))
+            .collect();
+        admin
+            .alter_share_offsets(group, &offsets)
+            .await
+            .map_err(|error| explain_group_error(group, error))?;
     } else if reset.execute {
         let offsets = moved.iter().map(|one| {
-            let committed = CommittedOffset { offset: one.new_offset, leader_epoch: -1, metadata: String::new() };
+            let committed = CommittedOffset {
+                offset: one.new_offset,
+                leader_epoch: -1,
+                metadata: String::new(),
+            };
             (one.topic_partition.clone(), committed)
         });
         // If a member has joined the group since it was found to be empty, the coordinator rejects this commit.
@@ -152,7 +185,10 @@ pub(super) async fn run(admin: &Admin, reset: &ResetOffsetsArgs, format: OutputF
 }
 
 async fn require_empty_group(admin: &Admin, group: &str) -> Result<(), Failure> {
-    let extras = DescribeGroupOptions { rebalance_history: false, lag: Some(String::new()) };
+    let extras = DescribeGroupOptions {
+        rebalance_history: false,
+        lag: Some(String::new()),
+    };
     match admin.describe_group_with(group, &extras).await {
         Ok(found) if found.state == "Empty" => {
             if let Some(note) = lag::hidden_topics_note(&found)? {
@@ -191,8 +227,11 @@ pub(super) async fn resolve_partitions(
     let mut selected = BTreeSet::new();
     for TopicSelection { name, partitions } in topics {
         let described = names::find_topic(admin, name).await?;
-        selected
-            .extend(select_partitions(&described, partitions)?.into_iter().map(|partition| (name.clone(), partition)));
+        selected.extend(
+            select_partitions(&described, partitions)?
+                .into_iter()
+                .map(|partition| (name.clone(), partition)),
+        );
     }
     Ok(selected)
 }
@@ -206,10 +245,18 @@ async fn plan_partition_reset(
     let (topic, partition) = (topic_partition.0.as_str(), topic_partition.1);
     if let Some(new_offset) = new_offset.to {
         let new_offset = new_offset.offset(admin.client(), topic, partition).await?;
-        return Ok(PartitionOffsetReset { topic_partition, old_offset, new_offset, clamped_from: None });
+        return Ok(PartitionOffsetReset {
+            topic_partition,
+            old_offset,
+            new_offset,
+            clamped_from: None,
+        });
     }
     let isolation = Isolation::ReadUncommitted;
-    let (start, end) = admin.client().offset_range(topic, partition, isolation).await?;
+    let (start, end) = admin
+        .client()
+        .offset_range(topic, partition, isolation)
+        .await?;
     let requested = if new_offset.to_earliest {
         start
     } else if let Some(offset) = new_offset.to_offset {
@@ -221,11 +268,17 @@ async fn plan_partition_reset(
             )));
         };
         old_offset.saturating_add(by)
-    } else if let Some(millis) =
-        new_offset.to_datetime.or_else(|| Some(now_ms().saturating_sub(new_offset.by_duration?)))
+    } else if let Some(millis) = new_offset
+        .to_datetime
+        .or_else(|| Some(now_ms().saturating_sub(new_offset.by_duration?)))
     {
         // A partition with no record at or after that time is reset to its end offset.
-        match admin.client().list_offset(topic, partition, millis, isolation).await?.0 {
+        match admin
+            .client()
+            .list_offset(topic, partition, millis, isolation)
+            .await?
+            .0
+        {
             -1 => end,
             found => found,
         }
@@ -241,7 +294,11 @@ async fn plan_partition_reset(
     })
 }
 
-fn print_offset_resets(moved: &[PartitionOffsetReset], executed: bool, format: OutputFormat) -> Result<(), Failure> {
+fn print_offset_resets(
+    moved: &[PartitionOffsetReset],
+    executed: bool,
+    format: OutputFormat,
+) -> Result<(), Failure> {
     if format == OutputFormat::Json {
         return moved.iter().try_for_each(|one| {
             output::print_json_line(&json!({
@@ -250,10 +307,20 @@ fn print_offset_resets(moved: &[PartitionOffsetReset], executed: bool, format: O
         });
     }
     let row = |one: &PartitionOffsetReset| {
-        let from = one.old_offset.map_or("-".to_owned(), |from| from.to_string());
-        vec![one.topic_partition.0.clone(), one.topic_partition.1.to_string(), from, one.new_offset.to_string()]
+        let from = one
+            .old_offset
+            .map_or("-".to_owned(), |from| from.to_string());
+        vec![
+            one.topic_partition.0.clone(),
+            one.topic_partition.1.to_string(),
+            from,
+            one.new_offset.to_string(),
+        ]
     };
-    output::print_table(&["TOPIC", "PARTITION", "FROM", "TO"], &moved.iter().map(row).collect::<Vec<_>>())?;
+    output::print_table(
+        &["TOPIC", "PARTITION", "FROM", "TO"],
+        &moved.iter().map(row).collect::<Vec<_>>(),
+    )?;
     for one in moved {
         if let Some(requested) = one.clamped_from {
             let (topic, partition) = &one.topic_partition;
@@ -276,7 +343,10 @@ mod tests {
     #[test]
     fn parses_topics_with_and_without_partitions() {
         let parsed = |name: &str, partitions: &[i32]| {
-            Ok(TopicSelection { name: name.to_owned(), partitions: partitions.to_vec() })
+            Ok(TopicSelection {
+                name: name.to_owned(),
+                partitions: partitions.to_vec(),
+            })
         };
         assert_eq!(parse_topic_selection("rides"), parsed("rides", &[]));
         assert_eq!(parse_topic_selection("rides:0,2"), parsed("rides", &[0, 2]));

@@ -30,7 +30,10 @@ impl ClusterOption {
                 "a cluster's name has letters, digits, `.`, `_` and `-`, and starts with a letter or digit".into()
             );
         }
-        Ok(ClusterOption { name: name.to_owned(), source: source.to_owned() })
+        Ok(ClusterOption {
+            name: name.to_owned(),
+            source: source.to_owned(),
+        })
     }
 
     /// Loads the cluster's settings. The environment and the current profile are not used, because their credentials
@@ -43,12 +46,17 @@ impl ClusterOption {
         let load = || {
             let config = resolve_placeholders(&self.client_config()?, &self.source)?;
             let missing = || Failure::msg(format!("{} has no bootstrap.servers", self.source));
-            let access = http.cluster_access(config.get("bootstrap.servers").ok_or_else(missing)?, &config);
+            let access = http.cluster_access(
+                config.get("bootstrap.servers").ok_or_else(missing)?,
+                &config,
+            );
             let mut cluster = console_cluster(&access, &standalone_settings(&config, options)?)?;
             cluster.settings.cluster_name = Some(self.name.clone());
             Ok((access, cluster))
         };
-        load().map_err(|error: Failure| Failure::msg(format!("--cluster {}: {}", self.name, error.into_message())))
+        load().map_err(|error: Failure| {
+            Failure::msg(format!("--cluster {}: {}", self.name, error.into_message()))
+        })
     }
 
     fn client_config(&self) -> Result<Properties, Failure> {
@@ -65,12 +73,17 @@ impl ClusterOption {
 }
 
 /// Returns the console's settings from a client config, overridden by the flags in `options`.
-pub(super) fn standalone_settings(config: &Properties, options: &ConsoleOptions) -> Result<Properties, Failure> {
+pub(super) fn standalone_settings(
+    config: &Properties,
+    options: &ConsoleOptions,
+) -> Result<Properties, Failure> {
     let mut settings = Properties::default();
-    let is_console = |name: &str| name.starts_with("thalweg.console.") || name == SQL_SERVER_SETTING;
+    let is_console =
+        |name: &str| name.starts_with("thalweg.console.") || name == SQL_SERVER_SETTING;
     for (name, value) in config.iter().filter(|(name, _)| is_console(name)) {
         // A misspelled name could leave a cluster writable or unmasked.
-        let is_known = name == SQL_SERVER_SETTING || config::broker_rows().iter().any(|row| row.name == name);
+        let is_known =
+            name == SQL_SERVER_SETTING || config::broker_rows().iter().any(|row| row.name == name);
         if !is_known || name == "thalweg.console.listen" {
             return Err(Failure::msg(format!(
                 "{name} is not a setting of a console's cluster; see the console's guide"
@@ -83,8 +96,18 @@ pub(super) fn standalone_settings(config: &Properties, options: &ConsoleOptions)
 }
 
 /// Builds what the console needs to serve one cluster.
-pub(super) fn console_cluster(access: &ClusterAccess, settings: &Properties) -> Result<Cluster, Failure> {
+pub(super) fn console_cluster(
+    access: &ClusterAccess,
+    settings: &Properties,
+) -> Result<Cluster, Failure> {
     let sql = ConsoleSqlExecutor::new(access.clone(), settings);
-    let settings = Settings { sql: Some(Arc::new(sql)), ..read_console_settings(&|name| settings.get(name), access)? };
-    Ok(Cluster { connection: access.cluster()?, auth_config: access.auth_config()?, settings })
+    let settings = Settings {
+        sql: Some(Arc::new(sql)),
+        ..read_console_settings(&|name| settings.get(name), access)?
+    };
+    Ok(Cluster {
+        connection: access.cluster()?,
+        auth_config: access.auth_config()?,
+        settings,
+    })
 }

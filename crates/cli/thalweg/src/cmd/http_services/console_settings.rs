@@ -51,9 +51,13 @@ pub(crate) struct ConsoleOptions {
 
 fn parse_mask_rule(text: &str) -> Result<String, String> {
     if text.contains(',') {
-        return Err("a --console-hide value cannot contain a comma; repeat the option instead".to_owned());
+        return Err(
+            "a --console-hide value cannot contain a comma; repeat the option instead".to_owned(),
+        );
     }
-    Ok(MaskingRules::default().add(text).map(|()| text.to_owned())?)
+    Ok(MaskingRules::default()
+        .add(text)
+        .map(|()| text.to_owned())?)
 }
 
 impl ConsoleOptions {
@@ -62,21 +66,42 @@ impl ConsoleOptions {
     pub(crate) fn apply(&self, properties: &mut Properties) -> Result<(), Failure> {
         let read_secret = |path: &PathBuf| match std::fs::read_to_string(path) {
             Ok(secret) => Ok(secret.trim().to_owned()),
-            Err(error) => Err(Failure::msg(format_args!("cannot read the secret in {}: {error}", path.display()))),
+            Err(error) => Err(Failure::msg(format_args!(
+                "cannot read the secret in {}: {error}",
+                path.display()
+            ))),
         };
-        let configured = config::list_items(properties.get("thalweg.console.hide").unwrap_or_default());
-        let hidden: Vec<&str> = configured.chain(self.console_hide.iter().map(String::as_str)).collect();
+        let configured =
+            config::list_items(properties.get("thalweg.console.hide").unwrap_or_default());
+        let hidden: Vec<&str> = configured
+            .chain(self.console_hide.iter().map(String::as_str))
+            .collect();
         for (name, value) in [
-            ("read.only", self.console_read_only.then(|| "true".to_owned())),
+            (
+                "read.only",
+                self.console_read_only.then(|| "true".to_owned()),
+            ),
             ("hide", (!hidden.is_empty()).then(|| hidden.join(","))),
             ("oidc.issuer", self.console_oidc.clone()),
             ("oidc.client.id", self.console_oidc_client.clone()),
-            ("oidc.client.secret", self.console_oidc_secret.as_ref().map(read_secret).transpose()?),
+            (
+                "oidc.client.secret",
+                self.console_oidc_secret
+                    .as_ref()
+                    .map(read_secret)
+                    .transpose()?,
+            ),
             ("oidc.scope", self.console_oidc_scope.clone()),
             ("oidc.ca.file", self.console_oidc_ca.clone()),
             ("url", self.console_url.clone()),
             ("connect.urls", self.console_connect.clone()),
-            ("connect.basic.auth.user.info", self.console_connect_credentials.as_ref().map(read_secret).transpose()?),
+            (
+                "connect.basic.auth.user.info",
+                self.console_connect_credentials
+                    .as_ref()
+                    .map(read_secret)
+                    .transpose()?,
+            ),
             ("connect.ca.file", self.console_connect_ca.clone()),
         ] {
             if let Some(value) = value {
@@ -92,9 +117,11 @@ pub(crate) fn read_console_settings<'c>(
     config: &dyn Fn(&str) -> Option<&'c str>,
     access: &ClusterAccess,
 ) -> Result<Settings, Failure> {
-    let value = |name: &str| config(&format!("thalweg.console.{name}")).filter(|value| !value.is_empty());
+    let value =
+        |name: &str| config(&format!("thalweg.console.{name}")).filter(|value| !value.is_empty());
     let mut masks = MaskingRules::default();
-    let added = config::list_items(value("hide").unwrap_or_default()).try_for_each(|rule| masks.add(rule));
+    let added =
+        config::list_items(value("hide").unwrap_or_default()).try_for_each(|rule| masks.add(rule));
     added.map_err(|error| Failure::msg(format!("thalweg.console.hide: {error}")))?;
     let oidc = match (value("oidc.issuer"), value("oidc.client.id")) {
         (None, None) => None,
@@ -105,16 +132,30 @@ pub(crate) fn read_console_settings<'c>(
                 client: client.to_owned(),
                 client_secret: Secret::new(value("oidc.client.secret").unwrap_or_default()),
                 scope: value("oidc.scope").unwrap_or_default().to_owned(),
-                tls: Arc::new(tls_client(value("oidc.ca.file"), "thalweg.console.oidc.ca.file")?),
+                tls: Arc::new(tls_client(
+                    value("oidc.ca.file"),
+                    "thalweg.console.oidc.ca.file",
+                )?),
             }))
         }
-        _ => return Err(Failure::msg("set both thalweg.console.oidc.issuer and thalweg.console.oidc.client.id")),
+        _ => {
+            return Err(Failure::msg(
+                "set both thalweg.console.oidc.issuer and thalweg.console.oidc.client.id",
+            ));
+        }
     };
-    let read_only = value("read.only").unwrap_or("false").trim().to_ascii_lowercase();
+    let read_only = value("read.only")
+        .unwrap_or("false")
+        .trim()
+        .to_ascii_lowercase();
     Ok(Settings {
-        is_read_only: read_only.parse().map_err(|_| Failure::msg("thalweg.console.read.only must be true or false"))?,
+        is_read_only: read_only
+            .parse()
+            .map_err(|_| Failure::msg("thalweg.console.read.only must be true or false"))?,
         masks,
-        audit_log_path: config("thalweg.audit.log").filter(|path| !path.is_empty()).map(PathBuf::from),
+        audit_log_path: config("thalweg.audit.log")
+            .filter(|path| !path.is_empty())
+            .map(PathBuf::from),
         sql: None,
         oidc,
         url: value("url").map(str::to_owned),
@@ -124,18 +165,27 @@ pub(crate) fn read_console_settings<'c>(
 }
 
 /// Reads `thalweg.console.connect.*`. `value` looks up a config by the part of its name after `thalweg.console.`.
-fn read_connect_workers<'c>(value: &dyn Fn(&str) -> Option<&'c str>) -> Result<Option<ConnectWorkers>, Failure> {
+fn read_connect_workers<'c>(
+    value: &dyn Fn(&str) -> Option<&'c str>,
+) -> Result<Option<ConnectWorkers>, Failure> {
     let urls: Vec<&str> = config::list_items(value("connect.urls").unwrap_or_default()).collect();
-    let (user_info, ca_file) = (value("connect.basic.auth.user.info"), value("connect.ca.file"));
+    let (user_info, ca_file) = (
+        value("connect.basic.auth.user.info"),
+        value("connect.ca.file"),
+    );
     if urls.is_empty() && user_info.is_none() && ca_file.is_none() {
         return Ok(None);
     }
     let needs_tls = ca_file.is_some() || urls.iter().any(|url| url.starts_with("https://"));
-    let tls = needs_tls.then(|| tls_client(ca_file, "thalweg.console.connect.ca.file")).transpose()?;
+    let tls = needs_tls
+        .then(|| tls_client(ca_file, "thalweg.console.connect.ca.file"))
+        .transpose()?;
     let workers = ConnectWorkers::new(&urls, user_info, tls);
-    workers
-        .map(Some)
-        .map_err(|reason| Failure::msg(format!("--console-connect (thalweg.console.connect.urls): {reason}")))
+    workers.map(Some).map_err(|reason| {
+        Failure::msg(format!(
+            "--console-connect (thalweg.console.connect.urls): {reason}"
+        ))
+    })
 }
 
 fn require_oauth(access: &ClusterAccess) -> Result<(), Failure> {
@@ -158,5 +208,11 @@ fn tls_client(ca_file: Option<&str>, config_name: &str) -> Result<TlsClient, Fai
         _ => None,
     };
     let tls = TlsSettings::from_configs(&trust_store).and_then(TlsClient::new);
-    tls.map_err(|error| Failure::msg(error.to_string().replace("ssl.truststore.location", config_name)))
+    tls.map_err(|error| {
+        Failure::msg(
+            error
+                .to_string()
+                .replace("ssl.truststore.location", config_name),
+        )
+    })
 }

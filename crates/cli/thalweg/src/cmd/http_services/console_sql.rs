@@ -36,15 +36,27 @@ pub(super) struct ConsoleSqlExecutor {
 impl ConsoleSqlExecutor {
     pub(super) fn new(access: ClusterAccess, settings: &Properties) -> ConsoleSqlExecutor {
         let locator = Arc::new(SqlServerLocator::new(&access, settings));
-        ConsoleSqlExecutor { locator, access, running_statement_owners: Mutex::default() }
+        ConsoleSqlExecutor {
+            locator,
+            access,
+            running_statement_owners: Mutex::default(),
+        }
     }
 
     /// Reserves one of the concurrent statement slots for `owner`. The slot is released when the returned `Arc` is
     /// dropped.
     fn acquire_slot(&self, owner: String) -> io::Result<Arc<String>> {
-        let mut running = self.running_statement_owners.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut running = self
+            .running_statement_owners
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         running.retain(|slot| slot.strong_count() > 0);
-        if running.iter().filter_map(Weak::upgrade).filter(|other| **other == owner).count() >= MAX_STATEMENTS_PER_USER
+        if running
+            .iter()
+            .filter_map(Weak::upgrade)
+            .filter(|other| **other == owner)
+            .count()
+            >= MAX_STATEMENTS_PER_USER
         {
             return Err(io::Error::other(format!(
                 "you are already running {MAX_STATEMENTS_PER_USER} statements; stop one first"
@@ -69,8 +81,16 @@ impl fmt::Debug for ConsoleSqlExecutor {
 
 impl SqlExecutor for ConsoleSqlExecutor {
     fn execute(&self, request: SqlRequest, lines: BodySender) -> StatementFuture {
-        let owner = if request.credentials.is_some() { request.principal.clone() } else { request.host.to_string() };
-        let (slot, locator, access) = (self.acquire_slot(owner), Arc::clone(&self.locator), self.access.clone());
+        let owner = if request.credentials.is_some() {
+            request.principal.clone()
+        } else {
+            request.host.to_string()
+        };
+        let (slot, locator, access) = (
+            self.acquire_slot(owner),
+            Arc::clone(&self.locator),
+            self.access.clone(),
+        );
         Box::pin(async move {
             let _slot = slot?;
             let server = locator.locate(&request).await.map_err(to_io_error)?;
@@ -85,9 +105,13 @@ impl SqlExecutor for ConsoleSqlExecutor {
     fn list(&self, request: SqlRequest) -> ListingFuture {
         let locator = Arc::clone(&self.locator);
         Box::pin(async move {
-            let Some(server) = locator.locate(&request).await.map_err(to_io_error)? else { return Ok(None) };
+            let Some(server) = locator.locate(&request).await.map_err(to_io_error)? else {
+                return Ok(None);
+            };
             match tokio::time::timeout(LISTING_TIMEOUT, server.list(&request.statement)).await {
-                Ok(listings) => listings.map(Some).map_err(|error| io::Error::other(error.message)),
+                Ok(listings) => listings
+                    .map(Some)
+                    .map_err(|error| io::Error::other(error.message)),
                 Err(_) => Err(io::Error::other(format!(
                     "SQL server {} did not respond within {LISTING_TIMEOUT:?}; check its log",
                     server.url()
@@ -101,21 +125,49 @@ fn to_io_error(failure: Failure) -> io::Error {
     io::Error::other(failure.into_message())
 }
 
-async fn execute_in_process(access: ClusterAccess, request: SqlRequest, lines: &BodySender) -> io::Result<()> {
-    let SqlRequest { credentials, host, statement, masks, .. } = request;
+async fn execute_in_process(
+    access: ClusterAccess,
+    request: SqlRequest,
+    lines: &BodySender,
+) -> io::Result<()> {
+    let SqlRequest {
+        credentials,
+        host,
+        statement,
+        masks,
+        ..
+    } = request;
     let credentials = credentials.map(|credentials| match credentials {
-        Credentials::Password { user, password, .. } => {
-            ConsoleCredentials { user: Some(user), secret: password.expose_secret().to_owned() }
-        }
-        Credentials::Bearer(token) => ConsoleCredentials { user: None, secret: token.expose_secret().to_owned() },
+        Credentials::Password { user, password, .. } => ConsoleCredentials {
+            user: Some(user),
+            secret: password.expose_secret().to_owned(),
+        },
+        Credentials::Bearer(token) => ConsoleCredentials {
+            user: None,
+            secret: token.expose_secret().to_owned(),
+        },
     });
     let quarter = usize::try_from(telemetry::memory_limit_bytes() / 4).unwrap_or(usize::MAX);
     let memory_bytes_max = MEMORY_BYTES_MAX.min(quarter);
-    let request = ConsoleStatement { access, credentials, host, statement, memory_bytes_max };
+    let request = ConsoleStatement {
+        access,
+        credentials,
+        host,
+        statement,
+        memory_bytes_max,
+    };
     let mut command = Command::new(cli_common::sql::executable_path().map_err(to_io_error)?);
-    command.arg("console-statement").stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
+    command
+        .arg("console-statement")
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .kill_on_drop(true);
     let mut child = command.spawn()?;
-    let (mut input, output) = child.stdin.take().zip(child.stdout.take()).expect("stdin and stdout are piped");
+    let (mut input, output) = child
+        .stdin
+        .take()
+        .zip(child.stdout.take())
+        .expect("stdin and stdout are piped");
     input.write_all(&serde_json::to_vec(&request)?).await?;
     drop(input);
     forward_results(output, &masks, lines).await?;
@@ -130,17 +182,35 @@ async fn execute_in_process(access: ClusterAccess, request: SqlRequest, lines: &
 
 /// Forwards the result lines of a SQL statement to the browser, unless the statement reads a topic in which the console
 /// is configured to hide fields.
-async fn forward_results(output: ChildStdout, masks: &MaskingRules, lines: &BodySender) -> io::Result<()> {
+async fn forward_results(
+    output: ChildStdout,
+    masks: &MaskingRules,
+    lines: &BodySender,
+) -> io::Result<()> {
     let mut output = BufReader::new(output);
     loop {
         let mut line = Vec::new();
-        let length = (&mut output).take(ROW_BYTES_MAX as u64).read_until(b'\n', &mut line).await?;
+        let length = (&mut output)
+            .take(ROW_BYTES_MAX as u64)
+            .read_until(b'\n', &mut line)
+            .await?;
         if !line.ends_with(b"\n") {
-            let too_large =
-                || io::Error::other("a row is larger than 1 MiB; select fewer columns, or use `thalweg sql`");
-            return if length == ROW_BYTES_MAX { Err(too_large()) } else { Ok(()) };
+            let too_large = || {
+                io::Error::other(
+                    "a row is larger than 1 MiB; select fewer columns, or use `thalweg sql`",
+                )
+            };
+            return if length == ROW_BYTES_MAX {
+                Err(too_large())
+            } else {
+                Ok(())
+            };
         }
-        let control: Value = if line.starts_with(b"{\"row\"") { Value::Null } else { serde_json::from_slice(&line)? };
+        let control: Value = if line.starts_with(b"{\"row\"") {
+            Value::Null
+        } else {
+            serde_json::from_slice(&line)?
+        };
         if let Some(message) = control["error"].as_str() {
             return Err(io::Error::other(message));
         }

@@ -36,10 +36,18 @@ impl SqlServerLocator {
         if forwarding_secret.is_some() {
             // The node's own server is reached at its bound address, which the node's certificate need not name.
             tls_configs.extend(access.tls.clone().unwrap_or_default());
-            tls_configs.insert("ssl.endpoint.identification.algorithm".to_owned(), String::new());
+            tls_configs.insert(
+                "ssl.endpoint.identification.algorithm".to_owned(),
+                String::new(),
+            );
         }
         let url = settings.get(SQL_SERVER_SETTING).map(str::to_owned);
-        SqlServerLocator { url, forwarding_secret, needs_forwarding: access.acts_for_users, tls_configs }
+        SqlServerLocator {
+            url,
+            forwarding_secret,
+            needs_forwarding: access.acts_for_users,
+            tls_configs,
+        }
     }
 
     /// Returns `None` if the cluster has no SQL server.
@@ -64,7 +72,11 @@ impl SqlServerLocator {
 }
 
 /// Runs a statement on `server`, and forwards its result to the browser.
-pub(super) async fn execute(server: &SqlServer, request: &SqlRequest, lines: &BodySender) -> io::Result<()> {
+pub(super) async fn execute(
+    server: &SqlServer,
+    request: &SqlRequest,
+    lines: &BodySender,
+) -> io::Result<()> {
     let body = json!({
         "sql": request.statement,
         "cells": "text",
@@ -76,7 +88,12 @@ pub(super) async fn execute(server: &SqlServer, request: &SqlRequest, lines: &Bo
     }
     let mut response = start(server, &body).await?;
     check_topics(&strings(&response.header["topics"]), &request.masks)?;
-    let send = async |line: Value| lines.send(format!("{line}\n").into()).await.map_err(io::Error::other);
+    let send = async |line: Value| {
+        lines
+            .send(format!("{line}\n").into())
+            .await
+            .map_err(io::Error::other)
+    };
     let is_continuous = response.header["queryId"].is_string();
     if let Some(columns) = response.header.get("columnNames") {
         let types = &response.header["columnTypes"];
@@ -92,13 +109,18 @@ pub(super) async fn execute(server: &SqlServer, request: &SqlRequest, lines: &Bo
                 let cells: Vec<Option<String>> = serde_json::from_str(&row)?;
                 send(json!({"row": cells})).await?;
             }
-            ResultPart::Data(_) => return Err(io::Error::other("the console cannot save files; use `thalweg sql`")),
+            ResultPart::Data(_) => {
+                return Err(io::Error::other(
+                    "the console cannot save files; use `thalweg sql`",
+                ));
+            }
             ResultPart::End(end) => break end,
         }
         row_count += 1;
     };
     if response.header["kind"] == "done" {
-        let settings = json!({"properties": end["properties"], "sessionVariables": end["sessionVariables"]});
+        let settings =
+            json!({"properties": end["properties"], "sessionVariables": end["sessionVariables"]});
         send(json!({"message": end["message"], "settings": settings})).await?;
     }
     for warning in strings(&end["warnings"]) {
@@ -110,15 +132,26 @@ pub(super) async fn execute(server: &SqlServer, request: &SqlRequest, lines: &Bo
 /// Checks the topics of a query before it reads anything, because even its error could reveal a masked value.
 async fn check_plan(server: &SqlServer, request: &SqlRequest, body: &Value) -> io::Result<()> {
     let statement = request.statement.trim_start().to_ascii_uppercase();
-    if statement.starts_with("EXPLAIN") && (statement.contains("ANALYZE") || statement.contains("${")) {
-        return Err(io::Error::other("this console masks fields, so EXPLAIN supports neither ANALYZE nor variables"));
+    if statement.starts_with("EXPLAIN")
+        && (statement.contains("ANALYZE") || statement.contains("${"))
+    {
+        return Err(io::Error::other(
+            "this console masks fields, so EXPLAIN supports neither ANALYZE nor variables",
+        ));
     }
-    if !["SELECT", "TABLE", "VALUES", "WITH", "("].iter().any(|first| statement.starts_with(*first)) {
+    if !["SELECT", "TABLE", "VALUES", "WITH", "("]
+        .iter()
+        .any(|first| statement.starts_with(*first))
+    {
         return Ok(());
     }
     let mut explain = body.clone();
     // Directly after EXPLAIN, a parenthesis would start a list of options, and ANALYZE would run the query.
-    let prefix = if statement.starts_with('(') { "EXPLAIN VERBOSE " } else { "EXPLAIN " };
+    let prefix = if statement.starts_with('(') {
+        "EXPLAIN VERBOSE "
+    } else {
+        "EXPLAIN "
+    };
     explain["sql"] = json!(format!("{prefix}{}", request.statement));
     let message = match server.execute(&explain, ROW_BYTES_MAX).await {
         Ok(plan) => return check_topics(&strings(&plan.header["topics"]), &request.masks),
@@ -140,7 +173,11 @@ async fn check_plan(server: &SqlServer, request: &SqlRequest, body: &Value) -> i
 /// the statement as the user wrote it. Returns `None` for any other error.
 fn without_prefix(message: &str, prefix: &str) -> Option<String> {
     let (column, rest) = message.strip_prefix("line 1:")?.split_once(':')?;
-    let column = column.parse::<usize>().ok()?.saturating_sub(prefix.len()).max(1);
+    let column = column
+        .parse::<usize>()
+        .ok()?
+        .saturating_sub(prefix.len())
+        .max(1);
     // The message may end with the statement's line and a caret below it.
     let caret = format!("{}^", " ".repeat(prefix.len()));
     let rest = match rest.strip_suffix(&caret) {
@@ -151,15 +188,18 @@ fn without_prefix(message: &str, prefix: &str) -> Option<String> {
 }
 
 async fn start(server: &SqlServer, body: &Value) -> io::Result<StatementResponse> {
-    server.execute(body, ROW_BYTES_MAX).await.map_err(|error| io::Error::other(error.message))
+    server
+        .execute(body, ROW_BYTES_MAX)
+        .await
+        .map_err(|error| io::Error::other(error.message))
 }
 
 /// Fails if the console is configured to hide fields in one of `topics`.
 pub(super) fn check_topics(topics: &[String], masks: &MaskingRules) -> io::Result<()> {
     match topics.iter().find(|topic| masks.applies_to(topic)) {
-        Some(topic) => {
-            Err(io::Error::other(format!("topic {topic} has masked fields, so it cannot be queried from this console")))
-        }
+        Some(topic) => Err(io::Error::other(format!(
+            "topic {topic} has masked fields, so it cannot be queried from this console"
+        ))),
         None => Ok(()),
     }
 }

@@ -22,28 +22,42 @@ impl KubernetesApi {
     /// Reads the API server's address from the environment, and its CA from the service account's files.
     pub(super) fn from_pod() -> Result<KubernetesApi, Failure> {
         let variable = |name: &str| {
-            std::env::var(name).map_err(|_| Failure::msg(format!("{name} is not set: run this command in a pod")))
+            std::env::var(name)
+                .map_err(|_| Failure::msg(format!("{name} is not set: run this command in a pod")))
         };
-        let (host, port) = (variable("KUBERNETES_SERVICE_HOST")?, variable("KUBERNETES_SERVICE_PORT")?);
-        let url =
-            if host.contains(':') { format!("https://[{host}]:{port}") } else { format!("https://{host}:{port}") };
+        let (host, port) = (
+            variable("KUBERNETES_SERVICE_HOST")?,
+            variable("KUBERNETES_SERVICE_PORT")?,
+        );
+        let url = if host.contains(':') {
+            format!("https://[{host}]:{port}")
+        } else {
+            format!("https://{host}:{port}")
+        };
         let settings = TlsSettings::from_configs(&|name| match name {
             "ssl.truststore.type" => Some("PEM".to_owned()),
             "ssl.truststore.location" => Some(format!("{SERVICE_ACCOUNT_DIR}/ca.crt")),
             _ => None,
         });
         let tls = Arc::new(settings.and_then(TlsClient::new).map_err(Failure::msg)?);
-        Ok(KubernetesApi { url, tls, namespace: read_service_account_file("namespace")? })
+        Ok(KubernetesApi {
+            url,
+            tls,
+            namespace: read_service_account_file("namespace")?,
+        })
     }
 
     /// Returns the object at `path`, or `None` if it does not exist.
     pub(super) async fn get(&self, path: &str) -> Result<Option<Value>, Failure> {
-        self.send(Method::GET, path, String::new(), StatusCode::NOT_FOUND).await
+        self.send(Method::GET, path, String::new(), StatusCode::NOT_FOUND)
+            .await
     }
 
     /// Creates `object` in the collection at `path`. Does nothing if an object of that name exists.
     pub(super) async fn create_if_absent(&self, path: &str, object: &Value) -> Result<(), Failure> {
-        self.send(Method::POST, path, object.to_string(), StatusCode::CONFLICT).await.map(drop)
+        self.send(Method::POST, path, object.to_string(), StatusCode::CONFLICT)
+            .await
+            .map(drop)
     }
 
     /// Returns the response's body, or `None` if its status is `tolerated`.
@@ -54,28 +68,45 @@ impl KubernetesApi {
         body: String,
         tolerated: StatusCode,
     ) -> Result<Option<Value>, Failure> {
-        let failed = |reason: String| Failure::msg(format!("Kubernetes API request {method} {path} failed: {reason}"));
+        let failed = |reason: String| {
+            Failure::msg(format!(
+                "Kubernetes API request {method} {path} failed: {reason}"
+            ))
+        };
         // Read the token for every request, because the kubelet rotates it.
         let request = Request::builder()
             .method(method.clone())
             .uri(format!("{}{path}", self.url))
-            .header(AUTHORIZATION, format!("Bearer {}", read_service_account_file("token")?))
+            .header(
+                AUTHORIZATION,
+                format!("Bearer {}", read_service_account_file("token")?),
+            )
             .header(CONTENT_TYPE, "application/json")
             .body(body)?;
-        let response = network::fetch(Some(Arc::clone(&self.tls)), request, RESPONSE_BYTES_MAX).await;
+        let response =
+            network::fetch(Some(Arc::clone(&self.tls)), request, RESPONSE_BYTES_MAX).await;
         let response = response.map_err(|error| failed(error.to_string()))?;
-        let (status, body) = (response.status(), serde_json::from_slice::<Value>(response.body()));
+        let (status, body) = (
+            response.status(),
+            serde_json::from_slice::<Value>(response.body()),
+        );
         match body {
             _ if status == tolerated => Ok(None),
             Ok(object) if status.is_success() => Ok(Some(object)),
-            Ok(error) => Err(failed(format!("{status}: {}", error["message"].as_str().unwrap_or_default()))),
-            Err(error) => Err(failed(format!("{status}: the response is not JSON: {error}"))),
+            Ok(error) => Err(failed(format!(
+                "{status}: {}",
+                error["message"].as_str().unwrap_or_default()
+            ))),
+            Err(error) => Err(failed(format!(
+                "{status}: the response is not JSON: {error}"
+            ))),
         }
     }
 }
 
 fn read_service_account_file(name: &str) -> Result<String, Failure> {
     let path = format!("{SERVICE_ACCOUNT_DIR}/{name}");
-    let text = std::fs::read_to_string(&path).map_err(|error| Failure::msg(format!("cannot read {path}: {error}")))?;
+    let text = std::fs::read_to_string(&path)
+        .map_err(|error| Failure::msg(format!("cannot read {path}: {error}")))?;
     Ok(text.trim().to_owned())
 }

@@ -54,23 +54,37 @@ pub(crate) struct PrepareArgs {
 pub(super) async fn run(args: &PrepareArgs) -> Result<(), Failure> {
     let api = KubernetesApi::from_pod()?;
     // Write the rack first, because the configuration refers to its file.
-    if let (Some(file), Some(label), Some(node)) = (&args.rack_file, &args.rack_label, &args.kubernetes_node) {
+    if let (Some(file), Some(label), Some(node)) =
+        (&args.rack_file, &args.rack_label, &args.kubernetes_node)
+    {
         std::fs::write(file, look_up_rack(&api, node, label).await?).map_err(file_error(file))?;
     }
     let config = load_config(&args.config, &[])?;
-    let (dir, record) = (&config.metadata_log_dir, ClusterIdRecord { api: &api, args });
+    let (dir, record) = (
+        &config.metadata_log_dir,
+        ClusterIdRecord { api: &api, args },
+    );
     let proposal_file = dir.with_file_name(PROPOSAL_FILE);
-    let formatted =
-        if dir.exists() { MetaProperties::load(&RealDisk::new(), dir).map_err(Failure::msg)? } else { None };
+    let formatted = if dir.exists() {
+        MetaProperties::load(&RealDisk::new(), dir).map_err(Failure::msg)?
+    } else {
+        None
+    };
     if let Some(MetaProperties { cluster_id, .. }) = formatted {
         record.check_or_restore(&cluster_id).await?;
         print_line(format_args!("the volume belongs to cluster {cluster_id}"))?;
     } else {
         if config.node_id == 0 && record.read().await?.is_none() {
-            record.create_if_absent(&propose_cluster_id(&proposal_file)?).await?;
+            record
+                .create_if_absent(&propose_cluster_id(&proposal_file)?)
+                .await?;
         }
         let cluster_id = record.wait().await?;
-        format(&args.config, &cluster_id, read_proposal(&proposal_file)?.as_ref() == Some(&cluster_id))?;
+        format(
+            &args.config,
+            &cluster_id,
+            read_proposal(&proposal_file)?.as_ref() == Some(&cluster_id),
+        )?;
     }
     match std::fs::remove_file(&proposal_file) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(file_error(&proposal_file)(error)),
@@ -82,10 +96,17 @@ pub(super) async fn run(args: &PrepareArgs) -> Result<(), Failure> {
 /// label, as in most development clusters.
 async fn look_up_rack(api: &KubernetesApi, node: &str, label: &str) -> Result<String, Failure> {
     let object = api.get(&format!("/api/v1/nodes/{node}")).await?;
-    let object = object.ok_or_else(|| Failure::msg(format!("Kubernetes node {node} does not exist")))?;
-    let rack = object["metadata"]["labels"][label].as_str().unwrap_or_default();
+    let object =
+        object.ok_or_else(|| Failure::msg(format!("Kubernetes node {node} does not exist")))?;
+    let rack = object["metadata"]["labels"][label]
+        .as_str()
+        .unwrap_or_default();
     if rack.is_empty() {
-        tracing::warn!(node, label, "the Kubernetes node lacks the label; this broker has no rack");
+        tracing::warn!(
+            node,
+            label,
+            "the Kubernetes node lacks the label; this broker has no rack"
+        );
     }
     Ok(rack.to_owned())
 }
@@ -103,16 +124,28 @@ impl ClusterIdRecord<'_> {
 
     async fn read(&self) -> Result<Option<String>, Failure> {
         let name = &self.args.config_map;
-        let Some(object) = self.api.get(&format!("{}/{name}", self.collection())).await? else { return Ok(None) };
+        let Some(object) = self
+            .api
+            .get(&format!("{}/{name}", self.collection()))
+            .await?
+        else {
+            return Ok(None);
+        };
         match object["data"][CLUSTER_ID_KEY].as_str() {
             Some(cluster_id) => Ok(Some(cluster_id.to_owned())),
-            None => Err(Failure::msg(format!("ConfigMap {name} has no key {CLUSTER_ID_KEY}: delete or rename it"))),
+            None => Err(Failure::msg(format!(
+                "ConfigMap {name} has no key {CLUSTER_ID_KEY}: delete or rename it"
+            ))),
         }
     }
 
     async fn create_if_absent(&self, cluster_id: &str) -> Result<(), Failure> {
-        let labels: Map<String, Value> =
-            self.args.label.iter().map(|(name, text)| (name.clone(), json!(text))).collect();
+        let labels: Map<String, Value> = self
+            .args
+            .label
+            .iter()
+            .map(|(name, text)| (name.clone(), json!(text)))
+            .collect();
         let object = json!({
             "apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": self.args.config_map, "labels": labels},
             "immutable": true, "data": {CLUSTER_ID_KEY: cluster_id},
@@ -128,7 +161,10 @@ impl ClusterIdRecord<'_> {
                 return Ok(cluster_id);
             }
             if !std::mem::replace(&mut is_reported, true) {
-                print_line(format_args!("waiting for node 0 to create ConfigMap {}", self.args.config_map))?;
+                print_line(format_args!(
+                    "waiting for node 0 to create ConfigMap {}",
+                    self.args.config_map
+                ))?;
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
@@ -171,7 +207,8 @@ fn propose_cluster_id(file: &Path) -> Result<String, Failure> {
         output.write_all(cluster_id.as_bytes())?;
         output.sync_all()?;
         std::fs::rename(&temporary, file)?;
-        file.parent().map_or(Ok(()), |dir| File::open(dir)?.sync_all())
+        file.parent()
+            .map_or(Ok(()), |dir| File::open(dir)?.sync_all())
     };
     store().map_err(file_error(file))?;
     Ok(cluster_id)
@@ -179,12 +216,34 @@ fn propose_cluster_id(file: &Path) -> Result<String, Failure> {
 
 /// Runs `thalweg storage format`, so that the pod's log shows a command that you can look up.
 fn format(config: &Path, cluster_id: &str, is_first_voter: bool) -> Result<(), Failure> {
-    let quorum = if is_first_voter { "--standalone" } else { "--no-initial-controllers" };
-    let (cluster_id, config) = (format!("--cluster-id={cluster_id}"), format!("--config={}", config.display()));
-    let words = ["storage", "format", "--ignore-formatted", quorum, &cluster_id, &config];
+    let quorum = if is_first_voter {
+        "--standalone"
+    } else {
+        "--no-initial-controllers"
+    };
+    let (cluster_id, config) = (
+        format!("--cluster-id={cluster_id}"),
+        format!("--config={}", config.display()),
+    );
+    let words = [
+        "storage",
+        "format",
+        "--ignore-formatted",
+        quorum,
+        &cluster_id,
+        &config,
+    ];
     print_line(format_args!("thalweg {}", words.join(" ")))?;
-    let status = Command::new(std::env::current_exe()?).args(words).status()?;
-    if status.success() { Ok(()) } else { Err(Failure::msg(format!("failed to format the volume: {status}"))) }
+    let status = Command::new(std::env::current_exe()?)
+        .args(words)
+        .status()?;
+    if status.success() {
+        Ok(())
+    } else {
+        Err(Failure::msg(format!(
+            "failed to format the volume: {status}"
+        )))
+    }
 }
 
 fn file_error(path: &Path) -> impl Fn(io::Error) -> Failure {

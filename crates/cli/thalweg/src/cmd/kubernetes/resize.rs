@@ -79,38 +79,68 @@ pub(super) async fn drain(args: &DrainArgs) -> Result<(), Failure> {
     if let Err(failure) = cordon_and_move(&admin, args, &running, &leaving).await {
         for broker in running {
             if let Err(error) = uncordon(&admin, broker).await {
-                tracing::warn!(broker, ?error, "failed to uncordon the broker; the next upgrade will");
+                tracing::warn!(
+                    broker,
+                    ?error,
+                    "failed to uncordon the broker; the next upgrade will"
+                );
             }
         }
         return Err(failure);
     }
-    retry(SETTLE_TIMEOUT, async || remove_voters(&admin, args.size.controllers).await).await?;
+    retry(SETTLE_TIMEOUT, async || {
+        remove_voters(&admin, args.size.controllers).await
+    })
+    .await?;
     print_line("the cluster is ready for the upgrade")
 }
 
 pub(super) async fn finish(args: &FinishArgs) -> Result<(), Failure> {
-    let SizeArgs { brokers, controllers, connection } = &args.size;
+    let SizeArgs {
+        brokers,
+        controllers,
+        connection,
+    } = &args.size;
     let file = &args.password_file;
     let password = std::fs::read_to_string(file);
-    let password = password.map_err(|error| Failure::msg(format!("cannot read {}: {error}", file.display())))?;
+    let password = password
+        .map_err(|error| Failure::msg(format!("cannot read {}: {error}", file.display())))?;
     if password.is_empty() || password.contains(['"', '\\', '\n']) {
-        return Err(Failure::msg("the password must not be empty, or contain a quote, a backslash or a line break"));
+        return Err(Failure::msg(
+            "the password must not be empty, or contain a quote, a backslash or a line break",
+        ));
     }
     let admin = connect(connection, FINISH_TIMEOUT).await?;
-    retry(FINISH_TIMEOUT, async || set_password(&admin, &args.admin, &password).await).await?;
-    retry(FINISH_TIMEOUT, async || check_nodes(&admin, *brokers, *controllers).await).await?;
-    retry(FINISH_TIMEOUT, async || unregister_brokers(&admin, *brokers).await).await?;
+    retry(FINISH_TIMEOUT, async || {
+        set_password(&admin, &args.admin, &password).await
+    })
+    .await?;
+    retry(FINISH_TIMEOUT, async || {
+        check_nodes(&admin, *brokers, *controllers).await
+    })
+    .await?;
+    retry(FINISH_TIMEOUT, async || {
+        unregister_brokers(&admin, *brokers).await
+    })
+    .await?;
     for broker in 0..*brokers {
         retry(FINISH_TIMEOUT, async || uncordon(&admin, broker).await).await?;
     }
-    print_line(format_args!("the cluster has {brokers} brokers and {controllers} voters"))
+    print_line(format_args!(
+        "the cluster has {brokers} brokers and {controllers} voters"
+    ))
 }
 
 async fn connect(connection: &ConnectionArgs, timeout: Duration) -> Result<Admin, Failure> {
     if connection.output == OutputFormat::Json {
-        return Err(Failure::msg("this command only writes a log: remove --output json"));
+        return Err(Failure::msg(
+            "this command only writes a log: remove --output json",
+        ));
     }
-    retry(timeout, async || Ok(Admin::new(connection.connect().await?))).await
+    retry(timeout, async || {
+        Ok(Admin::new(connection.connect().await?))
+    })
+    .await
 }
 
 /// Sets the password for both SCRAM mechanisms, because PostgreSQL clients support only SCRAM-SHA-256.
@@ -122,7 +152,10 @@ async fn set_password(admin: &Admin, user: &str, password: &str) -> Result<(), F
 }
 
 /// Repeats `attempt` until it succeeds or `timeout` has passed, and prints each new reason for waiting.
-async fn retry<T>(timeout: Duration, attempt: impl AsyncFn() -> Result<T, Failure>) -> Result<T, Failure> {
+async fn retry<T>(
+    timeout: Duration,
+    attempt: impl AsyncFn() -> Result<T, Failure>,
+) -> Result<T, Failure> {
     let (deadline, mut reported) = (Instant::now() + timeout, String::new());
     loop {
         match attempt().await {
@@ -139,7 +172,10 @@ async fn retry<T>(timeout: Duration, attempt: impl AsyncFn() -> Result<T, Failur
 }
 
 async fn check_health(admin: &Admin) -> Result<(), Failure> {
-    let Some(worst) = HealthFinding::group(&admin.check_health().await?.problems).into_iter().next() else {
+    let Some(worst) = HealthFinding::group(&admin.check_health().await?.problems)
+        .into_iter()
+        .next()
+    else {
         return Ok(());
     };
     Err(Failure::msg(format!(
@@ -150,8 +186,16 @@ async fn check_health(admin: &Admin) -> Result<(), Failure> {
 
 /// Fails unless the running brokers are exactly the requested ones, and the requested controllers are voters.
 async fn check_nodes(admin: &Admin, brokers: i32, controllers: i32) -> Result<(), Failure> {
-    if let Some(broker) = running_brokers(admin).await?.symmetric_difference(&(0..brokers).collect()).next() {
-        let action = if *broker < brokers { "started" } else { "stopped" };
+    if let Some(broker) = running_brokers(admin)
+        .await?
+        .symmetric_difference(&(0..brokers).collect())
+        .next()
+    {
+        let action = if *broker < brokers {
+            "started"
+        } else {
+            "stopped"
+        };
         return Err(Failure::msg(format!("broker {broker} has not {action}")));
     }
     let voters = admin.describe_quorum().await?.voters;
@@ -163,20 +207,36 @@ async fn check_nodes(admin: &Admin, brokers: i32, controllers: i32) -> Result<()
 
 async fn running_brokers(admin: &Admin) -> Result<BTreeSet<i32>, Failure> {
     let brokers = admin.describe_cluster().await?.brokers;
-    Ok(brokers.into_iter().filter(|(_, is_fenced)| !is_fenced).map(|(node, _)| node.id).collect())
+    Ok(brokers
+        .into_iter()
+        .filter(|(_, is_fenced)| !is_fenced)
+        .map(|(node, _)| node.id)
+        .collect())
 }
 
 /// Returns the cluster's load, in which only the brokers that stay can take replicas.
 async fn load_for_drain(admin: &Admin, brokers: i32) -> Result<ClusterLoad, Failure> {
     let mut cluster = admin.cluster_load().await?;
-    cluster.brokers.range_mut(brokers..).for_each(|(_, broker)| broker.is_eligible = false);
+    cluster
+        .brokers
+        .range_mut(brokers..)
+        .for_each(|(_, broker)| broker.is_eligible = false);
     Ok(cluster)
 }
 
 /// Returns the IDs from `brokers` upward that are registered or have replicas.
 fn leaving_brokers(cluster: &ClusterLoad, brokers: i32) -> BTreeSet<i32> {
-    let with_replicas = cluster.assignments.iter().flat_map(|assignment| &assignment.replicas);
-    cluster.brokers.keys().chain(with_replicas).copied().filter(|id| *id >= brokers).collect()
+    let with_replicas = cluster
+        .assignments
+        .iter()
+        .flat_map(|assignment| &assignment.replicas);
+    cluster
+        .brokers
+        .keys()
+        .chain(with_replicas)
+        .copied()
+        .filter(|id| *id >= brokers)
+        .collect()
 }
 
 async fn cordon_and_move(
@@ -192,7 +252,11 @@ async fn cordon_and_move(
     }
     let are_cordoned = async || {
         let cluster = admin.cluster_load().await?;
-        match cluster.brokers.range(args.size.brokers..).find(|(_, broker)| broker.is_eligible) {
+        match cluster
+            .brokers
+            .range(args.size.brokers..)
+            .find(|(_, broker)| broker.is_eligible)
+        {
             Some((broker, _)) => Err(Failure::msg(format!("broker {broker} is not cordoned"))),
             None => Ok(()),
         }
@@ -201,28 +265,56 @@ async fn cordon_and_move(
     let mut signals = ShutdownSignals::new()?;
     for &broker in leaving {
         let cluster = load_for_drain(admin, args.size.brokers).await?;
-        let moves = plan_drain(&cluster, broker).map_err(|reason| cannot_remove(broker, &reason))?;
+        let moves =
+            plan_drain(&cluster, broker).map_err(|reason| cannot_remove(broker, &reason))?;
         if moves.is_empty() {
             continue;
         }
         admin.check_plan_can_start(&cluster, Some(broker)).await?;
-        print_line(format_args!("moving {} replicas off broker {broker}", moves.len()))?;
-        let options =
-            ExecutionOptions { throttle_bytes_per_second: args.throttle, drained: Some(broker), ..Default::default() };
+        print_line(format_args!(
+            "moving {} replicas off broker {broker}",
+            moves.len()
+        ))?;
+        let options = ExecutionOptions {
+            throttle_bytes_per_second: args.throttle,
+            drained: Some(broker),
+            ..Default::default()
+        };
         let report = |text: &str| eprintln!("{text}");
-        admin.execute_plan(Schedule::new(&cluster, moves), &options, signals.next(), &report).await?;
+        admin
+            .execute_plan(
+                Schedule::new(&cluster, moves),
+                &options,
+                signals.next(),
+                &report,
+            )
+            .await?;
     }
-    retry(SETTLE_TIMEOUT, async || check_drained(admin, args.size.brokers).await).await
+    retry(SETTLE_TIMEOUT, async || {
+        check_drained(admin, args.size.brokers).await
+    })
+    .await
 }
 
 /// Fails if a broker with an ID from `brokers` upward has a replica, including one that is still being moved away.
 async fn check_drained(admin: &Admin, brokers: i32) -> Result<(), Failure> {
-    let moving = admin.reassignments().await?.into_iter().map(|one| (one.topic, one.partition, one.replicas));
-    let assigned = admin.replica_assignments().await?.into_iter().map(|one| (one.topic, one.partition, one.replicas));
+    let moving = admin
+        .reassignments()
+        .await?
+        .into_iter()
+        .map(|one| (one.topic, one.partition, one.replicas));
+    let assigned = admin
+        .replica_assignments()
+        .await?
+        .into_iter()
+        .map(|one| (one.topic, one.partition, one.replicas));
     for (topic, partition, replicas) in moving.chain(assigned) {
         if let Some(broker) = replicas.into_iter().find(|broker| *broker >= brokers) {
             let fix = format!("run `thalweg cluster drain {broker} --execute`");
-            return Err(cannot_remove(broker, &format!("it has a replica of {topic}-{partition}; {fix}")));
+            return Err(cannot_remove(
+                broker,
+                &format!("it has a replica of {topic}-{partition}; {fix}"),
+            ));
         }
     }
     Ok(())
@@ -233,16 +325,31 @@ fn cannot_remove(broker: i32, reason: &str) -> Failure {
 }
 
 async fn remove_voters(admin: &Admin, controllers: i32) -> Result<(), Failure> {
-    for voter in admin.describe_quorum().await?.voters.iter().filter(|voter| voter.node_id >= controllers) {
+    for voter in admin
+        .describe_quorum()
+        .await?
+        .voters
+        .iter()
+        .filter(|voter| voter.node_id >= controllers)
+    {
         admin.remove_controller(voter).await?;
-        print_line(format_args!("controller {} is no longer a voter", voter.node_id))?;
+        print_line(format_args!(
+            "controller {} is no longer a voter",
+            voter.node_id
+        ))?;
     }
     Ok(())
 }
 
 async fn unregister_brokers(admin: &Admin, brokers: i32) -> Result<(), Failure> {
     check_drained(admin, brokers).await?;
-    for (node, _) in admin.describe_cluster().await?.brokers.iter().filter(|(node, _)| node.id >= brokers) {
+    for (node, _) in admin
+        .describe_cluster()
+        .await?
+        .brokers
+        .iter()
+        .filter(|(node, _)| node.id >= brokers)
+    {
         admin.unregister_broker(node.id).await?;
         print_line(format_args!("unregistered broker {}", node.id))?;
     }
@@ -259,14 +366,30 @@ async fn uncordon(admin: &Admin, broker: i32) -> Result<(), Failure> {
 }
 
 async fn cordon_value(admin: &Admin, broker: i32) -> Result<Option<String>, Failure> {
-    let configs = admin.describe_configs(&ConfigResource::Broker(Some(broker))).await?;
-    Ok(configs.into_iter().find(|entry| entry.name == CORDON_CONFIG).and_then(|entry| entry.value))
+    let configs = admin
+        .describe_configs(&ConfigResource::Broker(Some(broker)))
+        .await?;
+    Ok(configs
+        .into_iter()
+        .find(|entry| entry.name == CORDON_CONFIG)
+        .and_then(|entry| entry.value))
 }
 
 async fn set_cordon(admin: &Admin, broker: i32, dirs: Option<String>) -> Result<(), Failure> {
-    Ok(admin.alter_configs(&ConfigResource::Broker(Some(broker)), &[(CORDON_CONFIG.to_owned(), dirs)].into()).await?)
+    Ok(admin
+        .alter_configs(
+            &ConfigResource::Broker(Some(broker)),
+            &[(CORDON_CONFIG.to_owned(), dirs)].into(),
+        )
+        .await?)
 }
 
 async fn log_dir_list(admin: &Admin, broker: i32) -> Result<String, Failure> {
-    Ok(admin.describe_log_dirs(broker).await?.into_iter().map(|dir| dir.path).collect::<Vec<_>>().join(","))
+    Ok(admin
+        .describe_log_dirs(broker)
+        .await?
+        .into_iter()
+        .map(|dir| dir.path)
+        .collect::<Vec<_>>()
+        .join(","))
 }

@@ -26,12 +26,18 @@ impl DataDir {
     /// directory, named after `command`.
     pub(crate) fn new(explicit: Option<&Path>, command: &str) -> Result<DataDir, Failure> {
         if let Some(path) = explicit {
-            return Ok(DataDir { path: path.to_owned(), is_temporary: false });
+            return Ok(DataDir {
+                path: path.to_owned(),
+                is_temporary: false,
+            });
         }
         let suffix: String = network::random_hex().chars().take(12).collect();
         let path = std::env::temp_dir().join(format!("thalweg-{command}-{suffix}"));
         match DirBuilder::new().mode(0o700).create(&path) {
-            Ok(()) => Ok(DataDir { path, is_temporary: true }),
+            Ok(()) => Ok(DataDir {
+                path,
+                is_temporary: true,
+            }),
             Err(error) => Err(Failure::msg(format!(
                 "cannot create {}: {error}; set TMPDIR, or specify a directory with --data",
                 path.display()
@@ -47,8 +53,12 @@ impl Drop for DataDir {
         }
         for attempt in 1..=REMOVE_ATTEMPTS {
             match std::fs::remove_dir_all(&self.path) {
-                Err(error) if error.kind() == ErrorKind::DirectoryNotEmpty && attempt < REMOVE_ATTEMPTS => {}
-                Err(error) => return eprintln!("thalweg: failed to remove {}: {error}", self.path.display()),
+                Err(error)
+                    if error.kind() == ErrorKind::DirectoryNotEmpty
+                        && attempt < REMOVE_ATTEMPTS => {}
+                Err(error) => {
+                    return eprintln!("thalweg: failed to remove {}: {error}", self.path.display());
+                }
                 Ok(()) => return,
             }
         }
@@ -72,7 +82,12 @@ impl ClusterLock {
             )));
         }
         std::fs::create_dir_all(dir).map_err(path_error(dir))?;
-        let mut file = File::options().read(true).append(true).create(true).open(&path).map_err(path_error(&path))?;
+        let mut file = File::options()
+            .read(true)
+            .append(true)
+            .create(true)
+            .open(&path)
+            .map_err(path_error(&path))?;
         file.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => Failure::msg(format!(
                 "{shown} is in use by a running cluster: stop it, or specify another directory with --data"
@@ -87,8 +102,15 @@ impl ClusterLock {
         }
         let stored = Properties::parse(&text);
         let cluster_id = stored.get("cluster.id").and_then(|id| id.parse().ok());
-        match cluster_id.zip(stored.get("nodes").and_then(|nodes| nodes.parse::<usize>().ok())) {
-            Some((cluster_id, nodes)) if nodes == count => Ok(ClusterLock { cluster_id, _file: file }),
+        match cluster_id.zip(
+            stored
+                .get("nodes")
+                .and_then(|nodes| nodes.parse::<usize>().ok()),
+        ) {
+            Some((cluster_id, nodes)) if nodes == count => Ok(ClusterLock {
+                cluster_id,
+                _file: file,
+            }),
             Some((_, nodes)) => Err(Failure::msg(format!(
                 "{shown} contains a cluster of {}, not {count}: pass --nodes {nodes}, or specify another directory \
                  with --data",

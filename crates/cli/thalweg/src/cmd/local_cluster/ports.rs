@@ -18,13 +18,20 @@ impl ReservedPort {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
         socket.set_reuse_address(true)?;
         socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, port)).into())?;
-        let address = socket.local_addr()?.as_socket().ok_or(io::ErrorKind::AddrNotAvailable)?;
-        Ok(ReservedPort { address, _socket: socket })
+        let address = socket
+            .local_addr()?
+            .as_socket()
+            .ok_or(io::ErrorKind::AddrNotAvailable)?;
+        Ok(ReservedPort {
+            address,
+            _socket: socket,
+        })
     }
 
     /// Reserves a free port.
     pub(crate) fn any() -> Result<ReservedPort, Failure> {
-        ReservedPort::new(0).map_err(|error| Failure::msg(format!("failed to find a free port: {error}")))
+        ReservedPort::new(0)
+            .map_err(|error| Failure::msg(format!("failed to find a free port: {error}")))
     }
 
     pub(crate) fn address(&self) -> SocketAddr {

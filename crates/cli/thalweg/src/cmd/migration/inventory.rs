@@ -86,46 +86,93 @@ impl ClusterInventory {
         let quorum = admin.describe_quorum().await?;
         let mut members = Vec::new();
         for (broker, _) in admin.describe_cluster().await?.brokers {
-            let configs = admin.describe_configs(&ConfigResource::Broker(Some(broker.id))).await;
+            let configs = admin
+                .describe_configs(&ConfigResource::Broker(Some(broker.id)))
+                .await;
             let served = admin.api_versions(broker.id).await;
-            let is_before_4_4 = served.is_ok_and(|apis| apis.iter().all(|api| api.key != KAFKA_4_4_API.code()));
-            members.push(NodeInfo { is_before_4_4, ..build_node_info(&quorum, broker.id, broker.address(), configs) });
+            let is_before_4_4 =
+                served.is_ok_and(|apis| apis.iter().all(|api| api.key != KAFKA_4_4_API.code()));
+            members.push(NodeInfo {
+                is_before_4_4,
+                ..build_node_info(&quorum, broker.id, broker.address(), configs)
+            });
         }
         for (id, endpoints) in &quorum.controllers {
-            if let Some(at) = endpoints.first().filter(|_| members.iter().all(|member| member.id != *id)) {
+            if let Some(at) = endpoints
+                .first()
+                .filter(|_| members.iter().all(|member| member.id != *id))
+            {
                 let configs = admin.describe_controller_configs(*id, at).await;
-                members.push(build_node_info(&quorum, *id, format!("{}:{}", at.host, at.port), configs));
+                members.push(build_node_info(
+                    &quorum,
+                    *id,
+                    format!("{}:{}", at.host, at.port),
+                    configs,
+                ));
             }
         }
         let mut topics = Vec::new();
         for topic in admin.list_topics().await? {
-            let configs = admin.describe_configs(&ConfigResource::Topic(topic.name.clone())).await?;
-            let min_insync_replicas = configs.iter().find(|entry| entry.name == "min.insync.replicas");
-            let min_insync_replicas =
-                min_insync_replicas.and_then(|entry| entry.value.as_deref()?.parse().ok()).unwrap_or(1);
-            let replicas = topic.partitions.iter().map(|partition| partition.replicas.len()).min().unwrap_or(0);
-            topics.push(TopicReplication { name: topic.name, replicas, min_insync_replicas });
+            let configs = admin
+                .describe_configs(&ConfigResource::Topic(topic.name.clone()))
+                .await?;
+            let min_insync_replicas = configs
+                .iter()
+                .find(|entry| entry.name == "min.insync.replicas");
+            let min_insync_replicas = min_insync_replicas
+                .and_then(|entry| entry.value.as_deref()?.parse().ok())
+                .unwrap_or(1);
+            let replicas = topic
+                .partitions
+                .iter()
+                .map(|partition| partition.replicas.len())
+                .min()
+                .unwrap_or(0);
+            topics.push(TopicReplication {
+                name: topic.name,
+                replicas,
+                min_insync_replicas,
+            });
         }
-        let (problems, reassignment_count) = (admin.check_health().await?.problems, admin.reassignments().await?.len());
+        let (problems, reassignment_count) = (
+            admin.check_health().await?.problems,
+            admin.reassignments().await?.len(),
+        );
         let mut mirrors = match admin.describe_mirrors(None).await {
             Err(error) if error.is_unsupported() => Vec::new(),
             mirrors => mirrors?,
         };
-        mirrors.retain(|mirror| !MirrorState::from_name(&mirror.state).is_some_and(MirrorState::is_finished));
-        let unfinished_mirrors = mirrors.into_iter().map(|mirror| mirror.name.into_owned()).collect();
-        Ok(ClusterInventory { members, topics, problems, reassignment_count, unfinished_mirrors })
+        mirrors.retain(|mirror| {
+            !MirrorState::from_name(&mirror.state).is_some_and(MirrorState::is_finished)
+        });
+        let unfinished_mirrors = mirrors
+            .into_iter()
+            .map(|mirror| mirror.name.into_owned())
+            .collect();
+        Ok(ClusterInventory {
+            members,
+            topics,
+            problems,
+            reassignment_count,
+            unfinished_mirrors,
+        })
     }
 
     /// Returns the next node to migrate to the `target` implementation. The active controller is migrated last, so that
     /// only one controller election is needed.
     pub(super) fn next_node_to_migrate(&self, target: NodeImplementation) -> Option<&NodeInfo> {
-        let left = self.members.iter().filter(|member| member.implementation != Some(target));
+        let left = self
+            .members
+            .iter()
+            .filter(|member| member.implementation != Some(target));
         left.min_by_key(|member| (member.is_active_controller, member.is_voter, member.id))
     }
 
     /// Returns whether `node` runs `implementation`.
     pub(super) fn node_runs(&self, node: i32, implementation: NodeImplementation) -> bool {
-        self.members.iter().any(|member| member.id == node && member.implementation == Some(implementation))
+        self.members
+            .iter()
+            .any(|member| member.id == node && member.implementation == Some(implementation))
     }
 }
 
@@ -135,13 +182,24 @@ fn build_node_info(
     address: String,
     configs: Result<Vec<ConfigEntry>, Error>,
 ) -> NodeInfo {
-    let configs = configs.inspect_err(|error| tracing::debug!(%error, node = id, "node did not respond")).ok();
+    let configs = configs
+        .inspect_err(|error| tracing::debug!(%error, node = id, "node did not respond"))
+        .ok();
     let implementation = configs.as_ref().map(|configs| {
-        let is_ours = configs.iter().any(|entry| entry.name == THALWEG_ONLY_CONFIG);
-        if is_ours { NodeImplementation::Thalweg } else { NodeImplementation::Kafka }
+        let is_ours = configs
+            .iter()
+            .any(|entry| entry.name == THALWEG_ONLY_CONFIG);
+        if is_ours {
+            NodeImplementation::Thalweg
+        } else {
+            NodeImplementation::Kafka
+        }
     });
     let set = configs.into_iter().flatten().filter_map(|entry| {
-        let in_file = entry.synonyms.iter().find(|synonym| synonym.source.0 == STATIC_BROKER_CONFIG)?;
+        let in_file = entry
+            .synonyms
+            .iter()
+            .find(|synonym| synonym.source.0 == STATIC_BROKER_CONFIG)?;
         Some((in_file.name.clone(), in_file.value.clone()?))
     });
     NodeInfo {

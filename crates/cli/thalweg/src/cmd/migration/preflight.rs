@@ -13,8 +13,16 @@ pub(super) struct PreflightFailure {
 }
 
 impl PreflightFailure {
-    fn new(subject: impl Into<String>, reason: impl Into<String>, fix: impl Into<String>) -> PreflightFailure {
-        PreflightFailure { subject: subject.into(), reason: reason.into(), fix: fix.into() }
+    fn new(
+        subject: impl Into<String>,
+        reason: impl Into<String>,
+        fix: impl Into<String>,
+    ) -> PreflightFailure {
+        PreflightFailure {
+            subject: subject.into(),
+            reason: reason.into(),
+            fix: fix.into(),
+        }
     }
 }
 
@@ -49,7 +57,12 @@ pub(super) fn run_checks(
             )
         }));
     }
-    let to_replace = || inventory.members.iter().filter(|member| member.implementation != Some(target));
+    let to_replace = || {
+        inventory
+            .members
+            .iter()
+            .filter(|member| member.implementation != Some(target))
+    };
     for member in to_replace() {
         found.extend(check_release(member));
         if target == NodeImplementation::Thalweg {
@@ -58,34 +71,58 @@ pub(super) fn run_checks(
     }
     if !with_pauses {
         let brokers: Vec<i32> = inventory.members.iter().map(|member| member.id).collect();
-        found.extend(inventory.topics.iter().filter_map(|topic| check_topic(topic, &brokers)));
+        found.extend(
+            inventory
+                .topics
+                .iter()
+                .filter_map(|topic| check_topic(topic, &brokers)),
+        );
         found.extend(check_quorum(inventory));
     }
     found
 }
 
 fn check_release(member: &NodeInfo) -> Option<PreflightFailure> {
-    let reason = "runs an Apache Kafka release older than 4.4, which uses a different inter-node protocol";
+    let reason =
+        "runs an Apache Kafka release older than 4.4, which uses a different inter-node protocol";
     let fix = "upgrade all nodes to Apache Kafka 4.4 first";
-    member.is_before_4_4.then(|| PreflightFailure::new(format!("node {}", member.id), reason, fix))
+    member
+        .is_before_4_4
+        .then(|| PreflightFailure::new(format!("node {}", member.id), reason, fix))
 }
 
 /// Returns the errors that Thalweg would report when started with the node's config file.
 fn check_config_file(member: &NodeInfo) -> Vec<PreflightFailure> {
     let mut properties = Properties::default();
-    member.set.iter().for_each(|(name, value)| properties.set(name.as_str(), value.as_str()));
-    let config_error = NodeConfig::from_properties(&properties).err().filter(|_| !member.set.is_empty());
+    member
+        .set
+        .iter()
+        .for_each(|(name, value)| properties.set(name.as_str(), value.as_str()));
+    let config_error = NodeConfig::from_properties(&properties)
+        .err()
+        .filter(|_| !member.set.is_empty());
     let subject = format!("server.properties of node {}", member.id);
     let fix = "fix the setting; run `thalweg doctor --config server.properties` on that node to check the whole file";
-    config_error.into_iter().flatten().map(|reason| PreflightFailure::new(&*subject, reason, fix)).collect()
+    config_error
+        .into_iter()
+        .flatten()
+        .map(|reason| PreflightFailure::new(&*subject, reason, fix))
+        .collect()
 }
 
 fn check_topic(topic: &TopicReplication, brokers: &[i32]) -> Option<PreflightFailure> {
-    let TopicReplication { name, replicas, min_insync_replicas } = topic;
+    let TopicReplication {
+        name,
+        replicas,
+        min_insync_replicas,
+    } = topic;
     let subject = format!("topic {name}");
     if *replicas < 2 && brokers.len() > 1 {
         let to: Vec<String> = brokers.iter().take(3).map(ToString::to_string).collect();
-        let fix = format!("`thalweg cluster move {name} --to {} --execute`", to.join(","));
+        let fix = format!(
+            "`thalweg cluster move {name} --to {} --execute`",
+            to.join(",")
+        );
         return Some(PreflightFailure::new(
             subject,
             "has only one replica and will be offline while the node that hosts it is replaced",
@@ -107,9 +144,14 @@ fn check_topic(topic: &TopicReplication, brokers: &[i32]) -> Option<PreflightFai
 }
 
 fn check_quorum(inventory: &ClusterInventory) -> Option<PreflightFailure> {
-    let voters = inventory.members.iter().filter(|member| member.is_voter).count();
-    let reason =
-        format!("the quorum has only {voters} voters: replacing one loses the majority and blocks metadata changes");
+    let voters = inventory
+        .members
+        .iter()
+        .filter(|member| member.is_voter)
+        .count();
+    let reason = format!(
+        "the quorum has only {voters} voters: replacing one loses the majority and blocks metadata changes"
+    );
     let fix = "add a controller (`thalweg cluster add-controller`), or accept the downtime with --allow-downtime";
     (voters < 3).then(|| PreflightFailure::new("controllers", reason, fix))
 }
@@ -117,7 +159,9 @@ fn check_quorum(inventory: &ClusterInventory) -> Option<PreflightFailure> {
 #[cfg(test)]
 mod tests {
     use super::{PreflightFailure, run_checks};
-    use crate::cmd::migration::inventory::{ClusterInventory, NodeImplementation, NodeInfo, TopicReplication};
+    use crate::cmd::migration::inventory::{
+        ClusterInventory, NodeImplementation, NodeInfo, TopicReplication,
+    };
     use client::{HealthProblem, HealthSeverity};
 
     fn node_info(id: i32) -> NodeInfo {
@@ -137,12 +181,18 @@ mod tests {
             is_voter: true,
             is_active_controller: id == 1,
             is_before_4_4: false,
-            set: set.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
+            set: set
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .into(),
         }
     }
 
     fn healthy_inventory() -> ClusterInventory {
-        let topic = TopicReplication { name: "rides".to_owned(), replicas: 3, min_insync_replicas: 2 };
+        let topic = TopicReplication {
+            name: "rides".to_owned(),
+            replicas: 3,
+            min_insync_replicas: 2,
+        };
         ClusterInventory {
             members: (1..=3).map(node_info).collect(),
             topics: vec![topic],
@@ -155,9 +205,15 @@ mod tests {
     #[test]
     fn active_controller_is_migrated_last() {
         let mut inventory = healthy_inventory();
-        assert_eq!(run_checks(&inventory, NodeImplementation::Thalweg, false), []);
+        assert_eq!(
+            run_checks(&inventory, NodeImplementation::Thalweg, false),
+            []
+        );
         let mut order = Vec::new();
-        while let Some(next) = inventory.next_node_to_migrate(NodeImplementation::Thalweg).map(|next| next.id) {
+        while let Some(next) = inventory
+            .next_node_to_migrate(NodeImplementation::Thalweg)
+            .map(|next| next.id)
+        {
             order.push(next);
             inventory
                 .members
@@ -167,7 +223,9 @@ mod tests {
         }
         assert_eq!(order, [2, 3, 1]);
         assert_eq!(
-            inventory.next_node_to_migrate(NodeImplementation::Kafka).map(|next| next.id),
+            inventory
+                .next_node_to_migrate(NodeImplementation::Kafka)
+                .map(|next| next.id),
             Some(2),
             "next node for a rollback"
         );
@@ -175,24 +233,48 @@ mod tests {
 
     #[test]
     fn unfinished_mirror_prevents_only_a_rollback() {
-        let inventory = ClusterInventory { unfinished_mirrors: vec!["legacy".to_owned()], ..healthy_inventory() };
-        assert_eq!(run_checks(&inventory, NodeImplementation::Kafka, true)[0].subject, "mirror legacy");
-        assert_eq!(run_checks(&inventory, NodeImplementation::Thalweg, true), []);
+        let inventory = ClusterInventory {
+            unfinished_mirrors: vec!["legacy".to_owned()],
+            ..healthy_inventory()
+        };
+        assert_eq!(
+            run_checks(&inventory, NodeImplementation::Kafka, true)[0].subject,
+            "mirror legacy"
+        );
+        assert_eq!(
+            run_checks(&inventory, NodeImplementation::Thalweg, true),
+            []
+        );
     }
 
     #[test]
     fn all_failed_checks_are_reported_together_with_fixes() {
         let mut inventory = healthy_inventory();
         inventory.reassignment_count = 2;
-        inventory.problems.push(HealthProblem::new(HealthSeverity::Degraded, "broker 9", "is stopped", "start it"));
+        inventory.problems.push(HealthProblem::new(
+            HealthSeverity::Degraded,
+            "broker 9",
+            "is stopped",
+            "start it",
+        ));
         inventory.members[0].is_before_4_4 = true;
-        inventory.members[1].set.insert("authorizer.class.name".to_owned(), "com.example.Own".to_owned());
+        inventory.members[1].set.insert(
+            "authorizer.class.name".to_owned(),
+            "com.example.Own".to_owned(),
+        );
         inventory.members.pop();
         for (name, replicas, min_insync_replicas) in [("single", 1, 1), ("strict", 3, 3)] {
-            inventory.topics.push(TopicReplication { name: name.to_owned(), replicas, min_insync_replicas });
+            inventory.topics.push(TopicReplication {
+                name: name.to_owned(),
+                replicas,
+                min_insync_replicas,
+            });
         }
         let found = run_checks(&inventory, NodeImplementation::Thalweg, false);
-        let abouts: Vec<&str> = found.iter().map(|failure| failure.subject.as_str()).collect();
+        let abouts: Vec<&str> = found
+            .iter()
+            .map(|failure| failure.subject.as_str())
+            .collect();
         let expected = [
             "broker 9",
             "partitions",
@@ -204,10 +286,23 @@ mod tests {
         ];
         assert_eq!(abouts, expected, "{found:?}");
         let fix_at = |at: usize| found[at].fix.as_str();
-        assert_eq!(fix_at(4), "`thalweg cluster move single --to 1,2 --execute`");
-        assert_eq!(fix_at(5), "`thalweg config set --topic strict min.insync.replicas=2`");
+        assert_eq!(
+            fix_at(4),
+            "`thalweg cluster move single --to 1,2 --execute`"
+        );
+        assert_eq!(
+            fix_at(5),
+            "`thalweg config set --topic strict min.insync.replicas=2`"
+        );
         let PreflightFailure { reason, .. } = &found[3];
-        assert!(reason.contains("com.example.Own") || reason.contains("authorizer.class.name"), "{reason}");
-        assert_eq!(run_checks(&inventory, NodeImplementation::Thalweg, true).len(), 4, "downtime was accepted");
+        assert!(
+            reason.contains("com.example.Own") || reason.contains("authorizer.class.name"),
+            "{reason}"
+        );
+        assert_eq!(
+            run_checks(&inventory, NodeImplementation::Thalweg, true).len(),
+            4,
+            "downtime was accepted"
+        );
     }
 }

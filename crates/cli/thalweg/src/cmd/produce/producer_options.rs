@@ -43,7 +43,8 @@ enum AcksArg {
 }
 
 fn parse_codec(name: &str) -> Result<Codec, String> {
-    Codec::from_name(name).ok_or_else(|| format!("`{name}` is not one of none, gzip, snappy, lz4, zstd"))
+    Codec::from_name(name)
+        .ok_or_else(|| format!("`{name}` is not one of none, gzip, snappy, lz4, zstd"))
 }
 
 fn parse_request_size(text: &str) -> Result<usize, String> {
@@ -53,8 +54,15 @@ fn parse_request_size(text: &str) -> Result<usize, String> {
 
 impl ProducerArgs {
     /// Returns the producer options. `batch_bytes` is used if `--batch-size` is not given.
-    pub(crate) fn producer_options(&self, batch_bytes: usize, timeout: Duration) -> Result<ProducerOptions, Failure> {
-        let compression = Compression { codec: self.compression, level: self.compression_level };
+    pub(crate) fn producer_options(
+        &self,
+        batch_bytes: usize,
+        timeout: Duration,
+    ) -> Result<ProducerOptions, Failure> {
+        let compression = Compression {
+            codec: self.compression,
+            level: self.compression_level,
+        };
         check_level(compression)?;
         Ok(ProducerOptions {
             acks: match self.acks {
@@ -74,11 +82,16 @@ impl ProducerArgs {
 
 /// Checks that the compression level is within the range allowed by the topic config `compression.CODEC.level`.
 fn check_level(compression: Compression) -> Result<(), Failure> {
-    let Some(level) = compression.level else { return Ok(()) };
+    let Some(level) = compression.level else {
+        return Ok(());
+    };
     let name = compression.codec.name();
     let row = config::topic_row(&format!("compression.{name}.level"));
-    let row = row
-        .ok_or_else(|| Failure::msg(format!("{name} compression does not support levels: omit --compression-level")))?;
+    let row = row.ok_or_else(|| {
+        Failure::msg(format!(
+            "{name} compression does not support levels: omit --compression-level"
+        ))
+    })?;
     row.validate_value(&level.to_string()).map_err(Failure::msg)
 }
 
@@ -88,10 +101,30 @@ mod tests {
 
     #[test]
     fn invalid_compression_level_is_rejected() {
-        let check = |codec, level| check_level(Compression { codec, level: Some(level) }).is_ok();
-        assert!(check(Codec::Gzip, 9) && check(Codec::Lz4, 17) && check(Codec::Zstd, -5) && check(Codec::Zstd, 22));
+        let check = |codec, level| {
+            check_level(Compression {
+                codec,
+                level: Some(level),
+            })
+            .is_ok()
+        };
+        assert!(
+            check(Codec::Gzip, 9)
+                && check(Codec::Lz4, 17)
+                && check(Codec::Zstd, -5)
+                && check(Codec::Zstd, 22)
+        );
         assert!(!check(Codec::Gzip, 77) && !check(Codec::Lz4, 0) && !check(Codec::Zstd, 23));
-        assert!(!check(Codec::None, 1) && !check(Codec::Snappy, 1), "these codecs do not support levels");
-        assert!(check_level(Compression { codec: Codec::Snappy, level: None }).is_ok());
+        assert!(
+            !check(Codec::None, 1) && !check(Codec::Snappy, 1),
+            "these codecs do not support levels"
+        );
+        assert!(
+            check_level(Compression {
+                codec: Codec::Snappy,
+                level: None
+            })
+            .is_ok()
+        );
     }
 }

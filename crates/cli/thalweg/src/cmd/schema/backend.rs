@@ -4,7 +4,9 @@ use super::{to_failure, write_registry_change};
 use cli_common::options::ConnectionArgs;
 use cli_common::output::Failure;
 use client::Client;
-use schema_formats::registry::{NewSchema, Reference, RegistryChange, RegistryState, VersionSelector};
+use schema_formats::registry::{
+    NewSchema, Reference, RegistryChange, RegistryState, VersionSelector,
+};
 use schema_formats::rest::percent_encode;
 use schema_registry::{RegistryClient, SchemaStore};
 use serde_json::{Value, json};
@@ -30,7 +32,9 @@ impl Backend {
         let Some(url) = settings.get("schema.registry.url") else {
             return Ok(Backend::Topic(connection.connect().await?));
         };
-        RegistryClient::new(url, &|name| settings.get(name).map(str::to_owned)).map(Backend::Http).map_err(Failure::msg)
+        RegistryClient::new(url, &|name| settings.get(name).map(str::to_owned))
+            .map(Backend::Http)
+            .map_err(Failure::msg)
     }
 
     /// Loads all schemas. Call [`Backend::load_config`] before you use a subject's configs.
@@ -42,37 +46,61 @@ impl Backend {
         let (mut state, mut offset) = (RegistryState::default(), 0);
         while offset < VERSIONS_MAX {
             // The prefix `:*:` selects all contexts.
-            let path = format!("/schemas?subjectPrefix=:*:&deleted=true&offset={offset}&limit={PAGE_SIZE}");
-            let page = registry.call("GET", &path, None).await.map_err(Failure::msg)?;
-            let versions = page.as_array().ok_or_else(|| Failure::msg("the registry's /schemas is not a list"))?;
-            versions.iter().for_each(|version| apply_version(&mut state, version));
+            let path = format!(
+                "/schemas?subjectPrefix=:*:&deleted=true&offset={offset}&limit={PAGE_SIZE}"
+            );
+            let page = registry
+                .call("GET", &path, None)
+                .await
+                .map_err(Failure::msg)?;
+            let versions = page
+                .as_array()
+                .ok_or_else(|| Failure::msg("the registry's /schemas is not a list"))?;
+            versions
+                .iter()
+                .for_each(|version| apply_version(&mut state, version));
             if versions.len() != PAGE_SIZE {
                 return Ok(state);
             }
             offset += PAGE_SIZE;
         }
-        Err(Failure::msg(format!("the registry has more than {VERSIONS_MAX} schema versions")))
+        Err(Failure::msg(format!(
+            "the registry has more than {VERSIONS_MAX} schema versions"
+        )))
     }
 
     /// Loads at least the `subjects`, their configs and the subjects that they reference. Unlike [`Backend::load`],
     /// this needs no permission on the cluster.
-    pub(super) async fn load_subjects(&self, mut subjects: Vec<String>) -> Result<RegistryState, Failure> {
-        let Backend::Http(registry) = self else { return self.load().await };
+    pub(super) async fn load_subjects(
+        &self,
+        mut subjects: Vec<String>,
+    ) -> Result<RegistryState, Failure> {
+        let Backend::Http(registry) = self else {
+            return self.load().await;
+        };
         let (mut state, mut loaded) = (RegistryState::default(), BTreeSet::new());
         while let Some(subject) = subjects.pop() {
             if !loaded.insert(subject.clone()) {
                 continue;
             }
             if loaded.len() > SUBJECTS_MAX {
-                return Err(Failure::msg(format!("the schemas reference more than {SUBJECTS_MAX} subjects")));
+                return Err(Failure::msg(format!(
+                    "the schemas reference more than {SUBJECTS_MAX} subjects"
+                )));
             }
             self.load_config(&mut state, Some(&subject)).await?;
             subjects.push(state.resolve_alias(&subject));
             let path = format!("{}/versions", scoped_path("/subjects", Some(&subject)));
-            let numbers = registry.find(&format!("{path}?deleted=true")).await.map_err(Failure::msg)?;
+            let numbers = registry
+                .find(&format!("{path}?deleted=true"))
+                .await
+                .map_err(Failure::msg)?;
             for number in list_items(numbers.as_ref()).filter_map(Value::as_i64) {
                 let path = format!("{path}/{number}?deleted=true");
-                let version = registry.call("GET", &path, None).await.map_err(Failure::msg)?;
+                let version = registry
+                    .call("GET", &path, None)
+                    .await
+                    .map_err(Failure::msg)?;
                 subjects.extend(subject_names(version.get("references")));
                 apply_version(&mut state, &version);
             }
@@ -82,18 +110,35 @@ impl Backend {
 
     /// Loads at least one subject that uses a schema ID.
     pub(super) async fn load_id(&self, id: i32) -> Result<RegistryState, Failure> {
-        let Backend::Http(registry) = self else { return self.load().await };
-        let uses = registry.find(&format!("/schemas/ids/{id}/versions?deleted=true")).await.map_err(Failure::msg)?;
-        self.load_subjects(subject_names(uses.as_ref()).take(1).collect()).await
+        let Backend::Http(registry) = self else {
+            return self.load().await;
+        };
+        let uses = registry
+            .find(&format!("/schemas/ids/{id}/versions?deleted=true"))
+            .await
+            .map_err(Failure::msg)?;
+        self.load_subjects(subject_names(uses.as_ref()).take(1).collect())
+            .await
     }
 
     /// Adds the effective configs of a subject, or the global configs, to `state`.
-    pub(super) async fn load_config(&self, state: &mut RegistryState, subject: Option<&str>) -> Result<(), Failure> {
+    pub(super) async fn load_config(
+        &self,
+        state: &mut RegistryState,
+        subject: Option<&str>,
+    ) -> Result<(), Failure> {
         // The topic contains all configs.
         if let Backend::Http(registry) = self {
             let path = format!("{}?defaultToGlobal=true", scoped_path("/config", subject));
-            let config = registry.call("GET", &path, None).await.map_err(Failure::msg)?;
-            apply_record(state, &json!({"keytype": "CONFIG", "subject": subject}), &config);
+            let config = registry
+                .call("GET", &path, None)
+                .await
+                .map_err(Failure::msg)?;
+            apply_record(
+                state,
+                &json!({"keytype": "CONFIG", "subject": subject}),
+                &config,
+            );
         }
         Ok(())
     }
@@ -109,9 +154,15 @@ impl Backend {
     /// Applies the changes in order, including those after a failed one. Returns the first failure.
     pub(super) async fn apply_all(&self, changes: Vec<RegistryChange>) -> Result<(), Failure> {
         if let Backend::Topic(client) = self {
-            let applying = async { SchemaStore::open(client.clone()).apply_changes(changes).await };
+            let applying = async {
+                SchemaStore::open(client.clone())
+                    .apply_changes(changes)
+                    .await
+            };
             let replies = LocalSet::new().run_until(applying).await;
-            return replies.into_iter().try_for_each(|reply| reply.map(drop).map_err(to_failure));
+            return replies
+                .into_iter()
+                .try_for_each(|reply| reply.map(drop).map_err(to_failure));
         }
         let mut result = Ok(());
         for change in changes {
@@ -130,49 +181,90 @@ fn subject_names(list: Option<&Value>) -> impl Iterator<Item = String> {
 }
 
 fn apply_version(state: &mut RegistryState, version: &Value) {
-    let key = json!({"keytype": "SCHEMA", "subject": version["subject"], "version": version["version"]});
+    let key =
+        json!({"keytype": "SCHEMA", "subject": version["subject"], "version": version["version"]});
     apply_record(state, &key, version);
 }
 
 /// Applies a REST response to `state`. Responses have the format of the values in the `_schemas` topic.
 fn apply_record(state: &mut RegistryState, key: &Value, value: &Value) {
     let written = Timestamp(value["ts"].as_i64().unwrap_or_default());
-    state.apply(key.to_string().as_bytes(), Some(value.to_string().as_bytes()), written);
+    state.apply(
+        key.to_string().as_bytes(),
+        Some(value.to_string().as_bytes()),
+        written,
+    );
 }
 
 fn scoped_path(root: &str, subject: Option<&str>) -> String {
-    subject.map_or_else(|| root.to_owned(), |subject| format!("{root}/{}", percent_encode(subject)))
+    subject.map_or_else(
+        || root.to_owned(),
+        |subject| format!("{root}/{}", percent_encode(subject)),
+    )
 }
 
 async fn send_change(registry: &RegistryClient, change: RegistryChange) -> Result<Value, String> {
     let subject_path = |subject: &str| scoped_path("/subjects", Some(subject));
     let (method, path, body) = match change {
-        RegistryChange::Register { subject, schema, normalize } => {
+        RegistryChange::Register {
+            subject,
+            schema,
+            normalize,
+        } => {
             let (path, body) = (subject_path(&subject), schema_json(&schema));
-            let reply = registry.call("POST", &format!("{path}/versions?normalize={normalize}"), Some(&body)).await?;
+            let reply = registry
+                .call(
+                    "POST",
+                    &format!("{path}/versions?normalize={normalize}"),
+                    Some(&body),
+                )
+                .await?;
             if reply["version"].is_number() {
                 return Ok(reply);
             }
             // Some registries return only the ID.
             ("POST", format!("{path}?normalize={normalize}"), Some(body))
         }
-        RegistryChange::DeleteVersion { subject, version, permanent } => {
+        RegistryChange::DeleteVersion {
+            subject,
+            version,
+            permanent,
+        } => {
             let version = match version {
                 VersionSelector::Latest => "latest".to_owned(),
                 VersionSelector::Number(number) => number.to_string(),
             };
-            ("DELETE", format!("{}/versions/{version}?permanent={permanent}", subject_path(&subject)), None)
+            (
+                "DELETE",
+                format!(
+                    "{}/versions/{version}?permanent={permanent}",
+                    subject_path(&subject)
+                ),
+                None,
+            )
         }
-        RegistryChange::DeleteSubject { subject, permanent } => {
-            ("DELETE", format!("{}?permanent={permanent}", subject_path(&subject)), None)
+        RegistryChange::DeleteSubject { subject, permanent } => (
+            "DELETE",
+            format!("{}?permanent={permanent}", subject_path(&subject)),
+            None,
+        ),
+        RegistryChange::SetConfig { subject, config } => (
+            "PUT",
+            scoped_path("/config", subject.as_deref()),
+            Some(Value::Object(config)),
+        ),
+        RegistryChange::SetMode {
+            subject,
+            mode,
+            force,
+        } => (
+            "PUT",
+            format!("{}?force={force}", scoped_path("/mode", subject.as_deref())),
+            Some(json!({"mode": mode})),
+        ),
+        RegistryChange::DeleteMode { subject } => {
+            ("DELETE", scoped_path("/mode", subject.as_deref()), None)
         }
-        RegistryChange::SetConfig { subject, config } => {
-            ("PUT", scoped_path("/config", subject.as_deref()), Some(Value::Object(config)))
-        }
-        RegistryChange::SetMode { subject, mode, force } => {
-            ("PUT", format!("{}?force={force}", scoped_path("/mode", subject.as_deref())), Some(json!({"mode": mode})))
-        }
-        RegistryChange::DeleteMode { subject } => ("DELETE", scoped_path("/mode", subject.as_deref()), None),
         _ => return Err("this change cannot be sent to a registry URL".to_owned()),
     };
     registry.call(method, &path, body.as_ref()).await
@@ -182,10 +274,19 @@ fn schema_json(schema: &NewSchema) -> Value {
     let fields = [
         ("schema", json!(schema.text)),
         ("schemaType", json!(schema.kind)),
-        ("references", schema.references.iter().map(Reference::to_json).collect()),
-        ("metadata", json!(schema.metadata.as_ref().map(|metadata| metadata.to_json()))),
+        (
+            "references",
+            schema.references.iter().map(Reference::to_json).collect(),
+        ),
+        (
+            "metadata",
+            json!(schema.metadata.as_ref().map(|metadata| metadata.to_json())),
+        ),
         ("version", json!(schema.version)),
         ("id", json!(schema.id)),
     ];
-    fields.into_iter().filter(|(_, value)| !value.is_null()).collect()
+    fields
+        .into_iter()
+        .filter(|(_, value)| !value.is_null())
+        .collect()
 }

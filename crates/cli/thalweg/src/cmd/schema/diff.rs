@@ -15,7 +15,13 @@ pub(super) fn run(
     format: OutputFormat,
 ) -> Result<(), Failure> {
     let new = state.find_version(subject, new, true).map_err(to_failure)?;
-    let before = || state.live_versions(subject).rev().find(|version| version.version < new.version).map(|v| v.version);
+    let before = || {
+        state
+            .live_versions(subject)
+            .rev()
+            .find(|version| version.version < new.version)
+            .map(|v| v.version)
+    };
     let old = match old {
         Some(old) => old,
         None => {
@@ -24,8 +30,15 @@ pub(super) fn run(
         }
     };
     let old = state.find_version(subject, old, true).map_err(to_failure)?;
-    let VersionDiff { lines, backward, forward } = state.diff_versions(old, new).map_err(to_failure)?;
-    let lines: Vec<String> = lines.iter().map(|(mark, text)| format!("{mark} {text}")).collect();
+    let VersionDiff {
+        lines,
+        backward,
+        forward,
+    } = state.diff_versions(old, new).map_err(to_failure)?;
+    let lines: Vec<String> = lines
+        .iter()
+        .map(|(mark, text)| format!("{mark} {text}"))
+        .collect();
     if format == OutputFormat::Json {
         return print_line(json!({
             "subject": subject, "old": old.version, "new": new.version, "lines": lines,
@@ -44,15 +57,25 @@ pub(super) fn run(
     print_compatibility(old.version, new.version, forward)
 }
 
-fn print_compatibility(reader: i32, writer: i32, incompatibilities: Option<Vec<String>>) -> Result<(), Failure> {
+fn print_compatibility(
+    reader: i32,
+    writer: i32,
+    incompatibilities: Option<Vec<String>>,
+) -> Result<(), Failure> {
     match incompatibilities {
-        None => print_line(format_args!("version {reader} and version {writer} have different schema types")),
-        Some(found) if found.is_empty() => {
-            print_line(format_args!("version {reader} can read data written with version {writer}"))
-        }
+        None => print_line(format_args!(
+            "version {reader} and version {writer} have different schema types"
+        )),
+        Some(found) if found.is_empty() => print_line(format_args!(
+            "version {reader} can read data written with version {writer}"
+        )),
         Some(found) => {
-            print_line(format_args!("version {reader} cannot read all data written with version {writer}:"))?;
-            found.iter().try_for_each(|description| print_line(format_args!("  {description}")))
+            print_line(format_args!(
+                "version {reader} cannot read all data written with version {writer}:"
+            ))?;
+            found
+                .iter()
+                .try_for_each(|description| print_line(format_args!("  {description}")))
         }
     }
 }

@@ -39,8 +39,18 @@ impl Field {
 
     /// Returns this field's bytes, and the value of its schema header.
     fn of<'r>(self, record: &RecordView<'r>) -> (Option<&'r [u8]>, Option<&'r [u8]>) {
-        let header = record.headers().find(|(name, _)| name == self.schema_header()).and_then(|(_, value)| value);
-        (if self == Field::Key { record.key } else { record.value }, header)
+        let header = record
+            .headers()
+            .find(|(name, _)| name == self.schema_header())
+            .and_then(|(_, value)| value);
+        (
+            if self == Field::Key {
+                record.key
+            } else {
+                record.value
+            },
+            header,
+        )
     }
 }
 
@@ -59,7 +69,9 @@ impl SchemaId {
     fn detect(bytes: &[u8], header: Option<&[u8]>) -> Option<SchemaId> {
         match header.and_then(wire_format::split_header_guid) {
             Some((guid, _)) => Some(SchemaId::Header(guid)),
-            None => wire_format::split_schema_id(bytes).filter(|(id, _)| *id > 0).map(|(id, _)| SchemaId::Prefix(id)),
+            None => wire_format::split_schema_id(bytes)
+                .filter(|(id, _)| *id > 0)
+                .map(|(id, _)| SchemaId::Prefix(id)),
         }
     }
 }
@@ -74,10 +86,17 @@ impl fmt::Display for SchemaId {
 }
 
 /// Decodes a key or value that references `schema`, by its prefix or by `header`, to one line of JSON.
-fn decode_to_json(schema: &Schema, bytes: &[u8], header: Option<&[u8]>) -> Result<Vec<u8>, ValidationError> {
+fn decode_to_json(
+    schema: &Schema,
+    bytes: &[u8],
+    header: Option<&[u8]>,
+) -> Result<Vec<u8>, ValidationError> {
     match header.and_then(wire_format::split_header_guid) {
         Some((_, message_indexes)) => payload_to_json(schema, &[message_indexes, bytes].concat()),
-        None => payload_to_json(schema, wire_format::split_schema_id(bytes).map_or(bytes, |(_, payload)| payload)),
+        None => payload_to_json(
+            schema,
+            wire_format::split_schema_id(bytes).map_or(bytes, |(_, payload)| payload),
+        ),
     }
 }
 
@@ -88,23 +107,37 @@ fn payload_to_json(schema: &Schema, payload: &[u8]) -> Result<Vec<u8>, Validatio
         Schema::Json(_) if record_filter::json::is_valid(payload) => {
             Ok(record_filter::json::to_single_line(payload).into_owned())
         }
-        _ => Ok(schema.decode(payload, JsonForm::HumanReadable)?.to_string().into_bytes()),
+        _ => Ok(schema
+            .decode(payload, JsonForm::HumanReadable)?
+            .to_string()
+            .into_bytes()),
     }
 }
 
 /// Encodes JSON text as a key or value that references `schema` by `id`. `header` is the record's schema header.
-fn encode_json(schema: &Schema, id: SchemaId, text: &[u8], header: Option<&[u8]>) -> Result<Vec<u8>, String> {
+fn encode_json(
+    schema: &Schema,
+    id: SchemaId,
+    text: &[u8],
+    header: Option<&[u8]>,
+) -> Result<Vec<u8>, String> {
     let payload = || schema.encode_json_text(text, &[0]);
     let encoded = match id {
-        SchemaId::Prefix(id) => payload().map(|payload| wire_format::prefix_with_schema_id(id, &payload)),
+        SchemaId::Prefix(id) => {
+            payload().map(|payload| wire_format::prefix_with_schema_id(id, &payload))
+        }
         SchemaId::Header(guid) => {
-            let header = header.and_then(wire_format::split_header_guid).filter(|(found, _)| *found == guid);
+            let header = header
+                .and_then(wire_format::split_header_guid)
+                .filter(|(found, _)| *found == guid);
             let (_, indexes) = header.ok_or("the record has no header with this schema's GUID")?;
             match (schema, wire_format::read_message_indexes(indexes)) {
                 // The header holds the message indexes, so remove them from the data.
-                (Schema::Protobuf(_), Some((indexes, _))) => schema
-                    .encode_json_text(text, &indexes)
-                    .map(|data| data[wire_format::encode_message_indexes(&indexes).len()..].to_vec()),
+                (Schema::Protobuf(_), Some((indexes, _))) => {
+                    schema.encode_json_text(text, &indexes).map(|data| {
+                        data[wire_format::encode_message_indexes(&indexes).len()..].to_vec()
+                    })
+                }
                 _ => payload(),
             }
         }

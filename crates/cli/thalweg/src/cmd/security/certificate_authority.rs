@@ -3,8 +3,8 @@
 use cli_common::output::Failure;
 use cli_common::time::now_ms;
 use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
-    PKCS_ECDSA_P256_SHA256,
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
 };
 use std::path::Path;
 use std::time::{Duration, SystemTime};
@@ -33,10 +33,18 @@ fn certificate_failure(error: rcgen::Error) -> Failure {
 impl CertificateAuthority {
     /// Generates a new certificate authority.
     pub(super) fn new() -> Result<CertificateAuthority, Failure> {
-        let (key, parameters) =
-            (KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(certificate_failure)?, Self::ca_params()?);
-        let certificate_pem = parameters.self_signed(&key).map_err(certificate_failure)?.pem();
-        Ok(CertificateAuthority { issuer: Issuer::new(parameters, key), certificate_pem })
+        let (key, parameters) = (
+            KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(certificate_failure)?,
+            Self::ca_params()?,
+        );
+        let certificate_pem = parameters
+            .self_signed(&key)
+            .map_err(certificate_failure)?
+            .pem();
+        Ok(CertificateAuthority {
+            issuer: Issuer::new(parameters, key),
+            certificate_pem,
+        })
     }
 
     /// Loads the certificate authority from `dir`.
@@ -52,7 +60,10 @@ impl CertificateAuthority {
             })
         };
         let key = KeyPair::from_pem(&read(CA_KEY_FILE)?).map_err(certificate_failure)?;
-        Ok(CertificateAuthority { issuer: Issuer::new(Self::ca_params()?, key), certificate_pem: read(CA_CERT_FILE)? })
+        Ok(CertificateAuthority {
+            issuer: Issuer::new(Self::ca_params()?, key),
+            certificate_pem: read(CA_CERT_FILE)?,
+        })
     }
 
     fn ca_params() -> Result<CertificateParams, Failure> {
@@ -87,10 +98,19 @@ impl CertificateAuthority {
         if host.is_some() {
             // A node's certificate also needs the server authentication usage, because a node both accepts connections
             // and connects to other nodes.
-            parameters.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
+            parameters
+                .extended_key_usages
+                .push(ExtendedKeyUsagePurpose::ServerAuth);
         }
-        let certificate = parameters.signed_by(&key, &self.issuer).map_err(certificate_failure)?;
-        Ok(format!("{}{}{}", key.serialize_pem(), certificate.pem(), self.certificate_pem))
+        let certificate = parameters
+            .signed_by(&key, &self.issuer)
+            .map_err(certificate_failure)?;
+        Ok(format!(
+            "{}{}{}",
+            key.serialize_pem(),
+            certificate.pem(),
+            self.certificate_pem
+        ))
     }
 }
 

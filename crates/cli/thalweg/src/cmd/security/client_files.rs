@@ -1,7 +1,9 @@
 //! The configuration files with which a user's clients log in with a password: one for each family of clients.
 
 use super::certificate_authority::CA_CERT_FILE;
-use super::files::{self, absolute_path, create_private_dir, escape_property, write_secret, write_world_readable};
+use super::files::{
+    self, absolute_path, create_private_dir, escape_property, write_secret, write_world_readable,
+};
 use auth::{Mechanism, ScramHash};
 use cli_common::output::Failure;
 use config::Properties;
@@ -31,18 +33,34 @@ impl ClientSettings {
     ///
     /// # Errors
     /// Fails if that config does not use SASL, or if its truststore is not a readable PEM file.
-    pub(crate) fn from_client_config(config: &Properties, bootstrap: String) -> Result<ClientSettings, Failure> {
-        let get = |name: &str| config.get(name).map(str::trim).filter(|value| !value.is_empty());
-        let protocol = get("security.protocol").unwrap_or("PLAINTEXT").to_ascii_uppercase();
+    pub(crate) fn from_client_config(
+        config: &Properties,
+        bootstrap: String,
+    ) -> Result<ClientSettings, Failure> {
+        let get = |name: &str| {
+            config
+                .get(name)
+                .map(str::trim)
+                .filter(|value| !value.is_empty())
+        };
+        let protocol = get("security.protocol")
+            .unwrap_or("PLAINTEXT")
+            .to_ascii_uppercase();
         if !protocol.starts_with("SASL_") {
             return Err(Failure::msg(format!(
                 "--client-files copies the settings of this connection, but a {protocol} listener accepts no \
                  passwords: connect to a SASL listener with --command-config"
             )));
         }
-        let ca_pem = match (get("ssl.truststore.certificates"), get("ssl.truststore.location")) {
+        let ca_pem = match (
+            get("ssl.truststore.certificates"),
+            get("ssl.truststore.location"),
+        ) {
             (Some(text), _) => Some(text.to_owned()),
-            (None, Some(path)) if get("ssl.truststore.type").is_some_and(|kind| kind.eq_ignore_ascii_case("PEM")) => {
+            (None, Some(path))
+                if get("ssl.truststore.type")
+                    .is_some_and(|kind| kind.eq_ignore_ascii_case("PEM")) =>
+            {
                 Some(files::read(Path::new(path))?)
             }
             (None, Some(path)) => {
@@ -57,7 +75,10 @@ impl ClientSettings {
         Ok(ClientSettings {
             bootstrap,
             uses_tls,
-            ca_pem: ca_pem.filter(|_| uses_tls).as_deref().map(certificates_only),
+            ca_pem: ca_pem
+                .filter(|_| uses_tls)
+                .as_deref()
+                .map(certificates_only),
             verifies_hostname: config
                 .get("ssl.endpoint.identification.algorithm")
                 .is_none_or(|name| !name.trim().is_empty()),
@@ -73,8 +94,16 @@ impl ClientSettings {
     ///
     /// # Errors
     /// Fails if a file exists or cannot be written, or if a file format cannot hold the name or password.
-    pub(crate) fn write(&self, dir: &Path, user: &str, password: &str, hashes: &[ScramHash]) -> Result<(), Failure> {
-        let fits = |text: &str| text.trim() == text && !text.contains(char::is_control) && !text.contains("${");
+    pub(crate) fn write(
+        &self,
+        dir: &Path,
+        user: &str,
+        password: &str,
+        hashes: &[ScramHash],
+    ) -> Result<(), Failure> {
+        let fits = |text: &str| {
+            text.trim() == text && !text.contains(char::is_control) && !text.contains("${")
+        };
         if !fits(user) || !fits(password) {
             return Err(Failure::msg(
                 "client files cannot hold a name or password with surrounding spaces, control characters or `${`",
@@ -85,20 +114,36 @@ impl ClientSettings {
         if let Some(pem) = &self.ca_pem {
             write_world_readable(&ca_path, pem)?;
         }
-        let login = Login { user, password, ca_path: self.ca_pem.as_ref().map(|_| ca_path.display().to_string()) };
+        let login = Login {
+            user,
+            password,
+            ca_path: self.ca_pem.as_ref().map(|_| ca_path.display().to_string()),
+        };
         let mechanism = Mechanism::Scram(hashes.iter().copied().max().unwrap_or(ScramHash::Sha512));
         write_secret(&dir.join(PASSWORD_FILE), &format!("{password}\n"))?;
         write_secret(&dir.join(JAVA_FILE), &self.java(&login, mechanism))?;
-        write_secret(&dir.join("librdkafka.conf"), &self.librdkafka(&login, mechanism))?;
+        write_secret(
+            &dir.join("librdkafka.conf"),
+            &self.librdkafka(&login, mechanism),
+        )?;
         write_secret(&dir.join("curlrc"), &curl(&login))?;
         if self.uses_tls {
             let note = "# Uses PLAIN, because librdkafka before 2.6.1 cannot use SCRAM with Kafka 4 or Thalweg.\n\
                         # The nodes need thalweg.sasl.plain.scram.enable=true.\n";
-            write_secret(&dir.join("kcat.conf"), &format!("{note}{}", self.librdkafka(&login, Mechanism::Plain)))?;
+            write_secret(
+                &dir.join("kcat.conf"),
+                &format!("{note}{}", self.librdkafka(&login, Mechanism::Plain)),
+            )?;
         }
         // PostgreSQL clients support only SCRAM-SHA-256.
-        match self.postgres.as_deref().filter(|_| hashes.contains(&ScramHash::Sha256)) {
-            Some(addresses) => write_secret(&dir.join("pg_service.conf"), &self.psql(&login, addresses)),
+        match self
+            .postgres
+            .as_deref()
+            .filter(|_| hashes.contains(&ScramHash::Sha256))
+        {
+            Some(addresses) => {
+                write_secret(&dir.join("pg_service.conf"), &self.psql(&login, addresses))
+            }
             None => Ok(()),
         }
     }
@@ -106,7 +151,14 @@ impl ClientSettings {
     fn common_lines(&self, mechanism: Mechanism) -> Vec<String> {
         vec![
             format!("bootstrap.servers={}", self.bootstrap),
-            format!("security.protocol={}", if self.uses_tls { "SASL_SSL" } else { "SASL_PLAINTEXT" }),
+            format!(
+                "security.protocol={}",
+                if self.uses_tls {
+                    "SASL_SSL"
+                } else {
+                    "SASL_PLAINTEXT"
+                }
+            ),
             format!("sasl.mechanism={}", mechanism.name()),
         ]
     }
@@ -119,35 +171,62 @@ impl ClientSettings {
             escape_property(&quote(login.user)),
             escape_property(&quote(login.password))
         ));
-        let pem = self.ca_pem.as_ref().map(|pem| pem.lines().collect::<Vec<_>>().join("\\n\\\n  "));
+        let pem = self
+            .ca_pem
+            .as_ref()
+            .map(|pem| pem.lines().collect::<Vec<_>>().join("\\n\\\n  "));
         let truststore = |prefix: &str| {
             let pem = pem.as_ref()?;
-            Some(format!("{prefix}ssl.truststore.type=PEM\n{prefix}ssl.truststore.certificates={pem}"))
+            Some(format!(
+                "{prefix}ssl.truststore.type=PEM\n{prefix}ssl.truststore.certificates={pem}"
+            ))
         };
         lines.extend(truststore(""));
         if let Some(urls) = &self.schema_registry {
             let user_info = escape_property(&format!("{}:{}", login.user, login.password));
-            lines.push(format!("schema.registry.url={urls}\nbasic.auth.credentials.source=USER_INFO"));
+            lines.push(format!(
+                "schema.registry.url={urls}\nbasic.auth.credentials.source=USER_INFO"
+            ));
             lines.push(format!("basic.auth.user.info={user_info}"));
             lines.extend(truststore("schema.registry."));
         }
         if !self.verifies_hostname {
             lines.push("ssl.endpoint.identification.algorithm=".to_owned());
         }
-        lines.extend(self.postgres.iter().map(|addresses| format!("{POSTGRES_KEY}={addresses}")));
+        lines.extend(
+            self.postgres
+                .iter()
+                .map(|addresses| format!("{POSTGRES_KEY}={addresses}")),
+        );
         lines.join("\n") + "\n"
     }
 
     fn librdkafka(&self, login: &Login<'_>, mechanism: Mechanism) -> String {
         let mut lines = self.common_lines(mechanism);
-        lines.extend([format!("sasl.username={}", login.user), format!("sasl.password={}", login.password)]);
-        lines.extend(login.ca_path.iter().map(|path| format!("ssl.ca.location={path}")));
+        lines.extend([
+            format!("sasl.username={}", login.user),
+            format!("sasl.password={}", login.password),
+        ]);
+        lines.extend(
+            login
+                .ca_path
+                .iter()
+                .map(|path| format!("ssl.ca.location={path}")),
+        );
         if self.uses_tls {
-            let algorithm = if self.verifies_hostname { "https" } else { "none" };
+            let algorithm = if self.verifies_hostname {
+                "https"
+            } else {
+                "none"
+            };
             lines.push(format!("ssl.endpoint.identification.algorithm={algorithm}"));
         }
         // A node on localhost binds 127.0.0.1. librdkafka would try ::1 too, and log an error.
-        if self.bootstrap.split(',').all(|address| address.starts_with("localhost:")) {
+        if self
+            .bootstrap
+            .split(',')
+            .all(|address| address.starts_with("localhost:"))
+        {
             lines.push("broker.address.family=v4".to_owned());
         }
         lines.join("\n") + "\n"
@@ -156,15 +235,30 @@ impl ClientSettings {
     /// Returns a libpq connection service file that defines the service `thalweg`.
     fn psql(&self, login: &Login<'_>, addresses: &str) -> String {
         let pairs = config::list_items(addresses).filter_map(|address| address.rsplit_once(':'));
-        let (hosts, ports): (Vec<&str>, Vec<&str>) =
-            pairs.map(|(host, port)| (host.trim_matches(['[', ']']), port)).unzip();
+        let (hosts, ports): (Vec<&str>, Vec<&str>) = pairs
+            .map(|(host, port)| (host.trim_matches(['[', ']']), port))
+            .unzip();
         let mut lines = vec![
-            format!("[thalweg]\nhost={}\nport={}\ndbname=thalweg", hosts.join(","), ports.join(",")),
+            format!(
+                "[thalweg]\nhost={}\nport={}\ndbname=thalweg",
+                hosts.join(","),
+                ports.join(",")
+            ),
             format!("user={}\npassword={}", login.user, login.password),
         ];
         if self.uses_tls {
-            lines.push(format!("sslmode={}", if self.verifies_hostname { "verify-full" } else { "verify-ca" }));
-            lines.push(format!("sslrootcert={}", login.ca_path.as_deref().unwrap_or("system")));
+            lines.push(format!(
+                "sslmode={}",
+                if self.verifies_hostname {
+                    "verify-full"
+                } else {
+                    "verify-ca"
+                }
+            ));
+            lines.push(format!(
+                "sslrootcert={}",
+                login.ca_path.as_deref().unwrap_or("system")
+            ));
         }
         lines.join("\n") + "\n"
     }
@@ -177,8 +271,15 @@ struct Login<'a> {
 }
 
 fn curl(login: &Login<'_>) -> String {
-    let trust = login.ca_path.as_deref().map(|path| format!("cacert = {}\n", quote(path))).unwrap_or_default();
-    format!("user = {}\n{trust}", quote(&format!("{}:{}", login.user, login.password)))
+    let trust = login
+        .ca_path
+        .as_deref()
+        .map(|path| format!("cacert = {}\n", quote(path)))
+        .unwrap_or_default();
+    format!(
+        "user = {}\n{trust}",
+        quote(&format!("{}:{}", login.user, login.password))
+    )
 }
 
 /// Quotes a string for JAAS or curl.
@@ -191,7 +292,15 @@ fn quote(text: &str) -> String {
 fn certificates_only(pem: &str) -> String {
     const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
     const END: &str = "-----END CERTIFICATE-----";
-    let bodies = pem.split(BEGIN).skip(1).filter_map(|rest| rest.split_once(END));
-    let lines = bodies.flat_map(|(body, _)| [BEGIN].into_iter().chain(body.split_whitespace()).chain([END]));
+    let bodies = pem
+        .split(BEGIN)
+        .skip(1)
+        .filter_map(|rest| rest.split_once(END));
+    let lines = bodies.flat_map(|(body, _)| {
+        [BEGIN]
+            .into_iter()
+            .chain(body.split_whitespace())
+            .chain([END])
+    });
     lines.flat_map(|line| [line, "\n"]).collect()
 }

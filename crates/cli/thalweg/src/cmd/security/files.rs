@@ -14,7 +14,10 @@ pub(super) const BOOTSTRAP_FILE: &str = "bootstrap";
 pub(super) fn user_name(text: &str) -> Result<String, String> {
     let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_' | '@');
     let is_reserved = text.starts_with("node-") || matches!(text, "ca" | "ca-key" | "ANONYMOUS");
-    if text.starts_with(|c: char| c.is_ascii_alphanumeric()) && text.chars().all(fits) && !is_reserved {
+    if text.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && text.chars().all(fits)
+        && !is_reserved
+    {
         return Ok(text.to_owned());
     }
     Err("a user name may contain letters, digits, `.`, `-`, `_` and `@`, and cannot be ca or a node name".to_owned())
@@ -23,7 +26,8 @@ pub(super) fn user_name(text: &str) -> Result<String, String> {
 /// Returns the absolute form of `path`. Clients resolve a relative path against their working directory instead of the
 /// config file's directory.
 pub(super) fn absolute_path(path: &Path) -> Result<PathBuf, Failure> {
-    std::path::absolute(path).map_err(|error| Failure::msg(format!("cannot resolve {}: {error}", path.display())))
+    std::path::absolute(path)
+        .map_err(|error| Failure::msg(format!("cannot resolve {}: {error}", path.display())))
 }
 
 /// Escapes a value for a Java properties file, which Java reads as ISO 8859-1.
@@ -37,12 +41,16 @@ pub(super) fn escape_property(value: &str) -> String {
 }
 
 pub(super) fn read(path: &Path) -> Result<String, Failure> {
-    std::fs::read_to_string(path).map_err(|error| Failure::msg(format!("cannot read {}: {error}", path.display())))
+    std::fs::read_to_string(path)
+        .map_err(|error| Failure::msg(format!("cannot read {}: {error}", path.display())))
 }
 
 /// Creates a directory and its missing parents, so that only their owner may enter them.
 pub(super) fn create_private_dir(path: &Path) -> Result<(), Failure> {
-    let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
+    let created = std::fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(path);
     created.map_err(|error| Failure::msg(format!("cannot create {}: {error}", path.display())))
 }
 
@@ -56,7 +64,11 @@ pub(super) fn write_secret(path: &Path, text: &str) -> Result<(), Failure> {
 }
 
 fn write_with_mode(path: &Path, text: &str, mode: u32) -> Result<(), Failure> {
-    let file = std::fs::OpenOptions::new().write(true).create_new(true).mode(mode).open(path);
+    let file = std::fs::OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(mode)
+        .open(path);
     let written = file.and_then(|mut file| file.write_all(text.as_bytes()));
     written.map_err(|error| Failure::msg(format!("cannot write {}: {error}", path.display())))
 }

@@ -6,7 +6,9 @@
 
 use super::certificate_authority::{CA_CERT_FILE, CA_KEY_FILE, CertificateAuthority};
 use super::client_files::{ClientSettings, JAVA_FILE, PASSWORD_FILE};
-use super::files::{self, BOOTSTRAP_FILE, absolute_path, create_private_dir, write_secret, write_world_readable};
+use super::files::{
+    self, BOOTSTRAP_FILE, absolute_path, create_private_dir, write_secret, write_world_readable,
+};
 use super::node_config::{SERVICES, Service, server_properties};
 use super::nodes::{KAFKA_PORTS, Node, Port, addresses, parse_nodes};
 use crate::cmd::storage::{check_config, format_cluster};
@@ -25,7 +27,13 @@ const CLIENTS_DIR: &str = "clients";
 pub(crate) struct InitArgs {
     /// The nodes, as clients and other nodes reach them; separate them with commas, or repeat the option. PORT is the
     /// client port (9092), and the node's other ports shift with it. A repeated host gets ports that are 100 higher
-    #[arg(long, alias = "hosts", value_name = "HOST[:PORT]", value_delimiter = ',', default_value = "localhost")]
+    #[arg(
+        long,
+        alias = "hosts",
+        value_name = "HOST[:PORT]",
+        value_delimiter = ',',
+        default_value = "localhost"
+    )]
     host: Vec<String>,
     /// Name of the administrator, who gets a generated password
     #[arg(long, value_name = "NAME", default_value = "admin", value_parser = files::user_name)]
@@ -57,7 +65,15 @@ impl ServiceSet {
             ServiceSet::Http => !matches!(port, Port::Sql | Port::Postgres),
             ServiceSet::None => false,
         };
-        KAFKA_PORTS.into_iter().chain(SERVICES.iter().map(|service| service.port).filter(is_enabled)).collect()
+        KAFKA_PORTS
+            .into_iter()
+            .chain(
+                SERVICES
+                    .iter()
+                    .map(|service| service.port)
+                    .filter(is_enabled),
+            )
+            .collect()
     }
 }
 
@@ -72,9 +88,22 @@ struct Plan<'a> {
 
 pub(super) fn run(args: &InitArgs) -> Result<(), Failure> {
     let lacks_sql = args.services.is_none() && cli_common::sql::executable_path().is_err();
-    let ports = args.services.unwrap_or(if lacks_sql { ServiceSet::Http } else { ServiceSet::All }).ports();
-    let nodes = parse_nodes(&args.host, &ports).map_err(|reason| Failure::msg(format!("--host: {reason}")))?;
-    let plan = Plan { dir: &args.dir, admin: &args.admin, nodes, ports };
+    let ports = args
+        .services
+        .unwrap_or(if lacks_sql {
+            ServiceSet::Http
+        } else {
+            ServiceSet::All
+        })
+        .ports();
+    let nodes = parse_nodes(&args.host, &ports)
+        .map_err(|reason| Failure::msg(format!("--host: {reason}")))?;
+    let plan = Plan {
+        dir: &args.dir,
+        admin: &args.admin,
+        nodes,
+        ports,
+    };
     plan.check_output_dir()?;
     let cluster_id = plan.write()?;
     if lacks_sql {
@@ -99,7 +128,9 @@ impl Plan<'_> {
     }
 
     fn services(&self) -> impl Iterator<Item = &'static Service> {
-        SERVICES.iter().filter(|service| self.ports.contains(&service.port))
+        SERVICES
+            .iter()
+            .filter(|service| self.ports.contains(&service.port))
     }
 
     fn check_output_dir(&self) -> Result<(), Failure> {
@@ -111,8 +142,14 @@ impl Plan<'_> {
             )));
         }
         let names = [CA_KEY_FILE, CA_CERT_FILE, BOOTSTRAP_FILE, CLIENTS_DIR].map(str::to_owned);
-        let of_nodes = self.nodes.iter().flat_map(|node| [node.name(), format!("{}.pem", node.name())]);
-        let mut paths = names.into_iter().chain(of_nodes).map(|name| self.dir.join(name));
+        let of_nodes = self
+            .nodes
+            .iter()
+            .flat_map(|node| [node.name(), format!("{}.pem", node.name())]);
+        let mut paths = names
+            .into_iter()
+            .chain(of_nodes)
+            .map(|name| self.dir.join(name));
         paths.find(|path| path.symlink_metadata().is_ok()).map_or(Ok(()), |path| {
             Err(Failure::msg(format!(
                 "{} already exists, and keys are never overwritten: specify another directory with --dir",
@@ -129,17 +166,31 @@ impl Plan<'_> {
         write_world_readable(&self.dir.join(CA_CERT_FILE), &authority.certificate_pem())?;
         let bootstrap = addresses(&self.nodes, Port::Internal);
         write_world_readable(&self.dir.join(BOOTSTRAP_FILE), &format!("{bootstrap}\n"))?;
-        let registries: Vec<String> =
-            self.nodes.iter().map(|node| format!("https://{}", node.address(Port::SchemaRegistry))).collect();
+        let registries: Vec<String> = self
+            .nodes
+            .iter()
+            .map(|node| format!("https://{}", node.address(Port::SchemaRegistry)))
+            .collect();
         let clients = ClientSettings {
             bootstrap: addresses(&self.nodes, Port::Client),
             uses_tls: true,
             ca_pem: Some(authority.certificate_pem()),
             verifies_hostname: true,
-            postgres: self.ports.contains(&Port::Postgres).then(|| addresses(&self.nodes, Port::Postgres)),
-            schema_registry: self.ports.contains(&Port::SchemaRegistry).then(|| registries.join(",")),
+            postgres: self
+                .ports
+                .contains(&Port::Postgres)
+                .then(|| addresses(&self.nodes, Port::Postgres)),
+            schema_registry: self
+                .ports
+                .contains(&Port::SchemaRegistry)
+                .then(|| registries.join(",")),
         };
-        clients.write(&self.admin_dir(), self.admin, &password, &[ScramHash::Sha256, ScramHash::Sha512])?;
+        clients.write(
+            &self.admin_dir(),
+            self.admin,
+            &password,
+            &[ScramHash::Sha256, ScramHash::Sha512],
+        )?;
         let mut configs = Vec::new();
         for node in &self.nodes {
             let (dir, path) = (self.dir.join(node.name()), self.config_path(node));
@@ -149,9 +200,16 @@ impl Plan<'_> {
             // This copy is for a node that is configured by hand, and stays here when the directory is moved.
             write_secret(&dir.with_extension("pem"), &key)?;
             write_world_readable(&dir.join(CA_CERT_FILE), &authority.certificate_pem())?;
-            write_world_readable(&path, &server_properties(node, &self.nodes, self.admin, &self.ports))?;
+            write_world_readable(
+                &path,
+                &server_properties(node, &self.nodes, self.admin, &self.ports),
+            )?;
             let source = path.display().to_string();
-            configs.push(check_config(&load_properties(&path)?, &source, |warning| print_warning(warning))?);
+            configs.push(check_config(
+                &load_properties(&path)?,
+                &source,
+                |warning| print_warning(warning),
+            )?);
         }
         cli_common::hardening::restrict_umask();
         format_cluster(&configs, self.admin, &password)
@@ -159,10 +217,10 @@ impl Plan<'_> {
 
     fn to_json(&self, cluster_id: Uuid) -> Value {
         let node = |node: &Node| {
-            let mut value =
-                json!({ "id": node.id, "config": self.config_path(node), "address": node.address(Port::Client) });
+            let mut value = json!({ "id": node.id, "config": self.config_path(node), "address": node.address(Port::Client) });
             for service in self.services() {
-                value[service.key] = json!(format!("{}{}", service.scheme, node.address(service.port)));
+                value[service.key] =
+                    json!(format!("{}{}", service.scheme, node.address(service.port)));
             }
             value
         };
@@ -177,32 +235,69 @@ impl Plan<'_> {
     fn next_steps(&self, cluster_id: Uuid) -> Vec<String> {
         let (admin, admin_dir) = (self.admin, self.admin_dir());
         let is_local = self.nodes.iter().all(Node::is_loopback);
-        let mut lines = vec![format!("Created cluster {cluster_id} in {}.\n", self.dir.display())];
+        let mut lines = vec![format!(
+            "Created cluster {cluster_id} in {}.\n",
+            self.dir.display()
+        )];
         if is_local {
             lines.push("Start each node:".to_owned());
-            let start = |node| format!("  thalweg server --config {}", self.config_path(node).display());
+            let start = |node| {
+                format!(
+                    "  thalweg server --config {}",
+                    self.config_path(node).display()
+                )
+            };
             lines.extend(self.nodes.iter().map(start));
         } else {
-            lines.push("Move each node's directory to its machine, and start the node there:".to_owned());
-            let start =
-                |node: &Node| format!("  thalweg server --config {}/server.properties  # {}", node.name(), node.host);
+            lines.push(
+                "Move each node's directory to its machine, and start the node there:".to_owned(),
+            );
+            let start = |node: &Node| {
+                format!(
+                    "  thalweg server --config {}/server.properties  # {}",
+                    node.name(),
+                    node.host
+                )
+            };
             lines.extend(self.nodes.iter().map(start));
         }
         lines.extend([
             format!("\nConnect as {admin}, and create more users:"),
-            format!("  export THALWEG_COMMAND_CONFIG={}", admin_dir.join(JAVA_FILE).display()),
+            format!(
+                "  export THALWEG_COMMAND_CONFIG={}",
+                admin_dir.join(JAVA_FILE).display()
+            ),
             "  thalweg cluster health".to_owned(),
-            format!("  thalweg user create alice --client-files {}", admin_dir.with_file_name("alice").display()),
+            format!(
+                "  thalweg user create alice --client-files {}",
+                admin_dir.with_file_name("alice").display()
+            ),
         ]);
-        if let Some(node) = self.nodes.first().filter(|_| self.services().next().is_some()) {
+        if let Some(node) = self
+            .nodes
+            .first()
+            .filter(|_| self.services().next().is_some())
+        {
             let password = admin_dir.join(PASSWORD_FILE);
-            lines.push(format!("\nLog in to the services as {admin}, with the password in {}:", password.display()));
-            let url =
-                |service: &Service| format!("  {:<16} {}{}", service.title, service.scheme, node.address(service.port));
+            lines.push(format!(
+                "\nLog in to the services as {admin}, with the password in {}:",
+                password.display()
+            ));
+            let url = |service: &Service| {
+                format!(
+                    "  {:<16} {}{}",
+                    service.title,
+                    service.scheme,
+                    node.address(service.port)
+                )
+            };
             lines.extend(self.services().map(url));
         }
         let key = self.dir.join(CA_KEY_FILE);
-        lines.push(format!("\nDo not store {} on the nodes: it can sign a certificate for any user.", key.display()));
+        lines.push(format!(
+            "\nDo not store {} on the nodes: it can sign a certificate for any user.",
+            key.display()
+        ));
         lines
     }
 }

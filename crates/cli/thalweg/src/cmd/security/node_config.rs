@@ -16,14 +16,40 @@ pub(super) struct Service {
     pub(super) scheme: &'static str,
 }
 
-const fn https(port: Port, title: &'static str, key: &'static str, config: &'static str) -> Service {
-    Service { port, title, key, config, scheme: "https://" }
+const fn https(
+    port: Port,
+    title: &'static str,
+    key: &'static str,
+    config: &'static str,
+) -> Service {
+    Service {
+        port,
+        title,
+        key,
+        config,
+        scheme: "https://",
+    }
 }
 
 pub(super) const SERVICES: [Service; 5] = [
-    https(Port::Console, "Console", "console", "thalweg.console.listen"),
-    https(Port::SchemaRegistry, "Schema registry", "schema_registry", "thalweg.schema.registry.listen"),
-    https(Port::RestProxy, "REST proxy", "rest_proxy", "thalweg.rest.proxy.listen"),
+    https(
+        Port::Console,
+        "Console",
+        "console",
+        "thalweg.console.listen",
+    ),
+    https(
+        Port::SchemaRegistry,
+        "Schema registry",
+        "schema_registry",
+        "thalweg.schema.registry.listen",
+    ),
+    https(
+        Port::RestProxy,
+        "REST proxy",
+        "rest_proxy",
+        "thalweg.rest.proxy.listen",
+    ),
     https(Port::Sql, "SQL", "sql", "thalweg.sql.listen"),
     Service {
         port: Port::Postgres,
@@ -35,17 +61,36 @@ pub(super) const SERVICES: [Service; 5] = [
 ];
 
 /// Returns the configuration of `node`. A service whose port is not among `ports` is commented out.
-pub(super) fn server_properties(node: &Node, nodes: &[Node], admin: &str, ports: &[Port]) -> String {
+pub(super) fn server_properties(
+    node: &Node,
+    nodes: &[Node],
+    admin: &str,
+    ports: &[Port],
+) -> String {
     let listeners = |address: fn(&Node, Port) -> String| {
-        let [client, controller, internal] = super::nodes::KAFKA_PORTS.map(|port| address(node, port));
+        let [client, controller, internal] =
+            super::nodes::KAFKA_PORTS.map(|port| address(node, port));
         format!("CLIENT://{client},CONTROLLER://{controller},INTERNAL://{internal}")
     };
     let (bound, advertised) = (listeners(Node::bind_address), listeners(Node::address));
     let (id, controllers) = (node.id, addresses(nodes, Port::Controller));
-    let node_users = nodes.iter().map(|node| format!("User:{}", node.name())).collect::<Vec<_>>().join(";");
+    let node_users = nodes
+        .iter()
+        .map(|node| format!("User:{}", node.name()))
+        .collect::<Vec<_>>()
+        .join(";");
     let (replicas, min_isr) = (nodes.len().min(3), if nodes.len() < 3 { 1 } else { 2 });
-    let service = |Service { port, config, scheme, .. }: &Service| {
-        format!("{}{config}={scheme}{}", if ports.contains(port) { "" } else { "#" }, node.bind_address(*port))
+    let service = |Service {
+                       port,
+                       config,
+                       scheme,
+                       ..
+                   }: &Service| {
+        format!(
+            "{}{config}={scheme}{}",
+            if ports.contains(port) { "" } else { "#" },
+            node.bind_address(*port)
+        )
     };
     let services = SERVICES.iter().map(service).collect::<Vec<_>>().join("\n");
     format!(

@@ -53,25 +53,46 @@ impl Node {
             (false, true) => "::",
             (false, false) => "0.0.0.0",
         };
-        format_address(if self.is_loopback() { self.canonical_host() } else { all }, self.port(port))
+        format_address(
+            if self.is_loopback() {
+                self.canonical_host()
+            } else {
+                all
+            },
+            self.port(port),
+        )
     }
 
     fn canonical_host(&self) -> &str {
-        if self.host == "localhost" { "127.0.0.1" } else { &self.host }
+        if self.host == "localhost" {
+            "127.0.0.1"
+        } else {
+            &self.host
+        }
     }
 
     pub(super) fn is_loopback(&self) -> bool {
-        self.canonical_host().parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+        self.canonical_host()
+            .parse::<IpAddr>()
+            .is_ok_and(|ip| ip.is_loopback())
     }
 }
 
 fn format_address(host: &str, port: i32) -> String {
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    if host.contains(':') {
+        format!("[{host}]:{port}")
+    } else {
+        format!("{host}:{port}")
+    }
 }
 
 /// Returns one port's address on every node, separated by commas.
 pub(super) fn addresses(nodes: &[Node], port: Port) -> String {
-    nodes.iter().map(|node| node.address(port)).collect::<Vec<_>>().join(",")
+    nodes
+        .iter()
+        .map(|node| node.address(port))
+        .collect::<Vec<_>>()
+        .join(",")
 }
 
 /// Parses the `HOST[:PORT]` of each node, and checks that the `ports` of all nodes are valid and distinct.
@@ -79,23 +100,37 @@ pub(super) fn parse_nodes(hosts: &[String], ports: &[Port]) -> Result<Vec<Node>,
     let mut nodes: Vec<Node> = Vec::new();
     for (id, text) in (1..).zip(hosts) {
         let (host, port) = parse_host(text.trim()).ok_or_else(|| {
-            format!("`{}` is not the HOST or HOST:PORT at which clients reach a node", text.escape_debug())
+            format!(
+                "`{}` is not the HOST or HOST:PORT at which clients reach a node",
+                text.escape_debug()
+            )
         })?;
-        let mut node = Node { id, host, client_port: Port::Client as u16 };
-        let previous = nodes.iter().rfind(|other| other.canonical_host() == node.canonical_host());
+        let mut node = Node {
+            id,
+            host,
+            client_port: Port::Client as u16,
+        };
+        let previous = nodes
+            .iter()
+            .rfind(|other| other.canonical_host() == node.canonical_host());
         let next_port = previous.map(|other| other.client_port.saturating_add(PORT_STEP));
         node.client_port = port.or(next_port).unwrap_or(node.client_port);
         nodes.push(node);
     }
     if nodes.iter().any(Node::is_loopback) && !nodes.iter().all(Node::is_loopback) {
-        return Err("nodes on other machines cannot reach a loopback address: use that machine's name".to_owned());
+        return Err(
+            "nodes on other machines cannot reach a loopback address: use that machine's name"
+                .to_owned(),
+        );
     }
     let mut owners = BTreeMap::new();
     for node in &nodes {
         for number in ports.iter().map(|port| node.port(*port)) {
             let id = node.id;
             if !(1024..=65535).contains(&number) {
-                return Err(format!("node {id} would need port {number}: choose a client port closer to 9092"));
+                return Err(format!(
+                    "node {id} would need port {number}: choose a client port closer to 9092"
+                ));
             }
             if let Some(other) = owners.insert((node.canonical_host(), number), id) {
                 return Err(format!(
@@ -116,7 +151,11 @@ fn parse_host(text: &str) -> Option<(String, Option<u16>)> {
         None => (text, None),
     };
     let host = host.trim_start_matches('[').trim_end_matches(']');
-    let is_label = |label: &str| !label.is_empty() && label.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
-    let is_valid = host.parse::<IpAddr>().map_or_else(|_| host.split('.').all(is_label), |ip| !ip.is_unspecified());
+    let is_label = |label: &str| {
+        !label.is_empty() && label.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
+    };
+    let is_valid = host
+        .parse::<IpAddr>()
+        .map_or_else(|_| host.split('.').all(is_label), |ip| !ip.is_unspecified());
     is_valid.then(|| (host.to_ascii_lowercase(), port))
 }

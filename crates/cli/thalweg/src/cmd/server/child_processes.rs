@@ -20,8 +20,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use supervisor::{
-    AnonymousAccess, ClusterAccess, KafkaEndpoint, LaunchConfig, LoginSettings, NodeApi, ProcessSpec, ServicePort,
-    Supervisor,
+    AnonymousAccess, ClusterAccess, KafkaEndpoint, LaunchConfig, LoginSettings, NodeApi,
+    ProcessSpec, ServicePort, Supervisor,
 };
 use telemetry::LogLevels;
 
@@ -50,8 +50,16 @@ const HTTP_SERVICES: ChildProcessKind = ChildProcessKind {
     subcommand: "services",
     memory_config: "thalweg.services.memory.max.bytes",
     ports: &[
-        (ServicePort::SchemaRegistry, "thalweg.schema.registry.listen", "schema registry"),
-        (ServicePort::RestProxy, "thalweg.rest.proxy.listen", "REST proxy"),
+        (
+            ServicePort::SchemaRegistry,
+            "thalweg.schema.registry.listen",
+            "schema registry",
+        ),
+        (
+            ServicePort::RestProxy,
+            "thalweg.rest.proxy.listen",
+            "REST proxy",
+        ),
         (ServicePort::Console, "thalweg.console.listen", "console"),
     ],
 };
@@ -62,17 +70,27 @@ const SQL_SERVER: ChildProcessKind = ChildProcessKind {
     memory_config: "thalweg.sql.memory.max.bytes",
     ports: &[
         (ServicePort::Sql, "thalweg.sql.listen", "SQL"),
-        (ServicePort::Postgres, "thalweg.sql.postgres.listen", "Postgres"),
+        (
+            ServicePort::Postgres,
+            "thalweg.sql.postgres.listen",
+            "Postgres",
+        ),
     ],
 };
 
 /// Starts the child processes for the services that the node's configuration enables. Each process stops when its
 /// `Supervisor` is dropped.
-pub(super) fn start_service_processes(node: &Node, log: &LogOptions) -> Result<Vec<Supervisor>, Failure> {
+pub(super) fn start_service_processes(
+    node: &Node,
+    log: &LogOptions,
+) -> Result<Vec<Supervisor>, Failure> {
     let host = node.service_host();
     let config = host.config();
     let is_enabled = |process: &ChildProcessKind| {
-        process.ports.iter().any(|(_, name, _)| non_empty_config_value(&config, name).is_some())
+        process
+            .ports
+            .iter()
+            .any(|(_, name, _)| non_empty_config_value(&config, name).is_some())
     };
     if is_enabled(&SQL_SERVER) || is_enabled(&HTTP_SERVICES) {
         // The services log in as the node. This error names the node's configs instead of those of a client.
@@ -81,16 +99,42 @@ pub(super) fn start_service_processes(node: &Node, log: &LogOptions) -> Result<V
     let (mut sql, mut settings) = (None, BTreeMap::<String, String>::new());
     if is_enabled(&SQL_SERVER) {
         let Some(configured) = non_empty_config_value(&config, "thalweg.sql.listen") else {
-            return Err(Failure::msg("thalweg.sql.postgres.listen (--postgres) needs thalweg.sql.listen (--sql)"));
+            return Err(Failure::msg(
+                "thalweg.sql.postgres.listen (--postgres) needs thalweg.sql.listen (--sql)",
+            ));
         };
         let secret = (FORWARDING_SECRET_SETTING.to_owned(), network::random_hex());
-        let names =
-            ["thalweg.sql.export.config.file", "thalweg.sql.spill.max.bytes", "thalweg.sql.statement.memory.max.bytes"];
-        let setting = |name: &str| Some((name.to_owned(), non_empty_config_value(&config, name)?.to_owned()));
-        let state_dir = ("thalweg.sql.state.dir".to_owned(), create_sql_state_dir(&config)?);
-        let sql_settings = names.into_iter().filter_map(setting).chain([state_dir, secret.clone()]).collect();
-        let spec = SQL_SERVER.process_spec(cli_common::sql::executable_path()?, &host, log, sql_settings)?;
-        if let Some((_, listener)) = spec.listeners.iter().find(|(port, _)| *port == ServicePort::Sql) {
+        let names = [
+            "thalweg.sql.export.config.file",
+            "thalweg.sql.spill.max.bytes",
+            "thalweg.sql.statement.memory.max.bytes",
+        ];
+        let setting = |name: &str| {
+            Some((
+                name.to_owned(),
+                non_empty_config_value(&config, name)?.to_owned(),
+            ))
+        };
+        let state_dir = (
+            "thalweg.sql.state.dir".to_owned(),
+            create_sql_state_dir(&config)?,
+        );
+        let sql_settings = names
+            .into_iter()
+            .filter_map(setting)
+            .chain([state_dir, secret.clone()])
+            .collect();
+        let spec = SQL_SERVER.process_spec(
+            cli_common::sql::executable_path()?,
+            &host,
+            log,
+            sql_settings,
+        )?;
+        if let Some((_, listener)) = spec
+            .listeners
+            .iter()
+            .find(|(port, _)| *port == ServicePort::Sql)
+        {
             node.advertise_sql_server(advertised_url(configured, listener));
             settings.extend([secret, (SQL_SERVER_SETTING.to_owned(), local_url(listener))]);
         }
@@ -99,14 +143,23 @@ pub(super) fn start_service_processes(node: &Node, log: &LogOptions) -> Result<V
     let mut specs = Vec::new();
     if is_enabled(&HTTP_SERVICES) {
         read_console_settings(&|name| config.value(name), &cluster_access(&host))?;
-        let is_console = |name: &&str| name.starts_with("thalweg.console.") || *name == "thalweg.audit.log";
-        let names = config::broker_rows().iter().map(|row| row.name).filter(is_console);
-        settings.extend(names.filter_map(|name| Some((name.to_owned(), config.value(name)?.to_owned()))));
+        let is_console =
+            |name: &&str| name.starts_with("thalweg.console.") || *name == "thalweg.audit.log";
+        let names = config::broker_rows()
+            .iter()
+            .map(|row| row.name)
+            .filter(is_console);
+        settings.extend(
+            names.filter_map(|name| Some((name.to_owned(), config.value(name)?.to_owned()))),
+        );
         specs.push(HTTP_SERVICES.process_spec(current_executable()?, &host, log, settings)?);
     }
     specs.extend(sql);
-    let supervisors: Vec<Supervisor> = specs.into_iter().map(supervise).collect::<Result<_, _>>()?;
-    supervisors.iter().for_each(|supervisor| node.report_service(supervisor.status_reporter()));
+    let supervisors: Vec<Supervisor> =
+        specs.into_iter().map(supervise).collect::<Result<_, _>>()?;
+    supervisors
+        .iter()
+        .for_each(|supervisor| node.report_service(supervisor.status_reporter()));
     Ok(supervisors)
 }
 
@@ -114,7 +167,9 @@ pub(super) fn start_service_processes(node: &Node, log: &LogOptions) -> Result<V
 /// names. Without TLS, it has the bound address, because another process could listen at the host's other addresses.
 fn advertised_url(configured: &str, listener: &Listener) -> String {
     match configured.trim_end_matches('/').rsplit_once(':') {
-        Some((scheme_and_host, _)) if listener.is_secure() && !listener.address().ip().is_unspecified() => {
+        Some((scheme_and_host, _))
+            if listener.is_secure() && !listener.address().ip().is_unspecified() =>
+        {
             format!("{scheme_and_host}:{}", listener.address().port())
         }
         _ => listener.to_string(),
@@ -124,7 +179,15 @@ fn advertised_url(configured: &str, listener: &Listener) -> String {
 /// Returns the URL at which the node's other processes reach a listener.
 fn local_url(listener: &Listener) -> String {
     if listener.address().ip().is_unspecified() {
-        format!("{}://127.0.0.1:{}", if listener.is_secure() { "https" } else { "http" }, listener.address().port())
+        format!(
+            "{}://127.0.0.1:{}",
+            if listener.is_secure() {
+                "https"
+            } else {
+                "http"
+            },
+            listener.address().port()
+        )
     } else {
         listener.to_string()
     }
@@ -135,7 +198,10 @@ pub(crate) fn start_demo_console(bootstrap: &str) -> Result<(Supervisor, String)
     let open = |address| Listener::open(address, &ListenerOptions::default());
     let listener = open("127.0.0.1:8080").or_else(|_| open("127.0.0.1:0"))?;
     let url = listener.to_string();
-    Ok((start_unsecured_service(bootstrap, ServicePort::Console, listener)?, url))
+    Ok((
+        start_unsecured_service(bootstrap, ServicePort::Console, listener)?,
+        url,
+    ))
 }
 
 /// Starts one HTTP service for a cluster without security, in a child process that belongs to no node.
@@ -168,7 +234,8 @@ fn supervise(spec: ProcessSpec) -> Result<Supervisor, Failure> {
 }
 
 fn current_executable() -> Result<PathBuf, Failure> {
-    std::env::current_exe().map_err(|error| Failure::msg(format!("cannot find this executable: {error}")))
+    std::env::current_exe()
+        .map_err(|error| Failure::msg(format!("cannot find this executable: {error}")))
 }
 
 fn non_empty_config_value<'c>(config: &'c NodeConfig, name: &str) -> Option<&'c str> {
@@ -176,11 +243,20 @@ fn non_empty_config_value<'c>(config: &'c NodeConfig, name: &str) -> Option<&'c 
 }
 
 fn create_sql_state_dir(config: &NodeConfig) -> Result<String, Failure> {
-    let default = || config.metadata_log_dir.join(DEFAULT_SQL_STATE_DIR).display().to_string();
-    let dir = non_empty_config_value(config, "thalweg.sql.state.dir").map_or_else(default, str::to_owned);
+    let default = || {
+        config
+            .metadata_log_dir
+            .join(DEFAULT_SQL_STATE_DIR)
+            .display()
+            .to_string()
+    };
+    let dir =
+        non_empty_config_value(config, "thalweg.sql.state.dir").map_or_else(default, str::to_owned);
     match std::fs::create_dir_all(&dir) {
         Ok(()) => Ok(dir),
-        Err(error) => Err(Failure::msg(format!("cannot create {dir}: {error}; set thalweg.sql.state.dir"))),
+        Err(error) => Err(Failure::msg(format!(
+            "cannot create {dir}: {error}; set thalweg.sql.state.dir"
+        ))),
     }
 }
 
@@ -207,14 +283,24 @@ impl ChildProcessKind {
         Ok(ProcessSpec {
             name: self.name,
             program: executable,
-            args: [OsString::from(self.subcommand)].into_iter().chain(log.to_args(&LogLevels::default())).collect(),
+            args: [OsString::from(self.subcommand)]
+                .into_iter()
+                .chain(log.to_args(&LogLevels::default()))
+                .collect(),
             listeners,
-            launch_config: Box::new(move || LaunchConfig { access: cluster_access(&host), ..launch.clone() }),
+            launch_config: Box::new(move || LaunchConfig {
+                access: cluster_access(&host),
+                ..launch.clone()
+            }),
             node: Some(node),
         })
     }
 
-    fn bind(&self, config: &NodeConfig, access: &ClusterAccess) -> Result<Vec<(ServicePort, Listener)>, Failure> {
+    fn bind(
+        &self,
+        config: &NodeConfig,
+        access: &ClusterAccess,
+    ) -> Result<Vec<(ServicePort, Listener)>, Failure> {
         if access.anonymous == AnonymousAccess::Rejected && access.logins.is_none() {
             return Err(Failure::msg(
                 "users log in to the services with a password, but no listener accepts passwords. Keep the existing \
@@ -243,16 +329,28 @@ impl ChildProcessKind {
         };
         let mut listeners = Vec::new();
         for (port, name, title) in self.ports {
-            let Some(address) = non_empty_config_value(config, name) else { continue };
-            let listener = bind_with_retry(address, if *port == ServicePort::Postgres { &postgres } else { &http });
+            let Some(address) = non_empty_config_value(config, name) else {
+                continue;
+            };
+            let listener = bind_with_retry(
+                address,
+                if *port == ServicePort::Postgres {
+                    &postgres
+                } else {
+                    &http
+                },
+            );
             let listener = listener.map_err(|error| match error {
                 ListenError::Unauthenticated(_) => Failure::msg(format!(
                     "{name}: {error}. If only trusted machines can reach it, set thalweg.insecure.listeners=true"
                 )),
                 error => Failure::msg(format!("{name}: {error}")),
             })?;
-            let address =
-                if *port == ServicePort::Postgres { listener.address().to_string() } else { listener.to_string() };
+            let address = if *port == ServicePort::Postgres {
+                listener.address().to_string()
+            } else {
+                listener.to_string()
+            };
             tracing::info!(address, "{title}");
             listeners.push((*port, listener));
         }
@@ -260,7 +358,10 @@ impl ChildProcessKind {
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "the main thread has no runtime while the node starts")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the main thread has no runtime while the node starts"
+)]
 fn bind_with_retry(address: &str, options: &ListenerOptions) -> Result<Listener, ListenError> {
     for _ in 1..BIND_ATTEMPTS {
         match Listener::open(address, options) {
@@ -281,33 +382,66 @@ fn cluster_access(host: &ServiceHost) -> ClusterAccess {
         bootstrap: host.listener_address(listener),
         properties: config.security_properties(listener, mechanism),
     };
-    let listeners = || config.listeners.iter().filter(|listener| !listener.is_controller);
+    let listeners = || {
+        config
+            .listeners
+            .iter()
+            .filter(|listener| !listener.is_controller)
+    };
     let mechanisms = |listener: &config::Listener| -> Vec<Mechanism> {
-        let names = config.listener_value(&listener.name, "sasl.enabled.mechanisms").unwrap_or_default();
+        let names = config
+            .listener_value(&listener.name, "sasl.enabled.mechanisms")
+            .unwrap_or_default();
         let enabled = config::list_items(names).filter_map(|name| Mechanism::parse(name).ok());
         // The services pass their users' credentials on to the broker, which is not possible with a Kerberos ticket.
-        enabled.filter(|mechanism| *mechanism != Mechanism::Gssapi).collect()
+        enabled
+            .filter(|mechanism| *mechanism != Mechanism::Gssapi)
+            .collect()
     };
     // Prefer a SASL listener that accepts passwords, because that is how users log in to the services.
-    let sasl = || listeners().filter(|listener| listener.protocol.has_sasl() && !mechanisms(listener).is_empty());
-    let has_passwords = |listener: &&_| mechanisms(listener).iter().any(|one| *one != Mechanism::OauthBearer);
+    let sasl = || {
+        listeners()
+            .filter(|listener| listener.protocol.has_sasl() && !mechanisms(listener).is_empty())
+    };
+    let has_passwords = |listener: &&_| {
+        mechanisms(listener)
+            .iter()
+            .any(|one| *one != Mechanism::OauthBearer)
+    };
     let login = sasl().find(has_passwords).or_else(|| sasl().next());
     let logins = login.map(|listener| {
         let mut endpoint = endpoint(&listener.name, None);
         let name = "sasl.oauthbearer.sub.claim.name";
         let claim = config.mechanism_value(&listener.name, Mechanism::OauthBearer.name(), name);
-        endpoint.properties.extend(claim.map(|claim| (name.to_owned(), claim.to_owned())));
-        LoginSettings { endpoint, mechanisms: mechanisms(listener).iter().map(|one| one.name().to_owned()).collect() }
+        endpoint
+            .properties
+            .extend(claim.map(|claim| (name.to_owned(), claim.to_owned())));
+        LoginSettings {
+            endpoint,
+            mechanisms: mechanisms(listener)
+                .iter()
+                .map(|one| one.name().to_owned())
+                .collect(),
+        }
     });
-    let anonymous = match listeners().find(|listener| listener.protocol == SecurityProtocol::Plaintext) {
-        Some(listener) if config.has_authorizer => AnonymousAccess::Listener(host.listener_address(&listener.name)),
-        Some(_) => AnonymousAccess::Trusted,
-        None => AnonymousAccess::Rejected,
-    };
-    let with_tls = login.into_iter().chain(listeners()).find(|listener| listener.protocol.has_tls());
+    let anonymous =
+        match listeners().find(|listener| listener.protocol == SecurityProtocol::Plaintext) {
+            Some(listener) if config.has_authorizer => {
+                AnonymousAccess::Listener(host.listener_address(&listener.name))
+            }
+            Some(_) => AnonymousAccess::Trusted,
+            None => AnonymousAccess::Rejected,
+        };
+    let with_tls = login
+        .into_iter()
+        .chain(listeners())
+        .find(|listener| listener.protocol.has_tls());
     let inter_broker = config.inter_broker_listener();
     ClusterAccess {
-        service: endpoint(inter_broker, config.listener_value(inter_broker, "sasl.mechanism.inter.broker.protocol")),
+        service: endpoint(
+            inter_broker,
+            config.listener_value(inter_broker, "sasl.mechanism.inter.broker.protocol"),
+        ),
         anonymous,
         logins,
         acts_for_users: config.has_authorizer,

@@ -9,8 +9,13 @@ use std::net::IpAddr;
 ///
 /// An open listener on a wildcard address is normally an error. On a machine that has only a loopback interface, such a
 /// listener is bound to loopback instead, so that an interface that is added later cannot expose it.
-pub(super) fn check_or_bind_to_loopback(properties: &Properties, source: &str) -> Result<NodeConfig, Failure> {
-    let check = |properties: &Properties| check_config(properties, source, |warning| tracing::warn!("{warning}"));
+pub(super) fn check_or_bind_to_loopback(
+    properties: &Properties,
+    source: &str,
+) -> Result<NodeConfig, Failure> {
+    let check = |properties: &Properties| {
+        check_config(properties, source, |warning| tracing::warn!("{warning}"))
+    };
     check(properties).or_else(|failure| {
         let interfaces = std::fs::read_to_string("/proc/self/net/dev");
         if !interfaces.is_ok_and(|table| has_only_loopback(&table)) {
@@ -20,7 +25,11 @@ pub(super) fn check_or_bind_to_loopback(properties: &Properties, source: &str) -
         permissive.set("thalweg.insecure.listeners", "true");
         let config = check_config(&permissive, source, |_| {})?;
         let mut rebound = properties.clone();
-        let listeners: Vec<String> = config.listeners.iter().map(|listener| on_loopback(&config, listener)).collect();
+        let listeners: Vec<String> = config
+            .listeners
+            .iter()
+            .map(|listener| on_loopback(&config, listener))
+            .collect();
         rebound.set("listeners", listeners.join(","));
         check(&rebound)
     })
@@ -28,8 +37,14 @@ pub(super) fn check_or_bind_to_loopback(properties: &Properties, source: &str) -
 
 /// Logs a warning that names the open listeners, if there are any.
 pub(super) fn warn_if_open(config: &NodeConfig) {
-    let open = config.listeners.iter().filter(|listener| is_open(config, listener));
-    let listeners = open.map(|listener| listener.name.as_str()).collect::<Vec<_>>().join(",");
+    let open = config
+        .listeners
+        .iter()
+        .filter(|listener| is_open(config, listener));
+    let listeners = open
+        .map(|listener| listener.name.as_str())
+        .collect::<Vec<_>>()
+        .join(",");
     if !listeners.is_empty() {
         tracing::warn!(
             listeners,
@@ -40,11 +55,14 @@ pub(super) fn warn_if_open(config: &NodeConfig) {
 
 fn is_open(config: &NodeConfig, listener: &Listener) -> bool {
     let host = &listener.bind_endpoint.host;
-    let is_loopback = host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
+    let is_loopback = host.eq_ignore_ascii_case("localhost")
+        || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
     !is_loopback
         && match listener.protocol {
             SecurityProtocol::Plaintext => true,
-            SecurityProtocol::Ssl => config.listener_value(&listener.name, "ssl.client.auth") != Some("required"),
+            SecurityProtocol::Ssl => {
+                config.listener_value(&listener.name, "ssl.client.auth") != Some("required")
+            }
             SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl => false,
         }
 }
@@ -65,10 +83,18 @@ fn on_loopback(config: &NodeConfig, listener: &Listener) -> String {
         );
     }
     let port = listener.bind_endpoint.port;
-    if host.contains(':') { format!("{name}://[{host}]:{port}") } else { format!("{name}://{host}:{port}") }
+    if host.contains(':') {
+        format!("{name}://[{host}]:{port}")
+    } else {
+        format!("{name}://{host}:{port}")
+    }
 }
 
 /// Returns whether the text of `/proc/net/dev` lists the loopback interface and no other.
 fn has_only_loopback(table: &str) -> bool {
-    table.lines().filter_map(|line| line.split_once(':')).map(|(name, _)| name.trim()).eq(["lo"])
+    table
+        .lines()
+        .filter_map(|line| line.split_once(':'))
+        .map(|(name, _)| name.trim())
+        .eq(["lo"])
 }

@@ -37,10 +37,18 @@ pub(super) fn for_each_batch<E>(
         reader.read_exact(&mut batch)?;
         let header = match BatchHeader::parse(&batch) {
             Ok(header) => header,
-            Err(error) => return Ok(Ok(Some(ScanFailure { position, reason: error.to_string() }))),
+            Err(error) => {
+                return Ok(Ok(Some(ScanFailure {
+                    position,
+                    reason: error.to_string(),
+                })));
+            }
         };
         if header.size as u64 > left {
-            let reason = format!("incomplete batch: its size is {} bytes, but only {left} bytes remain", header.size);
+            let reason = format!(
+                "incomplete batch: its size is {} bytes, but only {left} bytes remain",
+                header.size
+            );
             return Ok(Ok(Some(ScanFailure { position, reason })));
         }
         batch.resize(header.size, 0);
@@ -51,7 +59,12 @@ pub(super) fn for_each_batch<E>(
                     return Ok(Err(stop));
                 }
             }
-            Err(error) => return Ok(Ok(Some(ScanFailure { position, reason: error.to_string() }))),
+            Err(error) => {
+                return Ok(Ok(Some(ScanFailure {
+                    position,
+                    reason: error.to_string(),
+                })));
+            }
         }
         position += header.size as u64;
     }

@@ -25,7 +25,11 @@ pub(super) fn run(
     let schemas = MessageSchemas::new();
     for (i, file) in files.iter().enumerate() {
         if files.len() > 1 && format == OutputFormat::Text {
-            print_line(format_args!("{}{}:", if i > 0 { "\n" } else { "" }, file.display()))?;
+            print_line(format_args!(
+                "{}{}:",
+                if i > 0 { "\n" } else { "" },
+                file.display()
+            ))?;
         }
         let kind = file_kind(file).ok_or_else(|| {
             Failure::msg(format!(
@@ -36,9 +40,19 @@ pub(super) fn run(
         match kind {
             FileKind::Segment | FileKind::MetadataSnapshot => {
                 let record_kind = decode_as.unwrap_or_else(|| infer_content(file));
-                dump_batches(file, records, &RecordFormatter { record_kind, schemas: &schemas, format })?;
+                dump_batches(
+                    file,
+                    records,
+                    &RecordFormatter {
+                        record_kind,
+                        schemas: &schemas,
+                        format,
+                    },
+                )?;
             }
-            FileKind::Text => text_lines(&read_file(file)?, format).iter().try_for_each(print_line)?,
+            FileKind::Text => text_lines(&read_file(file)?, format)
+                .iter()
+                .try_for_each(print_line)?,
             FileKind::OffsetIndex => offset_index(file, format)?,
             FileKind::TimeIndex => time_index(file, format)?,
             FileKind::TxnIndex => txn_index(file, format)?,
@@ -57,7 +71,9 @@ fn text_lines(bytes: &[u8], format: OutputFormat) -> Vec<String> {
     let text = String::from_utf8_lossy(bytes);
     let format_line = |(at, line): (usize, &str)| match format {
         OutputFormat::Text => sanitize_for_terminal(line).into_owned(),
-        OutputFormat::Json => parse_line_fields(at, line).unwrap_or_else(|| json!({ "line": line })).to_string(),
+        OutputFormat::Json => parse_line_fields(at, line)
+            .unwrap_or_else(|| json!({ "line": line }))
+            .to_string(),
     };
     text.lines().enumerate().map(format_line).collect()
 }
@@ -71,12 +87,16 @@ fn parse_line_fields(at: usize, line: &str) -> Option<Value> {
     let number = |word: &str| word.parse::<i64>().ok();
     if let Some((name, value)) = line.split_once(['=', ':']) {
         let value = value.trim();
-        return Some(json!({ name.trim(): number(value).map_or_else(|| json!(value), Value::from) }));
+        return Some(
+            json!({ name.trim(): number(value).map_or_else(|| json!(value), Value::from) }),
+        );
     }
     match (at, &line.split(' ').collect::<Vec<_>>()[..]) {
         (0, [version]) => Some(json!({ "version": number(version)? })),
         (1, [entries]) => Some(json!({ "entries": number(entries)? })),
-        (_, [epoch, start]) => Some(json!({ "leader_epoch": number(epoch)?, "start_offset": number(start)? })),
+        (_, [epoch, start]) => {
+            Some(json!({ "leader_epoch": number(epoch)?, "start_offset": number(start)? }))
+        }
         (_, [topic, index, offset]) => {
             Some(json!({ "topic": topic, "partition": number(index)?, "offset": number(offset)? }))
         }
@@ -95,23 +115,44 @@ fn check_no_partial_entry(path: &Path, bytes: &[u8], entry_bytes: usize) -> Resu
     }
 }
 
-fn print_text_or_json(format: OutputFormat, text: &str, value: impl FnOnce() -> Value) -> Result<(), Failure> {
+fn print_text_or_json(
+    format: OutputFormat,
+    text: &str,
+    value: impl FnOnce() -> Value,
+) -> Result<(), Failure> {
     match format {
         OutputFormat::Text => print_line(text),
         OutputFormat::Json => print_line(value()),
     }
 }
 
-fn dump_batches(path: &Path, print_records: bool, records: &RecordFormatter<'_>) -> Result<(), Failure> {
+fn dump_batches(
+    path: &Path,
+    print_records: bool,
+    records: &RecordFormatter<'_>,
+) -> Result<(), Failure> {
     let mut scratch = Vec::new();
     let broken = batch_scan::for_each_batch(path, |position, batch| {
         print_batch(position, batch, records.format)?;
-        if !print_records && records.record_kind != RecordKind::Metadata && !batch.header.is_control() {
+        if !print_records
+            && records.record_kind != RecordKind::Metadata
+            && !batch.header.is_control()
+        {
             return Ok::<(), Failure>(());
         }
-        let error_at = |error| Failure::msg(format!("{} at position {position}: {error}", path.display()));
-        for record in batch.records(&mut scratch, MAX_DECOMPRESSED_BYTES).map_err(error_at)? {
-            print_line(records.format_record(&record.map_err(error_at)?, batch.header.is_control()))?;
+        let error_at = |error| {
+            Failure::msg(format!(
+                "{} at position {position}: {error}",
+                path.display()
+            ))
+        };
+        for record in batch
+            .records(&mut scratch, MAX_DECOMPRESSED_BYTES)
+            .map_err(error_at)?
+        {
+            print_line(
+                records.format_record(&record.map_err(error_at)?, batch.header.is_control()),
+            )?;
         }
         Ok(())
     });
@@ -133,7 +174,9 @@ fn print_batch(position: u64, batch: &BatchView<'_>, format: OutputFormat) -> Re
     let mut flags = vec![codec];
     flags.extend(header.is_transactional().then_some("transactional"));
     flags.extend(header.is_control().then_some("control"));
-    flags.extend((header.timestamp_type() == record::TimestampType::LogAppendTime).then_some("append-time"));
+    flags.extend(
+        (header.timestamp_type() == record::TimestampType::LogAppendTime).then_some("append-time"),
+    );
     flags.extend((!valid).then_some("CRC-MISMATCH"));
     let producer = match header.has_producer_id() {
         true => format!(
@@ -171,7 +214,11 @@ fn print_batch(position: u64, batch: &BatchView<'_>, format: OutputFormat) -> Re
 }
 
 fn format_timestamp(millis: i64) -> String {
-    if millis < 0 { "none".to_owned() } else { format_millis(millis) }
+    if millis < 0 {
+        "none".to_owned()
+    } else {
+        format_millis(millis)
+    }
 }
 
 /// Formats the records of a file.
@@ -189,8 +236,12 @@ impl RecordFormatter<'_> {
             return json!({ "record": record_to_json(record, decoded) }).to_string();
         }
         let content = match decoded {
-            Ok(Some((Value::Null, value))) => sanitize_for_terminal(&value.to_string()).into_owned(),
-            Ok(Some((key, value))) => sanitize_for_terminal(&format!("key {key} value {value}")).into_owned(),
+            Ok(Some((Value::Null, value))) => {
+                sanitize_for_terminal(&value.to_string()).into_owned()
+            }
+            Ok(Some((key, value))) => {
+                sanitize_for_terminal(&format!("key {key} value {value}")).into_owned()
+            }
             Ok(None) => format!(
                 "key {} value {}{}",
                 format_bytes(record.key),
@@ -203,7 +254,11 @@ impl RecordFormatter<'_> {
                 format_bytes(record.value)
             ),
         };
-        format!("  {} {}: {content}", record.offset, format_timestamp(record.timestamp.0))
+        format!(
+            "  {} {}: {content}",
+            record.offset,
+            format_timestamp(record.timestamp.0)
+        )
     }
 
     /// Decodes the key and value of a Kafka-internal record. Returns `None` for a client record.
@@ -212,28 +267,43 @@ impl RecordFormatter<'_> {
         record: &RecordView<'_>,
         is_control: bool,
     ) -> Result<Option<(Value, Value)>, DecodeError> {
-        let (key, value) = (record.key.unwrap_or_default(), record.value.unwrap_or_default());
+        let (key, value) = (
+            record.key.unwrap_or_default(),
+            record.value.unwrap_or_default(),
+        );
         if is_control {
             let kind = ControlType::from_key(key).ok_or(DecodeError::UnknownRecord(-1))?;
-            return Ok(Some((Value::Null, self.schemas.control_record(kind, value)?)));
+            return Ok(Some((
+                Value::Null,
+                self.schemas.control_record(kind, value)?,
+            )));
         }
         match self.record_kind {
             RecordKind::Plain => Ok(None),
             RecordKind::Metadata => Ok(Some((Value::Null, self.schemas.metadata_record(value)?))),
-            topic => self.schemas.coordinator_record(topic, key, record.value).map(Some),
+            topic => self
+                .schemas
+                .coordinator_record(topic, key, record.value)
+                .map(Some),
         }
     }
 }
 
 /// Converts a record to JSON. If a record of an internal topic cannot be decoded, the JSON has its raw bytes and the
 /// error.
-fn record_to_json(record: &RecordView<'_>, decoded: Result<Option<(Value, Value)>, DecodeError>) -> Value {
+fn record_to_json(
+    record: &RecordView<'_>,
+    decoded: Result<Option<(Value, Value)>, DecodeError>,
+) -> Value {
     let (decoded, reason) = match decoded {
         Ok(decoded) => (decoded, None),
         Err(reason) => (None, Some(reason)),
     };
-    let (key, value) = decoded.unwrap_or_else(|| (bytes_to_json(record.key), bytes_to_json(record.value)));
-    let headers = record.headers().map(|(key, value)| json!({"key": key, "value": bytes_to_json(value)}));
+    let (key, value) =
+        decoded.unwrap_or_else(|| (bytes_to_json(record.key), bytes_to_json(record.value)));
+    let headers = record
+        .headers()
+        .map(|(key, value)| json!({"key": key, "value": bytes_to_json(value)}));
     let mut formatted = json!({
         "offset": record.offset.0, "timestamp": record.timestamp.0, "key": key, "value": value,
         "headers": headers.collect::<Vec<_>>(),
@@ -245,8 +315,15 @@ fn record_to_json(record: &RecordView<'_>, decoded: Result<Option<(Value, Value)
 }
 
 fn format_headers(record: &RecordView<'_>) -> String {
-    let headers: Vec<String> = record.headers().map(|(key, value)| format!("{key}={}", format_bytes(value))).collect();
-    if headers.is_empty() { String::new() } else { format!(" headers [{}]", headers.join(", ")) }
+    let headers: Vec<String> = record
+        .headers()
+        .map(|(key, value)| format!("{key}={}", format_bytes(value)))
+        .collect();
+    if headers.is_empty() {
+        String::new()
+    } else {
+        format!(" headers [{}]", headers.join(", "))
+    }
 }
 
 /// Formats bytes as escaped, terminal-safe text if they are UTF-8, and as hex otherwise.
@@ -255,7 +332,13 @@ fn format_bytes(bytes: Option<&[u8]>) -> String {
         None => "null".to_owned(),
         Some(bytes) => match std::str::from_utf8(bytes) {
             Ok(text) => format!("\"{}\"", text.escape_debug()),
-            Err(_) => format!("0x{}", bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>()),
+            Err(_) => format!(
+                "0x{}",
+                bytes
+                    .iter()
+                    .map(|byte| format!("{byte:02x}"))
+                    .collect::<String>()
+            ),
         },
     }
 }
@@ -279,7 +362,10 @@ fn time_index(path: &Path, format: OutputFormat) -> Result<(), Failure> {
         let offset = base + i64::from(entry.relative_offset);
         print_text_or_json(
             format,
-            &format!("time {} offset {offset}", format_timestamp(entry.timestamp.0)),
+            &format!(
+                "time {} offset {offset}",
+                format_timestamp(entry.timestamp.0)
+            ),
             || json!({"timestamp": entry.timestamp.0, "offset": offset}),
         )?;
     }
@@ -304,11 +390,17 @@ fn txn_index(path: &Path, format: OutputFormat) -> Result<(), Failure> {
 }
 
 fn producer_snapshot(path: &Path, format: OutputFormat) -> Result<(), Failure> {
-    let states = ProducerStates::from_snapshot(&read_file(path)?)
-        .ok_or_else(|| Failure::msg(format!("{} is corrupt: invalid checksum or length", path.display())))?;
+    let states = ProducerStates::from_snapshot(&read_file(path)?).ok_or_else(|| {
+        Failure::msg(format!(
+            "{} is corrupt: invalid checksum or length",
+            path.display()
+        ))
+    })?;
     for (id, entry) in states.iter() {
         let last = entry.batches.back().map_or(-1, |batch| batch.last_offset.0);
-        let open = entry.txn_first_offset.map_or("none".to_owned(), |offset| offset.to_string());
+        let open = entry
+            .txn_first_offset
+            .map_or("none".to_owned(), |offset| offset.to_string());
         let text = format!(
             "producer {id} epoch {}: last sequence {}, last offset {last}, last time {}, coordinator epoch {}, open transaction {open}",
             entry.epoch,
@@ -336,19 +428,43 @@ mod tests {
         let lines = |bytes: &[u8]| text_lines(bytes, OutputFormat::Json);
         assert_eq!(
             lines(b"0\n1\nrides 0 17\n"),
-            [r#"{"version":0}"#, r#"{"entries":1}"#, r#"{"topic":"rides","partition":0,"offset":17}"#]
+            [
+                r#"{"version":0}"#,
+                r#"{"entries":1}"#,
+                r#"{"topic":"rides","partition":0,"offset":17}"#
+            ]
         );
-        assert_eq!(lines(b"0\n2\n3 40\n4 x")[2..], [r#"{"leader_epoch":3,"start_offset":40}"#, r#"{"line":"4 x"}"#]);
-        assert_eq!(lines(b"version: 0\ntopic_id: eNvE"), [r#"{"version":0}"#, r#"{"topic_id":"eNvE"}"#]);
-        assert_eq!(lines(br#"{"leaderId":2,"data_version":0}"#), [r#"{"leaderId":2,"data_version":0}"#]);
-        assert_eq!(lines(b"#\nnode.id=1\xff\n")[1], "{\"node.id\":\"1\u{fffd}\"}");
+        assert_eq!(
+            lines(b"0\n2\n3 40\n4 x")[2..],
+            [
+                r#"{"leader_epoch":3,"start_offset":40}"#,
+                r#"{"line":"4 x"}"#
+            ]
+        );
+        assert_eq!(
+            lines(b"version: 0\ntopic_id: eNvE"),
+            [r#"{"version":0}"#, r#"{"topic_id":"eNvE"}"#]
+        );
+        assert_eq!(
+            lines(br#"{"leaderId":2,"data_version":0}"#),
+            [r#"{"leaderId":2,"data_version":0}"#]
+        );
+        assert_eq!(
+            lines(b"#\nnode.id=1\xff\n")[1],
+            "{\"node.id\":\"1\u{fffd}\"}"
+        );
         assert_eq!(lines(b""), Vec::<String>::new());
-        assert_eq!(text_lines(b"version=1\n\x1b[2Jx", OutputFormat::Text), ["version=1", "\\u{1b}[2Jx"]);
+        assert_eq!(
+            text_lines(b"version=1\n\x1b[2Jx", OutputFormat::Text),
+            ["version=1", "\\u{1b}[2Jx"]
+        );
     }
 
     #[test]
     fn truncated_index_is_reported() {
-        let check = |len: usize| check_no_partial_entry(Path::new("0.index"), &vec![0; len], OffsetEntry::SIZE_BYTES);
+        let check = |len: usize| {
+            check_no_partial_entry(Path::new("0.index"), &vec![0; len], OffsetEntry::SIZE_BYTES)
+        };
         assert!(check(0).is_ok() && check(16).is_ok());
         assert!(
             matches!(check(13), Err(Failure::Message(reason)) if reason.contains("0.index ends with an incomplete entry: 5 of 8 bytes"))

@@ -24,16 +24,21 @@ pub(super) fn file_kind(path: &Path) -> Option<FileKind> {
     for suffix in [".deleted", ".swap", ".cleaned", ".part"] {
         name = name.strip_suffix(suffix).unwrap_or(name);
     }
-    match name.rsplit_once('.').map_or(name, |(_, extension)| extension) {
+    match name
+        .rsplit_once('.')
+        .map_or(name, |(_, extension)| extension)
+    {
         "log" => Some(FileKind::Segment),
         "checkpoint" => Some(FileKind::MetadataSnapshot),
         "index" => Some(FileKind::OffsetIndex),
         "timeindex" => Some(FileKind::TimeIndex),
         "txnindex" => Some(FileKind::TxnIndex),
         "snapshot" => Some(FileKind::ProducerSnapshot),
-        "metadata" | "properties" | "quorum-state" | "leader-epoch-checkpoint" | "kafka_cleanshutdown" => {
-            Some(FileKind::Text)
-        }
+        "metadata"
+        | "properties"
+        | "quorum-state"
+        | "leader-epoch-checkpoint"
+        | "kafka_cleanshutdown" => Some(FileKind::Text),
         other if other.ends_with("-checkpoint") => Some(FileKind::Text),
         _ => None,
     }
@@ -41,7 +46,10 @@ pub(super) fn file_kind(path: &Path) -> Option<FileKind> {
 
 /// Returns the base offset in a segment's file name, or 0 if there is none.
 pub(super) fn base_offset(path: &Path) -> i64 {
-    let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+    let name = path
+        .file_name()
+        .and_then(|name| name.to_str())
+        .unwrap_or_default();
     let digits: String = name.chars().take_while(char::is_ascii_digit).collect();
     digits.parse().unwrap_or(0)
 }
@@ -67,7 +75,11 @@ pub(super) fn infer_content(path: &Path) -> RecordKind {
         return RecordKind::Metadata;
     }
     let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-    let dir = absolute.parent().and_then(Path::file_name).unwrap_or_default().to_string_lossy();
+    let dir = absolute
+        .parent()
+        .and_then(Path::file_name)
+        .unwrap_or_default()
+        .to_string_lossy();
     match dir.rsplit_once('-').map_or("", |(topic, _)| topic) {
         "__cluster_metadata" => RecordKind::Metadata,
         "__consumer_offsets" => RecordKind::Offsets,
@@ -84,15 +96,30 @@ mod tests {
     #[test]
     fn file_type_is_inferred_from_name() {
         let kind = |name: &str| file_kind(Path::new(name));
-        assert_eq!(kind("a-0/00000000000000000042.log"), Some(FileKind::Segment));
-        assert_eq!(kind("00000000000000000042.log.deleted"), Some(FileKind::Segment));
-        assert_eq!(kind("00000000000000000000-0000000000.checkpoint"), Some(FileKind::MetadataSnapshot));
+        assert_eq!(
+            kind("a-0/00000000000000000042.log"),
+            Some(FileKind::Segment)
+        );
+        assert_eq!(
+            kind("00000000000000000042.log.deleted"),
+            Some(FileKind::Segment)
+        );
+        assert_eq!(
+            kind("00000000000000000000-0000000000.checkpoint"),
+            Some(FileKind::MetadataSnapshot)
+        );
         assert_eq!(kind("leader-epoch-checkpoint"), Some(FileKind::Text));
-        assert_eq!(kind("recovery-point-offset-checkpoint"), Some(FileKind::Text));
+        assert_eq!(
+            kind("recovery-point-offset-checkpoint"),
+            Some(FileKind::Text)
+        );
         assert_eq!(kind(".kafka_cleanshutdown"), Some(FileKind::Text));
         assert_eq!(kind("quorum-state"), Some(FileKind::Text));
         assert_eq!(kind("picture.png"), None);
-        assert_eq!(base_offset(Path::new("x/00000000000000000042.index.deleted")), 42);
+        assert_eq!(
+            base_offset(Path::new("x/00000000000000000042.index.deleted")),
+            42
+        );
         for (dir, content) in [
             ("__cluster_metadata-0", RecordKind::Metadata),
             ("__consumer_offsets-49", RecordKind::Offsets),
@@ -100,8 +127,14 @@ mod tests {
             ("__share_group_state-0", RecordKind::ShareState),
             ("offsets-0", RecordKind::Plain),
         ] {
-            assert_eq!(infer_content(&Path::new("/d").join(dir).join("00000000000000000000.log")), content);
+            assert_eq!(
+                infer_content(&Path::new("/d").join(dir).join("00000000000000000000.log")),
+                content
+            );
         }
-        assert_eq!(infer_content(Path::new("/d/00000000000000000000-0000000000.checkpoint")), RecordKind::Metadata);
+        assert_eq!(
+            infer_content(Path::new("/d/00000000000000000000-0000000000.checkpoint")),
+            RecordKind::Metadata
+        );
     }
 }

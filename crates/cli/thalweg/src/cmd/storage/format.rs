@@ -68,14 +68,29 @@ pub(super) fn run(args: &FormatArgs) -> Result<(), Failure> {
     let voters = initial_voters(args, &config, &mut rng)?;
     let levels = feature_levels(args, &config)?;
     // Parse `--add-scram` here instead of in clap, because clap would include the password in its error message.
-    let users: Result<Vec<NewUser>, String> = args.add_scram.iter().map(|text| scram::parse_scram_arg(text)).collect();
+    let users: Result<Vec<NewUser>, String> = args
+        .add_scram
+        .iter()
+        .map(|text| scram::parse_scram_arg(text))
+        .collect();
     let users = users.map_err(|reason| Failure::msg(format!("--add-scram: {reason}")))?;
     let empty = unformatted_dirs(&all_dirs(&config), args, &config, cluster_id)?;
     if empty.is_empty() {
-        return print_result(args, "all log directories are already formatted", &[], &levels);
+        return print_result(
+            args,
+            "all log directories are already formatted",
+            &[],
+            &levels,
+        );
     }
-    LogDirFormatSpec { config: &config, cluster_id, feature_levels: &levels, voters: voters.as_ref(), users: &users }
-        .write(&empty, &mut rng)?;
+    LogDirFormatSpec {
+        config: &config,
+        cluster_id,
+        feature_levels: &levels,
+        voters: voters.as_ref(),
+        users: &users,
+    }
+    .write(&empty, &mut rng)?;
     print_result(args, "formatted", &empty, &levels)
 }
 
@@ -91,11 +106,18 @@ pub(crate) fn new_cluster_id() -> Result<Uuid, Failure> {
 }
 
 /// Formats like [`format_empty`], but with the given cluster ID, and writes through `disk`.
-pub(crate) fn format_with_cluster_id(config: &NodeConfig, cluster_id: Uuid, disk: &RealDisk) -> Result<bool, Failure> {
+pub(crate) fn format_with_cluster_id(
+    config: &NodeConfig,
+    cluster_id: Uuid,
+    disk: &RealDisk,
+) -> Result<bool, Failure> {
     let dirs = all_dirs(config);
     let mut formatted = 0;
     for dir in &dirs {
-        if MetaProperties::load(&RealDisk::new(), dir).map_err(Failure::msg)?.is_some() {
+        if MetaProperties::load(&RealDisk::new(), dir)
+            .map_err(Failure::msg)?
+            .is_some()
+        {
             formatted += 1;
         } else {
             check_empty(dir)?;
@@ -105,11 +127,21 @@ pub(crate) fn format_with_cluster_id(config: &NodeConfig, cluster_id: Uuid, disk
         return Ok(false);
     }
     let mut rng = os_seeded_rng()?;
-    let voters = if config.quorum_voters.is_empty() { Some(standalone_voters(config, &mut rng)?) } else { None };
+    let voters = if config.quorum_voters.is_empty() {
+        Some(standalone_voters(config, &mut rng)?)
+    } else {
+        None
+    };
     let levels = default_feature_levels(MetadataVersion::LATEST, config);
     let cluster_id = &cluster_id.to_string();
-    LogDirFormatSpec { config, cluster_id, feature_levels: &levels, voters: voters.as_ref(), users: &[] }
-        .write_to(disk, &dirs, &mut rng)?;
+    LogDirFormatSpec {
+        config,
+        cluster_id,
+        feature_levels: &levels,
+        voters: voters.as_ref(),
+        users: &[],
+    }
+    .write_to(disk, &dirs, &mut rng)?;
     Ok(true)
 }
 
@@ -132,7 +164,10 @@ fn check_empty(dir: &Path) -> Result<(), Failure> {
         return Ok(());
     }
     let fix = "specify another directory with --data, or format it with `thalweg storage format`";
-    Err(Failure::msg(format!("{} is neither empty nor formatted: {fix}", dir.display())))
+    Err(Failure::msg(format!(
+        "{} is neither empty nor formatted: {fix}",
+        dir.display()
+    )))
 }
 
 fn all_dirs(config: &NodeConfig) -> Vec<PathBuf> {
@@ -157,9 +192,16 @@ impl LogDirFormatSpec<'_> {
         self.write_to(&RealDisk::new(), dirs, rng)
     }
 
-    fn write_to(&self, disk: &RealDisk, dirs: &[PathBuf], rng: &mut SeededRng) -> Result<(), Failure> {
+    fn write_to(
+        &self,
+        disk: &RealDisk,
+        dirs: &[PathBuf],
+        rng: &mut SeededRng,
+    ) -> Result<(), Failure> {
         let node_id = self.config.node_id;
-        let local_voter = self.voters.and_then(|voters| voters.voters.iter().find(|voter| voter.node.0 == node_id));
+        let local_voter = self
+            .voters
+            .and_then(|voters| voters.voters.iter().find(|voter| voter.node.0 == node_id));
         for dir in dirs {
             let is_metadata_dir = *dir == self.config.metadata_log_dir;
             let directory_id = match local_voter {
@@ -172,7 +214,11 @@ impl LogDirFormatSpec<'_> {
             }
             // Write `meta.properties` last, because its presence marks the directory as formatted.
             let cluster_id = self.cluster_id.to_owned();
-            let meta = MetaProperties { cluster_id, node_id, directory_id: Some(directory_id) };
+            let meta = MetaProperties {
+                cluster_id,
+                node_id,
+                directory_id: Some(directory_id),
+            };
             meta.store(disk, dir).map_err(Failure::msg)?;
         }
         Ok(())
@@ -186,14 +232,23 @@ fn print_result(
     levels: &BTreeMap<String, i16>,
 ) -> Result<(), Failure> {
     if args.output == OutputFormat::Json {
-        return print_json_line(&json!({"cluster_id": args.cluster_id, "formatted": dirs, "features": levels}));
+        return print_json_line(
+            &json!({"cluster_id": args.cluster_id, "formatted": dirs, "features": levels}),
+        );
     }
-    let version = levels.get(METADATA_VERSION).and_then(|level| MetadataVersion::from_level(*level));
+    let version = levels
+        .get(METADATA_VERSION)
+        .and_then(|level| MetadataVersion::from_level(*level));
     let name = version.map_or("?", MetadataVersion::name);
     if dirs.is_empty() {
         return print_line(verb);
     }
-    dirs.iter().try_for_each(|dir| print_line(format_args!("{verb} {} with {METADATA_VERSION} {name}", dir.display())))
+    dirs.iter().try_for_each(|dir| {
+        print_line(format_args!(
+            "{verb} {} with {METADATA_VERSION} {name}",
+            dir.display()
+        ))
+    })
 }
 
 /// Returns the log directories that have no `meta.properties`. Fails if a directory was formatted for another cluster
@@ -206,9 +261,11 @@ fn unformatted_dirs(
 ) -> Result<Vec<PathBuf>, Failure> {
     let mut empty = Vec::new();
     for dir in dirs {
-        let Some(meta) =
-            (if dir.exists() { MetaProperties::load(&RealDisk::new(), dir).map_err(Failure::msg)? } else { None })
-        else {
+        let Some(meta) = (if dir.exists() {
+            MetaProperties::load(&RealDisk::new(), dir).map_err(Failure::msg)?
+        } else {
+            None
+        }) else {
             empty.push(dir.clone());
             continue;
         };
@@ -229,7 +286,10 @@ fn unformatted_dirs(
         }
         if !args.ignore_formatted {
             let hint = "use --ignore-formatted to skip it and format the others";
-            return Err(Failure::msg(format!("{} is already formatted: {hint}", dir.display())));
+            return Err(Failure::msg(format!(
+                "{} is already formatted: {hint}",
+                dir.display()
+            )));
         }
     }
     Ok(empty)
@@ -237,7 +297,11 @@ fn unformatted_dirs(
 
 /// Returns the voters to write to the bootstrap snapshot. Returns `None` if the quorum is static, or if this node will
 /// discover the voters after it starts.
-fn initial_voters(args: &FormatArgs, config: &NodeConfig, rng: &mut SeededRng) -> Result<Option<Voters>, Failure> {
+fn initial_voters(
+    args: &FormatArgs,
+    config: &NodeConfig,
+    rng: &mut SeededRng,
+) -> Result<Option<Voters>, Failure> {
     let is_static = !config.quorum_voters.is_empty();
     if is_static && (args.standalone || args.initial_controllers.is_some()) {
         return Err(Failure::msg(
@@ -255,42 +319,69 @@ fn initial_voters(args: &FormatArgs, config: &NodeConfig, rng: &mut SeededRng) -
         ));
     }
     if let Some(text) = &args.initial_controllers {
-        let listener = config.listeners.iter().find(|listener| listener.is_controller);
+        let listener = config
+            .listeners
+            .iter()
+            .find(|listener| listener.is_controller);
         let name = listener.map_or("CONTROLLER", |listener| listener.name.as_str());
-        let voters: Result<Vec<Voter>, Failure> =
-            text.split(',').map(|voter| parse_voter(voter.trim(), name)).collect();
+        let voters: Result<Vec<Voter>, Failure> = text
+            .split(',')
+            .map(|voter| parse_voter(voter.trim(), name))
+            .collect();
         return Ok(Some(Voters { voters: voters? }));
     }
-    if args.standalone { standalone_voters(config, rng).map(Some) } else { Ok(None) }
+    if args.standalone {
+        standalone_voters(config, rng).map(Some)
+    } else {
+        Ok(None)
+    }
 }
 
 /// Returns a voter set that contains only this controller.
 fn standalone_voters(config: &NodeConfig, rng: &mut SeededRng) -> Result<Voters, Failure> {
     if !config.roles.controller {
-        return Err(Failure::msg("--standalone requires the controller role, which this node does not have"));
+        return Err(Failure::msg(
+            "--standalone requires the controller role, which this node does not have",
+        ));
     }
     let id = Uuid::random(rng);
-    let voter = match config.listeners.iter().find(|listener| listener.is_controller) {
+    let voter = match config
+        .listeners
+        .iter()
+        .find(|listener| listener.is_controller)
+    {
         Some(listener) => {
             let host = if listener.advertised_endpoint.host.is_empty() {
                 "localhost"
             } else {
                 &listener.advertised_endpoint.host
             };
-            voter(config.node_id, id, &listener.name, host, listener.advertised_endpoint.port)
+            voter(
+                config.node_id,
+                id,
+                &listener.name,
+                host,
+                listener.advertised_endpoint.port,
+            )
         }
         // This node has no controller listener, but a voter must have an endpoint even if no other node connects to it.
         // Use the controller endpoint from Kafka's default configuration.
         None => voter(config.node_id, id, "CONTROLLER", "localhost", 9093),
     };
-    Ok(Voters { voters: vec![voter] })
+    Ok(Voters {
+        voters: vec![voter],
+    })
 }
 
 fn voter(node_id: i32, directory_id: Uuid, listener: &str, host: &str, port: u16) -> Voter {
     Voter {
         node: types::NodeId(node_id),
         directory_id,
-        endpoints: vec![VoterEndpoint { name: listener.to_owned(), host: host.to_owned(), port }],
+        endpoints: vec![VoterEndpoint {
+            name: listener.to_owned(),
+            host: host.to_owned(),
+            port,
+        }],
         min_kraft_version: 0,
         max_kraft_version: 1,
     }
@@ -303,28 +394,47 @@ fn parse_voter(text: &str, listener: &str) -> Result<Voter, Failure> {
         let (address, directory) = rest.rsplit_once(':')?;
         let (host, port) = address.rsplit_once(':')?;
         let host = host.trim_start_matches('[').trim_end_matches(']');
-        Some(voter(id.parse().ok().filter(|id| *id >= 0)?, directory.parse().ok()?, listener, host, port.parse().ok()?))
+        Some(voter(
+            id.parse().ok().filter(|id| *id >= 0)?,
+            directory.parse().ok()?,
+            listener,
+            host,
+            port.parse().ok()?,
+        ))
     };
-    parse().ok_or_else(|| Failure::msg(format!("`{}` is not ID@HOST:PORT:DIRECTORY-ID", text.escape_debug())))
+    parse().ok_or_else(|| {
+        Failure::msg(format!(
+            "`{}` is not ID@HOST:PORT:DIRECTORY-ID",
+            text.escape_debug()
+        ))
+    })
 }
 
 /// Returns the default feature levels of a release.
 fn default_feature_levels(release: MetadataVersion, config: &NodeConfig) -> BTreeMap<String, i16> {
     let kraft = i16::from(config.quorum_voters.is_empty());
     let fixed_levels = [(METADATA_VERSION, release.level()), (KRAFT_VERSION, kraft)];
-    fixed_levels.into_iter().chain(release.initial_features()).map(|(name, level)| (name.to_owned(), level)).collect()
+    fixed_levels
+        .into_iter()
+        .chain(release.initial_features())
+        .map(|(name, level)| (name.to_owned(), level))
+        .collect()
 }
 
 /// Returns the initial level of every feature.
-fn feature_levels(args: &FormatArgs, config: &NodeConfig) -> Result<BTreeMap<String, i16>, Failure> {
+fn feature_levels(
+    args: &FormatArgs,
+    config: &NodeConfig,
+) -> Result<BTreeMap<String, i16>, Failure> {
     let requested: BTreeMap<String, i16> = args.feature.iter().cloned().collect();
     if requested.contains_key(METADATA_VERSION) && args.release_version.is_some() {
-        return Err(Failure::msg("specify either --release-version or --feature metadata.version=LEVEL, not both"));
+        return Err(Failure::msg(
+            "specify either --release-version or --feature metadata.version=LEVEL, not both",
+        ));
     }
     let release = match (&args.release_version, requested.get(METADATA_VERSION)) {
-        (Some(name), _) => {
-            MetadataVersion::from_name(name).ok_or_else(|| Failure::msg(format!("unknown release {name}")))?
-        }
+        (Some(name), _) => MetadataVersion::from_name(name)
+            .ok_or_else(|| Failure::msg(format!("unknown release {name}")))?,
         (None, Some(level)) => MetadataVersion::from_level(*level)
             .ok_or_else(|| Failure::msg(format!("unknown {METADATA_VERSION} level {level}")))?,
         (None, None) => MetadataVersion::LATEST,
@@ -332,7 +442,9 @@ fn feature_levels(args: &FormatArgs, config: &NodeConfig) -> Result<BTreeMap<Str
     let dynamic = config.quorum_voters.is_empty();
     let mut levels = default_feature_levels(release, config);
     for (name, level) in requested {
-        let known = SUPPORTED_FEATURES.iter().find(|feature| feature.name == name);
+        let known = SUPPORTED_FEATURES
+            .iter()
+            .find(|feature| feature.name == name);
         if !known.is_some_and(|feature| (feature.min..=feature.max).contains(&level)) {
             let supported: Vec<String> = SUPPORTED_FEATURES
                 .iter()
@@ -349,7 +461,9 @@ fn feature_levels(args: &FormatArgs, config: &NodeConfig) -> Result<BTreeMap<Str
             } else {
                 "controller.quorum.voters makes the quorum static, which needs level 0"
             };
-            return Err(Failure::msg(format!("{name}={level} conflicts with the configuration: {reason}")));
+            return Err(Failure::msg(format!(
+                "{name}={level} conflicts with the configuration: {reason}"
+            )));
         }
         levels.insert(name, level);
     }
@@ -365,10 +479,14 @@ fn write_bootstrap(
     voters: Option<&Voters>,
     users: &[NewUser],
 ) -> Result<(), Failure> {
-    let version = levels.get(METADATA_VERSION).copied().unwrap_or(MetadataVersion::LATEST.level());
+    let version = levels
+        .get(METADATA_VERSION)
+        .copied()
+        .unwrap_or(MetadataVersion::LATEST.level());
     // Leave out `kraft.version`, because it is stored in a control record instead of a feature level record.
-    let others =
-        levels.iter().filter(|(name, level)| **level > 0 && *name != METADATA_VERSION && *name != KRAFT_VERSION);
+    let others = levels
+        .iter()
+        .filter(|(name, level)| **level > 0 && *name != METADATA_VERSION && *name != KRAFT_VERSION);
     let others = others.map(|(name, level)| raft_runtime::feature_level(name, *level));
     let records: Vec<_> = [raft_runtime::feature_level(METADATA_VERSION, version)]
         .into_iter()
@@ -383,7 +501,9 @@ fn write_bootstrap(
 pub(crate) fn os_seeded_rng() -> Result<SeededRng, Failure> {
     let mut seed = [0; 8];
     let source = Path::new("/dev/urandom");
-    std::fs::File::open(source).and_then(|mut file| file.read_exact(&mut seed)).map_err(super::path_error(source))?;
+    std::fs::File::open(source)
+        .and_then(|mut file| file.read_exact(&mut seed))
+        .map_err(super::path_error(source))?;
     Ok(SeededRng::new(u64::from_le_bytes(seed)))
 }
 

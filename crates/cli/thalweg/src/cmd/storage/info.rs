@@ -2,7 +2,9 @@
 
 use super::{load_config, path_error};
 use cli_common::options::OutputFormat;
-use cli_common::output::{Failure, format_bytes, format_thousands, print_json_line, print_line, print_table};
+use cli_common::output::{
+    Failure, format_bytes, format_thousands, print_json_line, print_line, print_table,
+};
 use partition_log::{MetaProperties, PartitionDir, RealDisk, parse_partition_dir};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -20,7 +22,11 @@ struct LogDirInfo {
     clean_shutdown: bool,
 }
 
-pub(super) fn run(config: Option<&Path>, dir: Option<&Path>, format: OutputFormat) -> Result<(), Failure> {
+pub(super) fn run(
+    config: Option<&Path>,
+    dir: Option<&Path>,
+    format: OutputFormat,
+) -> Result<(), Failure> {
     let paths = match (config, dir) {
         (Some(config), _) => {
             let config = load_config(config, &[])?;
@@ -31,7 +37,11 @@ pub(super) fn run(config: Option<&Path>, dir: Option<&Path>, format: OutputForma
             paths
         }
         (None, Some(dir)) => vec![dir.to_owned()],
-        (None, None) => return Err(Failure::msg("no log directories specified; pass --config or a log directory")),
+        (None, None) => {
+            return Err(Failure::msg(
+                "no log directories specified; pass --config or a log directory",
+            ));
+        }
     };
     let mut problems = Vec::new();
     let mut dirs = Vec::new();
@@ -83,7 +93,11 @@ fn dir_size_bytes(path: &Path) -> Result<u64, Failure> {
     let mut bytes = 0;
     for entry in std::fs::read_dir(path).map_err(path_error(path))? {
         let entry = entry.map_err(path_error(path))?;
-        if entry.path().extension().is_some_and(|extension| extension == "log") {
+        if entry
+            .path()
+            .extension()
+            .is_some_and(|extension| extension == "log")
+        {
             bytes += entry.metadata().map_err(path_error(path))?.len();
         }
     }
@@ -134,7 +148,10 @@ fn print_text(dirs: &[LogDirInfo], problems: &[String]) -> Result<(), Failure> {
     for dir in dirs {
         print_line(dir.path.display())?;
         if let Some(meta) = &dir.meta_properties {
-            print_line(format_args!("  cluster {}, node {}", meta.cluster_id, meta.node_id))?;
+            print_line(format_args!(
+                "  cluster {}, node {}",
+                meta.cluster_id, meta.node_id
+            ))?;
             if let Some(id) = meta.directory_id {
                 print_line(format_args!("  directory {id}"))?;
             }
@@ -145,18 +162,27 @@ fn print_text(dirs: &[LogDirInfo], problems: &[String]) -> Result<(), Failure> {
             format_thousands(dir.partitions.len() as u64),
             format_bytes(total)
         ))?;
-        print_line(if dir.clean_shutdown { "  stopped cleanly" } else { "  in use, or not stopped cleanly" })?;
+        print_line(if dir.clean_shutdown {
+            "  stopped cleanly"
+        } else {
+            "  in use, or not stopped cleanly"
+        })?;
         if dir.suffixed_dir_count > 0 {
             print_line(format_args!(
                 "  {} partition directories are waiting to be deleted, moved or manually inspected",
                 dir.suffixed_dir_count
             ))?;
         }
-        let rows: Vec<Vec<String>> =
-            dir.partitions.iter().map(|(name, bytes)| vec![format!("  {name}"), format_bytes(*bytes)]).collect();
+        let rows: Vec<Vec<String>> = dir
+            .partitions
+            .iter()
+            .map(|(name, bytes)| vec![format!("  {name}"), format_bytes(*bytes)])
+            .collect();
         if !rows.is_empty() {
             print_table(&["  PARTITION", "SIZE"], &rows)?;
         }
     }
-    problems.iter().try_for_each(|problem| print_line(format_args!("problem: {problem}")))
+    problems
+        .iter()
+        .try_for_each(|problem| print_line(format_args!("problem: {problem}")))
 }

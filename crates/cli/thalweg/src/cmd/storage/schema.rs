@@ -23,7 +23,10 @@ impl VersionRange {
 
     /// Parses `3+`, `0-12`, `5` or `-`.
     fn parse(text: &str) -> VersionRange {
-        let number = |text: &str| text.parse().expect("built-in schemas have numeric versions");
+        let number = |text: &str| {
+            text.parse()
+                .expect("built-in schemas have numeric versions")
+        };
         match (text.strip_suffix('+'), text.split_once('-')) {
             (Some(low), _) => VersionRange(number(low), i16::MAX),
             (None, Some(("", ""))) => VersionRange::NONE,
@@ -57,15 +60,22 @@ impl FieldSchema {
         for flag in &words[3..] {
             if let Some(versions) = flag.strip_prefix('?') {
                 field.nullable_versions = VersionRange::parse(versions);
-            } else if let Some((tag, versions)) = flag.strip_prefix('#').and_then(|tag| tag.split_once('@')) {
-                field.tag = Some((tag.parse().expect("a tag should be a number"), VersionRange::parse(versions)));
+            } else if let Some((tag, versions)) =
+                flag.strip_prefix('#').and_then(|tag| tag.split_once('@'))
+            {
+                field.tag = Some((
+                    tag.parse().expect("a tag should be a number"),
+                    VersionRange::parse(versions),
+                ));
             }
         }
         field
     }
 
     fn tag(&self, version: i16) -> Option<u32> {
-        self.tag.filter(|(_, versions)| versions.contains(version)).map(|(tag, _)| tag)
+        self.tag
+            .filter(|(_, versions)| versions.contains(version))
+            .map(|(tag, _)| tag)
     }
 }
 
@@ -115,23 +125,41 @@ impl MessageDecoder<'_> {
         let version = self.version;
         let fields = &self.message.structs[name];
         let mut object = Map::new();
-        for field in fields.iter().filter(|field| field.versions.contains(version) && field.tag(version).is_none()) {
-            object.insert(field.name.clone(), self.decode_value(field, field.kind, reader)?);
+        for field in fields
+            .iter()
+            .filter(|field| field.versions.contains(version) && field.tag(version).is_none())
+        {
+            object.insert(
+                field.name.clone(),
+                self.decode_value(field, field.kind, reader)?,
+            );
         }
         if self.message.flexible.contains(version) {
             reader.tagged(&mut UnknownTags::default(), |reader, tag| {
-                let Some(field) = fields.iter().find(|field| field.tag(version) == Some(tag)) else { return Ok(false) };
-                object.insert(field.name.clone(), self.decode_value(field, field.kind, reader)?);
+                let Some(field) = fields.iter().find(|field| field.tag(version) == Some(tag))
+                else {
+                    return Ok(false);
+                };
+                object.insert(
+                    field.name.clone(),
+                    self.decode_value(field, field.kind, reader)?,
+                );
                 Ok(true)
             })?;
         }
         Ok(Value::Object(object))
     }
 
-    fn decode_value(&self, field: &FieldSchema, kind: &str, reader: &mut Reader<'_>) -> Result<Value, DecodeError> {
+    fn decode_value(
+        &self,
+        field: &FieldSchema,
+        kind: &str,
+        reader: &mut Reader<'_>,
+    ) -> Result<Value, DecodeError> {
         let compact = self.message.flexible.contains(self.version);
         if let Some(element) = kind.strip_prefix("[]") {
-            let elements = reader.nullable_array(compact, |reader| self.decode_value(field, element, reader))?;
+            let elements = reader
+                .nullable_array(compact, |reader| self.decode_value(field, element, reader))?;
             return Ok(elements.map_or(Value::Null, Value::Array));
         }
         Ok(match kind {
@@ -144,10 +172,12 @@ impl MessageDecoder<'_> {
             "uint32" => reader.u32()?.into(),
             "float64" => reader.f64()?.into(),
             "uuid" => reader.uuid()?.to_string().into(),
-            "string" => reader.nullable_string(compact)?.map_or(Value::Null, |text| text.into()),
-            "bytes" => {
-                reader.nullable_bytes(compact)?.map_or(Value::Null, |bytes| self.decode_member_bytes(field, &bytes))
-            }
+            "string" => reader
+                .nullable_string(compact)?
+                .map_or(Value::Null, |text| text.into()),
+            "bytes" => reader
+                .nullable_bytes(compact)?
+                .map_or(Value::Null, |bytes| self.decode_member_bytes(field, &bytes)),
             structure => {
                 if self.is_null(field, reader)? {
                     Value::Null
@@ -164,7 +194,11 @@ impl MessageDecoder<'_> {
         if field.kind.starts_with("[]") || !field.nullable_versions.contains(self.version) {
             return Ok(false);
         }
-        if field.tag(self.version).is_some() { Ok(reader.uvarint()? == 0) } else { Ok(reader.i8()? < 0) }
+        if field.tag(self.version).is_some() {
+            Ok(reader.uvarint()? == 0)
+        } else {
+            Ok(reader.i8()? < 0)
+        }
     }
 
     /// Decodes a field of opaque bytes that the coordinator stores for a member of a classic group. Returns the decoded
@@ -176,7 +210,11 @@ impl MessageDecoder<'_> {
             _ => return bytes_to_hex_json(bytes),
         };
         let mut reader = Reader::new(bytes);
-        let value = reader.i16().and_then(|version| self.schemas.decoder_by_name(name, version).decode(&mut reader));
+        let value = reader.i16().and_then(|version| {
+            self.schemas
+                .decoder_by_name(name, version)
+                .decode(&mut reader)
+        });
         match value {
             // Accept the decoded value only if it used all of the bytes. Leftover bytes mean that the member uses some
             // other protocol than the consumer protocol.
@@ -190,7 +228,10 @@ fn parse_messages(text: &'static str) -> Vec<MessageSchema> {
     let mut messages: Vec<MessageSchema> = Vec::new();
     // The names of the structures that enclose the current schema line, indexed by indentation depth.
     let mut owners: Vec<&'static str> = Vec::new();
-    for line in text.lines().filter(|line| !line.trim().is_empty() && !line.starts_with('#')) {
+    for line in text
+        .lines()
+        .filter(|line| !line.trim().is_empty() && !line.starts_with('#'))
+    {
         let depth = (line.len() - line.trim_start().len()) / 2;
         let words: Vec<&'static str> = line.split_whitespace().collect();
         owners.truncate(depth);
@@ -199,7 +240,10 @@ fn parse_messages(text: &'static str) -> Vec<MessageSchema> {
             owners.push(words[1]);
             continue;
         }
-        let structs = &mut messages.last_mut().expect("a field follows its message header").structs;
+        let structs = &mut messages
+            .last_mut()
+            .expect("a field follows its message header")
+            .structs;
         if words[0] == "struct" {
             structs.entry(words[1]).or_default();
             owners.push(words[1]);
@@ -207,7 +251,10 @@ fn parse_messages(text: &'static str) -> Vec<MessageSchema> {
         }
         let field = FieldSchema::parse(&words);
         let element = field.kind.trim_start_matches("[]");
-        structs.get_mut(owners[depth - 1]).expect("a field follows its struct header").push(field);
+        structs
+            .get_mut(owners[depth - 1])
+            .expect("a field follows its struct header")
+            .push(field);
         let is_structure = element.starts_with(|first: char| first.is_ascii_uppercase());
         if is_structure && !structs.contains_key(element) {
             structs.insert(element, Vec::new());
@@ -222,7 +269,9 @@ fn parse_messages(text: &'static str) -> Vec<MessageSchema> {
 fn internal_topic_for(message: &MessageSchema) -> RecordKind {
     match message.name {
         name if name.starts_with("TransactionLog") => RecordKind::Transactions,
-        name if name.starts_with("ShareSnapshot") || name.starts_with("ShareUpdate") => RecordKind::ShareState,
+        name if name.starts_with("ShareSnapshot") || name.starts_with("ShareUpdate") => {
+            RecordKind::ShareState
+        }
         _ => RecordKind::Offsets,
     }
 }
@@ -233,13 +282,24 @@ pub(super) struct MessageSchemas(Vec<MessageSchema>);
 impl MessageSchemas {
     pub(super) fn new() -> MessageSchemas {
         MessageSchemas(
-            parse_messages(METADATA_SCHEMA_TEXT).into_iter().chain(parse_messages(LOG_SCHEMA_TEXT)).collect(),
+            parse_messages(METADATA_SCHEMA_TEXT)
+                .into_iter()
+                .chain(parse_messages(LOG_SCHEMA_TEXT))
+                .collect(),
         )
     }
 
-    fn find_decoder(&self, version: i16, is_match: impl Fn(&MessageSchema) -> bool) -> Option<MessageDecoder<'_>> {
+    fn find_decoder(
+        &self,
+        version: i16,
+        is_match: impl Fn(&MessageSchema) -> bool,
+    ) -> Option<MessageDecoder<'_>> {
         let message = self.0.iter().find(|message| is_match(message))?;
-        Some(MessageDecoder { schemas: self, message, version })
+        Some(MessageDecoder {
+            schemas: self,
+            message,
+            version,
+        })
     }
 
     fn decoder_by_name(&self, name: &str, version: i16) -> MessageDecoder<'_> {
@@ -257,9 +317,15 @@ impl MessageSchemas {
         }
         let version = i16::try_from(version).map_err(|_| unknown(version))?;
         let is_match = |message: &MessageSchema| {
-            message.kind == "metadata" && message.id.and_then(|message_id| u32::try_from(message_id).ok()) == Some(id)
+            message.kind == "metadata"
+                && message
+                    .id
+                    .and_then(|message_id| u32::try_from(message_id).ok())
+                    == Some(id)
         };
-        let decoder = self.find_decoder(version, is_match).ok_or_else(|| unknown(id))?;
+        let decoder = self
+            .find_decoder(version, is_match)
+            .ok_or_else(|| unknown(id))?;
         Ok(
             json!({"type": to_upper_snake_case(decoder.message.name), "version": version, "data": decoder.decode(reader)?}),
         )
@@ -277,14 +343,23 @@ impl MessageSchemas {
         let id = reader.i16()?;
         let of_kind = |kind: &str, version| {
             let is_match = |message: &MessageSchema| {
-                message.kind == kind && message.id == Some(id) && internal_topic_for(message) == topic
+                message.kind == kind
+                    && message.id == Some(id)
+                    && internal_topic_for(message) == topic
             };
-            self.find_decoder(version, is_match).ok_or(DecodeError::UnknownRecord(i64::from(id)))
+            self.find_decoder(version, is_match)
+                .ok_or(DecodeError::UnknownRecord(i64::from(id)))
         };
         let decoder = of_kind("coordinator-key", 0)?;
-        let name = decoder.message.name.strip_suffix("Key").unwrap_or(decoder.message.name);
+        let name = decoder
+            .message
+            .name
+            .strip_suffix("Key")
+            .unwrap_or(decoder.message.name);
         let key = json!({"type": id, "name": name, "data": decoder.decode(&mut reader)?});
-        let Some(value) = value else { return Ok((key, Value::Null)) };
+        let Some(value) = value else {
+            return Ok((key, Value::Null));
+        };
         let mut reader = Reader::new(value);
         let version = reader.i16()?;
         let data = of_kind("coordinator-value", version)?.decode(&mut reader)?;
@@ -292,7 +367,11 @@ impl MessageSchemas {
     }
 
     /// Decodes the value of a control record as `{"type", "version", "data"}`.
-    pub(super) fn control_record(&self, kind: ControlType, value: &[u8]) -> Result<Value, DecodeError> {
+    pub(super) fn control_record(
+        &self,
+        kind: ControlType,
+        value: &[u8],
+    ) -> Result<Value, DecodeError> {
         let (decoded, name) = match kind {
             ControlType::Abort => ("ABORT", "EndTxnMarker"),
             ControlType::Commit => ("COMMIT", "EndTxnMarker"),

@@ -28,7 +28,10 @@ struct VerifyReport {
 pub(super) fn run(path: &Path, format: OutputFormat) -> Result<(), Failure> {
     let dirs = dirs_to_verify(path)?;
     let progress = Some(Progress::bytes("verifying", estimate_bytes(path, &dirs)));
-    let mut found = VerifyReport { progress, ..VerifyReport::default() };
+    let mut found = VerifyReport {
+        progress,
+        ..VerifyReport::default()
+    };
     for dir in dirs {
         verify_dir(&dir, &mut found)?;
     }
@@ -58,16 +61,31 @@ pub(super) fn run(path: &Path, format: OutputFormat) -> Result<(), Failure> {
     }
     match found.errors.len() {
         0 => Ok(()),
-        count => Err(Failure::msg(format!("{} has {count} errors", path.display()))),
+        count => Err(Failure::msg(format!(
+            "{} has {count} errors",
+            path.display()
+        ))),
     }
 }
 
 /// Returns the size of the segments to verify. Unreadable files are skipped, because the verification reports them.
 fn estimate_bytes(path: &Path, dirs: &[PathBuf]) -> u64 {
-    let entries = dirs.iter().filter_map(|dir| std::fs::read_dir(dir).ok()).flatten().flatten();
-    let files = entries.map(|entry| entry.path()).chain(path.is_file().then(|| path.to_owned()));
-    let segments = files.filter(|file| file.extension().is_some_and(|kind| kind == "log" || kind == "checkpoint"));
-    segments.filter_map(|file| file.metadata().ok()).map(|metadata| metadata.len()).sum()
+    let entries = dirs
+        .iter()
+        .filter_map(|dir| std::fs::read_dir(dir).ok())
+        .flatten()
+        .flatten();
+    let files = entries
+        .map(|entry| entry.path())
+        .chain(path.is_file().then(|| path.to_owned()));
+    let segments = files.filter(|file| {
+        file.extension()
+            .is_some_and(|kind| kind == "log" || kind == "checkpoint")
+    });
+    segments
+        .filter_map(|file| file.metadata().ok())
+        .map(|metadata| metadata.len())
+        .sum()
 }
 
 /// Returns the directories to check: the subdirectories of `path`, and `path` itself if it contains segments.
@@ -80,7 +98,11 @@ fn dirs_to_verify(path: &Path) -> Result<Vec<PathBuf>, Failure> {
         let entry = entry.map_err(path_error(path))?.path();
         if entry.is_dir() {
             dirs.push(entry);
-        } else if entry.extension().is_some_and(|extension| extension == "log") && !dirs.contains(&path.to_owned()) {
+        } else if entry
+            .extension()
+            .is_some_and(|extension| extension == "log")
+            && !dirs.contains(&path.to_owned())
+        {
             dirs.push(path.to_owned());
         }
     }
@@ -104,7 +126,9 @@ fn verify_dir(dir: &Path, found: &mut VerifyReport) -> Result<(), Failure> {
             Some("snapshot") => {
                 let bytes = std::fs::read(file).map_err(path_error(file))?;
                 if ProducerStates::from_snapshot(&bytes).is_none() {
-                    found.errors.push(format!("{}: invalid checksum or length", file.display()));
+                    found
+                        .errors
+                        .push(format!("{}: invalid checksum or length", file.display()));
                 }
             }
             _ => {}
@@ -115,15 +139,28 @@ fn verify_dir(dir: &Path, found: &mut VerifyReport) -> Result<(), Failure> {
 
 /// Verifies a segment and its indexes, and adds any problems to `found`. Returns the offset that follows the segment's
 /// last record.
-fn verify_segment(path: &Path, previous_end: Option<i64>, found: &mut VerifyReport) -> Result<Option<i64>, Failure> {
+fn verify_segment(
+    path: &Path,
+    previous_end: Option<i64>,
+    found: &mut VerifyReport,
+) -> Result<Option<i64>, Failure> {
     let metadata = infer_content(path) == RecordKind::Metadata;
-    let snapshot = path.extension().is_some_and(|extension| extension == "checkpoint");
-    let mut next = if snapshot { 0 } else { base_offset(path).max(previous_end.unwrap_or(0)) };
+    let snapshot = path
+        .extension()
+        .is_some_and(|extension| extension == "checkpoint");
+    let mut next = if snapshot {
+        0
+    } else {
+        base_offset(path).max(previous_end.unwrap_or(0))
+    };
     let mut positions = BTreeSet::new();
     let mut scratch = Vec::new();
     found.segments += 1;
     if !snapshot && previous_end.is_some_and(|end| end > base_offset(path)) {
-        found.errors.push(format!("{}: base offset overlaps the previous segment", path.display()));
+        found.errors.push(format!(
+            "{}: base offset overlaps the previous segment",
+            path.display()
+        ));
     }
     let walked = batch_scan::for_each_batch(path, |position, batch| {
         positions.insert((position, batch.header.last_offset().0));
@@ -143,12 +180,20 @@ fn verify_segment(path: &Path, previous_end: Option<i64>, found: &mut VerifyRepo
         next = next.max(batch.header.next_offset().0);
         match verify_batch(batch, metadata, &mut scratch) {
             Ok(records) => found.records += records,
-            Err(error) => found.errors.push(format!("{} at position {position}: {error}", path.display())),
+            Err(error) => found.errors.push(format!(
+                "{} at position {position}: {error}",
+                path.display()
+            )),
         }
         Ok::<(), Failure>(())
     });
     if let Some(broken) = walked.map_err(path_error(path))?? {
-        found.errors.push(format!("{} at position {}: {}", path.display(), broken.position, broken.reason));
+        found.errors.push(format!(
+            "{} at position {}: {}",
+            path.display(),
+            broken.position,
+            broken.reason
+        ));
     }
     if !snapshot {
         verify_indexes(path, &positions, found)?;
@@ -156,26 +201,44 @@ fn verify_segment(path: &Path, previous_end: Option<i64>, found: &mut VerifyRepo
     Ok(Some(next))
 }
 
-fn verify_batch(batch: &BatchView<'_>, metadata: bool, scratch: &mut Vec<u8>) -> Result<u64, String> {
+fn verify_batch(
+    batch: &BatchView<'_>,
+    metadata: bool,
+    scratch: &mut Vec<u8>,
+) -> Result<u64, String> {
     batch.verify_crc().map_err(|error| error.to_string())?;
     let mut records = 0;
     let mut previous = batch.header.base_offset.0 - 1;
-    for record in batch.records(scratch, MAX_DECOMPRESSED_BYTES).map_err(|error| error.to_string())? {
+    for record in batch
+        .records(scratch, MAX_DECOMPRESSED_BYTES)
+        .map_err(|error| error.to_string())?
+    {
         let record = record.map_err(|error| error.to_string())?;
         if record.offset.0 <= previous || record.offset.0 > batch.header.last_offset().0 {
-            return Err(format!("record offset {} is out of order or outside its batch", record.offset));
+            return Err(format!(
+                "record offset {} is out of order or outside its batch",
+                record.offset
+            ));
         }
         previous = record.offset.0;
         records += 1;
         if metadata && !batch.header.is_control() {
-            MetadataRecord::decode_frame(record.value.unwrap_or_default())
-                .map_err(|error| format!("the metadata record at offset {} cannot be read: {error}", record.offset))?;
+            MetadataRecord::decode_frame(record.value.unwrap_or_default()).map_err(|error| {
+                format!(
+                    "the metadata record at offset {} cannot be read: {error}",
+                    record.offset
+                )
+            })?;
         }
     }
     Ok(records)
 }
 
-fn verify_indexes(log: &Path, positions: &BTreeSet<(u64, i64)>, found: &mut VerifyReport) -> Result<(), Failure> {
+fn verify_indexes(
+    log: &Path,
+    positions: &BTreeSet<(u64, i64)>,
+    found: &mut VerifyReport,
+) -> Result<(), Failure> {
     let base = base_offset(log);
     let read = |extension: &str| {
         let path = log.with_extension(extension);
@@ -188,22 +251,32 @@ fn verify_indexes(log: &Path, positions: &BTreeSet<(u64, i64)>, found: &mut Veri
     let mut check_truncated = |path: &Path, bytes: &[u8], entry_bytes: usize| {
         let left = bytes.len() % entry_bytes;
         if left > 0 {
-            found.errors.push(format!("{}: truncated last entry ({left} of {entry_bytes} bytes)", path.display()));
+            found.errors.push(format!(
+                "{}: truncated last entry ({left} of {entry_bytes} bytes)",
+                path.display()
+            ));
         }
     };
     if let Some((path, bytes)) = read("txnindex")? {
         check_truncated(&path, &bytes, TxnEntry::SIZE);
     }
     let (offsets, times) = (read("index")?, read("timeindex")?);
-    offsets.iter().for_each(|(path, bytes)| check_truncated(path, bytes, OffsetEntry::SIZE_BYTES));
-    times.iter().for_each(|(path, bytes)| check_truncated(path, bytes, TimeEntry::SIZE_BYTES));
+    offsets
+        .iter()
+        .for_each(|(path, bytes)| check_truncated(path, bytes, OffsetEntry::SIZE_BYTES));
+    times
+        .iter()
+        .for_each(|(path, bytes)| check_truncated(path, bytes, TimeEntry::SIZE_BYTES));
     if let Some((path, bytes)) = offsets {
         for entry in OffsetEntry::parse_all(&bytes) {
             // An all-zero entry is not corruption: it is unused space in a preallocated index.
             let empty = entry.relative_offset == 0 && entry.position == 0;
             let at = u64::try_from(entry.position).unwrap_or(u64::MAX);
             let offset = base + i64::from(entry.relative_offset);
-            let batch = positions.range((at, i64::MIN)..).next().filter(|(position, _)| *position == at);
+            let batch = positions
+                .range((at, i64::MIN)..)
+                .next()
+                .filter(|(position, _)| *position == at);
             if !empty && batch.is_none_or(|(_, last)| *last < offset) {
                 found.errors.push(format!(
                     "{}: the index maps offset {offset} to position {at}, but no batch at that position contains it",
@@ -217,7 +290,10 @@ fn verify_indexes(log: &Path, positions: &BTreeSet<(u64, i64)>, found: &mut Veri
         for entry in TimeEntry::parse_all(&bytes) {
             let offset = base + i64::from(entry.relative_offset);
             if entry.timestamp.0 > 0 && offset > end {
-                found.errors.push(format!("{}: offset {offset} is after the end of its segment", path.display()));
+                found.errors.push(format!(
+                    "{}: offset {offset} is after the end of its segment",
+                    path.display()
+                ));
             }
         }
     }

@@ -38,7 +38,10 @@ pub(crate) struct StoragePrices {
 }
 
 fn parse_price(text: &str) -> Result<f64, String> {
-    let price = text.parse().ok().filter(|price: &f64| price.is_finite() && *price >= 0.0);
+    let price = text
+        .parse()
+        .ok()
+        .filter(|price: &f64| price.is_finite() && *price >= 0.0);
     price.ok_or_else(|| "expected a price such as 0.023".to_owned())
 }
 
@@ -47,7 +50,10 @@ impl StoragePrices {
     /// disks. A cost is `None` if its price was not given.
     fn monthly_cost(self, stored: u64, on_disks: u64) -> [Option<f64>; 2] {
         let cost = |price: Option<f64>, bytes: u64| price.map(|price| price * bytes as f64 / 1e9);
-        [cost(self.store_price, stored), cost(self.disk_price, on_disks)]
+        [
+            cost(self.store_price, stored),
+            cost(self.disk_price, on_disks),
+        ]
     }
 }
 
@@ -91,26 +97,41 @@ impl PartitionStatistics {
 }
 
 impl<'t> TopicStatistics<'t> {
-    async fn collect(admin: &Admin, topics: &'t [TopicMetadata]) -> Result<TopicStatistics<'t>, Failure> {
+    async fn collect(
+        admin: &Admin,
+        topics: &'t [TopicMetadata],
+    ) -> Result<TopicStatistics<'t>, Failure> {
         let topic_partitions = topics.iter().flat_map(|topic| {
             // Offsets are available only for partitions that have a leader.
-            let led = topic.partitions.iter().filter(|partition| partition.leader >= 0);
+            let led = topic
+                .partitions
+                .iter()
+                .filter(|partition| partition.leader >= 0);
             led.map(|partition| (topic.name.as_str(), partition.partition))
         });
         let topic_partitions: Vec<TopicPartition<'t>> = topic_partitions.collect();
         let (client, isolation) = (admin.client(), Isolation::ReadUncommitted);
         let mut stats = TopicStatistics {
-            start_offsets: client.list_offsets(&topic_partitions, EARLIEST_TIMESTAMP, isolation).await?,
-            end_offsets: client.list_offsets(&topic_partitions, LATEST_TIMESTAMP, isolation).await?,
+            start_offsets: client
+                .list_offsets(&topic_partitions, EARLIEST_TIMESTAMP, isolation)
+                .await?,
+            end_offsets: client
+                .list_offsets(&topic_partitions, LATEST_TIMESTAMP, isolation)
+                .await?,
             last_minute_start_offsets: client
                 .list_offsets(&topic_partitions, now_ms() - RATE_WINDOW_MS, isolation)
                 .await?,
             ..TopicStatistics::default()
         };
         let partitions = topics.iter().flat_map(|topic| &topic.partitions);
-        let nodes: BTreeSet<i32> = partitions.flat_map(|partition| partition.replicas.iter().copied()).collect();
+        let nodes: BTreeSet<i32> = partitions
+            .flat_map(|partition| partition.replicas.iter().copied())
+            .collect();
         let alive = client.metadata();
-        for node in nodes.into_iter().filter(|node| alive.brokers.contains_key(node)) {
+        for node in nodes
+            .into_iter()
+            .filter(|node| alive.brokers.contains_key(node))
+        {
             let dirs = match admin.describe_topic_log_dirs(node, topics).await {
                 Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
                     output::print_warning("sizes are unknown without Describe on the cluster");
@@ -119,8 +140,14 @@ impl<'t> TopicStatistics<'t> {
                 }
                 dirs => dirs?,
             };
-            for replica in dirs.iter().flat_map(|dir| &dir.replicas).filter(|replica| !replica.is_future) {
-                let Some(topic) = topics.iter().find(|topic| topic.name == replica.topic) else { continue };
+            for replica in dirs
+                .iter()
+                .flat_map(|dir| &dir.replicas)
+                .filter(|replica| !replica.is_future)
+            {
+                let Some(topic) = topics.iter().find(|topic| topic.name == replica.topic) else {
+                    continue;
+                };
                 let tp = (topic.name.as_str(), replica.partition);
                 stats.replica_sizes.insert((tp, node), replica.size_bytes);
                 if replica.is_uncleanable {
@@ -136,19 +163,35 @@ impl<'t> TopicStatistics<'t> {
     async fn collect_remote(&mut self, admin: &Admin, topic: &'t TopicMetadata) -> bool {
         match console::remote_partition_sizes(admin.client(), topic).await {
             Ok(sizes) => {
-                let size = |at: i32| ((topic.name.as_str(), at), sizes.get(&at).copied().unwrap_or(0));
-                self.remote.extend(topic.partitions.iter().map(|partition| size(partition.partition)));
+                let size = |at: i32| {
+                    (
+                        (topic.name.as_str(), at),
+                        sizes.get(&at).copied().unwrap_or(0),
+                    )
+                };
+                self.remote.extend(
+                    topic
+                        .partitions
+                        .iter()
+                        .map(|partition| size(partition.partition)),
+                );
                 true
             }
             Err(failure) => {
                 let (name, reason) = (&topic.name, Failure::from(failure).into_message());
-                output::print_warning(format_args!("the size of {name} in tiered storage is unknown: {reason}"));
+                output::print_warning(format_args!(
+                    "the size of {name} in tiered storage is unknown: {reason}"
+                ));
                 false
             }
         }
     }
 
-    fn partition_stats(&self, topic: &'t str, partition: &PartitionMetadata) -> PartitionStatistics {
+    fn partition_stats(
+        &self,
+        topic: &'t str,
+        partition: &PartitionMetadata,
+    ) -> PartitionStatistics {
         let tp = (topic, partition.partition);
         let end = self.end_offsets.get(&tp).copied();
         let recent = self.last_minute_start_offsets.get(&tp).zip(end);
@@ -156,21 +199,34 @@ impl<'t> TopicStatistics<'t> {
             start: self.start_offsets.get(&tp).copied(),
             end,
             bytes: self.replica_sizes.get(&(tp, partition.leader)).copied(),
-            last_minute_records: recent.map(|(first, end)| if *first < 0 { 0 } else { (end - first).max(0) }),
+            last_minute_records: recent
+                .map(|(first, end)| if *first < 0 { 0 } else { (end - first).max(0) }),
         }
     }
 
     /// Returns two sizes of a topic in bytes: its size in tiered storage, and the total size of all its replicas on
     /// broker disks.
     fn remote_and_local_bytes(&self, topic: &str) -> [u64; 2] {
-        let stored = self.remote.iter().filter(|((name, _), _)| *name == topic).map(|(_, bytes)| *bytes);
-        let on_disks = self.replica_sizes.iter().filter(|(((name, _), _), _)| *name == topic);
-        [stored.sum(), on_disks.map(|(_, bytes)| bytes.unsigned_abs()).sum()]
+        let stored = self
+            .remote
+            .iter()
+            .filter(|((name, _), _)| *name == topic)
+            .map(|(_, bytes)| *bytes);
+        let on_disks = self
+            .replica_sizes
+            .iter()
+            .filter(|(((name, _), _), _)| *name == topic);
+        [
+            stored.sum(),
+            on_disks.map(|(_, bytes)| bytes.unsigned_abs()).sum(),
+        ]
     }
 
     /// Returns the brokers on which a partition cannot be compacted.
     fn uncleanable_brokers(&self, topic: &'t str, partition: i32) -> Vec<i32> {
-        let replicas = self.uncleanable_replicas.range(((topic, partition), i32::MIN)..=((topic, partition), i32::MAX));
+        let replicas = self
+            .uncleanable_replicas
+            .range(((topic, partition), i32::MIN)..=((topic, partition), i32::MAX));
         replicas.map(|(_, node)| *node).collect()
     }
 }
@@ -186,11 +242,13 @@ pub(super) async fn run(
         output::print_empty_notice(format, super::NO_TOPICS_HINT);
     }
     let mut stats = TopicStatistics::collect(admin, &topics).await?;
-    let schemas = schema_registry::load_schemas(admin.client()).await.unwrap_or_else(|error| {
-        // Ignore the error, so that a user who is not authorized to read the schemas can still describe the topic.
-        tracing::debug!(%error, "failed to load schemas; omitting them");
-        RegistryState::default()
-    });
+    let schemas = schema_registry::load_schemas(admin.client())
+        .await
+        .unwrap_or_else(|error| {
+            // Ignore the error, so that a user who is not authorized to read the schemas can still describe the topic.
+            tracing::debug!(%error, "failed to load schemas; omitting them");
+            RegistryState::default()
+        });
     for (number, topic) in topics.iter().enumerate() {
         let configs = describe_configs(admin, &topic.name).await?;
         let mirror = configs
@@ -200,13 +258,20 @@ pub(super) async fn run(
             .and_then(|entry| entry.value.clone());
         let overrides = configs.map(config_overrides);
         let set = overrides.as_deref().unwrap_or_default();
-        let is_tiered = set
-            .iter()
-            .any(|(name, value)| name == REMOTE_STORAGE_ENABLE_CONFIG && value.trim().eq_ignore_ascii_case("true"));
-        let knows_remote = if is_tiered { stats.collect_remote(admin, topic).await } else { overrides.is_some() };
+        let is_tiered = set.iter().any(|(name, value)| {
+            name == REMOTE_STORAGE_ENABLE_CONFIG && value.trim().eq_ignore_ascii_case("true")
+        });
+        let knows_remote = if is_tiered {
+            stats.collect_remote(admin, topic).await
+        } else {
+            overrides.is_some()
+        };
         let [stored, on_disks] = stats.remote_and_local_bytes(&topic.name);
         let [in_store, for_disks] = prices.monthly_cost(stored, on_disks);
-        let (in_store, for_disks) = (in_store.filter(|_| knows_remote), for_disks.filter(|_| !stats.are_sizes_denied));
+        let (in_store, for_disks) = (
+            in_store.filter(|_| knows_remote),
+            for_disks.filter(|_| !stats.are_sizes_denied),
+        );
         match format {
             OutputFormat::Json => {
                 let mut json = topic_to_json(topic, overrides.as_deref(), &stats);
@@ -215,7 +280,11 @@ pub(super) async fn run(
                 json["monthly_cost"] = json!({"tiered_storage": in_store, "disks": for_disks});
                 let schemas = latest_schemas(&schemas, &topic.name)
                     .map(|(purpose, version)| (purpose, schema_version_json(version)));
-                json["schemas"] = Value::Object(schemas.map(|(purpose, json)| (purpose.to_owned(), json)).collect());
+                json["schemas"] = Value::Object(
+                    schemas
+                        .map(|(purpose, json)| (purpose.to_owned(), json))
+                        .collect(),
+                );
                 output::print_json_line(&json)?;
             }
             OutputFormat::Text => {
@@ -223,13 +292,22 @@ pub(super) async fn run(
                     output::print_line("")?;
                 }
                 print_topic(topic, set, mirror.as_deref(), &stats)?;
-                for (cost, location) in [(in_store, "in tiered storage"), (for_disks, "on the disks of all replicas")] {
+                for (cost, location) in [
+                    (in_store, "in tiered storage"),
+                    (for_disks, "on the disks of all replicas"),
+                ] {
                     if let Some(cost) = cost {
                         output::print_line(format_args!("costs {cost:.2} per month {location}"))?;
                     }
                 }
                 for (purpose, version) in latest_schemas(&schemas, &topic.name) {
-                    let SchemaVersion { subject, version, id, kind, .. } = &**version;
+                    let SchemaVersion {
+                        subject,
+                        version,
+                        id,
+                        kind,
+                        ..
+                    } = &**version;
                     output::print_line(format_args!(
                         "{purpose}s are {}: id {id}, version {version} of {subject}",
                         kind.name()
@@ -243,9 +321,14 @@ pub(super) async fn run(
 
 /// Returns the configs of a topic, or `None` with a warning if the user may not see them.
 async fn describe_configs(admin: &Admin, topic: &str) -> Result<Option<Vec<ConfigEntry>>, Failure> {
-    match admin.describe_configs(&ConfigResource::Topic(topic.to_owned())).await {
+    match admin
+        .describe_configs(&ConfigResource::Topic(topic.to_owned()))
+        .await
+    {
         Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
-            output::print_warning(format_args!("the configs of {topic} are unknown without DescribeConfigs on it"));
+            output::print_warning(format_args!(
+                "the configs of {topic} are unknown without DescribeConfigs on it"
+            ));
             Ok(None)
         }
         configs => Ok(Some(configs?)),
@@ -255,7 +338,8 @@ async fn describe_configs(admin: &Admin, topic: &str) -> Result<Option<Vec<Confi
 /// Returns the configs that are set on the topic itself.
 fn config_overrides(configs: Vec<ConfigEntry>) -> Vec<(String, String)> {
     let set = configs.into_iter().filter(|entry| entry.source.0 == 1);
-    set.map(|entry| (entry.name, entry.value.unwrap_or_default())).collect()
+    set.map(|entry| (entry.name, entry.value.unwrap_or_default()))
+        .collect()
 }
 
 /// Returns the latest key and value schemas of a topic, if any.
@@ -265,7 +349,13 @@ fn latest_schemas<'s>(
 ) -> impl Iterator<Item = (&'static str, &'s Arc<SchemaVersion>)> {
     let newest = |purpose| {
         // Discard the error, which can only mean that the topic has no such schema.
-        let found = state.find_version(&state.subject_for_topic(topic, purpose), VersionSelector::Latest, false).ok();
+        let found = state
+            .find_version(
+                &state.subject_for_topic(topic, purpose),
+                VersionSelector::Latest,
+                false,
+            )
+            .ok();
         found.map(|version| (purpose, version))
     };
     ["key", "value"].map(newest).into_iter().flatten()
@@ -304,9 +394,15 @@ fn print_topic<'t>(
     mirror: Option<&str>,
     stats: &TopicStatistics<'t>,
 ) -> Result<(), Failure> {
-    let numbers: Vec<PartitionStatistics> =
-        topic.partitions.iter().map(|partition| stats.partition_stats(&topic.name, partition)).collect();
-    let replicas = topic.partitions.first().map_or(0, |partition| partition.replicas.len());
+    let numbers: Vec<PartitionStatistics> = topic
+        .partitions
+        .iter()
+        .map(|partition| stats.partition_stats(&topic.name, partition))
+        .collect();
+    let replicas = topic
+        .partitions
+        .first()
+        .map_or(0, |partition| partition.replicas.len());
     let count = topic.partitions.len();
     output::print_line(format_args!(
         "topic {}, id {}, {}, replication factor {replicas}",
@@ -315,21 +411,45 @@ fn print_topic<'t>(
         output::format_count(count, "partition")
     ))?;
     if let Some(mirror) = mirror.map(output::sanitize_for_terminal) {
-        output::print_line(format_args!("read-only: mirror {mirror} copies this topic from another cluster"))?;
+        output::print_line(format_args!(
+            "read-only: mirror {mirror} copies this topic from another cluster"
+        ))?;
     }
     output::print_line(format_summary_line(&numbers))?;
     let [stored, on_disks] = stats.remote_and_local_bytes(&topic.name);
     if stats.remote.keys().any(|(name, _)| *name == topic.name) {
-        let on_disks = if stats.are_sizes_denied { "an unknown amount".to_owned() } else { format_bytes(on_disks) };
+        let on_disks = if stats.are_sizes_denied {
+            "an unknown amount".to_owned()
+        } else {
+            format_bytes(on_disks)
+        };
         let stored = format_bytes(stored);
-        output::print_line(format_args!("{stored} in tiered storage, {on_disks} on the disks of all replicas"))?;
+        output::print_line(format_args!(
+            "{stored} in tiered storage, {on_disks} on the disks of all replicas"
+        ))?;
     }
     for (name, value) in configs {
         let value = annotate_config_value(name, value);
-        output::print_line(format_args!("  {name}={}", output::sanitize_for_terminal(&value)))?;
+        output::print_line(format_args!(
+            "  {name}={}",
+            output::sanitize_for_terminal(&value)
+        ))?;
     }
-    let all_online = topic.partitions.iter().all(|partition| partition.offline.is_empty());
-    let mut headings = vec!["PARTITION", "LEADER", "EPOCH", "REPLICAS", "ISR", "START", "END", "SIZE", "RECORDS/S"];
+    let all_online = topic
+        .partitions
+        .iter()
+        .all(|partition| partition.offline.is_empty());
+    let mut headings = vec![
+        "PARTITION",
+        "LEADER",
+        "EPOCH",
+        "REPLICAS",
+        "ISR",
+        "START",
+        "END",
+        "SIZE",
+        "RECORDS/S",
+    ];
     headings.extend((!all_online).then_some("OFFLINE"));
     let rows: Vec<Vec<String>> = topic
         .partitions
@@ -357,10 +477,17 @@ fn print_topic<'t>(
 /// Formats the topic's summary line. The Kafka protocol exposes no byte rate, so it is estimated from the record rate
 /// and the mean record size.
 fn format_summary_line(numbers: &[PartitionStatistics]) -> String {
-    let sum = |field: fn(&PartitionStatistics) -> Option<i64>| numbers.iter().filter_map(field).sum::<i64>();
-    let (records, bytes) = (sum(PartitionStatistics::record_count), sum(|numbers| numbers.bytes));
-    let per_second =
-        numbers.iter().filter_map(PartitionStatistics::records_per_second).fold(0.0, |sum, rate| sum + rate);
+    let sum = |field: fn(&PartitionStatistics) -> Option<i64>| {
+        numbers.iter().filter_map(field).sum::<i64>()
+    };
+    let (records, bytes) = (
+        sum(PartitionStatistics::record_count),
+        sum(|numbers| numbers.bytes),
+    );
+    let per_second = numbers
+        .iter()
+        .filter_map(PartitionStatistics::records_per_second)
+        .fold(0.0, |sum, rate| sum + rate);
     if numbers.iter().all(|numbers| numbers.bytes.is_none()) {
         let records = format_thousands(records.unsigned_abs());
         return format!("{records} offsets; {per_second:.1} records/s in the last minute");
@@ -382,14 +509,22 @@ fn partition_row(partition: &PartitionMetadata, numbers: &PartitionStatistics) -
     let number = |number: Option<i64>| number.map_or("-".to_owned(), |number| number.to_string());
     vec![
         partition.partition.to_string(),
-        if partition.leader < 0 { "none".to_owned() } else { partition.leader.to_string() },
+        if partition.leader < 0 {
+            "none".to_owned()
+        } else {
+            partition.leader.to_string()
+        },
         partition.leader_epoch.to_string(),
         format_broker_ids(&partition.replicas),
         format_broker_ids(&partition.isr),
         number(numbers.start),
         number(numbers.end),
-        numbers.bytes.map_or("-".to_owned(), |bytes| format_bytes(bytes.unsigned_abs())),
-        numbers.records_per_second().map_or("-".to_owned(), |rate| format!("{rate:.1}")),
+        numbers
+            .bytes
+            .map_or("-".to_owned(), |bytes| format_bytes(bytes.unsigned_abs())),
+        numbers
+            .records_per_second()
+            .map_or("-".to_owned(), |rate| format!("{rate:.1}")),
     ]
 }
 
@@ -399,9 +534,16 @@ mod tests {
 
     #[test]
     fn monthly_storage_cost_is_proportional_to_bytes_stored() {
-        let prices = StoragePrices { store_price: parse_price("0.02").ok(), disk_price: None };
+        let prices = StoragePrices {
+            store_price: parse_price("0.02").ok(),
+            disk_price: None,
+        };
         assert_eq!(prices.monthly_cost(50_000_000_000, 7), [Some(1.0), None]);
-        assert!(parse_price("cheap").is_err() && parse_price("-1").is_err() && parse_price("nan").is_err());
+        assert!(
+            parse_price("cheap").is_err()
+                && parse_price("-1").is_err()
+                && parse_price("nan").is_err()
+        );
     }
 
     #[test]
@@ -413,7 +555,13 @@ mod tests {
             last_minute_records: Some(600),
         };
         let totals = format_summary_line(&[known, PartitionStatistics::default(), known]);
-        assert_eq!(totals, "2,400 offsets, 234.4 KiB; 20.0 records/s, about 2.0 KiB/s in the last minute");
-        assert_eq!(format_summary_line(&[]), "0 offsets; 0.0 records/s in the last minute");
+        assert_eq!(
+            totals,
+            "2,400 offsets, 234.4 KiB; 20.0 records/s, about 2.0 KiB/s in the last minute"
+        );
+        assert_eq!(
+            format_summary_line(&[]),
+            "0 offsets; 0.0 records/s in the last minute"
+        );
     }
 }

@@ -15,18 +15,39 @@ pub(super) async fn print_topics(
 ) -> Result<(), Failure> {
     let leaders: BTreeMap<TopicPartition, i32> = topics
         .iter()
-        .flat_map(|topic| topic.partitions.iter().map(|one| ((topic.name.clone(), one.partition), one.leader)))
+        .flat_map(|topic| {
+            topic
+                .partitions
+                .iter()
+                .map(|one| ((topic.name.clone(), one.partition), one.leader))
+        })
         .collect();
-    let ranges = queries.offset_ranges(&leaders.keys().cloned().collect()).await;
+    let ranges = queries
+        .offset_ranges(&leaders.keys().cloned().collect())
+        .await;
     let sizes = leader_sizes(queries, &leaders).await;
     let mut rows = Vec::new();
     for topic in topics {
-        let partitions = || topic.partitions.iter().map(|one| (topic.name.clone(), one.partition));
-        let records = PartialSum::of(partitions().map(|one| ranges.get(&one).map(|(start, end)| end - start)));
+        let partitions = || {
+            topic
+                .partitions
+                .iter()
+                .map(|one| (topic.name.clone(), one.partition))
+        };
+        let records = PartialSum::of(
+            partitions().map(|one| ranges.get(&one).map(|(start, end)| end - start)),
+        );
         let bytes = PartialSum::of(partitions().map(|one| sizes.get(&one).copied()));
         // A partition has extra replicas while it is being reassigned.
-        let replicas = topic.partitions.iter().map(|one| one.replicas.len()).min().unwrap_or(0);
-        let count = |is: fn(&PartitionMetadata) -> bool| topic.partitions.iter().filter(|one| is(one)).count();
+        let replicas = topic
+            .partitions
+            .iter()
+            .map(|one| one.replicas.len())
+            .min()
+            .unwrap_or(0);
+        let count = |is: fn(&PartitionMetadata) -> bool| {
+            topic.partitions.iter().filter(|one| is(one)).count()
+        };
         let offline = count(|one| one.leader < 0);
         let under_replicated = count(|one| one.leader >= 0 && one.isr.len() < one.replicas.len());
         match format {
@@ -47,7 +68,17 @@ pub(super) async fn print_topics(
         }
     }
     if !rows.is_empty() {
-        output::print_table(&["TOPIC", "PARTITIONS", "REPLICAS", "RECORDS", "SIZE", "STATUS"], &rows)?;
+        output::print_table(
+            &[
+                "TOPIC",
+                "PARTITIONS",
+                "REPLICAS",
+                "RECORDS",
+                "SIZE",
+                "STATUS",
+            ],
+            &rows,
+        )?;
     }
     queries.print_warnings();
     Ok(())
@@ -59,20 +90,40 @@ async fn leader_sizes(
     leaders: &BTreeMap<TopicPartition, i32>,
 ) -> BTreeMap<TopicPartition, i64> {
     let query = async |broker: i32, channel: &Channel| {
-        let request = DescribeLogDirsRequest { topics: None, ..Default::default() };
+        let request = DescribeLogDirsRequest {
+            topics: None,
+            ..Default::default()
+        };
         let frame = queries.client.send(channel, &request).await?;
         let response = frame.decode()?;
-        check_code("cannot describe the log directories, which needs Describe on the cluster", response.error_code)?;
+        check_code(
+            "cannot describe the log directories, which needs Describe on the cluster",
+            response.error_code,
+        )?;
         let mut sizes = Vec::new();
         for topic in response.results.iter().flat_map(|dir| &dir.topics) {
             let current = topic.partitions.iter().filter(|one| !one.is_future_key);
-            sizes.extend(current.map(|one| ((topic.name.to_string(), one.partition_index), one.partition_size)));
+            sizes.extend(current.map(|one| {
+                (
+                    (topic.name.to_string(), one.partition_index),
+                    one.partition_size,
+                )
+            }));
         }
         sizes.retain(|(partition, _)| leaders.get(partition) == Some(&broker));
         Ok(sizes)
     };
-    let brokers: BTreeSet<i32> = leaders.values().copied().filter(|leader| *leader >= 0).collect();
-    queries.on_each("sizes", brokers.into_iter(), query).await.into_values().flatten().collect()
+    let brokers: BTreeSet<i32> = leaders
+        .values()
+        .copied()
+        .filter(|leader| *leader >= 0)
+        .collect();
+    queries
+        .on_each("sizes", brokers.into_iter(), query)
+        .await
+        .into_values()
+        .flatten()
+        .collect()
 }
 
 fn format_status(offline: usize, under_replicated: usize) -> String {

@@ -27,10 +27,12 @@ pub(super) fn parse_offset_spec(text: &str) -> Result<OffsetSpec, String> {
         "-2" => Ok(OffsetSpec::Position(OffsetPosition::At(Start::Earliest))),
         _ => match parse_position(text)? {
             // Treat a plain number as a timestamp in milliseconds instead of an offset, as `kafka-get-offsets` does.
-            OffsetPosition::At(Start::Offset(millis)) => {
-                Ok(OffsetSpec::Position(OffsetPosition::At(Start::Timestamp(millis))))
+            OffsetPosition::At(Start::Offset(millis)) => Ok(OffsetSpec::Position(
+                OffsetPosition::At(Start::Timestamp(millis)),
+            )),
+            OffsetPosition::BeforeEnd(_) => {
+                Err(format!("expected one of: newest-time, {POSITION_FORMATS}"))
             }
-            OffsetPosition::BeforeEnd(_) => Err(format!("expected one of: newest-time, {POSITION_FORMATS}")),
             pos => Ok(OffsetSpec::Position(pos)),
         },
     }
@@ -53,9 +55,16 @@ pub(super) async fn run(
                     let (start, end) = client.offset_range(name, partition, isolation).await?;
                     vec![start, end]
                 }
-                Some(OffsetSpec::Position(position)) => vec![position.offset(client, name, partition).await?],
+                Some(OffsetSpec::Position(position)) => {
+                    vec![position.offset(client, name, partition).await?]
+                }
                 Some(OffsetSpec::MaxTimestamp) => {
-                    vec![client.list_offset(name, partition, MAX_TIMESTAMP, isolation).await?.0]
+                    vec![
+                        client
+                            .list_offset(name, partition, MAX_TIMESTAMP, isolation)
+                            .await?
+                            .0,
+                    ]
                 }
             };
             match (format, offsets.as_slice()) {
@@ -81,7 +90,9 @@ pub(super) async fn run(
     match (format, at) {
         (OutputFormat::Json, _) => Ok(()),
         (OutputFormat::Text, None) => output::print_table(&headings, &rows),
-        (OutputFormat::Text, Some(_)) => output::print_table(&[headings[0], headings[1], "OFFSET"], &rows),
+        (OutputFormat::Text, Some(_)) => {
+            output::print_table(&[headings[0], headings[1], "OFFSET"], &rows)
+        }
     }
 }
 
@@ -100,8 +111,14 @@ mod tests {
             (parse_offset_spec("-2"), parse_offset_spec("-3")),
             (position(Start::Earliest), Ok(OffsetSpec::MaxTimestamp))
         );
-        assert_eq!(parse_offset_spec("1795514400000"), position(Start::Timestamp(1_795_514_400_000)));
-        assert_eq!(parse_offset_spec("1h"), Ok(OffsetSpec::Position(OffsetPosition::MillisAgo(3_600_000))));
+        assert_eq!(
+            parse_offset_spec("1795514400000"),
+            position(Start::Timestamp(1_795_514_400_000))
+        );
+        assert_eq!(
+            parse_offset_spec("1h"),
+            Ok(OffsetSpec::Position(OffsetPosition::MillisAgo(3_600_000)))
+        );
         assert!(parse_offset_spec("-40").is_err() && parse_offset_spec("soon").is_err());
     }
 }

@@ -26,22 +26,37 @@ impl TopicRemoteSegments {
 }
 
 /// Returns all topics that have remote segments, by topic ID.
-pub(super) async fn remote_segments_by_topic(client: &Client) -> Result<BTreeMap<Uuid, TopicRemoteSegments>, Failure> {
+pub(super) async fn remote_segments_by_topic(
+    client: &Client,
+) -> Result<BTreeMap<Uuid, TopicRemoteSegments>, Failure> {
     let mut topics: BTreeMap<Uuid, TopicRemoteSegments> = BTreeMap::new();
     for partition in 0..console::remote_metadata_partitions(client).await? {
-        read_to_end(client, (METADATA_TOPIC, partition), Isolation::ReadUncommitted, &mut |records| {
-            records.for_each(&mut |record| {
-                if let Some(Ok((topic_partition, event))) = record.value.map(remote_log::decode) {
-                    let copies = topics.entry(topic_partition.topic_id).or_default();
-                    copies.topic = topic_partition.topic;
-                    copies.logs.entry(topic_partition.partition).or_default().apply(event);
-                    let definition = record.headers().find(|(name, _)| name == TopicDefinition::HEADER_KEY);
-                    let definition = definition.and_then(|(_, text)| TopicDefinition::from_json(text?));
-                    copies.definition = definition.or_else(|| copies.definition.take());
-                }
-                ControlFlow::Continue(())
-            })
-        })
+        read_to_end(
+            client,
+            (METADATA_TOPIC, partition),
+            Isolation::ReadUncommitted,
+            &mut |records| {
+                records.for_each(&mut |record| {
+                    if let Some(Ok((topic_partition, event))) = record.value.map(remote_log::decode)
+                    {
+                        let copies = topics.entry(topic_partition.topic_id).or_default();
+                        copies.topic = topic_partition.topic;
+                        copies
+                            .logs
+                            .entry(topic_partition.partition)
+                            .or_default()
+                            .apply(event);
+                        let definition = record
+                            .headers()
+                            .find(|(name, _)| name == TopicDefinition::HEADER_KEY);
+                        let definition =
+                            definition.and_then(|(_, text)| TopicDefinition::from_json(text?));
+                        copies.definition = definition.or_else(|| copies.definition.take());
+                    }
+                    ControlFlow::Continue(())
+                })
+            },
+        )
         .await?;
     }
     for copies in topics.values_mut() {

@@ -21,7 +21,9 @@ pub(super) async fn run(
     let mut deletions = Vec::new();
     for topic in names::resolve_topic_args(admin, names).await? {
         for partition in select_partitions(&topic, partitions)? {
-            let (start, end) = client.offset_range(&topic.name, partition, Isolation::ReadUncommitted).await?;
+            let (start, end) = client
+                .offset_range(&topic.name, partition, Isolation::ReadUncommitted)
+                .await?;
             // Reject an offset beyond the end of this partition. It was probably meant for another partition, and using
             // it would delete all records in this one.
             if matches!(before, OffsetPosition::At(Start::Offset(offset)) if offset > end) {
@@ -36,13 +38,19 @@ pub(super) async fn run(
         }
     }
     if !names.iter().all(|word| names::is_name(word)) {
-        let losing = deletions.iter().filter(|(_, _, start, target)| target > start);
+        let losing = deletions
+            .iter()
+            .filter(|(_, _, start, target)| target > start);
         let mut topics: Vec<String> = losing.map(|(name, ..)| name.clone()).collect();
         topics.dedup();
         confirm.ask("delete records of", "topic", &topics)?;
     }
     for (name, partition, start, target) in deletions {
-        let now = if target > start { admin.delete_records(&name, partition, target).await? } else { start };
+        let now = if target > start {
+            admin.delete_records(&name, partition, target).await?
+        } else {
+            start
+        };
         let deleted = (now - start).max(0);
         match format {
             OutputFormat::Json => output::print_json_line(

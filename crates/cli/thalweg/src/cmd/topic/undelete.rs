@@ -29,29 +29,56 @@ struct DeletedTopic {
 
 impl DeletedTopic {
     fn partition_count(&self) -> i32 {
-        let highest = self.remote_segments.logs.keys().last().map_or(0, |highest| highest + 1);
-        self.remote_segments.definition.as_ref().map_or(highest, |definition| definition.partitions.max(highest))
+        let highest = self
+            .remote_segments
+            .logs
+            .keys()
+            .last()
+            .map_or(0, |highest| highest + 1);
+        self.remote_segments
+            .definition
+            .as_ref()
+            .map_or(highest, |definition| definition.partitions.max(highest))
     }
 
     fn remote_bytes(&self) -> u64 {
-        let finished = self.remote_segments.segments().filter(|segment| segment.state == SegmentState::CopyFinished);
+        let finished = self
+            .remote_segments
+            .segments()
+            .filter(|segment| segment.state == SegmentState::CopyFinished);
         finished.map(|segment| u64::from(segment.bytes)).sum()
     }
 
     /// Returns the leader epoch at which the restored topic starts: one more than the highest epoch in the deleted
     /// topic's remote segments.
     fn next_epoch(&self) -> LeaderEpoch {
-        let epochs = self.remote_segments.segments().flat_map(|segment| &segment.epochs);
-        LeaderEpoch(epochs.map(|(epoch, _)| epoch.0).max().unwrap_or(0).saturating_add(1))
+        let epochs = self
+            .remote_segments
+            .segments()
+            .flat_map(|segment| &segment.epochs);
+        LeaderEpoch(
+            epochs
+                .map(|(epoch, _)| epoch.0)
+                .max()
+                .unwrap_or(0)
+                .saturating_add(1),
+        )
     }
 }
 
 /// Returns the deleted topics that can still be restored, sorted by name.
 async fn find_restorable_topics(admin: &Admin) -> Result<Vec<DeletedTopic>, Failure> {
-    let existing: BTreeSet<Uuid> = admin.list_topics().await?.iter().map(|topic| topic.id).collect();
+    let existing: BTreeSet<Uuid> = admin
+        .list_topics()
+        .await?
+        .iter()
+        .map(|topic| topic.id)
+        .collect();
     let retention_ms = deleted_retention_ms(admin).await?;
-    let topics =
-        remote::remote_segments_by_topic(admin.client()).await?.into_iter().filter(|(id, _)| !existing.contains(id));
+    let topics = remote::remote_segments_by_topic(admin.client())
+        .await?
+        .into_iter()
+        .filter(|(id, _)| !existing.contains(id));
     let now = now_ms();
     let mut found: Vec<DeletedTopic> = topics
         .map(|(id, remote_segments)| {
@@ -71,21 +98,36 @@ async fn find_restorable_topics(admin: &Admin) -> Result<Vec<DeletedTopic>, Fail
         })
         .filter(|topic| topic.expires_at_ms > now && topic.remote_bytes() > 0)
         .collect();
-    found.sort_by(|a, b| (&a.remote_segments.topic, a.deleted_at_ms).cmp(&(&b.remote_segments.topic, b.deleted_at_ms)));
+    found.sort_by(|a, b| {
+        (&a.remote_segments.topic, a.deleted_at_ms)
+            .cmp(&(&b.remote_segments.topic, b.deleted_at_ms))
+    });
     Ok(found)
 }
 
 /// Returns how long brokers retain deleted topics (ms), or 0 for Apache Kafka, which has no such config.
 async fn deleted_retention_ms(admin: &Admin) -> Result<i64, Failure> {
-    let Some(broker) = admin.client().metadata().brokers.keys().next().copied() else { return Ok(0) };
-    let configs = admin.describe_configs(&ConfigResource::Broker(Some(broker))).await?;
-    let retention =
-        configs.into_iter().find(|config| config.name == DELETED_RETENTION_CONFIG).and_then(|config| config.value);
-    Ok(retention.and_then(|retention| retention.parse().ok()).unwrap_or(0))
+    let Some(broker) = admin.client().metadata().brokers.keys().next().copied() else {
+        return Ok(0);
+    };
+    let configs = admin
+        .describe_configs(&ConfigResource::Broker(Some(broker)))
+        .await?;
+    let retention = configs
+        .into_iter()
+        .find(|config| config.name == DELETED_RETENTION_CONFIG)
+        .and_then(|config| config.value);
+    Ok(retention
+        .and_then(|retention| retention.parse().ok())
+        .unwrap_or(0))
 }
 
 /// Lists the deleted topics that can be restored.
-pub(super) async fn list_deleted_topics(admin: &Admin, names: &[String], format: OutputFormat) -> Result<(), Failure> {
+pub(super) async fn list_deleted_topics(
+    admin: &Admin,
+    names: &[String],
+    format: OutputFormat,
+) -> Result<(), Failure> {
     let matches = crate::names::topic_name_predicate(names)?;
     let mut topics = find_restorable_topics(admin).await?;
     topics.retain(|topic| matches(&topic.remote_segments.topic));
@@ -116,21 +158,39 @@ pub(super) async fn list_deleted_topics(admin: &Admin, names: &[String], format:
         ]
     };
     let rows: Vec<Vec<String>> = topics.iter().map(row).collect();
-    output::print_table(&["TOPIC", "ID", "PARTITIONS", "SIZE", "DELETED", "UNTIL"], &rows)
+    output::print_table(
+        &["TOPIC", "ID", "PARTITIONS", "SIZE", "DELETED", "UNTIL"],
+        &rows,
+    )
 }
 
 /// Restores a deleted topic. Restores the topic with ID `id` if that is given, and otherwise the most recently deleted
 /// topic called `name`.
-pub(super) async fn run(admin: &Admin, name: &str, id: Option<Uuid>, format: OutputFormat) -> Result<(), Failure> {
+pub(super) async fn run(
+    admin: &Admin,
+    name: &str,
+    id: Option<Uuid>,
+    format: OutputFormat,
+) -> Result<(), Failure> {
     if !is_restore_in_progress(admin, name).await? {
         create_restore_target(admin, name, id).await?;
     }
     wait_until_online(admin, name).await?;
     let resource = ConfigResource::Topic(name.to_owned());
-    admin.alter_configs(&resource, &BTreeMap::from([(RestoreSource::CONFIG_NAME.to_owned(), None)])).await?;
+    admin
+        .alter_configs(
+            &resource,
+            &BTreeMap::from([(RestoreSource::CONFIG_NAME.to_owned(), None)]),
+        )
+        .await?;
     let back = admin.describe_topic(name).await?;
-    let (partitions, bytes) =
-        (back.partitions.len(), console::remote_partition_sizes(admin.client(), &back).await?.values().sum());
+    let (partitions, bytes) = (
+        back.partitions.len(),
+        console::remote_partition_sizes(admin.client(), &back)
+            .await?
+            .values()
+            .sum(),
+    );
     match format {
         OutputFormat::Json => output::print_json_line(
             &json!({"topic": name, "id": back.id.to_string(), "partitions": partitions, "bytes": bytes}),
@@ -146,12 +206,19 @@ pub(super) async fn run(admin: &Admin, name: &str, id: Option<Uuid>, format: Out
 /// Returns whether an earlier, interrupted run of this command has already started restoring the topic. Fails if a
 /// topic with this name exists but was not created by a restore.
 async fn is_restore_in_progress(admin: &Admin, name: &str) -> Result<bool, Failure> {
-    let configs = match admin.describe_configs(&ConfigResource::Topic(name.to_owned())).await {
-        Err(error) if error.code() == Some(types::ErrorCode::UnknownTopicOrPartition) => return Ok(false),
+    let configs = match admin
+        .describe_configs(&ConfigResource::Topic(name.to_owned()))
+        .await
+    {
+        Err(error) if error.code() == Some(types::ErrorCode::UnknownTopicOrPartition) => {
+            return Ok(false);
+        }
         configs => configs?,
     };
-    let origin =
-        configs.into_iter().find(|config| config.name == RestoreSource::CONFIG_NAME).and_then(|config| config.value);
+    let origin = configs
+        .into_iter()
+        .find(|config| config.name == RestoreSource::CONFIG_NAME)
+        .and_then(|config| config.value);
     if origin.is_none_or(|origin| RestoreSource::deleted_topic_id(&origin).is_none()) {
         return Err(Failure::msg(format!(
             "topic {name} already exists: a deleted topic can only be restored under its original name, which must be unused"
@@ -162,13 +229,18 @@ async fn is_restore_in_progress(admin: &Admin, name: &str) -> Result<bool, Failu
 
 /// Creates the topic that the deleted one is restored into.
 async fn create_restore_target(admin: &Admin, name: &str, id: Option<Uuid>) -> Result<(), Failure> {
-    let is_match = |topic: &DeletedTopic| topic.remote_segments.topic == name && id.is_none_or(|id| topic.id == id);
+    let is_match = |topic: &DeletedTopic| {
+        topic.remote_segments.topic == name && id.is_none_or(|id| topic.id == id)
+    };
     let topic = find_restorable_topics(admin).await?.into_iter().rfind(is_match).ok_or_else(|| {
         Failure::msg(format!(
             "no restorable deleted topic named {name}; run `thalweg topic list --deleted` to see restorable topics"
         ))
     })?;
-    let origin = RestoreSource { origin: RestoreOrigin::DeletedTopic(topic.id), leader_epoch: topic.next_epoch() };
+    let origin = RestoreSource {
+        origin: RestoreOrigin::DeletedTopic(topic.id),
+        leader_epoch: topic.next_epoch(),
+    };
     let brokers = i16::try_from(admin.client().metadata().brokers.len()).unwrap_or(i16::MAX);
     let TopicDefinition { replicas, mut configs, .. } = topic.remote_segments.definition.clone().unwrap_or_else(|| {
         tracing::warn!("cannot restore the configs of {name} because its segments were uploaded by Apache Kafka, which does not record them; set the configs manually");
@@ -184,11 +256,21 @@ async fn create_restore_target(admin: &Admin, name: &str, id: Option<Uuid>) -> R
         ..NewTopic::default()
     };
     match admin.create_topic(&new, false).await {
-        Err(error) if error.code() == Some(ErrorCode::InvalidReplicationFactor) && brokers < replicas => {
+        Err(error)
+            if error.code() == Some(ErrorCode::InvalidReplicationFactor) && brokers < replicas =>
+        {
             tracing::warn!(
                 "reducing the replication factor of {name} from {replicas} to {brokers}: not enough brokers"
             );
-            admin.create_topic(&NewTopic { replication_factor: Some(brokers), ..new }, false).await?
+            admin
+                .create_topic(
+                    &NewTopic {
+                        replication_factor: Some(brokers),
+                        ..new
+                    },
+                    false,
+                )
+                .await?
         }
         result => result?,
     };
@@ -198,7 +280,10 @@ async fn create_restore_target(admin: &Admin, name: &str, id: Option<Uuid>) -> R
 /// Waits until every partition of the new topic is online, which means it has adopted the old topic's segments.
 async fn wait_until_online(admin: &Admin, name: &str) -> Result<(), Failure> {
     for partition in admin.describe_topic(name).await?.partitions {
-        let ready = admin.client().offset_range(name, partition.partition, Isolation::ReadUncommitted).await;
+        let ready = admin
+            .client()
+            .offset_range(name, partition.partition, Isolation::ReadUncommitted)
+            .await;
         ready.map_err(|error| {
             Failure::msg(format!(
                 "topic is not ready yet ({error}); the restore continues in the background; rerun this command to \

@@ -8,14 +8,24 @@ use cli_common::progress::Progress;
 use client::{Admin, ConfigResource, ReplicaComparison, TopicMetadata};
 use serde_json::json;
 
-pub(super) async fn run(admin: &Admin, names: &[String], format: OutputFormat) -> Result<(), Failure> {
+pub(super) async fn run(
+    admin: &Admin,
+    names: &[String],
+    format: OutputFormat,
+) -> Result<(), Failure> {
     let topics = resolve_topics(admin, names).await?;
     let (mut compared, mut different) = (0, 0);
-    let progress = Progress::bar("comparing partitions", topics.iter().map(|topic| topic.partitions.len()).sum());
+    let progress = Progress::bar(
+        "comparing partitions",
+        topics.iter().map(|topic| topic.partitions.len()).sum(),
+    );
     for topic in &topics {
         if is_compacted(admin, topic).await? {
-            let reason = "is skipped: each broker compacts it independently, so its replicas may differ";
-            progress.suspend(|| output::print_empty_notice(format, &format!("topic {} {reason}", topic.name)));
+            let reason =
+                "is skipped: each broker compacts it independently, so its replicas may differ";
+            progress.suspend(|| {
+                output::print_empty_notice(format, &format!("topic {} {reason}", topic.name))
+            });
             progress.add(topic.partitions.len() as u64);
             continue;
         }
@@ -29,7 +39,9 @@ pub(super) async fn run(admin: &Admin, names: &[String], format: OutputFormat) -
             for (node, comparison) in admin.compare_replicas(topic, partition).await? {
                 compared += 1;
                 different += u32::from(matches!(comparison, ReplicaComparison::DivergesAt(_)));
-                progress.suspend(|| print_comparison(&topic.name, partition.partition, node, comparison, format))?;
+                progress.suspend(|| {
+                    print_comparison(&topic.name, partition.partition, node, comparison, format)
+                })?;
             }
             progress.add(1);
         }
@@ -52,8 +64,13 @@ pub(super) async fn run(admin: &Admin, names: &[String], format: OutputFormat) -
 }
 
 async fn is_compacted(admin: &Admin, topic: &TopicMetadata) -> Result<bool, Failure> {
-    let configs = admin.describe_configs(&ConfigResource::Topic(topic.name.clone())).await?;
-    let policy = configs.iter().find(|entry| entry.name == "cleanup.policy").and_then(|entry| entry.value.as_deref());
+    let configs = admin
+        .describe_configs(&ConfigResource::Topic(topic.name.clone()))
+        .await?;
+    let policy = configs
+        .iter()
+        .find(|entry| entry.name == "cleanup.policy")
+        .and_then(|entry| entry.value.as_deref());
     Ok(policy.is_some_and(|policy| policy.contains("compact")))
 }
 
@@ -75,7 +92,9 @@ fn print_comparison(
         );
     }
     output::print_line(match comparison {
-        ReplicaComparison::Identical => format!("{topic}-{partition}: broker {node} matches the leader"),
+        ReplicaComparison::Identical => {
+            format!("{topic}-{partition}: broker {node} matches the leader")
+        }
         ReplicaComparison::Behind(offset) => {
             format!("{topic}-{partition}: broker {node} matches the leader up to offset {offset}")
         }

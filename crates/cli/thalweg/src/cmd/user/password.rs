@@ -26,13 +26,24 @@ impl PasswordArgs {
         if self.generate || is_stored && self.password_file.is_none() {
             return Ok(network::random_hex());
         }
-        let (source, text) = match self.password_file.as_ref().filter(|path| path.as_os_str() != "-") {
-            Some(path) => (path.display().to_string(), std::fs::File::open(path).and_then(read_limited)),
+        let (source, text) = match self
+            .password_file
+            .as_ref()
+            .filter(|path| path.as_os_str() != "-")
+        {
+            Some(path) => (
+                path.display().to_string(),
+                std::fs::File::open(path).and_then(read_limited),
+            ),
             None if io::stdin().is_terminal() => ("the terminal".to_owned(), prompt_twice(user)),
             None => ("standard input".to_owned(), read_limited(io::stdin())),
         };
-        let password = text.map_err(|error| error.to_string()).and_then(|text| single_line(&text));
-        password.map_err(|reason| Failure::msg(format!("cannot read a password from {source}: {reason}")))
+        let password = text
+            .map_err(|error| error.to_string())
+            .and_then(|text| single_line(&text));
+        password.map_err(|reason| {
+            Failure::msg(format!("cannot read a password from {source}: {reason}"))
+        })
     }
 }
 
@@ -44,8 +55,12 @@ fn read_limited(source: impl Read) -> io::Result<String> {
 fn single_line(text: &str) -> Result<String, String> {
     match text.trim_end_matches(['\r', '\n']) {
         "" => Err("it is empty; provide one, or use --generate".to_owned()),
-        line if line.len() > PASSWORD_BYTES_MAX => Err(format!("it is longer than {PASSWORD_BYTES_MAX} bytes")),
-        line if line.contains(char::is_control) => Err("it has several lines or a control character".to_owned()),
+        line if line.len() > PASSWORD_BYTES_MAX => {
+            Err(format!("it is longer than {PASSWORD_BYTES_MAX} bytes"))
+        }
+        line if line.contains(char::is_control) => {
+            Err("it has several lines or a control character".to_owned())
+        }
         line => Ok(line.to_owned()),
     }
 }
@@ -64,7 +79,9 @@ fn prompt(text: &str) -> io::Result<String> {
     let original = termios::tcgetattr(&stdin)?;
     let mut hidden = original.clone();
     // Ctrl-C ends the line instead of the process, so that the echo is always restored.
-    hidden.local_modes.remove(LocalModes::ECHO | LocalModes::ISIG);
+    hidden
+        .local_modes
+        .remove(LocalModes::ECHO | LocalModes::ISIG);
     hidden.local_modes.insert(LocalModes::ICANON);
     hidden.special_codes[SpecialCodeIndex::VEOL] = CTRL_C;
     termios::tcsetattr(&stdin, OptionalActions::Flush, &hidden)?;

@@ -77,8 +77,19 @@ impl Admin {
     ///
     /// # Errors
     /// Returns GROUP_ID_NOT_FOUND if the group does not exist.
-    pub async fn describe_group(&self, group: &str, with_history: bool) -> Result<GroupDescription, Error> {
-        self.describe_group_with(group, &DescribeGroupOptions { rebalance_history: with_history, lag: None }).await
+    pub async fn describe_group(
+        &self,
+        group: &str,
+        with_history: bool,
+    ) -> Result<GroupDescription, Error> {
+        self.describe_group_with(
+            group,
+            &DescribeGroupOptions {
+                rebalance_history: with_history,
+                lag: None,
+            },
+        )
+        .await
     }
 
     /// Describes a group, including the Thalweg-only details that `options` selects.
@@ -93,18 +104,30 @@ impl Admin {
         let context = format!("cannot describe group {group}");
         let attempt = async || {
             let (channel, node) = self.connect_to_coordinator(group).await?;
-            let question = DescribeGroupQuery { channel: &channel, node, error_context: &context, group, options };
-            if channel.broker_versions(ApiKey::ConsumerGroupDescribe).is_some()
+            let question = DescribeGroupQuery {
+                channel: &channel,
+                node,
+                error_context: &context,
+                group,
+                options,
+            };
+            if channel
+                .broker_versions(ApiKey::ConsumerGroupDescribe)
+                .is_some()
                 && let Some(found) = describe_consumer_group(&question).await?
             {
                 return Ok(found);
             }
-            if channel.broker_versions(ApiKey::StreamsGroupDescribe).is_some()
+            if channel
+                .broker_versions(ApiKey::StreamsGroupDescribe)
+                .is_some()
                 && let Some(found) = streams::describe_streams_group(&question).await?
             {
                 return Ok(found);
             }
-            if channel.broker_versions(ApiKey::ShareGroupDescribe).is_some()
+            if channel
+                .broker_versions(ApiKey::ShareGroupDescribe)
+                .is_some()
                 && let Some(found) = share::describe_share_group(&question).await?
             {
                 return Ok(found);
@@ -141,7 +164,9 @@ impl DescribeGroupQuery<'_> {
 
     /// Returns the single group in a response.
     fn single_group<G>(&self, mut groups: Vec<G>) -> Result<G, Error> {
-        groups.pop().ok_or_else(|| Error::Invalid(format!("{}: empty response", self.error_context)))
+        groups
+            .pop()
+            .ok_or_else(|| Error::Invalid(format!("{}: empty response", self.error_context)))
     }
 
     /// Checks the error code that the describe API of one group type returned. Returns `true` if the group is of that
@@ -151,16 +176,28 @@ impl DescribeGroupQuery<'_> {
     /// ID and may have committed offsets.
     fn matches_group_type(&self, error_code: i16, message: Option<&str>) -> Result<bool, Error> {
         match ErrorCode::from_code(error_code) {
-            Some(ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion | ErrorCode::InvalidGroupId) => Ok(false),
+            Some(
+                ErrorCode::GroupIdNotFound
+                | ErrorCode::UnsupportedVersion
+                | ErrorCode::InvalidGroupId,
+            ) => Ok(false),
             _ => Error::check_error_code(self.error_context, error_code, message).map(|()| true),
         }
     }
 
     /// Builds a description with the fields that all group types share. The caller fills in the epoch, the assignor and
     /// the members.
-    fn base_description(&self, group_type: &'static str, state: Cow<'_, str>, tags: &UnknownTags) -> GroupDescription {
+    fn base_description(
+        &self,
+        group_type: &'static str,
+        state: Cow<'_, str>,
+        tags: &UnknownTags,
+    ) -> GroupDescription {
         // Read the tagged fields that only Thalweg brokers send. Their values are always UTF-8.
-        let text = |tag: u32| tags.get(tag).and_then(|json| String::from_utf8(json.to_vec()).ok());
+        let text = |tag: u32| {
+            tags.get(tag)
+                .and_then(|json| String::from_utf8(json.to_vec()).ok())
+        };
         GroupDescription {
             id: self.group.to_owned(),
             group_type,
@@ -182,13 +219,17 @@ fn sorted_by_id(members: impl Iterator<Item = GroupMember>) -> Vec<GroupMember> 
 }
 
 /// Describes a KIP-848 consumer group. Returns `None` if the group has another type.
-async fn describe_consumer_group(question: &DescribeGroupQuery<'_>) -> Result<Option<GroupDescription>, Error> {
+async fn describe_consumer_group(
+    question: &DescribeGroupQuery<'_>,
+) -> Result<Option<GroupDescription>, Error> {
     let request = ConsumerGroupDescribeRequest {
         group_ids: vec![Cow::Borrowed(question.group)],
         unknown_tags: question.request_tags(),
         ..ConsumerGroupDescribeRequest::default()
     };
-    let version = question.channel.negotiate_version::<ConsumerGroupDescribeRequest<'_>>(0..=i16::MAX)?;
+    let version = question
+        .channel
+        .negotiate_version::<ConsumerGroupDescribeRequest<'_>>(0..=i16::MAX)?;
     let frame = question.channel.send(&request, version).await?;
     let found = question.single_group(frame.decode()?.groups)?;
     if !question.matches_group_type(found.error_code, found.error_message.as_deref())? {
@@ -211,12 +252,18 @@ fn consumer_group_member(member: modern::Member<'_>) -> GroupMember {
         client_id: member.client_id.into_owned(),
         client_host: member.client_host.into_owned(),
         epoch: Some(member.member_epoch),
-        assignment: Some(assigned.map(|topic| (topic.topic_name.into_owned(), topic.partitions)).collect()),
+        assignment: Some(
+            assigned
+                .map(|topic| (topic.topic_name.into_owned(), topic.partitions))
+                .collect(),
+        ),
     }
 }
 
 async fn describe_classic(question: &DescribeGroupQuery<'_>) -> Result<GroupDescription, Error> {
-    let version = question.channel.negotiate_version::<DescribeGroupsRequest<'_>>(0..=i16::MAX)?;
+    let version = question
+        .channel
+        .negotiate_version::<DescribeGroupsRequest<'_>>(0..=i16::MAX)?;
     let request = DescribeGroupsRequest {
         groups: vec![Cow::Borrowed(question.group)],
         unknown_tags: if version >= CLASSIC_FLEXIBLE_MIN_VERSION {
@@ -228,13 +275,26 @@ async fn describe_classic(question: &DescribeGroupQuery<'_>) -> Result<GroupDesc
     };
     let frame = question.channel.send(&request, version).await?;
     let found = question.single_group(frame.decode()?.groups)?;
-    Error::check_error_code(question.error_context, found.error_code, found.error_message.as_deref())?;
+    Error::check_error_code(
+        question.error_context,
+        found.error_code,
+        found.error_message.as_deref(),
+    )?;
     // Before DescribeGroups version 6, a broker reports a nonexistent group with the state `Dead` instead of an error.
     if found.group_state == "Dead" {
-        return Err(Error::broker(question.error_context, ErrorCode::GroupIdNotFound.code(), None));
+        return Err(Error::broker(
+            question.error_context,
+            ErrorCode::GroupIdNotFound.code(),
+            None,
+        ));
     }
     let is_consumers = found.protocol_type.is_empty() || found.protocol_type == "consumer";
-    let members = sorted_by_id(found.members.into_iter().map(|member| classic_member(member, is_consumers)));
+    let members = sorted_by_id(
+        found
+            .members
+            .into_iter()
+            .map(|member| classic_member(member, is_consumers)),
+    );
     Ok(GroupDescription {
         assignor: found.protocol_data.into_owned(),
         epoch: None,
@@ -250,11 +310,17 @@ fn classic_member(member: classic::DescribedGroupMember<'_>, is_consumer: bool) 
         client_id: member.client_id.into_owned(),
         client_host: member.client_host.into_owned(),
         epoch: None,
-        assignment: if is_consumer { decode_assignment(&member.member_assignment) } else { None },
+        assignment: if is_consumer {
+            decode_assignment(&member.member_assignment)
+        } else {
+            None
+        },
     }
 }
 
 /// Decodes the assignment written by the leader of a classic group.
 fn decode_assignment(bytes: &[u8]) -> Option<BTreeMap<String, Vec<i32>>> {
-    protocol::consumer_protocol::assigned_partitions(bytes).ok().map(|topics| topics.into_iter().collect())
+    protocol::consumer_protocol::assigned_partitions(bytes)
+        .ok()
+        .map(|topics| topics.into_iter().collect())
 }

@@ -5,7 +5,9 @@
 
 use super::super::Admin;
 use super::TopicPartition;
-use crate::consumer::{Consumer, ConsumerOptions, EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, OffsetResetPolicy, Start};
+use crate::consumer::{
+    Consumer, ConsumerOptions, EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, OffsetResetPolicy, Start,
+};
 use crate::error::Error;
 use crate::fetch_types::Isolation;
 use std::collections::{BTreeMap, BTreeSet};
@@ -75,16 +77,21 @@ impl GroupLag {
 
     /// Returns the committed offset if the log holds it.
     fn unread_offset(&self) -> Option<i64> {
-        self.committed.filter(|offset| (self.log_start..self.log_end).contains(offset))
+        self.committed
+            .filter(|offset| (self.log_start..self.log_end).contains(offset))
     }
 
     /// Applies a newly fetched log start offset. If the committed offset is below `log_start`, marks the next record as
     /// deleted.
     fn with_log_start(self, log_start: i64) -> GroupLag {
         match self.committed {
-            Some(offset) if offset < log_start => {
-                GroupLag { log_start, next: NextRecord::Deleted { log_start_offset: log_start }, ..self }
-            }
+            Some(offset) if offset < log_start => GroupLag {
+                log_start,
+                next: NextRecord::Deleted {
+                    log_start_offset: log_start,
+                },
+                ..self
+            },
             _ => self,
         }
     }
@@ -108,19 +115,35 @@ impl Admin {
         for tp in committed.keys() {
             match self.partition_availability(tp).await? {
                 PartitionAvailability::Online => known.push((&tp.0, tp.1)),
-                PartitionAvailability::Leaderless => _ = unavailable.insert(tp, NextRecord::Unreachable),
-                PartitionAvailability::Hidden => _ = unavailable.insert(tp, NextRecord::Unauthorized),
+                PartitionAvailability::Leaderless => {
+                    _ = unavailable.insert(tp, NextRecord::Unreachable)
+                }
+                PartitionAvailability::Hidden => {
+                    _ = unavailable.insert(tp, NextRecord::Unauthorized)
+                }
                 PartitionAvailability::Deleted => {}
             }
         }
-        let starts = self.client.list_offsets(&known, EARLIEST_TIMESTAMP, Isolation::ReadUncommitted).await?;
-        let ends = self.client.list_offsets(&known, LATEST_TIMESTAMP, Isolation::ReadUncommitted).await?;
+        let starts = self
+            .client
+            .list_offsets(&known, EARLIEST_TIMESTAMP, Isolation::ReadUncommitted)
+            .await?;
+        let ends = self
+            .client
+            .list_offsets(&known, LATEST_TIMESTAMP, Isolation::ReadUncommitted)
+            .await?;
         let lag = |(tp, committed): (&TopicPartition, &Option<i64>)| {
-            let offset_in =
-                |offsets: &BTreeMap<(&str, i32), i64>| offsets.get(&(tp.0.as_str(), tp.1)).copied().unwrap_or(-1);
+            let offset_in = |offsets: &BTreeMap<(&str, i32), i64>| {
+                offsets.get(&(tp.0.as_str(), tp.1)).copied().unwrap_or(-1)
+            };
             let (log_start, log_end) = (offset_in(&starts), offset_in(&ends));
             let next = unavailable.get(tp).copied().unwrap_or(NextRecord::CaughtUp);
-            let lag = GroupLag { committed: *committed, log_start, log_end, next };
+            let lag = GroupLag {
+                committed: *committed,
+                log_start,
+                log_end,
+                next,
+            };
             (tp.clone(), lag.with_log_start(log_start))
         };
         let mut lags: BTreeMap<TopicPartition, GroupLag> = committed.iter().map(lag).collect();
@@ -128,15 +151,28 @@ impl Admin {
         let read = tokio::time::timeout(within, self.read_next_where_authorized(&mut lags)).await;
         read.unwrap_or_else(|_| {
             let context = "cannot fetch the group's next unread records".to_owned();
-            Err(Error::Deadline { context, millis: within.as_millis(), last_error: "no response".to_owned() })
+            Err(Error::Deadline {
+                context,
+                millis: within.as_millis(),
+                last_error: "no response".to_owned(),
+            })
         })?;
         for ((topic, partition), lag) in &mut lags {
             // The first fetched record has a higher offset than the committed offset, so the record at the committed
             // offset is gone. Either compaction removed it, or the log start offset has just moved past it. Look up the
             // log start offset again to tell which.
-            if matches!(lag.next, NextRecord::Available { offset, .. } if Some(offset) != lag.committed) {
-                let log_start =
-                    self.client.list_offset(topic, *partition, EARLIEST_TIMESTAMP, Isolation::ReadUncommitted).await?.0;
+            if matches!(lag.next, NextRecord::Available { offset, .. } if Some(offset) != lag.committed)
+            {
+                let log_start = self
+                    .client
+                    .list_offset(
+                        topic,
+                        *partition,
+                        EARLIEST_TIMESTAMP,
+                        Isolation::ReadUncommitted,
+                    )
+                    .await?
+                    .0;
                 *lag = lag.with_log_start(log_start);
             }
         }
@@ -145,16 +181,30 @@ impl Admin {
 
     /// Returns whether a partition is online, has no leader or was deleted. Does not wait for a leader, so that one
     /// offline partition does not prevent reporting the lag of the group's other partitions.
-    async fn partition_availability(&self, tp: &TopicPartition) -> Result<PartitionAvailability, Error> {
-        if self.client.metadata().partition(&tp.0, tp.1).is_some_and(|known| known.leader >= 0) {
+    async fn partition_availability(
+        &self,
+        tp: &TopicPartition,
+    ) -> Result<PartitionAvailability, Error> {
+        if self
+            .client
+            .metadata()
+            .partition(&tp.0, tp.1)
+            .is_some_and(|known| known.leader >= 0)
+        {
             return Ok(PartitionAvailability::Online);
         }
         match self.client.refresh_topic(&tp.0, false).await {
-            Ok(topic) => Ok(match topic.partitions.iter().find(|known| known.partition == tp.1) {
-                Some(known) if known.leader >= 0 => PartitionAvailability::Online,
-                Some(_) => PartitionAvailability::Leaderless,
-                None => PartitionAvailability::Deleted,
-            }),
+            Ok(topic) => Ok(
+                match topic
+                    .partitions
+                    .iter()
+                    .find(|known| known.partition == tp.1)
+                {
+                    Some(known) if known.leader >= 0 => PartitionAvailability::Online,
+                    Some(_) => PartitionAvailability::Leaderless,
+                    None => PartitionAvailability::Deleted,
+                },
+            ),
             Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
                 Ok(PartitionAvailability::Deleted)
             }
@@ -164,15 +214,24 @@ impl Admin {
     }
 
     /// Fetches the next records of all topics together, or topic by topic if the user may not read some of them.
-    async fn read_next_where_authorized(&self, lags: &mut BTreeMap<TopicPartition, GroupLag>) -> Result<(), Error> {
+    async fn read_next_where_authorized(
+        &self,
+        lags: &mut BTreeMap<TopicPartition, GroupLag>,
+    ) -> Result<(), Error> {
         match self.read_next(lags, None).await {
             Err(error) if is_unauthorized(&error) => {}
             read => return read,
         }
-        for topic in lags.keys().map(|(topic, _)| topic.clone()).collect::<BTreeSet<_>>() {
+        for topic in lags
+            .keys()
+            .map(|(topic, _)| topic.clone())
+            .collect::<BTreeSet<_>>()
+        {
             match self.read_next(lags, Some(&topic)).await {
                 Err(error) if is_unauthorized(&error) => {
-                    let unread = lags.iter_mut().filter(|(tp, lag)| tp.0 == topic && lag.unread_offset().is_some());
+                    let unread = lags
+                        .iter_mut()
+                        .filter(|(tp, lag)| tp.0 == topic && lag.unread_offset().is_some());
                     unread.for_each(|(_, lag)| lag.next = NextRecord::Unauthorized);
                 }
                 read => read?,
@@ -194,16 +253,26 @@ impl Admin {
         };
         let mut consumer = Consumer::new(self.client.clone(), options);
         for ((topic, partition), lag) in &*lags {
-            if let Some(offset) = lag.unread_offset().filter(|_| only_topic.is_none_or(|only| only == topic)) {
-                consumer.assign(topic, *partition, Start::Offset(offset)).await?;
+            if let Some(offset) = lag
+                .unread_offset()
+                .filter(|_| only_topic.is_none_or(|only| only == topic))
+            {
+                consumer
+                    .assign(topic, *partition, Start::Offset(offset))
+                    .await?;
             }
         }
         while !consumer.is_idle() {
             for records in consumer.poll().await? {
                 let tp = (records.topic.to_string(), records.partition);
-                let Some(lag) = lags.get_mut(&tp) else { continue };
+                let Some(lag) = lags.get_mut(&tp) else {
+                    continue;
+                };
                 records.for_each(&mut |record| {
-                    lag.next = NextRecord::Available { offset: record.offset.0, timestamp_ms: record.timestamp.0 };
+                    lag.next = NextRecord::Available {
+                        offset: record.offset.0,
+                        timestamp_ms: record.timestamp.0,
+                    };
                     ControlFlow::Break(())
                 })?;
                 // Stop fetching once a record was found or the position has reached the end offset. The second case

@@ -3,7 +3,8 @@
 use super::{Admin, TopicPartition};
 use crate::error::Error;
 use protocol::messages::alter_share_group_offsets_request::{
-    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
+    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition,
+    AlterShareGroupOffsetsRequestTopic,
 };
 use protocol::messages::delete_share_group_offsets_request::{
     DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsRequestTopic,
@@ -28,7 +29,10 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if the coordinator rejects the request.
-    pub async fn share_offsets(&self, group: &str) -> Result<BTreeMap<TopicPartition, ShareOffset>, Error> {
+    pub async fn share_offsets(
+        &self,
+        group: &str,
+    ) -> Result<BTreeMap<TopicPartition, ShareOffset>, Error> {
         let context = format!("cannot fetch the offsets of group {group}");
         let request_group = DescribeShareGroupOffsetsRequestGroup {
             group_id: Cow::Borrowed(group),
@@ -45,13 +49,27 @@ impl Admin {
             let response = frame.decode()?;
             let mut offsets = BTreeMap::new();
             for found in &response.groups {
-                Error::check_error_code(&*context, found.error_code, found.error_message.as_deref())?;
+                Error::check_error_code(
+                    &*context,
+                    found.error_code,
+                    found.error_message.as_deref(),
+                )?;
                 for topic in &found.topics {
                     for one in &topic.partitions {
-                        Error::check_error_code(&*context, one.error_code, one.error_message.as_deref())?;
+                        Error::check_error_code(
+                            &*context,
+                            one.error_code,
+                            one.error_message.as_deref(),
+                        )?;
                         let known = |number: i64| Some(number).filter(|number| *number >= 0);
                         let tp = (topic.topic_name.to_string(), one.partition_index);
-                        offsets.insert(tp, ShareOffset { start: known(one.start_offset), lag: known(one.lag) });
+                        offsets.insert(
+                            tp,
+                            ShareOffset {
+                                start: known(one.start_offset),
+                                lag: known(one.lag),
+                            },
+                        );
                     }
                 }
             }
@@ -64,21 +82,32 @@ impl Admin {
     ///
     /// # Errors
     /// Returns NON_EMPTY_GROUP if the group has members.
-    pub async fn alter_share_offsets(&self, group: &str, offsets: &BTreeMap<TopicPartition, i64>) -> Result<(), Error> {
+    pub async fn alter_share_offsets(
+        &self,
+        group: &str,
+        offsets: &BTreeMap<TopicPartition, i64>,
+    ) -> Result<(), Error> {
         let context = format!("cannot alter the offsets of group {group}");
-        let mut topics: BTreeMap<&str, Vec<AlterShareGroupOffsetsRequestPartition>> = BTreeMap::new();
+        let mut topics: BTreeMap<&str, Vec<AlterShareGroupOffsetsRequestPartition>> =
+            BTreeMap::new();
         for ((topic, partition_index), start_offset) in offsets {
-            topics.entry(topic).or_default().push(AlterShareGroupOffsetsRequestPartition {
-                partition_index: *partition_index,
-                start_offset: *start_offset,
-                ..AlterShareGroupOffsetsRequestPartition::default()
-            });
+            topics
+                .entry(topic)
+                .or_default()
+                .push(AlterShareGroupOffsetsRequestPartition {
+                    partition_index: *partition_index,
+                    start_offset: *start_offset,
+                    ..AlterShareGroupOffsetsRequestPartition::default()
+                });
         }
-        let topics = topics.into_iter().map(|(name, partitions)| AlterShareGroupOffsetsRequestTopic {
-            topic_name: Cow::Borrowed(name),
-            partitions,
-            ..AlterShareGroupOffsetsRequestTopic::default()
-        });
+        let topics =
+            topics
+                .into_iter()
+                .map(|(name, partitions)| AlterShareGroupOffsetsRequestTopic {
+                    topic_name: Cow::Borrowed(name),
+                    partitions,
+                    ..AlterShareGroupOffsetsRequestTopic::default()
+                });
         let request = AlterShareGroupOffsetsRequest {
             group_id: Cow::Borrowed(group),
             topics: topics.collect(),
@@ -88,10 +117,15 @@ impl Admin {
             let (channel, _) = self.connect_to_coordinator(group).await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
-            Error::check_error_code(&*context, response.error_code, response.error_message.as_deref())?;
+            Error::check_error_code(
+                &*context,
+                response.error_code,
+                response.error_message.as_deref(),
+            )?;
             for topic in &response.responses {
                 for one in &topic.partitions {
-                    let context = format!("{context}, {}-{}", topic.topic_name, one.partition_index);
+                    let context =
+                        format!("{context}, {}-{}", topic.topic_name, one.partition_index);
                     Error::check_error_code(context, one.error_code, one.error_message.as_deref())?;
                 }
             }
@@ -104,7 +138,11 @@ impl Admin {
     ///
     /// # Errors
     /// Returns NON_EMPTY_GROUP if the group has members, or GROUP_ID_NOT_FOUND.
-    pub async fn delete_share_offsets(&self, group: &str, topics: &BTreeSet<String>) -> Result<(), Error> {
+    pub async fn delete_share_offsets(
+        &self,
+        group: &str,
+        topics: &BTreeSet<String>,
+    ) -> Result<(), Error> {
         let context = format!("cannot delete offsets of group {group}");
         let topic = |name: &String| DeleteShareGroupOffsetsRequestTopic {
             topic_name: Cow::Owned(name.clone()),
@@ -119,7 +157,11 @@ impl Admin {
             let (channel, _) = self.connect_to_coordinator(group).await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
-            Error::check_error_code(&*context, response.error_code, response.error_message.as_deref())?;
+            Error::check_error_code(
+                &*context,
+                response.error_code,
+                response.error_message.as_deref(),
+            )?;
             for topic in &response.responses {
                 let context = format!("{context}, {}", topic.topic_name);
                 Error::check_error_code(context, topic.error_code, topic.error_message.as_deref())?;

@@ -36,7 +36,13 @@ impl HealthFinding {
         for problem in problems {
             // Nodes are not grouped, and they precede partitions, because their problems cause those of partitions.
             let node = problem.topic.is_none().then_some(&problem.subject);
-            let key = (problem.severity, node.is_none(), node, &problem.reason, &problem.fix);
+            let key = (
+                problem.severity,
+                node.is_none(),
+                node,
+                &problem.reason,
+                &problem.fix,
+            );
             groups.entry(key).or_default().push(problem);
         }
         groups.values().map(|group| summarize(group)).collect()
@@ -53,22 +59,48 @@ impl HealthFinding {
 }
 
 fn summarize(group: &[&HealthProblem]) -> HealthFinding {
-    let HealthProblem { severity, subject, reason, fix, .. } = group[0].clone();
-    let mut finding = HealthFinding { severity, subject, reason, details: Vec::new(), fix };
+    let HealthProblem {
+        severity,
+        subject,
+        reason,
+        fix,
+        ..
+    } = group[0].clone();
+    let mut finding = HealthFinding {
+        severity,
+        subject,
+        reason,
+        details: Vec::new(),
+        fix,
+    };
     if group.len() > 1 {
         finding.subject = format!("{} partitions", group.len());
         if let Some((verb, rest)) = finding.reason.split_once(' ') {
             finding.reason = format!("{} {rest}", if verb == "has" { "have" } else { "are" });
         }
-        finding.details.push(format!("partitions: {}", list_partitions(group)));
+        finding
+            .details
+            .push(format!("partitions: {}", list_partitions(group)));
     }
-    let total = group.iter().filter_map(|problem| problem.progress).reduce(add_progress);
-    finding.details.extend(total.and_then(describe_progress).map(|progress| format!("progress: {progress}")));
-    if let Some((subject, detail)) = group.iter().find_map(|one| Some((&one.subject, one.detail.as_ref()?))) {
-        finding.details.push(match group.iter().all(|one| one.detail.as_ref() == Some(detail)) {
-            true => format!("cause: {detail}"),
-            false => format!("cause for {subject}: {detail}"),
-        });
+    let total = group
+        .iter()
+        .filter_map(|problem| problem.progress)
+        .reduce(add_progress);
+    finding.details.extend(
+        total
+            .and_then(describe_progress)
+            .map(|progress| format!("progress: {progress}")),
+    );
+    if let Some((subject, detail)) = group
+        .iter()
+        .find_map(|one| Some((&one.subject, one.detail.as_ref()?)))
+    {
+        finding.details.push(
+            match group.iter().all(|one| one.detail.as_ref() == Some(detail)) {
+                true => format!("cause: {detail}"),
+                false => format!("cause for {subject}: {detail}"),
+            },
+        );
     }
     finding
 }
@@ -78,9 +110,16 @@ fn list_partitions(group: &[&HealthProblem]) -> String {
     let mut by_topic: BTreeMap<(bool, &str), Vec<&str>> = BTreeMap::new();
     for problem in group {
         let topic = problem.topic.as_deref().unwrap_or_default();
-        by_topic.entry((topic.starts_with('_'), topic)).or_default().push(&problem.subject);
+        by_topic
+            .entry((topic.starts_with('_'), topic))
+            .or_default()
+            .push(&problem.subject);
     }
-    let limit = if group[0].severity == HealthSeverity::Outage { MAX_LISTED_OFFLINE_TOPICS } else { MAX_LISTED_TOPICS };
+    let limit = if group[0].severity == HealthSeverity::Outage {
+        MAX_LISTED_OFFLINE_TOPICS
+    } else {
+        MAX_LISTED_TOPICS
+    };
     let describe = |((_, topic), partitions): (&(bool, &str), &Vec<&str>)| match partitions.len() {
         ..=MAX_LISTED_PARTITIONS_PER_TOPIC => partitions.join(", "),
         count => format!("{count} of {topic}"),
@@ -98,13 +137,20 @@ pub(super) fn add_progress(a: ReplicaProgress, b: ReplicaProgress) -> ReplicaPro
     ReplicaProgress {
         lag_records: a.lag_records.saturating_add(b.lag_records),
         bytes_per_second: a.bytes_per_second.saturating_add(b.bytes_per_second),
-        lag_decrease_per_minute: a.lag_decrease_per_minute.saturating_add(b.lag_decrease_per_minute),
+        lag_decrease_per_minute: a
+            .lag_decrease_per_minute
+            .saturating_add(b.lag_decrease_per_minute),
         idle_ms: a.idle_ms.min(b.idle_ms),
     }
 }
 
 fn describe_progress(progress: ReplicaProgress) -> Option<String> {
-    let ReplicaProgress { lag_records, bytes_per_second, lag_decrease_per_minute, idle_ms } = progress;
+    let ReplicaProgress {
+        lag_records,
+        bytes_per_second,
+        lag_decrease_per_minute,
+        idle_ms,
+    } = progress;
     let mut parts = Vec::new();
     if lag_records > 0 {
         parts.push(format!("{lag_records} records behind"));
@@ -113,11 +159,17 @@ fn describe_progress(progress: ReplicaProgress) -> Option<String> {
         parts.push(format!("fetching {}", format_rate(bytes_per_second)));
         parts.push(match lag_decrease_per_minute {
             ..=0 => "not gaining on the leader".to_owned(),
-            decrease => format!("about {} left", format_seconds(lag_records.saturating_mul(60) / decrease)),
+            decrease => format!(
+                "about {} left",
+                format_seconds(lag_records.saturating_mul(60) / decrease)
+            ),
         });
     }
     if idle_ms >= MIN_REPORTED_IDLE_MS {
-        parts.push(format!("nothing stored for {}", format_seconds(idle_ms / 1_000)));
+        parts.push(format!(
+            "nothing stored for {}",
+            format_seconds(idle_ms / 1_000)
+        ));
     }
     (!parts.is_empty()).then(|| parts.join(", "))
 }

@@ -11,7 +11,12 @@ pub(super) fn diagnose(mirror: &DescribedMirror<'_>) -> Vec<HealthProblem> {
         return Vec::new();
     }
     let problem = |reason: &str, fix: &str| {
-        HealthProblem::new(HealthSeverity::Degraded, format!("mirror {}", mirror.name), reason, fix)
+        HealthProblem::new(
+            HealthSeverity::Degraded,
+            format!("mirror {}", mirror.name),
+            reason,
+            fix,
+        )
     };
     let Some(progress) = &mirror.progress else {
         return vec![problem(
@@ -22,10 +27,18 @@ pub(super) fn diagnose(mirror: &DescribedMirror<'_>) -> Vec<HealthProblem> {
     let fix = format!("run `thalweg mirror describe {}` for details", mirror.name);
     let summarize = |count: usize, noun: &str, first: String| HealthProblem {
         detail: Some(first),
-        ..problem(&format!("has {count} {noun}{}", if count == 1 { "" } else { "s" }), &fix)
+        ..problem(
+            &format!("has {count} {noun}{}", if count == 1 { "" } else { "s" }),
+            &fix,
+        )
     };
-    let own = progress.problems.first().map(|first| summarize(progress.problems.len(), "problem", first.to_string()));
-    let mut failed = progress.partitions().filter(|(_, one)| one.state == MirrorPartitionState::Failed.name());
+    let own = progress
+        .problems
+        .first()
+        .map(|first| summarize(progress.problems.len(), "problem", first.to_string()));
+    let mut failed = progress
+        .partitions()
+        .filter(|(_, one)| one.state == MirrorPartitionState::Failed.name());
     let of_partitions = failed.next().map(|(topic, first)| {
         let detail = format!("{topic}-{}: {}", first.partition_index, first.reason);
         summarize(1 + failed.count(), "failed partition", detail)

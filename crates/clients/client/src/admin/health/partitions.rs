@@ -33,54 +33,97 @@ struct ReplicaCause<'a> {
 
 impl ReplicaCause<'_> {
     fn new(reason: String, fix: String) -> Self {
-        ReplicaCause { reason, fix, is_recovering: false, status: None, detail: None }
+        ReplicaCause {
+            reason,
+            fix,
+            is_recovering: false,
+            status: None,
+            detail: None,
+        }
     }
 }
 
 /// Returns the partition's replicas that are not in its ISR.
 pub(super) fn out_of_sync(partition: &PartitionMetadata) -> impl Iterator<Item = i32> {
-    partition.replicas.iter().copied().filter(|replica| !partition.isr.contains(replica))
+    partition
+        .replicas
+        .iter()
+        .copied()
+        .filter(|replica| !partition.isr.contains(replica))
 }
 
 impl ClusterFacts {
     /// Returns the problem of an offline, under-replicated or damaged partition, or `None` if it is healthy.
-    pub(super) fn diagnose(&self, topic: &str, partition: &PartitionMetadata) -> Option<HealthProblem> {
+    pub(super) fn diagnose(
+        &self,
+        topic: &str,
+        partition: &PartitionMetadata,
+    ) -> Option<HealthProblem> {
         let problem = if partition.leader < 0 {
             self.diagnose_leaderless(topic, partition)
         } else {
             self.diagnose_replicas(topic, partition)?
         };
         let subject = format!("{topic}-{}", partition.partition);
-        Some(HealthProblem { subject, topic: Some(topic.to_owned()), ..problem })
+        Some(HealthProblem {
+            subject,
+            topic: Some(topic.to_owned()),
+            ..problem
+        })
     }
 
     fn diagnose_leaderless(&self, topic: &str, partition: &PartitionMetadata) -> HealthProblem {
         // When eligible leader replicas (ELR, KIP-966) are enabled, a leaderless partition has an empty ISR. Metadata
         // responses do not include the ELR, so we cannot tell which of the offline replicas has all records.
-        let candidates = if partition.isr.is_empty() { &partition.replicas } else { &partition.isr };
+        let candidates = if partition.isr.is_empty() {
+            &partition.replicas
+        } else {
+            &partition.isr
+        };
         let candidates: BTreeSet<i32> = candidates.iter().copied().collect();
-        let causes: Vec<_> =
-            candidates.iter().filter_map(|broker| self.offline_cause(topic, partition, *broker)).collect();
+        let causes: Vec<_> = candidates
+            .iter()
+            .filter_map(|broker| self.offline_cause(topic, partition, *broker))
+            .collect();
         let (mut reason, mut fix) = join_causes(&causes);
         if causes.is_empty() {
             "no replica is known to have all records".clone_into(&mut reason);
         }
-        let has_online =
-            partition.replicas.iter().any(|broker| self.offline_cause(topic, partition, *broker).is_none());
+        let has_online = partition
+            .replicas
+            .iter()
+            .any(|broker| self.offline_cause(topic, partition, *broker).is_none());
         if has_online {
-            fix += if causes.is_empty() { "" } else { "; if that is impossible, " };
-            fix +=
-                "`thalweg cluster elect --topic TOPIC --unclean` elects an out-of-sync replica, which may lose records";
+            fix += if causes.is_empty() {
+                ""
+            } else {
+                "; if that is impossible, "
+            };
+            fix += "`thalweg cluster elect --topic TOPIC --unclean` elects an out-of-sync replica, which may lose records";
         }
         HealthProblem {
-            detail: causes.iter().find_map(|cause| cause.detail).map(str::to_owned),
-            ..HealthProblem::new(HealthSeverity::Outage, "", format!("has no leader: {reason}"), fix)
+            detail: causes
+                .iter()
+                .find_map(|cause| cause.detail)
+                .map(str::to_owned),
+            ..HealthProblem::new(
+                HealthSeverity::Outage,
+                "",
+                format!("has no leader: {reason}"),
+                fix,
+            )
         }
     }
 
-    fn diagnose_replicas(&self, topic: &str, partition: &PartitionMetadata) -> Option<HealthProblem> {
-        let is_damaged =
-            |broker: &i32| self.status(topic, partition, *broker).is_some_and(|one| one.state.is_damaged());
+    fn diagnose_replicas(
+        &self,
+        topic: &str,
+        partition: &PartitionMetadata,
+    ) -> Option<HealthProblem> {
+        let is_damaged = |broker: &i32| {
+            self.status(topic, partition, *broker)
+                .is_some_and(|one| one.state.is_damaged())
+        };
         let damaged = partition.isr.iter().copied().filter(is_damaged);
         let brokers: BTreeSet<i32> = out_of_sync(partition).chain(damaged).collect();
         let cause = |broker: &i32| {
@@ -88,11 +131,19 @@ impl ClusterFacts {
                 .unwrap_or_else(|| self.reported_cause(topic, partition, *broker))
         };
         let causes: Vec<_> = brokers.iter().map(cause).collect();
-        let min_isr = self.min_isr.get(topic).copied().unwrap_or(1).min(partition.replicas.len());
+        let min_isr = self
+            .min_isr
+            .get(topic)
+            .copied()
+            .unwrap_or(1)
+            .min(partition.replicas.len());
         let (severity, condition) = if causes.is_empty() {
             return None;
         } else if partition.isr.len() < min_isr {
-            (HealthSeverity::UnderMinIsr, "is below min.insync.replicas, so acks=all writes fail")
+            (
+                HealthSeverity::UnderMinIsr,
+                "is below min.insync.replicas, so acks=all writes fail",
+            )
         } else if out_of_sync(partition).next().is_none() {
             (HealthSeverity::Degraded, "has a damaged replica")
         } else if causes.iter().all(|cause| cause.is_recovering) {
@@ -102,18 +153,40 @@ impl ClusterFacts {
         };
         let (reason, fix) = join_causes(&causes);
         Some(HealthProblem {
-            detail: causes.iter().find_map(|cause| cause.detail).map(str::to_owned),
-            progress: causes.iter().filter_map(|cause| Some(cause.status?.progress)).reduce(add_progress),
+            detail: causes
+                .iter()
+                .find_map(|cause| cause.detail)
+                .map(str::to_owned),
+            progress: causes
+                .iter()
+                .filter_map(|cause| Some(cause.status?.progress))
+                .reduce(add_progress),
             ..HealthProblem::new(severity, "", format!("{condition}: {reason}"), fix)
         })
     }
 
-    fn status(&self, topic: &str, partition: &PartitionMetadata, broker: i32) -> Option<&ReplicaStatus> {
-        self.statuses.get(&broker)?.as_ref().ok()?.get(topic)?.get(&partition.partition)?.as_ref()
+    fn status(
+        &self,
+        topic: &str,
+        partition: &PartitionMetadata,
+        broker: i32,
+    ) -> Option<&ReplicaStatus> {
+        self.statuses
+            .get(&broker)?
+            .as_ref()
+            .ok()?
+            .get(topic)?
+            .get(&partition.partition)?
+            .as_ref()
     }
 
     /// Returns why the replica on `broker` is offline, or `None` if it is online.
-    fn offline_cause(&self, topic: &str, partition: &PartitionMetadata, broker: i32) -> Option<ReplicaCause<'_>> {
+    fn offline_cause(
+        &self,
+        topic: &str,
+        partition: &PartitionMetadata,
+        broker: i32,
+    ) -> Option<ReplicaCause<'_>> {
         if !self.serving.contains(&broker) {
             return Some(ReplicaCause::new(
                 format!("broker {broker} is offline"),
@@ -121,7 +194,10 @@ impl ClusterFacts {
             ));
         }
         // The metadata shows a log that failed to open in the same way as one on a failed disk.
-        if self.status(topic, partition, broker).is_some_and(|status| status.state == ReplicaCondition::UnreadableLog) {
+        if self
+            .status(topic, partition, broker)
+            .is_some_and(|status| status.state == ReplicaCondition::UnreadableLog)
+        {
             return Some(self.reported_cause(topic, partition, broker));
         }
         partition.offline.contains(&broker).then(|| {
@@ -131,14 +207,27 @@ impl ClusterFacts {
     }
 
     /// Returns what `broker` reports about its out-of-sync or damaged replica.
-    fn reported_cause(&self, topic: &str, partition: &PartitionMetadata, broker: i32) -> ReplicaCause<'_> {
+    fn reported_cause(
+        &self,
+        topic: &str,
+        partition: &PartitionMetadata,
+        broker: i32,
+    ) -> ReplicaCause<'_> {
         let cause = |reason: &str| {
-            ReplicaCause::new(format!("broker {broker} {reason}"), format!("check the log of broker {broker}"))
+            ReplicaCause::new(
+                format!("broker {broker} {reason}"),
+                format!("check the log of broker {broker}"),
+            )
         };
         let replica = match self.statuses.get(&broker) {
-            Some(Ok(replicas)) => replicas.get(topic).and_then(|partitions| partitions.get(&partition.partition)),
+            Some(Ok(replicas)) => replicas
+                .get(topic)
+                .and_then(|partitions| partitions.get(&partition.partition)),
             Some(Err(error)) => {
-                return ReplicaCause { detail: Some(error), ..cause("is out of sync and its status request failed") };
+                return ReplicaCause {
+                    detail: Some(error),
+                    ..cause("is out of sync and its status request failed")
+                };
             }
             None => Some(&None),
         };
@@ -164,17 +253,30 @@ fn explain_state(state: ReplicaCondition, broker: i32, leader: i32) -> (String, 
     let wait = format!("wait for broker {broker}");
     let check_logs = format!("check the logs of brokers {broker} and {leader}");
     match state {
-        ReplicaCondition::CaughtUp | ReplicaCondition::CatchingUp => ("is catching up".into(), wait),
-        ReplicaCondition::Throttled => ("is catching up under a throttle".into(), wait + ", or raise the throttle"),
-        ReplicaCondition::Repairing => ("is replacing its damaged log".into(), wait + ", and check its disk"),
-        ReplicaCondition::Stalled => {
-            (format!("is making no progress with leader {leader}"), check_logs + ", and their disks")
+        ReplicaCondition::CaughtUp | ReplicaCondition::CatchingUp => {
+            ("is catching up".into(), wait)
         }
+        ReplicaCondition::Throttled => (
+            "is catching up under a throttle".into(),
+            wait + ", or raise the throttle",
+        ),
+        ReplicaCondition::Repairing => (
+            "is replacing its damaged log".into(),
+            wait + ", and check its disk",
+        ),
+        ReplicaCondition::Stalled => (
+            format!("is making no progress with leader {leader}"),
+            check_logs + ", and their disks",
+        ),
         ReplicaCondition::LeaderUnreachable => (
             format!("cannot reach leader {leader}"),
-            format!("check the network, DNS and inter-broker credentials from broker {broker} to broker {leader}"),
+            format!(
+                "check the network, DNS and inter-broker credentials from broker {broker} to broker {leader}"
+            ),
         ),
-        ReplicaCondition::FetchFailed => (format!("fails to fetch from leader {leader}"), check_logs),
+        ReplicaCondition::FetchFailed => {
+            (format!("fails to fetch from leader {leader}"), check_logs)
+        }
         ReplicaCondition::DiskFull => (
             "has paused replication because its disk is full".into(),
             format!("free disk space on broker {broker}; replication then resumes"),
@@ -192,12 +294,17 @@ fn explain_state(state: ReplicaCondition, broker: i32, leader: i32) -> (String, 
         ),
         ReplicaCondition::UnreadableLog => (
             "cannot open its log".into(),
-            format!("see the `failed to open the log` error of broker {broker}, and restore the file that it names"),
+            format!(
+                "see the `failed to open the log` error of broker {broker}, and restore the file that it names"
+            ),
         ),
     }
 }
 
 fn join_causes(causes: &[ReplicaCause<'_>]) -> (String, String) {
-    let (reasons, fixes): (Vec<&str>, Vec<&str>) = causes.iter().map(|cause| (&*cause.reason, &*cause.fix)).unzip();
+    let (reasons, fixes): (Vec<&str>, Vec<&str>) = causes
+        .iter()
+        .map(|cause| (&*cause.reason, &*cause.fix))
+        .unzip();
     (reasons.join(", "), fixes.join("; "))
 }

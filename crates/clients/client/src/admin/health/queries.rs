@@ -7,8 +7,12 @@ use crate::error::Error;
 use crate::metadata::{BrokerNode, TopicMetadata};
 use network::{Channel, ChannelError, ChannelOptions};
 use protocol::custom_tagged_fields::{FULL_LOG_DIR_TAG, REPLICA_STATUS_TAG};
-use protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
-use protocol::messages::describe_log_dirs_request::{DescribableLogDirTopic, DescribeLogDirsRequest};
+use protocol::messages::describe_configs_request::{
+    DescribeConfigsRequest, DescribeConfigsResource,
+};
+use protocol::messages::describe_log_dirs_request::{
+    DescribableLogDirTopic, DescribeLogDirsRequest,
+};
 use protocol::replica_status::ReplicaStatus;
 use protocol::wire::UnknownTags;
 use std::collections::BTreeMap;
@@ -23,13 +27,26 @@ const TOPIC_RESOURCE_TYPE: i8 = 2;
 
 impl Admin {
     /// Asks all unfenced brokers concurrently about their out-of-sync replicas, damaged replicas and full disks.
-    pub(super) async fn collect_facts(&self, brokers: &[(BrokerNode, bool)], topics: &[TopicMetadata]) -> ClusterFacts {
+    pub(super) async fn collect_facts(
+        &self,
+        brokers: &[(BrokerNode, bool)],
+        topics: &[TopicMetadata],
+    ) -> ClusterFacts {
         let mut requested: BTreeMap<i32, BTreeMap<&str, Vec<i32>>> = BTreeMap::new();
         let mut affected: Vec<&str> = Vec::new();
         for topic in topics {
-            for partition in topic.partitions.iter().filter(|partition| partition.leader >= 0) {
+            for partition in topic
+                .partitions
+                .iter()
+                .filter(|partition| partition.leader >= 0)
+            {
                 for broker in out_of_sync(partition) {
-                    requested.entry(broker).or_default().entry(&topic.name).or_default().push(partition.partition);
+                    requested
+                        .entry(broker)
+                        .or_default()
+                        .entry(&topic.name)
+                        .or_default()
+                        .push(partition.partition);
                     if affected.last() != Some(&topic.name.as_str()) {
                         affected.push(&topic.name);
                     }
@@ -40,20 +57,30 @@ impl Admin {
         for (node, _) in brokers.iter().filter(|(_, is_fenced)| !is_fenced) {
             facts.serving.insert(node.id);
             let partitions = requested.remove(&node.id).unwrap_or_default();
-            let (id, query) =
-                (node.id, replica_statuses(node.address(), self.query_options(), status_request(partitions)));
+            let (id, query) = (
+                node.id,
+                replica_statuses(
+                    node.address(),
+                    self.query_options(),
+                    status_request(partitions),
+                ),
+            );
             queries.spawn(async move { (id, query.await.map_err(|error| error.to_string())) });
         }
         for topics in affected.chunks(MAX_TOPICS_PER_REQUEST) {
             // Without the config, a partition below its minimum ISR is still reported as under-replicated.
-            let Ok(Ok(found)) = tokio::time::timeout(QUERY_TIMEOUT, self.min_insync_replicas(topics)).await else {
+            let Ok(Ok(found)) =
+                tokio::time::timeout(QUERY_TIMEOUT, self.min_insync_replicas(topics)).await
+            else {
                 break;
             };
             facts.min_isr.extend(found);
         }
         for (id, report) in queries.join_all().await {
             let statuses = report.map(|(statuses, full_dirs)| {
-                facts.full_dirs.extend(full_dirs.into_iter().map(|dir| (id, dir)));
+                facts
+                    .full_dirs
+                    .extend(full_dirs.into_iter().map(|dir| (id, dir)));
                 statuses
             });
             facts.statuses.insert(id, statuses);
@@ -79,7 +106,11 @@ impl Admin {
 
     fn query_options(&self) -> ChannelOptions {
         let options = self.client.options().channel.clone();
-        ChannelOptions { connect_timeout: QUERY_TIMEOUT, request_timeout: QUERY_TIMEOUT, ..options }
+        ChannelOptions {
+            connect_timeout: QUERY_TIMEOUT,
+            request_timeout: QUERY_TIMEOUT,
+            ..options
+        }
     }
 
     /// Returns `min.insync.replicas` of those `topics` whose configs the user may describe.
@@ -93,10 +124,16 @@ impl Admin {
                 ..DescribeConfigsResource::default()
             });
         }
-        let frame = self.client.send(&self.client.any_channel().await?, &request).await?;
+        let frame = self
+            .client
+            .send(&self.client.any_channel().await?, &request)
+            .await?;
         let mut found = Vec::new();
         for result in frame.decode()?.results {
-            let value = result.configs.first().and_then(|config| config.value.as_deref()?.parse::<usize>().ok());
+            let value = result
+                .configs
+                .first()
+                .and_then(|config| config.value.as_deref()?.parse::<usize>().ok());
             found.extend(value.map(|value| (result.resource_name.to_string(), value)));
         }
         Ok(found)
@@ -104,11 +141,13 @@ impl Admin {
 }
 
 fn status_request(partitions: BTreeMap<&str, Vec<i32>>) -> DescribeLogDirsRequest<'static> {
-    let topics = partitions.into_iter().map(|(topic, partitions)| DescribableLogDirTopic {
-        topic: topic.to_owned().into(),
-        partitions,
-        ..DescribableLogDirTopic::default()
-    });
+    let topics = partitions
+        .into_iter()
+        .map(|(topic, partitions)| DescribableLogDirTopic {
+            topic: topic.to_owned().into(),
+            partitions,
+            ..DescribableLogDirTopic::default()
+        });
     DescribeLogDirsRequest {
         topics: Some(topics.collect()),
         unknown_tags: UnknownTags::single(REPLICA_STATUS_TAG, Vec::new()),
@@ -127,13 +166,23 @@ async fn replica_statuses(
     let frame = channel.send(&request, version).await?;
     let response = frame.decode()?;
     Error::check_error_code("cannot describe the log dirs", response.error_code, None)?;
-    let full_dirs = response.results.iter().filter(|dir| dir.unknown_tags.get(FULL_LOG_DIR_TAG).is_some());
+    let full_dirs = response
+        .results
+        .iter()
+        .filter(|dir| dir.unknown_tags.get(FULL_LOG_DIR_TAG).is_some());
     let full_dirs: Vec<String> = full_dirs.map(|dir| dir.log_dir.to_string()).collect();
     let mut statuses = ReplicaStatuses::new();
     for topic in response.results.into_iter().flat_map(|dir| dir.topics) {
         let partitions = statuses.entry(topic.name.into_owned()).or_default();
-        for replica in topic.partitions.iter().filter(|replica| !replica.is_future_key) {
-            let status = replica.unknown_tags.get(REPLICA_STATUS_TAG).and_then(ReplicaStatus::decode);
+        for replica in topic
+            .partitions
+            .iter()
+            .filter(|replica| !replica.is_future_key)
+        {
+            let status = replica
+                .unknown_tags
+                .get(REPLICA_STATUS_TAG)
+                .and_then(ReplicaStatus::decode);
             partitions.insert(replica.partition_index, status);
         }
     }

@@ -9,82 +9,159 @@ use std::collections::{BTreeMap, BTreeSet};
 
 fn partition(index: i32, leader: i32, isr: &[i32]) -> PartitionMetadata {
     let (replicas, isr) = (vec![1, 2, 3], isr.to_vec());
-    PartitionMetadata { partition: index, leader, leader_epoch: 1, replicas, isr, offline: vec![] }
+    PartitionMetadata {
+        partition: index,
+        leader,
+        leader_epoch: 1,
+        replicas,
+        isr,
+        offline: vec![],
+    }
 }
 
 /// Returns a cluster in which brokers 1 to 3 are online, and broker 3 reports `status` for partitions 0 and 1 of `t`.
 fn facts_with(status: Option<&ReplicaStatus>) -> ClusterFacts {
-    let replicas = BTreeMap::from([("t".to_owned(), BTreeMap::from([(0, status.cloned()), (1, status.cloned())]))]);
-    ClusterFacts { serving: [1, 2, 3].into(), statuses: [(3, Ok(replicas))].into(), ..ClusterFacts::default() }
+    let replicas = BTreeMap::from([(
+        "t".to_owned(),
+        BTreeMap::from([(0, status.cloned()), (1, status.cloned())]),
+    )]);
+    ClusterFacts {
+        serving: [1, 2, 3].into(),
+        statuses: [(3, Ok(replicas))].into(),
+        ..ClusterFacts::default()
+    }
 }
 
 #[test]
 fn health_reports_an_outage_before_any_number_of_lesser_problems() {
-    let facts = ClusterFacts { serving: [1, 2].into(), min_isr: [("strict".into(), 3)].into(), ..Default::default() };
+    let facts = ClusterFacts {
+        serving: [1, 2].into(),
+        min_isr: [("strict".into(), 3)].into(),
+        ..Default::default()
+    };
     assert_eq!(facts.diagnose("t", &partition(0, 1, &[1, 2, 3])), None);
-    let lesser =
-        (0..10_000).filter_map(|index| facts.diagnose(&format!("a{}", index / 5), &partition(index, 1, &[1, 2])));
+    let lesser = (0..10_000).filter_map(|index| {
+        facts.diagnose(&format!("a{}", index / 5), &partition(index, 1, &[1, 2]))
+    });
     let mut problems: Vec<HealthProblem> = lesser.collect();
     problems.extend(facts.diagnose("strict", &partition(0, 1, &[1, 2])));
     problems.extend(facts.diagnose("payments", &partition(2, -1, &[3])));
     let findings = HealthFinding::group(&problems);
-    let lines: Vec<String> = findings.iter().map(|one| format!("{} {}", one.subject, one.reason)).collect();
+    let lines: Vec<String> = findings
+        .iter()
+        .map(|one| format!("{} {}", one.subject, one.reason))
+        .collect();
     let expected = [
         "payments-2 has no leader: broker 3 is offline",
         "strict-0 is below min.insync.replicas, so acks=all writes fail: broker 3 is offline",
         "10000 partitions are under-replicated: broker 3 is offline",
     ];
     assert_eq!(lines, expected);
-    assert!(findings[2].details[0].ends_with("5 of a1003, and 9960 of other topics"), "{findings:?}");
+    assert!(
+        findings[2].details[0].ends_with("5 of a1003, and 9960 of other topics"),
+        "{findings:?}"
+    );
 }
 
 #[test]
 fn health_tells_the_causes_of_an_out_of_sync_replica_apart() {
-    let diagnose = |facts: ClusterFacts, partition: PartitionMetadata| facts.diagnose("t", &partition).unwrap();
+    let diagnose = |facts: ClusterFacts, partition: PartitionMetadata| {
+        facts.diagnose("t", &partition).unwrap()
+    };
     let mut reasons = BTreeSet::new();
-    for state in ReplicaCondition::ALL.into_iter().filter(|state| *state != ReplicaCondition::CaughtUp) {
+    for state in ReplicaCondition::ALL
+        .into_iter()
+        .filter(|state| *state != ReplicaCondition::CaughtUp)
+    {
         let problem = diagnose(
-            facts_with(Some(&ReplicaStatus { state, ..ReplicaStatus::caught_up() })),
+            facts_with(Some(&ReplicaStatus {
+                state,
+                ..ReplicaStatus::caught_up()
+            })),
             partition(0, 1, &[1, 2]),
         );
-        assert_eq!(problem.severity == HealthSeverity::Degraded, state.is_stalled());
+        assert_eq!(
+            problem.severity == HealthSeverity::Degraded,
+            state.is_stalled()
+        );
         assert!(reasons.insert(problem.reason));
     }
-    let offline_dir = PartitionMetadata { offline: vec![3], ..partition(0, 1, &[1, 2]) };
-    assert!(diagnose(facts_with(None), offline_dir).reason.ends_with("the log dir on broker 3 is offline"));
-    assert!(diagnose(facts_with(None), partition(7, 1, &[1, 2])).reason.ends_with("has not opened its log"));
+    let offline_dir = PartitionMetadata {
+        offline: vec![3],
+        ..partition(0, 1, &[1, 2])
+    };
+    assert!(
+        diagnose(facts_with(None), offline_dir)
+            .reason
+            .ends_with("the log dir on broker 3 is offline")
+    );
+    assert!(
+        diagnose(facts_with(None), partition(7, 1, &[1, 2]))
+            .reason
+            .ends_with("has not opened its log")
+    );
     // An Apache Kafka broker returns no status.
-    assert!(diagnose(facts_with(None), partition(0, 1, &[1, 2])).reason.ends_with("reports no cause"));
+    assert!(
+        diagnose(facts_with(None), partition(0, 1, &[1, 2]))
+            .reason
+            .ends_with("reports no cause")
+    );
     // With eligible leader replicas (KIP-966), the ISR of an offline partition is empty.
     let leaderless = diagnose(facts_with(None), partition(0, -1, &[]));
-    assert!(leaderless.reason.ends_with("known to have all records") && leaderless.fix.contains("--unclean"));
+    assert!(
+        leaderless.reason.ends_with("known to have all records")
+            && leaderless.fix.contains("--unclean")
+    );
 }
 
 #[test]
 fn health_estimates_the_remaining_time_of_a_group_of_replicas() {
-    let progress =
-        ReplicaProgress { lag_records: 6_000, bytes_per_second: 1_200_000, lag_decrease_per_minute: 2_000, idle_ms: 0 };
-    let facts =
-        facts_with(Some(&ReplicaStatus { state: ReplicaCondition::CatchingUp, progress, detail: String::new() }));
-    let problems: Vec<_> = (0..2).filter_map(|index| facts.diagnose("t", &partition(index, 1, &[1, 2]))).collect();
+    let progress = ReplicaProgress {
+        lag_records: 6_000,
+        bytes_per_second: 1_200_000,
+        lag_decrease_per_minute: 2_000,
+        idle_ms: 0,
+    };
+    let facts = facts_with(Some(&ReplicaStatus {
+        state: ReplicaCondition::CatchingUp,
+        progress,
+        detail: String::new(),
+    }));
+    let problems: Vec<_> = (0..2)
+        .filter_map(|index| facts.diagnose("t", &partition(index, 1, &[1, 2])))
+        .collect();
     assert_eq!(
         HealthFinding::group(&problems)[0].details,
-        ["partitions: t-0, t-1", "progress: 12000 records behind, fetching 2.4 MB/s, about 3 min left"]
+        [
+            "partitions: t-0, t-1",
+            "progress: 12000 records behind, fetching 2.4 MB/s, about 3 min left"
+        ]
     );
 }
 
 #[test]
 fn health_reports_a_damaged_replica_even_if_it_leads() {
     let reason = |state, partition: PartitionMetadata| {
-        let facts = facts_with(Some(&ReplicaStatus { state, ..ReplicaStatus::caught_up() }));
-        facts.diagnose("t", &partition).map(|problem| problem.reason)
+        let facts = facts_with(Some(&ReplicaStatus {
+            state,
+            ..ReplicaStatus::caught_up()
+        }));
+        facts
+            .diagnose("t", &partition)
+            .map(|problem| problem.reason)
     };
-    assert_eq!(reason(ReplicaCondition::FetchFailed, partition(0, 1, &[1, 2, 3])), None);
+    assert_eq!(
+        reason(ReplicaCondition::FetchFailed, partition(0, 1, &[1, 2, 3])),
+        None
+    );
     assert_eq!(
         reason(ReplicaCondition::CorruptLog, partition(0, 3, &[1, 2, 3])).unwrap(),
         "has a damaged replica: broker 3 has a corrupt batch in its log"
     );
-    let offline = PartitionMetadata { offline: vec![3], ..partition(0, -1, &[3]) };
+    let offline = PartitionMetadata {
+        offline: vec![3],
+        ..partition(0, -1, &[3])
+    };
     assert_eq!(
         reason(ReplicaCondition::UnreadableLog, offline).unwrap(),
         "has no leader: broker 3 cannot open its log"
@@ -93,9 +170,18 @@ fn health_reports_a_damaged_replica_even_if_it_leads() {
 
 #[test]
 fn replica_status_round_trips_and_tolerates_other_versions() {
-    let progress = ReplicaProgress { lag_records: 1, bytes_per_second: 2, lag_decrease_per_minute: -3, idle_ms: 4 };
+    let progress = ReplicaProgress {
+        lag_records: 1,
+        bytes_per_second: 2,
+        lag_decrease_per_minute: -3,
+        idle_ms: 4,
+    };
     for state in ReplicaCondition::ALL {
-        let status = ReplicaStatus { state, progress, detail: "réason".to_owned() };
+        let status = ReplicaStatus {
+            state,
+            progress,
+            detail: "réason".to_owned(),
+        };
         let mut bytes = status.encode();
         assert!((0..bytes.len()).all(|len| ReplicaStatus::decode(&bytes[..len]).is_none()));
         bytes.push(7);
@@ -108,25 +194,48 @@ fn replica_status_round_trips_and_tolerates_other_versions() {
 #[test]
 fn mirror_is_reported_for_problems_and_failures_until_its_cutover() {
     let report = |state: &'static str, progress| {
-        let mirror = DescribedMirror { name: "dr".into(), state: state.into(), progress, ..Default::default() };
-        HealthFinding::group(&super::mirrors::diagnose(&mirror)).iter().map(HealthFinding::text).collect::<Vec<_>>()
+        let mirror = DescribedMirror {
+            name: "dr".into(),
+            state: state.into(),
+            progress,
+            ..Default::default()
+        };
+        HealthFinding::group(&super::mirrors::diagnose(&mirror))
+            .iter()
+            .map(HealthFinding::text)
+            .collect::<Vec<_>>()
     };
-    let partitions = (0..).zip(["waiting", "failed", "failed"]).map(|(partition_index, state)| MirroredPartition {
-        partition_index,
-        state: state.into(),
-        reason: "corrupt".into(),
+    let partitions = (0..)
+        .zip(["waiting", "failed", "failed"])
+        .map(|(partition_index, state)| MirroredPartition {
+            partition_index,
+            state: state.into(),
+            reason: "corrupt".into(),
+            ..Default::default()
+        });
+    let topics = vec![MirroredTopic {
+        name: "t".into(),
+        partitions: partitions.collect(),
         ..Default::default()
-    });
-    let topics = vec![MirroredTopic { name: "t".into(), partitions: partitions.collect(), ..Default::default() }];
-    let broken = MirrorProgress { problems: vec!["no source".into()], topics, ..Default::default() };
+    }];
+    let broken = MirrorProgress {
+        problems: vec!["no source".into()],
+        topics,
+        ..Default::default()
+    };
     assert_eq!(
         report("mirroring", Some(broken.clone())),
-        ["has 1 problem (cause: no source)", "has 2 failed partitions (cause: t-1: corrupt)"]
+        [
+            "has 1 problem (cause: no source)",
+            "has 2 failed partitions (cause: t-1: corrupt)"
+        ]
     );
     assert!(report("paused", None)[0].ends_with("the mirror coordinator is unavailable"));
-    for (state, progress) in
-        [("mirroring", Some(MirrorProgress::default())), ("failed-over", Some(broken)), ("promoted", None)]
-    {
+    for (state, progress) in [
+        ("mirroring", Some(MirrorProgress::default())),
+        ("failed-over", Some(broken)),
+        ("promoted", None),
+    ] {
         assert!(report(state, progress).is_empty(), "{state}");
     }
 }

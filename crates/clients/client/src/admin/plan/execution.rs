@@ -41,7 +41,11 @@ pub struct ExecutionOptions {
 
 impl Default for ExecutionOptions {
     fn default() -> Self {
-        Self { throttle_bytes_per_second: 50 << 20, batch_size: DEFAULT_BATCH_SIZE, drained: None }
+        Self {
+            throttle_bytes_per_second: 50 << 20,
+            batch_size: DEFAULT_BATCH_SIZE,
+            drained: None,
+        }
     }
 }
 
@@ -51,8 +55,16 @@ impl Admin {
     /// # Errors
     /// Fails if another broker is offline, if reassignments are in progress, or if automatic balancing would move
     /// replicas back to the drained broker.
-    pub async fn check_plan_can_start(&self, cluster: &ClusterLoad, drained: Option<i32>) -> Result<(), Error> {
-        if let Some(broker) = offline_brokers(self).await?.into_iter().find(|broker| drained != Some(*broker)) {
+    pub async fn check_plan_can_start(
+        &self,
+        cluster: &ClusterLoad,
+        drained: Option<i32>,
+    ) -> Result<(), Error> {
+        if let Some(broker) = offline_brokers(self)
+            .await?
+            .into_iter()
+            .find(|broker| drained != Some(*broker))
+        {
             return Err(Error::Invalid(format!(
                 "cannot execute the plan while broker {broker} is offline: start it; if it is gone permanently, run \
                  `thalweg cluster unregister {broker}` and `thalweg cluster drain {broker} --execute`"
@@ -65,12 +77,24 @@ impl Admin {
                     .to_owned(),
             ));
         }
-        let Some(broker) = drained.filter(|id| cluster.brokers.get(id).is_some_and(|known| known.is_eligible)) else {
+        let Some(broker) = drained.filter(|id| {
+            cluster
+                .brokers
+                .get(id)
+                .is_some_and(|known| known.is_eligible)
+        }) else {
             return Ok(());
         };
-        let configs = self.describe_configs(&ConfigResource::Broker(Some(broker))).await?;
-        let enable = configs.into_iter().find(|entry| entry.name == "thalweg.balancer.enable");
-        if enable.and_then(|entry| entry.value).is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
+        let configs = self
+            .describe_configs(&ConfigResource::Broker(Some(broker)))
+            .await?;
+        let enable = configs
+            .into_iter()
+            .find(|entry| entry.name == "thalweg.balancer.enable");
+        if enable
+            .and_then(|entry| entry.value)
+            .is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+        {
             return Err(Error::Invalid(format!(
                 "cannot drain broker {broker}, because automatic balancing would move replicas back to it: first run \
                  `thalweg config set --broker {broker} 'cordoned.log.dirs=*'`"
@@ -97,14 +121,29 @@ impl Admin {
     ) -> Result<(), Error> {
         let stop: Pin<&mut dyn Future<Output = ()>> = pin!(stop);
         let throttle = Throttle::new(self, options.throttle_bytes_per_second, report);
-        let mut execution = Execution { admin: self, options, stop, report, throttle, started: Vec::new() };
+        let mut execution = Execution {
+            admin: self,
+            options,
+            stop,
+            report,
+            throttle,
+            started: Vec::new(),
+        };
         let result = execution.run(schedule).await;
         let canceled = execution.cancel_batch().await;
         let topics = execution.throttle.remove_from_topics().await;
         let brokers = execution.throttle.remove_from_brokers().await;
         let errors = [result, canceled].into_iter().filter_map(Result::err);
-        let failures: Vec<String> = errors.map(|error| error.to_string()).chain(topics).chain(brokers).collect();
-        if failures.is_empty() { Ok(()) } else { Err(Error::Invalid(failures.join("; "))) }
+        let failures: Vec<String> = errors
+            .map(|error| error.to_string())
+            .chain(topics)
+            .chain(brokers)
+            .collect();
+        if failures.is_empty() {
+            Ok(())
+        } else {
+            Err(Error::Invalid(failures.join("; ")))
+        }
     }
 }
 
@@ -135,7 +174,10 @@ impl Execution<'_> {
                     schedule.complete(planned);
                 }
                 completed += batch.len();
-                (self.report)(&format!("reassigned {completed} of {}", format_partitions(total)));
+                (self.report)(&format!(
+                    "reassigned {completed} of {}",
+                    format_partitions(total)
+                ));
             }
         }
         if completed == total {
@@ -156,7 +198,10 @@ impl Execution<'_> {
         let mut reported = String::new();
         loop {
             let offline = offline_brokers(self.admin).await?;
-            let awaited = offline.iter().copied().find(|id| self.options.drained != Some(*id));
+            let awaited = offline
+                .iter()
+                .copied()
+                .find(|id| self.options.drained != Some(*id));
             let status = if let Some(broker) = awaited {
                 format!("paused until broker {broker} is online")
             } else if self.admin.reassignments().await?.is_empty() {
@@ -173,7 +218,10 @@ impl Execution<'_> {
     }
 
     /// Returns the partitions of `batch` that have a leader. The reassignment of any other would never complete.
-    async fn movable_partitions(&self, batch: Vec<PlannedReassignment>) -> Result<Vec<PlannedReassignment>, Error> {
+    async fn movable_partitions(
+        &self,
+        batch: Vec<PlannedReassignment>,
+    ) -> Result<Vec<PlannedReassignment>, Error> {
         let described = describe_partitions(self.admin, &batch).await?;
         let mut movable = Vec::new();
         for (one, now) in batch.into_iter().zip(described) {
@@ -190,7 +238,12 @@ impl Execution<'_> {
     async fn run_batch(&mut self, batch: &[PlannedReassignment]) -> Result<(), Error> {
         let (mut targets, mut new_leaders) = (Vec::new(), Vec::new());
         for one in batch {
-            let ReplicaAssignment { topic, partition, replicas, .. } = &one.current;
+            let ReplicaAssignment {
+                topic,
+                partition,
+                replicas,
+                ..
+            } = &one.current;
             self.started.push((topic.clone(), *partition));
             targets.push((topic.clone(), *partition, Some(one.target_replicas.clone())));
             if replicas.first() != one.target_replicas.first() {
@@ -203,12 +256,20 @@ impl Execution<'_> {
         self.wait_for_metadata(batch).await?;
         if !new_leaders.is_empty() {
             // A new preferred leader that is out of sync is no reason to stop. The controller elects it later.
-            for failure in self.admin.elect_leaders(Some(new_leaders.as_slice()), false).await? {
+            for failure in self
+                .admin
+                .elect_leaders(Some(new_leaders.as_slice()), false)
+                .await?
+            {
                 (self.report)(&failure.error.to_string());
             }
         }
         let failures = self.throttle.remove_from_topics().await;
-        if failures.is_empty() { Ok(()) } else { Err(Error::Invalid(failures.join("; "))) }
+        if failures.is_empty() {
+            Ok(())
+        } else {
+            Err(Error::Invalid(failures.join("; ")))
+        }
     }
 
     /// Waits until no partition of the batch is being reassigned, and reports each target broker that goes offline.
@@ -222,7 +283,10 @@ impl Execution<'_> {
                 return Ok(());
             }
             let offline = offline_brokers(self.admin).await?;
-            let awaited = offline.iter().copied().find(|id| in_progress.iter().any(|one| one.adding.contains(id)));
+            let awaited = offline
+                .iter()
+                .copied()
+                .find(|id| in_progress.iter().any(|one| one.adding.contains(id)));
             if let Some(broker) = awaited.filter(|_| awaited != reported) {
                 (self.report)(&format!(
                     "broker {broker} is offline, so the batch cannot complete: start that broker, or run \
@@ -245,7 +309,10 @@ impl Execution<'_> {
         let mut polls = 0;
         loop {
             let described = describe_partitions(self.admin, batch).await?;
-            let different = batch.iter().zip(described).position(|(one, now)| now.replicas != one.target_replicas);
+            let different = batch
+                .iter()
+                .zip(described)
+                .position(|(one, now)| now.replicas != one.target_replicas);
             let Some(at) = different else { return Ok(()) };
             polls += 1;
             if polls == MAX_METADATA_POLLS {
@@ -268,7 +335,11 @@ impl Execution<'_> {
         if self.started.is_empty() {
             return Ok(());
         }
-        let all: Vec<_> = self.started.iter().map(|(topic, partition)| (topic.clone(), *partition, None)).collect();
+        let all: Vec<_> = self
+            .started
+            .iter()
+            .map(|(topic, partition)| (topic.clone(), *partition, None))
+            .collect();
         let mut failures = self.admin.reassign(&all).await?;
         failures.retain(|one| one.error.code() != Some(ErrorCode::NoReassignmentInProgress));
         PartitionFailure::check(failures)
@@ -278,11 +349,19 @@ impl Execution<'_> {
 /// Returns the IDs of the fenced brokers.
 async fn offline_brokers(admin: &Admin) -> Result<Vec<i32>, Error> {
     let cluster = admin.describe_cluster().await?;
-    Ok(cluster.brokers.iter().filter(|(_, is_fenced)| *is_fenced).map(|(node, _)| node.id).collect())
+    Ok(cluster
+        .brokers
+        .iter()
+        .filter(|(_, is_fenced)| *is_fenced)
+        .map(|(node, _)| node.id)
+        .collect())
 }
 
 /// Returns the current metadata of each partition of `batch`, in the same order.
-async fn describe_partitions(admin: &Admin, batch: &[PlannedReassignment]) -> Result<Vec<PartitionMetadata>, Error> {
+async fn describe_partitions(
+    admin: &Admin,
+    batch: &[PlannedReassignment],
+) -> Result<Vec<PartitionMetadata>, Error> {
     let names: BTreeSet<String> = batch.iter().map(|one| one.current.topic.clone()).collect();
     let mut topics = BTreeMap::new();
     for name in names {
@@ -291,8 +370,14 @@ async fn describe_partitions(admin: &Admin, batch: &[PlannedReassignment]) -> Re
     }
     let mut described = Vec::new();
     for one in batch {
-        let found = topics[&one.current.topic].iter().find(|now| now.partition == one.current.partition);
-        described.push(found.cloned().ok_or_else(|| changed_elsewhere(&one.current))?);
+        let found = topics[&one.current.topic]
+            .iter()
+            .find(|now| now.partition == one.current.partition);
+        described.push(
+            found
+                .cloned()
+                .ok_or_else(|| changed_elsewhere(&one.current))?,
+        );
     }
     Ok(described)
 }

@@ -11,7 +11,10 @@ use balancer::PlannedReassignment;
 use std::collections::{BTreeMap, BTreeSet};
 use types::ErrorCode;
 
-const RATE_CONFIGS: [&str; 2] = ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
+const RATE_CONFIGS: [&str; 2] = [
+    "leader.replication.throttled.rate",
+    "follower.replication.throttled.rate",
+];
 const LEADER_REPLICAS_CONFIG: &str = "leader.replication.throttled.replicas";
 const FOLLOWER_REPLICAS_CONFIG: &str = "follower.replication.throttled.replicas";
 
@@ -33,14 +36,25 @@ pub(super) struct Throttle<'a> {
 impl<'a> Throttle<'a> {
     pub(super) fn new(admin: &'a Admin, bytes_per_second: i64, report: &'a dyn Fn(&str)) -> Self {
         let (added, history) = (ReplicaLists::new(), ReplicaLists::new());
-        Self { admin, bytes_per_second, report, rates: BTreeMap::new(), added, history }
+        Self {
+            admin,
+            bytes_per_second,
+            report,
+            rates: BTreeMap::new(),
+            added,
+            history,
+        }
     }
 
     /// Sets whichever throttle configs are missing for the copies of `batch`. Skips fenced and unregistered brokers.
     pub(super) async fn apply(&mut self, batch: &[PlannedReassignment]) -> Result<(), Error> {
-        let copies = batch.iter().filter(|one| one.added_replicas().next().is_some());
-        let brokers: BTreeSet<i32> =
-            copies.flat_map(|one| one.current.replicas.iter().chain(&one.target_replicas)).copied().collect();
+        let copies = batch
+            .iter()
+            .filter(|one| one.added_replicas().next().is_some());
+        let brokers: BTreeSet<i32> = copies
+            .flat_map(|one| one.current.replicas.iter().chain(&one.target_replicas))
+            .copied()
+            .collect();
         for (node, is_fenced) in self.admin.describe_cluster().await?.brokers {
             if !is_fenced && brokers.contains(&node.id) {
                 self.set_missing_rates(node.id).await?;
@@ -53,9 +67,17 @@ impl<'a> Throttle<'a> {
                 continue;
             }
             // A request that fails may still take effect, so record the entries first.
-            self.added.entry(key.clone()).or_default().extend(missing.iter().cloned());
-            self.history.entry(key.clone()).or_default().extend(missing.iter().cloned());
-            self.admin.alter_topic_list(&key.0, key.1, ListOperation::Append, &join(missing)).await?;
+            self.added
+                .entry(key.clone())
+                .or_default()
+                .extend(missing.iter().cloned());
+            self.history
+                .entry(key.clone())
+                .or_default()
+                .extend(missing.iter().cloned());
+            self.admin
+                .alter_topic_list(&key.0, key.1, ListOperation::Append, &join(missing))
+                .await?;
         }
         Ok(())
     }
@@ -67,7 +89,10 @@ impl<'a> Throttle<'a> {
             if let Err(error) = self.remove_entries(&key, entries).await
                 && error.code() != Some(ErrorCode::UnknownTopicOrPartition)
             {
-                failures.push(format!("{error}; reset {} with `thalweg config set`", key.1));
+                failures.push(format!(
+                    "{error}; reset {} with `thalweg config set`",
+                    key.1
+                ));
             }
         }
         failures
@@ -78,14 +103,23 @@ impl<'a> Throttle<'a> {
         let mut changes: BTreeMap<i32, BTreeMap<String, Option<String>>> = BTreeMap::new();
         for ((broker, name), is_own) in std::mem::take(&mut self.rates) {
             if is_own {
-                changes.entry(broker).or_default().insert(name.to_owned(), None);
+                changes
+                    .entry(broker)
+                    .or_default()
+                    .insert(name.to_owned(), None);
             }
         }
         let mut failures = Vec::new();
         for (broker, deleted) in changes {
-            if let Err(error) = self.admin.alter_configs(&ConfigResource::Broker(Some(broker)), &deleted).await {
+            if let Err(error) = self
+                .admin
+                .alter_configs(&ConfigResource::Broker(Some(broker)), &deleted)
+                .await
+            {
                 let names = deleted.into_keys().collect::<Vec<_>>().join(" and ");
-                failures.push(format!("{error}; unset {names} on broker {broker} with `thalweg config set`"));
+                failures.push(format!(
+                    "{error}; unset {names} on broker {broker} with `thalweg config set`"
+                ));
             }
         }
         failures
@@ -96,35 +130,69 @@ impl<'a> Throttle<'a> {
         let entries = self.admin.describe_configs(&resource).await?;
         let mut changes = BTreeMap::new();
         for name in RATE_CONFIGS {
-            let mut sources = entries.iter().filter(|entry| entry.name == name).map(|entry| entry.source);
-            let is_set =
-                sources.any(|source| source.is_set_on(&resource) || source.is_set_on(&ConfigResource::Broker(None)));
+            let mut sources = entries
+                .iter()
+                .filter(|entry| entry.name == name)
+                .map(|entry| entry.source);
+            let is_set = sources.any(|source| {
+                source.is_set_on(&resource) || source.is_set_on(&ConfigResource::Broker(None))
+            });
             if is_set && !self.rates.contains_key(&(broker, name)) {
-                (self.report)(&format!("broker {broker} already has {name}, which applies instead of the throttle"));
+                (self.report)(&format!(
+                    "broker {broker} already has {name}, which applies instead of the throttle"
+                ));
             }
             *self.rates.entry((broker, name)).or_default() |= !is_set;
             if !is_set {
                 changes.insert(name.to_owned(), Some(self.bytes_per_second.to_string()));
             }
         }
-        if changes.is_empty() { Ok(()) } else { self.admin.alter_configs(&resource, &changes).await }
+        if changes.is_empty() {
+            Ok(())
+        } else {
+            self.admin.alter_configs(&resource, &changes).await
+        }
     }
 
     /// Removes entries from a list. Deletes the config if it has no others, so that no empty override stays behind.
-    async fn remove_entries(&self, key: &(String, &'static str), entries: BTreeSet<String>) -> Result<(), Error> {
+    async fn remove_entries(
+        &self,
+        key: &(String, &'static str),
+        entries: BTreeSet<String>,
+    ) -> Result<(), Error> {
         let (topic, name) = (key.0.as_str(), key.1);
-        if self.listed_replicas(topic, name).await?.is_subset(&self.history[key]) {
+        if self
+            .listed_replicas(topic, name)
+            .await?
+            .is_subset(&self.history[key])
+        {
             let deleted = BTreeMap::from([(name.to_owned(), None)]);
-            return self.admin.alter_configs(&ConfigResource::Topic(topic.to_owned()), &deleted).await;
+            return self
+                .admin
+                .alter_configs(&ConfigResource::Topic(topic.to_owned()), &deleted)
+                .await;
         }
-        self.admin.alter_topic_list(topic, name, ListOperation::Subtract, &join(entries)).await
+        self.admin
+            .alter_topic_list(topic, name, ListOperation::Subtract, &join(entries))
+            .await
     }
 
     async fn listed_replicas(&self, topic: &str, name: &str) -> Result<BTreeSet<String>, Error> {
-        let entries = self.admin.describe_configs(&ConfigResource::Topic(topic.to_owned())).await?;
-        let list = entries.into_iter().find(|entry| entry.name == name).and_then(|entry| entry.value);
+        let entries = self
+            .admin
+            .describe_configs(&ConfigResource::Topic(topic.to_owned()))
+            .await?;
+        let list = entries
+            .into_iter()
+            .find(|entry| entry.name == name)
+            .and_then(|entry| entry.value);
         let list = list.unwrap_or_default();
-        Ok(list.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect())
+        Ok(list
+            .split(',')
+            .map(str::trim)
+            .filter(|item| !item.is_empty())
+            .map(str::to_owned)
+            .collect())
     }
 }
 
@@ -136,11 +204,20 @@ fn join(entries: BTreeSet<String>) -> String {
 /// all of them are listed.
 fn throttled_replicas(batch: &[PlannedReassignment]) -> ReplicaLists {
     let mut lists = ReplicaLists::new();
-    for one in batch.iter().filter(|one| one.added_replicas().next().is_some()) {
+    for one in batch
+        .iter()
+        .filter(|one| one.added_replicas().next().is_some())
+    {
         let entry = |broker: i32| format!("{}:{broker}", one.current.partition);
         let key = |name: &'static str| (one.current.topic.clone(), name);
-        lists.entry(key(LEADER_REPLICAS_CONFIG)).or_default().extend(one.current.replicas.iter().copied().map(entry));
-        lists.entry(key(FOLLOWER_REPLICAS_CONFIG)).or_default().extend(one.added_replicas().map(entry));
+        lists
+            .entry(key(LEADER_REPLICAS_CONFIG))
+            .or_default()
+            .extend(one.current.replicas.iter().copied().map(entry));
+        lists
+            .entry(key(FOLLOWER_REPLICAS_CONFIG))
+            .or_default()
+            .extend(one.added_replicas().map(entry));
     }
     lists
 }
@@ -151,14 +228,27 @@ mod tests {
     use balancer::{PlannedReassignment, Reason, ReplicaAssignment};
 
     fn planned(topic: &str, partition: i32, target: [i32; 2]) -> PlannedReassignment {
-        let current = ReplicaAssignment { topic: topic.to_owned(), partition, replicas: vec![1, 2], size_bytes: 0 };
-        PlannedReassignment { current, target_replicas: target.to_vec(), reason: Reason::Requested }
+        let current = ReplicaAssignment {
+            topic: topic.to_owned(),
+            partition,
+            replicas: vec![1, 2],
+            size_bytes: 0,
+        };
+        PlannedReassignment {
+            current,
+            target_replicas: target.to_vec(),
+            reason: Reason::Requested,
+        }
     }
 
     #[test]
     fn only_partitions_that_are_copied_are_throttled() {
-        let batch =
-            [planned("a", 0, [1, 3]), planned("a", 1, [2, 1]), planned("a", 2, [4, 3]), planned("b", 0, [2, 1])];
+        let batch = [
+            planned("a", 0, [1, 3]),
+            planned("a", 1, [2, 1]),
+            planned("a", 2, [4, 3]),
+            planned("b", 0, [2, 1]),
+        ];
         let lists: Vec<String> = throttled_replicas(&batch).into_values().map(join).collect();
         assert_eq!(lists, ["0:3,2:3,2:4", "0:1,0:2,2:1,2:2"]);
     }

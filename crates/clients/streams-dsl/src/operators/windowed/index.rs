@@ -21,7 +21,9 @@ pub struct WindowSegments {
     pub oldest_retained: i64,
 }
 
-type Update<V, A> = dyn Fn(&mut WindowIndexContext<'_, '_>, &V, &mut A, WindowSegments) -> ProcessResult + Send + Sync;
+type Update<V, A> = dyn Fn(&mut WindowIndexContext<'_, '_>, &V, &mut A, WindowSegments) -> ProcessResult
+    + Send
+    + Sync;
 
 /// A step of a windowed aggregation that has access to a key-value store.
 ///
@@ -34,7 +36,10 @@ pub struct WindowIndex<V, A> {
 
 impl<V, A> Clone for WindowIndex<V, A> {
     fn clone(&self) -> Self {
-        WindowIndex { store: self.store, update: self.update.clone() }
+        WindowIndex {
+            store: self.store,
+            update: self.update.clone(),
+        }
     }
 }
 
@@ -46,12 +51,20 @@ impl<V, A> WindowIndex<V, A> {
     /// If it returns an error, the task fails.
     pub fn new<SK, SV>(
         store: &KeyValueStore<SK, SV>,
-        update: impl Fn(&mut WindowIndexContext<'_, '_>, &V, &mut A, WindowSegments) -> Result<(), TaskError>
+        update: impl Fn(
+            &mut WindowIndexContext<'_, '_>,
+            &V,
+            &mut A,
+            WindowSegments,
+        ) -> Result<(), TaskError>
         + Send
         + Sync
         + 'static,
     ) -> WindowIndex<V, A> {
-        WindowIndex { store: store.0.store, update: Arc::new(update) }
+        WindowIndex {
+            store: store.0.store,
+            update: Arc::new(update),
+        }
     }
 
     pub(crate) fn apply(
@@ -63,7 +76,12 @@ impl<V, A> WindowIndex<V, A> {
     ) -> ProcessResult {
         let next = RecordForwarder::new(&[]);
         (self.update)(
-            &mut ProcessorContext { context, next: &next, now, headers: Headers::NONE },
+            &mut ProcessorContext {
+                context,
+                next: &next,
+                now,
+                headers: Headers::NONE,
+            },
             value,
             aggregate,
             segments,

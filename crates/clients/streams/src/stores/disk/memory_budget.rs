@@ -14,7 +14,11 @@ pub(super) struct StoreMemoryBudget {
 
 impl StoreMemoryBudget {
     pub(super) fn new(bytes_max: usize) -> StoreMemoryBudget {
-        StoreMemoryBudget { bytes_max, bytes: AtomicUsize::new(0), stores: Mutex::default() }
+        StoreMemoryBudget {
+            bytes_max,
+            bytes: AtomicUsize::new(0),
+            stores: Mutex::default(),
+        }
     }
 
     /// Registers a store with the budget, and unregisters any stores that have been closed.
@@ -37,7 +41,12 @@ impl StoreMemoryBudget {
     /// Shrinks the largest stores until the total fits the budget. The caller must not hold any store's lock.
     pub(super) fn enforce(&self) {
         while self.used_bytes() > self.bytes_max {
-            let open: Vec<_> = self.stores.lock().iter().filter_map(WeakSharedStore::upgrade).collect();
+            let open: Vec<_> = self
+                .stores
+                .lock()
+                .iter()
+                .filter_map(WeakSharedStore::upgrade)
+                .collect();
             let largest = open.iter().max_by_key(|store| store.read().memory_bytes());
             if !largest.is_some_and(|store| store.write().free_memory()) {
                 return;

@@ -38,14 +38,25 @@ impl ChangelogProgress {
     /// Reads the stored progress, or returns `None` if nothing has been flushed yet.
     pub(super) fn read(rows: &Keyspace) -> fjall::Result<Option<ChangelogProgress>> {
         let bytes = rows.get(CHANGELOG_PROGRESS_KEY)?;
-        Ok(bytes.as_ref().and_then(|bytes| bytes.split_first_chunk()).map(|(topic, offsets)| ChangelogProgress {
-            topic: Uuid::from_bytes(*topic),
-            offsets: offsets.as_chunks().0.iter().map(|offset| Offset(i64::from_be_bytes(*offset))).collect(),
-        }))
+        Ok(bytes
+            .as_ref()
+            .and_then(|bytes| bytes.split_first_chunk())
+            .map(|(topic, offsets)| ChangelogProgress {
+                topic: Uuid::from_bytes(*topic),
+                offsets: offsets
+                    .as_chunks()
+                    .0
+                    .iter()
+                    .map(|offset| Offset(i64::from_be_bytes(*offset)))
+                    .collect(),
+            }))
     }
 
     fn to_bytes(&self) -> Vec<u8> {
-        let offsets = self.offsets.iter().flat_map(|offset| offset.0.to_be_bytes());
+        let offsets = self
+            .offsets
+            .iter()
+            .flat_map(|offset| offset.0.to_be_bytes());
         self.topic.to_bytes().into_iter().chain(offsets).collect()
     }
 
@@ -53,7 +64,9 @@ impl ChangelogProgress {
     /// exceed its end offsets `ends`.
     pub(super) fn is_valid_for(&self, topic: Uuid, ends: &[Offset]) -> bool {
         self.topic == topic
-            && (0..).zip(&self.offsets).all(|(at, offset)| ends.get(at).is_some_and(|end| offset <= end))
+            && (0..)
+                .zip(&self.offsets)
+                .all(|(at, offset)| ends.get(at).is_some_and(|end| offset <= end))
     }
 
     pub(super) fn offset_sum(&self) -> i64 {
@@ -113,8 +126,16 @@ impl DiskStore {
     }
 
     /// Applies changes that were read from `partition`, and advances the store's offset for that partition to `offset`.
-    pub(super) fn apply_for_partition(&mut self, partition: usize, changes: StoreChanges, offset: Offset) {
-        let StoreChanges { deleted_below, rows } = changes;
+    pub(super) fn apply_for_partition(
+        &mut self,
+        partition: usize,
+        changes: StoreChanges,
+        offset: Offset,
+    ) {
+        let StoreChanges {
+            deleted_below,
+            rows,
+        } = changes;
         if deleted_below > self.deleted_below {
             self.deleted_below = deleted_below;
         }
@@ -168,9 +189,9 @@ impl DiskStore {
         changes.sort_unstable_by_key(|(key, _)| *key);
         let mut files = self.rows.start_ingestion()?;
         if self.deleted_below > self.flushed_deleted_below {
-            for row in
-                self.rows.range(encode_row_key(&self.flushed_deleted_below)?..encode_row_key(&self.deleted_below)?)
-            {
+            for row in self.rows.range(
+                encode_row_key(&self.flushed_deleted_below)?..encode_row_key(&self.deleted_below)?,
+            ) {
                 files.write_tombstone(row.key()?)?;
             }
         }
@@ -183,12 +204,17 @@ impl DiskStore {
         }
         files.write(CHANGELOG_PROGRESS_KEY, self.progress.to_bytes())?;
         files.finish()?;
-        if self.rows.l0_table_count() >= MAX_UNCOMPACTED_FILES { self.rows.major_compact() } else { Ok(()) }
+        if self.rows.l0_table_count() >= MAX_UNCOMPACTED_FILES {
+            self.rows.major_compact()
+        } else {
+            Ok(())
+        }
     }
 
     fn count_memory(&mut self) {
         let now = self.unflushed_changes.memory_bytes() + self.read_cache.memory_bytes();
-        self.budget.record_usage(std::mem::replace(&mut self.memory_bytes, now), now);
+        self.budget
+            .record_usage(std::mem::replace(&mut self.memory_bytes, now), now);
     }
 
     /// Unwraps the result of a disk operation. If the operation failed, saves the error so that it is reported before
@@ -199,7 +225,12 @@ impl DiskStore {
             Err(fjall::Error::Io(error)) => error.to_string(),
             Err(error) => error.to_string(),
         };
-        self.disk_error.get_or_init(|| format!("cannot read or write state store {}: {reason}", &**self.rows.name()));
+        self.disk_error.get_or_init(|| {
+            format!(
+                "cannot read or write state store {}: {reason}",
+                &**self.rows.name()
+            )
+        });
         None
     }
 }
@@ -224,23 +255,38 @@ impl StateStore for DiskStore {
         if key < &self.deleted_below[..] {
             return None;
         }
-        if let Some(value) = self.unflushed_changes.get(key).or_else(|| self.read_cache.get(key)) {
+        if let Some(value) = self
+            .unflushed_changes
+            .get(key)
+            .or_else(|| self.read_cache.get(key))
+        {
             return value.map(Cow::Borrowed);
         }
         if key.len() > KEY_BYTES_MAX {
             return None;
         }
-        let written = self.ok_or_record_error(encode_row_key(key).and_then(|key| self.rows.get(key)));
+        let written =
+            self.ok_or_record_error(encode_row_key(key).and_then(|key| self.rows.get(key)));
         written.flatten().map(|value| Cow::Owned(value.to_vec()))
     }
 
     fn scan<'a>(&'a self, from: Bound<&[u8]>) -> RowIter<'a> {
         let (from, key) = match from {
-            Bound::Included(key) | Bound::Excluded(key) if key >= &self.deleted_below[..] => (from, key),
-            _ => (Bound::Included(&self.deleted_below[..]), &self.deleted_below[..]),
+            Bound::Included(key) | Bound::Excluded(key) if key >= &self.deleted_below[..] => {
+                (from, key)
+            }
+            _ => (
+                Bound::Included(&self.deleted_below[..]),
+                &self.deleted_below[..],
+            ),
         };
-        let Some(first) = self.ok_or_record_error(encode_row_key(key)) else { return Box::new(std::iter::empty()) };
-        let written = self.rows.range::<&[u8], _>((from.map(|_| &first[..]), Bound::Excluded(CHANGELOG_PROGRESS_KEY)));
+        let Some(first) = self.ok_or_record_error(encode_row_key(key)) else {
+            return Box::new(std::iter::empty());
+        };
+        let written = self.rows.range::<&[u8], _>((
+            from.map(|_| &first[..]),
+            Bound::Excluded(CHANGELOG_PROGRESS_KEY),
+        ));
         let written = written.map_while(|row| {
             let (key, value) = self.ok_or_record_error(row.into_inner())?;
             Some((Cow::Owned(key[1..].to_vec()), Cow::Owned(value.to_vec())))

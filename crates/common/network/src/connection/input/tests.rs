@@ -8,19 +8,33 @@ async fn socket_pair() -> (TcpStream, Transport) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback");
     let address = listener.local_addr().expect("bound");
     let (near, far) = tokio::join!(TcpStream::connect(address), listener.accept());
-    (near.expect("connects"), Transport::Plain(far.expect("accepts").0))
+    (
+        near.expect("connects"),
+        Transport::Plain(far.expect("accepts").0),
+    )
 }
 
-async fn receive(input: &mut ReceiveBuffer<Rc<BufferPool>>, stream: &mut Transport) -> ReceiveOutcome {
-    std::future::poll_fn(|cx| Poll::Ready(input.receive(stream, cx))).await.expect("reads")
+async fn receive(
+    input: &mut ReceiveBuffer<Rc<BufferPool>>,
+    stream: &mut Transport,
+) -> ReceiveOutcome {
+    std::future::poll_fn(|cx| Poll::Ready(input.receive(stream, cx)))
+        .await
+        .expect("reads")
 }
 
 /// Covers attacks S01, S03 of `docs/internals/attacks.md`.
 #[tokio::test]
 async fn receive_buffer_grows_only_with_bytes_received() {
     let (mut near, mut far) = socket_pair().await;
-    let mut input = ReceiveBuffer::new(Rc::new(BufferPool::default()), RequestReservation::default(), 100 << 20);
-    near.write_all(&(100_i32 << 20).to_be_bytes()).await.expect("writes");
+    let mut input = ReceiveBuffer::new(
+        Rc::new(BufferPool::default()),
+        RequestReservation::default(),
+        100 << 20,
+    );
+    near.write_all(&(100_i32 << 20).to_be_bytes())
+        .await
+        .expect("writes");
     let mut sent = 4;
     let mut received = 0;
     while sent < 5_000_000 {
@@ -47,14 +61,25 @@ async fn receive_buffer_grows_only_with_bytes_received() {
 /// Receives a response of `size` bytes that is sent in chunks. Returns the successive capacities of its buffer.
 async fn receive_and_track_capacities(size: usize) -> Vec<usize> {
     let (mut near, mut far) = socket_pair().await;
-    let mut input = ReceiveBuffer::new(crate::buffer_pool::NoPool, RequestReservation::default(), 100 << 20);
-    let sent = [&i32::try_from(size).expect("small").to_be_bytes(), &vec![7; size][..]].concat();
+    let mut input = ReceiveBuffer::new(
+        crate::buffer_pool::NoPool,
+        RequestReservation::default(),
+        100 << 20,
+    );
+    let sent = [
+        &i32::try_from(size).expect("small").to_be_bytes(),
+        &vec![7; size][..],
+    ]
+    .concat();
     let (mut received, mut capacities) = (0, Vec::new());
     for chunk in sent.chunks(10_000) {
         near.write_all(chunk).await.expect("writes");
         let until = received + chunk.len();
         while received < until {
-            match std::future::poll_fn(|cx| Poll::Ready(input.receive(&mut far, cx))).await.expect("reads") {
+            match std::future::poll_fn(|cx| Poll::Ready(input.receive(&mut far, cx)))
+                .await
+                .expect("reads")
+            {
                 ReceiveOutcome::Bytes(bytes) => received += bytes,
                 _ => tokio::task::yield_now().await,
             }
@@ -64,14 +89,20 @@ async fn receive_and_track_capacities(size: usize) -> Vec<usize> {
     capacities.dedup();
     let frame = input.next_frame().expect("valid").expect("complete");
     let owned = input.take_frame(frame);
-    assert!(owned == sent && input.buffer.capacity() == 0, "the frame should take over the receive buffer");
+    assert!(
+        owned == sent && input.buffer.capacity() == 0,
+        "the frame should take over the receive buffer"
+    );
     capacities
 }
 
 /// Covers attack S01 of `docs/internals/attacks.md`.
 #[tokio::test]
 async fn response_buffer_is_preallocated_up_to_a_limit() {
-    assert_eq!(receive_and_track_capacities(300_000).await, [BUFFER_BYTES + 1, 300_005]);
+    assert_eq!(
+        receive_and_track_capacities(300_000).await,
+        [BUFFER_BYTES + 1, 300_005]
+    );
     let believed = MAX_PREALLOCATED_BYTES + 1;
     assert_eq!(
         receive_and_track_capacities(5_000_000).await,
@@ -85,7 +116,9 @@ async fn idle_connection_holds_no_receive_buffer() {
     let (mut near, mut far) = socket_pair().await;
     let pool = Rc::new(BufferPool::default());
     let mut input = ReceiveBuffer::new(Rc::clone(&pool), RequestReservation::default(), 1 << 20);
-    near.write_all(&[0, 0, 0, 2, 1, 2, 0]).await.expect("writes");
+    near.write_all(&[0, 0, 0, 2, 1, 2, 0])
+        .await
+        .expect("writes");
     while receive(&mut input, &mut far).await == ReceiveOutcome::WouldBlock {
         tokio::task::yield_now().await;
     }
@@ -93,22 +126,35 @@ async fn idle_connection_holds_no_receive_buffer() {
     assert_eq!(input.frame_bytes(frame), [1, 2]);
     assert_eq!(input.next_frame(), Ok(None));
     input.compact();
-    assert_eq!(receive(&mut input, &mut far).await, ReceiveOutcome::WouldBlock);
-    assert!(input.buffer.capacity() > 0, "a partial size prefix should stay buffered");
+    assert_eq!(
+        receive(&mut input, &mut far).await,
+        ReceiveOutcome::WouldBlock
+    );
+    assert!(
+        input.buffer.capacity() > 0,
+        "a partial size prefix should stay buffered"
+    );
     near.write_all(&[0, 0, 1, 9]).await.expect("writes");
     while receive(&mut input, &mut far).await == ReceiveOutcome::WouldBlock {
         tokio::task::yield_now().await;
     }
     assert!(input.next_frame().expect("valid").is_some());
     input.compact();
-    assert_eq!(receive(&mut input, &mut far).await, ReceiveOutcome::WouldBlock);
+    assert_eq!(
+        receive(&mut input, &mut far).await,
+        ReceiveOutcome::WouldBlock
+    );
     assert_eq!(input.buffer.capacity(), 0);
 }
 
 #[tokio::test]
 async fn read_size_adapts_to_frame_arrival_rate() {
     let (mut near, mut far) = socket_pair().await;
-    let mut input = ReceiveBuffer::new(Rc::new(BufferPool::default()), RequestReservation::default(), 1 << 20);
+    let mut input = ReceiveBuffer::new(
+        Rc::new(BufferPool::default()),
+        RequestReservation::default(),
+        1 << 20,
+    );
     let frame = [&4_000_i32.to_be_bytes()[..], &[7; 4_000]].concat();
     let mut largest = 0;
     for _ in 0..6 {
@@ -129,7 +175,10 @@ async fn read_size_adapts_to_frame_arrival_rate() {
             input.compact();
         }
     }
-    assert!(largest > 2 * BUFFER_BYTES, "the largest read was only {largest} bytes");
+    assert!(
+        largest > 2 * BUFFER_BYTES,
+        "the largest read was only {largest} bytes"
+    );
     // Once traffic drops, the connection soon stops using a large buffer.
     for _ in 0..8 {
         near.write_all(&frame[..]).await.expect("writes");
@@ -147,8 +196,17 @@ async fn read_size_adapts_to_frame_arrival_rate() {
 #[tokio::test]
 async fn large_buffer_is_released_when_only_start_of_next_frame_remains() {
     let (mut near, mut far) = socket_pair().await;
-    let mut input = ReceiveBuffer::new(Rc::new(BufferPool::default()), RequestReservation::default(), 100 << 20);
-    let bytes = [&3_000_000_i32.to_be_bytes()[..], &vec![1; 3_000_000], &[0, 0, 0, 9, 7]].concat();
+    let mut input = ReceiveBuffer::new(
+        Rc::new(BufferPool::default()),
+        RequestReservation::default(),
+        100 << 20,
+    );
+    let bytes = [
+        &3_000_000_i32.to_be_bytes()[..],
+        &vec![1; 3_000_000],
+        &[0, 0, 0, 9, 7],
+    ]
+    .concat();
     let sender = tokio::spawn(async move {
         near.write_all(&bytes).await.expect("writes");
         near
@@ -165,8 +223,15 @@ async fn large_buffer_is_released_when_only_start_of_next_frame_remains() {
         }
     }
     input.compact();
-    assert_eq!((input.next_frame(), &input.buffer[..]), (Ok(None), &[0, 0, 0, 9, 7][..]));
-    assert!(input.buffer.capacity() <= BUFFER_BYTES, "{} bytes", input.buffer.capacity());
+    assert_eq!(
+        (input.next_frame(), &input.buffer[..]),
+        (Ok(None), &[0, 0, 0, 9, 7][..])
+    );
+    assert!(
+        input.buffer.capacity() <= BUFFER_BYTES,
+        "{} bytes",
+        input.buffer.capacity()
+    );
     let mut near = sender.await.expect("the task should not panic");
     near.write_all(&[7; 8]).await.expect("writes");
     while input.next_frame().expect("valid").is_none() {

@@ -37,7 +37,8 @@ impl Channel {
             ..self.shared.options.clone()
         };
         let login = Channel::connect(&user.login_address, options).await?;
-        self.send_identity_request(format!("{} {}", user.host, login.principal().await?)).await?;
+        self.send_identity_request(format!("{} {}", user.host, login.principal().await?))
+            .await?;
         if let Some(end) = *login.shared.session_end.lock() {
             self.limit_session_end(end);
         }
@@ -50,7 +51,10 @@ impl Channel {
     /// Returns [`ChannelError::AuthenticationFailed`] if the broker is not a Thalweg broker.
     pub async fn principal(&self) -> Result<String, ChannelError> {
         let identity = self.send_identity_request(String::new()).await?;
-        Ok(identity.split_once(' ').map_or(&*identity, |(_, principal)| principal).to_owned())
+        Ok(identity
+            .split_once(' ')
+            .map_or(&*identity, |(_, principal)| principal)
+            .to_owned())
     }
 
     async fn send_identity_request(&self, value: String) -> Result<String, ChannelError> {
@@ -61,10 +65,21 @@ impl Channel {
             unknown_tags: UnknownTags::single(IDENTITY_TAG, value.into_bytes()),
             ..ApiVersionsRequest::default()
         };
-        let frame = self.send(&request, self.negotiate_version::<ApiVersionsRequest<'_>>(3..=i16::MAX)?).await?;
-        let identity =
-            frame.decode()?.unknown_tags.get(IDENTITY_TAG).map(|text| String::from_utf8_lossy(text).into_owned());
+        let frame = self
+            .send(
+                &request,
+                self.negotiate_version::<ApiVersionsRequest<'_>>(3..=i16::MAX)?,
+            )
+            .await?;
+        let identity = frame
+            .decode()?
+            .unknown_tags
+            .get(IDENTITY_TAG)
+            .map(|text| String::from_utf8_lossy(text).into_owned());
         let reason = "cannot act on behalf of a user: this requires a Thalweg broker, and CLUSTER_ACTION for the node's principal";
-        identity.ok_or_else(|| ChannelError::AuthenticationFailed { address: self.address(), reason: reason.into() })
+        identity.ok_or_else(|| ChannelError::AuthenticationFailed {
+            address: self.address(),
+            reason: reason.into(),
+        })
     }
 }

@@ -30,29 +30,49 @@ pub(super) async fn relay_requests(
             }
             command = commands.recv() => command,
         };
-        let Some(SendCommand { frame, correlation_id, completion }) = command else { return };
+        let Some(SendCommand {
+            frame,
+            correlation_id,
+            completion,
+        }) = command
+        else {
+            return;
+        };
         let mut reader = Reader::new(&frame[SIZE_BYTES..]);
-        let header =
-            frame::decode_request_header(&mut reader).expect("a channel always writes complete request headers");
+        let header = frame::decode_request_header(&mut reader)
+            .expect("a channel always writes complete request headers");
         let key = ApiKey::from_code(header.key).expect("a channel only sends known API keys");
         let body = frame[frame.len() - reader.remaining()..].to_vec();
         let version = header.version;
         let state = Arc::clone(&state);
-        let on_response = move |response: Result<crate::ResponseBody, PeerError>| match (response, completion) {
-            (Ok(body), CompletionSender::OnResponse(reply, _)) => {
-                let mut writer = Writer::default();
-                let written = frame::encode_response(correlation_id, key, version, &EncodedBody(&body), &mut writer);
-                written.expect("a received response fits in a frame");
-                // Ignore a send error, because the caller may have timed out and dropped the receiver.
-                let _ = reply.send(writer.buf);
-            }
-            (Ok(_), CompletionSender::OnWrite(written)) => drop(written.send(())),
-            (Err(error), _) => {
-                // Ignore the error if a close reason is already set, so that the first reason is kept.
-                let _ = state.close_reason.set(Arc::from(error.to_string()));
-            }
+        let on_response =
+            move |response: Result<crate::ResponseBody, PeerError>| match (response, completion) {
+                (Ok(body), CompletionSender::OnResponse(reply, _)) => {
+                    let mut writer = Writer::default();
+                    let written = frame::encode_response(
+                        correlation_id,
+                        key,
+                        version,
+                        &EncodedBody(&body),
+                        &mut writer,
+                    );
+                    written.expect("a received response fits in a frame");
+                    // Ignore a send error, because the caller may have timed out and dropped the receiver.
+                    let _ = reply.send(writer.buf);
+                }
+                (Ok(_), CompletionSender::OnWrite(written)) => drop(written.send(())),
+                (Err(error), _) => {
+                    // Ignore the error if a close reason is already set, so that the first reason is kept.
+                    let _ = state.close_reason.set(Arc::from(error.to_string()));
+                }
+            };
+        let request = PeerRequest {
+            key,
+            version,
+            body,
+            timeout,
+            on_progress: Some(on_progress.clone()),
         };
-        let request = PeerRequest { key, version, body, timeout, on_progress: Some(on_progress.clone()) };
         peers.send(&to, request, Box::new(on_response));
     }
 }

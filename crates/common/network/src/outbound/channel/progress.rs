@@ -3,7 +3,10 @@
 //! Progress is the arrival of response bytes, or the peer's acknowledgment of bytes of the oldest in-flight request.
 //! Writing to the socket is not progress, because the kernel buffers megabytes. Neither is the acknowledgment of later
 //! requests, because the kernel of a frozen process still acknowledges them.
-#![expect(unsafe_code, reason = "needed for the SIOCOUTQ ioctl, which rustix lacks")]
+#![expect(
+    unsafe_code,
+    reason = "needed for the SIOCOUTQ ioctl, which rustix lacks"
+)]
 
 use std::fmt;
 use std::os::fd::AsRawFd;
@@ -59,10 +62,18 @@ impl UploadMonitor {
 
     /// Returns whether the peer has acknowledged more of the oldest in-flight request, which ends at stream position
     /// `end`. `written` is the number of bytes written to `socket` so far.
-    pub(super) fn poll_progress(&mut self, cx: &mut Context<'_>, socket: &TcpStream, written: u64, end: u64) -> bool {
+    pub(super) fn poll_progress(
+        &mut self,
+        cx: &mut Context<'_>,
+        socket: &TcpStream,
+        written: u64,
+        end: u64,
+    ) -> bool {
         let mut has_progressed = false;
         while self.is_uploading || end > self.acknowledged + MIN_MONITORED_BYTES {
-            let timer = self.next_check.get_or_insert_with(|| Box::pin(tokio::time::sleep(PROGRESS_INTERVAL)));
+            let timer = self
+                .next_check
+                .get_or_insert_with(|| Box::pin(tokio::time::sleep(PROGRESS_INTERVAL)));
             if timer.as_mut().poll(cx).is_pending() {
                 break;
             }
@@ -70,7 +81,8 @@ impl UploadMonitor {
             // With TLS the position is approximate, because the kernel counts encrypted bytes.
             let position = written.saturating_sub(unacknowledged_bytes(socket));
             has_progressed |= position > self.acknowledged;
-            (self.acknowledged, self.is_uploading) = (self.acknowledged.max(position), position < end);
+            (self.acknowledged, self.is_uploading) =
+                (self.acknowledged.max(position), position < end);
         }
         has_progressed
     }
@@ -81,5 +93,9 @@ fn unacknowledged_bytes(socket: &TcpStream) -> u64 {
     let mut bytes: libc::c_int = 0;
     // SAFETY: this ioctl writes one `int` through the pointer, which refers to `bytes`.
     let result = unsafe { libc::ioctl(socket.as_raw_fd(), libc::TIOCOUTQ, &raw mut bytes) };
-    if result == 0 { u64::try_from(bytes).unwrap_or(0) } else { 0 }
+    if result == 0 {
+        u64::try_from(bytes).unwrap_or(0)
+    } else {
+        0
+    }
 }

@@ -86,7 +86,11 @@ struct IdleTimer {
 
 impl IdleTimer {
     fn new(max: Duration) -> IdleTimer {
-        IdleTimer { max, last_used_at: Instant::now(), timer: Box::pin(tokio::time::sleep(max)) }
+        IdleTimer {
+            max,
+            last_used_at: Instant::now(),
+            timer: Box::pin(tokio::time::sleep(max)),
+        }
     }
 
     /// Returns whether the connection has been idle for longer than the idle timeout. The timer is not reset on every
@@ -137,7 +141,11 @@ impl ConnectionTask {
             commands,
             state,
             max_in_flight: options.max_in_flight,
-            input: ReceiveBuffer::new(NoPool, RequestReservation::default(), options.response_bytes_max),
+            input: ReceiveBuffer::new(
+                NoPool,
+                RequestReservation::default(),
+                options.response_bytes_max,
+            ),
             send_queue: VecDeque::new(),
             front_frame_sent_bytes: 0,
             unsent_bytes: 0,
@@ -197,7 +205,12 @@ impl ConnectionTask {
     /// Records progress if the peer has acknowledged more of the oldest in-flight request.
     fn poll_upload(&mut self, cx: &mut Context<'_>) {
         if let Some(oldest) = self.in_flight.front()
-            && self.upload.poll_progress(cx, self.transport.socket(), self.written_bytes, oldest.end_position)
+            && self.upload.poll_progress(
+                cx,
+                self.transport.socket(),
+                self.written_bytes,
+                oldest.end_position,
+            )
         {
             self.state.record_progress(Instant::now());
         }
@@ -207,10 +220,15 @@ impl ConnectionTask {
     fn on_bytes_received(&mut self) {
         let now = Instant::now();
         self.state.record_progress(now);
-        self.state.is_receiving.store(!self.input.is_drained(), Ordering::Relaxed);
+        self.state
+            .is_receiving
+            .store(!self.input.is_drained(), Ordering::Relaxed);
         if !self.input.is_drained() && now >= self.next_progress_report_at {
             self.next_progress_report_at = now + PROGRESS_INTERVAL;
-            self.in_flight.iter().filter_map(|awaited| awaited.on_progress.as_ref()).for_each(ProgressCallback::report);
+            self.in_flight
+                .iter()
+                .filter_map(|awaited| awaited.on_progress.as_ref())
+                .for_each(ProgressCallback::report);
         }
     }
 
@@ -227,7 +245,10 @@ impl ConnectionTask {
 
     fn take_commands(&mut self, cx: &mut Context<'_>) -> bool {
         let mut received = false;
-        while !self.closing && self.unsent_bytes < MAX_UNSENT_BYTES && self.in_flight.len() < self.max_in_flight {
+        while !self.closing
+            && self.unsent_bytes < MAX_UNSENT_BYTES
+            && self.in_flight.len() < self.max_in_flight
+        {
             match self.commands.poll_recv(cx) {
                 Poll::Pending => break,
                 Poll::Ready(None) => self.closing = true,
@@ -249,7 +270,10 @@ impl ConnectionTask {
                         }
                         CompletionSender::OnWrite(on_write) => Some(on_write),
                     };
-                    self.send_queue.push_back(QueuedFrame { frame: command.frame, on_write });
+                    self.send_queue.push_back(QueuedFrame {
+                        frame: command.frame,
+                        on_write,
+                    });
                 }
             }
         }
@@ -307,16 +331,25 @@ impl ConnectionTask {
         }
         while let Some(frame) = self.input.next_frame()? {
             let bytes = self.input.take_frame(frame);
-            let id =
-                bytes.get(SIZE_BYTES..2 * SIZE_BYTES).and_then(|id| id.first_chunk()).copied().map(i32::from_be_bytes);
+            let id = bytes
+                .get(SIZE_BYTES..2 * SIZE_BYTES)
+                .and_then(|id| id.first_chunk())
+                .copied()
+                .map(i32::from_be_bytes);
             match self.in_flight.pop_front() {
                 Some(awaited) if Some(awaited.correlation_id) == id => {
                     self.upload.on_response(awaited.end_position);
                     // Ignore a send error, which only means that the caller was canceled and dropped the receiver.
                     drop(awaited.reply.send(bytes));
                 }
-                Some(AwaitedResponse { correlation_id: expected, .. }) => {
-                    return Err(format!("received correlation ID {id:?} where {expected} was expected").into());
+                Some(AwaitedResponse {
+                    correlation_id: expected,
+                    ..
+                }) => {
+                    return Err(format!(
+                        "received correlation ID {id:?} where {expected} was expected"
+                    )
+                    .into());
                 }
                 None => return Err("received a response with no request in flight".into()),
             }

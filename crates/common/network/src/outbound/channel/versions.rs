@@ -34,14 +34,21 @@ pub(super) async fn fetch_supported_apis(channel: &Channel) -> Result<SupportedA
         client_software_version: Cow::Borrowed(&options.software_version),
         ..ApiVersionsRequest::default()
     };
-    let newest = ApiKey::ApiVersions.stable_versions().map_or(0, |versions| *versions.end());
+    let newest = ApiKey::ApiVersions
+        .stable_versions()
+        .map_or(0, |versions| *versions.end());
     let frame = channel.send(&request, newest).await?;
     let response = decode_api_versions(frame.body(), newest)?;
     if response.error_code != ErrorCode::UnsupportedVersion.code() {
         return parse_response(channel, &response);
     }
-    let known = response.api_keys.iter().find(|known| known.api_key == ApiKey::ApiVersions.code());
-    let version = known.map_or(0, |known| known.max_version.min(newest)).max(0);
+    let known = response
+        .api_keys
+        .iter()
+        .find(|known| known.api_key == ApiKey::ApiVersions.code());
+    let version = known
+        .map_or(0, |known| known.max_version.min(newest))
+        .max(0);
     let frame = channel.send(&request, version).await?;
     parse_response(channel, &decode_api_versions(frame.body(), version)?)
 }
@@ -49,24 +56,46 @@ pub(super) async fn fetch_supported_apis(channel: &Channel) -> Result<SupportedA
 /// Decodes an ApiVersions response. The error code is read first, which is possible because it is the first field in
 /// every version. If it is UNSUPPORTED_VERSION, the response is decoded as version 0.
 fn decode_api_versions(body: &[u8], version: i16) -> Result<ApiVersionsResponse<'_>, ChannelError> {
-    let failed = |error| ChannelError::Decode { api: ApiKey::ApiVersions.name(), error };
+    let failed = |error| ChannelError::Decode {
+        api: ApiKey::ApiVersions.name(),
+        error,
+    };
     let error_code = Reader::new(body).i16().map_err(failed)?;
-    let version = if error_code == ErrorCode::UnsupportedVersion.code() { 0 } else { version };
+    let version = if error_code == ErrorCode::UnsupportedVersion.code() {
+        0
+    } else {
+        version
+    };
     ApiVersionsResponse::decode(&mut Reader::new(body), version).map_err(failed)
 }
 
-fn parse_response(channel: &Channel, response: &ApiVersionsResponse<'_>) -> Result<SupportedApis, ChannelError> {
+fn parse_response(
+    channel: &Channel,
+    response: &ApiVersionsResponse<'_>,
+) -> Result<SupportedApis, ChannelError> {
     if response.error_code != ErrorCode::None.code() {
-        let name = ErrorCode::from_code(response.error_code).map_or("an unknown error", ErrorCode::name);
+        let name =
+            ErrorCode::from_code(response.error_code).map_or("an unknown error", ErrorCode::name);
         let reason = Arc::from(format!("ApiVersions failed with {name}"));
-        return Err(ChannelError::Closed { address: channel.address(), reason });
+        return Err(ChannelError::Closed {
+            address: channel.address(),
+            reason,
+        });
     }
     let range = |served: &protocol::messages::api_versions_response::ApiVersion| {
-        (served.api_key, VersionRange { min: served.min_version, max: served.max_version })
+        (
+            served.api_key,
+            VersionRange {
+                min: served.min_version,
+                max: served.max_version,
+            },
+        )
     };
     let features = response.finalized_features.iter();
     Ok(SupportedApis {
         apis: response.api_keys.iter().map(range).collect(),
-        features: features.map(|feature| ((*feature.name).into(), feature.max_version_level)).collect(),
+        features: features
+            .map(|feature| ((*feature.name).into(), feature.max_version_level))
+            .collect(),
     })
 }

@@ -4,7 +4,10 @@
 //! The keys cannot be changed once the kernel has them. A connection is therefore closed when its client requests a key
 //! update, and also before its key reaches the limit on how much data it can safely encrypt. Kafka clients then
 //! reconnect.
-#![expect(unsafe_code, reason = "needed for socket options and a control message that rustix lacks")]
+#![expect(
+    unsafe_code,
+    reason = "needed for socket options and a control message that rustix lacks"
+)]
 
 use super::ReadAheadSocket;
 use rustls::{ConnectionTrafficSecrets, ProtocolVersion, ServerConnection};
@@ -54,15 +57,22 @@ pub(super) fn try_enable_kernel_tls(socket: &TcpStream) -> bool {
 impl KernelTls {
     /// Passes the keys of a completed handshake to the kernel. rustls must not have buffered any part of a later
     /// record.
-    pub(super) fn from_handshake(below: ReadAheadSocket, connection: ServerConnection) -> io::Result<KernelTls> {
+    pub(super) fn from_handshake(
+        below: ReadAheadSocket,
+        connection: ServerConnection,
+    ) -> io::Result<KernelTls> {
         let socket = below.into_socket();
         let peer_certificate = super::peer_certificate(&connection);
         let version = match connection.protocol_version() {
             Some(ProtocolVersion::TLSv1_2) => libc::TLS_1_2_VERSION,
             _ => libc::TLS_1_3_VERSION,
         };
-        let secrets = connection.dangerous_extract_secrets().map_err(io::Error::other)?;
-        for (direction, (sequence, secrets)) in [(libc::TLS_TX, secrets.tx), (libc::TLS_RX, secrets.rx)] {
+        let secrets = connection
+            .dangerous_extract_secrets()
+            .map_err(io::Error::other)?;
+        for (direction, (sequence, secrets)) in
+            [(libc::TLS_TX, secrets.tx), (libc::TLS_RX, secrets.rx)]
+        {
             set_option(&socket, libc::SOL_TLS, direction, &encode_crypto_info(version, sequence, &secrets)?).map_err(
                 |error| {
                     let fix = "choose other ciphers in ssl.cipher.suites, or set thalweg.ssl.kernel.enable=false";
@@ -70,7 +80,11 @@ impl KernelTls {
                 },
             )?;
         }
-        Ok(KernelTls { socket, peer_certificate, bytes_until_key_limit: KEY_BYTES_MAX })
+        Ok(KernelTls {
+            socket,
+            peer_certificate,
+            bytes_until_key_limit: KEY_BYTES_MAX,
+        })
     }
 
     /// Counts sent bytes toward the key's usage limit.
@@ -79,9 +93,12 @@ impl KernelTls {
     ///
     /// Fails if the limit is reached. The connection must then be closed.
     pub(crate) fn record_sent_bytes(&mut self, sent: usize) -> Result<(), String> {
-        let left = self.bytes_until_key_limit.checked_sub(sent as u64 + SEND_OVERHEAD_BYTES);
-        self.bytes_until_key_limit =
-            left.ok_or("the TLS key reached its 256 GiB limit, and the kernel does not support key updates")?;
+        let left = self
+            .bytes_until_key_limit
+            .checked_sub(sent as u64 + SEND_OVERHEAD_BYTES);
+        self.bytes_until_key_limit = left.ok_or(
+            "the TLS key reached its 256 GiB limit, and the kernel does not support key updates",
+        )?;
         Ok(())
     }
 
@@ -97,7 +114,10 @@ impl KernelTls {
         #[repr(C)]
         struct RecordType(libc::cmsghdr, u8);
         let mut alert = CLOSE_NOTIFY_ALERT;
-        let mut bytes = libc::iovec { iov_base: alert.as_mut_ptr().cast(), iov_len: alert.len() };
+        let mut bytes = libc::iovec {
+            iov_base: alert.as_mut_ptr().cast(),
+            iov_len: alert.len(),
+        };
         // SAFETY: all-zero bytes are valid for both header structs. The message points to values that outlive the call,
         // with their correct sizes, and the kernel retains no pointers to them.
         unsafe {
@@ -106,19 +126,34 @@ impl KernelTls {
             record.0.cmsg_len = libc::CMSG_LEN(1) as _;
             let mut message: libc::msghdr = std::mem::zeroed();
             (message.msg_iov, message.msg_iovlen) = (&raw mut bytes, 1);
-            (message.msg_control, message.msg_controllen) = ((&raw mut record).cast(), size_of::<RecordType>() as _);
-            libc::sendmsg(self.socket.as_raw_fd(), &raw const message, libc::MSG_NOSIGNAL);
+            (message.msg_control, message.msg_controllen) =
+                ((&raw mut record).cast(), size_of::<RecordType>() as _);
+            libc::sendmsg(
+                self.socket.as_raw_fd(),
+                &raw const message,
+                libc::MSG_NOSIGNAL,
+            );
         }
     }
 }
 
 /// Encodes the keys for one direction (sending or receiving) as a `tls12_crypto_info_*` struct from linux/tls.h. The
 /// struct consists of the TLS version and the cipher type, followed only by byte arrays.
-fn encode_crypto_info(version: u16, sequence: u64, secrets: &ConnectionTrafficSecrets) -> io::Result<Vec<u8>> {
+fn encode_crypto_info(
+    version: u16,
+    sequence: u64,
+    secrets: &ConnectionTrafficSecrets,
+) -> io::Result<Vec<u8>> {
     let (cipher, key, nonce, salt_bytes) = match secrets {
-        ConnectionTrafficSecrets::Aes128Gcm { key, iv } => (libc::TLS_CIPHER_AES_GCM_128, key, iv, 4),
-        ConnectionTrafficSecrets::Aes256Gcm { key, iv } => (libc::TLS_CIPHER_AES_GCM_256, key, iv, 4),
-        ConnectionTrafficSecrets::Chacha20Poly1305 { key, iv } => (libc::TLS_CIPHER_CHACHA20_POLY1305, key, iv, 0),
+        ConnectionTrafficSecrets::Aes128Gcm { key, iv } => {
+            (libc::TLS_CIPHER_AES_GCM_128, key, iv, 4)
+        }
+        ConnectionTrafficSecrets::Aes256Gcm { key, iv } => {
+            (libc::TLS_CIPHER_AES_GCM_256, key, iv, 4)
+        }
+        ConnectionTrafficSecrets::Chacha20Poly1305 { key, iv } => {
+            (libc::TLS_CIPHER_CHACHA20_POLY1305, key, iv, 0)
+        }
         _ => {
             return Err(io::Error::other(
                 "the kernel does not support this cipher: set thalweg.ssl.kernel.enable=false",
@@ -126,10 +161,23 @@ fn encode_crypto_info(version: u16, sequence: u64, secrets: &ConnectionTrafficSe
         }
     };
     let (salt, iv) = nonce.as_ref().split_at(salt_bytes);
-    Ok([&version.to_ne_bytes(), &cipher.to_ne_bytes(), iv, key.as_ref(), salt, &sequence.to_be_bytes()].concat())
+    Ok([
+        &version.to_ne_bytes(),
+        &cipher.to_ne_bytes(),
+        iv,
+        key.as_ref(),
+        salt,
+        &sequence.to_be_bytes(),
+    ]
+    .concat())
 }
 
-fn set_option(socket: &TcpStream, level: libc::c_int, name: libc::c_int, value: &[u8]) -> io::Result<()> {
+fn set_option(
+    socket: &TcpStream,
+    level: libc::c_int,
+    name: libc::c_int,
+    value: &[u8],
+) -> io::Result<()> {
     let len = value.len() as libc::socklen_t;
     // SAFETY: the pointer refers to `len` valid bytes, which the kernel copies.
     match unsafe { libc::setsockopt(socket.as_raw_fd(), level, name, value.as_ptr().cast(), len) } {
@@ -144,12 +192,24 @@ mod tests {
 
     #[tokio::test]
     async fn kernel_tls_key_may_encrypt_at_most_256_gib() {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("the listener should bind");
-        let socket = TcpStream::connect(listener.local_addr().expect("the listener should have an address"))
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0")
             .await
-            .expect("the client should connect");
-        let mut tls = KernelTls { socket, peer_certificate: None, bytes_until_key_limit: KEY_BYTES_MAX };
-        let sends = (0..1_000).take_while(|_| tls.record_sent_bytes(1 << 30).is_ok()).count();
+            .expect("the listener should bind");
+        let socket = TcpStream::connect(
+            listener
+                .local_addr()
+                .expect("the listener should have an address"),
+        )
+        .await
+        .expect("the client should connect");
+        let mut tls = KernelTls {
+            socket,
+            peer_certificate: None,
+            bytes_until_key_limit: KEY_BYTES_MAX,
+        };
+        let sends = (0..1_000)
+            .take_while(|_| tls.record_sent_bytes(1 << 30).is_ok())
+            .count();
         assert_eq!(sends, 255);
     }
 }

@@ -64,7 +64,8 @@ impl RecordCursor {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
-        let mut part = ReadBuf::new(to.initialize_unfilled_to(self.remaining().min(to.remaining())));
+        let mut part =
+            ReadBuf::new(to.initialize_unfilled_to(self.remaining().min(to.remaining())));
         ready!(Pin::new(stream).poll_read(cx, &mut part))?;
         let read = part.filled().len();
         if self.read < HEADER_BYTES {
@@ -78,19 +79,29 @@ impl RecordCursor {
 
 impl ReadAheadSocket {
     pub(crate) fn new(stream: TcpStream) -> ReadAheadSocket {
-        ReadAheadSocket { stream, buffer: Vec::new(), read_pos: 0, record: None }
+        ReadAheadSocket {
+            stream,
+            buffer: Vec::new(),
+            read_pos: 0,
+            record: None,
+        }
     }
 
     /// Creates a socket that reads one TLS record at a time instead of reading ahead. This leaves any requests that
     /// follow the handshake in the kernel's socket buffer, which is required for switching to kernel TLS.
     pub(crate) fn reading_one_record_at_a_time(stream: TcpStream) -> ReadAheadSocket {
-        ReadAheadSocket { record: Some(RecordCursor::default()), ..ReadAheadSocket::new(stream) }
+        ReadAheadSocket {
+            record: Some(RecordCursor::default()),
+            ..ReadAheadSocket::new(stream)
+        }
     }
 
     /// Stops reading one TLS record at a time and starts reading ahead. Returns whether the bytes read so far end at a
     /// record boundary.
     pub(crate) fn enable_read_ahead(&mut self) -> bool {
-        self.record.take().is_some_and(|record| record.read == 0 || record.remaining() == 0)
+        self.record
+            .take()
+            .is_some_and(|record| record.read == 0 || record.remaining() == 0)
     }
 
     pub(crate) fn into_socket(self) -> TcpStream {
@@ -112,7 +123,11 @@ impl ReadAheadSocket {
 }
 
 impl AsyncRead for ReadAheadSocket {
-    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if let Some(record) = &mut this.record {
             return record.poll_read(&mut this.stream, cx, buffer);
@@ -125,7 +140,9 @@ impl AsyncRead for ReadAheadSocket {
             shared.resize(READ_BYTES, 0);
             let mut read = ReadBuf::new(shared);
             ready!(Pin::new(&mut this.stream).poll_read(cx, &mut read))?;
-            let (now, later) = read.filled().split_at(read.filled().len().min(buffer.remaining()));
+            let (now, later) = read
+                .filled()
+                .split_at(read.filled().len().min(buffer.remaining()));
             buffer.put_slice(now);
             this.buffer.extend_from_slice(later);
             Poll::Ready(Ok(()))
@@ -134,7 +151,11 @@ impl AsyncRead for ReadAheadSocket {
 }
 
 impl AsyncWrite for ReadAheadSocket {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
 

@@ -7,14 +7,20 @@ use rustls::crypto::{CryptoProvider, SupportedKxGroup, ring};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::version::{TLS12, TLS13};
-use rustls::{ClientConfig, NamedGroup, RootCertStore, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion};
+use rustls::{
+    ClientConfig, NamedGroup, RootCertStore, ServerConfig, SupportedCipherSuite,
+    SupportedProtocolVersion,
+};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use types::{ConfigError, Timestamp};
 
 /// Paths of the system CA bundles, used by clients without a truststore.
-const SYSTEM_CA_PATHS: &[&str] =
-    &["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
+const SYSTEM_CA_PATHS: &[&str] = &[
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/cert.pem",
+];
 
 /// The fast key exchange curves, in order of preference.
 const FAST_CURVES: &[&dyn SupportedKxGroup] = &[X25519, SECP256R1];
@@ -52,16 +58,27 @@ struct StoreSettings {
 impl StoreSettings {
     fn load(&self) -> Result<KeyStore, ConfigError> {
         let bytes = match &self.source {
-            StoreSource::File(path) => std::fs::read(path).map_err(|error| self.error_message(&error.to_string()))?,
+            StoreSource::File(path) => {
+                std::fs::read(path).map_err(|error| self.error_message(&error.to_string()))?
+            }
             StoreSource::Inline(text) => text.expose_secret().as_bytes().to_vec(),
         };
-        let read = KeyStore::read(&bytes, self.kind, self.password.as_ref(), self.key_password.as_ref());
+        let read = KeyStore::read(
+            &bytes,
+            self.kind,
+            self.password.as_ref(),
+            self.key_password.as_ref(),
+        );
         Ok(read.map_err(|reason| self.error_message(&reason))?)
     }
 
     fn error_message(&self, reason: &str) -> String {
         match &self.source {
-            StoreSource::File(path) => format!("{} {} cannot be used: {reason}", self.config, path.display()),
+            StoreSource::File(path) => format!(
+                "{} {} cannot be used: {reason}",
+                self.config,
+                path.display()
+            ),
             StoreSource::Inline(_) => format!("{} cannot be used: {reason}", self.config),
         }
     }
@@ -87,18 +104,27 @@ impl TlsSettings {
     /// # Errors
     ///
     /// Fails if a config is invalid. The error message names the config and its accepted values.
-    pub fn from_configs(value: &dyn Fn(&str) -> Option<String>) -> Result<TlsSettings, ConfigError> {
+    pub fn from_configs(
+        value: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<TlsSettings, ConfigError> {
         let value = |name: &str| value(name).filter(|value| !value.trim().is_empty());
         let client_auth = match value("ssl.client.auth").as_deref() {
             None | Some("none") => ClientAuth::None,
             Some("requested") => ClientAuth::Requested,
             Some("required") => ClientAuth::Required,
             Some(other) => {
-                return Err(format!("ssl.client.auth is {other}: expected none, requested or required").into());
+                return Err(format!(
+                    "ssl.client.auth is {other}: expected none, requested or required"
+                )
+                .into());
             }
         };
         let listed = |name: &str| -> Vec<String> {
-            value(name).iter().flat_map(|list| list.split(',')).map(|word| word.trim().to_owned()).collect()
+            value(name)
+                .iter()
+                .flat_map(|list| list.split(','))
+                .map(|word| word.trim().to_owned())
+                .collect()
         };
         Ok(TlsSettings {
             keys: key_source(&value)?,
@@ -116,27 +142,43 @@ impl TlsSettings {
     /// empty `ssl.endpoint.identification.algorithm`.
     #[must_use]
     pub fn skip_hostname_verification(self) -> Self {
-        Self { verify_hostname: false, ..self }
+        Self {
+            verify_hostname: false,
+            ..self
+        }
     }
 
     /// Returns the paths of the keystore and truststore files.
     pub(super) fn store_paths(&self) -> impl Iterator<Item = &PathBuf> {
-        self.keys.iter().chain(&self.truststore).filter_map(|store| match &store.source {
-            StoreSource::File(path) => Some(path),
-            StoreSource::Inline(_) => None,
-        })
+        self.keys
+            .iter()
+            .chain(&self.truststore)
+            .filter_map(|store| match &store.source {
+                StoreSource::File(path) => Some(path),
+                StoreSource::Inline(_) => None,
+            })
     }
 
     fn crypto_provider(&self) -> Result<Arc<CryptoProvider>, ConfigError> {
         let mut provider = default_crypto_provider();
         if !self.cipher_suites.is_empty() {
             // Java uses the standard suite names, while rustls prefixes the TLS 1.3 suites with their version.
-            let name = |suite: &SupportedCipherSuite| format!("{:?}", suite.suite()).replace("TLS13_", "TLS_");
-            let rank = |suite: &SupportedCipherSuite| self.cipher_suites.iter().position(|named| *named == name(suite));
+            let name = |suite: &SupportedCipherSuite| {
+                format!("{:?}", suite.suite()).replace("TLS13_", "TLS_")
+            };
+            let rank = |suite: &SupportedCipherSuite| {
+                self.cipher_suites
+                    .iter()
+                    .position(|named| *named == name(suite))
+            };
             provider.cipher_suites.retain(|suite| rank(suite).is_some());
             provider.cipher_suites.sort_by_key(rank);
             if provider.cipher_suites.is_empty() {
-                let known: Vec<String> = default_crypto_provider().cipher_suites.iter().map(name).collect();
+                let known: Vec<String> = default_crypto_provider()
+                    .cipher_suites
+                    .iter()
+                    .map(name)
+                    .collect();
                 return Err(format!(
                     "ssl.cipher.suites contains no supported cipher suite; supported: {}",
                     known.join(", ")
@@ -150,30 +192,51 @@ impl TlsSettings {
     fn load_certificates_and_key(
         &self,
     ) -> Result<Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>, ConfigError> {
-        let Some(store) = &self.keys else { return Ok(None) };
-        let KeyEntry { key, chain } =
-            store.load()?.keys.into_iter().next().ok_or_else(|| store.error_message("it contains no private key"))?;
+        let Some(store) = &self.keys else {
+            return Ok(None);
+        };
+        let KeyEntry { key, chain } = store
+            .load()?
+            .keys
+            .into_iter()
+            .next()
+            .ok_or_else(|| store.error_message("it contains no private key"))?;
         if chain.is_empty() {
-            return Err(store.error_message("its private key has no certificate").into());
+            return Err(store
+                .error_message("its private key has no certificate")
+                .into());
         }
         let key = PrivateKeyDer::try_from(key).map_err(|reason| store.error_message(reason))?;
-        Ok(Some((chain.into_iter().map(CertificateDer::from).collect(), key)))
+        Ok(Some((
+            chain.into_iter().map(CertificateDer::from).collect(),
+            key,
+        )))
     }
 
     /// Loads the trusted certificates that peers' certificates are verified against.
-    fn load_trusted_roots(&self) -> Result<Option<(RootCertStore, Vec<CertificateDer<'static>>)>, ConfigError> {
-        let Some(store) = &self.truststore else { return Ok(None) };
+    fn load_trusted_roots(
+        &self,
+    ) -> Result<Option<(RootCertStore, Vec<CertificateDer<'static>>)>, ConfigError> {
+        let Some(store) = &self.truststore else {
+            return Ok(None);
+        };
         let mut roots = RootCertStore::empty();
         let loaded = store.load()?;
         // One file may serve as both keystore and truststore. In that case, the certificate chain that belongs to its
         // private key is trusted too.
         let of_keys = loaded.keys.into_iter().flat_map(|entry| entry.chain);
-        let trusted: Vec<CertificateDer<'static>> =
-            loaded.certificates.into_iter().chain(of_keys).map(CertificateDer::from).collect();
+        let trusted: Vec<CertificateDer<'static>> = loaded
+            .certificates
+            .into_iter()
+            .chain(of_keys)
+            .map(CertificateDer::from)
+            .collect();
         for certificate in &trusted {
             let name = || auth::certificate_subject(certificate).unwrap_or_default();
             let added = roots.add(certificate.clone());
-            added.map_err(|error| store.error_message(&format!("invalid certificate `{}`: {error}", name())))?;
+            added.map_err(|error| {
+                store.error_message(&format!("invalid certificate `{}`: {error}", name()))
+            })?;
         }
         if trusted.is_empty() {
             return Err(store.error_message("it contains no certificate").into());
@@ -192,11 +255,15 @@ fn default_crypto_provider() -> CryptoProvider {
     provider.kx_groups = [FAST_CURVES, &[SECP384R1]].concat();
     // Prefer AES-128 over AES-256, which comes first in the default list. AES-128 is faster per byte and will be just
     // as safe for decades.
-    provider.cipher_suites.sort_by_key(|suite| !format!("{:?}", suite.suite()).contains("AES_128"));
+    provider
+        .cipher_suites
+        .sort_by_key(|suite| !format!("{:?}", suite.suite()).contains("AES_128"));
     provider
 }
 
-fn key_source(value: &dyn Fn(&str) -> Option<String>) -> Result<Option<StoreSettings>, ConfigError> {
+fn key_source(
+    value: &dyn Fn(&str) -> Option<String>,
+) -> Result<Option<StoreSettings>, ConfigError> {
     let key_password = value("ssl.key.password").map(Secret::new);
     if let Some(key) = value("ssl.keystore.key") {
         let chain = value("ssl.keystore.certificate.chain")
@@ -210,7 +277,9 @@ fn key_source(value: &dyn Fn(&str) -> Option<String>) -> Result<Option<StoreSett
             key_password,
         }));
     }
-    let Some(path) = value("ssl.keystore.location") else { return Ok(None) };
+    let Some(path) = value("ssl.keystore.location") else {
+        return Ok(None);
+    };
     Ok(Some(StoreSettings {
         config: "ssl.keystore.location",
         source: StoreSource::File(path.into()),
@@ -220,24 +289,45 @@ fn key_source(value: &dyn Fn(&str) -> Option<String>) -> Result<Option<StoreSett
     }))
 }
 
-fn parse_truststore(value: &dyn Fn(&str) -> Option<String>) -> Result<Option<StoreSettings>, ConfigError> {
+fn parse_truststore(
+    value: &dyn Fn(&str) -> Option<String>,
+) -> Result<Option<StoreSettings>, ConfigError> {
     let (config, source, kind) = if let Some(text) = value("ssl.truststore.certificates") {
-        ("ssl.truststore.certificates", StoreSource::Inline(Secret::new(text)), StoreKind::Pem)
+        (
+            "ssl.truststore.certificates",
+            StoreSource::Inline(Secret::new(text)),
+            StoreKind::Pem,
+        )
     } else if let Some(path) = value("ssl.truststore.location") {
-        ("ssl.truststore.location", StoreSource::File(path.into()), parse_store_kind(value, "ssl.truststore.type")?)
+        (
+            "ssl.truststore.location",
+            StoreSource::File(path.into()),
+            parse_store_kind(value, "ssl.truststore.type")?,
+        )
     } else {
         return Ok(None);
     };
     let password = value("ssl.truststore.password").map(Secret::new);
-    Ok(Some(StoreSettings { config, source, kind, password, key_password: None }))
+    Ok(Some(StoreSettings {
+        config,
+        source,
+        kind,
+        password,
+        key_password: None,
+    }))
 }
 
-fn parse_store_kind(value: &dyn Fn(&str) -> Option<String>, config: &str) -> Result<StoreKind, ConfigError> {
+fn parse_store_kind(
+    value: &dyn Fn(&str) -> Option<String>,
+    config: &str,
+) -> Result<StoreKind, ConfigError> {
     let kind = value(config).unwrap_or_else(|| "JKS".to_owned());
     StoreKind::parse(&kind).map_err(|reason| format!("{config}: {reason}").into())
 }
 
-fn parse_tls_versions(names: &[String]) -> Result<Vec<&'static SupportedProtocolVersion>, ConfigError> {
+fn parse_tls_versions(
+    names: &[String],
+) -> Result<Vec<&'static SupportedProtocolVersion>, ConfigError> {
     let known = |name: &str| match name {
         "TLSv1.2" => Ok(&TLS12),
         "TLSv1.3" => Ok(&TLS13),
@@ -246,7 +336,11 @@ fn parse_tls_versions(names: &[String]) -> Result<Vec<&'static SupportedProtocol
              insecure)"
         )),
     };
-    if names.is_empty() { Ok(vec![&TLS13, &TLS12]) } else { names.iter().map(|name| Ok(known(name)?)).collect() }
+    if names.is_empty() {
+        Ok(vec![&TLS13, &TLS12])
+    } else {
+        names.iter().map(|name| Ok(known(name)?)).collect()
+    }
 }
 
 /// A listener's two rustls server configs: one without the P-384 curve and one with only P-384.
@@ -268,13 +362,23 @@ impl ServerConfigsByCurve {
     /// Returns the config to use for a client that supports `curves`. `curves` is `None` if the client did not list
     /// any.
     pub(super) fn for_client(&self, curves: Option<&[NamedGroup]>) -> Arc<ServerConfig> {
-        let is_slow = |curves: &[NamedGroup]| !FAST_CURVES.iter().any(|quick| curves.contains(&quick.name()));
-        Arc::clone(if curves.is_some_and(is_slow) { &self.p384_only } else { &self.fast_curves })
+        let is_slow = |curves: &[NamedGroup]| {
+            !FAST_CURVES
+                .iter()
+                .any(|quick| curves.contains(&quick.name()))
+        };
+        Arc::clone(if curves.is_some_and(is_slow) {
+            &self.p384_only
+        } else {
+            &self.fast_curves
+        })
     }
 }
 
 /// Loads the files and builds both server configs.
-pub(super) fn build_server_configs(settings: &TlsSettings) -> Result<ServerConfigsByCurve, ConfigError> {
+pub(super) fn build_server_configs(
+    settings: &TlsSettings,
+) -> Result<ServerConfigsByCurve, ConfigError> {
     Ok(ServerConfigsByCurve {
         fast_curves: Arc::new(server_config_with_curves(settings, FAST_CURVES)?),
         p384_only: Arc::new(server_config_with_curves(settings, &[SECP384R1])?),
@@ -284,22 +388,44 @@ pub(super) fn build_server_configs(settings: &TlsSettings) -> Result<ServerConfi
 
 /// Returns when each store stops working. A chain is invalid once any of its certificates has expired, whereas a
 /// truststore often keeps an expired CA next to its successor.
-fn certificate_expiries(settings: &TlsSettings) -> Result<Vec<(&'static str, Timestamp)>, ConfigError> {
-    let expiry = |certificate: CertificateDer<'_>| auth::certificate_expiry_ms(&certificate).map(Timestamp);
-    let chain = settings.load_certificates_and_key()?.into_iter().flat_map(|(chain, _)| chain);
+fn certificate_expiries(
+    settings: &TlsSettings,
+) -> Result<Vec<(&'static str, Timestamp)>, ConfigError> {
+    let expiry =
+        |certificate: CertificateDer<'_>| auth::certificate_expiry_ms(&certificate).map(Timestamp);
+    let chain = settings
+        .load_certificates_and_key()?
+        .into_iter()
+        .flat_map(|(chain, _)| chain);
     // Ignore an unusable truststore here. If the listener needs it, building the listener's config has already failed.
-    let trusted = settings.load_trusted_roots().ok().flatten().into_iter().flat_map(|(_, trusted)| trusted);
-    let stores = [("keystore", chain.filter_map(expiry).min()), ("truststore", trusted.filter_map(expiry).max())];
-    Ok(stores.into_iter().filter_map(|(store, at)| Some((store, at?))).collect())
+    let trusted = settings
+        .load_trusted_roots()
+        .ok()
+        .flatten()
+        .into_iter()
+        .flat_map(|(_, trusted)| trusted);
+    let stores = [
+        ("keystore", chain.filter_map(expiry).min()),
+        ("truststore", trusted.filter_map(expiry).max()),
+    ];
+    Ok(stores
+        .into_iter()
+        .filter_map(|(store, at)| Some((store, at?)))
+        .collect())
 }
 
 fn server_config_with_curves(
     settings: &TlsSettings,
     curves: &[&'static dyn SupportedKxGroup],
 ) -> Result<ServerConfig, ConfigError> {
-    let provider = Arc::new(CryptoProvider { kx_groups: curves.to_vec(), ..(*settings.crypto_provider()?).clone() });
+    let provider = Arc::new(CryptoProvider {
+        kx_groups: curves.to_vec(),
+        ..(*settings.crypto_provider()?).clone()
+    });
     let builder = ServerConfig::builder_with_provider(Arc::clone(&provider));
-    let builder = builder.with_protocol_versions(&settings.versions).map_err(|error| error.to_string())?;
+    let builder = builder
+        .with_protocol_versions(&settings.versions)
+        .map_err(|error| error.to_string())?;
     let builder = match settings.client_auth {
         ClientAuth::None => builder.with_no_client_auth(),
         client_auth => {
@@ -307,17 +433,25 @@ fn server_config_with_curves(
                 "ssl.client.auth requires a truststore to verify client certificates: set ssl.truststore.location",
             )?;
             let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
-            let verifier =
-                if client_auth == ClientAuth::Requested { verifier.allow_unauthenticated() } else { verifier };
+            let verifier = if client_auth == ClientAuth::Requested {
+                verifier.allow_unauthenticated()
+            } else {
+                verifier
+            };
             let inner = verifier.build().map_err(|error| error.to_string())?;
-            builder.with_client_cert_verifier(Arc::new(ClientVerifier { inner, truststore_certificates }))
+            builder.with_client_cert_verifier(Arc::new(ClientVerifier {
+                inner,
+                truststore_certificates,
+            }))
         }
     };
     let (chain, key) = settings.load_certificates_and_key()?.ok_or(
         "TLS requires a certificate and its private key: set ssl.keystore.location (`thalweg security init` generates \
          them)",
     )?;
-    let mut config = builder.with_single_cert(chain, key).map_err(|error| unusable_key_message(&error))?;
+    let mut config = builder
+        .with_single_cert(chain, key)
+        .map_err(|error| unusable_key_message(&error))?;
     // Choose the cipher suite by the order of `ssl.cipher.suites` rather than by the client's preference, as Java
     // servers do.
     config.ignore_client_order = true;
@@ -339,12 +473,16 @@ pub(super) fn build_client_config(settings: &TlsSettings) -> Result<ClientConfig
         algorithms: provider.signature_verification_algorithms,
     };
     let builder = ClientConfig::builder_with_provider(provider);
-    let builder = builder.with_protocol_versions(&settings.versions).map_err(|error| error.to_string())?;
-    let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
+    let builder = builder
+        .with_protocol_versions(&settings.versions)
+        .map_err(|error| error.to_string())?;
+    let builder = builder
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier));
     match settings.load_certificates_and_key()? {
-        Some((chain, key)) => {
-            Ok(builder.with_client_auth_cert(chain, key).map_err(|error| unusable_key_message(&error))?)
-        }
+        Some((chain, key)) => Ok(builder
+            .with_client_auth_cert(chain, key)
+            .map_err(|error| unusable_key_message(&error))?),
         None => Ok(builder.with_no_client_auth()),
     }
 }
@@ -366,14 +504,19 @@ fn unusable_key_message(error: &rustls::Error) -> String {
 }
 
 fn system_roots() -> Result<RootCertStore, ConfigError> {
-    let path = SYSTEM_CA_PATHS.iter().map(Path::new).find(|path| path.exists());
+    let path = SYSTEM_CA_PATHS
+        .iter()
+        .map(Path::new)
+        .find(|path| path.exists());
     let path =
         path.ok_or("no system CA certificates found: set ssl.truststore.location to the certificates you trust")?;
-    let bytes = std::fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+    let bytes =
+        std::fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
     let store = KeyStore::read(&bytes, StoreKind::Pem, None, None);
     let store = store.map_err(|reason| format!("cannot read {}: {reason}", path.display()))?;
     let mut roots = RootCertStore::empty();
     // Skip certificates that cannot be parsed instead of failing, because a large system CA bundle may contain some.
-    let _counts = roots.add_parsable_certificates(store.certificates.into_iter().map(CertificateDer::from));
+    let _counts =
+        roots.add_parsable_certificates(store.certificates.into_iter().map(CertificateDer::from));
     Ok(roots)
 }

@@ -6,7 +6,9 @@ use super::{RecordIter, RecordView};
 use crate::BatchView;
 use crate::compress::{Codec, Compression, CompressionScratch};
 use crate::crc::crc32c;
-use crate::header::{BATCH_OVERHEAD, BatchError, BatchHeader, CRC_COVERAGE_START, TimestampType, attribute_bits};
+use crate::header::{
+    BATCH_OVERHEAD, BatchError, BatchHeader, CRC_COVERAGE_START, TimestampType, attribute_bits,
+};
 use crate::varint::{len_i64, put_i32, put_i64};
 use std::ops::ControlFlow;
 use types::Timestamp;
@@ -74,10 +76,12 @@ impl BatchView<'_> {
             }
         };
         let retained = filter.retention_decisions();
-        let has_tombstone = tombstones.into_iter().any(|at: usize| retained.get(at) == Some(&true));
+        let has_tombstone = tombstones
+            .into_iter()
+            .any(|at: usize| retained.get(at) == Some(&true));
         let count = retained.iter().filter(|keep| **keep).count();
-        let needs_horizon =
-            (has_tombstone || delete_horizon.applies_without_tombstones) && !self.header.has_delete_horizon();
+        let needs_horizon = (has_tombstone || delete_horizon.applies_without_tombstones)
+            && !self.header.has_delete_horizon();
         if count == 0 {
             return Ok(FilterResult::Empty);
         }
@@ -90,13 +94,22 @@ impl BatchView<'_> {
         } else {
             needs_horizon.then_some(delete_horizon.timestamp)
         };
-        let mut rewrite =
-            BatchRewriter { header: self.header, delete_horizon, records: Vec::new(), base: None, max: None };
+        let mut rewrite = BatchRewriter {
+            header: self.header,
+            delete_horizon,
+            records: Vec::new(),
+            base: None,
+            max: None,
+        };
         let mut retained = retained.into_iter();
         if let Some(positions) = positions {
-            for position in positions.into_iter().zip(retained).filter_map(|(position, keep)| keep.then_some(position))
+            for position in positions
+                .into_iter()
+                .zip(retained)
+                .filter_map(|(position, keep)| keep.then_some(position))
             {
-                let record = RecordIter::new(&self.header, &self.payload()[position..]).read_record();
+                let record =
+                    RecordIter::new(&self.header, &self.payload()[position..]).read_record();
                 rewrite.add(&record.expect("the record was already parsed once"));
             }
         } else {
@@ -123,7 +136,9 @@ impl BatchView<'_> {
         let mut positions = Vec::new();
         loop {
             let position = payload.len() - records.remaining_bytes();
-            let Some(record) = records.next() else { return Ok(positions) };
+            let Some(record) = records.next() else {
+                return Ok(positions);
+            };
             if visit(&record?).is_break() {
                 return Ok(positions);
             }
@@ -133,7 +148,8 @@ impl BatchView<'_> {
 
     /// Appends the batch to `out` without any records, to preserve its producer's last sequence number.
     pub fn write_empty_batch(&self, out: &mut Vec<u8>) {
-        let attributes = self.header.attributes & !(attribute_bits::CODEC_MASK | attribute_bits::DELETE_HORIZON_FLAG);
+        let attributes = self.header.attributes
+            & !(attribute_bits::CODEC_MASK | attribute_bits::DELETE_HORIZON_FLAG);
         let header = BatchHeader {
             attributes,
             record_count: 0,
@@ -155,11 +171,15 @@ struct BatchRewriter {
 
 impl BatchRewriter {
     fn add(&mut self, record: &RecordView<'_>) {
-        let base = *self.base.get_or_insert(self.delete_horizon.unwrap_or(record.timestamp));
+        let base = *self
+            .base
+            .get_or_insert(self.delete_horizon.unwrap_or(record.timestamp));
         self.max = self.max.max(Some(record.timestamp));
         let timestamp_delta = record.timestamp.0.wrapping_sub(base.0);
         let offset_delta = record.offset.0 - self.header.base_offset.0;
-        let fields = |bytes: Option<&[u8]>| bytes.map_or(1, |bytes| len_i64(bytes.len() as i64) + bytes.len());
+        let fields = |bytes: Option<&[u8]>| {
+            bytes.map_or(1, |bytes| len_i64(bytes.len() as i64) + bytes.len())
+        };
         let size = 1
             + len_i64(timestamp_delta)
             + len_i64(offset_delta)
@@ -187,7 +207,13 @@ impl BatchRewriter {
     }
 
     fn finish(self, record_count: i32, scratch: &mut CompressionScratch, out: &mut Vec<u8>) {
-        let BatchRewriter { header, delete_horizon, records, base, max } = self;
+        let BatchRewriter {
+            header,
+            delete_horizon,
+            records,
+            base,
+            max,
+        } = self;
         let codec = header.codec().unwrap_or(Codec::None);
         let max_timestamp = match header.timestamp_type() {
             TimestampType::LogAppendTime => header.max_timestamp,
@@ -195,13 +221,21 @@ impl BatchRewriter {
         };
         let header = BatchHeader {
             attributes: header.attributes
-                | if delete_horizon.is_some() { attribute_bits::DELETE_HORIZON_FLAG } else { 0 },
+                | if delete_horizon.is_some() {
+                    attribute_bits::DELETE_HORIZON_FLAG
+                } else {
+                    0
+                },
             base_timestamp: base.unwrap_or(Timestamp::NONE),
             max_timestamp,
             record_count,
             ..header
         };
-        write_batch(header, |out| scratch.compress(Compression::new(codec), &records, out), out);
+        write_batch(
+            header,
+            |out| scratch.compress(Compression::new(codec), &records, out),
+            out,
+        );
     }
 }
 

@@ -32,7 +32,8 @@ fn parse_topic_id(text: &str) -> Uuid {
 fn parse_partitions(text: &str) -> BTreeSet<i32> {
     let ranges = text.split(',').map(|range| {
         let (first, last) = range.split_once('-').unwrap_or((range, range));
-        first.parse::<i32>().expect("the partition should parse")..=last.parse().expect("the partition should parse")
+        first.parse::<i32>().expect("the partition should parse")
+            ..=last.parse().expect("the partition should parse")
     });
     ranges.flatten().collect()
 }
@@ -45,23 +46,41 @@ fn parse_scenarios() -> Vec<Vec<ScenarioStep<'static>>> {
         match words[..] {
             ["scenario", _] => scenarios.push(Vec::new()),
             ["step", name, ref loose @ ..] => {
-                let location =
-                    format!("scenario {}, step {}", scenarios.len() - 1, scenarios.last().map_or(0, Vec::len));
-                let topics = lines.next().expect("a line of topics should follow").split(' ').map(|word| {
-                    let (id, count) = word.split_once(':').expect("the entry should be topic:count");
-                    (parse_topic_id(id), count.parse().expect("the partition count should parse"))
-                });
-                scenarios.last_mut().expect("a scenario should precede the step").push(ScenarioStep {
-                    location,
-                    kind: AssignorKind::from_name(name).expect("the assignor should be known"),
-                    is_order_dependent: !loose.is_empty(),
-                    topics: topics.collect(),
-                    members: Vec::new(),
-                    expected: GroupAssignment::new(),
-                });
+                let location = format!(
+                    "scenario {}, step {}",
+                    scenarios.len() - 1,
+                    scenarios.last().map_or(0, Vec::len)
+                );
+                let topics = lines
+                    .next()
+                    .expect("a line of topics should follow")
+                    .split(' ')
+                    .map(|word| {
+                        let (id, count) = word
+                            .split_once(':')
+                            .expect("the entry should be topic:count");
+                        (
+                            parse_topic_id(id),
+                            count.parse().expect("the partition count should parse"),
+                        )
+                    });
+                scenarios
+                    .last_mut()
+                    .expect("a scenario should precede the step")
+                    .push(ScenarioStep {
+                        location,
+                        kind: AssignorKind::from_name(name).expect("the assignor should be known"),
+                        is_order_dependent: !loose.is_empty(),
+                        topics: topics.collect(),
+                        members: Vec::new(),
+                        expected: GroupAssignment::new(),
+                    });
             }
             _ => parse_member_line(
-                scenarios.last_mut().and_then(|steps| steps.last_mut()).expect("a step should precede the member"),
+                scenarios
+                    .last_mut()
+                    .and_then(|steps| steps.last_mut())
+                    .expect("a step should precede the member"),
                 &words,
             ),
         }
@@ -73,17 +92,28 @@ fn parse_scenarios() -> Vec<Vec<ScenarioStep<'static>>> {
 /// topic,.. = [topic:partitions ..]`. Its parts are the member ID, optionally the ID of the member that it replaces,
 /// the instance ID (`-` for none), the subscribed topics and the expected assignment.
 fn parse_member_line(step: &mut ScenarioStep<'static>, words: &[&'static str]) {
-    let &[id, instance, topics, "=", ref expected @ ..] = words else { panic!("{}: {words:?}", step.location) };
-    let (id, replaced) = id.split_once('<').map_or((id, None), |(id, old)| (id, Some(old)));
-    let topic_id = |text: &str| step.topics[text.parse::<usize>().expect("the topic index should parse")].0;
+    let &[id, instance, topics, "=", ref expected @ ..] = words else {
+        panic!("{}: {words:?}", step.location)
+    };
+    let (id, replaced) = id
+        .split_once('<')
+        .map_or((id, None), |(id, old)| (id, Some(old)));
+    let topic_id =
+        |text: &str| step.topics[text.parse::<usize>().expect("the topic index should parse")].0;
     let expected = expected.iter().map(|word| {
-        let (at, list) = word.split_once(':').expect("the entry should be topic:partitions");
+        let (at, list) = word
+            .split_once(':')
+            .expect("the entry should be topic:partitions");
         (topic_id(at), parse_partitions(list))
     });
     step.expected.insert(id.to_owned(), expected.collect());
     let member = Member {
         instance: (instance != "-").then(|| instance.to_owned()),
-        topics: topics.split(',').filter(|text| !text.is_empty()).map(topic_id).collect(),
+        topics: topics
+            .split(',')
+            .filter(|text| !text.is_empty())
+            .map(topic_id)
+            .collect(),
         assigned: TopicPartitions::new(),
     };
     step.members.push((id, replaced, member));
@@ -91,20 +121,34 @@ fn parse_member_line(step: &mut ScenarioStep<'static>, words: &[&'static str]) {
 
 /// Returns two counts for each member: the partitions it has in `assignment`, and how many of those it already had in
 /// its previous assignment.
-fn assignment_sizes(world: &TestGroup, assignment: &GroupAssignment) -> BTreeMap<String, (usize, usize)> {
+fn assignment_sizes(
+    world: &TestGroup,
+    assignment: &GroupAssignment,
+) -> BTreeMap<String, (usize, usize)> {
     let one = |(id, member): (&String, &Member)| {
         let none = TopicPartitions::new();
         let now = assignment.get(id).unwrap_or(&none);
-        let retained =
-            now.iter().map(|(topic, now)| member.assigned.get(topic).map_or(0, |old| old.intersection(now).count()));
-        (id.clone(), (now.values().map(BTreeSet::len).sum(), retained.sum()))
+        let retained = now.iter().map(|(topic, now)| {
+            member
+                .assigned
+                .get(topic)
+                .map_or(0, |old| old.intersection(now).count())
+        });
+        (
+            id.clone(),
+            (now.values().map(BTreeSet::len).sum(), retained.sum()),
+        )
     };
     world.members.iter().map(one).collect()
 }
 
 /// Drops members without partitions, which an assignment may either list or omit.
 fn without_empty_members(assignment: &GroupAssignment) -> BTreeMap<&str, &TopicPartitions> {
-    assignment.iter().filter(|(_, topics)| !topics.is_empty()).map(|(id, topics)| (id.as_str(), topics)).collect()
+    assignment
+        .iter()
+        .filter(|(_, topics)| !topics.is_empty())
+        .map(|(id, topics)| (id.as_str(), topics))
+        .collect()
 }
 
 #[test]
@@ -113,11 +157,18 @@ fn assignments_match_kafka_assignors() {
     for steps in parse_scenarios() {
         let mut before = GroupAssignment::new();
         for step in steps {
-            let mut world =
-                TestGroup { partition_counts: step.topics.iter().copied().collect(), ..TestGroup::default() };
+            let mut world = TestGroup {
+                partition_counts: step.topics.iter().copied().collect(),
+                ..TestGroup::default()
+            };
             for (id, replaced, member) in step.members {
-                let assigned = before.get(replaced.unwrap_or(id)).cloned().unwrap_or_default();
-                world.members.insert(id.to_owned(), Member { assigned, ..member });
+                let assigned = before
+                    .get(replaced.unwrap_or(id))
+                    .cloned()
+                    .unwrap_or_default();
+                world
+                    .members
+                    .insert(id.to_owned(), Member { assigned, ..member });
             }
             let ours = world.assign(step.kind);
             world.check_complete(&ours, &step.location);
@@ -141,5 +192,8 @@ fn assignments_match_kafka_assignors() {
             before = step.expected;
         }
     }
-    assert!(exact > 1_000 && loose > 50, "too few steps in the file: {exact} exact, {loose} order-dependent");
+    assert!(
+        exact > 1_000 && loose > 50,
+        "too few steps in the file: {exact} exact, {loose} order-dependent"
+    );
 }

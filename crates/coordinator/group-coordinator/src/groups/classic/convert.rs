@@ -9,7 +9,9 @@ use crate::groups::consumer::{self, ConsumerGroup};
 use coordinator_core::{CurrentTime, Effects};
 use metadata::MetadataImage;
 use protocol::consumer_protocol;
-use protocol::messages::consumer_protocol_assignment::{ConsumerProtocolAssignment, TopicPartition};
+use protocol::messages::consumer_protocol_assignment::{
+    ConsumerProtocolAssignment, TopicPartition,
+};
 use protocol::wire::{DecodeError, EncodeError};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -69,8 +71,14 @@ impl ClassicGroup {
             protocol_type: Some(CONSUMER_PROTOCOL_TYPE.to_owned()),
             ..Self::new_simple()
         };
-        for (id, member) in consumers.members().iter().filter(|(id, _)| !leaving.contains(*id)) {
-            let Some(classic) = &member.classic else { continue };
+        for (id, member) in consumers
+            .members()
+            .iter()
+            .filter(|(id, _)| !leaving.contains(*id))
+        {
+            let Some(classic) = &member.classic else {
+                continue;
+            };
             let protocols = classic.supported_protocols.iter();
             let member = Member {
                 instance_id: member.instance_id.clone(),
@@ -78,7 +86,9 @@ impl ClassicGroup {
                 client_host: member.client_host.clone(),
                 rebalance_timeout_ms: member.rebalance_timeout_ms,
                 session_timeout_ms: classic.session_timeout_ms,
-                protocols: protocols.map(|one| (one.name.to_string(), one.metadata.to_vec())).collect(),
+                protocols: protocols
+                    .map(|one| (one.name.to_string(), one.metadata.to_vec()))
+                    .collect(),
                 assignment: Vec::new(),
                 awaiting_join: None,
                 awaiting_sync: None,
@@ -93,8 +103,14 @@ impl ClassicGroup {
         for (id, member) in &mut group.members {
             let version = consumer_protocol::version(member.metadata(&protocol))?;
             let mut has: BTreeMap<Uuid, Vec<i32>> = BTreeMap::new();
-            let partitions = consumers.members().get(id).map(consumer::Member::all_partitions).unwrap_or_default();
-            partitions.into_iter().for_each(|(topic, partition)| has.entry(topic).or_default().push(partition));
+            let partitions = consumers
+                .members()
+                .get(id)
+                .map(consumer::Member::all_partitions)
+                .unwrap_or_default();
+            partitions
+                .into_iter()
+                .for_each(|(topic, partition)| has.entry(topic).or_default().push(partition));
             member.assignment = assignment_bytes(has.into_iter(), image, version)?;
         }
         Ok(group)
@@ -102,7 +118,11 @@ impl ClassicGroup {
 
     /// Starts the members' session timers. If `rebalance` is `Some`, also starts a rebalance with that text as the
     /// reason.
-    pub(crate) fn start_sessions(&mut self, step: &mut OperationContext<'_>, rebalance: Option<String>) {
+    pub(crate) fn start_sessions(
+        &mut self,
+        step: &mut OperationContext<'_>,
+        rebalance: Option<String>,
+    ) {
         let ids: Vec<String> = self.members.keys().cloned().collect();
         for id in &ids {
             self.renew_session(step, id);
@@ -139,7 +159,9 @@ pub(crate) fn assignment_bytes(
         let topic = Cow::Owned(image.topics().by_id(id)?.name().to_string());
         Some(TopicPartition { topic, partitions })
     });
-    let assignment =
-        ConsumerProtocolAssignment { assigned_partitions: topics.collect(), ..ConsumerProtocolAssignment::default() };
+    let assignment = ConsumerProtocolAssignment {
+        assigned_partitions: topics.collect(),
+        ..ConsumerProtocolAssignment::default()
+    };
     consumer_protocol::assignment_bytes(&assignment, version)
 }

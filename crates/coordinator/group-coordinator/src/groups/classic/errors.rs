@@ -18,5 +18,8 @@ pub(crate) fn join_error(code: ErrorCode, member_id: &str) -> Reply {
 
 /// Builds a SyncGroup error response.
 pub(crate) fn sync_error(code: ErrorCode) -> Reply {
-    Reply::Sync(SyncGroupResponse { error_code: code.code(), ..SyncGroupResponse::default() })
+    Reply::Sync(SyncGroupResponse {
+        error_code: code.code(),
+        ..SyncGroupResponse::default()
+    })
 }

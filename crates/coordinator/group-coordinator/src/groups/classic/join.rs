@@ -2,7 +2,9 @@
 
 use super::errors::{join_error, sync_error};
 use super::member::{Member, copy_protocols};
-use super::rebalance::{complete_join, prepare_rebalance, prepare_rebalance_or_complete_join, try_complete_join};
+use super::rebalance::{
+    complete_join, prepare_rebalance, prepare_rebalance_or_complete_join, try_complete_join,
+};
 use super::{ClassicGroup, OperationContext, State};
 use crate::group_id::GroupId;
 use crate::groups::{Group, GroupShardState, Reply, RequestContext, consumer};
@@ -56,8 +58,16 @@ pub(crate) fn join(
 ) {
     let timeout_ms = request.session_timeout_ms;
     let settings = &groups.settings;
-    if !(settings.classic_session_timeout_min_ms..=settings.classic_session_timeout_max_ms).contains(&timeout_ms) {
-        effects.reply(cx.request_id, Ok(join_error(ErrorCode::InvalidSessionTimeout, &request.member_id)));
+    if !(settings.classic_session_timeout_min_ms..=settings.classic_session_timeout_max_ms)
+        .contains(&timeout_ms)
+    {
+        effects.reply(
+            cx.request_id,
+            Ok(join_error(
+                ErrorCode::InvalidSessionTimeout,
+                &request.member_id,
+            )),
+        );
         return;
     }
     let id = groups.intern_group_id(&request.group_id);
@@ -68,7 +78,10 @@ pub(crate) fn join(
         Some(Group::Consumer(group, _)) => Some(group.tombstones(&id)),
         Some(Group::Streams(group, _)) if group.is_empty() => Some(group.tombstones(&id)),
         Some(Group::Streams(..) | Group::Share(..)) => {
-            effects.reply(cx.request_id, Ok(join_error(ErrorCode::InconsistentGroupProtocol, "")));
+            effects.reply(
+                cx.request_id,
+                Ok(join_error(ErrorCode::InconsistentGroupProtocol, "")),
+            );
             return;
         }
         Some(Group::Classic(_)) | None => None,
@@ -76,22 +89,36 @@ pub(crate) fn join(
     // An empty consumer or streams group is replaced by a classic group. Its offsets are kept.
     if let Some(tombstones) = tombstones {
         if !request.member_id.is_empty() {
-            effects.reply(cx.request_id, Ok(join_error(ErrorCode::UnknownMemberId, &request.member_id)));
+            effects.reply(
+                cx.request_id,
+                Ok(join_error(ErrorCode::UnknownMemberId, &request.member_id)),
+            );
             return;
         }
-        tombstones.into_iter().for_each(|record| effects.append_applied(record));
+        tombstones
+            .into_iter()
+            .for_each(|record| effects.append_applied(record));
         groups.groups.remove(&id);
     }
     let is_new = !groups.groups.contains_key(&id);
     if is_new {
         if !request.member_id.is_empty() {
-            effects.reply(cx.request_id, Ok(join_error(ErrorCode::UnknownMemberId, &request.member_id)));
+            effects.reply(
+                cx.request_id,
+                Ok(join_error(ErrorCode::UnknownMemberId, &request.member_id)),
+            );
             return;
         }
-        groups.groups.insert(GroupId::clone(&id), Group::Classic(ClassicGroup::new(cx.now)));
+        groups.groups.insert(
+            GroupId::clone(&id),
+            Group::Classic(ClassicGroup::new(cx.now)),
+        );
     }
     let Some((group, mut step)) = groups.classic_context(&id, cx.now, effects) else {
-        effects.reply(cx.request_id, Ok(join_error(ErrorCode::InconsistentGroupProtocol, "")));
+        effects.reply(
+            cx.request_id,
+            Ok(join_error(ErrorCode::InconsistentGroupProtocol, "")),
+        );
         return;
     };
     if is_new {
@@ -105,27 +132,46 @@ pub(crate) fn join(
         instance_id: request.group_instance_id.as_deref(),
         session_timeout_ms: timeout_ms,
         // Version 0 has no separate rebalance timeout.
-        rebalance_timeout_ms: if cx.version == 0 { timeout_ms } else { request.rebalance_timeout_ms },
+        rebalance_timeout_ms: if cx.version == 0 {
+            timeout_ms
+        } else {
+            request.rebalance_timeout_ms
+        },
         protocol_type: &request.protocol_type,
         protocols: copy_protocols(&request.protocols),
-        reason: request.reason.as_deref().filter(|reason| !reason.is_empty()).unwrap_or("not provided"),
+        reason: request
+            .reason
+            .as_deref()
+            .filter(|reason| !reason.is_empty())
+            .unwrap_or("not provided"),
     };
     join_group(group, &mut step, join);
 }
 
-fn join_group(group: &mut ClassicGroup, step: &mut OperationContext<'_>, join: ParsedJoinRequest<'_>) {
+fn join_group(
+    group: &mut ClassicGroup,
+    step: &mut OperationContext<'_>,
+    join: ParsedJoinRequest<'_>,
+) {
     if !has_capacity_for(group, step, join.member_id) {
         let was_member = group.remove_member(join.member_id).is_some();
         join.reject(step, ErrorCode::GroupMaxSizeReached, "");
         if was_member {
-            step.record_event(format!("{} was rejected: the group is full", join.member_id));
+            step.record_event(format!(
+                "{} was rejected: the group is full",
+                join.member_id
+            ));
         }
         return;
     }
     if !group.supports_protocols(join.protocol_type, &join.protocols) {
         return join.reject(step, ErrorCode::InconsistentGroupProtocol, join.member_id);
     }
-    if join.member_id.is_empty() { join_new(group, step, join) } else { join_existing_member(group, step, join) }
+    if join.member_id.is_empty() {
+        join_new(group, step, join)
+    } else {
+        join_existing_member(group, step, join)
+    }
 }
 
 /// Returns whether the group has room for the joining member under the maximum group size. During the join phase, only
@@ -137,13 +183,20 @@ fn has_capacity_for(group: &ClassicGroup, step: &OperationContext<'_>, member_id
     match group.state {
         State::Empty => true,
         State::PreparingRebalance => {
-            member.is_some_and(|member| member.awaiting_join.is_some()) || group.joined_count() < max_size
+            member.is_some_and(|member| member.awaiting_join.is_some())
+                || group.joined_count() < max_size
         }
-        State::CompletingRebalance | State::Stable => member.is_some() || group.members.len() < max_size,
+        State::CompletingRebalance | State::Stable => {
+            member.is_some() || group.members.len() < max_size
+        }
     }
 }
 
-fn join_new(group: &mut ClassicGroup, step: &mut OperationContext<'_>, join: ParsedJoinRequest<'_>) {
+fn join_new(
+    group: &mut ClassicGroup,
+    step: &mut OperationContext<'_>,
+    join: ParsedJoinRequest<'_>,
+) {
     let member_id = new_member_id(step.rng, join.instance_id.unwrap_or(join.cx.client_id));
     match join.instance_id {
         Some(instance) => match group.static_members.get(instance).cloned() {
@@ -174,7 +227,11 @@ fn new_member_id(rng: &mut SeededRng, prefix: &str) -> String {
     id
 }
 
-fn join_existing_member(group: &mut ClassicGroup, step: &mut OperationContext<'_>, join: ParsedJoinRequest<'_>) {
+fn join_existing_member(
+    group: &mut ClassicGroup,
+    step: &mut OperationContext<'_>,
+    join: ParsedJoinRequest<'_>,
+) {
     let id = join.member_id;
     if group.pending_joins.contains_key(id) {
         if join.instance_id.is_some() {
@@ -188,7 +245,10 @@ fn join_existing_member(group: &mut ClassicGroup, step: &mut OperationContext<'_
     if let Err(error) = group.check_member(id, join.instance_id) {
         return join.reject(step, error.code, id);
     }
-    let has_same = group.members.get(id).is_some_and(|member| member.has_protocols(&join.protocols));
+    let has_same = group
+        .members
+        .get(id)
+        .is_some_and(|member| member.has_protocols(&join.protocols));
     let cause = match group.state {
         State::PreparingRebalance => "is joining".to_owned(),
         State::CompletingRebalance if !has_same => "changed its supported protocols".to_owned(),
@@ -211,7 +271,12 @@ fn join_existing_member(group: &mut ClassicGroup, step: &mut OperationContext<'_
     prepare_rebalance_or_complete_join(group, step, reason);
 }
 
-fn add_member(group: &mut ClassicGroup, step: &mut OperationContext<'_>, join: ParsedJoinRequest<'_>, id: String) {
+fn add_member(
+    group: &mut ClassicGroup,
+    step: &mut OperationContext<'_>,
+    join: ParsedJoinRequest<'_>,
+    id: String,
+) {
     let deadline = step.deadline_after_ms(NEW_MEMBER_JOIN_TIMEOUT_MS);
     let member = Member {
         instance_id: join.instance_id.map(str::to_owned),
@@ -234,14 +299,25 @@ fn add_member(group: &mut ClassicGroup, step: &mut OperationContext<'_>, join: P
         group.protocol_type = Some(join.protocol_type.to_owned());
     }
     let reason = match join.instance_id {
-        Some(instance) => format!("{id} (instance {instance}) joined as a new member; client reason: {}", join.reason),
-        None => format!("{id} joined as a new member; client reason: {}", join.reason),
+        Some(instance) => format!(
+            "{id} (instance {instance}) joined as a new member; client reason: {}",
+            join.reason
+        ),
+        None => format!(
+            "{id} joined as a new member; client reason: {}",
+            join.reason
+        ),
     };
     group.insert_member(id, member);
     prepare_rebalance_or_complete_join(group, step, reason);
 }
 
-fn update_member(group: &mut ClassicGroup, step: &mut OperationContext<'_>, join: &ParsedJoinRequest<'_>, id: &str) {
+fn update_member(
+    group: &mut ClassicGroup,
+    step: &mut OperationContext<'_>,
+    join: &ParsedJoinRequest<'_>,
+    id: &str,
+) {
     if let Some(member) = group.members.get_mut(id) {
         group.supported.remove(member);
         member.protocols.clone_from(&join.protocols);
@@ -250,7 +326,8 @@ fn update_member(group: &mut ClassicGroup, step: &mut OperationContext<'_>, join
         member.session_timeout_ms = join.session_timeout_ms;
         // If the member already has a pending JoinGroup request, the client has abandoned it, so fail it.
         if let Some(older) = member.awaiting_join.replace(join.cx.request_id) {
-            step.effects.reply(older, Ok(join_error(ErrorCode::RebalanceInProgress, id)));
+            step.effects
+                .reply(older, Ok(join_error(ErrorCode::RebalanceInProgress, id)));
         }
     }
 }
@@ -273,9 +350,19 @@ fn replace_static_member(
     update_member(group, step, &join, new);
     let instance = join.instance_id.unwrap_or_default();
     match group.state {
-        State::Stable if group.select_protocol() == group.protocol && group.fits_in_record(&step.id) => {
-            let event = format!("static member {instance} rejoined as {new} without a rebalance; {old} is fenced");
-            step.history.record_standalone_event(&step.id, step.now, event, group.generation, group.members.len());
+        State::Stable
+            if group.select_protocol() == group.protocol && group.fits_in_record(&step.id) =>
+        {
+            let event = format!(
+                "static member {instance} rejoined as {new} without a rebalance; {old} is fenced"
+            );
+            step.history.record_standalone_event(
+                &step.id,
+                step.now,
+                event,
+                group.generation,
+                group.members.len(),
+            );
             respond_to_replaced_member(group, step, &join, new, &was_leader);
         }
         State::Stable => {
@@ -288,7 +375,10 @@ fn replace_static_member(
         State::CompletingRebalance => {
             // Start a new rebalance, because the group leader may be computing an assignment that uses the static
             // member's old member ID.
-            let reason = format!("static member {instance} rejoined as {new}; client reason: {}", join.reason);
+            let reason = format!(
+                "static member {instance} rejoined as {new}; client reason: {}",
+                join.reason
+            );
             prepare_rebalance(group, step, reason);
         }
         State::PreparingRebalance | State::Empty => try_complete_join(group, step),
@@ -318,7 +408,11 @@ fn respond_to_replaced_member(
         // that a rejoining leader acts as a follower and does not compute a new assignment.
         response.leader = Cow::Owned(was_leader.to_owned());
     }
-    if let Some(ticket) = group.members.get_mut(id).and_then(|member| member.awaiting_join.take()) {
+    if let Some(ticket) = group
+        .members
+        .get_mut(id)
+        .and_then(|member| member.awaiting_join.take())
+    {
         step.effects.reply(ticket, Ok(Reply::Join(response)));
     }
 }
@@ -343,23 +437,30 @@ impl ClassicGroup {
     /// Returns all members and their metadata, for the leader's response.
     pub(super) fn members_for_leader(&self) -> Vec<JoinGroupResponseMember<'static>> {
         let protocol = self.protocol.as_deref().unwrap_or_default();
-        let members = self.members.iter().map(|(id, member)| JoinGroupResponseMember {
-            member_id: Cow::Owned(id.clone()),
-            group_instance_id: member.instance_id.clone().map(Cow::Owned),
-            metadata: Cow::Owned(member.metadata(protocol).to_vec()),
-            ..JoinGroupResponseMember::default()
-        });
+        let members = self
+            .members
+            .iter()
+            .map(|(id, member)| JoinGroupResponseMember {
+                member_id: Cow::Owned(id.clone()),
+                group_instance_id: member.instance_id.clone().map(Cow::Owned),
+                metadata: Cow::Owned(member.metadata(protocol).to_vec()),
+                ..JoinGroupResponseMember::default()
+            });
         members.collect()
     }
 
     /// Assigns a new ID to a static member and fences the pending requests of the old ID.
     fn replace_member_id(&mut self, step: &mut OperationContext<'_>, old: &str, new: &str) {
-        let Some(mut member) = self.members.remove(old) else { return };
+        let Some(mut member) = self.members.remove(old) else {
+            return;
+        };
         if let Some(ticket) = member.awaiting_join.take() {
-            step.effects.reply(ticket, Ok(join_error(ErrorCode::FencedInstanceId, old)));
+            step.effects
+                .reply(ticket, Ok(join_error(ErrorCode::FencedInstanceId, old)));
         }
         if let Some(ticket) = member.awaiting_sync.take() {
-            step.effects.reply(ticket, Ok(sync_error(ErrorCode::FencedInstanceId)));
+            step.effects
+                .reply(ticket, Ok(sync_error(ErrorCode::FencedInstanceId)));
         }
         if let Some(instance) = &member.instance_id {
             self.static_members.insert(instance.clone(), new.to_owned());
@@ -373,8 +474,16 @@ impl ClassicGroup {
         self.members.insert(new.to_owned(), member);
     }
 
-    pub(super) fn respond_to_join(&mut self, step: &mut OperationContext<'_>, id: &str, reply: Reply) -> bool {
-        let ticket = self.members.get_mut(id).and_then(|member| member.awaiting_join.take());
+    pub(super) fn respond_to_join(
+        &mut self,
+        step: &mut OperationContext<'_>,
+        id: &str,
+        reply: Reply,
+    ) -> bool {
+        let ticket = self
+            .members
+            .get_mut(id)
+            .and_then(|member| member.awaiting_join.take());
         ticket.is_some_and(|ticket: PendingRequestId| {
             step.effects.reply(ticket, Ok(reply));
             true

@@ -20,18 +20,32 @@ pub(crate) fn leave(
     effects: &mut Effects<GroupShardState>,
 ) {
     let id = groups.intern_group_id(&request.group_id);
-    let single = [MemberIdentity { member_id: Cow::Borrowed(&*request.member_id), ..MemberIdentity::default() }];
-    let leaving: &[MemberIdentity<'_>] = if cx.version < BATCH_LEAVE_MIN_VERSION { &single } else { &request.members };
+    let single = [MemberIdentity {
+        member_id: Cow::Borrowed(&*request.member_id),
+        ..MemberIdentity::default()
+    }];
+    let leaving: &[MemberIdentity<'_>] = if cx.version < BATCH_LEAVE_MIN_VERSION {
+        &single
+    } else {
+        &request.members
+    };
     if matches!(groups.groups.get(&id), Some(Group::Consumer(..))) {
         let codes = consumer::classic::leave(groups, &id, cx, leaving, effects);
-        let members = leaving.iter().zip(codes).map(|(member, code)| member_response(member, code)).collect();
+        let members = leaving
+            .iter()
+            .zip(codes)
+            .map(|(member, code)| member_response(member, code))
+            .collect();
         return send_leave_response(cx, members, effects);
     }
     let members: Vec<MemberResponse<'static>> = match groups.classic_context(&id, cx.now, effects) {
         Some((group, mut step)) if !group.is_empty() || !group.pending_joins.is_empty() => {
             leave_group(group, &mut step, leaving)
         }
-        _ => leaving.iter().map(|member| member_response(member, ErrorCode::UnknownMemberId)).collect(),
+        _ => leaving
+            .iter()
+            .map(|member| member_response(member, ErrorCode::UnknownMemberId))
+            .collect(),
     };
     send_leave_response(cx, members, effects);
 }
@@ -53,7 +67,10 @@ fn send_leave_response(
 fn member_response(member: &MemberIdentity<'_>, code: ErrorCode) -> MemberResponse<'static> {
     MemberResponse {
         member_id: Cow::Owned(member.member_id.to_string()),
-        group_instance_id: member.group_instance_id.as_deref().map(|id| Cow::Owned(id.to_owned())),
+        group_instance_id: member
+            .group_instance_id
+            .as_deref()
+            .map(|id| Cow::Owned(id.to_owned())),
         error_code: code.code(),
         ..MemberResponse::default()
     }
@@ -82,7 +99,11 @@ fn leave_member(
     member: &MemberIdentity<'_>,
     removed: &mut Vec<String>,
 ) -> ErrorCode {
-    let message = member.reason.as_deref().filter(|reason| !reason.is_empty()).unwrap_or("no reason given");
+    let message = member
+        .reason
+        .as_deref()
+        .filter(|reason| !reason.is_empty())
+        .unwrap_or("no reason given");
     let instance = member.group_instance_id.as_deref();
     let id = if member.member_id.is_empty() {
         // The member ID is empty when an operator removes a static member, so look the member up by its instance ID.

@@ -47,7 +47,10 @@ impl Member {
                 member.rebalance_timeout
             },
             session_timeout_ms: member.session_timeout,
-            protocols: protocol.map(|name| (name.to_owned(), member.subscription.to_vec())).into_iter().collect(),
+            protocols: protocol
+                .map(|name| (name.to_owned(), member.subscription.to_vec()))
+                .into_iter()
+                .collect(),
             assignment: member.assignment.to_vec(),
             awaiting_join: None,
             awaiting_sync: None,
@@ -59,11 +62,17 @@ impl Member {
     /// Returns the member's metadata for `protocol`, or an empty slice if the member does not support it.
     #[must_use]
     pub fn metadata(&self, protocol: &str) -> &[u8] {
-        self.protocols.iter().find(|(name, _)| name == protocol).map_or(&[], |(_, metadata)| metadata)
+        self.protocols
+            .iter()
+            .find(|(name, _)| name == protocol)
+            .map_or(&[], |(_, metadata)| metadata)
     }
 
     fn protocol_names(&self) -> BTreeSet<&str> {
-        self.protocols.iter().map(|(name, _)| name.as_str()).collect()
+        self.protocols
+            .iter()
+            .map(|(name, _)| name.as_str())
+            .collect()
     }
 
     pub(super) fn has_protocols(&self, protocols: &[(String, Vec<u8>)]) -> bool {
@@ -108,5 +117,8 @@ impl ProtocolSupportCounts {
 
 /// Copies the protocols out of a JoinGroup request.
 pub(crate) fn copy_protocols(requested: &[JoinGroupRequestProtocol<'_>]) -> Vec<(String, Vec<u8>)> {
-    requested.iter().map(|protocol| (protocol.name.to_string(), protocol.metadata.to_vec())).collect()
+    requested
+        .iter()
+        .map(|protocol| (protocol.name.to_string(), protocol.metadata.to_vec()))
+        .collect()
 }

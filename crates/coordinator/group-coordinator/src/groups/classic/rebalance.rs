@@ -26,7 +26,11 @@ pub(super) fn prepare_rebalance_or_complete_join(
 }
 
 /// Starts a rebalance.
-pub(super) fn prepare_rebalance(group: &mut ClassicGroup, step: &mut OperationContext<'_>, reason: String) {
+pub(super) fn prepare_rebalance(
+    group: &mut ClassicGroup,
+    step: &mut OperationContext<'_>,
+    reason: String,
+) {
     step.record_event(reason);
     if group.state == State::CompletingRebalance {
         // Members waiting for this generation's assignment will not get one and must rejoin.
@@ -49,7 +53,15 @@ pub(super) fn prepare_rebalance(group: &mut ClassicGroup, step: &mut OperationCo
     if was_empty {
         let delay_ms = step.settings.classic_initial_rebalance_delay_ms;
         let remaining_ms = (group.rebalance_timeout_ms().saturating_sub(delay_ms)).max(0);
-        wait_for_joins(group, step, delay_ms, JoinWait::Initial { delay_ms, remaining_ms });
+        wait_for_joins(
+            group,
+            step,
+            delay_ms,
+            JoinWait::Initial {
+                delay_ms,
+                remaining_ms,
+            },
+        );
         if delay_ms <= 0 {
             try_complete_initial_delay(group, step, delay_ms, remaining_ms);
         }
@@ -61,7 +73,12 @@ pub(super) fn prepare_rebalance(group: &mut ClassicGroup, step: &mut OperationCo
     }
 }
 
-fn wait_for_joins(group: &mut ClassicGroup, step: &mut OperationContext<'_>, ms: i32, wait: JoinWait) {
+fn wait_for_joins(
+    group: &mut ClassicGroup,
+    step: &mut OperationContext<'_>,
+    ms: i32,
+    wait: JoinWait,
+) {
     let at = step.deadline_after_ms(ms);
     group.join_deadline = Some((at, wait));
     step.schedule_timer(at);
@@ -70,7 +87,10 @@ fn wait_for_joins(group: &mut ClassicGroup, step: &mut OperationContext<'_>, ms:
 /// Completes the join phase if all members have joined. Does nothing if the group was empty before this rebalance,
 /// because such a group waits for the initial rebalance delay instead.
 pub(super) fn try_complete_join(group: &mut ClassicGroup, step: &mut OperationContext<'_>) {
-    if group.state == State::PreparingRebalance && group.previous != State::Empty && group.has_all_joined() {
+    if group.state == State::PreparingRebalance
+        && group.previous != State::Empty
+        && group.has_all_joined()
+    {
         complete_join(group, step);
     }
 }
@@ -85,9 +105,20 @@ pub(super) fn try_complete_initial_delay(
 ) {
     if group.new_member_added && remaining_ms != 0 {
         group.new_member_added = false;
-        let next_ms = step.settings.classic_initial_rebalance_delay_ms.min(remaining_ms);
+        let next_ms = step
+            .settings
+            .classic_initial_rebalance_delay_ms
+            .min(remaining_ms);
         let left_ms = (remaining_ms - delay_ms).max(0);
-        wait_for_joins(group, step, next_ms, JoinWait::Initial { delay_ms: next_ms, remaining_ms: left_ms });
+        wait_for_joins(
+            group,
+            step,
+            next_ms,
+            JoinWait::Initial {
+                delay_ms: next_ms,
+                remaining_ms: left_ms,
+            },
+        );
     } else {
         complete_join(group, step);
     }
@@ -124,8 +155,10 @@ pub(super) fn complete_join(group: &mut ClassicGroup, step: &mut OperationContex
         group.leader = None;
         let record = group.metadata_record(&step.id);
         step.effects.append_applied(record);
-        step.history.record_assignment(&step.id, PartitionOwners::new());
-        step.history.finish_rebalance(&step.id, step.now, group.generation, 0);
+        step.history
+            .record_assignment(&step.id, PartitionOwners::new());
+        step.history
+            .finish_rebalance(&step.id, step.now, group.generation, 0);
         return;
     }
     group.transition(State::CompletingRebalance, step.now);
@@ -135,13 +168,24 @@ pub(super) fn complete_join(group: &mut ClassicGroup, step: &mut OperationContex
 /// Ensures that the group leader is a member that has rejoined, electing a new leader if necessary. Returns false if no
 /// member has rejoined.
 fn elect_leader(group: &mut ClassicGroup, step: &mut OperationContext<'_>) -> bool {
-    let has_joined = |id: &str| group.members.get(id).is_some_and(|member| member.awaiting_join.is_some());
+    let has_joined = |id: &str| {
+        group
+            .members
+            .get(id)
+            .is_some_and(|member| member.awaiting_join.is_some())
+    };
     if group.leader.as_deref().is_some_and(has_joined) {
         return true;
     }
-    let joined = group.members.iter().find(|(_, member)| member.awaiting_join.is_some()).map(|(id, _)| id.clone());
+    let joined = group
+        .members
+        .iter()
+        .find(|(_, member)| member.awaiting_join.is_some())
+        .map(|(id, _)| id.clone());
     let Some(joined) = joined else { return false };
-    step.record_event(format!("{joined} is the new leader: the previous leader did not rejoin"));
+    step.record_event(format!(
+        "{joined} is the new leader: the previous leader did not rejoin"
+    ));
     group.leader = Some(joined);
     true
 }
@@ -149,7 +193,11 @@ fn elect_leader(group: &mut ClassicGroup, step: &mut OperationContext<'_>) -> bo
 fn send_join_responses(group: &mut ClassicGroup, step: &mut OperationContext<'_>) {
     let ids: Vec<String> = group.members.keys().cloned().collect();
     for id in ids {
-        let members = if group.is_leader(&id) { group.members_for_leader() } else { Vec::new() };
+        let members = if group.is_leader(&id) {
+            group.members_for_leader()
+        } else {
+            Vec::new()
+        };
         let response = group.join_response(&id, members);
         group.respond_to_join(step, &id, Reply::Join(response));
         group.renew_session(step, &id);
@@ -171,7 +219,11 @@ pub(super) fn remove_member(group: &mut ClassicGroup, step: &mut OperationContex
 }
 
 /// Starts a rebalance after members were removed, or tries to complete the current join phase.
-pub(super) fn rebalance_after_removal(group: &mut ClassicGroup, step: &mut OperationContext<'_>, reason: String) {
+pub(super) fn rebalance_after_removal(
+    group: &mut ClassicGroup,
+    step: &mut OperationContext<'_>,
+    reason: String,
+) {
     match group.state {
         State::Stable | State::CompletingRebalance => prepare_rebalance(group, step, reason),
         State::PreparingRebalance => {

@@ -26,17 +26,27 @@ pub(crate) fn sync(
         return consumer::classic::sync(groups, cx, request, effects);
     };
     if let Err(error) = validate_sync_request(group, request) {
-        step.effects.reply(cx.request_id, Ok(sync_error(error.code)));
+        step.effects
+            .reply(cx.request_id, Ok(sync_error(error.code)));
         return;
     }
     let member_id = &*request.member_id;
     match group.state {
-        State::Empty => step.effects.reply(cx.request_id, Ok(sync_error(ErrorCode::UnknownMemberId))),
-        State::PreparingRebalance => step.effects.reply(cx.request_id, Ok(sync_error(ErrorCode::RebalanceInProgress))),
+        State::Empty => step
+            .effects
+            .reply(cx.request_id, Ok(sync_error(ErrorCode::UnknownMemberId))),
+        State::PreparingRebalance => step.effects.reply(
+            cx.request_id,
+            Ok(sync_error(ErrorCode::RebalanceInProgress)),
+        ),
         State::CompletingRebalance => {
-            let older = group.members.get_mut(member_id).and_then(|member| member.awaiting_sync.replace(cx.request_id));
+            let older = group
+                .members
+                .get_mut(member_id)
+                .and_then(|member| member.awaiting_sync.replace(cx.request_id));
             if let Some(older) = older {
-                step.effects.reply(older, Ok(sync_error(ErrorCode::RebalanceInProgress)));
+                step.effects
+                    .reply(older, Ok(sync_error(ErrorCode::RebalanceInProgress)));
             }
             group.mark_synced(member_id);
             if group.is_leader(member_id) {
@@ -52,7 +62,10 @@ pub(crate) fn sync(
     }
 }
 
-fn validate_sync_request(group: &ClassicGroup, request: &SyncGroupRequest<'_>) -> Result<(), ApiError> {
+fn validate_sync_request(
+    group: &ClassicGroup,
+    request: &SyncGroupRequest<'_>,
+) -> Result<(), ApiError> {
     if group.is_empty() {
         return Err(error_from_code(ErrorCode::UnknownMemberId));
     }
@@ -61,8 +74,10 @@ fn validate_sync_request(group: &ClassicGroup, request: &SyncGroupRequest<'_>) -
         return Err(error_from_code(ErrorCode::IllegalGeneration));
     }
     let differs = |theirs: Option<&str>, ours: Option<&str>| matches!((theirs, ours), (Some(a), Some(b)) if a != b);
-    if differs(request.protocol_type.as_deref(), group.protocol_type.as_deref())
-        || differs(request.protocol_name.as_deref(), group.protocol.as_deref())
+    if differs(
+        request.protocol_type.as_deref(),
+        group.protocol_type.as_deref(),
+    ) || differs(request.protocol_name.as_deref(), group.protocol.as_deref())
     {
         return Err(error_from_code(ErrorCode::InconsistentGroupProtocol));
     }
@@ -71,9 +86,16 @@ fn validate_sync_request(group: &ClassicGroup, request: &SyncGroupRequest<'_>) -
 
 /// Persists the leader's assignment and distributes it to all members. The responses are sent when the record is
 /// committed.
-fn apply_assignment(group: &mut ClassicGroup, step: &mut OperationContext<'_>, request: &SyncGroupRequest<'_>) {
-    let mut assigned: BTreeMap<&str, &[u8]> =
-        request.assignments.iter().map(|one| (&*one.member_id, &*one.assignment)).collect();
+fn apply_assignment(
+    group: &mut ClassicGroup,
+    step: &mut OperationContext<'_>,
+    request: &SyncGroupRequest<'_>,
+) {
+    let mut assigned: BTreeMap<&str, &[u8]> = request
+        .assignments
+        .iter()
+        .map(|one| (&*one.member_id, &*one.assignment))
+        .collect();
     for (id, member) in &mut group.members {
         member.assignment = assigned.remove(id.as_str()).unwrap_or_default().to_vec();
     }
@@ -91,8 +113,10 @@ fn apply_assignment(group: &mut ClassicGroup, step: &mut OperationContext<'_>, r
             group.renew_session(step, id);
         }
     }
-    step.history.record_assignment(&step.id, group.partition_owners());
-    step.history.finish_rebalance(&step.id, step.now, group.generation, ids.len());
+    step.history
+        .record_assignment(&step.id, group.partition_owners());
+    step.history
+        .finish_rebalance(&step.id, step.now, group.generation, ids.len());
 }
 
 /// Rejects an assignment that is too large to persist. As in Kafka, waiting members get an error and the group
@@ -121,8 +145,13 @@ pub(crate) fn heartbeat(
         None => consumer::classic::heartbeat(groups, cx, request, effects),
     };
     let error_code = outcome.map_or_else(|error| error.code.code(), |()| 0);
-    effects
-        .reply(cx.request_id, Ok(Reply::Heartbeat(HeartbeatResponse { error_code, ..HeartbeatResponse::default() })));
+    effects.reply(
+        cx.request_id,
+        Ok(Reply::Heartbeat(HeartbeatResponse {
+            error_code,
+            ..HeartbeatResponse::default()
+        })),
+    );
 }
 
 fn handle_heartbeat(
@@ -141,12 +170,19 @@ fn handle_heartbeat(
             group.renew_session(step, &request.member_id)
         }
     }
-    if group.state == State::PreparingRebalance { Err(error_from_code(ErrorCode::RebalanceInProgress)) } else { Ok(()) }
+    if group.state == State::PreparingRebalance {
+        Err(error_from_code(ErrorCode::RebalanceInProgress))
+    } else {
+        Ok(())
+    }
 }
 
 impl ClassicGroup {
     fn sync_response(&self, id: &str) -> Reply {
-        let assignment = self.members.get(id).map_or_else(Vec::new, |member| member.assignment.clone());
+        let assignment = self
+            .members
+            .get(id)
+            .map_or_else(Vec::new, |member| member.assignment.clone());
         Reply::Sync(SyncGroupResponse {
             protocol_type: self.protocol_type.clone().map(Cow::Owned),
             protocol_name: self.protocol.clone().map(Cow::Owned),
@@ -155,8 +191,16 @@ impl ClassicGroup {
         })
     }
 
-    pub(super) fn respond_to_sync(&mut self, step: &mut OperationContext<'_>, id: &str, reply: Reply) -> bool {
-        let ticket = self.members.get_mut(id).and_then(|member| member.awaiting_sync.take());
+    pub(super) fn respond_to_sync(
+        &mut self,
+        step: &mut OperationContext<'_>,
+        id: &str,
+        reply: Reply,
+    ) -> bool {
+        let ticket = self
+            .members
+            .get_mut(id)
+            .and_then(|member| member.awaiting_sync.take());
         ticket.is_some_and(|ticket| {
             step.effects.reply(ticket, Ok(reply));
             true
@@ -173,7 +217,9 @@ impl ClassicGroup {
 
     /// Renews a member's session.
     pub(super) fn renew_session(&mut self, step: &mut OperationContext<'_>, id: &str) {
-        let Some(member) = self.members.get_mut(id) else { return };
+        let Some(member) = self.members.get_mut(id) else {
+            return;
+        };
         let at = step.deadline_after_ms(member.session_timeout_ms);
         // Extending a session deadline needs no new timer. When the timer for the old deadline fires, the group
         // rechecks its deadlines and schedules the next timer.

@@ -2,7 +2,8 @@
 
 use super::join::end_wait;
 use super::rebalance::{
-    prepare_rebalance, rebalance_after_removal, remove_member, try_complete_initial_delay, try_complete_join,
+    prepare_rebalance, rebalance_after_removal, remove_member, try_complete_initial_delay,
+    try_complete_join,
 };
 use super::{ClassicGroup, JoinWait, OperationContext, State};
 use types::MonotonicTime;
@@ -15,11 +16,15 @@ pub(crate) fn on_loaded(group: &mut ClassicGroup, step: &mut OperationContext<'_
         group.renew_session(step, id);
     }
     if !ids.is_empty() {
-        step.history.record_assignment(&step.id, group.partition_owners());
+        step.history
+            .record_assignment(&step.id, group.partition_owners());
     }
     if ids.len() > step.settings.classic_size_max {
-        let reason =
-            format!("loaded with {} members, but the maximum is {}", ids.len(), step.settings.classic_size_max);
+        let reason = format!(
+            "loaded with {} members, but the maximum is {}",
+            ids.len(),
+            step.settings.classic_size_max
+        );
         prepare_rebalance(group, step, reason);
     }
 }
@@ -36,9 +41,10 @@ pub(crate) fn on_timer(group: &mut ClassicGroup, step: &mut OperationContext<'_>
         }
         group.join_deadline = None;
         match wait {
-            JoinWait::Initial { delay_ms, remaining_ms } => {
-                try_complete_initial_delay(group, step, delay_ms, remaining_ms)
-            }
+            JoinWait::Initial {
+                delay_ms,
+                remaining_ms,
+            } => try_complete_initial_delay(group, step, delay_ms, remaining_ms),
             JoinWait::Rebalance => end_wait(group, step),
         }
     }
@@ -60,7 +66,9 @@ fn expire_members(group: &mut ClassicGroup, step: &mut OperationContext<'_>, at:
 
 /// Removes members that joined but never sent SyncGroup.
 fn expire_syncs(group: &mut ClassicGroup, step: &mut OperationContext<'_>) {
-    let expired: Vec<String> = std::mem::take(&mut group.pending_syncs).into_iter().collect();
+    let expired: Vec<String> = std::mem::take(&mut group.pending_syncs)
+        .into_iter()
+        .collect();
     if expired.is_empty() || !matches!(group.state, State::CompletingRebalance | State::Stable) {
         return;
     }
@@ -70,11 +78,18 @@ fn expire_syncs(group: &mut ClassicGroup, step: &mut OperationContext<'_>) {
     prepare_rebalance(
         group,
         step,
-        format!("removed members that joined but did not request an assignment: {}", expired.join(", ")),
+        format!(
+            "removed members that joined but did not request an assignment: {}",
+            expired.join(", ")
+        ),
     );
 }
 
-fn expire_pending_joins(group: &mut ClassicGroup, step: &mut OperationContext<'_>, now: MonotonicTime) {
+fn expire_pending_joins(
+    group: &mut ClassicGroup,
+    step: &mut OperationContext<'_>,
+    now: MonotonicTime,
+) {
     let before = group.pending_joins.len();
     group.pending_joins.retain(|_, until| *until > now);
     if group.pending_joins.len() < before {
@@ -101,7 +116,10 @@ fn expire_sessions(group: &mut ClassicGroup, step: &mut OperationContext<'_>, no
         rebalance_after_removal(
             group,
             step,
-            format!("removed members whose sessions timed out: {}", expired.join(", ")),
+            format!(
+                "removed members whose sessions timed out: {}",
+                expired.join(", ")
+            ),
         );
     }
 }
@@ -110,7 +128,11 @@ impl ClassicGroup {
     fn next_deadline(&self) -> Option<MonotonicTime> {
         let sessions = self.members.values().filter_map(|member| member.deadline);
         let pending = self.pending_joins.values().copied();
-        let waits = self.join_deadline.map(|(at, _)| at).into_iter().chain(self.sync_deadline);
+        let waits = self
+            .join_deadline
+            .map(|(at, _)| at)
+            .into_iter()
+            .chain(self.sync_deadline);
         sessions.chain(pending).chain(waits).min()
     }
 }

@@ -42,7 +42,9 @@ pub(crate) fn join(
     };
     let reply = match try_join(groups, id, cx, request, &member_id, effects) {
         Ok(response) => Reply::Join(response),
-        Err(error) if error.code == ErrorCode::MemberIdRequired => join_error(error.code, &member_id),
+        Err(error) if error.code == ErrorCode::MemberIdRequired => {
+            join_error(error.code, &member_id)
+        }
         // Return an empty member ID. Kafka echoes the member ID in JoinGroup errors for a classic group, but not for a
         // consumer group.
         Err(error) => join_error(error.code, ""),
@@ -77,7 +79,12 @@ fn validate_join<'a>(
     let protocols = classic::copy_protocols(&request.protocols);
     // Limit the metadata to a fraction of the maximum record size, because the member's record stores the metadata
     // twice: as received, and as parsed topic names.
-    if protocols.iter().map(|(name, metadata)| name.len() + metadata.len()).sum::<usize>() > RECORD_BYTES_MAX / 4 {
+    if protocols
+        .iter()
+        .map(|(name, metadata)| name.len() + metadata.len())
+        .sum::<usize>()
+        > RECORD_BYTES_MAX / 4
+    {
         return Err(error_from_code(ErrorCode::UnknownServerError));
     }
     if !supports_protocols(group, &request.protocol_type, &protocols) {
@@ -88,17 +95,32 @@ fn validate_join<'a>(
         return Err(error_from_code(ErrorCode::MemberIdRequired));
     }
     let replaced_member_id = match instance {
-        Some(instance) if is_nameless => group.static_member(instance).map(|(known, _)| known.to_owned()),
-        Some(instance) => validate::check_static_member(group, member_id, instance).map(|_| None)?,
+        Some(instance) if is_nameless => group
+            .static_member(instance)
+            .map(|(known, _)| known.to_owned()),
+        Some(instance) => {
+            validate::check_static_member(group, member_id, instance).map(|_| None)?
+        }
         None => None,
     };
-    let of_instance = instance.and_then(|instance| group.static_member(instance)).map(|(known, _)| known);
-    let is_downgrade =
-        of_instance.is_some_and(|id| convert::is_downgrade(group, convert::DepartingMembers::Replaced(id), settings));
-    let metadata = request.protocols.first().map_or(&[][..], |protocol| &protocol.metadata);
-    let subscription =
-        consumer_protocol::subscription(metadata).map_err(|_| error_from_code(ErrorCode::InconsistentGroupProtocol))?;
-    Ok(ValidatedJoin { protocols, subscription, replaced_member_id, is_downgrade })
+    let of_instance = instance
+        .and_then(|instance| group.static_member(instance))
+        .map(|(known, _)| known);
+    let is_downgrade = of_instance.is_some_and(|id| {
+        convert::is_downgrade(group, convert::DepartingMembers::Replaced(id), settings)
+    });
+    let metadata = request
+        .protocols
+        .first()
+        .map_or(&[][..], |protocol| &protocol.metadata);
+    let subscription = consumer_protocol::subscription(metadata)
+        .map_err(|_| error_from_code(ErrorCode::InconsistentGroupProtocol))?;
+    Ok(ValidatedJoin {
+        protocols,
+        subscription,
+        replaced_member_id,
+        is_downgrade,
+    })
 }
 
 fn try_join(
@@ -122,43 +144,80 @@ fn try_join(
     let known = group.members().get(member_id).cloned();
     let updated = updated_member(known.as_ref(), cx, request, &joining);
     let is_same = known.as_ref() == Some(&updated);
-    let has_changed = update_subscription(group, sessions, &mut step, member_id, (!is_same).then_some(updated));
+    let has_changed = update_subscription(
+        group,
+        sessions,
+        &mut step,
+        member_id,
+        (!is_same).then_some(updated),
+    );
     let owned = owned_partitions(&joining.subscription, step.image);
     let is_stale = joining.is_downgrade && group.target_epoch() < group.epoch();
     if !joining.is_downgrade {
         target::update_target_assignment(group, &mut step)?;
     }
     if !is_stale {
-        reconcile(group, sessions, &mut step, member_id, has_changed, Some(&owned))?;
+        reconcile(
+            group,
+            sessions,
+            &mut step,
+            member_id,
+            has_changed,
+            Some(&owned),
+        )?;
     }
     step.finish_rebalance_if_stable(group);
     let generation = group.members()[member_id].epoch;
-    sessions.mark_joined(&mut step, member_id, request.session_timeout_ms, request.rebalance_timeout_ms);
+    sessions.mark_joined(
+        &mut step,
+        member_id,
+        request.session_timeout_ms,
+        request.rebalance_timeout_ms,
+    );
     if joining.is_downgrade {
         // Kafka rebalances the downgraded group only if the target assignment is stale. Thalweg also rebalances if any
         // other member has not reached its target, because that member may still own partitions that are assigned to
         // the joining member.
-        let mut others = group.members().iter().filter(|(other, _)| *other != member_id);
+        let mut others = group
+            .members()
+            .iter()
+            .filter(|(other, _)| *other != member_id);
         let is_rebalancing = others.any(|(_, other)| !other.is_reconciled_to(group.target_epoch()));
-        let reason = (is_stale || is_rebalancing)
-            .then(|| format!("{member_id} replaced the last member that used the consumer protocol"));
+        let reason = (is_stale || is_rebalancing).then(|| {
+            format!("{member_id} replaced the last member that used the consumer protocol")
+        });
         leave::downgrade(groups, id, cx.now, &BTreeSet::new(), reason, effects)?;
     }
     Ok(JoinGroupResponse {
         generation_id: generation,
         protocol_type: Some(Cow::Borrowed(CONSUMER_PROTOCOL_TYPE)),
-        protocol_name: joining.protocols.first().map(|(name, _)| Cow::Owned(name.clone())),
+        protocol_name: joining
+            .protocols
+            .first()
+            .map(|(name, _)| Cow::Owned(name.clone())),
         member_id: Cow::Owned(member_id.to_owned()),
         ..JoinGroupResponse::default()
     })
 }
 
 /// Returns whether at least one of these protocols is supported by all classic members.
-fn supports_protocols(group: &ConsumerGroup, protocol_type: &str, protocols: &[(String, Vec<u8>)]) -> bool {
+fn supports_protocols(
+    group: &ConsumerGroup,
+    protocol_type: &str,
+    protocols: &[(String, Vec<u8>)],
+) -> bool {
     // Use sets to keep the comparison fast, because a member can list a million protocols.
     let mut left: BTreeSet<&str> = protocols.iter().map(|(name, _)| name.as_str()).collect();
-    for classic in group.members().values().filter_map(|member| member.classic.as_ref()) {
-        let known: BTreeSet<&str> = classic.supported_protocols.iter().map(|one| &*one.name).collect();
+    for classic in group
+        .members()
+        .values()
+        .filter_map(|member| member.classic.as_ref())
+    {
+        let known: BTreeSet<&str> = classic
+            .supported_protocols
+            .iter()
+            .map(|one| &*one.name)
+            .collect();
         left.retain(|name| known.contains(name));
     }
     protocol_type == CONSUMER_PROTOCOL_TYPE && !left.is_empty()
@@ -173,28 +232,49 @@ fn updated_member(
 ) -> Member {
     let subscription = &joining.subscription;
     let known = known.cloned().unwrap_or_default();
-    let rack = subscription.rack_id.as_deref().filter(|rack| !rack.is_empty()).map(str::to_owned);
+    let rack = subscription
+        .rack_id
+        .as_deref()
+        .filter(|rack| !rack.is_empty())
+        .map(str::to_owned);
     Member {
-        instance_id: request.group_instance_id.as_deref().map(str::to_owned).or(known.instance_id),
+        instance_id: request
+            .group_instance_id
+            .as_deref()
+            .map(str::to_owned)
+            .or(known.instance_id),
         rack_id: rack.or(known.rack_id),
         client_id: cx.client_id.to_owned(),
         client_host: cx.client_host.to_owned(),
-        topics: subscription.topics.iter().map(ToString::to_string).collect(),
+        topics: subscription
+            .topics
+            .iter()
+            .map(ToString::to_string)
+            .collect(),
         topic_regex: Some(String::new()),
         rebalance_timeout_ms: match request.rebalance_timeout_ms {
             -1 => known.rebalance_timeout_ms,
             ms => ms,
         },
-        classic: Some(convert::classic_metadata(request.session_timeout_ms, joining.protocols.iter())),
+        classic: Some(convert::classic_metadata(
+            request.session_timeout_ms,
+            joining.protocols.iter(),
+        )),
         ..known
     }
 }
 
-fn owned_partitions(subscription: &ConsumerProtocolSubscription<'_>, image: &MetadataImage) -> TopicPartitions {
+fn owned_partitions(
+    subscription: &ConsumerProtocolSubscription<'_>,
+    image: &MetadataImage,
+) -> TopicPartitions {
     let mut owned = TopicPartitions::new();
     for topic in &subscription.owned_partitions {
         if let Some(found) = image.topics().by_name(&topic.topic) {
-            owned.entry(found.id()).or_default().extend(topic.partitions.iter().copied());
+            owned
+                .entry(found.id())
+                .or_default()
+                .extend(topic.partitions.iter().copied());
         }
     }
     owned
@@ -210,7 +290,10 @@ fn validate_classic_member<'a>(
 ) -> Result<&'a Member, ApiError> {
     let member = match instance {
         Some(instance) => validate::check_static_member(group, member_id, instance)?,
-        None => group.members().get(member_id).ok_or_else(|| unknown_member(id, member_id))?,
+        None => group
+            .members()
+            .get(member_id)
+            .ok_or_else(|| unknown_member(id, member_id))?,
     };
     if member.classic.is_none() {
         return Err(error_from_code(ErrorCode::UnknownMemberId));
@@ -222,7 +305,10 @@ fn validate_classic_member<'a>(
 }
 
 fn session_timeout_ms(member: &Member) -> i32 {
-    member.classic.as_ref().map_or(0, |classic| classic.session_timeout_ms)
+    member
+        .classic
+        .as_ref()
+        .map_or(0, |classic| classic.session_timeout_ms)
 }
 
 /// Handles a SyncGroup request for a consumer group. Responds with the member's assignment at its current epoch.
@@ -243,7 +329,9 @@ fn try_sync(
     request: &SyncGroupRequest<'_>,
     effects: &mut Effects<GroupShardState>,
 ) -> Result<SyncGroupResponse<'static>, ApiError> {
-    let Some((group, sessions, mut step)) = groups.consumer_context(&request.group_id, cx.now, effects) else {
+    let Some((group, sessions, mut step)) =
+        groups.consumer_context(&request.group_id, cx.now, effects)
+    else {
         return Err(error_from_code(ErrorCode::UnknownMemberId));
     };
     let member_id = &*request.member_id;
@@ -254,12 +342,20 @@ fn try_sync(
         request.group_instance_id.as_deref(),
         request.generation_id,
     )?;
-    let first = member.classic.as_ref().and_then(|classic| classic.supported_protocols.first());
-    let differs =
-        |requested: Option<&str>, known: Option<&str>| requested.is_some_and(|requested| Some(requested) != known);
-    if differs(request.protocol_type.as_deref(), Some(CONSUMER_PROTOCOL_TYPE))
-        || differs(request.protocol_name.as_deref(), first.map(|protocol| &*protocol.name))
-    {
+    let first = member
+        .classic
+        .as_ref()
+        .and_then(|classic| classic.supported_protocols.first());
+    let differs = |requested: Option<&str>, known: Option<&str>| {
+        requested.is_some_and(|requested| Some(requested) != known)
+    };
+    if differs(
+        request.protocol_type.as_deref(),
+        Some(CONSUMER_PROTOCOL_TYPE),
+    ) || differs(
+        request.protocol_name.as_deref(),
+        first.map(|protocol| &*protocol.name),
+    ) {
         return Err(error_from_code(ErrorCode::InconsistentGroupProtocol));
     }
     // If the member's epoch is behind the target assignment's epoch, tell the member to rejoin. The exception is a
@@ -270,13 +366,19 @@ fn try_sync(
         return Err(error_from_code(ErrorCode::RebalanceInProgress));
     }
     let version = consumer_protocol::version(first.map_or(&[][..], |protocol| &protocol.metadata));
-    let topics = member.assigned.iter().map(|(topic, partitions)| (*topic, partitions.keys().copied().collect()));
-    let assignment = version.map_err(|_| error_from_code(ErrorCode::UnknownServerError)).and_then(|version| {
-        classic::assignment_bytes(topics, step.image, version)
-            .map_err(|_| error_from_code(ErrorCode::UnknownServerError))
-    })?;
+    let topics = member
+        .assigned
+        .iter()
+        .map(|(topic, partitions)| (*topic, partitions.keys().copied().collect()));
+    let assignment = version
+        .map_err(|_| error_from_code(ErrorCode::UnknownServerError))
+        .and_then(|version| {
+            classic::assignment_bytes(topics, step.image, version)
+                .map_err(|_| error_from_code(ErrorCode::UnknownServerError))
+        })?;
     sessions.mark_synced(&mut step, member_id, session_timeout_ms(member));
-    let to_owned_text = |text: &Option<Cow<'_, str>>| text.as_deref().map(|text| Cow::Owned(text.to_owned()));
+    let to_owned_text =
+        |text: &Option<Cow<'_, str>>| text.as_deref().map(|text| Cow::Owned(text.to_owned()));
     Ok(SyncGroupResponse {
         protocol_type: to_owned_text(&request.protocol_type),
         protocol_name: to_owned_text(&request.protocol_name),
@@ -302,7 +404,9 @@ pub(crate) fn heartbeat(
     request: &HeartbeatRequest<'_>,
     effects: &mut Effects<GroupShardState>,
 ) -> Result<(), ApiError> {
-    let Some((group, sessions, mut step)) = groups.consumer_context(&request.group_id, cx.now, effects) else {
+    let Some((group, sessions, mut step)) =
+        groups.consumer_context(&request.group_id, cx.now, effects)
+    else {
         return Err(error_from_code(ErrorCode::UnknownMemberId));
     };
     let member_id = &*request.member_id;
@@ -316,7 +420,8 @@ pub(crate) fn heartbeat(
     sessions.renew_session(&mut step, member_id, session_timeout_ms(member));
     let must_join = member.epoch < group.target_epoch()
         || member.state == MemberState::UnrevokedPartitions
-        || (member.state == MemberState::UnreleasedPartitions && !has_unreleased_partitions(group, member_id, member));
+        || (member.state == MemberState::UnreleasedPartitions
+            && !has_unreleased_partitions(group, member_id, member));
     if must_join {
         sessions.set_join_deadline(&mut step, member_id, member.rebalance_timeout_ms);
         return Err(error_from_code(ErrorCode::RebalanceInProgress));
@@ -326,10 +431,21 @@ pub(crate) fn heartbeat(
 
 /// Returns whether another member still owns a partition in this member's target assignment.
 fn has_unreleased_partitions(group: &ConsumerGroup, id: &str, member: &Member) -> bool {
-    group.target_assignment(id).into_iter().flatten().any(|(topic, partitions)| {
-        let has = |partition: &i32| member.assigned.get(topic).is_some_and(|indexes| indexes.contains_key(partition));
-        partitions.iter().any(|partition| !has(partition) && group.owner_epoch(*topic, *partition) != -1)
-    })
+    group
+        .target_assignment(id)
+        .into_iter()
+        .flatten()
+        .any(|(topic, partitions)| {
+            let has = |partition: &i32| {
+                member
+                    .assigned
+                    .get(topic)
+                    .is_some_and(|indexes| indexes.contains_key(partition))
+            };
+            partitions
+                .iter()
+                .any(|partition| !has(partition) && group.owner_epoch(*topic, *partition) != -1)
+        })
 }
 
 /// Removes the members listed in a LeaveGroup request, whichever protocol they use. Returns an error code for each.
@@ -346,21 +462,37 @@ pub(crate) fn leave(
     let (mut removed, mut responses) = (BTreeSet::new(), Vec::new());
     let codes = leaving.iter().map(|one| {
         let found = match one.group_instance_id.as_deref() {
-            None => group.members().get_key_value(&*one.member_id).map(|(id, _)| id.as_str()),
+            None => group
+                .members()
+                .get_key_value(&*one.member_id)
+                .map(|(id, _)| id.as_str()),
             Some(instance) => group.static_member(instance).map(|(id, _)| id),
         };
-        let Some(found) = found else { return ErrorCode::UnknownMemberId };
+        let Some(found) = found else {
+            return ErrorCode::UnknownMemberId;
+        };
         // The member ID may be empty, because an operator can remove a static member by its instance ID alone.
         if one.group_instance_id.is_some() && !one.member_id.is_empty() && found != one.member_id {
             return ErrorCode::FencedInstanceId;
         }
-        let message = one.reason.as_deref().filter(|reason| !reason.is_empty()).unwrap_or("no reason given");
+        let message = one
+            .reason
+            .as_deref()
+            .filter(|reason| !reason.is_empty())
+            .unwrap_or("no reason given");
         responses.push(format!("{found} ({message})"));
         removed.insert(found.to_owned());
         ErrorCode::None
     });
     let codes = codes.collect();
-    leave::remove_members(groups, id, cx.now, &removed, format!("left: {}", responses.join(", ")), effects);
+    leave::remove_members(
+        groups,
+        id,
+        cx.now,
+        &removed,
+        format!("left: {}", responses.join(", ")),
+        effects,
+    );
     codes
 }
 

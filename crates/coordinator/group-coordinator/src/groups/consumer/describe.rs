@@ -27,15 +27,20 @@ impl GroupShardState {
         effects: &mut Effects<GroupShardState>,
     ) {
         let mut seen = BTreeSet::new();
-        let ids = ids.iter().filter(|id| !self.groups.contains_key(**id) || seen.insert(**id));
+        let ids = ids
+            .iter()
+            .filter(|id| !self.groups.contains_key(**id) || seen.insert(**id));
         let described = ids.map(|id| {
             let reason = match self.groups.get(*id) {
                 Some(Group::Consumer(group, _)) => {
                     let mut described = group.to_described_group(id, &self.image);
-                    described.assignor_name = owned_cow(target::assignor_name(group, &self.settings.consumer));
+                    described.assignor_name =
+                        owned_cow(target::assignor_name(group, &self.settings.consumer));
                     if with_history {
-                        described.unknown_tags =
-                            UnknownTags::single(REBALANCE_HISTORY_TAG, self.rebalance_history.rebalances_json(id));
+                        described.unknown_tags = UnknownTags::single(
+                            REBALANCE_HISTORY_TAG,
+                            self.rebalance_history.rebalances_json(id),
+                        );
                     }
                     return described;
                 }
@@ -64,7 +69,9 @@ impl ConsumerGroup {
     fn to_described_group(&self, id: &str, image: &MetadataImage) -> m::DescribedGroup<'static> {
         let members = self.members.iter().map(|(id, member)| {
             let target = self.target_assignments.get(id).into_iter().flatten();
-            let target = target.map(|(topic, partitions)| (*topic, partitions.iter().copied().collect())).collect();
+            let target = target
+                .map(|(topic, partitions)| (*topic, partitions.iter().copied().collect()))
+                .collect();
             describe_member(id, member, target, image)
         });
         m::DescribedGroup {
@@ -88,7 +95,9 @@ fn describe_member(
     // A partition pending revocation still belongs to the member.
     let mut has: BTreeMap<Uuid, Vec<i32>> = BTreeMap::new();
     let mut add = |owned: &OwnedPartitions| {
-        owned.iter().for_each(|(topic, partitions)| has.entry(*topic).or_default().extend(partitions.keys()));
+        owned.iter().for_each(|(topic, partitions)| {
+            has.entry(*topic).or_default().extend(partitions.keys())
+        });
     };
     add(&member.assigned);
     add(&member.pending_revocation);
@@ -103,16 +112,31 @@ fn describe_member(
         subscribed_topic_regex: maybe(&member.topic_regex),
         assignment: to_response_assignment(has, image),
         target_assignment: to_response_assignment(target, image),
-        member_type: if member.classic.is_some() { MEMBER_TYPE_CLASSIC } else { MEMBER_TYPE_CONSUMER },
+        member_type: if member.classic.is_some() {
+            MEMBER_TYPE_CLASSIC
+        } else {
+            MEMBER_TYPE_CONSUMER
+        },
         ..m::Member::default()
     }
 }
 
 /// Converts partitions to the response format. Deleted topics have no name and are omitted.
-fn to_response_assignment(topics: BTreeMap<Uuid, Vec<i32>>, image: &MetadataImage) -> m::Assignment<'static> {
+fn to_response_assignment(
+    topics: BTreeMap<Uuid, Vec<i32>>,
+    image: &MetadataImage,
+) -> m::Assignment<'static> {
     let topics = topics.into_iter().filter_map(|(topic_id, partitions)| {
         let topic_name = owned_cow(image.topics().by_id(topic_id)?.name());
-        Some(m::TopicPartitions { topic_id, topic_name, partitions, ..m::TopicPartitions::default() })
+        Some(m::TopicPartitions {
+            topic_id,
+            topic_name,
+            partitions,
+            ..m::TopicPartitions::default()
+        })
     });
-    m::Assignment { topic_partitions: topics.collect(), ..m::Assignment::default() }
+    m::Assignment {
+        topic_partitions: topics.collect(),
+        ..m::Assignment::default()
+    }
 }

@@ -52,7 +52,12 @@ impl ConsumerRuntimeState {
     }
 
     /// Renews a member's session.
-    pub(super) fn renew_session(&mut self, step: &mut OperationContext<'_>, id: &str, timeout_ms: i32) {
+    pub(super) fn renew_session(
+        &mut self,
+        step: &mut OperationContext<'_>,
+        id: &str,
+        timeout_ms: i32,
+    ) {
         let at = step.deadline_in_ms(timeout_ms);
         let session = match self.members.get_mut(id) {
             Some(session) => session,
@@ -60,7 +65,10 @@ impl ConsumerRuntimeState {
         };
         // Extending a session deadline needs no new timer. When the timer for the old deadline fires, the group
         // rechecks its deadlines and schedules the next timer.
-        let is_set = session.session_deadline.replace(at).is_some_and(|known| known <= at);
+        let is_set = session
+            .session_deadline
+            .replace(at)
+            .is_some_and(|known| known <= at);
         if !is_set {
             step.set_timer(at);
         }
@@ -82,7 +90,12 @@ impl ConsumerRuntimeState {
     }
 
     /// Gives a classic-protocol member `within_ms` to rejoin. An existing deadline is kept.
-    pub(super) fn set_join_deadline(&mut self, step: &mut OperationContext<'_>, id: &str, within_ms: i32) {
+    pub(super) fn set_join_deadline(
+        &mut self,
+        step: &mut OperationContext<'_>,
+        id: &str,
+        within_ms: i32,
+    ) {
         let session = self.members.entry(id.to_owned()).or_default();
         if session.join.is_none() {
             let at = step.deadline_in_ms(within_ms);
@@ -92,7 +105,13 @@ impl ConsumerRuntimeState {
     }
 
     /// Records that a classic-protocol member has joined, and starts its SyncGroup deadline.
-    pub(super) fn mark_joined(&mut self, step: &mut OperationContext<'_>, id: &str, session_ms: i32, within_ms: i32) {
+    pub(super) fn mark_joined(
+        &mut self,
+        step: &mut OperationContext<'_>,
+        id: &str,
+        session_ms: i32,
+        within_ms: i32,
+    ) {
         self.renew_session(step, id, session_ms);
         let at = step.deadline_in_ms(within_ms);
         if let Some(session) = self.members.get_mut(id) {
@@ -102,7 +121,12 @@ impl ConsumerRuntimeState {
     }
 
     /// Records that a classic-protocol member has received its assignment.
-    pub(super) fn mark_synced(&mut self, step: &mut OperationContext<'_>, id: &str, session_ms: i32) {
+    pub(super) fn mark_synced(
+        &mut self,
+        step: &mut OperationContext<'_>,
+        id: &str,
+        session_ms: i32,
+    ) {
         self.renew_session(step, id, session_ms);
         if let Some(session) = self.members.get_mut(id) {
             session.sync = None;
@@ -119,14 +143,26 @@ impl ConsumerRuntimeState {
     }
 
     /// Returns the members whose session has expired, and those that missed a rebalance deadline.
-    fn expired_members(&self, group: &ConsumerGroup, now: MonotonicTime) -> (BTreeSet<String>, BTreeSet<String>) {
+    fn expired_members(
+        &self,
+        group: &ConsumerGroup,
+        now: MonotonicTime,
+    ) -> (BTreeSet<String>, BTreeSet<String>) {
         let (mut timed_out, mut late) = (BTreeSet::new(), BTreeSet::new());
         for (id, session) in &self.members {
-            let Some(member) = group.members().get(id) else { continue };
+            let Some(member) = group.members().get(id) else {
+                continue;
+            };
             if session.session_deadline.is_some_and(|at| at <= now) {
                 timed_out.insert(id.clone());
-            } else if session.revocation_deadline.is_some_and(|(at, epoch)| at <= now && member.epoch == epoch)
-                || session.join.into_iter().chain(session.sync).any(|at| at <= now)
+            } else if session
+                .revocation_deadline
+                .is_some_and(|(at, epoch)| at <= now && member.epoch == epoch)
+                || session
+                    .join
+                    .into_iter()
+                    .chain(session.sync)
+                    .any(|at| at <= now)
             {
                 late.insert(id.clone());
             }
@@ -137,23 +173,37 @@ impl ConsumerRuntimeState {
     fn next_deadline(&self) -> Option<MonotonicTime> {
         let all = self.members.values();
         let deadlines = |session: &MemberDeadlines| {
-            [session.session_deadline, session.revocation_deadline.map(|(at, _)| at), session.join, session.sync]
+            [
+                session.session_deadline,
+                session.revocation_deadline.map(|(at, _)| at),
+                session.join,
+                session.sync,
+            ]
         };
         all.flat_map(deadlines).flatten().min()
     }
 }
 
 /// Restarts member timers after the group is loaded.
-pub(crate) fn on_loaded(group: &ConsumerGroup, sessions: &mut ConsumerRuntimeState, step: &mut OperationContext<'_>) {
+pub(crate) fn on_loaded(
+    group: &ConsumerGroup,
+    sessions: &mut ConsumerRuntimeState,
+    step: &mut OperationContext<'_>,
+) {
     let timeout_ms = step.session_timeout_ms();
     for (id, member) in group.members() {
         sessions.renew_session(step, id, timeout_ms);
         if member.state == MemberState::UnrevokedPartitions {
-            sessions.set_revoke_deadline(step, id, Some((member.rebalance_timeout_ms, member.epoch)));
+            sessions.set_revoke_deadline(
+                step,
+                id,
+                Some((member.rebalance_timeout_ms, member.epoch)),
+            );
         }
     }
     if !group.is_empty() {
-        step.rebalance_history.record_assignment(&step.id, group.partition_owners(step.image));
+        step.rebalance_history
+            .record_assignment(&step.id, group.partition_owners(step.image));
     }
 }
 
@@ -164,19 +214,34 @@ pub(crate) fn on_timer(
     now: CurrentTime,
     effects: &mut Effects<GroupShardState>,
 ) {
-    let Some((group, sessions, mut step)) = groups.consumer_context(id, now, effects) else { return };
+    let Some((group, sessions, mut step)) = groups.consumer_context(id, now, effects) else {
+        return;
+    };
     if std::mem::take(&mut sessions.needs_regex_resolution) {
         regex::resolve_all(group, sessions, &mut step);
     }
     let (timed_out, late) = sessions.expired_members(group, now.monotonic);
-    let names = |ids: &BTreeSet<String>| ids.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
-    let reason = format!("removed members whose sessions timed out: {}", names(&timed_out));
+    let names = |ids: &BTreeSet<String>| {
+        ids.iter()
+            .map(String::as_str)
+            .collect::<Vec<_>>()
+            .join(", ")
+    };
+    let reason = format!(
+        "removed members whose sessions timed out: {}",
+        names(&timed_out)
+    );
     leave::remove_members(groups, id, now, &timed_out, reason, effects);
-    let reason = format!("removed members that exceeded the rebalance timeout: {}", names(&late));
+    let reason = format!(
+        "removed members that exceeded the rebalance timeout: {}",
+        names(&late)
+    );
     leave::remove_members(groups, id, now, &late, reason, effects);
     if let Some((_, sessions, mut step)) = groups.consumer_context(id, now, effects) {
         for session in sessions.members.values_mut() {
-            session.revocation_deadline = session.revocation_deadline.filter(|(at, _)| *at > now.monotonic);
+            session.revocation_deadline = session
+                .revocation_deadline
+                .filter(|(at, _)| *at > now.monotonic);
         }
         if let Some(at) = sessions.next_deadline() {
             step.set_timer(at);

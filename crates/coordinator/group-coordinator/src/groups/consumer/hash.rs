@@ -40,9 +40,15 @@ impl TopicHashCache {
     pub(crate) fn combined_hash(&mut self, image: &MetadataImage, topics: &BTreeSet<&str>) -> i64 {
         // The topics must be hashed in Java's string order, which compares UTF-16 code units. Rust's order is the same
         // here, because topic names are ASCII.
-        let hashes = topics.iter().filter_map(|name| self.topic_hash(image, name));
+        let hashes = topics
+            .iter()
+            .filter_map(|name| self.topic_hash(image, name));
         let hashes: Vec<u8> = hashes.flat_map(u64::to_le_bytes).collect();
-        if hashes.is_empty() { 0 } else { XxHash3_64::oneshot(&hashes).cast_signed() }
+        if hashes.is_empty() {
+            0
+        } else {
+            XxHash3_64::oneshot(&hashes).cast_signed()
+        }
     }
 }
 
@@ -55,14 +61,23 @@ fn topic_hash(image: &MetadataImage, name: &str) -> Option<u64> {
     bytes.extend(high.iter().rev());
     bytes.extend(low.iter().rev());
     put_string(&mut bytes, topic.name());
-    put_i32(&mut bytes, i32::try_from(topic.partition_count()).unwrap_or(i32::MAX));
+    put_i32(
+        &mut bytes,
+        i32::try_from(topic.partition_count()).unwrap_or(i32::MAX),
+    );
     for (index, partition) in topic.partitions_from(0) {
         put_i32(&mut bytes, index);
-        let racks = partition.replicas.iter().filter_map(|node| image.broker(*node)?.record.rack.as_deref());
+        let racks = partition
+            .replicas
+            .iter()
+            .filter_map(|node| image.broker(*node)?.record.rack.as_deref());
         let mut racks: Vec<&str> = racks.collect();
         racks.sort_unstable_by(|one, other| one.encode_utf16().cmp(other.encode_utf16()));
         for rack in racks {
-            put_i32(&mut bytes, i32::try_from(rack.encode_utf16().count()).unwrap_or(i32::MAX));
+            put_i32(
+                &mut bytes,
+                i32::try_from(rack.encode_utf16().count()).unwrap_or(i32::MAX),
+            );
             put_string(&mut bytes, rack);
         }
     }
@@ -75,7 +90,10 @@ fn put_i32(bytes: &mut Vec<u8>, number: i32) {
 
 fn put_string(bytes: &mut Vec<u8>, text: &str) {
     bytes.extend(text.encode_utf16().flat_map(u16::to_le_bytes));
-    put_i32(bytes, i32::try_from(text.encode_utf16().count()).unwrap_or(i32::MAX));
+    put_i32(
+        bytes,
+        i32::try_from(text.encode_utf16().count()).unwrap_or(i32::MAX),
+    );
 }
 
 #[cfg(test)]

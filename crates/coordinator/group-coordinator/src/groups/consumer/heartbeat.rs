@@ -4,8 +4,8 @@
 use super::reconcile::Reconciliation;
 use super::validate::{self, ValidatedHeartbeat};
 use super::{
-    ConsumerGroup, ConsumerRuntimeState, LEAVE_EPOCH, Member, MemberState, OperationContext, STATIC_LEAVE_EPOCH,
-    convert, leave, records, regex, target,
+    ConsumerGroup, ConsumerRuntimeState, LEAVE_EPOCH, Member, MemberState, OperationContext,
+    STATIC_LEAVE_EPOCH, convert, leave, records, regex, target,
 };
 use crate::assignor::TopicPartitions;
 use crate::group_id::GroupId;
@@ -27,11 +27,11 @@ pub(crate) fn heartbeat(
     request: &ConsumerGroupHeartbeatRequest<'_>,
     effects: &mut Effects<GroupShardState>,
 ) {
-    let result =
-        validate::validate_request_fields(request, cx.version, &groups.settings.consumer).and_then(|()| match request
-            .member_epoch
-        {
-            LEAVE_EPOCH | STATIC_LEAVE_EPOCH => leave::handle_leave_heartbeat(groups, cx, request, effects),
+    let result = validate::validate_request_fields(request, cx.version, &groups.settings.consumer)
+        .and_then(|()| match request.member_epoch {
+            LEAVE_EPOCH | STATIC_LEAVE_EPOCH => {
+                leave::handle_leave_heartbeat(groups, cx, request, effects)
+            }
             _ => handle_heartbeat(groups, cx, request, effects),
         });
     effects.reply(cx.request_id, result.map(Reply::ConsumerHeartbeat));
@@ -46,13 +46,24 @@ enum PreviousGroup {
     Classic(Box<ConsumerGroup>),
 }
 
-fn previous_group(groups: &mut GroupShardState, id: &str, is_joining: bool) -> Result<PreviousGroup, ApiError> {
+fn previous_group(
+    groups: &mut GroupShardState,
+    id: &str,
+    is_joining: bool,
+) -> Result<PreviousGroup, ApiError> {
     let not_found = |reason: String| Err(ApiError::new(ErrorCode::GroupIdNotFound, reason));
     match groups.groups.get(id) {
-        Some(Group::Classic(group)) if is_joining && group.is_empty() => Ok(PreviousGroup::EmptyClassic),
+        Some(Group::Classic(group)) if is_joining && group.is_empty() => {
+            Ok(PreviousGroup::EmptyClassic)
+        }
         Some(Group::Classic(group)) if is_joining => {
-            let upgraded =
-                convert::build_upgraded_group(id, group, &groups.settings, &groups.image, &mut groups.topic_hashes)?;
+            let upgraded = convert::build_upgraded_group(
+                id,
+                group,
+                &groups.settings,
+                &groups.image,
+                &mut groups.topic_hashes,
+            )?;
             Ok(PreviousGroup::Classic(Box::new(upgraded)))
         }
         Some(_) => not_found(format!("Group {id} is not a consumer group.")),
@@ -74,7 +85,9 @@ fn handle_heartbeat(
     };
     if let Some((group, sessions, mut step)) = groups.consumer_context(id, cx.now, effects) {
         let admitted = validate::validate_membership(group, id, request, size_max, &member_id)?;
-        return apply_heartbeat(group, sessions, &mut step, cx, request, &member_id, admitted);
+        return apply_heartbeat(
+            group, sessions, &mut step, cx, request, &member_id, admitted,
+        );
     }
     let before = previous_group(groups, id, request.member_epoch == 0)?;
     let empty_group = ConsumerGroup::default();
@@ -90,7 +103,9 @@ fn handle_heartbeat(
             "the group was not found immediately after it was created",
         ));
     };
-    apply_heartbeat(group, sessions, &mut step, cx, request, &member_id, admitted)
+    apply_heartbeat(
+        group, sessions, &mut step, cx, request, &member_id, admitted,
+    )
 }
 
 /// Creates the consumer group, replacing any previous group with this ID.
@@ -102,28 +117,38 @@ fn create_group(
     effects: &mut Effects<GroupShardState>,
 ) {
     let (group, creation) = match before {
-        PreviousGroup::Absent | PreviousGroup::EmptyClassic => (ConsumerGroup::default(), Vec::new()),
+        PreviousGroup::Absent | PreviousGroup::EmptyClassic => {
+            (ConsumerGroup::default(), Vec::new())
+        }
         PreviousGroup::Classic(upgraded) => {
             let creation = upgraded.creation_records(id);
             (*upgraded, creation)
         }
     };
-    if let Some(Group::Classic(mut classic)) =
-        groups.groups.insert(GroupId::clone(id), Group::Consumer(group, ConsumerRuntimeState::default()))
-    {
+    if let Some(Group::Classic(mut classic)) = groups.groups.insert(
+        GroupId::clone(id),
+        Group::Consumer(group, ConsumerRuntimeState::default()),
+    ) {
         classic.tell_members_to_rejoin(effects);
         effects.append_applied(ClassicGroup::tombstone(id));
     }
     if creation.is_empty() {
         return;
     }
-    creation.into_iter().for_each(|record| effects.append_applied(record));
-    let Some((group, sessions, mut step)) = groups.consumer_context(id, now, effects) else { return };
+    creation
+        .into_iter()
+        .for_each(|record| effects.append_applied(record));
+    let Some((group, sessions, mut step)) = groups.consumer_context(id, now, effects) else {
+        return;
+    };
     step.record_rebalance_event(
         "upgraded the classic group to a consumer group: a member joined with the consumer protocol".to_owned(),
     );
     for (id, member) in group.members() {
-        let session_ms = member.classic.as_ref().map_or(0, |classic| classic.session_timeout_ms);
+        let session_ms = member
+            .classic
+            .as_ref()
+            .map_or(0, |classic| classic.session_timeout_ms);
         sessions.renew_session(&mut step, id, session_ms);
     }
 }
@@ -145,7 +170,14 @@ fn apply_heartbeat(
     let has_subscription_changed = update_subscription(group, sessions, step, id, updated);
     target::update_target_assignment(group, step)?;
     let owned = validate::reported_owned_partitions(request);
-    let has_other_partitions = reconcile(group, sessions, step, id, has_subscription_changed, owned.as_ref())?;
+    let has_other_partitions = reconcile(
+        group,
+        sessions,
+        step,
+        id,
+        has_subscription_changed,
+        owned.as_ref(),
+    )?;
     sessions.renew_session(step, id, step.session_timeout_ms());
     step.finish_rebalance_if_stable(group);
     let member = &group.members[id];
@@ -163,12 +195,18 @@ fn apply_heartbeat(
 }
 
 fn to_response_assignment(member: &Member) -> Assignment {
-    let topics = member.assigned.iter().map(|(topic, partitions)| ToldPartitions {
-        topic_id: *topic,
-        partitions: partitions.keys().copied().collect(),
-        ..ToldPartitions::default()
-    });
-    Assignment { topic_partitions: topics.collect(), ..Assignment::default() }
+    let topics = member
+        .assigned
+        .iter()
+        .map(|(topic, partitions)| ToldPartitions {
+            topic_id: *topic,
+            partitions: partitions.keys().copied().collect(),
+            ..ToldPartitions::default()
+        });
+    Assignment {
+        topic_partitions: topics.collect(),
+        ..Assignment::default()
+    }
 }
 
 /// Replaces a static member's ID. The member keeps its assignment.
@@ -179,11 +217,23 @@ pub(super) fn replace_static_member(
     old: &str,
     new: &str,
 ) {
-    let Some(member) = group.members.get(old) else { return };
-    let member = Member { epoch: 0, previous_epoch: 0, ..member.clone() };
-    let had = group.target_assignments.get(old).cloned().unwrap_or_default();
+    let Some(member) = group.members.get(old) else {
+        return;
+    };
+    let member = Member {
+        epoch: 0,
+        previous_epoch: 0,
+        ..member.clone()
+    };
+    let had = group
+        .target_assignments
+        .get(old)
+        .cloned()
+        .unwrap_or_default();
     let instance = member.instance_id.as_deref().unwrap_or_default();
-    step.record_rebalance_event(format!("static member {instance} rejoined as {new}; {old} is fenced"));
+    step.record_rebalance_event(format!(
+        "static member {instance} rejoined as {new}; {old} is fenced"
+    ));
     step.rebalance_history.replace_member_id(&step.id, old, new);
     let group_id = GroupId::clone(&step.id);
     let records: [Record; 6] = [
@@ -194,7 +244,9 @@ pub(super) fn replace_static_member(
         records::target_record(&group_id, new, &had),
         records::current_assignment_record(&group_id, new, &member),
     ];
-    records.into_iter().for_each(|record| step.apply_and_append(group, record));
+    records
+        .into_iter()
+        .for_each(|record| step.apply_and_append(group, record));
     sessions.remove_member(old);
 }
 
@@ -205,7 +257,14 @@ fn updated_member(
     request: &ConsumerGroupHeartbeatRequest<'_>,
 ) -> Option<Member> {
     let owned_text = |text: &Option<Cow<'_, str>>| text.as_deref().map(str::to_owned);
-    let names = || request.subscribed_topic_names.iter().flatten().map(ToString::to_string).collect();
+    let names = || {
+        request
+            .subscribed_topic_names
+            .iter()
+            .flatten()
+            .map(ToString::to_string)
+            .collect()
+    };
     let Some(known) = known else {
         return Some(Member {
             instance_id: owned_text(&request.instance_id),
@@ -220,8 +279,9 @@ fn updated_member(
         });
     };
     // Avoid copying the member if the heartbeat changes nothing, which is true of nearly every heartbeat.
-    let is_same =
-        |value: &Option<Cow<'_, str>>, known: &Option<String>| value.is_none() || value.as_deref() == known.as_deref();
+    let is_same = |value: &Option<Cow<'_, str>>, known: &Option<String>| {
+        value.is_none() || value.as_deref() == known.as_deref()
+    };
     let has_same_names = request.subscribed_topic_names.as_ref().is_none_or(|names| {
         let names: BTreeSet<&str> = names.iter().map(AsRef::as_ref).collect();
         names.len() == known.topics.len() && names.iter().all(|name| known.topics.contains(*name))
@@ -231,19 +291,26 @@ fn updated_member(
         && is_same(&request.rack_id, &known.rack_id)
         && is_same(&request.subscribed_topic_regex, &known.topic_regex)
         && is_same(&request.server_assignor, &known.assignor)
-        && (request.rebalance_timeout_ms == -1 || request.rebalance_timeout_ms == known.rebalance_timeout_ms)
+        && (request.rebalance_timeout_ms == -1
+            || request.rebalance_timeout_ms == known.rebalance_timeout_ms)
         && (cx.client_id, cx.client_host) == (known.client_id.as_str(), known.client_host.as_str())
         && known.classic.is_none();
     if is_unchanged {
         return None;
     }
-    let or = |value: &Option<Cow<'_, str>>, known: &Option<String>| owned_text(value).or_else(|| known.clone());
+    let or = |value: &Option<Cow<'_, str>>, known: &Option<String>| {
+        owned_text(value).or_else(|| known.clone())
+    };
     Some(Member {
         instance_id: or(&request.instance_id, &known.instance_id),
         rack_id: or(&request.rack_id, &known.rack_id),
         client_id: cx.client_id.to_owned(),
         client_host: cx.client_host.to_owned(),
-        topics: if request.subscribed_topic_names.is_some() { names() } else { known.topics.clone() },
+        topics: if request.subscribed_topic_names.is_some() {
+            names()
+        } else {
+            known.topics.clone()
+        },
         topic_regex: or(&request.subscribed_topic_regex, &known.topic_regex),
         rebalance_timeout_ms: match request.rebalance_timeout_ms {
             -1 => known.rebalance_timeout_ms,
@@ -273,7 +340,12 @@ pub(super) fn update_subscription(
         record_member_event(step, id, known.as_ref(), &updated);
         let record = records::member_record(&step.id, id, &updated);
         step.apply_and_append(group, record);
-        let follows = regex::update_regex(group, step, old.subscribed_regex(), updated.subscribed_regex());
+        let follows = regex::update_regex(
+            group,
+            step,
+            old.subscribed_regex(),
+            updated.subscribed_regex(),
+        );
         is_new_regex = follows == regex::RegexUpdate::NeedsResolution;
         let has_other_names = old.topics != updated.topics;
         has_changed = has_other_names || follows != regex::RegexUpdate::Unchanged;
@@ -294,11 +366,23 @@ pub(super) fn update_subscription(
 
 /// Adds an event to the rebalance history if the member is new, changed its subscription or requested a different
 /// assignor.
-fn record_member_event(step: &mut OperationContext<'_>, id: &str, known: Option<&Member>, updated: &Member) {
-    let instance = updated.instance_id.as_deref().map(|instance| format!(" (instance {instance})")).unwrap_or_default();
+fn record_member_event(
+    step: &mut OperationContext<'_>,
+    id: &str,
+    known: Option<&Member>,
+    updated: &Member,
+) {
+    let instance = updated
+        .instance_id
+        .as_deref()
+        .map(|instance| format!(" (instance {instance})"))
+        .unwrap_or_default();
     match known {
         None => step.record_rebalance_event(format!("{id}{instance} joined as a new member")),
-        Some(known) if known.topics != updated.topics || known.subscribed_regex() != updated.subscribed_regex() => {
+        Some(known)
+            if known.topics != updated.topics
+                || known.subscribed_regex() != updated.subscribed_regex() =>
+        {
             step.record_rebalance_event(format!("{id}{instance} changed its subscription"));
         }
         Some(known) if known.assignor != updated.assignor => {
@@ -345,7 +429,11 @@ pub(super) fn reconcile(
     step.apply_and_append(group, record);
     if next.classic.is_none() {
         let must_revoke = next.state == MemberState::UnrevokedPartitions;
-        sessions.set_revoke_deadline(step, id, must_revoke.then_some((next.rebalance_timeout_ms, next.epoch)));
+        sessions.set_revoke_deadline(
+            step,
+            id,
+            must_revoke.then_some((next.rebalance_timeout_ms, next.epoch)),
+        );
     }
     Ok(has_other_partitions)
 }

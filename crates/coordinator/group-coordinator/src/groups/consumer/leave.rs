@@ -3,8 +3,8 @@ use crate::membership::unknown_member;
 
 use super::validate::check_static_member;
 use super::{
-    ConsumerGroup, ConsumerRuntimeState, Member, OperationContext, OwnedPartitions, STATIC_LEAVE_EPOCH, convert,
-    records,
+    ConsumerGroup, ConsumerRuntimeState, Member, OperationContext, OwnedPartitions,
+    STATIC_LEAVE_EPOCH, convert, records,
 };
 use crate::group_id::GroupId;
 use crate::groups::{Group, GroupShardState, RequestContext};
@@ -36,7 +36,9 @@ pub(super) fn handle_leave_heartbeat(
     let member_id = &*request.member_id;
     match request.instance_id.as_deref() {
         Some(instance) => drop(check_static_member(group, member_id, instance)?),
-        None if !group.members().contains_key(member_id) => return Err(unknown_member(&id, member_id)),
+        None if !group.members().contains_key(member_id) => {
+            return Err(unknown_member(&id, member_id));
+        }
         None => {}
     }
     if request.instance_id.is_some() && request.member_epoch == STATIC_LEAVE_EPOCH {
@@ -45,7 +47,14 @@ pub(super) fn handle_leave_heartbeat(
         }
     } else {
         let leaving = BTreeSet::from([member_id.to_owned()]);
-        remove_members(groups, &id, cx.now, &leaving, format!("left: {member_id}"), effects);
+        remove_members(
+            groups,
+            &id,
+            cx.now,
+            &leaving,
+            format!("left: {member_id}"),
+            effects,
+        );
     }
     Ok(ConsumerGroupHeartbeatResponse {
         member_id: Some(Cow::Owned(member_id.to_owned())),
@@ -62,9 +71,12 @@ pub(super) fn handle_leave_heartbeat(
 fn leave_temporarily(group: &mut ConsumerGroup, step: &mut OperationContext<'_>, id: &str) {
     let member = group.members[id].clone();
     let since_0 = |owned: &OwnedPartitions| {
-        let topics = owned
-            .iter()
-            .map(|(topic, partitions)| (*topic, partitions.keys().map(|partition| (*partition, 0)).collect()));
+        let topics = owned.iter().map(|(topic, partitions)| {
+            (
+                *topic,
+                partitions.keys().map(|partition| (*partition, 0)).collect(),
+            )
+        });
         topics.collect()
     };
     let absent_member = Member {
@@ -92,21 +104,32 @@ pub(super) fn remove_members(
     effects: &mut Effects<GroupShardState>,
 ) {
     let settings = Arc::clone(&groups.settings);
-    let Some((group, _, mut step)) = groups.consumer_context(id, now, effects) else { return };
+    let Some((group, _, mut step)) = groups.consumer_context(id, now, effects) else {
+        return;
+    };
     if leaving.is_empty() {
         return;
     }
     step.record_rebalance_event(reason);
-    if convert::is_downgrade(group, convert::DepartingMembers::Removed(leaving), &settings) {
-        let reason = "downgraded to a classic group: only classic protocol members remain".to_owned();
+    if convert::is_downgrade(
+        group,
+        convert::DepartingMembers::Removed(leaving),
+        &settings,
+    ) {
+        let reason =
+            "downgraded to a classic group: only classic protocol members remain".to_owned();
         match downgrade(groups, id, now, leaving, Some(reason), effects) {
             Ok(()) => return,
             // The downgrade failed because a member's subscription cannot be parsed. The group stays a consumer group,
             // and the departing members are still removed.
-            Err(error) => groups.rebalance_history.record_event(id, now, error.to_string()),
+            Err(error) => groups
+                .rebalance_history
+                .record_event(id, now, error.to_string()),
         }
     }
-    let Some((group, sessions, mut step)) = groups.consumer_context(id, now, effects) else { return };
+    let Some((group, sessions, mut step)) = groups.consumer_context(id, now, effects) else {
+        return;
+    };
     fence_members(group, sessions, &mut step, leaving);
     step.finish_rebalance_if_stable(group);
 }
@@ -124,11 +147,18 @@ pub(super) fn downgrade(
     rebalance: Option<String>,
     effects: &mut Effects<GroupShardState>,
 ) -> Result<(), ApiError> {
-    let Some(Group::Consumer(group, _)) = groups.groups.get(id) else { return Ok(()) };
+    let Some(Group::Consumer(group, _)) = groups.groups.get(id) else {
+        return Ok(());
+    };
     let classic = convert::build_downgraded_group(id, group, leaving, &groups.image, now)?;
-    group.tombstones(id).into_iter().for_each(|record| effects.append_applied(record));
+    group
+        .tombstones(id)
+        .into_iter()
+        .for_each(|record| effects.append_applied(record));
     effects.append_applied(classic.metadata_record(id));
-    groups.groups.insert(GroupId::clone(id), Group::Classic(classic));
+    groups
+        .groups
+        .insert(GroupId::clone(id), Group::Classic(classic));
     if let Some((group, mut step)) = groups.classic_context(id, now, effects) {
         group.start_sessions(&mut step, rebalance);
     }
@@ -143,7 +173,9 @@ fn fence_members(
 ) {
     let mut regexes = BTreeSet::new();
     for id in leaving {
-        let Some(member) = group.members.get(id) else { continue };
+        let Some(member) = group.members.get(id) else {
+            continue;
+        };
         regexes.extend(member.subscribed_regex().map(str::to_owned));
         let group_id = GroupId::clone(&step.id);
         for record in [

@@ -104,7 +104,9 @@ impl Member {
     /// Returns the subscribed regular expression, if any.
     #[must_use]
     pub fn subscribed_regex(&self) -> Option<&str> {
-        self.topic_regex.as_deref().filter(|regex| !regex.is_empty())
+        self.topic_regex
+            .as_deref()
+            .filter(|regex| !regex.is_empty())
     }
 
     /// Returns whether the member has fully reconciled to the target of `epoch`.
@@ -116,7 +118,8 @@ impl Member {
     /// Returns the assigned partitions and those pending revocation.
     pub(crate) fn all_partitions(&self) -> Vec<(Uuid, i32)> {
         let both = self.assigned.iter().chain(&self.pending_revocation);
-        both.flat_map(|(topic, partitions)| partitions.keys().map(|partition| (*topic, *partition))).collect()
+        both.flat_map(|(topic, partitions)| partitions.keys().map(|partition| (*topic, *partition)))
+            .collect()
     }
 
     /// Returns the epoch at which the member was assigned a partition that it owns or is revoking.
@@ -136,7 +139,11 @@ impl Member {
         self.rack_id = owned_text(&value.rack_id);
         self.client_id = value.client_id.to_string();
         self.client_host = value.client_host.to_string();
-        self.topics = value.subscribed_topic_names.iter().map(ToString::to_string).collect();
+        self.topics = value
+            .subscribed_topic_names
+            .iter()
+            .map(ToString::to_string)
+            .collect();
         self.topic_regex = owned_text(&value.subscribed_topic_regex);
         self.rebalance_timeout_ms = value.rebalance_timeout_ms;
         self.assignor = owned_text(&value.server_assignor);
@@ -159,16 +166,22 @@ impl Member {
         }
     }
 
-    pub(crate) fn apply_current(&mut self, value: &current::ConsumerGroupCurrentMemberAssignmentValue) {
+    pub(crate) fn apply_current(
+        &mut self,
+        value: &current::ConsumerGroupCurrentMemberAssignmentValue,
+    ) {
         self.epoch = value.member_epoch;
         self.previous_epoch = value.previous_member_epoch;
         self.state = MemberState::from_code(value.state);
-        self.assigned = owned_partitions_from_record(&value.assigned_partitions, value.member_epoch);
+        self.assigned =
+            owned_partitions_from_record(&value.assigned_partitions, value.member_epoch);
         self.pending_revocation =
             owned_partitions_from_record(&value.partitions_pending_revocation, value.member_epoch);
     }
 
-    pub(super) fn to_current_assignment_value(&self) -> current::ConsumerGroupCurrentMemberAssignmentValue {
+    pub(super) fn to_current_assignment_value(
+        &self,
+    ) -> current::ConsumerGroupCurrentMemberAssignmentValue {
         current::ConsumerGroupCurrentMemberAssignmentValue {
             member_epoch: self.epoch,
             previous_member_epoch: self.previous_epoch,
@@ -183,22 +196,35 @@ impl Member {
 /// Converts the partitions in a member's current assignment record to `OwnedPartitions`. Before version 4.4, Kafka did
 /// not record the epoch at which each partition was assigned. For such records, the member epoch is used instead, or 0
 /// for a static member that has left temporarily.
-fn owned_partitions_from_record(listed: &[current::TopicPartitions], epoch: i32) -> OwnedPartitions {
+fn owned_partitions_from_record(
+    listed: &[current::TopicPartitions],
+    epoch: i32,
+) -> OwnedPartitions {
     let topics = listed.iter().map(|topic| {
-        let epochs = topic.assignment_epochs.as_deref().filter(|epochs| epochs.len() == topic.partitions.len());
+        let epochs = topic
+            .assignment_epochs
+            .as_deref()
+            .filter(|epochs| epochs.len() == topic.partitions.len());
         let partitions = topic.partitions.iter().enumerate();
         let since = |at: usize| epochs.map_or(epoch.max(0), |epochs| epochs[at]);
-        (topic.topic_id, partitions.map(|(at, partition)| (*partition, since(at))).collect())
+        (
+            topic.topic_id,
+            partitions
+                .map(|(at, partition)| (*partition, since(at)))
+                .collect(),
+        )
     });
     topics.collect()
 }
 
 fn owned_partitions_to_record(owned: &OwnedPartitions) -> Vec<current::TopicPartitions> {
-    let topics = owned.iter().map(|(topic, partitions)| current::TopicPartitions {
-        topic_id: *topic,
-        partitions: partitions.keys().copied().collect(),
-        assignment_epochs: Some(partitions.values().copied().collect()),
-        ..current::TopicPartitions::default()
-    });
+    let topics = owned
+        .iter()
+        .map(|(topic, partitions)| current::TopicPartitions {
+            topic_id: *topic,
+            partitions: partitions.keys().copied().collect(),
+            assignment_epochs: Some(partitions.values().copied().collect()),
+            ..current::TopicPartitions::default()
+        });
     topics.collect()
 }

@@ -34,7 +34,10 @@ impl ConsumerGroup {
         if epoch < 0 && self.is_empty() {
             return Ok(CommitCheck::AllPartitions);
         }
-        let member = self.members().get(member_id).ok_or_else(|| unknown_member(id, member_id))?;
+        let member = self
+            .members()
+            .get(member_id)
+            .ok_or_else(|| unknown_member(id, member_id))?;
         if member.classic.is_none() && version < MEMBER_EPOCH_MIN_VERSION {
             let reason = "OffsetCommit version 9 or above must be used by members using the consumer group protocol";
             return Err(ApiError::new(ErrorCode::UnsupportedVersion, reason));
@@ -58,18 +61,29 @@ impl ConsumerGroup {
     /// # Errors
     ///
     /// Returns UNKNOWN_MEMBER_ID or STALE_MEMBER_EPOCH (ILLEGAL_GENERATION for classic-protocol members).
-    pub(crate) fn check_fetch(&self, id: &str, member_id: Option<&str>, epoch: i32) -> Result<(), ApiError> {
+    pub(crate) fn check_fetch(
+        &self,
+        id: &str,
+        member_id: Option<&str>,
+        epoch: i32,
+    ) -> Result<(), ApiError> {
         let member_id = match member_id {
             None if epoch < 0 => return Ok(()),
             member_id => member_id.unwrap_or_default(),
         };
-        let member = self.members().get(member_id).ok_or_else(|| unknown_member(id, member_id))?;
+        let member = self
+            .members()
+            .get(member_id)
+            .ok_or_else(|| unknown_member(id, member_id))?;
         if epoch == member.epoch {
             return Ok(());
         }
         Err(stale_epoch_error(
             member,
-            format!("The fetch's epoch {epoch} does not match the member epoch {}.", member.epoch),
+            format!(
+                "The fetch's epoch {epoch} does not match the member epoch {}.",
+                member.epoch
+            ),
         ))
     }
 }
@@ -81,21 +95,30 @@ impl CommitCheck<'_> {
     ///
     /// Returns STALE_MEMBER_EPOCH or ILLEGAL_GENERATION, which rejects the entire commit.
     pub(crate) fn check_partition(&self, topic: Uuid, partition: i32) -> Result<(), ApiError> {
-        let CommitCheck::OwnedSinceEpoch { member, epoch } = *self else { return Ok(()) };
+        let CommitCheck::OwnedSinceEpoch { member, epoch } = *self else {
+            return Ok(());
+        };
         match member.assignment_epoch(topic, partition) {
             Some(since) if epoch >= since => Ok(()),
             Some(since) => Err(stale_epoch_error(
                 member,
-                format!("The commit's epoch {epoch} is older than the partition's assignment epoch {since}."),
+                format!(
+                    "The commit's epoch {epoch} is older than the partition's assignment epoch {since}."
+                ),
             )),
-            None => {
-                Err(stale_epoch_error(member, format!("Partition {topic}-{partition} is not assigned to the member.")))
-            }
+            None => Err(stale_epoch_error(
+                member,
+                format!("Partition {topic}-{partition} is not assigned to the member."),
+            )),
         }
     }
 }
 
 fn stale_epoch_error(member: &Member, reason: String) -> ApiError {
-    let code = if member.classic.is_some() { ErrorCode::IllegalGeneration } else { ErrorCode::StaleMemberEpoch };
+    let code = if member.classic.is_some() {
+        ErrorCode::IllegalGeneration
+    } else {
+        ErrorCode::StaleMemberEpoch
+    };
     ApiError::new(code, reason)
 }

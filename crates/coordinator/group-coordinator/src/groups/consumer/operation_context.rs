@@ -31,25 +31,38 @@ impl GroupConfigOverrides {
     pub(crate) fn from_image(image: &MetadataImage, node_id: i32) -> Self {
         let interval = |broker: &str| {
             let mut set = image.configs(BROKER_RESOURCE, broker);
-            let (_, value) = set.find(|(name, _)| *name == "group.consumer.assignment.interval.ms")?;
+            let (_, value) =
+                set.find(|(name, _)| *name == "group.consumer.assignment.interval.ms")?;
             value.trim().parse().ok()
         };
         // A per-broker config takes precedence over the cluster-wide default.
         let assignment_interval_ms = interval(&node_id.to_string()).or_else(|| interval(""));
-        let defaults = ConfigOverrides { assignment_interval_ms, ..ConfigOverrides::default() };
+        let defaults = ConfigOverrides {
+            assignment_interval_ms,
+            ..ConfigOverrides::default()
+        };
         let by_group = image.config_resources(GROUP_RESOURCE).map(|group| {
             let mut overrides = defaults;
             for (name, value) in image.configs(GROUP_RESOURCE, group) {
                 match name {
-                    "consumer.session.timeout.ms" => overrides.session_timeout_ms = value.parse().ok(),
-                    "consumer.heartbeat.interval.ms" => overrides.heartbeat_interval_ms = value.parse().ok(),
-                    "consumer.assignment.interval.ms" => overrides.assignment_interval_ms = value.parse().ok(),
+                    "consumer.session.timeout.ms" => {
+                        overrides.session_timeout_ms = value.parse().ok()
+                    }
+                    "consumer.heartbeat.interval.ms" => {
+                        overrides.heartbeat_interval_ms = value.parse().ok()
+                    }
+                    "consumer.assignment.interval.ms" => {
+                        overrides.assignment_interval_ms = value.parse().ok()
+                    }
                     _ => {}
                 }
             }
             (group.into(), overrides)
         });
-        Self { by_group: by_group.collect(), defaults }
+        Self {
+            by_group: by_group.collect(),
+            defaults,
+        }
     }
 
     pub(crate) fn for_group(&self, group: &str) -> ConfigOverrides {
@@ -68,23 +81,37 @@ pub(crate) struct ConsumerGroupConfig<'a> {
 }
 
 /// The context for an operation on a consumer group.
-pub(crate) type OperationContext<'a> = crate::groups::operation_context::OperationContext<'a, ConsumerGroupConfig<'a>>;
+pub(crate) type OperationContext<'a> =
+    crate::groups::operation_context::OperationContext<'a, ConsumerGroupConfig<'a>>;
 
 impl OperationContext<'_> {
     pub(super) fn session_timeout_ms(&self) -> i32 {
-        self.config.settings.consumer.session_timeout.effective_value(self.config.overrides.session_timeout_ms)
+        self.config
+            .settings
+            .consumer
+            .session_timeout
+            .effective_value(self.config.overrides.session_timeout_ms)
     }
 
     pub(super) fn heartbeat_interval_ms(&self) -> i32 {
-        self.config.settings.consumer.heartbeat_interval.effective_value(self.config.overrides.heartbeat_interval_ms)
+        self.config
+            .settings
+            .consumer
+            .heartbeat_interval
+            .effective_value(self.config.overrides.heartbeat_interval_ms)
     }
 
     pub(super) fn assignment_interval_ms(&self) -> i32 {
-        self.config.settings.consumer.assignment_interval.effective_value(self.config.overrides.assignment_interval_ms)
+        self.config
+            .settings
+            .consumer
+            .assignment_interval
+            .effective_value(self.config.overrides.assignment_interval_ms)
     }
 
     pub(super) fn metadata_hash(&mut self, group: &ConsumerGroup) -> i64 {
-        self.topic_hashes.combined_hash(self.image, &group.subscribed_topics())
+        self.topic_hashes
+            .combined_hash(self.image, &group.subscribed_topics())
     }
 
     /// Bumps the group epoch.
@@ -122,9 +149,17 @@ impl OperationContext<'_> {
 
     /// Marks the current rebalance as finished in the rebalance history if the group is now stable or empty.
     pub(super) fn finish_rebalance_if_stable(&mut self, group: &ConsumerGroup) {
-        if self.rebalance_history.is_rebalancing(&self.id) && matches!(group.state(), State::Stable | State::Empty) {
-            self.rebalance_history.record_assignment(&self.id, group.partition_owners(self.image));
-            self.rebalance_history.finish_rebalance(&self.id, self.now, group.epoch(), group.members().len());
+        if self.rebalance_history.is_rebalancing(&self.id)
+            && matches!(group.state(), State::Stable | State::Empty)
+        {
+            self.rebalance_history
+                .record_assignment(&self.id, group.partition_owners(self.image));
+            self.rebalance_history.finish_rebalance(
+                &self.id,
+                self.now,
+                group.epoch(),
+                group.members().len(),
+            );
         }
     }
 }

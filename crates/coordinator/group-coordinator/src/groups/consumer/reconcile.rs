@@ -46,10 +46,16 @@ impl Reconciliation<'_> {
             MemberState::Stable if member.epoch != self.target_epoch => {
                 Ok(self.advance_to_target(member, member.epoch))
             }
-            MemberState::Stable if self.has_subscription_changed => Ok(self.revoke_unsubscribed(member)),
+            MemberState::Stable if self.has_subscription_changed => {
+                Ok(self.revoke_unsubscribed(member))
+            }
             MemberState::Stable => Ok(member.clone()),
             MemberState::UnrevokedPartitions if self.still_owns_any(&member.pending_revocation) => {
-                Ok(if self.has_subscription_changed { self.revoke_unsubscribed(member) } else { member.clone() })
+                Ok(if self.has_subscription_changed {
+                    self.revoke_unsubscribed(member)
+                } else {
+                    member.clone()
+                })
             }
             MemberState::UnrevokedPartitions | MemberState::UnreleasedPartitions => {
                 Ok(self.advance_to_target(member, member.epoch))
@@ -69,7 +75,9 @@ impl Reconciliation<'_> {
     fn still_owns_any(&self, partitions: &OwnedPartitions) -> bool {
         let Some(owned) = self.owned else { return true };
         owned.iter().any(|(topic, owned)| {
-            partitions.get(topic).is_some_and(|partitions| owned.iter().any(|one| partitions.contains_key(one)))
+            partitions
+                .get(topic)
+                .is_some_and(|partitions| owned.iter().any(|one| partitions.contains_key(one)))
         })
     }
 
@@ -80,7 +88,10 @@ impl Reconciliation<'_> {
         next.assigned.retain(|topic, partitions| {
             let stays = self.subscribed.contains(topic);
             if !stays {
-                revoking.entry(*topic).or_default().extend(partitions.iter());
+                revoking
+                    .entry(*topic)
+                    .or_default()
+                    .extend(partitions.iter());
             }
             stays
         });
@@ -99,22 +110,40 @@ impl Reconciliation<'_> {
         let none = BTreeSet::new();
         let (mut assigned, mut revoking, mut free) = Default::default();
         let mut waits = false;
-        let topics: BTreeSet<Uuid> = self.target.keys().chain(member.assigned.keys()).copied().collect();
+        let topics: BTreeSet<Uuid> = self
+            .target
+            .keys()
+            .chain(member.assigned.keys())
+            .copied()
+            .collect();
         for topic in topics {
             let is_read = self.subscribed.contains(&topic);
-            let target = if is_read { self.target.get(&topic).unwrap_or(&none) } else { &none };
+            let target = if is_read {
+                self.target.get(&topic).unwrap_or(&none)
+            } else {
+                &none
+            };
             for (partition, since) in member.assigned.get(&topic).into_iter().flatten() {
-                let into = if target.contains(partition) { &mut assigned } else { &mut revoking };
+                let into = if target.contains(partition) {
+                    &mut assigned
+                } else {
+                    &mut revoking
+                };
                 insert_partition(into, topic, *partition, *since);
             }
             for partition in target {
-                if assigned.get(&topic).is_some_and(|has| has.contains_key(partition)) {
+                if assigned
+                    .get(&topic)
+                    .is_some_and(|has| has.contains_key(partition))
+                {
                     continue;
                 }
                 // If the member is still revoking a partition that is back in its target, it can keep that partition
                 // immediately, because no other member can have acquired it yet.
-                let is_its =
-                    member.pending_revocation.get(&topic).is_some_and(|revoking| revoking.contains_key(partition));
+                let is_its = member
+                    .pending_revocation
+                    .get(&topic)
+                    .is_some_and(|revoking| revoking.contains_key(partition));
                 if self.group.owner_epoch(topic, *partition) == -1 || is_its {
                     insert_partition(&mut free, topic, *partition, self.target_epoch);
                 } else {
@@ -122,7 +151,11 @@ impl Reconciliation<'_> {
                 }
             }
         }
-        let mut next = Member { assigned, pending_revocation: OwnedPartitions::new(), ..member.clone() };
+        let mut next = Member {
+            assigned,
+            pending_revocation: OwnedPartitions::new(),
+            ..member.clone()
+        };
         if !revoking.is_empty() && self.still_owns_any(&revoking) {
             next.state = MemberState::UnrevokedPartitions;
             next.pending_revocation = revoking;
@@ -132,7 +165,11 @@ impl Reconciliation<'_> {
         for (topic, partitions) in free {
             next.assigned.entry(topic).or_default().extend(partitions);
         }
-        next.state = if waits { MemberState::UnreleasedPartitions } else { MemberState::Stable };
+        next.state = if waits {
+            MemberState::UnreleasedPartitions
+        } else {
+            MemberState::Stable
+        };
         next.advance_epoch(self.target_epoch);
         next
     }

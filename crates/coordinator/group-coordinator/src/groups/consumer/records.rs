@@ -29,8 +29,11 @@ pub(super) fn member_tombstone(group: &str, id: &str) -> Record {
 
 /// Returns the record for the group epoch.
 pub(super) fn epoch_record(group: &str, epoch: i32, metadata_hash: i64) -> Record {
-    let value =
-        m::consumer_group_metadata_value::ConsumerGroupMetadataValue { epoch, metadata_hash, ..Default::default() };
+    let value = m::consumer_group_metadata_value::ConsumerGroupMetadataValue {
+        epoch,
+        metadata_hash,
+        ..Default::default()
+    };
     Record::Consumer(epoch_key(group), Some(value))
 }
 
@@ -43,7 +46,11 @@ pub(super) fn partition_metadata_tombstone(group: &str) -> Record {
 }
 
 /// Returns the record for the target assignment's epoch and timestamp.
-pub(super) fn target_epoch(group: &str, assignment_epoch: i32, assignment_timestamp: i64) -> Record {
+pub(super) fn target_epoch(
+    group: &str,
+    assignment_epoch: i32,
+    assignment_timestamp: i64,
+) -> Record {
     let value = m::consumer_group_target_assignment_metadata_value::ConsumerGroupTargetAssignmentMetadataValue {
         assignment_epoch,
         assignment_timestamp,
@@ -58,13 +65,18 @@ pub(super) fn target_epoch_tombstone(group: &str) -> Record {
 
 /// Returns the record for a member's target assignment.
 pub(super) fn target_record(group: &str, member: &str, target: &TopicPartitions) -> Record {
-    use m::consumer_group_target_assignment_member_value::{ConsumerGroupTargetAssignmentMemberValue, TopicPartition};
+    use m::consumer_group_target_assignment_member_value::{
+        ConsumerGroupTargetAssignmentMemberValue, TopicPartition,
+    };
     let topics = target.iter().map(|(topic, partitions)| TopicPartition {
         topic_id: *topic,
         partitions: partitions.iter().copied().collect(),
         ..TopicPartition::default()
     });
-    let value = ConsumerGroupTargetAssignmentMemberValue { topic_partitions: topics.collect(), ..Default::default() };
+    let value = ConsumerGroupTargetAssignmentMemberValue {
+        topic_partitions: topics.collect(),
+        ..Default::default()
+    };
     Record::ConsumerTargetMember(target_key(group, member), Some(value))
 }
 
@@ -74,7 +86,10 @@ pub(super) fn target_assignment_tombstone(group: &str, member: &str) -> Record {
 
 /// Returns the record for a member's current assignment.
 pub(super) fn current_assignment_record(group: &str, id: &str, member: &Member) -> Record {
-    Record::ConsumerCurrent(current_key(group, id), Some(member.to_current_assignment_value()))
+    Record::ConsumerCurrent(
+        current_key(group, id),
+        Some(member.to_current_assignment_value()),
+    )
 }
 
 pub(super) fn current_assignment_tombstone(group: &str, member: &str) -> Record {
@@ -102,7 +117,11 @@ impl ReplayableGroup for ConsumerGroup {
     }
 
     fn downcast_mut(group: &mut Group) -> Option<&mut Self> {
-        if let Group::Consumer(group, _) = group { Some(group) } else { None }
+        if let Group::Consumer(group, _) = group {
+            Some(group)
+        } else {
+            None
+        }
     }
 
     fn into_group(self) -> Group {
@@ -112,7 +131,9 @@ impl ReplayableGroup for ConsumerGroup {
     fn apply(&mut self, record: &Record) {
         match record {
             Record::Consumer(_, Some(value)) => self.set_epoch(value.epoch, value.metadata_hash),
-            Record::ConsumerPartitions(_, value) => self.set_has_partition_metadata(value.is_some()),
+            Record::ConsumerPartitions(_, value) => {
+                self.set_has_partition_metadata(value.is_some())
+            }
             Record::ConsumerMember(key, Some(value)) => {
                 self.update_member(&key.member_id, |member| member.apply_metadata(value));
             }
@@ -124,7 +145,9 @@ impl ReplayableGroup for ConsumerGroup {
             Record::ConsumerTargetMember(key, value) => {
                 let target = value.as_ref().map(|value| {
                     let topics = value.topic_partitions.iter();
-                    topics.map(|topic| (topic.topic_id, topic.partitions.iter().copied().collect())).collect()
+                    topics
+                        .map(|topic| (topic.topic_id, topic.partitions.iter().copied().collect()))
+                        .collect()
                 });
                 self.set_target(&key.member_id, target);
             }
@@ -133,7 +156,8 @@ impl ReplayableGroup for ConsumerGroup {
             }
             Record::ConsumerCurrent(key, None) if self.members.contains_key(&*key.member_id) => {
                 self.update_member(&key.member_id, |member| {
-                    (member.epoch, member.previous_epoch) = (super::LEAVE_EPOCH, super::LEAVE_EPOCH);
+                    (member.epoch, member.previous_epoch) =
+                        (super::LEAVE_EPOCH, super::LEAVE_EPOCH);
                     member.assigned.clear();
                     member.pending_revocation.clear();
                 });

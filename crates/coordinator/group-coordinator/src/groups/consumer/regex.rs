@@ -55,7 +55,8 @@ pub(super) fn validate_regex(regex: &str) -> Result<(), ApiError> {
 
 fn compile(regex: &str) -> Result<Regex, ApiError> {
     compile_anchored(regex).map_err(|reason| {
-        let reason = format!("SubscribedTopicRegex `{regex}` is not a valid regular expression: {reason}.");
+        let reason =
+            format!("SubscribedTopicRegex `{regex}` is not a valid regular expression: {reason}.");
         ApiError::new(ErrorCode::InvalidRegularExpression, reason)
     })
 }
@@ -67,12 +68,21 @@ fn compile(regex: &str) -> Result<Regex, ApiError> {
 /// Returns a short description of the syntax error.
 pub fn compile_anchored(regex: &str) -> Result<Regex, String> {
     let build = |regex: &str| {
-        RegexBuilder::new(regex).size_limit(MAX_COMPILED_BYTES).build().map_err(|error| {
-            // Keep only the last line of the `regex` crate's error text, which holds the message. The earlier lines
-            // show the position of the error.
-            let reason = error.to_string();
-            reason.lines().last().map_or("", |line| line.trim_start_matches("error: ").trim_end_matches('.')).to_owned()
-        })
+        RegexBuilder::new(regex)
+            .size_limit(MAX_COMPILED_BYTES)
+            .build()
+            .map_err(|error| {
+                // Keep only the last line of the `regex` crate's error text, which holds the message. The earlier lines
+                // show the position of the error.
+                let reason = error.to_string();
+                reason
+                    .lines()
+                    .last()
+                    .map_or("", |line| {
+                        line.trim_start_matches("error: ").trim_end_matches('.')
+                    })
+                    .to_owned()
+            })
     };
     let translated = re2::translate(regex)?;
     // First compile the pattern without the `^(?:...)$` anchors, to check that it is valid by itself. An invalid
@@ -120,13 +130,27 @@ pub(super) fn schedule_refresh(
     if group.regex_subscribers.is_empty() || sessions.needs_regex_resolution {
         return;
     }
-    let last = group.resolved_regexes.values().map(|resolved| resolved.timestamp).max();
+    let last = group
+        .resolved_regexes
+        .values()
+        .map(|resolved| resolved.timestamp)
+        .max();
     let age_ms = last.map_or(i64::MAX, |last| step.age_ms(last));
     if age_ms <= MIN_REFRESH_INTERVAL_MS {
         return;
     }
-    let version = group.resolved_regexes.values().map(|resolved| resolved.version).min().unwrap_or(0);
-    let is_missing = || group.regex_subscribers.keys().any(|regex| !group.resolved_regexes.contains_key(regex));
+    let version = group
+        .resolved_regexes
+        .values()
+        .map(|resolved| resolved.version)
+        .min()
+        .unwrap_or(0);
+    let is_missing = || {
+        group
+            .regex_subscribers
+            .keys()
+            .any(|regex| !group.resolved_regexes.contains_key(regex))
+    };
     if is_new
         || version < step.config.last_new_topic_offset
         || age_ms > step.config.settings.consumer.regex_refresh_ms
@@ -148,15 +172,17 @@ pub(super) fn resolve_all(
     for regex in &regexes {
         // A log written by Kafka may contain a regex that Thalweg cannot compile. Such a regex must not prevent the
         // group's other regexes from being resolved.
-        let mut resolved =
-            resolve(regex, step.image, step.now).unwrap_or_else(|_| empty_resolution(step.image, step.now));
+        let mut resolved = resolve(regex, step.image, step.now)
+            .unwrap_or_else(|_| empty_resolution(step.image, step.now));
         if let Some(TopicAuthorizer(may_know)) = &sessions.topic_filter {
             resolved.topics.retain(|topic| may_know(topic));
         }
         if group
             .resolved_regexes
             .get(regex)
-            .map_or(!resolved.topics.is_empty(), |known| known.topics != resolved.topics)
+            .map_or(!resolved.topics.is_empty(), |known| {
+                known.topics != resolved.topics
+            })
         {
             others.push(regex.as_str());
         }
@@ -181,13 +207,29 @@ pub(super) fn resolve_all(
 }
 
 fn empty_resolution(image: &MetadataImage, now: CurrentTime) -> ResolvedRegex {
-    ResolvedRegex { topics: BTreeSet::new(), version: image.provenance().offset.0, timestamp: now.wall.0 }
+    ResolvedRegex {
+        topics: BTreeSet::new(),
+        version: image.provenance().offset.0,
+        timestamp: now.wall.0,
+    }
 }
 
-fn resolve(regex: &str, image: &MetadataImage, now: CurrentTime) -> Result<ResolvedRegex, ApiError> {
+fn resolve(
+    regex: &str,
+    image: &MetadataImage,
+    now: CurrentTime,
+) -> Result<ResolvedRegex, ApiError> {
     let compiled = compile(regex)?;
-    let topics = image.topics().names().filter(|name| compiled.is_match(name)).map(str::to_owned).collect();
-    Ok(ResolvedRegex { topics, ..empty_resolution(image, now) })
+    let topics = image
+        .topics()
+        .names()
+        .filter(|name| compiled.is_match(name))
+        .map(str::to_owned)
+        .collect();
+    Ok(ResolvedRegex {
+        topics,
+        ..empty_resolution(image, now)
+    })
 }
 
 #[cfg(test)]

@@ -22,7 +22,11 @@ pub(super) fn update_target_assignment(
     if group.target_epoch >= group.epoch || !is_time(group, step) {
         return Ok(());
     }
-    let targets = assign(group, step.image, select_assignor(group, &step.config.settings.consumer))?;
+    let targets = assign(
+        group,
+        step.image,
+        select_assignor(group, &step.config.settings.consumer),
+    )?;
     for (id, target) in targets {
         if group.target_assignments.get(&id) != Some(&target) {
             let record = records::target_record(&step.id, &id, &target);
@@ -43,8 +47,16 @@ fn is_time(group: &ConsumerGroup, step: &OperationContext<'_>) -> bool {
 
 /// Returns the name of the group's assignor: the one that most members request or, if no member requests one, the first
 /// assignor configured on the broker.
-pub(super) fn assignor_name<'a>(group: &'a ConsumerGroup, settings: &'a ConsumerSettings) -> &'a str {
-    let first = || settings.assignors.first().map_or(AssignorKind::Uniform.name(), String::as_str);
+pub(super) fn assignor_name<'a>(
+    group: &'a ConsumerGroup,
+    settings: &'a ConsumerSettings,
+) -> &'a str {
+    let first = || {
+        settings
+            .assignors
+            .first()
+            .map_or(AssignorKind::Uniform.name(), String::as_str)
+    };
     group.preferred_assignor().unwrap_or_else(first)
 }
 
@@ -52,7 +64,12 @@ pub(super) fn assignor_name<'a>(group: &'a ConsumerGroup, settings: &'a Consumer
 /// that case, the first configured built-in assignor is used.
 fn select_assignor(group: &ConsumerGroup, settings: &ConsumerSettings) -> AssignorKind {
     let by_name = AssignorKind::from_name(assignor_name(group, settings));
-    let known = || settings.assignors.iter().find_map(|name| AssignorKind::from_name(name));
+    let known = || {
+        settings
+            .assignors
+            .iter()
+            .find_map(|name| AssignorKind::from_name(name))
+    };
     by_name.or_else(known).unwrap_or(AssignorKind::Uniform)
 }
 
@@ -64,11 +81,16 @@ fn assign(
     // Most members have the same subscription, so resolve each distinct one to topic IDs only once.
     let mut topics: BTreeMap<(&BTreeSet<String>, Option<&str>), BTreeSet<Uuid>> = BTreeMap::new();
     for member in group.members.values() {
-        topics.entry((&member.topics, member.subscribed_regex())).or_insert_with(|| group.topic_ids_of(member, image));
+        topics
+            .entry((&member.topics, member.subscribed_regex()))
+            .or_insert_with(|| group.topic_ids_of(member, image));
     }
     let all: BTreeSet<Uuid> = topics.values().flatten().copied().collect();
     let count = |id: Uuid| i32::try_from(image.topics().by_id(id)?.partition_count()).ok();
-    let partition_counts = all.into_iter().filter_map(|id| Some((id, count(id)?))).collect();
+    let partition_counts = all
+        .into_iter()
+        .filter_map(|id| Some((id, count(id)?)))
+        .collect();
     let nothing = TopicPartitions::new();
     let members = group.members.iter().map(|(id, member)| {
         let spec = MemberSpec {
@@ -78,12 +100,22 @@ fn assign(
         };
         (id.as_str(), spec)
     });
-    let spec = GroupSpec { members: members.collect(), partition_counts, is_homogeneous: is_homogeneous(group) };
+    let spec = GroupSpec {
+        members: members.collect(),
+        partition_counts,
+        is_homogeneous: is_homogeneous(group),
+    };
     let mut assigned = assignor.assign(&spec).map_err(|error| {
-        let reason = format!("Failed to compute a new target assignment for epoch {}: {error}", group.epoch);
+        let reason = format!(
+            "Failed to compute a new target assignment for epoch {}: {error}",
+            group.epoch
+        );
         ApiError::new(ErrorCode::UnknownServerError, reason)
     })?;
-    let targets = group.members.keys().map(|id| (id.clone(), assigned.remove(id).unwrap_or_default()));
+    let targets = group
+        .members
+        .keys()
+        .map(|id| (id.clone(), assigned.remove(id).unwrap_or_default()));
     Ok(targets.collect())
 }
 
@@ -94,8 +126,16 @@ fn is_homogeneous(group: &ConsumerGroup) -> bool {
     match group.regex_subscribers.values().next() {
         None => {
             let mut subscriptions = group.members.values().map(|member| &member.topics);
-            subscriptions.next().is_none_or(|first| subscriptions.all(|topics| topics == first))
+            subscriptions
+                .next()
+                .is_none_or(|first| subscriptions.all(|topics| topics == first))
         }
-        Some(subscribers) => *subscribers == count && group.members.values().all(|member| member.topics.is_empty()),
+        Some(subscribers) => {
+            *subscribers == count
+                && group
+                    .members
+                    .values()
+                    .all(|member| member.topics.is_empty())
+        }
     }
 }

@@ -14,7 +14,9 @@ pub(super) fn unescape(text: &str) -> String {
     let mut rest = text;
     while let Some(c) = rest.chars().next() {
         if let Some(hex) = rest.strip_prefix("\\u").and_then(|hex| hex.get(..4)) {
-            units.push(u16::from_str_radix(hex, 16).expect("the escape should have four hex digits"));
+            units.push(
+                u16::from_str_radix(hex, 16).expect("the escape should have four hex digits"),
+            );
             rest = &rest[6..];
         } else {
             units.extend(c.encode_utf16(&mut [0; 2]).iter());
@@ -36,7 +38,11 @@ pub(crate) fn image_with_topics(topics: &[(&str, i32)]) -> MetadataImage {
 
 /// Adds a topic, given the replicas of each partition.
 pub(crate) fn add_topic(image: &mut MetadataImage, id: Uuid, name: &str, replicas: &[Vec<i32>]) {
-    let topic = TopicRecord { name: Cow::Owned(name.to_owned()), topic_id: id, ..TopicRecord::default() };
+    let topic = TopicRecord {
+        name: Cow::Owned(name.to_owned()),
+        topic_id: id,
+        ..TopicRecord::default()
+    };
     image.apply(&topic.into(), &mut MetadataChanges::default());
     for (replicas, index) in replicas.iter().zip(0..) {
         let partition = PartitionRecord {
@@ -53,7 +59,11 @@ pub(crate) fn add_topic(image: &mut MetadataImage, id: Uuid, name: &str, replica
 
 /// Adds a broker.
 pub(super) fn add_broker(image: &mut MetadataImage, id: i32, rack: Option<String>) {
-    let broker = RegisterBrokerRecord { broker_id: id, rack: rack.map(Cow::Owned), ..RegisterBrokerRecord::default() };
+    let broker = RegisterBrokerRecord {
+        broker_id: id,
+        rack: rack.map(Cow::Owned),
+        ..RegisterBrokerRecord::default()
+    };
     image.apply(&broker.into(), &mut MetadataChanges::default());
     assert!(image.broker(NodeId(id)).is_some());
 }
@@ -62,12 +72,20 @@ pub(super) fn add_broker(image: &mut MetadataImage, id: i32, rack: Option<String
 /// means no partitions, and an omitted epoch defaults to 0.
 pub(super) fn parse_owned_partitions(text: &str) -> OwnedPartitions {
     let topics = text.split(';').filter(|topic| *topic != "-").map(|topic| {
-        let (id, partitions) = topic.split_once(':').expect("the entry should be topic:partitions");
+        let (id, partitions) = topic
+            .split_once(':')
+            .expect("the entry should be topic:partitions");
         let partitions = partitions.split(',').map(|one| {
             let (partition, epoch) = one.split_once('@').unwrap_or((one, "0"));
-            (partition.parse().expect("the partition should parse"), epoch.parse().expect("the epoch should parse"))
+            (
+                partition.parse().expect("the partition should parse"),
+                epoch.parse().expect("the epoch should parse"),
+            )
         });
-        (Uuid(id.parse().expect("the numeric topic ID should parse")), partitions.collect())
+        (
+            Uuid(id.parse().expect("the numeric topic ID should parse")),
+            partitions.collect(),
+        )
     });
     topics.collect()
 }

@@ -5,7 +5,9 @@ use crate::group_id::GroupId;
 use crate::groups::share::not_consumer_group_error;
 use crate::groups::{Group, GroupShardState, Reply, RequestContext, Timer};
 use crate::{ClassicGroup, Record, error_from_code};
-use coordinator_core::{CurrentTime, Effects, PendingRequestId, ProducerIdAndEpoch, TransactionEnd};
+use coordinator_core::{
+    CurrentTime, Effects, PendingRequestId, ProducerIdAndEpoch, TransactionEnd,
+};
 use protocol::messages::offset_commit_key::OffsetCommitKey;
 use protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -37,7 +39,9 @@ impl GroupShardState {
         effects: &mut Effects<GroupShardState>,
     ) {
         let id = self.intern_group_id(&request.group_id);
-        let checked = self.check_commit(&id, cx, request, effects).and_then(|()| self.check_partitions(request));
+        let checked = self
+            .check_commit(&id, cx, request, effects)
+            .and_then(|()| self.check_partitions(request));
         self.append_offset_commits(checked, cx, request, None, effects);
     }
 
@@ -89,7 +93,13 @@ impl GroupShardState {
         let mut committed = 0;
         let topics = request.topics.iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|partition| {
-                let code = match self.offset_record(&request.group_id, topic, partition, cx.now, expire_timestamp) {
+                let code = match self.offset_record(
+                    &request.group_id,
+                    topic,
+                    partition,
+                    cx.now,
+                    expire_timestamp,
+                ) {
                     Ok(record) => {
                         match transaction {
                             Some(transaction) => effects.append_in_transaction(record, transaction),
@@ -117,7 +127,10 @@ impl GroupShardState {
         self.counters.offset_commits += committed;
         effects.reply(
             cx.request_id,
-            Ok(Reply::OffsetCommit(OffsetCommitResponse { topics, ..OffsetCommitResponse::default() })),
+            Ok(Reply::OffsetCommit(OffsetCommitResponse {
+                topics,
+                ..OffsetCommitResponse::default()
+            })),
         );
     }
 
@@ -139,16 +152,27 @@ impl GroupShardState {
                     ErrorCode::IllegalGeneration
                 }));
             }
-            self.groups.insert(GroupId::clone(id), Group::Classic(ClassicGroup::new_simple()));
+            self.groups.insert(
+                GroupId::clone(id),
+                Group::Classic(ClassicGroup::new_simple()),
+            );
         }
         let (member, instance) = (&*request.member_id, request.group_instance_id.as_deref());
         let generation = request.generation_id_or_member_epoch;
         match self.groups.get(id) {
             Some(Group::Consumer(group, _)) => {
-                return group.check_commit(id, member, generation, cx.version).map(drop);
+                return group
+                    .check_commit(id, member, generation, cx.version)
+                    .map(drop);
             }
             Some(Group::Streams(group, _)) => {
-                return group.check_commit(id, member, generation, cx.version, partitions_of(request));
+                return group.check_commit(
+                    id,
+                    member,
+                    generation,
+                    cx.version,
+                    partitions_of(request),
+                );
             }
             Some(Group::Share(..)) => return Err(not_consumer_group_error(id)),
             Some(Group::Classic(_)) | None => {}
@@ -161,8 +185,15 @@ impl GroupShardState {
 
     /// Validates a transactional offset commit. The member ID is optional because older clients omit it. If a member ID
     /// is given, that member must belong to the group.
-    fn check_commit_in_transaction(&self, request: &OffsetCommitRequest<'_>) -> Result<(), ApiError> {
-        let (id, member, instance) = (&*request.group_id, &*request.member_id, request.group_instance_id.as_deref());
+    fn check_commit_in_transaction(
+        &self,
+        request: &OffsetCommitRequest<'_>,
+    ) -> Result<(), ApiError> {
+        let (id, member, instance) = (
+            &*request.group_id,
+            &*request.member_id,
+            request.group_instance_id.as_deref(),
+        );
         let generation = request.generation_id_or_member_epoch;
         let is_anonymous = generation < 0 && member.is_empty() && instance.is_none();
         match self.groups.get(id) {
@@ -170,8 +201,12 @@ impl GroupShardState {
             None => Ok(()),
             Some(Group::Share(..)) => Err(not_consumer_group_error(id)),
             Some(_) if is_anonymous => Ok(()),
-            Some(Group::Classic(group)) => group.validate_offset_committer(member, instance, generation),
-            Some(Group::Consumer(..)) => self.check_partitions(request).map_err(to_txn_commit_error),
+            Some(Group::Classic(group)) => {
+                group.validate_offset_committer(member, instance, generation)
+            }
+            Some(Group::Consumer(..)) => {
+                self.check_partitions(request).map_err(to_txn_commit_error)
+            }
             Some(Group::Streams(group, _)) => group
                 .check_commit(id, member, generation, i16::MAX, partitions_of(request))
                 .map_err(to_txn_commit_error),
@@ -185,11 +220,17 @@ impl GroupShardState {
     /// large is not checked, because its commit fails anyway.
     fn check_partitions(&self, request: &OffsetCommitRequest<'_>) -> Result<(), ApiError> {
         let id = &*request.group_id;
-        let Some(Group::Consumer(group, _)) = self.groups.get(id) else { return Ok(()) };
+        let Some(Group::Consumer(group, _)) = self.groups.get(id) else {
+            return Ok(());
+        };
         let epoch = request.generation_id_or_member_epoch;
         let check = group.check_commit(id, &request.member_id, epoch, i16::MAX)?;
         for topic in &request.topics {
-            for partition in topic.partitions.iter().filter(|partition| !self.is_metadata_too_large(partition)) {
+            for partition in topic
+                .partitions
+                .iter()
+                .filter(|partition| !self.is_metadata_too_large(partition))
+            {
                 check.check_partition(topic.topic_id, partition.partition_index)?;
             }
         }
@@ -225,7 +266,11 @@ impl GroupShardState {
             commit_timestamp: now.wall.0,
             expire_timestamp,
             // A commit with an explicit expiry time is stored in an older record version, which has no topic ID field.
-            topic_id: if expire_timestamp == -1 { topic.topic_id } else { types::Uuid::ZERO },
+            topic_id: if expire_timestamp == -1 {
+                topic.topic_id
+            } else {
+                types::Uuid::ZERO
+            },
             ..OffsetCommitValue::default()
         };
         Ok(Record::Offset(key, Some(value)))
@@ -257,19 +302,27 @@ impl GroupShardState {
                     return offset_delete_result(index, ErrorCode::GroupSubscribedToTopic);
                 }
                 let (group, topic) = (&*request.group_id, &*topic.name);
-                if self.offsets.get(group, topic, index).is_some() || self.offsets.is_unstable(group, topic, index) {
+                if self.offsets.get(group, topic, index).is_some()
+                    || self.offsets.is_unstable(group, topic, index)
+                {
                     effects.append(tombstone(group, topic, index));
                     deletions += 1;
                 }
                 offset_delete_result(index, ErrorCode::None)
             });
-            OffsetDeleteResponseTopic { name: Cow::Owned(topic.name.to_string()), partitions: partitions.collect() }
+            OffsetDeleteResponseTopic {
+                name: Cow::Owned(topic.name.to_string()),
+                partitions: partitions.collect(),
+            }
         });
         let topics = topics.collect();
         self.counters.offset_deletions += deletions;
         effects.reply(
             cx.request_id,
-            Ok(Reply::OffsetDelete(OffsetDeleteResponse { topics, ..OffsetDeleteResponse::default() })),
+            Ok(Reply::OffsetDelete(OffsetDeleteResponse {
+                topics,
+                ..OffsetDeleteResponse::default()
+            })),
         );
     }
 
@@ -283,22 +336,33 @@ impl GroupShardState {
         }
     }
 
-    pub(crate) fn schedule_offset_expiration(&self, now: CurrentTime, effects: &mut Effects<GroupShardState>) {
+    pub(crate) fn schedule_offset_expiration(
+        &self,
+        now: CurrentTime,
+        effects: &mut Effects<GroupShardState>,
+    ) {
         effects.schedule_timer(
             Timer::OffsetRetention,
-            now.monotonic.plus_millis(self.settings.offsets_retention_check_ms),
+            now.monotonic
+                .plus_millis(self.settings.offsets_retention_check_ms),
         );
     }
 
     /// Deletes expired offsets, and groups that have neither members nor offsets (KIP-211).
-    pub(crate) fn expire_offsets(&mut self, now: CurrentTime, effects: &mut Effects<GroupShardState>) {
+    pub(crate) fn expire_offsets(
+        &mut self,
+        now: CurrentTime,
+        effects: &mut Effects<GroupShardState>,
+    ) {
         let mut expirations = 0;
         for (id, group) in &self.groups {
             let expired = self.expired_offset_tombstones(id, group, now);
-            let offset_count = self
-                .offsets
-                .for_group(id)
-                .map_or(0, |topics| topics.values().map(|partitions| partitions.len()).sum::<usize>());
+            let offset_count = self.offsets.for_group(id).map_or(0, |topics| {
+                topics
+                    .values()
+                    .map(|partitions| partitions.len())
+                    .sum::<usize>()
+            });
             let is_done = expired.len() == offset_count && !self.offsets.has_open_transaction(id);
             expirations += expired.len() as u64;
             for record in expired {
@@ -306,16 +370,25 @@ impl GroupShardState {
                 effects.allow_batch_split();
             }
             match group {
-                Group::Classic(group) if is_done && group.is_empty() => effects.append(ClassicGroup::tombstone(id)),
+                Group::Classic(group) if is_done && group.is_empty() => {
+                    effects.append(ClassicGroup::tombstone(id))
+                }
                 Group::Consumer(group, _) if is_done && group.is_empty() => {
-                    group.tombstones(id).into_iter().for_each(|record| effects.append(record));
+                    group
+                        .tombstones(id)
+                        .into_iter()
+                        .for_each(|record| effects.append(record));
                 }
                 Group::Streams(group, _) if is_done && group.is_empty() => {
-                    group.tombstones(id).into_iter().for_each(|record| effects.append(record));
+                    group
+                        .tombstones(id)
+                        .into_iter()
+                        .for_each(|record| effects.append(record));
                 }
                 // As in Kafka, a share group never expires and must be deleted explicitly, because the group
                 // coordinator does not store its offsets.
-                Group::Classic(_) | Group::Consumer(..) | Group::Streams(..) | Group::Share(..) => {}
+                Group::Classic(_) | Group::Consumer(..) | Group::Streams(..) | Group::Share(..) => {
+                }
             }
             effects.allow_batch_split();
         }
@@ -333,7 +406,9 @@ impl GroupShardState {
                 continue;
             }
             for (partition, committed) in partitions {
-                let Some(from) = age_from(committed.commit_timestamp) else { continue };
+                let Some(from) = age_from(committed.commit_timestamp) else {
+                    continue;
+                };
                 let is_old = if committed.expire_timestamp == -1 {
                     now.wall.0.saturating_sub(from) >= self.settings.offsets_retention_ms
                 } else {
@@ -351,7 +426,12 @@ impl GroupShardState {
 /// Returns the topic-partitions in a commit request.
 fn partitions_of<'a>(request: &'a OffsetCommitRequest<'_>) -> impl Iterator<Item = (&'a str, i32)> {
     let topics = request.topics.iter();
-    topics.flat_map(|topic| topic.partitions.iter().map(|partition| (&*topic.name, partition.partition_index)))
+    topics.flat_map(|topic| {
+        topic
+            .partitions
+            .iter()
+            .map(|partition| (&*topic.name, partition.partition_index))
+    })
 }
 
 /// Maps STALE_MEMBER_EPOCH to ILLEGAL_GENERATION, because TxnOffsetCommit has no error for member epochs.
@@ -363,5 +443,8 @@ fn to_txn_commit_error(error: ApiError) -> ApiError {
 }
 
 fn offset_delete_result(partition_index: i32, code: ErrorCode) -> OffsetDeleteResponsePartition {
-    OffsetDeleteResponsePartition { partition_index, error_code: code.code() }
+    OffsetDeleteResponsePartition {
+        partition_index,
+        error_code: code.code(),
+    }
 }

@@ -41,7 +41,9 @@ impl ShareGroupConfigs {
         let defaults = ShareGroupConfig {
             session_timeout_ms: share.session_timeout.default_ms,
             heartbeat_interval_ms: share.heartbeat_interval.default_ms,
-            assignment_interval_ms: share.assignment_interval.effective_value(interval(&node).or_else(|| interval(""))),
+            assignment_interval_ms: share
+                .assignment_interval
+                .effective_value(interval(&node).or_else(|| interval(""))),
             initialize_retry_ms: share.initialize_retry_ms,
         };
         let by_group = image.config_resources(GROUP_RESOURCE).map(|group| {
@@ -50,20 +52,26 @@ impl ShareGroupConfigs {
                 let number = value.trim().parse().ok();
                 match name {
                     "share.session.timeout.ms" => {
-                        group_config.session_timeout_ms = share.session_timeout.effective_value(number)
+                        group_config.session_timeout_ms =
+                            share.session_timeout.effective_value(number)
                     }
                     "share.heartbeat.interval.ms" => {
-                        group_config.heartbeat_interval_ms = share.heartbeat_interval.effective_value(number);
+                        group_config.heartbeat_interval_ms =
+                            share.heartbeat_interval.effective_value(number);
                     }
                     "share.assignment.interval.ms" => {
-                        group_config.assignment_interval_ms = share.assignment_interval.effective_value(number);
+                        group_config.assignment_interval_ms =
+                            share.assignment_interval.effective_value(number);
                     }
                     _ => {}
                 }
             }
             (group.into(), group_config)
         });
-        Self { by_group: by_group.collect(), defaults }
+        Self {
+            by_group: by_group.collect(),
+            defaults,
+        }
     }
 
     pub(crate) fn for_group(&self, group: &str) -> ShareGroupConfig {

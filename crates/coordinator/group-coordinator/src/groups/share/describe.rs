@@ -22,13 +22,17 @@ impl GroupShardState {
         effects: &mut Effects<GroupShardState>,
     ) {
         let mut seen = BTreeSet::new();
-        let ids = ids.iter().filter(|id| !self.groups.contains_key(**id) || seen.insert(**id));
+        let ids = ids
+            .iter()
+            .filter(|id| !self.groups.contains_key(**id) || seen.insert(**id));
         let described = ids.map(|id| match self.groups.get(*id) {
             Some(Group::Share(group, _)) => {
                 let mut described = group.to_described_group(id, &self.image);
                 if with_history {
-                    described.unknown_tags =
-                        UnknownTags::single(REBALANCE_HISTORY_TAG, self.rebalance_history.rebalances_json(id));
+                    described.unknown_tags = UnknownTags::single(
+                        REBALANCE_HISTORY_TAG,
+                        self.rebalance_history.rebalances_json(id),
+                    );
                 }
                 described
             }
@@ -59,7 +63,11 @@ impl ShareGroup {
             group_epoch: self.epoch,
             assignment_epoch: self.target_epoch,
             assignor_name: Cow::Borrowed(ASSIGNOR_NAME),
-            members: self.members.iter().map(|(id, member)| describe_member(id, member, image)).collect(),
+            members: self
+                .members
+                .iter()
+                .map(|(id, member)| describe_member(id, member, image))
+                .collect(),
             ..m::DescribedGroup::default()
         }
     }
@@ -83,7 +91,10 @@ fn describe_member(id: &str, member: &Member, image: &MetadataImage) -> m::Membe
         client_id: owned_cow(&member.client_id),
         client_host: owned_cow(&member.client_host),
         subscribed_topic_names: member.topics.iter().map(|name| owned_cow(name)).collect(),
-        assignment: m::Assignment { topic_partitions: topics.collect(), ..m::Assignment::default() },
+        assignment: m::Assignment {
+            topic_partitions: topics.collect(),
+            ..m::Assignment::default()
+        },
         ..m::Member::default()
     }
 }

@@ -3,14 +3,17 @@
 
 use super::states::{self, InitializeStateRequest};
 use super::{
-    LEAVE_EPOCH, Member, OperationContext, ShareGroup, ShareRuntimeState, leave, not_found_error, records, target,
+    LEAVE_EPOCH, Member, OperationContext, ShareGroup, ShareRuntimeState, leave, not_found_error,
+    records, target,
 };
 use crate::group_id::GroupId;
 use crate::groups::{Group, GroupShardState, Reply, RequestContext};
 use crate::membership::{names_fit_in_record, unknown_member};
 use coordinator_core::Effects;
 use protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
-use protocol::messages::share_group_heartbeat_response::{Assignment, ShareGroupHeartbeatResponse, TopicPartitions};
+use protocol::messages::share_group_heartbeat_response::{
+    Assignment, ShareGroupHeartbeatResponse, TopicPartitions,
+};
 use std::borrow::Cow;
 use types::{ApiError, ErrorCode};
 
@@ -35,7 +38,10 @@ pub(crate) fn heartbeat(
         LEAVE_EPOCH => leave::handle_leave_heartbeat(groups, cx, request, effects),
         _ => handle_heartbeat(groups, cx, request, effects),
     });
-    effects.reply(cx.request_id, result.map(|result| Reply::ShareHeartbeat(Box::new(result))));
+    effects.reply(
+        cx.request_id,
+        result.map(|result| Reply::ShareHeartbeat(Box::new(result))),
+    );
 }
 
 /// Validates the request fields, independent of the group's state.
@@ -47,14 +53,22 @@ fn validate_request_fields(request: &ShareGroupHeartbeatRequest<'_>) -> Result<(
     if request.group_id.trim().is_empty() {
         return invalid("GroupId can't be empty.");
     }
-    if request.rack_id.as_deref().is_some_and(|rack| rack.trim().is_empty()) {
+    if request
+        .rack_id
+        .as_deref()
+        .is_some_and(|rack| rack.trim().is_empty())
+    {
         return invalid("RackId can't be empty.");
     }
     if !names_fit_in_record(request.subscribed_topic_names.as_ref()) {
         return invalid("SubscribedTopicNames is too large to fit in a record.");
     }
     match request.member_epoch {
-        0 if request.subscribed_topic_names.as_ref().is_none_or(Vec::is_empty) => {
+        0 if request
+            .subscribed_topic_names
+            .as_ref()
+            .is_none_or(Vec::is_empty) =>
+        {
             invalid("SubscribedTopicNames must be set in first request.")
         }
         epoch if epoch < LEAVE_EPOCH => invalid("MemberEpoch is invalid."),
@@ -76,7 +90,12 @@ fn handle_heartbeat(
             let group = Group::Share(ShareGroup::default(), ShareRuntimeState::default());
             groups.groups.insert(GroupId::from(id), group);
         }
-        None => return Err(ApiError::new(ErrorCode::GroupIdNotFound, format!("Share group {id} not found."))),
+        None => {
+            return Err(ApiError::new(
+                ErrorCode::GroupIdNotFound,
+                format!("Share group {id} not found."),
+            ));
+        }
         found => return Err(not_found_error(found, id)),
     }
     let Some((group, live, mut step)) = groups.share_context(id, cx.now, effects) else {
@@ -98,7 +117,8 @@ fn validate_membership(
     let (member_id, member_epoch) = (&*request.member_id, request.member_epoch);
     let known = group.members.get(member_id);
     if known.is_none() && group.members.len() >= size_max {
-        let reason = format!("The share group has reached its maximum capacity of {size_max} members.");
+        let reason =
+            format!("The share group has reached its maximum capacity of {size_max} members.");
         return Err(ApiError::new(ErrorCode::GroupMaxSizeReached, reason));
     }
     let known = match known {
@@ -150,7 +170,9 @@ fn apply_heartbeat(
     live.renew_session(step, id);
     step.finish_rebalance_if_assigned(group);
     let member = &group.members[id];
-    let send_assignment = request.member_epoch == 0 || request.subscribed_topic_names.is_some() || has_other_partitions;
+    let send_assignment = request.member_epoch == 0
+        || request.subscribed_topic_names.is_some()
+        || has_other_partitions;
     let response = ShareGroupHeartbeatResponse {
         member_id: Some(Cow::Owned(id.to_owned())),
         member_epoch: member.epoch,
@@ -184,7 +206,11 @@ fn update_subscription(
     if let Some(names) = names {
         updated.topics = names.iter().map(ToString::to_string).collect();
     }
-    updated.rack_id = request.rack_id.as_deref().map(str::to_owned).or(updated.rack_id);
+    updated.rack_id = request
+        .rack_id
+        .as_deref()
+        .map(str::to_owned)
+        .or(updated.rack_id);
     (updated.client_id, updated.client_host) = (cx.client_id.to_owned(), cx.client_host.to_owned());
     if known == Some(&updated) {
         return false;
@@ -192,7 +218,9 @@ fn update_subscription(
     let has_other_topics = known.is_none_or(|known| known.topics != updated.topics);
     match known {
         None => step.record_rebalance_event(format!("{id} joined as a new member")),
-        Some(_) if has_other_topics => step.record_rebalance_event(format!("{id} changed its subscription")),
+        Some(_) if has_other_topics => {
+            step.record_rebalance_event(format!("{id} changed its subscription"))
+        }
         Some(_) => {}
     }
     let record = records::member_record(&step.id, id, &updated);
@@ -202,15 +230,29 @@ fn update_subscription(
 
 /// Updates a member's current assignment to match its target assignment. Returns whether the member's assigned
 /// partitions changed.
-fn reconcile(group: &mut ShareGroup, step: &mut OperationContext<'_>, id: &str, is_next_epoch: bool) -> bool {
+fn reconcile(
+    group: &mut ShareGroup,
+    step: &mut OperationContext<'_>,
+    id: &str,
+    is_next_epoch: bool,
+) -> bool {
     let member = &group.members[id];
     if !is_next_epoch && member.epoch == group.target_epoch {
         return false;
     }
     let subscribed = target::topic_ids(&member.topics, step);
-    let target = group.target_assignments.get(id).into_iter().flatten().filter(|(topic, _)| subscribed.contains(topic));
-    let mut next =
-        Member { assigned: target.map(|(topic, partitions)| (*topic, partitions.clone())).collect(), ..member.clone() };
+    let target = group
+        .target_assignments
+        .get(id)
+        .into_iter()
+        .flatten()
+        .filter(|(topic, _)| subscribed.contains(topic));
+    let mut next = Member {
+        assigned: target
+            .map(|(topic, partitions)| (*topic, partitions.clone()))
+            .collect(),
+        ..member.clone()
+    };
     if next.epoch != group.target_epoch {
         (next.previous_epoch, next.epoch) = (next.epoch, group.target_epoch);
     }
@@ -224,10 +266,16 @@ fn reconcile(group: &mut ShareGroup, step: &mut OperationContext<'_>, id: &str, 
 }
 
 fn to_response_assignment(member: &Member) -> Assignment {
-    let topics = member.assigned.iter().map(|(topic, partitions)| TopicPartitions {
-        topic_id: *topic,
-        partitions: partitions.iter().copied().collect(),
-        ..TopicPartitions::default()
-    });
-    Assignment { topic_partitions: topics.collect(), ..Assignment::default() }
+    let topics = member
+        .assigned
+        .iter()
+        .map(|(topic, partitions)| TopicPartitions {
+            topic_id: *topic,
+            partitions: partitions.iter().copied().collect(),
+            ..TopicPartitions::default()
+        });
+    Assignment {
+        topic_partitions: topics.collect(),
+        ..Assignment::default()
+    }
 }

@@ -1,6 +1,8 @@
 //! Removes share group members that leave or time out.
 
-use super::{HeartbeatOutcome, OperationContext, ShareGroup, ShareRuntimeState, not_found_error, records};
+use super::{
+    HeartbeatOutcome, OperationContext, ShareGroup, ShareRuntimeState, not_found_error, records,
+};
 use crate::group_id::GroupId;
 use crate::groups::{GroupShardState, RequestContext};
 use crate::membership::unknown_member;
@@ -25,13 +27,18 @@ pub(super) fn handle_leave_heartbeat(
         return Err(unknown_member(id, member_id));
     }
     let leaving = BTreeSet::from([member_id.to_owned()]);
-    remove_members(group, live, &mut step, &leaving, || format!("left: {member_id}"));
+    remove_members(group, live, &mut step, &leaving, || {
+        format!("left: {member_id}")
+    });
     let response = ShareGroupHeartbeatResponse {
         member_id: Some(Cow::Owned(member_id.to_owned())),
         member_epoch: request.member_epoch,
         ..ShareGroupHeartbeatResponse::default()
     };
-    Ok(HeartbeatOutcome { response, initialize: None })
+    Ok(HeartbeatOutcome {
+        response,
+        initialize: None,
+    })
 }
 
 /// Removes members and bumps the group epoch.

@@ -56,15 +56,22 @@ impl Member {
         self.rack_id = value.rack_id.as_deref().map(str::to_owned);
         self.client_id = value.client_id.to_string();
         self.client_host = value.client_host.to_string();
-        self.topics = value.subscribed_topic_names.iter().map(ToString::to_string).collect();
+        self.topics = value
+            .subscribed_topic_names
+            .iter()
+            .map(ToString::to_string)
+            .collect();
     }
 
     pub(super) fn to_assignment_value(&self) -> ShareGroupCurrentMemberAssignmentValue {
-        let assigned = self.assigned.iter().map(|(topic, partitions)| AssignedPartitions {
-            topic_id: *topic,
-            partitions: partitions.iter().copied().collect(),
-            ..AssignedPartitions::default()
-        });
+        let assigned = self
+            .assigned
+            .iter()
+            .map(|(topic, partitions)| AssignedPartitions {
+                topic_id: *topic,
+                partitions: partitions.iter().copied().collect(),
+                ..AssignedPartitions::default()
+            });
         ShareGroupCurrentMemberAssignmentValue {
             member_epoch: self.epoch,
             previous_member_epoch: self.previous_epoch,
@@ -77,6 +84,8 @@ impl Member {
         self.epoch = value.member_epoch;
         self.previous_epoch = value.previous_member_epoch;
         let topics = value.assigned_partitions.iter();
-        self.assigned = topics.map(|topic| (topic.topic_id, topic.partitions.iter().copied().collect())).collect();
+        self.assigned = topics
+            .map(|topic| (topic.topic_id, topic.partitions.iter().copied().collect()))
+            .collect();
     }
 }

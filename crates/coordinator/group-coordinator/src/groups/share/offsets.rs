@@ -41,20 +41,37 @@ pub struct ShareStateDeletion {
 }
 
 fn unknown_partition() -> ApiError {
-    ApiError::new(ErrorCode::UnknownTopicOrPartition, "This server does not host this topic-partition.")
+    ApiError::new(
+        ErrorCode::UnknownTopicOrPartition,
+        "This server does not host this topic-partition.",
+    )
 }
 
 /// Returns a topic's name and all its partitions.
 fn name_and_partitions(topic: &TopicImage) -> (String, BTreeSet<i32>) {
-    (topic.name().to_string(), topic.partitions_from(0).map(|(index, _)| index).collect())
+    (
+        topic.name().to_string(),
+        topic.partitions_from(0).map(|(index, _)| index).collect(),
+    )
 }
 
 impl GroupShardState {
     /// Responds with the partitions for which a share group has state in the share coordinator. As in Kafka, the
     /// response for an unknown group is an empty list.
-    pub fn list_share_partitions(&mut self, cx: RequestContext<'_>, id: &str, effects: &mut Effects<GroupShardState>) {
+    pub fn list_share_partitions(
+        &mut self,
+        cx: RequestContext<'_>,
+        id: &str,
+        effects: &mut Effects<GroupShardState>,
+    ) {
         let partitions = match self.groups.get(id) {
-            Some(Group::Share(ShareGroup { states: Some(states), .. }, _)) => states.initialized.clone(),
+            Some(Group::Share(
+                ShareGroup {
+                    states: Some(states),
+                    ..
+                },
+                _,
+            )) => states.initialized.clone(),
             _ => PartitionsByTopicId::new(),
         };
         effects.reply(cx.request_id, Ok(Reply::SharePartitions(partitions)));
@@ -69,13 +86,23 @@ impl GroupShardState {
         succeeded: bool,
         effects: &mut Effects<GroupShardState>,
     ) {
-        let Some((group, live, mut step)) = self.share_context(id, now, effects) else { return };
-        let Some(mut states) = group.states.clone() else { return };
+        let Some((group, live, mut step)) = self.share_context(id, now, effects) else {
+            return;
+        };
+        let Some(mut states) = group.states.clone() else {
+            return;
+        };
         let image = step.image;
-        let name = |id: Uuid| image.topics().by_id(id).map_or_else(String::new, |topic| topic.name().to_string());
+        let name = |id: Uuid| {
+            image
+                .topics()
+                .by_id(id)
+                .map_or_else(String::new, |topic| topic.name().to_string())
+        };
         states.complete_initialization(topics, name, succeeded);
         if !succeeded {
-            live.init_requested_at.retain(|topic, _| !topics.contains_key(topic));
+            live.init_requested_at
+                .retain(|topic, _| !topics.contains_key(topic));
         }
         let record = records::state_metadata_record(&step.id, &states);
         step.apply_and_append(group, record);
@@ -104,8 +131,9 @@ impl GroupShardState {
             found => Err(not_found_error(found, id)),
         };
         let altered = altered.and_then(|()| {
-            let (group, live, mut step) =
-                self.share_context(id, cx.now, effects).ok_or_else(|| not_found_error(None, id))?;
+            let (group, live, mut step) = self
+                .share_context(id, cx.now, effects)
+                .ok_or_else(|| not_found_error(None, id))?;
             Ok(alter_offsets(group, live, &mut step, topics))
         });
         effects.reply(cx.request_id, altered.map(Reply::AlterShareOffsets));
@@ -142,18 +170,35 @@ impl GroupShardState {
     ) {
         let mut doomed = Vec::new();
         for id in ids {
-            let Some((group, _, mut step)) = self.share_context(id, cx.now, effects) else { continue };
-            let Some(states) = group.states.as_ref().filter(|_| group.is_empty()) else { continue };
+            let Some((group, _, mut step)) = self.share_context(id, cx.now, effects) else {
+                continue;
+            };
+            let Some(states) = group.states.as_ref().filter(|_| group.is_empty()) else {
+                continue;
+            };
             let mut topics = states.initialized.clone();
             for (topic, (name, partitions)) in &states.initializing {
-                topics.entry(*topic).or_insert_with(|| (name.clone(), BTreeSet::new())).1.extend(partitions);
+                topics
+                    .entry(*topic)
+                    .or_insert_with(|| (name.clone(), BTreeSet::new()))
+                    .1
+                    .extend(partitions);
             }
-            let known = states.deleting.keys().filter_map(|topic| Some((*topic, step.image.topics().by_id(*topic)?)));
+            let known = states
+                .deleting
+                .keys()
+                .filter_map(|topic| Some((*topic, step.image.topics().by_id(*topic)?)));
             topics.extend(known.map(|(id, topic)| (id, name_and_partitions(topic))));
-            let deleting = topics.iter().map(|(topic, (name, _))| (*topic, name.clone())).collect();
+            let deleting = topics
+                .iter()
+                .map(|(topic, (name, _))| (*topic, name.clone()))
+                .collect();
             let record = records::state_metadata_record(
                 &step.id,
-                &StatePartitionMetadata { deleting, ..StatePartitionMetadata::default() },
+                &StatePartitionMetadata {
+                    deleting,
+                    ..StatePartitionMetadata::default()
+                },
             );
             step.apply_and_append(group, record);
             doomed.push(((*id).to_owned(), topics));
@@ -169,19 +214,41 @@ impl GroupShardState {
         topics: &[Uuid],
         effects: &mut Effects<GroupShardState>,
     ) {
-        let Some((group, _, mut step)) = self.share_context(id, now, effects) else { return };
-        let Some(mut states) = group.states.clone() else { return };
+        let Some((group, _, mut step)) = self.share_context(id, now, effects) else {
+            return;
+        };
+        let Some(mut states) = group.states.clone() else {
+            return;
+        };
         states.deleting.retain(|topic, _| !topics.contains(topic));
         let record = records::state_metadata_record(&step.id, &states);
         step.apply_and_append(group, record);
     }
 
     /// Removes deleted topics from each share group's list of partitions that have state in the share coordinator.
-    pub(crate) fn remove_share_topics(&mut self, topics: &[Uuid], effects: &mut Effects<GroupShardState>) {
+    pub(crate) fn remove_share_topics(
+        &mut self,
+        topics: &[Uuid],
+        effects: &mut Effects<GroupShardState>,
+    ) {
         for (id, group) in &self.groups {
-            let Group::Share(ShareGroup { states: Some(states), .. }, _) = group else { continue };
+            let Group::Share(
+                ShareGroup {
+                    states: Some(states),
+                    ..
+                },
+                _,
+            ) = group
+            else {
+                continue;
+            };
             let mut left = states.clone();
-            if topics.iter().filter(|topic| left.remove_topic(**topic)).count() > 0 {
+            if topics
+                .iter()
+                .filter(|topic| left.remove_topic(**topic))
+                .count()
+                > 0
+            {
                 effects.append(records::state_metadata_record(id, &left));
                 effects.allow_batch_split();
             }
@@ -200,8 +267,11 @@ fn alter_offsets(
     requested: &[AlterShareGroupOffsetsRequestTopic<'_>],
 ) -> AlterOffsetsResult {
     let mut states = group.states.clone().unwrap_or_default();
-    let mut initialize =
-        InitializeStateRequest { state_epoch: group.epoch, topics: BTreeMap::new(), replaces_existing: true };
+    let mut initialize = InitializeStateRequest {
+        state_epoch: group.epoch,
+        topics: BTreeMap::new(),
+        replaces_existing: true,
+    };
     let topics = requested.iter().map(|requested| {
         let topic = step.image.topics().by_name(&requested.topic_name);
         let partitions = requested.partitions.iter().map(|one| {
@@ -215,12 +285,24 @@ fn alter_offsets(
                 };
             };
             let id = topic.id();
-            initialize.topics.entry(id).or_default().insert(index, one.start_offset);
+            initialize
+                .topics
+                .entry(id)
+                .or_default()
+                .insert(index, one.start_offset);
             let new = || (requested.topic_name.to_string(), BTreeSet::new());
-            states.initializing.entry(id).or_insert_with(new).1.insert(index);
+            states
+                .initializing
+                .entry(id)
+                .or_insert_with(new)
+                .1
+                .insert(index);
             states.deleting.remove(&id);
             live.init_requested_at.insert(id, step.now.monotonic);
-            AlterShareGroupOffsetsResponsePartition { partition_index: index, ..Default::default() }
+            AlterShareGroupOffsetsResponsePartition {
+                partition_index: index,
+                ..Default::default()
+            }
         });
         AlterShareGroupOffsetsResponseTopic {
             topic_name: Cow::Owned(requested.topic_name.to_string()),
@@ -235,22 +317,35 @@ fn alter_offsets(
     AlterOffsetsResult { topics, initialize }
 }
 
-fn delete_offsets(group: &mut ShareGroup, step: &mut OperationContext<'_>, names: &[&str]) -> ShareStateDeletion {
+fn delete_offsets(
+    group: &mut ShareGroup,
+    step: &mut OperationContext<'_>,
+    names: &[&str],
+) -> ShareStateDeletion {
     let mut deleted = ShareStateDeletion::default();
-    let Some(mut states) = group.states.clone() else { return deleted };
+    let Some(mut states) = group.states.clone() else {
+        return deleted;
+    };
     for name in names {
         let Some(topic) = step.image.topics().by_name(name) else {
-            deleted.unknown.push(((*name).to_owned(), unknown_partition()));
+            deleted
+                .unknown
+                .push(((*name).to_owned(), unknown_partition()));
             continue;
         };
         if let Some(known) = states.initialized.remove(&topic.id()) {
             states.deleting.insert(topic.id(), known.0.clone());
             deleted.topics.insert(topic.id(), known);
         } else if states.deleting.contains_key(&topic.id()) {
-            deleted.topics.insert(topic.id(), name_and_partitions(topic));
+            deleted
+                .topics
+                .insert(topic.id(), name_and_partitions(topic));
         } else {
             let reason = "There is no offset information to delete.";
-            deleted.unknown.push(((*name).to_owned(), ApiError::new(ErrorCode::UnknownTopicOrPartition, reason)));
+            deleted.unknown.push((
+                (*name).to_owned(),
+                ApiError::new(ErrorCode::UnknownTopicOrPartition, reason),
+            ));
         }
     }
     let record = records::state_metadata_record(&step.id, &states);

@@ -4,11 +4,13 @@ use super::configs::ShareGroupConfig;
 use super::{ShareGroup, records};
 
 /// The context for an operation on a share group.
-pub(crate) type OperationContext<'a> = crate::groups::operation_context::OperationContext<'a, ShareGroupConfig>;
+pub(crate) type OperationContext<'a> =
+    crate::groups::operation_context::OperationContext<'a, ShareGroupConfig>;
 
 impl OperationContext<'_> {
     pub(super) fn metadata_hash(&mut self, group: &ShareGroup) -> i64 {
-        self.topic_hashes.combined_hash(self.image, &group.subscribed_topics())
+        self.topic_hashes
+            .combined_hash(self.image, &group.subscribed_topics())
     }
 
     /// Bumps the group epoch.
@@ -22,8 +24,15 @@ impl OperationContext<'_> {
     /// rebalance is complete at that point, because share group members reach their targets without further
     /// coordination.
     pub(super) fn finish_rebalance_if_assigned(&mut self, group: &ShareGroup) {
-        if self.rebalance_history.is_rebalancing(&self.id) && (group.is_empty() || group.target_epoch >= group.epoch) {
-            self.rebalance_history.finish_rebalance(&self.id, self.now, group.epoch, group.members.len());
+        if self.rebalance_history.is_rebalancing(&self.id)
+            && (group.is_empty() || group.target_epoch >= group.epoch)
+        {
+            self.rebalance_history.finish_rebalance(
+                &self.id,
+                self.now,
+                group.epoch,
+                group.members.len(),
+            );
         }
     }
 }

@@ -18,7 +18,10 @@ keys! {
 
 /// Returns the record for a member's metadata and subscription.
 pub(super) fn member_record(group: &str, id: &str, member: &Member) -> Record {
-    Record::ShareMember(member_key(group, id), Some(member.to_member_metadata_value()))
+    Record::ShareMember(
+        member_key(group, id),
+        Some(member.to_member_metadata_value()),
+    )
 }
 
 pub(super) fn member_tombstone(group: &str, id: &str) -> Record {
@@ -27,7 +30,11 @@ pub(super) fn member_tombstone(group: &str, id: &str) -> Record {
 
 /// Returns the record for the group epoch.
 pub(super) fn epoch_record(group: &str, epoch: i32, metadata_hash: i64) -> Record {
-    let value = m::share_group_metadata_value::ShareGroupMetadataValue { epoch, metadata_hash, ..Default::default() };
+    let value = m::share_group_metadata_value::ShareGroupMetadataValue {
+        epoch,
+        metadata_hash,
+        ..Default::default()
+    };
     Record::Share(epoch_key(group), Some(value))
 }
 
@@ -36,12 +43,17 @@ pub(super) fn group_epoch_tombstone(group: &str) -> Record {
 }
 
 /// Returns the record for the target assignment's epoch and timestamp.
-pub(super) fn target_epoch(group: &str, assignment_epoch: i32, assignment_timestamp: i64) -> Record {
-    let value = m::share_group_target_assignment_metadata_value::ShareGroupTargetAssignmentMetadataValue {
-        assignment_epoch,
-        assignment_timestamp,
-        ..Default::default()
-    };
+pub(super) fn target_epoch(
+    group: &str,
+    assignment_epoch: i32,
+    assignment_timestamp: i64,
+) -> Record {
+    let value =
+        m::share_group_target_assignment_metadata_value::ShareGroupTargetAssignmentMetadataValue {
+            assignment_epoch,
+            assignment_timestamp,
+            ..Default::default()
+        };
     Record::ShareTarget(target_epoch_key(group), Some(value))
 }
 
@@ -51,13 +63,18 @@ pub(super) fn target_epoch_tombstone(group: &str) -> Record {
 
 /// Returns the record for a member's target assignment.
 pub(super) fn target_record(group: &str, member: &str, target: &TopicPartitions) -> Record {
-    use m::share_group_target_assignment_member_value::{ShareGroupTargetAssignmentMemberValue, TopicPartition};
+    use m::share_group_target_assignment_member_value::{
+        ShareGroupTargetAssignmentMemberValue, TopicPartition,
+    };
     let topics = target.iter().map(|(topic, partitions)| TopicPartition {
         topic_id: *topic,
         partitions: partitions.iter().copied().collect(),
         ..TopicPartition::default()
     });
-    let value = ShareGroupTargetAssignmentMemberValue { topic_partitions: topics.collect(), ..Default::default() };
+    let value = ShareGroupTargetAssignmentMemberValue {
+        topic_partitions: topics.collect(),
+        ..Default::default()
+    };
     Record::ShareTargetMember(target_key(group, member), Some(value))
 }
 
@@ -89,7 +106,11 @@ impl ReplayableGroup for ShareGroup {
     }
 
     fn downcast_mut(group: &mut Group) -> Option<&mut Self> {
-        if let Group::Share(group, _) = group { Some(group) } else { None }
+        if let Group::Share(group, _) = group {
+            Some(group)
+        } else {
+            None
+        }
     }
 
     fn into_group(self) -> Group {
@@ -98,31 +119,49 @@ impl ReplayableGroup for ShareGroup {
 
     fn apply(&mut self, record: &Record) {
         match record {
-            Record::Share(_, Some(value)) => (self.epoch, self.metadata_hash) = (value.epoch, value.metadata_hash),
+            Record::Share(_, Some(value)) => {
+                (self.epoch, self.metadata_hash) = (value.epoch, value.metadata_hash)
+            }
             Record::ShareMember(key, Some(value)) => {
-                self.members.entry(key.member_id.to_string()).or_default().apply_metadata(value);
+                self.members
+                    .entry(key.member_id.to_string())
+                    .or_default()
+                    .apply_metadata(value);
             }
             Record::ShareMember(key, None) => drop(self.members.remove(&*key.member_id)),
             Record::ShareTarget(_, value) => {
-                let epoch_and_time = value.as_ref().map(|value| (value.assignment_epoch, value.assignment_timestamp));
+                let epoch_and_time = value
+                    .as_ref()
+                    .map(|value| (value.assignment_epoch, value.assignment_timestamp));
                 (self.target_epoch, self.target_timestamp) = epoch_and_time.unwrap_or((-1, 0));
             }
             Record::ShareTargetMember(key, Some(value)) => {
                 let topics = value.topic_partitions.iter();
-                let target = topics.map(|topic| (topic.topic_id, topic.partitions.iter().copied().collect())).collect();
-                self.target_assignments.insert(key.member_id.to_string(), target);
+                let target = topics
+                    .map(|topic| (topic.topic_id, topic.partitions.iter().copied().collect()))
+                    .collect();
+                self.target_assignments
+                    .insert(key.member_id.to_string(), target);
             }
-            Record::ShareTargetMember(key, None) => drop(self.target_assignments.remove(&*key.member_id)),
+            Record::ShareTargetMember(key, None) => {
+                drop(self.target_assignments.remove(&*key.member_id))
+            }
             Record::ShareCurrent(key, Some(value)) => {
-                self.members.entry(key.member_id.to_string()).or_default().apply_current(value);
+                self.members
+                    .entry(key.member_id.to_string())
+                    .or_default()
+                    .apply_current(value);
             }
             Record::ShareCurrent(key, None) => {
                 if let Some(member) = self.members.get_mut(&*key.member_id) {
-                    (member.epoch, member.previous_epoch) = (super::LEAVE_EPOCH, super::LEAVE_EPOCH);
+                    (member.epoch, member.previous_epoch) =
+                        (super::LEAVE_EPOCH, super::LEAVE_EPOCH);
                     member.assigned.clear();
                 }
             }
-            Record::ShareStates(_, value) => self.states = value.as_ref().map(StatePartitionMetadata::from_record),
+            Record::ShareStates(_, value) => {
+                self.states = value.as_ref().map(StatePartitionMetadata::from_record)
+            }
             // The caller handles the tombstone that deletes the whole group. Any other record that gets here belongs to
             // another group type.
             _ => {}

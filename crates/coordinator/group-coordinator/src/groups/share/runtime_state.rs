@@ -23,7 +23,10 @@ pub struct ShareRuntimeState {
 impl ShareRuntimeState {
     /// Renews a member's session.
     pub(super) fn renew_session(&mut self, step: &mut OperationContext<'_>, id: &str) {
-        let at = step.now.monotonic.plus_millis(i64::from(step.config.session_timeout_ms));
+        let at = step
+            .now
+            .monotonic
+            .plus_millis(i64::from(step.config.session_timeout_ms));
         let known = match self.members.get_mut(id) {
             Some(known) => Some(std::mem::replace(known, at)),
             None => self.members.insert(id.to_owned(), at),
@@ -46,8 +49,15 @@ impl ShareRuntimeState {
 }
 
 /// Restarts session timers after the group is loaded.
-pub(crate) fn on_loaded(group: &ShareGroup, live: &mut ShareRuntimeState, step: &mut OperationContext<'_>) {
-    group.members().keys().for_each(|id| live.renew_session(step, id));
+pub(crate) fn on_loaded(
+    group: &ShareGroup,
+    live: &mut ShareRuntimeState,
+    step: &mut OperationContext<'_>,
+) {
+    group
+        .members()
+        .keys()
+        .for_each(|id| live.renew_session(step, id));
 }
 
 /// Removes members whose session has expired and schedules the next timer.
@@ -57,12 +67,20 @@ pub(crate) fn on_timer(
     now: CurrentTime,
     effects: &mut Effects<GroupShardState>,
 ) {
-    let Some((group, live, mut step)) = groups.share_context(id, now, effects) else { return };
-    let expired = live.members.iter().filter(|(_, until)| **until <= now.monotonic);
+    let Some((group, live, mut step)) = groups.share_context(id, now, effects) else {
+        return;
+    };
+    let expired = live
+        .members
+        .iter()
+        .filter(|(_, until)| **until <= now.monotonic);
     let expired: BTreeSet<String> = expired.map(|(id, _)| id.clone()).collect();
     leave::remove_members(group, live, &mut step, &expired, || {
         let names: Vec<&str> = expired.iter().map(String::as_str).collect();
-        format!("removed members whose sessions timed out: {}", names.join(", "))
+        format!(
+            "removed members whose sessions timed out: {}",
+            names.join(", ")
+        )
     });
     if let Some(at) = live.members.values().min() {
         step.set_timer(*at);

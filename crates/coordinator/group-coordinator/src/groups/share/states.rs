@@ -43,12 +43,15 @@ pub struct InitializeStateRequest {
 impl StatePartitionMetadata {
     pub(super) fn to_record_value(&self) -> ShareGroupStatePartitionMetadataValue<'static> {
         let topics = |by_topic: &PartitionsByTopicId| {
-            let topics = by_topic.iter().map(|(topic_id, (name, partitions))| TopicPartitionsInfo {
-                topic_id: *topic_id,
-                topic_name: Cow::Owned(name.clone()),
-                partitions: partitions.iter().copied().collect(),
-                ..TopicPartitionsInfo::default()
-            });
+            let topics =
+                by_topic
+                    .iter()
+                    .map(|(topic_id, (name, partitions))| TopicPartitionsInfo {
+                        topic_id: *topic_id,
+                        topic_name: Cow::Owned(name.clone()),
+                        partitions: partitions.iter().copied().collect(),
+                        ..TopicPartitionsInfo::default()
+                    });
             topics.collect()
         };
         let deleting = self.deleting.iter().map(|(topic_id, name)| TopicInfo {
@@ -64,15 +67,26 @@ impl StatePartitionMetadata {
         }
     }
 
-    pub(super) fn from_record(value: &ShareGroupStatePartitionMetadataValue<'_>) -> StatePartitionMetadata {
+    pub(super) fn from_record(
+        value: &ShareGroupStatePartitionMetadataValue<'_>,
+    ) -> StatePartitionMetadata {
         let partitions = |topics: &[TopicPartitionsInfo<'_>]| {
             let topics = topics.iter();
             let to_entry = |topic: &TopicPartitionsInfo<'_>| {
-                (topic.topic_id, (topic.topic_name.to_string(), topic.partitions.iter().copied().collect()))
+                (
+                    topic.topic_id,
+                    (
+                        topic.topic_name.to_string(),
+                        topic.partitions.iter().copied().collect(),
+                    ),
+                )
             };
             topics.map(to_entry).collect()
         };
-        let deleting = value.deleting_topics.iter().map(|topic| (topic.topic_id, topic.topic_name.to_string()));
+        let deleting = value
+            .deleting_topics
+            .iter()
+            .map(|topic| (topic.topic_id, topic.topic_name.to_string()));
         StatePartitionMetadata {
             initializing: partitions(&value.initializing_topics),
             initialized: partitions(&value.initialized_topics),
@@ -82,7 +96,10 @@ impl StatePartitionMetadata {
 
     /// Removes a topic. Returns whether it was present.
     pub(super) fn remove_topic(&mut self, topic: Uuid) -> bool {
-        let known = [self.initializing.remove(&topic).is_some(), self.initialized.remove(&topic).is_some()];
+        let known = [
+            self.initializing.remove(&topic).is_some(),
+            self.initialized.remove(&topic).is_some(),
+        ];
         self.deleting.remove(&topic).is_some() || known.contains(&true)
     }
 
@@ -102,7 +119,10 @@ impl StatePartitionMetadata {
                 }
             }
             if succeeded {
-                let (_, known) = self.initialized.entry(*topic).or_insert_with(|| (name(*topic), BTreeSet::new()));
+                let (_, known) = self
+                    .initialized
+                    .entry(*topic)
+                    .or_insert_with(|| (name(*topic), BTreeSet::new()));
                 known.extend(partitions);
             }
         }
@@ -112,12 +132,21 @@ impl StatePartitionMetadata {
 impl ShareGroup {
     /// Returns whether a subscribed topic has an initialized partition that is not in any member's target assignment.
     pub(super) fn has_unassigned_partitions(&self) -> bool {
-        let Some(states) = self.states.as_ref().filter(|_| !self.is_empty()) else { return false };
+        let Some(states) = self.states.as_ref().filter(|_| !self.is_empty()) else {
+            return false;
+        };
         let (subscribed, nothing) = (self.subscribed_topics(), BTreeSet::new());
-        states.initialized.iter().filter(|(_, (name, _))| subscribed.contains(name.as_str())).any(|(topic, indexes)| {
-            let targets = self.target_assignments.values().map(|target| target.get(topic).unwrap_or(&nothing));
-            targets.flatten().copied().collect::<BTreeSet<i32>>() != indexes.1
-        })
+        states
+            .initialized
+            .iter()
+            .filter(|(_, (name, _))| subscribed.contains(name.as_str()))
+            .any(|(topic, indexes)| {
+                let targets = self
+                    .target_assignments
+                    .values()
+                    .map(|target| target.get(topic).unwrap_or(&nothing));
+                targets.flatten().copied().collect::<BTreeSet<i32>>() != indexes.1
+            })
     }
 }
 
@@ -133,25 +162,51 @@ pub(super) fn request_state_initialization(
     let mut next = known.clone();
     let mut topics: BTreeMap<Uuid, BTreeMap<i32, i64>> = BTreeMap::new();
     for name in group.subscribed_topics() {
-        let Some(topic) = step.image.topics().by_name(name) else { continue };
-        let id = topic.id();
-        let is_requested =
-            requested_at.get(&id).is_some_and(|at| now < at.plus_millis(step.config.initialize_retry_ms));
-        let indexes = |by_topic: &PartitionsByTopicId| {
-            by_topic.get(&id).map(|(_, partitions)| partitions.clone()).unwrap_or_default()
+        let Some(topic) = step.image.topics().by_name(name) else {
+            continue;
         };
-        let (initialized, initializing) = (indexes(&known.initialized), indexes(&known.initializing));
-        let has =
-            |partition: &i32| initialized.contains(partition) || (is_requested && initializing.contains(partition));
-        let missing: BTreeSet<i32> = topic.partitions_from(0).map(|(index, _)| index).filter(|one| !has(one)).collect();
+        let id = topic.id();
+        let is_requested = requested_at
+            .get(&id)
+            .is_some_and(|at| now < at.plus_millis(step.config.initialize_retry_ms));
+        let indexes = |by_topic: &PartitionsByTopicId| {
+            by_topic
+                .get(&id)
+                .map(|(_, partitions)| partitions.clone())
+                .unwrap_or_default()
+        };
+        let (initialized, initializing) =
+            (indexes(&known.initialized), indexes(&known.initializing));
+        let has = |partition: &i32| {
+            initialized.contains(partition) || (is_requested && initializing.contains(partition))
+        };
+        let missing: BTreeSet<i32> = topic
+            .partitions_from(0)
+            .map(|(index, _)| index)
+            .filter(|one| !has(one))
+            .collect();
         if missing.is_empty() {
             continue;
         }
         // If the group already has state for this topic, the missing partitions were added later. Start them at offset
         // 0, because all of their records are new to the group.
-        let start = if initialized.is_empty() { UNINITIALIZED_START_OFFSET } else { 0 };
-        topics.insert(id, missing.iter().map(|partition| (*partition, start)).collect());
-        next.initializing.entry(id).or_insert_with(|| (name.to_owned(), BTreeSet::new())).1.extend(missing);
+        let start = if initialized.is_empty() {
+            UNINITIALIZED_START_OFFSET
+        } else {
+            0
+        };
+        topics.insert(
+            id,
+            missing
+                .iter()
+                .map(|partition| (*partition, start))
+                .collect(),
+        );
+        next.initializing
+            .entry(id)
+            .or_insert_with(|| (name.to_owned(), BTreeSet::new()))
+            .1
+            .extend(missing);
         next.deleting.remove(&id);
         requested_at.insert(id, now);
     }
@@ -160,5 +215,9 @@ pub(super) fn request_state_initialization(
     }
     let record = records::state_metadata_record(&step.id, &next);
     step.apply_and_append(group, record);
-    Some(InitializeStateRequest { state_epoch: group.epoch, topics, replaces_existing: false })
+    Some(InitializeStateRequest {
+        state_epoch: group.epoch,
+        topics,
+        replaces_existing: false,
+    })
 }

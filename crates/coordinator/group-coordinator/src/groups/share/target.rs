@@ -13,14 +13,24 @@ pub(super) fn update_target_assignment(group: &mut ShareGroup, step: &mut Operat
         return;
     }
     let states = group.states.iter().flat_map(|states| &states.initialized);
-    let assignable: TopicPartitions = states.map(|(topic, (_, partitions))| (*topic, partitions.clone())).collect();
-    let topics: Vec<BTreeSet<Uuid>> = group.members.values().map(|member| topic_ids(&member.topics, step)).collect();
+    let assignable: TopicPartitions = states
+        .map(|(topic, (_, partitions))| (*topic, partitions.clone()))
+        .collect();
+    let topics: Vec<BTreeSet<Uuid>> = group
+        .members
+        .values()
+        .map(|member| topic_ids(&member.topics, step))
+        .collect();
     let nothing = TopicPartitions::new();
-    let members = group.members.keys().zip(&topics).map(|(id, topics)| MemberSpec {
-        id,
-        topics,
-        previous_target: group.target_assignments.get(id).unwrap_or(&nothing),
-    });
+    let members = group
+        .members
+        .keys()
+        .zip(&topics)
+        .map(|(id, topics)| MemberSpec {
+            id,
+            topics,
+            previous_target: group.target_assignments.get(id).unwrap_or(&nothing),
+        });
     for (id, target) in assign(&members.collect::<Vec<_>>(), &assignable) {
         if group.target_assignments.get(&id) != Some(&target) {
             let record = records::target_record(&step.id, &id, &target);
@@ -33,7 +43,10 @@ pub(super) fn update_target_assignment(group: &mut ShareGroup, step: &mut Operat
 
 /// Returns the IDs of the named topics that exist.
 pub(super) fn topic_ids(names: &BTreeSet<String>, step: &OperationContext<'_>) -> BTreeSet<Uuid> {
-    names.iter().filter_map(|name| Some(step.image.topics().by_name(name)?.id())).collect()
+    names
+        .iter()
+        .filter_map(|name| Some(step.image.topics().by_name(name)?.id()))
+        .collect()
 }
 
 fn is_time(group: &ShareGroup, step: &OperationContext<'_>) -> bool {

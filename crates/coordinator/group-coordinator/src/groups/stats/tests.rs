@@ -21,7 +21,9 @@ fn new_harness() -> Harness {
 }
 
 fn take_counters(world: &mut Harness) -> EventCounters {
-    world.shard.run_operation(|groups, _| groups.take_counters())
+    world
+        .shard
+        .run_operation(|groups, _| groups.take_counters())
 }
 
 /// Returns the states that currently have classic groups, the states that currently have consumer groups, and the
@@ -30,9 +32,17 @@ fn group_counts(world: &Harness) -> (Vec<&'static str>, Vec<&'static str>, u64) 
     let mut counts = GroupCounts::default();
     world.shard.state_machine().add_to_counts(&mut counts);
     let occupied = |states: &std::collections::BTreeMap<&'static str, u64>| {
-        states.iter().filter(|(_, count)| **count > 0).map(|(state, _)| *state).collect()
+        states
+            .iter()
+            .filter(|(_, count)| **count > 0)
+            .map(|(state, _)| *state)
+            .collect()
     };
-    (occupied(&counts.classic), occupied(&counts.consumer), counts.offsets)
+    (
+        occupied(&counts.classic),
+        occupied(&counts.consumer),
+        counts.offsets,
+    )
 }
 
 #[test]
@@ -40,11 +50,20 @@ fn classic_group_states_and_rebalances_are_counted() {
     let mut world = new_harness();
     let (id, ticket) = world.join_new(&join_request(""));
     let generation = world.join_response(ticket).generation_id;
-    assert_eq!(group_counts(&world), (vec!["CompletingRebalance"], vec![], 0));
+    assert_eq!(
+        group_counts(&world),
+        (vec!["CompletingRebalance"], vec![], 0)
+    );
     assert_eq!(take_counters(&mut world), EventCounters::default());
     let synced = world.sync(&id, generation, &[(&id, b"all")]);
     drop(world.sync_response(synced));
-    assert_eq!(take_counters(&mut world), EventCounters { classic_rebalances: 1, ..EventCounters::default() });
+    assert_eq!(
+        take_counters(&mut world),
+        EventCounters {
+            classic_rebalances: 1,
+            ..EventCounters::default()
+        }
+    );
     assert_eq!(group_counts(&world), (vec!["Stable"], vec![], 0));
     world.leave(&[(&id, None)]);
     assert_eq!(group_counts(&world), (vec!["Empty"], vec![], 0));
@@ -59,18 +78,40 @@ fn classic_group_states_and_rebalances_are_counted() {
 fn consumer_group_states_and_epoch_bumps_are_counted() {
     let mut world = new_harness();
     for member in ["a", "b"] {
-        world.consumer_heartbeat(&join_heartbeat(member)).expect("the member should join");
+        world
+            .consumer_heartbeat(&join_heartbeat(member))
+            .expect("the member should join");
     }
-    assert_eq!(take_counters(&mut world), EventCounters { consumer_rebalances: 2, ..EventCounters::default() });
-    assert_eq!(group_counts(&world), (vec![], vec!["Assigning"], 0), "the assignment interval should not have elapsed");
+    assert_eq!(
+        take_counters(&mut world),
+        EventCounters {
+            consumer_rebalances: 2,
+            ..EventCounters::default()
+        }
+    );
+    assert_eq!(
+        group_counts(&world),
+        (vec![], vec!["Assigning"], 0),
+        "the assignment interval should not have elapsed"
+    );
     world.advance_ms(1_000);
-    world.consumer_heartbeat(&plain_heartbeat("a", 2)).expect("the heartbeat should succeed");
+    world
+        .consumer_heartbeat(&plain_heartbeat("a", 2))
+        .expect("the heartbeat should succeed");
     assert_eq!(group_counts(&world), (vec![], vec!["Reconciling"], 0));
     for member in ["a", "b"] {
-        world.consumer_heartbeat(&plain_heartbeat(member, LEAVE_EPOCH)).expect("the member should leave");
+        world
+            .consumer_heartbeat(&plain_heartbeat(member, LEAVE_EPOCH))
+            .expect("the member should leave");
     }
     assert_eq!(group_counts(&world), (vec![], vec!["Empty"], 0));
-    assert_eq!(take_counters(&mut world), EventCounters { consumer_rebalances: 2, ..EventCounters::default() });
+    assert_eq!(
+        take_counters(&mut world),
+        EventCounters {
+            consumer_rebalances: 2,
+            ..EventCounters::default()
+        }
+    );
 }
 
 #[test]
@@ -84,14 +125,34 @@ fn offset_commits_deletions_and_expirations_are_counted() {
         ErrorCode::UnknownMemberId,
         "the commit should be rejected and not counted"
     );
-    assert_eq!(take_counters(&mut world), EventCounters { offset_commits: 3, ..EventCounters::default() });
+    assert_eq!(
+        take_counters(&mut world),
+        EventCounters {
+            offset_commits: 3,
+            ..EventCounters::default()
+        }
+    );
     assert_eq!(group_counts(&world), (vec!["Empty"], vec![], 3));
     assert_eq!(world.delete("g"), ErrorCode::None);
-    assert_eq!(take_counters(&mut world), EventCounters { offset_deletions: 3, ..EventCounters::default() });
+    assert_eq!(
+        take_counters(&mut world),
+        EventCounters {
+            offset_deletions: 3,
+            ..EventCounters::default()
+        }
+    );
     assert_eq!(world.commit_offset("", -1, 0, 5), ErrorCode::None);
     world.advance_ms(110_000);
-    let both = EventCounters { offset_commits: 1, offset_expirations: 1, ..EventCounters::default() };
+    let both = EventCounters {
+        offset_commits: 1,
+        offset_expirations: 1,
+        ..EventCounters::default()
+    };
     assert_eq!(take_counters(&mut world), both);
     world.reload();
-    assert_eq!(take_counters(&mut world), EventCounters::default(), "loading the log should not change the counters");
+    assert_eq!(
+        take_counters(&mut world),
+        EventCounters::default(),
+        "loading the log should not change the counters"
+    );
 }

@@ -41,7 +41,10 @@ struct TaskQuota {
 
 impl TaskQuota {
     fn new(tasks: usize, members: usize) -> Self {
-        Self { min_tasks: tasks / members, members_with_extra_task: tasks % members }
+        Self {
+            min_tasks: tasks / members,
+            members_with_extra_task: tasks % members,
+        }
     }
 
     /// Returns whether a member that has `count` tasks may take one more. If that takes the member above `min_tasks`,
@@ -74,7 +77,11 @@ pub(super) fn assign(
         return BTreeMap::new();
     }
     let mut plan = TaskAssignmentPlan::new(members);
-    let all = || subtopologies.iter().flat_map(|sub| (0..sub.tasks).map(|partition| (Arc::clone(&sub.id), partition)));
+    let all = || {
+        subtopologies
+            .iter()
+            .flat_map(|sub| (0..sub.tasks).map(|partition| (Arc::clone(&sub.id), partition)))
+    };
     plan.assign_active(all().collect());
     let copied: Vec<Task> = subtopologies
         .iter()
@@ -84,13 +91,19 @@ pub(super) fn assign(
     if standbys > 0 {
         plan.assign_standbys(&copied, standbys, all().count());
     }
-    members.iter().map(|member| member.id.to_owned()).zip(plan.tasks).collect()
+    members
+        .iter()
+        .map(|member| member.id.to_owned())
+        .zip(plan.tasks)
+        .collect()
 }
 
 impl<'a> TaskAssignmentPlan<'a> {
     fn new(members: &'a [MemberSpec<'a>]) -> Self {
         let mut process_loads: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
-        members.iter().for_each(|member| process_loads.entry(member.process).or_default().1 += 1);
+        members
+            .iter()
+            .for_each(|member| process_loads.entry(member.process).or_default().1 += 1);
         Self {
             members,
             tasks: vec![Tasks::default(); members.len()],
@@ -102,13 +115,20 @@ impl<'a> TaskAssignmentPlan<'a> {
     fn assign_task(&mut self, at: usize, role: TaskRole, task: Task) {
         self.tasks[at].in_role_mut(role).insert(task);
         self.task_counts[at] += 1;
-        self.process_loads.entry(self.members[at].process).or_default().0 += 1;
+        self.process_loads
+            .entry(self.members[at].process)
+            .or_default()
+            .0 += 1;
     }
 
     /// Returns the key by which members are ranked by load: first the member's own task count, then the number of tasks
     /// per member in its process.
     fn load_sort_key(&self, at: usize) -> (usize, usize) {
-        let (tasks, members) = self.process_loads.get(self.members[at].process).copied().unwrap_or_default();
+        let (tasks, members) = self
+            .process_loads
+            .get(self.members[at].process)
+            .copied()
+            .unwrap_or_default();
         (self.task_counts[at], tasks * 1_000 / members.max(1))
     }
 
@@ -121,7 +141,13 @@ impl<'a> TaskAssignmentPlan<'a> {
             .members
             .iter()
             .enumerate()
-            .flat_map(|(at, member)| member.previous_tasks.active.iter().map(move |task| (task, at)))
+            .flat_map(|(at, member)| {
+                member
+                    .previous_tasks
+                    .active
+                    .iter()
+                    .map(move |task| (task, at))
+            })
             .collect();
         // Sort by partition, so that tasks that consume the same partition stay together when some must move.
         let mut left: Vec<Task> = tasks.into_iter().collect();
@@ -135,20 +161,34 @@ impl<'a> TaskAssignmentPlan<'a> {
         });
         let mut copies: BTreeMap<&Task, Vec<usize>> = BTreeMap::new();
         for (at, member) in self.members.iter().enumerate() {
-            let had = member.previous_tasks.standby.iter().chain(&member.previous_tasks.warmup);
+            let had = member
+                .previous_tasks
+                .standby
+                .iter()
+                .chain(&member.previous_tasks.warmup);
             let state: BTreeSet<&Task> = had.chain(member.offsets.keys()).collect();
-            state.into_iter().for_each(|task| copies.entry(task).or_default().push(at));
+            state
+                .into_iter()
+                .for_each(|task| copies.entry(task).or_default().push(at));
         }
         left.retain(|task| {
-            let Some(holders) = copies.get(task) else { return true };
+            let Some(holders) = copies.get(task) else {
+                return true;
+            };
             // Prefer a member that has a standby of the task, because a standby is kept up to date. Rank other members
             // that have local state by the changelog offset that they reported.
             let rank = |at: &usize| {
                 let member = &self.members[*at];
                 let is_copy = member.previous_tasks.has_passive(task);
-                (!is_copy, Reverse(member.offsets.get(task).copied()), self.load_sort_key(*at))
+                (
+                    !is_copy,
+                    Reverse(member.offsets.get(task).copied()),
+                    self.load_sort_key(*at),
+                )
             };
-            let Some(best) = holders.iter().copied().min_by_key(rank) else { return true };
+            let Some(best) = holders.iter().copied().min_by_key(rank) else {
+                return true;
+            };
             let is_assigned = quota.try_claim(self.task_counts[best]);
             if is_assigned {
                 self.assign_task(best, TaskRole::Active, task.clone());
@@ -185,17 +225,29 @@ impl<'a> TaskAssignmentPlan<'a> {
                     || member.previous_tasks.has_passive(task)
                     || member.offsets.contains_key(task)
             };
-            let mut holders: Vec<usize> =
-                (0..self.members.len()).filter(|at| self.tasks[*at].active.contains(task)).collect();
+            let mut holders: Vec<usize> = (0..self.members.len())
+                .filter(|at| self.tasks[*at].active.contains(task))
+                .collect();
             for _ in 0..replicas {
-                let processes: BTreeSet<&str> = holders.iter().map(|at| self.members[*at].process).collect();
-                let candidates = (0..self.members.len()).filter(|at| !processes.contains(self.members[*at].process));
-                let has_capacity =
-                    |at: usize| self.task_counts[at] < quota.min_tasks + usize::from(quota.members_with_extra_task > 0);
+                let processes: BTreeSet<&str> =
+                    holders.iter().map(|at| self.members[*at].process).collect();
+                let candidates = (0..self.members.len())
+                    .filter(|at| !processes.contains(self.members[*at].process));
+                let has_capacity = |at: usize| {
+                    self.task_counts[at]
+                        < quota.min_tasks + usize::from(quota.members_with_extra_task > 0)
+                };
                 let best = candidates.min_by_key(|at| {
                     let member = &self.members[*at];
-                    let shared = holders.iter().map(|other| shared_tag_count(member, &self.members[*other])).max();
-                    (shared, !(had(member) && has_capacity(*at)), self.load_sort_key(*at))
+                    let shared = holders
+                        .iter()
+                        .map(|other| shared_tag_count(member, &self.members[*other]))
+                        .max();
+                    (
+                        shared,
+                        !(had(member) && has_capacity(*at)),
+                        self.load_sort_key(*at),
+                    )
                 });
                 let Some(best) = best else { break };
                 quota.try_claim(self.task_counts[best]);
@@ -208,7 +260,10 @@ impl<'a> TaskAssignmentPlan<'a> {
 
 /// Returns the number of tags that two members have in common.
 fn shared_tag_count(one: &MemberSpec<'_>, other: &MemberSpec<'_>) -> usize {
-    one.tags.iter().filter(|(name, value)| other.tags.get(*name) == Some(*value)).count()
+    one.tags
+        .iter()
+        .filter(|(name, value)| other.tags.get(*name) == Some(*value))
+        .count()
 }
 
 #[cfg(test)]

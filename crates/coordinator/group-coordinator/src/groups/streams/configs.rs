@@ -33,7 +33,11 @@ pub(crate) struct StreamsGroupConfigs {
 
 /// Splits a comma-separated list.
 fn split_list(list: &str) -> Vec<String> {
-    list.split(',').map(str::trim).filter(|word| !word.is_empty()).map(str::to_owned).collect()
+    list.split(',')
+        .map(str::trim)
+        .filter(|word| !word.is_empty())
+        .map(str::to_owned)
+        .collect()
 }
 
 impl StreamsGroupConfigs {
@@ -43,7 +47,8 @@ impl StreamsGroupConfigs {
         // cluster-wide default.
         let interval = |broker: &str| {
             let mut set = image.configs(BROKER_RESOURCE, broker);
-            let (_, value) = set.find(|(name, _)| *name == "group.streams.assignment.interval.ms")?;
+            let (_, value) =
+                set.find(|(name, _)| *name == "group.streams.assignment.interval.ms")?;
             value.trim().parse().ok()
         };
         let of_all = StreamsGroupConfig {
@@ -60,9 +65,12 @@ impl StreamsGroupConfigs {
             let mut group_config = of_all.clone();
             for (name, value) in image.configs(GROUP_RESOURCE, group) {
                 let number = value.trim().parse::<i32>().ok();
-                let bounded = |bounds: &crate::settings::BoundedConfig| bounds.effective_value(number);
+                let bounded =
+                    |bounds: &crate::settings::BoundedConfig| bounds.effective_value(number);
                 match name {
-                    "streams.session.timeout.ms" => group_config.session_timeout_ms = bounded(&streams.session_timeout),
+                    "streams.session.timeout.ms" => {
+                        group_config.session_timeout_ms = bounded(&streams.session_timeout)
+                    }
                     "streams.heartbeat.interval.ms" => {
                         group_config.heartbeat_interval_ms = bounded(&streams.heartbeat_interval)
                     }
@@ -75,15 +83,21 @@ impl StreamsGroupConfigs {
                     }
                     "streams.num.standby.replicas" => {
                         let replicas = number.unwrap_or(group_config.standby_replicas);
-                        group_config.standby_replicas = replicas.clamp(0, streams.standby_replicas_max);
+                        group_config.standby_replicas =
+                            replicas.clamp(0, streams.standby_replicas_max);
                     }
-                    "streams.rack.aware.assignment.tags" => group_config.rack_tags = split_list(value),
+                    "streams.rack.aware.assignment.tags" => {
+                        group_config.rack_tags = split_list(value)
+                    }
                     _ => {}
                 }
             }
             (group.into(), Arc::new(group_config))
         });
-        Self { by_group: by_group.collect(), broker_defaults: Arc::new(of_all) }
+        Self {
+            by_group: by_group.collect(),
+            broker_defaults: Arc::new(of_all),
+        }
     }
 
     pub(crate) fn group_config(&self, group: &str) -> Arc<StreamsGroupConfig> {

@@ -44,13 +44,18 @@ impl GroupShardState {
         effects: &mut Effects<GroupShardState>,
     ) {
         let mut seen = BTreeSet::new();
-        let ids = ids.iter().filter(|id| !self.groups.contains_key(**id) || seen.insert(**id));
+        let ids = ids
+            .iter()
+            .filter(|id| !self.groups.contains_key(**id) || seen.insert(**id));
         let described = ids.map(|id| match self.groups.get(*id) {
             Some(Group::Streams(group, live)) => {
-                let mut described = group.to_described_group(id, live, options.topology_description);
+                let mut described =
+                    group.to_described_group(id, live, options.topology_description);
                 if options.include_rebalance_history {
-                    described.unknown_tags =
-                        UnknownTags::single(REBALANCE_HISTORY_TAG, self.rebalance_history.rebalances_json(id));
+                    described.unknown_tags = UnknownTags::single(
+                        REBALANCE_HISTORY_TAG,
+                        self.rebalance_history.rebalances_json(id),
+                    );
                 }
                 described
             }
@@ -95,20 +100,37 @@ impl GroupShardState {
         if !group.members.contains_key(&*request.member_id) {
             return Err(unknown_member(id, &request.member_id));
         }
-        let (known, request_epoch) =
-            (group.topology.as_ref().map_or(0, |topology| topology.epoch), request.topology_epoch);
+        let (known, request_epoch) = (
+            group.topology.as_ref().map_or(0, |topology| topology.epoch),
+            request.topology_epoch,
+        );
         if known != request_epoch {
             let reason = format!(
                 "the description's topology epoch {request_epoch} does not match the group's topology epoch {known}"
             );
-            return Err(ApiError::new(ErrorCode::StreamsInvalidTopologyEpoch, reason));
+            return Err(ApiError::new(
+                ErrorCode::StreamsInvalidTopologyEpoch,
+                reason,
+            ));
         }
-        if request.topology_description.encoded_len(0).is_ok_and(|bytes| bytes <= DESCRIPTION_BYTES_MAX) {
-            live.description = Some((request_epoch, Arc::new(request.topology_description.clone().into_owned())));
+        if request
+            .topology_description
+            .encoded_len(0)
+            .is_ok_and(|bytes| bytes <= DESCRIPTION_BYTES_MAX)
+        {
+            live.description = Some((
+                request_epoch,
+                Arc::new(request.topology_description.clone().into_owned()),
+            ));
             return Ok(());
         }
-        let reason = format!("the description exceeds {DESCRIPTION_BYTES_MAX} bytes; the group continues without it");
-        Err(ApiError::new(ErrorCode::StreamsTopologyDescriptionUpdateFailed, reason))
+        let reason = format!(
+            "the description exceeds {DESCRIPTION_BYTES_MAX} bytes; the group continues without it"
+        );
+        Err(ApiError::new(
+            ErrorCode::StreamsTopologyDescriptionUpdateFailed,
+            reason,
+        ))
     }
 }
 
@@ -125,7 +147,12 @@ impl StreamsGroup {
     ) -> m::DescribedGroup<'static> {
         let members = self.members.iter().map(|(id, member)| {
             let nothing = Tasks::default();
-            describe_member(id, member, self.target_assignments.get(id).unwrap_or(&nothing), live.members.get(id))
+            describe_member(
+                id,
+                member,
+                self.target_assignments.get(id).unwrap_or(&nothing),
+                live.members.get(id),
+            )
         });
         let description = live.description.as_ref().filter(|_| with_description);
         m::DescribedGroup {
@@ -133,7 +160,10 @@ impl StreamsGroup {
             group_state: Cow::Borrowed(self.state().name()),
             group_epoch: self.epoch(),
             assignment_epoch: self.target_epoch,
-            topology: self.topology.as_ref().map(|topology| describe_topology(topology, live)),
+            topology: self
+                .topology
+                .as_ref()
+                .map(|topology| describe_topology(topology, live)),
             members: members.collect(),
             topology_description: description.map(|(_, description)| describe_nodes(description)),
             topology_description_status: match (with_description, &live.description) {
@@ -148,9 +178,15 @@ impl StreamsGroup {
 }
 
 /// Describes the topology, with the partition counts of internal topics once they are known.
-fn describe_topology(topology: &v::StreamsGroupTopologyValue<'_>, live: &StreamsRuntimeState) -> m::Topology<'static> {
+fn describe_topology(
+    topology: &v::StreamsGroupTopologyValue<'_>,
+    live: &StreamsRuntimeState,
+) -> m::Topology<'static> {
     let count = |topic: &v::TopicInfo<'_>| {
-        let known = live.configured_topology.as_ref().and_then(|configured| configured.internal.get(&*topic.name));
+        let known = live
+            .configured_topology
+            .as_ref()
+            .and_then(|configured| configured.internal.get(&*topic.name));
         known.copied().unwrap_or(topic.partitions)
     };
     let infos = |topics: &[v::TopicInfo<'_>]| {
@@ -180,10 +216,19 @@ fn describe_topology(topology: &v::StreamsGroupTopologyValue<'_>, live: &Streams
         repartition_source_topics: infos(&sub.repartition_source_topics),
         ..m::Subtopology::default()
     });
-    m::Topology { epoch: topology.epoch, subtopologies: Some(subtopologies.collect()), ..m::Topology::default() }
+    m::Topology {
+        epoch: topology.epoch,
+        subtopologies: Some(subtopologies.collect()),
+        ..m::Topology::default()
+    }
 }
 
-fn describe_member(id: &str, member: &Member, target: &Tasks, session: Option<&MemberSession>) -> m::Member<'static> {
+fn describe_member(
+    id: &str,
+    member: &Member,
+    target: &Tasks,
+    session: Option<&MemberSession>,
+) -> m::Member<'static> {
     let metadata = &member.metadata;
     let maybe = |text: &Option<Cow<'_, str>>| text.as_deref().map(owned_cow);
     let ids = |tasks: &BTreeSet<Task>| {
@@ -199,16 +244,18 @@ fn describe_member(id: &str, member: &Member, target: &Tasks, session: Option<&M
         warmup_tasks: ids(&tasks.warmup),
         ..m::Assignment::default()
     };
-    let offsets = |select: fn(&MemberSession) -> &BTreeMap<Task, i64>| {
-        let offsets =
-            session.map(select).into_iter().flatten().map(|((subtopology, partition), offset)| m::TaskOffset {
-                subtopology_id: owned_cow(subtopology),
-                partition: *partition,
-                offset: *offset,
-                ..m::TaskOffset::default()
-            });
-        offsets.collect()
-    };
+    let offsets =
+        |select: fn(&MemberSession) -> &BTreeMap<Task, i64>| {
+            let offsets = session.map(select).into_iter().flatten().map(
+                |((subtopology, partition), offset)| m::TaskOffset {
+                    subtopology_id: owned_cow(subtopology),
+                    partition: *partition,
+                    offset: *offset,
+                    ..m::TaskOffset::default()
+                },
+            );
+            offsets.collect()
+        };
     m::Member {
         member_id: owned_cow(id),
         member_epoch: member.epoch,
@@ -226,7 +273,11 @@ fn describe_member(id: &str, member: &Member, target: &Tasks, session: Option<&M
         client_tags: metadata
             .client_tags
             .iter()
-            .map(|tag| m::KeyValue { key: owned_cow(&tag.key), value: owned_cow(&tag.value), ..m::KeyValue::default() })
+            .map(|tag| m::KeyValue {
+                key: owned_cow(&tag.key),
+                value: owned_cow(&tag.value),
+                ..m::KeyValue::default()
+            })
             .collect(),
         task_offsets: offsets(|session| &session.offsets),
         task_end_offsets: offsets(|session| &session.end_offsets),
@@ -236,7 +287,9 @@ fn describe_member(id: &str, member: &Member, target: &Tasks, session: Option<&M
     }
 }
 
-fn describe_nodes(description: &update::TopologyDescription<'_>) -> m::TopologyDescription<'static> {
+fn describe_nodes(
+    description: &update::TopologyDescription<'_>,
+) -> m::TopologyDescription<'static> {
     let names = |names: &[Cow<'_, str>]| names.iter().map(|name| owned_cow(name)).collect();
     let node = |node: &update::TopologyDescriptionNode<'_>| m::TopologyDescriptionNode {
         name: owned_cow(&node.name),
@@ -247,16 +300,24 @@ fn describe_nodes(description: &update::TopologyDescription<'_>) -> m::TopologyD
         successors: names(&node.successors),
         ..m::TopologyDescriptionNode::default()
     };
-    let subtopologies = description.subtopologies.iter().map(|sub| m::TopologyDescriptionSubtopology {
-        subtopology_id: owned_cow(&sub.subtopology_id),
-        nodes: sub.nodes.iter().map(node).collect(),
-        ..m::TopologyDescriptionSubtopology::default()
-    });
-    let global_stores = description.global_stores.iter().map(|store| m::TopologyDescriptionGlobalStore {
-        source: node(&store.source),
-        processor: node(&store.processor),
-        ..m::TopologyDescriptionGlobalStore::default()
-    });
+    let subtopologies =
+        description
+            .subtopologies
+            .iter()
+            .map(|sub| m::TopologyDescriptionSubtopology {
+                subtopology_id: owned_cow(&sub.subtopology_id),
+                nodes: sub.nodes.iter().map(node).collect(),
+                ..m::TopologyDescriptionSubtopology::default()
+            });
+    let global_stores =
+        description
+            .global_stores
+            .iter()
+            .map(|store| m::TopologyDescriptionGlobalStore {
+                source: node(&store.source),
+                processor: node(&store.processor),
+                ..m::TopologyDescriptionGlobalStore::default()
+            });
     m::TopologyDescription {
         subtopologies: subtopologies.collect(),
         global_stores: global_stores.collect(),

@@ -4,16 +4,22 @@
 use super::reconcile::Reconciliation;
 use super::validate::{self, ValidatedHeartbeat, not_found_error};
 use super::{
-    LEAVE_EPOCH, Member, OperationContext, STATIC_LEAVE_EPOCH, State, StreamsGroup, StreamsHeartbeatResult,
-    StreamsRuntimeState, Tasks, leave, records, response, target,
+    LEAVE_EPOCH, Member, OperationContext, STATIC_LEAVE_EPOCH, State, StreamsGroup,
+    StreamsHeartbeatResult, StreamsRuntimeState, Tasks, leave, records, response, target,
 };
 use crate::ClassicGroup;
 use crate::group_id::GroupId;
 use crate::groups::{Group, GroupShardState, Reply, RequestContext};
 use coordinator_core::Effects;
-use protocol::messages::streams_group_heartbeat_request::{StreamsGroupHeartbeatRequest, TaskOffset};
-use protocol::messages::streams_group_member_metadata_value::{Endpoint, KeyValue, StreamsGroupMemberMetadataValue};
-use protocol::messages::streams_group_metadata_value::{LastAssignmentConfig, StreamsGroupMetadataValue};
+use protocol::messages::streams_group_heartbeat_request::{
+    StreamsGroupHeartbeatRequest, TaskOffset,
+};
+use protocol::messages::streams_group_member_metadata_value::{
+    Endpoint, KeyValue, StreamsGroupMemberMetadataValue,
+};
+use protocol::messages::streams_group_metadata_value::{
+    LastAssignmentConfig, StreamsGroupMetadataValue,
+};
 use std::borrow::Cow;
 use std::sync::Arc;
 use types::{ApiError, ErrorCode};
@@ -28,11 +34,17 @@ pub(crate) fn heartbeat(
     request: &StreamsGroupHeartbeatRequest<'_>,
     effects: &mut Effects<GroupShardState>,
 ) {
-    let result = validate::validate_request_fields(request).and_then(|()| match request.member_epoch {
-        LEAVE_EPOCH | STATIC_LEAVE_EPOCH => leave::handle_leave_heartbeat(groups, cx, request, effects),
-        _ => handle_heartbeat(groups, cx, request, effects),
-    });
-    effects.reply(cx.request_id, result.map(|result| Reply::StreamsHeartbeat(Box::new(result))));
+    let result =
+        validate::validate_request_fields(request).and_then(|()| match request.member_epoch {
+            LEAVE_EPOCH | STATIC_LEAVE_EPOCH => {
+                leave::handle_leave_heartbeat(groups, cx, request, effects)
+            }
+            _ => handle_heartbeat(groups, cx, request, effects),
+        });
+    effects.reply(
+        cx.request_id,
+        result.map(|result| Reply::StreamsHeartbeat(Box::new(result))),
+    );
 }
 
 fn handle_heartbeat(
@@ -43,7 +55,8 @@ fn handle_heartbeat(
 ) -> Result<StreamsHeartbeatResult, ApiError> {
     let (id, size_max) = (&*request.group_id, groups.settings.streams.size_max);
     if let Some((group, live, mut step)) = groups.streams_context(id, cx.now, effects) {
-        let admitted = validate::validate_membership(group, live, id, request, size_max, step.image)?;
+        let admitted =
+            validate::validate_membership(group, live, id, request, size_max, step.image)?;
         return apply_heartbeat(group, live, &mut step, cx, request, admitted);
     }
     match groups.groups.get(id) {
@@ -53,9 +66,19 @@ fn handle_heartbeat(
         found => return Err(not_found_error(found, id)),
     }
     let (empty_group, unknown) = (StreamsGroup::default(), StreamsRuntimeState::default());
-    let admitted = validate::validate_membership(&empty_group, &unknown, id, request, size_max, &groups.image)?;
+    let admitted = validate::validate_membership(
+        &empty_group,
+        &unknown,
+        id,
+        request,
+        size_max,
+        &groups.image,
+    )?;
     let group_id = groups.intern_group_id(id);
-    let old = groups.groups.insert(GroupId::clone(&group_id), Group::Streams(empty_group, unknown));
+    let old = groups.groups.insert(
+        GroupId::clone(&group_id),
+        Group::Streams(empty_group, unknown),
+    );
     if let Some(Group::Classic(mut classic)) = old {
         classic.tell_members_to_rejoin(effects);
         effects.append_applied(ClassicGroup::tombstone(&group_id));
@@ -82,10 +105,14 @@ fn apply_heartbeat(
     if let Some(old) = admitted.replaced_id {
         replace_static_member(group, live, step, &old, id);
     }
-    let (was_empty, is_known) = (group.is_empty(), live.configured_topology.is_some() && admitted.topology.is_none());
-    let new_metadata = updated_metadata(group.members.get(id), cx, request, admitted.topology_epoch);
-    let has_changed =
-        new_metadata.is_some_and(|new_metadata| persist_member_metadata(group, live, step, id, new_metadata));
+    let (was_empty, is_known) = (
+        group.is_empty(),
+        live.configured_topology.is_some() && admitted.topology.is_none(),
+    );
+    let new_metadata =
+        updated_metadata(group.members.get(id), cx, request, admitted.topology_epoch);
+    let has_changed = new_metadata
+        .is_some_and(|new_metadata| persist_member_metadata(group, live, step, id, new_metadata));
     if let Some(topology) = admitted.topology {
         live.description = None;
         let record = records::topology_record(&step.id, topology);
@@ -94,7 +121,8 @@ fn apply_heartbeat(
     live.configured_topology = Some(admitted.configured_topology);
     record_task_offsets(live, id, request);
     if request.shutdown_application {
-        live.shutdown_requested_by.get_or_insert_with(|| id.to_owned());
+        live.shutdown_requested_by
+            .get_or_insert_with(|| id.to_owned());
     }
     if was_empty && step.config.initial_rebalance_delay_ms > 0 && live.initial_delay_end.is_none() {
         let at = step.deadline_in_ms(step.config.initial_rebalance_delay_ms);
@@ -118,11 +146,25 @@ fn apply_heartbeat(
     } else {
         Some("Assignment delayed due to the configured assignment interval.")
     };
-    let has_other_tasks = reconcile(group, live, step, id, validate::reported_owned_tasks(request).as_ref())?;
+    let has_other_tasks = reconcile(
+        group,
+        live,
+        step,
+        id,
+        validate::reported_owned_tasks(request).as_ref(),
+    )?;
     live.extend_session(step, id);
     step.maybe_finish_rebalance(group);
     let send_assignment = request.member_epoch == 0 || has_other_tasks;
-    Ok(response::build_heartbeat_response(group, live, step, cx, request, delay, send_assignment))
+    Ok(response::build_heartbeat_response(
+        group,
+        live,
+        step,
+        cx,
+        request,
+        delay,
+        send_assignment,
+    ))
 }
 
 /// Replaces a static member's ID. The member keeps its assignment.
@@ -133,11 +175,23 @@ fn replace_static_member(
     old: &str,
     new: &str,
 ) {
-    let Some(member) = group.members.get(old) else { return };
-    let member = Member { epoch: 0, previous_epoch: 0, ..member.clone() };
-    let had = group.target_assignments.get(old).cloned().unwrap_or_default();
+    let Some(member) = group.members.get(old) else {
+        return;
+    };
+    let member = Member {
+        epoch: 0,
+        previous_epoch: 0,
+        ..member.clone()
+    };
+    let had = group
+        .target_assignments
+        .get(old)
+        .cloned()
+        .unwrap_or_default();
     let instance = member.metadata.instance_id.as_deref().unwrap_or_default();
-    step.record_rebalance_event(format!("static member {instance} rejoined as {new}; {old} is fenced"));
+    step.record_rebalance_event(format!(
+        "static member {instance} rejoined as {new}; {old} is fenced"
+    ));
     step.rebalance_history.replace_member_id(&step.id, old, new);
     let group_id = GroupId::clone(&step.id);
     let records = [
@@ -148,7 +202,9 @@ fn replace_static_member(
         records::target_record(&group_id, new, &had),
         records::current_assignment_record(&group_id, new, &member),
     ];
-    records.into_iter().for_each(|record| step.apply_and_append(group, record));
+    records
+        .into_iter()
+        .for_each(|record| step.apply_and_append(group, record));
     live.members.remove(old);
 }
 
@@ -159,7 +215,8 @@ fn updated_metadata(
     request: &StreamsGroupHeartbeatRequest<'_>,
     topology_epoch: Option<i32>,
 ) -> Option<StreamsGroupMemberMetadataValue<'static>> {
-    let owned_text = |text: &Option<Cow<'_, str>>| text.as_deref().map(|text| Cow::Owned(text.to_owned()));
+    let owned_text =
+        |text: &Option<Cow<'_, str>>| text.as_deref().map(|text| Cow::Owned(text.to_owned()));
     let is_unchanged = request.member_epoch != 0
         && request.instance_id.is_none()
         && request.rack_id.is_none()
@@ -170,7 +227,9 @@ fn updated_metadata(
     let known = known.map(|member| &member.metadata);
     // Avoid copying the member's metadata if the heartbeat changes nothing, which is true of nearly every heartbeat.
     if is_unchanged
-        && known.is_some_and(|known| (&*known.client_id, &*known.client_host) == (cx.client_id, cx.client_host))
+        && known.is_some_and(|known| {
+            (&*known.client_id, &*known.client_host) == (cx.client_id, cx.client_host)
+        })
     {
         return None;
     }
@@ -191,7 +250,11 @@ fn updated_metadata(
     }
     if let Some(endpoint) = &request.user_endpoint {
         let host = Cow::Owned(endpoint.host.to_string());
-        metadata.user_endpoint = Some(Endpoint { host, port: endpoint.port, ..Endpoint::default() });
+        metadata.user_endpoint = Some(Endpoint {
+            host,
+            port: endpoint.port,
+            ..Endpoint::default()
+        });
     }
     if let Some(tags) = &request.client_tags {
         let owned_text = |text: &str| Cow::Owned(text.to_owned());
@@ -215,8 +278,11 @@ fn persist_member_metadata(
     metadata: StreamsGroupMemberMetadataValue<'static>,
 ) -> bool {
     let known = group.members.get(id).map(|member| &member.metadata);
-    let instance =
-        metadata.instance_id.as_deref().map(|instance| format!(" (instance {instance})")).unwrap_or_default();
+    let instance = metadata
+        .instance_id
+        .as_deref()
+        .map(|instance| format!(" (instance {instance})"))
+        .unwrap_or_default();
     if known.and_then(|known| known.user_endpoint.as_ref()) != metadata.user_endpoint.as_ref() {
         live.endpoint_epoch += 1;
     }
@@ -224,7 +290,11 @@ fn persist_member_metadata(
     // to let a member restart without one.
     let must_assign = known.is_none_or(|known| {
         let decisive = |value: &StreamsGroupMemberMetadataValue<'_>| {
-            (value.topology_epoch, value.process_id.to_string(), value.rack_id.as_deref().map(str::to_owned))
+            (
+                value.topology_epoch,
+                value.process_id.to_string(),
+                value.rack_id.as_deref().map(str::to_owned),
+            )
         };
         metadata.instance_id.is_none()
             || decisive(known) != decisive(&metadata)
@@ -235,7 +305,9 @@ fn persist_member_metadata(
             "{id}{instance} joined as a new member of process {}",
             metadata.process_id
         )),
-        Some(_) if must_assign => step.record_rebalance_event(format!("{id}{instance} updated its member metadata")),
+        Some(_) if must_assign => {
+            step.record_rebalance_event(format!("{id}{instance} updated its member metadata"))
+        }
         Some(_) => {}
     }
     let record = records::member_record(&step.id, id, metadata);
@@ -245,11 +317,22 @@ fn persist_member_metadata(
 
 /// Stores the changelog offsets that the member reports, so that the assignor can give each task to a member that
 /// already has the task's local state.
-fn record_task_offsets(live: &mut StreamsRuntimeState, id: &str, request: &StreamsGroupHeartbeatRequest<'_>) {
+fn record_task_offsets(
+    live: &mut StreamsRuntimeState,
+    id: &str,
+    request: &StreamsGroupHeartbeatRequest<'_>,
+) {
     let session = live.members.entry(id.to_owned()).or_default();
     let read = |offsets: &[TaskOffset<'_>]| {
         let offsets = offsets.iter().take(OFFSETS_MAX);
-        offsets.map(|value| ((Arc::from(&*value.subtopology_id), value.partition), value.offset)).collect()
+        offsets
+            .map(|value| {
+                (
+                    (Arc::from(&*value.subtopology_id), value.partition),
+                    value.offset,
+                )
+            })
+            .collect()
     };
     if let Some(offsets) = &request.task_offsets {
         session.offsets = read(offsets);
@@ -260,15 +343,29 @@ fn record_task_offsets(live: &mut StreamsRuntimeState, id: &str, request: &Strea
 }
 
 /// Bumps the group epoch if the members, topics or assignment settings have changed.
-fn maybe_bump_epoch(group: &mut StreamsGroup, live: &StreamsRuntimeState, step: &mut OperationContext<'_>, must: bool) {
-    let Some(topology) = &group.topology else { return };
+fn maybe_bump_epoch(
+    group: &mut StreamsGroup,
+    live: &StreamsRuntimeState,
+    step: &mut OperationContext<'_>,
+    must: bool,
+) {
+    let Some(topology) = &group.topology else {
+        return;
+    };
     let topics = super::topology::required_topics(topology);
-    let is_ready = live.configured_topology.as_ref().is_some_and(|configured| configured.problem.is_none());
-    let configs = step.config.assignment_configs().into_iter().map(|(key, value)| LastAssignmentConfig {
-        key: Cow::Borrowed(key),
-        value: Cow::Owned(value),
-        ..LastAssignmentConfig::default()
-    });
+    let is_ready = live
+        .configured_topology
+        .as_ref()
+        .is_some_and(|configured| configured.problem.is_none());
+    let configs = step
+        .config
+        .assignment_configs()
+        .into_iter()
+        .map(|(key, value)| LastAssignmentConfig {
+            key: Cow::Borrowed(key),
+            value: Cow::Owned(value),
+            ..LastAssignmentConfig::default()
+        });
     let head = StreamsGroupMetadataValue {
         metadata_hash: step.topic_hashes.combined_hash(step.image, &topics),
         validated_topology_epoch: if is_ready { topology.epoch } else { -1 },
@@ -304,7 +401,13 @@ fn reconcile(
     }
     let nothing = Tasks::default();
     let target = group.target_assignments.get(id).unwrap_or(&nothing);
-    let next = Reconciliation { group, id, target, owned }.step(member)?;
+    let next = Reconciliation {
+        group,
+        id,
+        target,
+        owned,
+    }
+    .step(member)?;
     if next == *member {
         return Ok(false);
     }

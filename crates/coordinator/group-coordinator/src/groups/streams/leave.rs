@@ -3,8 +3,8 @@ use crate::membership::unknown_member;
 
 use super::validate::{check_static_member, not_found_error};
 use super::{
-    Member, OperationContext, STATIC_LEAVE_EPOCH, StreamsGroup, StreamsHeartbeatResult, StreamsRuntimeState, Tasks,
-    records,
+    Member, OperationContext, STATIC_LEAVE_EPOCH, StreamsGroup, StreamsHeartbeatResult,
+    StreamsRuntimeState, Tasks, records,
 };
 use crate::group_id::GroupId;
 use crate::groups::{Group, GroupShardState, RequestContext};
@@ -32,17 +32,22 @@ pub(super) fn handle_leave_heartbeat(
     };
     match request.instance_id.as_deref() {
         Some(instance) => drop(check_static_member(group, member_id, instance)?),
-        None if !group.members().contains_key(member_id) => return Err(unknown_member(id, member_id)),
+        None if !group.members().contains_key(member_id) => {
+            return Err(unknown_member(id, member_id));
+        }
         None => {}
     }
     if request.shutdown_application {
-        live.shutdown_requested_by.get_or_insert_with(|| member_id.to_owned());
+        live.shutdown_requested_by
+            .get_or_insert_with(|| member_id.to_owned());
     }
     if request.member_epoch == STATIC_LEAVE_EPOCH {
         leave_temporarily(group, &mut step, member_id);
     } else {
         let leaving = BTreeSet::from([member_id.to_owned()]);
-        remove_members(group, live, &mut step, &leaving, || format!("left: {member_id}"));
+        remove_members(group, live, &mut step, &leaving, || {
+            format!("left: {member_id}")
+        });
     }
     let response = StreamsGroupHeartbeatResponse {
         member_id: Cow::Owned(member_id.to_owned()),
@@ -50,7 +55,10 @@ pub(super) fn handle_leave_heartbeat(
         status: Some(Vec::new()),
         ..StreamsGroupHeartbeatResponse::default()
     };
-    Ok(StreamsHeartbeatResult { response, topics_to_create: Vec::new() })
+    Ok(StreamsHeartbeatResult {
+        response,
+        topics_to_create: Vec::new(),
+    })
 }
 
 /// Handles a static member that leaves temporarily. Its tasks stay reserved until its session expires, and offset
@@ -60,10 +68,23 @@ pub(super) fn handle_leave_heartbeat(
 /// since epoch 0.
 fn leave_temporarily(group: &mut StreamsGroup, step: &mut OperationContext<'_>, id: &str) {
     let member = group.members[id].clone();
-    let task_epochs = member.assigned.active.iter().map(|task| (task.clone(), 0)).collect();
-    let absent_member =
-        Member { epoch: STATIC_LEAVE_EPOCH, tasks_pending_revocation: Tasks::default(), task_epochs, ..member };
-    let instance = absent_member.metadata.instance_id.as_deref().unwrap_or_default();
+    let task_epochs = member
+        .assigned
+        .active
+        .iter()
+        .map(|task| (task.clone(), 0))
+        .collect();
+    let absent_member = Member {
+        epoch: STATIC_LEAVE_EPOCH,
+        tasks_pending_revocation: Tasks::default(),
+        task_epochs,
+        ..member
+    };
+    let instance = absent_member
+        .metadata
+        .instance_id
+        .as_deref()
+        .unwrap_or_default();
     step.record_rebalance_event(format!(
         "static member {instance} ({id}) left temporarily; its tasks stay assigned to it"
     ));
@@ -85,7 +106,10 @@ pub(super) fn remove_members(
     step.record_rebalance_event(reason());
     let group_id = GroupId::clone(&step.id);
     for id in leaving {
-        let has_endpoint = group.members.get(id).is_some_and(|member| member.metadata.user_endpoint.is_some());
+        let has_endpoint = group
+            .members
+            .get(id)
+            .is_some_and(|member| member.metadata.user_endpoint.is_some());
         live.endpoint_epoch += i32::from(has_endpoint);
         for record in [
             records::current_assignment_tombstone(&group_id, id),
@@ -96,7 +120,9 @@ pub(super) fn remove_members(
         }
         live.members.remove(id);
     }
-    let head = StreamsGroupMetadataValue { ..group.metadata.clone() };
+    let head = StreamsGroupMetadataValue {
+        ..group.metadata.clone()
+    };
     step.bump_streams_epoch(group, head);
     if group.is_empty() {
         (live.shutdown_requested_by, live.initial_delay_end) = (None, None);

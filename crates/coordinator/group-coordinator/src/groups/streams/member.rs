@@ -89,7 +89,8 @@ impl Member {
 
     /// Returns whether the task is assigned to the member in `role`, or is pending revocation in that role.
     pub(super) fn owns_task(&self, task: &Task, role: TaskRole) -> bool {
-        self.assigned.in_role(role).contains(task) || self.tasks_pending_revocation.in_role(role).contains(task)
+        self.assigned.in_role(role).contains(task)
+            || self.tasks_pending_revocation.in_role(role).contains(task)
     }
 
     pub(super) fn advance_to_epoch(&mut self, epoch: i32) {
@@ -101,8 +102,13 @@ impl Member {
         self.epoch = value.member_epoch;
         self.previous_epoch = value.previous_member_epoch;
         self.state = MemberState::from_code(value.state);
-        let tasks =
-            |listed: &[TaskIds<'_>]| collect_tasks(listed.iter().map(|ids| (&*ids.subtopology_id, &*ids.partitions)));
+        let tasks = |listed: &[TaskIds<'_>]| {
+            collect_tasks(
+                listed
+                    .iter()
+                    .map(|ids| (&*ids.subtopology_id, &*ids.partitions)),
+            )
+        };
         self.assigned = Tasks {
             active: tasks(&value.active_tasks),
             standby: tasks(&value.standby_tasks),
@@ -113,13 +119,20 @@ impl Member {
             standby: tasks(&value.standby_tasks_pending_revocation),
             warmup: tasks(&value.warmup_tasks_pending_revocation),
         };
-        let active = value.active_tasks.iter().chain(&value.active_tasks_pending_revocation);
+        let active = value
+            .active_tasks
+            .iter()
+            .chain(&value.active_tasks_pending_revocation);
         self.task_epochs = task_epochs(active, value.member_epoch);
     }
 
-    pub(super) fn to_assignment_record_value(&self) -> StreamsGroupCurrentMemberAssignmentValue<'static> {
+    pub(super) fn to_assignment_record_value(
+        &self,
+    ) -> StreamsGroupCurrentMemberAssignmentValue<'static> {
         let active = |tasks: &BTreeSet<Task>| {
-            let mut epochs = tasks.iter().map(|task| self.task_epochs.get(task).copied().unwrap_or(self.epoch));
+            let mut epochs = tasks
+                .iter()
+                .map(|task| self.task_epochs.get(task).copied().unwrap_or(self.epoch));
             group_by_subtopology(tasks, |subtopology_id, partitions| TaskIds {
                 assignment_epochs: Some(epochs.by_ref().take(partitions.len()).collect()),
                 subtopology_id,
@@ -151,13 +164,22 @@ impl Member {
 
 /// Returns the epoch at which each task was assigned to the member. Records written by Kafka before 4.4 do not store
 /// these epochs, so the member epoch is used instead.
-fn task_epochs<'a>(listed: impl Iterator<Item = &'a TaskIds<'a>>, epoch: i32) -> BTreeMap<Task, i32> {
+fn task_epochs<'a>(
+    listed: impl Iterator<Item = &'a TaskIds<'a>>,
+    epoch: i32,
+) -> BTreeMap<Task, i32> {
     let mut since = BTreeMap::new();
     for ids in listed {
-        let epochs = ids.assignment_epochs.as_deref().filter(|epochs| epochs.len() == ids.partitions.len());
+        let epochs = ids
+            .assignment_epochs
+            .as_deref()
+            .filter(|epochs| epochs.len() == ids.partitions.len());
         let subtopology: std::sync::Arc<str> = (&*ids.subtopology_id).into();
         for (at, partition) in ids.partitions.iter().enumerate() {
-            since.insert((std::sync::Arc::clone(&subtopology), *partition), epochs.map_or(epoch.max(0), |all| all[at]));
+            since.insert(
+                (std::sync::Arc::clone(&subtopology), *partition),
+                epochs.map_or(epoch.max(0), |all| all[at]),
+            );
         }
     }
     since

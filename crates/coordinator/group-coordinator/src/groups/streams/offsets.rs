@@ -27,24 +27,38 @@ impl StreamsGroup {
         if epoch < 0 && self.is_empty() {
             return Ok(());
         }
-        let member = self.members().get(member_id).ok_or_else(|| unknown_member(id, member_id))?;
+        let member = self
+            .members()
+            .get(member_id)
+            .ok_or_else(|| unknown_member(id, member_id))?;
         if version < MEMBER_EPOCH_MIN_VERSION {
             let reason = "OffsetCommit version 9 or above must be used by members using the streams group protocol";
             return Err(ApiError::new(ErrorCode::UnsupportedVersion, reason));
         }
         if epoch == member.epoch
             || (epoch < member.epoch
-                && partitions.all(|(topic, partition)| self.owns_partition_since(member, topic, partition, epoch)))
+                && partitions.all(|(topic, partition)| {
+                    self.owns_partition_since(member, topic, partition, epoch)
+                }))
         {
             return Ok(());
         }
         Err(stale_epoch_error(epoch, member))
     }
 
-    fn owns_partition_since(&self, member: &Member, topic: &str, partition: i32, epoch: i32) -> bool {
+    fn owns_partition_since(
+        &self,
+        member: &Member,
+        topic: &str,
+        partition: i32,
+        epoch: i32,
+    ) -> bool {
         let mut readers = self.subtopologies_reading(topic);
         readers.any(|subtopology| {
-            member.task_epochs.get(&(Arc::from(subtopology), partition)).is_some_and(|since| *since <= epoch)
+            member
+                .task_epochs
+                .get(&(Arc::from(subtopology), partition))
+                .is_some_and(|since| *since <= epoch)
         })
     }
 
@@ -54,18 +68,32 @@ impl StreamsGroup {
     /// # Errors
     ///
     /// Returns UNKNOWN_MEMBER_ID or STALE_MEMBER_EPOCH.
-    pub(crate) fn check_fetch(&self, id: &str, member_id: Option<&str>, epoch: i32) -> Result<(), ApiError> {
+    pub(crate) fn check_fetch(
+        &self,
+        id: &str,
+        member_id: Option<&str>,
+        epoch: i32,
+    ) -> Result<(), ApiError> {
         let member_id = match member_id {
             None if epoch < 0 => return Ok(()),
             member_id => member_id.unwrap_or_default(),
         };
-        let member = self.members().get(member_id).ok_or_else(|| unknown_member(id, member_id))?;
-        if epoch == member.epoch { Ok(()) } else { Err(stale_epoch_error(epoch, member)) }
+        let member = self
+            .members()
+            .get(member_id)
+            .ok_or_else(|| unknown_member(id, member_id))?;
+        if epoch == member.epoch {
+            Ok(())
+        } else {
+            Err(stale_epoch_error(epoch, member))
+        }
     }
 }
 
 fn stale_epoch_error(epoch: i32, member: &Member) -> ApiError {
-    let reason =
-        format!("The received member epoch {epoch} does not match the expected member epoch {}.", member.epoch);
+    let reason = format!(
+        "The received member epoch {epoch} does not match the expected member epoch {}.",
+        member.epoch
+    );
     ApiError::new(ErrorCode::StaleMemberEpoch, reason)
 }

@@ -36,16 +36,21 @@ impl Reconciliation<'_> {
     pub(super) fn step(&self, member: &Member) -> Result<Member, ApiError> {
         match member.state {
             MemberState::Stable if member.epoch == self.group.target_epoch() => Ok(member.clone()),
-            MemberState::UnrevokedTasks if self.still_owns_any_of(&member.tasks_pending_revocation) => {
+            MemberState::UnrevokedTasks
+                if self.still_owns_any_of(&member.tasks_pending_revocation) =>
+            {
                 Ok(member.clone())
             }
-            MemberState::Unknown if self.owned.is_none_or(|owned| !owned.is_empty()) => Err(ApiError::new(
-                ErrorCode::FencedMemberEpoch,
-                "The streams group member is in a unknown state. The member must abandon all its tasks and rejoin.",
-            )),
-            MemberState::Stable | MemberState::UnrevokedTasks | MemberState::UnreleasedTasks | MemberState::Unknown => {
-                Ok(self.move_toward_target(member))
+            MemberState::Unknown if self.owned.is_none_or(|owned| !owned.is_empty()) => {
+                Err(ApiError::new(
+                    ErrorCode::FencedMemberEpoch,
+                    "The streams group member is in a unknown state. The member must abandon all its tasks and rejoin.",
+                ))
             }
+            MemberState::Stable
+            | MemberState::UnrevokedTasks
+            | MemberState::UnreleasedTasks
+            | MemberState::Unknown => Ok(self.move_toward_target(member)),
         }
     }
 
@@ -57,17 +62,28 @@ impl Reconciliation<'_> {
 
     /// Returns whether the member cannot take `task` in `role` yet, because another member still holds the task.
     fn is_owned_by_other(&self, task: &Task, role: TaskRole, process: &str) -> bool {
-        self.group.members().iter().filter(|(id, _)| *id != self.id).any(|(_, other)| {
-            let is_same_process = other.process_id() == process;
-            (other.owns_task(task, TaskRole::Active) && (role == TaskRole::Active || is_same_process))
-                || (is_same_process && TaskRole::PASSIVE.iter().any(|role| other.owns_task(task, *role)))
-        })
+        self.group
+            .members()
+            .iter()
+            .filter(|(id, _)| *id != self.id)
+            .any(|(_, other)| {
+                let is_same_process = other.process_id() == process;
+                (other.owns_task(task, TaskRole::Active)
+                    && (role == TaskRole::Active || is_same_process))
+                    || (is_same_process
+                        && TaskRole::PASSIVE
+                            .iter()
+                            .any(|role| other.owns_task(task, *role)))
+            })
     }
 
     fn move_toward_target(&self, member: &Member) -> Member {
         let (has, process) = (&member.assigned, member.process_id());
-        let mut next =
-            Member { assigned: Tasks::default(), tasks_pending_revocation: Tasks::default(), ..member.clone() };
+        let mut next = Member {
+            assigned: Tasks::default(),
+            tasks_pending_revocation: Tasks::default(),
+            ..member.clone()
+        };
         let (mut free, mut waits) = (Tasks::default(), false);
         for task in &self.target.active {
             if has.active.contains(task) {
@@ -91,7 +107,11 @@ impl Reconciliation<'_> {
                 }
             }
         }
-        next.tasks_pending_revocation.active = has.active.difference(&self.target.active).cloned().collect();
+        next.tasks_pending_revocation.active = has
+            .active
+            .difference(&self.target.active)
+            .cloned()
+            .collect();
         // A standby or warmup task that is to become active keeps running until it can be promoted.
         let mut promoted = Tasks::default();
         for role in TaskRole::PASSIVE {
@@ -99,7 +119,9 @@ impl Reconciliation<'_> {
                 if self.target.active.contains(task) {
                     promoted.in_role_mut(role).insert(task.clone());
                 } else if !self.target.has_passive(task) {
-                    next.tasks_pending_revocation.in_role_mut(role).insert(task.clone());
+                    next.tasks_pending_revocation
+                        .in_role_mut(role)
+                        .insert(task.clone());
                 }
             }
         }
@@ -112,9 +134,15 @@ impl Reconciliation<'_> {
         next.tasks_pending_revocation = Tasks::default();
         next.retain_passive_tasks(promoted, &free);
         for role in TaskRole::ALL {
-            next.assigned.in_role_mut(role).append(free.in_role_mut(role));
+            next.assigned
+                .in_role_mut(role)
+                .append(free.in_role_mut(role));
         }
-        next.state = if waits { MemberState::UnreleasedTasks } else { MemberState::Stable };
+        next.state = if waits {
+            MemberState::UnreleasedTasks
+        } else {
+            MemberState::Stable
+        };
         next.update_assignment_epochs(member, self.group.target_epoch());
         next
     }
@@ -134,9 +162,20 @@ impl Member {
     /// in `before` keeps its assignment epoch, and any other task gets `epoch`.
     fn update_assignment_epochs(&mut self, before: &Member, epoch: i32) {
         self.advance_to_epoch(epoch);
-        let since = |task: &Task| before.task_epochs.get(task).filter(|_| before.assigned.active.contains(task));
-        let tasks = self.assigned.active.iter().chain(&self.tasks_pending_revocation.active);
-        self.task_epochs = tasks.map(|task| (task.clone(), since(task).copied().unwrap_or(epoch))).collect();
+        let since = |task: &Task| {
+            before
+                .task_epochs
+                .get(task)
+                .filter(|_| before.assigned.active.contains(task))
+        };
+        let tasks = self
+            .assigned
+            .active
+            .iter()
+            .chain(&self.tasks_pending_revocation.active);
+        self.task_epochs = tasks
+            .map(|task| (task.clone(), since(task).copied().unwrap_or(epoch)))
+            .collect();
     }
 }
 

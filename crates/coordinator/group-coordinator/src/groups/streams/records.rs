@@ -56,7 +56,11 @@ pub(super) fn topology_tombstone(group: &str) -> Record {
 }
 
 /// Returns the record for the target assignment's epoch and timestamp.
-pub(super) fn target_epoch(group: &str, assignment_epoch: i32, assignment_timestamp: i64) -> Record {
+pub(super) fn target_epoch(
+    group: &str,
+    assignment_epoch: i32,
+    assignment_timestamp: i64,
+) -> Record {
     let value = m::streams_group_target_assignment_metadata_value::StreamsGroupTargetAssignmentMetadataValue {
         assignment_epoch,
         assignment_timestamp,
@@ -78,12 +82,13 @@ pub(super) fn target_record(group: &str, member: &str, target: &Tasks) -> Record
             ..TaskIds::default()
         })
     };
-    let value = m::streams_group_target_assignment_member_value::StreamsGroupTargetAssignmentMemberValue {
-        active_tasks: ids(&target.active),
-        standby_tasks: ids(&target.standby),
-        warmup_tasks: ids(&target.warmup),
-        ..Default::default()
-    };
+    let value =
+        m::streams_group_target_assignment_member_value::StreamsGroupTargetAssignmentMemberValue {
+            active_tasks: ids(&target.active),
+            standby_tasks: ids(&target.standby),
+            warmup_tasks: ids(&target.warmup),
+            ..Default::default()
+        };
     Record::StreamsTargetMember(target_key(group, member), Some(value))
 }
 
@@ -93,7 +98,10 @@ pub(super) fn target_assignment_tombstone(group: &str, member: &str) -> Record {
 
 /// Returns the record for a member's current assignment.
 pub(super) fn current_assignment_record(group: &str, id: &str, member: &Member) -> Record {
-    Record::StreamsCurrent(current_key(group, id), Some(member.to_assignment_record_value()))
+    Record::StreamsCurrent(
+        current_key(group, id),
+        Some(member.to_assignment_record_value()),
+    )
 }
 
 pub(super) fn current_assignment_tombstone(group: &str, member: &str) -> Record {
@@ -106,7 +114,11 @@ impl ReplayableGroup for StreamsGroup {
     }
 
     fn downcast_mut(group: &mut Group) -> Option<&mut Self> {
-        if let Group::Streams(group, _) = group { Some(group) } else { None }
+        if let Group::Streams(group, _) = group {
+            Some(group)
+        } else {
+            None
+        }
     }
 
     fn into_group(self) -> Group {
@@ -118,32 +130,52 @@ impl ReplayableGroup for StreamsGroup {
             Record::Streams(_, Some(value)) => self.metadata.clone_from(value),
             Record::StreamsTopology(_, value) => self.topology.clone_from(value),
             Record::StreamsMember(key, Some(value)) => {
-                self.members.entry(key.member_id.to_string()).or_default().metadata.clone_from(value);
+                self.members
+                    .entry(key.member_id.to_string())
+                    .or_default()
+                    .metadata
+                    .clone_from(value);
             }
             Record::StreamsMember(key, None) => drop(self.members.remove(&*key.member_id)),
             Record::StreamsTarget(_, value) => {
-                let epoch_and_time = value.as_ref().map(|value| (value.assignment_epoch, value.assignment_timestamp));
+                let epoch_and_time = value
+                    .as_ref()
+                    .map(|value| (value.assignment_epoch, value.assignment_timestamp));
                 (self.target_epoch, self.target_timestamp) = epoch_and_time.unwrap_or((-1, 0));
             }
             Record::StreamsTargetMember(key, Some(value)) => {
                 let tasks = |ids: &[TaskIds<'_>]| {
-                    collect_tasks(ids.iter().map(|entry| (&*entry.subtopology_id, &*entry.partitions)))
+                    collect_tasks(
+                        ids.iter()
+                            .map(|entry| (&*entry.subtopology_id, &*entry.partitions)),
+                    )
                 };
                 let target = Tasks {
                     active: tasks(&value.active_tasks),
                     standby: tasks(&value.standby_tasks),
                     warmup: tasks(&value.warmup_tasks),
                 };
-                self.target_assignments.insert(key.member_id.to_string(), target);
+                self.target_assignments
+                    .insert(key.member_id.to_string(), target);
             }
-            Record::StreamsTargetMember(key, None) => drop(self.target_assignments.remove(&*key.member_id)),
+            Record::StreamsTargetMember(key, None) => {
+                drop(self.target_assignments.remove(&*key.member_id))
+            }
             Record::StreamsCurrent(key, Some(value)) => {
-                self.members.entry(key.member_id.to_string()).or_default().apply_current(value);
+                self.members
+                    .entry(key.member_id.to_string())
+                    .or_default()
+                    .apply_current(value);
             }
             Record::StreamsCurrent(key, None) => {
                 if let Some(member) = self.members.get_mut(&*key.member_id) {
                     let metadata = std::mem::take(&mut member.metadata);
-                    *member = Member { metadata, epoch: LEAVE_EPOCH, previous_epoch: LEAVE_EPOCH, ..Member::default() };
+                    *member = Member {
+                        metadata,
+                        epoch: LEAVE_EPOCH,
+                        previous_epoch: LEAVE_EPOCH,
+                        ..Member::default()
+                    };
                 }
             }
             // Ignore all other records. They either belong to another group type or are the tombstone that deletes the

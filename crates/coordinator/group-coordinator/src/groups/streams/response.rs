@@ -65,24 +65,40 @@ pub(super) fn build_heartbeat_response(
         member_epoch: member.epoch,
         heartbeat_interval_ms: step.config.heartbeat_interval_ms,
         task_offset_interval_ms: TASK_OFFSET_INTERVAL_MS,
-        acceptable_recovery_lag: if cx.version >= DESCRIPTION_MIN_VERSION { ACCEPTABLE_RECOVERY_LAG } else { -1 },
+        acceptable_recovery_lag: if cx.version >= DESCRIPTION_MIN_VERSION {
+            ACCEPTABLE_RECOVERY_LAG
+        } else {
+            -1
+        },
         status: Some(collect_statuses(group, live, step, cx, member, delay)),
         active_tasks: tasks(&member.assigned.active),
         standby_tasks: tasks(&member.assigned.standby),
         warmup_tasks: tasks(&member.assigned.warmup),
-        topology_description_required: cx.version >= DESCRIPTION_MIN_VERSION && should_request_description(live, step),
+        topology_description_required: cx.version >= DESCRIPTION_MIN_VERSION
+            && should_request_description(live, step),
         endpoint_information_epoch: live.endpoint_epoch,
-        partitions_by_user_endpoint: (!knows_endpoints).then(|| partitions_by_endpoint(group, live)),
+        partitions_by_user_endpoint: (!knows_endpoints)
+            .then(|| partitions_by_endpoint(group, live)),
         ..StreamsGroupHeartbeatResponse::default()
     };
-    let topics_to_create =
-        live.configured_topology.as_ref().map(|configured| configured.topics_to_create.clone()).unwrap_or_default();
-    StreamsHeartbeatResult { response, topics_to_create }
+    let topics_to_create = live
+        .configured_topology
+        .as_ref()
+        .map(|configured| configured.topics_to_create.clone())
+        .unwrap_or_default();
+    StreamsHeartbeatResult {
+        response,
+        topics_to_create,
+    }
 }
 
 /// Returns whether to request the topology description from this member. Only one member is asked at a time.
 fn should_request_description(live: &mut StreamsRuntimeState, step: &OperationContext<'_>) -> bool {
-    if live.description.is_some() || live.description_deadline.is_some_and(|until| step.now.monotonic < until) {
+    if live.description.is_some()
+        || live
+            .description_deadline
+            .is_some_and(|until| step.now.monotonic < until)
+    {
         return false;
     }
     live.description_deadline = Some(step.deadline_in_ms(DESCRIPTION_TIMEOUT_MS));
@@ -98,8 +114,10 @@ fn collect_statuses(
     delay: Option<&'static str>,
 ) -> Vec<Status<'static>> {
     let mut all: Vec<(i8, Cow<'static, str>)> = Vec::new();
-    let (member_topology_epoch, known) =
-        (member.metadata.topology_epoch, group.topology.as_ref().map_or(0, |topology| topology.epoch));
+    let (member_topology_epoch, known) = (
+        member.metadata.topology_epoch,
+        group.topology.as_ref().map_or(0, |topology| topology.epoch),
+    );
     if member_topology_epoch < known {
         let reason = format!(
             "The member's topology epoch {member_topology_epoch} is behind the group's topology epoch {known}."
@@ -107,7 +125,10 @@ fn collect_statuses(
         all.push((STATUS_STALE_TOPOLOGY, reason.into()));
     }
     all.extend(delay.map(|reason| (STATUS_ASSIGNMENT_DELAYED, reason.into())));
-    let problem = live.configured_topology.as_ref().and_then(|configured| configured.problem.as_ref());
+    let problem = live
+        .configured_topology
+        .as_ref()
+        .and_then(|configured| configured.problem.as_ref());
     all.extend(problem.map(|problem| {
         let (code, text) = problem.status();
         (code, text.to_owned().into())
@@ -118,8 +139,20 @@ fn collect_statuses(
         );
         all.push((SHUTDOWN_APPLICATION, reason.into()));
     }
-    let has_tag = |name: &str| member.metadata.client_tags.iter().any(|tag| tag.key == name);
-    let missing: Vec<&str> = step.config.rack_tags.iter().map(String::as_str).filter(|name| !has_tag(name)).collect();
+    let has_tag = |name: &str| {
+        member
+            .metadata
+            .client_tags
+            .iter()
+            .any(|tag| tag.key == name)
+    };
+    let missing: Vec<&str> = step
+        .config
+        .rack_tags
+        .iter()
+        .map(String::as_str)
+        .filter(|name| !has_tag(name))
+        .collect();
     if !missing.is_empty() && cx.version >= DESCRIPTION_MIN_VERSION {
         let reason = format!(
             "Missing required client tags for rack-aware standby assignment: [{}]. Configure them via 'client.tag.<tagKey>' in your Streams config.",
@@ -127,16 +160,28 @@ fn collect_statuses(
         );
         all.push((STATUS_MISSING_CLIENT_TAGS, reason.into()));
     }
-    let status = |(status_code, status_detail)| Status { status_code, status_detail, ..Status::default() };
+    let status = |(status_code, status_detail)| Status {
+        status_code,
+        status_detail,
+        ..Status::default()
+    };
     all.into_iter().map(status).collect()
 }
 
 /// Returns the partitions served by each member's endpoint, for interactive queries.
-fn partitions_by_endpoint(group: &StreamsGroup, live: &StreamsRuntimeState) -> Vec<EndpointToPartitions<'static>> {
+fn partitions_by_endpoint(
+    group: &StreamsGroup,
+    live: &StreamsRuntimeState,
+) -> Vec<EndpointToPartitions<'static>> {
     let configured = live.configured_topology.as_deref();
     let members = group.members().values().filter_map(|member| {
         let endpoint = member.metadata.user_endpoint.as_ref()?;
-        let copies: BTreeSet<Task> = member.assigned.standby.union(&member.assigned.warmup).cloned().collect();
+        let copies: BTreeSet<Task> = member
+            .assigned
+            .standby
+            .union(&member.assigned.warmup)
+            .cloned()
+            .collect();
         Some(EndpointToPartitions {
             user_endpoint: Endpoint {
                 host: Cow::Owned(endpoint.host.to_string()),
@@ -152,7 +197,10 @@ fn partitions_by_endpoint(group: &StreamsGroup, live: &StreamsRuntimeState) -> V
 }
 
 /// Returns the partitions that the tasks consume. Task N consumes partition N of each input topic that has one.
-fn input_partitions(configured: Option<&ConfiguredTopology>, tasks: &BTreeSet<Task>) -> Vec<TopicPartition<'static>> {
+fn input_partitions(
+    configured: Option<&ConfiguredTopology>,
+    tasks: &BTreeSet<Task>,
+) -> Vec<TopicPartition<'static>> {
     let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
     for (subtopology, partition) in tasks {
         let runnable = configured.and_then(|configured| configured.subtopologies.get(subtopology));
@@ -162,10 +210,12 @@ fn input_partitions(configured: Option<&ConfiguredTopology>, tasks: &BTreeSet<Ta
             }
         }
     }
-    let listed = topics.into_iter().map(|(topic, partitions)| TopicPartition {
-        topic: Cow::Owned(topic.to_owned()),
-        partitions,
-        ..TopicPartition::default()
-    });
+    let listed = topics
+        .into_iter()
+        .map(|(topic, partitions)| TopicPartition {
+            topic: Cow::Owned(topic.to_owned()),
+            partitions,
+            ..TopicPartition::default()
+        });
     listed.collect()
 }

@@ -57,7 +57,10 @@ impl StreamsRuntimeState {
         };
         // Extending a session deadline needs no new timer. When the timer for the old deadline fires, the group
         // rechecks its deadlines and schedules the next timer.
-        let is_set = session.heartbeat_deadline.replace(at).is_some_and(|known| known <= at);
+        let is_set = session
+            .heartbeat_deadline
+            .replace(at)
+            .is_some_and(|known| known <= at);
         if !is_set {
             step.set_timer(at);
         }
@@ -65,11 +68,24 @@ impl StreamsRuntimeState {
 
     /// Starts the member's rebalance timeout if the member has tasks to revoke, and clears the timeout otherwise. The
     /// timeout no longer applies once the member's epoch changes.
-    pub(super) fn update_revoke_deadline(&mut self, step: &mut OperationContext<'_>, group: &StreamsGroup, id: &str) {
+    pub(super) fn update_revoke_deadline(
+        &mut self,
+        step: &mut OperationContext<'_>,
+        group: &StreamsGroup,
+        id: &str,
+    ) {
         let member = &group.members[id];
         let must = member.state == MemberState::UnrevokedTasks;
-        let revoke = must.then(|| (step.deadline_in_ms(member.metadata.rebalance_timeout_ms), member.epoch));
-        self.members.entry(id.to_owned()).or_default().revoke_deadline = revoke;
+        let revoke = must.then(|| {
+            (
+                step.deadline_in_ms(member.metadata.rebalance_timeout_ms),
+                member.epoch,
+            )
+        });
+        self.members
+            .entry(id.to_owned())
+            .or_default()
+            .revoke_deadline = revoke;
         if let Some((at, _)) = revoke {
             step.set_timer(at);
         }
@@ -97,13 +113,22 @@ impl StreamsRuntimeState {
     }
 
     /// Returns the members whose session has expired, and those that missed their revocation deadline.
-    fn expired_members(&self, group: &StreamsGroup, now: MonotonicTime) -> (BTreeSet<String>, BTreeSet<String>) {
+    fn expired_members(
+        &self,
+        group: &StreamsGroup,
+        now: MonotonicTime,
+    ) -> (BTreeSet<String>, BTreeSet<String>) {
         let (mut timed_out, mut late) = (BTreeSet::new(), BTreeSet::new());
         for (id, session) in &self.members {
-            let Some(member) = group.members().get(id) else { continue };
+            let Some(member) = group.members().get(id) else {
+                continue;
+            };
             if session.heartbeat_deadline.is_some_and(|at| at <= now) {
                 timed_out.insert(id.clone());
-            } else if session.revoke_deadline.is_some_and(|(at, epoch)| at <= now && member.epoch == epoch) {
+            } else if session
+                .revoke_deadline
+                .is_some_and(|(at, epoch)| at <= now && member.epoch == epoch)
+            {
                 late.insert(id.clone());
             }
         }
@@ -111,20 +136,34 @@ impl StreamsRuntimeState {
     }
 
     fn next_deadline(&self) -> Option<MonotonicTime> {
-        let deadlines =
-            |session: &MemberSession| [session.heartbeat_deadline, session.revoke_deadline.map(|(at, _)| at)];
-        self.members.values().flat_map(deadlines).flatten().chain(self.initial_delay_end).min()
+        let deadlines = |session: &MemberSession| {
+            [
+                session.heartbeat_deadline,
+                session.revoke_deadline.map(|(at, _)| at),
+            ]
+        };
+        self.members
+            .values()
+            .flat_map(deadlines)
+            .flatten()
+            .chain(self.initial_delay_end)
+            .min()
     }
 }
 
 /// Restarts member timers after the group is loaded.
-pub(crate) fn on_loaded(group: &StreamsGroup, live: &mut StreamsRuntimeState, step: &mut OperationContext<'_>) {
+pub(crate) fn on_loaded(
+    group: &StreamsGroup,
+    live: &mut StreamsRuntimeState,
+    step: &mut OperationContext<'_>,
+) {
     for id in group.members().keys() {
         live.extend_session(step, id);
         live.update_revoke_deadline(step, group, id);
     }
     if !group.is_empty() {
-        step.rebalance_history.record_assignment(&step.id, group.active_task_owners());
+        step.rebalance_history
+            .record_assignment(&step.id, group.active_task_owners());
     }
 }
 
@@ -135,14 +174,27 @@ pub(crate) fn on_timer(
     now: CurrentTime,
     effects: &mut Effects<GroupShardState>,
 ) {
-    let Some((group, live, mut step)) = groups.streams_context(id, now, effects) else { return };
+    let Some((group, live, mut step)) = groups.streams_context(id, now, effects) else {
+        return;
+    };
     let (timed_out, late) = live.expired_members(group, now.monotonic);
-    let names = |ids: &BTreeSet<String>| ids.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
+    let names = |ids: &BTreeSet<String>| {
+        ids.iter()
+            .map(String::as_str)
+            .collect::<Vec<_>>()
+            .join(", ")
+    };
     leave::remove_members(group, live, &mut step, &timed_out, || {
-        format!("removed members whose sessions timed out: {}", names(&timed_out))
+        format!(
+            "removed members whose sessions timed out: {}",
+            names(&timed_out)
+        )
     });
     leave::remove_members(group, live, &mut step, &late, || {
-        format!("removed members that did not revoke their tasks within the rebalance timeout: {}", names(&late))
+        format!(
+            "removed members that did not revoke their tasks within the rebalance timeout: {}",
+            names(&late)
+        )
     });
     if live.initial_delay_end.is_some_and(|at| at <= now.monotonic) {
         live.initial_delay_end = None;
@@ -153,7 +205,9 @@ pub(crate) fn on_timer(
         }
     }
     for session in live.members.values_mut() {
-        session.revoke_deadline = session.revoke_deadline.filter(|(at, _)| *at > now.monotonic);
+        session.revoke_deadline = session
+            .revoke_deadline
+            .filter(|(at, _)| *at > now.monotonic);
     }
     if let Some(at) = live.next_deadline() {
         step.set_timer(at);

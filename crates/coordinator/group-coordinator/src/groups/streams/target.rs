@@ -36,26 +36,41 @@ fn compute_target_tasks(
     live: &StreamsRuntimeState,
     step: &OperationContext<'_>,
 ) -> BTreeMap<String, Tasks> {
-    let runnable = live.configured_topology.iter().flat_map(|configured| &configured.subtopologies);
-    let subtopologies =
-        runnable.map(|(id, sub)| Subtopology { id: id.clone(), tasks: sub.tasks, has_state: sub.has_state });
+    let runnable = live
+        .configured_topology
+        .iter()
+        .flat_map(|configured| &configured.subtopologies);
+    let subtopologies = runnable.map(|(id, sub)| Subtopology {
+        id: id.clone(),
+        tasks: sub.tasks,
+        has_state: sub.has_state,
+    });
     let subtopologies: Vec<Subtopology> = subtopologies.collect();
     let (nothing, no_session) = (Tasks::default(), MemberSession::default());
     let tags: Vec<BTreeMap<&str, &str>> = group
         .members
         .values()
         .map(|member| {
-            let tags = member.metadata.client_tags.iter().map(|tag| (&*tag.key, &*tag.value));
-            tags.filter(|(name, _)| step.config.rack_tags.iter().any(|tag| tag == name)).collect()
+            let tags = member
+                .metadata
+                .client_tags
+                .iter()
+                .map(|tag| (&*tag.key, &*tag.value));
+            tags.filter(|(name, _)| step.config.rack_tags.iter().any(|tag| tag == name))
+                .collect()
         })
         .collect();
-    let members = group.members.iter().zip(&tags).map(|((id, member), tags)| MemberSpec {
-        id,
-        process: member.process_id(),
-        previous_tasks: group.target_assignments.get(id).unwrap_or(&nothing),
-        offsets: &live.members.get(id).unwrap_or(&no_session).offsets,
-        tags,
-    });
+    let members = group
+        .members
+        .iter()
+        .zip(&tags)
+        .map(|((id, member), tags)| MemberSpec {
+            id,
+            process: member.process_id(),
+            previous_tasks: group.target_assignments.get(id).unwrap_or(&nothing),
+            offsets: &live.members.get(id).unwrap_or(&no_session).offsets,
+            tags,
+        });
     let standbys = usize::try_from(step.config.standby_replicas).unwrap_or(0);
     assign(&members.collect::<Vec<_>>(), &subtopologies, standbys)
 }

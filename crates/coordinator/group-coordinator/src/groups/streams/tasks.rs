@@ -59,31 +59,45 @@ impl Tasks {
     /// Returns whether there are no tasks.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        TaskRole::ALL.iter().all(|role| self.in_role(*role).is_empty())
+        TaskRole::ALL
+            .iter()
+            .all(|role| self.in_role(*role).is_empty())
     }
 
     /// Returns whether `self` and `other` have at least one task in common in the same role.
     pub(super) fn intersects(&self, other: &Tasks) -> bool {
-        TaskRole::ALL.iter().any(|role| !self.in_role(*role).is_disjoint(other.in_role(*role)))
+        TaskRole::ALL
+            .iter()
+            .any(|role| !self.in_role(*role).is_disjoint(other.in_role(*role)))
     }
 
     /// Returns whether this set contains all tasks of `other`, in the same roles.
     pub(super) fn contains_all(&self, other: &Tasks) -> bool {
-        TaskRole::ALL.iter().all(|role| other.in_role(*role).is_subset(self.in_role(*role)))
+        TaskRole::ALL
+            .iter()
+            .all(|role| other.in_role(*role).is_subset(self.in_role(*role)))
     }
 
     /// Returns whether the task is held as a standby or warmup task.
     pub(super) fn has_passive(&self, task: &Task) -> bool {
-        TaskRole::PASSIVE.iter().any(|role| self.in_role(*role).contains(task))
+        TaskRole::PASSIVE
+            .iter()
+            .any(|role| self.in_role(*role).contains(task))
     }
 }
 
 /// Converts the list of (subtopology ID, partitions) pairs in a protocol message to a set of tasks.
-pub(super) fn collect_tasks<'a>(listed: impl Iterator<Item = (&'a str, &'a [i32])>) -> BTreeSet<Task> {
+pub(super) fn collect_tasks<'a>(
+    listed: impl Iterator<Item = (&'a str, &'a [i32])>,
+) -> BTreeSet<Task> {
     let mut tasks = BTreeSet::new();
     for (subtopology, partitions) in listed {
         let subtopology: Arc<str> = subtopology.into();
-        tasks.extend(partitions.iter().map(|partition| (Arc::clone(&subtopology), *partition)));
+        tasks.extend(
+            partitions
+                .iter()
+                .map(|partition| (Arc::clone(&subtopology), *partition)),
+        );
     }
     tasks
 }
@@ -101,5 +115,7 @@ pub(super) fn group_by_subtopology<'a, T>(
             None => all.push((subtopology, vec![*partition])),
         }
     }
-    all.into_iter().map(|(subtopology, partitions)| build(Cow::Owned(subtopology.to_owned()), partitions)).collect()
+    all.into_iter()
+        .map(|(subtopology, partitions)| build(Cow::Owned(subtopology.to_owned()), partitions))
+        .collect()
 }

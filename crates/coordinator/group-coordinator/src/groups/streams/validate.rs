@@ -34,12 +34,27 @@ fn invalid_request_error(reason: impl Into<Cow<'static, str>>) -> ApiError {
 }
 
 /// Validates the request fields, independent of the group's state.
-pub(super) fn validate_request_fields(request: &StreamsGroupHeartbeatRequest<'_>) -> Result<(), ApiError> {
-    let is_empty = |text: &Option<Cow<'_, str>>| text.as_deref().is_some_and(|text| text.trim().is_empty());
-    let task_lists = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
-    let subtopologies = request.topology.iter().flat_map(|topology| &topology.subtopologies);
-    if subtopologies.into_iter().any(|sub| !sub.source_topic_regex.is_empty()) {
-        return Err(invalid_request_error("Regular expressions for source topics are not supported yet."));
+pub(super) fn validate_request_fields(
+    request: &StreamsGroupHeartbeatRequest<'_>,
+) -> Result<(), ApiError> {
+    let is_empty =
+        |text: &Option<Cow<'_, str>>| text.as_deref().is_some_and(|text| text.trim().is_empty());
+    let task_lists = [
+        &request.active_tasks,
+        &request.standby_tasks,
+        &request.warmup_tasks,
+    ];
+    let subtopologies = request
+        .topology
+        .iter()
+        .flat_map(|topology| &topology.subtopologies);
+    if subtopologies
+        .into_iter()
+        .any(|sub| !sub.source_topic_regex.is_empty())
+    {
+        return Err(invalid_request_error(
+            "Regular expressions for source topics are not supported yet.",
+        ));
     }
     if request.member_id.trim().is_empty() {
         return Err(invalid_request_error("MemberId can't be empty."));
@@ -55,17 +70,25 @@ pub(super) fn validate_request_fields(request: &StreamsGroupHeartbeatRequest<'_>
     }
     match request.member_epoch {
         0 if request.rebalance_timeout_ms == -1 => {
-            return Err(invalid_request_error("RebalanceTimeoutMs must be provided in first request."));
+            return Err(invalid_request_error(
+                "RebalanceTimeoutMs must be provided in first request.",
+            ));
         }
         0 => {
             let names = ["ActiveTasks", "StandbyTasks", "WarmupTasks"];
-            let invalid_field =
-                names.iter().zip(task_lists).find(|(_, tasks)| tasks.as_ref().is_none_or(|tasks| !tasks.is_empty()));
+            let invalid_field = names
+                .iter()
+                .zip(task_lists)
+                .find(|(_, tasks)| tasks.as_ref().is_none_or(|tasks| !tasks.is_empty()));
             if let Some((name, _)) = invalid_field {
-                return Err(invalid_request_error(format!("{name} must be empty when (re-)joining.")));
+                return Err(invalid_request_error(format!(
+                    "{name} must be empty when (re-)joining."
+                )));
             }
             if request.topology.is_none() {
-                return Err(invalid_request_error("Topology must be non-null when (re-)joining."));
+                return Err(invalid_request_error(
+                    "Topology must be non-null when (re-)joining.",
+                ));
             }
         }
         STATIC_LEAVE_EPOCH if request.instance_id.is_none() => {
@@ -77,12 +100,18 @@ pub(super) fn validate_request_fields(request: &StreamsGroupHeartbeatRequest<'_>
             )));
         }
         _ if request.topology.is_some() => {
-            return Err(invalid_request_error("Topology can only be provided when (re-)joining."));
+            return Err(invalid_request_error(
+                "Topology can only be provided when (re-)joining.",
+            ));
         }
         _ => {}
     }
-    if task_lists.iter().any(|tasks| tasks.is_some()) && task_lists.iter().any(|tasks| tasks.is_none()) {
-        return Err(invalid_request_error("If one task-type is non-null, all must be non-null."));
+    if task_lists.iter().any(|tasks| tasks.is_some())
+        && task_lists.iter().any(|tasks| tasks.is_none())
+    {
+        return Err(invalid_request_error(
+            "If one task-type is non-null, all must be non-null.",
+        ));
     }
     Ok(())
 }
@@ -91,7 +120,11 @@ pub(super) fn validate_request_fields(request: &StreamsGroupHeartbeatRequest<'_>
 pub(super) fn reported_owned_tasks(request: &StreamsGroupHeartbeatRequest<'_>) -> Option<Tasks> {
     let tasks = |listed: &Option<Vec<m::TaskIds<'_>>>| {
         let listed = listed.as_ref()?;
-        Some(collect_tasks(listed.iter().map(|sub| (&*sub.subtopology_id, &*sub.partitions))))
+        Some(collect_tasks(
+            listed
+                .iter()
+                .map(|sub| (&*sub.subtopology_id, &*sub.partitions)),
+        ))
     };
     Some(Tasks {
         active: tasks(&request.active_tasks)?,
@@ -104,7 +137,12 @@ pub(super) fn reported_owned_tasks(request: &StreamsGroupHeartbeatRequest<'_>) -
 /// equal.
 fn to_topology_value(topology: &m::Topology<'_>) -> StreamsGroupTopologyValue<'static> {
     let owned_text = |text: &str| Cow::Owned(text.to_owned());
-    let all = |names: &[Cow<'_, str>]| names.iter().map(|name| owned_text(name)).collect::<Vec<_>>();
+    let all = |names: &[Cow<'_, str>]| {
+        names
+            .iter()
+            .map(|name| owned_text(name))
+            .collect::<Vec<_>>()
+    };
     let infos = |topics: &[m::TopicInfo<'_>]| {
         let topics = topics.iter().map(|topic| {
             let configs = topic.topic_configs.iter().map(|config| v::TopicConfig {
@@ -144,7 +182,11 @@ fn to_topology_value(topology: &m::Topology<'_>) -> StreamsGroupTopologyValue<'s
     });
     let mut subtopologies: Vec<v::Subtopology<'static>> = subtopologies.collect();
     subtopologies.sort_by(|a, b| a.subtopology_id.cmp(&b.subtopology_id));
-    StreamsGroupTopologyValue { epoch: topology.epoch, subtopologies, ..StreamsGroupTopologyValue::default() }
+    StreamsGroupTopologyValue {
+        epoch: topology.epoch,
+        subtopologies,
+        ..StreamsGroupTopologyValue::default()
+    }
 }
 
 /// Validates a heartbeat against the group's state, and determines which static member it replaces, if any.
@@ -156,21 +198,31 @@ pub(super) fn validate_membership(
     size_max: usize,
     image: &MetadataImage,
 ) -> Result<ValidatedHeartbeat, ApiError> {
-    let (member_id, is_joining, owned) =
-        (&*request.member_id, request.member_epoch == 0, reported_owned_tasks(request));
+    let (member_id, is_joining, owned) = (
+        &*request.member_id,
+        request.member_epoch == 0,
+        reported_owned_tasks(request),
+    );
     let known = group.members().get(member_id);
     let mut replaced_id = None;
     match (request.instance_id.as_deref(), known) {
-        (Some(instance), _) if is_joining => replaced_id = validate_static_join(group, member_id, instance)?,
+        (Some(instance), _) if is_joining => {
+            replaced_id = validate_static_join(group, member_id, instance)?
+        }
         (Some(instance), _) => {
-            check_epoch(check_static_member(group, member_id, instance)?, request.member_epoch, owned.as_ref())?;
+            check_epoch(
+                check_static_member(group, member_id, instance)?,
+                request.member_epoch,
+                owned.as_ref(),
+            )?;
         }
         (None, Some(member)) => check_epoch(member, request.member_epoch, owned.as_ref())?,
         (None, None) if is_joining => {}
         (None, None) => return Err(unknown_member(id, member_id)),
     }
     if known.is_none() && replaced_id.is_none() && group.members().len() >= size_max {
-        let reason = format!("The streams group has reached its maximum capacity of {size_max} members.");
+        let reason =
+            format!("The streams group has reached its maximum capacity of {size_max} members.");
         return Err(ApiError::new(ErrorCode::GroupMaxSizeReached, reason));
     }
     let requested = request.topology.as_ref().map(to_topology_value);
@@ -186,7 +238,12 @@ pub(super) fn validate_membership(
     if let Some(owned) = &owned {
         check_owned(&configured_topology, owned)?;
     }
-    Ok(ValidatedHeartbeat { replaced_id, topology, configured_topology, topology_epoch })
+    Ok(ValidatedHeartbeat {
+        replaced_id,
+        topology,
+        configured_topology,
+        topology_epoch,
+    })
 }
 
 /// Returns the member's topology if the group should adopt it. The group adopts a topology only if it has none yet or
@@ -204,13 +261,19 @@ fn topology_to_adopt(
     match &group.topology {
         Some(known) if *known == requested => Ok(None),
         Some(known) if !group.is_empty() && requested.epoch < known.epoch => Ok(None),
-        Some(_) if !group.is_empty() => Err(invalid_request_error("Topology updates are not supported yet.")),
+        Some(_) if !group.is_empty() => Err(invalid_request_error(
+            "Topology updates are not supported yet.",
+        )),
         Some(_) | None => {
             topology::validate_topology(&requested)?;
-            if requested.encoded_len(0).is_ok_and(|bytes| bytes <= RECORD_BYTES_MAX) {
+            if requested
+                .encoded_len(0)
+                .is_ok_and(|bytes| bytes <= RECORD_BYTES_MAX)
+            {
                 return Ok(Some(requested));
             }
-            let reason = format!("the topology exceeds the record size limit of {RECORD_BYTES_MAX} bytes");
+            let reason =
+                format!("the topology exceeds the record size limit of {RECORD_BYTES_MAX} bytes");
             Err(ApiError::new(ErrorCode::StreamsInvalidTopology, reason))
         }
     }
@@ -221,10 +284,17 @@ fn check_owned(configured: &ConfiguredTopology, owned: &Tasks) -> Result<(), Api
     if configured.problem.is_some() {
         return Ok(());
     }
-    for (subtopology, partition) in owned.active.iter().chain(&owned.standby).chain(&owned.warmup) {
+    for (subtopology, partition) in owned
+        .active
+        .iter()
+        .chain(&owned.standby)
+        .chain(&owned.warmup)
+    {
         let known = configured.subtopologies.get(subtopology);
         let known = known.ok_or_else(|| {
-            invalid_request_error(format!("Subtopology {subtopology} does not exist in the topology."))
+            invalid_request_error(format!(
+                "Subtopology {subtopology} does not exist in the topology."
+            ))
         })?;
         if !(0..known.tasks).contains(partition) {
             return Err(invalid_request_error(format!(
@@ -247,8 +317,14 @@ pub(super) fn not_found_error(found: Option<&Group>, id: &str) -> ApiError {
 
 /// Validates the join of a static member. Returns the ID of the member that it replaces, if a member with the same
 /// instance ID has left temporarily.
-fn validate_static_join(group: &StreamsGroup, member_id: &str, instance: &str) -> Result<Option<String>, ApiError> {
-    let Some((known, member)) = group.static_member(instance) else { return Ok(None) };
+fn validate_static_join(
+    group: &StreamsGroup,
+    member_id: &str,
+    instance: &str,
+) -> Result<Option<String>, ApiError> {
+    let Some((known, member)) = group.static_member(instance) else {
+        return Ok(None);
+    };
     // The same member is joining again because the response to its first heartbeat was lost, so it replaces no one.
     if known == member_id {
         return Ok(None);
@@ -270,5 +346,11 @@ pub(super) fn check_static_member<'a>(
 
 fn check_epoch(member: &Member, epoch: i32, owned: Option<&Tasks>) -> Result<(), ApiError> {
     let has_only_its = || owned.is_some_and(|owned| member.assigned.contains_all(owned));
-    membership::check_epoch("streams", epoch, member.epoch, member.previous_epoch, has_only_its)
+    membership::check_epoch(
+        "streams",
+        epoch,
+        member.epoch,
+        member.previous_epoch,
+        has_only_its,
+    )
 }

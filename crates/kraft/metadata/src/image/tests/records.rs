@@ -16,8 +16,12 @@ use protocol::messages::no_op_record::NoOpRecord;
 use protocol::messages::partition_change_record::PartitionChangeRecord;
 use protocol::messages::partition_record::PartitionRecord;
 use protocol::messages::producer_ids_record::ProducerIdsRecord;
-use protocol::messages::register_broker_record::{BrokerEndpoint, BrokerFeature, RegisterBrokerRecord};
-use protocol::messages::register_controller_record::{ControllerEndpoint, RegisterControllerRecord};
+use protocol::messages::register_broker_record::{
+    BrokerEndpoint, BrokerFeature, RegisterBrokerRecord,
+};
+use protocol::messages::register_controller_record::{
+    ControllerEndpoint, RegisterControllerRecord,
+};
 use protocol::messages::remove_access_control_entry_record::RemoveAccessControlEntryRecord;
 use protocol::messages::remove_delegation_token_record::RemoveDelegationTokenRecord;
 use protocol::messages::remove_topic_record::RemoveTopicRecord;
@@ -36,7 +40,13 @@ type Record = MetadataRecord<'static>;
 /// Returns a sequence of records that includes every record type. Each record changes the image built from the
 /// preceding records.
 fn all_record_types() -> Vec<Record> {
-    [cluster_records(), topic_records(), client_and_security_records(), removal_records()].concat()
+    [
+        cluster_records(),
+        topic_records(),
+        client_and_security_records(),
+        removal_records(),
+    ]
+    .concat()
 }
 
 fn cluster_records() -> Vec<Record> {
@@ -44,7 +54,12 @@ fn cluster_records() -> Vec<Record> {
         broker_id: 1,
         incarnation_id: Uuid(71),
         broker_epoch: 7,
-        end_points: vec![BrokerEndpoint { name: "A".into(), host: "h".into(), port: 9, ..BrokerEndpoint::default() }],
+        end_points: vec![BrokerEndpoint {
+            name: "A".into(),
+            host: "h".into(),
+            port: 9,
+            ..BrokerEndpoint::default()
+        }],
         features: vec![BrokerFeature {
             name: "metadata.version".into(),
             min_supported_version: 7,
@@ -78,12 +93,30 @@ fn cluster_records() -> Vec<Record> {
     vec![
         metadata_version_record(33),
         broker.into(),
-        UnfenceBrokerRecord { id: 1, epoch: 7, ..UnfenceBrokerRecord::default() }.into(),
-        FenceBrokerRecord { id: 1, epoch: 7, ..FenceBrokerRecord::default() }.into(),
+        UnfenceBrokerRecord {
+            id: 1,
+            epoch: 7,
+            ..UnfenceBrokerRecord::default()
+        }
+        .into(),
+        FenceBrokerRecord {
+            id: 1,
+            epoch: 7,
+            ..FenceBrokerRecord::default()
+        }
+        .into(),
         change(-1, 0).into(),
         change(0, 1).into(),
-        BrokerRegistrationChangeRecord { log_dirs: vec![Uuid(500)], ..change(0, 0) }.into(),
-        BrokerRegistrationChangeRecord { cordoned_log_dirs: Some(vec![Uuid(500)]), ..change(0, 0) }.into(),
+        BrokerRegistrationChangeRecord {
+            log_dirs: vec![Uuid(500)],
+            ..change(0, 0)
+        }
+        .into(),
+        BrokerRegistrationChangeRecord {
+            cordoned_log_dirs: Some(vec![Uuid(500)]),
+            ..change(0, 0)
+        }
+        .into(),
         controller.into(),
         NoOpRecord::default().into(),
         ZkMigrationStateRecord::default().into(),
@@ -103,7 +136,12 @@ fn config_record(kind: i8, name: &'static str, value: Option<&'static str>) -> R
 
 fn topic_records() -> Vec<Record> {
     let change = |change: PartitionChangeRecord| -> Record {
-        PartitionChangeRecord { partition_id: 0, topic_id: Uuid(9), ..change }.into()
+        PartitionChangeRecord {
+            partition_id: 0,
+            topic_id: Uuid(9),
+            ..change
+        }
+        .into()
     };
     vec![
         topic_record(9, "t"),
@@ -117,13 +155,21 @@ fn topic_records() -> Vec<Record> {
             directories: Some(vec![Uuid(500), Uuid(501)]),
             ..PartitionChangeRecord::default()
         }),
-        change(PartitionChangeRecord { leader: 2, leader_recovery_state: 1, ..PartitionChangeRecord::default() }),
+        change(PartitionChangeRecord {
+            leader: 2,
+            leader_recovery_state: 1,
+            ..PartitionChangeRecord::default()
+        }),
         change(PartitionChangeRecord {
             eligible_leader_replicas: Some(vec![1]),
             last_known_elr: Some(vec![2]),
             ..PartitionChangeRecord::default()
         }),
-        ClearElrRecord { topic_name: "t".into(), ..ClearElrRecord::default() }.into(),
+        ClearElrRecord {
+            topic_name: "t".into(),
+            ..ClearElrRecord::default()
+        }
+        .into(),
         config_record(2, "t", Some("1")),
         config_record(4, "", Some("2")),
         config_record(32, "g", Some("3")),
@@ -138,7 +184,11 @@ fn topic_records() -> Vec<Record> {
 }
 
 fn quota_record(user: Option<&'static str>, value: f64, remove: bool) -> Record {
-    let entity = EntityData { entity_type: "user".into(), entity_name: user.map(Into::into), ..EntityData::default() };
+    let entity = EntityData {
+        entity_type: "user".into(),
+        entity_name: user.map(Into::into),
+        ..EntityData::default()
+    };
     ClientQuotaRecord {
         entity: vec![entity],
         key: "producer_byte_rate".into(),
@@ -183,8 +233,13 @@ fn client_and_security_records() -> Vec<Record> {
         quota_record(Some("u"), 10.5, false),
         quota_record(None, 20.0, false),
         quota_record(Some("u"), 0.0, true),
-        ProducerIdsRecord { broker_id: 1, broker_epoch: 7, next_producer_id: 1000, ..ProducerIdsRecord::default() }
-            .into(),
+        ProducerIdsRecord {
+            broker_id: 1,
+            broker_epoch: 7,
+            next_producer_id: 1000,
+            ..ProducerIdsRecord::default()
+        }
+        .into(),
         entry.into(),
         credential.into(),
         token.into(),
@@ -194,17 +249,38 @@ fn client_and_security_records() -> Vec<Record> {
 fn removal_records() -> Vec<Record> {
     let token_id = "k".into();
     vec![
-        RemoveDelegationTokenRecord { token_id, ..RemoveDelegationTokenRecord::default() }.into(),
+        RemoveDelegationTokenRecord {
+            token_id,
+            ..RemoveDelegationTokenRecord::default()
+        }
+        .into(),
         RemoveUserScramCredentialRecord {
             name: "u".into(),
             mechanism: 1,
             ..RemoveUserScramCredentialRecord::default()
         }
         .into(),
-        RemoveAccessControlEntryRecord { id: Uuid(80), ..RemoveAccessControlEntryRecord::default() }.into(),
-        RemoveTopicRecord { topic_id: Uuid(9), ..RemoveTopicRecord::default() }.into(),
-        UnregisterControllerRecord { controller_id: 3, ..UnregisterControllerRecord::default() }.into(),
-        UnregisterBrokerRecord { broker_id: 1, broker_epoch: 7, ..UnregisterBrokerRecord::default() }.into(),
+        RemoveAccessControlEntryRecord {
+            id: Uuid(80),
+            ..RemoveAccessControlEntryRecord::default()
+        }
+        .into(),
+        RemoveTopicRecord {
+            topic_id: Uuid(9),
+            ..RemoveTopicRecord::default()
+        }
+        .into(),
+        UnregisterControllerRecord {
+            controller_id: 3,
+            ..UnregisterControllerRecord::default()
+        }
+        .into(),
+        UnregisterBrokerRecord {
+            broker_id: 1,
+            broker_epoch: 7,
+            ..UnregisterBrokerRecord::default()
+        }
+        .into(),
     ]
 }
 
@@ -212,8 +288,11 @@ fn removal_records() -> Vec<Record> {
 fn snapshot_round_trip(image: &MetadataImage) -> MetadataImage {
     let mut read = MetadataImage::default();
     for (record, version) in image.to_records() {
-        let frame = record.encode_frame(version).expect("the record should encode in its version");
-        let (record, read_version) = MetadataRecord::decode_frame(&frame).expect("the frame should decode");
+        let frame = record
+            .encode_frame(version)
+            .expect("the record should encode in its version");
+        let (record, read_version) =
+            MetadataRecord::decode_frame(&frame).expect("the frame should decode");
         assert_eq!(read_version, version);
         read.apply(&record, &mut MetadataChanges::default());
     }
@@ -231,24 +310,39 @@ fn every_record_type_survives_a_snapshot() {
     for (at, record) in history.iter().enumerate() {
         let mut after = before.clone();
         after.apply(record, &mut MetadataChanges::default());
-        let is_no_op = matches!(record, MetadataRecord::NoOp(_) | MetadataRecord::ZkMigrationState(_));
+        let is_no_op = matches!(
+            record,
+            MetadataRecord::NoOp(_) | MetadataRecord::ZkMigrationState(_)
+        );
         assert_eq!(after == before, is_no_op, "record {at}: {record:?}");
         if !after.in_transaction() {
-            assert_eq!(snapshot_round_trip(&after), after, "record {at}: {record:?}");
+            assert_eq!(
+                snapshot_round_trip(&after),
+                after,
+                "record {at}: {record:?}"
+            );
         }
         before = after;
     }
     assert_eq!(before, image_from_records(&history));
-    assert!(before.topics().by_name("held").is_some() && before.topics().by_name("never").is_none());
+    assert!(
+        before.topics().by_name("held").is_some() && before.topics().by_name("never").is_none()
+    );
 }
 
 #[test]
 fn fuzz_regression_snapshot_omits_fields_unsupported_by_metadata_version() {
-    let broker = RegisterBrokerRecord { broker_id: 1, is_migrating_zk_broker: true, ..RegisterBrokerRecord::default() };
+    let broker = RegisterBrokerRecord {
+        broker_id: 1,
+        is_migrating_zk_broker: true,
+        ..RegisterBrokerRecord::default()
+    };
     for (mv, retained) in [(7, false), (8, true), (33, true)] {
         let image = image_from_records(&[metadata_version_record(mv), broker.clone().into()]);
         let records: Vec<_> = image.to_records().collect();
-        records.iter().for_each(|(record, version)| drop(record.encode_frame(*version).unwrap()));
+        records
+            .iter()
+            .for_each(|(record, version)| drop(record.encode_frame(*version).unwrap()));
         let flag = records.iter().find_map(|(record, _)| match record {
             MetadataRecord::RegisterBroker(record) => Some(record.is_migrating_zk_broker),
             _ => None,
@@ -260,20 +354,45 @@ fn fuzz_regression_snapshot_omits_fields_unsupported_by_metadata_version() {
 #[test]
 fn fuzz_regression_topic_names_and_ids_stay_one_to_one() {
     for records in [
-        [topic_record(1, "a"), topic_record(1, "b"), topic_record(1, "b")],
-        [topic_record(1, "a"), topic_record(2, "a"), topic_record(3, "a")],
+        [
+            topic_record(1, "a"),
+            topic_record(1, "b"),
+            topic_record(1, "b"),
+        ],
+        [
+            topic_record(1, "a"),
+            topic_record(2, "a"),
+            topic_record(3, "a"),
+        ],
     ] {
         let image = image_from_records(&records);
-        assert_eq!((image.topics().len(), image.topics().iter().count()), (1, 1), "{records:?}");
+        assert_eq!(
+            (image.topics().len(), image.topics().iter().count()),
+            (1, 1),
+            "{records:?}"
+        );
     }
 }
 
 #[test]
 fn fuzz_regression_leader_and_partition_epochs_saturate_at_i32_max() {
-    let MetadataRecord::Partition(record) = partition_record(9, 0) else { panic!("expected a partition record") };
-    let record = PartitionRecord { leader_epoch: i32::MAX, partition_epoch: i32::MAX, ..record };
-    let change = PartitionChangeRecord { topic_id: Uuid(9), leader: 1, ..PartitionChangeRecord::default() };
+    let MetadataRecord::Partition(record) = partition_record(9, 0) else {
+        panic!("expected a partition record")
+    };
+    let record = PartitionRecord {
+        leader_epoch: i32::MAX,
+        partition_epoch: i32::MAX,
+        ..record
+    };
+    let change = PartitionChangeRecord {
+        topic_id: Uuid(9),
+        leader: 1,
+        ..PartitionChangeRecord::default()
+    };
     let image = image_from_records(&[topic_record(9, "t"), record.into(), change.into()]);
     let partition = image.topics().by_id(Uuid(9)).unwrap().partition(0).unwrap();
-    assert_eq!((partition.leader_epoch.0, partition.partition_epoch), (i32::MAX, i32::MAX));
+    assert_eq!(
+        (partition.leader_epoch.0, partition.partition_epoch),
+        (i32::MAX, i32::MAX)
+    );
 }

@@ -6,7 +6,9 @@ mod invariants;
 mod members;
 mod scenarios;
 
-use super::super::{InjectedBug, Quorum, QuorumTimeouts, RaftInput, RaftOutput, RequestId, Settings};
+use super::super::{
+    InjectedBug, Quorum, QuorumTimeouts, RaftInput, RaftOutput, RequestId, Settings,
+};
 use crate::message::{Request, Response};
 use crate::{ElectionState, EpochEnd, LogEpochs, SnapshotId, VoterSet};
 use record::Batches;
@@ -49,7 +51,10 @@ struct Node {
 impl Node {
     fn epoch_before_start(&self) -> EpochEnd {
         let last = self.trimmed_batches.checked_sub(1).map(|at| &self.log[at]);
-        last.map_or(EpochEnd::EMPTY, |entry| EpochEnd { epoch: entry.epoch, end: entry.end })
+        last.map_or(EpochEnd::EMPTY, |entry| EpochEnd {
+            epoch: entry.epoch,
+            end: entry.end,
+        })
     }
 
     fn is_up(&self) -> bool {
@@ -143,13 +148,27 @@ impl Simulation {
     fn new(seed: u64, voters: i32, observers: i32, bug: Option<InjectedBug>) -> Self {
         let voter = |id| members::voter(id, Uuid::ZERO);
         let voters: BTreeMap<_, _> = (1..=voters).map(|id| (NodeId(id), voter(id))).collect();
-        Self::with_voters(seed, VoterSet { kraft_version: 0, voters }, observers, bug)
+        Self::with_voters(
+            seed,
+            VoterSet {
+                kraft_version: 0,
+                voters,
+            },
+            observers,
+            bug,
+        )
     }
 
-    fn with_voters(seed: u64, initial_voters: VoterSet, observers: i32, injected_bug: Option<InjectedBug>) -> Self {
+    fn with_voters(
+        seed: u64,
+        initial_voters: VoterSet,
+        observers: i32,
+        injected_bug: Option<InjectedBug>,
+    ) -> Self {
         let count = initial_voters.voters.len() as i32 + observers;
         let node = |id: i32| {
-            let knows_founders = initial_voters.kraft_version == 0 || initial_voters.voters.contains_key(&NodeId(id));
+            let knows_founders = initial_voters.kraft_version == 0
+                || initial_voters.voters.contains_key(&NodeId(id));
             let node = Node {
                 quorum: None,
                 log: Vec::new(),
@@ -160,7 +179,11 @@ impl Simulation {
                 epoch: LeaderEpoch(0),
                 next_sync_at_ns: None,
                 directory: Uuid(id as u128),
-                initial_voters: if knows_founders { initial_voters.clone() } else { VoterSet::default() },
+                initial_voters: if knows_founders {
+                    initial_voters.clone()
+                } else {
+                    VoterSet::default()
+                },
             };
             (id, node)
         };
@@ -197,7 +220,11 @@ impl Simulation {
     fn start_node(&mut self, id: i32) {
         let voters = self.stored_voters(id);
         let is_dynamic = self.initial_voters.kraft_version > 0;
-        let servers = self.nodes.keys().filter(|_| is_dynamic).map(|id| members::bootstrap_server_id(*id));
+        let servers = self
+            .nodes
+            .keys()
+            .filter(|_| is_dynamic)
+            .map(|id| members::bootstrap_server_id(*id));
         let settings = Settings {
             local_replica: members::voter(id, self.nodes[&id].directory),
             voters: self.nodes[&id].initial_voters.clone(),
@@ -207,9 +234,14 @@ impl Simulation {
             seed: self.rng.next_u64(),
         };
         let node = self.nodes.get_mut(&id).unwrap();
-        let starts = node.log[node.trimmed_batches..].iter().map(|entry| (entry.epoch, entry.base));
-        let log =
-            LogEpochs::new(node.epoch_before_start(), starts, node.log.last().map_or(Offset(0), |entry| entry.end));
+        let starts = node.log[node.trimmed_batches..]
+            .iter()
+            .map(|entry| (entry.epoch, entry.base));
+        let log = LogEpochs::new(
+            node.epoch_before_start(),
+            starts,
+            node.log.last().map_or(Offset(0), |entry| entry.end),
+        );
         let end = log.log_end();
         let mut quorum = Quorum::new(settings, node.state.clone(), log, voters);
         quorum.injected_bug = self.injected_bug;
@@ -230,11 +262,22 @@ impl Simulation {
     }
 
     fn step_node(&mut self, id: i32, input: RaftInput) {
-        if matches!(input, RaftInput::Request { request: Request::ChangeVoters(_), .. }) {
+        if matches!(
+            input,
+            RaftInput::Request {
+                request: Request::ChangeVoters(_),
+                ..
+            }
+        ) {
             self.last_voter_change_at = self.now_ns;
         }
-        let (now, wall) = (MonotonicTime(self.now_ns), Timestamp((self.now_ns / NANOS_PER_MILLI) as i64));
-        let Some(quorum) = &mut self.nodes.get_mut(&id).unwrap().quorum else { return };
+        let (now, wall) = (
+            MonotonicTime(self.now_ns),
+            Timestamp((self.now_ns / NANOS_PER_MILLI) as i64),
+        );
+        let Some(quorum) = &mut self.nodes.get_mut(&id).unwrap().quorum else {
+            return;
+        };
         let mut out = Vec::new();
         quorum.step(now, wall, input, &mut out);
         self.execute_outputs(id, out);
@@ -247,9 +290,11 @@ impl Simulation {
                 RaftOutput::PersistElectionState(state) => node.state = state,
                 RaftOutput::Append(bytes) => {
                     node.log.extend(decode_log_batches(&bytes));
-                    let at = self.now_ns + self.rng.below(self.fault_probabilities.max_delay_ns) + 1;
+                    let at =
+                        self.now_ns + self.rng.below(self.fault_probabilities.max_delay_ns) + 1;
                     let node = self.nodes.get_mut(&id).unwrap();
-                    node.next_sync_at_ns = Some(node.next_sync_at_ns.map_or(at, |before| before.min(at)));
+                    node.next_sync_at_ns =
+                        Some(node.next_sync_at_ns.map_or(at, |before| before.min(at)));
                 }
                 RaftOutput::Truncate(end) => {
                     node.log.retain(|entry| entry.end <= end);
@@ -262,7 +307,12 @@ impl Simulation {
                     self.send_message(id, to.0, &Message::Request(request));
                 }
                 RaftOutput::Respond { request, response } => self.respond(request, response),
-                RaftOutput::RespondWithRecords { request, start_offset, mut response, .. } => {
+                RaftOutput::RespondWithRecords {
+                    request,
+                    start_offset,
+                    mut response,
+                    ..
+                } => {
                     let batches = 1 + self.rng.below(self.fault_probabilities.batches_max) as usize;
                     let node = &self.nodes[&id];
                     assert!(
@@ -270,13 +320,27 @@ impl Simulation {
                         "seed {}: node {id} no longer has record {start_offset}",
                         self.seed
                     );
-                    let read = node.log.iter().filter(|entry| entry.base >= start_offset).take(batches);
+                    let read = node
+                        .log
+                        .iter()
+                        .filter(|entry| entry.base >= start_offset)
+                        .take(batches);
                     response.records = read.flat_map(|entry| entry.bytes.clone()).collect();
                     self.respond(request, Response::Fetch(response));
                 }
-                RaftOutput::Load { from: start_offset, snapshot } => {
+                RaftOutput::Load {
+                    from: start_offset,
+                    snapshot,
+                } => {
                     let delay = 1 + self.rng.below(self.fault_probabilities.max_delay_ns);
-                    self.schedule(delay, Event::Load { node: id, leader: start_offset.0, snapshot });
+                    self.schedule(
+                        delay,
+                        Event::Load {
+                            node: id,
+                            leader: start_offset.0,
+                            snapshot,
+                        },
+                    );
                 }
                 RaftOutput::HighWatermark(offset) => self.check_high_watermark(id, offset),
             }
@@ -298,18 +362,43 @@ impl Simulation {
         };
         for _ in 0..copies {
             let delay = 1 + self.rng.below(self.fault_probabilities.max_delay_ns);
-            self.schedule(delay, Event::Deliver { from, to, message: message.clone() });
+            self.schedule(
+                delay,
+                Event::Deliver {
+                    from,
+                    to,
+                    message: message.clone(),
+                },
+            );
         }
     }
 
     /// Runs the next event: a message delivery, a timer or a completed sync.
     fn run_next_event(&mut self) {
-        let due = |node: &Node| node.quorum.as_ref().and_then(Quorum::next_deadline).map(|at| at.0);
-        let timer = self.nodes.iter().filter_map(|(id, node)| Some((due(node)?, *id))).min();
-        let sync = self.nodes.iter().filter_map(|(id, node)| Some((node.next_sync_at_ns?, *id))).min();
+        let due = |node: &Node| {
+            node.quorum
+                .as_ref()
+                .and_then(Quorum::next_deadline)
+                .map(|at| at.0)
+        };
+        let timer = self
+            .nodes
+            .iter()
+            .filter_map(|(id, node)| Some((due(node)?, *id)))
+            .min();
+        let sync = self
+            .nodes
+            .iter()
+            .filter_map(|(id, node)| Some((node.next_sync_at_ns?, *id)))
+            .min();
         let event = self.queue.first_key_value().map(|(key, _)| key.0);
-        let next = [timer.map(|timer| timer.0), sync.map(|sync| sync.0), event].into_iter().flatten().min();
-        self.now_ns = self.now_ns.max(next.expect("the quorum should always have a pending event"));
+        let next = [timer.map(|timer| timer.0), sync.map(|sync| sync.0), event]
+            .into_iter()
+            .flatten()
+            .min();
+        self.now_ns = self
+            .now_ns
+            .max(next.expect("the quorum should always have a pending event"));
         if event == next {
             let (_, event) = self.queue.pop_first().unwrap();
             self.handle_event(event);
@@ -333,11 +422,14 @@ impl Simulation {
     fn handle_event(&mut self, event: Event) {
         match event {
             Event::Deliver { from, to, .. }
-                if self.network_partition.contains(&(members::resolve_node_id(from), members::resolve_node_id(to))) => {
-            }
-            Event::Deliver { from, to, message: Message::Request(_) }
-                if !self.nodes[&members::resolve_node_id(to)].is_up() =>
-            {
+                if self
+                    .network_partition
+                    .contains(&(members::resolve_node_id(from), members::resolve_node_id(to))) => {}
+            Event::Deliver {
+                from,
+                to,
+                message: Message::Request(_),
+            } if !self.nodes[&members::resolve_node_id(to)].is_up() => {
                 let delay = 1 + self.rng.below(self.fault_probabilities.max_delay_ns);
                 self.schedule(delay, Event::ConnectionRefused { from, target: to });
             }
@@ -346,14 +438,27 @@ impl Simulation {
                     Message::Request(request) => {
                         self.sequence += 1;
                         self.request_routes.insert(self.sequence, (from, to));
-                        RaftInput::Request { from: NodeId(from), id: RequestId(self.sequence), request }
+                        RaftInput::Request {
+                            from: NodeId(from),
+                            id: RequestId(self.sequence),
+                            request,
+                        }
                     }
-                    Message::Response(response) => RaftInput::Response { from: NodeId(from), response },
+                    Message::Response(response) => RaftInput::Response {
+                        from: NodeId(from),
+                        response,
+                    },
                 };
                 self.step_node(members::resolve_node_id(to), input);
             }
-            Event::ConnectionRefused { from, target } => self.step_node(from, RaftInput::PeerExited(NodeId(target))),
-            Event::Load { node, leader, snapshot } => self.load_snapshot_from_leader(node, leader, snapshot),
+            Event::ConnectionRefused { from, target } => {
+                self.step_node(from, RaftInput::PeerExited(NodeId(target)))
+            }
+            Event::Load {
+                node,
+                leader,
+                snapshot,
+            } => self.load_snapshot_from_leader(node, leader, snapshot),
             Event::Restart { node } => {
                 if self.nodes[&node].quorum.is_none() {
                     self.start_node(node);
@@ -374,7 +479,11 @@ impl Simulation {
             return self.step_node(id, RaftInput::SnapshotFailed);
         };
         let node = self.nodes.get_mut(&id).unwrap();
-        if !node.quorum.as_ref().is_some_and(|quorum| quorum.is_fetching_snapshot(snapshot)) {
+        if !node
+            .quorum
+            .as_ref()
+            .is_some_and(|quorum| quorum.is_fetching_snapshot(snapshot))
+        {
             return;
         }
         (node.synced_batches, node.trimmed_batches, node.log) = (log.len(), log.len(), log);
@@ -383,7 +492,10 @@ impl Simulation {
         let voters = self.stored_voters(id).latest().clone();
         self.step_node(
             id,
-            RaftInput::SnapshotLoaded { snapshot, voters: (voters.kraft_version > 0).then_some(voters) },
+            RaftInput::SnapshotLoaded {
+                snapshot,
+                voters: (voters.kraft_version > 0).then_some(voters),
+            },
         );
     }
 
@@ -391,11 +503,20 @@ impl Simulation {
     fn take_snapshot(&mut self, id: i32) {
         let trims = self.chance_per_mille(500);
         let node = self.nodes.get_mut(&id).unwrap();
-        let Some(quorum) = &mut node.quorum else { return };
-        let committed =
-            node.log[..node.synced_batches].iter().take_while(|entry| entry.end <= quorum.high_watermark()).count();
-        let Some(last) = committed.checked_sub(1).map(|at| &node.log[at]) else { return };
-        let snapshot = SnapshotId { end_offset: last.end, epoch: last.epoch };
+        let Some(quorum) = &mut node.quorum else {
+            return;
+        };
+        let committed = node.log[..node.synced_batches]
+            .iter()
+            .take_while(|entry| entry.end <= quorum.high_watermark())
+            .count();
+        let Some(last) = committed.checked_sub(1).map(|at| &node.log[at]) else {
+            return;
+        };
+        let snapshot = SnapshotId {
+            end_offset: last.end,
+            epoch: last.epoch,
+        };
         node.snapshots.insert(snapshot, committed);
         if trims {
             node.trimmed_batches = node.trimmed_batches.max(committed);
@@ -407,7 +528,9 @@ impl Simulation {
     fn inject_random_events(&mut self) {
         let ids: Vec<i32> = self.nodes.keys().copied().collect();
         let any = ids[self.rng.below(ids.len() as u64) as usize];
-        if self.chance_per_mille(self.fault_probabilities.crash_per_mille) && self.nodes[&any].quorum.is_some() {
+        if self.chance_per_mille(self.fault_probabilities.crash_per_mille)
+            && self.nodes[&any].quorum.is_some()
+        {
             self.crash_node(any);
             let down = self.rng.below(3_000) * NANOS_PER_MILLI;
             self.schedule(down, Event::Restart { node: any });
@@ -440,7 +563,9 @@ impl Simulation {
     fn append_if_leader(&mut self, id: i32) -> bool {
         let value = self.sequence.to_be_bytes().to_vec();
         let wall = Timestamp((self.now_ns / NANOS_PER_MILLI) as i64);
-        let Some(quorum) = &mut self.nodes.get_mut(&id).unwrap().quorum else { return false };
+        let Some(quorum) = &mut self.nodes.get_mut(&id).unwrap().quorum else {
+            return false;
+        };
         if !quorum.is_leader() {
             return false;
         }
@@ -490,12 +615,24 @@ impl Simulation {
     fn format_node_states(&self) -> String {
         let node = |(id, node): (&i32, &Node)| {
             let voters = self.stored_voters(*id);
-            let has_original_disk =
-                |voter: &Voter| if self.nodes[&voter.node.0].directory == voter.directory_id { "" } else { " lost" };
+            let has_original_disk = |voter: &Voter| {
+                if self.nodes[&voter.node.0].directory == voter.directory_id {
+                    ""
+                } else {
+                    " lost"
+                }
+            };
             let named = |voter: &Voter| format!("{}{}", voter.node, has_original_disk(voter));
             let named: Vec<_> = voters.latest().voters.values().map(named).collect();
-            let last = node.quorum.as_ref().map(|quorum| quorum.log_epochs().last_epoch_end());
-            format!("\n{id}: epoch {}, log {last:?}, voters {}", node.epoch, named.join(", "))
+            let last = node
+                .quorum
+                .as_ref()
+                .map(|quorum| quorum.log_epochs().last_epoch_end());
+            format!(
+                "\n{id}: epoch {}, log {last:?}, voters {}",
+                node.epoch,
+                named.join(", ")
+            )
         };
         self.nodes.iter().map(node).collect()
     }
@@ -511,15 +648,23 @@ impl Simulation {
             }
         }
         self.run_for(30_000);
-        let leader = self
-            .leader()
-            .unwrap_or_else(|| panic!("seed {}: liveness: no leader{}", self.seed, self.format_node_states()));
+        let leader = self.leader().unwrap_or_else(|| {
+            panic!(
+                "seed {}: liveness: no leader{}",
+                self.seed,
+                self.format_node_states()
+            )
+        });
         assert!(self.append_if_leader(leader));
         self.run_for(5_000);
         let end = self.nodes[&leader].quorum.as_ref().unwrap().log_end();
         for (id, node) in &self.nodes {
             let reached = node.quorum.as_ref().unwrap().high_watermark();
-            assert_eq!(reached, end, "seed {}: liveness: node {id} is missing committed records", self.seed);
+            assert_eq!(
+                reached, end,
+                "seed {}: liveness: node {id} is missing committed records",
+                self.seed
+            );
         }
     }
 }
@@ -531,5 +676,7 @@ fn decode_log_batches(bytes: &[u8]) -> Vec<LogBatch> {
         epoch: batch.header.leader_epoch,
         bytes: batch.bytes().to_vec(),
     };
-    Batches::new(bytes).map(|batch| entry(batch.unwrap())).collect()
+    Batches::new(bytes)
+        .map(|batch| entry(batch.unwrap()))
+        .collect()
 }

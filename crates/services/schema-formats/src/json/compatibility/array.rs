@@ -16,13 +16,21 @@ struct Items<'a> {
 
 fn item_schemas(object: &Object) -> Items<'_> {
     match (object.get("prefixItems"), object.get("items")) {
-        (Some(Json::Array(prefix_items)), additional_items) => {
-            Items { uniform_item_schema: None, prefix_items, additional_items }
-        }
-        (_, Some(Json::Array(prefix_items))) => {
-            Items { uniform_item_schema: None, prefix_items, additional_items: object.get("additionalItems") }
-        }
-        (_, uniform_item_schema) => Items { uniform_item_schema, prefix_items: &[], additional_items: None },
+        (Some(Json::Array(prefix_items)), additional_items) => Items {
+            uniform_item_schema: None,
+            prefix_items,
+            additional_items,
+        },
+        (_, Some(Json::Array(prefix_items))) => Items {
+            uniform_item_schema: None,
+            prefix_items,
+            additional_items: object.get("additionalItems"),
+        },
+        (_, uniform_item_schema) => Items {
+            uniform_item_schema,
+            prefix_items: &[],
+            additional_items: None,
+        },
     }
 }
 
@@ -36,14 +44,26 @@ impl<'a> CompatibilityChecker<'a> {
         self.check_limits(ARRAY_LOWER_LIMITS, ARRAY_UPPER_LIMITS, new.1, old.1, path);
         let is_unique = |object: &Object| object.get("uniqueItems") == Some(&Json::Bool(true));
         if is_unique(new.1) && !is_unique(old.1) {
-            self.add_incompatibility("UNIQUE_ITEMS_ADDED", &child_path(path, "uniqueItems"), "requires unique items");
+            self.add_incompatibility(
+                "UNIQUE_ITEMS_ADDED",
+                &child_path(path, "uniqueItems"),
+                "requires unique items",
+            );
         }
         let (readers, writers) = (item_schemas(new.1), item_schemas(old.1));
         let at = child_path(path, "items");
         match (readers.uniform_item_schema, writers.uniform_item_schema) {
-            (Some(reader), Some(writer)) => self.compare_subschemas(new.0.child(reader), old.0.child(writer), &at),
-            (Some(reader), None) if !matches!(self.reader.shape(new.0.child(reader)), SchemaShape::Any) => {
-                self.add_incompatibility("TYPE_CHANGED", &at, "restricts the type of all array items");
+            (Some(reader), Some(writer)) => {
+                self.compare_subschemas(new.0.child(reader), old.0.child(writer), &at)
+            }
+            (Some(reader), None)
+                if !matches!(self.reader.shape(new.0.child(reader)), SchemaShape::Any) =>
+            {
+                self.add_incompatibility(
+                    "TYPE_CHANGED",
+                    &at,
+                    "restricts the type of all array items",
+                );
             }
             _ => {}
         }
@@ -58,20 +78,34 @@ impl<'a> CompatibilityChecker<'a> {
         );
         for index in 0..readers.prefix_items.len().max(writers.prefix_items.len()) {
             let at = child_path(&at, index);
-            match (readers.prefix_items.get(index), writers.prefix_items.get(index)) {
-                (Some(reader), Some(writer)) => self.compare_subschemas(new.0.child(reader), old.0.child(writer), &at),
+            match (
+                readers.prefix_items.get(index),
+                writers.prefix_items.get(index),
+            ) {
+                (Some(reader), Some(writer)) => {
+                    self.compare_subschemas(new.0.child(reader), old.0.child(writer), &at)
+                }
                 (Some(reader), None) => {
                     self.check_added_item(new.0.child(reader), old.0, writers.additional_items, &at)
                 }
-                (None, Some(writer)) => {
-                    self.check_removed_item(old.0.child(writer), new.0, readers.additional_items, &at)
-                }
+                (None, Some(writer)) => self.check_removed_item(
+                    old.0.child(writer),
+                    new.0,
+                    readers.additional_items,
+                    &at,
+                ),
                 (None, None) => {}
             }
         }
     }
 
-    fn check_added_item(&mut self, item: Subschema<'a>, subschema: Subschema<'a>, rest: Option<&'a Json>, path: &str) {
+    fn check_added_item(
+        &mut self,
+        item: Subschema<'a>,
+        subschema: Subschema<'a>,
+        rest: Option<&'a Json>,
+        path: &str,
+    ) {
         match rest {
             Some(Json::Bool(false)) => {}
             None | Some(Json::Bool(true)) => {

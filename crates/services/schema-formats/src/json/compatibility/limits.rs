@@ -10,32 +10,56 @@ type Object = Map<String, Json>;
 /// reported when it is tightened.
 type LimitKeyword = (&'static str, &'static str, &'static str);
 
-const STRING_UPPER_LIMITS: &[LimitKeyword] = &[("maxLength", "MAX_LENGTH_ADDED", "MAX_LENGTH_DECREASED")];
-const STRING_LOWER_LIMITS: &[LimitKeyword] = &[("minLength", "MIN_LENGTH_ADDED", "MIN_LENGTH_INCREASED")];
+const STRING_UPPER_LIMITS: &[LimitKeyword] =
+    &[("maxLength", "MAX_LENGTH_ADDED", "MAX_LENGTH_DECREASED")];
+const STRING_LOWER_LIMITS: &[LimitKeyword] =
+    &[("minLength", "MIN_LENGTH_ADDED", "MIN_LENGTH_INCREASED")];
 const NUMBER_UPPER_LIMITS: &[LimitKeyword] = &[
     ("maximum", "MAXIMUM_ADDED", "MAXIMUM_DECREASED"),
-    ("exclusiveMaximum", "EXCLUSIVE_MAXIMUM_ADDED", "EXCLUSIVE_MAXIMUM_DECREASED"),
+    (
+        "exclusiveMaximum",
+        "EXCLUSIVE_MAXIMUM_ADDED",
+        "EXCLUSIVE_MAXIMUM_DECREASED",
+    ),
 ];
 const NUMBER_LOWER_LIMITS: &[LimitKeyword] = &[
     ("minimum", "MINIMUM_ADDED", "MINIMUM_INCREASED"),
-    ("exclusiveMinimum", "EXCLUSIVE_MINIMUM_ADDED", "EXCLUSIVE_MINIMUM_INCREASED"),
+    (
+        "exclusiveMinimum",
+        "EXCLUSIVE_MINIMUM_ADDED",
+        "EXCLUSIVE_MINIMUM_INCREASED",
+    ),
 ];
-pub(super) const ARRAY_UPPER_LIMITS: &[LimitKeyword] = &[("maxItems", "MAX_ITEMS_ADDED", "MAX_ITEMS_DECREASED")];
-pub(super) const ARRAY_LOWER_LIMITS: &[LimitKeyword] = &[("minItems", "MIN_ITEMS_ADDED", "MIN_ITEMS_INCREASED")];
-pub(super) const OBJECT_UPPER_LIMITS: &[LimitKeyword] =
-    &[("maxProperties", "MAX_PROPERTIES_ADDED", "MAX_PROPERTIES_DECREASED")];
-pub(super) const OBJECT_LOWER_LIMITS: &[LimitKeyword] =
-    &[("minProperties", "MIN_PROPERTIES_ADDED", "MIN_PROPERTIES_INCREASED")];
+pub(super) const ARRAY_UPPER_LIMITS: &[LimitKeyword] =
+    &[("maxItems", "MAX_ITEMS_ADDED", "MAX_ITEMS_DECREASED")];
+pub(super) const ARRAY_LOWER_LIMITS: &[LimitKeyword] =
+    &[("minItems", "MIN_ITEMS_ADDED", "MIN_ITEMS_INCREASED")];
+pub(super) const OBJECT_UPPER_LIMITS: &[LimitKeyword] = &[(
+    "maxProperties",
+    "MAX_PROPERTIES_ADDED",
+    "MAX_PROPERTIES_DECREASED",
+)];
+pub(super) const OBJECT_LOWER_LIMITS: &[LimitKeyword] = &[(
+    "minProperties",
+    "MIN_PROPERTIES_ADDED",
+    "MIN_PROPERTIES_INCREASED",
+)];
 
 impl CompatibilityChecker<'_> {
     pub(super) fn check_string(&mut self, new: &Object, old: &Object, path: &str) {
         self.check_limits(STRING_LOWER_LIMITS, STRING_UPPER_LIMITS, new, old, path);
         match (new.get("pattern"), old.get("pattern")) {
-            (Some(_), None) => {
-                self.add_incompatibility("PATTERN_ADDED", &child_path(path, "pattern"), "has a new pattern")
-            }
+            (Some(_), None) => self.add_incompatibility(
+                "PATTERN_ADDED",
+                &child_path(path, "pattern"),
+                "has a new pattern",
+            ),
             (Some(new), Some(old)) if new != old => {
-                self.add_incompatibility("PATTERN_CHANGED", &child_path(path, "pattern"), "has a different pattern");
+                self.add_incompatibility(
+                    "PATTERN_CHANGED",
+                    &child_path(path, "pattern"),
+                    "has a different pattern",
+                );
             }
             _ => {}
         }
@@ -46,11 +70,17 @@ impl CompatibilityChecker<'_> {
         let factor = |object: &Object| object.get("multipleOf").and_then(Json::as_f64);
         let at = child_path(path, "multipleOf");
         match (factor(new), factor(old)) {
-            (Some(_), None) => self.add_incompatibility("MULTIPLE_OF_ADDED", &at, "has a new multipleOf"),
+            (Some(_), None) => {
+                self.add_incompatibility("MULTIPLE_OF_ADDED", &at, "has a new multipleOf")
+            }
             // Skip the divisibility check if `multipleOf` is unchanged. Otherwise, a schema with `multipleOf: 0`, which
             // is invalid but occurs in practice, would be reported as incompatible with itself.
             (Some(new), Some(old)) if new != old && old % new != 0.0 => {
-                let reason = if new % old == 0.0 { "MULTIPLE_OF_EXPANDED" } else { "MULTIPLE_OF_CHANGED" };
+                let reason = if new % old == 0.0 {
+                    "MULTIPLE_OF_EXPANDED"
+                } else {
+                    "MULTIPLE_OF_CHANGED"
+                };
                 self.add_incompatibility(reason, &at, "has a different multipleOf");
             }
             _ => {}
@@ -65,13 +95,18 @@ impl CompatibilityChecker<'_> {
         old: &Object,
         path: &str,
     ) {
-        let tightened = |new: f64, old: f64, is_upper: bool| if is_upper { new < old } else { new > old };
-        for ((keyword, added, tighter), is_upper) in
-            lower.iter().map(|limit| (limit, false)).chain(upper.iter().map(|limit| (limit, true)))
+        let tightened =
+            |new: f64, old: f64, is_upper: bool| if is_upper { new < old } else { new > old };
+        for ((keyword, added, tighter), is_upper) in lower
+            .iter()
+            .map(|limit| (limit, false))
+            .chain(upper.iter().map(|limit| (limit, true)))
         {
             let at = child_path(path, keyword);
             match (numeric_limit(new, keyword), numeric_limit(old, keyword)) {
-                (Some(_), None) => self.add_incompatibility(added, &at, &format!("has a new {keyword}")),
+                (Some(_), None) => {
+                    self.add_incompatibility(added, &at, &format!("has a new {keyword}"))
+                }
                 (Some(new), Some(old)) if tightened(new, old, is_upper) => {
                     self.add_incompatibility(tighter, &at, &format!("has a stricter {keyword}"));
                 }
@@ -103,8 +138,12 @@ mod tests {
     /// not be registered again with only a changed description.
     #[test]
     fn schema_with_zero_or_fractional_multiple_of_is_compatible_with_itself() {
-        for text in [r#"{"type":"integer","multipleOf":0}"#, r#"{"type":"number","multipleOf":0.1}"#] {
-            let schema = Schema::parse(SchemaType::Json, text, &[]).expect("the schema should parse");
+        for text in [
+            r#"{"type":"integer","multipleOf":0}"#,
+            r#"{"type":"number","multipleOf":0.1}"#,
+        ] {
+            let schema =
+                Schema::parse(SchemaType::Json, text, &[]).expect("the schema should parse");
             assert_eq!(
                 schema.find_incompatibilities(&schema, ReaderWriterLabels::BACKWARD),
                 Some(Vec::new()),

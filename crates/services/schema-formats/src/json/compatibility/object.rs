@@ -25,7 +25,10 @@ impl<'a> CompatibilityChecker<'a> {
         self.check_limits(OBJECT_LOWER_LIMITS, OBJECT_UPPER_LIMITS, new.1, old.1, path);
         self.check_required(new.1, old.1, path);
         self.check_dependencies(new, old, path);
-        let keywords = ["ADDITIONAL_PROPERTIES_REMOVED", "ADDITIONAL_PROPERTIES_NARROWED"];
+        let keywords = [
+            "ADDITIONAL_PROPERTIES_REMOVED",
+            "ADDITIONAL_PROPERTIES_NARROWED",
+        ];
         let at = child_path(path, "additionalProperties");
         self.check_additional_keyword(
             new.0,
@@ -35,11 +38,16 @@ impl<'a> CompatibilityChecker<'a> {
             keywords,
             &at,
         );
-        let (readers, writers) = (keyword_object(new.1, "properties"), keyword_object(old.1, "properties"));
+        let (readers, writers) = (
+            keyword_object(new.1, "properties"),
+            keyword_object(old.1, "properties"),
+        );
         for (name, reader) in readers.into_iter().flatten() {
             let at = child_path(&child_path(path, "properties"), name);
             match writers.and_then(|writers| writers.get(name)) {
-                Some(writer) => self.compare_subschemas(new.0.child(reader), old.0.child(writer), &at),
+                Some(writer) => {
+                    self.compare_subschemas(new.0.child(reader), old.0.child(writer), &at)
+                }
                 None => self.check_added_property(name, new.0.child(reader), new.1, old, &at),
             }
         }
@@ -67,11 +75,17 @@ impl<'a> CompatibilityChecker<'a> {
                 let description = format!(
                     "The {reader} schema has an open content model and has a property or item at path '{path}' which is missing in the {writer} schema"
                 );
-                self.add_described("OPTIONAL_PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL", path, description);
+                self.add_described(
+                    "OPTIONAL_PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL",
+                    path,
+                    description,
+                );
             }
             ContentModel::Open => {}
             ContentModel::PartiallyOpen(allowed) => {
-                allowed.into_iter().for_each(|allowed| self.compare_subschemas(property, allowed, path));
+                allowed
+                    .into_iter()
+                    .for_each(|allowed| self.compare_subschemas(property, allowed, path));
             }
             ContentModel::Closed => {}
         }
@@ -103,16 +117,22 @@ impl<'a> CompatibilityChecker<'a> {
                 );
             }
             ContentModel::PartiallyOpen(allowed) => {
-                allowed.into_iter().for_each(|allowed| self.compare_subschemas(allowed, property, path));
+                allowed
+                    .into_iter()
+                    .for_each(|allowed| self.compare_subschemas(allowed, property, path));
             }
         }
     }
 
     fn check_required(&mut self, new: &Object, old: &Object, path: &str) {
-        let Some(Json::Array(names)) = new.get("required") else { return };
+        let Some(Json::Array(names)) = new.get("required") else {
+            return;
+        };
         for name in names.iter().filter_map(Json::as_str) {
-            let property = keyword_object(new, "properties").and_then(|properties| properties.get(name));
-            let was_named = keyword_object(old, "properties").is_some_and(|properties| properties.contains_key(name));
+            let property =
+                keyword_object(new, "properties").and_then(|properties| properties.get(name));
+            let was_named = keyword_object(old, "properties")
+                .is_some_and(|properties| properties.contains_key(name));
             // Do not report a required property that is new in this schema, because the check for added properties
             // already reports it.
             let is_reported = property.is_some() && !was_named;
@@ -127,15 +147,29 @@ impl<'a> CompatibilityChecker<'a> {
     }
 
     /// Checks `dependencies` and the keywords that replaced it in draft 2019-09.
-    fn check_dependencies(&mut self, new: (Subschema<'a>, &'a Object), old: (Subschema<'a>, &'a Object), path: &str) {
+    fn check_dependencies(
+        &mut self,
+        new: (Subschema<'a>, &'a Object),
+        old: (Subschema<'a>, &'a Object),
+        path: &str,
+    ) {
         for keyword in ["dependencies", "dependentRequired", "dependentSchemas"] {
             for (name, reader) in keyword_object(new.1, keyword).into_iter().flatten() {
                 let at = child_path(&child_path(path, keyword), name);
-                match (reader, keyword_object(old.1, keyword).and_then(|old| old.get(name))) {
-                    (Json::Array(_), None) => {
-                        self.add_incompatibility("DEPENDENCY_ARRAY_ADDED", &at, "has a new dependency")
-                    }
-                    (_, None) => self.add_incompatibility("DEPENDENCY_SCHEMA_ADDED", &at, "has a new dependency"),
+                match (
+                    reader,
+                    keyword_object(old.1, keyword).and_then(|old| old.get(name)),
+                ) {
+                    (Json::Array(_), None) => self.add_incompatibility(
+                        "DEPENDENCY_ARRAY_ADDED",
+                        &at,
+                        "has a new dependency",
+                    ),
+                    (_, None) => self.add_incompatibility(
+                        "DEPENDENCY_SCHEMA_ADDED",
+                        &at,
+                        "has a new dependency",
+                    ),
                     (Json::Array(new), Some(Json::Array(old))) => {
                         if !new.iter().all(|name| old.contains(name)) {
                             self.add_incompatibility(
@@ -146,9 +180,15 @@ impl<'a> CompatibilityChecker<'a> {
                         }
                     }
                     (Json::Array(_), Some(_)) | (_, Some(Json::Array(_))) => {
-                        self.add_incompatibility("DEPENDENCY_ARRAY_CHANGED", &at, "has a different dependency");
+                        self.add_incompatibility(
+                            "DEPENDENCY_ARRAY_CHANGED",
+                            &at,
+                            "has a different dependency",
+                        );
                     }
-                    (reader, Some(writer)) => self.compare_subschemas(new.0.child(reader), old.0.child(writer), &at),
+                    (reader, Some(writer)) => {
+                        self.compare_subschemas(new.0.child(reader), old.0.child(writer), &at)
+                    }
                 }
             }
         }
@@ -165,10 +205,17 @@ impl<'a> CompatibilityChecker<'a> {
         [removed, narrowed]: [&'static str; 2],
         path: &str,
     ) {
-        match (new.unwrap_or(&Json::Bool(true)), old.unwrap_or(&Json::Bool(true))) {
+        match (
+            new.unwrap_or(&Json::Bool(true)),
+            old.unwrap_or(&Json::Bool(true)),
+        ) {
             (Json::Bool(true), _) | (_, Json::Bool(false)) => {}
-            (Json::Bool(false), _) => self.add_incompatibility(removed, path, "has a closed content model"),
-            (_, Json::Bool(true)) => self.add_incompatibility(narrowed, path, "has a narrower content model"),
+            (Json::Bool(false), _) => {
+                self.add_incompatibility(removed, path, "has a closed content model")
+            }
+            (_, Json::Bool(true)) => {
+                self.add_incompatibility(narrowed, path, "has a narrower content model")
+            }
             (_, _) => {
                 if let (Some(new), Some(old)) = (new, old) {
                     self.compare_subschemas(new_at.child(new), old_at.child(old), path);
@@ -178,11 +225,19 @@ impl<'a> CompatibilityChecker<'a> {
     }
 }
 
-fn content_model<'a>((subschema, object): (Subschema<'a>, &'a Object), name: &str) -> ContentModel<'a> {
-    let is_match = |pattern: &str| regex::Regex::new(pattern).is_ok_and(|pattern| pattern.is_match(name));
-    let patterns = keyword_object(object, "patternProperties").into_iter().flatten();
-    let matched: Vec<Subschema<'a>> =
-        patterns.filter(|(pattern, _)| is_match(pattern)).map(|(_, json)| subschema.child(json)).collect();
+fn content_model<'a>(
+    (subschema, object): (Subschema<'a>, &'a Object),
+    name: &str,
+) -> ContentModel<'a> {
+    let is_match =
+        |pattern: &str| regex::Regex::new(pattern).is_ok_and(|pattern| pattern.is_match(name));
+    let patterns = keyword_object(object, "patternProperties")
+        .into_iter()
+        .flatten();
+    let matched: Vec<Subschema<'a>> = patterns
+        .filter(|(pattern, _)| is_match(pattern))
+        .map(|(_, json)| subschema.child(json))
+        .collect();
     if !matched.is_empty() {
         return ContentModel::PartiallyOpen(matched);
     }
@@ -198,7 +253,10 @@ fn keyword_object<'a>(object: &'a Object, keyword: &str) -> Option<&'a Object> {
 }
 
 fn is_required(object: &Object, name: &str) -> bool {
-    object.get("required").and_then(Json::as_array).is_some_and(|names| names.iter().any(|known| known == name))
+    object
+        .get("required")
+        .and_then(Json::as_array)
+        .is_some_and(|names| names.iter().any(|known| known == name))
 }
 
 fn has_default(property: &Json) -> bool {

@@ -25,7 +25,12 @@ const EPOCH: Date = date(1970, 1, 1);
 
 /// Converts a scalar from the JSON representation of the schema format `kind` to that of SQL's `JSON` format, and
 /// appends it to `to`. `ty` is the scalar's type in the schema.
-pub(super) fn decode_scalar(kind: SchemaType, json: &Json, ty: &Type, to: &mut String) -> Option<()> {
+pub(super) fn decode_scalar(
+    kind: SchemaType,
+    json: &Json,
+    ty: &Type,
+    to: &mut String,
+) -> Option<()> {
     let part = |name: &str| json[name].as_i64();
     let value = match (kind, ty) {
         (SchemaType::Avro, Type::Bytes) => Value::Bytes(latin1_to_bytes(json.as_str()?)?.into()),
@@ -84,13 +89,20 @@ pub(super) fn encode_scalar(
     let converted = match (kind, value, field) {
         (_, Value::Null, _) => Some(Json::Null),
         (SchemaType::Avro, Value::Bytes(bytes), Type::Bytes) => Some(bytes_to_latin1(bytes).into()),
-        (SchemaType::Avro, _, Type::Decimal(..)) => crate::cast::to_decimal(value).map(|one| one.to_string().into()),
-        (SchemaType::Protobuf, _, Type::Decimal(precision, scale)) => decimal_message(value, *precision, *scale),
-        (SchemaType::Protobuf, _, Type::Date | Type::Time | Type::Timestamp) => time_message(value, field),
+        (SchemaType::Avro, _, Type::Decimal(..)) => {
+            crate::cast::to_decimal(value).map(|one| one.to_string().into())
+        }
+        (SchemaType::Protobuf, _, Type::Decimal(precision, scale)) => {
+            decimal_message(value, *precision, *scale)
+        }
+        (SchemaType::Protobuf, _, Type::Date | Type::Time | Type::Timestamp) => {
+            time_message(value, field)
+        }
         // A column declared as STRING can be backed by a boolean or numeric schema field. When writing, parse the text
         // back into the field's type.
         (_, Value::Text(text), Type::Boolean | Type::Int | Type::BigInt | Type::Double) => {
-            crate::cast::parse_value(text, field).and_then(|read| crate::to_json(&read, field).parse().ok())
+            crate::cast::parse_value(text, field)
+                .and_then(|read| crate::to_json(&read, field).parse().ok())
         }
         _ => {
             json::write_value(value, ty, TimeFormat::Numeric, to);
@@ -120,10 +132,19 @@ pub(super) fn protobuf_default(shape: &SchemaShape) -> &'static str {
 
 /// Decodes a decimal. As in Java's `BigDecimal`, a negative scale multiplies by a power of ten.
 fn decode_decimal(bytes: &[u8], scale: i64) -> Option<Value> {
-    let (unscaled, digits) = (decode_twos_complement(bytes)?, u32::try_from(scale.unsigned_abs()).ok()?);
+    let (unscaled, digits) = (
+        decode_twos_complement(bytes)?,
+        u32::try_from(scale.unsigned_abs()).ok()?,
+    );
     Some(Value::decimal(match scale < 0 {
-        true => Decimal { unscaled: unscaled.checked_mul(power_of_ten(digits)?)?, scale: 0 },
-        false => Decimal { unscaled, scale: Some(digits).filter(|digits| *digits <= MAX_PRECISION)? },
+        true => Decimal {
+            unscaled: unscaled.checked_mul(power_of_ten(digits)?)?,
+            scale: 0,
+        },
+        false => Decimal {
+            unscaled,
+            scale: Some(digits).filter(|digits| *digits <= MAX_PRECISION)?,
+        },
     }))
 }
 
@@ -141,15 +162,20 @@ fn decimal_message(value: &Value, precision: u32, scale: u32) -> Option<Json> {
 /// Converts a date to days since the Unix epoch. Returns `None` if the month or day is missing. `google.type.Date`
 /// allows such partial dates, and SQL reads them as `NULL`.
 fn date_value_from_ymd(year: i64, month: i64, day: i64) -> Option<Value> {
-    let day = Date::new(year.try_into().ok()?, month.try_into().ok()?, day.try_into().ok()?).ok()?;
+    let day = Date::new(
+        year.try_into().ok()?,
+        month.try_into().ok()?,
+        day.try_into().ok()?,
+    )
+    .ok()?;
     Some(Value::Date((day - EPOCH).get_days()))
 }
 
 fn time_message(value: &Value, field: &Type) -> Option<Json> {
     let number = match (value, field) {
-        (Value::Date(number), Type::Date) | (Value::Time(number), Type::Time) | (Value::Int(number), _) => {
-            i64::from(*number)
-        }
+        (Value::Date(number), Type::Date)
+        | (Value::Time(number), Type::Time)
+        | (Value::Int(number), _) => i64::from(*number),
         (Value::Timestamp(number), Type::Timestamp) | (Value::BigInt(number), _) => *number,
         _ => return None,
     };
@@ -157,12 +183,17 @@ fn time_message(value: &Value, field: &Type) -> Option<Json> {
         let day = EPOCH.checked_add(Span::new().try_days(number).ok()?).ok()?;
         return Some(json!({"year": day.year(), "month": day.month(), "day": day.day()}));
     }
-    let time = EPOCH.at(0, 0, 0, 0).checked_add(SignedDuration::from_millis(number)).ok()?;
+    let time = EPOCH
+        .at(0, 0, 0, 0)
+        .checked_add(SignedDuration::from_millis(number))
+        .ok()?;
     if *field == Type::Timestamp {
         return Some(format!("{time}Z").into());
     }
     let nanos = time.subsec_nanosecond();
-    Some(json!({"hours": time.hour(), "minutes": time.minute(), "seconds": time.second(), "nanos": nanos}))
+    Some(
+        json!({"hours": time.hour(), "minutes": time.minute(), "seconds": time.second(), "nanos": nanos}),
+    )
 }
 
 /// Encodes bytes as a string with one character per byte.
@@ -172,7 +203,9 @@ fn bytes_to_latin1(bytes: &[u8]) -> String {
 
 /// Decodes a string with one character per byte.
 fn latin1_to_bytes(text: &str) -> Option<Vec<u8>> {
-    text.chars().map(|ch| u8::try_from(u32::from(ch)).ok()).collect()
+    text.chars()
+        .map(|ch| u8::try_from(u32::from(ch)).ok())
+        .collect()
 }
 
 /// Returns the shortest two's-complement encoding of a number.
@@ -187,8 +220,14 @@ fn encode_twos_complement(number: i128) -> Vec<u8> {
 /// Input longer than 16 bytes is accepted if the extra bytes are only sign extension, as can happen with an Avro
 /// `fixed`.
 fn decode_twos_complement(bytes: &[u8]) -> Option<i128> {
-    let first = if bytes.first().is_some_and(|first| first & 0x80 != 0) { -1 } else { 0 };
-    bytes.iter().try_fold(first, |number: i128, byte| number.checked_mul(256)?.checked_add(i128::from(*byte)))
+    let first = if bytes.first().is_some_and(|first| first & 0x80 != 0) {
+        -1
+    } else {
+        0
+    };
+    bytes.iter().try_fold(first, |number: i128, byte| {
+        number.checked_mul(256)?.checked_add(i128::from(*byte))
+    })
 }
 
 #[cfg(test)]
@@ -197,13 +236,37 @@ mod tests {
 
     #[test]
     fn twos_complement_round_trips() {
-        for number in [0, 1, 127, 128, -1, -128, -129, 62_500_000, i128::MAX, i128::MIN] {
-            assert_eq!(decode_twos_complement(&encode_twos_complement(number)), Some(number));
+        for number in [
+            0,
+            1,
+            127,
+            128,
+            -1,
+            -128,
+            -129,
+            62_500_000,
+            i128::MAX,
+            i128::MIN,
+        ] {
+            assert_eq!(
+                decode_twos_complement(&encode_twos_complement(number)),
+                Some(number)
+            );
         }
         assert_eq!(
-            [encode_twos_complement(127), encode_twos_complement(128), encode_twos_complement(-128)],
+            [
+                encode_twos_complement(127),
+                encode_twos_complement(128),
+                encode_twos_complement(-128)
+            ],
             [vec![127], vec![0, 128], vec![128]]
         );
-        assert_eq!((decode_twos_complement(&[0xff; 20]), decode_twos_complement(&[0x7f; 17])), (Some(-1), None));
+        assert_eq!(
+            (
+                decode_twos_complement(&[0xff; 20]),
+                decode_twos_complement(&[0x7f; 17])
+            ),
+            (Some(-1), None)
+        );
     }
 }

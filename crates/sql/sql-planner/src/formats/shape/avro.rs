@@ -15,7 +15,12 @@ pub(super) fn from_avro(schema: &Json, walk: &mut SchemaTraversal) -> SchemaShap
 struct NamedTypes<'a>(BTreeMap<String, &'a Json>);
 
 impl<'a> NamedTypes<'a> {
-    fn node_shape(&mut self, node: &'a Json, namespace: &str, walk: &mut SchemaTraversal) -> SchemaShape {
+    fn node_shape(
+        &mut self,
+        node: &'a Json,
+        namespace: &str,
+        walk: &mut SchemaTraversal,
+    ) -> SchemaShape {
         match node {
             Json::String(name) => {
                 let full = full_name(name, namespace);
@@ -27,9 +32,11 @@ impl<'a> NamedTypes<'a> {
             }
             Json::Array(union) => self.union_shape(union, namespace, walk),
             _ => match node["name"].as_str() {
-                Some(name) => {
-                    self.named_type_shape(node, full_name(name, node["namespace"].as_str().unwrap_or(namespace)), walk)
-                }
+                Some(name) => self.named_type_shape(
+                    node,
+                    full_name(name, node["namespace"].as_str().unwrap_or(namespace)),
+                    walk,
+                ),
                 None => walk.enter(None, |walk| self.complex_type_shape(node, namespace, walk)),
             },
         }
@@ -37,48 +44,87 @@ impl<'a> NamedTypes<'a> {
 
     /// Converts an Avro union to a `SchemaShape`. Visits every branch, because a branch may define a named type that
     /// later fields use.
-    fn union_shape(&mut self, branches: &'a [Json], namespace: &str, walk: &mut SchemaTraversal) -> SchemaShape {
+    fn union_shape(
+        &mut self,
+        branches: &'a [Json],
+        namespace: &str,
+        walk: &mut SchemaTraversal,
+    ) -> SchemaShape {
         let branches = branches.iter().filter(|branch| *branch != "null");
-        let mut shapes: Vec<SchemaShape> = branches.map(|branch| self.node_shape(branch, namespace, walk)).collect();
-        if shapes.len() == 1 { shapes.remove(0) } else { SchemaShape::Json }
+        let mut shapes: Vec<SchemaShape> = branches
+            .map(|branch| self.node_shape(branch, namespace, walk))
+            .collect();
+        if shapes.len() == 1 {
+            shapes.remove(0)
+        } else {
+            SchemaShape::Json
+        }
     }
 
-    fn named_type_shape(&mut self, node: &'a Json, full: String, walk: &mut SchemaTraversal) -> SchemaShape {
+    fn named_type_shape(
+        &mut self,
+        node: &'a Json,
+        full: String,
+        walk: &mut SchemaTraversal,
+    ) -> SchemaShape {
         self.0.insert(full.clone(), node);
         let namespace = full.rsplit_once('.').map_or("", |(namespace, _)| namespace);
-        walk.enter(Some(&full), |walk| self.complex_type_shape(node, namespace, walk))
+        walk.enter(Some(&full), |walk| {
+            self.complex_type_shape(node, namespace, walk)
+        })
     }
 
     /// Converts an Avro type that is declared as a JSON object to a `SchemaShape`.
-    fn complex_type_shape(&mut self, node: &'a Json, namespace: &str, walk: &mut SchemaTraversal) -> SchemaShape {
+    fn complex_type_shape(
+        &mut self,
+        node: &'a Json,
+        namespace: &str,
+        walk: &mut SchemaTraversal,
+    ) -> SchemaShape {
         match (node["type"].as_str(), node["logicalType"].as_str()) {
-            (Some("bytes" | "fixed"), Some("decimal")) => {
-                decimal_shape(numeric_attribute(node, "precision"), numeric_attribute(node, "scale").unwrap_or(0))
-            }
+            (Some("bytes" | "fixed"), Some("decimal")) => decimal_shape(
+                numeric_attribute(node, "precision"),
+                numeric_attribute(node, "scale").unwrap_or(0),
+            ),
             (Some("int"), Some("date")) => SchemaShape::Scalar(Type::Date),
             (Some("int"), Some("time-millis")) => SchemaShape::Scalar(Type::Time),
             (Some("long"), Some("timestamp-millis")) => SchemaShape::Scalar(Type::Timestamp),
             (Some("fixed"), _) => SchemaShape::Scalar(Type::Bytes),
             (Some("enum"), _) => SchemaShape::Scalar(Type::String),
-            (Some("array"), _) => SchemaShape::Array(Box::new(self.node_shape(&node["items"], namespace, walk))),
-            (Some("map"), _) => {
-                SchemaShape::Map(Type::String, Box::new(self.node_shape(&node["values"], namespace, walk)))
+            (Some("array"), _) => {
+                SchemaShape::Array(Box::new(self.node_shape(&node["items"], namespace, walk)))
             }
+            (Some("map"), _) => SchemaShape::Map(
+                Type::String,
+                Box::new(self.node_shape(&node["values"], namespace, walk)),
+            ),
             (Some("record" | "error"), _) => {
                 let fields = node["fields"].as_array().into_iter().flatten();
-                SchemaShape::Record(fields.map(|field| self.convert_field(field, namespace, walk)).collect())
+                SchemaShape::Record(
+                    fields
+                        .map(|field| self.convert_field(field, namespace, walk))
+                        .collect(),
+                )
             }
             _ => self.node_shape(&node["type"], namespace, walk),
         }
     }
 
-    fn convert_field(&mut self, field: &'a Json, namespace: &str, walk: &mut SchemaTraversal) -> Field {
+    fn convert_field(
+        &mut self,
+        field: &'a Json,
+        namespace: &str,
+        walk: &mut SchemaTraversal,
+    ) -> Field {
         let node = &field["type"];
         walk.node_count += 1;
         Field {
             name: field["name"].as_str().unwrap_or_default().to_owned(),
             shape: self.node_shape(node, namespace, walk),
-            is_nullable: node == "null" || node.as_array().is_some_and(|union| union.iter().any(|node| node == "null")),
+            is_nullable: node == "null"
+                || node
+                    .as_array()
+                    .is_some_and(|union| union.iter().any(|node| node == "null")),
             has_default: field.get("default").is_some(),
         }
     }
@@ -97,5 +143,9 @@ fn primitive_type(name: &str) -> Option<Type> {
 }
 
 fn full_name(name: &str, namespace: &str) -> String {
-    if name.contains('.') || namespace.is_empty() { name.to_owned() } else { format!("{namespace}.{name}") }
+    if name.contains('.') || namespace.is_empty() {
+        name.to_owned()
+    } else {
+        format!("{namespace}.{name}")
+    }
 }

@@ -9,7 +9,10 @@ use prost_reflect::{FieldDescriptor, Kind, MapKey, MessageDescriptor};
 /// is rounded to this scale when read.
 const DEFAULT_SCALE: u32 = 9;
 
-pub(super) fn message_shape(message: &MessageDescriptor, walk: &mut SchemaTraversal) -> SchemaShape {
+pub(super) fn message_shape(
+    message: &MessageDescriptor,
+    walk: &mut SchemaTraversal,
+) -> SchemaShape {
     walk.enter(Some(message.full_name()), |walk| {
         let field = |field: FieldDescriptor| Field {
             name: field.name().to_owned(),
@@ -25,17 +28,33 @@ fn field_shape(field: &FieldDescriptor, walk: &mut SchemaTraversal) -> SchemaSha
     walk.node_count += 1;
     match field.kind() {
         Kind::Message(entry) if field.is_map() => {
-            let key = scalar_type(&entry.map_entry_key_field().kind()).expect("Protobuf map keys should be scalars");
-            SchemaShape::Map(key, Box::new(single_value_shape(&entry.map_entry_value_field().kind(), field, walk)))
+            let key = scalar_type(&entry.map_entry_key_field().kind())
+                .expect("Protobuf map keys should be scalars");
+            SchemaShape::Map(
+                key,
+                Box::new(single_value_shape(
+                    &entry.map_entry_value_field().kind(),
+                    field,
+                    walk,
+                )),
+            )
         }
-        kind if field.is_list() => SchemaShape::Array(Box::new(single_value_shape(&kind, field, walk))),
+        kind if field.is_list() => {
+            SchemaShape::Array(Box::new(single_value_shape(&kind, field, walk)))
+        }
         kind => single_value_shape(&kind, field, walk),
     }
 }
 
 /// Returns the `SchemaShape` of one value of a Protobuf field. For a repeated field, this describes one element.
-fn single_value_shape(kind: &Kind, field: &FieldDescriptor, walk: &mut SchemaTraversal) -> SchemaShape {
-    let Kind::Message(message) = kind else { return scalar_type(kind).map_or(SchemaShape::Json, SchemaShape::Scalar) };
+fn single_value_shape(
+    kind: &Kind,
+    field: &FieldDescriptor,
+    walk: &mut SchemaTraversal,
+) -> SchemaShape {
+    let Kind::Message(message) = kind else {
+        return scalar_type(kind).map_or(SchemaShape::Json, SchemaShape::Scalar);
+    };
     match message.full_name() {
         "confluent.type.Decimal" => decimal_shape(
             field_meta_param(field, "precision"),
@@ -45,7 +64,9 @@ fn single_value_shape(kind: &Kind, field: &FieldDescriptor, walk: &mut SchemaTra
         "google.type.Date" => SchemaShape::Scalar(Type::Date),
         "google.type.TimeOfDay" => SchemaShape::Scalar(Type::Time),
         _ if message.parent_file().name() == "google/protobuf/wrappers.proto" => {
-            let wrapped = message.get_field(1).and_then(|value| scalar_type(&value.kind()));
+            let wrapped = message
+                .get_field(1)
+                .and_then(|value| scalar_type(&value.kind()));
             wrapped.map_or(SchemaShape::Json, SchemaShape::Scalar)
         }
         // `Duration`, `Struct`, `Any` and the other well-known types have their own JSON representations.
@@ -70,7 +91,14 @@ fn scalar_type(kind: &Kind) -> Option<Type> {
 /// Reads a number from the `params` of the `confluent.field_meta` option.
 fn field_meta_param(field: &FieldDescriptor, name: &str) -> Option<u32> {
     let options = field.options();
-    let (_, meta) = options.extensions().find(|(extension, _)| extension.full_name() == "confluent.field_meta")?;
+    let (_, meta) = options
+        .extensions()
+        .find(|(extension, _)| extension.full_name() == "confluent.field_meta")?;
     let parameters = meta.as_message()?.get_field_by_name("params")?;
-    parameters.as_map()?.get(&MapKey::String(name.to_owned()))?.as_str()?.parse().ok()
+    parameters
+        .as_map()?
+        .get(&MapKey::String(name.to_owned()))?
+        .as_str()?
+        .parse()
+        .ok()
 }

@@ -6,7 +6,8 @@ use crate::decimal::{MAX_PRECISION, power_of_ten};
 use crate::value::{Row, Value};
 use std::sync::Arc;
 use streams_dsl::{
-    Datum, DeserializationError, KStream, KeyValueStore, Processor, ProcessorContext, Record, SkipReason, TaskError,
+    Datum, DeserializationError, KStream, KeyValueStore, Processor, ProcessorContext, Record,
+    SkipReason, TaskError,
 };
 
 /// An insertion, update or deletion of one row. A stream has only insertions.
@@ -32,14 +33,21 @@ impl Datum for RowChange {
 
     fn decode(bytes: &[u8]) -> Result<RowChange, DeserializationError> {
         let (&input, mut rest) = bytes.split_first().ok_or_else(truncated)?;
-        Ok(RowChange { input, id: read_block(&mut rest)?, old: read_block(&mut rest)?, new: read_block(&mut rest)? })
+        Ok(RowChange {
+            input,
+            id: read_block(&mut rest)?,
+            old: read_block(&mut rest)?,
+            new: read_block(&mut rest)?,
+        })
     }
 }
 
 /// Converts a row from a query's repartition topic to a JSON array. Returns `None` if the bytes are not such a row.
 #[must_use]
 pub fn internal_row_to_json(bytes: &[u8]) -> Option<Vec<u8>> {
-    let row = Row::decode(bytes).ok().or_else(|| RowChange::decode(bytes).ok()?.new)?;
+    let row = Row::decode(bytes)
+        .ok()
+        .or_else(|| RowChange::decode(bytes).ok()?.new)?;
     Some(crate::skipped::row_to_json(&row))
 }
 
@@ -52,7 +60,8 @@ fn write_block<T: Datum>(value: Option<&T>, bytes: &mut Vec<u8>) {
     bytes.extend_from_slice(&(-1_i32).to_be_bytes());
     if let Some(value) = value {
         value.encode(bytes);
-        let length = i32::try_from(bytes.len() - start - 4).expect("a row should be smaller than 2 GiB");
+        let length =
+            i32::try_from(bytes.len() - start - 4).expect("a row should be smaller than 2 GiB");
         bytes[start..start + 4].copy_from_slice(&length.to_be_bytes());
     }
 }
@@ -60,7 +69,9 @@ fn write_block<T: Datum>(value: Option<&T>, bytes: &mut Vec<u8>) {
 fn read_block<T: Datum>(bytes: &mut &[u8]) -> Result<Option<T>, DeserializationError> {
     let (length, rest) = bytes.split_first_chunk::<4>().ok_or_else(truncated)?;
     let length = usize::try_from(i32::from_be_bytes(*length)).ok();
-    let (block, rest) = rest.split_at_checked(length.unwrap_or(0)).ok_or_else(truncated)?;
+    let (block, rest) = rest
+        .split_at_checked(length.unwrap_or(0))
+        .ok_or_else(truncated)?;
     *bytes = rest;
     length.map(|_| T::decode(block)).transpose()
 }
@@ -80,7 +91,10 @@ impl Datum for KeyedRow {
 
     fn decode(mut bytes: &[u8]) -> Result<KeyedRow, DeserializationError> {
         let key: Vec<u8> = read_block(&mut bytes)?.ok_or_else(truncated)?;
-        Ok(KeyedRow { key, row: Row::decode(bytes)? })
+        Ok(KeyedRow {
+            key,
+            row: Row::decode(bytes)?,
+        })
     }
 }
 
@@ -113,12 +127,21 @@ impl PlanTopologyBuilder<'_> {
                     Route::NullKey => (None, None),
                     Route::Filtered => return None,
                 };
-                Some((key, RowChange { input, id: None, old: None, new }))
+                Some((
+                    key,
+                    RowChange {
+                        input,
+                        id: None,
+                        old: None,
+                        new,
+                    },
+                ))
             }),
             StreamOrTable::Rows(rows) => {
                 let name = self.next_store_name("previous");
                 let route: Router = Arc::new(route);
-                let previous: KeyValueStore<SerializedKey, KeyedRow> = self.topology.key_value_store(&name);
+                let previous: KeyValueStore<SerializedKey, KeyedRow> =
+                    self.topology.key_value_store(&name);
                 rows.to_stream().process(&[&name], move || TableChanges {
                     input,
                     route: route.clone(),
@@ -132,7 +155,11 @@ impl PlanTopologyBuilder<'_> {
     /// only if a join looks up the table by key.
     pub(super) fn build_result_table(&mut self, updates: &RowStream, kind: &str) -> RowTable {
         let store = self.next_store_name(kind);
-        if self.is_inside_join { updates.to_table(store) } else { updates.mark_as_partitioned().to_table(store) }
+        if self.is_inside_join {
+            updates.to_table(store)
+        } else {
+            updates.mark_as_partitioned().to_table(store)
+        }
     }
 }
 
@@ -168,7 +195,12 @@ impl Processor<SerializedKey, Option<Row>> for TableChanges {
         }
         context.put(&self.previous, id, new.as_ref());
         let input = self.input;
-        let change = |old: Option<Row>, new: Option<Row>| RowChange { input, id: Some(id.clone()), old, new };
+        let change = |old: Option<Row>, new: Option<Row>| RowChange {
+            input,
+            id: Some(id.clone()),
+            old,
+            new,
+        };
         match (old, new) {
             (Some(old), Some(new)) if old.key == new.key => {
                 context.forward(&new.key, &change(Some(old.row), Some(new.row)))
@@ -177,7 +209,9 @@ impl Processor<SerializedKey, Option<Row>> for TableChanges {
                 if let Some(old) = old {
                     context.forward(&old.key, &change(Some(old.row), None))?;
                 }
-                new.map_or(Ok(()), |new| context.forward(&new.key, &change(None, Some(new.row))))
+                new.map_or(Ok(()), |new| {
+                    context.forward(&new.key, &change(None, Some(new.row)))
+                })
             }
         }
     }
@@ -204,10 +238,17 @@ impl EventIds {
             return Ok(id.clone());
         }
         let key = vec![u8::MAX];
-        let end = context.get(store, &key)?.and_then(|row| row.0[0].as_i64()).unwrap_or(0);
+        let end = context
+            .get(store, &key)?
+            .and_then(|row| row.0[0].as_i64())
+            .unwrap_or(0);
         let id = self.next.unwrap_or(end);
         if id >= end {
-            context.put(store, &key, Some(&Row(vec![Value::BigInt(id + EventIds::BLOCK_SIZE)])));
+            context.put(
+                store,
+                &key,
+                Some(&Row(vec![Value::BigInt(id + EventIds::BLOCK_SIZE)])),
+            );
         }
         self.next = Some(id + 1);
         Ok(id.to_be_bytes().to_vec())
@@ -215,7 +256,10 @@ impl EventIds {
 }
 
 /// The order in which values are encoded when only their equality matters.
-pub(super) const ASCENDING: SortKey = SortKey { is_descending: false, nulls_first: true };
+pub(super) const ASCENDING: SortKey = SortKey {
+    is_descending: false,
+    nulls_first: true,
+};
 
 /// Appends an encoding whose bytes sort in the given order. Among values of one type, equal values have equal
 /// encodings, and no encoding is a prefix of another. The first byte is 0, 1 or 2.
@@ -232,16 +276,32 @@ pub(super) fn write_sortable(value: &Value, order: SortKey, bytes: &mut Vec<u8>)
         Value::Int(number) | Value::Date(number) | Value::Time(number) => {
             bytes.extend_from_slice(&(number ^ i32::MIN).to_be_bytes());
         }
-        Value::BigInt(number) | Value::Timestamp(number) => bytes.extend_from_slice(&(number ^ i64::MIN).to_be_bytes()),
+        Value::BigInt(number) | Value::Timestamp(number) => {
+            bytes.extend_from_slice(&(number ^ i64::MIN).to_be_bytes())
+        }
         Value::Double(number) => {
             // Adding zero turns -0 into 0. Every NaN becomes the largest value, as in PostgreSQL.
-            let bits = if number.is_nan() { u64::MAX >> 1 } else { (number + 0.0).to_bits() };
-            bytes.extend_from_slice(&(if bits >> 63 == 1 { !bits } else { bits | (1 << 63) }).to_be_bytes());
+            let bits = if number.is_nan() {
+                u64::MAX >> 1
+            } else {
+                (number + 0.0).to_bits()
+            };
+            bytes.extend_from_slice(
+                &(if bits >> 63 == 1 {
+                    !bits
+                } else {
+                    bits | (1 << 63)
+                })
+                .to_be_bytes(),
+            );
         }
         Value::Decimal(number) => {
-            let power = |exponent: u32| power_of_ten(exponent.min(MAX_PRECISION)).expect("38 digits should fit");
+            let power = |exponent: u32| {
+                power_of_ten(exponent.min(MAX_PRECISION)).expect("38 digits should fit")
+            };
             let unit = power(number.scale);
-            let fraction = number.unscaled % unit * power(MAX_PRECISION.saturating_sub(number.scale));
+            let fraction =
+                number.unscaled % unit * power(MAX_PRECISION.saturating_sub(number.scale));
             bytes.extend_from_slice(&((number.unscaled / unit) ^ i128::MIN).to_be_bytes());
             bytes.extend_from_slice(&(fraction ^ i128::MIN).to_be_bytes());
         }
@@ -268,7 +328,14 @@ pub(super) fn write_terminated(block: &[u8], bytes: &mut Vec<u8>) {
 
 fn write_items<'v>(items: impl Iterator<Item = &'v Value>, bytes: &mut Vec<u8>) {
     for item in items {
-        write_sortable(item, SortKey { is_descending: false, nulls_first: false }, bytes);
+        write_sortable(
+            item,
+            SortKey {
+                is_descending: false,
+                nulls_first: false,
+            },
+            bytes,
+        );
     }
     bytes.push(0);
 }
@@ -288,20 +355,37 @@ mod tests {
 
     #[test]
     fn sortable_encoding_orders_like_the_values() {
-        let decimal = |text: &str| Value::decimal(Decimal::parse(text).expect("the decimal should parse"));
-        let array = |items: &[i32]| Value::from(items.iter().copied().map(Value::Int).collect::<Vec<_>>());
+        let decimal =
+            |text: &str| Value::decimal(Decimal::parse(text).expect("the decimal should parse"));
+        let array =
+            |items: &[i32]| Value::from(items.iter().copied().map(Value::Int).collect::<Vec<_>>());
         let lists = [
             [i64::MIN, -1, 0, 256].map(Value::BigInt).to_vec(),
-            [f64::NEG_INFINITY, -1.5, -0.0, 0.0, 2.0].map(Value::Double).to_vec(),
-            ["-1.5", "-1.25", "-0.5", "0", "1.5", "1.50", "10"].map(decimal).to_vec(),
+            [f64::NEG_INFINITY, -1.5, -0.0, 0.0, 2.0]
+                .map(Value::Double)
+                .to_vec(),
+            ["-1.5", "-1.25", "-0.5", "0", "1.5", "1.50", "10"]
+                .map(decimal)
+                .to_vec(),
             ["", "\0", "a", "a\0", "ab", "b"].map(Value::from).to_vec(),
             vec![array(&[]), array(&[-1]), array(&[-1, 0]), array(&[2])],
         ];
-        let descending = SortKey { is_descending: true, nulls_first: false };
+        let descending = SortKey {
+            is_descending: true,
+            nulls_first: false,
+        };
         for list in &lists {
             for (a, b) in list.iter().flat_map(|a| list.iter().map(move |b| (a, b))) {
-                assert_eq!(sortable(a, ASCENDING).cmp(&sortable(b, ASCENDING)), a.cmp(b), "{a:?} and {b:?}");
-                assert_eq!(sortable(a, descending).cmp(&sortable(b, descending)), b.cmp(a), "{a:?} and {b:?}");
+                assert_eq!(
+                    sortable(a, ASCENDING).cmp(&sortable(b, ASCENDING)),
+                    a.cmp(b),
+                    "{a:?} and {b:?}"
+                );
+                assert_eq!(
+                    sortable(a, descending).cmp(&sortable(b, descending)),
+                    b.cmp(a),
+                    "{a:?} and {b:?}"
+                );
             }
         }
     }
@@ -311,16 +395,30 @@ mod tests {
         let row = Row(vec![Value::Int(1), Value::Null, Value::text("a")]);
         let (mut plain, mut change) = (Vec::new(), Vec::new());
         row.encode(&mut plain);
-        RowChange { input: 0, id: None, old: None, new: Some(row) }.encode(&mut change);
+        RowChange {
+            input: 0,
+            id: None,
+            old: None,
+            new: Some(row),
+        }
+        .encode(&mut change);
         for bytes in [plain, change] {
-            assert_eq!(super::internal_row_to_json(&bytes).as_deref(), Some(&br#"[1,null,"a"]"#[..]));
+            assert_eq!(
+                super::internal_row_to_json(&bytes).as_deref(),
+                Some(&br#"[1,null,"a"]"#[..])
+            );
         }
         assert_eq!(super::internal_row_to_json(b"text"), None);
     }
 
     #[test]
     fn row_changes_round_trip_and_reject_truncation() {
-        let change = RowChange { input: 1, id: Some(Vec::new()), old: None, new: Some(Row(vec!["a".into()])) };
+        let change = RowChange {
+            input: 1,
+            id: Some(Vec::new()),
+            old: None,
+            new: Some(Row(vec!["a".into()])),
+        };
         let mut bytes = Vec::new();
         change.encode(&mut bytes);
         assert_eq!(RowChange::decode(&bytes), Ok(change));

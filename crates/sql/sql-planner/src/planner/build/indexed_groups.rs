@@ -6,8 +6,8 @@
 
 use super::changes::{ASCENDING, KeyedRow, Route, RowChange, write_sortable, write_terminated};
 use super::{
-    DEFAULT_SIZE_PLUS_GRACE, PlanTopologyBuilder, ResultRows, SerializedKey, StreamOrTable, aggregate_windows,
-    finalize_aggregates,
+    DEFAULT_SIZE_PLUS_GRACE, PlanTopologyBuilder, ResultRows, SerializedKey, StreamOrTable,
+    aggregate_windows, finalize_aggregates,
 };
 use crate::aggregates::{AggregateCall, ValueIndex};
 use crate::ast::{SortKey, WindowKind};
@@ -44,26 +44,56 @@ impl PlanTopologyBuilder<'_> {
         let (mut arguments, mut calls) = (Vec::<Expr>::new(), Vec::new());
         for call in &group.aggregates {
             let (index, column) = (call.value_index(is_table), arguments.len());
-            calls.push(IndexedCall { call: call.reading_columns_from(column), index, column });
+            calls.push(IndexedCall {
+                call: call.reading_columns_from(column),
+                index,
+                column,
+            });
             arguments.extend(call.arguments.iter().cloned());
         }
-        let evaluate = move |row: &Row| Row(arguments.iter().map(|one| one.eval_or_null(&row.0)).collect());
+        let evaluate = move |row: &Row| {
+            Row(arguments
+                .iter()
+                .map(|one| one.eval_or_null(&row.0))
+                .collect())
+        };
         let changes = match flow {
             // An event without a group gets a null key, so that it is dropped and counted as in any other aggregation.
             StreamOrTable::Events(events) => events.flat_map(move |_, row: &Option<Row>| {
                 let row = row.as_ref()?;
-                Some((key_of(row), RowChange { input: 0, id: None, old: None, new: Some(evaluate(row)) }))
+                Some((
+                    key_of(row),
+                    RowChange {
+                        input: 0,
+                        id: None,
+                        old: None,
+                        new: Some(evaluate(row)),
+                    },
+                ))
             }),
             rows @ StreamOrTable::Rows(_) => self.build_changes(rows, 0, move |row: &Row| {
-                key_of(row).map_or(Route::NullKey, |key| Route::To(KeyedRow { key, row: evaluate(row) }))
+                key_of(row).map_or(Route::NullKey, |key| {
+                    Route::To(KeyedRow {
+                        key,
+                        row: evaluate(row),
+                    })
+                })
             }),
         };
         let (name, calls) = (self.next_store_name("values"), Arc::new(calls));
         let millis = |duration: Duration| i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
-        let window = group.window.as_ref().map(|window| match window.window_kind {
-            WindowKind::Tumbling(size) => (millis(size), millis(window.grace.unwrap_or(DEFAULT_SIZE_PLUS_GRACE))),
-            WindowKind::Hopping(..) | WindowKind::Session(_) => unreachable!("only tumbling windows have an index"),
-        });
+        let window = group
+            .window
+            .as_ref()
+            .map(|window| match window.window_kind {
+                WindowKind::Tumbling(size) => (
+                    millis(size),
+                    millis(window.grace.unwrap_or(DEFAULT_SIZE_PLUS_GRACE)),
+                ),
+                WindowKind::Hopping(..) | WindowKind::Session(_) => {
+                    unreachable!("only tumbling windows have an index")
+                }
+            });
         let indexer = ValueIndexer {
             calls: calls.clone(),
             values: self.topology.key_value_store(&name),
@@ -71,12 +101,21 @@ impl PlanTopologyBuilder<'_> {
             window,
             expired_before: 0,
         };
-        let deltas = changes.named(&name).repartition().process(&[&name], move || indexer.clone());
+        let deltas = changes
+            .named(&name)
+            .repartition()
+            .process(&[&name], move || indexer.clone());
         let groups = deltas.mark_as_partitioned().group_by_key();
         // The state has one value for each aggregate, followed by the number of rows.
-        let initial = Row(calls.iter().map(|one| one.call.initial_state()).chain([Value::BigInt(0)]).collect());
+        let initial = Row(calls
+            .iter()
+            .map(|one| one.call.initial_state())
+            .chain([Value::BigInt(0)])
+            .collect());
         let start = move || initial.clone();
-        let add = move |_: &SerializedKey, delta: &Option<Row>, state: Row| apply_delta(&calls, delta.as_ref(), state);
+        let add = move |_: &SerializedKey, delta: &Option<Row>, state: Row| {
+            apply_delta(&calls, delta.as_ref(), state)
+        };
         let store = self.next_store_name("groups");
         if group.window.is_some() {
             return ResultRows::Windows(finalize_aggregates(
@@ -91,7 +130,9 @@ impl PlanTopologyBuilder<'_> {
                 .filter(|state| !drops_empty_groups || state.0.last() != Some(&Value::BigInt(0)))
         };
         let states = groups.aggregate(start, add, store);
-        ResultRows::StreamOrTable(StreamOrTable::Rows(finalize_aggregates(states, plan, group)))
+        ResultRows::StreamOrTable(StreamOrTable::Rows(finalize_aggregates(
+            states, plan, group,
+        )))
     }
 }
 
@@ -149,13 +190,31 @@ impl ValueIndexer {
             return Ok(());
         }
         let mut key = prefix.to_vec();
-        write_sortable(value, SortKey { is_descending: index == ValueIndex::Max, ..ASCENDING }, &mut key);
-        let before = context.get(&self.values, &key)?.and_then(|entry| entry.0[0].as_i64()).unwrap_or(0);
+        write_sortable(
+            value,
+            SortKey {
+                is_descending: index == ValueIndex::Max,
+                ..ASCENDING
+            },
+            &mut key,
+        );
+        let before = context
+            .get(&self.values, &key)?
+            .and_then(|entry| entry.0[0].as_i64())
+            .unwrap_or(0);
         let after = before + step;
         // A stream never removes a value, so only the first occurrence is written.
         if self.is_table || before == 0 {
-            let kept = if index == ValueIndex::Distinct { Value::Null } else { value.clone() };
-            context.put(&self.values, &key, (after > 0).then_some(&Row(vec![Value::BigInt(after), kept])));
+            let kept = if index == ValueIndex::Distinct {
+                Value::Null
+            } else {
+                value.clone()
+            };
+            context.put(
+                &self.values,
+                &key,
+                (after > 0).then_some(&Row(vec![Value::BigInt(after), kept])),
+            );
         }
         if before > 0 && after > 0 {
             *value = Value::Null;
@@ -172,9 +231,12 @@ impl ValueIndexer {
         self.expired_before = boundary;
         let mut after = None::<Vec<u8>>;
         loop {
-            let mut batch = context.scan_prefix(&self.values, &[], after.as_deref(), EXPIRY_BATCH_ENTRIES);
+            let mut batch =
+                context.scan_prefix(&self.values, &[], after.as_deref(), EXPIRY_BATCH_ENTRIES);
             batch.retain(|(key, _)| key[..8] < boundary.to_be_bytes()[..]);
-            batch.iter().for_each(|(key, _)| context.put(&self.values, key, None));
+            batch
+                .iter()
+                .for_each(|(key, _)| context.put(&self.values, key, None));
             if batch.len() < EXPIRY_BATCH_ENTRIES {
                 return;
             }
@@ -198,7 +260,8 @@ impl Processor<SerializedKey, RowChange> for ValueIndexer {
         let mut prefix = Vec::with_capacity(group.len() + 16);
         if let Some((size_ms, grace_ms)) = self.window {
             self.expire(context, size_ms, grace_ms);
-            prefix.extend_from_slice(&(record.timestamp.0.max(0) / size_ms * size_ms).to_be_bytes());
+            prefix
+                .extend_from_slice(&(record.timestamp.0.max(0) / size_ms * size_ms).to_be_bytes());
         }
         write_terminated(group, &mut prefix);
         let (mut old, mut new) = (record.value.old.clone(), record.value.new.clone());
@@ -215,11 +278,19 @@ impl Processor<SerializedKey, RowChange> for ValueIndexer {
             }
             if index != ValueIndex::Distinct {
                 let first = context.scan_prefix(&self.values, &prefix, None, 1).pop();
-                let entry = first.map(|(_, entry)| Row::decode(&entry)).transpose().map_err(TaskError::Row)?;
-                delta.push(entry.and_then(|mut entry| entry.0.pop()).unwrap_or_default());
+                let entry = first
+                    .map(|(_, entry)| Row::decode(&entry))
+                    .transpose()
+                    .map_err(TaskError::Row)?;
+                delta.push(
+                    entry
+                        .and_then(|mut entry| entry.0.pop())
+                        .unwrap_or_default(),
+                );
             }
         }
-        let as_struct = |row: Option<Row>| row.map_or(Value::Null, |row| Value::Struct(row.0.into()));
+        let as_struct =
+            |row: Option<Row>| row.map_or(Value::Null, |row| Value::Struct(row.0.into()));
         (delta[0], delta[1]) = (as_struct(old), as_struct(new));
         context.forward(group, &Some(Row(delta)))
     }

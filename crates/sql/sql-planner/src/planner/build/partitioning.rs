@@ -23,9 +23,15 @@ pub enum Partitioning {
 impl PlanTopologyBuilder<'_> {
     /// Repartitions `events` and merges them by record timestamp with the other inputs of the next step, if the query
     /// is [`Partitioning::Repartitioned`].
-    pub(super) fn partition_in_order(&mut self, events: RowStream, precedence: Precedence) -> RowStream {
+    pub(super) fn partition_in_order(
+        &mut self,
+        events: RowStream,
+        precedence: Precedence,
+    ) -> RowStream {
         match self.partitioning {
-            Partitioning::Repartitioned => events.repartition_in_order(&self.next_store_name("ordered"), precedence),
+            Partitioning::Repartitioned => {
+                events.repartition_in_order(&self.next_store_name("ordered"), precedence)
+            }
             Partitioning::Assumed | Partitioning::SinglePartition => events,
         }
     }
@@ -33,13 +39,19 @@ impl PlanTopologyBuilder<'_> {
     /// Repartitions `events` by their current key, if the query is [`Partitioning::Repartitioned`].
     pub(super) fn partition_by_key(&mut self, events: RowStream) -> RowStream {
         match self.partitioning {
-            Partitioning::Repartitioned => events.named(&self.next_store_name("keyed")).repartition(),
+            Partitioning::Repartitioned => {
+                events.named(&self.next_store_name("keyed")).repartition()
+            }
             Partitioning::Assumed | Partitioning::SinglePartition => events,
         }
     }
 
     /// Partitions a stream that is one side of a join and already has the join key.
-    pub(super) fn partition_join_side(&mut self, events: RowStream, join: &JoinedRelation) -> RowStream {
+    pub(super) fn partition_join_side(
+        &mut self,
+        events: RowStream,
+        join: &JoinedRelation,
+    ) -> RowStream {
         let JoinStrategy::Streams(within) = &join.strategy else {
             return self.partition_in_order(events, Precedence::Stream);
         };
@@ -53,7 +65,11 @@ impl PlanTopologyBuilder<'_> {
 
     /// Partitions the input of an aggregation if it already has the grouping key. Any other input is repartitioned when
     /// it gets that key.
-    pub(super) fn partition_group_input(&mut self, events: RowStream, group: &GroupByStep) -> RowStream {
+    pub(super) fn partition_group_input(
+        &mut self,
+        events: RowStream,
+        group: &GroupByStep,
+    ) -> RowStream {
         match self.partitioning {
             _ if !group.is_keyed_by_group => events,
             // An outer join emits unmatched events after the watermark has passed them. A window must therefore be in a
@@ -79,17 +95,31 @@ mod tests {
     /// Returns whether any state store is in a task that reads a source topic directly.
     fn trusts_source_partitions(query: &str, partitioning: Partitioning) -> bool {
         let mut catalog = Catalog::new(|| 0);
-        for (kind, name, key) in [("STREAM", "s", "KEY"), ("STREAM", "r", "KEY"), ("TABLE", "t", "PRIMARY KEY")] {
+        for (kind, name, key) in [
+            ("STREAM", "s", "KEY"),
+            ("STREAM", "r", "KEY"),
+            ("TABLE", "t", "PRIMARY KEY"),
+        ] {
             let with = format!("KAFKA_TOPIC = '{name}', VALUE_FORMAT = 'JSON'");
             let declaration = format!("CREATE {kind} {name} (k INT {key}, n INT) WITH ({with})");
-            catalog.execute(&declaration).expect("the source should be declared");
+            catalog
+                .execute(&declaration)
+                .expect("the source should be declared");
         }
         let Ok(StatementOutcome::StartPersistentQuery(planned)) = catalog.execute(query) else {
             panic!("{query} should be a persistent query")
         };
-        let topology = planned.with_partitioning(partitioning).topology("app").expect("the topology should build");
-        let stateful = topology.subtopologies().into_iter().filter(|part| !part.stores.is_empty());
-        stateful.flat_map(|part| part.sources).any(|topic| !topology.is_internal(topic))
+        let topology = planned
+            .with_partitioning(partitioning)
+            .topology("app")
+            .expect("the topology should build");
+        let stateful = topology
+            .subtopologies()
+            .into_iter()
+            .filter(|part| !part.stores.is_empty());
+        stateful
+            .flat_map(|part| part.sources)
+            .any(|topic| !topology.is_internal(topic))
     }
 
     #[test]
@@ -103,8 +133,14 @@ mod tests {
             "CREATE STREAM o AS SELECT s.k, r.n FROM s LEFT JOIN r WITHIN 1 HOUR ON s.k = r.k",
             "CREATE STREAM o AS SELECT * FROM s WHERE n IN (SELECT k FROM t)",
         ] {
-            assert!(trusts_source_partitions(query, Partitioning::Assumed), "{query}");
-            assert!(!trusts_source_partitions(query, Partitioning::Repartitioned), "{query}");
+            assert!(
+                trusts_source_partitions(query, Partitioning::Assumed),
+                "{query}"
+            );
+            assert!(
+                !trusts_source_partitions(query, Partitioning::Repartitioned),
+                "{query}"
+            );
         }
     }
 }

@@ -31,13 +31,21 @@ impl PlanTopologyBuilder<'_> {
         let input = self.build_relation(&ranking.input);
         let changes = self.build_changes(input, 0, move |row: &Row| {
             let mut key = vec![0];
-            row.0[partition.clone()].iter().for_each(|value| write_sortable(value, ASCENDING, &mut key));
-            Route::To(KeyedRow { key, row: row.clone() })
+            row.0[partition.clone()]
+                .iter()
+                .for_each(|value| write_sortable(value, ASCENDING, &mut key));
+            Route::To(KeyedRow {
+                key,
+                row: row.clone(),
+            })
         });
         let updates = changes
             .named(&name)
             .repartition()
-            .process(&[&name], move || TopRows { layout: layout.clone(), ids: EventIds::default() });
+            .process(&[&name], move || TopRows {
+                layout: layout.clone(),
+                ids: EventIds::default(),
+            });
         StreamOrTable::Rows(self.build_result_table(&updates, "top"))
     }
 }
@@ -75,13 +83,23 @@ impl RankLayout {
         key.truncate(self.partition.len());
         key.resize(self.key.columns.len(), rank.clone());
         row.0[self.rank_column] = rank;
-        context.forward(&self.key.encode_without_schema(&key), &is_present.then_some(row))
+        context.forward(
+            &self.key.encode_without_schema(&key),
+            &is_present.then_some(row),
+        )
     }
 
     /// Keeps the first event of a partition. The event is stored under the partition's key, so this needs no scan.
-    fn keep_first(&self, context: &mut Context<'_, '_>, partition: &SerializedKey, row: &Row) -> Result<(), TaskError> {
+    fn keep_first(
+        &self,
+        context: &mut Context<'_, '_>,
+        partition: &SerializedKey,
+        row: &Row,
+    ) -> Result<(), TaskError> {
         let first = context.get(&self.rows, partition)?;
-        if first.is_some_and(|first| self.store_key(&[], &first, &[]) <= self.store_key(&[], row, &[])) {
+        if first
+            .is_some_and(|first| self.store_key(&[], &first, &[]) <= self.store_key(&[], row, &[]))
+        {
             return Ok(());
         }
         context.put(&self.rows, partition, Some(row));
@@ -106,16 +124,26 @@ impl Processor<SerializedKey, RowChange> for TopRows {
         let (layout, change) = (&*self.layout, record.value);
         let partition = record.key.expect("a row change should have a key");
         let is_event = change.id.is_none();
-        if let Some(row) = change.new.as_ref().filter(|_| is_event && layout.max_rank == 1) {
+        if let Some(row) = change
+            .new
+            .as_ref()
+            .filter(|_| is_event && layout.max_rank == 1)
+        {
             return layout.keep_first(context, partition, row);
         }
         let id = self.ids.id_of(context, &layout.rows, change)?;
         let key_of = |row: &Row| layout.store_key(partition, row, &id);
-        let (old_key, new_key) = (change.old.as_ref().map(key_of), change.new.as_ref().map(key_of));
+        let (old_key, new_key) = (
+            change.old.as_ref().map(key_of),
+            change.new.as_ref().map(key_of),
+        );
         let before = context.scan_prefix(&layout.rows, partition, None, layout.max_rank);
         // The key of the last result, if the partition already has all of its results.
         let last = before.get(layout.max_rank - 1).map(|(key, _)| key);
-        let affects_result = old_key.iter().chain(&new_key).any(|key| last.is_none_or(|last| key <= last));
+        let affects_result = old_key
+            .iter()
+            .chain(&new_key)
+            .any(|key| last.is_none_or(|last| key <= last));
         if is_event && !affects_result {
             return Ok(());
         }
@@ -130,9 +158,17 @@ impl Processor<SerializedKey, RowChange> for TopRows {
         }
         let after = context.scan_prefix(&layout.rows, partition, None, layout.max_rank);
         for index in 0..before.len().max(after.len()) {
-            let (old, new) = (before.get(index).map(|(_, row)| row), after.get(index).map(|(_, row)| row));
+            let (old, new) = (
+                before.get(index).map(|(_, row)| row),
+                after.get(index).map(|(_, row)| row),
+            );
             if let Some(row) = new.or(old).filter(|_| old != new) {
-                layout.emit(context, index, Row::decode(row).map_err(TaskError::Row)?, new.is_some())?;
+                layout.emit(
+                    context,
+                    index,
+                    Row::decode(row).map_err(TaskError::Row)?,
+                    new.is_some(),
+                )?;
             }
         }
         Ok(())

@@ -10,19 +10,37 @@ impl PlanTopologyBuilder<'_> {
     /// unchanged and the subquery's result appended as an extra column.
     pub(super) fn build_subquery(&mut self, subquery: &Subquery) -> StreamOrTable {
         let (table, outer) = self.build_join_sides(|builder| {
-            (builder.build_subquery_table(subquery), builder.build_relation(&subquery.outer))
+            (
+                builder.build_subquery_table(subquery),
+                builder.build_relation(&subquery.outer),
+            )
         });
         let width = subquery.outer.columns.len();
         match &subquery.lookup {
             SubqueryLookup::Contains { value, key, .. } => {
                 let (key, by) = (key.clone(), [value.clone()]);
                 let is_found = |found: Option<&Row>| Value::Boolean(found.is_some());
-                append_lookup_column(self, outer, &table, width, move |row| eval_key(&key, &by, &row.0), is_found)
+                append_lookup_column(
+                    self,
+                    outer,
+                    &table,
+                    width,
+                    move |row| eval_key(&key, &by, &row.0),
+                    is_found,
+                )
             }
             SubqueryLookup::Scalar { key, default } => {
                 let (key, default) = (key.clone(), default.clone());
-                let value = move |found: Option<&Row>| found.map_or(&default, |row| &row.0[0]).clone();
-                append_lookup_column(self, outer, &table, width, move |_| Some(key.clone()), value)
+                let value =
+                    move |found: Option<&Row>| found.map_or(&default, |row| &row.0[0]).clone();
+                append_lookup_column(
+                    self,
+                    outer,
+                    &table,
+                    width,
+                    move |_| Some(key.clone()),
+                    value,
+                )
             }
         }
     }
@@ -30,12 +48,21 @@ impl PlanTopologyBuilder<'_> {
     /// Builds the table that holds a subquery's results, keyed so that rows of the outer query can look them up.
     fn build_subquery_table(&mut self, subquery: &Subquery) -> RowTable {
         match (self.build_relation(&subquery.inner), &subquery.lookup) {
-            (flow, SubqueryLookup::Contains { key, dedup_expr: Some(item), .. }) => {
+            (
+                flow,
+                SubqueryLookup::Contains {
+                    key,
+                    dedup_expr: Some(item),
+                    ..
+                },
+            ) => {
                 let (key, by) = (key.clone(), [item.clone()]);
                 self.build_distinct_table(flow, move |row| eval_key(&key, &by, &row.0))
             }
             (StreamOrTable::Rows(rows), _) => rows,
-            (StreamOrTable::Events(_), _) => unreachable!("only a table can be looked up by its own key"),
+            (StreamOrTable::Events(_), _) => {
+                unreachable!("only a table can be looked up by its own key")
+            }
         }
     }
 }
@@ -53,7 +80,8 @@ fn append_lookup_column(
 ) -> StreamOrTable {
     match outer {
         StreamOrTable::Rows(rows) => {
-            let joined = move |row: &Row, found: Option<&Row>| append_column(row, width, column(found));
+            let joined =
+                move |row: &Row, found: Option<&Row>| append_column(row, width, column(found));
             StreamOrTable::Rows(rows.left_join_foreign_key(
                 table,
                 move |_: &SerializedKey, row: &Row| probe(row),
@@ -61,9 +89,17 @@ fn append_lookup_column(
             ))
         }
         StreamOrTable::Events(events) => {
-            let joined = move |row: &Row, found: Option<&Row>| Some(append_column(row, width + 1, column(found)));
-            let probes = builder.partition_in_order(rekey_by_lookup_key(&events, width, probe), Precedence::Stream);
-            StreamOrTable::Events(restore_original_key(&probes.left_join_table(table, joined), width))
+            let joined = move |row: &Row, found: Option<&Row>| {
+                Some(append_column(row, width + 1, column(found)))
+            };
+            let probes = builder.partition_in_order(
+                rekey_by_lookup_key(&events, width, probe),
+                Precedence::Stream,
+            );
+            StreamOrTable::Events(restore_original_key(
+                &probes.left_join_table(table, joined),
+                width,
+            ))
         }
     }
 }
@@ -77,7 +113,8 @@ fn rekey_by_lookup_key(
 ) -> RowStream {
     events.flat_map(move |key, row| {
         let original_key = key.map_or(Value::Null, |key| Value::Bytes(key.as_slice().into()));
-        row.as_ref().map(|row| (probe(row), Some(append_column(row, width, original_key))))
+        row.as_ref()
+            .map(|row| (probe(row), Some(append_column(row, width, original_key))))
     })
 }
 

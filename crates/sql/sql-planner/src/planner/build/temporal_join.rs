@@ -10,16 +10,19 @@ use crate::ast::{JoinKind, SortKey};
 use crate::expr::Expr;
 use crate::planner::relation::{JoinedRelation, RelationNode};
 use crate::value::{Row, Value};
-use streams_dsl::{Datum, KeyValueStore, Precedence, Processor, ProcessorContext, Record, SkipReason, TaskError};
+use streams_dsl::{
+    Datum, KeyValueStore, Precedence, Processor, ProcessorContext, Record, SkipReason, TaskError,
+};
 use types::Timestamp;
 
 type Context<'c, 't> = ProcessorContext<'c, 't, Option<SerializedKey>, Option<Row>>;
 
 impl PlanTopologyBuilder<'_> {
     pub(super) fn build_temporal_join(&mut self, join: &JoinedRelation) -> StreamOrTable {
-        let (StreamOrTable::Events(events), RelationNode::Source(table, used)) =
-            (self.build_join_sides(|builder| builder.build_join_side(join, 0)), &join.right.node)
-        else {
+        let (StreamOrTable::Events(events), RelationNode::Source(table, used)) = (
+            self.build_join_sides(|builder| builder.build_join_side(join, 0)),
+            &join.right.node,
+        ) else {
             unreachable!("a temporal join should have a stream and a declared table")
         };
         let updates = self.read_source(table, used);
@@ -37,10 +40,16 @@ impl PlanTopologyBuilder<'_> {
             is_outer: join.kind == JoinKind::Left,
             condition: join.extra_condition.clone(),
         };
-        let newest = updates.process(&[&name], move || versions.clone()).mark_as_partitioned();
+        let newest = updates
+            .process(&[&name], move || versions.clone())
+            .mark_as_partitioned();
         let (newest, widths) = (newest.to_table(self.next_store_name("rows")), lookup.widths);
         let joined = events.left_join_table(&newest, move |event: &Row, version: Option<&Row>| {
-            combine(widths, &event.0, version.map_or(&[][..], |version| &version.0[..]))
+            combine(
+                widths,
+                &event.0,
+                version.map_or(&[][..], |version| &version.0[..]),
+            )
         });
         StreamOrTable::Events(joined.process(&[&name], move || lookup.clone()))
     }
@@ -66,17 +75,34 @@ impl Versions {
         let mut prefix = Vec::new();
         write_terminated(key, &mut prefix);
         let mut version = prefix.clone();
-        write_sortable(&Value::BigInt(time.0), SortKey { is_descending: true, nulls_first: false }, &mut version);
+        write_sortable(
+            &Value::BigInt(time.0),
+            SortKey {
+                is_descending: true,
+                nulls_first: false,
+            },
+            &mut version,
+        );
         // A scan excludes its start. It starts at the key without this last byte to include this version.
         version.push(0);
         (prefix, version)
     }
 
     /// Returns the version of `key` that was valid at `time`, which is empty if the key had no row then.
-    fn as_of(&self, context: &Context<'_, '_>, key: &[u8], time: Timestamp) -> Result<Row, TaskError> {
+    fn as_of(
+        &self,
+        context: &Context<'_, '_>,
+        key: &[u8],
+        time: Timestamp,
+    ) -> Result<Row, TaskError> {
         let (prefix, version) = Versions::locate(key, time);
-        let found = context.scan_prefix(&self.0, &prefix, Some(&version[..version.len() - 1]), 1).pop();
-        found.map_or_else(|| Ok(Row::default()), |(_, row)| Row::decode(&row).map_err(TaskError::Row))
+        let found = context
+            .scan_prefix(&self.0, &prefix, Some(&version[..version.len() - 1]), 1)
+            .pop();
+        found.map_or_else(
+            || Ok(Row::default()),
+            |(_, row)| Row::decode(&row).map_err(TaskError::Row),
+        )
     }
 }
 
@@ -94,9 +120,20 @@ impl Processor<SerializedKey, Option<Row>> for Versions {
             return Ok(());
         };
         let (prefix, version) = Versions::locate(key, record.timestamp);
-        context.put(&self.0, &version, Some(record.value.as_ref().unwrap_or(&Row::default())));
-        let is_newest = context.scan_prefix(&self.0, &prefix, None, 1).iter().any(|(newest, _)| *newest == version);
-        if is_newest { context.forward(key, record.value) } else { Ok(()) }
+        context.put(
+            &self.0,
+            &version,
+            Some(record.value.as_ref().unwrap_or(&Row::default())),
+        );
+        let is_newest = context
+            .scan_prefix(&self.0, &prefix, None, 1)
+            .iter()
+            .any(|(newest, _)| *newest == version);
+        if is_newest {
+            context.forward(key, record.value)
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -126,12 +163,23 @@ impl Processor<SerializedKey, Row> for VersionLookup {
             return Ok(());
         }
         let event = &record.value.0[..self.widths[0]];
-        let is_valid = record.value.0[self.time_column].as_i64().is_some_and(|time| time <= record.timestamp.0);
+        let is_valid = record.value.0[self.time_column]
+            .as_i64()
+            .is_some_and(|time| time <= record.timestamp.0);
         let row = match record.key.filter(|_| !is_valid) {
-            Some(key) => combine(self.widths, event, &self.versions.as_of(context, key, record.timestamp)?.0),
+            Some(key) => combine(
+                self.widths,
+                event,
+                &self.versions.as_of(context, key, record.timestamp)?.0,
+            ),
             None => record.value.clone(),
         };
-        if !row.0[self.time_column].is_null() && self.condition.as_ref().is_none_or(|test| test.is_true(&row.0)) {
+        if !row.0[self.time_column].is_null()
+            && self
+                .condition
+                .as_ref()
+                .is_none_or(|test| test.is_true(&row.0))
+        {
             context.forward(&None, &Some(row))
         } else if self.is_outer {
             context.forward(&None, &Some(combine(self.widths, event, &[])))

@@ -14,8 +14,11 @@ fn declare_sources() -> Catalog {
     let mut catalog = Catalog::new(|| 0);
     for (kind, name, key) in [("STREAM", "s", "KEY"), ("TABLE", "t", "PRIMARY KEY")] {
         let with = format!("KAFKA_TOPIC = '{name}', FORMAT = 'JSON'");
-        let declaration = format!("CREATE {kind} {name} (k INT {key}, g BIGINT, v BIGINT) WITH ({with})");
-        catalog.execute(&declaration).expect("the source should be declared");
+        let declaration =
+            format!("CREATE {kind} {name} (k INT {key}, g BIGINT, v BIGINT) WITH ({with})");
+        catalog
+            .execute(&declaration)
+            .expect("the source should be declared");
     }
     catalog
 }
@@ -35,8 +38,14 @@ fn result_json(columns: [Option<i64>; 3]) -> String {
 
 /// After each record, checks that the view holds the rows that `expected` computes from the rows of `s` and `t`.
 fn check_view(select: &str, expected: impl Fn(&[InputRow], &[InputRow]) -> Vec<[Option<i64>; 3]>) {
-    let query = start_query(&mut declare_sources(), &format!("CREATE MATERIALIZED VIEW m AS {select}"));
-    let mut driver = TestDriver::with_partitions(&query.topology("test").expect("the topology should build"), 3);
+    let query = start_query(
+        &mut declare_sources(),
+        &format!("CREATE MATERIALIZED VIEW m AS {select}"),
+    );
+    let mut driver = TestDriver::with_partitions(
+        &query.topology("test").expect("the topology should build"),
+        3,
+    );
     driver.enable_record_cache();
     driver.abort_first_attempts();
     let (mut events, mut table) = (Vec::<InputRow>::new(), BTreeMap::<i64, InputRow>::new());
@@ -46,8 +55,15 @@ fn check_view(select: &str, expected: impl Fn(&[InputRow], &[InputRow]) -> Vec<[
         i64::from((seed >> 16) % bound)
     };
     for step in 0..200 {
-        let (key, row) = (random(8), (Some(random(4)).filter(|group| *group > 0), random(6)));
-        let (topic, is_deletion) = if random(4) == 0 { ("s", false) } else { ("t", random(3) == 0) };
+        let (key, row) = (
+            random(8),
+            (Some(random(4)).filter(|group| *group > 0), random(6)),
+        );
+        let (topic, is_deletion) = if random(4) == 0 {
+            ("s", false)
+        } else {
+            ("t", random(3) == 0)
+        };
         if topic == "s" {
             events.push(row);
         } else if is_deletion {
@@ -56,15 +72,38 @@ fn check_view(select: &str, expected: impl Fn(&[InputRow], &[InputRow]) -> Vec<[
             table.insert(key, row);
         }
         if query.topics().iter().any(|known| known == topic) {
-            let value = serde_json::json!({ "g": row.0, "v": row.1 }).to_string().into_bytes();
-            let (key, value) = (Some(key.to_string().into_bytes()), (!is_deletion).then_some(value));
-            let record = TestRecord { key, value, ..TestRecord::default() };
-            driver.pipe_record(topic, record).expect("the record should be processed");
+            let value = serde_json::json!({ "g": row.0, "v": row.1 })
+                .to_string()
+                .into_bytes();
+            let (key, value) = (
+                Some(key.to_string().into_bytes()),
+                (!is_deletion).then_some(value),
+            );
+            let record = TestRecord {
+                key,
+                value,
+                ..TestRecord::default()
+            };
+            driver
+                .pipe_record(topic, record)
+                .expect("the record should be processed");
         }
-        view.extend(driver.read_records("M").into_iter().map(|record| (record.key, record.value)));
-        let mut found: Vec<String> = view.values().flatten().map(|row| String::from_utf8_lossy(row).into()).collect();
+        view.extend(
+            driver
+                .read_records("M")
+                .into_iter()
+                .map(|record| (record.key, record.value)),
+        );
+        let mut found: Vec<String> = view
+            .values()
+            .flatten()
+            .map(|row| String::from_utf8_lossy(row).into())
+            .collect();
         let rows: Vec<InputRow> = table.values().copied().collect();
-        let mut wanted: Vec<String> = expected(&events, &rows).into_iter().map(result_json).collect();
+        let mut wanted: Vec<String> = expected(&events, &rows)
+            .into_iter()
+            .map(result_json)
+            .collect();
         found.sort();
         wanted.sort();
         assert_eq!(found, wanted, "after step {step}");
@@ -77,31 +116,49 @@ fn check_view(select: &str, expected: impl Fn(&[InputRow], &[InputRow]) -> Vec<[
 /// Returns the values of each group, largest first.
 fn sorted_groups(rows: &[InputRow]) -> BTreeMap<Option<i64>, Vec<i64>> {
     let mut groups = BTreeMap::<Option<i64>, Vec<i64>>::new();
-    rows.iter().for_each(|(group, value)| groups.entry(*group).or_default().push(*value));
-    groups.values_mut().for_each(|values| values.sort_by_key(|value| -value));
+    rows.iter()
+        .for_each(|(group, value)| groups.entry(*group).or_default().push(*value));
+    groups
+        .values_mut()
+        .for_each(|values| values.sort_by_key(|value| -value));
     groups
 }
 
 #[test]
 fn indexed_aggregates_over_a_table_equal_the_batch_result() {
-    check_view("SELECT g, MIN(v) AS a, MAX(v) AS b, COUNT(DISTINCT v) AS c FROM t GROUP BY g", |_, rows| {
-        let aggregate = |values: Vec<i64>| {
-            let distinct = values.iter().collect::<BTreeSet<_>>().len();
-            [values.last().copied(), values.first().copied(), Some(distinct as i64)]
-        };
-        sorted_groups(rows).into_values().map(aggregate).collect()
-    });
+    check_view(
+        "SELECT g, MIN(v) AS a, MAX(v) AS b, COUNT(DISTINCT v) AS c FROM t GROUP BY g",
+        |_, rows| {
+            let aggregate = |values: Vec<i64>| {
+                let distinct = values.iter().collect::<BTreeSet<_>>().len();
+                [
+                    values.last().copied(),
+                    values.first().copied(),
+                    Some(distinct as i64),
+                ]
+            };
+            sorted_groups(rows).into_values().map(aggregate).collect()
+        },
+    );
 }
 
 #[test]
 fn top_n_of_a_stream_or_table_equals_the_batch_result() {
     for (source, limit) in [("s", 1), ("s", 3), ("t", 1), ("t", 2)] {
-        let ranked = format!("SELECT *, ROW_NUMBER() OVER (PARTITION BY g ORDER BY v DESC) AS rn FROM {source}");
-        let select = format!("SELECT g + 0 AS a, v AS b, rn AS c FROM ({ranked}) WHERE rn <= {limit}");
+        let ranked = format!(
+            "SELECT *, ROW_NUMBER() OVER (PARTITION BY g ORDER BY v DESC) AS rn FROM {source}"
+        );
+        let select =
+            format!("SELECT g + 0 AS a, v AS b, rn AS c FROM ({ranked}) WHERE rn <= {limit}");
         check_view(&select, |events, rows| {
             let mut top = Vec::new();
             for (group, values) in sorted_groups(if source == "s" { events } else { rows }) {
-                top.extend(values.into_iter().zip(1..=limit).map(|(value, rank)| [group, Some(value), Some(rank)]));
+                top.extend(
+                    values
+                        .into_iter()
+                        .zip(1..=limit)
+                        .map(|(value, rank)| [group, Some(value), Some(rank)]),
+                );
             }
             top
         });
@@ -112,16 +169,25 @@ fn top_n_of_a_stream_or_table_equals_the_batch_result() {
 #[test]
 fn aggregates_over_frames_equal_the_batch_result() {
     for (source, preceding) in [("s", 0), ("s", 3), ("t", 1), ("t", 2)] {
-        let sum = format!("SUM(v) OVER (PARTITION BY g ORDER BY v DESC ROWS {preceding} PRECEDING)");
-        let max = "MAX(v) OVER (PARTITION BY g ORDER BY v DESC ROWS BETWEEN 2 PRECEDING AND CURRENT ROW)";
-        let select = format!("SELECT g AS a, {sum} AS b, 10 * v + {max} AS c FROM {source} WHERE v <> 3");
+        let sum =
+            format!("SUM(v) OVER (PARTITION BY g ORDER BY v DESC ROWS {preceding} PRECEDING)");
+        let max =
+            "MAX(v) OVER (PARTITION BY g ORDER BY v DESC ROWS BETWEEN 2 PRECEDING AND CURRENT ROW)";
+        let select =
+            format!("SELECT g AS a, {sum} AS b, 10 * v + {max} AS c FROM {source} WHERE v <> 3");
         check_view(&select, |events, rows| {
             let mut results = Vec::new();
             for (group, mut values) in sorted_groups(if source == "s" { events } else { rows }) {
                 values.retain(|value| *value != 3);
                 for (at, value) in values.iter().enumerate() {
-                    let sum = values[at.saturating_sub(preceding)..=at].iter().sum::<i64>();
-                    results.push([group, Some(sum), Some(10 * value + values[at.saturating_sub(2)])]);
+                    let sum = values[at.saturating_sub(preceding)..=at]
+                        .iter()
+                        .sum::<i64>();
+                    results.push([
+                        group,
+                        Some(sum),
+                        Some(10 * value + values[at.saturating_sub(2)]),
+                    ]);
                 }
             }
             results
@@ -134,12 +200,26 @@ fn aggregates_over_frames_equal_the_batch_result() {
 fn aggregate_over_a_ranking_equals_the_batch_result() {
     let ranked = "SELECT *, ROW_NUMBER() OVER (PARTITION BY g ORDER BY v DESC) AS rn FROM t";
     let sum = "SUM(v) OVER (ORDER BY v, g NULLS FIRST ROWS 1 PRECEDING)";
-    check_view(&format!("SELECT g AS a, v AS b, {sum} AS c FROM ({ranked}) WHERE rn <= 1"), |_, rows| {
-        let mut best: Vec<_> = sorted_groups(rows).into_iter().map(|(group, values)| (values[0], group)).collect();
-        best.sort_unstable();
-        let sum = |at: usize| best[at.saturating_sub(1)..=at].iter().map(|(value, _)| value).sum::<i64>();
-        best.iter().enumerate().map(|(at, (value, group))| [*group, Some(*value), Some(sum(at))]).collect()
-    });
+    check_view(
+        &format!("SELECT g AS a, v AS b, {sum} AS c FROM ({ranked}) WHERE rn <= 1"),
+        |_, rows| {
+            let mut best: Vec<_> = sorted_groups(rows)
+                .into_iter()
+                .map(|(group, values)| (values[0], group))
+                .collect();
+            best.sort_unstable();
+            let sum = |at: usize| {
+                best[at.saturating_sub(1)..=at]
+                    .iter()
+                    .map(|(value, _)| value)
+                    .sum::<i64>()
+            };
+            best.iter()
+                .enumerate()
+                .map(|(at, (value, group))| [*group, Some(*value), Some(sum(at))])
+                .collect()
+        },
+    );
 }
 
 #[test]
@@ -148,13 +228,30 @@ fn row_in_the_middle_of_a_partition_updates_only_the_frames_that_reach_it() {
     let topology = start_query(&mut declare_sources(), statement).topology("test");
     let mut driver = TestDriver::new(&topology.expect("the topology should build"));
     let mut insert = |value: i64| {
-        let record = TestRecord { value: Some(format!(r#"{{"v":{value}}}"#).into_bytes()), ..TestRecord::default() };
-        driver.pipe_record("s", record).expect("the record should be processed");
-        let values = driver.read_records("M").into_iter().filter_map(|record| record.value);
-        values.map(|value| String::from_utf8_lossy(&value).into_owned()).collect::<Vec<_>>()
+        let record = TestRecord {
+            value: Some(format!(r#"{{"v":{value}}}"#).into_bytes()),
+            ..TestRecord::default()
+        };
+        driver
+            .pipe_record("s", record)
+            .expect("the record should be processed");
+        let values = driver
+            .read_records("M")
+            .into_iter()
+            .filter_map(|record| record.value);
+        values
+            .map(|value| String::from_utf8_lossy(&value).into_owned())
+            .collect::<Vec<_>>()
     };
     (0..20).for_each(|number| assert_eq!(insert(10 * number).len(), 1));
-    assert_eq!(insert(25), [r#"{"V":25,"N":55}"#, r#"{"V":30,"N":75}"#, r#"{"V":40,"N":95}"#]);
+    assert_eq!(
+        insert(25),
+        [
+            r#"{"V":25,"N":55}"#,
+            r#"{"V":30,"N":75}"#,
+            r#"{"V":40,"N":95}"#
+        ]
+    );
 }
 
 #[test]
@@ -162,29 +259,55 @@ fn explain_shows_frames_and_temporal_joins() {
     let statement = "EXPLAIN CREATE MATERIALIZED VIEW m AS \
         SELECT MAX(t.v) OVER (PARTITION BY s.g ORDER BY s.v DESC ROWS 2 PRECEDING) AS n \
         FROM s JOIN t FOR SYSTEM_TIME AS OF s.ROWTIME ON s.k = t.k WHERE s.v > t.v";
-    let Ok(StatementOutcome::Done(text)) = declare_sources().execute(statement) else { panic!("{statement} failed") };
+    let Ok(StatementOutcome::Done(text)) = declare_sources().execute(statement) else {
+        panic!("{statement} failed")
+    };
     let steps: Vec<&str> = text.lines().skip(1).take(3).map(str::trim).collect();
     let frame = "Aggregate over 2 preceding rows: MAX(T.V) AS frame 1 partition by [S.G] order by [S.V DESC] \
         where (S.V > T.V)";
-    assert_eq!(steps, ["Project: frame 1 AS N", frame, "Inner join as of event time: S.K = T.K"]);
+    assert_eq!(
+        steps,
+        [
+            "Project: frame 1 AS N",
+            frame,
+            "Inner join as of event time: S.K = T.K"
+        ]
+    );
 }
 
 #[test]
 fn unbounded_joins_equal_the_batch_result() {
-    for (kind, keeps_left, keeps_right) in
-        [("INNER", false, false), ("LEFT", true, false), ("RIGHT", false, true), ("FULL", true, true)]
-    {
-        let select = format!("SELECT s.g AS a, s.v AS b, t.v AS c FROM s {kind} JOIN t ON s.g = t.g AND s.v < t.v");
+    for (kind, keeps_left, keeps_right) in [
+        ("INNER", false, false),
+        ("LEFT", true, false),
+        ("RIGHT", false, true),
+        ("FULL", true, true),
+    ] {
+        let select = format!(
+            "SELECT s.g AS a, s.v AS b, t.v AS c FROM s {kind} JOIN t ON s.g = t.g AND s.v < t.v"
+        );
         check_view(&select, |events, rows| {
-            let is_match =
-                |left: &InputRow, right: &InputRow| left.0.is_some() && left.0 == right.0 && left.1 < right.1;
+            let is_match = |left: &InputRow, right: &InputRow| {
+                left.0.is_some() && left.0 == right.0 && left.1 < right.1
+            };
             let mut joined = Vec::new();
             for left in events {
-                let matches: Vec<&InputRow> = rows.iter().filter(|right| is_match(left, right)).collect();
-                joined.extend(matches.iter().map(|right| [left.0, Some(left.1), Some(right.1)]));
-                joined.extend((keeps_left && matches.is_empty()).then_some([left.0, Some(left.1), None]));
+                let matches: Vec<&InputRow> =
+                    rows.iter().filter(|right| is_match(left, right)).collect();
+                joined.extend(
+                    matches
+                        .iter()
+                        .map(|right| [left.0, Some(left.1), Some(right.1)]),
+                );
+                joined.extend((keeps_left && matches.is_empty()).then_some([
+                    left.0,
+                    Some(left.1),
+                    None,
+                ]));
             }
-            let unmatched = rows.iter().filter(|right| keeps_right && !events.iter().any(|left| is_match(left, right)));
+            let unmatched = rows
+                .iter()
+                .filter(|right| keeps_right && !events.iter().any(|left| is_match(left, right)));
             joined.extend(unmatched.map(|right| [None, None, Some(right.1)]));
             joined
         });
@@ -193,16 +316,29 @@ fn unbounded_joins_equal_the_batch_result() {
 
 #[test]
 fn unbounded_join_result_has_the_later_timestamp_in_either_order_of_arrival() {
-    let statement = "CREATE MATERIALIZED VIEW m AS SELECT s.v AS a, t.v AS b FROM s JOIN t ON s.g = t.g";
+    let statement =
+        "CREATE MATERIALIZED VIEW m AS SELECT s.v AS a, t.v AS b FROM s JOIN t ON s.g = t.g";
     for inputs in [[("s", 20), ("t", 10)], [("t", 10), ("s", 20)]] {
         let query = start_query(&mut declare_sources(), statement);
-        let mut driver = TestDriver::new(&query.topology("test").expect("the topology should build"));
+        let mut driver =
+            TestDriver::new(&query.topology("test").expect("the topology should build"));
         for (topic, millis) in inputs {
             let (key, value) = (Some(b"1".to_vec()), Some(br#"{"g": 1, "v": 2}"#.to_vec()));
-            let record = TestRecord { key, value, timestamp: types::Timestamp(millis), ..TestRecord::default() };
-            driver.pipe_record(topic, record).expect("the record should be processed");
+            let record = TestRecord {
+                key,
+                value,
+                timestamp: types::Timestamp(millis),
+                ..TestRecord::default()
+            };
+            driver
+                .pipe_record(topic, record)
+                .expect("the record should be processed");
         }
-        let timestamps: Vec<i64> = driver.read_records("M").iter().map(|record| record.timestamp.0).collect();
+        let timestamps: Vec<i64> = driver
+            .read_records("M")
+            .iter()
+            .map(|record| record.timestamp.0)
+            .collect();
         assert_eq!(timestamps, [20], "{inputs:?}");
     }
 }
@@ -214,12 +350,23 @@ fn count_distinct_keeps_the_state_layout_that_it_was_stored_with() {
         if let Some(stored) = stored {
             catalog.match_distinct_layout(stored);
         }
-        let query = start_query(&mut catalog, "CREATE TABLE o AS SELECT g, COUNT(DISTINCT v) AS n FROM s GROUP BY g");
-        query.describe_state_layout().expect("the topology should build")
+        let query = start_query(
+            &mut catalog,
+            "CREATE TABLE o AS SELECT g, COUNT(DISTINCT v) AS n FROM s GROUP BY g",
+        );
+        query
+            .describe_state_layout()
+            .expect("the topology should build")
     };
-    let (new, old) = (layout(None), layout(Some("groups by BIGINT: COUNT_DISTINCT(BIGINT)\n")));
+    let (new, old) = (
+        layout(None),
+        layout(Some("groups by BIGINT: COUNT_DISTINCT(BIGINT)\n")),
+    );
     assert!(new.contains("[values-1]"), "{new}");
-    assert!(old.contains("[groups-1]") && !old.contains("values-"), "{old}");
+    assert!(
+        old.contains("[groups-1]") && !old.contains("values-"),
+        "{old}"
+    );
     assert_eq!(layout(Some(&new)), new);
 }
 
@@ -230,43 +377,65 @@ fn query_cannot_resume_from_groups_that_are_stored_differently() {
         if let Some(stored) = stored {
             catalog.match_distinct_layout(stored);
         }
-        start_query(&mut catalog, &format!("CREATE {kind} o AS SELECT g, {aggregate} AS n FROM s GROUP BY g"))
+        start_query(
+            &mut catalog,
+            &format!("CREATE {kind} o AS SELECT g, {aggregate} AS n FROM s GROUP BY g"),
+        )
     };
     let unindexed = plan("TABLE", "COUNT(DISTINCT v)", Some(""));
     assert!(!plan("TABLE", "COUNT(DISTINCT v)", None).can_resume_from(&unindexed));
     assert!(plan("TABLE", "COUNT(DISTINCT v)", Some("")).can_resume_from(&unindexed));
-    assert!(!plan("MATERIALIZED VIEW", "COUNT(*)", None).can_resume_from(&plan("TABLE", "COUNT(*)", None)));
+    assert!(
+        !plan("MATERIALIZED VIEW", "COUNT(*)", None)
+            .can_resume_from(&plan("TABLE", "COUNT(*)", None))
+    );
 }
 
 /// `CREATE OR REPLACE` can add a filter. Records that are still in a renamed repartition topic would be lost.
 #[test]
 fn filter_does_not_rename_the_topics_of_an_indexed_aggregation() {
     let topics = |filter: &str| {
-        let statement = format!("CREATE TABLE o AS SELECT g, COUNT(DISTINCT v) AS n FROM s {filter} GROUP BY g");
+        let statement = format!(
+            "CREATE TABLE o AS SELECT g, COUNT(DISTINCT v) AS n FROM s {filter} GROUP BY g"
+        );
         let topology = start_query(&mut declare_sources(), &statement).topology("app");
-        topology.expect("the topology should build").topics().to_vec()
+        topology
+            .expect("the topology should build")
+            .topics()
+            .to_vec()
     };
     assert_eq!(topics(""), topics("WHERE v > 0"));
 }
 
 #[test]
 fn explain_shows_predicates_and_columns() {
-    let statement = "EXPLAIN CREATE TABLE o AS SELECT g, SUM(v) AS total FROM s WHERE v > g GROUP BY g";
-    let Ok(StatementOutcome::Done(text)) = declare_sources().execute(statement) else { panic!("{statement} failed") };
+    let statement =
+        "EXPLAIN CREATE TABLE o AS SELECT g, SUM(v) AS total FROM s WHERE v > g GROUP BY g";
+    let Ok(StatementOutcome::Done(text)) = declare_sources().execute(statement) else {
+        panic!("{statement} failed")
+    };
     let steps: Vec<&str> = text.lines().skip(1).take(4).map(str::trim).collect();
-    let expected =
-        ["Project: G, SUM(V) AS TOTAL", "Aggregate: SUM(V) by [G]", "Filter: (V > G)", "Read S (topic s): G, V"];
+    let expected = [
+        "Project: G, SUM(V) AS TOTAL",
+        "Aggregate: SUM(V) by [G]",
+        "Filter: (V > G)",
+        "Read S (topic s): G, V",
+    ];
     assert_eq!(steps, expected);
 }
 
 #[test]
 fn all_nexmark_queries_have_a_topology() {
     let (mut catalog, mut queries) = (Catalog::new(|| 0), 0);
-    for (_, statement) in split_statements(include_str!("../../../../../../bench/sql/nexmark.sql")) {
-        let outcome =
-            catalog.execute(statement).unwrap_or_else(|error| panic!("{}", error.with_statement_text(statement)));
+    for (_, statement) in split_statements(include_str!("../../../../../../bench/sql/nexmark.sql"))
+    {
+        let outcome = catalog
+            .execute(statement)
+            .unwrap_or_else(|error| panic!("{}", error.with_statement_text(statement)));
         if let StatementOutcome::StartPersistentQuery(query) = outcome {
-            query.topology("nexmark").unwrap_or_else(|error| panic!("{statement}: {error}"));
+            query
+                .topology("nexmark")
+                .unwrap_or_else(|error| panic!("{statement}: {error}"));
             queries += 1;
         }
     }

@@ -5,14 +5,19 @@
 //! its number of matches are appended to the stored row. That number is kept up to date only on the outer side of an
 //! outer join.
 
-use super::changes::{ASCENDING, EventIds, KeyedRow, Route, RowChange, write_sortable, write_terminated};
+use super::changes::{
+    ASCENDING, EventIds, KeyedRow, Route, RowChange, write_sortable, write_terminated,
+};
 use super::{PlanTopologyBuilder, SerializedKey, StreamOrTable};
 use crate::ast::JoinKind;
 use crate::expr::Expr;
 use crate::planner::relation::UnboundedJoin;
 use crate::value::{Row, Value};
 use std::sync::Arc;
-use streams_dsl::{Datum, Headers, KStream, KeyValueStore, Processor, ProcessorContext, Record, SkipReason, TaskError};
+use streams_dsl::{
+    Datum, Headers, KStream, KeyValueStore, Processor, ProcessorContext, Record, SkipReason,
+    TaskError,
+};
 use types::Timestamp;
 
 /// Maximum number of rows that are read from the store at a time.
@@ -28,8 +33,13 @@ type Context<'c, 't> = ProcessorContext<'c, 't, Option<SerializedKey>, Option<Ro
 type IdentifiedRow<'a> = (&'a [u8], &'a [Value]);
 
 impl PlanTopologyBuilder<'_> {
-    pub(super) fn build_unbounded_join(&mut self, join: &UnboundedJoin, is_table: bool) -> StreamOrTable {
-        let is_outer = [JoinKind::Left, JoinKind::Right].map(|kind| join.kind == kind || join.kind == JoinKind::Full);
+    pub(super) fn build_unbounded_join(
+        &mut self,
+        join: &UnboundedJoin,
+        is_table: bool,
+    ) -> StreamOrTable {
+        let is_outer = [JoinKind::Left, JoinKind::Right]
+            .map(|kind| join.kind == kind || join.kind == JoinKind::Full);
         let left = self.build_join_changes(join, 0, is_outer[0]);
         let right = self.build_join_changes(join, 1, is_outer[1]);
         let name = self.next_store_name("sides");
@@ -41,7 +51,10 @@ impl PlanTopologyBuilder<'_> {
             rows: self.topology.key_value_store(&name),
         });
         let changes = left.merge(&right).named(&name).repartition();
-        let results = changes.process(&[&name], move || JoinRows { layout: layout.clone(), ids: EventIds::default() });
+        let results = changes.process(&[&name], move || JoinRows {
+            layout: layout.clone(),
+            ids: EventIds::default(),
+        });
         match is_table {
             true => StreamOrTable::Rows(self.build_result_table(&results, "joined")),
             false => StreamOrTable::Events(results),
@@ -68,7 +81,14 @@ impl PlanTopologyBuilder<'_> {
                 }
                 write_sortable(&value, ASCENDING, &mut key);
             }
-            if is_outer || key[0] == MATCHABLE { Route::To(KeyedRow { key, row: row.clone() }) } else { Route::NullKey }
+            if is_outer || key[0] == MATCHABLE {
+                Route::To(KeyedRow {
+                    key,
+                    row: row.clone(),
+                })
+            } else {
+                Route::NullKey
+            }
         })
     }
 }
@@ -85,7 +105,11 @@ struct JoinLayout {
 
 /// Orders a pair as (left, right). `own` belongs to `side`.
 fn by_side<T>(side: usize, own: T, other: T) -> [T; 2] {
-    if side == 0 { [own, other] } else { [other, own] }
+    if side == 0 {
+        [own, other]
+    } else {
+        [other, own]
+    }
 }
 
 impl JoinLayout {
@@ -121,7 +145,10 @@ impl JoinLayout {
         is_present: bool,
     ) -> Result<(), TaskError> {
         let row = is_present.then(|| self.combine(by_side(side, row, &[][..])));
-        context.forward(&self.result_key(join_key, by_side(side, Some(id), None)), &row)
+        context.forward(
+            &self.result_key(join_key, by_side(side, Some(id), None)),
+            &row,
+        )
     }
 
     /// Joins a change with each stored row of the other side. Returns the number of matches of the old row and of the
@@ -138,15 +165,24 @@ impl JoinLayout {
         let prefix = [join_key, &[1 - change.input][..]].concat();
         let (mut totals, mut after) = ((0, 0), None::<Vec<u8>>);
         loop {
-            let mut batch = context.scan_prefix(&self.rows, &prefix, after.as_deref(), SCAN_BATCH_ROWS);
+            let mut batch =
+                context.scan_prefix(&self.rows, &prefix, after.as_deref(), SCAN_BATCH_ROWS);
             for (key, stored) in &batch {
                 let Row(mut other) = Row::decode(stored).map_err(TaskError::Row)?;
-                let mut pop = || other.pop().and_then(|last| last.as_i64()).expect("a stored row should have a suffix");
+                let mut pop = || {
+                    other
+                        .pop()
+                        .and_then(|last| last.as_i64())
+                        .expect("a stored row should have a suffix")
+                };
                 let (matches, other_time) = (pop(), pop());
                 let other_id = &key[prefix.len()..];
                 let joined = |row: &Option<Row>| {
                     let row = self.combine(by_side(side, &row.as_ref()?.0[..], &other[..]));
-                    self.condition.as_ref().is_none_or(|test| test.is_true(&row.0)).then_some(row)
+                    self.condition
+                        .as_ref()
+                        .is_none_or(|test| test.is_true(&row.0))
+                        .then_some(row)
                 };
                 let (old, new) = (joined(&change.old), joined(&change.new));
                 let (lost, gained) = (i64::from(old.is_some()), i64::from(new.is_some()));
@@ -154,7 +190,13 @@ impl JoinLayout {
                 if self.is_outer[other_side] && lost != gained {
                     let remaining = matches - lost + gained;
                     if matches == 0 || remaining == 0 {
-                        self.emit_unmatched(context, join_key, other_side, (other_id, &other[..]), remaining == 0)?;
+                        self.emit_unmatched(
+                            context,
+                            join_key,
+                            other_side,
+                            (other_id, &other[..]),
+                            remaining == 0,
+                        )?;
                     }
                     other.extend([other_time, remaining].map(Value::BigInt));
                     context.put(&self.rows, key, Some(&Row(other)));
@@ -196,15 +238,32 @@ impl Processor<SerializedKey, RowChange> for JoinRows {
         let id = self.ids.id_of(context, &layout.rows, change)?;
         let (mut old_matches, mut new_matches) = (0, 0);
         if join_key[0] == MATCHABLE {
-            (old_matches, new_matches) = layout.join_change(context, join_key, &id, change, record.headers)?;
+            (old_matches, new_matches) =
+                layout.join_change(context, join_key, &id, change, record.headers)?;
             let suffix = [record.timestamp.0, new_matches].map(Value::BigInt);
-            let stored = change.new.as_ref().map(|row| Row([&row.0[..], &suffix[..]].concat()));
-            context.put(&layout.rows, &[&join_key[..], &[change.input][..], &id[..]].concat(), stored.as_ref());
+            let stored = change
+                .new
+                .as_ref()
+                .map(|row| Row([&row.0[..], &suffix[..]].concat()));
+            context.put(
+                &layout.rows,
+                &[&join_key[..], &[change.input][..], &id[..]].concat(),
+                stored.as_ref(),
+            );
         }
         let was_unmatched = change.old.as_ref().filter(|_| old_matches == 0);
         let is_unmatched = change.new.as_ref().filter(|_| new_matches == 0);
-        match is_unmatched.or(was_unmatched).filter(|_| layout.is_outer[side]) {
-            Some(row) => layout.emit_unmatched(context, join_key, side, (&id[..], &row.0[..]), is_unmatched.is_some()),
+        match is_unmatched
+            .or(was_unmatched)
+            .filter(|_| layout.is_outer[side])
+        {
+            Some(row) => layout.emit_unmatched(
+                context,
+                join_key,
+                side,
+                (&id[..], &row.0[..]),
+                is_unmatched.is_some(),
+            ),
             None => Ok(()),
         }
     }

@@ -14,18 +14,31 @@ use streams_dsl::{KeyValueStore, Processor, ProcessorContext, Record, TaskError}
 impl PlanTopologyBuilder<'_> {
     /// Merges the rows of all queries. The result is a table if any of them is a table.
     pub(super) fn build_union(&mut self, plans: &[Plan]) -> StreamOrTable {
-        let mut flows: Vec<StreamOrTable> = plans.iter().map(|plan| self.build_projected_query(plan)).collect();
+        let mut flows: Vec<StreamOrTable> = plans
+            .iter()
+            .map(|plan| self.build_projected_query(plan))
+            .collect();
         if flows.len() == 1 {
             return flows.remove(0);
         }
-        let is_table = flows.iter().any(|flow| matches!(flow, StreamOrTable::Rows(_)));
-        let flows = (0_u16..).map(u16::to_be_bytes).zip(flows).map(|(number, flow)| match (flow, is_table) {
-            (StreamOrTable::Events(events), false) => events,
-            (StreamOrTable::Events(events), true) => assign_unique_keys(number, &events),
-            (StreamOrTable::Rows(rows), _) => rows.to_stream().map(move |key, row: &Option<Row>| {
-                (key.map(|key: &SerializedKey| [&number[..], &key[..]].concat()), row.clone())
-            }),
-        });
+        let is_table = flows
+            .iter()
+            .any(|flow| matches!(flow, StreamOrTable::Rows(_)));
+        let flows = (0_u16..)
+            .map(u16::to_be_bytes)
+            .zip(flows)
+            .map(|(number, flow)| match (flow, is_table) {
+                (StreamOrTable::Events(events), false) => events,
+                (StreamOrTable::Events(events), true) => assign_unique_keys(number, &events),
+                (StreamOrTable::Rows(rows), _) => {
+                    rows.to_stream().map(move |key, row: &Option<Row>| {
+                        (
+                            key.map(|key: &SerializedKey| [&number[..], &key[..]].concat()),
+                            row.clone(),
+                        )
+                    })
+                }
+            });
         let all = merge_streams(flows);
         if is_table {
             StreamOrTable::Rows(all.to_table(self.next_store_name("rows")))
@@ -45,12 +58,18 @@ impl PlanTopologyBuilder<'_> {
             let text = move |key: &SerializedKey| {
                 let (bare, window) = split_window_suffix(key, windowing)?;
                 // A key without columns is empty for an aggregate without `GROUP BY`, and binary for an unbounded join.
-                let key_text =
-                    if layout.columns.is_empty() { encode_base64(bare) } else { layout.bytes_to_json(bare)? };
-                let window = window.map(|(start, end)| format!("@{start}-{end}")).unwrap_or_default();
+                let key_text = if layout.columns.is_empty() {
+                    encode_base64(bare)
+                } else {
+                    layout.bytes_to_json(bare)?
+                };
+                let window = window
+                    .map(|(start, end)| format!("@{start}-{end}"))
+                    .unwrap_or_default();
                 Some(format!("{number}:{key_text}{window}").into_bytes())
             };
-            rows.to_stream().map(move |key, row: &Option<Row>| (key.and_then(&text), row.clone()))
+            rows.to_stream()
+                .map(move |key, row: &Option<Row>| (key.and_then(&text), row.clone()))
         });
         let all = merge_streams(changes);
         StreamOrTable::Rows(with_key_column(&all.to_table(self.next_store_name("rows"))))
@@ -59,14 +78,22 @@ impl PlanTopologyBuilder<'_> {
     /// Implements `DISTINCT`. For a stream, only the first of several equal records is kept. For a table, the result
     /// has one copy of a row for as long as the input contains at least one copy.
     pub(super) fn build_distinct(&mut self, all: &Relation) -> StreamOrTable {
-        let types: Vec<Type> = all.columns.iter().map(|column| column.sql_type.clone()).collect();
+        let types: Vec<Type> = all
+            .columns
+            .iter()
+            .map(|column| column.sql_type.clone())
+            .collect();
         let key_of = move |row: &Row| Some(row_to_json(row, &types).into_bytes());
         match self.build_relation(all) {
             StreamOrTable::Events(events) => {
                 let name = self.next_store_name("seen");
                 let seen = self.topology.key_value_store(&name);
-                let by_row = events.select_key(move |_, row| key_of(row.as_ref()?)).repartition();
-                StreamOrTable::Events(by_row.process(&[&name], move || FirstPerKeyProcessor { seen: seen.clone() }))
+                let by_row = events
+                    .select_key(move |_, row| key_of(row.as_ref()?))
+                    .repartition();
+                StreamOrTable::Events(by_row.process(&[&name], move || FirstPerKeyProcessor {
+                    seen: seen.clone(),
+                }))
             }
             rows @ StreamOrTable::Rows(_) => {
                 StreamOrTable::Rows(with_key_column(&self.build_distinct_table(rows, key_of)))
@@ -82,19 +109,28 @@ impl PlanTopologyBuilder<'_> {
     ) -> RowTable {
         let store = self.next_store_name("distinct");
         match flow {
-            StreamOrTable::Events(events) => events.select_key(move |_, row| key_of(row.as_ref()?)).to_table(store),
+            StreamOrTable::Events(events) => events
+                .select_key(move |_, row| key_of(row.as_ref()?))
+                .to_table(store),
             StreamOrTable::Rows(rows) => {
                 let groups = rows.group_by(move |_, row| (key_of(row), row.clone()));
-                let counts =
-                    groups.aggregate(|| Row(vec![Value::BigInt(0)]), count_aggregator(1), count_aggregator(-1), store);
-                counts.filter(|_, state| duplicate_count(state) > 0).map_values(|_, state| Row(state.0[1..].to_vec()))
+                let counts = groups.aggregate(
+                    || Row(vec![Value::BigInt(0)]),
+                    count_aggregator(1),
+                    count_aggregator(-1),
+                    store,
+                );
+                counts
+                    .filter(|_, state| duplicate_count(state) > 0)
+                    .map_values(|_, state| Row(state.0[1..].to_vec()))
             }
         }
     }
 }
 
 fn merge_streams(all: impl Iterator<Item = RowStream>) -> RowStream {
-    all.reduce(|all, events| all.merge(&events)).expect("a union should have at least one query")
+    all.reduce(|all, events| all.merge(&events))
+        .expect("a union should have at least one query")
 }
 
 /// Gives each stream record a unique key, so that a union with tables can treat the record as a table row that is never
@@ -110,7 +146,12 @@ fn assign_unique_keys(number: [u8; 2], events: &RowStream) -> RowStream {
 /// Appends the key to each row as a string column.
 fn with_key_column(rows: &RowTable) -> RowTable {
     rows.map_values(|key: &SerializedKey, row: &Row| {
-        Row(row.0.iter().cloned().chain([Value::text(String::from_utf8_lossy(key))]).collect())
+        Row(row
+            .0
+            .iter()
+            .cloned()
+            .chain([Value::text(String::from_utf8_lossy(key))])
+            .collect())
     })
 }
 
@@ -126,14 +167,21 @@ fn row_to_json(row: &Row, types: &[Type]) -> String {
 
 /// Returns an aggregator that counts identical rows by adding `step` to the count for each input row. The aggregate
 /// state is the count followed by the row's columns.
-fn count_aggregator(step: i64) -> impl Fn(&SerializedKey, &Row, Row) -> Row + Send + Sync + 'static {
+fn count_aggregator(
+    step: i64,
+) -> impl Fn(&SerializedKey, &Row, Row) -> Row + Send + Sync + 'static {
     move |_, row, state| {
-        Row([Value::BigInt(duplicate_count(&state) + step)].into_iter().chain(row.0.iter().cloned()).collect())
+        Row([Value::BigInt(duplicate_count(&state) + step)]
+            .into_iter()
+            .chain(row.0.iter().cloned())
+            .collect())
     }
 }
 
 fn duplicate_count(state: &Row) -> i64 {
-    state.0[0].as_i64().expect("the first state column should be the count")
+    state.0[0]
+        .as_i64()
+        .expect("the first state column should be the count")
 }
 
 /// A processor that forwards only the first record of each key. An aggregation cannot be used for this, because its
@@ -151,7 +199,9 @@ impl Processor<SerializedKey, Option<Row>> for FirstPerKeyProcessor {
         context: &mut ProcessorContext<'_, '_, Self::Key, Self::Value>,
         record: Record<'_, SerializedKey, Option<Row>>,
     ) -> Result<(), TaskError> {
-        let key = record.key.expect("the repartition topic should have dropped records without a key");
+        let key = record
+            .key
+            .expect("the repartition topic should have dropped records without a key");
         if context.get(&self.seen, key)?.is_some() {
             return Ok(());
         }

@@ -42,9 +42,15 @@ struct ValueSet {
 
 impl ValueSet {
     fn all_in_state(state: &Value) -> Vec<ValueSet> {
-        let Value::Array(fields) = state else { unreachable!("the state of a value set should be an array") };
+        let Value::Array(fields) = state else {
+            unreachable!("the state of a value set should be an array")
+        };
         let read = |fields: &[Value]| match *fields {
-            [Value::BigInt(size), Value::BigInt(id), Value::BigInt(segment)] => ValueSet { size, id, segment },
+            [
+                Value::BigInt(size),
+                Value::BigInt(id),
+                Value::BigInt(segment),
+            ] => ValueSet { size, id, segment },
             _ => unreachable!("a value set should have three integer fields"),
         };
         fields.chunks(3).map(read).collect()
@@ -55,7 +61,11 @@ impl ValueSet {
     }
 
     fn expiry_key(self) -> Vec<u8> {
-        [prefixed(EXPIRY, self.segment).as_slice(), &self.id.to_be_bytes()].concat()
+        [
+            prefixed(EXPIRY, self.segment).as_slice(),
+            &self.id.to_be_bytes(),
+        ]
+        .concat()
     }
 }
 
@@ -72,15 +82,29 @@ struct ValueSets {
 
 impl PlanTopologyBuilder<'_> {
     /// Creates the index that computes the distinct counts among `calls`, whose states must start as empty arrays.
-    pub(super) fn build_value_sets(&mut self, calls: &[AggregateCall]) -> WindowIndex<Option<Row>, Row> {
-        let distinct = calls.iter().enumerate().filter(|(_, call)| call.is_count_distinct());
-        let arguments = distinct.map(|(at, call)| (at, call.arguments[0].clone())).collect();
+    pub(super) fn build_value_sets(
+        &mut self,
+        calls: &[AggregateCall],
+    ) -> WindowIndex<Option<Row>, Row> {
+        let distinct = calls
+            .iter()
+            .enumerate()
+            .filter(|(_, call)| call.is_count_distinct());
+        let arguments = distinct
+            .map(|(at, call)| (at, call.arguments[0].clone()))
+            .collect();
         let name = self.next_store_name("sets");
         let entries = self.topology.key_value_store(&name);
-        let sets = ValueSets { entries: entries.clone(), arguments };
-        WindowIndex::new(&entries, move |context, row: &Option<Row>, state: &mut Row, segments| {
-            sets.update(context, row.as_ref(), state, segments)
-        })
+        let sets = ValueSets {
+            entries: entries.clone(),
+            arguments,
+        };
+        WindowIndex::new(
+            &entries,
+            move |context, row: &Option<Row>, state: &mut Row, segments| {
+                sets.update(context, row.as_ref(), state, segments)
+            },
+        )
     }
 }
 
@@ -93,7 +117,9 @@ impl ValueSets {
         state: &mut Row,
         segments: WindowSegments,
     ) -> Result<(), TaskError> {
-        let segment = self.expire(context, segments.oldest_retained)?.max(segments.current);
+        let segment = self
+            .expire(context, segments.oldest_retained)?
+            .max(segments.current);
         for (at, argument) in &self.arguments {
             let mut sets = ValueSet::all_in_state(&state.0[*at]);
             sets.sort_by_key(|set| set.size);
@@ -106,7 +132,14 @@ impl ValueSets {
                 None => {
                     let id = self.read_number(context, NEXT_ID)?;
                     self.write_number(context, NEXT_ID, id + 1);
-                    self.schedule_expiry(context, ValueSet { size: 0, id, segment })
+                    self.schedule_expiry(
+                        context,
+                        ValueSet {
+                            size: 0,
+                            id,
+                            segment,
+                        },
+                    )
                 }
             };
             for smaller in sets {
@@ -128,7 +161,12 @@ impl ValueSets {
         set
     }
 
-    fn insert(&self, context: &mut Context<'_, '_>, set: &mut ValueSet, value: &[u8]) -> Result<(), TaskError> {
+    fn insert(
+        &self,
+        context: &mut Context<'_, '_>,
+        set: &mut ValueSet,
+        value: &[u8],
+    ) -> Result<(), TaskError> {
         let key = [prefixed(MEMBER, set.id).as_slice(), value].concat();
         if context.get(&self.entries, &key)?.is_none() {
             context.put(&self.entries, &key, Some(&Vec::new()));
@@ -147,7 +185,8 @@ impl ValueSets {
         context.put(&self.entries, &set.expiry_key(), None);
         let (prefix, mut after) = (prefixed(MEMBER, set.id), None::<Vec<u8>>);
         loop {
-            let mut batch = context.scan_prefix(&self.entries, &prefix, after.as_deref(), BATCH_ENTRIES);
+            let mut batch =
+                context.scan_prefix(&self.entries, &prefix, after.as_deref(), BATCH_ENTRIES);
             for (key, _) in &batch {
                 context.put(&self.entries, key, None);
                 if let Some(target) = &mut target {
@@ -162,7 +201,11 @@ impl ValueSets {
     }
 
     /// Deletes the sets of the segments before `oldest_retained`. Returns the first segment that has not been deleted.
-    fn expire(&self, context: &mut Context<'_, '_>, oldest_retained: i64) -> Result<i64, TaskError> {
+    fn expire(
+        &self,
+        context: &mut Context<'_, '_>,
+        oldest_retained: i64,
+    ) -> Result<i64, TaskError> {
         let first = self.read_number(context, FIRST_SEGMENT)?;
         if oldest_retained <= first {
             return Ok(first);
@@ -170,7 +213,12 @@ impl ValueSets {
         self.write_number(context, FIRST_SEGMENT, oldest_retained);
         let mut after = prefixed(EXPIRY, first);
         loop {
-            let batch = context.scan_prefix(&self.entries, &[EXPIRY], Some(after.as_slice()), BATCH_ENTRIES);
+            let batch = context.scan_prefix(
+                &self.entries,
+                &[EXPIRY],
+                Some(after.as_slice()),
+                BATCH_ENTRIES,
+            );
             if batch.is_empty() {
                 return Ok(oldest_retained);
             }
@@ -179,21 +227,39 @@ impl ValueSets {
                 if segment >= oldest_retained {
                     return Ok(oldest_retained);
                 }
-                self.delete(context, ValueSet { size: 0, id, segment }, None)?;
+                self.delete(
+                    context,
+                    ValueSet {
+                        size: 0,
+                        id,
+                        segment,
+                    },
+                    None,
+                )?;
                 after = key;
             }
         }
     }
 
     fn read_number(&self, context: &Context<'_, '_>, key: u8) -> Result<i64, TaskError> {
-        Ok(context.get(&self.entries, &vec![key])?.map_or(0, |bytes| decode_number(&bytes)))
+        Ok(context
+            .get(&self.entries, &vec![key])?
+            .map_or(0, |bytes| decode_number(&bytes)))
     }
 
     fn write_number(&self, context: &mut Context<'_, '_>, key: u8, number: i64) {
-        context.put(&self.entries, &vec![key], Some(&number.to_be_bytes().to_vec()));
+        context.put(
+            &self.entries,
+            &vec![key],
+            Some(&number.to_be_bytes().to_vec()),
+        );
     }
 }
 
 fn decode_number(bytes: &[u8]) -> i64 {
-    i64::from_be_bytes(bytes.try_into().expect("a stored number should have 8 bytes"))
+    i64::from_be_bytes(
+        bytes
+            .try_into()
+            .expect("a stored number should have 8 bytes"),
+    )
 }

@@ -16,7 +16,10 @@ impl Catalog {
     pub(super) fn lookup_writable_source(&self, name: &Identifier) -> Result<Arc<Source>> {
         let source = self.lookup_source(name)?;
         if source.is_read_only {
-            return error_at(name.position, format!("cannot write to {}: a SOURCE is read-only", name.text));
+            return error_at(
+                name.position,
+                format!("cannot write to {}: a SOURCE is read-only", name.text),
+            );
         }
         source.key.check_writable(name.position)?;
         source.value.check_writable(name.position)?;
@@ -34,47 +37,85 @@ impl Catalog {
         let all: Vec<Identifier> = into
             .columns
             .iter()
-            .map(|column| Identifier { text: column.name.clone(), position: name.position })
+            .map(|column| Identifier {
+                text: column.name.clone(),
+                position: name.position,
+            })
             .collect();
         let columns = if columns.is_empty() { &all } else { columns };
         if columns.len() != values.len() {
             return error_at(
                 name.position,
-                format!("INSERT has {} columns but {} values", columns.len(), values.len()),
+                format!(
+                    "INSERT has {} columns but {} values",
+                    columns.len(),
+                    values.len()
+                ),
             );
         }
-        if let Some(column) = into
-            .columns
-            .iter()
-            .find(|column| matches!(column.role, DeclaredColumnRole::Headers | DeclaredColumnRole::Header(_)))
-        {
-            return error_at(name.position, format!("{} is a header column, which INSERT cannot write", column.name));
+        if let Some(column) = into.columns.iter().find(|column| {
+            matches!(
+                column.role,
+                DeclaredColumnRole::Headers | DeclaredColumnRole::Header(_)
+            )
+        }) {
+            return error_at(
+                name.position,
+                format!(
+                    "{} is a header column, which INSERT cannot write",
+                    column.name
+                ),
+            );
         }
         let (mut row, mut timestamp) = (vec![Value::Null; into.columns.len()], None);
         for (column, value) in columns.iter().zip(values) {
-            let index = into.columns.iter().position(|known| known.name == column.text);
+            let index = into
+                .columns
+                .iter()
+                .position(|known| known.name == column.text);
             match index {
                 Some(at) => row[at] = self.eval_constant_as(value, &into.columns[at].data_type)?,
                 None if column.text == PSEUDO_COLUMNS[0] => {
                     timestamp = self.eval_constant_as(value, &Type::BigInt)?.as_i64()
                 }
-                None => return error_at(column.position, format!("{} has no column {}", name.text, column.text)),
+                None => {
+                    return error_at(
+                        column.position,
+                        format!("{} has no column {}", name.text, column.text),
+                    );
+                }
             }
         }
         let (keys, values) = row.split_at(into.key_column_count());
         if into.is_table && keys.iter().any(Value::is_null) {
             return error_at(
                 name.position,
-                format!("cannot insert into table {}: the key is missing or NULL", name.text),
+                format!(
+                    "cannot insert into table {}: the key is missing or NULL",
+                    name.text
+                ),
             );
         }
         // Serialize with a fresh copy of the `SerdeLayout`, which looks up its schema again. The original lives as long
         // as the node, so it may not know about schemas registered since the last insert.
-        let write = |layout: &SerdeLayout, values| layout.with_columns(layout.columns.clone()).encode_for_topic(values);
-        let key = if keys.iter().all(Value::is_null) { Ok(None) } else { write(&into.key, keys) };
+        let write = |layout: &SerdeLayout, values| {
+            layout
+                .with_columns(layout.columns.clone())
+                .encode_for_topic(values)
+        };
+        let key = if keys.iter().all(Value::is_null) {
+            Ok(None)
+        } else {
+            write(&into.key, keys)
+        };
         let key = key.or_else(|reason| error_at(name.position, reason))?;
         let value = write(&into.value, values).or_else(|reason| error_at(name.position, reason))?;
-        Ok(InsertedRecord { topic: into.topic.clone(), key, value, timestamp })
+        Ok(InsertedRecord {
+            topic: into.topic.clone(),
+            key,
+            value,
+            timestamp,
+        })
     }
 
     fn eval_constant_as(&self, written: &Expression, to: &Type) -> Result<Value> {
@@ -86,13 +127,22 @@ impl Catalog {
             Ok(found) if found.ty != Type::String && crate::cast::is_castable(&found.ty, to) => {
                 let evaluated = found.eval_constant(written.pos)?;
                 let fits = value_size_bytes(&evaluated, to, VALUE_BYTES_MAX) <= VALUE_BYTES_MAX;
-                let cast = fits.then(|| crate::cast::cast(&evaluated, &found.ty, to)).flatten();
+                let cast = fits
+                    .then(|| crate::cast::cast(&evaluated, &found.ty, to))
+                    .flatten();
                 match cast {
                     Some(cast) => cast,
-                    None => return error_at(written.pos, format!("this value cannot be converted to {to}")),
+                    None => {
+                        return error_at(
+                            written.pos,
+                            format!("this value cannot be converted to {to}"),
+                        );
+                    }
                 }
             }
-            _ => compiler.compile_as_type(written, to)?.eval_constant(written.pos)?,
+            _ => compiler
+                .compile_as_type(written, to)?
+                .eval_constant(written.pos)?,
         };
         Ok(value)
     }

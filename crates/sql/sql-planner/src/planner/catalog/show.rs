@@ -21,17 +21,35 @@ impl Catalog {
                     text(source.value.format.name()),
                 ]
             };
-            let rows = self.sources.values().filter(|source| source.is_table == is_table).map(row).collect();
-            let listing_kind = if is_table { ListingKind::Tables } else { ListingKind::Streams };
+            let rows = self
+                .sources
+                .values()
+                .filter(|source| source.is_table == is_table)
+                .map(row)
+                .collect();
+            let listing_kind = if is_table {
+                ListingKind::Tables
+            } else {
+                ListingKind::Streams
+            };
             Ok(StatementOutcome::Table {
                 listing_kind,
                 columns: vec!["Name", "Topic", "Key format", "Value format"],
                 rows,
             })
         };
-        let pairs = |listing_kind: ListingKind, columns: Vec<&'static str>, contents: &BTreeMap<String, String>| {
-            let rows = contents.iter().map(|(name, value)| vec![name.clone(), value.clone()]).collect();
-            Ok(StatementOutcome::Table { listing_kind, columns, rows })
+        let pairs = |listing_kind: ListingKind,
+                     columns: Vec<&'static str>,
+                     contents: &BTreeMap<String, String>| {
+            let rows = contents
+                .iter()
+                .map(|(name, value)| vec![name.clone(), value.clone()])
+                .collect();
+            Ok(StatementOutcome::Table {
+                listing_kind,
+                columns,
+                rows,
+            })
         };
         match object_type.text.as_str() {
             "STREAMS" => sources(false),
@@ -39,18 +57,38 @@ impl Catalog {
             "TOPICS" => Ok(StatementOutcome::Topics),
             "QUERIES" => Ok(StatementOutcome::Queries),
             "TYPES" => {
-                let rows = self.types.iter().map(|(name, contents)| vec![name.clone(), contents.to_string()]).collect();
-                Ok(StatementOutcome::Table { listing_kind: ListingKind::Types, columns: vec!["Type", "Is"], rows })
+                let rows = self
+                    .types
+                    .iter()
+                    .map(|(name, contents)| vec![name.clone(), contents.to_string()])
+                    .collect();
+                Ok(StatementOutcome::Table {
+                    listing_kind: ListingKind::Types,
+                    columns: vec!["Type", "Is"],
+                    rows,
+                })
             }
-            "PROPERTIES" => pairs(ListingKind::Settings, vec!["Setting", "Value"], &self.settings),
-            "VARIABLES" => pairs(ListingKind::Variables, vec!["Variable", "Value"], &self.variables),
+            "PROPERTIES" => pairs(
+                ListingKind::Settings,
+                vec!["Setting", "Value"],
+                &self.settings,
+            ),
+            "VARIABLES" => pairs(
+                ListingKind::Variables,
+                vec!["Variable", "Value"],
+                &self.variables,
+            ),
             "FUNCTIONS" => {
                 let scalars = functions::FUNCTIONS_BY_CATEGORY
                     .iter()
                     .flat_map(|all| all.iter().map(|one| (one.name, one.description)));
-                let aggregates = crate::aggregates::ALL_AGGREGATES.iter().map(|one| (one.name, one.description));
-                let mut rows: Vec<Vec<String>> =
-                    scalars.chain(aggregates).map(|(name, object_type)| vec![text(name), text(object_type)]).collect();
+                let aggregates = crate::aggregates::ALL_AGGREGATES
+                    .iter()
+                    .map(|one| (one.name, one.description));
+                let mut rows: Vec<Vec<String>> = scalars
+                    .chain(aggregates)
+                    .map(|(name, object_type)| vec![text(name), text(object_type)])
+                    .collect();
                 rows.sort();
                 Ok(StatementOutcome::Table {
                     listing_kind: ListingKind::Functions,
@@ -60,22 +98,37 @@ impl Catalog {
             }
             other => error_at(
                 object_type.position,
-                format!("SHOW {other} is not supported; use STREAMS, TABLES, QUERIES, TOPICS, FUNCTIONS or TYPES"),
+                format!(
+                    "SHOW {other} is not supported; use STREAMS, TABLES, QUERIES, TOPICS, FUNCTIONS or TYPES"
+                ),
             ),
         }
     }
 
-    pub(super) fn describe(&self, name: &Identifier, is_function: bool) -> Result<StatementOutcome> {
+    pub(super) fn describe(
+        &self,
+        name: &Identifier,
+        is_function: bool,
+    ) -> Result<StatementOutcome> {
         if is_function {
             let Some(function) = functions::find(&name.text) else {
-                return error_at(name.position, format!("function {} does not exist", name.text));
+                return error_at(
+                    name.position,
+                    format!("function {} does not exist", name.text),
+                );
             };
-            return Ok(StatementOutcome::Done(format!("{}: {}", function.usage(), function.description)));
+            return Ok(StatementOutcome::Done(format!(
+                "{}: {}",
+                function.usage(),
+                function.description
+            )));
         }
         let source = self.lookup_source(name)?;
         let row = |column: &DeclaredColumn| {
             let role = match &column.role {
-                DeclaredColumnRole::Key | DeclaredColumnRole::PrimaryKey if source.is_table => "primary key".to_owned(),
+                DeclaredColumnRole::Key | DeclaredColumnRole::PrimaryKey if source.is_table => {
+                    "primary key".to_owned()
+                }
                 DeclaredColumnRole::Key | DeclaredColumnRole::PrimaryKey => "key".to_owned(),
                 DeclaredColumnRole::Value => String::new(),
                 DeclaredColumnRole::Headers => "headers".to_owned(),
@@ -83,9 +136,15 @@ impl Catalog {
             };
             vec![column.name.clone(), column.data_type.to_string(), role]
         };
-        let (listing_kind, rows) =
-            (ListingKind::Columns(source.name.clone()), source.columns.iter().map(row).collect());
-        Ok(StatementOutcome::Table { listing_kind, columns: vec!["Column", "Type", ""], rows })
+        let (listing_kind, rows) = (
+            ListingKind::Columns(source.name.clone()),
+            source.columns.iter().map(row).collect(),
+        );
+        Ok(StatementOutcome::Table {
+            listing_kind,
+            columns: vec!["Column", "Type", ""],
+            rows,
+        })
     }
 
     /// Describes a query's plan and topology without running it.
@@ -94,8 +153,12 @@ impl Catalog {
         let explained = self.execute_parsed(statement, text);
         (self.sources, self.types) = (sources, types);
         let (plan, topology) = match explained? {
-            StatementOutcome::StartPersistentQuery(query) => (query.describe_plan(), query.topology("explained")),
-            StatementOutcome::RunTransientQuery(transient) => (transient.plan.describe(), transient.topology()),
+            StatementOutcome::StartPersistentQuery(query) => {
+                (query.describe_plan(), query.topology("explained"))
+            }
+            StatementOutcome::RunTransientQuery(transient) => {
+                (transient.plan.describe(), transient.topology())
+            }
             _ => return error_at(0, "only a query can be explained; use EXPLAIN SELECT .."),
         };
         match topology {

@@ -25,10 +25,17 @@ impl Catalog {
                 "ORDER BY and LIMIT are not allowed in a persistent query, whose output is unbounded",
             );
         }
-        let plan = if is_view { plan_query(&ViewSources(self), select, true)? } else { self.plan(select, true)? };
+        let plan = if is_view {
+            plan_query(&ViewSources(self), select, true)?
+        } else {
+            self.plan(select, true)?
+        };
         if plan.relation.has_stream_table_union() {
             let fix = "the queries in a UNION must be all streams or all tables (GROUP BY turns a stream into a table)";
-            return error_at(select.pos, format!("a topic cannot hold both stream events and table rows; {fix}"));
+            return error_at(
+                select.pos,
+                format!("a topic cannot hold both stream events and table rows; {fix}"),
+            );
         }
         Ok(plan)
     }
@@ -41,7 +48,11 @@ impl Catalog {
     ) -> Result<StatementOutcome> {
         let plan = self.plan_persistent(select, create.is_view)?;
         let create = &CreateHeader {
-            is_table: if create.is_view { plan.is_table() } else { create.is_table },
+            is_table: if create.is_view {
+                plan.is_table()
+            } else {
+                create.is_table
+            },
             ..create.clone()
         };
         let name = &create.name;
@@ -54,29 +65,39 @@ impl Catalog {
                 );
             }
             (false, true) => {
-                return error_at(name.position, "this query produces a table, not a stream; use CREATE TABLE");
+                return error_at(
+                    name.position,
+                    "this query produces a table, not a stream; use CREATE TABLE",
+                );
             }
             _ => {}
         }
-        let is_one_table = create.is_table && matches!(plan.relation.node, RelationNode::Source(..));
-        if is_one_table && !create.is_view && plan.relation.window.is_some() && plan.group.is_none() {
+        let is_one_table =
+            create.is_table && matches!(plan.relation.node, RelationNode::Source(..));
+        if is_one_table && !create.is_view && plan.relation.window.is_some() && plan.group.is_none()
+        {
             return error_at(
                 name.position,
                 "cannot create a table directly from a windowed table; declare a stream on the windowed table's topic with CREATE STREAM and query that instead",
             );
         }
         if self.should_keep_existing(create)? {
-            return Ok(StatementOutcome::Done(format!("{} already exists", name.text)));
+            return Ok(StatementOutcome::Done(format!(
+                "{} already exists",
+                name.text
+            )));
         }
         let (created, plan, writer) = self.derive_sink(create, select, plan)?;
         let into = self.register_source(create, created)?;
-        Ok(StatementOutcome::StartPersistentQuery(Arc::new(PersistentQuery::new(
-            if create.is_table { "CTAS" } else { "CSAS" },
-            text,
-            plan,
-            into,
-            writer,
-        ))))
+        Ok(StatementOutcome::StartPersistentQuery(Arc::new(
+            PersistentQuery::new(
+                if create.is_table { "CTAS" } else { "CSAS" },
+                text,
+                plan,
+                into,
+                writer,
+            ),
+        )))
     }
 
     /// Derives a query's output stream or table and the writer for its records.
@@ -103,10 +124,21 @@ impl Catalog {
             let message = "the result has no value columns; select a non-key column, or copy the key into the value with AS_VALUE(..)";
             return error_at(select.pos, message);
         }
-        let keys = key_indexes.iter().map(|at| &plan.columns[*at]).map(column(DeclaredColumnRole::Key));
-        let keys = keys.chain((create.is_table && key_indexes.is_empty()).then(|| generated_key_column(&plan)));
-        let columns: Vec<DeclaredColumn> =
-            keys.chain(values.iter().map(|at| &plan.columns[*at]).map(column(DeclaredColumnRole::Value))).collect();
+        let keys = key_indexes
+            .iter()
+            .map(|at| &plan.columns[*at])
+            .map(column(DeclaredColumnRole::Key));
+        let keys = keys.chain(
+            (create.is_table && key_indexes.is_empty()).then(|| generated_key_column(&plan)),
+        );
+        let columns: Vec<DeclaredColumn> = keys
+            .chain(
+                values
+                    .iter()
+                    .map(|at| &plan.columns[*at])
+                    .map(column(DeclaredColumnRole::Value)),
+            )
+            .collect();
         let key_format = sink_key_format(create, &plan, &key_indexes, &options, &defaults)?;
         let window = plan.windowing().filter(|_| !key_indexes.is_empty());
         let value_format = match (options.parse_format(false)?, first.value.format) {
@@ -114,15 +146,29 @@ impl Catalog {
             (None, format) => options.apply_delimiter(format, "VALUE_DELIMITER")?,
         };
         let topic = options.string_option("KAFKA_TOPIC").map_or_else(
-            || format!("{}{}", self.setting_value("ksql.output.topic.name.prefix").unwrap_or_default(), name.text),
+            || {
+                format!(
+                    "{}{}",
+                    self.setting_value("ksql.output.topic.name.prefix")
+                        .unwrap_or_default(),
+                    name.text
+                )
+            },
             str::to_owned,
         );
-        let (key, value) = defaults.key_and_value_layouts(&options, &topic, key_format, value_format, &columns)?;
+        let (key, value) =
+            defaults.key_and_value_layouts(&options, &topic, key_format, value_format, &columns)?;
         for (side, layout) in [(KeyOrValue::Key, &key), (KeyOrValue::Value, &value)] {
             layout.check_writable(name.position)?;
             if let Some(registry) = defaults.registry_for_inference() {
-                SchemaSubject { registry, options: &options, topic: &topic, side, format: layout.format }
-                    .check_matches_schema(layout)?;
+                SchemaSubject {
+                    registry,
+                    options: &options,
+                    topic: &topic,
+                    side,
+                    format: layout.format,
+                }
+                .check_matches_schema(layout)?;
             }
         }
         let source = Source {
@@ -158,19 +204,31 @@ impl Catalog {
                 ),
             );
         }
-        if into
-            .columns
-            .iter()
-            .any(|column| matches!(column.role, DeclaredColumnRole::Headers | DeclaredColumnRole::Header(_)))
-        {
-            return error_at(name.position, format!("{} has header columns, which a query cannot write", name.text));
+        if into.columns.iter().any(|column| {
+            matches!(
+                column.role,
+                DeclaredColumnRole::Headers | DeclaredColumnRole::Header(_)
+            )
+        }) {
+            return error_at(
+                name.position,
+                format!(
+                    "{} has header columns, which a query cannot write",
+                    name.text
+                ),
+            );
         }
         let mut plan = self.plan_persistent(select, false)?;
         if plan.is_table() {
-            return error_at(select.pos, "this query produces a table, which cannot be inserted into a stream");
+            return error_at(
+                select.pos,
+                "this query produces a table, which cannot be inserted into a stream",
+            );
         }
         let key_indexes = plan.selected_key_indexes(select.pos)?;
-        let values: Vec<usize> = (0..plan.columns.len()).filter(|at| !key_indexes.contains(at)).collect();
+        let values: Vec<usize> = (0..plan.columns.len())
+            .filter(|at| !key_indexes.contains(at))
+            .collect();
         // Cast numeric result columns to the wider types of the target stream's columns where needed.
         for (at, target) in values.iter().zip(&into.columns[into.key_column_count()..]) {
             let value = &mut plan.columns[*at].value;
@@ -178,9 +236,14 @@ impl Catalog {
                 *value = cast_to(value.clone(), &target.data_type);
             }
         }
-        let selected =
-            key_indexes.iter().chain(&values).map(|at| (&plan.columns[*at].name, &plan.columns[*at].value.ty));
-        let target = into.columns.iter().map(|column| (&column.name, &column.data_type));
+        let selected = key_indexes
+            .iter()
+            .chain(&values)
+            .map(|at| (&plan.columns[*at].name, &plan.columns[*at].value.ty));
+        let target = into
+            .columns
+            .iter()
+            .map(|column| (&column.name, &column.data_type));
         if key_indexes.len() != into.key_column_count() || !selected.clone().eq(target) {
             let selected: Vec<String> = selected.map(|(name, ty)| format!("{name} {ty}")).collect();
             return error_at(
@@ -194,13 +257,9 @@ impl Catalog {
             );
         }
         let writer = create_sink_writer(&mut plan, &into, &key_indexes, &values);
-        Ok(StatementOutcome::StartPersistentQuery(Arc::new(PersistentQuery::new(
-            "INSERTQUERY",
-            text,
-            plan,
-            into,
-            writer,
-        ))))
+        Ok(StatementOutcome::StartPersistentQuery(Arc::new(
+            PersistentQuery::new("INSERTQUERY", text, plan, into, writer),
+        )))
     }
 }
 
@@ -222,7 +281,11 @@ fn generated_key_column(plan: &Plan) -> DeclaredColumn {
     while plan.columns.iter().any(|column| column.name == name) {
         name.push('_');
     }
-    DeclaredColumn { name, data_type: Type::String, role: DeclaredColumnRole::Key }
+    DeclaredColumn {
+        name,
+        data_type: Type::String,
+        role: DeclaredColumnRole::Key,
+    }
 }
 
 fn sink_key_format(
@@ -234,12 +297,16 @@ fn sink_key_format(
 ) -> Result<Format> {
     let has_no_key = key_indexes.is_empty() && !create.is_table;
     // The keys of views and rankings can have several columns and contain `NULL`, which JSON can represent.
-    let needs_json = plan.result_key().format == Format::Json && (create.is_view || plan.relation.has_ranking());
+    let needs_json =
+        plan.result_key().format == Format::Json && (create.is_view || plan.relation.has_ranking());
     match options.parse_format(true)? {
         Some(Format::None) if has_no_key => Ok(Format::None),
         Some(format) if has_no_key && options.string_option("KEY_FORMAT").is_some() => {
             let hint = "the result has no key; remove KEY_FORMAT";
-            error_at(options.position_of("KEY_FORMAT"), format!("key format {} is set, but {hint}", format.name()))
+            error_at(
+                options.position_of("KEY_FORMAT"),
+                format!("key format {} is set, but {hint}", format.name()),
+            )
         }
         Some(format) => format.check_registry(options.pos, defaults.registry.is_some()),
         None if needs_json => options.apply_delimiter(Format::Json, "KEY_DELIMITER"),
@@ -251,14 +318,26 @@ fn sink_key_format(
 }
 
 /// Creates the writer that converts a plan's results to records of `into`.
-fn create_sink_writer(plan: &mut Plan, into: &Source, key_indexes: &[usize], values: &[usize]) -> ResultWriter {
-    let values: Vec<Expr> = values.iter().map(|at| plan.columns[*at].value.clone()).collect();
+fn create_sink_writer(
+    plan: &mut Plan,
+    into: &Source,
+    key_indexes: &[usize],
+    values: &[usize],
+) -> ResultWriter {
+    let values: Vec<Expr> = values
+        .iter()
+        .map(|at| plan.columns[*at].value.clone())
+        .collect();
     let time = into.time.as_ref().and_then(|time| {
-        let column = plan.columns.iter().find(|column| column.name == time.name)?;
+        let column = plan
+            .columns
+            .iter()
+            .find(|column| column.name == time.name)?;
         Some((column.value.clone(), time.clone()))
     });
     let from = plan.result_key();
-    let is_same = from.format == into.key.format && (from.format != Format::Json || key_indexes.len() == 1);
+    let is_same =
+        from.format == into.key.format && (from.format != Format::Json || key_indexes.len() == 1);
     let key = match &plan.partition {
         _ if key_indexes.is_empty() && into.is_table => OutputKey::Generated(into.key.clone()),
         _ if key_indexes.is_empty() => OutputKey::None,
@@ -267,6 +346,19 @@ fn create_sink_writer(plan: &mut Plan, into: &Source, key_indexes: &[usize], val
         None => OutputKey::Converted(from.clone(), into.key.clone()),
     };
     let (keys, window) = (plan.result_keys(), plan.windowing());
-    plan.mark_used_columns(values.iter().chain(time.iter().map(|(column, _)| column)).cloned().collect());
-    ResultWriter { key, values, value: into.value.clone(), time, keys, window }
+    plan.mark_used_columns(
+        values
+            .iter()
+            .chain(time.iter().map(|(column, _)| column))
+            .cloned()
+            .collect(),
+    );
+    ResultWriter {
+        key,
+        values,
+        value: into.value.clone(),
+        time,
+        keys,
+        window,
+    }
 }

@@ -20,16 +20,34 @@ impl Catalog {
         delete_topic: bool,
     ) -> Result<StatementOutcome> {
         let text = stored_name(&name.text, |name| self.sources.contains_key(name)).into_owned();
-        let name = Identifier { text, position: name.position };
+        let name = Identifier {
+            text,
+            position: name.position,
+        };
         let Some(source) = self.sources.get(&name.text).cloned() else {
             let message = format!("materialized view {} does not exist", name.text);
-            return if if_exists { Ok(StatementOutcome::Done(message)) } else { error_at(name.position, message) };
+            return if if_exists {
+                Ok(StatementOutcome::Done(message))
+            } else {
+                error_at(name.position, message)
+            };
         };
         if !source.is_view {
             let kind = if source.is_table { "TABLE" } else { "STREAM" };
-            return error_at(name.position, format!("{0} is not a materialized view; use DROP {kind} {0}", name.text));
+            return error_at(
+                name.position,
+                format!(
+                    "{0} is not a materialized view; use DROP {kind} {0}",
+                    name.text
+                ),
+            );
         }
-        self.drop_source(&name, source.is_table, if_exists, delete_topic || source.topic == source.name)
+        self.drop_source(
+            &name,
+            source.is_table,
+            if_exists,
+            delete_topic || source.topic == source.name,
+        )
     }
 }
 

@@ -20,34 +20,72 @@ impl LocalQueryRunner {
     /// Tracks event time for each of `partitions`, given as topic index and partition number, so that a record is never
     /// late just because another partition was read faster. `clock` returns milliseconds since the Unix epoch. Call
     /// this before the first record.
-    pub fn track_event_time(&mut self, partitions: impl IntoIterator<Item = (usize, i32)>, clock: fn() -> i64) {
-        let timed = partitions.into_iter().filter(|(topic, _)| self.topology.drives_event_time(*topic));
-        let partitions: BTreeMap<InputPartitionId, PartitionTime> =
-            timed.map(|id| (id, PartitionTime { event_time: -1, is_caught_up: false })).collect();
+    pub fn track_event_time(
+        &mut self,
+        partitions: impl IntoIterator<Item = (usize, i32)>,
+        clock: fn() -> i64,
+    ) {
+        let timed = partitions
+            .into_iter()
+            .filter(|(topic, _)| self.topology.drives_event_time(*topic));
+        let partitions: BTreeMap<InputPartitionId, PartitionTime> = timed
+            .map(|id| {
+                (
+                    id,
+                    PartitionTime {
+                        event_time: -1,
+                        is_caught_up: false,
+                    },
+                )
+            })
+            .collect();
         let is_single_partition = partitions.len() <= 1;
-        self.tasks.iter_mut().for_each(|task| task.track_event_time(is_single_partition));
-        let windowed_tasks = if is_single_partition { Vec::new() } else { self.topology.windowed_subtopologies() };
-        self.event_time = Some(EventTime { clock, partitions, idle: IdlePartitions::default(), windowed_tasks });
+        self.tasks
+            .iter_mut()
+            .for_each(|task| task.track_event_time(is_single_partition));
+        let windowed_tasks = if is_single_partition {
+            Vec::new()
+        } else {
+            self.topology.windowed_subtopologies()
+        };
+        self.event_time = Some(EventTime {
+            clock,
+            partitions,
+            idle: IdlePartitions::default(),
+            windowed_tasks,
+        });
     }
 
     /// Tracks event time for a partition that was added after [`LocalQueryRunner::track_event_time`]. Windows that have
     /// closed stay closed.
     pub fn track_added_partition(&mut self, topic: usize, partition: i32) {
         let is_timed = self.topology.drives_event_time(topic);
-        let Some(time) = self.event_time.as_mut().filter(|_| is_timed) else { return };
+        let Some(time) = self.event_time.as_mut().filter(|_| is_timed) else {
+            return;
+        };
         if time.partitions.len() == 1 {
             // From now on, windows wait for the watermark. Each task keeps the time that it has reached.
             time.windowed_tasks = self.topology.windowed_subtopologies();
-            self.tasks.iter_mut().for_each(|task| task.track_event_time(false));
+            self.tasks
+                .iter_mut()
+                .for_each(|task| task.track_event_time(false));
         }
-        time.partitions.insert((topic, partition), PartitionTime { event_time: -1, is_caught_up: false });
+        time.partitions.insert(
+            (topic, partition),
+            PartitionTime {
+                event_time: -1,
+                is_caught_up: false,
+            },
+        );
     }
 
     /// Returns whether windows close only in [`LocalQueryRunner::advance_watermark`]. If so, call that method about
     /// once per second even if no records arrive.
     #[must_use]
     pub fn has_watermark(&self) -> bool {
-        self.event_time.as_ref().is_some_and(|time| !time.windowed_tasks.is_empty())
+        self.event_time
+            .as_ref()
+            .is_some_and(|time| !time.windowed_tasks.is_empty())
     }
 
     /// Closes the windows that all partitions have passed, and passes each resulting update to `found`. `is_caught_up`
@@ -62,9 +100,22 @@ impl LocalQueryRunner {
         found: &mut impl FnMut(ResultUpdate),
     ) -> Result<(), TaskError> {
         let now = self.wall_clock();
-        let Some(time) = self.event_time.as_mut().filter(|time| !time.windowed_tasks.is_empty()) else { return Ok(()) };
-        time.partitions.iter_mut().for_each(|(id, partition)| partition.is_caught_up = is_caught_up(id.0, id.1));
-        let watermark = time.idle.watermarks(&time.partitions, now.0).into_values().min().unwrap_or(-1);
+        let Some(time) = self
+            .event_time
+            .as_mut()
+            .filter(|time| !time.windowed_tasks.is_empty())
+        else {
+            return Ok(());
+        };
+        time.partitions
+            .iter_mut()
+            .for_each(|(id, partition)| partition.is_caught_up = is_caught_up(id.0, id.1));
+        let watermark = time
+            .idle
+            .watermarks(&time.partitions, now.0)
+            .into_values()
+            .min()
+            .unwrap_or(-1);
         for (id, delay_ms) in time.windowed_tasks.clone() {
             let watermark = Timestamp(watermark.saturating_sub(delay_ms));
             self.tasks[id].advance_watermark(&self.global_stores, watermark, now)?;
@@ -83,7 +134,10 @@ impl LocalQueryRunner {
     pub(super) fn observe_event_time(&mut self, topic: usize, partition: i32) {
         let task = self.task_by_topic.get(topic).copied().flatten();
         if let Some(Timestamp(seen)) = task.and_then(|id| self.tasks[id].take_event_time())
-            && let Some(known) = self.event_time.as_mut().and_then(|time| time.partitions.get_mut(&(topic, partition)))
+            && let Some(known) = self
+                .event_time
+                .as_mut()
+                .and_then(|time| time.partitions.get_mut(&(topic, partition)))
         {
             known.event_time = known.event_time.max(seen);
         }
@@ -100,43 +154,79 @@ mod tests {
     /// partition beyond the first `partitions` is added before its first event.
     fn final_counts(mut partitions: i32, events: &[(i32, i64)]) -> Vec<Value> {
         let mut catalog = Catalog::new(|| 0);
-        let declaration = "CREATE STREAM s (k STRING) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON')";
-        catalog.execute(declaration).expect("the stream should be declared");
-        let select = "SELECT COUNT(*) AS n, k FROM s WINDOW TUMBLING (SIZE 1 SECOND) GROUP BY k EMIT FINAL";
+        let declaration =
+            "CREATE STREAM s (k STRING) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON')";
+        catalog
+            .execute(declaration)
+            .expect("the stream should be declared");
+        let select =
+            "SELECT COUNT(*) AS n, k FROM s WINDOW TUMBLING (SIZE 1 SECOND) GROUP BY k EMIT FINAL";
         let Ok(StatementOutcome::RunTransientQuery(query)) = catalog.execute(select) else {
             panic!("{select} should be a push query")
         };
         let mut runner = LocalQueryRunner::new(&query).expect("the topology should build");
-        let topic = runner.topic_index("s").expect("the query should read the topic");
-        runner.track_event_time((0..partitions).map(|partition| (topic, partition)), || NOW_MS);
+        let topic = runner
+            .topic_index("s")
+            .expect("the query should read the topic");
+        runner.track_event_time((0..partitions).map(|partition| (topic, partition)), || {
+            NOW_MS
+        });
         let mut counts = Vec::new();
-        let mut found = |update: crate::ResultUpdate| counts.extend(update.row.map(|row| row.0[0].clone()));
+        let mut found =
+            |update: crate::ResultUpdate| counts.extend(update.row.map(|row| row.0[0].clone()));
         for (offset, &(partition, timestamp)) in (0..).zip(events) {
             if partition == partitions {
                 runner.track_added_partition(topic, partition);
                 partitions += 1;
             }
             let value = Some(&br#"{"k":"a"}"#[..]);
-            let event = SourceRecord { partition, offset, timestamp, key: None, value, headers: Headers::NONE };
-            runner.process_event(topic, &event, &mut found).expect("the event should be processed");
-            runner.advance_watermark(|_, _| false, &mut found).expect("the watermark should advance");
+            let event = SourceRecord {
+                partition,
+                offset,
+                timestamp,
+                key: None,
+                value,
+                headers: Headers::NONE,
+            };
+            runner
+                .process_event(topic, &event, &mut found)
+                .expect("the event should be processed");
+            runner
+                .advance_watermark(|_, _| false, &mut found)
+                .expect("the watermark should advance");
         }
         counts
     }
 
     #[test]
     fn faster_partition_does_not_close_the_windows_of_a_slower_one() {
-        assert_eq!(final_counts(2, &[(0, 100), (0, 5_000), (1, 200), (1, 5_000)]), [Value::BigInt(2)]);
+        assert_eq!(
+            final_counts(2, &[(0, 100), (0, 5_000), (1, 200), (1, 5_000)]),
+            [Value::BigInt(2)]
+        );
     }
 
     #[test]
     fn added_partition_holds_back_open_windows_and_does_not_reopen_closed_ones() {
-        let events = [(0, 100), (0, 5_000), (1, 200), (0, 9_000), (1, 5_100), (1, 9_000)];
-        assert_eq!(final_counts(1, &events), [Value::BigInt(1), Value::BigInt(2)]);
+        let events = [
+            (0, 100),
+            (0, 5_000),
+            (1, 200),
+            (0, 9_000),
+            (1, 5_100),
+            (1, 9_000),
+        ];
+        assert_eq!(
+            final_counts(1, &events),
+            [Value::BigInt(1), Value::BigInt(2)]
+        );
     }
 
     #[test]
     fn future_timestamp_does_not_make_later_records_late() {
-        assert_eq!(final_counts(1, &[(0, 100), (0, 100 * NOW_MS), (0, 200), (0, 5_000)]), [Value::BigInt(2)]);
+        assert_eq!(
+            final_counts(1, &[(0, 100), (0, 100 * NOW_MS), (0, 200), (0, 5_000)]),
+            [Value::BigInt(2)]
+        );
     }
 }

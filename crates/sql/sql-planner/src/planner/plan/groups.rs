@@ -1,6 +1,9 @@
 //! Plans `GROUP BY` and aggregate functions.
 
-use super::{GroupByStep, Plan, SelectList, VALUE_INDEX_LAYOUT, VALUE_SETS_LAYOUT, empty_row, position_to_index};
+use super::{
+    GroupByStep, Plan, SelectList, VALUE_INDEX_LAYOUT, VALUE_SETS_LAYOUT, empty_row,
+    position_to_index,
+};
 use crate::aggregates::{self, AggregateCall, ValueIndex};
 use crate::ast::{Emit, Expression, ExpressionKind as Written, Select, WindowKind};
 use crate::compile::{CallResolver, Column, Compiler, cast_to};
@@ -36,9 +39,21 @@ impl Plan {
     pub(crate) fn describe_state(&self, text: &mut String) {
         self.relation.describe_state(text);
         if let Some(group) = &self.group {
-            let by: Vec<String> = group.group_exprs.iter().map(|one| one.ty.to_string()).collect();
-            let calls: Vec<String> = group.aggregates.iter().map(AggregateCall::describe).collect();
-            text.push_str(&format!("groups by {}: {}\n", by.join(", "), calls.join(", ")));
+            let by: Vec<String> = group
+                .group_exprs
+                .iter()
+                .map(|one| one.ty.to_string())
+                .collect();
+            let calls: Vec<String> = group
+                .aggregates
+                .iter()
+                .map(AggregateCall::describe)
+                .collect();
+            text.push_str(&format!(
+                "groups by {}: {}\n",
+                by.join(", "),
+                calls.join(", ")
+            ));
             if group.has_value_index {
                 text.push_str(VALUE_INDEX_LAYOUT);
             }
@@ -53,8 +68,12 @@ impl Plan {
     /// computed in the same process.
     pub(crate) fn state_fingerprint(&self) -> String {
         let group = self.group.as_ref().map(|group| {
-            let layout =
-                (group.has_value_index, group.has_value_sets, group.keeps_null_groups, group.drops_empty_groups);
+            let layout = (
+                group.has_value_index,
+                group.has_value_sets,
+                group.keeps_null_groups,
+                group.drops_empty_groups,
+            );
             (&group.group_exprs, &group.aggregates, &group.window, layout)
         });
         format!("{:?} {group:?}", self.relation)
@@ -62,11 +81,27 @@ impl Plan {
 
     /// Returns the row that an ungrouped aggregate such as `SELECT COUNT(*)` yields for empty input.
     pub(crate) fn empty_input_row(&self) -> Option<Vec<Value>> {
-        let group = self.group.as_ref().filter(|group| group.group_exprs.is_empty() && group.window.is_none())?;
+        let group = self
+            .group
+            .as_ref()
+            .filter(|group| group.group_exprs.is_empty() && group.window.is_none())?;
         let mut row = empty_row(2);
-        row.extend(group.aggregates.iter().map(|call| call.result(&call.initial_state())));
-        let passes = group.having.as_ref().is_none_or(|having| having.is_true(&row));
-        passes.then(|| self.output_exprs.iter().map(|column| column.eval_or_null(&row)).collect())
+        row.extend(
+            group
+                .aggregates
+                .iter()
+                .map(|call| call.result(&call.initial_state())),
+        );
+        let passes = group
+            .having
+            .as_ref()
+            .is_none_or(|having| having.is_true(&row));
+        passes.then(|| {
+            self.output_exprs
+                .iter()
+                .map(|column| column.eval_or_null(&row))
+                .collect()
+        })
     }
 }
 
@@ -99,37 +134,67 @@ impl GroupCompiler<'_> {
         };
         if self.is_table && !aggregate.can_retract {
             let hint = "this aggregate cannot undo a row's contribution when the row is updated";
-            return error_at(written.pos, format!("{name} requires a stream, not a table: {hint}"));
+            return error_at(
+                written.pos,
+                format!("{name} requires a stream, not a table: {hint}"),
+            );
         }
         if arguments.iter().any(has_aggregate) {
-            return error_at(written.pos, format!("the arguments of {name} cannot contain an aggregate"));
+            return error_at(
+                written.pos,
+                format!("the arguments of {name} cannot contain an aggregate"),
+            );
         }
-        let arguments = arguments.iter().map(|argument| compiler.compile(argument)).collect::<Result<Vec<_>>>()?;
-        if self.sources.is_view() && matches!(name, "SUM" | "AVG" | "STDDEV_SAMP") && arguments.len() == 1 {
+        let arguments = arguments
+            .iter()
+            .map(|argument| compiler.compile(argument))
+            .collect::<Result<Vec<_>>>()?;
+        if self.sources.is_view()
+            && matches!(name, "SUM" | "AVG" | "STDDEV_SAMP")
+            && arguments.len() == 1
+        {
             return self.compile_standard_aggregate(written.pos, name, arguments[0].clone());
         }
-        let call =
-            AggregateCall::new(written.pos, aggregate, arguments, |name| self.sources.aggregate_size_limit(name))?;
+        let call = AggregateCall::new(written.pos, aggregate, arguments, |name| {
+            self.sources.aggregate_size_limit(name)
+        })?;
         Ok(self.add_aggregate_column(call))
     }
 
     /// Compiles `SUM`, `AVG` or `STDDEV_SAMP` with its standard meaning. In ksqlDB's dialect, they yield 0 instead of
     /// `NULL` for too few values, a sum has the type of its argument, and `STDDEV_SAMP` is the variance.
-    fn compile_standard_aggregate(&mut self, at: usize, name: &str, argument: Expr) -> Result<Expr> {
-        let (name, too_few) = if name == "STDDEV_SAMP" { ("STDDEV_SAMPLE", 1) } else { (name, 0) };
+    fn compile_standard_aggregate(
+        &mut self,
+        at: usize,
+        name: &str,
+        argument: Expr,
+    ) -> Result<Expr> {
+        let (name, too_few) = if name == "STDDEV_SAMP" {
+            ("STDDEV_SAMPLE", 1)
+        } else {
+            (name, 0)
+        };
         let ty = match (name, &argument.ty) {
             ("SUM", Type::Int) => Type::BigInt,
             ("SUM", Type::Decimal(_, scale)) => Type::Decimal(MAX_PRECISION, *scale),
             (_, ty) => ty.clone(),
         };
         let aggregate = aggregates::find_aggregate(name).expect("the aggregate should be built in");
-        let call = AggregateCall::new(at, aggregate, vec![cast_to(argument.clone(), &ty)], |_| None)?;
+        let call = AggregateCall::new(at, aggregate, vec![cast_to(argument.clone(), &ty)], |_| {
+            None
+        })?;
         let value = self.add_aggregate_column(call);
         let count = AggregateCall::new(at, aggregates::COUNT_AGGREGATE, vec![argument], |_| None)?;
         let count = Box::new(self.add_aggregate_column(count));
         let too_few = Box::new(Expr::literal(Value::BigInt(too_few), Type::BigInt));
-        let has_enough = Expr { kind: ExprKind::Compare(ComparisonOp::Greater, count, too_few), ty: Type::Boolean };
-        Ok(Expr { ty: value.ty.clone(), kind: ExprKind::Case(vec![(has_enough, value)], None) })
+        let has_enough = Expr {
+            kind: ExprKind::Compare(ComparisonOp::Greater, count, too_few),
+            ty: Type::Boolean,
+        };
+        Ok(Expr {
+            ty: value.ty.clone(),
+            kind: ExprKind::Case(vec![(has_enough, value)], None),
+        })
     }
 }
 
@@ -141,9 +206,15 @@ impl GroupCompiler<'_> {
         let count = self.add_aggregate_column(count);
         let none = Expr::literal(Value::BigInt(0), Type::BigInt);
         let kind = ExprKind::Compare(ComparisonOp::Greater, Box::new(count), Box::new(none));
-        let has_rows = Expr { kind, ty: Type::Boolean };
+        let has_rows = Expr {
+            kind,
+            ty: Type::Boolean,
+        };
         Ok(match having {
-            Some(having) => Expr { kind: ExprKind::And(Box::new(has_rows), Box::new(having)), ty: Type::Boolean },
+            Some(having) => Expr {
+                kind: ExprKind::And(Box::new(has_rows), Box::new(having)),
+                ty: Type::Boolean,
+            },
             None => has_rows,
         })
     }
@@ -152,7 +223,10 @@ impl GroupCompiler<'_> {
     /// calls share one column.
     fn add_aggregate_column(&mut self, call: AggregateCall) -> Expr {
         let known = self.aggregates.iter().position(|known| *known == call);
-        let (at, ty) = (known.unwrap_or(self.aggregates.len()), call.input_type.clone());
+        let (at, ty) = (
+            known.unwrap_or(self.aggregates.len()),
+            call.input_type.clone(),
+        );
         if known.is_none() {
             self.aggregates.push(call);
         }
@@ -161,10 +235,19 @@ impl GroupCompiler<'_> {
 }
 
 impl CallResolver for GroupCompiler<'_> {
-    fn resolve_call(&mut self, compiler: &mut Compiler<'_>, written: &Expression) -> Result<Option<Expr>> {
-        if let Written::Call { name, arguments, .. } = &written.kind {
+    fn resolve_call(
+        &mut self,
+        compiler: &mut Compiler<'_>,
+        written: &Expression,
+    ) -> Result<Option<Expr>> {
+        if let Written::Call {
+            name, arguments, ..
+        } = &written.kind
+        {
             if aggregates::find_aggregate(name).is_some() {
-                return self.compile_aggregate(compiler, written, name, arguments).map(Some);
+                return self
+                    .compile_aggregate(compiler, written, name, arguments)
+                    .map(Some);
             }
             if crate::functions::find(name).is_some_and(|function| function.is_table_function) {
                 return error_at(
@@ -190,11 +273,16 @@ impl CallResolver for GroupCompiler<'_> {
                 return Ok(None);
             }
         }
-        let Written::Column { name, .. } = &written.kind else { return Ok(None) };
+        let Written::Column { name, .. } = &written.kind else {
+            return Ok(None);
+        };
         if let Some(at) = PSEUDO_COLUMNS[3..].iter().position(|window| window == name)
             && self.has_window
         {
-            return Ok(Some(Expr::column(self.group_exprs.len() + at, Type::BigInt)));
+            return Ok(Some(Expr::column(
+                self.group_exprs.len() + at,
+                Type::BigInt,
+            )));
         }
         compiler.compile(written)?;
         error_at(
@@ -213,8 +301,13 @@ pub(crate) fn compile_aggregates(
     columns: &[Column],
     calls: &[Expression],
 ) -> Result<(Vec<AggregateCall>, Vec<Expr>)> {
-    let mut grouping =
-        GroupCompiler { group_exprs: &[], aggregates: Vec::new(), sources, has_window: false, is_table: false };
+    let mut grouping = GroupCompiler {
+        group_exprs: &[],
+        aggregates: Vec::new(),
+        sources,
+        has_window: false,
+        is_table: false,
+    };
     let mut values = Vec::new();
     for call in calls {
         let mut compiler = Compiler::new(columns, sources.types(), sources.clock());
@@ -236,13 +329,18 @@ fn compile_group_by(
 ) -> Result<Vec<Expr>> {
     let mut by: Vec<Expr> = Vec::new();
     // `DISTINCT` is planned as a grouping by all selected columns.
-    let all = items.0.iter().map(|(_, _, written)| written).filter(|_| select.distinct);
+    let all = items
+        .0
+        .iter()
+        .map(|(_, _, written)| written)
+        .filter(|_| select.distinct);
     for one in select.group_by.iter().chain(all) {
         let one = resolve_select_item(items, relation, one, is_persistent && !sources.is_view())?;
         if has_aggregate(one) {
             return error_at(one.pos, "aggregate functions are not allowed in GROUP BY");
         }
-        let found = Compiler::new(&relation.columns, sources.types(), sources.clock()).compile(one)?;
+        let found =
+            Compiler::new(&relation.columns, sources.types(), sources.clock()).compile(one)?;
         if by.contains(&found) {
             return error_at(one.pos, "duplicate grouping expression");
         }
@@ -262,8 +360,14 @@ fn resolve_select_item<'a>(
     Ok(match &one.kind {
         _ if has_ksqldb_rules => one,
         Written::Int(number) => &items.0[position_to_index(one.pos, *number, items.0.len())?].2,
-        Written::Column { table: None, name } if relation.columns.iter().all(|column| column.name != *name) => {
-            items.0.iter().find(|(_, alias, _)| alias.as_ref() == Some(name)).map_or(one, |(_, _, value)| value)
+        Written::Column { table: None, name }
+            if relation.columns.iter().all(|column| column.name != *name) =>
+        {
+            items
+                .0
+                .iter()
+                .find(|(_, alias, _)| alias.as_ref() == Some(name))
+                .map_or(one, |(_, _, value)| value)
         }
         _ => one,
     })
@@ -282,7 +386,11 @@ fn is_keyed_by(relation: &Relation, by: &[Expr]) -> bool {
 /// Returns the serialization layout of the `GROUP BY` key. Uses the input's key format if that format can represent the
 /// grouping columns, and JSON otherwise.
 fn group_key_layout(at: usize, format: Format, by: &[Expr]) -> Result<SerdeLayout> {
-    let columns = by.iter().enumerate().map(|(at, one)| (format!("K{at}"), one.ty.clone())).collect();
+    let columns = by
+        .iter()
+        .enumerate()
+        .map(|(at, one)| (format!("K{at}"), one.ty.clone()))
+        .collect();
     let mut key = SerdeLayout::for_keys(format, columns);
     if key.format == Format::None || key.check_columns_supported(at, true).is_err() {
         key.format = Format::Json;
@@ -301,15 +409,27 @@ fn plan_group_step(
     having: Option<Expr>,
 ) -> Result<GroupByStep> {
     // A row belongs to several hopping windows, and sessions merge, so these windows use value sets instead.
-    let can_index = select.window.as_ref().is_none_or(|window| matches!(window.window_kind, WindowKind::Tumbling(_)));
-    let mut indexes = aggregates.iter().filter_map(|call| call.value_index(relation.is_table));
-    let needs_index = indexes.any(|index| index != ValueIndex::Distinct || sources.indexes_distinct_values());
+    let can_index = select
+        .window
+        .as_ref()
+        .is_none_or(|window| matches!(window.window_kind, WindowKind::Tumbling(_)));
+    let mut indexes = aggregates
+        .iter()
+        .filter_map(|call| call.value_index(relation.is_table));
+    let needs_index =
+        indexes.any(|index| index != ValueIndex::Distinct || sources.indexes_distinct_values());
     let is_view_of_table = sources.is_view() && relation.is_table;
     let has_value_index = is_view_of_table || (can_index && needs_index);
     let keeps_null_groups = sources.is_view() || (select.distinct && select.group_by.is_empty());
-    let format = if keeps_null_groups { Format::Json } else { relation.key.format };
+    let format = if keeps_null_groups {
+        Format::Json
+    } else {
+        relation.key.format
+    };
     Ok(GroupByStep {
-        is_keyed_by_group: !keeps_null_groups && !has_value_index && is_keyed_by(relation, &group_exprs),
+        is_keyed_by_group: !keeps_null_groups
+            && !has_value_index
+            && is_keyed_by(relation, &group_exprs),
         keeps_null_groups,
         key: group_key_layout(select.pos, format, &group_exprs)?,
         has_value_index,
@@ -335,37 +455,58 @@ pub(super) fn plan_grouped(
     is_persistent: bool,
 ) -> Result<Plan> {
     if let Some(one) = select.partition_by.first() {
-        let message =
-            "PARTITION BY cannot be used in a grouped query, whose key is its grouping columns; remove PARTITION BY";
+        let message = "PARTITION BY cannot be used in a grouped query, whose key is its grouping columns; remove PARTITION BY";
         return error_at(one.pos, message);
     }
     let group_exprs = compile_group_by(sources, select, &relation, &items, is_persistent)?;
     if select.emit == Some(Emit::Final) && select.window.is_none() {
-        return error_at(select.pos, "EMIT FINAL requires a window, for example WINDOW TUMBLING (SIZE 1 HOUR)");
+        return error_at(
+            select.pos,
+            "EMIT FINAL requires a window, for example WINDOW TUMBLING (SIZE 1 HOUR)",
+        );
     }
     let (has_window, is_table) = (select.window.is_some(), relation.is_table);
     if has_window && is_table {
         return Err(SqlError::requires_stream(select.pos, "WINDOW"));
     }
-    let mut grouping =
-        GroupCompiler { group_exprs: &group_exprs, aggregates: Vec::new(), sources, has_window, is_table };
+    let mut grouping = GroupCompiler {
+        group_exprs: &group_exprs,
+        aggregates: Vec::new(),
+        sources,
+        has_window,
+        is_table,
+    };
     let columns = items.compile(&relation.columns, &mut grouping, is_persistent)?;
     let mut over_groups = |written: &Expression, is_condition: bool| {
         let mut compiler = Compiler::new(&relation.columns, sources.types(), sources.clock());
         compiler.call_resolver = Some(&mut grouping);
-        if is_condition { compiler.compile_condition(written) } else { compiler.compile(written) }
+        if is_condition {
+            compiler.compile_condition(written)
+        } else {
+            compiler.compile(written)
+        }
     };
-    let having = select.having.as_ref().map(|having| over_groups(having, true)).transpose()?;
-    let having = match is_table && !is_persistent && select.emit.is_none() && !group_exprs.is_empty() {
-        true => Some(grouping.exclude_empty_groups(select.pos, having)?),
-        false => having,
-    };
+    let having = select
+        .having
+        .as_ref()
+        .map(|having| over_groups(having, true))
+        .transpose()?;
+    let having =
+        match is_table && !is_persistent && select.emit.is_none() && !group_exprs.is_empty() {
+            true => Some(grouping.exclude_empty_groups(select.pos, having)?),
+            false => having,
+        };
     let aggregates = std::mem::take(&mut grouping.aggregates);
     if aggregates.is_empty() && is_persistent && !sources.is_view() {
-        let message = "GROUP BY requires an aggregate such as COUNT(*); to change the key, use PARTITION BY";
+        let message =
+            "GROUP BY requires an aggregate such as COUNT(*); to change the key, use PARTITION BY";
         return error_at(select.pos, message);
     }
-    let keys = group_exprs.iter().enumerate().map(|(at, one)| vec![Expr::column(at, one.ty.clone())]).collect();
+    let keys = group_exprs
+        .iter()
+        .enumerate()
+        .map(|(at, one)| vec![Expr::column(at, one.ty.clone())])
+        .collect();
     let group = plan_group_step(sources, select, &relation, group_exprs, aggregates, having)?;
     let (rows, output_exprs, skipped_record_count) = (Vec::new(), Vec::new(), Default::default());
     Ok(Plan {

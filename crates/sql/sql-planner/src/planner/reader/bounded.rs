@@ -41,7 +41,10 @@ pub enum DecodeError {
     #[error("the record is unreadable")]
     Unreadable,
     /// The selected columns of the record have too many nested values.
-    #[error("the record has too many nested values (the limit is {}); select fewer columns", MAX_NESTED_VALUES)]
+    #[error(
+        "the record has too many nested values (the limit is {}); select fewer columns",
+        MAX_NESTED_VALUES
+    )]
     TooLarge,
     /// The schema registry cannot be queried, so it is unknown whether the record is readable.
     #[error("{0}")]
@@ -86,7 +89,10 @@ impl Source {
     #[must_use]
     pub fn is_header_column(&self, column: usize) -> bool {
         let role = self.columns.get(column).map(|column| &column.role);
-        matches!(role, Some(DeclaredColumnRole::Headers | DeclaredColumnRole::Header(_)))
+        matches!(
+            role,
+            Some(DeclaredColumnRole::Headers | DeclaredColumnRole::Header(_))
+        )
     }
 
     /// Returns whether `ROWTIME` comes from a column instead of the record timestamp.
@@ -100,12 +106,21 @@ impl RecordDecoder {
     /// Creates a decoder that materializes the columns for which `is_selected` returns true.
     #[must_use]
     pub fn new(source: Arc<Source>, is_selected: impl Fn(usize) -> bool) -> RecordDecoder {
-        let time = source.time.as_ref().and_then(|time| source.fields().position(|(name, ..)| name == time.name));
-        let rewrites_key = source.is_table && !matches!(source.key.format, Format::Kafka | Format::None);
-        let is_used = |at: usize| is_selected(at) || time == Some(at) || rewrites_key && at < source.key_column_count();
+        let time = source
+            .time
+            .as_ref()
+            .and_then(|time| source.fields().position(|(name, ..)| name == time.name));
+        let rewrites_key =
+            source.is_table && !matches!(source.key.format, Format::Kafka | Format::None);
+        let is_used = |at: usize| {
+            is_selected(at) || time == Some(at) || rewrites_key && at < source.key_column_count()
+        };
         let used: Vec<bool> = (0..source.columns.len()).map(is_used).collect();
         RecordDecoder {
-            row: RowBuffer { slots: vec![Slot::Value(Value::Null); used.len()], text: String::new() },
+            row: RowBuffer {
+                slots: vec![Slot::Value(Value::Null); used.len()],
+                text: String::new(),
+            },
             used_columns: (0..used.len()).filter(|at| used[*at]).collect(),
             reader: SourceReader::with_columns(source, &used, time, rewrites_key),
             window: None,
@@ -138,16 +153,28 @@ impl RecordDecoder {
     /// Returns a [`DecodeError`] if the key cannot be decoded.
     #[inline]
     pub fn read_key(&mut self, key: Option<&[u8]>) -> Result<(), DecodeError> {
-        let RecordDecoder { reader, row, used_columns, window, nested_values_left, .. } = self;
+        let RecordDecoder {
+            reader,
+            row,
+            used_columns,
+            window,
+            nested_values_left,
+            ..
+        } = self;
         for at in used_columns.iter() {
             row.slots[*at] = Slot::Value(Value::Null);
         }
         row.text.clear();
         (*window, *nested_values_left) = (None, MAX_NESTED_VALUES);
-        let Some(key) = key.filter(|_| reader.source.key_column_count() > 0) else { return Ok(()) };
-        let (bare, found) = split_window_suffix(key, reader.source.window).ok_or(DecodeError::Unreadable)?;
+        let Some(key) = key.filter(|_| reader.source.key_column_count() > 0) else {
+            return Ok(());
+        };
+        let (bare, found) =
+            split_window_suffix(key, reader.source.window).ok_or(DecodeError::Unreadable)?;
         *window = found;
-        decode_or_classify(&reader.source.key, bare, nested_values_left, |left| reader.key.decode(bare, row, left))
+        decode_or_classify(&reader.source.key, bare, nested_values_left, |left| {
+            reader.key.decode(bare, row, left)
+        })
     }
 
     /// Decodes the value of the current record, and returns its `ROWTIME` in milliseconds since the Unix epoch.
@@ -157,15 +184,28 @@ impl RecordDecoder {
     ///
     /// Returns a [`DecodeError`] if the value cannot be decoded or the `TIMESTAMP` column has no valid time.
     #[inline]
-    pub fn read_value(&mut self, value: Option<&[u8]>, timestamp_ms: i64) -> Result<i64, DecodeError> {
-        let RecordDecoder { reader, row, nested_values_left, .. } = self;
+    pub fn read_value(
+        &mut self,
+        value: Option<&[u8]>,
+        timestamp_ms: i64,
+    ) -> Result<i64, DecodeError> {
+        let RecordDecoder {
+            reader,
+            row,
+            nested_values_left,
+            ..
+        } = self;
         let source = &*reader.source;
         if let Some(value) = value {
-            decode_or_classify(&source.value, value, nested_values_left, |left| reader.value.decode(value, row, left))?;
+            decode_or_classify(&source.value, value, nested_values_left, |left| {
+                reader.value.decode(value, row, left)
+            })?;
         }
         match (reader.time, &source.time) {
             (Some(at), Some(column)) if value.is_some() || at < source.key_column_count() => {
-                extract_timestamp(&row.value(at), column).filter(|time| *time >= 0).ok_or(DecodeError::Unreadable)
+                extract_timestamp(&row.value(at), column)
+                    .filter(|time| *time >= 0)
+                    .ok_or(DecodeError::Unreadable)
             }
             _ => Ok(timestamp_ms),
         }
@@ -215,8 +255,15 @@ impl RecordDecoder {
         if !self.reader.rewrites_key || source.key_column_count() == 0 {
             return to.extend_from_slice(key);
         }
-        let values: Vec<Value> = (0..source.key_column_count()).map(|at| self.row.value(at)).collect();
-        to.extend(self.reader.canonical_key_layout.encode_without_schema(&values).unwrap_or_default());
+        let values: Vec<Value> = (0..source.key_column_count())
+            .map(|at| self.row.value(at))
+            .collect();
+        to.extend(
+            self.reader
+                .canonical_key_layout
+                .encode_without_schema(&values)
+                .unwrap_or_default(),
+        );
         if let Some((start, end)) = self.window {
             to.extend([start.to_be_bytes(), end.to_be_bytes()].as_flattened());
         }
@@ -248,7 +295,9 @@ fn decode_or_classify(
     }
     // A decoder cannot tell a failed schema lookup from malformed data. Look the schema up again, which either reports
     // the failure or caches the schema for a second attempt.
-    layout.fetch_schema(Some(bytes)).map_err(DecodeError::RegistryUnavailable)?;
+    layout
+        .fetch_schema(Some(bytes))
+        .map_err(DecodeError::RegistryUnavailable)?;
     decode(nested_values_left).ok_or(DecodeError::Unreadable)
 }
 

@@ -16,13 +16,28 @@ pub(super) struct LayoutDecoder {
 
 impl LayoutDecoder {
     /// Creates a decoder. `target` returns the position in the row of each column that must be materialized.
-    pub(super) fn new(layout: &SerdeLayout, target: impl Fn(&str) -> Option<usize>) -> LayoutDecoder {
-        let names: BTreeSet<String> = layout.columns.iter().map(|(name, _)| name.to_ascii_uppercase()).collect();
+    pub(super) fn new(
+        layout: &SerdeLayout,
+        target: impl Fn(&str) -> Option<usize>,
+    ) -> LayoutDecoder {
+        let names: BTreeSet<String> = layout
+            .columns
+            .iter()
+            .map(|(name, _)| name.to_ascii_uppercase())
+            .collect();
         LayoutDecoder {
             layout: layout.clone(),
-            targets: layout.columns.iter().map(|(name, _)| target(name)).collect(),
+            targets: layout
+                .columns
+                .iter()
+                .map(|(name, _)| target(name))
+                .collect(),
             prefixes: match layout.format == Format::Json && names.len() == layout.columns.len() {
-                true => layout.columns.iter().map(|(name, _)| FieldPrefix::new(name)).collect(),
+                true => layout
+                    .columns
+                    .iter()
+                    .map(|(name, _)| FieldPrefix::new(name))
+                    .collect(),
                 false => Vec::new(),
             },
         }
@@ -43,7 +58,9 @@ impl LayoutDecoder {
                 reader.nested_values_left = *nested_values_left;
                 reader.rejects_fractions = self.layout.rejects_fractions;
                 let read = match columns {
-                    [(_, ty)] if !self.layout.wraps_single_value => reader.read_column(ty, self.targets[0], sink),
+                    [(_, ty)] if !self.layout.wraps_single_value => {
+                        reader.read_column(ty, self.targets[0], sink)
+                    }
                     _ => reader.read_columns(columns, &self.prefixes, &self.targets, sink),
                 };
                 *nested_values_left = reader.nested_values_left;
@@ -70,7 +87,12 @@ impl LayoutDecoder {
 
     /// Returns the reason why the bytes are unreadable, or `None` if they are readable. `part` is `key` or `value`.
     pub(super) fn diagnose(&self, bytes: &[u8], part: &str) -> Option<String> {
-        let SerdeLayout { format, columns, wraps_single_value, .. } = &self.layout;
+        let SerdeLayout {
+            format,
+            columns,
+            wraps_single_value,
+            ..
+        } = &self.layout;
         let first_are_valid = |count: usize| self.validate_first(bytes, count).is_some();
         if columns.is_empty() || first_are_valid(columns.len()) {
             return None;
@@ -78,9 +100,13 @@ impl LayoutDecoder {
         let format_name = format.name();
         if !first_are_valid(0) {
             let detail = match (format, &columns[..]) {
-                (Format::SchemaBased(_), _) if format.needs_registry() => ", or its schema is unknown".to_owned(),
+                (Format::SchemaBased(_), _) if format.needs_registry() => {
+                    ", or its schema is unknown".to_owned()
+                }
                 (Format::Delimited(_), _) => format!(" with {} fields", columns.len()),
-                (_, [(name, ty)]) if !wraps_single_value => format!(" for column {name} of type {ty}"),
+                (_, [(name, ty)]) if !wraps_single_value => {
+                    format!(" for column {name} of type {ty}")
+                }
                 _ => String::new(),
             };
             return Some(format!("the {part} is not valid {format_name}{detail}"));
@@ -88,7 +114,9 @@ impl LayoutDecoder {
         // Search by bisection, because each step decodes the record again.
         let counts: Vec<usize> = (1..columns.len()).collect();
         let (name, ty) = &columns[counts.partition_point(|count| first_are_valid(*count))];
-        Some(format!("column {name} in the {format_name} {part} is not a valid {ty}"))
+        Some(format!(
+            "column {name} in the {format_name} {part} is not a valid {ty}"
+        ))
     }
 
     /// Validates the structure of the bytes and the first `count` columns.
@@ -96,10 +124,17 @@ impl LayoutDecoder {
         if self.layout.format != Format::Json {
             return self.layout.decode(bytes, |at| at < count, |_, _| ());
         }
-        let (mut reader, mut no_row) = (Reader::new(std::str::from_utf8(bytes).ok()?), Vec::<Value>::new());
+        let (mut reader, mut no_row) = (
+            Reader::new(std::str::from_utf8(bytes).ok()?),
+            Vec::<Value>::new(),
+        );
         match &self.layout.columns[..] {
-            [(_, ty)] if !self.layout.wraps_single_value => reader.read_column(ty, None, &mut no_row).ok(),
-            columns => reader.read_columns(&columns[..count], &[], &vec![None; count], &mut no_row).ok(),
+            [(_, ty)] if !self.layout.wraps_single_value => {
+                reader.read_column(ty, None, &mut no_row).ok()
+            }
+            columns => reader
+                .read_columns(&columns[..count], &[], &vec![None; count], &mut no_row)
+                .ok(),
         }
     }
 }

@@ -41,7 +41,11 @@ impl<'a> JoinConditions<'a> {
             non_equi_reason: None,
         };
         found.add_condition(on)?;
-        match found.non_equi_reason.take().filter(|_| found.equi_pairs.is_empty()) {
+        match found
+            .non_equi_reason
+            .take()
+            .filter(|_| found.equi_pairs.is_empty())
+        {
             Some(reason) => Err(reason),
             None => Ok(found),
         }
@@ -71,24 +75,49 @@ impl<'a> JoinConditions<'a> {
     /// join, and one on the row from the right side.
     fn compile_equi_pair(&self, on: &Expression) -> Result<[Expr; 2]> {
         let Written::Binary(BinaryOp::Equal, a, b) = &on.kind else {
-            return error_at(on.pos, "a join requires an equality condition, such as ON a.x = b.y");
+            return error_at(
+                on.pos,
+                "a join requires an equality condition, such as ON a.x = b.y",
+            );
         };
         let (a, b) = match (self.side_of(a)?, self.side_of(b)?) {
             (0, 1) => (a, b),
             (1, 0) => (b, a),
             (side, _) => {
-                let name = if side == 0 { &self.right_columns[0].table } else { &self.left_columns[0].table };
-                return error_at(on.pos, format!("both sides of = refer to the same source; one must refer to {name}"));
+                let name = if side == 0 {
+                    &self.right_columns[0].table
+                } else {
+                    &self.left_columns[0].table
+                };
+                return error_at(
+                    on.pos,
+                    format!("both sides of = refer to the same source; one must refer to {name}"),
+                );
             }
         };
-        let (left, right) =
-            (self.compiler(self.left_columns).compile(a)?, self.compiler(self.right_columns).compile(b)?);
-        let Some(common) = left.ty.common_supertype(&right.ty).filter(|common| *common != Type::Null) else {
-            return error_at(on.pos, format!("cannot compare {} with {}; CAST one of them", left.ty, right.ty));
+        let (left, right) = (
+            self.compiler(self.left_columns).compile(a)?,
+            self.compiler(self.right_columns).compile(b)?,
+        );
+        let Some(common) = left
+            .ty
+            .common_supertype(&right.ty)
+            .filter(|common| *common != Type::Null)
+        else {
+            return error_at(
+                on.pos,
+                format!(
+                    "cannot compare {} with {}; CAST one of them",
+                    left.ty, right.ty
+                ),
+            );
         };
         let to = |side: Expr| match side.ty == common {
             true => side,
-            false => Expr { kind: ExprKind::Cast(Box::new(side)), ty: common.clone() },
+            false => Expr {
+                kind: ExprKind::Cast(Box::new(side)),
+                ty: common.clone(),
+            },
         };
         Ok([to(left), to(right)])
     }
@@ -96,16 +125,19 @@ impl<'a> JoinConditions<'a> {
     /// Returns the side (0 for left, 1 for right) whose columns an expression uses.
     fn side_of(&self, written: &Expression) -> Result<usize> {
         let (mut is_left, mut is_right) = (false, false);
-        self.compiler(&self.all_columns).compile(written)?.for_each_column(&mut |at| {
-            is_left |= at < self.left_columns.len();
-            is_right |= at >= self.left_columns.len();
-        });
+        self.compiler(&self.all_columns)
+            .compile(written)?
+            .for_each_column(&mut |at| {
+                is_left |= at < self.left_columns.len();
+                is_right |= at >= self.left_columns.len();
+            });
         match (is_left, is_right) {
             (true, false) => Ok(0),
             (false, true) => Ok(1),
-            (false, false) => {
-                error_at(written.pos, "this side of the join condition is constant; it must refer to a column")
-            }
+            (false, false) => error_at(
+                written.pos,
+                "this side of the join condition is constant; it must refer to a column",
+            ),
             _ => error_at(
                 written.pos,
                 "each side of = must refer to only one source, but this expression uses columns from both sides of the join",
@@ -117,7 +149,8 @@ impl<'a> JoinConditions<'a> {
     /// the key to look up in that table. All other entries move to `residual_conditions`. Does nothing if some key
     /// column has no entry.
     pub(super) fn match_key_columns(&mut self, keys: &[Vec<Expr>]) {
-        let key_index = |[_, right]: &[Expr; 2]| keys.iter().position(|equal| equal.contains(right));
+        let key_index =
+            |[_, right]: &[Expr; 2]| keys.iter().position(|equal| equal.contains(right));
         let (mut found, mut more) = (vec![None; keys.len()], Vec::new());
         for pair in &self.equi_pairs {
             match key_index(pair) {
@@ -126,10 +159,16 @@ impl<'a> JoinConditions<'a> {
             }
         }
         let found: Option<Vec<[Expr; 2]>> = found.into_iter().collect();
-        let Some(found) = found.filter(|found| !found.is_empty()) else { return };
+        let Some(found) = found.filter(|found| !found.is_empty()) else {
+            return;
+        };
         let width = self.left_columns.len();
         let equal = |[left, right]: [Expr; 2]| Expr {
-            kind: ExprKind::Compare(ComparisonOp::Equal, Box::new(left), Box::new(right.with_shifted_columns(width))),
+            kind: ExprKind::Compare(
+                ComparisonOp::Equal,
+                Box::new(left),
+                Box::new(right.with_shifted_columns(width)),
+            ),
             ty: Type::Boolean,
         };
         self.residual_conditions.extend(more.into_iter().map(equal));
@@ -139,6 +178,9 @@ impl<'a> JoinConditions<'a> {
 
 /// Combines conditions with `AND`. Returns `None` if there are none.
 pub(super) fn combine_with_and(conditions: Vec<Expr>) -> Option<Expr> {
-    let both = |a: Expr, b: Expr| Expr { kind: ExprKind::And(Box::new(a), Box::new(b)), ty: Type::Boolean };
+    let both = |a: Expr, b: Expr| Expr {
+        kind: ExprKind::And(Box::new(a), Box::new(b)),
+        ty: Type::Boolean,
+    };
     conditions.into_iter().reduce(both)
 }

@@ -47,7 +47,10 @@ fn extract_calls(expression: &mut Expression, found: &mut Vec<(usize, String, Ov
         Written::OverAggregate(over) => {
             let name = format!("frame {}", found.len() + 1);
             found.push((expression.pos, name.clone(), (**over).clone()));
-            expression.kind = Written::Column { table: Some(String::new()), name };
+            expression.kind = Written::Column {
+                table: Some(String::new()),
+                name,
+            };
         }
         Written::Lambda { .. } => {}
         _ => expression.for_each_child_mut(&mut |part| extract_calls(part, found)),
@@ -75,7 +78,9 @@ impl Relation {
             } else {
                 return error_at(
                     at,
-                    format!("a continuous SELECT can have at most {MAX_FRAMES} different OVER clauses"),
+                    format!(
+                        "a continuous SELECT can have at most {MAX_FRAMES} different OVER clauses"
+                    ),
                 );
             }
         }
@@ -85,15 +90,40 @@ impl Relation {
         Ok(self)
     }
 
-    fn compile_frame(&self, sources: &dyn SourceResolver, at: usize, over: &OverAggregate) -> Result<Frame> {
-        let Some(preceding) = usize::try_from(over.preceding).ok().filter(|rows| *rows <= MAX_PRECEDING_ROWS) else {
-            return error_at(at, format!("the frame of a continuous query is at most {MAX_PRECEDING_ROWS} PRECEDING"));
+    fn compile_frame(
+        &self,
+        sources: &dyn SourceResolver,
+        at: usize,
+        over: &OverAggregate,
+    ) -> Result<Frame> {
+        let Some(preceding) = usize::try_from(over.preceding)
+            .ok()
+            .filter(|rows| *rows <= MAX_PRECEDING_ROWS)
+        else {
+            return error_at(
+                at,
+                format!(
+                    "the frame of a continuous query is at most {MAX_PRECEDING_ROWS} PRECEDING"
+                ),
+            );
         };
         let mut compiler = Compiler::new(&self.columns, sources.types(), sources.clock());
         Ok(Frame {
-            partition_by: over.partition_by.iter().map(|by| compiler.compile(by)).collect::<Result<_>>()?,
-            order_by: over.order_by.iter().map(|(by, _)| compiler.compile(by)).collect::<Result<_>>()?,
-            sort_keys: over.order_by.iter().map(|(_, sort_key)| *sort_key).collect(),
+            partition_by: over
+                .partition_by
+                .iter()
+                .map(|by| compiler.compile(by))
+                .collect::<Result<_>>()?,
+            order_by: over
+                .order_by
+                .iter()
+                .map(|(by, _)| compiler.compile(by))
+                .collect::<Result<_>>()?,
+            sort_keys: over
+                .order_by
+                .iter()
+                .map(|(_, sort_key)| *sort_key)
+                .collect(),
             preceding,
         })
     }
@@ -109,23 +139,50 @@ impl Relation {
         let (names, calls): (Vec<String>, Vec<Expression>) = calls.into_iter().unzip();
         let (mut aggregates, results) = compile_aggregates(sources, &self.columns, &calls)?;
         if sources.is_view() {
-            filter.iter_mut().for_each(Expr::use_three_valued_logic_in_condition);
+            filter
+                .iter_mut()
+                .for_each(Expr::use_three_valued_logic_in_condition);
             let arguments = aggregates.iter_mut().flat_map(|call| &mut call.arguments);
-            arguments.chain(&mut frame.partition_by).chain(&mut frame.order_by).for_each(Expr::use_three_valued_logic);
+            arguments
+                .chain(&mut frame.partition_by)
+                .chain(&mut frame.order_by)
+                .for_each(Expr::use_three_valued_logic);
         }
         if let (RelationNode::UnboundedJoin(join), Some(filter)) = (&mut self.node, &filter) {
             join.push_down(filter);
         }
         let mut columns: Vec<Column> = self.columns.iter().map(Column::without_key_role).collect();
         for (name, result) in names.into_iter().zip(&results) {
-            columns.push(Column { table: String::new(), name, sql_type: result.ty.clone(), role: ColumnRole::Pseudo });
+            columns.push(Column {
+                table: String::new(),
+                name,
+                sql_type: result.ty.clone(),
+                role: ColumnRole::Pseudo,
+            });
         }
-        let (key, first_source) = (SerdeLayout::for_keys(Format::None, Vec::new()), self.first_source.clone());
-        let aggregation = OverAggregation { input: self, filter, frame, aggregates, results };
+        let (key, first_source) = (
+            SerdeLayout::for_keys(Format::None, Vec::new()),
+            self.first_source.clone(),
+        );
+        let aggregation = OverAggregation {
+            input: self,
+            filter,
+            frame,
+            aggregates,
+            results,
+        };
         let node = RelationNode::OverAggregation(Box::new(aggregation));
         // A change of one row changes the results of later rows, which only a table can express. No column holds its
         // key.
-        Ok(Relation { node, columns, is_table: true, key, window: None, keys: vec![Vec::new()], first_source })
+        Ok(Relation {
+            node,
+            columns,
+            is_table: true,
+            key,
+            window: None,
+            keys: vec![Vec::new()],
+            first_source,
+        })
     }
 }
 
@@ -134,7 +191,11 @@ impl OverAggregation {
     pub(super) fn mark_used_columns(&mut self, needed: &[bool]) {
         let mut needed = needed[..self.input.columns.len()].to_vec();
         let arguments = self.aggregates.iter().flat_map(|call| &call.arguments);
-        for one in arguments.chain(&self.filter).chain(&self.frame.partition_by).chain(&self.frame.order_by) {
+        for one in arguments
+            .chain(&self.filter)
+            .chain(&self.frame.partition_by)
+            .chain(&self.frame.order_by)
+        {
             one.for_each_column(&mut |at| needed[at] = true);
         }
         self.input.mark_used_columns(&needed);
@@ -142,7 +203,11 @@ impl OverAggregation {
 
     pub(super) fn describe_state(&self, text: &mut String) {
         self.input.describe_state(text);
-        let calls: Vec<String> = self.aggregates.iter().map(AggregateCall::describe).collect();
+        let calls: Vec<String> = self
+            .aggregates
+            .iter()
+            .map(AggregateCall::describe)
+            .collect();
         text.push_str(&format!("frames: {}\n", calls.join(", ")));
     }
 }

@@ -60,36 +60,79 @@ impl Relation {
                     let fix = "CREATE a stream or table for a part of it";
                     return error_at(
                         found.pos,
-                        format!("a continuous SELECT can have at most {MAX_SUBQUERIES} subqueries; {fix}"),
+                        format!(
+                            "a continuous SELECT can have at most {MAX_SUBQUERIES} subqueries; {fix}"
+                        ),
                     );
                 }
                 // Replace the subquery with a reference to its result column. The reference has an empty table name, so
                 // that it cannot clash with a source column.
                 let name = format!("subquery {count}");
-                let column = Written::Column { table: Some(String::new()), name: name.clone() };
-                let written = Expression { pos: found.pos, kind: std::mem::replace(&mut found.kind, column) };
+                let column = Written::Column {
+                    table: Some(String::new()),
+                    name: name.clone(),
+                };
+                let written = Expression {
+                    pos: found.pos,
+                    kind: std::mem::replace(&mut found.kind, column),
+                };
                 self = self.with_subquery(sources, &written, name)?;
             }
         }
         Ok(self)
     }
 
-    fn with_subquery(self, sources: &dyn SourceResolver, written: &Expression, name: String) -> Result<Relation> {
-        let (value, select) = written.as_subquery().expect("the expression should be a subquery");
+    fn with_subquery(
+        self,
+        sources: &dyn SourceResolver,
+        written: &Expression,
+        name: String,
+    ) -> Result<Relation> {
+        let (value, select) = written
+            .as_subquery()
+            .expect("the expression should be a subquery");
         let inner = plan_subquery_relation(sources, written.pos, select)?;
         let (lookup, sql_type) = match value {
             Some(value) => {
-                let compiled = Compiler::new(&self.columns, sources.types(), sources.clock()).compile(value)?;
-                (plan_in_lookup(written.pos, compiled, &inner)?, Type::Boolean)
+                let compiled = Compiler::new(&self.columns, sources.types(), sources.clock())
+                    .compile(value)?;
+                (
+                    plan_in_lookup(written.pos, compiled, &inner)?,
+                    Type::Boolean,
+                )
             }
-            None => (plan_scalar_lookup(written.pos, &inner)?, inner.columns[0].sql_type.clone()),
+            None => (
+                plan_scalar_lookup(written.pos, &inner)?,
+                inner.columns[0].sql_type.clone(),
+            ),
         };
         let mut columns = self.columns.clone();
-        columns.push(Column { table: String::new(), name, sql_type, role: ColumnRole::Pseudo });
-        let (key, keys, first_source) = (self.key.clone(), self.keys.clone(), self.first_source.clone());
+        columns.push(Column {
+            table: String::new(),
+            name,
+            sql_type,
+            role: ColumnRole::Pseudo,
+        });
+        let (key, keys, first_source) = (
+            self.key.clone(),
+            self.keys.clone(),
+            self.first_source.clone(),
+        );
         let (is_table, window) = (self.is_table, self.window);
-        let node = RelationNode::Subquery(Box::new(Subquery { outer: self, inner, lookup }));
-        Ok(Relation { node, columns, is_table, key, window, keys, first_source })
+        let node = RelationNode::Subquery(Box::new(Subquery {
+            outer: self,
+            inner,
+            lookup,
+        }));
+        Ok(Relation {
+            node,
+            columns,
+            is_table,
+            key,
+            window,
+            keys,
+            first_source,
+        })
     }
 }
 
@@ -111,17 +154,32 @@ impl Subquery {
             SubqueryLookup::Contains { value, key, .. } => {
                 format!("subquery: set of {} in {}\n", value.ty, key.format.name())
             }
-            SubqueryLookup::Scalar { .. } => format!("subquery: one {}\n", self.inner.columns[0].sql_type),
+            SubqueryLookup::Scalar { .. } => {
+                format!("subquery: one {}\n", self.inner.columns[0].sql_type)
+            }
         });
     }
 }
 
-fn plan_subquery_relation(sources: &dyn SourceResolver, position: usize, select: &Select) -> Result<Relation> {
-    let from = FromClause::from_queries(Identifier { text: "QUERY".to_owned(), position }, vec![select.clone()]);
+fn plan_subquery_relation(
+    sources: &dyn SourceResolver,
+    position: usize,
+    select: &Select,
+) -> Result<Relation> {
+    let from = FromClause::from_queries(
+        Identifier {
+            text: "QUERY".to_owned(),
+            position,
+        },
+        vec![select.clone()],
+    );
     let inner = Relation::from_queries(sources, &from, false)?;
     match inner.columns.len() {
         1 => Ok(inner),
-        count => error_at(position, format!("the subquery returns {count} columns; expected one")),
+        count => error_at(
+            position,
+            format!("the subquery returns {count} columns; expected one"),
+        ),
     }
 }
 
@@ -130,16 +188,28 @@ fn plan_in_lookup(at: usize, value: Expr, inner: &Relation) -> Result<SubqueryLo
     let Some(common) = value.ty.common_supertype(&item.ty) else {
         return error_at(
             at,
-            format!("the subquery returns {}, which cannot be compared with {}; add a CAST", item.ty, value.ty),
+            format!(
+                "the subquery returns {}, which cannot be compared with {}; add a CAST",
+                item.ty, value.ty
+            ),
         );
     };
     let value = cast_to(value, &common);
-    let is_key = inner.is_table && inner.window.is_none() && inner.is_keyed_by(std::slice::from_ref(&item));
+    let is_key =
+        inner.is_table && inner.window.is_none() && inner.is_keyed_by(std::slice::from_ref(&item));
     if is_key && item.ty == common {
-        return Ok(SubqueryLookup::Contains { value, key: inner.key.clone(), dedup_expr: None });
+        return Ok(SubqueryLookup::Contains {
+            value,
+            key: inner.key.clone(),
+            dedup_expr: None,
+        });
     }
     let key = SerdeLayout::for_keys(Format::Json, vec![("K0".to_owned(), common.clone())]);
-    Ok(SubqueryLookup::Contains { value, key, dedup_expr: Some(cast_to(item, &common)) })
+    Ok(SubqueryLookup::Contains {
+        value,
+        key,
+        dedup_expr: Some(cast_to(item, &common)),
+    })
 }
 
 /// Plans a scalar subquery. Rejects the subquery unless its form guarantees at most one row, because a continuously
@@ -149,15 +219,34 @@ fn plan_scalar_lookup(at: usize, inner: &Relation) -> Result<SubqueryLookup> {
         unreachable!("a subquery should be planned as a Queries node")
     };
     let plan = &plans[0];
-    if plan.group.as_ref().is_some_and(|group| group.group_exprs.is_empty() && group.window.is_none()) {
-        let default = plan.empty_input_row().and_then(|row| row.into_iter().next()).unwrap_or_default();
-        return Ok(SubqueryLookup::Scalar { key: SerializedKey::new(), default });
+    if plan
+        .group
+        .as_ref()
+        .is_some_and(|group| group.group_exprs.is_empty() && group.window.is_none())
+    {
+        let default = plan
+            .empty_input_row()
+            .and_then(|row| row.into_iter().next())
+            .unwrap_or_default();
+        return Ok(SubqueryLookup::Scalar {
+            key: SerializedKey::new(),
+            default,
+        });
     }
     match plan.point_lookup_key() {
-        Some(key) => Ok(SubqueryLookup::Scalar { key, default: Value::Null }),
+        Some(key) => Ok(SubqueryLookup::Scalar {
+            key,
+            default: Value::Null,
+        }),
         None => {
-            let fix = "select an aggregate without GROUP BY, or specify a table's full key in WHERE";
-            error_at(at, format!("this subquery may return several rows, but a single value is required; {fix}"))
+            let fix =
+                "select an aggregate without GROUP BY, or specify a table's full key in WHERE";
+            error_at(
+                at,
+                format!(
+                    "this subquery may return several rows, but a single value is required; {fix}"
+                ),
+            )
         }
     }
 }

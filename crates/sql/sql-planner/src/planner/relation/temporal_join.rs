@@ -25,26 +25,50 @@ impl Relation {
         if self.is_table {
             return reject("a stream on the left of the join");
         }
-        if !(right.is_table && right.window.is_none() && matches!(right.node, RelationNode::Source(..))) {
-            return reject("the name of a table without windows, not a stream, a subquery or LATEST");
+        if !(right.is_table
+            && right.window.is_none()
+            && matches!(right.node, RelationNode::Source(..)))
+        {
+            return reject(
+                "the name of a table without windows, not a stream, a subquery or LATEST",
+            );
         }
         let column = match &time.kind {
             Written::Column { .. } => {
-                Compiler::new(&self.columns, sources.types(), sources.clock()).compile(time)?.as_column()
+                Compiler::new(&self.columns, sources.types(), sources.clock())
+                    .compile(time)?
+                    .as_column()
             }
             _ => None,
         };
         if !column.is_some_and(|at| self.is_event_time(at)) {
-            return reject("the stream's event time, which is ROWTIME or the column that its TIMESTAMP option names");
+            return reject(
+                "the stream's event time, which is ROWTIME or the column that its TIMESTAMP option names",
+            );
         }
         let mut joined = self.join(sources, join, right)?;
-        let RelationNode::Join(lookup) = &mut joined.node else { unreachable!("a join should be a Join node") };
+        let RelationNode::Join(lookup) = &mut joined.node else {
+            unreachable!("a join should be a Join node")
+        };
         lookup.strategy = JoinStrategy::Temporal;
-        if let Some(condition) = lookup.extra_condition.as_mut().filter(|_| sources.is_view()) {
+        if let Some(condition) = lookup
+            .extra_condition
+            .as_mut()
+            .filter(|_| sources.is_view())
+        {
             condition.use_three_valued_logic_in_condition();
         }
-        let columns = joined.columns.iter().map(Column::without_key_role).collect();
-        Ok(Relation { columns, key: SerdeLayout::for_keys(Format::None, Vec::new()), keys: Vec::new(), ..joined })
+        let columns = joined
+            .columns
+            .iter()
+            .map(Column::without_key_role)
+            .collect();
+        Ok(Relation {
+            columns,
+            key: SerdeLayout::for_keys(Format::None, Vec::new()),
+            keys: Vec::new(),
+            ..joined
+        })
     }
 
     /// Returns whether the column with the index `at` is known to hold the time of each event of this stream.
@@ -53,13 +77,24 @@ impl Relation {
             RelationNode::Source(source, _) => {
                 // `ROWTIME` follows the declared columns.
                 at == source.columns.len()
-                    || source.time.as_ref().is_some_and(|time| time.name == self.columns[at].name)
+                    || source
+                        .time
+                        .as_ref()
+                        .is_some_and(|time| time.name == self.columns[at].name)
             }
-            RelationNode::Join(join) if matches!(join.strategy, JoinStrategy::StreamTable | JoinStrategy::Temporal) => {
+            RelationNode::Join(join)
+                if matches!(
+                    join.strategy,
+                    JoinStrategy::StreamTable | JoinStrategy::Temporal
+                ) =>
+            {
                 at < join.left.columns.len() && join.left.is_event_time(at)
             }
             RelationNode::Queries(plans) => plans.iter().all(|plan| {
-                let column = plan.columns[at].value.as_column().filter(|at| *at < plan.relation.columns.len());
+                let column = plan.columns[at]
+                    .value
+                    .as_column()
+                    .filter(|at| *at < plan.relation.columns.len());
                 column.is_some_and(|at| plan.relation.is_event_time(at))
             }),
             _ => false,

@@ -22,20 +22,42 @@ pub(crate) struct UnboundedJoin {
 }
 
 impl Relation {
-    pub(super) fn join_unbounded(self, sources: &dyn SourceResolver, join: &Join, right: Relation) -> Result<Relation> {
+    pub(super) fn join_unbounded(
+        self,
+        sources: &dyn SourceResolver,
+        join: &Join,
+        right: Relation,
+    ) -> Result<Relation> {
         let conditions = JoinConditions::analyze(sources, &self, &right, &join.on)?;
-        let key_exprs =
-            [0, 1].map(|side| conditions.equi_pairs.iter().map(|pair| pair[side].clone()).collect::<Vec<Expr>>());
+        let key_exprs = [0, 1].map(|side| {
+            conditions
+                .equi_pairs
+                .iter()
+                .map(|pair| pair[side].clone())
+                .collect::<Vec<Expr>>()
+        });
         let mut condition = combine_with_and(conditions.residual_conditions);
         if let Some(condition) = condition.as_mut().filter(|_| sources.is_view()) {
             condition.use_three_valued_logic_in_condition();
         }
-        let columns = self.columns.iter().chain(&right.columns).map(Column::without_key_role).collect();
+        let columns = self
+            .columns
+            .iter()
+            .chain(&right.columns)
+            .map(Column::without_key_role)
+            .collect();
         // An outer join withdraws an unmatched row when a match arrives, which only a table can express.
         let is_table = self.is_table || right.is_table || join.kind != JoinKind::Inner;
         // The key of such a table identifies a pair of rows. No column holds it.
-        let keys = if is_table { vec![Vec::new()] } else { Vec::new() };
-        let (key, first_source) = (SerdeLayout::for_keys(Format::None, Vec::new()), self.first_source.clone());
+        let keys = if is_table {
+            vec![Vec::new()]
+        } else {
+            Vec::new()
+        };
+        let (key, first_source) = (
+            SerdeLayout::for_keys(Format::None, Vec::new()),
+            self.first_source.clone(),
+        );
         let mut joined = UnboundedJoin {
             sides: [self, right],
             kind: join.kind,
@@ -47,7 +69,15 @@ impl Relation {
             joined.push_down(condition);
         }
         let node = RelationNode::UnboundedJoin(Box::new(joined));
-        Ok(Relation { node, columns, is_table, key, window: None, keys, first_source })
+        Ok(Relation {
+            node,
+            columns,
+            is_table,
+            key,
+            window: None,
+            keys,
+            first_source,
+        })
     }
 }
 
@@ -84,7 +114,9 @@ impl UnboundedJoin {
         }
         let (left, right) = needed.split_at_mut(self.sides[0].columns.len());
         for (side, needed) in [left, right].into_iter().enumerate() {
-            self.key_exprs[side].iter().for_each(|one| one.for_each_column(&mut |at| needed[at] = true));
+            self.key_exprs[side]
+                .iter()
+                .for_each(|one| one.for_each_column(&mut |at| needed[at] = true));
             self.sides[side].mark_used_columns(needed);
         }
     }

@@ -3,7 +3,9 @@
 use super::disk_error;
 use crate::committer::{Committer, GroupCommit, GroupCommitMember, MAX_SHARED_COMMIT_BYTES};
 use parking_lot::{Condvar, Mutex};
-use partition_log::{Disk, DiskError, FaultyMemDisk, OpenFile, OpenMode, PendingLogSync, SyncMethod, UnsyncedWrite};
+use partition_log::{
+    Disk, DiskError, FaultyMemDisk, OpenFile, OpenMode, PendingLogSync, SyncMethod, UnsyncedWrite,
+};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,8 +31,18 @@ impl BusyLog {
     }
 
     fn with_dirs(bytes: u64, dirs: Vec<PathBuf>) -> Arc<BusyLog> {
-        let file = OpenFile::new(FaultyMemDisk::new(1).open(Path::new("/f"), OpenMode::Write).unwrap());
-        Arc::new(BusyLog { bytes, dirs, file, tickets: Mutex::new(0), completed: Mutex::default() })
+        let file = OpenFile::new(
+            FaultyMemDisk::new(1)
+                .open(Path::new("/f"), OpenMode::Write)
+                .unwrap(),
+        );
+        Arc::new(BusyLog {
+            bytes,
+            dirs,
+            file,
+            tickets: Mutex::new(0),
+            completed: Mutex::default(),
+        })
     }
 
     fn completed(&self) -> Vec<i64> {
@@ -43,7 +55,12 @@ impl GroupCommitMember for BusyLog {
         let mut tickets = self.tickets.lock();
         *tickets += 1;
         Ok(Some(PendingLogSync {
-            writes: vec![UnsyncedWrite { file: Arc::clone(&self.file), base: Offset::ZERO, start: 0, end: self.bytes }],
+            writes: vec![UnsyncedWrite {
+                file: Arc::clone(&self.file),
+                base: Offset::ZERO,
+                start: 0,
+                end: self.bytes,
+            }],
             dirs: self.dirs.clone(),
             end_offset: Offset(*tickets),
             truncation_count: 0,
@@ -75,7 +92,12 @@ fn start(committer: &Committer) -> GroupCommit {
 
 /// Syncs and finishes `commit`, and returns the size of each of its tickets.
 fn complete(committer: &Committer, mut commit: GroupCommit, method: SyncMethod) -> Vec<u64> {
-    let sizes = commit.selected.pending_syncs.iter().map(PendingLogSync::unsynced_bytes).collect();
+    let sizes = commit
+        .selected
+        .pending_syncs
+        .iter()
+        .map(PendingLogSync::unsynced_bytes)
+        .collect();
     commit.sync(&|_| Ok(method));
     committer.finish_commit(commit, &|error| panic!("{error}"));
     sizes
@@ -112,7 +134,11 @@ fn small_writes_and_the_metadata_log_do_not_wait_for_large_writes() {
     assert_eq!((small.completed(), large.completed()), (vec![1], vec![]));
     assert_eq!(committer.wanted_threads(), 4);
     for commit in slow {
-        assert_eq!(committer.oldest_commit(), Some(commit.selected.id), "stall detection should watch the oldest");
+        assert_eq!(
+            committer.oldest_commit(),
+            Some(commit.selected.id),
+            "stall detection should watch the oldest"
+        );
         assert_eq!(complete(&committer, commit, SyncMethod::Files), [LARGE]);
     }
     assert_eq!(committer.oldest_commit(), None);
@@ -123,7 +149,10 @@ fn member_is_not_asked_for_more_data_until_its_earlier_data_is_synced() {
     let (committer, log) = (new_committer(), BusyLog::new(LARGE));
     committer.enqueue_all(vec![member(&log), member(&log)]);
     let first = start(&committer);
-    assert!(committer.start_commit().is_none(), "a member that is queued twice should be synced once");
+    assert!(
+        committer.start_commit().is_none(),
+        "a member that is queued twice should be synced once"
+    );
     committer.enqueue(member(&log));
     assert!(run_next(&committer).is_empty() && committer.start_commit().is_none());
     assert_eq!(*log.tickets.lock(), 1);
@@ -143,11 +172,22 @@ fn member_is_not_asked_for_more_data_until_its_earlier_data_is_synced() {
 #[test]
 fn members_are_notified_only_after_what_the_shared_commit_left_is_synced() {
     let committer = new_committer();
-    let (plain, rolled) = (BusyLog::new(SMALL), BusyLog::with_dirs(SMALL, vec!["/d/t-0".into()]));
+    let (plain, rolled) = (
+        BusyLog::new(SMALL),
+        BusyLog::with_dirs(SMALL, vec!["/d/t-0".into()]),
+    );
     committer.enqueue_all(vec![member(&plain), member(&rolled)]);
-    complete(&committer, start(&committer), SyncMethod::WalSyncedExceptDirs);
+    complete(
+        &committer,
+        start(&committer),
+        SyncMethod::WalSyncedExceptDirs,
+    );
     assert_eq!((plain.completed(), rolled.completed()), (vec![1], vec![]));
-    assert_eq!(run_next(&committer), [0], "only the directory should be left to sync");
+    assert_eq!(
+        run_next(&committer),
+        [0],
+        "only the directory should be left to sync"
+    );
     committer.enqueue_all(vec![member(&plain), member(&rolled)]);
     complete(&committer, start(&committer), SyncMethod::Declined);
     assert_eq!((plain.completed(), rolled.completed()), (vec![1], vec![1]));
@@ -155,14 +195,20 @@ fn members_are_notified_only_after_what_the_shared_commit_left_is_synced() {
         assert!(commit.selected.pending_syncs[0].bypasses_wal);
         assert_eq!(complete(&committer, commit, SyncMethod::Files), [SMALL]);
     }
-    assert_eq!((plain.completed(), rolled.completed()), (vec![1, 2], vec![1, 2]));
+    assert_eq!(
+        (plain.completed(), rolled.completed()),
+        (vec![1, 2], vec![1, 2])
+    );
 }
 
 #[test]
 fn shared_commit_leaves_members_beyond_its_size_limit_to_the_next() {
     let (committer, bytes) = (new_committer(), MAX_SHARED_COMMIT_BYTES / 64);
     committer.enqueue_all((0..70).map(|_| member(&BusyLog::new(bytes))).collect());
-    assert_eq!([run_next(&committer).len(), run_next(&committer).len()], [64, 6]);
+    assert_eq!(
+        [run_next(&committer).len(), run_next(&committer).len()],
+        [64, 6]
+    );
     assert!(committer.start_commit().is_none());
 }
 
@@ -176,7 +222,9 @@ fn failure_of_one_commit_fails_the_concurrent_and_the_waiting_ones() {
     committer.finish_commit(failing, &|_| *reports.lock() += 1);
     complete(&committer, concurrent, SyncMethod::Files);
     committer.close();
-    committer.run(&|_| panic!("a failed log dir was synced"), &|_| *reports.lock() += 1);
+    committer.run(&|_| panic!("a failed log dir was synced"), &|_| {
+        *reports.lock() += 1
+    });
     assert_eq!(*reports.lock(), 1);
     assert!(logs.iter().all(|log| log.completed() == [-1]));
 }
@@ -189,7 +237,11 @@ fn eight_threads_run_six_large_syncs_at_once_and_keep_two_threads_free() {
     let (counts, changed) = (Mutex::new((0_usize, 0_usize)), Condvar::new());
     let wait_for = |is_reached: &dyn Fn((usize, usize)) -> bool| {
         let mut counts = counts.lock();
-        while !is_reached(*counts) && !changed.wait_for(&mut counts, Duration::from_secs(60)).timed_out() {}
+        while !is_reached(*counts)
+            && !changed
+                .wait_for(&mut counts, Duration::from_secs(60))
+                .timed_out()
+        {}
         *counts
     };
     let seen_by_small_syncs = Mutex::new(Vec::new());

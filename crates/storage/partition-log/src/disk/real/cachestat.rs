@@ -36,11 +36,22 @@ pub(super) fn is_cached(file: &File, position: u64, len: usize) -> Option<bool> 
         return None;
     }
     let page = u64::try_from(rustix::param::page_size()).unwrap_or(PAGE_BYTES_MIN);
-    let range = CachestatRange { offset: position, len: len as u64 };
+    let range = CachestatRange {
+        offset: position,
+        len: len as u64,
+    };
     let mut counts = PageCacheStats::default();
     // SAFETY: both pointers refer to live values with the layout that the kernel documents, and the kernel does not
     // retain either pointer after the call.
-    let done = unsafe { libc::syscall(SYS_CACHESTAT, file.as_raw_fd(), &raw const range, &raw mut counts, 0_u32) };
+    let done = unsafe {
+        libc::syscall(
+            SYS_CACHESTAT,
+            file.as_raw_fd(),
+            &raw const range,
+            &raw mut counts,
+            0_u32,
+        )
+    };
     if done != 0 {
         IS_UNSUPPORTED.store(true, Ordering::Relaxed);
         return None;

@@ -28,20 +28,37 @@ static DEVICE_BY_FILE: Mutex<BTreeMap<PathBuf, u64>> = Mutex::new(BTreeMap::new(
 pub(super) fn set_aside(dir: &Path, bytes: u64) -> io::Result<()> {
     let (path, device) = (dir.join(FILE_NAME), std::fs::metadata(dir)?.dev());
     // Ignore poisoning: the map is always consistent.
-    DEVICE_BY_FILE.lock().unwrap_or_else(PoisonError::into_inner).insert(path.clone(), device);
+    DEVICE_BY_FILE
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .insert(path.clone(), device);
     if bytes == 0 {
         return Ok(());
     }
-    let file = OpenOptions::new().write(true).create(true).truncate(false).open(path)?;
-    Ok(rustix::io::retry_on_intr(|| rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, bytes))?)
+    let file = OpenOptions::new()
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .open(path)?;
+    Ok(rustix::io::retry_on_intr(|| {
+        rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, bytes)
+    })?)
 }
 
 /// Runs `operation`, which creates `path`. Repeats it for as long as the disk is full and emergency space is left.
-pub(super) fn retry_if_full<T>(path: &Path, operation: impl Fn() -> io::Result<T>) -> io::Result<T> {
-    let device = || path.ancestors().find_map(|existing| std::fs::metadata(existing).ok()).map(|found| found.dev());
+pub(super) fn retry_if_full<T>(
+    path: &Path,
+    operation: impl Fn() -> io::Result<T>,
+) -> io::Result<T> {
+    let device = || {
+        path.ancestors()
+            .find_map(|existing| std::fs::metadata(existing).ok())
+            .map(|found| found.dev())
+    };
     loop {
         match operation() {
-            Err(error) if error.kind() == io::ErrorKind::StorageFull && device().is_some_and(release) => {}
+            Err(error)
+                if error.kind() == io::ErrorKind::StorageFull && device().is_some_and(release) => {}
             done => return done,
         }
     }
@@ -53,9 +70,13 @@ pub(super) fn release_for_file(file: &File) -> bool {
 }
 
 fn release(device: u64) -> bool {
-    let files = DEVICE_BY_FILE.lock().unwrap_or_else(PoisonError::into_inner);
+    let files = DEVICE_BY_FILE
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner);
     // A file that cannot be shrunk has no space to give. The caller then reports that the disk is full.
-    files.iter().any(|(path, on_device)| *on_device == device && shrink(path).unwrap_or(false))
+    files
+        .iter()
+        .any(|(path, on_device)| *on_device == device && shrink(path).unwrap_or(false))
 }
 
 fn shrink(path: &Path) -> io::Result<bool> {
@@ -79,13 +100,22 @@ mod tests {
     fn emergency_space_is_released_in_steps_until_the_operation_succeeds_or_none_is_left() {
         let dir = TempDir::new("emergency-space");
         set_aside(&dir, 3 * RELEASE_STEP_BYTES).unwrap();
-        let steps_left = || std::fs::metadata(dir.join(FILE_NAME)).unwrap().len() / RELEASE_STEP_BYTES;
+        let steps_left =
+            || std::fs::metadata(dir.join(FILE_NAME)).unwrap().len() / RELEASE_STEP_BYTES;
         let path = dir.join("t-0/new");
         assert!(retry_if_full(&path, || Err::<(), _>(ErrorKind::Other.into())).is_err());
         assert_eq!(steps_left(), 3, "other errors should release nothing");
-        retry_if_full(&path, || if steps_left() > 1 { Err(ErrorKind::StorageFull.into()) } else { Ok(()) }).unwrap();
+        retry_if_full(&path, || {
+            if steps_left() > 1 {
+                Err(ErrorKind::StorageFull.into())
+            } else {
+                Ok(())
+            }
+        })
+        .unwrap();
         assert_eq!(steps_left(), 1);
-        let error = retry_if_full(&path, || Err::<(), _>(ErrorKind::StorageFull.into())).unwrap_err();
+        let error =
+            retry_if_full(&path, || Err::<(), _>(ErrorKind::StorageFull.into())).unwrap_err();
         assert_eq!((error.kind(), steps_left()), (ErrorKind::StorageFull, 0));
     }
 }

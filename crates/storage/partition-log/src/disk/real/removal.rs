@@ -34,8 +34,16 @@ pub(super) fn remove_dir_all(path: &Path) -> io::Result<()> {
 /// Opens the file for incremental truncation if it is larger than `TRUNCATE_STEP_BYTES`. Returns `None` if the file is
 /// smaller or not writable, in which case it is removed all at once.
 fn open_if_large(path: &Path) -> Option<File> {
-    let allocated = std::fs::symlink_metadata(path).ok().filter(|file| file.is_file())?.blocks() * 512;
-    if allocated > TRUNCATE_STEP_BYTES { OpenOptions::new().write(true).open(path).ok() } else { None }
+    let allocated = std::fs::symlink_metadata(path)
+        .ok()
+        .filter(|file| file.is_file())?
+        .blocks()
+        * 512;
+    if allocated > TRUNCATE_STEP_BYTES {
+        OpenOptions::new().write(true).open(path).ok()
+    } else {
+        None
+    }
 }
 
 /// Frees the blocks of an unlinked file by truncating it in small steps. Does nothing if the file still has another
@@ -45,7 +53,9 @@ fn free_blocks(file: &File) -> io::Result<()> {
     if left.nlink() > 0 {
         return Ok(());
     }
-    (0..left.len().div_ceil(TRUNCATE_STEP_BYTES)).rev().try_for_each(|step| file.set_len(step * TRUNCATE_STEP_BYTES))
+    (0..left.len().div_ceil(TRUNCATE_STEP_BYTES))
+        .rev()
+        .try_for_each(|step| file.set_len(step * TRUNCATE_STEP_BYTES))
 }
 
 #[cfg(test)]
@@ -62,7 +72,13 @@ mod tests {
         let file = open_if_large(&path).expect("the file should count as large");
         remove_file(&path).unwrap();
         assert!(!path.exists());
-        assert_eq!((file.metadata().unwrap().len(), file.metadata().unwrap().blocks()), (0, 0));
+        assert_eq!(
+            (
+                file.metadata().unwrap().len(),
+                file.metadata().unwrap().blocks()
+            ),
+            (0, 0)
+        );
     }
 
     #[test]
@@ -75,13 +91,19 @@ mod tests {
         std::fs::hard_link(segments.join("large"), &backup).unwrap();
         remove_dir_all(&segments).unwrap();
         assert!(!segments.exists());
-        assert!(std::fs::read(&backup).unwrap() == bytes, "the backup was modified");
+        assert!(
+            std::fs::read(&backup).unwrap() == bytes,
+            "the backup was modified"
+        );
     }
 
     #[test]
     fn removing_missing_path_returns_not_found() {
         let dir = TempDir::new("missing");
-        for removed in [remove_file(&dir.join("no")), remove_dir_all(&dir.join("no"))] {
+        for removed in [
+            remove_file(&dir.join("no")),
+            remove_dir_all(&dir.join("no")),
+        ] {
             assert_eq!(removed.unwrap_err().kind(), std::io::ErrorKind::NotFound);
         }
     }

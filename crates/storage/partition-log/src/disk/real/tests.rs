@@ -7,11 +7,21 @@ use test_util::TempDir;
 #[test]
 fn read_ahead_reloads_range_evicted_from_page_cache() {
     let dir = TempDir::new("cold");
-    assert!(RealDisk::new().open(&dir.join("f"), OpenMode::Existing).is_err(), "a missing file should not be created");
-    let file = RealDisk::new().open(&dir.join("f"), OpenMode::Write).unwrap();
+    assert!(
+        RealDisk::new()
+            .open(&dir.join("f"), OpenMode::Existing)
+            .is_err(),
+        "a missing file should not be created"
+    );
+    let file = RealDisk::new()
+        .open(&dir.join("f"), OpenMode::Write)
+        .unwrap();
     let bytes = vec![7; 5 * CACHE_PROBE_STRIDE_BYTES + 77];
     file.write_all_at(&[&bytes], 0).unwrap();
-    assert!(file.is_in_page_cache(0, bytes.len()), "data that was just written should be cached");
+    assert!(
+        file.is_in_page_cache(0, bytes.len()),
+        "data that was just written should be cached"
+    );
     file.sync_data().unwrap();
     let fd = file.fd().unwrap();
     rustix::fs::fadvise(fd.as_fd(), 0, None, Advice::DontNeed).unwrap();
@@ -22,7 +32,11 @@ fn read_ahead_reloads_range_evicted_from_page_cache() {
     file.read_ahead(0, bytes.len()).unwrap();
     assert!(file.is_in_page_cache(0, bytes.len()));
     file.evict_from_cache(0, bytes.len());
-    assert_eq!(was_cold, !file.is_in_page_cache(0, bytes.len()), "the range should be evicted again");
+    assert_eq!(
+        was_cold,
+        !file.is_in_page_cache(0, bytes.len()),
+        "the range should be evicted again"
+    );
     eprintln!("uncached data was detected: {was_cold}");
 }
 
@@ -30,7 +44,9 @@ fn read_ahead_reloads_range_evicted_from_page_cache() {
 fn evicting_consecutive_ranges_also_drops_folios_that_span_two_ranges() {
     const RANGE_BYTES: usize = 1_000_000;
     let dir = TempDir::new("folios");
-    let file = RealDisk::new().open(&dir.join("f"), OpenMode::Write).unwrap();
+    let file = RealDisk::new()
+        .open(&dir.join("f"), OpenMode::Write)
+        .unwrap();
     file.write_all_at(&[&vec![7; 8 * RANGE_BYTES]], 0).unwrap();
     file.sync_data().unwrap();
     file.evict_from_cache(0, 8 * RANGE_BYTES);
@@ -41,7 +57,9 @@ fn evicting_consecutive_ranges_also_drops_folios_that_span_two_ranges() {
     starts().for_each(|start| file.read_ahead(start, RANGE_BYTES).unwrap());
     assert!(file.is_in_page_cache(0, 8 * RANGE_BYTES));
     starts().for_each(|start| file.evict_from_cache(start, RANGE_BYTES));
-    let left: Vec<bool> = starts().map(|start| file.is_in_page_cache(start, 1)).collect();
+    let left: Vec<bool> = starts()
+        .map(|start| file.is_in_page_cache(start, 1))
+        .collect();
     assert_eq!(left, [stays; 8]);
 }
 
@@ -65,8 +83,14 @@ fn modified_time_returns_time_of_last_write() {
     let file = std::fs::File::create(&path).unwrap();
     let time = std::time::UNIX_EPOCH + std::time::Duration::from_millis(1_234_567);
     file.set_modified(time).unwrap();
-    assert_eq!(disk.modified_time(&path).unwrap(), types::Timestamp(1_234_567));
-    disk.open(&path, OpenMode::Write).unwrap().write_all_at(&[b"more"], 0).unwrap();
+    assert_eq!(
+        disk.modified_time(&path).unwrap(),
+        types::Timestamp(1_234_567)
+    );
+    disk.open(&path, OpenMode::Write)
+        .unwrap()
+        .write_all_at(&[b"more"], 0)
+        .unwrap();
     assert!(disk.modified_time(&path).unwrap() > types::Timestamp(1_234_567));
     disk.modified_time(&dir.join("none")).unwrap_err();
 }

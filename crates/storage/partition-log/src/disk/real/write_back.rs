@@ -14,12 +14,24 @@ pub(super) const WRITE_AND_WAIT_FLAGS: libc::c_uint =
 
 /// Implements [`crate::DiskFile::write_back`]. If a sandbox blocks the system call, nothing is written here, and the
 /// next sync writes all dirty pages instead.
-pub(super) fn write_back(file: &File, position: u64, len: u64, flags: libc::c_uint) -> io::Result<()> {
-    let (position, len) = (position.try_into().map_err(io::Error::other)?, len.try_into().map_err(io::Error::other)?);
+pub(super) fn write_back(
+    file: &File,
+    position: u64,
+    len: u64,
+    flags: libc::c_uint,
+) -> io::Result<()> {
+    let (position, len) = (
+        position.try_into().map_err(io::Error::other)?,
+        len.try_into().map_err(io::Error::other)?,
+    );
     // SAFETY: the call takes no pointers, and the descriptor is open for as long as `file` is borrowed.
     if unsafe { libc::sync_file_range(file.as_raw_fd(), position, len, flags) } == 0 {
         return Ok(());
     }
     let error = io::Error::last_os_error();
-    if matches!(error.raw_os_error(), Some(libc::ENOSYS | libc::EPERM)) { Ok(()) } else { Err(error) }
+    if matches!(error.raw_os_error(), Some(libc::ENOSYS | libc::EPERM)) {
+        Ok(())
+    } else {
+        Err(error)
+    }
 }

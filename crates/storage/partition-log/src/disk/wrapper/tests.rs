@@ -57,7 +57,13 @@ impl Disk for CallRecorder {
         self.record_call("sync_filesystem", ())
     }
     fn disk_space(&self, _path: &Path) -> io::Result<DiskSpace> {
-        self.record_call("space", DiskSpace { total_bytes: 0, usable_bytes: 0 })
+        self.record_call(
+            "space",
+            DiskSpace {
+                total_bytes: 0,
+                usable_bytes: 0,
+            },
+        )
     }
     fn set_aside_space(&self, _dir: &Path, _bytes: u64) -> io::Result<()> {
         self.record_call("set_aside_space", ())
@@ -215,7 +221,11 @@ impl DiskWrapper for OpenFailingDisk {
 fn disk_methods_that_open_files_call_the_overridden_open() {
     let (mem, path) = (FaultyMemDisk::new(1), Path::new("/f"));
     mem.replace_atomically(path, b"bytes").unwrap();
-    assert_eq!(mem.read(path).unwrap().as_deref(), Some(&b"bytes"[..]), "negative control");
+    assert_eq!(
+        mem.read(path).unwrap().as_deref(),
+        Some(&b"bytes"[..]),
+        "negative control"
+    );
     let disk: &dyn Disk = &OpenFailingDisk(mem);
     assert!(disk.open_segment(path, OpenMode::Read).is_err());
     assert!(disk.read(path).is_err());

@@ -23,7 +23,12 @@ type LogFileContents = Vec<(String, Vec<u8>)>;
 fn sample_log_files(closed: bool) -> LogFileContents {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
-    let small = |log: &mut Log| log.reconfigure(crate::LogConfig { index_interval_bytes: 100, ..log.config().clone() });
+    let small = |log: &mut Log| {
+        log.reconfigure(crate::LogConfig {
+            index_interval_bytes: 100,
+            ..log.config().clone()
+        })
+    };
     let mut log = Log::create(Arc::new(disk.clone()), log_options(false)).unwrap();
     small(&mut log);
     for segment in 0..3 {
@@ -41,7 +46,14 @@ fn sample_log_files(closed: bool) -> LogFileContents {
     let files = disk.list_entries(Path::new(PARTITION_DIR)).unwrap();
     files
         .into_iter()
-        .map(|e| (e.name.clone(), disk.read(&Path::new(PARTITION_DIR).join(&e.name)).unwrap().unwrap()))
+        .map(|e| {
+            (
+                e.name.clone(),
+                disk.read(&Path::new(PARTITION_DIR).join(&e.name))
+                    .unwrap()
+                    .unwrap(),
+            )
+        })
         .collect()
 }
 
@@ -56,9 +68,15 @@ fn open_with_changed_file(
     disk.create_dir(Path::new(PARTITION_DIR)).unwrap();
     for (at, (name, bytes)) in files.iter().enumerate() {
         let bytes = if at == changed.0 { changed.1 } else { bytes };
-        disk.open(&Path::new(PARTITION_DIR).join(name), OpenMode::Truncate).unwrap().write_all_at(&[bytes], 0).unwrap();
+        disk.open(&Path::new(PARTITION_DIR).join(name), OpenMode::Truncate)
+            .unwrap()
+            .write_all_at(&[bytes], 0)
+            .unwrap();
     }
-    let options = LogOptions { recovery_point: Offset(recovery_point), ..log_options(clean) };
+    let options = LogOptions {
+        recovery_point: Offset(recovery_point),
+        ..log_options(clean)
+    };
     Log::open(Arc::new(disk), options).map(|(log, _)| log)
 }
 
@@ -68,7 +86,9 @@ fn read_from(log: &mut Log, from: Offset) -> Option<Vec<i64>> {
     while at < log.log_end() {
         let slice = match log.read(at, log.log_end(), 1 << 20, true) {
             Ok(slice) => slice,
-            Err(ReadError::OutOfRange { .. } | ReadError::Corrupt { .. } | ReadError::Disk(_)) => return None,
+            Err(ReadError::OutOfRange { .. } | ReadError::Corrupt { .. } | ReadError::Disk(_)) => {
+                return None;
+            }
         };
         let bytes = log.read_slice(&slice).ok()?;
         let before = at;
@@ -104,7 +124,12 @@ struct CorruptionCounts {
 impl CorruptionCounts {
     /// If the log opened successfully, checks that it extends at least to offset `least` and returns only the values
     /// that were written. Also counts the outcome.
-    fn check_and_count_outcome(&mut self, opened: Result<Log, crate::LogError>, least: i64, context: &str) {
+    fn check_and_count_outcome(
+        &mut self,
+        opened: Result<Log, crate::LogError>,
+        least: i64,
+        context: &str,
+    ) {
         let Ok(mut log) = opened else {
             self.reported_on_open += 1;
             return;
@@ -118,14 +143,21 @@ impl CorruptionCounts {
         for from in 0..end {
             match read_from(&mut log, Offset(from)) {
                 None => is_found = true,
-                Some(values) => assert_eq!(values, (from..end).collect::<Vec<_>>(), "{context}: from {from}"),
+                Some(values) => assert_eq!(
+                    values,
+                    (from..end).collect::<Vec<_>>(),
+                    "{context}: from {from}"
+                ),
             }
         }
         for value in 0..end {
             // A timestamp lookup must return the first matching record or fail.
             if let Ok(at) = log.offset_for_timestamp(Timestamp(1_000 + value)) {
                 let at = at.map(|at| at.offset.0);
-                assert!(at == Some(value) || is_found, "{context}: the timestamp lookup for {value} returned {at:?}");
+                assert!(
+                    at == Some(value) || is_found,
+                    "{context}: the timestamp lookup for {value} returned {at:?}"
+                );
             }
         }
         match (is_found, end == RECORD_COUNT) {
@@ -155,19 +187,26 @@ fn is_detectable(name: &str, bytes: &[u8], at: usize) -> bool {
     }
     let mut batch = 0;
     loop {
-        let len = 12 + u32::from_be_bytes(bytes[batch + 8..batch + 12].try_into().unwrap()) as usize;
+        let len =
+            12 + u32::from_be_bytes(bytes[batch + 8..batch + 12].try_into().unwrap()) as usize;
         if at < batch + len {
             // Corruption of the last offset delta in the log's final batch is undetectable here. Opening the log uses
             // that field without verifying the batch's CRC, which is checked only on read.
             let is_last = name.starts_with(LAST_SEGMENT_NAME) && batch + len == bytes.len();
             let at = at - batch;
-            return !((0..8).contains(&at) || (12..16).contains(&at) || is_last && (23..27).contains(&at));
+            return !((0..8).contains(&at)
+                || (12..16).contains(&at)
+                || is_last && (23..27).contains(&at));
         }
         batch += len;
     }
 }
 
-fn try_all_corruptions(clean: bool, recovery_point: i64, least: impl Fn(&str) -> i64) -> CorruptionCounts {
+fn try_all_corruptions(
+    clean: bool,
+    recovery_point: i64,
+    least: impl Fn(&str) -> i64,
+) -> CorruptionCounts {
     let files = sample_log_files(clean);
     let mut seen = CorruptionCounts::default();
     for (number, (name, bytes)) in files.iter().enumerate() {
@@ -200,21 +239,35 @@ fn try_all_corruptions(clean: bool, recovery_point: i64, least: impl Fn(&str) ->
 
 #[test]
 fn corruption_above_recovery_point_is_truncated_or_reported() {
-    let seen = try_all_corruptions(false, 0, |name| if name.ends_with(".log") { 0 } else { RECORD_COUNT });
-    assert!(seen.truncated > 1_000 && seen.harmless > 100 && seen.found_on_read == 0, "{seen:?}");
+    let seen = try_all_corruptions(false, 0, |name| {
+        if name.ends_with(".log") {
+            0
+        } else {
+            RECORD_COUNT
+        }
+    });
+    assert!(
+        seen.truncated > 1_000 && seen.harmless > 100 && seen.found_on_read == 0,
+        "{seen:?}"
+    );
 }
 
 #[test]
 fn corruption_below_recovery_point_is_reported_or_harmless() {
     let seen = try_all_corruptions(false, RECORD_COUNT, |_| RECORD_COUNT);
-    assert!(seen.truncated == 0 && seen.reported_on_open > 500, "{seen:?}");
+    assert!(
+        seen.truncated == 0 && seen.reported_on_open > 500,
+        "{seen:?}"
+    );
 }
 
 #[test]
 fn corruption_is_never_read_as_valid_after_clean_shutdown() {
     let seen = try_all_corruptions(true, RECORD_COUNT, |_| RECORD_COUNT);
     assert!(
-        seen.truncated == 0 && seen.found_on_read + seen.reported_on_open > 1_000 && seen.harmless > 100,
+        seen.truncated == 0
+            && seen.found_on_read + seen.reported_on_open > 1_000
+            && seen.harmless > 100,
         "{seen:?}"
     );
 }

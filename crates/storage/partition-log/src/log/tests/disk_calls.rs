@@ -1,7 +1,12 @@
 //! Tests which disk calls the creation and the loading of a log make. A node makes them once for each of its replicas.
 
-use super::{PARTITION_DIR, append_batch, assert_values_match_offsets, log_options, new_log, reopen_log, sync_log};
-use crate::{Disk, DiskFault, DiskFile, DiskWrapper, FaultyMemDisk, Log, LogError, LogOptions, OpenMode};
+use super::{
+    PARTITION_DIR, append_batch, assert_values_match_offsets, log_options, new_log, reopen_log,
+    sync_log,
+};
+use crate::{
+    Disk, DiskFault, DiskFile, DiskWrapper, FaultyMemDisk, Log, LogError, LogOptions, OpenMode,
+};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -16,12 +21,19 @@ struct RecordingDisk {
 
 impl RecordingDisk {
     fn new(inner: &FaultyMemDisk) -> Arc<RecordingDisk> {
-        Arc::new(RecordingDisk { inner: inner.clone(), calls: Mutex::default() })
+        Arc::new(RecordingDisk {
+            inner: inner.clone(),
+            calls: Mutex::default(),
+        })
     }
 
     /// Records a call with the file's extension, or its name if it has none.
     fn record(&self, call: &str, path: &Path) {
-        let name = path.extension().or(path.file_name()).unwrap().to_string_lossy();
+        let name = path
+            .extension()
+            .or(path.file_name())
+            .unwrap()
+            .to_string_lossy();
         self.calls.lock().unwrap().push(format!("{call} {name}"));
     }
 
@@ -35,7 +47,14 @@ impl DiskWrapper for RecordingDisk {
         &self.inner
     }
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        self.record(if matches!(mode, OpenMode::Read | OpenMode::Existing) { "open" } else { "write" }, path);
+        self.record(
+            if matches!(mode, OpenMode::Read | OpenMode::Existing) {
+                "open"
+            } else {
+                "write"
+            },
+            path,
+        );
         self.inner.open(path, mode)
     }
     fn create_dir(&self, path: &Path) -> io::Result<()> {
@@ -57,9 +76,16 @@ impl DiskWrapper for RecordingDisk {
 }
 
 /// Opens the log, and returns it with the calls that this took.
-fn open_and_record(disk: &FaultyMemDisk, clean: bool, recovery_point: Offset) -> (Log, Vec<String>) {
+fn open_and_record(
+    disk: &FaultyMemDisk,
+    clean: bool,
+    recovery_point: Offset,
+) -> (Log, Vec<String>) {
     let recording = RecordingDisk::new(disk);
-    let options = LogOptions { recovery_point, ..log_options(clean) };
+    let options = LogOptions {
+        recovery_point,
+        ..log_options(clean)
+    };
     let (log, _) = Log::open(Arc::clone(&recording) as Arc<dyn Disk>, options).unwrap();
     (log, recording.calls())
 }
@@ -98,7 +124,11 @@ fn first_flush_durably_creates_the_index_files() {
         sync_log(&disk, &mut log);
         let after = disk.crash();
         for suffix in ["index", "timeindex"] {
-            assert_eq!(after.read(&first_segment_file(suffix)).unwrap(), Some(Vec::new()), "{suffix}");
+            assert_eq!(
+                after.read(&first_segment_file(suffix)).unwrap(),
+                Some(Vec::new()),
+                "{suffix}"
+            );
         }
     }
 }
@@ -126,7 +156,13 @@ fn empty_segment_without_indexes_is_reported_if_records_were_synced() {
     let disk = FaultyMemDisk::new(1);
     drop(new_log(&disk));
     for clean in [false, true] {
-        assert!(matches!(reopen_log(&disk, clean, Offset(3)), Err(LogError::Corrupt { .. })), "clean {clean}");
+        assert!(
+            matches!(
+                reopen_log(&disk, clean, Offset(3)),
+                Err(LogError::Corrupt { .. })
+            ),
+            "clean {clean}"
+        );
     }
 }
 
@@ -169,7 +205,10 @@ fn log_that_ends_at_its_recovery_point_is_recovered_without_writes_and_needs_no_
     assert_eq!(calls, expected);
     assert!(log.start_flush().unwrap().is_none());
     assert_eq!(disk.operation_count(), operations);
-    assert!(log.start_close().unwrap().is_some(), "closing should still write the final time index entry");
+    assert!(
+        log.start_close().unwrap().is_some(),
+        "closing should still write the final time index entry"
+    );
 }
 
 #[test]
@@ -177,12 +216,21 @@ fn log_emptied_by_retention_is_recovered_without_writes() {
     let disk = FaultyMemDisk::new(1);
     let end = create_flushed_log(&disk);
     let (mut log, _) = reopen_log(&disk, false, end).unwrap();
-    log.apply_retention(Timestamp(1 << 50), end).unwrap().unwrap().remove(&disk).unwrap();
+    log.apply_retention(Timestamp(1 << 50), end)
+        .unwrap()
+        .unwrap()
+        .remove(&disk)
+        .unwrap();
     sync_log(&disk, &mut log);
     drop(log);
     let (log, calls) = open_and_record(&disk, false, end);
     assert_eq!((log.log_start(), log.log_end()), (end, end));
-    assert!(!calls.iter().any(|call| call.starts_with("write") || call.starts_with("remove")), "{calls:?}");
+    assert!(
+        !calls
+            .iter()
+            .any(|call| call.starts_with("write") || call.starts_with("remove")),
+        "{calls:?}"
+    );
 }
 
 #[test]

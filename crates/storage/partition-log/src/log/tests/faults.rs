@@ -1,8 +1,8 @@
 //! Tests disk failures at each operation in turn, and readers whose files are concurrently rolled, expired or removed.
 
 use super::{
-    Arc, Log, LogConfig, LogError, LogOptions, PARTITION_DIR, append_batch, assert_values_match_offsets, log_options,
-    new_log, read_values_from, reopen_log, sync_log,
+    Arc, Log, LogConfig, LogError, LogOptions, PARTITION_DIR, append_batch,
+    assert_values_match_offsets, log_options, new_log, read_values_from, reopen_log, sync_log,
 };
 use crate::{AppendError, Disk, FaultyMemDisk, LeaderEpochs, ReadError};
 use record::{Batches, ValidBatch};
@@ -25,7 +25,11 @@ fn index_write_failure_never_duplicates_offsets() {
         let mut end = durable;
         for _ in 0..10 {
             let bytes = super::build_batch(end.0, 2, 150);
-            match log.append(Timestamp(0), &ValidBatch::from_internal_batch(&bytes).unwrap(), LeaderEpoch(0)) {
+            match log.append(
+                Timestamp(0),
+                &ValidBatch::from_internal_batch(&bytes).unwrap(),
+                LeaderEpoch(0),
+            ) {
                 Ok(appended) => end = appended.last_offset.plus(1),
                 Err(AppendError::Offline(error)) => {
                     failed_in_index |= error.path.to_string_lossy().ends_with("index");
@@ -34,7 +38,11 @@ fn index_write_failure_never_duplicates_offsets() {
                 Err(error) => panic!("{error}"),
             }
         }
-        assert_eq!(log.log_end(), end, "a failed append should not move the log end offset");
+        assert_eq!(
+            log.log_end(),
+            end,
+            "a failed append should not move the log end offset"
+        );
         let after = disk.crash();
         let (mut log, _) = reopen_log(&after, false, durable).unwrap();
         assert!(log.log_end() >= durable);
@@ -86,13 +94,21 @@ fn returned_file_range_stays_readable_after_roll_and_retention() {
     }
     assert!(log.segment_count() > 2);
     assert_eq!(log.read_slice(&slice).unwrap(), before);
-    log.reconfigure(LogConfig { retention_bytes: 0, ..LogConfig::clone(&log_options(false).config) });
-    let deletion = log.apply_retention(Timestamp(0), log.log_end()).unwrap().unwrap();
+    log.reconfigure(LogConfig {
+        retention_bytes: 0,
+        ..LogConfig::clone(&log_options(false).config)
+    });
+    let deletion = log
+        .apply_retention(Timestamp(0), log.log_end())
+        .unwrap()
+        .unwrap();
     for file in deletion.paths {
         disk.remove_file(&file).unwrap();
     }
     assert_eq!(log.read_slice(&slice).unwrap(), before);
-    let values: usize = Batches::new(&before).map(|batch| batch.unwrap().header.record_count as usize).sum();
+    let values: usize = Batches::new(&before)
+        .map(|batch| batch.unwrap().header.record_count as usize)
+        .sum();
     let start = log.log_start();
     assert!(values > 0 && read_values_from(&mut log, start).is_empty());
 }
@@ -124,7 +140,10 @@ fn truncated_or_missing_leader_epoch_checkpoint_is_rebuilt() {
     disk.overwrite(&file, &intact[..intact.len() / 2]);
     for is_clean in [true, false] {
         let (reopened, stats) = reopen_log(&disk, is_clean, Offset(2)).unwrap();
-        assert_eq!((reopened.epochs(), stats.has_rebuilt_epochs), (log.epochs(), true));
+        assert_eq!(
+            (reopened.epochs(), stats.has_rebuilt_epochs),
+            (log.epochs(), true)
+        );
         assert_eq!(disk.read(&file).unwrap().unwrap(), intact);
         disk.remove_file(&file).unwrap();
     }
@@ -147,8 +166,14 @@ fn indexes_rebuilt_by_recovery_survive_power_loss() {
         let after = disk.crash();
         for base in &bases[..bases.len() - 1] {
             for suffix in ["index", "timeindex"] {
-                let file = crate::file_names::segment_file_path(Path::new(PARTITION_DIR), *base, suffix);
-                assert_eq!(after.read(&file).unwrap(), disk.read(&file).unwrap(), "{}", file.display());
+                let file =
+                    crate::file_names::segment_file_path(Path::new(PARTITION_DIR), *base, suffix);
+                assert_eq!(
+                    after.read(&file).unwrap(),
+                    disk.read(&file).unwrap(),
+                    "{}",
+                    file.display()
+                );
             }
         }
     }
@@ -159,11 +184,12 @@ fn new_partition_directory_is_synced_with_first_records() {
     for seed in 0..20 {
         let disk = FaultyMemDisk::new(seed);
         disk.create_dir(Path::new("/d")).unwrap();
-        let mut log = crate::Log::create(std::sync::Arc::new(disk.clone()), log_options(false)).unwrap();
+        let mut log =
+            crate::Log::create(std::sync::Arc::new(disk.clone()), log_options(false)).unwrap();
         append_batch(&mut log, 2, 20);
         sync_log(&disk, &mut log);
-        let (mut log, _) =
-            reopen_log(&disk.crash(), false, Offset::ZERO).expect("the partition directory should survive the crash");
+        let (mut log, _) = reopen_log(&disk.crash(), false, Offset::ZERO)
+            .expect("the partition directory should survive the crash");
         assert_eq!(log.log_end(), Offset(2));
         assert_values_match_offsets(&mut log);
     }
@@ -176,28 +202,48 @@ fn log_without_segments_opens_only_if_no_records_were_synced() {
     append_batch(&mut log, 3, 20);
     sync_log(&disk, &mut log);
     drop(log);
-    disk.remove_file(&Path::new(PARTITION_DIR).join("00000000000000000000.log")).unwrap();
+    disk.remove_file(&Path::new(PARTITION_DIR).join("00000000000000000000.log"))
+        .unwrap();
     let snapshot = Path::new(PARTITION_DIR).join("00000000000000000000.snapshot");
     disk.open(&snapshot, crate::OpenMode::Truncate).unwrap();
     // With a recovery point above zero, opening must fail, because synced records are missing and a new empty log would
     // reuse their offsets.
     for clean in [false, true] {
         let failure = reopen_log(&disk, clean, Offset(3));
-        assert!(matches!(failure, Err(LogError::Corrupt { .. })), "clean {clean}: {failure:?}");
+        assert!(
+            matches!(failure, Err(LogError::Corrupt { .. })),
+            "clean {clean}: {failure:?}"
+        );
     }
     let (mut log, _) = reopen_log(&disk, false, Offset::ZERO).unwrap();
-    assert_eq!(disk.read(&snapshot).unwrap(), None, "the previous log's producer snapshot should be removed");
+    assert_eq!(
+        disk.read(&snapshot).unwrap(),
+        None,
+        "the previous log's producer snapshot should be removed"
+    );
     log.start_epoch(LeaderEpoch(5));
     sync_log(&disk, &mut log);
     // The segment was lost, so the log's leader epochs must have been discarded too.
     let (log, _) = reopen_log(&disk, false, Offset::ZERO).unwrap();
-    assert_eq!((log.log_end(), log.epochs().entries()), (Offset::ZERO, &[][..]));
+    assert_eq!(
+        (log.log_end(), log.epochs().entries()),
+        (Offset::ZERO, &[][..])
+    );
     // A malformed leader epoch checkpoint must be replaced, even though the log has no segments.
-    disk.remove_file(&Path::new(PARTITION_DIR).join("00000000000000000000.log")).unwrap();
-    disk.overwrite(&Path::new(PARTITION_DIR).join("leader-epoch-checkpoint"), b"0\n3\n");
+    disk.remove_file(&Path::new(PARTITION_DIR).join("00000000000000000000.log"))
+        .unwrap();
+    disk.overwrite(
+        &Path::new(PARTITION_DIR).join("leader-epoch-checkpoint"),
+        b"0\n3\n",
+    );
     let (mut log, _) = reopen_log(&disk, false, Offset::ZERO).unwrap();
     sync_log(&disk, &mut log);
-    assert_eq!(crate::LeaderEpochs::load(&disk, Path::new(PARTITION_DIR)).unwrap().entries(), []);
+    assert_eq!(
+        crate::LeaderEpochs::load(&disk, Path::new(PARTITION_DIR))
+            .unwrap()
+            .entries(),
+        []
+    );
 }
 
 #[test]
@@ -216,10 +262,19 @@ fn batch_base_offset_outside_segment_range_is_treated_as_corruption() {
         let last = bytes.len() / 3 * 2;
         bytes[last..last + 8].copy_from_slice(&base_offset.to_be_bytes());
         disk.overwrite(&path, &bytes);
-        assert!(matches!(reopen_log(&disk, true, Offset(3)), Err(LogError::Corrupt { .. })), "{base_offset}");
+        assert!(
+            matches!(
+                reopen_log(&disk, true, Offset(3)),
+                Err(LogError::Corrupt { .. })
+            ),
+            "{base_offset}"
+        );
         // Above the recovery point, the corrupt batch is treated as an interrupted write and is truncated.
         let (mut log, recovery) = reopen_log(&disk, false, Offset::ZERO).unwrap();
-        assert_eq!((log.log_end(), recovery.truncated_bytes), (Offset(2), last as u64 / 2));
+        assert_eq!(
+            (log.log_end(), recovery.truncated_bytes),
+            (Offset(2), last as u64 / 2)
+        );
         append_batch(&mut log, 1, 20);
         log.roll().unwrap();
         assert_values_match_offsets(&mut log);
@@ -231,20 +286,37 @@ fn large_batches_are_located_correctly_even_with_corrupt_index() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let config = Arc::new(LogConfig::default());
-    let mut log = Log::create(Arc::new(disk.clone()), LogOptions { config, ..log_options(false) }).unwrap();
+    let mut log = Log::create(
+        Arc::new(disk.clone()),
+        LogOptions {
+            config,
+            ..log_options(false)
+        },
+    )
+    .unwrap();
     for _ in 0..12 {
         append_batch(&mut log, 2, 10_000);
     }
     let find = |log: &mut Log, offset: i64| {
         let slice = log.read(Offset(offset), log.log_end(), 1, true).unwrap();
         let bytes = log.read_slice(&slice).unwrap();
-        let first = Batches::new(&bytes).next().unwrap().unwrap().header.base_offset.0;
+        let first = Batches::new(&bytes)
+            .next()
+            .unwrap()
+            .unwrap()
+            .header
+            .base_offset
+            .0;
         assert_eq!(first, offset / 2 * 2);
     };
     find(&mut log, 5);
     let reads = disk.read_count();
     (6..22).for_each(|offset| find(&mut log, offset));
-    assert_eq!(disk.read_count() - reads, 2 * 16, "the preceding batch should not be read");
+    assert_eq!(
+        disk.read_count() - reads,
+        2 * 16,
+        "the preceding batch should not be read"
+    );
     sync_log(&disk, &mut log);
     log.close().unwrap();
     drop(log);
@@ -256,10 +328,15 @@ fn large_batches_are_located_correctly_even_with_corrupt_index() {
         let mut bytes = intact.clone();
         bytes[3 * 8 + 4..4 * 8].copy_from_slice(damage);
         disk.overwrite(&path, &bytes);
-        let options =
-            LogOptions { config: LogConfig::default().into(), recovery_point: Offset(24), ..log_options(true) };
+        let options = LogOptions {
+            config: LogConfig::default().into(),
+            recovery_point: Offset(24),
+            ..log_options(true)
+        };
         let (mut log, _) = Log::open(Arc::new(disk.clone()), options).unwrap();
-        (0..24).chain((0..24).rev()).for_each(|offset| find(&mut log, offset));
+        (0..24)
+            .chain((0..24).rev())
+            .for_each(|offset| find(&mut log, offset));
     }
 }
 
@@ -298,9 +375,14 @@ fn topic_id_file_is_written_atomically() {
         log.write_topic_id(types::Uuid(7)).unwrap();
         append_batch(&mut log, 1, 20);
         sync_log(&disk, &mut log);
-        let Some(after) = disk.take_crashed_disk() else { continue };
+        let Some(after) = disk.take_crashed_disk() else {
+            continue;
+        };
         let (log, _) = reopen_log(&after, false, Offset::ZERO).unwrap();
-        match log.read_topic_id().expect("the topic ID file should not be torn") {
+        match log
+            .read_topic_id()
+            .expect("the topic ID file should not be torn")
+        {
             Some(id) => intact_count += u32::from(id == types::Uuid(7)),
             None => none += 1,
         }
@@ -316,8 +398,13 @@ fn commit_succeeds_if_partition_directory_is_renamed_before_sync() {
     let ticket = log.prepare_sync().unwrap().unwrap();
     assert!(!ticket.dirs.is_empty());
     // Simulate the topic being deleted after `prepare_sync` but before the data is synced to disk.
-    disk.rename(Path::new(PARTITION_DIR), Path::new("/d/t-0.00000000000000000000000000000007-delete")).unwrap();
-    crate::commit_pending_syncs(&disk, Path::new("/d"), None, std::slice::from_ref(&ticket)).unwrap();
+    disk.rename(
+        Path::new(PARTITION_DIR),
+        Path::new("/d/t-0.00000000000000000000000000000007-delete"),
+    )
+    .unwrap();
+    crate::commit_pending_syncs(&disk, Path::new("/d"), None, std::slice::from_ref(&ticket))
+        .unwrap();
 }
 
 #[test]
@@ -331,7 +418,8 @@ fn recovery_after_failed_sync_reads_device_not_page_cache() {
         append_batch(&mut log, 3, 900);
         let ticket = log.prepare_sync().unwrap().unwrap();
         disk.inject_fault(crate::DiskFault::Sync, 0);
-        crate::commit_pending_syncs(&disk, Path::new("/d"), None, std::slice::from_ref(&ticket)).unwrap_err();
+        crate::commit_pending_syncs(&disk, Path::new("/d"), None, std::slice::from_ref(&ticket))
+            .unwrap_err();
         drop(log);
         // Simulate a process restart. After the failed sync, the page cache still holds all the data and has marked it
         // as clean.
@@ -339,7 +427,11 @@ fn recovery_after_failed_sync_reads_device_not_page_cache() {
         sync_log(&disk, &mut log);
         let visible_end = log.log_end();
         let (mut after, _) = reopen_log(&disk.crash(), false, Offset::ZERO).unwrap();
-        assert_eq!(after.log_end(), visible_end, "records visible after a restart should survive a power loss");
+        assert_eq!(
+            after.log_end(),
+            visible_end,
+            "records visible after a restart should survive a power loss"
+        );
         assert_values_match_offsets(&mut after);
         lost += u32::from(visible_end == Offset(2));
     }
@@ -385,9 +477,15 @@ fn batch_length_beyond_end_of_segment_is_reported_as_corruption() {
     bytes[second + 8..second + 12].copy_from_slice(&i32::MAX.to_be_bytes());
     disk.overwrite(&path, &bytes);
     // Regression test: a timestamp lookup in a batch with a corrupt length field tried to allocate two gigabytes.
-    let opened =
-        reopen_log(&disk, true, Offset(3)).map(|(mut log, _)| log.offset_for_timestamp(Timestamp(1_001)).map(|_| ()));
-    assert!(matches!(opened, Err(LogError::Corrupt { .. }) | Ok(Err(ReadError::Corrupt(_)))), "{opened:?}");
+    let opened = reopen_log(&disk, true, Offset(3))
+        .map(|(mut log, _)| log.offset_for_timestamp(Timestamp(1_001)).map(|_| ()));
+    assert!(
+        matches!(
+            opened,
+            Err(LogError::Corrupt { .. }) | Ok(Err(ReadError::Corrupt(_)))
+        ),
+        "{opened:?}"
+    );
 }
 
 #[test]
@@ -455,7 +553,11 @@ fn leader_epochs_are_written_by_the_next_flush_after_a_truncation_during_a_flush
         log.on_flushed(&ticket).unwrap();
         log.flush().unwrap();
         let stored = LeaderEpochs::load(&disk.crash(), Path::new(PARTITION_DIR)).unwrap();
-        assert_eq!(stored.latest(), Some(LeaderEpoch(0)), "refused: {is_refused}");
+        assert_eq!(
+            stored.latest(),
+            Some(LeaderEpoch(0)),
+            "refused: {is_refused}"
+        );
     }
 }
 
@@ -470,7 +572,10 @@ fn create_log_with_emptied_segment(disk: &FaultyMemDisk) -> Offset {
     append_batch(&mut log, 1, 20);
     log.close().unwrap();
     for suffix in ["log", "index", "timeindex"] {
-        disk.overwrite(&Path::new(PARTITION_DIR).join(format!("{:020}.{suffix}", 2)), &[]);
+        disk.overwrite(
+            &Path::new(PARTITION_DIR).join(format!("{:020}.{suffix}", 2)),
+            &[],
+        );
     }
     log.log_end()
 }
@@ -480,8 +585,14 @@ fn empty_non_active_segment_is_corruption_unless_topic_is_compacted() {
     let disk = FaultyMemDisk::new(1);
     let end = create_log_with_emptied_segment(&disk);
     let open = |is_compacted: bool| {
-        let closed = LogOptions { recovery_point: end, ..log_options(true) };
-        let config = Arc::new(LogConfig { is_compacted, ..LogConfig::clone(&closed.config) });
+        let closed = LogOptions {
+            recovery_point: end,
+            ..log_options(true)
+        };
+        let config = Arc::new(LogConfig {
+            is_compacted,
+            ..LogConfig::clone(&closed.config)
+        });
         Log::open(Arc::new(disk.clone()), LogOptions { config, ..closed })
     };
     let Err(LogError::Corrupt { reason, .. }) = open(false) else {
@@ -489,7 +600,10 @@ fn empty_non_active_segment_is_corruption_unless_topic_is_compacted() {
     };
     assert!(reason.starts_with("the segment is empty"), "{reason}");
     let (mut log, _) = open(true).unwrap();
-    assert_eq!((log.log_end(), read_values_from(&mut log, Offset(4)).len()), (end, 3));
+    assert_eq!(
+        (log.log_end(), read_values_from(&mut log, Offset(4)).len()),
+        (end, 3)
+    );
 }
 
 /// Kafka's cleaner leaves an empty segment when it removes all of a segment's records. The log must still open after
@@ -499,8 +613,13 @@ fn segment_emptied_by_compaction_stays_valid_after_policy_change() {
     let read = |first_dirty_offset: i64, clean: bool, recovery_point: i64| {
         let disk = FaultyMemDisk::new(1);
         create_log_with_emptied_segment(&disk);
-        let (recovery_point, first_dirty_offset) = (Offset(recovery_point), Offset(first_dirty_offset));
-        let found = LogOptions { recovery_point, first_dirty_offset, ..log_options(clean) };
+        let (recovery_point, first_dirty_offset) =
+            (Offset(recovery_point), Offset(first_dirty_offset));
+        let found = LogOptions {
+            recovery_point,
+            first_dirty_offset,
+            ..log_options(clean)
+        };
         let (mut log, _) = Log::open(Arc::new(disk), found)?;
         // Read from offset 0 and from the first offset after the gap.
         let values = [Offset(0), Offset(4)].map(|from| read_values_from(&mut log, from).len());
@@ -517,7 +636,11 @@ fn segment_emptied_by_compaction_stays_valid_after_policy_change() {
     );
     assert_eq!(read(4, true, 7).unwrap(), ([5, 3], Offset(7)));
     for recovery_point in 0..=7 {
-        assert_eq!(read(4, false, recovery_point).unwrap(), ([5, 3], Offset(7)), "{recovery_point}");
+        assert_eq!(
+            read(4, false, recovery_point).unwrap(),
+            ([5, 3], Offset(7)),
+            "{recovery_point}"
+        );
     }
 }
 
@@ -529,9 +652,14 @@ fn missing_segment_file_is_not_recreated() {
     sync_log(&disk, &mut log);
     log.release_files();
     // Simulate deleting and recreating a topic with the same name.
-    disk.rename(Path::new(PARTITION_DIR), Path::new("/d/t-0.x-delete")).unwrap();
+    disk.rename(Path::new(PARTITION_DIR), Path::new("/d/t-0.x-delete"))
+        .unwrap();
     disk.create_dir(Path::new(PARTITION_DIR)).unwrap();
     let end = log.log_end();
     assert!(log.read(Offset(0), end, 1 << 20, true).is_err());
-    assert!(disk.list_entries(Path::new(PARTITION_DIR)).unwrap().is_empty());
+    assert!(
+        disk.list_entries(Path::new(PARTITION_DIR))
+            .unwrap()
+            .is_empty()
+    );
 }

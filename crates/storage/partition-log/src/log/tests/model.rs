@@ -30,7 +30,11 @@ impl ModelBatch {
 
     fn encode(&self, size: usize) -> Vec<u8> {
         let (id, sequence) = self.producer.unwrap_or((-1, -1));
-        let codec = if self.base_offset % 3 == 0 { Codec::Lz4 } else { Codec::None };
+        let codec = if self.base_offset % 3 == 0 {
+            Codec::Lz4
+        } else {
+            Codec::None
+        };
         let mut builder = BatchBuilder::new(BatchOptions {
             producer_id: ProducerId(id),
             producer_epoch: ProducerEpoch(if id < 0 { -1 } else { 0 }),
@@ -41,7 +45,11 @@ impl ModelBatch {
         for (value, timestamp) in &self.records {
             let value = format!("{value:0>size$}");
             let timestamp = Timestamp(*timestamp);
-            builder.append(&NewRecord { timestamp, value: Some(value.as_bytes()), ..NewRecord::default() });
+            builder.append(&NewRecord {
+                timestamp,
+                value: Some(value.as_bytes()),
+                ..NewRecord::default()
+            });
         }
         builder.build()
     }
@@ -77,7 +85,11 @@ fn small_segment_config() -> LogConfig {
     }
 }
 
-fn open_log(disk: &FaultyMemDisk, recovery_point: Offset, had_clean_shutdown: bool) -> Result<Log, crate::LogError> {
+fn open_log(
+    disk: &FaultyMemDisk,
+    recovery_point: Offset,
+    had_clean_shutdown: bool,
+) -> Result<Log, crate::LogError> {
     let options = LogOptions {
         partition_dir: Path::new(PARTITION_DIR).into(),
         config: small_segment_config().into(),
@@ -115,7 +127,11 @@ impl LogModelTester {
     }
 
     fn next_sequence(&self, id: i64) -> i32 {
-        let last = self.batches.iter().rev().find_map(|batch| batch.producer.filter(|p| p.0 == id).map(|p| (batch, p)));
+        let last = self
+            .batches
+            .iter()
+            .rev()
+            .find_map(|batch| batch.producer.filter(|p| p.0 == id).map(|p| (batch, p)));
         last.map_or(0, |(batch, (_, first))| first + batch.records.len() as i32)
     }
 
@@ -135,8 +151,17 @@ impl LogModelTester {
         };
         let bytes = batch.encode(usize::from(arg % 90));
         let valid = ValidBatch::from_internal_batch(&bytes).unwrap();
-        let append = if arg % 11 < 6 { Log::append_buffered } else { Log::append };
-        match append(&mut self.log, Timestamp(self.clock), &valid, LeaderEpoch(self.epoch)) {
+        let append = if arg % 11 < 6 {
+            Log::append_buffered
+        } else {
+            Log::append
+        };
+        match append(
+            &mut self.log,
+            Timestamp(self.clock),
+            &valid,
+            LeaderEpoch(self.epoch),
+        ) {
             Ok(appended) => {
                 assert!(!appended.is_duplicate);
                 assert_eq!(
@@ -156,8 +181,12 @@ impl LogModelTester {
     /// Checks that a retry of one of a producer's last five batches is deduplicated.
     fn check_retry_deduplicated(&mut self, arg: u16) {
         let id = 1 + i64::from(arg % 2);
-        let producer_batches: Vec<_> =
-            self.batches.iter().filter(|b| b.producer.is_some_and(|p| p.0 == id)).cloned().collect();
+        let producer_batches: Vec<_> = self
+            .batches
+            .iter()
+            .filter(|b| b.producer.is_some_and(|p| p.0 == id))
+            .cloned()
+            .collect();
         let last = producer_batches
             .iter()
             .rev()
@@ -167,13 +196,24 @@ impl LogModelTester {
         let Some(batch) = last else { return };
         let bytes = batch.encode(10);
         let valid = ValidBatch::from_internal_batch(&bytes).unwrap();
-        let again = self.log.append(Timestamp(self.clock), &valid, LeaderEpoch(self.epoch)).unwrap();
-        assert_eq!((again.is_duplicate, again.first_offset.0), (true, batch.base_offset));
+        let again = self
+            .log
+            .append(Timestamp(self.clock), &valid, LeaderEpoch(self.epoch))
+            .unwrap();
+        assert_eq!(
+            (again.is_duplicate, again.first_offset.0),
+            (true, batch.base_offset)
+        );
     }
 
     fn sync(&mut self) -> Result<(), crate::DiskError> {
         if let Some(ticket) = self.log.prepare_sync()? {
-            commit_pending_syncs(&self.disk, Path::new("/d"), None, std::slice::from_ref(&ticket))?;
+            commit_pending_syncs(
+                &self.disk,
+                Path::new("/d"),
+                None,
+                std::slice::from_ref(&ticket),
+            )?;
             self.durable_end = ticket.end_offset.0;
         }
         Ok(())
@@ -193,14 +233,22 @@ impl LogModelTester {
     }
 
     fn apply_retention(&mut self) -> Result<(), crate::ReadError> {
-        let deletion = self.log.apply_retention(Timestamp(self.clock), Offset(self.durable_end)).inspect_err(|_| {
-            // Retention failed partway, so some segments may already have been deleted.
-            self.start_max = self.durable_end.max(self.start);
-        })?;
-        assert!(self.log.log_start().0 <= self.durable_end.max(self.start), "R27");
+        let deletion = self
+            .log
+            .apply_retention(Timestamp(self.clock), Offset(self.durable_end))
+            .inspect_err(|_| {
+                // Retention failed partway, so some segments may already have been deleted.
+                self.start_max = self.durable_end.max(self.start);
+            })?;
+        assert!(
+            self.log.log_start().0 <= self.durable_end.max(self.start),
+            "R27"
+        );
         self.start = self.log.log_start().0;
         for file in deletion.into_iter().flat_map(|deletion| deletion.paths) {
-            self.disk.remove_file(&file).map_err(crate::DiskError::context("remove", &file))?;
+            self.disk
+                .remove_file(&file)
+                .map_err(crate::DiskError::context("remove", &file))?;
         }
         Ok(())
     }
@@ -216,8 +264,16 @@ impl LogModelTester {
         self.log = open_log(&self.disk, self.checkpoint, false).expect("recovery should succeed");
         self.batches.extend(self.failed_batch.take());
         let end = self.log.log_end().0;
-        assert!(end >= self.durable_end, "durable up to {}, found up to {end}", self.durable_end);
-        assert!(end <= self.end_offset(), "written up to {}, found up to {end}", self.end_offset());
+        assert!(
+            end >= self.durable_end,
+            "durable up to {}, found up to {end}",
+            self.durable_end
+        );
+        assert!(
+            end <= self.end_offset(),
+            "written up to {}, found up to {end}",
+            self.end_offset()
+        );
         let start_max = std::mem::take(&mut self.start_max).max(self.start);
         assert!(
             self.log.log_start().0 <= start_max,
@@ -225,7 +281,11 @@ impl LogModelTester {
         );
         self.start = self.log.log_start().0;
         self.batches.retain(|batch| batch.end_offset() <= end);
-        assert_eq!(self.end_offset().max(self.start), end, "the log should end at a batch boundary");
+        assert_eq!(
+            self.end_offset().max(self.start),
+            end,
+            "the log should end at a batch boundary"
+        );
         self.durable_end = self.durable_end.min(end);
         self.disk.fail_after_operations(None);
         self.log.start_epoch(LeaderEpoch(self.epoch));
@@ -234,7 +294,9 @@ impl LogModelTester {
     fn restart(&mut self) {
         self.log.close().unwrap();
         self.log = open_log(&self.disk, self.checkpoint, true).unwrap();
-        self.log.delete_records(Offset(self.start), self.log.log_end()).unwrap();
+        self.log
+            .delete_records(Offset(self.start), self.log.log_end())
+            .unwrap();
         self.durable_end = self.end_offset();
         self.checkpoint = self.log.recovery_point();
     }
@@ -250,7 +312,10 @@ impl LogModelTester {
         };
         if failed && arg % 4 == 3 {
             let again = self.append(arg);
-            assert!(matches!(again, Err(AppendError::Offline(_))), "R21: no append should be accepted after an error");
+            assert!(
+                matches!(again, Err(AppendError::Offline(_))),
+                "R21: no append should be accepted after an error"
+            );
             self.failed_batch.take();
             // Of the two failed appends, only the first may have reached the disk. `failed_batch` describes the second,
             // so it cannot be used to check the recovered log.
@@ -271,7 +336,8 @@ impl LogModelTester {
         self.checkpoint = self.checkpoint.min(self.log.recovery_point());
         self.sync().unwrap();
         self.durable_end = self.durable_end.min(self.log.log_end().0);
-        self.batches.retain(|batch| batch.end_offset() <= self.log.log_end().0);
+        self.batches
+            .retain(|batch| batch.end_offset() <= self.log.log_end().0);
         self.start = self.log.log_start().0;
         self.crash(arg);
     }
@@ -283,8 +349,14 @@ impl LogModelTester {
             13 => self.log.roll().unwrap(),
             14 => self.truncate(arg),
             15 => {
-                let to = Offset((self.start + i64::from(arg % 20)).min(self.durable_end.max(self.start)));
-                self.start = self.log.delete_records(to, Offset(self.durable_end).max(to)).unwrap().0;
+                let to = Offset(
+                    (self.start + i64::from(arg % 20)).min(self.durable_end.max(self.start)),
+                );
+                self.start = self
+                    .log
+                    .delete_records(to, Offset(self.durable_end).max(to))
+                    .unwrap()
+                    .0;
             }
             16 => self.apply_retention().unwrap(),
             17 => self.crash(arg),
@@ -307,22 +379,48 @@ impl LogModelTester {
 
     fn check_invariants(&mut self) {
         let (start, end) = (self.start, self.end_offset());
-        assert_eq!((self.log.log_start().0, self.log.log_end().0), (start, end.max(start)));
+        assert_eq!(
+            (self.log.log_start().0, self.log.log_end().0),
+            (start, end.max(start))
+        );
         let records: Vec<(i64, u64, i64, i32)> = self
             .batches
             .iter()
-            .flat_map(|b| b.records.iter().enumerate().map(|(i, r)| (b.base_offset + i as i64, r.0, r.1, b.epoch)))
+            .flat_map(|b| {
+                b.records
+                    .iter()
+                    .enumerate()
+                    .map(|(i, r)| (b.base_offset + i as i64, r.0, r.1, b.epoch))
+            })
             .filter(|record| record.0 >= start)
             .collect();
         for from in [start, start + (end - start) / 3, end - 1] {
             if (start..end).contains(&from) {
-                let expected: Vec<_> = records.iter().filter(|record| record.0 >= from).copied().collect();
+                let expected: Vec<_> = records
+                    .iter()
+                    .filter(|record| record.0 >= from)
+                    .copied()
+                    .collect();
                 assert_eq!(self.read(from), expected);
             }
         }
-        for time in [0, self.clock - 9, self.clock - 4, self.clock - 1, self.clock, self.clock + 99] {
-            let found = self.log.offset_for_timestamp(Timestamp(time)).unwrap().map(|f| (f.offset.0, f.timestamp.0));
-            let expected = records.iter().find(|record| record.2 >= time).map(|record| (record.0, record.2));
+        for time in [
+            0,
+            self.clock - 9,
+            self.clock - 4,
+            self.clock - 1,
+            self.clock,
+            self.clock + 99,
+        ] {
+            let found = self
+                .log
+                .offset_for_timestamp(Timestamp(time))
+                .unwrap()
+                .map(|f| (f.offset.0, f.timestamp.0));
+            let expected = records
+                .iter()
+                .find(|record| record.2 >= time)
+                .map(|record| (record.0, record.2));
             assert_eq!(found, expected, "first record at {time}");
         }
         for record in &records {
@@ -334,9 +432,18 @@ impl LogModelTester {
             );
         }
         for id in [1, 2] {
-            let last = self.batches.iter().rev().find(|batch| batch.producer.is_some_and(|p| p.0 == id));
+            let last = self
+                .batches
+                .iter()
+                .rev()
+                .find(|batch| batch.producer.is_some_and(|p| p.0 == id));
             let found = self.log.producers().iter().find(|(known, _)| known.0 == id);
-            let found = found.and_then(|(_, entry)| entry.batches.back().map(|b| (b.last_sequence, b.last_offset.0)));
+            let found = found.and_then(|(_, entry)| {
+                entry
+                    .batches
+                    .back()
+                    .map(|b| (b.last_sequence, b.last_offset.0))
+            });
             let expected = last.map(|batch| (self.next_sequence(id) - 1, batch.end_offset() - 1));
             // The log may have forgotten a producer whose batches were all deleted by retention.
             if found.is_some() || last.is_some_and(|batch| batch.base_offset >= start) {
@@ -357,13 +464,25 @@ impl LogModelTester {
                 for record in batch.records(&mut scratch, 1 << 20).unwrap() {
                     let record = record.unwrap();
                     if record.offset.0 >= from {
-                        let value = std::str::from_utf8(record.value.unwrap()).unwrap().parse().unwrap();
-                        found.push((record.offset.0, value, record.timestamp.0, batch.header.leader_epoch.0));
+                        let value = std::str::from_utf8(record.value.unwrap())
+                            .unwrap()
+                            .parse()
+                            .unwrap();
+                        found.push((
+                            record.offset.0,
+                            value,
+                            record.timestamp.0,
+                            batch.header.leader_epoch.0,
+                        ));
                     }
                 }
                 at = batch.header.next_offset();
             }
-            assert!(at > before, "no records found at {at}, but the log ends at {}", self.log.log_end());
+            assert!(
+                at > before,
+                "no records found at {at}, but the log ends at {}",
+                self.log.log_end()
+            );
         }
         found
     }
@@ -391,7 +510,9 @@ fn indexes_rebuilt_at_startup_survive_a_power_loss() {
 
 #[test]
 fn interrupted_index_rebuild_is_repeated() {
-    for (seed, operations) in (0..40).flat_map(|seed| (0..40).map(move |operations| (seed, operations))) {
+    for (seed, operations) in
+        (0..40).flat_map(|seed| (0..40).map(move |operations| (seed, operations)))
+    {
         let (is_rolled, had_clean_shutdown) = (seed % 2 == 0, seed % 4 < 2);
         let mut run = LogModelTester::new(seed);
         // Only the time index shows that the largest timestamp is in the middle of the segment.
@@ -404,7 +525,9 @@ fn interrupted_index_rebuild_is_repeated() {
             run.append(60).unwrap();
         }
         run.restart();
-        run.disk.remove_file(&Path::new(PARTITION_DIR).join("00000000000000000000.timeindex")).unwrap();
+        run.disk
+            .remove_file(&Path::new(PARTITION_DIR).join("00000000000000000000.timeindex"))
+            .unwrap();
         run.disk.sync_dir(Path::new(PARTITION_DIR)).unwrap();
 
         run.disk.fail_after_operations(Some(operations));

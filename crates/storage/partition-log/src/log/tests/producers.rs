@@ -8,7 +8,12 @@ use std::path::Path;
 use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 
 /// Appends a batch of two records.
-fn append_producer_batch(log: &mut Log, id: i64, epoch: i16, sequence: i32) -> Result<AppendInfo, AppendError> {
+fn append_producer_batch(
+    log: &mut Log,
+    id: i64,
+    epoch: i16,
+    sequence: i32,
+) -> Result<AppendInfo, AppendError> {
     let mut builder = BatchBuilder::new(BatchOptions {
         producer_id: ProducerId(id),
         producer_epoch: ProducerEpoch(epoch),
@@ -16,10 +21,17 @@ fn append_producer_batch(log: &mut Log, id: i64, epoch: i16, sequence: i32) -> R
         ..BatchOptions::default()
     });
     for _ in 0..2 {
-        builder.append(&NewRecord { value: Some(&[1; 40]), ..NewRecord::default() });
+        builder.append(&NewRecord {
+            value: Some(&[1; 40]),
+            ..NewRecord::default()
+        });
     }
     let leader_epoch = log.last_epoch().max(LeaderEpoch(0));
-    log.append(Timestamp(0), &ValidBatch::from_internal_batch(&builder.build()).unwrap(), leader_epoch)
+    log.append(
+        Timestamp(0),
+        &ValidBatch::from_internal_batch(&builder.build()).unwrap(),
+        leader_epoch,
+    )
 }
 
 /// Restarts the log from a snapshot that has only each producer's last batch, as if Kafka had written it.
@@ -27,10 +39,21 @@ fn restart_cleanly(disk: &FaultyMemDisk, mut log: Log) -> Log {
     log.close().unwrap();
     let path = Path::new(PARTITION_DIR).join(format!("{:020}.snapshot", log.log_end().0));
     let snapshot = disk.read(&path).unwrap().unwrap();
-    let last_entries: BTreeMap<&[u8], &[u8]> = snapshot[10..].chunks(46).map(|entry| (&entry[..8], entry)).collect();
-    let mut body = i32::try_from(last_entries.len()).unwrap().to_be_bytes().to_vec();
-    last_entries.values().for_each(|entry| body.extend_from_slice(entry));
-    disk.overwrite(&path, &[&snapshot[..2], &record::crc32c(&body).to_be_bytes(), &body].concat());
+    let last_entries: BTreeMap<&[u8], &[u8]> = snapshot[10..]
+        .chunks(46)
+        .map(|entry| (&entry[..8], entry))
+        .collect();
+    let mut body = i32::try_from(last_entries.len())
+        .unwrap()
+        .to_be_bytes()
+        .to_vec();
+    last_entries
+        .values()
+        .for_each(|entry| body.extend_from_slice(entry));
+    disk.overwrite(
+        &path,
+        &[&snapshot[..2], &record::crc32c(&body).to_be_bytes(), &body].concat(),
+    );
     reopen_log(disk, true, Offset::ZERO).unwrap().0
 }
 
@@ -41,7 +64,11 @@ fn last_five_batches_are_deduplicated_after_clean_restart() {
         let mut log = new_log(&disk);
         let mut first_offsets = Vec::new();
         for i in 0..8 {
-            first_offsets.push(append_producer_batch(&mut log, 7, 0, i * 2).unwrap().first_offset);
+            first_offsets.push(
+                append_producer_batch(&mut log, 7, 0, i * 2)
+                    .unwrap()
+                    .first_offset,
+            );
             for other in 0..others {
                 append_producer_batch(&mut log, 100 + other, 0, i * 2).unwrap();
             }
@@ -50,16 +77,27 @@ fn last_five_batches_are_deduplicated_after_clean_restart() {
         let end = log.log_end();
         for i in [4, 3, 7, 5, 6] {
             let again = append_producer_batch(&mut log, 7, 0, i * 2).unwrap();
-            assert_eq!((again.is_duplicate, again.first_offset), (true, first_offsets[i as usize]), "batch {i}");
+            assert_eq!(
+                (again.is_duplicate, again.first_offset),
+                (true, first_offsets[i as usize]),
+                "batch {i}"
+            );
         }
         assert_eq!(log.log_end(), end, "no batch should be written twice");
         for sequence in [4, 18, 15] {
             assert!(
-                matches!(append_producer_batch(&mut log, 7, 0, sequence), Err(AppendError::Producer(_))),
+                matches!(
+                    append_producer_batch(&mut log, 7, 0, sequence),
+                    Err(AppendError::Producer(_))
+                ),
                 "sequence {sequence}"
             );
         }
-        assert!(!append_producer_batch(&mut log, 7, 0, 16).unwrap().is_duplicate);
+        assert!(
+            !append_producer_batch(&mut log, 7, 0, 16)
+                .unwrap()
+                .is_duplicate
+        );
     }
 }
 
@@ -75,7 +113,8 @@ fn dedup_window_is_restored_without_the_batches() {
     log.delete_records(log.log_end(), log.log_end()).unwrap();
     log.drop_deleted().unwrap().unwrap();
     let assert_has_window = |log: &mut Log| {
-        let retried = [2, 4, 6, 8, 10, 12].map(|sequence| append_producer_batch(log, 7, 0, sequence).ok());
+        let retried =
+            [2, 4, 6, 8, 10, 12].map(|sequence| append_producer_batch(log, 7, 0, sequence).ok());
         assert_eq!(
             retried.map(|info| info.map(|info| info.first_offset.0)),
             [None, Some(4), Some(6), Some(8), Some(10), Some(12)]
@@ -88,9 +127,14 @@ fn dedup_window_is_restored_without_the_batches() {
     append_producer_batch(&mut log, 7, 0, 14).unwrap();
     log.truncate_to(Offset(16)).unwrap();
     assert_has_window(&mut log);
-    let snapshot = disk.read(&Path::new(PARTITION_DIR).join(format!("{:020}.snapshot", 14))).unwrap().unwrap();
+    let snapshot = disk
+        .read(&Path::new(PARTITION_DIR).join(format!("{:020}.snapshot", 14)))
+        .unwrap()
+        .unwrap();
     let mut replica = new_log(&FaultyMemDisk::new(2));
-    replica.reset_from_remote(Offset(14), Offset::ZERO, b"0\n1\n0 0\n", &snapshot).unwrap();
+    replica
+        .reset_from_remote(Offset(14), Offset::ZERO, b"0\n1\n0 0\n", &snapshot)
+        .unwrap();
     assert_has_window(&mut replica);
     append_producer_batch(&mut replica, 7, 0, 14).unwrap();
     replica.truncate_to(Offset(14)).unwrap();
@@ -108,13 +152,29 @@ fn dedup_window_is_restored_only_from_current_producer_epoch() {
     let retried = append_producer_batch(&mut log, 7, 1, 2).unwrap();
     let mut log = restart_cleanly(&disk, log);
     assert!(
-        matches!(append_producer_batch(&mut log, 7, 1, 4 + 2), Err(AppendError::Producer(_))),
+        matches!(
+            append_producer_batch(&mut log, 7, 1, 4 + 2),
+            Err(AppendError::Producer(_))
+        ),
         "a sequence gap should still be rejected"
     );
-    assert_eq!(append_producer_batch(&mut log, 7, 1, 0).unwrap().first_offset, Offset(6));
-    assert_eq!(append_producer_batch(&mut log, 7, 1, 2).unwrap().first_offset, retried.first_offset);
+    assert_eq!(
+        append_producer_batch(&mut log, 7, 1, 0)
+            .unwrap()
+            .first_offset,
+        Offset(6)
+    );
+    assert_eq!(
+        append_producer_batch(&mut log, 7, 1, 2)
+            .unwrap()
+            .first_offset,
+        retried.first_offset
+    );
     assert!(
-        matches!(append_producer_batch(&mut log, 7, 0, 6), Err(AppendError::Producer(_))),
+        matches!(
+            append_producer_batch(&mut log, 7, 0, 6),
+            Err(AppendError::Producer(_))
+        ),
         "the old epoch should still be fenced"
     );
     let entry = log.producers().iter().next().unwrap().1;
@@ -133,7 +193,12 @@ fn duplicate_batches_are_detected_after_two_restarts() {
     let mut log = restart_cleanly(&disk, log);
     append_producer_batch(&mut log, 7, 0, 10).unwrap();
     for i in 1..6 {
-        assert_eq!(append_producer_batch(&mut log, 7, 0, i * 2).unwrap().first_offset, Offset(i64::from(i) * 2));
+        assert_eq!(
+            append_producer_batch(&mut log, 7, 0, i * 2)
+                .unwrap()
+                .first_offset,
+            Offset(i64::from(i) * 2)
+        );
     }
     assert_eq!(log.log_end(), Offset(12));
 }
@@ -156,7 +221,11 @@ fn producer_snapshot_is_discarded_when_its_batches_are_truncated() {
     // The first truncation must have deleted the snapshot at offset 10. Otherwise this truncation would load it,
     // although it describes batches that are no longer in the log.
     log.truncate_to(Offset(14)).unwrap();
-    let known: Vec<_> = log.producers().iter().map(|(id, entry)| (id.0, entry.last_sequence())).collect();
+    let known: Vec<_> = log
+        .producers()
+        .iter()
+        .map(|(id, entry)| (id.0, entry.last_sequence()))
+        .collect();
     assert_eq!(known, [(7, 3), (8, 9)]);
 }
 
@@ -168,7 +237,10 @@ fn full_truncation_clears_producer_state() {
     let mut log = restart_cleanly(&disk, log);
     log.truncate_fully(Offset(2)).unwrap();
     let (log, _) = reopen_log(&disk, false, Offset::ZERO).unwrap();
-    assert_eq!((log.log_end(), log.producers().iter().count()), (Offset(2), 0));
+    assert_eq!(
+        (log.log_end(), log.producers().iter().count()),
+        (Offset(2), 0)
+    );
 }
 
 #[test]
@@ -181,7 +253,9 @@ fn recovery_removes_every_torn_snapshot() {
         log.roll().unwrap();
     }
     drop(log);
-    assert!(disk.read(&snapshot(2)).unwrap().is_some() && disk.read(&snapshot(4)).unwrap().is_some());
+    assert!(
+        disk.read(&snapshot(2)).unwrap().is_some() && disk.read(&snapshot(4)).unwrap().is_some()
+    );
     for torn in [2, 4] {
         let intact = disk.read(&snapshot(torn)).unwrap().unwrap();
         disk.overwrite(&snapshot(torn), &intact[..intact.len() - 1]);
@@ -201,7 +275,13 @@ fn log_with_old_producer_batch(disk: &FaultyMemDisk) -> Log {
         }
         append_producer_batch(&mut log, 8, 0, sequence).unwrap();
     }
-    commit_pending_syncs(disk, Path::new("/d"), None, &[log.prepare_sync().unwrap().unwrap()]).unwrap();
+    commit_pending_syncs(
+        disk,
+        Path::new("/d"),
+        None,
+        &[log.prepare_sync().unwrap().unwrap()],
+    )
+    .unwrap();
     log
 }
 
@@ -213,7 +293,9 @@ fn dedups_after_segment_deletion(disk: &FaultyMemDisk, mut log: Log) -> bool {
     disk.sync_dir(Path::new(PARTITION_DIR)).unwrap();
     let (mut log, _) = reopen_log(&disk.crash(), false, Offset::ZERO).unwrap();
     assert_eq!(log.segment_count(), 1);
-    append_producer_batch(&mut log, 7, 0, 0).unwrap().is_duplicate
+    append_producer_batch(&mut log, 7, 0, 0)
+        .unwrap()
+        .is_duplicate
 }
 
 /// Found by the simulator: the snapshot that covered the deleted segments was never synced.
@@ -221,7 +303,10 @@ fn dedups_after_segment_deletion(disk: &FaultyMemDisk, mut log: Log) -> bool {
 fn producer_state_of_deleted_segment_survives_power_loss() {
     for seed in 0..20 {
         let disk = FaultyMemDisk::new(seed);
-        assert!(dedups_after_segment_deletion(&disk, log_with_old_producer_batch(&disk)), "seed {seed}");
+        assert!(
+            dedups_after_segment_deletion(&disk, log_with_old_producer_batch(&disk)),
+            "seed {seed}"
+        );
     }
 }
 
@@ -247,14 +332,37 @@ fn producer_ids_of_another_cluster_are_forgotten() {
             append_producer_batch(&mut log, id, 0, sequence).unwrap();
         }
         log.start_epoch(LeaderEpoch(LeaderEpoch::CLUSTER_GAP - 1));
-        assert!(append_producer_batch(&mut log, 7, 0, 0).unwrap().is_duplicate);
+        assert!(
+            append_producer_batch(&mut log, 7, 0, 0)
+                .unwrap()
+                .is_duplicate
+        );
         log.start_epoch(LeaderEpoch(LeaderEpoch::CLUSTER_GAP));
-        assert!(!append_producer_batch(&mut log, 7, 0, 0).unwrap().is_duplicate);
-        let mut log =
-            if is_clean { restart_cleanly(&disk, log) } else { reopen_log(&disk, false, Offset::ZERO).unwrap().0 };
-        assert_eq!(append_producer_batch(&mut log, 7, 0, 0).unwrap().first_offset, Offset(8));
-        assert!(append_producer_batch(&mut log, 7, 0, 4).is_err(), "only the other cluster's producer wrote that");
-        assert!(!append_producer_batch(&mut log, 8, 0, 0).unwrap().is_duplicate);
+        assert!(
+            !append_producer_batch(&mut log, 7, 0, 0)
+                .unwrap()
+                .is_duplicate
+        );
+        let mut log = if is_clean {
+            restart_cleanly(&disk, log)
+        } else {
+            reopen_log(&disk, false, Offset::ZERO).unwrap().0
+        };
+        assert_eq!(
+            append_producer_batch(&mut log, 7, 0, 0)
+                .unwrap()
+                .first_offset,
+            Offset(8)
+        );
+        assert!(
+            append_producer_batch(&mut log, 7, 0, 4).is_err(),
+            "only the other cluster's producer wrote that"
+        );
+        assert!(
+            !append_producer_batch(&mut log, 8, 0, 0)
+                .unwrap()
+                .is_duplicate
+        );
     }
 }
 
@@ -268,7 +376,8 @@ fn producer_state_from_tiered_storage_survives_a_power_loss() {
         let mut log = new_log(&disk);
         append_producer_batch(&mut log, 8, 0, 0).unwrap();
         super::sync_log(&disk, &mut log);
-        log.reset_from_remote(Offset(2), Offset::ZERO, b"0\n1\n0 0\n", &snapshot).unwrap();
+        log.reset_from_remote(Offset(2), Offset::ZERO, b"0\n1\n0 0\n", &snapshot)
+            .unwrap();
         let (log, _) = reopen_log(&disk.crash(), false, Offset::ZERO).unwrap();
         assert_eq!(log.producers().to_snapshot(), snapshot, "seed {seed}");
     }
@@ -276,30 +385,43 @@ fn producer_state_from_tiered_storage_survives_a_power_loss() {
 
 #[test]
 fn followers_snapshot_omits_the_producers_of_another_cluster() {
-    for (epoch, expected) in [(LeaderEpoch::CLUSTER_GAP - 1, 1), (LeaderEpoch::CLUSTER_GAP, 0)] {
+    for (epoch, expected) in [
+        (LeaderEpoch::CLUSTER_GAP - 1, 1),
+        (LeaderEpoch::CLUSTER_GAP, 0),
+    ] {
         let disk = FaultyMemDisk::new(1);
         let mut log = new_log(&disk);
         append_producer_batch(&mut log, 7, 0, 0).unwrap();
         let mut log = restart_cleanly(&disk, log);
         log.forget_producers_of_previous_cluster(LeaderEpoch(epoch));
-        assert_eq!(restart_cleanly(&disk, log).producers().iter().count(), expected);
+        assert_eq!(
+            restart_cleanly(&disk, log).producers().iter().count(),
+            expected
+        );
     }
 }
 
 #[test]
 fn deleted_transaction_of_another_cluster_does_not_stay_open() {
-    for (epoch, first_open) in [(LeaderEpoch::CLUSTER_GAP - 1, 0), (LeaderEpoch::CLUSTER_GAP, 2)] {
+    for (epoch, first_open) in [
+        (LeaderEpoch::CLUSTER_GAP - 1, 0),
+        (LeaderEpoch::CLUSTER_GAP, 2),
+    ] {
         for deleted_before_cutover in [0, 4] {
             let mut log = new_log(&FaultyMemDisk::new(1));
             for (id, sequence) in [(7, 0), (8, 0), (8, 2)] {
                 super::recovery::append_producer_batch(&mut log, id, sequence, 10, true);
             }
-            log.delete_records(Offset(deleted_before_cutover), Offset(6)).unwrap();
+            log.delete_records(Offset(deleted_before_cutover), Offset(6))
+                .unwrap();
             log.start_epoch(LeaderEpoch(epoch));
             if deleted_before_cutover == 0 {
                 log.delete_records(Offset(4), Offset(6)).unwrap();
             }
-            assert_eq!(log.producers().first_unstable_offset(Offset(6)), Some(Offset(first_open)));
+            assert_eq!(
+                log.producers().first_unstable_offset(Offset(6)),
+                Some(Offset(first_open))
+            );
         }
     }
 }

@@ -1,10 +1,13 @@
 //! Tests recovery from the recovery point: how much it reads, and that its result equals that of a full recovery.
 
 use super::{
-    PARTITION_DIR, append_batch, assert_values_match_offsets, log_options, new_log, read_values_from, reopen_log,
-    sync_log,
+    PARTITION_DIR, append_batch, assert_values_match_offsets, log_options, new_log,
+    read_values_from, reopen_log, sync_log,
 };
-use crate::{Disk, FaultyMemDisk, Log, LogConfig, LogError, LogOptions, ProducerEntry, RecoveryListener, TxnEntry};
+use crate::{
+    Disk, FaultyMemDisk, Log, LogConfig, LogError, LogOptions, ProducerEntry, RecoveryListener,
+    TxnEntry,
+};
 use record::control::{ControlRecord, EndTxnMarker, end_txn_batch};
 use record::{BatchBuilder, BatchOptions, NewRecord, ValidBatch};
 use std::path::Path;
@@ -15,7 +18,10 @@ use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, SeededRng, Timestamp
 /// Creates a log with one large segment.
 fn log_with_large_segment(disk: &FaultyMemDisk) -> Log {
     let mut log = new_log(disk);
-    log.reconfigure(LogConfig { segment_bytes: 1 << 30, ..LogConfig::clone(&log_options(false).config) });
+    log.reconfigure(LogConfig {
+        segment_bytes: 1 << 30,
+        ..LogConfig::clone(&log_options(false).config)
+    });
     log
 }
 
@@ -44,7 +50,14 @@ fn only_data_above_recovery_point_is_scanned() {
     let written = log.size_bytes();
     drop(log);
     let (mut log, recovery) = reopen_log(&disk, false, point).unwrap();
-    assert_eq!((log.log_end(), recovery.truncated_bytes, recovery.rebuilt_segments), (Offset(1_040), 0, 1));
+    assert_eq!(
+        (
+            log.log_end(),
+            recovery.truncated_bytes,
+            recovery.rebuilt_segments
+        ),
+        (Offset(1_040), 0, 1)
+    );
     let most = written - flushed + 2 * 200;
     assert!(
         recovery.scanned_bytes <= most,
@@ -75,7 +88,10 @@ fn only_torn_tail_above_recovery_point_is_truncated() {
     torn[flushed + 2 * size + 70] ^= 1;
     disk.overwrite(&path, &torn);
     let (mut log, recovery) = reopen_log(&disk, false, point).unwrap();
-    assert_eq!((log.log_end(), recovery.truncated_bytes), (Offset(104), 2 * size as u64));
+    assert_eq!(
+        (log.log_end(), recovery.truncated_bytes),
+        (Offset(104), 2 * size as u64)
+    );
     assert_values_match_offsets(&mut log);
     append_batch(&mut log, 2, 20);
     assert_values_match_offsets(&mut log);
@@ -84,7 +100,10 @@ fn only_torn_tail_above_recovery_point_is_truncated() {
     let mut damaged = full;
     damaged[flushed - 5] ^= 1;
     disk.overwrite(&path, &damaged);
-    assert!(matches!(reopen_log(&disk, false, point), Err(LogError::Corrupt { .. })));
+    assert!(matches!(
+        reopen_log(&disk, false, point),
+        Err(LogError::Corrupt { .. })
+    ));
 }
 
 #[test]
@@ -105,11 +124,17 @@ fn log_ending_below_recovery_point_is_reported() {
         let full = disk.read(&path).unwrap().unwrap();
         let batch = 12 + u32::from_be_bytes(full[8..12].try_into().unwrap()) as usize;
         // Truncate the file at a batch boundary, so that no batch looks partially written.
-        disk.overwrite(&path, &full[..(size as usize / batch - 1) * batch * remaining_len.min(1)]);
+        disk.overwrite(
+            &path,
+            &full[..(size as usize / batch - 1) * batch * remaining_len.min(1)],
+        );
         let Err(LogError::Corrupt { reason, .. }) = reopen_log(&disk, false, point) else {
             panic!("missing synced records should be reported as corruption")
         };
-        assert!(reason.contains("recovery-point-offset-checkpoint"), "{reason}");
+        assert!(
+            reason.contains("recovery-point-offset-checkpoint"),
+            "{reason}"
+        );
         // Follow the advice in the error message: without the recovery point checkpoint, the log opens.
         let (mut log, _) = reopen_log(&disk, false, Offset::ZERO).unwrap();
         assert_values_match_offsets(&mut log);
@@ -153,15 +178,28 @@ fn remaining_segment_count_reaches_zero_even_if_recovery_truncates_log() {
             disk.overwrite(&path, &bytes);
         }
         let progress = ProgressRecorder::default();
-        let (log, recovery) = Log::open_with_progress(Arc::new(disk), log_options(false), &progress).unwrap();
+        let (log, recovery) =
+            Log::open_with_progress(Arc::new(disk), log_options(false), &progress).unwrap();
         assert_eq!(log.segment_count() as i64 == segments, !torn);
-        assert_eq!((progress.remaining_segments.into_inner(), progress.peak_remaining.into_inner()), (0, segments));
+        assert_eq!(
+            (
+                progress.remaining_segments.into_inner(),
+                progress.peak_remaining.into_inner()
+            ),
+            (0, segments)
+        );
         assert_eq!(progress.bytes.into_inner(), recovery.scanned_bytes);
     }
 }
 
 /// Appends a batch of two records, optionally transactional.
-pub(super) fn append_producer_batch(log: &mut Log, id: i64, sequence: i32, time: i64, transactional: bool) {
+pub(super) fn append_producer_batch(
+    log: &mut Log,
+    id: i64,
+    sequence: i32,
+    time: i64,
+    transactional: bool,
+) {
     let mut builder = BatchBuilder::new(BatchOptions {
         producer_id: ProducerId(id),
         producer_epoch: ProducerEpoch(0),
@@ -170,16 +208,27 @@ pub(super) fn append_producer_batch(log: &mut Log, id: i64, sequence: i32, time:
         ..BatchOptions::default()
     });
     for i in 0..2 {
-        let record = NewRecord { timestamp: Timestamp(time - i), value: Some(&[1; 40]), ..NewRecord::default() };
+        let record = NewRecord {
+            timestamp: Timestamp(time - i),
+            value: Some(&[1; 40]),
+            ..NewRecord::default()
+        };
         builder.append(&record);
     }
     let epoch = log.epochs().latest().unwrap_or(LeaderEpoch(0));
-    log.append(Timestamp(time), &ValidBatch::from_internal_batch(&builder.build()).unwrap(), epoch).unwrap();
+    log.append(
+        Timestamp(time),
+        &ValidBatch::from_internal_batch(&builder.build()).unwrap(),
+        epoch,
+    )
+    .unwrap();
 }
 
 /// Appends an abort marker for a producer, as a follower would.
 pub(super) fn append_abort_marker(log: &mut Log, id: i64) {
-    let marker = ControlRecord::Abort(EndTxnMarker { coordinator_epoch: 3 });
+    let marker = ControlRecord::Abort(EndTxnMarker {
+        coordinator_epoch: 3,
+    });
     let mut marker = end_txn_batch(ProducerId(id), ProducerEpoch(0), Timestamp(9), &marker);
     let epoch = log.epochs().latest().unwrap_or(LeaderEpoch(0));
     // Set the base offset and leader epoch directly in the encoded batch. The CRC covers neither field, so it stays
@@ -202,14 +251,27 @@ fn full_log_state(disk: &FaultyMemDisk, log: &mut Log) -> FullLogState {
         .into_iter()
         .map(|entry| entry.name)
         .filter(|name| is_compared(name));
-    let files = names.map(|name| (name.clone(), disk.read(&file_path(&name)).unwrap().unwrap())).collect();
+    let files = names
+        .map(|name| (name.clone(), disk.read(&file_path(&name)).unwrap().unwrap()))
+        .collect();
     let end = log.log_end();
     let aborted = log.aborted_transactions(Offset::ZERO, end).unwrap();
     // Compare only each producer's last batch, without its timestamp, because that is all a producer snapshot stores.
-    let last = |p: &ProducerEntry| p.batches.back().map(|batch| (batch.first_sequence, batch.last_offset));
-    let producers: Vec<_> =
-        log.producers().iter().map(|(id, p)| (id, p.epoch, last(p), p.last_timestamp, p.txn_first_offset)).collect();
-    (files, aborted, format!("{end} {producers:?} {:?}", log.epochs().entries()))
+    let last = |p: &ProducerEntry| {
+        p.batches
+            .back()
+            .map(|batch| (batch.first_sequence, batch.last_offset))
+    };
+    let producers: Vec<_> = log
+        .producers()
+        .iter()
+        .map(|(id, p)| (id, p.epoch, last(p), p.last_timestamp, p.txn_first_offset))
+        .collect();
+    (
+        files,
+        aborted,
+        format!("{end} {producers:?} {:?}", log.epochs().entries()),
+    )
 }
 
 #[test]
@@ -220,7 +282,10 @@ fn recovery_from_recovery_point_equals_full_recovery() {
         let disk = FaultyMemDisk::new(seed);
         let mut log = new_log(&disk);
         let segment_bytes = 2_000 + rng.below(20_000);
-        log.reconfigure(LogConfig { segment_bytes, ..LogConfig::clone(&log_options(false).config) });
+        log.reconfigure(LogConfig {
+            segment_bytes,
+            ..LogConfig::clone(&log_options(false).config)
+        });
         let (mut point, mut sequences, mut is_open) = (Offset::ZERO, [0; 4], [false; 4]);
         for step in 0..10 + rng.below(150) {
             let id = rng.below(4) as usize;
@@ -246,7 +311,10 @@ fn recovery_from_recovery_point_equals_full_recovery() {
         let (full_disk, part) = (copy_disk(&disk), copy_disk(&disk));
         let (mut from_start, all) = reopen_log(&full_disk, false, Offset::ZERO).unwrap();
         let (mut from_point, some) = reopen_log(&part, false, point).unwrap();
-        assert!(full_log_state(&part, &mut from_point) == full_log_state(&full_disk, &mut from_start), "seed {seed}");
+        assert!(
+            full_log_state(&part, &mut from_point) == full_log_state(&full_disk, &mut from_start),
+            "seed {seed}"
+        );
         resumed += u32::from(some.scanned_bytes < all.scanned_bytes);
         spared += all.scanned_bytes - some.scanned_bytes;
         // Check that the fully recovered log and the partially recovered log also stay identical after further use.
@@ -260,7 +328,10 @@ fn recovery_from_recovery_point_equals_full_recovery() {
             "seed {seed}, later"
         );
     }
-    assert!(resumed > 150 && spared > 100_000, "{resumed} runs resumed the scan and skipped {spared} bytes");
+    assert!(
+        resumed > 150 && spared > 100_000,
+        "{resumed} runs resumed the scan and skipped {spared} bytes"
+    );
 }
 
 #[test]
@@ -274,7 +345,9 @@ fn zeros_in_transaction_index_after_crash_are_ignored() {
     let point = log.log_end();
     append_producer_batch(&mut log, 7, 2, 1_000, true);
     append_abort_marker(&mut log, 7);
-    let known = log.aborted_transactions(Offset::ZERO, log.log_end()).unwrap();
+    let known = log
+        .aborted_transactions(Offset::ZERO, log.log_end())
+        .unwrap();
     assert_eq!(known.len(), 2);
     drop(log);
     let path = file_path("00000000000000000000.txnindex");
@@ -289,7 +362,12 @@ fn zeros_in_transaction_index_after_crash_are_ignored() {
 
 #[test]
 fn index_that_points_to_wrong_batch_is_rebuilt() {
-    for (name, at) in [("index", 7), ("index", 3), ("timeindex", 6), ("timeindex", 11)] {
+    for (name, at) in [
+        ("index", 7),
+        ("index", 3),
+        ("timeindex", 6),
+        ("timeindex", 11),
+    ] {
         let disk = FaultyMemDisk::new(1);
         let mut log = log_with_large_segment(&disk);
         for _ in 0..100 {
@@ -306,9 +384,19 @@ fn index_that_points_to_wrong_batch_is_rebuilt() {
         damaged[last + at] ^= 2;
         disk.overwrite(&path, &damaged);
         let (mut log, _) = reopen_log(&disk, false, point).unwrap();
-        assert_eq!(disk.read(&path).unwrap().unwrap(), full, "{name}, byte {at} of the last entry");
+        assert_eq!(
+            disk.read(&path).unwrap().unwrap(),
+            full,
+            "{name}, byte {at} of the last entry"
+        );
         assert_values_match_offsets(&mut log);
-        assert_eq!(log.offset_for_timestamp(Timestamp(1_150)).unwrap().unwrap().offset, Offset(150));
+        assert_eq!(
+            log.offset_for_timestamp(Timestamp(1_150))
+                .unwrap()
+                .unwrap()
+                .offset,
+            Offset(150)
+        );
     }
 }
 
@@ -337,8 +425,14 @@ fn zeros_preallocated_by_kafka_in_index_are_ignored() {
     let (mut log, recovery) = reopen_log(&disk, false, point).unwrap();
     assert!(recovery.scanned_bytes < 1_000, "{recovery:?}");
     for (suffix, expected) in ["index", "timeindex"].into_iter().zip(expected) {
-        let found = disk.read(&file_path(&format!("00000000000000000000.{suffix}"))).unwrap().unwrap();
-        assert!(found.starts_with(&expected) && found.len() <= expected.len() + 12, "{suffix}");
+        let found = disk
+            .read(&file_path(&format!("00000000000000000000.{suffix}")))
+            .unwrap()
+            .unwrap();
+        assert!(
+            found.starts_with(&expected) && found.len() <= expected.len() + 12,
+            "{suffix}"
+        );
     }
     assert_values_match_offsets(&mut log);
 }
@@ -350,10 +444,24 @@ fn max_timestamp_survives_restart_and_append_of_older_record() {
     append_producer_batch(&mut log, 7, 0, 5_000, false);
     log.close().unwrap();
     drop(log);
-    let (mut log, _) = Log::open(Arc::new(disk.clone()), LogOptions { ..log_options(true) }).unwrap();
+    let (mut log, _) = Log::open(
+        Arc::new(disk.clone()),
+        LogOptions {
+            ..log_options(true)
+        },
+    )
+    .unwrap();
     append_producer_batch(&mut log, 7, 2, 1_000, false);
-    assert_eq!(log.max_timestamp().unwrap().unwrap().timestamp, Timestamp(5_000));
-    assert_eq!(log.offset_for_timestamp(Timestamp(3_000)).unwrap().map(|found| found.offset), Some(Offset(0)));
+    assert_eq!(
+        log.max_timestamp().unwrap().unwrap().timestamp,
+        Timestamp(5_000)
+    );
+    assert_eq!(
+        log.offset_for_timestamp(Timestamp(3_000))
+            .unwrap()
+            .map(|found| found.offset),
+        Some(Offset(0))
+    );
     assert_eq!(read_values_from(&mut log, Offset(4)).len(), 0);
 }
 
@@ -369,7 +477,13 @@ fn reads_needed_to_open_cleanly_closed_log_do_not_depend_on_batch_count() {
         sync_log(&disk, &mut log);
         log.close().unwrap();
         let before = disk.read_count();
-        assert_eq!(reopen_log(&disk, true, Offset(batches)).unwrap().0.log_end(), Offset(batches));
+        assert_eq!(
+            reopen_log(&disk, true, Offset(batches))
+                .unwrap()
+                .0
+                .log_end(),
+            Offset(batches)
+        );
         disk.read_count() - before
     };
     assert_eq!(reads_with(30), reads_with(1));

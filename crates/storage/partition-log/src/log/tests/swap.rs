@@ -31,15 +31,21 @@ fn segment_file_path(base: i64, suffix: &str) -> PathBuf {
 }
 
 fn read_segment_file(disk: &FaultyMemDisk, base: i64, suffix: &str) -> Vec<u8> {
-    disk.read(&segment_file_path(base, suffix)).unwrap().unwrap()
+    disk.read(&segment_file_path(base, suffix))
+        .unwrap()
+        .unwrap()
 }
 
 fn write_segment_file(disk: &FaultyMemDisk, base: i64, suffix: &str, bytes: &[u8]) {
-    disk.open(&segment_file_path(base, suffix), OpenMode::Truncate).unwrap().write_all_at(&[bytes], 0).unwrap();
+    disk.open(&segment_file_path(base, suffix), OpenMode::Truncate)
+        .unwrap()
+        .write_all_at(&[bytes], 0)
+        .unwrap();
 }
 
 fn rename_segment_file(disk: &FaultyMemDisk, base: i64, from: &str, to: &str) {
-    disk.rename(&segment_file_path(base, from), &segment_file_path(base, to)).unwrap();
+    disk.rename(&segment_file_path(base, from), &segment_file_path(base, to))
+        .unwrap();
 }
 
 /// Creates a synced multi-segment log and returns its base offsets and end offset.
@@ -52,8 +58,14 @@ fn create_multi_segment_log(disk: &FaultyMemDisk) -> (Vec<i64>, Offset) {
     let end = log.log_end();
     drop(log);
     let names = disk.list_entries(Path::new(PARTITION_DIR)).unwrap();
-    let base = |name: &str| name.strip_suffix(".log").map(|digits| digits.parse().unwrap());
-    (names.iter().filter_map(|entry| base(&entry.name)).collect(), end)
+    let base = |name: &str| {
+        name.strip_suffix(".log")
+            .map(|digits| digits.parse().unwrap())
+    };
+    (
+        names.iter().filter_map(|entry| base(&entry.name)).collect(),
+        end,
+    )
 }
 
 /// Creates a log whose first two segments are being merged into one. Returns the segment count and end offset expected
@@ -65,10 +77,24 @@ fn interrupt_swap_at(disk: &FaultyMemDisk, step: SwapStep) -> (usize, Offset) {
         disk,
         0,
         "log.cleaned",
-        &[read_segment_file(disk, 0, "log"), read_segment_file(disk, second, "log")].concat(),
+        &[
+            read_segment_file(disk, 0, "log"),
+            read_segment_file(disk, second, "log"),
+        ]
+        .concat(),
     );
-    write_segment_file(disk, 0, "index.cleaned", &read_segment_file(disk, 0, "index"));
-    write_segment_file(disk, 0, "timeindex.cleaned", &read_segment_file(disk, 0, "timeindex"));
+    write_segment_file(
+        disk,
+        0,
+        "index.cleaned",
+        &read_segment_file(disk, 0, "index"),
+    );
+    write_segment_file(
+        disk,
+        0,
+        "timeindex.cleaned",
+        &read_segment_file(disk, 0, "timeindex"),
+    );
     let is_past = |other: SwapStep| step as u8 >= other as u8;
     if is_past(SwapStep::LogRenamedToSwap) {
         rename_segment_file(disk, 0, "log.cleaned", "log.swap");
@@ -92,21 +118,43 @@ fn interrupt_swap_at(disk: &FaultyMemDisk, step: SwapStep) -> (usize, Offset) {
         rename_segment_file(disk, 0, "log.swap", "log");
     }
     disk.sync_filesystem(Path::new("/d")).unwrap();
-    (bases.len() - usize::from(is_past(SwapStep::AllRenamedToSwap)), end)
+    (
+        bases.len() - usize::from(is_past(SwapStep::AllRenamedToSwap)),
+        end,
+    )
 }
 
 fn open_log(disk: &FaultyMemDisk, recovery_point: Offset, clean: bool) -> Result<Log, LogError> {
-    let options = LogOptions { recovery_point, ..log_options(clean) };
+    let options = LogOptions {
+        recovery_point,
+        ..log_options(clean)
+    };
     Log::open(Arc::new(disk.clone()), options).map(|(log, _)| log)
 }
 
 fn assert_log_intact(disk: &FaultyMemDisk, end: Offset, segments: usize, clean: bool, when: &str) {
     let mut log = open_log(disk, end, clean).unwrap_or_else(|error| panic!("{when}: {error}"));
-    assert_eq!((log.log_start(), log.log_end(), log.segment_count()), (Offset::ZERO, end, segments), "{when}");
-    assert_eq!(read_values_from(&mut log, Offset::ZERO), (0..end.0).collect::<Vec<_>>(), "{when}");
-    let names: Vec<String> =
-        disk.list_entries(Path::new(PARTITION_DIR)).unwrap().into_iter().map(|entry| entry.name).collect();
-    let is_left = |name: &String| [".swap", ".cleaned", ".deleted"].iter().any(|mark| name.ends_with(mark));
+    assert_eq!(
+        (log.log_start(), log.log_end(), log.segment_count()),
+        (Offset::ZERO, end, segments),
+        "{when}"
+    );
+    assert_eq!(
+        read_values_from(&mut log, Offset::ZERO),
+        (0..end.0).collect::<Vec<_>>(),
+        "{when}"
+    );
+    let names: Vec<String> = disk
+        .list_entries(Path::new(PARTITION_DIR))
+        .unwrap()
+        .into_iter()
+        .map(|entry| entry.name)
+        .collect();
+    let is_left = |name: &String| {
+        [".swap", ".cleaned", ".deleted"]
+            .iter()
+            .any(|mark| name.ends_with(mark))
+    };
     assert!(!names.iter().any(is_left), "{when}: {names:?}");
 }
 
@@ -131,7 +179,9 @@ fn power_loss_while_completing_swap_loses_nothing() {
                 let (segments, end) = interrupt_swap_at(&disk, step);
                 disk.schedule_power_loss(operation);
                 drop(open_log(&disk, end, false).unwrap());
-                let Some(crashed) = disk.take_crashed_disk() else { break };
+                let Some(crashed) = disk.take_crashed_disk() else {
+                    break;
+                };
                 power_losses += 1;
                 assert_log_intact(
                     &crashed,
@@ -154,9 +204,13 @@ fn interrupted_segment_split_is_completed_only_if_both_new_segments_are_swap_fil
         let disk = FaultyMemDisk::new(1);
         let (bases, end) = create_multi_segment_log(&disk);
         let second = bases[1];
-        let halves = [read_segment_file(&disk, 0, "log"), read_segment_file(&disk, second, "log")];
+        let halves = [
+            read_segment_file(&disk, 0, "log"),
+            read_segment_file(&disk, second, "log"),
+        ];
         for suffix in ["log", "index", "timeindex"] {
-            disk.remove_file(&segment_file_path(second, suffix)).unwrap();
+            disk.remove_file(&segment_file_path(second, suffix))
+                .unwrap();
         }
         let both = halves.concat();
         write_segment_file(&disk, 0, if ready { "log.deleted" } else { "log" }, &both);
@@ -164,9 +218,20 @@ fn interrupted_segment_split_is_completed_only_if_both_new_segments_are_swap_fil
             disk.remove_file(&segment_file_path(0, "log")).unwrap();
         }
         write_segment_file(&disk, second, "log.swap", &halves[1]);
-        write_segment_file(&disk, 0, if ready { "log.swap" } else { "log.cleaned" }, &halves[0]);
+        write_segment_file(
+            &disk,
+            0,
+            if ready { "log.swap" } else { "log.cleaned" },
+            &halves[0],
+        );
         disk.sync_filesystem(Path::new("/d")).unwrap();
-        assert_log_intact(&disk, end, bases.len() - usize::from(!ready), false, &format!("ready: {ready}"));
+        assert_log_intact(
+            &disk,
+            end,
+            bases.len() - usize::from(!ready),
+            false,
+            &format!("ready: {ready}"),
+        );
     }
 }
 
@@ -176,6 +241,12 @@ fn corrupt_swap_segment_is_reported_and_nothing_is_removed() {
     let (_, end) = interrupt_swap_at(&disk, SwapStep::AllRenamedToSwap);
     disk.flip_bit(&segment_file_path(0, "log.swap"), 100, 1);
     let before = disk.list_entries(Path::new(PARTITION_DIR)).unwrap().len();
-    assert!(matches!(open_log(&disk, end, false), Err(LogError::Corrupt { .. })));
-    assert_eq!(disk.list_entries(Path::new(PARTITION_DIR)).unwrap().len(), before);
+    assert!(matches!(
+        open_log(&disk, end, false),
+        Err(LogError::Corrupt { .. })
+    ));
+    assert_eq!(
+        disk.list_entries(Path::new(PARTITION_DIR)).unwrap().len(),
+        before
+    );
 }

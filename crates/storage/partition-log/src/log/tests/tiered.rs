@@ -9,13 +9,25 @@ use types::{LeaderEpoch, Offset, Timestamp};
 /// Returns options for a tiered log with zero local retention.
 fn tiered_log_options(log_start: Offset, clean: bool) -> LogOptions {
     let before = log_options(clean);
-    let config = LogConfig { tiered: true, retention_ms: 0, ..LogConfig::clone(&before.config) };
-    LogOptions { config: config.into(), log_start, ..before }
+    let config = LogConfig {
+        tiered: true,
+        retention_ms: 0,
+        ..LogConfig::clone(&before.config)
+    };
+    LogOptions {
+        config: config.into(),
+        log_start,
+        ..before
+    }
 }
 
 fn populated_tiered_log(disk: &FaultyMemDisk) -> Log {
     disk.create_dir(Path::new("/d")).unwrap();
-    let mut log = Log::create(Arc::new(disk.clone()), tiered_log_options(Offset::ZERO, false)).unwrap();
+    let mut log = Log::create(
+        Arc::new(disk.clone()),
+        tiered_log_options(Offset::ZERO, false),
+    )
+    .unwrap();
     for _ in 0..60 {
         append_batch(&mut log, 3, 20);
     }
@@ -33,16 +45,33 @@ fn only_segments_in_tiered_storage_are_deleted_locally() {
     let disk = FaultyMemDisk::new(1);
     let mut log = populated_tiered_log(&disk);
     apply_retention(&mut log);
-    assert_eq!(log.local_start(), Offset::ZERO, "nothing should be deleted before it is known to be in tiered storage");
+    assert_eq!(
+        log.local_start(),
+        Offset::ZERO,
+        "nothing should be deleted before it is known to be in tiered storage"
+    );
     let closed = log.closed_segments(log.log_end()).unwrap();
     assert_eq!(closed[0].base_offset, Offset::ZERO);
-    assert!(closed.windows(2).all(|two| two[0].last_offset.0 + 1 == two[1].base_offset.0));
+    assert!(
+        closed
+            .windows(2)
+            .all(|two| two[0].last_offset.0 + 1 == two[1].base_offset.0)
+    );
     // Tiered storage lacks the last record of the second segment.
     log.set_tiered(Offset::ZERO, closed[1].last_offset);
     apply_retention(&mut log);
-    assert_eq!((log.log_start(), log.local_start()), (Offset::ZERO, closed[1].base_offset));
-    assert!(matches!(log.read(Offset(0), log.log_end(), 100, true), Err(ReadError::OutOfRange { .. })));
-    assert_eq!(read_values_from(&mut log, closed[1].base_offset).len() as i64, 180 - closed[1].base_offset.0);
+    assert_eq!(
+        (log.log_start(), log.local_start()),
+        (Offset::ZERO, closed[1].base_offset)
+    );
+    assert!(matches!(
+        log.read(Offset(0), log.log_end(), 100, true),
+        Err(ReadError::OutOfRange { .. })
+    ));
+    assert_eq!(
+        read_values_from(&mut log, closed[1].base_offset).len() as i64,
+        180 - closed[1].base_offset.0
+    );
     assert_eq!(
         log.epochs().entries()[0].start,
         Offset::ZERO,
@@ -69,7 +98,11 @@ fn uploaded_segments_are_kept_while_tiered_storage_is_unreadable() {
 fn small_active_segment_is_rolled_once_it_exceeds_local_retention() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
-    let mut log = Log::create(Arc::new(disk.clone()), tiered_log_options(Offset::ZERO, false)).unwrap();
+    let mut log = Log::create(
+        Arc::new(disk.clone()),
+        tiered_log_options(Offset::ZERO, false),
+    )
+    .unwrap();
     append_batch(&mut log, 3, 20);
     sync_log(&disk, &mut log);
     log.apply_retention(Timestamp(0), Offset(3)).unwrap();
@@ -78,7 +111,10 @@ fn small_active_segment_is_rolled_once_it_exceeds_local_retention() {
     apply_retention(&mut log);
     apply_retention(&mut log);
     let closed = log.closed_segments(Offset(3)).unwrap();
-    assert!(matches!(closed[..], [only] if only.last_offset == Offset(2)), "{closed:?}");
+    assert!(
+        matches!(closed[..], [only] if only.last_offset == Offset(2)),
+        "{closed:?}"
+    );
 }
 
 #[test]
@@ -92,7 +128,8 @@ fn log_start_offset_in_tiered_storage_survives_restart() {
     assert_eq!(log.delete_records(Offset(5), end), Ok(Offset(5)));
     log.close().unwrap();
     drop(log);
-    let (mut log, _) = Log::open(Arc::new(disk.clone()), tiered_log_options(Offset(5), true)).unwrap();
+    let (mut log, _) =
+        Log::open(Arc::new(disk.clone()), tiered_log_options(Offset(5), true)).unwrap();
     assert_eq!(
         (log.log_start(), log.local_start(), log.remote_end_offset()),
         (Offset(5), closed[2].base_offset, Offset::ZERO)
@@ -101,9 +138,15 @@ fn log_start_offset_in_tiered_storage_survives_restart() {
     log.set_tiered(Offset(9), closed[2].base_offset);
     assert_eq!(log.log_start(), Offset(9));
     // Delete records from both tiered and local storage.
-    assert_eq!(log.delete_records(Offset(closed[2].base_offset.0 + 1), end), Ok(Offset(closed[2].base_offset.0 + 1)));
+    assert_eq!(
+        log.delete_records(Offset(closed[2].base_offset.0 + 1), end),
+        Ok(Offset(closed[2].base_offset.0 + 1))
+    );
     assert_eq!(log.log_start(), log.local_start());
-    log.reconfigure(LogConfig { tiered: false, ..log.config().clone() });
+    log.reconfigure(LogConfig {
+        tiered: false,
+        ..log.config().clone()
+    });
     assert_eq!(log.remote_end_offset(), Offset::ZERO);
 }
 
@@ -113,13 +156,29 @@ fn segment_upload_includes_indexes_snapshot_and_epochs() {
     let mut log = populated_tiered_log(&disk);
     let closed = log.closed_segments(log.log_end()).unwrap();
     let files = log.segment_files(closed[1].base_offset).unwrap().unwrap();
-    let crate::SegmentIndexes { offsets, time_index, producers, aborted } = files.read_indexes(&disk).unwrap();
-    assert!(offsets.len() >= 8 && offsets.len() % 8 == 0 && time_index.len() >= 12 && time_index.len() % 12 == 0);
+    let crate::SegmentIndexes {
+        offsets,
+        time_index,
+        producers,
+        aborted,
+    } = files.read_indexes(&disk).unwrap();
+    assert!(
+        offsets.len() >= 8
+            && offsets.len() % 8 == 0
+            && time_index.len() >= 12
+            && time_index.len() % 12 == 0
+    );
     assert!(crate::ProducerStates::from_snapshot(&producers).is_some());
     assert_eq!((aborted, files.epochs.as_str()), (None, "0\n1\n0 0\n"));
-    assert!(log.segment_files(Offset(closed[1].base_offset.0 + 1)).unwrap().is_none());
     assert!(
-        log.segment_files(closed.last().unwrap().last_offset).unwrap().is_none(),
+        log.segment_files(Offset(closed[1].base_offset.0 + 1))
+            .unwrap()
+            .is_none()
+    );
+    assert!(
+        log.segment_files(closed.last().unwrap().last_offset)
+            .unwrap()
+            .is_none(),
         "the active segment should not be returned"
     );
 }
@@ -129,16 +188,34 @@ fn log_restored_from_tiered_storage_starts_locally_where_remote_data_ends() {
     let disk = FaultyMemDisk::new(1);
     let mut log = populated_tiered_log(&disk);
     let producers = crate::ProducerStates::default().to_snapshot();
-    log.reset_from_remote(Offset(500), Offset(7), b"0\n3\n0 0\n2 100\n4 600\n", &producers).unwrap();
-    assert_eq!((log.log_start(), log.local_start(), log.log_end()), (Offset(7), Offset(500), Offset(500)));
+    log.reset_from_remote(
+        Offset(500),
+        Offset(7),
+        b"0\n3\n0 0\n2 100\n4 600\n",
+        &producers,
+    )
+    .unwrap();
+    assert_eq!(
+        (log.log_start(), log.local_start(), log.log_end()),
+        (Offset(7), Offset(500), Offset(500))
+    );
     assert_eq!(log.epochs().latest(), Some(LeaderEpoch(2)));
     log.close().unwrap();
     drop(log);
     let (log, _) = Log::open(Arc::new(disk.clone()), tiered_log_options(Offset(7), true)).unwrap();
-    assert_eq!((log.log_start(), log.local_start()), (Offset(7), Offset(500)));
-    assert_eq!(log.epochs().epoch_for_offset(Offset(100)), Some(LeaderEpoch(2)));
+    assert_eq!(
+        (log.log_start(), log.local_start()),
+        (Offset(7), Offset(500))
+    );
+    assert_eq!(
+        log.epochs().epoch_for_offset(Offset(100)),
+        Some(LeaderEpoch(2))
+    );
     assert!(
-        disk.list_entries(Path::new(PARTITION_DIR)).unwrap().iter().any(|entry| entry.name.ends_with("500.snapshot"))
+        disk.list_entries(Path::new(PARTITION_DIR))
+            .unwrap()
+            .iter()
+            .any(|entry| entry.name.ends_with("500.snapshot"))
     );
 }
 
@@ -148,7 +225,11 @@ fn log_restored_from_tiered_storage_starts_locally_where_remote_data_ends() {
 fn leader_epochs_of_tiered_records_survive_crash() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
-    let mut log = Log::create(Arc::new(disk.clone()), tiered_log_options(Offset::ZERO, false)).unwrap();
+    let mut log = Log::create(
+        Arc::new(disk.clone()),
+        tiered_log_options(Offset::ZERO, false),
+    )
+    .unwrap();
     for _ in 0..60 {
         append_batch(&mut log, 3, 20);
     }
@@ -162,9 +243,19 @@ fn leader_epochs_of_tiered_records_survive_crash() {
     commit_pending_syncs(&disk, Path::new("/d"), None, &Vec::from_iter(ticket)).unwrap();
     drop(log);
     let disk = disk.crash();
-    let (log, _) = Log::open(Arc::new(disk.clone()), tiered_log_options(Offset::ZERO, false)).unwrap();
-    assert_eq!((log.log_start(), log.local_start()), (Offset::ZERO, closed[2].base_offset));
-    assert_eq!(log.epochs().epoch_for_offset(Offset::ZERO), Some(LeaderEpoch(0)));
+    let (log, _) = Log::open(
+        Arc::new(disk.clone()),
+        tiered_log_options(Offset::ZERO, false),
+    )
+    .unwrap();
+    assert_eq!(
+        (log.log_start(), log.local_start()),
+        (Offset::ZERO, closed[2].base_offset)
+    );
+    assert_eq!(
+        log.epochs().epoch_for_offset(Offset::ZERO),
+        Some(LeaderEpoch(0))
+    );
 }
 
 #[test]
@@ -172,10 +263,17 @@ fn truncation_of_all_local_records_does_not_advance_the_log_start_offset() {
     for (to, start, end, epoch) in [(500, 7, 500, Some(0)), (499, 7, 7, None), (3, 3, 3, None)] {
         let mut log = populated_tiered_log(&FaultyMemDisk::new(1));
         let producers = crate::ProducerStates::default().to_snapshot();
-        log.reset_from_remote(Offset(500), Offset(7), b"0\n1\n0 0\n", &producers).unwrap();
+        log.reset_from_remote(Offset(500), Offset(7), b"0\n1\n0 0\n", &producers)
+            .unwrap();
         append_batch(&mut log, 3, 20);
         log.truncate_to(Offset(to)).unwrap();
-        assert_eq!((log.log_start(), log.log_end(), log.size_bytes()), (Offset(start), Offset(end), 0));
-        assert_eq!(log.epochs().epoch_for_offset(Offset(7)), epoch.map(LeaderEpoch));
+        assert_eq!(
+            (log.log_start(), log.log_end(), log.size_bytes()),
+            (Offset(start), Offset(end), 0)
+        );
+        assert_eq!(
+            log.epochs().epoch_for_offset(Offset(7)),
+            epoch.map(LeaderEpoch)
+        );
     }
 }

@@ -10,7 +10,11 @@ use types::Offset;
 /// path and contents.
 fn sample_log(disk: &FaultyMemDisk, is_compacted: bool) -> (Log, PathBuf, Vec<u8>) {
     let mut log = new_log(disk);
-    log.reconfigure(LogConfig { is_compacted, index_interval_bytes: 50, ..log.config().clone() });
+    log.reconfigure(LogConfig {
+        is_compacted,
+        index_interval_bytes: 50,
+        ..log.config().clone()
+    });
     for _ in 0..4 {
         append_batch(&mut log, 2, 10);
     }
@@ -22,7 +26,10 @@ fn sample_log(disk: &FaultyMemDisk, is_compacted: bool) -> (Log, PathBuf, Vec<u8
 }
 
 fn write(disk: &FaultyMemDisk, path: &Path, position: usize, bytes: &[u8]) {
-    disk.open(path, OpenMode::Existing).unwrap().write_all_at(&[bytes], position as u64).unwrap();
+    disk.open(path, OpenMode::Existing)
+        .unwrap()
+        .write_all_at(&[bytes], position as u64)
+        .unwrap();
 }
 
 fn scan(log: &mut Log, from: i64) -> Option<Corruption> {
@@ -42,13 +49,24 @@ fn every_flipped_bit_is_found_and_patched() {
         let disk = FaultyMemDisk::new(1);
         let (mut log, path, intact) = sample_log(&disk, is_compacted);
         let batch_bytes = intact.len() / 4;
-        assert_eq!((scan(&mut log, 0), scan(&mut log, 5), scan(&mut log, 8)), (None, None, None));
+        assert_eq!(
+            (scan(&mut log, 0), scan(&mut log, 5), scan(&mut log, 8)),
+            (None, None, None)
+        );
         for (at, mask) in (0..intact.len()).flat_map(|at| [(at, 0x01), (at, 0x80)]) {
             write(&disk, &path, at, &[intact[at] ^ mask]);
-            let corruption = scan(&mut log, 0).unwrap_or_else(|| panic!("byte {at} ^ {mask} was not found"));
+            let corruption =
+                scan(&mut log, 0).unwrap_or_else(|| panic!("byte {at} ^ {mask} was not found"));
             let source = &intact[batch_bytes * usize::try_from(corruption.offset.0 / 2).unwrap()..];
-            assert_eq!(log.patch(&corruption, source).unwrap(), PatchOutcome::Patched(batch_bytes), "byte {at}");
-            assert!(disk.read(&path).unwrap().unwrap() == intact, "byte {at} ^ {mask}");
+            assert_eq!(
+                log.patch(&corruption, source).unwrap(),
+                PatchOutcome::Patched(batch_bytes),
+                "byte {at}"
+            );
+            assert!(
+                disk.read(&path).unwrap().unwrap() == intact,
+                "byte {at} ^ {mask}"
+            );
         }
     }
 }
@@ -61,7 +79,11 @@ fn zeroed_range_is_patched_only_if_the_layout_is_certain() {
         write(&disk, &path, intact.len() / 4, &vec![0; intact.len() / 2]);
         let corruption = scan(&mut log, 0).unwrap();
         let outcome = log.patch(&corruption, &intact[intact.len() / 4..]).unwrap();
-        let expected = if is_compacted { PatchOutcome::Mismatch } else { PatchOutcome::Patched(intact.len() / 2) };
+        let expected = if is_compacted {
+            PatchOutcome::Mismatch
+        } else {
+            PatchOutcome::Patched(intact.len() / 2)
+        };
         assert_eq!((corruption.offset, outcome), (Offset(2), expected));
     }
 }
@@ -71,11 +93,20 @@ fn corrupt_or_diverged_source_is_not_used() {
     let disk = FaultyMemDisk::new(1);
     let (mut log, path, intact) = sample_log(&disk, false);
     write(&disk, &path, 70, b"rot");
-    let (corruption, damaged) = (scan(&mut log, 0).unwrap(), disk.read(&path).unwrap().unwrap());
-    assert_eq!(log.patch(&corruption, &damaged).unwrap(), PatchOutcome::SourceCorrupt);
+    let (corruption, damaged) = (
+        scan(&mut log, 0).unwrap(),
+        disk.read(&path).unwrap().unwrap(),
+    );
+    assert_eq!(
+        log.patch(&corruption, &damaged).unwrap(),
+        PatchOutcome::SourceCorrupt
+    );
     let mut other_epoch = intact;
     other_epoch[15] = 1;
-    assert_eq!(log.patch(&corruption, &other_epoch).unwrap(), PatchOutcome::Mismatch);
+    assert_eq!(
+        log.patch(&corruption, &other_epoch).unwrap(),
+        PatchOutcome::Mismatch
+    );
     assert_eq!(log.patch(&corruption, &[]).unwrap(), PatchOutcome::Mismatch);
     assert!(disk.read(&path).unwrap().unwrap() == damaged);
 }
@@ -89,7 +120,10 @@ fn closed_segment_that_lost_whole_batches_is_found() {
     let (mut log, _) = reopen_log(&disk, true, Offset(10)).unwrap();
     let corruption = scan(&mut log, 0).unwrap();
     assert_eq!(corruption.offset, Offset(4));
-    assert_eq!(log.patch(&corruption, &intact[intact.len() / 2..]).unwrap(), PatchOutcome::Mismatch);
+    assert_eq!(
+        log.patch(&corruption, &intact[intact.len() / 2..]).unwrap(),
+        PatchOutcome::Mismatch
+    );
 }
 
 #[test]
@@ -99,7 +133,9 @@ fn missing_or_damaged_transaction_index_is_found() {
     append_producer_batch(&mut log, 7, 0, 1_000, true);
     append_producer_batch(&mut log, 8, 0, 1_000, true);
     // The second marker of producer 7 ends no transaction, so it has no entry.
-    [7, 7, 8].into_iter().for_each(|id| append_abort_marker(&mut log, id));
+    [7, 7, 8]
+        .into_iter()
+        .for_each(|id| append_abort_marker(&mut log, id));
     log.roll().unwrap();
     assert_eq!(scan(&mut log, 0), None);
     let path = Path::new(PARTITION_DIR).join("00000000000000000000.txnindex");
@@ -107,7 +143,11 @@ fn missing_or_damaged_transaction_index_is_found() {
     write(&disk, &path, 40, b"rot");
     let corruption = scan(&mut log, 0).unwrap();
     assert_eq!(corruption.offset, Offset(6));
-    assert_eq!(log.patch(&corruption, &batches).unwrap(), PatchOutcome::Mismatch, "the replica should be rebuilt");
+    assert_eq!(
+        log.patch(&corruption, &batches).unwrap(),
+        PatchOutcome::Mismatch,
+        "the replica should be rebuilt"
+    );
     disk.remove_file(&path).unwrap();
     assert_eq!(scan(&mut log, 0).unwrap().offset, Offset(4));
 }
@@ -125,10 +165,21 @@ fn log_does_not_open_with_an_end_offset_from_a_corrupt_base_offset() {
         sync_log(&disk, &mut log);
         let position = usize::try_from(log.size_bytes()).unwrap() / 3 * batch;
         drop(log);
-        write(&disk, &Path::new(PARTITION_DIR).join("00000000000000000000.log"), position + 6, &[1]);
+        write(
+            &disk,
+            &Path::new(PARTITION_DIR).join("00000000000000000000.log"),
+            position + 6,
+            &[1],
+        );
         match reopen_log(&disk, is_clean, Offset(if is_clean { 6 } else { 0 })) {
-            Ok((log, _)) => assert_eq!((is_clean, log.log_end()), (false, Offset(2 * i64::try_from(batch).unwrap()))),
-            Err(error) => assert!(is_clean && error.to_string().contains("invalid base offset 260"), "{error}"),
+            Ok((log, _)) => assert_eq!(
+                (is_clean, log.log_end()),
+                (false, Offset(2 * i64::try_from(batch).unwrap()))
+            ),
+            Err(error) => assert!(
+                is_clean && error.to_string().contains("invalid base offset 260"),
+                "{error}"
+            ),
         }
     }
 }
@@ -142,7 +193,10 @@ fn corrupt_epoch_of_the_first_batch_is_found_after_recovery() {
         drop(log);
         write(&disk, &path, 12, &[byte]);
         let (mut log, _) = reopen_log(&disk, false, Offset::ZERO).unwrap();
-        assert_eq!(scan(&mut log, 0).map(|corruption| corruption.offset), Some(Offset::ZERO));
+        assert_eq!(
+            scan(&mut log, 0).map(|corruption| corruption.offset),
+            Some(Offset::ZERO)
+        );
     }
 }
 
@@ -173,7 +227,12 @@ fn append_succeeds_after_a_corrupt_batch_header() {
         sync_log(&disk, &mut log);
         drop(log);
         let (mut log, _) = reopen_log(&disk, true, Offset(4)).unwrap();
-        write(&disk, &Path::new(PARTITION_DIR).join("00000000000000000000.log"), position + 16, &[3]);
+        write(
+            &disk,
+            &Path::new(PARTITION_DIR).join("00000000000000000000.log"),
+            position + 16,
+            &[3],
+        );
         assert_eq!(append_batch(&mut log, 2, 10), Offset(5));
         assert!(scan(&mut log, 0).is_some());
     }

@@ -3,8 +3,12 @@
 
 use super::super::block::CONTROL_SLOT_POSITIONS;
 use super::super::live_blocks::find_live_blocks;
-use super::{TEST_WAL_REGION_BYTES, append_to_each_log, commit_logs, create_logs_with_wal, read_wal_file};
-use crate::write_ahead::{ALIGNMENT_BYTES, FIRST_WAL_REGION_POSITION, WRITE_AHEAD_FILE, WriteAheadLog, replay};
+use super::{
+    TEST_WAL_REGION_BYTES, append_to_each_log, commit_logs, create_logs_with_wal, read_wal_file,
+};
+use crate::write_ahead::{
+    ALIGNMENT_BYTES, FIRST_WAL_REGION_POSITION, WRITE_AHEAD_FILE, WriteAheadLog, replay,
+};
 use crate::{Disk, FaultyMemDisk, LogError, OpenMode, SyncMethod};
 use std::path::{Path, PathBuf};
 
@@ -13,10 +17,18 @@ fn wal_path() -> PathBuf {
 }
 
 /// Runs `count` group commits (shared disk syncs), each of which writes one block to the write-ahead file.
-fn run_commits(disk: &FaultyMemDisk, write_ahead: &WriteAheadLog, logs: &mut [crate::Log], count: usize) {
+fn run_commits(
+    disk: &FaultyMemDisk,
+    write_ahead: &WriteAheadLog,
+    logs: &mut [crate::Log],
+    count: usize,
+) {
     for _ in 0..count {
         append_to_each_log(logs, 10);
-        assert_eq!(commit_logs(disk, write_ahead, logs).unwrap(), SyncMethod::WalSynced);
+        assert_eq!(
+            commit_logs(disk, write_ahead, logs).unwrap(),
+            SyncMethod::WalSynced
+        );
     }
 }
 
@@ -52,7 +64,11 @@ fn bit_flip_in_one_control_slot_is_harmless() {
             for bit in 0..CONTROL_RECORD_BYTES * 8 {
                 let mut bad = intact.clone();
                 bad[slot as usize + bit / 8] ^= 1 << (bit % 8);
-                assert_eq!(replay_block_count(&disk, &bad).unwrap(), 3, "slot at {slot}, bit {bit}, {retired} retired");
+                assert_eq!(
+                    replay_block_count(&disk, &bad).unwrap(),
+                    3,
+                    "slot at {slot}, bit {bit}, {retired} retired"
+                );
             }
         }
     }
@@ -64,8 +80,13 @@ fn missing_control_record_is_corruption_unless_file_has_no_blocks() {
     let (write_ahead, mut logs) = create_logs_with_wal(&disk, 5);
     run_commits(&disk, &write_ahead, &mut logs, 1);
     let mut bad = read_wal_file(&disk);
-    CONTROL_SLOT_POSITIONS.iter().for_each(|at| bad[*at as usize + 20] ^= 4);
-    assert!(matches!(replay_block_count(&disk, &bad), Err(LogError::Corrupt { .. })));
+    CONTROL_SLOT_POSITIONS
+        .iter()
+        .for_each(|at| bad[*at as usize + 20] ^= 4);
+    assert!(matches!(
+        replay_block_count(&disk, &bad),
+        Err(LogError::Corrupt { .. })
+    ));
     // A control record that was only partially written while the file was being created is harmless, because nothing
     // had been acknowledged yet.
     bad[FIRST_WAL_REGION_POSITION as usize..].fill(0);
@@ -91,7 +112,10 @@ fn corrupt_write_ahead_block_is_reported_until_its_segments_are_synced() {
             let mut bad = left.clone();
             bad[(FIRST_WAL_REGION_POSITION + block * ALIGNMENT_BYTES) as usize + at] ^= 4;
             let found = replay_block_count(&disk, &bad);
-            assert!(matches!(found, Err(LogError::Corrupt { .. })), "block {block} byte {at}: {found:?}");
+            assert!(
+                matches!(found, Err(LogError::Corrupt { .. })),
+                "block {block} byte {at}: {found:?}"
+            );
         }
     }
     // Damage to the newest block in the file is tolerated, because a power loss can leave that block partially written.
@@ -124,7 +148,10 @@ fn area_with_too_many_invalid_blocks_is_reported_as_corrupt() {
     let (write_ahead, mut logs) = create_logs_with_wal(&disk, 5);
     run_commits(&disk, &write_ahead, &mut logs, 1);
     let mut bad = read_wal_file(&disk);
-    let (from, to) = (FIRST_WAL_REGION_POSITION as usize, (FIRST_WAL_REGION_POSITION + TEST_WAL_REGION_BYTES) as usize);
+    let (from, to) = (
+        FIRST_WAL_REGION_POSITION as usize,
+        (FIRST_WAL_REGION_POSITION + TEST_WAL_REGION_BYTES) as usize,
+    );
     bad.resize(to, 0);
     let header = bad[from..from + 32].to_vec();
     for at in (from..to).step_by(ALIGNMENT_BYTES as usize) {
@@ -132,8 +159,15 @@ fn area_with_too_many_invalid_blocks_is_reported_as_corrupt() {
         let len = u32::try_from(to - at).unwrap();
         bad[at + 24..at + 28].copy_from_slice(&len.to_be_bytes());
     }
-    let error = find_live_blocks(&wal_path(), &bad, true).err().expect("refused");
-    assert!(error.to_string().contains("for a power loss to be the cause"), "{error}");
+    let error = find_live_blocks(&wal_path(), &bad, true)
+        .err()
+        .expect("refused");
+    assert!(
+        error
+            .to_string()
+            .contains("for a power loss to be the cause"),
+        "{error}"
+    );
 }
 
 #[test]
@@ -146,10 +180,15 @@ fn power_loss_during_control_write_leaves_valid_slot() {
             run_commits(&disk, &write_ahead, &mut logs, 2);
             disk.schedule_power_loss(operation);
             assert!(write_ahead.sync_and_retire_region().unwrap());
-            let Some(after) = disk.take_crashed_disk() else { continue };
+            let Some(after) = disk.take_crashed_disk() else {
+                continue;
+            };
             found.push(replay(&after, Path::new("/d")).unwrap().block_count);
         }
     }
     assert!(found.contains(&2) && found.contains(&0), "{found:?}");
-    assert!(found.iter().all(|blocks| [0, 2].contains(blocks)), "{found:?}");
+    assert!(
+        found.iter().all(|blocks| [0, 2].contains(blocks)),
+        "{found:?}"
+    );
 }

@@ -2,7 +2,9 @@
 //! program's records must be kept.
 
 use super::super::{STALE_WAL_FILE, WRITE_AHEAD_FILE, replay};
-use super::{append_to_each_log, build_batch, commit_logs, create_logs_with_wal, log_options, read_values};
+use super::{
+    append_to_each_log, build_batch, commit_logs, create_logs_with_wal, log_options, read_values,
+};
 use crate::{Disk, FaultyMemDisk, Log, LogError, OpenMode};
 use record::ValidBatch;
 use std::path::{Path, PathBuf};
@@ -21,7 +23,9 @@ fn partition_dir(at: usize) -> PathBuf {
 
 fn open_log(disk: &FaultyMemDisk, at: usize) -> Log {
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());
-    Log::open(shared, log_options(partition_dir(at), Offset::ZERO, false)).unwrap().0
+    Log::open(shared, log_options(partition_dir(at), Offset::ZERO, false))
+        .unwrap()
+        .0
 }
 
 /// Returns a disk after a power loss. Each log's first records are intact in its segment. The remaining records are in
@@ -37,7 +41,11 @@ fn crashed_disk_with_wal(seed: u64) -> FaultyMemDisk {
         commit_logs(&disk, &write_ahead, &mut logs).unwrap();
     }
     let left = disk.crash();
-    assert!(left.read(&Path::new("/d").join(WRITE_AHEAD_FILE)).unwrap().is_some());
+    assert!(
+        left.read(&Path::new("/d").join(WRITE_AHEAD_FILE))
+            .unwrap()
+            .is_some()
+    );
     left
 }
 
@@ -49,7 +57,12 @@ fn append_without_wal(disk: &FaultyMemDisk, at: usize, records: i64, rolls: bool
     }
     for i in 0..records {
         let bytes = build_batch(1_000 + i, 1, 100);
-        log.append(Timestamp(1_000), &ValidBatch::from_internal_batch(&bytes).unwrap(), LeaderEpoch(1)).unwrap();
+        log.append(
+            Timestamp(1_000),
+            &ValidBatch::from_internal_batch(&bytes).unwrap(),
+            LeaderEpoch(1),
+        )
+        .unwrap();
     }
     log.flush().unwrap();
     read_values(&mut log)
@@ -61,8 +74,9 @@ fn records_of_another_program_are_not_overwritten() {
     for seed in 0..60 {
         for rolls in [false, true] {
             let disk = crashed_disk_with_wal(seed);
-            let theirs: Vec<_> =
-                (0..LOG_COUNT).map(|at| append_without_wal(&disk, at, 2, rolls && at % 2 == 0)).collect();
+            let theirs: Vec<_> = (0..LOG_COUNT)
+                .map(|at| append_without_wal(&disk, at, 2, rolls && at % 2 == 0))
+                .collect();
             let control = {
                 disk.sync_filesystem(Path::new("/d")).unwrap();
                 disk.crash()
@@ -74,17 +88,31 @@ fn records_of_another_program_are_not_overwritten() {
             }
             // Count the logs whose segments kept all records through the crash. They had nothing to replay, so replay
             // should not report them as skipped.
-            let had_all =
-                theirs.iter().filter(|values| values.len() as i64 == SYNCED_RECORDS + WAL_ONLY_RECORDS + 2).count();
-            assert!(replayed.skipped_segments.len() <= LOG_COUNT - had_all || rolls, "{replayed:?}");
-            let has_stale_file = disk.read(&Path::new("/d").join(STALE_WAL_FILE)).unwrap().is_some();
+            let had_all = theirs
+                .iter()
+                .filter(|values| values.len() as i64 == SYNCED_RECORDS + WAL_ONLY_RECORDS + 2)
+                .count();
+            assert!(
+                replayed.skipped_segments.len() <= LOG_COUNT - had_all || rolls,
+                "{replayed:?}"
+            );
+            let has_stale_file = disk
+                .read(&Path::new("/d").join(STALE_WAL_FILE))
+                .unwrap()
+                .is_some();
             assert_eq!(has_stale_file, !replayed.skipped_segments.is_empty());
-            assert_eq!(disk.read(&Path::new("/d").join(WRITE_AHEAD_FILE)).unwrap(), None);
+            assert_eq!(
+                disk.read(&Path::new("/d").join(WRITE_AHEAD_FILE)).unwrap(),
+                None
+            );
             skipped += replayed.skipped_segments.len();
             // To show that the test is meaningful, replay without the conflict checks, which overwrites the other
             // program's records.
-            super::super::replay::replay_with_optional_checks(&control, Path::new("/d"), false).unwrap();
-            lost += (0..LOG_COUNT).filter(|at| read_values(&mut open_log(&control, *at)) != theirs[*at]).count();
+            super::super::replay::replay_with_optional_checks(&control, Path::new("/d"), false)
+                .unwrap();
+            lost += (0..LOG_COUNT)
+                .filter(|at| read_values(&mut open_log(&control, *at)) != theirs[*at])
+                .count();
         }
     }
     assert!(skipped > 50 && lost > 50, "{skipped} {lost}");
@@ -97,7 +125,8 @@ fn replay_restores_records_truncated_by_another_program() {
         let disk = crashed_disk_with_wal(seed);
         for at in 0..LOG_COUNT {
             if at % 2 == 0 {
-                back += WAL_ONLY_RECORDS + SYNCED_RECORDS - append_without_wal(&disk, at, 0, false).len() as i64;
+                back += WAL_ONLY_RECORDS + SYNCED_RECORDS
+                    - append_without_wal(&disk, at, 0, false).len() as i64;
             }
         }
         let replayed = replay(&disk, Path::new("/d")).unwrap();
@@ -159,6 +188,13 @@ fn bit_flip_in_topic_id_does_not_drop_write_ahead_records() {
     let Err(LogError::Malformed { reason, .. }) = replay(&disk, Path::new("/d")) else {
         panic!("replay should fail instead of dropping records")
     };
-    assert!(reason.contains(&format!("`topic_id: {}`", Uuid(1))), "{reason}");
-    assert!(disk.read(&Path::new("/d").join(WRITE_AHEAD_FILE)).unwrap().is_some());
+    assert!(
+        reason.contains(&format!("`topic_id: {}`", Uuid(1))),
+        "{reason}"
+    );
+    assert!(
+        disk.read(&Path::new("/d").join(WRITE_AHEAD_FILE))
+            .unwrap()
+            .is_some()
+    );
 }

@@ -11,8 +11,8 @@
 use super::{build_batch, log_options, read_values};
 use crate::write_ahead::{WRITE_AHEAD_FILE, WriteAheadLog, remove_wal_file, replay};
 use crate::{
-    BulkSync, Disk, DiskFile, DiskFileWrapper, DiskWrapper, FaultyMemDisk, Log, OpenMode, PendingLogFlush,
-    commit_pending_syncs, flush_files, flush_names,
+    BulkSync, Disk, DiskFile, DiskFileWrapper, DiskWrapper, FaultyMemDisk, Log, OpenMode,
+    PendingLogFlush, commit_pending_syncs, flush_files, flush_names,
 };
 use proptest::prelude::*;
 use record::ValidBatch;
@@ -56,7 +56,11 @@ impl DiskFileWrapper for SyncSkippingFile {
         self.inner.as_ref()
     }
     fn sync_data(&self) -> io::Result<()> {
-        if self.should_sync { self.inner.sync_data() } else { Ok(()) }
+        if self.should_sync {
+            self.inner.sync_data()
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -65,8 +69,12 @@ impl DiskWrapper for SyncSkippingDisk {
         &self.inner
     }
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        let should_sync = self.disabled != DisabledMechanism::NoSync || !path.ends_with(WRITE_AHEAD_FILE);
-        Ok(Arc::new(SyncSkippingFile { inner: self.inner.open(path, mode)?, should_sync }))
+        let should_sync =
+            self.disabled != DisabledMechanism::NoSync || !path.ends_with(WRITE_AHEAD_FILE);
+        Ok(Arc::new(SyncSkippingFile {
+            inner: self.inner.open(path, mode)?,
+            should_sync,
+        }))
     }
 }
 
@@ -108,8 +116,15 @@ impl ModelRun {
         disk.sync_dir(Path::new("/")).unwrap();
         let mut rng = SeededRng::new(seed);
         let wal = new_wal(&disk, disabled, &mut rng);
-        let mut run =
-            ModelRun { dummy_wal: Arc::clone(&wal), disk, disabled, wal, logs: Vec::new(), rng, next_value: 0 };
+        let mut run = ModelRun {
+            dummy_wal: Arc::clone(&wal),
+            disk,
+            disabled,
+            wal,
+            logs: Vec::new(),
+            rng,
+            next_value: 0,
+        };
         run.dummy_wal = new_wal(&run.disk, disabled, &mut run.rng);
         for at in 0..LOG_COUNT {
             let (dir_name, id) = (format!("t-{at}"), Uuid::random(&mut run.rng));
@@ -130,7 +145,10 @@ impl ModelRun {
     }
 
     fn faulty_disk(&self) -> Arc<dyn Disk> {
-        Arc::new(SyncSkippingDisk { inner: self.disk.clone(), disabled: self.disabled })
+        Arc::new(SyncSkippingDisk {
+            inner: self.disk.clone(),
+            disabled: self.disabled,
+        })
     }
 
     fn dir(&self, at: usize) -> PathBuf {
@@ -138,7 +156,11 @@ impl ModelRun {
     }
 
     fn attach_wal(&self, log: &mut Log, id: Uuid) {
-        let wal = if self.disabled == DisabledMechanism::NoTruncationRecords { &self.dummy_wal } else { &self.wal };
+        let wal = if self.disabled == DisabledMechanism::NoTruncationRecords {
+            &self.dummy_wal
+        } else {
+            &self.wal
+        };
         log.attach_wal(Arc::clone(wal), id);
     }
 
@@ -148,7 +170,12 @@ impl ModelRun {
         log.write_topic_id(id).unwrap();
         self.attach_wal(&mut log, id);
         let known = &mut self.logs[at];
-        (known.values, known.acked_count, known.start, known.checkpoint) = (Vec::new(), 0, 0, Offset::ZERO);
+        (
+            known.values,
+            known.acked_count,
+            known.start,
+            known.checkpoint,
+        ) = (Vec::new(), 0, 0, Offset::ZERO);
         known.log = Some(log);
     }
 
@@ -162,7 +189,11 @@ impl ModelRun {
         self.next_value += count;
         let bytes = build_batch(first, count, usize::from(arg % 300));
         let valid = ValidBatch::from_internal_batch(&bytes).unwrap();
-        let append = if arg % 7 < 4 { Log::append_buffered } else { Log::append };
+        let append = if arg % 7 < 4 {
+            Log::append_buffered
+        } else {
+            Log::append
+        };
         append(self.log(at), Timestamp(1_000), &valid, LeaderEpoch(0)).unwrap();
         self.logs[at].values.extend(first..first + count);
     }
@@ -195,25 +226,43 @@ impl ModelRun {
         let mut log_indexes = Vec::new();
         for (at, known) in self.logs.iter_mut().enumerate() {
             let log = known.log.as_mut().unwrap();
-            let ticket = if closes { log.start_close() } else { log.start_flush() };
+            let ticket = if closes {
+                log.start_close()
+            } else {
+                log.start_flush()
+            };
             if let Some(ticket) = ticket.unwrap() {
                 tickets.push(ticket);
                 log_indexes.push(at);
             }
         }
         flush_files(disk.as_ref(), BulkSync::Sequential, &tickets).unwrap();
-        log_indexes.iter().zip(&tickets).for_each(|(at, ticket)| self.log(*at).rename_flushed_files(ticket).unwrap());
+        log_indexes
+            .iter()
+            .zip(&tickets)
+            .for_each(|(at, ticket)| self.log(*at).rename_flushed_files(ticket).unwrap());
         flush_names(disk.as_ref(), BulkSync::Sequential, &tickets).unwrap();
-        log_indexes.iter().zip(&tickets).for_each(|(at, ticket)| self.log(*at).on_flushed(ticket).unwrap());
+        log_indexes
+            .iter()
+            .zip(&tickets)
+            .for_each(|(at, ticket)| self.log(*at).on_flushed(ticket).unwrap());
     }
 
     fn truncate(&mut self, at: usize, arg: u16) {
         let known = &mut self.logs[at];
-        let to = known.values.len().saturating_sub(usize::from(arg % 12)).max(known.start as usize);
+        let to = known
+            .values
+            .len()
+            .saturating_sub(usize::from(arg % 12))
+            .max(known.start as usize);
         let log = known.log.as_mut().unwrap();
         let fully = arg.is_multiple_of(5) && to as i64 == known.start;
         // A node lowers the checkpoint before it truncates a log.
-        let lowered = if fully { Offset::ZERO } else { log.recovery_point_for_truncation(Offset(to as i64)) };
+        let lowered = if fully {
+            Offset::ZERO
+        } else {
+            log.recovery_point_for_truncation(Offset(to as i64))
+        };
         known.checkpoint = known.checkpoint.min(lowered);
         known.lowered_checkpoint = known.checkpoint;
         if to as i64 == known.start {
@@ -252,7 +301,10 @@ impl ModelRun {
             log.delete_records(to, high_watermark).unwrap();
         }
         if let Some(deletion) = log.apply_retention(Timestamp(0), high_watermark).unwrap() {
-            deletion.paths.iter().for_each(|path| self.disk.remove_file(path).unwrap());
+            deletion
+                .paths
+                .iter()
+                .for_each(|path| self.disk.remove_file(path).unwrap());
         }
         known.start = log.log_start().0;
     }
@@ -261,12 +313,22 @@ impl ModelRun {
         self.commit_all();
         self.flush(true);
         self.wal.remove().unwrap();
-        assert!(self.disk.read(&Path::new(ROOT).join(WRITE_AHEAD_FILE)).unwrap().is_none());
+        assert!(
+            self.disk
+                .read(&Path::new(ROOT).join(WRITE_AHEAD_FILE))
+                .unwrap()
+                .is_none()
+        );
         for at in 0..LOG_COUNT {
-            let (disk, id, point) = (self.faulty_disk(), self.logs[at].id, self.log(at).recovery_point());
+            let (disk, id, point) = (
+                self.faulty_disk(),
+                self.logs[at].id,
+                self.log(at).recovery_point(),
+            );
             let (mut log, _) = Log::open(disk, log_options(self.dir(at), point, true)).unwrap();
             self.attach_wal(&mut log, id);
-            log.delete_records(Offset(self.logs[at].start), log.log_end()).unwrap();
+            log.delete_records(Offset(self.logs[at].start), log.log_end())
+                .unwrap();
             let known = &mut self.logs[at];
             known.checkpoint = point;
             known.log = Some(log);
@@ -281,7 +343,8 @@ impl ModelRun {
             if attempt == 0 && arg.is_multiple_of(3) {
                 self.disk.schedule_power_loss(u64::from(arg % 40));
             }
-            self.open_all().map_err(|error| format!("recovery failed: {error}"))?;
+            self.open_all()
+                .map_err(|error| format!("recovery failed: {error}"))?;
             let crashed = self.disk.take_crashed_disk();
             match crashed {
                 Some(crashed) if attempt == 0 => self.disk = crashed,
@@ -305,16 +368,20 @@ impl ModelRun {
             let known = &self.logs[at];
             let dir = self.dir(at);
             // As a node does, create a missing directory and rename one that belongs to another topic.
-            let id = crate::topic_id::topic_id(disk.as_ref(), &dir).ok().flatten();
+            let id = crate::topic_id::topic_id(disk.as_ref(), &dir)
+                .ok()
+                .flatten();
             let log = if id == Some(known.id) {
                 Log::open(Arc::clone(&disk), log_options(dir, known.checkpoint, false))?.0
             } else {
                 if disk.list_entries(&dir).is_ok() {
-                    let renamed = dir.with_extension(format!("{:032x}-stray", Uuid::random(&mut self.rng).0));
+                    let renamed =
+                        dir.with_extension(format!("{:032x}-stray", Uuid::random(&mut self.rng).0));
                     disk.rename(&dir, &renamed).unwrap();
                     disk.sync_dir(Path::new(ROOT)).unwrap();
                 }
-                let mut log = Log::create(Arc::clone(&disk), log_options(dir, Offset::ZERO, false))?;
+                let mut log =
+                    Log::create(Arc::clone(&disk), log_options(dir, Offset::ZERO, false))?;
                 log.write_topic_id(known.id)?;
                 log
             };
@@ -331,13 +398,19 @@ impl ModelRun {
         let (start, end) = (log.log_start().0 as usize, log.log_end().0 as usize);
         let dir = &known.dir_name;
         if end < known.acked_count {
-            return Err(format!("{dir}: acknowledged up to {}, found up to {end}", known.acked_count));
+            return Err(format!(
+                "{dir}: acknowledged up to {}, found up to {end}",
+                known.acked_count
+            ));
         }
         let found = read_values(&mut log);
         let is = |written: &[i64]| end <= written.len() && found == written[start.min(end)..end];
         let is_before = is(&known.previous_values);
         if !is(&known.values) && !is_before {
-            return Err(format!("{dir}: found {found:?} from offset {start}, but wrote {:?}", known.values));
+            return Err(format!(
+                "{dir}: found {found:?} from offset {start}, but wrote {:?}",
+                known.values
+            ));
         }
         if !is(&known.values) {
             known.values = known.previous_values.clone();
@@ -353,10 +426,15 @@ impl ModelRun {
 
     fn step(&mut self, kind: u8, arg: u16) -> CheckResult {
         let at = usize::from(arg) % LOG_COUNT;
-        let before: Vec<_> = self.logs.iter().map(|known| (known.acked_count, known.checkpoint)).collect();
+        let before: Vec<_> = self
+            .logs
+            .iter()
+            .map(|known| (known.acked_count, known.checkpoint))
+            .collect();
         let ids: Vec<Uuid> = self.logs.iter().map(|known| known.id).collect();
         for known in &mut self.logs {
-            (known.previous_values, known.lowered_checkpoint) = (known.values.clone(), Offset(i64::MAX));
+            (known.previous_values, known.lowered_checkpoint) =
+                (known.values.clone(), Offset(i64::MAX));
         }
         match kind % 32 {
             0..=11 => self.append(at, arg / 5),
@@ -365,7 +443,9 @@ impl ModelRun {
             19 => self.retire_wal_region(),
             20 => {
                 self.flush(false);
-                self.logs.iter_mut().for_each(|known| known.checkpoint = known.log.as_ref().unwrap().recovery_point());
+                self.logs.iter_mut().for_each(|known| {
+                    known.checkpoint = known.log.as_ref().unwrap().recovery_point()
+                });
             }
             21 => self.log(at).roll().unwrap(),
             22..=23 => self.truncate(at, arg / 5),
@@ -377,7 +457,9 @@ impl ModelRun {
             28 => return self.recover(self.disk.crash(), arg),
             _ => self.disk.schedule_power_loss(u64::from(arg % 60)),
         }
-        let Some(crashed) = self.disk.take_crashed_disk() else { return Ok(()) };
+        let Some(crashed) = self.disk.take_crashed_disk() else {
+            return Ok(());
+        };
         // Power was lost during this test operation, so only records that were acknowledged before the operation must
         // survive.
         for (known, (confirmed, checkpoint)) in self.logs.iter_mut().zip(before) {
@@ -395,9 +477,21 @@ impl ModelRun {
     }
 }
 
-fn new_wal(disk: &FaultyMemDisk, disabled: DisabledMechanism, rng: &mut SeededRng) -> Arc<WriteAheadLog> {
-    let disk = Arc::new(SyncSkippingDisk { inner: disk.clone(), disabled });
-    Arc::new(WriteAheadLog::with_region_bytes(disk, Path::new(ROOT), rng, 128 << 10))
+fn new_wal(
+    disk: &FaultyMemDisk,
+    disabled: DisabledMechanism,
+    rng: &mut SeededRng,
+) -> Arc<WriteAheadLog> {
+    let disk = Arc::new(SyncSkippingDisk {
+        inner: disk.clone(),
+        disabled,
+    });
+    Arc::new(WriteAheadLog::with_region_bytes(
+        disk,
+        Path::new(ROOT),
+        rng,
+        128 << 10,
+    ))
 }
 
 pub(super) fn run(seed: u64, broken: DisabledMechanism, steps: &[(u8, u16)]) -> CheckResult {
@@ -422,7 +516,9 @@ proptest! {
 fn is_defect_detected(broken: DisabledMechanism) -> bool {
     (0..3_000).any(|seed| {
         let mut rng = SeededRng::new(seed);
-        let steps: Vec<_> = (0..60).map(|_| (rng.next_u64() as u8, rng.next_u64() as u16)).collect();
+        let steps: Vec<_> = (0..60)
+            .map(|_| (rng.next_u64() as u8, rng.next_u64() as u16))
+            .collect();
         std::panic::catch_unwind(|| run(seed, broken, &steps)).map_or(true, |found| found.is_err())
     })
 }
@@ -435,7 +531,10 @@ fn model_test_detects_each_disabled_durability_mechanism() {
         DisabledMechanism::NoSegmentSyncOnRetire,
         DisabledMechanism::NoTruncationRecords,
     ] {
-        assert!(is_defect_detected(broken), "the model test does not detect {broken:?}");
+        assert!(
+            is_defect_detected(broken),
+            "the model test does not detect {broken:?}"
+        );
     }
 }
 

@@ -54,7 +54,11 @@ struct FaultyS3Service {
 impl FaultyS3Service {
     /// Starts a server with an empty bucket. Returns the proxy and the settings of a store that signs requests with
     /// `secret`.
-    async fn open(dir: &TempDir, rule: S3FaultRule, secret: &str) -> (Arc<FaultyS3Service>, StoreSettings) {
+    async fn open(
+        dir: &TempDir,
+        rule: S3FaultRule,
+        secret: &str,
+    ) -> (Arc<FaultyS3Service>, StoreSettings) {
         FaultyS3Service::open_with_tls(dir, rule, secret, None).await
     }
 
@@ -68,7 +72,11 @@ impl FaultyS3Service {
         std::fs::create_dir(dir.join(BUCKET)).unwrap();
         let mut server = S3ServiceBuilder::new(s3s_fs::FileSystem::new(&**dir).unwrap());
         server.set_auth(SimpleAuth::from_single("id", SECRET));
-        let gate = Arc::new(FaultyS3Service { server: server.build(), rule, requests: Mutex::default() });
+        let gate = Arc::new(FaultyS3Service {
+            server: server.build(),
+            rule,
+            requests: Mutex::default(),
+        });
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let backend = Backend::S3 {
             bucket: BUCKET.to_owned(),
@@ -81,7 +89,14 @@ impl FaultyS3Service {
             checksums: false,
         };
         tokio::spawn(Arc::clone(&gate).serve(listener, tls));
-        (gate, StoreSettings { backend, upload_part_bytes: UPLOAD_PART_BYTES, ..StoreSettings::for_dir("") })
+        (
+            gate,
+            StoreSettings {
+                backend,
+                upload_part_bytes: UPLOAD_PART_BYTES,
+                ..StoreSettings::for_dir("")
+            },
+        )
     }
 
     async fn serve(self: Arc<Self>, listener: TcpListener, tls: Option<Arc<TlsServer>>) {
@@ -92,7 +107,9 @@ impl FaultyS3Service {
             let http = http1::Builder::new();
             if let Some(tls) = &tls {
                 // The handshake fails if the client does not trust the certificate.
-                let Ok(stream) = tls.accept(stream).await else { continue };
+                let Ok(stream) = tls.accept(stream).await else {
+                    continue;
+                };
                 tokio::spawn(http.serve_connection(TokioIo::new(stream), handler));
             } else {
                 tokio::spawn(http.serve_connection(TokioIo::new(stream), handler));
@@ -100,7 +117,10 @@ impl FaultyS3Service {
         }
     }
 
-    async fn handle_request(self: Arc<Self>, request: Request<Incoming>) -> Result<Response<Body>, HttpError> {
+    async fn handle_request(
+        self: Arc<Self>,
+        request: Request<Incoming>,
+    ) -> Result<Response<Body>, HttpError> {
         let action = {
             let mut seen = self.requests.lock();
             seen.push((request.method().clone(), request.uri().to_string()));
@@ -112,30 +132,55 @@ impl FaultyS3Service {
             ProxyAction::Reject(status) => {
                 // Read the whole request body before responding. Otherwise the connection would close in the middle of
                 // the upload, which is a different fault from the one being injected.
-                request.into_body().store_all_limited(usize::MAX).await.unwrap();
+                request
+                    .into_body()
+                    .store_all_limited(usize::MAX)
+                    .await
+                    .unwrap();
                 status
             }
-            ProxyAction::DropResponse => self.server.call(request).await.map(|_| StatusCode::INTERNAL_SERVER_ERROR)?,
-            ProxyAction::Deviate if request.uri().query() == Some("delete") => StatusCode::NOT_IMPLEMENTED,
+            ProxyAction::DropResponse => self
+                .server
+                .call(request)
+                .await
+                .map(|_| StatusCode::INTERNAL_SERVER_ERROR)?,
+            ProxyAction::Deviate if request.uri().query() == Some("delete") => {
+                StatusCode::NOT_IMPLEMENTED
+            }
             ProxyAction::Deviate if request.headers().contains_key("x-amz-checksum-algorithm") => {
                 StatusCode::BAD_REQUEST
             }
             ProxyAction::Deviate | ProxyAction::ZeroRange => {
                 let mut response = self.server.call(request).await?;
-                if response.status() == StatusCode::PARTIAL_CONTENT && matches!(action, ProxyAction::Deviate) {
+                if response.status() == StatusCode::PARTIAL_CONTENT
+                    && matches!(action, ProxyAction::Deviate)
+                {
                     *response.status_mut() = StatusCode::OK;
                 } else if response.status() == StatusCode::PARTIAL_CONTENT {
-                    let len = response.body_mut().store_all_limited(usize::MAX).await.unwrap().len();
+                    let len = response
+                        .body_mut()
+                        .store_all_limited(usize::MAX)
+                        .await
+                        .unwrap()
+                        .len();
                     *response.body_mut() = Body::from(vec![0_u8; len]);
                 }
                 return Ok(response);
             }
             ProxyAction::NoSuchBucket => {
-                let body = Body::from("<Error><Code>NoSuchBucket</Code><Token>hush</Token></Error>".to_owned());
-                return Ok(Response::builder().status(StatusCode::NOT_FOUND).body(body).unwrap());
+                let body = Body::from(
+                    "<Error><Code>NoSuchBucket</Code><Token>hush</Token></Error>".to_owned(),
+                );
+                return Ok(Response::builder()
+                    .status(StatusCode::NOT_FOUND)
+                    .body(body)
+                    .unwrap());
             }
         };
-        Ok(Response::builder().status(status).body(Body::empty()).unwrap())
+        Ok(Response::builder()
+            .status(status)
+            .body(Body::empty())
+            .unwrap())
     }
 
     fn count_requests(&self, method: &Method, part: &str) -> usize {
@@ -158,14 +203,23 @@ fn multipart_upload_round_trips_despite_s3_failures() {
     block_on(async {
         let dir = TempDir::new("s3-failing");
         let (gate, settings) = FaultyS3Service::open(&dir, rule, SECRET).await;
-        let (store, reader) = open_store_and_reader(StoreSettings { chunk_bytes: 1 << 20, ..settings });
+        let (store, reader) = open_store_and_reader(StoreSettings {
+            chunk_bytes: 1 << 20,
+            ..settings
+        });
         let (copied, file, indexes) = build_segment(0, 30, &vec![7; 100_000]);
         upload(&store, &copied, &file, &indexes).await.unwrap();
         assert!(gate.count_requests(&Method::PUT, "partNumber=2") > 0);
-        let records = reader.read(&copied, Offset(0), usize::MAX, true).await.unwrap();
+        let records = reader
+            .read(&copied, Offset(0), usize::MAX, true)
+            .await
+            .unwrap();
         let mut read = vec![0; records.len()];
         assert!(records.read_at(0, &mut read) == file.0.len() && read == file.0);
-        store.delete_segment(&copied.topic_partition, &copied.segment).await.unwrap();
+        store
+            .delete_segment(&copied.topic_partition, &copied.segment)
+            .await
+            .unwrap();
         assert_eq!(store.list_objects().await.unwrap(), []);
     });
 }
@@ -179,16 +233,28 @@ fn failed_multipart_upload_is_aborted_and_leaves_no_segment() {
     block_on(async {
         let dir = TempDir::new("s3-half");
         let (gate, settings) = FaultyS3Service::open(&dir, rule, SECRET).await;
-        let (store, reader) = open_store_and_reader(StoreSettings { chunk_bytes: 1 << 20, ..settings });
+        let (store, reader) = open_store_and_reader(StoreSettings {
+            chunk_bytes: 1 << 20,
+            ..settings
+        });
         let (copied, file, indexes) = build_segment(0, 30, &vec![7; 100_000]);
         let put = upload(&store, &copied, &file, &indexes).await;
-        assert!(matches!(put, Err(RemoteStorageError::Unavailable(_))), "{put:?}");
+        assert!(
+            matches!(put, Err(RemoteStorageError::Unavailable(_))),
+            "{put:?}"
+        );
         assert_eq!(
-            (gate.count_requests(&Method::PUT, "partNumber=1"), gate.count_requests(&Method::DELETE, "uploadId")),
+            (
+                gate.count_requests(&Method::PUT, "partNumber=1"),
+                gate.count_requests(&Method::DELETE, "uploadId")
+            ),
             (1, 1)
         );
         assert_eq!(store.list_objects().await.unwrap(), []);
-        assert!(matches!(reader.read(&copied, Offset(0), 1, true).await, Err(RemoteStorageError::NotFound(_))));
+        assert!(matches!(
+            reader.read(&copied, Offset(0), 1, true).await,
+            Err(RemoteStorageError::NotFound(_))
+        ));
     });
 }
 
@@ -197,12 +263,18 @@ fn failed_multipart_upload_is_aborted_and_leaves_no_segment() {
 fn upload_with_wrong_s3_secret_fails_without_leaking_the_secret() {
     block_on(async {
         let dir = TempDir::new("s3-secret");
-        let (store, _) =
-            open_store_and_reader(FaultyS3Service::open(&dir, |_, _| ProxyAction::Forward, "another secret").await.1);
+        let (store, _) = open_store_and_reader(
+            FaultyS3Service::open(&dir, |_, _| ProxyAction::Forward, "another secret")
+                .await
+                .1,
+        );
         let (copied, file, indexes) = build_segment(0, 3, b"v");
         let put = upload(&store, &copied, &file, &indexes).await;
         let message = put.unwrap_err().to_string();
-        assert!(message.contains("SignatureDoesNotMatch") && !message.contains("another secret"), "{message}");
+        assert!(
+            message.contains("SignatureDoesNotMatch") && !message.contains("another secret"),
+            "{message}"
+        );
     });
 }
 
@@ -214,7 +286,8 @@ fn interleaved_partitions_fetch_each_chunk_about_once() {
     const CHUNK_BYTES: usize = 20_000;
     block_on(async {
         let dir = TempDir::new("s3-turns");
-        let (gate, settings) = FaultyS3Service::open(&dir, |_, _| ProxyAction::Forward, SECRET).await;
+        let (gate, settings) =
+            FaultyS3Service::open(&dir, |_, _| ProxyAction::Forward, SECRET).await;
         let (chunk_bytes, cache_bytes) = (CHUNK_BYTES as u64, 12 * CHUNK_BYTES);
         let (store, reader) = open_store_and_reader(StoreSettings {
             chunk_bytes,
@@ -222,7 +295,9 @@ fn interleaved_partitions_fetch_each_chunk_about_once() {
             read_ahead_bytes: 2 * chunk_bytes,
             ..settings
         });
-        let segments: Vec<_> = (0..8).map(|at| build_segment(1_000 * at, 400, &[7; 75])).collect();
+        let segments: Vec<_> = (0..8)
+            .map(|at| build_segment(1_000 * at, 400, &[7; 75]))
+            .collect();
         for (copied, file, indexes) in &segments {
             upload(&store, copied, file, indexes).await.unwrap();
         }
@@ -231,11 +306,24 @@ fn interleaved_partitions_fetch_each_chunk_about_once() {
         for offset in (0..800).step_by(40) {
             for (copied, ..) in &segments {
                 let from = Offset(copied.segment.first_offset.0 + offset);
-                assert_eq!(reader.read(copied, from, len / 20, true).await.unwrap().len(), len / 20);
+                assert_eq!(
+                    reader
+                        .read(copied, from, len / 20, true)
+                        .await
+                        .unwrap()
+                        .len(),
+                    len / 20
+                );
             }
         }
-        let (chunks, fetched) = (segments.len() * len.div_ceil(CHUNK_BYTES), gate.count_requests(&Method::GET, ".log"));
-        assert!(fetched <= chunks * 3 / 2, "{fetched} requests for {chunks} chunks");
+        let (chunks, fetched) = (
+            segments.len() * len.div_ceil(CHUNK_BYTES),
+            gate.count_requests(&Method::GET, ".log"),
+        );
+        assert!(
+            fetched <= chunks * 3 / 2,
+            "{fetched} requests for {chunks} chunks"
+        );
     });
 }
 
@@ -243,13 +331,26 @@ fn interleaved_partitions_fetch_each_chunk_about_once() {
 fn store_that_deviates_from_s3_in_harmless_ways_is_usable() {
     block_on(async {
         let dir = TempDir::new("s3-deviating");
-        let (store, reader) =
-            open_store_and_reader(FaultyS3Service::open(&dir, |_, _| ProxyAction::Deviate, SECRET).await.1);
+        let (store, reader) = open_store_and_reader(
+            FaultyS3Service::open(&dir, |_, _| ProxyAction::Deviate, SECRET)
+                .await
+                .1,
+        );
         store.check("test", 1).await.unwrap();
         let (copied, file, indexes) = build_segment(0, 3, b"v");
         upload(&store, &copied, &file, &indexes).await.unwrap();
-        assert_eq!(reader.read(&copied, Offset(0), usize::MAX, true).await.unwrap().len(), file.0.len());
-        store.delete_segment(&copied.topic_partition, &copied.segment).await.unwrap();
+        assert_eq!(
+            reader
+                .read(&copied, Offset(0), usize::MAX, true)
+                .await
+                .unwrap()
+                .len(),
+            file.0.len()
+        );
+        store
+            .delete_segment(&copied.topic_partition, &copied.segment)
+            .await
+            .unwrap();
         assert_eq!(store.list_objects().await.unwrap(), []);
     });
 }
@@ -258,16 +359,33 @@ fn store_that_deviates_from_s3_in_harmless_ways_is_usable() {
 fn upload_fails_if_the_store_returns_other_data() {
     block_on(async {
         let dir = TempDir::new("s3-zeros");
-        let (store, _) =
-            open_store_and_reader(FaultyS3Service::open(&dir, |_, _| ProxyAction::ZeroRange, SECRET).await.1);
-        assert_eq!(store.check("test", 1).await.unwrap_err().step, CheckStep::Read);
-        assert_eq!(store.list_objects().await.unwrap(), [], "a failed check should delete its object");
+        let (store, _) = open_store_and_reader(
+            FaultyS3Service::open(&dir, |_, _| ProxyAction::ZeroRange, SECRET)
+                .await
+                .1,
+        );
+        assert_eq!(
+            store.check("test", 1).await.unwrap_err().step,
+            CheckStep::Read
+        );
+        assert_eq!(
+            store.list_objects().await.unwrap(),
+            [],
+            "a failed check should delete its object"
+        );
         let (copied, file, indexes) = build_segment(0, 3, b"v");
         // Indexes that consist of zeros are read back correctly, which leaves the comparison of the records.
-        let zeros = remote_log::layout::Indexes { offsets: vec![0; 8], ..Default::default() };
+        let zeros = remote_log::layout::Indexes {
+            offsets: vec![0; 8],
+            ..Default::default()
+        };
         for (indexes, object) in [(indexes, ".indexes: "), (zeros, ".log: ")] {
             let error = upload(&store, &copied, &file, &indexes).await.unwrap_err();
-            assert!(matches!(error, RemoteStorageError::ReadBack(_)) && error.to_string().contains(object), "{error}");
+            assert!(
+                matches!(error, RemoteStorageError::ReadBack(_))
+                    && error.to_string().contains(object),
+                "{error}"
+            );
         }
     });
 }
@@ -275,13 +393,23 @@ fn upload_fails_if_the_store_returns_other_data() {
 #[test]
 fn store_check_names_the_step_that_failed() {
     fn deny_if(is_denied: bool) -> ProxyAction {
-        if is_denied { ProxyAction::Reject(StatusCode::FORBIDDEN) } else { ProxyAction::Forward }
+        if is_denied {
+            ProxyAction::Reject(StatusCode::FORBIDDEN)
+        } else {
+            ProxyAction::Forward
+        }
     }
     // The first three requests are the upload, the fourth is the read, and the sixth and seventh are the deletions.
     let cases: [(S3FaultRule, CheckStep); 5] = [
-        (|_, query| deny_if(query.starts_with("uploads")), CheckStep::Upload),
+        (
+            |_, query| deny_if(query.starts_with("uploads")),
+            CheckStep::Upload,
+        ),
         (|number, _| deny_if(number == 4), CheckStep::Read),
-        (|_, query| deny_if(query.contains("list-type")), CheckStep::List),
+        (
+            |_, query| deny_if(query.contains("list-type")),
+            CheckStep::List,
+        ),
         (|number, _| deny_if(number == 7), CheckStep::Delete),
         (
             |number, _| match number {
@@ -294,7 +422,8 @@ fn store_check_names_the_step_that_failed() {
     block_on(async {
         for (rule, step) in cases {
             let dir = TempDir::new("s3-check");
-            let (store, _) = open_store_and_reader(FaultyS3Service::open(&dir, rule, SECRET).await.1);
+            let (store, _) =
+                open_store_and_reader(FaultyS3Service::open(&dir, rule, SECRET).await.1);
             assert_eq!(store.check("test", 1).await.unwrap_err().step, step);
         }
     });
@@ -304,10 +433,20 @@ fn store_check_names_the_step_that_failed() {
 fn deletion_from_a_missing_bucket_is_an_error() {
     block_on(async {
         let dir = TempDir::new("s3-no-bucket");
-        let (store, _) =
-            open_store_and_reader(FaultyS3Service::open(&dir, |_, _| ProxyAction::NoSuchBucket, SECRET).await.1);
-        let message = store.delete_objects(["key".to_owned()]).await.unwrap_err().to_string();
-        assert!(message.contains("NoSuchBucket") && !message.contains("hush"), "{message}");
+        let (store, _) = open_store_and_reader(
+            FaultyS3Service::open(&dir, |_, _| ProxyAction::NoSuchBucket, SECRET)
+                .await
+                .1,
+        );
+        let message = store
+            .delete_objects(["key".to_owned()])
+            .await
+            .unwrap_err()
+            .to_string();
+        assert!(
+            message.contains("NoSuchBucket") && !message.contains("hush"),
+            "{message}"
+        );
     });
 }
 
@@ -315,13 +454,20 @@ fn deletion_from_a_missing_bucket_is_an_error() {
 fn listing_asks_the_store_for_the_key_prefix_only() {
     block_on(async {
         let dir = TempDir::new("s3-prefix");
-        let (gate, settings) = FaultyS3Service::open(&dir, |_, _| ProxyAction::Forward, SECRET).await;
+        let (gate, settings) =
+            FaultyS3Service::open(&dir, |_, _| ProxyAction::Forward, SECRET).await;
         let (copied, file, indexes) = build_segment(0, 3, b"v");
         for prefix in ["ours-", "theirs-"] {
-            let (store, _) = open_store_and_reader(StoreSettings { prefix: prefix.to_owned(), ..settings.clone() });
+            let (store, _) = open_store_and_reader(StoreSettings {
+                prefix: prefix.to_owned(),
+                ..settings.clone()
+            });
             upload(&store, &copied, &file, &indexes).await.unwrap();
             assert_eq!(store.list_objects().await.unwrap().len(), 3);
-            assert_eq!(gate.count_requests(&Method::GET, &format!("prefix={prefix}")), 1);
+            assert_eq!(
+                gate.count_requests(&Method::GET, &format!("prefix={prefix}")),
+                1
+            );
         }
         assert_eq!(gate.count_requests(&Method::GET, "list-type"), 2);
     });
@@ -339,11 +485,19 @@ fn store_with_a_private_certificate_is_usable_once_the_truststore_contains_it() 
             _ => None,
         });
         let tls = Some(TlsServer::new(tls.unwrap()).unwrap());
-        let (_, settings) = FaultyS3Service::open_with_tls(&dir, |_, _| ProxyAction::Forward, SECRET, tls).await;
+        let (_, settings) =
+            FaultyS3Service::open_with_tls(&dir, |_, _| ProxyAction::Forward, SECRET, tls).await;
         let (file, other) = (dir.join("ca.pem"), generate("other").cert.pem());
         std::fs::write(&file, &other).unwrap();
-        let truststore = Truststore { location: file.display().to_string(), file_type: "PEM".into(), password: None };
-        let (store, _) = open_store_and_reader(StoreSettings { truststore: Some(truststore), ..settings });
+        let truststore = Truststore {
+            location: file.display().to_string(),
+            file_type: "PEM".into(),
+            password: None,
+        };
+        let (store, _) = open_store_and_reader(StoreSettings {
+            truststore: Some(truststore),
+            ..settings
+        });
         let error = store.check("test", 1).await.unwrap_err().to_string();
         assert!(error.contains("certificate"), "{error}");
         std::fs::write(&file, other + &own.cert.pem()).unwrap();

@@ -47,7 +47,10 @@ impl SlowDisk {
     pub(super) fn blocks(self, action: Action, machines: &[Machine], now: MonotonicTime) -> bool {
         let blocks_all = |at: usize| at == self.machine && self.delay == DiskDelay::Hung;
         match action {
-            Action::Commit { node_index, committer } => {
+            Action::Commit {
+                node_index,
+                committer,
+            } => {
                 node_index == self.machine
                     && machines[node_index].commit_stages[committer] == GroupCommitStage::Started
                     && (self.hangs_on(node_index) || now < self.next_sync_at)
@@ -63,8 +66,11 @@ impl SlowDisk {
                 | NodeTask::Tasks => blocks_all(node_index),
             },
             Action::Start(at) | Action::StopNode(at) => self.hangs_on(at),
-            Action::DeliverRequest { node: at, .. } | Action::AdvanceResponse { node_index: at, .. } => blocks_all(at),
-            Action::Network(hop) => self.delay == DiskDelay::Hung && hop.may_run_on_broker(self.machine),
+            Action::DeliverRequest { node: at, .. }
+            | Action::AdvanceResponse { node_index: at, .. } => blocks_all(at),
+            Action::Network(hop) => {
+                self.delay == DiskDelay::Hung && hop.may_run_on_broker(self.machine)
+            }
             Action::DeliverLateFrame(_) => self.delay == DiskDelay::Hung,
             Action::RunClient(_)
             | Action::ReceiveResponse(_)
@@ -83,13 +89,27 @@ impl Simulation {
             _ => DiskDelay::Hung,
         };
         let must_fail_over = self.episodes.is_isolated && self.quorum_survives_without(at).await;
-        let disk = SlowDisk { machine: at, delay, next_sync_at: self.clock.monotonic() };
-        self.trace
-            .record("slow disk", [at as i64, i64::from(disk.hangs_on(at)), i64::from(delay == DiskDelay::Hung), 0]);
+        let disk = SlowDisk {
+            machine: at,
+            delay,
+            next_sync_at: self.clock.monotonic(),
+        };
+        self.trace.record(
+            "slow disk",
+            [
+                at as i64,
+                i64::from(disk.hangs_on(at)),
+                i64::from(delay == DiskDelay::Hung),
+                0,
+            ],
+        );
         self.episodes.slow_disk = Some(disk);
         self.model.event_counts.hung_disks += u64::from(disk.hangs_on(at));
         if must_fail_over && disk.hangs_on(at) {
-            let when = format!("after the disk of node {} began to hang ({delay:?})", at + 1);
+            let when = format!(
+                "after the disk of node {} began to hang ({delay:?})",
+                at + 1
+            );
             if self.expect(|world| world.failover_problem(at), &when).await {
                 self.model.event_counts.hung_disk_failovers += 1;
             }
@@ -98,7 +118,11 @@ impl Simulation {
         for _ in 0..=self.episodes.rng.below(10) {
             self.run_for(CLIENT_TIMEOUT_MS).await;
             for client in 0..self.connections.len() {
-                if disk.hangs_on(at) && self.connections[client].connection_to(at).is_some_and(|link| !link.is_idle()) {
+                if disk.hangs_on(at)
+                    && self.connections[client]
+                        .connection_to(at)
+                        .is_some_and(|link| !link.is_idle())
+                {
                     self.disconnect_client(client);
                 }
             }
@@ -116,22 +140,36 @@ impl Simulation {
         !controllers.contains(&at)
             || (controllers.len() >= 3
                 && (!self.options.has_dynamic_quorum()
-                    || self.run_until(1_000, |world| world.all_controllers_are_voters()).await))
+                    || self
+                        .run_until(1_000, |world| world.all_controllers_are_voters())
+                        .await))
     }
 
     /// Returns why the other nodes have not yet taken over from node `at`.
     fn failover_problem(&self, at: usize) -> Option<String> {
-        let others = self.machines.iter().enumerate().filter(|(other, _)| *other != at);
-        for (other, node) in others.filter_map(|(other, machine)| Some((other + 1, machine.node.as_ref()?))) {
+        let others = self
+            .machines
+            .iter()
+            .enumerate()
+            .filter(|(other, _)| *other != at);
+        for (other, node) in
+            others.filter_map(|(other, machine)| Some((other + 1, machine.node.as_ref()?)))
+        {
             let (image, controller) = (node.metadata(), node.quorum_status().leader);
             if controller == node_id(at) || controller == NodeId::NONE {
-                return Some(format!("node {other} sees {controller} as the active controller"));
+                return Some(format!(
+                    "node {other} sees {controller} as the active controller"
+                ));
             }
             for topic in image.topics().iter() {
                 let mut partitions = topic.partitions_from(0);
-                if let Some((index, partition)) = partitions.find(|(_, partition)| partition.isr.contains(&node_id(at)))
+                if let Some((index, partition)) =
+                    partitions.find(|(_, partition)| partition.isr.contains(&node_id(at)))
                 {
-                    return Some(format!("node {other} still sees {}-{index} as {partition:?}", topic.name()));
+                    return Some(format!(
+                        "node {other} still sees {}-{index} as {partition:?}",
+                        topic.name()
+                    ));
                 }
             }
         }

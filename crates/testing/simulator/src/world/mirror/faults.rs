@@ -19,7 +19,11 @@ impl Simulation {
     pub(super) async fn step_mirror_faults(&mut self) -> bool {
         self.lift_expired_faults();
         let rng = &mut self.mirror.rng;
-        if let Some(destination) = self.mirror.stopping.filter(|_| rng.below(STEPS_PER_CUTOVER_FAULT) == 0) {
+        if let Some(destination) = self
+            .mirror
+            .stopping
+            .filter(|_| rng.below(STEPS_PER_CUTOVER_FAULT) == 0)
+        {
             let at = self.pick_machine(destination);
             match self.mirror.rng.below(4) {
                 0 => self.start_absence(at),
@@ -27,7 +31,9 @@ impl Simulation {
                 2 => self.send_false_exit_notification(at),
                 _ => self.inject_power_loss(at, self.machines[at].disk.crash()),
             }
-        } else if rng.below(STEPS_PER_FAULT[self.options.seed as usize % STEPS_PER_FAULT.len()]) == 0 {
+        } else if rng.below(STEPS_PER_FAULT[self.options.seed as usize % STEPS_PER_FAULT.len()])
+            == 0
+        {
             self.inject_mirror_fault().await;
         } else {
             return false;
@@ -40,9 +46,14 @@ impl Simulation {
     }
 
     async fn inject_mirror_fault(&mut self) {
-        let cluster = if self.mirror.rng.below(2) == 0 { Cluster::Primary } else { Cluster::Standby };
+        let cluster = if self.mirror.rng.below(2) == 0 {
+            Cluster::Primary
+        } else {
+            Cluster::Standby
+        };
         let (at, kind) = (self.pick_machine(cluster), self.mirror.rng.below(16));
-        self.trace.record("mirror fault", [kind.cast_signed(), at as i64, 0, 0]);
+        self.trace
+            .record("mirror fault", [kind.cast_signed(), at as i64, 0, 0]);
         match kind {
             0 | 1 => {
                 // The mirror and the clients still reach the broker, which does not learn that it has been fenced.
@@ -50,13 +61,28 @@ impl Simulation {
                 self.model.event_counts.isolated_brokers += 1;
             }
             2 | 3 => {
-                self.block_links(if kind == 2 { at..at + 1 } else { cluster.machines() }, cluster.other().machines());
+                self.block_links(
+                    if kind == 2 {
+                        at..at + 1
+                    } else {
+                        cluster.machines()
+                    },
+                    cluster.other().machines(),
+                );
                 self.model.event_counts.network_partitions += 1;
             }
             4 | 5 => {
-                let machines = if kind == 4 { at..at + 1 } else { Cluster::Standby.machines() };
+                let machines = if kind == 4 {
+                    at..at + 1
+                } else {
+                    Cluster::Standby.machines()
+                };
                 let latency_ms = self.mirror.rng.below(80).cast_signed();
-                self.peer_network.set_slow_link(Some(SlowLink { machines, latency_ms, bytes_per_sec: 64 << 10 }));
+                self.peer_network.set_slow_link(Some(SlowLink {
+                    machines,
+                    latency_ms,
+                    bytes_per_sec: 64 << 10,
+                }));
                 self.model.event_counts.slow_links += 1;
             }
             6 | 7 => self.start_absence(at),
@@ -70,11 +96,20 @@ impl Simulation {
 
     fn lift_expired_faults(&mut self) {
         let now = self.clock.monotonic();
-        if self.mirror.network_heals_at.take_if(|at| *at <= now).is_some() {
+        if self
+            .mirror
+            .network_heals_at
+            .take_if(|at| *at <= now)
+            .is_some()
+        {
             self.heal_network();
         }
         // If another node leaves just as this one returns, some partition has only a stale replica left.
-        if self.mirror.absence_ends_at.take_if(|at| *at <= now).is_some()
+        if self
+            .mirror
+            .absence_ends_at
+            .take_if(|at| *at <= now)
+            .is_some()
             && let Some(returning) = self.episodes.absent.take()
             && self.mirror.rng.below(2) == 0
         {
@@ -110,7 +145,10 @@ impl Simulation {
     }
 
     fn block_links(&mut self, machines: Range<usize>, others: Range<usize>) {
-        self.trace.record("block", [machines.start, machines.end, others.start, others.end].map(|at| at as i64));
+        self.trace.record(
+            "block",
+            [machines.start, machines.end, others.start, others.end].map(|at| at as i64),
+        );
         for at in machines {
             for other in others.clone().filter(|other| *other != at) {
                 self.peer_network.block_link(at, other);
@@ -124,11 +162,14 @@ impl Simulation {
         if self.machines[at].node.is_some() {
             self.kill_node(at);
         }
-        (self.episodes.absent, self.mirror.absence_ends_at) = (Some(at), Some(self.fault_deadline()));
+        (self.episodes.absent, self.mirror.absence_ends_at) =
+            (Some(at), Some(self.fault_deadline()));
     }
 
     fn fault_deadline(&mut self) -> MonotonicTime {
-        self.clock.monotonic().plus_millis(self.mirror.rng.below(MAX_FAULT_MS).cast_signed())
+        self.clock
+            .monotonic()
+            .plus_millis(self.mirror.rng.below(MAX_FAULT_MS).cast_signed())
     }
 
     fn pick_machine(&mut self, cluster: Cluster) -> usize {

@@ -33,28 +33,55 @@ pub(super) async fn supervise(
         ("sync.interval.ms", (50 + rng.below(500)).to_string()),
         ("request.timeout.ms", "2000".to_owned()),
     ];
-    let create = MirrorChange::Create(settings.map(|(name, value)| (name.to_owned(), value)).into());
-    retry_until_ok(async || allow(admin.alter_mirror(MIRROR_NAME, &create).await, ErrorCode::DuplicateResource)).await;
+    let create = MirrorChange::Create(
+        settings
+            .map(|(name, value)| (name.to_owned(), value))
+            .into(),
+    );
+    retry_until_ok(async || {
+        allow(
+            admin.alter_mirror(MIRROR_NAME, &create).await,
+            ErrorCode::DuplicateResource,
+        )
+    })
+    .await;
     loop {
         let progress = next_progress(admin, last_seen).await?;
         let chosen = progress.partitions().nth(rng.below(40) as usize);
-        if let Some((topic, one)) = chosen.filter(|(_, one)| one.state == MirrorPartitionState::Mirroring.name()) {
+        if let Some((topic, one)) =
+            chosen.filter(|(_, one)| one.state == MirrorPartitionState::Mirroring.name())
+        {
             let Err(error) = write(admin, topic, one.partition_index).await else {
-                return Err(format!("{topic}-{} accepted a write while it was mirrored", one.partition_index));
+                return Err(format!(
+                    "{topic}-{} accepted a write while it was mirrored",
+                    one.partition_index
+                ));
             };
-            journal.borrow_mut().rejected_writes += u64::from(error.code() == Some(ErrorCode::PolicyViolation));
+            journal.borrow_mut().rejected_writes +=
+                u64::from(error.code() == Some(ErrorCode::PolicyViolation));
         } else if rng.below(60) == 0 {
-            retry_until_ok(async || admin.alter_mirror(MIRROR_NAME, &MirrorChange::Pause).await).await;
+            retry_until_ok(async || admin.alter_mirror(MIRROR_NAME, &MirrorChange::Pause).await)
+                .await;
             sleep(Duration::from_millis(rng.below(2_000))).await;
-            retry_until_ok(async || admin.alter_mirror(MIRROR_NAME, &MirrorChange::Resume).await).await;
+            retry_until_ok(async || admin.alter_mirror(MIRROR_NAME, &MirrorChange::Resume).await)
+                .await;
         }
     }
 }
 
 async fn write(admin: &Admin, topic: &str, partition: i32) -> Result<(), Error> {
-    let options = ProducerOptions { idempotent: false, delivery_timeout: super::CLIENT_TIMEOUT, ..Default::default() };
+    let options = ProducerOptions {
+        idempotent: false,
+        delivery_timeout: super::CLIENT_TIMEOUT,
+        ..Default::default()
+    };
     let producer = Producer::new(admin.client().clone(), options).await?;
-    let record = ProducerRecord { partition: Some(partition), key: Some(&[0]), timestamp_ms: 1, ..Default::default() };
+    let record = ProducerRecord {
+        partition: Some(partition),
+        key: Some(&[0]),
+        timestamp_ms: 1,
+        ..Default::default()
+    };
     producer.send(topic, &record).await?.wait().await.map(drop)
 }
 
@@ -66,9 +93,16 @@ pub(super) async fn cut_over(
 ) -> Result<(), String> {
     loop {
         let progress = next_progress(admin, last_seen).await?;
-        let kind = match MirrorState::from_name(&progress.state).ok_or("the mirror has an unknown state")? {
+        let kind = match MirrorState::from_name(&progress.state)
+            .ok_or("the mirror has an unknown state")?
+        {
             MirrorState::Mirroring | MirrorState::Paused => kind,
-            MirrorState::FailingOver if progress.waiting_for.iter().any(|one| one.contains("no recovery point")) => {
+            MirrorState::FailingOver
+                if progress
+                    .waiting_for
+                    .iter()
+                    .any(|one| one.contains("no recovery point")) =>
+            {
                 CutoverKind::DiscardAll
             }
             MirrorState::Promoting | MirrorState::FailingOver | MirrorState::Stopping => continue,
@@ -76,7 +110,13 @@ pub(super) async fn cut_over(
         };
         // The controller rejects a repeated request once the mirror is stopping.
         let change = MirrorChange::Cutover(kind);
-        retry_until_ok(async || allow(admin.alter_mirror(MIRROR_NAME, &change).await, ErrorCode::InvalidRequest)).await;
+        retry_until_ok(async || {
+            allow(
+                admin.alter_mirror(MIRROR_NAME, &change).await,
+                ErrorCode::InvalidRequest,
+            )
+        })
+        .await;
         // A request interrupts the coordinator, whose progress shows the old state until it has completed a cycle.
         for _ in 0..20 {
             if next_progress(admin, last_seen).await?.state != progress.state {
@@ -93,12 +133,19 @@ async fn next_progress(
 ) -> Result<MirrorProgress<'static>, String> {
     loop {
         sleep(POLL_INTERVAL).await;
-        let mut described = retry_until_ok(async || admin.describe_mirrors(Some(MIRROR_NAME)).await).await;
-        let Some(progress) = described.pop().and_then(|mirror| mirror.progress) else { continue };
-        if let Some((topic, one)) =
-            progress.partitions().find(|(_, one)| one.state == MirrorPartitionState::Failed.name())
+        let mut described =
+            retry_until_ok(async || admin.describe_mirrors(Some(MIRROR_NAME)).await).await;
+        let Some(progress) = described.pop().and_then(|mirror| mirror.progress) else {
+            continue;
+        };
+        if let Some((topic, one)) = progress
+            .partitions()
+            .find(|(_, one)| one.state == MirrorPartitionState::Failed.name())
         {
-            return Err(format!("the mirror has stopped {topic}-{}: {}", one.partition_index, one.reason));
+            return Err(format!(
+                "the mirror has stopped {topic}-{}: {}",
+                one.partition_index, one.reason
+            ));
         }
         last_seen.replace(progress.clone());
         return Ok(progress);
@@ -106,11 +153,29 @@ async fn next_progress(
 }
 
 /// Deletes the finished mirror, and the topics with partitions that it never had, as a failback demands.
-pub(super) async fn prepare_failback(admin: &Admin, report: &MirrorProgress<'_>) -> Result<(), Error> {
-    let delete = MirrorChange::Delete { delete_topics: false };
-    allow(admin.alter_mirror(MIRROR_NAME, &delete).await, ErrorCode::ResourceNotFound)?;
-    for topic in admin.list_topics().await?.iter().filter(|topic| !topic.internal) {
-        if report.partitions().filter(|(name, _)| *name == topic.name).count() < topic.partitions.len() {
+pub(super) async fn prepare_failback(
+    admin: &Admin,
+    report: &MirrorProgress<'_>,
+) -> Result<(), Error> {
+    let delete = MirrorChange::Delete {
+        delete_topics: false,
+    };
+    allow(
+        admin.alter_mirror(MIRROR_NAME, &delete).await,
+        ErrorCode::ResourceNotFound,
+    )?;
+    for topic in admin
+        .list_topics()
+        .await?
+        .iter()
+        .filter(|topic| !topic.internal)
+    {
+        if report
+            .partitions()
+            .filter(|(name, _)| *name == topic.name)
+            .count()
+            < topic.partitions.len()
+        {
             admin.delete_topic(&topic.name).await?;
         }
     }

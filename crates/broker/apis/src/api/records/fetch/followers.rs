@@ -27,22 +27,41 @@ impl Drop for DelayedFetchGuard {
     fn drop(&mut self) {
         let mut waiting = self.broker.delayed_follower_fetches.0.lock();
         // Remove only one entry, because the fetches of a session share their signal.
-        if let Some(at) = waiting.iter().position(|(_, signal)| Arc::ptr_eq(signal, &self.signal)) {
+        if let Some(at) = waiting
+            .iter()
+            .position(|(_, signal)| Arc::ptr_eq(signal, &self.signal))
+        {
             waiting.swap_remove(at);
         }
     }
 }
 
 /// Registers a follower fetch that is about to wait. Returns `None` for a consumer fetch.
-pub(super) fn register_delayed_fetch(broker: &Arc<Broker>, plan: &FetchPlan) -> Option<DelayedFetchGuard> {
+pub(super) fn register_delayed_fetch(
+    broker: &Arc<Broker>,
+    plan: &FetchPlan,
+) -> Option<DelayedFetchGuard> {
     let (follower, signal) = (plan.follower?.node, plan.session.signal());
-    broker.delayed_follower_fetches.0.lock().push((follower, Arc::clone(signal)));
-    Some(DelayedFetchGuard { broker: Arc::clone(broker), signal: Arc::clone(signal) })
+    broker
+        .delayed_follower_fetches
+        .0
+        .lock()
+        .push((follower, Arc::clone(signal)));
+    Some(DelayedFetchGuard {
+        broker: Arc::clone(broker),
+        signal: Arc::clone(signal),
+    })
 }
 
 /// Completes a follower's delayed fetches.
 pub(super) fn complete_delayed_fetches(broker: &Broker, follower: NodeId) {
-    for (_, signal) in broker.delayed_follower_fetches.0.lock().iter().filter(|(node, _)| *node == follower) {
+    for (_, signal) in broker
+        .delayed_follower_fetches
+        .0
+        .lock()
+        .iter()
+        .filter(|(node, _)| *node == follower)
+    {
         signal.mark_needs_recheck();
         signal.notify_one();
     }

@@ -9,8 +9,8 @@ use partition::partition::{Isolation, Partition};
 use protocol::custom_tagged_fields::FETCH_PURPOSE_TAG;
 use protocol::messages::fetch_request::FetchRequest;
 use replication::{
-    FetchClient, FetchContext, FetchPurpose, FollowerIdentity, PartitionKey, PartitionRequest, PartitionToRead,
-    SessionRequest, SessionTopic,
+    FetchClient, FetchContext, FetchPurpose, FollowerIdentity, PartitionKey, PartitionRequest,
+    PartitionToRead, SessionRequest, SessionTopic,
 };
 use std::sync::Arc;
 use types::{ApiError, BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset};
@@ -55,7 +55,10 @@ impl FetchTarget {
     /// Returns whether the partition is missing from the metadata, as after its topic's deletion.
     pub(super) fn is_unknown(&self) -> bool {
         let code = self.partition.as_ref().err().map(|error| error.code);
-        matches!(code, Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId))
+        matches!(
+            code,
+            Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId)
+        )
     }
 }
 
@@ -91,32 +94,54 @@ impl FetchPlan {
     ) -> Result<FetchPlan, ErrorCode> {
         let version = caller.version();
         let state = &request.replica_state;
-        let (replica, epoch) =
-            if version >= 15 { (state.replica_id, state.replica_epoch) } else { (request.replica_id, -1) };
+        let (replica, epoch) = if version >= 15 {
+            (state.replica_id, state.replica_epoch)
+        } else {
+            (request.replica_id, -1)
+        };
         // Any negative replica ID means that the fetcher is not a follower. Besides -1 for consumers, -2 is used by
         // tools that inspect a follower's log.
-        let follower =
-            (replica >= 0).then_some(FollowerIdentity { node: NodeId(replica), broker_epoch: BrokerEpoch(epoch) });
-        let of_quota = if follower.is_some() { usize::MAX } else { broker.throttle.max_response_bytes(caller) };
-        let bytes_max =
-            usize::try_from(request.max_bytes).unwrap_or(0).min(broker.context.config.fetch_bytes_max).min(of_quota);
+        let follower = (replica >= 0).then_some(FollowerIdentity {
+            node: NodeId(replica),
+            broker_epoch: BrokerEpoch(epoch),
+        });
+        let of_quota = if follower.is_some() {
+            usize::MAX
+        } else {
+            broker.throttle.max_response_bytes(caller)
+        };
+        let bytes_max = usize::try_from(request.max_bytes)
+            .unwrap_or(0)
+            .min(broker.context.config.fetch_bytes_max)
+            .min(of_quota);
         let isolation = match (follower, request.isolation_level) {
             (Some(_), _) => Isolation::LogEnd,
             (None, READ_COMMITTED) => Isolation::ReadCommitted,
             (None, _) => Isolation::ReadUncommitted,
         };
-        let purpose = follower.and(request.unknown_tags.get(FETCH_PURPOSE_TAG)).map(FetchPurpose::from_bytes);
-        let context = FetchContext { follower, isolation, acl_version: broker.authorization.acl_version() };
+        let purpose = follower
+            .and(request.unknown_tags.get(FETCH_PURPOSE_TAG))
+            .map(FetchPurpose::from_bytes);
+        let context = FetchContext {
+            follower,
+            isolation,
+            acl_version: broker.authorization.acl_version(),
+        };
         let mut authorization = TopicReadAuthorizer::new(broker, caller, follower.is_some());
         let is_replica = matches!(authorization.replica_result, Some(Ok(())));
         let session_request = SessionRequest {
             epoch: request.session_epoch,
-            partitions: requested_partitions(request, version >= 13, purpose.unwrap_or(FetchPurpose::Standard)),
+            partitions: requested_partitions(
+                request,
+                version >= 13,
+                purpose.unwrap_or(FetchPurpose::Standard),
+            ),
             forgotten_partitions: forgotten_partitions(request, version >= 13),
             uses_topic_ids: version >= 13,
             context,
         };
-        let (session, to_read) = start_session_fetch(broker, request.session_id, is_replica, session_request)?;
+        let (session, to_read) =
+            start_session_fetch(broker, request.session_id, is_replica, session_request)?;
         Ok(FetchPlan {
             session_partitions_unchanged: session.is_incremental() && request.topics.is_empty(),
             is_replica,
@@ -125,7 +150,9 @@ impl FetchPlan {
                 .into_iter()
                 .map(|one| resolve_target(broker, authorization.check(&one.key.0), one))
                 .collect(),
-            bytes_min: usize::try_from(request.min_bytes).unwrap_or(0).min(bytes_max),
+            bytes_min: usize::try_from(request.min_bytes)
+                .unwrap_or(0)
+                .min(bytes_max),
             bytes_max,
             max_wait_ms: request.max_wait_ms,
             isolation,
@@ -133,8 +160,13 @@ impl FetchPlan {
             purpose,
             is_consumer: replica == CONSUMER_REPLICA_ID,
             client_location: Some(&*request.rack_id)
-                .filter(|rack| follower.is_none() && !rack.is_empty() && broker.context.config.rack_aware_fetch)
-                .map(|rack| ClientLocation { rack: rack.to_owned(), listener: caller.listener().to_owned() }),
+                .filter(|rack| {
+                    follower.is_none() && !rack.is_empty() && broker.context.config.rack_aware_fetch
+                })
+                .map(|rack| ClientLocation {
+                    rack: rack.to_owned(),
+                    listener: caller.listener().to_owned(),
+                }),
             leader_only: follower.is_some() || version < RACK_ID_MIN_VERSION,
         })
     }
@@ -143,9 +175,14 @@ impl FetchPlan {
     /// have changed since the last call, or `None` if a later request has taken over the session.
     pub(super) fn take_changes(&mut self, broker: &Broker, caller: &Caller) -> Option<Vec<usize>> {
         let (tokens, activated) = self.session.take_changes()?;
-        let mut authorization = TopicReadAuthorizer::new(broker, caller, self.follower.is_some() && !self.is_replica);
+        let mut authorization =
+            TopicReadAuthorizer::new(broker, caller, self.follower.is_some() && !self.is_replica);
         for one in activated {
-            let allowed = if self.is_replica { Ok(()) } else { authorization.check(&one.key.0) };
+            let allowed = if self.is_replica {
+                Ok(())
+            } else {
+                authorization.check(&one.key.0)
+            };
             self.targets.push(resolve_target(broker, allowed, one));
         }
         Some(tokens)
@@ -160,16 +197,27 @@ fn start_session_fetch(
     request: SessionRequest,
 ) -> Result<(SessionUse, Vec<PartitionToRead>), ErrorCode> {
     let client = if is_replica {
-        FetchClient::Follower { local_replicas: broker.replica_manager.partitions.replica_count() }
+        FetchClient::Follower {
+            local_replicas: broker.replica_manager.partitions.replica_count(),
+        }
     } else {
         FetchClient::Consumer
     };
-    let StartedFetch { session, to_read, removed } = sessions::start_fetch(broker, id, client, request)?;
-    for partition in removed.iter().filter_map(|key| find_partition(broker, key).ok()) {
+    let StartedFetch {
+        session,
+        to_read,
+        removed,
+    } = sessions::start_fetch(broker, id, client, request)?;
+    for partition in removed
+        .iter()
+        .filter_map(|key| find_partition(broker, key).ok())
+    {
         partition.unwatch(session.signal());
     }
     if is_replica {
-        session.signal().record_follower_fetch(broker.context.clock.monotonic());
+        session
+            .signal()
+            .record_follower_fetch(broker.context.clock.monotonic());
     }
     // A session's signal may still be marked from the time of an earlier request.
     session.signal().take_needs_recheck();
@@ -183,8 +231,11 @@ fn requested_partitions(
 ) -> Vec<(PartitionKey, PartitionRequest)> {
     let mut partitions = Vec::new();
     for topic in &request.topics {
-        let name =
-            if uses_ids { SessionTopic::Id(topic.topic_id) } else { SessionTopic::Name(Arc::from(&*topic.topic)) };
+        let name = if uses_ids {
+            SessionTopic::Id(topic.topic_id)
+        } else {
+            SessionTopic::Name(Arc::from(&*topic.topic))
+        };
         partitions.extend(topic.partitions.iter().map(|partition| {
             let requested = PartitionRequest {
                 fetch_offset: partition.fetch_offset,
@@ -204,9 +255,15 @@ fn forgotten_partitions(request: &FetchRequest<'_>, uses_ids: bool) -> Vec<Parti
     let topics = request.forgotten_topics_data.iter();
     topics
         .flat_map(|topic| {
-            let name =
-                if uses_ids { SessionTopic::Id(topic.topic_id) } else { SessionTopic::Name(Arc::from(&*topic.topic)) };
-            topic.partitions.iter().map(move |index| (name.clone(), *index))
+            let name = if uses_ids {
+                SessionTopic::Id(topic.topic_id)
+            } else {
+                SessionTopic::Name(Arc::from(&*topic.topic))
+            };
+            topic
+                .partitions
+                .iter()
+                .map(move |index| (name.clone(), *index))
         })
         .collect()
 }
@@ -224,9 +281,23 @@ struct TopicReadAuthorizer<'a> {
 
 impl<'a> TopicReadAuthorizer<'a> {
     fn new(broker: &'a Broker, caller: &'a Caller, is_replica: bool) -> Self {
-        let denied = |_| ApiError::new(ErrorCode::TopicAuthorizationFailed, "only brokers can fetch as replicas");
-        let check = || caller.check(Operation::ClusterAction, Resource::CLUSTER).map_err(denied);
-        Self { broker, caller, replica_result: is_replica.then(check), last_topic_result: None }
+        let denied = |_| {
+            ApiError::new(
+                ErrorCode::TopicAuthorizationFailed,
+                "only brokers can fetch as replicas",
+            )
+        };
+        let check = || {
+            caller
+                .check(Operation::ClusterAction, Resource::CLUSTER)
+                .map_err(denied)
+        };
+        Self {
+            broker,
+            caller,
+            replica_result: is_replica.then(check),
+            last_topic_result: None,
+        }
     }
 
     fn check(&mut self, topic: &SessionTopic) -> Result<(), ApiError> {
@@ -236,7 +307,11 @@ impl<'a> TopicReadAuthorizer<'a> {
         if let Some(known) = &self.replica_result {
             return known.clone();
         }
-        if let Some((_, known)) = self.last_topic_result.as_ref().filter(|(last, _)| last == topic) {
+        if let Some((_, known)) = self
+            .last_topic_result
+            .as_ref()
+            .filter(|(last, _)| last == topic)
+        {
             return known.clone();
         }
         let image = self.broker.context.quorum.borrow_image();
@@ -249,15 +324,26 @@ impl<'a> TopicReadAuthorizer<'a> {
     }
 }
 
-fn find_partition(broker: &Broker, (topic, index): &PartitionKey) -> Result<Arc<Partition>, ApiError> {
+fn find_partition(
+    broker: &Broker,
+    (topic, index): &PartitionKey,
+) -> Result<Arc<Partition>, ApiError> {
     match topic {
         SessionTopic::Id(id) => broker.replica_manager.partition_by_id(*id, *index),
         SessionTopic::Name(name) => broker.replica_manager.partition_by_name(name, *index),
     }
 }
 
-fn resolve_target(broker: &Broker, allowed: Result<(), ApiError>, to_read: PartitionToRead) -> FetchTarget {
-    let PartitionToRead { key, request: requested, token } = to_read;
+fn resolve_target(
+    broker: &Broker,
+    allowed: Result<(), ApiError>,
+    to_read: PartitionToRead,
+) -> FetchTarget {
+    let PartitionToRead {
+        key,
+        request: requested,
+        token,
+    } = to_read;
     FetchTarget {
         partition: allowed.and_then(|()| find_partition(broker, &key)),
         key,
@@ -281,14 +367,29 @@ mod tests {
 
     #[test]
     fn consumer_is_not_redirected_to_broker_without_its_listener() {
-        let end_points = vec![BrokerEndpoint { name: "INSIDE".into(), ..Default::default() }];
-        let record = RegisterBrokerRecord { rack: Some("a".into()), fenced: false, end_points, ..Default::default() };
+        let end_points = vec![BrokerEndpoint {
+            name: "INSIDE".into(),
+            ..Default::default()
+        }];
+        let record = RegisterBrokerRecord {
+            rack: Some("a".into()),
+            fenced: false,
+            end_points,
+            ..Default::default()
+        };
         let mut image = MetadataImage::default();
         image.apply(&record.into(), &mut MetadataChanges::default());
         let broker = image.broker(NodeId(0)).unwrap();
         let has = |(rack, listener): (&str, &str)| {
-            ClientLocation { rack: rack.into(), listener: listener.into() }.is_served_by(broker)
+            ClientLocation {
+                rack: rack.into(),
+                listener: listener.into(),
+            }
+            .is_served_by(broker)
         };
-        assert_eq!([("a", "INSIDE"), ("b", "INSIDE"), ("a", "OUTSIDE")].map(has), [true, false, false]);
+        assert_eq!(
+            [("a", "INSIDE"), ("b", "INSIDE"), ("a", "OUTSIDE")].map(has),
+            [true, false, false]
+        );
     }
 }

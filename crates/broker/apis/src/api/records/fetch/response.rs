@@ -10,8 +10,8 @@ use network::{FileRange, OutgoingResponse, ProtocolError};
 use partition::partition::ReadOutcome;
 use protocol::custom_tagged_fields::{FETCH_PURPOSE_TAG, LEADER_COMPACTION_TAG};
 use protocol::messages::fetch_response::{
-    AbortedTransaction, EpochEndOffset, FetchResponse, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint,
-    PartitionData,
+    AbortedTransaction, EpochEndOffset, FetchResponse, FetchableTopicResponse, LeaderIdAndEpoch,
+    NodeEndpoint, PartitionData,
 };
 use protocol::wire::{Records, UnknownTags};
 use remote_log_runtime as tiers;
@@ -35,17 +35,26 @@ pub(super) fn encode(
     attempt: FetchAttempt,
 ) -> Result<OutgoingResponse, ProtocolError> {
     let summaries = plan.targets.iter().zip(&attempt.outcomes);
-    let included =
-        plan.session.record_response(summaries.map(|(target, read)| (target.token, summarize_outcome(read))));
-    let mut response = FetchResponse { session_id: plan.session.id(), ..FetchResponse::default() };
+    let included = plan
+        .session
+        .record_response(summaries.map(|(target, read)| (target.token, summarize_outcome(read))));
+    let mut response = FetchResponse {
+        session_id: plan.session.id(),
+        ..FetchResponse::default()
+    };
     if plan.purpose.is_some() && !plan.session.is_incremental() {
         response.unknown_tags = UnknownTags::single(FETCH_PURPOSE_TAG, Vec::new());
     }
     let (mut files, mut leaders) = (Vec::new(), BTreeSet::new());
     let (mut bytes, mut records) = (0, 0);
-    for ((target, outcome), is_included) in plan.targets.iter().zip(attempt.outcomes).zip(included) {
-        let traffic =
-            target.partition.as_ref().ok().filter(|_| plan.is_consumer).map(|partition| &partition.topic_traffic_stats);
+    for ((target, outcome), is_included) in plan.targets.iter().zip(attempt.outcomes).zip(included)
+    {
+        let traffic = target
+            .partition
+            .as_ref()
+            .ok()
+            .filter(|_| plan.is_consumer)
+            .map(|partition| &partition.topic_traffic_stats);
         traffic.iter().for_each(|traffic| traffic.fetches.add(1));
         if !is_included {
             continue;
@@ -54,7 +63,10 @@ pub(super) fn encode(
             Ok(read) => {
                 if let Some(traffic) = traffic {
                     bytes += read.len();
-                    records += read.slice.as_ref().map_or(0, |slice| slice.estimated_records);
+                    records += read
+                        .slice
+                        .as_ref()
+                        .map_or(0, |slice| slice.estimated_records);
                     traffic.fetched_bytes.add(read.len() as u64);
                 }
                 partition_data(broker, caller, target, read, &mut files)?
@@ -74,12 +86,22 @@ pub(super) fn encode(
     broker.context.metrics.fetched_bytes.add(bytes as u64);
     broker.context.metrics.fetched_records.add(records);
     let encoded = caller.encode(&response, files)?;
-    Ok(OutgoingResponse { is_inter_broker: plan.follower.is_some(), ..encoded })
+    Ok(OutgoingResponse {
+        is_inter_broker: plan.follower.is_some(),
+        ..encoded
+    })
 }
 
 /// Returns the endpoints of the leaders named in the response, which saves the client a Metadata request (KIP-951).
-fn node_endpoints(broker: &Broker, caller: &Caller, leaders: &BTreeSet<i32>) -> Vec<NodeEndpoint<'static>> {
-    let endpoints = broker.context.broker_endpoints(caller.listener(), leaders).into_iter();
+fn node_endpoints(
+    broker: &Broker,
+    caller: &Caller,
+    leaders: &BTreeSet<i32>,
+) -> Vec<NodeEndpoint<'static>> {
+    let endpoints = broker
+        .context
+        .broker_endpoints(caller.listener(), leaders)
+        .into_iter();
     endpoints
         .map(|endpoint| NodeEndpoint {
             node_id: endpoint.node.0,
@@ -119,7 +141,11 @@ fn summarize_outcome(outcome: &Result<ReadOutcome, ApiError>) -> PartitionRespon
 }
 
 /// Adds a partition's data to the response. Consecutive partitions of a topic share one entry.
-fn push_partition_data(response: &mut FetchResponse<'static>, target: &FetchTarget, data: PartitionData<'static>) {
+fn push_partition_data(
+    response: &mut FetchResponse<'static>,
+    target: &FetchTarget,
+    data: PartitionData<'static>,
+) {
     let same = |topic: &FetchableTopicResponse<'static>| match &target.key.0 {
         SessionTopic::Id(id) => topic.topic_id == *id,
         SessionTopic::Name(name) => *topic.topic == **name,
@@ -128,7 +154,10 @@ fn push_partition_data(response: &mut FetchResponse<'static>, target: &FetchTarg
         topic.partitions.push(data);
         return;
     }
-    let mut topic = FetchableTopicResponse { partitions: vec![data], ..FetchableTopicResponse::default() };
+    let mut topic = FetchableTopicResponse {
+        partitions: vec![data],
+        ..FetchableTopicResponse::default()
+    };
     match &target.key.0 {
         SessionTopic::Id(id) => topic.topic_id = *id,
         SessionTopic::Name(name) => topic.topic = Cow::Owned(String::from(&**name)),
@@ -163,9 +192,15 @@ fn partition_data(
         }
         Some(slice) => {
             let (position, len) = (slice.position, slice.len);
-            let file =
-                Arc::new(SegmentFile { file: slice.file, page_cache_start_position: slice.page_cache_start_position });
-            files.push(FileRange { file, position, len });
+            let file = Arc::new(SegmentFile {
+                file: slice.file,
+                page_cache_start_position: slice.page_cache_start_position,
+            });
+            files.push(FileRange {
+                file,
+                position,
+                len,
+            });
             Records::FileRegionLen(len)
         }
     };
@@ -185,7 +220,11 @@ fn partition_data(
     Ok(PartitionData {
         partition_index: target.key.1,
         high_watermark: read.high_watermark.0,
-        last_stable_offset: if caller.version() >= 4 { read.last_stable_offset.0 } else { -1 },
+        last_stable_offset: if caller.version() >= 4 {
+            read.last_stable_offset.0
+        } else {
+            -1
+        },
         log_start_offset: read.log_start.0,
         diverging_epoch: diverging.unwrap_or_default(),
         preferred_read_replica: read.preferred_read_replica.map_or(-1, |node| node.0),
@@ -198,15 +237,25 @@ fn partition_data(
 
 /// Returns the tagged field that reports this leader's compaction state to a follower, if there is any to report.
 fn compaction_tag(broker: &Broker, caller: &Caller, removal_offset: Option<Offset>) -> UnknownTags {
-    let Some(removal_offset) = removal_offset.filter(|_| caller.version() >= TAGGED_FIELDS_MIN_VERSION) else {
+    let Some(removal_offset) =
+        removal_offset.filter(|_| caller.version() >= TAGGED_FIELDS_MIN_VERSION)
+    else {
         return UnknownTags::default();
     };
-    let state = LeaderCompactionState { removal_offset, wall_time: broker.context.clock.wall_time() };
+    let state = LeaderCompactionState {
+        removal_offset,
+        wall_time: broker.context.clock.wall_time(),
+    };
     UnknownTags::single(LEADER_COMPACTION_TAG, state.to_bytes())
 }
 
 /// Returns the response for a partition that could not be read.
-fn partition_error(broker: &Broker, caller: &Caller, target: &FetchTarget, error: &ApiError) -> PartitionData<'static> {
+fn partition_error(
+    broker: &Broker,
+    caller: &Caller,
+    target: &FetchTarget,
+    error: &ApiError,
+) -> PartitionData<'static> {
     let code = match error.code {
         // Clients before version 6 do not know KAFKA_STORAGE_ERROR. Send NOT_LEADER_OR_FOLLOWER instead, which makes
         // them refresh their metadata.
@@ -231,11 +280,17 @@ fn partition_error(broker: &Broker, caller: &Caller, target: &FetchTarget, error
     // Include the current leader (KIP-951), which saves the client a Metadata request. Older response versions do not
     // include it.
     if caller.version() >= CURRENT_LEADER_MIN_VERSION
-        && matches!(code, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch)
+        && matches!(
+            code,
+            ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch
+        )
         && let Some((leader, epoch)) = leader_and_epoch(broker, target)
     {
-        data.current_leader =
-            LeaderIdAndEpoch { leader_id: leader.0, leader_epoch: epoch.0, ..LeaderIdAndEpoch::default() };
+        data.current_leader = LeaderIdAndEpoch {
+            leader_id: leader.0,
+            leader_epoch: epoch.0,
+            ..LeaderIdAndEpoch::default()
+        };
     }
     data
 }
@@ -245,6 +300,10 @@ fn leader_and_epoch(broker: &Broker, target: &FetchTarget) -> Option<(NodeId, Le
     match (&target.partition, &target.key.0) {
         (Ok(partition), _) => Some(partition.leader_and_epoch()),
         (Err(_), SessionTopic::Id(id)) => broker.context.partition_leader(*id, "", target.key.1),
-        (Err(_), SessionTopic::Name(name)) => broker.context.partition_leader(Uuid::ZERO, name, target.key.1),
+        (Err(_), SessionTopic::Name(name)) => {
+            broker
+                .context
+                .partition_leader(Uuid::ZERO, name, target.key.1)
+        }
     }
 }

@@ -7,8 +7,8 @@ use crate::Broker;
 use parking_lot::Mutex;
 use partition::partition::WakeupSignal;
 use replication::{
-    FetchClient, FetchSession, FetchSessionCache, PartitionKey, PartitionResponseSummary, PartitionToRead,
-    SessionCounters, SessionRequest,
+    FetchClient, FetchSession, FetchSessionCache, PartitionKey, PartitionResponseSummary,
+    PartitionToRead, SessionCounters, SessionRequest,
 };
 use std::sync::Arc;
 use telemetry::HardLimit;
@@ -83,7 +83,11 @@ pub(super) struct StartedFetch {
 impl SessionUse {
     /// Returns the ID for the response; 0 if there is no session.
     pub(super) fn id(&self) -> i32 {
-        if let Self::InSession { id, .. } = self { *id } else { 0 }
+        if let Self::InSession { id, .. } = self {
+            *id
+        } else {
+            0
+        }
     }
 
     pub(super) fn is_incremental(&self) -> bool {
@@ -91,7 +95,13 @@ impl SessionUse {
     }
 
     pub(super) fn has_idle_partitions(&self) -> bool {
-        matches!(self, Self::InSession { has_idle_partitions: true, .. })
+        matches!(
+            self,
+            Self::InSession {
+                has_idle_partitions: true,
+                ..
+            }
+        )
     }
 
     /// Returns the signal that the partitions notify.
@@ -121,12 +131,22 @@ impl SessionUse {
         &self,
         responses: impl ExactSizeIterator<Item = (usize, PartitionResponseSummary)>,
     ) -> Vec<bool> {
-        let Self::InSession { epoch, is_full, shared, .. } = self else { return vec![true; responses.len()] };
+        let Self::InSession {
+            epoch,
+            is_full,
+            shared,
+            ..
+        } = self
+        else {
+            return vec![true; responses.len()];
+        };
         let mut state = shared.state.lock();
         if state.epoch() != *epoch {
             return vec![true; responses.len()];
         }
-        responses.map(|(token, summary)| state.record_response(token, summary) || *is_full).collect()
+        responses
+            .map(|(token, summary)| state.record_response(token, summary) || *is_full)
+            .collect()
     }
 }
 
@@ -144,7 +164,13 @@ pub(super) fn start_fetch(
         return Ok(start_full_fetch(broker, id, client, request));
     }
     let now = broker.context.clock.monotonic();
-    let shared = broker.sessions.0.lock().get(now, id).cloned().ok_or(ErrorCode::FetchSessionIdNotFound)?;
+    let shared = broker
+        .sessions
+        .0
+        .lock()
+        .get(now, id)
+        .cloned()
+        .ok_or(ErrorCode::FetchSessionIdNotFound)?;
     let mut state = shared.state.lock();
     let before = state.partition_count();
     let removed = state.update(request)?;
@@ -152,42 +178,90 @@ pub(super) fn start_fetch(
     if partitions == 0 {
         close(broker, id);
         let session = SessionUse::Sessionless(OwnedSignal::default());
-        return Ok(StartedFetch { session, to_read: Vec::new(), removed: Vec::new() });
+        return Ok(StartedFetch {
+            session,
+            to_read: Vec::new(),
+            removed: Vec::new(),
+        });
     }
     // If the added partitions do not fit, the session is evicted, and the client sends a full fetch.
-    if partitions != before && !update_cache(broker, |cache| cache.resize(now, id, client, partitions)) {
+    if partitions != before
+        && !update_cache(broker, |cache| cache.resize(now, id, client, partitions))
+    {
         return Err(ErrorCode::FetchSessionIdNotFound);
     }
     state.activate(&shared.signal.0.take_changed_tokens());
     let to_read = state.active_partitions();
     drop(state);
     let has_idle_partitions = to_read.len() < partitions;
-    let session = SessionUse::InSession { id, epoch, is_full: false, has_idle_partitions, shared };
-    Ok(StartedFetch { session, to_read, removed })
+    let session = SessionUse::InSession {
+        id,
+        epoch,
+        is_full: false,
+        has_idle_partitions,
+        shared,
+    };
+    Ok(StartedFetch {
+        session,
+        to_read,
+        removed,
+    })
 }
 
-fn start_full_fetch(broker: &Broker, previous_id: i32, client: FetchClient, request: SessionRequest) -> StartedFetch {
+fn start_full_fetch(
+    broker: &Broker,
+    previous_id: i32,
+    client: FetchClient,
+    request: SessionRequest,
+) -> StartedFetch {
     if previous_id != 0 {
         close(broker, previous_id);
     }
     if request.epoch == INITIAL_EPOCH {
         let state = Mutex::new(FetchSession::new(request.uses_topic_ids, request.context));
-        let shared = Arc::new(SharedSession { state, signal: OwnedSignal::default() });
+        let shared = Arc::new(SharedSession {
+            state,
+            signal: OwnedSignal::default(),
+        });
         let (now, listed) = (broker.context.clock.monotonic(), request.partitions.len());
         let mut state = shared.state.lock();
-        if let Some(id) = update_cache(broker, |cache| cache.insert(now, client, listed, Arc::clone(&shared))) {
+        if let Some(id) = update_cache(broker, |cache| {
+            cache.insert(now, client, listed, Arc::clone(&shared))
+        }) {
             let to_read = state.add_initial_partitions(request.partitions);
             // The request may list a partition several times.
-            update_cache(broker, |cache| cache.resize(now, id, client, state.partition_count()));
+            update_cache(broker, |cache| {
+                cache.resize(now, id, client, state.partition_count())
+            });
             let epoch = state.epoch();
             drop(state);
-            let session = SessionUse::InSession { id, epoch, is_full: true, has_idle_partitions: false, shared };
-            return StartedFetch { session, to_read, removed: Vec::new() };
+            let session = SessionUse::InSession {
+                id,
+                epoch,
+                is_full: true,
+                has_idle_partitions: false,
+                shared,
+            };
+            return StartedFetch {
+                session,
+                to_read,
+                removed: Vec::new(),
+            };
         }
     }
     let partitions = request.partitions.into_iter().enumerate();
-    let to_read = partitions.map(|(token, (key, request))| PartitionToRead { key, request, token }).collect();
-    StartedFetch { session: SessionUse::Sessionless(OwnedSignal::default()), to_read, removed: Vec::new() }
+    let to_read = partitions
+        .map(|(token, (key, request))| PartitionToRead {
+            key,
+            request,
+            token,
+        })
+        .collect();
+    StartedFetch {
+        session: SessionUse::Sessionless(OwnedSignal::default()),
+        to_read,
+        removed: Vec::new(),
+    }
 }
 
 fn close(broker: &Broker, id: i32) {
@@ -196,16 +270,27 @@ fn close(broker: &Broker, id: i32) {
 }
 
 /// Changes the table, and counts the evictions and denials that result.
-fn update_cache<T>(broker: &Broker, change: impl FnOnce(&mut FetchSessionCache<Arc<SharedSession>>) -> T) -> T {
+fn update_cache<T>(
+    broker: &Broker,
+    change: impl FnOnce(&mut FetchSessionCache<Arc<SharedSession>>) -> T,
+) -> T {
     let mut cache = broker.sessions.0.lock();
     let (result, counters) = (change(&mut cache), cache.take_counters());
     drop(cache);
     if counters != SessionCounters::default() {
         let metrics = &broker.context.metrics;
         metrics.fetch_sessions.evictions.add(counters.evictions);
-        metrics.fetch_sessions.denials.add(counters.slot_denials + counters.partition_denials);
-        metrics.limits.record(HardLimit::FetchSessionSlots, counters.slot_denials);
-        metrics.limits.record(HardLimit::FetchSessionPartitions, counters.partition_denials);
+        metrics
+            .fetch_sessions
+            .denials
+            .add(counters.slot_denials + counters.partition_denials);
+        metrics
+            .limits
+            .record(HardLimit::FetchSessionSlots, counters.slot_denials);
+        metrics.limits.record(
+            HardLimit::FetchSessionPartitions,
+            counters.partition_denials,
+        );
     }
     result
 }

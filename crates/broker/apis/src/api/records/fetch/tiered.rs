@@ -30,7 +30,10 @@ pub(super) async fn fetch_remote(
     let mut left = plan.bytes_max.saturating_sub(attempt.bytes);
     let mut readings: Vec<(usize, PendingRemoteFetch)> = Vec::new();
     for (at, target) in plan.targets.iter().enumerate() {
-        if !attempt.outcomes[at].as_ref().is_ok_and(|read| read.is_tiered) {
+        if !attempt.outcomes[at]
+            .as_ref()
+            .is_ok_and(|read| read.is_tiered)
+        {
             continue;
         }
         let bytes_max = left.min(target.bytes_max);
@@ -38,28 +41,41 @@ pub(super) async fn fetch_remote(
         // the consumer always makes progress.
         let at_least_one = attempt.bytes == 0 && readings.is_empty();
         if bytes_max > 0 || at_least_one {
-            readings.push((at, start_remote_fetch(broker, plan, at, bytes_max, at_least_one)));
+            readings.push((
+                at,
+                start_remote_fetch(broker, plan, at, bytes_max, at_least_one),
+            ));
             left -= bytes_max;
         }
     }
-    let until = broker
-        .context
-        .clock
-        .monotonic()
-        .plus_millis(i64::try_from(wait_max(&broker.replica_manager).as_millis()).unwrap_or(i64::MAX));
+    let until = broker.context.clock.monotonic().plus_millis(
+        i64::try_from(wait_max(&broker.replica_manager).as_millis()).unwrap_or(i64::MAX),
+    );
     let mut has_failed = false;
     for (at, reading) in readings {
         let read = match reading {
-            Ok(reading) => timers.timeout(until.since(broker.context.clock.monotonic()), reading).await,
+            Ok(reading) => {
+                timers
+                    .timeout(until.since(broker.context.clock.monotonic()), reading)
+                    .await
+            }
             Err(error) => Some(Ok(Err(error))),
         };
         match read {
-            None => tracing::debug!("tiered storage read is slow; deferring its records to a later fetch"),
+            None => tracing::debug!(
+                "tiered storage read is slow; deferring its records to a later fetch"
+            ),
             Some(Ok(Ok(TieredRecords { records, aborted }))) => {
-                broker.context.metrics.tiered_storage.read_bytes.add(records.len() as u64);
+                broker
+                    .context
+                    .metrics
+                    .tiered_storage
+                    .read_bytes
+                    .add(records.len() as u64);
                 attempt.bytes += records.len();
                 if let Ok(outcome) = &mut attempt.outcomes[at] {
-                    (outcome.fetched, outcome.aborted) = (Some(records).filter(|records| !records.is_empty()), aborted);
+                    (outcome.fetched, outcome.aborted) =
+                        (Some(records).filter(|records| !records.is_empty()), aborted);
                 }
             }
             Some(failed) => {
@@ -98,6 +114,12 @@ fn start_remote_fetch(
     tiers::start_read(
         &broker.replica_manager,
         broker.remote_log_manager.as_ref(),
-        RemoteReadRequest { partition, offset, bytes_max, min_one_batch, isolation },
+        RemoteReadRequest {
+            partition,
+            offset,
+            bytes_max,
+            min_one_batch,
+            isolation,
+        },
     )
 }

@@ -29,9 +29,16 @@ pub(super) fn validate_schemas(
     let mut bytes_left = MAX_DECOMPRESSED_BATCH_BYTES;
     for (data, resolved) in iter_partition_data(request).zip(targets) {
         // Only schemas are checked here. Any other problem with a batch is reported by the append.
-        let (Records::Bytes(bytes), Ok(target)) = (&data.records, resolved) else { continue };
-        let (partition, parts) = (&target.partition, target.partition.requires_key_and_value_schemas());
-        let batch = (parts != (false, false)).then(|| BatchView::parse(bytes).ok()).flatten();
+        let (Records::Bytes(bytes), Ok(target)) = (&data.records, resolved) else {
+            continue;
+        };
+        let (partition, parts) = (
+            &target.partition,
+            target.partition.requires_key_and_value_schemas(),
+        );
+        let batch = (parts != (false, false))
+            .then(|| BatchView::parse(bytes).ok())
+            .flatten();
         let rejection = batch.and_then(|(batch, _)| match broker.schemas.get() {
             Some(schemas) => validate_records(
                 &batch,
@@ -55,13 +62,23 @@ pub(super) async fn refresh_schemas_and_recheck(
     request: &ProduceRequest<'_>,
     targets: &mut [ProduceTargetResult],
 ) {
-    let has_errors = targets.iter().flatten().any(|target| target.schema_error.is_some());
-    let Some(schemas) = broker.schemas.get().filter(|_| has_errors) else { return };
+    let has_errors = targets
+        .iter()
+        .flatten()
+        .any(|target| target.schema_error.is_some());
+    let Some(schemas) = broker.schemas.get().filter(|_| has_errors) else {
+        return;
+    };
     match schemas.refresh().await {
         Ok(()) => validate_schemas(broker, caller, request, targets),
         Err(error) => {
-            for rejection in targets.iter_mut().flatten().filter_map(|target| target.schema_error.as_mut()) {
-                **rejection = retriable_rejection(format!("failed to look up the topic's schemas: {error}"));
+            for rejection in targets
+                .iter_mut()
+                .flatten()
+                .filter_map(|target| target.schema_error.as_mut())
+            {
+                **rejection =
+                    retriable_rejection(format!("failed to look up the topic's schemas: {error}"));
             }
         }
     }
@@ -69,7 +86,11 @@ pub(super) async fn refresh_schemas_and_recheck(
 
 /// Returns a rejection that makes producers retry the batch.
 fn retriable_rejection(message: String) -> BatchRejection {
-    BatchRejection { code: ErrorCode::NotEnoughReplicas, message, record_errors: Vec::new() }
+    BatchRejection {
+        code: ErrorCode::NotEnoughReplicas,
+        message,
+        record_errors: Vec::new(),
+    }
 }
 
 fn validate_records(
@@ -85,18 +106,34 @@ fn validate_records(
         index += 1;
         *bytes_left = bytes_left.saturating_sub(record.size());
         let should_continue = *bytes_left > 0 && record_errors.len() < RECORD_ERRORS_MAX;
-        if should_continue { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        if should_continue {
+            ControlFlow::Continue(())
+        } else {
+            ControlFlow::Break(())
+        }
     };
     let record_bytes_max = partition.max_decompressed_bytes();
     // Unreadable records are rejected later, by batch validation.
     let read = batch.for_each_record(&mut caller.validation_buffers(), record_bytes_max, visit);
     if read.is_ok() && *bytes_left == 0 {
-        let message = "the request has too much record data for schema validation; send smaller requests".to_owned();
-        return Some(BatchRejection { code: ErrorCode::MessageTooLarge, message, record_errors: Vec::new() });
+        let message =
+            "the request has too much record data for schema validation; send smaller requests"
+                .to_owned();
+        return Some(BatchRejection {
+            code: ErrorCode::MessageTooLarge,
+            message,
+            record_errors: Vec::new(),
+        });
     }
     // Do not report a schema error for a batch with a bad checksum. Batch validation then reports it as corrupt, which
     // makes the producer retry.
-    let first = record_errors.first().filter(|_| batch.verify_crc().is_ok())?;
+    let first = record_errors
+        .first()
+        .filter(|_| batch.verify_crc().is_ok())?;
     let message = format!("a record for {} was rejected: {}", partition.tp, first.1);
-    Some(BatchRejection { code: ErrorCode::InvalidRecord, message, record_errors })
+    Some(BatchRejection {
+        code: ErrorCode::InvalidRecord,
+        message,
+        record_errors,
+    })
 }

@@ -28,7 +28,10 @@ pub(super) fn authorize(caller: &Caller, request: &ProduceRequest<'_>) -> Result
     }
     let Some(id) = &request.transactional_id else {
         let message = "the request contains a transactional batch but no transactional ID";
-        return Err(ApiError::new(ErrorCode::TransactionalIdAuthorizationFailed, message));
+        return Err(ApiError::new(
+            ErrorCode::TransactionalIdAuthorizationFailed,
+            message,
+        ));
     };
     caller.check(Operation::Write, Resource::transactional_id(id))
 }
@@ -42,17 +45,25 @@ pub(super) fn find_new(
     targets: &mut [ProduceTargetResult],
 ) {
     for (data, resolved) in iter_partition_data(request).zip(targets) {
-        let (Some(header), Ok(target)) = (transactional_batch_header(data), &mut *resolved) else { continue };
+        let (Some(header), Ok(target)) = (transactional_batch_header(data), &mut *resolved) else {
+            continue;
+        };
         if context.is_internal(&target.partition.tp.topic) {
             continue;
         }
         let producer = (header.producer_id, header.producer_epoch);
-        match target.partition.new_transaction(producer, caller.version() >= TRANSACTION_V2_MIN_VERSION) {
+        match target
+            .partition
+            .new_transaction(producer, caller.version() >= TRANSACTION_V2_MIN_VERSION)
+        {
             Ok(new) => {
-                target.unverified_txn = (new.is_some() && needs_txn_verification(context, caller)).then_some(producer);
+                target.unverified_txn =
+                    (new.is_some() && needs_txn_verification(context, caller)).then_some(producer);
                 target.new_transaction = new;
             }
-            Err(error) if error.code == ErrorCode::InvalidProducerEpoch => *resolved = Err(error.into()),
+            Err(error) if error.code == ErrorCode::InvalidProducerEpoch => {
+                *resolved = Err(error.into())
+            }
             // Another node leads the partition. Ignore the error here, because the append reports it along with the
             // leader's address.
             Err(_) => {}
@@ -69,19 +80,37 @@ pub(super) async fn verify_with_coordinator(
 ) {
     let mut by_producer: BTreeMap<_, Vec<&mut ProduceTargetResult>> = BTreeMap::new();
     for resolved in targets {
-        if let Some(producer) = resolved.as_mut().ok().and_then(|target| target.unverified_txn.take()) {
+        if let Some(producer) = resolved
+            .as_mut()
+            .ok()
+            .and_then(|target| target.unverified_txn.take())
+        {
             by_producer.entry(producer).or_default().push(resolved);
         }
     }
-    let (id, should_add) =
-        (request.transactional_id.as_deref().unwrap_or_default(), caller.version() >= TRANSACTION_V2_MIN_VERSION);
+    let (id, should_add) = (
+        request.transactional_id.as_deref().unwrap_or_default(),
+        caller.version() >= TRANSACTION_V2_MIN_VERSION,
+    );
     for (producer, targets) in by_producer {
-        let names = targets.iter().filter_map(|resolved| resolved.as_ref().ok()).map(|target| &target.partition.tp);
-        let partitions = names.map(|tp| (Box::from(&*tp.topic), tp.partition.0)).collect();
-        let mut codes =
-            add_or_verify_partitions(coordinators, &TxnPartitionsToAdd { id, producer, partitions, should_add })
-                .await
-                .into_iter();
+        let names = targets
+            .iter()
+            .filter_map(|resolved| resolved.as_ref().ok())
+            .map(|target| &target.partition.tp);
+        let partitions = names
+            .map(|tp| (Box::from(&*tp.topic), tp.partition.0))
+            .collect();
+        let mut codes = add_or_verify_partitions(
+            coordinators,
+            &TxnPartitionsToAdd {
+                id,
+                producer,
+                partitions,
+                should_add,
+            },
+        )
+        .await
+        .into_iter();
         for resolved in targets {
             match codes.next().unwrap_or(ErrorCode::UnknownServerError) {
                 ErrorCode::None => {}
@@ -94,15 +123,21 @@ pub(super) async fn verify_with_coordinator(
 /// Returns whether the leader must contact the transaction coordinator before appending. If verification is disabled,
 /// an older client is trusted to have added the partition to its transaction itself.
 fn needs_txn_verification(context: &NodeContext, caller: &Caller) -> bool {
-    let verifies =
-        || DynamicConfig::new(&context.config, &context.quorum.borrow_image()).verifies_transaction_partitions();
+    let verifies = || {
+        DynamicConfig::new(&context.config, &context.quorum.borrow_image())
+            .verifies_transaction_partitions()
+    };
     caller.version() >= TRANSACTION_V2_MIN_VERSION || verifies()
 }
 
 /// Returns the batch's header if the batch is transactional.
 fn transactional_batch_header(data: &PartitionProduceData<'_>) -> Option<BatchHeader> {
-    let Records::Bytes(bytes) = &data.records else { return None };
-    BatchHeader::parse(bytes).ok().filter(BatchHeader::is_transactional)
+    let Records::Bytes(bytes) = &data.records else {
+        return None;
+    };
+    BatchHeader::parse(bytes)
+        .ok()
+        .filter(BatchHeader::is_transactional)
 }
 
 /// Maps a transaction coordinator error to an error code that the client's Produce version understands. Transient
@@ -110,10 +145,17 @@ fn transactional_batch_header(data: &PartitionProduceData<'_>) -> Option<BatchHe
 fn error_for_version(code: ErrorCode, version: i16) -> ApiError {
     let client_code = match code {
         ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
-        ErrorCode::TransactionAbortable if version < ABORTABLE_ERROR_MIN_VERSION => ErrorCode::InvalidTxnState,
-        ErrorCode::ConcurrentTransactions if version < TRANSACTION_V2_MIN_VERSION => ErrorCode::NotEnoughReplicas,
+        ErrorCode::TransactionAbortable if version < ABORTABLE_ERROR_MIN_VERSION => {
+            ErrorCode::InvalidTxnState
+        }
+        ErrorCode::ConcurrentTransactions if version < TRANSACTION_V2_MIN_VERSION => {
+            ErrorCode::NotEnoughReplicas
+        }
         code if is_transient_error(code) => ErrorCode::NotEnoughReplicas,
         code => code,
     };
-    ApiError::new(client_code, format!("the transaction coordinator rejected the partition: {code}"))
+    ApiError::new(
+        client_code,
+        format!("the transaction coordinator rejected the partition: {code}"),
+    )
 }

@@ -29,7 +29,11 @@ pub(super) enum BatchSource {
     /// Batches in a local segment.
     Local(SegmentSlice),
     /// Batches in this range of the records fetched from tiered storage.
-    Remote { records: RemoteRecords, start: usize, len: usize },
+    Remote {
+        records: RemoteRecords,
+        start: usize,
+        len: usize,
+    },
 }
 
 impl BatchSource {
@@ -43,9 +47,15 @@ impl BatchSource {
     /// Reads into `buffer`, starting `at` bytes into the source. Returns the number of bytes read.
     pub(super) fn read_at(&self, at: usize, buffer: &mut [u8]) -> Result<usize, ApiError> {
         match self {
-            BatchSource::Local(slice) => slice.file.read_at(buffer, slice.position + at as u64).map_err(|error| {
-                ApiError::new(ErrorCode::KafkaStorageError, format!("failed to read the log segment: {error}"))
-            }),
+            BatchSource::Local(slice) => slice
+                .file
+                .read_at(buffer, slice.position + at as u64)
+                .map_err(|error| {
+                    ApiError::new(
+                        ErrorCode::KafkaStorageError,
+                        format!("failed to read the log segment: {error}"),
+                    )
+                }),
             BatchSource::Remote { records, start, .. } => Ok(records.read_at(start + at, buffer)),
         }
     }
@@ -59,9 +69,11 @@ impl BatchSource {
                 len,
                 ..*slice
             }),
-            BatchSource::Remote { records, start, .. } => {
-                BatchSource::Remote { records: records.clone(), start: start + at, len }
-            }
+            BatchSource::Remote { records, start, .. } => BatchSource::Remote {
+                records: records.clone(),
+                start: start + at,
+                len,
+            },
         }
     }
 }
@@ -85,8 +97,17 @@ impl AcquireAttempt {
     pub(super) fn should_respond(&self, plan: &ShareFetchPlan) -> bool {
         // An error for a deleted topic does not complete the fetch early. Otherwise the member would poll the deleted
         // topic in a tight loop.
-        let errors = || self.outcomes.iter().filter_map(|outcome| Some(outcome.as_ref().err()?.code));
-        let is_lasting = |code| matches!(code, ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition);
+        let errors = || {
+            self.outcomes
+                .iter()
+                .filter_map(|outcome| Some(outcome.as_ref().err()?.code))
+        };
+        let is_lasting = |code| {
+            matches!(
+                code,
+                ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition
+            )
+        };
         let is_urgent = errors().count() == plan.targets.len() || !errors().all(is_lasting);
         is_urgent || plan.acquire_request.records_max <= 0 || self.bytes >= plan.bytes_min.max(1)
     }
@@ -113,7 +134,12 @@ impl<'a> RecordAcquirer<'a> {
         plan: &'a ShareFetchPlan,
         remote_reads: &'a [RemoteRead],
     ) -> Self {
-        Self { coordinators, plan, remote_reads, required_remote_read: Cell::new(None) }
+        Self {
+            coordinators,
+            plan,
+            remote_reads,
+            required_remote_read: Cell::new(None),
+        }
     }
 
     /// Acquires records for the member from each of its partitions.
@@ -122,11 +148,19 @@ impl<'a> RecordAcquirer<'a> {
     /// If `may_read_remote` is set, stops at a partition whose next records exist only in tiered storage.
     pub(super) fn acquire(&self, is_over: bool, may_read_remote: bool) -> AcquireAttempt {
         let plan = self.plan;
-        let mut attempt =
-            AcquireAttempt { outcomes: Vec::with_capacity(plan.targets.len()), required_remote_read: None, bytes: 0 };
+        let mut attempt = AcquireAttempt {
+            outcomes: Vec::with_capacity(plan.targets.len()),
+            required_remote_read: None,
+            bytes: 0,
+        };
         if !is_over && plan.bytes_min > 1 && self.acquirable_bytes() < plan.bytes_min {
-            let outcomes =
-                plan.targets.iter().map(|target| target.share_partition.as_ref().map(|_| None).map_err(Clone::clone));
+            let outcomes = plan.targets.iter().map(|target| {
+                target
+                    .share_partition
+                    .as_ref()
+                    .map(|_| None)
+                    .map_err(Clone::clone)
+            });
             attempt.outcomes.extend(outcomes);
             return attempt;
         }
@@ -136,15 +170,26 @@ impl<'a> RecordAcquirer<'a> {
             let outcome = self.acquire_from(target, &request, left, attempt.bytes == 0);
             if let Ok(Some(range)) = &outcome {
                 attempt.bytes += range.source.len();
-                let records: i64 = range.acquired.iter().map(|range| range.last_offset - range.first_offset + 1).sum();
+                let records: i64 = range
+                    .acquired
+                    .iter()
+                    .map(|range| range.last_offset - range.first_offset + 1)
+                    .sum();
                 request.records_max -= records;
-                self.coordinators.context.metrics.share_groups.deliveries.add(records.unsigned_abs());
+                self.coordinators
+                    .context
+                    .metrics
+                    .share_groups
+                    .deliveries
+                    .add(records.unsigned_abs());
             }
             attempt.outcomes.push(outcome);
             // If this partition needs a remote read and nothing has been acquired yet, stop here. Otherwise later
             // partitions with local records would starve it.
-            attempt.required_remote_read =
-                self.required_remote_read.take().filter(|_| attempt.bytes == 0 && may_read_remote);
+            attempt.required_remote_read = self
+                .required_remote_read
+                .take()
+                .filter(|_| attempt.bytes == 0 && may_read_remote);
             if attempt.required_remote_read.is_some() {
                 break;
             }
@@ -157,10 +202,18 @@ impl<'a> RecordAcquirer<'a> {
         let plan = self.plan;
         let bytes_of = |target: &ShareFetchTarget| {
             let share_partition = target.share_partition.as_ref().ok()?;
-            let (from, _) = self.acquirable_range(share_partition, &plan.acquire_request).ok()??;
-            let read = self.read(share_partition, from, plan.bytes_min, false).ok()?;
+            let (from, _) = self
+                .acquirable_range(share_partition, &plan.acquire_request)
+                .ok()??;
+            let read = self
+                .read(share_partition, from, plan.bytes_min, false)
+                .ok()?;
             // If the records are in tiered storage, assume that there are enough of them to satisfy `min_bytes`.
-            Some(if read.is_tiered { plan.bytes_min } else { read.len() })
+            Some(if read.is_tiered {
+                plan.bytes_min
+            } else {
+                read.len()
+            })
         };
         plan.targets.iter().filter_map(bytes_of).sum()
     }
@@ -212,7 +265,9 @@ impl<'a> RecordAcquirer<'a> {
             return Ok(None);
         }
         for _ in 0..MAX_READS_PER_PARTITION {
-            let Some((from, to)) = self.acquirable_range(share_partition, request)? else { return Ok(None) };
+            let Some((from, to)) = self.acquirable_range(share_partition, request)? else {
+                return Ok(None);
+            };
             let read = match self.read(share_partition, from, left, nothing_yet) {
                 Ok(read) => read,
                 Err(error) if error.code == ErrorCode::OffsetOutOfRange => {
@@ -223,28 +278,51 @@ impl<'a> RecordAcquirer<'a> {
                 }
                 Err(error) => return Err(error),
             };
-            let Some((source, aborted)) = self.load_batch_source(target.topic_partition, from, read)? else {
+            let Some((source, aborted)) =
+                self.load_batch_source(target.topic_partition, from, read)?
+            else {
                 return Ok(None);
             };
             let found = scan_batches(&source, to, &aborted)?;
             let log: Vec<LogBatch> = found.iter().map(|found| found.batch).collect();
-            let Some(last) = log.last() else { return Ok(None) };
-            let (now, limits) = (self.coordinators.context.clock.monotonic(), &self.plan.settings.limits);
+            let Some(last) = log.last() else {
+                return Ok(None);
+            };
+            let (now, limits) = (
+                self.coordinators.context.clock.monotonic(),
+                &self.plan.settings.limits,
+            );
             let acquired = if self.plan.settings.preserves_key_order {
                 let keyed = read_record_key_hashes(&source, &found)?;
                 share_partition.with_state(self.coordinators, |share| {
-                    (share.acquire_in_key_order(now, limits, request, &keyed, last.last_offset_in_batch), false)
+                    (
+                        share.acquire_in_key_order(
+                            now,
+                            limits,
+                            request,
+                            &keyed,
+                            last.last_offset_in_batch,
+                        ),
+                        false,
+                    )
                 })?
             } else {
-                share_partition
-                    .with_state(self.coordinators, |share| (share.acquire(now, limits, request, from, &log), false))?
+                share_partition.with_state(self.coordinators, |share| {
+                    (share.acquire(now, limits, request, from, &log), false)
+                })?
             };
             let acquired = acquired.unwrap_or_default();
             if !acquired.is_empty() {
-                return Ok(Some(AcquiredBatches { source: trim_to_acquired(&source, &found, &acquired), acquired }));
+                return Ok(Some(AcquiredBatches {
+                    source: trim_to_acquired(&source, &found, &acquired),
+                    acquired,
+                }));
             }
             // Another member acquired the records first, or none were available.
-            if self.acquirable_range(share_partition, request)?.is_none_or(|next| next == (from, to)) {
+            if self
+                .acquirable_range(share_partition, request)?
+                .is_none_or(|next| next == (from, to))
+            {
                 return Ok(None);
             }
         }
@@ -253,11 +331,20 @@ impl<'a> RecordAcquirer<'a> {
 
     /// Advances the share partition's start offset to the log start offset after records were deleted. Returns whether
     /// the log start offset is greater than `from`.
-    fn advance_to_log_start(&self, share_partition: &HostedSharePartition, from: i64) -> Result<bool, ApiError> {
-        let start = share_partition.partition.earliest_offset(share_partition.epoch)?.offset;
+    fn advance_to_log_start(
+        &self,
+        share_partition: &HostedSharePartition,
+        from: i64,
+    ) -> Result<bool, ApiError> {
+        let start = share_partition
+            .partition
+            .earliest_offset(share_partition.epoch)?
+            .offset;
         // Wake waiting fetches only if the log start offset is past `from`. This function is also called when `from` is
         // beyond the log end, and a wake-up would then make this request spin.
-        share_partition.with_state(self.coordinators, |share| (share.advance_to_log_start(start), start > from))?;
+        share_partition.with_state(self.coordinators, |share| {
+            (share.advance_to_log_start(start), start > from)
+        })?;
         Ok(start > from)
     }
 
@@ -271,23 +358,35 @@ impl<'a> RecordAcquirer<'a> {
     ) -> Result<Option<(BatchSource, Vec<TxnEntry>)>, ApiError> {
         if !read.is_tiered {
             let slice = read.slice.filter(|slice| slice.len > 0);
-            return Ok(slice.map(|slice| (BatchSource::Local(slice), read.aborted.unwrap_or_default())));
+            return Ok(
+                slice.map(|slice| (BatchSource::Local(slice), read.aborted.unwrap_or_default()))
+            );
         }
-        let Some(remote) =
-            self.remote_reads.iter().find(|remote| (remote.topic_partition, remote.fetch_offset) == (tp, from))
+        let Some(remote) = self
+            .remote_reads
+            .iter()
+            .find(|remote| (remote.topic_partition, remote.fetch_offset) == (tp, from))
         else {
             self.required_remote_read.set(Some((tp, from)));
             return Ok(None);
         };
         let remote = remote.read.clone()?;
         let len = remote.records.len();
-        let source = BatchSource::Remote { records: remote.records, start: 0, len };
+        let source = BatchSource::Remote {
+            records: remote.records,
+            start: 0,
+            len,
+        };
         Ok(Some((source, remote.aborted.unwrap_or_default())).filter(|_| len > 0))
     }
 }
 
 /// Scans the batch headers in `source`, and returns the complete batches up to the one that contains offset `to`.
-fn scan_batches(source: &BatchSource, to: i64, aborted: &[TxnEntry]) -> Result<Vec<LocatedBatch>, ApiError> {
+fn scan_batches(
+    source: &BatchSource,
+    to: i64,
+    aborted: &[TxnEntry],
+) -> Result<Vec<LocatedBatch>, ApiError> {
     let mut found: Vec<LocatedBatch> = Vec::new();
     let mut window = Vec::new();
     let (mut window_at, mut position) = (0, 0);
@@ -298,19 +397,27 @@ fn scan_batches(source: &BatchSource, to: i64, aborted: &[TxnEntry]) -> Result<V
             window.truncate(got);
             window_at = position;
         }
-        let Ok(header) = BatchHeader::parse(&window[position - window_at..]) else { break };
+        let Ok(header) = BatchHeader::parse(&window[position - window_at..]) else {
+            break;
+        };
         if position + header.size > source.len() {
             break;
         }
-        let (first_offset, last_offset_in_batch) =
-            (header.base_offset.0, header.base_offset.0 + i64::from(header.last_offset_delta));
+        let (first_offset, last_offset_in_batch) = (
+            header.base_offset.0,
+            header.base_offset.0 + i64::from(header.last_offset_delta),
+        );
         let aborted = aborted.iter().any(|aborted| {
             aborted.producer_id == header.producer_id
                 && (aborted.first_offset.0..=aborted.last_offset.0).contains(&first_offset)
         });
         let is_aborted = aborted && header.is_transactional() && !header.is_control();
         found.push(LocatedBatch {
-            batch: LogBatch { first_offset, last_offset_in_batch, is_aborted },
+            batch: LogBatch {
+                first_offset,
+                last_offset_in_batch,
+                is_aborted,
+            },
             position,
             size: header.size,
         });
@@ -323,9 +430,15 @@ fn scan_batches(source: &BatchSource, to: i64, aborted: &[TxnEntry]) -> Result<V
 }
 
 /// Returns the records of these batches with their key hashes, excluding aborted transactions.
-fn read_record_key_hashes(source: &BatchSource, found: &[LocatedBatch]) -> Result<Vec<KeyedRecord>, ApiError> {
+fn read_record_key_hashes(
+    source: &BatchSource,
+    found: &[LocatedBatch],
+) -> Result<Vec<KeyedRecord>, ApiError> {
     let damaged = |error: &dyn std::fmt::Display| {
-        ApiError::new(ErrorCode::KafkaStorageError, format!("failed to read record keys from a batch: {error}"))
+        ApiError::new(
+            ErrorCode::KafkaStorageError,
+            format!("failed to read record keys from a batch: {error}"),
+        )
     };
     let (mut keyed, mut scratch) = (Vec::new(), Vec::new());
     for found in found.iter().filter(|found| !found.batch.is_aborted) {
@@ -335,26 +448,49 @@ fn read_record_key_hashes(source: &BatchSource, found: &[LocatedBatch]) -> Resul
         if batch.header.is_control() {
             continue;
         }
-        for record in batch.records(&mut scratch, BATCH_BYTES_MAX).map_err(|error| damaged(&error))? {
+        for record in batch
+            .records(&mut scratch, BATCH_BYTES_MAX)
+            .map_err(|error| damaged(&error))?
+        {
             let record = record.map_err(|error| damaged(&error))?;
             let hash = |key: &[u8]| {
                 let mut hasher = DefaultHasher::new();
                 hasher.write(key);
                 hasher.finish()
             };
-            keyed.push(KeyedRecord { offset: record.offset.0, key: record.key.map(hash) });
+            keyed.push(KeyedRecord {
+                offset: record.offset.0,
+                key: record.key.map(hash),
+            });
         }
     }
     Ok(keyed)
 }
 
 /// Returns the part of the source that contains the acquired records.
-fn trim_to_acquired(source: &BatchSource, found: &[LocatedBatch], acquired: &[AcquiredRange]) -> BatchSource {
+fn trim_to_acquired(
+    source: &BatchSource,
+    found: &[LocatedBatch],
+    acquired: &[AcquiredRange],
+) -> BatchSource {
     let is_acquired = |found: &&LocatedBatch| {
-        let LogBatch { first_offset, last_offset_in_batch, .. } = found.batch;
-        acquired.iter().any(|range| range.first_offset <= last_offset_in_batch && range.last_offset >= first_offset)
+        let LogBatch {
+            first_offset,
+            last_offset_in_batch,
+            ..
+        } = found.batch;
+        acquired.iter().any(|range| {
+            range.first_offset <= last_offset_in_batch && range.last_offset >= first_offset
+        })
     };
-    let first_offset = found.iter().find(is_acquired).map_or(0, |found| found.position);
-    let end = found.iter().rev().find(is_acquired).map_or(first_offset, |found| found.position + found.size);
+    let first_offset = found
+        .iter()
+        .find(is_acquired)
+        .map_or(0, |found| found.position);
+    let end = found
+        .iter()
+        .rev()
+        .find(is_acquired)
+        .map_or(first_offset, |found| found.position + found.size);
     source.subrange(first_offset, end - first_offset)
 }

@@ -9,7 +9,8 @@ use log_dirs::SegmentFile;
 use network::{FileRange, OutgoingResponse, ProtocolError};
 use node_context::NodeContext;
 use protocol::messages::share_fetch_response::{
-    AcquiredRecords, LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareFetchResponse, ShareFetchableTopicResponse,
+    AcquiredRecords, LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareFetchResponse,
+    ShareFetchableTopicResponse,
 };
 use protocol::wire::Records;
 use remote_log_runtime as tiers;
@@ -30,7 +31,10 @@ pub(super) fn encode(
     mut ack_results: AcknowledgeResults,
 ) -> Result<OutgoingResponse, ProtocolError> {
     let lock_ms = plan.settings.limits.lock_ms;
-    let mut response = ShareFetchResponse { acquisition_lock_timeout_ms: lock_ms, ..ShareFetchResponse::default() };
+    let mut response = ShareFetchResponse {
+        acquisition_lock_timeout_ms: lock_ms,
+        ..ShareFetchResponse::default()
+    };
     let (mut files, mut leaders, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
     let mut results: Vec<_> = plan.targets.iter().zip(attempt.outcomes).collect();
     // Sort the results so that all partitions of a topic share one response entry. The session's own partition order is
@@ -48,11 +52,21 @@ pub(super) fn encode(
                 bytes += batches.source.len() as u64;
                 if let Ok(share_partition) = &target.share_partition {
                     share_partition.partition.topic_traffic_stats.fetches.add(1);
-                    share_partition.partition.topic_traffic_stats.fetched_bytes.add(batches.source.len() as u64);
+                    share_partition
+                        .partition
+                        .topic_traffic_stats
+                        .fetched_bytes
+                        .add(batches.source.len() as u64);
                 }
                 set_records(&mut data, batches, &mut files)?;
             }
-            Err(error) => set_error(context, &mut data, target.topic_partition, &error, &mut leaders),
+            Err(error) => set_error(
+                context,
+                &mut data,
+                target.topic_partition,
+                &error,
+                &mut leaders,
+            ),
         }
         set_acknowledge_error(&mut data, ack_result);
         push_partition_data(&mut response, target.topic_partition, data);
@@ -62,20 +76,27 @@ pub(super) fn encode(
         set_acknowledge_error(&mut data, Some(ack_result));
         push_partition_data(&mut response, tp, data);
     }
-    let endpoints = context.broker_endpoints(caller.listener(), &leaders).into_iter().map(|endpoint| NodeEndpoint {
-        node_id: endpoint.node.0,
-        host: Cow::Owned(endpoint.host),
-        port: endpoint.port,
-        rack: endpoint.rack.map(Cow::Owned),
-        ..NodeEndpoint::default()
-    });
+    let endpoints = context
+        .broker_endpoints(caller.listener(), &leaders)
+        .into_iter()
+        .map(|endpoint| NodeEndpoint {
+            node_id: endpoint.node.0,
+            host: Cow::Owned(endpoint.host),
+            port: endpoint.port,
+            rack: endpoint.rack.map(Cow::Owned),
+            ..NodeEndpoint::default()
+        });
     response.node_endpoints = endpoints.collect();
     context.metrics.fetched_bytes.add(bytes);
     caller.encode(&response, files)
 }
 
 fn empty_partition_data((_, partition_index): TopicIdPartition) -> PartitionData<'static> {
-    PartitionData { partition_index, records: Records::Bytes(Cow::Borrowed(&[])), ..PartitionData::default() }
+    PartitionData {
+        partition_index,
+        records: Records::Bytes(Cow::Borrowed(&[])),
+        ..PartitionData::default()
+    }
 }
 
 /// Adds a partition's data to its topic's entry in the response. That is usually the last entry, because fetched
@@ -89,15 +110,26 @@ fn push_partition_data(
     // Records sent directly from files must appear in the response in the same order as their file ranges, so they can
     // only be added to the last topic entry.
     let known = if matches!(data.records, Records::FileRegionLen(_)) {
-        response.responses.last_mut().filter(|topic| topic.topic_id == topic_id)
+        response
+            .responses
+            .last_mut()
+            .filter(|topic| topic.topic_id == topic_id)
     } else {
-        response.responses.iter_mut().rev().find(|topic| topic.topic_id == topic_id)
+        response
+            .responses
+            .iter_mut()
+            .rev()
+            .find(|topic| topic.topic_id == topic_id)
     };
     match known {
         Some(topic) => topic.partitions.push(data),
         None => {
             let partitions = vec![data];
-            let topic = ShareFetchableTopicResponse { topic_id, partitions, ..ShareFetchableTopicResponse::default() };
+            let topic = ShareFetchableTopicResponse {
+                topic_id,
+                partitions,
+                ..ShareFetchableTopicResponse::default()
+            };
             response.responses.push(topic);
         }
     }
@@ -112,18 +144,30 @@ fn set_records(
     data.records = match source {
         BatchSource::Local(slice) if slice.len > MAX_INLINE_RECORD_BYTES => {
             let (position, len) = (slice.position, slice.len);
-            let file =
-                Arc::new(SegmentFile { file: slice.file, page_cache_start_position: slice.page_cache_start_position });
-            files.push(FileRange { file, position, len });
+            let file = Arc::new(SegmentFile {
+                file: slice.file,
+                page_cache_start_position: slice.page_cache_start_position,
+            });
+            files.push(FileRange {
+                file,
+                position,
+                len,
+            });
             Records::FileRegionLen(len)
         }
-        BatchSource::Remote { records, start, len } => {
+        BatchSource::Remote {
+            records,
+            start,
+            len,
+        } => {
             files.push(tiers::to_file_range(records, start, len));
             Records::FileRegionLen(len)
         }
         source @ BatchSource::Local(_) => {
             let mut bytes = vec![0; source.len()];
-            let got = source.read_at(0, &mut bytes).map_err(|error| error.message.into_owned())?;
+            let got = source
+                .read_at(0, &mut bytes)
+                .map_err(|error| error.message.into_owned())?;
             bytes.truncate(got);
             Records::Bytes(Cow::Owned(bytes))
         }
@@ -147,19 +191,31 @@ fn set_error(
 ) {
     // Report COORDINATOR_NOT_AVAILABLE as KAFKA_STORAGE_ERROR, because the Java share consumer fails on coordinator
     // errors but retries storage errors.
-    let code = if error.code == ErrorCode::CoordinatorNotAvailable { ErrorCode::KafkaStorageError } else { error.code };
+    let code = if error.code == ErrorCode::CoordinatorNotAvailable {
+        ErrorCode::KafkaStorageError
+    } else {
+        error.code
+    };
     data.error_code = code.code();
     data.error_message = non_empty_message(error);
-    if matches!(error.code, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch)
-        && let Some((leader, epoch)) = context.partition_leader(tp.0, "", tp.1)
+    if matches!(
+        error.code,
+        ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch
+    ) && let Some((leader, epoch)) = context.partition_leader(tp.0, "", tp.1)
     {
-        data.current_leader =
-            LeaderIdAndEpoch { leader_id: leader.0, leader_epoch: epoch.0, ..LeaderIdAndEpoch::default() };
+        data.current_leader = LeaderIdAndEpoch {
+            leader_id: leader.0,
+            leader_epoch: epoch.0,
+            ..LeaderIdAndEpoch::default()
+        };
         leaders.extend(Some(leader.0).filter(|leader| *leader >= 0));
     }
 }
 
-fn set_acknowledge_error(data: &mut PartitionData<'static>, ack_result: Option<Result<(), ApiError>>) {
+fn set_acknowledge_error(
+    data: &mut PartitionData<'static>,
+    ack_result: Option<Result<(), ApiError>>,
+) {
     if let Some(Err(error)) = ack_result {
         data.acknowledge_error_code = error.code.code();
         data.acknowledge_error_message = non_empty_message(&error);

@@ -27,7 +27,11 @@ pub(super) async fn fetch_remote(
     (topic_partition, fetch_offset): (TopicIdPartition, i64),
 ) -> RemoteRead {
     let read = match start_remote_fetch(broker, plan, topic_partition, fetch_offset) {
-        Ok(reading) => match caller.timers().timeout(wait_max(&broker.replica_manager), reading).await {
+        Ok(reading) => match caller
+            .timers()
+            .timeout(wait_max(&broker.replica_manager), reading)
+            .await
+        {
             None => Ok(TieredRecords::default()),
             Some(read) => read.unwrap_or_else(|_| {
                 Err(ApiError::new(
@@ -39,13 +43,22 @@ pub(super) async fn fetch_remote(
         Err(error) => Err(error),
     };
     match &read {
-        Ok(read) => broker.context.metrics.tiered_storage.read_bytes.add(read.records.len() as u64),
+        Ok(read) => broker
+            .context
+            .metrics
+            .tiered_storage
+            .read_bytes
+            .add(read.records.len() as u64),
         Err(error) => {
             broker.context.metrics.tiered_storage.read_failures.add(1);
             tracing::warn!(group = %plan.group, offset = fetch_offset, %error, "failed to read from tiered storage for a share group");
         }
     }
-    RemoteRead { topic_partition, fetch_offset, read }
+    RemoteRead {
+        topic_partition,
+        fetch_offset,
+        read,
+    }
 }
 
 fn start_remote_fetch(
@@ -59,12 +72,24 @@ fn start_remote_fetch(
         .iter()
         .find(|target| target.topic_partition == tp)
         .expect("the partition was just read, so it is in the fetch plan");
-    let partition = Arc::clone(&target.share_partition.as_ref().map_err(Clone::clone)?.partition);
+    let partition = Arc::clone(
+        &target
+            .share_partition
+            .as_ref()
+            .map_err(Clone::clone)?
+            .partition,
+    );
     let (offset, bytes_max) = (Offset(from), plan.bytes_max.min(BYTES_MAX));
     let isolation = plan.settings.isolation;
     tiers::start_read(
         &broker.replica_manager,
         broker.remote_log_manager.as_ref(),
-        RemoteReadRequest { partition, offset, bytes_max, min_one_batch: true, isolation },
+        RemoteReadRequest {
+            partition,
+            offset,
+            bytes_max,
+            min_one_batch: true,
+            isolation,
+        },
     )
 }

@@ -81,7 +81,11 @@ type UsedSchema<'r> = (SchemaId, Arc<Schema>, Option<&'r [u8]>);
 
 impl<'r> DecodedField<'r> {
     pub(crate) fn unchanged(stored: Option<&'r [u8]>) -> DecodedField<'r> {
-        DecodedField { stored, json: None, registered: None }
+        DecodedField {
+            stored,
+            json: None,
+            registered: None,
+        }
     }
 
     /// Returns the JSON if the field was decoded, and the stored bytes otherwise.
@@ -96,7 +100,9 @@ impl<'r> DecodedField<'r> {
     /// Returns whether encoding the JSON with the registered schema would give other bytes than the stored ones, as for
     /// a Protobuf message with unknown fields.
     pub(crate) fn is_lossy(&self) -> bool {
-        let (Some((id, schema, header)), Some(json)) = (&self.registered, &self.json) else { return false };
+        let (Some((id, schema, header)), Some(json)) = (&self.registered, &self.json) else {
+            return false;
+        };
         encode_json(schema, *id, json, *header).ok().as_deref() != self.stored
     }
 }
@@ -164,14 +170,19 @@ impl RecordDecoder {
         if self.pending.is_empty() {
             return Ok(());
         }
-        let (deadline, seconds) = (Instant::now() + self.lookup_timeout, self.lookup_timeout.as_secs_f32());
+        let (deadline, seconds) = (
+            Instant::now() + self.lookup_timeout,
+            self.lookup_timeout.as_secs_f32(),
+        );
         let pending = std::mem::take(&mut self.pending);
         let reason = match timeout_at(deadline, self.source.refresh()).await {
             Ok(Ok(())) => match timeout_at(deadline, self.find_all(pending)).await {
                 Ok(found) => return found,
                 Err(_) => format!("the schema registry did not respond within {seconds} s"),
             },
-            Ok(Err(error)) => format!("{error}; set --schema-registry to use a registry's HTTP API"),
+            Ok(Err(error)) => {
+                format!("{error}; set --schema-registry to use a registry's HTTP API")
+            }
             Err(_) => format!("timed out after {seconds} s reading the _schemas topic"),
         };
         self.retry_at = Some(Instant::now() + UNAVAILABLE_BACKOFF);
@@ -198,33 +209,59 @@ impl RecordDecoder {
     /// Prints a warning about the first error of [`RecordDecoder::load_schemas`].
     pub(crate) fn warn_about_registry(&mut self, reason: &str) {
         if self.warned.insert(Warning::RegistryFailed) {
-            eprintln!("thalweg: failed to look up schemas, so some records are printed as stored: {reason}");
+            eprintln!(
+                "thalweg: failed to look up schemas, so some records are printed as stored: {reason}"
+            );
         }
     }
 
     /// Decodes a key or value with the schemas that are loaded.
-    pub(crate) fn decode<'r>(&mut self, tp: (&str, i32), record: &RecordView<'r>, field: Field) -> DecodedField<'r> {
+    pub(crate) fn decode<'r>(
+        &mut self,
+        tp: (&str, i32),
+        record: &RecordView<'r>,
+        field: Field,
+    ) -> DecodedField<'r> {
         let (stored, header) = field.of(record);
-        let Some(bytes) = stored else { return DecodedField::unchanged(None) };
-        let (decoded, registered) = match (&self.local_schemas[field as usize], SchemaId::detect(bytes, header)) {
+        let Some(bytes) = stored else {
+            return DecodedField::unchanged(None);
+        };
+        let (decoded, registered) = match (
+            &self.local_schemas[field as usize],
+            SchemaId::detect(bytes, header),
+        ) {
             (None, None) => return DecodedField::unchanged(stored),
             // Data without a schema ID has no message indexes either, so decode it as the first message type.
-            (Some(schema @ Schema::Protobuf(_)), _) => (payload_to_json(schema, &[&[0], bytes].concat()), None),
+            (Some(schema @ Schema::Protobuf(_)), _) => {
+                (payload_to_json(schema, &[&[0], bytes].concat()), None)
+            }
             (Some(schema), _) => (payload_to_json(schema, bytes), None),
             (None, Some(id)) => match self.source.cached(id) {
-                Some(schema) => (decode_to_json(schema, bytes, header), Some((id, Arc::clone(schema), header))),
-                None if self.warned.contains(&Warning::RegistryFailed) => return DecodedField::unchanged(stored),
+                Some(schema) => (
+                    decode_to_json(schema, bytes, header),
+                    Some((id, Arc::clone(schema), header)),
+                ),
+                None if self.warned.contains(&Warning::RegistryFailed) => {
+                    return DecodedField::unchanged(stored);
+                }
                 None => {
-                    let reason = || format!("schema {id} is not registered; check --schema-registry");
+                    let reason =
+                        || format!("schema {id} is not registered; check --schema-registry");
                     self.warn_once(Warning::UnknownSchema(field), (tp, record, field), reason);
                     return DecodedField::unchanged(stored);
                 }
             },
         };
         match decoded {
-            Ok(json) => DecodedField { stored, json: Some(json), registered },
+            Ok(json) => DecodedField {
+                stored,
+                json: Some(json),
+                registered,
+            },
             Err(reason) => {
-                self.warn_once(Warning::Undecodable(field), (tp, record, field), || reason.0);
+                self.warn_once(Warning::Undecodable(field), (tp, record, field), || {
+                    reason.0
+                });
                 DecodedField::unchanged(stored)
             }
         }
@@ -248,6 +285,11 @@ impl RecordDecoder {
 
 fn read_local_schema(file: &Path) -> Result<Schema, Failure> {
     let new = files::read_schema(file, None, Vec::new())?;
-    let kind = new.kind.as_deref().and_then(SchemaType::from_name).expect("the file name should give the schema type");
-    Schema::parse(kind, &new.text, &[]).map_err(|reason| Failure::msg(format!("{}: {reason}", file.display())))
+    let kind = new
+        .kind
+        .as_deref()
+        .and_then(SchemaType::from_name)
+        .expect("the file name should give the schema type");
+    Schema::parse(kind, &new.text, &[])
+        .map_err(|reason| Failure::msg(format!("{}: {reason}", file.display())))
 }

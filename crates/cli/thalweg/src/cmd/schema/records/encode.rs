@@ -47,7 +47,11 @@ pub(crate) enum FieldInput<'a> {
     Json(&'a [u8]),
     /// JSON that `consume` decoded with the schema `id`, or joined into one line. `stored` holds the original bytes if
     /// the JSON does not determine them.
-    Decoded { json: &'a [u8], id: Option<SchemaId>, stored: Option<Vec<u8>> },
+    Decoded {
+        json: &'a [u8],
+        id: Option<SchemaId>,
+        stored: Option<Vec<u8>>,
+    },
 }
 
 /// Encodes JSON in the schema registry wire format.
@@ -82,33 +86,58 @@ impl EncodeArgs {
         let failed = |reason: String| {
             // A user who may not describe the topic cannot write to it with --raw either.
             let is_denied = reason.contains("is not authorized to DESCRIBE TOPIC");
-            let fix =
-                if is_denied { "Grant access with `thalweg acl allow`" } else { "Pass --raw to send without a schema" };
-            Failure::msg(format!("cannot look up the schemas of {topic}: {reason}. {fix}"))
+            let fix = if is_denied {
+                "Grant access with `thalweg acl allow`"
+            } else {
+                "Pass --raw to send without a schema"
+            };
+            Failure::msg(format!(
+                "cannot look up the schemas of {topic}: {reason}. {fix}"
+            ))
         };
         let mut source = SchemaSource::new(&self.registry, connection, client)?;
         let timed_out = |_| failed("timed out reading the _schemas topic".to_owned());
         let is_requested = self.key_schema.is_some() || self.value_schema.is_some();
-        match tokio::time::timeout(connection.timeout(), source.refresh()).await.map_err(timed_out)? {
+        match tokio::time::timeout(connection.timeout(), source.refresh())
+            .await
+            .map_err(timed_out)?
+        {
             // Brokers return this error whether or not the topic exists, so it must not stop users of clusters that
             // have ACLs and no registry. A warning would appear on each of their commands, with nothing to fix.
-            Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) && !is_requested => {}
+            Err(error)
+                if error.code() == Some(ErrorCode::TopicAuthorizationFailed) && !is_requested => {}
             refreshed => refreshed.map_err(|error| failed(error.to_string()))?,
         }
-        for (field, requested) in [(Field::Key, &self.key_schema), (Field::Value, &self.value_schema)] {
+        for (field, requested) in [
+            (Field::Key, &self.key_schema),
+            (Field::Value, &self.value_schema),
+        ] {
             let subject = source.subject_for_topic(topic, field.name());
             let (subject, id) = match requested {
                 Some(requested) => find_or_register(&mut source, requested, subject).await?,
-                None => match source.version_id(&subject, VersionSelector::Latest).await.map_err(failed)? {
+                None => match source
+                    .version_id(&subject, VersionSelector::Latest)
+                    .await
+                    .map_err(failed)?
+                {
                     Some(id) => (subject, id),
                     None => continue,
                 },
             };
-            let schema = find_schema(&mut source, SchemaId::Prefix(id)).await.map_err(failed)?;
-            encoder.schemas[field as usize] =
-                Some(TopicSchema { subject, id, schema, is_requested: requested.is_some() });
+            let schema = find_schema(&mut source, SchemaId::Prefix(id))
+                .await
+                .map_err(failed)?;
+            encoder.schemas[field as usize] = Some(TopicSchema {
+                subject,
+                id,
+                schema,
+                is_requested: requested.is_some(),
+            });
         }
-        Ok(RecordEncoder { source: Some(source), ..encoder })
+        Ok(RecordEncoder {
+            source: Some(source),
+            ..encoder
+        })
     }
 }
 
@@ -122,16 +151,31 @@ async fn find_or_register(
     if Path::new(requested).is_file() {
         let schema = files::read_schema(Path::new(requested), None, Vec::new())?;
         let kind = schema.kind.as_deref().and_then(SchemaType::from_name);
-        let id = source.register(&subject, kind.expect("the file name should give the schema type"), schema).await?;
+        let id = source
+            .register(
+                &subject,
+                kind.expect("the file name should give the schema type"),
+                schema,
+            )
+            .await?;
         return Ok((subject, id));
     }
-    let (name, version) = match requested.rsplit_once(':').map(|(name, version)| (name, version.parse())) {
+    let (name, version) = match requested
+        .rsplit_once(':')
+        .map(|(name, version)| (name, version.parse()))
+    {
         Some((name, Ok(version))) => (name, VersionSelector::Number(version)),
         _ => (requested, VersionSelector::Latest),
     };
-    let id = source.version_id(name, version).await.map_err(Failure::msg)?;
-    let missing =
-        || Failure::msg(format!("schema {requested} not found: it is neither a file nor a registered subject"));
+    let id = source
+        .version_id(name, version)
+        .await
+        .map_err(Failure::msg)?;
+    let missing = || {
+        Failure::msg(format!(
+            "schema {requested} not found: it is neither a file nor a registered subject"
+        ))
+    };
     Ok((name.to_owned(), id.ok_or_else(missing)?))
 }
 
@@ -141,18 +185,29 @@ async fn find_schema(source: &mut SchemaSource, id: SchemaId) -> Result<Arc<Sche
         return Ok(schema);
     }
     source.refresh().await.map_err(|error| error.to_string())?;
-    source.find(id).await?.ok_or_else(|| format!("schema {id} is not registered"))
+    source
+        .find(id)
+        .await?
+        .ok_or_else(|| format!("schema {id} is not registered"))
 }
 
 impl RecordEncoder {
     /// Encodes a key or value of text input. Text that is not JSON is treated as a string.
-    pub(crate) fn encode_text<'t>(&self, field: Field, text: &'t [u8]) -> Result<Cow<'t, [u8]>, String> {
-        let Some(schema) = &self.schemas[field as usize] else { return Ok(Cow::Borrowed(text)) };
+    pub(crate) fn encode_text<'t>(
+        &self,
+        field: Field,
+        text: &'t [u8],
+    ) -> Result<Cow<'t, [u8]>, String> {
+        let Some(schema) = &self.schemas[field as usize] else {
+            return Ok(Cow::Borrowed(text));
+        };
         let encoded = match std::str::from_utf8(text) {
             Ok(text) if !text.starts_with('\0') => schema.encode_text(text),
             _ => Err("the input is binary data, not JSON".to_owned()),
         };
-        encoded.map(Cow::Owned).map_err(|reason| schema.mismatch_error(field, &reason))
+        encoded
+            .map(Cow::Owned)
+            .map_err(|reason| schema.mismatch_error(field, &reason))
     }
 
     /// Encodes a key or value of JSON input. `header` is the record's schema header for the field. It is set to `None`
@@ -169,12 +224,22 @@ impl RecordEncoder {
         let (text, stored) = match input {
             FieldInput::Null => return Ok(None),
             FieldInput::Bytes(bytes) => return Ok(Some(bytes)),
-            FieldInput::Decoded { json, id: Some(id), stored } if !is_requested => {
+            FieldInput::Decoded {
+                json,
+                id: Some(id),
+                stored,
+            } if !is_requested => {
                 let encoded = self.restore(field, (json, id, stored), *header).await;
                 *header = header.filter(|_| matches!(id, SchemaId::Header(_)));
-                return encoded.map(Some).map_err(|reason| format!("cannot encode the {name}: {reason}"));
+                return encoded
+                    .map(Some)
+                    .map_err(|reason| format!("cannot encode the {name}: {reason}"));
             }
-            FieldInput::Decoded { json, id: None, stored: Some(stored) } if !is_same_json(json, &stored) => {
+            FieldInput::Decoded {
+                json,
+                id: None,
+                stored: Some(stored),
+            } if !is_same_json(json, &stored) => {
                 return Err(edited_error(field));
             }
             FieldInput::Decoded { json, id, stored } => (json, stored.filter(|_| id.is_none())),
@@ -182,10 +247,15 @@ impl RecordEncoder {
         };
         // A record with a schema header is encoded already.
         let Some(schema) = topic_schema.filter(|_| is_requested || header.is_none()) else {
-            return Ok(Some(stored.unwrap_or_else(|| json::unquote(text).into_owned().into_bytes())));
+            return Ok(Some(
+                stored.unwrap_or_else(|| json::unquote(text).into_owned().into_bytes()),
+            ));
         };
         *header = None;
-        schema.encode_json(text).map(Some).map_err(|reason| schema.mismatch_error(field, &reason))
+        schema
+            .encode_json(text)
+            .map(Some)
+            .map_err(|reason| schema.mismatch_error(field, &reason))
     }
 
     /// Returns the bytes from which `consume` decoded `json`, or encodes `json` with the same schema.
@@ -195,11 +265,18 @@ impl RecordEncoder {
         (json, id, stored): (&[u8], SchemaId, Option<Vec<u8>>),
         header: Option<&[u8]>,
     ) -> Result<Vec<u8>, String> {
-        let hint = "to copy records without their schemas, use `thalweg consume --raw --output json`";
-        let source = self.source.as_mut().ok_or_else(|| format!("it was decoded, and --raw is given; {hint}"))?;
-        let schema = find_schema(source, id).await.map_err(|reason| format!("{reason}; {hint}"))?;
+        let hint =
+            "to copy records without their schemas, use `thalweg consume --raw --output json`";
+        let source = self
+            .source
+            .as_mut()
+            .ok_or_else(|| format!("it was decoded, and --raw is given; {hint}"))?;
+        let schema = find_schema(source, id)
+            .await
+            .map_err(|reason| format!("{reason}; {hint}"))?;
         match stored {
-            None => encode_json(&schema, id, json, header).map_err(|reason| format!("schema {id}: {reason}")),
+            None => encode_json(&schema, id, json, header)
+                .map_err(|reason| format!("schema {id}: {reason}")),
             Some(stored) => match decode_to_json(&schema, &stored, header) {
                 Ok(decoded) if is_same_json(&decoded, json) => Ok(stored),
                 _ => Err(edited_error(field)),
@@ -211,7 +288,10 @@ impl RecordEncoder {
 impl TopicSchema {
     /// Encodes text as JSON if it is JSON, and otherwise as a string, so that users can omit the quotes.
     fn encode_text(&self, text: &str) -> Result<Vec<u8>, String> {
-        let payload = self.schema.encode_user_text(text, &[0]).map_err(|reason| reason.0)?;
+        let payload = self
+            .schema
+            .encode_user_text(text, &[0])
+            .map_err(|reason| reason.0)?;
         Ok(wire_format::prefix_with_schema_id(self.id, &payload))
     }
 
@@ -227,9 +307,15 @@ impl TopicSchema {
 
     fn mismatch_error(&self, field: Field, reason: &str) -> String {
         let (name, subject, kind) = (field.name(), &self.subject, self.schema.kind().name());
-        let fix =
-            if self.is_requested { "" } else { ". Send JSON that matches it, or pass --raw to bypass the schema" };
-        format!("the {name} does not match the {kind} schema {} of subject {subject}: {reason}{fix}", self.id)
+        let fix = if self.is_requested {
+            ""
+        } else {
+            ". Send JSON that matches it, or pass --raw to bypass the schema"
+        };
+        format!(
+            "the {name} does not match the {kind} schema {} of subject {subject}: {reason}{fix}",
+            self.id
+        )
     }
 }
 
@@ -240,9 +326,13 @@ fn is_object_or_array(text: &str) -> bool {
 /// Returns whether two JSON texts have the same value, whatever their layout.
 fn is_same_json(one: &[u8], other: &[u8]) -> bool {
     let parse = |text| serde_json::from_slice::<Value>(text).ok();
-    json::to_single_line(one) == json::to_single_line(other) || parse(one).is_some_and(|one| Some(one) == parse(other))
+    json::to_single_line(one) == json::to_single_line(other)
+        || parse(one).is_some_and(|one| Some(one) == parse(other))
 }
 
 fn edited_error(field: Field) -> String {
-    format!("`{0}` differs from the bytes in `{0}_hex`; if you edited it, remove `{0}_hex`", field.name())
+    format!(
+        "`{0}` differs from the bytes in `{0}_hex`; if you edited it, remove `{0}_hex`",
+        field.name()
+    )
 }

@@ -39,14 +39,28 @@ enum Registry {
 
 impl SchemaSource {
     /// Selects the registry, without contacting it.
-    pub(super) fn new(args: &RegistryArgs, connection: &ConnectionArgs, client: &Client) -> Result<Self, Failure> {
+    pub(super) fn new(
+        args: &RegistryArgs,
+        connection: &ConnectionArgs,
+        client: &Client,
+    ) -> Result<Self, Failure> {
         let settings = connection.load_registry_config(args.schema_registry.as_deref())?;
         let config = |name: &str| settings.get(name).map(str::to_owned);
-        let registry = match args.schema_registry.as_deref().or_else(|| settings.get("schema.registry.url")) {
+        let registry = match args
+            .schema_registry
+            .as_deref()
+            .or_else(|| settings.get("schema.registry.url"))
+        {
             Some(url) => Registry::Http(RegistryClient::new(url, &config).map_err(Failure::msg)?),
-            None => Registry::Topic { client: client.clone(), snapshot: Box::default() },
+            None => Registry::Topic {
+                client: client.clone(),
+                snapshot: Box::default(),
+            },
         };
-        Ok(SchemaSource { registry, cache: BTreeMap::new() })
+        Ok(SchemaSource {
+            registry,
+            cache: BTreeMap::new(),
+        })
     }
 
     pub(super) fn is_http(&self) -> bool {
@@ -55,7 +69,9 @@ impl SchemaSource {
 
     /// Reads the `_schemas` topic again if it has grown. Does nothing for an HTTP registry.
     pub(super) async fn refresh(&mut self) -> Result<(), client::Error> {
-        let Registry::Topic { client, snapshot } = &mut self.registry else { return Ok(()) };
+        let Registry::Topic { client, snapshot } = &mut self.registry else {
+            return Ok(());
+        };
         snapshot.refresh(client).await.map(drop)
     }
 
@@ -77,15 +93,23 @@ impl SchemaSource {
         }
         let found = match (&self.registry, id) {
             (Registry::Http(registry), SchemaId::Prefix(id)) => registry.schema_by_id(id).await?,
-            (Registry::Http(registry), SchemaId::Header(guid)) => registry.schema_by_guid(guid).await?,
+            (Registry::Http(registry), SchemaId::Header(guid)) => {
+                registry.schema_by_guid(guid).await?
+            }
             (Registry::Topic { snapshot, .. }, id) => {
                 let state = &snapshot.state;
                 // These lookups fail only if the schema is not registered.
                 let version = match id {
                     SchemaId::Prefix(id) => state.schema_by_id(id, None).ok(),
-                    SchemaId::Header(guid) => state.schema_by_guid(&guid.to_string()).ok().map(|(version, _)| version),
+                    SchemaId::Header(guid) => state
+                        .schema_by_guid(&guid.to_string())
+                        .ok()
+                        .map(|(version, _)| version),
                 };
-                version.map(|version| state.parse_version_schema(version)).transpose().map_err(|error| error.message)?
+                version
+                    .map(|version| state.parse_version_schema(version))
+                    .transpose()
+                    .map_err(|error| error.message)?
             }
         };
         Ok(found.map(|schema| Arc::clone(self.cache.entry(id).or_insert(Arc::new(schema)))))
@@ -100,12 +124,18 @@ impl SchemaSource {
     }
 
     /// Returns the schema ID of a subject's version, or `None` if the subject or the version does not exist.
-    pub(super) async fn version_id(&self, subject: &str, version: VersionSelector) -> Result<Option<i32>, String> {
+    pub(super) async fn version_id(
+        &self,
+        subject: &str,
+        version: VersionSelector,
+    ) -> Result<Option<i32>, String> {
         match &self.registry {
             Registry::Http(registry) => registry.version_id(subject, version).await,
-            Registry::Topic { snapshot, .. } => {
-                Ok(snapshot.state.find_version(subject, version, false).ok().map(|found| found.id))
-            }
+            Registry::Topic { snapshot, .. } => Ok(snapshot
+                .state
+                .find_version(subject, version, false)
+                .ok()
+                .map(|found| found.id)),
         }
     }
 
@@ -118,12 +148,21 @@ impl SchemaSource {
     ) -> Result<i32, Failure> {
         let client = match &self.registry {
             Registry::Http(registry) => {
-                return registry.register(subject, kind, &schema.text).await.map_err(Failure::msg);
+                return registry
+                    .register(subject, kind, &schema.text)
+                    .await
+                    .map_err(Failure::msg);
             }
             Registry::Topic { client, .. } => client,
         };
-        let change = RegistryChange::Register { subject: subject.to_owned(), schema, normalize: false };
-        let id = write_registry_change(client, change).await?["id"].as_i64().and_then(|id| i32::try_from(id).ok());
+        let change = RegistryChange::Register {
+            subject: subject.to_owned(),
+            schema,
+            normalize: false,
+        };
+        let id = write_registry_change(client, change).await?["id"]
+            .as_i64()
+            .and_then(|id| i32::try_from(id).ok());
         self.refresh().await?;
         Ok(id.expect("the response to a registration should contain the schema ID"))
     }

@@ -13,8 +13,8 @@
 //! A voter that lost its disk has forgotten its votes and its log, so it must not reuse its directory ID (KIP-853).
 
 use super::{
-    LogDirFormatSpec, all_dirs, check_cluster_id, default_feature_levels, new_cluster_id, os_seeded_rng, parse_voter,
-    standalone_voters,
+    LogDirFormatSpec, all_dirs, check_cluster_id, default_feature_levels, new_cluster_id,
+    os_seeded_rng, parse_voter, standalone_voters,
 };
 use crate::cmd::environment::{CLUSTER_ID, Environment, INITIAL_CONTROLLERS};
 use cli_common::output::Failure;
@@ -66,7 +66,10 @@ pub(crate) fn format_at_startup(
     if !needs_format(&dirs, configured_id)? {
         return Ok(());
     }
-    if configured_id.is_none() && matches!(default_id, DefaultClusterId::Random) && !is_only_controller(config) {
+    if configured_id.is_none()
+        && matches!(default_id, DefaultClusterId::Random)
+        && !is_only_controller(config)
+    {
         return Err(Failure::msg(format!(
             "cannot format {}: all nodes of a cluster need the same cluster ID. Set {CLUSTER_ID}, for example to the \
              output of `thalweg storage random-uuid`",
@@ -77,8 +80,14 @@ pub(crate) fn format_at_startup(
     let mut rng = os_seeded_rng()?;
     let voters = first_voters(config, environment.initial_controllers.as_deref(), &mut rng)?;
     let levels = default_feature_levels(MetadataVersion::LATEST, config);
-    LogDirFormatSpec { config, cluster_id: &cluster_id, feature_levels: &levels, voters: voters.as_ref(), users: &[] }
-        .write(&dirs, &mut rng)?;
+    LogDirFormatSpec {
+        config,
+        cluster_id: &cluster_id,
+        feature_levels: &levels,
+        voters: voters.as_ref(),
+        users: &[],
+    }
+    .write(&dirs, &mut rng)?;
     tracing::info!(dir = %config.metadata_log_dir.display(), cluster_id, "formatted an empty data directory");
     Ok(())
 }
@@ -89,7 +98,9 @@ fn needs_format(dirs: &[PathBuf], cluster_id: Option<&str>) -> Result<bool, Fail
     let mut is_formatted = false;
     for dir in dirs {
         // The node reports an unreadable directory itself, and can run without it if another one is formatted.
-        let Ok(Some(meta)) = MetaProperties::load(&disk, dir) else { continue };
+        let Ok(Some(meta)) = MetaProperties::load(&disk, dir) else {
+            continue;
+        };
         if let Some(id) = cluster_id.filter(|id| *id != meta.cluster_id) {
             return Err(Failure::msg(format!(
                 "{} belongs to cluster {}, but {CLUSTER_ID} is {id}: correct {CLUSTER_ID}, or use another directory",
@@ -106,30 +117,45 @@ fn needs_format(dirs: &[PathBuf], cluster_id: Option<&str>) -> Result<bool, Fail
 }
 
 fn bootstrap_servers(config: &NodeConfig) -> impl Iterator<Item = &str> {
-    config::list_items(config.value("controller.quorum.bootstrap.servers").unwrap_or_default())
+    config::list_items(
+        config
+            .value("controller.quorum.bootstrap.servers")
+            .unwrap_or_default(),
+    )
 }
 
 /// Returns whether this node is a controller and its configuration names no other.
 fn is_only_controller(config: &NodeConfig) -> bool {
     let is_local = |address: &str| {
-        let Some((host, port)) = address.rsplit_once(':') else { return false };
+        let Some((host, port)) = address.rsplit_once(':') else {
+            return false;
+        };
         let host = host.trim_start_matches('[').trim_end_matches(']');
         config.listeners.iter().any(|listener| {
             let endpoint = &listener.advertised_endpoint;
             // A client listener may advertise the node's name while the controller listener advertises nothing.
-            let has_port =
-                |other: &config::Listener| other.is_controller && port.parse() == Ok(other.bind_endpoint.port);
+            let has_port = |other: &config::Listener| {
+                other.is_controller && port.parse() == Ok(other.bind_endpoint.port)
+            };
             (endpoint.host == host || ["localhost", "127.0.0.1", "::1"].contains(&host))
                 && config.listeners.iter().any(has_port)
         })
     };
     let is_static = !config.quorum_voters.is_empty();
     config.roles.controller
-        && if is_static { config.quorum_voters.len() == 1 } else { bootstrap_servers(config).all(is_local) }
+        && if is_static {
+            config.quorum_voters.len() == 1
+        } else {
+            bootstrap_servers(config).all(is_local)
+        }
 }
 
 /// Returns the voters for the bootstrap snapshot, or `None` if the node gets them from its configuration or a leader.
-fn first_voters(config: &NodeConfig, listed: Option<&str>, rng: &mut SeededRng) -> Result<Option<Voters>, Failure> {
+fn first_voters(
+    config: &NodeConfig,
+    listed: Option<&str>,
+    rng: &mut SeededRng,
+) -> Result<Option<Voters>, Failure> {
     match listed {
         Some(_) if !config.quorum_voters.is_empty() => Err(Failure::msg(format!(
             "{INITIAL_CONTROLLERS} cannot be used with controller.quorum.voters: for a dynamic quorum, set \
@@ -149,8 +175,13 @@ fn first_voters(config: &NodeConfig, listed: Option<&str>, rng: &mut SeededRng) 
 }
 
 fn listed_voters(config: &NodeConfig, text: &str) -> Result<Option<Voters>, Failure> {
-    let listener = config.controller_listener().unwrap_or_else(|| "CONTROLLER".to_owned());
-    let voters: Result<Vec<Voter>, Failure> = text.split(',').map(|one| parse_voter(one.trim(), &listener)).collect();
+    let listener = config
+        .controller_listener()
+        .unwrap_or_else(|| "CONTROLLER".to_owned());
+    let voters: Result<Vec<Voter>, Failure> = text
+        .split(',')
+        .map(|one| parse_voter(one.trim(), &listener))
+        .collect();
     let voters = voters.map_err(|failure| match failure {
         Failure::Message(reason) => Failure::msg(format!("{INITIAL_CONTROLLERS}: {reason}")),
         other @ Failure::BrokenPipe => other,
@@ -158,9 +189,18 @@ fn listed_voters(config: &NodeConfig, text: &str) -> Result<Option<Voters>, Fail
     if !voters.iter().any(|voter| voter.node.0 == config.node_id) {
         return Ok(None);
     }
-    let listed = text.split(',').filter_map(|voter| Some(voter.split_once('@')?.1.rsplit_once(':')?.0));
-    if let Some(epoch) = find_started_epoch(config, &listener, listed.chain(bootstrap_servers(config)).collect())? {
-        tracing::info!(epoch, "the quorum already exists; joining it with a new directory ID");
+    let listed = text
+        .split(',')
+        .filter_map(|voter| Some(voter.split_once('@')?.1.rsplit_once(':')?.0));
+    if let Some(epoch) = find_started_epoch(
+        config,
+        &listener,
+        listed.chain(bootstrap_servers(config)).collect(),
+    )? {
+        tracing::info!(
+            epoch,
+            "the quorum already exists; joining it with a new directory ID"
+        );
         return Ok(None);
     }
     Ok(Some(Voters { voters }))
@@ -168,15 +208,26 @@ fn listed_voters(config: &NodeConfig, text: &str) -> Result<Option<Voters>, Fail
 
 /// Returns the epoch of a controller that has seen an election. Looking for a leader is not enough, because this node
 /// may have been the leader. Because of pre-votes (KIP-996), the epoch is 0 until a majority of the voters has run.
-fn find_started_epoch(config: &NodeConfig, listener: &str, addresses: BTreeSet<&str>) -> Result<Option<i32>, Failure> {
+fn find_started_epoch(
+    config: &NodeConfig,
+    listener: &str,
+    addresses: BTreeSet<&str>,
+) -> Result<Option<i32>, Failure> {
     let mechanism = config.listener_value(listener, "sasl.mechanism.controller.protocol");
     let settings = config.security_properties(listener, mechanism);
-    let security = ClientSecurity::read(&|name| settings.get(name).cloned())
-        .map_err(|reason| Failure::msg(format!("invalid configuration of listener {listener}: {reason}")))?;
-    let options = ChannelOptions { security, ..ChannelOptions::default() };
+    let security = ClientSecurity::read(&|name| settings.get(name).cloned()).map_err(|reason| {
+        Failure::msg(format!(
+            "invalid configuration of listener {listener}: {reason}"
+        ))
+    })?;
+    let options = ChannelOptions {
+        security,
+        ..ChannelOptions::default()
+    };
     cli_common::runtime::block_on(async {
         for address in addresses {
-            match tokio::time::timeout(PROBE_TIMEOUT, quorum_epoch(address, options.clone())).await {
+            match tokio::time::timeout(PROBE_TIMEOUT, quorum_epoch(address, options.clone())).await
+            {
                 Ok(Ok(Some(epoch @ 1..))) => return Ok(Some(epoch)),
                 Ok(Ok(_)) => {}
                 // Unreachable controllers are normal while a new cluster starts.
@@ -190,13 +241,30 @@ fn find_started_epoch(config: &NodeConfig, listener: &str, addresses: BTreeSet<&
 
 /// Returns the quorum epoch of the controller at `address`. A Fetch for epoch 0 changes nothing, and a controller in
 /// any role responds to it with its own epoch.
-async fn quorum_epoch(address: &str, options: ChannelOptions) -> Result<Option<i32>, network::ChannelError> {
+async fn quorum_epoch(
+    address: &str,
+    options: ChannelOptions,
+) -> Result<Option<i32>, network::ChannelError> {
     let channel = Channel::connect(address, options).await?;
-    let partition = FetchPartition { current_leader_epoch: 0, last_fetched_epoch: 0, ..FetchPartition::default() };
-    let topic = FetchTopic { topic_id: Uuid::METADATA_TOPIC, partitions: vec![partition], ..FetchTopic::default() };
-    let request = FetchRequest { topics: vec![topic], ..FetchRequest::default() };
+    let partition = FetchPartition {
+        current_leader_epoch: 0,
+        last_fetched_epoch: 0,
+        ..FetchPartition::default()
+    };
+    let topic = FetchTopic {
+        topic_id: Uuid::METADATA_TOPIC,
+        partitions: vec![partition],
+        ..FetchTopic::default()
+    };
+    let request = FetchRequest {
+        topics: vec![topic],
+        ..FetchRequest::default()
+    };
     let frame = channel.send(&request, PROBE_FETCH_VERSION).await?;
     let response = frame.decode()?;
-    let partition = response.responses.first().and_then(|topic| topic.partitions.first());
+    let partition = response
+        .responses
+        .first()
+        .and_then(|topic| topic.partitions.first());
     Ok(partition.map(|partition| partition.current_leader.leader_epoch))
 }

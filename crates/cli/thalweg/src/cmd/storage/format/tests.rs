@@ -44,7 +44,11 @@ fn error_message(result: Result<(), Failure>) -> String {
 #[test]
 fn standalone_format_writes_kafka_compatible_files() {
     let scratch = TempDir::new("format-standalone");
-    run(&storage_format_args(write_node_config(&scratch, BOOTSTRAP_SERVERS))).expect("formats");
+    run(&storage_format_args(write_node_config(
+        &scratch,
+        BOOTSTRAP_SERVERS,
+    )))
+    .expect("formats");
     let meta = |dir: &str| {
         MetaProperties::load(&RealDisk::new(), &scratch.join(dir))
             .expect("reads")
@@ -54,12 +58,23 @@ fn standalone_format_writes_kafka_compatible_files() {
     assert_eq!((a.cluster_id.as_str(), a.node_id), (CLUSTER_ID, 7));
     assert_ne!(a.directory_id, b.directory_id);
     let path = scratch.join("a/__cluster_metadata-0/00000000000000000000-0000000000.checkpoint");
-    let snapshot = SnapshotReader::read(&std::fs::read(path).expect("reads")).expect("the snapshot should decode");
+    let snapshot = SnapshotReader::read(&std::fs::read(path).expect("reads"))
+        .expect("the snapshot should decode");
     assert_eq!(snapshot.kraft_version, 1);
-    let voters = snapshot.voters.expect("a dynamic quorum should have voters").voters;
-    assert_eq!((voters.len(), voters[0].node.0, Some(voters[0].directory_id)), (1, 7, a.directory_id));
-    let (record, _) = MetadataRecord::decode_frame(&snapshot.frames[0]).expect("the record should decode");
-    assert!(format!("{record:?}").contains("\"metadata.version\", feature_level: 33"), "{record:?}");
+    let voters = snapshot
+        .voters
+        .expect("a dynamic quorum should have voters")
+        .voters;
+    assert_eq!(
+        (voters.len(), voters[0].node.0, Some(voters[0].directory_id)),
+        (1, 7, a.directory_id)
+    );
+    let (record, _) =
+        MetadataRecord::decode_frame(&snapshot.frames[0]).expect("the record should decode");
+    assert!(
+        format!("{record:?}").contains("\"metadata.version\", feature_level: 33"),
+        "{record:?}"
+    );
     assert!(!scratch.join("b/__cluster_metadata-0").exists());
 }
 
@@ -68,7 +83,11 @@ fn standalone_format_writes_kafka_compatible_files() {
 fn set_option_overrides_a_value_from_the_config_file() {
     let scratch = TempDir::new("format-set");
     let set = vec![("node.id".to_owned(), "9".to_owned())];
-    run(&FormatArgs { set, ..storage_format_args(write_node_config(&scratch, BOOTSTRAP_SERVERS)) }).expect("formats");
+    run(&FormatArgs {
+        set,
+        ..storage_format_args(write_node_config(&scratch, BOOTSTRAP_SERVERS))
+    })
+    .expect("formats");
     let meta = MetaProperties::load(&RealDisk::new(), &scratch.join("a"))
         .expect("reads")
         .expect("the directory should be formatted");
@@ -80,11 +99,20 @@ fn formatting_again_fails_unless_ignore_formatted_is_given() {
     let scratch = TempDir::new("format-twice");
     let config = write_node_config(&scratch, BOOTSTRAP_SERVERS);
     run(&storage_format_args(config.clone())).expect("formats");
-    assert!(error_message(run(&storage_format_args(config.clone()))).contains("is already formatted"));
-    run(&FormatArgs { ignore_formatted: true, ..storage_format_args(config.clone()) })
-        .expect("formatted directories should be skipped");
+    assert!(
+        error_message(run(&storage_format_args(config.clone()))).contains("is already formatted")
+    );
+    run(&FormatArgs {
+        ignore_formatted: true,
+        ..storage_format_args(config.clone())
+    })
+    .expect("formatted directories should be skipped");
     let other = "AAAAAAAAQACAAAAAAAAAAQ".to_owned();
-    let result = run(&FormatArgs { ignore_formatted: true, cluster_id: other, ..storage_format_args(config) });
+    let result = run(&FormatArgs {
+        ignore_formatted: true,
+        cluster_id: other,
+        ..storage_format_args(config)
+    });
     assert!(error_message(result).contains("belongs to cluster"));
 }
 
@@ -92,7 +120,10 @@ fn formatting_again_fails_unless_ignore_formatted_is_given() {
 fn conflicting_quorum_and_feature_options_are_rejected() {
     let scratch = TempDir::new("format-options");
     let dynamic = write_node_config(&scratch, BOOTSTRAP_SERVERS);
-    let none = FormatArgs { standalone: false, ..storage_format_args(dynamic.clone()) };
+    let none = FormatArgs {
+        standalone: false,
+        ..storage_format_args(dynamic.clone())
+    };
     assert!(error_message(run(&none)).contains("specify --standalone"));
     let features = |feature: &str, level| FormatArgs {
         feature: vec![(feature.to_owned(), level)],
@@ -100,16 +131,26 @@ fn conflicting_quorum_and_feature_options_are_rejected() {
     };
     assert!(error_message(run(&features("kraft.version", 0))).contains("needs level 1"));
     assert!(error_message(run(&features("nonsense", 3))).contains("not supported"));
-    assert!(error_message(run(&features("group.verison", 0))).contains("group.verison=0 is not supported"));
-    let both = FormatArgs { release_version: Some("4.0".to_owned()), ..features("metadata.version", 33) };
+    assert!(
+        error_message(run(&features("group.verison", 0)))
+            .contains("group.verison=0 is not supported")
+    );
+    let both = FormatArgs {
+        release_version: Some("4.0".to_owned()),
+        ..features("metadata.version", 33)
+    };
     assert!(error_message(run(&both)).contains("either"));
     let fixed = write_node_config(&scratch, "controller.quorum.voters=7@127.0.0.1:9093");
     assert!(
         error_message(run(&storage_format_args(fixed.clone())))
             .contains("cannot be used with controller.quorum.voters")
     );
-    run(&FormatArgs { standalone: false, release_version: Some("3.7".to_owned()), ..storage_format_args(fixed) })
-        .expect("formats");
+    run(&FormatArgs {
+        standalone: false,
+        release_version: Some("3.7".to_owned()),
+        ..storage_format_args(fixed)
+    })
+    .expect("formats");
 }
 
 /// A directory that contains only `lost+found` counts as empty. Regression test: the root of a fresh ext4 volume was
@@ -117,8 +158,8 @@ fn conflicting_quorum_and_feature_options_are_rejected() {
 #[test]
 fn server_auto_formats_only_empty_directories() {
     let scratch = TempDir::new("format-volume");
-    let config =
-        load_config(&write_node_config(&scratch, BOOTSTRAP_SERVERS), &[]).expect("the configuration should be valid");
+    let config = load_config(&write_node_config(&scratch, BOOTSTRAP_SERVERS), &[])
+        .expect("the configuration should be valid");
     std::fs::create_dir_all(scratch.join("b/lost+found")).expect("lost+found should be created");
     std::fs::create_dir_all(scratch.join("a/letters")).expect("the directory should be created");
     let result = format_empty(&config).map(drop);
@@ -131,15 +172,27 @@ fn server_auto_formats_only_empty_directories() {
 #[test]
 fn initial_controllers_option_determines_the_voters_and_the_directory_id() {
     let scratch = TempDir::new("format-initial");
-    let named = "7@127.0.0.1:9093:AAAAAAAAQACAAAAAAAAABw,8@other.example:9193:AAAAAAAAQACAAAAAAAAACA";
+    let named =
+        "7@127.0.0.1:9093:AAAAAAAAQACAAAAAAAAABw,8@other.example:9193:AAAAAAAAQACAAAAAAAAACA";
     let config = write_node_config(&scratch, BOOTSTRAP_SERVERS);
-    run(&FormatArgs { standalone: false, initial_controllers: Some(named.to_owned()), ..storage_format_args(config) })
-        .expect("formats");
+    run(&FormatArgs {
+        standalone: false,
+        initial_controllers: Some(named.to_owned()),
+        ..storage_format_args(config)
+    })
+    .expect("formats");
     let path = scratch.join("a/__cluster_metadata-0/00000000000000000000-0000000000.checkpoint");
-    let snapshot = SnapshotReader::read(&std::fs::read(path).expect("reads")).expect("the snapshot should decode");
-    let voters = snapshot.voters.expect("a dynamic quorum should have voters").voters;
+    let snapshot = SnapshotReader::read(&std::fs::read(path).expect("reads"))
+        .expect("the snapshot should decode");
+    let voters = snapshot
+        .voters
+        .expect("a dynamic quorum should have voters")
+        .voters;
     let formatted = voters.iter().map(|voter| {
-        format!("{}@{}:{}:{}", voter.node, voter.endpoints[0].host, voter.endpoints[0].port, voter.directory_id)
+        format!(
+            "{}@{}:{}:{}",
+            voter.node, voter.endpoints[0].host, voter.endpoints[0].port, voter.directory_id
+        )
     });
     assert_eq!(formatted.collect::<Vec<_>>().join(","), named);
     let meta = MetaProperties::load(&RealDisk::new(), &scratch.join("a"))
@@ -150,15 +203,35 @@ fn initial_controllers_option_determines_the_voters_and_the_directory_id() {
 
 #[test]
 fn cluster_id_is_stored_as_written_and_need_not_be_a_uuid() {
-    for (case, id) in ["MkU3OEVBNTcwNTJENDM2Qk", "kafka-cluster-1", "", "two\nlines"].into_iter().enumerate() {
+    for (case, id) in [
+        "MkU3OEVBNTcwNTJENDM2Qk",
+        "kafka-cluster-1",
+        "",
+        "two\nlines",
+    ]
+    .into_iter()
+    .enumerate()
+    {
         let scratch = TempDir::new(&format!("format-cluster-id-{case}"));
         let defaults = storage_format_args(write_node_config(&scratch, BOOTSTRAP_SERVERS));
-        let result = run(&FormatArgs { cluster_id: id.to_owned(), ..defaults });
+        let result = run(&FormatArgs {
+            cluster_id: id.to_owned(),
+            ..defaults
+        });
         if case < 2 {
             result.expect("formats");
-            assert_eq!(MetaProperties::load(&RealDisk::new(), &scratch.join("a")).unwrap().unwrap().cluster_id, id);
+            assert_eq!(
+                MetaProperties::load(&RealDisk::new(), &scratch.join("a"))
+                    .unwrap()
+                    .unwrap()
+                    .cluster_id,
+                id
+            );
         } else {
-            assert!(error_message(result).contains("not a valid cluster ID"), "{id}");
+            assert!(
+                error_message(result).contains("not a valid cluster ID"),
+                "{id}"
+            );
         }
     }
 }

@@ -16,14 +16,20 @@ pub(super) async fn describe_streams_group(
         unknown_tags: question.request_tags(),
         ..StreamsGroupDescribeRequest::default()
     };
-    let version = question.channel.negotiate_version::<StreamsGroupDescribeRequest<'_>>(0..=i16::MAX)?;
+    let version = question
+        .channel
+        .negotiate_version::<StreamsGroupDescribeRequest<'_>>(0..=i16::MAX)?;
     let frame = question.channel.send(&request, version).await?;
     let found = question.single_group(frame.decode()?.groups)?;
     if !question.matches_group_type(found.error_code, found.error_message.as_deref())? {
         return Ok(None);
     }
-    let members =
-        sorted_by_id(found.members.iter().map(|described| to_group_member(described, found.topology.as_ref())));
+    let members = sorted_by_id(
+        found
+            .members
+            .iter()
+            .map(|described| to_group_member(described, found.topology.as_ref())),
+    );
     Ok(Some(GroupDescription {
         assignor: found.assignor_name.map(Cow::into_owned).unwrap_or_default(),
         epoch: Some(found.group_epoch),
@@ -37,11 +43,22 @@ pub(super) async fn describe_streams_group(
 fn to_group_member(member: &Member<'_>, topology: Option<&Topology<'_>>) -> GroupMember {
     let mut assignment: BTreeMap<String, Vec<i32>> = BTreeMap::new();
     for task in &member.assignment.active_tasks {
-        let subtopologies = topology.and_then(|topology| topology.subtopologies.as_ref()).into_iter().flatten();
-        for subtopology in subtopologies.filter(|subtopology| subtopology.subtopology_id == task.subtopology_id) {
-            let repartitioned = subtopology.repartition_source_topics.iter().map(|topic| &topic.name);
+        let subtopologies = topology
+            .and_then(|topology| topology.subtopologies.as_ref())
+            .into_iter()
+            .flatten();
+        for subtopology in
+            subtopologies.filter(|subtopology| subtopology.subtopology_id == task.subtopology_id)
+        {
+            let repartitioned = subtopology
+                .repartition_source_topics
+                .iter()
+                .map(|topic| &topic.name);
             for topic in subtopology.source_topics.iter().chain(repartitioned) {
-                assignment.entry(topic.to_string()).or_default().extend(&task.partitions);
+                assignment
+                    .entry(topic.to_string())
+                    .or_default()
+                    .extend(&task.partitions);
             }
         }
     }
@@ -64,22 +81,43 @@ mod tests {
     #[test]
     fn streams_member_tasks_are_reported_as_source_topic_partitions() {
         let subtopology =
-            |id: &'static str, source: &'static str, repartitioned: Option<&'static str>| m::Subtopology {
-                subtopology_id: id.into(),
-                source_topics: vec![source.into()],
-                repartition_source_topics: repartitioned
-                    .map(|name| m::TopicInfo { name: name.into(), ..m::TopicInfo::default() })
-                    .into_iter()
-                    .collect(),
-                ..m::Subtopology::default()
+            |id: &'static str, source: &'static str, repartitioned: Option<&'static str>| {
+                m::Subtopology {
+                    subtopology_id: id.into(),
+                    source_topics: vec![source.into()],
+                    repartition_source_topics: repartitioned
+                        .map(|name| m::TopicInfo {
+                            name: name.into(),
+                            ..m::TopicInfo::default()
+                        })
+                        .into_iter()
+                        .collect(),
+                    ..m::Subtopology::default()
+                }
             };
         let topology = m::Topology {
-            subtopologies: Some(vec![subtopology("0", "rides", None), subtopology("1", "drivers", Some("by-cell"))]),
+            subtopologies: Some(vec![
+                subtopology("0", "rides", None),
+                subtopology("1", "drivers", Some("by-cell")),
+            ]),
             ..m::Topology::default()
         };
-        let task = m::TaskIds { subtopology_id: "1".into(), partitions: vec![0, 2], ..m::TaskIds::default() };
-        let assignment = m::Assignment { active_tasks: vec![task], ..m::Assignment::default() };
-        let described = to_group_member(&m::Member { assignment, ..m::Member::default() }, Some(&topology));
+        let task = m::TaskIds {
+            subtopology_id: "1".into(),
+            partitions: vec![0, 2],
+            ..m::TaskIds::default()
+        };
+        let assignment = m::Assignment {
+            active_tasks: vec![task],
+            ..m::Assignment::default()
+        };
+        let described = to_group_member(
+            &m::Member {
+                assignment,
+                ..m::Member::default()
+            },
+            Some(&topology),
+        );
         let reads = [("by-cell", vec![0, 2]), ("drivers", vec![0, 2])]
             .map(|(topic, partitions)| (topic.to_owned(), partitions));
         assert_eq!(described.assignment, Some(reads.into()));

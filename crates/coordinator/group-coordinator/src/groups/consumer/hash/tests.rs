@@ -28,14 +28,25 @@ fn topic_metadata_hashes_match_kafka() {
             ["topic", id, name, replicas] => {
                 let replicas: Vec<Vec<i32>> = replicas
                     .split(';')
-                    .map(|one| one.split(',').map(|id| id.parse().expect("the broker ID should parse")).collect())
+                    .map(|one| {
+                        one.split(',')
+                            .map(|id| id.parse().expect("the broker ID should parse"))
+                            .collect()
+                    })
                     .collect();
-                add_topic(&mut image, id.parse().expect("the broker ID should parse"), name, &replicas);
+                add_topic(
+                    &mut image,
+                    id.parse().expect("the broker ID should parse"),
+                    name,
+                    &replicas,
+                );
             }
             ["hash", names, "=", hash] => {
                 let names: BTreeSet<&str> = names.split(',').filter(|name| *name != "-").collect();
                 assert_eq!(
-                    TopicHashCache::default().combined_hash(&image, &names).to_string(),
+                    TopicHashCache::default()
+                        .combined_hash(&image, &names)
+                        .to_string(),
                     hash,
                     "{names:?} of {image:?}"
                 );
@@ -50,7 +61,10 @@ fn topic_metadata_hashes_match_kafka() {
 #[test]
 fn nonexistent_topics_do_not_affect_the_hash() {
     let image = image_with_topics(&[("a", 1)]);
-    assert_eq!(TopicHashCache::default().combined_hash(&image, &BTreeSet::from(["b"])), 0);
+    assert_eq!(
+        TopicHashCache::default().combined_hash(&image, &BTreeSet::from(["b"])),
+        0
+    );
     assert_eq!(
         TopicHashCache::default().combined_hash(&image, &BTreeSet::from(["a", "b"])),
         TopicHashCache::default().combined_hash(&image, &BTreeSet::from(["a"]))

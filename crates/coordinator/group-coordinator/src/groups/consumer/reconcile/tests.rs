@@ -13,7 +13,10 @@ use types::{ErrorCode, SeededRng, Uuid};
 const KAFKA_TEST_VECTORS: &str = include_str!("../../../../testdata/kafka-consumer.txt");
 
 fn without_epochs(owned: &OwnedPartitions) -> TopicPartitions {
-    owned.iter().map(|(topic, partitions)| (*topic, partitions.keys().copied().collect())).collect()
+    owned
+        .iter()
+        .map(|(topic, partitions)| (*topic, partitions.keys().copied().collect()))
+        .collect()
 }
 
 fn parse_member_state(name: &str) -> MemberState {
@@ -26,7 +29,9 @@ fn parse_member_state(name: &str) -> MemberState {
 }
 
 fn parse_member(words: &[&str]) -> Member {
-    let [name, epoch, previous, assigned, revoking] = *words else { panic!("{words:?} is not a valid member") };
+    let [name, epoch, previous, assigned, revoking] = *words else {
+        panic!("{words:?} is not a valid member")
+    };
     Member {
         state: parse_member_state(name),
         epoch: epoch.parse().expect("the epoch should parse"),
@@ -40,21 +45,41 @@ fn parse_member(words: &[&str]) -> Member {
 #[test]
 fn reconciliation_steps_match_kafka() {
     let mut count = 0;
-    for line in KAFKA_TEST_VECTORS.lines().filter_map(|line| line.strip_prefix("step ")) {
-        let (input, expected) = line.split_once(" = ").expect("the line should be `step = result`");
-        let parts: Vec<Vec<&str>> = input.split(" | ").map(|part| part.split(' ').collect()).collect();
-        let [before, request, owners] = &parts[..] else { panic!("{line}") };
-        let [target_epoch, target, changed, subscribed, has] = request[..] else { panic!("{line}") };
+    for line in KAFKA_TEST_VECTORS
+        .lines()
+        .filter_map(|line| line.strip_prefix("step "))
+    {
+        let (input, expected) = line
+            .split_once(" = ")
+            .expect("the line should be `step = result`");
+        let parts: Vec<Vec<&str>> = input
+            .split(" | ")
+            .map(|part| part.split(' ').collect())
+            .collect();
+        let [before, request, owners] = &parts[..] else {
+            panic!("{line}")
+        };
+        let [target_epoch, target, changed, subscribed, has] = request[..] else {
+            panic!("{line}")
+        };
         let owners = parse_owned_partitions(owners[0]);
-        let owners = owners
-            .iter()
-            .flat_map(|(topic, partitions)| partitions.iter().map(|(partition, at)| ((*topic, *partition), *at)));
-        let group = ConsumerGroup { owners: owners.collect(), ..ConsumerGroup::default() };
+        let owners = owners.iter().flat_map(|(topic, partitions)| {
+            partitions
+                .iter()
+                .map(|(partition, at)| ((*topic, *partition), *at))
+        });
+        let group = ConsumerGroup {
+            owners: owners.collect(),
+            ..ConsumerGroup::default()
+        };
         let subscribed = subscribed
             .split(',')
             .filter(|id| *id != "-")
             .map(|id| Uuid(id.parse().expect("the topic ID should parse")));
-        let (target, subscribed) = (without_epochs(&parse_owned_partitions(target)), subscribed.collect());
+        let (target, subscribed) = (
+            without_epochs(&parse_owned_partitions(target)),
+            subscribed.collect(),
+        );
         let has = (has != "~").then(|| without_epochs(&parse_owned_partitions(has)));
         let step = Reconciliation {
             group: &group,
@@ -101,7 +126,9 @@ impl Simulation {
     fn append(&mut self, record: &Record) {
         self.group.apply(record);
         let (key, value) = record.encode();
-        self.replayed_group.apply(&Record::decode(&key, value.as_deref()).expect("the encoded record should decode"));
+        self.replayed_group.apply(
+            &Record::decode(&key, value.as_deref()).expect("the encoded record should decode"),
+        );
     }
 
     fn one_in(&mut self, one_in: u64) -> bool {
@@ -111,17 +138,23 @@ impl Simulation {
     /// Bumps the epoch and computes a random target for the current members.
     fn assign(&mut self) {
         let ids: Vec<String> = self.clients.keys().cloned().collect();
-        let mut targets: BTreeMap<String, TopicPartitions> =
-            ids.iter().map(|id| (id.clone(), TopicPartitions::new())).collect();
+        let mut targets: BTreeMap<String, TopicPartitions> = ids
+            .iter()
+            .map(|id| (id.clone(), TopicPartitions::new()))
+            .collect();
         for topic in 1..=TOPIC_COUNT {
             for partition in 0..PARTITIONS_PER_TOPIC {
-                let subscribers: Vec<&String> =
-                    ids.iter().filter(|id| self.clients[*id].subscribed.contains(&Uuid(topic))).collect();
+                let subscribers: Vec<&String> = ids
+                    .iter()
+                    .filter(|id| self.clients[*id].subscribed.contains(&Uuid(topic)))
+                    .collect();
                 if subscribers.is_empty() {
                     continue;
                 }
                 let at = usize::try_from(self.rng.below(subscribers.len() as u64)).expect("few");
-                let target = targets.get_mut(subscribers[at]).expect("the member should exist");
+                let target = targets
+                    .get_mut(subscribers[at])
+                    .expect("the member should exist");
                 target.entry(Uuid(topic)).or_default().insert(partition);
             }
         }
@@ -136,7 +169,13 @@ impl Simulation {
     fn join(&mut self, id: &str) {
         let all = (1..=TOPIC_COUNT).map(Uuid);
         let subscribed: BTreeSet<Uuid> = all.filter(|_| self.rng.below(3) > 0).collect();
-        self.clients.insert(id.to_owned(), Client { subscribed, ..Client::default() });
+        self.clients.insert(
+            id.to_owned(),
+            Client {
+                subscribed,
+                ..Client::default()
+            },
+        );
         self.append(&records::member_record("g", id, &Member::default()));
         self.assign();
     }
@@ -167,7 +206,9 @@ impl Simulation {
             has_subscription_changed,
             owned: is_full.then_some(&client.has),
         };
-        let next = next.reconcile_once(&member).expect("the member's state should be known");
+        let next = next
+            .reconcile_once(&member)
+            .expect("the member's state should be known");
         if next != member {
             self.append(&records::current_assignment_record("g", id, &next));
         }
@@ -178,7 +219,8 @@ impl Simulation {
             let client = self.clients.get_mut(id).expect("the member should exist");
             let has = client.has.clone();
             client.last_assignment.retain(|topic, partitions| {
-                partitions.retain(|partition| has.get(topic).is_some_and(|has| has.contains(partition)));
+                partitions
+                    .retain(|partition| has.get(topic).is_some_and(|has| has.contains(partition)));
                 !partitions.is_empty()
             });
         }
@@ -194,16 +236,24 @@ impl Simulation {
     fn apply_assignment(&mut self, id: &str) {
         let client = self.clients.get_mut(id).expect("the member should exist");
         let is_retained = |topic: &Uuid, partition: &i32| {
-            client.last_assignment.get(topic).is_some_and(|assigned| assigned.contains(partition))
+            client
+                .last_assignment
+                .get(topic)
+                .is_some_and(|assigned| assigned.contains(partition))
         };
-        let has_more = client
-            .has
-            .iter()
-            .any(|(topic, partitions)| partitions.iter().any(|partition| !is_retained(topic, partition)));
+        let has_more = client.has.iter().any(|(topic, partitions)| {
+            partitions
+                .iter()
+                .any(|partition| !is_retained(topic, partition))
+        });
         if has_more {
             let assigned = client.last_assignment.clone();
             client.has.retain(|topic, partitions| {
-                partitions.retain(|partition| assigned.get(topic).is_some_and(|assigned| assigned.contains(partition)));
+                partitions.retain(|partition| {
+                    assigned
+                        .get(topic)
+                        .is_some_and(|assigned| assigned.contains(partition))
+                });
                 !partitions.is_empty()
             });
         } else {
@@ -217,7 +267,11 @@ impl Simulation {
             for (topic, partitions) in &client.has {
                 for partition in partitions {
                     let other = owners.insert((*topic, *partition), id);
-                    assert_eq!(other, None, "{topic}-{partition} is also consumed by {id}: {:#?}", self.group);
+                    assert_eq!(
+                        other, None,
+                        "{topic}-{partition} is also consumed by {id}: {:#?}",
+                        self.group
+                    );
                 }
             }
         }
@@ -229,17 +283,32 @@ impl Simulation {
                     None,
                     "{topic_partition:?} is also assigned to {id}"
                 );
-                assert_eq!(self.group.owner_epoch(topic_partition.0, topic_partition.1), member.epoch);
+                assert_eq!(
+                    self.group.owner_epoch(topic_partition.0, topic_partition.1),
+                    member.epoch
+                );
             }
         }
-        assert_eq!(owner_by_partition.len(), self.group.owners.len(), "the owner map has stale entries");
-        assert_eq!(self.group, self.replayed_group, "the replayed state differs from the live state");
+        assert_eq!(
+            owner_by_partition.len(),
+            self.group.owners.len(),
+            "the owner map has stale entries"
+        );
+        assert_eq!(
+            self.group, self.replayed_group,
+            "the replayed state differs from the live state"
+        );
     }
 }
 
 fn run_simulation(seed: u64) {
     let (group, replayed_group) = Default::default();
-    let mut play = Simulation { rng: SeededRng::new(seed), group, replayed_group, clients: BTreeMap::new() };
+    let mut play = Simulation {
+        rng: SeededRng::new(seed),
+        group,
+        replayed_group,
+        clients: BTreeMap::new(),
+    };
     for at in 0..300 {
         let id = format!("m{}", play.rng.below(5));
         match (play.clients.contains_key(&id), play.rng.below(20)) {

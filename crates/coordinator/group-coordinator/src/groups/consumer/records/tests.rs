@@ -1,7 +1,10 @@
 //! Tests against records written by Kafka (`testdata/ConsumerVectors.java`). Replaying these records and then
 //! re-encoding the group's state must produce the same bytes.
 
-use super::{current_assignment_record, epoch_record, member_record, regex_record, target_epoch, target_record};
+use super::{
+    current_assignment_record, epoch_record, member_record, regex_record, target_epoch,
+    target_record,
+};
 use crate::Record;
 use crate::groups::consumer::ConsumerGroup;
 use crate::groups::consumer::test_support::parse_owned_partitions;
@@ -12,7 +15,9 @@ use types::Uuid;
 const KAFKA_TEST_VECTORS: &str = include_str!("../../../../testdata/kafka-consumer.txt");
 
 fn decode_hex(hex: &str) -> Vec<u8> {
-    let pairs = (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16));
+    let pairs = (0..hex.len())
+        .step_by(2)
+        .map(|at| u8::from_str_radix(&hex[at..at + 2], 16));
     pairs.collect::<Result<_, _>>().expect("hex")
 }
 
@@ -20,20 +25,28 @@ fn decode_hex(hex: &str) -> Vec<u8> {
 fn rebuild_record(group: &ConsumerGroup, record: &Record) -> Record {
     let member_of = |id: &str| &group.members()[id];
     match record {
-        Record::ConsumerMember(key, Some(_)) => member_record("g", &key.member_id, member_of(&key.member_id)),
+        Record::ConsumerMember(key, Some(_)) => {
+            member_record("g", &key.member_id, member_of(&key.member_id))
+        }
         Record::ConsumerCurrent(key, Some(_)) => {
             current_assignment_record("g", &key.member_id, member_of(&key.member_id))
         }
         Record::ConsumerTargetMember(key, Some(_)) => target_record(
             "g",
             &key.member_id,
-            group.target_assignment(&key.member_id).expect("the member should have a target assignment"),
+            group
+                .target_assignment(&key.member_id)
+                .expect("the member should have a target assignment"),
         ),
         Record::Consumer(_, Some(_)) => epoch_record("g", group.epoch(), group.metadata_hash),
-        Record::ConsumerTarget(_, Some(_)) => target_epoch("g", group.target_epoch(), group.target_timestamp),
-        Record::ConsumerRegex(key, Some(_)) => {
-            regex_record("g", &key.regular_expression, &group.resolved_regexes[&*key.regular_expression])
+        Record::ConsumerTarget(_, Some(_)) => {
+            target_epoch("g", group.target_epoch(), group.target_timestamp)
         }
+        Record::ConsumerRegex(key, Some(_)) => regex_record(
+            "g",
+            &key.regular_expression,
+            &group.resolved_regexes[&*key.regular_expression],
+        ),
         other => panic!("{other:?}"),
     }
 }
@@ -42,8 +55,13 @@ fn rebuild_record(group: &ConsumerGroup, record: &Record) -> Record {
 fn consumer_group_records_match_kafka_byte_for_byte() {
     let mut group = ConsumerGroup::default();
     let (mut count, mut tombstones) = (0, Vec::new());
-    for line in KAFKA_TEST_VECTORS.lines().filter_map(|line| line.strip_prefix("record ")) {
-        let (key, value) = line.split_once(' ').expect("the line should have a key and a value");
+    for line in KAFKA_TEST_VECTORS
+        .lines()
+        .filter_map(|line| line.strip_prefix("record "))
+    {
+        let (key, value) = line
+            .split_once(' ')
+            .expect("the line should have a key and a value");
         let (key, value) = (decode_hex(key), (value != "~").then(|| decode_hex(value)));
         let record = Record::decode(&key, value.as_deref()).expect("Kafka's record should decode");
         assert_eq!(record.encode(), (key, value.clone()), "{record:?}");
@@ -62,7 +80,10 @@ fn consumer_group_records_match_kafka_byte_for_byte() {
                         && group.resolved_regexes.is_empty()
                         && group.owners.is_empty()
                 );
-                assert!(group.static_members.is_empty(), "the instance ID should be released");
+                assert!(
+                    group.static_members.is_empty(),
+                    "the instance ID should be released"
+                );
                 group = ConsumerGroup::default();
             }
         }
@@ -98,9 +119,19 @@ fn replay_assignment(member_epoch: i32, assigned: value::TopicPartitions) -> Con
 
 #[test]
 fn partition_assignment_epoch_defaults_to_member_epoch() {
-    let since = |epoch, listed| replay_assignment(epoch, listed).members()["m"].assigned.clone();
-    assert_eq!(since(7, record_topic_partitions(&[0, 1], Some(&[3, 4]))), parse_owned_partitions("1:0@3,1@4"));
-    assert_eq!(since(7, record_topic_partitions(&[0, 1], None)), parse_owned_partitions("1:0@7,1@7"));
+    let since = |epoch, listed| {
+        replay_assignment(epoch, listed).members()["m"]
+            .assigned
+            .clone()
+    };
+    assert_eq!(
+        since(7, record_topic_partitions(&[0, 1], Some(&[3, 4]))),
+        parse_owned_partitions("1:0@3,1@4")
+    );
+    assert_eq!(
+        since(7, record_topic_partitions(&[0, 1], None)),
+        parse_owned_partitions("1:0@7,1@7")
+    );
     assert_eq!(
         since(7, record_topic_partitions(&[0, 1], Some(&[3]))),
         parse_owned_partitions("1:0@7,1@7"),
@@ -116,11 +147,16 @@ fn partition_assignment_epoch_defaults_to_member_epoch() {
 #[test]
 fn partition_keeps_new_owner_when_previous_owner_is_removed() {
     let mut group = replay_assignment(5, record_topic_partitions(&[0], None));
-    let Record::ConsumerCurrent(mut key, value) = current_assignment_record("g", "m", &group.members()["m"]) else {
+    let Record::ConsumerCurrent(mut key, value) =
+        current_assignment_record("g", "m", &group.members()["m"])
+    else {
         panic!("expected a current assignment record")
     };
     key.member_id = "new".into();
-    let value = value.map(|value| value::ConsumerGroupCurrentMemberAssignmentValue { member_epoch: 6, ..value });
+    let value = value.map(|value| value::ConsumerGroupCurrentMemberAssignmentValue {
+        member_epoch: 6,
+        ..value
+    });
     group.apply(&Record::ConsumerCurrent(key, value));
     group.remove_member("m");
     assert_eq!(group.owner_epoch(Uuid(1), 0), 6);

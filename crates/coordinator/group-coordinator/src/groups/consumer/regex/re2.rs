@@ -11,8 +11,7 @@ use std::str::Chars;
 /// RE2's maximum repeat count.
 const MAX_REPEAT_COUNT: u32 = 1_000;
 /// The names of the Unicode general categories that RE2/J accepts.
-pub(super) const UNICODE_CATEGORIES: &str =
-    "C Cc Cf Co Cs L Ll Lm Lo Lt Lu M Mc Me Mn N Nd Nl No P Pc Pd Pe Pf Pi Po Ps S Sc Sk Sm So Z Zl Zp Zs";
+pub(super) const UNICODE_CATEGORIES: &str = "C Cc Cf Co Cs L Ll Lm Lo Lt Lu M Mc Me Mn N Nd Nl No P Pc Pd Pe Pf Pi Po Ps S Sc Sk Sm So Z Zl Zp Zs";
 /// The names of the Unicode scripts that RE2/J accepts.
 pub(super) const UNICODE_SCRIPTS: &str = "Arabic Armenian Avestan Balinese Bamum Batak Bengali Bopomofo Brahmi Braille Buginese Buhid Canadian_Aboriginal Carian \
     Cham Cherokee Common Coptic Cuneiform Cypriot Cyrillic Deseret Devanagari Egyptian_Hieroglyphs Ethiopic Georgian \
@@ -26,8 +25,8 @@ pub(super) const UNICODE_SCRIPTS: &str = "Arabic Armenian Avestan Balinese Bamum
 const EMPTY_PROPERTIES: [&str; 2] = ["Cs", "Unknown"];
 /// The POSIX class names that RE2/J accepts inside brackets.
 const POSIX_CLASSES: [&str; 14] = [
-    "alnum", "alpha", "ascii", "blank", "cntrl", "digit", "graph", "lower", "print", "punct", "space", "upper", "word",
-    "xdigit",
+    "alnum", "alpha", "ascii", "blank", "cntrl", "digit", "graph", "lower", "print", "punct",
+    "space", "upper", "word", "xdigit",
 ];
 
 /// Length of the longest POSIX class name, plus the optional `^` prefix and the closing `:]`.
@@ -99,8 +98,14 @@ fn push_literal(out: &mut String, c: char) {
 }
 
 /// Translates the characters after a backslash.
-fn translate_escape(rest: &mut Peekable<Chars<'_>>, out: &mut String, in_class: bool) -> Result<(), &'static str> {
-    let Some(c) = rest.next() else { return Err("trailing backslash at end of expression") };
+fn translate_escape(
+    rest: &mut Peekable<Chars<'_>>,
+    out: &mut String,
+    in_class: bool,
+) -> Result<(), &'static str> {
+    let Some(c) = rest.next() else {
+        return Err("trailing backslash at end of expression");
+    };
     let ascii = match c {
         'w' => Some("0-9A-Za-z_"),
         'd' => Some("0-9"),
@@ -133,27 +138,45 @@ fn translate_escape(rest: &mut Peekable<Chars<'_>>, out: &mut String, in_class: 
 /// Translates a Unicode property: the characters after `\p` or `\P`. The property is either a single letter or a name
 /// in braces, and a leading `^` inside the braces negates it. Translation is needed because the `regex` crate accepts
 /// more property names than RE2 and does not support `^`.
-fn translate_property(negated: bool, rest: &mut Peekable<Chars<'_>>, out: &mut String) -> Result<(), &'static str> {
+fn translate_property(
+    negated: bool,
+    rest: &mut Peekable<Chars<'_>>,
+    out: &mut String,
+) -> Result<(), &'static str> {
     let mut name = String::new();
     match rest.next().ok_or(INVALID_RANGE)? {
-        '{' if rest.clone().any(|c| c == '}') => name.extend(rest.by_ref().take_while(|c| *c != '}')),
+        '{' if rest.clone().any(|c| c == '}') => {
+            name.extend(rest.by_ref().take_while(|c| *c != '}'))
+        }
         other => name.push(other),
     }
-    let (negated, name) = name.strip_prefix('^').map_or((negated, name.as_str()), |name| (!negated, name));
+    let (negated, name) = name
+        .strip_prefix('^')
+        .map_or((negated, name.as_str()), |name| (!negated, name));
     let is_one_of = |names: &str| names.split(' ').any(|known| known == name);
     let letter = |negated| if negated { 'P' } else { 'p' };
     match name {
         "Any" => out.push_str(&format!("\\{}{{Any}}", letter(negated))),
-        _ if EMPTY_PROPERTIES.contains(&name) => out.push_str(&format!("\\{}{{Any}}", letter(!negated))),
-        _ if is_one_of(UNICODE_CATEGORIES) => out.push_str(&format!("\\{}{{gc={name}}}", letter(negated))),
-        _ if is_one_of(UNICODE_SCRIPTS) => out.push_str(&format!("\\{}{{sc={name}}}", letter(negated))),
+        _ if EMPTY_PROPERTIES.contains(&name) => {
+            out.push_str(&format!("\\{}{{Any}}", letter(!negated)))
+        }
+        _ if is_one_of(UNICODE_CATEGORIES) => {
+            out.push_str(&format!("\\{}{{gc={name}}}", letter(negated)))
+        }
+        _ if is_one_of(UNICODE_SCRIPTS) => {
+            out.push_str(&format!("\\{}{{sc={name}}}", letter(negated)))
+        }
         _ => return Err(INVALID_RANGE),
     }
     Ok(())
 }
 
 /// Translates an escape of up to three octal digits. A single nonzero digit would be a backreference and is rejected.
-fn translate_octal(first: char, rest: &mut Peekable<Chars<'_>>, out: &mut String) -> Result<(), &'static str> {
+fn translate_octal(
+    first: char,
+    rest: &mut Peekable<Chars<'_>>,
+    out: &mut String,
+) -> Result<(), &'static str> {
     let digit = |c: char| c.to_digit(8);
     let mut number = digit(first).unwrap_or(0);
     let mut count = 1;
@@ -173,7 +196,11 @@ fn translate_octal(first: char, rest: &mut Peekable<Chars<'_>>, out: &mut String
 
 /// Translates a character class after its opening bracket. RE2 classes have no set operations and cannot nest, except
 /// for named classes.
-fn translate_class(rest: &mut Peekable<Chars<'_>>, out: &mut String, has_named: &mut bool) -> Result<(), &'static str> {
+fn translate_class(
+    rest: &mut Peekable<Chars<'_>>,
+    out: &mut String,
+    has_named: &mut bool,
+) -> Result<(), &'static str> {
     out.push('[');
     out.extend(rest.next_if_eq(&'^'));
     let mut is_first = true;
@@ -202,7 +229,10 @@ fn translate_class(rest: &mut Peekable<Chars<'_>>, out: &mut String, has_named: 
 
 /// Checks whether the `[` that was just read starts a POSIX class such as `[:alpha:]`. If so, returns the length of the
 /// remaining part (`:alpha:]`). Otherwise, returns `None`.
-fn posix_class_len(rest: &Peekable<Chars<'_>>, has_named: &mut bool) -> Result<Option<usize>, &'static str> {
+fn posix_class_len(
+    rest: &Peekable<Chars<'_>>,
+    has_named: &mut bool,
+) -> Result<Option<usize>, &'static str> {
     if !*has_named || rest.clone().next() != Some(':') {
         return Ok(None);
     }
@@ -210,8 +240,16 @@ fn posix_class_len(rest: &Peekable<Chars<'_>>, has_named: &mut bool) -> Result<O
     // If there is no `:]` within the length of the longest class name, search the rest of the pattern for one. If one
     // is found, RE2 would treat the text before it as an invalid class name, so reject the pattern as RE2 does.
     let Some((name, _)) = text.split_once(":]") else {
-        *has_named = rest.clone().skip(1).zip(rest.clone().skip(2)).any(|two| two == (':', ']'));
-        return if *has_named { Err(INVALID_RANGE) } else { Ok(None) };
+        *has_named = rest
+            .clone()
+            .skip(1)
+            .zip(rest.clone().skip(2))
+            .any(|two| two == (':', ']'));
+        return if *has_named {
+            Err(INVALID_RANGE)
+        } else {
+            Ok(None)
+        };
     };
     if !POSIX_CLASSES.contains(&name.strip_prefix('^').unwrap_or(name)) {
         return Err(INVALID_RANGE);
@@ -223,14 +261,23 @@ fn posix_class_len(rest: &Peekable<Chars<'_>>, has_named: &mut bool) -> Result<O
 /// remaining part (`2,3}`). Returns `None` if the brace is a literal character.
 fn repeat_count_len(rest: &Peekable<Chars<'_>>) -> Result<Option<usize>, &'static str> {
     let mut lookahead = rest.clone();
-    let text: String = std::iter::from_fn(|| lookahead.next_if(|c| c.is_ascii_digit() || *c == ',')).collect();
+    let text: String =
+        std::iter::from_fn(|| lookahead.next_if(|c| c.is_ascii_digit() || *c == ',')).collect();
     let has_end = lookahead.next() == Some('}');
-    let (least, most) = text.split_once(',').map_or((text.as_str(), None), |(least, most)| (least, Some(most)));
+    let (least, most) = text
+        .split_once(',')
+        .map_or((text.as_str(), None), |(least, most)| (least, Some(most)));
     let is_number = |text: &str| !text.is_empty() && text.chars().all(|c| c.is_ascii_digit());
-    if !has_end || !is_number(least) || most.is_some_and(|most| !most.is_empty() && !is_number(most)) {
+    if !has_end
+        || !is_number(least)
+        || most.is_some_and(|most| !most.is_empty() && !is_number(most))
+    {
         return Ok(None);
     }
-    let is_too_often = |text: &str| text.parse::<u32>().map_or(!text.is_empty(), |count| count > MAX_REPEAT_COUNT);
+    let is_too_often = |text: &str| {
+        text.parse::<u32>()
+            .map_or(!text.is_empty(), |count| count > MAX_REPEAT_COUNT)
+    };
     if is_too_often(least) || most.is_some_and(is_too_often) {
         return Err("invalid repeat count");
     }
@@ -242,7 +289,10 @@ fn repeat_count_len(rest: &Peekable<Chars<'_>>) -> Result<Option<usize>, &'stati
 ///
 /// The name is checked for uniqueness but is left out of the translated pattern. Captures are never used, and RE2
 /// allows names that start with a digit, which the `regex` crate would reject.
-fn group_name(rest: &mut Peekable<Chars<'_>>, names: &mut BTreeSet<String>) -> Result<bool, &'static str> {
+fn group_name(
+    rest: &mut Peekable<Chars<'_>>,
+    names: &mut BTreeSet<String>,
+) -> Result<bool, &'static str> {
     let mut lookahead = rest.clone();
     if lookahead.next() != Some('?') {
         return Ok(false);
@@ -251,7 +301,9 @@ fn group_name(rest: &mut Peekable<Chars<'_>>, names: &mut BTreeSet<String>) -> R
     if lookahead.next() != Some('<') {
         return Ok(false);
     }
-    let name: String = std::iter::from_fn(|| lookahead.next_if(|c| c.is_ascii_alphanumeric() || *c == '_')).collect();
+    let name: String =
+        std::iter::from_fn(|| lookahead.next_if(|c| c.is_ascii_alphanumeric() || *c == '_'))
+            .collect();
     if name.is_empty() || lookahead.next() != Some('>') {
         return Err("invalid named capture");
     }
@@ -269,5 +321,9 @@ fn reject_unsupported_flags(rest: &Peekable<Chars<'_>>) -> Result<(), &'static s
         return Ok(());
     }
     let mut flags = lookahead.take_while(|c| c.is_ascii_alphabetic() || *c == '-');
-    if flags.any(|c| matches!(c, 'x' | 'u' | 'R')) { Err("invalid or unsupported Perl syntax") } else { Ok(()) }
+    if flags.any(|c| matches!(c, 'x' | 'u' | 'R')) {
+        Err("invalid or unsupported Perl syntax")
+    } else {
+        Ok(())
+    }
 }

@@ -10,7 +10,11 @@ struct Member {
     offsets: BTreeMap<Task, i64>,
 }
 
-fn run_assignor(members: &[Member], subtopologies: &[Subtopology], standbys: usize) -> BTreeMap<String, Tasks> {
+fn run_assignor(
+    members: &[Member],
+    subtopologies: &[Subtopology],
+    standbys: usize,
+) -> BTreeMap<String, Tasks> {
     let tags = BTreeMap::new();
     let specs: Vec<MemberSpec<'_>> = members
         .iter()
@@ -35,7 +39,11 @@ fn member(id: usize, process: usize) -> Member {
 }
 
 fn stateful_subtopology(id: &str, tasks: i32) -> Subtopology {
-    Subtopology { id: id.into(), tasks, has_state: true }
+    Subtopology {
+        id: id.into(),
+        tasks,
+        has_state: true,
+    }
 }
 
 fn random_index(rng: &mut SeededRng, below: usize) -> usize {
@@ -51,7 +59,9 @@ fn assert_assignment_invariants(
 ) {
     let expected: BTreeSet<Task> = subtopologies
         .iter()
-        .flat_map(|subtopology| (0..subtopology.tasks).map(|partition| (Arc::clone(&subtopology.id), partition)))
+        .flat_map(|subtopology| {
+            (0..subtopology.tasks).map(|partition| (Arc::clone(&subtopology.id), partition))
+        })
         .collect();
     let active: Vec<&Task> = targets.values().flat_map(|tasks| &tasks.active).collect();
     assert_eq!(
@@ -61,14 +71,22 @@ fn assert_assignment_invariants(
     );
     let counts: Vec<usize> = targets.values().map(|tasks| tasks.active.len()).collect();
     let (least, most) = (counts.iter().min().unwrap(), counts.iter().max().unwrap());
-    assert!(most - least <= 1, "active tasks should be balanced: {counts:?}");
-    let processes: BTreeSet<&str> = members.iter().map(|member| member.process.as_str()).collect();
+    assert!(
+        most - least <= 1,
+        "active tasks should be balanced: {counts:?}"
+    );
+    let processes: BTreeSet<&str> = members
+        .iter()
+        .map(|member| member.process.as_str())
+        .collect();
     for task in &expected {
-        let holders = members
-            .iter()
-            .filter(|member| targets[&member.id].active.contains(task) || targets[&member.id].standby.contains(task));
+        let holders = members.iter().filter(|member| {
+            targets[&member.id].active.contains(task) || targets[&member.id].standby.contains(task)
+        });
         let holders: Vec<&str> = holders.map(|member| member.process.as_str()).collect();
-        let has_state = subtopologies.iter().any(|subtopology| subtopology.has_state && subtopology.id == task.0);
+        let has_state = subtopologies
+            .iter()
+            .any(|subtopology| subtopology.has_state && subtopology.id == task.0);
         let copies = if has_state { standbys } else { 0 };
         assert_eq!(holders.len(), (copies + 1).min(processes.len()), "{task:?}");
         assert_eq!(
@@ -83,7 +101,9 @@ fn assert_assignment_invariants(
 fn assignment_is_balanced_and_sticky() {
     for seed in 0..300 {
         let rng = &mut SeededRng::new(seed);
-        let mut members: Vec<Member> = (0..=random_index(rng, 8)).map(|id| member(id, random_index(rng, 4))).collect();
+        let mut members: Vec<Member> = (0..=random_index(rng, 8))
+            .map(|id| member(id, random_index(rng, 4)))
+            .collect();
         let subtopologies: Vec<Subtopology> = (0..=random_index(rng, 4))
             .map(|id| Subtopology {
                 id: id.to_string().into(),
@@ -99,21 +119,35 @@ fn assignment_is_balanced_and_sticky() {
         }
         let again = run_assignor(&members, &subtopologies, standbys);
         let active = |targets: &BTreeMap<String, Tasks>| {
-            targets.iter().map(|(id, tasks)| (id.clone(), tasks.active.clone())).collect::<Vec<_>>()
+            targets
+                .iter()
+                .map(|(id, tasks)| (id.clone(), tasks.active.clone()))
+                .collect::<Vec<_>>()
         };
-        assert_eq!(active(&again), active(&targets), "seed {seed}: an unchanged group should keep its assignment");
+        assert_eq!(
+            active(&again),
+            active(&targets),
+            "seed {seed}: an unchanged group should keep its assignment"
+        );
         // A new member joins. The existing members must lose only the tasks that move to the new member.
         members.push(member(100, 9));
         let targets = run_assignor(&members, &subtopologies, standbys);
         assert_assignment_invariants(&members, &subtopologies, standbys, &targets);
         let (moved, total) = (
             targets["m100"].active.len(),
-            subtopologies.iter().map(|subtopology| subtopology.tasks as usize).sum::<usize>(),
+            subtopologies
+                .iter()
+                .map(|subtopology| subtopology.tasks as usize)
+                .sum::<usize>(),
         );
         let stayed: usize = members
             .iter()
             .map(|subtopology| {
-                subtopology.previous_target.active.intersection(&targets[&subtopology.id].active).count()
+                subtopology
+                    .previous_target
+                    .active
+                    .intersection(&targets[&subtopology.id].active)
+                    .count()
             })
             .sum();
         assert_eq!(stayed + moved, total, "seed {seed}");
@@ -130,8 +164,17 @@ fn task_is_assigned_to_member_with_its_state() {
     members[1].offsets = BTreeMap::from([(task(0), 900), (task(1), 10)]);
     members[2].offsets = BTreeMap::from([(task(1), 900)]);
     let targets = run_assignor(&members, &[stateful_subtopology("0", 3)], 0);
-    let active = |id: &str| targets[id].active.iter().map(|(_, partition)| *partition).collect::<Vec<_>>();
-    assert_eq!((active("m0"), active("m1"), active("m2")), (vec![0], vec![2], vec![1]));
+    let active = |id: &str| {
+        targets[id]
+            .active
+            .iter()
+            .map(|(_, partition)| *partition)
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(
+        (active("m0"), active("m1"), active("m2")),
+        (vec![0], vec![2], vec![1])
+    );
 }
 
 #[test]
@@ -152,8 +195,16 @@ fn standbys_are_spread_by_client_tags() {
     let targets = assign(&specs, &[stateful_subtopology("0", 3)], 1);
     for (id, tasks) in &targets {
         for task in &tasks.standby {
-            let owner = targets.iter().find(|(_, tasks)| tasks.active.contains(task)).unwrap().0;
-            assert_ne!((id == "m2"), (owner == "m2"), "{task:?} is in one zone only: {targets:?}");
+            let owner = targets
+                .iter()
+                .find(|(_, tasks)| tasks.active.contains(task))
+                .unwrap()
+                .0;
+            assert_ne!(
+                (id == "m2"),
+                (owner == "m2"),
+                "{task:?} is in one zone only: {targets:?}"
+            );
         }
     }
 }

@@ -32,7 +32,9 @@ impl ObservedHistory {
 
     /// Records the response to a voter change that the simulated operator requested.
     pub(super) fn record_response(&mut self, response: &Response) {
-        let Response::ChangeVoters(outcome) = response else { panic!("unexpected response type: {response:?}") };
+        let Response::ChangeVoters(outcome) = response else {
+            panic!("unexpected response type: {response:?}")
+        };
         self.voter_change_outcomes.push(*outcome);
     }
 
@@ -45,13 +47,27 @@ impl Simulation {
     /// Checks a new high watermark of a node.
     pub(super) fn check_high_watermark(&mut self, id: i32, offset: Offset) {
         let seed = self.seed;
-        let before = self.history.high_watermarks.insert(id, offset).unwrap_or(Offset(0));
-        assert!(offset >= before, "seed {seed}: node {id}: the high watermark went back from {before} to {offset}");
+        let before = self
+            .history
+            .high_watermarks
+            .insert(id, offset)
+            .unwrap_or(Offset(0));
+        assert!(
+            offset >= before,
+            "seed {seed}: node {id}: the high watermark went back from {before} to {offset}"
+        );
         let log = &self.nodes[&id].log;
-        for (at, entry) in log.iter().take_while(|entry| entry.end <= offset).enumerate() {
+        for (at, entry) in log
+            .iter()
+            .take_while(|entry| entry.end <= offset)
+            .enumerate()
+        {
             match self.history.committed.get(at) {
                 Some(known) => {
-                    assert_eq!(known, entry, "seed {seed}: node {id}: state machine safety: a committed batch changed");
+                    assert_eq!(
+                        known, entry,
+                        "seed {seed}: node {id}: state machine safety: a committed batch changed"
+                    );
                 }
                 None => self.history.committed.push(entry.clone()),
             }
@@ -70,8 +86,15 @@ impl Simulation {
             let node = &self.nodes[&voter.0];
             let key = (**voter, voters.voters[*voter].directory_id);
             let has_now = voters.contains_replica(**voter, node.directory)
-                && node.log[..node.synced_batches].last().is_some_and(|entry| entry.end >= offset);
-            has_now || self.history.lost_disk_end_offsets.get(&key).is_some_and(|end| *end >= offset)
+                && node.log[..node.synced_batches]
+                    .last()
+                    .is_some_and(|entry| entry.end >= offset);
+            has_now
+                || self
+                    .history
+                    .lost_disk_end_offsets
+                    .get(&key)
+                    .is_some_and(|end| *end >= offset)
         };
         let durable = voters.voters.keys().filter(has_offset).count();
         assert!(
@@ -86,7 +109,11 @@ impl Simulation {
         for (id, node) in &mut self.nodes {
             let Some(quorum) = &node.quorum else { continue };
             let epoch = quorum.epoch();
-            assert!(epoch >= node.epoch, "seed {seed}: node {id}: epoch went back from {} to {epoch}", node.epoch);
+            assert!(
+                epoch >= node.epoch,
+                "seed {seed}: node {id}: epoch went back from {} to {epoch}",
+                node.epoch
+            );
             node.epoch = epoch;
             assert_eq!(
                 quorum.log_end(),
@@ -99,7 +126,10 @@ impl Simulation {
             );
             if quorum.is_leader() {
                 let first = *self.history.leaders.entry(epoch.0).or_insert(*id);
-                assert_eq!(first, *id, "seed {seed}: election safety: two leaders in epoch {epoch}");
+                assert_eq!(
+                    first, *id,
+                    "seed {seed}: election safety: two leaders in epoch {epoch}"
+                );
             }
         }
         self.check_logs();
@@ -111,7 +141,8 @@ impl Simulation {
         let seed = self.seed;
         let newest = self.nodes.values().map(|node| node.epoch).max();
         for (id, node) in &self.nodes {
-            let leads = node.quorum.as_ref().is_some_and(Quorum::is_leader) && Some(node.epoch) == newest;
+            let leads =
+                node.quorum.as_ref().is_some_and(Quorum::is_leader) && Some(node.epoch) == newest;
             if leads {
                 let all = node.log.get(..self.history.committed.len());
                 assert!(
@@ -121,10 +152,13 @@ impl Simulation {
                 );
             }
             for (other_id, other) in self.nodes.range(id + 1..) {
-                let same =
-                    |(mine, theirs): (&LogBatch, &LogBatch)| mine.epoch == theirs.epoch && mine.base == theirs.base;
+                let same = |(mine, theirs): (&LogBatch, &LogBatch)| {
+                    mine.epoch == theirs.epoch && mine.base == theirs.base
+                };
                 let pairs = node.log.iter().zip(&other.log);
-                let Some(last) = pairs.clone().rposition(same) else { continue };
+                let Some(last) = pairs.clone().rposition(same) else {
+                    continue;
+                };
                 assert!(
                     node.log[..=last] == other.log[..=last],
                     "seed {seed}: log matching: nodes {id} and {other_id} differ before their batch {last}"

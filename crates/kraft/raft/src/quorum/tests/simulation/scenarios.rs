@@ -19,18 +19,31 @@ fn run_random_faults(seed: u64, bug: Option<InjectedBug>) -> usize {
 /// Adds and removes voters and replaces disks under random faults. Returns the number of acknowledged changes.
 fn run_random_voter_changes(seed: u64, bug: Option<InjectedBug>) -> usize {
     let (voters, others) = [(3, 2), (1, 4), (4, 1), (3, 3), (5, 0)][(seed % 5) as usize];
-    let mut simulation = Simulation::with_voters(seed, members::dynamic_voters(voters), others, bug);
-    simulation.fault_probabilities = FaultProbabilities { crash_per_mille: 2, network_partition: 3, ..HEAVY_FAULTS };
+    let mut simulation =
+        Simulation::with_voters(seed, members::dynamic_voters(voters), others, bug);
+    simulation.fault_probabilities = FaultProbabilities {
+        crash_per_mille: 2,
+        network_partition: 3,
+        ..HEAVY_FAULTS
+    };
     simulation.run(2_500);
     simulation.heal_and_verify();
-    simulation.history.voter_change_outcomes.iter().filter(|outcome| **outcome == VoterChangeOutcome::Done).count()
+    simulation
+        .history
+        .voter_change_outcomes
+        .iter()
+        .filter(|outcome| **outcome == VoterChangeOutcome::Done)
+        .count()
 }
 
 /// Runs overlapping elections: message latency is close to the election timeout, and one voter keeps restarting.
 fn run_contested_elections(seed: u64, bug: Option<InjectedBug>) {
     let mut simulation = Simulation::new(seed, 3, 0, bug);
-    simulation.fault_probabilities =
-        FaultProbabilities { duplication_per_mille: 300, max_delay_ns: 900_000_000, ..NO_FAULTS };
+    simulation.fault_probabilities = FaultProbabilities {
+        duplication_per_mille: 300,
+        max_delay_ns: 900_000_000,
+        ..NO_FAULTS
+    };
     for _ in 0..400 {
         if simulation.chance_per_mille(100) {
             simulation.crash_node(3);
@@ -43,14 +56,20 @@ fn run_contested_elections(seed: u64, bug: Option<InjectedBug>) {
 /// Crashes leaders soon after their election, while their logs replicate one batch at a time.
 fn run_crashing_leaders(seed: u64, bug: Option<InjectedBug>) {
     let mut simulation = Simulation::new(seed, 3, 0, bug);
-    simulation.fault_probabilities =
-        FaultProbabilities { crash_per_mille: 40, max_delay_ns: 300_000_000, batches_max: 1, ..NO_FAULTS };
+    simulation.fault_probabilities = FaultProbabilities {
+        crash_per_mille: 40,
+        max_delay_ns: 300_000_000,
+        batches_max: 1,
+        ..NO_FAULTS
+    };
     simulation.run(800);
 }
 
 /// Partitions a node from the others, lets it sync its log, and crashes it.
 fn isolate_and_crash(simulation: &mut Simulation, id: i32) {
-    simulation.network_partition.extend((1..=3).flat_map(|other| [(id, other), (other, id)]));
+    simulation
+        .network_partition
+        .extend((1..=3).flat_map(|other| [(id, other), (other, id)]));
     simulation.run_for(100);
     simulation.crash_node(id);
 }
@@ -62,7 +81,10 @@ fn isolate_and_crash(simulation: &mut Simulation, id: i32) {
 /// 4. The second leader is reelected and overwrites that batch, so the batch must not have been committed in step 3.
 fn run_raft_figure_8(seed: u64, bug: Option<InjectedBug>) {
     let mut simulation = Simulation::new(seed, 3, 0, bug);
-    simulation.fault_probabilities = FaultProbabilities { batches_max: 1, ..NO_FAULTS };
+    simulation.fault_probabilities = FaultProbabilities {
+        batches_max: 1,
+        ..NO_FAULTS
+    };
     simulation.run_for(10_000);
     let first = simulation.leader().unwrap();
     simulation.append_if_leader(first);
@@ -79,7 +101,11 @@ fn run_raft_figure_8(seed: u64, bug: Option<InjectedBug>) {
     // Run until the third node has both the batch from the leader's earlier epoch and a later batch. Stop early if the
     // leader commits the earlier batch, which is the bug that this scenario looks for.
     loop {
-        let counted = simulation.nodes[&first].quorum.as_ref().unwrap().high_watermark();
+        let counted = simulation.nodes[&first]
+            .quorum
+            .as_ref()
+            .unwrap()
+            .high_watermark();
         let old = simulation.nodes[&first].log[length - 1].end;
         if counted >= old || simulation.nodes[&third].log.len() > length {
             break;
@@ -95,16 +121,28 @@ fn run_raft_figure_8(seed: u64, bug: Option<InjectedBug>) {
 
 /// Runs `run` with `bug` injected, trying different seeds until a run panics. Returns the panic message, or `None` if
 /// no run panics.
-fn find_violation<T>(bug: InjectedBug, run: impl Fn(u64, Option<InjectedBug>) -> T) -> Option<String> {
+fn find_violation<T>(
+    bug: InjectedBug,
+    run: impl Fn(u64, Option<InjectedBug>) -> T,
+) -> Option<String> {
     (0..1_000).find_map(|seed| {
         let failure = catch_unwind(AssertUnwindSafe(|| run(seed, Some(bug)))).err()?;
-        Some(failure.downcast_ref::<String>().cloned().unwrap_or_else(|| "no panic message".into()))
+        Some(
+            failure
+                .downcast_ref::<String>()
+                .cloned()
+                .unwrap_or_else(|| "no panic message".into()),
+        )
     })
 }
 
 /// Asserts that the simulation detects the injected bug, and that its panic message names one of the invariants in
 /// `expected`.
-fn assert_detected<T>(bug: InjectedBug, run: impl Fn(u64, Option<InjectedBug>) -> T, expected: &[&str]) {
+fn assert_detected<T>(
+    bug: InjectedBug,
+    run: impl Fn(u64, Option<InjectedBug>) -> T,
+    expected: &[&str],
+) {
     let text = find_violation(bug, run).unwrap_or_else(|| panic!("{bug:?} was not detected"));
     assert!(
         expected.iter().any(|expected| text.contains(expected)),
@@ -115,13 +153,21 @@ fn assert_detected<T>(bug: InjectedBug, run: impl Fn(u64, Option<InjectedBug>) -
 #[test]
 fn quorum_stays_safe_under_random_faults_and_recovers_when_they_stop() {
     let loaded: usize = (0..150).map(|seed| run_random_faults(seed, None)).sum();
-    assert!(loaded > 10, "expected more than 10 snapshot fetches, got {loaded}");
+    assert!(
+        loaded > 10,
+        "expected more than 10 snapshot fetches, got {loaded}"
+    );
 }
 
 #[test]
 fn safety_invariants_hold_during_voter_changes() {
-    let changes: usize = (0..150).map(|seed| run_random_voter_changes(seed, None)).sum();
-    assert!(changes > 300, "expected more than 300 voter changes, got {changes}");
+    let changes: usize = (0..150)
+        .map(|seed| run_random_voter_changes(seed, None))
+        .sum();
+    assert!(
+        changes > 300,
+        "expected more than 300 voter changes, got {changes}"
+    );
 }
 
 #[test]
@@ -148,10 +194,16 @@ fn run_partial_network_partition(seed: u64, bug: Option<InjectedBug>) {
     let leader = simulation.leader().unwrap();
     let epoch = simulation.nodes[&leader].epoch;
     let isolated = (1..=3).find(|id| *id != leader).unwrap();
-    simulation.network_partition.extend([(leader, isolated), (isolated, leader)]);
+    simulation
+        .network_partition
+        .extend([(leader, isolated), (isolated, leader)]);
     simulation.run_for(30_000);
     let now = simulation.nodes[&leader].epoch;
-    assert_eq!((simulation.leader(), now), (Some(leader), epoch), "seed {seed}: a leader with a majority was deposed");
+    assert_eq!(
+        (simulation.leader(), now),
+        (Some(leader), epoch),
+        "seed {seed}: a leader with a majority was deposed"
+    );
 }
 
 #[test]
@@ -168,10 +220,19 @@ fn leader_without_majority_resigns_and_is_replaced() {
         simulation.run_for(10_000);
         let leader = simulation.leader().unwrap();
         for other in (1..=3).filter(|id| *id != leader) {
-            simulation.network_partition.extend([(leader, other), (other, leader)]);
+            simulation
+                .network_partition
+                .extend([(leader, other), (other, leader)]);
         }
         simulation.run_for(10_000);
-        assert!(!simulation.nodes[&leader].quorum.as_ref().unwrap().is_leader(), "seed {seed}");
+        assert!(
+            !simulation.nodes[&leader]
+                .quorum
+                .as_ref()
+                .unwrap()
+                .is_leader(),
+            "seed {seed}"
+        );
         assert!(simulation.leader().is_some(), "seed {seed}");
         simulation.heal_and_verify();
     }
@@ -191,18 +252,30 @@ fn simulation_detects_premature_commit_of_old_epoch_records() {
     assert_detected(
         InjectedBug::CommitsEarlierEpochs,
         run_raft_figure_8,
-        &["leader completeness", "a committed batch changed", "truncation of committed records"],
+        &[
+            "leader completeness",
+            "a committed batch changed",
+            "truncation of committed records",
+        ],
     );
 }
 
 #[test]
 fn simulation_detects_high_watermark_that_counts_unsynced_records() {
-    assert_detected(InjectedBug::CountsUnsyncedRecords, run_random_faults, &["have it on disk"]);
+    assert_detected(
+        InjectedBug::CountsUnsyncedRecords,
+        run_random_faults,
+        &["have it on disk"],
+    );
 }
 
 #[test]
 fn simulation_detects_pre_vote_granted_while_leader_is_alive() {
-    assert_detected(InjectedBug::GrantsPreVoteWithLiveLeader, run_partial_network_partition, &["was deposed"]);
+    assert_detected(
+        InjectedBug::GrantsPreVoteWithLiveLeader,
+        run_partial_network_partition,
+        &["was deposed"],
+    );
 }
 
 #[test]
@@ -210,22 +283,44 @@ fn simulation_detects_leader_that_ignores_log_divergence() {
     assert_detected(
         InjectedBug::DivergenceIgnored,
         run_random_faults,
-        &["log matching", "state machine safety", "leader completeness", "liveness", "follows epoch"],
+        &[
+            "log matching",
+            "state machine safety",
+            "leader completeness",
+            "liveness",
+            "follows epoch",
+        ],
     );
 }
 
 #[test]
 fn simulation_detects_overlapping_voter_changes() {
-    let expected =
-        ["leader completeness", "a committed batch changed", "truncation of committed records", "two leaders in epoch"];
-    assert_detected(InjectedBug::OverlappingVoterChanges, run_random_voter_changes, &expected);
+    let expected = [
+        "leader completeness",
+        "a committed batch changed",
+        "truncation of committed records",
+        "two leaders in epoch",
+    ];
+    assert_detected(
+        InjectedBug::OverlappingVoterChanges,
+        run_random_voter_changes,
+        &expected,
+    );
 }
 
 #[test]
 fn simulation_detects_vote_from_node_whose_disk_was_replaced() {
-    let expected =
-        ["leader completeness", "a committed batch changed", "truncation of committed records", "two leaders in epoch"];
-    assert_detected(InjectedBug::VotesAfterDiskReplaced, run_random_voter_changes, &expected);
+    let expected = [
+        "leader completeness",
+        "a committed batch changed",
+        "truncation of committed records",
+        "two leaders in epoch",
+    ];
+    assert_detected(
+        InjectedBug::VotesAfterDiskReplaced,
+        run_random_voter_changes,
+        &expected,
+    );
 }
 
 /// Reproduces the bug in Raft's original algorithm for single-voter changes:
@@ -240,7 +335,9 @@ fn run_lost_voter_change(seed: u64, bug: Option<InjectedBug>) {
     let mut simulation = Simulation::with_voters(seed, members::dynamic_voters(4), 1, bug);
     simulation.run_for(10_000);
     let first = simulation.leader().unwrap();
-    simulation.network_partition.extend((1..=5).flat_map(|other| [(first, other), (other, first)]));
+    simulation
+        .network_partition
+        .extend((1..=5).flat_map(|other| [(first, other), (other, first)]));
     simulation.request_voter_change(first, 5);
     simulation.run_for(100);
     simulation.crash_node(first);
@@ -251,10 +348,17 @@ fn run_lost_voter_change(seed: u64, bug: Option<InjectedBug>) {
     let others: Vec<i32> = (1..=4).filter(|id| ![first, second].contains(id)).collect();
     let unaware = others[1];
     for node in [unaware, 5] {
-        simulation.network_partition.extend((1..=4).flat_map(|other| [(node, other), (other, node)]));
+        simulation
+            .network_partition
+            .extend((1..=4).flat_map(|other| [(node, other), (other, node)]));
     }
     for _ in 0..100 {
-        if simulation.stored_voters(second).latest().voters.contains_key(&NodeId(first)) {
+        if simulation
+            .stored_voters(second)
+            .latest()
+            .voters
+            .contains_key(&NodeId(first))
+        {
             simulation.request_voter_change(second, first);
         }
         simulation.run_for(10);
@@ -270,8 +374,16 @@ fn run_lost_voter_change(seed: u64, bug: Option<InjectedBug>) {
 #[test]
 fn leader_does_not_change_voters_before_committing_a_record_in_its_epoch() {
     (0..20).for_each(|seed| run_lost_voter_change(seed, None));
-    let expected = ["leader completeness", "a committed batch changed", "truncation of committed records"];
-    assert_detected(InjectedBug::VoterChangeBeforeEpochCommit, run_lost_voter_change, &expected);
+    let expected = [
+        "leader completeness",
+        "a committed batch changed",
+        "truncation of committed records",
+    ];
+    assert_detected(
+        InjectedBug::VoterChangeBeforeEpochCommit,
+        run_lost_voter_change,
+        &expected,
+    );
 }
 
 /// Restarts a leader that has appended the record of its own removal, before any other node has that record. The node
@@ -281,11 +393,24 @@ fn run_removed_leader_restart(seed: u64) -> bool {
     let mut simulation = Simulation::with_voters(seed, members::dynamic_voters(1), 1, None);
     simulation.run_for(5_000);
     simulation.request_voter_change(1, 2);
-    let is_voter = |simulation: &Simulation| simulation.stored_voters(2).latest().voters.contains_key(&NodeId(2));
+    let is_voter = |simulation: &Simulation| {
+        simulation
+            .stored_voters(2)
+            .latest()
+            .voters
+            .contains_key(&NodeId(2))
+    };
     simulation.run_until("node 2 is a voter", is_voter);
     simulation.run_for(1_000);
     let mut out = Vec::new();
-    simulation.nodes.get_mut(&1).unwrap().quorum.as_mut().unwrap().resign(&mut out);
+    simulation
+        .nodes
+        .get_mut(&1)
+        .unwrap()
+        .quorum
+        .as_mut()
+        .unwrap()
+        .resign(&mut out);
     simulation.execute_outputs(1, out);
     simulation.run_for(5_000);
     if simulation.leader() != Some(2) {
@@ -297,7 +422,12 @@ fn run_removed_leader_restart(seed: u64) -> bool {
     simulation.crash_node(2);
     simulation.start_node(2);
     assert!(
-        simulation.stored_voters(2).latest().voters.keys().eq([&NodeId(1)]),
+        simulation
+            .stored_voters(2)
+            .latest()
+            .voters
+            .keys()
+            .eq([&NodeId(1)]),
         "seed {seed}: the removal record should be in the log"
     );
     simulation.heal_and_verify();
@@ -306,7 +436,12 @@ fn run_removed_leader_restart(seed: u64) -> bool {
 
 #[test]
 fn removed_leader_completes_its_removal_after_restart() {
-    assert!((0..40).filter(|seed| run_removed_leader_restart(*seed)).count() > 5);
+    assert!(
+        (0..40)
+            .filter(|seed| run_removed_leader_restart(*seed))
+            .count()
+            > 5
+    );
 }
 
 /// Sets up a state in which only an observer can become leader:
@@ -321,11 +456,19 @@ fn run_observer_with_newest_log(seed: u64) -> bool {
     let mut simulation = Simulation::with_voters(seed, members::dynamic_voters(3), 1, None);
     simulation.run_for(10_000);
     let first = simulation.leader().unwrap();
-    simulation.network_partition.extend((1..=4).flat_map(|other| [(first, other), (other, first)]));
+    simulation
+        .network_partition
+        .extend((1..=4).flat_map(|other| [(first, other), (other, first)]));
     simulation.request_voter_change(first, 4);
     let epoch = simulation.nodes[&first].epoch;
-    let leads_later = |simulation: &Simulation| simulation.leader().filter(|id| simulation.nodes[id].epoch > epoch);
-    simulation.run_until("another node is leader", |simulation| leads_later(simulation).is_some());
+    let leads_later = |simulation: &Simulation| {
+        simulation
+            .leader()
+            .filter(|id| simulation.nodes[id].epoch > epoch)
+    };
+    simulation.run_until("another node is leader", |simulation| {
+        leads_later(simulation).is_some()
+    });
     let second = leads_later(&simulation).unwrap();
     let last = 6 - first - second;
     // Block messages in one direction only. The follower's fetches must still reach the leader, which would resign if a
@@ -343,7 +486,12 @@ fn run_observer_with_newest_log(seed: u64) -> bool {
 
 #[test]
 fn observer_becomes_leader_if_no_voter_can_win_the_election() {
-    assert!((0..40).filter(|seed| run_observer_with_newest_log(*seed)).count() > 5);
+    assert!(
+        (0..40)
+            .filter(|seed| run_observer_with_newest_log(*seed))
+            .count()
+            > 5
+    );
 }
 
 /// Regression test: both followers received their last response from the leader at the same time, so they became
@@ -357,14 +505,22 @@ fn unresponsive_leader_is_replaced_soon_after_fetch_timeout() {
         let others = || (1..=3).filter(move |id| *id != unresponsive);
         // In half of the runs, one follower lacks the last record.
         let behind = others().nth((seed % 4) as usize).filter(|_| seed % 4 < 2);
-        simulation.network_partition.extend(behind.map(|behind| (unresponsive, behind)));
+        simulation
+            .network_partition
+            .extend(behind.map(|behind| (unresponsive, behind)));
         simulation.append_if_leader(unresponsive);
         simulation.run_for(20);
-        simulation.network_partition.extend(others().flat_map(|other| [(unresponsive, other), (other, unresponsive)]));
+        simulation
+            .network_partition
+            .extend(others().flat_map(|other| [(unresponsive, other), (other, unresponsive)]));
         simulation.run_for(2_300);
         let quorums = others().filter_map(|id| simulation.nodes[&id].quorum.as_ref());
         let leaders: Vec<_> = quorums.filter(|quorum| quorum.is_leader()).collect();
         assert_eq!(leaders.len(), 1, "seed {seed}");
-        assert_eq!(leaders[0].last_leader().map(|(node, _)| node), Some(NodeId(unresponsive)), "seed {seed}");
+        assert_eq!(
+            leaders[0].last_leader().map(|(node, _)| node),
+            Some(NodeId(unresponsive)),
+            "seed {seed}"
+        );
     }
 }
